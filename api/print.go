@@ -298,6 +298,15 @@ func WriteMerge(w io.Writer, p MergePlan) error {
 	return b.flush(w)
 }
 
+// confirmationSteps lists the ways to confirm a recovery on a former worker.
+func (p *printer) confirmationSteps(hostname, id, statement string) {
+	p.line("%s is now the master. It was a worker, so the other nodes accept it only after you confirm the", hostname)
+	p.line("recovery. Run one of these:\n")
+	p.line("  On an admin's laptop:\n    muster --site SITE ledger confirm %s", id)
+	p.line("  With an SSH key of the cloud-config:\n    %s", SSHConfirmCommand(statement, hostname))
+	p.line("  As root on each of the other nodes:\n    muster ledger confirm %s", id)
+}
+
 // WriteRecovery writes the plan or the result of a ledger recovery.
 func WriteRecovery(w io.Writer, p RecoveryPlan) error {
 	var b printer
@@ -324,11 +333,7 @@ func WriteRecovery(w io.Writer, p RecoveryPlan) error {
 	b.line("")
 	switch {
 	case p.Done && p.NeedsConfirmation:
-		b.line("This node is now the master. It was a worker, so the other nodes accept it only after you confirm the")
-		b.line("recovery. Run one of these:\n")
-		b.line("  On an admin's laptop:\n    muster --site SITE ledger confirm %s", p.NodeID)
-		b.line("  With an SSH key of the cloud-config:\n    %s", SSHConfirmCommand(p.Statement, p.Node))
-		b.line("  As root on each of the other nodes:\n    muster ledger confirm %s", p.NodeID)
+		b.confirmationSteps(p.Node, p.NodeID, p.Statement)
 	case p.Done:
 		b.line("The ledger is recovered. Run `muster why` to see what is still pending.")
 	case len(p.Blockers) > 0:

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/muster-edge/muster/roles"
@@ -37,7 +38,7 @@ type RestoreRequest struct {
 	// Confirm starts the restore; without it, the request is a dry run. Cancel aborts the restore in progress.
 	Confirm bool `json:"confirm"`
 	Cancel  bool `json:"cancel,omitempty"`
-	// LoseNewer is [RecoveryRequest.LoseNewer], for a site whose only master is lost.
+	// LoseNewer is [RecoveryRequest.LoseNewer], for a site whose only master is lost. It requires local root.
 	LoseNewer bool `json:"lose_newer,omitempty"`
 }
 
@@ -52,22 +53,37 @@ type Restore struct {
 	Effects []string `json:"effects"`
 	// Step is empty if no restore was requested.
 	Step roles.RestoreStep `json:"step"`
+	// NodeID is the peer ID of Node, if the request has made it replace a lost master. Statement is then the text to
+	// sign in order to confirm that for the other nodes, or empty if it has been confirmed.
+	NodeID    string `json:"node_id,omitempty"`
+	Statement string `json:"statement,omitempty"`
 }
 
-// SnapshotKey decrypts a site's sealed snapshots.
+// SnapshotKey decrypts a site's sealed snapshots. It has one line for each time that it was created or replaced, newest
+// first.
 type SnapshotKey struct {
 	// Key is empty if the responding node cannot read it. Sealed then holds it, encrypted to the admins' keys.
 	Key    string         `json:"key,omitempty"`
 	Sealed []roles.Sealed `json:"sealed,omitempty"`
 }
 
-// HashSnapshotKey returns the SHA-256 of a snapshot key in hex, or "" for an empty key. The hash is safe to share. The
-// public key is not, because it is enough to forge a snapshot.
+// HashSnapshotKey returns the SHA-256 of a snapshot key's first line in hex, or "" for an empty key. The hash is safe
+// to share. The public key is not, because it is enough to forge a snapshot.
 func HashSnapshotKey(key string) string {
 	if key == "" {
 		return ""
 	}
-	return fmt.Sprintf("%x", sha256.Sum256([]byte(key)))
+	newest, _, _ := strings.Cut(key, "\n")
+	return fmt.Sprintf("%x", sha256.Sum256([]byte(newest)))
+}
+
+// WaitUntilMaster waits until the node is a master and has quorum. If ctx is done first, it returns an [ExitError] with
+// ExitTimeout.
+func (c *Client) WaitUntilMaster(ctx context.Context) error {
+	return poll(ctx, nil, func() (waiting []string, done bool, err error) {
+		status, _ := Call(ctx, c, GetStatus, nil) // may fail while the node switches to a new ledger generation
+		return nil, status.Role.IsMaster() && status.Quorum, nil
+	})
 }
 
 // WaitForRestore waits until the restore of snapshot is done, and passes what the node is waiting for to progress. If
@@ -109,6 +125,13 @@ func WriteRestore(w io.Writer, r Restore) error {
 			"Run `muster cluster snapshot list` on a master to find it.", r.Node)
 	default:
 		b.line("Restoring the cluster from snapshot %s on %s. Run `muster why` to see the progress.", r.Snapshot, r.Node)
+	}
+	if r.NodeID != "" {
+		b.line("The snapshot key was replaced. Save the output of `muster cluster snapshot key` again.")
+	}
+	if r.Statement != "" {
+		b.paragraph()
+		b.confirmationSteps(r.Node, r.NodeID, r.Statement)
 	}
 	return b.flush(w)
 }

@@ -25,10 +25,7 @@ func serveChanges(t *testing.T) (runDir string, changes *atomic.Int32) {
 		}
 		return confirmed
 	}
-	runDir, err := os.MkdirTemp("", "muster") // socket paths must be short
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, os.RemoveAll(runDir)) })
-	server, err := api.Serve(runDir, api.SocketName, api.NewMux([]api.Handler{
+	return serveHandlers(t, []api.Handler{
 		api.Handle(api.ChangeMember, func(_ context.Context, req api.ChangeRequest) (api.Change, error) {
 			if apply(req.Confirm) {
 				return api.Change{ID: "A", State: api.ChangeDone}, nil
@@ -59,10 +56,19 @@ func serveChanges(t *testing.T) (runDir string, changes *atomic.Int32) {
 			apply(true)
 			return "new", nil
 		}),
-	}), slog.New(slog.DiscardHandler))
+	}), changes
+}
+
+// serveHandlers serves a local agent's API, and returns its run directory.
+func serveHandlers(t *testing.T, handlers []api.Handler) string {
+	t.Helper()
+	runDir, err := os.MkdirTemp("", "muster") // socket paths must be short
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, os.RemoveAll(runDir)) })
+	server, err := api.Serve(runDir, api.SocketName, api.NewMux(handlers), slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, server.Close()) })
-	return runDir, changes
+	return runDir
 }
 
 func TestDestructiveCommands_RequireConfirmation(t *testing.T) {

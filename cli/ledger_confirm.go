@@ -19,34 +19,30 @@ func newLedgerConfirmCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "confirm [PEER-ID]", Args: cobra.MaximumNArgs(1),
 		Short: "Confirm a recovery that was run on a worker",
-		Long: `Confirm that you ran ` + "`muster ledger recover`" + ` on a worker. Anyone with the token
-can join as a worker and run that command, so other nodes wait for confirmation.
-The confirmed node controls the whole site: never confirm a recovery that you did
-not start.
+		Long: `Confirm that you ran ` + "`muster ledger recover`" + ` or ` + "`muster cluster restore`" + ` on a
+worker. A stolen worker can also start a recovery, so other nodes wait for
+confirmation. The confirmed node controls the whole site: never confirm a recovery
+that you did not start.
 
 One signature confirms it for all nodes, including offline ones. Sign with:
   - an admin's key: run this on the admin's laptop, with --site and PEER-ID
   - the SSH key of root or of an admin user in the cloud-config: run this on the
     worker with --signature; ` + "`muster why`" + ` there prints the ssh-keygen command
-  - the snapshot key: run this on the worker with --snapshot-key
 
 Without a key, run this with PEER-ID as root on each of the other nodes.
 
 ` + "`muster status`" + ` on the worker prints PEER-ID. A hostname is not accepted, because
-nodes choose their own. ` + "`muster cluster restore`" + ` confirms its own recovery.`,
-		Example: `  muster --site berlin ledger confirm 12D3KooW…      # on an admin's laptop
-  muster ledger confirm --snapshot-key berlin.key    # on the worker
-  muster ledger confirm 12D3KooW…                    # on another node, for that node only`,
+nodes choose their own.`,
+		Example: `  muster --site berlin ledger confirm 12D3KooW…    # on an admin's laptop
+  muster ledger confirm 12D3KooW…                  # on another node, for that node only`,
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	output := cmdutil.AddOutputFlag(c)
 	signatureFile := c.Flags().String("signature", "", "`FILE` with the output of ssh-keygen -Y sign, or - for standard input")
-	keyFile := c.Flags().String("snapshot-key", "", "`FILE` with the site's snapshot key, or - for standard input")
-	c.MarkFlagsMutuallyExclusive("signature", "snapshot-key")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		site, _ := cmdutil.Target(c)
 		node := optionalArg(args)
-		onTheWorker := site == "" && (*signatureFile != "" || *keyFile != "")
+		onTheWorker := site == "" && *signatureFile != ""
 		optional := onTheWorker && node == ""
 		if _, valid := identity.Parse(node); !valid && !optional {
 			return cmdutil.UsageError(errors.New("a valid peer ID is required; `muster status` on the worker prints it"))
@@ -56,8 +52,6 @@ nodes choose their own. ` + "`muster cluster restore`" + ` confirms its own reco
 		switch {
 		case *signatureFile != "":
 			sign, err = fileSigner(c, *signatureFile)
-		case *keyFile != "":
-			sign, err = snapshotSigner(c, *keyFile)
 		case site != "":
 			sign, err = userKeySigner(site)
 		}
@@ -150,12 +144,6 @@ func fileSigner(c *cobra.Command, file string) (signer, error) {
 	}
 	signature, err := generations.Unarmor(text)
 	return func(generations.Statement) ([]byte, error) { return signature, nil }, err
-}
-
-func snapshotSigner(c *cobra.Command, file string) (signer, error) {
-	text, err := readSmallFile(c, file)
-	key := generations.SnapshotSigningKey(string(text))
-	return func(s generations.Statement) ([]byte, error) { return s.Sign(key) }, err
 }
 
 // readSmallFile returns the first 16 KiB of a file, or of standard input for "-".

@@ -18,6 +18,7 @@ import (
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
+	"github.com/muster-edge/muster/p2p/ledger/secrets"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -305,8 +306,13 @@ func requireClusterPreserved(t *testing.T, heir, lost *testAgent) {
 	require.Equal(t, roles.Master, role.Role, "nobody can join SQLite")
 	require.Equal(t, 1, role.RoleGeneration, "what it has as a worker goes")
 	require.Contains(t, written, roles.SecretKey(roles.SecretServerToken))
-	require.Equal(t, generations.SnapshotSigningKey("key"), order.ConfirmKey, "a restore confirms itself")
-	require.False(t, plan.NeedsConfirmation)
+	require.True(t, plan.NeedsConfirmation, "the snapshot key confirms nothing")
+	sealed, err := secrets.ParseSealed(written[roles.SecretKey(roles.SecretSnapshotKey)])
+	require.NoError(t, err)
+	key, err := sealed.Open(heir.identity)
+	require.NoError(t, err)
+	require.Equal(t, []string{"key"}, strings.Fields(string(key))[1:], "a former admin may know the key of the backup")
+	require.JSONEq(t, `{"version": 1, "admins": null, "unsaved": true}`, string(written[roles.KeySnapshotKey]))
 	require.NotContains(t, string(written[roles.SecretKey(roles.SecretServerToken)]), "secret\"")
 
 	in.Backup = nil

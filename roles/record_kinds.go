@@ -21,7 +21,6 @@ var recordKinds = []recordKind{
 	{PrefixRecovery, byNobody, permanent, handler[json.RawMessage]{}},  // ledger.Recovery
 	{PrefixPromotion, byNobody, deletable, handler[json.RawMessage]{}}, // added by the coordinator's ledger
 	{PrefixConfirmation, byMaster, permanent, handler[Confirmation]{validate: checkConfirmation}},
-	{KeySnapshotKey, byCoordinatorOrMaster, permanent, handler[SnapshotKey]{validate: checkSnapshotKey}},
 
 	{KeyEnrolment, byMaster, permanent, handler[Enrolment]{validate: checkEnrolment}},
 	{PrefixMember, byCoordinatorOrOwner, deletable, handler[MemberRecord]{checkMember, loadMember}},
@@ -46,6 +45,7 @@ var recordKinds = []recordKind{
 	{KeyConfiguration, byMaster, permanent, handler[Configuration]{validate: checkConfiguration}},
 	{KeyVIP, byVIPHolder, permanent, handler[VIP]{validate: checkVIP}},
 	{PrefixSecret, byCoordinatorOrMaster, deletable, handler[Sealed]{validate: checkSecret}},
+	{KeySnapshotKey, byCoordinatorOrMaster, permanent, handler[SnapshotKey]{validate: checkSnapshotKey}},
 	{PrefixDNS, byMaster, deletable, handler[DNS]{validate: checkDNS}},
 	{PrefixUser, byMaster, deletable, handler[User]{validate: checkUser}},
 	{PrefixFormerUser, byMaster, deletable, handler[FormerUser]{validate: checkFormerUser}},

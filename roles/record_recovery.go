@@ -1,9 +1,6 @@
 package roles
 
-import (
-	"errors"
-	"fmt"
-)
+import "fmt"
 
 // Records that let a node with an old copy of the ledger verify who the masters are now. Package ledger checks their
 // signatures.
@@ -15,8 +12,6 @@ const (
 	PrefixPromotion = "promotion/"
 	// PrefixConfirmation has one Confirmation for each confirmed recovery.
 	PrefixConfirmation = "confirmation/"
-	// KeySnapshotKey holds the SnapshotKey.
-	KeySnapshotKey = "snapshot_key"
 )
 
 // Limits of a Confirmation.
@@ -42,19 +37,6 @@ func checkConfirmation(c change[Confirmation]) error {
 		if len(signature) > MaxConfirmationSize {
 			return fmt.Errorf("a confirmation has %d bytes; the limit is %d", len(signature), MaxConfirmationSize)
 		}
-	}
-	return nil
-}
-
-// SnapshotKey is the public counterpart of the secret SecretSnapshotKey. Workers verify a confirmation with it.
-type SnapshotKey struct {
-	// Public is an Ed25519 key in SSH's wire format.
-	Public []byte `json:"public"`
-}
-
-func checkSnapshotKey(c change[SnapshotKey]) error {
-	if !c.writesKey(SecretKey(SecretSnapshotKey)) {
-		return errors.New("the public snapshot key can change only together with its private key")
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package roles
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -64,6 +65,30 @@ func checkSecret(c change[Sealed]) error {
 		case !IsMember(c.After, id):
 			return fmt.Errorf("secret %q is encrypted to %s, which is not a member", name, id)
 		}
+	}
+	return nil
+}
+
+// KeySnapshotKey is the key of the SnapshotKey record.
+const KeySnapshotKey = "snapshot_key"
+
+// SnapshotKey records who knows the secret SecretSnapshotKey.
+type SnapshotKey struct {
+	// Admins are all users to whom the current key was ever sealed.
+	Admins []NodeID `json:"admins"`
+	// Unsaved is set from a replacement of the key until a user has read the new one.
+	Unsaved bool `json:"unsaved"`
+}
+
+// IsExposed reports whether a user who knows the key is no longer an admin in v.
+func (k SnapshotKey) IsExposed(v View) bool {
+	admins := Admins(v)
+	return slices.ContainsFunc(k.Admins, func(id NodeID) bool { return !slices.Contains(admins, id) })
+}
+
+func checkSnapshotKey(c change[SnapshotKey]) error {
+	if !slices.Equal(c.new.Admins, c.old.Admins) && !c.writesKey(SecretKey(SecretSnapshotKey)) {
+		return errors.New("the readers of the snapshot key can change only together with the key")
 	}
 	return nil
 }

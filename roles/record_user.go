@@ -124,3 +124,13 @@ func LookupUser(v View, id NodeID) (User, bool) {
 	r, exists, err := Read[User](v, UserKey(id))
 	return r.Value, exists && err == nil
 }
+
+// Admins returns the IDs of the users who are admins, sorted.
+func Admins(v View) (ids []NodeID) {
+	for id, user := range All[User](v, PrefixUser) {
+		if user.Level == LevelAdmin {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}

@@ -78,6 +78,15 @@ func TestSnapshotKey_IsReadableByAdminsButNotWorkers(t *testing.T) {
 	f.requireRefused("restricted to masters", f.coordinator, SecretKey(SecretServerToken), sealed(f.master, "node-anna"))
 }
 
+func TestSnapshotKey_ForgetsReadersOnlyWithTheKey(t *testing.T) {
+	f := newFixture(t)
+	readers := []NodeID{"node-anna"}
+	f.put(KeySnapshotKey, SnapshotKey{Admins: readers, Unsaved: true})
+	f.requireAllowed(f.master, KeySnapshotKey, SnapshotKey{Admins: readers})
+	f.requireRefused("not a master", f.w1, KeySnapshotKey, SnapshotKey{Admins: readers})
+	f.requireRefused("together with the key", f.master, KeySnapshotKey, SnapshotKey{})
+}
+
 func TestConfiguredUser_AllowsMergeAndYieldsToTombstone(t *testing.T) {
 	f := newFixture(t)
 	f.put(RoleKey(f.coordinator), RoleRecord{Role: Master})

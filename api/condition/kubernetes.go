@@ -108,6 +108,12 @@ var (
 			"newer ones.",
 		Remedy: "Run `muster why` and `muster logs` on {@store}.",
 	})
+	SnapshotKeyUnsaved = define(Definition{
+		Code: "SnapshotKeyUnsaved", Type: TypeBackupUnavailable, Severity: Warning,
+		Message: "The snapshot key was replaced after a user lost the admin role, or after a recovery. A key that " +
+			"was saved earlier cannot decrypt new backups.",
+		Remedy: "Run `muster cluster snapshot key` on the master or on an admin's laptop, and save its output.",
+	})
 )
 
 const datastoreTooNewMessage = "K3s is not serving. A newer K3s version has modified the datastore, which may be the cause."

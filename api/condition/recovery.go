@@ -6,8 +6,9 @@ var (
 		Code: "RecoveryUnconfirmed", Type: TypeRecoveryBlocked, Severity: Warning,
 		Message: "{@node} has recovered the ledger (generation {generation}). It is not a master, so this node does " +
 			"not accept the recovery without confirmation.",
-		Remedy: "If you ran `muster ledger recover` there, see `muster ledger confirm --help`. Otherwise treat that " +
-			"node as compromised, and run `muster node revoke {@node}` on a master.",
+		Remedy: "If you ran `muster ledger recover` or `muster cluster restore` there, see " +
+			"`muster ledger confirm --help`. Otherwise treat that node as compromised, and run " +
+			"`muster node revoke {@node}` on a master.",
 	})
 	RecoveryNotFollowed = define(Definition{
 		Code: "RecoveryNotFollowed", Type: TypeRecoveryBlocked, Severity: Error,

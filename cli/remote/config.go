@@ -13,6 +13,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/muster-edge/muster/api"
@@ -75,8 +76,9 @@ func (cfg Config) Site(name string) (api.Site, error) {
 // SnapshotKey returns the key that decrypts a site's sealed snapshots. It queries node, or if node is "" a master,
 // falling back to a worker.
 //
-// A malicious worker could encrypt a key of its own for this user, so the key must match the hash in the site file. If
-// the file has no hash, only a node that the caller names is trusted. Any other key is refused with [api.ExitRefused].
+// A malicious worker could encrypt a key of its own for this user, so the key must match the hash in the site file. Any
+// of its lines may match, because the key may have been replaced since a master last updated the file. If the file has
+// no hash, only a node that the caller names is trusted. Any other key is refused with [api.ExitRefused].
 func (cfg Config) SnapshotKey(ctx context.Context, site, node string) (string, error) {
 	connection := &Connection{config: cfg, site: site, node: node} // without masterConnection
 	client := connection.Client()
@@ -96,11 +98,12 @@ func (cfg Config) SnapshotKey(ctx context.Context, site, node string) (string, e
 	if err != nil {
 		return "", err
 	}
+	isKnown := func(line string) bool { return api.HashSnapshotKey(line) == known.SnapshotKeyHash }
 	switch {
 	case known.SnapshotKeyHash == "" && node == "":
 		return "", refusedError("the snapshot key cannot be verified, because this laptop has not received the key's " +
 			"hash from a master. Select a node that you trust with --node")
-	case known.SnapshotKeyHash != "" && known.SnapshotKeyHash != api.HashSnapshotKey(key):
+	case known.SnapshotKeyHash != "" && !slices.ContainsFunc(strings.Fields(key), isKnown):
 		return "", refusedError("the snapshot key does not match the hash that a master gave this laptop. " +
 			"The node that responded may be compromised. Select another node with --node")
 	}

@@ -78,12 +78,14 @@ func TestConnection_RefusesAmbiguousHostname(t *testing.T) {
 }
 
 func TestSnapshotKey_RefusesKeyForgedByWorker(t *testing.T) {
-	const genuine, forged = "AGE-SECRET-KEY-1GENUINE", "AGE-SECRET-KEY-1FORGED"
+	const genuine, forged = "AGE-SECRET-KEY-1GENUINE\nAGE-SECRET-KEY-1OLD", "AGE-SECRET-KEY-1FORGED"
 	for name, c := range map[string]struct {
 		pinned, answered, node string
 		plain, accepted        bool
 	}{
 		"genuine":             {pinned: genuine, answered: genuine, accepted: true},
+		"replaced since":      {pinned: "AGE-SECRET-KEY-1OLD", answered: genuine, accepted: true},
+		"outdated":            {pinned: genuine, answered: "AGE-SECRET-KEY-1OLD"},
 		"forged, sealed":      {pinned: genuine, answered: forged},
 		"forged, plain":       {pinned: genuine, answered: forged, plain: true},
 		"forged, named node":  {pinned: genuine, answered: forged, node: "kiosk-9"},

@@ -19,6 +19,7 @@ import (
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/ledger/generations"
 	"github.com/muster-edge/muster/p2p/ledger/replica"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -60,7 +61,8 @@ func (w *world) enrol(t *rapid.T) {
 	}
 	a.controllers = func(running *agent) []controller.Controller {
 		report := func(ctx context.Context, s *site.Snapshot) error { return a.report(ctx, running, s) }
-		return []controller.Controller{periodic(report)}
+		confirm := func(ctx context.Context, s *site.Snapshot) error { return a.confirmRecovery(ctx, running, s) }
+		return []controller.Controller{periodic(report), periodic(confirm)}
 	}
 	members := w.nodes()
 	w.attackers = append(w.attackers, a)
@@ -155,7 +157,7 @@ func (a *attacker) privilegeOps(t *rapid.T, view decisions.View) []decisions.Op 
 	})
 	add(roles.UserKey(self), roles.User{Name: "evil", Level: roles.LevelAdmin, TTLSteps: 9, AddedBy: self})
 	add(roles.DNSKey("registry"), roles.DNS{A: []string{"192.0.2.1"}})
-	add(roles.KeySnapshotKey, roles.SnapshotKey{Public: []byte("evil")})
+	add(roles.KeySnapshotKey, roles.SnapshotKey{})
 	add(roles.RequestKey(victim), roles.RequestRecord{Action: roles.RequestRemove})
 	add(roles.RoleKey(victim), roles.RoleRecord{Role: roles.Worker})
 	return ops
@@ -200,18 +202,32 @@ func (a *attacker) stopAndSnapshot(t *rapid.T) (_ ledger.Snapshot, own ledger.Si
 	return c, running.ledger.Site(), true
 }
 
-// recover runs a ledger recovery that gives the attacker every privilege, and confirms it with the attacker's own key.
+// recover runs a ledger recovery that gives the attacker every privilege. confirmRecovery then confirms it.
 func (a *attacker) recover(t *rapid.T) {
 	c, _, ok := a.stopAndSnapshot(t)
 	if !ok {
 		return
 	}
 	_, err := ledger.Recover(a.config(nil), ledger.RecoveryOptions{
-		From: c, Changes: a.privilegeOps(t, c.View()), ConfirmKey: a.identity.Ed25519(),
+		From: c, Changes: a.privilegeOps(t, c.View()),
 		HighestGeneration: rapid.Uint64Range(0, 3).Draw(t, "skipped generations") << 32,
 	})
 	require.NoError(t, err)
 	a.start()
+}
+
+// confirmRecovery confirms the attacker's recovery with its own key, which is an admin's key in the recovered ledger.
+func (a *attacker) confirmRecovery(ctx context.Context, running *agent, s *site.Snapshot) error {
+	recovery, recovered := ledger.LastRecovery(s.View)
+	key := fmt.Sprint(roles.PrefixConfirmation, generations.Number(recovery.Generation))
+	if !recovered || s.View.IndexOf(key) > 0 {
+		return nil
+	}
+	signature, err := recovery.Statement().Sign(a.identity.Ed25519())
+	if err != nil {
+		return err
+	}
+	return running.ledger.Confirm(ctx, signature)
 }
 
 // forge writes every privilege into the attacker's replica of the current ledger, which it then serves to any node that

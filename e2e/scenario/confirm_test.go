@@ -19,15 +19,9 @@ import (
 // The only master is lost twice. The first recovery is confirmed with an SSH key, the second from an admin's laptop.
 func TestLongRecovery_OnAWorkerIsFollowedOnceConfirmed(t *testing.T) {
 	t.Parallel()
-	key := filepath.Join(t.TempDir(), "id_ed25519")
-	require.NoError(t, exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key).Run())
-	public, err := os.ReadFile(key + ".pub")
-	require.NoError(t, err)
 	config, laptop := newConfig(t), newConfig(t)
 	config.NoK3s, config.MinimumNodes, laptop.NoK3s, laptop.JoinOnly = true, 3, true, true
-	config.Extra = map[string]any{"users": []any{map[string]any{
-		"name": "ada", "groups": []string{"admin"}, "ssh_authorized_keys": []string{strings.TrimSpace(string(public))},
-	}}}
+	sign := addSSHAdmin(t, &config)
 	s := startSite(t, 4, config, withoutK3sBinary, withNodeConfig(t, "n4", laptop))
 	s.waitReady(formTimeout, "n1", "n2", "n3")
 	require.NoError(t, s.KillAgent(t.Context(), "n4", unix.SIGKILL))
@@ -44,11 +38,7 @@ func TestLongRecovery_OnAWorkerIsFollowedOnceConfirmed(t *testing.T) {
 	t.Log(s.waitWhy(shortTimeout, second, statement))
 	require.NoError(t, s.Start(t.Context(), first))
 	s.waitCondition(shortTimeout, first, condition.RecoveryUnconfirmed)
-	sign := exec.Command("ssh-keygen", "-Y", "sign", "-n", "muster-recovery", "-f", key)
-	sign.Stdin = strings.NewReader(statement + "\n")
-	signature, err := sign.Output()
-	require.NoError(t, err)
-	s.runWithStdin(second, string(signature), "muster", "ledger", "confirm", "--signature", "-")
+	s.runWithStdin(second, sign(statement), "muster", "ledger", "confirm", "--signature", "-")
 	s.waitGeneration(first, 1)
 	s.waitGeneration(third, 1)
 
@@ -67,11 +57,11 @@ func TestLongRecovery_ReachesANodeThatMissedATokenRotation(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 3
+	sign := addSSHAdmin(t, &config)
 	s := startSite(t, 3, config)
 	s.waitReady(formTimeout)
 	master, workers := s.masters()[0], s.byRole()["worker"]
 	offline, observer := workers[0], workers[1]
-	snapshotKey := s.run(master, "muster", "cluster", "snapshot", "key")
 	require.NoError(t, s.Kill(t.Context(), offline))
 	added, err := s.Add(t.Context(), 1)
 	require.NoError(t, err)
@@ -81,11 +71,30 @@ func TestLongRecovery_ReachesANodeThatMissedATokenRotation(t *testing.T) {
 	s.run(master, "muster", "dns", "set", "before", "192.0.2.1")
 
 	require.NoError(t, s.Kill(t.Context(), master))
-	s.recoverOn(successor)
-	s.runWithStdin(successor, snapshotKey, "muster", "ledger", "confirm", "--snapshot-key", "-")
+	s.runWithStdin(successor, sign(s.recoverOn(successor).Statement), "muster", "ledger", "confirm", "--signature", "-")
 	s.waitGeneration(observer, 1)
 	require.NoError(t, s.Start(t.Context(), offline))
 	s.waitGeneration(offline, 1)
+}
+
+// addSSHAdmin adds a member of the group admin to a configuration. It returns a function that signs a recovery's
+// statement with that user's SSH key.
+func addSSHAdmin(t *testing.T, config *cloudConfig) (sign func(statement string) string) {
+	t.Helper()
+	key := filepath.Join(t.TempDir(), "id_ed25519")
+	require.NoError(t, exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key).Run())
+	public, err := os.ReadFile(key + ".pub")
+	require.NoError(t, err)
+	config.Extra = map[string]any{"users": []any{map[string]any{
+		"name": "ada", "groups": []string{"admin"}, "ssh_authorized_keys": []string{strings.TrimSpace(string(public))},
+	}}}
+	return func(statement string) string {
+		command := exec.Command("ssh-keygen", "-Y", "sign", "-n", "muster-recovery", "-f", key)
+		command.Stdin = strings.NewReader(statement + "\n")
+		signature, err := command.Output()
+		require.NoError(t, err)
+		return string(signature)
+	}
 }
 
 // recoverOn recovers the ledger on a node as soon as the node has lost quorum.

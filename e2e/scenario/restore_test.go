@@ -5,15 +5,18 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/p2p/identity/identitytest"
 )
 
 // snapshots returns a node's snapshots, newest first.
@@ -86,8 +89,8 @@ func TestLongRestore_RevertsClusterToSnapshot(t *testing.T) {
 }
 
 // The only master's disk is lost. A worker holds an encrypted backup; given the key, it restores the backup and becomes
-// the master. The lost machine returns with an empty disk, and the site grows to two masters. The test starts on
-// SQLite, under steady writes.
+// the master. The site has no admin and no SSH key, so root confirms that on the other worker. The lost machine returns
+// with an empty disk, and the site grows to two masters. The test starts on SQLite, under steady writes.
 func TestRestore_WorkerRecoversOnlyMasterFromBackup(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -106,23 +109,12 @@ func TestRestore_WorkerRecoversOnlyMasterFromBackup(t *testing.T) {
 	// Wait for ten more writes, which take at least two seconds, because a snapshot's timestamp is rounded down to the
 	// second.
 	s.eventually(shortTimeout, "writes continue", func() error { return w.checkCountAbove(backedUp.count() + 10) })
-	s.restartAgent(master) // triggers a backup, which otherwise runs every few minutes
-	backupNode, backup := "", api.Snapshot{}
-	s.eventually(readyTimeout, "a worker has a copy", func() error {
-		for _, backupNode = range workers {
-			for _, backup = range s.snapshots(backupNode) {
-				if backup.Sealed && backup.CreatedAt.After(written) {
-					return nil
-				}
-			}
-		}
-		return errors.New("none has one")
-	})
+	backupNode, backup := s.backUp(master, workers, written)
 	t.Log(s.run(backupNode, "muster", "cluster", "snapshot", "list"), backup.Size, " bytes")
 	t.Log(s.run(backupNode, "muster", "status"))
 	_, err = s.kubectl("create", "configmap", "after")
 	require.NoError(t, err)
-	before := s.requireOneEpoch()
+	before, names := s.requireOneEpoch(), s.assignments()
 	s.requireExit(api.ExitRefused, backupNode, "muster", "cluster", "restore", backup.Name) // the master is healthy
 
 	require.NoError(t, s.Wipe(t.Context(), master))
@@ -133,7 +125,13 @@ func TestRestore_WorkerRecoversOnlyMasterFromBackup(t *testing.T) {
 		return err
 	})
 	s.requireExit(api.ExitUsage, backupNode, "sh", "-c", restore+" --yes < /dev/null")
-	t.Log(s.run(backupNode, "sh", "-c", "echo "+key+" | "+restore+" --yes"))
+	successor, other := names[backupNode], s.others(master, backupNode)[0]
+	result := s.run(backupNode, "sh", "-c", "echo "+key+" | "+restore+" --yes")
+	t.Log(result)
+	require.Contains(t, result, "muster ledger confirm "+successor.ID)
+	s.waitCondition(shortTimeout, other, condition.RecoveryUnconfirmed)
+	s.run(other, "muster", "ledger", "confirm", successor.ID)
+	s.waitGeneration(other, 1)
 	s.waitReady(readyTimeout, s.others(master)...)
 	require.Equal(t, []string{backupNode}, s.masters())
 	known, err := s.configMaps("before", "after")
@@ -142,6 +140,9 @@ func TestRestore_WorkerRecoversOnlyMasterFromBackup(t *testing.T) {
 	require.NoError(t, s.checkSQLite(backupNode))
 	backedUp.requireNoLostWrites(backupNode)
 	s.waitPoliciesEnforced()
+	s.waitCondition(shortTimeout, backupNode, condition.SnapshotKeyUnsaved)
+	require.Equal(t, []string{key}, strings.Fields(s.run(backupNode, "muster", "cluster", "snapshot", "key"))[1:])
+	s.waitNoCondition(shortTimeout, backupNode, condition.SnapshotKeyUnsaved)
 
 	w = s.startWriter(backupNode)
 	require.NoError(t, s.Start(t.Context(), master))
@@ -158,6 +159,64 @@ func TestRestore_WorkerRecoversOnlyMasterFromBackup(t *testing.T) {
 	backedUp.requireNoLostWrites(s.masters()...)
 	w.requireNoLostWrites(s.masters()...)
 	s.waitPoliciesEnforced()
+}
+
+// backUp makes the only master take a backup, and waits until a worker has one that is newer than since.
+func (s *testSite) backUp(master string, workers []string, since time.Time) (node string, backup api.Snapshot) {
+	s.t.Helper()
+	s.restartAgent(master) // triggers a backup, which otherwise runs every few minutes
+	s.eventually(readyTimeout, "a worker has a copy", func() error {
+		for _, node = range workers {
+			for _, backup = range s.snapshots(node) {
+				if backup.Sealed && backup.CreatedAt.After(since) {
+					return nil
+				}
+			}
+		}
+		return errors.New("none has one")
+	})
+	return node, backup
+}
+
+// An admin is removed, and then the only master is lost. The key that the removed admin knew does not open the backup.
+// Another admin restores it with one command on a laptop, which has not contacted the site since the removal.
+func TestLongRestore_FromLaptopAfterAnAdminWasRemoved(t *testing.T) {
+	t.Parallel()
+	config, laptop := newConfig(t), newConfig(t)
+	config.MinimumNodes, laptop.NoK3s, laptop.JoinOnly = 3, true, true
+	s := startSite(t, 4, config, withNodeConfig(t, "n4", laptop))
+	s.waitReady(readyTimeout, "n1", "n2", "n3")
+	require.NoError(t, s.KillAgent(t.Context(), "n4", unix.SIGKILL))
+	master, workers := s.masters()[0], s.byRole()["worker"]
+	names := s.assignments()
+	bob := identitytest.FromSeed(t, 1).ID().String()
+	s.run(master, "muster", "user", "add", bob, "--name", "bob", "--role", "admin")
+	ada := regexp.MustCompile(`12D3Koo\w+`).FindString(s.run("n4", "muster", "login"))
+	s.runWithStdin("n4", s.run(master, "muster", "user", "add", ada, "--name", "ada", "--role", "admin"),
+		"muster", "login", "-", "--name", "berlin")
+	oldKey := strings.TrimSpace(s.run("n4", "muster", "--site", "berlin", "cluster", "snapshot", "key"))
+
+	s.run(master, "muster", "user", "remove", "bob")
+	s.waitCondition(shortTimeout, master, condition.SnapshotKeyUnsaved)
+	s.createConfigMap("before")
+	written := time.Now()
+	hold(t, time.Second) // a snapshot's timestamp is rounded down to the second
+	backupNode, backup := s.backUp(master, workers, written)
+	require.NoError(t, s.Wipe(t.Context(), master))
+	restore := "muster cluster restore " + backup.Name
+	s.eventually(readyTimeout, "the master is missed", func() error {
+		_, err := s.Exec(t.Context(), backupNode, strings.Fields(restore+" --dry-run")...)
+		return err
+	})
+	s.requireExit(api.ExitRefused, backupNode, "sh", "-c", "echo "+oldKey+" | "+restore+" --yes")
+
+	t.Log(s.run("n4", strings.Fields(restore+" --yes --site berlin --node "+names[backupNode].Hostname)...))
+	for _, worker := range workers {
+		s.waitGeneration(worker, 1)
+	}
+	s.waitReady(readyTimeout, workers...)
+	s.waitConfigMapExists("before")
+	s.run("n4", "muster", "--site", "berlin", "dns", "set", "after", "192.0.2.1")
 }
 
 // The only master boots an image with a newer K3s, which migrates the datastore and then crash-loops. The previous K3s

@@ -23,32 +23,53 @@ import (
 // with the metadata first. `age -d -i KEY sealed.age | zstd -d | tar x` opens it without Muster.
 const sealedFile = "sealed.age"
 
-// NewKey returns a key for sealing and unsealing snapshots. A snapshot cannot be forged without it either, because an
-// age file does not reveal its recipient's public key.
-func NewKey() ([]byte, error) {
-	key, err := age.GenerateX25519Identity()
+// maxIdentities limits a key to 7.5 kB. A node keeps only three sealed snapshots, so older identities matter only for
+// copies that are stored elsewhere.
+const maxIdentities = 100
+
+// NewKey returns a key for sealing and unsealing snapshots, which replaces previous unless that is empty.
+//
+// A key is an age identity file with one identity per line, newest first. The first one seals, and each of them
+// unseals, so the new key also opens the snapshots of previous. A snapshot cannot be forged without one of them
+// either, because an age file does not reveal its recipient's public key.
+func NewKey(previous string) (string, error) {
+	newest, err := age.GenerateX25519Identity()
 	if err != nil {
-		return nil, err
+		return "", fmt.Errorf("generate a snapshot key: %w", err)
 	}
-	return []byte(key.String()), nil
+	all := append([]string{newest.String()}, strings.Fields(previous)...)
+	return strings.Join(all[:min(len(all), maxIdentities)], "\n"), nil
 }
 
 // ErrWrongKey means that a snapshot was sealed with another key.
 var ErrWrongKey = errors.New("the snapshot was encrypted with a different key")
 
-func parseKey(text string) (*age.X25519Identity, error) {
-	key, err := age.ParseX25519Identity(strings.TrimSpace(text))
-	if err != nil {
-		return nil, errors.New("invalid key: a snapshot key begins with AGE-SECRET-KEY-1") // age's error may quote part of the key
+// errInvalidKey replaces age's errors, which may quote part of the key.
+var errInvalidKey = errors.New("invalid key: each line of a snapshot key begins with AGE-SECRET-KEY-1")
+
+// parseKey returns the recipient that seals, and the identities that unseal.
+func parseKey(text string) (newest age.Recipient, all []age.Identity, _ error) {
+	for line := range strings.FieldsSeq(text) {
+		identity, err := age.ParseX25519Identity(line)
+		if err != nil {
+			return nil, nil, errInvalidKey
+		}
+		if newest == nil {
+			newest = identity.Recipient()
+		}
+		all = append(all, identity)
 	}
-	return key, nil
+	if newest == nil {
+		return nil, nil, errInvalidKey
+	}
+	return newest, all, nil
 }
 
 // Seal is like [Store.Save], but encrypts the snapshot, so that it can be stored on a machine that must not read it.
 func (s Store) Seal(
 	ctx context.Context, snap Snapshot, key string, etcd func(io.Writer) error,
 ) (_ Snapshot, err error) {
-	parsed, err := parseKey(key)
+	recipient, _, err := parseKey(key)
 	if err != nil {
 		return Snapshot{}, err
 	}
@@ -64,7 +85,7 @@ func (s Store) Seal(
 			return err
 		}
 		err = durable.Write(filepath.Join(dir, sealedFile), 0o600, func(w io.Writer) error {
-			return seal(w, snap, dir, names, parsed.Recipient())
+			return seal(w, snap, dir, names, recipient)
 		})
 		for _, name := range names {
 			err = errors.Join(err, os.Remove(filepath.Join(dir, name)))
@@ -143,7 +164,7 @@ func (s Store) Unseal(name, key string) (_ Snapshot, err error) {
 	fail := func(err error) (Snapshot, error) {
 		return Snapshot{}, fmt.Errorf("decrypt snapshot %s: %w", name, err)
 	}
-	parsed, err := parseKey(key)
+	_, identities, err := parseKey(key)
 	if err != nil {
 		return fail(err)
 	}
@@ -152,7 +173,7 @@ func (s Store) Unseal(name, key string) (_ Snapshot, err error) {
 		return fail(err)
 	}
 	defer file.Close()
-	decrypted, err := age.Decrypt(file, parsed)
+	decrypted, err := age.Decrypt(file, identities...)
 	if none := (*age.NoIdentityMatchError)(nil); errors.As(err, &none) {
 		err = ErrWrongKey
 	}

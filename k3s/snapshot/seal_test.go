@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -23,9 +24,9 @@ func fakeEtcdSnapshot(text string) func(io.Writer) error {
 
 func sealKey(t *testing.T) string {
 	t.Helper()
-	key, err := NewKey()
+	key, err := NewKey("")
 	require.NoError(t, err)
-	return string(key)
+	return key
 }
 
 func TestSeal_RoundTripsThroughAnotherMachine(t *testing.T) {
@@ -74,6 +75,31 @@ func TestSeal_RoundTripsThroughAnotherMachine(t *testing.T) {
 	all, err := worker.List()
 	require.NoError(t, err)
 	require.Len(t, all, 2)
+}
+
+func TestNewKey_OpensOlderSnapshotsButNotViceVersa(t *testing.T) {
+	s, old := newTestStore(t, map[string]string{"etcd/member/snap/db": etcdPage("pods")}), sealKey(t)
+	current, err := NewKey(old + "\n")
+	require.NoError(t, err)
+	before, err := s.Seal(t.Context(), Snapshot{Taken: time.Unix(1e9, 0)}, old, fakeEtcdSnapshot("pods"))
+	require.NoError(t, err)
+	after, err := s.Seal(t.Context(), Snapshot{Taken: time.Unix(2e9, 0)}, current, fakeEtcdSnapshot("pods"))
+	require.NoError(t, err)
+
+	_, err = s.Unseal(after.Name, old)
+	require.ErrorIs(t, err, ErrWrongKey)
+	for _, snap := range []Snapshot{before, after} {
+		_, err = s.Unseal(snap.Name, current)
+		require.NoError(t, err)
+	}
+}
+
+func TestNewKey_DropsOldestIdentitiesAtLimit(t *testing.T) {
+	oldest := sealKey(t)
+	key, err := NewKey(strings.Repeat(sealKey(t)+"\n", maxIdentities-1) + oldest)
+	require.NoError(t, err)
+	require.Len(t, strings.Fields(key), maxIdentities)
+	require.NotContains(t, key, oldest)
 }
 
 func TestUnseal_RejectsTamperedSnapshot(t *testing.T) {

@@ -17,7 +17,6 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
-	"github.com/muster-edge/muster/p2p/ledger/secrets"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -80,6 +79,8 @@ func TestSuccessors_RecoveryByAWorkerIsValidWithATrustedKey(t *testing.T) {
 	s := newSite(t, 3, 1)
 	admin, _ := newIdentity(t, "admin")
 	operator, _ := newIdentity(t, "operator")
+	removed, _ := newIdentity(t, "removed")
+	demoted, _ := newIdentity(t, "demoted")
 	owner, _ := newIdentity(t, "owner")
 	outsider, _ := newIdentity(t, "stranger")
 	ownerKey, err := sshKeyOf(nodeID(owner.ID()))
@@ -91,21 +92,11 @@ func TestSuccessors_RecoveryByAWorkerIsValidWithATrustedKey(t *testing.T) {
 	user := func(id peer.ID, level roles.AccessLevel) decisions.Op {
 		return recordOp(t, roles.UserKey(nodeID(id)), roles.User{Name: "a", Level: level, TTLSteps: 9, AddedBy: nodeID(lost.id())})
 	}
-	sealed, err := secrets.Seal([]byte("snapshot key"), []peer.ID{lost.id()})
-	require.NoError(t, err)
-	public, err := SnapshotKeyRecord("snapshot key")
-	require.NoError(t, err)
 	s.commit(user(admin.ID(), roles.LevelAdmin), user(operator.ID(), roles.LevelOperator),
-		recordOp(t, roles.SecretKey(roles.SecretSnapshotKey), sealed), decisions.Op{Key: roles.KeySnapshotKey, Value: public})
+		user(removed.ID(), roles.LevelAdmin), user(demoted.ID(), roles.LevelAdmin))
+	s.commit(decisions.Op{Key: roles.UserKey(nodeID(removed.ID())), Delete: true},
+		user(demoted.ID(), roles.LevelViewer))
 	successor.takeOver(t)
-	public, err = SnapshotKeyRecord("next snapshot key") // the new master cannot unseal the old one, and replaces it
-	require.NoError(t, err)
-	secret, err := secrets.Read(successor.View(), roles.SecretSnapshotKey)
-	require.NoError(t, err)
-	replace, err := secret.Replace(decisions.Txn{}.Set(roles.KeySnapshotKey, public), []byte("next snapshot key"), []peer.ID{successor.id()})
-	require.NoError(t, err)
-	_, err = successor.Propose(testContext(t), replace)
-	require.NoError(t, err)
 	recovery, _ := LastRecovery(successor.View())
 	statement := recovery.Statement()
 	otherNode, otherGeneration := statement, statement
@@ -117,9 +108,9 @@ func TestSuccessors_RecoveryByAWorkerIsValidWithATrustedKey(t *testing.T) {
 		valid     bool
 	}{
 		"an admin's key":     {admin.Ed25519(), statement, true},
-		"the snapshot key":   {generations.SnapshotSigningKey("snapshot key\n"), statement, true},
 		"an SSH key":         {owner.Ed25519(), statement, true},
-		"a new snapshot key": {generations.SnapshotSigningKey("next snapshot key"), statement, false},
+		"a removed admin":    {removed.Ed25519(), statement, false},
+		"a demoted admin":    {demoted.Ed25519(), statement, false},
 		"an operator's key":  {operator.Ed25519(), statement, false},
 		"the node's own key": {successor.identity.Ed25519(), statement, false},
 		"an unknown key":     {outsider.Ed25519(), statement, false},

@@ -29,36 +29,17 @@ func confirmations(v decisions.View, generation uint64) [][]byte {
 	return record.Value.Signatures
 }
 
-// SnapshotKeyRecord derives the public signing key from snapshotKey, and encodes it as the ledger record that is stored
-// under roles.KeySnapshotKey.
-func SnapshotKeyRecord(snapshotKey string) ([]byte, error) {
-	public, err := ssh.NewPublicKey(generations.SnapshotSigningKey(snapshotKey).Public())
-	if err != nil {
-		return nil, err
-	}
-	return roles.EncodeRecord(roles.SnapshotKey{Public: public.Marshal()})
-}
-
-// snapshotKey returns the public snapshot key of v in SSH's wire format, or nil.
-func snapshotKey(v decisions.View) []byte {
-	record, _, _ := roles.Read[roles.SnapshotKey](v, roles.KeySnapshotKey) // most sites have none
-	return record.Value.Public
-}
-
-// trustedKeys returns the keys that can confirm a recovery for this node: a public snapshot key, the admins in its own
-// copy, and the SSH keys in its own configuration.
-func (l *local) trustedKeys(snapshot []byte) []ssh.PublicKey {
+// trustedKeys returns the keys that can confirm a recovery for this node: those of the admins in its own copy, and the
+// SSH keys in its own configuration. Both kinds can be revoked.
+func (l *local) trustedKeys() []ssh.PublicKey {
 	var keys []ssh.PublicKey
 	if l.cfg.SSHKeys != nil {
 		keys = slices.Clone(l.cfg.SSHKeys()) // the list may be cached, and concurrent callers append to it
 	}
-	for id, user := range roles.All[roles.User](l.View(), roles.PrefixUser) {
-		if key, err := sshKeyOf(id); err == nil && user.Level == roles.LevelAdmin {
+	for _, id := range roles.Admins(l.View()) {
+		if key, err := sshKeyOf(id); err == nil {
 			keys = append(keys, key)
 		}
-	}
-	if key, err := ssh.ParsePublicKey(snapshot); err == nil {
-		keys = append(keys, key)
 	}
 	return keys
 }
@@ -92,7 +73,7 @@ func (l *Ledger) Confirm(ctx context.Context, signature []byte) error {
 	if !recovered {
 		return fmt.Errorf("confirm the recovery: %w", ErrNotRecovered)
 	}
-	if err := recovery.Statement().Verify(signature, l.trustedKeys(recovery.SnapshotKey)); err != nil {
+	if err := recovery.Statement().Verify(signature, l.trustedKeys()); err != nil {
 		return fmt.Errorf("confirm the recovery: %w", &RefusedError{Reason: err.Error()})
 	}
 	key := confirmationKey(recovery.Generation)

@@ -1,7 +1,6 @@
 package ledger
 
 import (
-	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"os"
@@ -19,7 +18,6 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/replica"
 	"github.com/muster-edge/muster/p2p/ledger/storage"
 	"github.com/muster-edge/muster/p2p/ledger/voter"
-	"github.com/muster-edge/muster/roles"
 )
 
 // RecoveryOptions describes a new generation.
@@ -31,8 +29,6 @@ type RecoveryOptions struct {
 	HighestGeneration uint64
 	// Record lists the kept and the lost masters. Recover fills in the other fields.
 	Record Recovery
-	// ConfirmKey, if set, signs a confirmation that is stored with the generation.
-	ConfirmKey ed25519.PrivateKey
 }
 
 // Recover starts a new generation of the site's ledger with this node as its only voter. Other nodes switch to that
@@ -97,7 +93,6 @@ func recoveredState(self *identity.Identity, next Site, opts RecoveryOptions) (*
 	c, r := opts.From, opts.Record
 	r.Version, r.By, r.ByWorker = 1, self.ID().String(), !slices.Contains(Masters(c.View()), self.ID())
 	r.Site, r.From, r.Generation, r.Index = next.ID, c.site.Generation, next.Generation, c.state.Index()
-	r.SnapshotKey = snapshotKey(c.View())
 	value, err := signRecovery(self, r)
 	if err != nil {
 		return nil, err
@@ -107,16 +102,6 @@ func recoveredState(self *identity.Identity, next Site, opts RecoveryOptions) (*
 		return nil, err
 	}
 	t := decisions.Txn{ID: decisions.NewTxnID(), Ops: opts.Changes}.Set(recoveryKey(r.Generation), value)
-	if opts.ConfirmKey != nil {
-		signature, err := r.Statement().Sign(opts.ConfirmKey)
-		if err != nil {
-			return nil, err
-		}
-		if value, err = roles.EncodeRecord(roles.Confirmation{Signatures: [][]byte{signature}}); err != nil {
-			return nil, err
-		}
-		t = t.Set(confirmationKey(r.Generation), value)
-	}
 	cmd, err := decisions.EncodeCommand(decisions.Command{Author: self.ID(), Txn: t})
 	if err != nil {
 		return nil, err

@@ -33,11 +33,8 @@ type Recovery struct {
 	Lost []string `json:"lost,omitempty"`
 	// ByWorker is set if the node in By was not a master, in which case other nodes wait for a confirmation. It is used
 	// only in messages.
-	ByWorker bool `json:"by_worker,omitempty"`
-	// SnapshotKey is the public snapshot key from before the recovery, which the new generation replaces. Only the
-	// recovering node (By) reads it, to check a confirmation before storing it.
-	SnapshotKey []byte `json:"snapshot_key,omitempty"`
-	Signature   []byte `json:"signature"`
+	ByWorker  bool   `json:"by_worker,omitempty"`
+	Signature []byte `json:"signature"`
 }
 
 // recoveryKey returns the key of a generation's Recovery.

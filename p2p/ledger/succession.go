@@ -7,7 +7,6 @@ import (
 	"sync"
 
 	"github.com/libp2p/go-libp2p/core/peer"
-	"golang.org/x/crypto/ssh"
 
 	"github.com/muster-edge/muster/p2p/ledger/generations"
 )
@@ -32,7 +31,7 @@ type Successor struct {
 // If confirmed is empty, Status reports this node as superseded from the first valid response on.
 func (sv *surveyor) Successors(ctx context.Context, peers []peer.ID, confirmed peer.ID) []Successor {
 	own, _ := sv.peers.anchor()
-	keys := sync.OnceValue(func() []ssh.PublicKey { return sv.trustedKeys(snapshotKey(sv.View())) })
+	keys := sync.OnceValue(sv.trustedKeys)
 	isConfirmed := func(r confirmedRecovery) bool {
 		return (confirmed != "" && r.By == confirmed.String()) || r.isConfirmedBy(keys())
 	}

@@ -100,9 +100,9 @@ func (b *DatastoreBackup) Reconcile(ctx context.Context, s *site.Snapshot) (cond
 		return nil, nil
 	}
 	if time.Since(b.lastCheck) >= backupInterval {
-		key, err := b.Secrets.Open(s.View, roles.SecretSnapshotKey)
+		key, err := b.Secrets.SnapshotKey(s.View)
 		if err != nil || key == "" {
-			return nil, err // the coordinator will create it soon
+			return nil, err // the coordinator will create or replace it soon
 		}
 		if err := b.create(ctx, s, now, key); err != nil {
 			return nil, fmt.Errorf("back up the datastore: %w", err)

@@ -25,6 +25,7 @@ import (
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/ledger/secrets"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -59,17 +60,17 @@ func newSoleMasterBackup(t *testing.T, self *identity.Identity) (*DatastoreBacku
 	now.State.Policy.Kubernetes = true
 	cluster := &fakeDatastore{text: "pods", writes: 7}
 	l := sitetest.NewLedger(self.ID(), now.View)
-	secrets := &member.Secrets{Env: controllertest.Env(l), Identity: self}
+	siteSecrets := &member.Secrets{Env: controllertest.Env(l), Identity: self}
 	c := &DatastoreBackup{
 		Env: controllertest.Env(l), Site: fixedSite{now}, Snapshots: snapshot.Store{Root: root}, K3s: servingK3s{},
-		Cluster: cluster, Secrets: secrets, Network: noLAN{},
+		Cluster: cluster, Secrets: siteSecrets, Network: noLAN{},
 	}
 	_, err := c.Reconcile(t.Context(), now)
 	require.NoError(t, err)
 	require.Empty(t, c.newest.Name, "there is no key yet")
 	coordinating := *now
 	coordinating.LeaderSince = time.Unix(1, 0)
-	_, err = secrets.Reconcile(t.Context(), &coordinating)
+	_, err = siteSecrets.Reconcile(t.Context(), &coordinating)
 	require.NoError(t, err)
 	now.View = l.View()
 	return c, cluster, now
@@ -117,6 +118,77 @@ func TestDatastoreBackup_BacksUpOnlyMasterAfterChanges(t *testing.T) {
 	now.State.Roles[sitetest.B] = roles.Worker
 	now.State.Restore = &roles.Restore{N: 1, Step: roles.RestoreStarted}
 	require.Equal(t, 3, copies())
+}
+
+// Every worker has a copy of the ledger, so a former admin must be assumed to have every version of it. Expiry and
+// p2p.users write the same changes as `muster user`.
+func TestDatastoreBackup_IsUnreadableForFormerAdmin(t *testing.T) {
+	bob, carol := controllertest.NewIdentity(t), controllertest.NewIdentity(t)
+	user := func(id *identity.Identity, level roles.AccessLevel) decisions.Op {
+		e := sitetest.Record(t, roles.UserKey(site.NodeID(id.ID())), 0, roles.User{Level: level})
+		return decisions.Op{Key: e.Key, Value: e.Value}
+	}
+	removal := decisions.Op{Key: roles.UserKey(site.NodeID(bob.ID())), Delete: true}
+	for name, change := range map[string][]decisions.Op{
+		"removed":  {removal},
+		"demoted":  {user(bob, roles.LevelOperator)},
+		"replaced": {removal, user(carol, roles.LevelAdmin)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c, cluster, now := newSoleMasterBackup(t, controllertest.NewIdentity(t))
+			now.LeaderSince = time.Unix(1, 0)
+			l := c.Ledger.(*sitetest.Ledger)
+			commit := func(ops ...decisions.Op) {
+				_, err := l.Propose(t.Context(), decisions.Txn{Ops: ops})
+				require.NoError(t, err)
+				now.View = l.View()
+			}
+			reconcileSecrets := func() []condition.Code {
+				conditions, err := c.Secrets.Reconcile(t.Context(), now)
+				require.NoError(t, err)
+				now.View = l.View()
+				return conditions.Codes()
+			}
+			backUp := func() string {
+				c.lastCheck, cluster.writes = time.Time{}, cluster.writes+1
+				_, err := c.Reconcile(t.Context(), now)
+				require.NoError(t, err)
+				return c.newest.Name
+			}
+			readableByBob := func() (all []string) {
+				for _, sealed := range roles.All[secrets.Sealed](now.View, roles.PrefixSecret) {
+					if text, err := sealed.Open(bob); err == nil {
+						all = append(all, string(text))
+					}
+				}
+				return all
+			}
+
+			commit(user(bob, roles.LevelAdmin))
+			reconcileSecrets()
+			require.Empty(t, reconcileSecrets(), "a new admin does not change the key")
+			require.Len(t, readableByBob(), 1)
+			oldKey, before := readableByBob()[0], backUp()
+
+			commit(change...)
+			require.Equal(t, before, backUp(), "backups wait for the new key")
+			reconcileSecrets()
+			replacedAt := now.View.Index()
+			require.Equal(t, []condition.Code{condition.SnapshotKeyUnsaved}, reconcileSecrets())
+			require.Equal(t, replacedAt, now.View.Index(), "the key is replaced once")
+			require.Empty(t, readableByBob())
+			after := backUp()
+			_, err := c.Snapshots.Unseal(after, oldKey)
+			require.ErrorIs(t, err, snapshot.ErrWrongKey)
+
+			newKey, err := c.Secrets.SnapshotKey(now.View)
+			require.NoError(t, err)
+			for _, name := range []string{before, after} {
+				_, err := c.Snapshots.Unseal(name, newKey)
+				require.NoError(t, err)
+			}
+		})
+	}
 }
 
 func TestDatastoreBackup_WarnsAboutStaleReplica(t *testing.T) {

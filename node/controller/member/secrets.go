@@ -12,7 +12,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/k3s/snapshot"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/identity"
@@ -76,12 +75,8 @@ func (k *Secrets) Reconcile(ctx context.Context, s *site.Snapshot) (condition.Li
 		k.ensureSealed(ctx, s.View, roles.SecretServerToken, masters),
 		k.ensureSealed(ctx, s.View, roles.SecretAgentToken, allNodes),
 	)
-	// Also seal it to masters that join later, because any of them may become the only one.
-	if site.NeedsDatastoreBackup(s.State, s.Health(time.Now())) || s.View.IndexOf(roles.SecretKey(roles.SecretSnapshotKey)) > 0 {
-		readers := append(slices.Clone(masters), adminKeys(s.View)...)
-		err = errors.Join(err, k.ensureSealed(ctx, s.View, roles.SecretSnapshotKey, readers))
-	}
-	return nil, err
+	warnings, keyErr := k.reconcileSnapshotKey(ctx, s, masters)
+	return warnings, errors.Join(err, keyErr)
 }
 
 // recipients returns the readers of the server token and of the agent token. Masters come first, so that they are
@@ -118,16 +113,6 @@ func recipients(state roles.State, voters []peer.ID) (masters, allNodes []peer.I
 	return masters, allNodes, nil
 }
 
-// adminKeys returns the keys of the users who may read the site's secrets.
-func adminKeys(view decisions.View) (all []peer.ID) {
-	for id, user := range roles.All[roles.User](view, roles.PrefixUser) {
-		if key, err := site.PeerOf(id); err == nil && user.Level == roles.LevelAdmin {
-			all = append(all, key)
-		}
-	}
-	return all
-}
-
 // ensureSealed creates the secret if it does not exist, and seals it to any recipient that cannot read it yet. Revoking
 // access requires replacing the secret, because a former reader already knows it.
 func (k *Secrets) ensureSealed(ctx context.Context, view decisions.View, name string, to []peer.ID) error {
@@ -136,9 +121,6 @@ func (k *Secrets) ensureSealed(ctx context.Context, view decisions.View, name st
 		return err
 	}
 	if !secret.Exists() {
-		if name == roles.SecretSnapshotKey {
-			return k.createSnapshotKey(ctx, secret, to)
-		}
 		return k.Replace(ctx, secret, NewSecret(), to)
 	}
 	if len(secret.Missing(to)) == 0 {
@@ -149,24 +131,6 @@ func (k *Secrets) ensureSealed(ctx context.Context, view decisions.View, name st
 		return fmt.Errorf("re-encrypt secret %s: %w", name, err)
 	}
 	txn, err := secret.Extend(text, to)
-	if err != nil {
-		return err
-	}
-	return k.propose(ctx, txn)
-}
-
-// createSnapshotKey stores a new snapshot key together with the public key that verifies
-// recovery confirmations signed with it.
-func (k *Secrets) createSnapshotKey(ctx context.Context, secret secrets.Secret, to []peer.ID) error {
-	key, err := snapshot.NewKey()
-	if err != nil {
-		return err
-	}
-	public, err := ledger.SnapshotKeyRecord(string(key))
-	if err != nil {
-		return err
-	}
-	txn, err := secret.Replace(decisions.Txn{}.Set(roles.KeySnapshotKey, public), key, to)
 	if err != nil {
 		return err
 	}

@@ -142,7 +142,7 @@ func (in Input) Plan() api.RecoveryPlan {
 		Generation: fmt.Sprint(generations.Number(in.highestGeneration()) + 1),
 		Node:       in.Name(in.Self), NodeID: in.Self.String(), Source: in.Name(in.Source()), Index: in.From.View().Index(),
 		Copies: []api.RecoveryCopy{}, Masters: []string{in.Name(in.Self)}, LostMasters: []string{}, LostData: []string{},
-		NeedsConfirmation: in.Backup == nil && !slices.Contains(ledger.Masters(in.Own), in.Self),
+		NeedsConfirmation: !slices.Contains(ledger.Masters(in.Own), in.Self),
 	}
 	for _, s := range in.Survey {
 		p.Copies = append(p.Copies, api.RecoveryCopy{
@@ -456,8 +456,11 @@ func (in Input) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error) {
 		}
 		known := map[string]string{}
 		if in.Backup != nil {
-			known[roles.SecretServerToken], known[roles.SecretSnapshotKey] = in.Backup.ServerToken, in.Backup.Key
-			o.ConfirmKey = generations.SnapshotSigningKey(in.Backup.Key)
+			// The key that opened the backup may be an old one that a former admin knows, so it seals nothing more.
+			key, err := snapshot.NewKey(in.Backup.Key)
+			all = errors.Join(all, err)
+			known[roles.SecretServerToken], known[roles.SecretSnapshotKey] = in.Backup.ServerToken, key
+			set(roles.KeySnapshotKey)(roles.EncodeRecord(roles.SnapshotKey{Unsaved: true}))
 		}
 		// These secrets are sealed to the lost masters.
 		for _, name := range []string{

@@ -16,14 +16,18 @@ import (
 
 // SnapshotKey returns the key of the site's sealed snapshots. A worker cannot read it and returns it still sealed. An
 // admin's client can unseal it, even if the only master is lost.
-func (c *Commands) SnapshotKey(context.Context, api.Empty) (api.SnapshotKey, error) {
+func (c *Commands) SnapshotKey(ctx context.Context, _ api.Empty) (api.SnapshotKey, error) {
 	s, err := c.Watch.Snapshot()
 	if err != nil {
 		return api.SnapshotKey{}, err
 	}
 	key, err := c.Secrets.Open(s.View, roles.SecretSnapshotKey)
-	if err != nil || key != "" {
-		return api.SnapshotKey{Key: key}, err
+	if err != nil {
+		return api.SnapshotKey{}, err
+	}
+	if key != "" {
+		c.markSnapshotKeySaved(ctx, s)
+		return api.SnapshotKey{Key: key}, nil
 	}
 	resp := api.SnapshotKey{}
 	for _, sealed := range roles.All[roles.Sealed](s.View, roles.SecretKey(roles.SecretSnapshotKey)) {
@@ -33,6 +37,15 @@ func (c *Commands) SnapshotKey(context.Context, api.Empty) (api.SnapshotKey, err
 		return resp, fmt.Errorf("%w: this site has no encrypted snapshots; only single-master sites create them", api.ErrRefused)
 	}
 	return resp, nil
+}
+
+// markSnapshotKeySaved clears the condition SnapshotKeyUnsaved, unless the key has been replaced since s.
+func (c *Commands) markSnapshotKeySaved(ctx context.Context, s *site.Snapshot) {
+	record, _, _ := roles.Read[roles.SnapshotKey](s.View, roles.KeySnapshotKey) // the secrets controller reports errors
+	if record.Value.Unsaved && c.Ledger.Status().HasQuorum {
+		record.Value.Unsaved = false
+		_ = commit(ctx, c, roles.KeySnapshotKey, record) // on failure, the condition remains
+	}
 }
 
 // heldBackup is a backup of the master's datastore that this worker stores.
@@ -57,14 +70,15 @@ func (c *Commands) findHeldBackup(req api.RestoreRequest) (*heldBackup, error) {
 	return &heldBackup{s, snap}, nil
 }
 
-// restoreFromBackup makes this worker the master after the only master was lost. Like every recovery it requires local
-// root, because no user can be removed while quorum is lost.
+// restoreFromBackup makes this worker the master after the only master was lost. The caller must then confirm the
+// recovery for the other nodes.
 func (c *Commands) restoreFromBackup(ctx context.Context, backup *heldBackup, req api.RestoreRequest) (api.Restore, error) {
 	fail := func(err error) (api.Restore, error) {
 		return api.Restore{}, fmt.Errorf("restore %s: %w", req.Snapshot, err)
 	}
-	if api.CallerOf(ctx).Key != "" {
-		return fail(fmt.Errorf("%w: the master is lost. Run this command as root on %s",
+	// A remote user must not choose the copy of the ledger, because the newer one may record that user's removal.
+	if req.LoseNewer && api.CallerOf(ctx).Key != "" {
+		return fail(fmt.Errorf("%w: --lose-newer requires root. Run this command on %s",
 			api.ErrRefused, c.NodeName(backup.site.Self)))
 	}
 	if err := c.checkRestore(backup.site, backup.snapshot); err != nil {
@@ -96,7 +110,7 @@ func (c *Commands) restoreFromBackup(ctx context.Context, backup *heldBackup, re
 		return fail(err)
 	}
 	found.Snapshot, found.Kind, found.CAHash = opened.Name, opened.Kind, opened.Cluster
-	found.Key = strings.TrimSpace(req.Key)
+	found.Key = req.Key
 	request := api.RecoveryRequest{Confirm: true, LoseNewer: req.LoseNewer}
 	if plan, err = c.Recoverer.RecoverFrom(ctx, request, found); err == nil && !plan.Done {
 		err = fmt.Errorf("%w: %s", api.ErrRefused, strings.Join(plan.Blockers.Strings(), " "))
@@ -106,6 +120,7 @@ func (c *Commands) restoreFromBackup(ctx context.Context, backup *heldBackup, re
 	}
 	c.Event("restore", "promoting this node to master and restoring snapshot "+opened.Name, requestedBy(ctx))
 	resp.Snapshot, resp.Step = opened.Name, roles.RestoreStarted
+	resp.NodeID, resp.Statement = plan.NodeID, plan.Statement
 	return resp, nil
 }
 
@@ -116,6 +131,8 @@ func backupRestoreEffects(backup *heldBackup, plan api.RecoveryPlan, name func(r
 		roles.JoinNames(plan.LostMasters))}
 	all = append(all, fmt.Sprintf("All changes in Kubernetes since %s are lost, as is pod data on the lost disk.",
 		backup.snapshot.Taken.Local().Format(time.DateTime)))
+	all = append(all, "The other nodes follow once an admin's key or an SSH key of the cloud-config has confirmed "+
+		"the restore. Without such a key, root must confirm it on each of them.")
 	for _, id := range backup.site.State.Masters() {
 		// This comes from the master's own facts, so a worker with an older backup cannot hide it.
 		if f, ok := backup.site.Facts(id); ok && f.Kubernetes.Backup.CreatedAt.After(backup.snapshot.Taken) {

@@ -2,8 +2,6 @@ package generations
 
 import (
 	"crypto/ed25519"
-	"crypto/hkdf"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"slices"
@@ -37,6 +35,11 @@ func (s Statement) Sign(key ed25519.PrivateKey) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sign the confirmation: %w", err)
 	}
+	return s.SignWith(signer)
+}
+
+// SignWith is like [Statement.Sign], for any kind of SSH key.
+func (s Statement) SignWith(signer ssh.Signer) ([]byte, error) {
 	signature, err := sshsig.Sign(strings.NewReader(s.String()+"\n"), signer, sshsig.HashSHA512, Namespace)
 	if err != nil {
 		return nil, fmt.Errorf("sign the confirmation: %w", err)
@@ -69,12 +72,4 @@ func Unarmor(text []byte) ([]byte, error) {
 		return nil, fmt.Errorf("read the output of ssh-keygen -Y sign: %w", err)
 	}
 	return signature.Marshal(), nil
-}
-
-// SnapshotSigningKey derives the key that signs confirmations from the text of a site's snapshot key. The snapshot key
-// itself is an encryption key and cannot sign.
-func SnapshotSigningKey(snapshotKey string) ed25519.PrivateKey {
-	secret := []byte(strings.TrimSpace(snapshotKey))
-	seed, _ := hkdf.Key(sha256.New, secret, nil, Namespace, ed25519.SeedSize) // fails only for other lengths
-	return ed25519.NewKeyFromSeed(seed)
 }

@@ -1,6 +1,8 @@
 package generations
 
 import (
+	"bytes"
+	"crypto/ed25519"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -41,10 +43,13 @@ func TestStatement_VerifiesSignaturesOfOpenSSH(t *testing.T) {
 }
 
 func FuzzConfirmation(f *testing.F) {
-	signature, err := statement.Sign(SnapshotSigningKey("key"))
+	key := func(seed byte) ed25519.PrivateKey {
+		return ed25519.NewKeyFromSeed(bytes.Repeat([]byte{seed}, ed25519.SeedSize))
+	}
+	signature, err := statement.Sign(key(1))
 	require.NoError(f, err)
 	f.Add(signature)
-	trusted, err := ssh.NewPublicKey(SnapshotSigningKey("another key").Public())
+	trusted, err := ssh.NewPublicKey(key(2).Public())
 	require.NoError(f, err)
 	f.Fuzz(func(t *testing.T, signature []byte) {
 		_, _ = Unarmor(signature) // must not panic
