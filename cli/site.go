@@ -57,8 +57,9 @@ func newMergeCommand() *cobra.Command {
 		Use: "merge --into SITE", Args: cobra.NoArgs,
 		Short: "Merge this site into another with the same token (on a master)",
 		Long: `Machines that booted during a network partition can form two sites (split brain).
-A site that is unused and less than an hour old merges automatically. Otherwise
-both report SiteConflict, and new machines join neither.
+A site that is unused and less than an hour old merges automatically, unless its
+p2p.join is approval. Otherwise both report SiteConflict, and new machines join
+neither.
 
 Run this on a master of the site to be dissolved. Its nodes move their Kubernetes
 data and local volumes to a backup directory, and join the other site. This

@@ -51,7 +51,8 @@ func (a *Agent) openHost() error {
 
 // membershipStatus returns a peer's status for admission, from the local copy of the ledger.
 func (a *Agent) membershipStatus(id peer.ID) identity.MembershipStatus {
-	if m := a.member.Load(); m != nil {
+	m := a.member.Load()
+	if m != nil {
 		if s := m.members.Status(id); s != identity.StatusUnknown {
 			return s
 		}
@@ -63,10 +64,10 @@ func (a *Agent) membershipStatus(id peer.ID) identity.MembershipStatus {
 			return identity.StatusMember
 		}
 	}
-	// The initial members trust each other before the ledger has its first entry.
 	if founding := a.founding.Load(); founding != nil {
-		if cert, founded := founding.Certificate(); founded && cert.Genesis.IsFounder(id.String()) {
-			return identity.StatusMember
+		cert, founded := founding.Certificate()
+		if founded && cert.Genesis.IsFounder(id.String()) && (m == nil || m.ledger.IsBootstrappedBy(cert.Genesis)) {
+			return identity.StatusMember // the initial members trust each other before the ledger has its first entry
 		}
 	}
 	if _, isUser := a.LookupUser(site.NodeID(id)); isUser {

@@ -305,14 +305,13 @@ func (j *joiner) join(ctx context.Context, site ledger.Site) (_ *ledger.Ledger, 
 		j.agent.setPhase(api.PhaseEnrolling, condition.EnrolmentPending.New("site", site.ID))
 	}
 	var failure, pending, unreachable error
-	for _, p := range j.agent.host.Peers() {
-		if p.Info.Site != site.ID || p.Info.Generation != site.Generation {
-			continue
-		}
+	for _, p := range j.sitePeers(site) {
 		joined, err := ledger.Enrol(ctx, j.agent.host, p.ID, j.agent.identity, j.agent.enrolRequest)
 		if err == nil {
 			j.agent.events.add("enrolled", "joined site "+joined.ID, "admitted through "+j.agent.nameOf(p.ID))
-			return ledger.Join(j.agent.ledgerConfig, joined)
+			cfg := j.agent.ledgerConfig
+			cfg.AdmittedBy = p.ID
+			return ledger.Join(cfg, joined)
 		}
 		j.agent.log.Debug("enrolment failed", "peer", p.ID, "error", err)
 		switch {
@@ -325,6 +324,25 @@ func (j *joiner) join(ctx context.Context, site ledger.Site) (_ *ledger.Ledger, 
 		}
 	}
 	return nil, cmp.Or(failure, pending, unreachable, errors.New("no member of the site is connected"))
+}
+
+// sitePeers returns the connected peers that claim to belong to a site. If some are on the LAN it returns only those,
+// because a token holder elsewhere could pose as a member, and so take over a machine that is on the site's LAN.
+func (j *joiner) sitePeers(site ledger.Site) []p2p.Peer {
+	var all, local []p2p.Peer
+	for _, p := range j.agent.host.Peers() {
+		if p.Info.Site != site.ID || p.Info.Generation != site.Generation {
+			continue
+		}
+		all = append(all, p)
+		if slices.ContainsFunc(j.agent.host.Sources(p.ID), j.agent.localAddrs.IsLocal) {
+			local = append(local, p)
+		}
+	}
+	if len(local) > 0 {
+		return local
+	}
+	return all
 }
 
 // canJoin reports whether this node may join an existing site. It may not while it is bound to an unfinished bootstrap,

@@ -45,6 +45,16 @@ func SourceOf(remote multiaddr.Multiaddr) netip.Addr {
 	return address.IP(remote)
 }
 
+// Sources returns the remote addresses of the direct connections to a peer.
+func (h *Host) Sources(p peer.ID) (all []netip.Addr) {
+	for _, conn := range h.inner.Network().ConnsToPeer(p) {
+		if source := SourceOf(conn.RemoteMultiaddr()); source.IsValid() {
+			all = append(all, source)
+		}
+	}
+	return all
+}
+
 // origin groups the machines that one attacker can easily create.
 type origin struct {
 	network netip.Prefix

@@ -35,8 +35,9 @@ func ApprovalKey(id NodeID) string { return PrefixApproval + string(id) }
 // Approval lets machines join that the [JoinPolicy] would leave pending. It admits the machine in its key from anywhere
 // or, at [KeyLANApproval], any machines on a master's link. It is deleted when it is used up or expires.
 type Approval struct {
-	// By is the name of the admin.
-	By string `json:"by"`
+	// By is the name of the admin, and User their ID unless they are root on a master. The approval ends with their role.
+	By   string `json:"by"`
+	User NodeID `json:"user,omitempty"`
 	// Machines is how many more machines it admits.
 	Machines int `json:"machines"`
 	// TTLSteps is the remaining lifetime, as in [User].

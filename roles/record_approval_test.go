@@ -90,3 +90,11 @@ func TestApproval_IsBoundedAndOnlyForMasters(t *testing.T) {
 	}
 	f.requireRefused("unused approvals", f.master, KeyLANApproval, one)
 }
+
+func TestMayMergeAutomatically_IsFalseUnderApproval(t *testing.T) {
+	for _, join := range JoinPolicies {
+		f := newFixtureWithJoin(t, join)
+		f.put(KeyMergeGracePeriod, MergeGracePeriod{StepsLeft: 1})
+		require.Equal(t, join != JoinApproval, MayMergeAutomatically(f), join)
+	}
+}

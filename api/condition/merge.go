@@ -5,8 +5,8 @@ var (
 	SiteConflict = define(Definition{
 		Code: "SiteConflict", Type: TypeSiteConflict, Severity: Error,
 		Message: "Site {other} ({@nodes}) has the same token as this node's site {site}. New nodes join neither.",
-		Remedy: "A new site that is not in use merges automatically within a minute. Otherwise run `muster site " +
-			"merge --into SITE` on a master of the site that you want to discard.",
+		Remedy: "A new site that is not in use merges automatically within a minute, unless its p2p.join is " +
+			"approval. Otherwise run `muster site merge --into SITE` on a master of the site that you want to discard.",
 	})
 	SiteConflictAfterRecovery = define(Definition{
 		Code: "SiteConflictAfterRecovery", Type: TypeSiteConflict, Severity: Error,

@@ -317,7 +317,7 @@ func (f *followClient) readStream(ctx context.Context, id peer.ID) (outcome stre
 func (f *followClient) authorize(ctx context.Context, id peer.ID) error {
 	own, known := f.peers.anchor()
 	if !known || f.peers.isKnownMaster(id) {
-		return nil // a newly enrolled node can rely only on the token
+		return nil // a newly enrolled node can rely only on Config.AdmittedBy, which sitePeers applies
 	}
 	status, err := f.probe(ctx, id, own)
 	if err != nil {

@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"bufio"
+	"fmt"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -66,4 +67,28 @@ func testForgedDecision(t *testing.T, node int) {
 		func() bool { return victim.Status().UnverifiedIndex == index+1 })
 	s.net.Heal()
 	eventually(t, "the victim reconnects to the others", func() bool { return victim.Status().HasQuorum })
+}
+
+func TestFollow_TakesFirstCopyOnlyFromAdmittingPeer(t *testing.T) {
+	s := newSite(t, 1, 1).found()
+	c := s.coordinator()
+	var asked atomic.Int64
+	for i := range 20 {
+		impostor := s.addNode(fmt.Sprint("impostor", i))
+		impostor.host.SetInfo(p2p.PeerInfo{Site: c.Site().ID})
+		impostor.host.Handle(protocolFollow, p2p.AccessAdmitted, func(stream network.Stream) {
+			asked.Add(1)
+			_ = stream.Close()
+		})
+	}
+	n := s.addNode("new")
+	n.configure = func(cfg *Config) { cfg.AdmittedBy = c.id() }
+	site, err := Enrol(testContext(t), n.host, c.id(), n.identity, joinerRequest)
+	require.NoError(t, err)
+	n.join(site)
+	eventually(t, "the first copy", func() bool { return n.Index() > 0 })
+	require.Zero(t, asked.Load())
+
+	require.True(t, c.IsBootstrappedBy(s.cert.Genesis))
+	require.False(t, n.IsBootstrappedBy(s.cert.Genesis), "a node that joined trusts no certificate")
 }

@@ -54,6 +54,10 @@ type Config struct {
 	// from a merged site. The error is sent to the node as the reason. It may be nil.
 	CheckJoin func() error
 
+	// AdmittedBy is the peer through which this node has just enrolled, if any. While it is connected, only it may supply
+	// the first copy of the ledger, because any pending machine can claim to belong to the site.
+	AdmittedBy peer.ID
+
 	// SSHKeys returns the keys in this node's configuration that may confirm a recovery. It may be nil.
 	SSHKeys func() []ssh.PublicKey
 
@@ -216,4 +220,10 @@ func (l *Ledger) Close() error {
 	err := l.raftNode.close()
 	l.tasks.Wait()
 	return errors.Join(err, l.local.close())
+}
+
+// IsBootstrappedBy reports whether this node started the ledger as one of the initial members of g. A node may hold the
+// certificate of another bootstrap: that of a merged site, or one that a token holder obtained before the node joined.
+func (l *Ledger) IsBootstrappedBy(g founding.Genesis) bool {
+	return l.genesis != nil && l.genesis.Digest() == g.Digest()
 }

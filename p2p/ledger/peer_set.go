@@ -111,10 +111,15 @@ func (ps *peerSet) Voters() []peer.ID {
 	return slices.Clone(known.Masters)
 }
 
-// sitePeers returns the voters, followed by the connected peers that claim to belong to this site.
+// sitePeers returns the voters, followed by the connected peers that claim to belong to this site. Until the
+// node has a replica, it returns only [Config.AdmittedBy] if that peer is connected.
 func (ps *peerSet) sitePeers() []peer.ID {
 	out := ps.Voters()
+	_, hasAnchor := ps.anchor()
 	for _, p := range ps.cfg.Host.Peers() {
+		if !hasAnchor && p.ID == ps.cfg.AdmittedBy {
+			return []peer.ID{p.ID}
+		}
 		if p.Info.Site == ps.site.ID && !slices.Contains(out, p.ID) {
 			out = append(out, p.ID)
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -38,7 +39,7 @@ func (x *UserExpirer) Reconcile(ctx context.Context, s *site.Snapshot) (conditio
 	}
 	steps := int((time.Since(s.LeaderSince) - x.counted) / roles.UserTTLStep)
 	if steps < 1 {
-		return nil, nil
+		return nil, x.withdrawApprovals(ctx, s.View)
 	}
 	tombstone, err := roles.EncodeRecord(roles.FormerUser{})
 	if err != nil {
@@ -106,4 +107,25 @@ func expireApprovals(view decisions.View, txn decisions.Txn, steps int) (decisio
 		txn = txn.Set(e.Key, value)
 	}
 	return txn, nil
+}
+
+// withdrawApprovals deletes the approvals of users who are no longer admins, who could otherwise return as a node.
+func (x *UserExpirer) withdrawApprovals(ctx context.Context, view decisions.View) error {
+	var txn decisions.Txn
+	for _, e := range view.List(roles.PrefixApproval) {
+		approval, err := roles.Decode[roles.Approval](e)
+		if err != nil {
+			return err
+		}
+		if user := approval.Value.User; user != "" && !slices.Contains(roles.Admins(view), user) {
+			txn = txn.If(e.Key, e.Index).Delete(e.Key)
+		}
+	}
+	if len(txn.Ops) == 0 {
+		return nil
+	}
+	if _, err := x.Ledger.Propose(ctx, txn); err != nil {
+		return fmt.Errorf("withdraw the approvals of a former admin: %w", err)
+	}
+	return nil
 }

@@ -90,3 +90,19 @@ func TestUserExpirer_RemovesExpiredApprovals(t *testing.T) {
 		}
 	})
 }
+
+func TestUserExpirer_WithdrawsApprovalsOfFormerAdmins(t *testing.T) {
+	approval := func(machine, user roles.NodeID) roles.Entry {
+		return sitetest.Record(t, roles.ApprovalKey(machine), 1, roles.Approval{User: user, Machines: 1, TTLSteps: 9})
+	}
+	l := sitetest.NewLedger("a", decisions.NewView(1,
+		sitetest.Record(t, roles.UserKey("ada"), 1, roles.User{Name: "ada", Level: roles.LevelAdmin}),
+		sitetest.Record(t, roles.UserKey("bob"), 1, roles.User{Name: "bob", Level: roles.LevelViewer}),
+		approval("1", ""), approval("2", "ada"), approval("3", "bob"), approval("4", "removed")))
+	expirer := &UserExpirer{Env: controllertest.Env(l)}
+	_, err := expirer.Reconcile(t.Context(), &site.Snapshot{View: l.View(), LeaderSince: time.Now()})
+	require.NoError(t, err)
+	require.Len(t, l.View().List(roles.PrefixApproval), 2)
+	require.Positive(t, l.View().IndexOf(roles.ApprovalKey("1")))
+	require.Positive(t, l.View().IndexOf(roles.ApprovalKey("2")))
+}

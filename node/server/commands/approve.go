@@ -43,8 +43,8 @@ func (c *Commands) Approve(ctx context.Context, req api.ApprovalRequest) (api.Ap
 		}
 	} else {
 		next := roles.Approval{
-			By: cmp.Or(api.CallerOf(ctx).Name, "root"), Machines: result.Machines,
-			TTLSteps: roles.UserTTLSteps(time.Duration(req.Hours) * time.Hour),
+			By: cmp.Or(api.CallerOf(ctx).Name, "root"), User: api.CallerOf(ctx).Key,
+			Machines: result.Machines, TTLSteps: roles.UserTTLSteps(time.Duration(req.Hours) * time.Hour),
 		}
 		if req.Add {
 			next.Machines, next.TTLSteps = next.Machines+record.Value.Machines, max(next.TTLSteps, record.Value.TTLSteps)
