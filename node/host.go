@@ -66,7 +66,8 @@ func (a *Agent) membershipStatus(id peer.ID) identity.MembershipStatus {
 	}
 	if founding := a.founding.Load(); founding != nil {
 		cert, founded := founding.Certificate()
-		if founded && cert.Genesis.IsFounder(id.String()) && (m == nil || m.ledger.IsBootstrappedBy(cert.Genesis)) {
+		isFounder := founded && cert.Genesis.IsFounder(id.String())
+		if isFounder && (m == nil || m.ledger.IsBootstrappedBy(cert.Genesis)) {
 			return identity.StatusMember // the initial members trust each other before the ledger has its first entry
 		}
 	}
