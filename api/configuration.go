@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // ConfigurationStep is a node's progress in applying the site's configuration.
@@ -33,19 +34,26 @@ type ConfigurationState string
 const (
 	ConfigurationNone        ConfigurationState = "none"        // each node uses its own file
 	ConfigurationProgressing ConfigurationState = "progressing" // nodes apply it one at a time
+	ConfigurationDeferred    ConfigurationState = "deferred"    // until the maintenance window opens, or the pause ends
 	ConfigurationHalted      ConfigurationState = "halted"      // a node or the application rolled back from it
 	ConfigurationDone        ConfigurationState = "done"        // every online node has applied it, or reports a reason
 )
 
 // Configuration is the status of the site's configuration. It does not include the text.
 type Configuration struct {
+	// State covers the release too.
 	State ConfigurationState `json:"state"`
-	// Conditions explain why it has halted, or that the application is on trial with its values.
+	// Conditions explain why it has halted or is deferred, or what the release or the application's values wait for.
 	Conditions condition.Reports `json:"conditions,omitempty"`
 	// Revision is the revision that nodes apply. Previous is the one that `config undo` restores, or nil.
 	Revision *roles.Revision        `json:"revision,omitempty"`
 	Previous *roles.Revision        `json:"previous,omitempty"`
 	Machines []ConfigurationMachine `json:"machines"`
+	// Release is upgrade.release, and ReleaseState how far the site is with it. Both are empty if there is none.
+	Release      string               `json:"release,omitempty"`
+	ReleaseState rollout.ReleaseState `json:"release_state,omitempty"`
+	// Drift describes what lasts at the site and is not in its configuration.
+	Drift []string `json:"drift,omitempty"`
 }
 
 // ConfigurationMachine is one node's progress.
@@ -74,6 +82,8 @@ type ConfigurationText struct {
 	// LastGood is the last configuration that all nodes applied successfully, without the master-only settings. New
 	// machines receive it. It is empty until a configuration has been fully rolled out.
 	LastGood string `json:"last_good,omitempty"`
+	// Automatic holds the values that the site chose for keys that Text omits, by key.
+	Automatic map[string]string `json:"automatic,omitempty"`
 }
 
 // Actions on the configuration of a site or a node.
@@ -89,16 +99,10 @@ type ConfigurationRequest struct {
 	// Local limits the change to the node that receives the request.
 	Local bool   `json:"local,omitempty"`
 	Text  string `json:"text,omitempty"`
-	// Signature is the output of `cosign sign-blob` for the text. Nodes with a cosign-key require it.
-	Signature string `json:"signature,omitempty"`
-	// WorkerSignature is the signature of the output of `muster config worker-part`. It is required if a signed
-	// configuration has master-only settings, because workers never see the full text that Signature covers.
-	WorkerSignature string `json:"worker_signature,omitempty"`
 	// Canary is the name or ID of the node that applies the configuration first.
 	Canary string `json:"canary,omitempty"`
-	// KeepValues keeps the site's applications.values if Text does not have that key. If Text is signed, values cannot be
-	// added to it, and the request is refused instead.
-	KeepValues bool `json:"keep_values,omitempty"`
+	// Now lets the change reboot nodes outside the maintenance window, and while the site is paused.
+	Now bool `json:"now,omitempty"`
 	// DryRun returns the plan without applying it.
 	DryRun bool `json:"dry_run,omitempty"`
 	// ExpectedID is the ID of the revision that the user saw when confirming. The request is refused if the revision
@@ -112,9 +116,11 @@ type ConfigurationPlan struct {
 	ID string `json:"id,omitempty"`
 	// Diff is a unified diff of the old and the new text, with known secrets redacted.
 	Diff string `json:"diff,omitempty"`
-	// Baseline is a digest of the settings that the new text replaces or, if the site has it already, has replaced. It
-	// is empty if there were none. It ignores the applications.values that the request keeps.
-	Baseline string `json:"baseline,omitempty"`
+	// Repeats is set if the site already has this text as its configuration, whatever [Configuration.State] is. Applying
+	// it then changes nothing, except that it retries a halted configuration or release, or ends a deferral with Now.
+	Repeats bool `json:"repeats,omitempty"`
+	// Deferral is what the reboots and the release would wait for, if anything.
+	Deferral condition.Report `json:"deferral,omitzero"`
 	// Changes are the keys that differ, each with the restart that it requires.
 	Changes []ConfigurationChange `json:"changes,omitempty"`
 	// IgnoredKeys are the per-node keys in the text. Each node keeps its own values for them.
@@ -139,9 +145,14 @@ func (c Configuration) ID() string {
 	return c.Revision.ID()
 }
 
-// IsFinished reports whether the change is done, or is halted until a user intervenes.
+// IsFinished reports whether the change is done, or makes no progress until a user intervenes or the window opens.
 func (c Configuration) IsFinished() bool {
-	return c.State == ConfigurationDone || c.State == ConfigurationHalted
+	return c.State == ConfigurationDone || c.State == ConfigurationHalted || c.State == ConfigurationDeferred
+}
+
+// IsNoOp reports whether a request to apply the plan's text leaves a site in this state as it is.
+func (p ConfigurationPlan) IsNoOp(state ConfigurationState, now bool) bool {
+	return p.Repeats && state != ConfigurationHalted && (state != ConfigurationDeferred || !now)
 }
 
 // Effects describes the plan's effect on the nodes, starting with the most disruptive restart.
@@ -163,6 +174,12 @@ func (p ConfigurationPlan) Effects() (all []string) {
 		} else if len(m.Conditions) > 0 {
 			all = append(all, cmp.Or(m.Hostname, m.ID)+": "+m.Conditions.Paragraph())
 		}
+	}
+	if slices.ContainsFunc(p.Changes, func(c ConfigurationChange) bool { return c.Key == "upgrade.release" }) {
+		all = append(all, "a new release follows in a rollout: nodes reboot if it has a new OS image")
+	}
+	if !p.Deferral.IsZero() {
+		all = append(all, "reboots and a new release are deferred. "+p.Deferral.Text())
 	}
 	return all
 }
@@ -232,6 +249,12 @@ func WriteConfiguration(w io.Writer, c Configuration) error {
 		if c.Previous != nil {
 			b.line("`muster config undo` rolls back to %s.", DescribeRevision(*c.Previous))
 		}
+	}
+	if c.Release != "" {
+		b.line("Release %s: %s", c.Release, c.ReleaseState)
+	}
+	for _, drift := range c.Drift {
+		b.line("Drift: %s", drift)
 	}
 	differs := func(m ConfigurationMachine) bool { return m.Step != ConfigurationApplied }
 	if c.Revision == nil && !slices.ContainsFunc(c.Machines, differs) {

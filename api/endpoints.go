@@ -61,7 +61,6 @@ var (
 	GetConfigText = readOnlyEndpoint[Empty, ConfigurationText]("GET /v1/configuration/text", roles.LevelAdmin)
 	ChangeConfig  = auditedEndpoint[ConfigurationRequest, ConfigurationPlan]("POST /v1/configuration", roles.LevelAdmin)
 
-	SetPolicy       = auditedEndpoint[map[string]any, roles.Policy]("PATCH /v1/policy", roles.LevelAdmin) // only the given fields
 	GetToken        = auditedEndpoint[Empty, string]("GET /v1/token", roles.LevelAdmin)
 	RotateToken     = auditedEndpoint[Empty, string]("POST /v1/token", roles.LevelAdmin)
 	Revoke          = auditedEndpoint[RevokeRequest, RevokeResult]("POST /v1/revoke", roles.LevelAdmin)

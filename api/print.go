@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -221,24 +220,6 @@ func WriteLedger(w io.Writer, entries []Entry) error {
 		value, _ := json.Marshal(e.Value) // cannot fail: it was decoded from JSON
 		return []string{fmt.Sprint(e.Index), e.Key, string(value)}
 	})
-}
-
-// WritePolicy writes the site's policy, one field per line, in the syntax of `muster policy set`.
-func WritePolicy(w io.Writer, p roles.Policy) error {
-	text, err := json.Marshal(p)
-	if err != nil {
-		return err
-	}
-	// Policy's JSON encoding supplies the field names, omits credentials and formats durations.
-	var fields map[string]any
-	if err := json.Unmarshal(text, &fields); err != nil {
-		return err
-	}
-	var b printer
-	for _, name := range slices.Sorted(maps.Keys(fields)) {
-		b.line("%s=%v", name, fields[name])
-	}
-	return b.flush(w)
 }
 
 // WriteDNS writes the user-defined DNS records.

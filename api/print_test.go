@@ -70,9 +70,6 @@ var testConfiguration = Configuration{
 func init() { time.Local = time.UTC } // golden files contain local times
 
 func TestTextOutput_MatchesGoldenFiles(t *testing.T) {
-	policy := roles.DefaultPolicy()
-	policy.Range = netip.MustParsePrefix("10.1.0.0/16")
-	policy.ExternalDB = "postgres://user:secret@db/k3s"
 	for name, write := range map[string]func(io.Writer) error{
 		"nodes_wide.txt": func(w io.Writer) error { return WriteNodesWide(w, testNodes) },
 		"nodes.txt":      func(w io.Writer) error { return WriteNodes(w, testNodes) },
@@ -104,7 +101,6 @@ func TestTextOutput_MatchesGoldenFiles(t *testing.T) {
 				{Key: "secret/agent-token", Value: "sealed", Index: 9},
 			})
 		},
-		"policy.txt":        func(w io.Writer) error { return WritePolicy(w, policy) },
 		"configuration.txt": func(w io.Writer) error { return WriteConfiguration(w, testConfiguration) },
 		"configuration_none.txt": func(w io.Writer) error {
 			return WriteConfiguration(w, Configuration{

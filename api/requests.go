@@ -90,6 +90,8 @@ type RebootRequest struct {
 	Cancel bool `json:"cancel,omitempty"`
 	// Force boots the new image even if another node rolled back from it.
 	Force bool `json:"force,omitempty"`
+	// Now reboots even outside the maintenance window, and while the site is paused.
+	Now bool `json:"now,omitempty"`
 }
 
 // RebootState is the output of `muster reboot -o json`.

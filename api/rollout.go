@@ -125,8 +125,8 @@ type RolloutRequest struct {
 	// target that it replaces.
 	Resource       string `json:"-"`
 	ExpectedDigest string `json:"-"`
-	// Initial means that the target is the bundle in the cloud-config.
-	Initial bool `json:"-"`
+	// Release is the reference of upgrade.release or of the installation media's bundle, if that triggered the start.
+	Release string `json:"-"`
 	// Node is a host name or a peer ID, for pause and resume; empty is the whole site.
 	Node   string    `json:"node,omitempty"`
 	Reason string    `json:"reason,omitempty"`

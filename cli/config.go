@@ -1,11 +1,10 @@
 package cli
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -89,7 +88,8 @@ of each value and with secrets redacted.
 
 With --site or --raw, print the site's file as it was applied, so that you can
 edit and reapply it. It contains the site's secrets, except the token. Add
---node for that node's file. Workers omit the settings that only masters need.`,
+--node for that node's file. Workers omit the settings that only masters need. What
+the site chose for omitted keys goes to standard error.`,
 		Example: `  muster config show
   muster --site berlin config show > site.yaml`,
 	})
@@ -112,6 +112,9 @@ edit and reapply it. It contains the site's secrets, except the token. Add
 				text = printed.Local
 			}
 			_, err = io.WriteString(c.OutOrStdout(), text)
+			for _, key := range slices.Sorted(maps.Keys(printed.Automatic)) { // not in the file, which may be applied again
+				fmt.Fprintf(c.ErrOrStderr(), "# chosen automatically: %s: %s\n", key, printed.Automatic[key])
+			}
 			return err
 		case localConfig.show == nil:
 			return cmdutil.UsageError(errors.New("--site is required on this operating system"))
@@ -133,23 +136,23 @@ check, it rolls back and the other nodes are not changed. Otherwise they apply i
 one at a time. Offline nodes catch up later; locally edited nodes are skipped.
 Ctrl-C stops the command, not the rollout.
 
+The number of masters and the other policy keys, p2p.users, cosign-key and
+upgrade.window take effect at once. A new upgrade.release is rolled out after the
+rest. Reboots wait for upgrade.window and for the end of a pause, unless you pass
+--now. Applying the same file again retries it after a failure.
+
 Each node keeps its token and its own settings, such as hostname, role and disk.
 Workers do not receive the settings that only masters need. With --node, that
 node receives the whole file, which may set its hostname and role.
 
-With --sites, each site keeps its applications.values, unless FILE has that key.
-
-Exit codes: 0 every node applied it or reported why not, 1 a node rolled back,
-2 invalid file, 3 interrupted or site unreachable, 4 refused or declined.`,
+Exit codes: 0 every node applied it or reported why not, 1 a node or the release
+rolled back, 2 invalid file, 3 deferred, interrupted or site unreachable, 4 refused
+or declined.`,
 		Example: `  muster --site berlin config apply site.yaml --dry-run
   muster --site berlin config apply site.yaml --first kiosk-7 --yes
   muster --site berlin --node kiosk-7 config apply kiosk-7.yaml`,
 	}, applyRequest)
 	c.Flags().String("first", "", "`NODE` to use as the canary (default: a worker)")
-	c.Flags().String("signature", "",
-		"`PATH` of the signature or bundle from cosign sign-blob (default: FILE.sig, if it exists)")
-	c.Flags().String("worker-signature", "",
-		"`PATH` of the signature for the workers' part of the configuration (default: FILE.worker.sig, if it exists)")
 	cmdutil.Complete(c, "first", func(c *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
 		return completeNodes(c, nil, typed)
 	})
@@ -160,18 +163,10 @@ Exit codes: 0 every node applied it or reported why not, 1 a node rolled back,
 func applyRequest(c *cobra.Command, args []string) (req api.ConfigurationRequest, err error) {
 	flag := func(name string) string { return c.Flag(name).Value.String() }
 	req.Action, req.Canary = api.ConfigurationApply, flag("first")
-	req.KeepValues = cmdutil.HasSites(c)
-	req.ExpectedID, _ = c.Context().Value(previewedRevisionKey{}).(*string)
 	if _, node := cmdutil.Target(c); node != "" && req.Canary != "" {
 		return req, cmdutil.UsageError(errors.New("--first and --node cannot be used together"))
 	}
-	if req.Text, err = readSiteConfig(c, args[0]); err != nil {
-		return req, err
-	}
-	if req.Signature, err = readSignature(c, args[0], ".sig", flag("signature")); err != nil {
-		return req, err
-	}
-	req.WorkerSignature, err = readSignature(c, args[0], ".worker.sig", flag("worker-signature"))
+	req.Text, err = readSiteConfig(c, args[0])
 	return req, err
 }
 
@@ -194,24 +189,7 @@ func readSiteConfig(c *cobra.Command, name string) (string, error) {
 	return string(text), err
 }
 
-// readSignature returns the signature of a configuration, "" if there is none.
-func readSignature(c *cobra.Command, of, suffix, name string) (string, error) {
-	required := name != ""
-	if !required {
-		if of == "-" {
-			return "", nil
-		}
-		name = of + suffix
-	}
-	text, err := cmdutil.ReadInput(c, name, api.MaxRequestSize)
-	if errors.Is(err, fs.ErrNotExist) && !required {
-		return "", nil
-	}
-	if err != nil {
-		return "", cmdutil.UsageError(fmt.Errorf("read signature: %w", err))
-	}
-	return string(bytes.TrimSpace(text)), nil
-}
+const nowUsage = "reboot even outside the maintenance window, and while the site is paused"
 
 // configChangeCommand makes c change a configuration: it shows the plan, asks for confirmation, applies the change and
 // waits.
@@ -220,14 +198,14 @@ func configChangeCommand(
 ) *cobra.Command {
 	output := cmdutil.AddOutputFlag(cmdutil.AllowRemote(c))
 	confirm := cmdutil.AddConfirmFlags(c)
+	now := c.Flags().Bool("now", false, nowUsage)
 	c.RunE = func(c *cobra.Command, args []string) error {
 		req, err := buildRequest(c, args)
 		if err != nil {
 			return err
 		}
-		if _, node := cmdutil.Target(c); node != "" {
-			req.Local = true
-		}
+		_, node := cmdutil.Target(c)
+		req.Local, req.Now = node != "", *now
 		cmdutil.RequireMaster(c)
 		current, err := cmdutil.Call(c, api.GetConfig, nil)
 		if err != nil {
@@ -241,7 +219,10 @@ func configChangeCommand(
 		if confirm.DryRun() {
 			return cmdutil.Print(c, *output, plan, api.WriteConfigurationPlan)
 		}
-		if req.Action == api.ConfigurationApply && plan.Diff == "" && current.State != api.ConfigurationHalted {
+		if req.Action == api.ConfigurationApply && plan.IsNoOp(current.State, req.Now) {
+			for _, warning := range plan.Warnings {
+				fmt.Fprintln(c.ErrOrStderr(), "warning:", warning)
+			}
 			return reportUnchanged(c, current, req.Local, *output)
 		}
 		if err := api.WriteConfigurationPlan(c.ErrOrStderr(), plan); err != nil {
@@ -251,11 +232,14 @@ func configChangeCommand(
 			return err
 		}
 		req.DryRun = false
-		if !req.Local && req.ExpectedID == nil {
+		if !req.Local {
 			req.ExpectedID = new(current.ID())
 		}
 		if plan, err = cmdutil.Call(c, api.ChangeConfig, req); err != nil {
 			return err
+		}
+		if req.Local && !plan.Deferral.IsZero() {
+			return deferredError(condition.Reports{plan.Deferral})
 		}
 		return watchConfig(c, plan.ID, req.Local, *output)
 	}
@@ -266,7 +250,7 @@ func configChangeCommand(
 // that a rerun of a pipeline has the same outcome as the first run.
 func reportUnchanged(c *cobra.Command, current api.Configuration, local bool, output cmdutil.Format) error {
 	switch {
-	case current.State == api.ConfigurationProgressing && !local:
+	case (current.State == api.ConfigurationProgressing || current.State == api.ConfigurationDeferred) && !local:
 		return watchConfig(c, current.ID(), false, output)
 	case output.IsStructured():
 		return output.Encode(c.OutOrStdout(), current)
@@ -281,7 +265,8 @@ func watchConfig(c *cobra.Command, id string, local bool, output cmdutil.Format)
 		subject: "the configuration change", hint: "Run `muster config status` to see its progress",
 		endpoint: api.GetConfig, print: printConfigProgress,
 		isDone: func(current api.Configuration) bool {
-			return (current.ID() == id && current.IsFinished()) || isSuperseded(current, id)
+			isOver := current.IsFinished() || current.State == api.ConfigurationNone
+			return (current.ID() == id && isOver) || isSuperseded(current, id)
 		},
 	}
 	if local {
@@ -302,8 +287,16 @@ func watchConfig(c *cobra.Command, id string, local bool, output cmdutil.Format)
 		return fmt.Errorf("this change was superseded by %s", api.DescribeRevision(*current.Revision))
 	case current.State == api.ConfigurationHalted:
 		return errors.New(current.Conditions.Paragraph())
+	case current.State == api.ConfigurationDeferred:
+		return deferredError(current.Conditions)
 	}
 	return nil
+}
+
+// deferredError ends a command whose change waits for the maintenance window or for the end of a pause.
+func deferredError(why condition.Reports) error {
+	return cmdutil.TimeoutError(fmt.Errorf("the change is deferred, and continues by itself. %s "+
+		"To override that, repeat the command with --now", why.Paragraph()))
 }
 
 // isSuperseded reports whether the site has a later revision than id. It compares revision numbers, because a different

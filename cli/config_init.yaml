@@ -14,12 +14,8 @@ p2p:
   # More can join at any time.
   minimum_nodes: 3
 
-  auto:
-    ha:
-      # High availability. For a single control plane node, remove this block.
-      enable: true
-      # Additional control plane nodes (masters): 2 means 3 in total.
-      master_nodes: 2
+  # Control plane nodes: 1, 2, 3 or 5. Three tolerate the loss of one.
+  masters: 3
 
 k3s:
   enabled: true

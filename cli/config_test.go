@@ -20,7 +20,6 @@ func TestConfigApply_ShowsPlanConfirmsAndWaits(t *testing.T) {
 	s := &clitest.FakeSite{Text: "#cloud-config\n"}
 	at := clitest.ServeFakeSite(t, s)
 	file := clitest.WriteConfig(t, otherConfig)
-	require.NoError(t, os.WriteFile(file+".sig", []byte("MEUC\n"), 0o600))
 
 	r := clitest.Run(t, "", append(at, "config", "apply", "--dry-run", file)...)
 	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
@@ -44,7 +43,7 @@ func TestConfigApply_ShowsPlanConfirmsAndWaits(t *testing.T) {
 	require.Contains(t, r.Stdout, "revision 7 (anna")
 	none := ""
 	require.Equal(t, []api.ConfigurationRequest{{
-		Action: api.ConfigurationApply, Text: otherConfig, Signature: "MEUC", Canary: "kiosk-1", ExpectedID: &none,
+		Action: api.ConfigurationApply, Text: otherConfig, Canary: "kiosk-1", ExpectedID: &none,
 	}}, s.Requests)
 
 	r = clitest.Run(t, otherConfig, append(at, "config", "apply", "--yes", "-")...)
@@ -53,6 +52,21 @@ func TestConfigApply_ShowsPlanConfirmsAndWaits(t *testing.T) {
 	require.Len(t, s.Requests, 1, "apply is idempotent")
 	r = clitest.Run(t, otherConfig, append(at, "config", "apply", "--yes", "-o", "json", "-")...)
 	require.True(t, json.Valid([]byte(r.Stdout)))
+}
+
+func TestConfigApply_ExitsWithThreeWhileDeferred(t *testing.T) {
+	s := &clitest.FakeSite{Steps: []api.ConfigurationStep{api.ConfigurationWaiting}, Deferred: true}
+	apply := append(s.Start(t), "config", "apply", "--yes", "-")
+	for range 2 {
+		r := clitest.Run(t, otherConfig, apply...)
+		require.Equal(t, api.ExitTimeout, r.Code, r.Stderr)
+		require.Contains(t, r.Stderr, "--now")
+		require.Len(t, s.Requests, 1)
+	}
+	s.Steps = []api.ConfigurationStep{api.ConfigurationWaiting, api.ConfigurationApplied}
+	r := clitest.Run(t, otherConfig, append(apply, "--now")...)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
+	require.True(t, s.Requests[1].Now)
 }
 
 func TestConfigApply_ExitsWithOneAfterRollback(t *testing.T) {
@@ -83,8 +97,6 @@ func TestConfigApply_RejectsInvalidConfigLocally(t *testing.T) {
 		require.Equal(t, api.ExitUsage, r.Code, r.Stderr)
 		require.Contains(t, strings.ToLower(r.Stderr), want)
 	}
-	r := clitest.Run(t, "", append(at, "config", "apply", "--yes", "--signature", "/nowhere", clitest.WriteConfig(t, otherConfig))...)
-	require.Equal(t, api.ExitUsage, r.Code)
 	require.Empty(t, s.Requests)
 }
 

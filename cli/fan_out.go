@@ -24,10 +24,10 @@ import (
 var (
 	fleetQueries = []string{
 		"status", "why", "nodes", "node list", "events", "config status", "rollout status", "rollout history",
-		"user list", "user audit", "policy show", "dns list",
+		"user list", "user audit", "dns list",
 	}
 	fleetChanges = []string{
-		"config apply", "rollout pause", "rollout resume", "rollout stop", "user add", "user remove", "token rotate",
+		"rollout pause", "rollout resume", "rollout stop", "user add", "user remove", "token rotate",
 	}
 )
 
@@ -143,21 +143,12 @@ func (f *fanOut) execute(selector string) error {
 		f.runAll(pending)
 		return f.report()
 	}
-	order, apply := "all at once", func() { f.runAll(pending) }
-	if f.path == "config apply" {
-		plans, err := f.planConfig()
-		if err != nil {
-			return err
-		}
-		pending = f.with(outcomePending)
-		order, apply = "one first, and then a tenth at a time", func() { fleet.Waves(c.Context(), plans, f.applyConfig) }
-	}
 	f.printGroups(outcomeUnchanged, outcomeSkipped, outcomeUnreached, outcomeFailed)
 	if len(pending) == 0 {
 		return f.report()
 	}
-	fmt.Fprintf(c.ErrOrStderr(), "`muster %s` will run on these sites (%d), %s: %s\n",
-		f.path, len(pending), order, siteNames(pending))
+	fmt.Fprintf(c.ErrOrStderr(), "`muster %s` will run on these sites (%d), all at once: %s\n",
+		f.path, len(pending), siteNames(pending))
 	if proceed, err := cmdutil.ConfirmationOf(c).Ask(c); !proceed {
 		if err == nil && f.format.IsStructured() {
 			return f.format.Encode(c.OutOrStdout(), f.results)
@@ -167,7 +158,7 @@ func (f *fanOut) execute(selector string) error {
 	if err := c.Flags().Set("yes", "true"); err != nil {
 		return err
 	}
-	apply()
+	f.runAll(pending)
 	return f.report()
 }
 

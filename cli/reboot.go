@@ -22,8 +22,8 @@ func newRebootCommand() *cobra.Command {
 		Short: "Reboot this node when it is safe for the site",
 		Long: `Queue a coordinated reboot of this node. Nodes reboot one at a time, each after
 the previous one is healthy again; a master reboots only while all other masters
-are healthy. The command returns immediately. ` + "`muster why`" + ` shows what the reboot
-is waiting for.
+are healthy. The reboot waits for upgrade.window and for the end of a pause. The
+command returns immediately. ` + "`muster why`" + ` shows what the reboot is waiting for.
 
 A machine that is not part of a site reboots immediately. To bypass coordination,
 use ` + "`systemctl reboot`" + `.`,
@@ -33,7 +33,9 @@ use ` + "`systemctl reboot`" + `.`,
 	})
 	c.Flags().BoolVar(&req.Cancel, "cancel", false, "cancel a queued reboot")
 	c.Flags().BoolVar(&req.Force, "force", false, "reboot even into an image that another node rolled back from")
+	c.Flags().BoolVar(&req.Now, "now", false, nowUsage)
 	c.MarkFlagsMutuallyExclusive("cancel", "force")
+	c.MarkFlagsMutuallyExclusive("cancel", "now")
 	output := cmdutil.AddOutputFlag(c)
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		site, node := cmdutil.Target(c)

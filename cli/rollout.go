@@ -80,9 +80,10 @@ func newRolloutPauseCommand() *cobra.Command {
 	var duration time.Duration
 	c := &cobra.Command{
 		Use: "pause [NODE]", Args: cobra.MaximumNArgs(1), ValidArgsFunction: completeNodes,
-		Short: "Pause the rollout, or hold back one node (on a master)",
-		Long: `Pause the rollout. Nodes that are already rebooting finish their upgrade. With
-NODE, hold back only that node; the others do not wait for it.`,
+		Short: "Pause all planned reboots, or hold back one node (on a master)",
+		Long: `Pause the site: no rollout, configuration change or queued reboot begins a reboot.
+Nodes that are already rebooting finish. With NODE, hold back only that node's
+upgrade; the others do not wait for it.`,
 		Example: `  muster rollout pause --for 8h --reason "open day"
   muster rollout pause kiosk-7`,
 	}

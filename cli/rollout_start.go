@@ -23,7 +23,9 @@ func newRolloutStartCommand() *cobra.Command {
 	c := cmdutil.AllowRemote(&cobra.Command{
 		Use: "start IMAGE|BUNDLE", Args: cobra.ExactArgs(1),
 		Short: "Start rolling out an OS image or a bundle (on a master)",
-		Long: `Start rolling out an OS image or a bundle to the site.
+		Long: `Start rolling out an OS image or a bundle to the site. Nodes reboot within
+upgrade.window. If the site's configuration has upgrade.release, this overrides it
+until that key changes.
 
 ` + cmdutil.ReferenceForms + `
 
@@ -43,7 +45,7 @@ The command refuses (exit code 4) on a worker, or if the image would skip a mino
 version of K3s.`,
 		Example: `  muster rollout start registry.example/os:v8 --wait
   muster rollout start registry.example/os:v8 --max-unavailable 10% --limit-rate 2M
-  muster rollout start registry.example/os:v8 --window "Sat,Sun 02:00-05:00 Europe/Berlin"
+  muster rollout start registry.example/os:v8 --now
   muster rollout start registry.example/shop:v9 --soak 5m --wait
   muster rollout start ocifile:muster-os.tar --only model=NUC8`,
 	})
@@ -53,8 +55,7 @@ version of K3s.`,
 	f.DurationVar(&target.Soak, "soak", target.Soak, "how long a node or application must stay healthy before the rollout continues")
 	f.DurationVar(&drain, "drain-timeout", 2*time.Minute,
 		"how long to drain a node before rebooting anyway; 0 means postponing the reboot if the drain fails")
-	f.TextVar(&target.Window, "window", target.Window,
-		"maintenance `WINDOW` in which upgrades may start: \"[DAY,…] FROM-TO [ZONE]\" (default: always)")
+	f.BoolVar(&target.Now, "now", false, "proceed even outside the maintenance window")
 	f.StringToStringVar(&first, "first", nil, "upgrade nodes that match `KEY=VALUE` before others of their role")
 	f.StringToStringVar(&only, "only", nil, "upgrade only nodes that match `KEY=VALUE`")
 	f.StringVar(&onFailure, "on-failure", onFailure, "`ACTION` when a node or application fails: halt, or undo to roll back upgraded nodes")

@@ -45,7 +45,7 @@ Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 timeout,
 	})
 	root.AddCommand(
 		newTokenCommand(), newLoginCommand(), newUserCommand(), newUICommand(), newKubeconfigCommand(),
-		newCredentialCommand(), newForwardCommand(), newPolicyCommand(), newDNSCommand(), newLedgerCommand(),
+		newCredentialCommand(), newForwardCommand(), newDNSCommand(), newLedgerCommand(),
 		newNodeCommand(), newConfigCommand(), newRebootCommand(), newSiteCommand(), newClusterCommand(), newRolloutCommand(),
 		newImageCommand(), newSitesCommand(),
 		newSupportCommand(), newRelayCommand(), newWitnessCommand(), newVersionCommand(), newSSHCommand(),

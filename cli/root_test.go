@@ -33,9 +33,6 @@ func TestCLI_ExitsWithTwoAndHintOnUsageError(t *testing.T) {
 		"status now":                     "see `muster status --help`",
 		"nodes -o xml":                   "must be text, json, yaml or wide",
 		"status -o wide":                 "must be text, json or yaml",
-		"policy set":                     "see `muster policy set --help`",
-		"policy set replace_after":       "is not KEY=VALUE",
-		"policy set =30m":                "is not KEY=VALUE",
 		"dns set name":                   "see `muster dns set --help`",
 		"ledger get a b":                 "see `muster ledger get --help`",
 		"config validate":                "see `muster config validate --help`",
@@ -63,7 +60,7 @@ func TestCLI_ExitsWithTwoAndHintOnUsageError(t *testing.T) {
 func TestCLI_ExitsWithOneWithoutAgent(t *testing.T) {
 	dir := t.TempDir()
 	for _, args := range []string{
-		"status", "why", "nodes", "node list", "events", "kubeconfig", "policy show", "policy set replace_after=1m",
+		"status", "why", "nodes", "node list", "events", "kubeconfig",
 		"dns list", "dns set a.b 10.1.0.1", "dns remove a.b", "ledger get", "support",
 	} {
 		t.Run(args, func(t *testing.T) {

@@ -110,7 +110,7 @@ p2p:
 
 For an existing site, run:
 
-muster policy set witness=%[1]s
+muster config apply FILE    # with p2p.witness: %[1]s
 `, out.Witness)
 	_, err := io.WriteString(w, text+out.describeOthers())
 	return err

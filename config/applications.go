@@ -1,8 +1,6 @@
 package config
 
 import (
-	"bytes"
-	"errors"
 	"math"
 	"regexp"
 	"slices"
@@ -18,7 +16,6 @@ const keyValuesOmitted = "applications.values_omitted"
 
 // Applications configures the charts of the site's bundle.
 type Applications struct {
-	Bundle        string // [oci:]NAME or ocifile:PATH
 	Values        ChartValues
 	ValuesOmitted bool // see WorkerPart
 }
@@ -61,42 +58,6 @@ func (d *decoder) decodeChartValues(key string, n *tree.Node) ChartValues {
 		}
 	}
 	return all
-}
-
-// SetsValues reports whether a cloud-config has applications.values, even if that is an empty map.
-func SetsValues(text []byte) bool {
-	return parseRaw("", text).Get("applications").Get("values").Is(tree.Map)
-}
-
-// ErrValuesOmitted means that a cloud-config is a worker's copy, which lacks the site's values.
-var ErrValuesOmitted = errors.New("this master does not have the site's applications.values")
-
-// KeepValues returns next with the applications.values of current. It returns current itself if nothing else differs,
-// apart from comments and layout. Both texts must be valid, and next must not set values.
-func KeepValues(next, current []byte) ([]byte, error) {
-	root := parseRaw("", current)
-	values := root.Get("applications").Get("values")
-	switch omitted, _ := findMark(root, keyValuesOmitted); {
-	case omitted != "":
-		return nil, ErrValuesOmitted
-	case !values.Is(tree.Map) || values.IsZero():
-		return next, nil
-	case bytes.Equal(Canonical(next, false), Canonical(current, false)):
-		return current, nil
-	}
-	own := &tree.Node{Kind: tree.Map}
-	own.Set("applications.values", tree.Origin{}, values)
-	block, err := encode(own.YAML())
-	if err != nil {
-		return nil, err
-	}
-	merged, err := Merge(next, block)
-	// Appending keeps the comments, and so the diff short. It does not work for every layout.
-	appended := slices.Concat(bytes.TrimSuffix(next, []byte("\n")), bytes.TrimPrefix(block, []byte(Headers[0])))
-	if err == nil && tree.Equal(parseRaw("", appended), parseRaw("", merged)) {
-		return appended, nil
-	}
-	return merged, err
 }
 
 // Canonical returns a form of a valid cloud-config that does not depend on comments, indentation or the order of keys.

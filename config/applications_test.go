@@ -54,8 +54,8 @@ func TestChartValues_RestartNothingAndStayOnMasters(t *testing.T) {
 
 func TestMarkValues_HidesEveryValueInADiff(t *testing.T) {
 	for text, want := range map[string]string{
-		"applications:\n  values:\n    till:\n      pin: 4711\n  bundle: b\nusers: []\n": "applications:\n  values:\n" +
-			"    redacted\n      redacted\n  bundle: b\nusers: []\n",
+		"applications:\n  values:\n    till:\n      pin: 4711\n  values_omitted: false\nusers: []\n": "applications:\n  values:\n" +
+			"    redacted\n      redacted\n  values_omitted: false\nusers: []\n",
 		"applications: {values: {till: {pin: 4711}}}\nusers: []\n": "redacted\nusers: []\n",
 		"users: []\n": "users: []\n",
 		"[\n":         "[\n",
@@ -66,28 +66,4 @@ func TestMarkValues_HidesEveryValueInADiff(t *testing.T) {
 		}
 		require.Equal(t, want, got)
 	}
-}
-
-func TestKeepValues_WorksForEveryLayout(t *testing.T) {
-	const current = "#cloud-config\napplications:\n  values:\n    till.v2: {store: S3cret, a.b: '1'}\np2p: {dns: true}\n"
-	for _, next := range []string{
-		"p2p: {dns: false} # comment\n", "{p2p: {dns: false}}", "applications: {bundle: r.example/shop}\n",
-		"applications:\n  values:\n", "applications:\n", "runcmd:\n- |\n  echo", "p2p: {dns: false}\n...\n",
-	} {
-		text := []byte("#cloud-config\n" + next)
-		require.False(t, SetsValues(text), next)
-		kept, err := KeepValues(text, []byte(current))
-		require.NoError(t, err, next)
-		require.Equal(t, mustLoad(t, current).Applications.Values, mustLoad(t, string(kept)).Applications.Values, next)
-		require.Equal(t, string(Canonical(text, false)), string(Canonical(kept, false)), next)
-		require.NotContains(t, MaskSecrets(MarkValues(string(kept))), "S3cret", next)
-		again, err := KeepValues(text, kept)
-		require.NoError(t, err, next)
-		require.Equal(t, kept, again, next)
-	}
-	part, _, err := WorkerPart("site.yaml", []byte(current))
-	require.NoError(t, err)
-	require.Equal(t, Canonical([]byte("#cloud-config\np2p.dns: true\n"), false), Canonical(part, false))
-	_, err = KeepValues([]byte("#cloud-config\np2p.dns: false\n"), part)
-	require.ErrorIs(t, err, ErrValuesOmitted)
 }

@@ -32,9 +32,8 @@ type Change struct {
 	// RejectReason explains why an existing site cannot apply the change, and what to do instead. It is empty if the
 	// change is allowed.
 	RejectReason string
-	// SetByPolicy is true if the site's policy controls the key. RejectReason does not apply if the policy already
-	// matches the new configuration.
-	SetByPolicy bool
+	// SiteWide is true if the key takes effect through the ledger, so that its value in a node's file has no effect.
+	SiteWide bool
 	// AwaitsReboot is true if the change takes effect in the next boot of a package installation.
 	AwaitsReboot bool
 }
@@ -47,7 +46,7 @@ func Diff(before, after *Config, master, hostOS bool) []Change {
 		if f.IgnoredReason != "" || f.impact.restart == nil || f.equal(before, after) {
 			continue
 		}
-		change := Change{Key: f.Key, Text: f.describeChange(before, after), SetByPolicy: f.impact.setByPolicy}
+		change := Change{Key: f.Key, Text: f.describeChange(before, after), SiteWide: f.impact.siteWide}
 		change.Restart = f.impact.restart(after, master)
 		if change.Restart == RestartK3s && f.changesOnlyNodeMetadata(before, after) {
 			change.Restart = RestartAgent
@@ -78,7 +77,7 @@ func Diff(before, after *Config, master, hostOS bool) []Change {
 // equal reports whether the field has the same value in both configurations. Defaults always compare equal: they derive
 // from other keys, which report the change.
 func (f Field) equal(before, after *Config) bool {
-	if f.Key == "p2p.auto.ha.master_nodes" {
+	if f.Key == "p2p.masters" {
 		return before.P2P.Masters() == after.P2P.Masters()
 	}
 	a, b := reflect.ValueOf(f.target(before)).Elem(), reflect.ValueOf(f.target(after)).Elem()
@@ -91,9 +90,6 @@ func (f Field) equal(before, after *Config) bool {
 
 // describeChange describes the change of the field's value, with secrets redacted.
 func (f Field) describeChange(before, after *Config) string {
-	if f.Key == "p2p.auto.ha.master_nodes" {
-		return fmt.Sprintf("%d masters instead of %d", after.P2P.Masters(), before.P2P.Masters())
-	}
 	switch was := f.target(before).(type) {
 	case *Args, *[]string, *Relays, *RemoteUsers:
 		return describeListChange(f.redactedValue(before).([]string), f.redactedValue(after).([]string))
@@ -198,6 +194,10 @@ func diffForeign(before, after *Config) (all []Change) {
 		block := keyTree.children[key]
 		switch {
 		case key == "stages" || slices.Contains(steps.CloudInitKeys, key):
+		case key == "cosign" || key == "cosign-key":
+			if !tree.Equal(was, is) {
+				all = append(all, Change{Key: key, Text: "changed", SiteWide: true})
+			}
 		case block == nil:
 			compare(tree.SafeKey(key), was, is, restartFor("", key))
 		case block.field == nil:

@@ -138,16 +138,11 @@ func TestConfigDiff_ReportsRequiredRestart(t *testing.T) {
 		changes(t, siteConfig, siteConfig+"users: [{name: ops}]\nstages: {boot: [{name: a}]}", false, true))
 }
 
-func TestConfigDiff_RejectsImmutableAndPolicyKeys(t *testing.T) {
+func TestConfigDiff_RejectsImmutableKeys(t *testing.T) {
 	for _, c := range []struct{ before, after, refused string }{
-		{"", threeMasters, "run `muster policy set master_nodes=2` first"},
-		{threeMasters, "p2p.auto.ha.enable: false", "run `muster policy set master_nodes=0` first"},
-		{"", "p2p.replace_after: 30m", "run `muster policy set replace_after=30m` first"},
 		{"p2p.replace_after: 30m", "", ""},
-		{"", "kubevip.eip: 192.168.1.9", "run `muster policy set vip=192.168.1.9` first"},
 		{"", "p2p.network_id: other", "`muster reset`"},
 		{"", "p2p.vpn.create: false", "must use the same network"},
-		{"", "k3s.enabled: false", "`muster node leave`"},
 		{"", "config_url: http://example.org", "without a canary test"},
 		{"", "k3s.args: [--cluster-cidr=10.44.0.0/16]", "--cluster-cidr cannot change after the cluster is initialised"},
 		{"", "k3s.args: [--cluster-domain=edge.local]", "--cluster-domain cannot change"},
@@ -183,7 +178,10 @@ func TestConfigDiff_RejectsImmutableAndPolicyKeys(t *testing.T) {
 // Every new key must declare its changeImpact.
 func TestFields_DeclareChangeImpact(t *testing.T) {
 	for _, f := range musterFields {
-		follows := []string{"p2p.auto.ha.enable", "p2p.dht_enabled", "p2p.vpn.env", "kubevip.enable", keyValuesOmitted}
+		follows := []string{
+			"p2p.auto.ha.enable", "p2p.auto.ha.master_nodes", "p2p.dht_enabled", "p2p.vpn.env", "kubevip.enable",
+			keyValuesOmitted,
+		}
 		if f.IgnoredReason == "" && f.impact.restart == nil {
 			require.Contains(t, follows, f.Key)
 		}
@@ -214,7 +212,6 @@ func TestConfigDiff_NotesLimitedEffect(t *testing.T) {
 	for _, c := range []struct{ before, after, note string }{
 		{"", "k3s.args: [--flannel-backend=none]", "a worker gets --flannel-backend at its next"},
 		{"k3s.args: [--tls-san=a.example]", "", "a name removed from --tls-san stays"},
-		{"p2p.replace_after: 30m", "", "only `muster policy set`"},
 	} {
 		require.Contains(t, changes(t, siteConfig+c.before, siteConfig+c.after, true, false)[0], c.note)
 	}
@@ -228,4 +225,17 @@ func TestConfig_MergesK3sSources(t *testing.T) {
 	require.Equal(t, "a:NoSchedule,b=1:NoExecute", flags.FormatTaints(c.WorkerTaints()))
 	require.Equal(t, c.WorkerTaints(), WorkerTaintsIn(text))
 	require.Contains(t, fmt.Sprint(warnings), "snapshotter is set in /etc/rancher/k3s/config.yaml.d/a.yaml and in the arguments")
+}
+
+func TestConfigDiff_MarksSiteWideKeys(t *testing.T) {
+	parse := func(setting string) *Config { return mustLoad(t, "#cloud-config\n"+siteConfig+setting) }
+	for _, setting := range []string{
+		"p2p.masters: 3", threeMasters, "p2p.replace_after: 30m", "kubevip.eip: 192.168.1.9", "k3s.enabled: false",
+		"upgrade.window: 02:00-04:00", "upgrade.release: registry.example/os:v2", "cosign-key: /cosign.pub",
+	} {
+		all := Diff(parse(""), parse(setting), true, false)
+		require.Len(t, all, 1, setting)
+		require.Equal(t, Change{Key: all[0].Key, Text: all[0].Text, SiteWide: true}, all[0], setting)
+	}
+	require.Empty(t, Diff(parse(threeMasters), parse("p2p.masters: 3"), true, false))
 }

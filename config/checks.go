@@ -13,6 +13,7 @@ import (
 	"github.com/muster-edge/muster/internal/imageref"
 	"github.com/muster-edge/muster/p2p/address"
 	"github.com/muster-edge/muster/p2p/witness"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // Each check function returns "" for a valid value, or else a message that follows the key's name. The message never
@@ -93,8 +94,13 @@ func checkDatastore(text string) string {
 	return "must be a datastore endpoint that starts with postgres://, mysql://, nats://, sqlite://, http:// or https://"
 }
 
+// checkWitness also accepts a line without the pass, which is what workers receive.
 func checkWitness(text string) string {
-	if _, err := witness.ParseSpec(text); err != nil {
+	parse := witness.ParseSpec
+	if witnessWithoutPass(text) == text {
+		parse = witness.ParsePublicSpec
+	}
+	if _, err := parse(text); err != nil {
 		return "invalid witness address: " + err.Error()
 	}
 	return ""
@@ -189,18 +195,28 @@ func checkLAN(text string) string {
 }
 
 // checkTag accepts only a tag reference. A digest cannot be followed, because it never changes.
-func checkTag(text string) string {
-	scheme, name, _ := imageref.Split(text)
-	colon := strings.LastIndexByte(name, ':')
-	hasTag := colon > strings.LastIndexByte(name, '/') && colon < len(name)-1
-	if scheme != imageref.Registry || !hasTag || strings.ContainsAny(name, "@ \t\n") {
-		return "must be an image reference with a tag, such as registry.example/os:stable"
+func checkWindow(text string) string {
+	if err := new(rollout.Window).UnmarshalText([]byte(text)); err != nil {
+		return "must be a maintenance window such as \"Sat,Sun 02:00-05:00 Europe/Berlin\", with a known time zone"
 	}
 	return ""
 }
 
-// checkBundle accepts a reference to a registry, or to an OCI layout or archive.
-func checkBundle(text string) string {
+func checkFollow(text string) string {
+	if text == FollowSiteResource {
+		return ""
+	}
+	scheme, name, _ := imageref.Split(text)
+	colon := strings.LastIndexByte(name, ':')
+	hasTag := colon > strings.LastIndexByte(name, '/') && colon < len(name)-1
+	if scheme != imageref.Registry || !hasTag || strings.ContainsAny(name, "@ \t\n") {
+		return "must be an image reference with a tag, such as registry.example/os:stable, or " + FollowSiteResource
+	}
+	return ""
+}
+
+// checkRelease accepts a reference to a registry, or to an OCI layout or archive.
+func checkRelease(text string) string {
 	scheme, location, _ := imageref.Split(text)
 	isName := scheme == imageref.Registry && imageNamePattern.MatchString(location)
 	isPath := scheme == imageref.Layout && strings.HasPrefix(location, "/")

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-edge/muster/config/steps"
 	"github.com/muster-edge/muster/config/tree"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // Config is the effective configuration of a node, with defaults applied. The keys are documented in musterFields and
@@ -77,6 +78,7 @@ type P2P struct {
 	Join          string        // a roles.JoinPolicy
 	Witness       Secret        // see witness.ParseSpec; empty: none
 
+	masters    int  // see Masters
 	dhtEnabled bool // the opposite of DisableDHT, as Kairos 4 writes it
 }
 
@@ -146,8 +148,14 @@ type KubeVIP struct {
 type Upgrade struct {
 	HealthDeadline time.Duration
 	Tries          int
-	Follow         string // [oci:]NAME:TAG
+	Window         rollout.Window
+	window         string // as written
+	Release        string // [oci:]NAME or ocifile:PATH
+	Follow         string // [oci:]NAME:TAG, or FollowSiteResource
 }
+
+// FollowSiteResource is the value of upgrade.follow that selects the Site resource in Kubernetes.
+const FollowSiteResource = "site-resource"
 
 // Install configures the installation on an empty machine (docs/guides/install.md).
 type Install struct {

@@ -43,9 +43,10 @@ muster config schema          # JSON Schema for editors
 - For ~stages~, ~users~, ~write_files~, ~runcmd~, ~cosign-key~ and other Kairos keys, see
   [Kairos compatibility](kairos.md).
 
-**Site policy.** ~p2p.auto.*~, ~p2p.minimum_nodes~, ~p2p.dynamic_roles~, ~p2p.replace_after~, ~p2p.failover_after~,
-~k3s.enabled~ and
-~kubevip.eip~ must match on all initial nodes. After bootstrap, use ~muster policy show~ and ~muster policy set~.
+**Site-wide settings.** The *policy* (~p2p.masters~, ~p2p.auto.*~, ~p2p.minimum_nodes~, ~p2p.join~,
+~p2p.dynamic_roles~, ~p2p.replace_after~, ~p2p.failover_after~, ~p2p.witness~, ~k3s.enabled~ and ~kubevip.eip~) must
+match on all initial nodes. After bootstrap, only ~muster config apply~ changes it, and also ~p2p.users~, ~cosign-key~,
+~upgrade.window~, ~upgrade.release~ and ~upgrade.follow~.
 
 **Merge order.** Later sources take precedence:
 

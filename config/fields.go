@@ -163,26 +163,32 @@ var musterFields = []Field{
 		Key: "p2p.auto.enable", Default: "true",
 		Description: "Assign roles automatically. If false on all initial nodes, only nodes with " +
 			"`p2p.role` get a role.",
-		impact: setByPolicy("auto"), target: func(c *Config) any { return &c.P2P.Auto.Enable },
+		impact: atCommit, target: func(c *Config) any { return &c.P2P.Auto.Enable },
 	},
 	{
-		Key: "p2p.auto.ha.enable", Default: "true if `p2p.auto.ha.master_nodes` is set",
-		Description: "Run several masters for high availability.",
+		Key: "p2p.masters", Default: "1", Unit: "masters", Min: 1, Max: 5,
+		Description: "The number of masters: 1, 2, 3 or 5. Two masters with a `p2p.witness` tolerate the loss of " +
+			"either. Four are rejected, because they tolerate no more failures than three.",
+		KairosNote: "Muster only. Kairos has `p2p.auto.ha.master_nodes`.",
+		impact:     atCommit, target: func(c *Config) any { return &c.P2P.masters },
+	},
+	{
+		Key: "p2p.auto.ha.enable", Default: "true if `p2p.auto.ha.master_nodes` is set, or `p2p.masters` exceeds 1",
+		Description: "Use etcd, which several masters need. Without a number of masters, it means three.",
 		impact:      derived, target: func(c *Config) any { return &c.P2P.Auto.HA.Enable },
 	},
 	{
-		Key: "p2p.auto.ha.master_nodes", Default: "2", Unit: "additional masters", Min: 0, Max: 4,
-		Description: "The total number of masters is this value plus one. Two masters with a `p2p.witness` tolerate " +
-			"the loss of either. Other even totals are rejected, because they add no fault tolerance.",
-		KairosNote: "Kairos accepts any even total, and its two masters tolerate no failure.",
-		impact:     setByPolicy("master_nodes"), target: func(c *Config) any { return &c.P2P.Auto.HA.MasterNodes },
+		Key: "p2p.auto.ha.master_nodes", Default: "2 if `p2p.auto.ha.enable` is true", Unit: "additional masters", Min: 0, Max: 4,
+		Description: "Kairos's alternative to `p2p.masters`. It counts one less: 2 means three masters.",
+		KairosNote:  "Kairos accepts any even total, and its two masters tolerate no failure.",
+		impact:      derived, target: func(c *Config) any { return &c.P2P.Auto.HA.MasterNodes },
 	},
 	{
 		Key: "p2p.witness", Secret: true,
 		Description: "Address printed by `muster witness`, which runs on a machine that is not a master. The " +
 			"witness is the tiebreaker for [two-node high availability](../guides/high-availability.md).",
 		KairosNote: "Muster only.", check: checkWitness,
-		impact: setByPolicy("witness"), target: func(c *Config) any { return &c.P2P.Witness },
+		impact: atCommit, target: func(c *Config) any { return &c.P2P.Witness },
 	},
 	{
 		Key: "p2p.auto.ha.external_db", Secret: true,
@@ -197,7 +203,7 @@ var musterFields = []Field{
 		Description: "Promote another node automatically when a master is lost. If false, `muster why` reports the " +
 			"pending replacement and `muster node replace` performs it.",
 		KairosNote: "Kairos defaults to false and ignores true.",
-		impact:     setByPolicy("dynamic_roles"), target: func(c *Config) any { return &c.P2P.DynamicRoles },
+		impact:     atCommit, target: func(c *Config) any { return &c.P2P.DynamicRoles },
 	},
 	{
 		Key: "p2p.join", Default: "lan", Choices: []string{"lan", "approval", "open"},
@@ -205,14 +211,14 @@ var musterFields = []Field{
 			"first hour, and then those on a master's LAN. `approval`: those on a master's LAN in the first hour, and " +
 			"then none. `open`: any. Every member can become a master.",
 		KairosNote: "Muster only. Kairos behaves like `open`.",
-		impact:     setByPolicy("join"), target: func(c *Config) any { return &c.P2P.Join },
+		impact:     atCommit, target: func(c *Config) any { return &c.P2P.Join },
 	},
 	{
 		Key: "p2p.replace_after", Default: "15m", Unit: "duration, 1s to 720h", minDuration: time.Second,
 		maxDuration: 720 * time.Hour,
 		Description: "How long both gossip and etcd must report a master as down before it is replaced.",
 		KairosNote:  "Muster only.",
-		impact:      setByPolicy("replace_after"), target: func(c *Config) any { return &c.P2P.ReplaceAfter },
+		impact:      atCommit, target: func(c *Config) any { return &c.P2P.ReplaceAfter },
 	},
 	{
 		Key: "p2p.failover_after", Default: "5s", Unit: "duration, 1s to 5m, or `off`", minDuration: time.Second,
@@ -220,7 +226,7 @@ var musterFields = []Field{
 		Description: "How long the kubelet of an offline node must be silent before its workloads fail over. `off` " +
 			"leaves that to Kubernetes's own timeouts.",
 		KairosNote: "Muster only.",
-		impact:     setByPolicy("failover_after"), target: func(c *Config) any { return &c.P2P.FailoverAfter },
+		impact:     atCommit, target: func(c *Config) any { return &c.P2P.FailoverAfter },
 	},
 	{
 		Key: "p2p.dns", Default: "false",
@@ -263,9 +269,10 @@ var musterFields = []Field{
 		Key: "p2p.users",
 		Description: "[Remote users](../guides/fleet.md#manage-users), each with `name`, `role` (viewer, operator or " +
 			"admin) and the `key` that `muster login` prints. They do not expire. `muster user add` and " +
-			"`muster user remove` override this list. Omitting it changes nothing; `[]` removes its users.",
+			"`muster user remove` override this list. Omitting it changes nothing; `[]` removes its users. A key " +
+			"that leaves the list stays removed until `muster user add`.",
 		KairosNote: "Muster only.",
-		impact:     changeImpact{restart: always(RestartNone)}, target: func(c *Config) any { return &c.P2P.Users },
+		impact:     atCommit, target: func(c *Config) any { return &c.P2P.Users },
 	},
 	{
 		Key: "p2p.loglevel", Default: "info",
@@ -317,7 +324,7 @@ var musterFields = []Field{
 		Description: "Run K3s. Without a token, the machine is a standalone cluster on its LAN address. If false on " +
 			"all initial nodes, the site is a mesh without Kubernetes. Nodes that join later use the site's setting.",
 		KairosNote: "Kairos defaults to false.",
-		impact:     k3sEnabledImpact, target: func(c *Config) any { return &c.K3s.Enabled },
+		impact:     atCommit, target: func(c *Config) any { return &c.K3s.Enabled },
 	},
 	{
 		Key: "k3s.args", Description: "Extra flags for `k3s server`, such as `[--disable=traefik]`. [Reserved " +
@@ -414,7 +421,7 @@ var musterFields = []Field{
 		Key: "kubevip.eip", Unit: "IP address",
 		Description: "Virtual IP of the API server, on the masters' network. It is added to the server certificate " +
 			"and used by `muster kubeconfig`.",
-		impact: setByPolicy("vip"), target: func(c *Config) any { return &c.KubeVIP.EIP },
+		impact: atCommit, target: func(c *Config) any { return &c.KubeVIP.EIP },
 	},
 	{
 		Key: "kubevip.interface", Default: "the interface whose subnet contains `kubevip.eip`",
@@ -437,20 +444,29 @@ var musterFields = []Field{
 		KairosNote: "Muster only.", impact: restartsAgent, target: func(c *Config) any { return &c.Upgrade.Tries },
 	},
 	{
-		Key: "upgrade.follow", Unit: "[oci:]NAME:TAG",
-		Description: "Image tag to watch for automatic [rollouts](../guides/rollouts.md). The image and the rollout's " +
-			"start time must be signed with the private key for `cosign-key`.",
-		KairosNote: "Muster only.", check: checkTag,
-		impact: restartsAgent, target: func(c *Config) any { return &c.Upgrade.Follow },
+		Key: "upgrade.window", Default: "always open", Unit: "[DAY,…] FROM-TO [ZONE]",
+		Description: "The [maintenance window](../guides/rollouts.md#maintenance-windows-and-pacing) in which planned " +
+			"reboots and application updates may begin, such as `Sat,Sun 02:00-05:00 Europe/Berlin`. The default " +
+			"zone is UTC.",
+		KairosNote: "Muster only.", check: checkWindow,
+		impact: atCommit, target: func(c *Config) any { return &c.Upgrade.window },
+	},
+	{
+		Key: "upgrade.release", Unit: "[oci:]NAME or ocifile:PATH",
+		Description: "The OS image or bundle that the site [runs](../guides/rollouts.md#name-the-release-in-the-" +
+			"configuration). A change starts a rollout. A tag is resolved once. Without this key, a new site starts " +
+			"the bundle on its installation media, if any.",
+		KairosNote: "Muster only.", check: checkRelease,
+		impact: atCommit, target: func(c *Config) any { return &c.Upgrade.Release },
+	},
+	{
+		Key: "upgrade.follow", Unit: "[oci:]NAME:TAG, or `" + FollowSiteResource + "`",
+		Description: "A source of [rollouts](../guides/rollouts.md) instead of `upgrade.release`: a tag, or the `Site` " +
+			"resource in Kubernetes. A tag's image and start time must be signed for `cosign-key`.",
+		KairosNote: "Muster only.", check: checkFollow,
+		impact: atCommit, target: func(c *Config) any { return &c.Upgrade.Follow },
 	},
 
-	{
-		Key: "applications.bundle", Unit: "[oci:]NAME or ocifile:PATH",
-		Description: "The bundle that [a new site starts with](../guides/rollouts.md#start-a-new-site-with-a-bundle). " +
-			"The default is the bundle on the installation media, if any.",
-		KairosNote: "Muster only.", check: checkBundle,
-		impact: initialBundleImpact, target: func(c *Config) any { return &c.Applications.Bundle },
-	},
 	{
 		Key: "applications.values", Secret: true,
 		Description: "The site's Helm values for each chart, by its name in the bundle. They override the bundle's " +

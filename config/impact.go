@@ -1,7 +1,6 @@
 package config
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -11,9 +10,9 @@ import (
 // changeImpact describes what a change to a key requires to take effect. The zero value is for a derived key, whose
 // change is reported through the key that it derives from.
 type changeImpact struct {
-	restart     func(after *Config, master bool) Restart
-	note        string // when the key takes effect, if only on rare occasions
-	setByPolicy bool   // the site's policy supersedes the key
+	restart  func(after *Config, master bool) Restart
+	note     string // when the key takes effect, if only on rare occasions
+	siteWide bool   // the key takes effect through the ledger, not through a node's file
 	// reject explains why an existing site cannot apply the change, and what to do instead. It returns "" if the change
 	// is allowed.
 	reject func(f Field, before, after *Config) string
@@ -23,6 +22,7 @@ type changeImpact struct {
 var (
 	derived         = changeImpact{}
 	restartsNothing = changeImpact{restart: always(RestartNone)}
+	atCommit        = changeImpact{restart: always(RestartNone), siteWide: true}
 	restartsAgent   = changeImpact{restart: always(RestartAgent)}
 	hostnameImpact  = changeImpact{restart: always(RestartAgent), note: "the node keeps its current name in " +
 		"Kubernetes and the site until you run `muster reset` on it"}
@@ -47,10 +47,6 @@ var (
 	atJoin     = changeImpact{restart: always(RestartNone), note: "takes effect when a machine joins the site"}
 	atFounding = changeImpact{restart: always(RestartNone), note: "takes effect only at site bootstrap"}
 
-	initialBundleImpact = changeImpact{
-		restart: always(RestartAgent), note: "has no effect once the site has an application or a user's rollout",
-	}
-
 	// configURLImpact rejects a config_url, because its content changes on all machines at once, without a rolling
 	// update.
 	configURLImpact = changeImpact{restart: always(RestartAgent), reject: func(_ Field, _, after *Config) string {
@@ -59,13 +55,6 @@ var (
 		}
 		return "changes to the remote configuration would reach all nodes without a canary test; copy its content into " +
 			"this configuration instead"
-	}}
-	k3sEnabledImpact = changeImpact{restart: always(RestartNone), setByPolicy: true, reject: func(_ Field, _, after *Config) string {
-		if after.K3s.Enabled {
-			return policyHint("kubernetes=true")
-		}
-		return "the running cluster would be left unmanaged; to shut it down, use `muster node leave` and " +
-			"`muster reset`"
 	}}
 	datastoreImpact = changeImpact{restart: onMasters(RestartK3s), reject: func(_ Field, before, after *Config) string {
 		if externalDatastore(before) == externalDatastore(after) { // only credentials or options changed
@@ -96,27 +85,6 @@ func immutable(reason string) changeImpact {
 	return changeImpact{restart: always(RestartNone), reject: func(Field, *Config, *Config) string { return reason }}
 }
 
-// setByPolicy returns the impact of a key that initializes the site's policy at bootstrap. field is its name in the
-// policy.
-func setByPolicy(field string) changeImpact {
-	return changeImpact{restart: always(RestartNone), setByPolicy: true, reject: func(f Field, _, after *Config) string {
-		value := fmt.Sprint(f.redactedValue(after))
-		switch {
-		case f.Key == "p2p.auto.ha.master_nodes":
-			value = fmt.Sprint(after.P2P.Masters() - 1)
-		case after.Origin(f.Key).IsDefault(): // the key was removed
-			return ""
-		case f.Secret:
-			value = "…"
-		}
-		return policyHint(field + "=" + value)
-	}}
-}
-
-func policyHint(setting string) string {
-	return "controlled by the site policy; run `muster policy set " + setting + "` first"
-}
-
 // externalDatastore returns the external datastore's endpoint without credentials and options.
 func externalDatastore(c *Config) string {
 	return datastoreLocation(c.P2P.Auto.HA.ExternalDB.Reveal())
@@ -136,10 +104,6 @@ func (f Field) noteOnChange(before, after *Config) string {
 		return noteDelayedFlags(before, after)
 	case f.Key == "p2p.relays":
 		return noteRelayChange(before, after)
-	case f.Key == "p2p.users" && after.P2P.Users == nil:
-		return "the users keep their access; to remove them, set `users: []`"
-	case f.impact.setByPolicy && after.Origin(f.Key).IsDefault():
-		return "only `muster policy set` changes the site's policy"
 	}
 	return f.impact.note
 }

@@ -24,15 +24,6 @@ var (
 	remoteUserRoles = []string{"viewer", "operator", "admin"}
 )
 
-// RemoteUsersOf returns the p2p.users of a site's configuration, which must be valid.
-func RemoteUsersOf(text []byte) RemoteUsers {
-	n := parseRaw("", text).Get("p2p").Get("users")
-	if !n.Is(tree.List) {
-		return nil
-	}
-	return new(decoder).decodeRemoteUsers("p2p.users", n)
-}
-
 func (d *decoder) decodeRemoteUsers(key string, n *tree.Node) RemoteUsers {
 	if n.Kind != tree.List || len(n.Items) > maxRemoteUsers {
 		d.Errorf(n.Origin, key, "must be a list of at most %d users", maxRemoteUsers)

@@ -23,9 +23,9 @@ func TestRemoteUsers_AreValidated(t *testing.T) {
 		_, err := CheckSite("site.yaml", text(users))
 		require.ErrorContains(t, err, want, users)
 	}
-	_, err := CheckSite("site.yaml", text("["+anna+"]"))
-	require.NoError(t, err)
-	require.Equal(t, RemoteUsers{{"anna", "admin", key}}, RemoteUsersOf(text("["+anna+"]")))
-	require.Equal(t, RemoteUsers{}, RemoteUsersOf(text("[]")))
-	require.Nil(t, RemoteUsersOf(text("")))
+	for users, want := range map[string]RemoteUsers{"[" + anna + "]": {{"anna", "admin", key}}, "[]": {}, "": nil} {
+		c, _, err := ParseSite("site.yaml", text(users))
+		require.NoError(t, err)
+		require.Equal(t, want, c.P2P.Users)
+	}
 }

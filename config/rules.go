@@ -47,7 +47,7 @@ func (d *decoder) applyRules() {
 	r.applyK3s()
 	r.applyKubeVIP()
 	r.checkMeshRange()
-	r.checkUpgrade()
+	r.applyUpgrade()
 	r.checkInstall()
 	r.checkLogins()
 	steps.WarnUnauthenticated(r.Report, "config_url", d.config.root.Get("config_url"))
@@ -108,22 +108,7 @@ func (r rules) applyMesh() {
 	}
 	c.P2P.dhtEnabled = !c.P2P.DisableDHT
 
-	ha := &c.P2P.Auto.HA
-	count := "p2p.auto.ha.master_nodes"
-	if !r.isSet("p2p.auto.ha.enable") {
-		ha.Enable = r.isSet(count)
-	} else if !ha.Enable && r.isSet(count) {
-		r.Warnf(c.Origin(count), count, "has no effect: p2p.auto.ha.enable is false")
-	}
-	switch total := c.P2P.Masters(); {
-	case total == 2 && c.P2P.Witness == "" && !c.P2P.VPN.Create:
-		r.Errorf(c.Origin(count), count, "two masters require p2p.witness when p2p.vpn.create is false, because "+
-			"they cannot host the tiebreaker without the VPN")
-	case total != 2 && total%2 == 0:
-		r.Errorf(c.Origin(count), count, "counts additional masters, so %d means %d in total, which tolerates no more "+
-			"failures than %d masters do; use %d or %d", ha.MasterNodes, total, total-1, total-2, total)
-	}
-
+	r.applyMasters()
 	if total := c.P2P.Masters(); c.P2P.Witness != "" && total != 2 {
 		r.Warnf(c.Origin("p2p.witness"), "p2p.witness", "has no effect: a witness is only used with two "+
 			"masters, not %d", total)
@@ -154,6 +139,39 @@ func (r rules) applyMesh() {
 	}
 }
 
+// applyMasters reconciles p2p.masters with Kairos's keys, which count the masters in addition to the first.
+func (r rules) applyMasters() {
+	const total, additional, enable = "p2p.masters", "p2p.auto.ha.master_nodes", "p2p.auto.ha.enable"
+	c, ha, key := r.config, &r.config.P2P.Auto.HA, additional
+	if r.isSet(total) {
+		switch n := c.P2P.masters; {
+		case r.isSet(additional) && ha.MasterNodes != n-1:
+			r.Errorf(c.Origin(total), total, "contradicts %s: %d, which means %d masters; keep only one of the two",
+				additional, ha.MasterNodes, ha.MasterNodes+1)
+		case r.isSet(enable) && !ha.Enable && n > 1:
+			r.Errorf(c.Origin(total), total, "contradicts %s: false; keep only one of the two", enable)
+		}
+		ha.MasterNodes, key = c.P2P.masters-1, total
+	}
+	if !r.isSet(enable) {
+		ha.Enable = r.isSet(additional) || c.P2P.masters > 1
+	} else if !ha.Enable && r.isSet(additional) {
+		r.Warnf(c.Origin(additional), additional, "has no effect: %s is false", enable)
+	}
+	c.P2P.masters = c.P2P.Masters()
+	ha.MasterNodes = c.P2P.masters - 1
+	switch n := c.P2P.masters; {
+	case n == 2 && c.P2P.Witness == "" && !c.P2P.VPN.Create:
+		r.Errorf(c.Origin(key), key, "two masters require p2p.witness when p2p.vpn.create is false, because "+
+			"they cannot host the tiebreaker without the VPN")
+	case n == 4 && key == total:
+		r.Errorf(c.Origin(key), key, "4 masters tolerate no more failures than 3; use 3 or 5")
+	case n == 4:
+		r.Errorf(c.Origin(key), key, "counts additional masters, so 3 means 4 in total, which tolerates no more "+
+			"failures than 3 masters do; use 2 or 4")
+	}
+}
+
 func (r rules) applyK3s() {
 	c := r.config
 	if !r.isSet("k3s.enabled") {
@@ -165,9 +183,9 @@ func (r rules) applyK3s() {
 	}
 	r.checkK3sArgs("k3s.args", flags.Server, c.K3s.Args)
 	r.checkK3sArgs("k3s-agent.args", flags.Agent, c.K3sAgent.Args)
-	if c.K3s.EmbeddedRegistry && c.Applications.Bundle != "" {
-		r.WarnSeveref(c.Origin("k3s.embedded_registry"), "k3s.embedded_registry", "the site will refuse "+
-			"applications.bundle, because any node could replace its images; remove one of the two")
+	if c.K3s.EmbeddedRegistry && c.Upgrade.Release != "" {
+		r.Warnf(c.Origin("k3s.embedded_registry"), "k3s.embedded_registry", "the site refuses upgrade.release if it is a "+
+			"bundle, because any node could replace its images")
 	}
 	r.checkProxies()
 	if c.K3s.Enabled { // otherwise the user manages K3s
@@ -269,12 +287,18 @@ func (r rules) checkInstall() {
 	}
 }
 
-// checkUpgrade rejects upgrade.follow without a signing key: anyone who could move the tag would control what all sites
+// applyUpgrade rejects a followed tag without a signing key: anyone who could move the tag would control what all sites
 // run.
-func (r rules) checkUpgrade() {
-	c := r.config
-	if key := "upgrade.follow"; r.isSet(key) && c.root.Get("cosign-key") == nil && !r.siteWide {
-		r.Errorf(c.Origin(key), key, "requires cosign-key, because automatic upgrades must be signed")
+func (r rules) applyUpgrade() {
+	const follow = "upgrade.follow"
+	c, upgrade := r.config, &r.config.Upgrade
+	_ = upgrade.Window.UnmarshalText([]byte(upgrade.window)) // checkWindow has accepted it
+	followsTag := upgrade.Follow != "" && upgrade.Follow != FollowSiteResource
+	switch {
+	case upgrade.Follow != "" && upgrade.Release != "":
+		r.Errorf(c.Origin(follow), follow, "contradicts upgrade.release; name a release or follow a source, not both")
+	case followsTag && c.root.Get("cosign-key") == nil:
+		r.Errorf(c.Origin(follow), follow, "requires cosign-key, because automatic upgrades must be signed")
 	}
 }
 
@@ -282,6 +306,7 @@ func (r rules) checkUpgrade() {
 func (c *Config) makeStandalone() {
 	p := defaults().P2P
 	p.NetworkID, p.LogLevel, p.LAN = c.P2P.NetworkID, c.P2P.LogLevel, c.P2P.LAN
+	p.masters = 1
 	p.MinimumNodes, p.DisableDHT, p.dhtEnabled, p.VPN = 1, true, false, VPN{}
 	c.P2P = p
 }

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"net/netip"
 	"net/url"
 	"regexp"
@@ -19,13 +20,11 @@ var ipv4Pattern = regexp.MustCompile(`\b\d{1,3}(\.\d{1,3}){3}(/\d{1,2}\b)?`)
 
 // ExternalHosts returns the sorted names and addresses of the servers outside the site that this machine must reach:
 // proxies, the datastore, the witness, relays, bootstrap peers, and the hosts of k3s.url, config_url, upgrade.follow
-// and applications.bundle.
+// and upgrade.release.
 func (c *Config) ExternalHosts() (all []string) {
-	_, image, _ := imageref.Split(c.Upgrade.Follow)
-	registry, _, _ := strings.Cut(image, "/")
-	endpoints := append(slices.Clone(c.P2P.Bootstrap), c.P2P.Auto.HA.ExternalDB.Reveal(), c.P2P.Witness.Reveal(), registry)
-	if scheme, name, _ := imageref.Split(c.Applications.Bundle); scheme == imageref.Registry {
-		registry, _, _ = strings.Cut(name, "/")
+	endpoints := append(slices.Clone(c.P2P.Bootstrap), c.P2P.Auto.HA.ExternalDB.Reveal(), c.P2P.Witness.Reveal())
+	scheme, name, _ := imageref.Split(cmp.Or(c.Upgrade.Release, c.Upgrade.Follow))
+	if registry, _, _ := strings.Cut(name, "/"); scheme == imageref.Registry && name != FollowSiteResource {
 		endpoints = append(endpoints, registry)
 	}
 	endpoints = append(endpoints, c.P2P.Relays.Public()...)

@@ -18,9 +18,9 @@ import (
 var (
 	// machineKeys differ per machine, as do the keys of install other than sharedInstallKeys.
 	machineKeys = []string{"hostname", "p2p.role", "p2p.network_token"}
-	// joinKeys are the same on all machines and are needed to join. They determine which site a machine belongs to and
-	// which signer it trusts, so a configuration received over the mesh must not change them.
-	joinKeys = []string{"p2p.network_id", "cosign", "cosign-key"}
+	// joinKeys are the same on all machines and are needed to join. They determine which site a machine belongs to, so a
+	// configuration received over the mesh must not change them.
+	joinKeys = []string{"p2p.network_id"}
 	// sharedInstallKeys are the install keys that affect the running system. The others select a disk and may allow
 	// overwriting it, which is unsafe on another machine.
 	sharedInstallKeys = []string{"bind_mounts", "ephemeral_mounts", "encrypted_partitions", "ssh_hardening", "grub_options"}

@@ -50,6 +50,10 @@ p2p:
 # who may log in
 users:
   - name: ops
+cosign-key: |
+  -----BEGIN PUBLIC KEY-----
+  AAAA
+  -----END PUBLIC KEY-----
 
 # the end
 `, own: `#cloud-config
@@ -57,11 +61,7 @@ hostname: till-1
 p2p:
   network_token: b3RwOg
   role: master
-cosign-key: |
-  -----BEGIN PUBLIC KEY-----
-  AAAA
-  -----END PUBLIC KEY-----
-`, left: []string{"hostname", "p2p.network_token", "p2p.role", "cosign-key"},
+`, left: []string{"hostname", "p2p.network_token", "p2p.role"},
 		},
 		"a block in braces": {
 			text: "#cloud-config\n\n# the mesh\np2p: {network_token: x, minimum_nodes: 3} # three\n\n" +
@@ -108,11 +108,11 @@ cosign-key: |
 }
 
 func TestForNode_KeepsHostnameAndRole(t *testing.T) {
-	text := "#cloud-config\n# muster1-aex7y2wf\nhostname: till\np2p:\n  role: master\n  network_token: x\n  network_id: shop\ncosign-key: y\n"
+	text := "#cloud-config\n# muster1-aex7y2wf\nhostname: till\np2p:\n  role: master\n  network_token: x\n  network_id: shop\n"
 	kept, left, err := ForNode("site.yaml", []byte(text))
 	require.NoError(t, err)
 	require.Equal(t, "#cloud-config\n# redacted\nhostname: till\np2p:\n  role: master\n", string(kept))
-	require.Equal(t, []string{"p2p.network_token", "p2p.network_id", "cosign-key"}, left)
+	require.Equal(t, []string{"p2p.network_token", "p2p.network_id"}, left)
 	both, err := Merge([]byte("#cloud-config\nhostname: till-1\np2p: {network_token: x}\n"), kept)
 	require.NoError(t, err)
 	require.Equal(t, "#cloud-config\nhostname: till\np2p:\n  network_token: x\n  role: master\n", string(both))

@@ -27,26 +27,41 @@ func Parse(name string, data []byte, check TokenChecker) (*Config, []Warning, er
 	return d.config, d.Warnings(), nil
 }
 
-// CheckSite validates a site-wide configuration like [Parse]. It ignores local keys (see [SplitLocal]), which each
-// machine supplies. Settings that would break K3s or Muster on every machine are errors, so that no machine has to try
-// them.
-func CheckSite(name string, data []byte) ([]Warning, error) { return checkSite(name, data, false) }
+// ParseSite parses a site-wide configuration like [Parse]. It ignores local keys (see [SplitLocal]), which each machine
+// supplies. Settings that would break K3s or Muster on every machine are errors, so that no machine has to try them.
+func ParseSite(name string, data []byte) (*Config, []Warning, error) {
+	return parseSite(name, data, false)
+}
 
-// CheckNode is like [CheckSite] for a node-specific configuration, which may be a [WorkerPart].
-func CheckNode(name string, data []byte) ([]Warning, error) { return checkSite(name, data, true) }
+// ParseNode is like [ParseSite] for a node-specific configuration, which may be a [WorkerPart].
+func ParseNode(name string, data []byte) (*Config, []Warning, error) {
+	return parseSite(name, data, true)
+}
 
-func checkSite(name string, data []byte, oneNode bool) ([]Warning, error) {
+// CheckSite is [ParseSite] without the result.
+func CheckSite(name string, data []byte) ([]Warning, error) {
+	_, warnings, err := ParseSite(name, data)
+	return warnings, err
+}
+
+// CheckNode is [ParseNode] without the result.
+func CheckNode(name string, data []byte) ([]Warning, error) {
+	_, warnings, err := ParseNode(name, data)
+	return warnings, err
+}
+
+func parseSite(name string, data []byte, oneNode bool) (*Config, []Warning, error) {
 	d := decoder{config: defaults(), siteWide: true}
 	if root := parse(name, data, &d.Report); root != nil {
 		if token := root.Get("p2p").Get("network_token"); token != nil && token.Text == redacted {
 			d.Errorf(token.Origin, "p2p.network_token", "this file is redacted output of `muster config show`; use "+
 				"`muster config show --raw` to get the site's configuration file")
-			return d.Warnings(), d.Err()
+			return nil, d.Warnings(), d.Err()
 		}
 		if key, mark := findMark(root, keyFromSite, keyValuesOmitted); !oneNode && key != "" {
 			d.Errorf(mark.Origin, key, "this file is a worker's copy and lacks "+
 				"the masters' settings. Run `muster config show --raw` on a master, or add those settings and remove this key")
-			return d.Warnings(), d.Err()
+			return nil, d.Warnings(), d.Err()
 		}
 		root, _, _ = splitTree(root, isLocalKey)
 		if cloudInit := steps.ExtractCloudInit(root); cloudInit != nil {
@@ -59,5 +74,5 @@ func checkSite(name string, data []byte, oneNode bool) ([]Warning, error) {
 		}
 	}
 	d.PromoteSevere()
-	return d.Warnings(), d.Err()
+	return d.config, d.Warnings(), d.Err()
 }

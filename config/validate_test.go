@@ -278,7 +278,9 @@ func TestParse_DecodesEveryField(t *testing.T) {
 			value = strings.Repeat("a", 64)
 		case f.Key == "upgrade.follow":
 			value = "oci:registry.example/box:stable\ncosign-key: /cosign.pub"
-		case f.Key == "applications.bundle":
+		case f.Key == "upgrade.window":
+			value = "02:00-04:00"
+		case f.Key == "upgrade.release":
 			value = "registry.example/shop:v9"
 		case f.Key == "p2p.vpn.range":
 			value = "10.77.0.0/16"

@@ -12,12 +12,12 @@ import (
 const keyFromSite = "k3s.from_site"
 
 // WorkerPart returns a site's cloud-config without the settings that only masters need: applications.values,
-// k3s.env, the credentials and options of p2p.auto.ha.external_db, and all of k3s.args except the flags that
+// k3s.env, the pass in p2p.witness, the credentials and options of p2p.auto.ha.external_db, and all of k3s.args except the flags that
 // [isPublicFlag] names.
 //
 // If the text has no such settings, WorkerPart returns it unchanged and removed is false. Otherwise the result has
-// k3s.from_site or applications.values_omitted set, and no comments, which may hold old secrets. It does not depend on
-// the removed values, so its digest and its signature can be published. The error is an *InvalidError: the text is not
+// k3s.from_site or applications.values_omitted set as needed, and no comments, which may hold old secrets. It does not depend on
+// the removed values, so its digest can be published. The error is an *InvalidError: the text is not
 // a cloud-config.
 func WorkerPart(name string, text []byte) (part []byte, removed bool, err error) {
 	var r tree.Report
@@ -32,7 +32,8 @@ func WorkerPart(name string, text []byte) (part []byte, removed bool, err error)
 	removedCredentials := removeCredentials(root.Get("p2p").Get("auto").Get("ha").Get("external_db"))
 	removedK3s := removedArgs || removedEnv || removedCredentials
 	removedValues := clearMap(root.Get("applications").Get("values"))
-	if !removedK3s && !removedValues {
+	removedPass := removeWitnessPass(root.Get("p2p").Get("witness"))
+	if !removedK3s && !removedValues && !removedPass {
 		return text, false, nil
 	}
 	// The marks are separate because the agent restarts when k3s.from_site changes, and values must restart nothing.
@@ -155,4 +156,21 @@ func datastoreLocation(endpoint string) string {
 	scheme, rest, _ := strings.Cut(endpoint, "://")
 	location, _, _ := strings.Cut(rest[strings.LastIndexByte(rest, '@')+1:], "?")
 	return scheme + "://" + location
+}
+
+// removeWitnessPass removes the pass from p2p.witness, and reports whether there was one. Masters read it from the
+// ledger, so the worker part needs no mark.
+func removeWitnessPass(line *tree.Node) bool {
+	if line == nil || witnessWithoutPass(line.Text) == line.Text {
+		return false
+	}
+	*line = tree.Node{Kind: tree.Scalar, Tag: "!!str", Text: witnessWithoutPass(line.Text)}
+	return true
+}
+
+// witnessWithoutPass turns witness1-KEY.PASS@HOST:PORT into witness1-KEY@HOST:PORT.
+func witnessWithoutPass(line string) string {
+	credentials, _, _ := strings.Cut(line, "@")
+	key, _, _ := strings.Cut(credentials, ".")
+	return key + line[len(credentials):]
 }

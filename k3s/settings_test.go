@@ -231,7 +231,7 @@ func TestDriver_KeepsAgentRunningAfterTokenChange(t *testing.T) {
 	require.NoError(t, d.Stop(t.Context()))
 }
 
-// `muster policy set vip=…` changes the spec while the agent runs.
+// A new kubevip.eip changes the spec while the agent runs.
 func TestDriver_RestartsServerForNewVIP(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()

@@ -3,7 +3,6 @@ package node
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -101,28 +100,18 @@ func TestAgentAPI_ServesLocalRequests(t *testing.T) {
 		require.Equal(t, []api.Entry{}, rows)
 	})
 	t.Run("the policy changes where it may", func(t *testing.T) {
-		policy, err := api.Call(ctx, c, api.SetPolicy, map[string]any{"replace_after": "30m"})
-		require.NoError(t, err)
-		require.Equal(t, 30*time.Minute, policy.ReplaceAfter)
-		policy, err = api.Call(ctx, c, api.GetPolicy, nil)
-		require.NoError(t, err)
-		require.Equal(t, 30*time.Minute, policy.ReplaceAfter)
-		status, err := api.Call(ctx, c, api.GetStatus, nil)
-		require.NoError(t, err)
-		require.NotContains(t, fmt.Sprint(status.Conditions), "replace_after", "this node's own file says nothing of it")
+		require.NoError(t, a.apply("p2p.replace_after: 30m"))
+		require.Equal(t, 30*time.Minute, a.policy().ReplaceAfter)
 	})
 	t.Run("the policy does not change where it may not", func(t *testing.T) {
-		_, err := api.Call(ctx, c, api.SetPolicy, map[string]any{"range": "10.9.0.0/16"})
-		requireExit(t, api.ExitRefused, err)
-		require.ErrorContains(t, err, "range cannot change")
-		for _, fields := range []map[string]any{
-			{"replace_afer": "30m"},   // unknown
-			{"minimum_nodes": "many"}, // a wrong type
-			{"minimum_nodes": 0},      // impossible
-			{"replace_after": strings.Repeat("x", api.MaxRequestSize)}, // exceeds the size limit
+		for _, text := range []string{
+			"p2p.vpn.range: 10.9.0.0/16",
+			"p2p.replace_afer: 30m",
+			"p2p.minimum_nodes: many",
+			"p2p.minimum_nodes: 0",
+			"p2p.replace_after: " + strings.Repeat("x", api.MaxRequestSize),
 		} {
-			_, err := api.Call(ctx, c, api.SetPolicy, fields)
-			requireExit(t, api.ExitUsage, err)
+			requireExit(t, api.ExitUsage, a.apply(text))
 		}
 		policy, err := api.Call(ctx, c, api.GetPolicy, nil)
 		require.NoError(t, err)

@@ -84,7 +84,8 @@ func (v *statusView) memberConditions(m *siteMember) condition.List {
 		etcdFull: s.EtcdFull, waiting: m.coordinator.Waiting(s), failing: failing,
 	}
 	all := append(view.conditions(), RenameWarning(v.hostname, string(s.Self), roles.AssignedName(s.View, s.Self)))
-	if len(s.State.Members) > 0 {
+	// Any other node's file is about to be replaced.
+	if own, _ := s.Facts(s.Self); len(s.State.Members) > 0 && (s.Configuration.Target == "" || own.Configuration.Local) {
 		all = append(all, policyDrift(desiredPolicy(v.configReader.Applied(), s.State.Policy), s.State.Policy)...)
 	}
 	all = append(all, failover.RemoteConditions(s)...)
@@ -259,7 +260,7 @@ func (v siteView) describeUnreachable(ids []roles.NodeID) condition.List {
 }
 
 // desiredPolicy returns the policy that c specifies. Settings that c leaves at their default take the site's current
-// value, because `muster policy set` may have changed them.
+// value, because the founders' files may have set them.
 func desiredPolicy(c *config.Config, site roles.Policy) roles.Policy {
 	own := member.PolicyOf(c)
 	own.MinimumNodes = site.MinimumNodes // it applied only when the site was founded
@@ -275,7 +276,8 @@ func desiredPolicy(c *config.Config, site roles.Policy) roles.Policy {
 	if c.Origin("p2p.join").IsDefault() {
 		own.Join = site.Join
 	}
-	if c.Origin("p2p.auto.ha.enable").IsDefault() && c.Origin("p2p.auto.ha.master_nodes").IsDefault() {
+	omitsKairosKeys := c.Origin("p2p.auto.ha.enable").IsDefault() && c.Origin("p2p.auto.ha.master_nodes").IsDefault()
+	if omitsKairosKeys && c.Origin("p2p.masters").IsDefault() {
 		own.HA, own.AdditionalMasters = site.HA, site.AdditionalMasters
 	}
 	if c.Origin("p2p.auto.enable").IsDefault() {

@@ -71,18 +71,6 @@ func (n configNode) Load(ctx context.Context, overlay map[string][]byte) (*confi
 	return n.agent.opts.Load(ctx, overlay)
 }
 
-func (n configNode) Verify(doc trial.Document) error {
-	if n.agent.opts.VerifyConfig == nil {
-		return nil
-	}
-	return n.agent.opts.VerifyConfig(doc)
-}
-
-func (n configNode) MatchesPolicy(c *config.Config) bool {
-	policy := n.agent.LedgerState().Policy
-	return len(desiredPolicy(c, policy).Drift(policy)) == 0
-}
-
 func (n configNode) Preflight(ctx context.Context, c *config.Config, master bool) error {
 	interfaces := n.agent.localAddrs.Interfaces()
 	interfaces.LAN = c.P2P.LAN

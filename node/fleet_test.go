@@ -124,10 +124,10 @@ func TestFleet_EnrolsSiteAndKeepsStolenAdminKeyOut(t *testing.T) {
 	// Carl's removal shows when the undo has taken effect.
 	require.NoError(t, do(client, api.RemoveUser, bobKey))
 	next := baseWith("  users:\n" + admin("anna", annaKey) + admin("carl", carlKey))
-	baseline := change(api.ConfigurationApply, next).Baseline
+	change(api.ConfigurationApply, next)
 	waitForUsers("anna", "carl")
 	require.NotEqual(t, digest, row(anna).Summary.Config)
-	require.Equal(t, baseline, change(api.ConfigurationApply, next).Baseline)
+	require.True(t, change(api.ConfigurationApply, next).Repeats)
 	change(api.ConfigurationUndo, "")
 	waitForUsers("anna")
 	require.Equal(t, fleet.StateRefused, row(thief).State)

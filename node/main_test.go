@@ -24,6 +24,7 @@ import (
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/p2p/token"
+	"github.com/muster-edge/muster/roles"
 )
 
 // settlingTestMain gives the last test's goroutines time to exit. goleak waits only half a second, which may be too
@@ -226,4 +227,17 @@ func (a *testAgent) bootstrap() string {
 	}
 	require.Fail(a.t, "no address")
 	return ""
+}
+
+// apply replaces the site's configuration.
+func (a *testAgent) apply(text string) error {
+	req := api.ConfigurationRequest{Action: api.ConfigurationApply, Text: "#cloud-config\n" + text}
+	_, err := api.Call(a.t.Context(), a.client(), api.ChangeConfig, req)
+	return err
+}
+
+func (a *testAgent) policy() roles.Policy {
+	policy, err := api.Call(a.t.Context(), a.client(), api.GetPolicy, nil)
+	require.NoError(a.t, err)
+	return policy
 }

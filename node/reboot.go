@@ -36,7 +36,7 @@ func (h rebootHandler) handle(ctx context.Context, req api.RebootRequest) (resp 
 	default:
 		var snapshot *site.Snapshot
 		if snapshot, err = m.watch.Snapshot(); err == nil {
-			resp, err = m.restart.RequestReboot(ctx, snapshot, req.Force)
+			resp, err = m.restart.RequestReboot(ctx, snapshot, req)
 		}
 	}
 	if errors.Is(err, restart.ErrRestarting) {

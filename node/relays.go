@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/network"
-	"github.com/muster-edge/muster/node/server/access"
+	"github.com/muster-edge/muster/node/controller/settings"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/relay"
 	"github.com/muster-edge/muster/roles"
@@ -26,7 +26,7 @@ func (a *Agent) initRelays() error {
 	}
 	a.relayListener = relay.NewListener(relay.Client{Key: a.identity}, specs, a.changed.Notify)
 	a.relays = &network.RelayRegistrar{Listener: a.relayListener, Node: &relayNode{agent: a}}
-	a.configuredUsers = access.ConfiguredUsers(a.opts.Config.P2P.Users)
+	a.configuredUsers = settings.Users(a.opts.Config.P2P.Users)
 	return nil
 }
 

@@ -97,11 +97,7 @@ func summarize(status api.Status, nodes []api.Node, progress api.Rollout, config
 			s.Drift++
 		}
 	}
-	for _, m := range configuration.Machines {
-		if m.Step == api.ConfigurationLocal || m.Step == api.ConfigurationPartial {
-			s.Drift++
-		}
-	}
+	s.Drift += len(configuration.Drift)
 	halted := s.Rollout == rollout.PhaseHalted || configuration.State == api.ConfigurationHalted
 	failed := halted || s.ApplicationState == rollout.ModeFailed // it stays failed after `muster rollout stop`
 	s.Healthy = status.Healthy() && s.Ready == s.Nodes && !failed

@@ -43,17 +43,14 @@ func TestWitnessPass_IsNotReadableByViewersOrWorkers(t *testing.T) {
 	requireHidden(configured)
 	a.waitUntil("the line is sealed", func() bool { return sealed() == line(configured) })
 
-	_, err := api.Call(t.Context(), a.client(), api.SetPolicy, map[string]any{"witness": line(changed)})
-	require.NoError(t, err)
+	require.NoError(t, a.apply("p2p.witness: "+line(changed)))
 	requireHidden(changed)
 	require.Equal(t, line(changed), sealed())
 
 	withoutPass := roles.PublicWitnessSpec(line(changed))
-	_, err = api.Call(t.Context(), a.client(), api.SetPolicy, map[string]any{"witness": withoutPass})
-	requireExit(t, api.ExitUsage, err)
+	requireExit(t, api.ExitUsage, a.apply("p2p.witness: "+withoutPass+"9"))
 	require.Equal(t, line(changed), sealed())
 
-	_, err = api.Call(t.Context(), a.client(), api.SetPolicy, map[string]any{"witness": ""})
-	require.NoError(t, err)
+	require.NoError(t, a.apply("p2p.minimum_nodes: 1"))
 	require.Empty(t, sealed())
 }

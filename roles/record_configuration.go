@@ -24,6 +24,8 @@ type Configuration struct {
 	InitialDigest string `json:"initial_digest,omitempty"`
 	// Canary is the node that tries the target first, or "" for any.
 	Canary NodeID `json:"canary,omitempty"`
+	// Now lets the target, and the release that it names, reboot nodes outside the maintenance window.
+	Now bool `json:"now,omitempty"`
 	// ValuesFailure is why the application failed with the target's values. The target then never becomes LastGood.
 	ValuesFailure condition.Condition `json:"values_failure,omitzero"`
 }

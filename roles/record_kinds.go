@@ -14,6 +14,7 @@ import (
 var recordKinds = []recordKind{
 	{KeyGenesis, byNobody, permanent, handler[Genesis]{}}, // readSite reads it, and the policy
 	{KeyPolicy, byMaster, permanent, handler[Policy]{validate: checkPolicy}},
+	{KeySettings, byCoordinatorOrMaster, permanent, handler[Settings]{validate: checkSettings}},
 	{KeyFeature, byCoordinator, permanent, handler[Feature]{validate: checkFeature}},
 	{KeyMergeGracePeriod, byCoordinator, deletable, handler[MergeGracePeriod]{validate: checkMergeGracePeriod}},
 	{KeyMerge, byMaster, permanent, handler[Merge]{validate: checkMerge}},

@@ -135,8 +135,8 @@ var (
 	WitnessRequired = define(Definition{
 		Code: "WitnessRequired", Type: TypeTiebreakerDegraded, Severity: Error,
 		Message: "Without {@master}, this master needs the witness at {address}, which does not respond: {error}.",
-		Remedy: "Bring {@master} or the witness back online. If the witness has a new address, run " +
-			"`muster policy set witness=LINE` on this master, with the line that `muster witness` prints.",
+		Remedy: "Bring {@master} or the witness back online. If the witness has a new address, put it in " +
+			"p2p.witness and run `muster config apply` on this master.",
 	})
 	WitnessAddressPending = define(Definition{
 		Code: "WitnessAddressPending", Type: TypeTiebreakerDegraded, Severity: Warning,
@@ -145,13 +145,13 @@ var (
 	WitnessAddressOutdated = define(Definition{
 		Code: "WitnessAddressOutdated", Type: TypeTiebreakerDegraded, Severity: Warning,
 		Message: "The witness responds at {address}, but not at {recorded}, which is its address in the policy.",
-		Remedy:  "If it has moved, run `muster policy set witness=LINE` with the line that `muster witness` prints.",
+		Remedy:  "If it has moved, put the new address in p2p.witness and run `muster config apply`.",
 	})
 	WitnessUnreachable = define(Definition{
 		Code: "WitnessUnreachable", Type: TypeTiebreakerDegraded, Severity: Warning,
 		Message: "The witness at {address} has not responded for {duration}: {error}. " +
 			"If a master fails now, writes stop until the master or the witness is back.",
-		Remedy: "Check the witness, or run `muster policy set witness=LINE` to set its new address or use another one.",
+		Remedy: "Check the witness, or put its new address or another witness in p2p.witness.",
 	})
 )
 

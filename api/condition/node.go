@@ -66,7 +66,7 @@ var (
 	PolicyDrift = define(Definition{
 		Code: "PolicyDrift", Type: TypeConfigDrift, Severity: Warning,
 		Message: "The node's configuration differs from the site's policy, which takes precedence: {difference}.",
-		Remedy:  "See `muster policy show`.",
+		Remedy:  "To change the policy, run `muster config apply`.",
 	})
 )
 

@@ -195,6 +195,11 @@ var (
 		Code: "WaitingForStaging", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Waiting for all nodes to stage the image.",
 	})
+	WaitingForResume = define(Definition{
+		Code: "WaitingForResume", Type: TypeRolloutPaused, Severity: Pending,
+		Message: "The site is paused, so no node reboots.",
+		Remedy:  "Run `muster rollout resume`.",
+	})
 	WaitingForWindow = define(Definition{
 		Code: "WaitingForWindow", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Waiting for the maintenance window, which opens on {time}.",
@@ -330,9 +335,9 @@ var (
 		Message: "The rollout of {version} was undone.",
 		Remedy:  "Run `muster rollout resume` to continue with {version}.",
 	})
-	InitialBundleFailed = define(Definition{
-		Code: "InitialBundleFailed", Type: TypeUpdateUnavailable, Severity: Warning,
-		Message: "Cannot start the bundle of the cloud-config or the installation media: {error}.",
-		Remedy:  "The coordinator retries. To use another bundle, run `muster rollout start`.",
+	ReleaseStartFailed = define(Definition{
+		Code: "ReleaseStartFailed", Type: TypeUpdateUnavailable, Severity: Warning,
+		Message: "Cannot start the release {release}: {error}.",
+		Remedy:  "The coordinator retries. To use another release, change upgrade.release.",
 	})
 )

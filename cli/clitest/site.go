@@ -19,6 +19,8 @@ import (
 
 // FakeSite is a fake site that accepts every configuration and rolls it out one machine at a time.
 type FakeSite struct {
+	// Deferred makes a waiting node wait for the maintenance window.
+	Deferred  bool
 	mu        sync.Mutex
 	current   api.Configuration
 	Text      string
@@ -56,6 +58,10 @@ func (s *FakeSite) getConfig() api.Configuration {
 		switch s.current.Machines[0].Step {
 		case api.ConfigurationApplied:
 			s.current.State = api.ConfigurationDone
+		case api.ConfigurationWaiting:
+			if s.Deferred {
+				s.current.State = api.ConfigurationDeferred
+			}
 		case api.ConfigurationRejected:
 			s.current.State = api.ConfigurationHalted
 			s.current.Conditions = condition.List{
@@ -76,7 +82,7 @@ func (s *FakeSite) changeConfig(_ context.Context, req api.ConfigurationRequest)
 			Conditions: condition.ConfigDeferred.New().List().Explain(nil),
 		},
 	}
-	if req.Text != s.Text {
+	if plan.Repeats = req.Text == s.Text; !plan.Repeats {
 		plan.Diff = "--- current\n+++ new\n@@ -1 +1 @@\n-" + s.Text + "+" + req.Text
 	}
 	if req.DryRun {

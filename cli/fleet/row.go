@@ -86,7 +86,7 @@ func (r Row) Cells() (c Cells) {
 		c.Application += " " + string(s.ApplicationState)
 	}
 	c.Rollout, c.Config = strings.TrimSpace(s.Target+" "+string(s.Rollout)), s.Config
-	if s.ConfigState == api.ConfigurationProgressing || s.ConfigState == api.ConfigurationHalted {
+	if s.ConfigState != "" && s.ConfigState != api.ConfigurationDone && s.ConfigState != api.ConfigurationNone {
 		c.Config += " " + string(s.ConfigState)
 	}
 	if s.Drift > 0 {

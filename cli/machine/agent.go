@@ -23,7 +23,6 @@ import (
 	"github.com/muster-edge/muster/node"
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/memory"
-	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/upgrade"
 )
 
@@ -104,9 +103,6 @@ SIGTERM stops the agent and leaves K3s running.`,
 				src := stageSources(nil)
 				src.Trust = nil // the agent has installed the CAs
 				opts.Files = bootstage.Machine{Sources: src, Store: store, RunDir: cmdutil.RunDir(c)}
-			}
-			opts.VerifyConfig = func(given trial.Document) error {
-				return cmdutil.WrapInvalid(staging.VerifyConfig(cfg, given))
 			}
 			opts.Supervisor, err = newSupervisor(log)
 			if err != nil {

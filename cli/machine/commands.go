@@ -24,8 +24,7 @@ func AddCommands(root *cobra.Command) {
 	for _, group := range root.Commands() {
 		switch group.Name() {
 		case "config":
-			group.AddCommand(cmdutil.AllowRunDir(newConfigValidateCommand()), newConfigSchemaCommand(),
-				newConfigWorkerPartCommand())
+			group.AddCommand(cmdutil.AllowRunDir(newConfigValidateCommand()), newConfigSchemaCommand())
 		case "site":
 			group.AddCommand(cmdutil.AllowRunDir(newSiteOpenCommand()), cmdutil.AllowRunDir(newSiteCloseCommand()))
 		}

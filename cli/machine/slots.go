@@ -30,6 +30,7 @@ func newStager(m *upgrade.Machine) staging.Stager {
 	return staging.Stager{
 		Machine: m, Config: cmdutil.ConfigSources(nil), Cache: upgradeCache,
 		Bundles:    bundlestore.Store{Dir: filepath.Join(filepath.Dir(upgradeCache), bundlestore.DirName)},
+		SiteKeys:   filepath.Join(node.DefaultStateDir, staging.SiteKeysFile),
 		PeerSocket: filepath.Join(node.DefaultRunDir, imageshare.SocketName),
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -88,7 +87,7 @@ image.`,
 		if err != nil {
 			return err
 		}
-		policy, err := staging.LoadPolicy(c.Context(), cmdutil.ConfigSources(files), imageOptions.Key == nil && !arm)
+		policy, err := newStager(m).LoadPolicy(c.Context(), cmdutil.ConfigSources(files), imageOptions.Key == nil && !arm)
 		if err != nil {
 			return cmdutil.WrapInvalid(err)
 		}

@@ -11,10 +11,7 @@ import (
 // draftRequest returns the request that applies the draft named in the form.
 func (a actionRequest) draftRequest(s *Server) (api.ConfigurationRequest, error) {
 	d, err := s.draft(a.Form.Get("draft"))
-	return api.ConfigurationRequest{
-		Action: api.ConfigurationApply, Text: d.Text, Signature: d.Signature, Canary: d.Canary,
-		WorkerSignature: d.WorkerSignature,
-	}, err
+	return api.ConfigurationRequest{Action: api.ConfigurationApply, Text: d.Text, Canary: d.Canary}, err
 }
 
 func previewApplyConfig(ctx context.Context, s *Server, a actionRequest) (preview, error) {
@@ -45,7 +42,7 @@ func dryRunConfig(ctx context.Context, s *Server, a actionRequest, req api.Confi
 		return preview{}, err
 	}
 	p := preview{Diff: plan.Diff, ConfirmLabel: "Apply", ExpectedID: a.Config.ID()}
-	if plan.Diff == "" && a.Config.State != api.ConfigurationHalted {
+	if plan.IsNoOp(a.Config.State, false) {
 		p.Effects, p.ConfirmLabel = []string{"no changes; the site already has this configuration"}, ""
 		return p, nil
 	}

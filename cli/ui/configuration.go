@@ -13,7 +13,7 @@ import (
 
 // draft is an edited configuration that has not been applied. It is kept so that the user's edits survive a rejection.
 type draft struct {
-	Text, Signature, WorkerSignature, Canary string
+	Text, Canary string
 	// BaseID is the ID of the revision that the edit started from, or "" if there was none.
 	BaseID string
 }
@@ -56,9 +56,8 @@ func readDraft(r *http.Request) (draft, error) {
 		return draft{}, err
 	}
 	d := draft{
-		Text:      strings.ReplaceAll(r.FormValue("text"), "\r\n", "\n"), // browsers send CRLF
-		Signature: strings.TrimSpace(r.FormValue("signature")), Canary: r.FormValue("canary"), BaseID: r.FormValue("base"),
-		WorkerSignature: strings.TrimSpace(r.FormValue("worker-signature")),
+		Text:   strings.ReplaceAll(r.FormValue("text"), "\r\n", "\n"), // browsers send CRLF
+		Canary: r.FormValue("canary"), BaseID: r.FormValue("base"),
 	}
 	file, header, err := r.FormFile("file")
 	if errors.Is(err, http.ErrMissingFile) || (err == nil && header.Filename == "") {

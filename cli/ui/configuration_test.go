@@ -63,8 +63,8 @@ func TestConfigEditor_PreviewsBeforeApplying(t *testing.T) {
 func TestConfigEditor_PrefersUploadedFile(t *testing.T) {
 	site := uitest.Healthy()
 	b := open(t, site.Start(t))
-	b.request(http.MethodPost, b.submitEditor(map[string]string{"text": "of the page", "signature": " MEUC "}, "of the file\r\n"))
-	require.Contains(t, site.Requests()[0], `"text":"of the file\r\n","signature":"MEUC"`, "the signed file must not be normalised")
+	b.request(http.MethodPost, b.submitEditor(map[string]string{"text": "of the page"}, "of the file\r\n"))
+	require.Contains(t, site.Requests()[0], `"text":"of the file\r\n"`, "a file is not normalised")
 	require.Equal(t, []string{"No changes; the site already has this configuration."}, b.get(b.submitEditor(map[string]string{"text": site.ConfigText}, "")).texts("li"))
 }
 

@@ -138,9 +138,7 @@ func (n *node) Load(ctx context.Context, overlay map[string][]byte) (*config.Con
 	c, _, err := config.Load(ctx, config.Sources{Dirs: n.machine.Sources.Dirs, Overlay: overlay})
 	return c, err
 }
-func (n *node) Verify(trial.Document) error                           { return nil }
 func (n *node) Preflight(context.Context, *config.Config, bool) error { return nil }
-func (n *node) MatchesPolicy(*config.Config) bool                     { return false }
 
 func (n *node) boot() {
 	n.boots++

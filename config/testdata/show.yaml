@@ -9,7 +9,8 @@ p2p:
     enable: true # default
     ha:
       enable: false # default
-      master_nodes: 2 # default
+      master_nodes: 0 # default
+  masters: 1 # default
   dynamic_roles: true # default
   join: lan # default
   replace_after: 15m # default

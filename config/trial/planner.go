@@ -60,12 +60,8 @@ func (p *Planner) Applied() *config.Config { return cmp.Or(p.applied.Load(), p.C
 type Node interface {
 	// Load reads the machine's configuration, with the texts in overlay in place of the files with these paths.
 	Load(ctx context.Context, overlay map[string][]byte) (*config.Config, error)
-	// Verify returns an error if the machine does not accept the document's signature.
-	Verify(Document) error
 	// Preflight returns an error if the configuration cannot work on this machine.
 	Preflight(ctx context.Context, c *config.Config, master bool) error
-	// MatchesPolicy reports whether the configuration agrees with the site's policy.
-	MatchesPolicy(*config.Config) bool
 }
 
 // cachedDocument is the last result of [Document.Effective], which parses YAML. The agent calls SiteConfig after every change in the site.
@@ -122,15 +118,10 @@ func (p *Planner) readCurrent(nodeOnly bool) (file string, text []byte, err erro
 
 // Plan returns the effect of doc, or an error if this machine cannot apply it.
 func (p *Planner) Plan(ctx context.Context, doc Document, master bool) (plan Plan, err error) {
-	var current []byte
-	if plan.File, current, err = p.readCurrent(doc.NodeOnly); err != nil {
+	if plan.File, _, err = p.readCurrent(doc.NodeOnly); err != nil {
 		return plan, err
 	}
 	if plan.Text, _, err = doc.Effective(); err != nil {
-		return plan, err
-	}
-	// The current and previous configurations need no signature, so that rollback is always possible.
-	if err := p.Verify(doc); err != nil && !matchesFullOrWorkerPart(plan.Text, current) && !p.isPrevious(plan.Text, doc.NodeOnly) {
 		return plan, err
 	}
 	overlay, local, err := Overlay(plan.File, plan.Text, doc.NodeOnly)
@@ -150,7 +141,7 @@ func (p *Planner) Plan(ctx context.Context, doc Document, master bool) (plan Pla
 	plan.Config, plan.Changes = after, config.Diff(p.Applied(), after, master, p.HostOS)
 	plan.Warnings = config.RemovedManifestWarnings(p.Applied(), after)
 	for _, change := range plan.Changes {
-		if change.RejectReason != "" && !(change.SetByPolicy && p.MatchesPolicy(after)) {
+		if change.RejectReason != "" {
 			return plan, fmt.Errorf("%s: %s", change.Key, change.RejectReason)
 		}
 		plan.Restart = max(plan.Restart, change.Restart)
@@ -189,40 +180,8 @@ func UnappliedOnHostOS(c *config.Config, changes []config.Change) condition.Cond
 	return condition.Condition{}
 }
 
-// isPrevious reports whether text is this machine's previous configuration.
-func (p *Planner) isPrevious(text []byte, nodeOnly bool) bool {
-	state, err := p.Store.Read()
-	if err != nil || state.Previous == nil {
-		return false
-	}
-	previous, _, err := Document{Text: state.Previous, NodeOnly: nodeOnly}.Effective()
-	return err == nil && matchesFullOrWorkerPart(text, previous)
-}
-
-// matchesFullOrWorkerPart reports whether text is full, or the worker part of full.
-func matchesFullOrWorkerPart(text, full []byte) bool {
-	if bytes.Equal(text, full) {
-		return true
-	}
-	part, _, err := config.WorkerPart(documentName, full)
-	return err == nil && bytes.Equal(text, part)
-}
-
-// LoadWith returns this machine's configuration as it would be with the site configuration doc, and changes nothing. It
-// returns an error if the machine does not accept the signature, or if the result is invalid.
+// LoadWith returns this machine's configuration as it would be with the site configuration doc, and changes nothing.
 func (p *Planner) LoadWith(ctx context.Context, doc Document) (*config.Config, error) {
-	text, _, err := doc.Effective()
-	if err != nil {
-		return nil, err
-	}
-	if err := p.Verify(doc); err != nil && !p.isPrevious(text, false) {
-		return nil, err
-	}
-	return p.LoadAccepted(ctx, doc)
-}
-
-// LoadAccepted is like LoadWith for a configuration that the site's nodes have accepted. It checks no signature.
-func (p *Planner) LoadAccepted(ctx context.Context, doc Document) (*config.Config, error) {
 	file, _, err := p.SiteConfig()
 	if err != nil {
 		return nil, err

@@ -20,14 +20,12 @@ const requestFile = "request.json"
 // Document is a configuration as the user submitted it.
 type Document struct {
 	Text []byte `json:"text"`
-	// Signature is the output of `cosign sign-blob` for Text, or "".
-	Signature string `json:"signature,omitempty"`
-	// WorkerSignature is the signature of the text's worker part, if that differs from the text.
-	WorkerSignature string `json:"worker_signature,omitempty"`
 	// Name becomes [Version.Name] of a node-specific configuration.
 	Name string `json:"name,omitempty"`
 	// NodeOnly marks a node-specific configuration, which may set the host name and role.
 	NodeOnly bool `json:"node_only,omitempty"`
+	// Now lets a node-specific configuration reboot the node outside the maintenance window.
+	Now bool `json:"now,omitempty"`
 }
 
 // Effective returns the part of the text that applies. removed lists the keys for which each machine keeps its own
@@ -40,14 +38,11 @@ func (doc Document) Effective() (text []byte, removed []string, err error) {
 	return text, removed, err
 }
 
-// WorkerPart returns what workers may read of a site's text, with the signature that they verify. removed reports
-// whether that is less than the text ([config.WorkerPart]).
+// WorkerPart returns what workers may read of a site's text. removed reports whether that is less than the text
+// ([config.WorkerPart]).
 func (doc Document) WorkerPart() (part Document, removed bool, err error) {
-	text, removed, err := config.WorkerPart(documentName, doc.Text)
-	if err != nil || !removed {
-		return Document{Text: text, Signature: doc.Signature}, false, err
-	}
-	return Document{Text: text, Signature: doc.WorkerSignature}, true, nil
+	part.Text, removed, err = config.WorkerPart(documentName, doc.Text)
+	return part, removed, err
 }
 
 // PublicDigest returns the digest of a text's worker part. It excludes the rest because every member can read the

@@ -2,10 +2,7 @@
 p2p:
   network_token: REPLACE_WITH_TOKEN   # muster token generate
   minimum_nodes: 3                    # more than half of your machines, to prevent split-brain
-  auto:
-    ha:
-      enable: true
-      master_nodes: 2                 # additional masters: three in total
+  masters: 3
 
 kubevip:
   eip: 192.168.1.100                  # an unused address on the masters' LAN, outside the DHCP pool

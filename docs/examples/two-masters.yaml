@@ -2,10 +2,7 @@
 p2p:
   network_token: REPLACE_WITH_TOKEN   # muster token generate
   witness: REPLACE_WITH_WITNESS       # printed by muster witness, on a third machine
-  auto:
-    ha:
-      enable: true
-      master_nodes: 1                 # additional masters: two in total
+  masters: 2
 
 # There is no default user. Members of the admin group can use sudo.
 users:

@@ -145,8 +145,7 @@ func (w *world) drawHonest(t *rapid.T) *node {
 func (w *world) evictAttackers(t *rapid.T) {
 	w.net.Heal()
 	w.runAdmin(t, "require approval", func(ctx context.Context, o *commands.Commands) error {
-		_, err := o.SetPolicy(ctx, map[string]any{"join": roles.JoinApproval})
-		return err
+		return setPolicy(ctx, o, map[string]any{"join": roles.JoinApproval})
 	})
 	w.enrol(t) // too late
 	for _, a := range w.attackers {

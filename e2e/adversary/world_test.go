@@ -18,6 +18,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/server/commands"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/founding"
@@ -80,10 +81,18 @@ func newWorld(t *rapid.T, join roles.JoinPolicy) *world {
 		return w.allHonest(func(s *site.Snapshot) bool { return len(s.State.Roles) == len(w.honest) })
 	})
 	w.runAdmin(t, "use the site, which ends its first hour", func(ctx context.Context, o *commands.Commands) error {
-		_, err := o.SetPolicy(ctx, map[string]any{"replace_after": replaceAfter.String(), "join": join})
-		return err
+		return setPolicy(ctx, o, map[string]any{"replace_after": replaceAfter.String(), "join": join})
 	})
 	return w
+}
+
+// setPolicy commits what `muster config apply` does for the policy. The nodes here have no files.
+func setPolicy(ctx context.Context, o *commands.Commands, fields map[string]any) error {
+	txn, err := member.PolicyTxn(o.Ledger.View(), fields)
+	if err == nil {
+		_, err = o.Ledger.Propose(ctx, txn)
+	}
+	return err
 }
 
 func (w *world) newNode(t *rapid.T, name string) *node {

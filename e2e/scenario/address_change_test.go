@@ -32,7 +32,7 @@ func TestLongAddressChange_PeersAreFoundByKey(t *testing.T) {
 	server, err := witness.NewServer(t.TempDir(), slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	spec, stopWitness := s.serveWitness(server, witness.Port)
-	s.run("n1", "muster", "policy", "set", "witness="+spec)
+	s.setConfig("n1", "p2p.witness", spec)
 	waitForWitness := func(spec string) {
 		_, address, _ := strings.Cut(spec, "@")
 		for _, name := range []string{"n1", "n2"} {
@@ -58,13 +58,16 @@ func TestLongAddressChange_PeersAreFoundByKey(t *testing.T) {
 	spec, _ = s.serveWitness(server, witness.Port+100)
 	require.NoError(t, s.Kill(t.Context(), "n2"))
 	s.waitOutput(shortTimeout, "WitnessRequired", "n1", "muster", "status", "-o", "json")
-	s.run("n3", "muster", "--site", "berlin", "policy", "set", "witness="+spec)
+	s.runWithStdin("n3", s.editedConfig("n1", map[string]any{"p2p.witness": spec}), "sh", "-c", "cat >/tmp/site.yaml")
+	apply := strings.Fields("muster --site berlin config apply --yes /tmp/site.yaml")
+	require.Contains(t, s.requireExit(api.ExitTimeout, "n3", apply...), "uses the witness's new address")
 	s.eventually(shortTimeout, "n1 commits the new address alone", func() error {
-		if out := s.run("n1", "muster", "policy", "show", "-o", "json"); !strings.Contains(out, roles.PublicWitnessSpec(spec)) {
-			return errors.New(out)
+		if got := s.policy("n1").Witness; got != roles.PublicWitnessSpec(spec) {
+			return errors.New(got)
 		}
 		return nil
 	})
+	s.run("n3", apply...)
 	require.NoError(t, s.Start(t.Context(), "n2"))
 	s.waitReady(formTimeout, "n1", "n2")
 	waitForWitness(spec)

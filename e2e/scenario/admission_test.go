@@ -154,7 +154,7 @@ func TestLongJoinOpen_AdmitsAnyMachineUntilSwitched(t *testing.T) {
 	s.reinstall(remote)
 	s.waitReady(natTimeout, remote)
 
-	s.run("n1", "muster", "policy", "set", "join=approval")
+	s.setConfig("n1", "p2p.join", "approval")
 	s.reinstall(remote)
 	s.waitPending(remote)
 }

@@ -123,7 +123,6 @@ func TestCLI_RejectsInvalidUsage(t *testing.T) {
 		{"status", "--no-such-flag"},
 		{"dns", "set", "foo.bar"},
 		{"dns", "sett"},
-		{"policy", "set", "replace_after"},
 		{"config", "validate"},
 		{"config", "validate", "/no/such/file"},
 		{"ledger", "get", "a", "b"},

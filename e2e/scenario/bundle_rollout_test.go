@@ -63,8 +63,8 @@ func TestLongInitialBundle_StartsWithoutOperatorAndOnlyVolumesPreventMerge(t *te
 	}
 	large := newConfig(t)
 	small := large
-	large.MinimumNodes, large.Extra = 2, map[string]any{"applications": map[string]any{"bundle": build("v0", "", "")}}
-	small.MinimumNodes, small.Extra = 1, map[string]any{"applications": map[string]any{"bundle": build("v1", "", tillVolume)}}
+	large.MinimumNodes, large.Extra = 2, map[string]any{"upgrade": map[string]any{"release": build("v0", "", "")}}
+	small.MinimumNodes, small.Extra = 1, map[string]any{"upgrade": map[string]any{"release": build("v1", "", tillVolume)}}
 	s := startSite(t, 1, small, withK3sServers(2), withHelm(t), func(o *siteOptions) { o.Binds = map[string]string{dir: dir} })
 	s.waitApplication("n1", "v1")
 	kept := s.siteID("n1")

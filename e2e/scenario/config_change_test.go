@@ -36,7 +36,7 @@ func (s *testSite) checkConfigChange(config cloudConfig) {
 	require.NotEqual(t, before, s.k3sPID(master))
 	require.Contains(t, s.run(master, "/bin/sh", "-c", fmt.Sprintf("tr '\\0' '\\n' </proc/%d/environ",
 		s.k3sPID(master))), "EDGE_TEST=two")
-	require.Contains(t, s.run(master, "/bin/sh", "-c", "muster policy show 2>&1"), "ha.master_nodes is 2 instead of 0")
+	s.waitCondition(shortTimeout, master, condition.PolicyDrift, "ha.master_nodes is 2 instead of 0")
 	require.Equal(t, []string{master}, s.masters(), "the policy stays the site's")
 
 	// A worker reboots with a new hostname. The site and Kubernetes keep the old one.
@@ -74,8 +74,7 @@ func TestLongPolicy_IsIndependentOfCoordinator(t *testing.T) {
 		s.restartAgent(name)
 	}
 	s.waitReady(formTimeout)
-	require.Contains(t, s.run(masters[2], "/bin/sh", "-c", "muster policy show 2>&1"),
-		"ha.master_nodes is 4 instead of 2")
+	s.waitCondition(shortTimeout, masters[2], condition.PolicyDrift, "ha.master_nodes is 4 instead of 2")
 
 	for i := range 3 { // each iteration forces a new coordinator
 		leader := s.coordinator()

@@ -51,7 +51,7 @@ func TestLongExternalDatastore_IsSharedByMasters(t *testing.T) {
 		for name := range s.rows() {
 			requireNoLeak(t, secret, "the log of "+name, s.agentLog(name))
 			for _, command := range []string{
-				"muster status -o json", "muster policy show", "muster ledger get -o json", "muster nodes -o json",
+				"muster status -o json", "muster config status", "muster ledger get -o json", "muster nodes -o json",
 				"muster events", "muster config show", "cat /proc/[0-9]*/cmdline | tr '\\0' ' '",
 			} {
 				requireNoLeak(t, secret, command+" on "+name, s.run(name, "/bin/sh", "-c", command+" 2>&1"))
@@ -59,7 +59,7 @@ func TestLongExternalDatastore_IsSharedByMasters(t *testing.T) {
 		}
 	}
 	check()
-	require.Contains(t, s.run(masters[0], "muster", "policy", "show"), "external_db=http://"+datastoreAddress+":2379")
+	require.Contains(t, s.policy(masters[0]).ExternalDB, "http://"+datastoreAddress+":2379")
 
 	require.NoError(t, s.Restart(t.Context()))
 	s.waitReady(readyTimeout)

@@ -66,7 +66,7 @@ func benchmarkFailover(b *testing.B, s *testSite, title string) {
 		ofMaster = append(ofMaster, s.measureDowntime("master", follower))
 		ofLeader = append(ofLeader, s.measureDowntime("leader", s.gatherLeadership()))
 	}
-	s.run(s.masters()[0], "muster", "policy", "set", "failover_after=off")
+	s.setConfig(s.masters()[0], "p2p.failover_after", "off")
 	off := s.measureDowntime("leader, failover off", s.gatherLeadership())
 
 	all := slices.Concat(ofWorker, ofMaster, ofLeader)
@@ -88,7 +88,7 @@ func benchmarkFailover(b *testing.B, s *testSite, title string) {
 // setVIP sets the virtual IP, and waits until every master has restarted K3s to add it to its certificate.
 func (s *testSite) setVIP() {
 	s.t.Helper()
-	s.run(s.masters()[0], "muster", "policy", "set", "vip="+labVIP)
+	s.setConfig(s.masters()[0], "kubevip.eip", labVIP)
 	for _, name := range s.masters() {
 		s.eventually(readyTimeout, name+" has a certificate for the virtual IP", func() error {
 			_, err := s.Exec(s.t.Context(), name, "curl", "--silent", "--show-error", "--connect-to", "::127.0.0.1:",

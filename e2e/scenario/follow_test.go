@@ -128,20 +128,15 @@ func TestLongRollout_FollowsSignedTag(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes = true, 2
+	config.Extra = map[string]any{"upgrade": map[string]any{"allow-insecure-registries": true}}
 	s := startSite(t, 2, config, withImage(buildImage(t, "v1", nil)))
 	s.waitReady(readyTimeout)
 	master := s.masters()[0]
 
 	p := s.newPublisher()
 	p.publish(buildImage(t, "v2", nil), "v2", map[string]string{"seq": "1"})
-	config.Extra = map[string]any{
-		"cosign-key": p.public,
-		"upgrade":    map[string]any{"follow": "oci:" + p.repository + ":stable", "allow-insecure-registries": true},
-	}
-	for _, name := range s.names() {
-		require.NoError(t, s.Configure(t.Context(), name, config.yaml(t)))
-	}
-	require.NoError(t, s.Restart(t.Context()))
+	s.setConfig(master, "cosign-key", p.public)
+	s.setConfig(master, "upgrade.follow", "oci:"+p.repository+":stable")
 	s.eventually(readyTimeout, "the site takes v2", func() error {
 		now, err := s.rollout(master)
 		if err == nil && now.Target.Version != "v2" {
@@ -173,7 +168,7 @@ func TestLongRollout_FollowsSignedTag(t *testing.T) {
 func TestLongRollout_FollowsSiteResource(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
-	config.MinimumNodes = 2
+	config.MinimumNodes, config.Extra = 2, map[string]any{"upgrade": map[string]any{"follow": "site-resource"}}
 	s := startSite(t, 2, config, withImage(buildImage(t, "v1", nil)))
 	s.waitReady(readyTimeout)
 	master := s.masters()[0]

@@ -30,7 +30,7 @@ func TestLongMasters_ScaleFromOneToThreeAndBack(t *testing.T) {
 	w.takeLongestGap()
 	for _, want := range []int{2, 3, 2, 1} {
 		before := w.count()
-		s.run(first, "muster", "policy", "set", fmt.Sprintf("master_nodes=%d", want-1))
+		s.setConfig(first, "p2p.masters", want)
 		s.waitMasters(first, want)
 		t.Logf("nothing was written for %.1f s at most while the site came to %d masters, and %d writes were acknowledged",
 			w.takeLongestGap().Seconds(), want, w.count()-before)
@@ -63,7 +63,7 @@ func TestLongMasters_ScaleWithoutKubernetes(t *testing.T) {
 	s.waitReady(readyTimeout)
 	first := s.masters()[0]
 	for _, want := range []int{2, 3, 2, 1} {
-		s.run(first, "muster", "policy", "set", fmt.Sprintf("master_nodes=%d", want-1))
+		s.setConfig(first, "p2p.masters", want)
 		s.eventually(readyTimeout, fmt.Sprintf("there are %d masters", want), func() error {
 			status, err := s.status(first)
 			if err == nil && (len(status.Voters) != want || !status.Quorum || len(s.masters()) != want) {
@@ -96,7 +96,7 @@ func TestLongEtcdMigration_SurvivesPowerCuts(t *testing.T) {
 	s.waitReady(readyTimeout)
 	require.Equal(t, ca, s.clusterCA("n1"))
 
-	s.run("n1", "muster", "policy", "set", "master_nodes=1")
+	s.setConfig("n1", "p2p.masters", 2)
 	for i, cut := range []struct {
 		attempt   int // the count starts again once K3s has restored the CA
 		after     time.Duration

@@ -222,8 +222,8 @@ func (s *testSite) stage(source string, names ...string) {
 // is the master's API client.
 func (s *testSite) stageInRollout(source, master string, agent *api.Client) {
 	s.t.Helper()
-	day := time.Now().AddDate(0, 0, 3).Format("Mon")
-	s.run(master, "muster", "rollout", "start", source, "--window", day+" 02:00-03:00")
+	s.setConfig(master, "upgrade.window", time.Now().AddDate(0, 0, 3).Format("Mon")+" 02:00-03:00")
+	s.run(master, "muster", "rollout", "start", source)
 	// [testSite.eventually] may pause longer than a pull takes, and running `muster rollout status` ten times a second
 	// would use a third of a CPU.
 	ticker := time.NewTicker(100 * time.Millisecond)

@@ -23,11 +23,7 @@ func TestTwoMasters_LedgerSurvivesLossOfEitherDisk(t *testing.T) {
 	config.Masters, config.NoK3s = 1, true
 	s := startSite(t, 2, config)
 	s.waitReady(formTimeout)
-	witnessSpec := s.startWitness()
-	s.eventually(shortTimeout, "it decides", func() error {
-		_, err := s.Exec(t.Context(), "n1", "muster", "policy", "set", "witness="+witnessSpec)
-		return err
-	})
+	s.setConfig("n1", "p2p.witness", s.startWitness())
 	s.waitFaultTolerance("n1", eitherMayFail)
 	s.eventually(shortTimeout, "n2 has no conditions", func() error { return s.checkNoConditions("n2") })
 	s.waitWhy(shortTimeout, "n2", "Fault tolerance: either master")

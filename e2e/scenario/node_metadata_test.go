@@ -41,7 +41,7 @@ func TestLongNodeMetadata_FollowsConfigurationAndPolicy(t *testing.T) {
 	requireNodes("hall", "manual", "first")
 	require.Equal(t, pids, []int{s.k3sPID(master), s.k3sPID(worker)}, "K3s kept running")
 
-	s.run(master, "muster", "policy", "set", "vip="+labVIP)
+	s.setConfig(master, "kubevip.eip", labVIP)
 	s.eventually(readyTimeout, "K3s restarts with the virtual IP in its certificate", func() error {
 		_, err := s.Exec(t.Context(), worker, "curl", "-s", "--max-time", "3", "--cacert",
 			"/var/lib/rancher/k3s/agent/server-ca.crt", "https://"+labVIP+":6443/readyz")

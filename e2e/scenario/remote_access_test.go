@@ -57,12 +57,12 @@ func TestRemoteAccess_EnforcesUserPermissions(t *testing.T) {
 	require.NoError(t, s.runJSON("n4", &rows, at("nodes", "-o", "json")...))
 	require.Len(t, rows, 3)
 	for _, command := range []string{
-		"nodes", "nodes -o wide", "why", "status", "events", "ledger get role/", "policy show", "dns list", "rollout status",
+		"nodes", "nodes -o wide", "why", "status", "events", "ledger get role/", "config status", "dns list", "rollout status",
 		"rollout history", "user list",
 	} {
 		s.run("n4", at(strings.Fields(command)...)...)
 	}
-	for _, command := range []string{"token show", "policy set replace_after=30m", "user audit", "dns set a.example 192.0.2.1"} {
+	for _, command := range []string{"token show", "config undo --yes", "user audit", "dns set a.example 192.0.2.1"} {
 		require.Contains(t, s.requireExit(4, "n4", at(strings.Fields(command)...)...), "anna has the role viewer")
 	}
 

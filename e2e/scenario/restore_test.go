@@ -150,7 +150,7 @@ func TestRestore_WorkerRecoversOnlyMasterFromBackup(t *testing.T) {
 	require.Equal(t, []string{backupNode}, s.masters())
 	require.Equal(t, before.CAHash, s.requireOneEpoch().CAHash, "the other worker never left the cluster")
 
-	s.run(backupNode, "muster", "policy", "set", "master_nodes=1")
+	s.setConfig(backupNode, "p2p.masters", 2)
 	s.waitMasters(backupNode, 2)
 	grown := w.count()
 	s.eventually(shortTimeout, "writes continue on etcd", func() error { return w.checkCountAbove(grown + 10) })

@@ -42,7 +42,7 @@ func (s *testSite) requireNoSecrets(secrets map[string]string) {
 			{"muster", "status", "-o", "json"},
 			{"muster", "nodes", "-o", "json"},
 			{"muster", "events"},
-			{"muster", "policy", "show"},
+			{"muster", "config", "status"},
 			{"muster", "config", "show"},
 		} {
 			s.requireClean(secrets, name+": "+strings.Join(args, " "), s.run(name, args...))

@@ -69,7 +69,7 @@ func TestLongTwoMasters_ScaleToThreeAndBack(t *testing.T) {
 	require.Len(t, two, 2)
 	w := s.startWriter(two...)
 	for _, want := range []int{3, 2} {
-		s.run(two[0], "muster", "policy", "set", fmt.Sprintf("master_nodes=%d", want-1))
+		s.setConfig(two[0], "p2p.masters", want)
 		s.waitMasters(two[0], want)
 		t.Logf("nothing was written for %.1f s at most while the site came to %d masters", w.takeLongestGap().Seconds(), want)
 	}
@@ -83,7 +83,7 @@ func TestLongTwoMasters_ScaleToOneRemovesTiebreaker(t *testing.T) {
 	s := startFormed(t, twoMasters(true))
 	s.waitEtcdSize(shortTimeout, "n1", 3)
 	w := s.startWriter("n1", "n2")
-	s.run("n1", "muster", "policy", "set", "master_nodes=0")
+	s.setConfig("n1", "p2p.masters", 1)
 	s.eventually(readyTimeout, "there is one master, and no third vote", func() error {
 		tiebreaker := s.tiebreaker("n1")
 		if now := len(s.masters()); now != 1 || strings.Contains(tiebreaker, "stored") {

@@ -69,7 +69,7 @@ func (s *testSite) checkBasics(config cloudConfig) {
 		"muster kubeconfig > /tmp/kubeconfig && kubectl --kubeconfig /tmp/kubeconfig get nodes")
 	require.Contains(t, s.requireExit(4, worker, "muster", "kubeconfig"), before[master].Hostname)
 	for name := range before {
-		require.Contains(t, s.run(name, "muster", "policy", "show"), "minimum_nodes")
+		require.Equal(t, 2, s.policy(name).MinimumNodes)
 		require.Equal(t, "600\n", s.run(name, "stat", "-c", "%a", "/run/muster/muster.sock"))
 		// Kubernetes is probed continuously, and one probe may be slow.
 		s.eventually(shortTimeout, name+" reports no problems", func() error {

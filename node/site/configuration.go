@@ -1,6 +1,9 @@
 package site
 
-import "github.com/muster-edge/muster/roles/rollout"
+import (
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
+)
 
 // IsConfigurationApplied reports whether every live member that follows the site's configuration has applied its target
 // revision, and there is at least one.
@@ -24,4 +27,11 @@ func (s *Snapshot) IsConfigurationApplied() bool {
 		taken = true
 	}
 	return taken
+}
+
+// MayKeepOwnFile reports whether a node keeps its cloud-config if that differs from the others at the site's first
+// revision. A machine that joined after the site's first hour never does: its file is only outdated.
+func (s *Snapshot) MayKeepOwnFile(id roles.NodeID) bool {
+	m, _ := s.State.Member(id)
+	return !m.Admission.IsLate()
 }

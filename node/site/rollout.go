@@ -23,6 +23,8 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 	p := rollout.Input{
 		State: s.RolloutState, Now: now, BlockedReason: s.restartBlocker(),
 		Configuration: s.Configuration.TargetRevision().ID(), ConfigurationCanary: string(s.Configuration.Canary),
+		ConfigurationNow: s.Configuration.Now, Window: s.Settings.Window,
+		Release: s.Settings.Release, ReleaseFailure: s.Settings.ReleaseFailure,
 		WithoutKubernetes: !s.State.Policy.Kubernetes,
 	}
 	if s.IsCoordinator() {
@@ -141,7 +143,7 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 		Staged: f.Rollout.Staged, Rejected: f.Rollout.Rejected, RollbackReason: f.Rollout.RollbackReason,
 		Configuration: rollout.ConfigurationStatus{
 			Current: f.Configuration.ID, OnTrial: f.Configuration.Pending, Rejected: f.Configuration.Rejected,
-			Local: f.Configuration.Local,
+			Local: f.Configuration.Local, Reboots: f.Configuration.RestartScope == "machine",
 		},
 		Applications: f.Application.Staged(), ApplicationProblem: f.Application.Problem,
 		Problem: problem, UnhealthyReason: condition.First(problem, f.Condition),

@@ -34,6 +34,8 @@ type Snapshot struct {
 	RolloutState rollout.State
 	// Configuration is the site-wide configuration record.
 	Configuration roles.Configuration
+	// Settings are the keys of the configuration that take effect when they are committed.
+	Settings roles.Settings
 	// Disks are the records of the members' encrypted disks.
 	Disks map[roles.NodeID]roles.Disk
 	// OnMesh means that Kubernetes and etcd use the nodes' mesh addresses.
@@ -160,14 +162,15 @@ type Watcher struct {
 
 // decodedView is a View and its decoded records.
 type decodedView struct {
-	view    decisions.View
-	state   roles.State
-	rollout rollout.State
-	config  roles.Configuration
-	disks   map[roles.NodeID]roles.Disk
-	peers   map[roles.NodeID]peer.ID // the WatchedNodes
-	others  []peer.ID
-	err     error
+	view     decisions.View
+	state    roles.State
+	rollout  rollout.State
+	config   roles.Configuration
+	settings roles.Settings
+	disks    map[roles.NodeID]roles.Disk
+	peers    map[roles.NodeID]peer.ID // the WatchedNodes
+	others   []peer.ID
+	err      error
 }
 
 // snapshotInputs are the inputs of a snapshot that have no change notification.
@@ -256,7 +259,8 @@ func (w *Watcher) decode() *decodedView {
 	d.state, d.err = roles.ReadState(view)
 	target, _, err := roles.Read[rollout.State](view, roles.KeyRollout)
 	wanted, _, err2 := roles.Read[roles.Configuration](view, roles.KeyConfiguration)
-	d.rollout, d.config, d.err = target.Value, wanted.Value, errors.Join(d.err, err, err2)
+	settings, _, err3 := roles.Read[roles.Settings](view, roles.KeySettings)
+	d.rollout, d.config, d.settings, d.err = target.Value, wanted.Value, settings.Value, errors.Join(d.err, err, err2, err3)
 	d.disks = disksOf(view, d.state.Members)
 	d.others = slices.DeleteFunc(MembersOf(view), func(id peer.ID) bool { return id == w.self })
 	for _, id := range WatchedNodes(d.state) {
@@ -284,7 +288,7 @@ func disksOf(view decisions.View, members []roles.Member) map[roles.NodeID]roles
 func (w *Watcher) buildSnapshot(d *decodedView, inputs snapshotInputs, now time.Time) *Snapshot {
 	s := &Snapshot{
 		Self: NodeID(w.self), View: d.view, State: d.state, Others: d.others, Voters: inputs.voters, LeaderSince: inputs.leaderSince,
-		RolloutState: d.rollout, Configuration: d.config, Disks: d.disks, OnMesh: w.onMesh,
+		RolloutState: d.rollout, Configuration: d.config, Settings: d.settings, Disks: d.disks, OnMesh: w.onMesh,
 		nodes: make(map[roles.NodeID]*nodeState, len(d.peers)),
 	}
 	seen := map[peer.ID]membership.Member{}

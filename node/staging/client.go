@@ -48,6 +48,13 @@ func (c Client) ResolveTag(ctx context.Context, tag string) (published rollout.P
 	return published, err
 }
 
+// Resolve describes the image or bundle that a reference names, without its K3s version. It downloads only the manifests,
+// and verifies no signature.
+func (c Client) Resolve(ctx context.Context, reference string) (found rollout.Image, err error) {
+	err = c.call(ctx, request{Operation: opResolve, Source: reference}, &found, nil)
+	return found, err
+}
+
 // ImportUSB copies the newest image on a USB drive into the cache. It returns the zero Image if there is none, or if
 // the machine runs it.
 func (c Client) ImportUSB(ctx context.Context) (found rollout.Image, err error) {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/upgrade/image"
@@ -46,14 +47,30 @@ func PolicyFromConfig(cfg *config.Config, withKey bool) (p Policy, err error) {
 	p.source = cmp.Or(p.source, block.System.URI) // older Kairos
 	p.recovery = cmp.Or(p.recovery, block.Recovery.URI)
 	if withKey {
-		p.key, err = cosignKey(cfg)
+		var keys []string
+		keys, _, err = SigningKeys(cfg)
+		p.key = image.JoinKeys(keys)
 	}
 	return p, err
 }
 
-// LoadPolicy returns the image policy of the configuration in src. If withKey is set it fails closed: a configuration
-// that cannot be read completely might require signatures.
-func LoadPolicy(ctx context.Context, src config.Sources, withKey bool) (Policy, error) {
+// LoadPolicy returns the image policy of the machine's configuration, or of src.Files. The machine's has the site's
+// signing keys, if there are any. If withKey is set it fails closed: a configuration that cannot be read completely
+// might require signatures.
+func (s Stager) LoadPolicy(ctx context.Context, src config.Sources, withKey bool) (Policy, error) {
+	siteKeys, err := os.ReadFile(s.SiteKeys)
+	if !withKey || len(src.Files) > 0 || errors.Is(err, fs.ErrNotExist) {
+		return loadPolicy(ctx, src, withKey)
+	}
+	if err != nil {
+		return Policy{}, fmt.Errorf("read the site's signing keys (pass --key FILE to override them): %w", err)
+	}
+	p, err := loadPolicy(ctx, src, false)
+	p.key = siteKeys
+	return p, err
+}
+
+func loadPolicy(ctx context.Context, src config.Sources, withKey bool) (Policy, error) {
 	cfg, _, err := config.Load(ctx, src)
 	if err == nil {
 		p, err := PolicyFromConfig(cfg, withKey)
@@ -95,7 +112,7 @@ func (p Policy) Source(recovery bool) (string, error) {
 
 // applyPolicy adds the policy of the machine's own configuration to o.
 func (s Stager) applyPolicy(ctx context.Context, o *image.Options) error {
-	policy, err := LoadPolicy(ctx, s.Config, o.Key == nil)
+	policy, err := s.LoadPolicy(ctx, s.Config, o.Key == nil)
 	if err != nil {
 		return err
 	}

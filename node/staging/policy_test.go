@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/config"
-	"github.com/muster-edge/muster/config/trial"
 )
 
 const cosignTestdata = "../../upgrade/image/testdata/cosign/"
@@ -39,9 +38,6 @@ func TestPolicy_ReadsCosignSettingsLikeKairos(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			p, err := parsePolicy("#cloud-config\nhostname: box\n" + c.text)
-			cfg, _, wrong := config.Parse("c", []byte("#cloud-config\nhostname: box\n"+c.text), nil)
-			require.NoError(t, wrong)
-			require.Equal(t, c.signed || c.want != "", VerifyConfig(cfg, trial.Document{Text: []byte("#cloud-config\n")}) != nil)
 			if c.want != "" {
 				require.ErrorContains(t, err, c.want)
 				require.ErrorIs(t, err, ErrInvalid)
@@ -68,4 +64,18 @@ func TestPolicy_ReadsLegacyURIAndRecoverySource(t *testing.T) {
 	p, err := parsePolicy("#cloud-config\nupgrade:\n  allow-insecure-registries: true\n  system: {uri: 'dir:/a'}\n  recovery-system: {source: 'dir:/b'}\n")
 	require.NoError(t, err)
 	require.Equal(t, Policy{source: "dir:/a", recovery: "dir:/b", insecure: true}, p)
+}
+
+func TestLoadPolicy_PrefersSiteKeysToNodeFile(t *testing.T) {
+	dir := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "node.yaml"), []byte("#cloud-config\ncosign: false\n"), 0o600))
+	s := Stager{SiteKeys: filepath.Join(dir, SiteKeysFile)}
+	load := func() []byte {
+		p, err := s.LoadPolicy(t.Context(), config.Sources{Dirs: []string{dir}}, true)
+		require.NoError(t, err)
+		return p.key
+	}
+	require.Nil(t, load())
+	require.NoError(t, os.WriteFile(s.SiteKeys, []byte("the site's"), 0o600))
+	require.Equal(t, "the site's", string(load()))
 }

@@ -15,6 +15,7 @@ const (
 	opStage       operation = "stage"
 	opStageTarget operation = "stage-target"
 	opResolveTag  operation = "resolve-tag"
+	opResolve     operation = "resolve"
 	opImportUSB   operation = "import-usb"
 
 	opStageApplication operation = "stage-application"

@@ -98,6 +98,27 @@ func (s Stager) stagePinned(
 	return found, nil
 }
 
+// resolve implements [Client.Resolve].
+func (s Stager) resolve(ctx context.Context, reference string, o image.Options) (rollout.Image, error) {
+	source, err := image.Parse(reference)
+	if err != nil {
+		return rollout.Image{}, invalid(err)
+	}
+	policy, err := s.LoadPolicy(ctx, s.Config, false)
+	if err != nil {
+		return rollout.Image{}, err
+	}
+	policy.Apply(&o)
+	if source, err = source.Pin(ctx, o); err != nil {
+		return rollout.Image{}, err
+	}
+	opened, found, err := openPublished(ctx, source, o)
+	if err != nil {
+		return rollout.Image{}, err
+	}
+	return found, opened.Close()
+}
+
 // resolveTag implements [Client.ResolveTag].
 func (s Stager) resolveTag(ctx context.Context, tag string, o image.Options) (published rollout.PublishedTag, err error) {
 	source, err := image.Parse(tag)

@@ -39,6 +39,8 @@ type Stager struct {
 	Machine *upgrade.Machine
 	// Config is the machine's own configuration, which has its [Policy].
 	Config config.Sources
+	// SiteKeys is the path of [SiteKeysFile].
+	SiteKeys string
 	// Cache is the directory that images are pulled to. It is on disk, so that a pull resumes after a power cut.
 	Cache string
 	// Bundles receives the applications of bundles.

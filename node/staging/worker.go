@@ -51,6 +51,8 @@ func (s Stager) handle(ctx context.Context, line []byte, r Reporter) (any, error
 		return s.StageTarget(ctx, req.Source, o, r)
 	case opResolveTag:
 		return s.resolveTag(ctx, req.Source, o)
+	case opResolve:
+		return s.resolve(ctx, req.Source, o)
 	case opImportUSB:
 		return s.importUSB(ctx, o, r)
 	case opStageApplication:

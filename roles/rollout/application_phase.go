@@ -75,11 +75,15 @@ func (s *Input) trialBlocker() condition.List {
 	if isQuarantined && !isProven {
 		return condition.ApplicationLacksOS.New("version", target.Application.Version).List()
 	}
-	if at, open := target.Window.nextOpening(s.Now); !open {
-		return condition.WaitingForWindow.New("time", at.Format(displayTimeLayout)).List()
+	if s.isFirstApplication() {
+		return nil
 	}
-	return nil
+	return s.targetWindowBlocker().List()
 }
+
+// isFirstApplication reports whether the site has never had a working application. Installing one then interrupts
+// nothing, so it does not wait for the maintenance window.
+func (s *Input) isFirstApplication() bool { return s.State.Application.Good.IsZero() }
 
 // isOverdueWorker reports whether a worker has failed to return from a restart that it requested. It keeps its lease,
 // but delays a trial no more than any other offline node.

@@ -16,6 +16,8 @@ type ConfigurationStatus struct {
 	OnTrial string
 	// Rejected is the last configuration that the node refused or rolled back from.
 	Rejected string
+	// Reboots means that the configuration for which the node requests a restart needs a reboot.
+	Reboots bool
 	// Local means that the node uses its own configuration instead of the site's.
 	Local bool
 }

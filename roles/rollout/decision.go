@@ -29,7 +29,7 @@ func Apply(s State, decisions ...Decision) State {
 const (
 	// OriginSiteResource is the Site resource in Kubernetes.
 	OriginSiteResource = "Site resource"
-	// OriginCloudConfig is the bundle with which a new site starts (applications.bundle).
+	// OriginCloudConfig is upgrade.release, or the bundle of a new site's installation media.
 	OriginCloudConfig = "cloud-config"
 )
 

@@ -9,13 +9,10 @@ import (
 )
 
 func TestRolloutState_JSONRoundTrips(t *testing.T) {
-	berlin, err := time.LoadLocation("Europe/Berlin")
-	require.NoError(t, err)
 	image := Image{Digest: "sha256:22", Version: "v2", K3sMinor: 34, Source: "oci:registry.example/box@sha256:22"}
 	state := Apply(State{}, Start{
 		Target: Target{
 			Image: image, MaxUnavailable: IntOrPercent{Percent: 10}, Soak: 5 * time.Minute, Only: Selector{"model": "nuc"},
-			Window:       Window{Days: []time.Weekday{time.Sunday}, Start: 22 * time.Hour, Length: 4 * time.Hour, Zone: berlin},
 			DrainTimeout: -1,
 		},
 		Origin: "command line", Revision: "1", At: time.Date(2026, 12, 21, 8, 0, 0, 0, time.UTC),
@@ -25,7 +22,6 @@ func TestRolloutState_JSONRoundTrips(t *testing.T) {
 	text, err := json.Marshal(state)
 	require.NoError(t, err)
 	require.Contains(t, string(text), `"soak":"5m0s"`)
-	require.Contains(t, string(text), `"window":"Sun 22:00-02:00 Europe/Berlin"`)
 	require.Contains(t, string(text), `"max_unavailable":"10%"`)
 	require.Contains(t, string(text), `"drain_timeout":"0s"`)
 	var read State

@@ -223,19 +223,19 @@ func leadingNumber(text string) (digits, rest string) {
 func (s Input) IsTagDue() bool {
 	f := s.State.Followed
 	isNew := !slices.Contains([]string{"", s.State.OriginRevisions[f.Tag], s.State.Target.Digest}, f.Image.Digest)
-	if s.isStartingInitialBundle() {
+	if s.isStartingBundle() {
 		return false // an OS image would replace it before its application is installed
 	}
 	return isNew && f.Reason.IsZero() && !s.Now.Before(f.StartAt)
 }
 
-// StartFromOrigin returns the Start for a tag's image. It keeps the previous target's strategy and window.
+// StartFromOrigin returns the Start for a tag's image. It keeps the previous target's strategy.
 func (s State) StartFromOrigin(tag string, image Image, at time.Time) Start {
 	target := s.Target
 	if target.Digest == "" && len(s.History) == 0 { // there has never been a target
 		target = NewTarget(image)
 	}
-	target.Image, target.Intermediate, target.Only = image, Image{}, nil
+	target.Image, target.Intermediate, target.Only, target.Now = image, Image{}, nil, false
 	return Start{Target: target, Origin: tag, Revision: image.Digest, At: at}
 }
 

@@ -166,7 +166,7 @@ func TestFollowedTag_UnreadableSignatureStopsRollout(t *testing.T) {
 
 func TestFollowedTag_HoldStopsSiteWaitingForWindow(t *testing.T) {
 	s := newSimulation(1, 1, Image{Digest: "sha256:7", Version: "v7"})
-	s.State.Target.Window = Window{Start: 20 * time.Hour, Length: 4 * time.Hour, Zone: time.UTC}
+	s.Window = Window{Start: 20 * time.Hour, Length: 4 * time.Hour, Zone: time.UTC}
 	s.State.History = []HistoryEntry{{Origin: "command line"}}
 	v8 := signed("sha256:8", "v8")
 	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, v8)}, s.State.StartFromOrigin(stable, v8.Image, s.Now))

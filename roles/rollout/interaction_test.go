@@ -187,8 +187,9 @@ func (s *script) start(image Image, options map[string]string) error {
 	} else {
 		target.MaxUnavailable.Count = n
 	}
+	s.Window = Window{}
 	for key, value := range map[string]*time.Duration{
-		"soak": &target.Soak, "from": &target.Window.Start, "for": &target.Window.Length,
+		"soak": &target.Soak, "from": &s.Window.Start, "for": &s.Window.Length,
 	} {
 		if text, has := options[key]; has {
 			d, err := time.ParseDuration(text)
@@ -199,7 +200,7 @@ func (s *script) start(image Image, options map[string]string) error {
 		}
 	}
 	if options["on"] == "Sunday" {
-		target.Window.Days = []time.Weekday{time.Sunday}
+		s.Window.Days = []time.Weekday{time.Sunday}
 	}
 	s.starts++
 	origin, revision := "command line", strconv.Itoa(s.starts)

@@ -177,8 +177,8 @@ func (s *Input) explain(m *Machine, step Step, image Image) condition.List {
 		if reason := s.upgradeBlocker(m, image); reason != nil {
 			return reason
 		}
-		if at, open := s.State.Target.Window.nextOpening(s.Now); !open && !s.State.Undo {
-			return condition.WaitingForWindow.New("time", at.Format(displayTimeLayout)).List()
+		if wait := s.targetWindowBlocker(); !wait.IsZero() {
+			return wait.List()
 		}
 		return condition.UpgradeQueued.New().List()
 	case Restarting:

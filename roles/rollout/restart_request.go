@@ -15,6 +15,8 @@ type RestartRequest struct {
 	Subject
 	// Force tries the image or configuration even if another node rolled back from it.
 	Force bool `json:"force,omitempty"`
+	// Now reboots even outside the maintenance window, and while the site is paused.
+	Now bool `json:"now,omitempty"`
 }
 
 // Validated returns the request as the coordinator may copy it into a lease, or the zero value if nodes may not
@@ -202,6 +204,9 @@ func (s *Input) requestBlocker(m *Machine) condition.Condition {
 		return condition.ConfigFailedOnPeer.New("node", failed.Node)
 	default:
 		return condition.ImageFailedOnPeer.New("node", failed.Node)
+	}
+	if deferral := s.requestDeferral(m); !deferral.IsZero() {
+		return deferral
 	}
 	if canary := s.awaitedCanary(m); canary != nil {
 		return condition.WaitingForConfigTrial.New("node", canary.ID)

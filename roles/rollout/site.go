@@ -20,6 +20,15 @@ type Input struct {
 	Configuration string
 	// ConfigurationCanary is the ID of the node that the user chose to try it first, or empty.
 	ConfigurationCanary string
+	// ConfigurationNow lets that revision reboot nodes outside the window and during a pause. It lets Release proceed
+	// outside the window.
+	ConfigurationNow bool
+	// Window is the site's maintenance window.
+	Window Window
+	// Release is the reference of the release that the site's configuration names, or empty. ReleaseFailure is why it
+	// cannot be started.
+	Release        string
+	ReleaseFailure condition.Condition
 	// WithoutKubernetes means that the site runs no Kubernetes, so an application is only staged.
 	WithoutKubernetes bool
 	// ApplicationProgress is what the application reconciler is doing or waiting for. It is for display only.

@@ -26,8 +26,8 @@ type Target struct {
 	// DrainTimeout is how long a drain may take before the machine restarts anyway. 0 means two minutes. If it is
 	// negative, the restart is never forced: the machine loses its lease and gets another one later.
 	DrainTimeout time.Duration `json:"drain_timeout"`
-	// Window is the maintenance window. The zero value allows restarts at any time.
-	Window Window `json:"window"`
+	// Now lets the rollout proceed outside the site's maintenance window.
+	Now bool `json:"now,omitempty"`
 	// UndoOnFailure rolls back all upgraded machines if one of them rolls back. Otherwise the rollout only halts.
 	UndoOnFailure bool `json:"undo_on_failure,omitempty"`
 }

@@ -199,7 +199,7 @@ func (s *Input) queue() []*Machine {
 
 // grantUpgradeLeases grants a lease to every machine that can safely restart, in upgrade order.
 func (p *planner) grantUpgradeLeases() {
-	if _, open := p.State.Target.Window.nextOpening(p.Now); !open && !p.State.Undo {
+	if !p.targetWindowBlocker().IsZero() {
 		return
 	}
 	for _, m := range p.queue() {

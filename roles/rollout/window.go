@@ -3,6 +3,8 @@ package rollout
 import (
 	"slices"
 	"time"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // Window is a maintenance window in which restarts may begin. It never interrupts a restart in progress. The zero value
@@ -38,4 +40,40 @@ func (w Window) nextOpening(now time.Time) (at time.Time, open bool) {
 			return at, !now.Before(at)
 		}
 	}
+}
+
+// Deferral returns why no planned reboot may begin now: the site is paused, or its maintenance window is closed.
+func (s *Input) Deferral() condition.Condition {
+	if _, paused := s.activeHold(""); paused {
+		return condition.WaitingForResume.New()
+	}
+	return s.windowBlocker()
+}
+
+func (s *Input) windowBlocker() condition.Condition {
+	if at, open := s.Window.nextOpening(s.Now); !open {
+		return condition.WaitingForWindow.New("time", at.Format(displayTimeLayout))
+	}
+	return condition.Condition{}
+}
+
+// targetWindowBlocker returns a condition while the rollout waits for the window. A rollback does not, because it repairs
+// the site.
+func (s *Input) targetWindowBlocker() condition.Condition {
+	isUrgent := s.State.Target.Now || (s.ConfigurationNow && s.State.isFrom(OriginCloudConfig))
+	if isUrgent || s.State.Undo {
+		return condition.Condition{}
+	}
+	return s.windowBlocker()
+}
+
+// requestDeferral is [Input.Deferral] for a node's request. A restart of K3s or of the agent stops no pod, and may renew a
+// certificate or a token, so it never waits.
+func (s *Input) requestDeferral(m *Machine) condition.Condition {
+	reboots := m.Request.Kind == KindReboot || (m.Request.Kind == KindConfiguration && m.Configuration.Reboots)
+	isUrgent := m.Request.Now || (s.ConfigurationNow && s.requestsSiteConfiguration(m))
+	if !reboots || isUrgent {
+		return condition.Condition{}
+	}
+	return s.Deferral()
 }

@@ -385,10 +385,11 @@ func FuzzKeylessBundle(f *testing.F) {
 	f.Add(timestamp)
 	f.Fuzz(func(t *testing.T, data []byte) {
 		for _, raw := range [][]byte{data, bytes.Replace(valid, encode(nil, timestamp), encode(nil, data), 1)} {
-			if err := v.verifyBlobBundle(text, raw); err != nil {
+			if _, err := v.verifyBundle(raw, verify.WithArtifact(bytes.NewReader(text))); err != nil {
 				require.ErrorIs(t, err, ErrSignature)
 			}
-			require.Error(t, v.verifyBlobBundle([]byte("never signed"), raw))
+			_, err := v.verifyBundle(raw, verify.WithArtifact(strings.NewReader("never signed")))
+			require.Error(t, err)
 		}
 	})
 }

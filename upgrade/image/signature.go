@@ -117,7 +117,6 @@ func (v *verifier) verifyChain(ctx context.Context, store blobSource, chain []v1
 		}
 		for _, d := range layers[:min(len(layers), maxSignatures)] {
 			claim, err := v.verifyLayer(ctx, store, d, signed)
-			isForeign := errors.Is(err, ErrSignature) && !errors.As(err, new(unreadableError))
 			switch {
 			case err == nil:
 				if err := shareSignatures(store, signed, layers); err != nil {
@@ -127,7 +126,7 @@ func (v *verifier) verifyChain(ctx context.Context, store blobSource, chain []v1
 				if found.claims = append(found.claims, claim); !all {
 					return found
 				}
-			case isForeign:
+			case isForeign(err):
 				found.foreign = append(found.foreign, err)
 			default:
 				found.unread = append(found.unread, fmt.Errorf("read signature %s: %w", d.Digest, err))
@@ -162,9 +161,30 @@ func (v *verifier) verifyLayer(
 		return nil, unreadable(err)
 	}
 	raw, err := store.readMetadata(ctx, d)
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
+	}
+	claim, err := v.verifySignature(raw, d, signed)
+	for _, other := range v.others {
+		if err == nil {
+			break
+		}
+		// A signature that a signer cannot read may be theirs, so that error outweighs a foreign one.
+		if found, otherErr := other.verifySignature(raw, d, signed); otherErr == nil || isForeign(err) {
+			claim, err = found, otherErr
+		}
+	}
+	return claim, err
+}
+
+// isForeign reports whether err means that a signature is by another signer, or of another image.
+func isForeign(err error) bool {
+	return errors.Is(err, ErrSignature) && !errors.As(err, new(unreadableError))
+}
+
+// verifySignature verifies a signature layer's content for v's own signer.
+func (v *verifier) verifySignature(raw []byte, d v1.Descriptor, signed v1.Hash) (map[string]string, error) {
+	switch {
 	case d.MediaType != claimType:
 		return v.verifyStatement(raw, signed)
 	case v.key != nil:

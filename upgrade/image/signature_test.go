@@ -230,40 +230,20 @@ func TestClaims_ReturnsOnlyValidlySignedAnnotations(t *testing.T) {
 	require.Empty(t, claims, "claims cannot be verified without a key")
 }
 
-// The signature is cosign's own: cosign sign-blob --key cosign.key --new-bundle-format=false --use-signing-config=false
-// --tlog-upload=false site.yaml.
-func TestVerifyBlob_AcceptsOnlyKeyHolder(t *testing.T) {
-	read := func(name string) []byte {
-		text, err := os.ReadFile("testdata/cosign/" + name)
-		require.NoError(t, err)
-		return text
-	}
-	text, signature := read("site.yaml"), string(read("site.yaml.sig"))
-	require.NoError(t, VerifyBlob(readKey(t, "site"), text, signature))
-	require.NoError(t, VerifyBlob(readKey(t, "site"), text, signature+"\n"))
-	require.NoError(t, VerifyBlob(readKey(t, "site"), text, `{"base64Signature":"`+strings.TrimSpace(signature)+`"}`))
-	bundle := string(read("site.yaml.bundle"))
-	require.NoError(t, VerifyBlob(readKey(t, "site"), text, bundle))
-	keyless := string(readFixture(t, "site.yaml.keyless"))
-	require.NoError(t, VerifyBlob(keylessPolicyFor("release@example.com"), text, keyless))
-	for reason, c := range map[string]struct {
-		key, text []byte
-		signature string
+func TestSignature_AcceptsAnyKeyOfList(t *testing.T) {
+	ec, other, keyless := string(readKey(t, "ec")), string(readKey(t, "other")), string(keylessPolicyFor("a@example.com"))
+	for _, c := range []struct {
+		keys []string
+		want error
 	}{
-		"match this key":      {readKey(t, "ec"), text, signature},
-		"key and content":     {readKey(t, "site"), append(text, '\n'), signature},
-		"signature is empty":  {readKey(t, "site"), text, " "},
-		"not valid base64":    {readKey(t, "site"), text, "?"},
-		"not match this key":  {readKey(t, "ec"), text, bundle},
-		"for this content":    {readKey(t, "site"), append(text, '\n'), bundle},
-		"bundle is not valid": {readKey(t, "site"), text, "{}"},
-		"another identity":    {keylessPolicyFor("intern@example.com"), text, keyless},
-		"sign-blob --bundle":  {keylessPolicyFor("release@example.com"), text, signature},
-		"policy is keyless":   {keylessPolicyFor("release@example.com"), text, bundle},
-		"expected a PEM":      {text, text, signature},
+		{[]string{ec, other}, nil},
+		{[]string{other, keyless, ec}, nil},
+		{[]string{other, keyless}, ErrSignature},
+		{[]string{ec, "no key"}, ErrSignature},
 	} {
-		err := VerifyBlob(c.key, c.text, c.signature)
-		require.ErrorIs(t, err, ErrSignature)
-		require.ErrorContains(t, err, reason)
+		i, err := tryOpen(t, "ocifile:testdata/cosign/image", Options{Key: JoinKeys(c.keys)})
+		if require.ErrorIs(t, err, c.want); err == nil {
+			require.NoError(t, i.Close())
+		}
 	}
 }

@@ -85,7 +85,7 @@ type Options struct {
 	Registries string
 	// CACerts are PEM certificates to trust in addition to the system's.
 	CACerts  []string
-	Key      []byte         // cosign public key (PEM) or keyless policy (YAML); if set, a valid signature is required
+	Key      []byte         // cosign public key (PEM), keyless policy (YAML) or [JoinKeys]; if set, a signature is required
 	Cache    string         // persistent blob cache directory; empty: a temporary one until Close
 	MinFree  int64          // bytes to keep free on the disk of Cache, evicting other images if needed
 	Rate     Rate           // bandwidth limit for layers from registries

@@ -9,7 +9,6 @@ import (
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/base64"
-	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -38,6 +37,7 @@ type verifier struct {
 	keyHint  string                     // how a bundle names key
 	identity verify.CertificateIdentity // used if key is nil
 	bundles  *verify.Verifier
+	others   []*verifier // further trusted signers
 }
 
 // keylessPolicy names a keyless signer. The keys are the flags of `cosign verify`.
@@ -69,8 +69,33 @@ func CheckKey(data []byte) error {
 	return err
 }
 
-// newVerifier returns the verifier for a PEM public key or a keyless policy. Errors are ErrSignature.
+// keySeparator separates the signers in [Options.Key], like the documents of a YAML file.
+const keySeparator = "\n---\n"
+
+// JoinKeys returns the [Options.Key] that accepts a signature for any of the keys, or nil if there are none.
+func JoinKeys(keys []string) []byte {
+	if len(keys) == 0 {
+		return nil
+	}
+	return []byte(strings.Join(keys, keySeparator))
+}
+
+// newVerifier returns the verifier for an [Options.Key]. Errors are ErrSignature.
 func newVerifier(data []byte) (*verifier, error) {
+	var all []*verifier
+	for key := range bytes.SplitSeq(data, []byte(keySeparator)) {
+		v, err := newSignerVerifier(key)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, v)
+	}
+	all[0].others = all[1:]
+	return all[0], nil
+}
+
+// newSignerVerifier returns the verifier for one PEM public key or keyless policy.
+func newSignerVerifier(data []byte) (*verifier, error) {
 	if IsKeylessPolicy(data) {
 		v, err := newKeylessVerifier(data)
 		if err != nil {
@@ -210,44 +235,4 @@ func verifyBytes(key crypto.PublicKey, message, sig []byte) bool {
 		return err == nil && v.VerifySignature(bytes.NewReader(sig), bytes.NewReader(message)) == nil
 	}
 	return matches(signature.LoadVerifier(key, crypto.SHA256)) || matches(signature.LoadDefaultVerifier(key))
-}
-
-// VerifyBlob verifies a signature of text. key has the format of [Options.Key], and signature is what `cosign
-// sign-blob` prints or writes to --bundle. Errors are ErrSignature.
-func VerifyBlob(key, text []byte, signature string) error {
-	v, err := newVerifier(key)
-	if err != nil {
-		return err
-	}
-	signature = strings.TrimSpace(signature)
-	if strings.HasPrefix(signature, "{") {
-		var old struct{ Base64Signature string } // cosign 2's --bundle
-		if json.Unmarshal([]byte(signature), &old) != nil || old.Base64Signature == "" {
-			return v.verifyBlobBundle(text, []byte(signature))
-		}
-		signature = old.Base64Signature
-	}
-	made, err := base64.StdEncoding.DecodeString(signature)
-	switch {
-	case signature == "":
-		return fmt.Errorf("%w: the signature is empty", ErrSignature)
-	case err != nil:
-		return fmt.Errorf("%w: the signature is not valid base64", ErrSignature)
-	case v.key == nil:
-		return fmt.Errorf("%w: a keyless policy requires the file from cosign 3's `sign-blob --bundle`", ErrSignature)
-	case !verifyBytes(v.key, text, made):
-		return fmt.Errorf("%w: the signature does not match this key and content", ErrSignature)
-	}
-	return nil
-}
-
-func (v *verifier) verifyBlobBundle(text, raw []byte) error {
-	result, err := v.verifyBundle(raw, verify.WithArtifact(bytes.NewReader(text)))
-	if bad, ok := errors.AsType[unreadableError](err); ok {
-		return fmt.Errorf("%w: the bundle is not valid for this content: %s", ErrSignature, bad.reason)
-	}
-	if err == nil && result.Statement != nil {
-		return fmt.Errorf("%w: the bundle is an attestation; use `cosign sign-blob`", ErrSignature)
-	}
-	return err
 }

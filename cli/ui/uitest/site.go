@@ -173,7 +173,7 @@ func (s *Site) changeConfig(_ context.Context, req api.ConfigurationRequest) (pl
 		return plan, api.UsageError(errors.New("the configuration:3:1: wrong: this key is not known"))
 	}
 	plan.Machines = slices.Clone(s.Config.Machines)
-	if req.Text == s.ConfigText {
+	if plan.Repeats = req.Text == s.ConfigText; plan.Repeats {
 		return plan, nil
 	}
 	plan.Diff = `--- current

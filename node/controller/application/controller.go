@@ -13,6 +13,7 @@ import (
 	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade/bundle"
 )
@@ -123,6 +124,12 @@ func (c *Controller) reconcile(ctx context.Context, s *site.Snapshot) (condition
 	}
 	if onTrial.Number == 0 && s.Configuration.AwaitsVerdict() && s.IsConfigurationApplied() {
 		c.acceptValues(s) // only those of other charts differ
+	}
+	if isNew := onTrial.Number > 0 && onTrial.ID() != c.attempt.goal.revision; isNew && s.Rollout(time.Now()).AwaitsRelease() {
+		if values, err = c.loadValues(ctx, s, s.Configuration.FallbackSlot()); err != nil {
+			return nil, err
+		}
+		onTrial = roles.Revision{}
 	}
 	if values.ValuesOmitted {
 		return condition.ValuesLost.New().List(), nil

@@ -82,7 +82,7 @@ func (r *rig) Configuration(_ decisions.View, slot string, _ bool) (trial.Docume
 
 func (r *rig) Applied() *config.Config { return &config.Config{Applications: r.local} }
 
-func (r *rig) LoadAccepted(_ context.Context, doc trial.Document) (*config.Config, error) {
+func (r *rig) LoadWith(_ context.Context, doc trial.Document) (*config.Config, error) {
 	return &config.Config{Applications: r.revisions[string(doc.Text)]}, nil
 }
 

@@ -27,8 +27,8 @@ type Secrets interface {
 type ConfigLoader interface {
 	// Applied returns the configuration that is in effect.
 	Applied() *config.Config
-	// LoadAccepted returns it as it would be with another revision of the site's configuration.
-	LoadAccepted(context.Context, trial.Document) (*config.Config, error)
+	// LoadWith returns it as it would be with another revision of the site's configuration.
+	LoadWith(context.Context, trial.Document) (*config.Config, error)
 }
 
 // errValuesPending is returned until another master has encrypted the configuration for this node.
@@ -50,7 +50,7 @@ func (c *Controller) loadValues(ctx context.Context, s *site.Snapshot, slot stri
 	if err != nil {
 		return config.Applications{}, err
 	}
-	loaded, err := c.Config.LoadAccepted(ctx, doc)
+	loaded, err := c.Config.LoadWith(ctx, doc)
 	if err != nil {
 		return config.Applications{}, fmt.Errorf("read the values of configuration %d: %w", revision.Number, err)
 	}
@@ -64,8 +64,8 @@ func (c *Controller) loadValues(ctx context.Context, s *site.Snapshot, slot stri
 }
 
 // selectValues returns the values for an application's charts. If they differ from the last good ones, onTrial is the
-// revision that they come from. New values wait until every node has applied their revision: a node checks its
-// signature, and the rest of it may restart nodes.
+// revision that they come from. New values wait until every node has applied their revision, because the
+// rest of it may restart nodes.
 func (c *Controller) selectValues(
 	ctx context.Context, s *site.Snapshot, charts []string,
 ) (values config.Applications, onTrial roles.Revision, err error) {

@@ -171,7 +171,7 @@ func (c *Controller) evaluate(ctx context.Context, s *site.Snapshot) (*candidate
 	}
 	next.facts.RestartScope = want.plan.Restart.String()
 	next.request.Subject = rollout.Configuration(want.text.ID())
-	next.request.Reboots = want.plan.Restart == config.RestartMachine
+	next.request.Reboots, next.request.Now = want.plan.Restart == config.RestartMachine, want.Now
 	mayCorrectK3s := want.plan.Restart <= config.RestartK3s && c.Node.IsK3sDown()
 	next.request.Unleased = c.Node.IsFirstK3sStart() || mayCorrectK3s
 	return &want, nil
@@ -325,7 +325,7 @@ func (c *Controller) initialText(s *site.Snapshot) (trial.Version, error) {
 	}
 	current := c.installed
 	former := s.Configuration.InitialDigest
-	if former == "" || c.Node.IsFirstK3sStart() {
+	if former == "" || c.Node.IsFirstK3sStart() || !s.MayKeepOwnFile(s.Self) {
 		return current, nil
 	}
 	if former == current.Name && !c.hasOwnMasterSettings(s, text) {

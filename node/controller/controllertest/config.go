@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/muster-edge/muster/config"
-	"github.com/muster-edge/muster/config/trial"
 )
 
 // ConfigDir is a [trial.Node] that loads its configuration from a directory, and accepts every document.
@@ -16,11 +15,5 @@ func (d ConfigDir) Load(ctx context.Context, overlay map[string][]byte) (*config
 	return c, err
 }
 
-// Verify implements [trial.Node].
-func (ConfigDir) Verify(trial.Document) error { return nil }
-
 // Preflight implements [trial.Node].
 func (ConfigDir) Preflight(context.Context, *config.Config, bool) error { return nil }
-
-// MatchesPolicy implements [trial.Node].
-func (ConfigDir) MatchesPolicy(*config.Config) bool { return false }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/internal/imageref"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -28,12 +30,12 @@ type Registry interface {
 type TagFollower struct {
 	controller.Env
 
-	Tag      string // upgrade.follow; empty if the site follows no tag
 	SiteID   string
 	Registry Registry
 	Rollouts Rollouts
 
-	// The fields below belong to the term that began at leaderSince.
+	// The fields below belong to tag, and to the term that began at leaderSince.
+	tag         string
 	leaderSince time.Time
 	nextPoll    time.Time
 	failure     condition.Condition // of the last poll or start
@@ -56,20 +58,20 @@ func (*TagFollower) Info() controller.Info {
 
 // Reconcile implements [controller.Controller].
 func (f *TagFollower) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-	if f.Tag == "" {
+	if follow := s.Settings.Follow; follow == "" || follow == config.FollowSiteResource {
 		if s.RolloutState.Followed.Tag == "" {
 			return nil, nil
 		}
 		_, err := s.CommitRollout(ctx, f.Ledger, rollout.ObserveTag{})
 		return nil, err
 	}
-	if !f.leaderSince.Equal(s.LeaderSince) {
-		f.leaderSince, f.nextPoll = s.LeaderSince, time.Time{}
+	if tag := imageref.InRegistry(s.Settings.Follow); tag != f.tag || !f.leaderSince.Equal(s.LeaderSince) {
+		f.tag, f.leaderSince, f.nextPoll = tag, s.LeaderSince, time.Time{}
 	}
 	if time.Now().Before(f.nextPoll) {
 		return f.failure.List(), nil
 	}
-	found, err := f.Registry.ResolveTag(ctx, f.Tag)
+	found, err := f.Registry.ResolveTag(ctx, f.tag)
 	if f.recordResult(err); err != nil {
 		return f.failure.List(), nil
 	}
@@ -77,7 +79,7 @@ func (f *TagFollower) Reconcile(ctx context.Context, s *site.Snapshot) (conditio
 		f.schedulePoll(tagRetryInterval)
 	}
 	view := s.Rollout(time.Now())
-	observed := rollout.ObserveTag{State: view.EvaluateTag(f.SiteID, f.Tag, found)}
+	observed := rollout.ObserveTag{State: view.EvaluateTag(f.SiteID, f.tag, found)}
 	if !reflect.DeepEqual(observed.State, view.State.Followed) {
 		committed, err := s.CommitRollout(ctx, f.Ledger, observed)
 		if err != nil || !committed {
@@ -89,7 +91,7 @@ func (f *TagFollower) Reconcile(ctx context.Context, s *site.Snapshot) (conditio
 		view.State = rollout.Apply(view.State, observed)
 	}
 	if view.IsTagDue() {
-		_, err := f.Rollouts.ChangeRollout(ctx, api.RolloutRequest{Action: api.RolloutStart, Tag: f.Tag, Target: &rollout.Target{
+		_, err := f.Rollouts.ChangeRollout(ctx, api.RolloutRequest{Action: api.RolloutStart, Tag: f.tag, Target: &rollout.Target{
 			Image: rollout.Image{Source: found.Image.Source}, LimitRate: view.State.Target.LimitRate,
 		}})
 		f.recordResult(err)
@@ -104,7 +106,7 @@ func (f *TagFollower) recordResult(err error) {
 	interval := tagPollInterval
 	f.failure = condition.Condition{}
 	if err != nil {
-		interval, f.failure = tagRetryInterval, condition.TagFollowFailed.New("tag", f.Tag, "error", err)
+		interval, f.failure = tagRetryInterval, condition.TagFollowFailed.New("tag", f.tag, "error", err)
 		f.Log.Warn("cannot check the image tag for updates", "error", err)
 	}
 	f.schedulePoll(interval)

@@ -13,6 +13,9 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -40,9 +43,15 @@ func (r *fakeRegistry) ChangeRollout(ctx context.Context, req api.RolloutRequest
 
 func newTagFollower(b *fixture, r *fakeRegistry) *TagFollower {
 	r.site = b
-	return &TagFollower{
-		Env: controllertest.Env(b.ledger), Tag: "oci:registry.example/box:stable", SiteID: "5a17e", Registry: r, Rollouts: r,
-	}
+	b.follow("oci:registry.example/box:stable")
+	return &TagFollower{Env: controllertest.Env(b.ledger), SiteID: "5a17e", Registry: r, Rollouts: r}
+}
+
+// follow sets upgrade.follow.
+func (b *fixture) follow(source string) {
+	value := sitetest.Record(b.t, roles.KeySettings, 0, roles.Settings{Follow: source}).Value
+	_, err := b.ledger.Propose(b.t.Context(), decisions.Txn{}.Set(roles.KeySettings, value))
+	require.NoError(b.t, err)
 }
 
 // advance runs the controller once a minute for d, and returns its last conditions.
@@ -75,7 +84,7 @@ func TestTagFollower_StartsRolloutOfTaggedImage(t *testing.T) {
 		require.Equal(t, "v8", b.snapshot().RolloutState.Followed.Image.Version, "every machine can say what comes")
 
 		at.unreachable = errors.New("the registry does not answer")
-		require.Equal(t, condition.TagFollowFailed.New("tag", f.Tag, "error", at.unreachable).List(), b.advance(f, 2*time.Hour))
+		require.Equal(t, condition.TagFollowFailed.New("tag", f.tag, "error", at.unreachable).List(), b.advance(f, 2*time.Hour))
 		require.Empty(t, at.started, "who cannot look does not know whether the image is held")
 		at.unreachable = nil
 		b.advance(f, time.Hour)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/imageref"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/node/controller"
@@ -61,6 +62,9 @@ func (c *SiteResource) Reconcile(ctx context.Context, s *site.Snapshot) (conditi
 		c.client.close()
 		c.leaderSince, c.nextPoll, c.pending = s.LeaderSince, time.Time{}, attempt{}
 	}
+	if s.Settings.Follow != config.FollowSiteResource {
+		return nil, c.endPause(ctx, s)
+	}
 	if !s.State.Policy.Kubernetes || !c.K3s.State().Serving || time.Now().Before(c.nextPoll) {
 		return nil, nil
 	}
@@ -77,6 +81,14 @@ func (c *SiteResource) Reconcile(ctx context.Context, s *site.Snapshot) (conditi
 		return nil, nil
 	}
 	return nil, c.applySpec(ctx, s, o, applied)
+}
+
+// endPause ends a pause that the resource has set, once the site no longer follows it.
+func (c *SiteResource) endPause(ctx context.Context, s *site.Snapshot) (err error) {
+	if decisions := pauseDecisions(s.RolloutState, false); len(decisions) > 0 {
+		_, err = s.CommitRollout(ctx, c.Ledger, decisions...)
+	}
+	return err
 }
 
 // updateStatus writes the status if it changed.
@@ -120,12 +132,9 @@ func (c *SiteResource) applySpec(ctx context.Context, s *site.Snapshot, o siteOb
 	wanted := rollout.Target{
 		Image: rollout.Image{Source: imageref.InRegistry(o.Spec.Image)}, LimitRate: s.RolloutState.Target.LimitRate,
 	}
-	err := wanted.Window.UnmarshalText([]byte(o.Spec.Window))
-	if err == nil {
-		_, err = c.Rollouts.ChangeRollout(ctx, api.RolloutRequest{
-			Action: api.RolloutStart, Target: &wanted, Resource: next.String(), ExpectedDigest: target,
-		})
-	}
+	_, err := c.Rollouts.ChangeRollout(ctx, api.RolloutRequest{
+		Action: api.RolloutStart, Target: &wanted, Resource: next.String(), ExpectedDigest: target,
+	})
 	if err != nil {
 		c.Log.Warn("cannot roll out the image in the Site resource", "error", err)
 		c.pending.lastError, c.pending.retryAt = err, time.Now().Add(resourceRetryInterval)

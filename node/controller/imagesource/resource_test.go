@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/kubeapi/kubeapitest"
 	"github.com/muster-edge/muster/node/controller"
@@ -84,6 +85,7 @@ type fakeAPIServer struct {
 
 func newFakeAPIServer(t *testing.T) *fakeAPIServer {
 	b := &fakeAPIServer{fixture: newFixture(t)}
+	b.follow(config.FollowSiteResource)
 	server := httptest.NewTLSServer(b)
 	t.Cleanup(server.Close)
 	kubeconfig := filepath.Join(t.TempDir(), "kubeconfig")

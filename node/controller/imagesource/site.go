@@ -25,7 +25,6 @@ type siteObject struct {
 type siteSpec struct {
 	Image  string `json:"image"`
 	Paused bool   `json:"paused"`
-	Window string `json:"window"`
 }
 
 // siteStatus is the observed state. No field is omitted, because a merge patch leaves omitted fields unchanged.
@@ -57,11 +56,11 @@ type kubeCondition struct {
 type revision struct {
 	uid        string
 	generation int64
-	specHash   string // detects a change of the image or the window
+	specHash   string // detects a change of the image
 }
 
 func (o siteObject) revision() revision {
-	sum := sha256.Sum256([]byte(o.Spec.Image + "\n" + o.Spec.Window))
+	sum := sha256.Sum256([]byte(o.Spec.Image))
 	return revision{string(o.Metadata.UID), o.Metadata.Generation, hex.EncodeToString(sum[:4])}
 }
 
@@ -126,8 +125,7 @@ func (o siteObject) buildStatus(site rollout.Input, applied revision, problem er
 		reconciling, reason, message = "True", "Checking", "the coordinator is fetching and verifying the image"
 	case len(history) == 0 || history[len(history)-1].Origin != rollout.OriginSiteResource:
 		reason = reasonOverridden
-		message = "the rollout target was changed outside this resource; change the spec's image or " +
-			"window to apply it again"
+		message = "the rollout target was changed outside this resource; change the spec's image to apply it again"
 	case report.Phase == rollout.PhaseDone:
 		ready = "True"
 	case report.Phase == rollout.PhaseHalted:

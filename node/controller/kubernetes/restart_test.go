@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/node/controller/controllertest"
@@ -143,7 +144,7 @@ func TestRestarter_CorrectsK3sDuringTrial(t *testing.T) {
 		f.reconcile()
 		require.Zero(t, f.decide(), "the lease of a K3s restart does not wait for the image")
 
-		_, err := f.rig.RequestReboot(t.Context(), f.Snapshot(), false)
+		_, err := f.rig.RequestReboot(t.Context(), f.Snapshot(), api.RebootRequest{})
 		require.NoError(t, err)
 		lease := f.decide()
 		require.Equal(t, rollout.Lease{Fence: 2, Subject: rollout.Reboot("")}, lease)
@@ -161,7 +162,7 @@ func TestRestarter_CorrectsK3sDuringTrial(t *testing.T) {
 func TestRestarter_GoesBeforeRebootUnderItsOwnLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newOutdatedFixture(t)
-		_, err := f.rig.RequestReboot(t.Context(), f.Snapshot(), false)
+		_, err := f.rig.RequestReboot(t.Context(), f.Snapshot(), api.RebootRequest{})
 		require.NoError(t, err)
 		require.Equal(t, queued, f.reconcile())
 		require.Equal(t, rollout.Lease{Fence: 1, Subject: rollout.K3sRestart()}, f.decide())

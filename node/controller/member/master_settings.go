@@ -30,7 +30,6 @@ type MasterSettings struct {
 
 // ConfigLoader loads this node's configuration as it would be with another text. *trial.Planner implements it.
 type ConfigLoader interface {
-	// LoadWith returns an error if the node does not accept the text's signature.
 	LoadWith(ctx context.Context, g trial.Document) (*config.Config, error)
 }
 

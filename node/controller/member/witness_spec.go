@@ -20,7 +20,7 @@ func (k *Secrets) WitnessSpec(s *site.Snapshot) (string, error) {
 		return "", err
 	}
 	for _, spec := range []string{sealed, k.ConfiguredWitness} {
-		if roles.PublicWitnessSpec(spec) == s.State.Policy.Witness {
+		if public := roles.PublicWitnessSpec(spec); public == s.State.Policy.Witness && public != spec {
 			return spec, nil
 		}
 	}

@@ -180,9 +180,14 @@ func (c *Controller) handler(kind rollout.Kind) Handler {
 }
 
 // request returns the one request that the node publishes. K3s goes first, because its restart may be what the node
-// needs to become healthy.
+// needs to become healthy. A reboot may wait days for the maintenance window, so it does not hold up a configuration that
+// needs none.
 func (c *Controller) request() rollout.RestartRequest {
-	for _, kind := range []Handler{c.K3s, c.Reboot, c.Configuration} {
+	order := []Handler{c.K3s, c.Reboot, c.Configuration}
+	if !c.Configuration.Request().Reboots && !c.Reboot.Request().Now {
+		order = []Handler{c.K3s, c.Configuration, c.Reboot}
+	}
+	for _, kind := range order {
 		if r := kind.Request(); !r.IsZero() && !r.Unleased {
 			return r.RestartRequest
 		}

@@ -55,15 +55,14 @@ func (r *Reboot) Apply(context.Context, *site.Snapshot, rollout.Lease) (Scope, e
 // Settled implements [Handler]. It reports whether neither the image nor the configuration is on trial.
 func (r *Reboot) Settled() bool { return r.Image.HasPassed() && !r.Configuration.OnTrial() }
 
-// RequestReboot requests a lease to reboot the machine. With force, the node tries a new image although another node
-// has rolled back from it. It returns [ErrRestarting] if a reboot is under way.
-func (c *Controller) RequestReboot(ctx context.Context, s *site.Snapshot, force bool) (api.RebootState, error) {
+// RequestReboot requests a lease to reboot the machine. It returns [ErrRestarting] if a reboot is under way.
+func (c *Controller) RequestReboot(ctx context.Context, s *site.Snapshot, req api.RebootRequest) (api.RebootState, error) {
 	isRecovering := s.OwnLease(rollout.KindReboot).Started && c.currentStatus().completed == 0
 	if isRecovering && c.Store.RebootRequest().IsZero() {
 		// The site already treats this node as unavailable, so it must not wait for its own lease.
 		return api.RebootState{Conditions: condition.RestartRecovering.New().List().Explain(nil)}, nil
 	}
-	request := rollout.RestartRequest{Subject: rollout.Reboot(c.Reboot.Slots.NextBoot(ctx)), Force: force}
+	request := rollout.RestartRequest{Subject: rollout.Reboot(c.Reboot.Slots.NextBoot(ctx)), Force: req.Force, Now: req.Now}
 	if err := c.Store.setRebootRequest(request); err != nil {
 		return api.RebootState{}, err
 	}

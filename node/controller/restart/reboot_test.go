@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/restart"
@@ -50,7 +51,7 @@ func (f *fixture) Publish()         { f.site.Publish(f.rig.ReportFacts) }
 func (f *fixture) HasArrived() bool { return f.boots > 0 }
 
 func (f *fixture) request(force bool) error {
-	_, err := f.rig.RequestReboot(f.t.Context(), f.rig.Snapshot(), force)
+	_, err := f.rig.RequestReboot(f.t.Context(), f.rig.Snapshot(), api.RebootRequest{Force: force})
 	return err
 }
 

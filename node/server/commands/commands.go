@@ -53,6 +53,10 @@ type Commands struct {
 	}
 	// FetchImage downloads and stages the image at source. rate limits the download in bytes per second; 0 is no limit.
 	FetchImage func(ctx context.Context, source string, rate int64) (rollout.Image, error)
+	// Images describes an image without downloading it.
+	Images interface {
+		Resolve(ctx context.Context, reference string) (rollout.Image, error)
+	}
 	// EmbeddedRegistry is k3s.embedded_registry, which all masters share.
 	EmbeddedRegistry bool
 	// ConfigStore has this machine's configuration. ConfigReader plans a change to it.
@@ -90,7 +94,6 @@ func Handlers(open func() (*Commands, error)) []api.Handler {
 		handle(open, api.MergeSite, (*Commands).Merge),
 		handle(open, api.GetLedger, (*Commands).LedgerEntries),
 		handle(open, api.GetPolicy, (*Commands).Policy),
-		handle(open, api.SetPolicy, (*Commands).SetPolicy),
 		handle(open, api.GetConfig, (*Commands).Configuration),
 		handle(open, api.GetConfigText, (*Commands).ConfigurationText),
 		handle(open, api.ChangeConfig, (*Commands).ChangeConfiguration),

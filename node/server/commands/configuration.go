@@ -1,7 +1,6 @@
 package commands
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
@@ -33,9 +32,10 @@ func (c *Commands) Configuration(context.Context, api.Empty) (api.Configuration,
 	if !s.IsFounded() {
 		return api.Configuration{}, ErrNoSite
 	}
-	return configurationOf(s), nil
+	return withRelease(s, configurationOf(s)), nil
 }
 
+// configurationOf returns the progress of the site's configuration, apart from its release.
 func configurationOf(s *site.Snapshot) api.Configuration {
 	c, now := s.Configuration, s.Rollout(time.Now())
 	wanted := c.TargetRevision()
@@ -46,7 +46,8 @@ func configurationOf(s *site.Snapshot) api.Configuration {
 			resp.Previous = &before
 		}
 	}
-	progressing, rejection := false, condition.List(nil)
+	var progressing, moving bool // moving: not only waiting for the window, the end of a pause or a canary that does
+	var rejection, deferral condition.List
 	for _, m := range now.Machines {
 		id := roles.NodeID(m.ID)
 		f, _ := s.Facts(id)
@@ -62,6 +63,11 @@ func configurationOf(s *site.Snapshot) api.Configuration {
 			rejection = append(condition.ConfigHalted.New("node", m.ID).List(), conditions...)
 		}
 		progressing = progressing || step == api.ConfigurationTesting || step == api.ConfigurationWaiting
+		if conditions.Has(condition.WaitingForWindow) || conditions.Has(condition.WaitingForResume) {
+			deferral = conditions
+		} else if step == api.ConfigurationTesting || step == api.ConfigurationWaiting {
+			moving = moving || !conditions.Has(condition.WaitingForConfigTrial)
+		}
 		resp.Machines = append(resp.Machines, row)
 	}
 	switch failed := s.RolloutState.Failure(rollout.Configuration(wanted.ID())); {
@@ -76,8 +82,11 @@ func configurationOf(s *site.Snapshot) api.Configuration {
 				m.Conditions = condition.ConfigWithheld.New().List().Explain(nil)
 			}
 		}
+	case deferral != nil && !moving && !hasConfigurationLease(s):
+		resp.State, resp.Conditions = api.ConfigurationDeferred, deferral.Explain(now.Name)
 	case progressing || hasConfigurationLease(s):
 		resp.State = api.ConfigurationProgressing
+	case now.AwaitsRelease(): // and so do the values
 	case c.AwaitsVerdict() && s.IsConfigurationApplied() && !s.RolloutState.DesiredApplication().IsZero():
 		onTrial := append(condition.ValuesOnTrial.New().List(), now.ApplicationProgress.List()...)
 		resp.State, resp.Conditions = api.ConfigurationProgressing, onTrial.Explain(now.Name)
@@ -138,7 +147,7 @@ func (c *Commands) ConfigurationText(context.Context, api.Empty) (resp api.Confi
 	if resp.ID == "" {
 		_, site, err := c.ConfigReader.SiteConfig()
 		resp.Text = string(site)
-		return resp, err
+		return withAutomaticValues(s, resp), err
 	}
 	if resp.Text, err = c.sharedText(s, s.Configuration.Target, s.State.Roles[s.Self].IsMaster()); err != nil {
 		return resp, err
@@ -148,17 +157,13 @@ func (c *Commands) ConfigurationText(context.Context, api.Empty) (resp api.Confi
 			return resp, err
 		}
 	}
-	return resp, nil
+	return withAutomaticValues(s, resp), nil
 }
 
-// sharedText returns the text in a configuration slot without per-node keys, which a signed text may still contain.
+// sharedText returns the text in a configuration slot.
 func (c *Commands) sharedText(s *site.Snapshot, slot string, full bool) (string, error) {
 	given, err := c.openSlot(s, slot, full)
-	if err != nil {
-		return "", err
-	}
-	text, _, _, err := config.SplitLocal("the site's configuration", given.Text)
-	return string(text), err
+	return string(given.Text), err
 }
 
 // openSlot returns the full text of a slot or its worker part, and an error while this node cannot read it.
@@ -183,34 +188,44 @@ func (c *Commands) ChangeConfiguration(ctx context.Context, req api.Configuratio
 		return api.ConfigurationPlan{}, fmt.Errorf("%w: the site's configuration has changed since the preview. "+
 			"Review the diff again", api.ErrRefused)
 	}
-	idlePhases := []rollout.Phase{rollout.PhaseDone, rollout.PhaseHalted, rollout.PhasePaused}
-	if now := rollout.Status(s.Rollout(time.Now())).Phase; !slices.Contains(idlePhases, now) && !req.DryRun {
-		return api.ConfigurationPlan{}, fmt.Errorf("%w: a rollout is in progress. "+
-			"Run `muster rollout status` to see its progress", api.ErrRefused)
-	}
-	next, given, plan, err := c.nextRevision(ctx, s, req)
+	next, given, result, err := c.nextRevision(ctx, s, req)
 	if err != nil {
 		return api.ConfigurationPlan{}, err
 	}
-	result, err := c.planConfiguration(ctx, s, given, plan)
+	siteWide, txn, err := c.planSettings(ctx, s, given, &result)
 	if err != nil {
-		return result, err
-	}
-	if err := checkKeepsAdmin(ctx, s, given.Text); err != nil {
 		return api.ConfigurationPlan{}, err
 	}
-	if result.Baseline = c.baseline(s, req, result.Diff != ""); req.DryRun {
+	state := withRelease(s, configurationOf(s)).State
+	if req.Action == api.ConfigurationApply && result.IsNoOp(state, req.Now) {
+		result.Machines = []api.ConfigurationMachine{}
 		return result, nil
 	}
-	if result.Diff == "" && req.Action == api.ConfigurationApply && !isHalted(s) {
-		return result, nil
-	}
-	if err := c.commitConfiguration(ctx, s, next, given); err != nil {
+	if result, err = c.planConfiguration(ctx, s, given, result); err != nil {
 		return result, err
+	}
+	if !req.Now {
+		result.Deferral = deferralOf(s, siteWide.Settings, result)
+	}
+	if req.DryRun {
+		return result, nil
+	}
+	if result.Repeats {
+		if txn, err = withReleaseRetry(s, txn); err != nil {
+			return result, err
+		}
+	}
+	if err := c.commitConfiguration(ctx, s, txn, next, given); err != nil {
+		return result, c.moveWitness(ctx, s, siteWide, err)
 	}
 	result.ID = next.TargetRevision().ID()
-	c.Event("configuration", fmt.Sprintf("rolling out configuration revision %d", next.TargetRevision().Number),
-		"requested by "+next.TargetRevision().Author)
+	reason := "requested by " + next.TargetRevision().Author
+	c.Event("configuration", fmt.Sprintf("rolling out configuration revision %d", next.TargetRevision().Number), reason)
+	for _, change := range siteWide.Changes {
+		if change.Key == "p2p.users" {
+			c.Event("user", change.Text, reason)
+		}
+	}
 	return result, nil
 }
 
@@ -228,6 +243,7 @@ func (c *Commands) nextRevision(
 	number := max(now.Slots["a"].Number, now.Slots["b"].Number) + 1
 	next = roles.Configuration{
 		Slots: map[string]roles.Revision{}, Target: now.OtherSlot(), LastGood: now.LastGood, InitialDigest: now.InitialDigest,
+		Now: req.Now,
 	}
 	for slot, revision := range now.Slots {
 		next.Slots[slot] = revision
@@ -236,11 +252,6 @@ func (c *Commands) nextRevision(
 	case api.ConfigurationApply:
 		if given, plan, err = parseConfigurationRequest(req); err != nil {
 			return next, given, plan, err
-		}
-		if keepsValues(req) {
-			if given, err = c.withSiteValues(s, given); err != nil {
-				return next, given, plan, err
-			}
 		}
 		if now.Target != "" && now.LastGood != now.Target { // overwrite an unconfirmed revision, which is no rollback target
 			next.Target = now.Target
@@ -308,6 +319,9 @@ func (c *Commands) planConfiguration(
 			result.Warnings = append(result.Warnings, to.Warnings...)
 		}
 		for _, ch := range to.Changes {
+			if ch.SiteWide { // planSettings has compared it with the ledger
+				continue
+			}
 			change := api.ConfigurationChange{Key: ch.Key, Text: ch.Text, RestartScope: ch.Restart.String()}
 			if i := slices.IndexFunc(result.Changes, func(m api.ConfigurationChange) bool { return m.Key == ch.Key }); i < 0 {
 				result.Changes = append(result.Changes, change)
@@ -316,7 +330,7 @@ func (c *Commands) planConfiguration(
 			}
 		}
 	}
-	workersNeed, err := c.planWorkerPart(s, before, given)
+	workersNeed, err := workerPartRestart(s, before, given)
 	if err != nil {
 		return result, asUsageError(err)
 	}
@@ -328,7 +342,8 @@ func (c *Commands) planConfiguration(
 		if !row.Role.IsMaster() {
 			need = max(need, workersNeed)
 		}
-		if s.Configuration.Target == "" && f.Configuration.ID != ownFacts.Configuration.ID && row.Step != api.ConfigurationOffline {
+		differs := f.Configuration.ID != ownFacts.Configuration.ID && s.MayKeepOwnFile(roles.NodeID(row.ID))
+		if s.Configuration.Target == "" && differs && row.Step != api.ConfigurationOffline {
 			row.Step = api.ConfigurationLocal
 			row.Conditions = condition.ConfigFileDiffers.New().List().Explain(nil)
 		}
@@ -340,59 +355,12 @@ func (c *Commands) planConfiguration(
 	return result, nil
 }
 
-// keepsValues reports whether a request leaves the site's applications.values as they are.
-func keepsValues(req api.ConfigurationRequest) bool {
-	return req.KeepValues && !config.SetsValues([]byte(req.Text))
-}
-
-// withSiteValues returns given with the applications.values that the site uses.
-func (c *Commands) withSiteValues(s *site.Snapshot, given trial.Document) (trial.Document, error) {
-	current, err := c.currentText(s)
-	if err != nil {
-		return given, err
-	}
-	text, _, err := given.Effective()
-	if err != nil {
-		return given, asUsageError(err)
-	}
-	switch kept, err := config.KeepValues(text, []byte(current)); {
-	case err != nil:
-		return given, fmt.Errorf("%w: %w. Apply the site's own file with --site", api.ErrRefused, err)
-	case bytes.Equal(kept, text):
-		return given, nil
-	case given.Signature != "" && string(kept) != current: // the current text needs no signature
-		return given, fmt.Errorf("%w: the site has its own applications.values, which cannot be added to a signed "+
-			"file. Sign a file with these values, and apply it with --site", api.ErrRefused)
-	default:
-		return trial.Document{Text: kept}, nil
-	}
-}
-
-// baseline returns [api.ConfigurationPlan.Baseline]. It covers the masters' settings, so only admins may see it.
-func (c *Commands) baseline(s *site.Snapshot, req api.ConfigurationRequest, differs bool) string {
-	text, err := c.currentText(s)
-	if !differs {
-		text, err = c.sharedText(s, s.Configuration.OtherSlot(), true)
-	}
-	if err != nil { // there is no previous configuration
-		return ""
-	}
-	return trial.Digest(config.Canonical([]byte(text), !keepsValues(req)))
-}
-
-// planWorkerPart verifies the signature of the part that workers receive. It returns the restart that workers need if
-// k3s.from_site is added to or removed from their file. before is the site's current text.
-func (c *Commands) planWorkerPart(s *site.Snapshot, before string, given trial.Document) (config.Restart, error) {
-	part, removed, err := given.WorkerPart()
+// workerPartRestart returns the restart that workers need if k3s.from_site is added to or removed from their file. before
+// is the site's current text.
+func workerPartRestart(s *site.Snapshot, before string, given trial.Document) (config.Restart, error) {
+	part, _, err := given.WorkerPart()
 	if err != nil {
 		return config.RestartNone, err
-	}
-	if removed && given.Signature != "" {
-		if err := c.ConfigReader.Verify(part); err != nil {
-			return config.RestartNone, fmt.Errorf("workers receive a copy of this file without the masters' "+
-				"settings, and that copy has no valid signature. Sign the output of `muster config worker-part FILE` "+
-				"and save the signature as FILE.worker.sig. Cause: %w", err)
-		}
 	}
 	partBefore, _, err := trial.Document{Text: []byte(before)}.WorkerPart()
 	removedBefore := s.Configuration.Target != "" && config.LacksK3sSettings(partBefore.Text)
@@ -415,14 +383,15 @@ func (c *Commands) currentText(s *site.Snapshot) (string, error) {
 	return c.sharedText(s, s.Configuration.Target, true)
 }
 
-// commitConfiguration commits the record and the text atomically. For a site's first configuration, it also stores the
-// nodes' existing cloud-config in the other configuration slot, as the rollback target.
-func (c *Commands) commitConfiguration(ctx context.Context, s *site.Snapshot, next roles.Configuration, given trial.Document) error {
+// commitConfiguration commits the record and the text together with txn. For a site's first configuration, it also stores
+// the nodes' existing cloud-config in the other configuration slot, as the rollback target.
+func (c *Commands) commitConfiguration(
+	ctx context.Context, s *site.Snapshot, txn decisions.Txn, next roles.Configuration, given trial.Document,
+) error {
 	record, _, err := roles.Read[roles.Configuration](s.View, roles.KeyConfiguration)
 	if err != nil {
 		return err
 	}
-	txn := decisions.Txn{}
 	add := func(slot string, g trial.Document) (err error) {
 		txn, err = member.AddConfiguration(s.View, txn, slot, g)
 		return err
@@ -487,7 +456,7 @@ func (c *Commands) configureLocal(ctx context.Context, req api.ConfigurationRequ
 	default:
 		return result, api.UsageError(fmt.Errorf("unknown action %q for a node's configuration", req.Action))
 	}
-	given.NodeOnly, given.Name = true, rand.Text()
+	given.NodeOnly, given.Name, given.Now = true, rand.Text(), req.Now
 	here, err := c.ConfigReader.NodeConfig()
 	if err != nil {
 		return result, err
@@ -499,6 +468,10 @@ func (c *Commands) configureLocal(ctx context.Context, req api.ConfigurationRequ
 	result.Diff, result.Warnings = unifiedDiff(string(here), string(to.Text)), append(result.Warnings, to.Warnings...)
 	_, unapplied := c.ConfigReader.Predict(to, s.State.Roles[s.Self].IsMaster(), c.ConfigReader.HostOS)
 	for _, ch := range to.Changes {
+		if ch.SiteWide {
+			result.Warnings = append(result.Warnings, ch.Key+" has no effect in a node's file; apply it without --node")
+			continue
+		}
 		result.Changes = append(result.Changes, api.ConfigurationChange{Key: ch.Key, Text: ch.Text, RestartScope: ch.Restart.String()})
 	}
 	for _, row := range configurationOf(s).Machines {
@@ -508,7 +481,10 @@ func (c *Commands) configureLocal(ctx context.Context, req api.ConfigurationRequ
 			result.Machines = []api.ConfigurationMachine{row}
 		}
 	}
-	if req.DryRun || result.Diff == "" {
+	if result.Repeats = result.Diff == ""; !req.Now {
+		result.Deferral = deferralOf(s, s.Settings, result)
+	}
+	if req.DryRun || result.Repeats {
 		return result, nil
 	}
 	result.ID = trial.Version{Name: given.Name, NodeOnly: true}.ID()
@@ -517,30 +493,22 @@ func (c *Commands) configureLocal(ctx context.Context, req api.ConfigurationRequ
 }
 
 // parseConfigurationRequest returns a request's document and a plan with its warnings. It drops per-node keys, because
-// a token must not enter the ledger, unless the text is signed.
+// a token must not enter the ledger.
 func parseConfigurationRequest(req api.ConfigurationRequest) (given trial.Document, plan api.ConfigurationPlan, err error) {
-	given = trial.Document{
-		Text: []byte(req.Text), Signature: req.Signature, WorkerSignature: req.WorkerSignature, NodeOnly: req.Local,
-	}
-	check := config.CheckSite
+	given = trial.Document{Text: []byte(req.Text), NodeOnly: req.Local}
+	parse := config.ParseSite
 	if req.Local {
-		check = config.CheckNode
+		parse = config.ParseNode
 	}
-	warnings, err := check("the configuration", given.Text)
+	_, warnings, err := parse("the configuration", given.Text)
 	if err != nil {
 		return given, plan, asUsageError(err)
 	}
 	for _, warning := range warnings {
 		plan.Warnings = append(plan.Warnings, warning.String())
 	}
-	text, left, err := given.Effective()
-	if err != nil {
-		return given, plan, asUsageError(err)
-	}
-	if plan.IgnoredKeys = left; given.Signature == "" {
-		given.Text = text
-	}
-	return given, plan, nil
+	given.Text, plan.IgnoredKeys, err = given.Effective()
+	return given, plan, asUsageError(err)
 }
 
 // unifiedDiff returns a unified diff of two texts, with secrets redacted.

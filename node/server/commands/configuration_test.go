@@ -1,7 +1,6 @@
 package commands
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -56,6 +55,8 @@ func newConfigSite(t *testing.T, installedSecret string) *configSite {
 	genesis, _, err := roles.Read[roles.Genesis](sitetest.Site(t), roles.KeyGenesis)
 	require.NoError(t, err)
 	genesis.Value.Founders, genesis.Value.Masters, genesis.Value.Proposer = founders, founders[:1], founders[0]
+	genesis.Value.Policy, err = member.PolicyOf(s.master.ConfigReader.Current).MarshalJSON()
+	require.NoError(t, err)
 	s.set(roles.KeyGenesis, genesis.Value)
 	for i, n := range []*configNode{s.master, s.worker} {
 		s.set(roles.MemberKey(n.id), roles.Member{ID: n.id, Hostname: fmt.Sprint("n", i)})
@@ -105,7 +106,9 @@ func (s *configSite) snapshot(n *configNode) *site.Snapshot {
 	require.NoError(s.t, err)
 	record, _, err := roles.Read[roles.Configuration](view, roles.KeyConfiguration)
 	require.NoError(s.t, err)
-	return &site.Snapshot{Self: n.id, View: view, State: state, Configuration: record.Value}
+	settings, _, err := roles.Read[roles.Settings](view, roles.KeySettings)
+	require.NoError(s.t, err)
+	return &site.Snapshot{Self: n.id, View: view, State: state, Configuration: record.Value, Settings: settings.Value}
 }
 
 func (s *configSite) apply(on *configNode, text string) api.ConfigurationPlan {
@@ -172,7 +175,7 @@ func (s *configSite) readable(n *configNode) string {
 		packed, err := n.Secrets.Open(now.View, strings.TrimPrefix(e.Key, roles.PrefixSecret))
 		require.NoError(s.t, err)
 		if given, err := trial.Unpack([]byte(packed)); err == nil {
-			fmt.Fprintln(&all, e.Key, string(given.Text), given.Signature, given.WorkerSignature)
+			fmt.Fprintln(&all, e.Key, string(given.Text))
 		}
 	}
 	for _, slot := range roles.ConfigurationSlots {
@@ -247,46 +250,6 @@ func TestChangeConfiguration_IDOfNodeTextIsNoDigest(t *testing.T) {
 	second, err := s.master.ChangeConfiguration(t.Context(), request)
 	require.NoError(t, err)
 	require.NotEqual(t, first.ID, second.ID)
-}
-
-// digestVerifier accepts a document whose signature is its digest.
-type digestVerifier struct{ trial.Node }
-
-func (digestVerifier) Verify(doc trial.Document) error {
-	if doc.Signature != trial.Digest(doc.Text) {
-		return errors.New("wrong signature")
-	}
-	return nil
-}
-
-func TestChangeConfiguration_EachRoleVerifiesItsOwnSignature(t *testing.T) {
-	s := newConfigSite(t, "installed")
-	for _, n := range []*configNode{s.master, s.worker} {
-		n.ConfigReader.Node = digestVerifier{n.ConfigReader.Node}
-	}
-	text := []byte(siteText("S3cret"))
-	request := api.ConfigurationRequest{Action: api.ConfigurationApply, Text: string(text), Signature: trial.Digest(text)}
-	before := s.ledger.View().Index()
-	_, err := s.master.ChangeConfiguration(t.Context(), request)
-	require.ErrorContains(t, err, "muster config worker-part")
-	require.Equal(t, before, s.ledger.View().Index())
-
-	request.WorkerSignature, err = trial.PublicDigest(text)
-	require.NoError(t, err)
-	_, err = s.master.ChangeConfiguration(t.Context(), request)
-	require.NoError(t, err)
-	s.complete(s.master, s.worker)
-	require.NotContains(t, s.readable(s.worker), request.Signature, "it would confirm a guess")
-
-	_, err = s.master.ChangeConfiguration(t.Context(), api.ConfigurationRequest{Action: api.ConfigurationUndo})
-	require.NoError(t, err, "the installed file needs no signature")
-	s.complete(s.master, s.worker)
-
-	s.setRole(s.worker, roles.MasterHA)
-	s.seal(s.master, true)
-	_, wait := s.serverConfig(s.worker)
-	require.Equal(t, condition.MasterSettingsInvalid, wait.Code)
-	require.Contains(t, wait.Args["error"], "wrong signature", "a promoted worker verifies the masters' settings too")
 }
 
 func TestMasterSettings_PromotedWorkerWaitsForAndUsesProvedSettings(t *testing.T) {
@@ -379,39 +342,4 @@ func TestConfigurationPlan_NamesKeysWithoutEffectOnPackageInstallation(t *testin
 	step, conditions := configurationStep(now, &rollout.Machine{ID: "a"}, site.ConfigurationFacts{ID: "2", Unapplied: want})
 	require.Equal(t, api.ConfigurationPartial, step)
 	require.Equal(t, want.List(), conditions)
-}
-
-func TestChangeConfiguration_KeepsValuesOfEachSite(t *testing.T) {
-	base, next := siteText("a"), siteText("b")
-	baselines := map[bool][]string{}
-	for _, store := range []string{"S3cret-117", "S3cret-118"} {
-		s := newConfigSite(t, "a")
-		s.apply(s.master, base+"applications:\n  values:\n    till: {store: "+store+"}\n")
-		s.complete(s.master, s.worker)
-		request := func(text, signature string, dryRun bool) (api.ConfigurationPlan, error) {
-			return s.master.ChangeConfiguration(t.Context(), api.ConfigurationRequest{
-				Action: api.ConfigurationApply, Text: text, Signature: signature, KeepValues: true, DryRun: dryRun,
-			})
-		}
-		plan, err := request(base, "signed", false)
-		require.NoError(t, err)
-		require.Empty(t, plan.Diff+plan.ID)
-		_, err = request(next, "signed", false)
-		require.ErrorIs(t, err, api.ErrRefused)
-
-		plan, err = request(next+"applications.values: {}\n", "", true)
-		require.NoError(t, err)
-		baselines[false] = append(baselines[false], plan.Baseline)
-
-		plan, err = request(next, "", false)
-		require.NoError(t, err)
-		require.NotContains(t, plan.Diff, "S3cret")
-		baselines[true] = append(baselines[true], plan.Baseline)
-		s.complete(s.master, s.worker)
-		requireSecret(t, s.master.ConfigReader.Current, "b")
-		require.Contains(t, s.master.ConfigReader.Current.Applications.Values["till"].Reveal(), store)
-		require.NotContains(t, s.readable(s.worker), "S3cret")
-	}
-	require.Equal(t, baselines[true][0], baselines[true][1])
-	require.NotEqual(t, baselines[false][0], baselines[false][1], "a file with values would overwrite them")
 }

@@ -172,7 +172,7 @@ func rolloutDecision(now rollout.Input, req api.RolloutRequest) (rollout.Decisio
 				return nil, fmt.Errorf("%w: the rollout target was changed concurrently", api.ErrRefused)
 			}
 			start = now.State.StartFromOrigin(rollout.OriginSiteResource, req.Target.Image, at)
-			start.Revision, start.Target.Window = req.Resource, req.Target.Window
+			start.Revision = req.Resource
 			return start, nil
 		}
 		if req.Tag != "" {
@@ -183,13 +183,13 @@ func rolloutDecision(now rollout.Input, req api.RolloutRequest) (rollout.Decisio
 			}
 			return now.State.StartFromOrigin(req.Tag, req.Target.Image, at), nil
 		}
-		if req.Initial {
-			return startInitialBundle(now, req.Target.Image, at)
+		if req.Release != "" {
+			return startRelease(now, req.Release, req.Target.Image, at)
 		}
 		start.Target = *req.Target
 		return start, validateTarget(now, start.Target)
 	case api.RolloutStop:
-		start.Target = now.State.Target // a followed tag's next image uses the same maintenance window
+		start.Target = now.State.Target // a followed tag's next image uses the same pace
 		start.Target.Image, start.Target.Intermediate = rollout.Image{}, rollout.Image{}
 		return start, nil
 	case api.RolloutPause:
@@ -223,14 +223,21 @@ func rolloutDecision(now rollout.Input, req api.RolloutRequest) (rollout.Decisio
 	return nil, api.UsageError(fmt.Errorf("unknown rollout action %q", req.Action))
 }
 
-func startInitialBundle(now rollout.Input, bundle rollout.Image, at time.Time) (rollout.Decision, error) {
-	switch {
-	case bundle.Application.IsZero():
-		return nil, fmt.Errorf("%w: %s is an OS image, not a bundle", api.ErrRefused, bundle.Source)
+// startRelease starts the configuration's release or the installation media's bundle, unless that has ceased to be due
+// while it was fetched.
+func startRelease(now rollout.Input, reference string, image rollout.Image, at time.Time) (rollout.Decision, error) {
+	isRelease := reference == now.Release
+	switch downgrade := now.K3sDowngrade(image); {
+	case isRelease && !downgrade.IsZero():
+		return nil, fmt.Errorf("%w: %s", api.ErrRefused, downgrade)
+	case isRelease && now.IsReleaseDue():
+		return now.StartRelease(image), nil
 	case !now.IsInitialBundleDue():
 		return nil, fmt.Errorf("%w: the rollout target was changed concurrently", api.ErrRefused)
+	case image.Application.IsZero():
+		return nil, fmt.Errorf("%w: %s is an OS image, not a bundle", api.ErrRefused, image.Source)
 	}
-	return now.State.StartInitialBundle(bundle, at), nil
+	return now.State.StartInitialBundle(image, at), nil
 }
 
 // validateTarget rejects a target that matches no node or could never complete.

@@ -134,7 +134,7 @@ func TestChangeRollout_RefusesBundleBeforeAnythingChanges(t *testing.T) {
 		return api.RolloutRequest{Action: api.RolloutStart, Target: &t}
 	}
 	initial := start(rollout.Target{Image: rollout.Image{Digest: "sha256:8", Source: "oci:os"}})
-	initial.Initial = true
+	initial.Release = "oci:os"
 	for want, c := range map[string]struct {
 		platform string
 		request  api.RolloutRequest

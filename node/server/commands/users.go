@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/token"
@@ -41,15 +40,13 @@ func (c *Commands) toAPIUser(id roles.NodeID, user roles.User) api.User {
 var errLockout = fmt.Errorf("%w: this change would remove your own admin access. Another admin must make it, "+
 	"or root on a master", api.ErrRefused)
 
-// checkKeepsAdmin returns [errLockout] if the caller is an admin through p2p.users, and text would end that.
-func checkKeepsAdmin(ctx context.Context, s *site.Snapshot, text []byte) error {
+// checkKeepsAdmin returns [errLockout] if the caller is an admin through p2p.users, and next would end that.
+func checkKeepsAdmin(ctx context.Context, s *site.Snapshot, next roles.Settings) error {
 	key := api.CallerOf(ctx).Key
-	if caller, _ := roles.LookupUser(s.View, key); !caller.Configured {
-		return nil
-	}
-	users := config.RemoteUsersOf(text)
-	isAdmin := func(u config.RemoteUser) bool { return u.Key == string(key) && u.Role == string(roles.LevelAdmin) }
-	if users != nil && !slices.ContainsFunc(users, isAdmin) {
+	caller, _ := roles.LookupUser(s.View, key)
+	_, wasListed := s.Settings.Users[key]
+	listed, isListed := next.Users[key]
+	if (wasListed && !isListed) || (caller.Configured && listed.Level != roles.LevelAdmin) {
 		return fmt.Errorf("p2p.users does not list your key as an admin: %w", errLockout)
 	}
 	return nil

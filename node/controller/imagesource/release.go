@@ -1,0 +1,101 @@
+package imagesource
+
+import (
+	"context"
+	"time"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+// ReleaseStarter starts the release that the site's configuration names or, if there is none, the bundle of a new site's
+// installation media.
+type ReleaseStarter struct {
+	controller.Env
+
+	Media    string // the reference of the media's bundle, or ""
+	Rollouts Rollouts
+
+	attempts releaseAttempts
+}
+
+// releaseAttempts are the failed attempts to start one reference under one revision of the configuration.
+type releaseAttempts struct {
+	reference, revision string
+	count               int
+	failure             condition.Condition // of the last one
+	retryAt             time.Time
+}
+
+const (
+	// minReleaseRetryDelay is the delay after the first failure. It doubles up to tagRetryInterval.
+	minReleaseRetryDelay = 10 * time.Second
+	// attemptsBeforeHalt is the number of failures after which the release counts as halted, although the retries
+	// continue. A new site often fails briefly, while its network or its boot assessment is pending.
+	attemptsBeforeHalt = 3
+)
+
+// Info implements [controller.Controller].
+func (*ReleaseStarter) Info() controller.Info {
+	return controller.Info{
+		Name: "release-starter", Scope: controller.Coordinator, Period: minReleaseRetryDelay,
+		Description: "Starts the rollout of `upgrade.release`, or of the bundle on a new site's installation media.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (r *ReleaseStarter) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+	reference, revision, a := r.dueReference(s), s.Configuration.TargetRevision().ID(), &r.attempts
+	if reference != a.reference || revision != a.revision {
+		*a = releaseAttempts{reference: reference, revision: revision}
+	}
+	if reference == "" || time.Now().Before(a.retryAt) {
+		return a.failure.List(), nil
+	}
+	_, err := r.Rollouts.ChangeRollout(ctx, api.RolloutRequest{
+		Action: api.RolloutStart, Release: reference, Target: &rollout.Target{Image: rollout.Image{Source: reference}},
+	})
+	if err == nil {
+		*a = releaseAttempts{}
+		return nil, nil
+	}
+	a.failure = condition.ReleaseStartFailed.New("release", reference, "error", err).Bounded(rollout.MaxReasonLength)
+	a.retryAt = time.Now().Add(min(minReleaseRetryDelay<<min(a.count, 10), tagRetryInterval))
+	r.Log.Warn("cannot start the release", "error", err)
+	if a.count++; a.count < attemptsBeforeHalt || reference != s.Settings.Release {
+		return a.failure.List(), nil
+	}
+	return a.failure.List(), r.recordFailure(ctx, s)
+}
+
+// dueReference returns what to start now, or "". A release waits until the nodes have applied the rest of its revision,
+// which may bring the registry's credentials or CA.
+func (r *ReleaseStarter) dueReference(s *site.Snapshot) string {
+	if s.Settings.Release == "" && r.Media == "" {
+		return ""
+	}
+	now, c := s.Rollout(time.Now()), s.Configuration
+	switch {
+	case now.IsReleaseDue() && (c.LastGood == c.Target || s.IsConfigurationApplied()):
+		return s.Settings.Release
+	case now.IsInitialBundleDue() && s.View.IndexOf(roles.KeySettings) > 0:
+		return r.Media
+	}
+	return ""
+}
+
+// recordFailure commits the first lasting failure, so that every node reports the release as halted.
+func (r *ReleaseStarter) recordFailure(ctx context.Context, s *site.Snapshot) error {
+	record, _, err := roles.Read[roles.Settings](s.View, roles.KeySettings)
+	if err != nil || !record.Value.ReleaseFailure.IsZero() {
+		return err
+	}
+	record.Value.ReleaseFailure = r.attempts.failure
+	_, err = site.Commit(ctx, r.Ledger, roles.KeySettings, record, decisions.Txn{})
+	return err
+}

@@ -1,0 +1,116 @@
+package imagesource
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+// fakeBundleSource resolves every reference to one image.
+type fakeBundleSource struct {
+	site    *controllertest.SingleNodeSite
+	image   rollout.Image
+	err     error
+	fetches int
+}
+
+func (f *fakeBundleSource) ChangeRollout(ctx context.Context, req api.RolloutRequest) (api.Rollout, error) {
+	f.fetches++
+	if f.err != nil {
+		return api.Rollout{}, f.err
+	}
+	s := f.site.Snapshot()
+	start := s.RolloutState.StartInitialBundle(f.image, time.Now())
+	if req.Release == s.Settings.Release {
+		start = s.Rollout(time.Now()).StartRelease(f.image)
+	}
+	_, err := s.CommitRollout(ctx, f.site.Ledger, start)
+	return api.Rollout{}, err
+}
+
+func (f *fakeBundleSource) set(t *testing.T, key string, record any) {
+	_, err := f.site.Ledger.Propose(t.Context(), decisions.Txn{}.Set(key, sitetest.Record(t, key, 0, record).Value))
+	require.NoError(t, err)
+}
+
+// run runs a ReleaseStarter for an hour, and returns its last conditions.
+func (f *fakeBundleSource) run(t *testing.T, media string) (found condition.List) {
+	b := &ReleaseStarter{Env: controllertest.Env(f.site.Ledger), Media: media, Rollouts: f}
+	for range 60 {
+		var err error
+		found, err = b.Reconcile(t.Context(), f.site.Snapshot())
+		require.NoError(t, err)
+		time.Sleep(time.Minute)
+	}
+	return found
+}
+
+var shopBundle = rollout.Image{
+	Digest: "sha256:9", Version: "v9", Platforms: map[string]string{"linux/amd64": "sha256:8"},
+	Application: rollout.Application{Digest: "sha256:a", Version: "v9", Bundle: "sha256:9"},
+}
+
+func TestReleaseStarter_StartsBundleOfMediaOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeBundleSource{site: controllertest.NewSingleNodeSite(t), image: shopBundle, err: errors.New("no uplink")}
+		require.Empty(t, f.run(t, "oci:shop:v9"), "the settings may still name a release")
+		f.set(t, roles.KeySettings, roles.Settings{})
+		require.Empty(t, f.run(t, ""))
+		require.Zero(t, f.fetches)
+		require.Equal(t, condition.ReleaseStartFailed.New("release", "oci:shop:v9", "error", f.err).List(),
+			f.run(t, "oci:shop:v9"))
+		require.Less(t, f.fetches, 15, "the retries back off")
+
+		f.err, f.fetches = nil, 0
+		require.Empty(t, f.run(t, "oci:shop:v9"))
+		require.Equal(t, 1, f.fetches)
+		require.Equal(t, shopBundle, f.site.Snapshot().RolloutState.Target.Image)
+		require.Empty(t, roles.ManualChange(f.site.Ledger.View()), "the site may still merge in its first hour")
+	})
+}
+
+func TestReleaseStarter_ReportsFailureAndKeepsTrying(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeBundleSource{site: controllertest.NewSingleNodeSite(t), image: shopBundle, err: errors.New("unsigned")}
+		state := func() rollout.ReleaseState {
+			state, _ := f.site.Snapshot().Rollout(time.Now()).ReleaseStatus()
+			return state
+		}
+		f.set(t, roles.KeySettings, roles.Settings{Release: "shop:v9"})
+		require.Equal(t, rollout.ReleaseProgressing, state())
+		require.True(t, f.run(t, "").Has(condition.ReleaseStartFailed))
+		require.Equal(t, rollout.ReleaseHalted, state())
+
+		f.err, f.fetches = nil, 0
+		require.Empty(t, f.run(t, "oci:media"))
+		require.Equal(t, 1, f.fetches)
+		require.Equal(t, rollout.ReleaseProgressing, state())
+	})
+}
+
+func TestReleaseStarter_WaitsForRestOfRevision(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeBundleSource{site: controllertest.NewSingleNodeSite(t), image: shopBundle}
+		revision := roles.Revision{Number: 2, Digest: "2"}
+		f.set(t, roles.KeySettings, roles.Settings{Release: "shop:v9"})
+		f.set(t, roles.KeyConfiguration, roles.Configuration{Target: "a", Slots: map[string]roles.Revision{"a": revision}})
+		f.run(t, "")
+		require.Zero(t, f.fetches)
+		f.site.Publish(func(own *site.Facts) { own.Configuration.ID = revision.ID() })
+		f.run(t, "")
+		require.Equal(t, 1, f.fetches)
+	})
+}

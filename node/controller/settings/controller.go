@@ -1,0 +1,83 @@
+package settings
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/node/staging"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/upgrade/image"
+)
+
+// Controller commits a new site's settings, and gives each node the site's signing keys.
+type Controller struct {
+	controller.Env
+
+	// Config is this node's configuration. It counts only on the founder that coordinates first.
+	Config *config.Config
+	// KeysFile is the path of [staging.SiteKeysFile].
+	KeysFile string
+
+	savedIndex uint64 // of the record whose keys are in KeysFile
+}
+
+// Info implements [controller.Controller].
+func (*Controller) Info() controller.Info {
+	return controller.Info{
+		Name: "settings", Scope: controller.Member, Period: time.Minute,
+		Description: "Commits a new site's settings, and saves the site's signing keys on the node.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+	index := s.View.IndexOf(roles.KeySettings)
+	if index == 0 && s.IsCoordinator() && slices.Contains(s.State.FoundingMasters, s.Self) {
+		return nil, c.initialize(ctx)
+	}
+	if index == c.savedIndex {
+		return nil, nil
+	}
+	if err := c.saveKeys(s.Settings.TrustedKeys()); err != nil {
+		return nil, fmt.Errorf("save the site's signing keys: %w", err)
+	}
+	c.savedIndex = index
+	return nil, nil
+}
+
+// initialize commits the settings even if the keys cannot be read, so that an admin can connect and correct them. Until
+// then each node uses its own cosign-key, and so accepts no image.
+func (c *Controller) initialize(ctx context.Context) error {
+	upgrade := c.Config.Upgrade
+	keys, off, keysErr := staging.SigningKeys(c.Config)
+	_, err := site.Commit(ctx, c.Ledger, roles.KeySettings, roles.Record[roles.Settings]{Value: roles.Settings{
+		Window: upgrade.Window, Release: upgrade.Release, Follow: upgrade.Follow, Users: Users(c.Config.P2P.Users),
+		SigningKeys: keys, Unverified: off,
+	}}, decisions.Txn{})
+	return errors.Join(keysErr, err)
+}
+
+func (c *Controller) saveKeys(keys []string) error {
+	saved, err := os.ReadFile(c.KeysFile)
+	switch joined := image.JoinKeys(keys); {
+	case errors.Is(err, fs.ErrNotExist) && len(keys) == 0:
+		return nil
+	case len(keys) == 0:
+		return os.Remove(c.KeysFile)
+	case !bytes.Equal(saved, joined):
+		return durable.WriteFile(c.KeysFile, joined, 0o644)
+	}
+	return nil
+}

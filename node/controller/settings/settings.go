@@ -1,0 +1,230 @@
+// Package settings derives the site's [roles.Settings] and [roles.Policy] from a cloud-config. Unlike the rest of a
+// configuration they need no canary and no maintenance window: they take effect when they are committed.
+package settings
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/node/controller/member"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/node/staging"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+)
+
+// Plan is the effect of a new configuration on the site's settings and policy.
+type Plan struct {
+	Settings roles.Settings
+	// Policy holds the changed fields, for [member.PolicyTxn].
+	Policy map[string]any
+	// Changes describe the differences from the ledger, without secrets.
+	Changes  []api.ConfigurationChange
+	Warnings []string
+
+	site          *site.Snapshot
+	before, after *config.Config
+}
+
+// NewPlan compares the configuration after with the ledger. before is the configuration that it replaces. A key that
+// neither sets keeps its value, which the founders may have taken from another file. witness is the site's current
+// witness with its pass. An error means that after is invalid for this site.
+func NewPlan(s *site.Snapshot, before, after *config.Config, witness string) (*Plan, error) {
+	p := &Plan{Settings: s.Settings, Policy: map[string]any{}, site: s, before: before, after: after}
+	p.Settings.ReleaseFailure = condition.Condition{} // the new revision tries again
+	p.planUsers()
+	err := errors.Join(p.planPolicy(witness), p.planSigningKeys(), p.planUpgrade())
+	return p, err
+}
+
+// Txn returns the transaction that carries out the plan. Its errors are those of [roles.ChangePolicy].
+func (p *Plan) Txn() (txn decisions.Txn, err error) {
+	view := p.site.View
+	if len(p.Policy) > 0 {
+		if txn, err = member.PolicyTxn(view, p.Policy); err != nil {
+			return txn, err
+		}
+	}
+	settings, settingsErr := roles.EncodeRecord(p.Settings)
+	tombstone, err := roles.EncodeRecord(roles.FormerUser{})
+	txn = txn.If(roles.KeySettings, view.IndexOf(roles.KeySettings)).Set(roles.KeySettings, settings)
+	for _, id := range slices.Sorted(maps.Keys(p.site.Settings.Users)) {
+		if _, stays := p.Settings.Users[id]; stays {
+			continue
+		}
+		if txn = txn.Set(roles.FormerUserKey(id), tombstone); view.IndexOf(roles.UserKey(id)) > 0 {
+			txn = txn.Delete(roles.UserKey(id))
+		}
+	}
+	return txn, errors.Join(settingsErr, err)
+}
+
+// owns reports whether the old or the new configuration sets one of the keys.
+func (p *Plan) owns(keys ...string) bool {
+	return slices.ContainsFunc(keys, func(key string) bool {
+		return !p.before.Origin(key).IsDefault() || !p.after.Origin(key).IsDefault()
+	})
+}
+
+// changes records the new value of a key if it differs, and reports whether it does.
+func (p *Plan) changes(key string, current, next any) bool {
+	was, is := fmt.Sprint(current), fmt.Sprint(next)
+	if was != is {
+		p.describe(key, cmp.Or(is, "none")+" instead of "+cmp.Or(was, "none"))
+	}
+	return was != is
+}
+
+func (p *Plan) describe(key, text string) {
+	p.Changes = append(p.Changes, api.ConfigurationChange{Key: key, Text: text})
+}
+
+func (p *Plan) warnf(format string, args ...any) {
+	p.Warnings = append(p.Warnings, fmt.Sprintf(format, args...))
+}
+
+func (p *Plan) planPolicy(witness string) error {
+	current, next := p.site.State.Policy, member.PolicyOf(p.after)
+	was, is := current.Fields(), next.Fields()
+	for _, f := range []struct {
+		field string
+		keys  []string
+	}{
+		{"auto", []string{"p2p.auto.enable"}},
+		{"dynamic_roles", []string{"p2p.dynamic_roles"}},
+		{"join", []string{"p2p.join"}},
+		{"replace_after", []string{"p2p.replace_after"}},
+		{"failover_after", []string{"p2p.failover_after"}},
+		{"vip", []string{"kubevip.eip", "kubevip.enable"}},
+		{"kubernetes", []string{"k3s.enabled"}},
+	} {
+		if p.owns(f.keys...) && p.changes(f.keys[0], was[f.field], is[f.field]) {
+			p.Policy[f.field] = is[f.field]
+		}
+	}
+	if p.owns("p2p.masters", "p2p.auto.ha.master_nodes", "p2p.auto.ha.enable") {
+		if p.changes("p2p.masters", current.MasterCount(), next.MasterCount()) {
+			p.Policy["master_nodes"] = next.AdditionalMasters
+		}
+		if next.HA && !current.HA { // K3s cannot return from etcd to SQLite
+			p.Policy["ha"] = true
+			p.describe("p2p.auto.ha.enable", "the datastore moves from SQLite to etcd, which cannot be undone")
+		}
+	}
+	// A worker's copy has the witness without its pass.
+	isSame := next.Witness == witness || next.Witness == current.Witness
+	if p.owns("p2p.witness") && !isSame {
+		if p.Policy["witness"] = next.Witness; !p.changes("p2p.witness", was["witness"], is["witness"]) {
+			p.describe("p2p.witness", "the pass changed")
+		}
+	}
+	if owner, taken := p.site.State.AddressOwner(next.VIP); taken && next.VIP.IsValid() {
+		return fmt.Errorf("kubevip.eip: %s is the mesh address of %s", next.VIP, p.site.State.Names[owner])
+	}
+	return nil
+}
+
+func (p *Plan) planUpgrade() error {
+	s, next := &p.Settings, p.after.Upgrade
+	if p.owns("upgrade.window") && p.changes("upgrade.window", s.Window, next.Window) {
+		s.Window = next.Window
+	}
+	if p.owns("upgrade.release", "upgrade.follow") {
+		p.changes("upgrade.release", s.Release, next.Release)
+		p.changes("upgrade.follow", s.Follow, next.Follow)
+		s.Release, s.Follow = next.Release, next.Follow
+	}
+	if s.Follow != "" && s.Follow != config.FollowSiteResource && len(s.TrustedKeys()) == 0 {
+		return errors.New("upgrade.follow: requires cosign-key, because automatic upgrades must be signed")
+	}
+	return nil
+}
+
+// planUsers leaves the users alone if p2p.users is omitted, because that is a likely mistake, and would lock everyone out.
+func (p *Plan) planUsers() {
+	current, listed := p.Settings.Users, p.after.P2P.Users
+	if listed == nil {
+		if p.owns("p2p.users") && len(current) > 0 {
+			p.warnf("p2p.users is omitted, so its users keep their access. To remove them, set `users: []`")
+		}
+		return
+	}
+	next := Users(listed)
+	for _, id := range slices.Sorted(maps.Keys(current)) {
+		if _, stays := next[id]; !stays {
+			p.describe("p2p.users", current[id].Name+" removed; no undo restores that key")
+		}
+	}
+	for _, u := range listed {
+		id := roles.NodeID(u.Key)
+		if next[id] != current[id] {
+			p.describe("p2p.users", fmt.Sprintf("%s has the role %s (%s)", u.Name, u.Role, u.Key))
+		}
+		if roles.IsFormerUser(p.site.View, id) {
+			p.warnf("p2p.users: the key of %s was removed, and stays so until you run `muster user add`", u.Name)
+		}
+	}
+	p.Settings.Users = next
+}
+
+// Users returns the records for p2p.users, by key.
+func Users(listed config.RemoteUsers) map[roles.NodeID]roles.User {
+	all := map[roles.NodeID]roles.User{}
+	for _, u := range listed {
+		all[roles.NodeID(u.Key)] = roles.User{Name: u.Name, Level: roles.AccessLevel(u.Role), Configured: true}
+	}
+	return all
+}
+
+// planSigningKeys revokes the keys that have left the list. It never leaves the site without keys, because only
+// `cosign: false` may turn verification off.
+func (p *Plan) planSigningKeys() error {
+	s := &p.Settings
+	listed, off, err := staging.SigningKeys(p.after)
+	if err != nil {
+		return err
+	}
+	if p.changes("cosign", !s.Unverified, !off) {
+		s.Unverified = off
+	}
+	var next []string
+	for _, key := range listed {
+		if slices.Contains(s.RevokedKeys, fingerprint(key)) {
+			p.warnf("cosign-key: the key %s was revoked, and is ignored", fingerprint(key))
+		} else if !slices.Contains(next, key) {
+			next = append(next, key)
+		}
+	}
+	if len(next) == 0 {
+		if len(s.TrustedKeys()) > 0 {
+			p.warnf("cosign-key lists no usable key, so the site keeps its keys. To stop verifying, set `cosign: false`")
+		}
+		return nil
+	}
+	for _, key := range next {
+		if !slices.Contains(s.SigningKeys, key) {
+			p.describe("cosign-key", fingerprint(key)+" added")
+		}
+	}
+	for _, key := range s.SigningKeys {
+		if !slices.Contains(next, key) {
+			s.RevokedKeys = append(slices.Clip(s.RevokedKeys), fingerprint(key))
+			p.describe("cosign-key", fingerprint(key)+" revoked; no undo restores it")
+		}
+	}
+	s.SigningKeys = next
+	return nil
+}
+
+// fingerprint identifies a key of [staging.SigningKeys]. For a public key, it is the start of `sha256sum cosign.pub`.
+func fingerprint(key string) string {
+	return fmt.Sprintf("%.16x", sha256.Sum256([]byte(strings.TrimSpace(key)+"\n")))
+}

@@ -1,0 +1,173 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+const (
+	cosignTestdata = "../../../upgrade/image/testdata/cosign/"
+	userKey        = "12D3KooWD3eckifWpRn9wQpMG9R9hX3sD158z7EqHWmweQAJU5SA"
+)
+
+// change applies the site's text with more lines, or undoes the last change if there are none.
+func (s *configSite) change(lines ...string) (api.ConfigurationPlan, error) {
+	req := api.ConfigurationRequest{Action: api.ConfigurationApply, Text: siteText("a") + strings.Join(lines, "\n")}
+	if len(lines) == 0 {
+		req = api.ConfigurationRequest{Action: api.ConfigurationUndo}
+	}
+	plan, err := s.master.ChangeConfiguration(s.t.Context(), req)
+	if err == nil && plan.ID != "" {
+		s.complete(s.master, s.worker)
+	}
+	return plan, err
+}
+
+func (s *configSite) mustChange(lines ...string) api.ConfigurationPlan {
+	s.t.Helper()
+	plan, err := s.change(lines...)
+	require.NoError(s.t, err)
+	return plan
+}
+
+func TestChangeConfiguration_CommitsAndUndoesPolicyAndWindow(t *testing.T) {
+	s := newConfigSite(t, "a")
+	installed := s.snapshot(s.master).State.Policy
+	lines := []string{"p2p.join: approval", "p2p.replace_after: 1h", "upgrade.window: Sun 02:00-04:00 Europe/Berlin"}
+	plan := s.mustChange(lines...)
+	require.Len(t, plan.Changes, 3)
+	require.Contains(t, plan.Changes, api.ConfigurationChange{Key: "p2p.join", Text: "approval instead of lan"})
+	now := s.snapshot(s.master)
+	require.Equal(t, time.Hour, now.State.Policy.ReplaceAfter)
+	require.Equal(t, "Sun 02:00-04:00 Europe/Berlin", now.Settings.Window.String())
+	require.True(t, s.mustChange(lines...).Repeats)
+
+	s.mustChange()
+	require.Equal(t, installed, s.snapshot(s.master).State.Policy)
+	require.Zero(t, s.snapshot(s.master).Settings)
+}
+
+// The founders may have had the key in another file, or from config_url.
+func TestChangeConfiguration_KeepsSettingThatNoRevisionHad(t *testing.T) {
+	s := newConfigSite(t, "a")
+	policy := s.snapshot(s.master).State.Policy
+	policy.Join = roles.JoinApproval
+	s.set(roles.KeyPolicy, policy)
+	s.mustChange("p2p.dns: true")
+	require.Equal(t, roles.JoinApproval, s.snapshot(s.master).State.Policy.Join)
+	s.mustChange("p2p.join: lan")
+	require.Equal(t, roles.JoinLAN, s.snapshot(s.master).State.Policy.Join)
+}
+
+func TestChangeConfiguration_RejectedSettingChangesNothing(t *testing.T) {
+	s := newConfigSite(t, "a")
+	taken, err := roles.AddressAt(s.snapshot(s.master).State.Policy.Range, 2)
+	require.NoError(t, err)
+	s.set(roles.AddressKey(s.worker.id), roles.Address{Addr: taken})
+	before := s.ledger.View().Index()
+	for line, want := range map[string]string{
+		"kubevip.eip: " + taken.String():           "is the mesh address of",
+		"k3s.enabled: false":                       "k3s.enabled cannot change",
+		"cosign-key: /nowhere":                     "cosign-key",
+		"upgrade.follow: registry.example/os:main": "requires cosign-key",
+	} {
+		_, err := s.change(line, "p2p.join: open")
+		require.ErrorContains(t, err, want)
+		require.Equal(t, before, s.ledger.View().Index(), line)
+	}
+	s.mustChange("kubevip.eip: " + taken.Next().String()) // a LAN may use the rest of the range
+	require.Equal(t, taken.Next(), s.snapshot(s.master).State.Policy.VIP)
+}
+
+func TestChangeConfiguration_NeverRestoresRevokedSigningKey(t *testing.T) {
+	s := newConfigSite(t, "a")
+	read := func(name string) string {
+		key, err := os.ReadFile(cosignTestdata + name)
+		require.NoError(t, err)
+		return string(key)
+	}
+	old, next := read("ec.pub"), read("other.pub")
+	requireTrusted := func(want ...string) {
+		t.Helper()
+		require.Equal(t, want, s.snapshot(s.master).Settings.TrustedKeys())
+	}
+	s.mustChange(fmt.Sprintf("cosign-key: %q", old))
+	requireTrusted(old)
+	s.mustChange(fmt.Sprintf("cosign-key: [%q, %q]", old, next))
+	requireTrusted(old, next)
+	s.mustChange(fmt.Sprintf("cosign-key: [%q]", next))
+	requireTrusted(next)
+
+	require.Contains(t, fmt.Sprint(s.mustChange().Warnings), "was revoked")
+	requireTrusted(next)
+	for _, line := range []string{fmt.Sprintf("cosign-key: %q", old), "cosign-key: []", "p2p.dns: true"} {
+		require.Contains(t, fmt.Sprint(s.mustChange(line).Warnings), "keeps its keys")
+		requireTrusted(next)
+	}
+	s.mustChange("cosign: false")
+	requireTrusted()
+	s.mustChange("p2p.dns: false")
+	requireTrusted(next)
+}
+
+func TestChangeConfiguration_NeverRestoresRemovedUser(t *testing.T) {
+	s := newConfigSite(t, "a")
+	s.mustChange("p2p.users: [{name: bob, role: admin, key: " + userKey + "}]")
+	s.set(roles.UserKey(userKey), roles.User{Name: "bob", Level: roles.LevelViewer, Overrides: true})
+	s.mustChange("p2p.users: []")
+	require.Contains(t, fmt.Sprint(s.mustChange().Warnings), "bob was removed")
+	_, exists := roles.LookupUser(s.ledger.View(), userKey)
+	require.False(t, exists)
+	require.True(t, roles.IsFormerUser(s.ledger.View(), userKey))
+}
+
+func TestChangeConfiguration_HidesWitnessPassFromWorkers(t *testing.T) {
+	s, pass := newConfigSite(t, "a"), strings.Repeat("e", 26)
+	line := "witness1-" + strings.Repeat("a", 26) + "." + pass + "@192.0.2.1:443"
+	plan := s.mustChange("p2p.witness: " + line)
+	require.NotContains(t, fmt.Sprint(plan, s.displayedText(s.worker))+s.readable(s.worker), pass)
+	s.mustChange("p2p.witness: " + roles.PublicWitnessSpec(line))
+	spec, err := s.master.Secrets.WitnessSpec(s.snapshot(s.master))
+	require.NoError(t, err)
+	require.Equal(t, line, spec, "a file without the pass keeps it")
+
+	_, err = s.change("p2p.witness: " + roles.PublicWitnessSpec(line) + "0")
+	require.ErrorContains(t, err, "missing")
+}
+
+// registry resolves the references that it has.
+type registry map[string]rollout.Image
+
+func (r registry) Resolve(_ context.Context, reference string) (rollout.Image, error) {
+	if image, found := r[reference]; found {
+		return image, nil
+	}
+	return rollout.Image{}, errors.New("not found")
+}
+
+func TestChangeConfiguration_PreviewSaysWhenReleaseStarts(t *testing.T) {
+	s := newConfigSite(t, "a")
+	s.master.Images = registry{"os:v2": {Digest: "sha256:2"}}
+	closed := "upgrade.window: " + time.Now().AddDate(0, 0, 3).Format("Mon") + " 02:00-03:00"
+	require.Zero(t, s.mustChange(closed).Deferral, "nothing reboots")
+	plan := s.mustChange(closed, "upgrade.release: os:v2")
+	require.Contains(t, strings.Join(plan.Effects(), " "), "maintenance window")
+	require.Empty(t, plan.Warnings)
+	require.Contains(t, fmt.Sprint(s.mustChange("upgrade.release: os:typo").Warnings), "cannot be resolved")
+
+	status, err := s.master.Configuration(t.Context(), nil)
+	require.NoError(t, err)
+	require.Equal(t, api.ConfigurationProgressing, status.State)
+	require.Equal(t, "os:typo", status.Release)
+}

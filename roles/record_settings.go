@@ -1,0 +1,51 @@
+package roles
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+// KeySettings is the key of the site's Settings.
+const KeySettings = "settings"
+
+// Settings are the keys of the cloud-config that, like the [Policy], take effect for the whole site as soon as they are
+// committed. A founder writes the record once. After that it changes only together with the [Configuration], so no
+// node's own files affect it.
+type Settings struct {
+	// Window is upgrade.window.
+	Window rollout.Window `json:"window"`
+	// Release is upgrade.release, and Follow is upgrade.follow. At most one is set.
+	Release string `json:"release,omitempty"`
+	Follow  string `json:"follow,omitempty"`
+	// ReleaseFailure is why the coordinator cannot start Release, after several attempts.
+	ReleaseFailure condition.Condition `json:"release_failure,omitzero"`
+	// Users is p2p.users, by key.
+	Users map[NodeID]User `json:"users,omitempty"`
+
+	// SigningKeys are the PEM public keys and keyless policies of cosign-key. They are kept while Unverified, which is
+	// `cosign: false`, is set.
+	SigningKeys []string `json:"signing_keys,omitempty"`
+	Unverified  bool     `json:"unverified,omitempty"`
+	// RevokedKeys are the fingerprints of all keys that have left SigningKeys.
+	RevokedKeys []string `json:"revoked_keys,omitempty"`
+}
+
+// TrustedKeys returns the keys one of which must have signed an image, or nil if no signature is required.
+func (s Settings) TrustedKeys() []string {
+	if s.Unverified {
+		return nil
+	}
+	return s.SigningKeys
+}
+
+func checkSettings(c change[Settings]) error {
+	for _, fingerprint := range c.old.RevokedKeys {
+		if !slices.Contains(c.new.RevokedKeys, fingerprint) {
+			return fmt.Errorf("the signing key %s stays revoked", fingerprint)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,92 @@
+package rollout
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
+)
+
+// closedWindow returns a window that opens two hours after now.
+func closedWindow(now time.Time) Window {
+	return Window{Start: time.Duration((now.UTC().Hour()+2)%24) * time.Hour, Length: time.Hour}
+}
+
+func TestNext_GatesEveryPlannedRebootByWindowAndPause(t *testing.T) {
+	revision := RestartRequest{Subject: Configuration("2")}
+	for name, c := range map[string]struct {
+		request        RestartRequest
+		reboots, isNow bool // of the configuration
+		waits          bool
+	}{
+		"a reboot":                           {request: RestartRequest{Subject: Reboot("")}, waits: true},
+		"a reboot now":                       {request: RestartRequest{Subject: Reboot(""), Now: true}},
+		"a reboot after an urgent revision":  {request: RestartRequest{Subject: Reboot("")}, isNow: true, waits: true},
+		"a configuration that reboots":       {request: revision, reboots: true, waits: true},
+		"an urgent one":                      {request: revision, reboots: true, isNow: true},
+		"a configuration that restarts K3s":  {request: revision},
+		"a restart of K3s for a certificate": {request: RestartRequest{Subject: K3sRestart()}},
+	} {
+		for _, why := range []condition.Code{condition.WaitingForWindow, condition.WaitingForResume} {
+			s := newSimulation(1, 0, Image{Digest: "sha256:1"})
+			s.tick()
+			if why == condition.WaitingForWindow {
+				s.Window = closedWindow(s.Now)
+			} else {
+				s.commit(Hold{HoldInfo: HoldInfo{Reason: byUser("stocktaking")}})
+			}
+			m := s.Machines[0]
+			s.Configuration, s.ConfigurationNow = "2", c.isNow
+			m.Request, m.Configuration.Reboots = c.request, c.reboots
+			require.Equal(t, c.waits, len(Next(s.Input)) == 0, name)
+			require.Equal(t, c.waits, RequestWaitReason(s.Input, m.ID).Code == why, name)
+		}
+	}
+}
+
+func TestReleaseStatus_FollowsTheRollout(t *testing.T) {
+	v2, v3 := Image{Digest: "sha256:2", Version: "v2"}, Image{Digest: "sha256:3", Version: "v3"}
+	s := newSimulation(1, 1, Image{Digest: "sha256:1", Version: "v1"})
+	runUntil := func(want ReleaseState, ticks int) {
+		t.Helper()
+		for range ticks {
+			s.tick()
+		}
+		got, why := s.ReleaseStatus()
+		require.Equal(t, want, got, why)
+	}
+	s.Release, s.Window = "os:v2", closedWindow(s.Now)
+	require.True(t, s.IsReleaseDue())
+	s.commit(s.StartRelease(v2))
+	require.False(t, s.IsReleaseDue())
+	runUntil(ReleaseDeferred, 30)
+	require.Equal(t, "v1", s.node("w1").Running.Version)
+	runUntil(ReleaseDone, 180)
+	s.commit(Hold{HoldInfo: HoldInfo{Reason: byUser("stocktaking")}})
+	runUntil(ReleaseDone, 1)
+
+	s.commit(Resume{}, Start{Target: Target{Image: v3, Now: true}, Origin: "command line", Revision: "1"})
+	runUntil(ReleaseOverridden, 60)
+	require.Equal(t, "v3", s.node("m1").Running.Version)
+	require.False(t, s.IsReleaseDue(), "the override holds")
+
+	s.Release = "os@sha256:2"
+	require.True(t, s.IsReleaseDue())
+	s.commit(s.StartRelease(v2))
+	runUntil(ReleaseDeferred, 10)
+	s.ConfigurationNow = true
+	runUntil(ReleaseDone, 60)
+}
+
+func TestK3sDowngrade_RecognisesImagesThatTheSiteHasRun(t *testing.T) {
+	s := newSimulation(1, 0, Image{Digest: "sha256:3", K3sMinor: 36})
+	s.State.History = []HistoryEntry{{Image: Image{Digest: "sha256:1", K3sMinor: 35}}}
+	s.Machines[0].Previous = Image{Digest: "sha256:2", K3sMinor: 35}
+	for _, image := range []Image{{Digest: "sha256:1"}, {Digest: "sha256:2"}, {Digest: "sha256:0", K3sMinor: 34}} {
+		require.Equal(t, condition.TargetDowngradesK3s, s.K3sDowngrade(image).Code, image)
+	}
+	require.Zero(t, s.K3sDowngrade(Image{Digest: "sha256:4"}))
+	require.Zero(t, s.K3sDowngrade(Image{Digest: "sha256:4", K3sMinor: 36}))
+}

@@ -1,1 +1,0 @@
-MEUCIQDl0fr2dYbp7ClBh7FegjvObfbSdnJTokdbot55lpj3mQIgRioSYhBcAcf4klUVyT+YUU0DcHnEUoZb7KQPWIvh1Fg=
