@@ -36,6 +36,8 @@ type Change struct {
 	SiteWide bool
 	// AwaitsReboot is true if the change takes effect in the next boot of a package installation.
 	AwaitsReboot bool
+	// NeedsOSImage is true if the change has no effect, because the machine is a package installation.
+	NeedsOSImage bool
 }
 
 // Diff returns the changes between two configurations for a master or a worker. hostOS indicates a package
@@ -64,7 +66,7 @@ func Diff(before, after *Config, master, hostOS bool) []Change {
 		all = append(all, diffK3sFiles(before, after)...)
 	}
 	if !hostOS && before.allowsLogin(false) && !after.allowsLogin(false) {
-		all = append(all, Change{Key: "users", Text: "no user can log in after this change", Restart: RestartMachine})
+		all = append(all, Change{Key: "users", Text: "no user can log in after this change"})
 	}
 	for i := range all {
 		if hostOS {
@@ -183,11 +185,7 @@ func diffForeign(before, after *Config) (all []Change) {
 		compare("stages."+tree.SafeKey(stage), oldValues.Get(stage), newValues.Get(stage), restart)
 	}
 	for _, key := range steps.CloudInitKeys {
-		restart := RestartMachine
-		if key == "write_files" {
-			restart = atBoot
-		}
-		compare(key, before.cloudInit(key), after.cloudInit(key), restart)
+		compare(key, before.cloudInit(key), after.cloudInit(key), atBoot)
 	}
 	for _, key := range unionKeys(before.root, after.root) {
 		was, is := before.root.Get(key), after.root.Get(key)

@@ -33,6 +33,8 @@ func changes(t *testing.T, before, after string, master, keepsSystem bool) []str
 const (
 	siteConfig   = "p2p.network_token: abc\n"
 	threeMasters = "p2p.auto.ha.master_nodes: 2\n"
+	usermod      = "runcmd: [usermod -aG docker ops]\nusers: "
+	hourlyUser   = "stages: {reconcile: [{users: {ops: {}}}]}\n"
 )
 
 const (
@@ -90,8 +92,17 @@ func TestConfigDiff_ReportsRequiredRestart(t *testing.T) {
 
 		{
 			"users: [{name: ops, passwd: a}]", "users: [{name: ops, passwd: b}, {name: eve}]",
-			"users: ops changed; eve added [machine]", "",
+			"users: ops changed; eve added []", "",
 		},
+		{"users: [{name: a, passwd: b}]", "", "users: a removed []\nusers: no user can log in after this change []", ""},
+		{"", "ssh_authorized_keys: [a]", "ssh_authorized_keys: entry 1 added []", ""},
+		{"", "stages: {initramfs: [{users: {a: {}}, authorized_keys: {a: [b]}}]}", "stages.initramfs: added []", ""},
+		{"", "stages: {rootfs: [{users: {a: {}}}]}", "stages.rootfs: added [machine]", ""},
+		{"", "stages: {boot: [{node: a, users: {a: {}}}]}", "stages.boot: added [machine]", ""},
+		{"", "stages: {boot: [{commands: [a], users: {a: {}}}]}", "stages.boot: added [machine]", ""},
+		{usermod + "[{name: ops}]", usermod + "[{name: ops, passwd: a}]", "users: ops changed [machine]", ""},
+		{usermod + "[{name: ops}]", usermod + "[{name: ops, ssh_authorized_keys: a}]", "users: ops changed []", ""},
+		{hourlyUser, hourlyUser + "users: [{name: ops}]", "users: ops added [machine]", ""},
 		{"", "write_files: [{path: /etc/a, content: b}]", "write_files: /etc/a added [machine]", ""},
 		{"", files(manifest, "a"), "write_files: " + manifest + " added []", ""},
 		{files(manifest, "a"), files(manifest, "b"), "write_files: " + manifest + " changed []", ""},
@@ -109,7 +120,7 @@ func TestConfigDiff_ReportsRequiredRestart(t *testing.T) {
 		{"stages: {reconcile: [{sysctl: {a: b}}]}", "", "stages.reconcile: removed [machine]", ""},
 		{"stages: {reconcile: [{users: {a: {}}}]}", "", "stages.reconcile: removed [machine]", ""},
 		{"runcmd: [a, b]", "runcmd: [a]", "runcmd: entry 2 removed [machine]", ""},
-		{"", "ssh_pwauth: false\nusers: [{name: ops}]", "users: ops added [machine]\nssh_pwauth: added [machine]", ""},
+		{"", "ssh_pwauth: false\nusers: [{name: ops}]", "users: ops added []\nssh_pwauth: added [machine]", ""},
 		{"", "stages: {boot: [{name: a, commands: [secret]}]}", "stages.boot: added [machine]", ""},
 		{
 			"stages: {boot: [{name: a, commands: [secret]}]}", "stages: {boot: [{name: a, commands: [other]}, {}]}",

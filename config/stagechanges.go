@@ -10,10 +10,10 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// bootStageRestart returns what a change to write_files or to a boot stage must restart.
+// bootStageRestart returns what a change to a cloud-init key or to a boot stage must restart.
 func bootStageRestart(before, after steps.Stages) Restart {
 	switch {
-	case !before.DiffersOnlyInK3sFiles(after):
+	case !before.CanSyncTo(after):
 		return RestartMachine
 	case before.K3sStartupDigest() != after.K3sStartupDigest():
 		return RestartK3s
@@ -89,7 +89,7 @@ func (c Change) adaptToHostOS() Change {
 	kind, _ := steps.KindOf(strings.TrimPrefix(c.Key, "stages."))
 	switch {
 	case needsOSImage(c.Key):
-		c.Restart = RestartNone
+		c.Restart, c.NeedsOSImage = RestartNone, true
 	case kind.AtBoot:
 		c.Restart, c.AwaitsReboot = RestartNone, true
 	case c.Restart == RestartMachine:

@@ -45,18 +45,18 @@ func (a *Agent) k3sFilesDigest() string {
 	return a.opts.Config.Stages().K3sStartupDigest()
 }
 
-// syncK3sFiles writes the files of K3s before the agent starts or restarts it. It returns an error only if the
-// configuration was rolled back, so that the agent starts again with the previous one.
-func (a *Agent) syncK3sFiles(ctx context.Context) error {
+// syncFiles applies the users and the files of K3s, before the agent starts or restarts K3s. It returns an error only
+// if the configuration was rolled back, so that the agent starts again with the previous one.
+func (a *Agent) syncFiles(ctx context.Context) error {
 	if a.managedFiles() == nil {
 		return nil
 	}
-	rolledBack, err := a.managedFiles().SyncK3sFiles(ctx)
+	rolledBack, err := a.managedFiles().Sync(ctx)
 	if rolledBack {
 		return fmt.Errorf("the new configuration was rolled back: %w", err)
 	}
 	if err != nil { // the configuration controller reports the files
-		a.log.Warn("cannot update the K3s configuration files", "error", err)
+		a.log.Warn("cannot update the users or the K3s configuration files", "error", err)
 	}
 	return nil
 }

@@ -8,7 +8,9 @@ import (
 	"syscall"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+	"golang.org/x/crypto/ssh"
 
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/connlimit"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
@@ -42,11 +44,30 @@ func (a *Agent) openHost() error {
 	}
 	a.ledgerConfig = ledger.Config{
 		Dir: a.path("ledger"), Identity: a.identity, Host: host, Log: a.log,
-		CheckJoin: a.sites.CheckJoin, SSHKeys: sync.OnceValue(a.opts.Config.Stages().AdminKeys),
+		CheckJoin: a.sites.CheckJoin, SSHKeys: (&adminKeys{config: a.configReader}).current,
 	}
 	a.host = host
 	a.sharedHost.Store(host)
 	return nil
+}
+
+// adminKeys provides the SSH keys that may confirm a recovery. They change without a restart of the agent. It caches
+// them, because peers cause the calls, and expanding the stages is slow.
+type adminKeys struct {
+	config interface{ Applied() *config.Config }
+
+	mu     sync.Mutex
+	source *config.Config
+	keys   []ssh.PublicKey
+}
+
+func (k *adminKeys) current() []ssh.PublicKey {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if applied := k.config.Applied(); applied != k.source {
+		k.source, k.keys = applied, applied.Stages().AdminKeys()
+	}
+	return k.keys
 }
 
 // membershipStatus returns a peer's status for admission, from the local copy of the ledger.

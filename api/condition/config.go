@@ -55,7 +55,7 @@ var (
 	})
 	ConfigFilesOutdated = define(Definition{
 		Code: "ConfigFilesOutdated", Type: TypeConfigDrift, Severity: Warning,
-		Message: "These files or units on the node do not match its configuration: {names}.",
+		Message: "These files, units or users on the node do not match its configuration: {names}.",
 		Remedy: "Run `muster config show` on it, because nothing is removed while a configuration file is ignored. " +
 			"Then reboot it.",
 	})

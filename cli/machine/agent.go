@@ -24,6 +24,7 @@ import (
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/memory"
 	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/boot"
 )
 
 func newAgentCommand() *cobra.Command {
@@ -102,7 +103,9 @@ SIGTERM stops the agent and leaves K3s running.`,
 			if len(flags.files) == 0 {
 				src := stageSources(nil)
 				src.Trust = nil // the agent has installed the CAs
-				opts.Files = bootstage.Machine{Sources: src, Store: store, RunDir: cmdutil.RunDir(c)}
+				opts.Files = bootstage.Machine{
+					Sources: src, Store: store, RunDir: cmdutil.RunDir(c), RecoveryConfig: boot.RecoveryConfigPath,
+				}
 			}
 			opts.Supervisor, err = newSupervisor(log)
 			if err != nil {

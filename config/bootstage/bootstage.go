@@ -23,6 +23,9 @@ type Machine struct {
 	Sources config.Sources
 	Store   *trial.Store
 	RunDir  string // holds this boot's marker files
+	// RecoveryConfig is the file with the users of a recovery system that cannot decrypt the configuration. It exists
+	// only on an encrypted machine.
+	RecoveryConfig string
 	// Runner runs the steps. The zero value acts on this machine.
 	Runner steps.Runner
 }

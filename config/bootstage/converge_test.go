@@ -43,7 +43,10 @@ func drawConfig(t *rapid.T, base map[string]string) map[string]string {
 		"users/ann": {
 			"{name: ann, groups: [admin], ssh_authorized_keys: [ssh-ed25519 A]}", "{name: ann, ssh_authorized_keys: [ssh-ed25519 B]}",
 		},
-		"runcmd/app": {"systemctl enable --now app"},
+		"users/bob":        {"{name: bob}", "{name: bob, passwd: $6$a$b, groups: [admin], ssh_authorized_keys: [A]}"},
+		"users/root":       {"{name: root, passwd: $6$a$b}", "{name: root, ssh_authorized_keys: [ssh-ed25519 C]}"},
+		"initramfs/logins": {"{users: {ann: {passwd: $6$a$c}}}", "{authorized_keys: {root: [ssh-ed25519 D]}}"},
+		"runcmd/app":       {"systemctl enable --now app"},
 		"initramfs/units": {
 			"{systemctl: {disable: [image]}}", "{systemctl: {mask: [image]}}", "{systemctl: {enable: [image, other]}}",
 			"{systemctl: {overrides: [{service: image, content: a}]}}",
@@ -86,13 +89,20 @@ func render(entries map[string]string) string {
 		list("write_files"), list("users"), list("runcmd"), list("initramfs"), list("boot"), list("reconcile"))
 }
 
-func TestMachine_ConvergesToStateOfFreshNode(t *testing.T) {
-	parent := "/dev/shm" // thousands of fsync calls take minutes on a disk
-	if unix.Access(parent, unix.W_OK) != nil {
-		parent = t.TempDir()
+// memoryDir returns a temporary directory, in memory if possible. Thousands of fsync calls take minutes on a disk.
+func memoryDir(t *testing.T) string {
+	dir, err := os.MkdirTemp("/dev/shm", "muster-test-")
+	if err != nil {
+		return t.TempDir()
 	}
+	t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
+	return dir
+}
+
+func TestMachine_ConvergesToStateOfFreshNode(t *testing.T) {
+	parent := memoryDir(t)
 	rapid.Check(t, func(t *rapid.T) {
-		dir, err := os.MkdirTemp(parent, "muster-test-")
+		dir, err := os.MkdirTemp(parent, "")
 		require.NoError(t, err)
 		defer os.RemoveAll(dir)
 		previous := drawConfig(t, map[string]string{})

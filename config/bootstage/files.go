@@ -3,27 +3,29 @@ package bootstage
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/steps"
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// SyncK3sFiles brings the files of K3s up to date with the configuration, without a reboot. If that fails for a
-// configuration on trial, it rolls the configuration and the files back, and reports that it did.
-func (m Machine) SyncK3sFiles(ctx context.Context) (rolledBack bool, err error) {
-	if err = m.syncK3sFiles(ctx); err == nil || ctx.Err() != nil {
+// Sync brings the files of K3s, the users and their SSH keys up to date with the configuration, without a reboot. If
+// that fails for a configuration on trial, it rolls the configuration and its effects back, and reports that it did.
+func (m Machine) Sync(ctx context.Context) (rolledBack bool, err error) {
+	if err = m.sync(ctx); err == nil || ctx.Err() != nil {
 		return false, err
 	}
 	from, failed := m.Store.Rollback(condition.ConfigStepFailed.New("error", sanitize.Line(err.Error())))
 	if failed != nil || from == nil {
 		return false, errors.Join(err, failed)
 	}
-	return true, errors.Join(err, m.syncK3sFiles(ctx))
+	return true, errors.Join(err, m.sync(ctx))
 }
 
-func (m Machine) syncK3sFiles(ctx context.Context) error {
+func (m Machine) sync(ctx context.Context) error {
 	if m.isMaintenanceBoot() || m.Store.RestartPending() { // the next boot writes them
 		return nil
 	}
@@ -31,10 +33,26 @@ func (m Machine) syncK3sFiles(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return m.runner().SyncK3sFiles(ctx, *stages)
+	return errors.Join(m.runner().Sync(ctx, *stages), m.updateRecoveryConfig(*stages))
 }
 
-// Outdated returns the files, directories and units that should have been removed or written, but were not.
+// updateRecoveryConfig keeps a removed key from logging in to the recovery system of an encrypted machine.
+func (m Machine) updateRecoveryConfig(s steps.Stages) error {
+	isPartial := s.Unreadable || s.Incomplete
+	if isPartial || !exists(m.RecoveryConfig) {
+		return nil
+	}
+	text, err := s.LoginConfig()
+	if err == nil {
+		_, err = durable.WriteIfChanged(m.RecoveryConfig, text, 0o600)
+	}
+	if err != nil {
+		return fmt.Errorf("update the users of the recovery system: %w", err)
+	}
+	return nil
+}
+
+// Outdated returns the files, directories, units and users that should have been removed or changed, but were not.
 func (m Machine) Outdated() ([]string, error) {
 	stages, err := config.LoadStages(m.Sources)
 	if err != nil {

@@ -24,8 +24,9 @@ import (
 )
 
 const (
-	header  = "#cloud-config\n"
-	unitDir = "/etc/systemd/system"
+	header         = "#cloud-config\n"
+	unitDir        = "/etc/systemd/system"
+	recoveryConfig = "/plain-oem/muster-recovery.yaml"
 )
 
 var (
@@ -152,7 +153,7 @@ func (n *node) boot() {
 	}
 	n.machine = Machine{
 		Sources: config.Sources{Dirs: []string{n.root + "/oem"}}, Store: store, RunDir: n.root + "/run",
-		Runner: steps.Runner{FS: n, Shell: n},
+		Runner: steps.Runner{FS: n, Shell: n}, RecoveryConfig: n.root + recoveryConfig,
 	}
 	for _, stage := range steps.PreNetworkStages {
 		n.runStage(stage)
@@ -174,7 +175,7 @@ func (n *node) startAgent() {
 		n.boot()
 		return
 	}
-	_, err := n.machine.SyncK3sFiles(context.Background())
+	_, err := n.machine.Sync(context.Background())
 	require.NoError(n.t, err)
 	current, err := n.Load(context.Background(), nil)
 	require.NoError(n.t, err)
@@ -194,7 +195,7 @@ func (n *node) apply(text string, healthy bool) {
 	require.NoError(n.t, store.Begin(plan.File, plan.Text, plan.Local, trial.Version{}, opts))
 	switch plan.Restart {
 	case config.RestartNone:
-		if rolledBack, err := n.machine.SyncK3sFiles(context.Background()); !rolledBack {
+		if rolledBack, err := n.machine.Sync(context.Background()); !rolledBack {
 			require.NoError(n.t, errors.Join(err, store.Commit()))
 			n.planner.SetApplied(plan.Config)
 		}
@@ -258,7 +259,7 @@ func (n *node) state() map[string]string {
 		case accountFiles[name] != "":
 			for line := range strings.Lines(n.read(name)) {
 				fields := strings.Split(line, ":")
-				all[name+" "+fields[0]] = fields[len(fields)-1] // the members of a group
+				all[name+" "+fields[0]] = fields[1] + " " + sortedList(fields[len(fields)-1]) // password, and members
 			}
 		case e.Type() == fs.ModeSymlink:
 			all[name], err = os.Readlink(file)
@@ -270,4 +271,8 @@ func (n *node) state() map[string]string {
 		return err
 	}))
 	return all
+}
+
+func sortedList(text string) string {
+	return strings.Join(slices.Sorted(strings.SplitSeq(strings.TrimSpace(text), ",")), ",")
 }

@@ -48,6 +48,18 @@ func readAccountDB(files vfs.FS, file string) (accountDB, error) {
 	return all, err
 }
 
+func readAccountDBs(files vfs.FS) (passwd, groups, shadow accountDB, err error) {
+	passwd, err = readAccountDB(files, passwdFile)
+	groups, err2 := readAccountDB(files, groupFile)
+	shadow, err3 := readAccountDB(files, shadowFile)
+	return passwd, groups, shadow, errors.Join(err, err2, err3)
+}
+
+// without returns the entries other than that of name.
+func (r accountDB) without(name string) accountDB {
+	return slices.DeleteFunc(slices.Clone(r), func(row []string) bool { return row[0] == name })
+}
+
 // lookup returns the entry for name, or nil.
 func (r accountDB) lookup(name string) []string {
 	for _, row := range r {
@@ -154,10 +166,8 @@ func ensureUser(files vfs.FS, name string, user schema.User) (created []string, 
 		return nil, err
 	}
 	defer lock.Close()
-	passwd, err := readAccountDB(files, passwdFile)
-	groups, err2 := readAccountDB(files, groupFile)
-	shadow, err3 := readAccountDB(files, shadowFile)
-	if err = errors.Join(err, err2, err3); err != nil {
+	passwd, groups, shadow, err := readAccountDBs(files)
+	if err != nil {
 		return nil, err
 	}
 	if passwd.lookup(name) == nil {
@@ -185,6 +195,55 @@ func ensureUser(files vfs.FS, name string, user schema.User) (created []string, 
 		return nil, err
 	}
 	return created, append(passwd, created).write(files, passwdFile) // last, because this entry marks the user as created
+}
+
+// originalAccount is what [ensureUser] may change, as it was before any step defined the user.
+type originalAccount struct {
+	HasUser  bool     `json:"has_user,omitempty"`
+	HasGroup bool     `json:"has_group,omitempty"` // with the user's name
+	Shadow   []string `json:"shadow,omitempty"`
+}
+
+func readOriginalAccount(files vfs.FS, name string) (originalAccount, error) {
+	passwd, groups, shadow, err := readAccountDBs(files)
+	if err != nil {
+		return originalAccount{}, fmt.Errorf("read the account of %s: %w", name, err)
+	}
+	return originalAccount{passwd.lookup(name) != nil, groups.lookup(name) != nil, shadow.lookup(name)}, nil
+}
+
+// restoreAccount undoes [ensureUser]. A user of the image gets its password back, and any other user is deleted. The
+// home directory stays.
+func restoreAccount(files vfs.FS, name string, original originalAccount) error {
+	lock, err := lockAccountDBs(files)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	passwd, groups, shadow, err := readAccountDBs(files)
+	if err != nil {
+		return err
+	}
+	if shadow = shadow.without(name); original.Shadow != nil {
+		shadow = append(shadow, original.Shadow)
+	}
+	if original.HasUser {
+		return shadow.write(files, shadowFile)
+	}
+	passwd = passwd.without(name)
+	for _, row := range groups {
+		if len(row) > 3 {
+			members := strings.Split(row[3], ",")
+			row[3] = strings.Join(slices.DeleteFunc(members, func(member string) bool { return member == name }), ",")
+		}
+	}
+	if own := groups.lookup(name); own != nil && !original.HasGroup {
+		isPrimary := slices.ContainsFunc(passwd, func(row []string) bool { return len(row) > 3 && row[3] == own[2] })
+		if !isPrimary && own[3] == "" {
+			groups = groups.without(name)
+		}
+	}
+	return errors.Join(passwd.write(files, passwdFile), groups.write(files, groupFile), shadow.write(files, shadowFile))
 }
 
 // cryptHashPattern matches a crypt(5) hash. A colon or newline would corrupt the shadow entry, and PAM would then

@@ -55,7 +55,7 @@ func (s Stages) sshdStep(stages map[string][]schema.Stage) schema.Stage {
 	return schema.Stage{
 		Name: "logins", If: "[ -d /etc/ssh/sshd_config.d ]",
 		Files: []schema.File{{Path: sshdLoginsFile, Permissions: 0o644, Content: text}},
-		// sshd is already running if config_url only became reachable after the network was up.
+		// sshd is already running if the users change without a reboot, or if config_url was fetched late.
 		Commands: []string{
 			"[ ! -d /run/systemd/system ] || systemctl --no-block try-reload-or-restart ssh.service || :",
 		},

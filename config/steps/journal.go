@@ -484,7 +484,7 @@ func (r Runner) ClaimUnder(dirs []string, s Stages) error {
 }
 
 // Outdated returns the sorted names of the files, directories and units that were removed from the configuration but
-// still exist on the machine, and of the K3s files that have not been written yet.
+// still exist on the machine, and of the K3s files and users that [Runner.Sync] has not applied yet.
 func (r Runner) Outdated(s Stages) (names []string, err error) {
 	j, err := r.openJournal(s)
 	if err != nil {
@@ -501,6 +501,13 @@ func (r Runner) Outdated(s Stages) (names []string, err error) {
 	}
 	for _, f := range j.unwrittenK3sFiles(all) {
 		names = append(names, f.Name)
+	}
+	logins, err := loadLoginRecords(j.files)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range logins.changed(findLoginSteps(j.steps).logins()) {
+		names = append(names, "user "+name)
 	}
 	slices.Sort(names)
 	return slices.Compact(names), nil

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"os"
 	"path"
-	"reflect"
 	"slices"
 	"strings"
 
@@ -50,10 +49,8 @@ func k3sFiles(steps []placedStep) map[string]k3sFile {
 	files, excluded, commands := map[string]k3sFile{}, map[string]bool{}, ""
 	for _, step := range steps {
 		commands += strings.Join(step.Commands, "\n") + "\n"
-		stage, _, _ := strings.Cut(step.stage, ".")
-		always := len(conditionsOf(step.Stage)) == 0 && slices.Contains([]string{"initramfs", "fs", "boot", "network"}, stage)
 		for _, d := range step.declarations() {
-			excluded[d.Name] = excluded[d.Name] || !always || d.content == ""
+			excluded[d.Name] = excluded[d.Name] || !step.runsOnEveryBoot() || d.content == ""
 		}
 		for _, f := range step.Files {
 			if d := step.file(f); isBelowAny(d.Name, k3sDirs) {
@@ -68,44 +65,11 @@ func k3sFiles(steps []placedStep) map[string]k3sFile {
 	return files
 }
 
-// splitK3sFiles separates the files of K3s from the other steps that run at boot.
-func (s Stages) splitK3sFiles() (files map[string]k3sFile, rest []placedStep) {
-	stages, _ := s.Steps() // Check reports invalid stages
-	steps := automaticSteps(stages)
-	files = k3sFiles(steps)
-	for _, step := range steps {
-		count := len(step.Files)
-		step.Files = slices.DeleteFunc(step.Files, func(f schema.File) bool {
-			_, separate := files[path.Join("/", f.Path)]
-			return separate
-		})
-		if len(step.Files) == 0 {
-			step.Files = nil
-		}
-		if len(step.Users)+len(step.SSHKeys) == 0 { // yip converts cloud-init keys to empty maps
-			step.Users, step.SSHKeys = nil, nil
-		}
-		onlyK3sFiles := count > 0 && reflect.DeepEqual(step.Stage, schema.Stage{Name: step.Name})
-		if kind, _ := KindOf(step.stage); kind.AtBoot && !onlyK3sFiles {
-			rest = append(rest, step)
-		}
-	}
-	return files, rest
-}
-
-// DiffersOnlyInK3sFiles reports whether [Runner.SyncK3sFiles] has the same effect as booting with next instead of s.
-func (s Stages) DiffersOnlyInK3sFiles(next Stages) bool {
-	_, before := s.splitK3sFiles()
-	_, after := next.splitK3sFiles()
-	return reflect.DeepEqual(before, after)
-}
-
-// K3sStartupDigest identifies the files of [Runner.SyncK3sFiles] that K3s reads only when it starts. It is empty if
+// K3sStartupDigest identifies the files of [Runner.Sync] that K3s reads only when it starts. It is empty if
 // there are none.
 func (s Stages) K3sStartupDigest() string {
-	files, _ := s.splitK3sFiles()
 	contents := map[string]string{}
-	for name, f := range files {
+	for name, f := range k3sFiles(s.automaticSteps()) {
 		if !isBelowAny(name, watchedK3sDirs) {
 			contents[name] = f.content
 		}
@@ -118,8 +82,7 @@ func (s Stages) K3sStartupDigest() string {
 
 // Manifests returns the sorted paths of the files that steps write to [ManifestsDir].
 func (s Stages) Manifests() (names []string) {
-	stages, _ := s.Steps() // Check reports invalid stages
-	for _, step := range automaticSteps(stages) {
+	for _, step := range s.automaticSteps() {
 		for _, d := range slices.Concat(step.files(), step.downloads()) {
 			if isBelowAny(d.Name, []string{ManifestsDir}) {
 				names = append(names, d.Name)
@@ -130,13 +93,9 @@ func (s Stages) Manifests() (names []string) {
 	return slices.Compact(names)
 }
 
-// SyncK3sFiles writes the K3s files that have changed in the configuration, and deletes those that were removed from
+// syncK3sFiles writes the K3s files that have changed in the configuration, and deletes those that were removed from
 // it.
-func (r Runner) SyncK3sFiles(ctx context.Context, s Stages) error {
-	j, err := r.openJournal(s)
-	if err != nil {
-		return err
-	}
+func (r Runner) syncK3sFiles(ctx context.Context, j *journal) error {
 	files := k3sFiles(j.steps)
 	errs := []error{j.release(ctx, func(rec *record) bool {
 		_, rewritten := files[rec.Name]

@@ -196,12 +196,19 @@ func replaceFile(files vfs.FS, name string, data []byte, mode fs.FileMode, owner
 	})
 }
 
-// removeLines removes lines from a file. A missing file is not an error.
+// removeLines removes lines from a file. It ignores anything but a regular file, or a user could block every revocation
+// with a directory or a FIFO in place of authorized_keys.
 func removeLines(files vfs.FS, file string, revoked []string) error {
-	text, err := files.ReadFile(file)
-	if errors.Is(err, fs.ErrNotExist) || len(revoked) == 0 {
+	info, err := files.Stat(file)
+	switch {
+	case len(revoked) == 0, isAbsent(err), errors.Is(err, syscall.ELOOP):
+		return nil
+	case err != nil:
+		return err
+	case !info.Mode().IsRegular():
 		return nil
 	}
+	text, err := files.ReadFile(file)
 	if err != nil {
 		return err
 	}
@@ -211,10 +218,6 @@ func removeLines(files vfs.FS, file string, revoked []string) error {
 	})
 	if len(left) == len(lines) {
 		return nil
-	}
-	info, err := files.Stat(file)
-	if err != nil {
-		return err
 	}
 	owner, _ := info.Sys().(*syscall.Stat_t)
 	return replaceFile(files, file, []byte(strings.Join(left, "")), info.Mode().Perm(), owner)

@@ -109,7 +109,7 @@ func (r Runner) prepareStage(ctx context.Context, name string, stages map[string
 	switch name {
 	case "initramfs":
 		r.journal.removeTempFiles() // nothing else writes them this early
-		return r.journal.release(ctx, r.journal.isPresent)
+		return errors.Join(r.journal.recordLogins(), r.journal.release(ctx, r.journal.isPresent))
 	case "boot":
 		return r.journal.release(ctx, func(*record) bool { return true })
 	}

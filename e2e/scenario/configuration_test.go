@@ -99,6 +99,45 @@ func TestConfigApply_BadConfigStopsAtOneMachine(t *testing.T) {
 	require.NotContains(t, out, failedOnPeer.Message, "nobody has tried this one")
 }
 
+// meta-balena#2530
+func TestConfigApply_ChangesUsersWithoutReboot(t *testing.T) {
+	t.Parallel()
+	config := newConfig(t)
+	config.MinimumNodes, config.NoK3s = 2, true
+	withKeys := func(keys ...string) []byte {
+		config.Extra = map[string]any{"users": []any{map[string]any{"name": "shop-ops", "ssh_authorized_keys": keys}}}
+		return config.yaml(t)
+	}
+	withoutUsers := config.yaml(t)
+	s := startSite(t, 2, config, withoutK3sBinary, withImage(buildImage(t, "v1", nil)))
+	s.waitReady(formTimeout)
+	master := s.masters()[0]
+	apply := func(text []byte) {
+		out, err := s.applyConfig(master, text)
+		require.NoError(t, err, out)
+	}
+	// A reboot empties /run, and so makes the command fail.
+	requireKeys := func(want string) {
+		for _, node := range s.names() {
+			keys := s.run(node, "sh", "-e", "-c", "test -e /run/up; ! id shop-ops >/dev/null 2>&1 || "+
+				"{ echo user; cat ~shop-ops/.ssh/authorized_keys; }")
+			require.Equal(t, want, strings.Join(strings.Fields(keys), " "), node)
+		}
+	}
+	for _, node := range s.names() {
+		s.run(node, "touch", "/run/up")
+	}
+
+	apply(withKeys("ssh-ed25519 AAAA", "ssh-ed25519 BBBB"))
+	requireKeys("user ssh-ed25519 AAAA ssh-ed25519 BBBB")
+	apply(withKeys("ssh-ed25519 AAAA"))
+	requireKeys("user ssh-ed25519 AAAA")
+	apply(withoutUsers)
+	requireKeys("")
+	s.run(master, "muster", "config", "undo", "--yes")
+	requireKeys("user ssh-ed25519 AAAA")
+}
+
 // A local override stays on its machine and does not block the rollout. An offline node catches up, and a node that
 // joins with an outdated file converges automatically.
 func TestLongConfigApply_AllMachinesConverge(t *testing.T) {

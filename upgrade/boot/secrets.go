@@ -15,10 +15,15 @@ const (
 	SecretsDir      = "muster-secrets" // the encrypted directory, mounted on /oem
 	UnlockDir       = "muster-disk"    // the files needed to unlock it
 	EnvironmentFile = "grubenv"        // the GRUB environment
+	// RecoveryConfigFile is the configuration of a recovery system that cannot open the secrets.
+	RecoveryConfigFile = "muster-recovery.yaml"
 )
 
 // plainOEM is the mount point of COS_OEM while the encrypted directory is mounted on /oem.
 const plainOEM = "/run/initramfs/cos-oem"
+
+// RecoveryConfigPath is where [RecoveryConfigFile] is while the secrets are unlocked.
+const RecoveryConfigPath = plainOEM + "/" + RecoveryConfigFile
 
 // shortWaitTimeout is how long recovery waits for an automatic unlock or for the recovery key.
 const shortWaitTimeout = "2m"

@@ -23,13 +23,12 @@ const (
 	pendingSecretsDir = boot.SecretsDir + ".new"
 	// overwriteMarker exists until all plaintext copies of the secrets have been overwritten.
 	overwriteMarker = "muster-overwriting"
-	// recoveryConfigFile is the configuration of a recovery system that cannot open the secrets.
-	recoveryConfigFile = "muster-recovery.yaml"
 )
 
 // plaintextEntries are the entries of COS_OEM that remain unencrypted. GRUB must read and write its environment.
 var plaintextEntries = []string{
-	boot.EnvironmentFile, boot.UnlockDir, recoveryConfigFile, "lost+found", boot.SecretsDir, pendingSecretsDir, overwriteMarker,
+	boot.EnvironmentFile, boot.UnlockDir, boot.RecoveryConfigFile, "lost+found", boot.SecretsDir, pendingSecretsDir,
+	overwriteMarker,
 }
 
 // Secrets is the encrypted part of /oem: everything except the files needed to boot and to unlock the disk. Above all,
@@ -123,7 +122,7 @@ func (s *Secrets) Encrypt(ctx context.Context, recoveryConfig []byte) error {
 	if err := s.copyInto(pending, name, key); err != nil {
 		return errors.Join(err, os.RemoveAll(pending)) // a partial copy would fill COS_OEM
 	}
-	if err := durable.WriteFile(filepath.Join(s.OEM, recoveryConfigFile), recoveryConfig, 0o600); err != nil {
+	if err := durable.WriteFile(filepath.Join(s.OEM, boot.RecoveryConfigFile), recoveryConfig, 0o600); err != nil {
 		return err
 	}
 	if err := durable.WriteFile(filepath.Join(s.OEM, overwriteMarker), nil, 0o600); err != nil {

@@ -67,9 +67,10 @@ type Secrets interface {
 
 // Files manages what the configuration's steps have created; bootstage.Machine implements it.
 type Files interface {
-	// SyncK3sFiles brings the files of K3s up to date. If that fails, it rolls back a configuration on trial.
-	SyncK3sFiles(context.Context) (rolledBack bool, err error)
-	// Outdated returns the files and units that should have been removed or written.
+	// Sync applies what needs no reboot: the files of K3s, users and SSH keys. If that fails, it rolls back a
+	// configuration on trial.
+	Sync(context.Context) (rolledBack bool, err error)
+	// Outdated returns the files, units and users that should have been removed or changed.
 	Outdated() ([]string, error)
 }
 
@@ -426,7 +427,7 @@ func (c *Controller) applyLive(ctx context.Context, want candidate) error {
 	}
 	if err == nil && c.Files != nil {
 		var rolledBack bool
-		if rolledBack, err = c.Files.SyncK3sFiles(ctx); rolledBack {
+		if rolledBack, err = c.Files.Sync(ctx); rolledBack {
 			c.Event("configuration", "the node rejected "+want.name, err.Error())
 			c.Changed()
 			return c.clearLocalRequest(want)

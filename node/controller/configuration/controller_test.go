@@ -432,8 +432,8 @@ type fakeFiles struct {
 	outdated []string
 }
 
-func (f *fakeFiles) SyncK3sFiles(context.Context) (bool, error) { f.syncs++; return false, nil }
-func (f *fakeFiles) Outdated() ([]string, error)                { return f.outdated, nil }
+func (f *fakeFiles) Sync(context.Context) (bool, error) { f.syncs++; return false, nil }
+func (f *fakeFiles) Outdated() ([]string, error)        { return f.outdated, nil }
 
 func TestConfiguration_AppliesManifestWithoutRestart(t *testing.T) {
 	const manifest = "/var/lib/rancher/k3s/server/manifests/shop.yaml"

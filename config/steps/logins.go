@@ -1,0 +1,304 @@
+package steps
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/mudler/yip/pkg/schema"
+	"github.com/twpayne/go-vfs/v5"
+)
+
+// A boot starts with the image's account files, so the stages only ever add users. To change a user on a running
+// machine, the agent needs to know what the stages have made of that user, and what the image had. Each boot therefore
+// records both. Users whose configuration is unchanged are never touched.
+
+// loginsFile holds the [loginRecords]. Like the changes to the account files, it is gone after a reboot.
+const loginsFile = "/run/muster/logins.json"
+
+// login identifies what the steps that run on every boot give to one user.
+type login struct {
+	// Account is a digest of the user's definitions, without their keys. It is empty if the steps only authorize keys.
+	Account string `json:"account,omitempty"`
+	// Keys are the sorted digests of the user's keys and key sources; see [keyID].
+	Keys []string `json:"keys,omitempty"`
+}
+
+// interrupted takes the place of a digest during a change. It matches no configuration, so the next sync repeats or
+// reverts the change.
+const interrupted = "interrupted"
+
+func (l login) equal(other login) bool {
+	return l.Account == other.Account && slices.Equal(l.Keys, other.Keys)
+}
+
+// exceeds reports whether l may give access that next does not.
+func (l login) exceeds(next login) bool {
+	losesKey := slices.ContainsFunc(l.Keys, func(id string) bool { return !slices.Contains(next.Keys, id) })
+	return losesKey || (l.Account != "" && l.Account != next.Account)
+}
+
+// loginRecord is a login that was applied in this boot.
+type loginRecord struct {
+	login
+	Original originalAccount `json:"original"`
+}
+
+// loginRecords holds the records by user name.
+type loginRecords map[string]loginRecord
+
+// loadLoginRecords returns no records if the file is missing or corrupt. Existing accounts then count as the image's.
+func loadLoginRecords(files vfs.FS) (loginRecords, error) {
+	text, err := files.ReadFile(loginsFile)
+	if err != nil && !isAbsent(err) {
+		return nil, fmt.Errorf("read the list of managed users: %w", err)
+	}
+	var all loginRecords
+	if json.Unmarshal(text, &all) != nil || all == nil {
+		return loginRecords{}, nil
+	}
+	return all, nil
+}
+
+func (all loginRecords) save(files vfs.FS) error {
+	text, _ := json.Marshal(all) // records are always encodable
+	err := vfs.MkdirAll(files, path.Dir(loginsFile), 0o755)
+	if err == nil {
+		err = replaceFile(files, loginsFile, text, 0o600, nil)
+	}
+	if err != nil {
+		return fmt.Errorf("save the list of managed users: %w", err)
+	}
+	return nil
+}
+
+// changed returns the sorted names of the users whose records differ from wanted.
+func (all loginRecords) changed(wanted map[string]login) []string {
+	names := slices.AppendSeq(slices.Collect(maps.Keys(all)), maps.Keys(wanted))
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return all[name].equal(wanted[name]) })
+}
+
+// loginSteps holds the users and SSH keys of the steps that run on every boot.
+type loginSteps struct {
+	// accounts holds the users of each step without their keys, in execution order.
+	accounts []map[string]schema.User
+	// keys holds the keys and key sources by user.
+	keys map[string][]string
+}
+
+func findLoginSteps(steps []placedStep) loginSteps {
+	found := loginSteps{keys: map[string][]string{}}
+	for _, step := range steps {
+		if !step.runsOnEveryBoot() {
+			continue
+		}
+		users := map[string]schema.User{}
+		for name, user := range step.Users {
+			found.keys[name] = append(found.keys[name], keyLines(user.SSHAuthorizedKeys)...)
+			user.SSHAuthorizedKeys = nil
+			users[name] = user
+		}
+		for name, entries := range step.SSHKeys {
+			found.keys[name] = append(found.keys[name], keyLines(entries)...)
+		}
+		found.accounts = append(found.accounts, users)
+	}
+	return found
+}
+
+func (s loginSteps) definitions(name string) (all []schema.User) {
+	for _, users := range s.accounts {
+		if user, defined := users[name]; defined {
+			all = append(all, user)
+		}
+	}
+	return all
+}
+
+// keyID identifies a key or a key source of a user. It covers the home directory, so that the key follows a move.
+func (s loginSteps) keyID(name, line string) string {
+	home := ""
+	if all := s.definitions(name); len(all) > 0 {
+		home = homeDir(name, all[0].Homedir)
+	}
+	return digest(home, line)
+}
+
+// logins returns the logins by user name.
+func (s loginSteps) logins() map[string]login {
+	all := map[string]login{}
+	for name, lines := range s.keys {
+		var l login
+		if definitions := s.definitions(name); len(definitions) > 0 {
+			l.Account = digest(definitions)
+		}
+		for _, line := range lines {
+			l.Keys = append(l.Keys, s.keyID(name, line))
+		}
+		slices.Sort(l.Keys)
+		all[name] = l
+	}
+	return all
+}
+
+// accountToolPattern matches a command that may edit an account.
+var accountToolPattern = regexp.MustCompile(`\b(useradd|usermod|adduser|gpasswd|chpasswd|passwd|chage|chsh)\b`)
+
+// editsAccount reports whether a step may change a user's account in a way that only a boot can repeat.
+func (s placedStep) editsAccount(name string) bool {
+	_, defines := s.Users[name]
+	byDefinition := defines && !s.runsOnEveryBoot()
+	byCommand := slices.ContainsFunc(s.Commands, func(command string) bool {
+		return accountToolPattern.MatchString(command) && strings.Contains(command, name)
+	})
+	byEntity := slices.ContainsFunc(slices.Concat(s.EnsureEntities, s.DeleteEntities), func(e schema.YipEntity) bool {
+		return strings.Contains(e.Entity, name)
+	})
+	return byDefinition || byCommand || byEntity
+}
+
+// recordLogins records the logins that this boot's stages are about to create.
+func (j *journal) recordLogins() error {
+	records, err := loadLoginRecords(j.files)
+	if err != nil {
+		return err
+	}
+	known := len(records)
+	for name, wanted := range findLoginSteps(j.steps).logins() {
+		if _, recorded := records[name]; recorded { // the stage runs again for config_url
+			continue
+		}
+		original, err := readOriginalAccount(j.files, name)
+		if err != nil {
+			return err
+		}
+		records[name] = loginRecord{wanted, original}
+	}
+	if len(records) == known {
+		return nil
+	}
+	return records.save(j.files)
+}
+
+// errPartialConfig prevents a typo from locking users out.
+var errPartialConfig = errors.New("no user or SSH key is removed while a configuration file is ignored; " +
+	"run `muster config show` on the node to find the file")
+
+// syncLogins applies the logins that differ from their records. As in a boot, a login that fails is not tried again
+// until it changes, so it does not hold up later configurations.
+func (r Runner) syncLogins(ctx context.Context, j *journal, s Stages) error {
+	records, err := loadLoginRecords(j.files)
+	if err != nil {
+		return err
+	}
+	steps := findLoginSteps(j.steps)
+	wanted := steps.logins()
+	change := loginChange{steps: steps, before: maps.Clone(records), keys: map[string][]string{}}
+	names := records.changed(wanted)
+	if len(names) == 0 {
+		return nil
+	}
+	for _, name := range names {
+		if records[name], err = change.add(j, name, wanted[name]); err != nil {
+			return err
+		}
+	}
+	if err := records.save(j.files); err != nil {
+		return err
+	}
+
+	stages, _ := s.Steps() // openJournal has checked them
+	updateKeys := revokeStaleKeys
+	if j.partial {
+		updateKeys = recordKeys
+	}
+	if err := updateKeys(j.files, stages); err != nil {
+		return err
+	}
+	for _, name := range change.accounts {
+		if err := restoreAccount(j.files, name, records[name].Original); err != nil {
+			return fmt.Errorf("remove user %s: %w", name, err)
+		}
+	}
+	remaining := change.remainingSteps()
+	if len(change.accounts) > 0 { // the users with a password may have changed
+		remaining = append(remaining, s.sshdStep(stages))
+	}
+	failed := r.run(ctx, "users", remaining, nil)
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	for _, name := range names {
+		records[name] = loginRecord{wanted[name], records[name].Original}
+	}
+	return errors.Join(failed, records.save(j.files))
+}
+
+// loginChange collects the work of one sync.
+type loginChange struct {
+	steps  loginSteps
+	before loginRecords
+
+	accounts  []string            // the users whose accounts are created, replaced or removed
+	keys      map[string][]string // the keys and sources to authorize, by user
+	loggedOut []string            // the UIDs of the users who lose access
+}
+
+// add plans the change of one user, and returns the record that applies until the change is complete.
+func (c *loginChange) add(j *journal, name string, wanted login) (pending loginRecord, err error) {
+	passwd, err := readAccountDB(j.files, passwdFile)
+	if err != nil {
+		return pending, err
+	}
+	before, entry := c.before[name], passwd.lookup(name)
+	if before.exceeds(wanted) {
+		if j.partial {
+			return pending, fmt.Errorf("change user %s: %w", name, errPartialConfig)
+		}
+		if entry != nil {
+			c.loggedOut = append(c.loggedOut, entry[2])
+		}
+	}
+	pending = before
+	pending.Keys = []string{interrupted}
+	for _, line := range c.steps.keys[name] {
+		// A known source is not fetched again, so that another key can be removed while its server is unreachable.
+		id := c.steps.keyID(name, line)
+		if isKnown := entry != nil && slices.Contains(before.Keys, id); isKnown && isKeySource(line) {
+			pending.Keys = append(pending.Keys, id)
+		} else {
+			c.keys[name] = append(c.keys[name], line)
+		}
+	}
+	if before.Account != wanted.Account {
+		c.accounts, pending.Account = append(c.accounts, name), interrupted
+	}
+	if before.Account == "" {
+		pending.Original, err = readOriginalAccount(j.files, name)
+	}
+	return pending, err
+}
+
+// remainingSteps returns the steps that complete the change, once the old keys and accounts are gone.
+func (c *loginChange) remainingSteps() (all []schema.Stage) {
+	for _, users := range c.steps.accounts {
+		users = maps.Clone(users)
+		maps.DeleteFunc(users, func(name string, _ schema.User) bool { return !slices.Contains(c.accounts, name) })
+		if len(users) > 0 {
+			all = append(all, schema.Stage{Users: users})
+		}
+	}
+	var logouts []string
+	for _, uid := range c.loggedOut {
+		// Not by signal, because pods may run with the same UID. loginctl fails if the user has no session.
+		logouts = append(logouts, "[ ! -d /run/systemd/system ] || loginctl terminate-user "+uid+" || :")
+	}
+	return append(all, schema.Stage{Commands: logouts, SSHKeys: c.keys})
+}
