@@ -184,6 +184,24 @@ func (p ConfigurationPlan) Effects() (all []string) {
 	return all
 }
 
+// CheckEffect returns an error if a node will store the configuration but ignore one of its changes. A script must not
+// take that for success, because the change may be the removal of an SSH key.
+func (p ConfigurationPlan) CheckEffect() error {
+	var names []string
+	var cause condition.Reports
+	isIgnored := func(r condition.Report) bool { return r.Code == condition.ConfigNeedsOSImage }
+	for _, m := range p.Machines {
+		if slices.ContainsFunc(m.Conditions, isIgnored) {
+			names, cause = append(names, cmp.Or(m.Hostname, m.ID)), m.Conditions
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return fmt.Errorf("the configuration is stored, but is not fully in effect on %s. %s",
+		joinNamesTruncated(names), cause.Paragraph())
+}
+
 // Notes returns messages about the text: ignored keys and warnings.
 func (p ConfigurationPlan) Notes() (all []string) {
 	if len(p.IgnoredKeys) > 0 {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -146,8 +147,8 @@ Workers do not receive the settings that only masters need. With --node, that
 node receives the whole file, which may set its hostname and role.
 
 Exit codes: 0 every node applied it or reported why not, 1 a node or the release
-rolled back, 2 invalid file, 3 deferred, interrupted or site unreachable, 4 refused
-or declined.`,
+rolled back or a change has no effect on a package installation, 2 invalid file,
+3 deferred, interrupted or site unreachable, 4 refused or declined.`,
 		Example: `  muster --site berlin config apply site.yaml --dry-run
   muster --site berlin config apply site.yaml --first kiosk-7 --yes
   muster --site berlin --node kiosk-7 config apply kiosk-7.yaml`,
@@ -241,7 +242,7 @@ func configChangeCommand(
 		if req.Local && !plan.Deferral.IsZero() {
 			return deferredError(condition.Reports{plan.Deferral})
 		}
-		return watchConfig(c, plan.ID, req.Local, *output)
+		return cmp.Or(watchConfig(c, plan.ID, req.Local, *output), plan.CheckEffect())
 	}
 	return c
 }

@@ -84,6 +84,17 @@ func TestConfigApply_ExitsWithOneAfterRollback(t *testing.T) {
 	require.Equal(t, "7-777777777777", *s.Requests[1].ExpectedID, "the request replaces the revision that was shown")
 }
 
+func TestConfigApply_ExitsWithOneIfChangeHasNoEffect(t *testing.T) {
+	s := &clitest.FakeSite{
+		Text: "#cloud-config\n", Steps: []api.ConfigurationStep{api.ConfigurationApplied},
+		Unapplied: condition.ConfigNeedsOSImage.New("keys", "users"),
+	}
+	r := clitest.Run(t, otherConfig, append(clitest.ServeFakeSite(t, s), "config", "apply", "--yes", "-")...)
+	require.Equal(t, api.ExitFailed, r.Code)
+	require.Contains(t, r.Stderr, "not fully in effect on kiosk-1")
+	require.Len(t, s.Requests, 1)
+}
+
 func TestConfigApply_RejectsInvalidConfigLocally(t *testing.T) {
 	s := &clitest.FakeSite{}
 	at := clitest.ServeFakeSite(t, s)

@@ -26,6 +26,7 @@ type FakeSite struct {
 	Text      string
 	Confirmed string                  // the configuration that passed on all machines
 	Steps     []api.ConfigurationStep // kiosk-1 advances by one with each poll after a request
+	Unapplied condition.Condition     // what the plan predicts for kiosk-1
 	Requests  []api.ConfigurationRequest
 }
 
@@ -76,7 +77,10 @@ func (s *FakeSite) changeConfig(_ context.Context, req api.ConfigurationRequest)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	plan.Machines = []api.ConfigurationMachine{
-		{Hostname: "kiosk-1", ID: "A", Step: api.ConfigurationWaiting, RestartScope: "k3s"},
+		{
+			Hostname: "kiosk-1", ID: "A", Step: api.ConfigurationWaiting, RestartScope: "k3s",
+			Conditions: s.Unapplied.List().Explain(nil),
+		},
 		{
 			Hostname: "kiosk-2", ID: "B", Step: api.ConfigurationOffline,
 			Conditions: condition.ConfigDeferred.New().List().Explain(nil),

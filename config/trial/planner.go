@@ -151,28 +151,30 @@ func (p *Planner) Plan(ctx context.Context, doc Document, master bool) (plan Pla
 }
 
 // Predict returns the restart that a planned configuration needs on a node of the site, and a condition for the
-// settings that have no effect on that node.
+// changes that do not take effect on that node.
 func (p *Planner) Predict(plan Plan, master, hostOS bool) (restart config.Restart, unapplied condition.Condition) {
 	changes := config.Diff(p.Applied(), plan.Config, master, hostOS)
+	var ignored []string
 	for _, change := range changes {
 		restart = max(restart, change.Restart)
+		if change.NeedsOSImage {
+			ignored = append(ignored, change.Key)
+		}
 	}
-	if hostOS {
-		unapplied = UnappliedOnHostOS(plan.Config, changes)
-	}
-	return restart, unapplied
+	return restart, UnappliedOnHostOS(ignored, changes)
 }
 
-// UnappliedOnHostOS returns the part of c that is not in effect on a package installation after changes, if any.
-func UnappliedOnHostOS(c *config.Config, changes []config.Change) condition.Condition {
+// UnappliedOnHostOS returns the condition, if any, for a package installation that has made changes and ignores some
+// keys.
+func UnappliedOnHostOS(ignored []string, changes []config.Change) condition.Condition {
+	if len(ignored) > 0 {
+		return condition.ConfigNeedsOSImage.New("keys", strings.Join(ignored, ", "))
+	}
 	var keys []string
 	for _, change := range changes {
 		if change.AwaitsReboot {
 			keys = append(keys, change.Key)
 		}
-	}
-	if ignored := c.OSImageKeys(); len(ignored) > 0 {
-		return condition.ConfigNeedsOSImage.New("keys", strings.Join(ignored, ", "))
 	}
 	if len(keys) > 0 {
 		return condition.ConfigAwaitsReboot.New("keys", strings.Join(keys, ", "))

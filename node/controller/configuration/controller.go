@@ -192,7 +192,7 @@ func (c *Controller) findUnapplied() condition.Condition {
 				changes = append(changes, config.Change{Key: key, AwaitsReboot: true})
 			}
 		}
-		found = trial.UnappliedOnHostOS(applied, changes)
+		found = trial.UnappliedOnHostOS(applied.OSImageKeys(), changes)
 	} else if c.Files != nil {
 		names, err := c.Files.Outdated()
 		if err != nil {

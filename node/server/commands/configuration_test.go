@@ -338,6 +338,12 @@ func TestConfigurationPlan_NamesKeysWithoutEffectOnPackageInstallation(t *testin
 	require.Equal(t, config.RestartK3s, restart)
 	require.Zero(t, unapplied)
 
+	planner.SetApplied(plan.Config)
+	_, unapplied = planner.Predict(plan, true, true)
+	require.Zero(t, unapplied, "the key is unchanged")
+	_, unapplied = planner.Predict(trial.Plan{Config: planner.Current}, true, true)
+	require.Equal(t, want, unapplied, "its removal has no effect either")
+
 	now := rollout.Input{Configuration: "2"}
 	step, conditions := configurationStep(now, &rollout.Machine{ID: "a"}, site.ConfigurationFacts{ID: "2", Unapplied: want})
 	require.Equal(t, api.ConfigurationPartial, step)
