@@ -75,9 +75,13 @@ to ` + "`muster login FILE`" + ` on that laptop.`,
 		if err != nil {
 			return err
 		}
+		expiry := "until " + added.Expires.Local().Format(time.DateOnly)
+		if added.Expires.IsZero() {
+			expiry = "without expiry, because p2p.users lists the key with that role"
+		}
 		fmt.Fprintf(c.ErrOrStderr(),
-			"%s has the %s role until %s. Pass the site file below to `muster login FILE` on the laptop.\n",
-			added.Name, added.Role, added.Expires.Local().Format(time.DateOnly))
+			"%s has the %s role %s. Pass the site file below to `muster login FILE` on the laptop.\n",
+			added.Name, added.Role, expiry)
 		return api.WriteJSON(c.OutOrStdout(), site)
 	}
 	return c
