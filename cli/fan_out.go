@@ -107,6 +107,8 @@ func (r *siteResult) fail(ctx context.Context, err error) {
 	}
 	r.Outcome, r.Error = outcomeFailed, fleet.Shorten(err.Error())
 	switch exit, _ := errors.AsType[*api.ExitError](err); {
+	case errors.Is(err, errUserNotFound):
+		r.Outcome = outcomeUnchanged
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
 		r.Outcome, r.Error = outcomeUnreached, fmt.Sprintf("the site did not respond within %s", siteTimeout)
 	case ctx.Err() != nil:
@@ -303,6 +305,8 @@ func (f *fanOut) report() error {
 		}
 	}
 	switch {
+	case f.path == "user remove" && len(f.with(outcomeUnchanged)) == len(f.results):
+		text, code = fmt.Sprintf("none of the selected sites has the user %.64q", f.args[0]), api.ExitUsage
 	case code == api.ExitTimeout && f.isChange:
 		text += "\nNothing is queued. Repeat the command to finish."
 	case code == api.ExitOK && f.isChange:

@@ -132,6 +132,7 @@ type simMachine struct {
 	keptValues       bool
 	revision         uint64
 	rotations        []string
+	users            []api.User
 	// before is called before each request is served, without holding mu. It may be nil.
 	before   func(*http.Request)
 	requests []string
@@ -196,6 +197,11 @@ func (m *simMachine) handlers(secret token.Token) []api.Handler {
 		api.Handle(api.GetSite, func(context.Context, api.Empty) (api.Site, error) {
 			members := []api.SiteMember{{ID: m.id, Hostname: "box", Master: true}}
 			return api.Site{Version: api.SiteVersion, ID: m.site, Members: members}, nil
+		}),
+		api.Handle(api.GetUsers, func(context.Context, api.Empty) ([]api.User, error) { return m.users, nil }),
+		api.Handle(api.RemoveUser, func(context.Context, string) (api.Empty, error) {
+			m.users = nil
+			return nil, nil
 		}),
 		api.Handle(api.GetNodes, func(context.Context, api.Empty) ([]api.Node, error) {
 			return []api.Node{{ID: m.id, Serial: "SN-" + m.id}, {ID: "pending", Serial: "SN-pending"}}, nil

@@ -87,6 +87,10 @@ to ` + "`muster login FILE`" + ` on that laptop.`,
 	return c
 }
 
+// errUserNotFound fails `--sites SELECTOR user remove` only if every site returns it, so that the command can be
+// repeated for sites that were offline.
+var errUserNotFound = errors.New("user not found")
+
 func newUserRemoveCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "remove USER", Aliases: []string{"rm"}, Args: cobra.ExactArgs(1),
@@ -119,11 +123,8 @@ p2p.users lists it, until you run ` + "`muster user add`" + `. You cannot remove
 				}
 				fmt.Fprintf(c.OutOrStdout(), "Removed %s (%s).\n", u.Name, u.ID)
 			}
-			if !found && cmdutil.HasSites(c) {
-				return cmdutil.Printf(c, "There is no user %.64q.\n", args[0])
-			}
 			if !found {
-				return cmdutil.UsageError(fmt.Errorf("user %.64q not found; run `muster user list`", args[0]))
+				return cmdutil.UsageError(fmt.Errorf("%w: %.64q; run `muster user list`", errUserNotFound, args[0]))
 			}
 			return failures
 		},

@@ -20,6 +20,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/p2p/identity/identitytest"
 )
 
 // testFleet has one single-node site on each node except the last, which is the laptop. Each node is behind its own
@@ -169,8 +170,9 @@ func TestFleet_IsManagedThroughRelays(t *testing.T) {
 
 	f.killFirstRelay()
 	require.NoError(t, f.Kill(t.Context(), "n3"))
+	bob := identitytest.FromSeed(t, 1).ID().String() // a key is removed even if it is not a user
 	changes := [][]string{
-		{"rollout", "pause"}, {"rollout", "resume"}, {"token", "rotate", "--once", "factory"}, {"user", "remove", "bob"},
+		{"rollout", "pause"}, {"rollout", "resume"}, {"token", "rotate", "--once", "factory"}, {"user", "remove", bob},
 	}
 	applyAll := func(code int) {
 		withoutFirst := regexp.MustCompile(`witness1-\S+:443, `).ReplaceAllString(f.base, "")
