@@ -112,6 +112,8 @@ type AuditEntry struct {
 	// Route is the API route, or a description of the request if it matches none.
 	Route  string `json:"route"`
 	Target string `json:"target,omitempty"`
+	// DryRun marks a request that only asked for a plan.
+	DryRun bool `json:"dry_run,omitempty"`
 	// Outcome is done, refused, usage-error or failed.
 	Outcome string `json:"outcome"`
 }
@@ -128,7 +130,8 @@ func WriteUsers(w io.Writer, all []User) error {
 
 // WriteAudit writes the audit log as a table.
 func WriteAudit(w io.Writer, all []AuditEntry) error {
-	return WriteTable(w, []string{"TIME", "USER", "ROLE", "REQUEST", "TARGET", "OUTCOME"}, all, func(e AuditEntry) []string {
-		return []string{e.Time.Local().Format(time.DateTime), e.User, string(e.Role), e.Route, e.Target, e.Outcome}
+	header := []string{"TIME", "USER", "ROLE", "ACTION", "TARGET", "OUTCOME"}
+	return WriteTable(w, header, all, func(e AuditEntry) []string {
+		return []string{e.Time.Local().Format(time.DateTime), e.User, string(e.Role), e.Action(), e.Target, e.Outcome}
 	})
 }

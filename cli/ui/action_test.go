@@ -145,7 +145,7 @@ func TestUIActions_AreHiddenWithoutPermission(t *testing.T) {
 	require.Contains(t, wall.get("access").text(), "You are logged in as wall-display with the role viewer.")
 	require.Contains(t, wall.get("access").texts("table")[0], "night-shift")
 	require.Len(t, wall.get("access").texts("table"), 1)
-	require.Contains(t, anna.get("access").texts("table")[1], "GET /v1/token refused", "an admin sees the audit log")
+	require.Contains(t, anna.get("access").texts("table")[1], "read token refused", "an admin sees the audit log")
 }
 
 // By the time a stale page is used, another machine may have the same name.

@@ -89,7 +89,8 @@ func (l *AuditLog) hasCapacity(key string) bool {
 func (l *AuditLog) record(r *http.Request, caller *api.Caller, peer, outcome string) {
 	name, route := api.RouteOf(r)
 	e := api.AuditEntry{
-		User: caller.Name, Role: caller.Role, Peer: peer, Route: name, Target: caller.Target, Outcome: outcome,
+		User: caller.Name, Role: caller.Role, Peer: peer, Route: name, Target: caller.Target, DryRun: caller.DryRun,
+		Outcome: outcome,
 	}
 	if e.Route == "" {
 		e.Route = truncate(r.Method + " " + r.URL.Path)

@@ -57,6 +57,22 @@ func TestAuditLog_RecordsRequestsAndDeduplicatesReads(t *testing.T) {
 	require.Equal(t, os.FileMode(0o700), info.Mode().Perm())
 }
 
+func TestAuditLog_MarksDryRuns(t *testing.T) {
+	a := newAuthorizer(t)
+	a.Routes = api.Handle(api.Revoke, func(context.Context, api.RevokeRequest) (api.RevokeResult, error) {
+		return api.RevokeResult{}, nil
+	})
+	for _, body := range []string{`{"confirm":false}`, `{"confirm":true}`} {
+		r := httptest.NewRequest(http.MethodPost, "/v1/revoke", strings.NewReader(body))
+		r.RemoteAddr = "anna"
+		a.ServeHTTP(httptest.NewRecorder(), r)
+	}
+	all, err := a.Log.Entries()
+	require.NoError(t, err)
+	require.Len(t, all, 2)
+	require.Equal(t, []bool{true, false}, []bool{all[0].DryRun, all[1].DryRun})
+}
+
 func TestAuditLog_RecordsOnlyChangesByRoot(t *testing.T) {
 	l := NewAuditLog(t.TempDir(), slog.New(slog.DiscardHandler))
 	routes := l.WrapLocal(api.Handle(api.Revoke, func(context.Context, api.RevokeRequest) (api.RevokeResult, error) {
