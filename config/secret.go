@@ -117,7 +117,7 @@ func MaskSecrets(difference string) string {
 			if value := text[at[1]:]; strings.TrimLeft(value, "|>+-0123456789 ") == "" {
 				hidden = indent
 			} else {
-				text = text[:at[1]] + redacted
+				text = text[:at[1]] + redacted + closingBrackets(text[:at[1]], value)
 			}
 		} else if secretLine.MatchString(text) && !strings.Contains(text, "ssh-") && !strings.Contains(text, "ecdsa-") {
 			text = text[:indent] + redacted
@@ -126,6 +126,27 @@ func MaskSecrets(difference string) string {
 		masked.WriteString(mark + secretURL.ReplaceAllString(text, "${1}"+redacted+"@") + "\n")
 	}
 	return masked.String()
+}
+
+// closingBrackets returns the brackets that close the flow collections that are open at the end of shown, as far as
+// hidden, the rest of the line, closes them.
+func closingBrackets(shown, hidden string) string {
+	closing := ""
+	for _, r := range shown {
+		switch r {
+		case '{':
+			closing = "}" + closing
+		case '[':
+			closing = "]" + closing
+		case '}', ']':
+			closing = strings.TrimPrefix(closing, string(r))
+		}
+	}
+	end := strings.TrimSuffix(strings.ReplaceAll(hidden, " ", ""), ",")
+	for !strings.HasSuffix(end, closing) {
+		closing = closing[:len(closing)-1]
+	}
+	return closing
 }
 
 var (

@@ -13,7 +13,10 @@ func TestMaskSecrets_RedactsDiff(t *testing.T) {
  users:
 +  - passwd: redacted
      ssh_authorized_keys: [ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ0Yk0b0O7Xy0k0b0O7Xy0k0b0O7Xy0k0b0 ops]
-+notify: {heartbeat: redacted
++notify: {heartbeat: redacted}
++users: [{groups: [a], passwd: redacted}]
++users: [{passwd: redacted}
++passwd: redacted
 +tls_key: |
 +  redacted
 +  redacted
@@ -27,6 +30,9 @@ func TestMaskSecrets_RedactsDiff(t *testing.T) {
 +  - passwd: a,b c
      ssh_authorized_keys: [ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ0Yk0b0O7Xy0k0b0O7Xy0k0b0O7Xy0k0b0 ops]
 +notify: {heartbeat: "https://hc.example/1234", events: [a]}
++users: [{groups: [a], passwd: a}]
++users: [{passwd: a},
++passwd: a}
 +tls_key: |
 +  -----BEGIN PRIVATE KEY-----
 +  short
