@@ -40,6 +40,7 @@ type response struct {
 	Agent      int       `json:"agent,omitempty"` // PID in the node; 0 if not running
 	Started    time.Time `json:"started"`
 	ExitStatus string    `json:"exit_status,omitempty"` // of the previous agent process
+	Hostname   string    `json:"hostname,omitempty"`
 }
 
 const (

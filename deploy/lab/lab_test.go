@@ -181,6 +181,7 @@ func TestLabKill_KeepsOnlyPersistentData(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, PhaseDown, rows[0].Phase)
 	require.Zero(t, rows[0].PID)
+	require.Equal(t, "other", rows[0].Hostname)
 	_, err = l.Exec(ctx, "n1", "true")
 	require.ErrorIs(t, err, ErrNodeDown)
 

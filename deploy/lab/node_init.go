@@ -264,9 +264,10 @@ func (s *supervisor) handle(r request) (response, error) {
 	default:
 		return response{}, fmt.Errorf("unknown request %q", r.Op)
 	}
+	hostname, err := os.Hostname()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return response{Agent: s.agentPID, Started: s.started, ExitStatus: s.exitStatus}, nil
+	return response{Agent: s.agentPID, Started: s.started, ExitStatus: s.exitStatus, Hostname: hostname}, err
 }
 
 // persistentDirs are the directories that survive a power cut, each with its name in the node's directory and its mount

@@ -17,7 +17,14 @@ import (
 // Kill cuts the power of the named nodes, or of all nodes if none are named. Every process gets SIGKILL, and the
 // persistent directories are kept. Nodes that are already off are unaffected.
 func (l *Lab) Kill(ctx context.Context, names ...string) error {
-	return l.updateNodes(ctx, names, func(s *state, nodes []*node) error { return s.powerOff(ctx, nodes) })
+	return l.updateNodes(ctx, names, func(s *state, nodes []*node) error {
+		for _, n := range nodes {
+			if resp, err := l.callInit(ctx, n, request{Op: opStatus}); err == nil { // otherwise it is off already
+				n.LastHostname = resp.Hostname
+			}
+		}
+		return s.powerOff(ctx, nodes)
+	})
 }
 
 func (s *state) powerOff(ctx context.Context, nodes []*node) error {
@@ -122,6 +129,7 @@ func (l *Lab) Wipe(ctx context.Context, names ...string) error {
 			return err
 		}
 		for _, n := range nodes {
+			n.LastHostname = ""
 			if err := l.wipe(n.Name); err != nil {
 				return err
 			}

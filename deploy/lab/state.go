@@ -54,6 +54,7 @@ type node struct {
 	DelayProcess processID     `json:"delay_process,omitzero"` // forwards the frames of a delayed link
 	Lease        int           `json:"lease,omitempty"`        // host part of the address, if different from Number
 	AgentStarted time.Time     `json:"agent_started"`
+	LastHostname string        `json:"last_hostname,omitempty"` // when it was killed
 }
 
 // addr returns the node's address on the switch.

@@ -51,7 +51,7 @@ func (l *Lab) Status(ctx context.Context) ([]NodeStatus, error) {
 func (l *Lab) status(ctx context.Context, s *state, n *node) NodeStatus {
 	row := NodeStatus{Name: n.Name, Underlay: n.addr(s.Subnet).String(), Node: api.Node{Phase: PhaseDown}}
 	if !n.Init.isAlive() {
-		row.Reason = "the node is powered off"
+		row.Hostname, row.Reason = n.LastHostname, "the node is powered off"
 		return row
 	}
 	row.PID, row.NetNS = n.Init.PID, netNSPath(n.Init)
@@ -60,6 +60,7 @@ func (l *Lab) status(ctx context.Context, s *state, n *node) NodeStatus {
 		row.Reason = err.Error()
 		return row
 	}
+	row.Hostname = resp.Hostname
 	if resp.Agent == 0 {
 		row.Reason = strings.TrimSuffix("the agent is not running: "+resp.ExitStatus, ": ")
 		return row
