@@ -52,7 +52,7 @@ downloaded again. --key verifies the OS image; sign the bundle itself with cosig
 		Example: `  muster bundle pack bundle.yaml --out shop-v9.tar
   muster bundle pack bundle.yaml --out build/bundle
   crane push build/bundle registry.example/shop:v9
-  cosign sign --key cosign.key registry.example/shop:v9`,
+  cosign sign --key cosign.key "$(crane digest --full-ref registry.example/shop:v9)"`,
 	}
 	output, imageOptions := cmdutil.AddOutputFlag(c), cmdutil.AddSourceFlags(c)
 	out.addTo(c)
