@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -119,12 +120,30 @@ func (s *Store) setOwnLocked(fact Fact) error {
 	if err != nil {
 		return fmt.Errorf("publish fact: %w", err)
 	}
-	if err := durable.WriteFile(filepath.Join(s.dir, ownFactFile), raw, 0o600); err != nil {
+	path := filepath.Join(s.dir, ownFactFile)
+	err = durable.WriteFile(path, raw, 0o600)
+	if errors.Is(err, syscall.ENOSPC) && overwrite(path, raw) == nil {
+		err = nil
+	}
+	if err != nil {
 		return fmt.Errorf("publish fact: %w", err)
 	}
 	s.facts[fact.ID] = fact
 	s.changed.Notify()
 	return nil
+}
+
+// overwrite replaces a file's content within the blocks that it already has, so that a node can tell its peers that its
+// disk is full. It is not atomic, but [Open] tolerates a corrupt file.
+func overwrite(path string, data []byte) error {
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	if _, err = f.Write(data); err == nil {
+		err = errors.Join(f.Truncate(int64(len(data))), f.Sync())
+	}
+	return errors.Join(err, f.Close())
 }
 
 // SetMembership sets the function that identifies members, whose facts every node must hold. The store also accepts a
