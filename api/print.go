@@ -133,7 +133,10 @@ func WriteStatus(w io.Writer, s Status) error {
 			[]string{"disk unlock", s.DiskUnlock.String()},
 			[]string{"recovery key", s.RecoveryKeyLocation.describe(s.Hostname)})
 	}
-	if s.Healthy() {
+	switch {
+	case s.Healthy() && s.IsSiteDegraded():
+		rows = append(rows, []string{"health", "the node works, but its site is degraded"})
+	case s.Healthy():
 		rows = append(rows, []string{"health", "healthy"})
 	}
 	for _, c := range s.Conditions {
@@ -150,7 +153,10 @@ func WriteStatus(w io.Writer, s Status) error {
 // Lines are not wrapped, so that commands can be copied from them.
 func WriteWhy(w io.Writer, s Status) error {
 	var b printer
-	if s.Healthy() {
+	switch {
+	case s.Healthy() && s.IsSiteDegraded():
+		b.line("This node works, but its site is degraded.")
+	case s.Healthy():
 		b.line("This node is healthy.")
 	}
 	for _, c := range s.Conditions {

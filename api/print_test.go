@@ -220,3 +220,12 @@ func TestStatus_IsHealthyWhenRunningWithoutErrors(t *testing.T) {
 	require.False(t, Status{Phase: PhaseInstalling}.Healthy())
 	require.False(t, Status{Phase: PhaseRunning, Conditions: condition.List{{Code: condition.DiskFull}}.RootCauses(nil)}.Healthy())
 }
+
+func TestWriteWhy_DoesNotCallADegradedSiteHealthy(t *testing.T) {
+	s := Status{Phase: PhaseRunning, Conditions: condition.MasterSlotsOpen.New().List().RootCauses(nil)}
+	var out bytes.Buffer
+	require.NoError(t, WriteWhy(&out, s))
+	require.NoError(t, WriteStatus(&out, s))
+	require.Contains(t, out.String(), "degraded")
+	require.NotContains(t, out.String(), "healthy")
+}

@@ -16,7 +16,8 @@ type Summary struct {
 	Proof    []byte `json:"proof,omitempty"`
 	IsMaster bool   `json:"master"`
 
-	// Healthy means that every node is ready, nothing has halted or failed, and the responding node reports no error.
+	// Healthy means that the site does its job: it is not degraded, every node is ready, nothing has halted or failed,
+	// and the responding node reports no error.
 	Healthy bool `json:"healthy"`
 	Quorum  bool `json:"quorum"`
 	Nodes   int  `json:"nodes"`

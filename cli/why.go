@@ -21,7 +21,7 @@ reason, message and remedy. In scripts, match the type and the severity. Reasons
 and messages can change in any release.
 
 The exit code is 0 if the node is healthy, and 1 if it is not running or has a
-condition with the severity "error".`,
+condition with the severity "error". A degraded site alone does not change it.`,
 		Example: `  muster why
   muster why -o json | jq -r '.[].type'`,
 	}

@@ -53,6 +53,39 @@ func (v *statusView) conditions() condition.Reports {
 	return reports
 }
 
+// fault returns [site.Facts.Fault]. previous is the last result.
+func (v *statusView) fault(previous condition.Condition) condition.Condition {
+	own := condition.List{writeFailure(v.phases.writeError()), v.state.corruption.get()}
+	if m := v.state.member.Load(); m != nil {
+		own = append(own, writeFailure(m.ledger.Status().WriteErr))
+	}
+	return selectFault(append(own, v.loop.Conditions()...), v.phases.get().Condition, previous)
+}
+
+// faultTypes are the types of the errors that originate on a node. The others follow from the state of the site, which
+// each node observes for itself, or are retried within seconds.
+var faultTypes = []condition.Type{
+	condition.TypeResourcePressure, condition.TypeHardwareFault, condition.TypeDataCorrupt, condition.TypeClockSkew,
+	condition.TypeKubernetesNotReady, condition.TypeConfigInvalid,
+}
+
+// selectFault returns the first error that originates on this node, among its conditions and the reason for its phase.
+func selectFault(own condition.List, phase, previous condition.Condition) condition.Condition {
+	for _, r := range append(own, phase).RootCauses(nil).WithSeverity(condition.Error) {
+		isFault := slices.Contains(faultTypes, r.Type) || r.Code == condition.StateWriteFailed
+		switch {
+		case !isFault || r.Node != "":
+		case r.Code == previous.Code && !r.Equal(phase):
+			// The text of an error can differ on every retry, and publishing it would trigger the next retry. The
+			// reason for the phase is published anyway.
+			return previous
+		default:
+			return r.Condition
+		}
+	}
+	return condition.Condition{}
+}
+
 // nodeName implements [condition.Names].
 func (v *statusView) nodeName(id string) string { return v.agent.NodeName(roles.NodeID(id)) }
 
@@ -75,8 +108,8 @@ func (v *statusView) memberConditions(m *siteMember) condition.List {
 	}
 	failing := map[roles.NodeID]string{}
 	for _, other := range s.State.Members {
-		if f, alive := s.LiveFacts(other.ID); alive && f.Kubernetes.Failing && other.ID != s.Self {
-			failing[other.ID] = f.Condition.Report(v.nodeName).Text()
+		if f, alive := s.LiveFacts(other.ID); alive && other.ID != s.Self && !f.Fault.IsZero() {
+			failing[other.ID] = f.Fault.Report(v.nodeName).Text()
 		}
 	}
 	view := siteView{
@@ -102,23 +135,21 @@ type siteView struct {
 	etcdFull bool
 	// waiting is what the role planner is waiting for. It is set only on the coordinator.
 	waiting condition.List
-	// failing has the reports of other nodes whose K3s is in a crash loop.
+	// failing has the text of the other nodes' faults; see [site.Facts.Fault].
 	failing map[roles.NodeID]string
 }
 
 func (v siteView) conditions() condition.List {
 	all := append(v.ledgerConditions(), v.overlapConditions()...)
 	for _, id := range slices.Sorted(maps.Keys(v.failing)) {
-		all = append(all, condition.PeerK3sFailing.New("report", v.failing[id]).About(string(id)))
+		all = append(all, condition.PeerFailing.New("report", v.failing[id]).About(string(id)))
 	}
-	all = append(all, v.waiting...)
+	all = slices.Concat(all, v.waiting, v.identityConflicts())
 	if v.founded && !v.status.HasQuorum {
 		return append(all, v.quorumConditions()...)
 	}
 	all = append(all, v.etcdCondition().List()...)
-	if len(v.waiting) == 0 { // otherwise the planner reports them, with what it will do
-		all = append(all, v.describeUnreachable(v.unreachable(v.state.Masters()))...)
-	}
+	all = slices.Concat(all, v.describeUnreachable(v.unexplainedAbsences()), v.redundancyCondition().List())
 	// An initial master that failed before it enrolled is a Raft voter, but has no role.
 	for _, id := range v.unreachable(v.state.FoundingMasters) {
 		if _, enrolled := v.state.Member(id); !enrolled {
@@ -126,6 +157,42 @@ func (v siteView) conditions() condition.List {
 		}
 	}
 	return all
+}
+
+// identityConflicts reports the other members whose key is used by two machines.
+func (v siteView) identityConflicts() (all condition.List) {
+	for _, m := range v.state.ActiveMembers() {
+		if m.ID != v.self && v.health[m.ID].Conflict {
+			all = append(all, condition.IdentityConflict.New().About(string(m.ID)))
+		}
+	}
+	return all
+}
+
+// unexplainedAbsences returns the offline members, except those that the planner reports along with what it will do.
+func (v siteView) unexplainedAbsences() []roles.NodeID {
+	var ids []roles.NodeID
+	for _, m := range v.state.ActiveMembers() {
+		explains := func(c condition.Condition) bool { return c.Node == string(m.ID) && c.Code.DegradesSite() }
+		if !slices.ContainsFunc(v.waiting, explains) {
+			ids = append(ids, m.ID)
+		}
+	}
+	return v.unreachable(ids)
+}
+
+// redundancyCondition reports a site that has fewer masters than configured, or lacks the vote of its witness.
+func (v siteView) redundancyCondition() condition.Condition {
+	policy, masters := v.state.Policy, len(v.state.Voters())
+	isPlanned := v.waiting.Has(condition.MasterSlotsOpen) || v.waiting.Has(condition.MasterSlotsRequireNodes)
+	switch open := policy.MasterCount() - masters; {
+	case !v.founded || isPlanned:
+	case open > 0:
+		return condition.MasterSlotsOpen.New("open", open, "total", policy.MasterCount())
+	case masters == 2 && policy.Witness != "" && !v.state.Tiebreaker.IsStoredOn(policy.Witness):
+		return condition.WitnessNotVoting.New()
+	}
+	return condition.Condition{}
 }
 
 // ledgerConditions returns the conditions of this node's copy of the ledger.

@@ -101,14 +101,14 @@ func TestSiteConditions_DescribeSiteProblems(t *testing.T) {
 				self: n(1), founded: true, status: voter, health: alive(1, 2),
 				waiting: planned,
 			},
-			want: planned,
+			want: append(slices.Clone(planned), unreachable(3)),
 		},
 		"a K3s that ends again and again is said by all": {
 			siteView: siteView{
 				self: n(1), founded: true, status: voter, health: alive(1, 2, 3),
 				failing: map[roles.NodeID]string{n(2): "K3s has ended 5 times in a row"},
 			},
-			want: condition.List{condition.PeerK3sFailing.New("report", "K3s has ended 5 times in a row").About(string(n(2)))},
+			want: condition.List{condition.PeerFailing.New("report", "K3s has ended 5 times in a row").About(string(n(2)))},
 		},
 		"a full etcd is said, with what helps": {
 			siteView: siteView{self: n(1), founded: true, status: voter, health: alive(1, 2, 3), etcdFull: true},
@@ -154,6 +154,78 @@ func TestSiteConditions_DescribeSiteProblems(t *testing.T) {
 			require.Equal(t, c.want, v.conditions())
 		})
 	}
+}
+
+func TestSiteConditions_DegradeTheSiteButNotTheNode(t *testing.T) {
+	witness := "witness1-x@192.0.2.9:4849"
+	remove := func(v *siteView) { v.state.Members[1].Removed = true }
+	for name, c := range map[string]struct {
+		change func(*siteView)
+		want   []condition.Code
+	}{
+		"two masters, as configured": {func(*siteView) {}, nil},
+		"one master, as configured":  {func(v *siteView) { remove(v); v.state.Policy = roles.DefaultPolicy() }, nil},
+		"a master was removed":       {remove, []condition.Code{condition.MasterSlotsOpen}},
+		"the planner knows more about the vacancy": {
+			func(v *siteView) { remove(v); v.waiting = condition.MasterSlotsRequireNodes.New().List() },
+			[]condition.Code{condition.MasterSlotsRequireNodes},
+		},
+		"a worker is offline": {
+			func(v *siteView) { v.health["w"] = roles.Health{} }, []condition.Code{condition.NodeUnreachable},
+		},
+		"the planner knows more about an offline master": {
+			func(v *siteView) {
+				v.health["b"], v.waiting = roles.Health{}, condition.ReplacementScheduled.New().About("b").List()
+			},
+			[]condition.Code{condition.ReplacementScheduled},
+		},
+		"the witness does not vote": {
+			func(v *siteView) { v.state.Policy.Witness = witness }, []condition.Code{condition.WitnessNotVoting},
+		},
+		"two machines have a worker's key": {
+			func(v *siteView) { v.health["w"] = roles.Health{Alive: true, Conflict: true} },
+			[]condition.Code{condition.IdentityConflict},
+		},
+		"another node has a fault": {
+			func(v *siteView) { v.failing = map[roles.NodeID]string{"b": "The disk is full."} },
+			[]condition.Code{condition.PeerFailing},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			v := siteView{
+				self: "a", founded: true, status: ledger.Status{Voter: true, HasQuorum: true},
+				state: roles.State{
+					Policy: roles.DefaultPolicy(), Members: []roles.Member{{ID: "a"}, {ID: "b"}, {ID: "w"}},
+					Roles: map[roles.NodeID]roles.Role{"a": roles.MasterInit, "b": roles.MasterHA, "w": roles.Worker},
+				},
+				health: map[roles.NodeID]roles.Health{"a": {Alive: true}, "b": {Alive: true}, "w": {Alive: true}},
+			}
+			v.state.Policy.HA, v.state.Policy.AdditionalMasters = true, 1
+			c.change(&v)
+			require.Equal(t, c.want, v.conditions().Codes())
+
+			all := append(condition.RestartQueued.New().List(), v.conditions()...)
+			status := api.Status{Phase: api.PhaseRunning, Conditions: all.RootCauses(nil)}
+			require.True(t, status.Healthy())
+			summary := summarize(status, []api.Node{{Ready: true}}, api.Rollout{}, api.Configuration{})
+			require.Equal(t, c.want == nil, summary.Healthy)
+			require.Equal(t, append(c.want, condition.RestartQueued)[0], summary.Conditions[0].Code)
+		})
+	}
+}
+
+func TestSelectFault_ReturnsOnlyErrorsThatOriginateOnTheNode(t *testing.T) {
+	var none condition.Condition
+	full, crashing := condition.DiskFull.New("error", "tmp1"), condition.K3sCrashLooping.New("error", "bad flag")
+	symptoms := condition.List{
+		condition.QuorumLost.New(), condition.ControllerFailed.New(), condition.MemoryLow.New(),
+		condition.RejoinBlocked.New().About("b"),
+	}
+	require.Zero(t, selectFault(symptoms, condition.APIServerUnreachable.New(), none))
+	require.Equal(t, crashing, selectFault(symptoms, crashing, none))
+	require.Equal(t, full, selectFault(full.List(), crashing, crashing))
+	require.Equal(t, full, selectFault(condition.DiskFull.New("error", "tmp2").List(), none, full), "it is not republished")
+	require.Equal(t, crashing, selectFault(nil, crashing, condition.K3sCrashLooping.New("error", "another flag")))
 }
 
 func TestSiteConditions_ReportDatastoreOfLostOnlyMaster(t *testing.T) {

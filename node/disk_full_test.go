@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/site"
 )
 
 // mountSmallDisk mounts a tmpfs with the given options, and returns a function that fills it.
@@ -53,6 +54,11 @@ func TestAgent_StartsOnFullDiskAndReportsIt(t *testing.T) {
 		s, err := api.Call(t.Context(), a.client(), api.GetStatus, nil)
 		return err == nil && s.Phase == api.PhaseRunning &&
 			s.Conditions.Has(condition.DiskFull)
+	})
+	a.waitUntil("its peers can learn the cause", func() bool {
+		published, _ := a.facts.Get(a.identity.ID())
+		f, err := site.DecodeFacts(published)
+		return err == nil && f.Fault.Code == condition.DiskFull
 	})
 	require.NoError(t, os.Remove(filepath.Join(a.opts.StateDir, "rubbish")))
 	a.waitUntil("healthy once disk space is free", func() bool {

@@ -100,9 +100,22 @@ func summarize(status api.Status, nodes []api.Node, progress api.Rollout, config
 	s.Drift += len(configuration.Drift)
 	halted := s.Rollout == rollout.PhaseHalted || configuration.State == api.ConfigurationHalted
 	failed := halted || s.ApplicationState == rollout.ModeFailed // it stays failed after `muster rollout stop`
-	s.Healthy = status.Healthy() && s.Ready == s.Nodes && !failed
-	all = slices.Concat(
-		all.WithSeverity(condition.Error), all.WithSeverity(condition.Pending), all.WithSeverity(condition.Warning))
+	isComplete := s.Ready == s.Nodes && !status.IsSiteDegraded()
+	s.Healthy = status.Healthy() && isComplete && !failed
+	slices.SortStableFunc(all, func(a, b condition.Report) int { return urgency(a) - urgency(b) })
 	s.Conditions = append(condition.Reports{}, all[:min(len(all), api.MaxSummaryConditions)]...)
 	return s
+}
+
+// urgency ranks a summary's conditions, lowest first. The fleet view shows the first as the reason for a site's state.
+func urgency(r condition.Report) int {
+	switch {
+	case r.Severity == condition.Error:
+		return 0
+	case r.Code.DegradesSite():
+		return 1
+	case r.Severity == condition.Pending:
+		return 2
+	}
+	return 3
 }

@@ -13,7 +13,7 @@ type Severity string
 const (
 	// Error means that the node or the site is not working. `muster why` exits with 1.
 	Error Severity = "error"
-	// Warning means that the node or the site works, but needs attention.
+	// Warning means that the node works, but it or the site needs attention.
 	Warning Severity = "warning"
 	// Pending means that an operation is in progress or waits for something that is expected to happen.
 	Pending Severity = "pending"
@@ -36,6 +36,9 @@ type Definition struct {
 	// NodeLocal marks an error that affects only the node that it is about. Other nodes report it as a warning, so that
 	// a worker cannot make the coordinator unhealthy with its configuration or its facts.
 	NodeLocal bool
+	// Degrades marks a condition under which the site lacks its application, a member or its redundancy. It is
+	// independent of the severity, and so of the health of the node that reports it.
+	Degrades bool
 	// Causes are the codes of which this one is only a consequence. It is suppressed while one of them is present.
 	Causes []Code
 }
@@ -78,6 +81,9 @@ func (code Code) IsDefined() bool {
 
 // IsSiteWide reports whether the code is about the site, and not about one node.
 func (code Code) IsSiteWide() bool { return definitions[code].SiteWide }
+
+// DegradesSite reports whether a site with this condition is degraded; see [Definition.Degrades].
+func (code Code) DegradesSite() bool { return definitions[code].Degrades }
 
 // ArgNames returns the sorted names of the placeholders in the message and the remedy.
 func (d Definition) ArgNames() []string {

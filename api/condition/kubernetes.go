@@ -121,7 +121,7 @@ const datastoreTooNewMessage = "K3s is not serving. A newer K3s version has modi
 // Conditions of the tiebreaker of a site with two masters.
 var (
 	TiebreakerStateLost = define(Definition{
-		Code: "TiebreakerStateLost", Type: TypeTiebreakerDegraded, Severity: Warning,
+		Code: "TiebreakerStateLost", Type: TypeTiebreakerDegraded, Severity: Warning, Degrades: true,
 		Message: "The tiebreaker on {@store} lost its state. It will be recreated automatically after both masters " +
 			"are serving.",
 	})
@@ -147,8 +147,13 @@ var (
 		Message: "The witness responds at {address}, but not at {recorded}, which is its address in the policy.",
 		Remedy:  "If it has moved, put the new address in p2p.witness and run `muster config apply`.",
 	})
+	WitnessNotVoting = define(Definition{
+		Code: "WitnessNotVoting", Type: TypeTiebreakerDegraded, Severity: Warning, SiteWide: true, Degrades: true,
+		Message: "The site's witness does not vote yet, so the site may not survive the loss of a master.",
+		Remedy:  "If this lasts, check that both masters are online and can reach the witness.",
+	})
 	WitnessUnreachable = define(Definition{
-		Code: "WitnessUnreachable", Type: TypeTiebreakerDegraded, Severity: Warning,
+		Code: "WitnessUnreachable", Type: TypeTiebreakerDegraded, Severity: Warning, Degrades: true,
 		Message: "The witness at {address} has not responded for {duration}: {error}. " +
 			"If a master fails now, writes stop until the master or the witness is back.",
 		Remedy: "Check the witness, or put its new address or another witness in p2p.witness.",

@@ -8,28 +8,28 @@ var (
 		Remedy:  "Power it on. If it is permanently lost, restore a backup with `muster cluster restore`.",
 	})
 	RebootedMasterMissing = define(Definition{
-		Code: "RebootedMasterMissing", Type: TypeControlPlaneDegraded, Severity: Pending,
+		Code: "RebootedMasterMissing", Type: TypeControlPlaneDegraded, Severity: Pending, Degrades: true,
 		Message: "The master has rebooted and is not back yet.",
 		Remedy:  "If it is permanently lost, run `muster node replace {@node}`.",
 	})
 	ReplacementScheduled = define(Definition{
-		Code: "ReplacementScheduled", Type: TypeControlPlaneDegraded, Severity: Warning,
+		Code: "ReplacementScheduled", Type: TypeControlPlaneDegraded, Severity: Warning, Degrades: true,
 		Message: "The master has been unreachable for {duration}. After {timeout} another node is promoted to " +
 			"replace it.",
 		Remedy: "Check its power and its network.",
 	})
 	ReplacementManual = define(Definition{
-		Code: "ReplacementManual", Type: TypeControlPlaneDegraded, Severity: Warning,
+		Code: "ReplacementManual", Type: TypeControlPlaneDegraded, Severity: Warning, Degrades: true,
 		Message: "The master is unreachable. {@successor} would replace it after {timeout}, but p2p.dynamic_roles is " +
 			"false.",
 		Remedy: "Run `muster node replace {@node}`.",
 	})
 	ReplacementDisabled = define(Definition{
-		Code: "ReplacementDisabled", Type: TypeControlPlaneDegraded, Severity: Warning,
+		Code: "ReplacementDisabled", Type: TypeControlPlaneDegraded, Severity: Warning, Degrades: true,
 		Message: "The master is unreachable. It would be replaced after {timeout}, but p2p.dynamic_roles is false.",
 	})
 	ReplacementBlocked = define(Definition{
-		Code: "ReplacementBlocked", Type: TypeRoleChangeBlocked, Severity: Warning,
+		Code: "ReplacementBlocked", Type: TypeRoleChangeBlocked, Severity: Warning, Degrades: true,
 		Message: "The master is unreachable and cannot be replaced now.",
 	})
 	EtcdPairBroken = define(Definition{

@@ -162,6 +162,11 @@ func (rs Reports) WithSeverity(severities ...Severity) Reports {
 // Blocking returns the errors and the pending conditions: what the node is waiting for.
 func (rs Reports) Blocking() Reports { return rs.WithSeverity(Error, Pending) }
 
+// Degrading returns the reports under which the site is degraded.
+func (rs Reports) Degrading() Reports {
+	return slices.DeleteFunc(slices.Clone(rs), func(r Report) bool { return !r.Code.DegradesSite() })
+}
+
 // Strings returns each report as one line of text.
 func (rs Reports) Strings() []string {
 	var lines []string

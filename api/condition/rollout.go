@@ -308,6 +308,11 @@ var (
 		Code: "ApplicationTrialFailed", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "Application {version} failed its health check. {reason}",
 	})
+	ApplicationUnhealthy = define(Definition{
+		Code: "ApplicationUnhealthy", Type: TypeApplicationDegraded, Severity: Warning, SiteWide: true, Degrades: true,
+		Message: "Application {version} is not healthy. {reason}",
+		Remedy:  "Inspect it with kubectl. It has passed its trial, so it is not rolled back.",
+	})
 	ApplicationRollingBack = define(Definition{
 		Code: "ApplicationRollingBack", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The site is rolling back to application {version}.",
@@ -319,16 +324,16 @@ var (
 			"or `muster rollout stop` to keep {version}.",
 	})
 	ApplicationRollbackOverdue = define(Definition{
-		Code: "ApplicationRollbackOverdue", Type: TypeApplicationDegraded, Severity: Warning,
+		Code: "ApplicationRollbackOverdue", Type: TypeApplicationDegraded, Severity: Warning, Degrades: true,
 		Message: "The rollback to application {version} has missed its deadline, and continues.",
 		Remedy:  "Inspect the application's pods with kubectl, or run `muster rollout start` with a fixed bundle.",
 	})
 	ApplicationCannotRollBack = define(Definition{
-		Code: "ApplicationCannotRollBack", Type: TypeApplicationDegraded, Severity: Warning,
-		Message: "Application {version} stays installed: the site has no earlier one to return to, " +
-			"or a bundle sets `rollback: false`.",
-		Remedy: "Run `muster rollout start` with another bundle. If the site's values made it fail, correct them and run " +
-			"`muster rollout resume`.",
+		Code: "ApplicationCannotRollBack", Type: TypeApplicationDegraded, Severity: Warning, Degrades: true,
+		Message: "Application {version} is not rolled back: the site has no earlier one to return to, " +
+			"or a bundle sets `rollback: false`. Any of its charts that Helm has applied stay in place.",
+		Remedy: "Run `muster rollout start` with another bundle, or correct the site's values. New values retry a " +
+			"site's first application; a later one also needs `muster rollout resume`.",
 	})
 	BundleUndone = define(Definition{
 		Code: "BundleUndone", Type: TypeRolloutPaused, Severity: Pending,

@@ -85,6 +85,9 @@ func TestOverviewPage_ShowsMostSevereProblem(t *testing.T) {
 		"Another site has the same token": func(s *uitest.Site) {
 			s.Status.Conditions = condition.List{{Code: condition.SiteConflict}}.RootCauses(nil)
 		},
+		"The site is degraded": func(s *uitest.Site) {
+			s.Status.Conditions = condition.List{{Code: condition.MasterSlotsOpen}}.RootCauses(nil)
+		},
 		"2 nodes are unreachable": func(s *uitest.Site) {
 			s.Nodes[1].LastSeen, s.Nodes[2].LastSeen = time.Time{}, s.Nodes[2].LastSeen.Add(-time.Hour)
 		},

@@ -283,6 +283,8 @@ func (s siteState) Summary() badge {
 		return badge{"The site has not been bootstrapped yet", toneBusy}
 	case len(s.Status.Conditions.WithSeverity(condition.Error)) > 0:
 		return badge{"The site reports an error", toneBad}
+	case s.Status.IsSiteDegraded():
+		return badge{"The site is degraded", toneBad}
 	case len(s.Status.Conditions.Blocking()) > 0:
 		return badge{"The site is healthy, with operations in progress", toneGood}
 	}

@@ -103,6 +103,26 @@ spec:
             description: "{{ $labels.reason }} Run `muster rollout status` to see whether the site has rolled back."
             runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#applicationdegraded
 
+        # Muster reports it only after two minutes, so the alert does not wait.
+        - alert: MusterApplicationUnhealthy
+          expr: max without (instance, node) (muster_application_unhealthy) == 1
+          labels:
+            severity: critical
+          annotations:
+            summary: "Application {{ $labels.version }} is not healthy (ApplicationDegraded)."
+            description: "{{ $labels.reason }} It has passed its trial, so it is not rolled back."
+            runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#applicationdegraded
+
+        - alert: MusterSiteDegraded
+          expr: max without (instance, node) (muster_degraded) == 1
+          for: 30m
+          labels:
+            severity: warning
+          annotations:
+            summary: The site lacks its application, a member or its redundancy.
+            description: Run `muster why` on a master.
+            runbook_url: https://github.com/muster-edge/muster/blob/main/docs/guides/troubleshooting.md
+
         - alert: MusterImageOnTrial
           expr: muster_image_good == 0
           for: 1h

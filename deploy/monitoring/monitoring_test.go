@@ -42,8 +42,8 @@ func scrape() string {
 	sample := metrics.Sample{
 		Status:  api.Status{ID: "a", Site: "5a17e", Slot: "active", Conditions: condition.List{{Code: condition.DiskFull}}.RootCauses(nil)},
 		Rollout: rollout.PhaseDone, Refused: map[string]uint64{"auth_failed": 1}, Gossip: map[string]int{"alive": 1},
-		Application: rollout.ApplicationState{Mode: rollout.ModeFailed}, HasFailedApplication: true,
-		Peers: []metrics.Peer{{ID: "b", Path: api.PathDirect}},
+		Application:          rollout.ApplicationState{Mode: rollout.ModeInstalled, Problem: condition.PodNotReady.New()},
+		HasFailedApplication: true, Peers: []metrics.Peer{{ID: "b", Path: api.PathDirect}},
 	}
 	resp := httptest.NewRecorder()
 	handler := metrics.Handler(func() metrics.Sample { return sample })

@@ -99,6 +99,31 @@ tests:
               description: Pod web-1 restarted. Run `muster rollout status` to see whether the site has rolled back.
               runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#applicationdegraded
 
+  - name: an application that stops working alerts at once, and a lasting loss of redundancy later
+    interval: 1m
+    input_series:
+      - {series: 'muster_application_unhealthy{job="muster",instance="10.1.0.1:4848",version="v9",reason="Pod db-0 is not ready."}', values: "1x10"}
+      - {series: 'muster_degraded{job="muster",instance="10.1.0.1:4848"}', values: "1x60"}
+      - {series: 'muster_degraded{job="muster",instance="10.1.0.2:4848"}', values: "0x60"}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: MusterApplicationUnhealthy
+        exp_alerts:
+          - exp_labels: {severity: critical, job: muster, version: v9, reason: Pod db-0 is not ready.}
+            exp_annotations:
+              summary: Application v9 is not healthy (ApplicationDegraded).
+              description: Pod db-0 is not ready. It has passed its trial, so it is not rolled back.
+              runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#applicationdegraded
+      - {eval_time: 20m, alertname: MusterSiteDegraded}
+      - eval_time: 40m
+        alertname: MusterSiteDegraded
+        exp_alerts:
+          - exp_labels: {severity: warning, job: muster}
+            exp_annotations:
+              summary: The site lacks its application, a member or its redundancy.
+              description: Run `muster why` on a master.
+              runbook_url: https://github.com/muster-edge/muster/blob/main/docs/guides/troubleshooting.md
+
   - name: a site conflict that two nodes report is one alert
     interval: 1m
     input_series:

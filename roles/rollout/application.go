@@ -70,6 +70,8 @@ type ApplicationState struct {
 	Reason condition.Condition `json:"reason,omitzero"`
 	// RollbackProblem is why the rollback missed its deadline. The rollback continues nevertheless.
 	RollbackProblem condition.Condition `json:"rollback_problem,omitzero"`
+	// Problem is why Good has stopped working after its trial. It is set only in ModeInstalled, and causes no rollback.
+	Problem condition.Condition `json:"problem,omitzero"`
 	// Irreversible means that an application with NoRollback has been tried since Good passed.
 	Irreversible bool `json:"irreversible,omitempty"`
 }
@@ -122,12 +124,28 @@ func (s State) HasFailedApplication() bool {
 	return !a.Failed.IsZero() && (a.Mode != ModeInstalled || a.Failed.Digest == s.Target.Application.Digest)
 }
 
+// HasFailedFirstApplication reports whether the rollout has halted because of its application, in a site that has never
+// had a good one. Another attempt then puts nothing at risk.
+func (s State) HasFailedFirstApplication() bool {
+	hasFailed := s.HaltReason.Has(condition.ApplicationRejected) || s.HaltReason.Has(condition.ChartInvalid)
+	return hasFailed && s.Application.Good.IsZero() && !s.Undo
+}
+
 // Version returns the version of the application that is installed, or is being installed.
 func (a ApplicationState) Version() string {
 	if a.Mode == ModeFailed {
 		return a.Failed.Version
 	}
 	return cmp.Or(a.Trial.Version, a.Good.Version)
+}
+
+// Health returns a condition while the installed application does not work. It quotes the problem, whose own severity
+// is meant for a trial.
+func (a ApplicationState) Health() condition.Condition {
+	if a.Problem.IsZero() {
+		return condition.Condition{}
+	}
+	return condition.ApplicationUnhealthy.New("version", a.Good.Version, "reason", a.Problem.Report(nil).Message)
 }
 
 // Outcome describes a trial or rollback in progress, or what became of a failed trial. It is empty otherwise.
@@ -177,6 +195,13 @@ type (
 		Desired DesiredApplication
 		Reason  condition.Condition
 	}
+	// ReportApplication records why the installed application does not work or, if Problem is zero, that it works again.
+	ReportApplication struct {
+		Desired DesiredApplication
+		Problem condition.Condition
+	}
+	// RetryApplication ends a halt for which [State.HasFailedFirstApplication] holds. Unlike [Resume], it keeps a pause.
+	RetryApplication struct{}
 )
 
 func (d BeginTrial) apply(s *State) {
@@ -224,11 +249,23 @@ func (d FailApplication) apply(s *State) {
 	}
 }
 
+func (d ReportApplication) apply(s *State) {
+	if a := &s.Application; a.Mode == ModeInstalled && a.Attempt == d.Desired.Attempt {
+		a.Problem = bounded(d.Problem, MaxReasonLength)
+	}
+}
+
+func (RetryApplication) apply(s *State) {
+	if s.HasFailedFirstApplication() {
+		s.HaltReason, s.HaltedBy = nil, ""
+	}
+}
+
 // canRollBack reports whether the good application may replace one that has not passed its trial.
 func (a *ApplicationState) canRollBack() bool { return !a.Good.IsZero() && !a.Irreversible }
 
 func (a *ApplicationState) beginRollback() {
-	a.Mode, a.Attempt, a.Trial = ModeRollback, a.Attempt+1, Application{}
+	a.Mode, a.Attempt, a.Trial, a.Problem = ModeRollback, a.Attempt+1, Application{}, condition.Condition{}
 }
 
 // undo rolls back the application that a bundle brought, if that is possible.
@@ -262,4 +299,17 @@ func (d FailApplication) Describe(name func(string) string) string {
 		what = "the rollback to application " + d.Desired.Version + " is overdue: "
 	}
 	return what + d.Reason.Report(name).Text()
+}
+
+// Describe implements [Decision].
+func (d ReportApplication) Describe(name func(string) string) string {
+	if d.Problem.IsZero() {
+		return "application " + d.Desired.Version + " is healthy again"
+	}
+	return "application " + d.Desired.Version + " is not healthy: " + d.Problem.Report(name).Text()
+}
+
+// Describe implements [Decision].
+func (RetryApplication) Describe(func(string) string) string {
+	return "trying the application again, because its values have changed"
 }

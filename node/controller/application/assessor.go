@@ -161,8 +161,7 @@ func (o observation) findProblem() (problem condition.Condition, awaitedNode str
 				continue
 			}
 			// A failing pod of a later object is the better explanation.
-			problem = condition.First(problem, condition.ChartNotReady.New(
-				"chart", chart.name, "object", object.Kind+" "+object.Name, "reason", object.NotReady))
+			problem = condition.First(problem, objectProblem(chart.name, object))
 		}
 	}
 	return problem, awaitedNode
@@ -171,6 +170,10 @@ func (o observation) findProblem() (problem condition.Condition, awaitedNode str
 // isReady reports whether all objects are ready.
 func (c chartState) isReady() bool {
 	return !slices.ContainsFunc(c.objects, func(o helm.Object) bool { return o.NotReady != "" })
+}
+
+func objectProblem(chart string, object helm.Object) condition.Condition {
+	return condition.ChartNotReady.New("chart", chart, "object", object.Kind+" "+object.Name, "reason", object.NotReady)
 }
 
 func podProblem(chart string, pod helm.Pod) condition.Condition {

@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// stepInterval is the least time between two observations. idleInterval applies while there is nothing to assess.
+	// stepInterval is the least time between two observations. idleInterval applies outside a trial or rollback.
 	stepInterval = 2 * time.Second
 	idleInterval = time.Minute
 	// maxObservationGap is the most that one observation adds to the timers. The agent may have been frozen.
@@ -43,6 +43,9 @@ type goal struct {
 // isTrial reports whether the application or its values are new.
 func (g goal) isTrial() bool { return g.mode == rollout.ModeTrial || g.revision != "" }
 
+// isMonitoring reports whether the application and its values have passed their trials, so that no verdict is due.
+func (g goal) isMonitoring() bool { return g.mode == rollout.ModeInstalled && g.revision == "" }
+
 // cause marks the releases that were changed for this goal, for any later coordinator.
 func (g goal) cause() string {
 	if g.revision != "" {
@@ -56,6 +59,7 @@ type attempt struct {
 	goal     goal
 	charts   []helm.Chart
 	assessor assessor
+	monitor  monitor
 	// unusedValues names the site's values that match none of the charts.
 	unusedValues condition.Condition
 
@@ -119,22 +123,16 @@ func (c *Controller) step(ctx context.Context, s *site.Snapshot) (condition.List
 	case next >= 0:
 		return c.restore(ctx, s, slices.DeleteFunc(slices.Clone(a.charts), func(c helm.Chart) bool { return !differs(c) }))
 	}
-	var conditions condition.List
-	if !a.isSettled {
-		o, err := c.observe(ctx, s, a.charts)
-		if err != nil {
-			return nil, err
-		}
-		result, reason := a.assessor.assess(o)
-		if err := c.conclude(ctx, s, result, reason); err != nil {
-			return nil, err
-		}
-		conditions = reason.List()
+	o, err := c.observe(ctx, s, a.charts)
+	if err != nil {
+		return nil, err
 	}
-	if a.isSettled {
-		a.nextStep = time.Now().Add(idleInterval)
+	notes := append(orphans(a.assessor.version, releases, a.charts).List(), a.unusedValues.List()...)
+	if a.goal.isMonitoring() {
+		return notes, c.monitor(ctx, s, o)
 	}
-	return slices.Concat(conditions, orphans(a.assessor.version, releases, a.charts).List(), a.unusedValues.List()), nil
+	result, reason := a.assessor.assess(o)
+	return append(reason.List(), notes...), c.conclude(ctx, s, result, reason)
 }
 
 // lacksValues reports whether the releases were made with values from another master's file, which this one lacks. A
@@ -274,7 +272,8 @@ func (c *Controller) isWanted(g goal) bool {
 	return s.LeaderSince.Equal(g.term) && s.RolloutState.Application.Attempt == g.number && sameValues
 }
 
-// observe returns the state of the charts' objects, and deletes the pods that block a StatefulSet's update.
+// observe returns the state of the charts' objects. Until the application has settled, it also deletes the pods that
+// block a StatefulSet's update.
 func (c *Controller) observe(ctx context.Context, s *site.Snapshot, charts []helm.Chart) (observation, error) {
 	o := observation{unavailable: map[string]string{}}
 	for _, m := range s.Rollout(time.Now()).Machines {
@@ -284,7 +283,7 @@ func (c *Controller) observe(ctx context.Context, s *site.Snapshot, charts []hel
 	}
 	for _, chart := range charts {
 		objects, err := c.Helm.Observe(ctx, chart)
-		if err == nil {
+		if err == nil && !c.attempt.isSettled {
 			err = c.deleteStuckPods(ctx, objects, o.unavailable)
 		}
 		if err != nil {
@@ -326,8 +325,8 @@ func (c *Controller) conclude(ctx context.Context, s *site.Snapshot, result verd
 		c.acceptValues(s)
 	case isAboutValues:
 		return c.rejectValues(ctx, s, reason)
-	case desired.Mode == rollout.ModeInstalled:
-		a.isSettled, a.nextStep = result == passed, time.Now().Add(idleInterval)
+	case desired.Mode == rollout.ModeInstalled: // Helm cannot restore a chart
+		return c.recordHealth(ctx, s, reason)
 	case result == passed:
 		return c.commit(ctx, s, rollout.PassApplication{Desired: desired})
 	case s.RolloutState.Application.RollbackProblem.IsZero():

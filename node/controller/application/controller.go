@@ -107,7 +107,7 @@ func (c *Controller) reconcile(ctx context.Context, s *site.Snapshot) (condition
 		c.attempt = attempt{}
 		return nil, nil
 	}
-	if err := errors.Join(c.acceptUnchangedValues(ctx, s), c.checkTarget(ctx, s)); err != nil {
+	if err := errors.Join(c.acceptWithoutTrial(ctx, s), c.checkTarget(ctx, s)); err != nil {
 		return nil, err
 	}
 	desired := s.RolloutState.DesiredApplication()
@@ -224,11 +224,17 @@ func (c *Controller) checkTarget(ctx context.Context, s *site.Snapshot) error {
 }
 
 func (c *Controller) commit(ctx context.Context, s *site.Snapshot, d rollout.Decision) error {
+	_, err := c.tryCommit(ctx, s, d)
+	return err
+}
+
+// tryCommit reports false if the rollout's state has changed since the snapshot.
+func (c *Controller) tryCommit(ctx context.Context, s *site.Snapshot, d rollout.Decision) (bool, error) {
 	committed, err := s.CommitRollout(ctx, c.Ledger, d)
 	if committed {
 		site.LogDecisions(c.Log, c.Event, "rollout", d.Describe(c.Names()))
 	}
-	return err
+	return committed, err
 }
 
 // orphans returns a condition if Muster has installed releases that are not among the charts.

@@ -298,3 +298,47 @@ func TestController_DeletesNoPodOfAnUnavailableNode(t *testing.T) {
 	require.NoError(t, newRig(t, cluster).controller.deleteStuckPods(t.Context(), objects, map[string]string{"n2": "id2"}))
 	require.Equal(t, map[string]bool{"web-n2": true}, cluster.stuck)
 }
+
+func TestValues_RetryAFailedFirstApplicationOnce(t *testing.T) {
+	for name, start := range map[string]func(*rig){
+		"before its trial": func(r *rig) { r.stage("v1", shop("1", "1", "1")...) },
+		"in its trial":     func(r *rig) { r.begin("v1", shop("1", "1", "1")...) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRig(t, newFakeHelm())
+				isHaltedAfter := func(values string) bool {
+					r.configure(valuesOf("till", values))
+					r.run(time.Second)
+					return r.Snapshot().RolloutState.IsHalted()
+				}
+				r.local = valuesOf("till", "invalid")
+				start(r)
+				r.run(time.Minute)
+				r.decide(rollout.Hold{})
+				require.True(t, isHaltedAfter("invalid"), "the values are the same")
+
+				require.False(t, isHaltedAfter("invalid too"))
+				r.run(time.Minute)
+				require.True(t, r.Snapshot().RolloutState.IsHalted(), "it has failed again")
+
+				require.False(t, isHaltedAfter("+store"))
+				r.run(time.Minute)
+				require.True(t, r.controller.HasCheckedTarget(r.Snapshot()))
+				require.Contains(t, r.Snapshot().RolloutState.Holds, "", "the pause remains")
+				r.decide(rollout.BeginTrial{Application: r.Snapshot().RolloutState.Target.Application})
+				r.requireInstalled("v1")
+			})
+		})
+	}
+}
+
+func TestValues_DoNotRetryALaterApplication(t *testing.T) {
+	withV8(t, func(t *testing.T, r *rig, _ *fakeHelm) {
+		r.begin("v9", shop("8", "crash", "8")...)
+		r.requireInstalled("v8")
+		r.configure(valuesOf("till", "+store"))
+		r.requireInstalled("v8")
+		require.True(t, r.Snapshot().RolloutState.IsHalted())
+	})
+}

@@ -14,4 +14,7 @@
 // A failure is committed first. That changes what should be installed, so a rollback is the same loop with the previous
 // application or values. It runs no hooks, and needs neither Helm's history nor a network. The same loop also repairs
 // an application after a restore of the datastore. It does not correct other drift.
+//
+// After the trial, the controller observes the application once a minute (monitor.go). It records a lasting failure in
+// the ledger, and rolls nothing back.
 package application

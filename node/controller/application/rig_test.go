@@ -173,6 +173,7 @@ type fakeHelm struct {
 	// beforeApply can fail or block a run.
 	beforeApply func(context.Context) error
 	outage      error
+	observed    int // calls of Observe
 }
 
 func newFakeHelm() *fakeHelm {
@@ -228,6 +229,7 @@ func (f *fakeHelm) Apply(ctx context.Context, c helm.Chart, opts helm.Options) e
 }
 
 func (f *fakeHelm) Observe(_ context.Context, c helm.Chart) ([]helm.Object, error) {
+	f.observed++
 	pod, age := helm.Pod{Node: "n1"}, time.Since(f.since[c.Name])
 	switch content := f.running[c.Name]; {
 	case f.stuck[c.Name]:

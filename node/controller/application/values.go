@@ -110,9 +110,10 @@ func unusedValues(app *bundle.Application, values config.ChartValues) condition.
 	return condition.ValuesUnused.New("names", unused, "version", app.Version, "charts", charts)
 }
 
-// acceptUnchangedValues accepts a revision of the configuration whose values are the last good ones. That needs neither
-// the bundle nor Kubernetes.
-func (c *Controller) acceptUnchangedValues(ctx context.Context, s *site.Snapshot) error {
+// acceptWithoutTrial accepts a revision of the configuration whose values are the last good ones, or that no installed
+// application uses. That needs neither the bundle nor Kubernetes. New values give a failed first application another
+// attempt, because a new site often gets its secrets only after it has formed.
+func (c *Controller) acceptWithoutTrial(ctx context.Context, s *site.Snapshot) error {
 	if !s.Configuration.AwaitsVerdict() || c.AcceptsConfiguration(s) || !s.IsConfigurationApplied() {
 		return nil
 	}
@@ -121,7 +122,13 @@ func (c *Controller) acceptUnchangedValues(ctx context.Context, s *site.Snapshot
 	if err := errors.Join(goodErr, err); err != nil {
 		return err
 	}
-	if good.ValuesOmitted == next.ValuesOmitted && maps.Equal(good.Values, next.Values) {
+	isUnchanged := good.ValuesOmitted == next.ValuesOmitted && maps.Equal(good.Values, next.Values)
+	if !isUnchanged && s.RolloutState.HasFailedFirstApplication() {
+		if committed, err := c.tryCommit(ctx, s, rollout.RetryApplication{}); !committed {
+			return err
+		}
+	}
+	if isUnchanged || s.RolloutState.DesiredApplication().IsZero() {
 		c.acceptValues(s)
 	}
 	return nil
@@ -134,7 +141,7 @@ func (c *Controller) acceptValues(s *site.Snapshot) {
 
 // AcceptsConfiguration reports whether the application, if there is one, works with the target revision's values.
 func (c *Controller) AcceptsConfiguration(s *site.Snapshot) bool {
-	hasNone := s.RolloutState.DesiredApplication().IsZero()
+	hasNone := s.RolloutState.DesiredApplication().IsZero() && s.RolloutState.Target.Application.IsZero()
 	return hasNone || c.currentReport().acceptedRevision == s.Configuration.TargetRevision().ID()
 }
 

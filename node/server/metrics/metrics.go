@@ -71,6 +71,8 @@ var (
 		[]string{"type", "reason", "severity"}, nil)
 	descBlocking = prometheus.NewDesc("muster_blocking_conditions",
 		"Number of errors and pending conditions that the node reports.", nil, nil)
+	descDegraded = prometheus.NewDesc("muster_degraded",
+		"1 while the node sees that its site lacks its application, a member or its redundancy.", nil, nil)
 	descRollout = prometheus.NewDesc("muster_rollout",
 		"1 for the current state of the rollout, as in `muster rollout status`.", []string{"state"}, nil)
 	descApplication = prometheus.NewDesc("muster_application_info",
@@ -78,6 +80,9 @@ var (
 		[]string{"state", "version"}, nil)
 	descApplicationFailed = prometheus.NewDesc("muster_application_failed",
 		"1 after an application has failed its health check, until another one is rolled out. The reason names the pod.",
+		[]string{"version", "reason"}, nil)
+	descApplicationUnhealthy = prometheus.NewDesc("muster_application_unhealthy",
+		"1 while an application that has passed its trial does not work. The reason names the pod.",
 		[]string{"version", "reason"}, nil)
 	descImage = prometheus.NewDesc("muster_image_info",
 		"1 for the booted OS image. Absent on a node without A/B slots.",
@@ -128,6 +133,7 @@ func (sample collector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descImageGood, boolToFloat(s.Verdict == api.VerdictGood))
 	}
 	if s.Site != "" {
+		gauge(descDegraded, boolToFloat(s.IsSiteDegraded()))
 		gauge(descQuorum, boolToFloat(s.Quorum))
 		gauge(descIndex, float64(s.Index))
 		gauge(descGeneration, float64(s.Generation))
@@ -141,6 +147,9 @@ func (sample collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	if a := s.Application; s.HasFailedApplication {
 		gauge(descApplicationFailed, 1, a.Failed.Version, a.Reason.Report(nil).Message)
+	}
+	if a := s.Application; !a.Problem.IsZero() {
+		gauge(descApplicationUnhealthy, 1, a.Good.Version, a.Problem.Report(nil).Message)
 	}
 }
 
