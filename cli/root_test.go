@@ -20,6 +20,7 @@ func TestCLI_ExitsWithTwoAndHintOnUsageError(t *testing.T) {
 	for args, want := range map[string]string{
 		"nod":                                    "did you mean `muster node`?",
 		"nodes remov kiosk-7":                    "did you mean `muster node remove`?",
+		"health":                                 "did you mean `muster why`?",
 		"frobnicate":                             "see `muster --help`",
 		"get":                                    "see `muster --help`",
 		"help frobnicate":                        "see `muster --help`",

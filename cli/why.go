@@ -14,7 +14,7 @@ var errUnhealthy = &api.ExitError{Code: api.ExitFailed, Err: errors.New("")}
 
 func newWhyCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "why", Args: cobra.NoArgs,
+		Use: "why", Args: cobra.NoArgs, SuggestFor: []string{"health"},
 		Short: "Show what is wrong or pending on this node, and how to fix it",
 		Long: `Show the conditions of this node and of its site, each with its severity, type,
 reason, message and remedy. In scripts, match the type and the severity. Reasons

@@ -17,7 +17,7 @@ func AddCommands(root *cobra.Command) {
 	)
 	for _, c := range []*cobra.Command{
 		newAgentCommand(), newJoinCommand(), newWithdrawCommand(), newPairCommand(), newUpgradeCommand(),
-		newRollbackCommand(), newResetCommand(), newHealthCommand(), newRetryCommand(),
+		newRollbackCommand(), newResetCommand(), newAssessCommand(), newRetryCommand(),
 	} {
 		root.AddCommand(cmdutil.AllowRunDir(c))
 	}

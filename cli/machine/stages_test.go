@@ -119,8 +119,8 @@ func TestStagesRun_SucceedsWithoutConfig(t *testing.T) {
 	require.Equal(t, clitest.Result{}, clitest.Run(t, "", "stages", "run", "rootfs"))
 }
 
-func TestHealthCommand_DoesNothingWithoutSlots(t *testing.T) {
-	require.Equal(t, clitest.Result{}, clitest.Run(t, "", "health"))
+func TestAssessCommand_DoesNothingWithoutSlots(t *testing.T) {
+	require.Equal(t, clitest.Result{}, clitest.Run(t, "", "assess"))
 	require.Equal(t, fmt.Sprintln(node.FeatureLevel), clitest.Run(t, "", "features").Stdout)
 }
 

@@ -17,10 +17,10 @@ import (
 // itself be caused by the image on trial.
 const defaultDeadline = 10 * time.Minute
 
-// newHealthCommand returns the command that muster-health.timer runs.
-func newHealthCommand() *cobra.Command {
+// newAssessCommand returns the command that muster-health.timer runs.
+func newAssessCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "health", Args: cobra.NoArgs, Hidden: true,
+		Use: "assess", Args: cobra.NoArgs, Hidden: true,
 		Short: "Roll back if the agent fails during a health check (run by muster-health.timer)",
 		Long: `Roll back a new image or configuration whose health check cannot finish because the
 agent is not running. For an image, the machine reboots after upgrade.health_deadline,
