@@ -133,6 +133,9 @@ func WriteStatus(w io.Writer, s Status) error {
 			[]string{"disk unlock", s.DiskUnlock.String()},
 			[]string{"recovery key", s.RecoveryKeyLocation.describe(s.Hostname)})
 	}
+	if s.DiskUnlockHint == HintEncrypt {
+		rows = append(rows, []string{"disk", diskUnlockHints[HintEncrypt]})
+	}
 	switch {
 	case s.Healthy() && s.IsSiteDegraded():
 		rows = append(rows, []string{"health", "the node works, but its site is degraded"})
@@ -180,7 +183,8 @@ func WriteWhy(w io.Writer, s Status) error {
 	if s.DiskUnlock != nil {
 		notes = append(notes, "Disk unlock: "+s.DiskUnlock.String())
 	}
-	if hint, known := diskUnlockHints[s.DiskUnlockHint]; known {
+	// Encryption is opt-in, so only `muster status` mentions its absence.
+	if hint, known := diskUnlockHints[s.DiskUnlockHint]; known && s.DiskUnlockHint != HintEncrypt {
 		notes = append(notes, hint)
 	}
 	for _, note := range notes {

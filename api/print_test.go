@@ -201,7 +201,7 @@ func TestWriteWhy_DescribesFaultToleranceAndDiskProtection(t *testing.T) {
 	}
 	for _, s := range []Status{
 		{Masters: 3, FaultTolerance: FaultTolerance{Masters: 3, Online: 3, Failures: 1}}, // prints nothing
-		{DiskUnlockHint: HintEncrypt},
+		{DiskUnlockHint: HintEncrypt}, // prints nothing
 		{DiskUnlock: &DiskUnlock{}, DiskUnlockHint: HintResetLock},
 		{DiskUnlock: &DiskUnlock{TPM: true}, DiskUnlockHint: HintAddWitness},
 		{DiskUnlock: &DiskUnlock{TPM: true}, DiskUnlockHint: HintMoveWitness},
@@ -228,4 +228,10 @@ func TestWriteWhy_DoesNotCallADegradedSiteHealthy(t *testing.T) {
 	require.NoError(t, WriteStatus(&out, s))
 	require.Contains(t, out.String(), "degraded")
 	require.NotContains(t, out.String(), "healthy")
+}
+
+func TestWriteStatus_MentionsAnUnencryptedDisk(t *testing.T) {
+	var out bytes.Buffer
+	require.NoError(t, WriteStatus(&out, Status{DiskUnlockHint: HintEncrypt}))
+	require.Contains(t, out.String(), "install.encrypted_partitions")
 }

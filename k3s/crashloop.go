@@ -68,12 +68,14 @@ func (c crashLoop) condition(role Role) condition.Condition {
 	case strings.Contains(c.exitReason, "x509: certificate has expired or is not yet valid"):
 		return condition.K3sCertificateRejected.New("error", c.exitReason, "unit", unit)
 	case c.count < crashLoopThreshold:
-		return condition.K3sExited.New("error", c.lastError(), "args_key", key, "unit", unit)
+		return condition.K3sExited.New("error", c.lastError(), "unit", unit)
 	}
 	return condition.K3sCrashLooping.New("count", c.count, "error", c.lastError(), "args_key", key, "unit", unit)
 }
 
-func (c crashLoop) lastError() string { return cmp.Or(c.exitReason, "unknown") }
+func (c crashLoop) lastError() string {
+	return cmp.Or(c.exitReason, "none was logged, so K3s may have been killed, for example for lack of memory")
+}
 
 // argsKey returns the configuration key that holds K3s's arguments for the role.
 func argsKey(role Role) string {

@@ -22,8 +22,7 @@ func TestCrashLoop_KeepsOneConditionUntilHealthy(t *testing.T) {
 	}
 	require.Equal(t, starting, see(starting, 7, 0), "an earlier agent saw those ends")
 	require.Equal(t, healthy, see(healthy, 8, time.Second), "it may end once")
-	require.Equal(t, condition.K3sExited.New("error", exit, "args_key", "k3s.args", "unit", "k3s"),
-		see(starting, 8, time.Second).Unready)
+	require.Equal(t, condition.K3sExited.New("error", exit, "unit", "k3s"), see(starting, 8, time.Second).Unready)
 	failing := see(starting, 9, time.Second)
 	require.True(t, failing.CrashLooping)
 	require.Equal(t, condition.K3sCrashLooping.New("count", 2, "error", exit, "args_key", "k3s.args", "unit", "k3s"),

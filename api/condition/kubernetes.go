@@ -182,12 +182,13 @@ var (
 	K3sExited = define(Definition{
 		Code: "K3sExited", Type: TypeKubernetesNotReady, Severity: Pending,
 		Message: "K3s exited and is starting again. Last error: {error}.",
-		Remedy:  k3sExitRemedy,
+		Remedy:  "Run `journalctl -u {unit}` for the full log.",
 	})
 	K3sCrashLooping = define(Definition{
 		Code: "K3sCrashLooping", Type: TypeKubernetesNotReady, Severity: Error,
 		Message: "K3s exited {count} times in a row. Last error: {error}.",
-		Remedy:  k3sExitRemedy,
+		Remedy: "Run `journalctl -u {unit}` for the full log. A lost leader lease points to an overloaded CPU or a " +
+			"slow disk. If the error names a setting, correct it in {args_key} or in the file that sets it.",
 	})
 	K3sCertificateRejected = define(Definition{
 		Code: "K3sCertificateRejected", Type: TypeClockSkew, Severity: Error,
@@ -257,8 +258,6 @@ var (
 )
 
 const (
-	k3sExitRemedy = "If the error names a setting, correct it in {args_key} or in the file that sets it. " +
-		"Run `journalctl -u {unit}` for the full log."
 	webhookRemedy = "Start the webhook's server, or delete the webhook. " +
 		"Run `kubectl get validatingwebhookconfigurations,mutatingwebhookconfigurations` to list them."
 	restartK3sRemedy = "Run `systemctl restart {unit}`. Pods keep running."

@@ -5,7 +5,7 @@ var (
 	QuorumLost = define(Definition{
 		Code: "QuorumLost", Type: TypeQuorumLost, Severity: Error, SiteWide: true,
 		Message: "Quorum is lost: {required} of {total} masters are required. Unreachable: {@nodes}. " +
-			"Running workloads are not affected.",
+			"Pods keep running, but none is rescheduled, and no master may hold a virtual IP.",
 		Remedy: "Check that these masters are powered on and reachable from this node; quorum needs {missing} more. " +
 			"If you are certain that they are permanently lost, run `muster ledger recover` on a remaining master, " +
 			"or on any node if no master remains.",

@@ -12,7 +12,7 @@ groups:
           severity: critical
         annotations:
           summary: The site has lost quorum (QuorumLost).
-          description: Running workloads are not affected, but no node can join, no master is replaced and no image is rolled out. The Kubernetes API is usually unavailable, too.
+          description: Pods keep running, but a virtual IP is released, no node can join, no master is replaced and no image is rolled out. The Kubernetes API is usually unavailable, too.
           runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#quorumlost
 
       - alert: MusterNodeDown

@@ -47,6 +47,8 @@ func (p masterSlot) assessLoss() (*roles.Replacement, condition.List) {
 		return nil, condition.ReplacementManual.New("node", p.holder, "successor", successor, "timeout", after).List()
 	case p.restartingPeer() != "":
 		return nil, append(blocked, condition.MasterRebooting.New("master", p.restartingPeer()))
+	case dead < after && successor == "":
+		return nil, append(condition.NodeUnreachable.New("duration", dead).List(), p.noSuccessorReasons()...)
 	case dead < after:
 		return nil, condition.ReplacementScheduled.New("duration", dead, "timeout", after).List()
 	case survivor == "" && p.otherVoter(true) != "" && p.ledgerQuorumBlocker().IsZero():

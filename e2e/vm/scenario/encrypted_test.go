@@ -71,7 +71,7 @@ func TestEncryption_IsOffByDefault(t *testing.T) {
 	m.waitReady()
 	require.Empty(t, m.bootReport().Problems)
 	require.NotEqual(t, persistentDevice, m.sh("findmnt -no SOURCE /usr/local"))
-	require.Contains(t, m.sh(whyCommand), "The disk is not encrypted")
+	require.Contains(t, m.sh("muster status"), "The disk is not encrypted")
 }
 
 func TestEncryption_UnlocksWithTPMOrRecoveryKey(t *testing.T) {

@@ -31,7 +31,7 @@ func requireSecureBoot(t *testing.T, tpm bool) {
 	if tpm {
 		requireEncrypted(t, m)
 	} else {
-		require.Contains(t, m.sh(whyCommand), "The disk is not encrypted")
+		require.Contains(t, m.sh("muster status"), "The disk is not encrypted")
 	}
 	m.waitGood()
 	require.Contains(t, m.sh("cat /sys/kernel/security/lockdown"), "[integrity]", "the kernel knows of Secure Boot")

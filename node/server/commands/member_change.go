@@ -48,7 +48,8 @@ func (c *Commands) planChange(req api.ChangeRequest) (api.Change, error) {
 			change.Successor = c.NodeName(successor)
 		}
 	}
-	change.Effects = changeEffects(change, s.State.Policy.Kubernetes)
+	last, _ := s.Facts(id) // also known while the node is offline
+	change.Effects = changeEffects(change, s.State.Policy.Kubernetes, last.Kubernetes.HasVolumes)
 	return change, nil
 }
 
@@ -170,11 +171,15 @@ func isReplaced(change api.Change, since *int) bool {
 }
 
 // changeEffects describes the consequences of a change.
-func changeEffects(change api.Change, kubernetes bool) []string {
+func changeEffects(change api.Change, kubernetes, hasVolumes bool) []string {
 	var all []string
 	add := func(format string, args ...any) { all = append(all, fmt.Sprintf(format, args...)) }
 	if kubernetes {
-		add("its Node object is deleted, and its pods are rescheduled")
+		add("its Node object is deleted, and its pods are rescheduled, except those with local volumes")
+	}
+	if kubernetes && hasVolumes {
+		add("it has local volumes, whose data is not moved; to run their pods elsewhere, delete their claims and " +
+			"restore your own backup")
 	}
 	if change.Role.IsMaster() && kubernetes {
 		add("its etcd member is removed")
