@@ -263,7 +263,7 @@ func TestSiteConditions_ReportFounderLostBeforeEnrolment(t *testing.T) {
 	}
 	require.Equal(t, condition.FounderUnreachable.New("duration", "12s").About(string(lost)).List(), view.conditions())
 	view.state.Members = append(view.state.Members, roles.Member{ID: lost})
-	require.Empty(t, view.conditions())
+	require.Equal(t, []condition.Code{condition.NodeUnreachable}, view.conditions().Codes())
 }
 
 func TestPhase_HasBlockingConditionUnlessRunning(t *testing.T) {
