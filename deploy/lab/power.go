@@ -163,6 +163,20 @@ func (l *Lab) CloneState(ctx context.Context, from, to string) error {
 	})
 }
 
+// CloneMachine is like [Lab.CloneState], but also copies the hardware ID, as a copy of a virtual machine may.
+func (l *Lab) CloneMachine(ctx context.Context, from, to string) error {
+	if err := l.CloneState(ctx, from, to); err != nil {
+		return err
+	}
+	return l.updateNode(ctx, from, func(s *state, source *node) error {
+		target, err := s.node(to)
+		if err == nil {
+			target.HardwareID = source.HardwareID
+		}
+		return err
+	})
+}
+
 func (l *Lab) wipe(name string) error {
 	for _, d := range persistentDirs {
 		if d.name == "oem" {

@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -104,6 +105,30 @@ func (s shopSite) claimUID() string {
 
 func allAt(version string) string {
 	return fmt.Sprintf("agent=%s agent=%[1]s db=%[1]s web=%[1]s", version)
+}
+
+func TestLongApplication_IsRetriedWithValuesAndThenMonitored(t *testing.T) {
+	t.Parallel()
+	config, dir := newConfig(t), t.TempDir()
+	config.MinimumNodes = 2
+	site := startSite(t, 2, config, withRealPods, withHelm(t), func(o *siteOptions) { o.Binds = map[string]string{dir: dir} })
+	site.waitReady(readyTimeout)
+	s := shopSite{site, dir, site.byRole()["master"][0], site.byRole()["worker"][0]}
+	require.Contains(t, s.requireExit(1, s.master, s.start(s.bundle("null", "", "", ""), "--wait")...), "set a version")
+
+	version := map[string]any{"version": "v1"}
+	config.Extra = map[string]any{"applications": map[string]any{
+		"values": map[string]any{"db": version, "agent": version, "web": version},
+	}}
+	file := filepath.Join(dir, "values.yaml")
+	require.NoError(t, os.WriteFile(file, []byte(config.yaml(t)), 0o600))
+	s.run(s.master, "muster", "config", "apply", file, "--yes")
+	s.waitServing("null", allAt("v1"))
+
+	_, err := s.kubectl("delete", "deployment", "web", "-n", "shop")
+	require.NoError(t, err)
+	s.waitCondition(readyTimeout, s.worker, condition.ApplicationUnhealthy, "Deployment web")
+	t.Log(s.run(s.worker, "muster", "why"))
 }
 
 func TestLongApplication_RollsBackWithoutAnOperator(t *testing.T) {

@@ -5,6 +5,9 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/deploy/lab"
 )
 
 // A disk cloned after its first boot, including identity, ledger and cluster data, becomes a new node in another
@@ -39,4 +42,24 @@ func TestClonedDisk_BecomesNewNode(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+// A copy of a whole machine, such as a VM with its DMI UUID, keeps the identity. Behind different NATs the two never
+// meet, so only their facts reveal them.
+func TestClonedMachine_IsAConflictBehindAnotherNAT(t *testing.T) {
+	t.Parallel()
+	config := newConfig(t)
+	config.NoK3s, config.MinimumNodes, config.Bootstrap = true, 2, []string{"/dns4/n1.lab/udp/4847/quic-v1"}
+	other := newConfig(t)
+	other.NoK3s = true
+	s := startSite(t, 3, config, withoutK3sBinary, withNodeConfig(t, "n3", other), func(o *siteOptions) {
+		o.NAT = map[string]lab.NAT{"n2": lab.NATSymmetric, "n3": lab.NATSymmetric}
+	})
+	s.waitReady(formTimeout, "n1", "n2")
+	original := s.rows()["n2"].Hostname
+
+	require.NoError(t, s.CloneMachine(t.Context(), "n2", "n3"))
+	require.NoError(t, s.Start(t.Context(), "n3"))
+	s.waitCondition(shortTimeout, "n1", condition.IdentityConflict, original)
+	s.waitWhy(shortTimeout, "n1", "site is degraded")
 }

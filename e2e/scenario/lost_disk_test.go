@@ -36,6 +36,8 @@ func TestTwoMasters_LedgerSurvivesLossOfEitherDisk(t *testing.T) {
 		_, err := s.Exec(t.Context(), "n1", "muster", "node", "remove", former, "--yes")
 		return err
 	})
+	s.waitCondition(shortTimeout, "n1", condition.MasterSlotsOpen)
+	s.waitWhy(shortTimeout, "n1", "site is degraded")
 	require.NoError(t, s.Start(t.Context(), "n2"))
 	s.waitFaultTolerance("n1", eitherMayFail)
 	require.NotEqual(t, formerVote, vote(), "the removed master knows the key of that vote")
