@@ -22,8 +22,8 @@ var (
 		Code: "StatefulPodsStranded", Type: TypeWorkloadFailover, Severity: Warning,
 		Message: "Stateful pods stay on the unreachable node, because they may still be running there: {pods} " +
 			"({count} in total).",
-		Remedy: "Bring the node back. A pod with a local volume, which is K3s's default, can run nowhere else. To move " +
-			"pods with replicated or network volumes, power the node off and run " +
+		Remedy: "Bring the node back. A pod with a local volume, which is K3s's default, can run nowhere else. " +
+			"To move pods with replicated or network volumes, power the node off and run " +
 			"`muster node out-of-service {name}` on a master.",
 	})
 	NodeOutOfService = define(Definition{

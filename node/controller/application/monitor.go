@@ -54,8 +54,8 @@ func (c *Controller) monitor(ctx context.Context, s *site.Snapshot, o observatio
 	return c.recordHealth(ctx, s, problem)
 }
 
-// findOutage returns why an object is not ready, preferably as the state of a pod. It skips the objects that wait for an
-// unavailable node, and reports whether there are any.
+// findOutage returns why an object is not ready, preferably as the state of a pod. It skips the objects that wait for
+// an unavailable node, and reports whether there are any.
 func (o observation) findOutage() (problem condition.Condition, awaitsNode bool) {
 	isAwaiting := func(pod helm.Pod) bool { return o.awaitedBy(pod) != "" }
 	isUnready := func(pod helm.Pod) bool { return pod.NotReady != "" }
