@@ -41,7 +41,6 @@ var auditActions = map[string]string{
 	ChangeRollout.Route:    "change rollout",
 	GetConfigText.Route:    "read configuration",
 	ChangeConfig.Route:     "change configuration",
-	SetPolicy.Route:        "set policy",
 	GetToken.Route:         "read token",
 	RotateToken.Route:      "rotate token",
 	Revoke.Route:           "revoke node",

@@ -239,7 +239,11 @@ func TestConfig_MergesK3sSources(t *testing.T) {
 }
 
 func TestConfigDiff_MarksSiteWideKeys(t *testing.T) {
-	parse := func(setting string) *Config { return mustLoad(t, "#cloud-config\n"+siteConfig+setting) }
+	parse := func(setting string) *Config {
+		c, _, err := Parse("site.yaml", []byte("#cloud-config\n"+siteConfig+setting), nil)
+		require.NoError(t, err)
+		return c
+	}
 	for _, setting := range []string{
 		"p2p.masters: 3", threeMasters, "p2p.replace_after: 30m", "kubevip.eip: 192.168.1.9", "k3s.enabled: false",
 		"upgrade.window: 02:00-04:00", "upgrade.release: registry.example/os:v2", "cosign-key: /cosign.pub",

@@ -178,10 +178,11 @@ var musterFields = []Field{
 		impact:      derived, target: func(c *Config) any { return &c.P2P.Auto.HA.Enable },
 	},
 	{
-		Key: "p2p.auto.ha.master_nodes", Default: "2 if `p2p.auto.ha.enable` is true", Unit: "additional masters", Min: 0, Max: 4,
-		Description: "Kairos's alternative to `p2p.masters`. It counts one less: 2 means three masters.",
-		KairosNote:  "Kairos accepts any even total, and its two masters tolerate no failure.",
-		impact:      derived, target: func(c *Config) any { return &c.P2P.Auto.HA.MasterNodes },
+		Key: "p2p.auto.ha.master_nodes", Default: "0", Unit: "additional masters", Min: 0, Max: 4,
+		Description: "Kairos's alternative to `p2p.masters`. It counts one less: 2 means three masters. With " +
+			"`p2p.auto.ha.enable: true`, the default is 2.",
+		KairosNote: "Kairos accepts any even total, and its two masters tolerate no failure.",
+		impact:     derived, target: func(c *Config) any { return &c.P2P.Auto.HA.MasterNodes },
 	},
 	{
 		Key: "p2p.witness", Secret: true,

@@ -91,22 +91,10 @@ func (c *Commands) AddUser(ctx context.Context, req api.UserRequest) (api.User, 
 		return api.User{}, fmt.Errorf("add user: %w", err)
 	}
 	c.Event("user", fmt.Sprintf("added user %s with the role %s", req.Name, req.Role), requestedBy(ctx))
-	if listed, ok := c.listedUser(s, id); ok && record.Value.Overrides && listed.Level == req.Role {
+	if listed, ok := s.Settings.Users[id]; ok && record.Value.Overrides && listed.Level == req.Role {
 		return c.toAPIUser(id, listed), nil // access.UserSync is about to end the override
 	}
 	return c.toAPIUser(id, record.Value), nil
-}
-
-// listedUser returns a key's entry in p2p.users. It reports false if there is none, or if this node cannot read the
-// configuration.
-func (c *Commands) listedUser(s *site.Snapshot, id roles.NodeID) (roles.User, bool) {
-	text, _ := c.currentText(s)
-	for _, u := range config.RemoteUsersOf([]byte(text)) {
-		if u.Key == string(id) {
-			return roles.User{Name: u.Name, Level: roles.AccessLevel(u.Role), Configured: true}, true
-		}
-	}
-	return roles.User{}, false
 }
 
 // RemoveUser removes a user, and leaves a tombstone. Each node closes that key's connections when it receives the
