@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/relay"
 )
 
@@ -23,6 +24,44 @@ const maxSiteRelays = 8
 
 // usedRelays returns the first maxSiteRelays relays of a site.
 func usedRelays(site api.Site) []string { return site.Relays[:min(len(site.Relays), maxSiteRelays)] }
+
+// UndeniedKeys returns those of keys that a relay does not deny, in their order. relay is a line of [api.Site.Relays].
+// Without keys, the relay is not asked.
+func (cfg Config) UndeniedKeys(ctx context.Context, relay string, keys []string) ([]string, error) {
+	ids := make([]peer.ID, len(keys))
+	for i, key := range keys {
+		var ok bool
+		if ids[i], ok = identity.Parse(key); !ok {
+			return nil, fmt.Errorf("invalid key %.64q", key)
+		}
+	}
+	client, err := cfg.relayClient()
+	if err != nil {
+		return nil, err
+	}
+	denied, err := client.Denied(ctx, relay, ids)
+	if err != nil {
+		return nil, fmt.Errorf("query relay %s: %w", relayAddress(relay), err)
+	}
+	var undenied []string
+	for i, id := range ids {
+		if !slices.Contains(denied, id) {
+			undenied = append(undenied, keys[i])
+		}
+	}
+	return undenied, nil
+}
+
+func (cfg Config) relayClient() (relay.Client, error) {
+	key, err := cfg.Key()
+	return relay.Client{Key: key}, err
+}
+
+// relayAddress returns the HOST:PORT of a relay's spec.
+func relayAddress(spec string) string {
+	_, hostPort, _ := strings.Cut(spec, "@")
+	return hostPort
+}
 
 // refusalGrace is how long a node may take to respond directly once the relays have refused the key. They may lie, or
 // not know a new user yet.
@@ -55,7 +94,7 @@ func (d *relayDialer) Call(ctx context.Context, publicSpec string, machine peer.
 	case ctx.Err() != nil:
 		result = errors.New("no response")
 	}
-	_, hostPort, _ := strings.Cut(publicSpec, "@")
+	hostPort := relayAddress(publicSpec)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.pending--

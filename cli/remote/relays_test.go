@@ -11,7 +11,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/p2p/identity/identitytest"
 	"github.com/muster-edge/muster/p2p/relay"
+	"github.com/muster-edge/muster/p2p/relay/relaytest"
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
@@ -44,4 +46,26 @@ func TestRelayDialer_GivesUpEarlyOnlyIfRefusedAndNoCallCanSucceed(t *testing.T) 
 			require.Equal(t, c.givesUp, ctx.Err() != nil, name)
 		})
 	}
+}
+
+func TestUndeniedKeys_ReturnsKeysThatRelayStillServes(t *testing.T) {
+	r, cfg := relaytest.Start(t), Config{Dir: t.TempDir()}
+	var keys []string
+	r.Stop()
+	for i := range relay.MaxCallers + 2 { // more than fit into one request
+		id := identitytest.PeerID(t, i)
+		if keys = append(keys, id.String()); i != 1 {
+			r.Deny = append(r.Deny, id)
+		}
+	}
+	r.Start()
+	undenied, err := cfg.UndeniedKeys(t.Context(), r.Spec.Public(), keys)
+	require.NoError(t, err)
+	require.Equal(t, keys[1:2], undenied)
+
+	_, err = cfg.UndeniedKeys(t.Context(), r.Spec.Public(), []string{"carol"})
+	require.ErrorContains(t, err, "carol")
+	r.Stop()
+	_, err = cfg.UndeniedKeys(t.Context(), r.Spec.Public(), keys)
+	require.ErrorContains(t, err, r.Spec.Address)
 }

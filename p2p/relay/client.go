@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
+	"slices"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -41,16 +42,34 @@ func Addrs(publicSpecs []string) (all []multiaddr.Multiaddr) {
 
 // List returns the machines at a relay that name c.Key as a caller, in no particular order.
 func (c Client) List(ctx context.Context, publicSpec string) ([]Machine, error) {
+	r, err := c.query(ctx, publicSpec, hello{Op: opList})
+	return r.Machines, err
+}
+
+// Denied returns those of keys that a relay denies.
+func (c Client) Denied(ctx context.Context, publicSpec string, keys []peer.ID) (denied []peer.ID, _ error) {
+	for batch := range slices.Chunk(keys, MaxCallers) {
+		r, err := c.query(ctx, publicSpec, hello{Op: opDenied, Keys: batch})
+		if err != nil {
+			return nil, err
+		}
+		denied = append(denied, r.Denied...)
+	}
+	return denied, nil
+}
+
+// query sends a request that ends with the reply.
+func (c Client) query(ctx context.Context, publicSpec string, h hello) (reply, error) {
 	relay, err := witness.ParsePublicSpec(publicSpec)
 	if err != nil {
-		return nil, err
+		return reply{}, err
 	}
-	conn, reply, err := c.request(ctx, relay, hello{Op: opList})
+	conn, r, err := c.request(ctx, relay, h)
 	if err != nil {
-		return nil, err
+		return reply{}, err
 	}
 	_ = conn.Close() // the reply is complete
-	return reply.Machines, nil
+	return r, nil
 }
 
 // Call returns an unauthenticated byte stream to a machine. ctx bounds only the connection attempt. Call implements

@@ -76,6 +76,7 @@ const (
 	opRegister operation = "register"
 	opList     operation = "list"
 	opCall     operation = "call"
+	opDenied   operation = "denied"
 )
 
 // hello is the client's first message. Each connection carries one operation.
@@ -91,6 +92,7 @@ type hello struct {
 	Machine      peer.ID      `json:"machine,omitempty"`     // for opCall
 	Proof        []byte       `json:"proof,omitempty"`       // of the pass, for opRegister
 	Registration Registration `json:"registration,omitzero"` // for opRegister
+	Keys         []peer.ID    `json:"keys,omitempty"`        // for opDenied
 }
 
 // transcript returns the bytes that the signature and the proof cover.
@@ -102,6 +104,7 @@ func (h hello) transcript(relayKey, nonce string) []byte {
 type reply struct {
 	Error    Error     `json:"error,omitempty"`
 	Machines []Machine `json:"machines,omitempty"` // for opList
+	Denied   []peer.ID `json:"denied,omitempty"`   // for opDenied
 }
 
 // Error is a relay's reason for rejecting a request. Any other error means that the relay was not reached.

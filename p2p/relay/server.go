@@ -106,6 +106,8 @@ func (s *Server) serve(c *conn) {
 			err = c.send(reply{Machines: s.list(h.ID)})
 		case opCall:
 			err = s.serveCall(c, h)
+		case opDenied:
+			err = c.send(reply{Denied: s.deniedAmong(h.Keys)})
 		default:
 			err = ErrInvalid
 		}
@@ -139,6 +141,11 @@ func (s *Server) authenticate(c *conn) (h hello, err error) {
 		return h, ErrPass
 	}
 	return h, nil
+}
+
+// deniedAmong returns those of keys that the relay denies.
+func (s *Server) deniedAmong(keys []peer.ID) []peer.ID {
+	return slices.DeleteFunc(keys, func(key peer.ID) bool { return !slices.Contains(s.deny, key) })
 }
 
 // promote moves an authorized connection from the witness's slots to one of slots.
