@@ -38,7 +38,8 @@ func (t FaultTolerance) String() string {
 		return "none. The site has one master."
 	case t.TiebreakerNode != "":
 		return fmt.Sprintf("only %s may fail, because %s stores the tiebreaker. "+
-			"With `muster witness` on another machine, either master may fail.", t.Expendable, t.TiebreakerNode)
+			"With a witness (`muster relay`) on another machine, either master may fail.",
+			t.Expendable, t.TiebreakerNode)
 	case t.Witness != "":
 		return "either master may fail while the witness at " + t.Witness + " is reachable."
 	case t.Failures > 0:
@@ -101,8 +102,8 @@ var diskUnlockHints = map[DiskUnlockHint]string{
 		"Set install.encrypted_partitions to encrypt it (docs/guides/encryption.md).",
 	HintAddPeers: "Connect two nodes with encrypted disks to the same link, " +
 		"by cable and without VLAN tags or LACP. " + secondMachineGain,
-	HintAddWitness: "Run `muster witness` on the same link as both masters. " + secondMachineGain,
-	HintMoveWitness: "The witness does not respond on this machine's link. Run `muster witness` " +
+	HintAddWitness: "Run a witness (`muster relay`) on the same link as both masters. " + secondMachineGain,
+	HintMoveWitness: "The witness does not respond on this machine's link. Run `muster relay` " +
 		"on that link. " + secondMachineGain,
 	HintResetLock: "Peers cannot help to unlock the disk, because its unlock keys belonged to a revoked node. " +
 		"`muster reset` wipes the data and creates new keys.",

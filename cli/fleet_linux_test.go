@@ -65,7 +65,7 @@ func TestSitesAdd_IsRepeatableAndKeepsSecretsOutOfSiteFiles(t *testing.T) {
 	withoutUsers, _, _ := strings.Cut(f.base, "  users:")
 	require.Contains(t, add(api.ExitUsage, "name\na\n", withoutUsers, f.factory), "no users")
 	notRelay := strings.Replace(f.base, f.relay.Spec.String(), "r1.example", 1)
-	require.NotContains(t, add(api.ExitUsage, "name\na\n", notRelay, f.factory), "muster witness")
+	require.Contains(t, add(api.ExitUsage, "name\na\n", notRelay, f.factory), "relay1-")
 	require.Contains(t, add(api.ExitUsage, "name\na\n", f.base, f.laptop.SitesDir()+"/factory"), "contain tokens")
 	require.Len(t, f.laptop.Sites(), 2)
 }

@@ -3,41 +3,113 @@ package cli
 import (
 	"fmt"
 	"io"
+	"os"
+	"runtime/debug"
+	"strings"
 
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/relay"
+	"github.com/muster-edge/muster/p2p/witness"
 )
 
-// relayPort passes nearly every firewall and HTTP proxy.
-const relayPort = 443
+// diskHelper lets the witness help machines on the same network link to unlock their encrypted disks. It requires
+// Linux.
+var diskHelper func(dir string) (witness.DiskUnlocker, error)
+
+// relayGCPercent saves memory at little cost, because a relay's heap is mostly idle connections.
+const relayGCPercent = 25
 
 func newRelayCommand() *cobra.Command {
-	return asWitnessServer(&cobra.Command{
+	c := &cobra.Command{
 		Use: "relay", Args: cobra.NoArgs,
-		Short: "Run a relay through which users reach sites behind NAT",
-		Long: `Run a relay on a machine with a public address, and print the p2p.relays setting for
-the sites' configuration. Masters and laptops both dial out to the relay, so no site
-needs an open port. One relay serves thousands of sites. It has no token, stores
-nothing about them, and cannot read their traffic. Run two for redundancy.
+		Short: "Run a relay for remote access, and a witness for two-master sites",
+		Long: `Run a relay and a witness on one port, and print a setting for each. One server
+is enough for thousands of sites. It has no token, and learns no names or cluster
+data.
 
-The relay is also a witness: ` + "`muster witness`" + ` starts the same server on another
-port, and the same line works for p2p.witness. To connect the nodes of one site to
-each other, see ` + "`muster mesh-relay`" + `.
+The relay (p2p.relays) lets users reach sites behind NAT. Masters and laptops both
+dial out to it, and it cannot read their traffic. Run two, with public addresses.
+Behind a reverse proxy, set --address to the proxy's name and port.
 
-Keep the state directory: if it is lost, the setting changes and sites no longer
-connect. Behind a reverse proxy, set --address to the proxy's name and port.`,
+The witness (p2p.witness) is the tiebreaker that lets a site with two masters
+survive the loss of either. On the masters' LAN, it also helps to unlock their
+encrypted disks (UDP port 4850; in a container, this needs --network host).
+
+Keep the state directory: if it is lost, both settings change and sites no longer
+connect. Restore only witness.json from a backup, and never a VM snapshot.`,
 		Example: `  muster relay --address r1.example:443
 
   # Lock out a stolen key, even at sites that are offline now
   muster relay --address r1.example:443 --deny 12D3KooW…`,
-	}, relayPort, printRelay)
+	}
+	opts := witness.Options{OpenUnlocker: diskHelper}
+	f := c.Flags()
+	f.StringVar(&opts.Dir, "state-dir", witness.DefaultDir(), "`DIR` that stores the key and the witness's votes")
+	f.StringVar(&opts.Listen, "listen", fmt.Sprintf(":%d", witness.Port), "TCP `[HOST]:PORT` to listen on")
+	f.StringVar(&opts.Address, "address", "",
+		"`HOST[:PORT]` to advertise, if behind NAT or in a container (default: a local address)")
+	denied := f.StringSlice("deny", nil, "relay nothing for this user's or node's `KEY` (repeatable)")
+	output := cmdutil.AddOutputFlag(c)
+	c.RunE = func(c *cobra.Command, _ []string) error {
+		if err := opts.Validate(); err != nil {
+			return cmdutil.UsageError(err)
+		}
+		var deny []peer.ID
+		for _, key := range *denied {
+			id, ok := identity.Parse(key)
+			if !ok {
+				return cmdutil.UsageError(fmt.Errorf("invalid --deny %.64q: expected a user's key", key))
+			}
+			deny = append(deny, id)
+		}
+		log, err := cmdutil.NewLogger("text", "info")
+		if err != nil {
+			return err
+		}
+		if os.Getenv("GOGC") == "" {
+			debug.SetGCPercent(relayGCPercent)
+		}
+		server := relay.NewServer(deny, log)
+		defer server.Close()
+		opts.Log, opts.Relay = log, server
+		opts.Ready = func(specs []witness.Spec) error {
+			out := relayOutput{Relay: specs[0].Relay().String(), Witness: specs[0].String()}
+			for _, other := range specs[1:] {
+				out.Others = append(out.Others, other.Address)
+			}
+			defer cmdutil.NotifySystemd(log, "READY=1")
+			return cmdutil.Print(c, *output, out, printRelay)
+		}
+		return witness.Run(c.Context(), opts)
+	}
+	return c
 }
 
-func printRelay(w io.Writer, out witnessOutput) error {
-	_, err := fmt.Fprintf(w, `The relay is running. Add this to the configuration of each site:
+// relayOutput is the command's JSON output.
+type relayOutput struct {
+	Relay   string   `json:"relay"`            // the value for p2p.relays
+	Witness string   `json:"witness"`          // the value for p2p.witness
+	Others  []string `json:"others,omitempty"` // alternative addresses for the part after the @
+}
+
+func printRelay(w io.Writer, out relayOutput) error {
+	text := fmt.Sprintf(`The relay is running. Add what a site needs to its configuration:
 
 p2p:
+  # For remote access:
   relays:
     - %s
-%s`, out.Witness, out.describeOthers())
+  # For a site with two masters:
+  witness: %s
+`, out.Relay, out.Witness)
+	if len(out.Others) > 0 {
+		text += "\nIf the sites need a different address, replace the part after the @ with one of: " +
+			strings.Join(out.Others, ", ") + "\n"
+	}
+	_, err := io.WriteString(w, text)
 	return err
 }

@@ -48,7 +48,7 @@ Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 timeout,
 		newCredentialCommand(), newForwardCommand(), newDNSCommand(), newLedgerCommand(),
 		newNodeCommand(), newConfigCommand(), newRebootCommand(), newSiteCommand(), newClusterCommand(), newRolloutCommand(),
 		newImageCommand(), newSitesCommand(),
-		newSupportCommand(), newRelayCommand(), newWitnessCommand(), newVersionCommand(), newSSHCommand(),
+		newSupportCommand(), newRelayCommand(), newVersionCommand(), newSSHCommand(),
 	)
 	root.AddCommand(newQueryCommands()...)
 	addLinuxCommands(root)
@@ -65,7 +65,7 @@ var commandGroups = []struct{ title, commands string }{
 	{"Site", "cluster config dns kubeconfig ledger login node policy rollout site sites token ui user"},
 	{"Node", "drift events join logs pair reboot reset rollback ssh stages state status support upgrade why"},
 	{"Images and installation", "bundle deploy image install"},
-	{"Services", "agent mesh-relay relay witness"},
+	{"Services", "agent mesh-relay relay"},
 	{"Lab", "lab"},
 	{"Other", "version"},
 }

@@ -14,12 +14,12 @@ import (
 type Relays []string
 
 // specPass matches a spec up to the end of its pass.
-var specPass = regexp.MustCompile(`(witness1-\w*)\.\w*`)
+var specPass = regexp.MustCompile(`((?:relay|witness)1-\w*)\.\w*`)
 
 // Specs parses the specs. It rejects a relay that is listed twice, whose two sessions would keep replacing each other.
 func (r Relays) Specs() (all []witness.Spec, _ error) {
 	for _, text := range r {
-		spec, err := witness.ParseSpec(text)
+		spec, err := witness.ParseRelaySpec(text)
 		if err != nil {
 			return nil, err
 		}
@@ -65,12 +65,8 @@ func noteRelayChange(before, after *Config) string {
 }
 
 func checkRelay(text string) string {
-	if _, err := witness.ParseSpec(text); err != nil {
-		const want = "must be the line that `muster relay` prints: "
-		if errors.Is(err, witness.ErrNotSpec) { // its text names `muster witness`
-			return want + "witness1-…@HOST:PORT"
-		}
-		return want + err.Error()
+	if _, err := witness.ParseRelaySpec(text); err != nil {
+		return "invalid relay address: " + err.Error()
 	}
 	return ""
 }

@@ -11,7 +11,7 @@ import (
 func TestRelays_AreValidatedAndNeverShowTheirPass(t *testing.T) {
 	pass := strings.Repeat("e", 26)
 	line := func(key string) string {
-		return "witness1-" + strings.Repeat(key, 26) + "." + pass + "@r-" + key + ":443"
+		return "relay1-" + strings.Repeat(key, 26) + "." + pass + "@r-" + key + ":443"
 	}
 	load := func(relays string) (*Config, error) {
 		c, _, err := Parse("site.yaml", []byte("#cloud-config\np2p:\n  loglevel: info\n"+relays), checkTestToken)
@@ -22,7 +22,10 @@ func TestRelays_AreValidatedAndNeverShowTheirPass(t *testing.T) {
 		require.NoError(t, err)
 		return c
 	}
-	for _, bad := range []string{line("a") + ", " + line("a"), strings.TrimSuffix(line("a"), ":443"), "r1.example:443"} {
+	for _, bad := range []string{
+		line("a") + ", " + line("a"), strings.TrimSuffix(line("a"), ":443"), "r1.example:443",
+		strings.Replace(line("a"), "relay1-", "witness1-", 1), // workers would get the witness's pass
+	} {
 		_, err := load("  relays: [" + bad + "]")
 		require.ErrorContains(t, err, "p2p.relays")
 		require.NotContains(t, err.Error(), pass)

@@ -124,7 +124,7 @@ func ParseBase(text string) (Base, error) {
 	}
 	base.users = plain.P2P.Users
 	for _, line := range plain.P2P.Relays {
-		spec, err := witness.ParseSpec(line)
+		spec, err := witness.ParseRelaySpec(line)
 		if err != nil {
 			return base, fmt.Errorf("p2p.relays: %w", err)
 		}

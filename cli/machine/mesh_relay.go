@@ -22,7 +22,7 @@ node, but does not join the site. Relayed traffic is encrypted end to end.
 
 Nodes find the relay through p2p.bootstrap or an address in their token
 (` + "`muster token generate --bootstrap ADDRESS`" + `). A mesh relay is not a tiebreaker for two
-masters, and does not serve laptops; see ` + "`muster witness` and `muster relay`" + `.`,
+masters, and does not serve laptops; see ` + "`muster relay`" + `.`,
 		Example: "  muster mesh-relay --config site.yaml",
 		RunE: func(c *cobra.Command, _ []string) error {
 			cfg, _, log, err := flags.load(c.Context())

@@ -35,7 +35,8 @@ func TestRelayDialer_GivesUpEarlyOnlyIfRefusedAndNoCallCanSucceed(t *testing.T) 
 			ctx, end := d.begin(t.Context())
 			defer end()
 			for i, result := range c.results {
-				go func() { _, _ = d.Call(ctx, witness.Spec{Address: fmt.Sprintf("r%d:443", i)}.Public(), "") }()
+				spec := witness.Spec{Address: fmt.Sprintf("r%d:443", i)}.Relay()
+				go func() { _, _ = d.Call(ctx, spec.Public(), "") }()
 				if result != nil {
 					results <- result
 				}

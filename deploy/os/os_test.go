@@ -111,8 +111,8 @@ func TestOSImage_EnablesEveryUnit(t *testing.T) {
 	require.NoError(t, err)
 	for _, path := range units {
 		switch unit := readFile(t, path); {
-		case strings.HasSuffix(path, "-relay.service"), filepath.Base(path) == "muster-witness.service":
-			require.NotContains(t, build, filepath.Base(path), "the relay and witness are enabled by the user")
+		case strings.HasSuffix(path, "-relay.service"):
+			require.NotContains(t, build, filepath.Base(path), "relays are enabled by the user")
 			require.Contains(t, unit, "[Install]")
 		case strings.Contains(unit, "[Install]"):
 			require.Contains(t, build, filepath.Base(path))

@@ -17,7 +17,6 @@ contents:
   - {src: deploy/systemd/muster.service, dst: /usr/lib/systemd/system/muster.service, file_info: {mode: 0644}}
   - {src: deploy/systemd/muster-mesh-relay.service, dst: /usr/lib/systemd/system/muster-mesh-relay.service, file_info: {mode: 0644}}
   - {src: deploy/systemd/muster-relay.service, dst: /usr/lib/systemd/system/muster-relay.service, file_info: {mode: 0644}}
-  - {src: deploy/systemd/muster-witness.service, dst: /usr/lib/systemd/system/muster-witness.service, file_info: {mode: 0644}}
   - src: deploy/os/adopted/usr/lib/systemd/network/05-muster-links.network
     dst: /usr/lib/systemd/network/05-muster-links.network
     file_info: {mode: 0644}

@@ -31,7 +31,7 @@ func TestLongAddressChange_PeersAreFoundByKey(t *testing.T) {
 
 	server, err := witness.NewServer(t.TempDir(), slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
-	spec, stopWitness := s.serveWitness(server, witness.Port)
+	spec, stopWitness := s.serveWitness(server, witnessPort)
 	s.setConfig("n1", "p2p.witness", spec)
 	waitForWitness := func(spec string) {
 		_, address, _ := strings.Cut(spec, "@")
@@ -55,7 +55,7 @@ func TestLongAddressChange_PeersAreFoundByKey(t *testing.T) {
 	}))
 
 	stopWitness()
-	spec, _ = s.serveWitness(server, witness.Port+100)
+	spec, _ = s.serveWitness(server, witnessPort+100)
 	require.NoError(t, s.Kill(t.Context(), "n2"))
 	s.waitOutput(shortTimeout, "WitnessRequired", "n1", "muster", "status", "-o", "json")
 	s.runWithStdin("n3", s.editedConfig("n1", map[string]any{"p2p.witness": spec}), "sh", "-c", "cat >/tmp/site.yaml")

@@ -115,8 +115,8 @@ func (s *testSite) startWitnessOnLink(dir string) string {
 	require.NoError(t, err)
 	address, err := s.SwitchAddr()
 	require.NoError(t, err)
-	c := exec.Command("nsenter", "--net="+namespace, "--", binaries.muster, "witness", "--state-dir", dir, "--address", address.String(),
-		"-o", "json")
+	c := exec.Command("nsenter", "--net="+namespace, "--", binaries.muster, "relay", "--state-dir", dir,
+		"--listen", fmt.Sprint(":", witnessPort), "--address", address.String(), "-o", "json")
 	c.Stderr = os.Stderr
 	out, err := c.StdoutPipe()
 	require.NoError(t, err)

@@ -15,6 +15,9 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
+// witnessPort leaves the default port of `muster relay` on the switch to other servers.
+const witnessPort = 4849
+
 // startFleetRelay runs `muster relay` where every node reaches it, and returns the line for p2p.relays.
 func (s *testSite) startFleetRelay(dir, port string) (line string, kill func()) {
 	s.t.Helper()
@@ -27,9 +30,9 @@ func (s *testSite) startFleetRelay(dir, port string) (line string, kill func()) 
 	require.NoError(s.t, cmd.Start())
 	kill = func() { _ = cmd.Process.Kill(); _ = cmd.Wait() }
 	s.t.Cleanup(kill)
-	var out struct{ Witness string }
+	var out struct{ Relay string }
 	require.NoError(s.t, json.NewDecoder(stdout).Decode(&out))
-	return out.Witness, kill
+	return out.Relay, kill
 }
 
 // The site and the laptop are each behind a symmetric NAT, and nothing is forwarded.

@@ -175,7 +175,7 @@ func TestFleet_IsManagedThroughRelays(t *testing.T) {
 		{"rollout", "pause"}, {"rollout", "resume"}, {"token", "rotate", "--once", "factory"}, {"user", "remove", bob},
 	}
 	applyAll := func(code int) {
-		withoutFirst := regexp.MustCompile(`witness1-\S+:443, `).ReplaceAllString(f.base, "")
+		withoutFirst := regexp.MustCompile(`relay1-\S+:443, `).ReplaceAllString(f.base, "")
 		f.muster(code, withoutFirst, "--sites", "all", "config", "apply", "-", "--yes")
 		for _, args := range changes {
 			f.muster(code, "", append(args, "--sites", "all", "--yes")...)

@@ -57,13 +57,13 @@ func (shape siteShape) start(
 		server, err = witness.NewServer(witnessDir, slog.New(slog.DiscardHandler))
 		require.NoError(t, err)
 		// By name, because the switch has another address in every lab.
-		spec, err := server.Spec(fmt.Sprintf("switch.lab:%d", witness.Port))
+		spec, err := server.Spec(fmt.Sprintf("switch.lab:%d", witnessPort))
 		require.NoError(t, err)
 		config.Witness = spec.String()
 	}
 	s, stopWitness = &mastersSite{startSite(t, shape.nodes, config, change...), config}, func() {}
 	if shape.hasWitness {
-		_, stopWitness = s.serveWitness(server, witness.Port)
+		_, stopWitness = s.serveWitness(server, witnessPort)
 	}
 	started := time.Now()
 	s.waitConverged(readyTimeout, shape.masters, true)

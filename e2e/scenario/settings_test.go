@@ -79,7 +79,7 @@ func TestSettings_OneFileOwnsPolicyWindowAndRelease(t *testing.T) {
 	s := startSite(t, 3, config, withoutK3sBinary, withImage(buildImage(t, "v1", nil)))
 	s.waitReady(formTimeout)
 	master, p := s.masters()[0], s.newPublisher()
-	p.publish(buildImage(t, "v2", nil), "v2", nil)
+	p.publish(buildImage(t, "v2", nil), "v2", map[string]string{})
 	apply := func(code int, text string, flags ...string) string {
 		t.Helper()
 		s.runWithStdin(master, text, "sh", "-c", "cat >/tmp/site.yaml")

@@ -173,7 +173,7 @@ func (s *testSite) startWitness() string {
 	t.Helper()
 	server, err := witness.NewServer(t.TempDir(), slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
-	spec, _ := s.serveWitness(server, witness.Port)
+	spec, _ := s.serveWitness(server, witnessPort)
 	return spec
 }
 

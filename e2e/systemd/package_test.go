@@ -388,7 +388,7 @@ func TestLongPackage_RunsRelayWithoutRoot(t *testing.T) {
 	c.run("systemctl", "restart", "muster-relay")
 	var settings []string
 	c.eventually(time.Minute, "both starts print the setting", func() bool {
-		settings = regexp.MustCompile(`witness1-\S+@r1.example:443`).FindAllString(c.run("journalctl", "-u", "muster-relay"), -1)
+		settings = regexp.MustCompile(`relay1-\S+@r1.example:443`).FindAllString(c.run("journalctl", "-u", "muster-relay"), -1)
 		return len(settings) == 2
 	})
 	require.Equal(t, settings[0], settings[1], "the key survives a restart")

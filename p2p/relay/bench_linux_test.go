@@ -34,9 +34,9 @@ func BenchmarkFleet(b *testing.B) {
 		require.NoError(b, err)
 		require.NoError(b, cmd.Start())
 		b.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
-		var out struct{ Witness string }
+		var out struct{ Relay string }
 		require.NoError(b, json.NewDecoder(stdout).Decode(&out))
-		spec, err := witness.ParseSpec(out.Witness)
+		spec, err := witness.ParseRelaySpec(out.Relay)
 		require.NoError(b, err)
 		return cmd, spec
 	}

@@ -33,7 +33,7 @@ type Client struct {
 // The host dials them concurrently.
 func Addrs(publicSpecs []string) (all []multiaddr.Multiaddr) {
 	for _, text := range publicSpecs {
-		if relay, err := witness.ParsePublicSpec(text); err == nil {
+		if relay, err := witness.ParsePublicRelaySpec(text); err == nil {
 			all = append(all, address.CallVia(relay.Public()))
 		}
 	}
@@ -60,7 +60,7 @@ func (c Client) Denied(ctx context.Context, publicSpec string, keys []peer.ID) (
 
 // query sends a request that ends with the reply.
 func (c Client) query(ctx context.Context, publicSpec string, h hello) (reply, error) {
-	relay, err := witness.ParsePublicSpec(publicSpec)
+	relay, err := witness.ParsePublicRelaySpec(publicSpec)
 	if err != nil {
 		return reply{}, err
 	}
@@ -75,7 +75,7 @@ func (c Client) query(ctx context.Context, publicSpec string, h hello) (reply, e
 // Call returns an unauthenticated byte stream to a machine. ctx bounds only the connection attempt. Call implements
 // [p2p.RelayDialer], which secures the stream.
 func (c Client) Call(ctx context.Context, publicSpec string, machine peer.ID) (net.Conn, error) {
-	relay, err := witness.ParsePublicSpec(publicSpec)
+	relay, err := witness.ParsePublicRelaySpec(publicSpec)
 	if err != nil {
 		return nil, err
 	}

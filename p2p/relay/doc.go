@@ -2,7 +2,7 @@
 // and stores nothing. Both ends dial out, with WebSocket over TLS. The relay only copies bytes: the mesh's own TLS and
 // admission run inside each call, so a relay can neither read a call nor gain access.
 //
-// A relay is a witness with one more route ([Server]), and is named by the same [witness.Spec]. Machines need the
+// A relay is a witness with one more route ([Server]), and is named by [witness.Spec.Relay]. Machines need that
 // spec's pass. Users need only the public spec, and can list and call the machines that name their key.
 //
 // # On a machine

@@ -34,7 +34,8 @@ import (
 )
 
 func testSpec(t testing.TB, key string) witness.Spec {
-	spec, err := witness.ParseSpec("witness1-" + strings.Repeat(key, 26) + "." + strings.Repeat("e", 26) + "@r1.example:443")
+	credentials := strings.Repeat(key, 26) + "." + strings.Repeat("e", 26)
+	spec, err := witness.ParseRelaySpec("relay1-" + credentials + "@r1.example:443")
 	require.NoError(t, err)
 	return spec
 }

@@ -191,7 +191,7 @@ func TestRelay_RejectsWrongPassWrongKeyAndDeniedKeys(t *testing.T) {
 	r.Stop()
 	r.Deny = []peer.ID{stolen.ID()}
 	r.Start()
-	withoutPass, err := witness.ParsePublicSpec(r.Spec.Public())
+	withoutPass, err := witness.ParsePublicRelaySpec(r.Spec.Public())
 	require.NoError(t, err)
 	require.ErrorIs(t, waitError(t, register(t, relay.Client{Key: newKey(t)}, anna.ID(), withoutPass)), relay.ErrPass)
 	require.ErrorIs(t, waitError(t, register(t, relay.Client{Key: stolen}, anna.ID(), r.Spec)), relay.ErrDenied)
@@ -201,7 +201,7 @@ func TestRelay_RejectsWrongPassWrongKeyAndDeniedKeys(t *testing.T) {
 	require.ErrorIs(t, err, relay.ErrDenied)
 	_, err = relay.Client{Key: stolen}.Call(t.Context(), r.Spec.Public(), anna.ID())
 	require.ErrorIs(t, err, relay.ErrDenied)
-	_, err = relay.Client{Key: anna}.List(t.Context(), witness.Spec{Address: r.Listen}.Public())
+	_, err = relay.Client{Key: anna}.List(t.Context(), witness.Spec{Address: r.Listen}.Relay().Public())
 	require.ErrorContains(t, err, "neither the relay's key nor a trusted certificate")
 }
 
@@ -442,7 +442,7 @@ func TestHostileRelay_CannotFloodErrorMessages(t *testing.T) {
 	}))
 	defer server.Close()
 	client := relay.Client{Key: newKey(t), Proxy: http.ProxyURL(&url.URL{Scheme: "http", Host: server.Listener.Addr().String()})}
-	spec := witness.Spec{Address: "relay.invalid:443"}
+	spec := witness.Spec{Address: "relay.invalid:443"}.Relay()
 	_, err := client.List(t.Context(), spec.Public())
 	require.ErrorContains(t, err, "xxx")
 	require.Less(t, len(err.Error()), 1000)
@@ -475,7 +475,7 @@ func TestLongRelay_ServesWitnessWhileItsSlotsAreFlooded(t *testing.T) {
 	_, err := relay.Client{Key: anna}.Call(t.Context(), r.Spec.Public(), target)
 	require.ErrorIs(t, err, relay.ErrFull)
 
-	votes := witness.NewClient(r.Spec, make([]byte, 32))
+	votes := witness.NewClient(r.Witness, make([]byte, 32))
 	defer votes.Close()
 	require.NoError(t, votes.Create(t.Context()))
 	eventually(t, func() bool { // a witness that has just started withholds its vote for one lease

@@ -29,12 +29,13 @@ func EmbeddedSpec(secret []byte, address string) (Spec, error) {
 }
 
 func deriveIdentity(secret []byte) identity {
-	derive := func(what string, length int) []byte {
-		key, err := hkdf.Key(sha256.New, secret, nil, "muster witness "+what, length)
-		if err != nil {
-			panic(fmt.Sprint("derive key: ", err)) // only if length is too large
-		}
-		return key
+	return identity{Seed: deriveKey(secret, "key", ed25519.SeedSize), Pass: deriveKey(secret, "pass", fieldLen)}
+}
+
+func deriveKey(secret []byte, what string, length int) []byte {
+	key, err := hkdf.Key(sha256.New, secret, nil, "muster witness "+what, length)
+	if err != nil {
+		panic(fmt.Sprint("derive key: ", err)) // only if length is too large
 	}
-	return identity{Seed: derive("key", ed25519.SeedSize), Pass: derive("pass", fieldLen)}
+	return key
 }

@@ -39,7 +39,7 @@ type Options struct {
 // Relay is the server of package relay.
 type Relay interface {
 	// Handler returns a handler that serves the relay's route, and passes other requests to next. specs are the
-	// server's own.
+	// relay's own; see [Spec.Relay].
 	Handler(specs []Spec, next http.Handler) http.Handler
 }
 
@@ -47,19 +47,19 @@ type Relay interface {
 // It returns "" if the user has none.
 func DefaultDir() string {
 	if os.Geteuid() == 0 {
-		return "/usr/local/.muster-witness"
+		return "/var/lib/muster-relay"
 	}
 	home, err := os.UserConfigDir()
 	if err != nil {
 		return ""
 	}
-	return filepath.Join(home, "muster", "witness")
+	return filepath.Join(home, "muster", "relay")
 }
 
 // Validate checks the options without creating anything.
 func (o Options) Validate() error {
 	if o.Dir == "" {
-		return errors.New("--state-dir is required; the witness stores its votes there")
+		return errors.New("--state-dir is required; the relay stores its key and the witness's votes there")
 	}
 	if _, _, err := net.SplitHostPort(o.Listen); err != nil {
 		return fmt.Errorf("invalid --listen %s: expected [HOST]:PORT, such as :%d", o.Listen, Port)
@@ -77,7 +77,7 @@ func (o Options) Validate() error {
 func Run(ctx context.Context, o Options) (err error) {
 	server, err := NewServer(o.Dir, o.Log)
 	if errors.Is(err, ErrLocked) {
-		return fmt.Errorf("%w; if a witness is already running, `journalctl -u muster-witness` shows its address", err)
+		return fmt.Errorf("%w; if a relay is already running, `journalctl -u muster-relay` shows its address", err)
 	}
 	if err != nil {
 		return err
@@ -103,7 +103,11 @@ func Run(ctx context.Context, o Options) (err error) {
 		return err
 	}
 	if o.Relay != nil {
-		return server.serve(ctx, listener, o.Relay.Handler(specs, server))
+		var relaySpecs []Spec
+		for _, spec := range specs {
+			relaySpecs = append(relaySpecs, spec.Relay())
+		}
+		return server.serve(ctx, listener, o.Relay.Handler(relaySpecs, server))
 	}
 	return server.Serve(ctx, listener)
 }

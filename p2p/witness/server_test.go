@@ -237,7 +237,7 @@ func TestWitnessOptions_ValidateRejectsInvalidValues(t *testing.T) {
 		"--listen 4849: expected [HOST]:PORT": func(o *Options) { o.Listen = "4849" },
 		"is not a unicast address":            func(o *Options) { o.Address = "0.0.0.0" },
 		"has no valid host":                   func(o *Options) { o.Address = "a b" },
-		`witness address "https:`:             func(o *Options) { o.Address = "https://witness.example" },
+		`address "https:`:                     func(o *Options) { o.Address = "https://witness.example" },
 		"must have a port from 1 to 65535":    func(o *Options) { o.Address = "witness.example:0" },
 	} {
 		bad := good

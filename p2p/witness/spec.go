@@ -20,52 +20,71 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// Port is the default port of a standalone witness.
-const Port = 4849
+// Port is the default port of `muster relay`, the standalone witness. It passes nearly every firewall and HTTP proxy.
+const Port = 443
 
-const (
-	specPrefix = "witness1-"
-	fieldLen   = 16 // bytes in the fingerprint and in the pass
-)
+// fieldLen is the length of the fingerprint and of the pass, in bytes.
+const fieldLen = 16
 
 var specEncoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 
-// Spec is the address and credentials of a witness, in the form witness1-KEY.PASS@HOST:PORT. `muster witness` prints
-// it, and p2p.witness takes it. Only PASS is secret.
+// Spec is the address and credentials of one of the two services of `muster relay`, which prints both:
+// witness1-KEY.PASS@HOST:PORT for p2p.witness, and relay1-KEY.PASS@HOST:PORT for p2p.relays. Only PASS is secret.
 type Spec struct {
 	// Address is HOST:PORT.
 	Address string
-	key     [fieldLen]byte // truncated SHA-256 of the witness's public key
-	pass    [fieldLen]byte // authorizes creating vote states
+	isRelay bool
+	key     [fieldLen]byte // truncated SHA-256 of the server's public key
+	pass    [fieldLen]byte // authorizes creating vote states, or registering with the relay
 }
 
-// ErrNotSpec is returned for text that does not start like a [Spec].
-var ErrNotSpec = errors.New("expected the value that `muster witness` prints (witness1-…@HOST:PORT)")
-
 // ParseSpec parses a witness spec. Errors never include the pass.
-func ParseSpec(text string) (Spec, error) { return parseSpec(text, true) }
+func ParseSpec(text string) (Spec, error) { return Spec{}.parse(text, true) }
 
 // ParsePublicSpec parses witness1-KEY@HOST:PORT, a spec without its pass. A client for the result can use existing vote
 // states, but cannot create one.
-func ParsePublicSpec(text string) (Spec, error) { return parseSpec(text, false) }
+func ParsePublicSpec(text string) (Spec, error) { return Spec{}.parse(text, false) }
 
-func parseSpec(text string, needsPass bool) (Spec, error) {
-	rest, ok := strings.CutPrefix(strings.TrimSpace(text), specPrefix)
-	if !ok {
-		return Spec{}, ErrNotSpec
+// ParseRelaySpec parses a relay spec. Errors never include the pass.
+func ParseRelaySpec(text string) (Spec, error) { return Spec{isRelay: true}.parse(text, true) }
+
+// ParsePublicRelaySpec parses relay1-KEY@HOST:PORT, which is all that a user needs.
+func ParsePublicRelaySpec(text string) (Spec, error) { return Spec{isRelay: true}.parse(text, false) }
+
+// Relay returns the spec of the relay that shares a server with the witness s. Workers and unencrypted rescue files
+// hold it, so the witness's pass cannot be computed from its pass.
+func (s Spec) Relay() Spec {
+	relay := Spec{Address: s.Address, isRelay: true, key: s.key}
+	copy(relay.pass[:], deriveKey(s.pass[:], "relay pass", fieldLen))
+	return relay
+}
+
+func (s Spec) service() string {
+	if s.isRelay {
+		return "relay"
 	}
-	key, address, ok := strings.Cut(rest, "@")
+	return "witness"
+}
+
+func (s Spec) prefix() string { return s.service() + "1-" }
+
+// parse parses a spec for the same service as s.
+func (s Spec) parse(text string, needsPass bool) (Spec, error) {
+	rest, ok := strings.CutPrefix(strings.TrimSpace(text), s.prefix())
 	if !ok {
-		return Spec{}, errors.New("missing @HOST:PORT in the witness address")
+		return Spec{}, fmt.Errorf("expected the line %s…@HOST:PORT that `muster relay` prints", s.prefix())
 	}
-	s := Spec{Address: address}
+	var key string
+	if key, s.Address, ok = strings.Cut(rest, "@"); !ok {
+		return Spec{}, fmt.Errorf("missing @HOST:PORT in the %s address", s.service())
+	}
 	key, pass, _ := strings.Cut(key, ".")
 	if !decodeField(&s.key, key) {
-		return Spec{}, errors.New("the key in the witness address is incomplete; copy the address again")
+		return Spec{}, fmt.Errorf("the key in the %s address is incomplete; copy the address again", s.service())
 	}
 	if needsPass && !decodeField(&s.pass, pass) {
-		return Spec{}, errors.New("the password in the witness address is missing or incomplete; copy the " +
-			"address again")
+		return Spec{}, fmt.Errorf("the password in the %s address is missing or incomplete; copy the address again",
+			s.service())
 	}
 	return s, s.validate()
 }
@@ -80,27 +99,27 @@ func decodeField(to *[fieldLen]byte, text string) bool {
 func (s Spec) validate() error {
 	host, port, err := net.SplitHostPort(s.Address)
 	if err != nil {
-		return fmt.Errorf("witness address %q must be HOST:PORT", s.Address)
+		return fmt.Errorf("address %q must be HOST:PORT", s.Address)
 	}
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
-		return fmt.Errorf("witness address %q must have a port from 1 to 65535", s.Address)
+		return fmt.Errorf("address %q must have a port from 1 to 65535", s.Address)
 	}
 	if host == "" || strings.ContainsFunc(host, func(r rune) bool { return r <= ' ' || r > '~' || r == '/' }) {
-		return fmt.Errorf("witness address %q has no valid host", s.Address)
+		return fmt.Errorf("address %q has no valid host", s.Address)
 	}
 	if ip, err := netip.ParseAddr(host); err == nil && (ip.IsUnspecified() || ip.IsMulticast()) {
-		return fmt.Errorf("%s is not a unicast address; use the address of the witness machine", ip)
+		return fmt.Errorf("%s is not a unicast address; use the address of the relay's machine", ip)
 	}
 	return nil
 }
 
 // String returns the spec, including its secret pass.
 func (s Spec) String() string {
-	return specPrefix + specEncoding.EncodeToString(s.key[:]) + "." + specEncoding.EncodeToString(s.pass[:]) + "@" + s.Address
+	return s.prefix() + s.Key() + "." + specEncoding.EncodeToString(s.pass[:]) + "@" + s.Address
 }
 
-// Public returns the spec without its pass, for [ParsePublicSpec].
-func (s Spec) Public() string { return specPrefix + s.Key() + "@" + s.Address }
+// Public returns the spec without its pass.
+func (s Spec) Public() string { return s.prefix() + s.Key() + "@" + s.Address }
 
 // Key returns the fingerprint of the server's key, which identifies the server at any address.
 func (s Spec) Key() string { return specEncoding.EncodeToString(s.key[:]) }

@@ -23,9 +23,9 @@ func TestWitnessSpec_ErrorsOmitThePass(t *testing.T) {
 	line := sample.String()
 	key, _, _ := strings.Cut(line, "@")
 	for text, want := range map[string]string{
-		"":                                 "`muster witness` prints",
-		"192.0.2.7:4849":                   "`muster witness` prints",
-		"muster1-abcdef":                   "`muster witness` prints",
+		"":                                 "`muster relay` prints",
+		"192.0.2.7:4849":                   "`muster relay` prints",
+		"muster1-abcdef":                   "`muster relay` prints",
 		key:                                "missing @HOST:PORT",
 		strings.Replace(line, "a", "", 1):  "copy the address again",
 		strings.Replace(line, "a", "1", 1): "copy the address again",
@@ -35,13 +35,13 @@ func TestWitnessSpec_ErrorsOmitThePass(t *testing.T) {
 		key + "@192.0.2.7:https":           "from 1 to 65535",
 		key + "@:4849":                     "no valid host",
 		key + "@a/b:4849":                  "no valid host",
-		key + "@0.0.0.0:4849":              "use the address of the witness machine",
-		key + "@[::]:4849":                 "use the address of the witness machine",
-		key + "@224.0.0.1:4849":            "use the address of the witness machine",
+		key + "@0.0.0.0:4849":              "use the address of the relay's machine",
+		key + "@[::]:4849":                 "use the address of the relay's machine",
+		key + "@224.0.0.1:4849":            "use the address of the relay's machine",
 	} {
 		_, err := ParseSpec(text)
 		require.ErrorContains(t, err, want, text)
-		require.NotContains(t, err.Error(), strings.TrimPrefix(key, specPrefix), text)
+		require.NotContains(t, err.Error(), strings.TrimPrefix(key, sample.prefix()), text)
 	}
 }
 
@@ -59,6 +59,23 @@ func TestPublicSpec_UsesVoteStateButCannotCreate(t *testing.T) {
 	require.NoError(t, c.WithPass(full).Create(t.Context()))
 	_, err = c.Do(t.Context(), Request{Op: OpPreVote, From: 1})
 	require.NoError(t, err)
+}
+
+// Workers get the relay's spec.
+func TestRelaySpec_GivesNoAccessToWitness(t *testing.T) {
+	full, _ := serve(t, t.TempDir(), "127.0.0.1:0")
+	line := full.Relay().String()
+	parsed, err := ParseRelaySpec(line)
+	require.NoError(t, err)
+	require.Equal(t, full.Relay(), parsed)
+	_, err = ParseSpec(line)
+	require.ErrorContains(t, err, "witness1-")
+	_, err = ParseRelaySpec(full.String())
+	require.ErrorContains(t, err, "relay1-")
+
+	relabelled, err := ParseSpec(strings.Replace(line, "relay1-", "witness1-", 1))
+	require.NoError(t, err)
+	require.ErrorContains(t, client(t, relabelled, "a").Create(t.Context()), errWrongPass.Error())
 }
 
 func FuzzParseSpec(f *testing.F) {

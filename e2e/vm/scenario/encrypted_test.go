@@ -339,7 +339,8 @@ func startWitness(t *testing.T, net *vm.Network, dir string) (witnessSpec string
 	muster, err := musterBinary()
 	require.NoError(t, err)
 	ctx, kill := context.WithCancel(t.Context())
-	c := net.Command(ctx, muster, "witness", "--state-dir", dir, "--address", vm.Host.String(), "-o", "json")
+	c := net.Command(ctx, muster, "relay", "--state-dir", dir, "--listen", ":4849",
+		"--address", vm.Host.String(), "-o", "json")
 	c.Stderr = os.Stderr
 	out, err := c.StdoutPipe()
 	require.NoError(t, err)

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/netip"
 	"path/filepath"
 	"strings"
@@ -235,12 +234,8 @@ func TestVoteStore_DeleteRemovesAllVotes(t *testing.T) {
 	}
 }
 
-func TestVoteStore_CoexistsWithStandaloneWitness(t *testing.T) {
+func TestVoteStore_ServesEmbeddedWitness(t *testing.T) {
 	self, address := roles.NodeID(sitetest.A), netip.MustParseAddr("127.48.49.1")
-	others, err := net.Listen("tcp", netip.AddrPortFrom(address, witness.Port).String())
-	require.NoError(t, err)
-	defer others.Close()
-
 	tiebreaker := &Controller{Store: &VoteStore{Dir: t.TempDir(), Log: slog.New(slog.DiscardHandler)}}
 	defer tiebreaker.Close()
 	s := &site.Snapshot{Self: self, State: roles.State{Addresses: map[roles.NodeID]netip.Addr{self: address}}}

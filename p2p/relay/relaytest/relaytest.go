@@ -16,8 +16,8 @@ import (
 
 // Relay is a relay and witness that stops when the test ends.
 type Relay struct {
-	// Spec includes the pass. Spec.Public() is what a site file holds.
-	Spec witness.Spec
+	// Spec and Witness are for p2p.relays and p2p.witness. Spec.Public() is what a site file holds.
+	Spec, Witness witness.Spec
 	// Server is replaced by each Start.
 	Server *relay.Server
 	// Deny and Address are the command's --deny and --address. They take effect at the next Start.
@@ -52,7 +52,8 @@ func (r *Relay) Start() {
 	}
 	go func() { done <- witness.Run(ctx, opts) }()
 	select {
-	case r.Spec = <-ready:
+	case r.Witness = <-ready:
+		r.Spec = r.Witness.Relay()
 	case err := <-done:
 		require.NoError(r.t, err)
 	}
@@ -76,5 +77,5 @@ func Hung(t testing.TB) string {
 	listener, err := connlimit.New(1, nil).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = listener.Close() })
-	return witness.Spec{Address: listener.Addr().String()}.Public()
+	return witness.Spec{Address: listener.Addr().String()}.Relay().Public()
 }
