@@ -7,11 +7,9 @@ import (
 	"runtime/debug"
 	"strings"
 
-	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/relay"
 	"github.com/muster-edge/muster/p2p/witness"
 )
@@ -43,8 +41,12 @@ Keep the state directory: if it is lost, both settings change and sites no longe
 connect. Restore only witness.json from a backup, and never a VM snapshot.`,
 		Example: `  muster relay --address r1.example:443
 
-  # Lock out a stolen key, even at sites that are offline now
-  muster relay --address r1.example:443 --deny 12D3KooW…`,
+  # Lock out former users, even at sites that are offline now
+  muster relay --address r1.example:443 --deny-file /etc/muster-relay/deny.txt
+
+  # Replace the pass. Drop the old one once muster sites shows no site that uses it
+  muster relay --address r1.example:443 --passes 1,2
+  muster relay --address r1.example:443 --passes 2`,
 	}
 	opts := witness.Options{OpenUnlocker: diskHelper}
 	f := c.Flags()
@@ -52,19 +54,13 @@ connect. Restore only witness.json from a backup, and never a VM snapshot.`,
 	f.StringVar(&opts.Listen, "listen", fmt.Sprintf(":%d", witness.Port), "TCP `[HOST]:PORT` to listen on")
 	f.StringVar(&opts.Address, "address", "",
 		"`HOST[:PORT]` to advertise, if behind NAT or in a container (default: a local address)")
-	denied := f.StringSlice("deny", nil, "relay nothing for this user's or node's `KEY` (repeatable)")
+	f.IntSliceVar(&opts.Passes, "passes", nil,
+		"`NUMBERS` of the passes to accept; the highest is printed (default: as last time, at first 1)")
+	denyFile := f.String("deny-file", "", "relay nothing for the keys in `FILE`, one per line; changes need no restart")
 	output := cmdutil.AddOutputFlag(c)
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		if err := opts.Validate(); err != nil {
 			return cmdutil.UsageError(err)
-		}
-		var deny []peer.ID
-		for _, key := range *denied {
-			id, ok := identity.Parse(key)
-			if !ok {
-				return cmdutil.UsageError(fmt.Errorf("invalid --deny %.64q: expected a user's key", key))
-			}
-			deny = append(deny, id)
 		}
 		log, err := cmdutil.NewLogger("text", "info")
 		if err != nil {
@@ -73,8 +69,13 @@ connect. Restore only witness.json from a backup, and never a VM snapshot.`,
 		if os.Getenv("GOGC") == "" {
 			debug.SetGCPercent(relayGCPercent)
 		}
-		server := relay.NewServer(deny, log)
+		server := relay.NewServer(log)
 		defer server.Close()
+		if *denyFile != "" {
+			if err := server.WatchDenyFile(*denyFile); err != nil {
+				return cmdutil.UsageError(err)
+			}
+		}
 		opts.Log, opts.Relay = log, server
 		opts.Ready = func(specs []witness.Spec) error {
 			out := relayOutput{Relay: specs[0].Relay().String(), Witness: specs[0].String()}

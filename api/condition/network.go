@@ -23,6 +23,11 @@ var (
 		Remedy: "Check that the relay is running and that p2p.relays has the line that it prints. If the network " +
 			"requires a proxy, set HTTPS_PROXY for muster.service.",
 	})
+	NoRelayConnected = define(Definition{
+		Code: "NoRelayConnected", Type: TypeRemoteAccessDegraded, Severity: Warning,
+		Message: "The node is connected to none of its relays, so users can reach it only on the site's own network.",
+		Remedy:  "Check the site's uplink and HTTP proxy, and the error that is reported for each relay.",
+	})
 	RescueFileStale = define(Definition{
 		Code: "RescueFileStale", Type: TypeRemoteAccessDegraded, Severity: Warning,
 		Message: "The rescue file cannot be updated: {error}. In rescue mode, the machine may be unreachable or accept " +

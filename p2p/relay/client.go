@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/x509"
+	"fmt"
 	"net"
 	"net/http"
 	"net/url"
@@ -40,10 +41,26 @@ func Addrs(publicSpecs []string) (all []multiaddr.Multiaddr) {
 	return all
 }
 
-// List returns the machines at a relay that name c.Key as a caller, in no particular order.
+// List returns the machines at a relay that name c.Key as a caller, in no particular order. Those with a
+// [Machine.Error] are not connected.
 func (c Client) List(ctx context.Context, publicSpec string) ([]Machine, error) {
 	r, err := c.query(ctx, publicSpec, hello{Op: opList})
 	return r.Machines, err
+}
+
+// Find returns the machines at a relay that have one of the tags and do not name c.Key, and how long the relay has been
+// running. Together with [Client.List], it explains why a machine is missing.
+func (c Client) Find(
+	ctx context.Context, publicSpec string, tags []string,
+) (all []Machine, uptime time.Duration, _ error) {
+	for batch := range slices.Chunk(tags, maxMessageSize/(2*MaxTagLen)) {
+		r, err := c.query(ctx, publicSpec, hello{Op: opFind, Tags: batch})
+		if err != nil {
+			return nil, 0, err
+		}
+		all, uptime = append(all, r.Machines...), time.Duration(r.Uptime)*time.Second
+	}
+	return all, uptime, nil
 }
 
 // Denied returns those of keys that a relay denies.
@@ -90,22 +107,37 @@ func (c Client) Call(ctx context.Context, publicSpec string, machine peer.ID) (n
 func (c Client) request(ctx context.Context, relay witness.Spec, h hello) (*conn, reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel() // closes the connection, unless keep was called
+	proxy, err := c.proxyFor(relay.Address)
+	if err != nil {
+		return nil, reply{}, shortError{err}
+	}
 	var keep func() bool
-	conn, pinned, err := c.dial(ctx, relay, func(tcp net.Conn) {
+	conn, pinned, err := c.dial(ctx, relay, proxy, func(tcp net.Conn) {
 		keep = context.AfterFunc(ctx, func() { _ = tcp.Close() })
 	})
 	if err != nil {
-		return nil, reply{}, shortError{cmp.Or(ctx.Err(), err)}
+		if err = cmp.Or(interruption(ctx), err); proxy != nil {
+			err = fmt.Errorf("connect through the HTTP proxy %s: %w", proxy.Host, err)
+		}
+		return nil, reply{}, shortError{err}
 	}
 	if !pinned {
 		h.Address = relay.Address
 	}
 	r, err := c.exchange(conn, relay, h)
 	if err != nil || !keep() {
-		return nil, reply{}, shortError{cmp.Or(ctx.Err(), err)}
+		return nil, reply{}, shortError{cmp.Or(interruption(ctx), err)}
 	}
 	_ = conn.SetDeadline(time.Time{}) // if it fails, so does the next read
 	return conn, r, nil
+}
+
+// interruption returns the error of a request that ctx has ended, or nil if ctx is not done.
+func interruption(ctx context.Context) error {
+	if ctx.Err() == nil {
+		return nil
+	}
+	return noResponseError{ctx.Err()}
 }
 
 // exchange answers the relay's challenge with h.
@@ -126,7 +158,7 @@ func (c Client) exchange(conn *conn, relay witness.Spec, h hello) (r reply, err 
 		return r, err
 	}
 	limit := maxMessageSize
-	if h.Op == opList {
+	if h.Op == opList || h.Op == opFind {
 		limit = maxListSize
 	}
 	if err = conn.receive(&r, limit); err == nil && r.Error != "" {

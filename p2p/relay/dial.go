@@ -25,13 +25,15 @@ const maxUpgradeSize = 128 << 10
 
 // dial opens a WebSocket to a relay, and reports whether the server has the pinned key. It calls onConnect with the TCP
 // connection, so that the caller can interrupt the handshake by closing it.
-func (c Client) dial(ctx context.Context, relay witness.Spec, onConnect func(net.Conn)) (_ *conn, pinned bool, _ error) {
+func (c Client) dial(
+	ctx context.Context, relay witness.Spec, proxy *url.URL, onConnect func(net.Conn),
+) (_ *conn, pinned bool, _ error) {
 	host, _, _ := net.SplitHostPort(relay.Address) // a spec is validated
 	tcp := &boundedConn{remaining: maxUpgradeSize}
 	dialer := websocket.Dialer{
 		ReadBufferSize: readBufferSize, WriteBufferPool: &writeBuffers,
 		NetDialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-			return c.dialTCP(ctx, address, func(opened net.Conn) net.Conn {
+			return c.dialTCP(ctx, address, proxy, func(opened net.Conn) net.Conn {
 				onConnect(opened)
 				tcp.Conn = opened
 				return tcp
@@ -60,17 +62,20 @@ func (c Client) dial(ctx context.Context, relay witness.Spec, onConnect func(net
 	return newConn(ws), pinned, nil
 }
 
+// proxyFor returns the HTTP proxy for a HOST:PORT, or nil.
+func (c Client) proxyFor(address string) (*url.URL, error) {
+	request := &http.Request{URL: &url.URL{Scheme: "https", Host: address}}
+	if c.Proxy == nil {
+		return http.ProxyFromEnvironment(request)
+	}
+	return c.Proxy(request)
+}
+
 // dialTCP connects to address, through the proxy if there is one. Only the proxy then resolves the name. wrap is
 // applied to the TCP connection before any data is exchanged.
-func (c Client) dialTCP(ctx context.Context, address string, wrap func(net.Conn) net.Conn) (net.Conn, error) {
-	proxyFor := c.Proxy
-	if proxyFor == nil {
-		proxyFor = http.ProxyFromEnvironment
-	}
-	proxy, err := proxyFor(&http.Request{URL: &url.URL{Scheme: "https", Host: address}})
-	if err != nil {
-		return nil, err
-	}
+func (c Client) dialTCP(
+	ctx context.Context, address string, proxy *url.URL, wrap func(net.Conn) net.Conn,
+) (net.Conn, error) {
 	firstHop := address
 	if proxy != nil {
 		defaultPort, supported := map[string]string{"http": "80", "https": "443"}[proxy.Scheme]
@@ -92,7 +97,7 @@ func (c Client) dialTCP(ctx context.Context, address string, wrap func(net.Conn)
 	}
 	if err := requestTunnel(tcp, proxy, address); err != nil {
 		_ = tcp.Close()
-		return nil, fmt.Errorf("connect through %s: %w", proxy.Host, err)
+		return nil, err
 	}
 	return tcp, nil
 }

@@ -19,6 +19,9 @@ import (
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
+// MaxReconnectDelay is how long a machine may take to return after a relay's outage.
+const MaxReconnectDelay = maxBackoff
+
 const (
 	// The delay before a reconnection is random, up to the length of the outage so far, within minBackoff and
 	// maxBackoff. An outage ends only with a session that lasts stableSession.
@@ -131,14 +134,19 @@ func (l *Listener) Close() error {
 
 // maintain stays connected to one relay until ctx is done.
 func (l *Listener) maintain(ctx context.Context, index int, relay witness.Spec) {
+	var pings keepalive
 	for outageStart := time.Now(); ; {
 		registration, updated := l.current()
 		conn, _, err := l.client.request(ctx, relay, hello{Op: opRegister, Registration: registration})
 		if err == nil {
 			l.setStatus(ctx, index, Status{Relay: relay, Connected: true})
-			start := time.Now()
-			err = fmt.Errorf("connection lost: %w", shortError{l.serve(ctx, conn, updated)})
-			if time.Since(start) >= stableSession {
+			watched := watch(conn)
+			err = fmt.Errorf("connection lost: %w", shortError{l.serve(ctx, watched, updated, &pings)})
+			switch {
+			case pings.adapt(watched.silence()):
+				outageStart, err = time.Now(), fmt.Errorf("%w; a NAT or proxy may drop idle connections, so the node "+
+					"now pings every %s", err, pings.interval().Truncate(time.Second))
+			case time.Since(watched.opened) >= stableSession:
 				outageStart, err = time.Now(), nil // routine, unless the next attempt fails too
 			}
 		}
@@ -169,7 +177,7 @@ func (l *Listener) setStatus(ctx context.Context, index int, s Status) {
 }
 
 // serve accepts calls and sends registration updates until the session fails. It always returns an error.
-func (l *Listener) serve(ctx context.Context, conn net.Conn, updated <-chan struct{}) error {
+func (l *Listener) serve(ctx context.Context, conn *watchedConn, updated <-chan struct{}, pings *keepalive) error {
 	session, err := yamux.Client(conn, muxConfig(true), nil)
 	if err != nil {
 		return errors.Join(err, conn.Close())
@@ -179,6 +187,7 @@ func (l *Listener) serve(ctx context.Context, conn net.Conn, updated <-chan stru
 	defer wg.Wait()
 	wg.Go(func() { cancel(l.acceptCalls(ctx, session)) })
 	wg.Go(func() { cancel(l.sendUpdates(ctx, session, updated)) })
+	wg.Go(func() { cancel(pings.run(ctx, session, conn)) })
 	<-ctx.Done()
 	_ = session.Close() // never fails
 	return context.Cause(ctx)

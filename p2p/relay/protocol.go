@@ -24,11 +24,11 @@ const (
 	helloContext = "relay-hello"
 
 	maxMessageSize = 24 << 10 // bytes; fits MaxCallers
-	maxListSize    = 8 << 20  // bytes; fits maxMachines
+	maxListSize    = 8 << 20  // bytes; fits maxMachines and maxRejections
 
 	// handshakeTimeout bounds everything from the TCP connect to the relay's reply, and a registration update.
 	handshakeTimeout = 20 * time.Second
-	// pingInterval is below the 60 s after which many proxies and NATs drop an idle connection.
+	// pingInterval is below the 60 s after which many proxies and NATs drop an idle connection. See [keepalive].
 	pingInterval = 55 * time.Second
 	// pingTimeout also bounds each write.
 	pingTimeout = 30 * time.Second
@@ -56,13 +56,19 @@ func (r Registration) isValid() bool {
 	return len(r.Callers) <= MaxCallers && len(r.Tag) <= MaxTagLen && validTag.MatchString(r.Tag)
 }
 
-// Machine is a registered machine, as a relay reports it.
+// Machine is a machine that has registered or tried to, as a relay reports it.
 type Machine struct {
 	ID      peer.ID `json:"id"`
 	Tag     string  `json:"tag,omitempty"`
 	Counter uint64  `json:"counter,omitempty"`
 	// Source is the address from which the machine connected: that of its NAT or proxy, or of a reverse proxy.
 	Source netip.Addr `json:"source,omitzero"`
+	// Duplicate is the Source of a second machine that is connected with the same key.
+	Duplicate netip.Addr `json:"duplicate,omitzero"`
+	// OldPass is set if the machine has registered with a pass that is accepted, but has been replaced.
+	OldPass bool `json:"old_pass,omitempty"`
+	// Error is why the machine cannot be called: [ErrRefused], or the reason for rejecting its registration.
+	Error Error `json:"error,omitempty"`
 }
 
 // challenge is the relay's first message.
@@ -75,6 +81,7 @@ type operation string
 const (
 	opRegister operation = "register"
 	opList     operation = "list"
+	opFind     operation = "find"
 	opCall     operation = "call"
 	opDenied   operation = "denied"
 )
@@ -92,6 +99,7 @@ type hello struct {
 	Machine      peer.ID      `json:"machine,omitempty"`     // for opCall
 	Proof        []byte       `json:"proof,omitempty"`       // of the pass, for opRegister
 	Registration Registration `json:"registration,omitzero"` // for opRegister
+	Tags         []string     `json:"tags,omitempty"`        // for opFind
 	Keys         []peer.ID    `json:"keys,omitempty"`        // for opDenied
 }
 
@@ -103,7 +111,8 @@ func (h hello) transcript(relayKey, nonce string) []byte {
 // reply answers a hello or a registration update.
 type reply struct {
 	Error    Error     `json:"error,omitempty"`
-	Machines []Machine `json:"machines,omitempty"` // for opList
+	Machines []Machine `json:"machines,omitempty"` // for opList and opFind
+	Uptime   int       `json:"uptime,omitempty"`   // for opFind; seconds
 	Denied   []peer.ID `json:"denied,omitempty"`   // for opDenied
 }
 
@@ -128,7 +137,7 @@ func (e Error) Error() string {
 	case ErrRefused:
 		return "the machine does not accept this key"
 	case ErrDenied:
-		return "the relay denies this key (--deny)"
+		return "the relay denies this key (--deny-file)"
 	case ErrFull:
 		return "the relay has too many connections"
 	case ErrPass:
@@ -147,6 +156,12 @@ type shortError struct{ error }
 func (e shortError) Error() string { return fmt.Sprintf("%.400s", e.error) }
 func (e shortError) Unwrap() error { return e.error }
 
+// noResponseError replaces the text of a context's error, which tells a user nothing.
+type noResponseError struct{ error }
+
+func (noResponseError) Error() string   { return "no response" }
+func (e noResponseError) Unwrap() error { return e.error }
+
 var errTooLong = errors.New("message is too long")
 
 // muxConfig returns the settings of a machine's session, in which the relay opens a stream for each call and the
@@ -154,7 +169,7 @@ var errTooLong = errors.New("message is too long")
 func muxConfig(isMachine bool) *yamux.Config {
 	c := yamux.DefaultConfig()
 	c.LogOutput, c.ReadBufSize = io.Discard, 0
-	c.EnableKeepAlive, c.KeepAliveInterval, c.ConnectionWriteTimeout = isMachine, pingInterval, pingTimeout
+	c.EnableKeepAlive, c.ConnectionWriteTimeout = false, pingTimeout // the interval of yamux's pings cannot change
 	// The window is fixed to bound memory, so the round-trip time is not needed.
 	c.MaxStreamWindowSize, c.MeasureRTTInterval = c.InitialStreamWindowSize, 24*time.Hour
 	c.AcceptBacklog, c.MaxIncomingStreams = maxCallsPerMachine, maxCallsPerMachine

@@ -72,9 +72,9 @@ func TestProtocol_MatchesFrozenVectors(t *testing.T) {
 
 func TestServer_RejectsReplayedOrAlteredHello(t *testing.T) {
 	own := testSpec(t, "a")
-	server := NewServer(nil, slog.New(slog.DiscardHandler))
+	server := NewServer(slog.New(slog.DiscardHandler))
 	defer server.Close()
-	web := httptest.NewServer(server.Handler([]witness.Spec{own}, http.NotFoundHandler()))
+	web := httptest.NewServer(server.Handler([]witness.Spec{own}, nil, http.NotFoundHandler()))
 	defer web.Close()
 	for name, c := range map[string]struct {
 		change func(h *hello, nonce string)
@@ -107,15 +107,16 @@ func TestServer_RejectsReplayedOrAlteredHello(t *testing.T) {
 
 // Anyone with the pass can register machines that name a user. If they made the list too long, it would hide all others.
 func TestList_FitsWhateverMachinesRegister(t *testing.T) {
+	longest := netip.MustParseAddr("ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff")
 	for c := range rune(256) {
 		r := Registration{Tag: strings.Repeat(string(c), MaxTagLen/len(string(c)))}
 		entry, err := json.Marshal(Machine{
 			ID: identitytest.PeerID(t, 1), Tag: r.Tag, Counter: math.MaxUint64,
-			Source: netip.MustParseAddr("ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff"),
+			Source: longest, Duplicate: longest, OldPass: true, Error: ErrAddress,
 		})
 		require.NoError(t, err)
 		if r.isValid() {
-			require.Less(t, (len(entry)+1)*maxMachines, maxListSize, "%q", c)
+			require.Less(t, (len(entry)+1)*(maxMachines+maxRejections), maxListSize, "%q", c)
 		}
 	}
 }
@@ -124,13 +125,13 @@ func TestServer_DropsSilentMachine(t *testing.T) {
 	own := testSpec(t, "a")
 	h := signedHello(t, own, "")
 	synctest.Test(t, func(t *testing.T) {
-		server := NewServer(nil, slog.New(slog.DiscardHandler))
+		server := NewServer(slog.New(slog.DiscardHandler))
 		defer server.Close()
 		near, far := net.Pipe()
 		pipes := &Listener{calls: make(chan net.Conn, 1)}
 		pipes.ctx, pipes.cancel = context.WithCancel(t.Context())
 		pipes.calls <- far
-		web := &http.Server{Handler: server.Handler([]witness.Spec{own}, nil)}
+		web := &http.Server{Handler: server.Handler([]witness.Spec{own}, nil, nil)}
 		defer web.Close()
 		go func() { _ = web.Serve(pipes) }()
 		dialer := websocket.Dialer{NetDial: func(string, string) (net.Conn, error) { return near, nil }}
@@ -146,6 +147,56 @@ func TestServer_DropsSilentMachine(t *testing.T) {
 		time.Sleep(idleTimeout)
 		require.Empty(t, server.list(h.Registration.Callers[0]))
 		require.Zero(t, server.machineSlots.InUse())
+	})
+}
+
+// The machine has changed its address, so its old session is silent. That is no second machine.
+func TestServer_ReplacesSilentSession(t *testing.T) {
+	id, anna := identitytest.PeerID(t, 1), identitytest.PeerID(t, 2)
+	synctest.Test(t, func(t *testing.T) {
+		server := NewServer(slog.New(slog.DiscardHandler))
+		defer server.Close()
+		connect := func(source string) *machine {
+			near, router := net.Pipe()
+			go func() { _, _ = io.Copy(io.Discard, router) }()
+			session, err := yamux.Server(near, muxConfig(false), nil)
+			require.NoError(t, err)
+			m := &machine{session: session, source: netip.MustParseAddr(source)}
+			m.registration.Callers = []peer.ID{anna}
+			server.add(id, m)
+			return m
+		}
+		old, current := connect("192.0.2.1"), connect("192.0.2.2")
+		defer current.session.Close()
+		want := []Machine{{ID: id, Source: current.source}}
+		require.Equal(t, want, server.list(anna))
+		<-old.session.CloseChan()
+		server.remove(id, old)
+		require.Equal(t, want, server.list(anna))
+	})
+}
+
+func TestServer_BoundsAndForgetsRejections(t *testing.T) {
+	anna := identitytest.PeerID(t, 1)
+	synctest.Test(t, func(t *testing.T) {
+		server := NewServer(slog.New(slog.DiscardHandler))
+		defer server.Close()
+		flood := func(source byte) {
+			for range 2 * maxRejectionsPerSource {
+				from := netip.AddrFrom4([4]byte{192, 0, 2, source})
+				server.recordRejection(peer.ID(rand.Text()), rejection{
+					Registration{Callers: []peer.ID{anna}}, from, ErrPass, time.Now(),
+				})
+			}
+		}
+		flood(0)
+		require.Len(t, server.list(anna), maxRejectionsPerSource)
+		for source := range byte(2 * maxRejections / maxRejectionsPerSource) {
+			flood(source)
+		}
+		require.Len(t, server.list(anna), maxRejections)
+		time.Sleep(rejectionLifetime + time.Second)
+		require.Empty(t, server.list(anna))
 	})
 }
 
@@ -194,8 +245,8 @@ func TestListener_NoticesSilentlyDroppedConnection(t *testing.T) {
 		near, router := net.Pipe()
 		go func() { _, _ = io.Copy(io.Discard, router) }()
 		start := time.Now()
-		err := NewListener(Client{}, nil, nil).serve(t.Context(), near, nil)
-		require.ErrorIs(t, err, yamux.ErrKeepAliveTimeout)
+		err := NewListener(Client{}, nil, nil).serve(t.Context(), watch(near), nil, &keepalive{})
+		require.ErrorIs(t, err, yamux.ErrTimeout)
 		require.LessOrEqual(t, time.Since(start)+minBackoff, 130*time.Second)
 	})
 }
@@ -208,7 +259,7 @@ func TestListener_LimitsCallsFromHostileRelay(t *testing.T) {
 		l := NewListener(Client{}, nil, nil)
 		ctx, cancel := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
-		wg.Go(func() { _ = l.serve(ctx, near, nil) })
+		wg.Go(func() { _ = l.serve(ctx, watch(near), nil, &keepalive{}) })
 		flood := func() (accepted int) {
 			for range 200 {
 				_, err := hostile.OpenStream(ctx)

@@ -195,7 +195,13 @@ func TestRelay_RejectsWrongPassWrongKeyAndDeniedKeys(t *testing.T) {
 	require.NoError(t, err)
 	require.ErrorIs(t, waitError(t, register(t, relay.Client{Key: newKey(t)}, anna.ID(), withoutPass)), relay.ErrPass)
 	require.ErrorIs(t, waitError(t, register(t, relay.Client{Key: stolen}, anna.ID(), r.Spec)), relay.ErrDenied)
-	require.Empty(t, list(t, anna, r))
+	var reasons []relay.Error
+	for _, m := range list(t, anna, r) {
+		reasons = append(reasons, m.Error)
+		_, err = relay.Client{Key: anna}.Call(t.Context(), r.Spec.Public(), m.ID)
+		require.ErrorIs(t, err, relay.ErrAbsent)
+	}
+	require.ElementsMatch(t, []relay.Error{relay.ErrPass, relay.ErrDenied}, reasons)
 
 	_, err = relay.Client{Key: stolen}.List(t.Context(), r.Spec.Public())
 	require.ErrorIs(t, err, relay.ErrDenied)
@@ -218,19 +224,78 @@ func TestListener_ReturnsAfterRelayStartsLateOrRestarts(t *testing.T) {
 	}
 }
 
-func TestRelay_PrefersNewSessionWhileOldOneLives(t *testing.T) {
+func TestRelay_ReportsSecondMachineWithSameKeyUntilItLeaves(t *testing.T) {
 	r, machine, anna := relaytest.Start(t), newKey(t), newKey(t)
-	old := relay.NewListener(relay.Client{Key: machine}, []witness.Spec{r.Spec}, nil)
-	defer old.Close()
-	old.SetBackoff(1000 * time.Hour)
-	old.Register(relay.Registration{Callers: []peer.ID{anna.ID()}})
-	waitListed(t, anna, r, 1)
-
 	startMachine(t, relay.Client{Key: machine}, anna.ID(), r.Spec)
-	require.Error(t, waitError(t, old))
+	waitListed(t, anna, r, 1)
+	clone := register(t, relay.Client{Key: machine}, anna.ID(), r.Spec) // accepts no call
+	eventually(t, func() bool { return list(t, anna, r)[0].Duplicate.IsValid() })
 	laptop := newLaptop(t, anna, relay.Client{Key: anna})
 	require.NoError(t, callAndEcho(t.Context(), laptop, machine.ID(), []byte("x"), r.Spec.Public()))
-	require.Len(t, list(t, anna, r), 1, "the end of the old session does not remove the new one")
+
+	clone.Unregister()
+	eventually(t, func() bool { return !list(t, anna, r)[0].Duplicate.IsValid() })
+	require.True(t, laptop.IsConnected(machine.ID()))
+}
+
+func TestRelay_ClosesCallOfNewlyDeniedKey(t *testing.T) {
+	r, machine, carol := relaytest.Start(t), newKey(t), newKey(t)
+	l := startMachine(t, relay.Client{Key: machine}, carol.ID(), r.Spec)
+	waitListed(t, carol, r, 1)
+	laptop := newLaptop(t, carol, relay.Client{Key: carol})
+	require.NoError(t, callAndEcho(t.Context(), laptop, machine.ID(), nil, r.Spec.Public()))
+	r.Server.Deny([]peer.ID{carol.ID()})
+	eventually(t, func() bool { return !laptop.IsConnected(machine.ID()) })
+	require.True(t, l.Status()[0].Connected)
+}
+
+func TestRelay_ReplacesPassWithoutLosingMachines(t *testing.T) {
+	r, anna, outdated, updated := relaytest.Start(t), newKey(t), newKey(t), newKey(t)
+	first := r.Witness
+	register(t, relay.Client{Key: outdated}, anna.ID(), r.Spec)
+	r.SetPasses(1, 2)
+	second := r.Witness
+	register(t, relay.Client{Key: updated}, anna.ID(), r.Spec)
+	listed := func() map[peer.ID]relay.Machine {
+		waitListed(t, anna, r, 2)
+		all := list(t, anna, r)
+		return map[peer.ID]relay.Machine{all[0].ID: all[0], all[1].ID: all[1]}
+	}
+	createVoteState := func(spec witness.Spec) error {
+		votes := witness.NewClient(spec, make([]byte, 32))
+		defer votes.Close()
+		return votes.Create(t.Context())
+	}
+	require.True(t, listed()[outdated.ID()].OldPass)
+	require.False(t, listed()[updated.ID()].OldPass)
+	require.NoError(t, createVoteState(first))
+
+	r.SetPasses(2)
+	r.SetPasses() // the dropped pass does not return with a start that omits the flag
+	require.Equal(t, second, r.Witness)
+	require.Equal(t, relay.ErrPass, listed()[outdated.ID()].Error)
+	require.Empty(t, listed()[updated.ID()].Error)
+	require.Error(t, createVoteState(first))
+	require.NoError(t, createVoteState(second))
+
+	r.SetPasses(2, 1)
+	require.Equal(t, second, r.Witness)
+	require.Empty(t, listed()[outdated.ID()].Error)
+}
+
+func TestRelay_FindsMachineByTagWithoutRevealingItsAddress(t *testing.T) {
+	r, machine, anna, bob := relaytest.Start(t), newKey(t), newKey(t), newKey(t)
+	l := register(t, relay.Client{Key: machine}, anna.ID(), r.Spec)
+	l.Register(relay.Registration{Callers: []peer.ID{anna.ID()}, Tag: "shop"})
+	eventually(t, func() bool { all := list(t, anna, r); return len(all) == 1 && all[0].Tag == "shop" })
+	find := func(key *identity.Identity, tags ...string) []relay.Machine {
+		found, _, err := relay.Client{Key: key}.Find(t.Context(), r.Spec.Public(), tags)
+		require.NoError(t, err)
+		return found
+	}
+	require.Equal(t, []relay.Machine{{ID: machine.ID(), Tag: "shop", Error: relay.ErrRefused}}, find(bob, "x", "shop"))
+	require.Empty(t, find(bob, "x"))
+	require.Empty(t, find(anna, "shop"))
 }
 
 // startProxy starts a proxy that requires a login, and connects every tunnel to target.
@@ -274,6 +339,7 @@ func TestClient_ConnectsThroughProxyWithLoginAndWithoutDNS(t *testing.T) {
 	wrong.User = url.UserPassword("shop", "hunter3")
 	_, err := relay.Client{Key: anna, Proxy: http.ProxyURL(&wrong)}.List(t.Context(), spec.Public())
 	require.ErrorIs(t, err, fetch.ProxyError(http.StatusProxyAuthRequired))
+	require.ErrorContains(t, err, "HTTP proxy "+proxy.Host)
 	require.NotContains(t, err.Error(), "hunter")
 }
 
@@ -464,7 +530,7 @@ func TestLongRelay_ServesWitnessWhileItsSlotsAreFlooded(t *testing.T) {
 		}
 	}
 	waitListed(t, anna, r, admitted)
-	require.ErrorIs(t, waitError(t, register(t, relay.Client{Key: key}, anna.ID(), r.Spec)), relay.ErrFull)
+	require.ErrorIs(t, waitError(t, register(t, relay.Client{Key: key}, key.ID(), r.Spec)), relay.ErrFull)
 
 	target := list(t, anna, r)[0].ID
 	for range relay.MaxCallsPerCaller {

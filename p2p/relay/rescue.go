@@ -34,4 +34,7 @@ func FindRescue(machines []Machine, node peer.ID) (Machine, bool) {
 	return Machine{}, false
 }
 
+// IsRescue reports whether the machine claims to be in rescue mode.
+func (m Machine) IsRescue() bool { return strings.HasPrefix(m.Tag, "rescue:") }
+
 func rescuePrefix(node peer.ID) string { return "rescue:" + identity.ShortID(node) + ":" }

@@ -10,7 +10,6 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
-	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -39,38 +38,33 @@ const (
 	copyBufferSize = 16 << 10
 )
 
-// Server is a relay. It implements [witness.Relay], and knows only who is connected.
+// Server is a relay. It implements [witness.Relay], and knows only who is connected or has just tried to connect.
 type Server struct {
-	deny                    []peer.ID
 	log                     *slog.Logger
 	tasks                   *p2p.TaskGroup
 	machineSlots, callSlots *connlimit.Limiter
-	specs                   []witness.Spec // set by Handler
+	started                 time.Time
+	specs, oldPasses        []witness.Spec // set by Handler
 
-	mu       sync.Mutex
-	machines map[peer.ID]*machine
+	mu         sync.Mutex
+	denied     map[peer.ID]bool
+	clients    map[*conn]peer.ID
+	machines   map[peer.ID]sessions // never empty
+	rejections map[peer.ID]rejection
 }
 
-// machine is a registered machine's session.
-type machine struct {
-	session      *yamux.Session
-	source       netip.Addr
-	calls        *p2p.Limiter
-	registration Registration              // guarded by Server.mu
-	rates        map[peer.ID]*rate.Limiter // by caller; guarded by Server.mu
-}
-
-// NewServer returns a relay that rejects every request from the keys in deny.
-func NewServer(deny []peer.ID, log *slog.Logger) *Server {
+// NewServer returns a relay that denies no key.
+func NewServer(log *slog.Logger) *Server {
 	return &Server{
-		deny: deny, log: log, tasks: p2p.NewTaskGroup(context.Background()), machines: map[peer.ID]*machine{},
+		log: log, tasks: p2p.NewTaskGroup(context.Background()), started: time.Now(),
 		machineSlots: connlimit.New(maxMachines, nil), callSlots: connlimit.New(maxCalls, nil),
+		clients: map[*conn]peer.ID{}, machines: map[peer.ID]sessions{}, rejections: map[peer.ID]rejection{},
 	}
 }
 
 // Handler implements [witness.Relay].
-func (s *Server) Handler(specs []witness.Spec, next http.Handler) http.Handler {
-	s.specs = specs
+func (s *Server) Handler(specs, oldPasses []witness.Spec, next http.Handler) http.Handler {
+	s.specs, s.oldPasses = specs, oldPasses
 	upgrader := websocket.Upgrader{ReadBufferSize: readBufferSize, WriteBufferPool: &writeBuffers}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != path {
@@ -97,55 +91,67 @@ func (s *Server) Close() {
 func (s *Server) serve(c *conn) {
 	defer c.Close()
 	defer context.AfterFunc(s.tasks.Ctx, func() { _ = c.Close() })()
-	h, err := s.authenticate(c)
+	h, transcript, err := s.authenticate(c)
 	if err == nil {
-		switch h.Op {
-		case opRegister:
-			err = s.serveMachine(c, h)
-		case opList:
-			err = c.send(reply{Machines: s.list(h.ID)})
-		case opCall:
-			err = s.serveCall(c, h)
-		case opDenied:
-			err = c.send(reply{Denied: s.deniedAmong(h.Keys)})
-		default:
-			err = ErrInvalid
-		}
+		err = s.handle(c, h, transcript)
 	}
-	if reason, rejected := errors.AsType[Error](err); rejected {
-		s.log.Debug("rejected relay request", "peer", h.ID.String(), "from", c.RemoteAddr().String(), "error", err)
-		_ = c.send(reply{Error: reason}) // the client may have disconnected
+	reason, rejected := errors.AsType[Error](err)
+	if !rejected {
+		return
 	}
+	s.log.Debug("rejected relay request", "peer", h.ID.String(), "from", c.RemoteAddr().String(), "error", err)
+	if h.Op == opRegister && reason != ErrInvalid {
+		s.recordRejection(h.ID, rejection{h.Registration, connlimit.IPOf(c.RemoteAddr()), reason, time.Now()})
+	}
+	_ = c.send(reply{Error: reason}) // the client may have disconnected
 }
 
 // authenticate returns the client's hello, if it is signed for this relay and this connection.
-func (s *Server) authenticate(c *conn) (h hello, err error) {
+func (s *Server) authenticate(c *conn) (h hello, transcript []byte, _ error) {
 	nonce := rand.Text()
 	_ = c.SetReadDeadline(time.Now().Add(handshakeTimeout)) // if it fails, so does the read
 	if err := c.send(challenge{Nonce: nonce}); err != nil {
-		return h, err
+		return h, nil, err
 	}
 	if c.receive(&h, maxMessageSize) != nil {
-		return h, ErrInvalid
+		return h, nil, ErrInvalid
 	}
-	transcript := h.transcript(s.specs[0].Key(), nonce)
+	transcript = h.transcript(s.specs[0].Key(), nonce)
 	isDialled := func(own witness.Spec) bool { return own.Address == h.Address }
 	switch {
 	case identity.Verify(h.ID, helloContext, transcript, h.Signature) != nil, !h.Registration.isValid():
-		return h, ErrInvalid
+		return h, nil, ErrInvalid
 	case h.Address != "" && !slices.ContainsFunc(s.specs, isDialled):
-		return h, ErrAddress
-	case slices.Contains(s.deny, h.ID):
-		return h, ErrDenied
-	case h.Op == opRegister && !hmac.Equal(h.Proof, s.specs[0].ProvePass(transcript)):
-		return h, ErrPass
+		return h, nil, ErrAddress
 	}
-	return h, nil
+	return h, transcript, nil
 }
 
-// deniedAmong returns those of keys that the relay denies.
-func (s *Server) deniedAmong(keys []peer.ID) []peer.ID {
-	return slices.DeleteFunc(keys, func(key peer.ID) bool { return !slices.Contains(s.deny, key) })
+// handle performs an authenticated client's operation.
+func (s *Server) handle(c *conn, h hello, transcript []byte) error {
+	release, err := s.admit(c, h.ID)
+	if err != nil {
+		return err
+	}
+	defer release()
+	switch h.Op {
+	case opRegister:
+		isProved := func(spec witness.Spec) bool { return hmac.Equal(h.Proof, spec.ProvePass(transcript)) }
+		hasCurrentPass := isProved(s.specs[0])
+		if !hasCurrentPass && !slices.ContainsFunc(s.oldPasses, isProved) {
+			return ErrPass
+		}
+		return s.serveMachine(c, h, !hasCurrentPass)
+	case opList:
+		return c.send(reply{Machines: s.list(h.ID)})
+	case opFind:
+		return c.send(reply{Machines: s.find(h.ID, h.Tags), Uptime: int(time.Since(s.started).Seconds())})
+	case opCall:
+		return s.serveCall(c, h)
+	case opDenied:
+		return c.send(reply{Denied: s.deniedAmong(h.Keys)})
+	}
+	return ErrInvalid
 }
 
 // promote moves an authorized connection from the witness's slots to one of slots.
@@ -160,7 +166,7 @@ func promote(c *conn, slots *connlimit.Limiter) (*connlimit.Slot, bool) {
 }
 
 // serveMachine registers a machine until its session ends.
-func (s *Server) serveMachine(c *conn, h hello) error {
+func (s *Server) serveMachine(c *conn, h hello, oldPass bool) error {
 	slot, ok := promote(c, s.machineSlots)
 	if !ok {
 		return ErrFull
@@ -175,7 +181,7 @@ func (s *Server) serveMachine(c *conn, h hello) error {
 	}
 	defer session.Close()
 	m := &machine{
-		session: session, source: slot.Source, registration: h.Registration,
+		session: session, source: slot.Source, oldPass: oldPass, registration: h.Registration,
 		calls: p2p.NewLimiter(maxCallsPerMachine, maxCallsPerCaller), rates: map[peer.ID]*rate.Limiter{},
 	}
 	s.add(h.ID, m)
@@ -186,25 +192,6 @@ func (s *Server) serveMachine(c *conn, h hello) error {
 			return err
 		}
 		s.update(m, stream)
-	}
-}
-
-// add replaces any earlier session, which a router may have dropped silently.
-func (s *Server) add(id peer.ID, m *machine) {
-	s.mu.Lock()
-	old := s.machines[id]
-	s.machines[id] = m
-	s.mu.Unlock()
-	if old != nil {
-		_ = old.session.Close() // never fails
-	}
-}
-
-func (s *Server) remove(id peer.ID, m *machine) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.machines[id] == m {
-		delete(s.machines, id)
 	}
 }
 
@@ -222,31 +209,6 @@ func (s *Server) update(m *machine, stream *yamux.Stream) {
 		s.mu.Unlock()
 	}
 	_ = json.NewEncoder(stream).Encode(r) // without a reply, the machine reconnects
-}
-
-func (s *Server) list(caller peer.ID) (all []Machine) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for id, m := range s.machines {
-		if r := m.registration; slices.Contains(r.Callers, caller) {
-			all = append(all, Machine{ID: id, Tag: r.Tag, Counter: r.Counter, Source: m.source})
-		}
-	}
-	return all
-}
-
-// lookup returns the session of a machine that accepts calls from caller.
-func (s *Server) lookup(id, caller peer.ID) (*machine, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	switch m := s.machines[id]; {
-	case m == nil:
-		return nil, ErrAbsent
-	case !slices.Contains(m.registration.Callers, caller):
-		return nil, ErrRefused
-	default:
-		return m, nil
-	}
 }
 
 // rateOf returns the limiter for one user's calls to a machine.

@@ -16,6 +16,7 @@ import (
 	"sync"
 
 	"github.com/muster-edge/muster/internal/connlimit"
+	"github.com/muster-edge/muster/internal/durable"
 )
 
 // Options configures a standalone witness.
@@ -26,6 +27,9 @@ type Options struct {
 	Listen string
 	// Address is the HOST or HOST:PORT at which masters reach the witness. The default is this machine's addresses.
 	Address string
+	// Passes are the numbers of the passes to accept, from 1. The specs have the highest. They are stored, and are
+	// unchanged if there are none.
+	Passes []int
 	// Ready is called once the witness is listening. The specs share one key, and the most likely address is first.
 	Ready func([]Spec) error
 	// OpenUnlocker opens the disk unlocker for masters on this machine's link, with its state in dir. Nil disables
@@ -39,8 +43,8 @@ type Options struct {
 // Relay is the server of package relay.
 type Relay interface {
 	// Handler returns a handler that serves the relay's route, and passes other requests to next. specs are the
-	// relay's own; see [Spec.Relay].
-	Handler(specs []Spec, next http.Handler) http.Handler
+	// relay's own; see [Spec.Relay]. oldPasses have the earlier passes that are still accepted.
+	Handler(specs, oldPasses []Spec, next http.Handler) http.Handler
 }
 
 // DefaultDir returns the default state directory: a system path for root, or one in the user's configuration directory.
@@ -63,6 +67,9 @@ func (o Options) Validate() error {
 	}
 	if _, _, err := net.SplitHostPort(o.Listen); err != nil {
 		return fmt.Errorf("invalid --listen %s: expected [HOST]:PORT, such as :%d", o.Listen, Port)
+	}
+	if slices.ContainsFunc(o.Passes, func(number int) bool { return number < 1 }) {
+		return errors.New("invalid --passes: expected numbers from 1, such as 1,2")
 	}
 	if o.Address == "" {
 		return nil
@@ -88,6 +95,12 @@ func Run(ctx context.Context, o Options) (err error) {
 		return fmt.Errorf("listen: %w; use --listen to choose another port", err)
 	}
 	defer listener.Close() // in case Serve is not reached
+	if len(o.Passes) > 0 && !slices.Equal(o.Passes, server.id.Passes) {
+		server.id.Passes = o.Passes
+		if err := durable.WriteJSON(filepath.Join(o.Dir, identityFile), server.id); err != nil {
+			return fmt.Errorf("store the accepted passes: %w", err)
+		}
+	}
 	specs, err := server.specs(o.Address, listener.Addr().(*net.TCPAddr).AddrPort())
 	if err != nil {
 		return err
@@ -103,13 +116,23 @@ func Run(ctx context.Context, o Options) (err error) {
 		return err
 	}
 	if o.Relay != nil {
-		var relaySpecs []Spec
-		for _, spec := range specs {
-			relaySpecs = append(relaySpecs, spec.Relay())
-		}
-		return server.serve(ctx, listener, o.Relay.Handler(relaySpecs, server))
+		return server.serve(ctx, listener, server.withRelay(o.Relay, specs))
 	}
 	return server.Serve(ctx, listener)
+}
+
+// withRelay returns a handler for both the relay and the witness, whose specs it takes.
+func (s *Server) withRelay(relay Relay, specs []Spec) http.Handler {
+	var relaySpecs, oldPasses []Spec
+	for _, spec := range specs {
+		relaySpecs = append(relaySpecs, spec.Relay())
+	}
+	for _, pass := range s.id.passes()[1:] {
+		old := specs[0]
+		copy(old.pass[:], pass)
+		oldPasses = append(oldPasses, old.Relay())
+	}
+	return relay.Handler(relaySpecs, oldPasses, s)
 }
 
 // startUnlocker serves unlock requests from the local link until stop is called. If serving fails, as it does in many

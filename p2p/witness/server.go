@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
-	"crypto/subtle"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/hex"
@@ -156,7 +155,7 @@ var (
 )
 
 func (s *Server) handle(req wireRequest, name string) (resp any, err error) {
-	if (req.Pass != nil || req.Disk != nil) && subtle.ConstantTimeCompare(req.Pass, s.id.Pass) != 1 {
+	if (req.Pass != nil || req.Disk != nil) && !s.id.accepts(req.Pass) {
 		return nil, errWrongPass
 	}
 	switch {

@@ -14,6 +14,7 @@ import (
 	"net"
 	"net/netip"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -140,7 +141,29 @@ func (s Spec) ProvePass(message []byte) []byte {
 // identity is a witness's key and pass, as stored in its state directory.
 type identity struct {
 	Seed []byte `json:"seed"` // of its Ed25519 key
-	Pass []byte `json:"pass"`
+	Pass []byte `json:"pass"` // pass 1
+	// Passes are the numbers of the accepted passes. None means pass 1.
+	Passes []int `json:"passes,omitempty"`
+}
+
+// passes returns the accepted passes, the newest first. Later passes are derived from the key, so that a backup of the
+// identity stays valid, and a dropped pass can be accepted again for a site that missed its replacement.
+func (id identity) passes() (all [][]byte) {
+	if len(id.Passes) == 0 {
+		return [][]byte{id.Pass}
+	}
+	for _, number := range slices.Backward(slices.Sorted(slices.Values(id.Passes))) {
+		if number == 1 {
+			all = append(all, id.Pass)
+		} else {
+			all = append(all, deriveKey(id.Seed, "pass "+strconv.Itoa(number), fieldLen))
+		}
+	}
+	return all
+}
+
+func (id identity) accepts(pass []byte) bool {
+	return slices.ContainsFunc(id.passes(), func(own []byte) bool { return hmac.Equal(own, pass) })
 }
 
 const identityFile = "witness.json"
@@ -172,7 +195,7 @@ func (id identity) key() ed25519.PrivateKey { return ed25519.NewKeyFromSeed(id.S
 
 func (id identity) spec(address string) (Spec, error) {
 	s := Spec{Address: address}
-	copy(s.pass[:], id.Pass)
+	copy(s.pass[:], id.passes()[0])
 	var err error
 	s.key, err = fingerprint(id.key().Public())
 	return s, err

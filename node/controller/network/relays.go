@@ -78,6 +78,9 @@ func (r *RelayRegistrar) Reconcile(ctx context.Context, _ *site.Snapshot) (all c
 			all = append(all, condition.RelayUnreachable.New("relay", s.Relay.Address, "error", sanitize.Line(s.Err.Error())))
 		}
 	}
+	if len(all) > 0 && len(r.ConnectedRelays()) == 0 {
+		all = append(condition.NoRelayConnected.New().List(), all...)
+	}
 	return all, nil
 }
 

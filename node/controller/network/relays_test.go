@@ -2,12 +2,14 @@ package network
 
 import (
 	"context"
+	"io"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/p2p/relay"
 )
 
@@ -61,4 +63,32 @@ func TestRelayRegistrar_RemembersRelayDuringReconnectionButNotOutage(t *testing.
 		time.Sleep(time.Second)
 		require.Empty(t, r.RecentRelays())
 	})
+}
+
+type fixedRelays struct {
+	fakeRelayNode
+	status []relay.Status
+}
+
+func (f *fixedRelays) Status() []relay.Status { return f.status }
+
+func TestRelayRegistrar_ReportsLossOfAllRelays(t *testing.T) {
+	up, down := relay.Status{Connected: true}, relay.Status{Err: io.EOF}
+	for _, c := range []struct {
+		status []relay.Status
+		want   []condition.Code
+	}{
+		{[]relay.Status{{}, {}}, nil}, // still connecting
+		{[]relay.Status{up, down}, []condition.Code{condition.RelayUnreachable}},
+		{[]relay.Status{{}, down}, []condition.Code{condition.NoRelayConnected, condition.RelayUnreachable}},
+	} {
+		node := &fixedRelays{fakeRelayNode{isMaster: true, seesMaster: true}, c.status}
+		all, err := (&RelayRegistrar{Listener: node, Node: node}).Reconcile(t.Context(), nil)
+		require.NoError(t, err)
+		var codes []condition.Code
+		for _, reported := range all {
+			codes = append(codes, reported.Code)
+		}
+		require.Equal(t, c.want, codes)
+	}
 }

@@ -20,7 +20,9 @@ type Relay struct {
 	Spec, Witness witness.Spec
 	// Server is replaced by each Start.
 	Server *relay.Server
-	// Deny and Address are the command's --deny and --address. They take effect at the next Start.
+	// Deny, Passes and Address are the command's --deny-file, --passes and --address. They take effect at the next
+	// Start.
+	Passes  []int
 	Deny    []peer.ID
 	Address string
 	// Listen is the HOST:PORT on which the relay listens. Start keeps it.
@@ -45,9 +47,10 @@ func (r *Relay) Start() {
 	log := slog.New(slog.DiscardHandler)
 	ctx, cancel := context.WithCancel(context.Background())
 	ready, done := make(chan witness.Spec, 1), make(chan error, 1)
-	r.Server = relay.NewServer(r.Deny, log)
+	r.Server = relay.NewServer(log)
+	r.Server.Deny(r.Deny)
 	opts := witness.Options{
-		Dir: r.dir, Listen: r.Listen, Address: r.Address, Relay: r.Server, Log: log,
+		Dir: r.dir, Listen: r.Listen, Address: r.Address, Passes: r.Passes, Relay: r.Server, Log: log,
 		Ready: func(specs []witness.Spec) error { ready <- specs[0]; return nil },
 	}
 	go func() { done <- witness.Run(ctx, opts) }()
@@ -62,6 +65,13 @@ func (r *Relay) Start() {
 		require.NoError(r.t, <-done)
 		r.Server.Close()
 	}
+}
+
+// SetPasses restarts the relay with --passes.
+func (r *Relay) SetPasses(numbers ...int) {
+	r.Stop()
+	r.Passes = numbers
+	r.Start()
 }
 
 // Stop stops the relay and drops its connections. It is idempotent.
