@@ -24,7 +24,7 @@ type Summary struct {
 	Ready   int  `json:"ready"`
 	// Pending counts the machines that wait for an approval.
 	Pending int `json:"pending,omitempty"`
-	// Versions counts the nodes by the version of their OS image or, if they have none, of Muster.
+	// Versions counts the nodes by the version of their OS image or, if they have none, as muster-VERSION.
 	Versions map[string]int `json:"versions"`
 	// Target is the version that the site rolls out. Rollout is empty if there is none.
 	Target  string        `json:"target,omitempty"`

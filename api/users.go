@@ -55,6 +55,9 @@ type Site struct {
 	// Key is the token.SiteKey of the site's token. A file from `muster sites add` has no ID and no members until
 	// `muster sites accept` adds those of a master that has proved that it has this key.
 	Key string `json:"key,omitempty"`
+	// FormerKeys are earlier values of Key, which identify a machine that was installed from an old cloud-config. They
+	// exist only in the file.
+	FormerKeys []string `json:"former_keys,omitempty"`
 	// Labels are for selectors. They exist only in the file.
 	Labels map[string]string `json:"labels,omitempty"`
 }

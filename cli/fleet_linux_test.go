@@ -135,7 +135,7 @@ func TestSites_SendsNoSecretToStolenOrClonedMachine(t *testing.T) {
 	clone := f.start(1, 1)
 	foreign := f.start(1, 2) // stolen from one site, and poses as another
 	f.waitForMachines(4)
-	require.Equal(t, []fleet.State{fleet.StateConflict, fleet.StateNew, fleet.StateHealthy}, f.states())
+	require.Equal(t, []fleet.State{fleet.StateConflict, fleet.StateHealthy, fleet.StateNew}, f.states())
 
 	// The thief knows the site's ID, and waits until the site is offline.
 	stolen := f.start(0, 0)

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -122,11 +123,14 @@ func (f *simFleet) waitForMachines(n int) {
 // simMachine is the only master of a site.
 type simMachine struct {
 	id       string
+	key      *identity.Identity
 	listener *relay.Listener
 	tag      string
 
 	mu               sync.Mutex
 	site             string
+	name             string       // for the site file
+	rotated          *token.Token // replaces the factory's token
 	config, previous string
 	isBroken         bool // rejects every configuration
 	keptValues       bool
@@ -148,7 +152,7 @@ func (f *simFleet) start(own, claimed int) *simMachine {
 	key, _, err := identity.Open(dir, identity.Hardware{ID: "env:test"})
 	require.NoError(f.t, err)
 	m := &simMachine{id: key.ID().String(), site: rand.Text(), config: f.base, tag: f.token(claimed).SiteKey().Tag()}
-	m.listener = relay.NewListener(relay.Client{Key: key}, []witness.Spec{f.relay.Spec}, nil)
+	m.key, m.listener = key, relay.NewListener(relay.Client{Key: key}, []witness.Spec{f.relay.Spec}, nil)
 	host, err := p2p.NewHost(p2p.HostConfig{
 		Identity: key, RelayListener: m.listener,
 		MembershipStatus: func(peer.ID) identity.MembershipStatus { return identity.StatusUser },
@@ -190,13 +194,14 @@ func (m *simMachine) handlers(secret token.Token) []api.Handler {
 	return []api.Handler{
 		api.Handle(api.GetSummary, func(context.Context, api.Empty) (api.Summary, error) {
 			return api.Summary{
-				Site: m.site, Proof: secret.ProveSite(m.id, m.site), IsMaster: true, Healthy: true, Quorum: true,
+				Site: m.site, Proof: cmp.Or(m.rotated, &secret).ProveSite(m.id, m.site), IsMaster: true, Healthy: true, Quorum: true,
 				Nodes: 1, Ready: 1, Versions: map[string]int{"v8": 1}, Config: "4f1c09aa",
 			}, nil
 		}),
 		api.Handle(api.GetSite, func(context.Context, api.Empty) (api.Site, error) {
 			members := []api.SiteMember{{ID: m.id, Hostname: "box", Master: true}}
-			return api.Site{Version: api.SiteVersion, ID: m.site, Members: members}, nil
+			key := string(cmp.Or(m.rotated, &secret).SiteKey())
+			return api.Site{Version: api.SiteVersion, ID: m.site, Name: m.name, Key: key, Members: members}, nil
 		}),
 		api.Handle(api.GetUsers, func(context.Context, api.Empty) ([]api.User, error) { return m.users, nil }),
 		api.Handle(api.RemoveUser, func(context.Context, string) (api.Empty, error) {

@@ -16,14 +16,16 @@ import (
 
 func newLoginCommand() *cobra.Command {
 	var name string
+	var replace bool
 	c := cmdutil.AllowFlags(&cobra.Command{
 		Use: "login [FILE]", Args: cobra.MaximumNArgs(1),
 		Short: "Set up remote access to a site",
 		Long: `Set up remote access to a site from this machine, typically a laptop.
 
-Without FILE, print this machine's public key and the ` + "`muster user add`" + ` command
-to run on a master. That command prints a site file, which contains no secrets.
-Pass it as FILE (- for standard input). Other commands then accept --site.
+Without FILE, print this machine's public key, and how an admin enrols it in a
+fleet or in one site. For one site, ` + "`muster user add`" + ` prints a site file without
+secrets. Pass it as FILE (- for standard input). Other commands then accept
+--site.
 
 With --site and --node, refresh the site's node list from that node. Use this
 after you have made a worker the master: this machine then trusts that node with
@@ -35,6 +37,7 @@ the site's secrets.`,
 		ValidArgsFunction: cobra.FixedCompletions([]string{"json"}, cobra.ShellCompDirectiveFilterFileExt),
 	}, cmdutil.SiteFlag, cmdutil.NodeFlag)
 	c.Flags().StringVar(&name, "name", "", "local `NAME` for the site (default: the name in FILE)")
+	c.Flags().BoolVar(&replace, "replace", false, "replace the file of another site that has the same name")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		clientConfig, err := remote.DefaultConfig()
 		if err != nil {
@@ -56,16 +59,21 @@ the site's secrets.`,
 		if len(args) == 0 {
 			username := cmp.Or(roles.ToLabel(os.Getenv("USER")), roles.ToLabel(os.Getenv("USERNAME")), "anna")
 			return cmdutil.Printf(c, `The key of this machine is %s.
-Run this as root on a master of the site:
 
-  muster user add %[1]s --name %s --role viewer > site.json
+For a fleet, ask an admin to add this to p2p.users, and to apply the change:
+
+  - {name: %s, role: viewer, key: %[1]s}
+
+Then set $%[3]s to your copy of the fleet's directory, and run muster sites.
+
+For a single site, ask an admin to run this, with --site or as root on a master:
+
+  muster user add %[1]s --name %[2]s --role viewer > site.json
 
 Then copy site.json to this machine, and choose a name for the site:
 
   muster login site.json --name berlin
-
-For a fleet, add the key to p2p.users instead; see muster sites add --help.
-`, key.ID(), username)
+`, key.ID(), username, remote.SitesEnv)
 		}
 		site, err := readSite(c, args[0])
 		if err != nil {
@@ -74,15 +82,12 @@ For a fleet, add the key to p2p.users instead; see muster sites add --help.
 		if site.Name = cmp.Or(name, site.Name); !roles.IsLabel(site.Name) {
 			return cmdutil.UsageError(fmt.Errorf("invalid site name %.64q; use --name with lower-case letters, digits and inner hyphens", site.Name))
 		}
-		other, err := clientConfig.Site(site.Name)
-		if site.Labels == nil {
-			site.Labels = other.Labels
+		err = clientConfig.ImportSite(site, replace)
+		if errors.Is(err, remote.ErrNameTaken) {
+			return cmdutil.UsageError(fmt.Errorf("%w; choose another with --name, or add --replace if you have "+
+				"rebuilt the site", err))
 		}
-		if err == nil && other.ID != site.ID && name == "" {
-			return cmdutil.UsageError(fmt.Errorf("a different site is already named %s; choose another name with --name, "+
-				"or replace it with --name %[1]s", site.Name))
-		}
-		if err := clientConfig.SaveSite(site); err != nil {
+		if err != nil {
 			return err
 		}
 		return confirmLogin(c, site.Name)

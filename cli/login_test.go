@@ -2,6 +2,7 @@ package cli
 
 import (
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/clitest"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/remote"
 )
 
 func TestLogin_PrintsCommandForMaster(t *testing.T) {
@@ -33,6 +35,25 @@ func TestLogin_PrintsCommandForMaster(t *testing.T) {
 	require.Equal(t, api.ExitUsage, clitest.Run(t, "{}", "login", "-").Code)
 	require.Equal(t, api.ExitUsage, clitest.Run(t, site, "login", "-", "--name", "../berlin").Code)
 	require.Equal(t, api.ExitUsage, clitest.Run(t, "", "login", "nowhere.json").Code)
+}
+
+func TestLogin_ReplacesAnotherSiteOnlyOnRequest(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	cfg, err := remote.DefaultConfig()
+	require.NoError(t, err)
+	require.NoError(t, cfg.SaveSite(api.Site{Version: api.SiteVersion, Name: "shop", Key: "aa"})) // not accepted yet
+	site := `{"version":1,"id":"first","key":"aa","name":"x","members":[{"id":"m","hostname":"kiosk-1"}]}`
+	other := strings.NewReplacer("first", "second", "aa", "bb").Replace(site)
+	for _, step := range []struct{ file, flag, wantID string }{
+		{other, "--replace=false", ""}, {site, "--replace=false", "first"},
+		{other, "--replace=false", "first"}, {other, "--replace", "second"},
+	} {
+		r := clitest.Run(t, step.file, "login", "-", "--name", "shop", step.flag)
+		saved, err := cfg.Site("shop")
+		require.NoError(t, err)
+		require.Equal(t, step.wantID, saved.ID)
+		require.Equal(t, step.file == other && step.wantID != "second", r.Code == api.ExitUsage, r.Stderr)
+	}
 }
 
 // A local command must reject --site rather than act on this machine.

@@ -65,6 +65,7 @@ To remove a site from the list, delete its file.`,
 			if err := table.Refresh(c.Context(), sites, fleet.RefreshOptions{Progress: siteProgress(c)}); err != nil {
 				return cmdutil.WrapInterrupted(err, "nothing was changed")
 			}
+			fmt.Fprint(c.ErrOrStderr(), table.StrayWarning())
 		}
 		rows := fleet.Search(table.Rows(sites), *search)
 		fleet.Sort(rows)

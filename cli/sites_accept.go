@@ -123,6 +123,8 @@ type claimRow struct {
 	// Addresses are those from which the machines connect, according to the relays.
 	Addresses []string `json:"addresses"`
 	Serials   []string `json:"serials"`
+	// HasFormerToken is set if the master has a token that the site had replaced.
+	HasFormerToken bool `json:"former_token,omitempty"`
 }
 
 // rows returns one row for a site that can be accepted, and otherwise one for each master that claims it.
@@ -146,6 +148,7 @@ func (c *siteCandidate) rows() (all []claimRow) {
 func (c *siteCandidate) row(action claimAction, master remote.Claim, machines ...remote.Claim) claimRow {
 	r := claimRow{
 		Site: c.site.Name, Action: action, ID: master.File.ID, Master: master.ID.String(), Serials: master.Serials,
+		HasFormerToken: master.Key != c.site.Key,
 	}
 	for _, m := range machines {
 		if address := m.Source.String(); !slices.Contains(r.Addresses, address) {
@@ -157,6 +160,13 @@ func (c *siteCandidate) row(action claimAction, master remote.Claim, machines ..
 
 func writeClaims(w io.Writer, rows []claimRow) error {
 	header := []string{"SITE", "ACTION", "SITE-ID", "PUBLIC-IP", "MASTER", "SERIALS"}
+	for _, r := range rows {
+		if r.HasFormerToken {
+			fmt.Fprintf(w, "Warning: these machines have a token that %s had replaced, so they may be anyone's who has "+
+				"an old cloud-config. If you accept them, rotate the token again.\n", r.Site)
+			break
+		}
+	}
 	return api.WriteTable(w, header, rows, func(r claimRow) []string {
 		return []string{
 			r.Site, string(r.Action), fmt.Sprintf("%.40s", r.ID), strings.Join(r.Addresses, ", "), r.Master,

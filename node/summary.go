@@ -79,7 +79,7 @@ func summarize(status api.Status, nodes []api.Node, progress api.Rollout, config
 	}
 	all := slices.Concat(status.Conditions, progress.Conditions, configuration.Conditions)
 	for _, n := range nodes {
-		version := fmt.Sprintf("%.64s", cmp.Or(n.ImageVersion, n.Version, "unknown"))
+		version := fmt.Sprintf("%.64s", cmp.Or(n.ImageVersion, "muster-"+cmp.Or(n.Version, "unknown")))
 		if s.Versions[version] > 0 || len(s.Versions) < api.MaxSummaryVersions {
 			s.Versions[version]++
 		}

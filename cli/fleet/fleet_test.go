@@ -64,7 +64,7 @@ func TestEntry_IsDueAfterChangeOrAnHour(t *testing.T) {
 		{MaxAge, "a:1", true},
 	} {
 		at := time.Now().Add(-c.age)
-		e := entry{Row{Summary: api.Summary{Site: "id"}, SeenAt: at, CheckedAt: at}, "a:1"}
+		e := entry{Row: Row{Summary: api.Summary{Site: "id"}, SeenAt: at, CheckedAt: at}, Presence: "a:1"}
 		require.Equal(t, c.want, e.isDue(c.present, RefreshOptions{OnlyChanged: true, MinAge: 5 * time.Minute}), c)
 	}
 }

@@ -24,7 +24,7 @@ const (
 	StateConflict    State = "conflict"    // machines with its token are not the pinned ones
 	StateRescue      State = "rescue"      // a machine runs no agent, and waits to be repaired
 	StateDegraded    State = "degraded"    // it responds, and reports a problem
-	StateRefused     State = "refused"     // it does not accept the user's key
+	StateRefused     State = "refused"     // it does not accept the user's key, or a relay rejects it
 	StateError       State = "error"       // the query failed for another reason
 	StateUnconfirmed State = "unconfirmed" // a master responds, but no user has accepted it
 	StateOffline     State = "offline"     // it responded before
@@ -37,7 +37,7 @@ const (
 // States lists all states, the most urgent first.
 var States = []State{
 	StateConflict, StateRescue, StateDegraded, StateRefused, StateError, StateUnconfirmed, StateOffline, StateUnknown,
-	StateForming, StateNew, StateHealthy,
+	StateForming, StateHealthy, StateNew,
 }
 
 // Row is a site as `muster sites -o json` shows it.
@@ -51,6 +51,10 @@ type Row struct {
 	SeenAt  time.Time   `json:"seen_at,omitzero"`
 	// Rescues are the nodes in rescue mode.
 	Rescues []RescueRow `json:"rescues,omitempty"`
+	// OldPass lists the relays, as HOST:PORT, for which the site still has a pass that was replaced. IsOutdated is set
+	// then, or if a machine has a token that was replaced.
+	OldPass    []string `json:"old_pass,omitempty"`
+	IsOutdated bool     `json:"outdated,omitempty"`
 	// CheckedAt is the time of the last attempt.
 	CheckedAt time.Time `json:"checked_at,omitzero"`
 }
@@ -58,11 +62,12 @@ type Row struct {
 // IsUp reports whether the pinned site responded to the last attempt.
 func (r Row) IsUp() bool { return r.Summary.Site != "" && !r.IsStale() && r.State != StateUnconfirmed }
 
-// IsQuiet reports whether the site is healthy, and has no drift and no change in progress.
+// IsQuiet reports whether the site is healthy, and has no drift, nothing outdated and no change in progress.
 func (r Row) IsQuiet() bool {
 	s := r.Summary
 	isIdle := (s.Rollout == "" || s.Rollout == rollout.PhaseDone) && s.ConfigState != api.ConfigurationProgressing
-	return r.State == StateHealthy && s.Drift == 0 && isIdle
+	isCurrent := s.Drift == 0 && !r.IsOutdated
+	return r.State == StateHealthy && isCurrent && isIdle
 }
 
 // IsStale reports whether the row's summary is from an earlier attempt than the last.
@@ -112,13 +117,13 @@ func Search(rows []Row, query string) []Row {
 	})
 }
 
-// Sort puts problems first, and otherwise sorts by name.
+// Sort puts problems first and the sites that are not installed yet last, and otherwise sorts by name.
 func Sort(rows []Row) {
 	rank := func(r Row) int {
 		if r.IsQuiet() {
-			return len(States)
+			return 2*slices.Index(States, r.State) + 1
 		}
-		return slices.Index(States, r.State)
+		return 2 * slices.Index(States, r.State)
 	}
 	slices.SortFunc(rows, func(a, b Row) int { return cmp.Or(rank(a)-rank(b), cmp.Compare(a.Name, b.Name)) })
 }

@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -8,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -32,8 +34,11 @@ const (
 type Table struct {
 	config remote.Config
 
-	mu      sync.Mutex
-	entries map[string]entry // by name
+	mu       sync.Mutex
+	entries  map[string]entry // by name
+	presence remote.Presence  // of the last Refresh
+
+	strayNames sync.Map // the site name that a stray machine has reported, by its peer.ID
 }
 
 // entry is a row with what the relays reported when it was checked.
@@ -41,6 +46,8 @@ type entry struct {
 	Row
 	// Presence lists the site's machines at the relays, each with its counter.
 	Presence string `json:"presence"`
+	// Key is the site file's key, which tells a site from an earlier one with the same name.
+	Key string `json:"key"`
 }
 
 // OpenTable returns a table with the rows that earlier commands have cached.
@@ -72,8 +79,8 @@ func (t *Table) entry(site api.Site) entry {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	e, cached := t.entries[site.Name]
-	if !cached {
-		e.State, e.Reason = StateUnknown, "The site has not been checked yet."
+	if !cached || (site.ID == "" && e.Key != site.Key) {
+		e = entry{Row: Row{State: StateUnknown, Reason: "The site has not been checked yet."}}
 	}
 	e.Name, e.Labels = site.Name, site.Labels
 	return e
@@ -95,21 +102,18 @@ func (t *Table) Refresh(ctx context.Context, sites []api.Site, opts RefreshOptio
 	if err != nil {
 		return err
 	}
+	s := survey{presence, sync.OnceValue(func() map[string]remote.Stray { return t.nameStrays(ctx, presence) })}
 	done, changed := 0, false
 	ForEach(ctx, sites, func(site api.Site) {
 		e := t.entry(site)
-		machines, _ := presence.Machines(site)
-		present := ""
-		for _, m := range machines {
-			present += fmt.Sprintf("%s:%d ", m.ID, m.Counter)
-		}
+		present := fingerprint(presence.Listings(site))
 		rescues := presence.Rescues(site)
 		for _, r := range rescues {
 			present += r.ID.String() + " "
 		}
 		due := e.isDue(present, opts)
 		if due {
-			e = entry{t.withRescues(ctx, t.check(ctx, site, presence, e.Row), site, rescues), present}
+			e = entry{t.withRescues(ctx, t.check(ctx, site, s, e.Row), site, rescues), present, site.Key}
 		}
 		t.mu.Lock()
 		defer t.mu.Unlock()
@@ -122,10 +126,20 @@ func (t *Table) Refresh(ctx context.Context, sites []api.Site, opts RefreshOptio
 	})
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if changed {
+	if t.presence = presence; changed {
 		_ = durable.WriteJSON(t.cachePath(), t.entries) // the table works without a cache
 	}
 	return ctx.Err()
+}
+
+// fingerprint returns a text that changes when the relays' entries call for another check. It is empty without entries.
+func fingerprint(listings []remote.Listing) string {
+	var all []string
+	for _, l := range listings {
+		all = append(all, fmt.Sprintf("%s:%d:%t:%t:%t ", l.ID, l.Counter, l.Duplicate.IsValid(), l.OldPass, l.Error == ""))
+	}
+	slices.Sort(all)
+	return strings.Join(slices.Compact(all), "")
 }
 
 func (e entry) isDue(present string, opts RefreshOptions) bool {
@@ -139,10 +153,10 @@ func (e entry) isDue(present string, opts RefreshOptions) bool {
 }
 
 // check returns the row that follows last.
-func (t *Table) check(ctx context.Context, site api.Site, presence remote.Presence, last Row) Row {
-	row := last
+func (t *Table) check(ctx context.Context, site api.Site, s survey, last Row) Row {
+	row, presence := last, s.Presence
 	row.CheckedAt = time.Now().UTC()
-	machines, relayResponds := presence.Machines(site)
+	machines, _ := presence.Machines(site)
 	timeout := dialTimeout
 	if len(site.Relays) > 0 && len(machines) == 0 {
 		timeout = absentDialTimeout
@@ -171,23 +185,21 @@ func (t *Table) check(ctx context.Context, site api.Site, presence remote.Presen
 	case err == nil && summary.IsMaster:
 		row.State = StateDegraded
 	case err == nil:
-		row.State, row.Reason = StateDegraded, "Only a worker responds. "+row.Reason
+		row.State, row.Reason = StateDegraded, "Only a worker responds. If you made it the master, run `muster --site "+
+			site.Name+" --node NAME login`. "+row.Reason
 	case errors.Is(err, remote.ErrConflict):
 		row.State, row.Reason = StateConflict, err.Error()
 	case exit != nil && exit.Code == api.ExitRefused:
 		row.State, row.Reason = StateRefused, "The site or its relay does not accept this machine's key."
 	case !errors.Is(err, api.ErrNoAgent):
 		row.State, row.Reason = StateError, Shorten(err.Error())
-	case len(site.Relays) > 0 && !relayResponds:
-		row.State, row.Reason = StateUnknown, "None of the site's relays responds."
-	case site.ID == "":
-		row.State, row.Reason = StateNew, "No machine with the site's token responds to this key."
-	case len(machines) > 0:
-		row.State, row.Reason = StateOffline, "A relay lists the site, but the site does not respond."
 	default:
-		row.State, row.Reason = StateOffline, "No node responds, directly or through a relay."
+		row.State, row.Reason = explainAbsence(site, s)
 	}
-	return row
+	if updated, err := t.config.Site(site.Name); err == nil { // a master may have reported new members, or a new token
+		site = updated
+	}
+	return withOutdated(row, presence.Listings(site))
 }
 
 var errForming = errors.New("the site has no master yet")
@@ -211,11 +223,17 @@ func (t *Table) query(
 	if summary.IsMaster && summary.Site != "" && summary.Site != site.ID {
 		return summary, remote.ConflictError(site.Name)
 	}
+	if err := t.config.CheckDuplicates(ctx, site, presence, summary); err != nil {
+		return summary, err
+	}
 	// While a pinned master responds, only another site is a conflict. Otherwise the ID proves nothing: it is public.
 	for _, claim := range t.config.Claims(ctx, site, presence) {
 		if claim.IsFromMaster() && (claim.File.ID != site.ID || !summary.IsMaster) {
 			return summary, remote.ConflictError(site.Name)
 		}
+	}
+	if errors.Is(err, api.ErrNoAgent) {
+		err = cmp.Or(t.config.CheckRebuilt(ctx, site, presence), err)
 	}
 	return summary, err
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -16,79 +15,15 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-const (
-	// listGrace is how long the other relays may take once each site has a relay that has listed its machines.
-	listGrace = 2 * time.Second
-	// maxClaimants limits the machines that are called for one site, because a relay can invent any number.
-	maxClaimants = 8
-)
-
-// Presence holds the machines that each relay lists, by the relay's public spec. A relay that did not respond has no
-// entry. Nothing in it is authenticated.
-type Presence map[string][]relay.Machine
-
-// Presence asks the relays of the sites for the machines that accept the user's key. It costs the sites no traffic.
-func (cfg Config) Presence(ctx context.Context, sites ...api.Site) (Presence, error) {
-	key, err := cfg.Key()
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var mu sync.Mutex
-	var lists sync.WaitGroup
-	all, asked := Presence{}, map[string]bool{}
-	for _, site := range sites {
-		for _, spec := range usedRelays(site) {
-			if asked[spec] {
-				continue
-			}
-			asked[spec] = true
-			lists.Go(func() {
-				if machines, err := (relay.Client{Key: key}).List(ctx, spec); err == nil {
-					mu.Lock()
-					defer mu.Unlock()
-					if all[spec] = machines; !slices.ContainsFunc(sites, all.lacks) {
-						time.AfterFunc(listGrace, cancel)
-					}
-				}
-			})
-		}
-	}
-	lists.Wait()
-	return all, nil
-}
-
-// lacks reports whether a site has relays, and none of them has responded.
-func (p Presence) lacks(site api.Site) bool {
-	hasResponded := func(spec string) bool { _, ok := p[spec]; return ok }
-	return len(site.Relays) > 0 && !slices.ContainsFunc(site.Relays, hasResponded)
-}
-
-// Machines returns the machines that are members of a site or use its tag, sorted by ID. known is false if none of the
-// site's relays responded.
-func (p Presence) Machines(site api.Site) (all []relay.Machine, known bool) {
-	tag, found := token.SiteKey(site.Key).Tag(), map[string]relay.Machine{}
-	members := nodesOf(site)
-	for _, spec := range site.Relays {
-		machines, responded := p[spec]
-		known = known || responded
-		for _, m := range machines {
-			if m.Tag == tag || slices.ContainsFunc(members, func(n node) bool { return n.id == m.ID }) {
-				found[m.ID.String()] = m
-			}
-		}
-	}
-	for _, id := range slices.Sorted(maps.Keys(found)) {
-		all = append(all, found[id])
-	}
-	return all, known
-}
+// maxClaimants limits the machines that are called for one site, because a relay can invent any number.
+const maxClaimants = 8
 
 // Claim is the response of a machine that has proved that it has a site's token.
 type Claim struct {
 	relay.Machine
 	Summary api.Summary
+	// Key is the key of that token: the site file's current one, or a former one.
+	Key string
 	// File is the machine's site file, and Serials are the serial numbers that it reports for the members. Both are
 	// zero unless the machine is a master.
 	File    api.Site
@@ -102,35 +37,60 @@ func (c Claim) IsFromMaster() bool { return c.File.ID != "" }
 func (cfg Config) Claims(ctx context.Context, site api.Site, presence Presence) []Claim {
 	machines, _ := presence.Machines(site)
 	machines = slices.DeleteFunc(machines, func(m relay.Machine) bool { return isMember(site, m.ID.String()) })
-	return cfg.claims(ctx, site, machines)
+	return cfg.claims(ctx, site, machines, site.Key)
 }
 
-func (cfg Config) claims(ctx context.Context, site api.Site, machines []relay.Machine) []Claim {
+// CheckRebuilt returns [ErrConflict] if a machine proves that it has one of a site's former tokens. Call it only while
+// the site's own nodes do not respond: rotating a token must lock its holders out, and end the conflicts that they cause.
+func (cfg Config) CheckRebuilt(ctx context.Context, site api.Site, presence Presence) error {
+	claims := cfg.claims(ctx, site, presence.connected(site, true), site.FormerKeys...)
+	if len(claims) == 0 {
+		return nil
+	}
+	return refusedError("%w: none of its nodes responds, and a machine at %s has a token that the site has replaced. "+
+		"If you rebuilt the site from an old cloud-config, run `muster sites accept %s`",
+		ErrConflict, claims[0].Source, site.Name)
+}
+
+// claims returns the claims of the machines that have the token of one of the keys.
+func (cfg Config) claims(ctx context.Context, site api.Site, machines []relay.Machine, keys ...string) []Claim {
 	claims := make([]Claim, min(len(machines), maxClaimants))
 	var calls sync.WaitGroup
 	for i := range claims {
-		calls.Go(func() { claims[i] = cfg.claim(ctx, site, machines[i]) })
+		calls.Go(func() { claims[i] = cfg.claim(ctx, site, machines[i], keys) })
 	}
 	calls.Wait()
 	return slices.DeleteFunc(claims, func(c Claim) bool { return c.ID == "" })
 }
 
-// claim returns the zero Claim unless the machine responds and has the site's token. Its three status requests are
-// all that a machine outside the site file ever receives.
-func (cfg Config) claim(ctx context.Context, site api.Site, machine relay.Machine) Claim {
-	ctx, cancel := context.WithTimeout(ctx, nodeDialTimeout)
-	defer cancel()
+// statusClient returns a client for a machine at a site's relays, which need not be in the site file. Send it only
+// status requests.
+func (cfg Config) statusClient(site api.Site, machine relay.Machine) (_ *api.Client, closeClient func()) {
 	id := machine.ID.String()
 	candidate := api.Site{Relays: site.Relays, Members: []api.SiteMember{{ID: id}}}
 	connection := &Connection{config: cfg, site: site.Name, node: id, candidate: &candidate}
-	defer connection.Close()
 	client := connection.Client()
-	defer client.Close()
+	return client, func() {
+		client.Close()
+		_ = connection.Close() // no request is in flight
+	}
+}
+
+// claim returns the zero Claim unless the machine responds and has the token of one of the keys. Its three status
+// requests are all that a machine outside the site file ever receives.
+func (cfg Config) claim(ctx context.Context, site api.Site, machine relay.Machine, keys []string) Claim {
+	ctx, cancel := context.WithTimeout(ctx, nodeDialTimeout)
+	defer cancel()
+	id := machine.ID.String()
+	client, closeClient := cfg.statusClient(site, machine)
+	defer closeClient()
 	summary, err := api.Call(ctx, client, api.GetSummary, nil)
-	if err != nil || !token.SiteKey(site.Key).Verify(id, summary.Site, summary.Proof) {
+	isProved := func(key string) bool { return token.SiteKey(key).Verify(id, summary.Site, summary.Proof) }
+	proved := slices.IndexFunc(keys, isProved)
+	if err != nil || proved < 0 {
 		return Claim{}
 	}
-	claim := Claim{Machine: machine, Summary: summary}
+	claim := Claim{Machine: machine, Summary: summary, Key: keys[proved]}
 	if !summary.IsMaster {
 		return claim
 	}
@@ -177,18 +137,25 @@ type Contact struct {
 	listed int
 }
 
-// Contact calls the machines that the relays list for a site, including those in its site file. It saves nothing.
+// Contact calls the machines that the relays list for a site, including those in its site file. If an accepted site has
+// none, it calls those with a former token. It saves nothing.
 func (cfg Config) Contact(ctx context.Context, site api.Site, presence Presence) Contact {
-	machines, _ := presence.Machines(site)
-	return Contact{Claims: cfg.claims(ctx, site, machines), site: site, listed: len(machines)}
+	machines, keys := presence.connected(site, false), []string{site.Key}
+	if len(machines) == 0 && site.ID != "" {
+		machines, keys = presence.connected(site, true), site.FormerKeys
+	}
+	return Contact{Claims: cfg.claims(ctx, site, machines, keys...), site: site, listed: len(machines)}
 }
 
 // Master returns the claim of a master. It fails with [api.ErrNoAgent] if there is none, and with [ErrConflict] if the
-// site is contested: the claims are from several sites, or a listed machine has not proved its claim. A thief could
-// otherwise hide the real site behind more machines than are called.
+// site is contested: the claims are from several sites or from a cloned machine, or a listed machine has not proved its
+// claim. A thief could otherwise hide the real site behind more machines than are called.
 func (c Contact) Master() (Claim, error) {
 	i := slices.IndexFunc(c.Claims, Claim.IsFromMaster)
+	cloned := slices.IndexFunc(c.Claims, func(claim Claim) bool { return claim.Duplicate.IsValid() })
 	switch {
+	case cloned >= 0:
+		return Claim{}, duplicateError(c.site, c.Claims[cloned].Machine, c.Claims[cloned].Duplicate.String())
 	case !agree(c.Claims):
 		return Claim{}, ConflictError(c.site.Name)
 	case i < 0:
@@ -238,7 +205,7 @@ func (cfg Config) Pin(contact Contact) error {
 				ErrConflict, other.Name)
 		}
 	}
-	file.Key = site.Key                         // only this key is proved
+	file.Key = master.Key                       // only this key is proved
 	site.ID, site.SnapshotKeyHash = file.ID, "" // the hash is of the site that this one replaces
 	_, err = cfg.updateSite(site, file, master.ID.String())
 	return err

@@ -173,6 +173,10 @@ func (c *Connection) connect(ctx context.Context) error {
 	search := newSearch(c.host.Paths(), site, c.browse)
 	found, err := c.find(ctx, nodes, search)
 	c.config.rememberAddresses(site, search.results())
+	if errors.Is(err, api.ErrNoAgent) && c.candidate == nil && c.relays.reportsAbsence() {
+		return fmt.Errorf("%w: no master is connected to a relay. Check the site's power and uplink, or see "+
+			"`muster sites`", api.ErrNoAgent)
+	}
 	if tried := search.describe(); tried != "" && errors.Is(err, api.ErrNoAgent) {
 		err = fmt.Errorf("%w. %s", err, tried)
 	}
@@ -182,7 +186,8 @@ func (c *Connection) connect(ctx context.Context) error {
 		}
 		err = fmt.Errorf("%w. %s", err, strings.Join(results, ". "))
 	}
-	if c.mastersOnly && errors.Is(err, api.ErrNoAgent) {
+	hasWorker := slices.ContainsFunc(nodes, func(n node) bool { return !n.Master })
+	if c.mastersOnly && hasWorker && errors.Is(err, api.ErrNoAgent) {
 		return fmt.Errorf("%w. This request needs a master. If you made another node the master, run "+
 			"`muster --site %s --node NAME login` with its name", err, c.site)
 	}

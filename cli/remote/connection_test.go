@@ -35,14 +35,7 @@ func serve(t *testing.T, answer func(*http.Request) any) api.SiteMember {
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, host.Close()) })
-	host.Handle(api.Protocol, p2p.AccessUser, func(s network.Stream) {
-		if r, err := http.ReadRequest(bufio.NewReader(s)); err == nil {
-			w := httptest.NewRecorder()
-			api.WriteResponse(w, answer(r), nil)
-			_ = w.Result().Write(s)
-		}
-		_ = s.Close()
-	})
+	host.Handle(api.Protocol, p2p.AccessUser, respondWith(answer))
 	port := ""
 	for _, addr := range host.Addrs() {
 		if tcp, err := addr.ValueForProtocol(multiaddr.P_TCP); err == nil {
@@ -50,6 +43,17 @@ func serve(t *testing.T, answer func(*http.Request) any) api.SiteMember {
 		}
 	}
 	return api.SiteMember{ID: host.ID().String(), Hostname: "kiosk-9", Addresses: []string{"127.0.0.1:" + port}}
+}
+
+func respondWith(answer func(*http.Request) any) func(network.Stream) {
+	return func(s network.Stream) {
+		if r, err := http.ReadRequest(bufio.NewReader(s)); err == nil {
+			w := httptest.NewRecorder()
+			api.WriteResponse(w, answer(r), nil)
+			_ = w.Result().Write(s)
+		}
+		_ = s.Close()
+	}
 }
 
 // configWithOneNode returns a Config whose site file lists one running node.

@@ -88,11 +88,8 @@ func (d *relayDialer) Call(ctx context.Context, publicSpec string, machine peer.
 	d.mu.Unlock()
 	conn, err := d.client.Call(ctx, publicSpec, machine)
 	result := err
-	switch {
-	case err == nil:
+	if err == nil {
 		result = errCallUnanswered
-	case ctx.Err() != nil:
-		result = errors.New("no response")
 	}
 	hostPort := relayAddress(publicSpec)
 	d.mu.Lock()
@@ -122,6 +119,18 @@ func (d *relayDialer) begin(ctx context.Context) (_ context.Context, end func())
 		}
 	})
 	return ctx, func() { timer.Stop(); cancel() }
+}
+
+// reportsAbsence reports whether every relay that was tried has said that the nodes are not connected.
+func (d *relayDialer) reportsAbsence() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, err := range d.results {
+		if !errors.Is(err, relay.ErrAbsent) {
+			return false
+		}
+	}
+	return len(d.results) > 0
 }
 
 // describe returns a sentence without a full stop for each relay that was tried, and whether one refused the key.

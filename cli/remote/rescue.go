@@ -22,7 +22,7 @@ type Rescue struct {
 func (p Presence) Rescues(site api.Site) (all []Rescue) {
 	for _, n := range nodesOf(site) {
 		for _, spec := range site.Relays {
-			if m, found := relay.FindRescue(p[spec], n.id); found {
+			if m, found := relay.FindRescue(p[spec].machines, n.id); found && m.Error == "" {
 				all = append(all, Rescue{n.SiteMember, m})
 				break
 			}

@@ -3,6 +3,8 @@ package remote
 import (
 	"bytes"
 	"cmp"
+	"errors"
+	"fmt"
 	"net/netip"
 	"slices"
 
@@ -34,11 +36,54 @@ func (cfg Config) updateSite(old, latest api.Site, source string) (api.Site, err
 			continue
 		}
 		latest.Members = slices.DeleteFunc(latest.Members, func(m api.SiteMember) bool { return isMember(other, m.ID) })
-		if latest.Key == other.Key {
+		if latest.Key == other.Key || slices.Contains(other.FormerKeys, latest.Key) {
 			latest.Key = old.Key
 		}
 	}
+	latest.FormerKeys = formerKeys(old, latest.Key)
 	return latest, cfg.SaveSite(latest)
+}
+
+// maxFormerKeys limits [api.Site.FormerKeys].
+const maxFormerKeys = 8
+
+// formerKeys returns a site's former keys once its key is current. The first is never dropped, because the factory's
+// cloud-config has that token.
+func formerKeys(old api.Site, current string) []string {
+	keys := slices.DeleteFunc(slices.Concat(old.FormerKeys, []string{old.Key}), func(key string) bool {
+		return key == "" || key == current
+	})
+	if len(keys) > maxFormerKeys {
+		keys = slices.Delete(keys, 1, len(keys)-maxFormerKeys+1)
+	}
+	return keys
+}
+
+// ErrNameTaken means that a name belongs to the file of another site.
+var ErrNameTaken = errors.New("the name belongs to another site")
+
+// ImportSite saves a site file that a user has obtained, and keeps what exists only in the local file of that name.
+// Unless replace is set, it fails with [ErrNameTaken] if that file is unreadable or is for another site.
+func (cfg Config) ImportSite(site api.Site, replace bool) error {
+	old, err := cfg.Site(site.Name)
+	if errors.Is(err, ErrNoSite) {
+		return cfg.SaveSite(site)
+	}
+	isSame := old.ID == site.ID
+	if old.ID == "" { // not accepted yet
+		isSame = old.Key == site.Key
+	}
+	switch {
+	case err == nil && isSame:
+		site.Key = cmp.Or(site.Key, old.Key)
+		site.FormerKeys = formerKeys(old, site.Key)
+	case !replace:
+		return fmt.Errorf("%s: %w", cfg.sitePath(site.Name), ErrNameTaken)
+	}
+	if site.Labels == nil {
+		site.Labels = old.Labels
+	}
+	return cfg.SaveSite(site)
 }
 
 // sitesMentioning returns the valid site files that contain any of the words. It does not parse the others, because a
