@@ -194,7 +194,8 @@ func (m *simMachine) handlers(secret token.Token) []api.Handler {
 	return []api.Handler{
 		api.Handle(api.GetSummary, func(context.Context, api.Empty) (api.Summary, error) {
 			return api.Summary{
-				Site: m.site, Proof: cmp.Or(m.rotated, &secret).ProveSite(m.id, m.site), IsMaster: true, Healthy: true, Quorum: true,
+				Site: m.site, Proof: cmp.Or(m.rotated, &secret).ProveSite(m.id, m.site),
+				IsMaster: true, Healthy: true, Quorum: true,
 				Nodes: 1, Ready: 1, Versions: map[string]int{"v8": 1}, Config: "4f1c09aa",
 			}, nil
 		}),

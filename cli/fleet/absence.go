@@ -89,7 +89,8 @@ func withOutdated(row Row, listings []remote.Listing) Row {
 		}
 	}
 	if len(row.OldPass) > 0 {
-		note += " The site uses an old pass of relay " + strings.Join(row.OldPass, " and ") + ". Apply the new p2p.relays."
+		note += fmt.Sprintf(" The site uses an old pass of relay %s. Apply the new p2p.relays.",
+			strings.Join(row.OldPass, " and "))
 	}
 	row.Reason, row.IsOutdated = strings.TrimSpace(row.Reason+note), note != ""
 	return row
@@ -137,5 +138,6 @@ func (t *Table) StrayWarning() string {
 	}
 	slices.Sort(sources)
 	return fmt.Sprintf("Warning: the relays list machines that match no site file (%d), at %s. Their site was removed, "+
-		"is in another fleet, or has another token now.\n", len(strays), Shorten(strings.Join(slices.Compact(sources), ", ")))
+		"is in another fleet, or has another token now.\n",
+		len(strays), Shorten(strings.Join(slices.Compact(sources), ", ")))
 }

@@ -136,7 +136,8 @@ func (t *Table) Refresh(ctx context.Context, sites []api.Site, opts RefreshOptio
 func fingerprint(listings []remote.Listing) string {
 	var all []string
 	for _, l := range listings {
-		all = append(all, fmt.Sprintf("%s:%d:%t:%t:%t ", l.ID, l.Counter, l.Duplicate.IsValid(), l.OldPass, l.Error == ""))
+		isCloned, isConnected := l.Duplicate.IsValid(), l.Error == ""
+		all = append(all, fmt.Sprintf("%s:%d:%t:%t:%t ", l.ID, l.Counter, isCloned, l.OldPass, isConnected))
 	}
 	slices.Sort(all)
 	return strings.Join(slices.Compact(all), "")

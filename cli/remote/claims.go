@@ -41,7 +41,7 @@ func (cfg Config) Claims(ctx context.Context, site api.Site, presence Presence) 
 }
 
 // CheckRebuilt returns [ErrConflict] if a machine proves that it has one of a site's former tokens. Call it only while
-// the site's own nodes do not respond: rotating a token must lock its holders out, and end the conflicts that they cause.
+// the site's own nodes do not respond: rotating a token must end the conflicts that its holders cause.
 func (cfg Config) CheckRebuilt(ctx context.Context, site api.Site, presence Presence) error {
 	claims := cfg.claims(ctx, site, presence.connected(site, true), site.FormerKeys...)
 	if len(claims) == 0 {

@@ -39,9 +39,11 @@ func TestCheckDuplicates_FindsCopyOfWorkerThatDoesNotRegister(t *testing.T) {
 	}}
 	check := func(masterSource string, ready int) error {
 		presence := Presence{r.Spec.Public(): {machines: []relay.Machine{
-			{ID: master, Source: netip.MustParseAddr(masterSource)}, {ID: worker.ID(), Source: netip.MustParseAddr("192.0.2.2")},
+			{ID: master, Source: netip.MustParseAddr(masterSource)},
+			{ID: worker.ID(), Source: netip.MustParseAddr("192.0.2.2")},
 		}}}
-		return cfg.CheckDuplicates(t.Context(), site, presence, api.Summary{IsMaster: true, Quorum: true, Nodes: 2, Ready: ready})
+		summary := api.Summary{IsMaster: true, Quorum: true, Nodes: 2, Ready: ready}
+		return cfg.CheckDuplicates(t.Context(), site, presence, summary)
 	}
 	require.Eventually(t, func() bool { return check("192.0.2.1", 2) != nil }, time.Minute, 5*time.Millisecond)
 	require.ErrorIs(t, check("192.0.2.1", 2), ErrConflict)

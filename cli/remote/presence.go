@@ -78,7 +78,8 @@ func queryRelay(ctx context.Context, client relay.Client, spec string, sites []a
 		return relayReport{machines: machines}
 	}
 	refusing, uptime, err := client.Find(ctx, spec, missing) // after an error, the list is still valid
-	return relayReport{machines: append(machines, refusing...), isStarting: err == nil && uptime < relay.MaxReconnectDelay}
+	isStarting := err == nil && uptime < relay.MaxReconnectDelay
+	return relayReport{machines: append(machines, refusing...), isStarting: isStarting}
 }
 
 // tagsOf returns the tags of a site's token and of its former tokens, in that order.
@@ -102,8 +103,8 @@ func (p Presence) RelayProblems(site api.Site) (sentences []string) {
 		case report.err != nil:
 			sentences = append(sentences, sanitize.Line(fmt.Sprintf("Relay %s: %v.", address, report.err)))
 		case report.isStarting:
-			sentences = append(sentences, fmt.Sprintf("Relay %s has just started, and sites need up to %.0f minutes to return.",
-				address, relay.MaxReconnectDelay.Minutes()))
+			sentences = append(sentences, fmt.Sprintf("Relay %s has just started, and sites need up to %.0f "+
+				"minutes to return.", address, relay.MaxReconnectDelay.Minutes()))
 		}
 	}
 	return sentences

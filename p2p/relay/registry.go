@@ -138,7 +138,8 @@ func (s *Server) known() iter.Seq2[Machine, []peer.ID] {
 			if r.isExpired() || len(s.machines[id]) > 0 {
 				continue
 			}
-			if !yield(Machine{ID: id, Tag: r.registration.Tag, Source: r.source, Error: r.reason}, r.registration.Callers) {
+			listed := Machine{ID: id, Tag: r.registration.Tag, Source: r.source, Error: r.reason}
+			if !yield(listed, r.registration.Callers) {
 				return
 			}
 		}
