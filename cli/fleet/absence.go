@@ -43,7 +43,8 @@ func explainAbsence(site api.Site, s survey) (State, string) {
 	if i := slices.IndexFunc(listings, func(l remote.Listing) bool { return l.Error != "" }); i >= 0 {
 		return StateRefused, Shorten(describeRejection(listings[i]))
 	}
-	state, reason := StateOffline, "No node is connected to a relay. Check the site's power, uplink and HTTP proxy."
+	state, reason := StateOffline, "No node is connected to a relay. Check the site's power, uplink and HTTP proxy. "+
+		problems
 	if site.ID == "" {
 		state, reason = StateNew, "Not installed yet, or not connected to a relay."
 	}
@@ -56,7 +57,7 @@ func explainAbsence(site api.Site, s survey) (State, string) {
 			"does not know. Update the site file (`git pull` or `muster login`), or reinstall the machine with the "+
 			"site's current cloud-config.", stray.Source)
 	}
-	return state, Shorten(strings.TrimSpace(reason + " " + problems))
+	return state, Shorten(strings.TrimSpace(reason))
 }
 
 func describeRejection(l remote.Listing) string {
