@@ -56,7 +56,7 @@ func TestConfigApply_ShowsPlanConfirmsAndWaits(t *testing.T) {
 
 func TestConfigApply_ExitsWithThreeWhileDeferred(t *testing.T) {
 	s := &clitest.FakeSite{Steps: []api.ConfigurationStep{api.ConfigurationWaiting}, Deferred: true}
-	apply := append(s.Start(t), "config", "apply", "--yes", "-")
+	apply := append(clitest.ServeFakeSite(t, s), "config", "apply", "--yes", "-")
 	for range 2 {
 		r := clitest.Run(t, otherConfig, apply...)
 		require.Equal(t, api.ExitTimeout, r.Code, r.Stderr)

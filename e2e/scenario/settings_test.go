@@ -79,7 +79,7 @@ func TestSettings_OneFileOwnsPolicyWindowAndRelease(t *testing.T) {
 	s := startSite(t, 3, config, withoutK3sBinary, withImage(buildImage(t, "v1", nil)))
 	s.waitReady(formTimeout)
 	master, p := s.masters()[0], s.newPublisher()
-	p.publish(buildImage(t, "v2", nil), "v2", map[string]string{})
+	digest := p.publish(buildImage(t, "v2", nil), "v2", map[string]string{})
 	apply := func(code int, text string, flags ...string) string {
 		t.Helper()
 		s.runWithStdin(master, text, "sh", "-c", "cat >/tmp/site.yaml")
@@ -90,7 +90,7 @@ func TestSettings_OneFileOwnsPolicyWindowAndRelease(t *testing.T) {
 		return s.requireExit(code, master, command...)
 	}
 	text := s.editedConfig(master, map[string]any{
-		"p2p.masters": 3, "cosign-key": []string{p.public}, "upgrade.release": p.repository + ":v2",
+		"p2p.masters": 3, "cosign-key": []string{p.public}, "upgrade.release": p.repository + "@" + digest,
 		"upgrade.window": time.Now().AddDate(0, 0, 3).Format("Mon") + " 02:00-03:00 Europe/Berlin",
 	})
 	t.Log(apply(api.ExitTimeout, text))

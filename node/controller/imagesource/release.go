@@ -64,7 +64,7 @@ func (r *ReleaseStarter) Reconcile(ctx context.Context, s *site.Snapshot) (condi
 		*a = releaseAttempts{}
 		return nil, nil
 	}
-	a.failure = condition.ReleaseStartFailed.New("release", reference, "error", err).Bounded(rollout.MaxReasonLength)
+	a.failure = condition.ReleaseStartFailed.New("error", err).Bounded(rollout.MaxReasonLength)
 	a.retryAt = time.Now().Add(min(minReleaseRetryDelay<<min(a.count, 10), tagRetryInterval))
 	r.Log.Warn("cannot start the release", "error", err)
 	if a.count++; a.count < attemptsBeforeHalt || reference != s.Settings.Release {
