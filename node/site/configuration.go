@@ -29,6 +29,18 @@ func (s *Snapshot) IsConfigurationApplied() bool {
 	return taken
 }
 
+// IsConfigurationOverridden reports whether every live member has a configuration of its own, and there is at least one.
+func (s *Snapshot) IsConfigurationOverridden() (overridden bool) {
+	for _, m := range s.State.ActiveMembers() {
+		if f, alive := s.LiveFacts(m.ID); alive && !f.Configuration.Local {
+			return false
+		} else if alive {
+			overridden = true
+		}
+	}
+	return overridden
+}
+
 // MayKeepOwnFile reports whether a node keeps its cloud-config if that differs from the others at the site's first
 // revision. A machine that joined after the site's first hour never does: its file is only outdated.
 func (s *Snapshot) MayKeepOwnFile(id roles.NodeID) bool {

@@ -10,10 +10,12 @@ import (
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // ConfigPromoter records the site's configuration as the last good one, once every live member has applied it and
-// the application works with its values. From then on, joining nodes apply it before they start Kubernetes.
+// the application works with its values. From then on, joining nodes apply it before they start Kubernetes. It also ends
+// the effect of `config apply --now`, so that a node that returns later waits for the maintenance window.
 type ConfigPromoter struct {
 	controller.Env
 
@@ -32,21 +34,35 @@ func (*ConfigPromoter) Info() controller.Info {
 // Reconcile implements [controller.Controller].
 func (c *ConfigPromoter) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	wanted := s.Configuration.TargetRevision()
-	if !s.Configuration.AwaitsVerdict() || !s.IsConfigurationApplied() {
-		return nil, nil
-	}
-	if c.Application != nil && !c.Application.AcceptsConfiguration(s) {
+	isGood := s.Configuration.AwaitsVerdict() && s.IsConfigurationApplied() &&
+		(c.Application == nil || c.Application.AcceptsConfiguration(s))
+	isUrgent := s.Configuration.Now && isUnderway(s)
+	if !isGood && isUrgent == s.Configuration.Now {
 		return nil, nil
 	}
 	record, _, err := roles.Read[roles.Configuration](s.View, roles.KeyConfiguration)
 	if err != nil {
 		return nil, err
 	}
-	record.Value.LastGood = record.Value.Target
+	if record.Value.Now = isUrgent; isGood {
+		record.Value.LastGood = record.Value.Target
+	}
 	committed, err := site.Commit(ctx, c.Ledger, roles.KeyConfiguration, record, decisions.Txn{})
-	if committed {
+	if committed && isGood {
 		c.Event("configuration", fmt.Sprintf("configuration %d is rolled out", wanted.Number),
 			"all online nodes have applied it")
 	}
 	return nil, err
+}
+
+// isUnderway reports whether the live nodes are still applying the target revision or its release.
+func isUnderway(s *site.Snapshot) bool {
+	if s.Configuration.AwaitsVerdict() && !s.IsConfigurationApplied() && !s.IsConfigurationOverridden() {
+		return true
+	}
+	if s.Settings.Release == "" {
+		return false
+	}
+	state, _ := s.Rollout(time.Now()).ReleaseStatus()
+	return state == rollout.ReleaseProgressing
 }
