@@ -24,7 +24,8 @@ type Configuration struct {
 	InitialDigest string `json:"initial_digest,omitempty"`
 	// Canary is the node that tries the target first, or "" for any.
 	Canary NodeID `json:"canary,omitempty"`
-	// Now lets the target, and the release that it names, reboot nodes outside the maintenance window.
+	// Now lets the target, and the release that it names, reboot nodes outside the maintenance window. It is cleared
+	// once the live nodes have finished.
 	Now bool `json:"now,omitempty"`
 	// ValuesFailure is why the application failed with the target's values. The target then never becomes LastGood.
 	ValuesFailure condition.Condition `json:"values_failure,omitzero"`
@@ -40,6 +41,8 @@ type Revision struct {
 	Digest    string    `json:"digest"` // SHA-256 of the text's worker part, in hexadecimal digits
 	Author    string    `json:"author"`
 	CreatedAt time.Time `json:"created_at"` // wall-clock time, for display only
+	// IsLateFile marks a revision 1 that is the file of a machine that joined late, and so may not match the site.
+	IsLateFile bool `json:"late_file,omitempty"`
 }
 
 // ID returns an identifier that is unique within the site, or "" for the zero Revision.

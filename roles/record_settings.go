@@ -20,6 +20,8 @@ type Settings struct {
 	// Release is upgrade.release, and Follow is upgrade.follow. At most one is set.
 	Release string `json:"release,omitempty"`
 	Follow  string `json:"follow,omitempty"`
+	// ReleaseSerial counts the changes of Release, so that a return to an earlier one starts it again.
+	ReleaseSerial uint64 `json:"release_serial,omitempty"`
 	// ReleaseFailure is why the coordinator cannot start Release, after several attempts.
 	ReleaseFailure condition.Condition `json:"release_failure,omitzero"`
 	// Users is p2p.users, by key.

@@ -342,7 +342,7 @@ var (
 	})
 	ReleaseStartFailed = define(Definition{
 		Code: "ReleaseStartFailed", Type: TypeUpdateUnavailable, Severity: Warning,
-		Message: "Cannot start the release in upgrade.release: {error}.",
+		Message: "Cannot start the release: {error}.",
 		Remedy:  "The coordinator retries. To use another release, change upgrade.release.",
 	})
 )

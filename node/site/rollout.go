@@ -24,7 +24,7 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 		State: s.RolloutState, Now: now, BlockedReason: s.restartBlocker(),
 		Configuration: s.Configuration.TargetRevision().ID(), ConfigurationCanary: string(s.Configuration.Canary),
 		ConfigurationNow: s.Configuration.Now, Window: s.Settings.Window,
-		Release: s.Settings.Release, ReleaseFailure: s.Settings.ReleaseFailure,
+		Release: s.Settings.Release, ReleaseSerial: s.Settings.ReleaseSerial, ReleaseFailure: s.Settings.ReleaseFailure,
 		WithoutKubernetes: !s.State.Policy.Kubernetes,
 	}
 	if s.IsCoordinator() {

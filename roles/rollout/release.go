@@ -21,22 +21,27 @@ const (
 	ReleaseDone        ReleaseState = "done"
 )
 
-// releaseRevision identifies a reference in [State.OriginRevisions], whose size is limited.
-func releaseRevision(reference string) string {
-	return fmt.Sprintf("%.16x", sha256.Sum256([]byte(reference)))
+// releaseRevision identifies the configuration's release in [State.OriginRevisions], whose size is limited.
+func (s Input) releaseRevision() string {
+	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Append(nil, s.ReleaseSerial, " ", s.Release)))
 }
 
 // IsReleaseDue reports whether the configuration names a release that the site has not started. Each reference starts
 // once, so a tag that moves changes nothing, and a user's rollout holds until the reference changes.
 func (s Input) IsReleaseDue() bool {
-	return s.Release != "" && s.State.OriginRevisions[OriginCloudConfig] != releaseRevision(s.Release)
+	return s.Release != "" && s.State.OriginRevisions[OriginCloudConfig] != s.releaseRevision()
 }
 
 // StartRelease returns the Start for the configuration's release, which has resolved to image.
 func (s Input) StartRelease(image Image) Start {
 	start := s.State.StartFromOrigin(OriginCloudConfig, image, s.Now.UTC().Truncate(time.Second))
-	start.Revision = releaseRevision(s.Release)
+	start.Revision = s.releaseRevision()
 	return start
+}
+
+// SkipRelease returns the decision that keeps a due release from replacing a user's target later.
+func (s Input) SkipRelease() Decision {
+	return ObserveOrigin{Origin: OriginCloudConfig, Revision: s.releaseRevision()}
 }
 
 // AwaitsRelease reports whether the configuration's release may bring an application whose trial has not begun. New

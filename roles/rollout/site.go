@@ -29,6 +29,8 @@ type Input struct {
 	// cannot be started.
 	Release        string
 	ReleaseFailure condition.Condition
+	// ReleaseSerial changes with Release. It tells a return to an earlier reference from no change.
+	ReleaseSerial uint64
 	// WithoutKubernetes means that the site runs no Kubernetes, so an application is only staged.
 	WithoutKubernetes bool
 	// ApplicationProgress is what the application reconciler is doing or waiting for. It is for display only.

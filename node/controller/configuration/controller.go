@@ -170,6 +170,7 @@ func (c *Controller) evaluate(ctx context.Context, s *site.Snapshot) (*candidate
 	case want.plan.Restart == config.RestartNone:
 		return nil, c.applyLive(ctx, want)
 	}
+	next.facts.Local = next.facts.Local || want.text.NodeOnly // the site's revisions do not wait for it
 	next.facts.RestartScope = want.plan.Restart.String()
 	next.request.Subject = rollout.Configuration(want.text.ID())
 	next.request.Reboots, next.request.Now = want.plan.Restart == config.RestartMachine, want.Now

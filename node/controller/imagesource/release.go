@@ -81,7 +81,7 @@ func (r *ReleaseStarter) dueReference(s *site.Snapshot) string {
 	}
 	now, c := s.Rollout(time.Now()), s.Configuration
 	switch {
-	case now.IsReleaseDue() && (c.LastGood == c.Target || s.IsConfigurationApplied()):
+	case now.IsReleaseDue() && (c.LastGood == c.Target || s.IsConfigurationApplied() || s.IsConfigurationOverridden()):
 		return s.Settings.Release
 	case now.IsInitialBundleDue() && s.View.IndexOf(roles.KeySettings) > 0:
 		return r.Media

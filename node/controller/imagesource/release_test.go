@@ -70,8 +70,7 @@ func TestReleaseStarter_StartsBundleOfMediaOnce(t *testing.T) {
 		f.set(t, roles.KeySettings, roles.Settings{})
 		require.Empty(t, f.run(t, ""))
 		require.Zero(t, f.fetches)
-		require.Equal(t, condition.ReleaseStartFailed.New("release", "oci:shop:v9", "error", f.err).List(),
-			f.run(t, "oci:shop:v9"))
+		require.Equal(t, condition.ReleaseStartFailed.New("error", f.err).List(), f.run(t, "oci:shop:v9"))
 		require.Less(t, f.fetches, 15, "the retries back off")
 
 		f.err, f.fetches = nil, 0
@@ -98,6 +97,17 @@ func TestReleaseStarter_ReportsFailureAndKeepsTrying(t *testing.T) {
 		require.Empty(t, f.run(t, "oci:media"))
 		require.Equal(t, 1, f.fetches)
 		require.Equal(t, rollout.ReleaseProgressing, state())
+	})
+}
+
+func TestReleaseStarter_DoesNotWaitForNodesWithOwnConfiguration(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeBundleSource{site: controllertest.NewSingleNodeSite(t), image: shopBundle}
+		f.set(t, roles.KeySettings, roles.Settings{Release: "shop:v9"})
+		f.set(t, roles.KeyConfiguration, roles.Configuration{Target: "a", Slots: map[string]roles.Revision{"a": {Number: 2}}})
+		f.site.Publish(func(own *site.Facts) { own.Configuration.Local = true })
+		f.run(t, "")
+		require.Equal(t, 1, f.fetches)
 	})
 }
 

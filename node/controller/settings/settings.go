@@ -29,6 +29,8 @@ type Plan struct {
 	// Changes describe the differences from the ledger, without secrets.
 	Changes  []api.ConfigurationChange
 	Warnings []string
+	// HasOnlyRevokedKeys means that cosign-key lists nothing else, so the site keeps keys that the text omits.
+	HasOnlyRevokedKeys bool
 
 	site          *site.Snapshot
 	before, after *config.Config
@@ -138,7 +140,9 @@ func (p *Plan) planUpgrade() error {
 		s.Window = next.Window
 	}
 	if p.owns("upgrade.release", "upgrade.follow") {
-		p.changes("upgrade.release", s.Release, next.Release)
+		if p.changes("upgrade.release", s.Release, next.Release) {
+			s.ReleaseSerial++
+		}
 		p.changes("upgrade.follow", s.Follow, next.Follow)
 		s.Release, s.Follow = next.Release, next.Follow
 	}
@@ -204,6 +208,7 @@ func (p *Plan) planSigningKeys() error {
 		}
 	}
 	if len(next) == 0 {
+		p.HasOnlyRevokedKeys = len(listed) > 0 && !off
 		if len(s.TrustedKeys()) > 0 {
 			p.warnf("cosign-key lists no usable key, so the site keeps its keys. To stop verifying, set `cosign: false`")
 		}

@@ -196,6 +196,10 @@ func (c *Commands) ChangeConfiguration(ctx context.Context, req api.Configuratio
 	if err != nil {
 		return api.ConfigurationPlan{}, err
 	}
+	if req.Action == api.ConfigurationApply && siteWide.HasOnlyRevokedKeys {
+		return api.ConfigurationPlan{}, fmt.Errorf("%w: cosign-key lists only keys that the site has revoked for good. "+
+			"List its current key, or a new one", api.ErrRefused)
+	}
 	state := withRelease(s, configurationOf(s)).State
 	if req.Action == api.ConfigurationApply && result.IsNoOp(state, req.Now) {
 		result.Machines = []api.ConfigurationMachine{}
@@ -259,6 +263,10 @@ func (c *Commands) nextRevision(
 	case api.ConfigurationUndo:
 		if now.Slots[next.Target].Number == 0 {
 			return next, given, plan, fmt.Errorf("%w: there is no previous configuration", api.ErrRefused)
+		}
+		if now.Slots[next.Target].IsLateFile {
+			return next, given, plan, fmt.Errorf("%w: the previous configuration is the file of a machine that joined "+
+				"later, and may never have been the site's. Run `muster config apply` with the file that you want", api.ErrRefused)
 		}
 		if given, err = c.openSlot(s, next.Target, true); err != nil {
 			return next, given, plan, err
@@ -407,6 +415,7 @@ func (c *Commands) commitConfiguration(
 		}
 		next.Slots[next.OtherSlot()] = roles.Revision{
 			Number: wanted.Number, Digest: next.InitialDigest, Author: "installer", CreatedAt: wanted.CreatedAt,
+			IsLateFile: !s.MayKeepOwnFile(s.Self),
 		}
 		wanted.Number++
 		next.Slots[next.Target] = wanted
@@ -481,7 +490,11 @@ func (c *Commands) configureLocal(ctx context.Context, req api.ConfigurationRequ
 			result.Machines = []api.ConfigurationMachine{row}
 		}
 	}
-	if result.Repeats = result.Diff == ""; !req.Now {
+	_, replacesPending, err := c.ConfigStore.Pending()
+	if err != nil {
+		return result, err
+	}
+	if result.Repeats = result.Diff == "" && !replacesPending; !req.Now {
 		result.Deferral = deferralOf(s, s.Settings, result)
 	}
 	if req.DryRun || result.Repeats {

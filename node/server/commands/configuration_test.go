@@ -108,7 +108,11 @@ func (s *configSite) snapshot(n *configNode) *site.Snapshot {
 	require.NoError(s.t, err)
 	settings, _, err := roles.Read[roles.Settings](view, roles.KeySettings)
 	require.NoError(s.t, err)
-	return &site.Snapshot{Self: n.id, View: view, State: state, Configuration: record.Value, Settings: settings.Value}
+	progress, _, err := roles.Read[rollout.State](view, roles.KeyRollout)
+	require.NoError(s.t, err)
+	return &site.Snapshot{
+		Self: n.id, View: view, State: state, Configuration: record.Value, Settings: settings.Value, RolloutState: progress.Value,
+	}
 }
 
 func (s *configSite) apply(on *configNode, text string) api.ConfigurationPlan {

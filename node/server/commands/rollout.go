@@ -112,7 +112,11 @@ func (c *Commands) commitRollout(ctx context.Context, s *site.Snapshot, req api.
 		return api.Rollout{}, err
 	}
 	now.State = rollout.Apply(now.State, l)
-	if start, ok := l.(rollout.Start); ok && start.Target.Digest != "" {
+	start, isStart := l.(rollout.Start)
+	if isStart && start.Origin == originCommandLine && now.IsReleaseDue() {
+		now.State = rollout.Apply(now.State, now.SkipRelease())
+	}
+	if isStart && start.Target.Digest != "" {
 		// The bundle would disable that registry, and K3s does not let masters do so one at a time.
 		if c.EmbeddedRegistry && !start.Target.Application.IsZero() {
 			return api.Rollout{}, fmt.Errorf("%w: k3s.embedded_registry would let any node replace the bundle's "+

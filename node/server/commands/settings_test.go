@@ -111,7 +111,9 @@ func TestChangeConfiguration_NeverRestoresRevokedSigningKey(t *testing.T) {
 
 	require.Contains(t, fmt.Sprint(s.mustChange().Warnings), "was revoked")
 	requireTrusted(next)
-	for _, line := range []string{fmt.Sprintf("cosign-key: %q", old), "cosign-key: []", "p2p.dns: true"} {
+	_, err := s.change(fmt.Sprintf("cosign-key: %q", old))
+	require.ErrorIs(t, err, api.ErrRefused, "it would seem to remove the current key")
+	for _, line := range []string{"cosign-key: []", "p2p.dns: true"} {
 		require.Contains(t, fmt.Sprint(s.mustChange(line).Warnings), "keeps its keys")
 		requireTrusted(next)
 	}
@@ -170,4 +172,43 @@ func TestChangeConfiguration_PreviewSaysWhenReleaseStarts(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, api.ConfigurationProgressing, status.State)
 	require.Equal(t, "os:typo", status.Release)
+}
+
+func TestChangeConfiguration_StartsReleaseOncePerChange(t *testing.T) {
+	s := newConfigSite(t, "a")
+	s.master.Images = registry{"os:v2": {Digest: "sha256:2"}}
+	isDue := func() bool { return s.snapshot(s.master).Rollout(time.Now()).IsReleaseDue() }
+	s.mustChange("upgrade.release: os:v2")
+	require.True(t, isDue())
+	_, err := s.master.ChangeRollout(t.Context(), api.RolloutRequest{Action: api.RolloutStop})
+	require.NoError(t, err)
+	require.False(t, isDue(), "a command also overrides a release that has not started")
+	s.mustChange("upgrade.release: os:v2", "p2p.dns: true")
+	require.False(t, isDue())
+
+	s.mustChange("p2p.dns: true")
+	s.mustChange()
+	require.True(t, isDue(), "the release has changed twice")
+}
+
+func TestChangeConfiguration_NeverUndoesToFileOfLateMachine(t *testing.T) {
+	s := newConfigSite(t, "a")
+	s.set(roles.MemberKey(s.master.id), roles.Member{ID: s.master.id, Hostname: "n0", Admission: roles.AdmittedOnLAN})
+	s.mustChange("p2p.dns: true")
+	_, err := s.change()
+	require.ErrorContains(t, err, "joined later")
+}
+
+func TestChangeConfiguration_ReplacesPendingChangeOfNode(t *testing.T) {
+	s := newConfigSite(t, "a")
+	for _, text := range []string{siteText("a") + "p2p.dns: true\n", siteText("a")} {
+		plan, err := s.master.ChangeConfiguration(t.Context(), api.ConfigurationRequest{
+			Action: api.ConfigurationApply, Text: text, Local: true,
+		})
+		require.NoError(t, err)
+		require.False(t, plan.Repeats)
+	}
+	pending, _, err := s.master.ConfigStore.Pending()
+	require.NoError(t, err)
+	require.NotContains(t, string(pending.Text), "dns")
 }
