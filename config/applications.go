@@ -9,10 +9,11 @@ import (
 	"gopkg.in/yaml.v3"
 
 	"github.com/muster-edge/muster/config/tree"
+	"github.com/muster-edge/muster/config/workerpart"
 )
 
 // keyValuesOmitted marks a cloud-config from which [WorkerPart] has removed the charts' values.
-const keyValuesOmitted = "applications.values_omitted"
+const keyValuesOmitted = workerpart.KeyValuesOmitted
 
 // Applications configures the charts of the site's bundle.
 type Applications struct {

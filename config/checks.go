@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/config/template"
+	"github.com/muster-edge/muster/config/workerpart"
 	"github.com/muster-edge/muster/internal/imageref"
 	"github.com/muster-edge/muster/p2p/address"
 	"github.com/muster-edge/muster/p2p/witness"
@@ -97,7 +98,7 @@ func checkDatastore(text string) string {
 // checkWitness also accepts a line without the pass, which is what workers receive.
 func checkWitness(text string) string {
 	parse := witness.ParseSpec
-	if witnessWithoutPass(text) == text {
+	if workerpart.WitnessWithoutPass(text) == text {
 		parse = witness.ParsePublicSpec
 	}
 	if _, err := parse(text); err != nil {
