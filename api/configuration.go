@@ -103,6 +103,8 @@ type ConfigurationRequest struct {
 	Canary string `json:"canary,omitempty"`
 	// Now lets the change reboot nodes outside the maintenance window, and while the site is paused.
 	Now bool `json:"now,omitempty"`
+	// HealthBefore is stored as [roles.Revision.HealthBefore].
+	HealthBefore string `json:"health_before,omitempty"`
 	// DryRun returns the plan without applying it.
 	DryRun bool `json:"dry_run,omitempty"`
 	// ExpectedID is the ID of the revision that the user saw when confirming. The request is refused if the revision

@@ -298,6 +298,7 @@ func (c *Commands) nextRevision(
 	by := api.CallerOf(ctx).Name
 	next.Slots[next.Target] = roles.Revision{
 		Number: number, Digest: digest, Author: cmp.Or(by, "root"), CreatedAt: time.Now().UTC().Truncate(time.Second),
+		HealthBefore: req.HealthBefore,
 	}
 	return next, given, plan, nil
 }
