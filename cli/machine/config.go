@@ -75,12 +75,31 @@ func CheckSiteConfig(name string, text []byte) error {
 	return cmdutil.WrapInvalid(err)
 }
 
+// parseFile treats a file that has users or relays but no token as the base file of a fleet, whose tokens come later.
+func parseFile(c *cobra.Command, name string, data []byte) (*config.Config, error) {
+	cfg, _, err := config.Parse(name, data, nil)
+	isRemote := err == nil && (!cfg.Origin("p2p.users").IsDefault() || !cfg.Origin("p2p.relays").IsDefault())
+	if !isRemote || cfg.P2P.NetworkToken != "" {
+		return cmdutil.ParseConfig(c, name, data)
+	}
+	cfg, warnings, err := config.ParseSite(name, data)
+	if err != nil {
+		return nil, cmdutil.WrapInvalid(err)
+	}
+	fmt.Fprintf(c.ErrOrStderr(), "note: %s has no token, so it is checked as a fleet's base file. "+
+		"`muster sites add` gives each site a token.\n", name)
+	for _, w := range warnings {
+		fmt.Fprintln(c.ErrOrStderr(), "warning:", w)
+	}
+	return cfg, CheckSiteConfig(name, data)
+}
+
 func validateFile(c *cobra.Command, name string) error {
 	name, data, err := cmdutil.ReadConfig(c, name)
 	if err != nil {
 		return err
 	}
-	cfg, err := cmdutil.ParseConfig(c, name, data)
+	cfg, err := parseFile(c, name, data)
 	if err != nil {
 		return err
 	}
