@@ -81,7 +81,6 @@ type outcome string
 const (
 	outcomePending     outcome = "pending" // not attempted
 	outcomeDone        outcome = "done"
-	outcomeUnchanged   outcome = "unchanged"
 	outcomeFailed      outcome = "failed"
 	outcomeUnreached   outcome = "unreached"
 	outcomeInterrupted outcome = "interrupted" // a change may have taken effect
@@ -97,7 +96,6 @@ type siteResult struct {
 	Result json.RawMessage `json:"result,omitempty"`
 
 	output string
-	isNew  bool // it has not been accepted
 }
 
 // fail records the error of a call that used ctx, if there is one.
@@ -127,9 +125,12 @@ type fanOut struct {
 	isChange bool
 
 	config  remote.Config
+	sites   []api.Site
 	format  cmdutil.Format
 	results []*siteResult
 	mu      sync.Mutex // serialises progress lines
+
+	removedUsers userList
 }
 
 func (f *fanOut) execute(selector string) error {
@@ -145,8 +146,8 @@ func (f *fanOut) execute(selector string) error {
 		f.runAll(pending)
 		return f.report()
 	}
-	f.printGroups(outcomeUnchanged, outcomeSkipped, outcomeUnreached, outcomeFailed)
-	if len(pending) == 0 {
+	f.printGroups(outcomeSkipped, outcomeUnreached, outcomeFailed)
+	if len(pending) == 0 && f.path != "user remove" { // the deny list is for the sites that are offline
 		return f.report()
 	}
 	fmt.Fprintf(c.ErrOrStderr(), "`muster %s` will run on these sites (%d), all at once: %s\n",
@@ -161,7 +162,23 @@ func (f *fanOut) execute(selector string) error {
 		return err
 	}
 	f.runAll(pending)
-	return f.report()
+	directoryErr := f.updateDirectory()
+	return errors.Join(f.report(), directoryErr)
+}
+
+// updateDirectory records in the fleet directory what the command has changed at the sites.
+func (f *fanOut) updateDirectory() error {
+	switch f.path {
+	case "user remove":
+		return f.denyRemovedUser()
+	case "token rotate":
+		var names []string
+		for _, r := range f.with(outcomeDone) {
+			names = append(names, r.Site)
+		}
+		return recordTokens(f.command, names)
+	}
+	return nil
 }
 
 // prepare checks the flags before any site is called.
@@ -173,7 +190,7 @@ func (f *fanOut) prepare() error {
 	if f.path == "token rotate" && !flags.Changed("once") {
 		return cmdutil.UsageError(errors.New("--sites requires --once NAME, so that a repeat rotates no token twice"))
 	}
-	cmdutil.CacheInput(f.command)
+	f.command.SetContext(context.WithValue(f.command.Context(), removedUsersKey{}, &f.removedUsers))
 	if f.format = cmdutil.Format(flags.Lookup("output").Value.String()); f.format.IsStructured() {
 		return flags.Set("output", string(cmdutil.FormatJSON))
 	}
@@ -190,10 +207,9 @@ func (f *fanOut) findSites(selector string) error {
 	if err := table.Refresh(f.command.Context(), sites, opts); err != nil {
 		return cmdutil.WrapInterrupted(err, "nothing was changed")
 	}
-	f.config = cfg
+	f.config, f.sites = cfg, sites
 	for _, row := range table.Rows(sites) {
 		r := &siteResult{Site: row.Name, Outcome: outcomeUnreached, Error: string(row.State) + ": " + row.Reason}
-		r.isNew = row.State == fleet.StateNew || row.State == fleet.StateUnconfirmed
 		switch {
 		case row.IsUp(), row.State == fleet.StateError: // the command itself may work
 			r.Outcome, r.Error = outcomePending, ""
@@ -257,22 +273,12 @@ func (f *fanOut) printGroups(outcomes ...outcome) {
 	}
 }
 
-// maxSiteNames limits the sites that one message names. The structured output has all.
-const maxSiteNames = 100
-
 func siteNames(results []*siteResult) string {
 	var names []string
 	for _, r := range results {
 		names = append(names, r.Site)
 	}
-	return joinNames(names)
-}
-
-func joinNames(names []string) string {
-	if more := len(names) - maxSiteNames; more > 0 {
-		return fmt.Sprintf("%s, and %d more", strings.Join(names[:maxSiteNames], ", "), more)
-	}
-	return strings.Join(names, ", ")
+	return fleet.JoinNames(names)
 }
 
 // report prints the results, and returns an error unless every site is done.
@@ -288,7 +294,7 @@ func (f *fanOut) report() error {
 			err = cmp.Or(err, cmdutil.Printf(f.command, "==> %s <==\n  %s\n\n", r.Site, cmp.Or(text, string(r.Outcome))))
 		}
 	}
-	done := len(f.with(outcomeDone)) + len(f.with(outcomeUnchanged))
+	done := len(f.with(outcomeDone))
 	text, code := fmt.Sprintf("%d of %d sites are done", done, len(f.results)), api.ExitOK
 	for _, worse := range []struct {
 		outcome outcome

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,6 +17,7 @@ import (
 	"github.com/muster-edge/muster/cli/clitest"
 	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/p2p/identity/identitytest"
 )
 
 func (f *simFleet) states(args ...string) (all []fleet.State) {
@@ -41,7 +41,8 @@ func TestSitesAdd_IsRepeatableAndKeepsSecretsOutOfSiteFiles(t *testing.T) {
 	require.NotContains(t, string(text), f.relay.Spec.String())
 
 	add := func(code int, csv, base, out string) string {
-		return f.require(code, csv, "sites", "add", "-", "--config", f.file(base), "--out", out).Stderr
+		f.write("base.yaml", base)
+		return f.require(code, csv, "sites", "add", "-", "--out", out).Stderr
 	}
 	require.NoError(t, os.Remove(file)) // as after a power cut between the two files
 	add(api.ExitOK, "\ufeffname, region\r\nshop-0000,de\r\nshop-0001,fr\r\n", f.base, f.factory)
@@ -51,7 +52,6 @@ func TestSitesAdd_IsRepeatableAndKeepsSecretsOutOfSiteFiles(t *testing.T) {
 	require.EqualValues(t, first.SiteKey(), sites[0].Key)
 
 	require.FileExists(t, filepath.Join(f.factory, ".gitignore"))
-	require.Contains(t, add(api.ExitOK, "name\nshop-0001\n", f.base+"  dns: true\n", f.factory), "not changed: shop-0001")
 
 	for csv, want := range map[string]string{
 		"": "header", "site\na\n": "header", "name\na\n../b\n": "row 3", "name\na\na\n": "twice", "name\nall\n": "row 2",
@@ -63,47 +63,26 @@ func TestSitesAdd_IsRepeatableAndKeepsSecretsOutOfSiteFiles(t *testing.T) {
 	require.Contains(t, add(api.ExitUsage, "name\na\n", f.base+"  network_token: "+first.Encode(), f.factory), "remove")
 	require.Contains(t, add(api.ExitUsage, "name\na\n", "#cloud-config\np2p: {dns: true}\n", f.factory), "no relays")
 	withoutUsers, _, _ := strings.Cut(f.base, "  users:")
-	require.Contains(t, add(api.ExitUsage, "name\na\n", withoutUsers, f.factory), "no users")
+	require.Contains(t, add(api.ExitUsage, "name\na\n", withoutUsers, f.factory), "no admin")
 	notRelay := strings.Replace(f.base, f.relay.Spec.String(), "r1.example", 1)
 	require.Contains(t, add(api.ExitUsage, "name\na\n", notRelay, f.factory), "relay1-")
 	require.Contains(t, add(api.ExitUsage, "name\na\n", f.base, f.laptop.SitesDir()+"/factory"), "contain tokens")
 	require.Len(t, f.laptop.Sites(), 2)
 }
 
-func TestSitesAdd_WarnsIfSitesCannotBeManaged(t *testing.T) {
+func TestSitesAdd_WarnsIfSitesAreHardToManage(t *testing.T) {
 	f := newSimFleet(t, 1)
-	warnings := func(base string) string {
-		return f.require(api.ExitOK, "name\na\n", "sites", "add", "-", "--config", f.file(base), "--out", t.TempDir()).Stderr
-	}
-	require.Empty(t, warnings(f.base))
-	require.Contains(t, warnings(strings.Replace(f.base, "role: admin", "role: viewer", 1)), "no admin")
-	t.Setenv("XDG_CONFIG_HOME", t.TempDir()) // another laptop
-	require.Contains(t, warnings(f.base), "does not list this machine's key")
-}
-
-func TestSitesAdd_AddsDefaultsThatBaseDoesNotSet(t *testing.T) {
-	f := newSimFleet(t, 1)
-	const defaults = "  disable_dht: true\n"
-	bare := strings.Replace(f.base, defaults, "", 1)
 	add := func(code int, name, base string) string {
-		return f.require(code, "name\n"+name, "sites", "add", "-", "--config", f.file(base), "--out", f.factory).Stderr
+		f.write("base.yaml", base)
+		return f.require(code, "name\n"+name, "sites", "add", "-", "--out", t.TempDir()).Stderr
 	}
-	written := func(name string) string {
-		text, err := os.ReadFile(filepath.Join(f.factory, name+".yaml"))
-		require.NoError(t, err)
-		withoutToken, _, _ := strings.Cut(string(text), "p2p.network_token")
-		return withoutToken
-	}
-	require.Contains(t, add(api.ExitOK, "bare", bare), "disable_dht: true")
-	require.Equal(t, f.base, written("bare"))
-	require.Empty(t, add(api.ExitOK, "bare", f.base), "the user has followed the warning")
-
-	for name, own := range map[string]string{"nested": "  disable_dht: false\n", "dotted": "p2p.dht_enabled: true\n"} {
-		require.Empty(t, add(api.ExitOK, name, bare+own))
-		require.Equal(t, bare+own, written(name))
-	}
-	flow := strings.NewReplacer("p2p:\n", "p2p: {", "]\n  users", "], users", "}]\n", "}]}\n").Replace(bare)
-	require.Contains(t, add(api.ExitUsage, "flow", flow), "cannot extend")
+	require.Contains(t, add(api.ExitOK, "a", f.base), "only one admin key")
+	require.Empty(t, add(api.ExitOK, "b", f.base+adminLine("bob", identitytest.PeerID(t, 1).String())))
+	require.Contains(t, add(api.ExitUsage, "c", strings.Replace(f.base, "role: admin", "role: viewer", 1)), "no admin")
+	f.write("sites/typo.yaml", "")
+	require.Contains(t, add(api.ExitOK, "d", f.base), "apply to no site: sites/typo.yaml")
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir()) // another laptop
+	require.Contains(t, add(api.ExitOK, "e", f.base), "does not list this machine's key")
 }
 
 func TestSites_ExplainsSelectionMistakes(t *testing.T) {
@@ -122,12 +101,6 @@ func TestSites_ExplainsSelectionMistakes(t *testing.T) {
 	require.Contains(t, f.require(api.ExitUsage, "", "sites").Stderr, remote.SitesEnv)
 }
 
-func TestFanOut_ShowsPolicyWithoutLocalAgent(t *testing.T) {
-	f := newSimFleet(t, 1)
-	f.startAll(1)
-	require.Contains(t, f.require(api.ExitOK, "", "--sites", "all", "policy", "show").Stdout, "==> shop-0000 <==")
-}
-
 func TestSites_SendsNoSecretToStolenOrClonedMachine(t *testing.T) {
 	f := newSimFleet(t, 3)
 	pinned := f.startAll(1)[0]
@@ -143,7 +116,7 @@ func TestSites_SendsNoSecretToStolenOrClonedMachine(t *testing.T) {
 	pinned.listener.Unregister()
 	require.Eventually(t, func() bool { return f.states("--sites", "shop-0000")[0] == fleet.StateConflict },
 		time.Minute, 10*time.Millisecond)
-	f.require(api.ExitFailed, f.base+"# secret\n", "--sites", "all", "config", "apply", "-", "--yes")
+	f.require(api.ExitTimeout, "", "sites", "apply", "--yes")
 	f.require(api.ExitFailed, f.base, "--site", "shop-0000", "config", "apply", "-", "--yes")
 	f.require(api.ExitRefused, f.base, "--site", "shop-0001", "config", "apply", "-", "--yes")
 	f.requireOnlyStatusRequests(clone, foreign, stolen)
@@ -196,31 +169,9 @@ func TestTable_CallsSiteOnlyWhenItsCounterChanges(t *testing.T) {
 	require.Eventually(t, func() bool { return requestsAfterRefresh() > first }, time.Minute, 10*time.Millisecond)
 }
 
-func TestFanOut_ConvergesAfterFailureAndOutage(t *testing.T) {
-	const offline, broken, special = 9, 2, 5
+func TestFanOut_ChangesSelectedSitesAndReportsOfflineOne(t *testing.T) {
 	f := newSimFleet(t, 10)
-	machines := f.startAll(offline)
-	machines[broken].with(func() { machines[broken].isBroken = true })
-	machines[special].with(func() { machines[special].config += "# has a proxy\n" })
-	next := f.base + "# new\n"
-	apply := func(code int, selector, flag string) (updated []int) {
-		f.require(code, next, "--sites", selector, "config", "apply", "-", flag)
-		for i, m := range machines {
-			m.with(func() {
-				if m.config == next {
-					updated = append(updated, i)
-				}
-			})
-		}
-		return updated
-	}
-	require.Empty(t, apply(api.ExitOK, "all", "--dry-run"))
-	require.Empty(t, apply(api.ExitUsage, "all", "--yes=false"))
-	require.Equal(t, []int{0, 1}, apply(api.ExitFailed, "all", "--yes"))
-	require.Equal(t, []int{0, 1}, apply(api.ExitFailed, "all", "--yes"))
-	machines[broken].with(func() { machines[broken].isBroken = false })
-	require.Equal(t, []int{0, 1, 2, 3, 4, 6, 7, 8}, apply(api.ExitTimeout, "all", "--yes"))
-
+	machines := f.startAll(9)
 	f.require(api.ExitUsage, "", "--sites", "all", "token", "rotate", "--yes")
 	r := f.require(api.ExitTimeout, "", "--sites", "ring=1", "token", "rotate", "--once", "x", "--yes")
 	require.Contains(t, r.Stderr, "unreached (1): shop-0009")
@@ -229,42 +180,11 @@ func TestFanOut_ConvergesAfterFailureAndOutage(t *testing.T) {
 		m.with(func() { require.Len(t, m.rotations, i%2) })
 	}
 
-	machines = append(machines, f.start(offline, offline))
-	f.waitForMachines(10)
-	require.NotContains(t, apply(api.ExitRefused, "all", "--yes"), offline)
-	f.accept(api.ExitOK, "all")
-	require.NotContains(t, apply(api.ExitRefused, "all", "--yes"), special)
-	require.Len(t, apply(api.ExitOK, simName(special), "--yes"), 10)
-	require.Len(t, apply(api.ExitOK, "all", "--yes"), 10)
-
 	var results []siteResult
 	out := f.require(api.ExitOK, "", "--sites", "shop-000[12]", "config", "status", "-o", "json").Stdout
 	require.NoError(t, json.Unmarshal([]byte(out), &results))
 	require.Len(t, results, 2)
 	require.Contains(t, string(results[1].Result), `"done"`)
-}
-
-func TestFanOut_OverwritesNoSiteWithItsOwnConfiguration(t *testing.T) {
-	f := newSimFleet(t, 9) // most are not installed yet, and do not count
-	machines := f.startAll(3)
-	special, raced := machines[0], machines[2]
-	special.with(func() { special.config += "# has a proxy\n" })
-	apply := func(code int, text string) { f.require(code, text, "--sites", "all", "config", "apply", "-", "--yes") }
-	apply(api.ExitTimeout, f.base)
-	special.with(func() { require.NotEqual(t, f.base, special.config) })
-
-	// A colleague changes the last site after the preview, while the first one is being changed.
-	var changes atomic.Int32
-	machines[1].with(func() {
-		machines[1].before = func(r *http.Request) {
-			if r.Method == http.MethodPost && changes.Add(1) == 2 {
-				raced.with(func() { raced.revision++ })
-			}
-		}
-	})
-	apply(api.ExitFailed, f.base+"# new\n")
-	machines[1].with(func() { require.True(t, machines[1].keptValues) })
-	raced.with(func() { require.Equal(t, f.base, raced.config) })
 }
 
 func TestFanOut_ReportsHangingSiteAndInterruption(t *testing.T) {
@@ -305,16 +225,6 @@ func TestFanOut_RejectsAmbiguousUse(t *testing.T) {
 	} {
 		f.require(api.ExitUsage, "", strings.Fields(args)...)
 	}
-}
-
-func TestOrderConfigPlans_RetriesUnsettledSitesFirstAndNeedsMajority(t *testing.T) {
-	plan := func(name, diff string, state api.ConfigurationState) *sitePlan {
-		return &sitePlan{&siteResult{Site: name}, api.ConfigurationPlan{Diff: diff, Baseline: "old"}, state, ""}
-	}
-	fresh, halted := plan("a", "+", api.ConfigurationDone), plan("b", "+", api.ConfigurationHalted)
-	running, done := plan("c", "", api.ConfigurationProgressing), plan("d", "", api.ConfigurationDone)
-	require.Equal(t, []*sitePlan{halted, running, fresh}, orderConfigPlans([]*sitePlan{fresh, halted, running, done}, 4))
-	require.Empty(t, orderConfigPlans([]*sitePlan{fresh}, 2))
 }
 
 // BenchmarkSites measures `muster sites` with 1,000 sites. The sites and the relay run in the same process as the

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -51,22 +52,30 @@ func newSimFleet(t testing.TB, sites int) *simFleet {
 	require.NoError(t, err)
 	f.key, err = f.laptop.Key()
 	require.NoError(t, err)
-	f.base = fmt.Sprintf("#cloud-config\np2p:\n  disable_dht: true\n"+
-		"  relays: [%s]\n  users: [{name: anna, role: admin, key: %s}]\n", f.relay.Spec.String(), f.key.ID())
+	f.base = fmt.Sprintf("#cloud-config\np2p:\n  relays: [%s]\n  users:\n    - {name: anna, role: admin, key: %s}\n",
+		f.relay.Spec.String(), f.key.ID())
+	f.write("base.yaml", f.base)
 	csv := "name,ring\n"
 	for i := range sites {
 		csv += fmt.Sprintf("%s,%d\n", simName(i), i%2)
 	}
-	f.require(api.ExitOK, csv, "sites", "add", "-", "--config", f.file(f.base), "--out", f.factory)
+	f.require(api.ExitOK, csv, "sites", "add", "-", "--out", f.factory)
 	return f
 }
 
 func simName(i int) string { return fmt.Sprintf("shop-%04d", i) }
 
-func (f *simFleet) file(text string) string {
-	name := filepath.Join(f.t.TempDir(), "base.yaml")
-	require.NoError(f.t, os.WriteFile(name, []byte(text), 0o600))
-	return name
+// write replaces a file in the fleet directory.
+func (f *simFleet) write(name, text string) {
+	path := filepath.Join(f.laptop.SitesDir(), name)
+	require.NoError(f.t, os.MkdirAll(filepath.Dir(path), 0o700))
+	require.NoError(f.t, os.WriteFile(path, []byte(text), 0o600))
+}
+
+func (f *simFleet) read(path ...string) string {
+	text, err := os.ReadFile(filepath.Join(path...))
+	require.NoError(f.t, err)
+	return string(text)
 }
 
 // require runs a command, and checks its exit code.
@@ -127,16 +136,15 @@ type simMachine struct {
 	listener *relay.Listener
 	tag      string
 
-	mu               sync.Mutex
-	site             string
-	name             string       // for the site file
-	rotated          *token.Token // replaces the factory's token
-	config, previous string
-	isBroken         bool // rejects every configuration
-	keptValues       bool
-	revision         uint64
-	rotations        []string
-	users            []api.User
+	mu        sync.Mutex
+	site      string
+	name      string       // for the site file
+	rotated   *token.Token // replaces the factory's token
+	config    string
+	users     []api.User
+	approvals []api.ApprovalRequest
+	revision  uint64
+	rotations []string
 	// before is called before each request is served, without holding mu. It may be nil.
 	before   func(*http.Request)
 	requests []string
@@ -216,24 +224,33 @@ func (m *simMachine) handlers(secret token.Token) []api.Handler {
 			return api.Configuration{State: api.ConfigurationDone, Revision: revision()}, nil
 		}),
 		api.Handle(api.ChangeConfig, func(_ context.Context, req api.ConfigurationRequest) (api.ConfigurationPlan, error) {
-			plan := api.ConfigurationPlan{ID: revision().ID(), Diff: "+new", Baseline: m.config}
+			plan := api.ConfigurationPlan{Repeats: req.Text == m.config}
 			switch {
-			case req.ExpectedID != nil && *req.ExpectedID != plan.ID:
-				return plan, api.ErrRefused
-			case req.Text == m.config:
-				plan.Diff, plan.Baseline = "", m.previous
+			case plan.Repeats:
 			case req.DryRun:
-			case m.isBroken:
-				return plan, errors.New("broken")
+				plan.Diff = "+new\n"
 			default:
-				m.config, m.previous, m.keptValues = req.Text, m.config, req.KeepValues
+				m.config, m.revision = req.Text, m.revision+1
+				plan.ID = revision().ID()
 			}
 			return plan, nil
 		}),
-		api.Handle(api.GetPolicy, func(context.Context, api.Empty) (roles.Policy, error) { return roles.Policy{}, nil }),
+		api.Handle(api.GetUsers, func(context.Context, api.Empty) ([]api.User, error) { return m.users, nil }),
+		api.Handle(api.RemoveUser, func(_ context.Context, id string) (api.Empty, error) {
+			m.users = slices.DeleteFunc(m.users, func(u api.User) bool { return u.ID == id })
+			return nil, nil
+		}),
+		api.Handle(api.ApproveNode, func(_ context.Context, req api.ApprovalRequest) (api.Approval, error) {
+			m.approvals = append(m.approvals, req)
+			return api.Approval{Machines: req.Machines, Hours: req.Hours}, nil
+		}),
+		api.Handle(api.GetToken, func(context.Context, api.Empty) (string, error) {
+			return cmp.Or(m.rotated, &secret).Encode(), nil
+		}),
 		api.Handle(api.RotateTokenOnce, func(_ context.Context, name string) (bool, error) {
-			m.rotations = append(m.rotations, name)
-			return true, nil
+			next, err := token.Generate(token.Options{})
+			m.rotations, m.rotated = append(m.rotations, name), &next
+			return true, err
 		}),
 	}
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 	"io"
 
@@ -49,10 +50,10 @@ relays must be reconfigured.`,
 			return err
 		}
 		if output.IsStructured() {
-			return output.Encode(c.OutOrStdout(), done)
+			return errors.Join(output.Encode(c.OutOrStdout(), done), recordTargetToken(c))
 		}
 		_ = writeRevocation(c.ErrOrStderr(), done) // print the new token even if standard error is closed
-		return cmdutil.Println(c, done.Token)
+		return errors.Join(cmdutil.Println(c, done.Token), recordTargetToken(c))
 	}
 	return c
 }

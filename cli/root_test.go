@@ -163,10 +163,3 @@ func TestCompletion_SupportsEachShell(t *testing.T) {
 	require.Contains(t, clitest.Run(t, "", "__complete", "nodes", "-o", "").Stdout, "json\nyaml\nwide\n")
 	require.Contains(t, clitest.Run(t, "", "__complete", "").Stdout, "why\t")
 }
-
-func TestPolicyFields_ParsesJSONOrString(t *testing.T) {
-	fields, err := policyFields([]string{"replace_after=30m", "dynamic_roles=true", "minimum_nodes=3", "x=a=b"})
-	require.NoError(t, err)
-	require.Equal(t, map[string]any{"replace_after": "30m", "dynamic_roles": true, "minimum_nodes": 3.0, "x": "a=b"},
-		fields)
-}

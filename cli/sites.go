@@ -35,7 +35,8 @@ func newSitesCommand() *cobra.Command {
 		Use: "sites", Args: cobra.NoArgs,
 		Short: "List all sites, problems first",
 		Long: `List the sites that this machine has site files for, problems first. The files are
-in $` + remote.SitesEnv + `, if it is set. They contain no secrets, and can be shared in Git.
+in the fleet directory, $` + remote.SitesEnv + `, if it is set. It can be shared in Git, but
+whoever can write to it is root on every site.
 
 A selector is "all", a list of names with optional wildcards, or a Kubernetes
 label selector. Commands that list --sites in their help accept one too.
@@ -67,13 +68,19 @@ To remove a site from the list, delete its file.`,
 			}
 			fmt.Fprint(c.ErrOrStderr(), table.StrayWarning())
 		}
+		if dir, err := openDirectory(cfg); err == nil && !*cached { // the table does not depend on the other files
+			checkRelays(c, dir, sites)
+		}
 		rows := fleet.Search(table.Rows(sites), *search)
 		fleet.Sort(rows)
 		return cmdutil.Print(c, *output, rows, func(w io.Writer, rows []fleet.Row) error {
 			return writeSites(w, rows, *all || *search != "", *output == cmdutil.FormatWide)
 		})
 	}
-	c.AddCommand(newSitesAddCommand(), newSitesAcceptCommand())
+	c.AddCommand(
+		newSitesAddCommand(), newSitesAcceptCommand(), newSitesDiffCommand(), newSitesApplyCommand(),
+		newSitesSpareCommand(),
+	)
 	return c
 }
 
@@ -144,30 +151,29 @@ func serveFleetMetrics(c *cobra.Command, monitor *fleet.Monitor, address string)
 
 func newSitesAddCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "add CSV --config FILE --out DIR", Args: cobra.ExactArgs(1),
-		Short: "Create a cloud-config and a site file for each site in a CSV file",
-		Long: `Create a cloud-config and a site file for each row of CSV (- for standard input).
-The first column is "name". The other columns are labels.
+		Use: "add CSV --out DIR", Args: cobra.ExactArgs(1),
+		Short: "Add the sites in a CSV file to the fleet directory, and write their cloud-configs",
+		Long: `Add a site for each row of CSV (- for standard input). The first column is "name".
+The other columns are labels.
 
-FILE is the cloud-config that all sites share. It needs p2p.relays and p2p.users,
-and has no token. Each site gets a copy with its own token in DIR/NAME.yaml. Keep
-these files secret, and delete them once the machines are installed.
-
-Unless FILE says otherwise, the copies turn the public DHT off.
+Each site gets a token, and a cloud-config for its machines in DIR/NAME.yaml. That
+is merged from base.yaml and the overlays in $` + remote.SitesEnv + `, which need p2p.relays and
+an admin in p2p.users; see ` + "`muster sites diff --help`" + `. It lacks the masters' secrets,
+which the first ` + "`muster sites apply`" + ` brings. Keep these files secret, and delete
+them once the machines are installed.
 
 Sites that already have a site file keep their token, and get the new labels.`,
-		Example:           "  muster sites add shops.csv --config base.yaml --out factory/",
+		Example:           "  muster sites add shops.csv --out factory/",
 		ValidArgsFunction: cobra.FixedCompletions([]string{"csv"}, cobra.ShellCompDirectiveFilterFileExt),
 	}
-	file := c.Flags().String("config", "", "cloud-config `FILE` that all sites share (required)")
 	out := c.Flags().String("out", "", "`DIR` for the sites' cloud-configs (required)")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		cfg, err := remote.DefaultConfig()
 		switch {
 		case err != nil:
 			return err
-		case *file == "" || *out == "":
-			return cmdutil.UsageError(errors.New("--config and --out are required"))
+		case *out == "":
+			return cmdutil.UsageError(errors.New("--out is required"))
 		case isInside(*out, cfg.SitesDir()):
 			return cmdutil.UsageError(fmt.Errorf("--out must be outside %s, because its files contain tokens", cfg.SitesDir()))
 		}
@@ -182,39 +188,25 @@ Sites that already have a site file keep their token, and get the new labels.`,
 		if err != nil {
 			return cmdutil.UsageError(fmt.Errorf("%s: %w", args[0], err))
 		}
-		text, err := readSiteConfig(c, *file)
+		dir, err := openDirectory(cfg)
 		if err != nil {
 			return err
-		}
-		base, err := fleet.ParseBase(text)
-		if err != nil {
-			return cmdutil.UsageError(fmt.Errorf("%s: %w", *file, err))
 		}
 		key, err := cfg.Key()
 		if err != nil {
 			return err
 		}
-		result, err := fleet.Enrol(cfg, sites, base, *out)
+		added, err := dir.Enrol(c.Context(), sites, *out)
 		if err != nil {
 			return err
 		}
-		if !base.HasUser(key.ID().String()) {
-			fmt.Fprintf(c.ErrOrStderr(), "Warning: p2p.users does not list this machine's key, %s, so you cannot reach "+
-				"the new sites from here.\n", key.ID())
+		warnAboutFiles(c, cfg, dir, added)
+		if slices.ContainsFunc(added, func(s fleet.Desired) bool { return !s.HasUser(key.ID().String()) }) {
+			warnf(c, "p2p.users does not list this machine's key, %s, so you cannot reach the new sites from here.", key.ID())
 		}
-		if !base.HasAdmin() {
-			fmt.Fprintln(c.ErrOrStderr(), "Warning: p2p.users has no admin, so nobody can configure the new sites remotely.")
-		}
-		if result.Added > 0 && len(base.Added) > 0 {
-			fmt.Fprintf(c.ErrOrStderr(), "Warning: the new sites also get `%s` under p2p. Add the same to %s, "+
-				"or `muster config apply` with that file will undo it.\n", strings.Join(base.Added, "` and `"), *file)
-		}
-		if len(result.Outdated) > 0 {
-			fmt.Fprintf(c.ErrOrStderr(), "Warning: these sites' cloud-configs in %s differ from %s, and were not changed: %s. "+
-				"To replace one that is on no machine yet, delete it and its site file.\n", *out, *file, joinNames(result.Outdated))
-		}
-		return cmdutil.Printf(c, "Sites: %d added, %d already known.\nCloud-configs (secret): %s\nSite files (public):    %s\n",
-			result.Added, len(sites)-result.Added, *out, cfg.SitesDir())
+		return cmdutil.Printf(c, "Sites: %d added, %d already known.\n"+
+			"Cloud-configs (secret):   %s\nFleet directory (commit): %s\n",
+			len(added), len(sites)-len(added), *out, cfg.SitesDir())
 	}
 	return c
 }

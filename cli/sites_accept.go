@@ -191,7 +191,7 @@ func notAcceptedError(candidates []*siteCandidate) error {
 		return errors.Join(errs...)
 	}
 	err := fmt.Errorf("no master of these sites responds (%d): %s. Repeat the command once they are running",
-		len(absent), joinNames(absent))
+		len(absent), fleet.JoinNames(absent))
 	if len(errs) == 0 {
 		return cmdutil.TimeoutError(err)
 	}

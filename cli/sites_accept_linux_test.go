@@ -18,11 +18,12 @@ func TestSites_SendsOnlyStatusRequestsToUnconfirmedSite(t *testing.T) {
 	genuine, impostor := f.startAll(1)[0], f.start(1, 1)
 	f.waitForMachines(2)
 	file := f.base + "k3s: {env: {AWS_SECRET_ACCESS_KEY: FLEET-WIDE-MASTER-SECRET}}\n"
-	plan := f.require(api.ExitOK, file, "--sites", "all", "config", "apply", "-", "--dry-run").Stderr
-	require.Contains(t, plan, "skipped (1): shop-0001")
-	f.require(api.ExitRefused, file, "--sites", "all", "config", "apply", "-", "--yes")
+	f.write("base.yaml", file)
+	require.Regexp(t, "shop-0001 .* unconfirmed", f.require(api.ExitTimeout, "", "sites", "diff").Stdout)
+	f.require(api.ExitTimeout, "", "sites", "apply", "--yes")
+	f.require(api.ExitOK, "", "sites", "spare", "shop-0001", "--out", "-")
 	f.require(api.ExitRefused, "", "--sites", "all", "token", "rotate", "--once", "x", "--yes")
-	genuine.with(func() { require.Equal(t, file, genuine.config) })
+	genuine.with(func() { require.Contains(t, genuine.config, "MASTER-SECRET") })
 
 	f.require(api.ExitOK, "", "sites", "accept", "all", "--dry-run")
 	f.require(api.ExitUsage, "", "sites", "accept", "all")

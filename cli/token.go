@@ -80,7 +80,7 @@ the old one.
 
 Existing nodes stay in the site and receive the new token automatically; offline
 nodes receive it when they return. They store it on the OEM partition, so they can
-rejoin after a reset.`,
+rejoin after a reset. A fleet directory records it too.`,
 		Example: `  (umask 077 && muster token rotate > new-token.txt)
   muster --sites all token rotate --once after-factory`,
 	})
@@ -92,7 +92,10 @@ rejoin after a reset.`,
 			return err
 		}
 		if !c.Flags().Changed("once") {
-			return printToken(c, api.RotateToken)
+			if err := printToken(c, api.RotateToken); err != nil {
+				return err
+			}
+			return recordTargetToken(c)
 		}
 		if !roles.IsLabel(*once) {
 			return cmdutil.UsageError(errors.New("--once needs a name of lower-case letters, digits and inner hyphens"))
@@ -104,7 +107,8 @@ rejoin after a reset.`,
 			return cmdutil.Println(c, "The token was already rotated.")
 		}
 		if site, _ := cmdutil.Target(c); site != "" {
-			return cmdutil.Printf(c, "The token was rotated. `muster --site %s token show` prints it.\n", site)
+			err := cmdutil.Printf(c, "The token was rotated. `muster --site %s token show` prints it.\n", site)
+			return errors.Join(err, recordTargetToken(c))
 		}
 		return cmdutil.Println(c, "The token was rotated. `muster token show` prints it.")
 	}

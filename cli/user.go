@@ -96,7 +96,9 @@ func newUserRemoveCommand() *cobra.Command {
 		Use: "remove USER", Aliases: []string{"rm"}, Args: cobra.ExactArgs(1),
 		Short: "Remove a user by name, or a single key by ID (on a master)",
 		Long: `Remove a user by name, or a single key by ID. The key stays removed even if
-p2p.users lists it, until you run ` + "`muster user add`" + `. You cannot remove your own key.`,
+p2p.users lists it, until you run ` + "`muster user add`" + `. You cannot remove your own key.
+
+With --sites all, the key is also added to deny.txt in the fleet directory.`,
 		Example:           "  muster user remove anna",
 		ValidArgsFunction: completeOne(api.GetUsers, func(u api.User) string { return u.Name }),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -117,6 +119,9 @@ p2p.users lists it, until you run ` + "`muster user add`" + `. You cannot remove
 					continue
 				}
 				found = true
+				if u.Role != "" { // otherwise the site does not know the key
+					noteRemovedUser(c, u)
+				}
 				if _, err := cmdutil.Call(c, api.RemoveUser, u.ID); err != nil {
 					failures = errors.Join(failures, err)
 					continue

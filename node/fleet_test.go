@@ -55,12 +55,14 @@ func TestFleet_EnrolsSiteAndKeepsStolenAdminKeyOut(t *testing.T) {
 		return fmt.Sprintf("    - {name: %s, role: admin, key: %s}\n", name, key)
 	}
 	original := baseWith("  users:\n" + admin("anna", annaKey) + admin("bob", bobKey))
-	base, err := fleet.ParseBase(original)
+	require.NoError(t, os.WriteFile(filepath.Join(anna.SharedDir, "base.yaml"), []byte(original), 0o600))
+	dir, err := fleet.OpenDirectory(anna, nil)
 	require.NoError(t, err)
 	sites, err := fleet.ParseCSV([]byte("name,region\nshop,de\n"))
 	require.NoError(t, err)
-	_, err = fleet.Enrol(anna, sites, base, factory)
+	added, err := dir.Enrol(ctx, sites, factory)
 	require.NoError(t, err)
+	original = added[0].Text
 	text, err := os.ReadFile(filepath.Join(factory, "shop.yaml"))
 	require.NoError(t, err)
 	row := func(laptop remote.Config) fleet.Row {

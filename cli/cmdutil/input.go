@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"os"
-	"sync"
 
 	"github.com/spf13/cobra"
 )
@@ -40,15 +39,6 @@ func (r interruptible) Read(b []byte) (int, error) {
 // ReadInput reads a file, or standard input for "-". It returns at most limit+1 bytes, so that callers can detect
 // oversized input.
 func ReadInput(c *cobra.Command, name string, limit int64) ([]byte, error) {
-	read := func() ([]byte, error) { return readInput(c, name, limit) }
-	if cache, ok := c.Context().Value(inputCacheKey{}).(*sync.Map); ok {
-		once, _ := cache.LoadOrStore(name, sync.OnceValues(read))
-		read = once.(func() ([]byte, error))
-	}
-	return read()
-}
-
-func readInput(c *cobra.Command, name string, limit int64) ([]byte, error) {
 	var in io.Reader = interruptible{c.Context(), c.InOrStdin()}
 	if name != "-" {
 		f, err := os.Open(name)

@@ -35,10 +35,3 @@ func ForSite(ctx context.Context, c *cobra.Command, site string, out io.Writer) 
 
 // flagsMu is needed because pflag writes to a flag when it is added to a set.
 var flagsMu sync.Mutex
-
-type inputCacheKey struct{}
-
-// CacheInput makes [ReadInput] read each file only once, so that every site gets the content that was previewed.
-func CacheInput(c *cobra.Command) {
-	c.SetContext(context.WithValue(c.Context(), inputCacheKey{}, new(sync.Map)))
-}

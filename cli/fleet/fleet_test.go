@@ -7,9 +7,7 @@ import (
 	"os"
 	"regexp"
 	"strings"
-	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -30,23 +28,6 @@ func TestSelector_MatchesNamesOrLabels(t *testing.T) {
 		require.NoError(t, err, text)
 		require.Equal(t, want, selects("shop-7", map[string]string{"region": "de", "ring": "1"}), text)
 	}
-}
-
-func TestWaves_StartWithOneSiteAndStopAfterFailure(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		items := make([]int, 30)
-		items[5] = 1
-		var mu sync.Mutex
-		began, started := time.Now(), map[time.Duration]int{}
-		Waves(t.Context(), items, func(fails int) bool {
-			mu.Lock()
-			started[time.Since(began)]++
-			mu.Unlock()
-			time.Sleep(time.Second)
-			return fails == 0
-		})
-		require.Equal(t, map[time.Duration]int{0: 1, time.Second: 3, 2 * time.Second: 3}, started)
-	})
 }
 
 func TestEntry_IsDueAfterChangeOrAnHour(t *testing.T) {

@@ -1,8 +1,8 @@
-// Package fleet works with many sites from one laptop. It creates their configurations and site files ([Enrol]), selects
-// sites ([Select]), tracks their state ([Table]) and changes them in waves ([Waves]).
+// Package fleet works with many sites from one laptop. It selects sites ([Select]), tracks their state ([Table]),
+// derives their configurations from a directory ([Directory]), and makes them match it ([Plan]).
 //
-// There is no fleet database. The site files are the inventory, each site is the authority on itself, and the table's
-// cache can be deleted at any time.
+// There is no fleet database. The directory is the inventory and the desired state, each site is the authority on
+// itself, and the table's cache can be deleted at any time.
 package fleet
 
 import (

@@ -1,0 +1,110 @@
+package fleet
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/muster-edge/muster/api"
+)
+
+// maxSiteNames limits the sites that one message names. The structured output has all.
+const maxSiteNames = 100
+
+// JoinNames returns a list of sites for a message.
+func JoinNames(names []string) string {
+	if more := len(names) - maxSiteNames; more > 0 {
+		return fmt.Sprintf("%s, and %d more", strings.Join(names[:maxSiteNames], ", "), more)
+	}
+	return strings.Join(names, ", ")
+}
+
+// Names returns [JoinNames] of the sites.
+func Names(sites []*SitePlan) string {
+	var names []string
+	for _, s := range sites {
+		names = append(names, s.Name)
+	}
+	return JoinNames(names)
+}
+
+// notes returns the site's changed keys and warnings, one per line.
+func (s *SitePlan) notes() (text string) {
+	for _, c := range s.Changes {
+		text += c.Key + ": " + c.Text + "\n"
+	}
+	for _, warning := range s.Warnings {
+		text += "warning: " + warning + "\n"
+	}
+	if s.desired.hidesDiff && s.Status == StatusDiffers {
+		text += "The diff is not shown, because it may quote an encrypted file.\n"
+	}
+	return text
+}
+
+// changedLines returns a unified diff without its context and its line numbers, which differ between sites.
+func changedLines(diff string) string {
+	var changed strings.Builder
+	for line := range strings.Lines(diff) {
+		if line[0] == '+' || line[0] == '-' {
+			changed.WriteString(line)
+		}
+	}
+	return changed.String()
+}
+
+// WriteDiffs writes each distinct difference once, under the names of its sites, and then the users that are removed.
+func (p *Plan) WriteDiffs(w io.Writer) error {
+	var order []string
+	groups := map[string][]*SitePlan{}
+	for _, s := range p.Sites {
+		if key := changedLines(s.Diff) + s.notes(); key != "" {
+			if groups[key] = append(groups[key], s); len(groups[key]) == 1 {
+				order = append(order, key)
+			}
+		}
+	}
+	var out strings.Builder
+	for _, key := range order {
+		first := groups[key][0]
+		// The text is indented so that a site cannot forge another one's heading.
+		text := strings.ReplaceAll(strings.Trim(first.Diff+"\n"+first.notes(), "\n"), "\n", "\n  ")
+		fmt.Fprintf(&out, "==> %s <==\n  %s\n\n", Names(groups[key]), text)
+	}
+	for _, u := range p.Leavers {
+		user := strings.TrimSpace(u.Name + " " + u.ID)
+		fmt.Fprintf(&out, "The files no longer list %s. The key goes into %s.\n", user, DenyFile)
+	}
+	keepsNone := func(s *SitePlan) bool { return len(p.formerUsers(s)) == 0 }
+	if sites := slices.DeleteFunc(slices.Clone(p.Sites), keepsNone); len(sites) > 0 {
+		fmt.Fprintf(&out, "Former users are removed at once, without rings, at: %s\n\n", Names(sites))
+	}
+	_, err := io.WriteString(w, out.String())
+	return err
+}
+
+// WriteStatuses writes a row for each site that is not done or has drift, and the totals.
+func (p *Plan) WriteStatuses(w io.Writer) error {
+	isQuiet := func(s *SitePlan) bool { return s.Status == StatusDone && len(s.Drift) == 0 }
+	shown := slices.DeleteFunc(slices.Clone(p.Sites), isQuiet)
+	var out strings.Builder
+	if len(shown) > 0 {
+		_ = api.WriteTable(&out, []string{"SITE", "RING", "STATUS", "REASON"}, shown, func(s *SitePlan) []string {
+			reason := s.Reason
+			if len(s.Drift) > 0 {
+				reason = strings.TrimSpace(reason + " Drift: " + strings.Join(s.Drift, "; "))
+			}
+			return []string{s.Name, s.Ring, string(s.Status), reason}
+		}) // a strings.Builder does not fail
+		out.WriteString("\n")
+	}
+	fmt.Fprintf(&out, "Sites: %d in total", len(p.Sites))
+	for _, status := range Statuses {
+		if n := len(p.With(status)); n > 0 {
+			fmt.Fprintf(&out, ", %d %s", n, status)
+		}
+	}
+	_, err := fmt.Fprintln(w, out.String()+".")
+	return err
+}

@@ -1,0 +1,158 @@
+package fleet
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/ledger/secrets"
+	"github.com/muster-edge/muster/p2p/token"
+)
+
+// tokenRecord is the content of tokens/NAME.json: a site's token, encrypted to the keys of its admins.
+type tokenRecord struct {
+	// Key is the token's site key. It differs from the one in the site file after a rotation.
+	Key token.SiteKey `json:"key"`
+	secrets.Sealed
+}
+
+var (
+	errTokenMissing = errors.New("the directory has no token for the site")
+	errTokenRotated = errors.New("the site's token was rotated after the directory recorded it")
+)
+
+func (d *Directory) tokenPath(site string) string { return d.Path(tokensDir + "/" + site + ".json") }
+
+func (d *Directory) readToken(site string) (record tokenRecord, _ error) {
+	text, err := durable.ReadFileLimit(d.tokenPath(site), maxFileSize)
+	if errors.Is(err, fs.ErrNotExist) {
+		return record, errTokenMissing
+	}
+	if err == nil {
+		err = json.Unmarshal(text, &record)
+	}
+	if err != nil {
+		return record, fmt.Errorf("read %s: %w", d.tokenPath(site), err)
+	}
+	return record, nil
+}
+
+// recordedToken decrypts the site's token with the user's key. It fails unless that is the token of the site file.
+func (d *Directory) recordedToken(name string) (token.Token, error) {
+	record, err := d.readToken(name)
+	if err != nil {
+		return token.Token{}, err
+	}
+	site, siteErr := d.config.Site(name) // any call to the site may have changed its key
+	key, keyErr := d.config.Key()
+	if err := errors.Join(siteErr, keyErr); err != nil {
+		return token.Token{}, err
+	}
+	line, err := record.Open(key)
+	if err != nil {
+		return token.Token{}, fmt.Errorf("%s is not encrypted to this machine's key. Another admin must run "+
+			"`muster sites apply`", d.tokenPath(name))
+	}
+	own, err := token.Parse(string(line))
+	if err == nil && string(own.SiteKey()) != site.Key {
+		err = errTokenRotated
+	}
+	return own, err
+}
+
+// hasToken reports whether the directory has the site's current token, encrypted to exactly its admins.
+func (d *Directory) hasToken(s Desired) bool {
+	record, err := d.readToken(s.Site.Name)
+	site, siteErr := d.config.Site(s.Site.Name)
+	isCurrent := err == nil && siteErr == nil && string(record.Key) == site.Key
+	return isCurrent && slices.Equal(record.To, s.Admins())
+}
+
+// saveToken leaves a record that is up to date as it is, because each encryption would be a change in Git.
+func (d *Directory) saveToken(s Desired, own token.Token) error {
+	if old, err := d.readToken(s.Site.Name); err == nil && old.Key == own.SiteKey() && slices.Equal(old.To, s.Admins()) {
+		return nil
+	}
+	var admins []peer.ID
+	for _, key := range s.Admins() {
+		if id, ok := identity.Parse(key); ok {
+			admins = append(admins, id)
+		}
+	}
+	if len(admins) == 0 {
+		return errors.New("p2p.users has no admin to whom the token could be encrypted")
+	}
+	sealed, err := secrets.Seal([]byte(own.Encode()), admins)
+	if err != nil {
+		return err
+	}
+	text, err := json.MarshalIndent(tokenRecord{own.SiteKey(), sealed}, "", "  ")
+	path := d.tokenPath(s.Site.Name)
+	if err := errors.Join(err, os.MkdirAll(filepath.Dir(path), 0o700)); err != nil {
+		return err
+	}
+	return durable.WriteFile(path, append(text, '\n'), 0o600)
+}
+
+// FetchToken gets the site's current token from a master, and records it.
+func (d *Directory) FetchToken(ctx context.Context, sites Dialer, s Desired) (token.Token, error) {
+	client, hangUp := sites.Dial(s.Site.Name)
+	defer hangUp()
+	line, err := call(ctx, client, api.GetToken, nil)
+	if err != nil {
+		return token.Token{}, err
+	}
+	own, err := token.Parse(line)
+	if err != nil {
+		return own, err
+	}
+	return own, d.saveToken(s, own)
+}
+
+// FetchTokens is [Directory.FetchToken] for several sites. It returns the first error.
+func (d *Directory) FetchTokens(ctx context.Context, sites Dialer, desired []Desired) error {
+	var group errgroup.Group
+	group.SetLimit(maxParallel)
+	for _, s := range desired {
+		group.Go(func() error {
+			if _, err := d.FetchToken(ctx, sites, s); err != nil {
+				return fmt.Errorf("%s: %w", s.Site.Name, err)
+			}
+			return nil
+		})
+	}
+	return group.Wait()
+}
+
+// OfflineToken returns the token of a site that does not respond. If the directory does not have it and the site is to
+// be rebuilt, any token will do, so it records a new one.
+func (d *Directory) OfflineToken(s Desired, rebuild bool) (token.Token, error) {
+	own, err := d.recordedToken(s.Site.Name)
+	if err == nil || !rebuild {
+		return own, err
+	}
+	if own, err = token.Generate(token.Options{Name: s.Site.Name}); err != nil {
+		return own, err
+	}
+	return own, d.saveSite(s, own)
+}
+
+// saveSite records a site's new token, and then writes its site file.
+func (d *Directory) saveSite(s Desired, own token.Token) error {
+	if err := d.saveToken(s, own); err != nil {
+		return err
+	}
+	s.Site.Key = string(own.SiteKey())
+	return d.config.SaveSite(s.Site)
+}

@@ -1,0 +1,175 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/p2p/identity/identitytest"
+	"github.com/muster-edge/muster/p2p/token"
+	"github.com/muster-edge/muster/roles"
+)
+
+// adminLine extends the p2p.users of [simFleet.base].
+func adminLine(name, key string) string {
+	return fmt.Sprintf("    - {name: %s, role: admin, key: %s}\n", name, key)
+}
+
+func TestSitesApply_PreviewsConfirmsAndConverges(t *testing.T) {
+	f := newSimFleet(t, 2)
+	machines := f.startAll(2)
+	f.write("labels/ring=1.yaml", "p2p.loglevel: warn\n")
+	require.Contains(t, f.require(api.ExitTimeout, "", "sites", "diff").Stdout, "==> shop-0000, shop-0001 <==\n  +new\n")
+	f.require(api.ExitOK, "", "sites", "apply", "--dry-run", "--yes")
+	f.require(api.ExitUsage, "", "sites", "apply")
+	f.require(api.ExitUsage, "", "sites", "apply", "", "--yes")
+
+	f.write("sites/shop-0001.yaml", "\np2p: {mastrs: 3}\n")
+	require.Contains(t, f.require(api.ExitUsage, "", "sites", "apply", "--yes").Stderr, "sites/shop-0001.yaml:2:7")
+	machines[0].with(func() { require.Zero(t, machines[0].revision) })
+
+	f.write("sites/shop-0001.yaml", "p2p: {masters: 3}\n")
+	var sites []fleet.SitePlan
+	out := f.require(api.ExitOK, "", "sites", "apply", "shop-0001", "--yes", "-o", "json").Stdout
+	require.NoError(t, json.Unmarshal([]byte(out), &sites))
+	require.Equal(t, []fleet.SitePlan{
+		{Name: "shop-0001", Ring: "1", Status: fleet.StatusDone, Changed: true, Diff: "+new\n"},
+	}, sites)
+	machines[1].with(func() { require.Contains(t, machines[1].config, "  loglevel: warn\n  masters: 3\n") })
+	f.require(api.ExitOK, "", "sites", "diff", "ring=1")
+	f.require(api.ExitOK, "", "sites", "apply", "ring=1") // nothing is left to confirm
+}
+
+func TestSitesSpare_HasCurrentTokenAndNoMastersSecret(t *testing.T) {
+	f := newSimFleet(t, 1)
+	m := f.startAll(1)[0]
+	f.write("sites/shop-0000.yaml", "applications.values.till: {db: SECRET}\nk3s: {env.A: SECRET}\n"+
+		"p2p: {masters: 2, minimum_nodes: 1, witness: "+f.relay.Witness.String()+"}\n")
+	current := func() (line string) {
+		m.with(func() { line = m.rotated.Encode() })
+		return line
+	}
+	rotateLocally := func() {
+		next, err := token.Generate(token.Options{})
+		require.NoError(t, err)
+		m.with(func() { m.rotated = &next })
+	}
+	rotateLocally()
+	file := filepath.Join(t.TempDir(), "spare.yaml")
+	f.require(api.ExitOK, "", "sites", "spare", "shop-0000", "--out", file, "--admit", "7d")
+	spare := f.read(file)
+	require.Contains(t, spare, current())
+	require.Contains(t, spare, "join_only: true")
+	require.NotContains(t, spare, "SECRET")
+	require.NotContains(t, spare, f.relay.Witness.String())
+	f.require(api.ExitOK, "", "config", "validate", file)
+	m.with(func() { require.Equal(t, []api.ApprovalRequest{{Machines: 1, Add: true, Hours: 168}}, m.approvals) })
+	f.require(api.ExitRefused, "", "sites", "spare", "shop-0000", "--out", file)
+	f.require(api.ExitUsage, "", "sites", "spare", "shop-0000", "--out", filepath.Join(f.laptop.SitesDir(), "spare"))
+
+	f.require(api.ExitOK, "", "--sites", "all", "token", "rotate", "--once", "x", "--yes")
+	require.NotContains(t, f.read(f.laptop.SitesDir(), "tokens", "shop-0000.json"), "muster1-")
+	f.relay.Stop()
+	rebuilt := f.require(api.ExitOK, "", "sites", "spare", "shop-0000", "--out", "-", "--rebuild").Stdout
+	require.Contains(t, rebuilt, current())
+	require.NotContains(t, rebuilt, "join_only")
+}
+
+func TestConfigValidate_AcceptsBaseFileWithoutWarning(t *testing.T) {
+	f := newSimFleet(t, 1)
+	r := f.require(api.ExitOK, "", "config", "validate", filepath.Join(f.laptop.SitesDir(), "base.yaml"))
+	require.NotContains(t, r.Stderr, "warning")
+	require.NotContains(t, r.Stdout, "network_token is not set")
+}
+
+func TestUserRemove_DeniesKeyAndReportsRelayUntilItHasLoadedIt(t *testing.T) {
+	f := newSimFleet(t, 2)
+	machines := f.startAll(2)
+	carol, bob := identitytest.PeerID(t, 1), identitytest.PeerID(t, 2).String()
+	f.write("base.yaml", f.base+adminLine("bob", bob))
+	machines[0].with(func() { // it lies about a colleague's key and another site's node
+		for _, key := range []string{carol.String(), bob, machines[1].id} {
+			machines[0].users = append(machines[0].users, api.User{ID: key, Name: "carol", Role: roles.LevelAdmin})
+		}
+	})
+	remove := func(code int, user string) string {
+		return f.require(code, "", "--sites", "all", "user", "remove", user, "--yes").Stderr
+	}
+	require.Contains(t, remove(api.ExitUsage, "carl"), "no site has the user")
+	out := remove(api.ExitTimeout, "carol")
+	require.Contains(t, out, "token rotate")
+	require.Contains(t, out, "has not loaded deny.txt")
+	_, keys, _ := strings.Cut(f.read(f.laptop.SitesDir(), fleet.DenyFile), "\n")
+	require.Equal(t, carol.String()+" # carol\n", keys)
+	require.Contains(t, f.require(api.ExitOK, "", "sites").Stderr, "has not loaded deny.txt")
+
+	f.relay.Server.Deny([]peer.ID{carol})
+	require.NotContains(t, remove(api.ExitOK, "carol"), "has not loaded")
+}
+
+// BenchmarkSitesApply measures `muster sites diff`, and an apply without changes, with 1,000 sites that each have an
+// overlay. The command is the binary in MUSTER_BIN, so that its memory is not that of the sites.
+func BenchmarkSitesApply(b *testing.B) {
+	const sites = 1000
+	binary := os.Getenv("MUSTER_BIN")
+	require.NotEmpty(b, binary, "set MUSTER_BIN to bin/muster")
+	f := newSimFleet(b, sites)
+	machines := f.startAll(sites)
+	for i := range sites {
+		f.write("sites/"+simName(i)+".yaml", fmt.Sprintf("applications.values.till: {store: %d}\n", i))
+	}
+	measure := func(name string, code int, args ...string) {
+		caches, _ := filepath.Glob(filepath.Join(f.laptop.Dir, "sites-cache-*")) // a CI job has none
+		for _, cache := range caches {
+			require.NoError(b, os.Remove(cache))
+		}
+		cmd := exec.CommandContext(b.Context(), binary, args...)
+		began := time.Now()
+		var out strings.Builder
+		cmd.Stdout, cmd.Stderr = &out, &out
+		require.NoError(b, cmd.Start())
+		megabytes := peakMemory(cmd.Process.Pid)
+		_ = cmd.Wait() // the exit code is checked
+		require.Equal(b, code, cmd.ProcessState.ExitCode(), out.String())
+		require.NotContains(b, out.String(), string(fleet.StatusUnreached))
+		b.ReportMetric(time.Since(began).Seconds(), name+"-s")
+		b.ReportMetric(megabytes, name+"-MB")
+	}
+	measure("diff", api.ExitTimeout, "sites", "diff")
+
+	dir, err := fleet.OpenDirectory(f.laptop, nil)
+	require.NoError(b, err)
+	all, err := fleet.Select(f.laptop, fleet.All)
+	require.NoError(b, err)
+	desired, err := dir.Render(b.Context(), all...)
+	require.NoError(b, err)
+	for i, m := range machines {
+		m.with(func() { m.config = desired[i].Text })
+	}
+	measure("idle-apply", api.ExitOK, "sites", "apply", "--yes")
+}
+
+// peakMemory follows a child until it exits, and returns its peak resident set in MB. The figure from wait4 would
+// include the memory of this process, which the child shares until exec.
+func peakMemory(pid int) (megabytes float64) {
+	for range time.Tick(50 * time.Millisecond) {
+		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+		_, peak, isRunning := strings.Cut(string(status), "VmHWM:")
+		var kB float64
+		if _, err := fmt.Sscan(peak, &kB); !isRunning || err != nil {
+			break
+		}
+		megabytes = kB / 1000
+	}
+	return megabytes
+}

@@ -1,0 +1,92 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/p2p/identity"
+)
+
+const secretsToRotate = `A former admin may have kept secrets, and can decrypt old commits. Rotate these:
+  - the sites' tokens: ` + "`muster --sites all token rotate --once NAME`" + `
+  - the recipients of the SOPS files (sops updatekeys, sops rotate), and the secrets in them
+  - the passes of the relays and the witness: ` + "`muster relay --passes`" + `
+  - that person's SSH keys in the files, and any signing key that the person held
+`
+
+// explainDenial tells what remains to be done after users were added to the deny list.
+func explainDenial(c *cobra.Command, dir *fleet.Directory, users []api.User) {
+	for _, u := range users {
+		fmt.Fprintf(c.ErrOrStderr(), "Added the key of %s to %s. Commit it.\n",
+			cmp.Or(u.Name, u.ID), dir.Path(fleet.DenyFile))
+	}
+	if len(users) > 0 {
+		fmt.Fprint(c.ErrOrStderr(), secretsToRotate)
+	}
+}
+
+// checkRelays reports whether all relays of the sites have loaded the deny list, and warns about the others.
+func checkRelays(c *cobra.Command, dir *fleet.Directory, sites []api.Site) bool {
+	warnings := dir.RelayWarnings(c.Context(), sites)
+	for _, warning := range warnings {
+		fmt.Fprintln(c.ErrOrStderr(), warning)
+	}
+	return len(warnings) == 0
+}
+
+// userList collects the users that `--sites SELECTOR user remove` finds at the sites.
+type userList struct {
+	mu    sync.Mutex
+	users []api.User
+}
+
+type removedUsersKey struct{}
+
+// noteRemovedUser adds a user to the command's list, if it runs with --sites.
+func noteRemovedUser(c *cobra.Command, u api.User) {
+	if list, ok := c.Context().Value(removedUsersKey{}).(*userList); ok {
+		list.mu.Lock()
+		defer list.mu.Unlock()
+		list.users = append(list.users, u)
+	}
+}
+
+// denyRemovedUser follows `--sites SELECTOR user remove`. The deny list applies to the whole fleet, so a key is added
+// only if all sites were selected.
+func (f *fanOut) denyRemovedUser() error {
+	c, user, removed := f.command, f.args[0], f.removedUsers.users
+	if len(f.sites) < len(f.config.Sites()) {
+		warnf(c, "the key is not added to %s, because not all sites are selected.", fleet.DenyFile)
+		return nil
+	}
+	dir, err := openDirectory(f.config)
+	if err != nil {
+		return err
+	}
+	if _, isKey := identity.Parse(user); isKey {
+		removed = append(removed, api.User{ID: user})
+	}
+	users, err := dir.Deniable(c.Context(), removed, user)
+	if err == nil {
+		err = dir.Deny(users)
+	}
+	if err != nil {
+		return fmt.Errorf("add the user's key to %s: %w", dir.Path(fleet.DenyFile), err)
+	}
+	explainDenial(c, dir, users)
+	isKnown := len(removed) > 0 || dir.IsDeniedName(user)
+	switch {
+	case !isKnown && len(f.with(outcomeDone)) == len(f.results):
+		return cmdutil.UsageError(fmt.Errorf("no site has the user %.64q; see `muster --sites all user list`", user))
+	case !checkRelays(c, dir, f.sites):
+		return cmdutil.TimeoutError(errors.New("not every relay denies the key yet. Repeat the command to check again"))
+	}
+	return nil
+}
