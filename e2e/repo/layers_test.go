@@ -26,6 +26,9 @@ var helpers = []string{"internal", "api/condition", "k3s/flags", "k3s/upstream"}
 // laptop are the packages that reach a site from a user's computer.
 var laptop = []string{"cli/fleet", "cli/remote", "cli/support", "cli/ui"}
 
+// portable are the other packages that they may import.
+var portable = []string{"api", "roles", "p2p", "config/tree", "config/workerpart"}
+
 // layerRules are the import directions of docs/explanation/architecture.md.
 var layerRules = []layerRule{
 	{name: "internal holds only leaves", from: []string{"internal"}, only: []string{"internal"}},
@@ -34,7 +37,7 @@ var layerRules = []layerRule{
 	{name: "the mesh and the API know only the ledger's records", from: []string{"p2p", "api"}, only: with(helpers, "roles")},
 	{name: "the K3s driver does not know the site", from: []string{"k3s"}, only: with(helpers, "p2p/witness")},
 	{name: "cloud-config does not know the agent", from: []string{"config"}, only: with(helpers, "p2p/address", "p2p/witness", "roles/rollout")},
-	{name: "the laptop client builds on every OS", from: laptop, only: with(helpers, slices.Concat(laptop, []string{"api", "roles", "p2p", "config/tree", "config/workerpart"})...)},
+	{name: "the laptop client builds on every OS", from: laptop, only: with(helpers, slices.Concat(laptop, portable)...)},
 	{name: "the snapshot is below the controllers", from: []string{"node/site"}, only: with(helpers, "api", "roles", "p2p")},
 	{name: "controllers are below the agent and its servers", from: []string{"node/controller"}, never: []string{"node!", "node/server"}},
 	{name: "the agent never calls the CLI", from: []string{"node"}, never: []string{"cli", "deploy", "e2e"}},

@@ -21,18 +21,26 @@ const witnessPort = 4849
 // startFleetRelay runs `muster relay` where every node reaches it, and returns the line for p2p.relays.
 func (s *testSite) startFleetRelay(dir, port string) (line string, kill func()) {
 	s.t.Helper()
+	lines, kill := s.startRelayWith("--state-dir", dir, "--listen", ":"+port)
+	return lines.Relay, kill
+}
+
+// relayLines are the values for p2p.relays and p2p.witness.
+type relayLines struct{ Relay, Witness string }
+
+func (s *testSite) startRelayWith(flags ...string) (out relayLines, kill func()) {
+	s.t.Helper()
 	ns, err := s.SwitchNetNS()
 	require.NoError(s.t, err)
-	cmd := exec.Command("nsenter", "--net="+ns, binaries.muster, "relay", "--state-dir", dir,
-		"--listen", ":"+port, "--address", "switch.lab", "-o", "json")
+	args := []string{"--net=" + ns, binaries.muster, "relay", "--address", "switch.lab", "-o", "json"}
+	cmd := exec.Command("nsenter", append(args, flags...)...)
 	stdout, err := cmd.StdoutPipe()
 	require.NoError(s.t, err)
 	require.NoError(s.t, cmd.Start())
 	kill = func() { _ = cmd.Process.Kill(); _ = cmd.Wait() }
 	s.t.Cleanup(kill)
-	var out struct{ Relay string }
 	require.NoError(s.t, json.NewDecoder(stdout).Decode(&out))
-	return out.Relay, kill
+	return out, kill
 }
 
 // The site and the laptop are each behind a symmetric NAT, and nothing is forwarded.

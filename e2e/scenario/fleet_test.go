@@ -60,17 +60,26 @@ p2p:
 	for _, name := range f.others(f.laptop) {
 		csv += "shop-" + name + ",de\n"
 	}
-	f.run(f.laptop, "sh", "-c", `printf %s "$0" > /tmp/shops.csv`, csv)
-	f.muster(api.ExitOK, f.base, "sites", "add", "/tmp/shops.csv", "--config", "-", "--out", "/tmp/factory")
+	f.write("base.yaml", f.base)
+	f.muster(api.ExitOK, csv, "sites", "add", "-", "--out", "/tmp/factory")
 	for _, name := range f.others(f.laptop) {
-		f.install(name)
+		f.install(name, "/tmp/factory/shop-"+name+".yaml")
 	}
 	return f
 }
 
-// install gives a node its site's cloud-config and an empty disk.
-func (f *testFleet) install(name string) {
-	text := f.run(f.laptop, "cat", "/tmp/factory/shop-"+name+".yaml")
+// fleetDir is the laptop's default fleet directory, for a shell.
+const fleetDir = "${XDG_CONFIG_HOME:-$HOME/.config}/muster/sites"
+
+// write replaces a file in the fleet directory.
+func (f *testFleet) write(name, text string) {
+	f.t.Helper()
+	f.run(f.laptop, "sh", "-ec", `file="`+fleetDir+`/$0"; mkdir -p "${file%/*}"; printf %s "$1" >"$file"`, name, text)
+}
+
+// install gives a node a cloud-config from the laptop, and an empty disk.
+func (f *testFleet) install(name, file string) {
+	text := f.run(f.laptop, "cat", file)
 	require.NoError(f.t, f.Wipe(f.t.Context(), name))
 	require.NoError(f.t, f.Configure(f.t.Context(), name, []byte(strings.TrimSpace(text)+"\n")))
 	require.NoError(f.t, f.Start(f.t.Context(), name))
@@ -166,17 +175,17 @@ func TestFleet_IsManagedThroughRelays(t *testing.T) {
 	f.accept("region=de")
 	f.waitSites("all", "all sites are healthy", isHealthy)
 	require.Contains(t, f.muster(api.ExitOK, "", "--sites", "region=de", "nodes"), "==> shop-n3 <==")
-	f.muster(api.ExitOK, f.base+"  loglevel: warn\n", "--sites", "all", "config", "apply", "-", "--yes")
+	f.muster(api.ExitOK, "", "sites", "diff") // the installation files are exactly what the directory says
+	f.write("labels/region=de.yaml", "p2p.loglevel: warn\n")
+	f.muster(api.ExitOK, "", "sites", "apply", "--yes")
 
 	f.killFirstRelay()
 	require.NoError(t, f.Kill(t.Context(), "n3"))
-	bob := identitytest.FromSeed(t, 1).ID().String() // a key is removed even if it is not a user
-	changes := [][]string{
-		{"rollout", "pause"}, {"rollout", "resume"}, {"token", "rotate", "--once", "factory"}, {"user", "remove", bob},
-	}
+	changes := [][]string{{"rollout", "pause"}, {"rollout", "resume"}, {"token", "rotate", "--once", "factory"}}
 	applyAll := func(code int) {
 		withoutFirst := regexp.MustCompile(`relay1-\S+:443, `).ReplaceAllString(f.base, "")
-		f.muster(code, withoutFirst, "--sites", "all", "config", "apply", "-", "--yes")
+		f.write("base.yaml", withoutFirst)
+		f.muster(code, "", "sites", "apply", "--yes")
 		for _, args := range changes {
 			f.muster(code, "", append(args, "--sites", "all", "--yes")...)
 		}
@@ -194,10 +203,14 @@ func TestFleet_IsManagedThroughRelays(t *testing.T) {
 	f.waitSites("shop-n1", "the rollout is done", func(r fleet.Row) bool { return r.IsQuiet() && r.Summary.Versions["v2"] == 1 })
 	f.muster(api.ExitOK, "", "--sites", "shop-n1", "rollout", "status")
 
+	// Only the directory has the dead site's rotated token.
 	require.NoError(t, f.Wipe(t.Context(), "n2"))
-	require.NoError(t, f.Start(t.Context(), "n2"))
+	f.muster(api.ExitOK, "", "sites", "spare", "shop-n2", "--rebuild", "--out", "/tmp/rebuilt.yaml")
+	f.install("n2", "/tmp/rebuilt.yaml")
 	f.waitSites("shop-n2", "the reset is noticed", func(r fleet.Row) bool { return r.State == fleet.StateConflict })
 	f.accept("shop-n2")
+	f.muster(api.ExitOK, "", "sites", "apply", "shop-n2", "--yes")
+	f.muster(api.ExitOK, "", "sites", "diff")
 	f.waitSites("all", "all sites are healthy", isHealthy)
 }
 
@@ -230,7 +243,8 @@ func TestLongFleet_IsOperatedThroughEitherRelay(t *testing.T) {
 		}
 
 		labelled := strings.Replace(f.base, "enabled: true", "enabled: true, args: [--node-label=round="+version+"]", 1)
-		f.muster(api.ExitOK, labelled, "--sites", "all", "config", "apply", "-", "--yes")
+		f.write("base.yaml", labelled)
+		f.muster(api.ExitOK, "", "sites", "apply", "--yes")
 		for _, site := range sites {
 			f.onLaptop(site, "sh", "-c", `kubectl get nodes -l "round=$0" | grep -w Ready`, version)
 		}

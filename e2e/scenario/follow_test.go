@@ -93,12 +93,18 @@ func (p *publisher) publish(ref, version string, annotations map[string]string) 
 	image, err := index.Image(manifest.Manifests[0].Digest)
 	require.NoError(p.t, err)
 	p.push("stable", image)
+	digest := manifest.Manifests[0].Digest.String()
+	p.sign(digest, annotations)
+	return digest
+}
 
+// sign replaces the signature of an image.
+func (p *publisher) sign(digest string, annotations map[string]string) {
+	p.t.Helper()
 	annotations["channel"] = "stable"
-	digest := manifest.Manifests[0].Digest
 	claim, err := json.Marshal(map[string]any{
 		"critical": map[string]any{
-			"image": map[string]string{"docker-manifest-digest": digest.String()},
+			"image": map[string]string{"docker-manifest-digest": digest},
 			"type":  "cosign container image signature",
 		},
 		"optional": annotations,
@@ -111,8 +117,7 @@ func (p *publisher) publish(ref, version string, annotations map[string]string) 
 		},
 	})
 	require.NoError(p.t, err)
-	p.push("sha256-"+digest.Hex+".sig", signature)
-	return digest.String()
+	p.push(strings.Replace(digest, ":", "-", 1)+".sig", signature)
 }
 
 func (p *publisher) push(tag string, image v1.Image) {

@@ -1,0 +1,201 @@
+package scenario
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"filippo.io/age"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/deploy/lab"
+)
+
+// shopNodes are the machines of the shops. shop-a is in ring 0, and the others are in ring 1.
+var shopNodes = map[string][]string{"shop-a": {"n1"}, "shop-b": {"n2", "n3"}, "shop-c": {"n4"}}
+
+// shopFleet is a fleet whose directory has overlays and SOPS files. Its admins are anna and carol.
+type shopFleet struct {
+	*testFleet
+	relayDenyFile string
+	carolKey      string
+}
+
+// startShops leaves the shops installed and accepted. The lab has one NAT per node, so the two machines of shop-b share
+// its LAN instead, and a firewall keeps the laptop from reaching them directly.
+func startShops(t *testing.T) (*shopFleet, *publisher) {
+	idle := newConfig(t)
+	idle.NoK3s, idle.JoinOnly = true, true
+	sops := findTool(t, "github.com/getsops/sops/v3/cmd/sops@v3.13.1")
+	f := &shopFleet{testFleet: &testFleet{laptop: "n5"}, relayDenyFile: filepath.Join(t.TempDir(), "deny.txt")}
+	f.testSite = startSite(t, 5, idle, withoutK3sBinary, withImage(buildImage(t, "v1", nil)), func(o *siteOptions) {
+		o.NAT = map[string]lab.NAT{"n1": lab.NATSymmetric, "n4": lab.NATSymmetric, "n5": lab.NATSymmetric}
+		o.Binds["/usr/local/bin/sops"] = sops
+	})
+	require.NoError(t, os.WriteFile(f.relayDenyFile, []byte("# nobody\n"), 0o600))
+	relay, _ := f.startRelayWith("--state-dir", t.TempDir(), "--listen", ":443", "--deny-file", f.relayDenyFile)
+	p, findKey := f.newPublisher(), regexp.MustCompile(`12D3Koo\w+`).FindString
+	for _, protocol := range []string{"tcp", "udp"} {
+		f.run(f.laptop, "iptables", "-A", "OUTPUT", "-p", protocol, "--dport", "4847", "-j", "DROP")
+	}
+	out, err := f.asCarol("login")
+	require.NoError(t, err)
+	f.carolKey = findKey(out)
+	f.base = fmt.Sprintf(`k3s: {enabled: false}
+cosign-key: [%q]
+p2p:
+  minimum_nodes: 1
+  users:
+    - {name: anna, role: admin, key: %s}
+    - {name: carol, role: admin, key: %s}
+upgrade:
+  allow-insecure-registries: true
+`, p.public, findKey(f.muster(api.ExitOK, "", "login")), f.carolKey)
+	f.write("base.yaml", f.base)
+
+	sopsKey, err := age.GenerateX25519Identity()
+	require.NoError(t, err)
+	f.write("../../sops/age/keys.txt", sopsKey.String())
+	encrypt := func(name, text string) {
+		f.write(name, text)
+		f.run(f.laptop, "sh", "-c", `sops encrypt --age "$1" --in-place "`+fleetDir+`/$0"`,
+			name, sopsKey.Recipient().String())
+	}
+	encrypt("base.sops.yaml", "p2p.relays: ["+relay.Relay+"]\n")
+	encrypt("labels/boxes=2.sops.yaml", "p2p: {masters: 2, minimum_nodes: 2, witness: "+relay.Witness+"}\n")
+	for shop := range shopNodes {
+		encrypt("sites/"+shop+".sops.yaml", "applications.values.till: {password: secret-of-"+shop+"}\n")
+	}
+	f.setWindow("shop-a", -time.Hour, "UTC")
+	f.setWindow("shop-b", 6*time.Hour, "Europe/Berlin")
+	f.setWindow("shop-c", 12*time.Hour, "America/New_York")
+
+	f.muster(api.ExitOK, "name,ring,boxes\nshop-a,0,1\nshop-b,1,2\nshop-c,1,1\n",
+		"sites", "add", "-", "--out", "/tmp/factory")
+	for shop, nodes := range shopNodes {
+		file := "/tmp/factory/" + shop + ".yaml"
+		require.NotRegexp(t, `secret-of|witness1-\w+\.`, f.run(f.laptop, "cat", file))
+		for _, node := range nodes {
+			f.install(node, file)
+		}
+	}
+	f.accept("all")
+	return f, p
+}
+
+// setWindow gives a shop a window of four hours, which opens at this offset from now.
+func (f *shopFleet) setWindow(shop string, opens time.Duration, zone string) {
+	location, err := time.LoadLocation(zone)
+	require.NoError(f.t, err)
+	at := time.Now().Add(opens).In(location)
+	f.write("sites/"+shop+".yaml",
+		fmt.Sprintf("upgrade.window: %s-%s %s\n", at.Format("15:04"), at.Add(4*time.Hour).Format("15:04"), zone))
+}
+
+func (f *shopFleet) asCarol(args ...string) (string, error) {
+	script := `MUSTER_SITES="` + fleetDir + `" exec env XDG_CONFIG_HOME=/tmp/carol muster "$@"`
+	return f.Exec(f.t.Context(), f.laptop, append([]string{"sh", "-c", script, "sh"}, args...)...)
+}
+
+// apply runs `muster sites apply`, and checks its exit code and the statuses of shop-a, shop-b and shop-c.
+func (f *shopFleet) apply(code int, want ...fleet.Status) {
+	f.t.Helper()
+	out := f.muster(code, "", "sites", "apply", "--yes", "-o", "json")
+	require.NotContains(f.t, out, "secret-of")
+	var sites []fleet.SitePlan
+	require.NoError(f.t, json.Unmarshal([]byte(out), &sites))
+	var got []fleet.Status
+	for _, s := range sites {
+		got = append(got, s.Status)
+	}
+	require.Equal(f.t, want, got)
+}
+
+func (f *shopFleet) boots(nodes ...string) (count int) {
+	for _, node := range nodes {
+		count += len(f.bootedSlots(node))
+	}
+	return count
+}
+
+// Each change is one edit and one command.
+func TestLongFleetDirectory_ConvergesThreeShopsByRings(t *testing.T) {
+	t.Parallel()
+	const done, deferred, unreached = fleet.StatusDone, fleet.StatusDeferred, fleet.StatusUnreached
+	f, p := startShops(t)
+	publish := func(version string, files map[string]string) string {
+		return "oci:" + p.repository + "@" + p.publish(buildImage(t, version, files), version, map[string]string{})
+	}
+	setRelease := func(release string) { f.write("base.yaml", f.base+"  release: "+release+"\n") }
+
+	t.Log("The first apply brings the masters' secrets.")
+	f.apply(api.ExitOK, done, done, done)
+	f.waitSites("all", "all shops are healthy", isHealthy)
+	require.Contains(t, f.muster(api.ExitOK, "", "--site", "shop-b", "config", "show"), "secret-of-shop-b")
+	_, err := f.asCarol("--site", "shop-c", "token", "show")
+	require.NoError(t, err)
+	require.NoError(t, f.Kill(t.Context(), "n4"))
+
+	t.Log("A new release goes by rings, and waits for each shop's window.")
+	good, boots := publish("v2", nil), f.boots("n2", "n3")
+	setRelease(good)
+	f.apply(api.ExitTimeout, done, deferred, unreached)
+	f.waitBooted("n1", "v2 from active")
+	require.Equal(t, boots, f.boots("n2", "n3"), "shop-b is outside its window")
+	f.setWindow("shop-b", -time.Hour, "Europe/Berlin")
+	f.apply(api.ExitTimeout, done, done, unreached)
+	f.waitBooted("n2", "v2 from active")
+	f.waitBooted("n3", "v2 from active")
+
+	t.Log("A bad release stops at ring 0, is not retried, and is undone by a revert.")
+	boots = f.boots("n2", "n3")
+	setRelease(publish("v3", map[string]string{"usr/bin/muster": crashingAgent(t)}))
+	f.apply(api.ExitFailed, fleet.StatusFailed, fleet.StatusDiffers, unreached)
+	boots += f.boots("n1")
+	f.apply(api.ExitFailed, fleet.StatusFailed, fleet.StatusDiffers, unreached)
+	require.Equal(t, boots, f.boots("n1", "n2", "n3"))
+	setRelease(good)
+	f.apply(api.ExitTimeout, done, done, unreached)
+
+	t.Log("A new signing key replaces the old one.")
+	next, signedByOldKey := f.newPublisher(), publish("v4", nil)
+	p.key, boots = next.key, f.boots("n1", "n2", "n3")
+	_, digest, _ := strings.Cut(good, "@")
+	p.sign(digest, map[string]string{}) // shop-c does not have it yet
+	f.base = strings.Replace(f.base, fmt.Sprintf("%q", p.public), fmt.Sprintf("%q", next.public), 1)
+	setRelease(good)
+	f.apply(api.ExitTimeout, done, done, unreached)
+	f.requireExit(api.ExitRefused, "n2", "muster", "upgrade", "--stage", signedByOldKey)
+	f.run("n2", "muster", "upgrade", "--stage", publish("v5", nil))
+
+	t.Log("A colleague leaves, and her key does not open the shop that was offline.")
+	f.base = strings.Replace(f.base, "    - {name: carol, role: admin, key: "+f.carolKey+"}\n", "", 1)
+	setRelease(good)
+	f.apply(api.ExitTimeout, done, done, unreached)
+	denied := f.run(f.laptop, "sh", "-c", `cat "`+fleetDir+`/deny.txt"`)
+	require.Contains(t, denied, f.carolKey)
+	require.NoError(t, os.WriteFile(f.relayDenyFile, []byte(denied), 0o600))
+	f.eventually(shortTimeout, "the relay loads the deny list", func() error {
+		_, err := f.Exec(t.Context(), f.laptop, "muster", "sites", "diff", "shop-a")
+		return err
+	})
+	require.NoError(t, f.Start(t.Context(), "n4"))
+	f.waitSites("shop-c", "the shop is back", isHealthy)
+	boots += f.boots("n4")
+	for shop := range shopNodes {
+		_, err := f.asCarol("--site", shop, "token", "show")
+		require.ErrorContains(t, err, fmt.Sprint("exit status ", api.ExitRefused), shop)
+	}
+
+	t.Log("The next run catches up with it.")
+	f.apply(api.ExitTimeout, done, done, deferred)
+	require.NotContains(t, f.muster(api.ExitOK, "", "--sites", "all", "user", "list"), f.carolKey)
+	require.Equal(t, boots, f.boots("n1", "n2", "n3", "n4"), "no shop has rebooted for a key or a user")
+}
