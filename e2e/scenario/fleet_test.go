@@ -2,11 +2,13 @@ package scenario
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"os"
+	"path/filepath"
 	"regexp"
 	"runtime"
 	"strings"
@@ -81,6 +83,8 @@ func (f *testFleet) write(name, text string) {
 func (f *testFleet) install(name, file string) {
 	text := f.run(f.laptop, "cat", file)
 	require.NoError(f.t, f.Wipe(f.t.Context(), name))
+	oem := filepath.Join(f.NodeDir(name), "oem") // survives a wipe
+	require.NoError(f.t, errors.Join(os.RemoveAll(oem), os.Mkdir(oem, 0o700)))
 	require.NoError(f.t, f.Configure(f.t.Context(), name, []byte(strings.TrimSpace(text)+"\n")))
 	require.NoError(f.t, f.Start(f.t.Context(), name))
 }
