@@ -119,7 +119,8 @@ func MaskSecrets(difference string) string {
 			} else {
 				text = text[:at[1]] + redacted + closingBrackets(text[:at[1]], value)
 			}
-		} else if secretLine.MatchString(text) && !strings.Contains(text, "ssh-") && !strings.Contains(text, "ecdsa-") {
+		} else if secretLine.MatchString(imageDigest.ReplaceAllString(text, "")) && !strings.Contains(text, "ssh-") &&
+			!strings.Contains(text, "ecdsa-") {
 			text = text[:indent] + redacted
 		}
 		text = specPass.ReplaceAllString(text, "${1}."+redacted)
@@ -127,6 +128,9 @@ func MaskSecrets(difference string) string {
 	}
 	return masked.String()
 }
+
+// imageDigest is as long as a secret, but is public.
+var imageDigest = regexp.MustCompile(`@sha256:[0-9a-f]{64}`)
 
 // closingBrackets returns the brackets that close the flow collections that are open at the end of shown, as far as
 // hidden, the rest of the line, closes them.

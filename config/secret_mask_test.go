@@ -1,6 +1,7 @@
 package config
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -40,4 +41,9 @@ func TestMaskSecrets_RedactsDiff(t *testing.T) {
 +  MIIEvQIBADANBgkqhkiG9w0BAQEFAASCBKcwggSjAgEAAoIBAQ==
  k3s: {enabled: false}
 `))
+}
+
+func TestMaskSecrets_ShowsImageDigest(t *testing.T) {
+	line := "+  release: oci:registry.example/shop@sha256:" + strings.Repeat("ab", 32) + "\n"
+	require.Equal(t, line, MaskSecrets(line))
 }
