@@ -81,6 +81,7 @@ type outcome string
 const (
 	outcomePending     outcome = "pending" // not attempted
 	outcomeDone        outcome = "done"
+	outcomeUnchanged   outcome = "unchanged" // the site does not have the user to remove
 	outcomeFailed      outcome = "failed"
 	outcomeUnreached   outcome = "unreached"
 	outcomeInterrupted outcome = "interrupted" // a change may have taken effect
@@ -131,6 +132,7 @@ type fanOut struct {
 	mu      sync.Mutex // serialises progress lines
 
 	removedUsers userList
+	isUserKnown  bool // to a site or the deny list
 }
 
 func (f *fanOut) execute(selector string) error {
@@ -311,8 +313,8 @@ func (f *fanOut) report() error {
 		}
 	}
 	switch {
-	case f.path == "user remove" && len(f.with(outcomeUnchanged)) == len(f.results):
-		text, code = fmt.Sprintf("none of the selected sites has the user %.64q", f.args[0]), api.ExitUsage
+	case f.path == "user remove" && !f.isUserKnown && len(f.with(outcomeUnchanged)) == len(f.results):
+		text, code = fmt.Sprintf("no selected site has the user %.64q", f.args[0]), api.ExitUsage
 	case code == api.ExitTimeout && f.isChange:
 		text += "\nNothing is queued. Repeat the command to finish."
 	case code == api.ExitOK && f.isChange:

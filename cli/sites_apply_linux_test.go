@@ -105,7 +105,7 @@ func TestUserRemove_DeniesKeyAndReportsRelayUntilItHasLoadedIt(t *testing.T) {
 	remove := func(code int, user string) string {
 		return f.require(code, "", "--sites", "all", "user", "remove", user, "--yes").Stderr
 	}
-	require.Contains(t, remove(api.ExitUsage, "carl"), "no site has the user")
+	require.Contains(t, remove(api.ExitUsage, "carl"), "no selected site has the user")
 	out := remove(api.ExitTimeout, "carol")
 	require.Contains(t, out, "token rotate")
 	require.Contains(t, out, "has not loaded deny.txt")

@@ -81,11 +81,8 @@ func (f *fanOut) denyRemovedUser() error {
 		return fmt.Errorf("add the user's key to %s: %w", dir.Path(fleet.DenyFile), err)
 	}
 	explainDenial(c, dir, users)
-	isKnown := len(removed) > 0 || dir.IsDeniedName(user)
-	switch {
-	case !isKnown && len(f.with(outcomeDone)) == len(f.results):
-		return cmdutil.UsageError(fmt.Errorf("no site has the user %.64q; see `muster --sites all user list`", user))
-	case !checkRelays(c, dir, f.sites):
+	f.isUserKnown = len(removed) > 0 || dir.IsDeniedName(user)
+	if !checkRelays(c, dir, f.sites) {
 		return cmdutil.TimeoutError(errors.New("not every relay denies the key yet. Repeat the command to check again"))
 	}
 	return nil

@@ -123,10 +123,10 @@ func TestFleet_EnrolsSiteAndKeepsStolenAdminKeyOut(t *testing.T) {
 		requireExit(t, api.ExitRefused, err)
 	}
 
-	added, err := api.Call(ctx, client, api.AddUser,
+	restored, err := api.Call(ctx, client, api.AddUser,
 		api.UserRequest{ID: annaKey, Name: "anna", Role: roles.LevelAdmin, Hours: 1})
 	require.NoError(t, err)
-	require.Zero(t, added.Expires, "p2p.users lists her with that role")
+	require.Zero(t, restored.Expires, "p2p.users lists her with that role")
 
 	// Carl's removal shows when the undo has taken effect.
 	require.NoError(t, do(client, api.RemoveUser, bobKey))

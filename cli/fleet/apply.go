@@ -148,6 +148,9 @@ func (a *applier) change(ctx context.Context, s *SitePlan) {
 	switch {
 	case err == nil && plan.ID != "":
 		s.Changed = true
+		if err := plan.CheckEffect(); err != nil { // it stays visible as drift
+			a.Progress("%s: %s", s.Name, Shorten(err.Error()))
+		}
 		a.watch(ctx, s, revisionNumber(s.current)+1)
 	case wasSent && isRejection(err):
 		a.finish(s, StatusFailed, err.Error())
