@@ -45,8 +45,10 @@ func TestLogin_ReplacesAnotherSiteOnlyOnRequest(t *testing.T) {
 	site := `{"version":1,"id":"first","key":"aa","name":"x","members":[{"id":"m","hostname":"kiosk-1"}]}`
 	other := strings.NewReplacer("first", "second", "aa", "bb").Replace(site)
 	for _, step := range []struct{ file, flag, wantID string }{
-		{other, "--replace=false", ""}, {site, "--replace=false", "first"},
-		{other, "--replace=false", "first"}, {other, "--replace", "second"},
+		{other, "--replace=false", ""},
+		{site, "--replace=false", "first"},
+		{other, "--replace=false", "first"},
+		{other, "--replace", "second"},
 	} {
 		r := clitest.Run(t, step.file, "login", "-", "--name", "shop", step.flag)
 		saved, err := cfg.Site("shop")

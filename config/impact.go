@@ -100,10 +100,10 @@ func (f Field) changesOnlyNodeMetadata(before, after *Config) bool {
 
 // noteOnChange returns the limits of a change's effect, or "" if there are none.
 func (f Field) noteOnChange(before, after *Config) string {
-	switch {
-	case f.Key == "k3s.args":
+	switch f.Key {
+	case "k3s.args":
 		return noteDelayedFlags(before, after)
-	case f.Key == "p2p.relays":
+	case "p2p.relays":
 		return noteRelayChange(before, after)
 	}
 	return f.impact.note

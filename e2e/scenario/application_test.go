@@ -121,7 +121,7 @@ func TestLongApplication_IsRetriedWithValuesAndThenMonitored(t *testing.T) {
 		"values": map[string]any{"db": version, "agent": version, "web": version},
 	}}
 	file := filepath.Join(dir, "values.yaml")
-	require.NoError(t, os.WriteFile(file, []byte(config.yaml(t)), 0o600))
+	require.NoError(t, os.WriteFile(file, config.yaml(t), 0o600))
 	s.run(s.master, "muster", "config", "apply", file, "--yes")
 	s.waitServing("null", allAt("v1"))
 
