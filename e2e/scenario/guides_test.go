@@ -186,7 +186,7 @@ func (g *guideSite) enrol(laptop, user, role string) {
 	})
 	var out bytes.Buffer
 	require.NoError(g.t, g.Run(g.t.Context(), laptop, lab.Command{
-		Args: []string{"muster", "login", "-", "--name", "berlin"}, Stdin: strings.NewReader(file), Stderr: &out,
+		Args: strings.Fields("muster login - --name berlin --replace"), Stdin: strings.NewReader(file), Stderr: &out,
 	}), &out)
 }
 
