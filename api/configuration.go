@@ -154,7 +154,8 @@ func (c Configuration) IsFinished() bool {
 
 // IsNoOp reports whether a request to apply the plan's text leaves a site in this state as it is.
 func (p ConfigurationPlan) IsNoOp(state ConfigurationState, now bool) bool {
-	return p.Repeats && state != ConfigurationHalted && (state != ConfigurationDeferred || !now)
+	isHurried := state == ConfigurationDeferred && now
+	return p.Repeats && state != ConfigurationHalted && !isHurried
 }
 
 // Effects describes the plan's effect on the nodes, starting with the most disruptive restart.

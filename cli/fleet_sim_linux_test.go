@@ -212,11 +212,6 @@ func (m *simMachine) handlers(secret token.Token) []api.Handler {
 			key := string(cmp.Or(m.rotated, &secret).SiteKey())
 			return api.Site{Version: api.SiteVersion, ID: m.site, Name: m.name, Key: key, Members: members}, nil
 		}),
-		api.Handle(api.GetUsers, func(context.Context, api.Empty) ([]api.User, error) { return m.users, nil }),
-		api.Handle(api.RemoveUser, func(context.Context, string) (api.Empty, error) {
-			m.users = nil
-			return nil, nil
-		}),
 		api.Handle(api.GetNodes, func(context.Context, api.Empty) ([]api.Node, error) {
 			return []api.Node{{ID: m.id, Serial: "SN-" + m.id}, {ID: "pending", Serial: "SN-pending"}}, nil
 		}),

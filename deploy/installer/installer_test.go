@@ -79,6 +79,8 @@ name: the system's hostname if set, otherwise muster-xxxxxxxx from the node ID
 addresses: DHCP
 site: joins the site with this token, or bootstraps it once 2 machines are
   online; 1 master in total
+joining: anyone with the token and access to the LAN can add a machine, which
+  may become a master (p2p.join)
 Kubernetes: K3s
 disk: not encrypted: install.encrypted_partitions is not set
 

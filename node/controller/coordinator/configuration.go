@@ -34,8 +34,8 @@ func (*ConfigPromoter) Info() controller.Info {
 // Reconcile implements [controller.Controller].
 func (c *ConfigPromoter) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	wanted := s.Configuration.TargetRevision()
-	isGood := s.Configuration.AwaitsVerdict() && s.IsConfigurationApplied() &&
-		(c.Application == nil || c.Application.AcceptsConfiguration(s))
+	isApplied := s.Configuration.AwaitsVerdict() && s.IsConfigurationApplied()
+	isGood := isApplied && (c.Application == nil || c.Application.AcceptsConfiguration(s))
 	isUrgent := s.Configuration.Now && isUnderway(s)
 	if !isGood && isUrgent == s.Configuration.Now {
 		return nil, nil

@@ -80,8 +80,8 @@ func (r *ReleaseStarter) dueReference(s *site.Snapshot) string {
 		return ""
 	}
 	now, c := s.Rollout(time.Now()), s.Configuration
-	switch {
-	case now.IsReleaseDue() && (c.LastGood == c.Target || s.IsConfigurationApplied() || s.IsConfigurationOverridden()):
+	switch isSettled := c.LastGood == c.Target || s.IsConfigurationApplied() || s.IsConfigurationOverridden(); {
+	case now.IsReleaseDue() && isSettled:
 		return s.Settings.Release
 	case now.IsInitialBundleDue() && s.View.IndexOf(roles.KeySettings) > 0:
 		return r.Media

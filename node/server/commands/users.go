@@ -46,7 +46,8 @@ func checkKeepsAdmin(ctx context.Context, s *site.Snapshot, next roles.Settings)
 	caller, _ := roles.LookupUser(s.View, key)
 	_, wasListed := s.Settings.Users[key]
 	listed, isListed := next.Users[key]
-	if (wasListed && !isListed) || (caller.Configured && listed.Level != roles.LevelAdmin) {
+	isRemoved, isDemoted := wasListed && !isListed, caller.Configured && listed.Level != roles.LevelAdmin
+	if isRemoved || isDemoted {
 		return fmt.Errorf("p2p.users does not list your key as an admin: %w", errLockout)
 	}
 	return nil
