@@ -66,7 +66,6 @@ func TestBrowser_FiltersFleetAndOpensSite(t *testing.T) {
 	tab.do(chromedp.Navigate(link))
 	tab.waitForText("996 healthy")
 	tab.waitForText("Rollout of v9: canary.")
-	tab.waitForText("<script>alert(1)</script>")
 	for _, window := range viewports[:2] {
 		call(tab, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
 			Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: window.scheme}},
@@ -78,6 +77,7 @@ func TestBrowser_FiltersFleetAndOpensSite(t *testing.T) {
 	}
 	tab.click(`a[href^="?all"]`)
 	tab.waitForText("shop-0998")
+	tab.waitForText("<script>alert(1)</script>")
 
 	tab.do(chromedp.SendKeys("#sites", "region=fr"), chromedp.SendKeys("#search", "offline"+kb.Enter))
 	tab.waitForText("Matching sites: 1\n")
