@@ -105,7 +105,6 @@ func TestAgentAPI_ServesLocalRequests(t *testing.T) {
 	})
 	t.Run("the policy does not change where it may not", func(t *testing.T) {
 		for _, text := range []string{
-			"p2p.vpn.range: 10.9.0.0/16",
 			"p2p.replace_afer: 30m",
 			"p2p.minimum_nodes: many",
 			"p2p.minimum_nodes: 0",
@@ -146,7 +145,7 @@ func TestAgentAPI_ServesLocalRequests(t *testing.T) {
 		}
 		response := a.raw("PUT", "/v1/dns/x.example", strings.NewReader(`{"not":"a list"}`))
 		require.Equal(t, http.StatusBadRequest, response.StatusCode)
-		response = a.raw("PATCH", "/v1/policy", strings.NewReader(`[1]`))
+		response = a.raw("POST", "/v1/configuration", strings.NewReader(`[1]`))
 		require.Equal(t, http.StatusBadRequest, response.StatusCode)
 	})
 	t.Run("metrics", func(t *testing.T) {

@@ -231,7 +231,7 @@ func (a *testAgent) bootstrap() string {
 
 // apply replaces the site's configuration.
 func (a *testAgent) apply(text string) error {
-	req := api.ConfigurationRequest{Action: api.ConfigurationApply, Text: "#cloud-config\n" + text}
+	req := api.ConfigurationRequest{Action: api.ConfigurationApply, Text: "#cloud-config\nk3s.enabled: false\n" + text}
 	_, err := api.Call(a.t.Context(), a.client(), api.ChangeConfig, req)
 	return err
 }

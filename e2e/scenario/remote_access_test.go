@@ -96,7 +96,7 @@ func TestRemoteAccess_EnforcesUserPermissions(t *testing.T) {
 	}
 	for _, line := range []string{
 		"root POST /v1/users done", "anna GET /v1/nodes done", "anna GET /v1/token refused",
-		"anna PATCH /v1/policy refused", "anna PUT /v1/dns/{name} refused", "root DELETE /v1/users/{id} done",
+		"anna POST /v1/configuration refused", "anna PUT /v1/dns/{name} refused", "root DELETE /v1/users/{id} done",
 	} {
 		require.Contains(t, all, line)
 	}

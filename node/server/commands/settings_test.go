@@ -79,6 +79,7 @@ func TestChangeConfiguration_RejectedSettingChangesNothing(t *testing.T) {
 	for line, want := range map[string]string{
 		"kubevip.eip: " + taken.String():           "is the mesh address of",
 		"k3s.enabled: false":                       "k3s.enabled cannot change",
+		"p2p.vpn.range: 10.9.0.0/16":               "mesh addresses are permanent",
 		"cosign-key: /nowhere":                     "cosign-key",
 		"upgrade.follow: registry.example/os:main": "requires cosign-key",
 	} {
