@@ -150,6 +150,7 @@ func TestRestore_WorkerRecoversOnlyMasterFromBackup(t *testing.T) {
 	require.Equal(t, []string{backupNode}, s.masters())
 	require.Equal(t, before.CAHash, s.requireOneEpoch().CAHash, "the other worker never left the cluster")
 
+	s.run(backupNode, "muster", "node", "remove", names[master].ID, "--yes") // its old identity keeps the site degraded
 	s.setConfig(backupNode, "p2p.masters", 2)
 	s.waitMasters(backupNode, 2)
 	grown := w.count()
