@@ -34,7 +34,7 @@ type NodeStatus struct {
 	Unreachable, MarkedLost bool
 	// Tainted means that the controller manager has reacted, so the scheduler avoids the node.
 	Tainted bool
-	// RenewedAt is the last renewal of the node's Lease, by the kubelet's clock.
+	// RenewedAt is the last renewal of the node's Lease, by the kubelet's clock. Without a Lease, it is in 1970.
 	RenewedAt time.Time
 	// RenewInterval is the time between two renewals by a healthy kubelet.
 	RenewInterval time.Duration
@@ -49,7 +49,10 @@ func (c *Cluster) NodeStatus(ctx context.Context, name string) (NodeStatus, erro
 	var lease coordinationv1.Lease
 	err := c.withClient(k3s.Server, func(client apiClient) error {
 		leasePath := "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/" + url.PathEscape(name)
-		if err := client.GetJSON(ctx, leasePath, &lease); err != nil {
+		err := client.GetJSON(ctx, leasePath, &lease)
+		if kubeapi.IsStatus(err, http.StatusNotFound) { // a new kubelet may create it only 10 s after its Node
+			lease.Spec.RenewTime = &metav1.MicroTime{Time: time.Unix(0, 0)}
+		} else if err != nil {
 			return err
 		}
 		return client.GetJSON(ctx, nodePath(name), &node)

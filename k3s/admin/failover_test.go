@@ -113,6 +113,20 @@ func TestNodeStatus_ReadsNodeAndLease(t *testing.T) {
 	}, status)
 }
 
+func TestNodeStatus_AcceptsNodeWithoutLease(t *testing.T) {
+	_, f := newLostNode(t)
+	c := newTestCluster(t, k3s.Server, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.Contains(r.URL.Path, "kube-node-lease") {
+			http.NotFound(w, r)
+			return
+		}
+		f.ServeHTTP(w, r)
+	}))
+	status, err := c.NodeStatus(t.Context(), "n1")
+	require.NoError(t, err)
+	require.Equal(t, time.Unix(0, 0).UTC(), status.RenewedAt)
+}
+
 func TestMarkLost_ChangesNodeOnlyAfterAllPods(t *testing.T) {
 	c, f := newLostNode(t)
 	f.conflict = "namespaces/shop/pods/db/status"
