@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -47,20 +48,23 @@ func (s *testSite) waitPending(name string) api.Node {
 	require.Equal(s.t, api.PhasePending, status.Phase)
 	require.Empty(s.t, status.Site+status.Address+status.VPN)
 	require.NotContains(s.t, s.run("n1", "muster", "ledger", "get", "-o", "json"), status.ID)
-	return s.waitListedAsPending(func(n api.Node) bool { return n.ID == status.ID })
+	return s.waitListedAsPending([]string{"n1"}, func(n api.Node) bool { return n.ID == status.ID })
 }
 
-func (s *testSite) waitListedAsPending(matches func(api.Node) bool) (row api.Node) {
+// waitListedAsPending waits until one of the listers has a pending machine that matches.
+func (s *testSite) waitListedAsPending(listers []string, matches func(api.Node) bool) (row api.Node) {
 	s.t.Helper()
-	s.eventually(formTimeout, "n1 lists the pending machine", func() error {
-		all, err := s.ListNodes(s.t.Context(), "n1")
-		_, pending := api.SplitPending(all)
-		i := slices.IndexFunc(pending, matches)
-		if i < 0 {
-			return fmt.Errorf("pending: %v (%w)", pending, err)
+	s.eventually(formTimeout, "the machine is listed as pending", func() (err error) {
+		for _, name := range listers {
+			all, listErr := s.ListNodes(s.t.Context(), name)
+			_, pending := api.SplitPending(all)
+			if i := slices.IndexFunc(pending, matches); i >= 0 {
+				row = pending[i]
+				return nil
+			}
+			err = errors.Join(err, listErr, fmt.Errorf("%s lists %v", name, pending))
 		}
-		row = pending[i]
-		return nil
+		return err
 	})
 	return row
 }
@@ -94,7 +98,7 @@ func TestJoinLAN_AdmitsOnlyMachinesOnAMastersLink(t *testing.T) {
 	require.False(t, routed.Pending.OnLAN)
 	require.True(t, routed.Pending.Source.IsValid())
 	for _, host := range []string{"n1", "n2"} {
-		s.waitListedAsPending(func(n api.Node) bool {
+		s.waitListedAsPending(s.masters(), func(n api.Node) bool { // a master lists only the machines that ask it
 			return n.Serial == "pod-on-"+host && n.LastSeen.Sub(n.Pending.Since) > 5*time.Second // it has asked again
 		})
 	}
@@ -128,7 +132,7 @@ func TestLongJoinApproval_AdmitsOnlyApprovedMachines(t *testing.T) {
 	require.NoError(t, err)
 	s.waitPending(remote)
 	local := s.waitPending(added[0])
-	s.waitListedAsPending(func(n api.Node) bool { return n.ID == local.ID && n.Pending.OnLAN })
+	s.waitListedAsPending([]string{"n1"}, func(n api.Node) bool { return n.ID == local.ID && n.Pending.OnLAN })
 	s.waitCondition(shortTimeout, "n1", condition.MachinePending, local.ID, local.Serial)
 	s.requireExit(api.ExitUsage, "n1", "muster", "node", "approve", local.Hostname)
 
