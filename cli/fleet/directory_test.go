@@ -132,8 +132,8 @@ func TestOfflineToken_IsCurrentOrNewForRebuild(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, first.Encode(), own.Encode())
 
-	stranger := openTestDirectory(t, remote.Config{Dir: t.TempDir(), SharedDir: laptop.SharedDir}, nil)
-	_, err = stranger.OfflineToken(desired[0], false)
+	outsider := openTestDirectory(t, remote.Config{Dir: t.TempDir(), SharedDir: laptop.SharedDir}, nil)
+	_, err = outsider.OfflineToken(desired[0], false)
 	require.ErrorContains(t, err, "not encrypted to this machine's key")
 
 	require.NoError(t, laptop.SaveSite(api.Site{Version: api.SiteVersion, Name: "a", Key: "rotated"}))

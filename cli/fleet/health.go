@@ -10,7 +10,7 @@ import (
 )
 
 // health is what must not become worse through a change. The site stores it with the revision, because a change often
-// ends at night, and the run that judges it is not the one that made it.
+// ends at night, and the run that checks it is not the one that made it.
 type health struct {
 	Unhealthy bool `json:"unhealthy,omitempty"`
 	// The other fields tell whether an unhealthy site has a further problem.

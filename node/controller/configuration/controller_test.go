@@ -369,7 +369,7 @@ func TestConfiguration_KeepsNodeOnlyConfiguration(t *testing.T) {
 		b := newFixture(t)
 		require.NoError(t, b.Store.SetPending(trial.Document{Text: []byte(newText)}))
 		b.step()
-		require.True(t, b.facts().Local, "while it waits for its turn")
+		require.True(t, b.facts().Local, "while it waits for a lease")
 		b.runLeases()
 		b.start()
 		b.assess(time.Hour)

@@ -197,7 +197,7 @@ func (c *Commands) ChangeConfiguration(ctx context.Context, req api.Configuratio
 		return api.ConfigurationPlan{}, err
 	}
 	if req.Action == api.ConfigurationApply && siteWide.HasOnlyRevokedKeys {
-		return api.ConfigurationPlan{}, fmt.Errorf("%w: cosign-key lists only keys that the site has revoked for good. "+
+		return api.ConfigurationPlan{}, fmt.Errorf("%w: cosign-key lists only keys that the site has revoked. "+
 			"List its current key, or a new one", api.ErrRefused)
 	}
 	state := withRelease(s, configurationOf(s)).State
