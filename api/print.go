@@ -119,8 +119,11 @@ func WriteStatus(w io.Writer, s Status) error {
 		{"coordinator", cmp.Or(s.CoordinatorHostname, s.Coordinator)},
 		{"quorum", fmt.Sprintf("%s (%d voters)", YesNo(s.Quorum), len(s.Voters))},
 		{"fault tolerance", s.FaultTolerance.String()},
-		{"version", s.Version},
 	}
+	if s.VIP != "" {
+		rows = append(rows, []string{"virtual IP", fmt.Sprintf("%s (%s)", s.VIP, cmp.Or(s.VIPHolder, "down"))})
+	}
+	rows = append(rows, []string{"version", s.Version})
 	if s.Slot != "" {
 		image := strings.Join([]string{cmp.Or(s.ImageVersion, s.Image), "in", s.Slot}, " ")
 		if s.Verdict != "" {

@@ -24,6 +24,9 @@ type Status struct {
 	VPN         string     `json:"vpn"`
 	// CoordinatorHostname is the display name of Coordinator, which is an ID.
 	CoordinatorHostname string `json:"coordinator_hostname"`
+	// VIP is the site's virtual IP, and VIPHolder the name of the master that has it. Both are empty without one.
+	VIP       string `json:"vip"`
+	VIPHolder string `json:"vip_holder"`
 	// Slot, Image and ImageVersion identify the booted image, and Verdict is the result of its health check. All are
 	// empty if the machine did not boot from a slot.
 	Slot         string  `json:"slot"`

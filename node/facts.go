@@ -88,6 +88,7 @@ func (m *siteMember) reportFacts(f *site.Facts) {
 	m.policies.ReportFacts(f)
 	m.configuration.ReportFacts(f)
 	m.tiebreaker.ReportFacts(f)
+	m.vip.ReportFacts(f)
 	m.backups.ReportFacts(f)
 	m.imageCache.ReportFacts(f)
 	m.imageProxy.ReportFacts(f)

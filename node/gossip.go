@@ -32,14 +32,19 @@ func (gossipController) Info() controller.Info {
 	}
 }
 
+// label names the site and its generation in protocol IDs, so that the nodes of another one cannot take part.
+func (m *siteMember) label() string {
+	own := m.ledger.Site()
+	return fmt.Sprintf("site-%s-%s", own.ID, generations.Format(own.Generation))
+}
+
 // Reconcile implements [controller.Controller].
 func (c gossipController) Reconcile(ctx context.Context, _ *site.Snapshot) (condition.List, error) {
 	m, a := c.member, c.member.agent
 	if !m.isFounded() {
 		return m.waitingForFounding(), nil
 	}
-	own := m.ledger.Site()
-	label := fmt.Sprintf("site-%s-%s", own.ID, generations.Format(own.Generation))
+	label := m.label()
 	m.AdvertiseSite()
 	if known := m.gossip.Load(); known != nil {
 		for _, s := range known.Members() {

@@ -26,6 +26,7 @@ import (
 	"github.com/muster-edge/muster/node/controller/recovery"
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/controller/tiebreaker"
+	"github.com/muster-edge/muster/node/controller/vip"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/founding"
@@ -52,7 +53,7 @@ type siteMember struct {
 	restart       *restart.Controller
 	k3s           *kubernetes.Controller
 	nodeMetadata  *kubernetes.NodeMetadata
-	vip           *network.VIP
+	vip           *vip.Controller
 	failover      *failover.Controller
 	policies      *coordinator.AdmissionPolicies
 	drainer       *kubernetes.NodeDrainer
@@ -113,6 +114,7 @@ func (m *siteMember) run(ctx context.Context) (err error) {
 	defer cancel()
 	a.forward(ctx, l.Changed)
 	a.loop.Start(ctx, &running, m.watch, controllers...)
+	running.Go(func() { m.vip.Run(ctx) })
 	defer close(m.done)
 	select {
 	case <-ctx.Done():

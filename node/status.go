@@ -19,6 +19,7 @@ import (
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/controller/merge"
 	"github.com/muster-edge/muster/node/controller/network"
+	"github.com/muster-edge/muster/node/controller/vip"
 	"github.com/muster-edge/muster/node/server/webhook"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
@@ -74,6 +75,9 @@ func (v *statusView) status() api.Status {
 	ls := l.Status()
 	if snapshot, err := m.watch.Snapshot(); err == nil {
 		s.FaultTolerance, s.Masters = snapshot.FaultTolerance(ls), len(snapshot.State.Masters())
+		if address := snapshot.State.Policy.VIP; address.IsValid() {
+			s.VIP, s.VIPHolder = address.String(), snapshot.State.Names[vip.Holder(snapshot)]
+		}
 	}
 	s.DiskUnlock, s.DiskUnlockHint = m.peerUnlock.Method(), m.peerUnlock.Hint()
 	if v.bootAssessor.Inventory().IsUnencrypted() { // a lock may still exist, for the secrets in /oem or from a failed attempt

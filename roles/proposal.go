@@ -137,11 +137,6 @@ func (p Proposal) authorize(by proposer, key string, old, next Entry) error {
 			return fmt.Errorf("only the coordinator, or the node that initialises the cluster, may change %q", key)
 		}
 		return nil
-	case byVIPHolder:
-		var held struct{ Holder NodeID }
-		if old.Index == 0 || json.Unmarshal(old.Value, &held) != nil || held.Holder != p.Author {
-			return fmt.Errorf("only the coordinator, or the node that holds the virtual IP, may change %q", key)
-		}
 	case byCoordinator:
 		return fmt.Errorf("only the coordinator may change %q", key)
 	default:

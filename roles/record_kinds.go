@@ -44,7 +44,7 @@ var recordKinds = []recordKind{
 
 	{KeyRollout, byAnyMember, permanent, handler[rollout.State]{validate: checkRollout}},
 	{KeyConfiguration, byMaster, permanent, handler[Configuration]{validate: checkConfiguration}},
-	{KeyVIP, byVIPHolder, permanent, handler[VIP]{validate: checkVIP}},
+	{KeyVIP, byCoordinatorOrMaster, deletable, handler[VIP]{validate: checkVIP}},
 	{PrefixSecret, byCoordinatorOrMaster, deletable, handler[Sealed]{validate: checkSecret}},
 	{KeySnapshotKey, byCoordinatorOrMaster, permanent, handler[SnapshotKey]{validate: checkSnapshotKey}},
 	{PrefixDNS, byMaster, deletable, handler[DNS]{validate: checkDNS}},
@@ -90,7 +90,6 @@ const (
 	byRequester                           // the coordinator, a master, or the node that the key names
 	byInitNode                            // the coordinator; the init node for its CA hash (see checkEpoch)
 	byAnyMember                           // any member, as limited by checkRollout
-	byVIPHolder                           // the coordinator; the holder, to release it (see checkVIP)
 	byOwner                               // only the node that the key names
 )
 

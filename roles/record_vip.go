@@ -4,62 +4,71 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 )
 
-// KeyVIP is the key of the virtual IP lease.
+// KeyVIP is the key of the [VIP] record. It exists while the policy has a virtual IP.
 const KeyVIP = "vip"
 
-// VIPStatus is the state of a virtual IP lease.
-type VIPStatus string
-
-const (
-	VIPHeld     VIPStatus = "held"
-	VIPRevoked  VIPStatus = "revoked"  // the address may still be on the holder's interface
-	VIPReleased VIPStatus = "released" // the last holder has confirmed that it removed the address
-)
-
-// VIP is the lease on the site's virtual IP. The holder keeps the address for a limited time after each quorum read
-// that still shows this record. While the lease is not held, Holder is the last holder.
+// VIP names the voters that grant the lease on the virtual IP (package roles/vip). The lease itself is not recorded.
 type VIP struct {
-	Holder NodeID    `json:"holder"`
-	Fence  uint64    `json:"fence"`
-	Status VIPStatus `json:"status"`
+	// Voters are masters, and at most one [WitnessVoter]. They are sorted.
+	Voters []NodeID `json:"voters"`
+	// Next is set while the voters change. A lease then needs a majority of both.
+	Next []NodeID `json:"next,omitempty"`
 }
 
-// checkVIP allows only valid lease transitions. It cannot enforce the delay between a revocation and the next grant;
-// planner.NextVIP does that.
+// maxVIPVoters bounds each list of a [VIP].
+const maxVIPVoters = 32
+
+const witnessVoterPrefix = "witness/"
+
+// WitnessVoter returns the ID under which the witness of tiebreaker n votes.
+func WitnessVoter(n int) NodeID { return NodeID(witnessVoterPrefix + strconv.Itoa(n)) }
+
+// ParseWitnessVoter is the inverse of [WitnessVoter]. It returns false for the ID of a node.
+func ParseWitnessVoter(id NodeID) (n int, ok bool) {
+	number, ok := strings.CutPrefix(string(id), witnessVoterPrefix)
+	if !ok {
+		return 0, false
+	}
+	n, err := strconv.Atoi(number)
+	return n, err == nil
+}
+
+// VIPVoters returns the voters that have a majority exactly when the ledger has quorum, given its voting nodes.
+func (s State) VIPVoters(ledgerVoters []NodeID) []NodeID {
+	voters := slices.Clone(ledgerVoters)
+	switch t := s.Tiebreaker; {
+	case len(voters) != 2 || !t.IsAssigned():
+	case t.Witness != "":
+		voters = append(voters, WitnessVoter(t.N))
+	case slices.Contains(voters, t.StoreNode):
+		return []NodeID{t.StoreNode} // it has two of the three votes
+	}
+	slices.Sort(voters)
+	return voters
+}
+
+// checkVIP allows the voters to change only by way of [VIP.Next].
 func checkVIP(c change[VIP]) error {
 	next, old := c.new, c.old
-	if !c.Verifier.IsNodeID(next.Holder) {
-		return fmt.Errorf("the virtual IP's holder %.64q is not a peer ID", string(next.Holder))
+	if len(next.Voters) == 0 || max(len(next.Voters), len(next.Next)) > maxVIPVoters {
+		return fmt.Errorf("the virtual IP needs 1 to %d voters", maxVIPVoters)
 	}
-	switch next.Status {
-	case VIPHeld:
-		switch {
-		case !c.isFromCoordinator():
-			return errors.New("only the coordinator may grant the virtual IP")
-		case !c.created && old.Status == VIPHeld:
-			return fmt.Errorf("%s holds the virtual IP; its lease must be revoked before a new one is granted",
-				old.Holder)
-		case next.Fence != old.Fence+1:
-			return fmt.Errorf("virtual IP lease %d is out of sequence: the current one is %d", next.Fence, old.Fence)
-		case !slices.Contains(Masters(c.After), next.Holder):
-			return fmt.Errorf("%s is not a master; only masters can hold the virtual IP", next.Holder)
+	for _, id := range slices.Concat(next.Voters, next.Next) {
+		if _, isWitness := ParseWitnessVoter(id); !isWitness && !c.Verifier.IsNodeID(id) {
+			return fmt.Errorf("the virtual IP's voter %.64q is neither a peer ID nor a witness", string(id))
 		}
-		return nil
-	case VIPRevoked, VIPReleased:
-		switch {
-		case c.created || next.Holder != old.Holder || next.Fence != old.Fence:
-			return fmt.Errorf("cannot end virtual IP lease %d of %s: the current lease is %d",
-				next.Fence, next.Holder, old.Fence)
-		case next.Status == VIPRevoked && (!c.isFromCoordinator() || old.Status != VIPHeld):
-			return errors.New("only the coordinator may revoke the virtual IP, and only while it is held")
-		case next.Status == VIPReleased && (c.Author != next.Holder || old.Status != VIPRevoked):
-			// Otherwise a delayed release could cancel a lease that has since been renewed.
-			return errors.New("only the node that holds the virtual IP may release it, and only after its " +
-				"lease was revoked")
-		}
-		return nil
 	}
-	return fmt.Errorf("invalid virtual IP status %.32q", next.Status)
+	switch completes := slices.Equal(next.Voters, old.Next) && len(next.Next) == 0; {
+	case completes:
+		return nil
+	case !c.isFromCoordinator():
+		return errors.New("only the coordinator may choose the virtual IP's voters")
+	case !c.created && !slices.Equal(next.Voters, old.Voters):
+		return errors.New("the virtual IP's new voters must first vote alongside the current ones")
+	}
+	return nil
 }

@@ -2,34 +2,42 @@ package roles
 
 import (
 	"testing"
+
+	"github.com/stretchr/testify/require"
 )
 
-func TestVIP_AllowsOnlyAuthorizedTransitions(t *testing.T) {
+func TestVIP_ChangesVotersOnlyJointly(t *testing.T) {
 	f := newFixture(t)
-	vip := func(holder NodeID, fence uint64, status VIPStatus) VIP {
-		return VIP{Holder: holder, Fence: fence, Status: status}
+	one, three := []NodeID{f.coordinator}, []NodeID{f.coordinator, f.master, WitnessVoter(2)}
+
+	f.requireAllowed(f.coordinator, KeyVIP, VIP{Voters: one})
+	f.requireRefused("only the coordinator", f.master, KeyVIP, VIP{Voters: one})
+	f.requireRefused("needs 1 to", f.coordinator, KeyVIP, VIP{})
+	f.requireRefused("neither a peer ID nor a witness", f.coordinator, KeyVIP, VIP{Voters: []NodeID{""}})
+
+	f.put(KeyVIP, VIP{Voters: one})
+	f.requireRefused("must first vote alongside", f.coordinator, KeyVIP, VIP{Voters: three})
+	f.requireRefused("only the coordinator", f.master, KeyVIP, VIP{Voters: one, Next: three})
+	f.requireAllowed(f.coordinator, KeyVIP, VIP{Voters: one, Next: three})
+
+	f.put(KeyVIP, VIP{Voters: one, Next: three})
+	f.requireRefused("not a master", f.w1, KeyVIP, VIP{Voters: three})
+	f.requireAllowed(f.master, KeyVIP, VIP{Voters: three})
+	f.requireAllowed(f.coordinator, KeyVIP, VIP{Voters: one})
+}
+
+func TestVIPVoters_FollowLedgerQuorum(t *testing.T) {
+	type ids = []NodeID
+	for name, c := range map[string]struct {
+		tiebreaker   *Tiebreaker
+		ledger, want ids
+	}{
+		"three masters":           {nil, ids{"c", "a", "b"}, ids{"a", "b", "c"}},
+		"two with a witness":      {&Tiebreaker{N: 4, Witness: "w"}, ids{"b", "a"}, ids{"a", "b", "witness/4"}},
+		"two without":             {&Tiebreaker{N: 4, StoreNode: "b"}, ids{"a", "b"}, ids{"b"}},
+		"before the second votes": {&Tiebreaker{N: 1, Witness: "w"}, ids{"a"}, ids{"a"}},
+		"scaling down from three": {&Tiebreaker{N: 1, StoreNode: "a"}, ids{"a", "b", "c"}, ids{"a", "b", "c"}},
+	} {
+		require.Equal(t, c.want, State{Tiebreaker: c.tiebreaker}.VIPVoters(c.ledger), name)
 	}
-	coordinator, master, w1 := f.coordinator, f.master, f.w1
-
-	f.requireAllowed(f.coordinator, KeyVIP, vip(master, 1, VIPHeld))
-	f.requireRefused("only the coordinator", f.master, KeyVIP, vip(master, 1, VIPHeld))
-	f.requireRefused("only the coordinator", f.w1, KeyVIP, vip(w1, 1, VIPHeld))
-	f.requireRefused("not a master", f.coordinator, KeyVIP, vip(w1, 1, VIPHeld))
-	f.requireRefused("out of sequence", f.coordinator, KeyVIP, vip(master, 2, VIPHeld))
-	f.requireRefused("cannot end virtual IP lease", f.coordinator, KeyVIP, vip(master, 0, VIPRevoked))
-	f.requireRefused("not a peer ID", f.coordinator, KeyVIP, vip("", 1, VIPHeld))
-	f.requireRefused("invalid virtual IP status", f.coordinator, KeyVIP, vip(master, 1, "lost"))
-
-	f.put(KeyVIP, vip(master, 1, VIPHeld))
-	f.requireRefused("must be revoked before", f.coordinator, KeyVIP, vip(coordinator, 2, VIPHeld))
-	f.requireRefused("only after its lease was revoked", f.master, KeyVIP, vip(master, 1, VIPReleased))
-	f.requireRefused("only the coordinator may revoke", f.master, KeyVIP, vip(master, 1, VIPRevoked))
-	f.requireAllowed(f.coordinator, KeyVIP, vip(master, 1, VIPRevoked))
-
-	f.put(KeyVIP, vip(master, 1, VIPRevoked))
-	f.requireAllowed(f.master, KeyVIP, vip(master, 1, VIPReleased))
-	f.requireRefused("only the node that holds the virtual IP may release", f.coordinator, KeyVIP, vip(master, 1, VIPReleased))
-	f.requireRefused("only the coordinator may grant", f.master, KeyVIP, vip(master, 2, VIPHeld))
-	f.requireAllowed(f.coordinator, KeyVIP, vip(coordinator, 2, VIPHeld))
-	f.requireRefused("out of sequence", f.coordinator, KeyVIP, vip(coordinator, 1, VIPHeld))
 }

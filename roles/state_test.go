@@ -21,7 +21,7 @@ func TestReadState_LoadsAllRecordKinds(t *testing.T) {
 	c.put(KeyCounter, `{"next":2}`)
 	c.put(KeyEpoch, `{"n":1,"init":"node-c","ca_hash":"abc","formed":true}`)
 	c.put(KeyReplacement, `{"old":"node-m","step":"remove","reason":"dead"}`)
-	c.put(KeyVIP, VIP{Holder: "node-m"})
+	c.put(KeyVIP, VIP{Voters: []NodeID{"node-m"}})
 	s, err := ReadState(c.fakeView)
 	require.NoError(t, err)
 	policy := DefaultPolicy()

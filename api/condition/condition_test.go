@@ -106,7 +106,7 @@ func TestReport_ShowsCauseOfCommonFaults(t *testing.T) {
 	for cause, consequences := range map[Code][]Code{
 		QuorumLost: {
 			LedgerUnreachable, ControllerLacksQuorum, EtcdQuorumLost, KubernetesWriteFailed, APIServerUnreachable,
-			VIPUnconfirmed, DecisionPending, RestartQueued,
+			DecisionPending, RestartQueued,
 		},
 		DiskFull:         {ControllerLacksSpace},
 		FilesystemFailed: {StateWriteFailed},

@@ -74,6 +74,9 @@ var (
 	})
 )
 
+const vipConflictRemedy = "Give that device another address, or change kubevip.eip. Keep the virtual IP outside the " +
+	"range of the DHCP server."
+
 // Conditions of the mesh and the VIP.
 var (
 	PathMTUTooLow = define(Definition{
@@ -97,10 +100,34 @@ var (
 		Message: "This node was revoked (reason: {reason}). No other node accepts its connections.",
 		Remedy:  "To reuse the machine, wipe its state directory and give it the site's new token.",
 	})
-	VIPUnconfirmed = define(Definition{
-		Code: "VIPUnconfirmed", Type: TypeVIPUnavailable, Severity: Error,
-		Message: "This node cannot renew its lease on the VIP {address}, which needs a quorum of masters: {error}.",
-		Causes:  ledgerOutage,
+	LinkFlapping = define(Definition{
+		Code: "LinkFlapping", Type: TypeNetworkDegraded, Severity: Warning,
+		Message: "The NIC {link} has lost carrier {count} times in {duration}, so this node leaves the virtual IP to " +
+			"other masters.",
+		Remedy: "Replace the cable, or use another switch port.",
+	})
+	VIPWithoutMajority = define(Definition{
+		Code: "VIPWithoutMajority", Type: TypeVIPUnavailable, Severity: Warning, SiteWide: true, Degrades: true,
+		Message: "The virtual IP {address} is down, as far as this node can see. A master holds it only while it " +
+			"reaches a majority of: {voters}.",
+		Remedy: "Check their power and their network. Applications still respond on the nodes' own addresses.",
+		Causes: []Code{LedgerUnreachable},
+	})
+	VIPUnusable = define(Definition{
+		Code: "VIPUnusable", Type: TypeVIPUnavailable, Severity: Warning, Degrades: true,
+		Message: "The virtual IP {address} is down. {@node} has its lease, but cannot serve it: {error}.",
+		Remedy:  "Check the masters' cables, and that kubevip.eip and kubevip.interface match their network.",
+	})
+	VIPInUse = define(Definition{
+		Code: "VIPInUse", Type: TypeVIPUnavailable, Severity: Warning, Degrades: true,
+		Message: "The virtual IP {address} is down, because the device with the MAC address {mac} uses it.",
+		Remedy:  vipConflictRemedy,
+	})
+	VIPShared = define(Definition{
+		Code: "VIPShared", Type: TypeVIPUnavailable, Severity: Warning, Degrades: true,
+		Message: "The device with the MAC address {mac} has also taken the virtual IP {address}. Clients may reach it " +
+			"instead of the site, and no other master can take the address over.",
+		Remedy: vipConflictRemedy,
 	})
 )
 

@@ -174,16 +174,6 @@ var (
 		Code: "TiebreakerMovesToMaster", Type: TypeTiebreakerDegraded, Severity: Pending,
 		Message: "The tiebreaker will move to {@master} once both masters are online.",
 	})
-	VIPWithoutCandidate = define(Definition{
-		Code: "VIPWithoutCandidate", Type: TypeVIPUnavailable, Severity: Error,
-		Message: "No master can hold the virtual IP {address}, because no online master has a network interface for " +
-			"it.",
-		Remedy: "Check kubevip.interface.",
-	})
-	VIPMovePending = define(Definition{
-		Code: "VIPMovePending", Type: TypeVIPUnavailable, Severity: Pending,
-		Message: "The virtual IP {address} will move in {remaining}, when the lease of its last holder expires.",
-	})
 )
 
 // Reasons why a node may not start Kubernetes, or must wipe its data.

@@ -85,7 +85,7 @@ var (
 	TypePodNetworkUnavailable = defineType("PodNetworkUnavailable",
 		"Pods cannot reach other pods, Services, cluster DNS or the LAN.")
 	TypeVIPUnavailable = defineType("VIPUnavailable",
-		"No master holds the virtual IP.")
+		"The virtual IP is down, or another device also has it.")
 	TypeRemoteAccessDegraded = defineType("RemoteAccessDegraded",
 		"Users may be unable to reach a node remotely, or their permissions are out of date.")
 	TypeNotificationsFailing = defineType("NotificationsFailing",

@@ -22,6 +22,7 @@ import (
 	"github.com/muster-edge/muster/internal/fetch"
 	"github.com/muster-edge/muster/k3s/release"
 	"github.com/muster-edge/muster/node"
+	"github.com/muster-edge/muster/node/controller/network/iface"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/upgrade"
 )
@@ -393,7 +394,7 @@ func newWithdrawCommand() *cobra.Command {
 				fmt.Fprintln(c.ErrOrStderr(),
 					"This node is still a member of its site. Run `muster node remove` on a master to remove it.")
 			}
-			return hostos.Teardown(c.Context(), cmdutil.RunDir(c), log)
+			return errors.Join(hostos.Teardown(c.Context(), cmdutil.RunDir(c), log), iface.RemovePermanentVIP())
 		},
 	}
 }

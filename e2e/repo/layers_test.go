@@ -88,7 +88,7 @@ func TestLayers_ImportsFollowTheRules(t *testing.T) {
 }
 
 // planners are the packages that must be pure: no I/O, clock, goroutines or randomness.
-var planners = []string{"roles", "roles/planner", "roles/rollout", "api/condition"}
+var planners = []string{"roles", "roles/planner", "roles/rollout", "roles/vip", "api/condition"}
 
 // plannerImports are the standard library packages that a planner may import.
 var plannerImports = []string{

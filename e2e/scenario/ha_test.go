@@ -14,7 +14,7 @@ import (
 )
 
 // haConfig configures three masters. As in Kairos, master_nodes excludes the first.
-func haConfig(t *testing.T, minimumNodes int) cloudConfig {
+func haConfig(t testing.TB, minimumNodes int) cloudConfig {
 	t.Helper()
 	config := newConfig(t)
 	config.Masters, config.MinimumNodes = 2, minimumNodes

@@ -1,27 +1,63 @@
 package scenario
 
 import (
+	"encoding/json"
+	"errors"
 	"fmt"
-	"slices"
+	"log/slog"
+	"os/exec"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/p2p/witness"
+	"github.com/muster-edge/muster/roles"
 )
 
-// Without Kubernetes, the VIP moves away from a frozen node, does not move back when that node resumes, and moves away
-// from a partitioned node. It is never on two nodes at once.
-func TestVIP_FailsOverAndIsNeverOnTwoNodes(t *testing.T) {
-	t.Parallel()
+// startVIPSite starts three masters without Kubernetes.
+func startVIPSite(t testing.TB) *testSite {
 	config := haConfig(t, 3)
 	config.NoK3s, config.KubeVIP = true, map[string]any{"eip": labVIP}
 	s := startSite(t, 3, config, withoutK3sBinary)
 	s.waitReady(formTimeout)
-	watch := s.watchAddress(labVIP)
-	nodes := []string{"n1", "n2", "n3"}
-	others := func(name string) []string {
-		return slices.DeleteFunc(slices.Clone(nodes), func(n string) bool { return n == name })
-	}
+	return s
+}
+
+// waitVIPHolder waits until `muster status` on observer names the holder.
+func (s *testSite) waitVIPHolder(observer, holder string) {
+	s.t.Helper()
+	s.waitOutput(shortTimeout, fmt.Sprintf("%s (%s)", labVIP, s.rows()[holder].Hostname), observer, "muster", "status")
+}
+
+// waitVIPVoters waits until the virtual IP has this many voters, and none is about to change.
+func (s *testSite) waitVIPVoters(observer string, count int) (voters []roles.NodeID) {
+	s.t.Helper()
+	s.eventually(shortTimeout, fmt.Sprintf("the virtual IP has %d voters", count), func() error {
+		var record roles.VIP
+		rows, err := s.ledger(observer, roles.KeyVIP)
+		if err == nil && len(rows) == 1 {
+			err = json.Unmarshal(rows[0].Value, &record)
+		}
+		if voters = record.Voters; len(voters) != count || record.Next != nil {
+			err = errors.Join(err, fmt.Errorf("its record is %+v", record))
+		}
+		return err
+	})
+	return voters
+}
+
+// Without Kubernetes, the VIP moves away from a frozen node, and from a partitioned one. It is never on two nodes at
+// once.
+func TestVIP_FailsOverAndIsNeverOnTwoNodes(t *testing.T) {
+	t.Parallel()
+	s := startVIPSite(t)
+	watch, nodes := s.watchAddress(labVIP), s.names()
+	s.waitVIPVoters("n1", 3)
 
 	first := watch.waitHolder(nodes...)
 	for _, name := range nodes {
@@ -29,27 +65,156 @@ func TestVIP_FailsOverAndIsNeverOnTwoNodes(t *testing.T) {
 		// The VIP is never used as a node's own address.
 		require.NotEqual(t, labVIP, s.rows()[name].Underlay)
 	}
-	require.NotContains(t, s.run(others(first)[0], "muster", "nodes", "-o", "json"), labVIP)
+	require.NotContains(t, s.run(s.others(first)[0], "muster", "nodes", "-o", "json"), labVIP)
 
 	require.NoError(t, s.Signal(t.Context(), first, unix.SIGSTOP))
-	second := watch.waitHolder(others(first)...)
+	second := watch.waitHolder(s.others(first)...)
 	s.run(second, "ping", "-c", "1", "-w", "10", labVIP)
 	require.NoError(t, s.Signal(t.Context(), first, unix.SIGCONT))
-	s.eventually(shortTimeout, "the frozen one knows whose it is", func() error {
-		rows, err := s.ledger(first, "vip")
-		if err == nil && (len(rows) != 1 || !isHeldBy(rows[0], s.rows()[second].ID)) {
-			err = fmt.Errorf("%v", rows)
-		}
-		return err
-	})
-	require.Equal(t, second, watch.waitHolder(nodes...), "it stays where it is")
+	s.waitReady(shortTimeout)
 
-	require.NoError(t, s.Partition(t.Context(), []string{second}, others(second)))
-	third := watch.waitHolder(others(second)...)
-	s.run(others(second)[0], "ping", "-c", "1", "-w", "10", labVIP)
+	second = watch.waitHolder(nodes...) // a busy host may have stalled the holder
+	require.NoError(t, s.Partition(t.Context(), []string{second}, s.others(second)))
+	watch.waitHolder(s.others(second)...)
+	s.run(s.others(second)[0], "ping", "-c", "1", "-w", "10", labVIP)
 	require.NoError(t, s.Heal(t.Context()))
 	s.waitReady(shortTimeout)
 	s.run(second, "ping", "-c", "1", "-w", "10", labVIP)
-	require.Equal(t, third, watch.waitHolder(nodes...))
+	watch.requireExclusive()
+}
+
+// The masters refuse addresses that the site needs, leave another device's alone, and avoid a bad cable.
+func TestLongVIP_IsSafeOnTheLAN(t *testing.T) {
+	t.Parallel()
+	s := startVIPSite(t)
+	watch, nodes := s.watchAddress(labVIP), s.names()
+	s.waitVIPVoters("n1", 3)
+	holder := watch.waitHolder(nodes...)
+	s.waitVIPHolder(s.others(holder)[0], holder)
+
+	router, err := s.SwitchAddr()
+	require.NoError(t, err)
+	s.run("n1", "ip", "route", "replace", "198.51.100.0/24", "via", router.String())
+	for address, want := range map[string]string{
+		router.String(): "the site's router", s.rows()["n2"].Underlay: "the address of " + s.rows()["n2"].Hostname,
+	} {
+		text := s.editedConfig("n1", map[string]any{"kubevip.eip": address})
+		_, err := callAgent(s, "n1", api.ChangeConfig, api.ConfigurationRequest{Action: api.ConfigurationApply, Text: text})
+		require.ErrorContains(t, err, want)
+	}
+
+	// A cable that fails for a moment at a time.
+	for range 3 {
+		s.unplugFor(holder, 300*time.Millisecond)
+		time.Sleep(1500 * time.Millisecond)
+	}
+	t.Log(s.waitWhy(shortTimeout, holder, "has lost carrier"))
+	holder = watch.waitHolder(s.others(holder)...)
+
+	// A stopped agent hands the address over.
+	require.NoError(t, s.KillAgent(t.Context(), holder, unix.SIGTERM))
+	watch.waitHolder(s.others(holder)...)
+	watch.requireExclusive()
+
+	// A printer takes the address while the site is down.
+	require.NoError(t, s.Kill(t.Context(), nodes...))
+	s.printerAddress("add")
+	require.NoError(t, s.Start(t.Context(), nodes...))
+	for _, name := range nodes {
+		t.Log(s.waitWhy(formTimeout, name, labVIP+" is down, because the device"))
+		require.NotContains(t, s.run(name, "ip", "address"), labVIP)
+	}
+	s.printerAddress("delete")
+	s.watchAddress(labVIP).waitHolder(nodes...)
+}
+
+// With a witness, either of two masters holds the address alone, for as long as it reaches the witness. Without one,
+// the master that hosts the tiebreaker keeps the address even while its agent is down.
+func TestLongVIP_FollowsQuorumOfTwoMasters(t *testing.T) {
+	t.Parallel()
+	config := haConfig(t, 2)
+	config.Masters, config.NoK3s, config.KubeVIP = 1, true, map[string]any{"eip": labVIP}
+	s := startSite(t, 2, config, withoutK3sBinary)
+	s.waitReady(formTimeout)
+	s.eventually(shortTimeout, "the tiebreaker votes", func() error {
+		status, err := s.status("n1")
+		if err == nil && status.FaultTolerance.Expendable == "" {
+			err = fmt.Errorf("fault tolerance: %s", status.FaultTolerance)
+		}
+		return err
+	})
+	host := "n1"
+	if voters := s.waitVIPVoters("n1", 1); string(voters[0]) != s.rows()[host].ID {
+		host = "n2"
+	}
+	watch, other := s.watchAddress(labVIP), s.others(host)[0]
+	watch.waitHolder(host)
+	require.NoError(t, s.KillAgent(t.Context(), host, unix.SIGKILL))
+	s.waitWhy(shortTimeout, other, "Quorum is lost")
+	s.run(other, "ping", "-c", "1", "-w", "10", labVIP)
+	require.NoError(t, s.Start(t.Context(), host))
+	s.waitReady(shortTimeout)
+
+	server, err := witness.NewServer(t.TempDir(), slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	spec, stopWitness := s.serveWitness(server, 0)
+	s.setConfig(host, "p2p.witness", spec)
+	s.waitVIPVoters(other, 3)
+	watch.requireExclusive()
+	require.NoError(t, s.Kill(t.Context(), host))
+	s.waitVIPHolder(other, other)
+
+	stopWitness()
+	t.Log(s.waitWhy(shortTimeout, other, labVIP+" is down", "the witness"))
+	require.NotContains(t, s.run(other, "ip", "address"), labVIP)
+}
+
+// unplugFor unplugs a node's cable, and plugs it in again after duration.
+func (s *testSite) unplugFor(name string, duration time.Duration) {
+	s.t.Helper()
+	start := time.Now()
+	require.NoError(s.t, s.Link(s.t.Context(), name, lab.LinkChange{Down: new(true)}))
+	time.Sleep(duration - time.Since(start))
+	require.NoError(s.t, s.Link(s.t.Context(), name, lab.LinkChange{Down: new(false)}))
+}
+
+// printerAddress adds the VIP to the lab's switch, or deletes it.
+func (s *testSite) printerAddress(verb string) {
+	s.t.Helper()
+	namespace, err := s.SwitchNetNS()
+	require.NoError(s.t, err)
+	out, err := exec.CommandContext(s.t.Context(), "nsenter", "--net="+namespace,
+		"ip", "address", verb, labVIP+"/32", "dev", "lo").CombinedOutput()
+	require.NoError(s.t, err, strings.TrimSpace(string(out)))
+}
+
+// BenchmarkVIPOutage counts how often the address leaves its holder during N seconds of 10 % loss, and then during N
+// outages of one second. The loss comes first, because it shrinks the connections' congestion windows.
+func BenchmarkVIPOutage(b *testing.B) {
+	s := startVIPSite(b)
+	s.waitVIPVoters("n1", 3)
+	watch := s.watchAddress(labVIP)
+	holder := func() string { return watch.waitHolder(s.names()...) }
+	first, rounds := holder(), 0
+	require.NoError(b, s.Link(b.Context(), first, lab.LinkChange{Loss: new(10.0)}))
+	for b.Loop() {
+		time.Sleep(time.Second)
+		rounds++
+	}
+	require.NoError(b, s.Link(b.Context(), first, lab.LinkChange{Loss: new(0.0)}))
+	duringLoss := watch.interruptions()
+	for i := range rounds {
+		if name := holder(); i >= 2 { // a third loss of carrier would count as flapping
+			require.NoError(b, s.Partition(b.Context(), []string{name}, s.others(name)))
+			time.Sleep(time.Second)
+			require.NoError(b, s.Heal(b.Context()))
+		} else {
+			s.unplugFor(name, time.Second)
+			time.Sleep(time.Second)
+		}
+		time.Sleep(1300 * time.Millisecond)
+	}
+	b.ReportMetric(float64(duringLoss), "moves-in-loss")
+	b.ReportMetric(float64(watch.interruptions()-duringLoss), "moves-in-outages")
 	watch.requireExclusive()
 }

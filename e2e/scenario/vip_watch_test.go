@@ -21,10 +21,6 @@ import (
 // labVIP is an unused address on every lab's network.
 const labVIP = "172.30.255.200"
 
-func isHeldBy(d decision, id string) bool {
-	return strings.Contains(string(d.Value), id) && strings.Contains(string(d.Value), `"held"`)
-}
-
 // addressWatch continuously polls which nodes have an address.
 type addressWatch struct {
 	s       *testSite
@@ -36,6 +32,7 @@ type addressWatch struct {
 	nodes   map[string]*netlink.Handle
 	current []string
 	polls   int
+	losses  int // how often a holder lost the address
 	err     error
 }
 
@@ -93,6 +90,9 @@ func (w *addressWatch) poll() {
 				time.Now().Format(time.TimeOnly), w.address, again))
 		}
 	}
+	if len(w.current) > 0 && !slices.Equal(holders, w.current) && !slices.Equal(w.holders(), w.current) {
+		w.losses++
+	}
 	w.current, w.polls = holders, w.polls+1
 }
 
@@ -128,6 +128,13 @@ func (w *addressWatch) waitHolder(names ...string) string {
 	})
 	w.s.t.Logf("%s is on %s", w.address, holder)
 	return holder
+}
+
+// interruptions returns how often a holder has lost the address.
+func (w *addressWatch) interruptions() int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.losses
 }
 
 // requireExclusive asserts that the address was never on two nodes.

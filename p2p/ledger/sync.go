@@ -3,7 +3,6 @@ package ledger
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/muster-edge/muster/p2p/identity"
 )
@@ -21,7 +20,7 @@ type syncResponse struct {
 }
 
 // Sync is a linearizable read barrier. It returns nil once the local replica holds everything that was committed before
-// the call. A quorum confirms the coordinator after the call starts, and nothing is written. Leases rely on this: state
+// the call. A quorum confirms the coordinator after the call starts, and nothing is written. State
 // read after Sync is at least as recent as the start of the call.
 //
 // It returns ErrNoQuorum if there is no confirmation within ctx or Timing.ProposeAttemptTimeout, or ErrClosed.
@@ -65,31 +64,11 @@ func (p *proposer) waitCaughtUp(ctx context.Context, index uint64) error {
 	return fmt.Errorf("sync: %w (index %d is not yet replicated to this node)", ErrNoQuorum, index)
 }
 
-// LastRemoteSync returns a time, on this node's monotonic clock, by which every Sync of another node had started if
-// it missed an entry that the local replica holds now. A lease that such an entry revokes therefore began no later.
-//
-// It returns ErrNoQuorum unless a quorum confirms that this node is the coordinator.
-func (p *proposer) LastRemoteSync(ctx context.Context) (time.Time, error) {
-	ctx, cancel := context.WithTimeout(ctx, p.cfg.Timing.ProposeAttemptTimeout)
-	defer cancel()
-	v := p.raftNode.currentVoter()
-	if _, err := p.leader.readIndex(ctx); err != nil {
-		return time.Time{}, err
-	}
-	if v == nil || v != p.raftNode.currentVoter() {
-		return time.Time{}, fmt.Errorf("%w: Raft has restarted", ErrNoQuorum)
-	}
-	return v.LastRead(), nil
-}
-
 // handleSync serves another node's Sync.
 func (p *proposer) handleSync(ctx context.Context, req syncRequest) syncResponse {
 	if req.Version != 1 || req.Site != p.site {
 		return syncResponse{Version: 1, RetryReason: fmt.Sprintf("the request is for %v, but this node belongs to %v",
 			req.Site, p.site)}
-	}
-	if v := p.raftNode.currentVoter(); v != nil {
-		v.RecordRead() // before the index is read; see LastRemoteSync
 	}
 	index, err := p.leader.readIndex(ctx)
 	if err != nil {

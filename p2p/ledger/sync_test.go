@@ -50,31 +50,3 @@ func TestSync_RequiresQuorum(t *testing.T) {
 	s.net.Heal()
 	eventually(t, "it syncs again", func() bool { return c.Sync(testContext(t)) == nil })
 }
-
-func TestLastRemoteSync_IsNeverBeforeASyncOfAnotherNode(t *testing.T) {
-	s := newSite(t, 3, 3).found()
-	first := s.coordinator()
-	other := s.nodes[slices.IndexFunc(s.nodes, func(n *testNode) bool { return n != first })]
-	lastSync := func(n *testNode) (last time.Time) {
-		eventually(t, "the coordinator responds", func() bool {
-			var err error
-			last, err = n.LastRemoteSync(testContext(t))
-			return err == nil
-		})
-		return last
-	}
-	start := time.Now()
-	eventually(t, "a sync", func() bool { return other.Sync(testContext(t)) == nil })
-	end := time.Now()
-	eventually(t, "a local sync", func() bool { return first.Sync(testContext(t)) == nil })
-	require.WithinRange(t, lastSync(first), start, end)
-	_, err := other.LastRemoteSync(testContext(t))
-	require.ErrorIs(t, err, ErrNoQuorum)
-
-	// A new coordinator does not know what its predecessor has served.
-	eventually(t, "a transfer", func() bool {
-		_ = first.TransferLeadership(testContext(t), other.id()) // fails once it has succeeded
-		return other.IsCoordinator()
-	})
-	require.True(t, lastSync(other).After(end))
-}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/roles/vip"
 )
 
 // Client reads and updates a single tiebreaker's vote state, which is stored on a witness.
@@ -119,6 +120,12 @@ func (c *Client) Do(ctx context.Context, req Request) (Response, error) {
 			*c.address.Load(), resp.Term, req.Term)
 	}
 	return resp, nil
+}
+
+// LeaseVIP sends a message of the lease on the site's virtual IP, and returns the reply.
+func (c *Client) LeaseVIP(ctx context.Context, m vip.Message) (reply vip.Message, err error) {
+	err = c.post(ctx, wireRequest{Secret: c.secret, VIP: &m}, &reply)
+	return reply, err
 }
 
 // Close closes idle connections.

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/internal/connlimit"
+	"github.com/muster-edge/muster/roles/vip"
 )
 
 // wireRequest is everything that a witness receives; it includes no data, names or token. Secret is shared by the
@@ -27,6 +28,8 @@ type wireRequest struct {
 	Pass    []byte   `json:"pass,omitempty"` // authorizes creating a vote state
 	Delete  bool     `json:"delete,omitempty"`
 	Request *Request `json:"request,omitempty"`
+	// VIP is a message of the lease on the site's virtual IP. It does not include the address.
+	VIP *vip.Message `json:"vip,omitempty"`
 	// Disk registers a machine for disk unlocking. It requires Pass.
 	Disk json.RawMessage `json:"disk,omitempty"`
 }
@@ -175,6 +178,8 @@ func (s *Server) handle(req wireRequest, name string) (resp any, err error) {
 			err = errors.Join(err, s.Unlocker.Revoke(name))
 		}
 		return Response{}, err
+	case req.VIP != nil:
+		return s.Store.LeaseVIP(name, *req.VIP)
 	case req.Request != nil:
 		return s.Store.Apply(name, *req.Request)
 	}

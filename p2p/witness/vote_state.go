@@ -14,6 +14,8 @@ type VoteState struct {
 	// Invalid is set if the state was rolled back, as when an old file is restored, so that it may have forgotten a
 	// vote. It then grants nothing, and must be replaced by a new vote state.
 	Invalid bool `json:"invalid,omitempty"`
+	// VIPVersion is the newest known version of the virtual IP's voters; see [VoteStore.LeaseVIP].
+	VIPVersion uint64 `json:"vip_version,omitempty"`
 }
 
 // Op is the operation that a proxy requests.

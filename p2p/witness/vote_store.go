@@ -14,6 +14,7 @@ import (
 	"github.com/gofrs/flock"
 
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/roles/vip"
 )
 
 var (
@@ -57,6 +58,7 @@ type storeEntry struct {
 	deleted     bool
 	leaseHolder uint64 // until leaseExpiry; not persisted
 	leaseExpiry time.Time
+	vip         vip.Voter // not persisted
 }
 
 // OpenVoteStore loads the vote states in dir, which it creates if necessary. now is [time.Now], except in tests.
@@ -96,7 +98,7 @@ func (s *VoteStore) open() error {
 		if err != nil {
 			return err
 		}
-		s.entries[name] = &storeEntry{state: entry}
+		s.entries[name] = &storeEntry{state: entry, vip: vip.NewVoter(s.openedAt)}
 	}
 	return nil
 }
@@ -183,6 +185,29 @@ func (s *VoteStore) Apply(name string, req Request) (Response, error) {
 		entry.leaseHolder, entry.leaseExpiry = req.From, now.Add(LeaseDuration)
 	}
 	return Response{Granted: granted, VoteState: next}, nil
+}
+
+// LeaseVIP makes a vote state the third voter for its site's virtual IP. It writes only when the voters have changed.
+func (s *VoteStore) LeaseVIP(name string, m vip.Message) (vip.Message, error) {
+	s.mu.Lock()
+	entry, ok := s.entries[name]
+	s.mu.Unlock()
+	if !ok {
+		return vip.Message{}, ErrNotFound
+	}
+	entry.mu.Lock()
+	defer entry.mu.Unlock()
+	if entry.deleted {
+		return vip.Message{}, ErrNotFound
+	}
+	if next := entry.state; m.Version > next.VIPVersion {
+		next.VIPVersion = m.Version
+		if err := s.write(name, next); err != nil {
+			return vip.Message{}, fmt.Errorf("save vote state: %w", err)
+		}
+		entry.state = next
+	}
+	return entry.vip.Handle(s.now(), entry.state.VIPVersion, m), nil
 }
 
 func (s *VoteStore) write(name string, entry VoteState) error {

@@ -1,6 +1,6 @@
 // Package planner computes a site's decisions: its founders, each node's role, address and name, the master that
-// initialises the Kubernetes cluster, the successor of a lost master, and the holder of the virtual IP. Package roles
-// defines the decisions and their effects.
+// initialises the Kubernetes cluster, and the successor of a lost master. Package roles defines the decisions and their
+// effects.
 //
 // The planner is pure. It maps facts, committed state and durations to proposed decisions and conditions. It uses no
 // I/O, clock, goroutines or randomness, and of Muster it imports only roles and api/condition. The same input gives the

@@ -131,7 +131,7 @@ func (f *DHCPFallback) releaseRestored(ctx context.Context, current, assigned []
 		release := isCovered(assigned, x)
 		if !release && probeDue {
 			f.lastRestoredProbe = time.Now()
-			holder, err := iface.FindHolder(ctx, x.Link, x.Prefix.Addr(), true)
+			holder, err := iface.FindHolder(ctx, x.Link, x.Prefix.Addr(), true, iface.StandardProbe)
 			if err != nil {
 				return conditions, err
 			}
@@ -165,7 +165,7 @@ func (f *DHCPFallback) detectDuplicates(ctx context.Context, assigned []iface.Ad
 		if !iface.HasCarrier(x.Link) {
 			continue
 		}
-		holder, err := iface.FindHolder(ctx, x.Link, x.Prefix.Addr(), true)
+		holder, err := iface.FindHolder(ctx, x.Link, x.Prefix.Addr(), true, iface.StandardProbe)
 		if err != nil {
 			return err
 		}
@@ -180,7 +180,7 @@ func (f *DHCPFallback) detectDuplicates(ctx context.Context, assigned []iface.Ad
 // restore assigns a previous address again, unless another machine uses it.
 func (f *DHCPFallback) restore(ctx context.Context, x iface.Address) (condition.List, error) {
 	address := x.Prefix.Addr()
-	holder, err := iface.FindHolder(ctx, x.Link, address, false)
+	holder, err := iface.FindHolder(ctx, x.Link, address, false, iface.StandardProbe)
 	if err != nil {
 		return nil, err
 	}

@@ -24,7 +24,8 @@ type Interfaces struct {
 // All returns the addresses on this machine's own links, without the VIP.
 func (ifs Interfaces) All() ([]netip.Prefix, error) {
 	prefixes, err := ifs.local.cache.addresses(time.Now())
-	return slices.DeleteFunc(prefixes, func(p netip.Prefix) bool { return ifs.local.isVIP(p.Addr()) }), err
+	isVIP := func(p netip.Prefix) bool { return p.IsSingleIP() && ifs.local.isVIP(p.Addr()) }
+	return slices.DeleteFunc(prefixes, isVIP), err
 }
 
 // addressCacheTTL is how long the kernel's address list is cached. Three controllers read it after each change in the

@@ -1,7 +1,6 @@
 package network
 
 import (
-	"cmp"
 	"context"
 	"net/netip"
 	"slices"
@@ -13,7 +12,6 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/node/controller/kubernetes"
-	"github.com/muster-edge/muster/node/controller/network/iface"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/address"
@@ -60,16 +58,6 @@ func (l *LocalAddresses) isVIP(address netip.Addr) bool {
 	return address.IsValid() && (address == l.Config.KubeVIP.EIP || address == l.Site.LedgerState().Policy.VIP)
 }
 
-// CanHoldVIP reports whether this node has a live link for the site's virtual IP, or else for the configured one.
-func (l *LocalAddresses) CanHoldVIP() bool {
-	address := cmp.Or(l.Site.LedgerState().Policy.VIP, l.Config.KubeVIP.EIP)
-	if !address.IsValid() {
-		return false
-	}
-	_, err := iface.FindLiveLink(l.Config.KubeVIP.Interface, address)
-	return err == nil
-}
-
 // IsExcluded reports whether address must be neither advertised nor dialled. Pod addresses are excluded because they
 // are routed over the mesh itself. An explicitly configured address is excluded only if it is a mesh address, over
 // which the control plane would tunnel through itself.
@@ -81,7 +69,9 @@ func (l *LocalAddresses) IsExcluded(address netip.Addr, explicit bool) bool {
 		return false
 	}
 	isPodOrService := l.policy().IsKubernetesAddr(address) && !l.onLAN(address)
-	return isPodOrService || l.isVIP(address) || l.onExcludedInterface(address)
+	// If a DHCP server gives the virtual IP to this node, it is the node's only way into the site.
+	isVIP := l.isVIP(address) && !slices.Contains(l.Facts.Own().LANAddresses(), address)
+	return isPodOrService || isVIP || l.onExcludedInterface(address)
 }
 
 // LANAddrs returns this machine's addresses on the interfaces that p2p.lan selects. It omits the interfaces of pods and
@@ -152,7 +142,7 @@ func (l *LocalAddresses) ReportFacts(ctx context.Context, f *site.Facts) error {
 	for _, at := range slices.Concat(l.Config.P2P.Bootstrap, l.Tokens.Networks().Current.Bootstrap()) {
 		servers = append(servers, address.BootstrapIP(at))
 	}
-	f.HasVIPInterface, f.ExtraAddrs = l.CanHoldVIP(), l.extraAddresses(all, own, servers)
+	f.ExtraAddrs = l.extraAddresses(all, own, servers)
 	if hasSite := l.Site.LedgerState().Policy.Range.IsValid(); !hasSite {
 		named := l.dependencies.resolve(ctx, time.Now(), l.Config.ExternalHosts())
 		f.Routes = foundingRoutes(l.LocalPolicy, host.routes, append(l.Config.MentionedAddrs(), named...))

@@ -411,6 +411,9 @@ func (in Input) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error) {
 	if in.State.Replacement != nil {
 		o.Changes = append(o.Changes, decisions.Op{Key: roles.KeyReplacement, Delete: true})
 	}
+	if view.IndexOf(roles.KeyVIP) > 0 { // it names the previous voters
+		o.Changes = append(o.Changes, decisions.Op{Key: roles.KeyVIP, Delete: true})
+	}
 	if tiebreaker := in.State.Tiebreaker; tiebreaker != nil { // its vote state belongs to the previous voters
 		set(roles.KeyTiebreaker)(roles.EncodeRecord(roles.Tiebreaker{N: tiebreaker.N}))
 	}

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/node/controller/member"
+	"github.com/muster-edge/muster/node/controller/vip"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
@@ -128,8 +130,25 @@ func (p *Plan) planPolicy(witness string) error {
 			p.describe("p2p.witness", "the pass changed")
 		}
 	}
-	if owner, taken := p.site.State.AddressOwner(next.VIP); taken && next.VIP.IsValid() {
-		return fmt.Errorf("kubevip.eip: %s is the mesh address of %s", next.VIP, p.site.State.Names[owner])
+	if _, changes := p.Policy["vip"]; changes && next.VIP.IsValid() {
+		return p.checkVIP(next.VIP)
+	}
+	return nil
+}
+
+// checkVIP refuses an address that the site needs for something else. The masters' probe finds other devices.
+func (p *Plan) checkVIP(address netip.Addr) error {
+	state := p.site.State
+	if owner, taken := state.AddressOwner(address); taken {
+		return fmt.Errorf("kubevip.eip: %s is the mesh address of %s", address, state.Names[owner])
+	}
+	for _, m := range state.ActiveMembers() {
+		if f, _ := p.site.Facts(m.ID); slices.Contains(f.LANAddresses(), address) {
+			return fmt.Errorf("kubevip.eip: %s is the address of %s; choose an unused one", address, state.DisplayName(m.ID))
+		}
+	}
+	if vip.IsGateway(address) {
+		return fmt.Errorf("kubevip.eip: %s is the address of the site's router; choose an unused one", address)
 	}
 	return nil
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/muster-edge/muster/p2p/witness"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
+	"github.com/muster-edge/muster/roles/vip"
 )
 
 // Controller gives two masters a third vote, in the ledger and in etcd. It decides which master continues when they
@@ -49,7 +50,14 @@ type Controller struct {
 	witnessErr    error            // the error of the last poll
 	recreatedAt   time.Time        // when this master last recreated the vote
 	alone         atomic.Bool
-	behind        atomic.Bool // the other master has written alone, and this one lacks those writes
+	behind        atomic.Bool                // the other master has written alone, and this one lacks those writes
+	stored        atomic.Pointer[storedVote] // nil until the current vote exists
+}
+
+// storedVote is a vote that exists on its witness.
+type storedVote struct {
+	n      int
+	client *witness.Client
 }
 
 // voteClient accesses the tiebreaker's vote state for the ledger or for etcd, and records when that state is lost.
@@ -104,6 +112,15 @@ func (c *Controller) ReportFacts(f *site.Facts) {
 
 // IsBehind reports whether the other master's etcd has continued alone, and this one lacks those writes.
 func (c *Controller) IsBehind() bool { return c.behind.Load() }
+
+// AskForVIP sends a message of the virtual IP's lease to the witness of vote n. It is safe for concurrent use.
+func (c *Controller) AskForVIP(ctx context.Context, n int, m vip.Message) (vip.Message, error) {
+	vote := c.stored.Load()
+	if vote == nil || vote.n != n {
+		return vip.Message{}, witness.ErrNotFound
+	}
+	return vote.client.LeaseVIP(ctx, m)
+}
 
 // Close stops the vote store. The proxy keeps running. Reconcile must not be called afterwards.
 func (c *Controller) Close() { c.Store.Close() }
@@ -164,6 +181,7 @@ func (c *Controller) reconcileVote(ctx context.Context, s *site.Snapshot) (condi
 		return nil, advanceErr
 	}
 	c.Replica.SetTiebreaker(vote.N, c.ledgerVote.Do)
+	c.stored.Store(&storedVote{vote.N, c.etcdVote.Client}) // the polls keep its connection open
 	settled := vote.EtcdMember != "" || !s.State.UsesEtcd()
 	if settled && c.dropRetired(ctx, vote) && vote.StoreNode != s.Self {
 		// The current vote is stored elsewhere, so any vote state that remains on this master is no longer in use.
@@ -224,6 +242,7 @@ func (c *Controller) detach() {
 		return
 	}
 	c.Replica.SetTiebreaker(0, nil)
+	c.stored.Store(nil)
 	c.retired = append(c.retired, [2]*voteClient{c.ledgerVote, c.etcdVote})
 	c.voteNumber, c.nextPoll, c.unlistedSince, c.witnessErr = 0, time.Time{}, time.Time{}, nil
 	c.behind.Store(false)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -50,16 +49,6 @@ func (v *Voter) ReadIndex() (last uint64, err error) {
 		return v.raft.VerifyLeader()
 	})
 	return last, err
-}
-
-// RecordRead notes that another node has requested a read index.
-func (v *Voter) RecordRead() { v.leadership.recordRead() }
-
-// LastRead returns the time of the last RecordRead, or of this node's last election if that is later.
-func (v *Voter) LastRead() time.Time {
-	v.leadership.mu.Lock()
-	defer v.leadership.mu.Unlock()
-	return v.leadership.lastRead
 }
 
 // errorFuture is a request that failed before it reached Raft.
@@ -109,15 +98,6 @@ type leadership struct {
 	timing  Timing
 	log     *slog.Logger
 	term    atomic.Uint64 // term in which leadership was established, or 0
-
-	mu       sync.Mutex
-	lastRead time.Time
-}
-
-func (l *leadership) recordRead() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.lastRead = time.Now()
 }
 
 func (l *leadership) isEstablished() bool {
@@ -151,7 +131,6 @@ func (l *leadership) establish(ctx context.Context) {
 			err = l.ensureGenesis()
 		}
 		if err == nil && l.raft.CurrentTerm() == term {
-			l.recordRead() // the previous leader may have served reads until now
 			l.term.Store(term)
 			l.log.Info("elected coordinator", "term", term)
 			return

@@ -16,7 +16,7 @@ import (
 func Announce(link string, address netip.Addr) error {
 	l, err := net.InterfaceByName(link)
 	if err == nil && len(l.HardwareAddr) != macSize {
-		err = errNoEthernet
+		err = ErrNotEthernet
 	}
 	if err != nil {
 		return fmt.Errorf("announce %s on %s: %w", address, link, err)
@@ -34,12 +34,15 @@ func Announce(link string, address netip.Addr) error {
 
 const macSize = 6
 
-var errNoEthernet = errors.New("not an Ethernet interface")
+// ErrNotEthernet indicates that a link has no ARP or neighbour discovery.
+var ErrNotEthernet = errors.New("not an Ethernet interface")
 
 var (
 	broadcast   = [macSize]byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
 	allNodesMAC = [macSize]byte{0x33, 0x33, 0, 0, 0, 1}
 	allNodes    = netip.MustParseAddr("ff02::1")
+	// solicitedNodes is the prefix of the groups for neighbour solicitations (RFC 4291 §2.7.1).
+	solicitedNodes = netip.MustParseAddr("ff02::1:ff00:0")
 )
 
 func arpFrame(mac net.HardwareAddr, sender, target netip.Addr) []byte {
@@ -70,22 +73,44 @@ func isConflict(frame []byte, mac net.HardwareAddr, address netip.Addr, held boo
 	return false
 }
 
+// ICMPv6 types of neighbour discovery (RFC 4861 §4), and field offsets in their frames.
+const (
+	neighbourSolicitation, neighbourAdvertisement = 135, 136
+	nextHeader, icmpType, ndTarget, ndEnd         = 20, 54, 62, 78
+)
+
 func advertisementFrame(mac net.HardwareAddr, address netip.Addr) []byte {
-	ip, to := address.As16(), allNodes.As16()
-	icmp := []byte{136, 0, 0, 0, 0x20, 0, 0, 0} // neighbour advertisement, override
-	icmp = append(icmp, ip[:]...)
+	icmp := []byte{neighbourAdvertisement, 0, 0, 0, 0x20, 0, 0, 0} // override
+	icmp = append(icmp, address.AsSlice()...)
 	icmp = append(append(icmp, 2, 1), mac...) // target link-layer address, in units of 8 bytes
-	pseudo := append(append([]byte{}, ip[:]...), to[:]...)
-	pseudo = binary.BigEndian.AppendUint32(pseudo, uint32(len(icmp)))
+	return multicastFrame(mac, address, allNodes, icmp)
+}
+
+// solicitationFrame returns a probe for duplicate address detection.
+func solicitationFrame(mac net.HardwareAddr, address netip.Addr) []byte {
+	group := solicitedNodes.As16()
+	copy(group[13:], address.AsSlice()[13:])
+	icmp := append([]byte{neighbourSolicitation, 0, 0, 0, 0, 0, 0, 0}, address.AsSlice()...)
+	return multicastFrame(mac, netip.IPv6Unspecified(), netip.AddrFrom16(group), icmp)
+}
+
+func isAdvertisementOf(frame []byte, address netip.Addr) bool {
+	isICMP := len(frame) >= ndEnd && frame[nextHeader] == unix.IPPROTO_ICMPV6
+	return isICMP && frame[icmpType] == neighbourAdvertisement && bytes.Equal(frame[ndTarget:ndEnd], address.AsSlice())
+}
+
+// multicastFrame sets the checksum of an ICMPv6 message, and adds its headers.
+func multicastFrame(mac net.HardwareAddr, from, group netip.Addr, icmp []byte) []byte {
+	addresses := append(from.AsSlice(), group.AsSlice()...)
+	pseudo := binary.BigEndian.AppendUint32(bytes.Clone(addresses), uint32(len(icmp)))
 	pseudo = append(pseudo, 0, 0, 0, unix.IPPROTO_ICMPV6)
 	binary.BigEndian.PutUint16(icmp[2:], checksum(append(pseudo, icmp...)))
 
-	f := ethernetHeader(allNodesMAC[:], mac, unix.ETH_P_IPV6)
+	f := ethernetHeader(append([]byte{0x33, 0x33}, group.AsSlice()[12:]...), mac, unix.ETH_P_IPV6) // RFC 2464 §7
 	f = append(f, 0x60, 0, 0, 0)
 	f = binary.BigEndian.AppendUint16(f, uint16(len(icmp)))
 	f = append(f, unix.IPPROTO_ICMPV6, 255) // a lower hop limit would mean that it was routed
-	f = append(append(f, ip[:]...), to[:]...)
-	return append(f, icmp...)
+	return append(append(f, addresses...), icmp...)
 }
 
 func ethernetHeader(to, from []byte, protocol uint16) []byte {

@@ -1,14 +1,11 @@
 package iface
 
 import (
-	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"os"
-	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -95,86 +92,4 @@ func Release(a Address) error {
 
 func ipNet(p netip.Prefix) *net.IPNet {
 	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
-}
-
-const (
-	// probeCount probes are sent, probeInterval apart (RFC 5227 §2.1.1).
-	probeCount    = 3
-	probeInterval = time.Second
-)
-
-// FindHolder probes link for an IPv4 address for three seconds (RFC 5227 §2.1). It returns the MAC address of the host
-// that uses it, or nil. Unless this machine holds the address, a host that is about to claim it also qualifies.
-func FindHolder(ctx context.Context, link string, address netip.Addr, held bool) (net.HardwareAddr, error) {
-	holder, err := probe(ctx, link, address, held)
-	if err != nil {
-		return nil, fmt.Errorf("probe %s for a machine with address %s: %w", link, address, err)
-	}
-	return holder, nil
-}
-
-func probe(ctx context.Context, link string, address netip.Addr, held bool) (net.HardwareAddr, error) {
-	l, err := net.InterfaceByName(link)
-	if err != nil {
-		return nil, err
-	}
-	if len(l.HardwareAddr) != macSize {
-		return nil, errNoEthernet
-	}
-	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, int(networkOrder(unix.ETH_P_ARP)))
-	if err != nil {
-		return nil, err
-	}
-	defer unix.Close(fd)
-	if err := unix.Bind(
-		fd, &unix.SockaddrLinklayer{Ifindex: l.Index, Protocol: networkOrder(unix.ETH_P_ARP)},
-	); err != nil {
-		return nil, err
-	}
-	tick := unix.NsecToTimeval(int64(probeInterval / 10))
-	if err := unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &tick); err != nil {
-		return nil, err
-	}
-	frame := make([]byte, 128)
-	own, err := hardwareAddresses()
-	if err != nil {
-		return nil, err
-	}
-	for range probeCount {
-		if err := sendFrame(
-			l.Index, unix.ETH_P_ARP, broadcast[:], arpFrame(l.HardwareAddr, netip.IPv4Unspecified(), address),
-		); err != nil {
-			return nil, err
-		}
-		for sent := time.Now(); time.Since(sent) < probeInterval; {
-			if ctx.Err() != nil {
-				return nil, ctx.Err()
-			}
-			n, _, err := unix.Recvfrom(fd, frame, 0)
-			if err != nil && !errors.Is(err, unix.EAGAIN) && !errors.Is(err, unix.EINTR) {
-				return nil, err
-			}
-			if err == nil && isConflict(frame[:n], l.HardwareAddr, address, held) &&
-				!own[[macSize]byte(frame[senderMAC:])] {
-				return bytes.Clone(frame[senderMAC:senderIP]), nil
-			}
-		}
-	}
-	return nil, nil
-}
-
-// hardwareAddresses returns this machine's MAC addresses. Each of its links responds to ARP for all of its IP
-// addresses.
-func hardwareAddresses() (map[[macSize]byte]bool, error) {
-	links, err := net.Interfaces()
-	if err != nil {
-		return nil, err
-	}
-	all := map[[macSize]byte]bool{}
-	for _, l := range links {
-		if len(l.HardwareAddr) == macSize {
-			all[[macSize]byte(l.HardwareAddr)] = true
-		}
-	}
-	return all, nil
 }

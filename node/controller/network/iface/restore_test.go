@@ -4,10 +4,12 @@ import (
 	"net"
 	"net/netip"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
+	"golang.org/x/sys/unix"
 )
 
 func TestRestoredAddress_IsAddedAndReleased(t *testing.T) {
@@ -17,7 +19,7 @@ func TestRestoredAddress_IsAddedAndReleased(t *testing.T) {
 	inNamespace(t, func(lan netlink.Link) error {
 		require.True(t, HasCarrier("lan0"))
 		require.False(t, HasCarrier("lan9"))
-		holder, err := FindHolder(t.Context(), "lan0", former.Prefix.Addr(), false)
+		holder, err := FindHolder(t.Context(), "lan0", former.Prefix.Addr(), false, StandardProbe)
 		require.NoError(t, err)
 		require.Nil(t, holder)
 
@@ -64,7 +66,7 @@ func TestFindHolder_FindsNeighbourWithAddress(t *testing.T) {
 	inNamespace(t, func(netlink.Link) error {
 		neighbour, err := netlink.LinkByName("lan1")
 		require.NoError(t, err)
-		former := netip.MustParsePrefix("192.168.2.77/24")
+		former, former6 := netip.MustParsePrefix("192.168.2.77/24"), netip.MustParsePrefix("2001:db8::77/64")
 		ownNS, err := netns.Get()
 		require.NoError(t, err)
 		defer ownNS.Close()
@@ -76,13 +78,22 @@ func TestFindHolder_FindsNeighbourWithAddress(t *testing.T) {
 		require.NoError(t, netns.Set(peerNS))
 		require.NoError(t, netlink.AddrAdd(neighbour, &netlink.Addr{IPNet: ipNet(former)}))
 		require.NoError(t, netlink.LinkSetUp(neighbour))
+		require.NoError(t, netlink.AddrAdd(neighbour, &netlink.Addr{IPNet: ipNet(former6), Flags: unix.IFA_F_NODAD}))
 		require.NoError(t, netns.Set(ownNS))
 
-		holder, err := FindHolder(t.Context(), "lan0", former.Addr(), true)
-		require.NoError(t, err)
-		require.Equal(t, neighbour.Attrs().HardwareAddr, holder)
-		_, err = FindHolder(t.Context(), "lo", former.Addr(), false)
-		require.ErrorIs(t, err, errNoEthernet)
+		for _, address := range []netip.Addr{former.Addr(), former6.Addr()} {
+			var holder net.HardwareAddr
+			for try := 0; holder == nil && try < 10; try++ { // IPv6 starts a moment after the link
+				holder, err = FindHolder(t.Context(), "lan0", address, true, StandardProbe)
+				require.NoError(t, err)
+			}
+			require.Equal(t, neighbour.Attrs().HardwareAddr, holder, address)
+			holder, err = FindHolder(t.Context(), "lan0", address.Next(), true, 30*time.Millisecond)
+			require.NoError(t, err)
+			require.Nil(t, holder)
+		}
+		_, err = FindHolder(t.Context(), "lo", former.Addr(), false, StandardProbe)
+		require.ErrorIs(t, err, ErrNotEthernet)
 		return nil
 	})
 }

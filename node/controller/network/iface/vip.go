@@ -6,60 +6,65 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"strconv"
+	"strings"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
 
-// ErrNoLink indicates that no link of this machine can carry an address.
-var ErrNoLink = errors.New("no usable network interface")
+var (
+	// ErrNoLink indicates that no link of this machine can carry an address.
+	ErrNoLink = errors.New("no usable network interface")
+	// ErrOwnAddress indicates that this machine has the address as one of its own.
+	ErrOwnAddress = errors.New("it is this machine's own address")
+)
 
-// FindLink returns the name of the link for address: wanted or, if that is empty, the link whose network contains the
-// address.
+// Permanent is a lifetime in seconds that is effectively infinite. Unlike the kernel's own infinity, it marks the
+// address as a virtual IP for [PermanentVIP].
+const Permanent = 1 << 30
+
+// FindLink returns the name of the link for a virtual IP: wanted or, if that is empty, the link whose network contains
+// the address. The link need not have a carrier. The error wraps [ErrNoLink] or [ErrOwnAddress] if no link qualifies.
 func FindLink(wanted string, address netip.Addr) (string, error) {
-	if wanted != "" {
-		l, err := net.InterfaceByName(wanted)
-		if err != nil || l.Flags&net.FlagUp == 0 {
-			return "", fmt.Errorf("virtual IP %s: interface %s is missing or down: %w",
-				address, wanted, ErrNoLink)
-		}
-		return l.Name, nil
-	}
-	links, err := net.Interfaces()
-	if err != nil {
-		return "", fmt.Errorf("virtual IP %s: %w", address, err)
-	}
-	for _, l := range links {
-		if l.Flags&net.FlagUp == 0 || l.Flags&net.FlagLoopback != 0 || l.Flags&net.FlagPointToPoint != 0 {
-			continue
-		}
-		addresses, err := l.Addrs()
-		if err != nil {
-			continue // the link vanished between the two calls
-		}
-		for _, a := range addresses {
-			p, err := netip.ParsePrefix(a.String())
-			if err == nil && p.Bits() < p.Addr().BitLen() && p.Contains(address) {
-				return l.Name, nil
-			}
-		}
-	}
-	return "", fmt.Errorf("virtual IP %s is outside all local subnets: %w", address, ErrNoLink)
-}
-
-// FindLiveLink is like [FindLink], but requires a carrier, because an unplugged link keeps its addresses.
-func FindLiveLink(wanted string, address netip.Addr) (string, error) {
-	name, err := FindLink(wanted, address)
+	present, err := listAddresses(family(address))
 	if err != nil {
 		return "", err
 	}
-	if l, err := net.InterfaceByName(name); err != nil || l.Flags&net.FlagRunning == 0 {
-		return "", fmt.Errorf("virtual IP %s: interface %s has no carrier: %w", address, name, ErrNoLink)
+	found := ""
+	for _, a := range present {
+		if isVIP(a) || !a.Contains(address.AsSlice()) {
+			continue
+		}
+		if a.IP.Equal(address.AsSlice()) {
+			return "", ErrOwnAddress
+		}
+		l, err := netlink.LinkByIndex(a.LinkIndex) // fails if the link was just removed
+		const relevant = net.FlagUp | net.FlagLoopback | net.FlagPointToPoint
+		if found == "" && err == nil && l.Attrs().Flags&relevant == net.FlagUp {
+			found = l.Attrs().Name
+		}
 	}
-	return name, nil
+	if wanted != "" {
+		if l, err := netlink.LinkByName(wanted); err != nil || l.Attrs().Flags&net.FlagUp == 0 {
+			return "", fmt.Errorf("%w: %s is missing or down", ErrNoLink, wanted)
+		}
+		return wanted, nil
+	}
+	if found == "" {
+		return "", fmt.Errorf("%w: the address is outside all local subnets", ErrNoLink)
+	}
+	return found, nil
 }
 
-// AddVIP adds or renews address on the link, with a lifetime of the given seconds.
+// CarrierLosses returns how often the link has lost carrier since it was created, or 0 if that is unknown.
+func CarrierLosses(link string) uint64 {
+	text, _ := os.ReadFile("/sys/class/net/" + link + "/carrier_down_count")
+	count, _ := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64)
+	return count
+}
+
+// AddVIP adds or renews address on the link, with a lifetime of the given seconds or [Permanent].
 func AddVIP(link string, address netip.Addr, seconds int) error {
 	if seconds < 1 {
 		return fmt.Errorf("add virtual IP %s: the lifetime is %d seconds, want at least 1", address, seconds)
@@ -68,12 +73,13 @@ func AddVIP(link string, address netip.Addr, seconds int) error {
 	if err != nil {
 		return fmt.Errorf("add virtual IP %s to %s: %w", address, link, err)
 	}
-	a := kernelAddr(address)
 	// A preferred lifetime of zero marks the address as deprecated, so the kernel avoids it as a source address.
-	a.ValidLft, a.PreferedLft = seconds, 0
-	a.Flags = unix.IFA_F_NOPREFIXROUTE
+	a := &netlink.Addr{
+		IPNet: ipNet(netip.PrefixFrom(address, address.BitLen())), ValidLft: seconds, PreferedLft: 0,
+		Flags: unix.IFA_F_NOPREFIXROUTE,
+	}
 	if address.Is6() {
-		a.Flags |= unix.IFA_F_NODAD // the lease already guarantees uniqueness
+		a.Flags |= unix.IFA_F_NODAD // the caller has probed for it
 	}
 	if err := netlink.AddrReplace(l, a); err != nil {
 		return fmt.Errorf("add virtual IP %s to %s: %w", address, link, err)
@@ -81,37 +87,63 @@ func AddVIP(link string, address netip.Addr, seconds int) error {
 	return nil
 }
 
-// RemoveVIP removes address from every link on which it has a finite lifetime. It keeps a permanently configured
-// address.
+// RemoveVIP removes address from every link to which [AddVIP] added it. It keeps an address that was configured
+// otherwise.
 func RemoveVIP(address netip.Addr) error {
-	links, err := netlink.LinkList()
+	present, err := listAddresses(family(address))
+	for _, a := range present {
+		if !isVIP(a) || !a.IP.Equal(address.AsSlice()) {
+			continue
+		}
+		link := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: a.LinkIndex}}
+		deleteErr := netlink.AddrDel(link, &netlink.Addr{IPNet: a.IPNet})
+		if !errors.Is(deleteErr, unix.EADDRNOTAVAIL) && !errors.Is(deleteErr, unix.ENODEV) {
+			err = errors.Join(err, deleteErr)
+		}
+	}
 	if err != nil {
 		return fmt.Errorf("remove virtual IP %s: %w", address, err)
 	}
-	var all error
-	for _, l := range links {
-		addresses, err := netlink.AddrList(l, family(address))
-		if err != nil {
-			continue // the link vanished between the two calls, and with it its addresses
-		}
-		for _, a := range addresses {
-			ip, ok := netip.AddrFromSlice(a.IP)
-			if !ok || ip.Unmap() != address || a.Flags&unix.IFA_F_PERMANENT != 0 {
-				continue
-			}
-			if err := netlink.AddrDel(l, &a); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) &&
-				!errors.Is(err, os.ErrNotExist) {
-				all = errors.Join(all, fmt.Errorf("remove virtual IP %s from %s: %w", address, l.Attrs().Name, err))
-			}
-		}
-	}
-	return all
+	return nil
 }
 
-func kernelAddr(address netip.Addr) *netlink.Addr {
-	return &netlink.Addr{
-		IPNet: &net.IPNet{IP: address.AsSlice(), Mask: net.CIDRMask(address.BitLen(), address.BitLen())},
+// PermanentVIP returns the address that [AddVIP] added as [Permanent], or the zero value if there is none.
+func PermanentVIP() (netip.Addr, error) {
+	present, err := listAddresses(netlink.FAMILY_ALL)
+	for _, a := range present {
+		if ip, ok := netip.AddrFromSlice(a.IP); ok && isVIP(a) && a.ValidLft > Permanent/2 {
+			return ip.Unmap(), nil
+		}
 	}
+	return netip.Addr{}, err
+}
+
+// RemovePermanentVIP removes the result of [PermanentVIP], on a machine that no longer belongs to a site.
+func RemovePermanentVIP() error {
+	address, err := PermanentVIP()
+	if !address.IsValid() {
+		return err
+	}
+	return RemoveVIP(address)
+}
+
+// isVIP recognises an address from [AddVIP].
+func isVIP(a netlink.Addr) bool {
+	ones, bits := a.Mask.Size()
+	return ones == bits && a.PreferedLft == 0 && a.Flags&unix.IFA_F_NOPREFIXROUTE != 0
+}
+
+// listAddresses returns the addresses of all links. It repeats a listing during which they changed.
+func listAddresses(family int) (all []netlink.Addr, err error) {
+	for range 5 {
+		if all, err = netlink.AddrList(nil, family); !errors.Is(err, netlink.ErrDumpInterrupted) {
+			break
+		}
+	}
+	if err != nil {
+		return all, fmt.Errorf("list addresses: %w", err)
+	}
+	return all, nil
 }
 
 func family(address netip.Addr) int {

@@ -120,9 +120,33 @@ func TestAddVIP_ExpiresWithoutRenewal(t *testing.T) {
 	}
 }
 
-func TestRemoveVIP_KeepsPermanentAddress(t *testing.T) {
-	held, assigned := netip.MustParseAddr("192.168.1.100"), netip.MustParseAddr("192.168.1.5")
+func TestPermanentVIP_FindsOnlyPermanentAddress(t *testing.T) {
+	for _, text := range []string{"192.168.1.100", "2001:db8::100"} {
+		address := netip.MustParseAddr(text)
+		inNamespace(t, func(lan netlink.Link) error {
+			require.NoError(t, Restore(Address{Link: "lan0", Prefix: netip.MustParsePrefix("192.168.1.6/24")}))
+			for seconds, want := range map[int]netip.Addr{100: {}, Permanent: address} {
+				require.NoError(t, AddVIP("lan0", address, seconds))
+				found, err := PermanentVIP()
+				require.NoError(t, err)
+				require.Equal(t, want, found)
+				_, err = FindLink("", address)
+				require.NoError(t, err, "it is not the machine's own address")
+			}
+			require.NoError(t, AddVIP("lan0", address, Permanent))
+			require.NoError(t, RemovePermanentVIP())
+			on, err := hasAddress(lan, address)
+			require.False(t, on)
+			return err
+		})
+	}
+}
+
+func TestRemoveVIP_KeepsOtherAddresses(t *testing.T) {
+	held, assigned := netip.MustParseAddr("192.168.1.100"), netip.MustParseAddr("192.168.1.6")
 	inNamespace(t, func(lan netlink.Link) error {
+		fromDHCP := &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(assigned, 24)), ValidLft: 100, PreferedLft: 100}
+		require.NoError(t, netlink.AddrAdd(lan, fromDHCP))
 		require.NoError(t, AddVIP("lan0", held, 100))
 		require.NoError(t, RemoveVIP(held))
 		require.NoError(t, RemoveVIP(held), "again")
@@ -142,6 +166,8 @@ func TestFindLink_RejectsAddressOutsideLocalNetworks(t *testing.T) {
 		require.ErrorIs(t, err, ErrNoLink)
 		_, err = FindLink("lan9", netip.MustParseAddr("192.168.1.100"))
 		require.ErrorIs(t, err, ErrNoLink)
+		_, err = FindLink("lan0", netip.MustParseAddr("192.168.1.5"))
+		require.ErrorIs(t, err, ErrOwnAddress)
 		name, err := FindLink("lan1", netip.MustParseAddr("192.168.2.100"))
 		require.NoError(t, err)
 		require.Equal(t, "lan1", name)

@@ -1,0 +1,284 @@
+package vip
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+	lease "github.com/muster-edge/muster/roles/vip"
+)
+
+const (
+	// downReportDelay is how long no master may have the address before that is reported. It outlasts a failover, and
+	// the gossip that tells the other nodes of it.
+	downReportDelay = 10 * time.Second
+	// changeTimeout is how long the coordinator waits for a holder to complete a change of the voters. None can if
+	// most of the old voters are gone permanently. The coordinator then has had quorum without them for that long.
+	changeTimeout = 15 * time.Second
+)
+
+// Site supplies the ledger; *site.Watcher implements it.
+type Site interface {
+	// Decisions never waits for the disk, so that the lease is renewed even while the disk hangs.
+	Decisions() (decisions.View, roles.State, error)
+}
+
+// Controller keeps the virtual IP on one master. It needs both Reconcile and [Controller.Run] to be called.
+type Controller struct {
+	controller.Env
+
+	Self    roles.NodeID
+	Site    Site
+	Mesh    Mesh
+	Witness Witness
+	Kernel  Kernel
+	// Label identifies the site and its generation.
+	Label string
+
+	// Only Reconcile uses these fields.
+	link      linkMonitor
+	assigned  netip.Addr // at the last event
+	downSince time.Time  // zero while a master has the address, or has a reason not to
+	change    voterChange
+	isPolling bool
+
+	mu            sync.Mutex
+	inputs        inputs
+	inputsChanged chan struct{}
+	outcome       outcome
+	facts         site.VIPFacts
+}
+
+// voterChange is a change of the voters that the coordinator has been observing.
+type voterChange struct {
+	version uint64
+	since   time.Time
+}
+
+// Info implements [controller.Controller].
+func (*Controller) Info() controller.Info {
+	return controller.Info{
+		Name: "vip", Scope: controller.Member, Period: time.Minute, Input: controller.PartialSnapshot,
+		Description: "Keeps the site's virtual IP on one master, which leases it from a majority of the masters.",
+	}
+}
+
+// IsPolling implements [controller.Poller].
+func (c *Controller) IsPolling() bool { return c.isPolling }
+
+// Reconcile implements [controller.Controller].
+func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+	address := s.State.Policy.VIP
+	var in inputs
+	var linkErr error
+	if address.IsValid() && s.State.Roles[s.Self].IsMaster() {
+		in.target, linkErr = c.link.observe(c.Kernel, address)
+		in.fitness = fitnessOf(s, linkErr == nil, c.link.isFlapping())
+		own, _ := s.Facts(s.Self)
+		in.isCloned = own.Conflict
+	}
+	o := c.exchange(in)
+	c.recordMove(o.assigned)
+	c.setFacts(site.VIPFacts{Assigned: o.assigned.IsValid(), Problem: o.problem(address, linkErr)})
+
+	record, _, err := roles.Read[roles.VIP](s.View, roles.KeyVIP)
+	if err != nil {
+		return nil, err
+	}
+	conditions := c.check(s, record.Value)
+	if in.fitness.Flapping {
+		conditions = append(conditions, condition.LinkFlapping.New(
+			"link", c.link.name, "count", len(c.link.lostAt), "duration", flapWindow))
+	}
+	// The holder watches its link while another master could do better, and so does a master that lacks one.
+	watchesLink := linkErr != nil || (o.isHolder && len(s.State.Masters()) > 1)
+	c.isPolling = watchesLink || !c.downSince.IsZero() || (s.IsCoordinator() && record.Value.Next != nil)
+	return conditions, c.updateVoters(ctx, s, record, o)
+}
+
+func fitnessOf(s *site.Snapshot, hasLink, isFlapping bool) lease.Fitness {
+	_, restarts := s.RolloutState.Leases[string(s.Self)]
+	f := lease.Fitness{Service: lease.ServiceNone, Leaving: restarts || s.State.Replacement.Stops(s.Self), Flapping: isFlapping}
+	switch own, _ := s.Facts(s.Self); {
+	case !hasLink:
+		f.Service = lease.ServiceNoLink
+	case own.Ready:
+		f.Service = lease.ServiceApplications
+	case own.Kubernetes.Serving:
+		f.Service = lease.ServiceAPI
+	}
+	return f
+}
+
+// check reports why the address is down, from the masters' facts, so that every node can tell.
+func (c *Controller) check(s *site.Snapshot, record roles.VIP) (conditions condition.List) {
+	for _, id := range s.State.Masters() {
+		if f, online := s.LiveFacts(id); online && !f.VIP.Problem.IsZero() {
+			conditions = append(conditions, f.VIP.Problem.About(string(id)))
+		}
+	}
+	address := s.State.Policy.VIP
+	switch {
+	case !address.IsValid() || len(conditions) > 0 || Holder(s) != "":
+		c.downSince = time.Time{}
+	case c.downSince.IsZero():
+		c.downSince = time.Now()
+	case time.Since(c.downSince) >= downReportDelay:
+		return condition.VIPWithoutMajority.New("address", address, "voters", describeVoters(s.State, record)).List()
+	}
+	return conditions
+}
+
+// Holder returns the online master that reports having the address, or "" if there is none.
+func Holder(s *site.Snapshot) roles.NodeID {
+	for _, id := range s.State.Masters() {
+		if f, online := s.LiveFacts(id); online && f.VIP.Assigned {
+			return id
+		}
+	}
+	return ""
+}
+
+func describeVoters(state roles.State, record roles.VIP) (names []string) {
+	voters := record.Voters
+	if voters == nil { // the site lost quorum before it recorded them
+		voters = state.Masters()
+	}
+	for _, id := range voters {
+		if _, isWitness := roles.ParseWitnessVoter(id); isWitness {
+			names = append(names, "the witness")
+		} else {
+			names = append(names, state.DisplayName(id))
+		}
+	}
+	return names
+}
+
+// updateVoters keeps the record's voters in step with the ledger's. The coordinator starts a change, and the holder
+// completes it.
+func (c *Controller) updateVoters(ctx context.Context, s *site.Snapshot, record roles.Record[roles.VIP], o outcome) error {
+	next := record.Value
+	switch {
+	case next.Next != nil && o.settled == record.Index:
+		next = roles.VIP{Voters: next.Next}
+	case !s.IsCoordinator():
+		c.change = voterChange{}
+	case !s.State.Policy.VIP.IsValid() && record.Index > 0:
+		_, err := c.Ledger.Propose(ctx, site.IfUnchanged(s.View, roles.KeyVIP).Delete(roles.KeyVIP))
+		return err
+	case s.State.Policy.VIP.IsValid() && len(s.Voters) > 0:
+		next = c.planVoters(s, record)
+	}
+	if slices.Equal(next.Voters, record.Value.Voters) && slices.Equal(next.Next, record.Value.Next) {
+		return nil
+	}
+	record.Value = next
+	if _, err := site.Commit(ctx, c.Ledger, roles.KeyVIP, record, decisions.Txn{}); err != nil {
+		return fmt.Errorf("update the voters of the virtual IP: %w", err)
+	}
+	return nil
+}
+
+// planVoters returns the record that the coordinator wants next.
+func (c *Controller) planVoters(s *site.Snapshot, record roles.Record[roles.VIP]) roles.VIP {
+	var ledgerVoters []roles.NodeID
+	for _, id := range s.Voters {
+		ledgerVoters = append(ledgerVoters, site.NodeID(id))
+	}
+	if c.change.version != record.Index {
+		c.change = voterChange{version: record.Index, since: time.Now()}
+	}
+	wanted, current := s.State.VIPVoters(ledgerVoters), record.Value
+	isOverdue := slices.Equal(wanted, current.Next) && time.Since(c.change.since) >= changeTimeout
+	if record.Index == 0 || isOverdue || slices.Equal(wanted, current.Voters) {
+		return roles.VIP{Voters: wanted}
+	}
+	return roles.VIP{Voters: current.Voters, Next: wanted}
+}
+
+// recordMove adds an event if this node has acquired or released the address.
+func (c *Controller) recordMove(assigned netip.Addr) {
+	if assigned == c.assigned {
+		return
+	}
+	if c.assigned.IsValid() {
+		c.Log.Info("released the virtual IP", "address", c.assigned)
+		c.Event("vip", "this node released the virtual IP", c.assigned.String())
+	}
+	if c.assigned = assigned; assigned.IsValid() {
+		c.Log.Info("acquired the virtual IP", "address", assigned, "interface", c.link.name)
+		c.Event("vip", "this node acquired the virtual IP", fmt.Sprintf("%s on %s", assigned, c.link.name))
+	}
+}
+
+// IsHandingOver reports whether a restart of this node should wait, because the address is about to move to another
+// master, or its voters are changing. A node with a restart lease hands the address over by itself.
+func (c *Controller) IsHandingOver(s *site.Snapshot) bool {
+	record, _, _ := roles.Read[roles.VIP](s.View, roles.KeyVIP) // Reconcile reports the error
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.outcome.hasRelief || (record.Value.Next != nil && s.State.Roles[s.Self].IsMaster())
+}
+
+// ReportFacts adds whether this node has the address.
+func (c *Controller) ReportFacts(f *site.Facts) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	f.VIP = c.facts
+}
+
+func (c *Controller) setFacts(f site.VIPFacts) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if f.Assigned != c.facts.Assigned || !f.Problem.Equal(c.facts.Problem) {
+		c.facts = f
+		c.Changed()
+	}
+}
+
+// exchange passes inputs to Run, and returns its latest outcome.
+func (c *Controller) exchange(in inputs) outcome {
+	wake := c.wake()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.inputs = in
+	select {
+	case wake <- struct{}{}:
+	default: // already signalled
+	}
+	return c.outcome
+}
+
+// wake returns the channel that tells Run of new inputs.
+func (c *Controller) wake() chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.inputsChanged == nil {
+		c.inputsChanged = make(chan struct{}, 1)
+	}
+	return c.inputsChanged
+}
+
+func (c *Controller) currentInputs() inputs {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.inputs
+}
+
+// publish passes an outcome to Reconcile.
+func (c *Controller) publish(o outcome) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if o != c.outcome {
+		c.outcome = o
+		c.Changed()
+	}
+}

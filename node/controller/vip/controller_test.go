@@ -1,0 +1,297 @@
+package vip
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/node/controller/member"
+	"github.com/muster-edge/muster/node/controller/network/iface"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p"
+	"github.com/muster-edge/muster/roles"
+	lease "github.com/muster-edge/muster/roles/vip"
+)
+
+var (
+	address = netip.MustParseAddr("192.0.2.100")
+	printer = net.HardwareAddr{2, 0, 0, 0, 0, 9}
+)
+
+// fakeKernel has one link, eth0.
+type fakeKernel struct {
+	mu sync.Mutex
+	kernelState
+}
+
+type kernelState struct {
+	linkErr   error
+	unplugged bool
+	losses    uint64
+	rival     net.HardwareAddr
+
+	address       netip.Addr
+	seconds       int
+	probes        int
+	announcements int
+}
+
+func (k *fakeKernel) with(change func(*kernelState)) kernelState {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	change(&k.kernelState)
+	return k.kernelState
+}
+
+func (k *fakeKernel) state() kernelState { return k.with(func(*kernelState) {}) }
+
+func (k *fakeKernel) FindLink(netip.Addr) (string, error) {
+	if err := k.state().linkErr; err != nil {
+		return "", err
+	}
+	return "eth0", nil
+}
+
+func (k *fakeKernel) Carrier(string) (bool, uint64) { return !k.state().unplugged, k.state().losses }
+
+func (k *fakeKernel) Probe(context.Context, string, netip.Addr) (net.HardwareAddr, error) {
+	time.Sleep(lease.ProbeDuration)
+	return k.with(func(s *kernelState) { s.probes++ }).rival, nil
+}
+
+func (k *fakeKernel) Assign(_ string, address netip.Addr, seconds int) error {
+	k.with(func(s *kernelState) { s.address, s.seconds = address, seconds })
+	return nil
+}
+
+func (k *fakeKernel) Announce(string, netip.Addr) error {
+	k.with(func(s *kernelState) { s.announcements++ })
+	return nil
+}
+
+func (k *fakeKernel) Remove(netip.Addr) error {
+	k.with(func(s *kernelState) { s.address, s.seconds = netip.Addr{}, 0 })
+	return nil
+}
+
+func (k *fakeKernel) Inherited() (netip.Addr, error) {
+	if s := k.state(); s.seconds == iface.Permanent {
+		return s.address, nil
+	}
+	return netip.Addr{}, nil
+}
+
+// offlineMesh reaches no peer.
+type offlineMesh struct{}
+
+func (offlineMesh) Handle(protocol.ID, p2p.Access, func(network.Stream)) {}
+func (offlineMesh) RemoveHandler(protocol.ID)                            {}
+
+func (offlineMesh) Open(context.Context, peer.ID, protocol.ID) (network.Stream, error) {
+	return nil, errors.New("not connected")
+}
+
+// fakeWitness grants every request while it is reachable.
+type fakeWitness struct{ down *fakeKernel }
+
+func (w fakeWitness) AskForVIP(_ context.Context, _ int, m lease.Message) (lease.Message, error) {
+	if w.down.state().unplugged {
+		return lease.Message{}, errors.New("unreachable")
+	}
+	return lease.Message{Kind: lease.Reply, Version: m.Version, Round: m.Round, Granted: true}, nil
+}
+
+// rig runs the controller of a site's only master, which is its coordinator.
+type rig struct {
+	*controllertest.SingleNodeSite
+	t          *testing.T
+	kernel     *fakeKernel
+	controller *Controller
+	stop       func()
+	// voters replace the ledger's if they are set.
+	voters []peer.ID
+}
+
+func withRig(t *testing.T, test func(t *testing.T, r *rig)) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &rig{SingleNodeSite: controllertest.NewSingleNodeSite(t), t: t, kernel: &fakeKernel{}}
+		r.setAddress(address.String())
+		r.start()
+		defer func() { r.stop() }()
+		test(t, r)
+	})
+}
+
+func (r *rig) start() {
+	c := &Controller{
+		Env: controllertest.Env(r.Ledger), Self: r.Self, Site: r.Watch, Mesh: offlineMesh{}, Kernel: r.kernel,
+		Witness: fakeWitness{r.kernel},
+	}
+	ctx, cancel := context.WithCancel(r.t.Context())
+	var running sync.WaitGroup
+	running.Go(func() { c.Run(ctx) })
+	r.controller, r.stop = c, func() { cancel(); running.Wait() }
+}
+
+func (r *rig) setAddress(text string) {
+	txn, err := member.PolicyTxn(r.Ledger.View(), map[string]any{"vip": text})
+	require.NoError(r.t, err)
+	_, err = r.Ledger.Propose(r.t.Context(), txn)
+	require.NoError(r.t, err)
+}
+
+// run reconciles every second, and returns the codes of the last conditions.
+func (r *rig) run(duration time.Duration) (codes []condition.Code) {
+	r.t.Helper()
+	for ; duration > 0; duration -= time.Second {
+		s := *r.Snapshot()
+		if r.voters != nil {
+			s.Voters = r.voters
+		}
+		conditions, err := r.controller.Reconcile(r.t.Context(), &s)
+		require.NoError(r.t, err)
+		r.Publish(r.controller.ReportFacts)
+		codes = nil
+		for _, c := range conditions {
+			codes = append(codes, c.Code)
+		}
+		time.Sleep(time.Second)
+	}
+	return codes
+}
+
+func (r *rig) record() roles.VIP {
+	record, _, err := roles.Read[roles.VIP](r.Ledger.View(), roles.KeyVIP)
+	require.NoError(r.t, err)
+	return record.Value
+}
+
+const settle = 8 * time.Second
+
+func TestController_SoleMasterKeepsAddressAcrossAgentRestart(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		require.Empty(t, r.run(settle))
+		want := kernelState{address: address, seconds: iface.Permanent, probes: 1, announcements: announcements}
+		require.Equal(t, want, r.kernel.state())
+		require.Equal(t, r.Self, Holder(r.Snapshot()))
+
+		r.stop()
+		r.start()
+		for range 5 {
+			require.Equal(t, address, r.kernel.state().address)
+			r.run(time.Second)
+		}
+	})
+}
+
+func TestController_FollowsPolicy(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.run(settle)
+		r.stop()
+		r.setAddress(address.Next().String())
+		r.start()
+		r.run(time.Second)
+		require.Zero(t, r.kernel.state().address, "the previous agent's address")
+		r.run(settle)
+		require.Equal(t, address.Next(), r.kernel.state().address)
+
+		r.setAddress("")
+		require.Empty(t, r.run(time.Minute))
+		require.Zero(t, r.kernel.state().address)
+		require.Zero(t, r.record())
+	})
+}
+
+func TestController_NeverTakesAddressFromAnotherDevice(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.kernel.with(func(s *kernelState) { s.rival = printer })
+		require.Equal(t, []condition.Code{condition.VIPInUse}, r.run(time.Minute))
+		require.Zero(t, r.kernel.state().address)
+		require.Zero(t, r.kernel.state().announcements)
+
+		r.kernel.with(func(s *kernelState) { s.rival = nil })
+		require.Empty(t, r.run(settle))
+		require.Equal(t, address, r.kernel.state().address)
+
+		r.kernel.with(func(s *kernelState) { s.rival = printer })
+		require.Equal(t, []condition.Code{condition.VIPShared}, r.run(refreshInterval+settle))
+		require.Equal(t, address, r.kernel.state().address)
+	})
+}
+
+func TestController_ReportsUnusableAndFlappingLink(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.kernel.with(func(s *kernelState) { s.linkErr, s.losses = iface.ErrOwnAddress, 7 })
+		require.Equal(t, []condition.Code{condition.VIPUnusable}, r.run(settle))
+		require.Zero(t, r.kernel.state().address)
+
+		r.kernel.with(func(s *kernelState) { s.linkErr = nil })
+		require.Empty(t, r.run(settle), "losses before the agent started do not count")
+		for range flapCount {
+			before := r.kernel.with(func(s *kernelState) { s.unplugged, s.losses = true, s.losses+1 })
+			require.Contains(t, r.run(3*time.Second), condition.VIPUnusable)
+			r.kernel.with(func(s *kernelState) { s.unplugged = false })
+			r.run(3 * time.Second)
+			require.Greater(t, r.kernel.state().announcements, before.announcements)
+		}
+		require.Equal(t, []condition.Code{condition.LinkFlapping}, r.run(time.Second))
+		require.True(t, r.controller.currentInputs().fitness.Flapping)
+		require.Empty(t, r.run(flapWindow))
+	})
+}
+
+// addSecondMaster makes an offline master and a witness the other voters.
+func (r *rig) addSecondMaster() {
+	self, err := site.PeerOf(r.Self)
+	require.NoError(r.t, err)
+	r.voters = []peer.ID{self, controllertest.NewIdentity(r.t).ID()}
+	_, err = site.Commit(r.t.Context(), r.Ledger, roles.KeyTiebreaker,
+		roles.Record[roles.Tiebreaker]{Value: roles.Tiebreaker{N: 1, Witness: "192.0.2.9:4849"}}, site.IfUnchanged(r.Ledger.View()))
+	require.NoError(r.t, err)
+}
+
+func TestController_HoldsAddressOnlyWithMajority(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.run(settle)
+		r.addSecondMaster()
+		require.Empty(t, r.run(4*time.Second))
+		require.Len(t, r.record().Voters, 3, "the holder completes the change")
+		require.Equal(t, 1, r.kernel.state().probes, "it keeps the address meanwhile")
+		require.Equal(t, 2, r.kernel.state().seconds)
+
+		r.kernel.with(func(s *kernelState) { s.unplugged = true })
+		time.Sleep(lease.LeaseDuration + time.Millisecond)
+		require.Zero(t, r.kernel.state().address)
+		require.Equal(t, []condition.Code{condition.VIPWithoutMajority}, r.run(downReportDelay+settle))
+
+		r.kernel.with(func(s *kernelState) { s.unplugged = false })
+		require.Empty(t, r.run(settle))
+		r.stop()
+		require.Zero(t, r.kernel.state().address, "only a sole voter keeps it without an agent")
+	})
+}
+
+func TestController_ReplacesVotersThatAreGone(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.voters = []peer.ID{controllertest.NewIdentity(t).ID()}
+		r.run(settle)
+		r.voters = nil
+		r.run(changeTimeout - time.Second)
+		require.Zero(t, r.kernel.state().address)
+		r.run(settle)
+		require.Equal(t, roles.VIP{Voters: []roles.NodeID{r.Self}}, r.record())
+		require.Equal(t, address, r.kernel.state().address)
+	})
+}
