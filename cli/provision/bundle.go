@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/internal/progress"
+	"github.com/muster-edge/muster/k3s/release"
 	"github.com/muster-edge/muster/upgrade/bundle"
 	"github.com/muster-edge/muster/upgrade/bundle/pack"
 	"github.com/muster-edge/muster/upgrade/image"
@@ -32,6 +33,7 @@ image. Show one with ` + "`muster image inspect`" + `, and deploy it with ` + "`
 func newBundlePackCommand() *cobra.Command {
 	var out imageOutput
 	var version string
+	var listImages bool
 	c := &cobra.Command{
 		Use: "pack FILE --out PATH", Args: cobra.ExactArgs(1),
 		Short: "Build a bundle from charts, manifests and images",
@@ -41,15 +43,20 @@ func newBundlePackCommand() *cobra.Command {
   system: oci:registry.example/os:v8       # optional; without it, the OS is unchanged
   platforms: [linux/amd64]
   charts:                                  # installed in this order
-    - {name: mqtt, namespace: shop, chart: mosquitto-2.4.1.tgz, values: mqtt.yaml}
+    - {name: mqtt, namespace: shop, chart: mosquitto-2.4.1.tgz, values: [a.yaml, b.yaml]}
     - {name: till, namespace: shop, chart: ./till}
     - {name: extra, namespace: shop, manifests: ./yaml}
   images: [registry.example/toolbox:3]     # in addition to those that the charts use
 
-The charts are rendered to find their images, with helm from PATH or HELM_BIN. The same
-input yields the same digest. An existing layout is updated, and its layers are not
-downloaded again. --key verifies the OS image; sign the bundle itself with cosign.`,
-		Example: `  muster bundle pack bundle.yaml --out shop-v9.tar
+The charts are rendered as a site would, with helm from PATH or HELM_BIN. The images of
+their containers are packed. Add any other image that they name, such as in an argument,
+to images or to skip_images; --list-images shows them all.
+
+The first use of a tag pins it in a lock file next to FILE (bundle.lock); commit that file.
+The same input yields the same digest. An existing layout is updated, and its layers are
+not downloaded again. --key verifies the OS image; sign the bundle itself with cosign.`,
+		Example: `  muster bundle pack bundle.yaml --list-images
+  muster bundle pack bundle.yaml --out shop-v9.tar
   muster bundle pack bundle.yaml --out build/bundle
   crane push build/bundle registry.example/shop:v9
   cosign sign --key cosign.key "$(crane digest --full-ref registry.example/shop:v9)"`,
@@ -57,29 +64,34 @@ downloaded again. --key verifies the OS image; sign the bundle itself with cosig
 	output, imageOptions := cmdutil.AddOutputFlag(c), cmdutil.AddSourceFlags(c)
 	out.addTo(c)
 	c.Flags().StringVar(&version, "version", "", "version of the bundle (default: the version in FILE)")
+	c.Flags().BoolVar(&listImages, "list-images", false, "list the images without downloading them, and write nothing")
+	c.MarkFlagsMutuallyExclusive("out", "list-images")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		if out.isEmpty() {
+		if out.isEmpty() && !listImages {
 			return missingError(c, "FILE and --out")
 		}
 		spec, err := pack.Load(args[0])
 		if err != nil {
 			return cmdutil.UsageError(err)
 		}
-		if spec.Version = cmp.Or(version, spec.Version); spec.Version == "" {
+		if spec.Version = cmp.Or(version, spec.Version); spec.Version == "" && !listImages {
 			return cmdutil.UsageError(fmt.Errorf("%s has no version; add one, such as `version: v1`, or use --version", args[0]))
 		}
-		var o pack.Options
+		if err := bundle.ValidateVersion(version); err != nil && version != "" {
+			return cmdutil.UsageError(err)
+		}
+		o := pack.Options{KubeVersion: release.DefaultVersion}
 		if o.Images, err = imageOptions(); err != nil {
 			return err
 		}
 		o.Helm = pack.HelmProgram{Path: cmp.Or(os.Getenv("HELM_BIN"), "helm"), Insecure: o.Images.Insecure}
 		meter := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
-		o.Images.Progress = meter.ShowProgress
-		digest, err := out.write(func(layout, archive string) (string, error) {
-			o.Layout, o.Archive = layout, archive
-			digest, err := pack.Pack(c.Context(), spec, o)
-			return digest.String(), err
-		})
+		o.Images.Progress, o.Warn = meter.ShowProgress, meter.Warn
+		var digest string
+		plan, err := pack.NewPlan(c.Context(), spec, o)
+		if err == nil && !listImages {
+			digest, err = writeBundle(c.Context(), plan, out)
+		}
 		meter.Close()
 		switch {
 		case errors.Is(err, pack.ErrSpec), errors.Is(err, bundle.ErrInvalid):
@@ -88,12 +100,35 @@ downloaded again. --key verifies the OS image; sign the bundle itself with cosig
 			return fmt.Errorf("%w; check `platforms` in %s, or list an unused image in `skip_images`", err, args[0])
 		case err != nil:
 			return cmdutil.OSError(cmdutil.WrapInterrupted(err, "the bundle was not written"))
+		case listImages && output.IsStructured():
+			return output.Encode(c.OutOrStdout(), plan.Images())
+		case listImages:
+			return printImages(c.OutOrStdout(), plan.Images())
 		case output.IsStructured():
 			return output.Encode(c.OutOrStdout(), map[string]string{"digest": digest})
 		}
 		return cmdutil.Println(c, digest)
 	}
 	return c
+}
+
+func writeBundle(ctx context.Context, plan *pack.Plan, out imageOutput) (digest string, _ error) {
+	if err := plan.CheckImages(); err != nil { // before out creates a directory
+		return "", err
+	}
+	return out.write(func(layout, archive string) (string, error) {
+		digest, err := plan.Pack(ctx, layout, archive)
+		return digest.String(), err
+	})
+}
+
+func printImages(out io.Writer, images []pack.Image) error {
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, "IMAGE\tACTION\tFOUND IN")
+	for _, i := range images {
+		fmt.Fprintf(w, "%s\t%s\t%s\n", i.Name, i.Action, i.Origin())
+	}
+	return w.Flush()
 }
 
 // bundleInfo is the output of `muster image inspect` for a bundle. It omits the charts' values, which may be secret.

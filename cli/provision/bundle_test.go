@@ -57,3 +57,24 @@ func TestBundlePack_WritesWhatInspectShows(t *testing.T) {
 	require.Equal(t, api.ExitFailed, failed.Code)
 	require.Contains(t, failed.Stderr, "HELM_BIN")
 }
+
+func TestBundlePack_ListsImagesWithoutRegistry(t *testing.T) {
+	t.Chdir(t.TempDir())
+	const pod = `{apiVersion: v1, kind: Pod, metadata: {name: p},
+  spec: {containers: [{image: "a.invalid/web:1", args: ["--helper=a.invalid/helper:1"]}]}}`
+	require.NoError(t, os.WriteFile("pod.yaml", []byte(pod), 0o600))
+	require.NoError(t, os.WriteFile("bundle.yaml", []byte("charts: [{name: a, namespace: b, manifests: pod.yaml}]"), 0o600))
+	listed := clitest.Run(t, "", "bundle", "pack", "bundle.yaml", "--list-images")
+	require.Equal(t, api.ExitOK, listed.Code, listed.Stderr)
+	require.Equal(t, `IMAGE               ACTION     FOUND IN
+a.invalid/helper:1  undecided  a: Pod/p, --helper
+a.invalid/web:1     include    a: Pod/p
+`, listed.Stdout)
+
+	refused := clitest.Run(t, "", "bundle", "pack", "bundle.yaml", "--version", "v1", "--out", "new/a.tar")
+	require.Equal(t, api.ExitUsage, refused.Code)
+	require.Contains(t, refused.Stderr, "a.invalid/helper:1")
+	entries, err := os.ReadDir(".")
+	require.NoError(t, err)
+	require.Len(t, entries, 2, "neither command writes anything")
+}

@@ -17,6 +17,27 @@ import (
 	"github.com/muster-edge/muster/upgrade/bundle"
 )
 
+// Helm packages and renders charts.
+type Helm interface {
+	// Package returns the archive of a chart directory.
+	Package(ctx context.Context, dir string) ([]byte, error)
+	// Pull downloads a chart's archive. repo and version may be empty.
+	Pull(ctx context.Context, chart, repo, version string) ([]byte, error)
+	// Template returns the manifests of a release, with its hooks and without its tests.
+	Template(ctx context.Context, r Release) ([]byte, error)
+}
+
+// Release is a chart to render, and the cluster to render it for.
+type Release struct {
+	Name, Namespace string
+	Archive         []byte
+	Values          [][]byte // later files take precedence
+	KubeVersion     string
+	APIVersions     []string // for .Capabilities.APIVersions
+	IncludeCRDs     bool     // also return the crds directories
+	IsUpgrade       bool
+}
+
 // HelmProgram implements [Helm] with the helm command. It uses the user's repositories and logins.
 type HelmProgram struct {
 	// Path may also be a name in PATH.
@@ -27,29 +48,40 @@ type HelmProgram struct {
 
 // Package implements [Helm]. It removes the timestamps, so that nodes recognise an unchanged chart.
 func (h HelmProgram) Package(ctx context.Context, dir string) ([]byte, error) {
-	if _, err := os.Stat(filepath.Join(dir, "Chart.yaml")); errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("%w: %s has no Chart.yaml; for plain YAML files, use `manifests` instead of `chart`",
-			ErrSpec, dir)
-	}
-	archive, err := h.produceArchive(ctx, "package", dir)
+	archive, err := h.produceArchive(ctx, "package", "--", dir)
 	if err != nil {
 		return nil, err
 	}
+	files, err := readArchive(archive)
+	if err != nil {
+		return nil, fmt.Errorf("read the output of helm package: %w", err)
+	}
+	return bundle.ChartArchive(files)
+}
+
+// maxChartSize is Helm's limit for a decompressed chart, in bytes (MaxDecompressedChartSize in helm/helm).
+const maxChartSize = 100 << 20
+
+// readArchive returns the files of a chart archive by path, such as "till/Chart.yaml".
+func readArchive(archive []byte) (map[string][]byte, error) {
 	plain, err := gzip.NewReader(bytes.NewReader(archive))
 	if err != nil {
 		return nil, err
 	}
-	files := map[string][]byte{}
+	files, size := map[string][]byte{}, int64(0)
 	for r := tar.NewReader(plain); ; {
 		header, err := r.Next()
-		if errors.Is(err, io.EOF) {
-			return bundle.ChartArchive(files)
+		switch {
+		case errors.Is(err, io.EOF):
+			return files, nil
+		case err != nil:
+			return nil, err
+		case header.Size > maxChartSize-size:
+			return nil, fmt.Errorf("its files exceed Helm's limit of %d MiB", maxChartSize>>20)
 		}
-		if err == nil {
-			files[header.Name], err = io.ReadAll(r)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("read the output of helm package: %w", err)
+		size += header.Size
+		if files[header.Name], err = io.ReadAll(r); err != nil {
+			return nil, err
 		}
 	}
 }
@@ -90,32 +122,29 @@ func (h HelmProgram) produceArchive(ctx context.Context, command string, args ..
 }
 
 // Template implements [Helm].
-func (h HelmProgram) Template(
-	ctx context.Context, name, namespace string, archive []byte, values ...[]byte,
-) ([]byte, error) {
+func (h HelmProgram) Template(ctx context.Context, r Release) ([]byte, error) {
 	dir, err := os.MkdirTemp("", "muster-chart-")
 	if err != nil {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	chart := filepath.Join(dir, name+".tgz")
-	args := []string{"template", name, chart, "--namespace", namespace, "--skip-tests"}
-	err = os.WriteFile(chart, archive, 0o600)
-	for n, text := range values {
+	chart := filepath.Join(dir, r.Name+".tgz")
+	args := []string{
+		"template", r.Name, chart, "--namespace", r.Namespace, "--skip-tests", "--kube-version=" + r.KubeVersion,
+		fmt.Sprintf("--include-crds=%t", r.IncludeCRDs), fmt.Sprintf("--is-upgrade=%t", r.IsUpgrade),
+	}
+	for _, api := range r.APIVersions {
+		args = append(args, "--api-versions="+api)
+	}
+	err = os.WriteFile(chart, r.Archive, 0o600)
+	for n, text := range r.Values {
 		path := filepath.Join(dir, fmt.Sprintf("values-%d.yaml", n+1))
 		err, args = errors.Join(err, os.WriteFile(path, text, 0o600)), append(args, "--values", path)
 	}
 	if err != nil {
 		return nil, err
 	}
-	install, err := h.run(ctx, args...)
-	if err != nil {
-		return nil, err
-	}
-	// Many charts have a migration job only in an upgrade. Others look up their own secrets then, which fails without
-	// a cluster, so an error is not conclusive.
-	upgrade, _ := h.run(ctx, append(args, "--is-upgrade")...)
-	return bytes.Join([][]byte{install, upgrade}, []byte("\n---\n")), ctx.Err()
+	return h.run(ctx, args...)
 }
 
 // run returns Helm's standard output, or its error message.
@@ -147,6 +176,7 @@ func (h HelmProgram) run(ctx context.Context, args ...string) ([]byte, error) {
 var helmHints = []struct{ symptom, remedy string }{
 	{"missing in charts/ directory", "Run `helm dependency build` on the chart first."},
 	{plainHTTPSymptom, "To allow plain HTTP, use --insecure."},
+	{"chart requires kubeVersion", "If your sites run another version of Kubernetes, set `kube_version`."},
 	{"execution error at", placeholderHint},
 	{"nil pointer evaluating", placeholderHint},
 	{"specifications of the schema", placeholderHint},

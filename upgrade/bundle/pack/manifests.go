@@ -8,15 +8,14 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"maps"
 	"os"
-	"path"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/util/yaml"
 
+	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/upgrade/bundle"
 )
 
@@ -37,6 +36,18 @@ func stringAt(value any, keys ...string) string {
 }
 
 func (o object) kind() string { return stringAt(o.fields, "kind") }
+
+func (o object) name() string { return stringAt(o.fields, "metadata", "name") }
+
+// String returns the object's kind and name, such as "Deployment/till".
+func (o object) String() string { return sanitize.Line(o.kind() + "/" + o.name()) }
+
+// api returns the object's API version and kind as Helm's capabilities list them, such as "apps/v1/Deployment".
+func (o object) api() string { return stringAt(o.fields, "apiVersion") + "/" + o.kind() }
+
+func (o object) isHook() bool {
+	return stringAt(o.fields, "metadata", "annotations", "helm.sh/hook") != ""
+}
 
 func (o object) isCRD() bool { return o.kind() == "CustomResourceDefinition" }
 
@@ -67,11 +78,11 @@ func parseObjects(text []byte) (all []object, _ error) {
 // expandLists replaces each List, such as the output of `kubectl get -o yaml`, by its items.
 func expandLists(objects []object) (all []object, _ error) {
 	for _, o := range objects {
-		if o.kind() != "List" {
+		items, hasItems := o.fields["items"].([]any)
+		if isList := o.kind() == "List" || (hasItems && strings.HasSuffix(o.kind(), "List")); !isList {
 			all = append(all, o)
 			continue
 		}
-		items, _ := o.fields["items"].([]any)
 		for _, item := range items {
 			text, err := json.Marshal(item)
 			if err != nil {
@@ -84,60 +95,13 @@ func expandLists(objects []object) (all []object, _ error) {
 	return all, nil
 }
 
-// findImages returns the normalized names of the images in a stream of objects, sorted.
-func findImages(manifests []byte) ([]string, error) {
-	objects, err := parseObjects(manifests)
+// parseManifests returns the objects in a YAML stream, with the items of each List in its place.
+func parseManifests(text []byte) ([]object, error) {
+	objects, err := parseObjects(text)
 	if err != nil {
 		return nil, err
 	}
-	found := map[string]bool{}
-	for _, o := range objects {
-		if o.isCRD() { // a schema's defaults and examples start no pod
-			continue
-		}
-		for _, text := range podImages(o.fields) {
-			switch name, err := bundle.NormalizeName(text); {
-			case err == nil:
-				found[name] = true
-			case !o.isCustom(): // policies and workflows have patterns and variables in place of names
-				return nil, fmt.Errorf("%s %q: %w", o.kind(), stringAt(o.fields, "metadata", "name"), err)
-			}
-		}
-		// Operators conventionally take their operand from these keys. They may also mean something else, so only a
-		// name with a tag or digest counts.
-		for _, key := range []string{"image", "imageName"} {
-			text := stringAt(o.fields, "spec", key)
-			if name, err := bundle.NormalizeName(text); err == nil && strings.Contains(path.Base(text), ":") {
-				found[name] = true
-			}
-		}
-	}
-	return slices.Sorted(maps.Keys(found)), nil
-}
-
-// podImages returns the images of the containers and image volumes at any depth, because custom resources embed pod
-// templates too.
-func podImages(value any) (names []string) {
-	switch value := value.(type) {
-	case []any:
-		for _, item := range value {
-			names = append(names, podImages(item)...)
-		}
-	case map[string]any:
-		for key, child := range value {
-			items, _ := child.([]any)
-			for _, item := range items {
-				switch key {
-				case "containers", "initContainers", "ephemeralContainers":
-					names = append(names, stringAt(item, "image"))
-				case "volumes":
-					names = append(names, stringAt(item, "image", "reference"))
-				}
-			}
-			names = append(names, podImages(child)...)
-		}
-	}
-	return slices.DeleteFunc(names, func(name string) bool { return name == "" })
+	return expandLists(objects)
 }
 
 // includeManifests is the template of a chart for plain manifests. They are data files, so that "{{" in a ConfigMap is
@@ -148,10 +112,10 @@ const includeManifests = `{{- range $path, $_ := .Files.Glob "manifests/*" }}
 {{- end }}
 `
 
-// wrapManifests returns a chart with the objects in a file or directory tree, and those objects as one stream. CRDs go
-// to crds/, because they must exist before Helm can install their resources.
-func wrapManifests(name, root string) (archive, stream []byte, _ error) {
-	objects, err := readManifests(root)
+// wrapManifests returns a chart with the objects in a file or directory tree, and those objects. CRDs go to
+// crds/, because they must exist before Helm can install their resources.
+func wrapManifests(name, root string) (archive []byte, objects []object, err error) {
+	objects, err = readManifests(root)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -168,10 +132,9 @@ func wrapManifests(name, root string) (archive, stream []byte, _ error) {
 			dir = "crds"
 		}
 		files[fmt.Sprintf("%s/%s/%05d.yaml", name, dir, n)] = o.text
-		stream = fmt.Appendf(stream, "%s\n---\n", o.text)
 	}
 	archive, err = bundle.ChartArchive(files)
-	return archive, stream, err
+	return archive, objects, err
 }
 
 // readManifests returns the objects in a file, or in the manifests below a directory, in lexical order. It skips hidden
@@ -210,10 +173,7 @@ func readManifest(file string) ([]object, error) {
 	if err != nil {
 		return nil, err
 	}
-	objects, err := parseObjects(text)
-	if err == nil {
-		objects, err = expandLists(objects)
-	}
+	objects, err := parseManifests(text)
 	for n, o := range objects {
 		if o.kind() == "" || stringAt(o.fields, "apiVersion") == "" {
 			return nil, fmt.Errorf("object %d has no kind or no apiVersion", n+1)

@@ -1,5 +1,8 @@
-// Package pack builds a bundle from bundle.yaml. It runs Helm to package and render the charts, finds the images that
-// they use, and copies those and the OS image with a [bundle.Builder].
+// Package pack builds a bundle from bundle.yaml.
+//
+// [Load] reads that file and its lock file. [NewPlan] runs Helm to package and render the charts, checks them against
+// the limits of a site, and finds their images. [Plan.Pack] copies those and the OS image with a [bundle.Builder], and
+// pins their tags in the lock file. Only that last step needs a registry for images, or writes anything.
 package pack
 
 import (
@@ -7,9 +10,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"os"
+	"io/fs"
 	"slices"
+	"strings"
+	"syscall"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
@@ -18,183 +22,203 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// Options configures [Pack].
-type Options struct {
-	Layout  string // OCI layout directory to write
-	Archive string // optional path of an OCI archive
-	Helm    Helm
-	// Images configures how images are read. Its Key applies only to the OS image, and its Progress must be set.
-	Images image.Options
-}
-
-// Helm packages and renders charts.
-type Helm interface {
-	// Package returns the archive of a chart directory.
-	Package(ctx context.Context, dir string) ([]byte, error)
-	// Pull downloads a chart's archive. repo and version may be empty.
-	Pull(ctx context.Context, chart, repo, version string) ([]byte, error)
-	// Template returns the manifests of a release, with its hooks and without its tests. Later values take precedence.
-	Template(ctx context.Context, name, namespace string, archive []byte, values ...[]byte) ([]byte, error)
-}
-
-// Pack writes the bundle and returns its digest. It renders all charts before it downloads a layer. On failure, an
-// existing bundle or archive at the destination stays intact.
-func Pack(ctx context.Context, s *Spec, o Options) (_ v1.Hash, err error) {
-	p := packer{spec: s, Options: o, images: map[string]string{}}
-	platforms := s.Platforms
-	var system *image.Artifact
-	if s.System != "" {
-		if system, err = p.openSystem(ctx); err != nil {
-			return v1.Hash{}, fmt.Errorf("system: %w", err)
-		}
-		defer func() { err = errors.Join(err, system.Close()) }()
-		if len(platforms) == 0 {
-			platforms = system.Platforms(ctx)
-		}
-	}
-	if len(platforms) == 0 {
-		platforms = []string{image.DefaultPlatform()}
-	}
-	if p.builder, err = bundle.NewBuilder(o.Layout, s.Version, s.Rollback, platforms); err != nil {
+// Pack writes the bundle to an OCI layout directory, and also to an OCI archive unless that path is empty. It returns
+// the bundle's digest. It finds every image before it writes anything. On failure, an existing bundle or archive at the
+// destination stays intact.
+func (p *Plan) Pack(ctx context.Context, layout, archive string) (_ v1.Hash, err error) {
+	if err := p.CheckImages(); err != nil {
 		return v1.Hash{}, err
 	}
-	for _, c := range s.Charts {
-		if err := p.addChart(ctx, c); err != nil {
+	sources := p.sources()
+	defer func() {
+		for _, s := range sources {
+			err = errors.Join(err, s.close())
+		}
+	}()
+	platforms, err := p.openAll(ctx, sources)
+	if err != nil {
+		return v1.Hash{}, err
+	}
+	builder, err := bundle.NewBuilder(layout, p.spec.Version, p.spec.Rollback, platforms)
+	if err != nil {
+		return v1.Hash{}, err
+	}
+	for _, c := range p.charts {
+		if err := builder.AddChart(c.Name, c.Namespace, c.archive, c.joinedValues()); err != nil {
 			return v1.Hash{}, fmt.Errorf("chart %s: %w", c.Name, err)
 		}
 	}
-	if err := p.addImages(ctx, platforms[0]); err != nil {
-		return v1.Hash{}, err
-	}
-	if system != nil {
-		p.report(systemStep)
-		if err := p.builder.SetSystem(ctx, system); err != nil {
-			return v1.Hash{}, fmt.Errorf("system %s: %w", s.System, err)
+	for _, s := range sources {
+		p.report(s.step)
+		if s.isSystem {
+			err = builder.SetSystem(ctx, s.artifact)
+		} else {
+			err = builder.AddImage(ctx, s.name, s.artifact)
+		}
+		if err := errors.Join(err, s.close()); err != nil { // closing deletes its downloads
+			return v1.Hash{}, fmt.Errorf("%s: %w", s.subject, err)
 		}
 	}
 	p.report("write the bundle")
-	return p.builder.Commit(ctx, o.Archive)
-}
-
-const systemStep = "copy the OS image"
-
-type packer struct {
-	Options
-	spec    *Spec
-	builder *bundle.Builder
-	images  map[string]string // the first chart that uses each image, by normalized name
-}
-
-func (p packer) report(step string) { p.Images.Progress(image.Progress{Step: step}) }
-
-// imageOptions returns the options for reading one image, whose progress is reported under the given step.
-func (p packer) imageOptions(step, platform string) image.Options {
-	o := p.Images
-	o.Key, o.Platform = nil, platform
-	o.Progress = func(at image.Progress) {
-		if at.Total > 0 { // not a warning
-			at.Step = step
-		}
-		p.Images.Progress(at)
-	}
-	return o
-}
-
-func (p packer) openSystem(ctx context.Context) (*image.Artifact, error) {
-	p.report("open " + p.spec.System)
-	o := p.imageOptions(systemStep, cmp.Or(p.spec.Platforms...))
-	o.Key = p.Images.Key
-	return p.spec.openImage(ctx, p.spec.System, o)
-}
-
-func (p packer) addChart(ctx context.Context, c ChartSpec) error {
-	p.report("render chart " + c.Name)
-	values, err := p.spec.readOptional(c.Values)
+	digest, err := builder.Commit(ctx, archive)
 	if err != nil {
-		return err
+		return v1.Hash{}, err
 	}
-	placeholders, err := p.spec.readOptional(c.PlaceholderValues)
-	if err != nil {
-		return err
-	}
-	archive, rendered, err := p.chartArchive(ctx, c)
-	if err != nil {
-		return err
-	}
-	if err := p.builder.AddChart(c.Name, c.Namespace, archive, string(values)); err != nil {
-		return err
-	}
-	if c.Manifests == "" {
-		if rendered, err = p.Helm.Template(ctx, c.Name, c.Namespace, archive, values, placeholders); err != nil {
-			return err
-		}
-	}
-	names, err := findImages(rendered)
-	for _, name := range names {
-		p.images[name] = cmp.Or(p.images[name], c.Name)
-	}
-	return err
+	return digest, p.writeLock()
 }
 
-// chartArchive returns a chart's archive, and also the objects if it consists of plain manifests.
-func (p packer) chartArchive(ctx context.Context, c ChartSpec) (archive, manifests []byte, err error) {
-	if c.isRemote() {
-		archive, err = p.Helm.Pull(ctx, c.Chart, c.Repo, c.Version)
-		return archive, nil, err
-	}
-	path := p.spec.path(cmp.Or(c.Chart, c.Manifests))
-	info, err := os.Stat(path)
+func (p *Plan) writeLock() error {
+	wrote, err := p.spec.lock.update(p.pins)
 	switch {
-	case errors.Is(err, os.ErrNotExist) && c.Manifests == "":
-		err = fmt.Errorf("%w: %s does not exist; to download the chart, set `repo` to its repository's URL", ErrSpec, path)
+	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
+		p.warnf("%s is out of date and cannot be written, so the next bundle may have other content under the same tags.",
+			p.spec.lock.path)
 	case err != nil:
-		err = fmt.Errorf("%w: %w", ErrSpec, err)
-	case c.Manifests != "":
-		return wrapManifests(c.Name, path)
-	case info.IsDir():
-		archive, err = p.Helm.Package(ctx, path)
-	default:
-		archive, err = os.ReadFile(path)
-	}
-	return archive, nil, err
-}
-
-// addImages copies the images that the charts use and those that bundle.yaml lists.
-func (p packer) addImages(ctx context.Context, platform string) error {
-	sources := map[string]string{}
-	for name := range p.images {
-		sources[name] = imageref.InRegistry(name)
-	}
-	for _, i := range p.spec.Images {
-		sources[i.Name] = cmp.Or(i.From, imageref.InRegistry(i.Name))
-	}
-	for _, name := range p.spec.SkipImages {
-		if p.images[name] == "" { // after a chart's upgrade, the image's new tag would be packed
-			return fmt.Errorf("%w: skip_images lists %s, which no chart uses; the charts use %q",
-				ErrSpec, name, slices.Sorted(maps.Keys(p.images)))
-		}
-		delete(sources, name)
-	}
-	for n, name := range slices.Sorted(maps.Keys(sources)) {
-		step := fmt.Sprintf("copy image %d of %d: %s", n+1, len(sources), name)
-		p.report(step)
-		if err := p.addImage(ctx, name, sources[name], p.imageOptions(step, platform)); err != nil {
-			if errors.Is(err, image.ErrNotFound) && sources[name] == imageref.InRegistry(name) {
-				err = fmt.Errorf("%w; if it is a local build, `docker save` it and list it in `images` with `from`", err)
-			}
-			if chart := p.images[name]; chart != "" {
-				name += " of chart " + chart
-			}
-			return fmt.Errorf("image %s: %w", name, err)
-		}
+		return fmt.Errorf("the bundle was written, but not its lock file: %w", err)
+	case wrote:
+		p.report("write " + p.spec.lock.path)
 	}
 	return nil
 }
 
-func (p packer) addImage(ctx context.Context, name, from string, o image.Options) error {
-	artifact, err := p.spec.openImage(ctx, from, o)
-	if err != nil {
-		return err
+// source is an image to copy.
+type source struct {
+	name     string // normalized; empty for a local OS image
+	ref      string // where to read it
+	isSystem bool
+	subject  string // for errors
+	step     string // for progress
+	artifact *image.Artifact
+}
+
+func (s *source) close() (err error) {
+	if s.artifact != nil {
+		err, s.artifact = s.artifact.Close(), nil
 	}
-	return errors.Join(p.builder.AddImage(ctx, name, artifact), artifact.Close())
+	return err
+}
+
+// sources returns the images to copy. The OS image comes first, because it determines the default platforms.
+func (p *Plan) sources() (all []*source) {
+	if ref := p.spec.System; ref != "" {
+		s := &source{ref: ref, isSystem: true, step: "copy the OS image"}
+		s.subject = fmt.Sprintf("%s: system", p.spec.file.at("system"))
+		if scheme, location, _ := imageref.Split(ref); scheme == imageref.Registry {
+			s.name, _ = bundle.NormalizeName(location)
+		}
+		all = append(all, s)
+	}
+	images := slices.DeleteFunc(p.Images(), func(i Image) bool { return i.Action != Include })
+	for n, i := range images {
+		s := &source{
+			name: i.Name, ref: imageref.InRegistry(i.Name), subject: fmt.Sprintf("image %s of chart %s", i.Name, i.Chart),
+			step: fmt.Sprintf("copy image %d of %d: %s", n+1, len(images), i.Name),
+		}
+		if at := slices.IndexFunc(p.spec.Images, func(listed ImageSpec) bool { return listed.Name == i.Name }); at >= 0 {
+			s.ref = cmp.Or(p.spec.Images[at].From, s.ref)
+			s.subject = fmt.Sprintf("%s: image %s", p.spec.file.at("images", at), i.Name)
+		}
+		all = append(all, s)
+	}
+	return all
+}
+
+// openAll opens the sources, checks that each has the bundle's platforms, and returns those. It downloads no layer.
+func (p *Plan) openAll(ctx context.Context, sources []*source) ([]string, error) {
+	platforms := p.spec.Platforms
+	for n, s := range sources {
+		if n == 0 {
+			p.report("look up the images")
+		}
+		if err := p.open(ctx, s, cmp.Or(platforms...)); err != nil {
+			return nil, err
+		}
+		if s.isSystem && len(platforms) == 0 {
+			platforms = s.artifact.Platforms(ctx)
+		}
+		for _, platform := range orDefault(platforms) {
+			if _, err := s.artifact.Contents(ctx, platform); err != nil {
+				return nil, fmt.Errorf("%s: %w", s.subject, err)
+			}
+		}
+	}
+	return orDefault(platforms), nil
+}
+
+func orDefault(platforms []string) []string {
+	if len(platforms) == 0 {
+		return []string{image.DefaultPlatform()}
+	}
+	return platforms
+}
+
+// open opens a source with the content that the lock file has for it, and pins it.
+func (p *Plan) open(ctx context.Context, s *source, platform string) (err error) {
+	o, ref := p.imageOptions(s, platform), s.ref
+	locked, lockLine := p.spec.lock.Images[s.name], p.spec.lock.at("images", s.name)
+	scheme, location, _ := imageref.Split(ref)
+	followsLock := locked != "" && scheme == imageref.Registry && !strings.Contains(location, "@")
+	switch {
+	case scheme == imageref.Layout:
+		ref = scheme + ":" + p.spec.path(location)
+	case followsLock:
+		p.warnIfMoved(ctx, s, locked, o)
+		ref += "@" + locked
+	}
+	from, err := image.Parse(ref)
+	if err == nil {
+		s.artifact, err = from.OpenArtifact(ctx, o)
+	}
+	switch isMissing := errors.Is(err, image.ErrNotFound); {
+	case isMissing && followsLock:
+		return lockLine.errorf("the registry no longer has the locked content of %s: %w. Use another tag. %s",
+			s.name, err, unlockHint)
+	case isMissing && ref == imageref.InRegistry(s.name):
+		return fmt.Errorf("%s: %w; if it is a local build, `docker save` it and list it in `images` with `from`",
+			s.subject, err)
+	case errors.Is(err, fs.ErrNotExist):
+		return inputError{fmt.Errorf("%s: %w", s.subject, err)}
+	case err != nil:
+		return fmt.Errorf("%s: %w", s.subject, err)
+	}
+	root, _ := s.artifact.Root()
+	if locked != "" && locked != root.Digest.String() {
+		return lockLine.errorf("%s was packed with other content than %s has. Give the image a new tag. %s",
+			s.name, s.ref, unlockHint)
+	}
+	if s.name != "" && !strings.Contains(s.name, "@") {
+		p.pins.Images[s.name] = root.Digest.String()
+	}
+	return nil
+}
+
+// unlockHint is conditional because a site refuses other content under a tag that it has (bundlestore.ErrTagReused).
+const unlockHint = "If no site has the old content, you can delete this line instead"
+
+// warnIfMoved tells the user about a rebuild, which may be a security update.
+func (p *Plan) warnIfMoved(ctx context.Context, s *source, locked string, o image.Options) {
+	current, err := image.Parse(s.ref)
+	if err == nil {
+		current, err = current.Pin(ctx, o)
+	}
+	// If the tag is gone, the locked content may still exist. Opening that reports any other error.
+	if _, digest, _ := strings.Cut(current.String(), "@"); err == nil && digest != locked {
+		p.warnf("%s has changed in its registry. The bundle keeps the content in %s. To use the new one, refer to it "+
+			"as %[1]s@%[3]s", s.name, p.spec.lock.path, digest)
+	}
+}
+
+// imageOptions returns the options for reading one image, whose progress is reported under its own step.
+func (p *Plan) imageOptions(s *source, platform string) image.Options {
+	o := p.options.Images
+	if o.Platform = platform; !s.isSystem {
+		o.Key = nil
+	}
+	o.Progress = func(at image.Progress) {
+		if at.Total > 0 { // not a warning
+			at.Step = s.step
+		}
+		p.options.Images.Progress(at)
+	}
+	return o
 }

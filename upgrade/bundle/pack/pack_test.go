@@ -1,9 +1,6 @@
 package pack
 
 import (
-	"archive/tar"
-	"bytes"
-	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
@@ -22,6 +19,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/layout"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/upgrade/bundle"
@@ -31,16 +29,34 @@ import (
 
 const amd64, arm64 = "linux/amd64", "linux/arm64"
 
-// fakeHelm renders a chart as its values followed by the content of its "archive".
-type fakeHelm struct{ Helm }
+// fakeHelm renders a chart as the content of its template.
+type fakeHelm struct {
+	Helm
+	repo map[string][]byte // archives by version; "" is the latest
+}
 
 var errRender = errors.New("cannot render")
 
-func (fakeHelm) Template(_ context.Context, _, _ string, archive []byte, values ...[]byte) ([]byte, error) {
-	if string(archive) == "broken" {
+func (h *fakeHelm) Template(_ context.Context, r Release) ([]byte, error) {
+	files, err := readArchive(r.Archive)
+	if string(files["c/templates/all.yaml"]) == "broken" {
 		return nil, errRender
 	}
-	return bytes.Join(append(values, archive), []byte("\n---\n")), nil
+	return files["c/templates/all.yaml"], err
+}
+
+func (h *fakeHelm) Pull(_ context.Context, _, _, version string) ([]byte, error) {
+	return h.repo[version], nil
+}
+
+// chartOf returns the archive of a chart with one template.
+func chartOf(t testing.TB, version, template string) string {
+	t.Helper()
+	archive, err := bundle.ChartArchive(map[string][]byte{
+		"c/Chart.yaml": []byte("version: " + version), "c/templates/all.yaml": []byte(template),
+	})
+	require.NoError(t, err)
+	return string(archive)
 }
 
 func pod(image string) string {
@@ -94,17 +110,33 @@ func (r *testRegistry) push(t *testing.T, tag string, layers ...string) v1.Hash 
 	return listed.Manifests[0].Digest
 }
 
-// pack packs dir/bundle.yaml into dir/out and dir/out.tar.
-func pack(t *testing.T, dir string, helm Helm) (v1.Hash, error) {
+// newPlan returns the plan of dir/bundle.yaml. It adds the plan's warnings, also later ones, to warnings.
+func newPlan(t *testing.T, dir string, helm Helm, warnings *[]string) (*Plan, error) {
 	t.Helper()
 	spec, err := Load(filepath.Join(dir, "bundle.yaml"))
 	if err != nil {
-		return v1.Hash{}, err
+		return nil, err
 	}
-	return Pack(t.Context(), spec, Options{
-		Layout: filepath.Join(dir, "out"), Archive: filepath.Join(dir, "out.tar"), Helm: helm,
+	return NewPlan(t.Context(), spec, Options{
+		Helm: helm, KubeVersion: "v1.36.3+k3s1", Warn: func(message string) { *warnings = append(*warnings, message) },
 		Images: image.Options{Insecure: true, Progress: func(image.Progress) {}},
 	})
+}
+
+// packWithWarnings packs dir/bundle.yaml into dir/out and dir/out.tar.
+func packWithWarnings(t *testing.T, dir string, helm Helm) (digest v1.Hash, warnings []string, _ error) {
+	t.Helper()
+	plan, err := newPlan(t, dir, helm, &warnings)
+	if err == nil {
+		digest, err = plan.Pack(t.Context(), filepath.Join(dir, "out"), filepath.Join(dir, "out.tar"))
+	}
+	return digest, warnings, err
+}
+
+func pack(t *testing.T, dir string, helm Helm) (v1.Hash, error) {
+	t.Helper()
+	digest, _, err := packWithWarnings(t, dir, helm)
+	return digest, err
 }
 
 // openComplete opens a bundle and verifies all blobs of its application.
@@ -133,7 +165,8 @@ func TestPack_FindsAndCopiesImages(t *testing.T) {
 	r.push(t, "job:1", layer, "job")
 	r.push(t, "os:8", "os")
 	dir := writeFiles(t, map[string]string{
-		"web.tgz": pod(r.host+"/web:1@"+pinned.String()) + "---\n" + pod("unused:1"), "web.yaml": "store: 1\n",
+		"web.tgz":  chartOf(t, "1.0.0", pod(r.host+"/web:1@"+pinned.String())+"---\n"+pod("unused:1")),
+		"web.yaml": "store: 1", "more.yaml": "\ufeffstore: 2\n",
 		"example.yaml": "password: example\n", "yaml/job.yml": pod(r.host + "/job:1"),
 		"bundle.yaml": fmt.Sprintf(`
 version: v9
@@ -141,14 +174,14 @@ rollback: false
 system: %s/os:8
 platforms: [linux/amd64]
 charts:
-  - {name: web, namespace: shop, chart: web.tgz, values: web.yaml, placeholder_values: example.yaml}
-  - {name: job, namespace: shop, manifests: yaml}
+  - {name: web, namespace: shop, chart: web.tgz, values: [web.yaml, more.yaml], placeholder_values: example.yaml}
+  - {name: job, namespace: jobs, manifests: yaml}
 images: [{name: toolbox, from: "ocifile:toolbox"}]
 skip_images: [unused:1]
 `, r.host),
 	})
 	require.NoError(t, os.CopyFS(dir+"/toolbox", os.DirFS(bundletest.ImageLayout(t, []string{amd64}))))
-	digest, err := pack(t, dir, fakeHelm{})
+	digest, err := pack(t, dir, &fakeHelm{})
 	require.NoError(t, err)
 	require.Less(t, r.served.Swap(0), int64(2*len(layer)), "a shared layer is downloaded once")
 
@@ -160,12 +193,12 @@ skip_images: [unused:1]
 			r.host + "/job:1", r.host + "/web@" + pinned.String(), "docker.io/library/toolbox:latest",
 		}, imageNames(app))
 		require.Equal(t, pinned, app.Images[1].Manifest.Digest, "the index is kept with only one of its platforms")
-		require.Equal(t, "store: 1\n", app.Charts[0].Values, "the placeholders are not packed")
+		require.Equal(t, "store: 1\n---\nstore: 2\n", app.Charts[0].Values, "the placeholders are not packed")
 		require.False(t, app.Rollback)
 		require.Len(t, b.System, 1)
 	}
 
-	again, err := pack(t, dir, fakeHelm{})
+	again, err := pack(t, dir, &fakeHelm{})
 	require.NoError(t, err)
 	require.Equal(t, digest, again)
 	require.Less(t, r.served.Load(), int64(len(layer)), "the layout's layers are reused")
@@ -189,7 +222,7 @@ func TestPack_FailureLeavesPreviousBundle(t *testing.T) {
 	r.push(t, "web:1", "web")
 	web := r.host + "/web:1"
 	dir := writeFiles(t, map[string]string{
-		"bundle.yaml": "{version: v1, images: [" + web + "]}", "broken.tgz": "broken", "list.yaml": "- 1",
+		"bundle.yaml": "{version: v1, images: [" + web + "]}", "broken.tgz": chartOf(t, "1.0.0", "broken"), "list.yaml": "- 1",
 	})
 	before, err := pack(t, dir, nil)
 	require.NoError(t, err)
@@ -197,7 +230,7 @@ func TestPack_FailureLeavesPreviousBundle(t *testing.T) {
 		"charts: [{name: a, namespace: b, chart: broken.tgz}]":                              errRender,
 		"charts: [{name: a, namespace: b, chart: missing.tgz}]":                             ErrSpec,
 		"charts: [{name: A, namespace: b, chart: broken.tgz}]":                              bundle.ErrInvalid,
-		"charts: [{name: a, namespace: b, chart: broken.tgz, values: list.yaml}]":           bundle.ErrInvalid,
+		"charts: [{name: a, namespace: b, chart: broken.tgz, values: list.yaml}]":           ErrSpec,
 		"images: [" + r.host + "/missing:1]":                                                image.ErrNotFound,
 		"images: [" + web + "]\nplatforms: [linux/riscv64]":                                 image.ErrPlatform,
 		"images: [{name: a, from: 'ocifile:missing.tar'}]":                                  ErrSpec,
@@ -207,84 +240,94 @@ func TestPack_FailureLeavesPreviousBundle(t *testing.T) {
 		"images: [{name: web@sha256:" + strings.Repeat("0", 64) + ", from: '" + web + "'}]": bundle.ErrInvalid,
 	} {
 		require.NoError(t, os.WriteFile(dir+"/bundle.yaml", []byte("version: v2\n"+text), 0o600))
-		_, err := pack(t, dir, fakeHelm{})
+		_, err := pack(t, dir, &fakeHelm{})
 		require.ErrorIs(t, err, want, text)
 		require.Equal(t, before, openComplete(t, dir+"/out").Digest)
 		require.Equal(t, before, openComplete(t, dir+"/out.tar").Digest)
 	}
 }
 
-func TestParse_NamesTheMistake(t *testing.T) {
-	for text, want := range map[string]string{
-		"":                                     "neither charts nor images",
-		"version: v1\nchart: []":               `line 2: unknown key "chart"`,
-		"images: [{name: a, form: b}]":         `line 1: unknown key "form"`,
-		"images: nginx":                        "line 1: expected a list",
-		"charts: [till]":                       "line 1: expected a mapping",
-		"charts: [{values: {a: 1}}]":           "line 1: expected a string",
-		"images: [a]\n---\nimages: [b]":        "only one YAML document",
-		"images: [Nginx]":                      "images[0]: invalid image name",
-		"images: [a]\nskip_images: [a:latest]": "listed twice",
-		"charts: [{name: a, chart: c}]":        "charts[0]: name and namespace are required",
-		"charts: [{name: a, namespace: b}]":    "either chart or manifests",
-		"charts: [{name: a, namespace: b, manifests: m, values: v}]": "take no values",
-		"charts: [{name: a, namespace: b, chart: c, version: 1}]":    "version applies only",
+func TestPack_NamesTheLineOfAMistakeAndWritesNothing(t *testing.T) {
+	const chart, valid = "charts:\n  - name: a\n    namespace: b\n", "images: [a]\n"
+	var many strings.Builder
+	for n := range bundle.MaxCharts + 1 {
+		fmt.Fprintf(&many, "\n  - {name: a%d, namespace: b, chart: c}", n)
+	}
+	for _, c := range []struct{ spec, lock, want string }{
+		{spec: "", want: "bundle.yaml:1: the file lists neither charts nor images"},
+		{spec: "version: v1\nchart: []", want: `bundle.yaml:2: unknown key "chart"`},
+		{spec: "images:\n  - {name: a, form: b}", want: `bundle.yaml:2: unknown key "form"`},
+		{spec: "images: nginx", want: "bundle.yaml:1: expected a list"},
+		{spec: "charts: [till]", want: "bundle.yaml:1: expected a mapping"},
+		{spec: valid + valid, want: `bundle.yaml:2: mapping key "images" already defined`},
+		{spec: valid + "---\n" + valid, want: "bundle.yaml:2: the file must contain only one"},
+		{spec: valid + "system: *os\nversion: v1", want: "bundle.yaml:2: unknown anchor"},
+		{spec: valid + "system: \x01\nversion: v1", want: "bundle.yaml:2: control characters"},
+		{spec: chart + "    chart: c\n   values: v\n" + valid, want: "bundle.yaml:5: did not find expected"},
+		{spec: "images:\n  - a\n  -\n  - b", want: "bundle.yaml:3: the list has an empty item"},
+		{spec: valid + "version: v 1", want: "bundle.yaml:2: invalid bundle: version"},
+		{spec: valid + "kube_version: latest", want: `bundle.yaml:2: "latest" is not a Kubernetes version`},
+		{spec: valid + "platforms:\n  - linux/amd64\n  - arm64", want: "bundle.yaml:4: invalid bundle: platform"},
+		{spec: valid + "system: ./os", want: `bundle.yaml:2: image "./os"`},
+		{spec: "images:\n  - a\n  - Nginx", want: "bundle.yaml:3: invalid image name"},
+		{spec: "images:\n  - name: a\n    from: a.tar", want: `bundle.yaml:3: image "a.tar"`},
+		{spec: "images:\n  - {name: a, from: 'ocifile:a.tar'}", want: "bundle.yaml:2: image docker.io/library/a:latest"},
+		{spec: valid + "skip_images: [a:latest]", want: "bundle.yaml:2: docker.io/library/a:latest is also listed on line 1"},
+		{spec: valid + "skip_images: [b]", want: "bundle.yaml:2: no chart uses"},
+		{spec: "charts:\n  - {name: a, chart: c}", want: "bundle.yaml:2: name and namespace are required"},
+		{spec: "charts:\n  - {name: A, namespace: b, chart: c}", want: "bundle.yaml:2: invalid bundle: chart name"},
+		{spec: "charts:" + many.String(), want: "bundle.yaml:102: a bundle has at most 100 charts"},
+		{spec: chart, want: "bundle.yaml:2: set either chart or manifests"},
+		{spec: chart + "    chart: c\n  - {name: a, namespace: c, chart: c}", want: "bundle.yaml:5: two charts are named"},
+		{spec: chart + "    manifests: m\n    values: v", want: "bundle.yaml:2: manifests are not templates"},
+		{spec: chart + "    chart: c\n    version: 1", want: "bundle.yaml:2: version applies only"},
+		{spec: chart + "    chart: c", want: "bundle.yaml:2: c does not exist"},
+		{spec: chart + "    chart: .", want: "bundle.yaml:2: . has no Chart.yaml"},
+		{spec: chart + "    chart: good.yaml", want: "bundle.yaml:2: chart a is not a valid archive"},
+		{spec: chart + "    manifests: good.yaml", want: "bundle.yaml:2: good.yaml: object 1 has no kind"},
+		{spec: chart + "    chart: c\n    values: {a: 1}", want: "bundle.yaml:5: expected the path of a values file"},
+		{spec: chart + "    chart: c\n    values:\n    - good.yaml\n    - v", want: "bundle.yaml:7: open v:"},
+		{spec: chart + "    chart: c\n    values: [good.yaml, bad.yaml]", want: "bad.yaml:3: expected a mapping"},
+
+		{spec: valid, lock: "images:\n<<<<<<< HEAD\n  a: b\n", want: "bundle.lock:2: could not find"},
+		{spec: valid, lock: "\nimage: {}", want: `bundle.lock:2: unknown key "image"`},
+		{spec: valid, lock: "images: [a]", want: "bundle.lock:1: expected a mapping"},
+		{spec: valid, lock: "images:\n  A: x", want: "bundle.lock:2: invalid image name"},
+		{spec: valid, lock: "images:\n  a: x", want: "bundle.lock:2: the image's name must be written in full"},
+		{spec: valid, lock: "images:\n  a.example/a:1: sha256:0", want: "bundle.lock:2: expected a digest"},
+		{spec: valid, lock: "charts:\n  a:\n    version: ^1", want: "bundle.lock:3: expected a chart's version"},
+		{spec: valid, lock: "charts:\n  a:\n    version: 1.0.0", want: "bundle.lock:2: expected a digest"},
 	} {
-		_, err := parse([]byte(text))
-		require.ErrorContains(t, err, want, text)
+		files := map[string]string{
+			"bundle.yaml": c.spec, "bundle.lock": c.lock, "good.yaml": "a: 1", "bad.yaml": "a: 1\n---\nsecret",
+		}
+		t.Chdir(writeFiles(t, files))
+		_, err := pack(t, ".", &fakeHelm{})
+		assert.ErrorIs(t, err, ErrSpec, c.want)
+		assert.ErrorContains(t, err, c.want)
+		entries, err := os.ReadDir(".")
+		require.NoError(t, err)
+		assert.Len(t, entries, len(files), c.want)
+		assert.Equal(t, c.lock, readFile(t, "bundle.lock"))
 	}
 }
 
-func TestFindImages_CoversPodsAtAnyDepthAndOperands(t *testing.T) {
-	names, err := findImages([]byte(`
-# Source: empty.yaml
----
-kind: CronJob
-spec:
-  jobTemplate: {spec: {template: {spec: {
-    initContainers: [{image: init}], containers: [{image: "a.example/main:1"}, {name: patched}],
-    volumes: [{image: {reference: "a.example/model:1"}}, {emptyDir: {}}]}}}}
----
-kind: List
-items: [{kind: Pod, spec: {containers: [{image: "docker.io/library/init:latest"}]}}]
----
-{kind: Prometheus, spec: {image: "a.example/prometheus:3"}}
----
-{kind: Cluster, spec: {imageName: "a.example/postgres:18"}}
----
-{kind: VirtualMachine, spec: {image: "a.example:5000/debian", containers: 3}}
----
-{apiVersion: kyverno.io/v1, kind: ClusterPolicy, spec: {pattern: {containers: [{image: "!*:latest"}]}}}
----
-{kind: ConfigMap, data: {image: "logo.png", pod: "containers: [{image: text}]"}}
----
-{kind: CustomResourceDefinition, spec: {default: {containers: [{image: example}]}}}
-`))
+func readFile(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
 	require.NoError(t, err)
-	require.Equal(t, []string{
-		"a.example/main:1", "a.example/model:1", "a.example/postgres:18", "a.example/prometheus:3",
-		"docker.io/library/init:latest",
-	}, names)
-
-	_, err = findImages([]byte(pod("nginx:")))
-	require.ErrorContains(t, err, `Pod "p": invalid image name`)
+	return string(text)
 }
 
 func archiveFiles(t *testing.T, archive []byte) map[string]string {
 	t.Helper()
-	plain, err := gzip.NewReader(bytes.NewReader(archive))
+	raw, err := readArchive(archive)
 	require.NoError(t, err)
 	files := map[string]string{}
-	for r := tar.NewReader(plain); ; {
-		header, err := r.Next()
-		if errors.Is(err, io.EOF) {
-			return files
-		}
-		require.NoError(t, err)
-		text, err := io.ReadAll(r)
-		require.NoError(t, err)
-		files[header.Name] = string(text)
+	for name, text := range raw {
+		files[name] = string(text)
 	}
+	return files
 }
 
 func TestWrapManifests_SeparatesCRDsAndKeepsText(t *testing.T) {
@@ -322,17 +365,28 @@ items:
 
 func FuzzParseSpec(f *testing.F) {
 	f.Add([]byte("version: v1\ncharts: [{name: a, namespace: b, chart: c}]\nimages: [a, {name: b, from: c}]"))
-	f.Fuzz(func(_ *testing.T, text []byte) { _, _ = parse(text) })
+	f.Add([]byte("charts:\n- &c {name: a, namespace: b, chart: c, values: [a, b]}\n- {<<: *c, name: b}\nskip_images: [a]"))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		_, err := parse("file", text)
+		requireLocated(t, err)
+	})
 }
 
-func FuzzFindImages(f *testing.F) {
-	f.Add([]byte(pod("nginx")))
-	f.Fuzz(func(t *testing.T, text []byte) {
-		names, _ := findImages(text)
-		for _, name := range names {
-			normal, err := bundle.NormalizeName(name)
-			require.NoError(t, err)
-			require.Equal(t, name, normal)
-		}
-	})
+func FuzzValidateValues(f *testing.F) {
+	f.Add([]byte("a: &a {b: 1}\n---\nc: [1]"))
+	f.Fuzz(func(t *testing.T, text []byte) { requireLocated(t, validateValues("file", text)) })
+}
+
+func FuzzReadArchive(f *testing.F) {
+	f.Add([]byte(chartOf(f, "1.0.0", pod("a"))))
+	f.Fuzz(func(_ *testing.T, archive []byte) { _, _ = readArchive(archive) })
+}
+
+// requireLocated requires that an error, if there is one, names a line of "file".
+func requireLocated(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		require.ErrorIs(t, err, ErrSpec)
+		require.Regexp(t, `^file:[1-9]\d*: \S`, err.Error())
+	}
 }
