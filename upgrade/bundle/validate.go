@@ -113,10 +113,16 @@ func (c Chart) validate() error {
 		return invalidf("chart %s: the archive has the media type %q", c.Name, c.Archive.MediaType)
 	case !utf8.ValidString(c.Values): // YAML allows UTF-16, which JSON would corrupt
 		return invalidf("chart %s: the values are not UTF-8", c.Name)
-	case yaml.Unmarshal([]byte(c.Values), new(map[string]any)) != nil: // its error would quote the values
+	case !isMapping(c.Values):
 		return invalidf("chart %s: the values are not a YAML mapping with unique keys", c.Name)
 	}
 	return nil
+}
+
+// isMapping reports whether text is a YAML mapping with unique keys. The library's error would quote the values.
+func isMapping(text string) (ok bool) {
+	defer func() { _ = recover() }() // yaml.v3 panics on a key that is a mapping or a list, beside a merge key
+	return yaml.Unmarshal([]byte(text), new(map[string]any)) == nil
 }
 
 func (i Image) validate(platforms []string) error {

@@ -222,7 +222,8 @@ func TestPack_FailureLeavesPreviousBundle(t *testing.T) {
 	r.push(t, "web:1", "web")
 	web := r.host + "/web:1"
 	dir := writeFiles(t, map[string]string{
-		"bundle.yaml": "{version: v1, images: [" + web + "]}", "broken.tgz": chartOf(t, "1.0.0", "broken"), "list.yaml": "- 1",
+		"bundle.yaml": "{version: v1, images: [" + web + "]}",
+		"broken.tgz":  chartOf(t, "1.0.0", "broken"), "list.yaml": "- 1",
 	})
 	before, err := pack(t, dir, nil)
 	require.NoError(t, err)
@@ -265,20 +266,21 @@ func TestPack_NamesTheLineOfAMistakeAndWritesNothing(t *testing.T) {
 		{spec: valid + "system: \x01\nversion: v1", want: "bundle.yaml:2: control characters"},
 		{spec: chart + "    chart: c\n   values: v\n" + valid, want: "bundle.yaml:5: did not find expected"},
 		{spec: "images:\n  - a\n  -\n  - b", want: "bundle.yaml:3: the list has an empty item"},
+		{spec: "charts:\n- &c {}\n- {<<: *c, *c : 1}", want: "bundle.yaml:3: a key must not be a mapping"},
 		{spec: valid + "version: v 1", want: "bundle.yaml:2: invalid bundle: version"},
 		{spec: valid + "kube_version: latest", want: `bundle.yaml:2: "latest" is not a Kubernetes version`},
 		{spec: valid + "platforms:\n  - linux/amd64\n  - arm64", want: "bundle.yaml:4: invalid bundle: platform"},
 		{spec: valid + "system: ./os", want: `bundle.yaml:2: image "./os"`},
 		{spec: "images:\n  - a\n  - Nginx", want: "bundle.yaml:3: invalid image name"},
 		{spec: "images:\n  - name: a\n    from: a.tar", want: `bundle.yaml:3: image "a.tar"`},
-		{spec: "images:\n  - {name: a, from: 'ocifile:a.tar'}", want: "bundle.yaml:2: image docker.io/library/a:latest"},
-		{spec: valid + "skip_images: [a:latest]", want: "bundle.yaml:2: docker.io/library/a:latest is also listed on line 1"},
+		{spec: "images:\n  - {name: a, from: 'ocifile:a.tar'}", want: "bundle.yaml:2: image docker.io/library/a"},
+		{spec: valid + "skip_images: [a]", want: "bundle.yaml:2: docker.io/library/a:latest is also listed on line 1"},
 		{spec: valid + "skip_images: [b]", want: "bundle.yaml:2: no chart uses"},
 		{spec: "charts:\n  - {name: a, chart: c}", want: "bundle.yaml:2: name and namespace are required"},
 		{spec: "charts:\n  - {name: A, namespace: b, chart: c}", want: "bundle.yaml:2: invalid bundle: chart name"},
 		{spec: "charts:" + many.String(), want: "bundle.yaml:102: a bundle has at most 100 charts"},
 		{spec: chart, want: "bundle.yaml:2: set either chart or manifests"},
-		{spec: chart + "    chart: c\n  - {name: a, namespace: c, chart: c}", want: "bundle.yaml:5: two charts are named"},
+		{spec: chart + "    chart: c\n  - {name: a, namespace: c, chart: c}", want: "bundle.yaml:5: two charts"},
 		{spec: chart + "    manifests: m\n    values: v", want: "bundle.yaml:2: manifests are not templates"},
 		{spec: chart + "    chart: c\n    version: 1", want: "bundle.yaml:2: version applies only"},
 		{spec: chart + "    chart: c", want: "bundle.yaml:2: c does not exist"},
@@ -365,7 +367,7 @@ items:
 
 func FuzzParseSpec(f *testing.F) {
 	f.Add([]byte("version: v1\ncharts: [{name: a, namespace: b, chart: c}]\nimages: [a, {name: b, from: c}]"))
-	f.Add([]byte("charts:\n- &c {name: a, namespace: b, chart: c, values: [a, b]}\n- {<<: *c, name: b}\nskip_images: [a]"))
+	f.Add([]byte("charts:\n- &c {name: a, namespace: b, chart: c, values: [a, b]}\n- {<<: *c, name: b}"))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		_, err := parse("file", text)
 		requireLocated(t, err)

@@ -2,6 +2,7 @@ package pack
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -52,7 +53,7 @@ func decodeFile(path string, text []byte, value any) (yamlFile, error) {
 		return f, position{path, documents[1].Line}.errorf("the file must contain only one YAML document")
 	}
 	f.root = *documents[0].Content[0]
-	if item := findEmptyItem(&f.root); item != nil { // the decoder would drop it
+	if item := findNode(&f.root, isEmptyItem); item != nil { // the decoder would drop it
 		return f, position{path, item.Line}.errorf("the list has an empty item")
 	}
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
@@ -71,21 +72,35 @@ func parseDocuments(text []byte) (all []*yaml.Node, _ error) {
 		} else if err != nil {
 			return nil, err
 		}
+		if key := findNode(document, isComplexKey); key != nil { // yaml.v3 panics on one beside a merge key
+			return nil, fmt.Errorf("line %d: a key must not be a mapping or a list", key.Line)
+		}
 		all = append(all, document)
 	}
 }
 
-func findEmptyItem(node *yaml.Node) *yaml.Node {
-	for _, child := range node.Content {
-		if node.Kind == yaml.SequenceNode && child.ShortTag() == "!!null" {
+// findNode returns the first node below parent that matches, or nil. match receives a node's parent and its index.
+func findNode(parent *yaml.Node, match func(parent *yaml.Node, n int) bool) *yaml.Node {
+	for n, child := range parent.Content {
+		if match(parent, n) {
 			return child
 		}
-		if item := findEmptyItem(child); item != nil {
-			return item
+		if found := findNode(child, match); found != nil {
+			return found
 		}
 	}
 	return nil
 }
+
+func isEmptyItem(parent *yaml.Node, n int) bool {
+	return parent.Kind == yaml.SequenceNode && parent.Content[n].ShortTag() == "!!null"
+}
+
+func isComplexKey(parent *yaml.Node, n int) bool {
+	return parent.Kind == yaml.MappingNode && n%2 == 0 && resolveAlias(parent.Content[n]).Kind != yaml.ScalarNode
+}
+
+func resolveAlias(node *yaml.Node) *yaml.Node { return cmp.Or(node.Alias, node) }
 
 // at returns the position of a path of keys and list indexes, or of as much of the path as exists.
 func (f yamlFile) at(path ...any) position {
