@@ -65,17 +65,20 @@ not downloaded again. --key verifies the OS image; sign the bundle itself with c
 	out.addTo(c)
 	c.Flags().StringVar(&version, "version", "", "version of the bundle (default: the version in FILE)")
 	c.Flags().BoolVar(&listImages, "list-images", false, "list the images without downloading them, and write nothing")
-	c.MarkFlagsMutuallyExclusive("out", "list-images")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		if out.isEmpty() && !listImages {
+		switch {
+		case out.isEmpty() && !listImages:
 			return missingError(c, "FILE and --out")
+		case !out.isEmpty() && listImages:
+			return cmdutil.UsageError(errors.New("--list-images writes nothing; leave out --out"))
 		}
 		spec, err := pack.Load(args[0])
 		if err != nil {
 			return cmdutil.UsageError(err)
 		}
 		if spec.Version = cmp.Or(version, spec.Version); spec.Version == "" && !listImages {
-			return cmdutil.UsageError(fmt.Errorf("%s has no version; add one, such as `version: v1`, or use --version", args[0]))
+			return cmdutil.UsageError(
+				fmt.Errorf("%s has no version; add one, such as `version: v1`, or use --version", args[0]))
 		}
 		if err := bundle.ValidateVersion(version); err != nil && version != "" {
 			return cmdutil.UsageError(err)

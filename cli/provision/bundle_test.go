@@ -63,7 +63,8 @@ func TestBundlePack_ListsImagesWithoutRegistry(t *testing.T) {
 	const pod = `{apiVersion: v1, kind: Pod, metadata: {name: p},
   spec: {containers: [{image: "a.invalid/web:1", args: ["--helper=a.invalid/helper:1"]}]}}`
 	require.NoError(t, os.WriteFile("pod.yaml", []byte(pod), 0o600))
-	require.NoError(t, os.WriteFile("bundle.yaml", []byte("charts: [{name: a, namespace: b, manifests: pod.yaml}]"), 0o600))
+	const spec = "charts: [{name: a, namespace: b, manifests: pod.yaml}]"
+	require.NoError(t, os.WriteFile("bundle.yaml", []byte(spec), 0o600))
 	listed := clitest.Run(t, "", "bundle", "pack", "bundle.yaml", "--list-images")
 	require.Equal(t, api.ExitOK, listed.Code, listed.Stderr)
 	require.Equal(t, `IMAGE               ACTION     FOUND IN

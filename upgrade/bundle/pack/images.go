@@ -209,7 +209,8 @@ func (c candidates) searchString(text string, l label) {
 const maxNameLength = 600
 
 // notAnImage matches values that are valid names: switches, numbers, addresses and the names of files.
-var notAnImage = regexp.MustCompile(`^(true|false|null|none|auto|[\d.:/]+|.*\.(png|jpe?g|gif|svg|ico|webp|iso|img|qcow2))$`)
+var notAnImage = regexp.MustCompile(
+	`^(true|false|null|none|auto|[\d.:/]+|.*\.(png|jpe?g|gif|svg|ico|webp|iso|img|qcow2))$`)
 
 // looksLikeImage reports whether a word may be meant as an image. isValue is true if it is the whole value of l.key.
 func looksLikeImage(word string, l label, isValue bool) bool {

@@ -86,7 +86,7 @@ func TestFindImages_ProposesCandidates(t *testing.T) {
 		`spec: {images: [{major: 18, image: "a.example/db:18"}]}`:          {"a.example/db:18"},
 		`metadata: {annotations: {inject/proxy: "a.example/proxy:1"}}`:     {"a.example/proxy:1"},
 
-		`kind: CustomResourceDefinition, spec: {description: "such as a/b:1", image: {default: "db:1"}}`: {hub + "db:1"},
+		`kind: CustomResourceDefinition, spec: {description: "as a/b:1", image: {default: "db:1"}}`: {hub + "db:1"},
 
 		`args: ["https://a.example/x:1", "unix:/run/a:b", "/data/a:ro", "$(REGISTRY)/a:1", "10.0.0.0/8:53"]`: nil,
 		`env: [{name: DB, value: "postgres:5432"}, {name: DSN, value: "user:pass@db:5432/shop"}]`:            nil,
@@ -105,7 +105,8 @@ func TestFindImages_ProposesCandidates(t *testing.T) {
 func TestPack_RequiresADecisionForEachCandidate(t *testing.T) {
 	r := startRegistry(t)
 	r.push(t, "engine:1", "engine")
-	const operator = `{apiVersion: v1, kind: ConfigMap, metadata: {name: op}, data: {engine: %s/engine:1, gpu: a/gpu:1}}`
+	const operator = `{apiVersion: v1, kind: ConfigMap, metadata: {name: op},
+  data: {engine: %s/engine:1, gpu: a/gpu:1}}`
 	files := map[string]string{
 		"op.yaml":     fmt.Sprintf(operator, r.host),
 		"bundle.yaml": "version: v1\ncharts: [{name: op, namespace: a, manifests: op.yaml}]\nskip_images: [a/gpu:1]\n",

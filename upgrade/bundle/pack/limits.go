@@ -49,8 +49,8 @@ func (p *Plan) checkKinds(c *chart, served apiSet, later []*chart) error {
 		definer := slices.IndexFunc(later, func(other *chart) bool { return definedAPIs(other.first)[api] })
 		switch {
 		case templated[api] && !o.isHook():
-			return fmt.Errorf("%s needs a CRD from the chart's own templates, which Helm cannot install together with it. "+
-				"Move the CRD to crds/, or to an earlier chart", o)
+			return fmt.Errorf("%s needs a CRD from the chart's own templates, which Helm cannot install "+
+				"together with it. Move the CRD to crds/, or to an earlier chart", o)
 		case own[api]:
 		case definer >= 0:
 			return fmt.Errorf("%s needs a CRD of chart %s. List that chart first", o, later[definer].Name)

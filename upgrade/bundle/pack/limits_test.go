@@ -51,7 +51,7 @@ func TestNewPlan_ChecksWhatASiteEnforces(t *testing.T) {
 		"full Secret":     {first: object("v1", "Secret", "", zeros(maxDataSize))},
 		"large Secret":    {first: object("v1", "Secret", "", zeros(maxDataSize+1)), failure: "Secret/x: it has"},
 		"large ConfigMap": {first: object("v1", "ConfigMap", "", zeros(800<<10)), failure: "ConfigMap/x: it has"},
-		"large release":   {first: object("v1", "Secret", "", "data: {a: "+noise(400<<10)+"}"), failure: "Split the chart"},
+		"large release":   {first: object("v1", "Secret", "", "data: {a: "+noise(400<<10)+"}"), failure: "Split"},
 		"built-in image": {
 			first:  strings.Replace(crd("Cluster"), "a.example", "postgresql.cnpg.io", 1),
 			second: object("postgresql.cnpg.io/v1", "Cluster", "", ""), warning: "spec.imageName",
@@ -61,7 +61,7 @@ func TestNewPlan_ChecksWhatASiteEnforces(t *testing.T) {
 			var warnings []string
 			_, err := newPlan(t, writeFiles(t, map[string]string{
 				"a.tgz": chartOf(t, "1.0.0", c.first), "b.tgz": chartOf(t, "1.0.0", c.second),
-				"bundle.yaml": "charts: [{name: a, namespace: shop, chart: a.tgz}, {name: b, namespace: shop, chart: b.tgz}]",
+				"bundle.yaml": "charts: [{name: a, namespace: x, chart: a.tgz}, {name: b, namespace: x, chart: b.tgz}]",
 			}), &fakeHelm{}, &warnings)
 			if c.failure != "" {
 				require.ErrorIs(t, err, ErrSpec)

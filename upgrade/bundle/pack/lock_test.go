@@ -84,7 +84,8 @@ func TestLock_PinsRemoteCharts(t *testing.T) {
 }
 
 func FuzzParseLock(f *testing.F) {
-	f.Add(fmt.Appendf(nil, "images:\n  a.example/a:1: sha256:%064d\ncharts:\n  a b: {version: 1.0, digest: sha256:%064[1]d}", 0))
+	f.Add(fmt.Appendf(nil, "images:\n  a.example/a:1: sha256:%064d", 0))
+	f.Add(fmt.Appendf(nil, "charts:\n  a b: {version: 1.0, digest: sha256:%064d}", 0))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		l, err := parseLock("file", text)
 		if requireLocated(t, err); err != nil {

@@ -71,7 +71,7 @@ func (p *Plan) writeLock() error {
 	wrote, err := p.spec.lock.update(p.pins)
 	switch {
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
-		p.warnf("%s is out of date and cannot be written, so the next bundle may have other content under the same tags.",
+		p.warnf("%s is out of date and cannot be written, so the next bundle may get other content.",
 			p.spec.lock.path)
 	case err != nil:
 		return fmt.Errorf("the bundle was written, but not its lock file: %w", err)
@@ -111,10 +111,12 @@ func (p *Plan) sources() (all []*source) {
 	images := slices.DeleteFunc(p.Images(), func(i Image) bool { return i.Action != Include })
 	for n, i := range images {
 		s := &source{
-			name: i.Name, ref: imageref.InRegistry(i.Name), subject: fmt.Sprintf("image %s of chart %s", i.Name, i.Chart),
-			step: fmt.Sprintf("copy image %d of %d: %s", n+1, len(images), i.Name),
+			name: i.Name, ref: imageref.InRegistry(i.Name),
+			subject: fmt.Sprintf("image %s of chart %s", i.Name, i.Chart),
+			step:    fmt.Sprintf("copy image %d of %d: %s", n+1, len(images), i.Name),
 		}
-		if at := slices.IndexFunc(p.spec.Images, func(listed ImageSpec) bool { return listed.Name == i.Name }); at >= 0 {
+		at := slices.IndexFunc(p.spec.Images, func(listed ImageSpec) bool { return listed.Name == i.Name })
+		if at >= 0 {
 			s.ref = cmp.Or(p.spec.Images[at].From, s.ref)
 			s.subject = fmt.Sprintf("%s: image %s", p.spec.file.at("images", at), i.Name)
 		}

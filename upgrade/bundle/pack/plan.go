@@ -112,7 +112,7 @@ func (p *Plan) findImages(c *chart) error {
 		}
 		usesCatalog := strings.Contains(string(o.text), "imageCatalogRef")
 		if key := builtInImages[o.api()]; key != "" && len(names) == 0 && !usesCatalog {
-			p.warnf("chart %s: %s runs its operator's default image, which cannot be found. Set %s.", c.Name, o, key)
+			p.warnf("chart %s: %s runs its operator's default image, which is not packed. Set %s.", c.Name, o, key)
 		}
 		for _, name := range names {
 			if p.images[name].Action != Include {
@@ -120,8 +120,9 @@ func (p *Plan) findImages(c *chart) error {
 			}
 		}
 		for name, key := range findCandidates(o) {
-			candidate := Image{Name: name, Action: Undecided, Candidate: true, Chart: c.Name, Object: o.String(), Key: key}
-			p.images[name] = cmp.Or(p.images[name], candidate)
+			p.images[name] = cmp.Or(p.images[name], Image{
+				Name: name, Action: Undecided, Candidate: true, Chart: c.Name, Object: o.String(), Key: key,
+			})
 		}
 	}
 	return nil

@@ -179,8 +179,8 @@ func (p *Plan) pinChart(c *chart) error {
 	}
 	pin := chartPin{Version: metadata.Version, Digest: fmt.Sprintf("sha256:%x", sha256.Sum256(c.archive))}
 	if locked, isLocked := p.spec.lock.Charts[c.source()]; isLocked && locked != pin {
-		return p.spec.lock.at("charts", c.source()).errorf("chart %s has changed in its repository: it is now version %s "+
-			"with the digest %.19s. To accept that, delete this entry", c.Name, pin.Version, pin.Digest)
+		return p.spec.lock.at("charts", c.source()).errorf("chart %s has changed in its repository: it is now "+
+			"version %s with the digest %.19s. To accept that, delete this entry", c.Name, pin.Version, pin.Digest)
 	}
 	p.pins.Charts[c.source()] = pin
 	return nil
