@@ -63,6 +63,7 @@ type factExchange struct {
 	proto   protocol.ID
 	timing  Timing
 	queue   *memberlist.TransmitLimitedQueue
+	gossip  *activity    // told of each addition to queue
 	size    atomic.Int64 // number of nodes, for queue
 	inbox   chan facts.Fact
 	pulls   chan pullRequest
@@ -85,11 +86,12 @@ const (
 	pullAll    = 2
 )
 
-func newFactExchange(cfg Config) *factExchange {
+func newFactExchange(cfg Config, gossip *activity) *factExchange {
 	x := &factExchange{
 		TaskGroup: p2p.NewTaskGroup(context.Background()),
 		host:      cfg.Host, router: router{cfg}, facts: cfg.Facts, log: cfg.Log, timing: cfg.Timing,
 		proto:   protocol.ID("/muster/facts/1/" + cfg.Label),
+		gossip:  gossip,
 		inbox:   make(chan facts.Fact, factInboxSize),
 		pulls:   make(chan pullRequest, pullQueueSize),
 		limiter: p2p.NewLimiter(maxServedPulls, maxServedPullsPerPeer),
@@ -166,6 +168,7 @@ func (x *factExchange) broadcast(f facts.Fact) {
 		return
 	}
 	x.queue.QueueBroadcast(factBroadcast{f.ID, raw})
+	x.gossip.record()
 }
 
 // receiveLoop merges the facts received by gossip. One goroutine is enough: verifying a signature costs less than lock

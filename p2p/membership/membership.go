@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"maps"
 	"slices"
@@ -144,7 +145,7 @@ func Join(cfg Config) (*Membership, error) {
 	}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.transport = newGossipTransport(cfg)
-	m.exchange = newFactExchange(cfg)
+	m.exchange = newFactExchange(cfg, &m.transport.activity)
 
 	list, err := memberlist.Create(m.listConfig())
 	if err != nil {
@@ -176,9 +177,11 @@ func (m *Membership) listConfig() *memberlist.Config {
 	c.UDPBufferSize = maxGossipPacket
 	c.EnableCompression = false // pings are incompressible, and a decompressor adds attack surface
 	delegate := gossipDelegate{m.exchange, m.meta}
-	c.Delegate, c.Ping = delegate, delegate
+	c.Delegate = pausingDelegate{Delegate: delegate, ctx: m.ctx, activity: &m.transport.activity, linger: t.ProbeInterval}
+	c.Ping = delegate
 	c.Events, c.Alive = m, m
 	c.Logger = slog.NewLogLogger(m.log.Handler(), slog.LevelDebug) // Membership logs the important events itself
+	c.Logger.SetOutput(io.MultiWriter(&m.transport.activity, c.Logger.Writer()))
 	return c
 }
 
@@ -221,6 +224,7 @@ func (m *Membership) Changed() <-chan struct{} { return m.changed.Changed() }
 // ctx is done. The caller must still call Close.
 func (m *Membership) Leave(ctx context.Context) error {
 	m.transport.leave()
+	m.transport.activity.record()
 	done := make(chan error, 1)
 	m.listMu.Lock()
 	if m.closed {
@@ -343,6 +347,7 @@ func (m *Membership) setStatus(n *memberlist.Node, status Status) {
 		}
 	}
 	m.exchange.size.Store(int64(alive))
+	m.transport.activity.record()
 	if status == Alive {
 		m.exchange.pullOwnFact(id)
 	}

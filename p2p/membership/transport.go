@@ -71,7 +71,8 @@ type gossipTransport struct {
 	// connRequestLimiter rate-limits requests for connections to indirect peers.
 	connRequestLimiter *rate.Limiter
 
-	leaving atomic.Bool // set by leave; refuses push/pulls
+	leaving  atomic.Bool // set by leave; refuses push/pulls
+	activity activity
 
 	mu     sync.Mutex
 	queues map[peer.ID]chan outboundPacket // by next hop
@@ -140,6 +141,7 @@ func (t *gossipTransport) StreamCh() <-chan net.Conn { return t.streams }
 
 // WriteToAddress queues a packet without blocking. If the queue is full, it drops the oldest packet.
 func (t *gossipTransport) WriteToAddress(b []byte, to memberlist.Address) (time.Time, error) {
+	t.activity.recordPacket(b)
 	id, err := peer.Decode(to.Name)
 	if err != nil {
 		return time.Time{}, fmt.Errorf("send packet: %q is not a peer ID: %w", to.Name, err)
@@ -218,6 +220,7 @@ func (t *gossipTransport) receivePackets(s network.Stream) {
 		if err != nil || limiter.Wait(t.Ctx) != nil {
 			return
 		}
+		t.activity.recordPacket(packet)
 		t.hubs.markSeen(from.id)
 		if !isAllowedPacket(packet) {
 			t.log.Debug("rejected gossip packet", "peer", from.id.String(), "error", errUnsupportedMessage)
