@@ -29,8 +29,13 @@ func TestSyncSQLite_PutsACommitOnDiskWithinOneInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		go syncSQLite(ctx, m.root, slog.New(slog.DiscardHandler))
+		w := &watcher{}
+		go syncSQLite(ctx, m.root, w, slog.New(slog.DiscardHandler))
 		time.Sleep(sqliteSyncInterval) // K3s has not started yet
+		w.mu.Lock()
+		w.state.Running = true
+		w.mu.Unlock()
+		w.changed.Notify()
 		synctest.Wait()
 		m.write(upstream.SQLiteWAL, "a commit")
 		time.Sleep(sqliteSyncInterval)

@@ -54,7 +54,7 @@ func (w *watcher) start(log *slog.Logger) {
 	ctx, cancel := context.WithCancel(context.Background())
 	w.cancel = cancel
 	w.wg.Go(func() { w.watch(ctx) })
-	w.wg.Go(func() { syncSQLite(ctx, w.root, log) })
+	w.wg.Go(func() { syncSQLite(ctx, w.root, w, log) })
 }
 
 func (w *watcher) shutdown() {

@@ -92,7 +92,7 @@ func (d *DNS) listen(address netip.AddrPort) error {
 		return errors.Join(err, packets.Close())
 	}
 	for _, server := range []*dns.Server{
-		{PacketConn: packets, Handler: d},
+		{PacketConn: packets, Handler: d, ReadTimeout: time.Hour}, // it only wakes the server, by default every 2 s
 		{Listener: streams, Handler: d},
 	} {
 		started := make(chan struct{})

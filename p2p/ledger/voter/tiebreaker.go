@@ -100,6 +100,7 @@ type tiebreaker struct {
 	number    int
 	transport *transport
 	changed   notify.Notifier
+	elected   notify.Notifier // term has increased
 
 	mu    sync.Mutex
 	proxy *witness.Proxy
@@ -110,27 +111,34 @@ func newTiebreaker(t *transport, id raft.ServerID, number int) *tiebreaker {
 	return &tiebreaker{id: id, number: number, transport: t, proxy: witness.NewProxy(candidateID(t.self), t.peersCaughtUp)}
 }
 
-// run polls the proxy several times per heartbeat.
+// run polls the proxy several times per heartbeat, while this node is the leader.
 func (tb *tiebreaker) run() {
 	tick := time.NewTicker(tb.transport.timing.HeartbeatTimeout / 20)
 	defer tick.Stop()
 	for {
+		elected, ticks := tb.elected.Changed(), tick.C
+		if !tb.poll() {
+			ticks = nil
+		}
+		tb.changed.Notify()
 		select {
-		case <-tick.C:
-			tb.poll()
-			tb.changed.Notify()
+		case <-ticks:
+		case <-elected:
 		case <-tb.transport.ctx.Done():
 			return
 		}
 	}
 }
 
-// poll sends the proxy's next witness request, if one is due.
-func (tb *tiebreaker) poll() {
+// poll sends the proxy's next witness request, if one is due. It reports whether this node is the leader.
+func (tb *tiebreaker) poll() (isLeader bool) {
 	tb.mu.Lock()
 	defer tb.mu.Unlock()
-	if tb.term == 0 || !tb.syncProxy(tb.term) {
-		return
+	if tb.term == 0 || !tb.transport.isLeaderWith(tb.id, tb.term) {
+		return false
+	}
+	if !tb.syncProxy(tb.term) {
+		return true
 	}
 	if req, ok := tb.proxy.Next(time.Now()); ok {
 		tb.transport.wg.Go(func() { tb.query(req) })
@@ -138,6 +146,7 @@ func (tb *tiebreaker) poll() {
 	if tb.needsEntry() {
 		tb.transport.appendBarrier()
 	}
+	return true
 }
 
 // syncProxy passes Raft's state to the proxy. It returns false if this node is not the leader in that term, or the
@@ -223,7 +232,10 @@ func (tb *tiebreaker) waitForAck(term, last uint64) error {
 func (tb *tiebreaker) canAck(term, last uint64) bool {
 	tb.mu.Lock()
 	defer tb.mu.Unlock()
-	tb.term = max(tb.term, term)
+	if term > tb.term {
+		tb.term = term
+		tb.elected.Notify()
+	}
 	return tb.syncProxy(term) && tb.proxy.HasLease(time.Now()) && tb.proxy.AckIndex() >= last
 }
 
