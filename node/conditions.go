@@ -114,7 +114,7 @@ func (v *statusView) memberConditions(m *siteMember) condition.List {
 	}
 	view := siteView{
 		self: s.Self, founded: s.IsFounded(), status: m.ledger.Status(), state: s.State, health: s.Health(time.Now()),
-		etcdFull: s.EtcdFull, waiting: m.coordinator.Waiting(s), failing: failing,
+		etcdFull: s.IsEtcdFull(), waiting: m.coordinator.Waiting(s), failing: failing,
 	}
 	all := append(view.conditions(), RenameWarning(v.hostname, string(s.Self), roles.AssignedName(s.View, s.Self)))
 	// Any other node's file is about to be replaced.

@@ -23,8 +23,9 @@ const controllersHeader = `# Controllers
 
 <!-- Generated from the controllers' Info by "make docs". Do not edit. -->
 
-The agent is a set of [controllers](../explanation/architecture.md#controllers). Each runs after every change and at least once per
-period, and returns [conditions](conditions.md). The scope tells when it runs:
+The agent is a set of [controllers](../explanation/architecture.md#controllers). Each runs when one of its
+inputs changes, and returns [conditions](conditions.md). It also runs once per period, or once a minute while it is idle.
+The scope tells where it runs:
 
 - **machine**: without a snapshot of the site. Some run only until the node has joined, or only on the Muster OS image.
 - **member**: on every node of a site.

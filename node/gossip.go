@@ -67,7 +67,7 @@ func (c gossipController) Reconcile(ctx context.Context, _ *site.Snapshot) (cond
 	}
 	previous := a.gossip.Swap(gossip)
 	a.gossipLabel = label
-	a.forward(ctx, gossip.Changed)
+	a.onChange(ctx, gossip.Changed, a.loop.Peers.Notify)
 	a.facts.SetMembership(m.members.Status)
 	m.gossip.Store(gossip)
 	m.leaveGossip(ctx, previous)

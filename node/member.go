@@ -161,6 +161,7 @@ func (phaseController) Info() controller.Info {
 	return controller.Info{
 		Name: "phase", Description: "Derives the node's phase from its role, its mesh address and the state of K3s.",
 		Scope: controller.Member, Period: 20 * time.Second,
+		WatchesPeers: true,
 	}
 }
 
@@ -193,7 +194,7 @@ func (c phaseController) phase(s *site.Snapshot) (api.Phase, condition.Condition
 		return api.PhaseRunning, k3s.Degraded
 	}
 	reason := k3s.Unready
-	if s.EtcdFull {
+	if s.IsEtcdFull() {
 		reason = condition.EtcdFull.New()
 	}
 	if c.member.k3s.WasReady() {

@@ -10,7 +10,7 @@ import (
 
 // metricsSample collects this node's Prometheus metrics.
 func (v *statusView) metricsSample() metrics.Sample {
-	s := metrics.Sample{Status: v.status(), PhaseSince: v.phases.get().Since}
+	s := metrics.Sample{Status: v.status(), PhaseSince: v.phases.get().Since, ControllerRuns: v.loop.Runs()}
 	host := v.host.Load()
 	if host == nil {
 		return s

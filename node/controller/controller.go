@@ -33,6 +33,17 @@ type Poller interface {
 // PollInterval is the pause between the runs of a [Poller] while it polls.
 const PollInterval = time.Second
 
+// Idler is a [Controller] that at times has nothing to do until one of its inputs changes, for example on a worker. It
+// then runs every [IdlePeriod], instead of once per period.
+type Idler interface {
+	// IsIdle reports whether the passage of time alone cannot give the controller work. The loop calls it after each run
+	// that returned neither conditions nor an error, with the same snapshot.
+	IsIdle(s *site.Snapshot) bool
+}
+
+// IdlePeriod is the period of an idle [Idler], and of a [Coordinator] controller on other nodes.
+const IdlePeriod = time.Minute
+
 // Info is what a controller declares about itself. It is constant.
 type Info struct {
 	// Name appears in logs and conditions. It is lower case, with hyphens.
@@ -49,7 +60,13 @@ type Info struct {
 	// WatchesStaging also triggers a run when image staging makes progress. Controllers that do not set it ignore those
 	// updates.
 	WatchesStaging bool
+	// WatchesPeers must be set if the controller can learn of other nodes' facts, liveness or connections by other means
+	// than the snapshot that it is given. TestControllers_DeclareAccessToPeers checks that. See [Loop.Peers].
+	WatchesPeers bool
 }
+
+// TakesSnapshot reports whether the controller is given a snapshot.
+func (i Info) TakesSnapshot() bool { return i.Scope != Machine && i.Input != NoSnapshot }
 
 // ProbeInterval is the MinInterval of controllers that probe the machine.
 const ProbeInterval = 2 * time.Second

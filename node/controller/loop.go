@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -37,7 +38,12 @@ type SnapshotSource interface {
 type Loop struct {
 	// Staging wakes the controllers that set [Info.WatchesStaging].
 	Staging notify.Notifier
+	// Peers signals a change of other nodes' facts, liveness or connections. Those are the changes whose number grows
+	// with the site, so they wake only the controllers that may depend on them: those that read them from the snapshot
+	// in their last run, have no snapshot, set [Info.WatchesPeers] or are waiting for something.
+	Peers notify.Notifier
 
+	runs    atomic.Uint64
 	changed *notify.Notifier
 	log     *slog.Logger
 	started time.Time
@@ -55,6 +61,16 @@ type runner struct {
 	conditions condition.List // guarded by Loop.mu
 	backoff    time.Duration
 	lastError  string
+}
+
+// result is the outcome of one run.
+type result struct {
+	conditions condition.List
+	err        error
+	// period is the time until the next run if nothing changes, and err is nil.
+	period time.Duration
+	// needsPeers means that a notification of [Loop.Peers] starts the next run.
+	needsPeers bool
 }
 
 // NewLoop returns a loop that runs its controllers after each notification of changed.
@@ -79,25 +95,29 @@ func (l *Loop) Start(ctx context.Context, group *sync.WaitGroup, s SnapshotSourc
 func (l *Loop) run(ctx context.Context, r *runner) {
 	for {
 		// Subscribe before the run, so that a change during it is not missed.
-		changed := l.changed.Changed()
+		changed, peers := l.changed.Changed(), l.Peers.Changed()
 		var staging <-chan struct{}
 		if r.info.WatchesStaging {
 			staging = l.Staging.Changed()
 		}
 		start := time.Now()
-		conditions, err := r.reconcile(ctx)
+		res := l.reconcile(ctx, r)
 		if ctx.Err() != nil {
 			return
 		}
 		debounce := min(max(Debounce, debounceFactor*time.Since(start)), maxDebounce)
 		earliest := time.Now().Add(cmp.Or(r.info.MinInterval, debounce))
-		l.record(r, conditions, err)
+		l.record(r, res.conditions, res.err)
+		if !res.needsPeers {
+			peers = nil
+		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-changed:
+		case <-peers:
 		case <-staging:
-		case <-time.After(l.nextRun(ctx, r, err)):
+		case <-time.After(l.nextRun(ctx, r, res)):
 		}
 		if process.Sleep(ctx, time.Until(earliest)) != nil {
 			return
@@ -106,26 +126,48 @@ func (l *Loop) run(ctx context.Context, r *runner) {
 }
 
 // reconcile runs the controller once, if it is in scope and has its input.
-func (r *runner) reconcile(ctx context.Context) (condition.List, error) {
-	if r.info.Scope == Machine || r.info.Input == NoSnapshot {
-		return r.controller.Reconcile(ctx, nil)
+func (l *Loop) reconcile(ctx context.Context, r *runner) result {
+	var (
+		s         *site.Snapshot
+		readPeers atomic.Bool
+	)
+	if r.info.TakesSnapshot() {
+		current, err := r.site.Snapshot()
+		if err != nil && r.info.Input == CompleteSnapshot {
+			return result{conditions: condition.LedgerRecordUnreadable.New("error", err).List(), period: r.info.Period}
+		}
+		if r.info.Scope == Coordinator && !current.IsCoordinator() {
+			return result{period: IdlePeriod}
+		}
+		s = current.Track(&readPeers)
 	}
-	s, err := r.site.Snapshot()
-	if err != nil && r.info.Input == CompleteSnapshot {
-		return condition.LedgerRecordUnreadable.New("error", err).List(), nil
+	l.runs.Add(1)
+	res := result{period: r.info.Period}
+	res.conditions, res.err = r.controller.Reconcile(ctx, s)
+
+	// What a controller waits for may depend on a peer indirectly, like a request that needs a connection.
+	isWaiting := res.err != nil || len(res.conditions) > 0 || r.isPolling()
+	if idler, ok := r.controller.(Idler); ok && !isWaiting {
+		if isWaiting = !idler.IsIdle(s); !isWaiting {
+			res.period = max(res.period, IdlePeriod)
+		}
 	}
-	if r.info.Scope == Coordinator && !s.IsCoordinator() {
-		return nil, nil
-	}
-	return r.controller.Reconcile(ctx, s)
+	mayReadPeers := s == nil || r.info.WatchesPeers || readPeers.Load()
+	res.needsPeers = mayReadPeers || isWaiting
+	return res
 }
 
-// nextRun returns the time until the next run if nothing changes. It logs err, as a warning only the first time.
-func (l *Loop) nextRun(ctx context.Context, r *runner, err error) time.Duration {
-	period := r.info.Period
+func (r *runner) isPolling() bool {
+	p, ok := r.controller.(Poller)
+	return ok && p.IsPolling()
+}
+
+// nextRun returns the time until the next run if nothing changes. It logs an error, as a warning only the first time.
+func (l *Loop) nextRun(ctx context.Context, r *runner, res result) time.Duration {
+	period, err := res.period, res.err
 	if err == nil {
 		r.backoff, r.lastError = 0, ""
-		if p, ok := r.controller.(Poller); ok && p.IsPolling() {
+		if r.isPolling() {
 			return PollInterval
 		}
 		// Controllers with the same period run together, so that an idle machine wakes up less often.
@@ -181,6 +223,9 @@ func (l *Loop) Running() []Info {
 	}
 	return all
 }
+
+// Runs returns how often controllers have run.
+func (l *Loop) Runs() uint64 { return l.runs.Load() }
 
 // Raise adds a condition that lasts until the agent exits.
 func (l *Loop) Raise(c condition.Condition) {

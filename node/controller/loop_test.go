@@ -312,6 +312,92 @@ func TestLoop_RunsControllerOnlyInScopeAndWithItsInput(t *testing.T) {
 	}
 }
 
+// idler makes a controller an [Idler].
+type idler struct {
+	Controller
+	isIdle bool
+}
+
+func (i idler) IsIdle(*site.Snapshot) bool { return i.isIdle }
+
+func doNothing(context.Context, *site.Snapshot) (condition.List, error) { return nil, nil }
+
+func stayPending(context.Context, *site.Snapshot) (condition.List, error) {
+	return condition.List{{Code: "A"}}, nil
+}
+
+func TestLoop_PeersWakeOnlyControllersThatMayDependOnThem(t *testing.T) {
+	info := Info{Scope: Member, Period: time.Hour}
+	reading := func(read func(*site.Snapshot)) Controller {
+		return Func(info, func(_ context.Context, s *site.Snapshot) (condition.List, error) {
+			read(s)
+			return nil, nil
+		})
+	}
+	fail := func(context.Context, *site.Snapshot) (condition.List, error) { return nil, syscall.EIO }
+	for name, c := range map[string]struct {
+		controller Controller
+		wakes      bool
+	}{
+		"reads the ledger": {reading(func(s *site.Snapshot) { s.IsSingleNode() }), false},
+		"reads facts":      {reading(func(s *site.Snapshot) { s.Facts("a") }), true},
+		"reads liveness":   {reading(func(s *site.Snapshot) { s.IsOnline("a") }), true},
+		"reads etcd":       {reading(func(s *site.Snapshot) { s.IsEtcdFull() }), true},
+		"declares them":    {Func(Info{Scope: Member, Period: time.Hour, WatchesPeers: true}, doNothing), true},
+		"has no snapshot":  {Func(Info{Scope: Machine, Period: time.Hour}, doNothing), true},
+		"has a condition":  {Func(info, stayPending), true},
+		"has failed":       {Func(info, fail), true},
+		"is idle":          {idler{Func(info, doNothing), true}, false},
+		"is not idle":      {idler{Func(info, doNothing), false}, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			b := startLoop(t, &fixedSite{}, c.controller)
+			defer b.stop()
+			time.Sleep(2 * Debounce)
+			b.loop.Peers.Notify()
+			synctest.Wait()
+			require.Equal(t, c.wakes, b.loop.Runs() == 2, name)
+		})
+	}
+}
+
+func TestLoop_DoesNotMissChangeOfPeersDuringRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		resume := make(chan struct{})
+		c := Func(Info{Scope: Member, Period: time.Hour}, func(_ context.Context, s *site.Snapshot) (condition.List, error) {
+			<-resume
+			s.IsOnline("a")
+			return nil, nil
+		})
+		b := startLoop(t, &fixedSite{}, c)
+		defer b.stop()
+		synctest.Wait()
+		b.loop.Peers.Notify()
+		close(resume)
+		time.Sleep(time.Second)
+		require.EqualValues(t, 2, b.loop.Runs())
+	})
+}
+
+func TestLoop_SlowsDownIdlerOnlyWhileItIsIdle(t *testing.T) {
+	info := Info{Scope: Member, Period: 10 * time.Second}
+	for name, c := range map[string]struct {
+		idler idler
+		runs  uint64
+	}{
+		"idle":            {idler{Func(info, doNothing), true}, 2},
+		"not idle":        {idler{Func(info, doNothing), false}, 7},
+		"has a condition": {idler{Func(info, stayPending), true}, 7},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			b := startLoop(t, &fixedSite{}, c.idler)
+			defer b.stop()
+			time.Sleep(IdlePeriod + time.Second)
+			require.Equal(t, c.runs, b.loop.Runs(), name)
+		})
+	}
+}
+
 func TestFailure_ClassifiesCommonCauses(t *testing.T) {
 	for err, want := range map[error]condition.Code{
 		ledger.ErrNoQuorum: condition.ControllerLacksQuorum,

@@ -49,7 +49,7 @@ func (s *Snapshot) EtcdOwners() EtcdOwners {
 	for id, name := range s.State.Names {
 		owners.byName[name] = id
 	}
-	for id := range s.nodes {
+	for id := range s.nodes.all() {
 		if !s.OnMesh && !s.State.Roles[id].IsMaster() {
 			owners.untrusted[id] = true
 		}

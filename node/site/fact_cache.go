@@ -27,6 +27,8 @@ type FactCache struct {
 	mu       sync.Mutex
 	entries  map[peer.ID]cacheEntry
 	revision uint64
+	// ownRevision counts the increments of revision that this node's facts caused.
+	ownRevision uint64
 }
 
 type cacheEntry struct {
@@ -56,6 +58,7 @@ func (c *FactCache) Publish(f Facts) error {
 	c.mu.Lock()
 	if !equalIgnoringStaging(*c.own.Swap(&f), f) {
 		c.revision++
+		c.ownRevision++
 	}
 	c.mu.Unlock()
 	return c.facts.Publish(body)
@@ -122,6 +125,13 @@ func (c *FactCache) Revision() uint64 {
 		c.revision++
 	}
 	return c.revision
+}
+
+// OwnRevision is like Revision, for this node's facts alone.
+func (c *FactCache) OwnRevision() uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.ownRevision
 }
 
 func equalIgnoringStaging(a, b Facts) bool {

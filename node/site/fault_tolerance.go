@@ -21,7 +21,7 @@ func (s *Snapshot) FaultTolerance(status ledger.Status) api.FaultTolerance {
 		}
 		isThisNode := func(voter peer.ID) bool { return NodeID(voter) == id }
 		votes := !status.Voter || slices.ContainsFunc(status.Voters, isThisNode)
-		if !votes || IsJoiningEtcd(s.State, s.nodes[id].health) || s.IsLagging(id) {
+		if !votes || IsJoiningEtcd(s.State, s.nodes.all()[id].health) || s.IsLagging(id) {
 			t.Lagging = s.State.DisplayName(id)
 		} else {
 			t.Online++

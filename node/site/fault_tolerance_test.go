@@ -56,20 +56,20 @@ func TestFaultTolerance_ReportsSurvivableFailures(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			policy := roles.DefaultPolicy()
 			policy.HA = true
-			s := &Snapshot{Self: "a", nodes: map[roles.NodeID]*nodeState{}, State: roles.State{
+			s := &Snapshot{Self: "a", nodes: nodeTable{byID: map[roles.NodeID]*nodeState{}}, State: roles.State{
 				Policy: policy, Tiebreaker: c.third, Roles: map[roles.NodeID]roles.Role{}, Names: map[roles.NodeID]string{},
 			}}
 			for i, id := range []roles.NodeID{"a", "b", "c", "d", "e"}[:c.masters] {
 				s.State.Members = append(s.State.Members, roles.Member{ID: id})
 				s.State.Roles[id], s.State.Names[id] = roles.MasterHA, string(id)
 				if i < c.serve {
-					s.nodes[id] = &nodeState{
+					s.nodes.byID[id] = &nodeState{
 						facts: Facts{Kubernetes: KubernetesFacts{Serving: true}}, hasFacts: true, health: roles.Health{Alive: true, EtcdMember: string(id)},
 					}
 				}
 			}
 			if c.but != nil {
-				c.but(s.nodes["b"])
+				c.but(s.nodes.byID["b"])
 			}
 			require.Equal(t, c.want, s.FaultTolerance(ledger.Status{}))
 		})
@@ -79,14 +79,14 @@ func TestFaultTolerance_ReportsSurvivableFailures(t *testing.T) {
 // A new voter is in the ledger before it votes in Raft. Relying on it earlier would lose quorum.
 func TestFaultTolerance_IsZeroUntilAllVotersAreActive(t *testing.T) {
 	voters := []peer.ID{"a", "b"}
-	s := &Snapshot{nodes: map[roles.NodeID]*nodeState{}, State: roles.State{
+	s := &Snapshot{nodes: nodeTable{byID: map[roles.NodeID]*nodeState{}}, State: roles.State{
 		Tiebreaker: &roles.Tiebreaker{N: 2, Witness: "witness1-x@192.0.2.9:4849", Stored: true},
 		Roles:      map[roles.NodeID]roles.Role{},
 	}}
 	for _, voter := range voters {
 		id := NodeID(voter)
 		s.State.Members, s.State.Roles[id] = append(s.State.Members, roles.Member{ID: id}), roles.MasterHA
-		s.nodes[id] = &nodeState{hasFacts: true, health: roles.Health{Alive: true}}
+		s.nodes.byID[id] = &nodeState{hasFacts: true, health: roles.Health{Alive: true}}
 	}
 	require.Equal(t, 1, s.FaultTolerance(ledger.Status{Voter: true, Voters: voters, Tiebreakers: []int{2}}).Failures)
 	require.Zero(t, s.FaultTolerance(ledger.Status{Voter: true, Voters: voters, Tiebreakers: []int{1}}).Failures)

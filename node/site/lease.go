@@ -39,6 +39,6 @@ func (s *Snapshot) holdsActiveLease(id roles.NodeID, n *nodeState) bool {
 // IsRestarting reports whether a member has committed to a restart under a lease, and has not returned from it. A lease
 // that has not started explains no absence, and a drain or a hook can keep it so for hours.
 func (s *Snapshot) IsRestarting(id roles.NodeID) bool {
-	n, known := s.nodes[id]
+	n, known := s.nodes.all()[id]
 	return known && n.health.HoldsLease && s.RolloutState.Leases[string(id)].Started
 }

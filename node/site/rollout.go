@@ -33,7 +33,7 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 	voters, watched := s.State.Voters(), WatchedNodes(s.State)
 	p.Machines = make([]*rollout.Machine, 0, len(watched))
 	for i, id := range watched { // the members come first
-		n, removed := s.nodes[id], i < len(s.State.Members) && s.State.Members[i].Removed
+		n, removed := s.nodes.all()[id], i < len(s.State.Members) && s.State.Members[i].Removed
 		if removed || n == nil {
 			continue
 		}

@@ -50,7 +50,8 @@ func TestLiveServer_PicksServingMaster(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := &Snapshot{Self: c.self, OnMesh: !c.lan, nodes: map[roles.NodeID]*nodeState{}, State: roles.State{
+			nodes := nodeTable{byID: map[roles.NodeID]*nodeState{}}
+			s := &Snapshot{Self: c.self, OnMesh: !c.lan, nodes: nodes, State: roles.State{
 				Members: []roles.Member{{ID: "init"}, {ID: "ha1"}, {ID: "ha2"}, {ID: "worker"}},
 				Roles: map[roles.NodeID]roles.Role{
 					"init": roles.MasterInit, "ha1": roles.MasterHA, "ha2": roles.MasterHA, "worker": roles.Worker,
@@ -62,7 +63,7 @@ func TestLiveServer_PicksServingMaster(t *testing.T) {
 				s.State.Addresses[id] = netip.AddrFrom4([4]byte{10, 1, 0, byte(i + 1)})
 			}
 			for id, f := range c.facts {
-				s.nodes[id] = &nodeState{facts: f, hasFacts: true, health: roles.Health{Alive: true}}
+				s.nodes.byID[id] = &nodeState{facts: f, hasFacts: true, health: roles.Health{Alive: true}}
 			}
 			require.Equal(t, c.want, s.LiveServer())
 		})

@@ -40,12 +40,10 @@ type Snapshot struct {
 	Disks map[roles.NodeID]roles.Disk
 	// OnMesh means that Kubernetes and etcd use the nodes' mesh addresses.
 	OnMesh bool
-	// EtcdFull is set while etcd rejects all writes because a member's database is full.
-	EtcdFull bool
 	// LeaderSince is when this node became the coordinator. It is zero on other nodes.
 	LeaderSince time.Time
 
-	nodes map[roles.NodeID]*nodeState
+	nodes nodeTable
 }
 
 // nodeState is the observed state of a member, or of an initial master that has not enrolled yet.
@@ -61,7 +59,7 @@ type nodeState struct {
 
 // Facts returns a member's facts, or false if none have been received.
 func (s *Snapshot) Facts(id roles.NodeID) (Facts, bool) {
-	n, known := s.nodes[id]
+	n, known := s.nodes.all()[id]
 	if !known {
 		return Facts{}, false
 	}
@@ -70,7 +68,7 @@ func (s *Snapshot) Facts(id roles.NodeID) (Facts, bool) {
 
 // LiveFacts is like Facts, but returns false for a member that is offline.
 func (s *Snapshot) LiveFacts(id roles.NodeID) (Facts, bool) {
-	n, known := s.nodes[id]
+	n, known := s.nodes.all()[id]
 	if !known || !n.health.Alive {
 		return Facts{}, false
 	}
@@ -79,7 +77,7 @@ func (s *Snapshot) LiveFacts(id roles.NodeID) (Facts, bool) {
 
 // IsOnline reports whether gossip considers a member alive.
 func (s *Snapshot) IsOnline(id roles.NodeID) bool {
-	n, known := s.nodes[id]
+	n, known := s.nodes.all()[id]
 	return known && n.health.Alive
 }
 
@@ -107,8 +105,8 @@ func (s *Snapshot) Health(now time.Time) map[roles.NodeID]roles.Health {
 		}
 		return now.Sub(since)
 	}
-	all := make(map[roles.NodeID]roles.Health, len(s.nodes))
-	for id, n := range s.nodes {
+	all := make(map[roles.NodeID]roles.Health, len(s.nodes.all()))
+	for id, n := range s.nodes.all() {
 		h := n.health
 		if h.Alive {
 			h.AliveFor = now.Sub(n.since)
@@ -289,7 +287,7 @@ func (w *Watcher) buildSnapshot(d *decodedView, inputs snapshotInputs, now time.
 	s := &Snapshot{
 		Self: NodeID(w.self), View: d.view, State: d.state, Others: d.others, Voters: inputs.voters, LeaderSince: inputs.leaderSince,
 		RolloutState: d.rollout, Configuration: d.config, Settings: d.settings, Disks: d.disks, OnMesh: w.onMesh,
-		nodes: make(map[roles.NodeID]*nodeState, len(d.peers)),
+		nodes: nodeTable{byID: make(map[roles.NodeID]*nodeState, len(d.peers))},
 	}
 	seen := map[peer.ID]membership.Member{}
 	if inputs.gossip != nil {
@@ -315,9 +313,9 @@ func (w *Watcher) buildSnapshot(d *decodedView, inputs snapshotInputs, now time.
 				serving[k.SharedSettings] = true
 			}
 		}
-		s.nodes[node] = n
+		s.nodes.byID[node] = n
 	}
-	for _, n := range s.nodes {
+	for _, n := range s.nodes.all() {
 		n.health.SettingsMismatch = n.hasFacts && len(serving) > 0 && !serving[n.facts.Kubernetes.SharedSettings]
 	}
 	if s.State.Policy.UsesEtcd() { // not State.UsesEtcd: a report may be the first sign that etcd exists
@@ -341,22 +339,22 @@ func (n *nodeState) applyFacts(state roles.State, level int) {
 // observeEtcd adds the masters' etcd reports to the snapshot. Durations are measured by this node's own observations.
 func (w *Watcher) observeEtcd(s *Snapshot, now time.Time) {
 	var reports []etcdReport
-	hosts, all := map[roles.NodeID]netip.Addr{}, make(map[roles.NodeID]roles.Health, len(s.nodes))
-	for id, n := range s.nodes {
+	hosts, all := map[roles.NodeID]netip.Addr{}, make(map[roles.NodeID]roles.Health, len(s.nodes.all()))
+	for id, n := range s.nodes.all() {
 		all[id] = n.health
 		hosts[id] = s.EtcdHost(id)
 		if n.hasFacts && n.health.Alive && s.State.Roles[id].IsMaster() {
 			reports = append(reports, etcdReport{master: id, members: n.facts.Kubernetes.Etcd})
 		}
 	}
-	s.EtcdFull = applyEtcdHealth(reports, hosts, s.EtcdOwners(), all)
+	s.nodes.etcdFull = applyEtcdHealth(reports, hosts, s.EtcdOwners(), all)
 	serving := 0
 	for _, h := range all {
 		if h.EtcdServing {
 			serving++
 		}
 	}
-	for id, n := range s.nodes {
+	for id, n := range s.nodes.all() {
 		n.health = all[id]
 		others := serving
 		if n.health.EtcdServing {

@@ -73,7 +73,8 @@ type report struct {
 func (*Controller) Info() controller.Info {
 	return controller.Info{
 		Name: "application", Scope: controller.Member, Period: 5 * time.Second,
-		Description: "On the coordinator, applies the site's application with Helm, assesses it and rolls it back.",
+		Description:  "On the coordinator, applies the site's application with Helm, assesses it and rolls it back.",
+		WatchesPeers: true,
 	}
 }
 

@@ -93,6 +93,9 @@ func (*BootAssessor) Info() controller.Info {
 	}
 }
 
+// IsIdle implements [controller.Idler].
+func (a *BootAssessor) IsIdle(*site.Snapshot) bool { return a.IsSettled() }
+
 // Inventory returns the slot inventory, which the BootAssessor refreshes at startup and after the image has passed. It
 // returns nil if the machine did not boot from a slot.
 func (a *BootAssessor) Inventory() *Inventory {

@@ -57,6 +57,9 @@ func (*ConfigAssessor) Info() controller.Info {
 	}
 }
 
+// IsIdle implements [controller.Idler].
+func (a *ConfigAssessor) IsIdle(*site.Snapshot) bool { return a.settled }
+
 // Reconcile assesses the configuration on trial, if there is one.
 func (a *ConfigAssessor) Reconcile(ctx context.Context, _ *site.Snapshot) (condition.List, error) {
 	if a.settled {

@@ -43,7 +43,7 @@ func (a *BootAssessor) BuildObservation(ctx context.Context, in HealthInput) Obs
 	s := in.Site
 	o := Observation{
 		Member: true, Kubernetes: s.State.Policy.Kubernetes, Role: s.State.Roles[s.Self],
-		Connected: in.Connected, EtcdFull: s.EtcdFull, ExternalDB: s.State.Policy.ExternalDB != "",
+		Connected: in.Connected, EtcdFull: s.IsEtcdFull(), ExternalDB: s.State.Policy.ExternalDB != "",
 		DNSFailure: in.DNSFailure,
 		// A node that sees peers has a NIC even if Linux lists no device, as with a link between network namespaces.
 		NoNIC: !in.PeerSeen && !s.IsSingleNode() && !hasNIC(),

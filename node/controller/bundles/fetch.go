@@ -54,6 +54,7 @@ func (*Fetcher) Info() controller.Info {
 	return controller.Info{
 		Name: "bundle-fetch", Description: "Stages the site's applications in the node's bundle store.",
 		Scope: controller.Member, Period: 30 * time.Second,
+		WatchesPeers: true,
 	}
 }
 

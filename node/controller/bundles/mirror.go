@@ -65,7 +65,8 @@ const (
 func (*Mirror) Info() controller.Info {
 	return controller.Info{
 		Name: "bundle-mirror", Scope: controller.Member, Period: 15 * time.Second,
-		Description: "Serves the applications' container images to containerd, and prunes the bundle store.",
+		Description:  "Serves the applications' container images to containerd, and prunes the bundle store.",
+		WatchesPeers: true,
 	}
 }
 

@@ -114,7 +114,8 @@ type candidate struct {
 func (*Controller) Info() controller.Info {
 	return controller.Info{
 		Name: "configuration", Scope: controller.Member, Period: 10 * time.Second,
-		Description: "Applies a new configuration, or requests the restart that it needs.",
+		Description:  "Applies a new configuration, or requests the restart that it needs.",
+		WatchesPeers: true,
 	}
 }
 

@@ -51,6 +51,9 @@ func (*AdmissionPolicies) Info() controller.Info {
 	}
 }
 
+// IsIdle implements [controller.Idler].
+func (*AdmissionPolicies) IsIdle(s *site.Snapshot) bool { return !s.State.Roles[s.Self].IsMaster() }
+
 // Reconcile implements [controller.Controller].
 func (a *AdmissionPolicies) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	if !s.State.Policy.Kubernetes || !s.State.Roles[s.Self].IsMaster() {

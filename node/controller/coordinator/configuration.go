@@ -27,7 +27,8 @@ type ConfigPromoter struct {
 func (*ConfigPromoter) Info() controller.Info {
 	return controller.Info{
 		Name: "config-promoter", Scope: controller.Coordinator, Period: 10 * time.Second,
-		Description: "Marks the site's configuration as good once every live node has applied it.",
+		Description:  "Marks the site's configuration as good once every live node has applied it.",
+		WatchesPeers: true,
 	}
 }
 

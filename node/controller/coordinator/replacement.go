@@ -66,6 +66,7 @@ func (*Replacement) Info() controller.Info {
 		Name: "replacement", Scope: controller.Coordinator, Period: 3 * time.Second,
 		Description: "Keeps the ledger's Raft voters in sync with the masters, and removes former nodes from etcd " +
 			"and Kubernetes.",
+		WatchesPeers: true,
 	}
 }
 

@@ -30,7 +30,8 @@ type LeaseScheduler struct {
 func (*LeaseScheduler) Info() controller.Info {
 	return controller.Info{
 		Name: "rollout", Scope: controller.Coordinator, Period: 5 * time.Second, WatchesStaging: true,
-		Description: "Grants and releases restart leases for upgrades, reboots, configurations and K3s.",
+		Description:  "Grants and releases restart leases for upgrades, reboots, configurations and K3s.",
+		WatchesPeers: true,
 	}
 }
 

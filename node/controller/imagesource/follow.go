@@ -52,7 +52,8 @@ const (
 func (*TagFollower) Info() controller.Info {
 	return controller.Info{
 		Name: "tag-follower", Scope: controller.Coordinator, Period: time.Minute,
-		Description: "Polls the site's image tag, and starts a rollout when it points to a new image.",
+		Description:  "Polls the site's image tag, and starts a rollout when it points to a new image.",
+		WatchesPeers: true,
 	}
 }
 

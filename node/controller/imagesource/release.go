@@ -44,7 +44,8 @@ const (
 func (*ReleaseStarter) Info() controller.Info {
 	return controller.Info{
 		Name: "release-starter", Scope: controller.Coordinator, Period: minReleaseRetryDelay,
-		Description: "Starts the rollout of `upgrade.release`, or of the bundle on a new site's installation media.",
+		Description:  "Starts the rollout of `upgrade.release`, or of the bundle on a new site's installation media.",
+		WatchesPeers: true,
 	}
 }
 

@@ -52,7 +52,8 @@ const (
 func (*SiteResource) Info() controller.Info {
 	return controller.Info{
 		Name: "site-resource", Scope: controller.Coordinator, Period: resourcePollInterval, WatchesStaging: true,
-		Description: "Starts the rollout that the Site resource in Kubernetes specifies, and updates its status.",
+		Description:  "Starts the rollout that the Site resource in Kubernetes specifies, and updates its status.",
+		WatchesPeers: true,
 	}
 }
 

@@ -87,7 +87,8 @@ const (
 func (*DatastoreBackup) Info() controller.Info {
 	return controller.Info{
 		Name: "datastore-backup", Scope: controller.Member, Period: time.Minute,
-		Description: "Backs up the datastore of a site's only master to another node on its LAN.",
+		Description:  "Backs up the datastore of a site's only master to another node on its LAN.",
+		WatchesPeers: true,
 	}
 }
 

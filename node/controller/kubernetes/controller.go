@@ -135,7 +135,8 @@ func (c *Controller) WasReady() bool {
 func (*Controller) Info() controller.Info {
 	return controller.Info{
 		Name: "k3s", Scope: controller.Member, Period: 10 * time.Second,
-		Description: "Runs K3s in this node's role, and wipes, resets or restores its data when the site requires it.",
+		Description:  "Runs K3s in this node's role, and wipes, resets or restores its data when the site requires it.",
+		WatchesPeers: true,
 	}
 }
 

@@ -59,6 +59,11 @@ func (*EtcdMonitor) Info() controller.Info {
 	}
 }
 
+// IsIdle implements [controller.Idler].
+func (*EtcdMonitor) IsIdle(s *site.Snapshot) bool {
+	return !s.State.Roles[s.Self].IsMaster() || !s.State.Policy.UsesEtcd()
+}
+
 // Reconcile implements [controller.Controller].
 func (e *EtcdMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (_ condition.List, err error) {
 	var members []site.EtcdFacts

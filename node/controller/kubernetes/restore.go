@@ -52,9 +52,13 @@ const (
 func (*Restore) Info() controller.Info {
 	return controller.Info{
 		Name: "datastore-restore", Scope: controller.Member, Period: 10 * time.Second,
-		Description: "Completes the restore of a snapshot, and starts one if K3s cannot read its data after a rollback.",
+		Description:  "Completes the restore of a snapshot, and starts one if K3s cannot read its data after a rollback.",
+		WatchesPeers: true,
 	}
 }
+
+// IsIdle implements [controller.Idler].
+func (*Restore) IsIdle(s *site.Snapshot) bool { return !s.State.Roles[s.Self].IsMaster() }
 
 // Reconcile implements [controller.Controller].
 func (r *Restore) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {

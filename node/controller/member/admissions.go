@@ -42,8 +42,14 @@ type Admissions struct {
 func (*Admissions) Info() controller.Info {
 	return controller.Info{
 		Name: "admissions", Scope: controller.Member, Period: 10 * time.Second,
-		Description: "Reports pending machines and unused approvals, and announces machines that join late.",
+		Description:  "Reports pending machines and unused approvals, and announces machines that join late.",
+		WatchesPeers: true,
 	}
+}
+
+// IsIdle implements [controller.Idler].
+func (a *Admissions) IsIdle(s *site.Snapshot) bool {
+	return !s.State.Roles[s.Self].IsMaster() && len(a.Machines.PendingMachines()) == 0
 }
 
 // Reconcile implements [controller.Controller].

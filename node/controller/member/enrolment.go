@@ -29,6 +29,12 @@ func (*Enrolment) Info() controller.Info {
 	}
 }
 
+// IsIdle implements [controller.Idler].
+func (e *Enrolment) IsIdle(s *site.Snapshot) bool {
+	own, enrolled, err := roles.Read[roles.MemberRecord](s.View, roles.MemberKey(s.Self))
+	return err == nil && enrolled && e.matches(own.Value)
+}
+
 // Reconcile implements [controller.Controller].
 func (e *Enrolment) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	if !s.IsFounded() || roles.IsRemoved(s.View, s.Self) {
@@ -38,11 +44,10 @@ func (e *Enrolment) Reconcile(ctx context.Context, s *site.Snapshot) (condition.
 	if err != nil {
 		return nil, err
 	}
-	req := e.Request
-	if enrolled && own.Value.Hostname == req.Hostname && string(own.Value.StaticRole) == req.StaticRole {
+	if enrolled && e.matches(own.Value) {
 		return nil, nil
 	}
-	switch err := e.Registrar.Enrol(ctx, req); {
+	switch err := e.Registrar.Enrol(ctx, e.Request); {
 	case err == nil:
 	case enrolled: // an existing member keeps working with its old record
 		e.Log.Debug("cannot update this node's member record", "error", err)
@@ -50,4 +55,9 @@ func (e *Enrolment) Reconcile(ctx context.Context, s *site.Snapshot) (condition.
 		return condition.EnrolmentRefused.New("error", err).List(), nil
 	}
 	return nil, nil
+}
+
+// matches reports whether a member record is the one that this node requests.
+func (e *Enrolment) matches(record roles.MemberRecord) bool {
+	return record.Hostname == e.Request.Hostname && string(record.StaticRole) == e.Request.StaticRole
 }

@@ -39,6 +39,11 @@ func (*VoterController) Info() controller.Info {
 	}
 }
 
+// IsIdle implements [controller.Idler].
+func (c *VoterController) IsIdle(s *site.Snapshot) bool {
+	return slices.Contains(s.State.Voters(), s.Self) == c.Raft.Status().Voter
+}
+
 // Reconcile implements [controller.Controller].
 func (c *VoterController) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, error) {
 	if !s.IsFounded() {
@@ -93,6 +98,12 @@ func (*LeaderHandover) Info() controller.Info {
 		Name: "leader-handover", Scope: controller.Member, Period: 5 * time.Second, Input: controller.PartialSnapshot,
 		Description: "Retries failed ledger writes, and transfers the leadership while the node cannot write.",
 	}
+}
+
+// IsIdle implements [controller.Idler].
+func (h *LeaderHandover) IsIdle(*site.Snapshot) bool {
+	status := h.Raft.Status()
+	return !status.Voter && status.WriteErr == nil
 }
 
 // Reconcile implements [controller.Controller].

@@ -161,7 +161,8 @@ func (s *Detector) CheckJoin() error {
 func (*Detector) Info() controller.Info {
 	return controller.Info{
 		Name: "site-conflict", Scope: controller.Member, Period: time.Minute, Input: controller.PartialSnapshot,
-		Description: "Reports other sites that have the same token.",
+		Description:  "Reports other sites that have the same token.",
+		WatchesPeers: true,
 	}
 }
 

@@ -76,8 +76,15 @@ func (r *ConflictResolver) Merged() (roles.Merge, bool) {
 func (*ConflictResolver) Info() controller.Info {
 	return controller.Info{
 		Name: "site-merge", Scope: controller.Member, Period: 10 * time.Second, Input: controller.PartialSnapshot,
-		Description: "Merges a new, unused site into another one with the same token, and moves the node there.",
+		Description:  "Merges a new, unused site into another one with the same token, and moves the node there.",
+		WatchesPeers: true,
 	}
+}
+
+// IsIdle implements [controller.Idler].
+func (r *ConflictResolver) IsIdle(s *site.Snapshot) bool {
+	_, merged := r.Merged()
+	return !merged && !s.IsCoordinator() && len(r.Sites.Conflicting()) == 0
 }
 
 // Reconcile implements [controller.Controller].

@@ -53,7 +53,8 @@ func (*DHCPFallback) Info() controller.Info {
 	return controller.Info{
 		Name: "dhcp-fallback", Scope: controller.Member, Period: 10 * time.Second,
 		Input: controller.PartialSnapshot, MinInterval: controller.ProbeInterval,
-		Description: "Restores a link's previous address while DHCP fails, and detects duplicate addresses.",
+		Description:  "Restores a link's previous address while DHCP fails, and detects duplicate addresses.",
+		WatchesPeers: true,
 	}
 }
 

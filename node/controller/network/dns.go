@@ -34,7 +34,8 @@ type DNSController struct {
 func (*DNSController) Info() controller.Info {
 	return controller.Info{
 		Name: "dns", Scope: controller.Member, Period: time.Minute,
-		Description: "Serves the site's DNS names on the mesh address.",
+		Description:  "Serves the site's DNS names on the mesh address.",
+		WatchesPeers: true,
 	}
 }
 

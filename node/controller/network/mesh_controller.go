@@ -58,7 +58,8 @@ func (r recentAddresses) update(now time.Time, members, needed []netip.Addr) (fo
 func (*MeshController) Info() controller.Info {
 	return controller.Info{
 		Name: "mesh", Scope: controller.Member, Period: time.Minute,
-		Description: "Configures the WireGuard device and its peers.",
+		Description:  "Configures the WireGuard device and its peers.",
+		WatchesPeers: true,
 	}
 }
 

@@ -2,6 +2,7 @@ package network
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -37,8 +38,14 @@ const capacityCheckInterval = 5 * time.Second
 func (*NonMemberLimiter) Info() controller.Info {
 	return controller.Info{
 		Name: "non-member-limit", Scope: controller.Member, Period: 10 * time.Second, Input: controller.PartialSnapshot,
-		Description: "Disconnects peers that are not members when the agent is low on memory.",
+		Description:  "Disconnects peers that are not members when the agent is low on memory.",
+		WatchesPeers: true,
 	}
+}
+
+// IsIdle implements [controller.Idler].
+func (l *NonMemberLimiter) IsIdle(*site.Snapshot) bool {
+	return !slices.ContainsFunc(l.Mesh.Peers(), isNonMember)
 }
 
 // Reconcile implements [controller.Controller].
@@ -50,7 +57,7 @@ func (l *NonMemberLimiter) Reconcile(context.Context, *site.Snapshot) (condition
 		}
 		disconnected := 0
 		for _, p := range l.Mesh.Peers() {
-			if p.Status != identity.StatusMember && !p.IsBootstrap {
+			if isNonMember(p) {
 				l.Mesh.Disconnect(p.ID)
 				disconnected++
 			}
@@ -61,3 +68,5 @@ func (l *NonMemberLimiter) Reconcile(context.Context, *site.Snapshot) (condition
 	})
 	return nil, nil
 }
+
+func isNonMember(p p2p.Peer) bool { return p.Status != identity.StatusMember && !p.IsBootstrap }

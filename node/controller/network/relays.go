@@ -57,6 +57,9 @@ func (*RelayRegistrar) Info() controller.Info {
 	}
 }
 
+// IsIdle implements [controller.Idler].
+func (r *RelayRegistrar) IsIdle(*site.Snapshot) bool { return len(r.Listener.Status()) == 0 }
+
 // Reconcile implements [controller.Controller].
 func (r *RelayRegistrar) Reconcile(ctx context.Context, _ *site.Snapshot) (all condition.List, _ error) {
 	if len(r.Listener.Status()) == 0 {

@@ -26,7 +26,8 @@ type RevocationEnforcer struct {
 func (*RevocationEnforcer) Info() controller.Info {
 	return controller.Info{
 		Name: "revocation", Scope: controller.Member, Period: time.Minute, Input: controller.PartialSnapshot,
-		Description: "Disconnects revoked nodes and removed users.",
+		Description:  "Disconnects revoked nodes and removed users.",
+		WatchesPeers: true,
 	}
 }
 

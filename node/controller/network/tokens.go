@@ -240,7 +240,8 @@ type Secrets interface {
 func (*TokenRotation) Info() controller.Info {
 	return controller.Info{
 		Name: "token", Scope: controller.Member, Period: time.Minute, Input: controller.PartialSnapshot,
-		Description: "Applies the site's current network token to admission and discovery.",
+		Description:  "Applies the site's current network token to admission and discovery.",
+		WatchesPeers: true,
 	}
 }
 

@@ -63,9 +63,13 @@ const stateFile = "rollout.json"
 func (*Controller) Info() controller.Info {
 	return controller.Info{
 		Name: "os-upgrade", Scope: controller.Member, Period: 5 * time.Second, WatchesStaging: true,
-		Description: "Tracks the node's progress in a rollout, and puts the node on hold after a manual image change.",
+		Description:  "Tracks the node's progress in a rollout, and puts the node on hold after a manual image change.",
+		WatchesPeers: true,
 	}
 }
+
+// IsIdle implements [controller.Idler].
+func (c *Controller) IsIdle(*site.Snapshot) bool { return c.Inventory == nil }
 
 // Reconcile implements [controller.Controller].
 func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {

@@ -90,6 +90,7 @@ func (f *Fetcher) Info() controller.Info {
 	return controller.Info{
 		Name: "image-fetch", Description: "Stages the OS image of a rollout, and preloads its container images.",
 		Scope: controller.Member, Period: 30 * time.Second, WatchesStaging: true,
+		WatchesPeers: true,
 	}
 }
 

@@ -55,8 +55,15 @@ type Ledger interface {
 func (*Follower) Info() controller.Info {
 	return controller.Info{
 		Name: "recovery", Scope: controller.Member, Period: probeInterval, Input: controller.PartialSnapshot,
-		Description: "Switches the node to the new ledger after a ledger recovery.",
+		Description:  "Switches the node to the new ledger after a ledger recovery.",
+		WatchesPeers: true,
 	}
+}
+
+// IsIdle implements [controller.Idler].
+func (f *Follower) IsIdle(*site.Snapshot) bool {
+	ahead, behind := f.peers()
+	return len(ahead) == 0 && len(behind) == 0
 }
 
 // Reconcile implements [controller.Controller].

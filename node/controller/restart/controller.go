@@ -95,7 +95,8 @@ var errOutdated = errors.New("the rollout record has changed")
 func (*Controller) Info() controller.Info {
 	return controller.Info{
 		Name: "restart", Scope: controller.Member, Period: 5 * time.Second,
-		Description: "Drains and restarts the node under a lease, for upgrades, reboots, configurations and K3s.",
+		Description:  "Drains and restarts the node under a lease, for upgrades, reboots, configurations and K3s.",
+		WatchesPeers: true,
 	}
 }
 

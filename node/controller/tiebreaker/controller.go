@@ -134,6 +134,9 @@ func (*Controller) Info() controller.Info {
 	}
 }
 
+// IsIdle implements [controller.Idler].
+func (*Controller) IsIdle(s *site.Snapshot) bool { return !s.State.Roles[s.Self].IsMaster() }
+
 // Reconcile implements [controller.Controller].
 func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	conditions, err := c.reconcileVote(ctx, s)

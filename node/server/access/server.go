@@ -74,9 +74,13 @@ const interruptDelay = 15 * time.Second
 func (*Server) Info() controller.Info {
 	return controller.Info{
 		Name: "user-sessions", Scope: controller.Member, Period: 5 * time.Second,
-		Description: "Closes tunnels to Kubernetes and SSH after a user's role is removed or reduced.",
+		Description:  "Closes tunnels to Kubernetes and SSH after a user's role is removed or reduced.",
+		WatchesPeers: true,
 	}
 }
+
+// IsIdle implements [controller.Idler].
+func (s *Server) IsIdle(*site.Snapshot) bool { return s.downgradedAt.IsZero() }
 
 // Reconcile closes all tunnels to Kubernetes after a user's role was removed or reduced. Kubernetes authorizes a
 // request only when it starts, so a shell in a pod would stay open for hours. The affected tunnel cannot be singled

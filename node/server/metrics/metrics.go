@@ -23,6 +23,8 @@ type Sample struct {
 	api.Status
 	// PhaseSince is when the current phase began.
 	PhaseSince time.Time
+	// ControllerRuns counts the runs of all controllers since the agent started.
+	ControllerRuns uint64
 	// Rollout is the phase of the site's rollout, or "" if this node has no site.
 	Rollout rollout.Phase
 	// Application is the state of the site's application. HasFailedApplication is as in [rollout.State].
@@ -84,6 +86,8 @@ var (
 	descApplicationUnhealthy = prometheus.NewDesc("muster_application_unhealthy",
 		"1 while an application that has passed its trial does not work. The reason names the pod.",
 		[]string{"version", "reason"}, nil)
+	descControllerRuns = prometheus.NewDesc("muster_controller_runs_total",
+		"Number of times that the agent has run a controller.", nil, nil)
 	descImage = prometheus.NewDesc("muster_image_info",
 		"1 for the booted OS image. Absent on a node without A/B slots.",
 		[]string{"slot", "image", "version"}, nil)
@@ -112,6 +116,7 @@ func (sample collector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descReady, boolToFloat(s.Phase == api.PhaseRunning))
 	gauge(descPhase, 1, string(s.Phase))
 	gauge(descPhaseSeconds, time.Since(s.PhaseSince).Seconds())
+	emit(prometheus.CounterValue, descControllerRuns, float64(s.ControllerRuns))
 	for labels, n := range countConditions(s.Conditions) {
 		gauge(descCondition, float64(n), string(labels.conditionType), string(labels.code), string(labels.severity))
 	}
