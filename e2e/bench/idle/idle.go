@@ -28,6 +28,28 @@ type Result struct {
 	CPU            []float64 // share of one core
 	PrivateMemory  []float64 // unreclaimable bytes at the end of the window
 	Goroutines     []float64 // nil if the agent does not report them
+	ControllerRuns []float64 // per second; nil if the peer has no controllers
+	IsWorker       []bool    // nil if the peer has no roles
+}
+
+// OfWorkers returns the values of the workers, or all values if the peer has no roles.
+func (r Result) OfWorkers(values []float64) []float64 {
+	var workers []float64
+	for i, value := range values {
+		if r.IsWorker == nil || r.IsWorker[i] {
+			workers = append(workers, value)
+		}
+	}
+	return workers
+}
+
+// Median returns the median of values, or 0 if there are none.
+func Median(values []float64) float64 {
+	if len(values) == 0 {
+		return 0
+	}
+	sorted := slices.Sorted(slices.Values(values))
+	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
 }
 
 // Mean returns the mean of values, or 0 if there are none.
@@ -62,6 +84,11 @@ func Measure(ctx context.Context, p peer.Peer, nodes int, options Options) (Resu
 			return Result{}, err
 		}
 	}
+	// The agents are queried outside the window, because an answer costs more CPU time than an idle second.
+	runsBefore, err := countRuns(ctx, p, nodes)
+	if err != nil {
+		return Result{}, err
+	}
 	before, err := sample(processes)
 	if err != nil {
 		return Result{}, fmt.Errorf("%s: %w", p.Name(), err)
@@ -80,6 +107,15 @@ func Measure(ctx context.Context, p peer.Peer, nodes int, options Options) (Resu
 		result.CPU = append(result.CPU, (after[i].usage.CPUTime-before[i].usage.CPUTime).Seconds()/elapsed)
 		result.PrivateMemory = append(result.PrivateMemory, float64(after[i].usage.PrivateMemory))
 	}
+	runsAfter, err := countRuns(ctx, p, nodes)
+	if err != nil {
+		return Result{}, err
+	}
+	for i, last := range runsAfter {
+		first := runsBefore[i]
+		result.ControllerRuns = append(result.ControllerRuns, (last.runs-first.runs)/last.at.Sub(first.at).Seconds())
+		result.IsWorker = append(result.IsWorker, last.isWorker)
+	}
 	if counter, ok := p.(peer.GoroutineCounter); ok {
 		for i := range processes {
 			goroutines, err := counter.Goroutines(ctx, i+1)
@@ -90,6 +126,34 @@ func Measure(ctx context.Context, p peer.Peer, nodes int, options Options) (Resu
 		}
 	}
 	return result, nil
+}
+
+// runCount is a sample of a node's controller runs.
+type runCount struct {
+	at       time.Time
+	runs     float64
+	isWorker bool
+}
+
+// countRuns samples every node, or returns nil if the peer has no controllers.
+func countRuns(ctx context.Context, p peer.Peer, nodes int) ([]runCount, error) {
+	runner, ok := p.(peer.ControllerRunner)
+	if !ok {
+		return nil, nil
+	}
+	counts := make([]runCount, nodes)
+	for i := range counts {
+		isWorker, err := runner.IsWorker(ctx, i+1)
+		if err != nil {
+			return nil, err
+		}
+		runs, err := runner.ControllerRuns(ctx, i+1)
+		if err != nil {
+			return nil, err
+		}
+		counts[i] = runCount{at: time.Now(), runs: runs, isWorker: isWorker}
+	}
+	return counts, nil
 }
 
 // nodePIDs returns the PID of a node's agent, followed by those of its helpers.

@@ -20,6 +20,13 @@ func TestIdle_ComputesMeanAndMax(t *testing.T) {
 	require.Zero(t, Max(nil))
 }
 
+func TestIdle_ComputesMedianOfWorkers(t *testing.T) {
+	values := []float64{9, 1, 4, 2}
+	require.InDelta(t, 3, Median(Result{}.OfWorkers(values)), 1e-9, "a peer without roles")
+	require.InDelta(t, 2, Median(Result{IsWorker: []bool{false, true, true, true}}.OfWorkers(values)), 1e-9)
+	require.Zero(t, Median(nil))
+}
+
 // idlePeer is a peer with two idle nodes on a real LAN.
 type idlePeer struct {
 	lan       *lan.LAN

@@ -146,18 +146,35 @@ func (m *Muster) Helpers(ctx context.Context, node int) ([]int, error) {
 	return found, nil
 }
 
-// Goroutines implements GoroutineCounter, from the metrics on the agent's status socket.
+// Goroutines implements GoroutineCounter.
 func (m *Muster) Goroutines(ctx context.Context, node int) (int, error) {
+	goroutines, err := m.metric(ctx, node, "go_goroutines")
+	return int(goroutines), err
+}
+
+// ControllerRuns implements ControllerRunner.
+func (m *Muster) ControllerRuns(ctx context.Context, node int) (float64, error) {
+	return m.metric(ctx, node, "muster_controller_runs_total")
+}
+
+// IsWorker implements ControllerRunner.
+func (m *Muster) IsWorker(ctx context.Context, node int) (bool, error) {
+	nodes, err := m.status(ctx)
+	return slices.ContainsFunc(nodes, func(n labNode) bool { return n.Number == node && n.Role == "worker" }), err
+}
+
+// metric reads a metric without labels from the agent's status socket.
+func (m *Muster) metric(ctx context.Context, node int, name string) (float64, error) {
 	metrics, err := output(m.Command(ctx, node, "curl", "--silent", "--show-error", "--fail", "--max-time", "10",
 		"--unix-socket", "/run/muster/muster.sock", "http://muster/metrics"))
 	if err != nil {
 		return 0, fmt.Errorf("muster: read metrics of node %d: %w", node, err)
 	}
-	goroutines, err := parseGauge(metrics, "go_goroutines")
+	value, err := parseGauge(metrics, name)
 	if err != nil {
 		return 0, fmt.Errorf("muster: read metrics of node %d: %w", node, err)
 	}
-	return int(goroutines), nil
+	return value, nil
 }
 
 // Stop implements Peer.

@@ -39,6 +39,13 @@ type GoroutineCounter interface {
 	Goroutines(ctx context.Context, node int) (int, error)
 }
 
+// ControllerRunner is implemented by a Peer whose nodes have roles and run controllers.
+type ControllerRunner interface {
+	IsWorker(ctx context.Context, node int) (bool, error)
+	// ControllerRuns returns how often the node's agent has run a controller.
+	ControllerRuns(ctx context.Context, node int) (float64, error)
+}
+
 // HelperLister is implemented by a Peer whose agent has helper processes. Their resource usage is included in the
 // agent's.
 type HelperLister interface {

@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // Traffic holds a link's cumulative byte counters.
@@ -85,13 +87,12 @@ type Usage struct {
 
 // ReadUsage returns a process's resource usage.
 func ReadUsage(pid int) (usage Usage, err error) {
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
+	// /proc/PID/stat counts in steps of 10 ms, and an idle agent uses about ten of them in a minute.
+	var cpu unix.Timespec
+	if err := unix.ClockGettime(cpuClock(pid), &cpu); err != nil {
 		return Usage{}, fmt.Errorf("read CPU time: %w", err)
 	}
-	if usage.CPUTime, err = ParseCPUTime(stat); err != nil {
-		return Usage{}, err
-	}
+	usage.CPUTime = time.Duration(cpu.Nano())
 	smaps, err := os.ReadFile(fmt.Sprintf("/proc/%d/smaps_rollup", pid))
 	if err != nil {
 		return Usage{}, fmt.Errorf("read memory: %w", err)
@@ -100,26 +101,10 @@ func ReadUsage(pid int) (usage Usage, err error) {
 	return usage, err
 }
 
-// tick is the time unit of /proc/PID/stat (USER_HZ) on every architecture that Go supports.
-const tick = 10 * time.Millisecond
-
-// ParseCPUTime returns the user plus system CPU time from /proc/PID/stat.
-func ParseCPUTime(content []byte) (time.Duration, error) {
-	// The parenthesised name may contain spaces and parentheses.
-	fields := strings.Fields(string(content[bytes.LastIndexByte(content, ')')+1:]))
-	const user, system = 11, 12 // utime and stime of proc_pid_stat(5)
-	if len(fields) <= system {
-		return 0, fmt.Errorf("parse /proc/PID/stat: %d fields after the name, want more than %d", len(fields), system)
-	}
-	var ticks int64
-	for _, field := range fields[user : system+1] {
-		n, err := strconv.ParseInt(field, 10, 64)
-		if err != nil {
-			return 0, fmt.Errorf("parse /proc/PID/stat: %w", err)
-		}
-		ticks += n
-	}
-	return time.Duration(ticks) * tick, nil
+// cpuClock returns the ID of a process's CPU-time clock, like clock_getcpuclockid(3).
+func cpuClock(pid int) int32 {
+	const schedulerTime = 2 // CPUCLOCK_SCHED
+	return ^int32(pid)<<3 | schedulerTime
 }
 
 // ParsePrivateMemory reads /proc/PID/smaps_rollup: the private memory of [Usage].

@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -44,19 +43,6 @@ func TestParseLocalAddresses_RejectsInvalidAddress(t *testing.T) {
 	require.ErrorContains(t, err, "parse /proc/net/fib_trie")
 }
 
-func TestParseCPUTime_SumsUserAndSystem(t *testing.T) {
-	spent, err := ParseCPUTime(golden(t, "stat"))
-	require.NoError(t, err)
-	require.Equal(t, 1110*time.Millisecond, spent)
-}
-
-func TestParseCPUTime_RejectsMalformedInput(t *testing.T) {
-	_, err := ParseCPUTime(nil)
-	require.ErrorContains(t, err, "parse /proc/PID/stat: 0 fields after the name")
-	_, err = ParseCPUTime([]byte("1 (x) S 1 1 1 1 1 1 1 1 1 1 1 many"))
-	require.ErrorContains(t, err, "parse /proc/PID/stat")
-}
-
 func TestParsePrivateMemory_SumsDirtyAndSwap(t *testing.T) {
 	private, err := ParsePrivateMemory(golden(t, "smaps_rollup"))
 	require.NoError(t, err)
@@ -78,21 +64,21 @@ func TestReadUsage_ReadsLiveProcess(t *testing.T) {
 	usage, err := ReadUsage(os.Getpid())
 	require.NoError(t, err)
 	require.Positive(t, usage.PrivateMemory)
+	require.Positive(t, usage.CPUTime)
 
 	const unusedPID = 1 << 30 // above the kernel's largest process ID
 	_, err = ReadUsage(unusedPID)
-	require.ErrorIs(t, err, os.ErrNotExist)
+	require.Error(t, err)
 }
 
 func FuzzParsers(f *testing.F) {
-	for _, name := range []string{"dev", "fib_trie", "stat", "smaps_rollup"} {
+	for _, name := range []string{"dev", "fib_trie", "smaps_rollup"} {
 		f.Add(golden(f, name))
 	}
 	f.Fuzz(func(t *testing.T, content []byte) {
 		// No input may cause a panic.
 		_, _ = ParseNetDev(content)
 		_, _ = ParseLocalAddresses(content)
-		_, _ = ParseCPUTime(content)
 		_, _ = ParsePrivateMemory(content)
 	})
 }

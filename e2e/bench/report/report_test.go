@@ -5,6 +5,7 @@ import (
 	"flag"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -124,16 +125,20 @@ func TestIdleTable_MatchesGolden(t *testing.T) {
 		CPU:            []float64{0.008, 0.01, 0.015},
 		PrivateMemory:  []float64{20e6, 24e6, 28e6},
 		Goroutines:     []float64{120, 130, 170},
+		ControllerRuns: []float64{1.5, 1.7, 5},
+		IsWorker:       []bool{true, true, false},
 	}
-	edgevpn := idle.Result{BytesPerSecond: []float64{79e3}, CPU: []float64{0.03}, PrivateMemory: []float64{33e6}}
+	edgevpn := idle.Result{BytesPerSecond: []float64{79e3}, CPU: []float64{0.01}, PrivateMemory: []float64{33e6}}
 	table, targets := IdleTable(TargetNodes, measured(muster), measured(edgevpn))
 	requireGolden(t, "idle.md", table)
-	require.Equal(t, []Verdict{Pass, Fail, Pass}, verdicts(targets))
+	require.Equal(t, []Verdict{Pass, Fail, Fail, Pass, Pass, Pass}, verdicts(targets))
 
 	_, targets = IdleTable(3, measured(muster), measured(edgevpn))
 	require.Empty(t, targets, "the targets do not apply to a site of another size")
 	_, targets = IdleTable(TargetNodes, unmeasured[idle.Result](), measured(edgevpn))
-	require.Equal(t, []Verdict{NotMeasured, NotMeasured, NotMeasured}, verdicts(targets))
+	require.Equal(t, slices.Repeat([]Verdict{NotMeasured}, 6), verdicts(targets))
+	_, targets = IdleTable(TargetNodes, measured(muster), unmeasured[idle.Result]())
+	require.Equal(t, []Verdict{Pass, Fail, NotMeasured, NotMeasured, Pass, Pass}, verdicts(targets))
 }
 
 func TestReplace_ChangesOnlyMarkedSection(t *testing.T) {

@@ -16,8 +16,14 @@ const (
 	minEdgeVPNRatio = 60
 	// maxIdleTraffic limits an idle node's traffic in both directions, in bytes per second.
 	maxIdleTraffic = 2000
-	// maxIdleMemory limits the private memory of an agent and its helpers, in bytes.
-	maxIdleMemory = 40e6
+	// maxIdleMemory limits the mean private memory of an agent and its helpers, in bytes.
+	maxIdleMemory = 30e6
+	// maxWorkerCPURatio and maxMeanCPURatio limit the idle CPU time of the median worker and the site's mean, as
+	// multiples of EdgeVPN's. The mean includes the masters' consensus, which EdgeVPN does not have.
+	maxWorkerCPURatio = 0.75
+	maxMeanCPURatio   = 1.2
+	// maxControllerRuns limits the controller runs per second on an idle worker.
+	maxControllerRuns = 2
 )
 
 // Verdict is the result of evaluating a target.

@@ -5,92 +5,88 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/muster-edge/muster/e2e/bench/convergence"
 	"github.com/muster-edge/muster/e2e/bench/idle"
+	"github.com/muster-edge/muster/e2e/bench/peer"
 	"github.com/muster-edge/muster/e2e/bench/report"
 )
 
-// measureSites measures convergence and idle usage on the same site, because an EdgeVPN site takes minutes to form.
-func (s *session) measureSites(ctx context.Context) []section {
+// measureConvergence starts one site at a time.
+func (s *session) measureConvergence(ctx context.Context) section {
 	elapsed := map[string]map[int]report.Measured[time.Duration]{}
-	idleResults := map[string]report.Measured[idle.Result]{}
-	wanted := map[string][]int{"edgevpn": s.EdgeVPNNodes, "muster": s.Nodes}
-	for _, name := range PeerNames {
+	sizes := map[string][]int{"edgevpn": s.EdgeVPNNodes, "muster": s.Nodes}
+	for _, name := range s.sitePeers() {
 		elapsed[name] = map[int]report.Measured[time.Duration]{}
-		if wanted[name] == nil || !s.hasPeer(name) {
-			continue
-		}
-		for _, nodes := range s.sizes(wanted[name]) {
+		for _, nodes := range sizes[name] {
 			if ctx.Err() != nil {
 				break
 			}
-			formed, idleResult := s.measureSite(ctx, name, nodes)
-			elapsed[name][nodes] = formed
-			if idleResult.Requested {
-				idleResults[name] = idleResult
+			p := s.newPeer(name, true)
+			elapsed[name][nodes] = s.startSite(ctx, p, nodes)
+			s.stopSite(p)
+		}
+	}
+	return s.convergenceSection(elapsed)
+}
+
+// measureIdle measures all sites in the same window, because the cost of a wake-up depends on the host's load.
+func (s *session) measureIdle(ctx context.Context) section {
+	results := map[string]report.Measured[idle.Result]{}
+	var formed []peer.Peer
+	for _, name := range s.sitePeers() {
+		p := s.newPeer(name, true)
+		defer s.stopSite(p)
+		if s.startSite(ctx, p, s.IdleNodes).OK() {
+			formed = append(formed, p)
+		} else {
+			results[name] = report.Measured[idle.Result]{Err: errors.New("the site did not form"), Requested: true}
+		}
+	}
+	s.progress("measuring idle sites for %v, after settling for %v", s.Idle.Window, s.Idle.Settle)
+	var (
+		mu        sync.Mutex
+		measuring sync.WaitGroup
+	)
+	for _, p := range formed {
+		measuring.Go(func() {
+			result, err := idle.Measure(ctx, p, s.IdleNodes, s.Idle)
+			mu.Lock()
+			defer mu.Unlock()
+			results[p.Name()] = report.Measured[idle.Result]{Value: result, Err: err, Requested: true}
+			if err != nil {
+				s.recordFailure(err)
 			}
-		}
+		})
 	}
-	var sections []section
-	if s.hasMeasurement("convergence") {
-		sections = append(sections, s.convergenceSection(elapsed))
-	}
-	if s.hasMeasurement("idle") {
-		sections = append(sections, s.idleSection(idleResults))
-	}
-	return sections
+	measuring.Wait()
+	return s.idleSection(results)
 }
 
-// sizes returns the sizes of the sites to start: those for the convergence measurements, and the one for the idle
-// measurement.
-func (s *session) sizes(wanted []int) []int {
-	var sizes []int
-	if s.hasMeasurement("convergence") {
-		sizes = append(sizes, wanted...)
-	}
-	if s.hasMeasurement("idle") {
-		sizes = append(sizes, s.IdleNodes)
-	}
-	slices.Sort(sizes)
-	return slices.Compact(sizes)
+// sitePeers returns the requested peers that form a site by themselves. Muster is first, so that its idle site closes
+// its spare connections while EdgeVPN's forms.
+func (s *session) sitePeers() []string {
+	return slices.DeleteFunc([]string{"muster", "edgevpn"}, func(name string) bool { return !s.hasPeer(name) })
 }
 
-func (s *session) measureSite(
-	ctx context.Context, name string, nodes int,
-) (formed report.Measured[time.Duration], idleResult report.Measured[idle.Result]) {
-	p := s.newPeer(name, true)
-	defer func() {
-		if err := p.Stop(); err != nil {
-			s.recordFailure(err)
-		}
-	}()
-	s.progress("%s: starting %d nodes simultaneously", name, nodes)
+// startSite returns how long the site took to form. The caller must stop it, even after an error.
+func (s *session) startSite(ctx context.Context, p peer.Peer, nodes int) report.Measured[time.Duration] {
+	s.progress("%s: starting %d nodes simultaneously", p.Name(), nodes)
 	elapsed, err := convergence.Measure(ctx, p, nodes)
-	formed = report.Measured[time.Duration]{Value: elapsed, Err: err, Requested: true}
 	if err != nil {
 		s.recordFailure(err)
 	} else {
-		s.progress("%s: %d nodes joined after %.1f s", name, nodes, elapsed.Seconds())
+		s.progress("%s: %d nodes joined after %.1f s", p.Name(), nodes, elapsed.Seconds())
 	}
-	if !s.hasMeasurement("idle") || nodes != s.IdleNodes {
-		return formed, idleResult
+	return report.Measured[time.Duration]{Value: elapsed, Err: err, Requested: true}
+}
+
+func (s *session) stopSite(p peer.Peer) {
+	if err := p.Stop(); err != nil {
+		s.recordFailure(err)
 	}
-	idleResult.Requested = true
-	if err != nil {
-		idleResult.Err = errors.New("the site did not form")
-		return formed, idleResult
-	}
-	s.progress("%s: measuring %d idle nodes for %v, after settling for %v", name, nodes, s.Idle.Window, s.Idle.Settle)
-	idleResult.Value, idleResult.Err = idle.Measure(ctx, p, nodes, s.Idle)
-	if idleResult.Err != nil {
-		s.recordFailure(idleResult.Err)
-		return formed, idleResult
-	}
-	s.progress("%s: %.2f kB/s and %.1f MB per node",
-		name, idle.Mean(idleResult.Value.BytesPerSecond)/1e3, idle.Mean(idleResult.Value.PrivateMemory)/1e6)
-	return formed, idleResult
 }
 
 func (s *session) convergenceSection(elapsed map[string]map[int]report.Measured[time.Duration]) section {
@@ -122,8 +118,9 @@ func (s *session) idleSection(idleResults map[string]report.Measured[idle.Result
 		name:  "idle",
 		title: fmt.Sprintf("Idle resource usage, %d nodes", s.IdleNodes),
 		description: fmt.Sprintf("Traffic is the sum of both directions on the node's underlay link, and CPU is a "+
-			"percentage of one core. Both are measured for %.0f s, starting %.0f s after the last address is "+
-			"assigned. Private memory cannot be reclaimed: it is the pages that the agent and its helpers have "+
+			"percentage of one core. The sites run side by side, and are measured for %.0f s, starting %.0f s "+
+			"after the last address is assigned. EdgeVPN has no roles, so all its nodes count as workers. "+
+			"Private memory cannot be reclaimed: it is the pages that the agent and its helpers have "+
 			"written, resident or swapped, and excludes their binaries. 1 kB is 1000 bytes and 1 MB is 10⁶. EdgeVPN "+
 			"does not report its goroutines. K3s is disabled.",
 			s.Idle.Window.Seconds(), s.Idle.Settle.Seconds()),

@@ -64,8 +64,11 @@ func Run(ctx context.Context, config Config) (err error) {
 	if s.hasMeasurement("throughput") {
 		sections = append(sections, s.measureThroughput(ctx))
 	}
-	if s.hasMeasurement("convergence") || s.hasMeasurement("idle") {
-		sections = append(sections, s.measureSites(ctx)...)
+	if s.hasMeasurement("convergence") {
+		sections = append(sections, s.measureConvergence(ctx))
+	}
+	if s.hasMeasurement("idle") {
+		sections = append(sections, s.measureIdle(ctx))
 	}
 	if ctx.Err() != nil {
 		return fmt.Errorf("benchmark cancelled: %w", context.Cause(ctx))

@@ -108,14 +108,6 @@ func TestSuite_SweepsDirectoriesOfKilledRuns(t *testing.T) {
 	require.DirExists(t, filepath.Join(os.TempDir(), "other"))
 }
 
-func TestSuite_SizesFollowRequestedMeasurements(t *testing.T) {
-	for want, measurements := range map[int][]string{4: {"convergence", "idle"}, 3: {"convergence"}, 1: {"idle"}} {
-		s := &session{Config: Config{Measurements: measurements, IdleNodes: 10}}
-		require.Len(t, s.sizes([]int{20, 3, 5}), want)
-		require.IsIncreasing(t, append([]int{0}, s.sizes([]int{20, 3, 5})...))
-	}
-}
-
 func TestShortVersion_ShortensPseudoVersion(t *testing.T) {
 	require.Equal(t, "ecfc5a8d5446", shortVersion("v0.0.0-20260522210424-ecfc5a8d5446"))
 	require.Equal(t, "v1.10.3", shortVersion("v1.10.3"))
