@@ -20,10 +20,13 @@ import (
 // Each check function returns "" for a valid value, or else a message that follows the key's name. The message never
 // contains the value.
 
+// maxLabel is the length limit of a DNS label. A counted repeat in the patterns would cost every process memory.
+const maxLabel = 63
+
 var (
-	// hostLabel matches an RFC 1123 label: at most 63 letters, digits and inner hyphens.
-	hostLabel = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?$`)
-	networkID = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
+	// hostLabel matches an RFC 1123 label: letters, digits and inner hyphens.
+	hostLabel = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9-]*[A-Za-z0-9])?$`)
+	networkID = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$`)
 	sha256Hex = regexp.MustCompile(`^[0-9a-fA-F]{64}$`)
 	envName   = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 )
@@ -36,7 +39,7 @@ func checkHostname(text string) string {
 		return fmt.Sprintf("must be at most %d characters", maxHostname)
 	}
 	for label := range strings.SplitSeq(text, ".") {
-		if !hostLabel.MatchString(label) {
+		if len(label) > maxLabel || !hostLabel.MatchString(label) {
 			return "must contain only letters, digits and hyphens, and start and end with a letter or digit"
 		}
 	}
@@ -44,7 +47,7 @@ func checkHostname(text string) string {
 }
 
 func checkNetworkID(text string) string {
-	if !networkID.MatchString(text) {
+	if len(text) > maxLabel || !networkID.MatchString(text) {
 		return "must be 1 to 63 letters, digits, dots, hyphens and underscores, and start and end with a " +
 			"letter or digit"
 	}

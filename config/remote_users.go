@@ -20,7 +20,7 @@ type RemoteUsers []RemoteUser
 const maxRemoteUsers = 32
 
 var (
-	remoteUserName  = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
+	remoteUserName  = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]*[a-z0-9])?$`)
 	remoteUserRoles = []string{"viewer", "operator", "admin"}
 )
 
@@ -38,7 +38,7 @@ func (d *decoder) decodeRemoteUsers(key string, n *tree.Node) RemoteUsers {
 			continue
 		}
 		switch decoded, err := peer.Decode(id.Text); {
-		case !remoteUserName.MatchString(name.Text) || name.Text == "root":
+		case len(name.Text) > maxLabel || !remoteUserName.MatchString(name.Text) || name.Text == "root":
 			d.Errorf(name.Origin, path+".name", "must be lower-case letters, digits and inner hyphens, and not root")
 		case !slices.Contains(remoteUserRoles, role.Text):
 			d.Errorf(role.Origin, path+".role", "must be %s", formatChoices(remoteUserRoles))

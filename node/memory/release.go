@@ -2,6 +2,7 @@ package memory
 
 import (
 	"context"
+	"runtime"
 	"runtime/debug"
 	"time"
 )
@@ -13,6 +14,7 @@ const releaseInterval = time.Minute
 // enough for the heap to double, which is a fifth of an idle agent's private memory. A lower GOGC saves as much, but
 // costs CPU time when the agent is busiest.
 func ReleasePeriodically(ctx context.Context) {
+	runtime.MemProfileRate = 0 // nothing reads the profile, whose samples would fill a table of 1.4 MB
 	ticker := time.NewTicker(releaseInterval)
 	defer ticker.Stop()
 	for {

@@ -100,4 +100,6 @@ func CheckBootstrap(addr multiaddr.Multiaddr) error {
 	return errors.New("is neither QUIC (/udp/PORT/quic-v1) nor TCP (/tcp/PORT)")
 }
 
-var isHostname = regexp.MustCompile(`^[a-zA-Z0-9_.-]{1,253}$`).MatchString
+func isHostname(name string) bool { return len(name) <= 253 && hostnamePattern.MatchString(name) }
+
+var hostnamePattern = regexp.MustCompile(`^[a-zA-Z0-9_.-]+$`)

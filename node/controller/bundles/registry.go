@@ -61,15 +61,18 @@ type pull struct {
 	isManifest           bool
 }
 
+// These patterns are compiled on first use. Their counted repeats are large, and most processes never need them.
 var (
 	// pullPath matches the paths of the OCI distribution specification.
-	pullPath   = regexp.MustCompile(`^/v2/([a-z0-9._/-]{1,255})/(manifests|blobs)/(sha256:[0-9a-f]{64}|\w[\w.-]{0,127})$`)
-	hostSyntax = regexp.MustCompile(`^[\w.:\[\]-]{1,255}$`)
+	pullPath = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^/v2/([a-z0-9._/-]{1,255})/(manifests|blobs)/(sha256:[0-9a-f]{64}|\w[\w.-]{0,127})$`)
+	})
+	hostSyntax = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[\w.:\[\]-]{1,255}$`) })
 )
 
 func parsePull(req *http.Request) (p pull, valid bool) {
-	match, registry := pullPath.FindStringSubmatch(req.URL.Path), req.URL.Query().Get("ns")
-	if match == nil || !hostSyntax.MatchString(registry) {
+	match, registry := pullPath().FindStringSubmatch(req.URL.Path), req.URL.Query().Get("ns")
+	if match == nil || !hostSyntax().MatchString(registry) {
 		return p, false
 	}
 	return pull{registry: registry, repository: match[1], reference: match[3], isManifest: match[2] == "manifests"}, true
