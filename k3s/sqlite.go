@@ -31,17 +31,15 @@ func syncSQLite(ctx context.Context, root string, k3s stateSource, log *slog.Log
 	for {
 		changed, next := k3s.Changed(), tick.C
 		state := k3s.State()
-		switch err := syncWAL(root); {
-		case errors.Is(err, fs.ErrNotExist):
-			if isStarting := state.Running && !state.NodeReady; !isStarting {
-				next = time.After(missingWALInterval)
-			}
-		case err != nil && !failing:
-			log.Warn("syncing the SQLite datastore failed; a power cut may lose recent writes", "error", err)
-			failing = true
-		case err == nil:
-			failing = false
+		isStarting := state.Running && !state.NodeReady
+		if _, err := os.Stat(root + upstream.SQLiteWAL); errors.Is(err, fs.ErrNotExist) && !isStarting {
+			next = time.After(missingWALInterval)
 		}
+		err := syncWAL(root)
+		if err != nil && !failing {
+			log.Warn("syncing the SQLite datastore failed; a power cut may lose recent writes", "error", err)
+		}
+		failing = err != nil
 		select {
 		case <-ctx.Done():
 			return
@@ -60,6 +58,9 @@ type stateSource interface {
 // syncWAL uses fdatasync, which spares flash storage a journal commit for the file's modification time.
 func syncWAL(root string) error {
 	wal, err := os.Open(root + upstream.SQLiteWAL)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
 	if err != nil {
 		return err
 	}

@@ -46,3 +46,7 @@ func TestSyncSQLite_PutsACommitOnDiskWithinOneInterval(t *testing.T) {
 	shell(`cp "$1" "$1.cut" && umount "$2" && mount -o loop "$1.cut" "$2"`)
 	requireFile(t, m.path(upstream.SQLiteWAL), "a commit")
 }
+
+func TestSyncWAL_SucceedsWithoutSQLite(t *testing.T) {
+	require.NoError(t, syncWAL(t.TempDir()))
+}
