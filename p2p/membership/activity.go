@@ -62,8 +62,8 @@ func (a *activity) wait(ctx context.Context, linger time.Duration) {
 	}
 }
 
-// pausingDelegate pauses memberlist's gossip rounds while there is nothing to gossip. Their ticker would otherwise cause
-// half of an idle agent's wake-ups, and memberlist cannot stop it.
+// pausingDelegate pauses memberlist's gossip rounds while there is nothing to gossip. Their ticker would otherwise
+// cause half of an idle agent's wake-ups, and memberlist cannot stop it.
 //
 // The delegate blocks the goroutine that runs the rounds, which holds no lock at that point. A ticker that nobody waits
 // for costs nothing, and has a tick ready when the pause ends, so the pause delays no message. Probes run in another

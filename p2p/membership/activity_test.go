@@ -17,8 +17,8 @@ func pausedNodes() int {
 	return bytes.Count(stacks[:runtime.Stack(stacks, true)], []byte("(*activity).wait("))
 }
 
-// startIdle starts a site, and returns once it has nothing left to gossip. It fails if memberlist changes the space that
-// it offers in a gossip round.
+// startIdle starts a site, and returns once it has nothing left to gossip. It fails if memberlist changes the space
+// that it offers in a gossip round.
 func startIdle(t *testing.T, nodes int) *testCluster {
 	tc := newTestCluster(t, nodes)
 	tc.startAll()

@@ -177,7 +177,9 @@ func (m *Membership) listConfig() *memberlist.Config {
 	c.UDPBufferSize = maxGossipPacket
 	c.EnableCompression = false // pings are incompressible, and a decompressor adds attack surface
 	delegate := gossipDelegate{m.exchange, m.meta}
-	c.Delegate = pausingDelegate{Delegate: delegate, ctx: m.ctx, activity: &m.transport.activity, linger: t.ProbeInterval}
+	c.Delegate = pausingDelegate{
+		Delegate: delegate, ctx: m.ctx, activity: &m.transport.activity, linger: t.ProbeInterval,
+	}
 	c.Ping = delegate
 	c.Events, c.Alive = m, m
 	c.Logger = slog.NewLogLogger(m.log.Handler(), slog.LevelDebug) // Membership logs the important events itself

@@ -52,7 +52,7 @@ const (
 func (*Restore) Info() controller.Info {
 	return controller.Info{
 		Name: "datastore-restore", Scope: controller.Member, Period: 10 * time.Second,
-		Description:  "Completes the restore of a snapshot, and starts one if K3s cannot read its data after a rollback.",
+		Description:  "Completes a snapshot's restore, and starts one if K3s cannot read its data after a rollback.",
 		WatchesPeers: true,
 	}
 }
