@@ -66,7 +66,7 @@ type voterChange struct {
 // Info implements [controller.Controller].
 func (*Controller) Info() controller.Info {
 	return controller.Info{
-		Name: "vip", Scope: controller.Member, Period: time.Minute, Input: controller.PartialSnapshot,
+		Name: "vip", Scope: controller.Member, Period: time.Minute, Input: controller.PartialSnapshot, WatchesPeers: true,
 		Description: "Keeps the site's virtual IP on one master, which leases it from a majority of the masters.",
 	}
 }
