@@ -52,6 +52,8 @@ type nodeState struct {
 	hasFacts bool
 	health   roles.Health // without the durations
 	since    time.Time    // when the node last went online or offline
+	// suspected is [membership.Member.Suspected].
+	suspected bool
 	// When etcd began to report the node dead, and when all other etcd members stopped serving. Zero if that is not the
 	// case.
 	etcdDeadSince, etcdPeersDownSince time.Time
@@ -80,6 +82,10 @@ func (s *Snapshot) IsOnline(id roles.NodeID) bool {
 	n, known := s.nodes.all()[id]
 	return known && n.health.Alive
 }
+
+// IsSuspect reports whether a member is offline, or gossip has begun to suspect it. A suspicion precedes the verdict by
+// seconds, but is often false.
+func (s *Snapshot) IsSuspect(id roles.NodeID) bool { return !s.IsOnline(id) || s.nodes[id].suspected }
 
 // HasKubernetesNode reports whether a node has a role and a name, and has not been removed or revoked. The Node of that
 // name is then its own.
@@ -300,7 +306,7 @@ func (w *Watcher) buildSnapshot(d *decodedView, inputs snapshotInputs, now time.
 	for node, id := range d.peers {
 		n := &nodeState{since: w.startedAt}
 		if m, ok := seen[id]; ok {
-			n.since, n.health.Alive = m.Since, m.Status == membership.Alive
+			n.since, n.health.Alive, n.suspected = m.Since, m.Status == membership.Alive, m.Suspected
 		}
 		n.health.Alive = n.health.Alive || id == w.self
 		n.health.Voter = slices.Contains(inputs.voters, id)

@@ -32,7 +32,7 @@ var ErrClosed = errors.New("membership is closed")
 type Status int
 
 const (
-	Alive Status = iota // includes suspects: memberlist does not expose suspicion, and a suspect may refute it
+	Alive Status = iota // includes suspects, because they may refute the suspicion
 	Dead                // failed both direct and indirect probes
 	Left                // left gracefully
 )
@@ -55,6 +55,11 @@ type Member struct {
 	ID     peer.ID
 	Status Status
 	Since  time.Time
+	// Suspected means that an Alive node has failed some member's probe, and has not refuted that yet. Any member can
+	// claim this, so it is only a reason to check.
+	Suspected bool
+
+	incarnation uint32 // of the message that last set Suspected
 }
 
 // Host is the part of [p2p.Host] that a membership uses.
@@ -166,7 +171,7 @@ func (m *Membership) listConfig() *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name = m.cfg.Host.ID().String()
 	c.ProtocolVersion = gossipVersion
-	c.Transport = m.transport
+	c.Transport = suspicionTap{m.transport, m}
 	c.RequireNodeNames = true
 	c.DisableTcpPings = true // they would use the same path and add no evidence
 	c.ProbeInterval, c.ProbeTimeout = t.ProbeInterval, t.ProbeTimeout
@@ -219,7 +224,7 @@ func (m *Membership) Alive() []peer.ID {
 	return out
 }
 
-// Changed returns a channel that is closed when a node's status changes.
+// Changed returns a channel that is closed when a node's status changes, or a suspicion begins or ends.
 func (m *Membership) Changed() <-chan struct{} { return m.changed.Changed() }
 
 // Leave announces that this node is leaving, so that no peer waits for it. It returns when the message has been sent or

@@ -30,28 +30,40 @@ var errUnsupportedMessage = errors.New("unsupported gossip message type")
 // checksum. Gossip travels in compounds. A compound may contain at most one ping, because memberlist sends a packet for
 // each and 255 would fit.
 func isAllowedPacket(packet []byte) bool {
+	messages, ok := splitPacket(packet)
+	pings := 0
+	for _, message := range messages {
+		if !isAllowedMessage(message) {
+			return false
+		}
+		if message[0] == typePing || message[0] == typeIndirectPing {
+			pings++
+		}
+	}
+	return ok && pings <= 1
+}
+
+// splitPacket returns the messages in a packet, which may be empty. It returns false for a truncated compound.
+func splitPacket(packet []byte) (messages [][]byte, ok bool) {
 	if len(packet) >= checksumSize && packet[0] == typeChecksum {
 		packet = packet[checksumSize:]
 	}
 	if len(packet) < 2 || packet[0] != typeCompound {
-		return isAllowedMessage(packet)
+		return [][]byte{packet}, true
 	}
 	parts := cryptobyte.String(packet[2:])
 	var sizes []byte
 	if !parts.ReadBytes(&sizes, 2*int(packet[1])) {
-		return false
+		return nil, false
 	}
-	pings := 0
 	for ; len(sizes) > 0; sizes = sizes[2:] {
 		var part []byte
-		if !parts.ReadBytes(&part, int(binary.BigEndian.Uint16(sizes))) || !isAllowedMessage(part) {
-			return false
+		if !parts.ReadBytes(&part, int(binary.BigEndian.Uint16(sizes))) {
+			return nil, false
 		}
-		if part[0] == typePing || part[0] == typeIndirectPing {
-			pings++
-		}
+		messages = append(messages, part)
 	}
-	return pings <= 1
+	return messages, true
 }
 
 func isAllowedMessage(b []byte) bool {
