@@ -23,32 +23,20 @@ func Candidates(addresses []netip.Prefix, port int) []netip.AddrPort {
 	return append(v4, v6...)
 }
 
-// LocalPrefixes returns this node's addresses with their prefix lengths. It omits loopback, link-local and overlay
-// addresses, so that the tunnel is never offered as a path to itself.
-func LocalPrefixes() (all []netip.Prefix, _ error) {
-	err := visitAddresses(func(_ string, p netip.Prefix) {
-		if p.Addr().IsGlobalUnicast() {
-			all = append(all, p)
-		}
-	})
-	return all, err
+// Link is a network interface that is up, other than loopback and overlays.
+type Link struct {
+	Name       string
+	HasCarrier bool
+	// Prefixes are the link's addresses with their prefix lengths, without link-local ones.
+	Prefixes     []netip.Prefix
+	HasLinkLocal bool
 }
 
-// LinkLocalInterfaces returns the names of the interfaces, other than overlays, that have a link-local address.
-func LinkLocalInterfaces() (names []string, _ error) {
-	err := visitAddresses(func(name string, p netip.Prefix) {
-		if p.Addr().IsLinkLocalUnicast() {
-			names = append(names, name)
-		}
-	})
-	return slices.Compact(names), err
-}
-
-// visitAddresses calls visit for each address of each interface that is up, except loopback and overlays.
-func visitAddresses(visit func(interfaceName string, p netip.Prefix)) error {
+// LocalLinks returns this node's links.
+func LocalLinks() (links []Link, _ error) {
 	interfaces, err := net.Interfaces()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, i := range interfaces {
 		if i.Flags&net.FlagUp == 0 || i.Flags&net.FlagLoopback != 0 || isOverlay(i.Name) {
@@ -58,13 +46,28 @@ func visitAddresses(visit func(interfaceName string, p netip.Prefix)) error {
 		if err != nil {
 			continue // the interface vanished between the two calls
 		}
+		link := Link{Name: i.Name, HasCarrier: i.Flags&net.FlagRunning != 0}
 		for _, a := range addresses {
-			if p, err := netip.ParsePrefix(a.String()); err == nil {
-				visit(i.Name, netip.PrefixFrom(p.Addr().Unmap(), p.Bits()))
+			p, _ := netip.ParsePrefix(a.String()) // an invalid address is of neither kind
+			address := p.Addr().Unmap()
+			if address.IsGlobalUnicast() {
+				link.Prefixes = append(link.Prefixes, netip.PrefixFrom(address, p.Bits()))
 			}
+			link.HasLinkLocal = link.HasLinkLocal || address.IsLinkLocalUnicast()
 		}
+		links = append(links, link)
 	}
-	return nil
+	return links, nil
+}
+
+// LocalPrefixes returns the prefixes of all [LocalLinks]. They omit overlays, so that the tunnel is never offered as a
+// path to itself.
+func LocalPrefixes() (all []netip.Prefix, _ error) {
+	links, err := LocalLinks()
+	for _, link := range links {
+		all = append(all, link.Prefixes...)
+	}
+	return all, err
 }
 
 // isOverlay reports whether an interface is an overlay: the site's, Docker's or another VPN's.

@@ -123,6 +123,18 @@ func TestReport_ShowsCauseOfCommonFaults(t *testing.T) {
 	}
 }
 
+func TestLinkDown_HidesAdviceToRecover(t *testing.T) {
+	for _, d := range Definitions() {
+		// RecoveryBlocked is about a recovery that a user has started, and DataCorrupt about this node's own disk.
+		isAboutLoss := d.Type != TypeRecoveryBlocked && d.Type != TypeDataCorrupt
+		if isAboutLoss && strings.Contains(d.Remedy, "muster ledger recover") {
+			assert.Contains(t, d.Causes, LinkDown, d.Code)
+		}
+	}
+	all := List{QuorumLost.New(), NodeUnreachable.New().About("m2"), ControllerLacksQuorum.New(), LinkDown.New()}
+	require.Equal(t, Reports{LinkDown.New().Report(nil)}, all.RootCauses(nil))
+}
+
 func TestFormatDuration_DropsZeroUnits(t *testing.T) {
 	for d, want := range map[time.Duration]string{
 		0: "0s", 250 * time.Millisecond: "250ms", 10 * time.Second: "10s", 250500 * time.Millisecond: "4m10s",

@@ -13,6 +13,7 @@ var (
 		Message: "{count} nodes became unreachable at about the same time, and {remaining} remain. The network may " +
 			"be at fault, so their pods are left to Kubernetes's own timeouts.",
 		Remedy: "Check the network and the power. `muster nodes` shows which nodes are offline.",
+		Causes: []Code{LinkDown},
 	})
 	FailoverFailed = define(Definition{
 		Code: "FailoverFailed", Type: TypeWorkloadFailover, Severity: Warning,
@@ -25,6 +26,7 @@ var (
 		Remedy: "Bring the node back. A pod with a local volume, which is K3s's default, can run nowhere else. " +
 			"To move pods with replicated or network volumes, power the node off and run " +
 			"`muster node out-of-service {name}` on a master.",
+		Causes: []Code{LinkDown},
 	})
 	NodeOutOfService = define(Definition{
 		Code: "NodeOutOfService", Type: TypeWorkloadFailover, Severity: Warning,

@@ -83,7 +83,7 @@ var (
 		Message: "No other node with this token and network_id \"{network_id}\" responds (mDNS: {mdns}, DHT: {dht}, " +
 			"bootstrap addresses: {bootstrap}).",
 		Remedy: "Check that the nodes have the same token, and share a LAN or a reachable p2p.bootstrap address.",
-		Causes: []Code{TokenReplaced, RevokedByPeer, LANNotFound, DHCPFallbackFailed},
+		Causes: []Code{TokenReplaced, RevokedByPeer, LANNotFound, DHCPFallbackFailed, LinkDown},
 	})
 	FoundingSettling = define(Definition{
 		Code: "FoundingSettling", Type: TypeSiteForming, Severity: Pending,

@@ -11,7 +11,7 @@ var (
 	})
 	EtcdQuorumLost = define(Definition{
 		Code: "EtcdQuorumLost", Type: TypeDatastoreUnavailable, Severity: Error, SiteWide: true,
-		Causes: []Code{QuorumLost, EtcdFull},
+		Causes: []Code{QuorumLost, EtcdFull, LinkDown},
 		Message: "Kubernetes accepts no writes because etcd has lost quorum. " +
 			"It needs {needed} of its {total} members, and K3s is not running on {@nodes}.",
 		Remedy: "Run `muster why` on {@nodes}.",
@@ -50,6 +50,7 @@ var (
 	APIServerPending = define(Definition{
 		Code: "APIServerPending", Type: TypeNodeStarting, Severity: Pending,
 		Message: "Waiting for the API server of a master ({@masters}), so that this node can join the cluster.",
+		Causes:  []Code{LinkDown},
 	})
 	MasterAddressChanged = define(Definition{
 		Code: "MasterAddressChanged", Type: TypeControlPlaneDegraded, Severity: Error,
@@ -130,7 +131,7 @@ var (
 		Message: "{@master} accepted Kubernetes writes that were not replicated to this master.",
 		Remedy: "Power on {@master}. If it is permanently lost, run `muster ledger recover` to see what can be " +
 			"recovered.",
-		Causes: []Code{QuorumLostInOverlap},
+		Causes: []Code{QuorumLostInOverlap, LinkDown},
 	})
 	WitnessRequired = define(Definition{
 		Code: "WitnessRequired", Type: TypeTiebreakerDegraded, Severity: Error,

@@ -9,7 +9,7 @@ var (
 		Remedy: "Check that these masters are powered on and reachable from this node; quorum needs {missing} more. " +
 			"If you are certain that they are permanently lost, run `muster ledger recover` on a remaining master, " +
 			"or on any node if no master remains.",
-		Causes: []Code{QuorumLostInOverlap},
+		Causes: []Code{QuorumLostInOverlap, LinkDown},
 	})
 	QuorumLostInOverlap = define(Definition{
 		Code: "QuorumLostInOverlap", Type: TypeQuorumLost, Severity: Error, SiteWide: true,
@@ -17,12 +17,13 @@ var (
 			"{range}, and nodes cannot connect if the LAN address of one is the mesh address of another.",
 		Remedy: "Check that the masters are running, and give every node a LAN address that is not among the mesh " +
 			"addresses that `muster nodes` lists.",
+		Causes: []Code{LinkDown},
 	})
 	LedgerUnreachable = define(Definition{
 		Code: "LedgerUnreachable", Type: TypeLedgerUnavailable, Severity: Error,
 		Message: "No master is reachable, so this node receives no ledger updates. Running workloads are not affected.",
 		Remedy:  "Check this node's network, and the power and the network of {@masters}.",
-		Causes:  []Code{QuorumLost, LANNotFound, NodeRevoked},
+		Causes:  []Code{QuorumLost, LANNotFound, NodeRevoked, LinkDown},
 	})
 	DatastoreUnreachable = define(Definition{
 		Code: "DatastoreUnreachable", Type: TypeDatastoreUnavailable, Severity: Error, SiteWide: true,
@@ -31,11 +32,12 @@ var (
 			"run `muster cluster snapshot list` and " +
 			"`muster cluster restore` on the node that stores it. Run `muster ledger recover` only if there is no " +
 			"backup, because it starts an empty cluster.",
-		Causes: []Code{QuorumLostInOverlap},
+		Causes: []Code{QuorumLostInOverlap, LinkDown},
 	})
 	CoordinatorElection = define(Definition{
 		Code: "CoordinatorElection", Type: TypeLedgerUnavailable, Severity: Pending, SiteWide: true,
 		Message: "The masters are electing a coordinator.",
+		Causes:  []Code{LinkDown},
 	})
 	LedgerSuperseded = define(Definition{
 		Code: "LedgerSuperseded", Type: TypeRecovering, Severity: Pending,

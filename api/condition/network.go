@@ -2,11 +2,18 @@ package condition
 
 // Conditions of the machine's own networks.
 var (
+	// LinkDown is site-wide because it explains why every other node seems to be lost.
+	LinkDown = define(Definition{
+		Code: "LinkDown", Type: TypeNetworkDegraded, Severity: Error, SiteWide: true,
+		Message: "This node has no link on {interfaces}, so it cannot reach the other nodes. They may be healthy.",
+		Remedy:  "Check the cable and the switch. The node reconnects by itself when the link returns.",
+	})
 	LANNotFound = define(Definition{
 		Code: "LANNotFound", Type: TypeNetworkDegraded, Severity: Error,
 		Message: "p2p.lan is {lan}, but this machine has no address there, so no other node can reach it. " +
 			"Its addresses are: {addresses}.",
 		Remedy: "Correct p2p.lan, or connect that network.",
+		Causes: []Code{LinkDown},
 	})
 	KubernetesRangeConflict = define(Definition{
 		Code: "KubernetesRangeConflict", Type: TypeAddressConflict, Severity: Warning,

@@ -104,16 +104,19 @@ var (
 		Code: "NodeUnreachable", Type: TypeNodeUnreachable, Severity: Warning, Degrades: true,
 		Message: "The node has been unreachable for {duration}.",
 		Remedy:  "Check its power and its network.",
+		Causes:  []Code{LinkDown},
 	})
 	NodeNotSeen = define(Definition{
 		Code: "NodeNotSeen", Type: TypeNodeUnreachable, Severity: Warning, Degrades: true,
 		Message: "The node has been unreachable since this agent started.",
 		Remedy:  "Check its power and its network.",
+		Causes:  []Code{LinkDown},
 	})
 	FounderUnreachable = define(Definition{
 		Code: "FounderUnreachable", Type: TypeNodeUnreachable, Severity: Warning, Degrades: true,
 		Message: "This initial master has not started in its role yet, and has been unreachable for {duration}.",
 		Remedy:  "Check its power and its network.",
+		Causes:  []Code{LinkDown},
 	})
 	// PeerFailing quotes the peer's condition, so that a peer cannot make this node unhealthy or hide its conditions.
 	PeerFailing = define(Definition{

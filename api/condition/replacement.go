@@ -6,6 +6,7 @@ var (
 		Code: "OnlyMasterLost", Type: TypeQuorumLost, Severity: Error,
 		Message: "The only master is lost, and is not replaced automatically.",
 		Remedy:  "Power it on. If it is permanently lost, restore a backup with `muster cluster restore`.",
+		Causes:  []Code{LinkDown},
 	})
 	RebootedMasterMissing = define(Definition{
 		Code: "RebootedMasterMissing", Type: TypeControlPlaneDegraded, Severity: Pending, Degrades: true,
@@ -17,25 +18,30 @@ var (
 		Message: "The master has been unreachable for {duration}. After {timeout} another node is promoted to " +
 			"replace it.",
 		Remedy: "Check its power and its network.",
+		Causes: []Code{LinkDown},
 	})
 	ReplacementManual = define(Definition{
 		Code: "ReplacementManual", Type: TypeControlPlaneDegraded, Severity: Warning, Degrades: true,
 		Message: "The master is unreachable. {@successor} would replace it after {timeout}, but p2p.dynamic_roles is " +
 			"false.",
 		Remedy: "Run `muster node replace {@node}`.",
+		Causes: []Code{LinkDown},
 	})
 	ReplacementDisabled = define(Definition{
 		Code: "ReplacementDisabled", Type: TypeControlPlaneDegraded, Severity: Warning, Degrades: true,
 		Message: "The master is unreachable. It would be replaced after {timeout}, but p2p.dynamic_roles is false.",
+		Causes:  []Code{LinkDown},
 	})
 	ReplacementBlocked = define(Definition{
 		Code: "ReplacementBlocked", Type: TypeRoleChangeBlocked, Severity: Warning, Degrades: true,
 		Message: "The master is unreachable and cannot be replaced now.",
+		Causes:  []Code{LinkDown},
 	})
 	EtcdPairBroken = define(Definition{
 		Code: "EtcdPairBroken", Type: TypeDatastoreUnavailable, Severity: Error,
 		Message: "The master is unreachable. It and {@other} were the only etcd members, so etcd accepts no writes.",
 		Remedy:  "Power it on, or run `muster node remove {@node}` to continue with the other master alone.",
+		Causes:  []Code{LinkDown},
 	})
 )
 
@@ -68,6 +74,7 @@ var (
 		Message: "The node is leaving its role ({reason}), but {@survivor} has the only copy of etcd's data and is " +
 			"unreachable.",
 		Remedy: "Power {@survivor} on.",
+		Causes: []Code{LinkDown},
 	})
 	SuccessorJoining = define(Definition{
 		Code: "SuccessorJoining", Type: TypeRoleChanging, Severity: Pending,
@@ -113,6 +120,7 @@ var (
 		Message: "The etcd cluster has no quorum.",
 		Remedy: "Bring another master back. If none will return, run `muster ledger recover` on a master with " +
 			"intact data.",
+		Causes: []Code{LinkDown},
 	})
 	EtcdMemberReachable = define(Definition{
 		Code: "EtcdMemberReachable", Type: TypeRoleChangeBlocked, Severity: Pending,
@@ -133,16 +141,19 @@ var (
 		Message: "No other master's etcd responds, so the node may have the only copy of the data.",
 		Remedy: "Power it on. If its disk is lost, run `muster ledger recover` on another master to see what can be " +
 			"recovered.",
+		Causes: []Code{LinkDown},
 	})
 	RemovalRequiresQuorum = define(Definition{
 		Code: "RemovalRequiresQuorum", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "{online} of {total} masters are online, which is not a quorum.",
 		Remedy:  "If the others are permanently lost, run `muster ledger recover`.",
+		Causes:  []Code{LinkDown},
 	})
 	RemovalLosesQuorum = define(Definition{
 		Code: "RemovalLosesQuorum", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "{online} of the {total} other masters are online, which is not a quorum.",
 		Remedy:  "If the others are permanently lost, run `muster ledger recover`.",
+		Causes:  []Code{LinkDown},
 	})
 	RemovalLosesEtcdQuorum = define(Definition{
 		Code: "RemovalLosesEtcdQuorum", Type: TypeRoleChangeBlocked, Severity: Warning,

@@ -128,7 +128,7 @@ var (
 	ControlPlaneDegraded = define(Definition{
 		Code: "ControlPlaneDegraded", Type: TypeControlPlaneDegraded, Severity: Warning, Degrades: true,
 		Message: "The control plane is degraded: {ready} of {total} masters are Ready.",
-		Causes:  []Code{QuorumLost},
+		Causes:  []Code{QuorumLost, LinkDown},
 	})
 	MasterSlotsOpen = define(Definition{
 		Code: "MasterSlotsOpen", Type: TypeControlPlaneDegraded, Severity: Warning, Degrades: true,

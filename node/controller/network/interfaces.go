@@ -23,7 +23,11 @@ type Interfaces struct {
 
 // All returns the addresses on this machine's own links, without the VIP.
 func (ifs Interfaces) All() ([]netip.Prefix, error) {
-	prefixes, err := ifs.local.cache.addresses(time.Now())
+	links, err := ifs.local.cache.read(time.Now())
+	var prefixes []netip.Prefix
+	for _, link := range links {
+		prefixes = append(prefixes, link.Prefixes...)
+	}
 	isVIP := func(p netip.Prefix) bool { return p.IsSingleIP() && ifs.local.isVIP(p.Addr()) }
 	return slices.DeleteFunc(prefixes, isVIP), err
 }
@@ -32,24 +36,25 @@ func (ifs Interfaces) All() ([]netip.Prefix, error) {
 // site, and changes are frequent when many machines boot at once.
 const addressCacheTTL = time.Second
 
-// addressCache briefly caches the addresses of the machine's links.
+// addressCache briefly caches the machine's links and their addresses.
 type addressCache struct {
-	mu       sync.Mutex
-	prefixes []netip.Prefix
-	readAt   time.Time
+	mu     sync.Mutex
+	links  []vpn.Link
+	readAt time.Time
 }
 
-func (c *addressCache) addresses(now time.Time) ([]netip.Prefix, error) {
+// read returns the links. The caller must not modify them.
+func (c *addressCache) read(now time.Time) ([]vpn.Link, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.readAt.IsZero() || now.Sub(c.readAt) >= addressCacheTTL {
-		prefixes, err := vpn.LocalPrefixes()
+		links, err := vpn.LocalLinks()
 		if err != nil {
 			return nil, err
 		}
-		c.prefixes, c.readAt = prefixes, now
+		c.links, c.readAt = links, now
 	}
-	return slices.Clone(c.prefixes), nil
+	return c.links, nil
 }
 
 func (c *addressCache) invalidate() {
@@ -92,7 +97,13 @@ func (ifs Interfaces) CheckFamilies() (condition.Condition, error) {
 	if err != nil || len(all) > 0 {
 		return checkPodEgress(all, ifs.local.policy()), err
 	}
-	names, err := vpn.LinkLocalInterfaces()
+	links, err := ifs.local.cache.read(time.Now())
+	var names []string
+	for _, link := range links {
+		if link.HasLinkLocal && link.HasCarrier {
+			names = append(names, link.Name)
+		}
+	}
 	if len(names) == 0 {
 		return condition.Condition{}, err
 	}

@@ -36,6 +36,7 @@ type LocalAddresses struct {
 
 	cache        addressCache
 	dependencies dependencyCache
+	siteLinks    siteLinks
 }
 
 // FactSource supplies the facts of this node and its peers; *site.FactCache implements it.
@@ -129,6 +130,7 @@ func (l *LocalAddresses) ReportFacts(ctx context.Context, f *site.Facts) error {
 	if err != nil {
 		return err
 	}
+	l.CheckLink() // notes the site's links while they have their addresses
 	own := l.Interfaces().Selected(all)
 	f.VPN.Candidates, f.VPN.Underlay = vpn.Candidates(own, l.Port), l.Underlay(own)
 	for _, lan := range all {
