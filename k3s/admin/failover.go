@@ -11,6 +11,7 @@ import (
 
 	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
@@ -18,10 +19,10 @@ import (
 	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
-// The reason and message of the Ready conditions that [Cluster.MarkLost] sets.
+// The reason and message of the Ready conditions that [Cluster.WithdrawPods] and [Cluster.MarkLost] set.
 const (
 	lostReason  = "MusterNodeLost"
-	lostMessage = "The node is offline and its kubelet does not respond."
+	lostMessage = "The node does not respond."
 )
 
 // unreachableTaint is what Kubernetes puts on a Node whose Ready condition is Unknown, along with a NoSchedule taint of
@@ -40,6 +41,33 @@ type NodeStatus struct {
 	RenewInterval time.Duration
 }
 
+const nodeLeasesPath = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases"
+
+// leaseWatchDuration is how long the API server serves one watch of the Leases.
+const leaseWatchDuration = 5 * time.Minute
+
+// WatchLeases calls observe with the [NodeStatus.RenewedAt] of every node, and again after each change. It returns when
+// the API server ends the watch, as it does every few minutes. A watch can lag without failing, so it never proves that
+// a Lease is unchanged.
+func (c *Cluster) WatchLeases(ctx context.Context, observe func(node string, renewedAt time.Time)) error {
+	client, err := kubeapi.Open(c.Root+k3s.KubeconfigPath(k3s.Server), leaseWatchDuration+requestTimeout)
+	if err == nil {
+		defer client.Close()
+		path := fmt.Sprintf("%s?watch=true&timeoutSeconds=%.0f", nodeLeasesPath, leaseWatchDuration.Seconds())
+		err = client.EachLine(ctx, path, func(line []byte) {
+			var event struct{ Object coordinationv1.Lease }
+			// A worker writes its own Lease, so an unreadable one must not end the watch.
+			if kubeapi.Decode(line, &event) == nil && event.Object.Spec.RenewTime != nil {
+				observe(event.Object.Name, event.Object.Spec.RenewTime.UTC())
+			}
+		})
+	}
+	if err != nil {
+		return fmt.Errorf("watch the nodes' Leases: %w", err)
+	}
+	return nil
+}
+
 func nodePath(name string) string { return "/api/v1/nodes/" + url.PathEscape(name) }
 
 // NodeStatus reads a node's Node and Lease from the datastore, so it fails without quorum. The error has the status 404
@@ -48,8 +76,7 @@ func (c *Cluster) NodeStatus(ctx context.Context, name string) (NodeStatus, erro
 	var node nodeObject
 	var lease coordinationv1.Lease
 	err := c.withClient(k3s.Server, func(client apiClient) error {
-		leasePath := "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/" + url.PathEscape(name)
-		err := client.GetJSON(ctx, leasePath, &lease)
+		err := client.GetJSON(ctx, nodeLeasesPath+"/"+url.PathEscape(name), &lease)
 		if kubeapi.IsStatus(err, http.StatusNotFound) { // a new kubelet may create it only 10 s after its Node
 			lease.Spec.RenewTime = &metav1.MicroTime{Time: time.Unix(0, 0)}
 		} else if err != nil {
@@ -83,9 +110,40 @@ func matchesTaint(taint corev1.Taint) func(corev1.Taint) bool {
 	return func(other corev1.Taint) bool { return taint.MatchTaint(&other) }
 }
 
-// MarkLost does what the node lifecycle controller does after its grace period: it sets Ready to False on the node's
-// pods, which removes their endpoints, and to Unknown on the Node, which makes that controller taint it. A kubelet that
-// is alive or returns reverts both without Muster's help.
+// WithdrawPods stops the traffic to a node's pods, except to those on which a Service depends entirely: their requests
+// have nowhere else to go, and the node may yet return. It leaves the Node alone, so no toleration starts to run.
+func (c *Cluster) WithdrawPods(ctx context.Context, name string) error {
+	err := c.withClient(k3s.Server, func(client apiClient) error {
+		all, err := client.listEndpointSlices(ctx)
+		if err != nil {
+			return err
+		}
+		return client.withdrawPods(ctx, name, all, soleBackends(all, name))
+	})
+	if err != nil {
+		return fmt.Errorf("withdraw the pods of Node %s: %w", name, err)
+	}
+	return nil
+}
+
+// RestorePods reverts [Cluster.WithdrawPods]. A live kubelet does the same, but only every ten seconds.
+func (c *Cluster) RestorePods(ctx context.Context, name string) error {
+	err := c.withClient(k3s.Server, func(client apiClient) error {
+		isWithdrawn := func(p pod) bool { return p.Status.Conditions.ready("reason") == lostReason }
+		_, err := client.changePods(ctx, name, isWithdrawn, func(p pod) error {
+			return client.setConditions(ctx, p.path(), p.ResourceVersion, p.Status.Conditions.withReady(statusTrue, "", ""))
+		})
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("restore the pods of Node %s: %w", name, err)
+	}
+	return nil
+}
+
+// MarkLost does what the node lifecycle controller does after its grace period: it sets Ready to False on all of the
+// node's pods, and to Unknown on the Node, which makes that controller taint it. A kubelet that is alive or returns
+// reverts both without Muster's help.
 //
 // The pods come first. That controller marks pods only when it changes the Node itself, so it would not complete an
 // attempt that stopped after the Node. The Node's lastHeartbeatTime stays, because a change would count as a heartbeat.
@@ -95,15 +153,11 @@ func (c *Cluster) MarkLost(ctx context.Context, name string) error {
 		if err := client.GetJSON(ctx, nodePath(name), &node); err != nil {
 			return err
 		}
-		isReady := func(p pod) bool { return p.Status.Conditions.ready("status") == statusTrue }
-		_, err := client.changePods(ctx, name, isReady, func(p pod) error {
-			notReady := p.Status.Conditions.withReady(statusFalse, lostReason, lostMessage)
-			return client.setConditions(ctx, p.path(), p.ResourceVersion, notReady)
-		})
+		all, err := client.listEndpointSlices(ctx)
 		if err != nil {
 			return err
 		}
-		if err := client.withdrawEndpoints(ctx, name); err != nil || node.isUnreachable() {
+		if err := client.withdrawPods(ctx, name, all, nil); err != nil || node.isUnreachable() {
 			return err
 		}
 		unknown := node.Status.Conditions.withReady(statusUnknown, lostReason, lostMessage)
@@ -115,31 +169,86 @@ func (c *Cluster) MarkLost(ctx context.Context, name string) error {
 	return nil
 }
 
-// withdrawEndpoints marks a node's endpoints as not ready. The EndpointSlice controller derives the same from the pods,
-// but it has no leader for about 30 seconds if the lost node was that leader. It resyncs any slice that another client
-// changes, so a false alarm leaves nothing behind.
-func (c apiClient) withdrawEndpoints(ctx context.Context, node string) error {
-	type endpointSlice struct {
-		metav1.ObjectMeta `json:"metadata"`
+// endpointSlice is an EndpointSlice whose endpoints keep all their fields, because a merge patch replaces the whole
+// list.
+type endpointSlice struct {
+	metav1.ObjectMeta `json:"metadata"`
 
-		Endpoints []map[string]any // with all fields, because a merge patch replaces the whole list
-	}
-	var changed []endpointSlice
-	err := forEach(ctx, c, "/apis/discovery.k8s.io/v1/endpointslices", "application/json", func(slice endpointSlice) {
-		isChanged := false
-		for _, endpoint := range slice.Endpoints {
-			if state, _ := endpoint["conditions"].(map[string]any); endpoint["nodeName"] == node && state["serving"] == true {
-				state["ready"], state["serving"], isChanged = false, false, true
+	Endpoints []endpoint
+}
+
+type endpoint map[string]any
+
+func (e endpoint) conditions() map[string]any {
+	conditions, _ := e["conditions"].(map[string]any)
+	return conditions
+}
+
+func (e endpoint) isServingOn(node string) bool {
+	return e["nodeName"] == node && e.conditions()["serving"] == true
+}
+
+// pod returns the name of the endpoint's pod as "namespace/name".
+func (e endpoint) pod() string {
+	target, _ := e["targetRef"].(map[string]any)
+	return fmt.Sprintf("%v/%v", target["namespace"], target["name"])
+}
+
+// listEndpointSlices returns the EndpointSlices that Kubernetes derives from pods.
+func (c apiClient) listEndpointSlices(ctx context.Context) (all []endpointSlice, err error) {
+	err = forEach(ctx, c, "/apis/discovery.k8s.io/v1/endpointslices", "application/json", func(slice endpointSlice) {
+		if followsPods(slice.Labels) {
+			all = append(all, slice)
+		}
+	})
+	return all, err
+}
+
+// soleBackends returns the pods on a node that serve a Service which has no ready endpoint on any other node.
+func soleBackends(all []endpointSlice, node string) (pods []string) {
+	onNode, isReadyElsewhere := map[string][]string{}, map[string]bool{}
+	for _, slice := range all {
+		service := slice.Namespace + "/" + slice.Labels[discoveryv1.LabelServiceName]
+		for _, e := range slice.Endpoints {
+			if e.isServingOn(node) {
+				onNode[service] = append(onNode[service], e.pod())
+			} else if e["nodeName"] != node && e.conditions()["ready"] == true {
+				isReadyElsewhere[service] = true
 			}
 		}
-		if isChanged && followsPods(slice.Labels) {
-			changed = append(changed, slice)
+	}
+	for service, backends := range onNode {
+		if !isReadyElsewhere[service] {
+			pods = append(pods, backends...)
 		}
+	}
+	return pods
+}
+
+// withdrawPods marks a node's pods as not ready, and then their endpoints. The EndpointSlice controller derives the
+// latter from the former, but it has no leader for about 20 seconds if the lost node was that leader. It resyncs any
+// slice that another client changes, so a false alarm leaves nothing behind.
+func (c apiClient) withdrawPods(ctx context.Context, node string, all []endpointSlice, spared []string) error {
+	isDue := func(p pod) bool {
+		return p.Status.Conditions.ready("status") == statusTrue && !slices.Contains(spared, p.name())
+	}
+	_, err := c.changePods(ctx, node, isDue, func(p pod) error {
+		notReady := p.Status.Conditions.withReady(statusFalse, lostReason, lostMessage)
+		return c.setConditions(ctx, p.path(), p.ResourceVersion, notReady)
 	})
 	if err != nil {
 		return err
 	}
-	for _, slice := range changed {
+	for _, slice := range all {
+		isChanged := false
+		for _, e := range slice.Endpoints {
+			if e.isServingOn(node) && !slices.Contains(spared, e.pod()) {
+				e.conditions()["ready"], e.conditions()["serving"], isChanged = false, false, true
+			}
+		}
+		if !isChanged {
+			continue
+		}
 		path := endpointSlicesPath(slice.Namespace) + "/" + url.PathEscape(slice.Name)
 		err := c.sendJSON(ctx, http.MethodPatch, path, map[string]any{
 			"metadata": map[string]any{"resourceVersion": slice.ResourceVersion}, "endpoints": slice.Endpoints,

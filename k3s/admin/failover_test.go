@@ -228,3 +228,47 @@ func TestMarkLost_WithdrawsEndpointsWithoutControllerManager(t *testing.T) {
 	require.JSONEq(t, `{"metadata": {"resourceVersion": "5"}, "endpoints": [`+endpoint("n1", false)+","+endpoint("n2", true)+"]}",
 		f.bodies[web])
 }
+
+func TestWithdrawPods_SparesNodeAndLastEndpoint(t *testing.T) {
+	endpoint := func(pod, node string) string {
+		return fmt.Sprintf(`{"nodeName": %q, "targetRef": {"namespace": "shop", "name": %q},
+			"conditions": {"ready": true, "serving": true}}`, node, pod)
+	}
+	slice := func(name, service, endpoint string) string {
+		return fmt.Sprintf(`{"endpoints": [%s], "metadata": {"name": %q, "namespace": "shop", "labels": {
+			"endpointslice.kubernetes.io/managed-by": "endpointslice-controller.k8s.io",
+			"kubernetes.io/service-name": %q}}}`, endpoint, name, service)
+	}
+	c, f := newLostNode(t)
+	f.slices = []string{
+		slice("db-1", "db", endpoint("db", "n1")),
+		slice("web-1", "web", endpoint("web", "n1")), slice("web-2", "web", endpoint("other", "n2")),
+	}
+	require.NoError(t, c.WithdrawPods(t.Context(), "n1"))
+	require.Equal(t,
+		[]string{"PATCH namespaces/shop/pods/web/status", "PATCH " + endpointSlicesPath("shop") + "/web-1"}, f.writes)
+}
+
+func TestRestorePods_ChangesOnlyWithdrawnPods(t *testing.T) {
+	c, f := newLostNode(t)
+	for i, reason := range []string{"ContainersNotReady", lostReason} {
+		f.pods[i] = strings.Replace(f.pods[i], `"True"`, `"False", "reason": "`+reason+`"`, 1)
+	}
+	require.NoError(t, c.RestorePods(t.Context(), "n1"))
+	require.Equal(t, []string{"PATCH namespaces/shop/pods/web/status"}, f.writes)
+	var p pod
+	require.NoError(t, json.Unmarshal([]byte(f.bodies["namespaces/shop/pods/web/status"]), &p))
+	require.Equal(t, statusTrue, p.Status.Conditions.ready("status"))
+}
+
+func TestWatchLeases_OutlastsHostileLeases(t *testing.T) {
+	c := newTestCluster(t, k3s.Server, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		const event = `{"object": {"metadata": {"name": %q, "annotations": {"a": %q}}, "spec": {"renewTime": %s}}}` + "\n"
+		fmt.Fprintf(w, event, "huge", strings.Repeat("x", 256<<10), "null")
+		fmt.Fprintf(w, event, "unreadable", "", `"soon"`)
+		fmt.Fprintf(w, event, "n1", "", `"2026-01-01T00:00:00.000000Z"`)
+	}))
+	seen := map[string]time.Time{}
+	require.NoError(t, c.WatchLeases(t.Context(), func(node string, renewedAt time.Time) { seen[node] = renewedAt }))
+	require.Equal(t, map[string]time.Time{"n1": time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}, seen)
+}

@@ -110,7 +110,7 @@ func (c *Client) Apply(ctx context.Context, path string, object []byte) error {
 	return err
 }
 
-// EachLine streams the response for path line by line, so it is not limited to MaxResponseSize.
+// EachLine streams the response for path line by line, so MaxResponseSize limits only each line.
 func (c *Client) EachLine(ctx context.Context, path string, do func(line []byte)) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, c.base+path, nil)
 	if err != nil {
@@ -126,6 +126,7 @@ func (c *Client) EachLine(ctx context.Context, path string, do func(line []byte)
 		return &StatusError{Code: response.StatusCode, method: request.Method, path: path, status: response.Status}
 	}
 	lines := bufio.NewScanner(response.Body)
+	lines.Buffer(nil, MaxResponseSize)
 	for lines.Scan() {
 		do(lines.Bytes())
 	}
