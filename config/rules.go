@@ -23,7 +23,7 @@ func defaults() *Config {
 			LogLevel:      "info",
 			MinimumNodes:  2,
 			ReplaceAfter:  15 * time.Minute,
-			FailoverAfter: 5 * time.Second,
+			FailoverAfter: 2500 * time.Millisecond,
 			DynamicRoles:  true,
 			Join:          "lan",
 			VPN:           VPN{Create: true, Use: true, Port: 51820},

@@ -110,6 +110,7 @@ func (m *siteMember) run(ctx context.Context) (err error) {
 
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
+	defer m.failover.Close()
 	defer running.Wait()
 	defer cancel()
 	a.forward(ctx, l.Changed)

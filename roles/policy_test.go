@@ -202,7 +202,7 @@ func TestPolicy_DriftNamesDifferingKeys(t *testing.T) {
 		"dynamic_roles is true instead of false",
 		"join is lan instead of open",
 		"replace_after is 15m instead of 1h",
-		"failover_after is 5s instead of off",
+		"failover_after is 2.5s instead of off",
 		"ha.external_db is unset instead of db",
 		"k3s.enabled is true instead of false",
 	}, DefaultPolicy().Drift(site))

@@ -14,7 +14,7 @@ p2p:
   dynamic_roles: true # default
   join: lan # default
   replace_after: 15m # default
-  failover_after: 5s # default
+  failover_after: 2.5s # default
   dns: false # /strong/a.yaml:2:10
   disable_dht: false # default
   dht_enabled: true # default

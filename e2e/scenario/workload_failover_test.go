@@ -136,6 +136,38 @@ func TestWorkloadFailover_MovesPodsOffLostWorker(t *testing.T) {
 	s.waitNoCondition(shortTimeout, master, condition.NodeOutOfService)
 }
 
+// The switch of a site with one master and one worker reboots. To the master, that looks like the loss of the worker,
+// except for its own link.
+func TestLongWorkloadFailover_OutlastsSwitchReboot(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, 2, newConfig(t))
+	s.waitReady(readyTimeout)
+	master, worker := s.masters()[0], s.byRole()["worker"][0]
+	workerHost := s.assignments()[worker].Hostname
+	s.waitUntainted(workerHost)
+	s.deployOn(workerHost, "Deployment", "web", "")
+	isReady := func(pods map[string]workloadPod) bool { return pods["web"].Ready && pods["web"].Node == workerHost }
+	initial := s.waitWorkloads("web runs on the worker", isReady)
+
+	for _, name := range s.names() {
+		require.NoError(t, s.Link(t.Context(), name, lab.LinkChange{Down: new(true)}))
+	}
+	hold(t, 30*time.Second)
+	for _, name := range s.names() {
+		s.waitCondition(shortTimeout, name, condition.LinkDown, "eth0")
+		why := s.why(name)
+		t.Log(why)
+		require.NotContains(t, why, "ledger recover")
+		require.NotContains(t, why, "Unreachable")
+	}
+	require.NoError(t, s.Link(t.Context(), master, lab.LinkChange{Down: new(false)}))
+	hold(t, 15*time.Second)
+	require.NoError(t, s.Link(t.Context(), worker, lab.LinkChange{Down: new(false)}))
+	s.waitHealthy()
+	require.Empty(t, s.failoverEvents(master))
+	require.Equal(t, initial, s.waitWorkloads("web runs on the worker", isReady))
+}
+
 // One worker loses 10 % of its packets for ten minutes, and keeps its pod. Meanwhile the other one has faults that must
 // evict nothing, is partitioned, and is finally powered off.
 func TestLongWorkloadFailover_MovesOnlyWhatIsSafe(t *testing.T) {

@@ -56,7 +56,9 @@ type Info struct {
 	// MinInterval is the minimum time between two runs. If it is zero, the pause is derived from the duration of the
 	// last run.
 	MinInterval time.Duration
-	Input       Input
+	// PollInterval, if set, replaces [PollInterval] for a [Poller].
+	PollInterval time.Duration
+	Input        Input
 	// WatchesStaging also triggers a run when image staging makes progress. Controllers that do not set it ignore those
 	// updates.
 	WatchesStaging bool

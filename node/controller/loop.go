@@ -168,7 +168,7 @@ func (l *Loop) nextRun(ctx context.Context, r *runner, res result) time.Duration
 	if err == nil {
 		r.backoff, r.lastError = 0, ""
 		if r.isPolling() {
-			return PollInterval
+			return cmp.Or(r.info.PollInterval, PollInterval)
 		}
 		// Controllers with the same period run together, so that an idle machine wakes up less often.
 		pause := period - time.Since(l.started)%period

@@ -71,6 +71,7 @@ func TestFactCache_PublishTruncatesOversizedFacts(t *testing.T) {
 		})
 	}
 	stranded := condition.StatefulPodsStranded.New("pods", problem, "count", 9, "name", f.Hostname)
+	f.Answering = slices.Repeat([]roles.NodeID{NodeID(own.ID())}, 100)
 	f.Failover = slices.Repeat(stranded.About(own.ID().String()).List(), 100)
 	cache := NewFactCache(own.ID(), store, slog.New(slog.DiscardHandler))
 	require.NoError(t, cache.Publish(f.Bounded()))

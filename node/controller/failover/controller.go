@@ -8,9 +8,9 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/k3s"
@@ -19,13 +19,23 @@ import (
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/vpn"
 )
 
 const (
+	// transientSuspicion is how long a suspicion causes nothing but probes of its subject. Most are refuted by then.
+	transientSuspicion = 2 * probeInterval
+	// surveyTimeout is the silence after which a node counts toward a mass loss.
+	surveyTimeout = 4 * probeInterval
+	// readInterval is the time between two reads of a silent node's status, which also show that Kubernetes is available.
+	readInterval = time.Second
 	// readTimeout is short, because a read that begins during an etcd election can hang beyond its end.
 	readTimeout = 3 * time.Second
-	// answeringInterval is the time between probes of a kubelet that answers. It logs each as a failed handshake.
-	answeringInterval = 3 * time.Second
+	// maxRunGap is the longest plausible time between two runs while there are suspects. After a longer one, this master
+	// may have been frozen, along with the only API server.
+	maxRunGap = 5 * time.Second
+	// restoreWindow is how long after their withdrawal pods are restored. Later on, the node may have rebooted.
+	restoreWindow = 10 * time.Second
 	// settledInterval is the time between checks of a node for which nothing is left to do.
 	settledInterval = 15 * time.Second
 	// maxListedPods is how many pods a condition or an event names.
@@ -35,6 +45,8 @@ const (
 // Cluster is the Kubernetes operations of a failover; *admin.Cluster implements it.
 type Cluster interface {
 	NodeStatus(ctx context.Context, name string) (admin.NodeStatus, error)
+	WithdrawPods(ctx context.Context, name string) error
+	RestorePods(ctx context.Context, name string) error
 	MarkLost(ctx context.Context, name string) error
 	EvictStateless(ctx context.Context, name string) (evicted []string, err error)
 	StrandedPods(ctx context.Context, name string) ([]string, error)
@@ -42,19 +54,43 @@ type Cluster interface {
 	ReturnToService(ctx context.Context) (returned, remaining []string, err error)
 }
 
-// Probe reports whether the machine at an address answers on its kubelet's port. It is called concurrently.
-type Probe func(context.Context, netip.Addr) bool
+// LAN is this node's own network; *network.LocalAddresses implements it.
+type LAN interface {
+	CheckLink() condition.Condition
+	IsLocal(netip.Addr) bool
+}
 
-// Controller fails over the workloads of lost nodes. It sends nothing while all nodes are online.
+// Mesh is this node's end of the VPN; *network.Mesh implements it.
+type Mesh interface {
+	Path(netip.Addr) (api.Path, vpn.PathProblem)
+}
+
+// gossip is the part of a snapshot that comes from gossip.
+type gossip interface {
+	IsSuspect(roles.NodeID) bool
+	LiveFacts(roles.NodeID) (site.Facts, bool)
+}
+
+// Controller fails over the workloads of lost nodes. It sends nothing while gossip suspects no node.
 type Controller struct {
 	controller.Env
 
 	K3s     interface{ State() k3s.State }
 	Cluster Cluster
+	Leases  *LeaseWatcher
 	Probe   Probe
+	LAN     LAN
+	Mesh    Mesh
 
-	wasOnline map[roles.NodeID]bool
-	suspects  map[roles.NodeID]*suspect
+	wasOnline   map[roles.NodeID]bool
+	suspects    map[roles.NodeID]*suspect
+	withdrawnAt map[roles.NodeID]time.Time // for nodes whose pods may have to be restored
+	// heldUntil is the end of the grace period after this master's own link was down.
+	heldUntil time.Time
+	// unavailableAt is when Kubernetes was last unavailable. No kubelet could renew its Lease then.
+	unavailableAt time.Time
+	// watchedAt is the time of the last run, if there were suspects.
+	watchedAt time.Time
 	term      time.Time
 	returns   returnWatch
 	report    report
@@ -64,33 +100,51 @@ type Controller struct {
 func (*Controller) Info() controller.Info {
 	return controller.Info{
 		Name: "failover", Scope: controller.Member, Period: time.Minute,
-		Description: "On masters, probes the kubelets of offline nodes. On the coordinator, fails over the workloads " +
+		MinInterval: controller.Debounce, PollInterval: probeInterval,
+		Description: "On masters, probes the kubelets of suspected nodes. On the coordinator, fails over the workloads " +
 			"of lost nodes, and returns nodes to service.",
 	}
 }
 
-// IsPolling implements [controller.Poller]. A suspect keeps the watch armed.
-func (c *Controller) IsPolling() bool { return c.returns.isArmed() }
+// IsPolling implements [controller.Poller].
+func (c *Controller) IsPolling() bool { return len(c.suspects) > 0 || c.returns.isArmed() }
+
+// Close stops all probes. It must not be called during a run.
+func (c *Controller) Close() {
+	for id := range c.suspects {
+		c.forget(id)
+	}
+}
 
 // Reconcile implements [controller.Controller]. It returns no errors, because an API server that is unavailable after
 // the loss of a master is no fault of this node.
 func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-	all := c.reconcile(ctx, s)
-	if c.report.update(all) {
-		c.Changed()
-	}
+	all := c.reconcile(ctx, s, s)
+	c.publish(s, all)
 	return all, nil
 }
 
-func (c *Controller) reconcile(ctx context.Context, s *site.Snapshot) condition.List {
-	if !s.State.Policy.Kubernetes || !s.State.Roles[s.Self].IsMaster() {
-		c.wasOnline, c.suspects = nil, nil
+func (c *Controller) publish(s *site.Snapshot, all condition.List) {
+	if c.report.update(all, c.answering(s)) {
+		c.Changed()
+	}
+}
+
+// isMaster reports whether this node is a master of a site with Kubernetes.
+func isMaster(s *site.Snapshot) bool {
+	return s.State.Policy.Kubernetes && s.State.Roles[s.Self].IsMaster()
+}
+
+func (c *Controller) reconcile(ctx context.Context, s *site.Snapshot, g gossip) condition.List {
+	if !isMaster(s) {
+		c.Close()
+		c.wasOnline = nil
 		return nil
 	}
-	online := c.track(s)
+	c.track(ctx, s, g)
 	hasCluster := c.K3s.State().Running && !s.State.RoleGenerations[s.Self].IsPending() && !s.State.Restore.InProgress()
 	if !hasCluster {
-		c.interruptLeaseWatch()
+		c.unavailableAt = time.Now()
 		c.returns.arm() // a restored snapshot may contain the taint
 		return nil
 	}
@@ -101,19 +155,12 @@ func (c *Controller) reconcile(ctx context.Context, s *site.Snapshot) condition.
 			n.nextCheck = time.Time{}
 		}
 	}
-	if len(c.suspects) > 0 {
-		c.returns.arm()
-	}
-
-	var all condition.List
-	if s.State.Policy.FailoverAfter == 0 {
-		clear(c.suspects)
-	} else if len(c.suspects) > 0 {
-		var err error
-		if all, err = c.checkSuspects(ctx, s, online); err != nil {
-			c.Log.Debug("failover waits for the API server", "error", err)
-			return nil
-		}
+	c.restorePods(ctx, s)
+	all, err := c.checkSuspects(ctx, s)
+	if err != nil {
+		c.unavailableAt = time.Now()
+		c.Log.Debug("failover waits for the API server", "error", err)
+		return nil
 	}
 	if !s.IsCoordinator() {
 		return nil
@@ -121,37 +168,16 @@ func (c *Controller) reconcile(ctx context.Context, s *site.Snapshot) condition.
 	return append(all, c.returns.reconcile(ctx, c.Env, c.Cluster)...)
 }
 
-// track updates the suspects from gossip, and returns the number of nodes that are online.
-func (c *Controller) track(s *site.Snapshot) (online int) {
-	if c.suspects == nil {
-		c.wasOnline, c.suspects = map[roles.NodeID]bool{}, map[roles.NodeID]*suspect{}
-	}
-	for id := range s.State.Roles {
-		switch {
-		case s.IsOnline(id):
-			c.wasOnline[id] = true
-			online++
-		case c.suspects[id] == nil && s.HasKubernetesNode(id):
-			c.suspects[id] = &suspect{aliveAt: time.Now()}
+// checkSuspects takes the next step for each silent suspect that is due. It fails if Kubernetes cannot be read.
+func (c *Controller) checkSuspects(ctx context.Context, s *site.Snapshot) (all condition.List, err error) {
+	for _, id := range slices.Sorted(maps.Keys(c.suspects)) {
+		n := c.suspects[id]
+		if n.isSuspected && n.silentFor() >= transientSuspicion && !time.Now().Before(n.nextCheck) {
+			if err := c.step(ctx, s, id); err != nil {
+				return nil, err
+			}
 		}
-	}
-	maps.DeleteFunc(c.suspects, func(id roles.NodeID, _ *suspect) bool { return s.IsOnline(id) || !s.HasKubernetesNode(id) })
-	return online
-}
-
-// checkSuspects takes the next step for each suspect that is due. It fails if Kubernetes cannot be read.
-func (c *Controller) checkSuspects(ctx context.Context, s *site.Snapshot, online int) (condition.List, error) {
-	ids := slices.Sorted(maps.Keys(c.suspects))
-	silent := c.probe(ctx, s, ids)
-	for _, id := range silent {
-		if err := c.step(ctx, s, id, c.observe(s, id, online)); err != nil {
-			c.interruptLeaseWatch()
-			return nil, err
-		}
-	}
-	var all condition.List
-	for _, id := range ids {
-		for _, found := range c.suspects[id].conditions {
+		for _, found := range n.conditions {
 			if !slices.ContainsFunc(all, found.Equal) {
 				all = append(all, found)
 			}
@@ -160,56 +186,35 @@ func (c *Controller) checkSuspects(ctx context.Context, s *site.Snapshot, online
 	return all, nil
 }
 
-// interruptLeaseWatch restarts the observation of all Leases, because no kubelet could renew its Lease while Kubernetes
-// was unavailable.
-func (c *Controller) interruptLeaseWatch() {
-	for _, n := range c.suspects {
-		n.readAt, n.leaseIdleFor = time.Time{}, 0
-	}
-}
-
-// probe probes the suspects that are due, all at once, and returns those that do not answer.
-func (c *Controller) probe(ctx context.Context, s *site.Snapshot, ids []roles.NodeID) (silent []roles.NodeID) {
-	due := slices.DeleteFunc(slices.Clone(ids), func(id roles.NodeID) bool {
-		return time.Now().Before(c.suspects[id].nextCheck)
-	})
-	var probes sync.WaitGroup
-	for _, id := range due {
-		n := c.suspects[id]
-		probes.Go(func() {
-			if n.answers = c.Probe(ctx, s.EtcdHost(id)); n.answers {
-				n.markAlive(time.Now())
-				n.nextCheck, n.conditions = time.Now().Add(answeringInterval), nil
-			}
-		})
-	}
-	probes.Wait()
-	return slices.DeleteFunc(due, func(id roles.NodeID) bool { return c.suspects[id].answers })
-}
-
-// observe returns what is known about a silent node without asking Kubernetes.
-func (c *Controller) observe(s *site.Snapshot, id roles.NodeID, online int) observation {
-	o := observation{
-		delay: s.State.Policy.FailoverAfter, wasOnline: c.wasOnline[id], restarting: s.IsRestarting(id), remaining: online,
-		silentFor: time.Since(c.suspects[id].aliveAt),
-	}
-	for other, n := range c.suspects {
-		switch {
-		case n.answers:
-			o.remaining++
-		case n.aliveAt.Sub(c.suspects[id].aliveAt).Abs() <= simultaneous && !s.IsRestarting(other):
-			o.lostTogether++
+// restorePods restores the withdrawn pods of the nodes that have shown a sign of life since.
+func (c *Controller) restorePods(ctx context.Context, s *site.Snapshot) {
+	for id, at := range c.withdrawnAt {
+		if n := c.suspects[id]; n != nil && n.withdrawn {
+			continue
 		}
+		delete(c.withdrawnAt, id)
+		if time.Since(at) > restoreWindow || !s.HasKubernetesNode(id) {
+			continue
+		}
+		name := s.State.Names[id]
+		if err := c.Cluster.RestorePods(ctx, name); err != nil {
+			c.Log.Debug("the kubelet will restore its pods", "error", err)
+			continue
+		}
+		c.Event("failover", name+" is back, and its pods get traffic again", "it responds")
 	}
-	return o
 }
 
 // step decides on a silent node, and acts if this master is the coordinator. It fails if Kubernetes cannot be read.
-func (c *Controller) step(ctx context.Context, s *site.Snapshot, id roles.NodeID, o observation) error {
+func (c *Controller) step(ctx context.Context, s *site.Snapshot, id roles.NodeID) error {
 	n, name := c.suspects[id], s.State.Names[id]
 	n.conditions = nil
-	next := decide(o)
-	if next == actionRead {
+	o := c.observe(s, id)
+	// A write needs a fresh read, because the watch may have missed a renewal.
+	if time.Since(n.readAt) >= readInterval || (s.IsCoordinator() && decide(o).isWrite()) {
+		o.status = nil
+	}
+	if decide(o) == actionRead {
 		readCtx, cancel := context.WithTimeout(ctx, readTimeout)
 		defer cancel()
 		status, err := c.Cluster.NodeStatus(readCtx, name)
@@ -220,19 +225,21 @@ func (c *Controller) step(ctx context.Context, s *site.Snapshot, id roles.NodeID
 		if err != nil {
 			return err
 		}
-		n.observeLease(status, time.Now())
-		o.status, o.silentFor = &status, time.Since(n.aliveAt)
-		o.leaseIdleFor, o.leaseAge = n.leaseIdleFor, time.Since(n.renewedAt)
-		next = decide(o)
+		c.Leases.observe(name, status.RenewedAt)
+		n.update(c.Leases.get(name))
+		n.status, n.readAt = &status, time.Now()
+		o = c.observe(s, id)
 	}
+	next := decide(o)
 	if s.IsCoordinator() {
 		var err error
 		if n.conditions, err = c.act(ctx, next, o, id, name); err != nil {
 			n.conditions = condition.FailoverFailed.New("error", sanitize.Line(err.Error())).About(string(id)).List()
+			n.nextCheck = time.Now().Add(readInterval)
 			return nil
 		}
 	}
-	if next != actionWait && next != actionMark {
+	if next != actionWait && next != actionWithdraw && next != actionMark {
 		n.nextCheck = time.Now().Add(settledInterval)
 	}
 	return nil
@@ -256,11 +263,21 @@ func (c *Controller) act(
 		return append(all, stranded...), nil
 	case actionReport:
 		return c.reportStranded(ctx, id, name)
+	case actionWithdraw:
+		if err := c.Cluster.WithdrawPods(ctx, name); err != nil {
+			return nil, err
+		}
+		if n.withdrawn = true; !o.status.Unreachable {
+			c.withdrawnAt[id] = time.Now()
+			c.Event("failover", name+" is silent, and its pods get no more traffic", "it answers neither gossip nor probes")
+		}
 	case actionMark:
+		delete(c.withdrawnAt, id)
 		if err := c.Cluster.MarkLost(ctx, name); err != nil {
 			return nil, err
 		}
-		c.Event("failover", name+" is lost, and its pods get no more traffic", "it is offline and its kubelet is silent")
+		n.withdrawn, n.status = true, nil
+		c.Event("failover", name+" is lost, and its Node is marked as unreachable", "it answers neither gossip nor probes")
 	case actionEvict:
 		if !n.evicted {
 			// A kubelet that was back for a moment may have reported its pods as ready, but not its Node.

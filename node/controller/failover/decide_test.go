@@ -21,9 +21,11 @@ func TestDecide_ChoosesNextStep(t *testing.T) {
 		"still Ready":             {func(o *observation) { *o.status = admin.NodeStatus{} }, actionMark},
 		"not tainted yet":         {func(o *observation) { o.status.Tainted = false }, actionWait},
 		"within the delay":        {func(o *observation) { o.delay = time.Minute }, actionWait},
-		"one missed renewal":      {func(o *observation) { o.leaseIdleFor = 21 * s }, actionWait},
+		"no missed renewal":       {func(o *observation) { o.leaseIdleFor = 11 * s }, actionWait},
+		"relayed":                 {func(o *observation) { o.relayed, o.silentFor = true, time.Hour }, actionWait},
+		"held":                    {func(o *observation) { o.held = true }, actionWait},
+		"survey incomplete":       {func(o *observation) { o.surveying = true }, actionWait},
 		"slow renewals":           {func(o *observation) { o.status.RenewInterval = time.Minute }, actionWait},
-		"the node's clock is off": {func(o *observation) { o.leaseAge = -time.Hour }, actionEvict},
 		"planned reboot":          {func(o *observation) { o.restarting = true }, actionIgnore},
 		"one of two":              {func(o *observation) { o.remaining = 1 }, actionEvict},
 		"two of three":            {func(o *observation) { o.lostTogether, o.remaining = 2, 1 }, actionSuspend},
@@ -39,18 +41,18 @@ func TestDecide_ChoosesNextStep(t *testing.T) {
 		}, actionWait},
 		"resumed after a restart": {func(o *observation) { o.wasOnline = false }, actionEvict},
 		"marked by Kubernetes":    {func(o *observation) { o.status.MarkedLost = false }, actionEvict},
-		"fresh Lease": {func(o *observation) {
-			*o.status, o.leaseIdleFor, o.leaseAge = admin.NodeStatus{}, 0, 11*s
+		"just fell silent": {func(o *observation) {
+			*o.status, o.silentFor, o.leaseIdleFor, o.withdrawn = admin.NodeStatus{}, 5*s, 5*s, false
+		}, actionWithdraw},
+		"fell silent after its agent": {func(o *observation) {
+			*o.status, o.leaseIdleFor, o.outlivedSuspicion = admin.NodeStatus{}, 11*s, true
 		}, actionWait},
-		"old Lease at the first read": {func(o *observation) {
-			*o.status, o.leaseIdleFor, o.leaseAge = admin.NodeStatus{}, 0, 12*s
-		}, actionMark},
 	} {
 		t.Run(name, func(t *testing.T) {
 			o := observation{
 				delay: 5 * s, silentFor: 30 * s, wasOnline: true, lostTogether: 1, remaining: 2,
 				status:       &admin.NodeStatus{Unreachable: true, MarkedLost: true, Tainted: true, RenewInterval: 10 * s},
-				leaseIdleFor: 22 * s, leaseAge: 30 * s,
+				leaseIdleFor: 12 * s, withdrawn: true,
 			}
 			test.change(&o)
 			require.Equal(t, test.want, decide(o))
@@ -72,24 +74,28 @@ func TestDecide_ActsOnlyOnEvidence(t *testing.T) {
 				Unreachable: flag("unreachable"), MarkedLost: flag("marked"), Tainted: flag("tainted"),
 				RenewInterval: seconds("interval", -1, 20),
 			},
-			leaseIdleFor: seconds("idle", 0, 120), leaseAge: seconds("age", -3600, 3600),
+			leaseIdleFor: seconds("idle", 0, 120),
+			relayed:      flag("relayed"), outlivedSuspicion: flag("outlived"), withdrawn: flag("withdrawn"),
+			held: flag("held"), surveying: flag("surveying"),
 		}
 		next := decide(o)
-		if next != actionMark && next != actionEvict {
+		if !next.isWrite() {
 			return
 		}
-		require.False(t, o.restarting)
+		require.False(t, o.restarting || o.held || o.surveying)
 		require.GreaterOrEqual(t, o.silentFor, o.delay)
 		require.True(t, o.lostTogether == 1 || o.lostTogether < o.remaining)
 		if !o.wasOnline && !o.status.MarkedLost {
-			require.Equal(t, actionEvict, next, "only Kubernetes marks a node that this agent has not seen")
+			require.True(t, o.status.Unreachable, "only Kubernetes marks a node that this agent has not seen")
 			require.GreaterOrEqual(t, o.silentFor, bootGrace)
+		}
+		interval := max(o.status.RenewInterval, minRenewInterval)
+		if next == actionEvict || o.relayed || o.outlivedSuspicion {
+			require.Greater(t, o.leaseIdleFor, interval)
 		}
 		if next == actionEvict {
 			require.True(t, o.status.Unreachable && o.status.Tainted)
-			require.Greater(t, o.leaseIdleFor, 2*max(o.status.RenewInterval, minRenewInterval))
+			require.True(t, !o.relayed || o.leaseIdleFor > 2*interval)
 		}
-		o.silentFor, o.leaseIdleFor = o.silentFor+time.Hour, o.leaseIdleFor+time.Hour
-		require.Equal(t, next, decide(o), "a longer silence changes nothing")
 	})
 }

@@ -30,7 +30,7 @@ type Reconnector struct {
 	Connections Connections
 	Probe       Probe
 
-	// nextCheck has an entry for each offline master that another one can replace.
+	// nextCheck has an entry for each suspected master that another one can replace.
 	nextCheck map[netip.Addr]time.Time
 }
 
@@ -47,29 +47,30 @@ func (r *Reconnector) IsPolling() bool { return len(r.nextCheck) > 0 }
 
 // Reconcile implements [controller.Controller].
 func (r *Reconnector) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-	r.check(ctx, offlineMasters(s))
+	r.check(ctx, suspectedMasters(s))
 	return nil, nil
 }
 
-// offlineMasters returns the addresses of the masters that this node should leave. There are none unless it is a worker
+// suspectedMasters returns the addresses of the masters that this node should leave. There are none unless it is a worker
 // and has another master to go to.
-func offlineMasters(s *site.Snapshot) (addresses []netip.Addr) {
+func suspectedMasters(s *site.Snapshot) (addresses []netip.Addr) {
 	isEnabled := s.State.Policy.Kubernetes && s.State.Policy.FailoverAfter > 0
 	masters := s.State.Masters()
-	if !isEnabled || s.State.Roles[s.Self] != roles.Worker || !slices.ContainsFunc(masters, s.IsOnline) {
+	isHealthy := func(id roles.NodeID) bool { return !s.IsSuspect(id) }
+	if !isEnabled || s.State.Roles[s.Self] != roles.Worker || !slices.ContainsFunc(masters, isHealthy) {
 		return nil
 	}
-	for _, id := range slices.DeleteFunc(masters, s.IsOnline) {
+	for _, id := range slices.DeleteFunc(masters, isHealthy) {
 		addresses = append(addresses, s.EtcdHost(id))
 	}
 	return addresses
 }
 
-// check disconnects from the offline masters that are due.
-func (r *Reconnector) check(ctx context.Context, offline []netip.Addr) {
+// check disconnects from the suspected masters that are due.
+func (r *Reconnector) check(ctx context.Context, suspected []netip.Addr) {
 	previous := r.nextCheck
 	r.nextCheck = map[netip.Addr]time.Time{}
-	for _, address := range offline {
+	for _, address := range suspected {
 		r.nextCheck[address] = previous[address]
 		if time.Now().Before(previous[address]) {
 			continue
@@ -82,7 +83,7 @@ func (r *Reconnector) check(ctx context.Context, offline []netip.Addr) {
 	}
 }
 
-// disconnect aborts the connections to an offline master, unless the machine still answers.
+// disconnect aborts the connections to a suspected master, unless the machine still answers.
 func (r *Reconnector) disconnect(ctx context.Context, address netip.Addr) error {
 	if count, err := r.Connections.Count(address); count == 0 {
 		return err

@@ -56,11 +56,11 @@ func TestReconnector_AbortsConnectionsOnlyToSilentMaster(t *testing.T) {
 	})
 }
 
-func TestOfflineMasters_AreKeptByMastersAndIsolatedWorkers(t *testing.T) {
+func TestSuspectedMasters_AreKeptByMastersAndIsolatedWorkers(t *testing.T) {
 	lan := controllertest.NewLANSite(t)
 	lan.Join("w1", roles.Worker)
 	for _, name := range []string{"m1", "w1"} {
 		lan.Publish(name, site.Facts{Hostname: name})
-		require.Empty(t, offlineMasters(lan.SnapshotOf(name)), name)
+		require.Empty(t, suspectedMasters(lan.SnapshotOf(name)), name)
 	}
 }

@@ -7,17 +7,19 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
 )
 
-// report holds the coordinator's conditions for its facts.
+// report holds what a master publishes in its facts.
 type report struct {
 	mu         sync.Mutex
 	conditions condition.List
+	answering  []roles.NodeID
 }
 
-// update replaces the conditions, and reports whether that is worth publishing at once. A change of arguments is not,
+// update replaces the report, and reports whether that is worth publishing at once. A change of arguments is not,
 // because the text of an error can differ on every retry.
-func (r *report) update(all condition.List) (changed bool) {
+func (r *report) update(all condition.List, answering []roles.NodeID) (changed bool) {
 	// Facts hold only a few, so those that need no action come last.
 	rank := map[condition.Code]int{condition.WorkloadsFailedOver: 1, condition.NodeOutOfService: 1}
 	all = slices.Clone(all)
@@ -28,15 +30,16 @@ func (r *report) update(all condition.List) (changed bool) {
 	same := slices.EqualFunc(all, r.conditions, func(a, b condition.Condition) bool {
 		return a.Code == b.Code && a.Node == b.Node
 	})
-	r.conditions = all
-	return !same
+	changed = !same || !slices.Equal(answering, r.answering)
+	r.conditions, r.answering = all, answering
+	return changed
 }
 
-// ReportFacts adds the controller's conditions, so that every node can show them.
+// ReportFacts adds the controller's conditions, so that every node can show them, and the answers to its probes.
 func (c *Controller) ReportFacts(f *site.Facts) {
 	c.report.mu.Lock()
 	defer c.report.mu.Unlock()
-	f.Failover = c.report.conditions
+	f.Failover, f.Answering = c.report.conditions, c.report.answering
 }
 
 // RemoteConditions returns the conditions that another node has published as the coordinator. Only masters are believed:

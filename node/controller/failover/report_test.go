@@ -28,15 +28,31 @@ func TestController_PublishesConditionsOnlyAsCoordinator(t *testing.T) {
 	})
 }
 
+func TestController_TellsCoordinatorWhichSuspectsAnswer(t *testing.T) {
+	runRig(t, func(t *testing.T, r *rig) {
+		answering := func(after time.Duration) []roles.NodeID {
+			var f site.Facts
+			r.run(after)
+			r.controller.ReportFacts(&f)
+			return f.Answering
+		}
+		r.snapshot.LeaderSince, r.nodes["w1"].isAccused = time.Time{}, true
+		require.Empty(t, answering(transientSuspicion))
+		require.Equal(t, []roles.NodeID{r.ids["w1"]}, answering(probeInterval))
+		r.cutPower("w1")
+		require.Empty(t, answering(5*time.Second))
+	})
+}
+
 func TestReport_PutsActionsFirstAndIgnoresChangedArguments(t *testing.T) {
 	var r report
 	failedWith := func(err string) condition.List {
 		return condition.List{condition.WorkloadsFailedOver.New(), condition.FailoverFailed.New("error", err)}
 	}
-	require.True(t, r.update(failedWith("refused")))
-	require.False(t, r.update(failedWith("timeout")))
+	require.True(t, r.update(failedWith("refused"), nil))
+	require.False(t, r.update(failedWith("timeout"), nil))
 	require.Equal(t, condition.FailoverFailed.New("error", "timeout"), r.conditions[0])
-	require.True(t, r.update(nil))
+	require.True(t, r.update(nil, nil))
 }
 
 func TestRemoteConditions_ComeOnlyFromLiveMasters(t *testing.T) {

@@ -7,44 +7,74 @@ import (
 	"github.com/muster-edge/muster/k3s/admin"
 )
 
-// maxReadGap limits how much of the time between two reads of a Lease counts as observed. During a longer gap this
-// master may have been frozen, along with the only API server.
-const maxReadGap = 5 * time.Second
-
-// suspect is a master's record of a node that gossip reports as offline.
+// suspect is a master's record of a node that it probes.
 type suspect struct {
-	// aliveAt is the last sign of life, or the start of the suspicion.
+	prober *prober
+	// since is when the probes began.
+	since time.Time
+	// isSuspected is false for a node that is probed only because another one is silent.
+	isSuspected bool
+	// isRelayed is judged when the probes begin, because the mesh later tries a relay for every silent node.
+	isRelayed bool
+	// aliveAt is the last sign of life. It is zero if there was none since the probes began.
 	aliveAt time.Time
-	// answers is the result of the last probe.
-	answers bool
-	// nextCheck is the earliest time of the next probe.
+	// heldUntil is the end of the grace period after a mass loss that included the node.
+	heldUntil time.Time
+
+	progress
+}
+
+// progress is the state of a failover. A sign of life resets it.
+type progress struct {
+	// surveyedAt is when the other nodes were first probed.
+	surveyedAt time.Time
+	// status is nil until it has been read, at readAt.
+	status *admin.NodeStatus
+	readAt time.Time
+	// nextCheck is the earliest time of the next step.
 	nextCheck time.Time
+	withdrawn bool
 	// evicted is set once the stateless pods are evicted. Replacements that are pinned to the node then stay, instead
 	// of being evicted in a loop.
 	evicted    bool
 	conditions condition.List
-
-	renewTime    time.Time // as last read from the Lease
-	renewedAt    time.Time // the same by this master's clock, if it has observed the renewal
-	readAt       time.Time // zero after a failed read
-	leaseIdleFor time.Duration
 }
 
-// markAlive records a sign of life.
-func (n *suspect) markAlive(now time.Time) {
-	n.aliveAt, n.evicted, n.leaseIdleFor = now, false, 0
-}
-
-// observeLease records a successful read of the node's Lease.
-func (n *suspect) observeLease(status admin.NodeStatus, now time.Time) {
-	switch {
-	case n.renewTime.IsZero():
-		n.renewedAt = status.RenewedAt
-	case !status.RenewedAt.Equal(n.renewTime):
-		n.markAlive(now)
-		n.renewedAt = now
-	case !n.readAt.IsZero():
-		n.leaseIdleFor += min(now.Sub(n.readAt), maxReadGap)
+// noteLife records a sign of life, unless it is older than the probes or already known.
+func (n *suspect) noteLife(at time.Time) {
+	if !at.Before(n.since) && at.After(n.aliveAt) {
+		n.aliveAt, n.progress = at, progress{}
 	}
-	n.renewTime, n.readAt = status.RenewedAt, now
+}
+
+// update records the node's answers and the renewals of its Lease.
+func (n *suspect) update(l lease) {
+	answeredAt, _ := n.prober.result()
+	n.noteLife(answeredAt)
+	if l.isRenewal {
+		n.noteLife(l.seenAt)
+	}
+}
+
+// answers reports whether the node has answered one of the latest probes.
+func (n *suspect) answers() bool {
+	answeredAt, silentFor := n.prober.result()
+	return !answeredAt.IsZero() && silentFor < surveyTimeout
+}
+
+func (n *suspect) silentSince() time.Time { return latest(n.since, n.aliveAt) }
+
+// silentFor returns for how long the node has been probed without any sign of life.
+func (n *suspect) silentFor() time.Duration {
+	_, unanswered := n.prober.result()
+	return min(unanswered, time.Since(n.silentSince()))
+}
+
+func latest(times ...time.Time) (last time.Time) {
+	for _, t := range times {
+		if t.After(last) {
+			last = t
+		}
+	}
+	return last
 }
