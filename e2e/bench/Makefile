@@ -45,8 +45,9 @@ faults: lab ## failure detection, elections, replacement, commits, revocation an
 	$(call scenario,$(or $(BENCH),.),20) -skip '^Benchmark(Scale|Images|MasterLost|Failover.*)$$'
 
 .PHONY: failover
-failover: lab ## workload failover after N (5) power cuts of each kind of node (65 minutes; BENCH=TwoMasters, ThreeMasters or Idle selects a part)
-	$(call scenario,^BenchmarkFailover$(BENCH),$(or $(N),5))
+failover: lab ## failover after N (10) power cuts of each kind (BENCH=ThreeMasters[/Follower|/Leader], TwoMasters or Idle selects a part)
+	[ -x /usr/sbin/keepalived ] || apt-get install -y -qq --no-install-recommends keepalived
+	$(call scenario,^BenchmarkFailover$(BENCH),$(or $(N),10))
 	$(CHARTS)
 
 .PHONY: scale

@@ -39,9 +39,9 @@ var charts = []chart{
 		rows: `^(traffic|CPU|RSS|private memory), mean`, columns: []string{"Muster", "EdgeVPN"}, mixedUnits: true,
 	},
 	{
-		file: "failover.svg", section: "FailoverThreeMasters",
-		title: "Downtime after a power cut, with three masters (lower is better)",
-		rows:  `^(worker|master|leader)`, columns: []string{"virtual IP", "Service by name", "single replica"},
+		file: "failover.svg", section: "FailoverFollower",
+		title:   "Downtime after the power cut of a master that is not the leader (lower is better)",
+		columns: []string{"median"},
 	},
 	{
 		file: "images.svg", section: "Images", title: "Time to stage an entirely new image, by number of nodes (lower is better)",

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"slices"
 	"strings"
@@ -11,188 +12,270 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"golang.org/x/sys/unix"
+	"github.com/vishvananda/netlink"
+	corev1 "k8s.io/api/core/v1"
 
+	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/e2e/section"
 )
 
 const (
 	webNodePort    = 30080
 	singleNodePort = 30081
-	// steadyRequests is how many consecutive requests must succeed before a probe counts as recovered. It is large
-	// enough that a dead endpoint among two is not missed by chance.
-	steadyRequests = 50
-	// kubernetesFailoverTimeout bounds a failover without Muster's help: the node's grace period, the default toleration
-	// of five minutes, and the start of a pod.
-	kubernetesFailoverTimeout = 10 * time.Minute
+	// keepalivedIP is link-local, so that Muster does not advertise it as an address of its holder.
+	keepalivedIP = "169.254.255.200"
 )
 
-// downtime is the time from a power cut to the start of the last failed request, for each probe.
-type downtime struct {
-	vip, byName, single time.Duration
+// The things whose downtime is measured.
+const (
+	ofVIP        = "virtual IP"
+	ofKeepalived = "keepalived"
+	ofService    = "Service by name"
+	ofSingle     = "single replica"
+)
+
+var measured = []string{ofVIP, ofKeepalived, ofService, ofSingle}
+
+// cutSeries is a kind of power cut, and the section of the benchmarks page that reports it.
+type cutSeries struct {
+	section, title string
+	// leads means that the victim leads etcd, the controller manager and the scheduler. Otherwise it leads none.
+	leads bool
+	// targets are for the medians.
+	targets map[string]time.Duration
 }
 
-// downtimeTargets are the targets for the median over all power cuts.
-var downtimeTargets = downtime{vip: 25 * time.Second, byName: 25 * time.Second, single: time.Minute}
+var (
+	followerTargets = map[string]time.Duration{ofVIP: 3 * time.Second, ofService: 7 * time.Second, ofSingle: 16 * time.Second}
+	leaderTargets   = map[string]time.Duration{ofVIP: 3 * time.Second, ofService: 12 * time.Second, ofSingle: 30 * time.Second}
+)
 
-func BenchmarkFailoverTwoMasters(b *testing.B) {
-	s := formSite(b, twoMasters(true), withRealPods)
-	added, err := s.Add(b.Context(), 1)
-	require.NoError(b, err)
-	require.NoError(b, s.Configure(b.Context(), added[0], s.config.yaml(b)))
-	require.NoError(b, s.Restart(b.Context(), added...))
-	benchmarkFailover(b, s.testSite, "Two masters, a witness and a worker")
-}
-
+// BenchmarkFailoverThreeMasters cuts the power of a follower N times, and then that of the leader.
 func BenchmarkFailoverThreeMasters(b *testing.B) {
-	config := newConfig(b)
-	config.Masters, config.MinimumNodes = 2, 4
-	benchmarkFailover(b, startSite(b, 4, config, withRealPods), "Three masters and a worker")
+	s := startFailoverSite(b, threeMastersAndWorker)
+	b.Run("Follower", func(b *testing.B) {
+		s.measure(b, cutSeries{"FailoverFollower", "Three masters: a follower is lost", false, followerTargets})
+	})
+	b.Run("Leader", func(b *testing.B) {
+		s.measure(b, cutSeries{"FailoverLeader", "Three masters: the leader is lost", true, leaderTargets})
+	})
 }
 
-// benchmarkFailover cuts the power of a worker, a master and the leader N times each, and then that of the leader with
-// failover turned off.
-func benchmarkFailover(b *testing.B, s *testSite, title string) {
-	s.waitReady(readyTimeout)
-	s.setVIP()
-	s.waitPodConnectivity()
-	require.NoError(b, s.apply(serverManifest("web", 2, webNodePort)+serverManifest("single", 1, singleNodePort)))
-	worker := s.others(s.masters()...)[0]
+// BenchmarkFailoverTwoMasters cuts the power of the leader N times. After each cut, the other master is the leader.
+func BenchmarkFailoverTwoMasters(b *testing.B) {
+	s := startFailoverSite(b, siteShape{nodes: 3, masters: 2, hasWitness: true})
+	s.measure(b, cutSeries{"FailoverTwoMasters", "Two masters and a witness: the leader is lost", true, leaderTargets})
+}
 
-	var ofWorker, ofMaster, ofLeader []downtime
-	for b.Loop() {
-		follower := s.others(worker, s.gatherLeadership())[0]
-		ofWorker = append(ofWorker, s.measureDowntime("worker", worker))
-		ofMaster = append(ofMaster, s.measureDowntime("master", follower))
-		ofLeader = append(ofLeader, s.measureDowntime("leader", s.gatherLeadership()))
+// failoverSite is a site whose masters lose power. Its worker is the client, which is the harder case, because a worker
+// may depend on the victim's API server.
+type failoverSite struct {
+	*testSite
+	masterNames []string
+	hostnames   map[string]string
+	worker      lab.NodeStatus
+	// clientPod is the address of a pod on the worker, and lan the network namespace of the switch.
+	clientPod, lan string
+}
+
+func startFailoverSite(b *testing.B, shape siteShape) *failoverSite {
+	config := newConfig(b)
+	config.KubeVIP = map[string]any{"eip": labVIP}
+	formed, _ := shape.start(b, config, b.TempDir(), withRealPods)
+	s := &failoverSite{testSite: formed.testSite, masterNames: formed.masters(), hostnames: map[string]string{}}
+	rows := s.rows()
+	for name, row := range rows {
+		s.hostnames[name] = row.Hostname
 	}
-	s.setConfig(s.masters()[0], "p2p.failover_after", "off")
-	off := s.measureDowntime("leader, failover off", s.gatherLeadership())
+	s.worker = rows[s.others(s.masterNames...)[0]]
+	require.NoError(b, s.apply(serverManifest("web", 2, webNodePort)+serverManifest("single", 1, singleNodePort)))
+	s.waitPodConnectivity()
+	pods, err := s.podAddresses()
+	require.NoError(b, err)
+	s.clientPod = pods[s.worker.Hostname]
 
-	all := slices.Concat(ofWorker, ofMaster, ofLeader)
-	median := downtimeQuantile(all, 0.5)
-	body := fmt.Sprintf("### %s\n\nOn %s. Each cell is the median, with the slowest cut in parentheses.\n\n", title, describeK3s()) +
-		"| power cut | cuts | virtual IP | Service by name | single replica |\n| --- | --- | --- | --- | --- |\n" +
-		downtimeRow("worker", ofWorker) + downtimeRow("master", ofMaster) + downtimeRow("leader", ofLeader) +
-		downtimeRow("**all**", all) + downtimeRow("leader, with `failover_after=off`", []downtime{off}) +
-		fmt.Sprintf("| target for the median of all | | %s | %s | %s |\n", formatTarget(median.vip, downtimeTargets.vip),
-			formatTarget(median.byName, downtimeTargets.byName), formatTarget(median.single, downtimeTargets.single))
+	s.lan, err = s.SwitchNetNS()
+	require.NoError(b, err)
+	require.NoError(b, lab.InNetNS(s.lan, func() error {
+		routes, err := netlink.RouteGet(net.ParseIP(labVIP))
+		if err != nil {
+			return err
+		}
+		return netlink.RouteAdd(&netlink.Route{
+			LinkIndex: routes[0].LinkIndex, Scope: netlink.SCOPE_LINK, Dst: netlink.NewIPNet(net.ParseIP(keepalivedIP)),
+		})
+	}))
+	return s
+}
+
+// measure runs a series of power cuts, and reports it.
+func (s *failoverSite) measure(b *testing.B, series cutSeries) {
+	parent := s.t
+	s.t = b
+	defer func() { s.t = parent }()
+
+	all := map[string][]time.Duration{}
+	for b.Loop() {
+		for what, downtime := range s.cutAndRestart(s.prepareVictim(series.leads), series.leads) {
+			all[what] = append(all[what], downtime)
+		}
+	}
+	body := fmt.Sprintf("### %s\n\nOn %s.\n\n", series.title, describeK3s()) +
+		"| downtime of | cuts | median | slowest | target |\n| --- | --- | --- | --- | --- |\n"
+	for _, what := range measured {
+		median, verdict := section.Quantile(all[what], 0.5), ""
+		if target, has := series.targets[what]; has {
+			isAhead := what != ofVIP || median < section.Quantile(all[ofKeepalived], 0.5)
+			verdict = formatTarget(target, len(all[what]) > 0 && median <= target && isAhead)
+		}
+		body += fmt.Sprintf("| %s | %d | %.1f s | %.1f s | %s |\n",
+			what, len(all[what]), median.Seconds(), section.Quantile(all[what], 1).Seconds(), verdict)
+	}
 	fmt.Print("\n" + body)
 	if path := os.Getenv("MUSTER_BENCH_OUT"); path != "" {
-		name := strings.TrimPrefix(b.Name(), "Benchmark")
-		command := fmt.Sprintf("make -C e2e/bench failover BENCH=%s N=%d", strings.TrimPrefix(name, "Failover"), b.N)
-		require.NoError(b, section.Write(path, name, body, command))
+		name := strings.TrimPrefix(b.Name(), "BenchmarkFailover")
+		command := fmt.Sprintf("make -C e2e/bench failover BENCH=%s N=%d", name, b.N)
+		require.NoError(b, section.Write(path, series.section, body, command))
 	}
 }
 
-// setVIP sets the virtual IP, and waits until every master has restarted K3s to add it to its certificate.
-func (s *testSite) setVIP() {
-	s.t.Helper()
-	s.setConfig(s.masters()[0], "kubevip.eip", labVIP)
-	for _, name := range s.masters() {
-		s.eventually(readyTimeout, name+" has a certificate for the virtual IP", func() error {
-			_, err := s.Exec(s.t.Context(), name, "curl", "--silent", "--show-error", "--connect-to", "::127.0.0.1:",
-				"--cacert", "/var/lib/rancher/k3s/agent/server-ca.crt", "https://"+labVIP+":6443/ping")
-			return err
-		})
-	}
-	s.waitHealthy()
-}
-
-func downtimeQuantile(all []downtime, q float64) downtime {
-	var vip, byName, single []time.Duration
-	for _, o := range all {
-		vip, byName, single = append(vip, o.vip), append(byName, o.byName), append(single, o.single)
-	}
-	return downtime{section.Quantile(vip, q), section.Quantile(byName, q), section.Quantile(single, q)}
-}
-
-func downtimeRow(name string, all []downtime) string {
-	median, slowest := downtimeQuantile(all, 0.5), downtimeQuantile(all, 1)
-	return fmt.Sprintf("| %s | %d | %.0f s (%.0f) | %.0f s (%.0f) | %.0f s (%.0f) |\n", name, len(all),
-		median.vip.Seconds(), slowest.vip.Seconds(), median.byName.Seconds(), slowest.byName.Seconds(),
-		median.single.Seconds(), slowest.single.Seconds())
-}
-
-func formatTarget(got, target time.Duration) string {
-	verdict := "PASS"
-	if got > target {
-		verdict = "FAIL"
+func formatTarget(target time.Duration, isMet bool) string {
+	verdict := "FAIL"
+	if isMet {
+		verdict = "PASS"
 	}
 	return fmt.Sprintf("%.0f s: %s", target.Seconds(), verdict)
 }
 
-// measureDowntime cuts the power of a node that runs one replica of each workload and of CoreDNS. It powers the node on
-// again when every probe has recovered.
-func (s *testSite) measureDowntime(kind, victim string) downtime {
-	s.t.Helper()
-	rows := s.rows()
-	s.placeReplica("kube-system", "k8s-app=kube-dns", 2, rows[victim].Hostname)
-	s.placeReplica("default", "app=web", 2, rows[victim].Hostname)
-	s.placeReplica("default", "app=single", 1, rows[victim].Hostname)
-	s.waitPodConnectivity()
-	clients, err := s.podAddresses()
-	require.NoError(s.t, err)
-	// A worker is the harder case, because it may depend on the victim's API server.
-	survivors := s.others(victim)
-	client := rows[survivors[max(0, slices.IndexFunc(survivors, func(name string) bool { return !rows[name].Role.IsMaster() }))]]
+func (s *failoverSite) otherMasters(name string) []string { return s.others(name, s.worker.Name) }
 
+// prepareVictim chooses a master, gives it a replica of each workload and keepalived's address, and waits until the
+// site is whole. A follower always has the virtual IP, and the leader usually. Most of this overlaps with the boot of
+// the previous victim.
+func (s *failoverSite) prepareVictim(leads bool) string {
+	s.t.Helper()
+	leader := s.gatherLeases()
+	victim := s.addressHolder(labVIP, s.masterNames)
+	if (victim == leader) != leads {
+		victim = s.displaceVIP(victim)
+	}
+	if leads {
+		victim = leader
+	}
+	for _, name := range s.masterNames {
+		s.startKeepalived(name, name == victim)
+	}
+	s.placeReplicas(s.hostnames[victim])
+	s.waitWhole()
+	s.moveEtcdLeader(leader)
+	s.addressHolder(keepalivedIP, []string{victim})
+	return victim
+}
+
+// waitWhole waits until every node is ready.
+func (s *failoverSite) waitWhole() {
+	s.t.Helper()
+	s.eventuallyFast(readyTimeout, "all nodes are ready", func() error {
+		for name, row := range s.rows() {
+			if !row.Ready {
+				return fmt.Errorf("%s: %s", name, row.Reason)
+			}
+		}
+		return nil
+	})
+}
+
+// displaceVIP kills the agent of the virtual IP's holder until another master has the address, and returns that master.
+func (s *failoverSite) displaceVIP(holder string) string {
+	s.t.Helper()
+	s.waitWhole()
+	s.killAgent(holder)
+	next := s.addressHolder(labVIP, s.otherMasters(holder))
+	require.NoError(s.t, s.Start(s.t.Context(), holder))
+	return next
+}
+
+// startKeepalived runs keepalived on a node with its default timers and priority. The owner takes the address at once.
+func (s *failoverSite) startKeepalived(name string, isOwner bool) {
+	s.t.Helper()
+	priority := 100
+	if isOwner {
+		priority = 255
+	}
+	config := fmt.Sprintf("vrrp_instance bench {\ninterface eth0\nvirtual_router_id 1\npriority %d\n"+
+		"virtual_ipaddress {\n%s scope link\n}\n}\n", priority, keepalivedIP)
+	s.run(name, "sh", "-c", `printf %s "$0" >/run/keepalived.conf && /usr/sbin/keepalived --vrrp -f /run/keepalived.conf`,
+		config)
+}
+
+func (s *failoverSite) stopKeepalived(name string) {
+	s.t.Helper()
+	s.run(name, "sh", "-c", `kill "$(cat /run/keepalived.pid)" && while [ -e /run/keepalived.pid ]; do sleep 0.1; done`)
+}
+
+// cutAndRestart cuts the power of a master, and returns the downtime of everything that it held. It powers the master
+// on again as soon as all have recovered.
+func (s *failoverSite) cutAndRestart(victim string, leads bool) map[string]time.Duration {
+	s.t.Helper()
 	ctx, stop := context.WithCancel(s.t.Context())
 	defer stop()
-	vip := s.probeFromLAN(ctx, labVIP, webNodePort, "/")
-	byName := s.startProbe(ctx, client.NetNS, "http://"+clients[client.Hostname]+":8080/reach?name=web")
-	single := s.probeFromLAN(ctx, client.Underlay, singleNodePort, "/")
-	steady := func() error {
-		return errors.Join(vip.checkStreak(steadyRequests), byName.checkStreak(steadyRequests),
-			single.checkStreak(steadyRequests))
+	samplers := map[string]*sampler{
+		ofKeepalived: s.startSampler(ctx, checkAddress(s.lan, keepalivedIP)),
+		ofService:    s.startSampler(ctx, checkURL(s.worker.NetNS, "http://"+s.clientPod+":8080/reach?name=web")),
+		ofSingle:     s.startSampler(ctx, checkURL(s.lan, fmt.Sprintf("http://%s:%d/", s.worker.Underlay, singleNodePort))),
 	}
-	s.eventually(shortTimeout, "the probes succeed before the power cut", steady)
+	if s.addressHolder(labVIP, s.masterNames) == victim {
+		samplers[ofVIP] = s.startSampler(ctx, checkAddress(s.lan, labVIP))
+	}
+	isCoordinator := s.coordinator() == victim
+	for what, p := range samplers {
+		s.eventuallyFast(shortTimeout, what+" works before the power cut", p.checkSteady)
+	}
 
-	cut := time.Now()
-	require.NoError(s.t, s.Kill(ctx, victim))
-	s.eventually(kubernetesFailoverTimeout, "the probes recover", func() error {
-		if single.lastFailureAfter(cut) == 0 {
-			return errors.New("the single replica has not failed yet")
+	// The cable goes first. Otherwise the node's kernel would close its connections while the lab kills its processes.
+	killed := time.Now()
+	require.NoError(s.t, s.Link(ctx, victim, lab.LinkChange{Down: new(true)}))
+	s.cutPower(victim)
+	require.NoError(s.t, s.Link(ctx, victim, lab.LinkChange{Down: new(false)}))
+	survivors := s.otherMasters(victim)
+	if leads && len(survivors) > 1 {
+		// The next victim should again have both the address and the leases, which expire much later.
+		policy := fmt.Sprintf(leasePolicy, s.kernelHostname(s.addressHolder(labVIP, survivors)))
+		s.eventually(shortTimeout, "the leases are reserved", func() error { return s.apply(policy) })
+		defer s.deleteLeasePolicy()
+	}
+	outages := map[string]sampledOutage{}
+	s.eventuallyFast(readyTimeout, "everything recovers", func() (err error) {
+		for what, p := range samplers {
+			if outages[what], err = p.outageAfter(killed); err != nil {
+				return fmt.Errorf("%s: %w", what, err)
+			}
 		}
-		return steady()
+		return nil
 	})
-	o := downtime{vip.lastFailureAfter(cut), byName.lastFailureAfter(cut), single.lastFailureAfter(cut)}
 	stop()
-	// The log of a benchmark is truncated, and printed only at its end.
-	fmt.Printf("%s %s (%s): virtual IP %s; Service by name %s; single replica %s\n", cut.Format(time.TimeOnly), kind, victim,
-		vip.describeFailures(cut), byName.describeFailures(cut), single.describeFailures(cut))
-
 	require.NoError(s.t, s.Start(s.t.Context(), victim))
-	s.waitHealthy()
-	return o
-}
 
-// lastFailureAfter returns how long after t the last failed request started, or zero if none did.
-func (p *requestProbe) lastFailureAfter(t time.Time) time.Duration {
-	_, failures := p.results()
-	if len(failures) == 0 {
-		return 0
-	}
-	return max(0, failures[len(failures)-1].Start.Sub(t))
-}
-
-// describeFailures lists the periods with failed requests, in seconds after t. A relapse includes its last error.
-func (p *requestProbe) describeFailures(t time.Time) string {
-	const minGap = 5 * time.Second
-	_, failures := p.results()
-	var periods []string
-	first := 0
-	for i, f := range failures {
-		if i+1 < len(failures) && failures[i+1].Start.Sub(f.Start) < minGap {
-			continue
+	cut := outages[ofKeepalived].start // more exact than the time at which the lab was asked
+	downtimes := map[string]time.Duration{}
+	line := fmt.Sprintf("%s %s (leader %t, coordinator %t)", cut.Format(time.TimeOnly), victim, leads, isCoordinator)
+	for _, what := range measured {
+		if o, isMeasured := outages[what]; isMeasured {
+			downtimes[what] = o.end.Sub(cut)
+			line += fmt.Sprintf("; %s %.2f s", what, downtimes[what].Seconds())
+			if o.relapse != nil {
+				line += fmt.Sprintf(" (failed again later: %v)", o.relapse)
+			}
 		}
-		periods = append(periods, fmt.Sprintf("%.1f to %.1f s", failures[first].Start.Sub(t).Seconds(), f.Start.Sub(t).Seconds()))
-		if first > 0 {
-			periods[len(periods)-1] += fmt.Sprintf(" (%v)", f.Err)
-		}
-		first = i + 1
 	}
-	return strings.Join(periods, ", ")
+	fmt.Println(line) // the log of a benchmark is truncated, and printed only at its end
+	for _, name := range survivors {
+		for _, e := range s.failoverEventsAfter(name, cut) {
+			fmt.Printf("  %.1f s: %s\n", e.Time.Sub(cut).Seconds(), e.Message)
+		}
+		s.stopKeepalived(name)
+	}
+	return downtimes
 }
 
 // waitHealthy waits until all nodes are ready and report no conditions.
@@ -202,20 +285,48 @@ func (s *testSite) waitHealthy() {
 	s.eventually(readyTimeout, "no node reports a condition", func() error { return s.checkNoConditions(s.names()...) })
 }
 
-// placeReplica moves one of the count pods that a selector matches to a node, unless one is there already.
-func (s *testSite) placeReplica(namespace, selector string, count int, hostname string) {
+// placeReplicas moves one pod each of CoreDNS and of both workloads to a node, unless one is there already.
+func (s *failoverSite) placeReplicas(hostname string) {
 	s.t.Helper()
-	isPlaced := func(p replica) bool { return p.Node == hostname }
-	pods := s.waitReplicas(namespace, selector, count)
-	if slices.ContainsFunc(pods, isPlaced) {
+	workloads := []struct {
+		namespace, selector string
+		count               int
+	}{{"kube-system", "k8s-app=kube-dns", 2}, {"default", "app=web", 2}, {"default", "app=single", 1}}
+	isPlaced := func(p corev1.Pod) bool { return p.Spec.NodeName == hostname }
+	var displaced []corev1.Pod
+	for _, w := range workloads {
+		if pods := s.waitReadyPods(w.namespace, w.selector, w.count); !slices.ContainsFunc(pods, isPlaced) {
+			displaced = append(displaced, pods[0])
+		}
+	}
+	if len(displaced) == 0 {
 		return
 	}
 	others := "--selector=kubernetes.io/hostname!=" + hostname
 	s.waitKubectl("cordon", others)
-	s.waitKubectl("--namespace", namespace, "delete", "pod", "--ignore-not-found", "--grace-period=1", pods[0].Name)
-	pods = s.waitReplicas(namespace, selector, count)
+	for _, p := range displaced {
+		s.waitKubectl("--namespace", p.Namespace, "delete", "pod", "--ignore-not-found", "--wait=false", p.Name)
+	}
+	for _, w := range workloads {
+		pods := s.waitReadyPods(w.namespace, w.selector, w.count)
+		require.True(s.t, slices.ContainsFunc(pods, isPlaced), "no pod with %s is on %s", w.selector, hostname)
+	}
 	s.waitKubectl("uncordon", others)
-	require.True(s.t, slices.ContainsFunc(pods, isPlaced), "no pod is on %s: %+v", hostname, pods)
+}
+
+// waitReadyPods waits until count pods with a label are ready, and returns them. Unlike waitReplicas, it does not wait
+// for evicted pods, which remain until their node has booted.
+func (s *failoverSite) waitReadyPods(namespace, selector string, count int) (pods []corev1.Pod) {
+	s.t.Helper()
+	s.eventually(readyTimeout, "the pods with "+selector+" are ready", func() (err error) {
+		pods, err = s.pods(namespace, selector)
+		pods = slices.DeleteFunc(pods, func(p corev1.Pod) bool { return !isPodReady(p) })
+		if err == nil && len(pods) != count {
+			err = fmt.Errorf("%d of %d are", len(pods), count)
+		}
+		return err
+	})
+	return pods
 }
 
 // waitKubectl retries kubectl until it succeeds.
@@ -247,68 +358,52 @@ metadata: {name: leader}
 spec: {policyName: leader, validationActions: [Deny]}
 `
 
-// gatherLeadership makes the holder of the virtual IP the coordinator, etcd's leader, and the leader of the controller
-// manager and the scheduler. It returns that master.
-func (s *testSite) gatherLeadership() string {
+func (s *failoverSite) deleteLeasePolicy() {
 	s.t.Helper()
-	for {
-		leader := s.vipHolder()
-		s.moveLeases(leader)
-		// Restarting the coordinator's agent elects another master at random.
-		for current := s.coordinator(); current != leader; current = s.coordinator() {
-			id := s.rows()[current].ID
-			require.NoError(s.t, s.KillAgent(s.t.Context(), current, unix.SIGKILL))
-			s.eventually(shortTimeout, "another coordinator", func() error { return s.checkCoordinatorIsNot(leader, id) })
-			require.NoError(s.t, s.Start(s.t.Context(), current))
-			s.waitHealthy()
-		}
-		s.moveEtcdLeader(leader)
-		if s.vipHolder() == leader {
-			return leader
-		}
-	}
+	s.waitKubectl("delete", "--ignore-not-found", "--wait=false",
+		"validatingadmissionpolicybinding/leader", "validatingadmissionpolicy/leader")
 }
 
-// checkCoordinatorIsNot checks that a node knows a coordinator other than the node with this ID.
-func (s *testSite) checkCoordinatorIsNot(via, id string) error {
-	status, err := s.status(via)
-	if err == nil && (status.Coordinator == "" || status.Coordinator == id) {
-		err = fmt.Errorf("the coordinator is %q", status.CoordinatorHostname)
-	}
-	return err
+// kernelHostname returns the name by which a master's components identify themselves in their leases.
+func (s *failoverSite) kernelHostname(master string) string {
+	return strings.TrimSpace(s.run(master, "hostname"))
 }
 
-// moveLeases makes a master the leader of the controller manager and the scheduler. Their previous leaders fail to
-// renew the leases, exit and are restarted.
-func (s *testSite) moveLeases(master string) {
+// gatherLeases returns the leader of the controller manager, and makes it the leader of the scheduler too. That is
+// rarely necessary, and slow: the previous leader must fail to renew its lease, exit and restart.
+func (s *failoverSite) gatherLeases() (leader string) {
 	s.t.Helper()
+	leader = s.leaseHolder("kube-controller-manager")
 	check := func() error {
-		if s.leaseHolder("kube-controller-manager") != master || s.leaseHolder("kube-scheduler") != master {
-			return errors.New("another master holds a lease")
+		if s.leaseHolder("kube-scheduler") != leader {
+			return errors.New("another master leads the scheduler")
 		}
 		return nil
 	}
-	if check() == nil {
-		return
+	if check() != nil {
+		s.waitWhole()
+		require.NoError(s.t, s.apply(fmt.Sprintf(leasePolicy, s.kernelHostname(leader))))
+		s.eventually(readyTimeout, leader+" holds both leases", check)
+		s.deleteLeasePolicy()
+		s.waitHealthy()
 	}
-	require.NoError(s.t, s.apply(fmt.Sprintf(leasePolicy, strings.TrimSpace(s.run(master, "hostname")))))
-	s.eventually(readyTimeout, master+" holds the leases", check)
-	s.waitKubectl("delete", "--ignore-not-found", "validatingadmissionpolicybinding/leader", "validatingadmissionpolicy/leader")
-	s.waitHealthy()
+	return leader
 }
 
-// vipHolder returns the master that has the virtual IP.
-func (s *testSite) vipHolder() (holder string) {
+// addressHolder waits until exactly one of the nodes has an address on an interface, and returns that node.
+func (s *testSite) addressHolder(address string, names []string) string {
 	s.t.Helper()
-	s.eventually(shortTimeout, "a master has the virtual IP", func() error {
-		for _, holder = range s.masters() {
-			if strings.Contains(s.run(holder, "ip", "-4", "-oneline", "address"), " "+labVIP+"/") {
-				return nil
-			}
+	var holders []string
+	s.eventually(shortTimeout, "one node has "+address, func() error {
+		holders = slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+			return !strings.Contains(s.run(name, "ip", "-4", "-oneline", "address"), " "+address+"/")
+		})
+		if len(holders) != 1 {
+			return fmt.Errorf("it is on %v", holders)
 		}
-		return errors.New("no master has it")
+		return nil
 	})
-	return holder
+	return holders[0]
 }
 
 // BenchmarkFailoverIdle measures an idle site with a virtual IP for N minutes. To compare two versions, run it with each
@@ -328,7 +423,7 @@ func BenchmarkFailoverIdle(b *testing.B) {
 		}
 	}
 	roles[s.coordinator()] += ", coordinator"
-	roles[s.vipHolder()] += ", virtual IP"
+	roles[s.addressHolder(labVIP, s.masters())] += ", virtual IP"
 	traffic := func() map[string]int {
 		bytes := map[string]int{}
 		for name := range roles {

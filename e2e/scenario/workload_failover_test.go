@@ -89,15 +89,18 @@ func (s *testSite) waitUntainted(hostname string) {
 	})
 }
 
+// failoverEventsAfter returns a node's failover events since t.
+func (s *testSite) failoverEventsAfter(name string, t time.Time) (events []api.Event) {
+	s.t.Helper()
+	require.NoError(s.t, s.runJSON(name, &events, "muster", "events", "-o", "json"))
+	return slices.DeleteFunc(events, func(e api.Event) bool { return e.Kind != "failover" || e.Time.Before(t) })
+}
+
 // failoverEvents returns the messages of a node's failover events.
 func (s *testSite) failoverEvents(name string) (messages []string) {
 	s.t.Helper()
-	var events []api.Event
-	require.NoError(s.t, s.runJSON(name, &events, "muster", "events", "-o", "json"))
-	for _, e := range events {
-		if e.Kind == "failover" {
-			messages = append(messages, e.Message)
-		}
+	for _, e := range s.failoverEventsAfter(name, time.Time{}) {
+		messages = append(messages, e.Message)
 	}
 	return messages
 }

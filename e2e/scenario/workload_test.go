@@ -107,10 +107,10 @@ func (s *testSite) probeFromLAN(ctx context.Context, host string, port int, path
 	return s.startProbe(ctx, netNS, "http://"+net.JoinHostPort(host, strconv.Itoa(port))+path)
 }
 
-// startProbe requests a URL from a network namespace, until ctx is done.
-func (s *testSite) startProbe(ctx context.Context, netNS, url string) *requestProbe {
+// newProbeClient returns a client that makes a new connection from a network namespace for each request.
+func newProbeClient(netNS string) *http.Client {
 	dial := dialFrom(netNS)
-	client := &http.Client{Timeout: requestTimeout, Transport: &http.Transport{
+	return &http.Client{Timeout: requestTimeout, Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, requestTimeout) // a dial outlives its request
@@ -118,6 +118,11 @@ func (s *testSite) startProbe(ctx context.Context, netNS, url string) *requestPr
 			return dial(ctx, network, address)
 		},
 	}}
+}
+
+// startProbe requests a URL from a network namespace, until ctx is done.
+func (s *testSite) startProbe(ctx context.Context, netNS, url string) *requestProbe {
+	client := newProbeClient(netNS)
 	p := &requestProbe{}
 	var done sync.WaitGroup
 	s.t.Cleanup(done.Wait)
