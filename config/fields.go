@@ -224,8 +224,8 @@ var musterFields = []Field{
 	{
 		Key: "p2p.failover_after", Default: "2.5s", Unit: "duration, 1s to 5m, or `off`", minDuration: time.Second,
 		maxDuration: 5 * time.Minute, allowOff: true,
-		Description: "How long a suspected node must be silent before its pods get no more traffic. Its stateless pods " +
-			"are evicted 7 seconds later at the earliest. `off` leaves both to Kubernetes's own timeouts.",
+		Description: "How long a suspected node must be silent before its pods get no more traffic. Its stateless " +
+			"pods are evicted 7 seconds later at the earliest. `off` leaves both to Kubernetes's own timeouts.",
 		KairosNote: "Muster only.",
 		impact:     atCommit, target: func(c *Config) any { return &c.P2P.FailoverAfter },
 	},

@@ -131,7 +131,8 @@ func (c *Cluster) RestorePods(ctx context.Context, name string) error {
 	err := c.withClient(k3s.Server, func(client apiClient) error {
 		isWithdrawn := func(p pod) bool { return p.Status.Conditions.ready("reason") == lostReason }
 		_, err := client.changePods(ctx, name, isWithdrawn, func(p pod) error {
-			return client.setConditions(ctx, p.path(), p.ResourceVersion, p.Status.Conditions.withReady(statusTrue, "", ""))
+			ready := p.Status.Conditions.withReady(statusTrue, "", "")
+			return client.setConditions(ctx, p.path(), p.ResourceVersion, ready)
 		})
 		return err
 	})

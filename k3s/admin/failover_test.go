@@ -263,7 +263,8 @@ func TestRestorePods_ChangesOnlyWithdrawnPods(t *testing.T) {
 
 func TestWatchLeases_OutlastsHostileLeases(t *testing.T) {
 	c := newTestCluster(t, k3s.Server, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		const event = `{"object": {"metadata": {"name": %q, "annotations": {"a": %q}}, "spec": {"renewTime": %s}}}` + "\n"
+		const event = `{"object": {"metadata": {"name": %q, "annotations": {"a": %q}}, ` +
+			`"spec": {"renewTime": %s}}}` + "\n"
 		fmt.Fprintf(w, event, "huge", strings.Repeat("x", 256<<10), "null")
 		fmt.Fprintf(w, event, "unreadable", "", `"soon"`)
 		fmt.Fprintf(w, event, "n1", "", `"2026-01-01T00:00:00.000000Z"`)

@@ -27,7 +27,7 @@ const (
 	transientSuspicion = 2 * probeInterval
 	// surveyTimeout is the silence after which a node counts toward a mass loss.
 	surveyTimeout = 4 * probeInterval
-	// readInterval is the time between two reads of a silent node's status, which also show that Kubernetes is available.
+	// readInterval is the time between reads of a silent node's status, which also show that Kubernetes is up.
 	readInterval = time.Second
 	// readTimeout is short, because a read that begins during an etcd election can hang beyond its end.
 	readTimeout = 3 * time.Second
@@ -40,6 +40,8 @@ const (
 	settledInterval = 15 * time.Second
 	// maxListedPods is how many pods a condition or an event names.
 	maxListedPods = 5
+
+	silenceReason = "it answers neither gossip nor probes"
 )
 
 // Cluster is the Kubernetes operations of a failover; *admin.Cluster implements it.
@@ -101,8 +103,8 @@ func (*Controller) Info() controller.Info {
 	return controller.Info{
 		Name: "failover", Scope: controller.Member, Period: time.Minute,
 		MinInterval: controller.Debounce, PollInterval: probeInterval,
-		Description: "On masters, probes the kubelets of suspected nodes. On the coordinator, fails over the workloads " +
-			"of lost nodes, and returns nodes to service.",
+		Description: "On masters, probes the kubelets of suspected nodes. On the coordinator, fails over the " +
+			"workloads of lost nodes, and returns nodes to service.",
 	}
 }
 
@@ -269,7 +271,7 @@ func (c *Controller) act(
 		}
 		if n.withdrawn = true; !o.status.Unreachable {
 			c.withdrawnAt[id] = time.Now()
-			c.Event("failover", name+" is silent, and its pods get no more traffic", "it answers neither gossip nor probes")
+			c.Event("failover", name+" is silent, and its pods get no more traffic", silenceReason)
 		}
 	case actionMark:
 		delete(c.withdrawnAt, id)
@@ -277,7 +279,7 @@ func (c *Controller) act(
 			return nil, err
 		}
 		n.withdrawn, n.status = true, nil
-		c.Event("failover", name+" is lost, and its Node is marked as unreachable", "it answers neither gossip nor probes")
+		c.Event("failover", name+" is lost, and its Node is marked as unreachable", silenceReason)
 	case actionEvict:
 		if !n.evicted {
 			// A kubelet that was back for a moment may have reported its pods as ready, but not its Node.

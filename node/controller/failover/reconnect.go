@@ -47,16 +47,16 @@ func (r *Reconnector) IsPolling() bool { return len(r.nextCheck) > 0 }
 
 // Reconcile implements [controller.Controller].
 func (r *Reconnector) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-	r.check(ctx, suspectedMasters(s))
+	r.check(ctx, suspectedMasters(s, s))
 	return nil, nil
 }
 
-// suspectedMasters returns the addresses of the masters that this node should leave. There are none unless it is a worker
-// and has another master to go to.
-func suspectedMasters(s *site.Snapshot) (addresses []netip.Addr) {
+// suspectedMasters returns the addresses of the masters that this node should leave. There are none unless it is a
+// worker and has another master to go to.
+func suspectedMasters(s *site.Snapshot, g gossip) (addresses []netip.Addr) {
 	isEnabled := s.State.Policy.Kubernetes && s.State.Policy.FailoverAfter > 0
 	masters := s.State.Masters()
-	isHealthy := func(id roles.NodeID) bool { return !s.IsSuspect(id) }
+	isHealthy := func(id roles.NodeID) bool { return !g.IsSuspect(id) }
 	if !isEnabled || s.State.Roles[s.Self] != roles.Worker || !slices.ContainsFunc(masters, isHealthy) {
 		return nil
 	}

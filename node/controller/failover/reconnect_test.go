@@ -61,6 +61,16 @@ func TestSuspectedMasters_AreKeptByMastersAndIsolatedWorkers(t *testing.T) {
 	lan.Join("w1", roles.Worker)
 	for _, name := range []string{"m1", "w1"} {
 		lan.Publish(name, site.Facts{Hostname: name})
-		require.Empty(t, suspectedMasters(lan.SnapshotOf(name)), name)
+		s := lan.SnapshotOf(name)
+		require.Empty(t, suspectedMasters(s, s), name)
 	}
+}
+
+func TestSuspectedMasters_AreLeftAtFirstSuspicion(t *testing.T) {
+	runRig(t, func(t *testing.T, r *rig) {
+		r.snapshot.Self = r.ids["w1"]
+		require.Empty(t, suspectedMasters(&r.snapshot, r))
+		r.nodes["m2"].isSuspect = true
+		require.Equal(t, []netip.Addr{r.nodes["m2"].address}, suspectedMasters(&r.snapshot, r))
+	})
 }

@@ -116,8 +116,8 @@ const (
 	suspicionPace = 1250 * time.Millisecond
 )
 
-// rig runs the controller on m1, the coordinator, in virtual time. The other nodes are m2, w1, w2 and so on, and all are
-// healthy at first. The rig is also the controller's gossip, LAN and mesh.
+// rig runs the controller on m1, the coordinator, in virtual time. The other nodes are m2, w1, w2 and so on, and all
+// are healthy at first. The rig is also the controller's gossip, LAN and mesh.
 type rig struct {
 	*fakeCluster
 	t          *testing.T
