@@ -46,8 +46,12 @@ type cutSeries struct {
 }
 
 var (
-	followerTargets = map[string]time.Duration{ofVIP: 3 * time.Second, ofService: 7 * time.Second, ofSingle: 16 * time.Second}
-	leaderTargets   = map[string]time.Duration{ofVIP: 3 * time.Second, ofService: 12 * time.Second, ofSingle: 30 * time.Second}
+	followerTargets = map[string]time.Duration{
+		ofVIP: 3 * time.Second, ofService: 7 * time.Second, ofSingle: 16 * time.Second,
+	}
+	leaderTargets = map[string]time.Duration{
+		ofVIP: 3 * time.Second, ofService: 12 * time.Second, ofSingle: 30 * time.Second,
+	}
 )
 
 // BenchmarkFailoverThreeMasters cuts the power of a follower N times, and then that of the leader.
@@ -204,8 +208,8 @@ func (s *failoverSite) startKeepalived(name string, isOwner bool) {
 	}
 	config := fmt.Sprintf("vrrp_instance bench {\ninterface eth0\nvirtual_router_id 1\npriority %d\n"+
 		"virtual_ipaddress {\n%s scope link\n}\n}\n", priority, keepalivedIP)
-	s.run(name, "sh", "-c", `printf %s "$0" >/run/keepalived.conf && /usr/sbin/keepalived --vrrp -f /run/keepalived.conf`,
-		config)
+	const script = `printf %s "$0" >/run/keepalived.conf && /usr/sbin/keepalived --vrrp -f /run/keepalived.conf`
+	s.run(name, "sh", "-c", script, config)
 }
 
 func (s *failoverSite) stopKeepalived(name string) {
@@ -219,10 +223,11 @@ func (s *failoverSite) cutAndRestart(victim string, leads bool) map[string]time.
 	s.t.Helper()
 	ctx, stop := context.WithCancel(s.t.Context())
 	defer stop()
+	singleURL := fmt.Sprintf("http://%s:%d/", s.worker.Underlay, singleNodePort)
 	samplers := map[string]*sampler{
 		ofKeepalived: s.startSampler(ctx, checkAddress(s.lan, keepalivedIP)),
 		ofService:    s.startSampler(ctx, checkURL(s.worker.NetNS, "http://"+s.clientPod+":8080/reach?name=web")),
-		ofSingle:     s.startSampler(ctx, checkURL(s.lan, fmt.Sprintf("http://%s:%d/", s.worker.Underlay, singleNodePort))),
+		ofSingle:     s.startSampler(ctx, checkURL(s.lan, singleURL)),
 	}
 	if s.addressHolder(labVIP, s.masterNames) == victim {
 		samplers[ofVIP] = s.startSampler(ctx, checkAddress(s.lan, labVIP))

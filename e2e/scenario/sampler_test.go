@@ -14,8 +14,8 @@ const (
 	sampleInterval = 50 * time.Millisecond
 	// sampleTimeout ends a connection attempt before its first retransmission.
 	sampleTimeout = 900 * time.Millisecond
-	// steadySamples is how many consecutive samples must succeed for a recovery. A dead endpoint among two is missed once
-	// in a million times.
+	// steadySamples is how many consecutive samples must succeed for a recovery. A dead endpoint among two is missed
+	// once in a million times.
 	steadySamples = 20
 )
 
