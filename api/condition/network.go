@@ -118,7 +118,7 @@ var (
 		Message: "The virtual IP {address} is down, as far as this node can see. A master holds it only while it " +
 			"reaches a majority of: {voters}.",
 		Remedy: "Check their power and their network. Applications still respond on the nodes' own addresses.",
-		Causes: []Code{LedgerUnreachable},
+		Causes: []Code{LedgerUnreachable, LinkDown},
 	})
 	VIPUnusable = define(Definition{
 		Code: "VIPUnusable", Type: TypeVIPUnavailable, Severity: Warning, Degrades: true,

@@ -85,7 +85,9 @@ func (s *Snapshot) IsOnline(id roles.NodeID) bool {
 
 // IsSuspect reports whether a member is offline, or gossip has begun to suspect it. A suspicion precedes the verdict by
 // seconds, but is often false.
-func (s *Snapshot) IsSuspect(id roles.NodeID) bool { return !s.IsOnline(id) || s.nodes[id].suspected }
+func (s *Snapshot) IsSuspect(id roles.NodeID) bool {
+	return !s.IsOnline(id) || s.nodes.all()[id].suspected
+}
 
 // HasKubernetesNode reports whether a node has a role and a name, and has not been removed or revoked. The Node of that
 // name is then its own.

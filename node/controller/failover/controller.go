@@ -102,7 +102,7 @@ type Controller struct {
 func (*Controller) Info() controller.Info {
 	return controller.Info{
 		Name: "failover", Scope: controller.Member, Period: time.Minute,
-		MinInterval: controller.Debounce, PollInterval: probeInterval,
+		MinInterval: controller.Debounce, PollInterval: probeInterval, WatchesPeers: true,
 		Description: "On masters, probes the kubelets of suspected nodes. On the coordinator, fails over the " +
 			"workloads of lost nodes, and returns nodes to service.",
 	}
