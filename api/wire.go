@@ -97,6 +97,7 @@ const (
 	PathSelf   Path = "self"
 	PathDirect Path = "direct"
 	PathRelay  Path = "relay"
+	PathIdle   Path = "idle" // on the same LAN, and not verified because nothing has been sent yet
 	PathLAN    Path = "lan"
 	PathNone   Path = "none"
 )

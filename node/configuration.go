@@ -87,7 +87,8 @@ func (n configNode) Preflight(ctx context.Context, c *config.Config, master bool
 	return nil
 }
 
-// peerReachability reports for each live member whether packets reach it.
+// peerReachability reports for each live member whether packets reach it. It omits those with an idle path, for
+// which that is unknown.
 func (v *statusView) peerReachability() map[string]bool {
 	all := map[string]bool{}
 	gossip := v.gossip.Load()
@@ -100,7 +101,9 @@ func (v *statusView) peerReachability() map[string]bool {
 		}
 	}
 	for _, row := range v.nodes() {
-		if _, alive := all[row.ID]; alive {
+		if row.Path == api.PathIdle {
+			delete(all, row.ID)
+		} else if _, alive := all[row.ID]; alive {
 			all[row.ID] = row.Path != api.PathNone
 		}
 	}

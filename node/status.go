@@ -27,7 +27,6 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/generations"
 	"github.com/muster-edge/muster/p2p/membership"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/vpn"
 )
 
 // statusView builds the status, the conditions, the node list and the metrics for the API.
@@ -151,9 +150,9 @@ func (v *statusView) nodes() []api.Node {
 			s, known := seen[id]
 			alive := known && s.Status == membership.Alive
 			r.Path = pathTo(alive, host.IsConnected(id) || topology.IsIndirect(id), reached[id], v.config.UsesMesh())
-			if r.Path == api.PathDirect {
-				var problem vpn.PathProblem
-				r.Path, problem = v.mesh.Path(state.Addresses[node])
+			path, problem := v.mesh.Path(state.Addresses[node])
+			if r.Path == api.PathDirect || (alive && path == api.PathIdle) {
+				r.Path = path
 				if reported.IsZero() {
 					reported = network.PathCondition(problem, r.ID)
 				}

@@ -6,7 +6,8 @@
 //
 // [PathManager] maintains the best path to each peer. It verifies an endpoint with probes from WireGuard's port before
 // the device uses it. If no endpoint responds, it points the device at a loopback proxy that relays packets through the
-// mesh. Path changes are transparent to connections in the tunnel.
+// mesh. Path changes are transparent to connections in the tunnel. In a large site, the path to a peer on the LAN stays
+// [PathIdle] until it carries traffic.
 //
 // A peer's AllowedIPs hold only its own mesh address, so a node cannot spoof another.
 package vpn

@@ -70,6 +70,18 @@ func (s *observedEndpoints) majority() []netip.AddrPort {
 	return all
 }
 
+// canIdle reports whether WireGuard will reach a peer without help when the first packet is sent: the device has the
+// peer's endpoint on the LAN, and neither end is known to be behind NAT. A path through NAT takes seconds to find.
+func (s *observedEndpoints) canIdle(peer Peer, d peerStats) bool {
+	if len(peer.Candidates) == 0 || d.endpoint != peer.Candidates[0] {
+		return false
+	}
+	peerHasNAT := slices.ContainsFunc(peer.Candidates, func(c netip.AddrPort) bool {
+		return !slices.Contains(peer.LocalEndpoints, c)
+	})
+	return !peerHasNAT && len(s.byPeer) == 0 && isOnLink(d.endpoint, s.local)
+}
+
 // needsKeepalive reports whether a NAT or firewall on the path to endpoint may drop an idle flow.
 func (s *observedEndpoints) needsKeepalive(peer Peer, path Path, endpoint netip.AddrPort) bool {
 	if _, mapped := s.byPeer[peer.PublicKey]; mapped {

@@ -14,14 +14,17 @@ const (
 	PathNone   Path = "none"
 	PathDirect Path = "direct"
 	PathRelay  Path = "relay" // through the mesh
+	// PathIdle means that the device has the LAN endpoint of a peer that nothing has been sent to, or received from.
+	PathIdle Path = "idle"
 )
 
 const (
 	// directTimeout is how long a direct path to a new peer is sought before its packets are relayed. A LAN responds
 	// within a millisecond; a longer search means that there are routers in between.
 	directTimeout = 3 * time.Second
-	// unconnectedDirectTimeout replaces directTimeout for a peer that is not a mesh neighbour. Connecting costs both
-	// ends more than waiting, and when many machines boot at once, most respond within half a minute.
+	// unconnectedDirectTimeout replaces directTimeout for a peer that is not a mesh neighbour, unless traffic has woken
+	// its path. Connecting costs both ends more than waiting, and when many machines boot at once, most respond within
+	// half a minute.
 	unconnectedDirectTimeout = 30 * time.Second
 
 	// A peer without a direct path is pinged at all of its candidates in rounds, with exponential backoff, because a
@@ -68,6 +71,7 @@ type pathState struct {
 	endpoint    netip.AddrPort // of a direct path
 	since       time.Time      // when path was set
 	searchStart time.Time
+	woken       bool // the path was idle, and traffic now waits for it
 
 	nextRound         time.Time
 	roundInterval     time.Duration
@@ -117,6 +121,15 @@ func newPathState(now time.Time) *pathState {
 	return &pathState{path: PathNone, searchStart: now, since: now, lastHandshakeTrigger: now, roundInterval: minRoundInterval}
 }
 
+// wake ends PathIdle, and starts the search for a path.
+func (s *pathState) wake(now time.Time, forTraffic bool) {
+	if s.path == PathIdle {
+		s.setPath(PathNone, now)
+		s.searchStart, s.lastHandshakeTrigger, s.woken = now, now, forTraffic
+		s.restartRounds(now)
+	}
+}
+
 // setCandidates replaces the candidates. Without a direct path, new ones are tried immediately.
 func (s *pathState) setCandidates(candidates []netip.AddrPort, now time.Time) {
 	fresh := slices.ContainsFunc(candidates, func(c netip.AddrPort) bool { return !slices.Contains(s.candidates, c) })
@@ -153,6 +166,7 @@ func (s *pathState) markSuspect(now time.Time) {
 
 // onPing handles a ping from the peer. Without a healthy direct path, it pings the source in return.
 func (s *pathState) onPing(from netip.AddrPort, now time.Time) pathActions {
+	s.wake(now, false)
 	if s.path == PathDirect && from == s.endpoint {
 		return pathActions{}
 	}
@@ -247,10 +261,10 @@ func (s *pathState) tick(now time.Time, d peerStats, relay, remote bool) (action
 
 // isOverdue reports whether the time to find a direct path has run out. That is also the case if the peer is already
 // relayed, possibly by an earlier agent, or if its handshake is stalled.
-func (s *pathState) isOverdue(now time.Time, d peerStats, neighbour bool) bool {
+func (s *pathState) isOverdue(now time.Time, d peerStats, neighbour bool, load loadMeter) bool {
 	timeout := unconnectedDirectTimeout
-	if neighbour {
-		timeout = directTimeout
+	if neighbour || s.woken {
+		timeout = load.scale(directTimeout)
 	}
 	relayed := s.path == PathRelay || d.isRelayed()
 	return relayed || s.isHandshakeStalled(now) || now.Sub(s.searchStart) >= timeout

@@ -22,8 +22,8 @@ type PathManagerConfig struct {
 	VPN *VPN
 	// Relay carries packets through the mesh. Nil disables relaying.
 	Relay Relay
-	// Changed is called when a path or the result of ObservedEndpoints changes, when the device cannot be read, and
-	// after NetworkChanged. It is called from any goroutine, and must not block.
+	// Changed is called when a path's problem or the result of ObservedEndpoints changes, when the device cannot be read,
+	// and after NetworkChanged. It is called from any goroutine, and must not block.
 	Changed func()
 	// NetworkChanged is called when the machine's addresses or link MTUs change. The same rules apply as for Changed.
 	NetworkChanged func()
@@ -51,6 +51,8 @@ type PathManager struct {
 	byID         map[probeID]*peerPath
 	sent         map[uint64]sentPing
 	observed     observedEndpoints
+	localReadAt  time.Time // when the machine's addresses were read; zero after a change
+	load         loadMeter
 }
 
 // peerPath is a peer with its path.
@@ -59,6 +61,8 @@ type peerPath struct {
 	keys  probeKeys
 	state *pathState
 	proxy *proxy // nil until needed
+	// problem is the last one that Changed was called for.
+	problem PathProblem
 	// lastReset is when the peer's last reset request was honoured.
 	lastReset time.Time
 }
@@ -74,6 +78,8 @@ const (
 	activeTickInterval = time.Second     // while searching for a path
 	idleTickInterval   = 5 * time.Second // otherwise
 	pingTimeout        = 5 * time.Second
+	// localResyncInterval is how often the machine's addresses are read, in case netlink events were dropped.
+	localResyncInterval = time.Minute
 )
 
 // StartPathManager starts a PathManager. Close it before closing the VPN.
@@ -154,6 +160,7 @@ func (p *PathManager) NetworkChanged() {
 	now := time.Now()
 	p.mu.Lock()
 	clear(p.observed.byPeer)
+	p.localReadAt = time.Time{}
 	for _, peer := range p.peers {
 		peer.state.onNetworkChange(now)
 	}
@@ -196,12 +203,8 @@ func (p *PathManager) tick(ctx context.Context, now time.Time) time.Duration {
 		p.changed() // the next Apply recreates the device
 		return idleTickInterval
 	}
-	local, err := LocalPrefixes()
-	if err != nil {
-		p.log.Debug("failed to list local addresses", "error", err)
-	}
 	p.mu.Lock()
-	moved := err == nil && p.observed.setLocal(local) // in case netlink events were dropped
+	moved := p.refreshLocal(now)
 	p.syncPeers(config, now)
 	expired := p.observed.expire(now)
 	maps.DeleteFunc(p.sent, func(_ uint64, ping sentPing) bool { return now.Sub(ping.at) > pingTimeout })
@@ -209,9 +212,12 @@ func (p *PathManager) tick(ctx context.Context, now time.Time) time.Duration {
 	pending := map[*peerPath]pathActions{}
 	var needed []string
 	for key, peer := range p.peers {
+		if p.staysIdle(peer, views[key], now) {
+			continue
+		}
 		relay := false
 		if p.relay != nil && !(peer.state.path == PathDirect && peer.state.isSettled(now)) {
-			overdue := peer.state.isOverdue(now, views[key], p.relay.IsNeighbour(peer.peer.ID))
+			overdue := peer.state.isOverdue(now, views[key], p.relay.IsNeighbour(peer.peer.ID), p.load)
 			proxyFailed := peer.proxy != nil && !peer.proxy.isHealthy(now)
 			relay = overdue && p.relay.IsConnected(peer.peer.ID) && !proxyFailed
 			if peer.state.needsMesh(now, overdue) {
@@ -245,6 +251,35 @@ func (p *PathManager) tick(ctx context.Context, now time.Time) time.Duration {
 	return next
 }
 
+// refreshLocal reads the machine's addresses if that is due, and reports whether they changed. The caller holds p.mu.
+func (p *PathManager) refreshLocal(now time.Time) (moved bool) {
+	if now.Sub(p.localReadAt) < localResyncInterval {
+		return false
+	}
+	local, err := LocalPrefixes()
+	if err != nil {
+		p.log.Debug("failed to list local addresses", "error", err)
+		return false
+	}
+	p.localReadAt = now
+	return p.observed.setLocal(local)
+}
+
+// staysIdle reports whether a peer needs no path yet, and otherwise wakes it. Verifying the path between every two
+// workers of a large site would take N² handshakes, although most never exchange a packet. The caller holds p.mu.
+func (p *PathManager) staysIdle(peer *peerPath, d peerStats, now time.Time) bool {
+	if peer.state.path != PathIdle {
+		return false
+	}
+	hasTraffic := d.sent > 0 || d.received > 0
+	isNeighbour := p.relay == nil || p.relay.IsNeighbour(peer.peer.ID)
+	if !hasTraffic && !isNeighbour && p.observed.canIdle(peer.peer, d) {
+		return true
+	}
+	peer.state.wake(now, hasTraffic)
+	return false
+}
+
 // syncPeers reconciles p.peers with the device's configuration. The caller holds p.mu.
 func (p *PathManager) syncPeers(config Config, now time.Time) {
 	if p.socket == nil && config.Port != 0 && !p.closed {
@@ -268,6 +303,7 @@ func (p *PathManager) syncPeers(config Config, now time.Time) {
 				p.removePeer(peer)
 			}
 			peer = &peerPath{keys: keys, state: newPathState(now)}
+			peer.state.path = PathIdle // until staysIdle decides
 			p.peers[c.PublicKey], p.byID[keys.remoteID] = peer, peer
 		}
 		peer.peer = c
@@ -298,6 +334,8 @@ func (p *PathManager) execute(ctx context.Context, peer *peerPath, actions pathA
 	}
 	p.mu.Lock()
 	target, path, at, limit := peer.peer, peer.state.path, peer.state.endpoint, peer.state.mtu.limit
+	load, problemChanged := p.load, peer.problem != peer.state.problem()
+	peer.problem = peer.state.problem()
 	p.mu.Unlock()
 	for _, size := range actions.mtuProbes {
 		p.ping(peer, at, size)
@@ -330,7 +368,7 @@ func (p *PathManager) execute(ctx context.Context, peer *peerPath, actions pathA
 			p.log.Debug("failed to set peer endpoint", "peer", target.ID, "error", err)
 		}
 		if grace > 0 {
-			time.AfterFunc(grace, func() { p.retryHandshake(target, endpoint) })
+			time.AfterFunc(load.scale(grace), func() { p.retryHandshake(target, endpoint) })
 		}
 	}
 	if actions.triggerHandshake {
@@ -339,6 +377,8 @@ func (p *PathManager) execute(ctx context.Context, peer *peerPath, actions pathA
 	if actions.changed {
 		p.log.Info("path to peer changed",
 			"peer", target.ID, "route", string(path), "endpoint", at.String(), "mtu", limit)
+	}
+	if problemChanged { // the path itself is only status, which is read on demand
 		p.changed()
 	}
 }
@@ -404,6 +444,9 @@ func (p *PathManager) handleProbe(from netip.AddrPort, raw []byte) {
 			return
 		}
 		delete(p.sent, msg.tx)
+		if isOnLink(from, p.observed.local) {
+			p.load.observe(now.Sub(sent.at))
+		}
 		actions = peer.state.onPong(from, now)
 		if from == peer.state.endpoint {
 			peer.state.mtu.onAck(sent.size)

@@ -342,14 +342,15 @@ func TestPathState_NeedsMeshOnlyWithoutDirectPath(t *testing.T) {
 	start := time.Now()
 	s := newPathState(start)
 	needs := func(now time.Time, neighbour bool) bool {
-		return s.needsMesh(now, s.isOverdue(now, peerStats{}, neighbour))
+		return s.needsMesh(now, s.isOverdue(now, peerStats{}, neighbour, loadMeter{}))
 	}
 	require.False(t, needs(start.Add(time.Second), true), "a LAN peer responds before the relay is needed")
 	require.True(t, needs(start.Add(directTimeout), true))
 	require.False(t, needs(start.Add(directTimeout), false), "no connection to a peer that is still booting")
 	require.True(t, needs(start.Add(unconnectedDirectTimeout), false))
 	relayed := peerStats{endpoint: proxyPort}
-	require.True(t, s.needsMesh(start, s.isOverdue(start, relayed, false)), "the previous agent had no direct path")
+	require.True(t, s.needsMesh(start, s.isOverdue(start, relayed, false, loadMeter{})),
+		"the previous agent had no direct path")
 	now := start.Add(directTimeout)
 	s.onPong(netip.MustParseAddrPort("192.0.2.1:1"), now)
 	require.False(t, needs(now, true))

@@ -281,6 +281,7 @@ func (p *PathManager) handleRound(id string) {
 	var targets []netip.AddrPort
 	var found *peerPath
 	if peer := p.find(id); peer != nil && peer.state.path != PathDirect && now.Sub(peer.state.lastPingBack) >= pingInterval/2 {
+		peer.state.wake(now, false)
 		peer.state.lastPingBack = now
 		found, targets = peer, peer.state.targets()
 	}

@@ -222,7 +222,7 @@ func (m machine) LastSeenLabel() string {
 func (m machine) PathLabel() string {
 	return map[api.Path]string{
 		api.PathSelf: "connected", api.PathDirect: "direct", api.PathRelay: "relayed",
-		api.PathLAN: "LAN", api.PathNone: "no path",
+		api.PathIdle: "idle", api.PathLAN: "LAN", api.PathNone: "no path",
 	}[m.Path]
 }
 
