@@ -22,6 +22,9 @@ const (
 	// enrolTimeout limits one enrolment, including a proposal that waits for an election.
 	enrolTimeout = 20 * time.Second
 
+	// maxRetryAfter limits the delay that a busy member can impose, in seconds.
+	maxRetryAfter = 30
+
 	// maxEnrolSize limits the message of a joining node, which is not yet trusted.
 	maxEnrolSize = 8 << 10
 )
@@ -69,14 +72,17 @@ type enrolResponse struct {
 	Index       uint64 `json:"index,omitempty"`
 	Refused     string `json:"refused,omitempty"`
 	RetryReason string `json:"retry_reason,omitempty"`
+	// RetryAfter is set, in seconds, if the member is busy.
+	RetryAfter int `json:"retry_after,omitempty"`
 	// Pending means that the site does not admit the node. Challenged adds that a link challenge was sent.
 	Pending    bool `json:"pending,omitempty"`
 	Challenged bool `json:"challenged,omitempty"`
 }
 
 // Enrol requests membership through via, a member of the site. On success the node is a member, and [Join] starts its
-// ledger. It returns ErrRefused with the reason, or ErrPending or ErrNoQuorum, which are retryable. Any other error is
-// a failure to communicate with via. Only a master can verify that the node is on its link, so try every member.
+// ledger. It returns ErrRefused with the reason, or ErrPending, ErrNoQuorum or a *BusyError, which are retryable. Any
+// other error is a failure to communicate with via. Only a master can verify that the node is on its link, so try every
+// connected member.
 func Enrol(ctx context.Context, host Host, via peer.ID, self *identity.Identity, r EnrolmentRequest) (Site, error) {
 	return enrolVia(ctx, host, via, self, r, nil)
 }
@@ -119,6 +125,9 @@ func (resp enrolResponse) result(via peer.ID) (Site, error) {
 		return Site{}, fmt.Errorf("enrol: %w", &RefusedError{Reason: resp.Refused})
 	case resp.Pending:
 		return Site{}, fmt.Errorf("enrol: %w", ErrPending)
+	case resp.RetryAfter > 0:
+		delay := time.Duration(min(resp.RetryAfter, maxRetryAfter)) * time.Second
+		return Site{}, fmt.Errorf("enrol: %w", &BusyError{RetryAfter: delay})
 	case resp.RetryReason != "":
 		return Site{}, fmt.Errorf("enrol through %s: %w (%s)", identity.ShortID(via), ErrNoQuorum, resp.RetryReason)
 	case !resp.Site.HasValidID():

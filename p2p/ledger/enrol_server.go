@@ -30,6 +30,9 @@ const (
 
 	maxInFlightEnrols        = 64
 	maxInFlightEnrolsPerPeer = maxInFlightEnrols / 2
+	// maxInFlightJoiners is how many joining nodes a member serves at once. Each new member fetches the ledger and all
+	// facts from the masters, which must keep enough CPU for Raft.
+	maxInFlightJoiners = 8
 	// minEnrolInterval is the minimum time between two requests of one joining node.
 	minEnrolInterval = time.Second
 	// maxTrackedJoiners limits the size of the rate limiter's table.
@@ -70,6 +73,9 @@ func (e *enroller) serveEnrol(ctx context.Context, s network.Stream) error {
 	}
 	from := s.Conn().RemotePeer()
 	done, err := e.limiter.acquire(from, IsMember(e.View(), from), time.Now())
+	if busy, ok := errors.AsType[*BusyError](err); ok {
+		return wire.WriteMessage(s, enrolResponse{Version: 1, RetryAfter: int(busy.RetryAfter / time.Second)})
+	}
 	if err != nil {
 		return wire.WriteMessage(s, enrolResponse{Version: 1, RetryReason: err.Error()})
 	}
@@ -292,33 +298,40 @@ func sameMember(a, b roles.MemberRecord) bool {
 
 // enrolLimiter keeps an unbounded number of joining nodes from overloading the coordinator.
 type enrolLimiter struct {
-	inFlight *p2p.Limiter
+	inFlight *p2p.Limiter // for members
+	joiners  *p2p.Limiter
 
 	mu          sync.Mutex
 	lastRequest map[peer.ID]time.Time
 }
 
 func newEnrolLimiter() *enrolLimiter {
-	inFlight := p2p.NewLimiter(maxInFlightEnrols, maxInFlightEnrolsPerPeer)
-	return &enrolLimiter{inFlight: inFlight, lastRequest: map[peer.ID]time.Time{}}
+	return &enrolLimiter{
+		inFlight: p2p.NewLimiter(maxInFlightEnrols, maxInFlightEnrolsPerPeer),
+		joiners:  p2p.NewLimiter(maxInFlightJoiners, maxInFlightJoiners/2), lastRequest: map[peer.ID]time.Time{},
+	}
 }
 
 func (e *enrolLimiter) acquire(id peer.ID, member bool, current time.Time) (done func(), err error) {
-	release, ok := e.inFlight.Acquire(id)
-	if !ok {
-		return nil, errors.New("too many concurrent enrolments")
+	if member { // members also forward other nodes' requests
+		release, ok := e.inFlight.Acquire(id)
+		if !ok {
+			return nil, errors.New("too many concurrent enrolments")
+		}
+		return release, nil
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if !member { // members also forward other nodes' requests
-		if last, ok := e.lastRequest[id]; ok && current.Sub(last) < minEnrolInterval {
-			release()
-			return nil, fmt.Errorf("rate limited to one request per %v", minEnrolInterval)
-		}
-		if len(e.lastRequest) >= maxTrackedJoiners {
-			clear(e.lastRequest) // at worst, a request is served early
-		}
-		e.lastRequest[id] = current
+	if last, ok := e.lastRequest[id]; ok && current.Sub(last) < minEnrolInterval {
+		return nil, fmt.Errorf("rate limited to one request per %v", minEnrolInterval)
 	}
+	release, ok := e.joiners.Acquire(id)
+	if !ok {
+		return nil, &BusyError{RetryAfter: minEnrolInterval}
+	}
+	if len(e.lastRequest) >= maxTrackedJoiners {
+		clear(e.lastRequest) // at worst, a request is served early
+	}
+	e.lastRequest[id] = current
 	return release, nil
 }

@@ -224,6 +224,28 @@ func TestEnrolLimiter_LimitsRateAndConcurrency(t *testing.T) {
 	require.NoError(t, err)
 }
 
+func TestEnrolLimiter_PacesJoiningNodes(t *testing.T) {
+	e, now := newEnrolLimiter(), time.Unix(0, 0)
+	var release func()
+	var err error
+	for i := range maxInFlightJoiners {
+		release, err = e.acquire(peer.ID(rune('a'+i)), false, now)
+		require.NoError(t, err)
+	}
+	_, err = e.acquire("late", false, now)
+	require.Equal(t, &BusyError{RetryAfter: time.Second}, err)
+	_, err = e.acquire("member", true, now)
+	require.NoError(t, err, "joining nodes do not block members")
+	release()
+	_, err = e.acquire("late", false, now)
+	require.NoError(t, err)
+
+	_, err = enrolResponse{RetryAfter: 1 << 30}.result("liar")
+	busy, ok := errors.AsType[*BusyError](err)
+	require.True(t, ok)
+	require.Equal(t, maxRetryAfter*time.Second, busy.RetryAfter)
+}
+
 func FuzzEnrolMessage(f *testing.F) {
 	f.Add([]byte(`{"version":1,"signed":{"request":{"id":"x"},"signature":"AA=="}}`))
 	identity, _ := newIdentity(f, "stranger")

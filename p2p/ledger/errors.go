@@ -3,6 +3,7 @@ package ledger
 import (
 	"errors"
 	"fmt"
+	"time"
 )
 
 var (
@@ -34,6 +35,11 @@ func (e *RefusedError) Error() string { return "refused: " + e.Reason }
 
 // Is makes errors.Is(err, ErrRefused) true.
 func (e *RefusedError) Is(target error) bool { return target == ErrRefused }
+
+// BusyError means that a member is enrolling too many other nodes. Ask no member again before RetryAfter has passed.
+type BusyError struct{ RetryAfter time.Duration }
+
+func (*BusyError) Error() string { return "the site is busy admitting other machines" }
 
 func refusedf(format string, args ...any) error {
 	return &RefusedError{Reason: fmt.Sprintf(format, args...)}
