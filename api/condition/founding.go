@@ -36,10 +36,14 @@ var (
 		Message: "Only {eligible} of {required} required masters are present ({names}). The other nodes do not have " +
 			"the static role master, and p2p.auto.enable is false. Nodes present: {present}.",
 	})
+	FoundingDiscovery = define(Definition{
+		Code: "FoundingDiscovery", Type: TypeSiteForming, Severity: Pending,
+		Message: "Many machines are starting. This node has discovered {present} so far, and is waiting for the others.",
+	})
 	FounderLimitReached = define(Definition{
 		Code: "FounderLimitReached", Type: TypeSiteForming, Severity: Pending,
-		Message: "{limit} other nodes are bootstrapping the site, which is the maximum. This node will join " +
-			"afterwards.",
+		Message: "Other nodes are bootstrapping the site: {names}. This node will join afterwards.",
+		Remedy:  "If this persists, run `muster why` on one of them.",
 	})
 	FounderNetworkConflict = define(Definition{
 		Code: "FounderNetworkConflict", Type: TypeAddressConflict, Severity: Error,

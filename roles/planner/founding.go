@@ -39,10 +39,10 @@ type Founding struct {
 // PlanFounding returns the site that the candidates would found, or conditions that explain what is missing. The result
 // depends only on the set of candidates, so nodes that see each other propose the same record.
 //
-// All eligible candidates become founders, not just the required minimum, so they need not enrol later. Masters are
-// chosen first from nodes with that static role and then by lowest ID, which is random; static workers are never
-// chosen. No site is founded while policies differ, because proceeding with the nodes that agree would split the site
-// in two.
+// Only a few candidates become founders (see founderLimit), and the others enrol afterwards. The networks and policies
+// of all of them count. Masters are chosen first from nodes with that static role and then by lowest ID, which is
+// random; static workers are never chosen. No site is founded while policies differ, because proceeding with the nodes
+// that agree would split the site in two.
 func PlanFounding(self roles.NodeID, candidates []Candidate) (Founding, condition.List) {
 	eligible, exclusions := eligibleCandidates(candidates)
 	own := slices.IndexFunc(eligible, func(c Candidate) bool { return c.ID == self })
@@ -67,14 +67,14 @@ func PlanFounding(self roles.NodeID, candidates []Candidate) (Founding, conditio
 	if !reason.IsZero() {
 		return Founding{}, append(reason.List(), exclusions...)
 	}
-	founders := chooseFounders(masters, eligible)
+	founders := chooseFounders(masters, eligible, founderLimit(policy))
 	if !slices.ContainsFunc(founders, func(c Candidate) bool { return c.ID == self }) {
-		return Founding{}, condition.FounderLimitReached.New("limit", roles.MaxFounders).List()
+		return Founding{}, condition.FounderLimitReached.New("names", displayNames(masters)).List()
 	}
-	if reason := networkConflictReason(policy, founders); !reason.IsZero() {
+	if reason := networkConflictReason(policy, eligible); !reason.IsZero() {
 		return Founding{}, reason.List()
 	}
-	chosen, conflicts := chooseRange(policy, founders)
+	chosen, conflicts := chooseRange(policy, eligible)
 	if len(conflicts) > 0 {
 		return Founding{}, conflicts
 	}
@@ -149,12 +149,25 @@ func chooseMasters(policy roles.Policy, eligible []Candidate) ([]Candidate, cond
 		"required", policy.MasterCount(), "eligible", len(masters), "names", names, "present", len(eligible))
 }
 
-// chooseFounders returns the site's initial nodes: the masters and other candidates, up to roles.MaxFounders in total.
-func chooseFounders(masters, eligible []Candidate) []Candidate {
+// usualFounders is the number of founders if the policy requires no more. Each must store a promise, so a single slow
+// one delays the site.
+const usualFounders = 5
+
+// founderLimit returns the largest number of founders. Under [roles.JoinApproval], a machine that is not on a master's
+// link can join without an admin only as a founder, so all that are present become founders.
+func founderLimit(policy roles.Policy) int {
+	if policy.Join == roles.JoinApproval {
+		return roles.MaxFounders
+	}
+	return max(policy.FoundingSize(), usualFounders)
+}
+
+// chooseFounders returns the site's initial nodes: the masters and other candidates, up to limit in total.
+func chooseFounders(masters, eligible []Candidate, limit int) []Candidate {
 	founders := slices.Clone(masters)
 	for _, c := range eligible {
 		master := slices.ContainsFunc(masters, func(m Candidate) bool { return m.ID == c.ID })
-		if !master && len(founders) < roles.MaxFounders {
+		if !master && len(founders) < limit {
 			founders = append(founders, c)
 		}
 	}

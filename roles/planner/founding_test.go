@@ -69,12 +69,13 @@ func checkFounding(t *rapid.T, f Founding, policy roles.Policy, candidates []Can
 	otherMasters, refusedStatic := false, false
 	for _, c := range candidates {
 		founder, master := slices.Contains(f.Founders, c.ID), slices.Contains(f.Masters, c.ID)
-		require.Equal(t, !c.JoinOnly && !c.Conflict, founder, "%s", c.ID)
+		eligible := !c.JoinOnly && !c.Conflict
+		require.Equal(t, eligible, founder || (eligible && len(f.Founders) == founderLimit(policy)), "%s", c.ID)
 		require.False(t, master && c.StaticRole == roles.Worker)
 		require.False(t, master && c.StaticRole == roles.None && !policy.Auto)
 		otherMasters = otherMasters || master && c.StaticRole == roles.None
-		refusedStatic = refusedStatic || founder && !master && c.StaticRole == roles.Master
-		if founder {
+		refusedStatic = refusedStatic || eligible && !master && c.StaticRole == roles.Master
+		if eligible {
 			_, overlaps := roles.FindOverlap(f.Range, c.LANs)
 			require.False(t, overlaps)
 		}
@@ -163,11 +164,25 @@ func TestPlanFounding_LimitsNumberOfFounders(t *testing.T) {
 
 	founding, reasons := PlanFounding("id00", candidates)
 	require.Empty(t, reasons)
-	require.Len(t, founding.Founders, roles.MaxFounders)
+	require.Len(t, founding.Founders, usualFounders)
 	require.Equal(t, []roles.NodeID{"id65"}, founding.Masters,
 		"a static master is among the founders wherever it sorts")
 	_, reasons = PlanFounding("id64", candidates)
-	require.Equal(t, condition.FounderLimitReached.New("limit", 64).List(), reasons)
+	require.Equal(t, condition.FounderLimitReached.New("names", displayNames(candidates[65:])).List(), reasons)
+
+	candidates[40].LANs = []netip.Prefix{founding.Range}
+	avoiding, _ := PlanFounding("id00", candidates)
+	require.Equal(t, roles.DefaultMeshRanges[1], avoiding.Range, "the networks of the other nodes count too")
+	candidates[40].Policy.MinimumNodes++
+	_, reasons = PlanFounding("id00", candidates)
+	require.Equal(t, []condition.Code{condition.PolicyMismatch}, reasons.Codes())
+
+	for i := range candidates {
+		candidates[i].Policy = roles.DefaultPolicy()
+		candidates[i].Policy.Join = roles.JoinApproval
+	}
+	founding, _ = PlanFounding("id00", candidates)
+	require.Len(t, founding.Founders, roles.MaxFounders, "the others might need an approval")
 }
 
 func TestMeshRanges_AreValidAndDisjoint(t *testing.T) {

@@ -124,12 +124,19 @@ func (s *simulation) visible() []Candidate {
 	return candidates
 }
 
-// found commits a genesis record and enrols its founders.
+// found commits a genesis record and enrols its founders, and then the other candidates.
 func (s *simulation) found(f Founding) {
 	s.joined++
 	s.state = &roles.State{Policy: f.Policy, FoundingMasters: f.Masters}
 	for _, id := range f.Founders {
 		s.enrol(id)
+	}
+	eligible, _ := eligibleCandidates(s.visible())
+	for _, c := range eligible {
+		if !slices.Contains(f.Founders, c.ID) {
+			s.joined++
+			s.enrol(c.ID)
+		}
 	}
 	s.becomeLeader(f.Masters[0])
 }
