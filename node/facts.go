@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"runtime"
@@ -9,6 +10,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/release"
 	"github.com/muster-edge/muster/node/controller"
@@ -17,10 +19,17 @@ import (
 )
 
 // factPublisher collects this node's facts from the agent's components, and publishes them.
-type factPublisher struct{ agent *Agent }
+type factPublisher struct {
+	agent   *Agent
+	lastRun time.Time
+}
+
+// largeSiteFactInterval is the least time between two publications in a site that has hubs. Every node verifies every
+// fact, so a starting node should not publish each of its steps.
+const largeSiteFactInterval = time.Second
 
 // Info implements [controller.Controller].
-func (factPublisher) Info() controller.Info {
+func (*factPublisher) Info() controller.Info {
 	return controller.Info{
 		Name: "facts", Description: "Publishes this node's facts to its peers when they change.",
 		Scope: controller.Machine, Period: time.Minute,
@@ -29,8 +38,14 @@ func (factPublisher) Info() controller.Info {
 }
 
 // Reconcile implements [controller.Controller].
-func (p factPublisher) Reconcile(ctx context.Context, _ *site.Snapshot) (condition.List, error) {
+func (p *factPublisher) Reconcile(ctx context.Context, _ *site.Snapshot) (condition.List, error) {
 	a := p.agent
+	if len(a.members().Topology().Hubs()) > 0 {
+		if err := process.Sleep(ctx, time.Until(p.lastRun.Add(largeSiteFactInterval))); err != nil {
+			return nil, err
+		}
+	}
+	p.lastRun = time.Now()
 	f := site.Facts{Conflict: a.factCache.InConflict(a.identity.ID())}
 	if err := a.localAddrs.ReportFacts(ctx, &f); err != nil {
 		return nil, fmt.Errorf("observe this node: %w", err)
@@ -97,10 +112,25 @@ func (m *siteMember) reportFacts(f *site.Facts) {
 	m.application.ReportFacts(f)
 	m.failover.ReportFacts(f)
 	f.Ledger.Generation = m.ledger.Site().Generation
-	if !m.ledger.Status().HasQuorum {
+	if m.shouldReportIndex() {
 		f.Ledger.Index = m.ledger.Index()
 	}
 	if _, state, err := m.watch.Decisions(); err == nil {
 		f.Address = state.Addresses[m.self()]
 	}
+}
+
+// workerIndexDelay is how long a worker of a large site waits without quorum before it publishes its ledger index.
+// Otherwise every election would make all nodes publish twice, just when the masters are overloaded.
+const workerIndexDelay = 30 * time.Second
+
+// shouldReportIndex reports whether a recovery may need this node's ledger index. Only the fact publisher calls it.
+func (m *siteMember) shouldReportIndex() bool {
+	if m.ledger.Status().HasQuorum {
+		m.quorumLostAt = time.Time{}
+		return false
+	}
+	m.quorumLostAt = cmp.Or(m.quorumLostAt, time.Now())
+	inRing := len(m.members.Topology().Ring()) > 0
+	return !inRing || time.Since(m.quorumLostAt) >= workerIndexDelay
 }

@@ -60,7 +60,7 @@ func (c gossipController) Reconcile(ctx context.Context, _ *site.Snapshot) (cond
 	}
 	gossip, err := membership.Join(membership.Config{
 		Host: a.host, Label: label, Access: p2p.AccessMember, Facts: a.facts, Candidates: m.members.Others,
-		Topology: m.members.Topology, RequestConn: a.discovery.RequestConn, Log: a.log,
+		Topology: m.members.Topology, RequestSubstitutes: a.discovery.RequestSubstitutes, Log: a.log,
 	})
 	if err != nil {
 		return nil, err

@@ -8,12 +8,16 @@ import (
 	"syscall"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/multiformats/go-multiaddr"
 	"golang.org/x/crypto/ssh"
 
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/connlimit"
+	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
+	"github.com/muster-edge/muster/p2p/address"
+	"github.com/muster-edge/muster/p2p/discovery"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/roles"
@@ -49,6 +53,33 @@ func (a *Agent) openHost() error {
 	a.host = host
 	a.sharedHost.Store(host)
 	return nil
+}
+
+// joinerRank returns the rank of this node while it has no site.
+func joinerRank(c *config.Config) discovery.Rank {
+	switch role := staticRole(c); {
+	case c.P2P.JoinOnly:
+		return discovery.RankJoinOnly
+	case role == roles.Master:
+		return discovery.RankMaster
+	case role == roles.None && member.PolicyOf(c).Auto:
+		return discovery.RankAuto
+	}
+	return discovery.RankWorker
+}
+
+// memberAddrs returns the LAN addresses in a member's facts, with this node's port, which all nodes normally share.
+func (a *Agent) memberAddrs(id peer.ID) []multiaddr.Multiaddr {
+	f, known := a.factCache.Get(id)
+	if !known || a.opts.Port == 0 {
+		return nil
+	}
+	var all []multiaddr.Multiaddr
+	for _, candidate := range f.VPN.Candidates {
+		forms := address.Transports(candidate.Addr(), a.opts.Port)
+		all = append(all, forms[:]...)
+	}
+	return all
 }
 
 // adminKeys provides the SSH keys that may confirm a recovery. They change without a restart of the agent. It caches

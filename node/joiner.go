@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -28,9 +29,10 @@ import (
 )
 
 const (
-	// enrolRetryInterval is the delay after a failed attempt to enrol.
-	enrolRetryInterval = 2 * time.Second
-	// pendingRetryInterval is that delay while the machine waits for an approval.
+	// The delay after a failed attempt to enrol doubles, and is jittered down to half.
+	minEnrolBackoff = 2 * time.Second
+	maxEnrolBackoff = 8 * time.Second
+	// pendingRetryInterval is the delay while the machine waits for an approval.
 	pendingRetryInterval = 5 * time.Second
 	// pendingFoundingDelay is how long a pending machine waits for its site to return, for example from a reboot, before
 	// it may bootstrap another. It is finite because any token holder can pose as a site.
@@ -50,7 +52,7 @@ type joiner struct {
 	stale        <-chan struct{} // closed when the cache must be refreshed
 
 	mu          sync.Mutex
-	lastPlan    string // the last planned founders
+	lastPlan    string // the last planned founders, and the number of candidates
 	settleTimer planner.SettleTimer
 	startedAt   time.Time
 
@@ -63,7 +65,7 @@ func (a *Agent) foundOrJoinSite(ctx context.Context) (*ledger.Ledger, error) {
 	a.setPhase(api.PhaseSearching, condition.Condition{})
 	// The node stays in this gossip pool until it has joined its site's.
 	gossip, err := membership.Join(membership.Config{
-		Host: a.host, Label: foundingLabel, Access: p2p.AccessAdmitted, Facts: a.facts, Candidates: a.unjoinedPeers,
+		Host: a.host, Label: foundingLabel, Access: p2p.AccessAdmitted, Facts: a.facts, Candidates: a.gossipCandidates,
 		Log: a.log,
 	})
 	if err != nil {
@@ -81,6 +83,7 @@ func (a *Agent) foundOrJoinSite(ctx context.Context) (*ledger.Ledger, error) {
 	defer waiting.Wait()
 	defer cancel()
 	a.loop.Start(ctx, &waiting, nil, j)
+	waiting.Go(func() { j.collectFacts(ctx) })
 	return j.run(ctx)
 }
 
@@ -105,6 +108,7 @@ func (a *Agent) noPeers() condition.Condition {
 
 // run founds a site or joins one.
 func (j *joiner) run(ctx context.Context) (*ledger.Ledger, error) {
+	backoff := minEnrolBackoff
 	for {
 		changed := j.agent.changed.Changed()
 		site, ok := j.soleSite()
@@ -116,6 +120,10 @@ func (j *joiner) run(ctx context.Context) (*ledger.Ledger, error) {
 			if ctx.Err() != nil {
 				return nil, ctx.Err()
 			}
+			if busy, ok := errors.AsType[*ledger.BusyError](err); ok {
+				_ = process.Sleep(ctx, busy.RetryAfter+rand.N(busy.RetryAfter))
+				continue
+			}
 			if errors.Is(err, ledger.ErrPending) {
 				pending := condition.AdmissionPending.New("site", site.ID, "id", j.agent.identity.ID())
 				j.pendingAt.Store(new(time.Now()))
@@ -125,8 +133,10 @@ func (j *joiner) run(ctx context.Context) (*ledger.Ledger, error) {
 				continue
 			}
 			j.lastRefusal.Store(condition.EnrolmentRefused.New("error", sanitize.Line(err.Error())))
-			j.agent.log.Info("not admitted yet", "site", site.ID, "error", err, "retry", enrolRetryInterval)
-			_ = process.Sleep(ctx, enrolRetryInterval)
+			delay := backoff/2 + rand.N(backoff/2)
+			backoff = min(2*backoff, maxEnrolBackoff)
+			j.agent.log.Info("not admitted yet", "site", site.ID, "error", err, "retry", delay)
+			_ = process.Sleep(ctx, delay)
 			continue
 		}
 		cert, err := j.runFounding(ctx, changed)
@@ -190,6 +200,10 @@ func (j *joiner) propose(present []string) (*founding.Genesis, condition.List) {
 	if sites := j.agent.sites.Current(); len(sites) > 0 || isTokenReplaced(j.agent.host) || j.isPending() {
 		return nil, nil
 	}
+	if reason := j.agent.crowdBlocker(); !reason.IsZero() {
+		j.settleDelay(planner.Founding{})
+		return nil, reason.List()
+	}
 	j.refreshCandidates()
 	candidates := j.candidates
 	if present != nil {
@@ -201,7 +215,7 @@ func (j *joiner) propose(present []string) (*founding.Genesis, condition.List) {
 	if present == nil {
 		if remaining := j.settleDelay(plan); remaining > 0 {
 			return nil, condition.FoundingSettling.New(
-				"present", len(plan.Founders), "remaining", remaining.Round(100*time.Millisecond)).List()
+				"present", len(candidates), "remaining", remaining.Round(100*time.Millisecond)).List()
 		}
 	}
 	if len(plan.Founders) == 0 {
@@ -245,7 +259,7 @@ func (j *joiner) settleDelay(plan planner.Founding) time.Duration {
 		j.settleTimer.Reset()
 		return 0
 	}
-	view := fmt.Sprint(plan.Founders, plan.Masters)
+	view := fmt.Sprint(plan.Founders, plan.Masters, len(j.candidates))
 	changed := view != j.lastPlan
 	j.lastPlan = view
 	return j.settleTimer.Remaining(time.Since(j.startedAt), changed)
@@ -254,19 +268,16 @@ func (j *joiner) settleDelay(plan planner.Founding) time.Duration {
 // listCandidates returns this node and all live nodes without a site. Nodes whose facts have not arrived yield a
 // condition instead.
 func (j *joiner) listCandidates() (known []planner.Candidate, unknown condition.List) {
-	for _, m := range j.gossip.Members() {
-		if m.Status != membership.Alive && m.ID != j.agent.host.ID() {
-			continue
-		}
-		f, ok := j.agent.factCache.Get(m.ID)
+	for _, id := range j.liveJoiners() {
+		f, ok := j.agent.factCache.Get(id)
 		if !ok {
-			unknown = append(unknown, condition.FactsPending.New().About(m.ID.String()))
+			unknown = append(unknown, condition.FactsPending.New().About(id.String()))
 			continue
 		}
 		known = append(known, planner.Candidate{
-			ID: roles.NodeID(m.ID.String()), Hostname: f.Hostname, StaticRole: f.StaticRole, JoinOnly: f.JoinOnly,
+			ID: roles.NodeID(id.String()), Hostname: f.Hostname, StaticRole: f.StaticRole, JoinOnly: f.JoinOnly,
 			LANs: f.LANs, Addresses: f.Addresses(), Routes: f.Routes, Policy: f.Policy,
-			Conflict: f.Conflict || j.agent.factCache.InConflict(m.ID),
+			Conflict: f.Conflict || j.agent.factCache.InConflict(id),
 		})
 	}
 	return known, unknown
@@ -289,8 +300,8 @@ func (j *joiner) openFounding() error {
 	return j.agent.resetFounding(founding.Config{Alive: j.alivePeers, Propose: j.propose})
 }
 
-// join tries to enrol through each connected member of the site. Meanwhile, this node accepts no proposal to bootstrap
-// a new site.
+// join tries to enrol through the connected members of the site, in random order, until one admits this node or is busy.
+// Meanwhile, this node accepts no proposal to bootstrap a new site.
 func (j *joiner) join(ctx context.Context, site ledger.Site) (_ *ledger.Ledger, err error) {
 	j.agent.founding.Load().Close()
 	defer func() {
@@ -305,7 +316,9 @@ func (j *joiner) join(ctx context.Context, site ledger.Site) (_ *ledger.Ledger, 
 		j.agent.setPhase(api.PhaseEnrolling, condition.EnrolmentPending.New("site", site.ID))
 	}
 	var failure, pending, unreachable error
-	for _, p := range j.sitePeers(site) {
+	members := j.sitePeers(site)
+	rand.Shuffle(len(members), func(a, b int) { members[a], members[b] = members[b], members[a] })
+	for _, p := range members {
 		joined, err := ledger.Enrol(ctx, j.agent.host, p.ID, j.agent.identity, j.agent.enrolRequest)
 		if err == nil {
 			j.agent.events.add("enrolled", "joined site "+joined.ID, "admitted through "+j.agent.nameOf(p.ID))
@@ -315,6 +328,8 @@ func (j *joiner) join(ctx context.Context, site ledger.Site) (_ *ledger.Ledger, 
 		}
 		j.agent.log.Debug("enrolment failed", "peer", p.ID, "error", err)
 		switch {
+		case errors.As(err, new(*ledger.BusyError)):
+			return nil, err
 		case errors.Is(err, ledger.ErrPending):
 			pending = err
 		case errors.Is(err, ledger.ErrRefused) || errors.Is(err, ledger.ErrNoQuorum): // an approval would not help
@@ -397,7 +412,7 @@ func (j *joiner) Reconcile(context.Context, *site.Snapshot) (condition.List, err
 // members, which have left the bootstrap gossip pool. An initial member that was offline when its site was created
 // learns the outcome from those members.
 func (j *joiner) alivePeers() []peer.ID {
-	all := j.gossip.Alive()
+	all := j.liveJoiners()
 	for _, p := range j.agent.host.Peers() {
 		if p.Info.Site != "" && !p.UsesPreviousToken && !slices.Contains(all, p.ID) {
 			all = append(all, p.ID)

@@ -44,6 +44,8 @@ type siteMember struct {
 	startedAt time.Time
 	watch     *site.Watcher
 	members   *network.MemberSet
+	// quorumLostAt is zero while there is quorum. Only the fact publisher uses it.
+	quorumLostAt time.Time
 	// gossip is the site's gossip pool, or nil until this node has joined it.
 	gossip atomic.Pointer[membership.Membership]
 
@@ -88,6 +90,7 @@ func (m *siteMember) run(ctx context.Context) (err error) {
 	m.members = &network.MemberSet{Self: a.identity.ID(), Ledger: l}
 	controllers := m.controllers()
 	a.member.Store(m)
+	a.markSiteLoaded()
 	defer m.tiebreaker.Close()
 	defer func() { err = errors.Join(err, m.bundleMirror.Close()) }()
 	defer func() { err = errors.Join(err, l.Close()) }()

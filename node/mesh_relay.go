@@ -69,7 +69,7 @@ func RunMeshRelay(ctx context.Context, opts MeshRelayOptions) (err error) {
 	// Discover the token's other relays, so that nodes at different relays learn of each other.
 	disc, err := discovery.Start(discovery.Config{
 		Host: host, Network: network, Bootstrap: opts.Config.P2P.Bootstrap,
-		DHT: dhtConfig(opts.Config.P2P, opts.Listen), Log: opts.Log,
+		DHT: dhtConfig(opts.Config.P2P, opts.Listen), Rank: discovery.RankRelay, Log: opts.Log,
 	})
 	if err != nil {
 		return err

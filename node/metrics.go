@@ -15,7 +15,7 @@ func (v *statusView) metricsSample() metrics.Sample {
 	if host == nil {
 		return s
 	}
-	s.Connected, s.Refused = len(host.Peers()), host.Refusals().Counts()
+	s.Connected, s.Accepted, s.Refused = len(host.Peers()), host.Accepted(), host.Refusals().Counts()
 	if gossip := v.gossip.Load(); gossip != nil {
 		s.Gossip = map[string]int{}
 		for _, status := range []membership.Status{membership.Alive, membership.Dead, membership.Left} {

@@ -63,7 +63,7 @@ func (s *siteState) RecoverFrom(
 // connectAllTimeout is how long a survey waits for members that are not neighbours.
 const connectAllTimeout = 20 * time.Second // one dial through a router, and another through a relay
 
-// connectAll dials the members that are not neighbours, and waits until they are connected or connectAllTimeout
+// connectAll dials the other members of the ring, and waits until they are connected or connectAllTimeout
 // expires.
 func (m *siteMember) connectAll(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, connectAllTimeout)
@@ -72,8 +72,8 @@ func (m *siteMember) connectAll(ctx context.Context) {
 		changed := m.agent.host.Changed()
 		missing := false
 		for _, id := range m.members.Others() {
-			if m.members.Topology().IsIndirect(id) && !m.agent.host.IsConnected(id) {
-				m.agent.discovery.RequestConn(id)
+			if m.members.Topology().SharesRing(id) && !m.agent.host.IsConnected(id) {
+				m.agent.discovery.RequestConnNow(id)
 				missing = true // gossip may know no peers if all masters are lost
 			}
 		}

@@ -22,7 +22,7 @@ type Paths struct {
 	hidden    func(a netip.Addr, named bool) bool
 	bootstrap bootstrapAddrs
 
-	reserving sync.Map // keyed by connection ID; see ReserveRelay
+	reserving sync.Map // the IDs of the open connections that ReserveRelay was called for
 
 	mu          sync.Mutex
 	probeKeys   map[peer.ID]bool               // pending probes; true once a probe has reached this node
@@ -114,14 +114,19 @@ func (ps *Paths) IsRelayed(p peer.ID) bool {
 }
 
 // RelaysFor returns up to limit circuit addresses for p through directly connected nodes. Each round returns the next
-// batch.
-func (ps *Paths) RelaysFor(p peer.ID, round, limit int) []multiaddr.Multiaddr {
-	var out []multiaddr.Multiaddr
+// batch. Bootstrap peers and the given hubs come first, because they are likely to be connected to p.
+func (ps *Paths) RelaysFor(p peer.ID, hubs []peer.ID, round, limit int) []multiaddr.Multiaddr {
+	var out, others []multiaddr.Multiaddr
 	for _, r := range ps.host.Peers() { // sorted by ID
-		if r.ID != p && !ps.IsRelayed(r.ID) {
+		switch {
+		case r.ID == p || ps.IsRelayed(r.ID):
+		case r.IsBootstrap || slices.Contains(hubs, r.ID):
 			out = append(out, address.CircuitVia(r.ID))
+		default:
+			others = append(others, address.CircuitVia(r.ID))
 		}
 	}
+	out = append(out, others...)
 	if len(out) <= limit {
 		return out
 	}

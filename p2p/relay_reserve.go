@@ -27,10 +27,12 @@ func (ps *Paths) ReserveRelay(ctx context.Context, conn network.Conn) {
 	if address.IsCircuit(conn.RemoteMultiaddr()) {
 		return
 	}
-	if _, busy := ps.reserving.LoadOrStore(conn.ID(), true); busy {
+	if _, requested := ps.reserving.LoadOrStore(conn.ID(), true); requested {
 		return // a peer is identified again whenever it pushes an update
 	}
-	defer ps.reserving.Delete(conn.ID())
+	if conn.IsClosed() { // it may have closed before the entry existed
+		ps.reserving.Delete(conn.ID())
+	}
 	for backoff := minReserveBackoff; !conn.IsClosed(); backoff = min(2*backoff, maxReserveBackoff) {
 		reqCtx, cancel := context.WithTimeout(network.WithNoDial(ctx, "relay reservations must not dial"),
 			reserveTimeout)

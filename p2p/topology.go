@@ -7,10 +7,10 @@ import (
 )
 
 const (
-	// maxFullMeshSize is the largest site in which all members stay connected to each other.
-	maxFullMeshSize = 8
-	// minHubs is enough for members to reach each other while one hub's failure is still undetected.
-	minHubs = 3
+	// MaxFullMeshSize is the largest site in which all members stay connected to each other.
+	MaxFullMeshSize = 8
+	// MinHubs is enough for members to reach each other while one hub's failure is still undetected.
+	MinHubs = 3
 	// ringRadius is the number of neighbours on each side of the ring.
 	ringRadius = 2
 )
@@ -25,15 +25,17 @@ const (
 //
 // A nil *Topology has no indirect peers.
 type Topology struct {
+	isHub      bool
 	hubs       []peer.ID
+	ring       []peer.ID
 	neighbours []peer.ID
-	indirect   map[peer.ID]bool
+	indirect   map[peer.ID]bool // has an entry for each other member of the ring, if this node is in it
 }
 
 // NewTopology returns the topology as seen from self. If self is not a member, no peer is indirect.
 func NewTopology(self peer.ID, members, masters []peer.ID) *Topology {
-	t := &Topology{indirect: map[peer.ID]bool{}}
-	if len(members) <= maxFullMeshSize || !slices.Contains(members, self) {
+	t := &Topology{isHub: slices.Contains(masters, self), indirect: map[peer.ID]bool{}}
+	if len(members) <= MaxFullMeshSize || !slices.Contains(members, self) {
 		return t
 	}
 	members = slices.Sorted(slices.Values(members))
@@ -45,20 +47,20 @@ func NewTopology(self peer.ID, members, masters []peer.ID) *Topology {
 			ring = append(ring, p)
 		}
 	}
-	missing := min(max(minHubs-len(t.hubs), 0), len(ring))
+	missing := min(max(MinHubs-len(t.hubs), 0), len(ring))
 	t.hubs, ring = append(t.hubs, ring[:missing]...), ring[missing:]
 	pos := slices.Index(ring, self)
-	if pos < 0 {
-		return t // a hub
+	if t.isHub = pos < 0; t.isHub {
+		return t
 	}
-	t.neighbours = slices.Clone(t.hubs)
+	t.ring, t.neighbours = ring, slices.Clone(t.hubs)
 	for i, p := range ring {
 		distance := min((i-pos+len(ring))%len(ring), (pos-i+len(ring))%len(ring))
 		switch {
 		case distance > ringRadius:
 			t.indirect[p] = true
 		case distance > 0:
-			t.neighbours = append(t.neighbours, p)
+			t.indirect[p], t.neighbours = false, append(t.neighbours, p)
 		}
 	}
 	return t
@@ -66,6 +68,28 @@ func NewTopology(self peer.ID, members, masters []peer.ID) *Topology {
 
 // IsIndirect reports whether p is a member that this node reaches through a hub. It returns false for non-members.
 func (t *Topology) IsIndirect(p peer.ID) bool { return t != nil && t.indirect[p] }
+
+// SharesRing reports whether this node and p are different members of the ring. They can reach each other through a hub,
+// even if they are neighbours.
+func (t *Topology) SharesRing(p peer.ID) bool {
+	if t == nil {
+		return false
+	}
+	_, inRing := t.indirect[p]
+	return inRing
+}
+
+// IsHub reports whether this node is a hub or, in a full mesh, a master.
+func (t *Topology) IsHub() bool { return t != nil && t.isHub }
+
+// Ring returns the members that are not hubs, sorted by ID. While no hub responds, the first reachable ones substitute
+// for them. It returns nil on a hub and in a full mesh.
+func (t *Topology) Ring() []peer.ID {
+	if t == nil {
+		return nil
+	}
+	return t.ring
+}
 
 // Hubs returns the members that forward packets to indirect peers. A full mesh has none.
 func (t *Topology) Hubs() []peer.ID {

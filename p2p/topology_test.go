@@ -30,11 +30,13 @@ func TestTopology_IsSymmetric(t *testing.T) {
 		for a, ofA := range all {
 			for b, ofB := range all {
 				require.Equal(t, ofA.IsIndirect(b), ofB.IsIndirect(a))
+				require.Equal(t, ofA.SharesRing(b), ofB.SharesRing(a))
 				if ofA.IsIndirect(b) {
+					require.True(t, ofA.SharesRing(b))
 					require.NotContains(t, ofA.Neighbours(), b)
 					require.False(t, slices.ContainsFunc(ofA.Hubs(), func(hub peer.ID) bool { return all[hub].IsIndirect(b) }),
 						"a hub knows everybody")
-					require.GreaterOrEqual(t, len(ofA.Hubs()), minHubs)
+					require.GreaterOrEqual(t, len(ofA.Hubs()), MinHubs)
 				}
 			}
 		}
@@ -49,7 +51,7 @@ func TestTopology_KeepsWorkerNeighbourCountConstant(t *testing.T) {
 		}
 		for _, masters := range []int{1, 3} {
 			worker := NewTopology(members[size-1], members, members[:masters])
-			require.Len(t, worker.Neighbours(), minHubs+2*ringRadius, "%d members, %d masters", size, masters)
+			require.Len(t, worker.Neighbours(), MinHubs+2*ringRadius, "%d members, %d masters", size, masters)
 		}
 	}
 }

@@ -54,15 +54,38 @@ type admittingTransport struct {
 func (t *admittingTransport) Dial(
 	ctx context.Context, addr multiaddr.Multiaddr, p peer.ID,
 ) (transport.CapableConn, error) {
-	start := time.Now()
+	if address.IsQUIC(addr) && !address.IsCircuit(addr) {
+		return t.dialQUIC(ctx, addr, p)
+	}
+	if err := t.gate.dials.get(p).waitForQUIC(ctx); err != nil {
+		return nil, err
+	}
 	conn, err := t.Transport.Dial(ctx, addr, p)
 	if err != nil {
 		return nil, err
 	}
-	if address.IsQUIC(addr) {
-		t.gate.dialRanker.observe(time.Since(start))
-	}
 	return t.gate.admitConn(ctx, conn, roleDialer)
+}
+
+func (t *admittingTransport) dialQUIC(
+	ctx context.Context, addr multiaddr.Multiaddr, p peer.ID,
+) (transport.CapableConn, error) {
+	start, progress := time.Now(), t.gate.dials.get(p)
+	conn, err := t.Transport.Dial(ctx, addr, p)
+	if err != nil {
+		return nil, err
+	}
+	t.gate.dialRanker.observe(time.Since(start))
+	progress.responded.Store(true)
+	if err := progress.lock(ctx); err != nil {
+		_ = conn.Close() // another address of the peer has won
+		return nil, err
+	}
+	admitted, err := t.gate.admitConn(ctx, conn, roleDialer)
+	if err != nil {
+		progress.unlock()
+	}
+	return admitted, err
 }
 
 func (t *admittingTransport) Listen(addr multiaddr.Multiaddr) (transport.Listener, error) {
@@ -88,6 +111,9 @@ type admittingTCP struct {
 func (t *admittingTCP) DialWithUpdates(
 	ctx context.Context, addr multiaddr.Multiaddr, p peer.ID, updates chan<- transport.DialUpdate,
 ) (transport.CapableConn, error) {
+	if err := t.gate.dials.get(p).waitForQUIC(ctx); err != nil {
+		return nil, err
+	}
 	conn, err := t.tcp.DialWithUpdates(ctx, addr, p, updates)
 	if err != nil {
 		return nil, err

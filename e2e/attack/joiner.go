@@ -56,7 +56,8 @@ func (a *attacker) announce(ctx context.Context, nodeAt func(i int) (peer.ID, ui
 		if err != nil {
 			return err
 		}
-		payload := append(binary.BigEndian.AppendUint16([]byte{1}, port), id...)
+		rank := discovery.RankHub // dialled first
+		payload := append(append(binary.BigEndian.AppendUint16([]byte{1}, port), byte(rank), 0), id...)
 		var text strings.Builder
 		for _, c := range a.network.Cipher("mdns").Seal(payload, []byte(name)) {
 			fmt.Fprintf(&text, `\%03d`, c)

@@ -30,6 +30,7 @@
 //   - K3s becomes Ready after a few seconds, and its first server generates a CA hash. There is no etcd, so with
 //     Kubernetes enabled lost masters are only reported. Their replacement is covered by the property tests of package
 //     planner and by the scenarios.
+//   - Discovery connects a crowd of nodes without a site only to its seeds. There are no hubs: members all connect.
 //   - Streams retransmit lost packets. Datagrams (mDNS) can be lost.
 //
 // # Invariants

@@ -38,7 +38,8 @@ type foundingPlan struct {
 func (n *node) candidatesSeen(present []string) (view uint64, seen []int) {
 	for i := range n.gossip.views {
 		v := &n.gossip.views[i]
-		if v.fact > 0 && (v.state == alive || i == n.index) &&
+		inGossip := v.fact > 0 && (v.state == alive || i == n.index)
+		if (inGossip || n.isAttached(i)) &&
 			(present == nil || slices.Contains(present, n.w.nodes[i].id)) {
 			view += hashVersion(i, 1)
 			seen = append(seen, i)
@@ -57,8 +58,8 @@ func (n *node) plan(present []string) *foundingPlan {
 	for _, i := range seen {
 		candidates = append(candidates, n.w.candidate(i))
 	}
-	// Nodes beyond roles.MaxFounders get no plan, so compute the plan for the lowest ID, which is always an initial
-	// node.
+	// Only founders get a plan, so compute the plan for the lowest ID, which is a founder unless static masters
+	// fill all places.
 	self := candidates[0].ID
 	for _, c := range candidates {
 		self = min(self, c.ID)
@@ -85,6 +86,11 @@ func (n *node) offer() *founding.Genesis {
 		return nil
 	}
 	s := &n.settle
+	if !n.mayPropose() {
+		s.changed = true
+		s.timer.Reset()
+		return nil
+	}
 	if present := n.stepper.Present(); present != nil {
 		return n.newGenesis(n.plan(present))
 	}
@@ -137,7 +143,7 @@ func (n *node) peersAlive() []string {
 	var peers []string
 	for i := range n.gossip.views {
 		other := n.w.nodes[i]
-		seen := n.gossip.views[i].state == alive
+		seen := n.gossip.views[i].state == alive || n.isAttached(i)
 		if !seen && n.known[i] && other.up && n.disk.site == nil && other.disk.site != nil {
 			seen = n.w.isConnected(n.index, i)
 		}

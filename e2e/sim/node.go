@@ -35,6 +35,7 @@ type node struct {
 	known             []bool // peers that discovery has found
 	knownList         []int
 	dialling          map[int]bool
+	crowd             crowd
 	gossip            *gossip
 	factVersion       uint32
 	stepper           *founding.Stepper
@@ -134,7 +135,7 @@ func (n *node) powerOn() {
 	n.bootID++
 	n.known, n.knownList, n.dialling = make([]bool, len(n.w.nodes)), nil, map[int]bool{}
 	n.engaged, n.enrolling, n.pending, n.busyUntil = false, false, nil, 0
-	n.settle = settleState{}
+	n.settle, n.crowd = settleState{}, crowd{}
 	n.server, n.receiving = -1, 0
 	n.ready, n.starting = false, false
 	n.factVersion = n.disk.factVersion + 1
@@ -149,6 +150,7 @@ func (n *node) powerOn() {
 	n.every(kubernetesInterval, n.reconcileKubernetes)
 	n.every(followInterval, n.follow)
 	n.every(redialInterval, n.redial)
+	n.every(seekInterval, n.dialHeard)
 }
 
 // openFounding resumes the bootstrap state machine from disk.
@@ -166,7 +168,7 @@ func (n *node) openFounding() {
 
 // announce sends mDNS announcements with exponential backoff.
 func (n *node) announce(delay time.Duration) {
-	n.w.multicast(n.index, mdnsSize, func(to int) { n.w.nodes[to].discover(n.index) })
+	n.w.multicast(n.index, mdnsSize, func(to int) { n.w.nodes[to].hear(n.index) })
 	n.after(n.w.randomDuration(delay/2, delay), func() { n.announce(min(2*delay, mdnsMaxInterval)) })
 }
 
@@ -222,7 +224,8 @@ func (n *node) discover(other int) {
 
 func (n *node) addPeer(other int) {
 	if n.up && !n.known[other] {
-		n.known[other] = true
+		n.known[other], n.settle.changed = true, true
+		n.crowd.add(n, other)
 		n.knownList = append(n.knownList, other)
 		if !slices.Contains(n.disk.addressBook, other) {
 			n.disk.addressBook = append(n.disk.addressBook, other)
@@ -234,7 +237,7 @@ func (n *node) addPeer(other int) {
 func (n *node) redial() bool {
 	for _, other := range n.disk.addressBook {
 		if !n.known[other] && n.w.nodes[other].up && n.w.isConnected(n.index, other) {
-			n.discover(other)
+			n.hear(other)
 		}
 	}
 	return true
@@ -243,7 +246,12 @@ func (n *node) redial() bool {
 const redialInterval = 2 * time.Second // between the dialer's minimum and maximum backoff
 
 // candidates returns the peers that should be alive in gossip.
-func (n *node) candidates() []int { return n.knownList }
+func (n *node) candidates() []int {
+	if n.isCrowded() {
+		return nil
+	}
+	return n.knownList
+}
 
 // publish publishes a new version of the node's facts.
 func (n *node) publish() {

@@ -1,10 +1,12 @@
 package sim
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/muster-edge/muster/p2p/founding"
@@ -240,7 +242,8 @@ func (w *world) preform() {
 	for i := range min(len(w.nodes), roles.MaxFounders) {
 		all = append(all, w.candidate(i))
 	}
-	plan, reasons := planner.PlanFounding(all[0].ID, all)
+	first := slices.MinFunc(all, func(a, b planner.Candidate) int { return cmp.Compare(a.ID, b.ID) })
+	plan, reasons := planner.PlanFounding(first.ID, all)
 	if len(reasons) > 0 {
 		w.violate("bootstrap of a settled site is blocked: %v", reasons)
 		return
@@ -257,8 +260,10 @@ func (w *world) preform() {
 	}
 	s := w.site(cert)
 	state := *s.entries[0].state
-	for i := len(plan.Founders); i < len(w.nodes); i++ {
-		state.Members = append(state.Members, w.member(i, uint64(i)))
+	for i, n := range w.nodes {
+		if !slices.Contains(plan.Founders, roles.NodeID(n.id)) {
+			state.Members = append(state.Members, w.member(i, uint64(len(state.Members))))
+		}
 	}
 	in := roles.Input{State: state, Health: map[roles.NodeID]roles.Health{}, Self: plan.Masters[0]}
 	for _, n := range w.nodes {

@@ -12,8 +12,8 @@ const (
 
 // dialWindow limits concurrent dials. Machines that boot together are busy, and a dial that times out wastes work at
 // both ends and has to be retried. The limit adapts as in TCP congestion control (RFC 5681): a fast dial raises it by
-// one, and a slow dial halves it, unless it was already halved during that dial. Only successful dials count, because a
-// slow failure usually means that the machine is off.
+// one, and a slow dial halves it, unless it was already halved during that dial. A timeout counts only if the peer
+// responded, because otherwise the machine is probably off.
 type dialWindow struct {
 	reduction  int // subtracted from maxDials
 	lastHalved time.Time

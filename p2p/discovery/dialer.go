@@ -1,7 +1,6 @@
 package discovery
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -15,6 +14,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/sec"
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	"github.com/multiformats/go-multiaddr"
+	"golang.org/x/time/rate"
 
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/address"
@@ -31,10 +31,6 @@ const (
 	// because a firewall may drop TCP.
 	tcpProbeThreshold = 5 * time.Minute
 
-	// tiebreakDelay delays the side with the greater ID, so that simultaneous discovery creates one connection instead
-	// of two.
-	tiebreakDelay = 400 * time.Millisecond
-
 	// targetTTL is how long the dialer keeps trying a discovered peer that is neither a member nor a bootstrap peer.
 	targetTTL = 10 * time.Minute
 
@@ -45,9 +41,14 @@ const (
 	minDirectBackoff = 30 * time.Second
 	maxDirectBackoff = 15 * time.Minute
 
-	// Every second attempt also tries some connected peers as relays.
+	// Every second attempt also tries connected peers as relays: all of them among a few nodes, and one in a crowd.
 	relayAttemptPeriod = 2
-	maxRelaysPerDial   = 8
+	maxRelaysPerDial   = p2p.MaxFullMeshSize
+
+	// All dials outside the topology share one budget, whatever asks for them. Slow peers cause such requests, and
+	// unlimited handshakes would make them slower.
+	spareDialInterval = 2 * time.Second
+	spareDialBurst    = 8
 
 	maxDials             = 16                 // concurrent, per class (see step); fewer if slow (see dialWindow)
 	maxTargets           = 4 * p2p.MaxMembers // bounds a flood of announcements
@@ -62,26 +63,36 @@ type dialHost interface {
 	Changed() <-chan struct{}
 	IsConnected(p peer.ID) bool
 	IsRelayed(p peer.ID) bool
-	RelaysFor(p peer.ID, turn, most int) []multiaddr.Multiaddr
+	RelaysFor(p peer.ID, hubs []peer.ID, round, limit int) []multiaddr.Multiaddr
 	Probe(ctx context.Context, addr multiaddr.Multiaddr) (peer.AddrInfo, error)
 	ProbeTCP(ctx context.Context, addrs []multiaddr.Multiaddr) bool
 	AddBootstrapPeer(p peer.ID)
 }
 
 // dialer keeps the host connected to its targets. It dials wanted peers and bootstrap addresses indefinitely, and
-// discovered peers for targetTTL.
+// discovered peers for targetTTL, as far as its dialPlan allows.
 type dialer struct {
 	host     dialHost
 	log      *slog.Logger
 	wanted   func() (members, others []peer.AddrInfo) // may be nil
 	topology func() *p2p.Topology                     // indirect peers are dialled only on request
+	rank     func() Rank                              // of this node
+	// published returns the addresses that a member has published, for one that was never connected.
+	published func(peer.ID) []multiaddr.Multiaddr
 
-	mu          sync.Mutex
-	targets     map[string]*dialTarget
-	window      dialWindow
-	lastHubSeen time.Time // when a hub was last connected
-	wake        chan struct{}
-	wg          sync.WaitGroup
+	mu      sync.Mutex
+	targets map[string]*dialTarget
+	window  dialWindow
+	budget  *rate.Limiter // for dialSpare
+	plan    dialPlan      // of the last step
+
+	firstDiscovery, lastDiscovery time.Time // of a new peer
+	crowdReported                 bool      // a peer has announced a crowd
+	hubsLostAt                    time.Time // zero while a hub is connected
+	substitutesUntil              time.Time // gossip has found the hubs silent, although they may seem connected
+
+	wake chan struct{}
+	wg   sync.WaitGroup
 }
 
 // dialTarget is a peer or a bootstrap address.
@@ -90,10 +101,18 @@ type dialTarget struct {
 	addrs     []multiaddr.Multiaddr // advertised addresses, newest last
 	lastAddrs []multiaddr.Multiaddr // addresses from the last connection; always tried
 	bootstrap multiaddr.Multiaddr
+	rank      Rank
+	ownRank   bool // rank comes from the peer itself
+
+	mode        dialMode           // at the last step
+	connected   bool               // at the last step
+	unreachable bool               // the last dial failed
+	cancel      context.CancelFunc // of the dial in progress; nil if there is none
 
 	persistent     bool
 	priority       bool      // a member or bootstrap address, which discovered peers cannot starve
 	requestedUntil time.Time // dial until then even if the peer is indirect
+	urgentUntil    time.Time // the same, but regardless of the budget
 	lastSeen       time.Time
 	offlineSince   time.Time
 	lastDial       time.Time // last full dial, as opposed to a TCP probe
@@ -103,7 +122,6 @@ type dialTarget struct {
 	attempts      int
 	lastAttempt   time.Time
 	nextAttempt   time.Time
-	dialling      bool
 	wasConnected  bool
 	directBackoff time.Duration // between direct dials of a relayed peer; 0 if not relayed
 }
@@ -111,7 +129,8 @@ type dialTarget struct {
 func newDialer(host dialHost, log *slog.Logger) *dialer {
 	return &dialer{
 		host: host, log: log, topology: func() *p2p.Topology { return nil }, targets: map[string]*dialTarget{},
-		wake: make(chan struct{}, 1),
+		rank: func() Rank { return RankAuto }, published: func(peer.ID) []multiaddr.Multiaddr { return nil },
+		budget: rate.NewLimiter(rate.Every(spareDialInterval), spareDialBurst), wake: make(chan struct{}, 1),
 	}
 }
 
@@ -124,38 +143,61 @@ func (d *dialer) addBootstrap(addr multiaddr.Multiaddr) {
 }
 
 // addHint adds possible addresses of a peer without resetting its backoff.
-func (d *dialer) addHint(info peer.AddrInfo) {
+func (d *dialer) addHint(hint peerHint) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.hintLocked(info, time.Now()) != nil {
-		d.trigger()
-	}
-}
-
-// onDiscovered adds the addresses of a peer that is known to be up, and dials it immediately.
-func (d *dialer) onDiscovered(info peer.AddrInfo) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	t := d.hintLocked(info, time.Now())
+	t := d.hintLocked(hint.AddrInfo, time.Now())
 	if t == nil {
 		return
 	}
-	// Rate-limited, because the peer may announce itself and still refuse us.
-	if t.attempts > 0 && time.Since(t.lastAttempt) >= rediscoveryDelay {
-		t.attempts, t.nextAttempt = 0, time.Time{}
+	if !t.ownRank && hint.rank != RankAuto { // the source may not know the rank
+		t.rank = hint.rank
 	}
 	d.trigger()
+}
+
+// onDiscovered adds what a peer has announced about itself. The peer is up, so its backoff is reset.
+func (d *dialer) onDiscovered(hint peerHint) {
+	now := time.Now()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	t := d.hintLocked(hint.AddrInfo, now)
+	if t == nil {
+		return
+	}
+	t.rank, t.ownRank, d.crowdReported = hint.rank, true, d.crowdReported || hint.crowded
+	// Rate-limited, because the peer may announce itself and still refuse us.
+	if t.attempts > 0 && now.Sub(t.lastAttempt) >= rediscoveryDelay {
+		t.attempts, t.nextAttempt = 0, time.Time{}
+		if t.mode == dialBackup {
+			t.nextAttempt = now.Add(backupDialDelay)
+		}
+	}
+	d.trigger()
+}
+
+// rankOf returns a peer's rank, or RankAuto if it is unknown.
+func (d *dialer) rankOf(p peer.ID) Rank {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if t := d.targets["peer "+string(p)]; t != nil {
+		return t.rank
+	}
+	return RankAuto
+}
+
+// currentPlan returns the plan of the last step.
+func (d *dialer) currentPlan() dialPlan {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.plan
 }
 
 // connRequestTTL is how long an indirect peer is dialled, and its connection kept, after a request.
 const connRequestTTL = time.Minute
 
-// hubLossTimeout is how long a node waits without a connected hub before it falls back to dialling all members, as it
-// would in a small site. The hubs may be down permanently, or reachable only through an indirect peer.
-const hubLossTimeout = 15 * time.Second
-
-// requestConn dials an indirect peer.
-func (d *dialer) requestConn(p peer.ID) {
+// requestConn dials an indirect peer. An urgent request is exempt from the budget.
+func (d *dialer) requestConn(p peer.ID, urgent bool) {
 	now := time.Now()
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -163,11 +205,24 @@ func (d *dialer) requestConn(p peer.ID) {
 	if t == nil {
 		return
 	}
-	if now.After(t.requestedUntil) { // the peer is not dialling us, so no tiebreak delay
+	if now.After(t.requestedUntil) || (urgent && now.After(t.urgentUntil)) { // the peer is not dialling us, so no delay
 		t.attempts, t.nextAttempt, t.offlineSince = 0, time.Time{}, now
 		d.trigger()
 	}
-	t.requestedUntil = now.Add(connRequestTTL)
+	if t.requestedUntil = now.Add(connRequestTTL); urgent {
+		t.urgentUntil = t.requestedUntil
+	}
+}
+
+// requestSubstitutes dials the substitutes for the hubs.
+func (d *dialer) requestSubstitutes() {
+	now := time.Now()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if now.After(d.substitutesUntil) {
+		d.trigger()
+	}
+	d.substitutesUntil = now.Add(connRequestTTL)
 }
 
 // isRequested reports whether a connection to p was requested within connRequestTTL.
@@ -194,10 +249,10 @@ func (d *dialer) targetLocked(info peer.AddrInfo, now time.Time) *dialTarget {
 	t, ok := d.targets[key]
 	if !ok {
 		t = &dialTarget{id: info.ID, offlineSince: now}
-		if cmp.Compare(d.host.ID(), info.ID) > 0 {
-			t.nextAttempt = now.Add(dialJitter(tiebreakDelay))
-		}
 		d.targets[key] = t
+		if d.lastDiscovery = now; d.firstDiscovery.IsZero() {
+			d.firstDiscovery = now
+		}
 	}
 	t.lastSeen = now
 	for _, addr := range info.Addrs {
@@ -215,7 +270,7 @@ func (d *dialer) resetBackoff() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, t := range d.targets {
-		if t.attempts > 0 { // a peer that was just lost keeps its tiebreak delay
+		if t.attempts > 0 { // a peer that was just lost keeps its delay
 			t.attempts, t.nextAttempt, t.lastDial = 0, time.Time{}, time.Time{}
 		}
 	}
@@ -251,52 +306,29 @@ func (d *dialer) run(ctx context.Context) {
 // step starts the dials that are due and returns the time until the next step.
 func (d *dialer) step(ctx context.Context, now time.Time) time.Duration {
 	d.refreshWanted(now)
-	topology := d.topology()
+	topology, rank := d.topology(), d.rank()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.lastHubSeen.IsZero() || slices.ContainsFunc(topology.Hubs(), d.host.IsConnected) {
-		d.lastHubSeen = now
-	}
-	skipIndirect := now.Sub(d.lastHubSeen) < hubLossTimeout
-	sleep, reconnected := dialerResyncInterval, false
-	// Priority targets have their own dial budget, and so do the hubs among them. Otherwise an attacker with the token
+	d.observeLocked(now)
+	d.plan = d.planLocked(now, topology, rank)
+	sleep, self := d.plan.validFor, d.host.ID()
+	// Priority targets have their own dial window, and so do the hubs among them. Otherwise an attacker with the token
 	// could enrol hundreds of nonexistent members and occupy every dial.
 	type class struct{ first, hub bool }
 	classOf := func(t *dialTarget) class { return class{t.priority, slices.Contains(topology.Hubs(), t.id)} }
 	dials := map[class]int{}
 	for _, t := range d.targets {
-		if t.dialling {
+		if t.cancel != nil {
 			dials[classOf(t)]++
 		}
 	}
-	for key, t := range d.targets {
-		relayed := t.id != "" && d.host.IsRelayed(t.id)
-		switch {
-		case t.dialling:
-			continue
-		case relayed:
-			if t.directBackoff == 0 {
-				t.directBackoff, t.nextAttempt = minDirectBackoff, now.Add(dialJitter(minDirectBackoff))
-			}
-			reconnected = reconnected || !t.wasConnected
-			t.attempts, t.wasConnected, t.lastSeen, t.offlineSince = 0, true, now, now
-		case t.id != "" && d.host.IsConnected(t.id):
-			reconnected = reconnected || !t.wasConnected
-			t.directBackoff = 0
-			t.attempts, t.nextAttempt, t.wasConnected, t.lastSeen, t.offlineSince = 0, time.Time{}, true, now, now
-			continue
-		case !t.persistent && now.Sub(t.lastSeen) > targetTTL:
-			delete(d.targets, key)
-			continue
-		case skipIndirect && topology.IsIndirect(t.id) && now.After(t.requestedUntil):
-			t.attempts, t.wasConnected, t.offlineSince = 0, false, now // do not treat it as long offline when it is requested
+	for _, t := range d.targets {
+		relayed := t.directBackoff > 0
+		if t.cancel != nil || (t.connected && !relayed) {
 			continue
 		}
-		if t.wasConnected && !relayed { // just lost
-			t.wasConnected, t.directBackoff = false, 0
-			if cmp.Compare(d.host.ID(), t.id) > 0 {
-				t.nextAttempt = now.Add(dialJitter(tiebreakDelay))
-			}
+		if !relayed && !t.schedule(&d.plan, self, now) {
+			continue
 		}
 		if wait := t.nextAttempt.Sub(now); wait > 0 {
 			sleep = min(sleep, wait)
@@ -305,18 +337,71 @@ func (d *dialer) step(ctx context.Context, now time.Time) time.Duration {
 		if dials[classOf(t)] >= d.window.limit() {
 			continue // a finishing dial calls trigger
 		}
+		if t.mode == dialSpare && !d.budget.AllowN(now, 1) {
+			sleep = min(sleep, spareDialInterval)
+			continue
+		}
 		dials[classOf(t)]++
-		t.dialling, t.lastAttempt = true, now
+		dialCtx, cancel := context.WithTimeout(ctx, dialTimeout)
+		t.cancel, t.lastAttempt = cancel, now
 		attempt := *t
 		attempt.addrs = slices.Clone(t.addrs) // targetLocked modifies it in place
-		d.wg.Go(func() { d.dial(ctx, t, attempt) })
+		d.wg.Go(func() {
+			defer cancel()
+			d.dial(dialCtx, t, attempt)
+		})
+	}
+	return sleep
+}
+
+// observeLocked updates each target from the host's connections, and removes the expired ones.
+func (d *dialer) observeLocked(now time.Time) {
+	reconnected := false
+	for key, t := range d.targets {
+		wasConnected := t.connected
+		t.connected = t.id != "" && d.host.IsConnected(t.id)
+		switch {
+		case t.connected:
+			reconnected = reconnected || !wasConnected
+			t.onConnected(d.host.IsRelayed(t.id), now)
+		case wasConnected:
+			t.directBackoff, t.attempts, t.nextAttempt = 0, 0, time.Time{}
+		case t.cancel == nil && !t.persistent && now.Sub(t.lastSeen) > targetTTL:
+			delete(d.targets, key)
+		}
 	}
 	if reconnected { // other peers may be behind the same restored link
 		for _, t := range d.targets {
 			t.lastDial = time.Time{}
 		}
 	}
-	return sleep
+}
+
+// onConnected updates a target that is connected.
+func (t *dialTarget) onConnected(relayed bool, now time.Time) {
+	if t.mode == dialBackup && t.cancel != nil {
+		t.cancel() // the other end was faster
+	}
+	t.mode, t.unreachable, t.attempts, t.lastSeen, t.offlineSince = dialNever, false, 0, now, now
+	switch {
+	case !relayed:
+		t.directBackoff = 0
+	case t.directBackoff == 0:
+		t.directBackoff, t.nextAttempt = minDirectBackoff, now.Add(dialJitter(minDirectBackoff))
+	}
+}
+
+// schedule applies the plan to a target that is not connected, and reports whether it is to be dialled.
+func (t *dialTarget) schedule(plan *dialPlan, self peer.ID, now time.Time) bool {
+	before := t.mode
+	if t.mode = plan.mode(self, t, now); t.mode == dialNever {
+		t.attempts, t.offlineSince = 0, now // do not treat it as long offline when it is requested
+		return false
+	}
+	if t.mode != before && t.attempts == 0 {
+		t.nextAttempt = now.Add(plan.delay(self, t))
+	}
+	return true
 }
 
 // refreshWanted makes the wanted peers persistent targets, and lets the others expire.
@@ -343,21 +428,22 @@ func (d *dialer) refreshWanted(now time.Time) {
 
 // dial makes one attempt. attempt is a snapshot of t.
 func (d *dialer) dial(ctx context.Context, t *dialTarget, attempt dialTarget) {
-	dialCtx, cancel := context.WithTimeout(ctx, dialTimeout)
-	defer cancel()
+	if attempt.priority && attempt.bootstrap == nil && len(attempt.lastAddrs) == 0 {
+		attempt.lastAddrs = d.published(attempt.id)
+	}
 	info := peer.AddrInfo{ID: attempt.id, Addrs: attempt.dialAddrs()}
 	longOffline := attempt.directBackoff == 0 && time.Since(attempt.offlineSince) > tcpProbeThreshold
 	probeFirst := longOffline && time.Since(attempt.lastDial) < tcpProbeThreshold
-	if probeFirst && (attempt.idMismatch || !d.host.ProbeTCP(dialCtx, attempt.dialAddrs())) {
+	if probeFirst && (attempt.idMismatch || !d.host.ProbeTCP(ctx, attempt.dialAddrs())) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		t.dialling, t.nextAttempt = false, time.Now().Add(dialJitter(maxRedialBackoff))
+		t.cancel, t.nextAttempt = nil, time.Now().Add(dialJitter(maxRedialBackoff))
 		d.trigger()
 		return
 	}
 	var err error
 	if attempt.bootstrap != nil {
-		info, err = d.host.Probe(dialCtx, attempt.bootstrap)
+		info, err = d.host.Probe(ctx, attempt.bootstrap)
 	}
 	self := err == nil && info.ID == d.host.ID()
 	if attempt.bootstrap != nil && err == nil && !self {
@@ -366,25 +452,27 @@ func (d *dialer) dial(ctx context.Context, t *dialTarget, attempt dialTarget) {
 	// Try relays even if the peer has no known address: a relay may be connected to it.
 	relaysDue := attempt.attempts%relayAttemptPeriod == 1 || len(info.Addrs) == 0 || longOffline
 	if relaysDue && attempt.bootstrap == nil && attempt.directBackoff == 0 {
-		info.Addrs = append(info.Addrs, d.host.RelaysFor(info.ID, attempt.attempts/relayAttemptPeriod, maxRelaysPerDial)...)
+		info.Addrs = append(info.Addrs, d.relaysFor(info.ID, attempt.attempts/relayAttemptPeriod)...)
 	}
 	if attempt.directBackoff > 0 {
-		dialCtx = network.WithForceDirectDial(dialCtx, "upgrade relayed connection")
+		ctx = network.WithForceDirectDial(ctx, "upgrade relayed connection")
 	}
 	start, connected := time.Now(), false
 	if err == nil && !self {
-		err = d.host.Connect(dialCtx, info)
+		err = d.host.Connect(ctx, info)
 		connected = err == nil
 	}
-	if err != nil && ctx.Err() == nil {
+	if err != nil && !errors.Is(ctx.Err(), context.Canceled) {
 		d.log.Debug("dial", "peer", info.ID.String(), "attempt", attempt.attempts+1, "error", err)
 	}
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	t.dialling, t.lastDial, t.idMismatch = false, time.Now(), errors.As(err, new(sec.ErrPeerIDMismatch))
+	t.cancel, t.lastDial, t.idMismatch = nil, time.Now(), errors.As(err, new(sec.ErrPeerIDMismatch))
 	d.hintMovedMembersLocked(err)
-	if connected {
+	responded := connected || errors.Is(err, p2p.ErrSlowPeer)
+	t.unreachable = !responded && !t.connected
+	if responded {
 		d.window.observe(time.Since(start), t.lastDial)
 	}
 	if attempt.bootstrap != nil && info.ID != "" {
@@ -403,6 +491,15 @@ func (d *dialer) dial(ctx context.Context, t *dialTarget, attempt dialTarget) {
 		t.directBackoff = min(2*t.directBackoff, maxDirectBackoff)
 	}
 	d.trigger()
+}
+
+// relaysFor returns the circuit addresses to try for p in the given round.
+func (d *dialer) relaysFor(p peer.ID, round int) []multiaddr.Multiaddr {
+	plan, limit := d.currentPlan(), maxRelaysPerDial
+	if plan.crowded {
+		limit = 1
+	}
+	return d.host.RelaysFor(p, plan.topology.Hubs(), round, limit)
 }
 
 // hintMovedMembersLocked records the new address of each member that answered a dial intended for another peer.

@@ -38,6 +38,15 @@ type Config struct {
 	// indirect. Both functions are called often, from any goroutine, and must not block. Either may be nil.
 	Members  func() []peer.ID
 	Topology func() *p2p.Topology
+	// MemberAddrs returns the addresses that a member has published. They are dialled if the address book has none,
+	// because most members of a large site have never been connected. It may be nil.
+	MemberAddrs func(peer.ID) []multiaddr.Multiaddr
+
+	// Rank is this node's rank while Members returns none.
+	Rank Rank
+	// Ready delays all dials and announcements until it is closed. A member must not start before it has loaded its
+	// topology. It may be nil.
+	Ready <-chan struct{}
 
 	Log *slog.Logger // nil discards
 }
@@ -49,6 +58,7 @@ type Discovery struct {
 	paths            *p2p.Paths
 	members          func() []peer.ID
 	topology         func() *p2p.Topology
+	joinerRank       Rank
 	log              *slog.Logger
 	book             *addressBook
 	dialer           *dialer
@@ -102,7 +112,7 @@ func Start(cfg Config) (*Discovery, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	d := &Discovery{
 		host: cfg.Host, paths: cfg.Host.Paths(), members: cfg.Members, topology: cfg.Topology, log: cfg.Log,
-		identified: ident, cancel: cancel,
+		joinerRank: cfg.Rank, identified: ident, cancel: cancel,
 		book:   openAddressBook(cfg.BookPath, cfg.Log),
 		dialer: newDialer(hostAdapter{cfg.Host, cfg.Host.Paths()}, cfg.Log),
 	}
@@ -110,10 +120,24 @@ func Start(cfg Config) (*Discovery, error) {
 		d.dialer.addBootstrap(addr)
 	}
 	for _, info := range d.book.all() {
-		d.dialer.addHint(info)
+		d.dialer.addHint(peerHint{AddrInfo: info})
 	}
 	d.hintSwappedPeers()
-	d.dialer.wanted, d.dialer.topology = d.wantedPeers, d.topology
+	d.dialer.wanted, d.dialer.topology, d.dialer.rank = d.wantedPeers, d.topology, d.rank
+	if cfg.MemberAddrs != nil {
+		d.dialer.published = cfg.MemberAddrs
+	}
+	whenReady := func(run func(context.Context)) {
+		d.wg.Go(func() {
+			if cfg.Ready != nil {
+				select {
+				case <-cfg.Ready:
+				case <-ctx.Done():
+				}
+			}
+			run(ctx)
+		})
+	}
 	cfg.Host.Handle(exchangeProtocol, p2p.AccessBootstrap, d.serveExchange)
 	if cfg.MDNS {
 		socket, err := openMulticast(cfg.Host.Paths())
@@ -122,18 +146,38 @@ func Start(cfg Config) (*Discovery, error) {
 		} else {
 			d.mdns = newMDNS(socket, cfg.Host.Networks(), cfg.Host.ID(), d.onDiscovered,
 				func(from netip.Addr, port uint16) { d.probeDuplicate(ctx, from, port) }, cfg.Log)
-			d.wg.Go(func() { d.mdns.run(ctx) })
+			d.mdns.describe = d.describe
+			whenReady(d.mdns.run)
 		}
 	}
 	if cfg.DHT != nil {
 		dhtSource := newRendezvous(*cfg.DHT, servers, d)
 		d.wg.Go(func() { dhtSource.run(ctx) })
 	}
-	d.wg.Go(func() { d.dialer.run(ctx) })
+	whenReady(d.dialer.run)
 	d.wg.Go(func() { d.maintainBook(ctx) })
 	d.wg.Go(func() { d.closeIdleLoop(ctx) })
 	return d, nil
 }
+
+// rank returns this node's rank.
+func (d *Discovery) rank() Rank {
+	switch {
+	case d.topology().IsHub():
+		return RankHub
+	case len(d.members()) > 0:
+		return RankMember
+	}
+	return d.joinerRank
+}
+
+// describe returns what this node announces about itself, except its addresses.
+func (d *Discovery) describe() peerHint {
+	return peerHint{AddrInfo: peer.AddrInfo{ID: d.host.ID()}, rank: d.rank(), crowded: d.dialer.currentPlan().crowded}
+}
+
+// Crowd returns this node's view of the others. It is meaningful only while the node has no site.
+func (d *Discovery) Crowd() Crowd { return d.dialer.currentPlan().crowd }
 
 // hostAdapter implements dialHost.
 type hostAdapter struct {
@@ -173,11 +217,11 @@ func (d *Discovery) probeDuplicate(ctx context.Context, from netip.Addr, port ui
 
 // onDiscovered dials a discovered peer. A peer with a previous token is dialled only if it is a member, which must have
 // missed the rotation. Any other such peer learns of the rotation when it dials this node.
-func (d *Discovery) onDiscovered(info peer.AddrInfo, previous bool) {
-	if previous && d.host.MembershipStatus(info.ID) != identity.StatusMember {
+func (d *Discovery) onDiscovered(hint peerHint, previous bool) {
+	if previous && d.host.MembershipStatus(hint.ID) != identity.StatusMember {
 		return
 	}
-	d.dialer.onDiscovered(info)
+	d.dialer.onDiscovered(hint)
 }
 
 // NetworkChanged immediately redials unreachable peers. Call it after [p2p.Host.NetworkChanged] when the machine's
@@ -191,7 +235,7 @@ func (d *Discovery) NetworkChanged() {
 // address, that peer is also dialled at this node's former addresses.
 func (d *Discovery) hintSwappedPeers() {
 	for _, info := range d.book.setOwn(d.paths.LocalAddrs()) {
-		d.dialer.addHint(info)
+		d.dialer.addHint(peerHint{AddrInfo: info})
 	}
 }
 
@@ -212,8 +256,15 @@ func (d *Discovery) KnownAddrs() map[peer.ID][]string {
 func (d *Discovery) MDNSLabel() string { return mdnsLabel(d.host.Networks().Current) }
 
 // RequestConn requests a connection to an indirect member, without waiting for it. The connection is kept while it is
-// in use, and for at least connRequestTTL.
-func (d *Discovery) RequestConn(p peer.ID) { d.dialer.requestConn(p) }
+// in use, and for at least connRequestTTL. Requests share a budget, so the dial may be delayed.
+func (d *Discovery) RequestConn(p peer.ID) { d.dialer.requestConn(p, false) }
+
+// RequestConnNow is like RequestConn, but exempt from the budget. It is meant for commands that a user waits for.
+func (d *Discovery) RequestConnNow(p peer.ID) { d.dialer.requestConn(p, true) }
+
+// RequestSubstitutes requests connections to the members that substitute for the hubs, when those are connected but
+// silent. See [p2p.Topology.Ring].
+func (d *Discovery) RequestSubstitutes() { d.dialer.requestSubstitutes() }
 
 // Close stops discovery and saves the address book. Connections stay open.
 func (d *Discovery) Close() error {

@@ -210,9 +210,9 @@ func (f *fakeDialHost) IsConnected(p peer.ID) bool {
 	return f.conns[p]
 }
 
-func (f *fakeDialHost) IsRelayed(peer.ID) bool                            { return false }
-func (f *fakeDialHost) AddBootstrapPeer(peer.ID)                          {}
-func (f *fakeDialHost) RelaysFor(peer.ID, int, int) []multiaddr.Multiaddr { return nil }
+func (f *fakeDialHost) IsRelayed(peer.ID) bool                                       { return false }
+func (f *fakeDialHost) AddBootstrapPeer(peer.ID)                                     {}
+func (f *fakeDialHost) RelaysFor(peer.ID, []peer.ID, int, int) []multiaddr.Multiaddr { return nil }
 
 func (f *fakeDialHost) Connect(ctx context.Context, info peer.AddrInfo) error {
 	f.mu.Lock()
@@ -270,6 +270,12 @@ func runDialerConnectedTo(
 		}
 		d := newDialer(f, slog.New(slog.DiscardHandler))
 		d.wanted, d.topology = func() (m, o []peer.AddrInfo) { return wanted, nil }, f.topology.Load
+		d.rank = func() Rank {
+			if len(wanted) > 0 {
+				return RankMember
+			}
+			return RankAuto
+		}
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
 		go func() { defer close(done); d.run(ctx) }()
@@ -365,7 +371,8 @@ func TestDialer_DialsMembersDuringAnnouncementFlood(t *testing.T) {
 		f.mu.Unlock()
 		announce := func(from, to int) {
 			for i := range to - from {
-				d.onDiscovered(peer.AddrInfo{ID: peer.ID(fmt.Sprint("false ", from+i)), Addrs: testAddrs})
+				id := peer.ID(fmt.Sprint("false ", from+i))
+				d.onDiscovered(peerHint{AddrInfo: peer.AddrInfo{ID: id, Addrs: testAddrs}})
 			}
 			synctest.Wait()
 		}
@@ -400,9 +407,9 @@ func TestDialer_KeepsLastAddressDespiteForgedOnes(t *testing.T) {
 		func(f *fakeDialHost, d *dialer) {
 			f.set("a", false, false)
 			for port := range uint16(100) {
-				d.onDiscovered(peer.AddrInfo{
+				d.onDiscovered(peerHint{AddrInfo: peer.AddrInfo{
 					ID: "a", Addrs: []multiaddr.Multiaddr{address.Transports(netip.MustParseAddr("192.0.2.9"), 1000+int(port))[0]},
-				})
+				}})
 			}
 			time.Sleep(time.Minute)
 			f.mu.Lock()
@@ -452,7 +459,7 @@ func TestDialer_DialsHubsDespiteManyDeadMembers(t *testing.T) {
 
 func TestDialer_ExpiresUnreachableDiscoveredPeer(t *testing.T) {
 	runDialer(t, nil, func(f *fakeDialHost, d *dialer) {
-		d.onDiscovered(peer.AddrInfo{ID: "b", Addrs: testAddrs})
+		d.onDiscovered(peerHint{AddrInfo: peer.AddrInfo{ID: "b", Addrs: testAddrs}})
 		time.Sleep(targetTTL + time.Minute)
 		synctest.Wait()
 		require.NotEmpty(t, f.dialled("b"))
@@ -521,8 +528,9 @@ func FuzzAddressBook(f *testing.F) {
 }
 
 func FuzzDecodeExchange(f *testing.F) {
-	f.Add(encodeExchange([]peer.AddrInfo{
-		{ID: identitytest.PeerID(f, 1), Addrs: testAddrs}, {ID: identitytest.PeerID(f, 2)},
+	f.Add(encodeExchange([]peerHint{
+		{AddrInfo: peer.AddrInfo{ID: identitytest.PeerID(f, 1), Addrs: testAddrs}, rank: RankHub},
+		{AddrInfo: peer.AddrInfo{ID: identitytest.PeerID(f, 2)}},
 	}))
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		infos, err := decodeExchange(raw)

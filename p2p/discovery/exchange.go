@@ -24,8 +24,9 @@ import (
 // later one learns of the earlier; if they connect simultaneously, the second query finds the other. A stable network
 // sends nothing.
 //
-// The response is a count, then for each peer its ID, a count, and that many binary multiaddrs. Counts and length
-// prefixes are unsigned varints. The response ends with the stream.
+// The request is the client's rank. The response is a count, then for each peer its ID, its rank, a count, and that many
+// binary multiaddrs. It includes the server, without addresses. Counts and length prefixes are unsigned varints. The
+// response ends with the stream.
 const exchangeProtocol protocol.ID = "/muster/peers/1"
 
 const (
@@ -53,24 +54,28 @@ func (d *Discovery) exchange(ctx context.Context, p peer.ID) {
 			if process.Sleep(ctx, wait) != nil {
 				return
 			}
-			infos, err := d.requestPeers(ctx, p)
+			hints, err := d.requestPeers(ctx, p)
 			if err != nil {
 				d.log.Debug("peer exchange request failed", "peer", p.String(), "error", err)
 			}
 			circuit := address.CircuitVia(p)
-			for _, info := range infos {
-				if !d.host.IsConnected(info.ID) {
-					if !d.paths.IsRelayed(p) {
-						info.Addrs = append(info.Addrs, circuit)
-					}
-					d.dialer.addHint(info)
+			for _, hint := range hints {
+				if d.host.IsConnected(hint.ID) {
+					hint.Addrs = nil // only its rank is of use
+				} else if !d.paths.IsRelayed(p) {
+					hint.Addrs = append(hint.Addrs, circuit)
+				}
+				if hint.ID == p {
+					d.dialer.onDiscovered(hint)
+				} else {
+					d.dialer.addHint(hint)
 				}
 			}
 		}
 	})
 }
 
-func (d *Discovery) requestPeers(ctx context.Context, p peer.ID) ([]peer.AddrInfo, error) {
+func (d *Discovery) requestPeers(ctx context.Context, p peer.ID) ([]peerHint, error) {
 	s, err := d.host.Open(ctx, p, exchangeProtocol)
 	if err != nil {
 		return nil, err
@@ -78,6 +83,9 @@ func (d *Discovery) requestPeers(ctx context.Context, p peer.ID) ([]peer.AddrInf
 	defer func() { _ = s.Reset() }() // nothing more will be read
 	defer context.AfterFunc(ctx, func() { _ = s.Reset() })()
 	if err := s.SetDeadline(time.Now().Add(exchangeTimeout)); err != nil {
+		return nil, err
+	}
+	if _, err := s.Write([]byte{byte(d.rank())}); err != nil {
 		return nil, err
 	}
 	if err := s.CloseWrite(); err != nil {
@@ -92,8 +100,13 @@ func (d *Discovery) requestPeers(ctx context.Context, p peer.ID) ([]peer.AddrInf
 
 func (d *Discovery) serveExchange(s network.Stream) {
 	err := s.SetDeadline(time.Now().Add(exchangeTimeout))
+	var rank [1]byte
 	if err == nil {
-		_, err = s.Write(encodeExchange(d.peersToShare(s.Conn().RemotePeer())))
+		_, err = io.ReadFull(s, rank[:])
+	}
+	if client := s.Conn().RemotePeer(); err == nil {
+		d.dialer.onDiscovered(peerHint{AddrInfo: peer.AddrInfo{ID: client}, rank: decodeRank(rank[0])})
+		_, err = s.Write(encodeExchange(d.peersToShare(client)))
 	}
 	if err == nil {
 		err = s.Close()
@@ -104,25 +117,26 @@ func (d *Discovery) serveExchange(s network.Stream) {
 	}
 }
 
-// peersToShare returns the connected peers, except the requester.
-func (d *Discovery) peersToShare(requester peer.ID) []peer.AddrInfo {
-	var out []peer.AddrInfo
+// peersToShare returns this node and the connected peers, except the requester.
+func (d *Discovery) peersToShare(requester peer.ID) []peerHint {
+	var out []peerHint
 	for _, p := range d.host.Peers() {
 		if p.ID == requester || p.Status == identity.StatusRevoked {
 			continue
 		}
 		if addrs := normalizeAddrs(d.paths.AddrsOf(p.ID)); len(addrs) > 0 {
-			out = append(out, peer.AddrInfo{ID: p.ID, Addrs: addrs})
+			out = append(out, peerHint{AddrInfo: peer.AddrInfo{ID: p.ID, Addrs: addrs}, rank: d.dialer.rankOf(p.ID)})
 		}
 	}
 	rand.Shuffle(len(out), func(i, j int) { out[i], out[j] = out[j], out[i] })
-	return out[:min(len(out), maxExchangePeers)]
+	return append(out[:min(len(out), maxExchangePeers-1)], d.describe())
 }
 
-func encodeExchange(infos []peer.AddrInfo) []byte {
+func encodeExchange(infos []peerHint) []byte {
 	b := binary.AppendUvarint(nil, uint64(len(infos)))
 	for _, info := range infos {
-		b = binary.AppendUvarint(wire.AppendBytes(b, string(info.ID)), uint64(len(info.Addrs)))
+		b = append(wire.AppendBytes(b, string(info.ID)), byte(info.rank))
+		b = binary.AppendUvarint(b, uint64(len(info.Addrs)))
 		for _, addr := range info.Addrs {
 			b = wire.AppendBytes(b, addr.Bytes())
 		}
@@ -130,15 +144,15 @@ func encodeExchange(infos []peer.AddrInfo) []byte {
 	return b
 }
 
-func decodeExchange(b []byte) ([]peer.AddrInfo, error) {
+func decodeExchange(b []byte) ([]peerHint, error) {
 	r := wire.Reader{Rest: b}
-	var infos []peer.AddrInfo
+	var infos []peerHint
 	for range r.Count("peers", maxExchangePeers) {
 		id, err := peer.IDFromBytes(r.Bytes("peer ID", maxMDNSPeerID))
 		if err != nil {
 			r.Fail(err)
 		}
-		info := peer.AddrInfo{ID: id}
+		info := peerHint{AddrInfo: peer.AddrInfo{ID: id}, rank: decodeRank(r.Byte())}
 		for range r.Count("addresses", maxBookAddrs) {
 			// Skip transports that only a later version knows.
 			if addr, err := multiaddr.NewMultiaddrBytes(r.Bytes("address", maxExchangeSize)); err == nil {

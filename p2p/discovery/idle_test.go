@@ -88,12 +88,12 @@ func TestDialer_DialsIndirectPeerOnlyOnRequest(t *testing.T) {
 		time.Sleep(time.Hour)
 		require.NotEmpty(t, f.dialled("near"))
 		before := len(f.dialled("far"))
-		d.onDiscovered(peer.AddrInfo{ID: "far", Addrs: testAddrs})
+		d.onDiscovered(peerHint{AddrInfo: peer.AddrInfo{ID: "far", Addrs: testAddrs}})
 		time.Sleep(time.Hour)
 		require.Len(t, f.dialled("far"), before)
 
 		f.set("far", true, false)
-		d.requestConn("far")
+		d.requestConn("far", false)
 		time.Sleep(time.Millisecond)
 		require.True(t, f.IsConnected("far"), "nobody yields")
 		require.True(t, d.isRequested("far"))
@@ -102,25 +102,10 @@ func TestDialer_DialsIndirectPeerOnlyOnRequest(t *testing.T) {
 		time.Sleep(time.Hour)
 		require.Len(t, f.dialled("far"), before+1, "a closed connection is not redialled without a request")
 
-		d.requestConn("far")
+		d.requestConn("far", false)
 		time.Sleep(time.Hour)
 		tries := len(f.dialled("far")) - before - 1
 		require.Greater(t, tries, 2)
 		require.Less(t, tries, 10, "one request causes few dials to a dead peer")
-	})
-}
-
-func TestDialer_DialsAllMembersAfterHubLoss(t *testing.T) {
-	runDialer(t, []peer.AddrInfo{{ID: "far", Addrs: testAddrs}}, func(f *fakeDialHost, _ *dialer) {
-		f.topology.Store(sparseTopology(f.ID(), "far", "hub"))
-		f.set("hub", true, true)
-		time.Sleep(time.Hour)
-		before := len(f.dialled("far"))
-		f.set("hub", false, false)
-		time.Sleep(hubLossTimeout / 2)
-		require.Len(t, f.dialled("far"), before, "the hub may return shortly")
-		f.set("far", true, false)
-		time.Sleep(time.Minute)
-		require.True(t, f.IsConnected("far"))
 	})
 }

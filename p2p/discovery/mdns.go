@@ -63,7 +63,9 @@ type mdns struct {
 	socket Multicast
 	self   peer.ID
 	// onDiscovered is called for each announced peer. previous is set if the peer used a previous token.
-	onDiscovered func(info peer.AddrInfo, previous bool)
+	onDiscovered func(hint peerHint, previous bool)
+	// describe returns the content of this node's announcements.
+	describe func() peerHint
 	// onDuplicate is called when our ID is announced from a foreign address. The packet may be an echo.
 	onDuplicate func(from netip.Addr, port uint16)
 	log         *slog.Logger
@@ -83,12 +85,13 @@ type mdnsPeer struct {
 }
 
 func newMDNS(
-	socket Multicast, n token.Networks, self peer.ID, onDiscovered func(peer.AddrInfo, bool), onDuplicate func(netip.Addr, uint16),
-	log *slog.Logger,
+	socket Multicast, n token.Networks, self peer.ID, onDiscovered func(peerHint, bool),
+	onDuplicate func(netip.Addr, uint16), log *slog.Logger,
 ) *mdns {
 	return &mdns{
 		socket: socket, codecs: mdnsCodecs(n), self: self, onDiscovered: onDiscovered, onDuplicate: onDuplicate, log: log,
 		peers: map[peer.ID]mdnsPeer{}, queried: make(chan struct{}, 1), rotated: make(chan struct{}, 1),
+		describe: func() peerHint { return peerHint{} },
 	}
 }
 
@@ -186,11 +189,13 @@ func (m *mdns) announce(query bool) {
 	}
 	m.previousQueried = false
 	m.mu.Unlock()
+	own := m.describe()
 	for from, port := range m.socket.Ports() {
 		var err error
 		for _, codec := range codecs {
 			var packet []byte
-			if packet, err = codec.encode(announcement{id: m.self, port: port}); err == nil {
+			a := announcement{id: m.self, port: port, rank: own.rank, crowded: own.crowded}
+			if packet, err = codec.encode(a); err == nil {
 				err = m.socket.Send(packet, from)
 			}
 			if err != nil {
@@ -256,7 +261,7 @@ func (m *mdns) handleAnnouncement(a announcement, from netip.Addr, previous bool
 		return
 	}
 	addrs := address.Transports(from, int(a.port))
-	m.onDiscovered(peer.AddrInfo{ID: a.id, Addrs: addrs[:]}, previous)
+	m.onDiscovered(peerHint{peer.AddrInfo{ID: a.id, Addrs: addrs[:]}, a.rank, a.crowded}, previous)
 }
 
 // recordPeer records an announcement. It returns false if the peer exceeds the per-address or total limit.

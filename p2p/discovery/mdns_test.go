@@ -103,7 +103,7 @@ func startMDNS(t *testing.T, w *fakeLAN, n token.Network, number int, start time
 
 func startMDNSAs(t *testing.T, w *fakeLAN, n token.Network, number, id int, start time.Time) *mdnsNode {
 	node := &mdnsNode{id: identitytest.PeerID(t, id), seen: map[peer.ID]time.Duration{}}
-	m := newMDNS(w.attach(number), token.Networks{Current: n}, node.id, func(info peer.AddrInfo, _ bool) {
+	m := newMDNS(w.attach(number), token.Networks{Current: n}, node.id, func(info peerHint, _ bool) {
 		node.mu.Lock()
 		defer node.mu.Unlock()
 		if _, ok := node.seen[info.ID]; !ok {
@@ -254,7 +254,7 @@ func TestMDNS_LimitsPeersPerAddress(t *testing.T) {
 		node := startMDNS(t, w, n, 1, start)
 		attacker, codec := w.attach(9), newMDNSCodec(n)
 		for i := range 10 * maxMDNSPeersPerIP {
-			packet, err := codec.encode(announcement{identitytest.PeerID(t, 100+i), 9999})
+			packet, err := codec.encode(announcement{id: identitytest.PeerID(t, 100+i), port: 9999})
 			require.NoError(t, err)
 			require.NoError(t, attacker.Send(packet, attacker.addr))
 		}
@@ -270,18 +270,19 @@ func TestMDNSCodec_RejectsForgedAnnouncement(t *testing.T) {
 	token := testToken(t)
 	ours, others := newMDNSCodec(token.Network("a")), newMDNSCodec(token.Network("b"))
 	others.name = ours.name // an attacker has observed the name
-	forged, err := others.encode(announcement{identitytest.PeerID(t, 1), 7946})
+	forged, err := others.encode(announcement{id: identitytest.PeerID(t, 1), port: 7946})
 	require.NoError(t, err)
 	_, _, err = ours.decode(forged)
 	require.ErrorIs(t, err, multicast.ErrUnrelated)
 
-	packet, err := ours.encode(announcement{identitytest.PeerID(t, 1), 7946})
+	sent := announcement{id: identitytest.PeerID(t, 1), port: 7946, rank: RankHub, crowded: true}
+	packet, err := ours.encode(sent)
 	require.NoError(t, err)
 	require.Less(t, len(packet), 200)
 	isQuery, a, err := ours.decode(packet)
 	require.NoError(t, err)
 	require.False(t, isQuery)
-	require.Equal(t, announcement{identitytest.PeerID(t, 1), 7946}, a)
+	require.Equal(t, sent, a)
 	isQuery, _, err = ours.decode(ours.query)
 	require.NoError(t, err)
 	require.True(t, isQuery)
@@ -308,7 +309,7 @@ func FuzzMDNSRead(f *testing.F) {
 	token, err := token.Parse("muster1-aeaacaqdaqcqmbyibefawdanbyhraeiscmkbkfqxdamrugy4dupb6aaajxmfunq")
 	require.NoError(f, err)
 	codec := newMDNSCodec(token.Network("a"))
-	packet, err := codec.encode(announcement{identitytest.PeerID(f, 1), 7946})
+	packet, err := codec.encode(announcement{id: identitytest.PeerID(f, 1), port: 7946})
 	require.NoError(f, err)
 	f.Add(packet)
 	f.Add(codec.query)
@@ -328,7 +329,7 @@ func TestMDNS_RespondsToPreviousToken(t *testing.T) {
 		w, start := &fakeLAN{}, time.Now()
 		var previousNetworks []bool
 		ours := newMDNS(w.attach(1), token.Networks{Current: old}, identitytest.PeerID(t, 1),
-			func(_ peer.AddrInfo, previous bool) { previousNetworks = append(previousNetworks, previous) },
+			func(_ peerHint, previous bool) { previousNetworks = append(previousNetworks, previous) },
 			func(netip.Addr, uint16) {}, discardLog)
 		runMDNS(t, ours)
 		synctest.Wait()

@@ -15,11 +15,13 @@ import (
 // Nodes find each other on a LAN with multicast DNS (RFC 6762) queries and responses for the TXT record of one name,
 // which is derived from the token and the network_id. The record is encrypted and authenticated, so a host without the
 // token can neither read nor forge it. It is the base64 encoding of nonce (24) ‖ XChaCha20-Poly1305 of version (1) ‖
-// port (2) ‖ peer ID, with the name as additional data. The peer's address is the packet's source address, which is
-// never stale. A response is under 200 bytes on the wire.
+// port (2) ‖ rank (1) ‖ flags (1) ‖ peer ID, with the name as additional data. The peer's address is the packet's
+// source address, which is never stale. A response is under 200 bytes on the wire.
 const (
-	mdnsVersion   = 1
-	maxMDNSPeerID = 64 // bytes
+	mdnsVersion     = 1
+	mdnsHeaderSize  = 5
+	mdnsFlagCrowded = 1
+	maxMDNSPeerID   = 64 // bytes
 )
 
 // mdnsCodec encodes and decodes the messages of one network.
@@ -31,8 +33,10 @@ type mdnsCodec struct {
 
 // announcement is the content of a response.
 type announcement struct {
-	id   peer.ID
-	port uint16
+	id      peer.ID
+	port    uint16
+	rank    Rank
+	crowded bool
 }
 
 func mdnsLabel(n token.Network) string { return n.Label("mdns") }
@@ -43,7 +47,12 @@ func newMDNSCodec(n token.Network) *mdnsCodec {
 }
 
 func (c *mdnsCodec) encode(a announcement) ([]byte, error) {
-	plain := append(binary.BigEndian.AppendUint16([]byte{mdnsVersion}, a.port), a.id...)
+	var flags byte
+	if a.crowded {
+		flags = mdnsFlagCrowded
+	}
+	plain := append(binary.BigEndian.AppendUint16([]byte{mdnsVersion}, a.port), byte(a.rank), flags)
+	plain = append(plain, a.id...)
 	if len(a.id) > maxMDNSPeerID {
 		return nil, fmt.Errorf("encode announcement: peer ID of %d bytes is too long", len(a.id))
 	}
@@ -70,13 +79,13 @@ func (c *mdnsCodec) open(sealed []byte) (announcement, error) {
 	if err != nil {
 		return announcement{}, multicast.ErrUnrelated
 	}
-	if len(plain) < 3 || plain[0] < mdnsVersion {
+	if len(plain) < mdnsHeaderSize || plain[0] < mdnsVersion {
 		return announcement{}, errors.New("malformed announcement")
 	}
 	port := binary.BigEndian.Uint16(plain[1:])
-	id, err := peer.IDFromBytes(plain[3:])
+	id, err := peer.IDFromBytes(plain[mdnsHeaderSize:])
 	if err != nil || port == 0 {
 		return announcement{}, errors.New("malformed announcement")
 	}
-	return announcement{id: id, port: port}, nil
+	return announcement{id: id, port: port, rank: decodeRank(plain[3]), crowded: plain[4]&mdnsFlagCrowded != 0}, nil
 }

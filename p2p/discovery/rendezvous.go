@@ -88,7 +88,8 @@ type rendezvous struct {
 	config            DHTConfig
 	servers           []peer.AddrInfo
 	host              *p2p.Host
-	onDiscovered      func(info peer.AddrInfo, previous bool)
+	onDiscovered      func(hint peerHint, previous bool)
+	describe          func() peerHint
 	hasMissingMembers func() bool
 	log               *slog.Logger
 
@@ -105,7 +106,7 @@ func newRendezvous(cfg DHTConfig, servers []peer.AddrInfo, d *Discovery) *rendez
 	}
 	return &rendezvous{
 		config: cfg, servers: servers, host: d.host, log: d.log,
-		onDiscovered: d.onDiscovered, hasMissingMembers: d.hasMissingMembers,
+		onDiscovered: d.onDiscovered, describe: d.describe, hasMissingMembers: d.hasMissingMembers,
 	}
 }
 
@@ -252,27 +253,27 @@ func (r *rendezvous) search(
 }
 
 // fetchRecord fetches a node's addresses from its ephemeral host.
-func (r *rendezvous) fetchRecord(ctx context.Context, n token.Network, from peer.AddrInfo) (peer.AddrInfo, error) {
+func (r *rendezvous) fetchRecord(ctx context.Context, n token.Network, from peer.AddrInfo) (peerHint, error) {
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
 	if err := r.dhtHost.Connect(ctx, from); err != nil {
-		return peer.AddrInfo{}, err
+		return peerHint{}, err
 	}
 	s, err := r.dhtHost.NewStream(ctx, from.ID, rendezvousProtocol)
 	if err != nil {
-		return peer.AddrInfo{}, err
+		return peerHint{}, err
 	}
 	defer func() { _ = s.Reset() }() // nothing more will be read
 	if err := s.SetDeadline(time.Now().Add(recordTimeout)); err != nil {
-		return peer.AddrInfo{}, err
+		return peerHint{}, err
 	}
 	raw, err := io.ReadAll(io.LimitReader(s, maxRendezvousRecord+1))
 	if err != nil {
-		return peer.AddrInfo{}, err
+		return peerHint{}, err
 	}
 	info, err := openRendezvous(n, raw)
 	if err != nil {
-		return peer.AddrInfo{}, err
+		return peerHint{}, err
 	}
 	info.Addrs = append(info.Addrs, addrsAtIP(s.Conn().RemoteMultiaddr(), info.Addrs)...)
 	return info, nil
@@ -322,8 +323,9 @@ func (r *rendezvous) startHost() error {
 	h.SetStreamHandler(rendezvousProtocol, func(s network.Stream) {
 		err := s.SetDeadline(time.Now().Add(recordTimeout))
 		if err == nil {
-			_, err = s.Write(sealRendezvous(r.host.Networks().Current,
-				peer.AddrInfo{ID: r.host.ID(), Addrs: r.host.Addrs()}))
+			self := r.describe()
+			self.Addrs = r.host.Addrs()
+			_, err = s.Write(sealRendezvous(r.host.Networks().Current, self))
 		}
 		if err != nil || s.Close() != nil {
 			_ = s.Reset()

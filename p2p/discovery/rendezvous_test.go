@@ -175,11 +175,12 @@ func TestRendezvousCID_RotatesAndToleratesClockSkew(t *testing.T) {
 func TestRendezvousRecord_OpensOnlyInOwnNetwork(t *testing.T) {
 	n, other := testToken(t).Network("a"), testToken(t).Network("a")
 	h := newTestHost(t, n)
-	self := peer.AddrInfo{ID: h.ID(), Addrs: h.Addrs()}
+	self := peerHint{AddrInfo: h.info(), rank: RankMaster}
 	raw := sealRendezvous(n, self)
 	got, err := openRendezvous(n, raw)
 	require.NoError(t, err)
 	require.Equal(t, self.ID, got.ID)
+	require.Equal(t, self.rank, got.rank)
 	require.ElementsMatch(t, self.Addrs, got.Addrs)
 	_, err = openRendezvous(other, raw)
 	require.ErrorIs(t, err, errForeignRecord)
@@ -195,7 +196,7 @@ func TestDiscovery_RejectsInvalidDHTServer(t *testing.T) {
 }
 
 func FuzzDecodeRendezvous(f *testing.F) {
-	f.Add(append([]byte{1}, encodeExchange([]peer.AddrInfo{{ID: identitytest.PeerID(f, 1)}})...))
+	f.Add(append([]byte{1}, encodeExchange([]peerHint{{AddrInfo: peer.AddrInfo{ID: identitytest.PeerID(f, 1)}}})...))
 	f.Add([]byte{1, 0, 0})
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		if info, err := decodeRendezvous(raw); err == nil {

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ipfs/go-cid"
-	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multihash"
 
 	"github.com/muster-edge/muster/p2p/token"
@@ -43,33 +42,33 @@ var rendezvousContext = []byte("muster rendezvous v1")
 
 var errForeignRecord = errors.New("rendezvous: record belongs to another network")
 
-func sealRendezvous(n token.Network, self peer.AddrInfo) []byte {
+func sealRendezvous(n token.Network, self peerHint) []byte {
 	self.Addrs = normalizeAddrs(self.Addrs)
-	plain := append([]byte{rendezvousVersion}, encodeExchange([]peer.AddrInfo{self})...)
+	plain := append([]byte{rendezvousVersion}, encodeExchange([]peerHint{self})...)
 	return n.Cipher("dht").Seal(plain, rendezvousContext)
 }
 
-func openRendezvous(n token.Network, raw []byte) (peer.AddrInfo, error) {
+func openRendezvous(n token.Network, raw []byte) (peerHint, error) {
 	if len(raw) > maxRendezvousRecord {
-		return peer.AddrInfo{}, errForeignRecord
+		return peerHint{}, errForeignRecord
 	}
 	plain, err := n.Cipher("dht").Open(raw, rendezvousContext)
 	if err != nil {
-		return peer.AddrInfo{}, errForeignRecord
+		return peerHint{}, errForeignRecord
 	}
 	return decodeRendezvous(plain)
 }
 
-func decodeRendezvous(plain []byte) (peer.AddrInfo, error) {
+func decodeRendezvous(plain []byte) (peerHint, error) {
 	if len(plain) < 1 || plain[0] < rendezvousVersion {
-		return peer.AddrInfo{}, errors.New("rendezvous: malformed record")
+		return peerHint{}, errors.New("rendezvous: malformed record")
 	}
 	infos, err := decodeExchange(plain[1:])
 	if err != nil {
-		return peer.AddrInfo{}, fmt.Errorf("rendezvous: %w", err)
+		return peerHint{}, fmt.Errorf("rendezvous: %w", err)
 	}
 	if len(infos) != 1 {
-		return peer.AddrInfo{}, fmt.Errorf("rendezvous: record lists %d peers, expected 1", len(infos))
+		return peerHint{}, fmt.Errorf("rendezvous: record lists %d peers, expected 1", len(infos))
 	}
 	return infos[0], nil
 }

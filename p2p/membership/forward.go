@@ -2,7 +2,6 @@ package membership
 
 import (
 	"bufio"
-	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -36,11 +35,6 @@ const (
 	// floods is throttled without affecting others.
 	forwardRate  = 50
 	forwardBurst = 100
-
-	// Requests for direct connections are rate-limited. A slow hub usually means that the machines are overloaded, and
-	// connecting to every member to bypass it would keep them overloaded indefinitely.
-	connRequestInterval = 10 * time.Second
-	connRequestBurst    = 4
 
 	// maxForwardStreamsPerPeer allows for a peer's current stream and one stale stream.
 	maxForwardStreamsPerPeer = 2
@@ -92,21 +86,6 @@ func (r router) syncPeerFor(p peer.ID) peer.ID {
 	return near[rand.N(len(near))]
 }
 
-// waitDirect blocks until p is directly reachable or ctx is done.
-func (r router) waitDirect(ctx context.Context, p peer.ID) {
-	for {
-		changed := r.cfg.Host.Changed()
-		if !r.isIndirect(p) {
-			return
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
 // hubHealth tracks recently seen peers and unresponsive hubs.
 type hubHealth struct {
 	mu           sync.Mutex
@@ -153,22 +132,41 @@ func (h *hubHealth) isBackingOff(hub peer.ID) bool {
 	return time.Now().Before(h.backoffUntil[hub])
 }
 
-// sendViaHub queues a packet for the next usable hub. If there is none, it requests a direct connection.
+// sendViaHub queues a packet for the next usable hub. If the hubs are down, it uses their substitutes. It never requests
+// a connection to the destination, because in an overloaded site every node would then dial every other.
 func (t *gossipTransport) sendViaHub(p outboundPacket) error {
 	for len(p.hubs) > 0 {
 		hub := p.hubs[0]
 		p.hubs = p.hubs[1:]
-		if !t.hubs.isBackingOff(hub) && t.host.IsConnected(hub) {
+		if t.isUsable(hub) {
 			return t.enqueue(hub, p)
 		}
 	}
-	hubs := t.router.topology().Hubs()
-	if i := slices.IndexFunc(hubs, t.hubs.isSlow); i >= 0 && !t.connRequestLimiter.Allow() {
-		p.noAck = true // the hub is slow but still forwards
-		return t.enqueue(hubs[i], p)
+	topology := t.router.topology()
+	hubs := topology.Hubs()
+	if p.substituted || slices.ContainsFunc(hubs, t.isUsable) {
+		return nil // none of them is connected to the destination
 	}
-	t.router.cfg.RequestConn(p.to)
-	return t.enqueue(p.to, p)
+	slow := slices.DeleteFunc(t.router.hubsFor(p.to), func(hub peer.ID) bool { return !t.hubs.isSlow(hub) })
+	if i := slices.IndexFunc(slow, t.hubs.seenRecently); i >= 0 {
+		p.noAck = true // the hub is slow but still forwards
+		return t.enqueue(slow[i], p)
+	}
+	if slices.ContainsFunc(hubs, t.host.IsConnected) { // otherwise discovery has noticed
+		t.router.cfg.RequestSubstitutes()
+	}
+	for _, id := range topology.Ring() {
+		if len(p.hubs) < p2p.MinHubs && t.isUsable(id) {
+			p.hubs = append(p.hubs, id)
+		}
+	}
+	p.substituted = true
+	return t.sendViaHub(p)
+}
+
+// isUsable reports whether a hub is connected, and has not failed recently.
+func (t *gossipTransport) isUsable(hub peer.ID) bool {
+	return !t.hubs.isBackingOff(hub) && t.host.IsConnected(hub)
 }
 
 // serveForward runs on a hub and forwards a peer's packets, never through another hub.

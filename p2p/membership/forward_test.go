@@ -49,6 +49,16 @@ func (l *memoryLAN) connect(a, b peer.ID) {
 	})
 }
 
+// connectSubstitutes connects a node to the first reachable members of the ring.
+func (l *memoryLAN) connectSubstitutes(self peer.ID, topology *p2p.Topology) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	ring := slices.DeleteFunc(slices.Clone(topology.Ring()), func(p peer.ID) bool { return l.cut(self, p) })
+	for _, p := range ring[:min(len(ring), p2p.MinHubs)] {
+		l.connect(self, p)
+	}
+}
+
 // blackhole simulates a power cut that leaves connections apparently open.
 func (tc *testCluster) blackhole(nodes ...int) {
 	tc.lan.mu.Lock()
@@ -119,6 +129,7 @@ func TestMembership_SurvivesLossOfAllHubs(t *testing.T) {
 		t.Logf("detected by all after %v, with %d extra connections", took, tc.lan.dials.Load())
 		time.Sleep(time.Minute)
 		tc.requireDead(time.Second, 0, 1, 2)
+		require.LessOrEqual(t, tc.lan.dials.Load(), int64(13*p2p.MinHubs), "only the substitutes are dialled")
 	})
 }
 
@@ -138,7 +149,7 @@ func TestMembership_LimitsDialsWhenHubsAreSlow(t *testing.T) {
 		time.Sleep(time.Minute)
 		tc.requireDead(time.Second)
 		t.Logf("%d extra connections", tc.lan.dials.Load())
-		require.Less(t, tc.lan.dials.Load(), int64(200))
+		require.LessOrEqual(t, tc.lan.dials.Load(), int64(37*p2p.MinHubs))
 		tc.blackhole(39)
 		took := tc.requireDead(30*time.Second, 39)
 		t.Logf("failure detected by all after %v", took)

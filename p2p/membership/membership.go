@@ -87,10 +87,10 @@ type Config struct {
 	// indefinitely, because memberlist alone never heals a partition. It must not block.
 	Candidates func() []peer.ID
 
-	// Topology returns which peers are reached through a hub; nil means none. RequestConn requests a direct connection
-	// when no hub is usable. Neither may block.
-	Topology    func() *p2p.Topology
-	RequestConn func(peer.ID)
+	// Topology returns which peers are reached through a hub; nil means none. RequestSubstitutes requests connections
+	// to the first members of the ring, when the hubs are connected but silent. Neither may block.
+	Topology           func() *p2p.Topology
+	RequestSubstitutes func()
 
 	Timing Timing       // default: LANTiming()
 	Log    *slog.Logger // default: slog.Default()
@@ -103,8 +103,8 @@ func (cfg *Config) complete() error {
 	if cfg.Host == nil || cfg.Facts == nil {
 		return errors.New("Host and Facts are required")
 	}
-	if cfg.Topology != nil && cfg.RequestConn == nil {
-		return errors.New("RequestConn is required when Topology is set")
+	if cfg.Topology != nil && cfg.RequestSubstitutes == nil {
+		return errors.New("RequestSubstitutes is required when Topology is set")
 	}
 	if cfg.Label == "" || len(cfg.Label) > maxLabel || strings.ContainsAny(cfg.Label, "/ ") {
 		return fmt.Errorf("label %q must have 1 to %d characters and no slashes or spaces", cfg.Label, maxLabel)
@@ -223,6 +223,9 @@ func (m *Membership) Alive() []peer.ID {
 	}
 	return out
 }
+
+// PullFact fetches the fact of a connected peer that has the same label, without gossiping with it. It does not block.
+func (m *Membership) PullFact(id peer.ID) { m.exchange.pullOwnFact(id) }
 
 // Changed returns a channel that is closed when a node's status changes, or a suspicion begins or ends.
 func (m *Membership) Changed() <-chan struct{} { return m.changed.Changed() }

@@ -27,6 +27,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/internal/notify"
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/facts"
@@ -237,11 +238,20 @@ func (tc *testCluster) start(i int, label string) {
 			}
 			return all
 		}
-		cfg.RequestConn = func(p peer.ID) { tc.lan.connect(id.ID(), p) }
+		cfg.RequestSubstitutes = func() { tc.lan.connectSubstitutes(id.ID(), cfg.Topology()) }
 	}
 	m, err := Join(cfg)
 	require.NoError(tc.t, err)
 	tc.nodes[i] = m
+	if cfg.Topology != nil {
+		m.wg.Go(func() { // as package discovery does
+			for process.Sleep(m.ctx, 5*time.Second) == nil {
+				if !slices.ContainsFunc(cfg.Topology().Hubs(), cfg.Host.IsConnected) {
+					cfg.RequestSubstitutes()
+				}
+			}
+		})
+	}
 }
 
 func (tc *testCluster) startAll() {

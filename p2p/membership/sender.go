@@ -45,6 +45,8 @@ type outboundPacket struct {
 	packet []byte
 	hubs   []peer.ID // hubs left to try, for an indirect peer
 	noAck  bool      // the hub is slow; do not wait for its ack
+	// substituted means that hubs lists the substitutes, because no hub was usable.
+	substituted bool
 }
 
 // packetStream is a stream with its delta encoding state.
@@ -96,7 +98,6 @@ func (s *sender) send(packet []byte) error {
 	if s.direct == nil {
 		ctx, cancel := context.WithTimeout(s.t.Ctx, packetTimeout)
 		defer cancel()
-		s.t.router.waitDirect(ctx, s.to)
 		stream, err := s.t.host.Open(ctx, s.to, s.t.packetProto)
 		if err != nil {
 			return err

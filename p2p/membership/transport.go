@@ -68,8 +68,6 @@ type gossipTransport struct {
 	pushPullLimiter *p2p.Limiter
 	packetLimiter   *p2p.Limiter // for packet streams
 	forwardLimiter  *p2p.Limiter // for forwarding streams
-	// connRequestLimiter rate-limits requests for connections to indirect peers.
-	connRequestLimiter *rate.Limiter
 
 	leaving  atomic.Bool // set by leave; refuses push/pulls
 	activity activity
@@ -91,8 +89,6 @@ func newGossipTransport(cfg Config) *gossipTransport {
 		packetLimiter:   p2p.NewLimiter(maxPacketStreamsPerPeer*p2p.MaxMembers, maxPacketStreamsPerPeer),
 		forwardLimiter:  p2p.NewLimiter(p2p.MaxMembers, maxForwardStreamsPerPeer),
 		queues:          make(map[peer.ID]chan outboundPacket),
-
-		connRequestLimiter: rate.NewLimiter(rate.Every(connRequestInterval), connRequestBurst),
 	}
 	cfg.Host.Handle(t.packetProto, cfg.Access, t.WrapHandler(t.receivePackets))
 	cfg.Host.Handle(t.pushPullProto, cfg.Access, t.WrapHandler(t.receiveStream))
@@ -151,11 +147,11 @@ func (t *gossipTransport) WriteToAddress(b []byte, to memberlist.Address) (time.
 	}
 	p := outboundPacket{to: id, packet: bytes.Clone(b)}
 	switch {
-	case t.router.isIndirect(id):
-		p.hubs = t.router.hubsFor(id)
-		err = t.sendViaHub(p)
 	case t.host.IsConnected(id):
 		err = t.enqueue(id, p)
+	case t.router.topology().SharesRing(id): // includes a neighbour that has yet to be dialled
+		p.hubs = t.router.hubsFor(id)
+		err = t.sendViaHub(p)
 	default:
 		// Drop the packet, as a LAN would. A ping names the node to reply to, so an attacker could name a new one each
 		// time, and a queue for each would cost 8 KB for 20 s.

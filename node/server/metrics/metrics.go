@@ -33,6 +33,8 @@ type Sample struct {
 	// Connected is the number of connected mesh peers. Refused is the number of rejected connections, by reason.
 	Connected int
 	Refused   map[string]uint64
+	// Accepted is the number of inbound mesh connections that passed admission.
+	Accepted uint64
 	// Gossip is the number of nodes by gossip status. It is nil before gossip starts.
 	Gossip map[string]int
 	Peers  []Peer
@@ -97,9 +99,11 @@ var (
 	descVPNOut = prometheus.NewDesc("muster_vpn_sent_bytes_total",
 		"Bytes sent to a WireGuard peer.", []string{"peer"}, nil)
 	descVPNPath = prometheus.NewDesc("muster_vpn_path",
-		"1 for the current path to a peer: direct, relay or none.", []string{"peer", "path"}, nil)
+		"1 for the current path to a peer: direct, relay, idle or none.", []string{"peer", "path"}, nil)
 	descRefused = prometheus.NewDesc("muster_refused_connections_total",
 		"Number of refused mesh connections, by reason.", []string{"reason"}, nil)
+	descAccepted = prometheus.NewDesc("muster_accepted_connections_total",
+		"Number of inbound mesh connections that passed admission.", nil, nil)
 	descPeers = prometheus.NewDesc("muster_peers_connected",
 		"Number of connected mesh peers.", nil, nil)
 )
@@ -122,6 +126,7 @@ func (sample collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	gauge(descBlocking, float64(len(s.Conditions.Blocking())))
 	gauge(descPeers, float64(s.Connected))
+	emit(prometheus.CounterValue, descAccepted, float64(s.Accepted))
 	for reason, n := range s.Refused {
 		emit(prometheus.CounterValue, descRefused, float64(n), reason)
 	}

@@ -1,0 +1,62 @@
+package p2p
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+)
+
+// ErrSlowPeer means that [Host.Connect] timed out although the peer completed a QUIC handshake. The peer is running, so
+// one of the two ends is overloaded.
+var ErrSlowPeer = errors.New("the peer responded too slowly")
+
+// pendingDials tracks the calls of [Host.Connect]. The swarm dials a peer's other addresses when the first takes too
+// long. If that is because a machine is busy, each further handshake makes it busier.
+type pendingDials struct {
+	byPeer sync.Map // *dialProgress by peer.ID
+}
+
+// dialProgress is shared by the dials of one peer's addresses.
+type dialProgress struct {
+	responded atomic.Bool
+	admitting chan struct{} // a lock, held during admission over QUIC and after its success
+}
+
+func newDialProgress() *dialProgress { return &dialProgress{admitting: make(chan struct{}, 1)} }
+
+// begin tracks the dials of p until end is called.
+func (d *pendingDials) begin(p peer.ID) (progress *dialProgress, end func()) {
+	stored, _ := d.byPeer.LoadOrStore(p, newDialProgress())
+	return stored.(*dialProgress), func() { d.byPeer.CompareAndDelete(p, stored) }
+}
+
+// get returns the progress of the dials of p. A dial that libp2p started itself has its own.
+func (d *pendingDials) get(p peer.ID) *dialProgress {
+	if stored, ok := d.byPeer.Load(p); ok {
+		return stored.(*dialProgress)
+	}
+	return newDialProgress()
+}
+
+func (p *dialProgress) lock(ctx context.Context) error {
+	select {
+	case p.admitting <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (p *dialProgress) unlock() { <-p.admitting }
+
+// waitForQUIC blocks while the peer is being admitted over QUIC. If that succeeds, the swarm cancels ctx.
+func (p *dialProgress) waitForQUIC(ctx context.Context) error {
+	err := p.lock(ctx)
+	if err == nil {
+		p.unlock()
+	}
+	return err
+}
