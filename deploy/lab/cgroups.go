@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 
@@ -175,6 +176,33 @@ func evacuateRootCgroup() error {
 		if err := os.WriteFile(filepath.Join(group, "cgroup.procs"), []byte(pid), 0); err != nil &&
 			!errors.Is(err, unix.ESRCH) {
 			return fmt.Errorf("move processes out of the root cgroup: %w", err)
+		}
+	}
+	return nil
+}
+
+// masterCPUWeight is the CPU weight of a master's cgroup, in the units of cgroup v2, where 100 is the default. Real
+// masters have their own cores, whereas all of a lab's nodes share the host's.
+const masterCPUWeight = 1000
+
+// Prioritize gives a node a master's share of the host's CPU, until the lab is taken down. [Lab.WaitUntil] does so for
+// each master that it sees. Without a CPU controller, it does nothing.
+func (l *Lab) Prioritize(name string) error {
+	trees, err := hierarchies()
+	if err != nil {
+		return err
+	}
+	for _, h := range trees {
+		file, weight := "cpu.shares", masterCPUWeight*1024/100
+		if h.fsType == "cgroup2" {
+			file, weight = "cpu.weight", masterCPUWeight
+		}
+		path := filepath.Join(h.mountPoint, cgroupName(l.dir, name), file)
+		if _, err := os.Stat(path); err != nil {
+			continue
+		}
+		if err := os.WriteFile(path, []byte(strconv.Itoa(weight)), 0); err != nil {
+			return fmt.Errorf("set the CPU weight of %s: %w", name, err)
 		}
 	}
 	return nil

@@ -21,7 +21,7 @@ import (
 type Milestone string
 
 const (
-	MilestoneSeen  Milestone = "seen"  // every live agent lists all live nodes, and has a path to each
+	MilestoneSeen  Milestone = "seen"  // every live agent lists all live nodes, and has a path to each, which may be idle
 	MilestoneRoles Milestone = "roles" // every node has a role and an address
 	MilestoneReady Milestone = "ready" // every node is ready in its role
 )
@@ -165,6 +165,9 @@ func (w *waiter) poll(ctx context.Context, n *node, live int) {
 	rows, err := listNodes(ctx, n)
 	if err == nil {
 		w.record(n, rows, live)
+		if self := selfRow(rows); self != nil && self.Role.IsMaster() {
+			_ = w.lab.Prioritize(n.Name) // the site also forms without it, only more slowly
+		}
 	} else if ctx.Err() == nil {
 		w.report(n, "waiting for the agent to respond")
 	}
