@@ -33,7 +33,7 @@ lab: build
 	$(ROOT)/e2e/prepare
 
 .PHONY: all
-all: peers faults scale images bundles sim ## peers, faults, scale, images, bundles and sim (hours)
+all: peers faults scale workers images bundles sim ## peers, faults, scale, workers, images, bundles and sim (hours)
 
 .PHONY: peers
 peers: build ## comparison with EdgeVPN, Nebula and wireguard-go (BENCH_ARGS; see `e2e/bench/run -h`)
@@ -42,7 +42,7 @@ peers: build ## comparison with EdgeVPN, Nebula and wireguard-go (BENCH_ARGS; se
 
 .PHONY: faults
 faults: lab ## failure detection, elections, replacement, commits, revocation and idle links (80 minutes; BENCH=NAME selects one)
-	$(call scenario,$(or $(BENCH),.),20) -skip '^Benchmark(Scale|Images|MasterLost|Failover.*)$$'
+	$(call scenario,$(or $(BENCH),.),20) -skip '^Benchmark(Scale|IdleWorkers|Images|MasterLost|Failover.*)$$'
 
 .PHONY: failover
 failover: lab ## failover after N (10) power cuts of each kind (BENCH=ThreeMasters[/Follower|/Leader], TwoMasters or Idle selects a part)
@@ -51,8 +51,12 @@ failover: lab ## failover after N (10) power cuts of each kind (BENCH=ThreeMaste
 	$(CHARTS)
 
 .PHONY: scale
-scale: lab ## simultaneous boots of 10, 30 and 60 nodes, N times each (5; 50 minutes)
-	$(call scenario,^BenchmarkScale$$,$(or $(N),5))
+scale: lab ## first boot and power cut of 10, 30 and 60 nodes, N times each (3; 15 minutes; BENCH=30 selects a size)
+	$(call bench,e2e/scenario,^BenchmarkScale$$/$(BENCH),$(or $(N),3))
+
+.PHONY: workers
+workers: lab ## the cost of an idle worker among 10, 30 and 60 nodes, N times each (5; 50 minutes)
+	$(call scenario,^BenchmarkIdleWorkers$$,$(or $(N),5))
 
 .PHONY: bundles
 bundles: lab ## the uplink traffic of a bundle for 2, 5 and 10 nodes, N times each (3; 3 minutes)

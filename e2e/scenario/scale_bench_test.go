@@ -1,322 +1,178 @@
 package scenario
 
 import (
-	"bytes"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"maps"
 	"os"
-	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/prometheus/procfs"
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/e2e/section"
 )
 
 const (
-	// scaleTimeout bounds the wait until every machine of a group has a role.
-	scaleTimeout = 6 * time.Minute
-	// scaleTarget is the target time for the largest group.
-	scaleTarget = 3 * time.Minute
-	// maxCostGrowth limits the ratio of an idle worker's usage in the largest group to that in the smallest.
-	maxCostGrowth = 1.5
-	// sampleWindow is the duration of one sample. The two samples start settlingDelay and idleDelay after the last role
-	// is assigned. While the site settles, members close the connections that they needed only for joining, and Go
-	// frees that memory within two minutes and returns it gradually. The settling sample is reported but has no target.
-	sampleWindow             = time.Minute
-	settlingDelay, idleDelay = time.Minute, 4 * time.Minute
+	// bootTimeout bounds the time until every node of a large site is running.
+	bootTimeout = 10 * time.Minute
+	// bootAftermath is how long work still counts after that. It exceeds the delay of the last planned dials.
+	bootAftermath = 12 * time.Second
+
+	// The targets for a site of bootTargetSize nodes. The CPU time is relative to a node among bootBaselineSize.
+	bootBaselineSize, bootTargetSize = 10, 30
+	maxHandshakesPerNode             = 8
+	maxBootCPUGrowth                 = 1.4
 )
 
-// scaleGroup holds the results of all rounds for one group size.
-type scaleGroup struct {
-	machines, rounds int
-	singleSiteRounds int             // rounds that formed exactly one site
-	durations        []time.Duration // until all had a role; successful rounds only
-	settling, idle   costSamples
-
-	site *testSite // this round's site; nil if a node got no role
+// bootCosts holds one value for each run.
+type bootCosts struct {
+	handshakes, cpu []float64 // per node; CPU time in seconds
+	durations       []time.Duration
 }
 
-// costSamples holds all workers' values for one minute, indexed like costMetrics.
-type costSamples [len(costMetrics)][]float64
-
-// costMetrics are the per-worker metrics and their formats.
-var costMetrics = [...]struct{ what, format string }{
-	{"CPU", "%.2f %%"},
-	{"private memory", "%.1f MB"},
-	{"traffic", "%.2f kB/s"},
-	{"connections", "%.0f"},
-}
-
-// BenchmarkScale powers on many machines at once: `make -C e2e/bench scale`.
+// BenchmarkScale powers on many machines at once, and then cuts the power of all: `make -C e2e/bench scale`. Each size
+// is a sub-benchmark, so -bench Scale/30 selects one. With -short, there is no power cut.
 func BenchmarkScale(b *testing.B) {
-	groups := []*scaleGroup{{machines: 10}, {machines: 30}, {machines: 60}}
-	for b.Loop() {
-		runScaleRound(b, groups)
+	table := "| nodes | event | runs | handshakes per node | CPU seconds per node | all running |\n" +
+		"| --- | --- | --- | --- | --- | --- |\n"
+	boots, cuts := map[int]*bootCosts{}, map[int]*bootCosts{}
+	for _, size := range []int{bootBaselineSize, bootTargetSize, 60} {
+		boots[size], cuts[size] = new(bootCosts), new(bootCosts)
+		b.Run(fmt.Sprint(size), func(b *testing.B) {
+			for b.Loop() {
+				runBoot(b, size, boots[size], cuts[size])
+			}
+		})
+		table += boots[size].row(size, "first boot") + cuts[size].row(size, "power cut")
 	}
-	text := scaleTable(groups) + "\n" + scaleTargets(groups)
-	b.Logf("\n%s", text)
+	text := table + "\n" + bootTargets(boots[bootBaselineSize], boots[bootTargetSize], cuts[bootTargetSize])
+	fmt.Print("\n", text) // the log of a benchmark with sub-benchmarks is printed only on failure
 	if strings.Contains(text, "FAIL") {
 		b.Error("a target was missed")
 	}
 	if path := os.Getenv("MUSTER_BENCH_OUT"); path != "" {
-		about := fmt.Sprintf(`## Simultaneous boot at scale
+		about := fmt.Sprintf(`## Start-up work
 
-Nodes with the same configuration (three masters, `+"`minimum_nodes: 5`"+`, no Kubernetes) boot simultaneously on one lab LAN, on %d cores.
-The first site has 10 nodes. Sites of 30 and 60 follow on separate LANs while the earlier ones keep running. All workers are
-sampled together in the second minute after the last role is assigned, while they close connections and release memory, and
-in the fifth, when they are idle. CPU (as a percentage of one core) and private memory cover the agent and its WireGuard
-process. Traffic counts both directions on the link, and connections are the agent's connected peers. Values are medians,
-with the 95th percentile in brackets.
+Nodes with the same configuration (three masters, no Kubernetes) boot simultaneously on one lab LAN, on %d cores, and form
+one site. Then all lose power, and boot again. Work is counted until %s after the last node is running. A handshake is a
+connection that passed admission, and CPU time covers the agent and its WireGuard process. Values are medians.
 
-`, runtime.NumCPU())
-		require.NoError(b, section.Write(path, "Scale", about+text, fmt.Sprintf("make -C e2e/bench scale N=%d", groups[0].rounds)))
+`, runtime.NumCPU(), bootAftermath)
+		require.NoError(b, section.Write(path, "Boot", about+text, "make -C e2e/bench scale"))
 	}
 }
 
-// runScaleRound starts each group on its own LAN, then samples them together. The largest starts last, so it has the
-// least CPU and the least time to settle.
-func runScaleRound(b *testing.B, groups []*scaleGroup) {
-	for _, g := range groups {
-		g.powerOn(b)
-	}
-	time.Sleep(settlingDelay)
-	sampleCosts(b, groups, "a worker that settles", func(g *scaleGroup) *costSamples { return &g.settling })
-	time.Sleep(idleDelay - settlingDelay - sampleWindow)
-	sampleCosts(b, groups, "an idle worker", func(g *scaleGroup) *costSamples { return &g.idle })
-	for _, g := range groups {
-		if g.site != nil {
-			require.NoError(b, g.site.Down(b.Context()))
-		}
-	}
-}
-
-// powerOn starts the machines. If they form no site or two sites, that is recorded as a result rather than an error.
-func (g *scaleGroup) powerOn(b *testing.B) {
+func runBoot(b *testing.B, size int, boot, cut *bootCosts) {
 	config := newConfig(b)
 	config.Masters, config.MinimumNodes, config.NoK3s = 2, 5, true
-	s := startSite(b, g.machines, config, withoutK3sBinary)
-	g.site = nil
-	g.rounds++
-	var progress bytes.Buffer
-	err := s.WaitUntil(b.Context(), lab.MilestoneRoles, scaleTimeout, &progress)
-	if !errors.Is(err, lab.ErrTimeout) {
-		require.NoError(b, err)
+	s := startSite(b, size, config, withoutK3sBinary)
+	boot.measure(s, "first boot", nil)
+	if !testing.Short() {
+		require.NoError(b, s.Kill(b.Context()))
+		offsets := s.logOffsets()
+		require.NoError(b, s.Start(b.Context()))
+		cut.measure(s, "power cut", offsets)
 	}
-	result := "some nodes have no role after " + scaleTimeout.String()
-	if err == nil {
-		elapsed := s.timeToRoles()
-		g.durations = append(g.durations, elapsed)
-		result = fmt.Sprintf("all have a role after %.1f s", elapsed.Seconds())
-	} else {
-		b.Logf("%s", &progress)
-	}
-	sites := s.siteSizes()
-	if slices.Equal(sites, []int{g.machines}) {
-		g.singleSiteRounds++
-	}
-	b.Logf("%d machines, round %d: sites of %v machines; %s", g.machines, g.rounds, sites, result)
-	if err != nil {
-		require.NoError(b, s.Down(b.Context()))
-		return
-	}
-	g.site = s
+	require.NoError(b, s.Down(b.Context()))
 }
 
-// timeToRoles returns the time from the agents' start until the last had a role.
-func (s *testSite) timeToRoles() time.Duration {
-	s.t.Helper()
-	raw, err := os.ReadFile(filepath.Join(s.Dir(), "timeline.json"))
-	require.NoError(s.t, err)
-	var timeline lab.Timeline
-	require.NoError(s.t, json.Unmarshal(raw, &timeline))
-	return time.Duration(timeline.Site[lab.MilestoneRoles] * float64(time.Second))
+// measure records the work of a site whose agents have just started.
+func (c *bootCosts) measure(s *testSite, event string, logOffsets map[string]int) {
+	elapsed := s.waitLoggedRunning(logOffsets)
+	time.Sleep(bootAftermath)
+	names, cpu := s.names(), 0.0
+	for _, u := range s.readUsage(names) {
+		cpu += u.cpu / float64(len(names))
+	}
+	handshakes := s.handshakesPerNode()
+	require.Equal(s.t, []int{len(names)}, s.siteSizes())
+	c.handshakes, c.cpu, c.durations = append(c.handshakes, handshakes), append(c.cpu, cpu), append(c.durations, elapsed)
+	s.t.Logf("%s: running after %.1f s; per node, %.1f handshakes and %.2f CPU seconds",
+		event, elapsed.Seconds(), handshakes, cpu)
 }
 
-// siteSizes returns the size of each site. It skips nodes that have no site or do not respond.
-func (s *testSite) siteSizes() []int {
-	s.t.Helper()
-	members := map[string]int{}
+// logOffsets returns the size of each agent's log.
+func (s *testSite) logOffsets() map[string]int {
+	offsets := map[string]int{}
 	for _, name := range s.names() {
-		if status, err := s.status(name); err == nil && status.Site != "" {
-			members[status.Site]++
-		}
+		offsets[name] = len(s.agentLog(name))
 	}
-	var sizes []int
-	for _, n := range members {
-		sizes = append(sizes, n)
-	}
-	slices.Sort(sizes)
-	return sizes
+	return offsets
 }
 
-// usage is a machine's cumulative resource usage.
-type usage struct {
-	at            time.Time
-	cpu           float64 // seconds
-	privateMemory uint64  // bytes, now
-	traffic       int     // bytes
-}
+var (
+	loggedAsBootstrapped = regexp.MustCompile(`msg="site bootstrapped" node=(\w+) .*masters=(.*)`)
+	loggedPhase          = regexp.MustCompile(`time=(\S+) .*msg=phase .*phase=(\w+)`)
+)
 
-// sampleCosts samples the workers of all groups over the same sampleWindow.
-func sampleCosts(b *testing.B, groups []*scaleGroup, label string, samples func(*scaleGroup) *costSamples) {
-	watched := slices.DeleteFunc(slices.Clone(groups), func(g *scaleGroup) bool { return g.site == nil })
-	start := time.Now()
-	before := make([]map[string]usage, len(watched))
-	for i, g := range watched {
-		before[i] = g.site.readUsage(g.site.byRole()["worker"])
-	}
-	time.Sleep(time.Until(start.Add(sampleWindow)))
-	for i, g := range watched {
-		g.add(b, label, samples(g), before[i], g.site.readUsage(slices.Sorted(maps.Keys(before[i]))))
-	}
-}
-
-// add records each worker's usage between two readings.
-func (g *scaleGroup) add(b *testing.B, label string, all *costSamples, before, after map[string]usage) {
-	var sum [len(costMetrics)]float64
-	for name, prev := range before {
-		cur := after[name]
-		elapsed := cur.at.Sub(prev.at).Seconds()
-		for i, value := range []float64{
-			(cur.cpu - prev.cpu) / elapsed * 100,
-			float64(cur.privateMemory) / 1e6,
-			float64(cur.traffic-prev.traffic) / elapsed / 1e3,
-			g.site.peerCount(name),
-		} {
-			all[i] = append(all[i], value)
-			sum[i] += value
-		}
-	}
-	means := make([]string, len(costMetrics))
-	for i, cost := range costMetrics {
-		means[i] = fmt.Sprintf("%s "+cost.format, cost.what, sum[i]/float64(len(before)))
-	}
-	b.Logf("%d machines, round %d: %s, mean: %s", g.machines, g.rounds, label, strings.Join(means, ", "))
-}
-
-// readUsage returns the usage of the named nodes, which must run only Muster.
-func (s *testSite) readUsage(names []string) map[string]usage {
+// waitLoggedRunning waits until every node has logged, after its offset, that it is running. It returns the time since
+// the first phase of any node. It reads only logs, because polling the agents would add to their work.
+func (s *testSite) waitLoggedRunning(offsets map[string]int) time.Duration {
 	s.t.Helper()
-	nodes := map[string]string{} // by network namespace
-	inits := map[int]bool{}      // PID 1 of each node is the lab's
-	for _, row := range s.rows() {
-		network, err := os.Readlink(row.NetNS)
-		require.NoError(s.t, err)
-		nodes[network], inits[row.PID] = row.Name, true
-	}
-	all := map[string]usage{}
-	processes, err := procfs.AllProcs()
-	require.NoError(s.t, err)
-	for _, p := range processes {
-		network, readErr := os.Readlink(fmt.Sprintf("/proc/%d/ns/net", p.PID))
-		name := nodes[network]
-		if readErr != nil || inits[p.PID] || !slices.Contains(names, name) {
-			continue
+	var times []time.Time
+	pending := s.names()
+	s.eventually(bootTimeout, "all nodes are running", func() error {
+		pending = slices.DeleteFunc(pending, func(name string) bool {
+			log := s.agentLog(name)[offsets[name]:]
+			if m := loggedAsBootstrapped.FindStringSubmatch(log); m != nil && strings.Contains(m[2], m[1]) {
+				require.NoError(s.t, s.Prioritize(name))
+			}
+			phases := loggedPhase.FindAllStringSubmatch(log, -1)
+			running := slices.IndexFunc(phases, func(m []string) bool { return m[2] == "running" })
+			for _, m := range phases[:running+1] {
+				at, err := time.Parse(time.RFC3339Nano, m[1])
+				require.NoError(s.t, err)
+				times = append(times, at)
+			}
+			return running >= 0
+		})
+		if len(pending) > 0 {
+			return fmt.Errorf("not yet: %v", pending)
 		}
-		stat, readErr := p.Stat()
-		if readErr != nil {
-			continue
-		}
-		memory, readErr := p.ProcSMapsRollup()
-		if readErr != nil {
-			continue
-		}
-		u := all[name]
-		u.cpu += stat.CPUTime()
-		u.privateMemory += memory.PrivateDirty + memory.Swap
-		all[name] = u
-	}
+		return nil
+	})
+	return slices.MaxFunc(times, time.Time.Compare).Sub(slices.MinFunc(times, time.Time.Compare))
+}
+
+// handshakesPerNode returns the connections that the running agents have admitted, divided by their number.
+func (s *testSite) handshakesPerNode(except ...string) float64 {
+	s.t.Helper()
+	names, total := s.others(except...), 0.0
 	for _, name := range names {
-		u := all[name]
-		u.at, u.traffic = time.Now(), s.portBytes(name)
-		all[name] = u
+		total += s.metric(name, "muster_accepted_connections_total")
 	}
-	return all
+	return total / float64(len(names))
 }
 
-// peerCount returns the number of peers that a node's agent is connected to.
-func (s *testSite) peerCount(name string) float64 {
-	s.t.Helper()
-	metrics := s.run(name, "curl", "-sS", "--unix-socket", "/run/muster/muster.sock", "http://muster/metrics")
-	_, rest, found := strings.Cut(metrics, "\nmuster_peers_connected ")
-	require.True(s.t, found, "the agent's metrics lack muster_peers_connected")
-	value, _, _ := strings.Cut(rest, "\n")
-	n, err := strconv.ParseFloat(value, 64)
-	require.NoError(s.t, err)
-	return n
+func (c *bootCosts) row(size int, event string) string {
+	if len(c.cpu) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("| %d | %s | %d | %.1f | %.2f | %.1f s |\n", size, event, len(c.cpu),
+		section.Quantile(c.handshakes, 0.5), section.Quantile(c.cpu, 0.5), section.Quantile(c.durations, 0.5).Seconds())
 }
 
-func scaleTable(groups []*scaleGroup) string {
-	roles := "| nodes | single site formed | all roles assigned |\n| --- | --- | --- |\n"
-	workers, rule := "| nodes | minute |", "| --- | --- |"
-	for _, cost := range costMetrics {
-		workers += " " + cost.what + " |"
-		rule += " --- |"
-	}
-	workers += "\n" + rule + "\n"
-	for _, g := range groups {
-		roles += fmt.Sprintf("| %d | %d of %d | %d of %d", g.machines, g.singleSiteRounds, g.rounds, len(g.durations), g.rounds)
-		if len(g.durations) == 0 {
-			roles += " |\n"
-			continue
-		}
-		roles += ": " + section.FormatMedianP95(g.durations) + " |\n"
-		workers += g.row("second", &g.settling) + g.row("fifth", &g.idle)
-	}
-	return roles + "\n" + workers
-}
-
-func (g *scaleGroup) row(minute string, all *costSamples) string {
-	row := fmt.Sprintf("| %d | %s |", g.machines, minute)
-	for i, cost := range costMetrics {
-		row += fmt.Sprintf(" "+cost.format+" ("+cost.format+") |", section.Quantile(all[i], 0.5),
-			section.Quantile(all[i], 0.95))
-	}
-	return row + "\n"
-}
-
-// scaleTargets evaluates the targets. groups must be in ascending order of size.
-func scaleTargets(groups []*scaleGroup) string {
-	targets := ""
-	check := func(met bool, format string, args ...any) {
+// bootTargets evaluates the targets for which there are results.
+func bootTargets(baseline, boot, cut *bootCosts) (targets string) {
+	check := func(what string, value, limit float64) {
 		verdict := "FAIL"
-		if met {
+		if value <= limit {
 			verdict = "PASS"
 		}
-		targets += "- " + fmt.Sprintf(format, args...) + ": " + verdict + "\n"
+		targets += fmt.Sprintf("- %d nodes, %s: %.2f, at most %v: %s\n", bootTargetSize, what, value, limit, verdict)
 	}
-	rounds, oneSite := 0, 0
-	for _, g := range groups {
-		rounds, oneSite = rounds+g.rounds, oneSite+g.singleSiteRounds
+	if len(boot.cpu) > 0 {
+		check("handshakes per node at first boot", section.Quantile(boot.handshakes, 0.5), maxHandshakesPerNode)
 	}
-	check(oneSite == rounds, "a single site always forms; %d of %d", oneSite, rounds)
-	smallest, largest := groups[0], groups[len(groups)-1]
-	if failed := largest.rounds - len(largest.durations); failed > 0 {
-		check(false, "%d nodes always have a role within %s; %d of %d rounds timed out after %s",
-			largest.machines, scaleTarget, failed, largest.rounds, scaleTimeout)
-	} else {
-		slowest := section.Quantile(largest.durations, 1)
-		check(slowest <= scaleTarget, "%d nodes always have a role within %s; the slowest took %.1f s",
-			largest.machines, scaleTarget, slowest.Seconds())
+	if len(cut.cpu) > 0 {
+		check("handshakes per node after a power cut", section.Quantile(cut.handshakes, 0.5), maxHandshakesPerNode)
 	}
-	if len(smallest.durations) == 0 || len(largest.durations) == 0 {
-		return targets // a site that timed out is not sampled
-	}
-	for i, cost := range costMetrics {
-		few, many := section.Quantile(smallest.idle[i], 0.5), section.Quantile(largest.idle[i], 0.5)
-		check(many > 0 && many <= maxCostGrowth*few,
-			"%s of an idle worker: at most %.1f times as high with %d nodes as with %d; "+cost.format+" and "+cost.format,
-			cost.what, maxCostGrowth, largest.machines, smallest.machines, many, few)
+	if len(boot.cpu) > 0 && len(baseline.cpu) > 0 {
+		check(fmt.Sprintf("CPU time per node relative to %d nodes", bootBaselineSize),
+			section.Quantile(boot.cpu, 0.5)/section.Quantile(baseline.cpu, 0.5), maxBootCPUGrowth)
 	}
 	return targets
 }
