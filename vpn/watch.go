@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -34,9 +35,13 @@ func watchLinks(
 			if isOverlay(u.Attrs().Name) {
 				continue
 			}
-		case _, ok := <-addrs:
+		case u, ok := <-addrs:
 			if !ok {
 				return
+			}
+			isSame := func(p netip.Prefix) bool { return p.String() == u.LinkAddress.String() }
+			if u.NewAddr && slices.ContainsFunc(before, isSame) { // the virtual IP is renewed twice a second
+				continue
 			}
 		}
 		if process.Sleep(ctx, linkDebounceDelay) != nil {
