@@ -27,6 +27,8 @@ type Application struct {
 	Platforms []string `json:"platforms"`
 	// Charts are installed in this order. Their names are unique.
 	Charts []Chart `json:"charts,omitempty"`
+	// Uninstall names releases of earlier bundles, as NAMESPACE/NAME. A site removes them once this bundle has passed.
+	Uninstall []string `json:"uninstall,omitempty"`
 	// Images have unique names.
 	Images []Image `json:"images,omitempty"`
 
@@ -40,6 +42,7 @@ type Chart struct {
 	Archive   Blob   `json:"archive"` // a .tgz file, as `helm package` writes it
 	// Values is a YAML mapping, or empty. It overrides the chart's own values, and the site's values override it.
 	Values string `json:"values,omitempty"`
+	Policy
 }
 
 // Image is one container image, byte for byte as its registry serves it.

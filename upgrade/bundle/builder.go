@@ -56,15 +56,18 @@ func NewBuilder(dir, version string, rollback bool, platforms []string) (*Builde
 }
 
 // AddChart appends a chart. archive is a .tgz file, and values is YAML.
-func (b *Builder) AddChart(name, namespace string, archive []byte, values string) error {
+func (b *Builder) AddChart(name, namespace string, archive []byte, values string, policy Policy) error {
 	d, err := b.layout.Put(ChartType, archive)
 	if err != nil {
 		return err
 	}
-	chart := Chart{Name: name, Namespace: namespace, Archive: blobOf(d), Values: values}
+	chart := Chart{Name: name, Namespace: namespace, Archive: blobOf(d), Values: values, Policy: policy}
 	b.app.Charts = append(b.app.Charts, chart)
 	return b.app.validate()
 }
+
+// SetUninstall sets [Application.Uninstall]. It is validated with the next chart, or by [Builder.Commit].
+func (b *Builder) SetUninstall(releases []string) { b.app.Uninstall = releases }
 
 // AddImage copies a container image for all of the bundle's platforms. Pods refer to it as name.
 func (b *Builder) AddImage(ctx context.Context, name string, from *image.Artifact) (err error) {

@@ -157,7 +157,7 @@ func TestBuilder_ReplacesOnlyBundles(t *testing.T) {
 func TestBuilder_RejectsValuesInUTF16(t *testing.T) {
 	b, err := bundle.NewBuilder(t.TempDir(), "v1", true, both)
 	require.NoError(t, err)
-	require.ErrorIs(t, b.AddChart("till", "shop", nil, "\xff\xfe{\x00}\x00"), bundle.ErrInvalid)
+	require.ErrorIs(t, b.AddChart("till", "shop", nil, "\xff\xfe{\x00}\x00", bundle.Policy{}), bundle.ErrInvalid)
 }
 
 func TestApplication_ChecksPlatformOnlyWithImages(t *testing.T) {

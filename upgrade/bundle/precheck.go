@@ -22,3 +22,8 @@ func ValidateChart(c Chart) error {
 	c.Archive.MediaType = ChartType
 	return c.validate()
 }
+
+// ValidateUninstall returns [ErrInvalid] unless a bundle with these charts may list release in [Application.Uninstall].
+func ValidateUninstall(release string, charts []Chart) error {
+	return (&Application{Charts: charts, Uninstall: []string{release}}).validateUninstall()
+}

@@ -81,7 +81,7 @@ func (a *Application) validate() error {
 			return err
 		}
 	}
-	return nil
+	return a.validateUninstall()
 }
 
 func (a *Application) validateHeader() error {

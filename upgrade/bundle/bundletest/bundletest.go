@@ -38,6 +38,7 @@ type Spec struct {
 	Platforms  []string // default: this machine's
 	System     string   // reference of the OS image, such as "ocifile:" and the result of imagetest.Packed
 	Charts     []Chart
+	Uninstall  []string
 	Images     []Image
 	Key        *Key // signs the bundle, if set
 }
@@ -47,6 +48,7 @@ type Chart struct {
 	Name      string
 	Namespace string // default: "default"
 	Values    string
+	Policy    bundle.Policy
 	// Files holds the contents by path, such as "templates/all.yaml". Chart.yaml is generated if it is missing.
 	Files map[string]string
 }
@@ -89,8 +91,9 @@ func Build(t testing.TB, s Spec) Bundle {
 	if s.System != "" {
 		require.NoError(t, b.SetSystem(t.Context(), open(s.System)))
 	}
+	b.SetUninstall(s.Uninstall)
 	for _, c := range s.Charts {
-		require.NoError(t, b.AddChart(c.Name, cmp.Or(c.Namespace, "default"), c.Archive(t), c.Values))
+		require.NoError(t, b.AddChart(c.Name, cmp.Or(c.Namespace, "default"), c.Archive(t), c.Values, c.Policy))
 	}
 	for _, i := range s.Images {
 		if i.From == "" {

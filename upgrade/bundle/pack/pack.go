@@ -43,8 +43,9 @@ func (p *Plan) Pack(ctx context.Context, layout, archive string) (_ v1.Hash, err
 	if err != nil {
 		return v1.Hash{}, err
 	}
+	builder.SetUninstall(p.spec.Uninstall)
 	for _, c := range p.charts {
-		if err := builder.AddChart(c.Name, c.Namespace, c.archive, c.joinedValues()); err != nil {
+		if err := builder.AddChart(c.Name, c.Namespace, c.archive, c.joinedValues(), c.Policy); err != nil {
 			return v1.Hash{}, fmt.Errorf("chart %s: %w", c.Name, err)
 		}
 	}

@@ -24,6 +24,7 @@ type Spec struct {
 	System     string      `yaml:"system"`
 	Platforms  []string    `yaml:"platforms"`
 	Charts     []ChartSpec `yaml:"charts"`
+	Uninstall  []string    `yaml:"uninstall"`
 	Images     []ImageSpec `yaml:"images"`
 	SkipImages []string    `yaml:"skip_images"`
 
@@ -43,6 +44,8 @@ type ChartSpec struct {
 	Manifests         string `yaml:"manifests"`
 	Values            Files  `yaml:"values"`
 	PlaceholderValues Files  `yaml:"placeholder_values"`
+
+	Policy bundle.Policy `yaml:",inline"`
 }
 
 // isRemote reports whether Helm must download the chart.
@@ -130,6 +133,7 @@ func validateSource(at position, ref string) error {
 }
 
 func (s *Spec) validateCharts() error {
+	var charts []bundle.Chart
 	for n, c := range s.Charts {
 		at := s.file.at("charts", n)
 		if err := c.validate(); err != nil {
@@ -140,6 +144,12 @@ func (s *Spec) validateCharts() error {
 		}
 		if n == bundle.MaxCharts {
 			return at.errorf("a bundle has at most %d charts", bundle.MaxCharts)
+		}
+		charts = append(charts, bundle.Chart{Name: c.Name, Namespace: c.Namespace})
+	}
+	for n, release := range s.Uninstall {
+		if err := bundle.ValidateUninstall(release, charts); err != nil {
+			return s.file.at("uninstall", n).errorf("%w", err)
 		}
 	}
 	return nil
