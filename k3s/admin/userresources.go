@@ -150,10 +150,11 @@ func forEach[T any](ctx context.Context, c apiClient, path, accept string, fn fu
 
 const systemNamespace = "kube-system"
 
-// writtenByUser reports whether a user wrote any field of the object. An unknown field manager is treated as a user.
+// writtenByUser reports whether a user wrote any field of the object. An unknown field manager is treated as a user,
+// unless it wrote only the status, as Traefik does for each Ingress.
 func (o object) writtenByUser() bool {
 	for _, field := range o.ManagedFields {
-		if !o.writtenBySystem(field.Manager) {
+		if field.Subresource != "status" && !o.writtenBySystem(field.Manager) {
 			return true
 		}
 	}

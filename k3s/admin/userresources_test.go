@@ -183,3 +183,11 @@ func TestWrittenByUser_TreatsUnknownManagerAsUser(t *testing.T) {
 		})
 	}
 }
+
+func TestWrittenByUser_IgnoresTheStatus(t *testing.T) {
+	var ingress object
+	ingress.ManagedFields = []metav1.ManagedFieldsEntry{{Manager: "traefik", Subresource: "status"}}
+	require.False(t, ingress.writtenByUser())
+	ingress.ManagedFields[0].Subresource = "scale"
+	require.True(t, ingress.writtenByUser())
+}
