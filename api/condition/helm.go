@@ -6,6 +6,10 @@ var (
 		Code: "ChartApplying", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Helm is applying chart {chart} of {version}.",
 	})
+	ChartUninstalling = define(Definition{
+		Code: "ChartUninstalling", Type: TypeRolloutProgressing, Severity: Pending,
+		Message: "The release {chart}, which is not part of {version}, is being uninstalled.",
+	})
 	ApplicationSoaking = define(Definition{
 		Code: "ApplicationSoaking", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The application {version} is ready. It is accepted when it has run for {soak} without a container restart.",
@@ -35,6 +39,11 @@ var (
 	ChartFailed = define(Definition{
 		Code: "ChartFailed", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "Helm could not apply chart {chart}: {error}.",
+	})
+	ChartNeedsSetting = define(Definition{
+		Code: "ChartNeedsSetting", Type: TypeApplicationDegraded, Severity: Warning,
+		Message: "Helm could not apply chart {chart} without `{setting}: true`: {error}.",
+		Remedy:  "If the change is intended, set `{setting}: true` for the chart in bundle.yaml.",
 	})
 	ChartNotReady = define(Definition{
 		Code: "ChartNotReady", Type: TypeApplicationDegraded, Severity: Pending,
@@ -76,6 +85,6 @@ var (
 	ReleasesOrphaned = define(Definition{
 		Code: "ReleasesOrphaned", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "These Helm releases are still installed, but are not part of {version}: {releases}.",
-		Remedy:  "Muster never uninstalls a release. Run `helm uninstall --namespace NAMESPACE NAME` to remove one.",
+		Remedy:  "In the next bundle.yaml, list each under `charts` or `uninstall`.",
 	})
 )

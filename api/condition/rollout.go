@@ -53,6 +53,12 @@ var (
 		Remedy: "Check the node. If it is lost, run `muster node remove {@node}`. " +
 			"To continue without it, run `muster rollout pause {@node}` and `muster rollout resume`.",
 	})
+	AddonFailed = define(Definition{
+		Code: "AddonFailed", Type: TypeRolloutHalted, Severity: Warning,
+		Message: "An add-on of K3s is not ready after the masters' upgrade: {object} in kube-system: {reason}.",
+		Remedy: "Run `muster rollout start` with a fixed image or bundle, or `muster rollout resume` to continue " +
+			"without the add-on.",
+	})
 	TargetLacksMasterArchitecture = define(Definition{
 		Code: "TargetLacksMasterArchitecture", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "{image} has no build for master {@node} ({platform}). That master would stay on K3s 1.{minor}, and " +
@@ -195,6 +201,10 @@ var (
 		Code: "WaitingForStaging", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Waiting for all nodes to stage the image.",
 	})
+	WaitingForAddons = define(Definition{
+		Code: "WaitingForAddons", Type: TypeRolloutProgressing, Severity: Pending,
+		Message: "The masters are upgraded. Waiting for K3s's add-ons, such as CoreDNS and Traefik, to become ready.",
+	})
 	WaitingForResume = define(Definition{
 		Code: "WaitingForResume", Type: TypeRolloutPaused, Severity: Pending,
 		Message: "The site is paused, so no node reboots.",
@@ -323,10 +333,10 @@ var (
 		Remedy: "Run `muster rollout start` with a fixed bundle, `muster rollout resume` to try again, " +
 			"or `muster rollout stop` to keep {version}.",
 	})
-	ApplicationRollbackOverdue = define(Definition{
-		Code: "ApplicationRollbackOverdue", Type: TypeApplicationDegraded, Severity: Warning, Degrades: true,
-		Message: "The rollback to application {version} has missed its deadline, and continues.",
-		Remedy:  "Inspect the application's pods with kubectl, or run `muster rollout start` with a fixed bundle.",
+	ApplicationRollbackFailed = define(Definition{
+		Code: "ApplicationRollbackFailed", Type: TypeApplicationDegraded, Severity: Warning, Degrades: true,
+		Message: "The rollback has not restored application {version}. A chart that could not be applied is retried.",
+		Remedy:  "Run `muster rollout start` with a fixed bundle, or inspect the application's pods with kubectl.",
 	})
 	ApplicationCannotRollBack = define(Definition{
 		Code: "ApplicationCannotRollBack", Type: TypeApplicationDegraded, Severity: Warning, Degrades: true,

@@ -119,7 +119,7 @@ func (r *helmRig) chart(namespace string, version int) helm.Chart {
 
 func (r *helmRig) apply(ctx context.Context, c *helm.Client, namespace string, version int) error {
 	isRollback := version == 8
-	opts := helm.Options{Cause: "test", Timeout: time.Minute, SkipHooks: isRollback, SkipCRDs: isRollback}
+	opts := helm.Options{Cause: "test", Timeout: time.Minute, Restore: isRollback, KeepCRDs: isRollback}
 	return c.Apply(ctx, r.chart(namespace, version), opts)
 }
 
@@ -173,7 +173,7 @@ func (r *helmRig) converge(namespace string, version int) {
 }
 
 // maxWrites is a little more than the write requests of an upgrade.
-const maxWrites = 15
+const maxWrites = 16
 
 // Each kill comes before a random write of an installation, an upgrade or a rollback.
 func TestLongHelm_RecoversFrom100Kills(t *testing.T) {
@@ -237,7 +237,7 @@ func TestLongHelm_UndoesAFrozenRunThatResumes(t *testing.T) {
 }
 
 // Plain manifests often include their Namespace, in which an earlier chart may be installed already.
-func TestLongHelm_AdoptsNamespaceAndNeverDeletesIt(t *testing.T) {
+func TestLongHelm_SharesANamespaceAndNeverDeletesIt(t *testing.T) {
 	t.Parallel()
 	r := newHelmRig(t)
 	archive := filepath.Join(t.TempDir(), "chart")

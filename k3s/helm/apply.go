@@ -2,48 +2,37 @@ package helm
 
 import (
 	"context"
-	"encoding/json"
+	"errors"
 	"fmt"
-	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-
-	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
 // Options control [Client.Apply].
 type Options struct {
-	// Cause is recorded as [Release.Cause]. It must be a valid label value.
+	// Cause is recorded as [Release.Cause]. It must be a valid label value. A hook that has failed does not run again
+	// for the same cause.
 	Cause string
-	// SkipHooks and SkipCRDs leave out a chart's hooks and its crds directory, unless the release is new.
-	SkipHooks, SkipCRDs bool
+	// Trial is recorded in [Release.FirstTrial] and [Release.LastTrial]. It is zero outside an application's trial.
+	Trial uint64
+	// Restore means that the chart has worked before. Its hooks and Jobs do not run again unless the release is new, and
+	// objects that cannot be changed back are replaced.
+	Restore bool
+	// KeepCRDs leaves existing CRDs as they are, because a later chart may have been applied since this one.
+	KeepCRDs bool
 	// Timeout limits each hook.
 	Timeout time.Duration
 }
 
-// maxSlowHooks is how many hooks of one run may each use all of [Options.Timeout].
-const maxSlowHooks = 3
-
-// The annotation that stops Helm from deleting an object.
 const (
-	resourcePolicy = "helm.sh/resource-policy"
-	keepPolicy     = "keep"
+	// maxSlowHooks is how many hooks of one run may each use all of [Options.Timeout].
+	maxSlowHooks = 3
+	// maxRuns is how often one call runs Helm, if it removes an obstacle each time.
+	maxRuns = 4
 )
-
-// The annotations that name the release to which an object belongs.
-const (
-	ownerName      = "meta.helm.sh/release-name"
-	ownerNamespace = "meta.helm.sh/release-namespace"
-)
-
-// keptKinds are never deleted, because data would be deleted with them.
-var keptKinds = []string{"PersistentVolumeClaim", "PersistentVolume", "Namespace", kindCRD}
 
 // Apply installs or upgrades a release, whatever state an earlier attempt has left. It waits for the chart's hooks, but
 // not for its objects. The error is a [*ChartError] if the chart may have caused it.
@@ -56,230 +45,210 @@ func (c *Client) Apply(ctx context.Context, chart Chart, opts Options) error {
 	if err := s.findHelm(ctx); err != nil {
 		return err
 	}
-	return s.attribute(ctx, chart, s.apply(ctx, chart, opts))
+	u := &upgrade{session: s, chart: chart, opts: opts}
+	for runs := 1; ; runs++ {
+		err := u.runOnce(ctx)
+		_, isRefused := errors.AsType[*kubeapi.StatusError](err)
+		if hasFailed := isRefused || errors.Is(err, errHelmFailed); !hasFailed || runs == maxRuns {
+			return s.attribute(ctx, chart, err)
+		}
+		if err := u.clearObstacles(ctx, err); err != nil {
+			return s.attribute(ctx, chart, err)
+		}
+	}
 }
 
-func (s *session) apply(ctx context.Context, chart Chart, opts Options) error {
-	h, err := s.history(ctx, chart.ID)
+// upgrade is one call of [Client.Apply].
+type upgrade struct {
+	*session
+
+	chart Chart
+	opts  Options
+
+	// base is the last successful revision. It is zero if the release is new.
+	base revision
+	// rendered holds the objects of the last run, without hooks. It is nil if Helm has not got that far.
+	rendered []object
+	// hasRunPreHooks and skipped are what a run that failed on immutable objects leaves for the next.
+	hasRunPreHooks bool
+	skipped        []objectKey
+}
+
+// isRollback reports whether the chart replaces a later one.
+func (u *upgrade) isRollback() bool { return u.opts.Restore && u.base.record != nil }
+
+func (u *upgrade) runOnce(ctx context.Context) error {
+	if err := u.cleanUp(ctx); err != nil {
+		return err
+	}
+	if err := u.ensureNamespace(ctx, u.chart.Namespace); err != nil {
+		return err
+	}
+	if err := u.applyCRDs(ctx); err != nil {
+		return err
+	}
+	if err := u.forgetUnserved(ctx, &u.base); err != nil {
+		return err
+	}
+	serverSide := !u.chart.ClientSideApply
+	postRender := func(manifest []byte) ([]byte, error) { return u.postRender(ctx, manifest) }
+	timeout := renderTimeout + terminationTime + maxSlowHooks*u.opts.Timeout
+	_, err := u.run(ctx, timeout, "upgrade", u.chart, postRender, "--install", "--skip-crds", "--history-max=5",
+		"--reset-values", // otherwise empty values mean the previous ones
+		fmt.Sprintf("--server-side=%t", serverSide),
+		fmt.Sprintf("--force-conflicts=%t", serverSide), // otherwise one field that was edited by hand fails the upgrade
+		fmt.Sprintf("--no-hooks=%t", u.isRollback()), "--timeout", u.opts.Timeout.String(), "--labels", u.labels())
+	return err
+}
+
+// labels returns Muster's labels for the new record.
+func (u *upgrade) labels() string {
+	f, firstTrial := u.chart.Fingerprint(), u.opts.Trial
+	if u.base.record != nil {
+		firstTrial = u.base.number(labelFirstTrial)
+	}
+	return strings.Join([]string{
+		labelChart + "=" + f.Chart, labelValues + "=" + f.Values, labelCause + "=" + u.opts.Cause,
+		fmt.Sprint(labelFirstTrial, "=", firstTrial), fmt.Sprint(labelLastTrial, "=", u.opts.Trial),
+	}, ",")
+}
+
+// cleanUp protects the release's data, and removes what earlier attempts have left.
+func (u *upgrade) cleanUp(ctx context.Context) error {
+	u.rendered = nil
+	h, err := u.history(ctx, u.chart.ID)
 	if err != nil {
+		return err
+	}
+	var abandoned []revision
+	if u.base, abandoned, err = u.revisions(ctx, h); err != nil {
+		return err
+	}
+	if err := u.checkOwnHooks(ctx, abandoned); err != nil {
 		return err
 	}
 	// This comes first, because the next steps delete the other evidence of an incomplete release.
-	if err := s.invalidate(ctx, h); err != nil {
+	if err := u.invalidate(ctx, h); err != nil {
 		return err
 	}
-	installed, err := s.objects(ctx, h.base)
-	if err != nil {
-		return err
-	}
-	if err := s.protectData(ctx, installed); err != nil {
-		return err
-	}
-	for _, r := range h.abandoned {
-		if err := s.discard(ctx, r, installed, chart); err != nil {
+	if h.base != nil && u.opts.Trial > 0 {
+		if err := u.label(ctx, h.base, labelLastTrial, fmt.Sprint(u.opts.Trial)); err != nil {
 			return err
 		}
 	}
-	isNew := h.base == nil
-	if isNew || !opts.SkipCRDs {
-		if err := s.prepare(ctx, chart); err != nil {
+	if err := u.protectData(ctx, allObjects(u.base, abandoned)); err != nil {
+		return err
+	}
+	for _, r := range abandoned {
+		if err := u.discard(ctx, r); err != nil {
 			return err
 		}
 	}
-	f := chart.Fingerprint()
-	timeout := renderTimeout + maxSlowHooks*opts.Timeout
-	_, err = s.run(ctx, timeout, "upgrade", chart, "--install", "--create-namespace", "--skip-crds",
-		"--reset-values",                          // otherwise empty values mean the previous ones
-		"--server-side=true", "--force-conflicts", // otherwise one field that was edited by hand fails the upgrade
-		fmt.Sprintf("--no-hooks=%t", opts.SkipHooks && !isNew), "--timeout", opts.Timeout.String(), "--history-max=5",
-		"--labels", fmt.Sprintf("%s=%s,%s=%s,%s=%s", labelChart, f.Chart, labelValues, f.Values, labelCause, opts.Cause))
-	return err
+	return nil
+}
+
+// checkOwnHooks applies [session.checkHooks] to the earlier runs for the same cause, also those of another coordinator.
+// The hooks that reinstall a good chart in an empty cluster are repeated until they succeed.
+func (u *upgrade) checkOwnHooks(ctx context.Context, abandoned []revision) error {
+	for _, r := range abandoned {
+		isOwn := r.Metadata.Labels[labelCause] == u.opts.Cause && r.fingerprint() == u.chart.Fingerprint()
+		if !isOwn || u.opts.Restore {
+			continue
+		}
+		if err := u.checkHooks(ctx, r); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // discard deletes an abandoned revision. A pending one would block Helm (helm#8987), and a failed first one would turn
 // the installation into an upgrade, with other hooks. Helm does not know the objects that only this revision has, so
-// they are deleted too, unless next is about to apply the same again.
-func (s *session) discard(ctx context.Context, r record, installed []object, next Chart) error {
-	objects, err := s.objects(ctx, &r)
-	if err != nil {
+// they are deleted too, unless the same chart is about to be applied again.
+func (u *upgrade) discard(ctx context.Context, r revision) error {
+	if err := u.stopHooks(ctx, r); err != nil {
 		return err
 	}
-	if err := s.protectData(ctx, objects); err != nil {
-		return err
-	}
-	if r.fingerprint() != next.Fingerprint() {
-		for _, o := range without(objects, installed) {
-			if len(installed) == 0 && o.groupKind() == "Secret" {
-				continue // a failed first installation may have initialised a volume with a generated password
-			}
-			if err := ignoreAbsent(s.prune(ctx, o, next.ID)); err != nil {
-				return err
-			}
+	added := without(r.objects, u.base.objects)
+	if r.fingerprint() != u.chart.Fingerprint() {
+		// A failed first installation may have initialised a volume with a generated password.
+		obsolete := only(added, func(o object) bool { return u.base.record != nil || !o.isSecret() })
+		if _, err := u.prune(ctx, u.chart.ID, obsolete); err != nil {
+			return err
 		}
 	}
-	return ignoreAbsent(s.api.Delete(ctx, r.path(), string(r.Metadata.UID)))
+	// Client-side apply undoes only the changes that the base records, and so does the first server-side apply after it.
+	if u.isRollback() && (r.isClientSide || u.chart.ClientSideApply) {
+		u.base.objects = slices.Concat(without(r.objects, added), without(u.base.objects, r.objects))
+		u.base.isClientSide = u.base.isClientSide || r.isClientSide
+		if err := u.rewrite(ctx, u.base); err != nil {
+			return err
+		}
+	}
+	return ignoreAbsent(u.api.Delete(ctx, r.path(), string(r.Metadata.UID)))
 }
 
-// prune deletes an object that belongs to a release, unless it is marked to be kept.
-func (s *session) prune(ctx context.Context, o object, owner ID) error {
-	path, _, err := s.locate(ctx, o)
-	if err != nil {
-		return err
+// forgetUnserved removes objects from a record if their API version is no longer served, after an upgrade of Kubernetes
+// or of a CRD. Helm would refuse every upgrade. It recognises the objects by their annotations if the chart has them.
+func (s *session) forgetUnserved(ctx context.Context, r *revision) error {
+	var served []object
+	for _, o := range r.objects {
+		if _, _, err := s.locate(ctx, o); err == nil {
+			served = append(served, o)
+		} else if !isAbsent(err) {
+			return err
+		}
 	}
-	var live metav1.PartialObjectMetadata
-	if err := s.api.GetJSON(ctx, path, &live); err != nil {
-		return err
-	}
-	notes := live.Annotations
-	isOwned := owner == ID{notes[ownerNamespace], notes[ownerName]}
-	if !isOwned || notes[resourcePolicy] == keepPolicy || slices.Contains(keptKinds, o.groupKind()) {
+	if len(served) == len(r.objects) {
 		return nil
 	}
-	options := fmt.Sprintf(`{"preconditions":{"uid":%q},"propagationPolicy":"Background"}`, live.UID)
-	_, err = s.api.Do(ctx, http.MethodDelete, path, []byte(options)) // by default, a Job's pods would be orphaned
-	return err
+	r.objects = served
+	return s.rewrite(ctx, *r)
 }
 
-// protectData makes sure that no data is lost if an upgrade deletes these objects.
-func (s *session) protectData(ctx context.Context, objects []object) error {
-	var namespaces []string
-	for _, o := range objects {
-		if !slices.Contains(namespaces, o.GetNamespace()) {
-			namespaces = append(namespaces, o.GetNamespace())
+// postRender is the last step before Helm runs hooks and changes objects.
+func (u *upgrade) postRender(ctx context.Context, manifest []byte) ([]byte, error) {
+	all, err := parseManifest(manifest, u.chart.Namespace)
+	if err != nil {
+		return nil, err
+	}
+	u.rendered = only(all, func(o object) bool { return !o.isHook() })
+	if u.isRollback() { // what the failed version added may hold a port or a claim, or refuse the changes
+		if _, err := u.prune(ctx, u.chart.ID, without(u.base.objects, u.rendered)); err != nil {
+			return nil, err
 		}
-		if !slices.Contains(keptKinds, o.groupKind()) {
-			continue
-		}
-		path, _, err := s.locate(ctx, o)
-		if err == nil {
-			err = s.patch(ctx, path, fmt.Sprintf(`{"metadata":{"annotations":{%q:%q}}}`, resourcePolicy, keepPolicy))
-		}
-		if ignoreAbsent(err) != nil {
-			return err
+		if err := u.withdrawFromNamespaces(ctx, u.chart.ID, all); err != nil {
+			return nil, err
 		}
 	}
-	for _, namespace := range namespaces {
-		if err := s.retainVolumes(ctx, namespace, objects); err != nil {
-			return err
+	if err := u.awaitReplaced(ctx); err != nil {
+		return nil, err
+	}
+	return editManifest(manifest, u.chart.Namespace, func(o object) (bool, error) {
+		keep, err := u.edit(ctx, o)
+		mayAdopt := u.chart.Adopt || u.opts.Restore
+		if err == nil && keep && mayAdopt {
+			err = u.adopt(ctx, o)
 		}
-	}
-	return nil
-}
-
-// isCollectable reports whether Kubernetes itself may delete a claim when these objects change: with its owner, such as
-// an operator's resource, or when its StatefulSet is scaled down. A claim that a pod owns is scratch space.
-func isCollectable(claim metav1.ObjectMeta, objects []object) bool {
-	if owners := claim.OwnerReferences; len(owners) > 0 {
-		return owners[0].Kind != kindPod
-	}
-	if strings.Contains(claim.Annotations["helm.sh/hook"], "install") {
-		return true // Helm deletes a hook's objects before it repeats a failed installation, whatever their annotations
-	}
-	return slices.ContainsFunc(objects, func(o object) bool {
-		policy, _, _ := unstructured.NestedString(o.Object, "spec", "persistentVolumeClaimRetentionPolicy", "whenScaled")
-		return policy == "Delete" && strings.Contains(claim.Name, "-"+o.GetName()+"-") // TEMPLATE-SET-ORDINAL
+		return keep, err
 	})
 }
 
-// retainVolumes sets the reclaim policy Retain on the volumes of a namespace's collectable claims.
-func (s *session) retainVolumes(ctx context.Context, namespace string, objects []object) error {
-	type claim struct { // without the status, whose quantities a kubelet can write
-		Metadata metav1.ObjectMeta
-		Spec     struct{ VolumeName string }
+// edit reports whether Helm should apply an object. Helm deletes the others, unless they are of the [keptKinds].
+func (u *upgrade) edit(ctx context.Context, o object) (keep bool, err error) {
+	switch kind := o.groupKind(); {
+	case o.isTest():
+		return true, nil
+	case kind == kindNamespace:
+		return false, u.applyNamespace(ctx, u.chart.ID, o)
+	case kind == kindCRD:
+		isOutdated, err := u.isOutdated(ctx, o)
+		return !isOutdated, err
+	case o.isHook():
+		return editHook(o, u.hasRunPreHooks), nil
+	case kind == kindJob && u.isRollback(): // it has run before, and may be an older migration
+		_, err := u.get(ctx, o, &struct{}{})
+		return err == nil, ignoreAbsent(err)
 	}
-	claims, err := list[claim](ctx, s, "/api/v1/namespaces/"+namespace+"/persistentvolumeclaims", "", wholeObjects)
-	if err != nil {
-		return err
-	}
-	for _, c := range claims {
-		if c.Spec.VolumeName == "" || !isCollectable(c.Metadata, objects) {
-			continue
-		}
-		const retain = `{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}`
-		if err := s.patch(ctx, "/api/v1/persistentvolumes/"+c.Spec.VolumeName, retain); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// prepare does what Helm leaves undone before an installation or an upgrade.
-func (s *session) prepare(ctx context.Context, chart Chart) error {
-	all, err := s.render(ctx, chart, "--include-crds")
-	if err != nil {
-		return err
-	}
-	if err := s.adoptNamespaces(ctx, chart.ID, all); err != nil {
-		return err
-	}
-	return s.applyCRDs(ctx, chart, all)
-}
-
-// adoptNamespaces gives a release the Namespaces among its objects that exist already, as they do if an earlier chart is
-// installed in them. Helm refuses objects of another owner. Other kinds are not adopted, because a rollback would delete
-// them.
-func (s *session) adoptNamespaces(ctx context.Context, owner ID, objects []object) error {
-	patch := fmt.Sprintf(`{"metadata":{"labels":{"app.kubernetes.io/managed-by":"Helm"},"annotations":{%q:%q,%q:%q}}}`,
-		ownerName, owner.Name, ownerNamespace, owner.Namespace)
-	for _, o := range objects {
-		if o.groupKind() != "Namespace" {
-			continue
-		}
-		if err := s.patch(ctx, "/api/v1/namespaces/"+url.PathEscape(o.GetName()), patch); ignoreAbsent(err) != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// applyCRDs applies the crds directories of a chart and its enabled subcharts. Helm never upgrades them.
-// all holds the chart's objects, including those CRDs.
-func (s *session) applyCRDs(ctx context.Context, chart Chart, all []object) error {
-	if !slices.ContainsFunc(all, func(o object) bool { return o.groupKind() == kindCRD }) {
-		return nil
-	}
-	templated, err := s.render(ctx, chart)
-	if err != nil {
-		return err
-	}
-	var paths []string
-	for _, o := range without(all, templated) {
-		if o.groupKind() != kindCRD {
-			continue
-		}
-		o.SetNamespace("")
-		path := "/apis/" + o.GetAPIVersion() + "/customresourcedefinitions/" + o.GetName()
-		body, err := json.Marshal(o.Object)
-		if err == nil {
-			err = s.api.Apply(ctx, path, body)
-		}
-		if kubeapi.IsStatus(err, http.StatusUnprocessableEntity) && strings.Contains(err.Error(), "status.storedVersions") {
-			continue // a later chart has stored objects in a version that this one lacks
-		}
-		if err != nil {
-			return err
-		}
-		paths = append(paths, path)
-	}
-	return s.awaitEstablished(ctx, paths)
-}
-
-// awaitEstablished waits until the API server serves the CRDs, for up to 30 seconds. Helm reports those that are late.
-func (s *session) awaitEstablished(ctx context.Context, paths []string) error {
-	const interval, attempts = 250 * time.Millisecond, 120
-	for attempt := 0; len(paths) > 0 && attempt < attempts; {
-		var crd liveObject
-		if err := s.api.GetJSON(ctx, paths[0], &crd); err != nil {
-			return err
-		}
-		if crd.notReadyReason(kindCRD) == "" {
-			paths = paths[1:]
-			continue
-		}
-		attempt++
-		if err := process.Sleep(ctx, interval); err != nil {
-			return err
-		}
-	}
-	return nil
+	return !slices.Contains(u.skipped, o.key()), nil
 }

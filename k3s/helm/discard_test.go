@@ -43,6 +43,9 @@ func TestDiscard_KeepsTheSecretsOfAFailedInstallation(t *testing.T) {
 
 	var failed record
 	failed.Metadata.Namespace, failed.Metadata.Name = "shop", "record"
-	require.NoError(t, s.discard(t.Context(), failed, nil, Chart{ID: ID{"shop", "db"}}))
+	r, err := s.revision(t.Context(), &failed)
+	require.NoError(t, err)
+	u := upgrade{session: s, chart: Chart{ID: ID{"shop", "db"}}}
+	require.NoError(t, u.discard(t.Context(), r))
 	require.Equal(t, []string{"db", "record"}, deleted)
 }

@@ -2,11 +2,12 @@
 // Its caller decides when.
 //
 // Labels on Helm's release records say what is installed, so the package keeps no state. Every step can be interrupted
-// and repeated. Nothing here uninstalls a release or deletes a volume.
+// and repeated. Nothing here deletes a volume.
 package helm
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -34,6 +35,13 @@ type Chart struct {
 	Digest  string
 	// Defaults and Values are values files: the bundle's, and the site's, which takes precedence and is secret.
 	Defaults, Values string
+
+	// Replace allows deleting and recreating objects whose immutable fields have changed.
+	Replace bool
+	// Adopt allows taking over objects that exist, and belong to no release or to another.
+	Adopt bool
+	// ClientSideApply selects Helm 3's method of updating objects.
+	ClientSideApply bool
 }
 
 // Fingerprint identifies what a release was made from.
@@ -68,24 +76,13 @@ type Client struct {
 	Dir string
 }
 
-// ChartError is a failure that a chart or its values may have caused. It is not returned while the API server is down.
-type ChartError struct {
-	Chart string
-	// Message is Helm's or the API server's explanation, without the site's values.
-	Message string
-}
-
-func (e *ChartError) Error() string { return "chart " + e.Chart + ": " + e.Message }
-
-// errHelmFailed is wrapped if Helm ran, and reported an error.
-var errHelmFailed = errors.New("helm")
-
 // renderTimeout is how long Helm may take without hooks. Its own timeout covers neither templates nor requests.
 const renderTimeout = 3 * time.Minute
 
 // run runs a command of Helm that takes a release and a chart, and returns its output. It kills Helm after the timeout.
+// postRender may be nil.
 func (s *session) run(
-	ctx context.Context, timeout time.Duration, command string, chart Chart, flags ...string,
+	ctx context.Context, timeout time.Duration, command string, chart Chart, postRender postRenderer, flags ...string,
 ) ([]byte, error) {
 	if err := errors.Join(os.RemoveAll(s.Dir), os.MkdirAll(s.Dir, 0o700)); err != nil {
 		return nil, err
@@ -113,9 +110,15 @@ func (s *session) run(
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
+	waitForPostRenderer := func() error { return nil }
+	if postRender != nil {
+		if waitForPostRenderer, err = postRender.attach(cmd); err != nil {
+			return nil, err
+		}
+	}
 	out, err := cmd.Output()
-	if ctx.Err() != nil {
-		return nil, ctx.Err()
+	if err := cmp.Or(ctx.Err(), waitForPostRenderer()); err != nil {
+		return nil, err
 	}
 	if err != nil && runCtx.Err() != nil {
 		return nil, fmt.Errorf("%w: `helm %s` did not finish within %s", errHelmFailed, command, timeout)

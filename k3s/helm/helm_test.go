@@ -4,16 +4,13 @@ import (
 	"bytes"
 	"compress/gzip"
 	"encoding/base64"
-	"encoding/json"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
-	kstatus "github.com/fluxcd/cli-utils/pkg/kstatus/status"
 	"github.com/stretchr/testify/require"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/yaml"
 )
 
@@ -41,7 +38,8 @@ func TestRun_KillsAHelmThatHangs(t *testing.T) {
 	s := session{Client: &Client{Dir: filepath.Join(t.TempDir(), "home")}, binary: "/bin/sh"}
 	script := filepath.Join(t.TempDir(), "hang")
 	require.NoError(t, os.WriteFile(script, []byte("exec /bin/sleep 600"), 0o600))
-	_, err := s.run(t.Context(), time.Millisecond, script, Chart{Archive: func() (string, error) { return "", nil }})
+	_, err := s.run(t.Context(), time.Millisecond, script, Chart{Archive: func() (string, error) { return "", nil }},
+		func([]byte) ([]byte, error) { return nil, nil })
 	require.ErrorIs(t, err, errHelmFailed)
 	require.ErrorContains(t, err, "did not finish within 1ms")
 	require.NoDirExists(t, s.Dir)
@@ -55,8 +53,7 @@ func TestNotReadyReason_ReportsAJobThatIsRetrying(t *testing.T) {
 		"{failed: 2}":                      "2 of its pods failed",
 		"{failed: 2, conditions: [{type: Complete, status: 'True'}]}": "",
 	} {
-		live, _ := decodeLive(t, "kind: Job\nstatus: "+status)
-		require.Equal(t, want, live.notReadyReason(kindJob), status)
+		require.Equal(t, want, liveOf(t, "apiVersion: batch/v1\nkind: Job\nstatus: "+status).notReadyReason(), status)
 	}
 }
 
@@ -88,25 +85,25 @@ func FuzzDecodeRecord(f *testing.F) {
 		require.NoError(t, err)
 		require.NoError(t, w.Close())
 		for _, payload := range [][]byte{text, []byte(base64.StdEncoding.EncodeToString(packed.Bytes()))} {
-			objects, _ := decodeRecord(payload, "shop")
-			for _, o := range objects {
+			r, _ := decodeRecord(payload, "shop")
+			for _, o := range r.objects {
 				require.NotEmpty(t, o.key().name)
 			}
-			definedAPIs(objects)
+			definedAPIs(r.objects)
 		}
 	})
 }
 
-func decodeLive(t *testing.T, text string) (live liveObject, generic unstructured.Unstructured) {
+func liveOf(t *testing.T, text string) liveObject {
 	t.Helper()
 	encoded, err := yaml.ToJSON([]byte("---\n" + text))
 	require.NoError(t, err)
-	require.NoError(t, json.Unmarshal(encoded, &live))
-	require.NoError(t, generic.UnmarshalJSON(encoded))
-	return live, generic
+	live, err := decodeLive(encoded)
+	require.NoError(t, err)
+	return live
 }
 
-func TestNotReadyReason_AgreesWithKstatus(t *testing.T) {
+func TestNotReadyReason_FollowsTheConventions(t *testing.T) {
 	const (
 		apps       = "apiVersion: apps/v1\nmetadata: {generation: 2}\n"
 		deployment = apps + "kind: Deployment\nspec: {replicas: 2}\nstatus: {conditions: [{type: Available, status: 'True'}], "
@@ -116,6 +113,7 @@ func TestNotReadyReason_AgreesWithKstatus(t *testing.T) {
 		crd        = "apiVersion: apiextensions.k8s.io/v1\nkind: CustomResourceDefinition\n"
 		job        = "apiVersion: batch/v1\nkind: Job\n"
 		pod        = "apiVersion: v1\nkind: Pod\n"
+		balancer   = "apiVersion: v1\nkind: Service\nspec: {type: LoadBalancer, clusterIP: 10.43.0.7}\n"
 		available  = "readyReplicas: 2, availableReplicas: 2}\n"
 		partition  = "spec: {replicas: 2, updateStrategy: {rollingUpdate: {partition: 1}}}"
 	)
@@ -143,12 +141,20 @@ func TestNotReadyReason_AgreesWithKstatus(t *testing.T) {
 		custom + "status: {conditions: [{type: Ready, status: 'False'}]}":                        false,
 		custom + "status: {conditions: [{type: Stalled, status: 'True'}]}":                       false,
 		"apiVersion: v1\nkind: Namespace\nmetadata: {deletionTimestamp: '2026-01-01T00:00:00Z'}": false,
+
+		balancer: false,
+		balancer + "status: {loadBalancer: {ingress: [{ip: 192.0.2.1}]}}":                       true,
+		"apiVersion: v1\nkind: PersistentVolumeClaim":                                           true,
+		set + "}\nspec: {replicas: 2, updateStrategy: {type: OnDelete}}":                        false,
+		pod + "status: {phase: Succeeded, conditions: [{type: Ready, status: 'False'}]}":        true,
+		pod + "status: {phase: Failed}":                                                         false,
+		custom + "status: {conditions: [{type: Available, status: 'False'}]}":                   false,
+		custom + "status: {conditions: [{type: Degraded, status: 'True'}]}":                     false,
+		custom + "status: {conditions: [{type: Ready, status: 'True', observedGeneration: 1}]}": false,
+		custom + "status: {conditions: [{type: Ready, status: 'True', observedGeneration: 2}]}": true,
+		custom + "status: {observedGeneration: 5d8f, conditions: {}}":                           true,
 	} {
-		live, generic := decodeLive(t, text)
-		require.Equal(t, ready, live.notReadyReason(object{generic}.groupKind()) == "", text)
-		theirs, err := kstatus.Compute(&generic)
-		require.NoError(t, err)
-		require.Equal(t, ready, theirs.Status == kstatus.CurrentStatus, "kstatus: %s", text)
+		require.Equal(t, ready, liveOf(t, text).notReadyReason() == "", text)
 	}
 }
 
@@ -173,8 +179,7 @@ func TestIsBlockedBy_SelectsOnlyObsoleteFailingPods(t *testing.T) {
 		{set + "spec: {updateStrategy: {type: OnDelete}}", old + crashing, false},
 		{set + "spec: {updateStrategy: {rollingUpdate: {partition: 1}}}", old + crashing, false},
 	} {
-		owner, _ := decodeLive(t, tc.set)
-		pod, _ := decodeLive(t, tc.pod)
+		owner, pod := liveOf(t, tc.set), liveOf(t, tc.pod)
 		require.Equal(t, tc.want, owner.isBlockedBy(pod, pod.pod("")), "%s\n%s", tc.set, tc.pod)
 	}
 }

@@ -7,10 +7,13 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
 	"strconv"
+	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -21,6 +24,10 @@ const (
 	labelChart  = "muster/chart"
 	labelValues = "muster/values"
 	labelCause  = "muster/cause"
+
+	labelFirstTrial = "muster/first-trial"
+	labelLastTrial  = "muster/last-trial"
+
 	// invalidated replaces labelChart's value when the release's objects may differ from the record.
 	invalidated = "invalidated"
 )
@@ -40,6 +47,11 @@ type Release struct {
 	Cause string
 	// Complete means that no operation has failed or been interrupted since.
 	Complete bool
+	// FirstTrial is the [Options.Trial] of the installation, and LastTrial that of the last operation. Both count those
+	// that failed.
+	FirstTrial, LastTrial uint64
+	// Changed is when the last operation began.
+	Changed time.Time
 }
 
 // Matches reports whether the release is completely installed from this chart and its values.
@@ -50,8 +62,9 @@ type record struct{ Metadata metav1.ObjectMeta }
 
 func (r record) status() string { return r.Metadata.Labels["status"] }
 
-func (r record) revision() int {
-	n, _ := strconv.Atoi(r.Metadata.Labels["version"])
+// number returns the value of a numeric label, or 0.
+func (r record) number(label string) uint64 {
+	n, _ := strconv.ParseUint(r.Metadata.Labels[label], 10, 64)
 	return n
 }
 
@@ -78,7 +91,7 @@ func (s *session) histories(ctx context.Context, path, selector string) (map[ID]
 	if err != nil {
 		return nil, fmt.Errorf("list Helm releases: %w", err)
 	}
-	slices.SortFunc(records, func(a, b record) int { return cmp.Compare(b.revision(), a.revision()) })
+	slices.SortFunc(records, func(a, b record) int { return cmp.Compare(b.number("version"), a.number("version")) })
 	all := map[ID]history{}
 	for _, r := range records {
 		id := ID{r.Metadata.Namespace, r.Metadata.Labels["name"]}
@@ -94,8 +107,12 @@ func (s *session) histories(ctx context.Context, path, selector string) (map[ID]
 	return all, nil
 }
 
+func (id ID) recordsPath() string { return collectionPath("/api/v1", id.Namespace, "secrets") }
+
+func (id ID) recordsSelector() string { return "owner=helm,name=" + id.Name }
+
 func (s *session) history(ctx context.Context, id ID) (history, error) {
-	all, err := s.histories(ctx, "/api/v1/namespaces/"+id.Namespace+"/secrets", "owner=helm,name="+id.Name)
+	all, err := s.histories(ctx, id.recordsPath(), id.recordsSelector())
 	return all[id], err
 }
 
@@ -109,7 +126,14 @@ func (c *Client) Releases(ctx context.Context) (map[ID]Release, error) {
 	histories, err := s.histories(ctx, "/api/v1/secrets", "owner=helm,"+labelChart)
 	releases := map[ID]Release{}
 	for id, h := range histories {
-		var r Release
+		latest := h.base
+		if len(h.abandoned) > 0 {
+			latest = &h.abandoned[0]
+		}
+		r := Release{
+			FirstTrial: latest.number(labelFirstTrial), LastTrial: latest.number(labelLastTrial),
+			Changed: latest.Metadata.CreationTimestamp.Time,
+		}
 		if h.base != nil {
 			r.Fingerprint, r.Cause = h.base.fingerprint(), h.base.Metadata.Labels[labelCause]
 			r.Complete = h.base.status() == statusDeployed && len(h.abandoned) == 0
@@ -137,37 +161,127 @@ func (s *session) invalidate(ctx context.Context, h history) error {
 	if h.base == nil {
 		return nil
 	}
-	return s.patch(ctx, h.base.path(), fmt.Sprintf(`{"metadata":{"labels":{%q:%q}}}`, labelChart, invalidated))
+	return s.label(ctx, h.base, labelChart, invalidated)
 }
 
-// objects returns the objects of a revision, without its hooks. r may be nil.
-func (s *session) objects(ctx context.Context, r *record) ([]object, error) {
+func (s *session) label(ctx context.Context, r *record, key, value string) error {
+	return s.patch(ctx, r.path(), fmt.Sprintf(`{"metadata":{"labels":{%q:%q}}}`, key, value))
+}
+
+// revision is the content of a record.
+type revision struct {
+	*record
+
+	objects      []object // without hooks
+	hooks        []startedHook
+	isClientSide bool
+	// fields is the whole payload.
+	fields map[string]json.RawMessage
+}
+
+func (r revision) has(o object) bool {
+	return slices.ContainsFunc(r.objects, func(own object) bool { return own.key() == o.key() })
+}
+
+// revision reads a record. It returns the zero value for nil.
+func (s *session) revision(ctx context.Context, r *record) (revision, error) {
 	if r == nil {
-		return nil, nil
+		return revision{}, nil
 	}
 	var secret corev1.Secret
 	if err := s.api.GetJSON(ctx, r.path(), &secret); err != nil {
-		return nil, err
+		return revision{}, err
 	}
-	objects, err := decodeRecord(secret.Data["release"], r.Metadata.Namespace)
+	content, err := decodeRecord(secret.Data["release"], r.Metadata.Namespace)
 	if err != nil {
-		return nil, fmt.Errorf("read Helm's record %s: %w", r.Metadata.Name, err)
+		return revision{}, fmt.Errorf("read Helm's record %s: %w", r.Metadata.Name, err)
 	}
-	return objects, nil
+	content.record = r
+	return content, nil
+}
+
+// revisions reads the records of a history.
+func (s *session) revisions(ctx context.Context, h history) (base revision, abandoned []revision, err error) {
+	for _, r := range h.abandoned {
+		content, err := s.revision(ctx, &r)
+		if err != nil {
+			return revision{}, nil, err
+		}
+		abandoned = append(abandoned, content)
+	}
+	base, err = s.revision(ctx, h.base)
+	return base, abandoned, err
+}
+
+// allObjects returns the objects of a release that may exist.
+func allObjects(base revision, abandoned []revision) []object {
+	all := slices.Clone(base.objects)
+	for _, r := range abandoned {
+		all = append(all, without(r.objects, all)...)
+	}
+	return all
 }
 
 // maxRecordSize limits a decompressed record, in bytes. Kubernetes limits the compressed one to 1 MiB.
 const maxRecordSize = 64 << 20
 
-// decodeRecord returns the objects in a record's payload, which is JSON, compressed and then encoded in base64.
-func decodeRecord(payload []byte, namespace string) ([]object, error) {
-	text, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, bytes.NewReader(payload)))
+// serverSideMethod is a record's apply_method after server-side apply.
+const serverSideMethod = "ssa"
+
+// decodeRecord decodes a record's payload, which is JSON, compressed and then encoded in base64. Its fields are those of
+// pkg/release/v1 in helm/helm.
+func decodeRecord(payload []byte, namespace string) (r revision, err error) {
+	compressed, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, bytes.NewReader(payload)))
 	if err != nil {
-		return nil, err
+		return r, err
 	}
-	var release struct{ Manifest string }
-	if err := json.NewDecoder(io.LimitReader(text, maxRecordSize)).Decode(&release); err != nil {
-		return nil, err
+	text, err := io.ReadAll(io.LimitReader(compressed, maxRecordSize))
+	if err != nil {
+		return r, err
 	}
-	return parseManifest([]byte(release.Manifest), namespace)
+	var release struct {
+		Manifest    string
+		ApplyMethod string `json:"apply_method"`
+		Info        struct{ Description string }
+		Hooks       []struct {
+			Manifest string
+			LastRun  struct{ Phase string } `json:"last_run"`
+		}
+	}
+	if err := errors.Join(json.Unmarshal(text, &release), json.Unmarshal(text, &r.fields)); err != nil {
+		return r, err
+	}
+	r.isClientSide = release.ApplyMethod != serverSideMethod
+	wasRefused := strings.Contains(release.Info.Description, "warning: Hook ") // Helm could not create it
+	for _, hook := range release.Hooks {
+		if phase := hook.LastRun.Phase; phase != "" && phase != "Succeeded" {
+			objects, _ := parseManifest([]byte(hook.Manifest), namespace) // Helm cannot have created an invalid one
+			for _, o := range only(objects, object.runsToCompletion) {
+				r.hooks = append(r.hooks, startedHook{object: o, hasFailed: phase == "Failed" && !wasRefused})
+			}
+		}
+	}
+	r.objects, err = parseManifest([]byte(release.Manifest), namespace)
+	return r, err
+}
+
+// rewrite stores a revision's objects and apply method, from which Helm computes the next upgrade.
+func (s *session) rewrite(ctx context.Context, r revision) error {
+	manifest, err := appendManifest(nil, r.objects)
+	if err != nil {
+		return err
+	}
+	if r.fields["manifest"], err = json.Marshal(string(manifest)); err != nil {
+		return err
+	}
+	if r.isClientSide {
+		r.fields["apply_method"] = json.RawMessage(`"csa"`)
+	}
+	var compressed bytes.Buffer
+	writer := gzip.NewWriter(&compressed)
+	if err := errors.Join(json.NewEncoder(writer).Encode(r.fields), writer.Close()); err != nil {
+		return err
+	}
+	encode := base64.StdEncoding.EncodeToString // once for Helm, and once for the Secret
+	return s.patch(ctx, r.path(), fmt.Sprintf(`{"data":{"release":%q}}`, encode([]byte(encode(compressed.Bytes())))))
 }

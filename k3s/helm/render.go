@@ -9,10 +9,8 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 )
 
-const kindCRD = "CustomResourceDefinition.apiextensions.k8s.io"
-
 // Check renders the charts in order, and changes nothing. It returns a [*ChartError] for the first that does not
-// render.
+// render, unless it only lacks an API that is still to come.
 func (c *Client) Check(ctx context.Context, charts []Chart) error {
 	s, err := c.open()
 	if err != nil {
@@ -25,7 +23,7 @@ func (c *Client) Check(ctx context.Context, charts []Chart) error {
 	flags := []string{"--include-crds"}
 	for _, chart := range charts {
 		objects, err := s.render(ctx, chart, flags...)
-		if err != nil {
+		if err != nil && !missingKind.MatchString(err.Error()) {
 			return s.attribute(ctx, chart, err)
 		}
 		for _, api := range definedAPIs(objects) { // a later chart may require them
@@ -42,10 +40,10 @@ func (s *session) render(ctx context.Context, chart Chart, flags ...string) ([]o
 	if err := s.api.GetJSON(ctx, "/version", &version); err != nil {
 		return nil, err
 	}
-	out, err := s.run(ctx, renderTimeout, "template", chart,
+	out, err := s.run(ctx, renderTimeout, "template", chart, nil,
 		slices.Concat(flags, []string{"--kube-version", version.GitVersion})...)
 	if errors.Is(err, errHelmFailed) {
-		out, err = s.run(ctx, renderTimeout, "template", chart,
+		out, err = s.run(ctx, renderTimeout, "template", chart, nil,
 			slices.Concat(flags, []string{"--dry-run=server", "--take-ownership"})...)
 	}
 	if err != nil {
@@ -66,12 +64,8 @@ func definedAPIs(objects []object) (apis []string) {
 		}
 		group, _, _ := unstructured.NestedString(o.Object, "spec", "group")
 		kind, _, _ := unstructured.NestedString(o.Object, "spec", "names", "kind")
-		versions, _, _ := unstructured.NestedSlice(o.Object, "spec", "versions")
-		for _, version := range versions {
-			if fields, ok := version.(map[string]any); ok {
-				api := fmt.Sprintf("%s/%v", group, fields["name"])
-				apis = append(apis, api, api+"/"+kind)
-			}
+		for _, version := range crdVersions(o) {
+			apis = append(apis, group+"/"+version, group+"/"+version+"/"+kind)
 		}
 	}
 	return apis

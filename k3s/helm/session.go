@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/url"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -22,6 +23,9 @@ import (
 
 // requestTimeout limits one request to the API server. It allows for an admission webhook's maximum of 30 seconds.
 const requestTimeout = 35 * time.Second
+
+// pollInterval is the pause between two requests while waiting for an object.
+const pollInterval = 250 * time.Millisecond
 
 // session is the state of one call of a [Client].
 type session struct {
@@ -42,20 +46,6 @@ func (s *session) findHelm(ctx context.Context) (err error) {
 	return err
 }
 
-// attribute converts an error of Helm, or a request that the API server refused, to a [*ChartError]. An outage of the
-// API server causes the same errors, and is not attributed to the chart.
-func (s *session) attribute(ctx context.Context, chart Chart, err error) error {
-	_, refused := errors.AsType[*kubeapi.StatusError](err)
-	if !refused && !errors.Is(err, errHelmFailed) {
-		return err
-	}
-	if _, down := s.api.Get(ctx, "/readyz"); down != nil {
-		return fmt.Errorf("the API server is not ready: %w", down)
-	}
-	message := strings.TrimPrefix(err.Error(), errHelmFailed.Error()+": ")
-	return &ChartError{Chart: chart.Name, Message: redact(message, chart.Values)}
-}
-
 // object is a Kubernetes object in a manifest.
 type object struct{ unstructured.Unstructured }
 
@@ -66,6 +56,19 @@ type objectKey struct{ groupKind, namespace, name string }
 func (o object) groupKind() string { return o.GroupVersionKind().GroupKind().String() }
 
 func (o object) key() objectKey { return objectKey{o.groupKind(), o.GetNamespace(), o.GetName()} }
+
+// The annotations that name the release to which an object belongs.
+const (
+	ownerName      = "meta.helm.sh/release-name"
+	ownerNamespace = "meta.helm.sh/release-namespace"
+)
+
+func ownerOf(o metav1.ObjectMeta) ID {
+	return ID{o.Annotations[ownerNamespace], o.Annotations[ownerName]}
+}
+
+// errInvalidManifest omits the cause, which may quote a secret.
+var errInvalidManifest = errors.New("the manifest is not valid YAML")
 
 // parseManifest returns the named objects in a stream of YAML documents. Those without a namespace get the given one,
 // even if their kind has none.
@@ -89,7 +92,7 @@ func parseManifest(text []byte, namespace string) ([]object, error) {
 		if err := decoder.Decode(&fields); errors.Is(err, io.EOF) {
 			return all, nil
 		} else if err != nil {
-			return nil, errors.New("the manifest is not valid YAML") // the cause may quote a secret
+			return nil, errInvalidManifest
 		}
 		add(fields)
 	}
@@ -107,6 +110,11 @@ func without(objects, others []object) (rest []object) {
 		}
 	}
 	return rest
+}
+
+// only returns the objects that match.
+func only(objects []object, matches func(object) bool) []object {
+	return slices.DeleteFunc(slices.Clone(objects), func(o object) bool { return !matches(o) })
 }
 
 // errUnknownKind is wrapped if the API server does not serve an object's kind.
@@ -141,6 +149,22 @@ func (s *session) locate(ctx context.Context, o object) (objectPath string, hasS
 		return "", false, fmt.Errorf("%s: %w", o.groupKind(), errUnknownKind)
 	}
 	return objectPath, hasStatus, nil
+}
+
+// get reads an object, and returns its path.
+func (s *session) get(ctx context.Context, o object, into any) (objectPath string, err error) {
+	if objectPath, _, err = s.locate(ctx, o); err != nil {
+		return "", err
+	}
+	return objectPath, s.api.GetJSON(ctx, objectPath, into)
+}
+
+// collectionPath returns the path of a resource's objects in a namespace, or in all of them if that is empty.
+func collectionPath(api, namespace, resource string) string {
+	if namespace == "" {
+		return path.Join(api, resource)
+	}
+	return path.Join(api, "namespaces", url.PathEscape(namespace), resource)
 }
 
 // isAbsent reports whether an error means that an object does not exist.

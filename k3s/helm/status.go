@@ -7,16 +7,21 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
-// Object is the state of one of a release's objects.
+// Object is the state of one of a release's objects, or of a workload that one of them owns.
 type Object struct {
 	Kind, Namespace, Name string
 	// NotReady is the reason why the object has not reached its desired state, or "" if it has.
 	NotReady string
+	// HasFailed means that the object will never be ready unless it is changed.
+	HasFailed bool
 	// Pods are the pods of a Deployment, StatefulSet, DaemonSet, ReplicaSet or Job, or the Pod itself, until they end.
 	Pods []Pod
 }
@@ -35,10 +40,13 @@ type Pod struct {
 	// Stuck marks a StatefulSet's pod that is of an obsolete revision and does not become ready. Kubernetes never
 	// replaces it, even after a rollback (kubernetes#67250).
 	Stuck bool
+	// LacksImage means that a container waits for an image that cannot be pulled.
+	LacksImage bool
 }
 
 const (
 	kindPod         = "Pod"
+	kindService     = "Service"
 	kindJob         = "Job.batch"
 	kindDeployment  = "Deployment.apps"
 	kindStatefulSet = "StatefulSet.apps"
@@ -46,11 +54,11 @@ const (
 	kindReplicaSet  = "ReplicaSet.apps"
 )
 
-// workloadKinds keep their pods running.
-var workloadKinds = []string{kindDeployment, kindStatefulSet, kindDaemonSet, kindReplicaSet}
+// podOwnerKinds create pods.
+var podOwnerKinds = []string{kindDeployment, kindStatefulSet, kindDaemonSet, kindReplicaSet, kindJob}
 
-// Observe returns the state of the objects of a chart's release, as of its last successful revision. It omits the kinds
-// that have no status.
+// Observe returns the state of the objects of a chart's release, as of its last successful revision, and of the
+// workloads that operators have created for them. It omits the kinds that have no status.
 func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 	s, err := c.open()
 	if err != nil {
@@ -61,16 +69,21 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 	if err != nil {
 		return nil, err
 	}
-	objects, err := s.objects(ctx, h.base)
+	base, err := s.revision(ctx, h.base)
 	if err != nil {
 		return nil, err
 	}
 	var all []Object
-	for _, o := range objects {
-		path, hasStatus, err := s.locate(ctx, o)
+	var owners []metav1.ObjectMeta
+	for _, o := range base.objects {
+		_, hasStatus, err := s.locate(ctx, o)
 		state := Object{Kind: o.GetKind(), Namespace: o.GetNamespace(), Name: o.GetName()}
-		if err == nil && hasStatus {
-			err = s.observe(ctx, path, o.groupKind(), chart.Values, &state)
+		if err == nil && (hasStatus || o.isCustom()) {
+			var live liveObject
+			live, err = s.observe(ctx, o, chart.Values, &state)
+			if err == nil && (o.isCustom() || o.isWorkload()) {
+				owners = append(owners, live.Metadata)
+			}
 		}
 		_, isRefused := errors.AsType[*ChartError](s.attribute(ctx, chart, ignoreAbsent(err)))
 		switch {
@@ -81,48 +94,60 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 			state.NotReady = redact(err.Error(), chart.Values)
 		case err != nil:
 			return nil, err
-		case !hasStatus:
+		case !hasStatus && !o.isCustom():
 			continue
 		}
 		all = append(all, state)
 	}
-	return all, nil
+	owned, err := s.observeOwned(ctx, owners, chart.Values)
+	if err != nil {
+		return nil, err
+	}
+	addons, err := s.observeConfiguredAddons(ctx, base.objects, chart.Values)
+	return slices.Concat(all, owned, addons), err
 }
 
-// observe fills in the state of the object at path.
-func (s *session) observe(ctx context.Context, path, kind string, values string, state *Object) error {
-	var live liveObject
-	// A custom resource may use the names of these fields for other types.
-	if err := s.api.GetJSON(ctx, path, &live); err != nil {
-		if _, isOtherType := errors.AsType[*json.UnmarshalTypeError](err); !isOtherType {
-			return err
-		}
+// isWorkload reports whether an object keeps pods running.
+func (o object) isWorkload() bool {
+	return o.groupKind() != kindJob && slices.Contains(podOwnerKinds, o.groupKind())
+}
+
+// observe fills in the state of an object.
+func (s *session) observe(ctx context.Context, o object, values string, state *Object) (liveObject, error) {
+	var text json.RawMessage
+	if _, err := s.get(ctx, o, &text); err != nil {
+		return liveObject{}, err
 	}
-	if reason := live.notReadyReason(kind); reason != "" {
-		state.NotReady = redact(reason, values)
+	live, err := decodeLive(text)
+	if err != nil {
+		return live, err
+	}
+	kind := o.groupKind()
+	if reason := live.notReadyReason(); reason != "" {
+		state.NotReady, state.HasFailed = redact(reason, values), live.hasFailed()
 	}
 	var pods []liveObject
 	if kind == kindPod {
 		pods = append(pods, live)
-	} else if kind == kindJob || slices.Contains(workloadKinds, kind) {
+	} else if slices.Contains(podOwnerKinds, kind) {
 		selector, err := metav1.LabelSelectorAsSelector(live.Spec.Selector)
 		if err != nil {
-			return err
+			return live, err
 		}
-		pods, err = list[liveObject](ctx, s, "/api/v1/namespaces/"+state.Namespace+"/pods", selector.String(), wholeObjects)
+		pods, err = list[liveObject](ctx, s, collectionPath("/api/v1", state.Namespace, "pods"), selector.String(), wholeObjects)
 		if err != nil {
-			return err
+			return live, err
 		}
 		pods = slices.DeleteFunc(pods, func(p liveObject) bool { return !p.isPodOf(live, state.Kind) })
 	}
 	for _, p := range pods {
-		if p.Status.Phase != "Succeeded" && p.Status.Phase != "Failed" {
+		if !p.hasEnded() {
 			pod := p.pod(values)
 			pod.Stuck = kind == kindStatefulSet && live.isBlockedBy(p, pod)
 			state.Pods = append(state.Pods, pod)
 		}
 	}
-	return nil
+	return live, nil
 }
 
 // DeletePod deletes a pod gracefully, if it still exists.
@@ -135,13 +160,13 @@ func (c *Client) DeletePod(ctx context.Context, pod Pod) error {
 	return ignoreAbsent(s.api.Delete(ctx, "/api/v1/namespaces/"+pod.Namespace+"/pods/"+pod.Name, pod.UID))
 }
 
-// liveObject has the fields of all kinds that determine readiness, so that one type serves custom resources too.
+// liveObject has the fields of all kinds that Muster reads, so that one type serves custom resources too.
 type liveObject struct {
 	Metadata metav1.ObjectMeta
 	Spec     struct {
 		Replicas       int
 		Selector       *metav1.LabelSelector
-		NodeName       string
+		NodeName, Type string
 		UpdateStrategy struct {
 			Type          string
 			RollingUpdate struct{ Partition int }
@@ -151,17 +176,32 @@ type liveObject struct {
 		ObservedGeneration *int64
 		Conditions         []liveCondition
 
-		Replicas, UpdatedReplicas, AvailableReplicas                    int
-		DesiredNumberScheduled, UpdatedNumberScheduled, NumberAvailable int
-		CurrentRevision, UpdateRevision                                 string
-		Active, Ready, Failed                                           int // pods of a Job
+		AvailableReplicas, DesiredNumberScheduled, NumberAvailable int
+		CurrentRevision, UpdateRevision                            string
+		Active, Ready, Failed                                      int // pods of a Job
+		LoadBalancer                                               struct{ Ingress []struct{} }
 
 		Phase                                    string
 		InitContainerStatuses, ContainerStatuses []liveContainer
 	}
+
+	whole object // set by decodeLive
 }
 
-type liveCondition struct{ Type, Status, Reason, Message, LastTransitionTime string }
+func decodeLive(text []byte) (live liveObject, err error) {
+	// Other kinds may use the names of the fields for other types.
+	if err := kubeapi.Decode(text, &live); err != nil {
+		if _, isOtherType := errors.AsType[*json.UnmarshalTypeError](err); !isOtherType {
+			return live, err
+		}
+	}
+	return live, live.whole.UnmarshalJSON(text)
+}
+
+type liveCondition struct {
+	Type, Status, Reason, Message, LastTransitionTime string
+	ObservedGeneration                                int64
+}
 
 type liveContainer struct {
 	Image            string
@@ -185,68 +225,8 @@ func (o liveObject) condition(conditionType, status string) string {
 	return ""
 }
 
-// notReadyReason returns why an object has not reached its desired state, or "" if it has. It follows kstatus, except
-// that a claim need not be bound: most are bound only when a pod uses them, and that pod is assessed. It is
-// stricter with a Job, which takes longer than the default soak to exhaust its retries.
-func (o liveObject) notReadyReason(kind string) string {
-	spec, status := o.Spec, o.Status
-	isObserved := !slices.Contains(workloadKinds, kind)
-	if status.ObservedGeneration != nil {
-		isObserved = *status.ObservedGeneration >= o.Metadata.Generation
-	}
-	switch {
-	case o.Metadata.DeletionTimestamp != nil:
-		return "it is being deleted"
-	case !isObserved:
-		return "its controller has not seen the change yet"
-	}
-	want, updated, available := spec.Replicas, status.UpdatedReplicas, status.AvailableReplicas
-	switch kind {
-	case kindDeployment:
-	case kindStatefulSet:
-		updated += spec.UpdateStrategy.RollingUpdate.Partition
-	case kindReplicaSet:
-		updated = want
-	case kindDaemonSet:
-		want, updated, available = status.DesiredNumberScheduled, status.UpdatedNumberScheduled, status.NumberAvailable
-	case kindJob:
-		return o.jobProblem()
-	case kindCRD:
-		if o.condition("Established", "True") == "" {
-			return cmp.Or(o.condition("NamesAccepted", "False"), "it is not established")
-		}
-		return ""
-	case kindPod:
-		if status.Phase == "Succeeded" || o.condition("Ready", "True") != "" {
-			return ""
-		}
-		return "its phase is " + status.Phase
-	default:
-		return cmp.Or(o.condition("Stalled", "True"), o.condition("Reconciling", "True"),
-			o.condition("Ready", "False"), o.condition("Ready", "Unknown"))
-	}
-	switch {
-	case updated < want && spec.UpdateStrategy.Type != "OnDelete":
-		return cmp.Or(o.condition("ReplicaFailure", "True"), fmt.Sprintf("%d of %d pods are updated", updated, want))
-	case available < want:
-		return fmt.Sprintf("%d of %d pods are available", available, want)
-	case status.Replicas > want:
-		return "old pods are still running"
-	}
-	return ""
-}
-
-// jobProblem returns why a Job is neither complete nor running, or "".
-func (o liveObject) jobProblem() string {
-	switch failure, status := o.condition("Failed", "True"), o.Status; {
-	case failure != "" || o.condition("Complete", "True") != "":
-		return failure
-	case status.Failed > 0 && status.Active == 0:
-		return fmt.Sprintf("%d of its pods failed", status.Failed)
-	case status.Ready < status.Active:
-		return fmt.Sprintf("%d of %d pods are ready", status.Ready, status.Active)
-	}
-	return ""
+func (o liveObject) hasEnded() bool {
+	return o.Status.Phase == "Succeeded" || o.Status.Phase == "Failed"
 }
 
 // isPodOf reports whether a workload controls the pod. A chart's selector often matches its other pods too.
@@ -271,7 +251,7 @@ func (o liveObject) pod(values string) Pod {
 			p.LastExit = redact(fmt.Sprintf("%s with code %d", exit.Reason, exit.ExitCode), "")
 		}
 		if reason := c.State.Waiting.Reason; reason != "" && waiting == "" {
-			waiting = reason + " (image " + c.Image + ")"
+			waiting, p.LacksImage = reason+" (image "+c.Image+")", strings.Contains(reason, "Image")
 		}
 	}
 	if o.condition("Ready", "True") == "" {

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"os"
 	"strings"
 	"sync/atomic"
@@ -100,8 +101,13 @@ func (c *Client) Delete(ctx context.Context, path, uid string) error {
 
 // Apply creates or updates the object at path by server-side apply, and takes over fields from other managers.
 func (c *Client) Apply(ctx context.Context, path string, object []byte) error {
-	url := c.base + path + "?force=true&fieldManager=" + UserAgent
-	request, err := http.NewRequestWithContext(ctx, http.MethodPatch, url, bytes.NewReader(object))
+	return c.ApplyAs(ctx, UserAgent, path, object)
+}
+
+// ApplyAs is like Apply, for another field manager.
+func (c *Client) ApplyAs(ctx context.Context, manager, path string, object []byte) error {
+	path += "?force=true&fieldManager=" + url.QueryEscape(manager)
+	request, err := http.NewRequestWithContext(ctx, http.MethodPatch, c.base+path, bytes.NewReader(object))
 	if err != nil {
 		return err
 	}

@@ -38,6 +38,25 @@ const HelmChartsPath = "/apis/helm.cattle.io/v1/helmcharts"
 // manifests/gateway-api-crd.yaml, which v1.37.0 added.
 var BundledChartAccounts = []string{"helm-traefik", "helm-traefik-crd", "helm-gateway-api-crd"}
 
+// AddonAPIGroups are the API groups that a new cluster serves only after a while. Most come from the charts traefik-crd
+// and gateway-api-crd, whose Jobs need a Ready Node and an image.
+//
+// Source: manifests/traefik.yaml and the crds of Traefik's chart 40.1.0; manifests/gateway-api-crd.yaml of v1.37.0.
+var AddonAPIGroups = []string{
+	"traefik.io", "hub.traefik.io", "gateway.networking.k8s.io", "gateway.networking.x-k8s.io",
+	"helm.cattle.io", "k3s.cattle.io",
+}
+
+// Addons names the Deployments and the HelmCharts that K3s brings, all in kube-system. Traefik is both. The Job
+// HelmInstallJobPrefix+NAME installs a HelmChart, and is replaced when that or its HelmChartConfig changes. It retries
+// a failure in the same pod, and stays after it has completed.
+//
+// Source: K3s's manifests directory; pkg/controllers/chart/chart.go (job) in k3s-io/helm-controller v0.17.7.
+var Addons = []string{CoreDNS, "local-path-provisioner", "metrics-server", "traefik", "traefik-crd", "gateway-api-crd"}
+
+// HelmInstallJobPrefix is described at [Addons].
+const HelmInstallJobPrefix = "helm-install-"
+
 // DNSPodSelector selects CoreDNS's pods in kube-system. An update stops one before its replacement is ready.
 //
 // Source: manifests/coredns.yaml. Read for K3s of 2021 and 2024.

@@ -38,6 +38,7 @@ func (a Application) Supports(platform string) bool {
 //	    ▲                       │                                │
 //	    └─── PassApplication ───┴────────────────────────────────┘
 //
+// A rollback always ends: FailApplication leads from there to installed too, with a [ApplicationState.RollbackProblem].
 // [BeginTrial] is possible in every mode. [Undo] also leads from installed to rollback.
 type ApplicationMode string
 
@@ -63,12 +64,19 @@ type ApplicationState struct {
 	// Good is the last application that passed its trial. Previous is the one before it, which [Undo] returns to.
 	Good     Application `json:"good,omitzero"`
 	Previous Application `json:"previous,omitzero"`
+	// GoodAttempt and PreviousAttempt are the attempts in which they passed. What later attempts installed has not passed.
+	GoodAttempt     uint64 `json:"good_attempt,omitempty"`
+	PreviousAttempt uint64 `json:"previous_attempt,omitempty"`
+	// Retained are earlier applications with a chart that is still installed, and needs their images. The newest is first.
+	Retained []Application `json:"retained,omitempty"`
+	// RolledBack means that a later application has been applied since Good, which may have left newer CRDs.
+	RolledBack bool `json:"rolled_back,omitempty"`
 	// Trial is the application on trial. It is set only in ModeTrial.
 	Trial Application `json:"trial,omitzero"`
 	// Failed is the application that failed the last trial, and Reason says why. The next trial clears both.
 	Failed Application         `json:"failed,omitzero"`
 	Reason condition.Condition `json:"reason,omitzero"`
-	// RollbackProblem is why the rollback missed its deadline. The rollback continues nevertheless.
+	// RollbackProblem is why the rollback failed. It stays until Good is healthy again, or the next trial begins.
 	RollbackProblem condition.Condition `json:"rollback_problem,omitzero"`
 	// Problem is why Good has stopped working after its trial. It is set only in ModeInstalled, and causes no rollback.
 	Problem condition.Condition `json:"problem,omitzero"`
@@ -101,10 +109,10 @@ func (s State) DesiredApplication() DesiredApplication {
 }
 
 // KeptApplications returns the applications that every node keeps in its store, without duplicates. The most urgent
-// comes first: those whose pods may be running, then the target's, then the one that [Undo] returns to.
+// comes first: those whose pods may be running, then the target's, then the earlier ones.
 func (s State) KeptApplications() (kept []Application) {
 	a := s.Application
-	all := []Application{a.Trial, a.Good, s.Target.Application, a.Previous}
+	all := slices.Concat([]Application{a.Trial, a.Good, s.Target.Application}, a.Retained, []Application{a.Previous})
 	if a.Mode == ModeFailed {
 		all[0] = a.Failed
 	}
@@ -121,7 +129,8 @@ func (s State) KeptApplications() (kept []Application) {
 // site has not recovered from it.
 func (s State) HasFailedApplication() bool {
 	a := s.Application
-	return !a.Failed.IsZero() && (a.Mode != ModeInstalled || a.Failed.Digest == s.Target.Application.Digest)
+	hasRecovered := a.Mode == ModeInstalled && a.RollbackProblem.IsZero()
+	return !a.Failed.IsZero() && (!hasRecovered || a.Failed.Digest == s.Target.Application.Digest)
 }
 
 // HasFailedFirstApplication reports whether the rollout has halted because of its application, in a site that has never
@@ -154,7 +163,7 @@ func (a ApplicationState) Outcome() condition.List {
 	case a.Mode == ModeTrial:
 		return condition.ApplicationOnTrial.New("version", a.Trial.Version).List()
 	case !a.RollbackProblem.IsZero():
-		return condition.List{condition.ApplicationRollbackOverdue.New("version", a.Good.Version), a.RollbackProblem}
+		return condition.List{condition.ApplicationRollbackFailed.New("version", a.Good.Version), a.RollbackProblem}
 	case a.Mode == ModeRollback:
 		return condition.ApplicationRollingBack.New("version", a.Good.Version).List()
 	case a.Mode == ModeFailed:
@@ -187,9 +196,13 @@ type (
 	// BeginTrial puts the target's application on trial, in place of any other. The planner issues it, see [Next].
 	BeginTrial struct{ Application Application }
 	// PassApplication is the reconciler's verdict that a trial has passed, or that a rollback is complete.
-	PassApplication struct{ Desired DesiredApplication }
+	// After a trial, Retained replaces that of the [ApplicationState].
+	PassApplication struct {
+		Desired  DesiredApplication
+		Retained []Application
+	}
 	// FailApplication is the reconciler's verdict that a trial has failed. It begins the rollback if one is possible,
-	// and halts the rollout unless that has a newer target. During a rollback it only records the reason, once.
+	// and halts the rollout unless that has a newer target. During a rollback it ends that.
 	// Reason should name the pod or the chart, and is truncated to MaxReasonLength.
 	FailApplication struct {
 		Desired DesiredApplication
@@ -208,6 +221,7 @@ func (d BeginTrial) apply(s *State) {
 	a := s.Application
 	s.Application = ApplicationState{
 		Mode: ModeTrial, Attempt: a.Attempt + 1, Good: a.Good, Previous: a.Previous, Trial: d.Application,
+		GoodAttempt: a.GoodAttempt, PreviousAttempt: a.PreviousAttempt, Retained: a.Retained,
 		Irreversible: a.Irreversible || d.Application.NoRollback,
 	}
 }
@@ -217,16 +231,20 @@ func (d PassApplication) apply(s *State) {
 	switch {
 	case d.Desired.Attempt != a.Attempt:
 	case a.Mode == ModeRollback:
-		a.Mode, a.RollbackProblem = ModeInstalled, condition.Condition{}
+		a.Mode = ModeInstalled
 	case a.Mode == ModeTrial:
-		previous := a.Good
+		next := ApplicationState{
+			Mode: ModeInstalled, Attempt: a.Attempt, Good: a.Trial, GoodAttempt: a.Attempt,
+			Retained: d.Retained[:min(len(d.Retained), maxRetained)],
+		}
 		switch {
 		case a.Irreversible:
-			previous = Application{}
 		case a.Trial.Digest == a.Good.Digest:
-			previous = a.Previous
+			next.Previous, next.PreviousAttempt = a.Previous, a.PreviousAttempt
+		default:
+			next.Previous, next.PreviousAttempt = a.Good, a.GoodAttempt
 		}
-		*a = ApplicationState{Mode: ModeInstalled, Attempt: a.Attempt, Good: a.Trial, Previous: previous}
+		*a = next
 	}
 }
 
@@ -235,7 +253,7 @@ func (d FailApplication) apply(s *State) {
 	switch {
 	case d.Desired.Attempt != a.Attempt:
 	case a.Mode == ModeRollback:
-		a.RollbackProblem = condition.First(a.RollbackProblem, reason)
+		a.Mode, a.RollbackProblem, a.Problem = ModeInstalled, reason, reason
 	case a.Mode == ModeTrial:
 		a.Mode, a.Failed, a.Reason, a.Trial = ModeFailed, a.Trial, reason, Application{}
 		if a.canRollBack() {
@@ -251,7 +269,9 @@ func (d FailApplication) apply(s *State) {
 
 func (d ReportApplication) apply(s *State) {
 	if a := &s.Application; a.Mode == ModeInstalled && a.Attempt == d.Desired.Attempt {
-		a.Problem = bounded(d.Problem, MaxReasonLength)
+		if a.Problem = bounded(d.Problem, MaxReasonLength); a.Problem.IsZero() {
+			a.RollbackProblem = condition.Condition{}
+		}
 	}
 }
 
@@ -265,7 +285,8 @@ func (RetryApplication) apply(s *State) {
 func (a *ApplicationState) canRollBack() bool { return !a.Good.IsZero() && !a.Irreversible }
 
 func (a *ApplicationState) beginRollback() {
-	a.Mode, a.Attempt, a.Trial, a.Problem = ModeRollback, a.Attempt+1, Application{}, condition.Condition{}
+	a.Mode, a.Attempt, a.Trial, a.RolledBack = ModeRollback, a.Attempt+1, Application{}, true
+	a.Problem, a.RollbackProblem = condition.Condition{}, condition.Condition{}
 }
 
 // undo rolls back the application that a bundle brought, if that is possible.
@@ -275,6 +296,7 @@ func (a *ApplicationState) undo(bundle string) {
 		a.beginRollback()
 	case a.Mode == ModeInstalled && a.Good.Bundle == bundle && !a.Previous.IsZero():
 		a.Good, a.Previous = a.Previous, Application{}
+		a.GoodAttempt, a.PreviousAttempt = a.PreviousAttempt, 0
 		a.beginRollback()
 	}
 }
@@ -296,7 +318,7 @@ func (d PassApplication) Describe(func(string) string) string {
 func (d FailApplication) Describe(name func(string) string) string {
 	what := "application " + d.Desired.Version + " failed its health check: "
 	if d.Desired.Mode == ModeRollback {
-		what = "the rollback to application " + d.Desired.Version + " is overdue: "
+		what = "the rollback to application " + d.Desired.Version + " failed: "
 	}
 	return what + d.Reason.Report(name).Text()
 }

@@ -68,7 +68,7 @@ func (h *applicationModel) replayVerdicts(t *rapid.T) {
 			require.Equal(t, h.State, Apply(h.State, verdict), "a stale verdict has an effect")
 		}
 	}
-	h.verdicts = append(h.verdicts, PassApplication{desired}, FailApplication{desired, reported("late")})
+	h.verdicts = append(h.verdicts, PassApplication{Desired: desired}, FailApplication{desired, reported("late")})
 }
 
 func attemptOf(verdict Decision) uint64 {
@@ -140,7 +140,7 @@ func TestCheck_LetsOnlyTheCoordinatorAssessAnApplication(t *testing.T) {
 		decision Decision
 		byMaster bool
 	}{
-		{PassApplication{before.DesiredApplication()}, false},
+		{PassApplication{Desired: before.DesiredApplication()}, false},
 		{FailApplication{before.DesiredApplication(), reported("crashed")}, false},
 		{BeginTrial{Application{Digest: "sha256:other"}}, false},
 		{Undo{}, true},
@@ -216,15 +216,16 @@ func TestUndoBlocker_RefusesWithoutEarlierApplication(t *testing.T) {
 	}
 }
 
-func TestStatus_HaltsWhenRollbackIsOverdue(t *testing.T) {
+func TestStatus_HaltsWhenRollbackFails(t *testing.T) {
 	s := newSimulation(1, 0, oldOS)
 	s.rollOut(userStart(Image{}.withApplication("v8")))
 	s.badApplications["v8"], s.badApplications["v9"] = true, true
 	s.rollOut(userStart(Image{}.withApplication("v9")))
 	report := Status(s.Input)
 	require.Equal(t, PhaseHalted, report.Phase)
-	require.True(t, report.Conditions.Has(condition.ApplicationRollbackOverdue))
-	require.Equal(t, "v8", s.State.DesiredApplication().Version, "the rollback continues")
+	require.True(t, report.Conditions.Has(condition.ApplicationRollbackFailed))
+	require.Equal(t, ModeInstalled, s.State.Application.Mode, "the rollback has ended")
+	require.Equal(t, "v8", s.State.DesiredApplication().Version)
 
 	s.badApplications["v8"] = false
 	s.coordinate(time.Minute)

@@ -110,6 +110,9 @@ func (d Start) apply(s *State) {
 		setKey(&s.OriginRevisions, f.Tag, f.Image.Digest) // a user's target overrides the followed tag
 	}
 	s.ChangesOS = s.ChangesOS && s.Target.Digest == d.Target.Digest
+	if s.Target.Digest != d.Target.Digest { // the new target may be what repairs an add-on
+		s.Addons = AddonCheck{}
+	}
 	s.Target, s.Staged, s.HaltReason, s.HaltedBy, s.Undo = d.Target, false, nil, "", false
 	// Only a new target evicts entries from these lists: a worker's report must not displace that of another node.
 	s.Quarantine = s.Quarantine[max(0, len(s.Quarantine)-maxQuarantine/3):]
@@ -133,7 +136,7 @@ func (d Unquarantine) apply(s *State) {
 }
 
 func (Undo) apply(s *State) {
-	s.Undo = true
+	s.Undo, s.Addons = true, AddonCheck{}
 	s.Application.undo(s.Target.Digest)
 }
 

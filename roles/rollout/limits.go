@@ -18,6 +18,10 @@ const (
 	MaxModelLength   = 128
 	MaxReasonLength  = 512
 
+	// MaxKeptApplications limits [State.KeptApplications].
+	MaxKeptApplications = 4 + maxRetained
+
+	maxRetained   = 3
 	maxLeases     = 100 // of workers
 	maxHistory    = 10
 	maxFailures   = 8

@@ -3,6 +3,7 @@ package rollout
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -54,7 +55,7 @@ func TestState_FitsOneRecordWhateverWorkersReport(t *testing.T) {
 			Digest: digest + fmt.Sprint(n), Version: longest(n, MaxVersionLength), Bundle: digest,
 			Source: "oci:registry.example.com/edge/os@" + digest, Platforms: []string{"linux/amd64", "linux/arm64"},
 		}
-		p.decide(PassApplication{p.State.DesiredApplication()})
+		p.decide(PassApplication{p.State.DesiredApplication(), slices.Repeat([]Application{application}, 2*maxRetained)})
 		p.decide(BeginTrial{application})
 		p.decide(Start{Origin: "command line", Revision: fmt.Sprint(n), At: time.Now(), Target: NewTarget(Image{
 			Application: application, OSVersion: "v1.2.3",

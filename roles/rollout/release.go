@@ -68,7 +68,8 @@ func (s Input) ReleaseStatus() (ReleaseState, condition.List) {
 	delete(unpaused.State.Holds, "")
 	report := Status(unpaused)
 	mode := s.State.Application.Mode
-	isMoving := len(s.State.Leases) > 0 || mode == ModeTrial || mode == ModeRollback
+	isAssessing := mode == ModeTrial || mode == ModeRollback || s.AwaitsAddons()
+	isMoving := len(s.State.Leases) > 0 || isAssessing
 	if report.Phase == PhaseHalted {
 		return ReleaseHalted, report.Conditions
 	}

@@ -75,11 +75,10 @@ func Status(s Input) Report {
 	pause, paused := s.activeHold("")
 	rollingBack := s.State.Undo && (masters || workers)
 	application := s.State.Application
-	isRestoring := application.Mode == ModeRollback && application.RollbackProblem.IsZero()
 	switch {
 	case s.State.IsHalted() && !rollingBack && s.State.HaltReason.Has(condition.ApplicationRejected):
 		report.Phase, report.Conditions = PhaseHalted, slices.Concat(s.State.HaltReason, application.Outcome())
-		if isRestoring {
+		if application.Mode == ModeRollback {
 			report.Phase = PhaseApplication
 		}
 	case s.State.IsHalted() && !rollingBack:
@@ -89,6 +88,8 @@ func Status(s Input) Report {
 	case s.State.Target.Digest == "":
 	case !s.State.Staged && !s.State.Undo:
 		report.Phase, report.Conditions = PhaseStaging, s.stagingBlocker()
+	case s.AwaitsAddons():
+		report.Phase, report.Conditions = PhaseMasters, condition.WaitingForAddons.New().List()
 	case !masters && !workers:
 		report.Phase, report.Conditions = s.applicationPhase()
 	case !s.State.Undo && slices.ContainsFunc(s.Machines, s.needsCanary):

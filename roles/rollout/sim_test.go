@@ -162,11 +162,13 @@ func (s *simulation) reconcileApplication() {
 	s.attemptMinutes++
 	isAnyOffline := slices.ContainsFunc(s.Machines, func(m *Machine) bool { return !m.Alive })
 	switch isBad := s.badApplications[desired.Version]; {
+	case !isBad && !s.State.Application.Problem.IsZero():
+		s.commit(ReportApplication{Desired: desired})
 	case desired.Mode != ModeTrial && desired.Mode != ModeRollback:
 	case isBad && s.attemptMinutes == trialMinutes:
 		s.commit(FailApplication{desired, reported("pod web-1 restarted 5 times")})
 	case !isBad && !isAnyOffline && s.attemptMinutes >= applicationMinutes:
-		s.commit(PassApplication{desired})
+		s.commit(PassApplication{Desired: desired})
 	}
 }
 

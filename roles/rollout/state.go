@@ -26,6 +26,8 @@ type State struct {
 	ChangesOS bool `json:"changes_os,omitempty"`
 	// Application is the state of the site's application.
 	Application ApplicationState `json:"application,omitzero"`
+	// Addons is the assessment of K3s's add-ons after the upgrade to the target.
+	Addons AddonCheck `json:"addons,omitzero"`
 
 	// Leases holds the restart leases by node ID.
 	Leases map[string]Lease `json:"leases,omitempty"`

@@ -22,6 +22,8 @@ func (s *Input) upgradeBlocker(m *Machine, image Image) condition.List {
 		return s.State.Followed.HoldReason.List()
 	case !s.State.Staged:
 		return condition.WaitingForStaging.New().List()
+	case s.AwaitsAddons():
+		return condition.WaitingForAddons.New().List()
 	}
 	if !s.BlockedReason.IsZero() {
 		return s.BlockedReason.List()

@@ -29,16 +29,29 @@ type observation struct {
 type chartState struct {
 	name    string
 	objects []helm.Object
+	// timeout replaces the deadline unless it is zero.
+	timeout time.Duration
 }
 
 // maxRelapses is how often an application may stop being healthy before its healthy time counts towards the deadline.
 // One relapse has other explanations, such as a drain or a failover.
 const maxRelapses = 3
 
-// assessor decides whether an application is healthy. It has no I/O and no clock.
-type assessor struct {
+// maxCrashes is how often a pod may crash while nothing else is starting. The kubelet's back-off makes that take at
+// least 70 seconds.
+const maxCrashes = 4
+
+// criteria are the settings of an [assessor].
+type criteria struct {
 	version        string
 	deadline, soak time.Duration
+	// failsFast ends the assessment before the deadline if waiting cannot help.
+	failsFast bool
+}
+
+// assessor decides whether an application is healthy. It has no I/O and no clock.
+type assessor struct {
+	criteria
 
 	spent     time.Duration // since the last change, or since a node returned
 	unhealthy time.Duration // the part of spent with a problem
@@ -48,6 +61,8 @@ type assessor struct {
 	wasHealthy bool
 	// restarts holds the pods' restart counts by UID. It is nil before the first observation.
 	restarts map[string]int
+	// crashes counts each pod's restarts that nothing else explains, by UID.
+	crashes map[string]int
 	// suspectFor is how much longer the last restart keeps the deadline running while a node is unavailable.
 	suspectFor time.Duration
 }
@@ -55,6 +70,9 @@ type assessor struct {
 // assess returns the verdict after another observation, and the reason unless it is passed.
 func (a *assessor) assess(o observation) (verdict, condition.Condition) {
 	a.suspectFor -= o.elapsed
+	if hopeless := a.findHopeless(o); a.failsFast && !hopeless.IsZero() {
+		return failed, hopeless
+	}
 	restarted := a.findRestart(o)
 	if !restarted.IsZero() {
 		a.suspectFor = a.soak
@@ -83,7 +101,7 @@ func (a *assessor) assess(o observation) (verdict, condition.Condition) {
 			a.spent, a.unhealthy, a.relapses = 0, 0, 0 // the node's pods get the whole time when it returns
 		}
 		return undecided, condition.ApplicationAwaitsNode.New("version", a.version, "node", awaitedNode)
-	case a.isOverdue(problem):
+	case a.isOverdue(problem, o.deadline(a.deadline)):
 		return failed, problem
 	}
 	return undecided, problem
@@ -91,11 +109,57 @@ func (a *assessor) assess(o observation) (verdict, condition.Condition) {
 
 // isOverdue reports whether a problem fails the application. A pod that merely starts on another node, late in a long
 // soak, does not.
-func (a *assessor) isOverdue(problem condition.Condition) bool {
+func (a *assessor) isOverdue(problem condition.Condition, deadline time.Duration) bool {
 	if problem.Code == condition.PodRestarted || a.relapses >= maxRelapses {
-		return a.spent >= a.deadline
+		return a.spent >= deadline
 	}
-	return a.unhealthy >= a.deadline
+	return a.unhealthy >= deadline
+}
+
+// deadline returns the longest time that a chart may take, among those that are not ready if there are any.
+func (o observation) deadline(standard time.Duration) time.Duration {
+	var ofAll, ofUnready time.Duration
+	for _, chart := range o.charts {
+		deadline := cmp.Or(chart.timeout, standard)
+		if ofAll = max(ofAll, deadline); !chart.isReady() {
+			ofUnready = max(ofUnready, deadline)
+		}
+	}
+	return cmp.Or(ofUnready, ofAll, standard)
+}
+
+// findHopeless returns a condition if Kubernetes has given up on an object, or if a pod keeps crashing although nothing
+// that it could be waiting for is on its way. A chart with its own timeout may crash for that long.
+func (a *assessor) findHopeless(o observation) condition.Condition {
+	isUnexplained := len(o.unavailable) == 0 && !slices.ContainsFunc(o.charts, chartState.isStarting)
+	for _, chart := range o.charts {
+		for _, object := range chart.objects {
+			if object.HasFailed {
+				return objectProblem(chart.name, object)
+			}
+			for _, pod := range object.Pods {
+				before, isKnown := a.restarts[pod.UID]
+				hasCrashed := isKnown && pod.Restarts > before
+				if !hasCrashed || !isUnexplained || chart.timeout != 0 {
+					continue
+				}
+				if a.crashes == nil {
+					a.crashes = map[string]int{}
+				}
+				if a.crashes[pod.UID]++; a.crashes[pod.UID] >= maxCrashes {
+					return podProblem(chart.name, pod)
+				}
+			}
+		}
+	}
+	return condition.Condition{}
+}
+
+// isStarting reports whether an object is not ready, and has no pod that has crashed.
+func (c chartState) isStarting() bool {
+	return slices.ContainsFunc(c.objects, func(o helm.Object) bool {
+		return o.NotReady != "" && !slices.ContainsFunc(o.Pods, func(p helm.Pod) bool { return p.Restarts > 0 })
+	})
 }
 
 // findRestart returns a condition if a container has restarted since the previous observation, or if a pod of a healthy

@@ -130,11 +130,12 @@ func TestAssessor_Verdicts(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			const step = 5 * time.Second
-			a := assessor{version: "v9", deadline: deadline, soak: tc.soak}
+			a := assessor{criteria: criteria{version: "v9", deadline: deadline, soak: tc.soak}}
 			var now time.Duration
 			got, reason := undecided, condition.Condition{}
 			for ; got == undecided && now < never; now += step {
-				o := observation{charts: []chartState{{"till", []helm.Object{tc.object(now)}}}, elapsed: min(now, step)}
+				till := chartState{name: "till", objects: []helm.Object{tc.object(now)}}
+				o := observation{charts: []chartState{till}, elapsed: min(now, step)}
 				if now < tc.offlineUntil {
 					o.unavailable = map[string]string{"n2": "id2"}
 				}
@@ -147,5 +148,30 @@ func TestAssessor_Verdicts(t *testing.T) {
 				require.Equal(t, "web-n1", reason.Args["pod"])
 			}
 		})
+	}
+}
+
+func TestAssessor_FailsFastUnlessSomethingIsStillStarting(t *testing.T) {
+	starting := helm.Object{Name: "db", NotReady: "it is starting"}
+	for name, tc := range map[string]struct {
+		other       helm.Object
+		unavailable map[string]string
+		want        time.Duration
+	}{
+		"the rest is ready":      {want: maxCrashes * 10 * time.Second},
+		"a Job has failed":       {other: helm.Object{NotReady: "BackoffLimitExceeded", HasFailed: true}},
+		"a database is starting": {other: starting, want: testDeadline},
+		"a node is restarting":   {unavailable: map[string]string{"n2": "id2"}, want: testDeadline},
+	} {
+		a := assessor{criteria: criteria{deadline: testDeadline, soak: testSoak, failsFast: true}}
+		var now time.Duration
+		for ; ; now += time.Second {
+			till := chartState{objects: []helm.Object{workload(crashing(now, 0)), tc.other}}
+			o := observation{charts: []chartState{till}, unavailable: tc.unavailable, elapsed: min(now, time.Second)}
+			if result, _ := a.assess(o); result == failed {
+				break
+			}
+		}
+		require.Equal(t, tc.want, now, name)
 	}
 }

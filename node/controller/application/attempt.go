@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/node/site"
@@ -21,12 +22,14 @@ const (
 	idleInterval = time.Minute
 	// maxObservationGap is the most that one observation adds to the timers. The agent may have been frozen.
 	maxObservationGap = 30 * time.Second
-	// maxHelmFailures is how often Helm may fail on a chart during a trial. An admission webhook that has just become
-	// ready, or an API server that restarted in between, fails the first run of a good chart.
+	// maxHelmFailures is how often Helm may fail on a chart for an unknown reason. An API server that restarted in
+	// between fails the first run of a good chart.
 	maxHelmFailures = 3
-	// minRetryDelay doubles with each failure of a chart, up to maxRetryDelay.
-	minRetryDelay = 5 * time.Second
-	maxRetryDelay = 5 * time.Minute
+	// minRetryDelay doubles with each failure of a chart, up to earlyRetryDelay before its deadline, and then up to
+	// maxRetryDelay.
+	minRetryDelay   = 5 * time.Second
+	earlyRetryDelay = 20 * time.Second
+	maxRetryDelay   = 5 * time.Minute
 )
 
 // goal identifies what the controller works towards. All timers start again when it changes.
@@ -56,8 +59,13 @@ func (g goal) cause() string {
 
 // attempt is the progress towards a goal.
 type attempt struct {
-	goal     goal
-	charts   []helm.Chart
+	goal      goal
+	deadline  time.Duration // the site's
+	charts    []chart
+	uninstall []string // as in the bundle
+	values    config.ChartValues
+	// leftOver are the releases that were not among the charts at the last step.
+	leftOver []helm.ID
 	assessor assessor
 	monitor  monitor
 	// unusedValues names the site's values that match none of the charts.
@@ -81,33 +89,66 @@ type failure struct {
 	since   time.Time     // of the first
 	spent   time.Duration // by Helm
 	retryAt time.Time
+	kind    helm.FailureKind // of the last
 	reason  condition.Condition
 }
 
-// isFinal reports whether the failures end a trial. An unavailable node may run a webhook or a database that the chart
+// settings names the key of bundle.yaml that avoids a failure.
+var settings = map[helm.FailureKind]string{
+	helm.NeedsReplace: "replace", helm.NeedsAdopt: "adopt", helm.NeedsClientSideApply: "client_side_apply",
+}
+
+// add counts a run of Helm that began at start.
+func (f failure) add(err *helm.ChartError, start time.Time, deadline time.Duration) failure {
+	f.kind, f.reason = err.Kind, condition.ChartFailed.New("chart", err.Chart, "error", err.Message)
+	if setting := settings[err.Kind]; setting != "" {
+		f.reason = condition.ChartNeedsSetting.New("chart", err.Chart, "setting", setting, "error", err.Message)
+	}
+	if f.count == 0 {
+		f.since = start
+	}
+	limit := maxRetryDelay
+	if time.Since(f.since) < deadline {
+		limit = earlyRetryDelay
+	}
+	f.retryAt = time.Now().Add(min(minRetryDelay<<min(f.count, 10), limit))
+	f.count, f.spent = f.count+1, f.spent+time.Since(start)
+	return f
+}
+
+// isFinal reports whether the failures end a trial or a rollback. An unavailable node may run something that the chart
 // needs, so Helm is then retried for as long as a pod may take to start elsewhere.
 func (f failure) isFinal(deadline time.Duration, isNodeUnavailable bool) bool {
-	if f.count == 0 || (isNodeUnavailable && time.Since(f.since) < deadline) {
+	switch {
+	case f.count == 0:
+		return false
+	case f.kind.IsDefinite():
+		return true
+	case f.kind == helm.Pending:
+		return time.Since(f.since) >= deadline
+	case isNodeUnavailable && time.Since(f.since) < deadline:
 		return false
 	}
 	return f.count >= maxHelmFailures || f.spent >= deadline
 }
 
 func (c *Controller) newAttempt(s *site.Snapshot, g goal) attempt {
-	a := attempt{goal: g, failures: map[helm.ID]failure{}}
-	a.assessor = assessor{version: s.RolloutState.DesiredApplication().Version, deadline: c.Deadline}
+	a := attempt{goal: g, deadline: c.Deadline, failures: map[helm.ID]failure{}}
+	a.assessor.version, a.assessor.deadline = s.RolloutState.DesiredApplication().Version, c.Deadline
 	if target := s.RolloutState.Target; g.isTrial() {
 		if target.Digest == "" { // the rollout was stopped
 			target = rollout.NewTarget(rollout.Image{})
 		}
 		a.assessor.soak = target.Soak
+		// A new site has nothing to return to, and its pods may crash until K3s's add-ons run.
+		a.assessor.failsFast = !s.RolloutState.Application.Good.IsZero()
 	}
 	return a
 }
 
-// step applies the next chart that differs, or assesses the application.
+// step makes the next change to the releases, or assesses the application.
 func (c *Controller) step(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-	a := &c.attempt
+	a, state := &c.attempt, s.RolloutState.Application
 	releases, err := c.Helm.Releases(ctx)
 	if err != nil {
 		return nil, err
@@ -115,19 +156,31 @@ func (c *Controller) step(ctx context.Context, s *site.Snapshot) (condition.List
 	if lacksValues(s, a.charts, releases) {
 		return condition.ValuesLost.New().List(), nil
 	}
-	differs := func(chart helm.Chart) bool { return !releases[chart.ID].Matches(chart) }
-	next := slices.IndexFunc(a.charts, differs)
-	switch {
-	case next >= 0 && a.goal.isTrial():
+	matches := func(chart chart) bool { return releases[chart.ID].Matches(chart.Chart) }
+	// Removals come first, because a failed version's webhook may refuse the other changes.
+	changes := a.removals(state, releases)
+	if !a.goal.isTrial() {
+		orphans := slices.DeleteFunc(c.changedOrphans(state, releases), func(o chart) bool { return hasChart(changes, o.ID) })
+		changes = append(changes, slices.DeleteFunc(slices.Concat(orphans, a.charts), matches)...)
+	}
+	// One that fails does not hold up the others, and none is waited for until it is ready.
+	for _, chart := range changes {
+		if !time.Now().Before(a.failures[chart.ID].retryAt) {
+			return c.apply(ctx, s, chart)
+		}
+	}
+	if !a.goal.isTrial() && len(changes) > 0 {
+		return c.awaitRetry(ctx, s, changes)
+	}
+	if next := slices.IndexFunc(a.charts, func(chart chart) bool { return !matches(chart) }); next >= 0 {
 		return c.advanceTrial(ctx, s, releases, next)
-	case next >= 0:
-		return c.restore(ctx, s, slices.DeleteFunc(slices.Clone(a.charts), func(c helm.Chart) bool { return !differs(c) }))
 	}
 	o, err := c.observe(ctx, s, a.charts)
 	if err != nil {
 		return nil, err
 	}
-	notes := append(orphans(a.assessor.version, releases, a.charts).List(), a.unusedValues.List()...)
+	a.leftOver = a.others(releases)
+	notes := append(a.orphans().List(), a.unusedValues.List()...)
 	if a.goal.isMonitoring() {
 		return notes, c.monitor(ctx, s, o)
 	}
@@ -137,9 +190,9 @@ func (c *Controller) step(ctx context.Context, s *site.Snapshot) (condition.List
 
 // lacksValues reports whether the releases were made with values from another master's file, which this one lacks. A
 // worker that joined with only the token may have been promoted, in a site that has no site-wide configuration.
-func lacksValues(s *site.Snapshot, charts []helm.Chart, releases map[helm.ID]helm.Release) bool {
-	hasOwn := slices.ContainsFunc(charts, func(c helm.Chart) bool { return c.Values != "" })
-	hadSome := slices.ContainsFunc(charts, func(c helm.Chart) bool { return releases[c.ID].Fingerprint.Values != "" })
+func lacksValues(s *site.Snapshot, charts []chart, releases map[helm.ID]helm.Release) bool {
+	hasOwn := slices.ContainsFunc(charts, func(c chart) bool { return c.Values != "" })
+	hadSome := slices.ContainsFunc(charts, func(c chart) bool { return releases[c.ID].Fingerprint.Values != "" })
 	return s.Configuration.Target == "" && hadSome && !hasOwn
 }
 
@@ -149,17 +202,15 @@ func (c *Controller) advanceTrial(
 ) (condition.List, error) {
 	a := &c.attempt
 	if !a.isChecked {
-		err := c.Helm.Check(ctx, a.charts)
-		if invalid, ok := errors.AsType[*helm.ChartError](err); ok {
-			reason := condition.ChartInvalid.New("chart", invalid.Chart, "error", invalid.Message)
-			return reason.List(), c.conclude(ctx, s, failed, reason)
-		} else if err != nil {
+		if reason, err := c.check(ctx, a.charts); err != nil {
 			return nil, err
+		} else if !reason.IsZero() {
+			return reason.List(), c.conclude(ctx, s, failed, reason)
 		}
 		a.isChecked = true
 	}
 	// An unchanged chart is not waited for: a later one may be what repairs it.
-	isUnchanged := func(chart helm.Chart) bool { return releases[chart.ID].Cause != a.goal.cause() }
+	isUnchanged := func(chart chart) bool { return releases[chart.ID].Cause != a.goal.cause() }
 	o, err := c.observe(ctx, s, slices.DeleteFunc(slices.Clone(a.charts[:next]), isUnchanged))
 	if err != nil {
 		return nil, err
@@ -169,7 +220,7 @@ func (c *Controller) advanceTrial(
 		return reason.List(), c.conclude(ctx, s, result, reason)
 	}
 	chart := a.charts[next]
-	if f := a.failures[chart.ID]; f.isFinal(c.Deadline, len(o.unavailable) > 0) {
+	if f := a.failures[chart.ID]; f.isFinal(chart.deadline, len(o.unavailable) > 0) {
 		return f.reason.List(), c.conclude(ctx, s, failed, f.reason)
 	} else if time.Now().Before(f.retryAt) {
 		return f.reason.List(), nil
@@ -177,67 +228,65 @@ func (c *Controller) advanceTrial(
 	return c.apply(ctx, s, chart)
 }
 
-// restore applies the next of the charts that differ from the good application. It waits for none of them to become
-// ready, and one that fails does not hold up the others.
-func (c *Controller) restore(ctx context.Context, s *site.Snapshot, charts []helm.Chart) (condition.List, error) {
+// awaitRetry reports the changes that have failed outside a trial. It gives up when the failures of all are final.
+func (c *Controller) awaitRetry(ctx context.Context, s *site.Snapshot, changes []chart) (condition.List, error) {
 	a := &c.attempt
-	for _, chart := range charts {
-		if !time.Now().Before(a.failures[chart.ID].retryAt) {
-			return c.apply(ctx, s, chart)
-		}
-	}
-	if _, err := c.observe(ctx, s, a.charts); err != nil { // deletes stuck pods
+	o, err := c.observe(ctx, s, a.charts) // deletes stuck pods
+	if err != nil {
 		return nil, err
 	}
-	f := a.failures[charts[0].ID]
-	if f.count < maxHelmFailures {
-		return f.reason.List(), nil
+	mayStillWork := func(chart chart) bool {
+		f := a.failures[chart.ID] // even a definite failure may be caused by a chart that is restored later
+		return f.count < maxHelmFailures || !f.isFinal(chart.deadline, len(o.unavailable) > 0)
 	}
-	return f.reason.List(), c.conclude(ctx, s, failed, f.reason)
+	reason := a.failures[changes[0].ID].reason
+	if slices.ContainsFunc(changes, mayStillWork) {
+		return reason.List(), nil
+	}
+	return reason.List(), c.conclude(ctx, s, failed, reason)
 }
 
-// apply runs Helm for one chart. It first returns once without doing so, so that the status shows the run.
-func (c *Controller) apply(ctx context.Context, s *site.Snapshot, chart helm.Chart) (condition.List, error) {
-	a := &c.attempt
-	applying := condition.ChartApplying.New("chart", chart.Name, "version", a.assessor.version)
+// apply applies or uninstalls one chart. It first returns once without doing so, so that the status shows the run.
+func (c *Controller) apply(ctx context.Context, s *site.Snapshot, chart chart) (condition.List, error) {
+	a, state := &c.attempt, s.RolloutState.Application
+	opts := helm.Options{
+		Cause: a.goal.cause(), Timeout: chart.deadline, KeepCRDs: state.RolledBack,
+		Restore: !a.goal.isTrial() || state.Mode == rollout.ModeRollback,
+	}
+	if state.Mode == rollout.ModeTrial {
+		opts.Trial = state.Attempt
+	}
+	activity, run := condition.ChartApplying, func(ctx context.Context) error { return c.Helm.Apply(ctx, chart.Chart, opts) }
+	if chart.isRemoval {
+		activity, run = condition.ChartUninstalling, func(ctx context.Context) error { return c.Helm.Uninstall(ctx, chart.Chart) }
+	}
+	progress := activity.New("chart", chart.Name, "version", a.assessor.version)
 	a.nextStep = time.Time{}
 	defer c.Changed()
-	if !applying.Equal(condition.First(a.conditions...)) {
-		return applying.List(), nil
+	if !progress.Equal(condition.First(a.conditions...)) {
+		return progress.List(), nil
 	}
 	// A coordinator that was frozen or partitioned must not act on its snapshot.
 	if err := c.Quorum.Sync(ctx); err != nil || !c.isWanted(a.goal) {
 		return nil, err
 	}
-	c.Log.Info("applying a chart", "release", chart.ID.String(), "version", a.assessor.version)
-	state := s.RolloutState.Application
-	f, start := a.failures[chart.ID], time.Now()
-	err := c.whileWanted(ctx, a.goal, func(ctx context.Context) error {
-		return c.Helm.Apply(ctx, chart, helm.Options{
-			Cause: a.goal.cause(), Timeout: c.Deadline, SkipHooks: !a.goal.isTrial() || state.Mode == rollout.ModeRollback,
-			SkipCRDs: state.Mode == rollout.ModeRollback, // an older CRD may lack a version that objects are stored in
-		})
-	})
+	c.Log.Info("changing a release", "release", chart.ID.String(), "version", a.assessor.version, "uninstall", chart.isRemoval)
+	start := time.Now()
+	err := c.whileWanted(ctx, a.goal, run)
 	a.isSettled, a.lastObserved = false, time.Time{}
 	if refused, ok := errors.AsType[*helm.ChartError](err); ok {
-		f.reason = condition.ChartFailed.New("chart", chart.Name, "error", refused.Message)
-		f.retryAt = time.Now().Add(min(minRetryDelay<<min(f.count, 10), maxRetryDelay))
-		if f.count == 0 {
-			f.since = start
-		}
-		f.count, f.spent = f.count+1, f.spent+time.Since(start)
-		a.failures[chart.ID] = f
-		return f.reason.List(), nil
+		a.failures[chart.ID] = a.failures[chart.ID].add(refused, start, chart.deadline)
+		return a.failures[chart.ID].reason.List(), nil
 	}
 	if errors.Is(err, errUnwanted) {
 		c.interrupted = chart.ID
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("apply chart %s: %w", chart.Name, err)
+		return nil, fmt.Errorf("change release %s: %w", chart.ID, err)
 	}
 	delete(a.failures, chart.ID)
-	a.assessor = assessor{version: a.assessor.version, deadline: a.assessor.deadline, soak: a.assessor.soak}
+	a.assessor = assessor{criteria: a.assessor.criteria}
 	return nil, nil
 }
 
@@ -274,7 +323,7 @@ func (c *Controller) isWanted(g goal) bool {
 
 // observe returns the state of the charts' objects. Until the application has settled, it also deletes the pods that
 // block a StatefulSet's update.
-func (c *Controller) observe(ctx context.Context, s *site.Snapshot, charts []helm.Chart) (observation, error) {
+func (c *Controller) observe(ctx context.Context, s *site.Snapshot, charts []chart) (observation, error) {
 	o := observation{unavailable: map[string]string{}}
 	for _, m := range s.Rollout(time.Now()).Machines {
 		if _, hasLease := s.RolloutState.Leases[m.ID]; hasLease || !m.Alive {
@@ -282,14 +331,14 @@ func (c *Controller) observe(ctx context.Context, s *site.Snapshot, charts []hel
 		}
 	}
 	for _, chart := range charts {
-		objects, err := c.Helm.Observe(ctx, chart)
+		objects, err := c.Helm.Observe(ctx, chart.Chart)
 		if err == nil && !c.attempt.isSettled {
 			err = c.deleteStuckPods(ctx, objects, o.unavailable)
 		}
 		if err != nil {
 			return o, fmt.Errorf("observe chart %s: %w", chart.Name, err)
 		}
-		o.charts = append(o.charts, chartState{name: chart.Name, objects: objects})
+		o.charts = append(o.charts, chartState{name: chart.Name, objects: objects, timeout: chart.timeout})
 	}
 	if last := c.attempt.lastObserved; !last.IsZero() {
 		o.elapsed = min(time.Since(last), maxObservationGap)
@@ -328,8 +377,8 @@ func (c *Controller) conclude(ctx context.Context, s *site.Snapshot, result verd
 	case desired.Mode == rollout.ModeInstalled: // Helm cannot restore a chart
 		return c.recordHealth(ctx, s, reason)
 	case result == passed:
-		return c.commit(ctx, s, rollout.PassApplication{Desired: desired})
-	case s.RolloutState.Application.RollbackProblem.IsZero():
+		return c.commit(ctx, s, rollout.PassApplication{Desired: desired, Retained: c.retained(s.RolloutState.Application)})
+	default:
 		return c.commit(ctx, s, rollout.FailApplication{Desired: desired, Reason: reason})
 	}
 	return nil

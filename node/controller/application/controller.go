@@ -1,6 +1,7 @@
 package application
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -30,7 +31,7 @@ type Controller struct {
 	// Site and Quorum tell whether a run of Helm is still wanted.
 	Site   controller.SnapshotSource
 	Quorum interface{ Sync(context.Context) error }
-	// Deadline is how long a chart may take to become ready.
+	// Deadline is how long a chart may take to become ready, unless the bundle sets its timeout.
 	Deadline time.Duration
 
 	values  map[string]config.Applications // by the ID of a revision of the configuration
@@ -48,6 +49,7 @@ type Helm interface {
 	Releases(context.Context) (map[helm.ID]helm.Release, error)
 	Check(context.Context, []helm.Chart) error
 	Apply(context.Context, helm.Chart, helm.Options) error
+	Uninstall(context.Context, helm.Chart) error
 	Invalidate(context.Context, helm.ID) error
 	Observe(context.Context, helm.Chart) ([]helm.Object, error)
 	DeletePod(context.Context, helm.Pod) error
@@ -141,7 +143,8 @@ func (c *Controller) reconcile(ctx context.Context, s *site.Snapshot) (condition
 	if g != c.attempt.goal {
 		c.attempt = c.newAttempt(s, g)
 	}
-	c.attempt.charts, c.attempt.unusedValues = c.charts(app, values.Values), unusedValues(app, values.Values)
+	c.attempt.charts, c.attempt.uninstall = c.charts(app, values.Values), app.Uninstall
+	c.attempt.values, c.attempt.unusedValues = values.Values, unusedValues(app, values.Values)
 	if !c.K3s.State().Serving {
 		c.attempt.pause()
 		return nil, nil
@@ -174,15 +177,41 @@ func chartNames(app *bundle.Application) (names []string) {
 	return names
 }
 
-func (c *Controller) charts(app *bundle.Application, values config.ChartValues) (all []helm.Chart) {
-	for _, chart := range app.Charts {
-		all = append(all, helm.Chart{
-			ID:      helm.ID{Namespace: chart.Namespace, Name: chart.Name},
-			Archive: func() (string, error) { return c.Bundles.ChartPath(app.Digest.String(), chart) },
-			Digest:  chart.Archive.Digest.String(), Defaults: chart.Values, Values: values[chart.Name].Reveal(),
+// chart is a release to apply or, with isRemoval, to uninstall.
+type chart struct {
+	helm.Chart
+
+	// timeout is the bundle's for this chart, or zero. deadline is that, or else the site's.
+	timeout, deadline time.Duration
+	isRemoval         bool
+}
+
+func (c *Controller) charts(app *bundle.Application, values config.ChartValues) (all []chart) {
+	for _, b := range app.Charts {
+		all = append(all, chart{
+			Chart: helm.Chart{
+				ID:      helm.ID{Namespace: b.Namespace, Name: b.Name},
+				Archive: func() (string, error) { return c.Bundles.ChartPath(app.Digest.String(), b) },
+				Digest:  b.Archive.Digest.String(), Defaults: b.Values, Values: values[b.Name].Reveal(),
+				Replace: b.Replace, Adopt: b.Adopt, ClientSideApply: b.ClientSideApply,
+			},
+			timeout: time.Duration(b.Timeout), deadline: cmp.Or(time.Duration(b.Timeout), c.Deadline),
 		})
 	}
 	return all
+}
+
+// check returns a condition if a chart does not render.
+func (c *Controller) check(ctx context.Context, charts []chart) (condition.Condition, error) {
+	var all []helm.Chart
+	for _, chart := range charts {
+		all = append(all, chart.Chart)
+	}
+	err := c.Helm.Check(ctx, all)
+	if invalid, ok := errors.AsType[*helm.ChartError](err); ok {
+		return condition.ChartInvalid.New("chart", invalid.Chart, "error", invalid.Message), nil
+	}
+	return condition.Condition{}, err
 }
 
 // targetKey identifies the target's application and the configuration.
@@ -210,11 +239,11 @@ func (c *Controller) checkTarget(ctx context.Context, s *site.Snapshot) error {
 		return nil //nolint:nilerr // it is not staged yet
 	}
 	values, _, err := c.selectValues(ctx, s, chartNames(app))
+	var reason condition.Condition
 	if err == nil && !values.ValuesOmitted && c.K3s.State().Serving {
-		err = c.Helm.Check(ctx, c.charts(app, values.Values))
+		reason, err = c.check(ctx, c.charts(app, values.Values))
 	}
-	if invalid, ok := errors.AsType[*helm.ChartError](err); ok {
-		reason := condition.ChartInvalid.New("chart", invalid.Chart, "error", invalid.Message)
+	if !reason.IsZero() {
 		return c.commit(ctx, s, rollout.Halt{Reason: reason.Bounded(rollout.MaxReasonLength).List()})
 	}
 	if err != nil {
@@ -236,20 +265,6 @@ func (c *Controller) tryCommit(ctx context.Context, s *site.Snapshot, d rollout.
 		site.LogDecisions(c.Log, c.Event, "rollout", d.Describe(c.Names()))
 	}
 	return committed, err
-}
-
-// orphans returns a condition if Muster has installed releases that are not among the charts.
-func orphans(version string, releases map[helm.ID]helm.Release, charts []helm.Chart) condition.Condition {
-	var names []string
-	for id := range releases {
-		if !slices.ContainsFunc(charts, func(chart helm.Chart) bool { return chart.ID == id }) {
-			names = append(names, id.String())
-		}
-	}
-	if slices.Sort(names); len(names) == 0 {
-		return condition.Condition{}
-	}
-	return condition.ReleasesOrphaned.New("version", version, "releases", names)
 }
 
 func (c *Controller) update(change func(*report)) {

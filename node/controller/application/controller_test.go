@@ -172,25 +172,116 @@ func TestController_ReappliesTheGoodApplicationAfterARestore(t *testing.T) {
 	})
 }
 
-func TestController_NamesReleasesThatTheBundleLacks(t *testing.T) {
-	withV8(t, func(t *testing.T, r *rig, _ *fakeHelm) {
-		r.begin("v9", fakeChart("till", "9"))
-		r.requireInstalled("v9")
-		require.Equal(t, condition.ReleasesOrphaned.New("version", "v9", "releases", "shop/db, shop/mqtt").List(), r.conditions)
+func TestController_KeepsAChartThatLeavesTheBundleUntilItIsUninstalled(t *testing.T) {
+	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+		v8 := r.state().Good
+		for _, version := range []string{"v9", "v10"} {
+			r.begin(version, fakeChart("till", version))
+			r.requireInstalled(version)
+			orphaned := condition.ReleasesOrphaned.New("version", version, "releases", "shop/db, shop/mqtt")
+			require.Equal(t, orphaned.List(), r.conditions)
+			require.Contains(t, r.Snapshot().RolloutState.KeptApplications(), v8, "it has their images")
+		}
+		r.begin("v11", fakeChart("till", "crash"))
+		r.applications[r.state().Trial.Digest].Uninstall = []string{"shop/db"}
+		r.requireInstalled("v10")
+		require.Contains(t, cluster.running, "db", "the version has failed")
+
+		r.begin("v12", fakeChart("till", "12"))
+		r.applications[r.state().Trial.Digest].Uninstall = []string{"shop/db", "shop/mqtt", "shop/never-installed"}
+		r.requireInstalled("v12")
+		require.Equal(t, map[string]string{"till": "12"}, cluster.running)
+		require.Empty(t, r.conditions)
+		r.begin("v13", fakeChart("till", "12"))
+		r.requireInstalled("v13")
+		require.Empty(t, r.state().Retained)
 	})
 }
 
-func TestController_ReportsARollbackThatFails(t *testing.T) {
+func TestController_RemovesAnAddedChartBeforeItRollsBack(t *testing.T) {
 	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
-		r.begin("v9", shop("9", "8", "crash")...)
-		r.run(time.Minute)
-		cluster.running["mqtt"] = "crash"
+		r.begin("v9", append(shop("8", "8", "9"), fakeChart("ingress", "crash-webhook"))...)
+		r.requireInstalled("v8")
+		want := []string{"till 9", "ingress crash-webhook", "uninstall ingress", "till 8 without hooks"}
+		require.Equal(t, want, cluster.takeApplied())
+
+		r.configure(valuesOf("till", "+store"))
+		r.requireInstalled("v8")
+		require.True(t, cluster.keptCRDs, "v9 may have left newer ones")
+		r.begin("v10", shop("8", "8", "10")...)
+		r.requireInstalled("v10")
+		require.False(t, cluster.keptCRDs)
+
+		r.begin("v11", append(shop("8", "8", "10"), fakeChart("ingress", "11"))...)
+		r.requireInstalled("v11")
+		r.decide(rollout.Undo{})
+		r.requireInstalled("v10")
+		require.NotContains(t, cluster.running, "ingress")
+	})
+}
+
+func TestController_RemovesWhatAFailedFirstApplicationLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, newFakeHelm())
+		r.begin("v1", fakeChart("till", "1"), fakeChart("ingress", "crash-webhook"))
+		r.run(2 * testDeadline)
+		r.begin("v2", fakeChart("till", "2"))
+		r.requireInstalled("v2")
+	})
+}
+
+func TestController_WaitsOnlyIfThatCanHelp(t *testing.T) {
+	for kind, want := range map[helm.FailureKind]struct {
+		reason         condition.Code
+		earliest, late time.Duration
+	}{
+		helm.Definite:     {condition.ChartFailed, 0, minRetryDelay},
+		helm.NeedsReplace: {condition.ChartNeedsSetting, 0, minRetryDelay},
+		helm.Unclassified: {condition.ChartFailed, 3 * minRetryDelay, time.Minute},
+		helm.Pending:      {condition.ChartFailed, testDeadline, testDeadline + time.Minute},
+	} {
+		withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+			cluster.beforeApply = func(context.Context) error { return &helm.ChartError{Chart: "db", Kind: kind} }
+			r.begin("v9", shop("9", "8", "8")...)
+			r.run(want.earliest)
+			require.Equal(t, rollout.ModeTrial, r.state().Mode, kind)
+			r.run(want.late - want.earliest)
+			require.Equal(t, want.reason, r.state().Reason.Code, kind)
+		})
+	}
+}
+
+func TestController_GivesAChartItsOwnTimeout(t *testing.T) {
+	withV8(t, func(t *testing.T, r *rig, _ *fakeHelm) {
+		charts := shop("crash", "8", "8")
+		charts[0].Timeout = bundle.Timeout(3 * testDeadline)
+		r.begin("v9", charts...)
 		r.run(3 * testDeadline)
-		require.Equal(t, rollout.ModeRollback, r.state().Mode)
-		require.Equal(t, "mqtt", r.state().RollbackProblem.Args["pod"])
-		cluster.running["mqtt"] = "8"
+		require.Equal(t, rollout.ModeTrial, r.state().Mode)
 		r.requireInstalled("v8")
 	})
+}
+
+func TestController_EndsARollbackThatFails(t *testing.T) {
+	for name, breakIt := range map[string]func(*fakeHelm){
+		"a pod crashes": func(cluster *fakeHelm) { cluster.running["mqtt"] = "crash" },
+		"Helm fails":    func(cluster *fakeHelm) { cluster.running["mqtt"] = "webhook" },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+				r.begin("v9", shop("9", "8", "crash")...)
+				r.run(20 * time.Second)
+				breakIt(cluster)
+				r.run(3 * testDeadline)
+				require.Equal(t, rollout.ModeInstalled, r.state().Mode)
+				require.True(t, r.state().Outcome().Has(condition.ApplicationRollbackFailed))
+				cluster.running["mqtt"] = "8"
+				r.run(3 * maxRetryDelay)
+				require.Equal(t, runningV8, cluster.running)
+				require.True(t, r.state().Outcome().Has(condition.ApplicationRolledBack))
+			})
+		})
+	}
 }
 
 func TestValues_BecomeGoodOnlyAfterTheirTrial(t *testing.T) {

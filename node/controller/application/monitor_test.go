@@ -60,7 +60,7 @@ func TestMonitor_ExcusesAPlannedRestartButNotALostNode(t *testing.T) {
 	observe := func() {
 		for range failureThreshold {
 			o := observation{
-				charts: []chartState{{"db", []helm.Object{db}}}, unavailable: map[string]string{"n2": "id2"},
+				charts: []chartState{{name: "db", objects: []helm.Object{db}}}, unavailable: map[string]string{"n2": "id2"},
 			}
 			require.NoError(t, r.controller.monitor(t.Context(), r.Snapshot(), o))
 		}

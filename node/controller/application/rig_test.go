@@ -1,6 +1,7 @@
 package application
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,6 +41,7 @@ type rig struct {
 	k3s        controllertest.K3s
 	controller *Controller
 	conditions condition.List
+	soak       time.Duration
 
 	applications map[string]*bundle.Application
 	archives     map[v1.Hash]string
@@ -51,7 +53,7 @@ func newRig(t *testing.T, h Helm) *rig {
 	r := &rig{
 		SingleNodeSite: controllertest.NewSingleNodeSite(t), t: t, helm: h, k3s: controllertest.K3s{Serving: true},
 		applications: map[string]*bundle.Application{}, archives: map[v1.Hash]string{},
-		revisions: map[string]config.Applications{},
+		revisions: map[string]config.Applications{}, soak: testSoak,
 	}
 	r.restart()
 	return r
@@ -97,7 +99,7 @@ func (r *rig) stage(version string, charts ...bundle.Chart) rollout.Application 
 	r.applications[app.Digest.String()] = app
 	target := rollout.NewTarget(rollout.Image{Digest: app.Digest.String(), Version: version})
 	target.Application = rollout.Application{Digest: app.Digest.String(), Version: version, Bundle: app.Digest.String()}
-	target.Soak = testSoak
+	target.Soak = r.soak
 	r.decide(rollout.Start{Target: target, Origin: "test", Revision: version})
 	return target.Application
 }
@@ -173,8 +175,15 @@ type fakeHelm struct {
 	// beforeApply can fail or block a run.
 	beforeApply func(context.Context) error
 	outage      error
-	observed    int // calls of Observe
+	// isCutShort makes the next run end with errPowerCut, after it has changed the objects.
+	isCutShort bool
+	// hasMetWebhook means that a chart with the fault "webhook" has refused the change of another.
+	hasMetWebhook bool
+	keptCRDs      bool // in the last run
+	observed      int  // calls of Observe
 }
+
+var errPowerCut = errors.New("the power has failed")
 
 func newFakeHelm() *fakeHelm {
 	return &fakeHelm{
@@ -203,28 +212,53 @@ func (f *fakeHelm) Check(_ context.Context, charts []helm.Chart) error {
 }
 
 func (f *fakeHelm) Invalidate(_ context.Context, id helm.ID) error {
-	release := f.releases[id]
-	release.Complete = false
-	f.releases[id] = release
+	if release, exists := f.releases[id]; exists {
+		release.Complete = false
+		f.releases[id] = release
+	}
 	return nil
 }
 
 func (f *fakeHelm) Apply(ctx context.Context, c helm.Chart, opts helm.Options) error {
-	content := c.Defaults + c.Values
-	if err := errors.Join(f.Invalidate(ctx, c.ID), f.beforeApply(ctx)); err != nil {
+	release, content := f.releases[c.ID], c.Defaults+c.Values
+	if release.Cause == "" {
+		release.FirstTrial = opts.Trial
+	}
+	release.Complete, release.LastTrial = false, cmp.Or(opts.Trial, release.LastTrial)
+	f.releases[c.ID], f.keptCRDs = release, opts.KeepCRDs
+	if err := f.beforeApply(ctx); err != nil {
 		return err
 	}
 	entry := fmt.Sprint(c.Name, " ", content)
-	if opts.SkipHooks {
+	if opts.Restore {
 		entry += " without hooks"
 	}
 	f.applied = append(f.applied, entry)
-	if strings.Contains(content, "bad-hook") {
-		return &helm.ChartError{Chart: c.Name, Message: "job migrate failed"}
+	for name, other := range f.running {
+		if name != c.Name && strings.Contains(other, "webhook") {
+			f.hasMetWebhook = true
+			return &helm.ChartError{Chart: c.Name, Kind: helm.Pending, Message: "failed calling webhook"}
+		}
 	}
-	f.releases[c.ID] = helm.Release{Fingerprint: c.Fingerprint(), Cause: opts.Cause, Complete: true}
+	if strings.Contains(content, "bad-hook") {
+		return &helm.ChartError{Chart: c.Name, Kind: helm.Definite, Message: "job migrate failed"}
+	}
 	f.stuck[c.Name] = f.stuck[c.Name] || strings.Contains(f.running[c.Name], "stateful-crash")
 	f.running[c.Name], f.since[c.Name] = content, time.Now()
+	if f.isCutShort {
+		f.isCutShort = false
+		return errPowerCut
+	}
+	release.Fingerprint, release.Cause, release.Complete, release.LastTrial = c.Fingerprint(), opts.Cause, true, opts.Trial
+	f.releases[c.ID] = release
+	return nil
+}
+
+func (f *fakeHelm) Uninstall(_ context.Context, c helm.Chart) error {
+	f.applied = append(f.applied, "uninstall "+c.Name)
+	delete(f.releases, c.ID)
+	delete(f.running, c.Name)
+	delete(f.stuck, c.Name)
 	return nil
 }
 

@@ -18,12 +18,16 @@ type LeaseScheduler struct {
 
 	// Application may be nil.
 	Application interface{ HasCheckedTarget(*site.Snapshot) bool }
+	// Addons may be nil. Deadline is how long they may take to become ready after an upgrade.
+	Addons   AddonObserver
+	Deadline time.Duration
 
 	// The fields below belong to the term that began at leaderSince.
 	leaderSince time.Time
 	timers      rollout.StepTimers
 	lastTick    time.Time // when the timers were last advanced
 	ingress     ingressCheck
+	addonWait   time.Duration // since the verdict on the add-ons became due
 }
 
 // Info implements [controller.Controller].
@@ -41,6 +45,7 @@ func (r *LeaseScheduler) Reconcile(ctx context.Context, s *site.Snapshot) (condi
 	if r.timers == nil || !r.leaderSince.Equal(s.LeaderSince) {
 		r.leaderSince, r.timers, r.lastTick = s.LeaderSince, rollout.StepTimers{}, now
 		r.ingress = ingressCheck{probe: k3s.IsKubeletReachable, wasReachable: map[string]bool{}}
+		r.addonWait = 0
 	}
 	view := s.Rollout(now)
 	if r.Application != nil && !r.Application.HasCheckedTarget(s) {
@@ -55,9 +60,11 @@ func (r *LeaseScheduler) Reconcile(ctx context.Context, s *site.Snapshot) (condi
 		warnings = r.ingress.verify(ctx, s.State.Addresses, view)
 	}
 	view.Timers = r.timers
-	r.timers.Advance(view, now.Sub(r.lastTick))
+	elapsed := now.Sub(r.lastTick)
+	r.timers.Advance(view, elapsed)
 	r.lastTick = now
 	decisions := rollout.Next(view)
+	decisions = append(decisions, r.checkAddons(ctx, view, decisions, elapsed)...)
 	if len(decisions) == 0 {
 		return warnings, nil
 	}

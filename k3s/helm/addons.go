@@ -1,0 +1,64 @@
+package helm
+
+import (
+	"cmp"
+	"context"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/muster-edge/muster/k3s/upstream"
+)
+
+// ObserveAddons returns the state of the Deployments and Jobs of K3s's own add-ons. It omits those that do not exist,
+// because the site has disabled them or its K3s has none. It may be called while another method runs.
+func (c *Client) ObserveAddons(ctx context.Context) (all []Object, _ error) {
+	s, err := c.open()
+	if err != nil {
+		return nil, err
+	}
+	defer s.api.Close()
+	for _, name := range upstream.Addons {
+		objects, err := s.observeAddon(ctx, metav1.NamespaceSystem, name, "")
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, objects...)
+	}
+	return all, nil
+}
+
+// observeConfiguredAddons returns the state of what K3s's Helm controller installs for the objects.
+func (s *session) observeConfiguredAddons(ctx context.Context, objects []object, values string) (all []Object, _ error) {
+	for _, o := range objects {
+		if kind := o.groupKind(); kind != "HelmChartConfig.helm.cattle.io" && kind != "HelmChart.helm.cattle.io" {
+			continue
+		}
+		states, err := s.observeAddon(ctx, o.GetNamespace(), o.GetName(), values)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, states...)
+	}
+	return all, nil
+}
+
+// observeAddon returns the state of the Job that installs an add-on, and of its Deployment, if they exist.
+func (s *session) observeAddon(ctx context.Context, namespace, name, values string) (all []Object, _ error) {
+	for _, o := range []object{
+		newObject("batch/v1", "Job", namespace, upstream.HelmInstallJobPrefix+name),
+		newObject("apps/v1", "Deployment", namespace, name),
+	} {
+		state := Object{Kind: o.GetKind(), Namespace: namespace, Name: o.GetName()}
+		live, err := s.observe(ctx, o, values, &state)
+		if isAbsent(err) {
+			continue
+		} else if err != nil {
+			return nil, err
+		}
+		if o.groupKind() == kindJob && live.condition("Complete", "True") == "" {
+			state.NotReady = cmp.Or(state.NotReady, "it has not completed")
+		}
+		all = append(all, state)
+	}
+	return all, nil
+}

@@ -1,0 +1,116 @@
+package helm
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"errors"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"reflect"
+
+	"k8s.io/apimachinery/pkg/util/yaml"
+)
+
+// postRenderer receives the manifest that Helm is about to apply, hooks included, and returns what to apply instead.
+// Unlike a separate `helm template`, it sees the results of lookups and random functions that Helm will use.
+type postRenderer func(manifest []byte) ([]byte, error)
+
+// postRendererPlugin connects Helm, which takes a post-renderer only as a plugin, to two pipes of the agent. A manifest
+// holds secrets, so it is never written to a file. A NUL byte ends it, because Helm keeps the first pipe open.
+const postRendererPlugin = `apiVersion: v1
+type: postrenderer/v1
+name: muster
+version: 1.0.0
+runtime: subprocess
+runtimeConfig:
+  platformCommand:
+    - {command: /bin/sh, args: [-c, 'cat >&3 && printf "\0" >&3 && cat <&4']}
+`
+
+// attach makes a Helm command use the post-renderer. The caller must call wait after Helm has exited. It returns the
+// post-renderer's error, which also makes Helm fail before it changes anything.
+func (p postRenderer) attach(cmd *exec.Cmd) (wait func() error, err error) {
+	plugins := filepath.Join(cmd.Dir, "plugins")
+	if err := os.MkdirAll(filepath.Join(plugins, "muster"), 0o700); err != nil {
+		return nil, err
+	}
+	if err := os.WriteFile(filepath.Join(plugins, "muster", "plugin.yaml"), []byte(postRendererPlugin), 0o600); err != nil {
+		return nil, err
+	}
+	input, pluginOutput, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+	pluginInput, output, err := os.Pipe()
+	if err != nil {
+		return nil, errors.Join(err, input.Close(), pluginOutput.Close())
+	}
+	cmd.Args, cmd.Env = append(cmd.Args, "--post-renderer=muster"), append(cmd.Env, "HELM_PLUGINS="+plugins)
+	cmd.ExtraFiles = []*os.File{pluginOutput, pluginInput}
+	result := make(chan error, 1)
+	go func() {
+		defer output.Close()
+		manifest, err := bufio.NewReader(input).ReadBytes(0)
+		if err != nil { // Helm has exited without a manifest
+			result <- nil
+			return
+		}
+		if manifest, err = p(manifest[:len(manifest)-1]); err == nil {
+			_, _ = output.Write(manifest) // fails only if Helm has exited
+		}
+		result <- err
+	}()
+	return func() error {
+		for _, pipe := range []*os.File{input, output, pluginInput, pluginOutput} {
+			_ = pipe.Close() // only to end the goroutine
+		}
+		return <-result
+	}, nil
+}
+
+// editManifest calls edit for each named object, and omits those that it does not keep. A document whose objects edit
+// leaves alone keeps its text.
+func editManifest(manifest []byte, namespace string, edit func(object) (keep bool, err error)) ([]byte, error) {
+	edited := []byte("# Helm refuses an empty result.\n")
+	for documents := yaml.NewYAMLReader(bufio.NewReader(bytes.NewReader(manifest))); ; {
+		text, err := documents.Read()
+		if errors.Is(err, io.EOF) {
+			return edited, nil
+		} else if err != nil {
+			return nil, errInvalidManifest
+		}
+		before, err := parseManifest(text, namespace)
+		if err != nil {
+			return nil, err
+		}
+		var after []object
+		for _, o := range before {
+			o = object{*o.DeepCopy()}
+			if keep, err := edit(o); err != nil {
+				return nil, err
+			} else if keep {
+				after = append(after, o)
+			}
+		}
+		if reflect.DeepEqual(before, after) {
+			edited = append(append(edited, "---\n"...), text...)
+		} else if edited, err = appendManifest(edited, after); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// appendManifest appends one YAML document for each object.
+func appendManifest(manifest []byte, objects []object) ([]byte, error) {
+	for _, o := range objects {
+		text, err := json.Marshal(o.Object)
+		if err != nil {
+			return nil, err
+		}
+		manifest = append(append(append(manifest, "---\n"...), text...), '\n')
+	}
+	return manifest, nil
+}

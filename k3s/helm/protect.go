@@ -1,0 +1,83 @@
+package helm
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+)
+
+// The annotation that stops Helm from deleting an object.
+const (
+	resourcePolicy = "helm.sh/resource-policy"
+	keepPolicy     = "keep"
+)
+
+// keptKinds are never deleted, because data would be deleted with them.
+var keptKinds = []string{"PersistentVolumeClaim", "PersistentVolume", kindNamespace, kindCRD}
+
+// protectData makes sure that no data is lost if an upgrade deletes these objects.
+func (s *session) protectData(ctx context.Context, objects []object) error {
+	var namespaces []string
+	for _, o := range objects {
+		if !slices.Contains(namespaces, o.GetNamespace()) {
+			namespaces = append(namespaces, o.GetNamespace())
+		}
+		if !slices.Contains(keptKinds, o.groupKind()) {
+			continue
+		}
+		path, _, err := s.locate(ctx, o)
+		if err == nil {
+			err = s.patch(ctx, path, fmt.Sprintf(`{"metadata":{"annotations":{%q:%q}}}`, resourcePolicy, keepPolicy))
+		}
+		if ignoreAbsent(err) != nil {
+			return err
+		}
+	}
+	for _, namespace := range namespaces {
+		if err := s.retainVolumes(ctx, namespace, objects); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// isCollectable reports whether Kubernetes itself may delete a claim when these objects change: with its owner, such as
+// an operator's resource, or when its StatefulSet is scaled down. A claim that a pod owns is scratch space.
+func isCollectable(claim metav1.ObjectMeta, objects []object) bool {
+	if owners := claim.OwnerReferences; len(owners) > 0 {
+		return owners[0].Kind != kindPod
+	}
+	if strings.Contains(claim.Annotations[hookEvents], "install") {
+		return true // Helm deletes a hook's objects before it repeats a failed installation, whatever their annotations
+	}
+	return slices.ContainsFunc(objects, func(o object) bool {
+		policy, _, _ := unstructured.NestedString(o.Object, "spec", "persistentVolumeClaimRetentionPolicy", "whenScaled")
+		return policy == "Delete" && strings.Contains(claim.Name, "-"+o.GetName()+"-") // TEMPLATE-SET-ORDINAL
+	})
+}
+
+// retainVolumes sets the reclaim policy Retain on the volumes of a namespace's collectable claims.
+func (s *session) retainVolumes(ctx context.Context, namespace string, objects []object) error {
+	type claim struct { // without the status, whose quantities a kubelet can write
+		Metadata metav1.ObjectMeta
+		Spec     struct{ VolumeName string }
+	}
+	claims, err := list[claim](ctx, s, "/api/v1/namespaces/"+namespace+"/persistentvolumeclaims", "", wholeObjects)
+	if err != nil {
+		return err
+	}
+	for _, c := range claims {
+		if c.Spec.VolumeName == "" || !isCollectable(c.Metadata, objects) {
+			continue
+		}
+		const retain = `{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}`
+		if err := s.patch(ctx, "/api/v1/persistentvolumes/"+c.Spec.VolumeName, retain); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,172 @@
+package helm
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/muster-edge/muster/internal/process"
+)
+
+// Uninstall removes a release, whatever state it is in, and runs no hooks. Claims, CRDs and Namespaces stay. So do
+// Secrets, because a volume may have been initialised with a generated password. The error is as for [Client.Apply].
+func (c *Client) Uninstall(ctx context.Context, chart Chart) error {
+	s, err := c.open()
+	if err != nil {
+		return err
+	}
+	defer s.api.Close()
+	return s.attribute(ctx, chart, s.uninstall(ctx, chart.ID))
+}
+
+func (s *session) uninstall(ctx context.Context, id ID) error {
+	h, err := s.history(ctx, id)
+	if err != nil {
+		return err
+	}
+	base, abandoned, err := s.revisions(ctx, h)
+	if err != nil {
+		return err
+	}
+	objects := allObjects(base, abandoned)
+	if err := s.invalidate(ctx, h); err != nil && !isWebhookFailure(err) {
+		return err
+	}
+	// The release's own webhooks may refuse any of the other steps.
+	if _, err := s.prune(ctx, id, only(objects, object.intercepts)); err != nil {
+		return err
+	}
+	if err := s.protectData(ctx, objects); err != nil {
+		return err
+	}
+	for _, r := range abandoned {
+		if err := s.stopHooks(ctx, r); err != nil {
+			return err
+		}
+	}
+	if _, err := s.prune(ctx, id, slices.DeleteFunc(objects, object.isSecret)); err != nil {
+		return err
+	}
+	if err := s.withdrawFromNamespaces(ctx, id, nil); err != nil {
+		return err
+	}
+	_, err = s.api.Do(ctx, http.MethodDelete, id.recordsPath()+"?labelSelector="+url.QueryEscape(id.recordsSelector()), nil)
+	return err
+}
+
+func (o object) isSecret() bool { return o.groupKind() == "Secret" }
+
+// intercepts reports whether an object takes part in the API server's handling of other objects.
+func (o object) intercepts() bool {
+	return o.GroupVersionKind().Group == "admissionregistration.k8s.io"
+}
+
+// finalizerTime is how long [session.prune] lets operators finalize their resources, before it deletes the operators.
+const finalizerTime = 30 * time.Second
+
+// prune deletes those of the objects that belong to a release and need not be kept, and reports whether there were any.
+// It deletes webhooks first, and the others in the reverse order of their installation.
+func (s *session) prune(ctx context.Context, owner ID, objects []object) (hasPruned bool, err error) {
+	first := only(objects, object.intercepts)
+	rest := without(objects, first)
+	slices.Reverse(rest)
+	deadline := time.Now().Add(finalizerTime)
+	for _, o := range slices.Concat(first, rest) {
+		var live metav1.PartialObjectMetadata
+		if _, err := s.get(ctx, o, &live); isAbsent(err) {
+			continue
+		} else if err != nil {
+			return hasPruned, err
+		}
+		isKept := live.Annotations[resourcePolicy] == keepPolicy || slices.Contains(keptKinds, o.groupKind())
+		if isKept || ownerOf(live.ObjectMeta) != owner {
+			continue
+		}
+		err := s.delete(ctx, o, background)
+		if err == nil && len(live.Finalizers) > 0 {
+			_, err = s.awaitDeletion(ctx, o, deadline)
+		}
+		if ignoreAbsent(err) != nil {
+			return hasPruned, err
+		}
+		hasPruned = true
+	}
+	return hasPruned, nil
+}
+
+// The default policy would orphan a Job's pods.
+const background, foreground = metav1.DeletePropagationBackground, metav1.DeletePropagationForeground
+
+// delete deletes an object, but not the claims that it owns.
+func (s *session) delete(ctx context.Context, o object, policy metav1.DeletionPropagation) error {
+	var live metav1.PartialObjectMetadata
+	path, err := s.get(ctx, o, &live)
+	if err != nil {
+		return err
+	}
+	if o.groupKind() == kindStatefulSet { // its controller would restore the owner references
+		err = s.patch(ctx, path, `{"spec":{"persistentVolumeClaimRetentionPolicy":{"whenDeleted":"Retain"}}}`)
+	}
+	if err == nil && (o.groupKind() == kindStatefulSet || o.isCustom()) {
+		err = s.disownClaims(ctx, live.ObjectMeta)
+	}
+	if err != nil {
+		return err
+	}
+	options := fmt.Sprintf(`{"preconditions":{"uid":%q},"propagationPolicy":%q}`, live.UID, policy)
+	_, err = s.api.Do(ctx, http.MethodDelete, path, []byte(options))
+	return err
+}
+
+// disownClaims keeps Kubernetes from deleting claims together with their owner.
+func (s *session) disownClaims(ctx context.Context, owner metav1.ObjectMeta) error {
+	path := collectionPath("/api/v1", owner.Namespace, "persistentvolumeclaims")
+	claims, err := list[metav1.PartialObjectMetadata](ctx, s, path, "", onlyMetadata)
+	if err != nil {
+		return err
+	}
+	isOwner := func(r metav1.OwnerReference) bool { return r.UID == owner.UID }
+	for _, c := range claims {
+		if !slices.ContainsFunc(c.OwnerReferences, isOwner) {
+			continue
+		}
+		others, err := json.Marshal(slices.DeleteFunc(c.OwnerReferences, isOwner))
+		if err != nil {
+			return err
+		}
+		path := collectionPath("/api/v1", c.Namespace, "persistentvolumeclaims") + "/" + c.Name
+		if err := s.patch(ctx, path, fmt.Sprintf(`{"metadata":{"ownerReferences":%s}}`, others)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitDeletion waits until a deadline while an object is being deleted, and reports whether it still is.
+func (s *session) awaitDeletion(ctx context.Context, o object, deadline time.Time) (isPending bool, err error) {
+	for {
+		var live metav1.PartialObjectMetadata
+		if _, err := s.get(ctx, o, &live); err != nil || live.DeletionTimestamp == nil {
+			return false, ignoreAbsent(err)
+		}
+		if time.Now().After(deadline) {
+			return true, nil
+		}
+		if err := process.Sleep(ctx, pollInterval); err != nil {
+			return true, err
+		}
+	}
+}
+
+// isCustom reports whether an object's kind is not one of Kubernetes's own.
+func (o object) isCustom() bool {
+	group := o.GroupVersionKind().Group
+	return strings.Contains(group, ".") && !strings.HasSuffix(group, ".k8s.io")
+}
