@@ -40,11 +40,16 @@ func (c *upgradeCase) passes(version string, charts ...bundletest.Chart) {
 	c.run("n1", c.command(version, charts)...)
 }
 
+// fails returns the output of a rollout that halts, as one line.
+func (c *upgradeCase) fails(version string, charts ...bundletest.Chart) string {
+	c.t.Helper()
+	return strings.Join(strings.Fields(c.requireExit(1, "n1", c.command(version, charts)...)), " ")
+}
+
 // rollsBack requires that a version fails for a reason, and that the previous one works again.
 func (c *upgradeCase) rollsBack(version, reason string, charts ...bundletest.Chart) {
 	c.t.Helper()
-	out := strings.Join(strings.Fields(c.requireExit(1, "n1", c.command(version, charts)...)), " ")
-	c.t.Log(out)
+	out := c.fails(version, charts...)
 	require.Contains(c.t, out, reason)
 	require.Contains(c.t, out, "The site runs application")
 	now, err := c.rollout("n1")
@@ -85,7 +90,8 @@ func crdOf(group string, versions ...string) string {
 	var list []string
 	for i, version := range versions {
 		list = append(list, fmt.Sprintf(`{name: %s, served: true, storage: %t, subresources: {status: {}},
-  schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}`, version, i == len(versions)-1))
+  schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}`,
+			version, i == len(versions)-1))
 	}
 	return fmt.Sprintf(`{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition, metadata: {name: vaults.%s},
   spec: {group: %[1]s, scope: Namespaced, names: {kind: Vault, plural: vaults}, versions: [%s]}}`,
@@ -173,10 +179,11 @@ func operatorsWorkloadIsAssessed(c *upgradeCase) {
 	}
 	const vault = "vaults.operator.example/main"
 	c.passes("v1", monitoring(impatient))
-	owner := fmt.Sprintf("{name: db, ownerReferences: [{apiVersion: operator.example/v1, kind: Vault, name: main, uid: %s}]}",
+	owner := fmt.Sprintf(
+		"{name: db, ownerReferences: [{apiVersion: operator.example/v1, kind: Vault, name: main, uid: %s}]}",
 		c.get(vault, objectUID))
 	c.create(strings.Replace(workloadOf("StatefulSet", "db", "v1", unschedulable), "{name: db}", owner, 1))
-	out := c.requireExit(1, "n1", c.command("v2", []bundletest.Chart{monitoring(impatient)})...)
+	out := c.fails("v2", monitoring(impatient))
 	require.Contains(c.t, out, c.namespace+"/db-0")
 	require.Contains(c.t, out, "The rollback has not restored", "the previous version has the same fault")
 
@@ -186,15 +193,15 @@ func operatorsWorkloadIsAssessed(c *upgradeCase) {
 			"-p", `{"status":{"conditions":[{"type":"Available","reason":"NoPodReady","status":"`+status+`"}]}}`)
 	}
 	setAvailable("False")
-	require.Contains(c.t, c.requireExit(1, "n1", c.command("v3", []bundletest.Chart{monitoring(impatient)})...), "NoPodReady")
+	require.Contains(c.t, c.fails("v3", monitoring(impatient)), "NoPodReady")
 	setAvailable("True")
 	c.passes("v4", monitoring(standard))
 }
 
 func (c *upgradeCase) create(manifest string) {
 	c.t.Helper()
-	c.run("n1", "/bin/sh", "-c", `printf '%s\n%s\n' --- "$1" | KUBECONFIG=/etc/rancher/k3s/k3s.yaml k3s kubectl create -n "$2" -f -`,
-		"sh", manifest, c.namespace)
+	const script = `printf '%s\n%s\n' --- "$1" | KUBECONFIG=/etc/rancher/k3s/k3s.yaml k3s kubectl create -n "$2" -f -`
+	c.run("n1", "/bin/sh", "-c", script, "sh", manifest, c.namespace)
 }
 
 func immutableJobIsReplacedOnRequest(c *upgradeCase) {
@@ -204,7 +211,8 @@ func immutableJobIsReplacedOnRequest(c *upgradeCase) {
 	}
 	c.passes("v1", app("v1", standard, ""))
 	job := c.get("job/seed", objectUID)
-	c.rollsBack("v2", "`replace: true`: Job.batch \"seed\" is invalid: spec.template: field is immutable", app("v2", standard, ""))
+	c.rollsBack("v2", "`replace: true`: Job.batch \"seed\" is invalid: spec.template: field is immutable",
+		app("v2", standard, ""))
 	require.Equal(c.t, job, c.get("job/seed", objectUID))
 	c.passes("v3", app("v3", bundle.Policy{Replace: true}, ""))
 	require.Equal(c.t, "v3", c.get("job/seed", args))

@@ -110,7 +110,7 @@ func TestLongHelm_GetsPastObstacles(t *testing.T) {
 		"migration": failedMigrationRunsOnce, "statefulset": statefulSetIsReplacedWithItsClaims,
 		"adoption": adoptedObjectsSurviveARollback, "client-side": clientSideApplyIsRolledBack,
 		"webhook": ownWebhookDoesNotBlockARollback, "node-port": renamedServiceKeepsItsPort,
-		"removed-api": removedAPIVersionIsForgotten,
+		"removed-api": removedAPIVersionIsForgotten, "registered-webhook": registeredWebhookGoesWithItsService,
 	} {
 		t.Run(name, func(t *testing.T) { run(&helmCase{helmRig: r, t: t, namespace: name}) })
 	}
@@ -222,6 +222,17 @@ func ownWebhookDoesNotBlockARollback(c *helmCase) {
 	}
 }
 
+func registeredWebhookGoesWithItsService(c *helmCase) {
+	const webhook = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/registered-webhook"
+	operator := c.chartOf("operator",
+		"{apiVersion: v1, kind: Service, metadata: {name: admission}, spec: {ports: [{port: 443}]}}")
+	c.upgrade(operator)
+	require.NoError(c.t, c.api.Apply(c.t.Context(), webhook, []byte("---\n"+deadWebhook(c.namespace, "configmaps"))))
+	require.NoError(c.t, c.direct.Uninstall(c.t.Context(), operator))
+	_, err := c.api.Get(c.t.Context(), webhook)
+	require.True(c.t, kubeapi.IsStatus(err, http.StatusNotFound), err)
+}
+
 func renamedServiceKeepsItsPort(c *helmCase) {
 	service := func(name string) helm.Chart {
 		return c.chartOf("web", `{apiVersion: v1, kind: Service, metadata: {name: `+name+`},
@@ -240,7 +251,8 @@ func removedAPIVersionIsForgotten(c *helmCase) {
 	}
 	c.upgrade(operator("v1beta1", crdOf("removed.example", "v1beta1")))
 	vault := c.uid("/apis/removed.example/v1beta1", "vaults/main")
-	c.upgrade(operator("v1", strings.Replace(crdOf("removed.example", "v1beta1", "v1"), "served: true", "served: false", 1)))
+	onlyV1 := strings.Replace(crdOf("removed.example", "v1beta1", "v1"), "served: true", "served: false", 1)
+	c.upgrade(operator("v1", onlyV1))
 	require.Equal(c.t, vault, c.uid("/apis/removed.example/v1", "vaults/main"))
 }
 

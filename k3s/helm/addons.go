@@ -27,8 +27,8 @@ func (c *Client) ObserveAddons(ctx context.Context) (all []Object, _ error) {
 	return all, nil
 }
 
-// observeConfiguredAddons returns the state of what K3s's Helm controller installs for the objects.
-func (s *session) observeConfiguredAddons(ctx context.Context, objects []object, values string) (all []Object, _ error) {
+// observeConfigured returns the state of what K3s's Helm controller installs for the objects.
+func (s *session) observeConfigured(ctx context.Context, objects []object, values string) (all []Object, _ error) {
 	for _, o := range objects {
 		if kind := o.groupKind(); kind != "HelmChartConfig.helm.cattle.io" && kind != "HelmChart.helm.cattle.io" {
 			continue

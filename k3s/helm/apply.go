@@ -164,7 +164,7 @@ func (u *upgrade) checkOwnHooks(ctx context.Context, abandoned []revision) error
 
 // discard deletes an abandoned revision. A pending one would block Helm (helm#8987), and a failed first one would turn
 // the installation into an upgrade, with other hooks. Helm does not know the objects that only this revision has, so
-// they are deleted too, unless the same chart is about to be applied again.
+// they are deleted too or, if the same chart is about to be applied again, added to the base.
 func (u *upgrade) discard(ctx context.Context, r revision) error {
 	if err := u.stopHooks(ctx, r); err != nil {
 		return err
@@ -174,6 +174,11 @@ func (u *upgrade) discard(ctx context.Context, r revision) error {
 		// A failed first installation may have initialised a volume with a generated password.
 		obsolete := only(added, func(o object) bool { return u.base.record != nil || !o.isSecret() })
 		if _, err := u.prune(ctx, u.chart.ID, obsolete); err != nil {
+			return err
+		}
+	} else if u.base.record != nil && len(added) > 0 {
+		u.base.objects = append(u.base.objects, added...)
+		if err := u.rewrite(ctx, u.base); err != nil {
 			return err
 		}
 	}

@@ -80,10 +80,11 @@ var (
 	missingKind = regexp.MustCompile(`no matches for kind "\w+" in version "([^"/]+)/`)
 	// serverSideOnly matches what client-side apply accepts: duplicate keys, unknown fields, and a new strategy that
 	// conflicts with the defaults of the old one.
-	serverSideOnly = regexp.MustCompile(`failed to create typed patch object|rollingUpdate: Forbidden: may not be specified`)
+	serverSideOnly = regexp.MustCompile(
+		`failed to create typed patch object|rollingUpdate: Forbidden: may not be specified`)
 	// noise is what would push the cause out of a condition: mainly the whole value of a field that is invalid.
-	noise = regexp.MustCompile(`Invalid value: [\w.&*\[\]]*[{\[].*?[}\]]: |server-side apply failed for object \S+ \S+ \S+ ` +
-		`|: invalid ownership metadata;.*`)
+	noise = regexp.MustCompile(`Invalid value: [\w.&*\[\]]*[{\[].*?[}\]]: ` +
+		`|server-side apply failed for object \S+ \S+ \S+ |: invalid ownership metadata;.*`)
 )
 
 func classify(message string) FailureKind {

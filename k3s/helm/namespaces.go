@@ -12,8 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 )
 
-// Charts share Namespaces. Helm lets only one release own an object, and applies the objects of all releases as the same
-// field manager, so that one chart's Namespace would remove the labels of another's. Muster therefore applies
+// Charts share Namespaces. Helm lets only one release own an object, and applies the objects of all releases as the
+// same field manager, so that one chart's Namespace would remove the labels of another's. Muster therefore applies
 // Namespaces itself, with a field manager for each release.
 
 const (

@@ -23,8 +23,6 @@ var replaceableKinds = slices.Concat(podOwnerKinds, []string{
 	"PriorityClass.scheduling.k8s.io", "IngressClass.networking.k8s.io", "RuntimeClass.node.k8s.io",
 })
 
-func isWebhookFailure(err error) bool { return kubeapi.IsWebhookFailure(err.Error()) }
-
 // clearObstacles removes what made a run fail, as far as the bundle has asked for that. It returns nil if another run
 // can get further, and otherwise the failure.
 func (u *upgrade) clearObstacles(ctx context.Context, failure error) error {
@@ -41,8 +39,10 @@ func (u *upgrade) clearObstacles(ctx context.Context, failure error) error {
 	}
 	// Helm deletes obsolete objects last, so it never gets to one that stands in the way of the others.
 	isObstacle := func(o object) bool {
-		holdsPort := o.groupKind() == kindService && strings.Contains(failure.Error(), "already allocated")
-		return holdsPort || (o.intercepts() && isWebhookFailure(failure))
+		if o.groupKind() == kindService { // it may hold a port, or be a webhook's
+			return strings.Contains(failure.Error(), "already allocated") || isWebhookFailure(failure)
+		}
+		return o.intercepts() && isWebhookFailure(failure)
 	}
 	if suspects := only(allObjects(base, abandoned), isObstacle); len(suspects) > 0 {
 		wanted := u.rendered

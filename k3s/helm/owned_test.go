@@ -65,7 +65,8 @@ func TestObserveOwned_FollowsOwnersToTheRelease(t *testing.T) {
 	add("Job", "backup", "PodSet", "root", `"active": 1`)
 	add("Pod", "backup-1", "Job", "backup", pending)
 	add("Job", "init", "PodSet", "root", `"active": 1`)
-	add("Pod", "init-1", "Job", "init", pending+`, "containerStatuses": [{"state": {"waiting": {"reason": "ErrImagePull"}}}]`)
+	add("Pod", "init-1", "Job", "init",
+		pending+`, "containerStatuses": [{"state": {"waiting": {"reason": "ErrImagePull"}}}]`)
 	s, err := clientWith(t, objects).open()
 	require.NoError(t, err)
 	defer s.api.Close()

@@ -34,10 +34,11 @@ runtimeConfig:
 // post-renderer's error, which also makes Helm fail before it changes anything.
 func (p postRenderer) attach(cmd *exec.Cmd) (wait func() error, err error) {
 	plugins := filepath.Join(cmd.Dir, "plugins")
-	if err := os.MkdirAll(filepath.Join(plugins, "muster"), 0o700); err != nil {
+	dir := filepath.Join(plugins, "muster")
+	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
-	if err := os.WriteFile(filepath.Join(plugins, "muster", "plugin.yaml"), []byte(postRendererPlugin), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "plugin.yaml"), []byte(postRendererPlugin), 0o600); err != nil {
 		return nil, err
 	}
 	input, pluginOutput, err := os.Pipe()

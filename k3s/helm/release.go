@@ -228,8 +228,8 @@ const maxRecordSize = 64 << 20
 // serverSideMethod is a record's apply_method after server-side apply.
 const serverSideMethod = "ssa"
 
-// decodeRecord decodes a record's payload, which is JSON, compressed and then encoded in base64. Its fields are those of
-// pkg/release/v1 in helm/helm.
+// decodeRecord decodes a record's payload, which is JSON, compressed and then encoded in base64. Its fields are those
+// of pkg/release/v1 in helm/helm.
 func decodeRecord(payload []byte, namespace string) (r revision, err error) {
 	compressed, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, bytes.NewReader(payload)))
 	if err != nil {

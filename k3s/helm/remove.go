@@ -40,7 +40,7 @@ func (s *session) uninstall(ctx context.Context, id ID) error {
 		return err
 	}
 	// The release's own webhooks may refuse any of the other steps.
-	if _, err := s.prune(ctx, id, only(objects, object.intercepts)); err != nil {
+	if _, err := s.pruneWebhooks(ctx, id, objects); err != nil {
 		return err
 	}
 	if err := s.protectData(ctx, objects); err != nil {
@@ -57,16 +57,12 @@ func (s *session) uninstall(ctx context.Context, id ID) error {
 	if err := s.withdrawFromNamespaces(ctx, id, nil); err != nil {
 		return err
 	}
-	_, err = s.api.Do(ctx, http.MethodDelete, id.recordsPath()+"?labelSelector="+url.QueryEscape(id.recordsSelector()), nil)
+	records := id.recordsPath() + "?labelSelector=" + url.QueryEscape(id.recordsSelector())
+	_, err = s.api.Do(ctx, http.MethodDelete, records, nil)
 	return err
 }
 
 func (o object) isSecret() bool { return o.groupKind() == "Secret" }
-
-// intercepts reports whether an object takes part in the API server's handling of other objects.
-func (o object) intercepts() bool {
-	return o.GroupVersionKind().Group == "admissionregistration.k8s.io"
-}
 
 // finalizerTime is how long [session.prune] lets operators finalize their resources, before it deletes the operators.
 const finalizerTime = 30 * time.Second
@@ -74,19 +70,26 @@ const finalizerTime = 30 * time.Second
 // prune deletes those of the objects that belong to a release and need not be kept, and reports whether there were any.
 // It deletes webhooks first, and the others in the reverse order of their installation.
 func (s *session) prune(ctx context.Context, owner ID, objects []object) (hasPruned bool, err error) {
-	first := only(objects, object.intercepts)
-	rest := without(objects, first)
+	hadWebhooks, err := s.pruneWebhooks(ctx, owner, objects)
+	if err != nil {
+		return false, err
+	}
+	rest := slices.DeleteFunc(slices.Clone(objects), object.intercepts)
 	slices.Reverse(rest)
+	if hasPruned, err = s.pruneInOrder(ctx, owner, rest); err != nil {
+		return false, err
+	}
+	_, err = s.pruneWebhooks(ctx, owner, objects) // an operator may have registered its own again
+	return hadWebhooks || hasPruned, err
+}
+
+func (s *session) pruneInOrder(ctx context.Context, owner ID, objects []object) (hasPruned bool, err error) {
 	deadline := time.Now().Add(finalizerTime)
-	for _, o := range slices.Concat(first, rest) {
+	for _, o := range objects {
 		var live metav1.PartialObjectMetadata
-		if _, err := s.get(ctx, o, &live); isAbsent(err) {
-			continue
-		} else if err != nil {
-			return hasPruned, err
-		}
-		isKept := live.Annotations[resourcePolicy] == keepPolicy || slices.Contains(keptKinds, o.groupKind())
-		if isKept || ownerOf(live.ObjectMeta) != owner {
+		if _, err := s.get(ctx, o, &live); ignoreAbsent(err) != nil {
+			return false, err
+		} else if err != nil || !isPrunable(owner, o, live.ObjectMeta) {
 			continue
 		}
 		err := s.delete(ctx, o, background)
@@ -94,11 +97,16 @@ func (s *session) prune(ctx context.Context, owner ID, objects []object) (hasPru
 			_, err = s.awaitDeletion(ctx, o, deadline)
 		}
 		if ignoreAbsent(err) != nil {
-			return hasPruned, err
+			return false, err
 		}
 		hasPruned = true
 	}
 	return hasPruned, nil
+}
+
+func isPrunable(owner ID, o object, live metav1.ObjectMeta) bool {
+	isKept := live.Annotations[resourcePolicy] == keepPolicy || slices.Contains(keptKinds, o.groupKind())
+	return !isKept && ownerOf(live) == owner
 }
 
 // The default policy would orphan a Job's pods.

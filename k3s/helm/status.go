@@ -103,7 +103,7 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 	if err != nil {
 		return nil, err
 	}
-	addons, err := s.observeConfiguredAddons(ctx, base.objects, chart.Values)
+	addons, err := s.observeConfigured(ctx, base.objects, chart.Values)
 	return slices.Concat(all, owned, addons), err
 }
 
@@ -134,7 +134,8 @@ func (s *session) observe(ctx context.Context, o object, values string, state *O
 		if err != nil {
 			return live, err
 		}
-		pods, err = list[liveObject](ctx, s, collectionPath("/api/v1", state.Namespace, "pods"), selector.String(), wholeObjects)
+		path := collectionPath("/api/v1", state.Namespace, "pods")
+		pods, err = list[liveObject](ctx, s, path, selector.String(), wholeObjects)
 		if err != nil {
 			return live, err
 		}

@@ -8,7 +8,7 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// Policy says how a site applies a chart. The keys are the same in bundle.yaml; docs/reference/bundle.md describes them.
+// Policy says how a site applies a chart. The keys are those of bundle.yaml, see docs/reference/bundle.md.
 type Policy struct {
 	// Timeout replaces the site's upgrade.health_deadline for the chart's hooks and objects.
 	Timeout Timeout `json:"timeout,omitempty" yaml:"timeout"`
