@@ -37,9 +37,9 @@ type chartState struct {
 // One relapse has other explanations, such as a drain or a failover.
 const maxRelapses = 3
 
-// maxCrashes is how often a pod may crash while nothing else is starting. The kubelet's back-off makes that take at
-// least 70 seconds.
-const maxCrashes = 4
+// A pod is crash-looping after loopCrashes restarts; a power cut explains one. It fails the application after
+// maxCrashes, which the kubelet's back-off spreads over at least 70 seconds.
+const loopCrashes, maxCrashes = 2, 4
 
 // criteria are the settings of an [assessor].
 type criteria struct {
@@ -61,7 +61,7 @@ type assessor struct {
 	wasHealthy bool
 	// restarts holds the pods' restart counts by UID. It is nil before the first observation.
 	restarts map[string]int
-	// crashes counts each pod's restarts that nothing else explains, by UID.
+	// crashes counts each pod's restarts, by UID. It stays at loopCrashes while something else may explain them.
 	crashes map[string]int
 	// suspectFor is how much longer the last restart keeps the deadline running while a node is unavailable.
 	suspectFor time.Duration
@@ -131,22 +131,25 @@ func (o observation) deadline(standard time.Duration) time.Duration {
 // findHopeless returns a condition if Kubernetes has given up on an object, or if a pod keeps crashing although nothing
 // that it could be waiting for is on its way. A chart with its own timeout may crash for that long.
 func (a *assessor) findHopeless(o observation) condition.Condition {
-	isUnexplained := len(o.unavailable) == 0 && !slices.ContainsFunc(o.charts, chartState.isStarting)
+	if a.crashes == nil {
+		a.crashes = map[string]int{}
+	}
+	isExplained := len(o.unavailable) > 0 || slices.ContainsFunc(o.charts, func(c chartState) bool {
+		return slices.ContainsFunc(c.objects, a.isStarting)
+	})
 	for _, chart := range o.charts {
 		for _, object := range chart.objects {
 			if object.HasFailed {
 				return objectProblem(chart.name, object)
 			}
 			for _, pod := range object.Pods {
-				before, isKnown := a.restarts[pod.UID]
-				hasCrashed := isKnown && pod.Restarts > before
-				if !hasCrashed || !isUnexplained || chart.timeout != 0 {
-					continue
+				if before, isKnown := a.restarts[pod.UID]; isKnown && pod.Restarts > before {
+					a.crashes[pod.UID]++
 				}
-				if a.crashes == nil {
-					a.crashes = map[string]int{}
+				if isExplained || chart.timeout != 0 {
+					a.crashes[pod.UID] = min(a.crashes[pod.UID], loopCrashes)
 				}
-				if a.crashes[pod.UID]++; a.crashes[pod.UID] >= maxCrashes {
+				if a.crashes[pod.UID] >= maxCrashes {
 					return podProblem(chart.name, pod)
 				}
 			}
@@ -155,11 +158,11 @@ func (a *assessor) findHopeless(o observation) condition.Condition {
 	return condition.Condition{}
 }
 
-// isStarting reports whether an object is not ready, and has no pod that has crashed.
-func (c chartState) isStarting() bool {
-	return slices.ContainsFunc(c.objects, func(o helm.Object) bool {
-		return o.NotReady != "" && !slices.ContainsFunc(o.Pods, func(p helm.Pod) bool { return p.Restarts > 0 })
-	})
+// isStarting reports whether an object is not ready for another reason than pods that are crash-looping.
+func (a *assessor) isStarting(o helm.Object) bool {
+	isLooping := func(p helm.Pod) bool { return a.crashes[p.UID] >= loopCrashes }
+	mayStart := func(p helm.Pod) bool { return p.NotReady != "" && !isLooping(p) }
+	return o.NotReady != "" && (slices.ContainsFunc(o.Pods, mayStart) || !slices.ContainsFunc(o.Pods, isLooping))
 }
 
 // findRestart returns a condition if a container has restarted since the previous observation, or if a pod of a healthy

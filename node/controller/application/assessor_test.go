@@ -152,7 +152,7 @@ func TestAssessor_Verdicts(t *testing.T) {
 }
 
 func TestAssessor_FailsFastUnlessSomethingIsStillStarting(t *testing.T) {
-	starting := helm.Object{Name: "db", NotReady: "it is starting"}
+	starting := workload(helm.Pod{Node: "n3", NotReady: "it is recovering after a power cut", Restarts: 1})
 	for name, tc := range map[string]struct {
 		other       helm.Object
 		unavailable map[string]string

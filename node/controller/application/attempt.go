@@ -159,9 +159,13 @@ func (c *Controller) step(ctx context.Context, s *site.Snapshot) (condition.List
 	matches := func(chart chart) bool { return releases[chart.ID].Matches(chart.Chart) }
 	// Removals come first, because a failed version's webhook may refuse the other changes.
 	changes := a.removals(state, releases)
+	for _, orphan := range c.changedOrphans(state, releases) {
+		if !matches(orphan) && !hasChart(changes, orphan.ID) {
+			changes = append(changes, orphan)
+		}
+	}
 	if !a.goal.isTrial() {
-		orphans := slices.DeleteFunc(c.changedOrphans(state, releases), func(o chart) bool { return hasChart(changes, o.ID) })
-		changes = append(changes, slices.DeleteFunc(slices.Concat(orphans, a.charts), matches)...)
+		changes = append(changes, slices.DeleteFunc(slices.Clone(a.charts), matches)...)
 	}
 	// One that fails does not hold up the others, and none is waited for until it is ready.
 	for _, chart := range changes {
@@ -248,17 +252,10 @@ func (c *Controller) awaitRetry(ctx context.Context, s *site.Snapshot, changes [
 
 // apply applies or uninstalls one chart. It first returns once without doing so, so that the status shows the run.
 func (c *Controller) apply(ctx context.Context, s *site.Snapshot, chart chart) (condition.List, error) {
-	a, state := &c.attempt, s.RolloutState.Application
-	opts := helm.Options{
-		Cause: a.goal.cause(), Timeout: chart.deadline, KeepCRDs: state.RolledBack,
-		Restore: !a.goal.isTrial() || state.Mode == rollout.ModeRollback,
-	}
-	if state.Mode == rollout.ModeTrial {
-		opts.Trial = state.Attempt
-	}
-	activity, run := condition.ChartApplying, func(ctx context.Context) error { return c.Helm.Apply(ctx, chart.Chart, opts) }
+	a := &c.attempt
+	activity := condition.ChartApplying
 	if chart.isRemoval {
-		activity, run = condition.ChartUninstalling, func(ctx context.Context) error { return c.Helm.Uninstall(ctx, chart.Chart) }
+		activity = condition.ChartUninstalling
 	}
 	progress := activity.New("chart", chart.Name, "version", a.assessor.version)
 	a.nextStep = time.Time{}
@@ -270,9 +267,15 @@ func (c *Controller) apply(ctx context.Context, s *site.Snapshot, chart chart) (
 	if err := c.Quorum.Sync(ctx); err != nil || !c.isWanted(a.goal) {
 		return nil, err
 	}
-	c.Log.Info("changing a release", "release", chart.ID.String(), "version", a.assessor.version, "uninstall", chart.isRemoval)
+	c.Log.Info("changing a release",
+		"release", chart.ID.String(), "version", a.assessor.version, "uninstall", chart.isRemoval)
 	start := time.Now()
-	err := c.whileWanted(ctx, a.goal, run)
+	err := c.whileWanted(ctx, a.goal, func(ctx context.Context) error {
+		if chart.isRemoval {
+			return c.Helm.Uninstall(ctx, chart.Chart)
+		}
+		return c.Helm.Apply(ctx, chart.Chart, a.options(s.RolloutState.Application, chart))
+	})
 	a.isSettled, a.lastObserved = false, time.Time{}
 	if refused, ok := errors.AsType[*helm.ChartError](err); ok {
 		a.failures[chart.ID] = a.failures[chart.ID].add(refused, start, chart.deadline)
@@ -288,6 +291,19 @@ func (c *Controller) apply(ctx context.Context, s *site.Snapshot, chart chart) (
 	delete(a.failures, chart.ID)
 	a.assessor = assessor{criteria: a.assessor.criteria}
 	return nil, nil
+}
+
+func (a *attempt) options(state rollout.ApplicationState, chart chart) helm.Options {
+	opts := helm.Options{Cause: a.goal.cause(), Timeout: chart.deadline, KeepCRDs: state.RolledBack}
+	switch {
+	case chart.isOrphan:
+		opts.Restore, opts.KeepCRDs = true, true
+	case state.Mode == rollout.ModeTrial:
+		opts.Trial = state.Attempt
+	case state.Mode == rollout.ModeRollback, !a.goal.isTrial():
+		opts.Restore = true
+	}
+	return opts
 }
 
 // errUnwanted means that the goal changed, or another node became the coordinator, during a run of Helm.

@@ -183,7 +183,8 @@ type chart struct {
 
 	// timeout is the bundle's for this chart, or zero. deadline is that, or else the site's.
 	timeout, deadline time.Duration
-	isRemoval         bool
+	// isOrphan marks a chart of an earlier application.
+	isOrphan, isRemoval bool
 }
 
 func (c *Controller) charts(app *bundle.Application, values config.ChartValues) (all []chart) {

@@ -13,9 +13,9 @@
 //   - Undecided: only an offline or restarting node, or the API server, is in the way. The deadline does not run.
 //
 // A failure is committed first. That changes what should be installed, so a rollback is the same loop with the previous
-// application or values. It first uninstalls the releases that the failed version added (releases.go). It runs no hooks,
-// and needs neither Helm's history nor a network. It has a verdict too, so it always ends. The same loop also repairs an
-// application after a restore of the datastore. It does not correct other drift.
+// application or values. It first uninstalls the releases that the failed version added (releases.go). It runs no
+// hooks, and needs neither Helm's history nor a network. It has a verdict too, so it always ends. The same loop also
+// repairs an application after a restore of the datastore. It does not correct other drift.
 //
 // After the trial, the controller observes the application once a minute (monitor.go). It records a lasting failure in
 // the ledger, and rolls nothing back.

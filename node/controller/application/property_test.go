@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -91,9 +90,6 @@ func (h *history) check(t *rapid.T) {
 			return slices.Contains(h.applications[a.Digest].Charts, fakeChart(name, content))
 		}
 		require.True(t, slices.ContainsFunc(h.Snapshot().RolloutState.KeptApplications(), hasImages), name)
-	}
-	for _, run := range h.cluster.takeApplied() {
-		require.False(t, strings.Contains(run, "bad-hook") && strings.Contains(run, "without hooks"), run)
 	}
 }
 

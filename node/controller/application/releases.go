@@ -11,9 +11,9 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// A release that is not among the desired application's charts is one of two kinds. It is obsolete if a version added it
-// that is not the good one, or if the good one asks to uninstall it. Otherwise it is an orphan: it stays installed, and
-// the nodes keep the bundle with its images.
+// A release that is not among the desired application's charts is obsolete if the version that added it has not passed,
+// or if the good one asks to uninstall it. Otherwise it is an orphan: it stays installed, and the nodes keep the bundle
+// with its images.
 
 func hasChart(charts []chart, id helm.ID) bool {
 	return slices.ContainsFunc(charts, func(c chart) bool { return c.ID == id })
@@ -43,18 +43,19 @@ func (a *attempt) removals(state rollout.ApplicationState, releases map[helm.ID]
 	return all
 }
 
-// changedOrphans returns the charts that restore the orphans which a failed version has upgraded.
+// changedOrphans returns the charts that restore the orphans which a version has upgraded without passing its trial.
 func (c *Controller) changedOrphans(state rollout.ApplicationState, releases map[helm.ID]helm.Release) (all []chart) {
 	changed := slices.DeleteFunc(c.attempt.others(releases), func(id helm.ID) bool {
 		return releases[id].LastTrial <= state.GoodAttempt
 	})
-	if len(changed) == 0 {
+	if len(changed) == 0 || state.Irreversible {
 		return nil
 	}
-	for _, retained := range state.Retained {
-		charts, _ := c.chartsOf(retained, c.attempt.values)
+	for _, earlier := range earlierApplications(state) {
+		charts, _ := c.chartsOf(earlier, c.attempt.values) // the next step tries again
 		for _, chart := range charts {
 			if slices.Contains(changed, chart.ID) && !hasChart(all, chart.ID) {
+				chart.isOrphan = true
 				all = append(all, chart)
 			}
 		}
@@ -62,12 +63,17 @@ func (c *Controller) changedOrphans(state rollout.ApplicationState, releases map
 	return all
 }
 
+// earlierApplications returns the applications that an orphan may come from, the newest first.
+func earlierApplications(state rollout.ApplicationState) []rollout.Application {
+	return slices.DeleteFunc(append([]rollout.Application{state.Good}, state.Retained...), rollout.Application.IsZero)
+}
+
 // retained returns the earlier applications whose charts stay installed when the one on trial passes, the newest first.
 func (c *Controller) retained(state rollout.ApplicationState) (all []rollout.Application) {
 	left := c.attempt.leftOver
-	for _, earlier := range slices.Concat([]rollout.Application{state.Good}, state.Retained) {
-		if earlier.IsZero() || len(left) == 0 {
-			continue
+	for _, earlier := range earlierApplications(state) {
+		if len(left) == 0 {
+			break
 		}
 		charts, err := c.chartsOf(earlier, nil)
 		rest := slices.DeleteFunc(slices.Clone(left), func(id helm.ID) bool { return hasChart(charts, id) })

@@ -51,7 +51,8 @@ func TestCheckAddons_HaltsOnlyForWhatTheUpgradeBroke(t *testing.T) {
 			view.State.Target = rollout.NewTarget(image)
 			r := &LeaseScheduler{Env: controllertest.Env(nil), Addons: &tc.before, Deadline: 10 * time.Minute}
 			step := func(planned ...rollout.Decision) {
-				view.State = rollout.Apply(view.State, append(planned, r.checkAddons(t.Context(), view, planned, time.Minute)...)...)
+				planned = append(planned, r.checkAddons(t.Context(), view, planned, time.Minute)...)
+				view.State = rollout.Apply(view.State, planned...)
 			}
 			step(rollout.GrantUpgrade("m1", image))
 			r.Addons, master.Running = &tc.after, image
