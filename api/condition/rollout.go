@@ -203,7 +203,7 @@ var (
 	})
 	WaitingForAddons = define(Definition{
 		Code: "WaitingForAddons", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "The masters are upgraded. Waiting for K3s's add-ons, such as CoreDNS and Traefik, to become ready.",
+		Message: "Waiting for K3s's add-ons, such as CoreDNS and Traefik, to become ready.",
 	})
 	WaitingForResume = define(Definition{
 		Code: "WaitingForResume", Type: TypeRolloutPaused, Severity: Pending,

@@ -3,6 +3,8 @@ package helm
 import (
 	"cmp"
 	"context"
+	"slices"
+	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -25,6 +27,13 @@ func (c *Client) ObserveAddons(ctx context.Context) (all []Object, _ error) {
 		all = append(all, objects...)
 	}
 	return all, nil
+}
+
+// IsInstallingAddonCRDs reports whether one of the Jobs that install the add-ons' CRDs has yet to complete.
+func (c *Client) IsInstallingAddonCRDs(ctx context.Context) (bool, error) {
+	all, err := c.ObserveAddons(ctx)
+	isInstalling := func(o Object) bool { return o.NotReady != "" && strings.HasSuffix(o.Name, "-crd") }
+	return slices.ContainsFunc(all, isInstalling), err
 }
 
 // observeConfigured returns the state of what K3s's Helm controller installs for the objects.

@@ -60,6 +60,7 @@ func (g goal) cause() string {
 // attempt is the progress towards a goal.
 type attempt struct {
 	goal      goal
+	began     time.Time
 	deadline  time.Duration // the site's
 	charts    []chart
 	uninstall []string // as in the bundle
@@ -133,7 +134,7 @@ func (f failure) isFinal(deadline time.Duration, isNodeUnavailable bool) bool {
 }
 
 func (c *Controller) newAttempt(s *site.Snapshot, g goal) attempt {
-	a := attempt{goal: g, deadline: c.Deadline, failures: map[helm.ID]failure{}}
+	a := attempt{goal: g, began: time.Now(), deadline: c.Deadline, failures: map[helm.ID]failure{}}
 	a.assessor.version, a.assessor.deadline = s.RolloutState.DesiredApplication().Version, c.Deadline
 	if target := s.RolloutState.Target; g.isTrial() {
 		if target.Digest == "" { // the rollout was stopped
@@ -206,6 +207,9 @@ func (c *Controller) advanceTrial(
 ) (condition.List, error) {
 	a := &c.attempt
 	if !a.isChecked {
+		if time.Since(a.began) < a.deadline && c.awaitsAddons(ctx, s) {
+			return condition.WaitingForAddons.New().List(), nil
+		}
 		if reason, err := c.check(ctx, a.charts); err != nil {
 			return nil, err
 		} else if !reason.IsZero() {
@@ -253,11 +257,10 @@ func (c *Controller) awaitRetry(ctx context.Context, s *site.Snapshot, changes [
 // apply applies or uninstalls one chart. It first returns once without doing so, so that the status shows the run.
 func (c *Controller) apply(ctx context.Context, s *site.Snapshot, chart chart) (condition.List, error) {
 	a := &c.attempt
-	activity := condition.ChartApplying
+	progress := condition.ChartApplying.New("chart", chart.Name, "version", a.assessor.version)
 	if chart.isRemoval {
-		activity = condition.ChartUninstalling
+		progress = condition.ChartUninstalling.New("chart", chart.Name, "version", a.assessor.version)
 	}
-	progress := activity.New("chart", chart.Name, "version", a.assessor.version)
 	a.nextStep = time.Time{}
 	defer c.Changed()
 	if !progress.Equal(condition.First(a.conditions...)) {

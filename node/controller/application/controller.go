@@ -52,6 +52,7 @@ type Helm interface {
 	Uninstall(context.Context, helm.Chart) error
 	Invalidate(context.Context, helm.ID) error
 	Observe(context.Context, helm.Chart) ([]helm.Object, error)
+	IsInstallingAddonCRDs(context.Context) (bool, error)
 	DeletePod(context.Context, helm.Pod) error
 }
 
@@ -215,6 +216,16 @@ func (c *Controller) check(ctx context.Context, charts []chart) (condition.Condi
 	return condition.Condition{}, err
 }
 
+// awaitsAddons reports whether a new site still lacks the CRDs of K3s's add-ons. A chart that tests for them would
+// fail to render, or omit objects without an error.
+func (c *Controller) awaitsAddons(ctx context.Context, s *site.Snapshot) bool {
+	if !s.RolloutState.Application.Good.IsZero() {
+		return false
+	}
+	isInstalling, err := c.Helm.IsInstallingAddonCRDs(ctx)
+	return err == nil && isInstalling // the next request reports an outage
+}
+
 // targetKey identifies the target's application and the configuration.
 func targetKey(s *site.Snapshot) string {
 	return s.RolloutState.Target.Application.Digest + " " + s.Configuration.TargetRevision().ID()
@@ -241,7 +252,8 @@ func (c *Controller) checkTarget(ctx context.Context, s *site.Snapshot) error {
 	}
 	values, _, err := c.selectValues(ctx, s, chartNames(app))
 	var reason condition.Condition
-	if err == nil && !values.ValuesOmitted && c.K3s.State().Serving {
+	canCheck := err == nil && !values.ValuesOmitted && c.K3s.State().Serving
+	if canCheck && !c.awaitsAddons(ctx, s) {
 		reason, err = c.check(ctx, c.charts(app, values.Values))
 	}
 	if !reason.IsZero() {

@@ -230,6 +230,19 @@ func TestController_RemovesWhatAFailedFirstApplicationLeft(t *testing.T) {
 	})
 }
 
+func TestController_LetsANewSiteInstallItsAddonsUntilTheDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newFakeHelm()
+		cluster.isInstallingAddons = true
+		r := newRig(t, cluster)
+		r.begin("v1", fakeChart("till", "1"))
+		r.run(testDeadline)
+		require.Empty(t, cluster.takeApplied())
+		require.True(t, r.conditions.Has(condition.WaitingForAddons))
+		r.requireInstalled("v1")
+	})
+}
+
 func TestController_WaitsOnlyIfThatCanHelp(t *testing.T) {
 	for kind, want := range map[helm.FailureKind]struct {
 		reason         condition.Code

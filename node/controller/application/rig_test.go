@@ -178,9 +178,10 @@ type fakeHelm struct {
 	// isCutShort makes the next run end with errPowerCut, after it has changed the objects.
 	isCutShort bool
 	// hasMetWebhook means that a chart with the fault "webhook" has refused the change of another.
-	hasMetWebhook bool
-	keptCRDs      bool // in the last run
-	observed      int  // calls of Observe
+	hasMetWebhook      bool
+	isInstallingAddons bool
+	keptCRDs           bool // in the last run
+	observed           int  // calls of Observe
 }
 
 var errPowerCut = errors.New("the power has failed")
@@ -278,6 +279,10 @@ func (f *fakeHelm) Observe(_ context.Context, c helm.Chart) ([]helm.Object, erro
 	object := workload(pod)
 	object.Pods[0].Name, object.Pods[0].UID = c.Name, c.Name+f.running[c.Name]
 	return []helm.Object{object}, nil
+}
+
+func (f *fakeHelm) IsInstallingAddonCRDs(context.Context) (bool, error) {
+	return f.isInstallingAddons, nil
 }
 
 func (f *fakeHelm) DeletePod(_ context.Context, pod helm.Pod) error {
