@@ -1,6 +1,6 @@
 package config
 
-import "gopkg.in/yaml.v3"
+import "go.yaml.in/yaml/v3"
 
 // ForJoiner returns the cloud-config with which another machine joins this machine's site. It contains everything,
 // including the blocks that Muster does not decode, except machine-specific keys such as the host name, role and

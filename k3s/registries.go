@@ -9,7 +9,7 @@ import (
 	"regexp"
 	"slices"
 
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/k3s/flags"

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"slices"
 
+	"go.yaml.in/yaml/v3"
 	"golang.org/x/sync/errgroup"
-	"gopkg.in/yaml.v3"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/config/tree"

@@ -11,7 +11,7 @@ import (
 
 	"github.com/mudler/yip/pkg/schema"
 	cloudinit "github.com/mudler/yip/pkg/schema/cloudinit"
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/muster-edge/muster/config/template"
 	"github.com/muster-edge/muster/config/tree"

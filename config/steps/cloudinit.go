@@ -7,7 +7,7 @@ import (
 
 	"github.com/mudler/yip/pkg/schema"
 	"github.com/twpayne/go-vfs/v5"
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/muster-edge/muster/config/template"
 	"github.com/muster-edge/muster/config/tree"

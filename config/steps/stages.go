@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"github.com/mudler/yip/pkg/schema"
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/muster-edge/muster/config/template"
 	"github.com/muster-edge/muster/config/tree"

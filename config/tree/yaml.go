@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 )
 
 // Limits for one file. They far exceed any real cloud-config, and are safe on a machine with 1 GB of memory.

@@ -14,8 +14,8 @@ import (
 	"slices"
 	"syscall"
 
+	"go.yaml.in/yaml/v3"
 	"golang.org/x/sync/errgroup"
-	"gopkg.in/yaml.v3"
 
 	"github.com/muster-edge/muster/internal/durable"
 )

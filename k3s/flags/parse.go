@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 )
 
 // SplitArgs splits the user's arguments into words. Kairos joins them into one line of a unit file, where "--disable

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"strings"
 
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 )
 
 // minEdgeVPNKey is the minimum length of an EdgeVPN encryption key, in characters. EdgeVPN generates 43, or 32 in older

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 )
 
 // Policy says how a site applies a chart. The keys are those of bundle.yaml, see docs/reference/bundle.md.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/distribution/reference"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/muster-edge/muster/internal/sanitize"
 )
@@ -120,8 +120,7 @@ func (c Chart) validate() error {
 }
 
 // isMapping reports whether text is a YAML mapping with unique keys. The library's error would quote the values.
-func isMapping(text string) (ok bool) {
-	defer func() { _ = recover() }() // yaml.v3 panics on a key that is a mapping or a list, beside a merge key
+func isMapping(text string) bool {
 	return yaml.Unmarshal([]byte(text), new(map[string]any)) == nil
 }
 

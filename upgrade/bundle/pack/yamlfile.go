@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"strings"
 
-	"gopkg.in/yaml.v3"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/muster-edge/muster/internal/sanitize"
 )
@@ -72,7 +72,7 @@ func parseDocuments(text []byte) (all []*yaml.Node, _ error) {
 		} else if err != nil {
 			return nil, err
 		}
-		if key := findNode(document, isComplexKey); key != nil { // yaml.v3 panics on one beside a merge key
+		if key := findNode(document, isComplexKey); key != nil {
 			return nil, fmt.Errorf("line %d: a key must not be a mapping or a list", key.Line)
 		}
 		all = append(all, document)
