@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"os"
+	"path/filepath"
 
 	"github.com/muster-edge/muster/e2e/k3slab/pki"
 	"github.com/muster-edge/muster/e2e/k3slab/pods"
@@ -12,6 +13,9 @@ import (
 
 // Hollow reports whether nodes only simulate pods, for sites too large to run real ones.
 func Hollow() bool { return os.Getenv("K3SLAB_HOLLOW") != "" }
+
+// AddonsDir returns the output of e2e/addons/build, or "" if CoreDNS is the only add-on.
+func AddonsDir() string { return os.Getenv("K3SLAB_ADDONS") }
 
 // runPods runs a real kubelet, container runtime and pod network until ctx is done.
 func (n *Node) runPods(ctx context.Context, mirrors *registries.Config) error {
@@ -40,6 +44,9 @@ func (n *Node) runPods(ctx context.Context, mirrors *registries.Config) error {
 		ClientCA: n.path("client-ca.crt"), Kubelet: n.path("kubelet.kubeconfig"),
 		KubeletArgs: n.Options.List("kubelet-arg"),
 		Registries:  mirrors.ContainerdConfig(n.path(hostsDir)),
+	}
+	if dir := AddonsDir(); dir != "" {
+		node.AddonImages = filepath.Join(dir, "images")
 	}
 	node.ServingCert, node.ServingKey = pki.Pair(n.path(supervisor.ServingCertificate))
 	if node.Proxy, err = n.writeKubeconfig("kubeproxy", supervisor.ProxyCertificate); err != nil {

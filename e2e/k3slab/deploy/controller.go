@@ -52,6 +52,8 @@ type Controller struct {
 	// Config is that of the user system:k3s-supervisor. Node is the server's name.
 	Config *rest.Config
 	Node   string
+	// HasAddons means that the Helm controller installs the charts, unless it is disabled.
+	HasAddons bool
 
 	applier *applier
 	addons  dynamic.ResourceInterface
@@ -229,7 +231,7 @@ func (c *Controller) apply(
 	if err := c.applier.apply(ctx, owner{addonKind, m.addon()}, objects, previous); err != nil {
 		return err
 	}
-	if m.addon() == "traefik" {
+	if m.addon() == "traefik" && !c.HasAddons {
 		return c.recordTraefikReleases(ctx, len(objects) > 0)
 	}
 	return nil

@@ -1,4 +1,4 @@
-# K3s's CRDs for manifests and charts, without their schemas.
+# K3s's CRDs for manifests and charts, without their schemas. The Helm controller, if it runs, adds those of its own.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: addons.k3s.cattle.io}

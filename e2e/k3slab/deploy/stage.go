@@ -5,6 +5,7 @@ package deploy
 import (
 	"embed"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -15,13 +16,21 @@ import (
 var bundled embed.FS
 
 // Stage overwrites the bundled manifests in dir, except those named in skip, as K3s does at each start
-// (pkg/deploy/stage.go). variables replaces placeholders such as %{CLUSTER_DNS}%.
-func Stage(dir string, variables *strings.Replacer, skip []string) error {
-	entries, err := bundled.ReadDir("manifests")
-	if err != nil {
+// (pkg/deploy/stage.go). variables replaces placeholders such as %{CLUSTER_DNS}%. The manifests in the directory
+// addons, unless that is "", add to the embedded ones or replace them.
+func Stage(dir, addons string, variables *strings.Replacer, skip []string) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := stage(dir, bundled, variables, skip); err != nil || addons == "" {
+		return err
+	}
+	return stage(dir, os.DirFS(addons), variables, skip)
+}
+
+func stage(dir string, source fs.FS, variables *strings.Replacer, skip []string) error {
+	entries, err := fs.ReadDir(source, "manifests")
+	if err != nil {
 		return err
 	}
 	for _, entry := range entries {
@@ -29,7 +38,7 @@ func Stage(dir string, variables *strings.Replacer, skip []string) error {
 		if slices.Contains(skip, name) || slices.Contains(skip, strings.TrimSuffix(name, ".yaml")) {
 			continue
 		}
-		text, err := bundled.ReadFile("manifests/" + name)
+		text, err := fs.ReadFile(source, "manifests/"+name)
 		if err != nil {
 			return err
 		}

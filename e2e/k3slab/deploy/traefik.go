@@ -32,8 +32,8 @@ metadata:
 ---`
 )
 
-// recordTraefikReleases creates or deletes the records of Traefik's two charts. The fake has no Helm controller and
-// installs no chart.
+// recordTraefikReleases creates or deletes the records of Traefik's two charts. It stands in for the Helm
+// controller.
 func (c *Controller) recordTraefikReleases(ctx context.Context, installed bool) error {
 	return errors.Join(
 		c.applyPerChart(ctx, "helm-controller@"+c.Node, jobAccount, installed),

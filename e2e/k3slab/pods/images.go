@@ -101,7 +101,8 @@ type importer struct {
 
 type fileState struct{ size, modified int64 }
 
-// importImages imports the embedded images and agent/images. The caller closes the importer's client.
+// importImages imports the embedded images, those of the add-ons, and agent/images. The caller closes the
+// importer's client.
 func (n Node) importImages(ctx context.Context, bin string) (*importer, error) {
 	c, err := connect(ctx)
 	if err != nil {
@@ -110,6 +111,9 @@ func (n Node) importImages(ctx context.Context, bin string) (*importer, error) {
 	i := &importer{client: c, dir: n.path("images")}
 	if err := errors.Join(i.unpinAll(ctx), i.importEmbedded(ctx, bin)); err != nil {
 		return nil, errors.Join(fmt.Errorf("import the embedded images: %w", err), c.Close())
+	}
+	if n.AddonImages != "" {
+		i.scan(ctx, n.AddonImages, map[string]fileState{})
 	}
 	i.importChanged(ctx)
 	return i, nil

@@ -68,6 +68,7 @@ func (n Node) kubelet() (*options.KubeletServer, error) {
 	config.ResolverConfig = resolvConf
 	config.CgroupDriver = "cgroupfs"
 	config.FailSwapOn = false
+	config.AllowedUnsafeSysctls = []string{"net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding"} // for ServiceLB
 	config.EvictionHard = map[string]string{"imagefs.available": "5%", "nodefs.available": "5%"}
 	// The kubelet applies this with setrlimit, to the API server and etcd of the same process, too.
 	var limit syscall.Rlimit

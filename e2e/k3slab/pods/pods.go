@@ -33,6 +33,8 @@ type Node struct {
 	KubeletArgs []string
 	// Registries is the registry section of containerd's config.toml.
 	Registries string
+	// AddonImages is a directory of image archives to import at the start, or "".
+	AddonImages string
 }
 
 // Run runs pods until ctx is done or a component exits, which stops K3s too. The pods keep running.

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -37,8 +38,8 @@ const (
 	uninitialized = "node.cloudprovider.kubernetes.io/uninitialized"
 )
 
-// runCloudController initializes Nodes as K3s's cloud controller manager does. If there can be other servers it needs a
-// lease, and the process exits if it loses the lease.
+// runCloudController initializes Nodes and runs ServiceLB, as K3s's cloud controller manager does. If there can be
+// other servers it needs a lease, and the process exits if it loses the lease.
 func (s *server) runCloudController(ctx context.Context) error {
 	config, err := s.clientConfig(cloudControllerFiles)
 	if err != nil {
@@ -62,8 +63,14 @@ func (s *server) runCloudController(ctx context.Context) error {
 			return err
 		}
 	}
+	lead := func(ctx context.Context) {
+		var controllers sync.WaitGroup
+		controllers.Go(func() { initializeNodes(ctx, nodes) })
+		controllers.Go(func() { s.runServiceLB(ctx, client) })
+		controllers.Wait()
+	}
 	if !s.elects() {
-		initializeNodes(ctx, nodes)
+		lead(ctx)
 		return nil
 	}
 	elector, err := leaderelection.NewLeaderElector(leaderelection.LeaderElectionConfig{
@@ -76,7 +83,7 @@ func (s *server) runCloudController(ctx context.Context) error {
 		RenewDeadline: timers.RenewDeadline.Duration,
 		RetryPeriod:   timers.RetryPeriod.Duration,
 		Callbacks: leaderelection.LeaderCallbacks{
-			OnStartedLeading: func(ctx context.Context) { initializeNodes(ctx, nodes) },
+			OnStartedLeading: lead,
 			OnStoppedLeading: func() {},
 		},
 	})

@@ -24,18 +24,22 @@ func (s *server) deploy(ctx context.Context) error {
 		skip = append(skip, "coredns") // a hollow pod answers no queries
 	}
 	dir := filepath.Join(s.credentials.dir, "manifests")
+	storage := s.options.Get("default-local-storage-path", filepath.Join(s.host.DataDir, "storage"))
 	variables := strings.NewReplacer(
 		"%{CLUSTER_DNS}%", s.supervisor.Config.ClusterDNS,
 		"%{CLUSTER_DOMAIN}%", s.supervisor.Config.ClusterDomain,
 		"%{COREDNS_IMAGE}%", pods.CoreDNSImage(),
+		"%{DEFAULT_LOCAL_STORAGE_PATH}%", storage,
 	)
-	if err := deploy.Stage(dir, variables, skip); err != nil {
+	if err := deploy.Stage(dir, agent.AddonsDir(), variables, skip); err != nil {
 		return fmt.Errorf("failed to stage files: %w", err)
 	}
 	config, err := s.clientConfig("supervisor")
 	if err != nil {
 		return err
 	}
-	controller := deploy.Controller{Dir: dir, Disable: disable, Config: config, Node: s.host.Name}
+	controller := deploy.Controller{
+		Dir: dir, Disable: disable, Config: config, Node: s.host.Name, HasAddons: agent.AddonsDir() != "",
+	}
 	return controller.Run(ctx)
 }

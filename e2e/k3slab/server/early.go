@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"path/filepath"
 	"sync"
 	"time"
 
+	"github.com/muster-edge/muster/e2e/k3slab/agent"
 	"github.com/muster-edge/muster/e2e/k3slab/front"
 	"github.com/muster-edge/muster/e2e/k3slab/pki"
 	"github.com/muster-edge/muster/e2e/k3slab/supervisor"
@@ -40,6 +42,9 @@ func (s *server) serveEarly(listener *front.Listener) (*earlyServer, error) {
 			ClusterDomain:  s.options.Get("cluster-domain", "cluster.local"),
 			FlannelBackend: s.options.Get("flannel-backend", "vxlan"),
 		},
+	}
+	if dir := agent.AddonsDir(); dir != "" {
+		s.supervisor.StaticDir = filepath.Join(dir, "static")
 	}
 	pair, err := tls.LoadX509KeyPair(pki.Pair(s.credentials.tls("serving-kube-apiserver")))
 	if err != nil {

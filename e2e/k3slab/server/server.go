@@ -187,6 +187,9 @@ func (s *server) runAboveAPI(ctx context.Context, group *errgroup.Group) error {
 	}
 	group.Go(func() error { return s.runNodeController(ctx) })
 	group.Go(func() error { return endOf(ctx, s.deploy(ctx)) })
+	if agent.AddonsDir() != "" && !s.options.Is("disable-helm-controller") {
+		group.Go(func() error { return s.runHelmController(ctx) })
+	}
 	if !s.options.Is("disable-agent") {
 		group.Go(func() error { return s.runNode(ctx) })
 	}

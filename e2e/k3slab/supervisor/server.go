@@ -9,6 +9,7 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -38,7 +39,10 @@ type Server struct {
 	Cluster Cluster
 	Config  Config
 	// TLSDir is the directory of the CA certificates.
-	TLSDir   string
+	TLSDir string
+	// StaticDir holds the files that anyone may read below /static/, such as the bundled charts. It may be "".
+	StaticDir string
+
 	ServerCA *pki.Authority
 	ClientCA *pki.Authority
 	// ServerPassword grants access to all paths. NodePassword, which may be the same, grants only what an agent needs.
@@ -51,6 +55,10 @@ func (s *Server) Wrap(next http.Handler) http.Handler {
 	mux := s.mux()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		p := r.URL.Path
+		if file, ok := strings.CutPrefix(p, "/static/"); ok && s.StaticDir != "" { // pkg/server/handlers/router.go
+			http.ServeFileFS(w, r, os.DirFS(s.StaticDir), file)
+			return
+		}
 		if p == pathPing || p == pathCACerts || strings.HasPrefix(p, "/db/") || strings.HasPrefix(p, "/v1-k3s/") {
 			mux.ServeHTTP(w, r)
 			return

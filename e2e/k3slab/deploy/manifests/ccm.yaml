@@ -5,7 +5,10 @@ metadata: {name: k3s-cloud-controller-manager}
 rules:
 - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, create, update]}
 - {apiGroups: [""], resources: [nodes], verbs: ["*"]}
-- {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
+- {apiGroups: [""], resources: [nodes/status, services/status], verbs: [patch]}
+- {apiGroups: [""], resources: [services, pods], verbs: [get, list, watch]}
+- {apiGroups: [""], resources: [serviceaccounts], verbs: [create]}
+- {apiGroups: [apps], resources: [daemonsets], verbs: ["*"]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -1,4 +1,4 @@
-# The charts of K3s's manifests/traefik.yaml. The fake records their releases and does not install them.
+# The charts of K3s's manifests/traefik.yaml. Without its add-ons, the fake only records their releases.
 apiVersion: helm.cattle.io/v1
 kind: HelmChart
 metadata: {name: traefik-crd, namespace: kube-system}
