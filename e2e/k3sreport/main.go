@@ -49,6 +49,7 @@ var longScenarios = []batch{
 	{scenarios, time.Hour, []string{"TestLongTwoMasters_SurviveLossOfEither"}},
 	{scenarios, time.Hour, []string{"TestLongSiteMerge_JoinedSwitchesBecomeOneSite"}},
 	{scenarios, time.Hour, []string{upgradeTest}},
+	{scenarios, time.Hour, []string{"TestLongAddons_ServeBundleOnNewSite"}},
 }
 
 func main() {

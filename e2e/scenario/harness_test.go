@@ -250,11 +250,7 @@ func helmBinary(t testing.TB) string {
 	t.Helper()
 	path := os.Getenv("HELM_BIN")
 	if path == "" {
-		build := exec.CommandContext(t.Context(), "../helm/build")
-		build.Stderr = os.Stderr
-		out, err := build.Output()
-		require.NoError(t, err, "build Helm")
-		path = strings.TrimSpace(string(out))
+		path = runBuildScript(t, "../helm/build")
 	}
 	path, err := filepath.Abs(path)
 	require.NoError(t, err)

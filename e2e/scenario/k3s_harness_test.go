@@ -29,11 +29,14 @@ type conformance struct {
 	*testSite
 	// root outlives the subtests. It owns the K3s processes.
 	root *testing.T
+	// env is the environment that Muster's agent would pass on to K3s.
+	env []string
 }
 
 func newConformance(t *testing.T) *conformance {
-	s := startSite(t, 2, cloudConfig{}, withRealPods, func(o *siteOptions) { o.Config = nil })
-	return &conformance{testSite: s, root: t}
+	c := &conformance{root: t}
+	c.testSite = startSite(t, 2, cloudConfig{}, withAddons(t), func(o *siteOptions) { o.Config, c.env = nil, o.Env })
+	return c
 }
 
 // check verifies one statement about K3s in a subtest. source names the files of github.com/k3s-io/k3s that it comes
@@ -41,7 +44,7 @@ func newConformance(t *testing.T) *conformance {
 func (c *conformance) check(name, source string, verify func(c *conformance)) {
 	c.root.Run(name, func(t *testing.T) {
 		t.Attr("source", source)
-		verify(&conformance{testSite: &testSite{Lab: c.Lab, t: t}, root: c.root})
+		verify(&conformance{testSite: &testSite{Lab: c.Lab, t: t}, root: c.root, env: c.env})
 	})
 }
 
@@ -142,7 +145,9 @@ func (c *conformance) start(node string, args ...string) *k3sProcess {
 	log, err := os.OpenFile(c.hostPath(node, k3sLog), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	require.NoError(c.t, err)
 	p := &k3sProcess{node: node, logOffset: int64(len(c.read(node, k3sLog))), exited: make(chan struct{})}
-	command := lab.Command{Args: append([]string{"/bin/sh", "-ec", execK3s, "sh"}, args...), Stdout: log, Stderr: log}
+	command := lab.Command{
+		Args: append([]string{"/bin/sh", "-ec", execK3s, "sh"}, args...), Env: c.env, Stdout: log, Stderr: log,
+	}
 	go func() {
 		defer close(p.exited)
 		p.err = errors.Join(c.Run(c.root.Context(), node, command), log.Close())

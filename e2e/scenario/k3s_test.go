@@ -98,7 +98,10 @@ func TestLongK3sConformance_Cluster(t *testing.T) {
 	c.checkManifests()
 	c.checkImages(mirror)
 	c.checkPaths()
+	c.checkAddons()
 	c.checkKnownGaps(server)
+	_, err := c.kubectlOn(serverNode, "cordon", agentNode) // later Helm jobs must not wait for it
+	require.NoError(t, err)
 	c.stop(agent)
 	c.checkShutdownLog()
 
@@ -228,7 +231,7 @@ func (c *conformance) checkNodes() {
 	})
 }
 
-// deployWorkloads creates the objects that checkImages and checkKnownGaps observe.
+// deployWorkloads creates the objects that checkImages, checkAddons and checkKnownGaps observe.
 func (c *conformance) deployWorkloads() {
 	manifest := podManifest("default-file", serverNode, "registry.test/default-file:1", "IfNotPresent") +
 		podManifest("other-file", agentNode, "registry.test/other-file:1", "IfNotPresent") +
@@ -325,6 +328,76 @@ func (c *conformance) requirePaths(node string, patterns ...string) {
 	c.run(node, "/bin/sh", "-c", "ls -d "+strings.Join(patterns, " "))
 }
 
+// volumeManifest is a claim, and a pod on the agent that mounts a subdirectory of it.
+const volumeManifest = `apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: data}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: writer}
+spec:
+  nodeSelector: {kubernetes.io/hostname: ` + agentNode + `}
+  securityContext: {runAsUser: 26, fsGroup: 26}
+  containers:
+    - name: main
+      image: ` + testImage + `
+      args: [resolve, kubernetes, /data/log]
+      volumeMounts: [{name: data, mountPath: /data, subPath: sub}]
+  volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]
+`
+
+func (c *conformance) checkAddons() {
+	const serviceLB, addresses = "pkg/cloudprovider/servicelb.go", "{.status.loadBalancer.ingress[*].ip}"
+	server, err := c.NodeAddr(serverNode)
+	require.NoError(c.t, err)
+	agent, err := c.NodeAddr(agentNode)
+	require.NoError(c.t, err)
+	bothNodes := fmt.Sprint(server, " ", agent)
+	curl := []string{"curl", "--silent", "--show-error", "--max-time", "2", "--write-out", "%{http_code}"}
+
+	c.check("LoadBalancerAnswersOnEveryNode", serviceLB, func(c *conformance) {
+		c.waitFor(readyTimeout, bothNodes, addresses, "service", "open")
+		// kube-proxy knows only the published addresses. Any other shows that the host port works.
+		c.run(serverNode, "ip", "address", "add", "192.0.2.1/32", "dev", "lo")
+		c.waitOutput(shortTimeout, "200", serverNode, append(curl, "192.0.2.1:8080")...)
+		c.waitOutput(shortTimeout, "200", agentNode, append(curl, fmt.Sprint(server, ":8080"))...)
+	})
+	c.check("TraefikServesPort80", "manifests/traefik.yaml", func(c *conformance) {
+		c.waitFor(readyTimeout, bothNodes, addresses, "--namespace=kube-system", "service", "traefik")
+		c.waitOutput(readyTimeout, "404 page not found", agentNode, append(curl, fmt.Sprint(server))...)
+	})
+	c.check("LoadBalancerOnATakenPortGetsNoAddress", serviceLB, func(c *conformance) {
+		c.waitFor(readyTimeout, bothNodes, addresses, "service", "open")
+		_, err := c.kubectlOn(serverNode, "create", "service", "loadbalancer", "second", "--tcp=8080")
+		require.NoError(c.t, err)
+		pods := []string{"--namespace=kube-system", "pods", "--selector=svccontroller.k3s.cattle.io/svcname=second"}
+		c.waitFor(shortTimeout, "Unschedulable Unschedulable", "{.items[*].status.conditions[0].reason}", pods...)
+		c.waitFor(shortTimeout, "", addresses, "service", "second")
+		_, err = c.kubectlOn(serverNode, "delete", "service", "second")
+		require.NoError(c.t, err)
+		c.waitFor(shortTimeout, "", "{.items[*].metadata.name}", pods...)
+	})
+	c.check("HelmChartConfigChangesTraefik", "helm-controller: pkg/controllers/chart/chart.go", func(c *conformance) {
+		require.NoError(c.t, c.apply(`apiVersion: helm.cattle.io/v1
+kind: HelmChartConfig
+metadata: {name: traefik, namespace: kube-system}
+spec: {failurePolicy: retry, valuesContent: "deployment: {replicas: 0}"}
+`))
+		c.waitFor(readyTimeout, "0", "{.spec.replicas}", "--namespace=kube-system", "deployment", "traefik")
+	})
+	c.check("LocalPathCreatesAndDeletesADirectory", "manifests/local-storage.yaml", func(c *conformance) {
+		require.NoError(c.t, c.apply(volumeManifest))
+		volumes := upstream.StorageDir + "/pvc-*_default_data"
+		c.waitOutput(readyTimeout, "start", agentNode, "/bin/sh", "-c", "cat "+volumes+"/sub/log")
+		require.Equal(c.t, "700\n", c.run(agentNode, "stat", "--format=%a", upstream.StorageDir))
+		_, err := c.kubectlOn(serverNode, "delete", "pod/writer", "pvc/data")
+		require.NoError(c.t, err)
+		c.waitOutput(shortTimeout, "gone", agentNode, "/bin/sh", "-c", "test ! -e "+volumes+" && echo gone")
+	})
+}
+
 func (c *conformance) checkKnownGaps(server *k3sProcess) {
 	nonEmpty := func(jsonPath string, args ...string) func(*conformance) error {
 		return func(c *conformance) error {
@@ -335,14 +408,10 @@ func (c *conformance) checkKnownGaps(server *k3sProcess) {
 			return err
 		}
 	}
-	deployed := func(name string) func(*conformance) error {
-		return nonEmpty("{.status.readyReplicas}", "--namespace=kube-system", "deployment", name)
-	}
-	c.knownGap("MetricsServerRuns", "manifests/metrics-server/", deployed("metrics-server"))
-	c.knownGap("LocalPathProvisionerRuns", "manifests/local-storage.yaml", deployed("local-path-provisioner"))
-	c.knownGap("TraefikRuns", "manifests/traefik.yaml", deployed("traefik"))
-	c.knownGap("LoadBalancerGetsAnAddress", "pkg/cloudprovider/servicelb.go",
-		nonEmpty("{.status.loadBalancer.ingress[*].ip}", "service", "open"))
+	c.knownGap("MetricsServerRuns", "manifests/metrics-server/",
+		nonEmpty("{.status.readyReplicas}", "--namespace=kube-system", "deployment", "metrics-server"))
+	c.knownGap("GatewayAPIIsInstalled", "manifests/traefik.yaml",
+		nonEmpty("{.metadata.name}", "crd", "httproutes.gateway.networking.k8s.io"))
 	c.knownGap("NetworkPolicyIsEnforced", "pkg/agent/netpol/netpol.go", func(c *conformance) error {
 		for _, pod := range []string{"open", "isolated"} {
 			address, err := c.get(`{.status.podIP}`, "pods/"+pod)
@@ -475,7 +544,7 @@ func (c *conformance) checkBootstrapData() (server *k3sProcess) {
 
 // checkEtcd starts the stopped server with embedded etcd.
 func (c *conformance) checkEtcd() (server *k3sProcess) {
-	server = c.startServer("--cluster-init", "--disable", "coredns")
+	server = c.startServer("--cluster-init", "--disable", "coredns,traefik,servicelb,local-storage")
 	c.check("ClusterInitMigratesSQLiteToEtcd", "pkg/etcd/etcd.go", func(c *conformance) {
 		c.waitFor(shortTimeout, "open", "{.metadata.name}", "service", "open")
 		require.NoFileExists(c.t, c.hostPath(serverNode, upstream.SQLite))
@@ -487,6 +556,11 @@ func (c *conformance) checkEtcd() (server *k3sProcess) {
 	c.check("DisableDeletesABundledAddOn", "pkg/deploy/stage.go, pkg/deploy/controller.go", func(c *conformance) {
 		c.waitFor(shortTimeout, "", "{.metadata.name}", "--namespace=kube-system", "deployment", "coredns")
 		c.waitRemoved(manifestsDir + "coredns.yaml")
+		c.waitFor(shortTimeout, "", "{.metadata.name}", "storageclass", "local-path")
+	})
+	c.check("DisableUninstallsTraefikAndServiceLB", "pkg/cloudprovider/cloudprovider.go", func(c *conformance) {
+		c.waitFor(readyTimeout, "", "{.items[*].metadata.name}", "--namespace=kube-system", "daemonsets")
+		c.waitFor(readyTimeout, "", "{.metadata.name}", "--namespace=kube-system", "deployment", "traefik")
 	})
 	// With SQLite there is no leader election.
 	c.check("CloudControllerHoldsALease", "pkg/daemons/control/server.go, pkg/cluster/cluster.go", func(c *conformance) {

@@ -19,7 +19,7 @@ import (
 
 const policiesOffFile = "/usr/local/.muster/no-admission-policies"
 
-// helmJob stands in for a job of K3s's Helm controller, which the fake lacks. Account and node selector match.
+// helmJob stands in for a job of K3s's Helm controller, which this site does not run. Account and node selector match.
 const helmJob = `
 apiVersion: batch/v1
 kind: Job
