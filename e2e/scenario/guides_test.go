@@ -77,13 +77,13 @@ func startGuideSite(t *testing.T) *guideSite {
 	generate.Dir, generate.Env = g.keyDir, append(os.Environ(), "COSIGN_PASSWORD=")
 	out, err := generate.CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	g.testSite = startSite(t, 4, laptop, withRealPods, withK3sServers(1), withHelm(t), func(o *siteOptions) {
+	g.testSite = startSite(t, 4, laptop, withK3sServers(1), withHelm(t), func(o *siteOptions) {
 		o.NodeConfig = g.kioskConfigs()
 		o.Binds = map[string]string{
 			"/etc/ssl/certs/guides.pem": caFile, "/usr/local/bin/crane": crane, "/usr/local/bin/cosign": cosign,
 			"/root/cosign.key": filepath.Join(g.keyDir, "cosign.key"), "/root/cosign.pub": filepath.Join(g.keyDir, "cosign.pub"),
 		}
-	})
+	}, withAddons(t))
 	g.serveRegistry(certificate)
 	g.prepareKiosks()
 	for _, node := range []string{adminLaptop, annaLaptop} {
@@ -124,36 +124,10 @@ func (g *guideSite) kioskConfigs() map[string][]byte {
 	return configs
 }
 
-// fakeLocalPath replaces the provisioner, which the fake K3s lacks.
-const fakeLocalPath = `
-apiVersion: storage.k8s.io/v1
-kind: StorageClass
-metadata: {name: local-path, annotations: {storageclass.kubernetes.io/is-default-class: "true"}}
-provisioner: kubernetes.io/no-provisioner
-volumeBindingMode: WaitForFirstConsumer
----
-apiVersion: v1
-kind: PersistentVolume
-metadata: {name: notes}
-spec:
-  storageClassName: local-path
-  capacity: {storage: 1Gi}
-  accessModes: [ReadWriteOnce]
-  persistentVolumeReclaimPolicy: Delete
-  local: {path: /var/lib/rancher/k3s/storage/notes}
-  nodeAffinity:
-    required:
-      nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [kiosk-2]}]}]
-`
-
 func (g *guideSite) prepareKiosks() {
 	g.waitReady(readyTimeout, kiosks...)
 	for _, node := range kiosks {
 		g.resolveToSwitch(node, "registry.example")
-	}
-	if binaries.isFake {
-		g.run("n2", "mkdir", "-p", "/var/lib/rancher/k3s/storage/notes")
-		require.NoError(g.t, g.apply(fakeLocalPath))
 	}
 }
 
