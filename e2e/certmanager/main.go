@@ -111,6 +111,7 @@ func runCAInjector(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	config.UserAgent = "cert-manager-cainjector/1" // names its field manager
 	// The injectors watch only the metadata of Secrets, and a second cache could lag behind that watch.
 	uncached := &client.CacheOptions{DisableFor: []client.Object{&corev1.Secret{}}}
 	manager, err := ctrl.NewManager(config, ctrl.Options{Client: client.Options{Cache: uncached}})

@@ -68,7 +68,7 @@ images: [{name: "cert-manager:%[1]s", from: "ocifile:%[2]s/image.tar"}]
 	}
 
 	t.Log(s.run("n1", start(pack("v1", "", "till"))...))
-	till := s.issuedCertificate("till") // a version is accepted only once its Certificates are Ready
+	till := s.issuedCertificate("till")
 	_, err := s.kubectl("patch", "certificate/till", "-n", "shop", "--type=merge", "-p", `{"spec": {"duration": "1s"}}`)
 	require.ErrorContains(t, err, `"webhook.cert-manager.io" denied the request`)
 
@@ -88,15 +88,15 @@ images: [{name: "cert-manager:%[1]s", from: "ocifile:%[2]s/image.tar"}]
 
 	t.Log("cert-manager works after the rollback")
 	require.NoError(t, s.apply(certificateManifest("door")))
-	_, err = s.kubectl("wait", "--for=condition=Ready", "--timeout=90s", "-n", "shop", "certificate/door")
-	require.NoError(t, err)
 	s.issuedCertificate("door")
 }
 
-// issuedCertificate verifies that the Secret of certificateManifest has a key pair from privateCA, and returns the
-// certificate's serial number.
+// issuedCertificate waits for a Certificate of certificateManifest, verifies that its Secret has a key pair from
+// privateCA, and returns the serial number.
 func (s *testSite) issuedCertificate(name string) string {
 	s.t.Helper()
+	_, err := s.kubectl("wait", "--for=condition=Ready", "--timeout=90s", "-n", "shop", "certificate/"+name)
+	require.NoError(s.t, err)
 	var root, leaf corev1.Secret
 	require.NoError(s.t, s.kubeGet("/api/v1/namespaces/shop/secrets/root", &root))
 	require.NoError(s.t, s.kubeGet("/api/v1/namespaces/shop/secrets/"+name, &leaf))
