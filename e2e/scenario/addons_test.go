@@ -129,27 +129,29 @@ func documentedTraefikConfig(t *testing.T) string {
 	return string(match[1])
 }
 
-// The cloud-config names the bundle, so its trial starts before K3s has installed Traefik's CRDs.
+// The cloud-config names the bundle, so its trial races with K3s's installation of Traefik and its CRDs.
 func TestLongAddons_ServeBundleOnNewSite(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	busybox, err := layout.Write(filepath.Join(dir, "busybox"), empty.Index)
 	require.NoError(t, err)
 	require.NoError(t, busybox.AppendImage(busyboxImage(t)))
-	bundle := packBundle(t, dir, "v1", map[string]string{
-		"traefik/config.yaml":      documentedTraefikConfig(t),
-		"shop/Chart.yaml":          "{apiVersion: v2, name: shop, version: 1.0.0}",
-		"shop/templates/shop.yaml": storefront,
-		"bundle.yaml": `version: v1
+	pack := func(version, moreTraefikValues string) string {
+		return packBundle(t, dir, version, map[string]string{
+			"traefik/config.yaml":      documentedTraefikConfig(t) + "    " + moreTraefikValues + "\n",
+			"shop/Chart.yaml":          "{apiVersion: v2, name: shop, version: 1.0.0}",
+			"shop/templates/shop.yaml": storefront,
+			"bundle.yaml": "version: " + version + `
 charts:
   - {name: traefik-config, namespace: kube-system, manifests: traefik}
   - {name: shop, namespace: shop, chart: shop}
 images: [{name: "busybox:1.37", from: "ocifile:busybox"}]
 `,
-	})
+		})
+	}
 	config := newConfig(t)
 	config.MinimumNodes, config.KubeVIP = 2, map[string]any{"eip": labVIP}
-	config.Extra = map[string]any{"upgrade": map[string]any{"release": bundle}}
+	config.Extra = map[string]any{"upgrade": map[string]any{"release": pack("v1", "")}}
 	s := startSite(t, 2, config, withAddons(t), withHelm(t), withDir(dir))
 	s.waitApplication("n1", "v1")
 	master, worker := s.byRole()["master"][0], s.byRole()["worker"][0]
@@ -171,9 +173,7 @@ images: [{name: "busybox:1.37", from: "ocifile:busybox"}]
 	waitServing()
 
 	t.Log("Traefik has the bundle's configuration")
-	s.eventually(readyTimeout, "two replicas with native load balancing run on the master", func() error {
-		return s.checkTraefikReplicas(2, s.rows()[master].Hostname)
-	})
+	s.waitTraefikReplicas(2, master)
 
 	t.Log("only the volume would keep this site from merging into another")
 	used, err := s.adminClient(master).UserResources(t.Context())
@@ -182,6 +182,12 @@ images: [{name: "busybox:1.37", from: "ocifile:busybox"}]
 		require.Regexp(t, `^PersistentVolume(Claim)? `, object)
 	}
 
+	t.Log("a configuration with which Traefik does not start is rolled back")
+	broken := pack("v2", "additionalArguments: [--no-such-flag]")
+	require.Contains(t, s.requireExit(1, master, "muster", "rollout", "start", "--wait", broken), "traefik")
+	s.waitApplication(master, "v1")
+	s.waitTraefikReplicas(2, master)
+
 	t.Log("the volume outlives its pod and a power cut")
 	_, err = s.kubectl("delete", "pod", "--namespace=shop", pods[0].Name)
 	require.NoError(t, err)
@@ -189,20 +195,25 @@ images: [{name: "busybox:1.37", from: "ocifile:busybox"}]
 	waitServing()
 }
 
-func (s *testSite) checkTraefikReplicas(count int, hostname string) error {
-	pods, err := s.pods("kube-system", "app.kubernetes.io/name=traefik")
-	if err != nil {
-		return err
-	}
-	if len(pods) != count {
-		return fmt.Errorf("there are %d pods", len(pods))
-	}
-	for _, pod := range pods {
-		args := pod.Spec.Containers[0].Args
-		isNative := slices.Contains(args, "--providers.kubernetesingress.nativeLBByDefault=true")
-		if !isPodReady(pod) || pod.Spec.NodeName != hostname || !isNative {
-			return fmt.Errorf("%s is %s on %s, with %s", pod.Name, pod.Status.Phase, pod.Spec.NodeName, args)
+// waitTraefikReplicas waits until all of Traefik's pods are ready on one node, with native load balancing.
+func (s *testSite) waitTraefikReplicas(count int, node string) {
+	s.t.Helper()
+	hostname := s.rows()[node].Hostname
+	s.eventually(readyTimeout, "Traefik runs as configured", func() error {
+		pods, err := s.pods("kube-system", "app.kubernetes.io/name=traefik")
+		if err != nil {
+			return err
 		}
-	}
-	return nil
+		if len(pods) != count {
+			return fmt.Errorf("there are %d pods", len(pods))
+		}
+		for _, pod := range pods {
+			args := pod.Spec.Containers[0].Args
+			isNative := slices.Contains(args, "--providers.kubernetesingress.nativeLBByDefault=true")
+			if !isPodReady(pod) || pod.Spec.NodeName != hostname || !isNative {
+				return fmt.Errorf("%s is %s on %s, with %s", pod.Name, pod.Status.Phase, pod.Spec.NodeName, args)
+			}
+		}
+		return nil
+	})
 }
