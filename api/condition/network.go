@@ -122,7 +122,7 @@ var (
 	})
 	VIPUnusable = define(Definition{
 		Code: "VIPUnusable", Type: TypeVIPUnavailable, Severity: Warning, Degrades: true,
-		Message: "The virtual IP {address} is down. {@node} has its lease, but cannot serve it: {error}.",
+		Message: "The virtual IP {address} is down, because the master with its lease cannot serve it: {error}.",
 		Remedy:  "Check the masters' cables, and that kubevip.eip and kubevip.interface match their network.",
 	})
 	VIPInUse = define(Definition{

@@ -139,7 +139,8 @@ func (n *Node) Receive(now time.Time, from roles.NodeID, m Message) {
 		return
 	}
 	isContending := n.claim.id != 0 && !n.claim.lease.IsHeld()
-	if m.Kind == Request && isContending && (m.Holding || from < n.self) {
+	hasPrecedence := m.Holding || from < n.self
+	if m.Kind == Request && isContending && hasPrecedence {
 		n.release(now) // otherwise the vote could stay split
 	}
 	reply := n.voter.Handle(now, n.config.Version, m)

@@ -51,7 +51,7 @@ type Controller struct {
 	recreatedAt   time.Time        // when this master last recreated the vote
 	alone         atomic.Bool
 	behind        atomic.Bool                // the other master has written alone, and this one lacks those writes
-	stored        atomic.Pointer[storedVote] // nil until the current vote exists
+	stored        atomic.Pointer[storedVote] // the last vote that existed, or nil
 }
 
 // storedVote is a vote that exists on its witness.
@@ -154,7 +154,7 @@ func (c *Controller) reconcileVote(ctx context.Context, s *site.Snapshot) (condi
 	if !vote.IsAssigned() {
 		c.detach()
 		var err error
-		if c.dropRetired(ctx, vote) {
+		if c.dropRetired(ctx, s) {
 			err = c.Store.Delete()
 		}
 		return nil, errors.Join(err, c.Proxy.Stop())
@@ -186,7 +186,7 @@ func (c *Controller) reconcileVote(ctx context.Context, s *site.Snapshot) (condi
 	c.Replica.SetTiebreaker(vote.N, c.ledgerVote.Do)
 	c.stored.Store(&storedVote{vote.N, c.etcdVote.Client}) // the polls keep its connection open
 	settled := vote.EtcdMember != "" || !s.State.UsesEtcd()
-	if settled && c.dropRetired(ctx, vote) && vote.StoreNode != s.Self {
+	if settled && c.dropRetired(ctx, s) && vote.StoreNode != s.Self {
 		// The current vote is stored elsewhere, so any vote state that remains on this master is no longer in use.
 		if err := c.Store.Delete(); err != nil {
 			return nil, errors.Join(advanceErr, err)
@@ -245,7 +245,6 @@ func (c *Controller) detach() {
 		return
 	}
 	c.Replica.SetTiebreaker(0, nil)
-	c.stored.Store(nil)
 	c.retired = append(c.retired, [2]*voteClient{c.ledgerVote, c.etcdVote})
 	c.voteNumber, c.nextPoll, c.unlistedSince, c.witnessErr = 0, time.Time{}, time.Time{}, nil
 	c.behind.Store(false)
@@ -254,13 +253,21 @@ func (c *Controller) detach() {
 	}
 }
 
-// dropRetired deletes earlier votes from the witness, once etcd and Raft have removed them. It returns false while one
-// may still be in use. It does not wait for an unresponsive witness, which may have been replaced because it is broken.
-// The other master or the next agent process retries the deletion, or else the state stays on that witness.
-func (c *Controller) dropRetired(ctx context.Context, now *roles.Tiebreaker) bool {
+// dropRetired deletes earlier votes from the witness, once etcd, Raft and the virtual IP have removed them. It returns
+// false while one may still be in use. It does not wait for an unresponsive witness, which may have been replaced
+// because it is broken. The other master or the next agent process retries the deletion, or else the state stays on
+// that witness.
+func (c *Controller) dropRetired(ctx context.Context, s *site.Snapshot) bool {
+	now := s.State.Tiebreaker
 	isFormer := func(n int) bool { return !now.IsAssigned() || n != now.N }
 	if (now.IsAssigned() && now.PreviousMember != "") || slices.ContainsFunc(c.Replica.Status().Tiebreakers, isFormer) {
 		return false
+	}
+	record, _, _ := roles.Read[roles.VIP](s.View, roles.KeyVIP) // its own controller reports the error
+	for _, id := range record.Value.Voters {
+		if n, isWitness := roles.ParseWitnessVoter(id); isWitness && isFormer(n) {
+			return false
+		}
 	}
 	for _, f := range c.retired {
 		for _, b := range f {

@@ -201,15 +201,19 @@ func TestTiebreaker_DeletesRetiredVoteOnceUnused(t *testing.T) {
 			}
 			next := *next
 			tiebreaker.attach(spec, secret, next)
-			require.False(t, tiebreaker.dropRetired(t.Context(), &next), "etcd counts with the former member")
+			s := &site.Snapshot{State: roles.State{Tiebreaker: &next}, View: decisions.NewView(1)}
+			require.False(t, tiebreaker.dropRetired(t.Context(), s), "etcd counts with the former member")
 			next.PreviousMember, tiebreaker.Replica = "", ledgerWithTiebreakers{tiebreakers: []int{1, 2}}
-			require.False(t, tiebreaker.dropRetired(t.Context(), &next), "Raft does")
+			require.False(t, tiebreaker.dropRetired(t.Context(), s), "Raft does")
 			for _, b := range ballots {
 				_, err := b.Do(t.Context(), witness.Request{Op: witness.OpPreVote})
 				require.NoError(t, err)
 			}
 			tiebreaker.Replica = ledgerWithTiebreakers{tiebreakers: []int{2}}
-			require.True(t, tiebreaker.dropRetired(t.Context(), &next))
+			s.View = decisions.NewView(1, sitetest.Record(t, roles.KeyVIP, 1, roles.VIP{Voters: []roles.NodeID{roles.WitnessVoter(1)}}))
+			require.False(t, tiebreaker.dropRetired(t.Context(), s), "the virtual IP does")
+			s.View = decisions.NewView(2)
+			require.True(t, tiebreaker.dropRetired(t.Context(), s))
 			for _, b := range ballots {
 				_, err := b.Do(t.Context(), witness.Request{Op: witness.OpPreVote})
 				require.ErrorIs(t, err, witness.ErrNotFound)

@@ -28,6 +28,7 @@ type target struct {
 	address netip.Addr
 	link    string
 	carrier bool
+	losses  uint64 // of carrier
 }
 
 // assigner makes the kernel agree with the lease. It is not safe for concurrent use.
@@ -72,18 +73,21 @@ func (a *assigner) sync(ctx context.Context, to target, l lease.Lease) error {
 	if to.link == "" || !l.IsHeld() {
 		to, l = target{}, lease.Lease{}
 	}
-	if l.Claim != a.claim || to.address != a.address || to.link != a.link {
+	isSame := l.Claim == a.claim && to.address == a.address && to.link == a.link
+	isReconnected := to.carrier && to != a.target
+	// No voter vouches for a permanent lease. While the link was down, a recovery may have given the address away.
+	if !isSame || (isReconnected && l.Permanent) {
 		err := a.remove()
 		if a.isStuck = err != nil; err != nil {
 			return err
 		}
 		a.tenure = tenure{claim: l.Claim, target: to, isProbing: a.isProbing}
 	}
-	if to.carrier && !a.carrier { // the link may lead elsewhere now, and the network manager may have cleared it
+	if isReconnected { // the link may lead elsewhere now, and the network manager may have cleared it
 		a.refresh()
 		a.reannounce()
 	}
-	a.carrier = to.carrier
+	a.target = to
 	now := time.Now()
 	if a.isProbeWanted() && !now.Before(a.nextProbe) {
 		a.startProbe(ctx)

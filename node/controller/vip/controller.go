@@ -11,6 +11,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
 	lease "github.com/muster-edge/muster/roles/vip"
@@ -37,6 +38,7 @@ type Controller struct {
 
 	Self    roles.NodeID
 	Site    Site
+	Replica interface{ Status() ledger.Status }
 	Mesh    Mesh
 	Witness Witness
 	Kernel  Kernel
@@ -66,24 +68,32 @@ type voterChange struct {
 // Info implements [controller.Controller].
 func (*Controller) Info() controller.Info {
 	return controller.Info{
-		Name: "vip", Scope: controller.Member, Period: time.Minute, Input: controller.PartialSnapshot, WatchesPeers: true,
-		Description: "Keeps the site's virtual IP on one master, which leases it from a majority of the masters.",
+		Name: "vip", Scope: controller.Member, Period: 5 * time.Second, Input: controller.PartialSnapshot,
+		WatchesPeers: true,
+		Description:  "Keeps the site's virtual IP on one master, which leases it from a majority of the masters.",
 	}
 }
 
 // IsPolling implements [controller.Poller].
 func (c *Controller) IsPolling() bool { return c.isPolling }
 
+// IsIdle implements [controller.Idler].
+func (*Controller) IsIdle(s *site.Snapshot) bool { return !isCandidate(s) }
+
+func isCandidate(s *site.Snapshot) bool {
+	return s.State.Policy.VIP.IsValid() && s.State.Roles[s.Self].IsMaster()
+}
+
 // Reconcile implements [controller.Controller].
 func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	address := s.State.Policy.VIP
-	var in inputs
+	in := inputs{observedAt: time.Now()}
 	var linkErr error
-	if address.IsValid() && s.State.Roles[s.Self].IsMaster() {
+	if isCandidate(s) {
 		in.target, linkErr = c.link.observe(c.Kernel, address)
 		in.fitness = fitnessOf(s, linkErr == nil, c.link.isFlapping())
 		own, _ := s.Facts(s.Self)
-		in.isCloned = own.Conflict
+		in.abstains = own.Conflict || c.Replica.Status().Yielded
 	}
 	o := c.exchange(in)
 	c.recordMove(o.assigned)
@@ -98,9 +108,9 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 		conditions = append(conditions, condition.LinkFlapping.New(
 			"link", c.link.name, "count", len(c.link.lostAt), "duration", flapWindow))
 	}
-	// The holder watches its link while another master could do better, and so does a master that lacks one.
+	// The holder watches its link closely if another master could do better, and so does a master that lacks one.
 	watchesLink := linkErr != nil || (o.isHolder && len(s.State.Masters()) > 1)
-	c.isPolling = watchesLink || !c.downSince.IsZero() || (s.IsCoordinator() && record.Value.Next != nil)
+	c.isPolling = watchesLink || !c.downSince.IsZero()
 	return conditions, c.updateVoters(ctx, s, record, o)
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/muster-edge/muster/node/controller/network/iface"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
+	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/roles"
 	lease "github.com/muster-edge/muster/roles/vip"
 )
@@ -103,21 +104,26 @@ func (offlineMesh) Open(context.Context, peer.ID, protocol.ID) (network.Stream, 
 	return nil, errors.New("not connected")
 }
 
-// fakeWitness grants every request while it is reachable.
-type fakeWitness struct{ down *fakeKernel }
+// fakeWitness grants every request while the cable is plugged in.
+type fakeWitness struct{ kernel *fakeKernel }
 
 func (w fakeWitness) AskForVIP(_ context.Context, _ int, m lease.Message) (lease.Message, error) {
-	if w.down.state().unplugged {
+	if w.kernel.state().unplugged {
 		return lease.Message{}, errors.New("unreachable")
 	}
 	return lease.Message{Kind: lease.Reply, Version: m.Version, Round: m.Round, Granted: true}, nil
 }
+
+type fakeReplica ledger.Status
+
+func (r *fakeReplica) Status() ledger.Status { return ledger.Status(*r) }
 
 // rig runs the controller of a site's only master, which is its coordinator.
 type rig struct {
 	*controllertest.SingleNodeSite
 	t          *testing.T
 	kernel     *fakeKernel
+	replica    fakeReplica
 	controller *Controller
 	stop       func()
 	// voters replace the ledger's if they are set.
@@ -137,7 +143,7 @@ func withRig(t *testing.T, test func(t *testing.T, r *rig)) {
 func (r *rig) start() {
 	c := &Controller{
 		Env: controllertest.Env(r.Ledger), Self: r.Self, Site: r.Watch, Mesh: offlineMesh{}, Kernel: r.kernel,
-		Witness: fakeWitness{r.kernel},
+		Witness: fakeWitness{r.kernel}, Replica: &r.replica,
 	}
 	ctx, cancel := context.WithCancel(r.t.Context())
 	var running sync.WaitGroup
@@ -231,6 +237,24 @@ func TestController_NeverTakesAddressFromAnotherDevice(t *testing.T) {
 	})
 }
 
+func TestController_SoleMasterYieldsToRecovery(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.run(settle)
+		// The site recovers on another node while this one is unplugged.
+		before := r.kernel.with(func(s *kernelState) { s.losses, s.rival = 1, printer })
+		require.Equal(t, []condition.Code{condition.VIPInUse}, r.run(settle))
+		require.Zero(t, r.kernel.state().address)
+		require.Equal(t, before.announcements, r.kernel.state().announcements)
+
+		r.kernel.with(func(s *kernelState) { s.rival = nil })
+		r.run(settle)
+		require.Equal(t, address, r.kernel.state().address)
+		r.replica.Yielded = true
+		r.run(settle)
+		require.Zero(t, r.kernel.state().address)
+	})
+}
+
 func TestController_ReportsUnusableAndFlappingLink(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		r.kernel.with(func(s *kernelState) { s.linkErr, s.losses = iface.ErrOwnAddress, 7 })
@@ -293,5 +317,14 @@ func TestController_ReplacesVotersThatAreGone(t *testing.T) {
 		r.run(settle)
 		require.Equal(t, roles.VIP{Voters: []roles.NodeID{r.Self}}, r.record())
 		require.Equal(t, address, r.kernel.state().address)
+	})
+}
+
+func TestInputs_ExpireWhileReconcileIsBlocked(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.run(settle)
+		require.Equal(t, lease.ServiceApplications, r.controller.currentInputs().currentFitness(nil).Service)
+		time.Sleep(maxInputAge)
+		require.Equal(t, lease.ServiceNone, r.controller.currentInputs().currentFitness(nil).Service)
 	})
 }

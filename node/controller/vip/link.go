@@ -41,7 +41,7 @@ func (m *linkMonitor) observe(kernel Kernel, address netip.Addr) (target, error)
 	if err == nil && !carrier {
 		err = fmt.Errorf("%s has no carrier", link)
 	}
-	return target{address: address, link: link, carrier: carrier}, err
+	return target{address: address, link: link, carrier: carrier, losses: losses}, err
 }
 
 func (m *linkMonitor) isFlapping() bool { return len(m.lostAt) >= flapCount }

@@ -19,9 +19,14 @@ import (
 type inputs struct {
 	target
 	fitness lease.Fitness
-	// isCloned means that another machine has this node's key. Both would claim the lease with the same vote.
-	isCloned bool
+	// abstains means that this node must not claim the lease: a recovery has superseded its ledger, or another machine
+	// has its key and would claim with the same vote.
+	abstains   bool
+	observedAt time.Time
 }
+
+// maxInputAge is when inputs are stale. Reconcile is then blocked, most likely by a disk that also blocks Kubernetes.
+const maxInputAge = 10 * time.Second
 
 // outcome is what the lease and the address have come to.
 type outcome struct {
@@ -122,13 +127,21 @@ func (r *runner) configure() {
 		r.viewIndex, r.config = view.Index(), readConfig(view, state)
 	}
 	in, config := r.currentInputs(), r.config
-	if in.isCloned {
+	if in.abstains {
 		config.Candidates = nil
 	}
-	if r.address.err != nil {
+	r.node.Configure(time.Now(), config, in.currentFitness(r.address.err))
+}
+
+// currentFitness returns the fitness, given the last error of probing or assigning the address.
+func (in inputs) currentFitness(addressErr error) lease.Fitness {
+	switch {
+	case addressErr != nil:
 		in.fitness.Service = lease.ServiceNoLink
+	case time.Since(in.observedAt) > maxInputAge:
+		in.fitness.Service = min(in.fitness.Service, lease.ServiceNone)
 	}
-	r.node.Configure(time.Now(), config, in.fitness)
+	return in.fitness
 }
 
 func readConfig(view decisions.View, state roles.State) lease.Config {
