@@ -23,9 +23,13 @@ type pendingDials struct {
 type dialProgress struct {
 	responded atomic.Bool
 	admitting chan struct{} // a lock, held during admission over QUIC and after its success
+	failed    chan struct{} // closed once an admission over QUIC has failed
+	failOnce  sync.Once
 }
 
-func newDialProgress() *dialProgress { return &dialProgress{admitting: make(chan struct{}, 1)} }
+func newDialProgress() *dialProgress {
+	return &dialProgress{admitting: make(chan struct{}, 1), failed: make(chan struct{})}
+}
 
 // begin tracks the dials of p until end is called.
 func (d *pendingDials) begin(p peer.ID) (progress *dialProgress, end func()) {
@@ -52,11 +56,20 @@ func (p *dialProgress) lock(ctx context.Context) error {
 
 func (p *dialProgress) unlock() { <-p.admitting }
 
-// waitForQUIC blocks while the peer is being admitted over QUIC. If that succeeds, the swarm cancels ctx.
+// fail releases the lock after a failed admission.
+func (p *dialProgress) fail() {
+	p.failOnce.Do(func() { close(p.failed) })
+	p.unlock()
+}
+
+// waitForQUIC blocks during the peer's first admission over QUIC. If that succeeds, the swarm cancels ctx. It does not
+// wait for a second one: where a middlebox drops UDP after the handshake, two would take longer than DialTimeout.
 func (p *dialProgress) waitForQUIC(ctx context.Context) error {
-	err := p.lock(ctx)
-	if err == nil {
+	select {
+	case p.admitting <- struct{}{}:
 		p.unlock()
+	case <-p.failed:
+	case <-ctx.Done():
 	}
-	return err
+	return ctx.Err()
 }

@@ -30,3 +30,22 @@ func TestDialProgress_HoldsFallbacksDuringAdmissionOverQUIC(t *testing.T) {
 		require.NoError(t, dials.get("a").waitForQUIC(t.Context()), "a later attempt starts afresh")
 	})
 }
+
+func TestDialProgress_ReleasesFallbacksAfterOneFailedAdmission(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		progress := newDialProgress()
+		require.NoError(t, progress.lock(t.Context()))
+		secondQUIC, fallback := make(chan error, 1), make(chan error, 1)
+		go func() { secondQUIC <- progress.lock(t.Context()) }()
+		synctest.Wait()
+		go func() { fallback <- progress.waitForQUIC(t.Context()) }()
+		synctest.Wait()
+		require.Empty(t, fallback)
+
+		progress.fail()
+		require.NoError(t, <-secondQUIC)
+		require.NoError(t, <-fallback)
+		require.NoError(t, progress.waitForQUIC(t.Context()), "a relay is dialled later")
+		progress.fail()
+	})
+}

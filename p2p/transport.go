@@ -83,7 +83,7 @@ func (t *admittingTransport) dialQUIC(
 	}
 	admitted, err := t.gate.admitConn(ctx, conn, roleDialer)
 	if err != nil {
-		progress.unlock()
+		progress.fail()
 	}
 	return admitted, err
 }
