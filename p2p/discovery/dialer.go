@@ -91,6 +91,9 @@ type dialer struct {
 	hubsLostAt                    time.Time // zero while a hub is connected
 	substitutesUntil              time.Time // gossip has found the hubs silent, although they may seem connected
 
+	lastRank    Rank          // of this node, at the last step
+	rankChanged chan struct{} // signals a change of lastRank
+
 	wake chan struct{}
 	wg   sync.WaitGroup
 }
@@ -131,6 +134,7 @@ func newDialer(host dialHost, log *slog.Logger) *dialer {
 		host: host, log: log, topology: func() *p2p.Topology { return nil }, targets: map[string]*dialTarget{},
 		rank: func() Rank { return RankAuto }, published: func(peer.ID) []multiaddr.Multiaddr { return nil },
 		budget: rate.NewLimiter(rate.Every(spareDialInterval), spareDialBurst), wake: make(chan struct{}, 1),
+		rankChanged: make(chan struct{}, 1),
 	}
 }
 
@@ -309,6 +313,13 @@ func (d *dialer) step(ctx context.Context, now time.Time) time.Duration {
 	topology, rank := d.topology(), d.rank()
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if rank != d.lastRank {
+		d.lastRank = rank
+		select {
+		case d.rankChanged <- struct{}{}:
+		default: // already signalled
+		}
+	}
 	d.observeLocked(now)
 	d.plan = d.planLocked(now, topology, rank)
 	sleep, self := d.plan.validFor, d.host.ID()

@@ -322,6 +322,8 @@ func (d *Discovery) maintainBook(ctx context.Context) {
 				d.wg.Go(func() { d.paths.ReserveRelay(ctx, identified.Conn) })
 			}
 			save.Reset(bookSaveDelay)
+		case <-d.dialer.rankChanged:
+			d.announceRank(ctx)
 		case <-save.C:
 			// Limit the non-members in the address book. An attacker with the token could add any number of them, and
 			// each would be dialled indefinitely, delaying the dials to members.

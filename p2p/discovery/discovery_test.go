@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"math/rand/v2"
 	"net/netip"
@@ -18,6 +19,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/event"
+	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
 	"github.com/stretchr/testify/require"
@@ -101,6 +104,45 @@ func TestPeerExchange_FindsAllNodesFromOneBootstrap(t *testing.T) {
 		h.eventually(t, "everybody", func() bool { return len(h.Peers()) == 3 })
 	}
 }
+
+func TestPeerExchange_TellsBootstrapPeerOfNewRank(t *testing.T) {
+	n := testToken(t).Network("a")
+	relay, node := newTestHost(t, n), newTestHost(t, n)
+	ranks := make(chan Rank, 16)
+	relay.Handle(exchangeProtocol, p2p.AccessBootstrap, func(s network.Stream) {
+		var rank [1]byte
+		if _, err := io.ReadFull(s, rank[:]); err == nil {
+			ranks <- decodeRank(rank[0])
+		}
+		_ = s.Reset()
+	})
+	require.NoError(t, node.Connect(testContext(t), relay.info()))
+	node.Paths().AddBootstrapPeer(relay.ID())
+	log := slog.New(slog.DiscardHandler)
+	d := &Discovery{
+		host: node.Host, paths: node.Paths(), log: log, identified: noEvents{}, book: openAddressBook("", log),
+		members: func() []peer.ID { return []peer.ID{node.ID()} }, topology: func() *p2p.Topology { return nil },
+		dialer: newDialer(hostAdapter{node.Host, node.Paths()}, log),
+	}
+	ctx, cancel := context.WithCancel(testContext(t))
+	defer d.wg.Wait()
+	defer cancel()
+	d.wg.Go(func() { d.maintainBook(ctx) })
+
+	d.dialer.rank = d.rank // RankAuto so far
+	d.dialer.step(ctx, time.Now())
+	select {
+	case rank := <-ranks:
+		require.Equal(t, RankMember, rank)
+	case <-ctx.Done():
+		require.FailNow(t, "the bootstrap peer was not told")
+	}
+}
+
+// noEvents hides identify events, which also cause exchanges.
+type noEvents struct{ event.Subscription }
+
+func (noEvents) Out() <-chan any { return nil }
 
 func TestAddressBook_FindsSiteAfterRestart(t *testing.T) {
 	n := testToken(t).Network("a")

@@ -49,6 +49,21 @@ func (d *Discovery) exchange(ctx context.Context, p peer.ID) {
 		return
 	}
 	d.exchanges++
+	d.startExchange(ctx, p)
+}
+
+// announceRank repeats the exchange with bootstrap peers and mesh relays, regardless of maxExchanges. They pass this
+// node's rank on to new nodes, which could bootstrap a second site if they took a member for one of their own.
+func (d *Discovery) announceRank(ctx context.Context) {
+	for _, p := range d.host.Peers() {
+		if p.IsBootstrap || d.dialer.rankOf(p.ID) == RankRelay {
+			d.startExchange(ctx, p.ID)
+		}
+	}
+}
+
+// startExchange queries p in the background, now and after exchangeRepeatDelay.
+func (d *Discovery) startExchange(ctx context.Context, p peer.ID) {
 	d.wg.Go(func() {
 		for _, wait := range []time.Duration{0, exchangeRepeatDelay} {
 			if process.Sleep(ctx, wait) != nil {
