@@ -111,6 +111,7 @@ func TestLongHelm_GetsPastObstacles(t *testing.T) {
 		"adoption": adoptedObjectsSurviveARollback, "client-side": clientSideApplyIsRolledBack,
 		"webhook": ownWebhookDoesNotBlockARollback, "node-port": renamedServiceKeepsItsPort,
 		"removed-api": removedAPIVersionIsForgotten, "registered-webhook": registeredWebhookGoesWithItsService,
+		"database": databaseSurvivesARollbackAndItsRemoval, "interrupted": interruptedReplacementRunsNoHookAgain,
 	} {
 		t.Run(name, func(t *testing.T) { run(&helmCase{helmRig: r, t: t, namespace: name}) })
 	}
@@ -161,6 +162,61 @@ func statefulSetIsReplacedWithItsClaims(c *helmCase) {
 	require.NoError(c.t, c.direct.Uninstall(c.t.Context(), larger))
 	require.Empty(c.t, c.read(appsAPI, "statefulsets/db"))
 	require.Equal(c.t, claim, c.uid(coreAPI, "persistentvolumeclaims/data-db-0"))
+}
+
+func interruptedReplacementRunsNoHookAgain(c *helmCase) {
+	const hook = `{apiVersion: v1, kind: ConfigMap,
+  metadata: {name: "hook-{{ randAlpha 8 | lower }}", labels: {hook: pre}, annotations: {helm.sh/hook: pre-upgrade}}}`
+	frozen := func(version string) helm.Chart {
+		chart := c.chartOf("app", hook,
+			"{apiVersion: v1, kind: ConfigMap, metadata: {name: frozen}, immutable: true, data: {version: "+version+"}}")
+		chart.Replace = true
+		return chart
+	}
+	c.upgrade(frozen("v1"))
+	next, trial := frozen("v2"), c.nextTrial()
+	interrupted := next
+	interrupted.Archive = func() (string, error) {
+		if c.read(coreAPI, "configmaps/frozen") == "" {
+			return "", context.Canceled
+		}
+		return next.Archive()
+	}
+	require.ErrorIs(c.t, c.direct.Apply(c.t.Context(), interrupted, trial), context.Canceled)
+	require.NoError(c.t, c.direct.Apply(c.t.Context(), next, trial))
+	require.Len(c.t, c.list(c.namespace, "configmaps?labelSelector=hook"), 1)
+	c.upgrade(frozen("v3"))
+	require.Len(c.t, c.list(c.namespace, "configmaps?labelSelector=hook"), 2)
+}
+
+func databaseSurvivesARollbackAndItsRemoval(c *helmCase) {
+	const api, crd = "/apis/db.example/v1", `{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition,
+  metadata: {name: clusters.db.example}, spec: {group: db.example, scope: Namespaced,
+    names: {kind: Cluster, plural: clusters}, versions: [{name: v1, served: true, storage: true,
+      schema: {openAPIV3Schema: {type: object, properties: {spec: {type: object, properties: {image: {type: string},
+        size: {type: integer, x-kubernetes-validations: [{rule: "self >= oldSelf"}]}}}}}}}]}}`
+	db := func(name, spec string) helm.Chart {
+		cluster := "{apiVersion: db.example/v1, kind: Cluster, metadata: {name: " + name + "}, spec: {" + spec + "}}"
+		return c.chartWith("db", map[string]string{"crds/crd.yaml": crd, "templates/all.yaml": cluster})
+	}
+	good := db("main", "image: v1, size: 1")
+	c.upgrade(good)
+	cluster := c.uid(api, "clusters/main")
+	owned := strings.Replace(dataClaim, "name: data",
+		"name: data, ownerReferences: [{apiVersion: db.example/v1, kind: Cluster, name: main, uid: "+cluster+"}]", 1)
+	claimPath := c.path(coreAPI, "persistentvolumeclaims/data")
+	require.NoError(c.t, c.api.Apply(c.t.Context(), claimPath, []byte("---\n"+owned)))
+
+	c.upgrade(db("main", "image: v2, size: 2"))
+	c.rollBack(good)
+	require.Contains(c.t, c.read(api, "clusters/main"), `"spec":{"image":"v1","size":2}`)
+
+	c.upgrade(db("renamed", "image: v1, size: 2"))
+	require.Equal(c.t, cluster, c.uid(api, "clusters/main"))
+	c.rollBack(good)
+	require.Equal(c.t, cluster, c.uid(api, "clusters/main"))
+	require.Empty(c.t, c.read(api, "clusters/renamed"))
+	c.uid(coreAPI, "persistentvolumeclaims/data")
 }
 
 func adoptedObjectsSurviveARollback(c *helmCase) {

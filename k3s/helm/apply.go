@@ -13,8 +13,8 @@ import (
 
 // Options control [Client.Apply].
 type Options struct {
-	// Cause is recorded as [Release.Cause]. It must be a valid label value. A hook that has failed does not run again
-	// for the same cause.
+	// Cause is recorded as [Release.Cause]. It must be a valid label value, and not empty. A hook that has failed does
+	// not run again for the same cause.
 	Cause string
 	// Trial is recorded in [Release.FirstTrial] and [Release.LastTrial]. It is zero outside an application's trial.
 	Trial uint64
@@ -72,6 +72,8 @@ type upgrade struct {
 	// hasRunPreHooks and skipped are what a run that failed on immutable objects leaves for the next.
 	hasRunPreHooks bool
 	skipped        []objectKey
+	// refused are the custom resources that a run could not change back.
+	refused []objectKey
 }
 
 // isRollback reports whether the chart replaces a later one.
@@ -110,6 +112,7 @@ func (u *upgrade) labels() string {
 	return strings.Join([]string{
 		labelChart + "=" + f.Chart, labelValues + "=" + f.Values, labelCause + "=" + u.opts.Cause,
 		fmt.Sprint(labelFirstTrial, "=", firstTrial), fmt.Sprint(labelLastTrial, "=", u.opts.Trial),
+		labelPreHooks + "=", // Helm would copy the base's
 	}, ",")
 }
 
@@ -123,6 +126,9 @@ func (u *upgrade) cleanUp(ctx context.Context) error {
 	var abandoned []revision
 	if u.base, abandoned, err = u.revisions(ctx, h); err != nil {
 		return err
+	}
+	if h.base != nil && h.base.Metadata.Labels[labelPreHooks] == u.opts.Cause {
+		u.hasRunPreHooks = true
 	}
 	if err := u.checkOwnHooks(ctx, abandoned); err != nil {
 		return err
@@ -218,11 +224,17 @@ func (u *upgrade) postRender(ctx context.Context, manifest []byte) ([]byte, erro
 		return nil, err
 	}
 	u.rendered = only(all, func(o object) bool { return !o.isHook() })
+	dropped := without(u.base.objects, u.rendered)
 	if u.isRollback() { // what the failed version added may hold a port or a claim, or refuse the changes
-		if _, err := u.prune(ctx, u.chart.ID, without(u.base.objects, u.rendered)); err != nil {
+		if _, err := u.prune(ctx, u.chart.ID, dropped); err != nil {
 			return nil, err
 		}
 		if err := u.withdrawFromNamespaces(ctx, u.chart.ID, all); err != nil {
+			return nil, err
+		}
+	}
+	for _, o := range dropped {
+		if err := u.protectDropped(ctx, o); err != nil {
 			return nil, err
 		}
 	}
@@ -254,6 +266,8 @@ func (u *upgrade) edit(ctx context.Context, o object) (keep bool, err error) {
 	case kind == kindJob && u.isRollback(): // it has run before, and may be an older migration
 		_, err := u.get(ctx, o, &struct{}{})
 		return err == nil, ignoreAbsent(err)
+	case slices.Contains(u.refused, o.key()):
+		return true, u.keepRefusedFields(ctx, o)
 	}
 	return !slices.Contains(u.skipped, o.key()), nil
 }

@@ -55,8 +55,53 @@ func (u *upgrade) clearObstacles(ctx context.Context, failure error) error {
 			return err
 		}
 	}
+	if u.opts.Restore && u.noteRefused(failure.Error()) {
+		return nil
+	}
 	return u.replaceImmutable(ctx, failure)
 }
+
+// noteRefused adds the custom resources that a failure may be about to u.refused, and reports whether any is new.
+func (u *upgrade) noteRefused(message string) (found bool) {
+	if !strings.Contains(message, "denied the request") && !strings.Contains(message, `" is invalid`) {
+		return false
+	}
+	for _, o := range only(u.rendered, object.isCustom) {
+		isNamed := strings.Contains(message, o.GetKind()) && strings.Contains(message, o.GetName())
+		if isNamed && !slices.Contains(u.refused, o.key()) {
+			u.refused, found = append(u.refused, o.key()), true
+		}
+	}
+	return found
+}
+
+// keepRefusedFields gives a custom resource the current value of each field of its spec that cannot be changed back,
+// such as a database's enlarged storage. The resource stays in the release, so it is still assessed.
+func (s *session) keepRefusedFields(ctx context.Context, o object) error {
+	var live struct{ Spec map[string]any }
+	objectPath, err := s.get(ctx, o, &live)
+	spec, hasSpec := o.Object["spec"].(map[string]any)
+	if err != nil || !hasSpec {
+		return ignoreAbsent(err)
+	}
+	for name, current := range live.Spec {
+		patch, err := json.Marshal(map[string]any{"spec": map[string]any{name: spec[name]}}) // null removes it
+		if err != nil {
+			return err
+		}
+		_, err = s.api.Do(ctx, http.MethodPatch, objectPath+"?dryRun=All", patch)
+		isStatus := func(code int) bool { return kubeapi.IsStatus(err, code) }
+		if slices.ContainsFunc(refusals, isStatus) {
+			spec[name] = current
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// refusals are the statuses with which validation rules and admission webhooks refuse a change.
+var refusals = []int{http.StatusBadRequest, http.StatusForbidden, http.StatusUnprocessableEntity}
 
 // replaceImmutable is the part of [upgrade.clearObstacles] for objects that are valid, but cannot be changed in place.
 // It acts after Helm has failed on them, so that a migration in a pre-upgrade hook still finds its database.
@@ -82,7 +127,11 @@ func (u *upgrade) replaceImmutable(ctx context.Context, failure error) error {
 	case !mayReplace:
 		return classifiedError{failure, NeedsReplace}
 	}
-	u.hasRunPreHooks = true
+	if u.hasRunPreHooks = true; u.base.record != nil { // a power cut may follow
+		if err := u.label(ctx, u.base.record, labelPreHooks, u.opts.Cause); err != nil {
+			return err
+		}
+	}
 	for _, o := range obstacles {
 		if slices.Contains(keptKinds, o.groupKind()) {
 			u.skipped = append(u.skipped, o.key())

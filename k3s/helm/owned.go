@@ -27,12 +27,15 @@ var ownedResources = []struct{ api, apiVersion, kind, name string }{
 	{"/api/v1", "v1", "Pod", "pods"},
 }
 
-// observeOwned returns the state of the workloads and pods whose chain of owners leads to one of the roots.
-func (s *session) observeOwned(ctx context.Context, roots []metav1.ObjectMeta, values string) (all []Object, _ error) {
-	chains := ownerChains{session: s, leadsToRoot: map[types.UID]bool{}}
+// observeOwned returns the state of the workloads and pods whose chain of owners leads to one of the roots, and
+// each root's pods, including those that are being deleted.
+func (s *session) observeOwned(
+	ctx context.Context, roots []metav1.ObjectMeta, values string,
+) (all []Object, pods map[types.UID][]Pod, _ error) {
+	chains, pods := s.chainsTo(roots...), map[types.UID][]Pod{}
 	var namespaces []string
 	for _, root := range roots {
-		chains.leadsToRoot[root.UID], namespaces = true, append(namespaces, root.Namespace)
+		namespaces = append(namespaces, root.Namespace)
 	}
 	// Only an object without a namespace can own objects in another, and "" lists them all.
 	if namespaces = slices.Compact(slices.Sorted(slices.Values(namespaces))); slices.Contains(namespaces, "") {
@@ -43,24 +46,31 @@ func (s *session) observeOwned(ctx context.Context, roots []metav1.ObjectMeta, v
 			path := collectionPath(resource.api, namespace, resource.name)
 			candidates, err := list[metav1.PartialObjectMetadata](ctx, s, path, "", onlyMetadata)
 			if err != nil {
-				return nil, err
+				return nil, nil, err
 			}
 			for _, c := range candidates {
 				isRoot := slices.ContainsFunc(roots, func(root metav1.ObjectMeta) bool { return root.UID == c.UID })
-				if isRoot || c.DeletionTimestamp != nil || isCoveredByOwner(resource.kind, c.ObjectMeta) {
+				if isRoot || isCoveredByOwner(resource.kind, c.ObjectMeta) {
+					continue
+				}
+				root := chains.rootOf(ctx, c.ObjectMeta)
+				if root == "" {
 					continue
 				}
 				o := newObject(resource.apiVersion, resource.kind, c.Namespace, c.Name)
-				state, isOwned, err := chains.observe(ctx, o, c.ObjectMeta, values)
+				state, counts, err := s.observeDependent(ctx, o, values)
 				if ignoreAbsent(err) != nil {
-					return nil, err
-				} else if err == nil && isOwned {
+					return nil, nil, err
+				} else if err != nil || !counts {
+					continue
+				}
+				if pods[root] = append(pods[root], state.Pods...); c.DeletionTimestamp == nil {
 					all = append(all, state)
 				}
 			}
 		}
 	}
-	return all, nil
+	return all, pods, nil
 }
 
 // isCoveredByOwner reports whether an object is assessed as a part of a built-in workload.
@@ -72,22 +82,12 @@ func isCoveredByOwner(kind string, o metav1.ObjectMeta) bool {
 	return slices.Contains(podOwnerKinds, schema.FromAPIVersionAndKind(owner.APIVersion, owner.Kind).GroupKind().String())
 }
 
-// ownerChains follows owner references, and reads each owner once.
-type ownerChains struct {
-	*session
-
-	leadsToRoot map[types.UID]bool
-}
-
-// observe returns the state of an object, and whether it counts for the roots.
-func (c ownerChains) observe(
-	ctx context.Context, o object, meta metav1.ObjectMeta, values string,
+// observeDependent returns the state of an owned object, and whether it counts for its root.
+func (s *session) observeDependent(
+	ctx context.Context, o object, values string,
 ) (state Object, counts bool, err error) {
-	if !c.isOwned(ctx, meta) {
-		return state, false, nil
-	}
 	state = Object{Kind: o.GetKind(), Namespace: o.GetNamespace(), Name: o.GetName()}
-	live, err := c.session.observe(ctx, o, values, &state)
+	live, err := s.observe(ctx, o, values, &state)
 	state.HasFailed = false // its operator may replace it
 	if o.groupKind() == kindJob {
 		// Backups and other tasks come and go, and their failures are kept as history. Only a missing image counts.
@@ -97,16 +97,36 @@ func (c ownerChains) observe(
 	return state, o.groupKind() != kindPod || !live.hasEnded(), err
 }
 
-func (c ownerChains) isOwned(ctx context.Context, o metav1.ObjectMeta) bool {
-	return slices.ContainsFunc(o.OwnerReferences, func(reference metav1.OwnerReference) bool {
-		if _, isKnown := c.leadsToRoot[reference.UID]; !isKnown {
-			c.leadsToRoot[reference.UID] = false // ends a cycle
+// ownerChains follows owner references, and reads each owner once.
+type ownerChains struct {
+	*session
+
+	roots map[types.UID]types.UID // of each owner, or ""
+}
+
+func (s *session) chainsTo(roots ...metav1.ObjectMeta) ownerChains {
+	c := ownerChains{session: s, roots: map[types.UID]types.UID{}}
+	for _, root := range roots {
+		c.roots[root.UID] = root.UID
+	}
+	return c
+}
+
+// rootOf returns the root to which an object's owners lead, or "".
+func (c ownerChains) rootOf(ctx context.Context, o metav1.ObjectMeta) types.UID {
+	for _, reference := range o.OwnerReferences {
+		if _, isKnown := c.roots[reference.UID]; !isKnown {
+			c.roots[reference.UID] = "" // ends a cycle
 			var owner metav1.PartialObjectMetadata
 			_, err := c.get(ctx, newObject(reference.APIVersion, reference.Kind, o.Namespace, reference.Name), &owner)
 			// An owner that cannot be read is gone, or belongs to an application whose conversion webhook is down.
-			isOwned := err == nil && owner.UID == reference.UID && c.isOwned(ctx, owner.ObjectMeta)
-			c.leadsToRoot[reference.UID] = isOwned
+			if err == nil && owner.UID == reference.UID {
+				c.roots[reference.UID] = c.rootOf(ctx, owner.ObjectMeta)
+			}
 		}
-		return c.leadsToRoot[reference.UID]
-	})
+		if root := c.roots[reference.UID]; root != "" {
+			return root
+		}
+	}
+	return ""
 }

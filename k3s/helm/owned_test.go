@@ -67,11 +67,14 @@ func TestObserveOwned_FollowsOwnersToTheRelease(t *testing.T) {
 	add("Job", "init", "PodSet", "root", `"active": 1`)
 	add("Pod", "init-1", "Job", "init",
 		pending+`, "containerStatuses": [{"state": {"waiting": {"reason": "ErrImagePull"}}}]`)
+	add("Pod", "leaving", "PodSet", "root", pending)
+	objects["pods/leaving"] = strings.Replace(
+		objects["pods/leaving"], `"metadata": {`, `"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z", `, 1)
 	s, err := clientWith(t, objects).open()
 	require.NoError(t, err)
 	defer s.api.Close()
 
-	owned, err := s.observeOwned(t.Context(), []metav1.ObjectMeta{{Namespace: "shop", UID: "root"}}, "")
+	owned, pods, err := s.observeOwned(t.Context(), []metav1.ObjectMeta{{Namespace: "shop", UID: "root"}}, "")
 	require.NoError(t, err)
 	var names []string
 	for _, o := range owned {
@@ -79,6 +82,7 @@ func TestObserveOwned_FollowsOwnersToTheRelease(t *testing.T) {
 		names = append(names, o.Name)
 	}
 	require.Equal(t, []string{"init", "member"}, names)
+	require.Len(t, pods["root"], 3, "with the one that is being deleted")
 }
 
 func TestObserveAddons_RequiresCompleteJobsAndOmitsWhatIsAbsent(t *testing.T) {

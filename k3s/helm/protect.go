@@ -31,7 +31,7 @@ func (s *session) protectData(ctx context.Context, objects []object) error {
 		}
 		path, _, err := s.locate(ctx, o)
 		if err == nil {
-			err = s.patch(ctx, path, fmt.Sprintf(`{"metadata":{"annotations":{%q:%q}}}`, resourcePolicy, keepPolicy))
+			err = s.keep(ctx, path)
 		}
 		if ignoreAbsent(err) != nil {
 			return err
@@ -40,6 +40,38 @@ func (s *session) protectData(ctx context.Context, objects []object) error {
 	for _, namespace := range namespaces {
 		if err := s.retainVolumes(ctx, namespace, objects); err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+func (s *session) keep(ctx context.Context, path string) error {
+	return s.patch(ctx, path, fmt.Sprintf(`{"metadata":{"annotations":{%q:%q}}}`, resourcePolicy, keepPolicy))
+}
+
+// protectDropped makes sure that no claim goes with an object that Helm is about to delete. A custom resource with
+// claims is kept, because its operator may not use them again for a new one.
+func (s *session) protectDropped(ctx context.Context, o object) error {
+	if o.groupKind() != kindStatefulSet && !o.isCustom() {
+		return nil
+	}
+	var live metav1.PartialObjectMetadata
+	path, err := s.get(ctx, o, &live)
+	if err != nil {
+		return ignoreAbsent(err)
+	}
+	if !o.isCustom() {
+		return s.releaseClaims(ctx, path, live.ObjectMeta)
+	}
+	claimsPath := collectionPath("/api/v1", live.Namespace, "persistentvolumeclaims")
+	claims, err := list[metav1.PartialObjectMetadata](ctx, s, claimsPath, "", onlyMetadata)
+	if err != nil {
+		return err
+	}
+	chains := s.chainsTo(live.ObjectMeta)
+	for _, c := range claims {
+		if isCollectable(c.ObjectMeta, nil) && chains.rootOf(ctx, c.ObjectMeta) != "" {
+			return s.keep(ctx, path)
 		}
 	}
 	return nil

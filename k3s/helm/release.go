@@ -28,6 +28,9 @@ const (
 	labelFirstTrial = "muster/first-trial"
 	labelLastTrial  = "muster/last-trial"
 
+	// labelPreHooks names the cause whose pre-upgrade hooks have run, once objects that they may need are replaced.
+	labelPreHooks = "muster/pre-hooks"
+
 	// invalidated replaces labelChart's value when the release's objects may differ from the record.
 	invalidated = "invalidated"
 )

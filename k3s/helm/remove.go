@@ -119,10 +119,9 @@ func (s *session) delete(ctx context.Context, o object, policy metav1.DeletionPr
 	if err != nil {
 		return err
 	}
-	if o.groupKind() == kindStatefulSet { // its controller would restore the owner references
-		err = s.patch(ctx, path, `{"spec":{"persistentVolumeClaimRetentionPolicy":{"whenDeleted":"Retain"}}}`)
-	}
-	if err == nil && (o.groupKind() == kindStatefulSet || o.isCustom()) {
+	if o.groupKind() == kindStatefulSet {
+		err = s.releaseClaims(ctx, path, live.ObjectMeta)
+	} else if o.isCustom() {
 		err = s.disownClaims(ctx, live.ObjectMeta)
 	}
 	if err != nil {
@@ -131,6 +130,15 @@ func (s *session) delete(ctx context.Context, o object, policy metav1.DeletionPr
 	options := fmt.Sprintf(`{"preconditions":{"uid":%q},"propagationPolicy":%q}`, live.UID, policy)
 	_, err = s.api.Do(ctx, http.MethodDelete, path, []byte(options))
 	return err
+}
+
+// releaseClaims is [session.disownClaims] for a StatefulSet, whose controller would restore the owner references.
+func (s *session) releaseClaims(ctx context.Context, path string, set metav1.ObjectMeta) error {
+	const retain = `{"spec":{"persistentVolumeClaimRetentionPolicy":{"whenDeleted":"Retain"}}}`
+	if err := s.patch(ctx, path, retain); err != nil {
+		return err
+	}
+	return s.disownClaims(ctx, set)
 }
 
 // disownClaims keeps Kubernetes from deleting claims together with their owner.

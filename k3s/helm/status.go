@@ -11,6 +11,7 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/muster-edge/muster/k3s/kubeapi"
 )
@@ -24,6 +25,8 @@ type Object struct {
 	HasFailed bool
 	// Pods are the pods of a Deployment, StatefulSet, DaemonSet, ReplicaSet or Job, or the Pod itself, until they end.
 	Pods []Pod
+	// OwnedPods are those that an operator runs for the object. They are assessed as other objects.
+	OwnedPods []Pod
 }
 
 // Pod is the state of a pod.
@@ -75,6 +78,7 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 	}
 	var all []Object
 	var owners []metav1.ObjectMeta
+	positions := map[types.UID]int{} // of the owners in all
 	for _, o := range base.objects {
 		_, hasStatus, err := s.locate(ctx, o)
 		state := Object{Kind: o.GetKind(), Namespace: o.GetNamespace(), Name: o.GetName()}
@@ -82,7 +86,7 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 			var live liveObject
 			live, err = s.observe(ctx, o, chart.Values, &state)
 			if err == nil && (o.isCustom() || o.isWorkload()) {
-				owners = append(owners, live.Metadata)
+				owners, positions[live.Metadata.UID] = append(owners, live.Metadata), len(all)
 			}
 		}
 		_, isRefused := errors.AsType[*ChartError](s.attribute(ctx, chart, ignoreAbsent(err)))
@@ -99,9 +103,12 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 		}
 		all = append(all, state)
 	}
-	owned, err := s.observeOwned(ctx, owners, chart.Values)
+	owned, pods, err := s.observeOwned(ctx, owners, chart.Values)
 	if err != nil {
 		return nil, err
+	}
+	for uid, i := range positions {
+		all[i].OwnedPods = pods[uid]
 	}
 	addons, err := s.observeConfigured(ctx, base.objects, chart.Values)
 	return slices.Concat(all, owned, addons), err
