@@ -71,7 +71,7 @@ func (s *session) attribute(ctx context.Context, chart Chart, err error) error {
 	if !isClassified {
 		classified.kind = classify(message)
 	}
-	return &ChartError{Chart: chart.Name, Kind: classified.kind, Message: shorten(redact(message, chart.Values))}
+	return &ChartError{Chart: chart.Name, Kind: classified.kind, Message: shorten(redact(message, chart.secrets()))}
 }
 
 // Helm has only text for its errors. If a wording changes, a failure becomes [Unclassified] and is retried a few times.

@@ -35,6 +35,8 @@ type Chart struct {
 	Digest  string
 	// Defaults and Values are values files: the bundle's, and the site's, which takes precedence and is secret.
 	Defaults, Values string
+	// Sensitive are further values files that no message may quote.
+	Sensitive []string
 
 	// Replace allows deleting and recreating objects whose immutable fields have changed.
 	Replace bool

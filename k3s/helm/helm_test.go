@@ -34,6 +34,11 @@ func TestRedact_HidesEncodedValues(t *testing.T) {
 		redact(`{"value":"a\u0026b/c"} db://u:a%26b%2Fc@db 1.2345678e+07`, "{password: a&b/c, pin: 12345678}"))
 }
 
+func TestRedact_HidesOtherValuesToo(t *testing.T) {
+	chart := Chart{Values: "password: current", Sensitive: []string{"", "---\npassword: rejected\n"}}
+	require.Equal(t, "[redacted] or [redacted]", redact("current or rejected", chart.secrets()))
+}
+
 func TestRun_KillsAHelmThatHangs(t *testing.T) {
 	s := session{Client: &Client{Dir: filepath.Join(t.TempDir(), "home")}, binary: "/bin/sh"}
 	script := filepath.Join(t.TempDir(), "hang")

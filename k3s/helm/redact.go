@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"net/url"
 	"slices"
 	"strconv"
@@ -18,13 +20,24 @@ import (
 // minSecretLength is the length of the shortest value that is redacted. Shorter ones occur in any message by chance.
 const minSecretLength = 4
 
-// redact returns a message as one line, without the scalars of a values file. Helm and the API server quote invalid
+// secrets returns all values that must be redacted, as a stream of YAML documents.
+func (c Chart) secrets() string {
+	return strings.Join(append([]string{c.Values}, c.Sensitive...), "\n---\n")
+}
+
+// redact returns a message as one line, without the scalars of values files. Helm and the API server quote invalid
 // values, and every node can read a condition. It recognises the [spellings] of a value, but not what else a template
 // makes of it.
 func redact(message string, values string) string {
 	var root yaml.Node
-	if yaml.Unmarshal([]byte(values), &root) != nil {
-		return "the message is withheld, because it may contain the site's values"
+	for decoder := yaml.NewDecoder(strings.NewReader(values)); ; {
+		var document yaml.Node
+		if err := decoder.Decode(&document); errors.Is(err, io.EOF) {
+			break
+		} else if err != nil {
+			return "the message is withheld, because it may contain the site's values"
+		}
+		root.Content = append(root.Content, &document)
 	}
 	var secrets []string
 	for _, value := range scalars(&root) {

@@ -23,6 +23,8 @@ type Object struct {
 	NotReady string
 	// HasFailed means that the object will never be ready unless it is changed.
 	HasFailed bool
+	// IsUnconfirmed marks a custom resource whose status has no conditions. Its operator may not have seen it yet.
+	IsUnconfirmed bool
 	// Pods are the pods of a Deployment, StatefulSet, DaemonSet, ReplicaSet or Job, or the Pod itself, until they end.
 	Pods []Pod
 	// OwnedPods are those that an operator runs for the object. They are assessed as other objects.
@@ -84,7 +86,8 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 		state := Object{Kind: o.GetKind(), Namespace: o.GetNamespace(), Name: o.GetName()}
 		if err == nil && (hasStatus || o.isCustom()) {
 			var live liveObject
-			live, err = s.observe(ctx, o, chart.Values, &state)
+			live, err = s.observe(ctx, o, chart.secrets(), &state)
+			state.IsUnconfirmed = hasStatus && o.isCustom() && len(live.Status.Conditions) == 0
 			if err == nil && (o.isCustom() || o.isWorkload()) {
 				owners, positions[live.Metadata.UID] = append(owners, live.Metadata), len(all)
 			}
@@ -95,7 +98,7 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 		case isAbsent(err):
 			state.NotReady = "it does not exist"
 		case isRefused: // for example, the chart's conversion webhook is down
-			state.NotReady = redact(err.Error(), chart.Values)
+			state.NotReady = redact(err.Error(), chart.secrets())
 		case err != nil:
 			return nil, err
 		case !hasStatus && !o.isCustom():
@@ -103,14 +106,14 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 		}
 		all = append(all, state)
 	}
-	owned, pods, err := s.observeOwned(ctx, owners, chart.Values)
+	owned, pods, err := s.observeOwned(ctx, owners, chart.secrets())
 	if err != nil {
 		return nil, err
 	}
 	for uid, i := range positions {
 		all[i].OwnedPods = pods[uid]
 	}
-	addons, err := s.observeConfigured(ctx, base.objects, chart.Values)
+	addons, err := s.observeConfigured(ctx, base.objects, chart.secrets())
 	return slices.Concat(all, owned, addons), err
 }
 

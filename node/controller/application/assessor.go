@@ -47,6 +47,8 @@ type criteria struct {
 	deadline, soak time.Duration
 	// failsFast ends the assessment before the deadline if waiting cannot help.
 	failsFast bool
+	// mustEnd applies the deadline also to the wait for a node.
+	mustEnd bool
 }
 
 // assessor decides whether an application is healthy. It has no I/O and no clock.
@@ -96,12 +98,15 @@ func (a *assessor) assess(o observation) (verdict, condition.Condition) {
 		return passed, condition.Condition{}
 	case isHealthy: // the soak may outlast the deadline
 		return undecided, condition.ApplicationSoaking.New("version", a.version, "soak", a.soak)
+	case problem.IsZero() && a.mustEnd:
+		problem = condition.ApplicationAwaitsNode.New("version", a.version, "node", awaitedNode)
 	case problem.IsZero():
 		if a.suspectFor <= 0 {
 			a.spent, a.unhealthy, a.relapses = 0, 0, 0 // the node's pods get the whole time when it returns
 		}
 		return undecided, condition.ApplicationAwaitsNode.New("version", a.version, "node", awaitedNode)
-	case a.isOverdue(problem, o.deadline(a.deadline)):
+	}
+	if a.isOverdue(problem, o.deadline(a.deadline)) {
 		return failed, problem
 	}
 	return undecided, problem
@@ -201,6 +206,14 @@ func (o observation) awaitedBy(pod helm.Pod) string {
 	return o.unavailable[pod.Node]
 }
 
+// awaitedByObject is [observation.awaitedBy] for an object's pods, and for those that an operator runs for it.
+func (o observation) awaitedByObject(object helm.Object) (id string) {
+	for _, pod := range slices.Concat(object.Pods, object.OwnedPods) {
+		id = cmp.Or(id, o.awaitedBy(pod))
+	}
+	return id
+}
+
 func (o observation) anyUnavailable() (first string) {
 	for _, id := range o.unavailable {
 		if first == "" || id < first {
@@ -219,12 +232,11 @@ func (o observation) findProblem() (problem condition.Condition, awaitedNode str
 				continue
 			}
 			isFailing := func(pod helm.Pod) bool { return pod.NotReady != "" && o.isAssessed(pod) }
-			isAwaiting := func(pod helm.Pod) bool { return o.awaitedBy(pod) != "" }
 			if i := slices.IndexFunc(object.Pods, isFailing); i >= 0 {
 				return podProblem(chart.name, object.Pods[i]), awaitedNode
 			}
-			if i := slices.IndexFunc(object.Pods, isAwaiting); i >= 0 {
-				awaitedNode = o.awaitedBy(object.Pods[i])
+			if id := o.awaitedByObject(object); id != "" {
+				awaitedNode = id
 				continue
 			}
 			// A failing pod of a later object is the better explanation.
@@ -232,6 +244,19 @@ func (o observation) findProblem() (problem condition.Condition, awaitedNode str
 		}
 	}
 	return problem, awaitedNode
+}
+
+// findUnconfirmed returns a condition if an object may count as ready only because its operator has not seen it yet.
+func (o observation) findUnconfirmed() condition.Condition {
+	for _, chart := range o.charts {
+		for _, object := range chart.objects {
+			if object.IsUnconfirmed {
+				object.NotReady = "its operator has not reported on it yet"
+				return objectProblem(chart.name, object)
+			}
+		}
+	}
+	return condition.Condition{}
 }
 
 // isReady reports whether all objects are ready.

@@ -42,6 +42,7 @@ func TestAssessor_Verdicts(t *testing.T) {
 		object       func(now time.Duration) helm.Object
 		soak         time.Duration
 		offlineUntil time.Duration // of n2
+		mustEnd      bool
 
 		want   verdict
 		at     time.Duration // within a minute
@@ -107,6 +108,14 @@ func TestAssessor_Verdicts(t *testing.T) {
 			object: constant(workload(helm.Pod{NotReady: "volume affinity"})), offlineUntil: never,
 			want: undecided, at: never, reason: condition.ApplicationAwaitsNode,
 		},
+		"operator's resource has a pod on the offline node": {
+			object:       constant(helm.Object{NotReady: "a replica is missing", OwnedPods: []helm.Pod{ready, lost}}),
+			offlineUntil: never, want: undecided, at: never, reason: condition.ApplicationAwaitsNode,
+		},
+		"rollback ends while a node is offline": {
+			object: constant(workload(lost)), offlineUntil: never, mustEnd: true,
+			want: failed, at: deadline, reason: condition.ApplicationAwaitsNode,
+		},
 		"offline node has no pod": {
 			object: constant(workload(ready)), offlineUntil: never, soak: time.Minute, want: passed, at: time.Minute,
 		},
@@ -130,7 +139,7 @@ func TestAssessor_Verdicts(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			const step = 5 * time.Second
-			a := assessor{criteria: criteria{version: "v9", deadline: deadline, soak: tc.soak}}
+			a := assessor{criteria: criteria{version: "v9", deadline: deadline, soak: tc.soak, mustEnd: tc.mustEnd}}
 			var now time.Duration
 			got, reason := undecided, condition.Condition{}
 			for ; got == undecided && now < never; now += step {

@@ -22,6 +22,8 @@ const (
 	idleInterval = time.Minute
 	// maxObservationGap is the most that one observation adds to the timers. The agent may have been frozen.
 	maxObservationGap = 30 * time.Second
+	// operatorTime is how long a chart must stay ready before the next is applied, if an operator has yet to report.
+	operatorTime = 10 * time.Second
 	// maxHelmFailures is how often Helm may fail on a chart for an unknown reason. An API server that restarted in
 	// between fails the first run of a good chart.
 	maxHelmFailures = 3
@@ -75,6 +77,8 @@ type attempt struct {
 	isChecked bool // the charts render
 	isSettled bool // the application has been ready since Helm last ran
 	failures  map[helm.ID]failure
+	// readyFor is how long the charts before the next one have been ready.
+	readyFor time.Duration
 
 	conditions   condition.List // of the last step
 	nextStep     time.Time
@@ -136,6 +140,7 @@ func (f failure) isFinal(deadline time.Duration, isNodeUnavailable bool) bool {
 func (c *Controller) newAttempt(s *site.Snapshot, g goal) attempt {
 	a := attempt{goal: g, began: time.Now(), deadline: c.Deadline, failures: map[helm.ID]failure{}}
 	a.assessor.version, a.assessor.deadline = s.RolloutState.DesiredApplication().Version, c.Deadline
+	a.assessor.mustEnd = g.mode == rollout.ModeRollback && !g.isTrial()
 	if target := s.RolloutState.Target; g.isTrial() {
 		if target.Digest == "" { // the rollout was stopped
 			target = rollout.NewTarget(rollout.Image{})
@@ -224,8 +229,13 @@ func (c *Controller) advanceTrial(
 		return nil, err
 	}
 	if slices.ContainsFunc(o.charts, func(chart chartState) bool { return !chart.isReady() }) {
+		a.readyFor = 0
 		result, reason := a.assessor.assess(o)
 		return reason.List(), c.conclude(ctx, s, result, reason)
+	}
+	a.readyFor += o.elapsed
+	if reason := o.findUnconfirmed(); !reason.IsZero() && a.readyFor < operatorTime {
+		return reason.List(), nil
 	}
 	chart := a.charts[next]
 	if f := a.failures[chart.ID]; f.isFinal(chart.deadline, len(o.unavailable) > 0) {
@@ -270,8 +280,12 @@ func (c *Controller) apply(ctx context.Context, s *site.Snapshot, chart chart) (
 	if err := c.Quorum.Sync(ctx); err != nil || !c.isWanted(a.goal) {
 		return nil, err
 	}
-	c.Log.Info("changing a release",
-		"release", chart.ID.String(), "version", a.assessor.version, "uninstall", chart.isRemoval)
+	if chart.isRemoval {
+		c.Log.Info("uninstalling a release", "release", chart.ID.String(), "version", a.assessor.version)
+	} else {
+		c.Log.Info("applying a chart", "release", chart.ID.String(), "version", a.assessor.version)
+	}
+	chart.Sensitive = c.allValues(ctx, s)
 	start := time.Now()
 	err := c.whileWanted(ctx, a.goal, func(ctx context.Context) error {
 		if chart.isRemoval {
@@ -292,7 +306,7 @@ func (c *Controller) apply(ctx context.Context, s *site.Snapshot, chart chart) (
 		return nil, fmt.Errorf("change release %s: %w", chart.ID, err)
 	}
 	delete(a.failures, chart.ID)
-	a.assessor = assessor{criteria: a.assessor.criteria}
+	a.assessor, a.readyFor = assessor{criteria: a.assessor.criteria}, 0
 	return nil, nil
 }
 
@@ -349,7 +363,9 @@ func (c *Controller) observe(ctx context.Context, s *site.Snapshot, charts []cha
 			o.unavailable[m.Name] = m.ID
 		}
 	}
+	sensitive := c.allValues(ctx, s)
 	for _, chart := range charts {
+		chart.Sensitive = sensitive
 		objects, err := c.Helm.Observe(ctx, chart.Chart)
 		if err == nil && !c.attempt.isSettled {
 			err = c.deleteStuckPods(ctx, objects, o.unavailable)

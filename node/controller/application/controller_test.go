@@ -58,6 +58,15 @@ func TestController_AppliesChangedChartsInOrder(t *testing.T) {
 	})
 }
 
+func TestController_GivesAnOperatorTimeBeforeTheNextChart(t *testing.T) {
+	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+		r.begin("v9", shop("resource", "8", "9")...)
+		r.run(operatorTime)
+		require.Equal(t, []string{"db resource"}, cluster.takeApplied())
+		r.requireInstalled("v9")
+	})
+}
+
 func TestController_RollsBackACrashingPodAndNamesIt(t *testing.T) {
 	for _, fault := range []string{"crash", "late-crash", "stateful-crash"} {
 		t.Run(fault, func(t *testing.T) {
@@ -326,6 +335,7 @@ func TestValues_RollBackWhenTheyBreakTheApplication(t *testing.T) {
 				r.requireInstalled("v8")
 				require.Equal(t, reason, r.Snapshot().Configuration.ValuesFailure.Code)
 				require.Empty(t, r.Snapshot().Configuration.LastGood)
+				require.Contains(t, cluster.sensitive, fault, "a status may still quote the rejected values")
 				require.Equal(t, runningV8, cluster.running)
 				require.Equal(t, []condition.Code{condition.ValuesRejected}, r.conditions.Codes())
 				require.False(t, r.Snapshot().RolloutState.IsHalted())

@@ -65,7 +65,7 @@ func (o observation) findOutage() (problem condition.Condition, awaitsNode bool)
 			case object.NotReady == "":
 			case i >= 0 && !isAwaiting(object.Pods[i]):
 				return podProblem(chart.name, object.Pods[i]), awaitsNode
-			case slices.ContainsFunc(object.Pods, isAwaiting):
+			case o.awaitedByObject(object) != "":
 				awaitsNode = true
 			default:
 				problem = condition.First(problem, objectProblem(chart.name, object))

@@ -59,8 +59,9 @@ func TestMonitor_ExcusesAPlannedRestartButNotALostNode(t *testing.T) {
 	db := workload(helm.Pod{Node: "n2", NotReady: "the node is offline", Terminating: true})
 	observe := func() {
 		for range failureThreshold {
+			objects := []helm.Object{{Kind: "Cluster", NotReady: "a replica is missing", OwnedPods: db.Pods}, db}
 			o := observation{
-				charts: []chartState{{name: "db", objects: []helm.Object{db}}}, unavailable: map[string]string{"n2": "id2"},
+				charts: []chartState{{name: "db", objects: objects}}, unavailable: map[string]string{"n2": "id2"},
 			}
 			require.NoError(t, r.controller.monitor(t.Context(), r.Snapshot(), o))
 		}

@@ -180,8 +180,9 @@ type fakeHelm struct {
 	// hasMetWebhook means that a chart with the fault "webhook" has refused the change of another.
 	hasMetWebhook      bool
 	isInstallingAddons bool
-	keptCRDs           bool // in the last run
-	observed           int  // calls of Observe
+	keptCRDs           bool     // in the last run
+	observed           int      // calls of Observe
+	sensitive          []string // in the last of them
 }
 
 var errPowerCut = errors.New("the power has failed")
@@ -264,7 +265,10 @@ func (f *fakeHelm) Uninstall(_ context.Context, c helm.Chart) error {
 }
 
 func (f *fakeHelm) Observe(_ context.Context, c helm.Chart) ([]helm.Object, error) {
-	f.observed++
+	f.observed, f.sensitive = f.observed+1, c.Sensitive
+	if f.running[c.Name] == "resource" {
+		return []helm.Object{{Kind: "Cluster", IsUnconfirmed: true}}, nil
+	}
 	pod, age := helm.Pod{Node: "n1"}, time.Since(f.since[c.Name])
 	switch content := f.running[c.Name]; {
 	case f.stuck[c.Name]:

@@ -63,6 +63,17 @@ func (c *Controller) loadValues(ctx context.Context, s *site.Snapshot, slot stri
 	return loaded.Applications, nil
 }
 
+// allValues returns the values of all charts in both slots. A resource's status may still quote rejected ones.
+func (c *Controller) allValues(ctx context.Context, s *site.Snapshot) (all []string) {
+	for _, slot := range roles.ConfigurationSlots {
+		loaded, _ := c.loadValues(ctx, s, slot) // selectValues reports the errors that matter
+		for _, values := range loaded.Values {
+			all = append(all, values.Reveal())
+		}
+	}
+	return all
+}
+
 // selectValues returns the values for an application's charts. If they differ from the last good ones, onTrial is the
 // revision that they come from. New values wait until every node has applied their revision, because the
 // rest of it may restart nodes.
