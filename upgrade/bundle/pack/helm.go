@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"github.com/muster-edge/muster/internal/sanitize"
@@ -169,8 +170,13 @@ func (h HelmProgram) run(ctx context.Context, args ...string) ([]byte, error) {
 			break
 		}
 	}
-	return nil, fmt.Errorf("helm %s: %s", args[0], sanitize.Text(message))
+	return nil, fmt.Errorf("helm %s: %s", args[0], sanitize.Text(withoutUserinfo(message)))
 }
+
+var userinfo = regexp.MustCompile(`://[^/\s]*@`)
+
+// withoutUserinfo removes the user and the password from each URL in a text.
+func withoutUserinfo(text string) string { return userinfo.ReplaceAllString(text, "://") }
 
 // helmHints adds the next step to Helm's messages, which are all that it reports about a failure.
 var helmHints = []struct{ symptom, remedy string }{

@@ -70,7 +70,7 @@ func checkOwners(c *chart, owners map[string]string) error {
 			continue
 		}
 		key := o.api() + " " + cmp.Or(stringAt(o.fields, "metadata", "namespace"), c.Namespace) + " " + o.name()
-		if owners[key] = cmp.Or(owners[key], c.Name); owners[key] != c.Name && !c.Policy.Adopt {
+		if owners[key] = cmp.Or(owners[key], c.Name); owners[key] != c.Name {
 			return fmt.Errorf("%s is also in chart %s, and an object belongs to only one release", o, owners[key])
 		}
 	}

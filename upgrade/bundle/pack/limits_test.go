@@ -61,7 +61,8 @@ func TestNewPlan_ChecksWhatASiteEnforces(t *testing.T) {
 			var warnings []string
 			_, err := newPlan(t, writeFiles(t, map[string]string{
 				"a.tgz": chartOf(t, "1.0.0", c.first), "b.tgz": chartOf(t, "1.0.0", c.second),
-				"bundle.yaml": "charts: [{name: a, namespace: x, chart: a.tgz}, {name: b, namespace: x, chart: b.tgz}]",
+				"bundle.yaml": "charts: [{name: a, namespace: x, chart: a.tgz}, " +
+					"{name: b, namespace: x, chart: b.tgz, adopt: true}]",
 			}), &fakeHelm{}, &warnings)
 			if c.failure != "" {
 				require.ErrorIs(t, err, ErrSpec)

@@ -83,6 +83,12 @@ func TestLock_PinsRemoteCharts(t *testing.T) {
 	require.NotContains(t, readFile(t, dir+"/bundle.lock"), "1.0.0", "unused entries are removed")
 }
 
+func TestLock_OmitsARepositorysCredentials(t *testing.T) {
+	require.Equal(t, "https://charts.example/a c 1.0.0",
+		ChartSpec{Repo: "https://user:to@ken@charts.example/a", Chart: "c", Version: "1.0.0"}.source())
+	require.Equal(t, "oci://charts.example/c@sha256:0", ChartSpec{Chart: "oci://u:p@charts.example/c@sha256:0"}.source())
+}
+
 func FuzzParseLock(f *testing.F) {
 	f.Add(fmt.Appendf(nil, "images:\n  a.example/a:1: sha256:%064d", 0))
 	f.Add(fmt.Appendf(nil, "charts:\n  a b: {version: 1.0, digest: sha256:%064d}", 0))

@@ -155,7 +155,7 @@ func (p *Plan) loadChart(ctx context.Context, c *chart) (err error) {
 
 // source identifies a remote chart in the lock file. It changes when the user asks for another chart or version.
 func (c ChartSpec) source() string {
-	return strings.TrimSpace(c.Repo + " " + c.Chart + " " + c.Version)
+	return withoutUserinfo(strings.TrimSpace(c.Repo + " " + c.Chart + " " + c.Version))
 }
 
 // lockedVersion returns the version of a remote chart to download.
