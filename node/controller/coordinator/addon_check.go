@@ -25,7 +25,9 @@ func (r *LeaseScheduler) checkAddons(
 	if r.addonWait += elapsed; !view.AwaitsAddons() {
 		r.addonWait = 0
 	}
-	begins := view.NeedsAddonCheck(planned)
+	// An upgraded master has already changed the add-ons, so a later baseline would excuse what it broke.
+	hasUpgraded := func(m *rollout.Machine) bool { return m.Master && view.State.Target.Matches(m.Running.Digest) }
+	begins := view.NeedsAddonCheck(planned) && !slices.ContainsFunc(view.Machines, hasUpgraded)
 	if r.Addons == nil || (!begins && !view.AwaitsAddons()) {
 		return nil
 	}

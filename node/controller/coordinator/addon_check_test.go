@@ -67,3 +67,15 @@ func TestCheckAddons_HaltsOnlyForWhatTheUpgradeBroke(t *testing.T) {
 		})
 	}
 }
+
+func TestCheckAddons_TakesNoBaselineAfterAMasterHasUpgraded(t *testing.T) {
+	image := rollout.Image{Digest: "v2"}
+	first := &rollout.Machine{ID: "m1", Master: true, Alive: true}
+	view := rollout.Input{Machines: []*rollout.Machine{first, {ID: "m2", Master: true, Alive: true}}}
+	view.State.Target = rollout.NewTarget(image)
+	r := &LeaseScheduler{Env: controllertest.Env(nil), Addons: &fakeAddons{}}
+	planned := []rollout.Decision{rollout.GrantUpgrade("m2", image)}
+	require.NotEmpty(t, r.checkAddons(t.Context(), view, planned, 0))
+	first.Running = image
+	require.Empty(t, r.checkAddons(t.Context(), view, planned, 0))
+}
