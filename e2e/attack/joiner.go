@@ -3,6 +3,7 @@ package attack
 import (
 	"context"
 	"crypto/rand"
+	"encoding/base64"
 	"encoding/binary"
 	"fmt"
 	"os"
@@ -50,7 +51,7 @@ func (a *attacker) announce(ctx context.Context, nodeAt func(i int) (peer.ID, ui
 	}
 	defer lans.Close()
 	lans.Refresh()
-	name := "_" + a.network.Label("mdns") + "._udp.local."
+	name := multicast.NetworkName(a.network.Label("mdns"))
 	for i := 0; ctx.Err() == nil; i++ {
 		id, port, err := nodeAt(i)
 		if err != nil {
@@ -58,11 +59,8 @@ func (a *attacker) announce(ctx context.Context, nodeAt func(i int) (peer.ID, ui
 		}
 		rank := discovery.RankHub // dialled first
 		payload := append(append(binary.BigEndian.AppendUint16([]byte{1}, port), byte(rank), 0), id...)
-		var text strings.Builder
-		for _, c := range a.network.Cipher("mdns").Seal(payload, []byte(name)) {
-			fmt.Fprintf(&text, `\%03d`, c)
-		}
-		packet, err := multicast.TXTAnswer(name, text.String())
+		sealed := a.network.Cipher("mdns").Seal(payload, []byte(name))
+		packet, err := multicast.TXTAnswer(name, base64.StdEncoding.EncodeToString(sealed))
 		if err != nil {
 			return err
 		}
