@@ -19,5 +19,6 @@ func (m *loadMeter) observe(roundTrip time.Duration) { m.roundTrip = (m.roundTri
 
 // scale returns a timeout, multiplied by a factor from 1 to maxSlowdown.
 func (m *loadMeter) scale(timeout time.Duration) time.Duration {
-	return timeout * min(1+m.roundTrip/busyRoundTrip, maxSlowdown)
+	factor := min(1+int(m.roundTrip/busyRoundTrip), maxSlowdown)
+	return time.Duration(factor) * timeout
 }

@@ -125,7 +125,6 @@ type dialTarget struct {
 	attempts      int
 	lastAttempt   time.Time
 	nextAttempt   time.Time
-	wasConnected  bool
 	directBackoff time.Duration // between direct dials of a relayed peer; 0 if not relayed
 }
 
