@@ -42,13 +42,17 @@ peers: build ## comparison with EdgeVPN, Nebula and wireguard-go (BENCH_ARGS; se
 
 .PHONY: faults
 faults: lab ## failure detection, elections, replacement, commits, revocation and idle links (80 minutes; BENCH=NAME selects one)
-	$(call scenario,$(or $(BENCH),.),20) -skip '^Benchmark(Scale|IdleWorkers|Images|MasterLost|Failover.*)$$'
+	$(call scenario,$(or $(BENCH),.),20) -skip '^Benchmark(Scale|IdleWorkers|Images|MasterLost|VIPOutage|Failover.*)$$'
 
 .PHONY: failover
 failover: lab ## failover after N (10) power cuts of each kind (BENCH=ThreeMasters[/Follower|/Leader], TwoMasters or Idle selects a part)
 	[ -x /usr/sbin/keepalived ] || apt-get install -y -qq --no-install-recommends keepalived
 	$(call scenario,^BenchmarkFailover$(BENCH),$(or $(N),10))
 	$(CHARTS)
+
+.PHONY: vip
+vip: lab ## moves of the virtual IP during N (30) seconds of 10 % loss, and N outages of one second (2 minutes)
+	$(call bench,e2e/scenario,^BenchmarkVIPOutage$$,$(or $(N),30))
 
 .PHONY: scale
 scale: lab ## first boot and power cut of 10, 30 and 60 nodes, N times each (3; 15 minutes; BENCH=30 selects a size)

@@ -171,6 +171,7 @@ func (s *failoverSite) prepareVictim(leads bool) string {
 	}
 	s.placeReplicas(s.hostnames[victim])
 	s.waitWhole()
+	s.waitWorkerKnowsMasters()
 	s.moveEtcdLeader(leader)
 	s.addressHolder(keepalivedIP, []string{victim})
 	return victim
@@ -187,6 +188,23 @@ func (s *failoverSite) waitWhole() {
 		}
 		return nil
 	})
+}
+
+// waitWorkerKnowsMasters waits until the worker's load balancer lists the previous victim again. Before that, a cut would
+// be a second failure for the worker.
+func (s *failoverSite) waitWorkerKnowsMasters() {
+	s.t.Helper()
+	rows := s.rows()
+	for _, name := range s.masterNames {
+		s.eventuallyFast(shortTimeout, "the worker knows "+name, func() error {
+			var state struct{ ServerAddresses []string }
+			err := s.runJSON(s.worker.Name, &state, "cat", "/var/lib/rancher/k3s/agent/etc/k3s-agent-load-balancer.json")
+			if err == nil && !slices.Contains(state.ServerAddresses, rows[name].Address+":6443") {
+				err = fmt.Errorf("it knows %v", state.ServerAddresses)
+			}
+			return err
+		})
+	}
 }
 
 // displaceVIP kills the agent of the virtual IP's holder until another master has the address, and returns that master.
