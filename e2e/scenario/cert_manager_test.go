@@ -87,8 +87,8 @@ images: [{name: "cert-manager:%[1]s", from: "ocifile:%[2]s/image.tar"}]
 	require.Equal(t, scale, s.issuedCertificate("scale"))
 
 	t.Log("cert-manager works after the rollback")
-	require.NoError(t, s.apply(certificateManifest("door")))
-	s.issuedCertificate("door")
+	require.NoError(t, s.apply(certificateManifest("gateway")))
+	s.issuedCertificate("gateway")
 }
 
 // issuedCertificate waits for a Certificate of certificateManifest, verifies that its Secret has a key pair from

@@ -24,8 +24,8 @@ type Message struct {
 	Version uint64 `json:"version"`
 	// Round matches a Reply to its Query or Request.
 	Round uint64 `json:"round,omitempty"`
-	// Claim identifies one attempt to hold the lease, and the tenure that follows. It is random, and never zero in a
-	// Request or Release.
+	// Claim identifies one attempt to acquire the lease, and all its renewals. It is random, and never zero in a Request
+	// or Release.
 	Claim uint64 `json:"claim,omitempty"`
 	// Holding means that the Request is a renewal.
 	Holding bool `json:"holding,omitempty"`

@@ -10,7 +10,7 @@ import (
 
 // Lease is a node's right to the address. The zero value is none.
 type Lease struct {
-	// Claim differs between two tenures.
+	// Claim is new each time that the node acquires the lease.
 	Claim uint64
 	// Expiry is when the lease ends, unless it is Permanent.
 	Expiry    time.Time
@@ -46,7 +46,7 @@ type Node struct {
 	queryingSince time.Time // zero while a claim is being renewed
 }
 
-// claim is an attempt to hold the lease, and the tenure that follows.
+// claim is an attempt to acquire the lease, and all its renewals.
 type claim struct {
 	id       uint64
 	lease    Lease

@@ -14,7 +14,7 @@ type suspect struct {
 	since time.Time
 	// isSuspected is false for a node that is probed only because another one is silent.
 	isSuspected bool
-	// isRelayed is judged when the probes begin, because the mesh later tries a relay for every silent node.
+	// isRelayed is determined when the probes begin, because the mesh later tries a relay for every silent node.
 	isRelayed bool
 	// aliveAt is the last sign of life. It is zero if there was none since the probes began.
 	aliveAt time.Time

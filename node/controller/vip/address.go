@@ -38,11 +38,11 @@ type assigner struct {
 	probes sync.WaitGroup
 	probed chan probeResult // holds the result of the one probe in flight
 
-	tenure
+	assignment
 }
 
-// tenure is the state of one claim's address on one link.
-type tenure struct {
+// assignment is the state of one claim's address on one link.
+type assignment struct {
 	claim uint64
 	target
 
@@ -81,7 +81,7 @@ func (a *assigner) sync(ctx context.Context, to target, l lease.Lease) error {
 		if a.isStuck = err != nil; err != nil {
 			return err
 		}
-		a.tenure = tenure{claim: l.Claim, target: to, isProbing: a.isProbing}
+		a.assignment = assignment{claim: l.Claim, target: to, isProbing: a.isProbing}
 	}
 	if isReconnected { // the link may lead elsewhere now, and the network manager may have cleared it
 		a.refresh()
@@ -128,7 +128,7 @@ func (a *assigner) reannounce() { a.toAnnounce, a.nextAnnounce = announcements, 
 
 // adopt takes over the address that the previous process left under a permanent lease.
 func (a *assigner) adopt(to target, l lease.Lease) {
-	a.tenure = tenure{claim: l.Claim, target: to, isFree: true, assigned: true}
+	a.assignment = assignment{claim: l.Claim, target: to, isFree: true, assigned: true}
 }
 
 func (a *assigner) startProbe(ctx context.Context) {
