@@ -37,7 +37,7 @@ type Reconnector struct {
 // Info implements [controller.Controller].
 func (*Reconnector) Info() controller.Info {
 	return controller.Info{
-		Name: "api-reconnect", Scope: controller.Member, Period: time.Minute,
+		Name: "api-reconnect", Scope: controller.Member, Period: time.Minute, WatchesPeers: true,
 		Description: "On workers, aborts connections to the API server of a lost master.",
 	}
 }
