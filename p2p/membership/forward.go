@@ -126,10 +126,14 @@ func (h *hubHealth) isSlow(hub peer.ID) bool {
 	return h.slow[hub] && time.Now().Before(h.backoffUntil[hub])
 }
 
+// isBackingOff reports whether a hub is skipped. One that timed out is retried only once a packet has arrived from it,
+// because each attempt on a dead hub delays a probe, and can make a live node look dead.
 func (h *hubHealth) isBackingOff(hub peer.ID) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return time.Now().Before(h.backoffUntil[hub])
+	until := h.backoffUntil[hub]
+	isSilent := h.slow[hub] && h.lastSeen[hub].Before(until.Add(-hubBackoff))
+	return isSilent || time.Now().Before(until)
 }
 
 // sendViaHub queues a packet for the next usable hub. If the hubs are down, it uses their substitutes. It never requests

@@ -62,12 +62,20 @@ func (m *Membership) startDueRejoins(states map[peer.ID]*rejoinState, results ch
 		candidates = m.cfg.Candidates()
 	}
 	candidates = append(slices.Clone(candidates), m.reachableDead()...) // retried until they stop responding
+	// Gossip is lost while the hubs fail, so this node may have missed a refutation. It then checks its verdicts on
+	// indirect peers too, by a state sync with a neighbour.
+	doubted := map[peer.ID]bool{}
+	if !slices.ContainsFunc(m.transport.router.topology().Hubs(), m.IsAlive) {
+		for _, member := range m.Members() {
+			doubted[member.ID] = member.Status == Dead
+		}
+	}
 	candidates = slices.DeleteFunc(candidates, func(id peer.ID) bool {
 		far := m.transport.router.isIndirect(id) // its neighbours retry it, and gossip decides
 		if far {
 			m.recordRejoin(id, false)
 		}
-		return far
+		return far && !doubted[id]
 	})
 	rand.Shuffle(len(candidates), func(i, j int) { candidates[i], candidates[j] = candidates[j], candidates[i] })
 	now, wait, inFlight := time.Now(), m.cfg.Timing.RejoinMax, 0
@@ -109,7 +117,7 @@ func (m *Membership) startDueRejoins(states map[peer.ID]*rejoinState, results ch
 			// memberlist logs a failure, and a retry is already scheduled.
 			_, err := m.list.Join([]string{gossipAddress(id)})
 			select {
-			case results <- rejoinResult{id, err == nil}:
+			case results <- rejoinResult{id, err == nil && !m.transport.router.isIndirect(id)}:
 			case <-m.ctx.Done():
 			}
 		})
