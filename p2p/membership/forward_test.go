@@ -225,11 +225,12 @@ func TestHubHealth_BacksOffUnresponsiveHub(t *testing.T) {
 		require.True(t, h.isBackingOff("hub"))
 		require.True(t, h.isSlow("hub"))
 		time.Sleep(time.Millisecond)
-		require.False(t, h.isBackingOff("hub"))
+		require.True(t, h.isBackingOff("hub"), "it has been silent since")
 		require.False(t, h.isSlow("hub"))
 
 		require.False(t, h.seenRecently("hub"), "the hub must acknowledge the next packet")
 		h.markSeen("hub")
+		require.False(t, h.isBackingOff("hub"))
 		time.Sleep(hubLivenessTTL - time.Millisecond)
 		require.True(t, h.seenRecently("hub"))
 		time.Sleep(time.Millisecond)
