@@ -80,4 +80,8 @@ var (
 		Code: "VoterAwaitsTiebreaker", Type: TypeRoleChanging, Severity: Pending,
 		Message: "The master will become a ledger voter once there is a tiebreaker.",
 	})
+	VoterAwaitsSecrets = define(Definition{
+		Code: "VoterAwaitsSecrets", Type: TypeRoleChanging, Severity: Pending,
+		Message: "The master will become a ledger voter once the coordinator has encrypted the masters' secrets for it.",
+	})
 )

@@ -87,8 +87,7 @@ func LostMasterSettingsWarning(s *site.Snapshot, own *config.Config) condition.C
 // UnreadableMasterSettings returns the entry for a recovery plan's losses if a node cannot read the masters' settings.
 func UnreadableMasterSettings(view decisions.View, node peer.ID) []string {
 	record, _, _ := roles.Read[roles.Configuration](view, roles.KeyConfiguration) // without one there are no settings
-	secret, err := secrets.Read(view, roles.SecretMasterConfiguration+masterSettingsSlot(record.Value))
-	if err != nil || !secret.Exists() || len(secret.Missing([]peer.ID{node})) == 0 {
+	if !secrets.IsUnreadable(view, roles.SecretMasterConfiguration+masterSettingsSlot(record.Value), node) {
 		return nil
 	}
 	return []string{"applications.values, k3s.env and most of k3s.args in the site's configuration, which only the " +

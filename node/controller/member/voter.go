@@ -12,6 +12,7 @@ import (
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/p2p/ledger/secrets"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -60,6 +61,9 @@ func (c *VoterController) Reconcile(_ context.Context, s *site.Snapshot) (condit
 	if wanted && tiebreakerPending && len(s.State.Masters()) == 2 {
 		return condition.VoterAwaitsTiebreaker.New().List(), nil
 	}
+	if wanted && lacksCoordinatorSecrets(s) {
+		return condition.VoterAwaitsSecrets.New().List(), nil
+	}
 	if err := c.Raft.SetVoter(wanted); err != nil {
 		return nil, err
 	}
@@ -69,6 +73,17 @@ func (c *VoterController) Reconcile(_ context.Context, s *site.Snapshot) (condit
 	}
 	c.Event("ledger", what, "")
 	return nil, nil
+}
+
+// lacksCoordinatorSecrets reports whether the masters have a secret that is not sealed to this new master yet. Only the
+// coordinator seals these, so a node that was elected without them would never get them.
+func lacksCoordinatorSecrets(s *site.Snapshot) bool {
+	self, err := site.PeerOf(s.Self)
+	if err != nil || !s.State.Roles[s.Self].IsMaster() {
+		return false
+	}
+	lacks := func(name string) bool { return secrets.IsUnreadable(s.View, name, self) }
+	return lacks(roles.SecretVoteStateKey) || (s.State.Policy.Kubernetes && lacks(roles.SecretServerToken))
 }
 
 // LeaderHandover transfers the leadership to another master while this node cannot write to its disk. Raft's log is

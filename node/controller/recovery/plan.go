@@ -433,6 +433,8 @@ func (in Input) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error) {
 			record.Value.Formed = false
 			set(roles.KeyEpoch)(record.Encode())
 		}
+		// If this master was promoted just before the loss, it would wait for these keys forever. It creates new ones.
+		o.Changes = append(o.Changes, deleteIfUnreadable(view, roles.SecretVoteStateKey, in.Self)...)
 	} else {
 		ownRole := roles.Master
 		if in.State.Policy.HA && (in.Backup == nil || in.Backup.Kind != snapshot.SQLite) { // a SQLite snapshot must first migrate to etcd
@@ -487,6 +489,16 @@ func (in Input) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error) {
 		set(roles.KeyCounter)(roles.EncodeRecord(roles.Counter{Next: next}))
 	}
 	return o, all
+}
+
+// deleteIfUnreadable returns the changes that delete a secret, or none if the node can read it.
+func deleteIfUnreadable(view decisions.View, name string, node peer.ID) (changes []decisions.Op) {
+	if secrets.IsUnreadable(view, name, node) {
+		for _, e := range view.List(roles.SecretKey(name)) {
+			changes = append(changes, decisions.Op{Key: e.Key, Delete: true})
+		}
+	}
+	return changes
 }
 
 // maxLostAddresses exceeds the number of addresses that lost ledger entries can have assigned. Without this limit, a

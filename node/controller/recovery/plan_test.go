@@ -7,9 +7,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/ledger/secrets"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -86,4 +89,17 @@ func TestRecovery_IsAllowedOnStrandedMaster(t *testing.T) {
 	require.False(t, in.isStranded())
 	in.State.Policy.Kubernetes, in.State.Epoch = true, &roles.Epoch{N: 1, CAHash: "c0ffee"}
 	require.True(t, in.isStranded(), "it was about to join the other one's Kubernetes, and has nothing")
+}
+
+func TestRecovery_DeletesOnlyKeysThatItsMasterCannotRead(t *testing.T) {
+	lost, promoted := controllertest.NewIdentity(t).ID(), controllertest.NewIdentity(t).ID()
+	sealed, err := secrets.Seal([]byte("keys"), []peer.ID{lost})
+	require.NoError(t, err)
+	value, err := sealed.Encode()
+	require.NoError(t, err)
+	key := roles.SecretKey(roles.SecretVoteStateKey)
+	view := decisions.NewView(1).With([]roles.Mutation{{Key: key, Value: value}})
+
+	require.Empty(t, deleteIfUnreadable(view, roles.SecretVoteStateKey, lost))
+	require.Equal(t, []decisions.Op{{Key: key, Delete: true}}, deleteIfUnreadable(view, roles.SecretVoteStateKey, promoted))
 }

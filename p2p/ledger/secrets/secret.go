@@ -42,6 +42,13 @@ func Read(v decisions.View, name string) (Secret, error) {
 	return s, nil
 }
 
+// IsUnreadable reports whether a secret exists and is not sealed to the node. It returns false for a malformed record,
+// which [Read] reports.
+func IsUnreadable(v decisions.View, name string, node peer.ID) bool {
+	s, err := Read(v, name)
+	return err == nil && s.Exists() && len(s.Missing([]peer.ID{node})) > 0
+}
+
 // Exists reports whether the secret is in the ledger.
 func (s Secret) Exists() bool { return s.first().index > 0 }
 

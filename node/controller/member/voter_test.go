@@ -1,0 +1,41 @@
+package member
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/roles"
+)
+
+type fakeVoter struct{ runs bool }
+
+func (v *fakeVoter) Status() ledger.Status { return ledger.Status{Voter: v.runs} }
+func (v *fakeVoter) InRaftConfig() bool    { return v.runs }
+
+func (v *fakeVoter) SetVoter(runs bool) error {
+	v.runs = runs
+	return nil
+}
+
+// A site must not report that either master may fail while only one of them can use the tiebreaker.
+func TestVoterController_NewMasterWaitsForVoteKeys(t *testing.T) {
+	s, raft := newSecretsSite(t), &fakeVoter{}
+	s.set(roles.KeyTiebreaker, witnessedVote(4))
+	s.coordinate(s.a)
+	s.setMasters(s.a, s.c)
+	c := &VoterController{Env: controllertest.Env(s.ledger), Raft: raft}
+
+	waiting, err := c.Reconcile(t.Context(), s.snapshot(s.c))
+	require.NoError(t, err)
+	require.True(t, waiting.Has(condition.VoterAwaitsSecrets))
+	require.False(t, raft.runs)
+
+	s.coordinate(s.a)
+	_, err = c.Reconcile(t.Context(), s.snapshot(s.c))
+	require.NoError(t, err)
+	require.True(t, raft.runs)
+}
