@@ -34,7 +34,10 @@ use ` + "`systemctl reboot`" + `.`,
 	c.Flags().BoolVar(&req.Cancel, "cancel", false, "cancel a queued reboot")
 	c.Flags().BoolVar(&req.Force, "force", false, "reboot even into an image that another node rolled back from")
 	c.Flags().BoolVar(&req.Now, "now", false, nowUsage)
+	c.Flags().BoolVar(&req.IgnoreBudgets, "ignore-budgets", false,
+		"override PodDisruptionBudgets; if one is holding up an upgrade or a configuration, that reboot goes ahead instead")
 	c.MarkFlagsMutuallyExclusive("cancel", "force")
+	c.MarkFlagsMutuallyExclusive("cancel", "ignore-budgets")
 	c.MarkFlagsMutuallyExclusive("cancel", "now")
 	output := cmdutil.AddOutputFlag(c)
 	c.RunE = func(c *cobra.Command, _ []string) error {

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"fmt"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -17,7 +16,6 @@ var localStageFlags func(*cobra.Command) cmdutil.StageFunc
 func newRolloutStartCommand() *cobra.Command {
 	target := rollout.NewTarget(rollout.Image{})
 	var wait bool
-	var drain time.Duration
 	var only, first map[string]string
 	onFailure := "halt"
 	c := cmdutil.AllowRemote(&cobra.Command{
@@ -53,8 +51,6 @@ version of K3s.`,
 	f.TextVar(&target.MaxUnavailable, "max-unavailable", target.MaxUnavailable,
 		"`COUNT` or percentage of workers that may be unavailable at once")
 	f.DurationVar(&target.Soak, "soak", target.Soak, "how long a node or application must stay healthy before the rollout continues")
-	f.DurationVar(&drain, "drain-timeout", 2*time.Minute,
-		"how long to drain a node before rebooting anyway; 0 means postponing the reboot if the drain fails")
 	f.BoolVar(&target.Now, "now", false, "proceed even outside the maintenance window")
 	f.StringToStringVar(&first, "first", nil, "upgrade nodes that match `KEY=VALUE` before others of their role")
 	f.StringToStringVar(&only, "only", nil, "upgrade only nodes that match `KEY=VALUE`")
@@ -71,9 +67,6 @@ version of K3s.`,
 			return cmdutil.UsageError(fmt.Errorf("invalid --on-failure %q: must be halt or undo", onFailure))
 		}
 		target.UndoOnFailure, target.Only, target.First = onFailure == "undo", only, first
-		if target.DrainTimeout = drain; drain <= 0 {
-			target.DrainTimeout = -1
-		}
 		cmdutil.RequireMaster(c)
 		// Check that this machine may start a rollout before fetching anything.
 		_, err := cmdutil.Call(c, api.ChangeRollout, api.RolloutRequest{Action: api.RolloutStart})

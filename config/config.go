@@ -150,8 +150,10 @@ type Upgrade struct {
 	Tries          int
 	Window         rollout.Window
 	window         string // as written
-	Release        string // [oci:]NAME or ocifile:PATH
-	Follow         string // [oci:]NAME:TAG, or FollowSiteResource
+	DrainTimeout   rollout.DrainTimeout
+	drainTimeout   time.Duration // 0 is off
+	Release        string        // [oci:]NAME or ocifile:PATH
+	Follow         string        // [oci:]NAME:TAG, or FollowSiteResource
 }
 
 // FollowSiteResource is the value of upgrade.follow that selects the Site resource in Kubernetes.

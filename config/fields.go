@@ -453,6 +453,14 @@ var musterFields = []Field{
 		impact: atCommit, target: func(c *Config) any { return &c.Upgrade.window },
 	},
 	{
+		Key: "upgrade.drain_timeout", Default: "2m", Unit: "duration, 1s to 1h, or `off`", minDuration: time.Second,
+		maxDuration: time.Hour, allowOff: true,
+		Description: "How long a [drain](../guides/storage.md#planned-restarts) waits for PodDisruptionBudgets, and then " +
+			"for pods to leave. A budget is then overridden only if no other node has a replica, and with `off` never.",
+		KairosNote: "Muster only.",
+		impact:     atCommit, target: func(c *Config) any { return &c.Upgrade.drainTimeout },
+	},
+	{
 		Key: "upgrade.release", Unit: "[oci:]NAME or ocifile:PATH",
 		Description: "The OS image or bundle that the site [runs](../guides/rollouts.md#name-the-release-in-the-" +
 			"configuration). A change starts a rollout. A tag is resolved once. Without this key, a new site starts " +

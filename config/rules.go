@@ -13,6 +13,7 @@ import (
 	"github.com/muster-edge/muster/config/template"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/k3s/flags"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // defaults returns the static defaults. applyRules sets those that depend on other keys.
@@ -29,7 +30,7 @@ func defaults() *Config {
 			VPN:           VPN{Create: true, Use: true, Port: 51820},
 			Auto:          Auto{Enable: true, HA: HA{MasterNodes: 2}},
 		},
-		Upgrade: Upgrade{HealthDeadline: 10 * time.Minute, Tries: 2},
+		Upgrade: Upgrade{HealthDeadline: 10 * time.Minute, Tries: 2, drainTimeout: 2 * time.Minute},
 		Notify:  Notify{Events: defaultEvents},
 		Install: Install{Auto: true, Device: "auto", Reboot: true},
 		origins: make(map[string]Origin),
@@ -293,6 +294,7 @@ func (r rules) applyUpgrade() {
 	const follow = "upgrade.follow"
 	c, upgrade := r.config, &r.config.Upgrade
 	_ = upgrade.Window.UnmarshalText([]byte(upgrade.window)) // checkWindow has accepted it
+	upgrade.DrainTimeout = cmp.Or(rollout.DrainTimeout(upgrade.drainTimeout), rollout.DrainTimeoutOff)
 	followsTag := upgrade.Follow != "" && upgrade.Follow != FollowSiteResource
 	switch {
 	case upgrade.Follow != "" && upgrade.Release != "":

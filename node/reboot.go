@@ -30,6 +30,9 @@ func (h rebootHandler) handle(ctx context.Context, req api.RebootRequest) (resp 
 	switch {
 	case req.Cancel:
 		err = h.store.CancelReboot()
+		if m != nil {
+			m.restart.RespectBudgets()
+		}
 		h.changed.Notify()
 	case m == nil || !m.isFounded() || roles.IsRemoved(m.ledger.View(), m.self()):
 		return api.RebootState{Conditions: condition.RebootNeedsNoLease.New().List().Explain(nil)}, nil

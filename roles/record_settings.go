@@ -17,6 +17,8 @@ const KeySettings = "settings"
 type Settings struct {
 	// Window is upgrade.window.
 	Window rollout.Window `json:"window"`
+	// DrainTimeout is upgrade.drain_timeout, in nanoseconds.
+	DrainTimeout rollout.DrainTimeout `json:"drain_timeout,omitempty"`
 	// Release is upgrade.release, and Follow is upgrade.follow. At most one is set.
 	Release string `json:"release,omitempty"`
 	Follow  string `json:"follow,omitempty"`

@@ -35,6 +35,21 @@ var (
 		Code: "RestartHookFailed", Type: TypeRestartPending, Severity: Pending,
 		Message: "The reboot is waiting for the restart hook, which failed and is retried every minute: {error}.",
 	})
+	DrainAwaitsBudget = define(Definition{
+		Code: "DrainAwaitsBudget", Type: TypeRestartPending, Severity: Pending,
+		Message: "The node is cordoned, and waits until pod {pod} may be evicted: {budget}.",
+	})
+	DrainTimedOut = define(Definition{
+		Code: "DrainTimedOut", Type: TypeRestartPending, Severity: Pending,
+		Message: "Pod {pod} still may not be evicted: {budget}. The coordinator deletes it if it is the only replica.",
+	})
+	RebootPostponed = define(Definition{
+		Code: "RebootPostponed", Type: TypeRestartPending, Severity: Warning,
+		Message: "The reboot is postponed, because pod {pod} may not be evicted: {budget}. The node is uncordoned, and " +
+			"tries again every few minutes.",
+		Remedy: "Repair the application's other replicas. To reboot anyway and risk an outage, run " +
+			"`muster reboot --ignore-budgets` on the node.",
+	})
 	Draining = define(Definition{
 		Code: "Draining", Type: TypeRestartPending, Severity: Pending,
 		Message: "The node is draining (timeout: {timeout}). Pods left: {count}, including {pods}.",

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // A node is drained before a coordinated reboot and uncordoned afterwards.
@@ -68,4 +70,65 @@ func TestLongReboot_DrainsAndUncordonsNode(t *testing.T) {
 func (s *testSite) stubReboot(name string) {
 	s.t.Helper()
 	s.run(name, "/bin/sh", "-c", `sed -i 's,^"reboot ".*,"reboot "*) echo reboot >/usr/local/asked ;;,' /usr/local/sbin/systemctl`)
+}
+
+// A worker, whose credentials show it no other node's pods, has the primary of one database and the only replica of
+// another application. Both have a budget that never opens, like the one that CloudNativePG gives its primary.
+func TestLongReboot_KeepsLastGoodReplica(t *testing.T) {
+	t.Parallel()
+	config := newConfig(t)
+	config.Extra = map[string]any{"upgrade": map[string]any{"drain_timeout": "10s"}}
+	s := startSite(t, 2, config)
+	s.waitReady(readyTimeout)
+	s.waitKubeReady(readyTimeout)
+	worker := s.byRole()["worker"][0]
+	for _, row := range s.rows() {
+		s.waitUntainted(row.Hostname)
+	}
+	kubectl := func(args ...string) string {
+		var out string
+		s.eventually(shortTimeout, strings.Join(args, " "), func() (err error) {
+			out, err = s.kubectl(args...)
+			return err
+		})
+		return out
+	}
+	onWorker := []string{"--field-selector", "spec.nodeName=" + s.rows()[worker].Hostname}
+	protect := func(app string) (pod string) {
+		pod = kubectl(append(onWorker, "get", "pods", "-l", "app="+app, "-o", "jsonpath={.items[0].metadata.name}")...)
+		kubectl("label", "pod", pod, "primary="+app)
+		kubectl("create", "poddisruptionbudget", app+"-primary", "--selector", "primary="+app, "--min-available", "1")
+		return pod
+	}
+	master := s.rows()[s.masters()[0]].Hostname
+	kubectl("cordon", master)
+	for _, app := range []string{"db", "single"} {
+		kubectl("create", "deployment", app, "--image", app)
+		kubectl("rollout", "status", "deployment", app, "--timeout=10s")
+	}
+	primary, single := protect("db"), protect("single")
+	kubectl("uncordon", master)
+	kubectl("scale", "deployment", "db", "--replicas", "4")
+	kubectl("rollout", "status", "deployment", "db", "--timeout=10s")
+	pods := kubectl(append(onWorker, "get", "pods", "-l", "app", "-o", "name")...)
+
+	s.stubReboot(worker)
+	s.run(worker, "muster", "reboot")
+	t.Log(s.waitWhy(shortTimeout, worker, "RebootPostponed", "db-primary", "--ignore-budgets"))
+	s.eventually(shortTimeout, "the worker is uncordoned", func() error {
+		if out := kubectl("get", "nodes"); strings.Contains(out, "SchedulingDisabled") {
+			return errors.New(out)
+		}
+		return nil
+	})
+	require.Equal(t, pods, kubectl(append(onWorker, "get", "pods", "-l", "app", "-o", "name")...), "nothing was evicted")
+
+	kubectl("label", "pod", primary, "primary-") // a switchover
+	require.NoError(t, s.Restart(t.Context(), worker))
+	s.waitReady(readyTimeout)
+	kubectl("wait", "--for=condition=Ready", "pod", single, "--timeout=10s")
+	s.stubReboot(worker)
+	s.run(worker, "muster", "reboot")
+	s.waitCondition(readyTimeout, worker, condition.Rebooting)
+	require.True(t, s.hasLogged(s.masters()[0], "overrode a PodDisruptionBudget"))
 }

@@ -57,6 +57,13 @@ func (p pod) isControlledBy(kinds ...string) bool {
 	return owner != nil && slices.Contains(kinds, owner.Kind)
 }
 
+func (p pod) usesClaim(name string) bool {
+	return slices.ContainsFunc(p.Spec.Volumes, func(volume map[string]any) bool {
+		source, _ := volume["persistentVolumeClaim"].(map[string]any)
+		return source["claimName"] == name
+	})
+}
+
 func isTolerated(taint corev1.Taint, by []corev1.Toleration) bool {
 	return slices.ContainsFunc(by, func(t corev1.Toleration) bool { return tolerates(t, taint) })
 }

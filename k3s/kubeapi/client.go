@@ -169,11 +169,14 @@ func (c *Client) send(request *http.Request) ([]byte, error) {
 		return nil, err
 	}
 	if response.StatusCode/100 != 2 {
-		var status struct{ Message string }
+		var status struct {
+			Message string
+			Details struct{ Causes []statusCause }
+		}
 		_ = json.Unmarshal(body, &status) // a proxy's error need not be a Status
 		return nil, &StatusError{
 			Code: response.StatusCode, method: request.Method, path: request.URL.RequestURI(), status: response.Status,
-			message: status.Message,
+			message: status.Message, causes: status.Details.Causes,
 		}
 	}
 	return body, nil
@@ -185,7 +188,10 @@ type StatusError struct {
 	method, path, status string
 	// message is the API server's explanation. It may name a user's admission policy.
 	message string
+	causes  []statusCause
 }
+
+type statusCause struct{ Reason, Message string }
 
 func (e *StatusError) Error() string {
 	text := fmt.Sprintf("%s %s: %s", e.method, e.path, e.status)
@@ -198,6 +204,18 @@ func (e *StatusError) Error() string {
 // Reason returns the API server's message, or the HTTP status if there is none.
 func (e *StatusError) Reason() string {
 	return fmt.Sprintf("%.300s", sanitize.Line(cmp.Or(e.message, e.status)))
+}
+
+// Cause returns the message of the cause with this reason, if err is a [StatusError] that has one.
+func Cause(err error, reason string) (message string, found bool) {
+	if statusErr, ok := errors.AsType[*StatusError](err); ok {
+		for _, cause := range statusErr.causes {
+			if cause.Reason == reason {
+				return fmt.Sprintf("%.300s", sanitize.Line(cause.Message)), true
+			}
+		}
+	}
+	return "", false
 }
 
 // IsStatus reports whether err is a [StatusError] with this code.

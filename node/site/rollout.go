@@ -23,7 +23,7 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 	p := rollout.Input{
 		State: s.RolloutState, Now: now, BlockedReason: s.restartBlocker(),
 		Configuration: s.Configuration.TargetRevision().ID(), ConfigurationCanary: string(s.Configuration.Canary),
-		ConfigurationNow: s.Configuration.Now, Window: s.Settings.Window,
+		ConfigurationNow: s.Configuration.Now, Window: s.Settings.Window, DrainTimeout: s.Settings.DrainTimeout,
 		Release: s.Settings.Release, ReleaseSerial: s.Settings.ReleaseSerial, ReleaseFailure: s.Settings.ReleaseFailure,
 		WithoutKubernetes: !s.State.Policy.Kubernetes,
 	}
@@ -151,6 +151,9 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 	}
 	if m.Request.Kind == rollout.KindK3sRestart && !m.Master {
 		m.Request = rollout.RestartRequest{} // a worker restarts K3s without a lease, and this kind has the highest priority
+	}
+	if f.BudgetProblem.Code == condition.RebootPostponed {
+		m.Postponement = f.BudgetProblem
 	}
 	_, m.Leaving = s.State.Requests[id]
 	if r := s.State.Replacement; r != nil {

@@ -17,17 +17,11 @@ type targetFields Target
 type targetJSON struct {
 	targetFields
 	Soak string `json:"soak"`
-	// DrainTimeout is "0s" for no timeout, as in `kubectl drain`.
-	DrainTimeout string `json:"drain_timeout,omitempty"`
 }
 
 // MarshalJSON encodes the target as the ledger holds it.
 func (t Target) MarshalJSON() ([]byte, error) {
-	wire := targetJSON{targetFields: targetFields(t), Soak: t.Soak.String()}
-	if t.DrainTimeout != 0 {
-		wire.DrainTimeout = max(t.DrainTimeout, 0).String()
-	}
-	return json.Marshal(wire)
+	return json.Marshal(targetJSON{targetFields: targetFields(t), Soak: t.Soak.String()})
 }
 
 // UnmarshalJSON is the inverse of MarshalJSON.
@@ -40,17 +34,8 @@ func (t *Target) UnmarshalJSON(data []byte) error {
 	if err != nil || soak < 0 {
 		return fmt.Errorf("soak %q is not a duration such as 5m", wire.Soak)
 	}
-	var drain time.Duration
-	if wire.DrainTimeout != "" {
-		if drain, err = time.ParseDuration(wire.DrainTimeout); err != nil || drain < 0 {
-			return fmt.Errorf("drain_timeout %q is not a duration such as 5m", wire.DrainTimeout)
-		}
-		if drain == 0 {
-			drain = -1
-		}
-	}
 	*t = Target(wire.targetFields)
-	t.Soak, t.DrainTimeout = soak, drain
+	t.Soak = soak
 	return nil
 }
 

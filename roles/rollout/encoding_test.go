@@ -13,7 +13,6 @@ func TestRolloutState_JSONRoundTrips(t *testing.T) {
 	state := Apply(State{}, Start{
 		Target: Target{
 			Image: image, MaxUnavailable: IntOrPercent{Percent: 10}, Soak: 5 * time.Minute, Only: Selector{"model": "nuc"},
-			DrainTimeout: -1,
 		},
 		Origin: "command line", Revision: "1", At: time.Date(2026, 12, 21, 8, 0, 0, 0, time.UTC),
 	}, GrantUpgrade("a", image), BeginRestart{"a", 1}, Hold{"b", HoldInfo{Reason: byUser("spare")}},
@@ -23,7 +22,6 @@ func TestRolloutState_JSONRoundTrips(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, string(text), `"soak":"5m0s"`)
 	require.Contains(t, string(text), `"max_unavailable":"10%"`)
-	require.Contains(t, string(text), `"drain_timeout":"0s"`)
 	var read State
 	require.NoError(t, json.Unmarshal(text, &read))
 	require.Equal(t, state, read)

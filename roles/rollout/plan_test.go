@@ -115,8 +115,9 @@ func TestUpgradeLease_IsRevokedIfStagedImageIsLost(t *testing.T) {
 func TestUpgradeLease_OutlastsDrainTimeout(t *testing.T) {
 	s := newSimulation(1, 2, Image{Digest: "sha256:7", Version: "v7"})
 	s.node("w1").stuck = true
+	s.DrainTimeout = DrainTimeout(15 * time.Minute)
 	s.commit(Start{Target: Target{
-		Image: Image{Digest: "sha256:8", Version: "v8"}, Only: Selector{"name": "w1"}, DrainTimeout: 30 * time.Minute,
+		Image: Image{Digest: "sha256:8", Version: "v8"}, Only: Selector{"name": "w1"},
 	}, Origin: "test"})
 	s.node("w1").Labels = map[string]string{"name": "w1"}
 	hasLease := func() bool { _, has := s.State.Leases["w1"]; return has }
@@ -198,4 +199,23 @@ func TestNext_DeletesExpiredAndOrphanedHolds(t *testing.T) {
 	s.tick()
 	require.Equal(t, []string{"", "w3"}, slices.Sorted(maps.Keys(s.State.Holds)))
 	require.Equal(t, byUser("somebody has to look"), s.State.HaltReason)
+}
+
+func TestPostponement_BlocksOnlyReboots(t *testing.T) {
+	postponed := condition.RebootPostponed.New("pod", "shop/db-1", "budget", "db-primary")
+	m := &Machine{ID: "m1", Master: true, Alive: true, HealthyFor: time.Hour, Postponement: postponed}
+	for request, waits := range map[RestartRequest]bool{
+		{Subject: Reboot("")}: true, {Subject: Reboot(""), Now: true}: true,
+		{Subject: K3sRestart()}: false, {Subject: Configuration("restarts only the agent")}: false,
+	} {
+		m.Request = request
+		s := Input{Machines: []*Machine{m}}
+		require.Equal(t, waits, !s.requestBlocker(m).IsZero(), request)
+	}
+
+	image := Image{Digest: "sha256:8"}
+	m.Request, m.Running, m.Staged = RestartRequest{}, Image{Digest: "sha256:7"}, image.Digest
+	s := Input{Machines: []*Machine{m}}
+	s.State = Apply(s.State, Start{Target: NewTarget(image)}, MarkStaged{}, GrantUpgrade(m.ID, image))
+	require.Equal(t, []Decision{ReleaseLease{m.ID}}, Next(s))
 }

@@ -11,9 +11,8 @@ import (
 const (
 	// stagingTimeout is how long the rollout waits for a worker to stage the image.
 	stagingTimeout = time.Hour
-	// beginTimeout is how long a lease holder has to begin its restart. A drain takes up to two minutes, but a node
-	// with a full disk never sees its lease.
-	beginTimeout = 10 * time.Minute
+	// preparationTimeout is how long a lease holder may take for everything but its drain, such as the restart hook.
+	preparationTimeout = 6 * time.Minute
 	// idleHoldDuration is how long a machine stays on hold after it has failed to use its lease.
 	idleHoldDuration = time.Hour
 	// restartTimeout is how long a restart may take: two attempts of 10 minutes (upgrade.tries,

@@ -81,7 +81,7 @@ func (p *planner) superviseRequestedLease(id string, lease Lease) {
 	switch tried := lease.Subject.ID; {
 	case m == nil || m.Leaving:
 	case !lease.Started:
-		if m.Request.Subject == lease.Subject && p.timeInStep(m) < beginTimeout && p.isEligible(m) {
+		if m.Request.Subject == lease.Subject && p.timeInStep(m) < p.beginTimeout() && p.isEligible(m) {
 			return
 		}
 	case m.CompletedFence != lease.Fence && !p.canAbandonLease(m, lease):

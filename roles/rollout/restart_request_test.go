@@ -107,7 +107,7 @@ func TestRestartRequest_IsGrantedIfNodeCanBeSpared(t *testing.T) {
 			"W1 released its lease; W2 acquired a lease to reboot", first,
 		},
 		{
-			"it does not begin", testSite(granted, withMachine("w1", requestsReboot), inStepFor("w1", beginTimeout)),
+			"it does not begin", testSite(granted, withMachine("w1", requestsReboot), inStepFor("w1", new(Input).beginTimeout())),
 			"W1 released its lease; W1 acquired a lease to reboot", first,
 		},
 		{"it has changed its mind", testSite(granted), "W1 released its lease", first},
@@ -161,8 +161,8 @@ func TestRestartRequest_UnhealthyMasterGetsConfiguration(t *testing.T) {
 func TestRestartRequest_RanksLastAfterUnusedLease(t *testing.T) {
 	s := testSite(withMachine("m2", requestsReboot), withMachine("w2", requestsReboot))
 	s.State = Apply(s.State, Next(s)...)
-	s.Timers.Advance(s, beginTimeout)
-	s.Timers.Advance(s, beginTimeout)
+	s.Timers.Advance(s, new(Input).beginTimeout())
+	s.Timers.Advance(s, new(Input).beginTimeout())
 	require.Equal(t, "M2 released its lease; W2 acquired a lease to reboot", describeNext(s))
 	s.machine("m2").Request = RestartRequest{}
 	s.Timers.Advance(s, time.Second)

@@ -25,6 +25,8 @@ type Input struct {
 	ConfigurationNow bool
 	// Window is the site's maintenance window.
 	Window Window
+	// DrainTimeout extends the time that a lease holder has to begin its restart.
+	DrainTimeout DrainTimeout
 	// Release is the reference of the release that the site's configuration names, or empty. ReleaseFailure is why it
 	// cannot be started.
 	Release        string
@@ -63,6 +65,8 @@ type Machine struct {
 
 	// Request is the machine's pending restart request.
 	Request RestartRequest
+	// Postponement is set while the machine declines to reboot, because a PodDisruptionBudget protects one of its pods.
+	Postponement condition.Condition
 	// Serving means that its API server responds, even if the machine is unhealthy.
 	Serving bool
 	// Joining means that it is replacing a lost master, which completes once it is healthy. Leaving means that it is

@@ -57,7 +57,7 @@ func (t StepTimers) Advance(s Input, elapsed time.Duration) {
 				now.applicationAge = before.applicationAge + elapsed
 			}
 		}
-		unused := now.fence > 0 && now.step == Draining && now.elapsed >= beginTimeout
+		unused := now.fence > 0 && now.step == Draining && now.elapsed >= s.beginTimeout()
 		now.idle = !m.Request.IsZero() && (before.idle || unused)
 		t[m.ID] = now
 	}

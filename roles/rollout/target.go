@@ -23,9 +23,6 @@ type Target struct {
 	LimitRate int64 `json:"limit_rate,omitempty"`
 	// Soak is how long a machine must be healthy on the new image before its lease is released.
 	Soak time.Duration `json:"soak"`
-	// DrainTimeout is how long a drain may take before the machine restarts anyway. 0 means two minutes. If it is
-	// negative, the restart is never forced: the machine loses its lease and gets another one later.
-	DrainTimeout time.Duration `json:"drain_timeout"`
 	// Now lets the rollout proceed outside the site's maintenance window.
 	Now bool `json:"now,omitempty"`
 	// UndoOnFailure rolls back all upgraded machines if one of them rolls back. Otherwise the rollout only halts.

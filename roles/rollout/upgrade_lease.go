@@ -28,6 +28,9 @@ func (s *Input) upgradeBlocker(m *Machine, image Image) condition.List {
 	if !s.BlockedReason.IsZero() {
 		return s.BlockedReason.List()
 	}
+	if !m.Postponement.IsZero() {
+		return m.Postponement.About(m.ID).List()
+	}
 	if holder, lease, has := s.requestedLease(); has {
 		return s.waitingForHolder(holder, lease).List()
 	}
@@ -238,7 +241,7 @@ func (p *planner) supervisePendingLease(m *Machine, lease Lease) {
 	switch {
 	case !m.Alive, image.Digest != lease.Subject.ID, m.needsDownload(image), p.upgradeBlocker(m, image) != nil:
 		p.decide(ReleaseLease{m.ID})
-	case p.timeInStep(m) >= beginTimeout+max(p.State.Target.DrainTimeout, 0):
+	case p.timeInStep(m) >= p.beginTimeout():
 		unused := condition.LeaseUnused.New("duration", p.timeInStep(m).Truncate(time.Minute))
 		reason := append(unused.List(), m.cause(m.Problem)...)
 		p.decide(ReleaseLease{m.ID})

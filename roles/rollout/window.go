@@ -67,13 +67,16 @@ func (s *Input) targetWindowBlocker() condition.Condition {
 	return s.windowBlocker()
 }
 
-// requestDeferral is [Input.Deferral] for a node's request. A restart of K3s or of the agent stops no pod, and may renew a
-// certificate or a token, so it never waits.
+// requestDeferral is [Input.Deferral] for a node's request, or the node's own postponement. A restart of K3s or of the
+// agent stops no pod, and may renew a certificate or a token, so it never waits.
 func (s *Input) requestDeferral(m *Machine) condition.Condition {
 	reboots := m.Request.Kind == KindReboot || (m.Request.Kind == KindConfiguration && m.Configuration.Reboots)
 	isUrgent := m.Request.Now || (s.ConfigurationNow && s.requestsSiteConfiguration(m))
-	if !reboots || isUrgent {
+	switch {
+	case !reboots:
 		return condition.Condition{}
+	case isUrgent:
+		return m.Postponement
 	}
-	return s.Deferral()
+	return condition.First(m.Postponement, s.Deferral())
 }

@@ -12,15 +12,7 @@ import (
 	"github.com/muster-edge/muster/k3s/admin"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/roles/rollout"
 )
-
-// defaultDrainTimeout bounds a drain, unless a rollout sets another limit. It exceeds a pod's default grace period.
-const defaultDrainTimeout = 2 * time.Minute
-
-// unlimitedDrainPatience is how long a drain without a timeout waits for replacement pods. It is half of the time after
-// which a rollout gives up on such a drain.
-const unlimitedDrainPatience = 5 * time.Minute
 
 // dnsReadyTimeout bounds a master's wait for cluster DNS, from the start of the drain. DNS may be down anyway.
 const dnsReadyTimeout = time.Minute
@@ -30,6 +22,7 @@ const maxListedPods = 5
 
 // Drainer drains and uncordons nodes; *admin.Cluster implements it.
 type Drainer interface {
+	Cordon(ctx context.Context, role k3s.Role, node string) ([]admin.ProtectedPod, error)
 	Drain(ctx context.Context, role k3s.Role, node string, state *admin.DrainState) (left []string, err error)
 	DNSStarting(ctx context.Context) (bool, error)
 	Uncordon(ctx context.Context, role k3s.Role, node string) error
@@ -46,10 +39,24 @@ type NodeDrainer struct {
 	state admin.DrainState
 }
 
+// Cordon cordons the node, and returns the pods that a PodDisruptionBudget protects. In a site of one node it does
+// nothing, because no wait could open a budget.
+func (d *NodeDrainer) Cordon(ctx context.Context, s *site.Snapshot) ([]admin.ProtectedPod, error) {
+	if !d.runsPods(s) || len(s.State.ActiveMembers()) == 1 {
+		return nil, nil
+	}
+	d.uncordoned.Store(false)
+	return d.Cluster.Cordon(ctx, k3sRole(s.State.Roles[s.Self]), s.State.Names[s.Self])
+}
+
+func (d *NodeDrainer) runsPods(s *site.Snapshot) bool {
+	return s.State.Policy.Kubernetes && d.K3s.State().Running
+}
+
 // Drain cordons the node, evicts its pods and returns what it waits for. The drain is over when the pods are gone, have
 // no other node to go to, or the timeout has passed since *startedAt, which the first call sets.
 func (d *NodeDrainer) Drain(ctx context.Context, s *site.Snapshot, startedAt *time.Time) condition.Condition {
-	if !s.State.Policy.Kubernetes || !d.K3s.State().Running {
+	if !d.runsPods(s) {
 		return condition.Condition{}
 	}
 	if startedAt.IsZero() {
@@ -58,11 +65,8 @@ func (d *NodeDrainer) Drain(ctx context.Context, s *site.Snapshot, startedAt *ti
 		}
 		*startedAt = time.Now()
 	}
-	timeout := defaultDrainTimeout
-	if s.OwnLease(rollout.KindUpgrade).Fence > 0 && s.RolloutState.Target.DrainTimeout != 0 {
-		timeout = s.RolloutState.Target.DrainTimeout
-	}
-	if timeout > 0 && time.Since(*startedAt) >= timeout {
+	timeout := s.Settings.DrainTimeout.Limit()
+	if time.Since(*startedAt) >= timeout {
 		return condition.Condition{}
 	}
 	d.uncordoned.Store(false)
@@ -71,11 +75,7 @@ func (d *NodeDrainer) Drain(ctx context.Context, s *site.Snapshot, startedAt *ti
 	case err != nil:
 		return condition.DrainFailed.New("error", sanitize.Line(err.Error()))
 	case len(left) > 0:
-		var limit any = timeout
-		if timeout < 0 {
-			limit = "none"
-		}
-		return condition.Draining.New("count", len(left), "pods", left[:min(len(left), maxListedPods)], "timeout", limit)
+		return condition.Draining.New("count", len(left), "pods", left[:min(len(left), maxListedPods)], "timeout", timeout)
 	}
 	// The evicted pod may have been the only CoreDNS pod. Its replacement needs an API server to become ready, and this
 	// master may run the only one, so wait before rebooting.
@@ -94,10 +94,7 @@ func (d *NodeDrainer) step(
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !d.state.Start.Equal(start) {
-		d.state = admin.DrainState{Start: start}
-	}
-	if d.state.Patience = timeout / 2; timeout < 0 {
-		d.state.Patience = unlimitedDrainPatience
+		d.state = admin.DrainState{Start: start, Patience: timeout / 2}
 	}
 	return d.Cluster.Drain(ctx, k3sRole(s.State.Roles[s.Self]), s.State.Names[s.Self], &d.state)
 }

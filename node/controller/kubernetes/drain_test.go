@@ -2,6 +2,7 @@ package kubernetes
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/admin"
 	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -19,6 +21,10 @@ type stuckPods struct{}
 
 func (stuckPods) Drain(context.Context, k3s.Role, string, *admin.DrainState) ([]string, error) {
 	return []string{"default/db-0"}, nil
+}
+
+func (stuckPods) Cordon(context.Context, k3s.Role, string) ([]admin.ProtectedPod, error) {
+	return []admin.ProtectedPod{{Name: "default/db-0"}}, nil
 }
 func (stuckPods) Uncordon(context.Context, k3s.Role, string) error { return nil }
 func (stuckPods) DNSStarting(context.Context) (bool, error)        { return false, nil }
@@ -51,28 +57,34 @@ func TestNodeDrainer_MasterWaitsBrieflyForClusterDNS(t *testing.T) {
 	}
 }
 
-func TestNodeDrainer_UsesDrainTimeoutOfRollout(t *testing.T) {
-	for name, c := range map[string]struct {
-		timeout time.Duration
-		want    time.Duration // 0 means that the drain never times out
-	}{"nothing": {0, 2 * time.Minute}, "ten minutes": {10 * time.Minute, 10 * time.Minute}, "for ever": {-1, 0}} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				b := controllertest.NewSingleNodeSite(t)
-				s := b.Snapshot()
-				target := rollout.Start{Target: rollout.Target{DrainTimeout: c.timeout}, Origin: "test"}
-				_, err := s.CommitRollout(t.Context(), b.Ledger, target, rollout.GrantUpgrade(string(s.Self), rollout.Image{}))
-				require.NoError(t, err)
-				pods := &NodeDrainer{Cluster: stuckPods{}, K3s: &fakeK3s{state: k3s.State{Running: true}}}
-				start, first := time.Now(), time.Now()
-				for !pods.Drain(t.Context(), b.Snapshot(), &start).IsZero() && time.Since(first) < 24*time.Hour {
-					time.Sleep(time.Minute)
-				}
-				if c.want == 0 {
-					c.want = 24 * time.Hour
-				}
-				require.Equal(t, c.want, time.Since(first))
-			})
+// A replacement only drains, so no budget holds it up for longer than this.
+func TestNodeDrainer_EndsAtTimeout(t *testing.T) {
+	for timeout, want := range map[rollout.DrainTimeout]time.Duration{
+		0: 2 * time.Minute, rollout.DrainTimeout(10 * time.Minute): 10 * time.Minute, rollout.DrainTimeoutOff: 2 * time.Minute,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := *controllertest.NewSingleNodeSite(t).Snapshot()
+			s.Settings.DrainTimeout = timeout
+			pods := &NodeDrainer{Cluster: stuckPods{}, K3s: &fakeK3s{state: k3s.State{Running: true}}}
+			start := time.Now()
+			for !pods.Drain(t.Context(), &s, &start).IsZero() {
+				time.Sleep(time.Minute)
+			}
+			require.Equal(t, want, time.Since(start))
 		})
 	}
+}
+
+func TestNodeDrainer_IgnoresBudgetsInSiteOfOneNode(t *testing.T) {
+	s := *controllertest.NewSingleNodeSite(t).Snapshot()
+	s.State.Policy.Kubernetes = true
+	pods := &NodeDrainer{Cluster: stuckPods{}, K3s: &fakeK3s{state: k3s.State{Running: true}}}
+	protected, err := pods.Cordon(t.Context(), &s)
+	require.NoError(t, err)
+	require.Empty(t, protected)
+
+	s.State.Members = append(slices.Clone(s.State.Members), roles.Member{ID: "offline"})
+	protected, err = pods.Cordon(t.Context(), &s)
+	require.NoError(t, err)
+	require.NotEmpty(t, protected, "the other replica may be on the node that is offline")
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -43,6 +44,11 @@ type Controller struct {
 	attempts     attempts
 	abandoned    condition.Condition // why the last reboot request was dropped
 	healthySince time.Time           // zero unless the node is healthy after its restart
+	postponed    condition.Condition // why a reboot was last postponed
+	postponedAt  time.Time
+
+	// ignoresBudgets is `muster reboot --ignore-budgets`. It lasts until the agent exits or the reboot is cancelled.
+	ignoresBudgets atomic.Bool
 
 	mu     sync.Mutex
 	status status
@@ -54,14 +60,6 @@ type Host interface {
 	RunRestartHook(ctx context.Context) error
 	Reboot(ctx context.Context) error
 	RestartAgent(ctx context.Context) error
-}
-
-// Drainer moves pods off this node; *kubernetes.NodeDrainer implements it.
-type Drainer interface {
-	// Drain cordons the node, evicts its pods and returns what it waits for. It sets *startedAt on the first call.
-	Drain(ctx context.Context, s *site.Snapshot, startedAt *time.Time) condition.Condition
-	// Uncordon is cheap if the node is not cordoned.
-	Uncordon(ctx context.Context, s *site.Snapshot) error
 }
 
 // Raft controls this node's Raft participation. *ledger.Ledger implements it.
@@ -86,6 +84,7 @@ type status struct {
 	completed, soaked uint64 // fences
 	// upgradeProblem is why the node does not use its lease for an upgrade.
 	upgradeProblem condition.Condition
+	budgetProblem  condition.Condition
 }
 
 // errOutdated aborts a reconciliation whose snapshot was outdated. The next snapshot shows what has happened.
@@ -366,7 +365,7 @@ func (c *Controller) conditions(s *site.Snapshot, current state, wait condition.
 		c.abandoned = condition.Condition{}
 	}
 	list, request := c.abandoned.List(), c.request()
-	switch {
+	switch wait := condition.First(wait, c.postponement()); {
 	case !wait.IsZero():
 		return append(list, wait)
 	case current.Phase.isOneOf(granted, prepared):
@@ -387,7 +386,7 @@ func queued(subject rollout.Subject) condition.Condition {
 
 // updateStatus derives the node's facts from the outcome of a reconciliation.
 func (c *Controller) updateStatus(s *site.Snapshot, current state, wait condition.Condition, err error) {
-	var next status
+	next := status{budgetProblem: c.budgetProblem(wait)}
 	if current.Phase == healthy && current.Pending == ScopeNone && c.observe(s).isHealthy() {
 		if c.healthySince.IsZero() {
 			c.healthySince = time.Now()
@@ -413,7 +412,8 @@ func (c *Controller) updateStatus(s *site.Snapshot, current state, wait conditio
 	c.status = next
 	c.mu.Unlock()
 	sameFences := before.completed == next.completed && before.soaked == next.soaked
-	if !sameFences || !before.upgradeProblem.Equal(next.upgradeProblem) {
+	sameProblems := before.upgradeProblem.Equal(next.upgradeProblem) && before.budgetProblem.Equal(next.budgetProblem)
+	if !sameFences || !sameProblems {
 		c.Changed()
 	}
 }
@@ -432,5 +432,5 @@ func (c *Controller) ReportFacts(f *site.Facts) {
 	if f.Ready || f.RestartRequest.Kind == rollout.KindK3sRestart {
 		f.CompletedFence, f.Rollout.SoakedFence = current.completed, current.soaked
 	}
-	f.Rollout.Problem = current.upgradeProblem
+	f.Rollout.Problem, f.BudgetProblem = current.upgradeProblem, current.budgetProblem
 }

@@ -27,11 +27,14 @@ type preparation struct {
 	hookDone     bool
 	hookFailure  condition.Condition
 	hookFailedAt time.Time
-	drainStart   time.Time
+	drain        drainProgress
 }
 
 // prepareReboot runs the restart hook, drains the node and moves leadership away. It returns what the reboot waits for.
 func (c *Controller) prepareReboot(ctx context.Context, s *site.Snapshot) condition.Condition {
+	if wait := c.postponement(); !wait.IsZero() {
+		return wait
+	}
 	if time.Since(c.JoinedAt) < peerDiscoveryDelay {
 		return condition.RestartAwaitsPeers.New()
 	}
@@ -41,7 +44,7 @@ func (c *Controller) prepareReboot(ctx context.Context, s *site.Snapshot) condit
 	if failure := c.runHook(ctx); !failure.IsZero() {
 		return failure
 	}
-	if wait := c.Pods.Drain(ctx, s, &c.preparation.drainStart); !wait.IsZero() {
+	if wait := c.drain(ctx, s); !wait.IsZero() {
 		return wait
 	}
 	if c.Raft.IsLeader() && len(c.Raft.Voters()) > 1 {

@@ -62,6 +62,15 @@ func (c *Controller) RequestReboot(ctx context.Context, s *site.Snapshot, req ap
 		// The site already treats this node as unavailable, so it must not wait for its own lease.
 		return api.RebootState{Conditions: condition.RestartRecovering.New().List().Explain(nil)}, nil
 	}
+	isHeldUp := !c.currentStatus().budgetProblem.IsZero()
+	if req.IgnoreBudgets {
+		c.ignoresBudgets.Store(true)
+		c.Event("reboot", "the next reboot overrides PodDisruptionBudgets", "")
+	}
+	if req.IgnoreBudgets && isHeldUp && c.Store.RebootRequest().IsZero() {
+		c.Changed()
+		return api.RebootState{Requested: true}, nil
+	}
 	request := rollout.RestartRequest{Subject: rollout.Reboot(c.Reboot.Slots.NextBoot(ctx)), Force: req.Force, Now: req.Now}
 	if err := c.Store.setRebootRequest(request); err != nil {
 		return api.RebootState{}, err
@@ -70,3 +79,6 @@ func (c *Controller) RequestReboot(ctx context.Context, s *site.Snapshot, req ap
 	c.Changed()
 	return api.RebootState{Requested: true, Conditions: c.waitReason(s).List().Explain(c.Names())}, nil
 }
+
+// RespectBudgets undoes [api.RebootRequest.IgnoreBudgets].
+func (c *Controller) RespectBudgets() { c.ignoresBudgets.Store(false) }

@@ -63,8 +63,8 @@ func (c *Controller) initialize(ctx context.Context) error {
 	upgrade := c.Config.Upgrade
 	keys, off, keysErr := staging.SigningKeys(c.Config)
 	_, err := site.Commit(ctx, c.Ledger, roles.KeySettings, roles.Record[roles.Settings]{Value: roles.Settings{
-		Window: upgrade.Window, Release: upgrade.Release, Follow: upgrade.Follow, Users: Users(c.Config.P2P.Users),
-		SigningKeys: keys, Unverified: off,
+		Window: upgrade.Window, Release: upgrade.Release, Follow: upgrade.Follow, DrainTimeout: upgrade.DrainTimeout,
+		Users: Users(c.Config.P2P.Users), SigningKeys: keys, Unverified: off,
 	}}, decisions.Txn{})
 	return errors.Join(keysErr, err)
 }

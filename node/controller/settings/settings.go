@@ -158,6 +158,9 @@ func (p *Plan) planUpgrade() error {
 	if p.owns("upgrade.window") && p.changes("upgrade.window", s.Window, next.Window) {
 		s.Window = next.Window
 	}
+	if p.owns("upgrade.drain_timeout") && p.changes("upgrade.drain_timeout", s.DrainTimeout, next.DrainTimeout) {
+		s.DrainTimeout = next.DrainTimeout
+	}
 	if p.owns("upgrade.release", "upgrade.follow") {
 		if p.changes("upgrade.release", s.Release, next.Release) {
 			s.ReleaseSerial++

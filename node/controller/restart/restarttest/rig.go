@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/k3s/admin"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/restart"
@@ -33,13 +34,15 @@ type Rig struct {
 	// These fields control the fake machine.
 	HookError, RebootError error
 	DrainTime              time.Duration
+	Protected              []admin.ProtectedPod
+	CordonError            error
 	HoldsVIP               bool
 	ImageOnTrial           bool
 	NextImage              string
 
 	// These fields record what the controller did.
 	HookRuns, EtcdMoves int
-	Cordoned            bool
+	Cordoned, Evicted   bool
 	// Due is the restart that was requested from the fake machine and has not happened yet.
 	Due restart.Scope
 
@@ -146,11 +149,19 @@ func (m machine) MoveLeader(context.Context) error {
 	return nil
 }
 
+func (m machine) Cordon(context.Context, *site.Snapshot) ([]admin.ProtectedPod, error) {
+	if m.CordonError != nil {
+		return nil, m.CordonError
+	}
+	m.effect(func() { m.Cordoned = true })
+	return m.Protected, nil
+}
+
 func (m machine) Drain(_ context.Context, _ *site.Snapshot, startedAt *time.Time) condition.Condition {
 	if startedAt.IsZero() {
 		*startedAt = time.Now()
 	}
-	m.effect(func() { m.Cordoned = true })
+	m.effect(func() { m.Cordoned, m.Evicted = true, true })
 	if time.Since(*startedAt) < m.DrainTime {
 		return condition.Draining.New("count", 1, "pods", "default/db-0", "timeout", m.DrainTime)
 	}

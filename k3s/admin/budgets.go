@@ -1,0 +1,147 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+
+	policyv1 "k8s.io/api/policy/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/kubeapi"
+)
+
+// selectedNodeAnnotation is the node for which the scheduler had a claim's volume provisioned.
+const selectedNodeAnnotation = "volume.kubernetes.io/selected-node"
+
+// ProtectedPod is a good replica that a PodDisruptionBudget does not allow to be evicted now.
+type ProtectedPod struct {
+	// Name is NAMESPACE/NAME.
+	Name string
+	// Budget is the API server's explanation, which names the budget.
+	Budget string
+
+	pod pod
+}
+
+// Cordon cordons the local Node and returns its protected pods. It evicts nothing. Operators such as CloudNativePG move
+// their primary off a cordoned node. The node's own credentials suffice. With an error, the list may be incomplete.
+func (c *Cluster) Cordon(ctx context.Context, role k3s.Role, node string) (protected []ProtectedPod, err error) {
+	err = c.withClient(role, func(client apiClient) error {
+		if err := client.cordon(ctx, node, true); err != nil {
+			return err
+		}
+		protected, err = client.protectedPods(ctx, node)
+		return err
+	})
+	if err != nil {
+		return protected, fmt.Errorf("check the PodDisruptionBudgets on Node %s: %w", node, err)
+	}
+	return protected, nil
+}
+
+// protectedPods ignores pods that are not ready. Otherwise an application that is down everywhere would block the reboot
+// that repairs it.
+func (c apiClient) protectedPods(ctx context.Context, node string) (protected []ProtectedPod, errs error) {
+	pods, errs := c.listPods(ctx, node)
+	for _, p := range pods {
+		isGoodReplica := p.isReady() || (p.isServingReplica() && p.DeletionTimestamp == nil)
+		if !p.isEvictable() || !isGoodReplica {
+			continue
+		}
+		err := c.evict(ctx, p, &metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}})
+		if budget, blocked := kubeapi.Cause(err, string(policyv1.DisruptionBudgetCause)); blocked {
+			protected = append(protected, ProtectedPod{Name: p.Namespace + "/" + p.Name, Budget: budget, pod: p})
+		} else {
+			errs = errors.Join(errs, ignoreStatus(err, http.StatusNotFound))
+		}
+	}
+	return protected, errs
+}
+
+// OverrideBudgets deletes the protected pods of a node and returns their names, unless one of them has a replica on
+// another node. Without one, a budget would hold up the node forever. Only a server may call it, because a kubelet cannot
+// see the pods of other nodes.
+func (c *Cluster) OverrideBudgets(ctx context.Context, node string) (deleted []string, err error) {
+	err = c.withClient(k3s.Server, func(client apiClient) error {
+		protected, err := client.protectedPods(ctx, node)
+		if err != nil {
+			return err
+		}
+		for _, p := range protected {
+			workloads, err := client.listWorkloads(ctx, p.pod.Namespace)
+			if err != nil || workloads.hasReplicaElsewhere(p.pod) {
+				return err
+			}
+		}
+		for _, p := range protected {
+			err := client.sendJSON(ctx, http.MethodDelete, p.pod.path(), metav1.NewPreconditionDeleteOptions(string(p.pod.UID)))
+			if err := ignoreStatus(err, http.StatusNotFound, http.StatusConflict); err != nil {
+				return err
+			}
+			deleted = append(deleted, p.Name)
+		}
+		return nil
+	})
+	if err != nil {
+		return deleted, fmt.Errorf("override the PodDisruptionBudgets on Node %s: %w", node, err)
+	}
+	return deleted, nil
+}
+
+// workloads are the objects of one namespace that show where an application's replicas are.
+type workloads struct {
+	pods   struct{ Items []pod }
+	claims struct {
+		Items []metav1.PartialObjectMetadata
+	}
+	budgets policyv1.PodDisruptionBudgetList
+}
+
+func (c apiClient) listWorkloads(ctx context.Context, namespace string) (w workloads, err error) {
+	path := "/namespaces/" + namespace
+	err = errors.Join(
+		c.GetJSON(ctx, "/api/v1"+path+"/pods?"+url.Values{"fieldSelector": {notTerminated}}.Encode(), &w.pods),
+		c.GetJSON(ctx, "/api/v1"+path+"/persistentvolumeclaims", &w.claims),
+		c.GetJSON(ctx, "/apis/policy/v1"+path+"/poddisruptionbudgets", &w.budgets),
+	)
+	return w, err
+}
+
+// hasReplicaElsewhere reports whether another node has a pod or a volume of p's application, in any state. A replica
+// whose node is down has only its volume there.
+func (w workloads) hasReplicaElsewhere(p pod) bool {
+	isElsewhere := func(node string) bool { return node != "" && node != p.Spec.NodeName }
+	var replicas []pod
+	for _, other := range w.pods.Items {
+		// The budget alone is not enough: the one that CloudNativePG gives its primary selects only that pod.
+		if !haveSameController(&p, &other) && !w.shareBudget(p, other) {
+			continue
+		}
+		if isElsewhere(other.Spec.NodeName) {
+			return true
+		}
+		replicas = append(replicas, other)
+	}
+	return slices.ContainsFunc(w.claims.Items, func(claim metav1.PartialObjectMetadata) bool {
+		isUsed := slices.ContainsFunc(replicas, func(replica pod) bool { return replica.usesClaim(claim.Name) })
+		return (isUsed || haveSameController(&p, &claim)) && isElsewhere(claim.Annotations[selectedNodeAnnotation])
+	})
+}
+
+func (w workloads) shareBudget(a, b pod) bool {
+	return slices.ContainsFunc(w.budgets.Items, func(budget policyv1.PodDisruptionBudget) bool {
+		selector, err := metav1.LabelSelectorAsSelector(budget.Spec.Selector)
+		return err == nil && selector.Matches(labels.Set(a.Labels)) && selector.Matches(labels.Set(b.Labels))
+	})
+}
+
+func haveSameController(a, b metav1.Object) bool {
+	first, second := metav1.GetControllerOf(a), metav1.GetControllerOf(b)
+	return first != nil && second != nil && first.UID == second.UID
+}

@@ -1,0 +1,96 @@
+package admin
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"path"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	policyv1 "k8s.io/api/policy/v1"
+
+	"github.com/muster-edge/muster/k3s"
+)
+
+// budgetSite is an API server on which a budget protects every pod of the Node "a". The fields are lists in JSON.
+type budgetSite struct {
+	t                     *testing.T
+	local, others, claims string
+	deleted               []string
+}
+
+func (b *budgetSite) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	list := func(items ...string) { fmt.Fprintf(w, `{"items": [%s]}`, strings.Trim(strings.Join(items, ","), ",")) }
+	switch name := path.Base(r.URL.Path); {
+	case r.Method == http.MethodDelete:
+		b.deleted = append(b.deleted, name)
+	case r.URL.Path == "/api/v1/pods":
+		list(b.local)
+	case name == "pods":
+		list(b.local, b.others)
+	case name == "persistentvolumeclaims":
+		list(b.claims)
+	case name == "poddisruptionbudgets":
+		list(`{"spec": {"selector": {"matchLabels": {"role": "primary"}}}}`)
+	case name == "eviction":
+		var eviction policyv1.Eviction
+		require.NoError(b.t, json.NewDecoder(r.Body).Decode(&eviction))
+		require.NotEmpty(b.t, eviction.DeleteOptions.DryRun)
+		w.WriteHeader(http.StatusTooManyRequests)
+		fmt.Fprint(w, `{"details": {"causes": [{"reason": "DisruptionBudget", "message": "db-primary needs it"}]}}`)
+	default:
+		fmt.Fprint(w, "{}")
+	}
+}
+
+func replicaJSON(name, owner, role, node, ready string) string {
+	return fmt.Sprintf(`{
+		"metadata": {"name": %[1]q, "namespace": "shop", "labels": {"role": %[3]q},
+			"ownerReferences": [{"kind": "Cluster", "uid": %[2]q, "controller": true}]},
+		"spec": {"nodeName": %[4]q, "volumes": [{"persistentVolumeClaim": {"claimName": %[1]q}}]},
+		"status": {"conditions": [{"type": "Ready", "status": %[5]q}]}}`, name, owner, role, node, ready)
+}
+
+func claimJSON(name, owner, node string) string {
+	return fmt.Sprintf(`{"metadata": {"name": %q, "ownerReferences": [{"uid": %q, "controller": true}],
+		"annotations": {%q: %q}}}`, name, owner, selectedNodeAnnotation, node)
+}
+
+func TestCordon_ReturnsOnlyReadyPodsThatBudgetProtects(t *testing.T) {
+	c := newTestCluster(t, k3s.Agent, &budgetSite{
+		t: t, local: replicaJSON("db-1", "db", "primary", "a", "True") + "," + replicaJSON("crashing", "x", "", "a", "False"),
+	})
+	protected, err := c.Cordon(t.Context(), k3s.Agent, "a")
+	require.NoError(t, err)
+	require.Len(t, protected, 1)
+	require.Equal(t, "shop/db-1", protected[0].Name)
+	require.Equal(t, "db-primary needs it", protected[0].Budget)
+}
+
+func TestOverrideBudgets_DeletesOnlySoleReplicas(t *testing.T) {
+	primary, pending := replicaJSON("db-1", "db", "primary", "a", "True"), replicaJSON("db-2", "db", "replica", "", "False")
+	catchingUp := replicaJSON("db-2", "db", "replica", "b", "False")
+	for name, c := range map[string]struct {
+		site budgetSite
+		want []string
+	}{
+		"only replica":           {budgetSite{claims: claimJSON("db-1", "db", "a")}, []string{"db-1"}},
+		"other application":      {budgetSite{others: replicaJSON("web", "web", "", "b", "True")}, []string{"db-1"}},
+		"replica on same node":   {budgetSite{others: pending, claims: claimJSON("db-2", "", "a")}, []string{"db-1"}},
+		"replica catches up":     {budgetSite{others: catchingUp}, nil},
+		"replica's node is down": {budgetSite{others: pending, claims: claimJSON("db-2", "", "b")}, nil},
+		"replica has no pod yet": {budgetSite{claims: claimJSON("db-2", "db", "b")}, nil},
+		"same budget":            {budgetSite{others: replicaJSON("db-2", "other", "primary", "b", "True")}, nil},
+		"node must stay anyway":  {budgetSite{local: replicaJSON("cache", "cache", "", "a", "True") + ",", others: catchingUp}, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c.site.t, c.site.local = t, c.site.local+primary
+			deleted, err := newTestCluster(t, k3s.Server, &c.site).OverrideBudgets(t.Context(), "a")
+			require.NoError(t, err)
+			require.Equal(t, c.want, c.site.deleted)
+			require.Len(t, deleted, len(c.want))
+		})
+	}
+}

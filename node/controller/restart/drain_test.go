@@ -1,0 +1,85 @@
+package restart_test
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/k3s/admin"
+	"github.com/muster-edge/muster/node/controller/restart"
+)
+
+var primary = []admin.ProtectedPod{{Name: "shop/db-1", Budget: "The disruption budget db-primary needs 1 healthy pods"}}
+
+// runUntil runs the planner and the controller every second until the node reports a condition, and returns how long
+// that took.
+func (f *fixture) runUntil(code condition.Code) time.Duration {
+	f.t.Helper()
+	for start := time.Now(); time.Since(start) < time.Hour; time.Sleep(time.Second) {
+		if f.plan(); f.rig.Run().Has(code) {
+			return time.Since(start)
+		}
+	}
+	require.FailNow(f.t, "the node did not report "+string(code))
+	return 0
+}
+
+func TestDrain_PostponesRebootWhileBudgetProtectsPod(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.rig.Protected = primary
+		f.runUntil(condition.DrainAwaitsBudget)
+		require.True(t, f.rig.Cordoned)
+		require.Equal(t, 2*time.Minute, f.runUntil(condition.DrainTimedOut))
+		f.runUntil(condition.RebootPostponed)
+		require.Zero(t, f.plan(), "the lease is returned")
+		require.Contains(t, f.rig.Run()[0].String(), "db-primary")
+		require.False(t, f.rig.Cordoned)
+
+		require.InDelta(t, 5*time.Minute, f.runUntil(condition.DrainAwaitsBudget), float64(2*time.Second))
+		require.False(t, f.rig.Evicted, "an attempt disrupts no other application")
+		f.rig.Protected = nil
+		f.runUntil(condition.Rebooting)
+		require.True(t, f.rig.Evicted)
+	})
+}
+
+func TestDrain_PostponesRebootIfBudgetClosesDuringEvictions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.rig.DrainTime = 2 * time.Minute
+		f.runUntil(condition.Draining)
+		f.rig.Protected = primary
+		f.rig.Run()
+		f.rig.CordonError = errors.New("connection refused")
+		f.runUntil(condition.RebootPostponed)
+		require.Equal(t, restart.ScopeNone, f.rig.Due)
+	})
+}
+
+func TestDrain_RebootsWithoutKubernetesAPI(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.rig.CordonError = errors.New("connection refused")
+		f.runUntil(condition.Rebooting)
+	})
+}
+
+func TestDrain_IgnoreBudgetsEndsPostponement(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.rig.Protected = primary
+		f.runUntil(condition.RebootPostponed)
+		require.NoError(t, f.request(true))
+		require.Zero(t, f.plan(), "--force is about images")
+
+		_, err := f.rig.RequestReboot(t.Context(), f.rig.Snapshot(), api.RebootRequest{IgnoreBudgets: true})
+		require.NoError(t, err)
+		require.Less(t, f.runUntil(condition.Rebooting), 5*time.Second)
+	})
+}

@@ -1,0 +1,32 @@
+package rollout
+
+import (
+	"cmp"
+	"time"
+)
+
+// DrainTimeout is upgrade.drain_timeout. It limits each of the two waits of a drain: until the PodDisruptionBudgets allow
+// the evictions, and until the pods are gone. The zero value is the default.
+type DrainTimeout time.Duration
+
+// DrainTimeoutOff waits as long as the default does, but never overrides a budget.
+const DrainTimeoutOff DrainTimeout = -1
+
+// defaultDrainTimeout exceeds a pod's default grace period.
+const defaultDrainTimeout = 2 * time.Minute
+
+// Limit returns the duration of each wait.
+func (t DrainTimeout) Limit() time.Duration {
+	return cmp.Or(max(time.Duration(t), 0), defaultDrainTimeout)
+}
+
+// String returns the value as in the configuration.
+func (t DrainTimeout) String() string {
+	if t == DrainTimeoutOff {
+		return "off"
+	}
+	return t.Limit().String()
+}
+
+// beginTimeout returns how long a lease holder has to begin its restart. A node with a full disk never sees its lease.
+func (s *Input) beginTimeout() time.Duration { return preparationTimeout + 2*s.DrainTimeout.Limit() }
