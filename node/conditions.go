@@ -11,6 +11,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/node/controller/coordinator"
 	"github.com/muster-edge/muster/node/controller/failover"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
@@ -122,6 +123,11 @@ func (v *statusView) memberConditions(m *siteMember) condition.List {
 		all = append(all, policyDrift(desiredPolicy(v.configReader.Applied(), s.State.Policy), s.State.Policy)...)
 	}
 	all = append(all, failover.RemoteConditions(s)...)
+	if !s.State.Roles[s.Self].IsMaster() { // a master has a coordinator.VolumeMonitor
+		for _, id := range view.unreachable(slices.Sorted(maps.Keys(s.State.Names))) {
+			all = append(all, coordinator.UnknownVolumes(s, id, "this node is not a master").List()...)
+		}
+	}
 	return append(all, v.localAddrs.RangeConflict(), member.LostMasterSettingsWarning(s, v.config))
 }
 

@@ -41,6 +41,7 @@ var recordKinds = []recordKind{
 	{KeyTiebreaker, byCoordinator, deletable, handler[Tiebreaker]{checkTiebreaker, loadTiebreaker}},
 	{KeyRestore, byMaster, permanent, handler[Restore]{checkRestore, loadRestore}},
 	{PrefixRequest, byRequester, deletable, handler[RequestRecord]{checkRequest, loadRequest}},
+	{PrefixVolumes, byCoordinatorOrMaster, deletable, handler[LostVolumes]{validate: checkLostVolumes}},
 
 	{KeyRollout, byAnyMember, permanent, handler[rollout.State]{validate: checkRollout}},
 	{KeyConfiguration, byMaster, permanent, handler[Configuration]{validate: checkConfiguration}},

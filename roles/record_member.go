@@ -210,10 +210,13 @@ func IsRevoked(v View, id NodeID) bool {
 	return revoked
 }
 
+// HasLeft reports whether a node was removed or revoked.
+func HasLeft(v View, id NodeID) bool { return IsRemoved(v, id) || IsRevoked(v, id) }
+
 // IsMember reports whether a node enrolled in the site or took part in its bootstrap, and has not been removed or
 // revoked since.
 func IsMember(v View, id NodeID) bool {
-	if IsRemoved(v, id) || IsRevoked(v, id) {
+	if HasLeft(v, id) {
 		return false
 	}
 	if _, enrolled := v.Get(MemberKey(id)); enrolled {
@@ -229,7 +232,7 @@ func Masters(v View) []NodeID {
 	var all []NodeID
 	decided := map[NodeID]bool{}
 	add := func(id NodeID) {
-		if !IsRemoved(v, id) && !IsRevoked(v, id) {
+		if !HasLeft(v, id) {
 			all = append(all, id)
 		}
 	}

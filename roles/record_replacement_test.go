@@ -118,6 +118,13 @@ func TestRequest_AuthorizesOnlyMastersAndTheNodeItself(t *testing.T) {
 	require.ErrorContains(t, f.propose(f.nonMember, txn{}.Set(RequestKey(f.nonMember), of(RequestLeave))), "not a member")
 }
 
+func TestLostVolumes_AuthorizesOnlyMasters(t *testing.T) {
+	f := newFixture(t)
+	giveUp := txn{}.Set(VolumesKey(f.w1), f.json(LostVolumes{Claims: []Claim{{"shop", "db", "1"}}}))
+	require.NoError(t, f.propose(f.master, giveUp))
+	require.ErrorContains(t, f.propose(f.w1, giveUp), "only masters")
+}
+
 func TestRemoved_RevokesMembershipAndPermissions(t *testing.T) {
 	f := newFixture(t)
 	gone := txn{}.Set(RemovedKey(f.master), f.json(Removed{Reason: "remove requested"}))

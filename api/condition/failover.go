@@ -33,4 +33,28 @@ var (
 		Message: "Node {name} is out of service. It gets pods again once it is Ready and its stateful pods are gone.",
 		Remedy:  "Power it on. If it will not return, run `muster node remove {name}` on a master.",
 	})
+	VolumesUnavailable = define(Definition{
+		Code: "VolumesUnavailable", Type: TypeWorkloadFailover, Severity: Warning,
+		Message: "The node is offline, and no other node can use its local volumes: {claims} ({count} in total).",
+		Remedy: "Bring the node back. If it is permanently lost, run `muster node remove {@node}` on a master, which " +
+			"gives up their data.",
+		Causes: []Code{LinkDown},
+	})
+	VolumesUnknown = define(Definition{
+		Code: "VolumesUnknown", Type: TypeWorkloadFailover, Severity: Warning,
+		Message: "The node is offline and has local volumes, but Kubernetes cannot be asked which: {error}.",
+		Remedy:  "Bring the node back, or run `muster why` on a master whose API server is ready.",
+		Causes:  []Code{LinkDown},
+	})
+	VolumesLost = define(Definition{
+		Code: "VolumesLost", Type: TypeWorkloadFailover, Severity: Warning, Degrades: true,
+		Message: "The node has left the site with its local volumes, so their pods cannot run: {claims} " +
+			"({count} in total).",
+		Remedy: "To delete their claims and pods, run `muster node remove {id}` on a master.",
+	})
+	VolumesDeleting = define(Definition{
+		Code: "VolumesDeleting", Type: TypeWorkloadFailover, Severity: Pending, Degrades: true,
+		Message: "The claims and pods of the removed node's local volumes are being deleted.",
+		Remedy:  "If this lasts, look for a terminating claim with `kubectl get pvc -A`, and check its finalizers.",
+	})
 )

@@ -159,6 +159,7 @@ func (a *attacker) privilegeOps(t *rapid.T, view decisions.View) []decisions.Op 
 	add(roles.DNSKey("registry"), roles.DNS{A: []string{"192.0.2.1"}})
 	add(roles.KeySnapshotKey, roles.SnapshotKey{})
 	add(roles.RequestKey(victim), roles.RequestRecord{Action: roles.RequestRemove})
+	add(roles.VolumesKey(self), roles.LostVolumes{Claims: []roles.Claim{{Namespace: "shop", Name: "db", UID: "1"}}})
 	add(roles.RoleKey(victim), roles.RoleRecord{Role: roles.Worker})
 	return ops
 }

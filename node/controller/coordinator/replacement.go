@@ -58,6 +58,7 @@ type EtcdCluster interface {
 	CheckQuorum(ctx context.Context) error
 	RemoveMember(ctx context.Context, id uint64) error
 	DeleteNode(ctx context.Context, name string, precondition func(context.Context) error) error
+	MarkVolumesLost(ctx context.Context, name string, id roles.NodeID, precondition func(context.Context) error) error
 }
 
 // Info implements [controller.Controller].
@@ -189,9 +190,8 @@ func (r *Replacement) deleteRevokedNodes(ctx context.Context, s *site.Snapshot) 
 			return err
 		}
 		if !slices.Contains(slices.Collect(maps.Values(now.State.Names)), o.Record.Hostname) {
-			if err := r.Cluster.DeleteNode(
-				ctx, o.Record.Hostname, site.UnchangedCheck(r.Raft, s.View, roles.RevokedKey(site.NodeID(o.ID))),
-			); err != nil {
+			unchanged := site.UnchangedCheck(r.Raft, s.View, roles.RevokedKey(site.NodeID(o.ID)))
+			if err := r.deleteFormerNode(ctx, o.Record.Hostname, site.NodeID(o.ID), unchanged); err != nil {
 				all = errors.Join(all, err)
 				continue
 			}
@@ -244,7 +244,13 @@ func (r *Replacement) removeOldMaster(ctx context.Context, s *site.Snapshot, pen
 		}
 	}
 	if name := s.State.Names[pending.Old]; name != "" {
-		if err := r.Cluster.DeleteNode(ctx, name, site.UnchangedCheck(r.Raft, s.View, roles.KeyReplacement)); err != nil {
+		var err error
+		if unchanged := site.UnchangedCheck(r.Raft, s.View, roles.KeyReplacement); pending.RemoveNode {
+			err = r.deleteFormerNode(ctx, name, pending.Old, unchanged)
+		} else {
+			err = r.Cluster.DeleteNode(ctx, name, unchanged)
+		}
+		if err != nil {
 			return fail(err)
 		}
 	}
@@ -254,6 +260,16 @@ func (r *Replacement) removeOldMaster(ctx context.Context, s *site.Snapshot, pen
 	r.Log.Info("removed master from the cluster", "peer", string(pending.Old), "member", pending.EtcdMember)
 	r.Event("replacement", r.NodeName(pending.Old)+" was removed from the cluster", pending.Reason)
 	return nil
+}
+
+// deleteFormerNode deletes the Node of a node that leaves the site, and whose name is about to be free.
+func (r *Replacement) deleteFormerNode(
+	ctx context.Context, name string, id roles.NodeID, unchanged func(context.Context) error,
+) error {
+	if err := r.Cluster.DeleteNode(ctx, name, unchanged); err != nil {
+		return err
+	}
+	return r.Cluster.MarkVolumesLost(ctx, name, id, unchanged)
 }
 
 // commit commits the replacement's next decision, unless the replacement has changed since view.

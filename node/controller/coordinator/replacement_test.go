@@ -54,6 +54,7 @@ func (s *lanSite) changeCluster(on string) {
 type fakeEtcdCluster struct {
 	members      []admin.EtcdMember
 	deletedNodes []string
+	lostVolumes  []string // by the name of their node
 }
 
 func (c *fakeEtcdCluster) CheckQuorum(context.Context) error { return nil }
@@ -69,6 +70,13 @@ func (c *fakeEtcdCluster) RemoveMember(_ context.Context, id uint64) error {
 
 func (c *fakeEtcdCluster) DeleteNode(_ context.Context, name string, _ func(context.Context) error) error {
 	c.deletedNodes = append(c.deletedNodes, name)
+	return nil
+}
+
+func (c *fakeEtcdCluster) MarkVolumesLost(
+	_ context.Context, name string, _ roles.NodeID, _ func(context.Context) error,
+) error {
+	c.lostVolumes = append(c.lostVolumes, name)
 	return nil
 }
 
@@ -151,6 +159,17 @@ func TestReplacement_WorkerCannotStallARemovalThatHasBegun(t *testing.T) {
 	}
 }
 
+func TestReplacement_MarksVolumesAsLostOnlyIfNodeLeaves(t *testing.T) {
+	for _, leaves := range []bool{false, true} {
+		s := newLANSite(t)
+		s.Put(roles.KeyReplacement,
+			roles.Replacement{Old: s.ID("m2"), Step: roles.StepRemove, Started: true, RemoveNode: leaves})
+		s.changeCluster("m1")
+		require.Equal(t, []string{"m2"}, s.cluster.deletedNodes)
+		require.Equal(t, leaves, len(s.cluster.lostVolumes) > 0)
+	}
+}
+
 func TestReplacement_DeletesARevokedNodeWhoseNameIsClaimed(t *testing.T) {
 	s := newLANSite(t)
 	s.Put(roles.RevokedKey(s.ID("stolen")), roles.Revoked{Hostname: "kiosk"})
@@ -169,6 +188,7 @@ func TestReplacement_DeletesARevokedNodeWhoseNameIsClaimed(t *testing.T) {
 	early := claim("accomplice")
 	s.changeCluster("m1")
 	require.Equal(t, []string{"kiosk"}, s.cluster.deletedNodes)
+	require.Equal(t, []string{"kiosk"}, s.cluster.lostVolumes)
 	require.Regexp(t, "^kiosk-", early)
 	require.Equal(t, "kiosk", claim("spare"), "the name is free once the Node is deleted")
 }

@@ -1,0 +1,226 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/roles"
+)
+
+const (
+	volumesPath = "/api/v1/persistentvolumes"
+	// lostWithAnnotation holds [LocalVolume.LostWith].
+	lostWithAnnotation = "muster/lost-with-node"
+)
+
+// LocalVolume is a PersistentVolume that has or had a claim, and that only one node can use.
+type LocalVolume struct {
+	Claim roles.Claim
+	// Node is the name in the volume's node affinity. The labels of Nodes play no part, because workers write them.
+	Node string
+	// LostWith is the removed node that had this name. It is empty before [Cluster.MarkVolumesLost].
+	LostWith roles.NodeID
+
+	name, uid string
+}
+
+func (v LocalVolume) path() string { return volumesPath + "/" + url.PathEscape(v.name) }
+
+// LocalVolumes returns the local volumes of all nodes.
+func (c *Cluster) LocalVolumes(ctx context.Context) (all []LocalVolume, err error) {
+	err = c.withClient(k3s.Server, func(client apiClient) error {
+		all, err = client.localVolumes(ctx)
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("list the local volumes: %w", err)
+	}
+	return all, nil
+}
+
+func (c apiClient) localVolumes(ctx context.Context) (all []LocalVolume, err error) {
+	type persistentVolume struct {
+		metav1.ObjectMeta `json:"metadata"`
+
+		Spec struct {
+			ClaimRef     roles.Claim
+			NodeAffinity struct{ Required corev1.NodeSelector }
+		}
+	}
+	err = forEach(ctx, c, volumesPath, "application/json", func(v persistentVolume) {
+		claim, node := v.Spec.ClaimRef, onlyNode(v.Spec.NodeAffinity.Required)
+		if claim.UID == "" || node == "" {
+			return
+		}
+		claim.Namespace, claim.Name = sanitize.Line(claim.Namespace), sanitize.Line(claim.Name) // not validated
+		all = append(all, LocalVolume{
+			Claim: claim, Node: node, LostWith: roles.NodeID(v.Annotations[lostWithAnnotation]),
+			name: v.Name, uid: string(v.UID),
+		})
+	})
+	return all, err
+}
+
+// onlyNode returns the one hostname that a selector allows, or "".
+func onlyNode(selector corev1.NodeSelector) string {
+	if len(selector.NodeSelectorTerms) != 1 {
+		return ""
+	}
+	for _, e := range selector.NodeSelectorTerms[0].MatchExpressions {
+		if e.Key == corev1.LabelHostname && e.Operator == corev1.NodeSelectorOpIn && len(e.Values) == 1 {
+			return e.Values[0]
+		}
+	}
+	return ""
+}
+
+// MarkVolumesLost ties the local volumes of a departing node to its ID, so that they are not attributed to the next
+// node with its name. Like [Cluster.DeleteNode], it calls confirm between reading and writing.
+func (c *Cluster) MarkVolumesLost(
+	ctx context.Context, name string, id roles.NodeID, confirm func(context.Context) error,
+) error {
+	err := c.withClient(k3s.Server, func(client apiClient) error {
+		all, err := client.localVolumes(ctx)
+		all = slices.DeleteFunc(all, func(v LocalVolume) bool { return v.Node != name || v.LostWith != "" })
+		if err != nil || len(all) == 0 {
+			return err
+		}
+		if err := confirm(ctx); err != nil {
+			return err
+		}
+		for _, v := range all {
+			if err := client.patchVolume(ctx, v, "annotations", map[string]any{lostWithAnnotation: id}); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("mark the volumes of Node %s as lost: %w", name, err)
+	}
+	return nil
+}
+
+// patchVolume sets a field of a volume's metadata, unless the volume is gone.
+func (c apiClient) patchVolume(ctx context.Context, v LocalVolume, field string, value any) error {
+	patch := map[string]any{"metadata": map[string]any{"uid": v.uid, field: value}}
+	return ignoreStatus(c.sendJSON(ctx, http.MethodPatch, v.path(), patch), http.StatusNotFound)
+}
+
+// DeleteVolumes deletes claims, the pods and Jobs that use them, and their PersistentVolumes, so that a StatefulSet or
+// an operator starts over. Call it until it reports that it is done.
+//
+// All claims go first, as in `kubectl cnpg destroy`: an operator that saw a claim without its pod would recreate the
+// pod. The last call deletes any pod that it created nonetheless.
+func (c *Cluster) DeleteVolumes(ctx context.Context, claims []roles.Claim) (done bool, err error) {
+	err = c.withClient(k3s.Server, func(client apiClient) error {
+		remain := false
+		for _, claim := range claims {
+			existed, err := client.deleteNow(ctx, claimPath(claim), claim.UID)
+			if err != nil {
+				return err
+			}
+			remain = remain || existed
+		}
+		for _, claim := range claims {
+			if err := client.deleteUsers(ctx, claim); err != nil {
+				return err
+			}
+		}
+		if done = !remain; done {
+			return client.deleteReleased(ctx, claims)
+		}
+		return nil
+	})
+	if err != nil {
+		return false, fmt.Errorf("delete the lost volumes: %w", err)
+	}
+	return done, nil
+}
+
+func claimPath(c roles.Claim) string {
+	return "/api/v1/namespaces/" + url.PathEscape(c.Namespace) + "/persistentvolumeclaims/" + url.PathEscape(c.Name)
+}
+
+// deleteUsers deletes the pods that use a claim, and the Jobs of operators, unless the claim has been replaced.
+// CloudNativePG does nothing while one of its pods is pending, or one of its Jobs is unfinished.
+func (c apiClient) deleteUsers(ctx context.Context, claim roles.Claim) error {
+	type job struct {
+		metav1.ObjectMeta `json:"metadata"`
+
+		Spec struct{ Template pod }
+	}
+	type user struct{ path, uid string }
+	var users []user
+	namespace := "/namespaces/" + url.PathEscape(claim.Namespace)
+	jobsPath := "/apis/batch/v1" + namespace + "/jobs"
+	err := forEach(ctx, c, jobsPath, "application/json", func(j job) {
+		if j.Spec.Template.usesClaim(claim.Name) && metav1.GetControllerOf(&j) != nil {
+			users = append(users, user{jobsPath + "/" + url.PathEscape(j.Name), string(j.UID)})
+		}
+	})
+	if err != nil {
+		return err
+	}
+	err = forEach(ctx, c, "/api/v1"+namespace+"/pods", "application/json", func(p pod) {
+		if p.usesClaim(claim.Name) {
+			users = append(users, user{p.path(), string(p.UID)})
+		}
+	})
+	if err != nil {
+		return err
+	}
+	// Read the claim last, so that the lists have no user of a replacement that this read misses.
+	var current metav1.PartialObjectMetadata
+	if err := ignoreStatus(c.GetJSON(ctx, claimPath(claim), &current), http.StatusNotFound); err != nil {
+		return err
+	}
+	if current.UID != "" && string(current.UID) != claim.UID {
+		return nil
+	}
+	for _, u := range users {
+		if _, err := c.deleteNow(ctx, u.path, u.uid); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// deleteReleased deletes the PersistentVolumes of deleted claims. It drops their finalizers, because a provisioner
+// would wait forever to clean up on the lost node.
+func (c apiClient) deleteReleased(ctx context.Context, claims []roles.Claim) error {
+	all, err := c.localVolumes(ctx)
+	if err != nil {
+		return err
+	}
+	for _, v := range all {
+		if !slices.Contains(claims, v.Claim) {
+			continue
+		}
+		if _, err := c.deleteNow(ctx, v.path(), v.uid); err != nil {
+			return err
+		}
+		if err := c.patchVolume(ctx, v, "finalizers", nil); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// deleteNow deletes the object with this UID and its dependents without a grace period, and reports whether it existed.
+func (c apiClient) deleteNow(ctx context.Context, path, uid string) (existed bool, err error) {
+	err = c.sendJSON(ctx, http.MethodDelete, path, metav1.DeleteOptions{
+		TypeMeta:      metav1.TypeMeta{APIVersion: "v1", Kind: "DeleteOptions"},
+		Preconditions: metav1.NewUIDPreconditions(uid), GracePeriodSeconds: new(int64(0)),
+		PropagationPolicy: new(metav1.DeletePropagationBackground),
+	})
+	return err == nil, ignoreStatus(err, http.StatusNotFound, http.StatusConflict)
+}

@@ -1,0 +1,151 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/roles"
+)
+
+const (
+	shopClaims = "/api/v1/namespaces/shop/persistentvolumeclaims/"
+	shopPods   = "/api/v1/namespaces/shop/pods/"
+	shopJobs   = "/apis/batch/v1/namespaces/shop/jobs/"
+)
+
+// fakeStorage is an API server that stores objects by path, and records the writes.
+type fakeStorage struct {
+	mu      sync.Mutex
+	objects map[string]string
+	writes  []string
+}
+
+// put stores an object. metadata is empty or ends in a comma.
+func (f *fakeStorage) put(at, uid, metadata, spec string) {
+	f.objects[at] = fmt.Sprintf(`{"metadata": {%s "namespace": "shop", "name": %q, "uid": %q}, "spec": {%s}}`,
+		metadata, path.Base(at), uid, spec)
+}
+
+// putVolume stores a claim and its volume. The claim's name is also its UID.
+func (f *fakeStorage) putVolume(claim, metadata, key string, nodes ...string) {
+	values, _ := json.Marshal(nodes)
+	f.put(shopClaims+claim, claim, "", "")
+	f.put(volumesPath+"/pv-"+claim, "pv", metadata, fmt.Sprintf(`
+		"claimRef": {"namespace": "shop", "name": %[1]q, "uid": %[1]q},
+		"nodeAffinity": {"required": {"nodeSelectorTerms": [
+			{"matchExpressions": [{"key": %q, "operator": "In", "values": %s}]}]}}`, claim, key, values))
+}
+
+func (f *fakeStorage) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	object, exists := f.objects[r.URL.Path]
+	body, _ := io.ReadAll(r.Body)
+	var options struct{ Preconditions struct{ UID string } }
+	_ = json.Unmarshal(body, &options)
+	switch {
+	case r.URL.Query().Has("limit"):
+		var items []string
+		for _, at := range slices.Sorted(maps.Keys(f.objects)) {
+			if path.Dir(at) == r.URL.Path {
+				items = append(items, f.objects[at])
+			}
+		}
+		fmt.Fprintf(w, `{"items": [%s]}`, strings.Join(items, ","))
+	case !exists:
+		http.NotFound(w, r)
+	case r.Method == http.MethodGet:
+		fmt.Fprint(w, object)
+	case r.Method == http.MethodPatch:
+		f.writes = append(f.writes, path.Base(r.URL.Path)+" "+string(body))
+	case !strings.Contains(object, fmt.Sprintf(`"uid": %q}, "spec"`, options.Preconditions.UID)):
+		http.Error(w, "another UID", http.StatusConflict)
+	default:
+		f.writes = append(f.writes, "delete "+path.Base(r.URL.Path))
+		if !strings.Contains(object, "finalizers") {
+			delete(f.objects, r.URL.Path)
+		}
+	}
+}
+
+func newFakeStorage(t *testing.T) (*fakeStorage, *Cluster) {
+	f := &fakeStorage{objects: map[string]string{}}
+	return f, newTestCluster(t, k3s.Server, f)
+}
+
+func shopClaim(name string) roles.Claim { return roles.Claim{Namespace: "shop", Name: name, UID: name} }
+
+func mounting(claim string) string {
+	return fmt.Sprintf(`"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": %q}}]`, claim)
+}
+
+const hostnameKey = "kubernetes.io/hostname"
+
+func TestLocalVolumes_OmitsVolumesThatOtherNodesCanUse(t *testing.T) {
+	f, c := newFakeStorage(t)
+	f.putVolume("db", "", hostnameKey, "n1")
+	f.putVolume("mirrored", "", hostnameKey, "n1", "n2")
+	f.putVolume("zonal", "", "topology.kubernetes.io/zone", "n1")
+	f.put(volumesPath+"/nfs", "pv", "", `"claimRef": {"namespace": "shop", "name": "nfs", "uid": "nfs"}`)
+	all, err := c.LocalVolumes(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, []LocalVolume{{Claim: shopClaim("db"), Node: "n1", name: "pv-db", uid: "pv"}}, all)
+}
+
+func TestMarkVolumesLost_KeepsMarkOfEarlierNode(t *testing.T) {
+	f, c := newFakeStorage(t)
+	f.putVolume("db", "", hostnameKey, "n1")
+	f.putVolume("older", `"annotations": {"`+lostWithAnnotation+`": "A"},`, hostnameKey, "n1")
+	f.putVolume("other", "", hostnameKey, "n2")
+	outdated := errors.New("the name has a new owner")
+	require.ErrorIs(t, c.MarkVolumesLost(t.Context(), "n1", "B", func(context.Context) error { return outdated }), outdated)
+	require.NoError(t, c.MarkVolumesLost(t.Context(), "n1", "B", func(context.Context) error { return nil }))
+	require.Equal(t, []string{`pv-db {"metadata":{"annotations":{"muster/lost-with-node":"B"},"uid":"pv"}}`}, f.writes)
+}
+
+func TestDeleteVolumes_DeletesClaimsThenTheirUsersThenVolumes(t *testing.T) {
+	f, c := newFakeStorage(t)
+	f.putVolume("db", `"finalizers": ["csi"],`, hostnameKey, "n1")
+	f.putVolume("wal", "", hostnameKey, "n1")
+	f.putVolume("unconfirmed", "", hostnameKey, "n1")
+	f.put(shopPods+"db-1", "1", "", mounting("db"))
+	f.put(shopPods+"other", "2", "", mounting("unconfirmed"))
+	template := `"template": {"spec": {` + mounting("db") + `}}`
+	f.put(shopJobs+"join", "3", `"ownerReferences": [{"kind": "Cluster", "controller": true}],`, template)
+	f.put(shopJobs+"from-chart", "4", "", template)
+	run := func(wantDone bool, wantWrites ...string) {
+		t.Helper()
+		f.writes = nil
+		done, err := c.DeleteVolumes(t.Context(), []roles.Claim{shopClaim("db"), shopClaim("wal")})
+		require.NoError(t, err)
+		require.Equal(t, wantWrites, f.writes)
+		require.Equal(t, wantDone, done)
+	}
+	run(false, "delete db", "delete wal", "delete join", "delete db-1")
+
+	f.put(shopPods+"db-1", "5", "", mounting("db")) // by an operator with a stale cache
+	run(true, "delete db-1", "delete pv-db", `pv-db {"metadata":{"finalizers":null,"uid":"pv"}}`, "delete pv-wal")
+}
+
+func TestDeleteVolumes_KeepsReplacementOfSameName(t *testing.T) {
+	f, c := newFakeStorage(t)
+	f.putVolume("db", "", hostnameKey, "n1")
+	f.put(shopPods+"db-1", "1", "", mounting("db"))
+	done, err := c.DeleteVolumes(t.Context(), []roles.Claim{{Namespace: "shop", Name: "db", UID: "earlier"}})
+	require.NoError(t, err)
+	require.True(t, done)
+	require.Empty(t, f.writes)
+}
