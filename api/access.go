@@ -101,12 +101,15 @@ func (r RevokeRequest) isDryRun() bool        { return !r.Confirm }
 func (r ConfigurationRequest) isDryRun() bool { return r.DryRun }
 
 // Request targets for the audit log.
-func (r ChangeRequest) auditTarget() string  { return joinNonEmpty(string(r.Action), r.Node) }
 func (r JournalRequest) auditTarget() string { return string(r.Source) }
 func (r MergeRequest) auditTarget() string   { return r.Into }
 func (r UserRequest) auditTarget() string    { return joinNonEmpty(r.Name, string(r.Role)) }
 func (r RestoreRequest) auditTarget() string { return r.Snapshot }
 func (r RevokeRequest) auditTarget() string  { return r.Node }
+
+func (r ChangeRequest) auditTarget() string {
+	return joinNonEmpty(string(r.Action), r.Node, strings.Join(r.LoseVolumes, ","))
+}
 
 func (r ConfigurationRequest) auditTarget() string {
 	if r.Local {

@@ -35,5 +35,7 @@ type OutOfService struct {
 	Hostname string `json:"hostname"`
 	// Pods are the stateful pods that Kubernetes force-deletes, as NAMESPACE/NAME.
 	Pods []string `json:"pods,omitempty"`
-	Done bool     `json:"done"`
+	// Volumes are the claims of the node's local volumes, which stay unavailable.
+	Volumes []string `json:"volumes,omitempty"`
+	Done    bool     `json:"done"`
 }

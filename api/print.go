@@ -261,6 +261,10 @@ func WriteChange(w io.Writer, c Change) error {
 	switch c.State {
 	case ChangeDone:
 		b.line("%s: %s completed.", c.Hostname, c.Action)
+		if len(c.Volumes) > 0 {
+			b.line("The claims of its local volumes (%s) remain. To delete them, run `muster node remove %s`.",
+				strings.Join(c.Volumes, ", "), c.ID)
+		}
 	case ChangeCancelled:
 		b.line("%s: request cancelled.", c.Hostname)
 	case ChangeRunning, ChangeRequested:

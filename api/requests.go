@@ -33,6 +33,8 @@ type ChangeRequest struct {
 	Node   string        `json:"node"`
 	// Confirm applies the plan. Without it, the request is a dry run.
 	Confirm bool `json:"confirm"`
+	// LoseVolumes confirms the loss of volumes. Confirm is refused unless it has each of the plan's Volumes.
+	LoseVolumes []string `json:"lose_volumes,omitempty"`
 	// Cancel withdraws the request if the change has not started.
 	Cancel bool `json:"cancel,omitempty"`
 	// SinceGeneration is the node's RoleGeneration at the time of the request. A later one means that the change is
@@ -52,6 +54,9 @@ type Change struct {
 	Successor string `json:"successor,omitempty"`
 	// Effects describe the consequences of the change.
 	Effects []string `json:"effects"`
+	// Volumes are the local volumes that the plan gives up: the NAMESPACE/NAME of each claim, or [UnknownVolumes].
+	// Once a removal is done, they are those whose claims remain.
+	Volumes []string `json:"volumes,omitempty"`
 	// State is planned, requested, running, done or cancelled. Waiting explains what blocks it.
 	State   string            `json:"state"`
 	Waiting condition.Reports `json:"waiting,omitempty"`

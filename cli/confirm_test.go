@@ -101,6 +101,28 @@ func TestDestructiveCommands_RequireConfirmation(t *testing.T) {
 	}
 }
 
+func TestNodeRemove_ConfirmsOnlyVolumesThatWereShownOrNamed(t *testing.T) {
+	volumes := []string{"shop/db", "shop/wal"}
+	runDir := serveHandlers(t, []api.Handler{
+		api.Handle(api.ChangeMember, func(_ context.Context, req api.ChangeRequest) (api.Change, error) {
+			if req.Confirm {
+				return api.Change{ID: "A", State: api.ChangeDone}, api.CheckVolumeLoss(volumes, req.LoseVolumes)
+			}
+			return api.Change{ID: "A", Hostname: "kiosk-7", State: api.ChangePlanned, Volumes: volumes}, nil
+		}),
+	})
+	run := func(stdin string, flags ...string) int {
+		command := []string{"node", "remove", "kiosk-7", "--timeout=0", "--run-dir", runDir}
+		return clitest.Run(t, stdin, append(command, flags...)...).Code
+	}
+	require.Equal(t, api.ExitRefused, run("", "--yes"))
+	require.Equal(t, api.ExitRefused, run("", "--yes", "--lose-volumes=shop/db"))
+	require.Equal(t, api.ExitOK, run("", "--yes", "--lose-volumes=shop/db,shop/wal"))
+	clitest.FakeTerminal(t)
+	require.Equal(t, api.ExitRefused, run("y\n"))
+	require.Equal(t, api.ExitOK, run("kiosk-7\n"))
+}
+
 func TestDryRun_PrintsPlanInSelectedFormat(t *testing.T) {
 	runDir, _ := serveChanges(t)
 	args := []string{"--run-dir", runDir, "node", "remove", "kiosk-7", "--dry-run", "-o"}

@@ -42,9 +42,14 @@ The command refuses (exit code 4) if the site would lose quorum.`,
 			Short: "Remove a permanently lost node (on a master)",
 			Long: `Remove a permanently lost node. NODE is a hostname or peer ID. Its mesh address
 is never reused. If the machine may be compromised, use ` + "`muster node revoke`" + `.
-The command refuses (exit code 4) if the site would lose quorum.`,
+The command refuses (exit code 4) if the site would lose quorum.
+
+The node's local volumes are lost. An admin must confirm that, at the prompt or
+with --lose-volumes. Muster then deletes their claims and pods, so that a
+StatefulSet or an operator starts over on another node. This also works for a
+node that has already left or was revoked.`,
 			Example: `  muster node remove kiosk-7 --dry-run
-  muster node remove kiosk-7 --yes`,
+  muster node remove kiosk-7 --yes --lose-volumes shop/data-db-0`,
 		}, roles.RequestRemove)),
 		cmdutil.AllowRemote(changeCommand(&cobra.Command{
 			Use: "replace NODE", Args: cobra.ExactArgs(1),
@@ -90,8 +95,12 @@ func changeCommand(c *cobra.Command, do roles.Request) *cobra.Command {
 	cancel := c.Flags().Bool("cancel", false, "cancel an earlier request that has not started yet")
 	c.MarkFlagsMutuallyExclusive("cancel", "yes")
 	c.MarkFlagsMutuallyExclusive("cancel", "dry-run")
+	var loseVolumes []string
+	if do != roles.RequestReplace {
+		cmdutil.AddLoseVolumesFlag(c, &loseVolumes)
+	}
 	c.RunE = func(c *cobra.Command, args []string) error {
-		req := api.ChangeRequest{Action: do, Node: optionalArg(args), Cancel: *cancel}
+		req := api.ChangeRequest{Action: do, Node: optionalArg(args), Cancel: *cancel, LoseVolumes: loseVolumes}
 		if !confirm.Confirmed() && !req.Cancel {
 			plan, err := cmdutil.RunChange(c, req, *timeout)
 			if err != nil {
@@ -99,6 +108,9 @@ func changeCommand(c *cobra.Command, do roles.Request) *cobra.Command {
 			}
 			if plan.State != api.ChangePlanned { // it was requested earlier
 				return cmdutil.Print(c, *output, plan, api.WriteChange)
+			}
+			if req.LoseVolumes = plan.Volumes; len(plan.Volumes) > 0 {
+				confirm.RequireWord(plan.Hostname)
 			}
 			if proceed, err := confirmPlan(c, confirm, *output, plan, api.WriteChange); !proceed {
 				return err

@@ -14,7 +14,8 @@ func newNodeOutOfServiceCommand() *cobra.Command {
 		Use: "out-of-service NODE", Args: cobra.ExactArgs(1),
 		Short: "Declare a node powered off, to move its stateful pods (on a master)",
 		Long: `Declare that a node is powered off. Kubernetes then force-deletes its pods and
-detaches its volumes, so that StatefulSets and pods with volumes start elsewhere.
+detaches its volumes, so that StatefulSets and pods with volumes start elsewhere,
+except those with local volumes.
 Muster removes the taint when the node is Ready again.
 
 Check the machine first. A node that is only disconnected keeps running its pods,
@@ -61,6 +62,12 @@ func writeOutOfService(w io.Writer, r api.OutOfService) error {
 	}
 	for _, pod := range r.Pods {
 		text += "  " + pod + "\n"
+	}
+	if len(r.Volumes) > 0 {
+		text += "These local volumes stay unavailable, and their pods cannot run until it returns:\n"
+	}
+	for _, volume := range r.Volumes {
+		text += "  " + volume + "\n"
 	}
 	_, err := io.WriteString(w, text)
 	return err

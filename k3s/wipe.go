@@ -175,17 +175,21 @@ func HasEverRun(runDir string) bool {
 	return exists(upstream.DataDir) || exists(filepath.Join(runDir, SysctlBackupFile))
 }
 
-// HasVolumes reports whether pods have local volumes on this machine.
-func HasVolumes() bool { return hasVolumes("") }
-
-func hasVolumes(root string) bool {
-	entries, err := os.ReadDir(root + upstream.StorageDir)
-	if err != nil {
-		return false // missing or unreadable
+// Volumes returns the local volumes on the machine at root, each as the NAMESPACE/NAME of its claim if possible.
+func Volumes(root string) (names []string) {
+	entries, _ := os.ReadDir(root + upstream.StorageDir) // missing before the first volume
+	for _, entry := range entries {
+		name := entry.Name()
+		if strings.HasPrefix(name, preservedStoragePrefix) || name == "lost+found" {
+			continue
+		}
+		if parts := strings.Split(name, "_"); len(parts) == 3 { // local-path's VOLUME_NAMESPACE_CLAIM
+			name = parts[1] + "/" + parts[2]
+		}
+		names = append(names, name)
 	}
-	return slices.ContainsFunc(entries, func(entry os.DirEntry) bool {
-		return !strings.HasPrefix(entry.Name(), preservedStoragePrefix)
-	})
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // preserveVolumes moves the local volumes to a backup directory and returns its path, or "" if there are none.

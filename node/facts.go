@@ -82,7 +82,7 @@ func (a *Agent) reportFacts(f *site.Facts) {
 		Version: kubernetes.Version, Serving: kubernetes.Serving, NodeReady: kubernetes.NodeReady,
 		CAHash: kubernetes.CAHash, TokenEpoch: kubernetes.TokenEpoch, Snapshot: kubernetes.Datastore.RollbackSnapshot,
 		SharedSettings: k3s.SharedSettings(c.K3s.Args, c.K3s.EmbeddedRegistry), Stopped: !kubernetes.Running,
-		Corrupt: kubernetes.Datastore.Corruption != nil, HasVolumes: k3s.HasVolumes(),
+		Corrupt: kubernetes.Datastore.Corruption != nil, HasVolumes: len(k3s.Volumes("")) > 0,
 	}
 	f.RestartRequest = a.restartStore.RebootRequest()
 	f.Rollout.Platform = "linux/" + runtime.GOARCH

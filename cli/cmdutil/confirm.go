@@ -51,6 +51,7 @@ var (
 //	}
 type Confirmation struct {
 	yes, dryRun bool
+	word        string // see RequireWord
 }
 
 // AddConfirmFlags adds --yes and --dry-run. If both are given, --dry-run wins.
@@ -59,6 +60,12 @@ func AddConfirmFlags(c *cobra.Command) *Confirmation {
 	c.Flags().BoolVarP(&f.yes, "yes", "y", false, "do not prompt for confirmation")
 	c.Flags().BoolVar(&f.dryRun, "dry-run", false, "print what would be done, and change nothing")
 	return &f
+}
+
+// AddLoseVolumesFlag adds --lose-volumes, without which --yes gives up no volume.
+func AddLoseVolumesFlag(c *cobra.Command, volumes *[]string) {
+	c.Flags().StringSliceVar(volumes, "lose-volumes", nil,
+		"with --yes, confirm the loss of these local volumes, as --dry-run names them")
 }
 
 // ConfirmationOf returns the current values of the flags that [AddConfirmFlags] has added to c.
@@ -86,9 +93,15 @@ func (f *Confirmation) MayProceed(c *cobra.Command) bool {
 	return true
 }
 
+// RequireWord makes Ask behave like AskTyped, for a plan that turns out to erase data.
+func (f *Confirmation) RequireWord(word string) { f.word = word }
+
 // Ask reports whether the command may proceed, and prompts for yes or no unless a flag decides. If proceed is false,
 // the command returns err, which is nil only for --dry-run.
 func (f *Confirmation) Ask(c *cobra.Command) (proceed bool, err error) {
+	if f.word != "" {
+		return f.AskTyped(c, f.word)
+	}
 	return f.ask(c, "Continue? [y/N] ", func(answer string) bool {
 		return strings.EqualFold(answer, "y") || strings.EqualFold(answer, "yes")
 	})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -11,6 +12,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/deploy/hostos"
+	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/upgrade"
 )
@@ -23,6 +25,7 @@ const planTimeout = 5 * time.Second
 
 func newResetCommand() *cobra.Command {
 	var cancel bool
+	var loseVolumes []string
 	var confirm *cmdutil.Confirmation
 	c := &cobra.Command{
 		Use: "reset", Args: cobra.NoArgs,
@@ -38,7 +41,7 @@ minutes, the reset continues; remove the old node with ` + "`muster node remove`
 A machine that was added with ` + "`muster join`" + ` does not reboot, and loses only its site and
 Kubernetes state.`,
 		Example: `  muster reset
-  muster reset --yes       # in a script
+  muster reset --yes       # in a script; with local volumes, add --lose-volumes
   muster reset --cancel    # before the machine has rebooted`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			m, boot, err := bootedMachine()
@@ -46,7 +49,7 @@ Kubernetes state.`,
 				if cancel { // a reset takes effect at once here, so only the request to leave can be pending
 					return cancelLeave(c)
 				}
-				return resetHostOS(c, confirm)
+				return resetHostOS(c, confirm, loseVolumes)
 			}
 			if errors.Is(err, upgrade.ErrNotBooted) {
 				return errors.New("this machine was not booted from a Muster A/B slot; to reset it manually, run " +
@@ -74,20 +77,18 @@ Kubernetes state.`,
 				}
 				return restartMachine(c.Context())
 			}
-			if !confirm.Confirmed() {
-				lost := "All data on COS_PERSISTENT (/usr/local) of this machine will be lost. /oem is kept."
-				if m.IsEncrypted() {
-					lost += " The disk is encrypted, and the recovery key cannot restore the data."
-				}
-				fmt.Fprintln(c.ErrOrStderr(), lost+leaveWarning(c))
-				if proceed, err := confirm.AskTyped(c, "reset"); !proceed {
-					return err
-				}
+			lost := "All data on COS_PERSISTENT (/usr/local) of this machine will be lost. /oem is kept."
+			if m.IsEncrypted() {
+				lost += " The disk is encrypted, and the recovery key cannot restore the data."
+			}
+			volumes := k3s.Volumes(m.Root)
+			if proceed, err := confirmReset(c, confirm, lost, volumes, loseVolumes); !proceed {
+				return err
 			}
 			if err := m.RequestReset(upgrade.Options{}); err != nil {
 				return cmdutil.OSError(err)
 			}
-			leaveSite(c)
+			leaveSite(c, volumes)
 			if err := c.Context().Err(); err != nil {
 				return cmdutil.WrapInterrupted(err, "the reset is still scheduled for the next boot. Run `muster "+
 					"reset --cancel` to cancel it")
@@ -96,22 +97,39 @@ Kubernetes state.`,
 		},
 	}
 	confirm = cmdutil.AddConfirmFlags(c)
+	cmdutil.AddLoseVolumesFlag(c, &loseVolumes)
 	c.Flags().BoolVar(&cancel, "cancel", false, "cancel a reset that is scheduled for the next boot")
 	c.MarkFlagsMutuallyExclusive("cancel", "yes")
 	c.MarkFlagsMutuallyExclusive("cancel", "dry-run")
 	return c
 }
 
-// resetHostOS resets a node that was set up by `muster join`. It needs no reboot.
-func resetHostOS(c *cobra.Command, confirm *cmdutil.Confirmation) error {
-	if !confirm.Confirmed() {
-		lost := "This machine's site and Kubernetes state will be lost. Local volumes are kept." + leaveWarning(c)
-		fmt.Fprintln(c.ErrOrStderr(), lost)
-		if proceed, err := confirm.AskTyped(c, "reset"); !proceed {
-			return err
+// confirmReset describes what is lost, and reports whether the user agrees. --yes alone gives up no volume.
+func confirmReset(
+	c *cobra.Command, confirm *cmdutil.Confirmation, lost string, volumes, confirmed []string,
+) (proceed bool, err error) {
+	if confirm.Confirmed() {
+		if err := api.CheckVolumeLoss(volumes, confirmed); err != nil {
+			return false, cmdutil.RefusedError(err)
 		}
+		return true, nil
 	}
-	leaveSite(c)
+	if len(volumes) > 0 {
+		lost += "\nThe cluster loses these local volumes: " + strings.Join(volumes, ", ") +
+			". Afterwards, `muster why` on a master shows how to delete their claims."
+	}
+	fmt.Fprintln(c.ErrOrStderr(), lost+leaveWarning(c))
+	return confirm.AskTyped(c, "reset")
+}
+
+// resetHostOS resets a node that was set up by `muster join`. It needs no reboot.
+func resetHostOS(c *cobra.Command, confirm *cmdutil.Confirmation, loseVolumes []string) error {
+	const lost = "This machine's site and Kubernetes state will be lost. Local volumes are moved to a backup directory."
+	volumes := k3s.Volumes("")
+	if proceed, err := confirmReset(c, confirm, lost, volumes, loseVolumes); !proceed {
+		return err
+	}
+	leaveSite(c, volumes)
 	err := cmdutil.WrapInterrupted(resetSiteState(c), "run `muster reset` again to finish")
 	// Start the agent even after an error, or the machine would be offline until its next reboot.
 	return errors.Join(err, hostos.StartAgent(context.WithoutCancel(c.Context())))
@@ -132,8 +150,8 @@ func leaveWarning(c *cobra.Command) string {
 }
 
 // leaveSite asks the site to remove this node. The reset proceeds even if the site does not respond.
-func leaveSite(c *cobra.Command) {
-	req := api.ChangeRequest{Action: roles.RequestLeave, Confirm: true}
+func leaveSite(c *cobra.Command, volumes []string) {
+	req := api.ChangeRequest{Action: roles.RequestLeave, Confirm: true, LoseVolumes: volumes}
 	if _, err := cmdutil.RunChange(c, req, leaveTimeout); err != nil {
 		fmt.Fprintf(c.ErrOrStderr(), "warning: failed to leave the site: %v\n", err)
 	}

@@ -577,6 +577,17 @@ func TestResetCommand_RequiresConfirmation(t *testing.T) {
 	require.Equal(t, 2, fx.restarts)
 }
 
+func TestResetCommand_RequiresVolumesByName(t *testing.T) {
+	fx := newFixture(t, scarceSpace)
+	for _, dir := range []string{"pvc-1_shop_db", "lost+found", "storage-20261120T120000.000Z"} {
+		require.NoError(t, os.MkdirAll(filepath.Join(fx.Root, "var/lib/rancher/k3s/storage", dir), 0o755))
+	}
+	require.Contains(t, clitest.Run(t, "", "reset", "--dry-run").Stderr, "shop/db")
+	require.Equal(t, api.ExitRefused, clitest.Run(t, "", "reset", "--yes").Code)
+	require.Zero(t, fx.restarts)
+	require.Equal(t, api.ExitOK, clitest.Run(t, "", "reset", "--yes", "--lose-volumes", "shop/db").Code)
+}
+
 func TestDriftCommand_ListsChangesOrNone(t *testing.T) {
 	fx := newFixture(t, scarceSpace)
 	require.NoError(t, os.MkdirAll(filepath.Join(fx.Root, "etc"), 0o755))

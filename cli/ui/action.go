@@ -52,6 +52,8 @@ func (a actionRequest) isCancel() bool { return a.Form.Has("cancel") }
 type preview struct {
 	Title   string
 	Effects []string // one sentence each
+	// Volumes are those that the action gives up. The user must tick each.
+	Volumes []string
 	// Diff is a unified diff of the change. ExpectedID identifies the revision that it replaces.
 	Diff, ExpectedID string
 	// ConfirmLabel and CancelLabel are the button labels; an empty label omits the button. BackURL leaves the preview,

@@ -56,6 +56,7 @@ func previewMemberChange(do roles.Request) func(context.Context, *Server, action
 		p.Effects = plan.Effects
 		switch plan.State {
 		case api.ChangePlanned:
+			p.Volumes = plan.Volumes
 			p.ConfirmLabel = map[roles.Request]string{roles.RequestReplace: "Replace", roles.RequestRemove: "Remove"}[do]
 		case api.ChangeRequested:
 			p.CancelLabel = "Cancel request"
@@ -70,7 +71,7 @@ func previewMemberChange(do roles.Request) func(context.Context, *Server, action
 func changeMember(do roles.Request) func(context.Context, *Server, actionRequest) (string, error) {
 	return func(ctx context.Context, s *Server, a actionRequest) (string, error) {
 		resp, err := callMaster(ctx, s, a.siteState, api.ChangeMember, api.ChangeRequest{
-			Action: do, Node: a.Machine.ID, Confirm: true, Cancel: a.isCancel(),
+			Action: do, Node: a.Machine.ID, Confirm: true, Cancel: a.isCancel(), LoseVolumes: a.Form["lose"],
 		})
 		if err != nil {
 			return "", err

@@ -30,6 +30,7 @@ func TestUIActions_AreSentToResponsibleNode(t *testing.T) {
 		},
 		{"replace?node=kiosk-2", "nodes/kiosk-2", `kiosk-3 /v1/change {"action":"replace","node":"12D`, "replace kiosk-2"},
 		{"remove?node=kiosk-2", "nodes", `kiosk-3 /v1/change {"action":"remove"`, "remove kiosk-2"},
+		{"remove?node=kiosk-2&lose=shop/db-2", "nodes", `"lose_volumes":["shop/db-2"]`, "remove kiosk-2"},
 		{"pause", "image", `kiosk-3 /v1/rollout {"action":"pause","reason":"requested by anna"}`, "Rollout paused"},
 		{"pause?node=kiosk-5", "image", `kiosk-3 /v1/rollout {"action":"pause","node":"12D`, "kiosk-5 is paused"},
 		{"resume", "image", `kiosk-3 /v1/rollout {"action":"resume"}`, "Rollout resumed"},
@@ -60,6 +61,12 @@ func TestUIActions_AreSentToResponsibleNode(t *testing.T) {
 		require.Contains(t, site.Requests()[before], c.request)
 		require.Contains(t, b.get(next).text(), c.notice)
 	}
+}
+
+func TestRemovePreview_AsksForEachVolume(t *testing.T) {
+	b := open(t, uitest.MidRollout().Start(t))
+	require.Subset(t, b.get("do/remove?node=kiosk-2").texts("label"),
+		[]string{"Give up the data in shop/db-2", "Give up the data in shop/db-2-wal"})
 }
 
 func TestImagePage_FetchesNewImageInBackground(t *testing.T) {

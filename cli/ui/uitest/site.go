@@ -158,13 +158,18 @@ func (s *Site) changeMember(_ context.Context, req api.ChangeRequest) (api.Chang
 	if i < 0 || !s.Nodes[i].Role.IsMaster() {
 		return api.Change{}, fmt.Errorf("%w: the node is not a master", api.ErrRefused)
 	}
-	return api.Change{
+	plan := api.Change{
 		Action: req.Action, ID: req.Node, Hostname: s.Nodes[i].Hostname, State: api.ChangePlanned, Effects: []string{
 			"its Node object is deleted, and its pods are rescheduled", "its etcd member is removed",
 			"kiosk-4 is promoted to master, and its Kubernetes data is wiped except for local volumes",
 			"when " + s.Nodes[i].Hostname + " returns, it wipes its Kubernetes data and rejoins as a worker",
 		},
-	}, nil
+	}
+	if req.Action == roles.RequestRemove {
+		plan.Volumes = []string{"shop/db-2", "shop/db-2-wal"}
+		plan.Effects = append(plan.Effects, "the data in these local volumes is lost: shop/db-2, shop/db-2-wal")
+	}
+	return plan, nil
 }
 
 // changeConfig returns a plan in which the last line of the configuration changes.

@@ -12,12 +12,14 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/node/controller/coordinator"
 	"github.com/muster-edge/muster/node/controller/merge"
 )
 
 // Cluster is the Kubernetes operations that commands use. *admin.Cluster implements it.
 type Cluster interface {
 	merge.Cluster
+	coordinator.VolumeLister
 	// SaveEtcd writes an online snapshot of the local etcd.
 	SaveEtcd(context.Context, io.Writer) error
 	// IssueCertificate returns a client certificate that binds key to the user with this ID, and the CA of the API

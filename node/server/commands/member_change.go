@@ -22,11 +22,7 @@ import (
 )
 
 // planChange returns the plan of a membership change. The error wraps api.ErrRefused if the change is not possible.
-func (c *Commands) planChange(req api.ChangeRequest) (api.Change, error) {
-	s, err := c.Watch.Snapshot()
-	if err != nil {
-		return api.Change{}, err
-	}
+func (c *Commands) planChange(s *site.Snapshot, req api.ChangeRequest) (api.Change, error) {
 	id, err := c.resolveSubject(s, req)
 	if err != nil {
 		return api.Change{}, err
@@ -48,8 +44,7 @@ func (c *Commands) planChange(req api.ChangeRequest) (api.Change, error) {
 			change.Successor = c.NodeName(successor)
 		}
 	}
-	last, _ := s.Facts(id) // also known while the node is offline
-	change.Effects = changeEffects(change, s.State.Policy.Kubernetes, last.Kubernetes.HasVolumes)
+	change.Effects = changeEffects(change, s.State.Policy.Kubernetes)
 	return change, nil
 }
 
@@ -86,6 +81,9 @@ func (c *Commands) resolveSubject(s *site.Snapshot, req api.ChangeRequest) (role
 			api.ErrRefused, c.masterNames(s.State))
 	}
 	found, err := findNode(s, req.Node, c.peerName)
+	if id, isRevoked := findRevoked(s, req.Node); err != nil && isRevoked && req.Action == roles.RequestRemove {
+		return site.NodeID(id), nil // its volumes may be left
+	}
 	return site.NodeID(found), err
 }
 
@@ -121,13 +119,20 @@ func findNode(s *site.Snapshot, text string, name func(peer.ID) string) (peer.ID
 		return "", api.UsageError(fmt.Errorf("%q matches %d nodes; use the peer ID from `muster nodes -o json`", text,
 			len(present)))
 	}
-	for _, n := range site.RevokedNodes(s.View) {
-		if n.ID.String() == text || (text != "" && strings.EqualFold(n.Record.Hostname, text)) {
-			return "", api.UsageError(fmt.Errorf(
-				"%s is already revoked. Run `muster token show` to print the new token", text))
-		}
+	if _, isRevoked := findRevoked(s, text); isRevoked {
+		return "", api.UsageError(fmt.Errorf(
+			"%s is already revoked. Run `muster token show` to print the new token", text))
 	}
 	return "", api.UsageError(fmt.Errorf("there is no node %q; see `muster nodes`", text))
+}
+
+func findRevoked(s *site.Snapshot, text string) (peer.ID, bool) {
+	for _, n := range site.RevokedNodes(s.View) {
+		if n.ID.String() == text || (text != "" && strings.EqualFold(n.Record.Hostname, text)) {
+			return n.ID, true
+		}
+	}
+	return "", false
 }
 
 // updateChangeState sets the state of a change and reports whether it is done.
@@ -144,7 +149,11 @@ func (c *Commands) updateChangeState(s *site.Snapshot, in roles.Input, change *a
 		}
 	case req && (pending == change.Action || pending != roles.RequestReplace):
 		change.State = api.ChangeRequested
-	case roles.IsRemoved(s.View, id), isReplaced(*change, since):
+	case change.Action == roles.RequestRemove && roles.HasLeft(s.View, id) && s.View.IndexOf(roles.VolumesKey(id)) > 0:
+		change.State = api.ChangeRunning
+		change.Waiting = c.report(condition.VolumesDeleting.New().About(change.ID).List())
+		return false
+	case roles.HasLeft(s.View, id), isReplaced(*change, since):
 		change.State = api.ChangeDone
 		return true
 	}
@@ -171,15 +180,11 @@ func isReplaced(change api.Change, since *int) bool {
 }
 
 // changeEffects describes the consequences of a change.
-func changeEffects(change api.Change, kubernetes, hasVolumes bool) []string {
+func changeEffects(change api.Change, kubernetes bool) []string {
 	var all []string
 	add := func(format string, args ...any) { all = append(all, fmt.Sprintf(format, args...)) }
 	if kubernetes {
 		add("its Node object is deleted, and its pods are rescheduled, except those with local volumes")
-	}
-	if kubernetes && hasVolumes {
-		add("it has local volumes, whose data is not moved; to run their pods elsewhere, delete their claims and " +
-			"restore your own backup")
 	}
 	if change.Role.IsMaster() && kubernetes {
 		add("its etcd member is removed")
@@ -201,29 +206,59 @@ func changeEffects(change api.Change, kubernetes, hasVolumes bool) []string {
 
 // ChangeMember plans a membership change. With Confirm, it submits the change to the planner, or cancels it.
 func (c *Commands) ChangeMember(ctx context.Context, req api.ChangeRequest) (api.Change, error) {
-	if !req.Confirm {
-		return c.planChange(req)
+	s, err := c.Watch.Snapshot()
+	if err != nil {
+		return api.Change{}, err
 	}
-	req.SinceGeneration = nil
-	change, err := c.planChange(req)
-	if req.Cancel {
+	if req.Confirm {
+		req.SinceGeneration = nil
+	}
+	change, err := c.planChange(s, req)
+	if req.Confirm && req.Cancel {
 		return c.cancelChange(ctx, change, err)
 	}
-	if err != nil || change.State != api.ChangePlanned {
+	// A node that has left can be removed again, for the volumes that were not confirmed then.
+	isRemoved := change.State == api.ChangeDone && req.Action == roles.RequestRemove
+	if err != nil || (change.State != api.ChangePlanned && !isRemoved) {
 		return change, err
 	}
-	value, err := roles.EncodeRecord(roles.RequestRecord{Action: req.Action})
+	claims := c.planVolumes(ctx, s, &change)
+	if isPolling := req.SinceGeneration != nil; len(claims) > 0 && !isPolling {
+		change.State = api.ChangePlanned
+	}
+	if !req.Confirm || change.State != api.ChangePlanned {
+		return change, nil
+	}
+	if err := checkVolumeLoss(ctx, change, req.LoseVolumes); err != nil {
+		return change, err
+	}
+	txn, err := requestTxn(s.View, roles.NodeID(change.ID), req.Action, claims)
 	if err != nil {
 		return change, err
 	}
-	key := roles.RequestKey(roles.NodeID(change.ID))
-	// This may overwrite a pending request for a weaker action.
-	if err := c.propose(ctx, decisions.Txn{}.If(key, c.Ledger.View().IndexOf(key)).Set(key, value)); err != nil {
+	if err := c.propose(ctx, txn); err != nil {
 		return change, fmt.Errorf("request %s for %s: %w", req.Action, change.Hostname, err)
 	}
 	c.Event("request", fmt.Sprintf("%s requested for %s", req.Action, change.Hostname), requestedBy(ctx))
 	change.State = api.ChangeRequested
 	return change, nil
+}
+
+// requestTxn returns the transaction that requests a change, and gives up claims with it.
+func requestTxn(view decisions.View, id roles.NodeID, do roles.Request, claims []roles.Claim) (decisions.Txn, error) {
+	var txn decisions.Txn
+	var errs error
+	set := func(key string, record any) {
+		value, err := roles.EncodeRecord(record)
+		txn, errs = txn.If(key, view.IndexOf(key)).Set(key, value), errors.Join(errs, err)
+	}
+	if !roles.HasLeft(view, id) { // this may overwrite a pending request for a weaker action
+		set(roles.RequestKey(id), roles.RequestRecord{Action: do})
+	}
+	if len(claims) > 0 {
+		set(roles.VolumesKey(id), roles.LostVolumes{Claims: claims})
+	}
+	return txn, errs
 }
 
 // cancelChange withdraws a request that has not started. It ignores planErr unless the node is unknown.

@@ -39,10 +39,3 @@ func TestIsReplaced_DetectsDemotionOrNewGeneration(t *testing.T) {
 		require.Equal(t, c.done, isReplaced(c.change, c.since), c.what)
 	}
 }
-
-func TestChangeEffects_WarnOfLocalVolumes(t *testing.T) {
-	change := api.Change{Action: roles.RequestRemove, Role: roles.Worker}
-	with, without := changeEffects(change, true, true), changeEffects(change, true, false)
-	require.Subset(t, with, without)
-	require.Len(t, with, len(without)+1)
-}

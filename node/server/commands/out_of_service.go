@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/controller/coordinator"
 	"github.com/muster-edge/muster/node/controller/failover"
 	"github.com/muster-edge/muster/node/site"
 )
@@ -25,6 +26,10 @@ func (c *Commands) SetOutOfService(ctx context.Context, req api.OutOfServiceRequ
 	if !s.State.Policy.Kubernetes || !s.HasKubernetesNode(node) {
 		return api.OutOfService{}, fmt.Errorf("%w: %s is not part of a Kubernetes cluster", api.ErrRefused, name)
 	}
+	claims, err := coordinator.ClaimsByNode(ctx, s, c.Cluster)
+	if err != nil {
+		return api.OutOfService{}, fmt.Errorf("declare %s out of service: %w", name, err)
+	}
 	do := c.Fencer.Check
 	if req.Confirm {
 		do = c.Fencer.Fence
@@ -39,5 +44,7 @@ func (c *Commands) SetOutOfService(ctx context.Context, req api.OutOfServiceRequ
 	if req.Confirm {
 		c.Event("failover", name+" is out of service", requestedBy(ctx))
 	}
-	return api.OutOfService{ID: id.String(), Hostname: name, Pods: pods, Done: req.Confirm}, nil
+	return api.OutOfService{
+		ID: id.String(), Hostname: name, Pods: pods, Volumes: claimNames(claims[node]), Done: req.Confirm,
+	}, nil
 }
