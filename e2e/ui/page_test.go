@@ -36,7 +36,7 @@ var pages = []struct{ name, path string }{
 	{"text", "/configuration/text"},
 	{"difference", "/do/configure?draft=0"},
 	{"access", "/access"},
-	{"proposal", "/do/replace?node=kiosk-2"},
+	{"proposal", "/do/remove?node=kiosk-2"},
 }
 
 // viewports lists the combinations of theme and width. Each theme and width is checked once; the other combinations are

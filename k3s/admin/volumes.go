@@ -12,7 +12,6 @@ import (
 
 	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/k3s"
-	"github.com/muster-edge/muster/roles"
 )
 
 const (
@@ -21,13 +20,16 @@ const (
 	lostWithAnnotation = "muster/lost-with-node"
 )
 
+// Claim identifies a PersistentVolumeClaim.
+type Claim struct{ Namespace, Name, UID string }
+
 // LocalVolume is a PersistentVolume that has or had a claim, and that only one node can use.
 type LocalVolume struct {
-	Claim roles.Claim
+	Claim Claim
 	// Node is the name in the volume's node affinity. The labels of Nodes play no part, because workers write them.
 	Node string
-	// LostWith is the removed node that had this name. It is empty before [Cluster.MarkVolumesLost].
-	LostWith roles.NodeID
+	// LostWith is the ID of the removed node that had this name. See [Cluster.MarkVolumesLost].
+	LostWith string
 
 	name, uid string
 }
@@ -51,7 +53,7 @@ func (c apiClient) localVolumes(ctx context.Context) (all []LocalVolume, err err
 		metav1.ObjectMeta `json:"metadata"`
 
 		Spec struct {
-			ClaimRef     roles.Claim
+			ClaimRef     Claim
 			NodeAffinity struct{ Required corev1.NodeSelector }
 		}
 	}
@@ -62,7 +64,7 @@ func (c apiClient) localVolumes(ctx context.Context) (all []LocalVolume, err err
 		}
 		claim.Namespace, claim.Name = sanitize.Line(claim.Namespace), sanitize.Line(claim.Name) // not validated
 		all = append(all, LocalVolume{
-			Claim: claim, Node: node, LostWith: roles.NodeID(v.Annotations[lostWithAnnotation]),
+			Claim: claim, Node: node, LostWith: v.Annotations[lostWithAnnotation],
 			name: v.Name, uid: string(v.UID),
 		})
 	})
@@ -84,9 +86,7 @@ func onlyNode(selector corev1.NodeSelector) string {
 
 // MarkVolumesLost ties the local volumes of a departing node to its ID, so that they are not attributed to the next
 // node with its name. Like [Cluster.DeleteNode], it calls confirm between reading and writing.
-func (c *Cluster) MarkVolumesLost(
-	ctx context.Context, name string, id roles.NodeID, confirm func(context.Context) error,
-) error {
+func (c *Cluster) MarkVolumesLost(ctx context.Context, name, id string, confirm func(context.Context) error) error {
 	err := c.withClient(k3s.Server, func(client apiClient) error {
 		all, err := client.localVolumes(ctx)
 		all = slices.DeleteFunc(all, func(v LocalVolume) bool { return v.Node != name || v.LostWith != "" })
@@ -120,7 +120,7 @@ func (c apiClient) patchVolume(ctx context.Context, v LocalVolume, field string,
 //
 // All claims go first, as in `kubectl cnpg destroy`: an operator that saw a claim without its pod would recreate the
 // pod. The last call deletes any pod that it created nonetheless.
-func (c *Cluster) DeleteVolumes(ctx context.Context, claims []roles.Claim) (done bool, err error) {
+func (c *Cluster) DeleteVolumes(ctx context.Context, claims []Claim) (done bool, err error) {
 	err = c.withClient(k3s.Server, func(client apiClient) error {
 		remain := false
 		for _, claim := range claims {
@@ -146,13 +146,13 @@ func (c *Cluster) DeleteVolumes(ctx context.Context, claims []roles.Claim) (done
 	return done, nil
 }
 
-func claimPath(c roles.Claim) string {
+func claimPath(c Claim) string {
 	return "/api/v1/namespaces/" + url.PathEscape(c.Namespace) + "/persistentvolumeclaims/" + url.PathEscape(c.Name)
 }
 
 // deleteUsers deletes the pods that use a claim, and the Jobs of operators, unless the claim has been replaced.
 // CloudNativePG does nothing while one of its pods is pending, or one of its Jobs is unfinished.
-func (c apiClient) deleteUsers(ctx context.Context, claim roles.Claim) error {
+func (c apiClient) deleteUsers(ctx context.Context, claim Claim) error {
 	type job struct {
 		metav1.ObjectMeta `json:"metadata"`
 
@@ -196,7 +196,7 @@ func (c apiClient) deleteUsers(ctx context.Context, claim roles.Claim) error {
 
 // deleteReleased deletes the PersistentVolumes of deleted claims. It drops their finalizers, because a provisioner
 // would wait forever to clean up on the lost node.
-func (c apiClient) deleteReleased(ctx context.Context, claims []roles.Claim) error {
+func (c apiClient) deleteReleased(ctx context.Context, claims []Claim) error {
 	all, err := c.localVolumes(ctx)
 	if err != nil {
 		return err

@@ -17,7 +17,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/k3s"
-	"github.com/muster-edge/muster/roles"
 )
 
 const (
@@ -86,7 +85,7 @@ func newFakeStorage(t *testing.T) (*fakeStorage, *Cluster) {
 	return f, newTestCluster(t, k3s.Server, f)
 }
 
-func shopClaim(name string) roles.Claim { return roles.Claim{Namespace: "shop", Name: name, UID: name} }
+func shopClaim(name string) Claim { return Claim{Namespace: "shop", Name: name, UID: name} }
 
 func mounting(claim string) string {
 	return fmt.Sprintf(`"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": %q}}]`, claim)
@@ -111,7 +110,8 @@ func TestMarkVolumesLost_KeepsMarkOfEarlierNode(t *testing.T) {
 	f.putVolume("older", `"annotations": {"`+lostWithAnnotation+`": "A"},`, hostnameKey, "n1")
 	f.putVolume("other", "", hostnameKey, "n2")
 	outdated := errors.New("the name has a new owner")
-	require.ErrorIs(t, c.MarkVolumesLost(t.Context(), "n1", "B", func(context.Context) error { return outdated }), outdated)
+	err := c.MarkVolumesLost(t.Context(), "n1", "B", func(context.Context) error { return outdated })
+	require.ErrorIs(t, err, outdated)
 	require.NoError(t, c.MarkVolumesLost(t.Context(), "n1", "B", func(context.Context) error { return nil }))
 	require.Equal(t, []string{`pv-db {"metadata":{"annotations":{"muster/lost-with-node":"B"},"uid":"pv"}}`}, f.writes)
 }
@@ -129,7 +129,7 @@ func TestDeleteVolumes_DeletesClaimsThenTheirUsersThenVolumes(t *testing.T) {
 	run := func(wantDone bool, wantWrites ...string) {
 		t.Helper()
 		f.writes = nil
-		done, err := c.DeleteVolumes(t.Context(), []roles.Claim{shopClaim("db"), shopClaim("wal")})
+		done, err := c.DeleteVolumes(t.Context(), []Claim{shopClaim("db"), shopClaim("wal")})
 		require.NoError(t, err)
 		require.Equal(t, wantWrites, f.writes)
 		require.Equal(t, wantDone, done)
@@ -144,7 +144,7 @@ func TestDeleteVolumes_KeepsReplacementOfSameName(t *testing.T) {
 	f, c := newFakeStorage(t)
 	f.putVolume("db", "", hostnameKey, "n1")
 	f.put(shopPods+"db-1", "1", "", mounting("db"))
-	done, err := c.DeleteVolumes(t.Context(), []roles.Claim{{Namespace: "shop", Name: "db", UID: "earlier"}})
+	done, err := c.DeleteVolumes(t.Context(), []Claim{{Namespace: "shop", Name: "db", UID: "earlier"}})
 	require.NoError(t, err)
 	require.True(t, done)
 	require.Empty(t, f.writes)

@@ -58,7 +58,7 @@ type EtcdCluster interface {
 	CheckQuorum(ctx context.Context) error
 	RemoveMember(ctx context.Context, id uint64) error
 	DeleteNode(ctx context.Context, name string, precondition func(context.Context) error) error
-	MarkVolumesLost(ctx context.Context, name string, id roles.NodeID, precondition func(context.Context) error) error
+	MarkVolumesLost(ctx context.Context, name, id string, precondition func(context.Context) error) error
 }
 
 // Info implements [controller.Controller].
@@ -269,7 +269,7 @@ func (r *Replacement) deleteFormerNode(
 	if err := r.Cluster.DeleteNode(ctx, name, unchanged); err != nil {
 		return err
 	}
-	return r.Cluster.MarkVolumesLost(ctx, name, id, unchanged)
+	return r.Cluster.MarkVolumesLost(ctx, name, string(id), unchanged)
 }
 
 // commit commits the replacement's next decision, unless the replacement has changed since view.

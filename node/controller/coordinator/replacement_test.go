@@ -73,9 +73,7 @@ func (c *fakeEtcdCluster) DeleteNode(_ context.Context, name string, _ func(cont
 	return nil
 }
 
-func (c *fakeEtcdCluster) MarkVolumesLost(
-	_ context.Context, name string, _ roles.NodeID, _ func(context.Context) error,
-) error {
+func (c *fakeEtcdCluster) MarkVolumesLost(_ context.Context, name, _ string, _ func(context.Context) error) error {
 	c.lostVolumes = append(c.lostVolumes, name)
 	return nil
 }

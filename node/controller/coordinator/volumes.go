@@ -3,10 +3,8 @@ package coordinator
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
@@ -60,11 +58,11 @@ func ClaimsByNode(ctx context.Context, s *site.Snapshot, cluster VolumeLister) (
 	}
 	claims := map[roles.NodeID][]roles.Claim{}
 	for _, v := range volumes {
-		if roles.HasLeft(s.View, v.LostWith) {
-			claims[v.LostWith] = append(claims[v.LostWith], v.Claim)
-		} else if id, known := byName[v.Node]; known {
-			claims[id] = append(claims[id], v.Claim)
+		id := roles.NodeID(v.LostWith)
+		if !roles.HasLeft(s.View, id) {
+			id = byName[v.Node]
 		}
+		claims[id] = append(claims[id], roles.Claim(v.Claim))
 	}
 	return claims, nil
 }
@@ -132,7 +130,7 @@ func (m *VolumeMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (all co
 		case hasLeft && count > 0:
 			c = condition.VolumesLost.New("claims", listed, "count", count, "id", id)
 		case count > 0:
-			c = condition.VolumesUnavailable.New("claims", listed, "count", count)
+			c = condition.VolumesUnavailable.New("claims", listed, "count", count, "node", id)
 		case !hasLeft && m.err != nil:
 			c = UnknownVolumes(s, id, sanitize.Line(m.err.Error()))
 		}
@@ -157,7 +155,7 @@ type VolumeCleaner struct {
 	K3s        K3s
 	Leadership Leadership
 	Cluster    interface {
-		DeleteVolumes(context.Context, []roles.Claim) (done bool, err error)
+		DeleteVolumes(context.Context, []admin.Claim) (done bool, err error)
 	}
 }
 
@@ -192,12 +190,15 @@ func isBeingRemoved(s roles.State, id roles.NodeID) bool {
 }
 
 func (c *VolumeCleaner) deleteVolumes(ctx context.Context, s *site.Snapshot, id roles.NodeID, all []roles.Claim) error {
-	if done, err := c.Cluster.DeleteVolumes(ctx, all); !done {
+	var claims []admin.Claim
+	for _, claim := range all {
+		claims = append(claims, admin.Claim(claim))
+	}
+	if done, err := c.Cluster.DeleteVolumes(ctx, claims); !done {
 		return err
 	}
-	names := strings.Join(roles.SortedNames(all, roles.Claim.String), ", ")
-	c.Event("replacement", fmt.Sprintf("the claims of %s were deleted: %s", c.NodeName(id), names),
-		"an admin confirmed their loss")
+	names := roles.JoinNames(roles.SortedNames(all, roles.Claim.String))
+	c.Event("replacement", "the claims of "+c.NodeName(id)+" were deleted: "+names, "an admin confirmed their loss")
 	return c.deleteRecord(ctx, s, id)
 }
 

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-var dbClaim = roles.Claim{Namespace: "shop", Name: "db", UID: "1"}
+var dbClaim = admin.Claim{Namespace: "shop", Name: "db", UID: "1"}
 
 // fakeVolumes needs two calls to delete its volumes.
 type fakeVolumes struct {
@@ -28,7 +28,7 @@ func (f *fakeVolumes) LocalVolumes(context.Context) ([]admin.LocalVolume, error)
 	return f.volumes, f.err
 }
 
-func (f *fakeVolumes) DeleteVolumes(context.Context, []roles.Claim) (bool, error) {
+func (f *fakeVolumes) DeleteVolumes(context.Context, []admin.Claim) (bool, error) {
 	f.deletions++
 	return f.deletions > 1, nil
 }
@@ -57,7 +57,7 @@ func TestVolumeMonitor_ReportsVolumesUntilTheyAreDeleted(t *testing.T) {
 
 	*cluster = fakeVolumes{volumes: []admin.LocalVolume{{Claim: dbClaim, Node: "w"}, {Claim: dbClaim, Node: "m1"}}}
 	m.checks = recheck{}
-	check(condition.VolumesUnavailable.New("claims", "shop/db", "count", 1))
+	check(condition.VolumesUnavailable.New("claims", "shop/db", "count", 1, "node", id))
 
 	cluster.err = errors.New("no quorum")
 	s.remove("w")
@@ -77,17 +77,17 @@ func TestClaimsByNode_SeparatesNodesWithSameName(t *testing.T) {
 	lost, spare := s.Join("w", roles.Worker), s.Join("spare", roles.Worker)
 	s.remove("w")
 	s.Put(roles.NameKey(spare), roles.Name{Name: "w"})
-	newer := roles.Claim{Namespace: "shop", Name: "newer", UID: "2"}
+	newer := admin.Claim{Namespace: "shop", Name: "newer", UID: "2"}
 	claims, err := ClaimsByNode(t.Context(), s.SnapshotOf("m1"), &fakeVolumes{volumes: []admin.LocalVolume{
-		{Claim: dbClaim, Node: "w", LostWith: lost}, {Claim: newer, Node: "w"},
+		{Claim: dbClaim, Node: "w", LostWith: string(lost)}, {Claim: newer, Node: "w"},
 	}})
 	require.NoError(t, err)
-	require.Equal(t, map[roles.NodeID][]roles.Claim{lost: {dbClaim}, spare: {newer}}, claims)
+	require.Equal(t, map[roles.NodeID][]roles.Claim{lost: {roles.Claim(dbClaim)}, spare: {roles.Claim(newer)}}, claims)
 }
 
 func TestVolumeCleaner_DeletesOnlyConfirmedVolumesOfFormerNodes(t *testing.T) {
 	confirm := func(s *lanSite) {
-		s.Put(roles.VolumesKey(s.ID("m2")), roles.LostVolumes{Claims: []roles.Claim{dbClaim}})
+		s.Put(roles.VolumesKey(s.ID("m2")), roles.LostVolumes{})
 	}
 	for name, c := range map[string]struct {
 		prepare     func(*lanSite)
@@ -110,7 +110,8 @@ func TestVolumeCleaner_DeletesOnlyConfirmedVolumesOfFormerNodes(t *testing.T) {
 			s, cluster := newLANSite(t), &fakeVolumes{}
 			c.prepare(s)
 			for range 3 { // each time on a new coordinator
-				cleaner := &VolumeCleaner{Env: controllertest.Env(s), K3s: &controllertest.K3s{Serving: true}, Cluster: cluster}
+				k3s := &controllertest.K3s{Serving: true}
+				cleaner := &VolumeCleaner{Env: controllertest.Env(s), K3s: k3s, Cluster: cluster}
 				_, err := cleaner.Reconcile(t.Context(), s.SnapshotOf("m1"))
 				require.NoError(t, err)
 			}

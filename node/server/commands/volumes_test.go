@@ -33,7 +33,8 @@ func newVolumeSite(t *testing.T) *volumeSite {
 }
 
 func (s *volumeSite) addVolume(name, node string) {
-	s.volumes = append(s.volumes, admin.LocalVolume{Claim: roles.Claim{Namespace: "shop", Name: name, UID: "1"}, Node: node})
+	claim := admin.Claim{Namespace: "shop", Name: name, UID: "1"}
+	s.volumes = append(s.volumes, admin.LocalVolume{Claim: claim, Node: node})
 }
 
 func (s *volumeSite) LocalVolumes(context.Context) ([]admin.LocalVolume, error) {
