@@ -97,8 +97,8 @@ type RebootRequest struct {
 	Force bool `json:"force,omitempty"`
 	// Now reboots even outside the maintenance window, and while the site is paused.
 	Now bool `json:"now,omitempty"`
-	// IgnoreBudgets overrides the PodDisruptionBudgets in the node's next reboot. If one is holding up the reboot for an
-	// upgrade or a configuration, no other reboot is requested.
+	// IgnoreBudgets overrides the PodDisruptionBudgets if the node reboots within an hour. If one is holding up the reboot
+	// for an upgrade or a configuration, no other reboot is requested, unless Now is set.
 	IgnoreBudgets bool `json:"ignore_budgets,omitempty"`
 }
 

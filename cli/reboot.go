@@ -35,7 +35,7 @@ use ` + "`systemctl reboot`" + `.`,
 	c.Flags().BoolVar(&req.Force, "force", false, "reboot even into an image that another node rolled back from")
 	c.Flags().BoolVar(&req.Now, "now", false, nowUsage)
 	c.Flags().BoolVar(&req.IgnoreBudgets, "ignore-budgets", false,
-		"override PodDisruptionBudgets; if one is holding up an upgrade or a configuration, that reboot goes ahead instead")
+		"override PodDisruptionBudgets for an hour; a reboot that one is holding up goes ahead instead of a new one")
 	c.MarkFlagsMutuallyExclusive("cancel", "force")
 	c.MarkFlagsMutuallyExclusive("cancel", "ignore-budgets")
 	c.MarkFlagsMutuallyExclusive("cancel", "now")

@@ -46,7 +46,7 @@ var (
 	RebootPostponed = define(Definition{
 		Code: "RebootPostponed", Type: TypeRestartPending, Severity: Warning,
 		Message: "The reboot is postponed, because pod {pod} may not be evicted: {budget}. The node is uncordoned, and " +
-			"tries again every few minutes.",
+			"tries again later.",
 		Remedy: "Repair the application's other replicas. To reboot anyway and risk an outage, run " +
 			"`muster reboot --ignore-budgets` on the node.",
 	})

@@ -106,7 +106,8 @@ func TestLongReboot_KeepsLastGoodReplica(t *testing.T) {
 		kubectl("create", "deployment", app, "--image", app)
 		kubectl("rollout", "status", "deployment", app, "--timeout=10s")
 	}
-	primary, single := protect("db"), protect("single")
+	primary := protect("db")
+	protect("single")
 	kubectl("uncordon", master)
 	kubectl("scale", "deployment", "db", "--replicas", "4")
 	kubectl("rollout", "status", "deployment", "db", "--timeout=10s")
@@ -124,11 +125,6 @@ func TestLongReboot_KeepsLastGoodReplica(t *testing.T) {
 	require.Equal(t, pods, kubectl(append(onWorker, "get", "pods", "-l", "app", "-o", "name")...), "nothing was evicted")
 
 	kubectl("label", "pod", primary, "primary-") // a switchover
-	require.NoError(t, s.Restart(t.Context(), worker))
-	s.waitReady(readyTimeout)
-	kubectl("wait", "--for=condition=Ready", "pod", single, "--timeout=10s")
-	s.stubReboot(worker)
-	s.run(worker, "muster", "reboot")
 	s.waitCondition(readyTimeout, worker, condition.Rebooting)
 	require.True(t, s.hasLogged(s.masters()[0], "overrode a PodDisruptionBudget"))
 }

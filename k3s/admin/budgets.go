@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 
 	policyv1 "k8s.io/api/policy/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -15,9 +16,6 @@ import (
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/kubeapi"
 )
-
-// selectedNodeAnnotation is the node for which the scheduler had a claim's volume provisioned.
-const selectedNodeAnnotation = "volume.kubernetes.io/selected-node"
 
 // ProtectedPod is a good replica that a PodDisruptionBudget does not allow to be evicted now.
 type ProtectedPod struct {
@@ -55,13 +53,23 @@ func (c apiClient) protectedPods(ctx context.Context, node string) (protected []
 			continue
 		}
 		err := c.evict(ctx, p, &metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}})
-		if budget, blocked := kubeapi.Cause(err, string(policyv1.DisruptionBudgetCause)); blocked {
+		if budget, blocked := blockingBudget(err); blocked {
 			protected = append(protected, ProtectedPod{Name: p.Namespace + "/" + p.Name, Budget: budget, pod: p})
 		} else {
 			errs = errors.Join(errs, ignoreStatus(err, http.StatusNotFound))
 		}
 	}
 	return protected, errs
+}
+
+// blockingBudget returns the API server's explanation, if err means that budgets forbid an eviction.
+func blockingBudget(err error) (explanation string, blocked bool) {
+	// This refusal has no cause (kubernetes, pkg/registry/core/pod/storage/eviction.go).
+	const overlap = "more than one PodDisruptionBudget"
+	if status, ok := errors.AsType[*kubeapi.StatusError](err); ok && strings.Contains(status.Reason(), overlap) {
+		return "it has " + overlap + ", which Kubernetes does not support", true
+	}
+	return kubeapi.Cause(err, string(policyv1.DisruptionBudgetCause))
 }
 
 // OverrideBudgets deletes the protected pods of a node and returns their names, unless one of them has a replica on
@@ -101,11 +109,14 @@ type workloads struct {
 		Items []metav1.PartialObjectMetadata
 	}
 	budgets policyv1.PodDisruptionBudgetList
+	volumes []LocalVolume // of all namespaces
 }
 
 func (c apiClient) listWorkloads(ctx context.Context, namespace string) (w workloads, err error) {
 	path := "/namespaces/" + namespace
+	w.volumes, err = c.localVolumes(ctx)
 	err = errors.Join(
+		err,
 		c.GetJSON(ctx, "/api/v1"+path+"/pods?"+url.Values{"fieldSelector": {notTerminated}}.Encode(), &w.pods),
 		c.GetJSON(ctx, "/api/v1"+path+"/persistentvolumeclaims", &w.claims),
 		c.GetJSON(ctx, "/apis/policy/v1"+path+"/poddisruptionbudgets", &w.budgets),
@@ -130,8 +141,18 @@ func (w workloads) hasReplicaElsewhere(p pod) bool {
 	}
 	return slices.ContainsFunc(w.claims.Items, func(claim metav1.PartialObjectMetadata) bool {
 		isUsed := slices.ContainsFunc(replicas, func(replica pod) bool { return replica.usesClaim(claim.Name) })
-		return (isUsed || haveSameController(&p, &claim)) && isElsewhere(claim.Annotations[selectedNodeAnnotation])
+		return (isUsed || haveSameController(&p, &claim)) && isElsewhere(w.nodeOf(claim))
 	})
+}
+
+// nodeOf returns the node of a claim's volume, or "" if that is not local.
+func (w workloads) nodeOf(claim metav1.PartialObjectMetadata) string {
+	for _, v := range w.volumes {
+		if v.Claim.UID == string(claim.UID) {
+			return v.Node
+		}
+	}
+	return ""
 }
 
 func (w workloads) shareBudget(a, b pod) bool {

@@ -14,12 +14,15 @@ import (
 	"github.com/muster-edge/muster/k3s"
 )
 
-// budgetSite is an API server on which a budget protects every pod of the Node "a". The fields are lists in JSON.
+// budgetSite is an API server on which a budget protects every pod of the Node "a". The pods are lists in JSON.
 type budgetSite struct {
-	t                     *testing.T
-	local, others, claims string
-	deleted               []string
+	t             *testing.T
+	local, others string
+	claim         testClaim
+	deleted       []string
 }
+
+type testClaim struct{ name, owner, node string }
 
 func (b *budgetSite) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	list := func(items ...string) { fmt.Fprintf(w, `{"items": [%s]}`, strings.Trim(strings.Join(items, ","), ",")) }
@@ -31,9 +34,16 @@ func (b *budgetSite) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case name == "pods":
 		list(b.local, b.others)
 	case name == "persistentvolumeclaims":
-		list(b.claims)
+		list(fmt.Sprintf(`{"metadata": {"name": %[1]q, "uid": %[1]q, "ownerReferences": [{"uid": %[2]q, "controller": true}]}}`,
+			b.claim.name, b.claim.owner))
+	case name == "persistentvolumes":
+		list(fmt.Sprintf(`{"spec": {"claimRef": {"uid": %q}, "nodeAffinity": {"required": {"nodeSelectorTerms": [
+			{"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [%q]}]}]}}}}`,
+			b.claim.name, b.claim.node))
 	case name == "poddisruptionbudgets":
 		list(`{"spec": {"selector": {"matchLabels": {"role": "primary"}}}}`)
+	case strings.HasSuffix(r.URL.Path, "/overlap/eviction"):
+		http.Error(w, `{"message": "This pod has more than one PodDisruptionBudget, which …"}`, http.StatusInternalServerError)
 	case name == "eviction":
 		var eviction policyv1.Eviction
 		require.NoError(b.t, json.NewDecoder(r.Body).Decode(&eviction))
@@ -53,11 +63,6 @@ func replicaJSON(name, owner, role, node, ready string) string {
 		"status": {"conditions": [{"type": "Ready", "status": %[5]q}]}}`, name, owner, role, node, ready)
 }
 
-func claimJSON(name, owner, node string) string {
-	return fmt.Sprintf(`{"metadata": {"name": %q, "ownerReferences": [{"uid": %q, "controller": true}],
-		"annotations": {%q: %q}}}`, name, owner, selectedNodeAnnotation, node)
-}
-
 func TestCordon_ReturnsOnlyReadyPodsThatBudgetProtects(t *testing.T) {
 	c := newTestCluster(t, k3s.Agent, &budgetSite{
 		t: t, local: replicaJSON("db-1", "db", "primary", "a", "True") + "," + replicaJSON("crashing", "x", "", "a", "False"),
@@ -69,6 +74,13 @@ func TestCordon_ReturnsOnlyReadyPodsThatBudgetProtects(t *testing.T) {
 	require.Equal(t, "db-primary needs it", protected[0].Budget)
 }
 
+func TestCordon_ReturnsPodWithOverlappingBudgets(t *testing.T) {
+	c := newTestCluster(t, k3s.Agent, &budgetSite{t: t, local: replicaJSON("overlap", "db", "primary", "a", "True")})
+	protected, err := c.Cordon(t.Context(), k3s.Agent, "a")
+	require.NoError(t, err)
+	require.Len(t, protected, 1)
+}
+
 func TestOverrideBudgets_DeletesOnlySoleReplicas(t *testing.T) {
 	primary, pending := replicaJSON("db-1", "db", "primary", "a", "True"), replicaJSON("db-2", "db", "replica", "", "False")
 	catchingUp := replicaJSON("db-2", "db", "replica", "b", "False")
@@ -76,12 +88,12 @@ func TestOverrideBudgets_DeletesOnlySoleReplicas(t *testing.T) {
 		site budgetSite
 		want []string
 	}{
-		"only replica":           {budgetSite{claims: claimJSON("db-1", "db", "a")}, []string{"db-1"}},
+		"only replica":           {budgetSite{claim: testClaim{"db-1", "db", "a"}}, []string{"db-1"}},
 		"other application":      {budgetSite{others: replicaJSON("web", "web", "", "b", "True")}, []string{"db-1"}},
-		"replica on same node":   {budgetSite{others: pending, claims: claimJSON("db-2", "", "a")}, []string{"db-1"}},
+		"replica on same node":   {budgetSite{others: pending, claim: testClaim{"db-2", "", "a"}}, []string{"db-1"}},
 		"replica catches up":     {budgetSite{others: catchingUp}, nil},
-		"replica's node is down": {budgetSite{others: pending, claims: claimJSON("db-2", "", "b")}, nil},
-		"replica has no pod yet": {budgetSite{claims: claimJSON("db-2", "db", "b")}, nil},
+		"replica's node is down": {budgetSite{others: pending, claim: testClaim{"db-2", "", "b"}}, nil},
+		"replica has no pod yet": {budgetSite{claim: testClaim{"db-2", "db", "b"}}, nil},
 		"same budget":            {budgetSite{others: replicaJSON("db-2", "other", "primary", "b", "True")}, nil},
 		"node must stay anyway":  {budgetSite{local: replicaJSON("cache", "cache", "", "a", "True") + ",", others: catchingUp}, nil},
 	} {

@@ -219,3 +219,16 @@ func TestPostponement_BlocksOnlyReboots(t *testing.T) {
 	s.State = Apply(s.State, Start{Target: NewTarget(image)}, MarkStaged{}, GrantUpgrade(m.ID, image))
 	require.Equal(t, []Decision{ReleaseLease{m.ID}}, Next(s))
 }
+
+func TestPostponement_LetsWorkersUpgradeBeforeMaster(t *testing.T) {
+	old, image := Image{Digest: "sha256:7"}, Image{Digest: "sha256:8"}
+	s := Input{Machines: []*Machine{
+		{ID: "m1", Master: true, Running: old, Postponement: condition.RebootPostponed.New("pod", "db-1", "budget", "db")},
+		{ID: "w1", Running: image}, {ID: "w2", Running: old},
+	}}
+	for _, m := range s.Machines {
+		m.Alive, m.HealthyFor, m.Staged = true, time.Hour, image.Digest
+	}
+	s.State = Apply(s.State, Start{Target: NewTarget(image)}, MarkStaged{})
+	require.Equal(t, []Decision{GrantUpgrade("w2", image)}, Next(s))
+}

@@ -178,6 +178,10 @@ func (s *Input) requestRank(m *Machine) int {
 	case m.Request.Kind == KindConfiguration:
 		return 3
 	case m.Request.Kind == KindK3sRestart && m.HealthyFor == 0: // the restart may repair it, and the others wait for that
+		return -3
+	case m.Request.Kind == KindK3sRestart && m.ID != s.Coordinator: // certificates must not wait behind drains
+		return -2
+	case m.Request.Kind == KindK3sRestart:
 		return -1
 	case m.Master && m.ID != s.Coordinator:
 		return 0

@@ -140,7 +140,9 @@ func (c leaseCheck) checkOrder() condition.List {
 		readyForIntermediate := o.NeedsIntermediate && o.Staged == intermediate.Digest
 		// A master that needs no intermediate image waits for the nodes that do, so they must not wait for it.
 		waitsForNode := c.m.NeedsIntermediate && !o.NeedsIntermediate && !c.isUnavailable(o)
-		goesFirst := o.Master && !c.m.Master && !waitsForNode
+		// Nor must they wait for a master that has postponed its reboot, perhaps until a replica of theirs is repaired.
+		yields := waitsForNode || !o.Postponement.IsZero()
+		goesFirst := o.Master && !c.m.Master && !yields
 		switch {
 		case o == c.m:
 		case readyForIntermediate && !c.m.NeedsIntermediate && c.isUpgrading(o):

@@ -2,6 +2,7 @@ package kubernetes
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -42,21 +43,20 @@ type NodeDrainer struct {
 // Cordon cordons the node, and returns the pods that a PodDisruptionBudget protects. In a site of one node it does
 // nothing, because no wait could open a budget.
 func (d *NodeDrainer) Cordon(ctx context.Context, s *site.Snapshot) ([]admin.ProtectedPod, error) {
-	if !d.runsPods(s) || len(s.State.ActiveMembers()) == 1 {
+	if !s.State.Policy.Kubernetes || len(s.State.ActiveMembers()) == 1 {
 		return nil, nil
+	}
+	if !d.K3s.State().Running { // its pods may be
+		return nil, errors.New("K3s is not running")
 	}
 	d.uncordoned.Store(false)
 	return d.Cluster.Cordon(ctx, k3sRole(s.State.Roles[s.Self]), s.State.Names[s.Self])
 }
 
-func (d *NodeDrainer) runsPods(s *site.Snapshot) bool {
-	return s.State.Policy.Kubernetes && d.K3s.State().Running
-}
-
 // Drain cordons the node, evicts its pods and returns what it waits for. The drain is over when the pods are gone, have
 // no other node to go to, or the timeout has passed since *startedAt, which the first call sets.
 func (d *NodeDrainer) Drain(ctx context.Context, s *site.Snapshot, startedAt *time.Time) condition.Condition {
-	if !d.runsPods(s) {
+	if !s.State.Policy.Kubernetes || !d.K3s.State().Running {
 		return condition.Condition{}
 	}
 	if startedAt.IsZero() {

@@ -44,11 +44,9 @@ type Controller struct {
 	attempts     attempts
 	abandoned    condition.Condition // why the last reboot request was dropped
 	healthySince time.Time           // zero unless the node is healthy after its restart
-	postponed    condition.Condition // why a reboot was last postponed
-	postponedAt  time.Time
+	postponed    postponement
 
-	// ignoresBudgets is `muster reboot --ignore-budgets`. It lasts until the agent exits or the reboot is cancelled.
-	ignoresBudgets atomic.Bool
+	budgetsIgnoredAt atomic.Pointer[time.Time] // set by `muster reboot --ignore-budgets`
 
 	mu     sync.Mutex
 	status status

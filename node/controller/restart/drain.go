@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/k3s/admin"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -13,8 +14,14 @@ import (
 const (
 	// overrideTimeout is how long the coordinator has to override the budgets after the drain timeout.
 	overrideTimeout = 20 * time.Second
-	// postponementDuration is how long a node declines a lease for a reboot after a budget has held one up.
-	postponementDuration = 5 * time.Minute
+	// budgetCheckTimeout is how long a node tries to learn its budgets. Then it proceeds, because the reboot may be
+	// what repairs Kubernetes.
+	budgetCheckTimeout = 30 * time.Second
+	// maxPostponement limits a postponement, in drain timeouts. It starts at two and doubles, so that nodes that are
+	// held up cannot pass the lease among themselves forever.
+	maxPostponement = 32
+	// ignoreBudgetsDuration is how long `muster reboot --ignore-budgets` applies.
+	ignoreBudgetsDuration = time.Hour
 )
 
 // Drainer moves pods off this node; *kubernetes.NodeDrainer implements it.
@@ -31,21 +38,31 @@ type Drainer interface {
 type drainProgress struct {
 	cordonedAt, evictionStart, timedOutAt time.Time
 	protected                             []admin.ProtectedPod
+	checked                               bool // protected comes from the API server
+}
+
+// postponement is the last time that a budget held up a reboot.
+type postponement struct {
+	reason   condition.Condition
+	start    time.Time
+	duration time.Duration
 }
 
 // drain returns what the drain waits for. It evicts nothing until the budgets allow every eviction, so an attempt that is
 // postponed usually disrupts no application. They can close again as pods leave, so they also have the last word.
 func (c *Controller) drain(ctx context.Context, s *site.Snapshot) condition.Condition {
 	d := &c.preparation.drain
-	if c.ignoresBudgets.Load() {
+	if c.ignoresBudgets() {
 		return c.Pods.Drain(ctx, s, &d.evictionStart)
 	}
 	if d.cordonedAt.IsZero() {
 		d.cordonedAt = time.Now()
 	}
-	// A failed check changes nothing. If all of them fail, the reboot goes ahead, because it may repair Kubernetes.
-	if protected, err := c.Pods.Cordon(ctx, s); err == nil || len(protected) > 0 {
-		d.protected = protected
+	switch protected, err := c.Pods.Cordon(ctx, s); {
+	case err == nil || len(protected) > 0:
+		d.protected, d.checked = protected, true
+	case !d.checked && time.Since(d.cordonedAt) < budgetCheckTimeout:
+		return condition.DrainFailed.New("error", sanitize.Line(err.Error()))
 	}
 	if len(d.protected) == 0 {
 		d.timedOutAt = time.Time{}
@@ -73,17 +90,25 @@ func (c *Controller) awaitBudget(timeout rollout.DrainTimeout) condition.Conditi
 		return condition.DrainTimedOut.New(args...)
 	}
 	*d = drainProgress{}
-	c.postponed, c.postponedAt = condition.RebootPostponed.New(args...), time.Now()
-	c.Event("reboot", "the reboot was postponed", c.postponed.String())
-	return c.postponed
+	c.postponed = postponement{
+		reason: condition.RebootPostponed.New(args...), start: time.Now(),
+		duration: min(2*max(c.postponed.duration, timeout.Limit()), maxPostponement*timeout.Limit()),
+	}
+	c.Event("reboot", "the reboot was postponed by "+c.postponed.duration.String(), c.postponed.reason.String())
+	return c.postponed.reason
 }
 
 // postponement returns why the node declines to reboot now, if it does. The coordinator then takes its lease back.
 func (c *Controller) postponement() condition.Condition {
-	if c.ignoresBudgets.Load() || time.Since(c.postponedAt) >= postponementDuration {
+	if c.ignoresBudgets() || time.Since(c.postponed.start) >= c.postponed.duration {
 		return condition.Condition{}
 	}
-	return c.postponed
+	return c.postponed.reason
+}
+
+func (c *Controller) ignoresBudgets() bool {
+	since := c.budgetsIgnoredAt.Load()
+	return since != nil && time.Since(*since) < ignoreBudgetsDuration
 }
 
 // budgetProblem returns the postponement, or else wait if the drain is waiting for a budget.

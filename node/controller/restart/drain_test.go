@@ -41,7 +41,9 @@ func TestDrain_PostponesRebootWhileBudgetProtectsPod(t *testing.T) {
 		require.Contains(t, f.rig.Run()[0].String(), "db-primary")
 		require.False(t, f.rig.Cordoned)
 
-		require.InDelta(t, 5*time.Minute, f.runUntil(condition.DrainAwaitsBudget), float64(2*time.Second))
+		require.InDelta(t, 4*time.Minute, f.runUntil(condition.DrainAwaitsBudget), float64(2*time.Second))
+		f.runUntil(condition.RebootPostponed)
+		require.InDelta(t, 8*time.Minute, f.runUntil(condition.DrainAwaitsBudget), float64(2*time.Second))
 		require.False(t, f.rig.Evicted, "an attempt disrupts no other application")
 		f.rig.Protected = nil
 		f.runUntil(condition.Rebooting)
@@ -66,7 +68,8 @@ func TestDrain_RebootsWithoutKubernetesAPI(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		f.rig.CordonError = errors.New("connection refused")
-		f.runUntil(condition.Rebooting)
+		f.runUntil(condition.DrainFailed)
+		require.Equal(t, 30*time.Second, f.runUntil(condition.Rebooting), "one failed check proves nothing")
 	})
 }
 

@@ -2,6 +2,7 @@ package restart
 
 import (
 	"context"
+	"time"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
@@ -64,10 +65,10 @@ func (c *Controller) RequestReboot(ctx context.Context, s *site.Snapshot, req ap
 	}
 	isHeldUp := !c.currentStatus().budgetProblem.IsZero()
 	if req.IgnoreBudgets {
-		c.ignoresBudgets.Store(true)
-		c.Event("reboot", "the next reboot overrides PodDisruptionBudgets", "")
+		c.budgetsIgnoredAt.Store(new(time.Now()))
+		c.Event("reboot", "a reboot within the next hour overrides PodDisruptionBudgets", "")
 	}
-	if req.IgnoreBudgets && isHeldUp && c.Store.RebootRequest().IsZero() {
+	if liftsBlock := req.IgnoreBudgets && isHeldUp; liftsBlock && !req.Now && c.Store.RebootRequest().IsZero() {
 		c.Changed()
 		return api.RebootState{Requested: true}, nil
 	}
@@ -81,4 +82,4 @@ func (c *Controller) RequestReboot(ctx context.Context, s *site.Snapshot, req ap
 }
 
 // RespectBudgets undoes [api.RebootRequest.IgnoreBudgets].
-func (c *Controller) RespectBudgets() { c.ignoresBudgets.Store(false) }
+func (c *Controller) RespectBudgets() { c.budgetsIgnoredAt.Store(nil) }
