@@ -188,6 +188,7 @@ func (c *container) stop() {
 	timer := time.AfterFunc(stopTimeout, func() { _ = c.nspawn.Process.Kill() })
 	defer timer.Stop()
 	_ = c.nspawn.Wait() // the exit status is irrelevant
+	c.leader = 0
 	removeCgroups(c.t, c.name)
 }
 
