@@ -73,6 +73,7 @@ func TestQueries_UseOnlyServedMetrics(t *testing.T) {
 	for _, file := range []string{"prometheus.yaml", "kubernetes.yaml"} {
 		require.Contains(t, readFile(t, file), fmt.Sprintf("$1:%d\n", metrics.Port))
 	}
+	require.Contains(t, readFile(t, "vmagent/scrape.yaml"), fmt.Sprintf("{NODE_IP}:%d", metrics.Port))
 }
 
 // A query that selects on a reason would silently stop matching after an upgrade. It may still display the reason.

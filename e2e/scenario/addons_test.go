@@ -17,9 +17,9 @@ import (
 )
 
 // runBuildScript runs one of the scripts e2e/*/build, and returns the path that it prints.
-func runBuildScript(t testing.TB, script string) string {
+func runBuildScript(t testing.TB, script string, args ...string) string {
 	t.Helper()
-	build := exec.CommandContext(t.Context(), script)
+	build := exec.CommandContext(t.Context(), script, args...)
 	build.Stderr = os.Stderr
 	out, err := build.Output()
 	require.NoError(t, err, script)
