@@ -38,13 +38,14 @@ func startFleet(t *testing.T, sites int, kubernetes bool, change ...siteOption) 
 	idle := newConfig(t)
 	idle.NoK3s, idle.JoinOnly = true, true
 	f := &testFleet{laptop: fmt.Sprintf("n%d", sites+1)}
-	f.testSite = startSite(t, sites+1, idle, append(change, func(o *siteOptions) {
+	network := func(o *siteOptions) {
 		o.NodeEnv = map[string][]string{"n1": {"HTTPS_PROXY=http://switch.lab:3128"}}
 		o.NAT = map[string]lab.NAT{}
 		for i := range sites + 1 {
 			o.NAT[fmt.Sprintf("n%d", i+1)] = lab.NATSymmetric
 		}
-	})...)
+	}
+	f.testSite = startSite(t, sites+1, idle, append([]siteOption{network}, change...)...)
 	f.serveProxy()
 	first, kill := f.startFleetRelay(t.TempDir(), "443")
 	second, _ := f.startFleetRelay(t.TempDir(), "8443")

@@ -19,10 +19,11 @@ import (
 //     are output.
 //
 // A comment such as <!-- test: as anna, fails --> on the line before a block sets options: "skip" omits the block,
-// "as anna" selects the second laptop, and "fails" means that the block's last command must fail.
+// "as anna" selects the second laptop, "fails" means that the block's last command must fail, and "in a fleet" leaves
+// the block to a scenario that has a fleet directory.
 type guideStep struct {
-	heading       string // of the enclosing section
-	asAnna, fails bool
+	heading                string // of the enclosing section
+	asAnna, fails, inFleet bool
 
 	path, content          string
 	command, input, output string
@@ -46,6 +47,7 @@ func readGuide(t *testing.T, page string) (steps []guideStep) {
 		}
 		options, language, body := strings.Split(match[2], ", "), match[3], match[4]
 		step := guideStep{heading: heading, asAnna: slices.Contains(options, "as anna")}
+		step.inFleet = slices.Contains(options, "in a fleet")
 		file := guideFileName.FindStringSubmatch(body)
 		switch {
 		case slices.Contains(options, "skip"):

@@ -167,6 +167,9 @@ func (g *guideSite) enrol(laptop, user, role string) {
 // follow runs a guide's steps and logs the transcript. before holds what to do ahead of a section, by its heading.
 func (g *guideSite) follow(page string, before map[string]func()) {
 	for _, step := range readGuide(g.t, page) {
+		if step.inFleet {
+			continue
+		}
 		if prepare, ok := before[step.heading]; ok {
 			delete(before, step.heading)
 			prepare()

@@ -1,0 +1,3 @@
+# Only for `muster bundle pack`. Each site sets its own.
+backup:
+  env: {RESTIC_REPOSITORY: placeholder, RESTIC_PASSWORD: placeholder}
