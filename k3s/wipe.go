@@ -175,21 +175,26 @@ func HasEverRun(runDir string) bool {
 	return exists(upstream.DataDir) || exists(filepath.Join(runDir, SysctlBackupFile))
 }
 
-// Volumes returns the local volumes on the machine at root, each as the NAMESPACE/NAME of its claim if possible.
-func Volumes(root string) (names []string) {
+// Volumes finds the local volumes on the machine at root without asking Kubernetes: those in the default directory, and
+// any other that a pod has mounted. It maps each volume's name to the NAMESPACE/NAME of its claim, or else to itself.
+func Volumes(root string) map[string]string {
+	names := map[string]string{}
+	mounts, _ := filepath.Glob(root + upstream.LocalVolumeMounts) // the pattern is valid
+	for _, mount := range mounts {
+		names[filepath.Base(mount)] = filepath.Base(mount)
+	}
 	entries, _ := os.ReadDir(root + upstream.StorageDir) // missing before the first volume
 	for _, entry := range entries {
 		name := entry.Name()
-		if strings.HasPrefix(name, preservedStoragePrefix) || name == "lost+found" {
-			continue
+		switch parts := strings.Split(name, "_"); {
+		case strings.HasPrefix(name, preservedStoragePrefix), name == "lost+found":
+		case len(parts) == 3: // local-path's VOLUME_NAMESPACE_CLAIM
+			names[parts[0]] = parts[1] + "/" + parts[2]
+		default:
+			names[name] = name
 		}
-		if parts := strings.Split(name, "_"); len(parts) == 3 { // local-path's VOLUME_NAMESPACE_CLAIM
-			name = parts[1] + "/" + parts[2]
-		}
-		names = append(names, name)
 	}
-	slices.Sort(names)
-	return slices.Compact(names)
+	return names
 }
 
 // preserveVolumes moves the local volumes to a backup directory and returns its path, or "" if there are none.

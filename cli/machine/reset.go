@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/deploy/hostos"
-	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/admin"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/upgrade"
 )
@@ -81,7 +81,7 @@ Kubernetes state.`,
 			if m.IsEncrypted() {
 				lost += " The disk is encrypted, and the recovery key cannot restore the data."
 			}
-			volumes := k3s.Volumes(m.Root)
+			volumes := ownVolumes(c, m.Root)
 			if proceed, err := confirmReset(c, confirm, lost, volumes, loseVolumes); !proceed {
 				return err
 			}
@@ -102,6 +102,14 @@ Kubernetes state.`,
 	c.MarkFlagsMutuallyExclusive("cancel", "yes")
 	c.MarkFlagsMutuallyExclusive("cancel", "dry-run")
 	return c
+}
+
+// ownVolumes names this machine's local volumes. It needs neither the agent nor K3s, but finds fewer without them.
+func ownVolumes(c *cobra.Command, root string) []string {
+	ctx, cancel := context.WithTimeout(c.Context(), planTimeout)
+	defer cancel()
+	status, _ := api.Call(ctx, cmdutil.Client(c), api.GetStatus, nil)
+	return (&admin.Cluster{Root: root}).OwnVolumes(ctx, status.Hostname)
 }
 
 // confirmReset describes what is lost, and reports whether the user agrees. --yes alone gives up no volume.
@@ -125,7 +133,7 @@ func confirmReset(
 // resetHostOS resets a node that was set up by `muster join`. It needs no reboot.
 func resetHostOS(c *cobra.Command, confirm *cmdutil.Confirmation, loseVolumes []string) error {
 	const lost = "This machine's site and Kubernetes state will be lost. Local volumes are moved to a backup directory."
-	volumes := k3s.Volumes("")
+	volumes := ownVolumes(c, "")
 	if proceed, err := confirmReset(c, confirm, lost, volumes, loseVolumes); !proceed {
 		return err
 	}

@@ -36,12 +36,16 @@ spec:
   - {metadata: {name: wal}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}
 `
 
-// One of two masters is lost with a database's volumes. An admin gives them up, and the other master loses power before
-// it has deleted them.
+// A worker is lost with a database's volumes. An admin gives them up, and the master loses power before it has deleted
+// them.
 func TestLongVolumes_StatefulSetStartsOverAfterConfirmedRemoval(t *testing.T) {
 	t.Parallel()
-	const survivor, lost, data, wal = "n1", "n2", "default/data-db-0", "default/wal-db-0"
-	s := formSite(t, twoMasters(true), withAddons(t))
+	const data, wal = "default/data-db-0", "default/wal-db-0"
+	config := newConfig(t)
+	config.MinimumNodes, config.K3s = 2, map[string]any{"args": []string{"--disable=traefik", "--disable=servicelb"}}
+	s := startSite(t, 2, config, withAddons(t))
+	s.waitReady(readyTimeout)
+	survivor, lost := s.masters()[0], s.byRole()["worker"][0]
 	survivorHost, lostHost := s.rows()[survivor].Hostname, s.rows()[lost].Hostname
 	waitRunningOn := func(hostname string) {
 		s.waitWorkloads("db runs on "+hostname, func(pods map[string]workloadPod) bool {

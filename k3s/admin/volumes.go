@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -36,16 +37,49 @@ type LocalVolume struct {
 
 func (v LocalVolume) path() string { return volumesPath + "/" + url.PathEscape(v.name) }
 
-// LocalVolumes returns the local volumes of all nodes.
+// LocalVolumes returns the local volumes of all nodes. A volume is not lost while a ready pod uses it, as after an admin
+// has moved its data to the next node of that name.
 func (c *Cluster) LocalVolumes(ctx context.Context) (all []LocalVolume, err error) {
 	err = c.withClient(k3s.Server, func(client apiClient) error {
-		all, err = client.localVolumes(ctx)
-		return err
+		if all, err = client.localVolumes(ctx); err != nil {
+			return err
+		}
+		for i, v := range all {
+			if v.LostWith == "" {
+				continue
+			}
+			pods, err := client.listPods(ctx, v.Node)
+			if err != nil {
+				return err
+			}
+			if slices.ContainsFunc(pods, v.isServedBy) {
+				all[i].LostWith = ""
+			}
+		}
+		return nil
 	})
 	if err != nil {
 		return nil, fmt.Errorf("list the local volumes: %w", err)
 	}
 	return all, nil
+}
+
+func (v LocalVolume) isServedBy(p pod) bool {
+	isReady := p.Status.Conditions.ready("status") == statusTrue
+	return isReady && p.Namespace == v.Claim.Namespace && p.usesClaim(v.Claim.Name)
+}
+
+// OwnVolumes names the local volumes of this node, which is called node. It completes [k3s.Volumes] with the cluster's
+// list if it can get that, which a worker never can.
+func (c *Cluster) OwnVolumes(ctx context.Context, node string) []string {
+	names := k3s.Volumes(c.Root)
+	listed, _ := c.LocalVolumes(ctx)
+	for _, v := range listed {
+		if v.Node == node && v.LostWith == "" {
+			names[v.name] = v.Claim.Namespace + "/" + v.Claim.Name
+		}
+	}
+	return slices.Compact(slices.Sorted(maps.Values(names)))
 }
 
 func (c apiClient) localVolumes(ctx context.Context) (all []LocalVolume, err error) {

@@ -8,6 +8,7 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"os"
 	"path"
 	"slices"
 	"strings"
@@ -17,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/upstream"
 )
 
 const (
@@ -102,6 +104,32 @@ func TestLocalVolumes_OmitsVolumesThatOtherNodesCanUse(t *testing.T) {
 	all, err := c.LocalVolumes(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, []LocalVolume{{Claim: shopClaim("db"), Node: "n1", name: "pv-db", uid: "pv"}}, all)
+}
+
+func TestLocalVolumes_IgnoresMarkWhileReadyPodUsesVolume(t *testing.T) {
+	for ready, lostWith := range map[string]string{"True": "", "False": "A"} {
+		f, c := newFakeStorage(t)
+		f.putVolume("db", `"annotations": {"`+lostWithAnnotation+`": "A"},`, hostnameKey, "n1")
+		f.objects["/api/v1/pods"] = fmt.Sprintf(`{"items": [{"metadata": {"namespace": "shop"}, "spec": {%s},
+			"status": {"conditions": [{"type": "Ready", "status": %q}]}}]}`, mounting("db"), ready)
+		all, err := c.LocalVolumes(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, lostWith, all[0].LostWith)
+	}
+}
+
+func TestOwnVolumes_CombinesDiskMountsAndCluster(t *testing.T) {
+	f, c := newFakeStorage(t)
+	const mounts = "/var/lib/kubelet/pods/1/volumes/kubernetes.io~local-volume/"
+	for _, dir := range []string{upstream.StorageDir + "/pv-db_shop_db", mounts + "pv-db", mounts + "pv-static"} {
+		require.NoError(t, os.MkdirAll(c.Root+dir, 0o755))
+	}
+	f.putVolume("static", "", hostnameKey, "n1")
+	f.putVolume("unused", "", hostnameKey, "n1")
+	f.putVolume("other", "", hostnameKey, "n2")
+	require.Equal(t, []string{"shop/db", "shop/static", "shop/unused"}, c.OwnVolumes(t.Context(), "n1"))
+	require.NoError(t, os.Remove(c.Root+k3s.KubeconfigPath(k3s.Server)))
+	require.Equal(t, []string{"pv-static", "shop/db"}, c.OwnVolumes(t.Context(), "n1"), "on a worker")
 }
 
 func TestMarkVolumesLost_KeepsMarkOfEarlierNode(t *testing.T) {

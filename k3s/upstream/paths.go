@@ -20,6 +20,9 @@ const (
 	BinariesDir = DataDir + "/data"
 	// StorageDir holds the volumes of the local-path provisioner (docs.k3s.io/add-ons/storage).
 	StorageDir = DataDir + "/storage"
+	// LocalVolumeMounts matches the mounted volumes of type `local`, each named after its PersistentVolume (Kubernetes's
+	// pkg/volume/local).
+	LocalVolumeMounts = "/var/lib/kubelet/pods/*/volumes/kubernetes.io~local-volume/*"
 	// RunDir holds containerd's runtime state.
 	RunDir = "/run/k3s"
 )

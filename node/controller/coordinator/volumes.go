@@ -20,8 +20,8 @@ import (
 const (
 	// maxVolumeCheckInterval is the time between two listings of the volumes in a site that does not change.
 	maxVolumeCheckInterval = time.Minute
-	// volumeListTimeout leaves a command the time to respond while the API server hangs.
-	volumeListTimeout = 3 * time.Second
+	// VolumeListTimeout leaves a command the time to respond while the API server hangs.
+	VolumeListTimeout = 3 * time.Second
 	// maxListedClaims is how many claims a condition names.
 	maxListedClaims = 5
 )
@@ -39,7 +39,7 @@ func ClaimsByNode(ctx context.Context, s *site.Snapshot, cluster VolumeLister) (
 	if !ownsCluster(s) {
 		return nil, errors.New("this master is joining or restoring the cluster")
 	}
-	ctx, cancel := context.WithTimeout(ctx, volumeListTimeout)
+	ctx, cancel := context.WithTimeout(ctx, VolumeListTimeout)
 	defer cancel()
 	volumes, err := cluster.LocalVolumes(ctx)
 	if err != nil {

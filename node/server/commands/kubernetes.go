@@ -20,6 +20,8 @@ import (
 type Cluster interface {
 	merge.Cluster
 	coordinator.VolumeLister
+	// OwnVolumes names the local volumes of this node.
+	OwnVolumes(ctx context.Context, node string) []string
 	// SaveEtcd writes an online snapshot of the local etcd.
 	SaveEtcd(context.Context, io.Writer) error
 	// IssueCertificate returns a client certificate that binds key to the user with this ID, and the CA of the API

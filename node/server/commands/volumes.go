@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/node/controller/coordinator"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
@@ -18,9 +17,11 @@ func (c *Commands) planVolumes(ctx context.Context, s *site.Snapshot, change *ap
 	add := func(format string, args ...any) {
 		change.Effects = append(change.Effects, fmt.Sprintf(format, args...))
 	}
-	if change.Action == roles.RequestLeave { // a worker cannot ask Kubernetes, and may not have claims deleted
-		if change.Volumes = k3s.Volumes(""); len(change.Volumes) > 0 {
-			add("the cluster loses these local volumes, which are moved to a backup directory: %s",
+	if change.Action == roles.RequestLeave { // a node may not have claims deleted, because it may be stolen
+		ctx, cancel := context.WithTimeout(ctx, coordinator.VolumeListTimeout)
+		defer cancel()
+		if change.Volumes = c.Cluster.OwnVolumes(ctx, change.Hostname); len(change.Volumes) > 0 {
+			add("the cluster loses these local volumes, although their data stays on the disk: %s",
 				strings.Join(change.Volumes, ", "))
 			add("their pods wait until you run `muster node remove %s` on a master", change.ID)
 		}
