@@ -79,19 +79,19 @@ func (c *Controller) drain(ctx context.Context, s *site.Snapshot) condition.Cond
 // awaitBudget waits for the timeout, then for the coordinator's override, and then postpones the reboot.
 func (c *Controller) awaitBudget(timeout rollout.DrainTimeout) condition.Condition {
 	d := &c.preparation.drain
-	args := []any{"pod", d.protected[0].Name, "budget", d.protected[0].Budget}
+	p := d.protected[0]
 	if time.Since(d.cordonedAt) < timeout.Limit() {
-		return condition.DrainAwaitsBudget.New(args...)
+		return condition.DrainAwaitsBudget.New("pod", p.Name, "budget", p.Budget)
 	}
 	if d.timedOutAt.IsZero() {
 		d.timedOutAt = time.Now()
 	}
 	if timeout != rollout.DrainTimeoutOff && time.Since(d.timedOutAt) < overrideTimeout {
-		return condition.DrainTimedOut.New(args...)
+		return condition.DrainTimedOut.New("pod", p.Name, "budget", p.Budget)
 	}
 	*d = drainProgress{}
 	c.postponed = postponement{
-		reason: condition.RebootPostponed.New(args...), start: time.Now(),
+		reason: condition.RebootPostponed.New("pod", p.Name, "budget", p.Budget), start: time.Now(),
 		duration: min(2*max(c.postponed.duration, timeout.Limit()), maxPostponement*timeout.Limit()),
 	}
 	c.Event("reboot", "the reboot was postponed by "+c.postponed.duration.String(), c.postponed.reason.String())
