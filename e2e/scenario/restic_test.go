@@ -141,7 +141,7 @@ func TestLongBackup_RestoresRebuiltSiteByGuide(t *testing.T) {
 	require.NoError(t, s.Wipe(t.Context(), "n1"))
 	s.followUntil("sites spare")
 	s.install("n1", "/root/rebuilt.yaml")
-	s.waitShell(`{ muster sites accept shop-0042 </dev/null || :; } | grep -E 'shop-0042 +replace'`)
+	s.waitShell(`muster sites accept shop-0042 --dry-run | grep -E 'shop-0042 +replace'`)
 	s.followUntil("SELECT item")
 	const contents = inTill + `sh -c 'sqlite3 /data/till.db "SELECT item FROM sales" && ls /data'`
 	require.Equal(t, "coffee\n2\nreceipt\ntill.db\n", s.waitShell(contents))
