@@ -309,6 +309,13 @@ func (m *Machine) SetClockOffset(d time.Duration) {
 	m.opts.ClockOffset = d
 }
 
+// SetDrives changes Options.Drives for subsequent boots.
+func (m *Machine) SetDrives(drives ...Drive) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.opts.Drives = drives
+}
+
 // WaitOff waits until the machine has powered itself off.
 func (m *Machine) WaitOff(ctx context.Context) error {
 	m.mu.Lock()

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -35,10 +36,14 @@ type Options struct {
 	Name string
 	// Disk is a qcow2 file that the machine writes to (NewOverlay). Not needed with Kernel.
 	Disk string
+	// Controller is Disk's controller. Default Virtio.
+	Controller Controller
 	// SectorSize is Disk's sector size in bytes. Default 512. A BIOS cannot boot from 4096.
 	SectorSize int
 	// ExtraDisks are additional disks, raw or qcow2 according to their extension.
 	ExtraDisks []string
+	// Drives are additional drives that come before Disk on the PCI bus, so that firmware prefers them.
+	Drives []Drive
 	// CD is an ISO image for the CD drive. It boots if no disk does.
 	CD string
 	// Arch is AMD64 when empty. ARM64 is emulated.
@@ -54,6 +59,8 @@ type Options struct {
 	MemoryMiB, CPUs int
 	// Network is the segment to attach to; nil means no NIC.
 	Network *Network
+	// NIC is the QEMU device on Network, such as "e1000e" or USBNIC. Default "virtio-net-pci".
+	NIC string
 	// MAC is the NIC's address. If empty, the network assigns one.
 	MAC string
 	// Script runs in the guest before the agent; see HookName.
@@ -72,6 +79,8 @@ type Options struct {
 	TPM bool
 	// Snapshot names a snapshot of Disk (Machine.Save) to resume from instead of the first boot.
 	Snapshot string
+	// Args are further arguments for QEMU, such as "-device", "i6300esb" or "-machine", "i8042=off".
+	Args []string
 }
 
 const (
@@ -110,7 +119,24 @@ func (o Options) withDefaults() (Options, error) {
 			return o, fmt.Errorf("MAC: %w", err)
 		}
 	}
+	for _, d := range o.drives() {
+		if err := d.validate(); err != nil {
+			return o, err
+		}
+	}
 	return o, nil
+}
+
+// drives returns all drives but the CD, in the order of their PCI addresses.
+func (o Options) drives() []Drive {
+	all := slices.Clone(o.Drives)
+	if o.Disk != "" {
+		all = append(all, Drive{File: o.Disk, Controller: o.Controller, SectorSize: o.SectorSize})
+	}
+	for _, file := range o.ExtraDisks {
+		all = append(all, Drive{File: file})
+	}
+	return all
 }
 
 // firmwareFiles returns the UEFI images from Debian's packages ovmf (4 MiB flash) and qemu-efi-aarch64.
@@ -158,17 +184,6 @@ func qemuArgs(o Options, a Accelerator, p paths, tap string) []string {
 	for _, name := range sortedKeys(p.files) {
 		args = append(args, "-fw_cfg", "name="+name+",file="+p.files[name])
 	}
-	switch {
-	case o.Disk == "":
-	case o.SectorSize == 0:
-		args = append(args, "-drive", "if=virtio,format=qcow2,file="+o.Disk)
-	default:
-		args = append(args, "-drive", "if=none,id=disk,format=qcow2,file="+o.Disk, "-device",
-			fmt.Sprintf("virtio-blk-pci,drive=disk,logical_block_size=%d,physical_block_size=%[1]d", o.SectorSize))
-	}
-	for _, disk := range o.ExtraDisks {
-		args = append(args, "-drive", "if=virtio,format="+diskFormat(disk)+",file="+disk)
-	}
 	if o.CD != "" {
 		args = append(args, "-device", "virtio-scsi-pci", "-device", "scsi-cd,drive=cd",
 			"-drive", "if=none,id=cd,media=cdrom,readonly=on,format=raw,file="+o.CD)
@@ -178,11 +193,10 @@ func qemuArgs(o Options, a Accelerator, p paths, tap string) []string {
 			"-device", "tpm-crb,tpmdev=tpm0")
 	}
 	if tap != "" {
-		nic := "virtio-net-pci,netdev=net0,"
-		if !strings.Contains(o.BootOrder, "n") {
-			nic += "romfile=," // no network boot ROM
-		}
-		args = append(args, "-netdev", "tap,id=net0,ifname="+tap+",script=no,downscript=no", "-device", nic+"mac="+o.MAC)
+		args = append(args, nicArgs(o, tap)...)
+	}
+	for i, d := range o.drives() {
+		args = append(args, d.args("disk"+strconv.Itoa(i))...)
 	}
 	if o.BootOrder != "" {
 		// Many BIOSes reboot if nothing is bootable. QEMU's halts unless it has a timeout, in ms.
@@ -200,7 +214,7 @@ func qemuArgs(o Options, a Accelerator, p paths, tap string) []string {
 	if o.Snapshot != "" {
 		args = append(args, "-loadvm", o.Snapshot)
 	}
-	return args
+	return append(args, o.Args...)
 }
 
 func diskFormat(path string) string {

@@ -186,6 +186,24 @@ func (s system) disk(t testing.TB, name, config string) string {
 	return path
 }
 
+// hardwareBase caches the result of building hardwareDisk's base.
+var hardwareBase struct {
+	sync.Mutex
+	path string
+}
+
+// hardwareDisk returns a private disk with the default image, without K3s. It forms a single-node site at its first
+// boot.
+func hardwareDisk(t testing.TB) string {
+	t.Helper()
+	hardwareBase.Lock()
+	defer hardwareBase.Unlock()
+	if hardwareBase.path == "" {
+		hardwareBase.path = hardwareSystem.disk(t, "hardware", siteConfig(t, 1, false))
+	}
+	return newOverlay(t, hardwareBase.path)
+}
+
 // readySnapshot is formedDisk's snapshot of the running machine.
 const readySnapshot = "ready"
 

@@ -84,9 +84,7 @@ func TestBIOS_BootsReadOnlyAndKeepsPersistentData(t *testing.T) {
 
 func TestUEFI_BootsHardwareKernel(t *testing.T) {
 	parallel(t)
-	m := startMachine(t, vm.Options{
-		Disk: newOverlay(t, hardwareSystem.disk(t, "hardware", siteConfig(t, 1, false))), Firmware: vm.UEFI,
-	})
+	m := startMachine(t, vm.Options{Disk: hardwareDisk(t), Firmware: vm.UEFI})
 	m.waitReady()
 	requireLayout(t, m)
 	require.Contains(t, m.sh("ls /sys/firmware"), "efi")
