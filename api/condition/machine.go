@@ -24,6 +24,12 @@ var (
 			"That can disconnect disks and hang the machine.",
 		Remedy: "Use the board manufacturer's power supply, and a powered hub for disks.",
 	})
+	DriverMissing = define(Definition{
+		Code: "DriverMissing", Type: TypeHardwareFault, Severity: Warning,
+		Message: "The {kind} controller {id} at {address} has no driver.",
+		Remedy: "Use an image with its driver or with a newer kernel (docs/guides/os-image.md). " +
+			"If the controller is not needed, disable it in the firmware settings.",
+	})
 	TimeSyncPending = define(Definition{
 		Code: "TimeSyncPending", Type: TypeNodeStarting, Severity: Pending,
 		Message: "K3s will create the cluster when the clock is synchronised, or after {timeout}.",

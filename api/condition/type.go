@@ -69,7 +69,7 @@ var (
 	TypeResourcePressure = defineType("ResourcePressure",
 		"A node is short of disk space, memory or a kernel resource.")
 	TypeHardwareFault = defineType("HardwareFault",
-		"A disk, a file system or the power supply is failing or inadequate.")
+		"A disk, a file system or the power supply is failing or inadequate, or a controller has no driver.")
 	TypeClockSkew = defineType("ClockSkew",
 		"A node's clock differs from a master's, or is outside the validity of a certificate.")
 	TypeDiskUnlockAtRisk = defineType("DiskUnlockAtRisk",

@@ -1,4 +1,4 @@
-// Package host queries and controls the local Linux system: its mounts, memory, uptime and systemd units.
+// Package host queries and controls the local Linux system: its mounts, memory, uptime, PCI devices and systemd units.
 package host
 
 import (

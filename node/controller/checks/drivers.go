@@ -1,0 +1,64 @@
+package checks
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/host"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/site"
+)
+
+// DriverHost is the machine that [Drivers] checks. [Linux] implements it.
+type DriverHost interface {
+	// DriverlessControllers is [host.DriverlessControllers].
+	DriverlessControllers() (found []host.PCIController, known bool)
+	// PrintOnConsoles prints a line on all consoles.
+	PrintOnConsoles(line string)
+}
+
+// Drivers reports network and storage controllers without a driver. It also prints them on the consoles, because a
+// machine without a network cannot be asked.
+type Drivers struct {
+	Host DriverHost
+
+	warnings condition.List
+}
+
+// Info implements [controller.Controller].
+func (*Drivers) Info() controller.Info {
+	i := info("drivers", "Reports network and storage controllers that have no driver.")
+	i.Scope = controller.Machine
+	return i
+}
+
+// Reconcile lists the controllers. It keeps the last result while udev is busy.
+func (d *Drivers) Reconcile(context.Context, *site.Snapshot) (condition.List, error) {
+	found, known := d.Host.DriverlessControllers()
+	if !known {
+		return d.warnings, nil
+	}
+	var warnings condition.List
+	for _, c := range found {
+		warning := condition.DriverMissing.New("kind", c.Kind, "id", c.ID, "address", c.Address)
+		if !slices.ContainsFunc(d.warnings, warning.Equal) {
+			d.Host.PrintOnConsoles(warning.Report(nil).Message)
+		}
+		warnings = append(warnings, warning)
+	}
+	d.warnings = warnings
+	return warnings, nil
+}
+
+// DriverlessControllers implements [DriverHost].
+func (Linux) DriverlessControllers() ([]host.PCIController, bool) {
+	return host.DriverlessControllers("/")
+}
+
+// PrintOnConsoles implements [DriverHost]. The kernel prints errors in its log even with the argument "quiet".
+func (Linux) PrintOnConsoles(line string) {
+	_ = os.WriteFile("/dev/kmsg", fmt.Appendf(nil, "<3>muster: %s\n", line), 0) // `muster why` reports it regardless
+}
