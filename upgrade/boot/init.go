@@ -121,7 +121,7 @@ func (m *machine) boot() error {
 	if err != nil {
 		return err
 	}
-	m.report = Report{Slot: c.Slot, Image: c.Image, Reset: c.Reset}
+	m.report = Report{Slot: c.Slot, Image: c.Image, Reset: c.Reset, Modules: loadedModules()}
 	m.logf("slot %s, image %s, %s on %s", c.Slot, cmp.Or(c.Image, "-"), c.File, cmp.Or(c.Label, c.URL, "memory"))
 	if err = m.assemble(string(line)); err == nil {
 		err = m.switchRoot(c.Init)

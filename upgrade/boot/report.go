@@ -2,6 +2,8 @@ package boot
 
 import (
 	"encoding/json"
+	"os"
+	"strings"
 
 	"github.com/muster-edge/muster/internal/durable"
 )
@@ -13,6 +15,18 @@ type Report struct {
 	Reset       bool     `json:"reset"`
 	StateDevice string   `json:"state_device"`
 	Problems    []string `json:"problems"` // messages; never null
+	// Modules are the kernel modules that the initrd loaded before it searched for the disk.
+	Modules []string `json:"modules,omitempty"`
+}
+
+// loadedModules returns the names of the kernel's loaded modules.
+func loadedModules() (names []string) {
+	list, _ := os.ReadFile("/proc/modules") // absent if the kernel has no module support
+	for line := range strings.Lines(string(list)) {
+		name, _, _ := strings.Cut(line, " ")
+		names = append(names, name)
+	}
+	return names
 }
 
 func (r Report) write(name string) error {
