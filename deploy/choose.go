@@ -28,25 +28,48 @@ type DiskSelector struct {
 	Device string   // a disk name, with * as a wildcard; empty or "auto": the only empty disk
 	Wipe   []string // disks whose data may be erased
 	Sizes  Sizes
+	// Confirmed is the ID of a disk that a user has agreed to erase, whatever it holds. It overrides Device and Wipe.
+	Confirmed string
 }
 
 // Choose selects the disk for an unattended installation of a slot file (the OS image as a file system image), using
 // the rule in docs/guides/install.md. The error explains the problem and the fix to the user.
 func Choose(slot string, s DiskSelector) (Device, error) {
-	info, err := os.Stat(slot)
-	if err != nil {
-		return Device{}, fmt.Errorf("find the image to install: %w", err)
-	}
-	found, err := listDisks()
+	found, minSize, err := survey(slot, s.Sizes)
 	if err != nil {
 		return Device{}, err
+	}
+	return s.choose(found, minSize)
+}
+
+// Candidate is a disk that a user may be offered.
+type Candidate struct {
+	Device
+	Problem string // why it cannot be used even if it is erased, as a predicate: "is too small; …"
+}
+
+// Candidates returns this machine's disks, assessed for the installation of a slot file.
+func Candidates(slot string, sizes Sizes) (all []Candidate, err error) {
+	found, minSize, err := survey(slot, sizes)
+	for _, d := range found {
+		all = append(all, Candidate{d.Device, d.problem(minSize)})
+	}
+	return all, err
+}
+
+// survey returns this machine's disks, and the size in bytes that a disk needs for the slot file.
+func survey(slot string, sizes Sizes) (found []disk, minSize int64, err error) {
+	info, err := os.Stat(slot)
+	if err != nil {
+		return nil, 0, fmt.Errorf("find the image to install: %w", err)
 	}
 	carried, err := bundleNextTo(slot)
 	if err != nil {
-		return Device{}, err
+		return nil, 0, err
 	}
-	s.Sizes.bundle = carried.size
-	return s.choose(found, minDiskSize(info.Size(), s.Sizes))
+	sizes.bundle = carried.size
+	found, err = listDisks()
+	return found, minDiskSize(info.Size(), sizes), err
 }
 
 func (s DiskSelector) choose(found []disk, minSize int64) (Device, error) {
@@ -69,6 +92,9 @@ func fixedDisks(all []disk) []disk {
 
 // pick applies the disk selection rule. minSize is in bytes.
 func (s DiskSelector) pick(found []disk, minSize int64) (Device, error) {
+	if s.Confirmed != "" {
+		return pickConfirmed(found, s.Confirmed, minSize)
+	}
 	if len(fixedDisks(found)) > 1 { // names such as /dev/sda can change with each boot
 		s.Wipe = slices.DeleteFunc(slices.Clone(s.Wipe), func(name string) bool {
 			return !strings.HasPrefix(name, "/dev/disk/")
@@ -110,8 +136,30 @@ func (s DiskSelector) pick(found []disk, minSize int64) (Device, error) {
 	return Device{}, errors.Join(rejections...)
 }
 
+// pickConfirmed returns the disk with this ID, and never another one.
+func pickConfirmed(found []disk, id string, minSize int64) (Device, error) {
+	i := slices.IndexFunc(found, func(d disk) bool { return d.ID == id })
+	if i < 0 {
+		return Device{}, fmt.Errorf("no disk has the ID %q; it changes when the disk is detached or the machine reboots", id)
+	}
+	if problem := found[i].problem(minSize); problem != "" {
+		return Device{}, fmt.Errorf("%s %s", found[i], problem)
+	}
+	return found[i].Device, nil
+}
+
 // rejectReason returns why a disk cannot be used and how to fix that, or "" if it is usable.
 func (s DiskSelector) rejectReason(d disk, minSize int64) string {
+	problem := d.problem(minSize)
+	if problem == "" && len(d.Contents) > 0 && !slices.ContainsFunc(s.Wipe, d.matches) {
+		return fmt.Sprintf("contains %s; to allow erasing it, set install.wipe: %s",
+			summarize(d.Contents), d.stableName())
+	}
+	return problem
+}
+
+// problem is like rejectReason, for a disk that may be erased.
+func (d disk) problem(minSize int64) string {
 	switch {
 	case d.Removable:
 		return "is a removable or USB drive, which the installer never uses; add an internal disk"
@@ -119,9 +167,6 @@ func (s DiskSelector) rejectReason(d disk, minSize int64) string {
 		return fmt.Sprintf("cannot be used: %v; alternatively, add another disk", d.unusable)
 	case d.Size < minSize:
 		return fmt.Sprintf("is too small; use a disk of at least %d GiB", (minSize+1<<30-1)>>30)
-	case len(d.Contents) > 0 && !slices.ContainsFunc(s.Wipe, d.matches):
-		return fmt.Sprintf("contains %s; to allow erasing it, set install.wipe: %s",
-			summarize(d.Contents), d.stableName())
 	}
 	return ""
 }

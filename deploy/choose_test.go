@@ -102,6 +102,35 @@ func TestChoose_AppliesDiskSelectionRule(t *testing.T) {
 	}
 }
 
+func TestChoose_SelectsOnlyConfirmedDisk(t *testing.T) {
+	const size = 20 << 30
+	disks := []disk{
+		{Device: Device{ID: "empty", Path: "/dev/sda", Size: size}},
+		{Device: Device{ID: "windows", Path: "/dev/sdb", Size: size, Contents: []string{"x"}}},
+		{Device: Device{ID: "muster", Path: "/dev/sdc", Size: size, Contents: []string{"x"}, Installed: true}},
+		{Device: Device{ID: "usb", Path: "/dev/sdd", Size: size, Removable: true}},
+		{Device: Device{ID: "busy", Path: "/dev/sde", Size: size}, unusable: ErrInUse},
+	}
+	for id, want := range map[string]string{
+		"empty": "/dev/sda", "windows": "/dev/sdb", "muster": "/dev/sdc", "usb": "", "busy": "", "detached": "",
+	} {
+		got, err := DiskSelector{Device: "/dev/sda", Confirmed: id}.choose(disks, size)
+		require.Equal(t, want, got.Path, id)
+		require.Equal(t, want == "", err != nil, id)
+	}
+}
+
+func TestDiskID_ChangesWhenAnotherDiskTakesTheName(t *testing.T) {
+	sys := t.TempDir()
+	attach := func(sequence string) string {
+		require.NoError(t, os.WriteFile(filepath.Join(sys, "diskseq"), []byte(sequence), 0o644))
+		return diskID(sys)
+	}
+	first := attach("9")
+	require.Equal(t, first, diskID(sys))
+	require.NotEqual(t, first, attach("10"))
+}
+
 func TestProbeContents_DescribesDiskContents(t *testing.T) {
 	const size = 64 * mib
 	for name, c := range map[string]struct {

@@ -3,7 +3,9 @@ package deploy
 import (
 	"bytes"
 	"cmp"
+	"crypto/sha256"
 	"encoding/binary"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"os"
@@ -28,6 +30,7 @@ var (
 
 // Device is a disk of the running machine.
 type Device struct {
+	ID         string   // identifies the disk until it is detached or the machine reboots
 	Path       string   // /dev/NAME, links resolved
 	Aliases    []string // its other names, such as /dev/disk/by-id/MODEL_SERIAL
 	Model      string   // as reported by the disk; may be empty
@@ -57,6 +60,9 @@ func listDisks() (found []disk, err error) {
 		device, err := inspect("/dev/" + d.Name())
 		if err == nil {
 			_, err = device.bootFirmware(FirmwareBoth)
+		}
+		if err == nil {
+			err = checkInitrdFinds("/", device.Path)
 		}
 		found = append(found, disk{device, err})
 	}
@@ -98,6 +104,7 @@ func inspect(path string) (Device, error) {
 	}
 	// An SD card has a name instead of a model.
 	d.Model = cmp.Or(upgrade.SysfsAttribute(sys, "device/model"), upgrade.SysfsAttribute(sys, "device/name"))
+	d.ID = diskID(sys)
 	d.Removable = upgrade.IsRemovable(sys)
 	d.Aliases = udevLinks(resolved)
 	f, err := os.Open(resolved)
@@ -114,6 +121,17 @@ func inspect(path string) (Device, error) {
 		return d, fmt.Errorf("%s: %w", resolved, err)
 	}
 	return d, nil
+}
+
+// diskID returns the Device.ID of the disk with this sysfs directory. A disk that takes over another's name gets a new
+// sequence number from Linux 5.15 and later. The serial numbers cover older kernels.
+func diskID(sys string) string {
+	facts := []string{upgrade.SysfsAttribute("/proc/sys/kernel/random", "boot_id"), sys}
+	for _, name := range []string{"diskseq", "size", "wwid", "serial", "device/wwid", "device/serial"} {
+		facts = append(facts, upgrade.SysfsAttribute(sys, name))
+	}
+	sum := sha256.Sum256([]byte(strings.Join(facts, "\n")))
+	return hex.EncodeToString(sum[:6])
 }
 
 // sectorSizeOf returns the logical sector size in bytes, or the default for a regular file.

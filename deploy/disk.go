@@ -35,7 +35,8 @@ type Result struct {
 	Identity   image.Identity
 	Bundle     string // the version of the bundle that it carries, if any and if known
 	Partitions []Partition
-	Size       int64 // bytes
+	Size       int64  // bytes
+	Device     Device // set only by Install
 }
 
 // Disk builds a bootable raw disk image. It requires root for loop devices and mounts. It works in the directory

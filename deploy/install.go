@@ -90,13 +90,19 @@ func (o InstallOptions) write(ctx context.Context, s slotSource) (r Result, err 
 	if err != nil {
 		return r, err
 	}
+	if o.Slot != "" {
+		if err := checkInitrdFinds("/", device.Path); err != nil {
+			return r, err
+		}
+	}
 	if o.Firmware, err = o.Firmware.ForPlatform(s.identity.Platform); err != nil {
 		return r, err
 	}
 	if o.Firmware, err = device.bootFirmware(o.Firmware); err != nil {
 		return r, err
 	}
-	r, o.Sizes.bundle = Result{Identity: s.identity, Bundle: s.bundle.version, Size: device.Size}, s.bundle.size
+	r = Result{Identity: s.identity, Bundle: s.bundle.version, Size: device.Size, Device: device}
+	o.Sizes.bundle = s.bundle.size
 	if r.Partitions, err = planLayout(device.Size, s.size, o.Sizes.forSectors(device.SectorSize)); err != nil {
 		return r, err
 	}

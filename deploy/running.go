@@ -82,8 +82,8 @@ func (s DiskSelector) chooseRunning(found []disk, roots []string, minSize int64)
 	if d.unusable == nil {
 		_, d.unusable = d.bootFirmware(FirmwareBoth)
 	}
-	if reason := (DiskSelector{Wipe: []string{d.Path}}).rejectReason(d, minSize); reason != "" {
-		return d, fmt.Errorf("%s %s", d, reason)
+	if problem := d.problem(minSize); problem != "" {
+		return d, fmt.Errorf("%s %s", d, problem)
 	}
 	if len(found) > 1 && !strings.HasPrefix(d.stableName(), "/dev/disk/") {
 		return d, fmt.Errorf("%s has no stable name in /dev/disk, so it cannot be identified after a reboot; remove "+

@@ -53,8 +53,7 @@ func (d Device) bootFirmware(want Firmware) (Firmware, error) {
 	if d.SectorSize <= sectorSize {
 		return want, nil
 	}
-	_, err := os.Stat("/sys/firmware/efi")
-	if want == FirmwareUEFI || (want == FirmwareBoth && err == nil) {
+	if want == FirmwareUEFI || (want == FirmwareBoth && bootedWithUEFI()) {
 		return FirmwareUEFI, nil
 	}
 	return "", fmt.Errorf("%w: %s has %d-byte sectors, which BIOS cannot boot from; switch the firmware from BIOS "+

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"runtime"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -110,6 +111,19 @@ func (f *Confirmation) Ask(c *cobra.Command) (proceed bool, err error) {
 // AskTyped is Ask for operations that erase data: the user must type word, such as the name of the disk.
 func (f *Confirmation) AskTyped(c *cobra.Command, word string) (proceed bool, err error) {
 	return f.ask(c, "Type "+word+" to continue: ", func(answer string) bool { return answer == word })
+}
+
+// AskChoice prompts for one of choices, and returns it. No flag can answer, so with --yes or --dry-run it returns
+// ErrNoTerminal.
+func (f *Confirmation) AskChoice(c *cobra.Command, prompt string, choices []string) (choice string, err error) {
+	if f.yes || f.dryRun {
+		return "", ErrNoTerminal
+	}
+	_, err = f.ask(c, prompt, func(answer string) bool {
+		choice = answer
+		return slices.Contains(choices, answer)
+	})
+	return choice, err
 }
 
 func (f *Confirmation) ask(c *cobra.Command, prompt string, accepts func(answer string) bool) (bool, error) {

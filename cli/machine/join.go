@@ -16,13 +16,13 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/provision"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/deploy/hostos"
 	"github.com/muster-edge/muster/internal/fetch"
 	"github.com/muster-edge/muster/k3s/release"
 	"github.com/muster-edge/muster/node"
 	"github.com/muster-edge/muster/node/controller/network/iface"
+	"github.com/muster-edge/muster/p2p/pairing"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/upgrade"
 )
@@ -126,11 +126,15 @@ func join(c *cobra.Command, given []byte, k3s string) (err error) {
 	pairCtx, stopPairing := context.WithCancel(c.Context())
 	defer stopPairing()
 	if cfg == nil {
-		given, err = provision.PairingSource(c.OutOrStdout(), func(_ context.Context, text []byte) error {
-			_, err := parseSiteConfig(c, text)
-			return err
-		})(pairCtx)
+		r, err := pairing.Wait(pairCtx, pairing.Options{
+			Show: func(s pairing.Screen) { fmt.Fprintf(c.OutOrStdout(), "\n%s", s) },
+			Validate: func(r pairing.Request) error {
+				_, err := parseSiteConfig(c, r.Config)
+				return err
+			},
+		})
 		if err == nil {
+			given = r.Config
 			cfg, err = parseSiteConfig(c, given)
 		}
 		if err != nil {

@@ -18,7 +18,7 @@ import (
 )
 
 func newPairCommand() *cobra.Command {
-	var configName, at string
+	var configName, at, erase string
 	var confirm *cmdutil.Confirmation
 	c := &cobra.Command{
 		Use: "pair CODE", Args: cobra.MinimumNArgs(1),
@@ -29,6 +29,10 @@ The machine then installs itself. Each word can be shortened to four letters.
 On a node, as root, the configuration is derived from the node's own, without its
 hostname, role and disk, and you are asked to confirm it. Elsewhere, use --config.
 If p2p.join is approval, a master also approves one machine on the LAN for an hour.
+
+If the machine has no empty disk, or several, its disks are listed and you type the name
+of the one to erase. --yes never erases a disk: repeat the command with --erase and the
+ID from the list.
 
 A code can be used once, and expires after one hour. If it is rejected (exit code 4) as
 already used and you did not use it, someone else has read it: power the machine off and
@@ -45,8 +49,14 @@ start again.`,
 				return err
 			}
 			fmt.Fprintln(c.ErrOrStderr(), "searching for the machine with this pairing code…")
-			machine, err := pairing.Deliver(c.Context(),
-				pairing.Delivery{Code: words, Config: configData, Address: at})
+			delivery := pairing.Delivery{Code: words, Config: configData, Erase: erase, Address: at}
+			machine, err := pairing.Deliver(c.Context(), delivery)
+			if refusal, ok := errors.AsType[*pairing.DiskError](err); ok {
+				if delivery.Erase, err = selectDisk(c, confirm, refusal); err != nil {
+					return err
+				}
+				machine, err = pairing.Deliver(c.Context(), delivery)
+			}
 			if err != nil {
 				return pairingError(err)
 			}
@@ -56,6 +66,7 @@ start again.`,
 	}
 	confirm = addJoinerFlags(c, &configName)
 	c.Flags().StringVar(&at, "at", "", "HOST[:PORT] shown on the machine's console, if it is on another network")
+	c.Flags().StringVar(&erase, "erase", "", "ID of the disk to erase and install on, as listed by an earlier attempt")
 	return c
 }
 

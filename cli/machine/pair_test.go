@@ -25,8 +25,8 @@ func TestPairCommand_DeliversConfigOnce(t *testing.T) {
 	defer cancel()
 	screens, got := make(chan pairing.Screen, 100), make(chan []byte, 1)
 	go func() {
-		configData, _ := pairing.Wait(ctx, pairing.Options{Show: func(s pairing.Screen) { screens <- s }})
-		got <- configData
+		r, _ := pairing.Wait(ctx, pairing.Options{Show: func(s pairing.Screen) { screens <- s }})
+		got <- r.Config
 	}()
 	screen := <-screens
 	at := fmt.Sprintf("--at=127.0.0.1:%d", screen.Port)
@@ -41,6 +41,60 @@ func TestPairCommand_DeliversConfigOnce(t *testing.T) {
 	r = clitest.Run(t, "", args...)
 	require.Equal(t, api.ExitRefused, r.Code)
 	require.Contains(t, r.Stderr, "the pairing code was already used")
+}
+
+func TestPairCommand_ErasesOnlyConfirmedDisk(t *testing.T) {
+	refusal := &pairing.DiskError{Reason: "no disk is empty", Disks: []pairing.Disk{
+		{ID: "0a", Path: "/dev/sda", Problem: "is a removable or USB drive"},
+		{ID: "1b", Path: "/dev/sdb", Contents: []string{"photos"}},
+		{ID: "2c", Path: "/dev/sdc", Model: "ACME\x1b[2J", Contents: []string{"Windows"}},
+	}}
+	for name, test := range map[string]struct {
+		flags  []string
+		typed  string
+		erased string
+	}{
+		"name typed":          {typed: "/dev/sdc\n", erased: "2c"},
+		"yes typed":           {typed: "yes\n"},
+		"unusable disk typed": {typed: "/dev/sda\n"},
+		"no terminal":         {},
+		"--yes":               {flags: []string{"--yes"}, typed: "/dev/sdc\n"},
+		"--erase":             {flags: []string{"--erase", "1b"}, erased: "1b"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			screens, got := make(chan pairing.Screen, 100), make(chan pairing.Request, 1)
+			go func() {
+				r, _ := pairing.Wait(ctx, pairing.Options{
+					Show: func(s pairing.Screen) { screens <- s },
+					Validate: func(r pairing.Request) error {
+						if r.Erase == "" {
+							return refusal
+						}
+						return nil
+					},
+				})
+				got <- r
+			}()
+			screen := <-screens
+			if test.typed != "" {
+				clitest.FakeTerminal(t)
+			}
+			file := clitest.WriteConfig(t, "#cloud-config\np2p: {network_token: "+clitest.NewToken(t)+"}\n")
+			args := []string{"pair", screen.Code.String(), fmt.Sprintf("--at=127.0.0.1:%d", screen.Port), "--config", file}
+			r := clitest.Run(t, test.typed, append(args, test.flags...)...)
+			require.NotContains(t, r.Stderr, "\x1b")
+			if test.erased == "" {
+				require.Equal(t, api.ExitRefused, r.Code, r.Stderr)
+				require.Contains(t, r.Stderr, "ID 2c\n  contains Windows\n")
+				cancel()
+			} else {
+				require.Equal(t, api.ExitOK, r.Code, r.Stderr)
+			}
+			require.Equal(t, test.erased, (<-got).Erase)
+		})
+	}
 }
 
 func TestPairCommand_ValidatesInputBeforeSending(t *testing.T) {

@@ -16,9 +16,10 @@ import (
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/deploy/installer"
 	"github.com/muster-edge/muster/deploy/netboot"
+	"github.com/muster-edge/muster/internal/host"
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/progress"
 	"github.com/muster-edge/muster/node/controller/restart"
-	"github.com/muster-edge/muster/p2p/pairing"
 )
 
 func newInstallCommand() *cobra.Command {
@@ -126,7 +127,8 @@ func newLocalInstaller(
 	progress *cmdutil.Meter, out io.Writer, log *installer.Log,
 ) (i installer.Installer, netbootSource installer.Source, err error) {
 	i = installer.Installer{
-		Config: cmdutil.ConfigSources(nil), Choose: deploy.Choose, Progress: progress.ShowProgress, Out: out,
+		Config: cmdutil.ConfigSources(nil), Choose: deploy.Choose, Candidates: deploy.Candidates,
+		Progress: progress.ShowProgress, Out: out,
 		Install: func(ctx context.Context, o deploy.InstallOptions) (deploy.Result, error) {
 			defer progress.Pause()
 			return deploy.Install(ctx, o)
@@ -142,6 +144,7 @@ func newLocalInstaller(
 		return i, nil, nil
 	}
 	i.OEM, i.GrubEnvFile = "/oem", "/oem/grubenv"
+	i.AddBootEntry = deploy.AddBootEntry
 	receipt := "muster/" + netboot.ReceiptFile
 	i.OEMFiles = func() map[string][]byte {
 		files := map[string][]byte{"muster/install.log": log.Bytes()}
@@ -189,22 +192,15 @@ func autoInstall(c *cobra.Command) error {
 		return err
 	}
 	if i.Sources = []installer.Source{netbootSource}; netbootSource == nil { // a PXE boot uses only the server, which counts its installations
-		i.Sources = []installer.Source{installer.LocalSource, PairingSource(screen, i.Check)}
+		i.Sources = []installer.Source{installer.LocalSource, i.PairingSource(screen)}
 	}
+	// Wait for udev to load the drivers. If it takes longer, no controller is named.
+	_ = process.Run(c.Context(), "udevadm", "settle", "--timeout=60")
+	i.Driverless, _ = host.DriverlessControllers("/")
 	if err := i.Run(c.Context()); c.Context().Err() == nil {
 		return err
 	}
 	return nil // stopped for a manual installation
-}
-
-// PairingSource returns a source that displays a pairing code and waits for a configuration.
-func PairingSource(screen io.Writer, check func(context.Context, []byte) error) installer.Source {
-	return func(ctx context.Context) ([]byte, error) {
-		return pairing.Wait(ctx, pairing.Options{
-			Show:     func(s pairing.Screen) { fmt.Fprintf(screen, "\n%s", s) },
-			Validate: func(text []byte) error { return check(ctx, text) },
-		})
-	}
 }
 
 func printPlan(w io.Writer, p deploy.Plan) {

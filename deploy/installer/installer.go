@@ -18,6 +18,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/internal/host"
@@ -67,6 +68,13 @@ type Installer struct {
 	Config  config.Sources // how to load a configuration: command line, fetching, caching, validation
 	Choose  func(slot string, w deploy.DiskSelector) (deploy.Device, error)
 	Install func(ctx context.Context, o deploy.InstallOptions) (deploy.Result, error)
+	// Candidates lists the disks for `muster pair`.
+	Candidates func(slot string, sizes deploy.Sizes) ([]deploy.Candidate, error)
+	// AddBootEntry makes the firmware boot the installed disk. It is nil outside a live system, where the disk is meant
+	// for another machine.
+	AddBootEntry func(ctx context.Context, d deploy.Device) error
+	// Driverless are named whenever the installer waits, because they may be why it has no network or no disk.
+	Driverless []host.PCIController
 	// GrubEnvFile is the grub.Env of the installation media. Its extra kernel arguments carry over to the disk.
 	GrubEnvFile string
 	Progress    func(image.Progress)
@@ -80,11 +88,14 @@ type Installer struct {
 	// nil for installation media, which a user inserts deliberately. PXE boot reaches any machine on the network,
 	// including those whose users are waiting for their own OS.
 	OnDeclined func(ctx context.Context, reason string) error
+
+	// confirmedDisk is the ID of the disk that the user of `muster pair` agreed to erase. It is never stored.
+	confirmedDisk string
 }
 
 // Run performs an unattended installation. It returns when the machine is about to reboot or there is nothing left to
 // do automatically. An error comes from ctx or from Restart.
-func (i Installer) Run(ctx context.Context) error {
+func (i *Installer) Run(ctx context.Context) error {
 	i.printf("Starting the Muster installer.")
 	disk, settings, err := i.run(ctx)
 	switch {
@@ -118,7 +129,7 @@ func (i Installer) Run(ctx context.Context) error {
 
 // notify reports the reboot to the server, with retries because the machine may not have an address yet. A failure is
 // only printed: at worst the installer boots once more.
-func (i Installer) notify(ctx context.Context, what func(context.Context) error) {
+func (i *Installer) notify(ctx context.Context, what func(context.Context) error) {
 	if what == nil {
 		return
 	}
@@ -142,7 +153,7 @@ type permanentError struct{ error }
 func (e permanentError) Unwrap() error { return e.error }
 
 // run installs unless install.auto is false. It returns only a context error or a permanentError.
-func (i Installer) run(ctx context.Context) (disk deploy.Device, settings config.Install, err error) {
+func (i *Installer) run(ctx context.Context) (disk deploy.Device, settings config.Install, err error) {
 	start := time.Now()
 	choose := func() (err error) {
 		disk, err = i.choose(settings, start)
@@ -184,7 +195,8 @@ func (i Installer) run(ctx context.Context) (disk deploy.Device, settings config
 		_, err := i.install(ctx, deploy.InstallOptions{
 			Device: disk.Path, Slot: LiveSlotFile, OEM: i.OEM, PreservedDir: PreservedDir,
 			Firmware: deploy.FirmwareBoth, Progress: i.Progress,
-			Confirm: func(deploy.Plan) (bool, error) { return true, nil }, // disk selection has already approved it
+			// Disk selection has approved the disk, but not another one that has taken its name since.
+			Confirm: func(p deploy.Plan) (bool, error) { return p.Device.ID == disk.ID, nil },
 		}, settings)
 		if err != nil {
 			return writeError{err}
@@ -203,10 +215,8 @@ func formatOutcomes(outcomes []config.SummaryLine) string {
 }
 
 // choose selects the disk. It gives up quickly on a PXE-booted machine that may have another OS.
-func (i Installer) choose(settings config.Install, start time.Time) (deploy.Device, error) {
-	disk, err := i.Choose(LiveSlotFile, deploy.DiskSelector{
-		Device: settings.Device, Wipe: settings.Wipe, Sizes: PartitionSizes(settings.Partitions),
-	})
+func (i *Installer) choose(settings config.Install, start time.Time) (deploy.Device, error) {
+	disk, err := i.Choose(LiveSlotFile, diskSelector(settings, i.confirmedDisk))
 	occupied := errors.As(err, new(deploy.OccupiedError))
 	switch {
 	case i.OnDeclined == nil:
@@ -219,6 +229,21 @@ func (i Installer) choose(settings config.Install, start time.Time) (deploy.Devi
 	return disk, err
 }
 
+func diskSelector(settings config.Install, confirmed string) deploy.DiskSelector {
+	return deploy.DiskSelector{
+		Device: settings.Device, Wipe: settings.Wipe, Sizes: PartitionSizes(settings.Partitions), Confirmed: confirmed,
+	}
+}
+
+// driverWarnings returns a line for each controller without a driver.
+func (i *Installer) driverWarnings() (lines string) {
+	for _, c := range i.Driverless {
+		warning := condition.DriverMissing.New("kind", c.Kind, "id", c.ID, "address", c.Address)
+		lines += warning.Report(nil).Message + "\n"
+	}
+	return lines
+}
+
 // writeError is a failure while writing the disk.
 type writeError struct{ error }
 
@@ -226,7 +251,7 @@ func (e writeError) Unwrap() error { return e.error }
 
 // retry calls do until it succeeds, fails permanently or ctx is done. A disk may be attached or a server may come back
 // in the meantime.
-func (i Installer) retry(ctx context.Context, do func() error) error {
+func (i *Installer) retry(ctx context.Context, do func() error) error {
 	var lastMsg string
 	var at time.Time
 	for delay := retryInterval; ; {
@@ -242,8 +267,8 @@ func (i Installer) retry(ctx context.Context, do func() error) error {
 			delay = retryInterval
 		}
 		if text := err.Error(); text != lastMsg || time.Since(at) >= reminderInterval {
-			i.printf("NOT INSTALLED YET. Retrying in %s. If you change the configuration, reboot the machine.\n%s",
-				strings.Replace(delay.String(), "h0m0s", "h", 1), text)
+			i.printf("NOT INSTALLED YET. Retrying in %s. If you change the configuration, reboot the machine.\n%s%s",
+				strings.Replace(delay.String(), "h0m0s", "h", 1), i.driverWarnings(), text)
 			lastMsg, at = text, time.Now()
 		}
 		_ = process.Sleep(ctx, delay)
@@ -255,11 +280,11 @@ var errNoConfig = errors.New("no configuration found; build the installer with a
 
 // fetchConfig tries the sources until the live system has a node configuration. An insufficient configuration is
 // returned along with the error, because a manual installation can still use it.
-func (i Installer) fetchConfig(ctx context.Context) (c *config.Config, err error) {
+func (i *Installer) fetchConfig(ctx context.Context) (c *config.Config, err error) {
 	for _, source := range i.Sources {
 		file, err := source(ctx)
 		if err == nil && file != nil { // save it for a manual installation, which needs it too
-			err = os.WriteFile(filepath.Join(i.OEM, "90_custom.yaml"), file, 0o600)
+			err = os.WriteFile(i.configFile(), file, 0o600)
 		}
 		if err != nil {
 			return nil, err
@@ -277,22 +302,16 @@ func isNodeConfig(c *config.Config) bool {
 	return c.P2P.NetworkToken != "" || c.K3s.Enabled || !c.Origin("install.auto").IsDefault()
 }
 
-// Check returns an error if this machine cannot use the configuration.
-func (i Installer) Check(ctx context.Context, file []byte) error {
-	c, err := i.loadConfig(ctx, file)
-	if err == nil && !isNodeConfig(c) {
-		err = errors.New("p2p.network_token is not set")
-	}
-	return err
-}
+// configFile returns the path at which a source's configuration is saved.
+func (i *Installer) configFile() string { return filepath.Join(i.OEM, "90_custom.yaml") }
 
-// loadConfig loads the offered configuration, or the live system's if offered is nil. If config_url is unreachable, it
-// returns the partial configuration along with an error.
-func (i Installer) loadConfig(ctx context.Context, offered []byte) (*config.Config, error) {
+// loadConfig loads the live system's configuration, as it would be with the offered file unless that is nil. If
+// config_url is unreachable, it returns the partial configuration along with an error.
+func (i *Installer) loadConfig(ctx context.Context, offered []byte) (*config.Config, error) {
 	src := i.Config
-	src.Dirs, src.Files, src.Inline = nil, nil, offered
-	if offered == nil {
-		src.Dirs = []string{i.OEM}
+	src.Dirs, src.Files = []string{i.OEM}, nil
+	if offered != nil {
+		src.Overlay = map[string][]byte{i.configFile(): offered}
 	}
 	c, warnings, err := config.Load(ctx, src)
 	if err != nil {
@@ -311,7 +330,7 @@ func (i Installer) loadConfig(ctx context.Context, offered []byte) (*config.Conf
 
 // InstallManually installs the image and disk that the user chose. All other settings come from the configuration, as
 // in an unattended installation. If c is nil and o.Slot is set, it uses the live system's configuration.
-func (i Installer) InstallManually(
+func (i *Installer) InstallManually(
 	ctx context.Context, o deploy.InstallOptions, c *config.Config,
 ) (r deploy.Result, err error) {
 	var settings config.Install
@@ -331,7 +350,7 @@ func (i Installer) InstallManually(
 }
 
 // install writes the disk, for both manual and unattended installations.
-func (i Installer) install(
+func (i *Installer) install(
 	ctx context.Context, o deploy.InstallOptions, settings config.Install,
 ) (deploy.Result, error) {
 	medium, err := grub.ReadEnv(i.GrubEnvFile)
@@ -360,7 +379,14 @@ func (i Installer) install(
 		}
 		return files
 	}
-	return i.Install(ctx, o)
+	r, err := i.Install(ctx, o)
+	if err == nil && i.AddBootEntry != nil && o.Firmware != deploy.FirmwareBIOS {
+		if err := i.AddBootEntry(ctx, r.Device); err != nil { // most firmware also finds the disk by itself
+			i.printf("Warning: cannot create the UEFI boot entry: %v\nIf Muster does not start, put %s first in the "+
+				"boot order in the firmware settings.", err, o.Device)
+		}
+	}
+	return r, err
 }
 
 // PartitionSizes converts the configured partition sizes from MiB to bytes.
@@ -382,7 +408,7 @@ func Stop(ctx context.Context) error {
 }
 
 // printf writes a paragraph, wrapped for a serial console and set off from other output.
-func (i Installer) printf(format string, args ...any) {
+func (i *Installer) printf(format string, args ...any) {
 	var out strings.Builder
 	for line := range strings.SplitSeq(fmt.Sprintf(format, args...), "\n") {
 		out.WriteString("\n" + wrap(line))

@@ -17,6 +17,8 @@ import (
 
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/deploy"
+	"github.com/muster-edge/muster/internal/host"
+	"github.com/muster-edge/muster/p2p/pairing"
 )
 
 const siteConfig = "#cloud-config\np2p: {network_token: very-secret-token}\n"
@@ -116,6 +118,49 @@ func TestInstaller_HonorsInstallSettings(t *testing.T) {
 	require.NoError(t, fx.Run(t.Context()))
 	require.Empty(t, fx.installed)
 	require.Contains(t, fx.out.String(), "muster install --device DISK")
+}
+
+func TestInstaller_WarnsIfBootEntryFails(t *testing.T) {
+	fx := newFixture(t, siteConfig)
+	fx.AddBootEntry = func(context.Context, deploy.Device) error {
+		require.Len(t, fx.installed, 1)
+		return errors.New("no space left on device")
+	}
+	require.NoError(t, fx.Run(t.Context()))
+	require.Contains(t, fx.out.String(), "cannot create the UEFI boot entry: no space left")
+	require.Equal(t, []bool{false}, fx.restarts)
+}
+
+func TestInstaller_ErasesDiskConfirmedByPairing(t *testing.T) {
+	windows := deploy.Device{ID: "1f", Path: "/dev/sda", Contents: []string{"Windows"}}
+	fx := newFixture(t, "")
+	fx.Driverless = []host.PCIController{{Kind: "storage", ID: "8086:467f", Address: "0000:00:0e.0"}}
+	fx.Choose = func(_ string, s deploy.DiskSelector) (deploy.Device, error) {
+		if s.Confirmed != windows.ID {
+			return deploy.Device{}, errors.New("no disk is empty")
+		}
+		return windows, nil
+	}
+	fx.Candidates = func(string, deploy.Sizes) ([]deploy.Candidate, error) {
+		return []deploy.Candidate{{Device: windows}}, nil
+	}
+	request := pairing.Request{Config: []byte(siteConfig)}
+	var refusal *pairing.DiskError
+	require.ErrorAs(t, fx.checkRequest(t.Context(), request), &refusal)
+	require.Equal(t, []pairing.Disk{{ID: "1f", Path: "/dev/sda", Contents: []string{"Windows"}}}, refusal.Disks)
+	require.Contains(t, refusal.Reason, "storage controller 8086:467f")
+	require.NoFileExists(t, fx.configFile())
+	require.NoError(t, fx.checkRequest(t.Context(), pairing.Request{Config: []byte(siteConfig + "install: {auto: false}")}))
+	request.Erase = windows.ID
+	require.NoError(t, fx.checkRequest(t.Context(), request))
+
+	fx.Sources, fx.confirmedDisk = []Source{func(context.Context) ([]byte, error) { return request.Config, nil }}, "1f"
+	require.NoError(t, fx.Run(t.Context()))
+	for id, want := range map[string]bool{windows.ID: true, "another": false} {
+		ok, err := fx.installed[0].Confirm(deploy.Plan{Device: deploy.Device{ID: id, Path: windows.Path}})
+		require.NoError(t, err)
+		require.Equal(t, want, ok, id)
+	}
 }
 
 // Each case fails at first, and is fixed after ten minutes.

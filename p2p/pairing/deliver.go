@@ -36,12 +36,14 @@ var ErrBadProof = errors.New("the machine could not prove that it knows the pair
 type Delivery struct {
 	Code   Code
 	Config []byte
+	// Erase is the ID of the disk that the user has agreed to erase, from an earlier [DiskError]. It may be empty.
+	Erase string
 	// Address is the machine's HOST or HOST:PORT. If it is empty, Deliver searches the local LANs.
 	Address string
 }
 
 // Deliver sends the configuration, and returns the machine's address once it has accepted it. Errors are
-// [ErrNoMachine], [ErrBadProof], a [Refusal], or a network error.
+// [ErrNoMachine], [ErrBadProof], a [Refusal], a [DiskError], or a network error.
 func Deliver(ctx context.Context, d Delivery) (addr string, err error) {
 	if len(d.Config) > maxConfigSize {
 		return "", fmt.Errorf("configuration of %d bytes exceeds the limit of %d", len(d.Config), maxConfigSize)
@@ -200,31 +202,33 @@ func (d Delivery) sendTo(s *session) error {
 		return err
 	}
 	key := d.Code.key(s.salt)
-	resp, err := s.roundTrip(message{Proof: proof(key, senderSide, binding)})
+	resp, err := s.roundTrip(message{Proof: proof(key, senderSide, binding)}, maxPreAuthMessage)
 	if err != nil {
 		return err
 	}
 	if !hmac.Equal(resp.Proof, proof(key, machineSide, binding)) {
 		return fmt.Errorf("%s: %w", s.addr, ErrBadProof)
 	}
-	resp, err = s.roundTrip(message{Config: d.Config})
+	resp, err = s.roundTrip(message{Config: d.Config, Erase: d.Erase}, maxMessage)
 	if err == nil && !resp.Accepted {
 		err = fmt.Errorf("%s did not confirm the configuration; check its console", s.addr)
 	}
 	return err
 }
 
-// roundTrip sends a message and returns the response. It returns a refusal as an error.
-func (s *session) roundTrip(m message) (message, error) {
+// roundTrip sends a message and returns the response, of at most limit bytes. It returns a refusal as an error.
+func (s *session) roundTrip(m message, limit int) (message, error) {
 	if err := send(s.conn, m); err != nil {
 		return message{}, fmt.Errorf("%s closed the connection (check its console): %w", s.addr, err)
 	}
-	resp, err := receive(s.conn, maxPreAuthMessage)
+	resp, err := receive(s.conn, limit)
 	switch {
 	case err != nil:
 		return message{}, fmt.Errorf("%s closed the connection (check its console): %w", s.addr, err)
 	case resp.Refused == InvalidConfig && m.Config != nil: // only an authenticated machine's text is displayed
 		return message{}, fmt.Errorf("%s refused pairing: %w: %s", s.addr, resp.Refused, resp.Reason)
+	case resp.Refused == NoDisk && m.Config != nil:
+		return message{}, &DiskError{Reason: resp.Reason, Disks: resp.Disks}
 	case resp.Refused != "":
 		return message{}, fmt.Errorf("%s refused pairing: %w", s.addr, resp.Refused)
 	}

@@ -1,7 +1,7 @@
 // Package pairing delivers the first configuration to an unconfigured machine. The machine displays a six-word pairing
 // code, a user types it on a member of the site or on a laptop, and the configuration is sent to the machine, encrypted
 // and only once. [Wait] is the machine's side and [Deliver] the sender's. The package is independent of nodes and
-// disks.
+// disks: it only carries the list of disks to the sender, and the user's choice back.
 //
 // # Security
 //

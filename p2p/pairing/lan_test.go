@@ -23,13 +23,13 @@ func runOnLAN(role string) int {
 	defer cancel()
 	var err error
 	if role == "wait" {
-		var got []byte
+		var got Request
 		got, err = Wait(ctx, Options{Show: func(s Screen) {
 			if s.Code != nil && len(s.Addresses) > 0 {
 				fmt.Println(s.Code)
 			}
 		}})
-		fmt.Printf("%q\n", got)
+		fmt.Printf("%q\n", got.Config)
 	} else {
 		var words Code
 		if words, err = ParseCode(role); err == nil {

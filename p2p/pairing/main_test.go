@@ -96,13 +96,13 @@ type testMachine struct {
 }
 
 // start runs a waiting machine on loopback until the test ends.
-func (w *fakeLAN) start(t *testing.T, check func([]byte) error) *testMachine {
+func (w *fakeLAN) start(t *testing.T, check func(Request) error) *testMachine {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	return startOn(t, listener, w.attach(listener.Addr().(*net.TCPAddr).Port), check)
 }
 
-func startOn(t *testing.T, listener net.Listener, lan *fakeMulticast, check func([]byte) error) *testMachine {
+func startOn(t *testing.T, listener net.Listener, lan *fakeMulticast, check func(Request) error) *testMachine {
 	tm := &testMachine{t: t, addr: listener.Addr().String(), got: make(chan string, 1)}
 	m, err := newServer(Options{Show: tm.show, Validate: check}, connlimit.New(maxConns, nil).WrapListener(listener), lan)
 	require.NoError(t, err)
@@ -111,7 +111,7 @@ func startOn(t *testing.T, listener net.Listener, lan *fakeMulticast, check func
 	go func() {
 		defer close(done)
 		if got, err := m.wait(ctx); err == nil {
-			tm.got <- string(got)
+			tm.got <- string(got.Config)
 		}
 	}()
 	t.Cleanup(func() { cancel(); <-done })

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -32,7 +33,7 @@ func TestPairing_DeliversToMatchingMachine(t *testing.T) {
 
 func TestPairing_ReportsRefusalOnBothConsoles(t *testing.T) {
 	for name, test := range map[string]struct {
-		check   func([]byte) error
+		check   func(Request) error
 		before  func(t *testing.T, m *testMachine)
 		pair    func(m *testMachine) Code
 		refusal Refusal
@@ -70,7 +71,7 @@ func TestPairing_ReportsRefusalOnBothConsoles(t *testing.T) {
 			goesOn: true,
 		},
 		"a configuration that is of no use": {
-			check:   func([]byte) error { return errors.New("line 2: unknown key\x1b[2J") },
+			check:   func(Request) error { return errors.New("line 2: unknown key\x1b[2J") },
 			pair:    func(m *testMachine) Code { return m.code },
 			refusal: InvalidConfig, here: "127.0.0.1 sent an invalid configuration: line 2: unknown key[2J",
 			there: "invalid configuration: line 2: unknown key[2J", goesOn: true,
@@ -91,6 +92,27 @@ func TestPairing_ReportsRefusalOnBothConsoles(t *testing.T) {
 			require.Empty(t, m.got)
 		})
 	}
+}
+
+func TestPairing_ListsDisksAndKeepsCodeUntilOneIsSelected(t *testing.T) {
+	// The list of a server's disks is larger than a message from an unauthenticated peer may be.
+	refusal := &DiskError{Reason: "no disk is empty", Disks: slices.Repeat([]Disk{{ID: "1f", Path: "/dev/sda"}}, 200)}
+	lan := &fakeLAN{}
+	m := lan.start(t, func(r Request) error {
+		if r.Erase != "1f" {
+			return refusal
+		}
+		return nil
+	})
+	_, err := lan.pair(t, m.code)
+	got, _ := errors.AsType[*DiskError](err)
+	require.Equal(t, refusal, got)
+	require.Equal(t, m.code, m.waitForNotice("must select a disk").Code)
+	require.Empty(t, m.got)
+
+	_, err = Deliver(t.Context(), Delivery{Code: m.code, Config: []byte(testConfig), Erase: "1f", Address: m.addr})
+	require.NoError(t, err)
+	require.Equal(t, testConfig, <-m.got)
 }
 
 func TestPairing_KeepsReuseWarningOnConsole(t *testing.T) {

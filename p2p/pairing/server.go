@@ -53,32 +53,38 @@ type Options struct {
 	// Show is called with the console's content, initially and on every change. Calls are serialized.
 	Show func(Screen)
 	// Validate returns an error if the machine cannot use a configuration. Both consoles show the error, and the code
-	// stays valid. Nil accepts any configuration.
-	Validate func(config []byte) error
+	// stays valid. A [DiskError] reaches the sender as such. Nil accepts any configuration.
+	Validate func(Request) error
 }
 
-// Wait displays a pairing code and returns the configuration that a sender with that code delivers.
+// Request is what the machine receives of a [Delivery].
+type Request struct {
+	Config []byte
+	Erase  string
+}
+
+// Wait displays a pairing code and returns the request that a sender with that code delivers.
 //
 // The machine keeps listening until ctx is done, even after Wait has returned. A second use of the code is refused, and
 // reported to both the sender and Show. That is how a user notices that an attacker was faster, so keep ctx alive
 // during the installation.
-func Wait(ctx context.Context, opts Options) ([]byte, error) {
+func Wait(ctx context.Context, opts Options) (Request, error) {
 	limiter := connlimit.New(maxConns, nil)
 	listener, err := limiter.Listen(ctx, "tcp", fmt.Sprintf(":%d", Port))
 	if errors.Is(err, syscall.EADDRINUSE) { // by an agent or an earlier Wait
 		listener, err = limiter.Listen(ctx, "tcp", ":0")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("wait for pairing: %w", err)
+		return Request{}, fmt.Errorf("wait for pairing: %w", err)
 	}
 	port := listener.Addr().(*net.TCPAddr).Port
 	lans, err := discovery.OpenMulticast(uint16(port))
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("wait for pairing: %w", err), listener.Close())
+		return Request{}, errors.Join(fmt.Errorf("wait for pairing: %w", err), listener.Close())
 	}
 	s, err := newServer(opts, listener, lans)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("wait for pairing: %w", err), listener.Close(), lans.Close())
+		return Request{}, errors.Join(fmt.Errorf("wait for pairing: %w", err), listener.Close(), lans.Close())
 	}
 	s.screen.Port = port
 	return s.wait(ctx)
@@ -94,7 +100,7 @@ type server struct {
 	proofLimiter   *rate.Limiter // rate-limits proof verification
 	mdnsThrottle   rate.Sometimes
 	noticeThrottle rate.Sometimes
-	accepted       chan []byte
+	accepted       chan Request
 
 	mu             sync.Mutex
 	codes          []*issuedCode // newest first
@@ -127,7 +133,7 @@ func newServer(opts Options, listener *connlimit.Listener, lans discovery.Multic
 		proofLimiter:   rate.NewLimiter(rate.Every(time.Second), 1),
 		mdnsThrottle:   rate.Sometimes{Interval: time.Second / 2},
 		noticeThrottle: rate.Sometimes{Interval: badHandshakeNoticeInterval},
-		accepted:       make(chan []byte, 1),
+		accepted:       make(chan Request, 1),
 	}
 	rand.Read(s.salt)
 	return s, nil
@@ -145,7 +151,7 @@ func newCertificate() (tls.Certificate, error) {
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private}, err
 }
 
-func (s *server) wait(ctx context.Context) ([]byte, error) {
+func (s *server) wait(ctx context.Context) (Request, error) {
 	s.lans.Refresh()
 	s.mu.Lock()
 	s.screen.Addresses = slices.Collect(maps.Keys(s.lans.Ports()))
@@ -157,11 +163,11 @@ func (s *server) wait(ctx context.Context) ([]byte, error) {
 	wg.Go(s.serveMDNS)
 	wg.Go(func() { s.refreshLoop(ctx) })
 	select {
-	case config := <-s.accepted:
-		return config, nil
+	case r := <-s.accepted:
+		return r, nil
 	case <-ctx.Done():
 		wg.Wait()
-		return nil, fmt.Errorf("wait for pairing: %w", ctx.Err())
+		return Request{}, fmt.Errorf("wait for pairing: %w", ctx.Err())
 	}
 }
 
@@ -254,10 +260,11 @@ func (s *server) serve(ctx context.Context, raw *connlimit.Conn) {
 	if err != nil {
 		return // the code stays valid, and the sender reports the failure
 	}
-	resp = s.acceptConfig(code, sent.Config, from)
+	request := Request{Config: sent.Config, Erase: sent.Erase}
+	resp = s.acceptConfig(code, request, from)
 	_ = send(conn, resp) // the sender reports a failure
 	if resp.Accepted {
-		s.accepted <- sent.Config
+		s.accepted <- request
 	}
 }
 
@@ -312,18 +319,22 @@ func (s *server) verifyProof(mac, binding []byte, from string) (*issuedCode, mes
 }
 
 // acceptConfig validates and accepts a configuration, unless the code was used or expired in the meantime.
-func (s *server) acceptConfig(c *issuedCode, config []byte, from string) message {
+func (s *server) acceptConfig(c *issuedCode, r Request, from string) message {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if c.invalidReason != "" {
 		return s.refuse(c, from)
 	}
 	err := errors.New("the file is empty")
-	if len(config) > 0 {
+	if len(r.Config) > 0 {
 		err = nil
 		if s.opts.Validate != nil {
-			err = s.opts.Validate(config)
+			err = s.opts.Validate(r)
 		}
+	}
+	if refusal, ok := errors.AsType[*DiskError](err); ok {
+		s.updateScreen(fmt.Sprintf("Not paired yet: %s must select a disk to install on.", from))
+		return message{Refused: NoDisk, Reason: truncateReason(sanitize.Line(refusal.Reason)), Disks: refusal.Disks}
 	}
 	if err != nil {
 		reason := truncateReason(sanitize.Line(err.Error()))

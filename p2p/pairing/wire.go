@@ -28,18 +28,41 @@ const (
 //	machine   salt, names           the salt of the key; the first word of each code
 //	sender    proof
 //	machine   proof, or refused
-//	sender    configuration
-//	machine   accepted, or refused  with a reason
+//	sender    configuration, erase
+//	machine   accepted, or refused  with a reason, and the disks
 type message struct {
 	Version  int      `json:"version"`
 	Salt     []byte   `json:"salt,omitempty"`
 	Names    []string `json:"names,omitempty"`
 	Proof    []byte   `json:"proof,omitempty"`
 	Config   []byte   `json:"configuration,omitempty"`
+	Erase    string   `json:"erase,omitempty"`
 	Accepted bool     `json:"accepted,omitempty"`
 	Refused  Refusal  `json:"refused,omitempty"`
 	Reason   string   `json:"reason,omitempty"`
+	Disks    []Disk   `json:"disks,omitempty"`
 }
+
+// Disk is a disk of the waiting machine. Its texts may come from the disk, and are not safe to print as they are.
+type Disk struct {
+	ID       string   `json:"id"` // for [Delivery.Erase]
+	Path     string   `json:"path"`
+	Model    string   `json:"model,omitempty"`
+	Size     int64    `json:"size"`               // bytes
+	Contents []string `json:"contents,omitempty"` // what erasing it would destroy
+	Problem  string   `json:"problem,omitempty"`  // why it cannot be selected
+}
+
+// DiskError is the refusal NoDisk with its details. The code stays valid, so the sender can try again with a disk's ID.
+type DiskError struct {
+	Reason string
+	Disks  []Disk
+}
+
+func (e *DiskError) Error() string { return NoDisk.Error() + ": " + e.Reason }
+
+// Unwrap returns NoDisk.
+func (e *DiskError) Unwrap() error { return NoDisk }
 
 // Refusal is the reason why a machine rejected a configuration. Both consoles show it.
 type Refusal string
@@ -50,6 +73,7 @@ const (
 	ExpiredCode   Refusal = "expired"
 	UsedCode      Refusal = "used"
 	InvalidConfig Refusal = "configuration"
+	NoDisk        Refusal = "disk"
 )
 
 func (r Refusal) Error() string {
@@ -63,6 +87,8 @@ func (r Refusal) Error() string {
 			"the machine off"
 	case InvalidConfig:
 		return "invalid configuration"
+	case NoDisk:
+		return "no disk is selected for the installation"
 	}
 	return "unknown reason (not supported by this version of Muster)"
 }
