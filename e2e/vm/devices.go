@@ -9,7 +9,7 @@ import (
 // Controller is the kind of controller that a drive is attached to. Each drive has its own.
 type Controller string
 
-// The supported controllers. OVMF has no drivers for MegaRAID, MPTSAS, LSI, PVSCSI and UAS, so they need a BIOS to boot.
+// The supported controllers. Boot from the SCSI controllers and UAS with a BIOS, because OVMF may lack their drivers.
 const (
 	Virtio     Controller = "virtio"
 	NVMe       Controller = "nvme"
@@ -18,6 +18,7 @@ const (
 	MPTSAS     Controller = "mptsas1068"
 	LSI        Controller = "lsi53c895a"
 	PVSCSI     Controller = "pvscsi"
+	AM53C974   Controller = "am53c974"
 	UAS        Controller = "usb-uas"
 	USBStorage Controller = "usb-storage"
 	// USBCD is a CD drive on USB, like the virtual media of a BMC.
@@ -36,6 +37,7 @@ var controllerDevices = map[Controller][]string{
 	MPTSAS:   {"mptsas1068,id=ID-hba", "scsi-hd,bus=ID-hba.0"},
 	LSI:      {"lsi53c895a,id=ID-hba", "scsi-hd,bus=ID-hba.0"},
 	PVSCSI:   {"pvscsi,id=ID-hba", "scsi-hd,bus=ID-hba.0"},
+	AM53C974: {"am53c974,id=ID-hba", "scsi-hd,bus=ID-hba.0"},
 	// SeaBIOS does not support UAS on USB 3.
 	UAS:        {"usb-ehci,id=ID-usb", "usb-uas,id=ID-hba,bus=ID-usb.0", "scsi-hd,bus=ID-hba.0,scsi-id=0,lun=0"},
 	USBStorage: {"qemu-xhci,id=ID-usb", "usb-storage,bus=ID-usb.0,removable=on"},

@@ -181,9 +181,15 @@ func TestEncryption_SurvivesUpgradeAndReset(t *testing.T) {
 	require.Equal(t, "gone", m.sh("[ -e /usr/local/mine ] || echo gone"))
 }
 
-// The neighbour is a process on the machine's link, so the test controls when it is reachable.
 func TestEncryption_UnlockWaitsForPeer(t *testing.T) {
 	parallel(t)
+	requireUnlockWaitsForPeer(t, bareSystem, vm.Options{})
+}
+
+// requireUnlockWaitsForPeer boots an encrypted machine twice. The neighbour is a process on the machine's link, so the
+// test controls when it is reachable.
+func requireUnlockWaitsForPeer(t *testing.T, s system, opts vm.Options) *machine {
+	t.Helper()
 	peer, dir := filepath.Join(t.TempDir(), "neighbour"), t.TempDir()
 	build := exec.Command("go", "build", "-ldflags", "-s -w", "-o", peer, repoRoot+"/e2e/vm/neighbour")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
@@ -192,9 +198,8 @@ func TestEncryption_UnlockWaitsForPeer(t *testing.T) {
 	runCommand(t, "cp", peer, peer+".raw") // a binary that QEMU has open for writing cannot be executed
 
 	config, _ := encryptedConfig(t, 1)
-	m := startMachine(t, vm.Options{
-		Disk: newOverlay(t, bareSystem.disk(t, testName(t), config)), TPM: true, ExtraDisks: []string{peer + ".raw"},
-	})
+	opts.Disk, opts.TPM, opts.ExtraDisks = newOverlay(t, s.disk(t, testName(t), config)), true, []string{peer + ".raw"}
+	m := startMachine(t, opts)
 	m.waitReady()
 	interfaces := m.sh("ls /sys/class/net")
 	m.sh("systemctl stop muster") // the agent would pick peers among the site's members
@@ -228,6 +233,7 @@ func TestEncryption_UnlockWaitsForPeer(t *testing.T) {
 	require.Equal(t, 2, m.Boots())
 	requireEncrypted(t, m)
 	require.Equal(t, interfaces, m.sh("ls /sys/class/net"), "udev could give them their names")
+	return m
 }
 
 // A five-node site loses power three times. A machine that boots alone, like a stolen one, stays locked. Once the

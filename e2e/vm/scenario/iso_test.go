@@ -45,8 +45,8 @@ func TestISO_InstallsWithBIOSAndUEFI(t *testing.T) {
 	}
 }
 
-// installerISO builds a v1 installer. An empty config embeds no configuration.
-func (s system) installerISO(t *testing.T, config string) string {
+// installerISO builds a v1 installer. An empty config embeds no configuration. cmdline has further kernel arguments.
+func (s system) installerISO(t *testing.T, config string, cmdline ...string) string {
 	t.Helper()
 	muster, err := musterBinary()
 	require.NoError(t, err)
@@ -56,7 +56,7 @@ func (s system) installerISO(t *testing.T, config string) string {
 	iso := filepath.Join(dir, "medium.iso")
 	args := []string{
 		"deploy", "iso", "ocifile:" + s.image(t).layout, "--platform", "linux/" + string(s.arch),
-		"--cmdline", emulatedCmdline, "--out", iso,
+		"--cmdline", strings.Join(append(cmdline, emulatedCmdline), " "), "--out", iso,
 	}
 	if config != "" {
 		args = append(args, "--config", "-")

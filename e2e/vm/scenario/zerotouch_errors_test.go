@@ -173,13 +173,6 @@ func TestZeroTouch_AcceptsOnlyCurrentPairingCode(t *testing.T) {
 	m := startMachine(t, vm.Options{
 		Name: testName(t) + "-new", Disk: emptyDisk(t), CD: bareSystem.installerISO(t, ""), Network: network,
 	})
-	waitPairingCode := func() string {
-		ctx, cancel := context.WithTimeout(t.Context(), bootTimeout)
-		defer cancel()
-		line, err := m.WaitFor(ctx, regexp.MustCompile(`muster pair( [a-z]+){6}\n`))
-		require.NoError(t, err)
-		return strings.TrimSpace(strings.TrimPrefix(line, "muster pair"))
-	}
 	requireRefused := func(words, wantOutput, wantConsole string) {
 		t.Helper()
 		_, err := member.try("muster pair --yes " + words)
@@ -189,7 +182,7 @@ func TestZeroTouch_AcceptsOnlyCurrentPairingCode(t *testing.T) {
 		require.Contains(t, exit.Output, wantOutput)
 		m.waitConsole(shellTimeout, wantConsole)
 	}
-	first := waitPairingCode()
+	first := m.waitPairingCode()
 	known := strings.Fields(first)
 	last := "zebra"
 	if known[5] == last {
