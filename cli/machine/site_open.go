@@ -133,7 +133,7 @@ func (s runningSystem) serve(c *cobra.Command, window *provision.WindowFlags, co
 
 // newNotifier returns a function that writes installation events to the user's session, the consoles and the journal.
 func newNotifier(session io.Writer) func(machine, msg string) {
-	all := []io.Writer{session, provision.Consoles}
+	all := []io.Writer{session, boot.Consoles{}}
 	if journal, err := syslog.New(syslog.LOG_NOTICE, syslogTag); err == nil {
 		all = append(all, journal)
 	}

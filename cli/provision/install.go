@@ -20,6 +20,7 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/progress"
 	"github.com/muster-edge/muster/node/controller/restart"
+	"github.com/muster-edge/muster/upgrade/boot"
 )
 
 func newInstallCommand() *cobra.Command {
@@ -118,9 +119,6 @@ func isLive() bool {
 	return err == nil
 }
 
-// Consoles writes to all consoles of this machine.
-var Consoles io.Writer = installer.Consoles{Active: "/sys/class/tty/console/active", Dir: "/dev"}
-
 // newLocalInstaller returns an installer for this machine's disks. In a PXE-booted live system, netbootSource fetches
 // the configuration from the server. log is saved on the installed disk.
 func newLocalInstaller(
@@ -182,7 +180,7 @@ func autoInstall(c *cobra.Command) error {
 	screen := c.OutOrStdout()
 	out := io.MultiWriter(&log, screen)
 	if !cmdutil.IsTerminal(screen) {
-		screen = Consoles
+		screen = boot.Consoles{}
 		out = io.MultiWriter(&log, c.OutOrStdout(), screen)
 	}
 	progress := cmdutil.StartMeter(c.Context(), out)

@@ -360,22 +360,6 @@ type fakeFetcher string
 
 func (f fakeFetcher) Fetch(context.Context, string) ([]byte, error) { return []byte(f), nil }
 
-func TestConsoles_WritesToEveryConsole(t *testing.T) {
-	dir := t.TempDir()
-	for _, name := range []string{"tty1", "ttyS0", "ttyS1"} {
-		require.NoError(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
-	}
-	active := filepath.Join(dir, "active")
-	require.NoError(t, os.WriteFile(active, []byte("tty1 gone ttyS0\n"), 0o600))
-	fmt.Fprint(Consoles{Active: active, Dir: dir}, "hello")
-	fmt.Fprint(Consoles{Active: filepath.Join(dir, "none"), Dir: dir}, "nobody")
-	for name, want := range map[string]string{"tty1": "hello", "ttyS0": "hello", "ttyS1": ""} {
-		text, err := os.ReadFile(filepath.Join(dir, name))
-		require.NoError(t, err)
-		require.Equal(t, want, string(text), name)
-	}
-}
-
 func TestInstallerLog_KeepsNewestOutput(t *testing.T) {
 	var log Log
 	for i := range 20_000 {

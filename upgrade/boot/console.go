@@ -2,23 +2,21 @@ package boot
 
 import (
 	"fmt"
+	"io"
 	"os"
 	"strings"
 )
 
 // console logs the progress of a boot.
 type console struct {
-	screen   *os.File // nil until opened; logf then uses standard error
+	screen   io.Writer // nil until opened; logf then uses standard error
 	kmsg     *os.File
 	problems []string // messages of non-fatal errors
 }
 
-// openConsole opens the console and the kernel log. The inherited descriptors are unusable if the initramfs lacks
-// /dev/console.
+// openConsole opens the consoles and the kernel log.
 func (c *console) openConsole() {
-	if f, err := os.OpenFile("/dev/console", os.O_WRONLY, 0); err == nil {
-		c.screen = f
-	}
+	c.screen = Consoles{}.setUp()
 	if f, err := os.OpenFile("/dev/kmsg", os.O_WRONLY, 0); err == nil {
 		c.kmsg = f
 	}
@@ -31,31 +29,18 @@ func (c *console) addProblem(format string, args ...any) {
 	c.problems = append(c.problems, text)
 }
 
-// logf writes to the console with the uptime, and to the kernel log, for the journal, at a level that the kernel does
-// not print.
+// logf writes to all consoles with the uptime, and to the kernel log, for the journal, at a level that the kernel does
+// not print. Errors must not stop the boot.
 func (c *console) logf(format string, args ...any) {
 	text := strings.ReplaceAll(fmt.Sprintf(format, args...), "\n", "; ")
 	screen := c.screen
 	if screen == nil {
 		screen = os.Stderr
 	}
-	level := 7
-	if _, err := fmt.Fprintf(screen, "[muster-init %s] %s\n", uptime(), text); err != nil {
-		level = 3 // the configured serial port is absent, so let the kernel print it
-	}
+	fmt.Fprintf(screen, "[muster-init %s] %s\n", uptime(), text)
 	if c.kmsg != nil {
-		fmt.Fprintf(c.kmsg, "<%d>muster-init: %.900s\n", level, text) // errors must not stop the boot
+		fmt.Fprintf(c.kmsg, "<7>muster-init: %.900s\n", text)
 	}
-}
-
-// notify prints a message that needs a user's attention. Unlike logf, it reaches all consoles, such as a screen in
-// addition to a serial port.
-func (c *console) notify(text string) {
-	if c.kmsg == nil {
-		c.logf("%s", text)
-		return
-	}
-	fmt.Fprintf(c.kmsg, "<4>muster-init: %.900s\n", text) // errors must not stop the boot
 }
 
 func uptime() string {

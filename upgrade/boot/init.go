@@ -25,8 +25,8 @@ const (
 	partitionTimeout = 5 * time.Second
 	// seedTimeout limits copying the image's persistent paths, which may be gigabytes in /opt on a slow SD card.
 	seedTimeout = 10 * time.Minute
-	// fatalDelay gives the screen and a serial console time to show a fatal error.
-	fatalDelay = time.Second
+	// fatalDelay gives a user time to read or photograph a fatal error.
+	fatalDelay = 10 * time.Second
 	// interactiveDelay replaces fatalDelay for a live system or a bad command line. No boot loader counts these
 	// attempts, and a user may be watching.
 	interactiveDelay = 30 * time.Second
@@ -79,11 +79,16 @@ func start(c *console) error {
 		return err
 	}
 	c.openConsole()
-	loadModules(c, modulesList)
-	if _, err := os.Stat(networkList); err == nil {
-		loadModules(c, networkList)
+	line, err := os.ReadFile("/proc/cmdline")
+	if err != nil {
+		return fmt.Errorf("read the command line: %w", err)
 	}
-	return newMachine("", c, openWatchdog(c.logf)).boot()
+	modules := newModuleLoader(string(line))
+	modules.loadAll(c, modulesList)
+	if _, err := os.Stat(networkList); err == nil {
+		modules.loadAll(c, networkList)
+	}
+	return newMachine("", c, openWatchdog(modules, c.logf)).boot(string(line))
 }
 
 // machine holds the state of one boot.
@@ -112,18 +117,14 @@ func newMachine(prefix string, c *console, w *watchdog) *machine {
 
 func (m *machine) path(p string) string { return m.prefix + p }
 
-func (m *machine) boot() error {
-	line, err := os.ReadFile("/proc/cmdline")
-	if err != nil {
-		return fmt.Errorf("read the command line: %w", err)
-	}
-	c, err := ParseCommandLine(string(line))
+func (m *machine) boot(line string) error {
+	c, err := ParseCommandLine(line)
 	if err != nil {
 		return err
 	}
 	m.report = Report{Slot: c.Slot, Image: c.Image, Reset: c.Reset, Modules: loadedModules()}
 	m.logf("slot %s, image %s, %s on %s", c.Slot, cmp.Or(c.Image, "-"), c.File, cmp.Or(c.Label, c.URL, "memory"))
-	if err = m.assemble(string(line)); err == nil {
+	if err = m.assemble(line); err == nil {
 		err = m.switchRoot(c.Init)
 	}
 	if c.Slot == SlotLive {

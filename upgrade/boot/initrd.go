@@ -17,8 +17,8 @@ import (
 	"github.com/xi2/xz"
 )
 
-// DefaultModules are the watchdog, storage and file system drivers in the initramfs. Modules that the kernel lacks or
-// has built in are skipped. softdog is loaded only if there is no other watchdog.
+// DefaultModules are the watchdog, storage, file system and keyboard drivers in the initramfs. Modules that the kernel
+// lacks or has built in are skipped. softdog is loaded only if there is no other watchdog.
 var DefaultModules = []string{
 	// Watchdogs come first, after the two drivers that create the iTCO_wdt device: a synchronous probe waits for all
 	// earlier probes.
@@ -30,6 +30,11 @@ var DefaultModules = []string{
 	"mptspi", "mptsas", "sym53c8xx", "megaraid_sas", "ahci_platform", "hisi_sas_v3_hw", "xhci_plat_hcd",
 	"mpt3sas", "mpi3mr", "hpsa", "smartpqi", "aacraid", "vmd", "hv_storvsc", "vmw_pvscsi", "xen_blkfront", "loop",
 	"overlay", "squashfs", "ext4", "crc32c_generic", "crc32c_intel",
+	// Keyboards, for the recovery key. hid_generic leaves some vendors' devices to their own drivers.
+	"uhci_hcd", "ohci_pci", "i8042", "atkbd", "hyperv_keyboard", "usbhid", "hid_generic",
+	"hid_apple", "hid_belkin", "hid_cherry", "hid_chicony", "hid_corsair", "hid_ezkey", "hid_holtek_kbd",
+	"hid_keytouch", "hid_lenovo", "hid_logitech", "hid_microsoft", "hid_monterey", "hid_ortek", "hid_primax",
+	"hid_samsung", "hid_sunplus",
 	softdog,
 }
 

@@ -25,9 +25,39 @@ const (
 	networkList = "/network.list"
 )
 
-// loadModules loads the modules in listFile, which is in dependency order. Failures are not fatal: the hardware may be
+// moduleLoader loads modules with their settings from the kernel command line. The kernel applies MODULE.PARAMETER only
+// to built-in modules, and leaves the others to modprobe, which the initramfs lacks.
+type moduleLoader struct {
+	parameters map[string][]string // by module name
+	blacklist  []string
+}
+
+func newModuleLoader(cmdline string) moduleLoader {
+	l := moduleLoader{parameters: map[string][]string{}}
+	for _, word := range splitWords(cmdline) {
+		if word == "--" {
+			break // the rest is for init
+		}
+		key, value, hasValue := strings.Cut(word, "=")
+		module, parameter, isParameter := strings.Cut(key, ".")
+		switch {
+		case key == "modprobe.blacklist", key == "module_blacklist":
+			for name := range strings.SplitSeq(value, ",") {
+				l.blacklist = append(l.blacklist, ModuleName(name))
+			}
+		case isParameter:
+			if hasValue {
+				parameter += `="` + value + `"` // it may contain spaces
+			}
+			l.parameters[ModuleName(module)] = append(l.parameters[ModuleName(module)], parameter)
+		}
+	}
+	return l
+}
+
+// loadAll loads the modules in listFile, which is in dependency order. Failures are not fatal: the hardware may be
 // absent, and a missing driver causes an error where it is needed.
-func loadModules(c *console, listFile string) {
+func (l moduleLoader) loadAll(c *console, listFile string) {
 	data, err := os.ReadFile(listFile)
 	if err != nil {
 		c.addProblem("read the module list: %v", err)
@@ -38,7 +68,7 @@ func loadModules(c *console, listFile string) {
 		if ModuleName(file) == softdog {
 			continue
 		}
-		if err := loadModule(file); err == nil {
+		if err := l.load(file); err == nil {
 			count++
 		} else if !errors.Is(err, unix.ENODEV) &&
 			!errors.Is(err, unix.ENOENT) { // ENOENT: a dependency was not loaded
@@ -66,19 +96,27 @@ func Dependencies(list []byte) iter.Seq2[string, []string] {
 	}
 }
 
-func loadModule(file string) error {
+func (l moduleLoader) load(file string) error {
+	name := ModuleName(file)
+	if slices.Contains(l.blacklist, name) {
+		return fmt.Errorf("module %s is blacklisted on the kernel command line", name)
+	}
 	f, err := os.Open(file)
 	if err != nil {
 		return fmt.Errorf("module: %w", err)
 	}
 	defer f.Close()
-	// Probe asynchronously, because a failing disk can block its controller for minutes.
-	options := "async_probe"
-	if slices.Contains(syncProbeModules, ModuleName(file)) {
-		options = ""
-	}
-	if err := unix.FinitModule(int(f.Fd()), options, 0); err != nil && !errors.Is(err, unix.EEXIST) {
-		return fmt.Errorf("module %s: %w", ModuleName(file), err)
+	if err := unix.FinitModule(int(f.Fd()), l.options(name), 0); err != nil && !errors.Is(err, unix.EEXIST) {
+		return fmt.Errorf("module %s: %w", name, err)
 	}
 	return nil
+}
+
+// options returns a module's parameters in the format of finit_module(2).
+func (l moduleLoader) options(name string) string {
+	var options []string
+	if !slices.Contains(syncProbeModules, name) {
+		options = []string{"async_probe"} // a failing disk can block its controller for minutes
+	}
+	return strings.Join(append(options, l.parameters[name]...), " ")
 }

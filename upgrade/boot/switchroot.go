@@ -22,9 +22,11 @@ var initEnvironment = []string{
 const managerConfig = "[Manager]\nRuntimeWatchdogSec=60s\n"
 
 // emergencyConfig reboots from emergency mode, so that the boot loader counts the attempt. Otherwise the machine would
-// wait forever while systemd pings the watchdog.
+// wait forever while systemd pings the watchdog. Leaving the prompt also reboots: input on a serial console would
+// otherwise restart it, and its time limit, again and again.
 const emergencyConfig = `[Unit]
 FailureAction=reboot-force
+SuccessAction=reboot-force
 [Service]
 ExecStartPre=-/bin/echo "Rebooting in two minutes. To cancel, run: rm -r /run/systemd/system/emergency.service.d; systemctl daemon-reload"
 RuntimeMaxSec=2min
@@ -45,6 +47,9 @@ func (m *machine) switchRoot(wanted string) error {
 	}
 	if err := m.handOverWatchdog(name); err != nil {
 		m.logf("watchdog: %v", err)
+	}
+	if err := (Consoles{root: m.prefix}).handOver(); err != nil {
+		m.logf("configure the consoles: %v", err)
 	}
 	m.logf("switching root, %d problems, starting %s", len(m.problems), name)
 	root, err := os.Open("/")

@@ -76,7 +76,7 @@ func (m *machine) runUnlocker(args ...string) (path string, err error) {
 		if strings.HasPrefix(line, "/") && !strings.Contains(line, " ") {
 			opened <- line
 		} else {
-			m.notify(line)
+			m.logf("%s", line)
 		}
 	}}
 	var stderr strings.Builder

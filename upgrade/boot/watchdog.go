@@ -18,10 +18,10 @@ type watchdog struct {
 	pings atomic.Int64
 }
 
-func openWatchdog(logf func(string, ...any)) *watchdog {
+func openWatchdog(modules moduleLoader, logf func(string, ...any)) *watchdog {
 	const device = "/dev/watchdog"
 	if _, err := os.Stat(device); err != nil {
-		if err := loadModule("/modules/" + softdog + ".ko"); err != nil {
+		if err := modules.load("/modules/" + softdog + ".ko"); err != nil {
 			logf("no watchdog: %v", err)
 			return nil
 		}
@@ -43,6 +43,8 @@ func openWatchdog(logf func(string, ...any)) *watchdog {
 		// Closing the device stops this watchdog. Keeping it open across exec is no alternative, because PID 1 could
 		// then not open it.
 		logf("watchdog: armed, but the device will stop when control passes to the image's init")
+	default:
+		logf("watchdog: armed %s", unix.ByteSliceToString(info.Identity[:]))
 	}
 	w.ping()
 	return w

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/upgrade/boot"
 )
 
 // readConsole sends the lines typed at a console, with echo off, until ctx is done. It ignores a missing console.
@@ -22,8 +24,13 @@ func readConsole(ctx context.Context, console string, typed chan<- string) {
 	}
 	stop := context.AfterFunc(ctx, func() { _ = f.SetReadDeadline(time.Unix(1, 0)) }) // deadlines were tested above
 	defer stop()
-	setEcho(f, false)
-	defer setEcho(f, true)
+	var before unix.Termios
+	boot.ChangeTerminal(f, func(settings *unix.Termios) {
+		before = *settings
+		settings.Lflag &^= unix.ECHO
+		settings.Cc[unix.VEOF] = 0 // one Ctrl-D would end the input for good
+	})
+	defer boot.ChangeTerminal(f, func(settings *unix.Termios) { *settings = before })
 	for lines := bufio.NewScanner(f); lines.Scan(); {
 		if strings.TrimSpace(lines.Text()) == "" {
 			continue
@@ -34,23 +41,4 @@ func readConsole(ctx context.Context, console string, typed chan<- string) {
 			return
 		}
 	}
-}
-
-// setEcho turns a terminal's echo on or off.
-func setEcho(terminal *os.File, on bool) {
-	conn, err := terminal.SyscallConn()
-	if err != nil {
-		return
-	}
-	_ = conn.Control(func(fd uintptr) { // only terminals echo
-		settings, err := unix.IoctlGetTermios(int(fd), unix.TCGETS)
-		if err != nil {
-			return
-		}
-		settings.Lflag &^= unix.ECHO
-		if on {
-			settings.Lflag |= unix.ECHO
-		}
-		_ = unix.IoctlSetTermios(int(fd), unix.TCSETS, settings)
-	})
 }

@@ -4,9 +4,11 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"time"
@@ -29,6 +31,11 @@ const (
 	tpmTimeout = 30 * time.Second
 )
 
+// keyLength is the length of a disk key: 160 bits, as letters and digits that a user can type.
+const keyLength = 32
+
+var recoveryKeyPattern = regexp.MustCompile(fmt.Sprintf(`^[A-Z2-7]{%d}$`, keyLength))
+
 // Files in boot.UnlockDir of /oem, which stays readable when the secrets of /oem are encrypted.
 const (
 	// lockFile protects the disk key (package unlock).
@@ -48,8 +55,8 @@ type Keys struct {
 	OEM string // where COS_OEM is mounted
 	// Notify shows a message on the console.
 	Notify func(text string)
-	// Stalled is called if the disk has been locked for StallTimeout without input on a console, unless that is zero. If
-	// it returns, the wait continues.
+	// Stalled is called if the disk has been locked for StallTimeout without a typed key, unless that is zero. If it
+	// returns, the wait continues.
 	Stalled      func(reason string)
 	StallTimeout time.Duration
 
@@ -65,7 +72,7 @@ type Keys struct {
 
 func newKeys(oem string) Keys {
 	return Keys{
-		OEM: oem, Notify: func(string) {}, consoles: []string{"/dev/console", "/dev/tty1"},
+		OEM: oem, Notify: func(string) {}, consoles: boot.Consoles{}.Devices(),
 		openSealer: waitForSealer, run: runTool, step: func(string) {}, promptDelay: 10 * time.Second,
 	}
 }
@@ -130,8 +137,13 @@ func (k *Keys) unlock(serveCtx context.Context, what string, open openFunc) erro
 				"(docs/guides/encryption.md).")
 			remind.Reset(reminderInterval)
 		case word := <-typed:
-			stalled = k.stallTimer()
 			key := parseRecoveryKey(word)
+			if !recoveryKeyPattern.Match(key) {
+				// A device on a serial console must delay neither the automatic unlock nor Stalled.
+				k.Notify(fmt.Sprintf("%v: a key has %d letters and digits, without 0, 1, 8 and 9", ErrWrongKey, keyLength))
+				continue
+			}
+			stalled = k.stallTimer()
 			if err := open(ctx, key); err != nil {
 				k.Notify(err.Error())
 				continue
@@ -235,7 +247,7 @@ func (k *Keys) newKey() ([]byte, error) {
 	if at.Type == unix.TMPFS_MAGIC {
 		return nil, errors.New("no COS_OEM partition to store the key on")
 	}
-	key := []byte((rand.Text() + rand.Text())[:32]) // 160 bits, as letters and digits that a user can type
+	key := []byte((rand.Text() + rand.Text())[:keyLength])
 	return key, k.store(key, lockFile)
 }
 
