@@ -293,13 +293,21 @@ func writeMetadata(ctx context.Context, tree string, id image.Identity, cached i
 		}
 		return r
 	}, id.Version)
+	cmdline, err := contract.Cmdline(tree)
+	if err != nil {
+		return contractError("kernel arguments: " + err.Error())
+	}
+	script := fmt.Sprintf("set image_id=%s\nset image_version=\"%s\"\n", id.ID, version)
+	if cmdline != "" {
+		script += "set image_cmdline='" + cmdline + "'\n"
+	}
 	id.FeatureLevel = featureLevel(tree)
 	description, err := json.Marshal(id)
 	if err != nil {
 		return err
 	}
 	for name, content := range map[string]string{
-		fileGRUB:   fmt.Sprintf("set image_id=%s\nset image_version=\"%s\"\n", id.ID, version),
+		fileGRUB:   script,
 		fileImage:  string(description) + "\n",
 		fileBoot:   joinLines(boot),
 		fileHashes: joinLines(all),

@@ -24,6 +24,7 @@ const (
 	KernelFile  = "vmlinuz"
 	InitrdFile  = "initrd"
 	modulesFile = "modules"
+	cmdlineFile = "cmdline" // not downloaded, but copied into the iPXE script
 	// LiveFile is the live system. It is a slot file, like the three on a disk.
 	LiveFile = "live.img"
 )
@@ -35,7 +36,8 @@ const maxBootFileSize = 512 << 20
 type Files struct {
 	Identity   image.Identity
 	Dir        string
-	HasModules bool // there is an additional initrd with NIC drivers
+	HasModules bool   // there is an additional initrd with NIC drivers
+	Cmdline    string // the image's kernel arguments
 }
 
 // FilesOptions configures MakeFiles.
@@ -54,12 +56,16 @@ func MakeFiles(ctx context.Context, img upgrade.Image, dir string, o FilesOption
 	if f.HasModules {
 		last = modulesFile
 	}
-	if _, err := os.Stat(filepath.Join(f.Dir, last)); err == nil {
-		return f, nil
+	if _, err := os.Stat(filepath.Join(f.Dir, last)); err != nil {
+		if err := f.make(ctx, img, dir, o); err != nil {
+			return Files{}, fmt.Errorf("prepare the boot files: %w", err)
+		}
 	}
-	if err := f.make(ctx, img, dir, o); err != nil {
-		return Files{}, fmt.Errorf("prepare the boot files: %w", err)
+	cmdline, err := os.ReadFile(filepath.Join(f.Dir, cmdlineFile))
+	if err != nil {
+		return Files{}, fmt.Errorf("read the image's kernel arguments: %w", err)
 	}
+	f.Cmdline = string(cmdline)
 	return f, nil
 }
 
@@ -127,8 +133,12 @@ func copyBootFiles(tree, to string, modules func(io.Writer, string) error) error
 			return err
 		}
 	}
-	if modules == nil {
-		return nil
+	cmdline, err := contract.Cmdline(tree)
+	if err == nil {
+		err = durable.WriteFile(filepath.Join(to, cmdlineFile), []byte(cmdline), 0o600)
+	}
+	if err != nil || modules == nil {
+		return err
 	}
 	return durable.Write(filepath.Join(to, modulesFile), 0o600, func(w io.Writer) error { return modules(w, tree) })
 }
@@ -166,7 +176,10 @@ func decompressKernel(kernel []byte) ([]byte, error) {
 func LinkFiles(
 	id image.Identity, slot *os.File, tree, dir string, modules func(w io.Writer, tree string) error,
 ) (Files, error) {
-	err := os.RemoveAll(dir) // left over from a killed server
+	cmdline, err := contract.Cmdline(tree)
+	if err == nil {
+		err = os.RemoveAll(dir) // left over from a killed server
+	}
 	if err == nil {
 		err = os.MkdirAll(dir, 0o700)
 	}
@@ -184,5 +197,5 @@ func LinkFiles(
 	if err != nil {
 		return Files{}, fmt.Errorf("prepare the boot files: %w", err)
 	}
-	return Files{Identity: id, Dir: dir, HasModules: true}, nil
+	return Files{Identity: id, Dir: dir, HasModules: true, Cmdline: cmdline}, nil
 }

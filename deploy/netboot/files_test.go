@@ -56,6 +56,7 @@ func newTree(t *testing.T) string {
 
 func TestMakeFiles_ReusesExistingFiles(t *testing.T) {
 	dir, img := t.TempDir(), &treeImage{tree: newTree(t), id: "5e"}
+	require.NoError(t, os.WriteFile(img.tree+"/usr/lib/muster/cmdline", []byte("pcie_aspm=off\n"), 0o600))
 	mine := filepath.Join(dir, "mine")
 	require.NoError(t, os.WriteFile(mine, nil, 0o600))
 	o := FilesOptions{Modules: func(io.Writer, string) error { return errors.New("cut off") }}
@@ -76,6 +77,7 @@ func TestMakeFiles_ReusesExistingFiles(t *testing.T) {
 			require.Equal(t, want, string(text))
 		}
 		require.FileExists(t, filepath.Join(f.Dir, LiveFile))
+		require.Equal(t, "pcie_aspm=off", f.Cmdline)
 	}
 	require.Equal(t, 2, img.unpacked)
 

@@ -101,11 +101,10 @@ func (s *server) script(mac string) string {
 		"ip=${netX/ip}::${netX/gateway}:${netX/netmask}:::", "BOOTIF=01-${netX/mac:hexhyp}",
 		"muster.netboot=" + s.baseURL(), "net.ifnames=1", "panic=5",
 	}
-	if !strings.Contains(" "+s.Cmdline, " console=") {
-		line = append(line, "console=tty1", "console=ttyS0,115200n8")
-		if isARM64(s.Files.Identity.Platform) {
-			line = append(line, "console=ttyAMA0,115200n8")
-		}
+	extra := strings.TrimSpace(s.Files.Cmdline + " " + s.Cmdline)
+	// On a PC, muster-init decides whether the serial port is a console.
+	if isARM64(s.Files.Identity.Platform) && !strings.Contains(" "+extra, " console=") {
+		line = append(line, "console=tty1", "console=ttyS0,115200n8", "console=ttyAMA0,115200n8")
 	}
 	initrds := []string{InitrdFile}
 	if s.Files.HasModules {
@@ -130,7 +129,7 @@ chain --replace %s || goto again
 :elsewhere
 iseq ${platform} efi && exit ||
 sanboot --no-describe --drive 0x80 || goto again
-`, s.fileURL(mac, KernelFile), strings.Join(append(line, strings.Fields(s.Cmdline)...), " "), load.String(), s.baseURL(),
+`, s.fileURL(mac, KernelFile), strings.Join(append(line, strings.Fields(extra)...), " "), load.String(), s.baseURL(),
 		maxBootAttempts, s.urlOf(anyImage, mac, scriptFile))
 }
 

@@ -128,7 +128,7 @@ func TestNetbootHTTP_ServesOnlyBootFiles(t *testing.T) {
 
 func TestIPXEScript_PointsToBootFiles(t *testing.T) {
 	s := testServer(t, 1)
-	s.Files.HasModules, s.Cmdline = true, "console=ttyS1 quiet"
+	s.Files.HasModules, s.Files.Cmdline, s.Cmdline = true, "console=ttyS1", "quiet"
 	at := "http://10.77.0.1:4011/5e5e5e5e5e5e/52-54-00-4d-55-00/"
 	require.Equal(t, `#!ipxe
 imgfree

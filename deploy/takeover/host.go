@@ -191,13 +191,9 @@ func liveCmdline(r Request, selector deploy.DiskSelector, running string) string
 		boot.RootInMemory, "muster.slot=live", "muster.image=" + r.Image, "net.ifnames=1", "panic=5", disk.DiskCmdline(),
 	}
 	if !strings.Contains(" "+r.Cmdline, " console=") {
-		consoles := slices.DeleteFunc(strings.Fields(running), func(word string) bool {
+		line = append(line, slices.DeleteFunc(strings.Fields(running), func(word string) bool {
 			return !strings.HasPrefix(word, "console=")
-		})
-		if len(consoles) == 0 {
-			consoles = []string{"console=tty1", "console=ttyS0,115200n8"}
-		}
-		line = append(line, consoles...)
+		})...)
 	}
 	return strings.TrimSpace(strings.Join(line, " ") + " " + r.Cmdline)
 }

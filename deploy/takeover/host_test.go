@@ -233,7 +233,7 @@ func TestTakeover_PreservesSettingsAsValidConfig(t *testing.T) {
 func TestLiveCmdline_KeepsHostConsoles(t *testing.T) {
 	r := Request{Image: "ab12"}
 	require.Contains(t, liveCmdline(r, deploy.DiskSelector{}, "root=/dev/vda1 console=tty0 console=ttyS1,9600"), " console=tty0 console=ttyS1,9600")
-	require.Contains(t, liveCmdline(r, deploy.DiskSelector{}, ""), " console=tty1 console=ttyS0,115200n8")
+	require.NotContains(t, liveCmdline(r, deploy.DiskSelector{}, ""), "console=")
 	r.Cmdline = "console=hvc0"
 	require.Equal(t, 1, strings.Count(liveCmdline(r, deploy.DiskSelector{}, "console=tty0"), "console="))
 }

@@ -19,6 +19,7 @@ type Image struct {
 	Identity image.Identity
 
 	binary, kernel []byte
+	cmdline        string // the image's kernel arguments
 	initrdPath     string // the initramfs with muster-init and the slot file
 	initrdSize     int64  // bytes
 	slotSize       int64  // size of the slot file
@@ -35,7 +36,7 @@ func Prepare(ctx context.Context, img upgrade.Image, dir string, progress func(i
 		return i, err
 	}
 	in := func(name string) string { return filepath.Join(files.Dir, name) }
-	i = Image{Identity: files.Identity, initrdPath: in("system")}
+	i = Image{Identity: files.Identity, cmdline: files.Cmdline, initrdPath: in("system")}
 	if i.kernel, err = os.ReadFile(in(netboot.KernelFile)); err != nil {
 		return i, err
 	}

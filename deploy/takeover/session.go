@@ -124,6 +124,7 @@ func (c *Session) Preflight(r Request, i Image, progress func(image.Progress)) (
 		return resp, err
 	}
 	r.Image, r.KernelSize = i.Identity.ID, int64(len(i.kernel))
+	r.Cmdline = strings.TrimSpace(i.cmdline + " " + r.Cmdline)
 	r.InitrdSize, r.SlotSize, r.MemorySize = i.initrdSize, i.slotSize, i.memorySize
 	sent := progressWriter{c.stdin, "upload muster and the kernel", 0, int64(binary.Len()) + r.KernelSize, progress}
 	if _, err = fmt.Fprintf(c.stdin, "%d\n", binary.Len()); err == nil {

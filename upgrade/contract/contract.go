@@ -83,6 +83,9 @@ func Check(root, platform string) []Violation {
 		c.checkUnits()
 	}
 	c.checkLoaders()
+	if _, err := Cmdline(root); err != nil {
+		c.failf(cmdlineFile, "%s", err)
+	}
 	for _, name := range requiredDirs {
 		c.require(name, c.root.checkDir)
 	}
