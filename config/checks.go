@@ -176,6 +176,18 @@ func checkOneLine(text string) string {
 	return ""
 }
 
+// menuPasswordPattern matches the iteration count, salt and hash that GRUB's password_pbkdf2 takes. The hash has its
+// default length, so that a truncated copy is rejected.
+var menuPasswordPattern = regexp.MustCompile(
+	`^grub\.pbkdf2\.sha512\.[1-9][0-9]{0,6}\.([0-9A-Fa-f]{2})+\.[0-9A-Fa-f]{128}$`)
+
+func checkMenuPassword(text string) string {
+	if !menuPasswordPattern.MatchString(text) {
+		return "must be a complete hash that begins with grub.pbkdf2.sha512; create one with `grub-mkpasswd-pbkdf2`"
+	}
+	return ""
+}
+
 // checkInterface follows the kernel's dev_valid_name: at most 15 bytes, and no slash, colon or space.
 func checkInterface(text string) string {
 	if slices.Contains([]string{"", ".", ".."}, text) || len(text) > 15 || strings.ContainsAny(text, "/: \t\n") {

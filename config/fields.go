@@ -578,8 +578,17 @@ var musterFields = []Field{
 		impact:     atReset, target: func(c *Config) any { return &c.Install.EncryptedPartitions },
 	},
 	{
-		Key: "install.grub_options.extra_cmdline", Description: "Appended to the kernel command line.",
+		Key: "install.grub_options.extra_cmdline",
+		Description: "Appended to the kernel command line of all slots. To change the arguments of a running site, " +
+			"[put them in the image](os.md#kernel-command-line).",
 		check: checkOneLine, impact: atInstall, target: func(c *Config) any { return &c.Install.ExtraCmdline },
+	},
+	{
+		Key: "install.grub_options.password", Unit: "hash from `grub-mkpasswd-pbkdf2`", Secret: true,
+		Description: "[Locks](os.md#boot-menu) GRUB's editor, shell and reset entry. The user name is `admin`. " +
+			"Also applies to installed machines.",
+		KairosNote: "Muster only.", check: checkMenuPassword,
+		impact: restartsAgent, target: func(c *Config) any { return &c.Install.MenuPassword },
 	},
 }
 

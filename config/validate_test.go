@@ -270,6 +270,8 @@ func TestParse_DecodesEveryField(t *testing.T) {
 			value = "{till: {store: 117}}"
 		case f.Key == "p2p.users":
 			value = "[{name: anna, role: admin, key: 12D3KooWD3eckifWpRn9wQpMG9R9hX3sD158z7EqHWmweQAJU5SA}]"
+		case f.Key == "install.grub_options.password":
+			value = "grub.pbkdf2.sha512.10000.AB12." + strings.Repeat("C", 128)
 		case f.Key == "install.device":
 			value = "/dev/sda"
 		case f.Key == "k3s.binary":

@@ -59,8 +59,9 @@ type trialSlots struct{ assessment.Slots }
 func (trialSlots) Booted() (upgrade.Boot, error) {
 	return upgrade.Boot{Slot: upgrade.Active, Image: trialImage}, nil
 }
-func (trialSlots) IsOnTrial() (bool, error) { return true, nil }
-func (trialSlots) MarkBooted(int) error     { return nil }
+func (trialSlots) IsOnTrial() (bool, error)     { return true, nil }
+func (trialSlots) SetMenuPassword(string) error { return nil }
+func (trialSlots) MarkBooted(int) error         { return nil }
 
 func (trialSlots) WithImage(string, func(string) error) error { return nil }
 func (trialSlots) State(context.Context, bool) (upgrade.State, error) {

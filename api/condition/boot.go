@@ -222,6 +222,10 @@ var (
 		Message: "This boot cannot be recorded as successful: {error}. " +
 			"After a few more boots, the boot loader selects the other slot.",
 	})
+	BootMenuPasswordNotSet = define(Definition{
+		Code: "BootMenuPasswordNotSet", Type: TypeConfigDrift, Severity: Warning,
+		Message: "install.grub_options.password cannot be applied to the boot menu: {error}.",
+	})
 	EarlyBootProblem = define(Definition{
 		Code: "EarlyBootProblem", Type: TypeBootFailed, Severity: Warning,
 		Message: "The initramfs reported a problem: {problem}.",

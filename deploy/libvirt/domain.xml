@@ -11,6 +11,7 @@
 {{- else}}
   <os>
     <type arch='x86_64' machine='q35'>hvm</type>
+    <bios useserial='yes'/>
 {{- end}}
     <boot dev='hd'/>
   </os>

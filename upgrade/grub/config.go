@@ -2,14 +2,14 @@ package grub
 
 import (
 	"bytes"
-	_ "embed"
+	"embed"
 	"fmt"
 	"strings"
 	"text/template"
 )
 
-//go:embed grub.cfg
-var script string
+//go:embed common.cfg grub.cfg medium.cfg
+var scripts embed.FS
 
 // ConfigFile is the path of the script on COS_STATE, and of its fallback copy on COS_RECOVERY.
 const ConfigFile = "grub2/grub.cfg"
@@ -17,9 +17,11 @@ const ConfigFile = "grub2/grub.cfg"
 // MenuTimeout is how long the boot menu waits for a key, in seconds.
 const MenuTimeout = 2
 
+// mediumTimeout is the MenuTimeout of installation media.
+const mediumTimeout = 5
+
 // Config returns the GRUB script. The menu waits timeout seconds for a key; 0 boots immediately.
 func Config(timeout int) []byte {
-	var out bytes.Buffer
 	var count []map[string]int // GRUB has no arithmetic
 	for n := 1; n <= 9; n++ {
 		count = append(count, map[string]int{"From": n, "To": min(n+1, 9)})
@@ -38,8 +40,7 @@ func Config(timeout int) []byte {
 			again = append(again, map[string]string{"Entry": entry, "Next": fmt.Sprintf("%-*s", widthNextEntry, next)})
 		}
 	}
-	t := template.Must(template.New("grub.cfg").Parse(script))
-	if err := t.Execute(&out, map[string]any{
+	return render("grub.cfg", map[string]any{
 		"Timeout": timeout, "DefaultMaxTries": DefaultMaxTries, "GoodTries": GoodTries, "Count": count,
 		"FellBack": fellBack, "ResetAgain": again,
 		"BlankID":        strings.Repeat(" ", widthID),
@@ -47,14 +48,17 @@ func Config(timeout int) []byte {
 		"BlankNextEntry": strings.Repeat(" ", widthNextEntry),
 		"BlankFellBack":  strings.Repeat(" ", widthFellBack),
 		"Digits":         strings.Repeat("[0-9a-f]", widthID), // GRUB's lexer would parse {64} as a block
-	}); err != nil {
-		panic(fmt.Sprintf("grub.cfg: %v", err)) // the template is embedded
-	}
-	return out.Bytes()
+	})
 }
 
 // MediumConfig returns the GRUB script for installation media. It boots the local disk if an installation is complete.
-func MediumConfig() []byte { return []byte(mediumScript) }
+func MediumConfig() []byte { return render("medium.cfg", map[string]any{"Timeout": mediumTimeout}) }
 
-//go:embed medium.cfg
-var mediumScript string
+func render(name string, values map[string]any) []byte {
+	values["PasswordFile"], values["User"] = PasswordFile, superuser
+	var out bytes.Buffer
+	if err := template.Must(template.ParseFS(scripts, name, "common.cfg")).Execute(&out, values); err != nil {
+		panic(fmt.Sprintf("%s: %v", name, err)) // the templates are embedded
+	}
+	return out.Bytes()
+}

@@ -26,13 +26,23 @@ import (
 type emulator struct {
 	dir   string
 	slots map[SlotView]string
+
+	prelude  string     // runs before the script
+	password string     // contents of PasswordFile
+	dialogue []exchange // if not empty, GRUB waits for it at the first prompt
 }
+
+// exchange is a prompt, and the keys that are pressed when it appears.
+type exchange struct{ prompt, keys string }
+
+// slotCmdline is the kernel arguments of image A.
+const slotCmdline = "pcie_aspm=off memmap=4K$0x1000 pci=a;b* x=(y)"
 
 func goodSlot(id string) SlotView    { return SlotView{ID: id, Match: true} }
 func refusedSlot(id string) SlotView { return SlotView{ID: id, Match: true, Refused: true} }
 
 func newEmulator(t *testing.T) *emulator {
-	e := &emulator{t.TempDir(), map[SlotView]string{}}
+	e := &emulator{dir: t.TempDir(), slots: map[SlotView]string{}}
 	for _, id := range []string{idA, idB, idC, "short"} {
 		for _, view := range []SlotView{goodSlot(id), {ID: id}, refusedSlot(id)} {
 			e.slots[view] = filepath.Join(e.dir, fmt.Sprintf("%.8s-%v-%v.img", id, view.Match, view.Refused))
@@ -50,7 +60,7 @@ func runTool(t *testing.T, name string, args ...string) string {
 
 // grubEmu runs GRUB until it halts and returns its output. GRUB needs a terminal, so the test creates one: script(1)
 // hangs when job control stops GRUB.
-func grubEmu(t *testing.T, devices, root, dir string) (console string) {
+func grubEmu(t *testing.T, devices, root, dir string, dialogue ...exchange) (console string) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "grub-emu", "-m", devices, "-r", root, "-d", dir)
@@ -58,7 +68,7 @@ func grubEmu(t *testing.T, devices, root, dir string) (console string) {
 	terminal, err := pty.StartWithSize(cmd, &pty.Winsize{Rows: 24, Cols: 80})
 	require.NoError(t, err)
 	defer terminal.Close()
-	var out strings.Builder
+	out := user{keyboard: terminal, dialogue: dialogue}
 	read := make(chan error, 1)
 	go func() {
 		_, err := io.Copy(&out, terminal)
@@ -68,8 +78,27 @@ func grubEmu(t *testing.T, devices, root, dir string) (console string) {
 	if readErr := <-read; !errors.Is(readErr, syscall.EIO) { // EIO: the other end of the pty is closed
 		require.NoError(t, readErr)
 	}
-	require.NoError(t, err, "%s", out.String())
-	return out.String()
+	require.NoError(t, err, "%s", out.screen)
+	require.Empty(t, out.dialogue, "%s", out.screen)
+	return out.screen
+}
+
+// user watches GRUB's output and responds to it.
+type user struct {
+	keyboard io.Writer
+	dialogue []exchange // still to come
+	screen   string
+	answered int // length of screen at the last response
+}
+
+func (u *user) Write(p []byte) (int, error) {
+	u.screen += string(p)
+	if len(u.dialogue) == 0 || !strings.Contains(u.screen[u.answered:], u.dialogue[0].prompt) {
+		return len(p), nil
+	}
+	_, err := io.WriteString(u.keyboard, u.dialogue[0].keys)
+	u.dialogue, u.answered = u.dialogue[1:], len(u.screen)
+	return len(p), err
 }
 
 func writeFile(t *testing.T, path, text string) {
@@ -85,7 +114,11 @@ func makeSlot(t *testing.T, out string, view SlotView) {
 	if !view.Match {
 		kernel = "another"
 	}
-	writeFile(t, tree+"/usr/lib/muster/image/grub.cfg", "set image_id="+view.ID+"\nset image_version=\"1.0\"\n")
+	script := "set image_id=" + view.ID + "\nset image_version=\"1.0\"\n"
+	if view.ID == idA {
+		script += "set image_cmdline='" + slotCmdline + "'\n"
+	}
+	writeFile(t, tree+"/usr/lib/muster/image/grub.cfg", script)
 	writeFile(t, tree+"/usr/lib/muster/image/boot.sha256", fmt.Sprintf("%x  /boot/vmlinuz\n%x  /boot/initrd\n",
 		sha256.Sum256([]byte(kernel)), sha256.Sum256([]byte("initrd"))))
 	if view.Refused {
@@ -99,18 +132,25 @@ func (e *emulator) run(t *testing.T, env []byte, slots map[string]SlotView) (d D
 	dir, err := os.MkdirTemp(e.dir, "run")
 	require.NoError(t, err)
 	// Stub out the commands that need hardware. The selection logic is unchanged.
-	script := string(Config(0))
+	script := e.prelude + string(Config(60*len(e.dialogue)))
 	for from, to := range map[string]string{
-		`(?m)^ +loopback -d .*$`:    "false", // GRUB keeps the device of a kernel that it refused
-		`(?m)^ +(linux|initrd) .*$`: "true", `(?m)^ +boot$`: `if [ -e ($$1)/refused ]; then true; else halt; fi`,
-		`(?m)^ +reboot$`: "halt", `(?m)^ +sleep .*$`: "true", `(?m)^(serial|terminal_).*$`: "true",
+		`(?m)^ +loopback -d .*$`: "false", // GRUB keeps the device of a kernel that it refused
+		`(?m)^ +linux (.*)$`:     "echo LINUX $1 END", `(?m)^ +initrd .*$`: "true",
+		`(?m)^ +boot$`:   `if [ -e ($$1)/refused ]; then true; else halt; fi`,
+		`(?m)^ +reboot$`: "halt", `(?m)^ +sleep .*$`: "true",
 	} {
 		script = regexp.MustCompile(from).ReplaceAllString(script, to)
+	}
+	if len(e.dialogue) == 1 { // the menu is opened and left alone
+		script = strings.Replace(script, "timeout=30", "timeout=1", 1)
 	}
 	writeFile(t, dir+"/state/grub2/grub.cfg", script)
 	require.NoError(t, os.MkdirAll(dir+"/oem", 0o755))
 	if env != nil {
 		writeFile(t, dir+"/oem/grubenv", string(env))
+	}
+	if e.password != "" {
+		writeFile(t, dir+"/oem/"+PasswordFile, e.password)
 	}
 	for slot, view := range slots {
 		path := dir + "/state/cOS/" + slot + ".img"
@@ -129,7 +169,7 @@ func (e *emulator) run(t *testing.T, env []byte, slots map[string]SlotView) (d D
 		devices += fmt.Sprintf("(hd%d) %s.img\n", i, name)
 	}
 	writeFile(t, dir+"/device.map", devices)
-	console = grubEmu(t, dir+"/device.map", "hd0", "/grub2")
+	console = grubEmu(t, dir+"/device.map", "hd0", "/grub2", e.dialogue...)
 
 	last := console[max(0, strings.LastIndex(console, "MUSTER-GRUB skip")):] // ignore slots that were refused
 	if m := regexp.MustCompile(`MUSTER-GRUB boot (\w+) try (\d) (muster.reset)?`).FindStringSubmatch(last); m != nil {
@@ -364,7 +404,6 @@ func TestGRUB_StaysOnBootDisk(t *testing.T) {
 						script = strings.SplitAfter(string(Config(0)),
 							"search --no-floppy --hint \"$disk,\" --label --set=rec COS_RECOVERY\n")[0] +
 							"cat ($state)/which\ncat ($oem)/which\ncat ($rec)/which\nprobe --set=fs --fs-uuid $state\necho UUID $fs\nhalt\n"
-						script = regexp.MustCompile(`(?m)^(serial|terminal_).*$`).ReplaceAllString(script, "true")
 					}
 					if !embed || label == "STATE" {
 						writeFile(t, tree+"/grub2/grub.cfg", script)

@@ -12,10 +12,10 @@ import (
 
 func TestMediumConfig_InstallsUnlessDiskIsComplete(t *testing.T) {
 	// Stub out the commands that need hardware. The selection logic is unchanged.
-	script := mediumScript
+	script := string(MediumConfig())
 	for from, to := range map[string]string{
 		`(?m)^ +linux (.*)$`: "echo LINUX $1", `(?m)^ +initrd .*$`: "true", `(?m)^ +(boot|reboot)$`: "halt",
-		`(?m)^ +sleep .*$`: "true", `(?m)^(serial|terminal_).*$`: "true", `interruptible 5`: "interruptible 0",
+		`(?m)^ +sleep .*$`: "true", `interruptible 5`: "interruptible 0",
 	} {
 		script = regexp.MustCompile(from).ReplaceAllString(script, to)
 	}
@@ -32,7 +32,7 @@ func TestMediumConfig_InstallsUnlessDiskIsComplete(t *testing.T) {
 			slot: goodSlot(idA),
 			want: []string{
 				"Installing Muster in 5 seconds", "root=LABEL=MUSTER_LIVE muster.fs=2", "muster.slot=live",
-				"muster.image=" + idA, "console=ttyS1", "MUSTER-GRUB boot live",
+				"muster.image=" + idA, slotCmdline + " console=ttyS1", "MUSTER-GRUB boot live",
 			},
 		},
 		"a complete installation": {
@@ -66,6 +66,7 @@ func TestMediumConfig_InstallsUnlessDiskIsComplete(t *testing.T) {
 				runTool(t, "mkfs.ext4", "-q", "-F", "-L", "COS_STATE", "-d", state, dir+"/disk.img", "8M")
 				oem := t.TempDir()
 				require.NoError(t, os.MkdirAll(filepath.Join(oem, test.oem), 0o755))
+				writeFile(t, filepath.Join(oem, PasswordFile), passwordFile(t)) // it must never cause a prompt
 				runTool(t, "mkfs.ext4", "-q", "-F", "-L", "COS_OEM", "-d", oem, dir+"/oem.img", "8M")
 				devices += "(hd1) " + dir + "/disk.img\n(hd2) " + dir + "/oem.img\n"
 			}

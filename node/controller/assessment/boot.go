@@ -30,9 +30,11 @@ type BootConfig struct {
 	// Deadline and MaxTries are upgrade.health_deadline and upgrade.tries of the configuration.
 	Deadline time.Duration
 	MaxTries int
-	Node     Observer
-	Host     Rebooter
-	Check    *HealthCheck
+	// MenuPassword is the hash in install.grub_options.password.
+	MenuPassword string
+	Node         Observer
+	Host         Rebooter
+	Check        *HealthCheck
 }
 
 // Observer observes the node and its peers.
@@ -168,13 +170,17 @@ func (a *BootAssessor) recordProgress(ctx context.Context, reason condition.Cond
 	}
 }
 
-// recordBoot records in the boot loader that the image has booted, and how many attempts a new image gets. It adds an
-// event if the image differs from that of the last boot.
+// recordBoot records in the boot loader that the image has booted, how many attempts a new image gets, and the menu's
+// password. It adds an event if the image differs from that of the last boot.
 func (a *BootAssessor) recordBoot(ctx context.Context) {
 	// ErrBusy means that an upgrade or a reset holds the lock. MarkGood then resets the boot counter later.
 	if err := a.Slots.MarkBooted(a.MaxTries); err != nil && !errors.Is(err, upgrade.ErrBusy) {
 		a.Log.Warn("cannot record the boot as successful", "error", err)
 		a.bootProblems = append(a.bootProblems, condition.BootNotRecorded.New("error", sanitize.Line(err.Error())))
+	}
+	if err := a.Slots.SetMenuPassword(a.MenuPassword); err != nil {
+		failed := condition.BootMenuPasswordNotSet.New("error", sanitize.Line(err.Error()))
+		a.bootProblems = append(a.bootProblems, failed)
 	}
 	a.inventory.Refresh(ctx)
 	for _, problem := range a.inventory.boot.Problems {

@@ -41,6 +41,8 @@ type fakeSlots struct {
 	bad        condition.List
 	up         bool
 	tries      int
+	password   string
+	oemErr     error
 	otherLevel int
 	last       *upgrade.LastUpgrade
 	armed      []string // ids
@@ -74,6 +76,11 @@ func (f *fakeSlots) WithImage(string, func(string) error) error { return nil }
 func (f *fakeSlots) MarkBooted(maxTries int) error {
 	f.up, f.tries = true, cmp.Or(maxTries, f.tries)
 	return nil
+}
+
+func (f *fakeSlots) SetMenuPassword(hash string) error {
+	f.password = hash
+	return f.oemErr
 }
 
 func (f *fakeSlots) MarkGood(upgrade.Options) error {
@@ -169,6 +176,16 @@ func TestBootAssessor_MarksHealthyImageGoodOnce(t *testing.T) {
 		f.observation = deadWorker
 		require.Empty(t, f.advance(time.Hour), "good images are not assessed again")
 		require.Zero(t, f.reboots)
+	})
+}
+
+func TestBootAssessor_ReportsMenuPasswordThatWasNotSet(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newAssessorFixture(t, newSlots())
+		f.observation, f.MenuPassword, f.slots.oemErr = healthyWorker, "a hash", errors.New("read-only file system")
+		require.Equal(t, []condition.Code{condition.BootMenuPasswordNotSet}, f.advance(time.Hour).Codes())
+		require.Equal(t, "a hash", f.slots.password)
+		require.Equal(t, api.VerdictGood, f.Verdict())
 	})
 }
 

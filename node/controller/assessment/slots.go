@@ -35,6 +35,8 @@ type Slots interface {
 	// MarkBooted records that the running image has booted. maxTries is the number of boot attempts for an image on
 	// trial, from 1 to 9. Zero keeps the current limit.
 	MarkBooted(maxTries int) error
+	// SetMenuPassword locks the boot menu with a password hash, or unlocks it if the hash is empty.
+	SetMenuPassword(hash string) error
 }
 
 // assessedFile is created in the run directory once the running image needs no further assessment in this boot. It

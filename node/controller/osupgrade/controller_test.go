@@ -212,6 +212,7 @@ func (r *fixture) Propose(ctx context.Context, txn decisions.Txn) (index uint64,
 func (r *fixture) Booted() (upgrade.Boot, error)          { return r.boot, nil }
 func (r *fixture) IsOnTrial() (bool, error)               { return !r.good[r.boot.Image], nil }
 func (r *fixture) MarkInconclusive(upgrade.Options) error { return nil }
+func (r *fixture) SetMenuPassword(string) error           { return nil }
 func (r *fixture) MarkBooted(int) error                   { return nil }
 
 func (r *fixture) RecordBad(condition.Condition, upgrade.Options) error { return nil }

@@ -1,0 +1,11 @@
+package grub
+
+// PasswordFile is the path on COS_OEM of the file that locks the boot menu. Its directory is never encrypted. The hash
+// is not in the boot environment, which has little room and which every user can read.
+const PasswordFile = "muster-disk/grub-password" //nolint:gosec // a path
+
+// superuser is the user name at GRUB's password prompt.
+const superuser = "admin"
+
+// EncodePassword returns the contents of [PasswordFile] for a hash from grub-mkpasswd-pbkdf2.
+func EncodePassword(hash string) []byte { return []byte(signature + "password=" + hash + "\n") }
