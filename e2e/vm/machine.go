@@ -393,15 +393,48 @@ func (m *Machine) WaitFor(ctx context.Context, pattern *regexp.Regexp) (string, 
 }
 
 // Type types a line on the serial console.
-func (m *Machine) Type(argv string) error {
-	m.mu.Lock()
-	q := m.qemu
-	m.mu.Unlock()
-	if q == nil {
-		return fmt.Errorf("type in %q: %w", m.opts.Name, ErrOff)
+func (m *Machine) Type(line string) error { return m.Send(line + "\r") }
+
+// Send sends bytes to the serial port.
+func (m *Machine) Send(text string) error {
+	q, err := m.running()
+	if err == nil {
+		_, err = io.WriteString(q.serial, text)
 	}
-	_, err := io.WriteString(q.serial, argv+"\r")
 	return err
+}
+
+// Monitor runs a command of QEMU's human monitor that has no output, such as "sendkey ret".
+func (m *Machine) Monitor(ctx context.Context, command string) error {
+	q, err := m.running()
+	if err != nil {
+		return err
+	}
+	return q.monitor.executeHMP(ctx, command)
+}
+
+// Screen returns the text memory of a VGA adapter: the rows of the screen and some earlier ones, without separators.
+// It needs a BIOS, and a guest that has loaded no graphics driver.
+func (m *Machine) Screen(ctx context.Context) (string, error) {
+	path := filepath.Join(m.dir, "screen")
+	if err := m.Monitor(ctx, fmt.Sprintf("pmemsave 0xb8000 0x8000 %q", path)); err != nil {
+		return "", err
+	}
+	cells, err := os.ReadFile(path)
+	var text []byte
+	for cell := range slices.Chunk(cells, 2) { // character and colour
+		text = append(text, cell[0])
+	}
+	return string(text), err
+}
+
+func (m *Machine) running() (*qemuProcess, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.qemu == nil {
+		return nil, fmt.Errorf("machine %q: %w", m.opts.Name, ErrOff)
+	}
+	return m.qemu, nil
 }
 
 // Run runs a shell script in the guest and returns its combined output. It waits for the guest to boot, also across
@@ -429,13 +462,7 @@ func (m *Machine) Run(ctx context.Context, script string) (string, error) {
 // Save pauses the machine briefly and stores a snapshot in its disk, for use as Options.Snapshot. It does not work with
 // UEFI, whose flash cannot be snapshotted.
 func (m *Machine) Save(ctx context.Context, name string) error {
-	m.mu.Lock()
-	q := m.qemu
-	m.mu.Unlock()
-	if q == nil {
-		return fmt.Errorf("save %q: %w", m.opts.Name, ErrOff)
-	}
-	return q.monitor.executeHMP(ctx, "savevm "+name)
+	return m.Monitor(ctx, "savevm "+name)
 }
 
 // Close cuts the power and releases all resources except the disk.

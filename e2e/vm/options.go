@@ -75,6 +75,8 @@ type Options struct {
 	ClockOffset time.Duration
 	// EchoBytes is how many initial output bytes of each boot are echoed to the serial input, as by a modem.
 	EchoBytes int
+	// NoSerial removes the serial port. The console then stays empty.
+	NoSerial bool
 	// TPM gives the machine a TPM 2.0.
 	TPM bool
 	// Snapshot names a snapshot of Disk (Machine.Save) to resume from instead of the first boot.
@@ -172,9 +174,13 @@ func qemuArgs(o Options, a Accelerator, p paths, tap string) []string {
 	} else {
 		args = append(args, "-machine", "pc")
 	}
+	serial := "stdio"
+	if o.NoSerial {
+		serial = "none"
+	}
 	args = append(
 		args, "-m", strconv.Itoa(o.MemoryMiB), "-smp", strconv.Itoa(o.CPUs), "-name", strings.ReplaceAll(o.Name, ",", ",,"),
-		"-serial", "stdio",
+		"-serial", serial,
 		"-chardev", "socket,id=monitor,path="+p.monitor, "-mon", "chardev=monitor,mode=control",
 		"-device", "virtio-serial-pci",
 		"-chardev", "socket,id=agent,path="+p.agent, "-device", "virtserialport,chardev=agent,name="+portName,
