@@ -150,7 +150,8 @@ func TestInstaller_ErasesDiskConfirmedByPairing(t *testing.T) {
 	require.Equal(t, []pairing.Disk{{ID: "1f", Path: "/dev/sda", Contents: []string{"Windows"}}}, refusal.Disks)
 	require.Contains(t, refusal.Reason, "storage controller 8086:467f")
 	require.NoFileExists(t, fx.configFile())
-	require.NoError(t, fx.checkRequest(t.Context(), pairing.Request{Config: []byte(siteConfig + "install: {auto: false}")}))
+	manual := pairing.Request{Config: []byte(siteConfig + "install: {auto: false}")}
+	require.NoError(t, fx.checkRequest(t.Context(), manual))
 	request.Erase = windows.ID
 	require.NoError(t, fx.checkRequest(t.Context(), request))
 

@@ -26,7 +26,7 @@ func requireDrivers(t *testing.T, m *machine, disk, nic string) {
 	require.Empty(t, m.bootReport().Problems)
 	require.Contains(t, m.sh("udevadm info --attribute-walk /dev/disk/by-label/COS_STATE | grep DRIVERS; "+
 		"udevadm info --attribute-walk /dev/nvme0 2>/dev/null | grep DRIVERS || true"), `"`+disk+`"`)
-	link := m.sh("ip -o -4 address show dynamic to " + vm.Host.String() + "/24 | cut -d ' ' -f 2")
+	link := m.sh("ip -o -4 address show to " + vm.Host.String() + "/24 | cut -d ' ' -f 2")
 	require.Equal(t, nic, m.sh("basename $(readlink /sys/class/net/"+link+"/device/driver)"))
 }
 
