@@ -59,7 +59,7 @@ var (
 			"(Fedora; qemu-system-aarch64 edk2-aarch64)"},
 		{smoketest.ErrNoUEFI, "install it: `apt-get install ovmf` (Debian, Ubuntu; for arm64 qemu-efi-aarch64), " +
 			"`dnf install edk2-ovmf` (Fedora; edk2-aarch64)"},
-		{deploy.ErrNoISOLoader, "to rebuild GRUB, delete /usr/lib/muster/grub from the rootfs and run `deploy/os/adopt`"},
+		{deploy.ErrNoISOLoader, "to restore GRUB, run /usr/lib/muster/adopt from a Muster OS image"},
 		{deploy.ErrNotADiskImage, "`muster deploy disk` builds a disk image from an OS image"},
 		{deploy.ErrReadBack, "the USB drive, SD card or reader is faulty, or smaller than it reports. Use another one"},
 		{unix.EBUSY, "another process is using the device or mount. Run the same command again"},

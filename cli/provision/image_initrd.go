@@ -22,8 +22,9 @@ func newInitrdCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "initrd --root DIR --out FILE",
 		Short: "Build the initramfs for a root file system",
-		Long: `Build a reproducible initramfs with muster-init and the kernel modules for disks and
-watchdogs. An OS image must have it at /boot/initrd.`,
+		Long: `Build a reproducible initramfs with CPU microcode, muster-init, the kernel modules for disks
+and watchdogs, and those named in /usr/lib/muster/initrd-modules. An OS image must have it
+at /boot/initrd.`,
 		Example: "  muster image initrd --root build/root --out build/root/boot/initrd",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -51,7 +52,5 @@ watchdogs. An OS image must have it at /boot/initrd.`,
 	cmdutil.Complete(c, "root", cmdutil.CompleteDirs)
 	c.Flags().StringVar(&o.Init, "init", "", "path of muster-init (default: next to this binary)")
 	c.Flags().StringVar(&o.Kernel, "kernel", "", "kernel version (default: the only one in --root)")
-	c.Flags().StringSliceVar(&o.Modules, "modules", nil,
-		"kernel modules to include (default: disk and watchdog drivers)")
 	return c
 }

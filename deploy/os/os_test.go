@@ -203,16 +203,26 @@ func TestLongOSBuild_IsReproducible(t *testing.T) {
 	require.Equal(t, first, build())
 }
 
-// buildTree runs the build script as far as the rootfs. A few files replace Debian's packages, and adopt is a stub.
+// fakeMuster prints its arguments instead of building an initrd.
+const fakeMuster = "#!/bin/sh\n[ \"$1\" = features ] && echo 2 || echo \"$*\"\n"
+
+// buildTree runs the build script as far as the rootfs. A few files replace Debian's packages, and GRUB is a stub.
 func buildTree(t *testing.T, env ...string) (root, output string, err error) {
 	t.Helper()
-	base, here := newTree(t), t.TempDir()
-	require.NoError(t, os.CopyFS(here+"/files", os.DirFS("files")))
+	testcache.DependOn(t, "adopt", "build")
+	base, top := newTree(t), t.TempDir()
+	here := top + "/deploy/os"
+	for _, dir := range []string{"files", "adopted", "../systemd"} {
+		require.NoError(t, os.CopyFS(filepath.Join(here, dir), os.DirFS(dir)))
+	}
 	files := map[string]string{
-		here + "/build": readFile(t, "build"), here + "/base": "#!/bin/sh\necho " + base, here + "/adopt": "#!/bin/sh",
-		here + "/inventory": "#!/bin/sh", here + "/muster": "", here + "/muster-init": "", base + ".epoch": "1700000000",
+		here + "/build": readFile(t, "build"), here + "/adopt": readFile(t, "adopt"),
+		here + "/base": "#!/bin/sh\necho " + base, here + "/inventory": "#!/bin/sh", here + "/debian.sources": "",
+		here + "/muster": fakeMuster, here + "/muster-init": "", here + "/arm64/muster-init": "for arm64",
+		here + "/arm64/muster": "for arm64", top + "/upgrade/grub/mkimage": "#!/bin/sh\nmkdir $1; : >$1/core.img",
 		base + "/usr/lib/systemd/systemd": elfHeader(elf.EM_X86_64), base + "/usr/lib/os-release": "ID=debian\n",
-		base + "/etc/pam.d/common-auth": "", base + "/usr/share/systemd/tmp.mount": "",
+		base + "/etc/pam.d/common-auth": "", base + "/etc/apt/sources.list.d/empty.list": "",
+		base + ".epoch": "1700000000",
 	}
 	for _, unit := range regexp.MustCompile(`[a-z-]+\.(service|socket)`).FindAllString(readFile(t, "build"), -1) {
 		files[base+"/usr/lib/systemd/system/"+unit] = ""
@@ -297,8 +307,8 @@ func fakeDownload(t *testing.T) (dir, archive string) {
 	dir = t.TempDir()
 	archive = "/k3s-airgap-images-" + runtime.GOARCH + ".tar.zst"
 	for name, text := range map[string]string{
-		"/muster": "#!/bin/sh\necho \"$*\" >" + dir + "/arguments\necho " + dir + "/k3s\n", "/muster-init": "",
-		"/k3s": "release", archive: "images",
+		"/muster":      "#!/bin/sh\n[ $1 = lab ] || exit 0\necho \"$*\" >" + dir + "/arguments\necho " + dir + "/k3s\n",
+		"/muster-init": "", "/k3s": "release", archive: "images",
 	} {
 		require.NoError(t, os.WriteFile(dir+name, []byte(text), 0o755))
 	}
@@ -348,35 +358,36 @@ func TestOSBuild_MarksImageWithFakeK3s(t *testing.T) {
 	require.Contains(t, readFile(t, root+"/etc/motd"), "fake K3s")
 }
 
-func adoptCommand(t *testing.T, root, muster string) *exec.Cmd {
-	t.Helper()
-	testcache.DependOn(t, "adopt", "adopted", "../systemd", "../../upgrade/grub/mkimage")
-	cmd := exec.Command("./adopt", root, "1.0")
-	cmd.Env = append(os.Environ(), "MUSTER_BIN="+muster)
-	return cmd
+func TestOSBuild_InstallsArm64Binaries(t *testing.T) {
+	root, output, err := buildTree(t, "OS_ARCH=arm64")
+	require.NoError(t, err, output)
+	require.Contains(t, output, "image initrd --root "+root, "the host's muster builds the initrd")
+	require.Equal(t, "for arm64", readFile(t, root+"/usr/bin/muster"))
+	require.Equal(t, "for arm64", readFile(t, root+"/usr/lib/muster/muster-init"))
 }
 
-// runAdopt runs the adopt script with a fake muster that prints its arguments instead of building an initrd.
-func runAdopt(t *testing.T, root string) (string, error) {
+// adopter builds an image, and returns a function that runs its adopt script on a rootfs.
+func adopter(t *testing.T) func(root string) (string, error) {
 	t.Helper()
-	bin := t.TempDir()
-	script := "#!/bin/sh\n[ \"$1\" = features ] && echo 2 || echo \"$*\"\n"
-	require.NoError(t, os.WriteFile(bin+"/muster", []byte(script), 0o755))
-	require.NoError(t, os.WriteFile(bin+"/muster-init", nil, 0o755))
-	out, err := adoptCommand(t, root, bin+"/muster").CombinedOutput()
-	return string(out), err
+	image, output, err := buildTree(t)
+	require.NoError(t, err, output)
+	return func(root string) (string, error) {
+		cmd := exec.Command(image+"/usr/lib/muster/adopt", root, "1.0")
+		cmd.Env = append(os.Environ(), "MUSTER_BIN=")
+		out, err := cmd.CombinedOutput()
+		return string(out), err
+	}
 }
 
 func TestAdopt_IsIdempotent(t *testing.T) {
+	adopt := adopter(t)
 	root := newTree(t)
 	require.NoError(t, os.Rename(root+"/boot/vmlinuz", root+"/boot/vmlinuz-6.12.1"))
 	require.NoError(t, os.WriteFile(root+"/boot/initrd.img-6.12.1", nil, 0o644))
 	require.NoError(t, os.Symlink("boot/vmlinuz-6.12.1", root+"/vmlinuz"))
 	require.NoError(t, os.WriteFile(root+"/usr/lib/os-release", []byte("ID=debian\nVERSION_ID=13\n"), 0o644))
-	require.NoError(t, os.MkdirAll(root+"/usr/lib/muster/grub", 0o755))
-	require.NoError(t, os.WriteFile(root+"/usr/lib/muster/grub/cdboot.img", nil, 0o644))
 	for range 2 {
-		output, err := runAdopt(t, root)
+		output, err := adopt(root)
 		require.NoError(t, err, output)
 		require.Contains(t, output, "image initrd --root "+root)
 		require.FileExists(t, root+"/boot/vmlinuz")
@@ -389,47 +400,58 @@ func TestAdopt_IsIdempotent(t *testing.T) {
 		} {
 			require.FileExists(t, root+"/usr/lib/systemd/system/"+started)
 		}
-		require.FileExists(t, root+"/usr/lib/systemd/network/05-muster-links.network")
+		for _, copied := range []string{"systemd/network/05-muster-links.network", "muster/grub/core.img", "muster/files"} {
+			require.FileExists(t, root+"/usr/lib/"+copied)
+		}
 		require.DirExists(t, root+"/oem")
 	}
 }
 
-func TestAdopt_InstallsArm64Binary(t *testing.T) {
+// /etc/systemd persists, so a machine that upgrades would never see what a Containerfile did there.
+func TestAdopt_MovesUnitSettingsToUsr(t *testing.T) {
 	root := newTree(t)
-	put := func(path, text string) {
-		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
-		require.NoError(t, os.WriteFile(path, []byte(text), 0o755))
+	etc, usr := root+"/etc/systemd/system/", root+"/usr/lib/systemd/system/"
+	require.NoError(t, os.WriteFile(root+"/usr/lib/os-release", nil, 0o644))
+	require.NoError(t, os.MkdirAll(etc+"multi-user.target.wants", 0o755))
+	for _, unit := range []string{"masked.service", "linked.service"} {
+		require.NoError(t, os.WriteFile(usr+unit, []byte("[Unit]"), 0o644))
 	}
-	put(root+"/usr/lib/systemd/systemd", elfHeader(elf.EM_AARCH64))
-	put(root+"/usr/lib/os-release", "ID=debian\n")
-	put(root+"/usr/lib/muster/grub/BOOTAA64.EFI", "")
-	bin := t.TempDir()
-	put(bin+"/muster", "#!/bin/sh\necho \"$*\"\n")
-	run := func() string {
-		out, _ := adoptCommand(t, root, bin+"/muster").CombinedOutput() // only the output matters
-		return string(out)
+	moved := map[string]string{
+		"multi-user.target.wants/added.service": "/usr/lib/systemd/system/added.service",
+		"alias.service":                         "/usr/lib/systemd/system/added.service",
+		"masked.service":                        "/dev/null",
 	}
-	require.Contains(t, run(), bin+"/arm64/muster not found; run `make build` first (with OS_ARCH=arm64 to cross-compile)")
-	put(bin+"/arm64/muster", "for arm64")
-	put(bin+"/arm64/muster-init", "")
-	require.Contains(t, run(), "--init "+bin+"/arm64/muster-init", "the host's muster builds the initrd")
-	require.Equal(t, "for arm64", readFile(t, root+"/usr/bin/muster"))
+	for name, target := range moved {
+		require.NoError(t, os.Symlink(target, etc+name))
+	}
+	require.NoError(t, os.Symlink("/lib/systemd/system/linked.service", etc+"linked.service"))
+
+	output, err := adopter(t)(root)
+	require.NoError(t, err, output)
+	for name, want := range moved {
+		target, err := os.Readlink(usr + name)
+		require.NoError(t, err)
+		require.Equal(t, want, target)
+	}
+	require.Equal(t, "[Unit]", readFile(t, usr+"linked.service"))
+	left, err := os.ReadDir(etc)
+	require.NoError(t, err)
+	require.Empty(t, left)
 }
 
 func TestAdopt_FindsKernelInEachDistributionLayout(t *testing.T) {
+	adopt := adopter(t)
 	const version = "6.16.3-1-default"
 	beside := "/usr/lib/modules/" + version + "/vmlinuz"
 	for name, spread := range map[string]map[string]string{
 		"Rocky's container":  {beside: "kernel"},
 		"Rocky installation": {beside: "kernel", "/boot/vmlinuz-" + version: "kernel", "/boot/vmlinuz-0-rescue-4c5d": "old"},
 		"openSUSE":           {beside: "kernel", "/boot/vmlinuz-" + version: "-> .." + beside, "/boot/vmlinuz": "-> vmlinuz-" + version},
-		"kernel update":      {beside: "kernel", "/boot/vmlinuz": "old"},
+		"kernel update":      {beside: "kernel", "/boot/vmlinuz": "old", "/usr/lib/modules/6.1/modules.dep": ""},
 	} {
 		root := newTree(t)
 		require.NoError(t, os.Remove(root+"/boot/vmlinuz"))
 		require.NoError(t, os.WriteFile(root+"/usr/lib/os-release", []byte("ID=rocky\n"), 0o644))
-		require.NoError(t, os.MkdirAll(root+"/usr/lib/muster/grub", 0o755))
-		require.NoError(t, os.WriteFile(root+"/usr/lib/muster/grub/cdboot.img", nil, 0o644))
 		for path, text := range spread {
 			require.NoError(t, os.MkdirAll(filepath.Dir(root+path), 0o755))
 			if target, isLink := strings.CutPrefix(text, "-> "); isLink {
@@ -439,26 +461,29 @@ func TestAdopt_FindsKernelInEachDistributionLayout(t *testing.T) {
 			}
 		}
 		for range 2 {
-			output, err := runAdopt(t, root)
+			output, err := adopt(root)
 			require.NoError(t, err, "%s: %s", name, output)
 			require.Equal(t, "kernel", readFile(t, root+"/boot/vmlinuz"), name)
 			found, err := filepath.Glob(root + "/boot/vmlinuz?*")
 			require.NoError(t, err)
 			require.Empty(t, found, name)
+			require.NoDirExists(t, root+"/usr/lib/modules/6.1")
+			require.DirExists(t, root+"/usr/lib/modules/"+version)
 		}
 	}
 }
 
 func TestAdopt_RequiresExactlyOneKernel(t *testing.T) {
+	adopt := adopter(t)
 	root := newTree(t)
 	require.NoError(t, os.Remove(root+"/boot/vmlinuz"))
-	output, err := runAdopt(t, root)
+	output, err := adopt(root)
 	require.Error(t, err)
 	require.Contains(t, output, "no kernel in "+root+"/boot or "+root+"/usr/lib/modules; install one")
 	for _, version := range []string{"6.1", "6.12"} {
 		require.NoError(t, os.WriteFile(root+"/boot/vmlinuz-"+version, nil, 0o644))
 	}
-	output, err = runAdopt(t, root)
+	output, err = adopt(root)
 	require.Error(t, err)
 	require.Contains(t, output, "2 kernels; keep only one of "+root+"/boot/vmlinuz-6.1 ")
 	require.NoDirExists(t, root+"/oem")

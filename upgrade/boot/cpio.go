@@ -3,6 +3,7 @@ package boot
 import (
 	"fmt"
 	"io"
+	"path"
 )
 
 // cpioWriter writes the newc format that the kernel requires
@@ -22,6 +23,14 @@ const (
 )
 
 func (c *cpioWriter) dir(name string) { c.entry(name, cpioDir|0o755, nil, 0, 0) }
+
+// parents adds the directories that lead to name. The kernel does not create them, and accepts them repeatedly.
+func (c *cpioWriter) parents(name string) {
+	if dir := path.Dir(name); dir != "." {
+		c.parents(dir)
+		c.dir(dir)
+	}
+}
 
 func (c *cpioWriter) file(name string, mode int, data []byte) {
 	c.entry(name, cpioFile|mode, data, 0, 0)

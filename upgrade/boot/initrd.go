@@ -28,8 +28,9 @@ var DefaultModules = []string{
 	"xhci_pci", "ehci_pci",
 	"usb_storage", "uas", "sr_mod", "isofs", "mmc_block", "sdhci_pci", "sdhci_acpi", "sdhci_iproc",
 	"mptspi", "mptsas", "sym53c8xx", "megaraid_sas", "ahci_platform", "hisi_sas_v3_hw", "xhci_plat_hcd",
-	"mpt3sas", "mpi3mr", "hpsa", "smartpqi", "aacraid", "vmd", "hv_storvsc", "vmw_pvscsi", "xen_blkfront", "loop",
-	"overlay", "squashfs", "ext4", "crc32c_generic", "crc32c_intel",
+	"mpt3sas", "mpi3mr", "hpsa", "smartpqi", "aacraid", "isci", "vmd", "ufshcd_pci", "rtsx_pci_sdmmc",
+	"hv_storvsc", "pci_hyperv", "vmw_pvscsi", "xen_blkfront",
+	"loop", "overlay", "squashfs", "ext4", "crc32c_generic", "crc32c_intel",
 	// Keyboards, for the recovery key. hid_generic leaves some vendors' devices to their own drivers.
 	"uhci_hcd", "ohci_pci", "i8042", "atkbd", "hyperv_keyboard", "usbhid", "hid_generic",
 	"hid_apple", "hid_belkin", "hid_cherry", "hid_chicony", "hid_corsair", "hid_ezkey", "hid_holtek_kbd",
@@ -40,26 +41,31 @@ var DefaultModules = []string{
 
 // NetworkModules are the Ethernet drivers for network boot.
 var NetworkModules = []string{
-	"virtio_net", "vmxnet3", "hv_netvsc", "xen_netfront", "ena", "gve",
+	// PHY drivers come first: the initramfs cannot load one when a NIC asks for it.
+	"marvell", "marvell10g", "aquantia", "ax88796b", "microchip", "smsc",
+	"virtio_net", "vmxnet3", "hv_netvsc", "mana", "xen_netfront", "ena", "gve",
 	"e1000", "e1000e", "igb", "igbvf", "igc", "ixgbe", "ixgbevf", "i40e", "iavf", "ice", "r8169", "tg3", "bnx2x",
 	"bnxt_en", "atlantic", "alx", "atl1c", "amd_xgbe", "dwmac_intel", "mlx4_core", "mlx4_en", "mlx5_core",
+	"bnx2", "qede", "be2net", "sfc", "sky2",
 	"mdio_bcm_unimac", "broadcom", "genet",
 	"asix", "ax88179_178a", "aqc111", "r8152", "lan78xx", "smsc95xx", "cdc_ether", "cdc_ncm",
 }
+
+// addedModulesFile names the modules that an image wants in its initramfs in addition to [DefaultModules].
+const addedModulesFile = "usr/lib/muster/initrd-modules"
 
 // ErrNoKernel is returned for a tree without exactly one kernel's modules.
 var ErrNoKernel = errors.New("expected exactly one kernel in /usr/lib/modules")
 
 // InitrdOptions selects the contents of an initramfs.
 type InitrdOptions struct {
-	Init    string   // path of the muster-init binary
-	Root    string   // the image's tree
-	Kernel  string   // version; empty for the only one in Root
-	Modules []string // names; nil for [DefaultModules]
+	Init   string // path of the muster-init binary
+	Root   string // the image's tree
+	Kernel string // version; empty for the only one in Root
 }
 
-// WriteInitrd writes the initramfs for the kernel in a tree. It contains only muster-init and the modules that it
-// needs. The output is reproducible.
+// WriteInitrd writes the initramfs for the kernel in a tree. It contains only CPU microcode, muster-init, and the
+// modules that it needs with their firmware. The output is reproducible.
 func WriteInitrd(w io.Writer, o InitrdOptions) error {
 	init, err := os.ReadFile(o.Init)
 	if err != nil {
@@ -72,9 +78,12 @@ func WriteInitrd(w io.Writer, o InitrdOptions) error {
 	if err != nil {
 		return fmt.Errorf("initrd: %w", err)
 	}
-	names := o.Modules
-	if names == nil {
-		names = DefaultModules
+	added, err := addedModules(o.Root, dir)
+	if err != nil {
+		return fmt.Errorf("initrd: %w", err)
+	}
+	if err := writeMicrocode(w, o.Root); err != nil {
+		return fmt.Errorf("initrd: microcode: %w", err)
 	}
 	err = writeArchive(w, true, func(archive *cpioWriter) error {
 		for _, d := range []string{"dev", "proc", "run", "sys", "sysroot"} {
@@ -83,7 +92,7 @@ func WriteInitrd(w io.Writer, o InitrdOptions) error {
 		archive.device("dev/console", 0o600, 5, 1)
 		archive.device("dev/null", 0o666, 1, 3)
 		archive.file("init", 0o755, init)
-		return addModules(archive, modulesList, dir, names)
+		return addModules(archive, modulesList, o.Root, dir, slices.Concat(DefaultModules, added))
 	})
 	if err != nil {
 		return fmt.Errorf("initrd: %w", err)
@@ -97,7 +106,7 @@ func WriteNetworkInitrd(w io.Writer, root string) error {
 	dir, err := modulesDir(root, "")
 	if err == nil {
 		err = writeArchive(w, true, func(archive *cpioWriter) error {
-			return addModules(archive, networkList, dir, NetworkModules)
+			return addModules(archive, networkList, root, dir, NetworkModules)
 		})
 	}
 	if err != nil {
@@ -125,14 +134,45 @@ func writeArchive(w io.Writer, tight bool, fill func(*cpioWriter) error) error {
 	return errors.Join(archive.err, out.Close())
 }
 
-// addModules adds the named modules, their dependencies, and the list from which muster-init loads them.
-func addModules(archive *cpioWriter, listFile, dir string, names []string) error {
+// addedModules returns the names in the tree's addedModulesFile. The kernel whose modules are in dir must have them
+// all: a misspelt disk driver would otherwise show only on a machine that fails to boot.
+func addedModules(root, dir string) ([]string, error) {
+	text, err := os.ReadFile(filepath.Join(root, addedModulesFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	builtIn, _ := os.ReadFile(filepath.Join(dir, "modules.builtin")) // a kernel may have none
+	var names []string
+	for line := range strings.Lines(string(text)) {
+		line, _, _ = strings.Cut(line, "#")
+		names = append(names, strings.Fields(line)...)
+	}
+	for _, name := range names {
+		files, err := resolveModules(dir, []string{name})
+		if err != nil {
+			return nil, err
+		}
+		isNamed := func(file string) bool { return ModuleName(file) == ModuleName(name) }
+		if !slices.ContainsFunc(append(files, strings.Fields(string(builtIn))...), isNamed) {
+			return nil, fmt.Errorf("/%s names the module %s, which kernel %s does not have", addedModulesFile, name,
+				filepath.Base(dir))
+		}
+	}
+	return names, nil
+}
+
+// addModules adds the named modules, their dependencies and firmware, and the list from which muster-init loads them.
+func addModules(archive *cpioWriter, listFile, root, dir string, names []string) error {
 	modules, err := resolveModules(dir, names)
 	if err != nil {
 		return err
 	}
 	archive.dir("modules")
 	var list strings.Builder
+	var firmware []string
 	for _, m := range modules {
 		data, err := readModule(filepath.Join(dir, m))
 		if err != nil {
@@ -142,9 +182,10 @@ func addModules(archive *cpioWriter, listFile, dir string, names []string) error
 		name := "modules/" + base + ".ko"
 		archive.file(name, 0o644, data)
 		list.WriteString("/" + name + "\n")
+		firmware = append(firmware, firmwareNames(data)...)
 	}
 	archive.file(strings.TrimPrefix(listFile, "/"), 0o644, []byte(list.String()))
-	return nil
+	return addFirmware(archive, root, firmware)
 }
 
 func modulesDir(root, version string) (string, error) {

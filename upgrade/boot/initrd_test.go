@@ -18,32 +18,37 @@ func newTree(t *testing.T) string {
 	t.Helper()
 	root := t.TempDir()
 	dir := filepath.Join(root, "usr/lib/modules/6.1.0-test")
-	for name, content := range map[string]string{
+	putFiles(t, dir, map[string]string{
 		"kernel/a/virtio.ko": "v", "kernel/a/virtio_ring.ko": "vr", "kernel/a/virtio_blk.ko": "vb",
 		"kernel/crc32c-intel.ko": "crc", "kernel/fs/ext4.ko": "e", "kernel/net/virtio_net.ko": "vn",
 		"modules.dep": "kernel/a/virtio.ko: kernel/a/virtio_ring.ko\nkernel/a/virtio_ring.ko:\n" +
 			"kernel/a/virtio_blk.ko: kernel/a/virtio.ko kernel/a/virtio_ring.ko\nkernel/crc32c-intel.ko:\nkernel/fs/ext4.ko:\n" +
 			"kernel/net/virtio_net.ko: kernel/a/virtio.ko kernel/a/virtio_ring.ko\n",
 		"modules.softdep": "# comment\nsoftdep ext4 pre: crc32c_intel post: x\n",
-	} {
-		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755))
-		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(content), 0o644))
-	}
+	})
 	require.NoError(t, os.WriteFile(filepath.Join(root, "muster-init"), []byte("\x7fELF program"), 0o755))
 	return root
 }
 
+func putFiles(t *testing.T, dir string, files map[string]string) {
+	t.Helper()
+	for name, content := range files {
+		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o755))
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(content), 0o644))
+	}
+}
+
 func writeInitrd(t *testing.T, root string, modules []string) []byte {
 	t.Helper()
+	putFiles(t, root, map[string]string{addedModulesFile: "# comment\n" + strings.Join(modules, "\n")})
 	var b bytes.Buffer
-	require.NoError(t,
-		WriteInitrd(&b, InitrdOptions{Init: filepath.Join(root, "muster-init"), Root: root, Modules: modules}))
+	require.NoError(t, WriteInitrd(&b, InitrdOptions{Init: filepath.Join(root, "muster-init"), Root: root}))
 	return b.Bytes()
 }
 
 func TestWriteInitrd_IsReadableByCPIO(t *testing.T) {
 	tree, dir := newTree(t), t.TempDir()
-	unpack(t, writeInitrd(t, tree, []string{"virtio-blk", "ext4", "not_there"}), dir)
+	unpack(t, writeInitrd(t, tree, nil), dir)
 	list, err := os.ReadFile(dir + "/modules.list")
 	require.NoError(t, err)
 	require.Equal(t, []string{
@@ -81,6 +86,19 @@ func unpack(t *testing.T, initrd []byte, dir string) {
 	cmd.Dir, cmd.Stdin = dir, r
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, string(out))
+}
+
+func TestWriteInitrd_IncludesModulesThatImageAdds(t *testing.T) {
+	root, dir := newTree(t), t.TempDir()
+	putFiles(t, root, map[string]string{"usr/lib/modules/6.1.0-test/modules.builtin": "kernel/ata/pata-old.ko\n"})
+	unpack(t, writeInitrd(t, root, []string{"virtio-net", "pata_old"}), dir)
+	list, err := os.ReadFile(dir + modulesList)
+	require.NoError(t, err)
+	require.Subset(t, strings.Fields(string(list)), []string{"/modules/virtio_net.ko", "/modules/ext4.ko"})
+
+	putFiles(t, root, map[string]string{addedModulesFile: "virtio_net misspelt"})
+	err = WriteInitrd(io.Discard, InitrdOptions{Init: filepath.Join(root, "muster-init"), Root: root})
+	require.ErrorContains(t, err, "misspelt")
 }
 
 func TestWriteInitrd_IsReproducible(t *testing.T) {

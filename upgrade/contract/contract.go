@@ -71,7 +71,7 @@ func Check(root, platform string) []Violation {
 	c.checkLinks()
 	c.requireAny([]string{systemdPath, "sbin/init"}, "required as PID 1", c.root.checkExecutable)
 	if err := c.checkBinary("usr/bin/muster"); errors.Is(err, unix.ENOENT) {
-		c.failf("usr/bin/muster", "is missing; run `deploy/os/adopt ROOTFS VERSION` from Muster's source tree to "+
+		c.failf("usr/bin/muster", "is missing; run `/usr/lib/muster/adopt ROOTFS VERSION` from a Muster OS image to "+
 			"install Muster and move the kernel into place")
 	} else if err != nil {
 		c.failf("usr/bin/muster", "%s", describeError(err))

@@ -152,7 +152,7 @@ func completeTree(t testing.TB, exe []byte) string {
 	return root
 }
 
-const kernelHint = "; found a kernel at /usr/lib/modules/6.1.0-56/vmlinuz, run `deploy/os/adopt ROOTFS VERSION` to move it into place"
+const kernelHint = "; found a kernel at /usr/lib/modules/6.1.0-56/vmlinuz, run `/usr/lib/muster/adopt ROOTFS VERSION` to move it into place"
 
 func TestContractCheck_ReportsEachViolation(t *testing.T) {
 	exe := buildInit(t)
@@ -188,7 +188,7 @@ func TestContractCheck_ReportsEachViolation(t *testing.T) {
 		},
 		"another kernel": {write("boot/vmlinuz", fakeKernel("6.9.9")), Violation{
 			"/usr/lib/modules/6.9.9",
-			"is missing: /boot/vmlinuz does not match the modules for 6.1.0-56; run `deploy/os/adopt` again after changing the kernel",
+			"is missing: /boot/vmlinuz does not match the modules for 6.1.0-56; run `/usr/lib/muster/adopt` again after changing the kernel",
 		}},
 		"Rocky's kernel": {func(t *testing.T, root string) {
 			require.NoError(t, os.Rename(root+"/boot/vmlinuz", root+"/usr/lib/modules/6.1.0-56/vmlinuz"))
@@ -229,7 +229,7 @@ func TestContractCheck_ReportsEachViolation(t *testing.T) {
 			gone("usr/lib/systemd"), Violation{"/usr/lib/systemd/systemd", "is missing (required as PID 1); also tried /sbin/init"},
 		},
 		"muster": {gone("usr/bin/muster"), Violation{
-			"/usr/bin/muster", "is missing; run `deploy/os/adopt ROOTFS VERSION` from Muster's source tree to install Muster and move the kernel into place",
+			"/usr/bin/muster", "is missing; run `/usr/lib/muster/adopt ROOTFS VERSION` from a Muster OS image to install Muster and move the kernel into place",
 		}},
 		"muster as script": {
 			write("usr/bin/muster", bytes.Repeat([]byte("#!/bin/sh\n"), 10)),

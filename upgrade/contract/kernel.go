@@ -37,7 +37,7 @@ func kernelLocationHint(r *rootDir) string {
 	}
 	slices.Sort(found)
 	return "; found a kernel at " +
-		sanitize.Truncate(strings.Join(found, ", ")) + ", run `deploy/os/adopt ROOTFS VERSION` to move it into place"
+		sanitize.Truncate(strings.Join(found, ", ")) + ", run `/usr/lib/muster/adopt ROOTFS VERSION` to move it into place"
 }
 
 // moduleMismatchHint returns a hint for an image whose modules belong to other kernel versions, or "".
@@ -47,7 +47,7 @@ func moduleMismatchHint(versions []string) string {
 	}
 	slices.Sort(versions)
 	return ": /boot/vmlinuz does not match the modules for " + sanitize.Truncate(strings.Join(versions, ", ")) +
-		"; run `deploy/os/adopt` again after changing the kernel"
+		"; run `/usr/lib/muster/adopt` again after changing the kernel"
 }
 
 // setupHeader returns the header of an x86 kernel (Linux, Documentation/arch/x86/boot.rst), or nil for any other file.

@@ -59,9 +59,6 @@ func TestOSImage_MatchesPackageDatabase(t *testing.T) {
 	sources := checkPackageDatabase(t, root)
 	// Scanners look up advisories by source package.
 	assert.Subset(t, slices.Collect(maps.Values(sources)), []string{"linux", "grub2", "shim"})
-	for _, removed := range []string{"apt", "dpkg", "perl", "perl-base"} {
-		assert.NotContains(t, sources, removed)
-	}
 	// The guides run these on nodes.
 	for _, tool := range []string{"curl", "nano", "ping", "socat", "sudo", "../sbin/cryptsetup", "../sbin/smartctl"} {
 		assert.FileExists(t, filepath.Join(root, "usr/bin", tool))
@@ -69,7 +66,7 @@ func TestOSImage_MatchesPackageDatabase(t *testing.T) {
 }
 
 // unpackagedBinaries are the programs that deploy/os and the test variants add to Debian's.
-var unpackagedBinaries = []string{"/usr/bin/muster", "/usr/bin/k3s", "/usr/bin/helm"}
+var unpackagedBinaries = []string{"/usr/bin/muster", "/usr/bin/k3s", "/usr/bin/helm", "/usr/lib/muster/muster-init"}
 
 // checkPackageDatabase compares dpkg's database with the files below root, in both directions. It returns the source
 // package of each package.
