@@ -28,7 +28,7 @@ func readConsole(ctx context.Context, console string, typed chan<- string) {
 	boot.ChangeTerminal(f, func(settings *unix.Termios) {
 		before = *settings
 		settings.Lflag &^= unix.ECHO
-		settings.Cc[unix.VEOF] = 0 // one Ctrl-D would end the input for good
+		settings.Cc[unix.VEOF] = 0 // one Ctrl-D would end all input
 	})
 	defer boot.ChangeTerminal(f, func(settings *unix.Termios) { *settings = before })
 	for lines := bufio.NewScanner(f); lines.Scan(); {

@@ -140,7 +140,7 @@ func (k *Keys) unlock(serveCtx context.Context, what string, open openFunc) erro
 			key := parseRecoveryKey(word)
 			if !recoveryKeyPattern.Match(key) {
 				// A device on a serial console must delay neither the automatic unlock nor Stalled.
-				k.Notify(fmt.Sprintf("%v: a key has %d letters and digits, without 0, 1, 8 and 9", ErrWrongKey, keyLength))
+				k.Notify(fmt.Sprintf("%v: a key has %d characters, A to Z and 2 to 7", ErrWrongKey, keyLength))
 				continue
 			}
 			stalled = k.stallTimer()
