@@ -3,7 +3,7 @@ package checks
 import (
 	"context"
 	"fmt"
-	"os"
+	"io"
 	"slices"
 
 	"github.com/muster-edge/muster/api/condition"
@@ -16,14 +16,13 @@ import (
 type DriverHost interface {
 	// DriverlessControllers is [host.DriverlessControllers].
 	DriverlessControllers() (found []host.PCIController, known bool)
-	// PrintOnConsoles prints a line on all consoles.
-	PrintOnConsoles(line string)
 }
 
 // Drivers reports network and storage controllers without a driver. It also prints them on the consoles, because a
 // machine without a network cannot be asked.
 type Drivers struct {
-	Host DriverHost
+	Host     DriverHost
+	Consoles io.Writer
 
 	warnings condition.List
 }
@@ -45,7 +44,7 @@ func (d *Drivers) Reconcile(context.Context, *site.Snapshot) (condition.List, er
 	for _, c := range found {
 		warning := condition.DriverMissing.New("kind", c.Kind, "id", c.ID, "address", c.Address)
 		if !slices.ContainsFunc(d.warnings, warning.Equal) {
-			d.Host.PrintOnConsoles(warning.Report(nil).Message)
+			fmt.Fprintf(d.Consoles, "\n%s\n", warning.Report(nil).Message)
 		}
 		warnings = append(warnings, warning)
 	}
@@ -56,9 +55,4 @@ func (d *Drivers) Reconcile(context.Context, *site.Snapshot) (condition.List, er
 // DriverlessControllers implements [DriverHost].
 func (Linux) DriverlessControllers() ([]host.PCIController, bool) {
 	return host.DriverlessControllers("/")
-}
-
-// PrintOnConsoles implements [DriverHost]. The kernel prints errors in its log even with the argument "quiet".
-func (Linux) PrintOnConsoles(line string) {
-	_ = os.WriteFile("/dev/kmsg", fmt.Appendf(nil, "<3>muster: %s\n", line), 0) // `muster why` reports it regardless
 }

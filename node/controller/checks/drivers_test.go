@@ -1,6 +1,7 @@
 package checks
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -10,24 +11,22 @@ import (
 )
 
 type fakeDriverHost struct {
-	found   []host.PCIController
-	busy    bool
-	printed []string
+	found []host.PCIController
+	busy  bool
 }
 
 func (h *fakeDriverHost) DriverlessControllers() ([]host.PCIController, bool) {
 	return h.found, !h.busy
 }
-func (h *fakeDriverHost) PrintOnConsoles(line string) { h.printed = append(h.printed, line) }
 
 func TestDriversCheck_NamesControllerAndPrintsItOnce(t *testing.T) {
 	h := &fakeDriverHost{found: []host.PCIController{{Kind: "network", ID: "10ec:8125", Address: "0000:02:00.0"}}}
-	d := &Drivers{Host: h}
+	var consoles strings.Builder
+	d := &Drivers{Host: h, Consoles: &consoles}
 	want := condition.DriverMissing.New("kind", "network", "id", "10ec:8125", "address", "0000:02:00.0").List()
 	require.Equal(t, want, reconcile(t, d, nil))
 	require.Equal(t, want, reconcile(t, d, nil))
-	require.Len(t, h.printed, 1)
-	require.Contains(t, h.printed[0], "10ec:8125")
+	require.Equal(t, 1, strings.Count(consoles.String(), "10ec:8125"))
 
 	h.found, h.busy = nil, true
 	require.Equal(t, want, reconcile(t, d, nil))
