@@ -52,7 +52,7 @@ type Candidate struct {
 func Candidates(slot string, sizes Sizes) (all []Candidate, err error) {
 	found, minSize, err := survey(slot, sizes)
 	for _, d := range found {
-		all = append(all, Candidate{d.Device, d.problem(minSize)})
+		all = append(all, Candidate{d.Device, d.problemAmong(found, minSize)})
 	}
 	return all, err
 }
@@ -142,7 +142,7 @@ func pickConfirmed(found []disk, id string, minSize int64) (Device, error) {
 	if i < 0 {
 		return Device{}, fmt.Errorf("no disk has the ID %q; it changes when the disk is detached or the machine reboots", id)
 	}
-	if problem := found[i].problem(minSize); problem != "" {
+	if problem := found[i].problemAmong(found, minSize); problem != "" {
 		return Device{}, fmt.Errorf("%s %s", found[i], problem)
 	}
 	return found[i].Device, nil
@@ -154,6 +154,17 @@ func (s DiskSelector) rejectReason(d disk, minSize int64) string {
 	if problem == "" && len(d.Contents) > 0 && !slices.ContainsFunc(s.Wipe, d.matches) {
 		return fmt.Sprintf("contains %s; to allow erasing it, set install.wipe: %s",
 			summarize(d.Contents), d.stableName())
+	}
+	return problem
+}
+
+// problemAmong is like problem, but also rejects a second installation on one machine: both would have the same labels,
+// and the old node could boot again.
+func (d disk) problemAmong(all []disk, minSize int64) string {
+	problem := d.problem(minSize)
+	i := slices.IndexFunc(all, func(other disk) bool { return other.Installed && !other.Removable })
+	if problem == "" && i >= 0 && !d.Installed {
+		return fmt.Sprintf("cannot be used while %s has Muster installed; select that disk, or remove it", all[i].Path)
 	}
 	return problem
 }

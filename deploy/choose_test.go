@@ -107,17 +107,23 @@ func TestChoose_SelectsOnlyConfirmedDisk(t *testing.T) {
 	disks := []disk{
 		{Device: Device{ID: "empty", Path: "/dev/sda", Size: size}},
 		{Device: Device{ID: "windows", Path: "/dev/sdb", Size: size, Contents: []string{"x"}}},
-		{Device: Device{ID: "muster", Path: "/dev/sdc", Size: size, Contents: []string{"x"}, Installed: true}},
-		{Device: Device{ID: "usb", Path: "/dev/sdd", Size: size, Removable: true}},
+		{Device: Device{ID: "usb", Path: "/dev/sdd", Size: size, Removable: true, Installed: true}},
 		{Device: Device{ID: "busy", Path: "/dev/sde", Size: size}, unusable: ErrInUse},
 	}
 	for id, want := range map[string]string{
-		"empty": "/dev/sda", "windows": "/dev/sdb", "muster": "/dev/sdc", "usb": "", "busy": "", "detached": "",
+		"empty": "/dev/sda", "windows": "/dev/sdb", "usb": "", "busy": "", "detached": "",
 	} {
 		got, err := DiskSelector{Device: "/dev/sda", Confirmed: id}.choose(disks, size)
 		require.Equal(t, want, got.Path, id)
 		require.Equal(t, want == "", err != nil, id)
 	}
+
+	disks = append(disks, disk{Device: Device{ID: "muster", Path: "/dev/sdc", Size: size, Installed: true}})
+	_, err := DiskSelector{Confirmed: "empty"}.choose(disks, size)
+	require.ErrorContains(t, err, "while /dev/sdc has Muster installed")
+	got, err := DiskSelector{Confirmed: "muster"}.choose(disks, size)
+	require.NoError(t, err)
+	require.Equal(t, "/dev/sdc", got.Path)
 }
 
 func TestDiskID_ChangesWhenAnotherDiskTakesTheName(t *testing.T) {
