@@ -86,3 +86,13 @@ func addFirmware(archive *cpioWriter, root string, names []string) error {
 	}
 	return nil
 }
+
+// linkImageFirmware lets the kernel find the image's firmware before the image becomes the root. The unlocker loads NIC
+// drivers in a chroot, but the kernel looks in the initramfs, where it also searches the directory "updates".
+func linkImageFirmware(prefix string) error {
+	dir := filepath.Join(prefix, "/", firmwareDir)
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	return os.Symlink(filepath.Join(prefix, sysroot, "usr", firmwareDir), filepath.Join(dir, "updates"))
+}

@@ -44,3 +44,10 @@ func TestWriteNetworkInitrd_IncludesFirmwareOfItsDrivers(t *testing.T) {
 	require.FileExists(t, dir+"/lib/firmware/b.fw.zst")
 	require.NoFileExists(t, dir+"/lib/firmware/other.fw")
 }
+
+func TestLinkImageFirmware_ExposesFirmwareOnceImageIsMounted(t *testing.T) {
+	root := t.TempDir()
+	require.NoError(t, linkImageFirmware(root))
+	putFiles(t, root+sysroot+"/usr/lib/firmware", map[string]string{"nic/a.fw": "a"})
+	require.FileExists(t, root+"/lib/firmware/updates/nic/a.fw")
+}

@@ -83,6 +83,9 @@ func start(c *console) error {
 	if err != nil {
 		return fmt.Errorf("read the command line: %w", err)
 	}
+	if err := linkImageFirmware(""); err != nil {
+		c.addProblem("link the image's firmware: %v", err)
+	}
 	modules := newModuleLoader(string(line))
 	modules.loadAll(c, modulesList)
 	if _, err := os.Stat(networkList); err == nil {

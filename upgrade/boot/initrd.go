@@ -25,7 +25,7 @@ var DefaultModules = []string{
 	"i2c_i801", "lpc_ich", "wdat_wdt", "i6300esb", "iTCO_wdt", "sp5100_tco", "sbsa_gwdt", "bcm2835_wdt",
 	"virtio_pci", "virtio_blk", "virtio_scsi", "nvme", "ahci", "ata_piix", "sd_mod",
 	"reset_raspberrypi", // xhci_pci waits for it on a Raspberry Pi
-	"xhci_pci", "ehci_pci",
+	"xhci_pci", "xhci_pci_renesas", "ehci_pci",
 	"usb_storage", "uas", "sr_mod", "isofs", "mmc_block", "sdhci_pci", "sdhci_acpi", "sdhci_iproc",
 	"mptspi", "mptsas", "sym53c8xx", "megaraid_sas", "ahci_platform", "hisi_sas_v3_hw", "xhci_plat_hcd",
 	"mpt3sas", "mpi3mr", "hpsa", "smartpqi", "aacraid", "isci", "vmd", "ufshcd_pci", "rtsx_pci_sdmmc",

@@ -25,7 +25,8 @@ func (k *Keys) servePeers(ctx context.Context, lock *unlock.Lock) {
 	}
 	k.serveOnce.Do(func() {
 		// Errors are ignored, as in loadModules: a missing module causes an error where it is needed.
-		_ = k.run(ctx, toolCommand{name: "modprobe", args: append([]string{"--all", "--quiet"}, boot.NetworkModules...)})
+		args := append([]string{"--all", "--quiet", "--use-blacklist"}, boot.NetworkModules...)
+		_ = k.run(ctx, toolCommand{name: "modprobe", args: args})
 		k.background.Go(func() { bringUpNICs(ctx) })
 		k.background.Go(func() {
 			if err := lock.Serve(ctx, slog.New(slog.DiscardHandler)); err != nil {
