@@ -1,6 +1,7 @@
 package grub
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -15,7 +16,7 @@ func TestMediumConfig_InstallsUnlessDiskIsComplete(t *testing.T) {
 	script := string(MediumConfig())
 	for from, to := range map[string]string{
 		`(?m)^ +linux (.*)$`: "echo LINUX $1", `(?m)^ +initrd .*$`: "true", `(?m)^ +(boot|reboot)$`: "halt",
-		`(?m)^ +sleep .*$`: "true", `interruptible 5`: "interruptible 0",
+		`(?m)^ +sleep .*$`: "true",
 	} {
 		script = regexp.MustCompile(from).ReplaceAllString(script, to)
 	}
@@ -23,10 +24,11 @@ func TestMediumConfig_InstallsUnlessDiskIsComplete(t *testing.T) {
 	require.NoError(t, err)
 	const finished = "echo CHOSEN-disk from $root\nhalt\n"
 	for name, test := range map[string]struct {
-		slot SlotView
-		disk map[string]string // files on COS_STATE
-		oem  string            // a directory on COS_OEM
-		want []string
+		slot     SlotView
+		disk     map[string]string // files on COS_STATE
+		oem      string            // a directory on COS_OEM
+		want     []string
+		dialogue []exchange
 	}{
 		"an empty disk": {
 			slot: goodSlot(idA),
@@ -38,6 +40,17 @@ func TestMediumConfig_InstallsUnlessDiskIsComplete(t *testing.T) {
 		"a complete installation": {
 			slot: goodSlot(idA), disk: map[string]string{"grub2/grub.cfg": finished}, oem: "muster",
 			want: []string{"Booting the existing Muster installation in 5 seconds", "CHOSEN-disk from hd1"},
+		},
+		"an encrypted installation": {
+			slot: goodSlot(idA), disk: map[string]string{"grub2/grub.cfg": finished}, oem: "muster-secrets",
+			want: []string{"CHOSEN-disk"},
+		},
+		"the installer needs the disk's password": {
+			slot: goodSlot(idA), disk: map[string]string{"grub2/grub.cfg": finished}, oem: "muster",
+			dialogue: []exchange{
+				{"Press Esc", "\x1b"}, {"local disk", "^\r"}, {"Enter username", "admin\r"}, {"Enter password", "secret\r"},
+			},
+			want: []string{"MUSTER-GRUB boot live"},
 		},
 		"a Kairos disk": {
 			slot: goodSlot(idA), disk: map[string]string{"grub2/grub.cfg": finished}, oem: "kairos",
@@ -52,7 +65,8 @@ func TestMediumConfig_InstallsUnlessDiskIsComplete(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir, tree := t.TempDir(), t.TempDir()
-			writeFile(t, tree+"/grub2/grub.cfg", script)
+			writeFile(t, tree+"/grub2/grub.cfg",
+				strings.Replace(script, "interruptible 5", fmt.Sprint("interruptible ", 60*len(test.dialogue)), 1))
 			writeFile(t, tree+"/oem/grubenv", string(env))
 			require.NoError(t, os.Mkdir(tree+"/cOS", 0o755))
 			makeSlot(t, tree+"/cOS/live.img", test.slot)
@@ -66,16 +80,17 @@ func TestMediumConfig_InstallsUnlessDiskIsComplete(t *testing.T) {
 				runTool(t, "mkfs.ext4", "-q", "-F", "-L", "COS_STATE", "-d", state, dir+"/disk.img", "8M")
 				oem := t.TempDir()
 				require.NoError(t, os.MkdirAll(filepath.Join(oem, test.oem), 0o755))
-				writeFile(t, filepath.Join(oem, PasswordFile), passwordFile(t)) // it must never cause a prompt
+				writeFile(t, filepath.Join(oem, PasswordFile), passwordFile(t))
 				runTool(t, "mkfs.ext4", "-q", "-F", "-L", "COS_OEM", "-d", oem, dir+"/oem.img", "8M")
 				devices += "(hd1) " + dir + "/disk.img\n(hd2) " + dir + "/oem.img\n"
 			}
 			writeFile(t, dir+"/device.map", devices)
-			console := grubEmu(t, dir+"/device.map", "hd0", "/grub2")
+			console := grubEmu(t, dir+"/device.map", "hd0", "/grub2", test.dialogue...)
 			for _, want := range test.want {
 				require.Contains(t, stripWhitespace(console), stripWhitespace(want), console)
 			}
-			require.Equal(t, test.oem == "muster", strings.Contains(console, "CHOSEN-disk"))
+			bootsDisk := strings.HasPrefix(test.oem, "muster") && test.dialogue == nil
+			require.Equal(t, bootsDisk, strings.Contains(console, "CHOSEN-disk"))
 		})
 	}
 }
