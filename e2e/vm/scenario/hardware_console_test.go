@@ -94,8 +94,7 @@ func (m *machine) typeOnKeyboard(line, response string) {
 	})
 }
 
-// One disk boots three times: in a VM with a device on its serial console, in a PC, and in a headless machine.
-func TestHardware_SurvivesSerialInputAndRollsBackKernelArguments(t *testing.T) {
+func TestHardware_BootsDespiteSerialInput(t *testing.T) {
 	parallel(t)
 	m := startMachine(t, vm.Options{Disk: hardwareDisk(t)})
 	stopNoise := m.sendNoise()
@@ -103,10 +102,23 @@ func TestHardware_SurvivesSerialInputAndRollsBackKernelArguments(t *testing.T) {
 	stopNoise()
 	require.Equal(t, 1, m.Boots())
 	require.Equal(t, "0", m.sh("cat /proc/sys/kernel/sysrq"))
-	m.editBootEnv(func(env *grub.Env) { env.MaxTries = 1 })
 	m.powerOff()
+}
 
-	bad, raw := hardwareSystem.push(t, "v2-bad-cmdline", "bad-cmdline"), flatten(t, m.disk)
+// One disk boots twice: the new image in a PC, and then the old one in a headless machine.
+func TestHardware_RollsBackKernelArguments(t *testing.T) {
+	parallel(t)
+	bad, raw := hardwareSystem.push(t, "v2-bad-cmdline", "bad-cmdline"), flatten(t, hardwareDisk(t))
+	// Save two boots: mark the installed image as good, and give the new one a single attempt.
+	installed, err := loadImage(t, hardwareSystem.image(t).layout).Digest()
+	require.NoError(t, err)
+	loop, detach := attachLoop(t, raw)
+	oem := t.TempDir()
+	runCommand(t, "mount", loop+"p3", oem)
+	env := grub.Env{Good: []string{installed.Hex}, MaxTries: 1, ExtraCmdline: emulatedCmdline}
+	require.NoError(t, env.Write(oem+"/grubenv"))
+	runCommand(t, "umount", oem)
+	detach()
 	upgradeDisk(t, raw, bad, func(string, int) {})
 	disk := newOverlay(t, raw)
 	pc := startMachine(t, vm.Options{
