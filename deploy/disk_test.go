@@ -175,7 +175,7 @@ func TestPlanLayout_PartitionsAreContiguousAndFit(t *testing.T) {
 			end += p.Size
 		}
 		require.LessOrEqual(t, end, size-34*sectorSize)
-		require.GreaterOrEqual(t, parts[partState].Size, 3*(bytes+bytes/3), "three slots of a larger image fit")
+		require.GreaterOrEqual(t, parts[partState].Size, 3*2*bytes, "three slots of twice the size fit")
 		_, err = planLayout(minDiskSize(bytes, Sizes{})-1, bytes, Sizes{})
 		require.ErrorIs(t, err, ErrTooSmall)
 		require.True(t, strings.Contains(err.Error(), "MiB"))

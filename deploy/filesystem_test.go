@@ -26,7 +26,7 @@ func TestMakeFilesystem_DetachesLoopDeviceOnFailure(t *testing.T) {
 	requireNoLeaks(t, dir)
 }
 
-func TestPlanLayout_FitsSlotsOfAnyImageSize(t *testing.T) {
+func TestPlanLayout_FitsSlotsOfTwiceTheImageSize(t *testing.T) {
 	for _, imageBytes := range []int64{100 * mib, 1 << 30, 4 << 30} {
 		disk := filepath.Join(t.TempDir(), "disk")
 		require.NoError(t, createSparseFile(disk, minDiskSize(upgrade.SlotSize(imageBytes), Sizes{})))
@@ -36,7 +36,7 @@ func TestPlanLayout_FitsSlotsOfAnyImageSize(t *testing.T) {
 			require.NoError(t, makeFilesystem(t.Context(), disk, parts[part], func(dir string) error {
 				var fs unix.Statfs_t
 				require.NoError(t, unix.Statfs(dir, &fs))
-				require.GreaterOrEqual(t, int64(fs.Bavail)*fs.Bsize, slots*upgrade.SlotSize(imageBytes),
+				require.GreaterOrEqual(t, int64(fs.Bavail)*fs.Bsize, slots*upgrade.SlotSize(2*imageBytes),
 					"%s, an image of %d MiB", parts[part].Name, imageBytes/mib)
 				return nil
 			}))

@@ -69,8 +69,8 @@ func minDiskSize(slot int64, want Sizes) int64 {
 // planLayout returns the partitions for the given disk and slot file sizes in bytes, or ErrTooSmall.
 func planLayout(size, slot int64, want Sizes) ([]Partition, error) {
 	if minSize := minDiskSize(slot, want); size < minSize {
-		return nil, fmt.Errorf("%w: it has %d MiB, but three slots for this image (%d MiB each) and the other "+
-			"partitions need %d MiB",
+		return nil, fmt.Errorf("%w: it has %d MiB, but the slots for this image (%d MiB), with room for upgrades, "+
+			"and the other partitions need %d MiB",
 			ErrTooSmall, size/mib, slot/mib, minSize/mib)
 	}
 	parts := minLayout(slot, want)
@@ -81,17 +81,22 @@ func planLayout(size, slot int64, want Sizes) ([]Partition, error) {
 
 // minLayout returns the layout with the smallest persistent partition.
 func minLayout(slot int64, want Sizes) []Partition {
-	// An upgrade needs three slots, and partitions cannot grow. Leave room for later images to be a third larger.
-	stateSize := 3*slot + max(slot, 200*mib)
+	// Partitions cannot grow, so each slot gets room for an image of twice the size. An upgrade writes a further slot
+	// before it removes one.
+	room := 2 * slot
+	overhead := 200*mib + room/32/mib*mib // the file system's own, and GRUB's files
 	parts := []Partition{
 		{Name: "bios", Size: mib, kind: gpt.BIOSBoot},
 		{Name: "efi", Label: upgrade.LabelGRUB, Size: minEFISize, kind: gpt.EFISystemPartition},
 		{Name: "oem", Label: upgrade.LabelOEM, Size: 64 * mib, kind: gpt.LinuxFilesystem},
 		{
-			Name: "recovery", Label: upgrade.LabelRecovery, Size: 2*slot + 200*mib, kind: gpt.LinuxFilesystem,
+			Name: "recovery", Label: upgrade.LabelRecovery, Size: 2*room + overhead, kind: gpt.LinuxFilesystem,
 			holdsSlots: true,
 		},
-		{Name: "state", Label: upgrade.LabelState, Size: stateSize, kind: gpt.LinuxFilesystem, holdsSlots: true},
+		{
+			Name: "state", Label: upgrade.LabelState, Size: 3*room + overhead, kind: gpt.LinuxFilesystem,
+			holdsSlots: true,
+		},
 		{Name: "persistent", Label: upgrade.LabelPersistent, Size: minPersistentSize, kind: gpt.LinuxFilesystem},
 	}
 	for i, minSize := range map[int]int64{

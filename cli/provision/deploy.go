@@ -107,7 +107,7 @@ on first boot. Requires root, and --privileged in a container.
 
 ` + cmdutil.ReferenceForms,
 		Example: `  muster deploy disk registry.example/os:v8 --config site.yaml --out disk.raw
-  muster deploy disk ocifile:muster-os.tar --config site.yaml --out disk.raw --size 8G`,
+  muster deploy disk ocifile:muster-os.tar --config site.yaml --out disk.raw --size 20G`,
 		RunE: func(c *cobra.Command, args []string) error {
 			bytes, err := parseSize(size)
 			if err != nil {

@@ -179,7 +179,7 @@ func (s system) disk(t testing.TB, name, config string) string {
 	image := s.image(t)
 	path := filepath.Join(workDir, name+".raw")
 	cmd := exec.CommandContext(t.Context(), muster, "deploy", "disk", "ocifile:"+image.layout, "--config",
-		"-", "--platform", "linux/"+string(s.arch), "--size", "6G", "--cmdline", emulatedCmdline, "--out", path)
+		"-", "--platform", "linux/"+string(s.arch), "--size", "10G", "--cmdline", emulatedCmdline, "--out", path)
 	cmd.Stdin = strings.NewReader(config)
 	out, err := cmd.CombinedOutput()
 	require.NoError(t, err, "%s", out)
@@ -238,7 +238,7 @@ func formedDisk(t testing.TB, s system) string {
 	}
 	name := "formed-" + s.name
 	disk := newOverlay(t, s.disk(t, name, siteConfig(t, 1, false)))
-	runCommand(t, "qemu-img", "resize", "-q", disk, "7G") // as if flashed to a larger disk
+	runCommand(t, "qemu-img", "resize", "-q", disk, "11G") // as if flashed to a larger disk
 	m := startMachine(t, vm.Options{Name: name, Disk: disk, Arch: s.arch})
 	m.waitReady()
 	m.waitGood()

@@ -19,7 +19,7 @@ func TestConfigDrive_ConfigPersistsAfterRemoval(t *testing.T) {
 	pathTo := func(name string) string { return filepath.Join(dir, name) }
 	muster, err := musterBinary()
 	require.NoError(t, err)
-	runCommand(t, muster, "deploy", "disk", "ocifile:"+bareSystem.image(t).layout, "--size", "6G",
+	runCommand(t, muster, "deploy", "disk", "ocifile:"+bareSystem.image(t).layout, "--size", "10G",
 		"--cmdline", emulatedCmdline, "--out", pathTo("disk.raw"))
 
 	require.NoError(t, os.WriteFile(pathTo("user-data"), []byte(siteConfig(t, 1, false)), 0o600))

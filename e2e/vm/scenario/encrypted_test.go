@@ -56,7 +56,7 @@ func startEncrypted(t *testing.T) (m *machine, owner string) {
 	t.Helper()
 	config, owner := encryptedConfig(t, 1)
 	disk := newOverlay(t, bareSystem.disk(t, testName(t), config))
-	runCommand(t, "qemu-img", "resize", "-q", disk, "7G") // the partition grows before it is encrypted
+	runCommand(t, "qemu-img", "resize", "-q", disk, "11G") // the partition grows before it is encrypted
 	m = startMachine(t, vm.Options{Disk: disk, TPM: true})
 	m.waitReady()
 	require.Empty(t, m.bootReport().Problems)

@@ -53,7 +53,7 @@ func TestBIOS_BootsReadOnlyAndKeepsPersistentData(t *testing.T) {
 		sectors[i], err = strconv.Atoi(sizes[i])
 		require.NoError(t, err)
 	}
-	require.Equal(t, 7<<21, sectors[0])
+	require.Equal(t, 11<<21, sectors[0])
 	require.Greater(t, sectors[1]+sectors[2], sectors[0]-4096, "the last partition ends with the disk")
 	require.Greater(t, sectors[3], sectors[2]*9/10, "and its file system with the partition")
 

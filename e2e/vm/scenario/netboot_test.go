@@ -41,7 +41,7 @@ func TestNetboot_InstallsEmptyMachine(t *testing.T) {
 func emptyDisk(t testing.TB) string {
 	t.Helper()
 	disk := filepath.Join(t.TempDir(), "empty.qcow2")
-	require.NoError(t, vm.NewDisk(t.Context(), disk, 6<<10))
+	require.NoError(t, vm.NewDisk(t.Context(), disk, 10<<10))
 	return disk
 }
 

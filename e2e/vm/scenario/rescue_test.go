@@ -42,7 +42,7 @@ func startWithRelay(t *testing.T, config string) laptop {
 	l := laptop{configDir: t.TempDir()}
 	config, l.sshKey = withOwnerKey(t, strings.Replace(config, "\np2p:\n", "\np2p:\n  relays: ["+spec.Witness+"]\n", 1))
 	disk := newOverlay(t, bareSystem.disk(t, testName(t), config))
-	runCommand(t, "qemu-img", "resize", "-q", disk, "7G")
+	runCommand(t, "qemu-img", "resize", "-q", disk, "11G")
 	l.machine = startMachine(t, vm.Options{Disk: disk, Network: net, TPM: true})
 	l.waitReady()
 	l.waitGood()

@@ -171,7 +171,7 @@ func TestUpgrade_FailureReportsCauseAndKeepsSlots(t *testing.T) {
 
 	// At least 1% is random, because a higher compression ratio is rejected as a bomb.
 	large, _ := smallImage{
-		content: append(randomBytes(16<<20), make([]byte, 1<<30)...), declaredSize: "1100000000",
+		content: append(randomBytes(32<<20), make([]byte, 2<<30)...), declaredSize: "2200000000",
 	}.push(t, "large")
 	requireRefused("larger than a slot can be", upgradeCommand(large), 1, `not enough space.*MiB are free`)
 	bomb, _ := smallImage{content: make([]byte, 1<<30)}.push(t, "bomb")

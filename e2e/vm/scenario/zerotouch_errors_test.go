@@ -35,8 +35,8 @@ func TestZeroTouch_RefusesUnsafeTargetDisks(t *testing.T) {
 	dir := t.TempDir()
 	pathTo := func(name string) string { return filepath.Join(dir, name) }
 	for name, make := range map[string]string{
-		"empty.raw": "truncate -s 6G $1", "small.raw": "truncate -s 500M $1",
-		"data.raw": "truncate -s 6G $1 && mkfs.ext4 -q -F $1",
+		"empty.raw": "truncate -s 10G $1", "small.raw": "truncate -s 500M $1",
+		"data.raw": "truncate -s 10G $1 && mkfs.ext4 -q -F $1",
 	} {
 		runCommand(t, "sh", "-ec", make, "sh", pathTo(name))
 	}
@@ -135,7 +135,7 @@ func TestZeroTouch_InstalledMachineBootsItsOwnOS(t *testing.T) {
 	t.Run("which is not ours", func(t *testing.T) {
 		parallel(t)
 		base := filepath.Join(t.TempDir(), "own.raw")
-		runCommand(t, "sh", "-ec", "truncate -s 6G $1 && sgdisk -n1:2048:+1G -c1:mine $1", "sh", base)
+		runCommand(t, "sh", "-ec", "truncate -s 10G $1 && sgdisk -n1:2048:+1G -c1:mine $1", "sh", base)
 		f, err := os.OpenFile(base, os.O_WRONLY, 0)
 		require.NoError(t, err)
 		_, err = f.WriteAt(bootSector("my own system"), 0)

@@ -174,7 +174,7 @@ func TestZeroTouch_TwoFlashedDisksFormSite(t *testing.T) {
 		flashed := filepath.Join(dir, fmt.Sprintf("machine%d.raw", i+1))
 		runCommand(t, muster, "deploy", "flash", "--out", flashed, "--config", site, ready)
 		disk := newOverlay(t, flashed)
-		runCommand(t, "qemu-img", "resize", "-q", disk, "6G") // real disks are larger than the image
+		runCommand(t, "qemu-img", "resize", "-q", disk, "10G") // real disks are larger than the image
 		machines = append(machines, startMachine(t, vm.Options{
 			Name: fmt.Sprintf("%s-%d", testName(t), i+1), Disk: disk, Network: network,
 		}))
