@@ -54,7 +54,7 @@ release: ## build a complete release in build/release (needs root; COSIGN_KEY al
 .PHONY: release-binaries
 release-binaries: build/tools/nfpm ## build only a release's static binaries for PLATFORMS and its Linux packages, in build/release
 	@# Builds are reproducible for a given commit and Go version: no timestamps or paths.
-	set -e; for platform in $(PLATFORMS); do for program in muster muster-init muster-edgevpn; do \
+	set -e; for platform in $(PLATFORMS); do for program in muster muster-edgevpn; do \
 		export GOOS=$${platform%/*} GOARCH=$${platform#*/}; out=$(CURDIR)/build/release/$$program-$$GOOS-$$GOARCH; \
 		if [ $$program != muster ] && [ $$GOOS != linux ]; then continue; fi; \
 		if [ $$GOOS = windows ]; then suffix=.exe; else suffix=; fi; \

@@ -52,6 +52,7 @@ nav:
           - guides/existing-linux.md
           - guides/virtual-machines.md
           - guides/raspberry-pi.md
+          - guides/test-hardware.md
           - guides/os-image.md
           - guides/migrate-from-kairos.md
       - Configure:

@@ -400,7 +400,7 @@ func TestAdopt_IsIdempotent(t *testing.T) {
 		} {
 			require.FileExists(t, root+"/usr/lib/systemd/system/"+started)
 		}
-		for _, copied := range []string{"systemd/network/05-muster-links.network", "muster/grub/core.img", "muster/files"} {
+		for _, copied := range []string{"systemd/network/05-muster-links.network", "muster/grub/core.img"} {
 			require.FileExists(t, root+"/usr/lib/"+copied)
 		}
 		require.DirExists(t, root+"/oem")

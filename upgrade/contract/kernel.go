@@ -37,7 +37,8 @@ func kernelLocationHint(r *rootDir) string {
 	}
 	slices.Sort(found)
 	return "; found a kernel at " +
-		sanitize.Truncate(strings.Join(found, ", ")) + ", run `/usr/lib/muster/adopt ROOTFS VERSION` to move it into place"
+		sanitize.Truncate(strings.Join(found, ", ")) +
+		", run `/usr/lib/muster/adopt ROOTFS VERSION` to move it into place"
 }
 
 // moduleMismatchHint returns a hint for an image whose modules belong to other kernel versions, or "".

@@ -32,26 +32,74 @@ echo 1 >$portal/enable
 iscsiadm --mode discovery --type sendtargets --portal 127.0.0.1 --login
 udevadm wait --timeout 60 /dev/disk/by-path/ip-127.0.0.1:3260-iscsi-$name-lun-0`
 
-func TestLongCustomImage_RunsAddedPackageAndModule(t *testing.T) {
-	parallel(t)
-	custom := bareSystem
-	custom.name, custom.env = "custom", []string{"OS_PACKAGES=open-iscsi", "OS_MODULES=iscsi_target_mod"}
-	require.Contains(t, checkPackageDatabase(t, custom.image(t).root), "open-iscsi")
-	v2 := custom.push(t, "v2")
-	_, code := tryImage(t, v2)
-	require.Zero(t, code)
+// buildContainerfile builds version v2 from a Containerfile with buildah, and pushes it. The build argument MUSTER is
+// the small test image.
+func buildContainerfile(t *testing.T, context, containerfile string) pushedImage {
+	t.Helper()
+	runCommand(t, repoRoot+"/e2e/vm/prepare", "buildah")
+	dir := t.TempDir()
+	require.NoError(t, os.WriteFile(dir+"/Containerfile", []byte(containerfile), 0o600))
+	// buildah takes a layout only by a relative path, which also names the image.
+	require.NoError(t, os.Symlink(bareSystem.image(t).layout, dir+"/muster"))
+	build := exec.CommandContext(t.Context(), "buildah", "--root", dir+"/storage", "--runroot", dir+"/run",
+		"--storage-driver", "vfs", "build", "--isolation", "chroot", "--file", dir+"/Containerfile",
+		"--build-arg", "MUSTER=oci:muster", "--build-arg", "VERSION=v2", "--tag", "oci:"+dir+"/layout", context)
+	build.Dir = dir
+	out, err := build.CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	return pushImage(t, loadImage(t, dir+"/layout"), strings.ToLower(testName(t))+":v2", "v2")
+}
 
-	// An upgrade is the harder case, because the machine already has a persistent /etc/iscsi.
+// The steps are those of docs/guides/os-image.md.
+func TestLongContainerfile_ExtendsImage(t *testing.T) {
+	parallel(t)
+	context := t.TempDir()
+	require.NoError(t, os.WriteFile(context+"/till.conf", []byte("added"), 0o600))
+	v2 := buildContainerfile(t, context, `ARG MUSTER
+FROM $MUSTER
+RUN apt-get update && apt-get install -y cron && apt-get dist-clean
+RUN apt-get update && apt-get purge -y 'linux-image-*' && \
+    INITRD=No apt-get install -y `+cloudKernel+` && apt-get dist-clean
+COPY till.conf /etc/
+RUN echo pcie_aspm=off >>/usr/lib/muster/cmdline
+RUN echo nbd >>/usr/lib/muster/initrd-modules
+ARG VERSION
+LABEL org.opencontainers.image.version=$VERSION
+RUN /usr/lib/muster/adopt / $VERSION
+`)
+
+	// An upgrade is the harder case, because the machine already has a persistent /etc/systemd.
 	m := startFormed(t, vm.Options{})
+	_, err := m.try("modinfo iscsi_target_mod")
+	require.Error(t, err, "only Debian's whole kernel has the module")
 	m.upgrade(v2)
 	m.rebootWith("muster reboot")
 	m.waitReady()
 	m.waitGood()
 	require.Equal(t, "v2", m.version())
+	require.Equal(t, "v2", m.state().Slots["active"].Version)
+	require.Equal(t, "active", m.sh("systemctl is-active cron"))
+	require.Equal(t, "added", m.sh("cat /etc/till.conf"))
+	require.Contains(t, m.sh("cat /proc/cmdline"), "pcie_aspm=off")
+	m.sh("test -d /sys/module/nbd")
 	t.Log(m.sh(iscsiLoopback))
 	require.Regexp(t, `^iqn\.2016-04\.com\.open-iscsi:[0-9a-f]{12}$`,
 		m.sh("cat /sys/class/iscsi_session/session*/initiatorname"), "the machine must have its own name")
 	require.Empty(t, m.sh("systemctl --failed --no-legend"))
+}
+
+func TestLongContainerfile_AdoptsPlainDebian(t *testing.T) {
+	parallel(t)
+	tree := filepath.Join(t.TempDir(), "debian")
+	runCommand(t, repoRoot+"/e2e/vm/foreign", "trixie", "networkd", tree, "debian")
+	_, code := tryImage(t, buildContainerfile(t, tree, `ARG MUSTER
+FROM $MUSTER AS muster
+FROM scratch
+COPY . /
+ARG VERSION
+RUN --mount=type=bind,from=muster,target=/mnt /mnt/usr/lib/muster/adopt / $VERSION
+`))
+	require.Zero(t, code)
 }
 
 func TestOSImage_MatchesPackageDatabase(t *testing.T) {

@@ -99,7 +99,6 @@ func (s foreignSystem) disk(t *testing.T, config string) string {
 	t.Cleanup(func() { _ = os.RemoveAll(rootfs) })
 	run := func(name string, args ...string) string {
 		cmd := exec.CommandContext(t.Context(), name, args...)
-		cmd.Env = append(os.Environ(), "MUSTER_BIN="+muster)
 		cmd.Stdin = strings.NewReader(config)
 		var stderr bytes.Buffer
 		cmd.Stderr = &stderr
@@ -112,8 +111,8 @@ func (s foreignSystem) disk(t *testing.T, config string) string {
 	require.NoError(t, os.WriteFile(filepath.Join(rootfs, initiatorName), []byte("InitiatorName=iqn.1993-08.org.debian:01:187b\n"), 0o600))
 	stderr, err := exec.CommandContext(t.Context(), muster, "image", "check", "dir:"+rootfs).CombinedOutput()
 	require.Error(t, err)
-	require.Contains(t, string(stderr), "deploy/os/adopt")
-	run(repoRoot+"/deploy/os/adopt", rootfs, "v1")
+	require.Contains(t, string(stderr), "/usr/lib/muster/adopt")
+	run(bareSystem.image(t).root+"/usr/lib/muster/adopt", rootfs, "v1")
 	run(repoRoot+"/deploy/os/variants/test", rootfs)
 	found, cmdline := run(muster, "image", "check", "dir:"+rootfs), emulatedCmdline
 	if s.manager == "ifupdown" { // its configuration names eth0
@@ -125,7 +124,7 @@ func (s foreignSystem) disk(t *testing.T, config string) string {
 	}
 	path := rootfs + ".raw"
 	t.Cleanup(func() { _ = os.Remove(path) })
-	run(muster, "deploy", "disk", "dir:"+rootfs, "--config", "-", "--size", "8G", "--cmdline", cmdline,
+	run(muster, "deploy", "disk", "dir:"+rootfs, "--config", "-", "--size", "12G", "--cmdline", cmdline,
 		"--out", path)
 	return path
 }

@@ -124,17 +124,22 @@ func (s system) push(t testing.TB, version string, variants ...string) pushedIma
 	config.Config.Labels[versionLabel] = version
 	img, err = mutate.ConfigFile(img, config)
 	require.NoError(t, err)
+	p := pushImage(t, img, tag, version)
+	testRegistry.pushed[tag] = p
+	return p
+}
+
+// pushImage pushes an image to the test registry.
+func pushImage(t testing.TB, img v1.Image, tag, version string) pushedImage {
+	t.Helper()
 	digest, err := img.Digest()
 	require.NoError(t, err)
-
 	server := httptest.NewServer(testRegistry.handler)
 	defer server.Close()
 	ref, err := name.NewTag(server.Listener.Addr().String()+"/"+tag, name.Insecure)
 	require.NoError(t, err)
 	require.NoError(t, remote.Write(ref, img, remote.WithContext(t.Context())))
-	p := pushedImage{repository: tag, version: version, id: digest.Hex}
-	testRegistry.pushed[tag] = p
-	return p
+	return pushedImage{repository: tag, version: version, id: digest.Hex}
 }
 
 // pushIndex pushes a multi-architecture index. The result has the first image's version and id.

@@ -11,6 +11,9 @@ import (
 func TestUpgrade_ChangesVersionAndKeepsIdentity(t *testing.T) {
 	parallel(t)
 	m := startFormed(t, vm.Options{})
+	// The iSCSI, NFS and Wi-Fi clients start only when they are used.
+	require.NotRegexp(t, `rpc|iscsid|wpa_|blkmapd`, m.sh("ps -e -o comm"))
+	require.NotRegexp(t, `:111\s|v_str`, m.sh("ss -Hln -A inet,vsock"))
 	identity := m.identity()
 	old := m.state()
 	require.Equal(t, "active", old.Booted)
