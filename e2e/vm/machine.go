@@ -227,7 +227,8 @@ func (m *Machine) launch(ctx context.Context, reason string) (*qemuProcess, erro
 	q := &qemuProcess{cmd: cmd, serial: serial, monitor: newMonitor(conns[0]), guest: newGuest(conns[1])}
 	if _, err := q.monitor.execute(ctx, "qmp_capabilities", nil); err != nil {
 		q.kill()
-		return nil, err
+		output, _ := os.ReadFile(stderr.Name()) // best effort
+		return nil, fmt.Errorf("%w: %s", err, output)
 	}
 	m.qemu = q
 	m.opts.Snapshot = "" // later starts are regular boots

@@ -101,7 +101,7 @@ func TestHardware_InstallsFromISO(t *testing.T) {
 	t.Parallel()
 	iso := hardwareSystem.installerISO(t, "", "module_blacklist=pcnet32")
 
-	t.Run("USB drive, and another OS comes first", func(t *testing.T) {
+	t.Run("USB drive when another OS comes first", func(t *testing.T) {
 		parallel(t)
 		other := vm.Drive{File: otherOSDisk(t, 100)}
 		m := startMachine(t, vm.Options{
@@ -116,7 +116,7 @@ func TestHardware_InstallsFromISO(t *testing.T) {
 		requireDrivers(t, m, "nvme", "e1000e")
 	})
 
-	t.Run("virtual media, a preinstalled OS and missing drivers", func(t *testing.T) {
+	t.Run("virtual media with a preinstalled OS and missing drivers", func(t *testing.T) {
 		parallel(t)
 		const noDriver = "The network controller 1022:2000 at"
 		preinstalled := otherOSDisk(t, largeDiskMiB)
