@@ -53,8 +53,8 @@ func Loaders(name string, read func(name string) ([]byte, error)) (Files, error)
 		efiBootDir + "MUSTER.EFI":  own,
 		efiBootDir + "SIGNED.CFG":  []byte(signedConfig),
 		// This path is built into Debian's GRUB. Never change the file's content, because after a power failure it may
-		// be used with loaders from another release.
-		"/EFI/DEBIAN/GRUB.CFG": []byte("configfile $cmdpath/SIGNED.CFG\n"),
+		// be used with loaders from another release. Debian 13's GRUB does not set $cmdpath.
+		"/EFI/DEBIAN/GRUB.CFG": []byte("configfile ($root)" + efiBootDir + "SIGNED.CFG\n"),
 	}, nil
 }
 
