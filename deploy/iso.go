@@ -125,11 +125,8 @@ func (w isoWriter) installLoaders(tree string) error {
 		return fmt.Errorf("%w: %w", ErrNoISOLoader, err)
 	}
 	l.EFI["/"+grub.ConfigFile] = grub.MediumConfig()
-	menu := w.path("tree/" + grub.ConfigFile)
-	if err := os.Mkdir(filepath.Dir(menu), 0o755); err != nil {
-		return err
-	}
-	err = errors.Join(os.WriteFile(menu, grub.MediumConfig(), 0o644), makeISOESP(w.path("esp"), l.EFI))
+	// When it starts from a CD, GRUB reads its files from the ISO's own file system instead of the ESP.
+	err = errors.Join(l.EFI.WriteTree(w.path("tree")), makeISOESP(w.path("esp"), l.EFI))
 	if err != nil || l.Core == nil { // the platform has no BIOS
 		return err
 	}

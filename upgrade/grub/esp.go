@@ -29,6 +29,9 @@ type Files map[string][]byte
 
 const efiBootDir = "/EFI/BOOT/"
 
+// debianConfigFile is the configuration path that is built into Debian's signed GRUB.
+const debianConfigFile = "/EFI/debian/grub.cfg"
+
 // Loaders returns the UEFI boot files, taken from an image's GRUB directory. name is the default loader for the image's
 // architecture (BOOTX64.EFI). read must return fs.ErrNotExist for a missing file.
 //
@@ -52,9 +55,9 @@ func Loaders(name string, read func(name string) ([]byte, error)) (Files, error)
 		efiBootDir + "GRUBX64.EFI": signed, // the name is built into shim
 		efiBootDir + "MUSTER.EFI":  own,
 		efiBootDir + "SIGNED.CFG":  []byte(signedConfig),
-		// This path is built into Debian's GRUB. Never change the file's content, because after a power failure it may
-		// be used with loaders from another release. Debian 13's GRUB does not set $cmdpath.
-		"/EFI/DEBIAN/GRUB.CFG": []byte("configfile ($root)" + efiBootDir + "SIGNED.CFG\n"),
+		// Never change this file's content, because after a power failure it may be used with loaders from another
+		// release. Debian 13's GRUB does not set $cmdpath.
+		strings.ToUpper(debianConfigFile): []byte("configfile ($root)" + efiBootDir + "SIGNED.CFG\n"),
 	}, nil
 }
 
@@ -69,6 +72,22 @@ func (f Files) Create(into filesystem.FileSystem) error {
 		}
 		if err := writeFATFile(into, name, f[name]); err != nil {
 			return fmt.Errorf("write %s: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// WriteTree writes the files below dir, for a file system that is case-sensitive.
+func (f Files) WriteTree(dir string) error {
+	for name, data := range f {
+		if strings.EqualFold(name, debianConfigFile) {
+			name = debianConfigFile
+		}
+		if err := os.MkdirAll(path.Join(dir, path.Dir(name)), 0o755); err != nil {
+			return err
+		}
+		if err := os.WriteFile(path.Join(dir, name), data, 0o644); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -184,3 +184,16 @@ func equalFiles(a, b Files) bool {
 	}
 	return len(a) == len(b)
 }
+
+func TestLoaders_SignedGRUBFindsMustersOnCD(t *testing.T) {
+	files, err := Loaders("BOOTX64.EFI", func(name string) ([]byte, error) { return []byte(name), nil })
+	require.NoError(t, err)
+	tree, dir := t.TempDir(), t.TempDir()
+	require.NoError(t, files.WriteTree(tree))
+	require.FileExists(t, tree+"/EFI/BOOT/MUSTER.EFI")
+	require.NotContains(t, signedConfig, "cmdpath", "Debian 13's GRUB does not set it")
+	writeFile(t, tree+"/EFI/BOOT/SIGNED.CFG", "echo CHOSEN\nhalt\n")
+	runTool(t, "xorriso", "-as", "mkisofs", "-quiet", "-R", "-o", dir+"/cd.iso", tree)
+	writeFile(t, dir+"/device.map", "(hd0) "+dir+"/cd.iso\n")
+	require.Contains(t, grubEmu(t, dir+"/device.map", "hd0", "/EFI/debian"), "CHOSEN")
+}
