@@ -111,6 +111,7 @@ func (m *siteMember) reportFacts(f *site.Facts) {
 	m.usbWatcher.ReportFacts(f)
 	m.application.ReportFacts(f)
 	m.failover.ReportFacts(f)
+	m.clock.ReportFacts(f)
 	f.Ledger.Generation = m.ledger.Site().Generation
 	if m.shouldReportIndex() {
 		f.Ledger.Index = m.ledger.Index()

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/application"
 	"github.com/muster-edge/muster/node/controller/bundles"
+	"github.com/muster-edge/muster/node/controller/clock"
 	"github.com/muster-edge/muster/node/controller/configuration"
 	"github.com/muster-edge/muster/node/controller/coordinator"
 	"github.com/muster-edge/muster/node/controller/disk"
@@ -55,6 +56,7 @@ type siteMember struct {
 	restart       *restart.Controller
 	k3s           *kubernetes.Controller
 	nodeMetadata  *kubernetes.NodeMetadata
+	clock         *clock.Controller
 	vip           *vip.Controller
 	failover      *failover.Controller
 	policies      *coordinator.AdmissionPolicies

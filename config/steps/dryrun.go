@@ -112,7 +112,6 @@ var serviceConfigDirs = []struct {
 	{"/etc/NetworkManager/system-connections", "root", ".nmconnection"},
 	{"/etc/netplan", "root", ".yaml"},
 	{"/etc/systemd/resolved.conf.d", "systemd-resolve", ""},
-	{"/etc/systemd/timesyncd.conf.d", "systemd-timesync", ""},
 }
 
 // prepareDryRun prepares steps for a dry run. It marks the keys that a machine would fetch, and removes templates,

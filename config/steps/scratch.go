@@ -33,9 +33,9 @@ type fileAttrs struct {
 // that of its group.
 const (
 	systemUsers = "daemon bin sys sync games man lp mail news uucp proxy www-data backup list irc nobody _apt " +
-		"systemd-network systemd-resolve systemd-timesync messagebus sshd"
+		"systemd-network systemd-resolve _chrony messagebus sshd"
 	systemGroups = "daemon bin sys adm games man lp mail news uucp proxy www-data backup list irc nogroup _apt " +
-		"systemd-network systemd-resolve systemd-timesync messagebus input " +
+		"systemd-network systemd-resolve _chrony messagebus input " +
 		"tty disk kmem dialout cdrom sudo audio shadow utmp video plugdev staff users systemd-journal kvm render"
 )
 

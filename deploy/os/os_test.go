@@ -122,6 +122,34 @@ func TestOSImage_EnablesEveryUnit(t *testing.T) {
 	}
 }
 
+func TestNTPSources_FollowTimesyncdRules(t *testing.T) {
+	const script = "files/usr/lib/muster/ntp-sources"
+	testcache.DependOn(t, script)
+	for name, tc := range map[string]struct{ step, dhcp, want string }{
+		"no server": {want: "pool 2.debian.pool.ntp.org iburst trust\n"},
+		"a step and DHCP": {
+			"[Time]\n#NTP=x\nNTP         = a b\nFallbackNTP = c\n", "DNS=10.0.0.2\nNTP=10.0.0.1\n",
+			"server 10.0.0.1 iburst trust\nserver a iburst trust\nserver b iburst trust\n",
+		},
+		"a fallback":  {step: "NTP=a\nNTP=\nFallbackNTP=c\n", want: "server c iburst trust\n"},
+		"no fallback": {step: "FallbackNTP = \n"},
+	} {
+		root := t.TempDir()
+		for path, text := range map[string]string{
+			"etc/systemd/timesyncd.conf.d/10-yip.conf": tc.step, "run/systemd/netif/state": tc.dhcp,
+			"bin/chronyc": "#!/bin/sh\n",
+		} {
+			path = filepath.Join(root, path)
+			require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
+			require.NoError(t, os.WriteFile(path, []byte(text), 0o755))
+		}
+		run := exec.Command("sh", script, root)
+		run.Env = []string{"PATH=" + root + "/bin:/usr/bin:/bin"}
+		require.NoError(t, run.Run())
+		require.Equal(t, tc.want, readFile(t, root+"/run/chrony-dhcp/muster.sources"), name)
+	}
+}
+
 func TestAgentUnit_RestartsAfterPanic(t *testing.T) {
 	unit := readFile(t, "../systemd/muster.service")
 	require.Contains(t, unit, "RestartPreventExitStatus=2\n")

@@ -16,14 +16,15 @@ var ephemeralPaths = []string{"/etc", "/srv", "/var"}
 
 // persistentPaths is Kairos's PERSISTENT_STATE_PATHS, with two changes. Only Kubernetes's part of /usr/libexec
 // persists, because copies of the image's binaries would outlive the image. The identity files of third-party agents
-// are added (package contract), or every boot would create a new identity.
+// are added (package contract), or every boot would create a new identity, and so is chrony's drift file.
 var persistentPaths = []string{
 	"/etc/cni", "/etc/init.d", "/etc/iscsi", "/etc/k0s", "/etc/kubernetes", "/etc/modprobe.d", "/etc/netbird", "/etc/pwx",
 	"/etc/rancher", "/etc/runlevels", "/etc/salt/pki", "/etc/ssh", "/etc/ssl/certs", "/etc/sysconfig", "/etc/systemd",
 	"/etc/zfs",
 	"/home", "/opt", "/root", "/usr/libexec/kubernetes",
-	"/var/cores", "/var/lib/ca-certificates", "/var/lib/calico", "/var/lib/cni", "/var/lib/confexts",
-	"/var/lib/containerd", "/var/lib/dbus", "/var/lib/etcd", "/var/lib/extensions", "/var/lib/k0s", "/var/lib/kairos",
+	"/var/cores", "/var/lib/ca-certificates", "/var/lib/calico", "/var/lib/chrony", "/var/lib/cni",
+	"/var/lib/confexts", "/var/lib/containerd", "/var/lib/dbus", "/var/lib/etcd", "/var/lib/extensions", "/var/lib/k0s",
+	"/var/lib/kairos",
 	"/var/lib/kubelet", "/var/lib/longhorn", "/var/lib/netbird", "/var/lib/netdata/registry", "/var/lib/osd",
 	"/var/lib/rancher", "/var/lib/rook", "/var/lib/systemd/timesync", "/var/lib/tailscale", "/var/lib/teleport",
 	"/var/lib/wicked", "/var/lib/zerotier-one", "/var/log",

@@ -44,7 +44,7 @@ func TestBIOS_BootsReadOnlyAndKeepsPersistentData(t *testing.T) {
 	parallel(t)
 	m := startFormed(t, vm.Options{EchoBytes: 2000}) // echoed output must not count as boot menu input
 	requireLayout(t, m)
-	require.Empty(t, m.sh("systemctl --failed --no-legend --plain | grep -v systemd-timesyncd || true"))
+	require.Empty(t, m.sh("systemctl --failed --no-legend --plain"))
 	// The disk is larger than the image that was written to it.
 	sizes := strings.Fields(m.sh("cat /sys/block/vda/size /sys/block/vda/vda6/start /sys/block/vda/vda6/size; df --block-size=512 --output=size /usr/local | tail -1"))
 	sectors := make([]int, len(sizes))

@@ -2,7 +2,6 @@ package checks
 
 import (
 	"os"
-	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -11,11 +10,12 @@ import (
 )
 
 func TestTimeSync_DelaysNewClusterUntilSynchronised(t *testing.T) {
-	root := t.TempDir()
-	require.Empty(t, timeSyncWaitReason(root, 0), "another service sets it")
-	require.NoError(t, os.MkdirAll(root+timesyncDir, 0o755))
-	require.Equal(t, condition.TimeSyncPending, timeSyncWaitReason(root, 0).Code)
-	require.Empty(t, timeSyncWaitReason(root, timeSyncTimeout), "there is no time server")
-	require.NoError(t, os.WriteFile(filepath.Join(root+timesyncDir, "synchronized"), nil, 0o600))
-	require.Empty(t, timeSyncWaitReason(root, 0))
+	for _, dir := range timeDaemonDirs {
+		root := t.TempDir()
+		require.Empty(t, timeSyncWaitReason(root, false, 0), "no daemon sets the clock")
+		require.NoError(t, os.MkdirAll(root+dir, 0o755))
+		require.Equal(t, condition.TimeSyncPending, timeSyncWaitReason(root, false, 0).Code)
+		require.Empty(t, timeSyncWaitReason(root, false, timeSyncTimeout), "there is no time server")
+		require.Empty(t, timeSyncWaitReason(root, true, 0))
+	}
 }

@@ -1,0 +1,194 @@
+package clock
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/site"
+)
+
+const (
+	// runDir is a confdir of the image's chrony.conf. Only the image creates it.
+	runDir     = "/run/chrony-muster"
+	configFile = runDir + "/site.conf"
+	stateFile  = runDir + "/state.json"
+	// lastKnownFile has the last known time as its modification time. At boot, systemd advances the clock to it.
+	lastKnownFile = "/var/lib/systemd/timesync/clock"
+	saveInterval  = time.Minute
+)
+
+// Host is the machine's clocks and its chronyd.
+type Host interface {
+	// Read reads the system clock. It queries chronyd only if withChrony is set.
+	Read(ctx context.Context, withChrony bool) (Reading, error)
+	// RTC returns the time of the hardware clock, or the zero time if there is none.
+	RTC() time.Time
+	SetRTC(time.Time) error
+	// RestartChrony restarts chronyd if it is running.
+	RestartChrony(context.Context) error
+}
+
+// Controller ranks the node's clock, and configures chrony with that rank and the site's masters.
+type Controller struct {
+	controller.Env
+
+	Host    Host
+	HasMesh bool   // p2p.vpn.create
+	Root    string // prefix of all paths, for tests
+
+	ranked   atomic.Int32  // the current rank, for the facts
+	applied  string        // the configuration that chronyd was last restarted with
+	nextSave time.Duration // an uptime
+}
+
+// Info implements [controller.Controller].
+func (*Controller) Info() controller.Info {
+	return controller.Info{
+		// The period must be shorter than the three polls after which other nodes would follow a clock that has jumped.
+		Name: "clock", Scope: controller.Member, Period: 10 * time.Second,
+		Input: controller.PartialSnapshot, MinInterval: 5 * time.Second,
+		Description: "Makes the masters the site's time servers, and keeps a wrong clock from spreading.",
+	}
+}
+
+// IsIdle implements [controller.Idler].
+func (c *Controller) IsIdle(*site.Snapshot) bool { return !c.isManaged() }
+
+func (c *Controller) isManaged() bool {
+	_, err := os.Stat(c.Root + runDir)
+	return err == nil
+}
+
+// Reconcile implements [controller.Controller].
+func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+	if !c.isManaged() || !s.IsFounded() {
+		return nil, nil
+	}
+	before, err := c.readState()
+	if err != nil {
+		return nil, err
+	}
+	reading, err := c.Host.Read(ctx, before.Rank != confirmed)
+	if err != nil {
+		return nil, err
+	}
+	current := before
+	if current.Rank == 0 {
+		isFounder := slices.Contains(s.State.FoundingMasters, s.Self)
+		current = state{
+			Rank:  rankAtBoot(reading.Now, c.Host.RTC(), c.lastKnownTime(), isFounder),
+			Since: reading.Uptime, BootTime: reading.bootTime(),
+		}
+	}
+	current = current.next(reading, s.State.Roles[s.Self].IsMaster())
+	if current != before {
+		c.Log.Info("ranked the clock", "stratum", int(current.Rank))
+		if err := durable.WriteJSON(c.Root+stateFile, current); err != nil {
+			return nil, err
+		}
+	}
+	if c.ranked.Swap(int32(current.Rank)) != int32(current.Rank) {
+		c.Changed()
+	}
+	return nil, errors.Join(c.configure(ctx, s, current.Rank), c.saveTime(reading, current.Rank))
+}
+
+// ReportFacts adds the rank of the node's clock.
+func (c *Controller) ReportFacts(f *site.Facts) { f.ClockStratum = int(c.ranked.Load()) }
+
+// readState returns the zero state at the first run after a boot.
+func (c *Controller) readState() (s state, _ error) {
+	text, err := os.ReadFile(c.Root + stateFile)
+	if err == nil {
+		err = json.Unmarshal(text, &s)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return s, fmt.Errorf("read the clock's rank: %w", err)
+	}
+	return s, nil
+}
+
+// configure restarts chronyd for every change, which also discards the samples from before a jump.
+func (c *Controller) configure(ctx context.Context, s *site.Snapshot, r rank) error {
+	if !c.HasMesh {
+		return nil
+	}
+	config := chronyConfig(s, r)
+	if config == c.applied {
+		return nil
+	}
+	if err := durable.WriteFile(c.Root+configFile, []byte(config), 0o644); err != nil {
+		return err
+	}
+	if err := c.Host.RestartChrony(ctx); err != nil {
+		return err
+	}
+	c.applied = config
+	return nil
+}
+
+// chronyConfig returns a node's part of chrony.conf(5).
+func chronyConfig(s *site.Snapshot, r rank) string {
+	var b strings.Builder
+	for _, id := range s.State.Masters() {
+		// chronyd ignores a worse clock by itself. But it would still name that master as its reference, for days, and
+		// the master would take that for a loop and refuse to follow this node in turn.
+		if facts, _ := s.Facts(id); id == s.Self || rank(facts.ClockStratum) > r {
+			continue
+		}
+		if address := s.State.Addresses[id]; address.IsValid() {
+			fmt.Fprintf(&b, "server %s iburst minpoll 4 maxpoll 6\n", address)
+		}
+	}
+	switch own := s.State.Addresses[s.Self]; {
+	case s.State.Roles[s.Self].IsMaster() && own.IsValid():
+		fmt.Fprintf(&b, "local stratum %d orphan\nbindaddress %s\nallow %s\n", r, own, s.State.Policy.Range)
+	case r != suspect:
+		// A worker serves nobody. Its stratum makes it follow masters of its own rank, and ignore worse ones.
+		fmt.Fprintf(&b, "local stratum %d orphan\n", r+1)
+	}
+	return b.String()
+}
+
+func (c *Controller) lastKnownTime() time.Time {
+	info, err := os.Stat(c.Root + lastKnownFile)
+	if err != nil {
+		return time.Time{}
+	}
+	return info.ModTime()
+}
+
+// saveTime records the time for the next boot.
+func (c *Controller) saveTime(r Reading, current rank) error {
+	if r.Uptime < c.nextSave {
+		return nil
+	}
+	c.nextSave = r.Uptime + saveInterval
+	// The kernel sets the RTC only while chronyd follows a server, which the site's reference does not.
+	if current == confirmed && r.Now.Sub(c.Host.RTC()).Abs() > tolerance {
+		if err := c.Host.SetRTC(r.Now); err != nil {
+			c.Log.Debug("cannot set the RTC", "error", err) // there may be none
+		}
+	}
+	path := c.Root + lastKnownFile
+	err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, nil, 0o644))
+	if err == nil {
+		err = os.Chtimes(path, r.Now, r.Now)
+	}
+	if err != nil {
+		return fmt.Errorf("save the time: %w", err)
+	}
+	return nil
+}

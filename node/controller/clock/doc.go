@@ -1,0 +1,11 @@
+// Package clock keeps the clocks of a site together without an uplink. It configures the chronyd of Muster's OS image,
+// and does nothing on other systems.
+//
+// The masters serve time on the mesh, and every node polls them. Without an upstream server, chrony's orphan mode makes
+// one master the reference. By itself it would choose the lowest address, even if that machine has just booted with a
+// dead RTC battery. Each node therefore ranks its own clock, and uses the rank as its orphan stratum. chrony ignores
+// sources above that stratum, so time flows only from better clocks to worse ones, and the address only breaks ties.
+//
+// A rank is a node's opinion of itself. It protects against faults, not against a master that lies. If all masters boot
+// together with plausible clocks that differ, the lowest address still wins.
+package clock
