@@ -66,11 +66,13 @@ type linter struct {
 	stages   map[string][]schema.Stage
 	hardened bool // SSH accepts no passwords
 	writable writableDirs
-	commands string // all commands in the configuration
+	commands string // see allCommands
 }
 
 const (
 	disablesMusterMessage = "disables a Muster service, which disconnects the node from its site"
+	otherWiFiMessage      = "has no effect on Muster's image, which uses systemd-networkd and wpa_supplicant; to set " +
+		"up Wi-Fi, see docs/guides/networking.md"
 	// musterUnits matches the units that a node needs to run and to apply its configuration.
 	musterUnits = `(muster|muster-health|cos-setup-\w+)(\.service|\.timer)?( |$)`
 )
@@ -106,6 +108,7 @@ var harmfulCommands = []struct {
 		command: regexp.MustCompile(`^(kairos-agent|elemental)\b`),
 		message: "runs a Kairos tool that is not in the image; see `muster --help` for the equivalent",
 	},
+	{command: regexp.MustCompile(`^(connmanctl|iwctl|nmcli)\b`), message: otherWiFiMessage},
 	{
 		command: regexp.MustCompile(`^(read|passwd|vi|vim|nano) \S+$`),
 		message: "is interactive, but steps run without a terminal",
@@ -200,7 +203,7 @@ func (l linter) checkLayout(keyPath string, n *tree.Node, conditional bool) {
 // earlyBootFiles maps the files and directories that systemd reads once per boot to the commands that reload them.
 var earlyBootFiles = map[string]string{
 	"/etc/sysctl.conf": "sysctl", "/etc/sysctl.d": "sysctl", "/etc/modules-load.d": "mod", "/etc/tmpfiles.d": "tmpfiles",
-	"/etc/fstab": "mount",
+	"/etc/fstab": "mount", "/etc/wpa_supplicant": "wpa_supplicant",
 }
 
 // checkEarlyBootFiles warns about files that are written after systemd has read them. They do not persist, so they have
@@ -224,23 +227,45 @@ func reloadsNetwork(commands *tree.Node) bool {
 	return slices.ContainsFunc(entriesOf(commands), func(n *tree.Node) bool { return strings.Contains(n.Text, "network") })
 }
 
-// defaultNetworkFile enables DHCP on every Ethernet interface. systemd-networkd uses the first file that matches an
-// interface.
-const defaultNetworkFile = "80-muster-ethernet.network"
+// defaultNetworkFiles are the image's files that enable DHCP, each with a pattern for files that match the same
+// interfaces.
+var defaultNetworkFiles = []struct {
+	name  string
+	match *regexp.Regexp
+}{
+	{"80-muster-ethernet.network", regexp.MustCompile(`(?m)^(Name=e(n|th)|MACAddress=)`)},
+	{"80-muster-wifi.network", regexp.MustCompile(`(?m)^(Name=wl|Type=wlan)`)},
+}
 
-var ethernetMatchPattern = regexp.MustCompile(`(?m)^(Name=e(n|th)|MACAddress=)`)
+// precedingNetworkFile returns the image's file that systemd-networkd uses instead of the given one, or "". It uses the
+// first file that matches an interface.
+func precedingNetworkFile(name, content string) string {
+	for _, file := range defaultNetworkFiles {
+		if path.Base(name) > file.name && file.match.MatchString(content) {
+			return file.name
+		}
+	}
+	return ""
+}
 
-// checkNetworkFiles checks systemd-networkd files. late indicates that they are written after it has started.
+// otherWiFiDirs hold the Wi-Fi settings of programs that the image lacks.
+var otherWiFiDirs = []string{"/var/lib/connman", "/var/lib/iwd"}
+
+// checkNetworkFiles checks network configuration files. late indicates that they are written after systemd-networkd has
+// started.
 func (l linter) checkNetworkFiles(keyPath string, list *tree.Node, shared, late bool) {
 	for i, item := range entriesOf(list) {
 		name, content := item.Get("path"), item.Get("content")
+		if name != nil && slices.Contains(otherWiFiDirs, path.Dir(name.Text)) {
+			l.Warnf(name.Origin, fmt.Sprintf("%s[%d].path", keyPath, i), "%s", otherWiFiMessage)
+		}
 		isNetworkFile := name != nil && path.Dir(name.Text) == "/etc/systemd/network" && path.Ext(name.Text) == ".network"
 		if !isNetworkFile || content == nil {
 			continue
 		}
-		if path.Base(name.Text) > defaultNetworkFile && ethernetMatchPattern.MatchString(content.Text) {
+		if first := precedingNetworkFile(name.Text, content.Text); first != "" {
 			l.Warnf(name.Origin, fmt.Sprintf("%s[%d].path", keyPath, i), "has no effect: the image's %s takes "+
-				"precedence; start the file name with a lower number", defaultNetworkFile)
+				"precedence; start the file name with a lower number", first)
 		} else if late {
 			l.Warnf(name.Origin, fmt.Sprintf("%s[%d].path", keyPath, i), "does not take effect until the second boot, "+
 				"because the network is already configured when this stage runs; write the file in the initramfs stage")

@@ -44,12 +44,13 @@ func findWritableDirs(stages map[string][]schema.Stage) writableDirs {
 	return append(slices.Clone(defaultWritableDirs), absPathPattern.FindAllString(strings.Join(mounts, "\n"), -1)...)
 }
 
-// allCommands returns the commands of all steps, joined by newlines.
+// allCommands returns the commands of all steps and the units that they start, joined by newlines.
 func allCommands(stages map[string][]schema.Stage) string {
 	var all []string
 	for _, steps := range stages {
 		for _, step := range steps {
 			all = append(all, step.Commands...)
+			all = append(all, step.Systemctl.Start...)
 		}
 	}
 	return strings.Join(all, "\n")
