@@ -116,6 +116,7 @@ func (n *Network) StartDHCP(ctx context.Context, first, last int, lease time.Dur
 		"dnsmasq", "--keep-in-foreground", "--user=root", "--group=root", "--conf-file=/dev/null", "--port=0",
 		"--no-ping", "--interface=" + bridgeName, "--bind-interfaces", "--dhcp-authoritative",
 		fmt.Sprintf("--dhcp-range=10.77.0.%d,10.77.0.%d,%d", first, last, int(lease.Seconds())),
+		"--dhcp-option=option:ntp-server," + Host.String(), // which does not respond
 		"--pid-file=", "--dhcp-leasefile=" + in("leases"), "--log-facility=" + in("log"),
 	})
 	n.dhcp = exec.Command(argv[0], argv[1:]...)

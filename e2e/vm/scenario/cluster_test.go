@@ -140,7 +140,8 @@ func requireNoRollbackDuringOutage(t *testing.T, master, worker *machine) {
 // Runs without Kubernetes, whose certificates are not yet valid for a node whose clock is behind.
 func TestClockSkew_MachinesAnHourApartFormOneSite(t *testing.T) {
 	parallel(t)
-	accurate, skewed := startTwoMachines(t, false, vm.Options{ClockOffset: time.Hour})
+	const withoutChrony = "systemctl mask --now chrony"
+	accurate, skewed := startTwoMachines(t, false, vm.Options{ClockOffset: time.Hour, Script: withoutChrony})
 	hoursApart := func() float64 {
 		now, err := strconv.ParseInt(skewed.sh("date +%s"), 10, 64)
 		require.NoError(t, err)
@@ -161,8 +162,8 @@ func TestClockSkew_MachinesAnHourApartFormOneSite(t *testing.T) {
 	waitPing(accurate, w)
 
 	// With a dead RTC battery the machine boots in the past, and WireGuard rejects its handshakes as replays.
-	// systemd-timesyncd would correct the clock from the timestamp it saves every minute, so remove that.
-	skewed.sh("systemctl stop systemd-timesyncd && rm -f /var/lib/systemd/timesync/clock && sync")
+	// systemd would correct the clock from the timestamp that the agent saves every minute, so remove that.
+	skewed.sh("systemctl stop muster && rm -f /var/lib/systemd/timesync/clock && sync")
 	skewed.PowerCut()
 	skewed.SetClockOffset(-time.Hour)
 	skewed.powerOn()

@@ -24,7 +24,7 @@ type laptop struct {
 }
 
 // startWithRelay starts a relay and a machine, and returns once the machine's rescue file has the laptop's key.
-func startWithRelay(t *testing.T, config string) laptop {
+func startWithRelay(t *testing.T, s system, config string) laptop {
 	t.Helper()
 	net := newNetwork(t)
 	muster, err := musterBinary()
@@ -41,7 +41,7 @@ func startWithRelay(t *testing.T, config string) laptop {
 
 	l := laptop{configDir: t.TempDir()}
 	config, l.sshKey = withOwnerKey(t, strings.Replace(config, "\np2p:\n", "\np2p:\n  relays: ["+spec.Witness+"]\n", 1))
-	disk := newOverlay(t, bareSystem.disk(t, testName(t), config))
+	disk := newOverlay(t, s.disk(t, testName(t), config))
 	runCommand(t, "qemu-img", "resize", "-q", disk, "11G")
 	l.machine = startMachine(t, vm.Options{Disk: disk, Network: net, TPM: true})
 	l.waitReady()
@@ -123,7 +123,7 @@ func (l laptop) rebootFromRescue() {
 
 func TestRescue_RepairsBothSlotsFromLaptop(t *testing.T) {
 	parallel(t)
-	l := startWithRelay(t, siteConfig(t, 1, false))
+	l := startWithRelay(t, bareSystem, siteConfig(t, 1, false))
 	v2 := bareSystem.push(t, "v2")
 	// The power fails in the middle of a write of the rescue file.
 	l.sh("cd /oem/muster-disk && head -c 50 rescue.json >.rescue.json.123 && sync")
@@ -147,7 +147,7 @@ func TestRescue_RepairsBothSlotsFromLaptop(t *testing.T) {
 
 func TestRescue_UnlocksDiskFromLaptopAfterTPMIsCleared(t *testing.T) {
 	parallel(t)
-	l := startWithRelay(t, withEncryption(t, siteConfig(t, 1, false)))
+	l := startWithRelay(t, bareSystem, withEncryption(t, siteConfig(t, 1, false)))
 	requireEncrypted(t, l.machine)
 	// A single-node site has no other copy, so the admin fetches the key in advance.
 	age := exec.Command("age", "-d", "-i", l.sshKey)
