@@ -264,7 +264,10 @@ func TestLongBackupScript_NeverHarmsGoodData(t *testing.T) {
 
 	t.Log("a site that starts empty expires only its own backups")
 	empty := original.another()
-	empty.run(restore+"; mkdir /data/db; sqlite3 /data/db/till.db 'CREATE TABLE accounts (id)'", "RESTORE=none")
+	require.Error(t, empty.command(restore, "RESTIC_PASSWORD=wrong").Run())
+	empty.run("mkdir /data/db; echo partial >/data/db/till.db")
+	require.Empty(t, empty.run(restore+"; ls -A /data", "RESTORE=none"), "an interrupted restore must not become live")
+	empty.run("mkdir /data/db; sqlite3 /data/db/till.db 'CREATE TABLE accounts (id)'")
 	empty.run(backup)
 	empty.run(backup)
 	require.Len(t, empty.snapshots(), 2)

@@ -14,8 +14,12 @@ die() {
 	exit 1
 }
 
+find_data() { # EXPRESSION...
+	find /data -mindepth 1 -maxdepth 1 ! -name lost+found ! -path $restoring "$@"
+}
+
 is_empty() {
-	[ -z "$(find /data -mindepth 1 -maxdepth 1 ! -name lost+found)" ]
+	[ -z "$(find_data)" ]
 }
 
 # Any failure keeps the application from starting. Otherwise it would start empty whenever the repository is offline.
@@ -23,6 +27,9 @@ restore() {
 	is_empty || [ -e $restoring ] || return 0
 	touch $restoring
 	sync /data
+	# Discard what an interrupted restore has left, because this one may be of another snapshot, or of none.
+	find_data -type d -exec chmod -R u+rwx {} +
+	find_data -exec rm -rf {} +
 	if [ "$RESTORE" != none ]; then
 		snapshots=$(restic list snapshots --no-lock) || [ $? = $no_repository ]
 		if [ -n "$snapshots" ] || [ "$RESTORE" != latest ]; then
