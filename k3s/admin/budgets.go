@@ -102,6 +102,32 @@ func (c *Cluster) OverrideBudgets(ctx context.Context, node string) (deleted []s
 	return deleted, nil
 }
 
+// ReplicasStarting reports whether a local volume of a node lacks a ready pod, although a pod or an operator wants it.
+// Only a server may call it.
+func (c *Cluster) ReplicasStarting(ctx context.Context, node string) (starting bool, err error) {
+	err = c.withClient(k3s.Server, func(client apiClient) error {
+		volumes, err := client.localVolumes(ctx)
+		namespaces := map[string]bool{}
+		for _, v := range volumes {
+			if v.Node == node {
+				namespaces[v.Claim.Namespace] = true
+			}
+		}
+		for namespace := range namespaces {
+			workloads, err := client.listWorkloads(ctx, namespace)
+			if err != nil {
+				return err
+			}
+			starting = starting || workloads.isStartingOn(node)
+		}
+		return err
+	})
+	if err != nil {
+		return false, fmt.Errorf("check the pods with volumes on Node %s: %w", node, err)
+	}
+	return starting, nil
+}
+
 // workloads are the objects of one namespace that show where an application's replicas are.
 type workloads struct {
 	pods   struct{ Items []pod }
@@ -142,6 +168,15 @@ func (w workloads) hasReplicaElsewhere(p pod) bool {
 	return slices.ContainsFunc(w.claims.Items, func(claim metav1.PartialObjectMetadata) bool {
 		isUsed := slices.ContainsFunc(replicas, func(replica pod) bool { return replica.usesClaim(claim.Name) })
 		return (isUsed || haveSameController(&p, &claim)) && isElsewhere(w.nodeOf(claim))
+	})
+}
+
+func (w workloads) isStartingOn(node string) bool {
+	return slices.ContainsFunc(w.claims.Items, func(claim metav1.PartialObjectMetadata) bool {
+		users := slices.DeleteFunc(slices.Clone(w.pods.Items), func(p pod) bool { return !p.usesClaim(claim.Name) })
+		// An operator may not have recreated its pod yet.
+		isWanted := len(users) > 0 || metav1.GetControllerOf(&claim) != nil
+		return w.nodeOf(claim) == node && isWanted && !slices.ContainsFunc(users, pod.isReady)
 	})
 }
 

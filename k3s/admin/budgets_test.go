@@ -34,10 +34,10 @@ func (b *budgetSite) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case name == "pods":
 		list(b.local, b.others)
 	case name == "persistentvolumeclaims":
-		list(fmt.Sprintf(`{"metadata": {"name": %[1]q, "uid": %[1]q, "ownerReferences": [{"uid": %[2]q, "controller": true}]}}`,
-			b.claim.name, b.claim.owner))
+		list(fmt.Sprintf(`{"metadata": {"name": %[1]q, "uid": %[1]q, "ownerReferences": [{"uid": %[2]q, "controller": %t}]}}`,
+			b.claim.name, b.claim.owner, b.claim.owner != ""))
 	case name == "persistentvolumes":
-		list(fmt.Sprintf(`{"spec": {"claimRef": {"uid": %q}, "nodeAffinity": {"required": {"nodeSelectorTerms": [
+		list(fmt.Sprintf(`{"spec": {"claimRef": {"namespace": "shop", "uid": %q}, "nodeAffinity": {"required": {"nodeSelectorTerms": [
 			{"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [%q]}]}]}}}}`,
 			b.claim.name, b.claim.node))
 	case name == "poddisruptionbudgets":
@@ -103,6 +103,26 @@ func TestOverrideBudgets_DeletesOnlySoleReplicas(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, c.want, c.site.deleted)
 			require.Len(t, deleted, len(c.want))
+		})
+	}
+}
+
+func TestReplicasStarting_WaitsForPodsOfLocalVolumes(t *testing.T) {
+	ready, pending := replicaJSON("db-1", "db", "replica", "a", "True"), replicaJSON("db-1", "db", "replica", "", "False")
+	for name, c := range map[string]struct {
+		site budgetSite
+		want bool
+	}{
+		"ready":                   {budgetSite{local: ready, claim: testClaim{"db-1", "db", "a"}}, false},
+		"not scheduled yet":       {budgetSite{others: pending, claim: testClaim{"db-1", "", "a"}}, true},
+		"operator has no pod yet": {budgetSite{claim: testClaim{"db-1", "db", "a"}}, true},
+		"unused volume":           {budgetSite{claim: testClaim{"db-1", "", "a"}}, false},
+		"volume of another node":  {budgetSite{others: pending, claim: testClaim{"db-1", "db", "b"}}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			starting, err := newTestCluster(t, k3s.Server, &c.site).ReplicasStarting(t.Context(), "a")
+			require.NoError(t, err)
+			require.Equal(t, c.want, starting)
 		})
 	}
 }

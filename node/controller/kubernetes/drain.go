@@ -27,6 +27,7 @@ type Drainer interface {
 	Drain(ctx context.Context, role k3s.Role, node string, state *admin.DrainState) (left []string, err error)
 	DNSStarting(ctx context.Context) (bool, error)
 	Uncordon(ctx context.Context, role k3s.Role, node string) error
+	ReplicasStarting(ctx context.Context, node string) (bool, error)
 }
 
 // NodeDrainer drains this node before it reboots or is replaced, and uncordons it afterwards.
@@ -123,6 +124,17 @@ func (d *NodeDrainer) Uncordon(ctx context.Context, s *site.Snapshot) error {
 		d.uncordoned.Store(false)
 	}
 	return err
+}
+
+// ReplicasStarting reports whether the pods of this node's local volumes are not known to be ready yet. It is false on
+// a worker, which may not read volumes, and in a site of one node, where no other restart follows.
+func (d *NodeDrainer) ReplicasStarting(ctx context.Context, s *site.Snapshot) bool {
+	isMaster := s.State.Policy.Kubernetes && s.State.Roles[s.Self].IsMaster()
+	if !isMaster || len(s.State.ActiveMembers()) == 1 {
+		return false
+	}
+	starting, err := d.Cluster.ReplicasStarting(ctx, s.State.Names[s.Self])
+	return starting || err != nil
 }
 
 func k3sRole(role roles.Role) k3s.Role {

@@ -26,8 +26,9 @@ func (stuckPods) Drain(context.Context, k3s.Role, string, *admin.DrainState) ([]
 func (stuckPods) Cordon(context.Context, k3s.Role, string) ([]admin.ProtectedPod, error) {
 	return []admin.ProtectedPod{{Name: "default/db-0"}}, nil
 }
-func (stuckPods) Uncordon(context.Context, k3s.Role, string) error { return nil }
-func (stuckPods) DNSStarting(context.Context) (bool, error)        { return false, nil }
+func (stuckPods) Uncordon(context.Context, k3s.Role, string) error       { return nil }
+func (stuckPods) ReplicasStarting(context.Context, string) (bool, error) { return true, nil }
+func (stuckPods) DNSStarting(context.Context) (bool, error)              { return false, nil }
 
 // rescheduledDNS is a drained node whose CoreDNS pod becomes ready elsewhere at the given time.
 type rescheduledDNS struct {

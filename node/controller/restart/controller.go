@@ -104,7 +104,7 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	}
 	wait, err := c.advance(ctx, s)
 	current := c.Store.get().state
-	c.updateStatus(s, current, wait, err)
+	c.updateStatus(ctx, s, current, wait, err)
 	if !current.keepsCordon() {
 		err = errors.Join(err, c.Pods.Uncordon(ctx, s))
 	}
@@ -383,13 +383,17 @@ func queued(subject rollout.Subject) condition.Condition {
 }
 
 // updateStatus derives the node's facts from the outcome of a reconciliation.
-func (c *Controller) updateStatus(s *site.Snapshot, current state, wait condition.Condition, err error) {
+func (c *Controller) updateStatus(
+	ctx context.Context, s *site.Snapshot, current state, wait condition.Condition, err error,
+) {
 	next := status{budgetProblem: c.budgetProblem(wait)}
 	if current.Phase == healthy && current.Pending == ScopeNone && c.observe(s).isHealthy() {
 		if c.healthySince.IsZero() {
 			c.healthySince = time.Now()
 		}
-		next.completed = current.Fence
+		if !c.awaitsReplicas(ctx, s, current) {
+			next.completed = current.Fence
+		}
 	} else {
 		c.healthySince = time.Time{}
 	}

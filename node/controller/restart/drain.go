@@ -32,6 +32,8 @@ type Drainer interface {
 	Drain(ctx context.Context, s *site.Snapshot, startedAt *time.Time) condition.Condition
 	// Uncordon is cheap if the node is not cordoned.
 	Uncordon(ctx context.Context, s *site.Snapshot) error
+	// ReplicasStarting reports whether the pods of the node's local volumes are not ready yet.
+	ReplicasStarting(ctx context.Context, s *site.Snapshot) bool
 }
 
 // drainProgress is the progress of the drain under one lease. Each time is zero until that has happened.
@@ -117,4 +119,16 @@ func (c *Controller) budgetProblem(wait condition.Condition) condition.Condition
 		return wait
 	}
 	return c.postponement()
+}
+
+// awaitsReplicas reports whether the node keeps its lease after a reboot, because its replicas are still starting.
+// Budgets do not always hold the next node back: during a switchover, those of CloudNativePG count the new primary as a
+// replica, and do not select the old one. The drain timeout limits the wait, because the application may be broken.
+func (c *Controller) awaitsReplicas(ctx context.Context, s *site.Snapshot, current state) bool {
+	hasReported := c.currentStatus().completed == current.Fence
+	isOverdue := time.Since(c.healthySince) >= s.Settings.DrainTimeout.Limit()
+	if current.Subject.Kind == rollout.KindK3sRestart || hasReported || isOverdue {
+		return false
+	}
+	return c.Pods.ReplicasStarting(ctx, s)
 }

@@ -86,3 +86,27 @@ func TestDrain_IgnoreBudgetsEndsPostponement(t *testing.T) {
 		require.Less(t, f.runUntil(condition.Rebooting), 5*time.Second)
 	})
 }
+
+func TestDrain_KeepsLeaseUntilReplicasAreBack(t *testing.T) {
+	for startup, want := range map[time.Duration]time.Duration{0: 0, time.Minute: time.Minute, time.Hour: 2 * time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFixture(t)
+			f.runUntil(condition.Rebooting)
+			f.rig.Boot()
+			f.Start(true)
+			start := time.Now()
+			for ; ; time.Sleep(time.Second) {
+				f.rig.HasStartingReplicas = time.Since(start) < startup
+				if f.rig.Run(); f.facts().CompletedFence != 0 {
+					break
+				}
+				require.False(t, f.rig.Cordoned, "the replicas could not start")
+			}
+			require.Equal(t, want, time.Since(start))
+
+			f.rig.HasStartingReplicas = true
+			f.rig.Run()
+			require.NotZero(t, f.facts().CompletedFence, "a later fault does not take the completion back")
+		})
+	}
+}

@@ -36,6 +36,7 @@ type Rig struct {
 	DrainTime              time.Duration
 	Protected              []admin.ProtectedPod
 	CordonError            error
+	HasStartingReplicas    bool
 	HoldsVIP               bool
 	ImageOnTrial           bool
 	NextImage              string
@@ -174,6 +175,8 @@ func (m machine) Uncordon(context.Context, *site.Snapshot) error {
 	}
 	return nil
 }
+
+func (m machine) ReplicasStarting(context.Context, *site.Snapshot) bool { return m.HasStartingReplicas }
 
 func (m machine) Reboot(context.Context) error {
 	if m.RebootError != nil {
