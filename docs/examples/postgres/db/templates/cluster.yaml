@@ -1,0 +1,35 @@
+{{- $instances := int .Values.instances -}}
+apiVersion: postgresql.cnpg.io/v1
+kind: Cluster
+metadata:
+  name: {{ .Release.Name }}
+spec:
+  instances: {{ $instances }}
+  imageName: {{ .Values.image }}
+  storage: {storageClass: local-path, size: {{ .Values.size }}}
+  resources: {{ toJson .Values.resources }}
+  # A local volume never moves, so two instances must not start on one machine.
+  affinity: {podAntiAffinityType: required, topologyKey: kubernetes.io/hostname}
+  postgresql:
+    {{- if gt $instances 1 }}
+    synchronous:
+      # A commit is on two machines before it is acknowledged.
+      method: any
+      number: 1
+      # Without a replica, "required" stops writes, and "preferred" continues with one copy.
+      dataDurability: {{ .Values.dataDurability | default (ternary "preferred" "required" (eq $instances 2)) }}
+      # Promote a replica only if it is known to have every acknowledged commit.
+      failoverQuorum: true
+    {{- end }}
+    parameters:
+      # Commits wait until a replica has connected to the new primary.
+      wal_retrieve_retry_interval: 1s
+  # A replica waits this long before it takes over. It is synchronous replication that keeps the old primary from
+  # acknowledging commits, so the default of 15 seconds would only prolong the outage.
+  primaryLease: {leaseDurationSeconds: 4, renewDeadlineSeconds: 3, retryPeriodSeconds: 1}
+  # Connection pools never disconnect, so do not wait three minutes for them at each shutdown.
+  smartShutdownTimeout: 0
+  # Leave the API server of a lost machine after 5 seconds, instead of 45.
+  env:
+    - {name: HTTP2_READ_IDLE_TIMEOUT_SECONDS, value: "2"}
+    - {name: HTTP2_PING_TIMEOUT_SECONDS, value: "3"}
