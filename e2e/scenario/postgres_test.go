@@ -23,8 +23,8 @@ const (
 	controllersLease = "kube-system/leases/kube-controller-manager"
 )
 
-// operatorIdleTimeout is how long the operator keeps an idle connection to an instance. If it has one to a lost primary,
-// the failover waits for its request to time out. In a stable cluster it has none.
+// operatorIdleTimeout is how long the operator keeps an idle connection to an instance. If it has one to a lost
+// primary, the failover waits for its request to time out. In a stable cluster it has none.
 const operatorIdleTimeout = 25 * time.Second
 
 // The faults share a site, because it takes minutes to start.

@@ -34,7 +34,8 @@ func (b *budgetSite) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case name == "pods":
 		list(b.local, b.others)
 	case name == "persistentvolumeclaims":
-		list(fmt.Sprintf(`{"metadata": {"name": %[1]q, "uid": %[1]q, "ownerReferences": [{"uid": %[2]q, "controller": %t}]}}`,
+		list(fmt.Sprintf(`{"metadata": {"name": %[1]q, "uid": %[1]q,
+			"ownerReferences": [{"uid": %[2]q, "controller": %t}]}}`,
 			b.claim.name, b.claim.owner, b.claim.owner != ""))
 	case name == "persistentvolumes":
 		list(fmt.Sprintf(`{"spec": {"claimRef": {"namespace": "shop", "uid": %q}, "nodeAffinity": {"required": {"nodeSelectorTerms": [

@@ -5,7 +5,6 @@
     {{- $manager := first $pod.containers }}
     {{- $_ := set $object.spec "replicas" $.Values.replicaCount }}
     {{- $_ = set $pod "topologySpreadConstraints" $.Values.topologySpreadConstraints }}
-    {{- $_ = set $manager "args" (concat $manager.args ($.Values.additionalArgs | default list)) }}
     {{- $_ = set $manager "env" (concat $manager.env $.Values.additionalEnv) }}
     {{- $_ = set $manager "resources" $.Values.resources }}
     {{- $_ = set $manager "imagePullPolicy" "IfNotPresent" }}

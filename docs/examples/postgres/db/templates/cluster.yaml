@@ -1,4 +1,5 @@
 {{- $instances := int .Values.instances -}}
+{{- $durability := .Values.dataDurability | default (ternary "preferred" "required" (eq $instances 2)) -}}
 apiVersion: postgresql.cnpg.io/v1
 kind: Cluster
 metadata:
@@ -16,14 +17,19 @@ spec:
       # A commit is on two machines before it is acknowledged.
       method: any
       number: 1
-      # Without a replica, "required" stops writes, and "preferred" continues with one copy.
-      dataDurability: {{ .Values.dataDurability | default (ternary "preferred" "required" (eq $instances 2)) }}
-      # Promote a replica only if it is known to have every acknowledged commit.
+      dataDurability: {{ $durability }}
+      # Promote only if the ready replicas must include one that acknowledged the last commit.
       failoverQuorum: true
     {{- end }}
     parameters:
       # Commits wait until a replica has connected to the new primary.
       wal_retrieve_retry_interval: 1s
+  {{- if eq $durability "preferred" }}
+  # The operator takes any ready replica for current, although it may lack commits that the primary made alone. This
+  # keeps a restarted replica unready until it has nearly caught up. It does not cover a network outage.
+  probes:
+    startup: {type: streaming, maximumLag: 1Mi}
+  {{- end }}
   # A replica waits this long before it takes over. It is synchronous replication that keeps the old primary from
   # acknowledging commits, so the default of 15 seconds would only prolong the outage.
   primaryLease: {leaseDurationSeconds: 4, renewDeadlineSeconds: 3, retryPeriodSeconds: 1}
