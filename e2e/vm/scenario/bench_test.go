@@ -26,7 +26,7 @@ var bootPhases = []struct {
 	{"GRUB: load the initrd and start the kernel", regexp.MustCompile(`Linux version`)},
 	{"kernel", regexp.MustCompile(`\[muster-init `)},
 	{"muster-init", regexp.MustCompile(`\[muster-init .*switching root`)},
-	{"systemd, until the agent starts", regexp.MustCompile(`Started .*muster\.service`)},
+	{"systemd, until the agent starts", regexp.MustCompile(`Start(ing|ed) .*muster\.service`)},
 }
 
 const (

@@ -152,10 +152,12 @@ func TestLongOSImage_HasDriversOfCommonMachines(t *testing.T) {
 		t.Run(s.name, func(t *testing.T) {
 			root := s.image(t).root
 			checkPackageDatabase(t, root)
-			microcode, initrd := unpackInitrd(t, root)
+			microcode, initrd := splitInitrd(t, root)
 			var network bytes.Buffer
 			require.NoError(t, boot.WriteNetworkInitrd(&network, root))
-			trees := map[bootStage]string{inInitrd: initrd, inNetworkInitrd: unpackArchive(t, network.Bytes())}
+			trees := map[bootStage]string{
+				inInitrd: unpackArchives(t, initrd), inNetworkInitrd: unpackArchives(t, initrd, network.Bytes()),
+			}
 			for _, m := range commonMachines {
 				t.Run(m.name, func(t *testing.T) {
 					for _, d := range m.devices {
@@ -206,26 +208,30 @@ func checkDevice(t *testing.T, d device, root, initrd string) {
 	}
 }
 
-// unpackInitrd returns the plain archive at the start of an image's initrd, and a directory with the rest.
-func unpackInitrd(t *testing.T, root string) (microcode []byte, dir string) {
+// splitInitrd returns the plain archive at the start of an image's initrd, and the compressed one that follows.
+func splitInitrd(t *testing.T, root string) (microcode, compressed []byte) {
 	t.Helper()
 	initrd, err := os.ReadFile(root + "/boot/initrd")
 	require.NoError(t, err)
 	microcode, rest, found := bytes.Cut(initrd, []byte("TRAILER!!!"))
 	require.True(t, found)
-	return microcode, unpackArchive(t, bytes.TrimLeft(rest, "\x00"))
+	return microcode, bytes.TrimLeft(rest, "\x00")
 }
 
-func unpackArchive(t *testing.T, compressed []byte) (dir string) {
+// unpackArchives unpacks compressed archives over each other, as Linux does, and returns the directory.
+func unpackArchives(t *testing.T, archives ...[]byte) string {
 	t.Helper()
-	plain, err := zstd.NewReader(bytes.NewReader(compressed))
-	require.NoError(t, err)
-	defer plain.Close()
-	cpio := exec.Command("cpio", "-id", "--quiet")
-	cpio.Dir, cpio.Stdin = t.TempDir(), plain
-	out, err := cpio.CombinedOutput()
-	require.NoError(t, err, "%s", out)
-	return cpio.Dir
+	dir := t.TempDir()
+	for _, archive := range archives {
+		plain, err := zstd.NewReader(bytes.NewReader(archive))
+		require.NoError(t, err)
+		cpio := exec.Command("cpio", "-idu", "--quiet")
+		cpio.Dir, cpio.Stdin = dir, plain
+		out, err := cpio.CombinedOutput()
+		plain.Close()
+		require.NoError(t, err, "%s", out)
+	}
+	return dir
 }
 
 func TestHardware_BootsBackportsKernel(t *testing.T) {
