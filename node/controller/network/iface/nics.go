@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -21,7 +22,7 @@ func (NICs) Probe() (map[string]bool, error) {
 	}
 	responds := map[string]bool{}
 	for _, l := range links {
-		if l.Attrs().RawFlags&unix.IFF_RUNNING == 0 || !isWiredNIC(l) {
+		if l.Attrs().RawFlags&unix.IFF_RUNNING == 0 || !isWiredNIC(l) || hasChildren(l, links) {
 			continue
 		}
 		states, err := probeNeighbours(l)
@@ -42,6 +43,14 @@ func isWiredNIC(l netlink.Link) bool {
 	_, noDevice := os.Stat("/sys/class/net/" + l.Attrs().Name + "/device")
 	_, noRadio := os.Stat("/sys/class/net/" + l.Attrs().Name + "/phy80211")
 	return noDevice == nil && noRadio != nil
+}
+
+// hasChildren reports whether other links send through l. Its own neighbours then say nothing about its health.
+func hasChildren(l netlink.Link, all []netlink.Link) bool {
+	return slices.ContainsFunc(all, func(child netlink.Link) bool {
+		// The parent of a veth is its peer, whose index belongs to another namespace.
+		return child.Type() != "veth" && child.Attrs().ParentIndex == l.Attrs().Index
+	})
 }
 
 // probeNeighbours returns the union of the states in a link's ARP and NDP tables. If no neighbour is known to be
