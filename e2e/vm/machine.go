@@ -466,18 +466,6 @@ func (m *Machine) Save(ctx context.Context, name string) error {
 	return m.Monitor(ctx, "savevm "+name)
 }
 
-// SetCarrier plugs or unplugs the cable so that the guest notices, unlike with [Network.Unplug].
-func (m *Machine) SetCarrier(ctx context.Context, up bool) error {
-	m.mu.Lock()
-	q := m.qemu
-	m.mu.Unlock()
-	if q == nil {
-		return fmt.Errorf("set the carrier of %q: %w", m.opts.Name, ErrOff)
-	}
-	_, err := q.monitor.execute(ctx, "set_link", map[string]any{"name": "net0", "up": up})
-	return err
-}
-
 // Close cuts the power and releases all resources except the disk.
 func (m *Machine) Close() {
 	m.PowerCut()

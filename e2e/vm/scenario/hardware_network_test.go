@@ -153,9 +153,9 @@ func requireCableBeforeModem(m, _ *machine) {
 	m.waitOutput(time.Minute, "ip route", viaModem)
 	require.Contains(m.t, m.sh(routeToInternet), viaCable)
 	require.Empty(m.t, m.sh("ip -6 route show default"), "only the modem advertises IPv6")
-	require.NoError(m.t, m.SetCarrier(m.t.Context(), false))
+	require.NoError(m.t, m.Monitor(m.t.Context(), "set_link net0 off"))
 	m.waitOutput(time.Minute, routeToInternet, viaModem)
-	require.NoError(m.t, m.SetCarrier(m.t.Context(), true))
+	require.NoError(m.t, m.Monitor(m.t.Context(), "set_link net0 on"))
 	m.waitOutput(time.Minute, routeToInternet, viaCable)
 }
 
