@@ -51,6 +51,10 @@ type Controller struct {
 	ranked   atomic.Int32  // the current rank, for the facts
 	applied  string        // the configuration that chronyd was last restarted with
 	nextSave time.Duration // an uptime
+
+	hadMajority bool // in the last run
+	// waitingSince is the uptime at which the clock's state last changed, or the node gained a majority.
+	waitingSince time.Duration
 }
 
 // Info implements [controller.Controller].
@@ -88,12 +92,17 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	if current.Rank == 0 {
 		isFounder := slices.Contains(s.State.FoundingMasters, s.Self)
 		current = state{
-			Rank:  rankAtBoot(reading.Now, c.Host.RTC(), c.lastKnownTime(), isFounder),
-			Since: reading.Uptime, BootTime: reading.bootTime(),
+			Rank: rankAtBoot(reading.Now, c.Host.RTC(), c.lastKnownTime(), isFounder), BootTime: reading.bootTime(),
 		}
 	}
-	current = current.next(reading, s.State.Roles[s.Self].IsMaster())
+	hasMajority := isMasterInMajority(s)
+	if !hasMajority || !c.hadMajority {
+		c.waitingSince = reading.Uptime
+	}
+	c.hadMajority = hasMajority
+	current = current.next(reading, reading.Uptime-c.waitingSince >= confirmDelay)
 	if current != before {
+		c.waitingSince = reading.Uptime
 		c.Log.Info("ranked the clock", "stratum", int(current.Rank))
 		if err := durable.WriteJSON(c.Root+stateFile, current); err != nil {
 			return nil, err
@@ -103,6 +112,17 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 		c.Changed()
 	}
 	return nil, errors.Join(c.configure(ctx, s, current.Rank), c.saveTime(reading, current.Rank))
+}
+
+// isMasterInMajority reports whether this node is a master, and most masters are online.
+func isMasterInMajority(s *site.Snapshot) bool {
+	masters, online := s.State.Masters(), 0
+	for _, id := range masters {
+		if s.IsOnline(id) {
+			online++
+		}
+	}
+	return s.State.Roles[s.Self].IsMaster() && 2*online > len(masters)
 }
 
 // ReportFacts adds the rank of the node's clock.
@@ -176,6 +196,9 @@ func (c *Controller) saveTime(r Reading, current rank) error {
 		return nil
 	}
 	c.nextSave = r.Uptime + saveInterval
+	if current != confirmed && isFarAhead(r.Now, c.lastKnownTime()) {
+		return nil // the same time would be plausible at the next boot
+	}
 	// The kernel sets the RTC only while chronyd follows a server, which the site's reference does not.
 	if current == confirmed && r.Now.Sub(c.Host.RTC()).Abs() > tolerance {
 		if err := c.Host.SetRTC(r.Now); err != nil {

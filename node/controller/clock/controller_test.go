@@ -71,6 +71,11 @@ func (m *machine) restartAgent() {
 	m.controller = &Controller{Env: controllertest.Env(nil), Host: m, HasMesh: true, Root: m.controller.Root}
 }
 
+// gainMajority makes the node the only master, because no other node of the snapshot is online.
+func (m *machine) gainMajority() {
+	m.site.State.Roles = map[roles.NodeID]roles.Role{m.site.Self: roles.Master}
+}
+
 // after lets time pass, reconciles, and returns chrony's configuration.
 func (m *machine) after(d time.Duration) string {
 	m.t.Helper()
@@ -104,7 +109,8 @@ func TestController_ServesOnlyOnMastersAndOnTheMesh(t *testing.T) {
 func TestController_DropsMasterWithWorseClock(t *testing.T) {
 	m := newMachine(t, "m1")
 	require.Contains(t, m.after(0), "server 10.1.0.2 ")
-	require.NotContains(t, m.after(confirmDelay), "server")
+	m.Stratum, m.Following = 3, true
+	require.NotContains(t, m.after(0), "server")
 	var facts site.Facts
 	m.controller.ReportFacts(&facts)
 	require.Equal(t, int(confirmed), facts.ClockStratum)
@@ -118,13 +124,15 @@ func TestController_RanksClockAtBoot(t *testing.T) {
 		"working RTC":       {noon.Add(time.Hour), noon.Add(time.Hour), plausible},
 		"dead battery":      {noon, noon.Add(-30 * year), suspect},
 		"no RTC":            {noon, time.Time{}, suspect},
-		"RTC in the future": {noon.Add(year), noon.Add(year), suspect},
+		"RTC in the future": {noon.Add(year), noon.Add(year), doubtful},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newMachine(t, "m1")
 			m.requireRank(confirmDelay, plausible)
 			m.boot(tc.now, tc.rtc)
 			m.requireRank(0, tc.want)
+			m.boot(tc.now, tc.rtc)
+			m.requireRank(0, tc.want) // another reboot does not improve it
 		})
 	}
 }
@@ -152,6 +160,7 @@ func TestController_ConfirmsClock(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newMachine(t, "m1")
+			m.gainMajority()
 			if !tc.hasRTC {
 				m.rtc = time.Time{}
 			}
@@ -160,6 +169,15 @@ func TestController_ConfirmsClock(t *testing.T) {
 			m.requireRank(confirmDelay, tc.later)
 		})
 	}
+}
+
+func TestController_DoesNotConfirmClockWhileIsolated(t *testing.T) {
+	m := newMachine(t, "m1")
+	m.requireRank(0, plausible)
+	m.requireRank(time.Hour, plausible)
+	m.gainMajority()
+	m.requireRank(time.Hour, plausible)
+	m.requireRank(confirmDelay, confirmed)
 }
 
 func TestController_DistrustsClockThatJumps(t *testing.T) {
@@ -182,6 +200,7 @@ func TestController_DistrustsClockThatJumps(t *testing.T) {
 
 func TestController_SavesTimeForNextBoot(t *testing.T) {
 	m := newMachine(t, "m1")
+	m.gainMajority()
 	m.after(0)
 	m.rtc = m.rtc.Add(-time.Minute)
 	m.requireRank(confirmDelay, confirmed)

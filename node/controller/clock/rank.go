@@ -3,8 +3,8 @@ package clock
 import "time"
 
 // rank says how far a clock can be trusted. Its value is the stratum at which a master serves it, so lower is better.
-// Followers are one stratum above their source, hence the gaps. Upstream servers must be below all ranks, and routers
-// without an uplink commonly serve stratum 10.
+// Followers are one stratum above their source. Upstream servers must be below all ranks, and routers without an uplink
+// commonly serve stratum 10.
 type rank int
 
 const (
@@ -12,7 +12,9 @@ const (
 	confirmed rank = 11
 	// plausible is a clock that was set from a working RTC.
 	plausible rank = 13
-	// suspect is a clock that was restored from disk, is far ahead of the last known time, or has jumped.
+	// doubtful is a clock that was set from an RTC that is far ahead of the last known time.
+	doubtful rank = 14
+	// suspect is a clock that was restored from disk, belongs to a new node, or has jumped.
 	suspect rank = 15
 )
 
@@ -35,7 +37,7 @@ type Reading struct {
 	Following bool
 }
 
-// isTrusted reports whether chronyd follows a clock that is not suspect, or an admin has made it the reference.
+// isTrusted reports whether chronyd follows a plausible or better clock, or an admin has made it the reference.
 func (r Reading) isTrusted() bool {
 	if r.Following {
 		return r.Stratum > 0 && r.Stratum < int(suspect)
@@ -48,36 +50,38 @@ func (r Reading) bootTime() time.Time { return r.Now.Round(0).Add(-r.Uptime) }
 
 // state is what a node knows about its clock in this boot.
 type state struct {
-	Rank rank `json:"rank"`
-	// Since is the uptime at which the clock was first ranked, or last jumped.
-	Since    time.Duration `json:"since"`
-	BootTime time.Time     `json:"boot_time"`
+	Rank     rank      `json:"rank"`
+	BootTime time.Time `json:"boot_time"`
 }
 
 // rankAtBoot ranks the clock that a machine booted with. rtc and lastKnown are zero if the machine has none. A new
 // machine has nothing to compare its RTC with, so it is plausible only on the masters that bootstrap the site.
 func rankAtBoot(now, rtc, lastKnown time.Time, isFounder bool) rank {
 	isFromRTC := now.Sub(rtc).Abs() <= tolerance // systemd replaces a time that precedes the last known one
-	isRecent := now.Sub(lastKnown) <= maxDowntime
-	if lastKnown.IsZero() {
-		isRecent = isFounder
+	switch {
+	case !isFromRTC, lastKnown.IsZero() && !isFounder:
+		return suspect
+	case isFarAhead(now, lastKnown):
+		return doubtful
 	}
-	if isFromRTC && isRecent {
-		return plausible
-	}
-	return suspect
+	return plausible
 }
 
-// next returns the state after a reading.
-func (s state) next(r Reading, isMaster bool) state {
-	// Masters whose clocks are all suspect, such as boards without an RTC, settle on one of them. It must then outrank
-	// a master that reboots.
-	isBestAvailable := isMaster && (s.Rank == plausible || r.Following)
+func isFarAhead(now, lastKnown time.Time) bool {
+	return !lastKnown.IsZero() && now.Sub(lastKnown) > maxDowntime
+}
+
+// next returns the state after a reading. hasWaited means that this node is a master, and has been in contact with a
+// majority of the masters for confirmDelay, so that it would have learnt of a better clock.
+func (s state) next(r Reading, hasWaited bool) state {
+	// Masters without a plausible clock, such as boards without an RTC, settle on one of theirs. It must then outrank a
+	// master that reboots.
+	isBestAvailable := hasWaited && (s.Rank == plausible || r.Following)
 	switch {
 	case r.bootTime().Sub(s.BootTime).Abs() > tolerance:
 		// If chronyd made the step, it confirms the clock again within seconds.
-		return state{Rank: suspect, Since: r.Uptime, BootTime: r.bootTime()}
-	case r.isTrusted(), isBestAvailable && r.Uptime-s.Since >= confirmDelay:
+		return state{Rank: suspect, BootTime: r.bootTime()}
+	case r.isTrusted(), isBestAvailable:
 		s.Rank = confirmed
 	}
 	return s
