@@ -47,7 +47,9 @@ func TestHardware_LocksMenuAndReadsRecoveryKeyFromUSBKeyboards(t *testing.T) {
 		m.waitConsole(bootTimeout, prompt)
 		require.NoError(t, m.Send(keys))
 	}
-	respond("Press Esc for the boot menu", "\x1b")
+	// The firmware holds back a lone Esc for as long as GRUB waits for it, so it must be sent before GRUB's prompt.
+	const loaderStarts = "BdsDxe: starting"
+	respond(loaderStarts, "\x1b")
 	m.waitConsole(shellTimeout, "executed automatically")
 	m.waitReady()
 	m.eventually(shellTimeout, "the password", func() bool {
@@ -58,7 +60,7 @@ func TestHardware_LocksMenuAndReadsRecoveryKeyFromUSBKeyboards(t *testing.T) {
 	m.Console().Skip()
 	m.reboot()
 
-	respond("Press Esc for the boot menu", "\x1b")
+	respond(loaderStarts, "\x1b")
 	respond("executed automatically", "vvvv\r") // the reset entry
 	respond("Enter username", "admin\r")
 	respond("Enter password", "guess\r")
