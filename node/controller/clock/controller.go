@@ -20,6 +20,8 @@ import (
 )
 
 const (
+	// ntpPort is the UDP port on which masters serve time.
+	ntpPort = 123
 	// runDir is a confdir of the image's chrony.conf. Only the image creates it.
 	runDir     = "/run/chrony-muster"
 	configFile = runDir + "/site.conf"
@@ -175,6 +177,7 @@ func chronyConfig(s *site.Snapshot, r rank) string {
 	switch own := s.State.Addresses[s.Self]; {
 	case s.State.Roles[s.Self].IsMaster() && own.IsValid():
 		fmt.Fprintf(&b, "local stratum %d orphan\nbindaddress %s\nallow %s\n", r, own, s.State.Policy.Range)
+		fmt.Fprintf(&b, "port %d\n", ntpPort)
 	case r != suspect:
 		// A worker serves nobody. Its stratum makes it follow masters of its own rank, and ignore worse ones.
 		fmt.Fprintf(&b, "local stratum %d orphan\n", r+1)

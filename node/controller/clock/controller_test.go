@@ -94,7 +94,7 @@ func (m *machine) requireRank(d time.Duration, want rank) {
 
 func TestController_ServesOnlyOnMastersAndOnTheMesh(t *testing.T) {
 	require.Equal(t, "server 10.1.0.2 iburst minpoll 4 maxpoll 6\n"+
-		"local stratum 13 orphan\nbindaddress 10.1.0.1\nallow 10.1.0.0/16\n", newMachine(t, "m1").after(0))
+		"local stratum 13 orphan\nbindaddress 10.1.0.1\nallow 10.1.0.0/16\nport 123\n", newMachine(t, "m1").after(0))
 
 	worker := newMachine(t, "w1")
 	config := worker.after(0)
