@@ -126,5 +126,5 @@ func TestLongReboot_KeepsLastGoodReplica(t *testing.T) {
 
 	kubectl("label", "pod", primary, "primary-") // a switchover
 	s.waitCondition(readyTimeout, worker, condition.Rebooting)
-	require.True(t, s.hasLogged(s.masters()[0], "overrode a PodDisruptionBudget"))
+	require.Contains(t, s.run(s.masters()[0], "muster", "events"), "no other node has a replica of default/single-")
 }
