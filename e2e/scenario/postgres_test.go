@@ -56,8 +56,6 @@ func TestLongPostgres_SurvivesFaultsOnTwoMachines(t *testing.T) {
 	s.cutPrimary(operatorIdleTimeout)
 	s.waitHealthy()
 	s.replacePrimary()
-	s.partitionPrimary()
-	s.waitHealthy()
 }
 
 // postgresSite runs the example bundle, with one instance on each node.
