@@ -224,7 +224,8 @@ func TestPostponement_LetsWorkersUpgradeBeforeMaster(t *testing.T) {
 	old, image := Image{Digest: "sha256:7"}, Image{Digest: "sha256:8"}
 	s := Input{Machines: []*Machine{
 		{ID: "m1", Master: true, Running: old, Postponement: condition.RebootPostponed.New("pod", "db-1", "budget", "db")},
-		{ID: "w1", Running: image}, {ID: "w2", Running: old},
+		{ID: "w1", Running: image},
+		{ID: "w2", Running: old},
 	}}
 	for _, m := range s.Machines {
 		m.Alive, m.HealthyFor, m.Staged = true, time.Hour, image.Digest
