@@ -31,7 +31,7 @@ func (h rebootHandler) handle(ctx context.Context, req api.RebootRequest) (resp 
 	case req.Cancel:
 		err = h.store.CancelReboot()
 		if m != nil {
-			m.restart.RespectBudgets()
+			m.restart.ResetDrain()
 		}
 		h.changed.Notify()
 	case m == nil || !m.isFounded() || roles.IsRemoved(m.ledger.View(), m.self()):

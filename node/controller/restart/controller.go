@@ -47,6 +47,7 @@ type Controller struct {
 	postponed    postponement
 
 	budgetsIgnoredAt atomic.Pointer[time.Time] // set by `muster reboot --ignore-budgets`
+	cancelled        atomic.Bool               // `muster reboot --cancel` has yet to end the postponement
 
 	mu     sync.Mutex
 	status status
@@ -101,6 +102,9 @@ func (*Controller) Info() controller.Info {
 func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	if !s.IsFounded() { // the copy of the ledger is still empty, which does not mean that the lease is gone
 		return nil, nil
+	}
+	if c.cancelled.Swap(false) {
+		c.postponed = postponement{}
 	}
 	wait, err := c.advance(ctx, s)
 	current := c.Store.get().state

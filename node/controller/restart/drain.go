@@ -20,6 +20,8 @@ const (
 	// maxPostponement limits a postponement, in drain timeouts. It starts at two and doubles, so that nodes that are
 	// held up cannot pass the lease among themselves forever.
 	maxPostponement = 32
+	// maxReplicaWait keeps the wait for replicas within the time that the coordinator allows for a restart.
+	maxReplicaWait = 4 * time.Minute
 	// ignoreBudgetsDuration is how long `muster reboot --ignore-budgets` applies.
 	ignoreBudgetsDuration = time.Hour
 )
@@ -126,7 +128,7 @@ func (c *Controller) budgetProblem(wait condition.Condition) condition.Condition
 // replica, and do not select the old one. The drain timeout limits the wait, because the application may be broken.
 func (c *Controller) awaitsReplicas(ctx context.Context, s *site.Snapshot, current state) bool {
 	hasReported := c.currentStatus().completed == current.Fence
-	isOverdue := time.Since(c.healthySince) >= s.Settings.DrainTimeout.Limit()
+	isOverdue := time.Since(c.healthySince) >= min(s.Settings.DrainTimeout.Limit(), maxReplicaWait)
 	if current.Subject.Kind == rollout.KindK3sRestart || hasReported || isOverdue {
 		return false
 	}

@@ -110,3 +110,15 @@ func TestDrain_KeepsLeaseUntilReplicasAreBack(t *testing.T) {
 		})
 	}
 }
+
+func TestDrain_CancelEndsPostponement(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.rig.Protected = primary
+		f.runUntil(condition.RebootPostponed)
+		require.NoError(t, f.rig.Store.CancelReboot())
+		f.rig.ResetDrain()
+		require.False(t, f.rig.Run().Has(condition.RebootPostponed))
+		require.Zero(t, f.facts().BudgetProblem)
+	})
+}

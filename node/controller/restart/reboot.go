@@ -81,5 +81,8 @@ func (c *Controller) RequestReboot(ctx context.Context, s *site.Snapshot, req ap
 	return api.RebootState{Requested: true, Conditions: c.waitReason(s).List().Explain(c.Names())}, nil
 }
 
-// RespectBudgets undoes [api.RebootRequest.IgnoreBudgets].
-func (c *Controller) RespectBudgets() { c.budgetsIgnoredAt.Store(nil) }
+// ResetDrain undoes [api.RebootRequest.IgnoreBudgets] and ends a postponement, after a reboot was cancelled.
+func (c *Controller) ResetDrain() {
+	c.budgetsIgnoredAt.Store(nil)
+	c.cancelled.Store(true)
+}
