@@ -92,7 +92,10 @@ func (*VolumeMonitor) Info() controller.Info {
 }
 
 // IsIdle implements [controller.Idler].
-func (*VolumeMonitor) IsIdle(s *site.Snapshot) bool { return len(monitoredNodes(s)) == 0 }
+func (m *VolumeMonitor) IsIdle(s *site.Snapshot) bool {
+	isOffline := func(id roles.NodeID) bool { return !roles.HasLeft(s.View, id) }
+	return m.err == nil && !slices.ContainsFunc(monitoredNodes(s), isOffline)
+}
 
 // monitoredNodes returns, on a master, the other nodes that are offline or have left the site.
 func monitoredNodes(s *site.Snapshot) []roles.NodeID {
@@ -165,6 +168,11 @@ func (*VolumeCleaner) Info() controller.Info {
 		Name: "volume-cleaner", Scope: controller.Coordinator, Period: 5 * time.Second,
 		Description: "Deletes the claims and pods of the volumes that an admin has given up with a removed node.",
 	}
+}
+
+// IsIdle implements [controller.Idler].
+func (*VolumeCleaner) IsIdle(s *site.Snapshot) bool {
+	return len(s.View.List(roles.PrefixVolumes)) == 0
 }
 
 // Reconcile implements [controller.Controller].
