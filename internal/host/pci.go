@@ -16,6 +16,9 @@ type PCIController struct {
 // controllerKinds is keyed by the base class, as the prefix of the sysfs attribute "class".
 var controllerKinds = map[string]string{"0x01": "storage", "0x02": "network"}
 
+// wirelessClass is ignored, because most mini PCs have a Wi-Fi card that they never use.
+const wirelessClass = "0x0280"
+
 // DriverlessControllers returns the controllers that no driver is bound to, on the system below root. That includes a
 // chip revision that its driver has rejected. known is false while udev may still be loading drivers, and on a system
 // without udev, such as a container.
@@ -38,7 +41,8 @@ func DriverlessControllers(root string) (found []PCIController, known bool) {
 			return strings.TrimSpace(string(text))
 		}
 		class := read("class")
-		if kind := controllerKinds[class[:min(len(class), len("0x01"))]]; kind != "" {
+		kind := controllerKinds[class[:min(len(class), len("0x01"))]]
+		if kind != "" && !strings.HasPrefix(class, wirelessClass) {
 			id := strings.ReplaceAll(read("vendor")+":"+read("device"), "0x", "")
 			found = append(found, PCIController{Kind: kind, ID: id, Address: filepath.Base(dir)})
 		}
