@@ -69,6 +69,7 @@ var knownLogFields = map[string]string{
 	"snapshot":       "name of a snapshot of the cluster's datastore",
 	"stage":          "name of a cloud-config stage",
 	"step":           "name of a step of a stage",
+	"stratum":        "NTP stratum that this node gives its own clock",
 	"term":           "Raft's term",
 	"total":          "how often it happened so far",
 	"version":        "version of a bundle",
