@@ -11,11 +11,11 @@ import (
 
 // sysfs describes many kinds of interfaces, as FILE=CONTENT or LINK>TARGET.
 const sysfs = `
-module/igb/initstate=live module/sfc/initstate=live module/bcmgenet/version=1
-driver/igb/module>module/igb driver/sfc/module>module/sfc driver/bcmgenet/module>module/bcmgenet driver/macb/bind=
+module/igb/initstate=live module/pcnet32/initstate=live module/bcmgenet/version=1
+driver/igb/module>module/igb driver/pcnet32/module>module/pcnet32 driver/bcmgenet/module>module/bcmgenet driver/macb/bind=
 card/device/driver>driver/igb
 second/device/driver>driver/igb
-rare/device/driver>driver/sfc
+rare/device/driver>driver/pcnet32
 builtin/device/driver>driver/macb
 builtin-with-parameters/device/driver>driver/bcmgenet
 wifi/device/driver>driver/igb wifi/phy80211/name=phy0
