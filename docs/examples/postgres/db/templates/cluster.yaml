@@ -24,12 +24,6 @@ spec:
     parameters:
       # Commits wait until a replica has connected to the new primary.
       wal_retrieve_retry_interval: 1s
-  {{- if eq $durability "preferred" }}
-  # The operator takes any ready replica for current, although it may lack commits that the primary made alone. This
-  # keeps a restarted replica unready until it has nearly caught up. It does not cover a network outage.
-  probes:
-    startup: {type: streaming, maximumLag: 1Mi}
-  {{- end }}
   # A replica waits this long before it takes over. It is synchronous replication that keeps the old primary from
   # acknowledging commits, so the default of 15 seconds would only prolong the outage.
   primaryLease: {leaseDurationSeconds: 4, renewDeadlineSeconds: 3, retryPeriodSeconds: 1}
