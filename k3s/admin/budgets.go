@@ -78,11 +78,15 @@ func blockingBudget(err error) (explanation string, blocked bool) {
 func (c *Cluster) OverrideBudgets(ctx context.Context, node string) (deleted []string, err error) {
 	err = c.withClient(k3s.Server, func(client apiClient) error {
 		protected, err := client.protectedPods(ctx, node)
+		if err != nil || len(protected) == 0 {
+			return err
+		}
+		volumes, err := client.localVolumes(ctx)
 		if err != nil {
 			return err
 		}
 		for _, p := range protected {
-			workloads, err := client.listWorkloads(ctx, p.pod.Namespace)
+			workloads, err := client.listWorkloads(ctx, p.pod.Namespace, volumes)
 			if err != nil || workloads.hasReplicaElsewhere(p.pod) {
 				return err
 			}
@@ -114,7 +118,7 @@ func (c *Cluster) ReplicasStarting(ctx context.Context, node string) (starting b
 			}
 		}
 		for namespace := range namespaces {
-			workloads, err := client.listWorkloads(ctx, namespace)
+			workloads, err := client.listWorkloads(ctx, namespace, volumes)
 			if err != nil {
 				return err
 			}
@@ -138,11 +142,12 @@ type workloads struct {
 	volumes []LocalVolume // of all namespaces
 }
 
-func (c apiClient) listWorkloads(ctx context.Context, namespace string) (w workloads, err error) {
+func (c apiClient) listWorkloads(
+	ctx context.Context, namespace string, volumes []LocalVolume,
+) (w workloads, err error) {
 	path := "/namespaces/" + namespace
-	w.volumes, err = c.localVolumes(ctx)
+	w.volumes = volumes
 	err = errors.Join(
-		err,
 		c.GetJSON(ctx, "/api/v1"+path+"/pods?"+url.Values{"fieldSelector": {notTerminated}}.Encode(), &w.pods),
 		c.GetJSON(ctx, "/api/v1"+path+"/persistentvolumeclaims", &w.claims),
 		c.GetJSON(ctx, "/apis/policy/v1"+path+"/poddisruptionbudgets", &w.budgets),
