@@ -116,7 +116,7 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	return nil, errors.Join(c.configure(ctx, s, current.Rank), c.saveTime(reading, current.Rank))
 }
 
-// isMasterInMajority reports whether this node is a master, and most masters are online.
+// isMasterInMajority reports whether this node is a master, and a majority of the masters is online.
 func isMasterInMajority(s *site.Snapshot) bool {
 	masters, online := s.State.Masters(), 0
 	for _, id := range masters {

@@ -64,5 +64,6 @@ func (Linux) SetRTC(t time.Time) error {
 
 // RestartChrony implements [Host].
 func (Linux) RestartChrony(ctx context.Context) error {
-	return process.Run(ctx, "systemctl", "try-restart", "chrony.service")
+	_, err := host.Systemctl(ctx, "try-restart", "chrony.service")
+	return err
 }
