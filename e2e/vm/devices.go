@@ -34,10 +34,11 @@ var controllerDevices = map[Controller][]string{
 	NVMe:     {"nvme,serial=ID"},
 	AHCI:     {"ich9-ahci,id=ID-hba", "ide-hd,bus=ID-hba.0"},
 	MegaRAID: {"megasas-gen2,id=ID-hba", "scsi-hd,bus=ID-hba.0"},
-	MPTSAS:   {"mptsas1068,id=ID-hba", "scsi-hd,bus=ID-hba.0"},
 	LSI:      {"lsi53c895a,id=ID-hba", "scsi-hd,bus=ID-hba.0"},
 	PVSCSI:   {"pvscsi,id=ID-hba", "scsi-hd,bus=ID-hba.0"},
 	AM53C974: {"am53c974,id=ID-hba", "scsi-hd,bus=ID-hba.0"},
+	// Linux ignores a SAS disk without an address.
+	MPTSAS: {"mptsas1068,id=ID-hba", "scsi-hd,bus=ID-hba.0,wwn=0x5000c50000000001"},
 	// SeaBIOS does not support UAS on USB 3.
 	UAS:        {"usb-ehci,id=ID-usb", "usb-uas,id=ID-hba,bus=ID-usb.0", "scsi-hd,bus=ID-hba.0,scsi-id=0,lun=0"},
 	USBStorage: {"qemu-xhci,id=ID-usb", "usb-storage,bus=ID-usb.0,removable=on"},
