@@ -47,7 +47,7 @@ bundles, is downloaded along with K3s unless Helm 4 is installed.
 To undo the join, run ` + "`muster node leave`" + ` and remove the package.`,
 		Example: `  muster join - < token.txt
   muster join --config site.yaml --k3s /media/k3s    # air-gapped
-  muster join --k3s v1.36.4+k3s1                     # upgrade K3s on a node`,
+  muster join --k3s v1.37.2+k3s1                     # upgrade K3s on a node`,
 		RunE: func(c *cobra.Command, args []string) error {
 			given, err := siteConfigFromArgs(c, args, configName)
 			if err != nil {

@@ -35,7 +35,8 @@ const (
 		disable-kube-proxy disable-network-policy disable-helm-controller embedded-registry supervisor-metrics
 		system-default-registry= secrets-encryption secrets-encryption-provider= disable-agent disable-apiserver
 		disable-controller-manager disable-etcd kine-tls kube-controller-arg= kube-cloud-controller-arg=
-		helm-controller-arg= etcd-snapshot-reconcile-interval= supervisor-port= apiserver-port= apiserver-bind-address=`
+		helm-controller-arg= etcd-snapshot-reconcile-interval= supervisor-port= apiserver-port= apiserver-bind-address=
+		etcd-snapshot-restrictions= write-kubeconfig-name=`
 )
 
 // The K3s subcommands that run a node.

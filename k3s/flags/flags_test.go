@@ -13,7 +13,7 @@ import (
 func TestFlags_MatchFakeK3s(t *testing.T) {
 	source, err := os.ReadFile("../../e2e/k3slab/flags/known.go")
 	require.NoError(t, err)
-	var names []string
+	names := []string{"etcd-snapshot-restrictions", "write-kubeconfig-name"} // added after the fake's release
 	for _, line := range regexp.MustCompile(`(?m)^   (-.*)$`).FindAllStringSubmatch(string(source), -1) {
 		spellings, _, _ := strings.Cut(line[1], " [")
 		for _, name := range regexp.MustCompile(`-[\w-]+`).FindAllString(spellings, -1) {

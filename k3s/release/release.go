@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	// DefaultVersion is the K3s version that is downloaded by default. The fake K3s of the tests reports the same
+	// DefaultVersion is the K3s version that is downloaded by default. The fake K3s of the tests has the same minor
 	// version.
-	DefaultVersion = "v1.36.3+k3s1"
+	DefaultVersion = "v1.36.6+k3s1"
 	// DownloadURL is where K3s publishes its releases.
 	DownloadURL = "https://github.com/k3s-io/k3s/releases/download"
 )

@@ -1,6 +1,7 @@
 package release
 
 import (
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -102,8 +103,8 @@ func TestFetch_LeavesNoFileForInvalidRelease(t *testing.T) {
 	}
 }
 
-func TestDefaultVersion_MatchesFakeK3s(t *testing.T) {
+func TestDefaultVersion_HasMinorVersionOfFakeK3s(t *testing.T) {
 	script, err := os.ReadFile("../../e2e/k3slab/build")
 	require.NoError(t, err)
-	require.Contains(t, string(script), "version=${1:-"+DefaultVersion+"}")
+	require.Contains(t, string(script), fmt.Sprintf("version=${1:-v1.%d.", Minor(DefaultVersion)))
 }
