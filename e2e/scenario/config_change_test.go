@@ -34,8 +34,8 @@ func (s *testSite) checkConfigChange(config cloudConfig) {
 	s.eventually(readyTimeout, "K3s runs with the new arguments", func() error { return s.checkNodeArg(node, "green") })
 	s.waitReady(readyTimeout, master)
 	require.NotEqual(t, before, s.k3sPID(master))
-	require.Contains(t, s.run(master, "/bin/sh", "-c", fmt.Sprintf("tr '\\0' '\\n' </proc/%d/environ",
-		s.k3sPID(master))), "EDGE_TEST=two")
+	// A real K3s erases its environment in /proc when it sets its process title, but containerd inherits it.
+	s.waitOutput(shortTimeout, "/proc/", master, "/bin/sh", "-c", "grep -lsxz EDGE_TEST=two /proc/[0-9]*/environ; true")
 	s.waitCondition(shortTimeout, master, condition.PolicyDrift, "ha.master_nodes is 2 instead of 0")
 	require.Equal(t, []string{master}, s.masters(), "the policy stays the site's")
 

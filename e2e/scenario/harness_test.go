@@ -43,6 +43,9 @@ const (
 	natTimeout = 2 * time.Minute
 	// replaceTimeout bounds a master replacement: replace_after, a wipe and a server join.
 	replaceTimeout = 6 * time.Minute
+	// minRealK3sTimeout is the least that any wait gets with a real K3s, which unpacks itself, imports its images at
+	// every start, and installs its add-ons while a scenario goes on.
+	minRealK3sTimeout = 4 * time.Minute
 )
 
 // pollInterval is the minimum pause between polls. Polls that start processes slow the nodes down, so the pause is at
@@ -295,6 +298,9 @@ func (s *testSite) collectWhy() string {
 // eventually waits until check returns nil. On timeout it fails the test with the last error.
 func eventually(t testing.TB, timeout time.Duration, desc string, check func() error) {
 	t.Helper()
+	if !binaries.isFake {
+		timeout = max(timeout, minRealK3sTimeout)
+	}
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	for {

@@ -160,15 +160,16 @@ func (s *testSite) runPod(nodes []string) {
 	})
 }
 
-// kubectlOn runs kubectl against one master's API server.
+// kubectlOn runs kubectl against one master's API server, and returns its standard output. With a real K3s, kubectl
+// also prints warnings, for example while metrics-server is unavailable.
 func (s *testSite) kubectlOn(master string, args ...string) (string, error) {
-	var out bytes.Buffer
+	var out, errOut bytes.Buffer
 	command := lab.Command{
 		Args: append([]string{"k3s", "kubectl"}, args...), Env: []string{"KUBECONFIG=/etc/rancher/k3s/k3s.yaml"},
-		Stdout: &out, Stderr: &out,
+		Stdout: &out, Stderr: &errOut,
 	}
 	if err := s.Run(s.t.Context(), master, command); err != nil {
-		return "", fmt.Errorf("kubectl on %s: %w: %s", master, err, &out)
+		return "", fmt.Errorf("kubectl on %s: %w: %s", master, err, &errOut)
 	}
 	return out.String(), nil
 }
