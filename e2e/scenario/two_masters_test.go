@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/p2p/witness"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -74,6 +75,45 @@ func TestLongTwoMasters_ScaleToThreeAndBack(t *testing.T) {
 		t.Logf("nothing was written for %.1f s at most while the site came to %d masters", w.takeLongestGap().Seconds(), want)
 	}
 	w.requireNoLostWrites(s.masters()...)
+}
+
+// One of three masters dies and is removed before its spare arrives. The other two get a tiebreaker, although nobody
+// configured two masters, and survive the loss of the one that does not store it. The spare then takes its place.
+func TestLongThreeMasters_DropToTwoAndBack(t *testing.T) {
+	t.Parallel()
+	s := formSite(t, threeMasters)
+	lost, assignments := s.byRole()["master/ha"][0], s.assignments()
+	two := s.others(lost)
+	w := s.startWriter(two...)
+	require.NoError(t, s.Wipe(t.Context(), lost))
+	s.eventually(replaceTimeout, lost+" is removed", func() error {
+		_, err := s.Exec(t.Context(), two[0], "muster", "node", "remove", assignments[lost].ID, "--yes")
+		return err
+	})
+
+	var expendable string
+	hasTiebreaker := func(tolerance api.FaultTolerance) bool {
+		expendable = tolerance.Expendable
+		return tolerance.Masters == 2 && expendable != ""
+	}
+	s.waitFaultTolerance(two[0], hasTiebreaker)
+	if assignments[two[0]].Hostname == expendable {
+		slices.Reverse(two)
+	}
+	storeNode, other := two[0], two[1]
+	s.waitFaultTolerance(storeNode, hasTiebreaker)
+	s.waitEtcdSize(shortTimeout, storeNode, 3)
+	s.cutPower(other)
+	before := w.count()
+	s.eventually(shortTimeout, "writes go on without "+other, func() error { return w.checkCountAbove(before + 10) })
+	require.NoError(t, s.Start(t.Context(), other))
+	s.waitReady(readyTimeout, two...)
+	s.waitFaultTolerance(storeNode, hasTiebreaker)
+
+	require.NoError(t, s.Start(t.Context(), lost))
+	s.waitMasters(storeNode, 3)
+	s.waitEtcdMembers(shortTimeout, s.names()...)
+	w.requireNoLostWrites(s.names()...)
 }
 
 // An owner who does not trust the tiebreaker etcd member can opt out. One command shrinks the site to one master, which
