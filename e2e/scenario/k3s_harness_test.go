@@ -73,6 +73,31 @@ func (c *conformance) knownGap(name, source string, probe func(c *conformance) e
 	})
 }
 
+// findText is a probe for a part of a text.
+func findText(text, part string) error {
+	if !strings.Contains(text, part) {
+		return fmt.Errorf("%s is %w", part, errAbsent)
+	}
+	return nil
+}
+
+// findFile is a probe for a file of the server.
+func (c *conformance) findFile(path string) error {
+	if _, err := os.Lstat(c.hostPath(serverNode, path)); err != nil {
+		return fmt.Errorf("%w: %w", errAbsent, err)
+	}
+	return nil
+}
+
+// tryCommand is a probe for a subcommand of K3s, which it runs on the server.
+func (c *conformance) tryCommand(args string) error {
+	_, err := c.Exec(c.t.Context(), serverNode, strings.Fields("k3s "+args)...)
+	if exit := new(lab.ExitError); errors.As(err, &exit) {
+		return fmt.Errorf("k3s %s is %w: %w", args, errAbsent, err)
+	}
+	return err
+}
+
 // hostPath returns where the test finds a file of a node.
 func (c *conformance) hostPath(node, path string) string {
 	for _, dir := range []string{"/etc/rancher", "/var/lib/rancher", "/var/log"} {
@@ -119,6 +144,12 @@ func (c *conformance) waitFor(timeout time.Duration, want, jsonPath string, args
 		}
 		return err
 	})
+}
+
+// waitRaw waits until the API server's response for a path contains text.
+func (c *conformance) waitRaw(path, text string) {
+	c.t.Helper()
+	c.waitOutput(shortTimeout, text, serverNode, "k3s", "kubectl", "get", "--raw", path)
 }
 
 // k3sProcess is one run of K3s in a node.

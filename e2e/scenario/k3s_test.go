@@ -6,10 +6,11 @@ package scenario
 // own constants.
 
 import (
+	"crypto/rand"
 	"crypto/sha256"
+	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -22,7 +23,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/k3s/flags"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
@@ -67,11 +67,12 @@ func TestK3sConformance_CommandLine(t *testing.T) {
 }
 
 const (
-	k3sConfigDir = "/etc/rancher/k3s/"
-	k3sServerDir = "/var/lib/rancher/k3s/server/"
-	k3sAgentDir  = "/var/lib/rancher/k3s/agent/"
-	manifestsDir = k3sServerDir + "manifests/"
-	serverCAFile = k3sServerDir + "tls/server-ca.crt"
+	k3sConfigDir  = "/etc/rancher/k3s/"
+	k3sServerDir  = "/var/lib/rancher/k3s/server/"
+	k3sAgentDir   = "/var/lib/rancher/k3s/agent/"
+	manifestsDir  = k3sServerDir + "manifests/"
+	serverCAFile  = k3sServerDir + "tls/server-ca.crt"
+	adminCertFile = k3sServerDir + "tls/client-admin.crt"
 
 	serverPassword = "server-password"
 	agentPassword  = "agent-password"
@@ -81,7 +82,7 @@ const (
 )
 
 // TestLongK3sConformance_Cluster follows one server and one agent through the life of a cluster: first start, restart,
-// loss of the credentials, migration to etcd, and reset.
+// loss of the credentials, migration to etcd, reset, and renewal of the credentials.
 func TestLongK3sConformance_Cluster(t *testing.T) {
 	t.Parallel()
 	c := newConformance(t)
@@ -104,18 +105,22 @@ func TestLongK3sConformance_Cluster(t *testing.T) {
 	require.NoError(t, err)
 	c.stop(agent)
 	c.checkShutdownLog()
+	_, err = c.kubectlOn(serverNode, "scale", "--namespace=kube-system", "deployment/coredns", "--replicas=2")
+	require.NoError(t, err)
 
 	c.stop(server)
 	c.stop(c.checkRestart())
 	c.stop(c.checkBootstrapData())
 	c.stop(c.checkEtcd())
 	c.checkClusterReset()
+	c.stop(c.checkRenewal())
 }
 
 // configure writes the files that K3s reads at its first start.
 func (c *conformance) configure(mirror *registryMirror) {
 	c.write(serverNode, k3sConfigDir+"config.yaml", fmt.Sprintf(
-		"{node-name: %s, token: %s, agent-token: %s, node-label: [from-config=yes]}", serverNode, serverPassword, agentPassword))
+		"{node-name: %s, token: %s, agent-token: %s, secrets-encryption: true, node-label: [from-config=yes]}",
+		serverNode, serverPassword, agentPassword))
 	c.write(serverNode, k3sConfigDir+"config.yaml.d/50-test.yaml", "node-label+: [from-drop-in=first, dropped=yes]")
 
 	registries := fmt.Sprintf("mirrors: {registry.test: {endpoint: [%q]}}", mirror.url)
@@ -167,6 +172,7 @@ func (c *conformance) checkTokens() {
 			c.waitOutput(shortTimeout, "K10"+c.caHash()+"::"+credentials+"\n", serverNode, "cat", k3sServerDir+file)
 		}
 		require.Equal(c.t, c.caHash(), upstream.CAHash([]byte(c.read(serverNode, serverCAFile))))
+		require.Equal(c.t, serverPassword, upstream.ServerPassword(c.read(serverNode, upstream.ServerToken)))
 	})
 	c.check("AgentRejectsAnotherCAHash", "pkg/clientaccess/token.go", func(c *conformance) {
 		agent := c.start(agentNode, c.agentArgs(strings.Repeat("0", 64))...)
@@ -187,12 +193,30 @@ func (c *conformance) checkFreshCluster() {
 	c.check("BundledCoreDNSIsDeployed", "manifests/coredns.yaml, pkg/deploy/stage.go", func(c *conformance) {
 		c.waitFor(readyTimeout, "1", "{.status.readyReplicas}", "--namespace=kube-system", "deployment", "coredns")
 		c.waitFor(shortTimeout, "10.43.0.10", "{.spec.clusterIP}", "--namespace=kube-system", "service", "kube-dns")
+		c.waitFor(shortTimeout, "Running", "{.items[0].status.phase}",
+			"--namespace=kube-system", "pods", "--selector="+upstream.DNSPodSelector)
+		owner := "{.metadata.annotations." + strings.ReplaceAll(upstream.AddonAnnotation, ".", `\.`) + "}"
+		c.waitFor(shortTimeout, upstream.CoreDNS, owner, "--namespace=kube-system", "deployment", upstream.CoreDNS)
 	})
 	waitTraefikRelease := func(c *conformance) {
-		c.waitFor(readyTimeout, "Helm", "{.items[*].metadata.managedFields[0].manager}",
+		c.waitFor(readyTimeout, "Helm", "{.items[0].metadata.managedFields[0].manager}",
 			"--namespace=kube-system", "secrets", "--selector=owner=helm,name=traefik", "--show-managed-fields")
 	}
 	c.check("TraefikHasAHelmReleaseSecret", "manifests/traefik.yaml", waitTraefikRelease)
+	c.check("HelmJobAndItsPodRemain", "helm-controller: pkg/controllers/chart/chart.go", func(c *conformance) {
+		const job = upstream.HelmInstallJobPrefix + "traefik"
+		require.Regexp(c.t, upstream.HelmJobPattern, job)
+		c.waitFor(readyTimeout, "1", "{.status.succeeded}", "--namespace=kube-system", "job", job)
+		c.waitFor(shortTimeout, "helm-traefik", "{.items[0].spec.serviceAccountName}", "--namespace=kube-system", "pods",
+			"--selector=batch.kubernetes.io/job-name="+job, "--field-selector=status.phase=Succeeded")
+	})
+	c.check("MusterKnowsEveryAddon", "manifests/", func(c *conformance) {
+		waitTraefikRelease(c)
+		names, err := c.get("{.items[*].metadata.name}", "--namespace=kube-system", "deployments,helmcharts")
+		require.NoError(c.t, err)
+		require.Subset(c.t, upstream.Addons, strings.Fields(names))
+		c.waitRaw(upstream.HelmChartsPath, `"name":"traefik"`)
+	})
 	c.check("FreshClusterHasNoUserObjects", "manifests/", func(c *conformance) {
 		waitTraefikRelease(c) // the last add-on to be installed
 		// Positive control: the search must find this object.
@@ -217,6 +241,10 @@ func (c *conformance) checkNodes() {
 	})
 	c.check("KubeletReadsDropIns", "pkg/daemons/agent/agent.go", func(c *conformance) {
 		c.waitFor(shortTimeout, "77 77", "{.items[*].status.capacity.pods}", "nodes")
+	})
+	c.check("KubeletHasTheEvictionThreshold", "pkg/daemons/agent/agent.go", func(c *conformance) {
+		c.waitRaw("/api/v1/nodes/"+agentNode+"/proxy/configz",
+			fmt.Sprintf(`"nodefs.available":"%d%%"`, upstream.EvictionPercent))
 	})
 	c.check("AgentsMayPatchTheStatusOfAllNodes", "manifests/rolebindings.yaml", func(c *conformance) {
 		rules, err := c.kubectlOn(agentNode, "--kubeconfig", k3sAgentDir+"k3scontroller.kubeconfig",
@@ -267,6 +295,10 @@ func (c *conformance) checkManifests() {
 			c.waitConfigMap(name, "first")
 		}
 	})
+	c.check("FieldManagerNamesTheNode", "pkg/util/client.go", func(c *conformance) {
+		c.waitFor(shortTimeout, "deploy@"+serverNode, "{.metadata.managedFields[0].manager}",
+			"configmap", "updated", "--show-managed-fields")
+	})
 	c.check("SkipFileHidesAManifest", source, func(c *conformance) {
 		c.waitConfigMap("updated", "first")
 		c.waitConfigMap("skipped", "")
@@ -303,7 +335,8 @@ func (c *conformance) checkImages(mirror *registryMirror) {
 func (c *conformance) checkPaths() {
 	c.check("ServerFilesAreWhereMusterExpectsThem", "pkg/daemons/control/deps/deps.go", func(c *conformance) {
 		c.requirePaths(serverNode, upstream.ConfigFile, upstream.ConfigDir, upstream.AdminKubeconfig, upstream.ServerToken,
-			upstream.ServerCA, upstream.AdminCertificate, upstream.Passwd, upstream.SQLite)
+			upstream.ServerCA, upstream.AdminCertificate, upstream.Passwd, upstream.SQLite, upstream.SQLiteWAL)
+		c.requirePaths(serverNode, upstream.ClusterKeys...)
 		for _, dir := range upstream.BootstrapDirs {
 			c.requirePaths(serverNode, filepath.Join(dir, "*"))
 		}
@@ -315,7 +348,10 @@ func (c *conformance) checkPaths() {
 		c.waitFor(shortTimeout, "Running", "{.status.phase}", "pod", "open")
 		c.requirePaths(agentNode, upstream.KubeletKubeconfig, upstream.KubeletCertificate, upstream.KubeProxyKubeconfig,
 			upstream.FlannelConfig, upstream.PodResolvConfs, upstream.NodePassword, upstream.RunDir,
-			upstream.PodNamespaces, upstream.FlannelDir+"/subnet.env", "/sys/class/net/"+upstream.PodBridge)
+			upstream.PodNamespaces, upstream.FlannelDir+"/subnet.env", "/sys/class/net/"+upstream.PodBridge,
+			"/var/lib/cni/networks/"+upstream.PodNetwork)
+		interfaces := c.run(agentNode, "/bin/sh", "-c", "ls /sys/class/net | grep -E '^(cni|flannel|kube)'")
+		require.Subset(c.t, upstream.Interfaces, strings.Fields(interfaces))
 	})
 	c.check("KubeletServesHealthzOnLoopback", "pkg/daemons/agent/agent.go", func(c *conformance) {
 		c.waitOutput(shortTimeout, "ok", agentNode, "curl", "--silent", "--show-error", upstream.KubeletHealthzURL)
@@ -380,18 +416,25 @@ func (c *conformance) checkAddons() {
 		c.waitFor(shortTimeout, "", "{.items[*].metadata.name}", pods...)
 	})
 	c.check("HelmChartConfigChangesTraefik", "helm-controller: pkg/controllers/chart/chart.go", func(c *conformance) {
+		// Traefik's chart 40 treats 0 replicas as 1. The pods move to the server, because the agent stops later.
 		require.NoError(c.t, c.apply(`apiVersion: helm.cattle.io/v1
 kind: HelmChartConfig
 metadata: {name: traefik, namespace: kube-system}
-spec: {failurePolicy: retry, valuesContent: "deployment: {replicas: 0}"}
+spec:
+  failurePolicy: retry
+  valuesContent: |
+    deployment: {replicas: 2}
+    nodeSelector: {kubernetes.io/hostname: `+serverNode+`}
 `))
-		c.waitFor(readyTimeout, "0", "{.spec.replicas}", "--namespace=kube-system", "deployment", "traefik")
+		c.waitFor(readyTimeout, serverNode+" "+serverNode, "{.items[*].spec.nodeName}",
+			"--namespace=kube-system", "pods", "--selector=app.kubernetes.io/name=traefik")
 	})
 	c.check("LocalPathCreatesAndDeletesADirectory", "manifests/local-storage.yaml", func(c *conformance) {
 		require.NoError(c.t, c.apply(volumeManifest))
 		volumes := upstream.StorageDir + "/pvc-*_default_data"
 		c.waitOutput(readyTimeout, "start", agentNode, "/bin/sh", "-c", "cat "+volumes+"/sub/log")
 		require.Equal(c.t, "700\n", c.run(agentNode, "stat", "--format=%a", upstream.StorageDir))
+		c.requirePaths(agentNode, upstream.LocalVolumeMounts)
 		_, err := c.kubectlOn(serverNode, "delete", "pod/writer", "pvc/data")
 		require.NoError(c.t, err)
 		c.waitOutput(shortTimeout, "gone", agentNode, "/bin/sh", "-c", "test ! -e "+volumes+" && echo gone")
@@ -399,19 +442,14 @@ spec: {failurePolicy: retry, valuesContent: "deployment: {replicas: 0}"}
 }
 
 func (c *conformance) checkKnownGaps(server *k3sProcess) {
-	nonEmpty := func(jsonPath string, args ...string) func(*conformance) error {
-		return func(c *conformance) error {
-			value, err := c.get(jsonPath, args...)
-			if err == nil && value == "" {
-				err = fmt.Errorf("%s of %s is %w", jsonPath, strings.Join(args, " "), errAbsent)
-			}
-			return err
+	c.knownGap("MetricsServerRuns", "manifests/metrics-server/", func(c *conformance) error {
+		ready, err := c.get("{.status.readyReplicas}", "--namespace=kube-system", "deployment", "metrics-server")
+		if err == nil && ready == "" {
+			err = fmt.Errorf("a ready pod of metrics-server is %w", errAbsent)
 		}
-	}
-	c.knownGap("MetricsServerRuns", "manifests/metrics-server/",
-		nonEmpty("{.status.readyReplicas}", "--namespace=kube-system", "deployment", "metrics-server"))
-	c.knownGap("GatewayAPIIsInstalled", "manifests/traefik.yaml",
-		nonEmpty("{.metadata.name}", "crd", "httproutes.gateway.networking.k8s.io"))
+		return err
+	})
+	c.knownGap("ServedKindsAreServed", "manifests/", (*conformance).probeServedKinds)
 	c.knownGap("NetworkPolicyIsEnforced", "pkg/agent/netpol/netpol.go", func(c *conformance) error {
 		for _, pod := range []string{"open", "isolated"} {
 			address, err := c.get(`{.status.podIP}`, "pods/"+pod)
@@ -431,17 +469,17 @@ func (c *conformance) checkKnownGaps(server *k3sProcess) {
 		}
 		return nil
 	})
+	c.knownGap("NetworkPolicyRulesHaveTheirComment", "pkg/agent/netpol/netpol.go", func(c *conformance) error {
+		return findText(c.run(agentNode, "iptables-save"), upstream.PolicyRuleComment)
+	})
 	c.knownGap("ProgramsAreUnpackedIntoTheDataDirectory", "cmd/k3s/main.go", func(c *conformance) error {
-		if _, err := os.Lstat(c.hostPath(serverNode, upstream.BinariesDir+"/current")); err != nil {
-			return fmt.Errorf("%w: %w", errAbsent, err)
-		}
-		return nil
+		return c.findFile(upstream.BinariesDir + "/current")
+	})
+	c.knownGap("EncryptionKeyIsACredentialFile", "pkg/daemons/control/deps/deps.go", func(c *conformance) error {
+		return c.findFile(upstream.EncryptionConfig)
 	})
 	c.knownGap("AgentOpensATunnel", "pkg/agent/tunnel/tunnel.go, pkg/daemons/control/tunnel.go", func(c *conformance) error {
-		if !strings.Contains(c.log(server), "Handling backend connection request ["+agentNode+"]") {
-			return fmt.Errorf("the server's log line about the tunnel is %w", errAbsent)
-		}
-		return nil
+		return findText(c.log(server), "Handling backend connection request ["+agentNode+"]")
 	})
 	for _, command := range []struct{ name, source, args string }{
 		{"TokenCommandWorks", "pkg/cli/token/token.go", "token create"},
@@ -449,14 +487,27 @@ func (c *conformance) checkKnownGaps(server *k3sProcess) {
 		{"SecretsEncryptCommandWorks", "pkg/cli/secretsencrypt/secrets_encrypt.go", "secrets-encrypt status"},
 		{"EtcdSnapshotCommandExists", "pkg/cli/cmds/etcd_snapshot.go", "etcd-snapshot --help"},
 	} {
-		c.knownGap(command.name, command.source, func(c *conformance) error {
-			_, err := c.Exec(c.t.Context(), serverNode, strings.Fields("k3s "+command.args)...)
-			if exit := new(lab.ExitError); errors.As(err, &exit) {
-				return fmt.Errorf("k3s %s is %w: %w", command.args, errAbsent, err)
-			}
-			return err
-		})
+		c.knownGap(command.name, command.source, func(c *conformance) error { return c.tryCommand(command.args) })
 	}
+}
+
+func (c *conformance) probeServedKinds() error {
+	for version, kinds := range upstream.ServedKinds {
+		path := "/apis/" + version
+		if version == "v1" {
+			path = "/api/v1"
+		}
+		resources, err := c.kubectlOn(serverNode, "get", "--raw", path)
+		if err != nil {
+			return fmt.Errorf("%s is %w: %w", version, errAbsent, err)
+		}
+		for _, kind := range kinds {
+			if err := findText(resources, fmt.Sprintf(`"kind":%q`, kind)); err != nil {
+				return fmt.Errorf("%s: %w", version, err)
+			}
+		}
+	}
+	return nil
 }
 
 func (c *conformance) curlPod(node, address string) error {
@@ -470,13 +521,14 @@ func (c *conformance) checkShutdownLog() {
 		c.waitLog(agent, `level=error msg="Shutdown request received: `, "kubelet exited")
 		c.waitExit(agent)
 		require.Contains(c.t, upstream.ExitReason(c.log(agent)), "no-such-flag")
+		require.NoError(c.t, agent.err, "the exit code is 0")
 	})
 }
 
 // checkRestart starts the stopped server with changed files and flags.
 func (c *conformance) checkRestart() (server *k3sProcess) {
-	const coreDNS, adminCertificate = manifestsDir + "coredns.yaml", k3sServerDir + "tls/client-admin.crt"
-	caHash, bundled, certificate := c.caHash(), c.read(serverNode, coreDNS), c.read(serverNode, adminCertificate)
+	const coreDNS = manifestsDir + "coredns.yaml"
+	caHash, bundled, certificate := c.caHash(), c.read(serverNode, coreDNS), c.read(serverNode, adminCertFile)
 	c.remove(serverNode, serverCAFile)
 	c.write(serverNode, coreDNS, "# edited\n")
 	c.write(serverNode, k3sConfigDir+"config.yaml.d/50-test.yaml", "node-label+: [from-drop-in=second]")
@@ -492,22 +544,32 @@ func (c *conformance) checkRestart() (server *k3sProcess) {
 		c.waitConfigMap("disabled", "")
 		c.waitRemoved(manifestsDir + "disabled.yaml")
 	})
+	c.check("CoreDNSKeepsItsReplicaCount", "manifests/coredns.yaml, pkg/deploy/controller.go", func(c *conformance) {
+		c.waitRemoved(manifestsDir + "disabled.yaml") // coredns.yaml is applied before it
+		c.waitFor(shortTimeout, "2", "{.spec.replicas}", "--namespace=kube-system", "deployment", "coredns")
+	})
 	c.check("NodeLabelsAreUpdatedButNeverRemoved", "pkg/agent/run.go", func(c *conformance) {
 		c.waitFor(shortTimeout, "second yes", "{.metadata.labels.from-drop-in} {.metadata.labels.dropped}", "node", serverNode)
 	})
 	c.knownGap("CertificatesLastAYearAndSurviveARestart", "pkg/daemons/control/deps/deps.go", func(c *conformance) error {
-		block, _ := pem.Decode([]byte(certificate))
-		require.NotNil(c.t, block)
-		parsed, err := x509.ParseCertificate(block.Bytes)
-		require.NoError(c.t, err)
-		const day = 24 * time.Hour
-		require.WithinDuration(c.t, time.Now().Add(365*day), parsed.NotAfter, 2*day)
-		if c.read(serverNode, adminCertificate) != certificate {
+		c.requireLastsAYear(certificate)
+		if c.read(serverNode, adminCertFile) != certificate {
 			return fmt.Errorf("the certificate from before the restart is %w", errAbsent)
 		}
 		return nil
 	})
 	return server
+}
+
+const day = 24 * time.Hour
+
+func (c *conformance) requireLastsAYear(certificate string) {
+	c.t.Helper()
+	block, _ := pem.Decode([]byte(certificate))
+	require.NotNil(c.t, block)
+	parsed, err := x509.ParseCertificate(block.Bytes)
+	require.NoError(c.t, err)
+	require.WithinDuration(c.t, time.Now().Add(365*day), parsed.NotAfter, 2*day)
 }
 
 func (c *conformance) waitRemoved(path string) {
@@ -544,7 +606,11 @@ func (c *conformance) checkBootstrapData() (server *k3sProcess) {
 
 // checkEtcd starts the stopped server with embedded etcd.
 func (c *conformance) checkEtcd() (server *k3sProcess) {
-	server = c.startServer("--cluster-init", "--disable", "coredns,traefik,servicelb,local-storage")
+	args := []string{"--cluster-init", "--disable", "coredns,traefik,servicelb,local-storage"}
+	for _, names := range upstream.ElectedComponentFlags {
+		args = append(args, "--"+names[0], "leader-elect-lease-duration=20s")
+	}
+	server = c.startServer(args...)
 	c.check("ClusterInitMigratesSQLiteToEtcd", "pkg/etcd/etcd.go", func(c *conformance) {
 		c.waitFor(shortTimeout, "open", "{.metadata.name}", "service", "open")
 		require.NoFileExists(c.t, c.hostPath(serverNode, upstream.SQLite))
@@ -552,6 +618,11 @@ func (c *conformance) checkEtcd() (server *k3sProcess) {
 	})
 	c.check("EtcdServesClientsOnLoopback", "pkg/etcd/etcd.go", func(c *conformance) {
 		require.Len(c.t, c.etcdMemberIDs(serverNode), 1)
+		_, err := c.postEtcd(serverNode, "maintenance/defragment", "{}")
+		require.NoError(c.t, err)
+	})
+	c.knownGap("StartDefragmentsEtcd", "pkg/etcd/etcd.go", func(c *conformance) error {
+		return findText(c.log(server), "Defragmenting etcd database")
 	})
 	c.check("DisableDeletesABundledAddOn", "pkg/deploy/stage.go, pkg/deploy/controller.go", func(c *conformance) {
 		c.waitFor(shortTimeout, "", "{.metadata.name}", "--namespace=kube-system", "deployment", "coredns")
@@ -563,8 +634,10 @@ func (c *conformance) checkEtcd() (server *k3sProcess) {
 		c.waitFor(readyTimeout, "", "{.metadata.name}", "--namespace=kube-system", "deployment", "traefik")
 	})
 	// With SQLite there is no leader election.
-	c.check("CloudControllerHoldsALease", "pkg/daemons/control/server.go, pkg/cluster/cluster.go", func(c *conformance) {
-		c.waitFor(shortTimeout, "15", "{.spec.leaseDurationSeconds}", "--namespace=kube-system", "lease", "k3s-cloud-controller-manager")
+	c.check("ComponentsHoldLeasesAsConfigured", "pkg/daemons/control/server.go", func(c *conformance) {
+		for _, lease := range []string{"kube-controller-manager", "k3s-cloud-controller-manager", "kube-scheduler"} {
+			c.waitFor(shortTimeout, "20", "{.spec.leaseDurationSeconds}", "--namespace=kube-system", "lease", lease)
+		}
 	})
 	c.check("SupervisorHoldsTwoLeases", "pkg/server/server.go, pkg/etcd/etcd.go", func(c *conformance) {
 		c.waitFor(shortTimeout, "k3s k3s-etcd", "{.items[*].metadata.name}", "--namespace=kube-system", "leases", "k3s", "k3s-etcd")
@@ -579,4 +652,32 @@ func (c *conformance) checkClusterReset() {
 		c.waitExit(reset)
 		c.requirePaths(serverNode, upstream.ResetFlag, upstream.TLSBackups)
 	})
+}
+
+// checkRenewal starts the stopped server with a certificate that is as close to its expiry as Muster lets it come.
+func (c *conformance) checkRenewal() (server *k3sProcess) {
+	load := func(name string) tls.Certificate {
+		base := c.hostPath(serverNode, k3sServerDir+"tls/"+name)
+		pair, err := tls.LoadX509KeyPair(base+".crt", base+".key")
+		require.NoError(c.t, err)
+		return pair
+	}
+	ca, admin := load("client-ca"), load("client-admin").Leaf
+	admin.NotAfter = time.Now().Add(60 * day)
+	expiring, err := x509.CreateCertificate(rand.Reader, admin, ca.Leaf, admin.PublicKey, ca.PrivateKey)
+	require.NoError(c.t, err)
+	c.write(serverNode, adminCertFile, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: expiring})))
+	server = c.startServer()
+
+	c.check("StartRenewsAnExpiringCertificate", "pkg/daemons/control/deps/deps.go", func(c *conformance) {
+		c.requireLastsAYear(c.read(serverNode, adminCertFile))
+	})
+	c.knownGap("TokenRotateReplacesTheServerToken", "pkg/server/handlers/token.go", func(c *conformance) error {
+		if err := c.tryCommand("token rotate --token " + serverPassword + " --new-token rotated"); err != nil {
+			return err
+		}
+		c.waitOutput(shortTimeout, "rotated", serverNode, "cat", upstream.ServerToken)
+		return nil
+	})
+	return server
 }

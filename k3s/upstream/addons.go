@@ -4,6 +4,8 @@ package upstream
 // servers it renews a lease, and K3s exits if it cannot.
 //
 // Source: pkg/daemons/control/deps/deps.go (genClientCerts), read for about v1.34; manifests/ccm.yaml, read for 2024.
+//
+// Test: CloudControllerHasItsOwnUser, TestLongSiteMerge_TellsK3sFromUsers.
 const CloudControllerUser = "k3s-cloud-controller-manager"
 
 // ControllerUser is an identity that all nodes share. It may read all pods, and patch the status of every Node, which
@@ -12,23 +14,31 @@ const CloudControllerUser = "k3s-cloud-controller-manager"
 //
 // Source: manifests/rolebindings.yaml as changed for v1.32 (k3s#11478); pkg/agent/flannel/setup.go, read for about
 // v1.36; pkg/subnet/kube/kube.go in flannel v0.27.4.
+//
+// Test: AgentsMayPatchTheStatusOfAllNodes, TestLongStolenWorker_CannotTakeOverCluster.
 const ControllerUser = "system:k3s-controller"
 
 // ControlPlaneLabel is "true" on the Node of each server. A kubelet cannot set it.
 //
 // Source: pkg/server/server.go (setNodeLabelsAndAnnotations). Read for: undated.
+//
+// Test: TestTwoNodes_BecomeMasterAndWorker.
 const ControlPlaneLabel = "node-role.kubernetes.io/control-plane"
 
 // HelmJobPattern matches the names of the Jobs that install and delete a HelmChart. Their account is bound to
 // cluster-admin. Their pods may run on any node, tolerate no taint, and remain after they complete.
 //
 // Source: pkg/controllers/chart/chart.go (job, jobName) in k3s-io/helm-controller v0.17.7.
+//
+// Test: HelmJobAndItsPodRemain, TestLongStolenWorker_CannotTakeOverCluster.
 const HelmJobPattern = "^helm-(install|delete)-"
 
 // HelmChartsPath lists the HelmChart resources. K3s installs each as a Helm release of the same name, in
 // spec.targetNamespace or else in the resource's namespace.
 //
 // Source: docs.k3s.io/add-ons/helm. Read for: undated.
+//
+// Test: MusterKnowsEveryAddon, TraefikHasAHelmReleaseSecret.
 const HelmChartsPath = "/apis/helm.cattle.io/v1/helmcharts"
 
 // BundledChartAccounts are the service accounts in kube-system that install K3s's own charts. K3s binds each to
@@ -36,12 +46,16 @@ const HelmChartsPath = "/apis/helm.cattle.io/v1/helmcharts"
 //
 // Source: pkg/server/server.go (coreControllers), read for v1.36; manifests/traefik.yaml, read for 2024;
 // manifests/gateway-api-crd.yaml, which v1.37.0 added.
+//
+// Test: TestLongSiteMerge_TellsK3sFromUsers.
 var BundledChartAccounts = []string{"helm-traefik", "helm-traefik-crd", "helm-gateway-api-crd"}
 
 // AddonAPIGroups are the API groups that a new cluster serves only after a while. Most come from the charts traefik-crd
 // and gateway-api-crd, whose Jobs need a Ready Node and an image.
 //
 // Source: manifests/traefik.yaml and the crds of Traefik's chart 40.1.0; manifests/gateway-api-crd.yaml of v1.37.0.
+//
+// Test: ServedKindsAreServed, TestLongAddons_ServeBundleOnNewSite.
 var AddonAPIGroups = []string{
 	"traefik.io", "hub.traefik.io", "gateway.networking.k8s.io", "gateway.networking.x-k8s.io",
 	"helm.cattle.io", "k3s.cattle.io",
@@ -52,14 +66,20 @@ var AddonAPIGroups = []string{
 // a failure in the same pod, and stays after it has completed.
 //
 // Source: K3s's manifests directory; pkg/controllers/chart/chart.go (job) in k3s-io/helm-controller v0.17.7.
+//
+// Test: MusterKnowsEveryAddon, HelmChartConfigChangesTraefik, TestLongAddons_ServeBundleOnNewSite.
 var Addons = []string{CoreDNS, "local-path-provisioner", "metrics-server", "traefik", "traefik-crd", "gateway-api-crd"}
 
 // HelmInstallJobPrefix is described at [Addons].
+//
+// Test: HelmJobAndItsPodRemain.
 const HelmInstallJobPrefix = "helm-install-"
 
 // DNSPodSelector selects CoreDNS's pods in kube-system. An update stops one before its replacement is ready.
 //
 // Source: manifests/coredns.yaml. Read for K3s of 2021 and 2024.
+//
+// Test: BundledCoreDNSIsDeployed, TestLongRollout_AirGappedK3sUpgradeKeepsClusterDNS.
 const DNSPodSelector = "k8s-app=kube-dns"
 
 // CoreDNS is the name of cluster DNS's Deployment in kube-system, and of the add-on that applies it. AddonAnnotation
@@ -70,6 +90,8 @@ const DNSPodSelector = "k8s-app=kube-dns"
 // down, cordoned or tainted. A rolling update can still leave two on one node.
 //
 // Source: manifests/coredns.yaml, read for 2024; pkg/deploy/controller.go, read for about v1.36.
+//
+// Test: BundledCoreDNSIsDeployed, CoreDNSKeepsItsReplicaCount.
 const (
 	CoreDNS         = "coredns"
 	AddonAnnotation = "objectset.rio.cattle.io/owner-name"
@@ -83,9 +105,13 @@ const (
 //
 // Source: docs.k3s.io/installation/airgap, pkg/deploy/controller.go, pkg/agent/containerd/watcher.go and containerd.go
 // (preloadFile). Read for K3s of 2025 and 2026.
+//
+// Test: LinkedImageArchiveIsImportedWhileRunning, TestLongRollout_AirGappedK3sUpgradeKeepsClusterDNS.
 const AirGapArchives = "k3s-airgap-images*"
 
 // EvictionPercent is the share of free disk space below which K3s's kubelet evicts pods.
 //
 // Source: pkg/daemons/agent/agent.go (defaultKubeletConfig).
+//
+// Test: KubeletHasTheEvictionThreshold.
 const EvictionPercent = 5

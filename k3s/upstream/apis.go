@@ -4,6 +4,8 @@ package upstream
 //
 // Source: api/discovery in Kubernetes v1.36.3, without the alpha and beta versions, which are disabled; the chart
 // traefik-crd 39.0.7 in k3s-io/k3s-charts, without Traefik Hub; K3s's own CRDs and metrics-server, undated.
+//
+// Test: ServedKindsAreServed.
 var ServedKinds = map[string][]string{
 	"v1": {
 		"Binding", "ComponentStatus", "ConfigMap", "Endpoints", "Event", "LimitRange", "Namespace", "Node",

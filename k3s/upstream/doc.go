@@ -17,6 +17,11 @@
 //   - a year: estimated from the file's imports.
 //   - undated: nothing dates the file or page.
 //
+// # Tests
+//
+// Each item names, after "Test:", the conformance checks (e2e/scenario/k3s_test.go) and scenarios that exercise it.
+// `make e2e-k3s` runs them on a real K3s, and a test of e2e/k3sreport fails if an item names none that it runs.
+//
 // # Behaviours
 //
 // Read for v1.36, in pkg/etcd/etcd.go:
@@ -24,28 +29,45 @@
 //   - K3s tolerates an etcd member that has no Node and no client URLs, such as Muster's third member (manageLearners,
 //     ClientURLs). A server can join beside it, unless that member's name up to its last hyphen is the server's node
 //     name (join).
+//     Test: TestLongThreeMasters_DropToTwoAndBack, TestLongTwoMasters_SurviveLossOfEither.
 //   - The etcd leader tries to promote each learner every 15 seconds, and removes one that has stalled for 5 minutes.
+//     Test: TestLongMasters_ScaleFromOneToThreeAndBack.
 //   - K3s defragments etcd and clears a NOSPACE alarm only at its start (Test). Muster does both while K3s runs.
+//     Test: StartDefragmentsEtcd, EtcdServesClientsOnLoopback.
 //   - --cluster-reset-restore-path takes a file in the format of `etcdctl snapshot save`, under any name that does not
 //     end in ".zip". It needs the server token and nothing else on disk (Restore, Reset).
+//     Test: TestLongRestore_RevertsClusterToSnapshot.
 //
 // Read for about v1.34:
 //
 //   - --cluster-reset refuses to run with --server, and implies --cluster-init (pkg/cli/server/server.go).
+//     Test: ClusterResetReportsSuccessAndExits, TestLongRestore_RevertsClusterToSnapshot.
 //   - Deleting a server's Node removes the etcd member whose name and address match the Node's annotations
 //     (pkg/etcd/member_controller.go). A newer member on the same machine has another name and stays.
+//     Test: TestReplacement_LostMasterReturnsAsWorker.
 //   - K3s exits with code 0 after most failures that follow its start, so its unit needs Restart=always
 //     (pkg/cli/cmds/root.go, pkg/signals).
+//     Test: FailedComponentLogsAShutdownRequest.
 //   - A start renews a server's certificates that expire within 120 days, formerly 90, and all of an agent's
 //     (pkg/daemons/control/deps/deps.go, pkg/agent/config/config.go). Nothing renews them while K3s runs.
+//     Test: CertificatesLastAYearAndSurviveARestart, StartRenewsAnExpiringCertificate.
 //
 // Undated:
 //
 //   - Each --node-label is one label. K3s does not split it at commas, and retries an invalid one without end
 //     (pkg/agent/run.go, updateMutableLabels).
+//     Test: DropInsAndFlagsAppendToAList.
 //   - Each start sets the --node-label labels and removes none (updateMutableLabels). --node-taint applies only when
 //     the kubelet registers the Node (docs.k3s.io/advanced#node-labels-and-taints).
+//     Test: NodeLabelsAreUpdatedButNeverRemoved, TestLongNodeMetadata_FollowsConfigurationAndPolicy.
 //   - K3s's controllers write with the field manager "NAME@NODE" (pkg/util/client.go).
+//     Test: FieldManagerNamesTheNode.
 //   - `k3s token rotate`, and `k3s certificate rotate-ca` with another root, invalidate the tokens that Muster keeps
 //     (docs.k3s.io/cli/token).
+//     Test: TokenRotateReplacesTheServerToken.
+//   - K3s deletes the objects that were removed from a manifest, but not those of a deleted file
+//     (pkg/deploy/controller.go).
+//     Test: ChangedManifestIsUpdatedAndPruned.
+//   - K3s has no flags other than those in package flags (docs.k3s.io/cli).
+//     Test: MusterKnowsEveryFlag.
 package upstream

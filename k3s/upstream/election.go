@@ -7,6 +7,8 @@ package upstream
 //
 // Source: pkg/daemons/control/server.go (read in a version of 2021), pkg/cli/cmds/server.go (2024), pkg/server/server.go
 // (2025), and pkg/leader in github.com/rancher/wrangler.
+//
+// Test: ComponentsHoldLeasesAsConfigured, SupervisorHoldsTwoLeases, TestLongTwoMasters_SurviveLossOfEither.
 var ElectedComponentFlags = [][]string{
 	{"kube-controller-manager-arg", "kube-controller-arg"},
 	{"kube-cloud-controller-manager-arg", "kube-cloud-controller-arg"},

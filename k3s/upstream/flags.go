@@ -4,6 +4,8 @@ package upstream
 // arguments: with etcd-s3 enabled, K3s takes the path for the name of an object in the bucket.
 //
 // Source: pkg/etcd/etcd.go (Reset). Read for: v1.36.
+//
+// Test: TestLongRestore_RevertsClusterToSnapshot.
 func RestoreArgs(file string) []string {
 	return []string{"--cluster-reset-restore-path=" + file, "--etcd-s3=false"}
 }

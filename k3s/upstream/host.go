@@ -6,6 +6,8 @@ package upstream
 //
 // Source: pkg/daemons/agent/agent.go (defaultKubeletConfig), read for about v1.34;
 // docs.k3s.io/installation/configuration#kubelet-configuration-files.
+//
+// Test: KubeletReadsDropIns.
 const KubeletDropInDir = AgentDir + "/etc/kubelet.conf.d"
 
 // PolicyRuleComment is how iptables-save prints the start of the comment on the ACCEPT rules that the network policy
@@ -13,4 +15,6 @@ const KubeletDropInDir = AgentDir + "/etc/kubelet.conf.d"
 //
 // Source: ensureExplicitAccept in K3s's fork of kube-router (seen in published rule dumps), install.sh.
 // Read for: undated.
+//
+// Test: NetworkPolicyRulesHaveTheirComment.
 const PolicyRuleComment = `--comment "KUBE-ROUTER `

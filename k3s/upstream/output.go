@@ -12,6 +12,8 @@ var versionPattern = regexp.MustCompile(`\sversion (v\d+\.\d+\.\d+\S*)`)
 // of the binary's file: "k3s-arm64 version v1.36.3+k3s1 (abcdef12)".
 //
 // Source: pkg/cli/cmds/root.go (NewApp), pkg/cli/cmds/agent.go (appName). Read for: 2020 to about v1.34.
+//
+// Test: VersionLineNamesTheFile.
 func ParseVersion(output string) string {
 	if match := versionPattern.FindStringSubmatch(output); match != nil {
 		return match[1]
@@ -23,12 +25,16 @@ func ParseVersion(output string) string {
 // output, even with --help, and K3s unpacks nothing before it.
 //
 // Source: command.go (Run) in github.com/urfave/cli v2.27.7, which v1.36 uses; cmd/k3s/main.go, read for about v1.34.
+//
+// Test: UnknownFlagIsIncorrectUsage.
 const UsageError = "Incorrect Usage: "
 
 // ResetDone is part of the message with which --cluster-reset reports success. The exit code can be 0 after a failure
 // too.
 //
 // Source: pkg/etcd/etcd.go (Reset). Read for: v1.36.
+//
+// Test: ClusterResetReportsSuccessAndExits.
 const ResetDone = "membership has been reset"
 
 // logLine is logrus's text format.
@@ -45,6 +51,8 @@ var lostLease = regexp.MustCompile(`"Failed to renew lease" lock="([\w/-]+)" err
 // error; some versions quote the reason a second time. Older versions log "kubelet exited: …" and the like.
 //
 // Source: pkg/cli/cmds/root.go (MustRun), pkg/signals/signals.go, pkg/executor/embed/embed.go. Read for: about v1.34.
+//
+// Test: FailedComponentLogsAShutdownRequest, ChangedPasswdFileIsFatal.
 func ExitReason(log string) string {
 	var reason string
 	for line := range strings.Lines(log) {

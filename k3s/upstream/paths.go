@@ -4,6 +4,9 @@ package upstream
 //
 // Source: pkg/configfilearg/parser.go (readConfigFile) and cmd/k3s/main.go, read for about v1.34; pkg/datadir, read for
 // 2024.
+//
+// Test: ServerFilesAreWhereMusterExpectsThem, DropInsAndFlagsAppendToAList, ProgramsAreUnpackedIntoTheDataDirectory,
+// LocalPathCreatesAndDeletesADirectory.
 const (
 	// ConfigFile is the main configuration file.
 	ConfigFile = "/etc/rancher/k3s/config.yaml"
@@ -34,6 +37,9 @@ const (
 //
 // Source: pkg/cluster/bootstrap.go (ReconcileBootstrapData) and pkg/server/server.go, read for v1.36;
 // pkg/daemons/control/deps/deps.go and pkg/cluster/storage.go (Save), read for about v1.34; pkg/bootstrap, undated.
+//
+// Test: ServerFilesAreWhereMusterExpectsThem, MissingCAIsRestoredFromTheDatastore, ChangedPasswdFileIsFatal,
+// EncryptionKeyIsACredentialFile, TestLongRevoke_InvalidatesK3sAgentToken.
 const (
 	ServerDir = DataDir + "/server"
 	// ServerToken is a copy of the server token, in the format of [SecureToken].
@@ -61,6 +67,8 @@ const (
 // kubeconfig only when it generates the certificate.
 //
 // Source: pkg/daemons/control/deps/deps.go (genClientCerts). Read for: about v1.34.
+//
+// Test: ServerFilesAreWhereMusterExpectsThem.
 var KubeconfigCertificates = map[string]string{
 	"admin.kubeconfig":            "client-admin.crt",
 	"api-server.kubeconfig":       "client-kube-apiserver.crt",
@@ -74,6 +82,8 @@ var KubeconfigCertificates = map[string]string{
 // Otherwise it generates new CAs. v1.36 restores them in any case.
 //
 // Source: pkg/cluster/bootstrap.go (ReconcileBootstrapData). Read for: 2025, v1.36.
+//
+// Test: ServerFilesAreWhereMusterExpectsThem, DatastoreAndTokenRestoreAllCredentials.
 var BootstrapDirs = []string{CredDir, ServerTLS, EtcdTLS}
 
 // ClusterKeys are the bootstrap files that every cluster has. K3s does not restore them from SQLite in a start with
@@ -81,6 +91,8 @@ var BootstrapDirs = []string{CredDir, ServerTLS, EtcdTLS}
 //
 // Source: pkg/cluster/bootstrap.go (shouldBootstrapLoad) and pkg/etcd/etcd.go (migrateFromSQLite), read for v1.36;
 // pkg/daemons/control/deps/deps.go, read for about v1.34.
+//
+// Test: ServerFilesAreWhereMusterExpectsThem, TestLongEtcdMigration_SurvivesPowerCuts.
 var ClusterKeys = []string{
 	ServerCA, ServerTLS + "server-ca.key", ServerTLS + "client-ca.crt", ServerTLS + "client-ca.key",
 	ServerTLS + "request-header-ca.crt", ServerTLS + "request-header-ca.key", ServerTLS + "service.key",
@@ -90,6 +102,9 @@ var ClusterKeys = []string{
 // A server's datastore.
 //
 // Source: pkg/etcd/etcd.go, read for v1.36; pkg/executor/embed/etcd/etcd.go, read for 2026.
+//
+// Test: SingleServerUsesSQLiteWithWAL, ClusterInitMigratesSQLiteToEtcd, ClusterResetReportsSuccessAndExits,
+// TestLongMasters_ScaleFromOneToThreeAndBack, TestLongRestore_RevertsClusterToSnapshot.
 const (
 	DatabaseDir = ServerDir + "/db"
 	// SQLite is the datastore of a server without etcd. With --cluster-init K3s copies the Kubernetes objects into a new
@@ -121,6 +136,8 @@ const (
 //
 // Source: pkg/etcd/etcd.go (migrateFromSQLite) and pkg/cluster/bootstrap.go, read for v1.36; pkg/cluster/cluster.go
 // (Start) and pkg/cluster/storage.go, read for about v1.34.
+//
+// Test: SingleServerUsesSQLiteWithWAL, TestLongEtcdMigration_SurvivesPowerCuts.
 const BootstrapKeyPrefix = "/bootstrap/"
 
 // StartupRewrites is how many times a start can write the whole datastore before K3s serves. With etcd, K3s may copy
@@ -129,11 +146,15 @@ const BootstrapKeyPrefix = "/bootstrap/"
 //
 // Source: pkg/cluster/bootstrap.go (ReconcileBootstrapData) and pkg/etcd/etcd.go (Test), read for v1.36;
 // pkg/drivers/sqlite in kine v0.16.7.
+//
+// Test: StartDefragmentsEtcd.
 const StartupRewrites = 3
 
 // The files of the agent, which servers run too.
 //
 // Source: pkg/agent/config/config.go, pkg/agent/flannel/setup.go. Read for: about v1.34.
+//
+// Test: AgentFilesAreWhereMusterExpectsThem, LinkedImageArchiveIsImportedWhileRunning, NodePasswordIsHashedInASecret.
 const (
 	AgentDir            = DataDir + "/agent"
 	KubeletKubeconfig   = AgentDir + "/kubelet.kubeconfig"

@@ -6,6 +6,8 @@ package upstream
 // first endpoint of every mirror.
 //
 // Source: pkg/agent/containerd/config.go (getHostConfigs), pkg/spegel/registry.go (InjectMirror). Read for K3s of 2026.
+//
+// Test: RegistriesYAMLConfiguresMirrors, PrivateRegistryFlagSelectsTheFile, TestMediaBundle_StartsWithoutOperator.
 const (
 	RegistriesFile = "/etc/rancher/k3s/registries.yaml"
 	RegistriesFlag = "private-registry"

@@ -12,6 +12,8 @@ import (
 // The users in a secure token.
 //
 // Source: pkg/daemons/control/deps/deps.go (genUsers). Read for: about v1.34.
+//
+// Test: TokensContainTheCAHash.
 const (
 	ServerUser = "server"
 	AgentUser  = "node"
@@ -21,6 +23,8 @@ const (
 // is empty, it returns the password alone, which K3s accepts too.
 //
 // Source: docs.k3s.io/cli/token#secure, pkg/clientaccess/token.go (parseToken). Read for: undated.
+//
+// Test: TokensContainTheCAHash, AgentRejectsAnotherCAHash.
 func SecureToken(caHash, user, password string) string {
 	if caHash == "" || password == "" {
 		return password
@@ -29,6 +33,8 @@ func SecureToken(caHash, user, password string) string {
 }
 
 // ServerPassword returns the password in the contents of [ServerToken].
+//
+// Test: TokensContainTheCAHash.
 func ServerPassword(token string) string {
 	token = strings.TrimSpace(token)
 	if _, password, secure := strings.Cut(token, "::"+ServerUser+":"); secure {
@@ -42,6 +48,8 @@ func ServerPassword(token string) string {
 //
 // Source: docs.k3s.io/cli/token#secure, pkg/clientaccess/token.go (hashCA). Read for: undated. v1.36.5 changed the
 // validation (k3s#14706), and that change was not read.
+//
+// Test: TokensContainTheCAHash.
 func CAHash(bundle []byte) string {
 	if root := rootOfChain(bundle); root != nil {
 		bundle = root.Raw
@@ -83,4 +91,6 @@ func rootOfChain(bundle []byte) *x509.Certificate {
 // NodePasswordSecret returns the name of the Secret in kube-system that holds the hash of a node's [NodePassword].
 //
 // Source: pkg/nodepassword/nodepassword.go (getSecretName). Read for: about v1.36.
+//
+// Test: NodePasswordIsHashedInASecret.
 func NodePasswordSecret(node string) string { return node + ".node-password.k3s" }
