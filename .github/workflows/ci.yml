@@ -62,6 +62,9 @@ jobs:
     container:
       image: debian:12
       options: --privileged # namespaces, mounts, loop devices, KVM
+      volumes:
+        - /tmp # the lab's containerd cannot keep its data on overlayfs
+        - /lib/modules:/lib/modules:ro # K3s loads br_netfilter
     steps:
       # A cache that was saved with zstd is not found without it, so install zstd before the restore.
       - name: Install prerequisites
@@ -85,11 +88,42 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: bash .ci/run
 
+  # The other tests use a fake K3s. No release is built unless Muster works with the K3s release that it ships.
+  k3s:
+    if: startsWith(github.ref, 'refs/tags/v')
+    runs-on: ubuntu-latest
+    timeout-minutes: 360
+    container:
+      image: debian:12
+      options: --privileged # namespaces, mounts, loop devices
+      volumes:
+        - /tmp # the lab's containerd cannot keep its data on overlayfs
+        - /lib/modules:/lib/modules:ro # K3s loads br_netfilter
+    steps:
+      - name: Install prerequisites
+        run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v7
+        with:
+          go-version: ${{ env.GO_VERSION }}
+          check-latest: true
+          cache: false # as on a fresh machine
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: make e2e-k3s
+        timeout-minutes: 345 # leaves time to upload the report
+      - if: always()
+        uses: actions/upload-artifact@v7
+        with:
+          name: k3s-report
+          path: build/e2e-k3s.md
+
   # A release takes three jobs, so that the build's many dependencies can neither sign nor write to the repository.
   # docs/reference/release.md lists the repository settings that they rely on.
   build:
     if: startsWith(github.ref, 'refs/tags/v')
-    needs: [check, vulncheck, test]
+    needs: [check, vulncheck, test, k3s]
     runs-on: ubuntu-latest
     timeout-minutes: 180
     container:

@@ -30,11 +30,16 @@ jobs:
     container:
       image: debian:12
       options: --privileged # namespaces, mounts, loop devices, KVM
+      volumes:
+        - /tmp # the lab's containerd cannot keep its data on overlayfs
+        - /lib/modules:/lib/modules:ro # K3s loads br_netfilter
     steps:
       # A cache that was saved with zstd is not found without it, so install zstd before the first restore.
       - name: Install prerequisites
         run: apt-get update && apt-get install -y --no-install-recommends ca-certificates curl git make zstd
       - uses: actions/checkout@v7
+        with:
+          fetch-depth: 0 # the mixed-version scenarios build an older commit
       - uses: actions/setup-go@v7
         with:
           go-version: ${{ env.GO_VERSION }}
@@ -49,6 +54,12 @@ jobs:
           path: ~/.cache/go-build/fuzz
           key: fuzz-${{ github.run_id }} # a cache is immutable, so each run saves a new one
           restore-keys: fuzz-
+      - name: Install micromamba, for the add-ons of the fake K3s
+        if: matrix.suite == 'test-long-e2e' || matrix.suite == 'rotation'
+        uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
       - run: e2e/prepare
       - name: Run the suite
         timeout-minutes: 345 # leaves time to upload the logs
@@ -72,6 +83,7 @@ jobs:
           if-no-files-found: ignore
           path: |
             build/test.log
+            build/e2e-k3s.md
             build/vm-logs
             **/testdata/fuzz
             **/testdata/rapid
