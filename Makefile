@@ -175,7 +175,9 @@ test-long-e2e: build ## run only the long scenarios
 	$(WITH_HELM) MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -v -count=1 -timeout 300m -run '^TestLong' ./e2e/systemd ./e2e/scenario
 
 .PHONY: e2e-k3s
-e2e-k3s: build ## run all K3s-dependent tests on K3S_BIN or a downloaded release, and print a report (RUN=regexp selects tests)
+e2e-k3s: build ## test Muster on K3S_BIN or a downloaded K3s, and write a report (RUN=regexp selects tests)
+	@[ "$$(id -u)" = 0 ] || { echo "e2e-k3s: creating namespaces requires root" >&2; exit 1; }
+	@rm -f build/e2e-k3s.md
 	e2e/prepare
 	@# Six machines for the site merge: the default of twenty fits into memory only with the fake's hollow nodes.
 	set -e; if [ "$${K3S_BIN:-download}" = download ]; then K3S_BIN=$$(e2e/download-k3s); fi; \

@@ -17,6 +17,7 @@ type outcome string
 const (
 	passed outcome = "pass"
 	failed outcome = "FAIL"
+	notRun outcome = "not run"
 	// knownGap is a conformance check that confirmed that the fake K3s lacks the behaviour.
 	knownGap outcome = "known gap"
 )
@@ -27,6 +28,7 @@ type result struct {
 	outcome  outcome // empty until the test ends
 	duration time.Duration
 	failure  string
+	output   string // only of a failed test
 }
 
 func (r result) String() string {
@@ -42,7 +44,7 @@ type event struct {
 type testState struct {
 	result
 	started, isGap bool
-	output         strings.Builder
+	log            strings.Builder
 }
 
 // collector turns the events of one `go test` process into results.
@@ -51,11 +53,9 @@ type collector struct {
 	crash string // the first line that explains an early exit
 }
 
-func newCollector(expected []string) *collector {
+func newCollector(expected string) *collector {
 	c := new(collector)
-	for _, name := range expected {
-		c.test(name)
-	}
+	c.test(expected)
 	return c
 }
 
@@ -76,8 +76,7 @@ func (c *collector) test(name string) *testState {
 	return t
 }
 
-// read consumes events until EOF. It writes the tests' output to log, and a line per started and finished test to
-// progress.
+// read consumes events until EOF. It writes the tests' output to log, and a line per finished test to progress.
 func (c *collector) read(events io.Reader, log, progress io.Writer) {
 	lines := bufio.NewReader(events)
 	for {
@@ -107,12 +106,10 @@ func (c *collector) handle(e event, progress io.Writer) {
 	switch e.Action {
 	case "run":
 		t.started = true
-	case "cont":
-		fmt.Fprintln(progress, "RUN", t.name)
 	case "attr":
 		t.isGap = t.isGap || e.Key == "gap"
 	case "output":
-		t.output.WriteString(e.Output)
+		t.log.WriteString(e.Output)
 	case "pass", "fail", "skip":
 		t.duration = time.Duration(e.Elapsed * float64(time.Second))
 		switch {
@@ -138,7 +135,7 @@ var (
 
 // failureOf returns the first failure of a test as one line.
 func (c *collector) failureOf(t *testState) string {
-	output := t.output.String()
+	output := t.log.String()
 	if m := assertion.FindStringSubmatch(output); m != nil {
 		return strings.Join(strings.Fields(strings.TrimSuffix(m[1]+": "+m[2], ": ")), " ")
 	}
@@ -166,6 +163,9 @@ func (c *collector) finish(exit error) []result {
 			t.outcome, t.failure = failed, "did not finish: "+cmp.Or(c.crash, "the process exited")
 		default:
 			t.outcome, t.failure = failed, "did not run: "+cmp.Or(c.crash, "no such test, or the process exited early")
+		}
+		if t.outcome == failed {
+			t.output = t.log.String()
 		}
 		results = append(results, t.result)
 	}

@@ -1,20 +1,24 @@
-// Command k3sreport runs every test that depends on K3s and prints a Markdown report for a bug tracker. It implements
-// `make e2e-k3s`, runs in the repository's root, and needs MUSTER_BIN and K3S_BIN. See docs/explanation/k3s.md.
+// Command k3sreport runs the tests of Muster's assumptions about K3s and writes a Markdown report for a bug tracker. It
+// implements `make e2e-k3s`, runs in the repository's root, and needs MUSTER_BIN and K3S_BIN. See
+// docs/explanation/k3s.md.
 //
-// It continues after a failure. A selected test that does not finish is reported as failed, and any failure gives exit
-// code 1. The report is also written to build/e2e-k3s.md, and the tests' full output to build/e2e-k3s.log.
+// It continues after a failure, and exits with code 1 unless every selected test has passed. The report is in
+// build/e2e-k3s.md, and the tests' full output in build/e2e-k3s.log.
 package main
 
 import (
+	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
+	"os/signal"
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 )
 
@@ -22,35 +26,10 @@ const (
 	reportFile = "build/e2e-k3s.md"
 	logFile    = "build/e2e-k3s.log"
 
-	scenarios = "./e2e/scenario"
-	// demo is the name under which e2e/demo is selected and reported.
-	demo = "Demo"
-
-	upgradeTest = "TestLongRollout_AirGappedK3sUpgradeKeepsClusterDNS"
-	// olderRelease is the release that upgradeTest upgrades from when it runs on a real K3s. Its CoreDNS version
-	// differs from that of later releases.
-	olderRelease = "v1.36.1+k3s1"
+	testTimeout = time.Hour
+	// teardownTimeout is how long an interrupted command may take to exit.
+	teardownTimeout = time.Minute
 )
-
-// A batch is a set of top-level tests that share a process. A panic or a timeout fails only the rest of its batch.
-type batch struct {
-	pkg     string
-	timeout time.Duration
-	tests   []string
-}
-
-var conformance = batch{scenarios, time.Hour, []string{"TestK3sConformance_CommandLine", "TestLongK3sConformance_Cluster"}}
-
-// longScenarios are the long tests whose outcome depends on K3s's behaviour.
-var longScenarios = []batch{
-	{scenarios, time.Hour, []string{"TestLongK3sDownload_VerifiesChecksum"}},
-	{"./e2e/systemd", time.Hour, []string{"TestLongJoin_DownloadsK3s"}},
-	{scenarios, time.Hour, []string{"TestLongMasters_ScaleFromOneToThreeAndBack"}},
-	{scenarios, time.Hour, []string{"TestLongTwoMasters_SurviveLossOfEither"}},
-	{scenarios, time.Hour, []string{"TestLongSiteMerge_JoinedSwitchesBecomeOneSite"}},
-	{scenarios, time.Hour, []string{upgradeTest}},
-	{scenarios, time.Hour, []string{"TestLongAddons_ServeBundleOnNewSite"}},
-}
 
 func main() {
 	pattern := flag.String("run", "", "run only the top-level tests that match this regular expression")
@@ -62,9 +41,15 @@ func main() {
 }
 
 func run(pattern string) error {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
+	defer stop()
 	selected, err := regexp.Compile(pattern)
 	if err != nil {
 		return fmt.Errorf("parse RUN: %w", err)
+	}
+	tests := slices.DeleteFunc(slices.Clone(plan), func(t test) bool { return !selected.MatchString(t.name) })
+	if len(tests) == 0 {
+		return fmt.Errorf("no test matches RUN=%s", pattern)
 	}
 	env, err := describeEnvironment(os.Getenv("MUSTER_BIN"), os.Getenv("K3S_BIN"))
 	if err != nil {
@@ -72,15 +57,7 @@ func run(pattern string) error {
 	}
 	env.selection = pattern
 	fmt.Println(env.markdown())
-	ordinary, err := ordinaryScenarios()
-	if err != nil {
-		return err
-	}
-	batches := selectTests(append([]batch{conformance, ordinary}, longScenarios...), selected)
-	if len(batches) == 0 && !selected.MatchString(demo) {
-		return fmt.Errorf("no test matches RUN=%s", pattern)
-	}
-	if err := os.MkdirAll("build", 0o755); err != nil {
+	if err := errors.Join(prepareHost(), os.MkdirAll("build", 0o755)); err != nil {
 		return err
 	}
 	log, err := os.Create(logFile)
@@ -89,78 +66,66 @@ func run(pattern string) error {
 	}
 	defer log.Close()
 
-	var results []result
-	if selected.MatchString(demo) {
-		results = append(results, runDemo(log))
-	}
-	for i, b := range batches {
-		fmt.Printf("Part %d of %d: %d test(s) in %s\n", i+1, len(batches), len(b.tests), b.pkg)
-		variables, err := b.variables(env)
-		if err != nil {
-			results = append(results, result{name: b.tests[0], outcome: failed, failure: "did not run: " + err.Error()})
-			continue
-		}
-		results = append(results, b.run(variables, log, os.Stdout)...)
-	}
-
-	report := env.markdown() + "\n" + resultTable(results)
-	fmt.Printf("\n%s\nThis report is in %s. The full output is in %s.\n", report, reportFile, logFile)
-	if err := os.WriteFile(reportFile, []byte(report), 0o644); err != nil {
+	r := runner{env: env, timeout: testTimeout, reportFile: reportFile, log: log, progress: os.Stdout}
+	results, err := r.runAll(ctx, tests)
+	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(results, func(r result) bool { return r.outcome == failed }) {
-		return errors.New("some checks failed")
+	fmt.Printf("\n%s\nAttach %s to an issue. The full output is in %s.\n", resultTable(results), reportFile, logFile)
+	if slices.ContainsFunc(results, func(r result) bool { return r.outcome == failed || r.outcome == notRun }) {
+		return errors.New("some checks failed or did not run")
 	}
 	return nil
 }
 
-// ordinaryScenarios returns the scenarios of `make test` that are not part of the conformance suite.
-func ordinaryScenarios() (batch, error) {
-	names, err := output("go", "test", "-vet=off", "-list", "^Test", scenarios)
-	if err != nil {
-		return batch{}, err
+// runner runs tests one at a time, each in its own process. A panic or a timeout then fails only one test, and a real
+// K3s, which needs far more memory than the fake, has the host to itself.
+type runner struct {
+	env           environment
+	timeout       time.Duration // of each test
+	reportFile    string
+	log, progress io.Writer
+}
+
+// runAll runs the tests until ctx is done. It writes the report before each test too, so that there is one even if this
+// process is killed.
+func (r runner) runAll(ctx context.Context, tests []test) ([]result, error) {
+	var all []result
+	for _, t := range tests {
+		all = append(all, result{name: t.name, outcome: notRun})
 	}
-	b := batch{pkg: scenarios, timeout: 2 * time.Hour}
-	for _, name := range strings.Split(names, "\n") {
-		isOrdinary := strings.HasPrefix(name, "Test") && !strings.HasPrefix(name, "TestLong")
-		if isOrdinary && !slices.Contains(conformance.tests, name) {
-			b.tests = append(b.tests, name)
+	next := 0 // the index in all of the next test
+	for i, t := range tests {
+		if ctx.Err() != nil {
+			break
 		}
-	}
-	return b, nil
-}
-
-// selectTests returns the batches that have matching tests, reduced to those tests.
-func selectTests(all []batch, selected *regexp.Regexp) (batches []batch) {
-	for _, b := range all {
-		b.tests = slices.DeleteFunc(slices.Clone(b.tests), func(name string) bool { return !selected.MatchString(name) })
-		if len(b.tests) > 0 {
-			batches = append(batches, b)
+		all[next] = result{name: t.name, outcome: failed, failure: "did not finish: still running, or killed"}
+		if err := r.writeReport(all); err != nil {
+			return nil, err
 		}
+		fmt.Fprintf(r.progress, "RUN %s (%d of %d)\n", t.name, i+1, len(tests))
+		results := r.run(ctx, t)
+		all, next = slices.Replace(all, next, next+1, results...), next+len(results)
 	}
-	return batches
+	return all, r.writeReport(all)
 }
 
-// variables returns additional environment variables for the batch. With a real K3s, the upgrade test needs two
-// releases. Unless K3S_NEXT_BIN is set, it upgrades from olderRelease to the release under test.
-func (b batch) variables(env environment) ([]string, error) {
-	if !slices.Contains(b.tests, upgradeTest) || env.isFake() || os.Getenv("K3S_NEXT_BIN") != "" {
-		return nil, nil
+func (r runner) writeReport(results []result) error {
+	report := r.env.markdown() + "\n" + resultTable(results) + failureDetails(results)
+	return os.WriteFile(r.reportFile, []byte(report), 0o644)
+}
+
+// run returns a result for the test and for each of its subtests.
+func (r runner) run(ctx context.Context, t test) []result {
+	if t.name == demo {
+		return []result{r.runDemo(ctx)}
 	}
-	download := exec.Command("e2e/download-k3s")
-	download.Env, download.Stderr = append(os.Environ(), "K3S_VERSION="+olderRelease), os.Stderr
-	older, err := download.Output()
+	variables, err := t.variables(ctx, r.env)
 	if err != nil {
-		return nil, fmt.Errorf("download K3s %s to upgrade from: %w", olderRelease, err)
+		return []result{{name: t.name, outcome: failed, failure: "did not run: " + err.Error()}}
 	}
-	return []string{"K3S_BIN=" + strings.TrimSpace(string(older)), "K3S_NEXT_BIN=" + os.Getenv("K3S_BIN")}, nil
-}
-
-// run returns a result for each of the batch's tests and their subtests.
-func (b batch) run(variables []string, log, progress io.Writer) []result {
-	cmd := exec.Command("go", "test", "-json", "-count=1", "-vet=off", "-parallel=2", "-timeout="+b.timeout.String(),
-		"-run=^("+strings.Join(b.tests, "|")+")$", b.pkg)
-	cmd.Env = append(os.Environ(), variables...)
+	cmd := command(ctx, variables,
+		"go", "test", "-json", "-count=1", "-vet=off", "-timeout="+r.timeout.String(), "-run=^"+t.name+"$", t.pkg)
 	events, pipe := io.Pipe()
 	cmd.Stdout, cmd.Stderr = pipe, pipe
 	exit := make(chan error, 1)
@@ -168,31 +133,59 @@ func (b batch) run(variables []string, log, progress io.Writer) []result {
 		exit <- cmd.Run()
 		pipe.Close()
 	}()
-	c := newCollector(b.tests)
-	c.read(events, log, progress)
+	c := newCollector(t.name)
+	c.read(events, r.log, r.progress)
+	if ctx.Err() != nil {
+		c.crash = "the run was interrupted"
+	}
 	return c.finish(<-exit)
 }
 
-func runDemo(log io.Writer) result {
-	fmt.Println("RUN", demo)
+// variables returns additional environment variables for the test. With a real K3s, the upgrade test needs two
+// releases. Unless K3S_NEXT_BIN is set, it upgrades from olderRelease to the release under test.
+func (t test) variables(ctx context.Context, env environment) ([]string, error) {
+	if t.name != upgradeTest || env.isFake() || os.Getenv("K3S_NEXT_BIN") != "" {
+		return nil, nil
+	}
+	download := command(ctx, []string{"K3S_VERSION=" + olderRelease}, "e2e/download-k3s")
+	download.Stderr = os.Stderr
+	older, err := download.Output()
+	if err != nil {
+		return nil, fmt.Errorf("download K3s %s to upgrade from: %w", olderRelease, err)
+	}
+	return []string{"K3S_BIN=" + strings.TrimSpace(string(older)), "K3S_NEXT_BIN=" + os.Getenv("K3S_BIN")}, nil
+}
+
+func (r runner) runDemo(ctx context.Context) result {
+	ctx, cancel := context.WithTimeout(ctx, r.timeout)
+	defer cancel()
 	var out strings.Builder
-	cmd := exec.Command("e2e/demo")
-	cmd.Env = append(os.Environ(), "DEMO_EXIT=1")
-	cmd.Stdout = io.MultiWriter(log, &out)
+	cmd := command(ctx, []string{"DEMO_EXIT=1"}, "e2e/demo")
+	cmd.Stdout = io.MultiWriter(r.log, &out)
 	cmd.Stderr = cmd.Stdout
 	start := time.Now()
-	r := result{name: demo, outcome: passed}
+	res := result{name: demo, outcome: passed}
 	if err := cmd.Run(); err != nil {
-		lines := strings.Split(strings.TrimSpace(out.String()), "\n")
-		r.outcome, r.failure = failed, fmt.Sprintf("%v: %s", err, lines[len(lines)-1])
+		res.outcome, res.failure, res.output = failed, fmt.Sprintf("%v: %s", err, tail(out.String(), 1)), out.String()
 		// A failed demo leaves its site running, which would slow down every test that follows.
-		if _, err := output(os.Getenv("MUSTER_BIN"), "lab", "down"); err != nil {
-			fmt.Fprintln(log, err)
+		if _, err := output(os.Getenv("MUSTER_BIN"), "lab", "down", "--dir", ".cache/lab"); err != nil {
+			fmt.Fprintln(r.log, err)
 		}
 	}
-	r.duration = time.Since(start)
-	fmt.Println(r)
-	return r
+	res.duration = time.Since(start)
+	fmt.Fprintln(r.progress, res)
+	return res
+}
+
+// command returns a command with additional environment variables. When ctx is done, it is interrupted together with
+// its children, because `go test` does not pass a signal on. The demo and the scenarios then take down their labs.
+func command(ctx context.Context, variables []string, name string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, name, args...)
+	cmd.Env = append(os.Environ(), variables...)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGINT) }
+	cmd.WaitDelay = teardownTimeout
+	return cmd
 }
 
 // output runs a command and returns its trimmed output.

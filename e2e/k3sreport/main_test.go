@@ -1,12 +1,11 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"io"
 	"os"
 	"path/filepath"
-	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -16,36 +15,95 @@ import (
 	"github.com/muster-edge/muster/internal/testcache"
 )
 
-func TestBatch_ReportsEveryTestOutcome(t *testing.T) {
+func newSampleRunner(t *testing.T) runner {
 	testcache.DependOn(t, "testdata/sample")
-	run := func(timeout time.Duration, tests ...string) (rows []string) {
-		for _, r := range (batch{"./testdata/sample", timeout, tests}).run(nil, io.Discard, io.Discard) {
-			rows = append(rows, r.name+" | "+string(r.outcome)+" | "+strings.TrimSuffix(r.failure, " [recovered, repanicked]"))
-		}
-		return rows
+	return runner{
+		timeout: time.Minute, reportFile: filepath.Join(t.TempDir(), "report.md"), log: io.Discard, progress: io.Discard,
 	}
+}
+
+// runSamples runs tests of testdata/sample, and returns the results as text.
+func runSamples(ctx context.Context, t *testing.T, r runner, names ...string) (rows []string) {
+	var tests []test
+	for _, name := range names {
+		tests = append(tests, test{"./testdata/sample", name})
+	}
+	results, err := r.runAll(ctx, tests)
+	require.NoError(t, err)
+	for _, r := range results {
+		failure := strings.TrimSuffix(r.failure, " [recovered, repanicked]")
+		rows = append(rows, r.name+" | "+string(r.outcome)+" | "+failure)
+	}
+	return rows
+}
+
+func readFile(t *testing.T, path string) string {
+	content, err := os.ReadFile(path)
+	require.NoError(t, err)
+	return string(content)
+}
+
+func TestRunner_ReportsEveryTestOutcome(t *testing.T) {
+	r := newSampleRunner(t)
 	require.Equal(t, []string{
-		"TestPass | pass | ",
 		"TestSubtests | FAIL | a subtest failed",
 		"TestSubtests/Gap | known gap | ",
 		"TestSubtests/ClosedGap | FAIL | not in time: the cause",
 		"TestSubtests/Error | FAIL | Received unexpected error: disk full",
-		"TestFatal | FAIL | no lab",
-		"TestSkip | FAIL | skipped",
+		"TestSubtests/Fatal | FAIL | no lab",
+		"TestSubtests/Skip | FAIL | skipped",
 		"TestRenamed | FAIL | did not run: no such test, or the process exited early",
-	}, run(time.Minute, "TestPass", "TestSubtests", "TestFatal", "TestSkip", "TestRenamed"))
-	require.Equal(t, []string{
 		"TestPanic | FAIL | panic: boom",
-		"TestHang | FAIL | did not run: panic: boom",
-	}, run(time.Minute, "TestPanic", "TestHang"))
+		"TestPass | pass | ",
+	}, runSamples(t.Context(), t, r, "TestSubtests", "TestRenamed", "TestPanic", "TestPass"))
+	require.Regexp(t, `(?s)### TestSubtests/Error\n.*joined with \[redacted\]\n`, readFile(t, r.reportFile))
+}
 
-	timedOut := run(100*time.Millisecond, "TestHang")
-	require.Len(t, timedOut, 1)
-	require.Regexp(t, `^TestHang \| FAIL \| .*panic: test timed out`, timedOut[0])
+func TestRunner_ReportsTimeout(t *testing.T) {
+	r := newSampleRunner(t)
+	r.timeout = 100 * time.Millisecond
+	runSamples(t.Context(), t, r, "TestHang")
+	require.Regexp(t, `\| TestHang \| FAIL \| .*panic: test timed out`, readFile(t, r.reportFile))
+}
+
+// logWatcher calls its function with each write.
+type logWatcher func(text string)
+
+func (w logWatcher) Write(text []byte) (int, error) {
+	w(string(text))
+	return len(text), nil
+}
+
+func TestRunner_HasReportWhileRunningAndAfterInterruption(t *testing.T) {
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	r := newSampleRunner(t)
+	var whileRunning string
+	r.log = logWatcher(func(text string) {
+		if strings.HasPrefix(text, "=== RUN   TestHang") {
+			whileRunning = readFile(t, r.reportFile)
+			interrupt()
+		}
+	})
+	require.Equal(t, []string{
+		"TestPass | pass | ",
+		"TestHang | FAIL | did not finish: the run was interrupted",
+		"TestPanic | not run | ",
+	}, runSamples(ctx, t, r, "TestPass", "TestHang", "TestPanic"))
+	require.Contains(t, whileRunning, "1 passed, 1 failed, 1 not run")
+	require.Contains(t, readFile(t, r.reportFile), "the run was interrupted")
+}
+
+func TestRaiseLimit_NeverLowers(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "limit")
+	require.NoError(t, os.WriteFile(path, []byte("128\n"), 0o600))
+	require.NoError(t, raiseLimit(path, 8192))
+	require.NoError(t, raiseLimit(path, 256))
+	require.Equal(t, "8192", readFile(t, path))
 }
 
 func TestCollector_FailsWhenOnlyTheProcessFails(t *testing.T) {
-	c := newCollector([]string{"TestPass"})
+	c := newCollector("TestPass")
 	c.read(strings.NewReader(`{"Action":"pass","Test":"TestPass","Elapsed":2}`), io.Discard, io.Discard)
 	require.Equal(t, []result{
 		{name: "TestPass", outcome: passed, duration: 2 * time.Second},
@@ -53,43 +111,20 @@ func TestCollector_FailsWhenOnlyTheProcessFails(t *testing.T) {
 	}, c.finish(errors.New("exit status 1")))
 }
 
-func TestSelectTests_DropsEmptyBatches(t *testing.T) {
-	all := []batch{{pkg: "a", tests: []string{"TestOne", "TestTwo"}}, {pkg: "b", tests: []string{"TestThree"}}}
-	require.Equal(t, []batch{{pkg: "a", tests: []string{"TestTwo"}}}, selectTests(all, regexp.MustCompile("Two")))
-	require.Equal(t, all, selectTests(all, regexp.MustCompile("")))
-}
-
-func TestBatch_UpgradesFromAnOlderReleaseOnARealK3s(t *testing.T) {
+func TestVariables_UpgradeFromAnOlderReleaseOnARealK3s(t *testing.T) {
 	t.Chdir(t.TempDir())
 	require.NoError(t, os.Mkdir("e2e", 0o755))
 	require.NoError(t, os.WriteFile("e2e/download-k3s", []byte("#!/bin/sh\necho /$K3S_VERSION/k3s\n"), 0o755))
 	t.Setenv("K3S_BIN", "/tested/k3s")
 	t.Setenv("K3S_NEXT_BIN", "")
-	upgrade := batch{tests: []string{upgradeTest}}
+	upgrade := test{name: upgradeTest}
 
-	variables, err := upgrade.variables(environment{k3s: "k3s version v1.36.3+k3s1 (abcdef12)"})
+	variables, err := upgrade.variables(t.Context(), environment{k3s: "k3s version v1.36.3+k3s1 (abcdef12)"})
 	require.NoError(t, err)
 	require.Equal(t, []string{"K3S_BIN=/" + olderRelease + "/k3s", "K3S_NEXT_BIN=/tested/k3s"}, variables)
-	variables, err = upgrade.variables(environment{k3s: "k3s version v1.36.3+k3s1 (k3slab)"})
+	variables, err = upgrade.variables(t.Context(), environment{k3s: "k3s version v1.36.3+k3s1 (k3slab)"})
 	require.NoError(t, err)
 	require.Empty(t, variables)
-}
-
-// This test detects a renamed scenario immediately, rather than hours into a run on a real K3s.
-func TestBatches_NameExistingTests(t *testing.T) {
-	for _, b := range append(slices.Clone(longScenarios), conformance) {
-		files, err := filepath.Glob(filepath.Join("../..", b.pkg, "*_test.go"))
-		require.NoError(t, err)
-		var source strings.Builder
-		for _, file := range files {
-			content, err := os.ReadFile(file)
-			require.NoError(t, err)
-			source.Write(content)
-		}
-		for _, name := range b.tests {
-			require.True(t, strings.Contains(source.String(), "\nfunc "+name+"("), "%s has no %s", b.pkg, name)
-		}
-	}
 }
 
 func TestEnvironment_IdentifiesTheFakeAndMissingImages(t *testing.T) {
@@ -107,7 +142,7 @@ func TestResultTable_EscapesAndRedacts(t *testing.T) {
 		"| TestA | pass | 1m2s |  |\n"+
 		"| ↳ Gap | known gap | 0s |  |\n"+
 		"| TestB | FAIL | 0s | `'a \\| b' rejected [redacted]` |\n"+
-		"\n1 passed, 1 failed, 1 known gaps of the fake K3s.\n",
+		"\n1 passed, 1 failed, 0 not run, 1 known gaps of the fake K3s.\n",
 		resultTable([]result{
 			{name: "TestA", outcome: passed, duration: 61700 * time.Millisecond},
 			{name: "TestA/Gap", outcome: knownGap},
@@ -121,6 +156,7 @@ func TestRedact_HidesSecretsAndKeepsPaths(t *testing.T) {
 		"created abc123.0123456789abcdef":                         "created [redacted]",
 		"http://k3s:horse@10.0.0.1:2379":                          "http://[redacted]10.0.0.1:2379",
 		"key -----BEGIN EC PRIVATE KEY----- MHc":                  "key [redacted]",
+		"-----BEGIN KEY-----\nMHc\n-----END KEY-----\nnext":       "[redacted]\nnext",
 		"with --token=correct-horse-battery":                      "with --[redacted]",
 		"echo " + strings.Repeat("a1", 16) + " | restore":         "echo [redacted] | restore",
 		"open /var/lib/rancher/k3s/server/tls/server-ca.crt":      "open /var/lib/rancher/k3s/server/tls/server-ca.crt",

@@ -15,6 +15,7 @@ import (
 // environment is what the tests ran on.
 type environment struct {
 	muster, k3s, kernel, arch string
+	resources                 string
 	cgroupVersion             int
 	archives                  []string // of images, next to the K3s binary
 	selection                 string   // RUN
@@ -24,6 +25,9 @@ func describeEnvironment(muster, k3s string) (env environment, err error) {
 	env.arch, env.cgroupVersion = runtime.GOARCH, 1
 	if _, err := os.Stat("/sys/fs/cgroup/cgroup.controllers"); err == nil {
 		env.cgroupVersion = 2
+	}
+	if env.resources, err = describeResources(); err != nil {
+		return env, err
 	}
 	if env.muster, err = output(muster, "version"); err != nil {
 		return env, err
@@ -56,7 +60,7 @@ func (e environment) markdown() string {
 	}
 	return "| Environment | |\n|---|---|\n" + row("Muster", e.muster) + row("K3s", k3s) + row("Images", images) +
 		row("Kernel", e.kernel) + row("Architecture", e.arch) + row("cgroup", fmt.Sprint("v", e.cgroupVersion)) +
-		row("Tests", selection)
+		row("Host", e.resources) + row("Tests", selection)
 }
 
 // maxFailure is the number of characters of a failure that the table shows.
@@ -78,8 +82,30 @@ func resultTable(results []result) string {
 		}
 		table.WriteString(row(name, string(r.outcome), r.duration.Round(time.Second).String(), code(string(failure))))
 	}
-	fmt.Fprintf(&table, "\n%d passed, %d failed, %d known gaps of the fake K3s.\n", count[passed], count[failed], count[knownGap])
+	fmt.Fprintf(&table, "\n%d passed, %d failed, %d not run, %d known gaps of the fake K3s.\n",
+		count[passed], count[failed], count[notRun], count[knownGap])
 	return table.String()
+}
+
+// maxDetailLines covers the log tails and the `muster why` of four nodes, with which a failed scenario's output ends.
+const maxDetailLines = 400
+
+// failureDetails returns the end of each failed test's output.
+func failureDetails(results []result) string {
+	var details strings.Builder
+	for _, r := range results {
+		if r.output != "" {
+			text := strings.ReplaceAll(tail(redact(r.output), maxDetailLines), "```", "'''")
+			fmt.Fprintf(&details, "\n### %s\n\n```text\n%s\n```\n", r.name, text)
+		}
+	}
+	return details.String()
+}
+
+// tail returns the last lines of a text.
+func tail(text string, count int) string {
+	lines := strings.Split(strings.TrimSpace(text), "\n")
+	return strings.Join(lines[max(0, len(lines)-count):], "\n")
 }
 
 func row(cells ...string) string {
@@ -99,17 +125,19 @@ func code(text string) string {
 
 // secret matches, in this order: Muster's tokens and keys, K3s's secure tokens, bootstrap tokens, credentials in a URL,
 // PEM blocks, and values of secret options. The tests generate their own secrets, but a report is meant to be published.
-var secret = regexp.MustCompile(`(?i)muster[a-z-]*1-\S+|K10[0-9a-f]{64}\S*|\b[a-z0-9]{6}\.[a-z0-9]{16}\b|[^\s/@]+:[^\s/@]+@|` +
-	`-----BEGIN.*|(?:token|password)"?[=:] ?"?[^\s"]{12,}`)
+var secret = regexp.MustCompile(`(?i)(?:muster[a-z-]*|witness)1-\S+|K10[0-9a-f]{64}\S*|` +
+	`\b[a-z0-9]{6}\.[a-z0-9]{16}\b|[^\s/@]+:[^\s/@]+@|(?s:-----BEGIN.*?(?:-----END[^-]*-----|$))|` +
+	`(?:token|password)"?[=:] ?"?[^\s"]{12,}`)
 
 // longWord matches words that may be keys in hex, base32 or base64. A match is not treated as a key if it has no digit
-// or is the path of a system file.
+// or is the path of a system file or the name of a test.
 var longWord = regexp.MustCompile(`[\w+/=-]{32,}`)
 
 func redact(text string) string {
 	const redacted = "[redacted]"
 	return longWord.ReplaceAllStringFunc(secret.ReplaceAllString(text, redacted), func(word string) string {
-		if strings.HasPrefix(word, "/var/") || strings.HasPrefix(word, "/etc/") || !strings.ContainsAny(word, "0123456789") {
+		isName := strings.HasPrefix(word, "/var/") || strings.HasPrefix(word, "/etc/") || strings.HasPrefix(word, "Test")
+		if isName || !strings.ContainsAny(word, "0123456789") {
 			return word
 		}
 		return redacted

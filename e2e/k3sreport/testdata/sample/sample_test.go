@@ -18,14 +18,12 @@ func TestSubtests(t *testing.T) {
 		require.FailNow(t, "not in time", "the cause")
 	})
 	t.Run("Error", func(t *testing.T) {
-		t.Log("unrelated")
+		t.Log("joined with muster1-abc")
 		require.NoError(t, errors.New("disk full"))
 	})
+	t.Run("Fatal", func(t *testing.T) { t.Fatal("no lab") })
+	t.Run("Skip", func(t *testing.T) { t.SkipNow() })
 }
-
-func TestFatal(t *testing.T) { t.Fatal("no lab") }
-
-func TestSkip(t *testing.T) { t.SkipNow() }
 
 func TestPanic(*testing.T) { panic("boom") }
 
