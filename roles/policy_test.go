@@ -228,7 +228,7 @@ func TestPolicy_RejectsChangesToImmutableSettings(t *testing.T) {
 		"minimum_nodes cannot change in a running site: it applies only to the initial bootstrap")
 	require.ErrorContains(t, change(func(p *Policy) { p.Kubernetes = false }), "k3s.enabled cannot change")
 	require.ErrorContains(t, change(func(p *Policy) { p.HA, p.AdditionalMasters = false, 0 }),
-		"ha.enable cannot change")
+		"set `p2p.masters: 1`")
 	require.NoError(t, change(func(p *Policy) { p.AdditionalMasters = 0 }))
 	require.NoError(t, change(func(p *Policy) { p.AdditionalMasters = 4 }))
 	require.NoError(t, change(func(p *Policy) { p.AdditionalMasters = 1 }))
