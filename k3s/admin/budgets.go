@@ -87,7 +87,12 @@ func (c *Cluster) OverrideBudgets(ctx context.Context, node string) (deleted []s
 		}
 		for _, p := range protected {
 			workloads, err := client.listWorkloads(ctx, p.pod.Namespace, volumes)
-			if err != nil || workloads.hasReplicaElsewhere(p.pod) {
+			if err != nil {
+				return err
+			}
+			var budgets policyv1.PodDisruptionBudgetList
+			err = client.GetJSON(ctx, "/apis/policy/v1/namespaces/"+p.pod.Namespace+"/poddisruptionbudgets", &budgets)
+			if err != nil || workloads.hasReplicaElsewhere(p.pod, budgets.Items) {
 				return err
 			}
 		}
@@ -138,7 +143,6 @@ type workloads struct {
 	claims struct {
 		Items []metav1.PartialObjectMetadata
 	}
-	budgets policyv1.PodDisruptionBudgetList
 	volumes []LocalVolume // of all namespaces
 }
 
@@ -150,19 +154,18 @@ func (c apiClient) listWorkloads(
 	err = errors.Join(
 		c.GetJSON(ctx, "/api/v1"+path+"/pods?"+url.Values{"fieldSelector": {notTerminated}}.Encode(), &w.pods),
 		c.GetJSON(ctx, "/api/v1"+path+"/persistentvolumeclaims", &w.claims),
-		c.GetJSON(ctx, "/apis/policy/v1"+path+"/poddisruptionbudgets", &w.budgets),
 	)
 	return w, err
 }
 
 // hasReplicaElsewhere reports whether another node has a pod or a volume of p's application, in any state. A replica
 // whose node is down has only its volume there.
-func (w workloads) hasReplicaElsewhere(p pod) bool {
+func (w workloads) hasReplicaElsewhere(p pod, budgets []policyv1.PodDisruptionBudget) bool {
 	isElsewhere := func(node string) bool { return node != "" && node != p.Spec.NodeName }
 	var replicas []pod
 	for _, other := range w.pods.Items {
 		// The budget alone is not enough: the one that CloudNativePG gives its primary selects only that pod.
-		if !haveSameController(&p, &other) && !w.shareBudget(p, other) {
+		if !haveSameController(&p, &other) && !shareBudget(budgets, p, other) {
 			continue
 		}
 		if isElsewhere(other.Spec.NodeName) {
@@ -195,8 +198,8 @@ func (w workloads) nodeOf(claim metav1.PartialObjectMetadata) string {
 	return ""
 }
 
-func (w workloads) shareBudget(a, b pod) bool {
-	return slices.ContainsFunc(w.budgets.Items, func(budget policyv1.PodDisruptionBudget) bool {
+func shareBudget(budgets []policyv1.PodDisruptionBudget, a, b pod) bool {
+	return slices.ContainsFunc(budgets, func(budget policyv1.PodDisruptionBudget) bool {
 		selector, err := metav1.LabelSelectorAsSelector(budget.Spec.Selector)
 		return err == nil && selector.Matches(labels.Set(a.Labels)) && selector.Matches(labels.Set(b.Labels))
 	})

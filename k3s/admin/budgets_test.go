@@ -20,6 +20,7 @@ type budgetSite struct {
 	local, others string
 	claim         testClaim
 	deleted       []string
+	budgetReads   int
 }
 
 type testClaim struct{ name, owner, node string }
@@ -42,6 +43,7 @@ func (b *budgetSite) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			{"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [%q]}]}]}}}}`,
 			b.claim.name, b.claim.node))
 	case name == "poddisruptionbudgets":
+		b.budgetReads++
 		list(`{"spec": {"selector": {"matchLabels": {"role": "primary"}}}}`)
 	case strings.HasSuffix(r.URL.Path, "/overlap/eviction"):
 		http.Error(w, `{"message": "This pod has more than one PodDisruptionBudget, which …"}`, http.StatusInternalServerError)
@@ -124,6 +126,7 @@ func TestReplicasStarting_WaitsForPodsOfLocalVolumes(t *testing.T) {
 			starting, err := newTestCluster(t, k3s.Server, &c.site).ReplicasStarting(t.Context(), "a")
 			require.NoError(t, err)
 			require.Equal(t, c.want, starting)
+			require.Zero(t, c.site.budgetReads)
 		})
 	}
 }
