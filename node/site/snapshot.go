@@ -93,7 +93,7 @@ func (s *Snapshot) IsSuspect(id roles.NodeID) bool {
 // name is then its own.
 func (s *Snapshot) HasKubernetesNode(id roles.NodeID) bool {
 	isAssigned := s.State.Roles[id] != roles.None && s.State.Names[id] != ""
-	return isAssigned && !roles.IsRemoved(s.View, id) && !roles.IsRevoked(s.View, id)
+	return isAssigned && !roles.HasLeft(s.View, id)
 }
 
 // IsFounded reports whether the site has been bootstrapped, that is, whether the ledger has its genesis record.

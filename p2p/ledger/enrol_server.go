@@ -108,7 +108,7 @@ func (e *enroller) handleEnrol(ctx context.Context, from peer.ID, source netip.A
 	isMaster := slices.Contains(Masters(v), e.self())
 	m.OnLink, m.LinkProofs = isMaster && e.link.verify(id, m.LinkProofs), nil
 	// A node without a replica cannot decide. A stale one only delays the joining node until it retries.
-	hasLeft := roles.IsRevoked(v, nodeID(id)) || roles.IsRemoved(v, nodeID(id)) // the coordinator gives the reason
+	hasLeft := roles.HasLeft(v, nodeID(id)) // the coordinator gives the reason
 	if v.Index() == 0 || hasLeft || roles.Admit(v, nodeID(id), m.OnLink) != roles.NotAdmitted {
 		return e.enrol(ctx, id, r, m)
 	}

@@ -80,8 +80,7 @@ func (m *merger) VerifyMerge(merge roles.Merge) bool {
 func hasMergeQuorum(v decisions.View, m roles.Merge, masters []peer.ID) bool {
 	signed := 0
 	for _, id := range masters {
-		left := roles.IsRevoked(v, nodeID(id)) || roles.IsRemoved(v, nodeID(id))
-		if !left && hasSignedMerge(m, nodeID(id)) {
+		if !roles.HasLeft(v, nodeID(id)) && hasSignedMerge(m, nodeID(id)) {
 			signed++
 		}
 	}

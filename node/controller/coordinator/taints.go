@@ -74,7 +74,7 @@ func (t *TaintSync) Reconcile(ctx context.Context, s *site.Snapshot) (condition.
 		if !alive || f.Kubernetes.TaintRequest == nil {
 			continue
 		}
-		excluded := role == roles.None || roles.IsRevoked(s.View, id) || roles.IsRemoved(s.View, id)
+		excluded := role == roles.None || roles.HasLeft(s.View, id)
 		if _, recent := t.syncedAt[id]; recent || excluded || s.State.Names[id] == "" {
 			continue
 		}

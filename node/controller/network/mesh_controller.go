@@ -66,7 +66,7 @@ func (*MeshController) Info() controller.Info {
 // Reconcile implements [controller.Controller].
 func (c *MeshController) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, error) {
 	m := c.Mesh
-	if !m.Create || roles.IsRemoved(s.View, s.Self) || roles.IsRevoked(s.View, s.Self) {
+	if !m.Create || roles.HasLeft(s.View, s.Self) {
 		if c.K3s.State().Running {
 			return nil, nil // flannel would make K3s exit if its interface disappeared
 		}

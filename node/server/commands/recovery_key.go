@@ -55,7 +55,7 @@ func (c *Commands) RecoveryKey(_ context.Context, node string) (api.RecoveryKey,
 
 // isKnown reports whether id is that of a current or former member.
 func isKnown(v roles.View, id roles.NodeID) bool {
-	return roles.IsMember(v, id) || roles.IsRemoved(v, id) || roles.IsRevoked(v, id)
+	return roles.IsMember(v, id) || roles.HasLeft(v, id)
 }
 
 // formatMembership lists nodes as "ID (member), ID (removed)".
