@@ -39,7 +39,8 @@ type Pod struct {
 	// NotReady is the reason why the pod is not ready, or "" if it is.
 	NotReady    string
 	Terminating bool
-	// Restarts counts the restarts of all its containers. LastExit describes how one of them last ended.
+	// Restarts counts the restarts of all its containers. LastExit describes how one of them last ended, and is empty
+	// if a restart of the node explains that.
 	Restarts int
 	LastExit string
 	// Stuck marks a StatefulSet's pod that is of an obsolete revision and does not become ready. Kubernetes never
@@ -256,9 +257,13 @@ func (o liveObject) pod(values string) Pod {
 		Terminating: o.Metadata.DeletionTimestamp != nil,
 	}
 	var waiting string
-	for _, c := range slices.Concat(o.Status.InitContainerStatuses, o.Status.ContainerStatuses) {
+	for i, c := range slices.Concat(o.Status.InitContainerStatuses, o.Status.ContainerStatuses) {
 		p.Restarts += c.RestartCount
-		if exit := c.LastState.Terminated; exit.Reason != "" {
+		exit := c.LastState.Terminated
+		// A power cut leaves no exit status, so containerd reports "Unknown", and init containers run again.
+		isLost := exit.Reason == "Unknown" || exit.Reason == "ContainerStatusUnknown"
+		isFinishedInit := i < len(o.Status.InitContainerStatuses) && exit.ExitCode == 0
+		if exit.Reason != "" && !isLost && !isFinishedInit {
 			p.LastExit = redact(fmt.Sprintf("%s with code %d", exit.Reason, exit.ExitCode), "")
 		}
 		if reason := c.State.Waiting.Reason; reason != "" && waiting == "" {
