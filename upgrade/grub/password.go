@@ -1,7 +1,7 @@
 package grub
 
 // PasswordFile is the path on COS_OEM of the file that locks the boot menu. Its directory is never encrypted. The hash
-// is not in the boot environment, which has little room and which every user can read.
+// is not in the boot environment, which is limited to [EnvSize] bytes and readable by every user.
 const PasswordFile = "muster-disk/grub-password" //nolint:gosec // a path
 
 // superuser is the user name at GRUB's password prompt.
