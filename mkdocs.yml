@@ -44,8 +44,6 @@ nav:
   - Tutorials:
       - tutorials/quick-start.md
       - tutorials/first-site.md
-      - tutorials/failover.md
-      - tutorials/upgrade-and-rollback.md
   - Guides:
       - Install:
           - guides/install.md
