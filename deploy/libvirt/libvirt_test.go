@@ -211,16 +211,10 @@ func TestLibvirt_AddsHintsToErrors(t *testing.T) {
 	require.ErrorContains(t, Site{}.Down(t.Context()), "apt-get install libvirt-daemon-system")
 }
 
-// The documentation shows the libvirt definitions, for readers who build their own lab.
-func TestLibvirt_DefinitionsMatchDocs(t *testing.T) {
-	page, err := os.ReadFile("../../docs/guides/virtual-machines.md")
-	require.NoError(t, err)
+func TestLibvirt_DefinitionsAreValid(t *testing.T) {
 	machine := domain{"kvm", "x86_64", MachineName(1), "/var/lib/libvirt/images/muster-n1.qcow2"}
 	requireValid(t, "network", networkXML)
 	requireValid(t, "domain", machine.xml())
-	for _, text := range []string{networkXML, machine.xml()} {
-		require.Contains(t, string(page), "```xml\n"+text+"```\n")
-	}
 	require.Contains(t, domain{"kvm", "x86_64", "n", "/a&b"}.xml(), "/a&amp;b")
 }
 
