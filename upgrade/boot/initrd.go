@@ -181,11 +181,18 @@ func addModules(archive *cpioWriter, listFile, root, dir string, names []string)
 		base, _, _ := strings.Cut(path.Base(m), ".ko")
 		name := "modules/" + base + ".ko"
 		archive.file(name, 0o644, data)
-		list.WriteString("/" + name + "\n")
+		list.WriteString(strings.Join(append([]string{"/" + name}, neededModules(data)...), " ") + "\n")
 		firmware = append(firmware, firmwareNames(data)...)
 	}
 	archive.file(strings.TrimPrefix(listFile, "/"), 0o644, []byte(list.String()))
 	return addFirmware(archive, root, firmware)
+}
+
+// neededModules returns the names of a module's direct dependencies, as `modinfo -F depends` does.
+func neededModules(module []byte) []string {
+	_, rest, _ := bytes.Cut(module, []byte("\x00depends="))
+	names, _, _ := bytes.Cut(rest, []byte{0})
+	return strings.FieldsFunc(string(names), func(r rune) bool { return r == ',' })
 }
 
 func modulesDir(root, version string) (string, error) {

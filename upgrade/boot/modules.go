@@ -19,7 +19,8 @@ const softdog = "softdog"
 // the next is loaded, and all of them before softdog is considered.
 var syncProbeModules = []string{"i2c_i801", "lpc_ich", "wdat_wdt", "i6300esb", "iTCO_wdt", "sp5100_tco", "sbsa_gwdt"}
 
-// Module lists of the image's initrd and of the network boot initrd.
+// Module lists of the image's initrd and of the network boot initrd. Each line has a module's file and then the names
+// of the modules that it needs, which come earlier in the list.
 const (
 	modulesList = "/modules.list"
 	networkList = "/network.list"
@@ -55,27 +56,40 @@ func newModuleLoader(cmdline string) moduleLoader {
 	return l
 }
 
-// loadAll loads the modules in listFile, which is in dependency order. Failures are not fatal: the hardware may be
-// absent, and a missing driver causes an error where it is needed.
+// loadAll loads the modules in listFile. Failures are not fatal: the hardware may be absent, and a missing driver
+// causes an error where it is needed.
 func (l moduleLoader) loadAll(c *console, listFile string) {
-	data, err := os.ReadFile(listFile)
+	list, err := os.ReadFile(listFile)
 	if err != nil {
 		c.addProblem("read the module list: %v", err)
 		return
 	}
-	var count int
-	for _, file := range strings.Fields(string(data)) {
-		if ModuleName(file) == softdog {
-			continue
-		}
-		if err := l.load(file); err == nil {
-			count++
-		} else if !errors.Is(err, unix.ENODEV) &&
-			!errors.Is(err, unix.ENOENT) { // ENOENT: a dependency was not loaded
+	c.logf("loaded %d modules", loadInOrder(string(list), func(file string) bool {
+		err := l.load(file)
+		if err != nil && !errors.Is(err, unix.ENODEV) {
 			c.logf("%v", err)
 		}
+		return err == nil
+	}))
+}
+
+// loadInOrder calls load for the modules in a list, and returns how many it loaded. It skips those that need a module
+// that failed, as hv_vmbus does outside Hyper-V, because the kernel would log every symbol that they lack.
+func loadInOrder(list string, load func(file string) (ok bool)) (count int) {
+	failed := map[string]bool{}
+	for line := range strings.Lines(list) {
+		words := strings.Fields(line)
+		if len(words) == 0 || ModuleName(words[0]) == softdog {
+			continue
+		}
+		lacksDependency := slices.ContainsFunc(words[1:], func(need string) bool { return failed[ModuleName(need)] })
+		if lacksDependency || !load(words[0]) {
+			failed[ModuleName(words[0])] = true
+			continue
+		}
+		count++
 	}
-	c.logf("loaded %d modules", count)
+	return count
 }
 
 // ModuleName returns the kernel's name for a module file.

@@ -23,3 +23,20 @@ func TestModuleLoader_AppliesKernelCommandLine(t *testing.T) {
 	}
 	require.ErrorIs(t, l.load("/missing/softdog.ko"), fs.ErrNotExist)
 }
+
+func TestLoadInOrder_SkipsModulesThatNeedFailedOne(t *testing.T) {
+	var tried []string
+	count := loadInOrder("/scsi_mod.ko\n/hv-bus.ko\n/hv_a.ko scsi_mod hv-bus\n/hv_b.ko hv_a\n/softdog.ko\n/sd.ko scsi_mod\n",
+		func(file string) bool {
+			tried = append(tried, file)
+			return file != "/hv-bus.ko"
+		})
+	require.Equal(t, []string{"/scsi_mod.ko", "/hv-bus.ko", "/sd.ko"}, tried)
+	require.Equal(t, 2, count)
+}
+
+func TestNeededModules_ReadsModinfo(t *testing.T) {
+	require.Equal(t, []string{"a", "b-c"}, neededModules([]byte("license=GPL\x00depends=a,b-c\x00name=x\x00")))
+	require.Empty(t, neededModules([]byte("license=GPL\x00depends=\x00name=x\x00")))
+	require.Empty(t, neededModules(nil))
+}
