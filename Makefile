@@ -138,9 +138,9 @@ test-e2e: build ## run the lab scenarios on K3S_BIN or the fake K3s, and the sys
 	$(WITH_HELM) MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test $(TESTFLAGS) -vet=off -timeout 45m -p 2 -skip '^TestLong' ./e2e/systemd ./e2e/scenario
 
 .PHONY: test-vm
-test-vm: build ## build the OS image, and upgrade and roll back a VM
+test-vm: build ## build the OS image, and upgrade a VM
 	e2e/vm/prepare
-	$(VMTEST) -timeout 60m -run '^Test(Upgrade_ChangesVersion|OSImage_)' ./e2e/vm/scenario
+	$(VMTEST) -timeout 60m -run '^Test(Upgrade_ChangesVersion|OSImage_)' -skip 'Upgrade_/^rollback$$' ./e2e/vm/scenario
 
 .PHONY: test-long
 test-long: test test-long-e2e test-long-unit ## run `make test` and the tests that are too slow for every merge
@@ -166,7 +166,7 @@ test-long-unit: build ## run only the long package tests and simulations, and a 
 	$(MAKE) test-long-properties
 	e2e/vm/prepare
 	packages=$$(e2e/packages unsimulated) && $(WITH_HELM) $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestLong' $$packages
-	$(VMTEST) -timeout 45m -run '^Test(ClockSkew_|BIOS_Boots|Netboot_InstallsEmptyMachine)' ./e2e/vm/scenario
+	$(VMTEST) -timeout 45m -run '^Test(ClockSkew_|BIOS_Boots|Netboot_InstallsEmptyMachine|Upgrade_ChangesVersion)' ./e2e/vm/scenario
 
 .PHONY: test-long-e2e
 test-long-e2e: build ## run only the long scenarios

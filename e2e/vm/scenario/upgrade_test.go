@@ -39,10 +39,13 @@ func TestUpgrade_ChangesVersionAndKeepsIdentity(t *testing.T) {
 	require.Empty(t, s.Quarantined)
 	require.Equal(t, "good", s.LastUpgrade["outcome"])
 
-	// Roll back manually to the previous image.
-	m.sh("muster rollback --yes")
-	m.reboot()
-	m.waitReady()
-	require.Equal(t, "v1", m.version())
-	require.Equal(t, identity, m.identity())
+	// `make test` leaves this third boot to `make test-long`.
+	t.Run("rollback", func(t *testing.T) {
+		m := m.withT(t)
+		m.sh("muster rollback --yes")
+		m.reboot()
+		m.waitReady()
+		require.Equal(t, "v1", m.version())
+		require.Equal(t, identity, m.identity())
+	})
 }
