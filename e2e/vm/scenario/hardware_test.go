@@ -26,7 +26,12 @@ func requireDrivers(t *testing.T, m *machine, disk, nic string) {
 	require.Empty(t, m.bootReport().Problems)
 	require.Contains(t, m.sh("udevadm info --attribute-walk /dev/disk/by-label/COS_STATE | grep DRIVERS; "+
 		"udevadm info --attribute-walk /dev/nvme0 2>/dev/null | grep DRIVERS || true"), `"`+disk+`"`)
-	link := m.sh("ip -o -4 address show to " + vm.Host.String() + "/24 | cut -d ' ' -f 2")
+	// A single node is ready without a network, and emulated udev may need a minute more to hand the NIC to networkd.
+	var link string
+	m.eventually(shellTimeout, "an address from DHCP", func() bool {
+		link = m.sh("ip -o -4 address show to " + vm.Host.String() + "/24 | cut -d ' ' -f 2")
+		return link != ""
+	})
 	require.Equal(t, nic, m.sh("basename $(readlink /sys/class/net/"+link+"/device/driver)"))
 }
 
