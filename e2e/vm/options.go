@@ -162,6 +162,10 @@ type paths struct {
 func qemuArgs(o Options, a Accelerator, p paths, tap string) []string {
 	args := append([]string{"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot"},
 		o.Arch.CPUArgs(a == KVM)...)
+	if a != KVM && o.Arch != smoketest.ARM64 {
+		// Emulated AVX2 is slower than scalar code: SHA-256, which is most of an installation, takes 60% longer.
+		args = append(args, "-global", "x86_64-cpu.avx2=off")
+	}
 	if o.Firmware != BIOS {
 		machineType := o.Arch.MachineType()
 		if o.Firmware == SecureUEFI { // protect the UEFI variables from the OS
