@@ -207,7 +207,8 @@ func (n *Network) Address(mac string) (netip.Addr, bool) {
 func (n *Network) Unplug(m *Machine, out bool) error {
 	link, err := n.handle.LinkByName(m.tap)
 	if err == nil && out {
-		err = n.handle.LinkSetNoMaster(link)
+		// Outside the bridge, the tap device itself would answer ARP requests for the router's address.
+		err = errors.Join(n.handle.LinkSetARPOff(link), n.handle.LinkSetNoMaster(link))
 	} else if err == nil {
 		err = n.handle.LinkSetMaster(link, n.bridge)
 	}

@@ -44,6 +44,7 @@ stages:
 	})
 	pc.waitReady()
 	board.waitReady()
+	require.Empty(t, board.bootReport().Problems)
 
 	for _, subtest := range []struct {
 		name string
@@ -168,7 +169,7 @@ func requireDeadNICIsReset(m, peer *machine) {
 	ups := func() string { return m.sh("dmesg | grep -c 'NIC Link is Up'") }
 	before := ups()
 	require.NoError(t, m.net.Unplug(m.Machine, true))
-	m.waitOutput(fallbackTimeout, resets, "1")
+	m.waitOutput(2*shellTimeout, resets, "1")
 	m.eventually(time.Minute, "the driver to restart the link", func() bool { return ups() != before })
 	require.NoError(t, m.net.Unplug(m.Machine, false))
 	m.waitOutput(shellTimeout, routeToInternet, "dev "+nic)
