@@ -11,7 +11,18 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// arm64 machines and their image build are always emulated and slow, so one test covers everything: installation from
+// One boot, to check a change of the image. The other tests install the machine first.
+func TestARM64_BootsFromDisk(t *testing.T) {
+	parallel(t)
+	disk := newOverlay(t, armSystem.disk(t, testName(t), siteConfig(t, 1, false)))
+	m := startMachine(t, vm.Options{Disk: disk, Arch: smoketest.ARM64})
+	requireDrivers(t, m, "virtio_blk", "virtio_net")
+	requireLayout(t, m)
+	require.Equal(t, "aarch64", m.sh("uname -m"))
+	require.Empty(t, m.sh("systemctl --failed --no-legend"))
+}
+
+// arm64 machines and their image build are always emulated and slow, so one test covers the rest: installation from
 // an ISO, joining, a mixed-architecture rollout, rollback and recovery.
 func TestARM64_InstallsAndUpgradesInMixedSite(t *testing.T) {
 	t.Parallel()
