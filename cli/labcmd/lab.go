@@ -143,12 +143,12 @@ func newUpCommand(dir *string) *cobra.Command {
 			if opts.NAT, err = lab.ParseNAT(nat); err != nil {
 				return err
 			}
-			if opts.Nodes < 1 { // lab.Options would treat 0 as the default
-				return fmt.Errorf("%w: --nodes %d: must be between 1 and %d", lab.ErrUsage, opts.Nodes, lab.MaxNodes)
-			}
 			opts.Dir, opts.Until, opts.Progress = *dir, lab.Milestone(until), cmd.ErrOrStderr()
 			opts.K3s = cmp.Or(opts.K3s, os.Getenv("K3S_BIN"))
 			opts.Helm = cmp.Or(opts.Helm, os.Getenv("HELM_BIN"))
+			if addons := os.Getenv("K3SLAB_ADDONS"); addons != "" { // see e2e/k3slab/README.md
+				opts.Env, opts.Binds = []string{"K3SLAB_ADDONS=" + addons}, map[string]string{addons: addons}
+			}
 			if err := readLabConfigs(configs, &opts); err != nil {
 				return err
 			}
@@ -160,7 +160,7 @@ func newUpCommand(dir *string) *cobra.Command {
 		},
 	}
 	flags := cmd.Flags()
-	flags.IntVar(&opts.Nodes, "nodes", 1, "number of nodes")
+	flags.IntVar(&opts.Nodes, "nodes", 1, "number of nodes; muster lab add starts more")
 	flags.StringArrayVar(&configs, "config", nil, "cloud-config for all nodes, or NODE=FILE for one node (repeatable)")
 	flags.StringVar(&opts.Bridge, "bridge", "", "name of a bridge to share with other labs")
 	addWaitFlags(cmd, &until, &opts.Timeout)
@@ -257,9 +257,15 @@ func printLabTable(w io.Writer, rows []lab.NodeStatus) error {
 
 func newExecCommand(open labOpener) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:                   "exec NODE -- COMMAND [ARG...]",
-		Short:                 "Run a command on a node and return its exit code",
-		Example:               "  muster lab exec n1 -- muster why",
+		Use:   "exec NODE -- COMMAND [ARG...]",
+		Short: "Run a command on a node and return its exit code",
+		Long: `Run a command on a node and return its exit code.
+
+If NODE is "switch", the command runs with this machine's files in the network of
+the lab's switch. Every node reaches it at $MUSTER_LAB_SWITCH, also from behind
+NAT. Use this for a relay, a registry or a laptop.`,
+		Example: `  muster lab exec n1 -- muster why
+  muster lab exec switch -- bash`,
 		Args:                  cobra.MinimumNArgs(2),
 		DisableFlagsInUseLine: true,
 		RunE: withLab(open, func(cmd *cobra.Command, l *lab.Lab, args []string) error {
@@ -353,16 +359,25 @@ func newRestartCommand(open labOpener) *cobra.Command {
 }
 
 func newAddCommand(open labOpener) *cobra.Command {
-	return &cobra.Command{
+	var machines lab.Machines
+	var config string
+	cmd := &cobra.Command{
 		Use:   "add COUNT",
-		Short: "Add nodes with the lab's configuration",
-		Args:  cobra.ExactArgs(1),
+		Short: "Add nodes",
+		Example: `  muster lab add 1
+  muster lab add 2 --config berlin.yaml --lan berlin`,
+		Args: cobra.ExactArgs(1),
 		RunE: withLab(open, func(cmd *cobra.Command, l *lab.Lab, args []string) error {
-			var count int
-			if _, err := fmt.Sscanf(args[0]+"\n", "%d\n", &count); err != nil {
+			if _, err := fmt.Sscanf(args[0]+"\n", "%d\n", &machines.Count); err != nil {
 				return fmt.Errorf("%w: COUNT %q is not a number", lab.ErrUsage, args[0])
 			}
-			names, err := l.Add(cmd.Context(), count)
+			if config != "" {
+				var err error
+				if machines.Config, err = os.ReadFile(config); err != nil {
+					return fmt.Errorf("%w: --config: %w", lab.ErrUsage, err)
+				}
+			}
+			names, err := l.AddMachines(cmd.Context(), machines)
 			if err != nil {
 				return err
 			}
@@ -370,6 +385,9 @@ func newAddCommand(open labOpener) *cobra.Command {
 			return nil
 		}),
 	}
+	cmd.Flags().StringVar(&config, "config", "", "cloud-config `FILE` for the new nodes (default: the lab's)")
+	cmd.Flags().StringVar(&machines.LAN, "lan", "", "put the nodes behind a NAT router, which all nodes with this `NAME` share")
+	return cmd
 }
 
 func newPartitionCommand(open labOpener) *cobra.Command {

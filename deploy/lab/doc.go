@@ -40,9 +40,10 @@
 // labs with the same bridge name act as two sites on one LAN. The host's network namespace is never modified, and a lab
 // has no Internet access.
 //
-// A node can be behind its own NAT router. The router is another namespace that takes the node's port and address on
-// the switch, and always uses 192.168.1.0/24 on its LAN side. In every node, nI.lab resolves to the switch-side address
-// of node I or its router, and switch.lab to the switch. See [NAT] for the types: full cone, restricted and symmetric.
+// A node can be behind a NAT router, alone or with others ([Machines]). The router is another namespace that takes its
+// first node's port and address on the switch, and always uses 192.168.1.0/24 on its LAN side. In every node, nI.lab
+// resolves to the address of that port I, and switch.lab to the switch. See [NAT] for the types: full cone, restricted
+// and symmetric. To the nodes behind routers, the switch is the Internet, and programs can run there ([Switch]).
 //
 // Packet loss, one-way drops, unplugged cables and partitions are nftables rules and link states in the switch. Many
 // kernels lack sch_netem, so a userspace process adds latency (delay.go).

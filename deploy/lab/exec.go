@@ -17,6 +17,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// Switch is the name under which [Lab.Run] and [Lab.Exec] run a command on the lab's switch, where every node can reach
+// it. Such a command has the caller's files, working directory and environment, and these variables:
+//
+//	MUSTER_LAB_DIR     the lab's directory
+//	MUSTER_LAB_SWITCH  [Lab.SwitchAddr]
+//
+// [Lab.Down] kills whatever it leaves running, unless the lab shares its bridge.
+const Switch = "switch"
+
 // Command is a command to run in a node.
 type Command struct {
 	Args   []string
@@ -40,12 +49,15 @@ func (l *Lab) Exec(ctx context.Context, name string, args ...string) (string, er
 // Run runs a command in a node's namespaces and waits for it. Streams that are files are inherited directly, so
 // terminals work. The command is killed when ctx is done.
 func (l *Lab) Run(ctx context.Context, name string, c Command) error {
+	if len(c.Args) == 0 {
+		return fmt.Errorf("%w: no command to run in %s", ErrUsage, name)
+	}
+	if name == Switch {
+		return l.runOnSwitch(ctx, c)
+	}
 	s, n, err := l.findNode(name)
 	if err != nil {
 		return err
-	}
-	if len(c.Args) == 0 {
-		return fmt.Errorf("%w: no command to run in %s", ErrUsage, n.Name)
 	}
 	if !n.Init.isAlive() {
 		return fmt.Errorf("%s: %w", n.Name, ErrNodeDown)
@@ -58,6 +70,23 @@ func (l *Lab) Run(ctx context.Context, name string, c Command) error {
 	})
 	if err != nil {
 		return fmt.Errorf("%s: %s: %w", n.Name, filepath.Base(c.Args[0]), err)
+	}
+	return nil
+}
+
+func (l *Lab) runOnSwitch(ctx context.Context, c Command) error {
+	s, err := loadState(l.dir)
+	if err != nil {
+		return err
+	}
+	if !s.Switch.isAlive() {
+		return errNoSwitch
+	}
+	cmd := exec.CommandContext(ctx, c.Args[0], c.Args[1:]...)
+	cmd.Env = append(slices.Concat(os.Environ(), c.Env),
+		"MUSTER_LAB_DIR="+l.dir, "MUSTER_LAB_SWITCH="+subnetAddr(s.Subnet, switchHost).String())
+	if err := InNetNS(netNSPath(s.Switch), func() error { return c.run(ctx, cmd) }); err != nil {
+		return fmt.Errorf("%s: %s: %w", Switch, filepath.Base(c.Args[0]), err)
 	}
 	return nil
 }
@@ -75,10 +104,15 @@ func (s *state) runInNamespace(ctx context.Context, n *node, c Command) error {
 	if term := os.Getenv("TERM"); term != "" {
 		cmd.Env = append(cmd.Env, "TERM="+term)
 	}
+	return c.run(ctx, cmd)
+}
+
+// run runs cmd with the command's streams.
+func (c Command) run(ctx context.Context, cmd *exec.Cmd) error {
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = c.Stdin, c.Stdout, c.Stderr
 	// A background child of the command may hold its output open.
 	cmd.WaitDelay = 2 * time.Second
-	err = cmd.Run()
+	err := cmd.Run()
 	var exit *exec.ExitError
 	switch {
 	case ctx.Err() != nil && err != nil:

@@ -112,23 +112,39 @@ func (l *Lab) build(ctx context.Context) error {
 	if err := l.startSwitch(ctx, s); err != nil {
 		return err
 	}
-	return l.addNodes(ctx, s, l.opts.Nodes, l.opts.NodeConfig, l.opts.Config, l.opts.Sequential)
+	return l.addNodes(ctx, s, Machines{Count: l.opts.Nodes, Config: l.opts.Config}, l.opts.NodeConfig, l.opts.Sequential)
+}
+
+// Machines describes the nodes that [Lab.AddMachines] starts.
+type Machines struct {
+	Count int
+	// Config is their cloud-config. Default: the lab's.
+	Config []byte
+	// LAN, if set, puts them behind a [NATRestricted] router. All nodes with the same LAN share it.
+	LAN string
 }
 
 // Add starts count more nodes with the lab's original configuration, and returns their names.
 func (l *Lab) Add(ctx context.Context, count int) ([]string, error) {
+	return l.AddMachines(ctx, Machines{Count: count})
+}
+
+// AddMachines starts more nodes, and returns their names.
+func (l *Lab) AddMachines(ctx context.Context, m Machines) ([]string, error) {
 	var names []string
 	err := l.update(ctx, func(s *state) error {
-		if count < 1 || len(s.Nodes)+count > MaxNodes {
+		if m.Count < 1 || len(s.Nodes)+m.Count > MaxNodes {
 			return fmt.Errorf("%w: cannot add %d nodes to the existing %d; a lab "+
-				"supports 1 to %d nodes", ErrUsage, count, len(s.Nodes), MaxNodes)
+				"supports 1 to %d nodes", ErrUsage, m.Count, len(s.Nodes), MaxNodes)
 		}
-		config, err := os.ReadFile(l.configPath())
-		if err != nil && !errors.Is(err, os.ErrNotExist) {
-			return fmt.Errorf("read configuration: %w", err)
+		var err error
+		if m.Config == nil {
+			if m.Config, err = os.ReadFile(l.configPath()); err != nil && !errors.Is(err, os.ErrNotExist) {
+				return fmt.Errorf("read configuration: %w", err)
+			}
 		}
 		before := len(s.Nodes)
-		err = l.addNodes(ctx, s, count, nil, config, false)
+		err = l.addNodes(ctx, s, m, nil, false)
 		for _, n := range s.Nodes[before:] {
 			names = append(names, n.Name)
 		}
@@ -137,14 +153,15 @@ func (l *Lab) Add(ctx context.Context, count int) ([]string, error) {
 	return names, err
 }
 
-func (l *Lab) addNodes(
-	ctx context.Context, s *state, count int, perNode map[string][]byte, common []byte, sequential bool,
-) error {
+func (l *Lab) addNodes(ctx context.Context, s *state, m Machines, perNode map[string][]byte, sequential bool) error {
 	var added []*node
-	for range count {
-		n := &node{Number: len(s.Nodes) + 1, HardwareID: newHardwareID()}
+	for range m.Count {
+		n := &node{Number: len(s.Nodes) + 1, HardwareID: newHardwareID(), LAN: m.LAN}
 		n.Name = nodeName(n.Number)
 		n.NAT, n.Env = l.opts.NAT[n.Name], l.opts.NodeEnv[n.Name]
+		if n.LAN != "" {
+			n.NAT = NATRestricted
+		}
 		if err := makeNodeDir(l.NodeDir(n.Name)); err != nil {
 			return err
 		}
@@ -153,7 +170,7 @@ func (l *Lab) addNodes(
 		}
 		config, ok := perNode[n.Name]
 		if !ok {
-			config = common
+			config = m.Config
 		}
 		if config != nil {
 			if err := durable.WriteFile(l.oemPath(n.Name), config, 0o600); err != nil {
@@ -204,7 +221,7 @@ func (l *Lab) powerOn(ctx context.Context, s *state, nodes []*node) error {
 		if err := removeCgroups(ctx, l.dir, n.Name); err != nil {
 			return err
 		}
-		if err := l.startRouter(ctx, s, n); err != nil {
+		if err := l.startRouter(ctx, s, s.uplink(n)); err != nil {
 			return err
 		}
 		const namespaces = syscall.CLONE_NEWNET | syscall.CLONE_NEWNS | syscall.CLONE_NEWPID | syscall.CLONE_NEWUTS
@@ -253,7 +270,7 @@ func (l *Lab) powerOn(ctx context.Context, s *state, nodes []*node) error {
 func (l *Lab) task(s *state, n *node) *nodeTask {
 	return &nodeTask{
 		Dir: l.NodeDir(n.Name), Log: l.logPath(n.Name), Addr: n.addr(s.Subnet), Subnet: s.Subnet, NoDHCP: s.NoDHCP,
-		NAT: n.NAT != NATNone, Hostname: l.hostname(n.Name),
+		LANAddr: s.lanAddr(n), Hostname: l.hostname(n.Name),
 		HardwareID: n.HardwareID, Binary: s.Binary, K3s: s.K3s, Binds: s.Binds, Env: slices.Concat(s.Env, n.Env),
 	}
 }
@@ -362,6 +379,13 @@ func (l *Lab) killProcesses(ctx context.Context, s *state) error {
 			all = append(all, n.Init, n.Router, n.DelayProcess)
 		}
 		all = append(all, s.Switch)
+		if !s.Shared {
+			guests, err := processesInNetNS(s.Switch)
+			if err != nil {
+				return err
+			}
+			all = append(all, guests...)
+		}
 		if s.Shared && s.Switch.isAlive() {
 			if err := s.leaveBridge(); err != nil {
 				return err
@@ -430,7 +454,7 @@ func (l *Lab) NodeAddr(name string) (netip.Addr, error) {
 	if err != nil {
 		return netip.Addr{}, err
 	}
-	return n.addr(s.Subnet), nil
+	return s.uplink(n).addr(s.Subnet), nil
 }
 
 // SwitchAddr returns the address of the lab's switch, which every node can reach.

@@ -145,7 +145,7 @@ func TestLab_IsolatesNodes(t *testing.T) {
 }
 
 func TestLabExec_PassesStreamsAndExitCode(t *testing.T) {
-	l := labUp(t, Options{})
+	l := labUp(t, Options{Nodes: 1})
 	var out strings.Builder
 	err := l.Run(t.Context(), "n1",
 		Command{Args: []string{"sh", "-c", "cat; exit 7"}, Stdin: strings.NewReader("in"), Stdout: &out})
@@ -166,7 +166,7 @@ func TestLabExec_PassesStreamsAndExitCode(t *testing.T) {
 }
 
 func TestLabKill_KeepsOnlyPersistentData(t *testing.T) {
-	l := labUp(t, Options{Until: MilestoneSeen})
+	l := labUp(t, Options{Nodes: 1, Until: MilestoneSeen})
 	ctx := t.Context()
 	_, err := l.Exec(ctx, "n1", "sh", "-c",
 		"echo kept | tee /usr/local/f /var/lib/rancher/f /etc/rancher/f; echo lost | tee /etc/f /run/f /tmp/f /f; hostname other")
@@ -321,7 +321,7 @@ func TestLabUp_KeepsLabAndExplainsTimeout(t *testing.T) {
 	checkNoLeaks(t)
 	var progress strings.Builder
 	l, err := New(withTestDefaults(Options{
-		Dir: filepath.Join(t.TempDir(), "lab"), Until: MilestoneRoles, Timeout: time.Second, Progress: &progress,
+		Nodes: 1, Dir: filepath.Join(t.TempDir(), "lab"), Until: MilestoneRoles, Timeout: time.Second, Progress: &progress,
 	}))
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, l.Down(context.WithoutCancel(t.Context()))) })
@@ -418,7 +418,7 @@ func TestLabDown_FindsLabWithLostState(t *testing.T) {
 func TestLabUp_RejectsDirectoryInUse(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "thesis.tex"), nil, 0o600))
-	l, err := New(Options{Dir: dir})
+	l, err := New(Options{Nodes: 1, Dir: dir})
 	require.NoError(t, err)
 	require.Equal(t, 2, ExitCode(l.Up(t.Context())))
 	require.NoError(t, l.Down(t.Context()))
@@ -524,7 +524,7 @@ func countDelivered(t *testing.T, l *Lab, from, to string, count int) int {
 }
 
 func TestListenSwitch_IsReachableFromNodes(t *testing.T) {
-	l := labUp(t, Options{})
+	l := labUp(t, Options{Nodes: 1})
 	listener, err := l.ListenSwitch(t.Context(), ":0")
 	require.NoError(t, err)
 	server := &http.Server{
@@ -558,7 +558,7 @@ func TestCloneState_CopiesPersistentData(t *testing.T) {
 }
 
 func TestSave_OtherLabStartsWithSameDataAndHardware(t *testing.T) {
-	first, saved := labUp(t, Options{Until: MilestoneSeen}), t.TempDir()
+	first, saved := labUp(t, Options{Nodes: 1, Until: MilestoneSeen}), t.TempDir()
 	const describe = `echo "$MUSTER_HARDWARE_ID"; stat -c '%a %s %y' /usr/local/identity`
 	want, err := first.Exec(t.Context(), "n1", "sh", "-ec", "umask 077; echo secret >/usr/local/identity; "+describe)
 	require.NoError(t, err)
@@ -575,7 +575,7 @@ func TestSave_OtherLabStartsWithSameDataAndHardware(t *testing.T) {
 }
 
 func TestLabLogs_FollowsAgent(t *testing.T) {
-	l := labUp(t, Options{Until: MilestoneSeen})
+	l := labUp(t, Options{Nodes: 1, Until: MilestoneSeen})
 	var once strings.Builder
 	require.NoError(t, l.Logs(t.Context(), "n1", &once, false))
 	require.Contains(t, once.String(), "fake agent of")

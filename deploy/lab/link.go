@@ -25,6 +25,14 @@ const (
 	DropOut  Direction = "out"
 )
 
+// hasPort reports whether the node, or a router of its own, is connected to the switch.
+func (n *node) hasPort() bool {
+	if n.NAT != NATNone {
+		return n.Router.isAlive()
+	}
+	return n.Init.isAlive()
+}
+
 // maxDelay limits a link's delay. Longer delays would only fill the queue.
 const maxDelay = 10 * time.Second
 
@@ -40,6 +48,9 @@ func (l *Lab) Link(ctx context.Context, name string, change LinkChange) error {
 		return fmt.Errorf("%w: loss of %g percent is out of range (0 to 100)", ErrUsage, *change.Loss)
 	}
 	return l.updateNode(ctx, name, func(s *state, n *node) error {
+		if err := s.requireOwnPort(n); err != nil {
+			return err
+		}
 		if change.Loss != nil {
 			n.Loss = *change.Loss
 		}
@@ -61,7 +72,7 @@ func (l *Lab) Link(ctx context.Context, name string, change LinkChange) error {
 			return nil
 		}
 		n.LinkDown = *change.Down
-		if !n.Init.isAlive() {
+		if !n.hasPort() {
 			return nil // applied at boot
 		}
 		h, err := s.netlink()
@@ -107,7 +118,11 @@ func (l *Lab) partition(ctx context.Context, oneWay bool, groups [][]string) err
 				return fmt.Errorf("%w: a group of the partition is empty", ErrUsage)
 			}
 			for _, name := range group {
-				if _, err := s.node(name); err != nil {
+				n, err := s.node(name)
+				if err == nil {
+					err = s.requireOwnPort(n)
+				}
+				if err != nil {
 					return err
 				}
 				if seen[name] {
@@ -147,7 +162,7 @@ func (l *Lab) Heal(ctx context.Context) error {
 		defer h.Close()
 		for _, n := range s.Nodes {
 			n.LinkDown = false
-			if !n.Init.isAlive() {
+			if !n.hasPort() {
 				continue
 			}
 			if err := linkUp(h, portName(s.Subnet, n.Number)); err != nil {

@@ -38,7 +38,7 @@ func (n NAT) isValid() bool {
 
 // All routers use the same LAN subnet, as with factory defaults, so a LAN address does not identify a node.
 var (
-	natNodeAddr   = netip.MustParseAddr("192.168.1.2")
+	natNodeAddr   = netip.MustParseAddr("192.168.1.2") // of the first node
 	natRouterAddr = netip.MustParseAddr("192.168.1.1")
 )
 
@@ -46,8 +46,39 @@ const (
 	natPrefixLen = 24
 	roleRouter   = "router"
 	routerWAN    = "wan0" // to the switch
-	routerLAN    = "lan0" // to the node
+	routerLAN    = "lan0" // a bridge to the nodes
 )
+
+// lan returns the nodes that share n's router, including n.
+func (s *state) lan(n *node) []*node {
+	if n.LAN == "" {
+		return []*node{n}
+	}
+	return slices.DeleteFunc(slices.Clone(s.Nodes), func(other *node) bool { return other.LAN != n.LAN })
+}
+
+// uplink returns the node whose router, switch port and address n uses: the first of its LAN.
+func (s *state) uplink(n *node) *node { return s.lan(n)[0] }
+
+// requireOwnPort rejects a node that has no switch port, because faults are injected there.
+func (s *state) requireOwnPort(n *node) error {
+	if first := s.uplink(n); first != n {
+		return fmt.Errorf("%w: %s shares the router of %s; name %[3]s to affect their uplink", ErrUsage, n.Name, first.Name)
+	}
+	return nil
+}
+
+// lanAddr returns a node's address behind its router, or the zero value if it has no router.
+func (s *state) lanAddr(n *node) netip.Addr {
+	if n.NAT == NATNone {
+		return netip.Addr{}
+	}
+	addr := natNodeAddr
+	for range slices.Index(s.lan(n), n) {
+		addr = addr.Next()
+	}
+	return addr
+}
 
 // ParseNAT parses the values of --nat, each NUMBER or NUMBER:KIND. The default kind is restricted.
 func ParseNAT(values []string) (map[string]NAT, error) {
@@ -138,18 +169,29 @@ func (s *state) connectRouter(n *node) error {
 	}); err != nil {
 		return fmt.Errorf("add the default route: %w", err)
 	}
-	return nil
+	lan := newBridge(routerLAN)
+	if err := inside.LinkAdd(lan); err != nil {
+		return fmt.Errorf("create bridge %s: %w", routerLAN, err)
+	}
+	if err := addAddr(inside, lan, natRouterAddr, natPrefixLen); err != nil {
+		return err
+	}
+	return linkUp(inside, routerLAN)
 }
 
 // connectToRouter connects a newly started node to its router.
 func (s *state) connectToRouter(n *node) error {
-	h, err := handleAt(n.Router.PID)
+	h, err := handleAt(s.uplink(n).Router.PID)
 	if err != nil {
 		return err
 	}
 	defer h.Close()
-	if err := removeLink(h, routerLAN); err != nil {
+	if err := removeLink(h, n.Name); err != nil {
 		return err
+	}
+	lan, err := h.LinkByName(routerLAN)
+	if err != nil {
+		return fmt.Errorf("find bridge %s: %w", routerLAN, err)
 	}
 	inside, err := netns.GetFromPid(n.Init.PID)
 	if err != nil {
@@ -157,32 +199,26 @@ func (s *state) connectToRouter(n *node) error {
 	}
 	defer inside.Close()
 	cable := &netlink.Veth{
-		LinkAttrs: netlink.LinkAttrs{Name: routerLAN, TxQLen: 1000},
+		LinkAttrs: netlink.LinkAttrs{Name: n.Name, MasterIndex: lan.Attrs().Index, TxQLen: 1000},
 		PeerName:  nodeLink, PeerHardwareAddr: nodeMAC(s.Subnet, n.Number), PeerNamespace: netlink.NsFd(inside),
 	}
 	if err := h.LinkAdd(cable); err != nil {
 		return fmt.Errorf("connect %s to its router: %w", n.Name, err)
 	}
-	link, err := h.LinkByName(routerLAN)
-	if err != nil {
-		return fmt.Errorf("find %s: %w", routerLAN, err)
-	}
-	if err := addAddr(h, link, natRouterAddr, natPrefixLen); err != nil {
-		return err
-	}
-	return linkUp(h, routerLAN)
+	return linkUp(h, n.Name)
 }
 
 func (s *state) disconnectFromRouter(n *node) error {
-	if !n.Router.isAlive() {
+	router := s.uplink(n).Router
+	if !router.isAlive() {
 		return nil
 	}
-	h, err := handleAt(n.Router.PID)
+	h, err := handleAt(router.PID)
 	if err != nil {
 		return err
 	}
 	defer h.Close()
-	return removeLink(h, routerLAN)
+	return removeLink(h, n.Name)
 }
 
 // handleAt returns a handle into the network namespace of a process.
@@ -201,20 +237,21 @@ func handleAt(pid int) (*netlink.Handle, error) {
 
 // FlushNATMappings drops all mappings of a node's router, as a router reboot would.
 func (l *Lab) FlushNATMappings(ctx context.Context, name string) error {
-	return l.updateNode(ctx, name, func(_ *state, n *node) error {
+	return l.updateNode(ctx, name, func(s *state, n *node) error {
 		if n.NAT == NATNone {
 			return fmt.Errorf("%w: %s is not behind a router", ErrUsage, name)
 		}
-		return flushMappings(n.Router)
+		return flushMappings(s.uplink(n).Router)
 	})
 }
 
 // SetNAT changes the type of a node's router, as a change of ISP might.
 func (l *Lab) SetNAT(ctx context.Context, name string, kind NAT) error {
-	return l.updateNode(ctx, name, func(_ *state, n *node) error {
+	return l.updateNode(ctx, name, func(s *state, n *node) error {
 		if n.NAT == NATNone || kind == NATNone || !kind.isValid() {
 			return fmt.Errorf("%w: cannot change the NAT of %s to %q", ErrUsage, name, kind)
 		}
+		n = s.uplink(n)
 		n.NAT = kind
 		return errors.Join(writeNAT(n.Router.PID, kind), flushMappings(n.Router))
 	})

@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"fmt"
 	"net"
 	"net/netip"
 	"testing"
@@ -134,6 +135,52 @@ func TestLabNAT_LosesMappingsOnFlush(t *testing.T) {
 	require.NoError(t, l.Restart(t.Context(), "n2"))
 	again := socketIn(t, l, "n2", netip.MustParseAddrPort("192.168.1.2:5000"))
 	server.echo(t, again)
+}
+
+func TestLabLAN_SharesOneRouter(t *testing.T) {
+	l, ctx := labUp(t, Options{Nodes: 1}), t.Context()
+	for _, m := range []Machines{{Count: 1, LAN: "a"}, {Count: 1, LAN: "b"}, {Count: 1, LAN: "a", Config: []byte("spare")}} {
+		_, err := l.AddMachines(ctx, m)
+		require.NoError(t, err)
+	}
+	config, err := l.Exec(ctx, "n4", "cat", "/oem/90_custom.yaml")
+	require.NoError(t, err)
+	require.Equal(t, "spare", config)
+
+	first, second := netip.MustParseAddrPort("192.168.1.2:5000"), netip.MustParseAddrPort("192.168.1.3:5000")
+	neighbour, spare := observer{socketIn(t, l, "n2", first), first}, socketIn(t, l, "n4", second)
+	require.Equal(t, second, neighbour.echo(t, spare), "no NAT within the LAN")
+
+	server := newObserver(t, l, "n1", 7001)
+	router, err := l.NodeAddr("n4")
+	require.NoError(t, err)
+	require.Equal(t, router, server.echo(t, neighbour.conn).Addr())
+	require.NotEqual(t, router, server.echo(t, socketIn(t, l, "n3", first)).Addr())
+	require.NoError(t, l.Kill(ctx, "n2"))
+	require.Equal(t, router, server.echo(t, spare).Addr(), "the router outlives its first node")
+
+	require.ErrorIs(t, l.Link(ctx, "n4", LinkChange{Down: new(true)}), ErrUsage)
+	require.ErrorIs(t, l.Partition(ctx, []string{"n1"}, []string{"n4"}), ErrUsage)
+	require.NoError(t, l.Heal(ctx))
+}
+
+func TestLabSwitch_RunsProgramsUntilDown(t *testing.T) {
+	l, ctx := labUp(t, Options{}), t.Context()
+	address, err := l.SwitchAddr()
+	require.NoError(t, err)
+	out, err := l.Exec(ctx, Switch, "sh", "-ec", `test -f "$MUSTER_LAB_DIR/lab.json"
+		ip -o address | grep -qF " $MUSTER_LAB_SWITCH/"
+		sleep 1000 >/dev/null 2>&1 &
+		echo $MUSTER_LAB_SWITCH $!`)
+	require.NoError(t, err)
+	got, pid := "", 0
+	_, err = fmt.Sscan(out, &got, &pid)
+	require.NoError(t, err)
+	require.Equal(t, address.String(), got)
+	background, err := processIDOf(pid)
+	require.NoError(t, err)
+	require.NoError(t, l.Down(ctx))
+	require.False(t, background.isAlive())
 }
 
 func TestParseNAT_ParsesFlagValues(t *testing.T) {

@@ -35,7 +35,7 @@ type nodeTask struct {
 	Addr       netip.Addr        `json:"addr"` // on the switch
 	Subnet     int               `json:"subnet"`
 	NoDHCP     bool              `json:"no_dhcp"`
-	NAT        bool              `json:"nat"` // eth0 is connected to the node's own router
+	LANAddr    netip.Addr        `json:"lan_addr"` // valid if eth0 is connected to a router
 	Hostname   string            `json:"hostname"`
 	HardwareID string            `json:"hardware_id"`
 	Binary     string            `json:"binary"`
@@ -95,8 +95,8 @@ func initNode(task *nodeTask) (func() error, error) {
 
 func setUpLink(task *nodeTask) error {
 	address, mask, gateway := task.Addr, subnetPrefixLen, subnetAddr(task.Subnet, switchHost)
-	if task.NAT {
-		address, mask, gateway = natNodeAddr, natPrefixLen, natRouterAddr
+	if task.LANAddr.IsValid() {
+		address, mask, gateway = task.LANAddr, natPrefixLen, natRouterAddr
 	}
 	h, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {

@@ -22,11 +22,11 @@ const MaxNodes = 250
 // helmPath is the path of the helm binary in a node.
 const helmPath = "/usr/local/bin/helm"
 
-// Options configures a lab. Every field has a useful zero value, so Options{Nodes: 3, Config: c} is enough.
+// Options configures a lab. Options{Nodes: 3, Config: c} is enough.
 type Options struct {
 	// Dir holds all state of the lab; it is created, replaced by Up and removed by Down. Default: see [DefaultDir].
 	Dir string
-	// Nodes is how many nodes to start, n1 to nN. Default 1.
+	// Nodes is how many nodes to start, n1 to nN. [Lab.Add] adds more.
 	Nodes int
 	// Config is the cloud-config of every node, written to /oem/90_custom.yaml. If nil, /oem is empty.
 	Config []byte
@@ -78,9 +78,8 @@ func (o *Options) applyDefaults() error {
 		return fmt.Errorf("lab directory %q: %w", o.Dir, err)
 	}
 	o.Dir = dir
-	o.Nodes = cmp.Or(o.Nodes, 1)
 	if o.Nodes < 0 || o.Nodes > MaxNodes {
-		return fmt.Errorf("%w: %d nodes requested; a lab supports 1 to %d nodes", ErrUsage, o.Nodes, MaxNodes)
+		return fmt.Errorf("%w: %d nodes requested; a lab supports at most %d", ErrUsage, o.Nodes, MaxNodes)
 	}
 	if o.Bridge != "" && !bridgeNameRE.MatchString(o.Bridge) {
 		return fmt.Errorf("%w: bridge name %q must be a lower-case letter followed by up to 14 letters, digits or '-'",

@@ -115,6 +115,26 @@ func readStat(pid int) (start uint64, exited bool, err error) {
 
 // labProcesses finds the processes of the lab in dir by their arguments, as a fallback for lab.json.
 func labProcesses(dir string) ([]processID, error) {
+	return findProcesses(func(p processID) bool {
+		line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", p.PID)) // it may have exited
+		args := strings.Split(strings.TrimSuffix(string(line), "\x00"), "\x00")
+		return len(args) == 5 && args[1] == InitCommand && args[3] == dir
+	})
+}
+
+// processesInNetNS finds the processes in the network namespace of holder, except this one.
+func processesInNetNS(holder processID) ([]processID, error) {
+	space, _ := os.Readlink(netNSPath(holder))
+	if space == "" || !holder.isAlive() { // checked afterwards, because the PID may have been reused
+		return nil, nil
+	}
+	return findProcesses(func(p processID) bool {
+		other, _ := os.Readlink(netNSPath(p)) // it may have exited
+		return other == space && p.PID != os.Getpid()
+	})
+}
+
+func findProcesses(match func(processID) bool) ([]processID, error) {
 	entries, err := os.ReadDir("/proc")
 	if err != nil {
 		return nil, fmt.Errorf("list processes: %w", err)
@@ -125,16 +145,7 @@ func labProcesses(dir string) ([]processID, error) {
 		if err != nil {
 			continue
 		}
-		p, err := processIDOf(pid)
-		if err != nil {
-			continue // exited in the meantime
-		}
-		line, err := os.ReadFile(filepath.Join("/proc", entry.Name(), "cmdline"))
-		if err != nil {
-			continue
-		}
-		args := strings.Split(strings.TrimSuffix(string(line), "\x00"), "\x00")
-		if len(args) == 5 && args[1] == InitCommand && args[3] == dir {
+		if p, err := processIDOf(pid); err == nil && match(p) { // an error means that it has exited
 			found = append(found, p)
 		}
 	}

@@ -46,6 +46,7 @@ type node struct {
 	Init         processID     `json:"init"`          // its PID 1; zero when the power is off
 	Env          []string      `json:"env,omitempty"` // added to the lab's
 	NAT          NAT           `json:"nat,omitempty"`
+	LAN          string        `json:"lan,omitempty"`   // nodes with the same name share the first one's router
 	Router       processID     `json:"router,omitzero"` // stays on when the node is off
 	LinkDown     bool          `json:"link_down,omitempty"`
 	Loss         float64       `json:"loss,omitempty"`         // percent, each way
@@ -67,6 +68,9 @@ func (s *state) node(name string) (*node, error) {
 		if n.Name == name {
 			return n, nil
 		}
+	}
+	if len(s.Nodes) == 0 {
+		return nil, fmt.Errorf("%w: unknown node %q; add nodes with `muster lab add`", ErrUsage, name)
 	}
 	return nil, fmt.Errorf("%w: unknown node %q; this lab has n1 to %s", ErrUsage, name, nodeName(len(s.Nodes)))
 }

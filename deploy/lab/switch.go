@@ -30,6 +30,8 @@ const (
 	claimLock   = "@muster-lab/lock"
 )
 
+var errNoSwitch = errors.New("the lab's switch process has exited; recreate the lab with `muster lab up`")
+
 // subnetPrefixLen is the same for all labs, so that labs on one bridge reach each other without a router.
 const subnetPrefixLen = 16
 
@@ -130,11 +132,7 @@ func (s *state) setUpBridge() error {
 	if err := linkUp(h, "lo"); err != nil {
 		return err
 	}
-	off := false // without a multicast querier, snooping would drop group traffic
-	// Without a fixed MAC address, the bridge's address would change as nodes are connected.
-	address := net.HardwareAddr{0x02, 0x4d, 0x55, 0x53, 0x54, 0xfe}
-	bridge := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: s.Bridge, HardwareAddr: address}, MulticastSnooping: &off}
-	if err := h.LinkAdd(bridge); err != nil && !(s.Shared && errors.Is(err, os.ErrExist)) {
+	if err := h.LinkAdd(newBridge(s.Bridge)); err != nil && !(s.Shared && errors.Is(err, os.ErrExist)) {
 		return fmt.Errorf("create bridge %s: %w", s.Bridge, err)
 	}
 	link, err := h.LinkByName(s.Bridge)
@@ -145,6 +143,13 @@ func (s *state) setUpBridge() error {
 		return err
 	}
 	return linkUp(h, s.Bridge)
+}
+
+func newBridge(name string) *netlink.Bridge {
+	off := false // without a multicast querier, snooping would drop group traffic
+	// Without a fixed MAC address, the bridge's address would change as nodes are connected.
+	address := net.HardwareAddr{0x02, 0x4d, 0x55, 0x53, 0x54, 0xfe}
+	return &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: name, HardwareAddr: address}, MulticastSnooping: &off}
 }
 
 // leaveBridge removes this lab's ports, address and rules from a switch that other labs still use.
@@ -235,7 +240,7 @@ func (s *state) netlink() (*netlink.Handle, error) {
 		if err == nil {
 			_ = ns.Close() // read-only
 		}
-		return nil, errors.New("the lab's switch process has exited; recreate the lab with `muster lab up`")
+		return nil, errNoSwitch
 	}
 	defer ns.Close()
 	h, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)

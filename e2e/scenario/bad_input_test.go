@@ -128,7 +128,7 @@ func TestCLI_RejectsInvalidUsage(t *testing.T) {
 		{"ledger", "get", "a", "b"},
 		{"agent", "--port", "many"},
 		{"token", "generate", "--bootstrap", "nowhere"},
-		{"lab", "up", "--nodes", "0"},
+		{"lab", "up", "--nodes", "-1"},
 		{"lab", "up", "--nodes", "1", "--config", "/no/such/file"},
 		{"lab", "up", "--until", "perfect"},
 	} {
