@@ -42,6 +42,7 @@ nav:
       - glossary.md
       - CHANGELOG.md
   - Tutorials:
+      - tutorials/fleet.md
       - tutorials/quick-start.md
       - tutorials/first-site.md
   - Guides:

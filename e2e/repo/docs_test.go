@@ -57,6 +57,11 @@ func anchors(document string) []string {
 	return found
 }
 
+// The limit includes the commands and their output, because a reader has an hour for all of it.
+func TestFleetTutorial_HasAtMost3000Words(t *testing.T) {
+	require.LessOrEqual(t, len(strings.Fields(readFile(t, "docs/tutorials/fleet.md"))), 3000)
+}
+
 func TestBenchmarksDoc_NamesDateHostAndCommandOfTables(t *testing.T) {
 	origin := regexp.MustCompile(`(?m)^\d{4}-\d\d-\d\d.*, on .+\nRepeat:`)
 	for section := range strings.SplitSeq(readFile(t, "docs/reference/benchmarks.md"), "\n## ") {

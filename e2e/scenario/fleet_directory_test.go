@@ -28,12 +28,12 @@ type shopFleet struct {
 	carolKey      string
 }
 
-// startShops leaves the shops installed and accepted. The lab has one NAT per node, so the two machines of shop-b share
-// its LAN instead, and a firewall keeps the laptop from reaching them directly.
+// startShops leaves the shops installed and accepted. The two machines of shop-b are on the lab's switch, so a
+// firewall keeps the laptop from reaching them directly.
 func startShops(t *testing.T) (*shopFleet, *publisher) {
 	idle := newConfig(t)
 	idle.NoK3s, idle.JoinOnly = true, true
-	sops := findTool(t, "github.com/getsops/sops/v3/cmd/sops@v3.13.1")
+	sops := findTool(t, sopsPackage)
 	f := &shopFleet{testFleet: &testFleet{laptop: "n5"}, relayDenyFile: filepath.Join(t.TempDir(), "deny.txt")}
 	f.testSite = startSite(t, 5, idle, withoutK3sBinary, withImage(buildImage(t, "v1", nil)), func(o *siteOptions) {
 		o.NAT = map[string]lab.NAT{"n1": lab.NATSymmetric, "n4": lab.NATSymmetric, "n5": lab.NATSymmetric}

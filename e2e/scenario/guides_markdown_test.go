@@ -16,14 +16,17 @@ import (
 //   - A yaml block whose first line is "# PATH" is a file.
 //   - An sh block is one command.
 //   - In a console block, "$ " starts a command, "/ # " starts a line of input for an interactive shell, and other lines
-//     are output.
+//     are output. What follows "[y/N] " in the output is input too.
 //
 // A comment such as <!-- test: as anna, fails --> on the line before a block sets options: "skip" omits the block,
 // "as anna" selects the second laptop, "fails" means that the block's last command must fail, and "in a fleet" leaves
-// the block to a scenario that has a fleet directory.
+// the block to a scenario that has a fleet directory. In the tutorial, "until it succeeds" repeats the block's first
+// command, and so does "until TEXT" while its output lacks TEXT.
 type guideStep struct {
 	heading                string // of the enclosing section
 	asAnna, fails, inFleet bool
+	repeats                bool
+	until                  string
 
 	path, content          string
 	command, input, output string
@@ -34,10 +37,10 @@ var (
 	guideFileName = regexp.MustCompile(`^# (\S+\.yaml)\n`)
 )
 
-// readGuide returns the steps of a page in docs/guides, except those with the option "skip".
-func readGuide(t *testing.T, page string) (steps []guideStep) {
+// readPage returns the steps of a page in docs, except those with the option "skip".
+func readPage(t *testing.T, page string) (steps []guideStep) {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join("..", "..", "docs", "guides", page+".md"))
+	text, err := os.ReadFile(filepath.Join("..", "..", "docs", page+".md"))
 	require.NoError(t, err)
 	var heading string
 	for _, match := range guideBlock.FindAllStringSubmatch(string(text), -1) {
@@ -49,6 +52,7 @@ func readGuide(t *testing.T, page string) (steps []guideStep) {
 		step := guideStep{heading: heading, asAnna: slices.Contains(options, "as anna")}
 		step.inFleet = slices.Contains(options, "in a fleet")
 		file := guideFileName.FindStringSubmatch(body)
+		first := len(steps)
 		switch {
 		case slices.Contains(options, "skip"):
 		case language == "yaml" && file != nil:
@@ -62,6 +66,9 @@ func readGuide(t *testing.T, page string) (steps []guideStep) {
 		}
 		if slices.Contains(options, "fails") {
 			steps[len(steps)-1].fails = true
+		}
+		if text, ok := strings.CutPrefix(match[2], "until "); ok {
+			steps[first].repeats, steps[first].until = true, strings.TrimPrefix(text, "it succeeds")
 		}
 	}
 	require.NotEmpty(t, steps)
@@ -79,9 +86,10 @@ func splitTranscript(template guideStep, transcript string) (steps []guideStep) 
 		last := &steps[len(steps)-1]
 		if input, ok := strings.CutPrefix(line, "/ # "); ok {
 			last.input += input
-		} else {
-			last.output += line
+			continue
 		}
+		_, answer, _ := strings.Cut(line, "[y/N] ")
+		last.input, last.output = last.input+answer, last.output+line
 	}
 	return steps
 }

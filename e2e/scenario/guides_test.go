@@ -70,7 +70,7 @@ func startGuideSite(t *testing.T) *guideSite {
 	laptop := newConfig(t) // a different token; the agents are killed below
 	laptop.NoK3s, laptop.JoinOnly = true, true
 	certificate, caFile := newRegistryCertificate(t)
-	crane := findTool(t, "github.com/google/go-containerregistry/cmd/crane@v0.21.6")
+	crane := findTool(t, cranePackage)
 	cosign := findTool(t, "github.com/sigstore/cosign/v3/cmd/cosign@v3.0.4")
 	g := &guideSite{t: t, keyDir: t.TempDir()}
 	generate := exec.CommandContext(t.Context(), cosign, "generate-key-pair")
@@ -95,6 +95,11 @@ func startGuideSite(t *testing.T) *guideSite {
 	g.enrol(annaLaptop, "anna", "operator")
 	return g
 }
+
+const (
+	cranePackage = "github.com/google/go-containerregistry/cmd/crane@v0.21.6"
+	sopsPackage  = "github.com/getsops/sops/v3/cmd/sops@v3.13.1"
+)
 
 // findTool returns the path of a Go program in PATH. If it is missing, it builds the given package and version.
 func findTool(t *testing.T, pkg string) string {
@@ -166,7 +171,7 @@ func (g *guideSite) enrol(laptop, user, role string) {
 
 // follow runs a guide's steps and logs the transcript. before holds what to do ahead of a section, by its heading.
 func (g *guideSite) follow(page string, before map[string]func()) {
-	for _, step := range readGuide(g.t, page) {
+	for _, step := range readPage(g.t, "guides/"+page) {
 		if step.inFleet {
 			continue
 		}
@@ -199,8 +204,9 @@ func (g *guideSite) writeFile(step guideStep) {
 	}
 }
 
-// shellPrelude keeps variables from one command to the next, as an interactive shell does.
-const shellPrelude = `cd; touch .variables; . ./.variables; trap 'export -p >~/.variables' EXIT; set -ae -o pipefail
+// shellPrelude keeps variables and functions from one command to the next, as an interactive shell does.
+const shellPrelude = `cd; touch .variables; . ./.variables; trap '{ export -p; declare -f; } >~/.variables' EXIT
+set -ae -o pipefail
 `
 
 // runStep returns the combined output of a step's command.

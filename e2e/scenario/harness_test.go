@@ -142,8 +142,9 @@ type siteOptions struct {
 	lab.Options
 	hasRealPods bool
 	// For the scheduler.
-	k3sServers int
-	skipsQueue bool
+	k3sServers     int
+	skipsQueue     bool
+	needsWholeHost bool
 }
 
 type siteOption func(*siteOptions)

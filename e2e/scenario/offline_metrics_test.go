@@ -81,7 +81,6 @@ func (s *testSite) onSwitch(args ...string) *exec.Cmd {
 // serveOnSwitch runs a server in the switch's network namespace until the test ends.
 func (s *testSite) serveOnSwitch(args ...string) {
 	s.t.Helper()
-	require.NoError(s.t, s.onSwitch("ip", "link", "set", "lo", "up").Run())
 	server := s.onSwitch(args...)
 	server.Stderr = s.t.Output()
 	require.NoError(s.t, server.Start())

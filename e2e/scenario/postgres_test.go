@@ -64,11 +64,11 @@ type postgresSite struct {
 	client *postgresClient
 }
 
-// packPostgresExample packs the example, with local sources for the operator's chart and for the images.
-func packPostgresExample(t *testing.T, dir string) string {
+// useLocalPostgres makes the copy of the example in dir take the operator's chart and the images from
+// e2e/postgres/build.
+func useLocalPostgres(t *testing.T, dir string) {
 	t.Helper()
 	built := runBuildScript(t, "../postgres/build")
-	require.NoError(t, os.CopyFS(dir, os.DirFS(postgresExample)))
 	read := func(name string, into any) {
 		text, err := os.ReadFile(filepath.Join(dir, name))
 		require.NoError(t, err)
@@ -92,13 +92,15 @@ func packPostgresExample(t *testing.T, dir string) string {
 	}
 	text, err := yaml.Marshal(bundle)
 	require.NoError(t, err)
-	return packBundle(t, dir, "v1", map[string]string{"bundle.yaml": string(text)})
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "bundle.yaml"), text, 0o600))
 }
 
 func startPostgres(t *testing.T, shape siteShape) *postgresSite {
 	t.Helper()
 	dir, config := t.TempDir(), newConfig(t)
-	bundle := packPostgresExample(t, dir)
+	require.NoError(t, os.CopyFS(dir, os.DirFS(postgresExample)))
+	useLocalPostgres(t, dir)
+	bundle := packBundle(t, dir, "v1", nil)
 	values := map[string]any{"db": map[string]any{"instances": shape.nodes}}
 	config.Extra = map[string]any{"applications": map[string]any{"values": values}}
 	site, _ := shape.start(t, config, t.TempDir(), withAddons(t), withHelm(t), withDir(dir))

@@ -60,7 +60,7 @@ func startBackupShop(t *testing.T) *backupShop {
 	dir, buckets, rclone := t.TempDir(), t.TempDir(), findRclone(t)
 	require.NoError(t, os.CopyFS(dir, os.DirFS(backupExample)))
 	require.NoError(t, os.Symlink(resticImage(t)+"/image.tar", dir+"/restic.tar"))
-	bundle, sops := packBundle(t, dir, "v1", nil), findTool(t, "github.com/getsops/sops/v3/cmd/sops@v3.13.1")
+	bundle, sops := packBundle(t, dir, "v1", nil), findTool(t, sopsPackage)
 	s := &backupShop{testFleet: startFleet(t, 1, true, withK3sServers(1), withAddons(t), withHelm(t), withDir(dir),
 		func(o *siteOptions) {
 			o.Binds["/usr/local/bin/sops"] = sops
@@ -72,7 +72,7 @@ func startBackupShop(t *testing.T) *backupShop {
 	address, err := s.SwitchAddr()
 	require.NoError(t, err)
 	s.names = strings.NewReplacer("shop-0042", "shop-n1", "https://s3.example", fmt.Sprintf("http://%s:9000", address))
-	s.steps = slices.DeleteFunc(readGuide(t, "storage"), func(step guideStep) bool { return !step.inFleet })
+	s.steps = slices.DeleteFunc(readPage(t, "guides/storage"), func(step guideStep) bool { return !step.inFleet })
 
 	sopsKey, err := age.GenerateX25519Identity()
 	require.NoError(t, err)

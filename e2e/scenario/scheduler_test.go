@@ -18,6 +18,9 @@ const (
 
 // cpuCost estimates the load of a site, in percent of one core.
 func (o *siteOptions) cpuCost() int {
+	if o.needsWholeHost {
+		return scheduler.capacity
+	}
 	cost := o.Nodes * agentCost
 	if o.k3sServers > 0 {
 		cost += o.k3sServers*k3sServerCost + max(0, o.Nodes-o.k3sServers)*k3sAgentCost
@@ -35,6 +38,9 @@ func (o *siteOptions) cpuCost() int {
 func withK3sServers(count int) siteOption {
 	return func(o *siteOptions) { o.k3sServers = count }
 }
+
+// withWholeHost runs a site alone. It is for a scenario that adds its nodes later, and keeps all cores busy.
+func withWholeHost(o *siteOptions) { o.needsWholeHost = true }
 
 // withoutQueue starts a site at once, although its cost counts. It is for the few scenarios that mostly wait and take
 // much longer than the others in their suite, which would otherwise end with one of them running alone.
