@@ -74,6 +74,7 @@ func TestSitesSpare_HasCurrentTokenAndNoMastersSecret(t *testing.T) {
 	require.NotContains(t, spare, f.relay.Witness.String())
 	f.require(api.ExitOK, "", "config", "validate", file)
 	m.with(func() { require.Equal(t, []api.ApprovalRequest{{Machines: 1, Add: true, Hours: 168}}, m.approvals) })
+	require.Contains(t, f.require(api.ExitOK, "", "sites", "spare", "shop-0000", "--out", "-").Stderr, "node approve")
 	f.require(api.ExitRefused, "", "sites", "spare", "shop-0000", "--out", file)
 	f.require(api.ExitUsage, "", "sites", "spare", "shop-0000", "--out", filepath.Join(f.laptop.SitesDir(), "spare"))
 

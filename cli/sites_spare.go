@@ -22,8 +22,9 @@ func newSitesSpareCommand() *cobra.Command {
 the site's current token, so keep it secret. It has none of the masters' secrets.
 If the site does not respond, the token comes from the directory.
 
-A spare only joins the site. With --rebuild, the machines bootstrap a new site,
-which replaces the lost one once you have run ` + "`muster sites accept NAME`" + `.`,
+A spare only joins the site, once it is approved. --admit does that in advance;
+omit it for a spare that goes on a shelf. With --rebuild, the machines bootstrap
+a new site, which replaces the lost one after ` + "`muster sites accept NAME`" + `.`,
 		Example: `  muster sites spare shop-0042 --out spare.yaml --admit 7d
   muster sites spare shop-0042 --out shop-0042.yaml --rebuild`,
 	}
@@ -63,6 +64,9 @@ which replaces the lost one once you have run ` + "`muster sites accept NAME`" +
 				"Once the machines run, use `muster sites accept %s` and `muster sites apply %[1]s`.\n", args[0])
 		case admit > 0:
 			return admitSpare(c, args[0], time.Duration(admit))
+		default:
+			fmt.Fprintf(c.ErrOrStderr(), "Unless you have changed p2p.join, the machine needs an approval. "+
+				"When it is sent to the site, run `muster --site %s node approve --lan 1 --for 7d`.\n", args[0])
 		}
 		return nil
 	}

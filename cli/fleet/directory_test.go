@@ -60,10 +60,10 @@ func TestRender_FollowsMergeRules(t *testing.T) {
 		},
 		"labels conflict by null": {region: "a: {x: 1}", ring: "a: null", err: "conflicts"},
 		"the site decides":        {region: "a: {x: 1}", ring: "a: {x: 2}", site: "a: {x: 3}", want: "a: {x: 3}"},
-		"relays turn the DHT off": {base: "p2p.relays: [r]", want: "p2p: {relays: [r], disable_dht: true}"},
-		"unless it is configured": {
-			base: "p2p.relays: [r]", site: "p2p.dht_enabled: true",
-			want: "p2p: {relays: [r], dht_enabled: true}",
+		"relays change defaults":  {base: "p2p.relays: [r]", want: "p2p: {relays: [r], disable_dht: true, join: approval}"},
+		"but no settings": {
+			base: "p2p.relays: [r]", site: "p2p: {dht_enabled: true, join: lan}",
+			want: "p2p: {relays: [r], dht_enabled: true, join: lan}",
 		},
 		"denied key": {base: "p2p.users: [{key: " + denied + "}, {key: k}]", want: "p2p: {users: [{key: k}]}"},
 		"duplicate":  {base: "p2p.dns: true\np2p: {dns: false}", err: "base.yaml:2:1: p2p: duplicate key"},

@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -101,10 +102,8 @@ func (d *Directory) render(ctx context.Context, site api.Site) (Desired, error) 
 	}
 	p2p := root.Get("p2p")
 	desired.Users, desired.relays = d.allowedUsers(p2p.Get("users")), scalars(p2p.Get("relays"))
-	// Users come through relays, so the public DHT would only help a token holder to find the site.
-	setsDHT := p2p.Get("disable_dht") != nil || p2p.Get("dht_enabled") != nil || p2p.Get("dht_bootstrap") != nil
-	if len(desired.relays) > 0 && !setsDHT {
-		p2p.Set("disable_dht", p2p.Origin, scalar("!!bool", "true"))
+	if len(desired.relays) > 0 {
+		setRemoteDefaults(p2p)
 	}
 	root = root.Sorted()
 	text, err := encode(root)
@@ -113,6 +112,18 @@ func (d *Directory) render(ctx context.Context, site api.Site) (Desired, error) 
 	}
 	desired.Text = string(text)
 	return desired, d.validate(text, root)
+}
+
+// setRemoteDefaults sets the defaults of a site that is managed through relays. Its token has passed through a factory.
+func setRemoteDefaults(p2p *tree.Node) {
+	// The public DHT would only help a token holder to find the site.
+	if setsDHT := cmp.Or(p2p.Get("disable_dht"), p2p.Get("dht_enabled"), p2p.Get("dht_bootstrap")) != nil; !setsDHT {
+		p2p.Set("disable_dht", p2p.Origin, scalar("!!bool", "true"))
+	}
+	// No admin sees who plugs a machine into the site's LAN.
+	if p2p.Get("join") == nil {
+		p2p.Set("join", p2p.Origin, scalar("!!str", string(roles.JoinApproval)))
+	}
 }
 
 // allowedUsers removes the denied keys from p2p.users, so that no revert adds one again, and returns the others.
