@@ -73,9 +73,10 @@ var (
 	})
 	ValuesLost = define(Definition{
 		Code: "ValuesLost", Type: TypeApplicationDegraded, Severity: Warning,
-		Message: "The application is not updated or repaired, because the coordinator does not have the site's " +
-			"values.",
-		Remedy: "Run `muster config apply` with your copy of the site's configuration file.",
+		Message: "The application is not installed, updated or repaired, because the coordinator does not have the " +
+			"site's values.",
+		Remedy: "Run `muster sites apply` in a fleet, or else `muster config apply` with your copy of the site's " +
+			"configuration file.",
 	})
 	ValuesUnused = define(Definition{
 		Code: "ValuesUnused", Type: TypeConfigInvalid, Severity: Warning,

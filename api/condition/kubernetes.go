@@ -151,7 +151,8 @@ var (
 	WitnessNotVoting = define(Definition{
 		Code: "WitnessNotVoting", Type: TypeTiebreakerDegraded, Severity: Warning, SiteWide: true, Degrades: true,
 		Message: "The site's witness does not vote yet, so the site may not survive the loss of a master.",
-		Remedy:  "If this lasts, check that both masters are online and can reach the witness.",
+		Remedy: "A new site of a fleet waits for its first `muster sites apply`. Otherwise, if this lasts, check that " +
+			"both masters are online and can reach the witness.",
 	})
 	WitnessUnreachable = define(Definition{
 		Code: "WitnessUnreachable", Type: TypeTiebreakerDegraded, Severity: Warning, Degrades: true,

@@ -354,7 +354,7 @@ func (c *Controller) hasUnrecordedMember(s *site.Snapshot, vote roles.Tiebreaker
 
 // errNoWitnessPass is returned when neither the ledger nor this node's configuration has the witness's pass.
 var errNoWitnessPass = errors.New("cannot create the tiebreaker, because this master does not have the witness's " +
-	"credentials. Put its complete line in p2p.witness, and run `muster config apply`")
+	"pass. Run `muster sites apply` in a fleet, or else `muster config apply` with the complete line in p2p.witness")
 
 // createVote creates the state of a vote. It is the only request about a vote that needs the witness's pass.
 func (c *Controller) createVote(ctx context.Context, s *site.Snapshot, vote roles.Tiebreaker) error {
