@@ -80,7 +80,7 @@ func startTutorial(t *testing.T) *tutorialReader {
 // shell runs a command in ~/shops, with the variables and functions of the earlier ones, and returns its combined
 // output. A command with input gets a terminal.
 func (r *tutorialReader) shell(command, input string) (string, error) {
-	const timeout = 3 * readyTimeout // `muster sites apply` waits for two rings
+	const timeout = 5 * readyTimeout // the first `muster sites apply` installs PostgreSQL in one ring after the other
 	ctx, cancel := context.WithTimeout(r.t.Context(), timeout)
 	defer cancel()
 	script := shellPrelude + "cd ~/shops\n" + command
@@ -107,7 +107,7 @@ func (r *tutorialReader) follow(step guideStep) (out string, err error) {
 		if err == nil && !strings.Contains(out, step.until) {
 			err = fmt.Errorf("the output lacks %q", step.until)
 		}
-		if err == nil || !step.repeats || time.Since(start) > readyTimeout {
+		if err == nil || !step.repeats || time.Since(start) > 2*readyTimeout {
 			break
 		}
 		hold(r.t, 5*time.Second)
