@@ -60,7 +60,10 @@ func TestRender_FollowsMergeRules(t *testing.T) {
 		},
 		"labels conflict by null": {region: "a: {x: 1}", ring: "a: null", err: "conflicts"},
 		"the site decides":        {region: "a: {x: 1}", ring: "a: {x: 2}", site: "a: {x: 3}", want: "a: {x: 3}"},
-		"relays change defaults":  {base: "p2p.relays: [r]", want: "p2p: {relays: [r], disable_dht: true, join: approval}"},
+		"relays change defaults": {
+			base: "p2p.relays: [r]",
+			want: "p2p: {relays: [r], disable_dht: true, join: approval}",
+		},
 		"but no settings": {
 			base: "p2p.relays: [r]", site: "p2p: {dht_enabled: true, join: lan}",
 			want: "p2p: {relays: [r], dht_enabled: true, join: lan}",

@@ -386,7 +386,8 @@ func newAddCommand(open labOpener) *cobra.Command {
 		}),
 	}
 	cmd.Flags().StringVar(&config, "config", "", "cloud-config `FILE` for the new nodes (default: the lab's)")
-	cmd.Flags().StringVar(&machines.LAN, "lan", "", "put the nodes behind a NAT router, which all nodes with this `NAME` share")
+	cmd.Flags().StringVar(&machines.LAN, "lan", "",
+		"put the nodes behind a NAT router, which all nodes with this `NAME` share")
 	return cmd
 }
 

@@ -321,7 +321,8 @@ func TestLabUp_KeepsLabAndExplainsTimeout(t *testing.T) {
 	checkNoLeaks(t)
 	var progress strings.Builder
 	l, err := New(withTestDefaults(Options{
-		Nodes: 1, Dir: filepath.Join(t.TempDir(), "lab"), Until: MilestoneRoles, Timeout: time.Second, Progress: &progress,
+		Nodes: 1, Dir: filepath.Join(t.TempDir(), "lab"),
+		Until: MilestoneRoles, Timeout: time.Second, Progress: &progress,
 	}))
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, l.Down(context.WithoutCancel(t.Context()))) })

@@ -63,7 +63,8 @@ func (s *state) uplink(n *node) *node { return s.lan(n)[0] }
 // requireOwnPort rejects a node that has no switch port, because faults are injected there.
 func (s *state) requireOwnPort(n *node) error {
 	if first := s.uplink(n); first != n {
-		return fmt.Errorf("%w: %s shares the router of %s; name %[3]s to affect their uplink", ErrUsage, n.Name, first.Name)
+		return fmt.Errorf("%w: %s shares the router of %s; name %[3]s to affect their uplink",
+			ErrUsage, n.Name, first.Name)
 	}
 	return nil
 }

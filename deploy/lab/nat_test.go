@@ -139,7 +139,9 @@ func TestLabNAT_LosesMappingsOnFlush(t *testing.T) {
 
 func TestLabLAN_SharesOneRouter(t *testing.T) {
 	l, ctx := labUp(t, Options{Nodes: 1}), t.Context()
-	for _, m := range []Machines{{Count: 1, LAN: "a"}, {Count: 1, LAN: "b"}, {Count: 1, LAN: "a", Config: []byte("spare")}} {
+	for _, m := range []Machines{
+		{Count: 1, LAN: "a"}, {Count: 1, LAN: "b"}, {Count: 1, LAN: "a", Config: []byte("spare")},
+	} {
 		_, err := l.AddMachines(ctx, m)
 		require.NoError(t, err)
 	}

@@ -37,7 +37,8 @@ func TestLongTutorial_RunsThreeShopsAsWritten(t *testing.T) {
 			err = checks[0].run(out)
 		}
 		if err != nil && os.Getenv("TUTORIAL_DEBUG") != "" {
-			t.Logf("step %d failed: %v\nThe shell's home is %s. Continue with `kill -CONT %d`.", i, err, r.home, os.Getpid())
+			t.Logf("step %d failed: %v\nThe shell's home is %s. Continue with `kill -CONT %d`.",
+				i, err, r.home, os.Getpid())
 			require.NoError(t, unix.Kill(os.Getpid(), unix.SIGSTOP))
 			steps = readPage(t, tutorialPage)
 			continue
@@ -72,7 +73,8 @@ func startTutorial(t *testing.T) *tutorialReader {
 	} {
 		require.NoError(t, os.Symlink(target, filepath.Join(r.home, name)))
 	}
-	require.NoError(t, os.WriteFile(r.home+"/.gitconfig", []byte("[user]\nname = Anna\nemail = anna@example.com\n"), 0o600))
+	const gitConfig = "[user]\nname = Anna\nemail = anna@example.com\n"
+	require.NoError(t, os.WriteFile(r.home+"/.gitconfig", []byte(gitConfig), 0o600))
 	r.testSite = startSite(t, 0, cloudConfig{}, withAddons(t), withHelm(t), withWholeHost)
 	return r
 }
@@ -90,7 +92,8 @@ func (r *tutorialReader) shell(command, input string) (string, error) {
 		"XDG_CONFIG_HOME=" + r.home + "/.config", "XDG_CACHE_HOME=" + r.home + "/.cache",
 	}}
 	if input != "" {
-		c.Args, c.Stdin = []string{"script", "--quiet", "--return", "--command", script, "/dev/null"}, strings.NewReader(input)
+		c.Args = []string{"script", "--quiet", "--return", "--command", script, "/dev/null"}
+		c.Stdin = strings.NewReader(input)
 	}
 	err := r.Run(ctx, lab.Switch, c)
 	return out.String(), err
@@ -112,7 +115,8 @@ func (r *tutorialReader) follow(step guideStep) (out string, err error) {
 		}
 		hold(r.t, 5*time.Second)
 	}
-	r.t.Logf("%s, took %s\n$ %s%s", start.Format(time.TimeOnly), time.Since(start).Round(time.Second), step.command, out)
+	took := time.Since(start).Round(time.Second)
+	r.t.Logf("%s, took %s\n$ %s%s", start.Format(time.TimeOnly), took, step.command, out)
 	switch {
 	case step.fails && err == nil:
 		return out, errors.New("the command has not failed")
@@ -122,7 +126,7 @@ func (r *tutorialReader) follow(step guideStep) (out string, err error) {
 	return out, err
 }
 
-// tutorialCheck follows the next command that contains after, and gets its output.
+// tutorialCheck runs after the next command that contains the text after, and gets that command's output.
 type tutorialCheck struct {
 	after string
 	run   func(out string) error
@@ -131,7 +135,8 @@ type tutorialCheck struct {
 // checks returns what the test does besides the page's commands, in order.
 func (r *tutorialReader) checks() []tutorialCheck {
 	const (
-		versions = `muster sites -o json | jq -r 'sort_by(.name) | map(.summary.application) | join(" ")'`
+		versions    = `muster sites -o json | jq -r 'sort_by(.name) | map(.summary.application) | join(" ")'`
+		findSecrets = `grep -rl key-of- fleet factory || true; grep -rlF -e $RELAY -e $WITNESS fleet || true`
 		// The spare's database is the only replica.
 		readReplica = `export KUBECONFIG=shop-3.kubeconfig
 			read -r replica node < <(kubectl -n shop get pods -l cnpg.io/instanceRole=replica --no-headers \
@@ -145,7 +150,7 @@ func (r *tutorialReader) checks() []tutorialCheck {
 	refused := strings.Repeat(fmt.Sprintln(api.ExitRefused), 3)
 	return []tutorialCheck{
 		{">> app/bundle.yaml", func(string) error { useLocalPostgres(r.t, r.home+"/shops/app"); return nil }},
-		{"sites add", r.prints(`grep -rl key-of- fleet factory || true; grep -rlF -e $RELAY -e $WITNESS fleet || true`, "")},
+		{"sites add", r.prints(findSecrets, "")},
 		{"echo $PAYMENT_KEY", matches(`^key-of-shop-1\nkey-of-shop-2\nkey-of-shop-3\n$`)},
 		{"sites apply", r.prints(versions, "v1 v1 v1\n")},
 		{"sites apply", ringsWentInOrder},
