@@ -133,7 +133,7 @@ func (l *Lab) Add(ctx context.Context, count int) ([]string, error) {
 func (l *Lab) AddMachines(ctx context.Context, m Machines) ([]string, error) {
 	var names []string
 	err := l.update(ctx, func(s *state) error {
-		if m.Count < 1 || len(s.Nodes)+m.Count > MaxNodes {
+		if m.Count < 1 || m.Count > MaxNodes-len(s.Nodes) {
 			return fmt.Errorf("%w: cannot add %d nodes to the existing %d; a lab "+
 				"supports 1 to %d nodes", ErrUsage, m.Count, len(s.Nodes), MaxNodes)
 		}

@@ -2,6 +2,7 @@ package lab
 
 import (
 	"fmt"
+	"math"
 	"net"
 	"net/netip"
 	"testing"
@@ -145,6 +146,8 @@ func TestLabLAN_SharesOneRouter(t *testing.T) {
 		_, err := l.AddMachines(ctx, m)
 		require.NoError(t, err)
 	}
+	_, err := l.Add(ctx, math.MaxInt)
+	require.ErrorIs(t, err, ErrUsage)
 	config, err := l.Exec(ctx, "n4", "cat", "/oem/90_custom.yaml")
 	require.NoError(t, err)
 	require.Equal(t, "spare", config)
