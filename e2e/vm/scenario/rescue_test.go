@@ -36,11 +36,11 @@ func startWithRelay(t *testing.T, s system, config string) laptop {
 	require.NoError(t, err)
 	require.NoError(t, relay.Start())
 	t.Cleanup(func() { _ = relay.Wait() }) // it was killed
-	var spec struct{ Witness string }
+	var spec struct{ Relay string }
 	require.NoError(t, json.NewDecoder(out).Decode(&spec))
 
 	l := laptop{configDir: t.TempDir()}
-	config, l.sshKey = withOwnerKey(t, strings.Replace(config, "\np2p:\n", "\np2p:\n  relays: ["+spec.Witness+"]\n", 1))
+	config, l.sshKey = withOwnerKey(t, strings.Replace(config, "\np2p:\n", "\np2p:\n  relays: ["+spec.Relay+"]\n", 1))
 	disk := newOverlay(t, s.disk(t, testName(t), config))
 	runCommand(t, "qemu-img", "resize", "-q", disk, "11G")
 	l.machine = startMachine(t, vm.Options{Disk: disk, Network: net, TPM: true})
