@@ -9,6 +9,7 @@ import (
 	"go/types"
 	"net/netip"
 	"os"
+	"path"
 	"regexp"
 	"slices"
 	"strconv"
@@ -25,6 +26,7 @@ import (
 	"github.com/muster-edge/muster/cli"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/internal/baselinetest"
 )
 
 // This file is for Linux, because only there does the CLI have all its commands.
@@ -56,6 +58,7 @@ func TestSurface_MatchesGoldenFile(t *testing.T) {
 		{"API routes", apiRoutes()},
 		{"record kinds", source.recordKinds(t)},
 		{"protocols", source.protocols()},
+		{"state files", source.stateFiles()},
 		{"ports", source.ports()},
 		{"secrets in the ledger", source.ledgerSecrets()},
 		{"sources of key material", source.keySources()},
@@ -92,6 +95,40 @@ func TestSurface_HasPortsOfFirewallGuide(t *testing.T) {
 	require.NotEmpty(t, rows)
 	for _, row := range rows {
 		assert.Contains(t, ports, "\n"+row[1]+" ")
+	}
+}
+
+// withoutOwnFormat are the protocols and state files that need no fixture.
+var withoutOwnFormat = []string{
+	// Tunnels, and standard formats.
+	api.KubernetesProtocol, api.SSHProtocol, "etcd-snapshot", "recovery.age", "sealed.age",
+	// Cloud-configs, for which package config has test data.
+	"00_machine.yaml", "90_custom.yaml", "muster-recovery.yaml",
+	// Markers, and plain values.
+	"application", "configuration-ready", "configuration-restarts", "damaged", "deny.txt", "encrypting", "feature-level",
+	"image-assessed", "incarnation", "lock", "network_id", "rolled-back", "standalone.token", "token",
+}
+
+// Each package checks its own fixtures (internal/baselinetest). This test finds the formats that none of them lists.
+func TestSurface_HasBaselineFixtures(t *testing.T) {
+	covered := map[string]bool{}
+	for _, f := range sourceFiles(t) {
+		if path.Base(f.path) != "baseline_test.go" {
+			continue
+		}
+		for line := range strings.Lines(readFile(t, path.Join(f.dir, baselinetest.Path))) {
+			covered[strings.Join(strings.Fields(line)[:2], " ")] = true
+		}
+	}
+	source := parseProduct(t)
+	for kind, items := range map[string][]string{
+		"record": source.recordKinds(t), "protocol": source.protocols(), "file": source.stateFiles(),
+	} {
+		for _, item := range items {
+			if name := strings.Fields(item)[0]; !covered[kind+" "+name] && !slices.Contains(withoutOwnFormat, name) {
+				t.Errorf("%s %s has no fixture. Add it to its package's baseline_test.go.", kind, name)
+			}
+		}
 	}
 }
 
@@ -273,6 +310,39 @@ func (s productSource) protocols() []string {
 	})
 	slices.Sort(ids)
 	return slices.Compact(ids)
+}
+
+// notStateFiles are the names that stateFiles finds, but that are other programs' files, or no files at all.
+var notStateFiles = []string{
+	"auth.json", "boot.ipxe", "cloud-config.json", "cmdline", "config.json", "dynamic-cert.json", "index.json", "initrd",
+	"k3s-registries.yaml", "live.img", "manifest.json", "modules", "third-member.log", "vmlinuz", "file", "reg",
+}
+
+// stateFiles returns the names of the files that Muster writes and a later version reads. In the packages that import
+// internal/durable, those are the string literals that name a JSON file, and the values of constants whose names end in
+// "File", unless they have a directory. It misses a file whose name is computed.
+func (s productSource) stateFiles() []string {
+	isDurable := map[string]bool{}
+	s.inspect(func(dir string, n ast.Node) {
+		isDurable[dir] = isDurable[dir] || literal(n) == module+"/internal/durable"
+	})
+	jsonFile, bareName := regexp.MustCompile(`(?:^|/)([a-z-]+\.jsonl?)$`), regexp.MustCompile(`^(\d+_)?[a-z][\w.-]*$`)
+	var names []string
+	s.inspect(func(dir string, n ast.Node) {
+		if found := jsonFile.FindStringSubmatch(literal(n)); found != nil && isDurable[dir] {
+			names = append(names, found[1])
+		}
+	})
+	for dir := range s {
+		for constant, value := range s.values(dir) {
+			if isDurable[dir] && strings.HasSuffix(constant, "File") && bareName.MatchString(literal(value)) {
+				names = append(names, literal(value))
+			}
+		}
+	}
+	slices.Sort(names)
+	isForeign := func(name string) bool { return slices.Contains(notStateFiles, name) }
+	return slices.DeleteFunc(slices.Compact(names), isForeign)
 }
 
 // ports returns the literal values of constants, variables and fields whose names end in "port", and the ports in

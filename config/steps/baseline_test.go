@@ -1,0 +1,15 @@
+package steps
+
+import (
+	"path/filepath"
+	"testing"
+
+	"github.com/muster-edge/muster/internal/baselinetest"
+)
+
+func TestBaseline_FormatsAreCompatible(t *testing.T) {
+	b := baselinetest.Open(t)
+	b.JSON("file "+filepath.Base(journalFile), records{})
+	b.JSON("file "+filepath.Base(grantsFile), []grant{})
+	b.JSON("file "+filepath.Base(loginsFile), loginRecords{})
+}

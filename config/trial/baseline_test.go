@@ -1,0 +1,14 @@
+package trial
+
+import (
+	"testing"
+
+	"github.com/muster-edge/muster/internal/baselinetest"
+)
+
+func TestBaseline_FormatsAreCompatible(t *testing.T) {
+	b := baselinetest.Open(t)
+	b.JSON("file "+requestFile, Document{}) // also the content of the configuration's secrets
+	b.JSON("file "+stateFile, State{})
+	b.JSON("file "+startFile, startRecord{})
+}

@@ -1,0 +1,13 @@
+package imageshare
+
+import (
+	"testing"
+
+	"github.com/muster-edge/muster/internal/baselinetest"
+)
+
+func TestBaseline_FormatsAreCompatible(t *testing.T) {
+	b := baselinetest.Open(t)
+	b.JSON("protocol "+string(Protocol)+" request", request{})
+	b.JSON("protocol "+string(Protocol)+" reply", reply{})
+}

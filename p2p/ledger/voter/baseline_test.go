@@ -1,0 +1,11 @@
+package voter
+
+import (
+	"testing"
+
+	"github.com/muster-edge/muster/internal/baselinetest"
+)
+
+func TestBaseline_FormatsAreCompatible(t *testing.T) {
+	baselinetest.Open(t).JSON("protocol /muster/raft/1", hello{})
+}
