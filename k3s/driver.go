@@ -87,6 +87,7 @@ func (d *Driver) Apply(ctx context.Context, spec Spec) error {
 	if err != nil {
 		return err
 	}
+	d.started.savesJSON = spec.JSONSettings
 	starting, restartReason, err := d.started.compare(startCfg, func() (bool, error) {
 		return d.units.isRunning(ctx, spec.Role)
 	})
@@ -145,8 +146,8 @@ func (d *Driver) Apply(ctx context.Context, spec Spec) error {
 		}
 	}
 	d.watcher.setApplied(spec, starting, join, State{
-		Version: cmp.Or(d.started.version, version), RestartReason: restartReason, TokenEpoch: d.started.epoch, Datastore: datastore,
-		UsesMirror: d.started.mirror != "",
+		Version: cmp.Or(d.started.Version, version), RestartReason: restartReason, TokenEpoch: d.started.Epoch,
+		Datastore: datastore, UsesMirror: d.started.Mirror != "",
 	})
 	if corruption != nil {
 		return fmt.Errorf("%w: %w", ErrCorrupt, corruption)

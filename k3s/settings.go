@@ -1,6 +1,7 @@
 package k3s
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -18,21 +19,21 @@ import (
 )
 
 // settingsFile, in RunDir, records the settings with which K3s was started. Like the process, it does not survive a
-// reboot.
+// reboot. It has seven positional lines, or JSON with [Spec.JSONSettings].
 const settingsFile = "k3s.settings"
 
 // startConfig holds the settings that K3s reads only at startup. Those that may contain secrets are hashed.
 type startConfig struct {
-	// settingsHash covers the settings that the user can change.
-	settingsHash string
-	// agentTokenHash identifies the agent token that a server accepts. It is empty on agents.
-	agentTokenHash string
-	epoch          uint64 // the latest Spec.TokenEpoch with that token
-	address        string // Spec.NodeIP
-	version        string // of the K3s binary
-	// sans are the names that the site's policy adds to a server's certificate. They can change at any time.
-	sans   string
-	mirror string // Spec.Mirror
+	// SettingsHash covers the settings that the user can change.
+	SettingsHash string `json:"settings_hash"`
+	// AgentTokenHash identifies the agent token that a server accepts. It is empty on agents.
+	AgentTokenHash string `json:"agent_token_hash"`
+	Epoch          uint64 `json:"token_epoch"` // the latest Spec.TokenEpoch with that token
+	Address        string `json:"address"`     // Spec.NodeIP
+	Version        string `json:"k3s_version"`
+	// SANs are the names that the site's policy adds to a server's certificate. They can change at any time.
+	SANs   string `json:"sans"`
+	Mirror string `json:"mirror"` // Spec.Mirror
 }
 
 func (s Spec) startConfig(version string) (startConfig, error) {
@@ -50,10 +51,10 @@ func (s Spec) startConfig(version string) (startConfig, error) {
 	if err != nil {
 		return startConfig{}, fmt.Errorf("compare K3s's settings: %w", err)
 	}
-	cfg := startConfig{settingsHash: hashOf(text), address: s.NodeIP.String(), version: version, mirror: s.Mirror}
+	cfg := startConfig{SettingsHash: hashOf(text), Address: s.NodeIP.String(), Version: version, Mirror: s.Mirror}
 	if s.Role == Server {
-		cfg.agentTokenHash, cfg.epoch = hashOf([]byte(s.AgentToken)), s.TokenEpoch
-		cfg.sans = strings.Join(s.listFlags()["tls-san"], ",")
+		cfg.AgentTokenHash, cfg.Epoch = hashOf([]byte(s.AgentToken)), s.TokenEpoch
+		cfg.SANs = strings.Join(s.listFlags()["tls-san"], ",")
 	}
 	return cfg, nil
 }
@@ -66,7 +67,8 @@ func hashOf(b []byte) string {
 // lastStart is the configuration with which K3s was last started, as far as this agent knows.
 type lastStart struct {
 	startConfig
-	path string // persists it across agent restarts
+	path      string // persists it across agent restarts
+	savesJSON bool   // Spec.JSONSettings
 	// compared is set once a K3s left by an earlier agent has been checked. reconfigured is set while that K3s may have
 	// outdated user settings.
 	compared, reconfigured bool
@@ -85,7 +87,7 @@ const addressChangeDelay = 10 * time.Minute
 func (l *lastStart) compare(
 	wanted startConfig, running func() (bool, error),
 ) (starts bool, reason condition.Condition, err error) {
-	if l.address == "" || l.address == wanted.address {
+	if l.Address == "" || l.Address == wanted.Address {
 		l.addressChangedAt = time.Time{}
 	} else if l.addressChangedAt.IsZero() {
 		l.addressChangedAt = time.Now()
@@ -106,33 +108,33 @@ func (l *lastStart) compare(
 		if l.startConfig, err = l.load(); err != nil {
 			return true, condition.Condition{}, nil // the file is missing or damaged, so assume that K3s is current
 		}
-		l.reconfigured = l.settingsHash != wanted.settingsHash
+		l.reconfigured = l.SettingsHash != wanted.SettingsHash
 	}
-	if reason = l.restartReason(wanted); !reason.IsZero() || l.epoch == wanted.epoch {
+	if reason = l.restartReason(wanted); !reason.IsZero() || l.Epoch == wanted.Epoch {
 		return false, reason, nil
 	}
 	// The epoch changed but the token did not, so record the new epoch without a restart.
-	wanted.settingsHash, wanted.address, wanted.version, wanted.sans = l.settingsHash, l.address, l.version, l.sans
-	wanted.mirror = l.mirror
+	wanted.SettingsHash, wanted.Address, wanted.Version, wanted.SANs = l.SettingsHash, l.Address, l.Version, l.SANs
+	wanted.Mirror = l.Mirror
 	return false, condition.Condition{}, l.save(wanted)
 }
 
 // restartReason returns the first difference from wanted that needs a restart.
 func (l *lastStart) restartReason(wanted startConfig) condition.Condition {
-	versionChanged := l.version != "" && l.version != wanted.version
-	isAgent := wanted.agentTokenHash == "" // a server has data, which not every version can read
-	isSupportedUpgrade := release.IsOlder(l.version, wanted.version) &&
-		release.CheckVersionSkew(l.version, wanted.version) == nil
+	versionChanged := l.Version != "" && l.Version != wanted.Version
+	isAgent := wanted.AgentTokenHash == "" // a server has data, which not every version can read
+	isSupportedUpgrade := release.IsOlder(l.Version, wanted.Version) &&
+		release.CheckVersionSkew(l.Version, wanted.Version) == nil
 	switch {
 	case versionChanged && (isAgent || isSupportedUpgrade):
-		return condition.K3sVersionChanged.New("version", wanted.version)
-	case l.reconfigured && l.settingsHash != wanted.settingsHash:
+		return condition.K3sVersionChanged.New("version", wanted.Version)
+	case l.reconfigured && l.SettingsHash != wanted.SettingsHash:
 		return condition.K3sConfigChanged.New()
 	case !l.addressChangedAt.IsZero() && time.Since(l.addressChangedAt) >= addressChangeDelay:
 		return condition.K3sAddressChanged.New()
-	case wanted.sans != "" && l.sans != wanted.sans, wanted.mirror != "" && l.mirror != wanted.mirror:
+	case wanted.SANs != "" && l.SANs != wanted.SANs, wanted.Mirror != "" && l.Mirror != wanted.Mirror:
 		return condition.K3sConfigChanged.New()
-	case l.agentTokenHash != wanted.agentTokenHash:
+	case l.AgentTokenHash != wanted.AgentTokenHash:
 		return condition.K3sAgentTokenChanged.New()
 	}
 	return condition.Condition{}
@@ -142,6 +144,11 @@ func (l *lastStart) load() (startConfig, error) {
 	text, err := os.ReadFile(l.path)
 	if err != nil {
 		return startConfig{}, err
+	}
+	if bytes.HasPrefix(text, []byte("{")) {
+		var cfg startConfig
+		err := json.Unmarshal(text, &cfg)
+		return cfg, err
 	}
 	lines := strings.Split(string(text), "\n")
 	if len(lines) != 8 {
@@ -155,13 +162,21 @@ func (l *lastStart) load() (startConfig, error) {
 // since K3s would otherwise be restarted repeatedly.
 func (l *lastStart) save(cfg startConfig) error {
 	l.startConfig, l.reconfigured, l.addressChangedAt = cfg, false, time.Time{}
-	if err := os.MkdirAll(filepath.Dir(l.path), 0o755); err != nil {
-		return fmt.Errorf("save K3s's settings: %w", err)
+	err := os.MkdirAll(filepath.Dir(l.path), 0o755)
+	if err == nil {
+		err = l.write()
 	}
-	text := fmt.Sprintf("%s\n%s\n%d\n%s\n%s\n%s\n%s\n",
-		cfg.settingsHash, cfg.agentTokenHash, cfg.epoch, cfg.address, cfg.version, cfg.sans, cfg.mirror)
-	if err := durable.WriteFile(l.path, []byte(text), 0o600); err != nil {
+	if err != nil {
 		return fmt.Errorf("save K3s's settings: %w", err)
 	}
 	return nil
+}
+
+func (l *lastStart) write() error {
+	if l.savesJSON {
+		return durable.WriteJSON(l.path, l.startConfig)
+	}
+	text := fmt.Sprintf("%s\n%s\n%d\n%s\n%s\n%s\n%s\n",
+		l.SettingsHash, l.AgentTokenHash, l.Epoch, l.Address, l.Version, l.SANs, l.Mirror)
+	return durable.WriteFile(l.path, []byte(text), 0o600)
 }

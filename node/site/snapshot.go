@@ -303,8 +303,8 @@ func (w *Watcher) buildSnapshot(d *decodedView, inputs snapshotInputs, now time.
 			seen[m.ID] = m
 		}
 	}
-	level, _, _ := roles.Read[roles.Feature](s.View, roles.KeyFeature) // 0 while it cannot be read
-	serving := map[string]bool{}                                       // SharedSettings of the serving masters
+	level := roles.FeatureLevel(s.View)
+	serving := map[string]bool{} // SharedSettings of the serving masters
 	for node, id := range d.peers {
 		n := &nodeState{since: w.startedAt}
 		if m, ok := seen[id]; ok {
@@ -316,7 +316,7 @@ func (w *Watcher) buildSnapshot(d *decodedView, inputs snapshotInputs, now time.
 		n.facts, n.hasFacts = w.cache.Get(id)
 		n.health.HoldsLease, n.health.NoFacts = s.holdsActiveLease(node, n), !n.hasFacts
 		if n.hasFacts {
-			n.applyFacts(s.State, level.Value.Level)
+			n.applyFacts(s.State, level)
 			if k := n.facts.Kubernetes; k.Serving && s.State.Roles[node].IsMaster() {
 				serving[k.SharedSettings] = true
 			}
