@@ -61,6 +61,7 @@ func (trialSlots) Booted() (upgrade.Boot, error) {
 }
 func (trialSlots) IsOnTrial() (bool, error)     { return true, nil }
 func (trialSlots) SetMenuPassword(string) error { return nil }
+func (trialSlots) SetSiteLevel(int) error       { return nil }
 func (trialSlots) MarkBooted(int) error         { return nil }
 
 func (trialSlots) WithImage(string, func(string) error) error { return nil }

@@ -66,8 +66,7 @@ type Health struct {
 	// SettingsMismatch means that its K3s settings differ from those that all servers must share, so it cannot be a
 	// master.
 	SettingsMismatch bool
-	// Outdated means that the Muster version in one of the member's A/B slots does not support the site's feature
-	// level.
+	// Outdated means that the member runs a version of Muster below the site's feature level, as an old spare does.
 	Outdated bool
 
 	// NoFacts means that the member's facts have not arrived, so its self-reported fields, including LANs, are unknown.

@@ -26,6 +26,7 @@ import (
 type fakeImage struct {
 	version string
 	loader  string       // boot loader contents; empty for none
+	level   string       // feature level; empty for none
 	chunk   func() error // before each file; may be nil
 	pulled  bool
 	trees   []string // versions of the trees passed to Reuse
@@ -62,6 +63,9 @@ func (f *fakeImage) Unpack(ctx context.Context, dir string, progress func(image.
 			names = append(names, "usr/lib/muster/grub/"+name)
 		}
 	}
+	if f.level != "" {
+		names = append(names, fileFeatures)
+	}
 	for i, name := range names {
 		if f.chunk != nil {
 			if err := f.chunk(); err != nil {
@@ -75,6 +79,8 @@ func (f *fakeImage) Unpack(ctx context.Context, dir string, progress func(image.
 		text := strings.Repeat(f.version+name, 500)
 		if strings.Contains(name, "/grub/") {
 			text = f.loader
+		} else if name == fileFeatures {
+			text = f.level
 		}
 		if err := os.WriteFile(path, []byte(text), 0o755); err != nil {
 			return err

@@ -12,7 +12,8 @@ import (
 )
 
 // Rollback makes the passive slot boot next and prevents further attempts of the active one. It returns ErrRefused if a
-// slot is unreadable, both hold the same image, or the passive image is not marked good (unless forced).
+// slot is unreadable, both hold the same image, or (unless forced) the passive image is not marked good or too old
+// for the site.
 func (m *Machine) Rollback(o Options) error {
 	return m.locked("roll back", o, func(_ Boot, store metadataStore) error {
 		env, err := store.readEnv()
@@ -35,6 +36,9 @@ func (m *Machine) Rollback(o Options) error {
 				return fmt.Errorf("%w: %s in the passive slot has not passed a health check; "+
 					"use --force to boot it anyway",
 					ErrRefused, displayName(passive))
+			}
+			if err := m.checkLevel(v.path(Passive), o); err != nil {
+				return err
 			}
 			hist, err := store.readHistory()
 			if err != nil {

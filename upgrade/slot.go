@@ -11,7 +11,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -20,7 +19,6 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/image"
-	"github.com/muster-edge/muster/upgrade/rootfs"
 )
 
 const (
@@ -250,20 +248,6 @@ func allocate(path string, size int64) error {
 		return errors.Join(err, os.Remove(path))
 	}
 	return nil
-}
-
-// featureLevel returns the feature level of the image's muster binary (muster features), or 0 if it is missing or
-// invalid.
-func featureLevel(tree string) int {
-	data, err := rootfs.ReadFile(tree, fileFeatures, 16)
-	if err != nil {
-		return 0
-	}
-	level, err := strconv.Atoi(string(bytes.TrimSpace(data)))
-	if err != nil || level < 0 {
-		return 0
-	}
-	return level
 }
 
 // writeMetadata writes identity and hashes into the tree.

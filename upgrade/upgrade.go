@@ -44,8 +44,8 @@ type Result struct {
 // Upgrade stages the image and arms it: the image becomes the active slot, which the next boot tries, or recovery. If
 // Upgrade fails or ctx is cancelled, the slots are unchanged. An image that was already staged remains staged.
 //
-// Errors are ErrBusy, ErrRefused (the running slot is on trial; the image is quarantined or fell back), ErrNoSpace,
-// ErrContract, ErrDamaged, ErrNotBooted, and those of packages image and grub.
+// Errors are ErrBusy, ErrRefused (the running slot is on trial; the image is quarantined, fell back or is too old for
+// the site), ErrNoSpace, ErrContract, ErrDamaged, ErrNotBooted, and those of packages image and grub.
 func (m *Machine) Upgrade(ctx context.Context, img Image, o Options) (res Result, err error) {
 	err = m.locked("upgrade to "+displayName(img.Identity()), o, func(boot Boot, store metadataStore) error {
 		res, err = m.upgrade(ctx, img, boot, store, o)
@@ -108,6 +108,11 @@ func (m *Machine) upgrade(ctx context.Context, img Image, boot Boot, store metad
 			}
 			if err != nil {
 				return err
+			}
+			if !o.Recovery { // the recovery system never joins the site
+				if err := m.checkLevel(v.path(transitionSlot), o); err != nil {
+					return errors.Join(err, removeIfExists(v.path(transitionSlot)))
+				}
 			}
 			res.Version = to.Version // some images reveal it only when unpacked
 			if o.Stage {

@@ -506,6 +506,29 @@ func TestUpgrade_NeverUnlinksRunningSlot(t *testing.T) {
 	}))
 }
 
+func TestFeatureLevel_KeepsOutImagesThatAreTooOldForSite(t *testing.T) {
+	_, m := bootFresh(t, bootedActive)
+	running := `{"id":"` + imageID("v1") + `","feature_level":2}`
+	require.NoError(t, os.WriteFile(filepath.Join(m.Root, ImageDir, fileImage), []byte(running), 0o600))
+	require.NoError(t, m.SetSiteLevel(3)) // a machine that is behind needs only its own level
+	old := &fakeImage{version: "old", level: "1"}
+
+	for _, o := range []Options{{}, {Stage: true}} {
+		_, err := m.Upgrade(t.Context(), old, o)
+		require.ErrorIs(t, err, ErrRefused)
+	}
+	require.ErrorIs(t, m.Rollback(Options{}), ErrRefused)
+	require.Equal(t, initialVersions, m.versions(t))
+
+	_, err := m.Upgrade(t.Context(), old, Options{Stage: true, Force: true})
+	require.NoError(t, err)
+	_, err = m.Arm(t.Context(), imageID("old"), Options{})
+	require.ErrorIs(t, err, ErrRefused, "the level may rise after an image was staged")
+	_, err = m.Upgrade(t.Context(), &fakeImage{version: "v2", level: "2"}, Options{Stage: true})
+	require.NoError(t, err)
+	require.NoError(t, m.Rollback(Options{Force: true}))
+}
+
 func TestFeatureLevel_IgnoresSpecialFiles(t *testing.T) {
 	tree := t.TempDir()
 	path := filepath.Join(tree, fileFeatures)

@@ -96,8 +96,8 @@ var (
 	})
 	PromotionRequiresUpgrade = define(Definition{
 		Code: "PromotionRequiresUpgrade", Type: TypeControlPlaneDegraded, Severity: Warning,
-		Message: "Promotion of {@nodes} requires a newer version of Muster in both OS slots.",
-		Remedy:  "Upgrade to a newer image.",
+		Message: "Promotion of {@nodes} requires a newer version of Muster.",
+		Remedy:  "Run `muster rollout start` with the OS image of the other nodes, or upgrade the package.",
 	})
 	PromotionDisabled = define(Definition{
 		Code: "PromotionDisabled", Type: TypeControlPlaneDegraded, Severity: Warning,

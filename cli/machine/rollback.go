@@ -20,7 +20,8 @@ func newRollbackCommand() *cobra.Command {
 is not quarantined, but it does not boot again until it is reinstalled with
 ` + "`muster upgrade --force`" + `.
 
-The exit code is 4 if the passive slot is unreadable or never passed its health check.`,
+The exit code is 4 if the passive slot is unreadable, never passed its health check, or
+is too old for the site.`,
 		Example: `  muster state    # check the passive slot
   muster rollback --reboot`,
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -49,7 +50,8 @@ The exit code is 4 if the passive slot is unreadable or never passed its health 
 			return requestReboot(c, false)
 		},
 	}
-	c.Flags().BoolVar(&o.Force, "force", false, "roll back even if the image never passed its health check")
+	c.Flags().BoolVar(&o.Force, "force", false,
+		"roll back even if the image never passed its health check, or is too old for the site")
 	c.Flags().BoolVar(&reboot, "reboot", false, "request a coordinated reboot afterwards")
 	confirm = cmdutil.AddConfirmFlags(c)
 	return c

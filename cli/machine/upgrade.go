@@ -46,7 +46,7 @@ image.`,
 	c.Flags().BoolVar(&o.Stage, "stage", false, "write the image, but do not boot it until it is activated with --arm")
 	c.Flags().BoolVar(&arm, "arm", false, "activate the staged image for the next boot")
 	c.Flags().BoolVar(&o.Force, "force", false,
-		"install even if the image failed before, is quarantined or is already installed")
+		"install even if the image failed before, is quarantined, is too old for the site or is already installed")
 	c.Flags().BoolVar(&reboot, "reboot", false,
 		"request a coordinated reboot afterwards (default: upgrade.reboot in the cloud-config)")
 	c.Flags().StringArrayVar(&files, "config", nil, "read this cloud-config instead of the machine's own (repeatable)")

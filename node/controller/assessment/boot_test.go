@@ -83,6 +83,8 @@ func (f *fakeSlots) SetMenuPassword(hash string) error {
 	return f.oemErr
 }
 
+func (f *fakeSlots) SetSiteLevel(int) error { return nil }
+
 func (f *fakeSlots) MarkGood(upgrade.Options) error {
 	if f.busy {
 		return upgrade.ErrBusy
@@ -299,25 +301,33 @@ func TestBootAssessor_RecordsEventWhenImageChanges(t *testing.T) {
 }
 
 func TestInventory_ReportsLowestFeatureLevelOfBothSlots(t *testing.T) {
-	for name, c := range map[string]struct{ running, other, want int }{
-		"both":                   {3, 3, 3},
-		"the other is older":     {3, 2, 2},
-		"the other is newer":     {3, 4, 3},
-		"the other does not say": {3, 0, 1},
+	for name, c := range map[string]struct {
+		running, other, site int
+		unread, want         int
+		tooOld               bool
+	}{
+		"both":                     {running: 3, other: 3, unread: 1, want: 3},
+		"the other is older":       {running: 3, other: 2, site: 2, unread: 2, want: 2},
+		"the other is newer":       {running: 3, other: 4, site: 1, unread: 1, want: 3},
+		"the other does not say":   {running: 3, site: 1, unread: 1, want: 1},
+		"a spare that caught up":   {running: 3, other: 1, site: 2, unread: 2, want: 2, tooOld: true},
+		"a spare that is outdated": {running: 2, other: 2, site: 3, unread: 2, want: 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			slots := newSlots()
 			slots.otherLevel = c.other
 			j := newAssessorFixture(t, slots)
+			_, err := j.inventory.SetSiteLevel(c.site)
+			require.NoError(t, err)
 			f := site.Facts{FeatureLevel: c.running}
 			j.ReportFacts(&f)
-			require.Equal(t, c.running, f.FeatureLevel, "before the slots were read")
+			require.Equal(t, c.unread, f.FeatureLevel, "slots that were not read must not raise the site's level")
 			j.inventory.Refresh(t.Context())
+			f = site.Facts{FeatureLevel: c.running}
 			j.ReportFacts(&f)
-			require.Equal(t, c.want, f.FeatureLevel)
 			require.Equal(t, site.Facts{
 				FeatureLevel: c.want, Slot: "active", Image: upgrade.Digest(imageTwo), ImageVersion: "v2",
-				Passive: site.SlotFacts{Image: upgrade.Digest(imageOne), Version: "v1", Good: true},
+				Passive: site.SlotFacts{Image: upgrade.Digest(imageOne), Version: "v1", Good: !c.tooOld},
 			}, f)
 		})
 	}

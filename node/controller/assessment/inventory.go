@@ -2,6 +2,7 @@ package assessment
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"maps"
 	"slices"
@@ -25,6 +26,8 @@ type Inventory struct {
 	mu     sync.Mutex
 	state  upgrade.State
 	loaded bool
+	// siteLevel is the site's feature level, or 0 until it is known.
+	siteLevel int
 }
 
 // Refresh reads the slots. If that fails, it logs the error and keeps the previous state.
@@ -56,6 +59,27 @@ func (inv *Inventory) RecordStaged(result upgrade.Result) {
 	maps.Copy(slots, inv.state.Slots) // snapshots share the old map
 	slots[upgrade.Staged] = upgrade.SlotState{Version: result.Version, Digest: upgrade.Digest(result.ID)}
 	inv.state.Slots = slots
+}
+
+// SetSiteLevel records the site's feature level, and reports whether it has changed.
+func (inv *Inventory) SetSiteLevel(level int) (changed bool, _ error) {
+	inv.mu.Lock()
+	defer inv.mu.Unlock()
+	if level == inv.siteLevel {
+		return false, nil
+	}
+	if err := inv.slots.SetSiteLevel(level); err != nil {
+		return false, fmt.Errorf("record the site's feature level: %w", err)
+	}
+	inv.siteLevel = level
+	return true, nil
+}
+
+// minLevel returns the lowest feature level of an image that the machine may select. Every image has at least level 1.
+func (inv *Inventory) minLevel() int {
+	inv.mu.Lock()
+	defer inv.mu.Unlock()
+	return max(1, inv.siteLevel)
 }
 
 // snapshot returns the cached state. The caller must not modify it.
@@ -177,15 +201,21 @@ func (inv *Inventory) IsUnencrypted() bool {
 	return state.Booted != "" && !slices.Contains(state.Encrypted, upgrade.LabelPersistent)
 }
 
-// addFacts adds the contents of the slots to the node's facts. The feature level is the highest that both slots
-// support. An image that declares none supports level 1.
+// addFacts adds the contents of the slots to the node's facts, and lowers the feature level to that of the other slot.
+//
+// A spare that has caught up with the site still has its old image there. That image is no longer offered for a
+// rollback, and so it does not keep the spare from becoming a master.
 func (inv *Inventory) addFacts(f *site.Facts) {
 	f.Slot, f.Image, f.ImageVersion = inv.boot.Slot, inv.Running(), inv.runningVersion()
-	if other, ok := inv.Other(); ok {
-		f.Passive = site.SlotFacts{Image: other.Digest, Version: other.Version, Good: other.Good}
-		f.FeatureLevel = min(f.FeatureLevel, max(1, other.FeatureLevel))
+	state, floor := inv.snapshot(), min(f.FeatureLevel, inv.minLevel())
+	if state.Slots[inv.runningSlot(state)].Digest == "" {
+		f.FeatureLevel = floor // the slots have not been read, and a raised level could never be lowered
 	}
-	state := inv.snapshot()
+	if other, ok := inv.Other(); ok {
+		isRecent := max(1, other.FeatureLevel) >= floor
+		f.Passive = site.SlotFacts{Image: other.Digest, Version: other.Version, Good: other.Good && isRecent}
+		f.FeatureLevel = min(f.FeatureLevel, max(floor, other.FeatureLevel))
+	}
 	f.Rollout.Model, f.Rollout.Staged, f.Rollout.RollbackReason = state.Model, inv.Staged(), state.FallbackReason
 	if bad := state.Quarantined; len(bad) > 0 {
 		f.Rollout.Rejected = upgrade.Digest(bad[len(bad)-1].ID)

@@ -37,6 +37,8 @@ type Slots interface {
 	MarkBooted(maxTries int) error
 	// SetMenuPassword locks the boot menu with a password hash, or unlocks it if the hash is empty.
 	SetMenuPassword(hash string) error
+	// SetSiteLevel makes upgrades and rollbacks refuse images below the site's feature level.
+	SetSiteLevel(level int) error
 }
 
 // assessedFile is created in the run directory once the running image needs no further assessment in this boot. It

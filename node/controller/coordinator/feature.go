@@ -15,6 +15,8 @@ import (
 
 // FeatureLevel raises the site's feature level to the highest that every member supports. Until then, no node writes
 // records that a member could not read. The level is never lowered, because records written since remain.
+//
+// A member that lies can only delay the level, or harm itself: the level is the lowest of all, this node's included.
 type FeatureLevel struct {
 	controller.Env
 }

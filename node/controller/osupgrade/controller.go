@@ -21,6 +21,7 @@ import (
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade"
 )
@@ -82,6 +83,11 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	defer func() { c.setRequest(request) }()
 	if err := c.open(ctx); err != nil {
 		return nil, err
+	}
+	if changed, err := c.Inventory.SetSiteLevel(roles.FeatureLevel(s.View)); err != nil {
+		return nil, err
+	} else if changed {
+		c.Changed()
 	}
 	if s.OwnLease(rollout.KindUpgrade).Fence == 0 { // under a lease, the change is the rollout's own
 		if !s.RolloutState.Target.HasOS() {

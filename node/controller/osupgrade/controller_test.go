@@ -69,6 +69,7 @@ type fixture struct {
 	// State of the current boot.
 	boot      upgrade.Boot
 	rebooting bool
+	siteLevel int
 	assessor  *assessment.BootAssessor
 	fetch     *Fetcher
 	rollout   *Controller
@@ -215,6 +216,11 @@ func (r *fixture) MarkInconclusive(upgrade.Options) error { return nil }
 func (r *fixture) SetMenuPassword(string) error           { return nil }
 func (r *fixture) MarkBooted(int) error                   { return nil }
 
+func (r *fixture) SetSiteLevel(level int) error {
+	r.siteLevel = level
+	return nil
+}
+
 func (r *fixture) RecordBad(condition.Condition, upgrade.Options) error { return nil }
 
 func (r *fixture) MarkGood(upgrade.Options) error {
@@ -345,6 +351,16 @@ func (s upgradeScenario) Reconcile() {
 		_, err := c.Reconcile(s.t.Context(), s.rig.Snapshot())
 		require.NoError(s.t, err)
 	}
+}
+
+func TestController_PassesSiteLevelToSlots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		level := sitetest.Record(t, roles.KeyFeature, 0, roles.Feature{Level: 2})
+		_, err := r.ledger.Propose(t.Context(), decisions.Txn{}.Set(level.Key, level.Value))
+		require.NoError(t, err)
+		r.runUntil("the slots know the level", func() bool { return r.siteLevel == 2 })
+	})
 }
 
 func TestUpgrade_SurvivesCrashes(t *testing.T) {
