@@ -30,9 +30,14 @@ type relayLines struct{ Relay, Witness string }
 
 func (s *testSite) startRelayWith(flags ...string) (out relayLines, kill func()) {
 	s.t.Helper()
+	return s.startRelayBinary(binaries.muster, flags...)
+}
+
+func (s *testSite) startRelayBinary(binary string, flags ...string) (out relayLines, kill func()) {
+	s.t.Helper()
 	ns, err := s.SwitchNetNS()
 	require.NoError(s.t, err)
-	args := []string{"--net=" + ns, binaries.muster, "relay", "--address", "switch.lab", "-o", "json"}
+	args := []string{"--net=" + ns, binary, "relay", "--address", "switch.lab", "-o", "json"}
 	cmd := exec.Command("nsenter", append(args, flags...)...)
 	stdout, err := cmd.StdoutPipe()
 	require.NoError(s.t, err)

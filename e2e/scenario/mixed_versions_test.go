@@ -1,0 +1,238 @@
+package scenario
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/roles"
+)
+
+// baselineVersion is the version of the image with the baseline's muster, and the version that this binary reports.
+const baselineVersion = "baseline"
+
+// baselineImage builds the baseline's muster, and returns its path, an image with it, and its feature level.
+func baselineImage(t *testing.T) (binary, image string, level int) {
+	t.Helper()
+	binary = runBuildScript(t, "../baseline/build")
+	content, err := os.ReadFile(binary)
+	require.NoError(t, err)
+	features, err := exec.Command(binary, "features").Output()
+	require.NoError(t, err)
+	files := map[string]string{"usr/bin/muster": string(content), "usr/lib/muster/features": string(features)}
+	return binary, buildImage(t, baselineVersion, files), parseLevel(t, features)
+}
+
+func parseLevel(t *testing.T, features []byte) int {
+	t.Helper()
+	level, err := strconv.Atoi(strings.TrimSpace(string(features)))
+	require.NoError(t, err)
+	return level
+}
+
+// waitImage waits until nodes are ready with an image that has passed its health check, and have returned their leases.
+func (s *testSite) waitImage(version string, names ...string) {
+	s.t.Helper()
+	s.eventually(readyTimeout, fmt.Sprintf("%s run %s", names, version), func() error {
+		for _, name := range names {
+			status, err := s.status(name)
+			if err != nil {
+				return err
+			}
+			runsImage := status.ImageVersion == version && status.Verdict == api.VerdictGood
+			if !runsImage || status.Phase != api.PhaseRunning {
+				return fmt.Errorf("%s reports %+v", name, status)
+			}
+			require.Equal(s.t, version == baselineVersion, status.Version == baselineVersion, "the agent of %s", name)
+			rows, err := s.ledger(name, roles.KeyRollout)
+			var record struct{ Leases map[string]any }
+			if len(rows) > 0 {
+				require.NoError(s.t, json.Unmarshal(rows[0].Value, &record))
+			}
+			if err != nil || len(record.Leases) > 0 {
+				return fmt.Errorf("the leases are %v (error: %w)", record.Leases, err)
+			}
+		}
+		return nil
+	})
+}
+
+// waitRecord waits until the nodes' copies of a record contain text.
+func (s *testSite) waitRecord(key, text string, names ...string) {
+	s.t.Helper()
+	s.eventually(shortTimeout, fmt.Sprintf("%s has %s", key, text), func() error {
+		for _, name := range names {
+			if rows, err := s.ledger(name, key); len(rows) != 1 || !strings.Contains(string(rows[0].Value), text) {
+				return fmt.Errorf("%s has %s (error: %w)", name, rows, err)
+			}
+		}
+		return nil
+	})
+}
+
+// A site on the baseline keeps its application through half an upgrade, a rollback and the whole upgrade. Its feature
+// level rises only with the next image, which replaces the baseline in the passive slots.
+func TestLongMixedVersions_SiteUpgradesFromBaselineAndRollsBack(t *testing.T) {
+	t.Parallel()
+	_, old, oldLevel := baselineImage(t)
+	features, err := binaryFeatures()
+	require.NoError(t, err)
+	newLevel, current, next := parseLevel(t, features), buildImage(t, "current", nil), buildImage(t, "next", nil)
+	config, dir := newConfig(t), t.TempDir()
+	config.MinimumNodes = 2
+	bind := func(o *siteOptions) { o.Binds[dir] = dir }
+	site := startSite(t, 2, config, withRealPods, withHelm(t), withImage(old), bind)
+	site.waitReady(readyTimeout)
+	s := shopSite{site, dir, site.byRole()["master"][0], site.byRole()["worker"][0]}
+	s.run(s.master, s.start(s.bundle("v1", "", "", ""), "--wait")...)
+
+	// check requires that the application serves, that the ledger takes writes, and that the formats are the level's.
+	check := func(stage, application string, level int) {
+		t.Helper()
+		t.Log(stage)
+		s.waitServing(application, allAt(application))
+		s.run(s.master, "muster", "dns", "set", stage, "192.0.2.1")
+		s.waitRecord(roles.PrefixDNS+stage, "192.0.2.1", s.master, s.worker)
+		s.waitRecord(roles.KeyFeature, fmt.Sprintf(`"level":%d`, level), s.master, s.worker)
+		settings := s.run(s.worker, "cat", "/run/muster/k3s.settings")
+		require.Equal(t, level >= roles.FeatureJSONSettings, json.Valid([]byte(settings)), settings)
+	}
+	s.waitImage(baselineVersion, s.master, s.worker)
+	check("old", "v1", oldLevel)
+
+	s.run(s.master, "muster", "rollout", "pause", s.rows()[s.master].Hostname)
+	s.startRollout(s.master, current, "--soak", "1s")
+	s.waitImage("current", s.worker)
+	s.waitImage(baselineVersion, s.master)
+	check("mixed", "v1", oldLevel)
+
+	s.run(s.master, "muster", "rollout", "undo")
+	s.waitImage(baselineVersion, s.master, s.worker)
+	check("rolled-back", "v1", oldLevel)
+
+	s.run(s.master, "muster", "rollout", "resume", s.rows()[s.master].Hostname)
+	s.run(s.master, "muster", "rollout", "resume")
+	s.waitImage("current", s.master, s.worker)
+	check("new", "v1", oldLevel)
+	releases, err := s.kubectl("get", "secrets", "-n", "shop", "-l", "owner=helm", "-o", "name")
+	require.NoError(t, err)
+	require.Len(t, strings.Fields(releases), 3, "the new version applies no chart again")
+	s.run(s.master, s.start(s.bundle("v2", "", "", ""), "--wait")...)
+
+	s.startRollout(s.master, next, "--soak", "1s")
+	s.waitImage("next", s.master, s.worker)
+	s.waitRecord(roles.KeyFeature, fmt.Sprintf(`"level":%d`, newLevel), s.worker)
+	require.NoError(t, s.Restart(t.Context(), s.worker)) // k3s.settings is written when K3s starts
+	s.waitImage("next", s.worker)
+	check("raised", "v2", newLevel)
+	if newLevel > oldLevel {
+		require.Contains(t, s.requireExit(api.ExitRefused, s.master, s.start(old)...), "feature level")
+	}
+
+	t.Log("a spare with the baseline joins and catches up")
+	spares, err := s.Add(t.Context(), 1)
+	require.NoError(t, err)
+	s.waitImage("next", spares...)
+	if newLevel > oldLevel {
+		require.Contains(t, s.requireExit(api.ExitRefused, spares[0], "muster", "rollback", "--yes"), "feature level")
+	}
+}
+
+// Old and new laptops reach three masters through an old and a new relay, while the site is old, mixed with either
+// version as coordinator, and new. Both laptops use the same files, and so do both relays.
+func TestLongMixedVersions_LaptopsAndRelaysWorkWithEverySite(t *testing.T) {
+	t.Parallel()
+	oldBinary, old, _ := baselineImage(t)
+	current, versions := buildImage(t, "current", nil), []string{oldBinary, binaries.muster}
+	const laptop = "n4"
+	masters := []string{"n1", "n2", "n3"}
+	config, laptopConfig := newConfig(t), newConfig(t)
+	config.NoK3s, config.MinimumNodes, config.Masters = true, 3, 2
+	laptopConfig.NoK3s, laptopConfig.JoinOnly = true, true
+	s := startSite(t, 4, config, withImage(old), withNodeConfig(t, laptop, laptopConfig), func(o *siteOptions) {
+		for _, binary := range versions {
+			o.Binds[filepath.Dir(binary)] = filepath.Dir(binary)
+		}
+	})
+	require.NoError(t, s.Partition(t.Context(), []string{laptop}, masters)) // only the relay connects them
+	relayFlags := []string{"--state-dir", t.TempDir(), "--listen", ":443"}
+	lines, stopRelay := s.startRelayBinary(oldBinary, relayFlags...)
+	s.waitImage(baselineVersion, masters...)
+	require.NoError(t, s.KillAgent(t.Context(), laptop, unix.SIGKILL))
+	config.Relays = []string{lines.Relay}
+	out, err := s.applyConfig("n1", config.yaml(t))
+	require.NoError(t, err, out)
+	id := regexp.MustCompile(`12D3Koo\w+`).FindString(s.run(laptop, oldBinary, "login"))
+	s.eventually(formTimeout, "the laptop logs in", func() error {
+		file := s.run("n1", "muster", "user", "add", id, "--name", "anna", "--role", "admin")
+		login := lab.Command{Args: []string{oldBinary, "login", "-", "--name", "shop"}, Stdin: strings.NewReader(file)}
+		return s.Run(t.Context(), laptop, login)
+	})
+
+	rows, writes := s.rows(), 0
+	useLaptop := func(binary string) {
+		t.Helper()
+		at := func(args ...string) []string { return slices.Concat([]string{binary, "--site", "shop"}, args) }
+		for _, name := range masters { // each one answers, and commits through the coordinator
+			node := rows[name].Hostname
+			s.waitOutput(formTimeout, rows[name].ID, laptop, at("--node", node, "status", "-o", "json")...)
+			writes++
+			record := fmt.Sprint("write", writes)
+			s.run(laptop, at("--node", node, "dns", "set", record, "192.0.2.1")...)
+			s.waitRecord(roles.PrefixDNS+record, "192.0.2.1", masters...)
+		}
+		for _, command := range []string{"nodes", "events", "rollout status", "config status", "user list"} {
+			s.run(laptop, at(strings.Fields(command)...)...)
+		}
+		s.waitOutput(shortTimeout, "3/3", laptop, binary, "sites", "--all")
+	}
+	// check tries the relay that is running, and then replaces it with the other version.
+	relays := slices.Clone(versions)
+	check := func(stage string) {
+		t.Helper()
+		for i, relay := range relays {
+			if i > 0 {
+				stopRelay()
+				_, stopRelay = s.startRelayBinary(relay, relayFlags...)
+			}
+			for _, binary := range versions {
+				t.Logf("site: %s, old relay: %t, old laptop: %t", stage, relay == oldBinary, binary == oldBinary)
+				useLaptop(binary)
+			}
+		}
+		slices.Reverse(relays)
+	}
+	check("old")
+
+	last := s.coordinator()
+	first := slices.DeleteFunc(slices.Clone(masters), func(name string) bool { return name == last })
+	s.run(last, "muster", "rollout", "pause", rows[last].Hostname)
+	s.startRollout(last, current, "--soak", "1s")
+	s.waitImage("current", first...)
+	require.Equal(t, last, s.coordinator())
+	check("mixed, with an old coordinator")
+
+	require.NoError(t, s.Kill(t.Context(), last))
+	require.Contains(t, first, s.coordinator())
+	require.NoError(t, s.Start(t.Context(), last))
+	s.waitImage(baselineVersion, last)
+	require.Contains(t, first, s.coordinator())
+	t.Log("site: mixed, with a new coordinator")
+	useLaptop(oldBinary)
+
+	s.run(laptop, binaries.muster, "--site", "shop", "rollout", "resume", rows[last].Hostname)
+	s.waitImage("current", masters...)
+	check("new")
+}
