@@ -13,7 +13,9 @@ import (
 
 func TestBaseline_FormatsAreCompatible(t *testing.T) {
 	b := baselinetest.Open(t)
-	frames := [][]byte{encodeFrame(framePacket, []byte("packet")), encodeFrame(frameRound, nil), encodeFrame(frameReset, nil)}
+	frames := [][]byte{
+		encodeFrame(framePacket, []byte("packet")), encodeFrame(frameRound, nil), encodeFrame(frameReset, nil),
+	}
 	b.Frozen("protocol /muster/packets/1", bytes.Join(frames, nil))
 	keys, err := newProbeKeys(wgtypes.Key{1}, wgtypes.Key{0, 2}.PublicKey())
 	require.NoError(t, err)

@@ -98,8 +98,8 @@ func (f *Fixtures) Frozen(name string, current []byte) {
 	assert.Equal(f.t, f.Load(name, current), current, "%s differs from the baseline's", name)
 }
 
-// JSON checks the type of value. The baseline wrote it with every field set, and each of those must survive decoding and
-// encoding. Fields can therefore be added, but not renamed, retyped or removed.
+// JSON checks the type of value. The baseline wrote it with every field set, and each of those must survive decoding
+// and encoding. Fields can therefore be added, but not renamed, retyped or removed.
 func (f *Fixtures) JSON(name string, value any) {
 	f.t.Helper()
 	sample, decoded := reflect.New(reflect.TypeOf(value)), reflect.New(reflect.TypeOf(value)).Interface()
@@ -111,7 +111,7 @@ func (f *Fixtures) JSON(name string, value any) {
 	}
 }
 
-// StrictJSON is like JSON, for a type whose readers reject unknown fields. A new field must be omitted while it is unset.
+// StrictJSON is like JSON, for a type whose readers reject unknown fields. A new field must be omitted if unset.
 func (f *Fixtures) StrictJSON(name string, value any) {
 	f.t.Helper()
 	f.JSON(name, value)

@@ -14,5 +14,6 @@ func TestBaseline_FormatsAreCompatible(t *testing.T) {
 	var codec wire.DeltaCodec
 	b.Frozen("protocol /muster/gossip/1", codec.Encode(codec.Encode(nil, []byte("ping 1")), []byte("ping 2")))
 	b.Frozen("protocol /muster/gossip-compare/1", encodeDigest("sender", map[peer.ID]uint64{"author": 2}))
-	b.Frozen("protocol /muster/gossip-pass/1", forwardRequest{wantAck: true, to: "node", packet: []byte("ping")}.encode())
+	request := forwardRequest{wantAck: true, to: "node", packet: []byte("ping")}
+	b.Frozen("protocol /muster/gossip-pass/1", request.encode())
 }
