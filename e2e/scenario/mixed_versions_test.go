@@ -151,32 +151,38 @@ func TestLongMixedVersions_SiteUpgradesFromBaselineAndRollsBack(t *testing.T) {
 }
 
 // Old and new laptops reach three masters through an old and a new relay, while the site is old, mixed with either
-// version as coordinator, and new. Both laptops use the same files, and so do both relays.
+// version as coordinator, and new. Both laptops use the same files.
 func TestLongMixedVersions_LaptopsAndRelaysWorkWithEverySite(t *testing.T) {
 	t.Parallel()
 	oldBinary, old, _ := baselineImage(t)
 	current, versions := buildImage(t, "current", nil), []string{oldBinary, binaries.muster}
-	const laptop = "n4"
-	masters := []string{"n1", "n2", "n3"}
-	config, laptopConfig := newConfig(t), newConfig(t)
-	config.NoK3s, config.MinimumNodes, config.Masters = true, 3, 2
-	laptopConfig.NoK3s, laptopConfig.JoinOnly = true, true
-	s := startSite(t, 4, config, withImage(old), withNodeConfig(t, laptop, laptopConfig), func(o *siteOptions) {
+	const laptop, oldPort, newPort = "n1", "443", "8443"
+	config := newConfig(t)
+	config.NoK3s, config.JoinOnly = true, true
+	s := startSite(t, 1, config, withImage(old), func(o *siteOptions) {
 		for _, binary := range versions {
 			o.Binds[filepath.Dir(binary)] = filepath.Dir(binary)
 		}
 	})
-	require.NoError(t, s.Partition(t.Context(), []string{laptop}, masters)) // only the relay connects them
-	relayFlags := []string{"--state-dir", t.TempDir(), "--listen", ":443"}
-	lines, stopRelay := s.startRelayBinary(oldBinary, relayFlags...)
+	oldRelay, _ := s.startRelayBinary(oldBinary, "--state-dir", t.TempDir(), "--listen", ":"+oldPort)
+	flags := []string{"--state-dir", t.TempDir(), "--listen", ":" + newPort}
+	before, stop := s.startRelayBinary(oldBinary, flags...)
+	stop()
+	newRelay, _ := s.startRelayWith(flags...)
+	require.Equal(t, before, newRelay, "an upgraded relay keeps its key and passes")
+
+	config = newConfig(t)
+	config.NoK3s, config.MinimumNodes, config.Masters = true, 3, 2
+	config.Relays = []string{oldRelay.Relay, newRelay.Relay}
+	require.NoError(t, os.WriteFile(filepath.Join(s.Dir(), "config.yaml"), config.yaml(t), 0o600))
+	masters, err := s.Add(t.Context(), 3)
+	require.NoError(t, err)
+	require.NoError(t, s.Partition(t.Context(), []string{laptop}, masters)) // only the relays connect them
 	s.waitImage(baselineVersion, masters...)
 	require.NoError(t, s.KillAgent(t.Context(), laptop, unix.SIGKILL))
-	config.Relays = []string{lines.Relay}
-	out, err := s.applyConfig("n1", config.yaml(t))
-	require.NoError(t, err, out)
 	id := regexp.MustCompile(`12D3Koo\w+`).FindString(s.run(laptop, oldBinary, "login"))
 	s.eventually(formTimeout, "the laptop logs in", func() error {
-		file := s.run("n1", "muster", "user", "add", id, "--name", "anna", "--role", "admin")
+		file := s.run(masters[0], "muster", "user", "add", id, "--name", "anna", "--role", "admin")
 		login := lab.Command{Args: []string{oldBinary, "login", "-", "--name", "shop"}, Stdin: strings.NewReader(file)}
 		return s.Run(t.Context(), laptop, login)
 	})
@@ -187,7 +193,7 @@ func TestLongMixedVersions_LaptopsAndRelaysWorkWithEverySite(t *testing.T) {
 		at := func(args ...string) []string { return slices.Concat([]string{binary, "--site", "shop"}, args) }
 		for _, name := range masters { // each one answers, and commits through the coordinator
 			node := rows[name].Hostname
-			s.waitOutput(formTimeout, rows[name].ID, laptop, at("--node", node, "status", "-o", "json")...)
+			s.waitOutput(readyTimeout, rows[name].ID, laptop, at("--node", node, "status", "-o", "json")...)
 			writes++
 			record := fmt.Sprint("write", writes)
 			s.run(laptop, at("--node", node, "dns", "set", record, "192.0.2.1")...)
@@ -198,21 +204,17 @@ func TestLongMixedVersions_LaptopsAndRelaysWorkWithEverySite(t *testing.T) {
 		}
 		s.waitOutput(shortTimeout, "3/3", laptop, binary, "sites", "--all")
 	}
-	// check tries the relay that is running, and then replaces it with the other version.
-	relays := slices.Clone(versions)
 	check := func(stage string) {
 		t.Helper()
-		for i, relay := range relays {
-			if i > 0 {
-				stopRelay()
-				_, stopRelay = s.startRelayBinary(relay, relayFlags...)
-			}
+		for relay, otherPort := range map[string]string{"old": newPort, "new": oldPort} {
+			rule := []string{"OUTPUT", "-p", "tcp", "--dport", otherPort, "-j", "REJECT"}
+			s.run(laptop, append([]string{"iptables", "-A"}, rule...)...)
 			for _, binary := range versions {
-				t.Logf("site: %s, old relay: %t, old laptop: %t", stage, relay == oldBinary, binary == oldBinary)
+				t.Logf("site: %s, relay: %s, old laptop: %t", stage, relay, binary == oldBinary)
 				useLaptop(binary)
 			}
+			s.run(laptop, append([]string{"iptables", "-D"}, rule...)...)
 		}
-		slices.Reverse(relays)
 	}
 	check("old")
 
@@ -229,10 +231,13 @@ func TestLongMixedVersions_LaptopsAndRelaysWorkWithEverySite(t *testing.T) {
 	require.NoError(t, s.Start(t.Context(), last))
 	s.waitImage(baselineVersion, last)
 	require.Contains(t, first, s.coordinator())
-	t.Log("site: mixed, with a new coordinator")
-	useLaptop(oldBinary)
+	check("mixed, with a new coordinator")
 
 	s.run(laptop, binaries.muster, "--site", "shop", "rollout", "resume", rows[last].Hostname)
 	s.waitImage("current", masters...)
 	check("new")
+
+	s.run(laptop, "iptables", "-A", "OUTPUT", "-p", "tcp", "-j", "REJECT")
+	_, err = s.Exec(t.Context(), laptop, "timeout", "5", binaries.muster, "--site", "shop", "nodes")
+	require.Error(t, err, "the laptop has a path besides the relays")
 }
