@@ -110,9 +110,14 @@ func (m *Machine) upgrade(ctx context.Context, img Image, boot Boot, store metad
 				return err
 			}
 			if !o.Recovery { // the recovery system never joins the site
-				if err := m.checkLevel(v.path(transitionSlot), o); err != nil {
-					return errors.Join(err, removeIfExists(v.path(transitionSlot)))
-				}
+				err = m.checkLevel(v.path(transitionSlot), o)
+			}
+			if errors.Is(err, ErrRefused) && o.Stage { // as above; the level never falls
+				hist := state.quarantineUnbootable(to.ID, "its feature level is below the site's", time.Now().UTC())
+				err = errors.Join(err, store.writeHistory(hist))
+			}
+			if err != nil {
+				return errors.Join(err, removeIfExists(v.path(transitionSlot)))
 			}
 			res.Version = to.Version // some images reveal it only when unpacked
 			if o.Stage {

@@ -520,9 +520,14 @@ func TestFeatureLevel_KeepsOutImagesThatAreTooOldForSite(t *testing.T) {
 	require.ErrorIs(t, m.Rollback(Options{}), ErrRefused)
 	require.Equal(t, initialVersions, m.versions(t))
 
-	_, err := m.Upgrade(t.Context(), old, Options{Stage: true, Force: true})
+	retried := &fakeImage{version: "old", level: "1"}
+	_, err := m.Upgrade(t.Context(), retried, Options{Stage: true})
+	require.ErrorIs(t, err, ErrRefused)
+	require.False(t, retried.pulled, "a rollout that retries must not unpack the image again")
+
+	_, err = m.Upgrade(t.Context(), &fakeImage{version: "staged", level: "1"}, Options{Stage: true, Force: true})
 	require.NoError(t, err)
-	_, err = m.Arm(t.Context(), imageID("old"), Options{})
+	_, err = m.Arm(t.Context(), imageID("staged"), Options{})
 	require.ErrorIs(t, err, ErrRefused, "the level may rise after an image was staged")
 	_, err = m.Upgrade(t.Context(), &fakeImage{version: "v2", level: "2"}, Options{Stage: true})
 	require.NoError(t, err)

@@ -304,19 +304,23 @@ func TestInventory_ReportsLowestFeatureLevelOfBothSlots(t *testing.T) {
 	for name, c := range map[string]struct {
 		running, other, site int
 		unread, want         int
-		tooOld               bool
+		tooOld, onTrial      bool
 	}{
 		"both":                     {running: 3, other: 3, unread: 1, want: 3},
 		"the other is older":       {running: 3, other: 2, site: 2, unread: 2, want: 2},
 		"the other is newer":       {running: 3, other: 4, site: 1, unread: 1, want: 3},
 		"the other does not say":   {running: 3, site: 1, unread: 1, want: 1},
 		"a spare that caught up":   {running: 3, other: 1, site: 2, unread: 2, want: 2, tooOld: true},
+		"a spare on trial":         {running: 3, other: 1, site: 2, unread: 1, want: 1, tooOld: true, onTrial: true},
 		"a spare that is outdated": {running: 2, other: 2, site: 3, unread: 2, want: 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			slots := newSlots()
 			slots.otherLevel = c.other
 			j := newAssessorFixture(t, slots)
+			if !c.onTrial {
+				j.setVerdict(api.VerdictGood)
+			}
 			_, err := j.inventory.SetSiteLevel(c.site)
 			require.NoError(t, err)
 			f := site.Facts{FeatureLevel: c.running}
@@ -328,6 +332,7 @@ func TestInventory_ReportsLowestFeatureLevelOfBothSlots(t *testing.T) {
 			require.Equal(t, site.Facts{
 				FeatureLevel: c.want, Slot: "active", Image: upgrade.Digest(imageTwo), ImageVersion: "v2",
 				Passive: site.SlotFacts{Image: upgrade.Digest(imageOne), Version: "v1", Good: !c.tooOld},
+				Verdict: j.Verdict(),
 			}, f)
 		})
 	}

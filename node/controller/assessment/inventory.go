@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/upgrade"
 )
@@ -204,15 +205,19 @@ func (inv *Inventory) IsUnencrypted() bool {
 // addFacts adds the contents of the slots to the node's facts, and lowers the feature level to that of the other slot.
 //
 // A spare that has caught up with the site still has its old image there. That image is no longer offered for a
-// rollback, and so it does not keep the spare from becoming a master.
+// rollback. Once the new image has passed, the old one does not keep the spare from becoming a master.
 func (inv *Inventory) addFacts(f *site.Facts) {
 	f.Slot, f.Image, f.ImageVersion = inv.boot.Slot, inv.Running(), inv.runningVersion()
-	state, floor := inv.snapshot(), min(f.FeatureLevel, inv.minLevel())
+	state, required := inv.snapshot(), min(f.FeatureLevel, inv.minLevel())
+	floor := required
+	if f.Verdict != api.VerdictGood {
+		floor = 1 // the boot loader may yet fall back to the other slot
+	}
 	if state.Slots[inv.runningSlot(state)].Digest == "" {
 		f.FeatureLevel = floor // the slots have not been read, and a raised level could never be lowered
 	}
 	if other, ok := inv.Other(); ok {
-		isRecent := max(1, other.FeatureLevel) >= floor
+		isRecent := max(1, other.FeatureLevel) >= required
 		f.Passive = site.SlotFacts{Image: other.Digest, Version: other.Version, Good: other.Good && isRecent}
 		f.FeatureLevel = min(f.FeatureLevel, max(floor, other.FeatureLevel))
 	}
