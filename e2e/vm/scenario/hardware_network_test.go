@@ -16,8 +16,8 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// Two masters without an uplink share all checks, in three boots. One has a dead RTC battery, and the other has an
-// Intel NIC, a modem and a guest agent.
+// Two masters without an uplink share all checks, in three boots. One has a dead RTC battery and a modem, and the
+// other has an Intel NIC and a guest agent.
 func TestHardware_OfflineSite(t *testing.T) {
 	parallel(t)
 	config := strings.NewReplacer(
@@ -35,12 +35,13 @@ stages:
 		Args: []string{
 			"-chardev", "socket,id=qga,server=on,wait=off,path=" + socket,
 			"-device", "virtserialport,chardev=qga,name=org.qemu.guest_agent.0",
-			"-netdev", "user,id=modem", "-device", "qemu-xhci", "-device", "usb-net,netdev=modem",
 		},
 	})
 	board := startMachine(t, vm.Options{
 		Name: "offline-board", Disk: newOverlay(t, disk), Network: lan,
 		ClockOffset: time.Until(time.Date(2000, time.January, 1, 0, 0, 0, 0, time.UTC)),
+		// The modem is on this machine, because Linux does not notice when QEMU's e1000e loses its carrier.
+		Args: []string{"-netdev", "user,id=modem", "-device", "qemu-xhci", "-device", "usb-net,netdev=modem"},
 	})
 	pc.waitReady()
 	board.waitReady()
@@ -148,7 +149,7 @@ func requireRestrictedGuestAgent(m *machine, socket string) {
 
 const routeToInternet = "ip route get 192.0.2.1"
 
-func requireCableBeforeModem(m, _ *machine) {
+func requireCableBeforeModem(_, m *machine) {
 	const viaModem = "via 10.0.2.2 " // QEMU's user network
 	viaCable := "via " + vm.Host.String() + " "
 	m.waitOutput(time.Minute, "ip route", viaModem)
