@@ -75,7 +75,7 @@ func (s *testSite) waitRecord(key, text string, names ...string) {
 	s.eventually(shortTimeout, fmt.Sprintf("%s has %s", key, text), func() error {
 		for _, name := range names {
 			if rows, err := s.ledger(name, key); len(rows) != 1 || !strings.Contains(string(rows[0].Value), text) {
-				return fmt.Errorf("%s has %s (error: %w)", name, rows, err)
+				return fmt.Errorf("%s has %+v (error: %w)", name, rows, err)
 			}
 		}
 		return nil

@@ -22,33 +22,33 @@ func fill(v reflect.Value, outer []reflect.Type) {
 		return
 	}
 	outer = append(outer, v.Type())
-	switch kind := v.Kind(); {
-	case kind == reflect.Struct:
+	switch v.Kind() {
+	case reflect.Struct:
 		for field, value := range v.Fields() {
 			isEmbeddedStruct := field.Anonymous && field.Type.Kind() == reflect.Struct
 			if field.Tag.Get("json") != "-" && (field.IsExported() || isEmbeddedStruct) {
 				fill(value, outer)
 			}
 		}
-	case kind == reflect.Pointer:
+	case reflect.Pointer:
 		v.Set(reflect.New(v.Type().Elem()))
 		fill(v.Elem(), outer)
-	case kind == reflect.Slice:
+	case reflect.Slice:
 		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
 		fill(v.Index(0), outer)
-	case kind == reflect.Array:
+	case reflect.Array:
 		for i := range v.Len() {
 			fill(v.Index(i), outer)
 		}
-	case kind == reflect.Map:
+	case reflect.Map:
 		key, item := reflect.New(v.Type().Key()).Elem(), reflect.New(v.Type().Elem()).Elem()
 		fill(key, outer)
 		fill(item, outer)
 		v.Set(reflect.MakeMap(v.Type()))
 		v.SetMapIndex(key, item)
-	case kind == reflect.Bool:
+	case reflect.Bool:
 		v.SetBool(true)
-	case kind == reflect.String, kind == reflect.Interface:
+	case reflect.String, reflect.Interface:
 		v.Set(reflect.ValueOf("text").Convert(v.Type()))
 	default:
 		v.Set(reflect.ValueOf(1).Convert(v.Type()))
