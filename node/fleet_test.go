@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/config"
@@ -173,6 +174,13 @@ func TestConfiguredUser_ReachesMachineWithoutSite(t *testing.T) {
 	require.False(t, summary.Healthy)
 	require.NotEmpty(t, summary.Conditions)
 	require.True(t, a.tokens.Current().SiteKey().Verify(member.ID, "", summary.Proof))
+}
+
+// A new shop has no application until it gets its values. The master that answers need not be the coordinator.
+func TestSummarize_SiteWithoutItsValuesIsNotHealthy(t *testing.T) {
+	progress := api.Rollout{Conditions: condition.ValuesLost.New().List().Explain(nil)}
+	s := summarize(api.Status{Phase: api.PhaseRunning}, []api.Node{{Ready: true}}, progress, api.Configuration{})
+	require.False(t, s.Healthy)
 }
 
 func TestSummarize_ReportsApplication(t *testing.T) {

@@ -100,7 +100,7 @@ func summarize(status api.Status, nodes []api.Node, progress api.Rollout, config
 	s.Drift += len(configuration.Drift)
 	halted := s.Rollout == rollout.PhaseHalted || configuration.State == api.ConfigurationHalted
 	failed := halted || s.ApplicationState == rollout.ModeFailed // it stays failed after `muster rollout stop`
-	isComplete := s.Ready == s.Nodes && !status.IsSiteDegraded()
+	isComplete := s.Ready == s.Nodes && len(all.Degrading()) == 0
 	s.Healthy = status.Healthy() && isComplete && !failed
 	slices.SortStableFunc(all, func(a, b condition.Report) int { return urgency(a) - urgency(b) })
 	s.Conditions = append(condition.Reports{}, all[:min(len(all), api.MaxSummaryConditions)]...)
