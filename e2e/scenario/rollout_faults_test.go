@@ -388,7 +388,7 @@ exec -a "${0##*/}" %s "$@"
 	s.run(master, "muster", "rollout", "pause")
 
 	s.run(worker, "muster", "upgrade", newer)
-	s.run(worker, "muster", "reboot")
+	s.run(worker, "muster", "reboot", "--now")
 	s.waitBooted(worker, "v9 from active")
 	hostname := s.rows()[worker].Hostname
 	s.eventually(shortTimeout, "the worker is held", func() error {
