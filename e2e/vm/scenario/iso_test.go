@@ -39,6 +39,7 @@ func TestISO_InstallsWithBIOSAndUEFI(t *testing.T) {
 				_, err := m.WaitFor(ctx, regexp.MustCompile(line))
 				require.NoError(t, err)
 			}
+			m.waitConsole(installTimeout, "Muster is installed on")
 			m.waitReady()
 			requireLayoutAndVersion(t, m, "v1")
 		})

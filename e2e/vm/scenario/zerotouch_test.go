@@ -133,7 +133,7 @@ func TestZeroTouch_ThreeISOMachinesRunKubernetes(t *testing.T) {
 	var machines []*machine
 	for i := range 3 {
 		disk := filepath.Join(t.TempDir(), "empty.qcow2")
-		require.NoError(t, vm.NewDisk(t.Context(), disk, 8<<10))
+		require.NoError(t, vm.NewDisk(t.Context(), disk, 12<<10)) // the slots take more than 6 GiB
 		machines = append(machines, startMachine(t, vm.Options{
 			Name: fmt.Sprintf("%s-%d", testName(t), i+1), Disk: disk, ExtraDisks: []string{newOverlay(t, iso)},
 			Network: network, Firmware: vm.UEFI, CPUs: 2, MemoryMiB: 2048,
@@ -195,7 +195,9 @@ func TestZeroTouch_ConfigDriveAppliesOnce(t *testing.T) {
 	m := startMachine(t, vm.Options{
 		Disk: emptyDisk(t), ExtraDisks: []string{pathTo("cidata.raw")}, CD: bareSystem.installerISO(t, ""), MemoryMiB: 2048,
 	})
-	m.eventually(installTimeout, "the installed system", func() bool { return m.bootReport().Slot == "active" })
+	m.waitConsole(bootTimeout, "Installing Muster on")
+	m.waitConsole(installTimeout, "Muster is installed on")
+	m.waitBooted("active", bootTimeout)
 	m.waitReady()
 	require.Equal(t, "once", m.sh("cat /usr/local/steps"))
 	require.Equal(t, "userdata.yaml", m.sh("ls /oem/95_userdata; ls /oem/*.yaml 2>/dev/null || true"))
