@@ -31,19 +31,19 @@ var bootPhases = []struct {
 
 const (
 	// benchBoots is the number of boots per firmware.
-	benchBoots = 5
+	benchBoots = 3
 	// benchCPUs is the CPU count of the benchmark's machines, which run one at a time.
 	benchCPUs = 2
 )
 
-// BenchmarkBoot times the phases from power-on to the agent's start for BIOS, UEFI and arm64. It writes a section to
-// the file MUSTER_BENCH_OUT, if set, and ignores b.N.
+// BenchmarkBoot times the default image from power-on to the agent's start for BIOS, UEFI and arm64. It writes a section
+// to the file MUSTER_BENCH_OUT, if set, and ignores b.N.
 func BenchmarkBoot(b *testing.B) {
 	machines := []struct {
 		name     string
 		system   system
 		firmware vm.Firmware
-	}{{"BIOS", fullSystem, vm.BIOS}, {"UEFI", fullSystem, vm.UEFI}, {"arm64, UEFI, without K3s, always emulated", armSystem, vm.UEFI}}
+	}{{"BIOS", hardwareSystem, vm.BIOS}, {"UEFI", hardwareSystem, vm.UEFI}, {"arm64, UEFI, always emulated", armSystem, vm.UEFI}}
 	timings := make([]bootTimings, len(machines))
 	var accelerator vm.Accelerator
 	for n, machine := range machines {
