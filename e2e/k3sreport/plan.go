@@ -45,10 +45,10 @@ var plan = []test{
 	// Failures and the datastore.
 	{scenarios, "TestWorkloadFailover_MovesPodsOffLostWorker"},
 	{scenarios, "TestBlackout_SiteRecoversUnchanged"},
-	{scenarios, "TestReplacement_LostMasterReturnsAsWorker"},
+	{scenarios, "TestLongReplacement_LostMasterReturnsAsWorker"},
 	{scenarios, "TestLongMasters_ScaleFromOneToThreeAndBack"},
 	{scenarios, "TestLongEtcdMigration_SurvivesPowerCuts"},
-	{scenarios, "TestRestore_WorkerRecoversOnlyMasterFromBackup"},
+	{scenarios, "TestLongRestore_WorkerRecoversOnlyMasterFromBackup"},
 	{scenarios, "TestLongRestore_RevertsClusterToSnapshot"},
 
 	// Downloads and upgrades.

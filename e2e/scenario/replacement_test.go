@@ -45,7 +45,7 @@ func (s *testSite) waitEtcdSize(timeout time.Duration, master string, members in
 
 // A site of three masters and a worker loses a master, and the worker is promoted. The lost master returns, learns of
 // its demotion before starting K3s, wipes, and becomes a worker (complaints 18, 19, 22).
-func TestReplacement_LostMasterReturnsAsWorker(t *testing.T) {
+func TestLongReplacement_LostMasterReturnsAsWorker(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 4, fastReplaceConfig(t), withRealPods)
 	s.waitReady(readyTimeout)

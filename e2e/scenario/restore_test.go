@@ -91,7 +91,7 @@ func TestLongRestore_RevertsClusterToSnapshot(t *testing.T) {
 // The only master's disk is lost. A worker holds an encrypted backup; given the key, it restores the backup and becomes
 // the master. The site has no admin and no SSH key, so root confirms that on the other worker. The lost machine returns
 // with an empty disk, and the site grows to two masters. The test starts on SQLite, under steady writes.
-func TestRestore_WorkerRecoversOnlyMasterFromBackup(t *testing.T) {
+func TestLongRestore_WorkerRecoversOnlyMasterFromBackup(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 3

@@ -44,7 +44,7 @@
 //     Test: ClusterResetReportsSuccessAndExits, TestLongRestore_RevertsClusterToSnapshot.
 //   - Deleting a server's Node removes the etcd member whose name and address match the Node's annotations
 //     (pkg/etcd/member_controller.go). A newer member on the same machine has another name and stays.
-//     Test: TestReplacement_LostMasterReturnsAsWorker.
+//     Test: TestLongReplacement_LostMasterReturnsAsWorker.
 //   - K3s exits with code 0 after most failures that follow its start, so its unit needs Restart=always
 //     (pkg/cli/cmds/root.go, pkg/signals).
 //     Test: FailedComponentLogsAShutdownRequest.
