@@ -149,8 +149,10 @@ func (h *Host) SendOnLink(packet []byte) error {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
 	for id, other := range h.net.hosts {
-		sharesLink := h.Link != "" && other.Link == h.Link
-		if other.onLink != nil && sharesLink && h.isConnectedLocked(id) {
+		if other.onLink == nil {
+			continue // it may be new, and its Link is set without the lock
+		}
+		if h.Link != "" && other.Link == h.Link && h.isConnectedLocked(id) {
 			other.onLink(packet)
 		}
 	}
