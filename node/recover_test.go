@@ -217,9 +217,15 @@ func TestRecovery_PromotesWorkerAfterLossOfOnlyMaster(t *testing.T) {
 		a.waitUntil("it knows the admin", func() bool { _, known := a.LookupUser(site.NodeID(admin.ID())); return known })
 	}
 	masters[0].stop()
+	for _, a := range workers {
+		a.waitUntil("no quorum", func() bool { return !a.status().Quorum })
+	}
+	// The new user ends the merge grace period, and the master may have stopped before both workers had that change.
+	// A recovery does not take it from another worker.
 	heir, other := workers[0], workers[1]
-	heir.waitUntil("no quorum", func() bool { return !heir.status().Quorum })
-	other.waitUntil("no quorum", func() bool { return !other.status().Quorum })
+	if other.status().Index > heir.status().Index {
+		heir, other = other, heir
+	}
 	requireClusterPreserved(t, heir, masters[0])
 
 	interrupted, cancel := context.WithCancel(t.Context())
