@@ -26,13 +26,18 @@ func requireDrivers(t *testing.T, m *machine, disk, nic string) {
 	require.Empty(t, m.bootReport().Problems)
 	require.Contains(t, m.sh("udevadm info --attribute-walk /dev/disk/by-label/COS_STATE | grep DRIVERS; "+
 		"udevadm info --attribute-walk /dev/nvme0 2>/dev/null | grep DRIVERS || true"), `"`+disk+`"`)
-	// A single node is ready without a network, and emulated udev may need a minute more to hand the NIC to networkd.
-	var link string
+	require.Equal(t, nic, m.sh("basename $(readlink /sys/class/net/"+m.waitDHCP()+"/device/driver)"))
+}
+
+// waitDHCP waits for an address from DHCP, and returns the name of its NIC. A single node is ready without a network,
+// and emulated udev may need a minute more to hand the NIC to networkd.
+func (m *machine) waitDHCP() (nic string) {
+	m.t.Helper()
 	m.eventually(shellTimeout, "an address from DHCP", func() bool {
-		link = m.sh("ip -o -4 address show to " + vm.Host.String() + "/24 | cut -d ' ' -f 2")
-		return link != ""
+		nic = m.sh("ip -o -4 address show to " + vm.Host.String() + "/24 | cut -d ' ' -f 2")
+		return nic != ""
 	})
-	require.Equal(t, nic, m.sh("basename $(readlink /sys/class/net/"+link+"/device/driver)"))
+	return nic
 }
 
 func TestHardware_BootsFromController(t *testing.T) {
@@ -195,13 +200,19 @@ func (m *machine) waitPairingCode() string {
 	return strings.TrimSpace(strings.TrimPrefix(line, "muster pair"))
 }
 
+// waitPairingAddress waits until the pairing screen has an address. It shows the code before DHCP has finished.
+func (m *machine) waitPairingAddress() {
+	m.t.Helper()
+	m.eventually(bootTimeout, "an address", func() bool { return strings.Contains(m.Console().String(), "add: --at") })
+}
+
 // pair runs `muster pair` on the machine's network with the configuration of a new site, and returns its output and
 // exit code.
 func (m *machine) pair(words string, flags ...string) (output string, code int) {
 	m.t.Helper()
 	muster, err := musterBinary()
 	require.NoError(m.t, err)
-	m.eventually(bootTimeout, "an address", func() bool { return strings.Contains(m.Console().String(), "add: --at") })
+	m.waitPairingAddress()
 	file := filepath.Join(m.t.TempDir(), "site.yaml")
 	require.NoError(m.t, os.WriteFile(file, []byte(siteConfig(m.t, 1, false)), 0o600))
 	cmd := m.net.Command(m.t.Context(), muster, append([]string{"pair", words, "--config", file}, flags...)...)

@@ -19,10 +19,7 @@ func TestPeerInstall_InstallsTwoMachines(t *testing.T) {
 	const others = 2
 	network := newNetwork(t)
 	first := startFormed(t, vm.Options{Name: testName(t) + "-first", Network: network})
-	// A single node is ready without a network, but `site open` needs one.
-	first.eventually(shellTimeout, "an address from DHCP", func() bool {
-		return first.sh("ip -o -4 address show to "+vm.Host.String()+"/24") != ""
-	})
+	first.waitDHCP()
 	// The others are emulated too, including during installation.
 	first.sh(`sed -i 's/^install:$/&\n  grub_options: {extra_cmdline: "` + emulatedCmdline + `"}/' /oem/90_custom.yaml`)
 	output := func() string { return first.sh("cat /run/open.log") }

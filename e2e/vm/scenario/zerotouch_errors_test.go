@@ -183,8 +183,7 @@ func TestZeroTouch_AcceptsOnlyCurrentPairingCode(t *testing.T) {
 		m.waitConsole(shellTimeout, wantConsole)
 	}
 	first := m.waitPairingCode()
-	// The code is shown before DHCP has finished.
-	m.eventually(bootTimeout, "an address", func() bool { return strings.Contains(m.Console().String(), "add: --at") })
+	m.waitPairingAddress()
 	known := strings.Fields(first)
 	last := "zebra"
 	if known[5] == last {
