@@ -311,6 +311,14 @@ func (c *Commands) planConfiguration(
 	if err != nil {
 		return result, err
 	}
+	// A promoted master's own file lacks the masters' settings until the next revision.
+	current := c.ConfigReader.Applied()
+	if current.K3s.FromSite || current.Applications.ValuesOmitted {
+		// A text that does not load must not prevent its replacement.
+		if full, err := c.ConfigReader.LoadWith(ctx, trial.Document{Text: []byte(before)}); err == nil {
+			current = full
+		}
+	}
 	result.Machines = []api.ConfigurationMachine{}
 	// kind holds the properties of a node that determine how a configuration affects it.
 	type kind struct{ master, hostOS bool }
@@ -327,7 +335,7 @@ func (c *Commands) planConfiguration(
 		if role.IsMaster() {
 			result.Warnings = append(result.Warnings, to.Warnings...)
 		}
-		for _, ch := range to.Changes {
+		for _, ch := range config.Diff(current, to.Config, role.IsMaster(), c.ConfigReader.HostOS) {
 			if ch.SiteWide { // planSettings has compared it with the ledger
 				continue
 			}

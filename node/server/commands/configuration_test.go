@@ -277,6 +277,18 @@ func TestMasterSettings_PromotedWorkerWaitsForAndUsesProvedSettings(t *testing.T
 	require.False(t, s.worker.ConfigReader.Current.K3s.FromSite)
 }
 
+func TestChangeConfiguration_PromotedMasterListsOnlyRealChanges(t *testing.T) {
+	s := newConfigSite(t, "installed")
+	s.apply(s.master, siteText("a")+"applications.values: {db: {size: 1}, till: {key: a}, web: {key: a}}\n")
+	s.complete(s.master, s.worker)
+	s.setRole(s.worker, roles.MasterHA)
+	s.seal(s.master, true)
+
+	plan := s.apply(s.worker, siteText("a")+"applications.values: {db: {size: 1}, till: {key: b}}\n")
+	require.Len(t, plan.Changes, 1)
+	require.Equal(t, "till changed; web removed", plan.Changes[0].Text)
+}
+
 func TestChangeConfiguration_DemotedMasterReadsNoLaterSecrets(t *testing.T) {
 	s := newConfigSite(t, "installed")
 	s.setRole(s.worker, roles.MasterHA)
