@@ -81,14 +81,17 @@ type Plan struct {
 
 // Compare asks each site for a preview, and changes nothing. rows has the state of each desired site.
 func (p *Plan) Compare(ctx context.Context, desired []Desired, rows []Row) error {
-	var reachable []*SitePlan
+	var reachable, contested []*SitePlan
 	for i, row := range rows {
 		s := &SitePlan{
 			Name: row.Name, Ring: row.Labels[RingLabel], desired: desired[i],
 			Status: StatusUnreached, Reason: string(row.State) + ": " + row.Reason,
 		}
-		isAccepted := desired[i].Site.ID != "" && row.State != StateConflict
-		if isAccepted && (row.IsUp() || row.State == StateError) { // after an error, the preview may still work
+		switch {
+		case desired[i].Site.ID == "": // not accepted
+		case row.State == StateConflict:
+			contested = append(contested, s)
+		case row.IsUp(), row.State == StateError: // after an error, the preview may still work
 			reachable = append(reachable, s)
 		}
 		p.Sites = append(p.Sites, s)
@@ -100,6 +103,13 @@ func (p *Plan) Compare(ctx context.Context, desired []Desired, rows []Row) error
 		if err := p.preview(ctx, client, s); err != nil {
 			s.Status, s.Reason, s.isDue = StatusUnreached, Shorten(err.Error()), false
 		}
+	})
+	// Anybody with a site's token can cause a conflict, such as an admin who is leaving. It must not prevent a removal,
+	// which sends no secret.
+	ForEach(ctx, contested, func(s *SitePlan) {
+		client, hangUp := p.Dialer.Dial(s.Name)
+		defer hangUp()
+		_ = s.readUsers(ctx, client) // the site is unreached in any case
 	})
 	if err := ctx.Err(); err != nil {
 		return err
@@ -135,10 +145,9 @@ func (p *Plan) preview(ctx context.Context, client *api.Client, s *SitePlan) (er
 	} else if err != nil {
 		return err
 	}
-	if s.users, err = call(ctx, client, api.GetUsers, nil); err != nil {
+	if err := s.readUsers(ctx, client); err != nil {
 		return err
 	}
-	s.users = s.users[:min(len(s.users), relay.MaxCallers)]
 	s.Warnings, s.Drift = shortenAll(preview.Warnings), shortenAll(s.current.Drift)
 	if !preview.Repeats {
 		s.setDifferences(preview)
@@ -148,6 +157,14 @@ func (p *Plan) preview(ctx context.Context, client *api.Client, s *SitePlan) (er
 	s.setProgress(bounded(summary))
 	isRetry := s.Status == StatusFailed && p.Retry
 	s.isDue = isRetry || (s.Status == StatusDeferred && p.Now)
+	return err
+}
+
+func (s *SitePlan) readUsers(ctx context.Context, client *api.Client) error {
+	users, err := call(ctx, client, api.GetUsers, nil)
+	if err == nil {
+		s.users = users[:min(len(users), relay.MaxCallers)]
+	}
 	return err
 }
 
