@@ -169,6 +169,21 @@ func TestTable_CallsSiteOnlyWhenItsCounterChanges(t *testing.T) {
 	require.Eventually(t, func() bool { return requestsAfterRefresh() > first }, time.Minute, 10*time.Millisecond)
 }
 
+func TestTable_TakesNewerResponseOfAnotherCommand(t *testing.T) {
+	f := newSimFleet(t, 1)
+	f.startAll(1)
+	sites, err := fleet.Select(f.laptop, fleet.All)
+	require.NoError(t, err)
+	monitor, seldom := fleet.OpenTable(f.laptop), fleet.RefreshOptions{MinAge: fleet.MaxAge}
+	require.NoError(t, monitor.Refresh(t.Context(), sites, seldom))
+	command := fleet.OpenTable(f.laptop)
+	require.NoError(t, command.Refresh(t.Context(), sites, fleet.RefreshOptions{}))
+	require.True(t, command.Rows(sites)[0].SeenAt.After(monitor.Rows(sites)[0].SeenAt))
+
+	require.NoError(t, monitor.Refresh(t.Context(), sites, seldom))
+	require.Equal(t, command.Rows(sites)[0].SeenAt, monitor.Rows(sites)[0].SeenAt)
+}
+
 func TestFanOut_ChangesSelectedSitesAndReportsOfflineOne(t *testing.T) {
 	f := newSimFleet(t, 10)
 	machines := f.startAll(9)

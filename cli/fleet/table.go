@@ -52,11 +52,25 @@ type entry struct {
 
 // OpenTable returns a table with the rows that earlier commands have cached.
 func OpenTable(cfg remote.Config) *Table {
-	t := &Table{config: cfg}
-	if text, err := os.ReadFile(t.cachePath()); err != nil || json.Unmarshal(text, &t.entries) != nil || t.entries == nil {
-		t.entries = map[string]entry{}
-	}
+	t := &Table{config: cfg, entries: map[string]entry{}}
+	t.readCache()
 	return t
+}
+
+// readCache takes the rows that another command has checked more recently. Otherwise a [Monitor] would write its older
+// response of an offline site over the last one.
+func (t *Table) readCache() {
+	var cached map[string]entry
+	if text, err := os.ReadFile(t.cachePath()); err != nil || json.Unmarshal(text, &cached) != nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for name, e := range cached {
+		if e.CheckedAt.After(t.entries[name].CheckedAt) {
+			t.entries[name] = e
+		}
+	}
 }
 
 // cachePath depends on the directory of the site files, because two fleets may use the same names.
@@ -102,6 +116,7 @@ func (t *Table) Refresh(ctx context.Context, sites []api.Site, opts RefreshOptio
 	if err != nil {
 		return err
 	}
+	t.readCache()
 	s := survey{presence, sync.OnceValue(func() map[string]remote.Stray { return t.nameStrays(ctx, presence) })}
 	done, changed := 0, false
 	ForEach(ctx, sites, func(site api.Site) {
