@@ -190,7 +190,7 @@ func readSiteConfig(c *cobra.Command, name string) (string, error) {
 	return string(text), err
 }
 
-const nowUsage = "reboot even outside the maintenance window, and while the site is paused"
+const nowUsage = "reboot or start a release even outside the maintenance window, and while the site is paused"
 
 // configChangeCommand makes c change a configuration: it shows the plan, asks for confirmation, applies the change and
 // waits.

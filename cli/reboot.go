@@ -33,7 +33,7 @@ use ` + "`systemctl reboot`" + `.`,
 	})
 	c.Flags().BoolVar(&req.Cancel, "cancel", false, "cancel a queued reboot")
 	c.Flags().BoolVar(&req.Force, "force", false, "reboot even into an image that another node rolled back from")
-	c.Flags().BoolVar(&req.Now, "now", false, nowUsage)
+	c.Flags().BoolVar(&req.Now, "now", false, "reboot even outside the maintenance window, and while the site is paused")
 	c.Flags().BoolVar(&req.IgnoreBudgets, "ignore-budgets", false,
 		"override PodDisruptionBudgets for an hour; a reboot that one is holding up goes ahead instead of a new one")
 	c.MarkFlagsMutuallyExclusive("cancel", "force")

@@ -64,8 +64,8 @@ Exit codes: 0 all sites match, 1 a change has failed at a site, 2 invalid file,
 // applyErrors are the messages of `muster sites apply`, by exit code.
 var applyErrors = map[int]string{
 	api.ExitUsage: "a site refuses its configuration, so no site was changed",
-	api.ExitFailed: "a change has failed, and later rings do not get it. Revert or correct the files and apply them, " +
-		"or repeat the same revision with --retry",
+	api.ExitFailed: "a change has failed, and later rings do not get it. Do not repair it with `muster rollout` or " +
+		"`muster config`: revert or correct the files and apply them, or repeat the same revision with --retry",
 	api.ExitTimeout: "work remains. Repeat the command later",
 }
 

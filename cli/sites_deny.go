@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
-const secretsToRotate = `A former admin may have kept secrets, and can decrypt old commits. Rotate these:
+const secretsToRotate = `If that person was an admin or could decrypt the files, rotate these:
   - the sites' tokens: ` + "`muster --sites all token rotate --once NAME`" + `
   - the recipients of the SOPS files (sops updatekeys, sops rotate), and the secrets in them
   - the passes of the relays and the witness: ` + "`muster relay --passes`" + `

@@ -341,8 +341,8 @@ func (c *Connection) dialFirst(
 }
 
 func (c *Connection) notAuthorizedError() error {
-	return fmt.Errorf("this machine's key is not authorized, or was removed. Run `muster user add %s` on a master",
-		c.host.ID())
+	return fmt.Errorf("this machine's key is not authorized, or was removed. If it should have access, ask an admin "+
+		"to run `muster user add %s`", c.host.ID())
 }
 
 // refreshSite saves the site's current members, so that the site stays reachable after all known nodes have been
