@@ -60,6 +60,7 @@ func (n Node) kubelet() (*options.KubeletServer, error) {
 		Webhook: kubeletconfig.KubeletWebhookAuthentication{Enabled: true},
 	}
 	config.Authorization.Mode = kubeletconfig.KubeletAuthorizationModeWebhook
+	config.ReadOnlyPort = 0 // kubeletArgsAndConfig in pkg/daemons/agent/agent_linux.go
 	config.ClusterDNS, config.ClusterDomain = []string{n.ClusterDNS}, "cluster.local"
 	resolvConf, err := n.resolvConf()
 	if err != nil {
