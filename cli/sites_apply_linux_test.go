@@ -50,6 +50,23 @@ func TestSitesApply_PreviewsConfirmsAndConverges(t *testing.T) {
 	f.require(api.ExitOK, "", "sites", "apply", "ring=1") // nothing is left to confirm
 }
 
+func TestSitesApply_OnlyRemovesFormerUserFromSiteInConflict(t *testing.T) {
+	f := newSimFleet(t, 1)
+	genuine, impostor := f.startAll(1)[0], f.start(0, 0)
+	carol := identitytest.PeerID(t, 1).String()
+	genuine.with(func() { genuine.users = []api.User{{ID: carol, Name: "carol", Role: roles.LevelAdmin}} })
+	f.waitForMachines(2)
+	require.Equal(t, []fleet.State{fleet.StateConflict}, f.states())
+
+	f.require(api.ExitTimeout, "", "sites", "apply", "--yes")
+	genuine.with(func() {
+		require.Empty(t, genuine.users)
+		require.Zero(t, genuine.revision)
+	})
+	require.Contains(t, f.read(f.laptop.SitesDir(), fleet.DenyFile), carol)
+	f.requireOnlyStatusRequests(impostor)
+}
+
 func TestSitesSpare_HasCurrentTokenAndNoMastersSecret(t *testing.T) {
 	f := newSimFleet(t, 1)
 	m := f.startAll(1)[0]

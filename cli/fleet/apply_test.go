@@ -26,8 +26,7 @@ import (
 
 // fakeSite takes a minute for each change, and then has the given result.
 type fakeSite struct {
-	ring  string
-	state State
+	ring string
 	// result is the state after a change. Empty means done.
 	result api.ConfigurationState
 	// effect is what else a change does to the site. It may be nil.
@@ -188,9 +187,7 @@ func (f *fakeFleet) compare(p *Plan) *Plan {
 	require.NoError(f.t, err)
 	var rows []Row
 	for _, site := range sites {
-		rows = append(rows, Row{
-			Name: site.Name, Labels: site.Labels, State: f.sites[site.Name].state, Summary: api.Summary{Site: site.ID},
-		})
+		rows = append(rows, Row{Name: site.Name, Labels: site.Labels, Summary: api.Summary{Site: site.ID}})
 	}
 	require.NoError(f.t, p.Compare(f.t.Context(), desired, rows))
 	return p
@@ -339,18 +336,6 @@ func TestApply_RemovesLeaverEverywhereWithoutWaitingForRing(t *testing.T) {
 		canary.offlineUntil = time.Time{}
 		require.Equal(t, "0 done done", f.run(Plan{}))
 		require.Empty(t, canary.users)
-	})
-}
-
-func TestApply_OnlyRemovesLeaverFromSiteInConflict(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		carol := api.User{ID: identitytest.PeerID(t, 1).String(), Name: "carol"}
-		site := &fakeSite{state: StateConflict, users: []api.User{carol}}
-		f := newFakeFleet(t, site)
-		require.Equal(t, "3 unreached", f.run(Plan{}))
-		require.Empty(t, site.users)
-		require.True(t, openTestDirectory(t, f.laptop, nil).IsDenied(carol.ID))
-		require.Zero(t, site.changes)
 	})
 }
 

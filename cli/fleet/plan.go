@@ -81,7 +81,7 @@ type Plan struct {
 
 // Compare asks each site for a preview, and changes nothing. rows has the state of each desired site.
 func (p *Plan) Compare(ctx context.Context, desired []Desired, rows []Row) error {
-	var reachable, contested []*SitePlan
+	var reachable, inConflict []*SitePlan
 	for i, row := range rows {
 		s := &SitePlan{
 			Name: row.Name, Ring: row.Labels[RingLabel], desired: desired[i],
@@ -90,7 +90,7 @@ func (p *Plan) Compare(ctx context.Context, desired []Desired, rows []Row) error
 		switch {
 		case desired[i].Site.ID == "": // not accepted
 		case row.State == StateConflict:
-			contested = append(contested, s)
+			inConflict = append(inConflict, s)
 		case row.IsUp(), row.State == StateError: // after an error, the preview may still work
 			reachable = append(reachable, s)
 		}
@@ -106,7 +106,7 @@ func (p *Plan) Compare(ctx context.Context, desired []Desired, rows []Row) error
 	})
 	// Anybody with a site's token can cause a conflict, such as an admin who is leaving. It must not prevent a removal,
 	// which sends no secret.
-	ForEach(ctx, contested, func(s *SitePlan) {
+	ForEach(ctx, inConflict, func(s *SitePlan) {
 		client, hangUp := p.Dialer.Dial(s.Name)
 		defer hangUp()
 		_ = s.readUsers(ctx, client) // the site is unreached in any case
