@@ -260,7 +260,17 @@ func (m *machine) version() string {
 // upgrade writes an image into the other slot.
 func (m *machine) upgrade(p pushedImage) {
 	m.t.Helper()
+	m.waitRegistryRoute()
 	m.runLong(upgradeCommand(p))
+}
+
+// waitRegistryRoute waits until the network is configured, which can be minutes after a single node is ready.
+func (m *machine) waitRegistryRoute() {
+	m.t.Helper()
+	m.eventually(shellTimeout, "a route to the registry", func() bool {
+		_, err := m.try("ip route get " + vm.Host.String())
+		return err == nil
+	})
 }
 
 // verify reads every file of all slots.
