@@ -40,7 +40,7 @@ func requireQuarantined(t *testing.T, m *machine, old string, failed pushedImage
 	require.Contains(t, reasons, s.FallbackReason.Code)
 	require.Equal(t, "fell back", s.LastUpgrade["outcome"])
 	// The quarantined image is not tried again.
-	m.waitRegistryRoute()
+	m.waitDHCP()
 	_, err := m.try(upgradeCommand(failed))
 	var exit *vm.ExitError
 	require.ErrorAs(t, err, &exit)

@@ -29,17 +29,6 @@ func requireDrivers(t *testing.T, m *machine, disk, nic string) {
 	require.Equal(t, nic, m.sh("basename $(readlink /sys/class/net/"+m.waitDHCP()+"/device/driver)"))
 }
 
-// waitDHCP waits for an address from DHCP, and returns the name of its NIC. A single node is ready without a network,
-// and emulated udev may need a minute more to hand the NIC to networkd.
-func (m *machine) waitDHCP() (nic string) {
-	m.t.Helper()
-	m.eventually(shellTimeout, "an address from DHCP", func() bool {
-		nic = m.sh("ip -o -4 address show to " + vm.Host.String() + "/24 | cut -d ' ' -f 2")
-		return nic != ""
-	})
-	return nic
-}
-
 func TestHardware_BootsFromController(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {

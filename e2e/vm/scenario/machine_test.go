@@ -260,17 +260,20 @@ func (m *machine) version() string {
 // upgrade writes an image into the other slot.
 func (m *machine) upgrade(p pushedImage) {
 	m.t.Helper()
-	m.waitRegistryRoute()
+	m.waitDHCP()
 	m.runLong(upgradeCommand(p))
 }
 
-// waitRegistryRoute waits until the network is configured, which can be minutes after a single node is ready.
-func (m *machine) waitRegistryRoute() {
+// waitDHCP waits for an address from DHCP, and returns the name of its NIC. A single node is ready without a network,
+// and emulated udev may need a minute more to hand the NIC to networkd.
+func (m *machine) waitDHCP() (nic string) {
 	m.t.Helper()
-	m.eventually(shellTimeout, "a route to the registry", func() bool {
-		_, err := m.try("ip route get " + vm.Host.String())
-		return err == nil
+	m.eventually(shellTimeout, "an address from DHCP", func() bool {
+		out, err := m.try("ip -o -4 address show to " + vm.Host.String() + "/24 | cut -d ' ' -f 2")
+		nic = strings.TrimSpace(out)
+		return err == nil && nic != ""
 	})
+	return nic
 }
 
 // verify reads every file of all slots.

@@ -45,7 +45,7 @@ func runPowerCuts(t *testing.T, images [2]pushedImage, cuts int, random *rand.Ra
 	t.Logf("an upgrade takes %s", window.Round(time.Second))
 	images[0], images[1] = images[1], images[0]
 	for i := range cuts {
-		m.waitRegistryRoute()
+		m.waitDHCP()
 		m.sh("nohup " + upgradeCommand(images[0]) +
 			" >/run/upgrade.log 2>&1 && (sleep 0.2; systemctl reboot) >/dev/null 2>&1 &")
 		after := time.Duration(random.Int64N(int64(window)))
