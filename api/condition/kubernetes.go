@@ -148,6 +148,11 @@ var (
 		Message: "The witness responds at {address}, but not at {recorded}, which is its address in the policy.",
 		Remedy:  "If it has moved, put the new address in p2p.witness and run `muster config apply`.",
 	})
+	WitnessPassMissing = define(Definition{
+		Code: "WitnessPassMissing", Type: TypeTiebreakerDegraded, Severity: Error,
+		Message: "The witness cannot vote until this master has its pass.",
+		Remedy:  "Run `muster sites apply` in a fleet, or else `muster config apply` with the complete line in p2p.witness.",
+	})
 	WitnessNotVoting = define(Definition{
 		Code: "WitnessNotVoting", Type: TypeTiebreakerDegraded, Severity: Warning, SiteWide: true, Degrades: true,
 		Message: "The site's witness does not vote yet, so the site may not survive the loss of a master.",

@@ -140,6 +140,9 @@ func (*Controller) IsIdle(s *site.Snapshot) bool { return !s.State.Roles[s.Self]
 // Reconcile implements [controller.Controller].
 func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	conditions, err := c.reconcileVote(ctx, s)
+	if errors.Is(err, errNoWitnessPass) { // expected at every new site of a fleet
+		conditions, err = condition.WitnessPassMissing.New().List(), nil
+	}
 	return conditions, errors.Join(err, c.Locator.commitRequest(ctx, s, c.Replica.Status().HasQuorum))
 }
 
@@ -353,8 +356,7 @@ func (c *Controller) hasUnrecordedMember(s *site.Snapshot, vote roles.Tiebreaker
 }
 
 // errNoWitnessPass is returned when neither the ledger nor this node's configuration has the witness's pass.
-var errNoWitnessPass = errors.New("cannot create the tiebreaker, because this master does not have the witness's " +
-	"pass. Run `muster sites apply` in a fleet, or else `muster config apply` with the complete line in p2p.witness")
+var errNoWitnessPass = errors.New("the witness's pass is missing")
 
 // createVote creates the state of a vote. It is the only request about a vote that needs the witness's pass.
 func (c *Controller) createVote(ctx context.Context, s *site.Snapshot, vote roles.Tiebreaker) error {

@@ -269,10 +269,20 @@ func TestVoteStore_RefusesSourcesOutsideSite(t *testing.T) {
 }
 
 func TestTiebreaker_ReportsMissingWitnessPass(t *testing.T) {
-	line := "witness1-" + strings.Repeat("a", 26) + "." + strings.Repeat("e", 26) + "@192.0.2.9:4849"
-	s := *controllertest.NewSingleNodeSite(t).Snapshot()
-	s.State.Policy.Witness = roles.PublicWitnessSpec(line)
-	tiebreaker := &Controller{Secrets: &member.Secrets{Identity: controllertest.NewIdentity(t)}}
-	vote := roles.Tiebreaker{N: 1, Witness: s.State.Policy.Witness}
-	require.ErrorIs(t, tiebreaker.createVote(t.Context(), &s, vote), errNoWitnessPass)
+	s, other := newMovedWitnessSite(t), roles.NodeID(sitetest.B)
+	s.Ledger.NoQuorum = false
+	txn := decisions.Txn{}
+	for key, value := range map[string]any{
+		roles.MemberKey(other): roles.MemberRecord{Member: roles.Member{ID: other, Hostname: "b"}},
+		roles.RoleKey(other):   roles.RoleRecord{Role: roles.MasterHA},
+		roles.KeyTiebreaker:    roles.Tiebreaker{N: 2, Witness: roles.PublicWitnessSpec(s.witness.String())},
+	} {
+		txn = txn.Set(key, sitetest.Record(t, key, 0, value).Value)
+	}
+	_, err := s.Ledger.Propose(t.Context(), txn)
+	require.NoError(t, err)
+
+	conditions, err := s.start().Reconcile(t.Context(), s.Snapshot())
+	require.NoError(t, err)
+	require.Equal(t, []condition.Code{condition.WitnessPassMissing}, conditions.Codes())
 }
