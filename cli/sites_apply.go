@@ -78,11 +78,13 @@ it; see ` + "`muster sites diff --help`" + `. If any site refuses its file, none
 
 The label "ring" orders the selected sites: numbers first, and sites without the
 label last. A ring passes when at least one of its sites has finished, and none
-is worse than before. A site that is offline is left for later. One that is paused
-or outside its window continues by itself, and does not count as finished.
+is worse than before. A site that is offline or in conflict is left for later. One
+that is paused or outside its window continues by itself, and does not count as
+finished.
 
-A user who has left the files is removed at all sites first, and the key is added
-to ` + fleet.DenyFile + `. The sites' tokens are recorded in tokens/. Commit those changes.
+A user who has left the files is removed first, at every site whose master responds,
+even one in conflict. The other sites keep the user until a later run. The key is
+added to ` + fleet.DenyFile + `, and the sites' tokens are recorded in tokens/. Commit those changes.
 
 The command keeps no state, so repeat it until it exits with 0. Ctrl-C stops it,
 but not the changes that have begun.
