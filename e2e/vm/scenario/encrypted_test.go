@@ -167,7 +167,8 @@ func TestEncryption_SurvivesUpgradeAndReset(t *testing.T) {
 	m.reboot()
 	m.waitBooted(grub.SlotRecovery, bootTimeout)
 	require.Empty(t, m.bootReport().Problems)
-	m.sh("grep network_token /oem/90_custom.yaml && grep ssh-ed25519 ~keeper/.ssh/authorized_keys")
+	m.sh("grep network_token /oem/90_custom.yaml")
+	m.waitOwnerKey()
 
 	before := m.sh("cryptsetup luksUUID /dev/vda6")
 	m.rebootWith("muster reset --yes")
@@ -386,7 +387,7 @@ func requireLocked(t *testing.T, disk, key, secret string) {
 	other.reboot()
 	other.waitBooted(grub.SlotRecovery, 2*bootTimeout) // it boots without its configuration
 	require.Contains(t, strings.Join(other.bootReport().Problems, "\n"), "/oem is locked")
-	other.sh("grep ssh-ed25519 ~keeper/.ssh/authorized_keys")
+	other.waitOwnerKey()
 	require.Equal(t, secret, other.sh("printf "+key+" | cryptsetup open --key-file - /dev/disk/by-partlabel/persistent box && "+
 		"mount -o ro /dev/mapper/box /mnt && head -n 1 /mnt/secret && umount /mnt && cryptsetup close box"), "by Debian's tools alone")
 	output, err := other.try("echo ABCD | muster disk recover")
@@ -399,6 +400,15 @@ func requireLocked(t *testing.T, disk, key, secret string) {
 	other.waitReady()
 	require.Empty(t, other.bootReport().Problems)
 	requireEncrypted(t, other)
+}
+
+// waitOwnerKey waits until the boot stage, which may run after the test's shell has started, has authorized the owner.
+func (m *machine) waitOwnerKey() {
+	m.t.Helper()
+	m.eventually(bootTimeout, "the owner's SSH key", func() bool {
+		_, err := m.try("grep ssh-ed25519 ~keeper/.ssh/authorized_keys")
+		return err == nil
+	})
 }
 
 // setNextBoot selects a slot for the next boot only, like the boot menu.
