@@ -140,7 +140,7 @@ func (*Controller) IsIdle(s *site.Snapshot) bool { return !s.State.Roles[s.Self]
 // Reconcile implements [controller.Controller].
 func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	conditions, err := c.reconcileVote(ctx, s)
-	if errors.Is(err, errNoWitnessPass) { // expected at every new site of a fleet
+	if errors.Is(err, errNoWitnessPass) { // expected when a fleet gives a new site a witness
 		conditions, err = condition.WitnessPassMissing.New().List(), nil
 	}
 	return conditions, errors.Join(err, c.Locator.commitRequest(ctx, s, c.Replica.Status().HasQuorum))
