@@ -154,12 +154,12 @@ upgrade:
   allow-insecure-registries: true
   health_deadline: %s
 users:
-  - name: keeper
+  - name: owner
     groups: [admin]
-    passwd: keeper
-    ssh_authorized_keys: [ssh-ed25519 AAAA keeper]
+    passwd: owner
+    ssh_authorized_keys: [ssh-ed25519 AAAA owner]
 install:
-  bind_mounts: [/var/lib/keeper]
+  bind_mounts: [/var/lib/owner]
 stages:
   initramfs:
     - files:

@@ -48,7 +48,7 @@ func withOwnerKey(t testing.TB, config string) (changed, owner string) {
 	runCommand(t, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", owner)
 	public, err := os.ReadFile(owner + ".pub")
 	require.NoError(t, err)
-	return strings.Replace(config, "ssh-ed25519 AAAA keeper", strings.TrimSpace(string(public)), 1), owner
+	return strings.Replace(config, "ssh-ed25519 AAAA owner", strings.TrimSpace(string(public)), 1), owner
 }
 
 // startEncrypted starts a new machine that encrypts its disk.
@@ -79,7 +79,7 @@ func TestEncryption_UnlocksWithTPMOrRecoveryKey(t *testing.T) {
 	m, owner := startEncrypted(t)
 	secret := rand.Text()
 	m.sh("yes " + secret + " | head -c 1M >/usr/local/secret")
-	sealed := m.sh("su keeper -c 'cat /oem/muster-disk/recovery.age'")
+	sealed := m.sh("su owner -c 'cat /oem/muster-disk/recovery.age'")
 	token := m.sh("sed -n 's/.*network_token: //p' /oem/90_custom.yaml")
 	require.NotEmpty(t, token)
 	m.powerOff()
@@ -168,7 +168,7 @@ func TestEncryption_SurvivesUpgradeAndReset(t *testing.T) {
 	m.waitBooted(grub.SlotRecovery, bootTimeout)
 	require.Empty(t, m.bootReport().Problems)
 	m.sh("grep network_token /oem/90_custom.yaml")
-	m.waitOwnerKey()
+	m.waitOutput(bootTimeout, "cat ~owner/.ssh/authorized_keys", "ssh-ed25519") // the boot stage may still run
 
 	before := m.sh("cryptsetup luksUUID /dev/vda6")
 	m.rebootWith("muster reset --yes")
@@ -387,7 +387,7 @@ func requireLocked(t *testing.T, disk, key, secret string) {
 	other.reboot()
 	other.waitBooted(grub.SlotRecovery, 2*bootTimeout) // it boots without its configuration
 	require.Contains(t, strings.Join(other.bootReport().Problems, "\n"), "/oem is locked")
-	other.waitOwnerKey()
+	other.waitOutput(bootTimeout, "cat ~owner/.ssh/authorized_keys", "ssh-ed25519")
 	require.Equal(t, secret, other.sh("printf "+key+" | cryptsetup open --key-file - /dev/disk/by-partlabel/persistent box && "+
 		"mount -o ro /dev/mapper/box /mnt && head -n 1 /mnt/secret && umount /mnt && cryptsetup close box"), "by Debian's tools alone")
 	output, err := other.try("echo ABCD | muster disk recover")
@@ -400,15 +400,6 @@ func requireLocked(t *testing.T, disk, key, secret string) {
 	other.waitReady()
 	require.Empty(t, other.bootReport().Problems)
 	requireEncrypted(t, other)
-}
-
-// waitOwnerKey waits until the boot stage, which may run after the test's shell has started, has authorized the owner.
-func (m *machine) waitOwnerKey() {
-	m.t.Helper()
-	m.eventually(bootTimeout, "the owner's SSH key", func() bool {
-		_, err := m.try("grep ssh-ed25519 ~keeper/.ssh/authorized_keys")
-		return err == nil
-	})
 }
 
 // setNextBoot selects a slot for the next boot only, like the boot menu.

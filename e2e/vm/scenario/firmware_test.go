@@ -24,17 +24,17 @@ func requireLayoutAndVersion(t *testing.T, m *machine, version string) {
 	require.Regexp(t, `^ro,`, m.sh("findmnt -no OPTIONS /"))
 	require.Equal(t, "overlay", m.sh("findmnt -no FSTYPE /etc"))
 	require.Equal(t, "COS_PERSISTENT", m.sh("findmnt -no LABEL /usr/local"))
-	require.Equal(t, "COS_PERSISTENT", m.sh("findmnt -no LABEL /var/lib/keeper"), "the configuration's own")
+	require.Equal(t, "COS_PERSISTENT", m.sh("findmnt -no LABEL /var/lib/owner"), "the configuration's own")
 	require.Equal(t, "COS_OEM", m.sh("findmnt -no LABEL /oem"))
 	require.Equal(t, "active", m.sh("ls /run/cos | sed -n 's/_mode$//p'"))
 	require.NotContains(t, m.sh("systemctl show -P Conflicts usr-local.mount etc-ssh.mount"), "umount.target",
 		"systemd-shutdown unmounts them")
 	require.Empty(t, m.bootReport().Problems)
 	require.Equal(t, "done", m.sh("cat /etc/stage-initramfs"), "the configuration's stages run")
-	require.Equal(t, "keeper ssh-ed25519 AAAA keeper",
-		m.sh("id -un keeper | tr '\\n' ' '; grep -h . ~keeper/.ssh/authorized_keys"),
+	require.Equal(t, "owner ssh-ed25519 AAAA owner",
+		m.sh("id -un owner | tr '\\n' ' '; grep -h . ~owner/.ssh/authorized_keys"),
 		"and what cloud-init has in short")
-	require.Equal(t, "yes no", m.sh("for u in keeper root; do /usr/sbin/sshd -T -C user=$u,host=h,addr=192.0.2.1 | sed -n 's/^passwordauthentication //p'; done | xargs"),
+	require.Equal(t, "yes no", m.sh("for u in owner root; do /usr/sbin/sshd -T -C user=$u,host=h,addr=192.0.2.1 | sed -n 's/^passwordauthentication //p'; done | xargs"),
 		"SSH takes the password of who has one")
 	require.Equal(t, "active", m.sh("systemctl is-active muster"))
 	require.Equal(t, version, m.version())

@@ -62,20 +62,6 @@ stages:
 	}
 }
 
-// waitOutput waits until a script's output contains text.
-func (m *machine) waitOutput(timeout time.Duration, script, text string) {
-	m.t.Helper()
-	var last string
-	m.eventually(timeout, fmt.Sprintf("%q from `%s`", text, script), func() bool {
-		out, _ := m.try(script) // retried
-		if out != last {
-			m.t.Logf("%s: %s", script, out)
-		}
-		last = out
-		return strings.Contains(out, text)
-	})
-}
-
 // hasHostTime reports whether the machine's clock is right. The margin covers a slow guest.
 func (m *machine) hasHostTime() bool {
 	seconds, err := strconv.ParseInt(m.sh("date +%s"), 10, 64)

@@ -35,7 +35,7 @@ func requireLibvirtSite(t *testing.T, s system) {
 	public, err := os.ReadFile(key + ".pub")
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(config, []byte(strings.Replace(siteConfig(t, 2, false),
-		"ssh-ed25519 AAAA keeper", strings.TrimSpace(string(public)), 1)), 0o600))
+		"ssh-ed25519 AAAA owner", strings.TrimSpace(string(public)), 1)), 0o600))
 
 	image, accelerator := s.image(t), vm.TCG
 	if s.arch == smoketest.AMD64 {

@@ -149,6 +149,20 @@ func (m *machine) eventually(timeout time.Duration, what string, condition func(
 	}
 }
 
+// waitOutput waits until a script's output contains text.
+func (m *machine) waitOutput(timeout time.Duration, script, text string) {
+	m.t.Helper()
+	var last string
+	m.eventually(timeout, fmt.Sprintf("%q from `%s`", text, script), func() bool {
+		out, _ := m.try(script) // retried
+		if out != last {
+			m.t.Logf("%s: %s", script, out)
+		}
+		last = out
+		return strings.Contains(out, text)
+	})
+}
+
 // status is the subset of `muster status -o json` that the tests read.
 type status struct {
 	ID         string

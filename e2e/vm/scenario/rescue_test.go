@@ -87,7 +87,7 @@ func (l laptop) mustRun(stdin string, args ...string) (out string) {
 // ssh returns the arguments of `muster ssh`.
 func (l laptop) ssh(args ...string) []string {
 	return append([]string{
-		"--site", "shop", "--node", l.node, "ssh", "-l", "keeper", "-i", l.sshKey, "--ssh-option", "BatchMode=yes",
+		"--site", "shop", "--node", l.node, "ssh", "-l", "owner", "-i", l.sshKey, "--ssh-option", "BatchMode=yes",
 	}, args...)
 }
 
