@@ -23,6 +23,7 @@ import (
 	"github.com/muster-edge/muster/node"
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/memory"
+	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/boot"
 )
@@ -112,6 +113,9 @@ SIGTERM stops the agent and leaves K3s running.`,
 				return err
 			}
 			opts.RunDir, opts.OEMDir, opts.KeepHostname = cmdutil.RunDir(c), "/oem", hostos.Local().IsJoined()
+			if err := identity.WaitForNICs(c.Context(), opts.StateDir, log); err != nil {
+				return err
+			}
 			memory.SetLimit()
 			agent, err := node.New(opts)
 			if err != nil {

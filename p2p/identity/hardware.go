@@ -2,14 +2,17 @@ package identity
 
 import (
 	"cmp"
+	"context"
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 )
 
 // HardwareIDEnv is the environment variable that overrides the hardware identifiers. Lab nodes need it because they
@@ -35,6 +38,38 @@ func ReadHardware() (Hardware, error) {
 		return Hardware{ID: "env:" + id}, nil
 	}
 	return readHardware("/")
+}
+
+const (
+	nicTimeout      = 2 * time.Minute // the default of `udevadm settle`
+	nicPollInterval = 250 * time.Millisecond
+)
+
+// WaitForNICs delays a machine that only its NICs identify, until one that the identity in dir is bound to has
+// appeared, or any if there is no identity. Drivers load one by one during boot, and until then [Open] would fail or
+// mistake the disk for a clone. It gives up after two minutes. The only error is that of ctx.
+func WaitForNICs(ctx context.Context, dir string, log *slog.Logger) error {
+	return waitForNICs(ctx, dir, log, ReadHardware)
+}
+
+func waitForNICs(ctx context.Context, dir string, log *slog.Logger, read func() (Hardware, error)) error {
+	record, _ := readIdentity(filepath.Join(dir, identityFile)) // Open reports the error
+	identified := func() bool {
+		hw, err := read()
+		return err == nil && (hw.ID != "" || record.Hardware.IsSameMachine(hw))
+	}
+	if identified() {
+		return nil
+	}
+	log.Info("waiting for a NIC that identifies this machine", "macs", record.Hardware.MACs, "timeout", nicTimeout)
+	for deadline := time.Now().Add(nicTimeout); !identified() && time.Now().Before(deadline); {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(nicPollInterval):
+		}
+	}
+	return nil
 }
 
 // MaxSerialLength limits the result of [ReadSerial], in bytes.

@@ -2,6 +2,7 @@ package identity
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,6 +11,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
@@ -353,4 +356,51 @@ func TestIdentity_RemembersTemporarilyMissingNIC(t *testing.T) {
 		require.NoError(t, err)
 		require.NotEqual(t, Replaced, outcome, "with %v", macs)
 	}
+}
+
+func TestWaitForNICs_WaitsUntilMachineIsIdentified(t *testing.T) {
+	const driverDelay = 10 * time.Second
+	onboard, dongle := Hardware{MACs: []string{"02:00:00:00:00:01"}}, Hardware{MACs: []string{"02:00:00:00:00:02"}}
+	for _, tc := range []struct {
+		name                  string
+		recorded, early, late Hardware
+		want                  time.Duration
+	}{
+		{name: "first boot", late: onboard, want: driverDelay},
+		{name: "no NIC yet", recorded: onboard, late: onboard, want: driverDelay},
+		{name: "another NIC is first", recorded: onboard, early: dongle, late: onboard.merge(dongle), want: driverDelay},
+		{name: "the NIC is there", recorded: onboard, early: onboard},
+		{name: "a clone with a UUID", recorded: machineA, early: machineB},
+		{name: "a clone without a UUID", recorded: onboard, early: dongle, late: dongle, want: nicTimeout},
+		{name: "no NIC at all", want: nicTimeout},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			dir := t.TempDir()
+			if !tc.recorded.isEmpty() {
+				_, _, err := Open(dir, tc.recorded)
+				require.NoError(t, err)
+			}
+			synctest.Test(t, func(t *testing.T) {
+				start := time.Now()
+				require.NoError(t, waitForNICs(t.Context(), dir, slog.New(slog.DiscardHandler), func() (Hardware, error) {
+					hw := tc.early
+					if time.Since(start) >= driverDelay {
+						hw = tc.late
+					}
+					if hw.isEmpty() {
+						return hw, ErrNoHardware
+					}
+					return hw, nil
+				}))
+				require.Equal(t, tc.want, time.Since(start))
+			})
+		})
+	}
+}
+
+func TestWaitForNICs_StopsWhenCancelled(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	noNIC := func() (Hardware, error) { return Hardware{}, ErrNoHardware }
+	require.ErrorIs(t, waitForNICs(ctx, t.TempDir(), slog.New(slog.DiscardHandler), noNIC), context.Canceled)
 }
