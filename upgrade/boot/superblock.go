@@ -46,14 +46,25 @@ func readExt(r io.ReaderAt) (superblock, bool) {
 		blockSize: 1024 << shift,
 	}
 	inodes, free := binary.LittleEndian.Uint32(b), binary.LittleEndian.Uint32(b[0x10:])
-	first := binary.LittleEndian.Uint32(b[0x54:])
-	s.unused = binary.LittleEndian.Uint16(b[0x34:]) == 0 && inodes-free == first // the first is lost+found
-	s.fscrypt = binary.LittleEndian.Uint32(b[0x60:])&0x10000 != 0                // INCOMPAT_ENCRYPT
-	if binary.LittleEndian.Uint32(b[0x60:])&0x80 != 0 {                          // INCOMPAT_64BIT
+	s.unused = binary.LittleEndian.Uint16(b[0x34:]) == 0 && inodes-free == initialInodes(b)
+	s.fscrypt = binary.LittleEndian.Uint32(b[0x60:])&0x10000 != 0 // INCOMPAT_ENCRYPT
+	if binary.LittleEndian.Uint32(b[0x60:])&0x80 != 0 {           // INCOMPAT_64BIT
 		s.blocks |= uint64(binary.LittleEndian.Uint32(b[0x150:])) << 32
 	}
 	s.label, _, _ = strings.Cut(s.label, "\x00")
 	return s, true
+}
+
+// initialInodes returns how many inodes an empty file system with this superblock uses: the reserved ones, lost+found,
+// and one for each feature that has a file of its own. Debian 13's mkfs enables the orphan file by default.
+func initialInodes(b []byte) uint32 {
+	n := binary.LittleEndian.Uint32(b[0x54:])    // s_first_ino, which is lost+found
+	for _, offset := range []int{0x26c, 0x280} { // s_prj_quota_inum, s_orphan_file_inum
+		if binary.LittleEndian.Uint32(b[offset:]) != 0 {
+			n++
+		}
+	}
+	return n
 }
 
 // The primary volume descriptor of a CD, ECMA-119 8.4.

@@ -92,6 +92,19 @@ func TestUnlocker_IsKilledAfterStopTimeout(t *testing.T) {
 	require.Error(t, <-o.exited)
 }
 
+// The defaults of mkfs differ between distributions, and a reset uses those of the image.
+func TestProbeContent_IgnoresInodesOfFeatures(t *testing.T) {
+	oneFile := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(oneFile, "data"), nil, 0o600))
+	for _, features := range []string{"^orphan_file", "orphan_file", "orphan_file,quota,project"} {
+		file := filepath.Join(t.TempDir(), "partition")
+		runCommand(t, "mkfs.ext4", "-q", "-O", features, file, "32M")
+		require.Equal(t, Unused, ProbeContent(file), features)
+		runCommand(t, "mkfs.ext4", "-q", "-F", "-O", features, "-d", oneFile, file)
+		require.Equal(t, Used, ProbeContent(file), features)
+	}
+}
+
 func TestProbeContent_ClassifiesPartition(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "partition")
 	require.NoError(t, os.WriteFile(file, make([]byte, 4096), 0o600))
