@@ -40,9 +40,9 @@ type WitnessUnlock struct {
 	Disk    LocalDisk
 
 	// Only Reconcile uses these.
-	lastSent witnessUpdate
-	nextSync time.Time
-	lastErr  error
+	lastTried witnessUpdate
+	nextSync  time.Time
+	lastErr   error
 
 	mu    sync.Mutex
 	state *witnessState // nil until it is loaded
@@ -74,7 +74,7 @@ const (
 	// witnessSyncInterval is how often an unchanged update is resent, because the witness may have lost a key or
 	// restored an old one.
 	witnessSyncInterval = time.Hour
-	// witnessRetryInterval is the delay after a failed update.
+	// witnessRetryInterval is the delay before a failed update is repeated.
 	witnessRetryInterval = time.Minute
 	// witnessTimeout limits one request.
 	witnessTimeout = 5 * time.Second
@@ -103,9 +103,11 @@ func (w *WitnessUnlock) Reconcile(ctx context.Context, s *site.Snapshot) (condit
 		return nil, err
 	}
 	update := witnessUpdate{spec: spec, secret: secret, disk: w.Disk.Identity(), departed: departedNodes(s)}
-	if time.Now().Before(w.nextSync) && (w.lastErr != nil || reflect.DeepEqual(update, w.lastSent)) {
+	// A change is sent even after a failure, because the witness unlocks a revoked machine until it has been told.
+	if time.Now().Before(w.nextSync) && reflect.DeepEqual(update, w.lastTried) {
 		return w.warnings(update)
 	}
+	w.lastTried = update
 	self, err := syncWitness(ctx, update, s.Self)
 	if err != nil && w.lastErr == nil {
 		w.Log.Info("cannot sync disk registrations with the witness", "error", err)
@@ -113,7 +115,7 @@ func (w *WitnessUnlock) Reconcile(ctx context.Context, s *site.Snapshot) (condit
 	if w.lastErr, w.nextSync = err, time.Now().Add(witnessRetryInterval); err != nil {
 		return w.warnings(update)
 	}
-	w.lastSent, w.nextSync = update, time.Now().Add(witnessSyncInterval)
+	w.nextSync = time.Now().Add(witnessSyncInterval)
 	if update.disk.Validate() != nil { // the lock may not be loaded yet
 		state, err := w.load()
 		if err != nil || !roles.SameWitness(state.Witness, update.spec) {

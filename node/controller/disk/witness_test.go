@@ -139,6 +139,27 @@ func TestWitnessUnlock_RetriesDeletionAfterWitnessOutage(t *testing.T) {
 	require.NotEqual(t, stolen, late)
 }
 
+// The first update after a boot often fails, because the network is not up yet.
+func TestWitnessUnlock_DeletesKeyAtOnceAfterFailedUpdate(t *testing.T) {
+	dir := t.TempDir()
+	line, stop := startWitness(t, dir, "127.0.0.1:0")
+	spec, err := witness.ParseSpec(line)
+	require.NoError(t, err)
+	one, other := newMasterWithWitness(t), newMasterWithWitness(t)
+	stolen, _ := other.runOnce(t, twoMasters("n2", line))
+	stop()
+	_, _ = one.runOnce(t, twoMasters("n1", line))
+	_, _ = startWitness(t, dir, spec.Address)
+
+	_, err = one.Reconcile(t.Context(), twoMasters("n1", line))
+	require.NoError(t, err)
+	require.Error(t, one.lastErr, "an unchanged update waits for the retry interval")
+	_, err = one.Reconcile(t.Context(), twoMasters("n1", line, "n2"))
+	require.NoError(t, err)
+	late, _ := other.runOnce(t, twoMasters("n2", line))
+	require.NotEqual(t, stolen, late)
+}
+
 func TestWitnessUnlock_ReportsPendingRevocationAfterAddressChange(t *testing.T) {
 	line, _ := startWitness(t, t.TempDir(), "127.0.0.1:0")
 	w := newMasterWithWitness(t)
