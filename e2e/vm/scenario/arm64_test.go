@@ -34,7 +34,8 @@ func TestARM64_InstallsAndUpgradesInMixedSite(t *testing.T) {
 		Name: testName(t) + "-arm64", Arch: smoketest.ARM64, Network: network, Disk: emptyDisk(t), CD: armSystem.installerISO(t, config),
 	}
 	m := startMachine(t, opts)
-	m.eventually(installTimeout, "the installed system", func() bool { return m.bootReport().Slot == "active" })
+	m.waitConsole(installTimeout, "Muster is installed on")
+	m.waitBooted("active", bootTimeout)
 	m.waitReady()
 	m.waitGood()
 	requireLayout(t, m)
