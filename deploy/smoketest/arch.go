@@ -66,4 +66,5 @@ const HugePagesEnv = "GLIBC_TUNABLES=glibc.malloc.hugetlb=1"
 // EmulatedCmdline holds kernel arguments that halve an emulated machine's CPU time, according to a profile. Without
 // tsc=reliable, every clock read exits to a device. With high-resolution timers, every short sleep in a Go program sets
 // the APIC timer, which also exits. A CPU that waited 20 s for a busy host must not cause a soft lockup panic.
-const EmulatedCmdline = "tsc=reliable mitigations=off highres=off nohz=off psi=0 softlockup_panic=0"
+// QEMU 7.2 can corrupt EFLAGS in CMPXCHG16B, which the kernel's allocator uses unless cx16 is cleared.
+const EmulatedCmdline = "tsc=reliable mitigations=off highres=off nohz=off psi=0 softlockup_panic=0 clearcpuid=cx16"
