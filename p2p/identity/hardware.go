@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // HardwareIDEnv is the environment variable that overrides the hardware identifiers. Lab nodes need it because they
@@ -63,10 +65,8 @@ func waitForNICs(ctx context.Context, dir string, log *slog.Logger, read func() 
 	}
 	log.Info("waiting for a NIC that identifies this machine", "macs", record.Hardware.MACs, "timeout", nicTimeout)
 	for deadline := time.Now().Add(nicTimeout); !identified() && time.Now().Before(deadline); {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(nicPollInterval):
+		if err := process.Sleep(ctx, nicPollInterval); err != nil {
+			return err
 		}
 	}
 	return nil
