@@ -5,7 +5,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -30,12 +29,9 @@ func requireLibvirtSite(t *testing.T, s system) {
 	dir, err := os.MkdirTemp(workDir, "libvirt-")
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	key, config := filepath.Join(dir, "key"), filepath.Join(dir, "site.yaml")
-	runCommand(t, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key)
-	public, err := os.ReadFile(key + ".pub")
-	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(config, []byte(strings.Replace(siteConfig(t, 2, false),
-		"ssh-ed25519 AAAA owner", strings.TrimSpace(string(public)), 1)), 0o600))
+	text, key := withOwnerKey(t, siteConfig(t, 2, false))
+	config := filepath.Join(dir, "site.yaml")
+	require.NoError(t, os.WriteFile(config, []byte(text), 0o600))
 
 	image, accelerator := s.image(t), vm.TCG
 	if s.arch == smoketest.AMD64 {
