@@ -129,13 +129,13 @@ var (
 	})
 	ImageFailedOnPeer = define(Definition{
 		Code: "ImageFailedOnPeer", Type: TypeRolloutHalted, Severity: Warning,
-		Message: "{@node} rebooted into the same image and rolled back.",
+		Message: "{@node} did not become healthy with the same image.",
 		Remedy: "Run `muster state` on {@node} for the cause, or `muster reboot --force` to try the image on this " +
 			"node.",
 	})
 	ConfigFailedOnPeer = define(Definition{
 		Code: "ConfigFailedOnPeer", Type: TypeRolloutHalted, Severity: Warning,
-		Message: "{@node} applied the same configuration and rolled back.",
+		Message: "{@node} did not become healthy with the same configuration.",
 		Remedy:  "Run `muster config status` for the cause.",
 	})
 )
