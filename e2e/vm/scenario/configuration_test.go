@@ -75,7 +75,7 @@ func requireConfigRollback(t *testing.T, master, worker *machine, text, reason s
 	master.sh("cat >/run/next.yaml <<'END'\n" + text + "\nEND\n" +
 		"rm -f /run/ended; (muster config apply --yes /run/next.yaml >/run/said 2>&1; echo $? >/run/ended) </dev/null >/dev/null 2>&1 &")
 	var restarted time.Time
-	// The deadline of each attempt is twice the machine's last start, which takes minutes under emulation.
+	// Each attempt has three minutes, or twice the machine's last start if that is longer, as under emulation.
 	master.eventually(2*fallbackTimeout, "the site to halt", func() bool {
 		if restarted.IsZero() && worker.Boots() > boots {
 			restarted = time.Now()
