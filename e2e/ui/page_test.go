@@ -7,6 +7,7 @@ import (
 	_ "embed"
 	"fmt"
 	"net/url"
+	"slices"
 	"sync"
 	"testing"
 
@@ -96,11 +97,20 @@ func TestBrowser_RefreshKeepsFocus(t *testing.T) {
 	link, stop := serve(t, site)
 	home := tab.login(link)
 	tab.do(chromedp.Navigate(home+"/nodes"), chromedp.Focus(chromedp.CSS(`a[href="nodes/kiosk-3"]`)))
+	requireFocus := func(after string) {
+		t.Helper()
+		require.Equal(t, "kiosk-3", evaluate[string](tab, "document.activeElement.textContent"), after)
+	}
 	site.Update(func(s *uitest.Site) {
 		s.Nodes[2].Ready, s.Nodes[2].Condition = false, condition.PhaseUnready.New().Report(nil)
 	})
 	tab.waitForText(string(condition.PhaseUnready))
-	require.Equal(t, "kiosk-3", evaluate[string](tab, "document.activeElement.textContent"), "the focus stays")
+	requireFocus("a cell has changed")
+	site.Update(func(*uitest.Site) { tab.waitForText("It was last updated at") }) // the site cannot respond meanwhile
+	requireFocus("a notice has appeared above the table")
+	site.Update(func(s *uitest.Site) { s.Nodes = slices.Delete(s.Nodes, 1, 2) })
+	tab.waitForText("4 of 5 nodes are ready")
+	requireFocus("the notice and an earlier row have gone")
 	stop()
 	tab.waitForText("muster ui has stopped")
 }

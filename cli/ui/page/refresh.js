@@ -3,10 +3,12 @@
 
 const refreshInterval = 2000;
 
+const matches = (a, b) => a && b && a.nodeName === b.nodeName && a.id === b.id;
+
 // patch updates a DOM node in place to match next, which preserves the focus. An element whose ID has changed is
 // replaced instead, so that a focused button never starts to act on a different row.
 function patch(old, next) {
-	if (old.nodeName !== next.nodeName || old.id !== next.id) {
+	if (!matches(old, next)) {
 		old.replaceWith(next);
 		return;
 	}
@@ -16,8 +18,20 @@ function patch(old, next) {
 	}
 	for (const {name} of [...old.attributes]) if (!next.hasAttribute(name)) old.removeAttribute(name);
 	for (const {name, value} of next.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
-	const olds = [...old.childNodes], nexts = [...next.childNodes];
-	nexts.forEach((node, i) => i < olds.length ? patch(olds[i], node) : old.append(node));
+	patchChildren(old, [...next.childNodes]);
+}
+
+// patchChildren pairs the children from both ends, so that a notice or row that comes or goes does not displace those
+// after it.
+function patchChildren(parent, nexts) {
+	const olds = [...parent.childNodes];
+	while (matches(olds[0], nexts[0])) patch(olds.shift(), nexts.shift());
+	let tail = null;
+	while (matches(olds.at(-1), nexts.at(-1))) {
+		tail = olds.pop();
+		patch(tail, nexts.pop());
+	}
+	nexts.forEach((node, i) => i < olds.length ? patch(olds[i], node) : parent.insertBefore(node, tail));
 	olds.slice(nexts.length).forEach((node) => node.remove());
 }
 
