@@ -20,11 +20,11 @@ func TestAgentStatus_ShowsSlotAndImageOnTrial(t *testing.T) {
 	a.opts.Slots = trialSlots{}
 	a.opts.Reboot = func(context.Context) error { return errors.New("never") }
 	a.start()
-	a.waitUntil("a verdict", func() bool {
-		return a.status().Verdict == api.VerdictUndecided && a.phase().Phase == api.PhaseRunning
-	})
+	a.waitUntil("the trial", func() bool { return a.has(condition.ImageOnTrial) })
 	onTrial, _ := a.status().Conditions.Find(condition.ImageOnTrial)
 	require.Equal(t, condition.ImageOnTrial.New("image", "v2", "slot", upgrade.Active), onTrial.Condition)
+	a.waitUntil("running", func() bool { return a.phase().Phase == api.PhaseRunning })
+	require.Equal(t, api.VerdictUndecided, a.status().Verdict)
 	require.Equal(t, assessment.Observation{Member: true, Role: roles.Master, Masters: 1, Connected: true},
 		a.observation(t.Context()))
 	a.waitUntil("its own row", func() bool { rows := a.nodes(); return len(rows) == 1 && rows[0].ImageVersion == "v2" })
@@ -63,6 +63,9 @@ func (trialSlots) IsOnTrial() (bool, error)     { return true, nil }
 func (trialSlots) SetMenuPassword(string) error { return nil }
 func (trialSlots) SetSiteLevel(int) error       { return nil }
 func (trialSlots) MarkBooted(int) error         { return nil }
+
+// MarkGood never records the result, so the trial goes on even if the node has been healthy for long enough.
+func (trialSlots) MarkGood(upgrade.Options) error { return upgrade.ErrBusy }
 
 func (trialSlots) WithImage(string, func(string) error) error { return nil }
 func (trialSlots) State(context.Context, bool) (upgrade.State, error) {
