@@ -27,7 +27,7 @@ build: ## build the static binaries bin/muster and bin/muster-init
 	@# The first build takes minutes, so show its progress.
 	@if [ -x bin/muster ]; then $(MAKE) --no-print-directory compile; else set -o pipefail; { \
 		$(GO) list -deps -f '{{if .Stale}}+ {{.ImportPath}} {{.Dir}}{{end}}' ./cmd/muster ./cmd/muster-init; \
-		GOFLAGS="$$GOFLAGS -v" $(MAKE) --no-print-directory compile; } 2>&1 | $(GO) run ./e2e/progress muster; fi
+		GOFLAGS="$$GOFLAGS -v" $(MAKE) --no-print-directory compile; } 2>&1 | $(GO) run ./hack/progress muster; fi
 
 .PHONY: compile
 compile:
@@ -84,8 +84,8 @@ os-image: build ## build the Muster OS image with a K3s release in build/os, or 
 demo: ## run a site with 3 masters, 1 worker and a sample application on this machine (DEMO_EXIT=1 tears it down afterwards)
 	@[ "$$(id -u)" = 0 ] || { echo "demo: creating namespaces requires root; run: sudo make demo" >&2; exit 1; }
 	@# Install the Debian packages while compiling: both are slow on the first run.
-	e2e/prepare & $(MAKE) build; built=$$?; wait $$! && exit $$built
-	e2e/demo
+	hack/prepare & $(MAKE) build; built=$$?; wait $$! && exit $$built
+	hack/demo
 
 .PHONY: check
 check: lint ## run lint and the fast tests, which need no root
@@ -97,11 +97,11 @@ check: lint ## run lint and the fast tests, which need no root
 .PHONY: test
 test: ## run lint and all tests required for a merge, then list the slowest tests
 	@mkdir -p build; set -o pipefail; $(MAKE) --no-print-directory test-all | tee build/test.log; result=$$?; \
-		e2e/slowest build/test.log; exit $$result
+		hack/slowest build/test.log; exit $$result
 
 .PHONY: test-all
 test-all: build
-	e2e/prepare
+	hack/prepare
 	e2e/ui/prepare
 	@# The unit tests need some of the VM tools too, such as swtpm.
 	e2e/vm/prepare
@@ -121,10 +121,10 @@ test-all: build
 RACETEST = CGO_ENABLED=1 $(GO) test -race -cpu 1
 
 .PHONY: test-unit
-test-unit: ## run unit, property and simulation tests, with the race detector on concurrent packages (e2e/packages)
+test-unit: ## run unit, property and simulation tests, with the race detector on concurrent packages (hack/packages)
 	@# A fixed seed keeps failures reproducible; test-long uses random seeds. `make lint` runs go vet. Go's test cache
 	@# skips unchanged packages (internal/testcache).
-	sequential=$$(e2e/packages sequential) && concurrent=$$(e2e/packages concurrent) || exit; failed=0; export RAPID_SEED=1; \
+	sequential=$$(hack/packages sequential) && concurrent=$$(hack/packages concurrent) || exit; failed=0; export RAPID_SEED=1; \
 	flags="$(filter-out -count=1,$(TESTFLAGS)) -vet=off -skip ^TestLong"; \
 	$(GO) test $$flags $$sequential || failed=1; \
 	$(RACETEST) $$flags $$concurrent || failed=1; \
@@ -132,7 +132,7 @@ test-unit: ## run unit, property and simulation tests, with the race detector on
 
 .PHONY: test-e2e
 test-e2e: build ## run the lab scenarios on K3S_BIN or the fake K3s, and the systemd tests
-	e2e/prepare
+	hack/prepare
 	e2e/systemd/prepare
 	@# The e2e/systemd containers are mostly idle, so they can share the CPU with the scenarios.
 	$(WITH_HELM) MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test $(TESTFLAGS) -vet=off -timeout 45m -p 2 -skip '^TestLong' ./e2e/systemd ./e2e/scenario
@@ -151,13 +151,13 @@ test-long-properties: ## run only the long property tests and simulations, which
 	$(GO) test $(TESTFLAGS) -timeout 30m -run 'Guarantees|FixedPoint' ./roles/rollout -rapid.checks=10000
 	MUSTER_SIM_SEEDS=$${MUSTER_SIM_SEEDS:-200} $(GO) test $(TESTFLAGS) -timeout 60m -run 'UnderFaults|OverlappingViews|ClockSkew|Deterministic' -skip '^TestLong' ./e2e/sim
 	MUSTER_SIM_SEEDS=20 $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestSim_SimultaneousBoot' ./e2e/sim
-	packages=$$(e2e/packages simulated) && $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestLong' $$packages
+	packages=$$(hack/packages simulated) && $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestLong' $$packages
 
 .PHONY: test-long-unit
 test-long-unit: build ## run only the long package tests and simulations, and a few VM scenarios
-	e2e/prepare
+	hack/prepare
 	cd e2e/k3slab && $(GO) test -count=1 -vet=off ./... && ./smoke_test.sh
-	packages=$$(e2e/packages sequential) && $(RACETEST) $(TESTFLAGS) -vet=off -short -skip '^TestLong' $$packages
+	packages=$$(hack/packages sequential) && $(RACETEST) $(TESTFLAGS) -vet=off -short -skip '^TestLong' $$packages
 	$(MAKE) test-edgevpn
 	e2e/bench/prepare
 	$(GO) test -C e2e/bench $(TESTFLAGS) -vet=off ./...
@@ -165,12 +165,12 @@ test-long-unit: build ## run only the long package tests and simulations, and a 
 	$(GO) test $(TESTFLAGS) -vet=off -run '^TestSlots_StayBootableAfterPowerCut' ./upgrade
 	$(MAKE) test-long-properties
 	e2e/vm/prepare
-	packages=$$(e2e/packages unsimulated) && $(WITH_HELM) $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestLong' $$packages
+	packages=$$(hack/packages unsimulated) && $(WITH_HELM) $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestLong' $$packages
 	$(VMTEST) -timeout 45m -run '^Test(ClockSkew_|BIOS_Boots|Netboot_InstallsEmptyMachine|Upgrade_ChangesVersion)' ./e2e/vm/scenario
 
 .PHONY: test-long-e2e
 test-long-e2e: build ## run only the long scenarios
-	e2e/prepare
+	hack/prepare
 	e2e/systemd/prepare
 	$(WITH_HELM) MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -v -count=1 -timeout 300m -run '^TestLong' ./e2e/systemd ./e2e/scenario
 
@@ -178,20 +178,20 @@ test-long-e2e: build ## run only the long scenarios
 e2e-k3s: build ## test Muster on K3S_BIN or a downloaded K3s, and write a report (RUN=regexp selects tests)
 	@[ "$$(id -u)" = 0 ] || { echo "e2e-k3s: creating namespaces requires root" >&2; exit 1; }
 	@rm -f build/e2e-k3s.md
-	e2e/prepare
+	hack/prepare
 	@# Six machines for the site merge: the default of twenty fits into memory only with the fake's hollow nodes.
-	set -e; if [ "$${K3S_BIN:-download}" = download ]; then K3S_BIN=$$(e2e/download-k3s); fi; \
+	set -e; if [ "$${K3S_BIN:-download}" = download ]; then K3S_BIN=$$(hack/download-k3s); fi; \
 	$(WITH_HELM) MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$$(realpath -s "$$K3S_BIN") MUSTER_SWITCHED=$${MUSTER_SWITCHED:-6} \
 		$(GO) run ./e2e/k3sreport -run '$(value RUN)'
 
 .PHONY: test-edgevpn
 test-edgevpn: ## build muster-edgevpn and test it against the real EdgeVPN (needs root)
-	e2e/prepare
+	hack/prepare
 	cd vpn/edgevpn && $(GO) vet ./... && $(GO) test $(TESTFLAGS) -vet=off ./...
 
 .PHONY: e2e-rollout
 e2e-rollout: build ## run the rollout and snapshot restore scenarios in the lab, then in VMs
-	e2e/prepare
+	hack/prepare
 	MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test $(TESTFLAGS) -vet=off -timeout 90m -run '^Test(Long)?(Rollout|Restore_(Reverts|RollbackReverts))' ./e2e/scenario
 	e2e/vm/prepare
 	$(VMTEST) -timeout 60m -run '^Test(Rollout|DiskImage_TwoMachines)' ./e2e/vm/scenario
@@ -228,7 +228,7 @@ e2e-powercut: build ## cut the power N times (50) at random points (SEED) during
 
 .PHONY: lint
 lint: ## run shellcheck, and golangci-lint with go vet, staticcheck and gofumpt (.golangci.yaml); LINTFLAGS=--fix also formats
-	e2e/shellcheck
+	hack/shellcheck
 	$(GO) run github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0 run $(LINTFLAGS)
 
 .PHONY: vulncheck
@@ -237,22 +237,22 @@ vulncheck: ## run govulncheck on the release binaries; fails on findings not acc
 	@# Not stripped: without symbols govulncheck reports every vulnerability of a module, linked or not.
 	GOOS=linux $(GO) build -o build/vulncheck/ ./cmd/muster ./cmd/muster-init
 	GOOS=linux $(GO) build -C vpn/edgevpn -o $(CURDIR)/build/vulncheck/ ./cmd/muster-edgevpn
-	GOVULNCHECK='build/tools/govulncheck $(if $(VULNDB),-db $(VULNDB))' e2e/vulncheck docs/reference/dependencies.md build/vulncheck/*
+	GOVULNCHECK='build/tools/govulncheck $(if $(VULNDB),-db $(VULNDB))' hack/vulncheck docs/reference/dependencies.md build/vulncheck/*
 
 .PHONY: charts
 charts: ## redraw the charts of docs/reference/benchmarks.md from its tables
-	$(GO) test -vet=off ./e2e/charts -run '^TestDocument' -update
+	$(GO) test -vet=off ./hack/charts -run '^TestDocument' -update
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME (60s)
-	e2e/fuzz $${FUZZTIME:-60s}
+	hack/fuzz $${FUZZTIME:-60s}
 
 .PHONY: docs
 docs: charts ## generate the reference pages, build the site into build/site and check its links, and write man pages into build/man
 	$(GO) test -vet=off ./api/condition ./deploy/monitoring ./cli ./config ./node -run '^TestDocument' -update
 	$(GO) test -vet=off ./e2e/repo -run '^TestSurface' -update
 	$(GO) run ./cli/manpages build/man
-	e2e/docs/prepare
+	hack/docs/prepare
 	PYTHONDONTWRITEBYTECODE=1 mkdocs build
 
 .PHONY: clean

@@ -5,7 +5,7 @@ repo_url: https://github.com/muster-edge/muster
 edit_uri: edit/main/docs/
 site_dir: build/site
 strict: true
-hooks: [e2e/docs/hooks.py]
+hooks: [hack/docs/hooks.py]
 extra_css: [extra.css]
 
 theme:

@@ -1,5 +1,5 @@
 # The sample application of `make demo`: a server on every node, behind one Service. The fake K3s embeds the image;
-# e2e/download-k3s stores it next to a real K3s.
+# hack/download-k3s stores it next to a real K3s.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata: {name: hello}

@@ -60,7 +60,7 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: e2e/prepare
+      - run: hack/prepare
       - name: Run the suite
         timeout-minutes: 345 # leaves time to upload the logs
         env:

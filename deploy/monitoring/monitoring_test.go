@@ -133,7 +133,7 @@ func TestAlertRules_PassPromtoolTests(t *testing.T) {
 	testcache.DependOn(t, "rules.yaml", "rules_test.yaml")
 	for _, args := range []string{"check config " + file, "check rules rules.yaml", "test rules rules_test.yaml"} {
 		out, err := exec.CommandContext(t.Context(), "promtool", strings.Fields(args)...).CombinedOutput()
-		require.NoError(t, err, "promtool %s (e2e/prepare installs it): %s", args, out)
+		require.NoError(t, err, "promtool %s (hack/prepare installs it): %s", args, out)
 	}
 }
 

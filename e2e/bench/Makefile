@@ -30,7 +30,7 @@ build:
 
 .PHONY: lab
 lab: build
-	$(ROOT)/e2e/prepare
+	$(ROOT)/hack/prepare
 
 .PHONY: all
 all: peers faults scale workers images bundles sim ## peers, faults, scale, workers, images, bundles and sim (hours)

@@ -147,7 +147,7 @@ func (t test) variables(ctx context.Context, env environment) ([]string, error) 
 	if t.name != upgradeTest || env.isFake() || os.Getenv("K3S_NEXT_BIN") != "" {
 		return nil, nil
 	}
-	download := command(ctx, []string{"K3S_VERSION=" + olderRelease}, "e2e/download-k3s")
+	download := command(ctx, []string{"K3S_VERSION=" + olderRelease}, "hack/download-k3s")
 	download.Stderr = os.Stderr
 	older, err := download.Output()
 	if err != nil {
@@ -160,7 +160,7 @@ func (r runner) runDemo(ctx context.Context) result {
 	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
 	var out strings.Builder
-	cmd := command(ctx, []string{"DEMO_EXIT=1"}, "e2e/demo")
+	cmd := command(ctx, []string{"DEMO_EXIT=1"}, "hack/demo")
 	cmd.Stdout = io.MultiWriter(r.log, &out)
 	cmd.Stderr = cmd.Stdout
 	start := time.Now()

@@ -113,8 +113,8 @@ func TestCollector_FailsWhenOnlyTheProcessFails(t *testing.T) {
 
 func TestVariables_UpgradeFromAnOlderReleaseOnARealK3s(t *testing.T) {
 	t.Chdir(t.TempDir())
-	require.NoError(t, os.Mkdir("e2e", 0o755))
-	require.NoError(t, os.WriteFile("e2e/download-k3s", []byte("#!/bin/sh\necho /$K3S_VERSION/k3s\n"), 0o755))
+	require.NoError(t, os.Mkdir("hack", 0o755))
+	require.NoError(t, os.WriteFile("hack/download-k3s", []byte("#!/bin/sh\necho /$K3S_VERSION/k3s\n"), 0o755))
 	t.Setenv("K3S_BIN", "/tested/k3s")
 	t.Setenv("K3S_NEXT_BIN", "")
 	upgrade := test{name: upgradeTest}

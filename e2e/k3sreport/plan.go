@@ -2,7 +2,7 @@ package main
 
 const (
 	scenarios = "./e2e/scenario"
-	// demo is the name under which e2e/demo is selected and reported.
+	// demo is the name under which hack/demo is selected and reported.
 	demo = "Demo"
 
 	upgradeTest = "TestLongRollout_AirGappedK3sUpgradeKeepsClusterDNS"

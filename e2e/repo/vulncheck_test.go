@@ -29,7 +29,7 @@ func TestVulncheck_PassesOnlyAcceptedFindings(t *testing.T) {
 			list, fake := filepath.Join(dir, "accepted.md"), filepath.Join(dir, "govulncheck")
 			require.NoError(t, os.WriteFile(list, []byte(accepted), 0o600))
 			require.NoError(t, os.WriteFile(fake, fmt.Appendf(nil, "echo '%s'; exit %d", c.report, c.status), 0o600))
-			check := exec.CommandContext(t.Context(), "e2e/vulncheck", list, "binary")
+			check := exec.CommandContext(t.Context(), "hack/vulncheck", list, "binary")
 			check.Env = append(os.Environ(), "GOVULNCHECK=sh "+fake)
 			out, err := check.CombinedOutput()
 			require.Equal(t, c.passes, err == nil, "%v: %s", err, out)

@@ -91,7 +91,7 @@ func reserveCPU(t testing.TB, o *siteOptions) (release func()) {
 	return release
 }
 
-// logQueueTime logs how long a test has waited for others. e2e/slowest subtracts that from the test's duration.
+// logQueueTime logs how long a test has waited for others. hack/slowest subtracts that from the test's duration.
 func logQueueTime(t testing.TB, since time.Time) {
 	if waited := time.Since(since); waited >= time.Second {
 		t.Logf("%s was queued for %.0f s", t.Name(), waited.Seconds())

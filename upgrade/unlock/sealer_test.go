@@ -23,7 +23,7 @@ func emulatedTPM(t testing.TB, dir string) Sealer {
 	socket := filepath.Join(dir, "tpm")
 	cmd := exec.Command("swtpm", "socket", "--tpm2", "--tpmstate", "dir="+dir, "--server", "type=unixio,path="+socket,
 		"--ctrl", "type=unixio,path="+filepath.Join(dir, "control"), "--flags", "not-need-init,startup-clear")
-	require.NoError(t, cmd.Start(), "e2e/prepare installs swtpm")
+	require.NoError(t, cmd.Start(), "hack/prepare installs swtpm")
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait() // it was killed
