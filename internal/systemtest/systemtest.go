@@ -1,0 +1,26 @@
+// Package systemtest marks the tests that `make test` defers to `make test-system`.
+//
+// Only the -short flag decides, never the host: a marked test fails without what it needs, so it cannot go unnoticed.
+// Mark the fixture that has the requirement, if there is one. Any other skip fails both targets (hack/testreport).
+package systemtest
+
+import "testing"
+
+// Marker precedes the reason in the output of a deferred test.
+const Marker = "deferred to make test-system: "
+
+// Needs defers a test that needs "root", or a program that is not part of every Linux system.
+func Needs(t testing.TB, requirement string) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip(Marker + "needs " + requirement)
+	}
+}
+
+// Slow defers a test that computes for several seconds, or waits for much longer.
+func Slow(t testing.TB) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip(Marker + "slow")
+	}
+}
