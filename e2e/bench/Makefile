@@ -46,7 +46,7 @@ faults: lab ## failure detection, elections, replacement, commits, revocation an
 
 .PHONY: failover
 failover: lab ## failover after N (10) power cuts of each kind (BENCH=ThreeMasters[/Follower|/Leader], TwoMasters or Idle selects a part)
-	[ -x /usr/sbin/keepalived ] || apt-get install -y -qq --no-install-recommends keepalived
+	$(ROOT)/hack/install keepalived
 	$(call scenario,^BenchmarkFailover$(BENCH),$(or $(N),10))
 	$(CHARTS)
 
