@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/k3s/release"
@@ -23,7 +24,7 @@ func newK3sCommand(open labOpener) *cobra.Command {
 		Short: "Provide a K3s binary to running nodes that have none",
 		Args:  cobra.ExactArgs(1),
 		RunE: withLab(open, func(cmd *cobra.Command, l *lab.Lab, args []string) error {
-			if err := l.SetK3s(cmd.Context(), args[0]); err != nil || until == "" {
+			if err := l.SetK3s(cmd.Context(), args[0], cmd.ErrOrStderr()); err != nil || until == "" {
 				return err
 			}
 			return l.WaitUntil(cmd.Context(), lab.Milestone(until), timeout, cmd.ErrOrStderr())
@@ -40,7 +41,7 @@ func newDownloadK3sCommand() *cobra.Command {
 		Short: "Download a K3s release and print the path of its binary",
 		Long: `Download a K3s release (default ` + release.DefaultVersion + `) and its air-gap images to
 the user's cache, verify their checksums, and print the path of the binary. Cached files
-are reused.`,
+are reused. The exit code is 4 if a checksum is wrong.`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			version := release.DefaultVersion
@@ -60,6 +61,9 @@ are reused.`,
 			})
 			if errors.Is(err, release.ErrNoRelease) {
 				return cmdutil.UsageError(err)
+			}
+			if errors.Is(err, release.ErrChecksum) {
+				return &api.ExitError{Code: api.ExitRefused, Err: err}
 			}
 			if err != nil {
 				return fmt.Errorf("%w; set K3S_BIN=/path/to/k3s to use an existing binary", err)

@@ -33,7 +33,7 @@ func newLabCommand() *cobra.Command {
 		Short: "Run a multi-node test site on this machine",
 		Long: `Run a multi-node test site on this machine. Each node (n1 to nN) runs in its own
 network, mount, PID and UTS namespaces, connected by a bridge. Requires root, and writes
-only to the lab directory.`,
+files only to the lab directory.`,
 		Example: `  muster lab up --nodes 3 --config site.yaml --until ready
   muster lab kill n1
   muster lab status
@@ -135,6 +135,9 @@ func newUpCommand(dir *string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "up --nodes N --config FILE",
 		Short: "Start a lab, replacing any lab in the same directory",
+		Long: `Start a lab, replacing any lab in the same directory. If necessary, this loads the
+kernel modules br_netfilter and overlay, and raises the inotify limits, until this
+machine reboots.`,
 		Example: `  muster lab up --nodes 3 --config site.yaml --until ready
   muster lab up --nodes 3 --config site.yaml --nat 2,3:symmetric`,
 		Args: cobra.NoArgs,

@@ -294,6 +294,10 @@ func exposePartitions(ctx context.Context, disk, root string) (map[string]string
 			continue
 		}
 		partitions[f[1]] = disk + "p" + f[0]
+		// A container's /dev is a copy from its start (moby/moby#27886).
+		if _, err := os.Stat(partitions[f[1]]); err != nil {
+			return nil, fmt.Errorf("%w; a container needs `--volume /dev:/dev`", err)
+		}
 		if err := os.Symlink(partitions[f[1]], labels+"/by-label/COS_"+strings.ToUpper(f[1])); err != nil {
 			return nil, err
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -43,12 +44,16 @@ func linkKubectl(root string) error {
 
 // SetK3s installs the k3s binary at path in every node. Running nodes need no reboot, because an agent without K3s
 // checks for it at least twice a minute. A running K3s is unaffected until it restarts.
-func (l *Lab) SetK3s(ctx context.Context, path string) error {
+func (l *Lab) SetK3s(ctx context.Context, path string, warnings io.Writer) error {
 	path, err := resolveExecutable(path)
 	if err != nil {
 		return fmt.Errorf("k3s binary: %w", err)
 	}
 	return l.update(ctx, func(s *state) error {
+		kernel := hostKernel{root: "/", out: warnings}
+		if err := kernel.checkK3s(l.dir, len(s.Nodes)); err != nil {
+			return err
+		}
 		s.K3s = path // for each node's next boot
 		var failed error
 		for _, n := range s.Nodes {

@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net"
 	"net/netip"
@@ -66,8 +67,8 @@ func (l *Lab) NodeDir(name string) string { return filepath.Join(l.dir, "nodes",
 // bootParallelism limits concurrent node boots. A boot is mostly mounting and copying, and labs run on small machines.
 const bootParallelism = 4
 
-// Up replaces any lab in the directory with a new one, and waits for Options.Until. After ErrTimeout or any other
-// error, the lab is left running for inspection; Down removes it.
+// Up prepares the host's kernel, replaces any lab in the directory with a new one, and waits for Options.Until. After
+// ErrTimeout or any other error, the lab is left running for inspection; Down removes it.
 func (l *Lab) Up(ctx context.Context) error {
 	unlock, err := lockDir(ctx, l.dir, true)
 	if err != nil {
@@ -90,6 +91,13 @@ func (l *Lab) build(ctx context.Context) error {
 	}
 	if err := l.clear(ctx); err != nil {
 		return err
+	}
+	kernel := hostKernel{root: "/", out: cmp.Or(l.opts.Progress, io.Discard)}
+	kernel.prepare(ctx)
+	if l.opts.K3s != "" {
+		if err := kernel.checkK3s(l.dir, l.opts.Nodes); err != nil {
+			return err
+		}
 	}
 	s := &state{
 		Bridge: cmp.Or(l.opts.Bridge, defaultBridge), Shared: l.opts.Bridge != "",

@@ -265,7 +265,7 @@ func TestLabSetK3s_InstallsIntoRunningNodes(t *testing.T) {
 	for _, beside := range []string{"k3s-airgap-images-amd64.tar.zst", "holiday.tar"} {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, beside), []byte("this is "+beside), 0o644))
 	}
-	require.NoError(t, l.SetK3s(ctx, binary))
+	require.NoError(t, l.SetK3s(ctx, binary, t.Output()))
 	check := func(name string) {
 		out, err := l.Exec(ctx, name, "k3s", "--version")
 		require.NoError(t, err)
@@ -287,7 +287,7 @@ func TestLabSetK3s_InstallsIntoRunningNodes(t *testing.T) {
 	require.NoError(t, l.Restart(ctx))
 	check("n1")
 	check("n2")
-	require.ErrorIs(t, l.SetK3s(ctx, "/no/such/k3s"), ErrUsage)
+	require.ErrorIs(t, l.SetK3s(ctx, "/no/such/k3s", t.Output()), ErrUsage)
 }
 
 func TestLabUp_WaitsForRolesAndWritesTimeline(t *testing.T) {

@@ -61,7 +61,7 @@ type Options struct {
 	// Until is the milestone that Up waits for, for at most Timeout (default 5 minutes).
 	Until   Milestone
 	Timeout time.Duration
-	// Progress receives one line for each change while waiting. It may be nil.
+	// Progress receives warnings, and one line for each change to the host or a node. It may be nil.
 	Progress io.Writer
 }
 

@@ -57,7 +57,7 @@ func run(pattern string) error {
 	}
 	env.selection = pattern
 	fmt.Println(env.markdown())
-	if err := errors.Join(prepareHost(), os.MkdirAll("build", 0o755)); err != nil {
+	if err := os.MkdirAll("build", 0o755); err != nil {
 		return err
 	}
 	log, err := os.Create(logFile)
@@ -167,10 +167,6 @@ func (r runner) runDemo(ctx context.Context) result {
 	res := result{name: demo, outcome: passed}
 	if err := cmd.Run(); err != nil {
 		res.outcome, res.failure, res.output = failed, fmt.Sprintf("%v: %s", err, tail(out.String(), 1)), out.String()
-		// A failed demo leaves its site running, which would slow down every test that follows.
-		if _, err := output(os.Getenv("MUSTER_BIN"), "lab", "down", "--dir", ".cache/lab"); err != nil {
-			fmt.Fprintln(r.log, err)
-		}
 	}
 	res.duration = time.Since(start)
 	fmt.Fprintln(r.progress, res)

@@ -94,14 +94,6 @@ func TestRunner_HasReportWhileRunningAndAfterInterruption(t *testing.T) {
 	require.Contains(t, readFile(t, r.reportFile), "the run was interrupted")
 }
 
-func TestRaiseLimit_NeverLowers(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "limit")
-	require.NoError(t, os.WriteFile(path, []byte("128\n"), 0o600))
-	require.NoError(t, raiseLimit(path, 8192))
-	require.NoError(t, raiseLimit(path, 256))
-	require.Equal(t, "8192", readFile(t, path))
-}
-
 func TestCollector_FailsWhenOnlyTheProcessFails(t *testing.T) {
 	c := newCollector("TestPass")
 	c.read(strings.NewReader(`{"Action":"pass","Test":"TestPass","Elapsed":2}`), io.Discard, io.Discard)

@@ -119,7 +119,7 @@ func (f *Finder) Find(ctx context.Context) (string, error) {
 	}
 	if err := f.download.fetch(ctx, f.source.URL, want, path, 0o755); err != nil {
 		err = fmt.Errorf("download k3s from %s: %w", redactURL(f.source.URL), err)
-		if errors.Is(err, errChecksum) {
+		if errors.Is(err, ErrChecksum) {
 			f.checksumErr, f.retryAfter = err, time.Now().Add(checksumRetryDelay)
 		}
 		return "", err

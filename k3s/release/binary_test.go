@@ -130,13 +130,13 @@ func TestFinder_DelaysRetryAfterChecksumMismatch(t *testing.T) {
 	}, sha(fakeBinary))
 	_, first := b.Find(t.Context())
 	_, second := b.Find(t.Context())
-	require.ErrorIs(t, first, errChecksum)
+	require.ErrorIs(t, first, ErrChecksum)
 	require.Equal(t, first, second)
 	require.Equal(t, 1, requests)
 
 	b.retryAfter = time.Now()
 	_, err := b.Find(t.Context())
-	require.ErrorIs(t, err, errChecksum)
+	require.ErrorIs(t, err, ErrChecksum)
 	require.Equal(t, 2, requests)
 }
 

@@ -27,8 +27,8 @@ const (
 	partialPrefix = ".k3s"
 )
 
-// errChecksum marks a complete download with the wrong checksum.
-var errChecksum = errors.New("checksum")
+// ErrChecksum marks a complete download with the wrong checksum.
+var ErrChecksum = errors.New("checksum")
 
 // downloader downloads a file of a release.
 type downloader struct {
@@ -77,7 +77,7 @@ func (d downloader) fetch(ctx context.Context, from string, want []byte, path st
 			return fmt.Errorf("the download exceeds %d bytes", d.max)
 		}
 		if got := sum.Sum(nil); !bytes.Equal(got, want) {
-			return fmt.Errorf("%w is %x, want %x; nothing was installed", errChecksum, got, want)
+			return fmt.Errorf("%w is %x, want %x; nothing was installed", ErrChecksum, got, want)
 		}
 		return nil
 	})

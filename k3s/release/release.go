@@ -15,6 +15,7 @@ import (
 	"regexp"
 	"runtime"
 	"strings"
+	"time"
 
 	"github.com/muster-edge/muster/internal/fetch"
 )
@@ -35,6 +36,10 @@ var tagPattern = regexp.MustCompile(`^v[0-9]+\.[0-9]+\.[0-9]+(-[a-z0-9.]+)?\+k3s
 // maxChecksumsSize limits a release's checksum file, in bytes. It has about ten lines.
 const maxChecksumsSize = 1 << 16
 
+// contactTimeout limits [Fetch]'s request for the checksums, so that a user behind a firewall that drops packets soon
+// gets an answer. It allows for one unresponsive DNS server.
+const contactTimeout = 10 * time.Second
+
 // Locate returns the URL of a release's binary for this architecture, with its checksum from the release's checksum
 // file. releases is a base URL such as [DownloadURL]. If the checksum cannot be fetched, it returns the URL along with
 // the error.
@@ -43,7 +48,7 @@ func Locate(ctx context.Context, client *http.Client, releases, version string) 
 	if err != nil {
 		return Source{}, err
 	}
-	sum, err := fetchChecksum(ctx, client, checksumsURL(base, runtime.GOARCH), binary)
+	sum, err := fetchChecksum(ctx, client, checksumsURL(base, runtime.GOARCH), binary, stallTimeout)
 	if err != nil {
 		return Source{URL: base + binary}, fmt.Errorf("look up K3s %s: %w", version, err)
 	}
@@ -86,7 +91,7 @@ func Fetch(
 		if _, err := os.Stat(file.path); err == nil { // only a verified file gets this name
 			continue
 		}
-		want, err := fetchChecksum(ctx, http.DefaultClient, checksumsURL(base, arch), file.name)
+		want, err := fetchChecksum(ctx, http.DefaultClient, checksumsURL(base, arch), file.name, contactTimeout)
 		if err == nil {
 			from := downloader{client: http.DefaultClient, stall: stallTimeout, max: maxDownloadSize}
 			from.progress = func(done, total int64) { progress(file.name, done, total) }
@@ -103,8 +108,10 @@ func Fetch(
 func checksumsURL(base, arch string) string { return base + "sha256sum-" + arch + ".txt" }
 
 // fetchChecksum returns the checksum of the named file, from a list in the format of sha256sum(1).
-func fetchChecksum(ctx context.Context, client *http.Client, listURL, name string) ([]byte, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, stallTimeout, fmt.Errorf("no response for %s", stallTimeout))
+func fetchChecksum(
+	ctx context.Context, client *http.Client, listURL, name string, timeout time.Duration,
+) ([]byte, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("no response for %s", timeout))
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, listURL, nil)
 	if err != nil {
