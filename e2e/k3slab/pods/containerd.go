@@ -102,6 +102,7 @@ disabled_plugins = [
 
 [plugins.'io.containerd.cri.v1.images']
   snapshotter = %q
+  use_local_image_pull = true
   [plugins.'io.containerd.cri.v1.images'.pinned_images]
     sandbox = %q
 
@@ -115,8 +116,9 @@ disabled_plugins = [
     runtime_type = "io.containerd.runc.v2"
     [plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.runc.options]
       BinaryName = %q
-      SystemdCgroup = false
-`, n.path("containerd"), containerdDir, containerdSocket, snapshotter, PauseImage, !mayLowerOOMScore(), bin, n.path("etc", "cni", "net.d"), filepath.Join(bin, "runc"))
+      SystemdCgroup = %t
+`, n.path("containerd"), containerdDir, containerdSocket, snapshotter, PauseImage, !mayLowerOOMScore(), bin,
+		n.path("etc", "cni", "net.d"), filepath.Join(bin, "runc"), usesSystemdCgroups())
 	for _, dir := range []string{
 		n.path("containerd"), n.path("etc", "containerd"), n.path("etc", "cni", "net.d"), containerdDir,
 	} {
@@ -126,6 +128,11 @@ disabled_plugins = [
 	}
 	return os.WriteFile(n.path("etc", "containerd", "config.toml"), []byte(text+n.Registries), 0o600)
 }
+
+// usesSystemdCgroups reports whether systemd manages the pods' cgroups. K3s chooses that driver if systemd started it
+// (SetupContainerdConfig in pkg/agent/containerd/config_linux.go), which is so in a VM but not in the lab. It also
+// requires the cpuset controller and the initial user namespace, which every test has.
+func usesSystemdCgroups() bool { return os.Getenv("INVOCATION_ID") != "" }
 
 // mayLowerOOMScore reports whether the process has CAP_SYS_RESOURCE, without which runc cannot give a container a lower
 // score than its own.

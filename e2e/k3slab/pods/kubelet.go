@@ -68,9 +68,13 @@ func (n Node) kubelet() (*options.KubeletServer, error) {
 	}
 	config.ResolverConfig = resolvConf
 	config.CgroupDriver = "cgroupfs"
+	if usesSystemdCgroups() {
+		config.CgroupDriver = "systemd"
+	}
 	config.FailSwapOn = false
 	config.AllowedUnsafeSysctls = []string{"net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding"} // for ServiceLB
 	config.EvictionHard = map[string]string{"imagefs.available": "5%", "nodefs.available": "5%"}
+	config.EvictionMinimumReclaim = map[string]string{"imagefs.available": "10%", "nodefs.available": "10%"}
 	// The kubelet applies this with setrlimit, to the API server and etcd of the same process, too.
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {

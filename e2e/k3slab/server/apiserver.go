@@ -91,6 +91,7 @@ func (s *server) apiServerArgs() []string {
 		"--cert-dir=" + tls("temporary-certs"),
 		"--client-ca-file=" + tls("client-ca.crt"),
 		"--enable-admission-plugins=NodeRestriction",
+		"--enable-aggregator-routing=true",
 		"--enable-bootstrap-token-auth=true",
 		"--kubelet-certificate-authority=" + tls("server-ca.crt"),
 		"--kubelet-client-certificate=" + tls("client-kube-apiserver.crt"),
