@@ -26,13 +26,13 @@ help: ## list the targets
 build: ## build the static binaries bin/muster and bin/muster-init
 	@# The first build takes minutes, so show its progress.
 	@if [ -x bin/muster ]; then $(MAKE) --no-print-directory compile; else set -o pipefail; { \
-		$(GO) list -deps -f '{{if .Stale}}+ {{.ImportPath}} {{.Dir}}{{end}}' ./cmd/muster ./cmd/muster-init; \
+		$(GO) list -deps -f '{{if .Stale}}+ {{.ImportPath}} {{.Dir}}{{end}}' ./cmd/muster; \
 		GOFLAGS="$$GOFLAGS -v" $(MAKE) --no-print-directory compile; } 2>&1 | $(GO) run ./hack/progress muster; fi
 
 .PHONY: compile
 compile:
 	$(GO) build -ldflags '$(LDFLAGS)' -o bin/muster ./cmd/muster
-	$(GO) build -ldflags '-s -w' -o bin/muster-init ./cmd/muster-init
+	GOOS=linux $(GO) build -ldflags '-s -w' -o bin/muster-init ./cmd/muster-init
 ifdef OS_ARCH
 	@# Binaries for the OS image (deploy/os/build).
 	GOARCH=$(OS_ARCH) $(GO) build -ldflags '$(LDFLAGS)' -o bin/$(OS_ARCH)/ ./cmd/muster
@@ -81,11 +81,8 @@ os-image: build ## build the Muster OS image with a K3s release in build/os, or 
 	HELM_BIN=$$helm K3S_BIN=$${K3S_BIN:-download} VERSION=$(VERSION) MUSTER_BIN=$(CURDIR)/bin/muster deploy/os/build
 
 .PHONY: demo
-demo: ## run a site with 3 masters, 1 worker and a sample application on this machine (DEMO_EXIT=1 tears it down afterwards)
-	@[ "$$(id -u)" = 0 ] || { echo "demo: creating namespaces requires root; run: sudo make demo" >&2; exit 1; }
-	@# Install the Debian packages while compiling: both are slow on the first run.
-	hack/prepare & $(MAKE) build; built=$$?; wait $$! && exit $$built
-	hack/demo
+demo: ## show a site form, upgrade, run pods and survive a power cut (needs root; DEMO_EXIT=1 takes it down afterwards)
+	@hack/demo
 
 .PHONY: check
 check: lint ## run lint and the fast tests, which need no root

@@ -237,7 +237,7 @@ const fakeMuster = "#!/bin/sh\n[ \"$1\" = features ] && echo 2 || echo \"$*\"\n"
 // buildTree runs the build script as far as the rootfs. A few files replace Debian's packages, and GRUB is a stub.
 func buildTree(t *testing.T, env ...string) (root, output string, err error) {
 	t.Helper()
-	testcache.DependOn(t, "adopt", "build")
+	testcache.DependOn(t, "adopt", "build", "../../hack/verify-k3s")
 	base, top := newTree(t), t.TempDir()
 	here := top + "/deploy/os"
 	for _, dir := range []string{"files", "adopted", "../systemd"} {
@@ -250,7 +250,7 @@ func buildTree(t *testing.T, env ...string) (root, output string, err error) {
 		here + "/arm64/muster": "for arm64", top + "/upgrade/grub/mkimage": "#!/bin/sh\nmkdir $1; : >$1/core.img",
 		base + "/usr/lib/systemd/systemd": elfHeader(elf.EM_X86_64), base + "/usr/lib/os-release": "ID=debian\n",
 		base + "/etc/pam.d/common-auth": "", base + "/etc/apt/sources.list.d/empty.list": "",
-		base + ".epoch": "1700000000",
+		base + ".epoch": "1700000000", top + "/hack/verify-k3s": readFile(t, "../../hack/verify-k3s"),
 	}
 	for _, unit := range regexp.MustCompile(`[a-z-]+\.(service|socket)`).FindAllString(readFile(t, "build"), -1) {
 		files[base+"/usr/lib/systemd/system/"+unit] = ""
