@@ -1,4 +1,4 @@
-# Runs the merge gate on pushes and pull requests. A v* tag also publishes a release.
+# Runs the merge gate and the demo on pushes and pull requests. A v* tag also publishes a release.
 name: ci
 
 on:
@@ -29,7 +29,27 @@ jobs:
         with:
           go-version: ${{ env.GO_VERSION }}
           check-latest: true
-      - run: make check
+      - run: make test lint
+
+  # The README's first command, with the real K3s. It runs on the runner itself, which has a stock kernel and systemd.
+  demo:
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v7
+        with:
+          go-version: ${{ env.GO_VERSION }}
+          check-latest: true
+          cache: false # as on a fresh machine
+      - run: sudo env "PATH=$PATH" make demo K3S_BIN=download DEMO_EXIT=1
+      - if: failure()
+        uses: actions/upload-artifact@v7
+        with:
+          name: demo-report
+          path: build/demo-report.tar.gz
 
   docs:
     runs-on: ubuntu-latest
@@ -64,7 +84,8 @@ jobs:
       options: --privileged # namespaces, mounts, loop devices, KVM
       volumes:
         - /tmp # the lab's containerd cannot keep its data on overlayfs
-        - /lib/modules:/lib/modules:ro # K3s loads br_netfilter
+        - /dev:/dev # otherwise a copy, without the partitions of new loop devices (moby/moby#27886)
+        - /lib/modules:/lib/modules:ro # the lab loads br_netfilter
     steps:
       # A cache that was saved with zstd is not found without it, so install zstd before the restore.
       - name: Install prerequisites
@@ -88,9 +109,20 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: bash .ci/run
 
-  # The other tests use a fake K3s. No release is built unless Muster works with the K3s release that it ships.
-  k3s:
+  # The signing job refuses an unpinned release. Find that out before hours of tests.
+  pins:
     if: startsWith(github.ref, 'refs/tags/v')
+    runs-on: ubuntu-latest
+    timeout-minutes: 5
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: deploy/release/pin --check
+
+  # The merge gate uses a fake K3s. No release is built unless Muster works with the K3s release that it ships.
+  k3s:
+    needs: [pins, demo]
     runs-on: ubuntu-latest
     timeout-minutes: 360
     container:
@@ -98,7 +130,8 @@ jobs:
       options: --privileged # namespaces, mounts, loop devices
       volumes:
         - /tmp # the lab's containerd cannot keep its data on overlayfs
-        - /lib/modules:/lib/modules:ro # K3s loads br_netfilter
+        - /dev:/dev # otherwise a copy, without the partitions of new loop devices (moby/moby#27886)
+        - /lib/modules:/lib/modules:ro # the lab loads br_netfilter
     steps:
       - name: Install prerequisites
         run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make
@@ -129,6 +162,8 @@ jobs:
     container:
       image: debian:12 # the OS image is built from the host's Debian release
       options: --privileged # mounts and loop devices
+      volumes:
+        - /dev:/dev # otherwise a copy, without new loop devices (moby/moby#27886)
     permissions:
       contents: read
       packages: write # the images
@@ -141,7 +176,6 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - run: deploy/release/pin --check # the next job would refuse to sign
       - uses: actions/setup-go@v7
         with:
           go-version: ${{ env.GO_VERSION }}

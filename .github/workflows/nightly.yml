@@ -32,7 +32,8 @@ jobs:
       options: --privileged # namespaces, mounts, loop devices, KVM
       volumes:
         - /tmp # the lab's containerd cannot keep its data on overlayfs
-        - /lib/modules:/lib/modules:ro # K3s loads br_netfilter
+        - /dev:/dev # otherwise a copy, without the partitions of new loop devices (moby/moby#27886)
+        - /lib/modules:/lib/modules:ro # the lab loads br_netfilter
     steps:
       # A cache that was saved with zstd is not found without it, so install zstd before the first restore.
       - name: Install prerequisites
@@ -70,7 +71,7 @@ jobs:
         run: |
           [ "$DAY" != today ] || DAY=$(date -u +%a)
           case $SUITE/$DAY in
-          rotation/Mon) make test test-long-unit ;;
+          rotation/Mon) make test-system test-long-unit ;;
           rotation/Wed) make e2e-vm ;;
           rotation/Thu) make e2e-libvirt ;;
           rotation/*) make soak D=30m KUBERNETES=1 SEED="$GITHUB_RUN_NUMBER" ;;

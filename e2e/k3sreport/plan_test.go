@@ -115,4 +115,6 @@ func TestReleaseWorkflow_RequiresFullRun(t *testing.T) {
 	require.NoError(t, yaml.Unmarshal([]byte(readFile(t, "../../.github/workflows/ci.yml")), &workflow))
 	require.Contains(t, workflow.Jobs["build"].Needs, "k3s")
 	require.Contains(t, workflow.Jobs["k3s"].Steps, step{"make e2e-k3s"})
+	require.Contains(t, workflow.Jobs["k3s"].Needs, "pins", "a check of one second comes before hours of tests")
+	require.Contains(t, workflow.Jobs["pins"].Steps, step{"deploy/release/pin --check"})
 }
