@@ -33,7 +33,7 @@ func withAddons(t testing.TB) siteOption {
 	if !binaries.isFake {
 		return withRealPods
 	}
-	require.True(t, strings.HasPrefix(t.Name(), "TestLong"), "`make test` must not build the add-ons")
+	require.True(t, strings.HasPrefix(t.Name(), "TestLong"), "`make test-system` must not build the add-ons")
 	dir := runBuildScript(t, "../addons/build")
 	return func(o *siteOptions) {
 		o.hasRealPods = true

@@ -2,12 +2,12 @@
 // or fake K3s.
 //
 //	make test-e2e
-//	MUSTER_BIN=… K3S_BIN=$(e2e/k3slab/build) go test -v -run 'TestSingleNode_FormsSiteWithMinimumOfOne' ./e2e/scenario
+//	make test-e2e RUN=TestSingleNode_FormsSiteWithMinimumOfOne
 //
 // Tests named TestLong… are too slow for every merge; `make test-long` runs them. `make -C e2e/bench faults` runs the
 // benchmarks.
 //
-// A scheduler starts as many sites as the host's cores can run (scheduler_test.go). A scenario that needs an idle host
+// A scheduler starts sites while the host's CPU pressure is low (scheduler_test.go). A scenario that needs an idle host
 // does not call t.Parallel. The fake K3s simulates pods unless a site is started withRealPods. startFormed saves the
 // time that several masters need to form a cluster.
 //

@@ -115,7 +115,7 @@ func (saved *savedSite) ensureFormed(t *testing.T, shape siteShape) {
 	require.NoError(t, err)
 	witnessDir := filepath.Join(dir, "witness")
 	require.NoError(t, os.Mkdir(witnessDir, 0o700))
-	s, stopWitness := shape.start(t, newConfig(t), witnessDir)
+	s, stopWitness := shape.start(t, newConfig(t), witnessDir, withPriority) // other scenarios wait for it
 	require.NoError(t, s.Save(t.Context(), dir))
 	stopWitness()
 	s.releaseCPU()

@@ -142,9 +142,8 @@ type siteOptions struct {
 	lab.Options
 	hasRealPods bool
 	// For the scheduler.
-	k3sServers     int
-	skipsQueue     bool
-	needsWholeHost bool
+	k3sServers int
+	class      queueClass
 }
 
 type siteOption func(*siteOptions)

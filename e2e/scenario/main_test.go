@@ -1,12 +1,14 @@
 package scenario
 
 import (
+	"context"
 	"flag"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/muster-edge/muster/e2e/attack"
@@ -39,6 +41,14 @@ func TestMain(m *testing.M) {
 		panic(err)
 	}
 	defer os.RemoveAll(sharedDir)
+	if _, err := cpuStallTime(); err != nil {
+		fmt.Printf("scenario: only two sites run at a time, because the CPU pressure is unknown (boot with psi=1): %v\n", err)
+	}
+	var background sync.WaitGroup
+	defer background.Wait()
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	background.Go(func() { scheduler.run(ctx) })
 	m.Run()
 }
 
