@@ -28,6 +28,11 @@ const (
 
 func TestDocument_MatchesCommands(t *testing.T) {
 	root := NewRootCommand()
+	// This default depends on the user. The reference shows root's.
+	relay, _, err := root.Find([]string{"relay"})
+	require.NoError(t, err)
+	relay.Flag("state-dir").DefValue = "/var/lib/muster-relay"
+
 	var doc strings.Builder
 	doc.WriteString("# CLI reference\n\n<!-- Generated from package cli by \"make docs\". Do not edit. -->\n")
 	writeIndex(&doc, root)
