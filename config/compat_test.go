@@ -19,6 +19,7 @@ import (
 
 	"github.com/muster-edge/muster/config/steps"
 	"github.com/muster-edge/muster/config/template"
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // These tests cover configurations that users wrote for Kairos (field case 15).
@@ -82,9 +83,7 @@ func escape(text string) string {
 // requireWritten checks that the boot stage writes text unchanged: with write_files, with a step, and from base64.
 func requireWritten(t *testing.T, text string) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("stages change file ownership, which requires root")
-	}
+	systemtest.Needs(t, "root")
 	dir := t.TempDir()
 	c := mustLoad(t, fmt.Sprintf(`#cloud-config
 write_files: [{path: %[1]s/cloud-init, content: %[2]s}]
@@ -110,9 +109,7 @@ func mustLoad(t *testing.T, text string) *Config {
 
 // A case from the field: one file's content starts with spaces, and must not break the steps of another file.
 func TestWriteFiles_LeadingSpacesDoNotBreakOtherSteps(t *testing.T) {
-	if testing.Short() {
-		t.Skip("stages change file ownership, which requires root")
-	}
+	systemtest.Needs(t, "root")
 	out := t.TempDir()
 	dir := write(t, map[string]string{
 		"a.yaml": "#cloud-config\nstages:\n  boot:\n  - files:\n    - path: " + out +
@@ -128,9 +125,7 @@ func TestWriteFiles_LeadingSpacesDoNotBreakOtherSteps(t *testing.T) {
 }
 
 func TestWriteFiles_DecodesBinaryContent(t *testing.T) {
-	if testing.Short() {
-		t.Skip("stages change file ownership, which requires root")
-	}
+	systemtest.Needs(t, "root")
 	every := make([]byte, 0, 512)
 	for i := range 512 {
 		every = append(every, byte(i))
@@ -273,9 +268,7 @@ func (nopShell) Run(context.Context, string) (string, error) { return "", nil }
 // entities to the literal path, bypassing the virtual file system.
 func applyUsers(t *testing.T, root string, c *Config) string {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("stages change file ownership, which requires root")
-	}
+	systemtest.Needs(t, "root")
 	for name, text := range map[string]string{
 		"passwd": "root:x:0:0:root:/root:/bin/sh\n", "group": "root:x:0:\nadmin:x:900:\n", "shadow": "root:*:1::::::\n",
 	} {

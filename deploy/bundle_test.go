@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/bundle"
 	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
@@ -14,6 +15,7 @@ import (
 )
 
 func TestWithImage_SelectsAndVerifiesBundle(t *testing.T) {
+	systemtest.Needs(t, "root")
 	key, platforms := bundletest.NewKey(t), []string{"linux/amd64"}
 	plain := "ocifile:" + bundletest.ImageLayout(t, platforms, "os")
 	build := func(s bundletest.Spec) string {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -138,6 +139,7 @@ func TestDiskID_ChangesWhenAnotherDiskTakesTheName(t *testing.T) {
 }
 
 func TestProbeContents_DescribesDiskContents(t *testing.T) {
+	systemtest.Needs(t, "sgdisk")
 	const size = 64 * mib
 	for name, c := range map[string]struct {
 		make  string // shell command; $1 is the disk

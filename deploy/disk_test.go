@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 	"pgregory.net/rapid"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/grub"
 )
@@ -106,6 +107,7 @@ func TestDisk_CleansUpAfterInterrupt(t *testing.T) {
 }
 
 func TestDisk_ReportsFullFilesystemAndCleansUp(t *testing.T) {
+	systemtest.Needs(t, "root")
 	dir := t.TempDir()
 	require.NoError(t, unix.Mount("tmpfs", dir, "tmpfs", 0, "size=12m"))
 	defer func() { require.NoError(t, unix.Unmount(dir, 0)) }()

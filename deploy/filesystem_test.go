@@ -9,10 +9,12 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade"
 )
 
 func TestMakeFilesystem_DetachesLoopDeviceOnFailure(t *testing.T) {
+	systemtest.Needs(t, "root")
 	dir := t.TempDir()
 	disk := filepath.Join(dir, "disk")
 	require.NoError(t, createSparseFile(disk, 64*mib))
@@ -27,6 +29,7 @@ func TestMakeFilesystem_DetachesLoopDeviceOnFailure(t *testing.T) {
 }
 
 func TestPlanLayout_FitsSlotsOfTwiceTheImageSize(t *testing.T) {
+	systemtest.Needs(t, "root")
 	for _, imageBytes := range []int64{100 * mib, 1 << 30, 4 << 30} {
 		disk := filepath.Join(t.TempDir(), "disk")
 		require.NoError(t, createSparseFile(disk, minDiskSize(upgrade.SlotSize(imageBytes), Sizes{})))

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -35,6 +36,7 @@ const smallSize = 80 * mib
 // slots.
 func smallImage(t *testing.T, config string) string {
 	t.Helper()
+	systemtest.Needs(t, "root")
 	disk, oem := filepath.Join(t.TempDir(), "disk.raw"), t.TempDir()
 	require.NoError(t, createSparseFile(disk, smallSize))
 	w := &writer{disk: disk, size: smallSize, parts: smallParts, config: []byte(config)}

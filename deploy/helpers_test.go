@@ -12,11 +12,13 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/internal/testcache"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -30,17 +32,14 @@ type fakeImage struct {
 
 var fakeID = image.Identity{ID: strings.Repeat("5e", 32), Version: `v1 "$x`, Platform: "linux/amd64"}
 
-// builtFiles are the files of the fake image that must be built: its boot loaders and an initrd with muster-init.
-var builtFiles map[string]string
+// builtFiles returns the files of the fake image that must be built: its boot loaders and an initrd with muster-init.
+var builtFiles = sync.OnceValues(func() (map[string]string, error) { return buildFiles(os.TempDir()) })
 
 func TestMain(m *testing.M) {
 	dir, err := os.MkdirTemp("", "deploy-test-")
 	if err == nil {
 		// Use a private directory, so that any leftovers are from this process.
 		err = os.Setenv("TMPDIR", dir)
-	}
-	if err == nil {
-		builtFiles, err = buildFiles(dir)
 	}
 	code := 1
 	if err == nil {
@@ -78,13 +77,16 @@ func buildFiles(dir string) (map[string]string, error) {
 
 func newFakeImage(t *testing.T) *fakeImage {
 	t.Helper()
+	systemtest.Needs(t, "root")
 	testcache.DependOn(t, "../cmd/muster-init", "../upgrade/grub/mkimage", "../upgrade/grub/embedded.cfg",
 		"../upgrade/grub/modules") // the inputs of buildFiles
 	f := &fakeImage{files: map[string]string{
 		"boot/vmlinuz": "a kernel", "etc/os-release": "IMAGE_ID=fake\nIMAGE_VERSION=1\n", "sbin/init": "#!",
 		"sbin/mkfs.ext4": "#!", "usr/lib/modules/1/modules.builtin": "loop.ko ext4.ko overlay.ko tun.ko",
 	}}
-	maps.Copy(f.files, builtFiles)
+	built, err := builtFiles()
+	require.NoError(t, err)
+	maps.Copy(f.files, built)
 	for _, dir := range []string{"oem", "usr/local", "proc", "sys", "dev", "run", "tmp", "var", "root", "home"} {
 		f.files[dir+"/.keep"] = ""
 	}

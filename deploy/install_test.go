@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade"
 )
 
@@ -19,6 +20,7 @@ func alwaysConfirm(Plan) (bool, error) { return true, nil }
 // blockDevice returns a loop device backed by a sparse file.
 func blockDevice(t *testing.T, backing string, size int64) string {
 	t.Helper()
+	systemtest.Needs(t, "root")
 	if size > 0 {
 		require.NoError(t, createSparseFile(backing, size))
 	}

@@ -7,12 +7,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade"
 )
 
 // newLargeSectorDisk returns a disk with sectors of 4096 bytes.
 func newLargeSectorDisk(t *testing.T, size int64) string {
 	t.Helper()
+	systemtest.Needs(t, "root")
 	backing := filepath.Join(t.TempDir(), "disk")
 	require.NoError(t, createSparseFile(backing, size))
 	device := strings.TrimSpace(runTool(t, "losetup", "-f", "--show", "--sector-size", "4096", backing))

@@ -10,13 +10,12 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
 func TestAPIConnections_AbortsOnlyThoseToOneAPIServer(t *testing.T) {
-	if testing.Short() {
-		t.Skip("needs root")
-	}
+	systemtest.Needs(t, "root")
 	runtime.LockOSThread() // never unlocked, so the thread ends with the test
 	require.NoError(t, syscall.Unshare(syscall.CLONE_NEWNET))
 	lo, err := netlink.LinkByName("lo")

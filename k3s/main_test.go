@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/internal/testcache"
 )
 
@@ -249,9 +250,7 @@ func serve(text string) http.HandlerFunc {
 // smallDisk mounts a 64 KiB tmpfs on dir.
 func smallDisk(t *testing.T, dir string) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("mounts need root")
-	}
+	systemtest.Needs(t, "root")
 	require.NoError(t, unix.Mount("muster-test", dir, "tmpfs", 0, "size=64k"))
 	t.Cleanup(func() { require.NoError(t, unix.Unmount(dir, 0)) })
 }

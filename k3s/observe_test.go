@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/k3s/kubeapi"
 	"github.com/muster-edge/muster/k3s/kubeapi/kubeapitest"
 	"github.com/muster-edge/muster/k3s/upstream"
@@ -293,6 +294,7 @@ func TestCheckTaints_ReportsWhyNodeIsUnschedulable(t *testing.T) {
 }
 
 func TestIsImportingImages_DetectsOpenArchives(t *testing.T) {
+	systemtest.Needs(t, "root")
 	require.False(t, IsImportingImages())
 	for _, dir := range []string{upstream.ImagesDir, imageArchiveDir} {
 		require.NoError(t, os.MkdirAll(dir, 0o755))

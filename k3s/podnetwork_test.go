@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/k3s/kubeapi/kubeapitest"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
@@ -161,9 +162,7 @@ func TestCheckInotifyLimits_ReportsExhaustedLimit(t *testing.T) {
 		require.Equal(t, "fs.inotify.max_user_"+limit, checkInotifyLimits().Args["sysctl"])
 		return
 	}
-	if testing.Short() {
-		t.Skip("users of one's own need root")
-	}
+	systemtest.Needs(t, "root")
 	require.Empty(t, checkInotifyLimits())
 	for _, limit := range []string{"instances", "watches"} {
 		again := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")

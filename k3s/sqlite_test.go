@@ -11,13 +11,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
 func TestSyncSQLite_PutsACommitOnDiskWithinOneInterval(t *testing.T) {
-	if testing.Short() {
-		t.Skip("mounts need root")
-	}
+	systemtest.Needs(t, "root")
 	m, image := &machine{t: t, root: t.TempDir()}, filepath.Join(t.TempDir(), "disk")
 	shell := func(script string) {
 		out, err := exec.Command("sh", "-c", script, "sh", image, m.root).CombinedOutput()

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/k3s/pods"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
@@ -147,9 +148,7 @@ func TestWipe_EmptiesMountedDatastore(t *testing.T) {
 // K3s leaves containers running when it stops. A volume that one of them has mounted is user data, wherever it is
 // mounted.
 func TestWipe_KillsPodsAndKeepsMountedVolumes(t *testing.T) {
-	if testing.Short() {
-		t.Skip("mounts need root")
-	}
+	systemtest.Needs(t, "root")
 	m := newMachine(t)
 	populateClusterData(m)
 	shimPath := m.path(upstream.DataDir + "/data/hash/bin/containerd-shim-runc-v2")

@@ -10,12 +10,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 func TestAgent_FoundsSiteThroughDHTDiscovery(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for half a minute")
-	}
+	systemtest.Slow(t)
 	t.Parallel()
 	h, err := libp2p.New(libp2p.ListenAddrStrings("/ip4/127.0.0.1/tcp/0"), libp2p.DisableRelay(),
 		libp2p.DisableMetrics())

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/node/site"
 )
 
@@ -34,9 +35,7 @@ func mountSmallDisk(t *testing.T, dir string, options string) (fill func()) {
 }
 
 func TestAgent_StartsOnFullDiskAndReportsIt(t *testing.T) {
-	if testing.Short() {
-		t.Skip("mounts need root")
-	}
+	systemtest.Needs(t, "root")
 	a := newTestAgent(t, "n1", loopbackConfig(testToken(t), "", 1))
 	a.stop()
 	fill := mountSmallDisk(t, a.opts.StateDir, "size=16m")

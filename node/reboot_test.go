@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
@@ -20,9 +21,7 @@ import (
 // TestReboot_UnderLeaseKeepsMasterRole requests a reboot on three masters and a worker at once. A rebooting master
 // must keep its role even if it is offline for longer than replace_after.
 func TestReboot_UnderLeaseKeepsMasterRole(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for half a minute")
-	}
+	systemtest.Slow(t)
 	token := testToken(t)
 	ha := "  replace_after: 2s\n  auto: {enable: true, ha: {enable: true, master_nodes: 2}}\n"
 	restarts := make(chan *testAgent, 4)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/node/controller/recovery"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
@@ -127,9 +128,7 @@ func requireReachableMastersRejoin(t *testing.T, a *testAgent) {
 }
 
 func TestRecovery_RestoresQuorumFromSurvivingMaster(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits for half a minute")
-	}
+	systemtest.Slow(t)
 	t.Parallel()
 	all := startLoopbackSite(t, 4, haLoopbackConfig)
 	masters, workers := splitByRole(all)

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade/boot"
 	"github.com/muster-edge/muster/upgrade/grub"
 	"github.com/muster-edge/muster/upgrade/image"
@@ -116,6 +117,7 @@ func tempDir(t testing.TB) string {
 // recovery.
 func newDisk(t testing.TB, active, passive string) testDisk {
 	t.Helper()
+	systemtest.Needs(t, "root")
 	d := testDisk{tempDir(t)}
 	for partition, size := range partitions {
 		runTool(t, "mkfs.ext4", "-q", "-L", "COS_"+strings.ToUpper(partition), "-b", "1024", d.file(partition), size)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
@@ -48,6 +49,7 @@ func (c *copiedImage) Unpack(ctx context.Context, dir string, progress func(imag
 }
 
 func TestWriteSlot_RemovesMountsOfOtherMachine(t *testing.T) {
+	systemtest.Needs(t, "root")
 	slot := filepath.Join(tempDir(t), "slot.img")
 	var output []string
 	o := SlotOptions{Size: testSlotSize, Progress: func(p image.Progress) { output = append(output, p.Step) }}

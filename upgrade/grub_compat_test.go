@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // Slot files are preallocated: GRUB must not trip over blocks that were never written.
@@ -28,6 +30,7 @@ func TestGRUB_ReadsSlotAfterUpgrade(t *testing.T) {
 }
 
 func TestGRUB_ReadsSparseCopyOnUsedDisk(t *testing.T) {
+	systemtest.Needs(t, "root")
 	dir := tempDir(t)
 	disk, slot := filepath.Join(dir, "disk"), make([]byte, 256<<10)
 	copy(slot, "superblock")

@@ -6,10 +6,13 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // As in most containers, the process is root without CAP_SYS_ADMIN.
 func TestCheckMountSupport_FailsWithoutCapability(t *testing.T) {
+	systemtest.Needs(t, "root")
 	const mark = "MUSTER_MAY_NOT_MOUNT"
 	if os.Getenv(mark) != "" {
 		require.ErrorIs(t, CheckMountSupport(t.Context()), ErrNoMounts)

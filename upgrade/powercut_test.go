@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
@@ -170,6 +171,7 @@ func cutRounds() int {
 }
 
 func TestSlots_StayBootableAfterPowerCutAtAnyStep(t *testing.T) {
+	systemtest.Needs(t, "root")
 	var total, checked atomic.Int64
 	var writtenBack atomic.Int64
 	t.Cleanup(func() { // runs after the parallel subtests

@@ -9,6 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 func TestListUSBDrives_FindsRemovableMedia(t *testing.T) {
@@ -33,6 +35,7 @@ func TestListUSBDrives_FindsRemovableMedia(t *testing.T) {
 
 // Kernels that tests run on often have no FAT.
 func TestUSBDrive_MountsReadOnlyAndNoexec(t *testing.T) {
+	systemtest.Needs(t, "root")
 	for name, format := range map[string]string{
 		"ext4": "mkfs.ext4 -q -d content stick 8m", "none": "truncate -s 8m stick",
 	} {

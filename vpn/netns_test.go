@@ -11,6 +11,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // namespace is a test's own network namespace. A thread that enters it stays locked and is discarded, so that no other
@@ -36,9 +38,7 @@ func (n namespace) do(t *testing.T, fn func() error) {
 
 func newNamespace(t *testing.T) namespace {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("network namespaces need root")
-	}
+	systemtest.Needs(t, "root")
 	require.Zero(t, os.Getuid(), "network namespaces need root")
 	made := make(chan namespace, 1)
 	failed := make(chan error, 1)

@@ -15,14 +15,13 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/clitest"
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // installK3s installs a script as K3s, in a mount namespace of the test's own thread, and returns its path.
 func installK3s(t *testing.T, script string) string {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("mounts need root")
-	}
+	systemtest.Needs(t, "root")
 	runtime.LockOSThread() // never unlocked, so the thread exits with the test
 	require.NoError(t, unix.Unshare(unix.CLONE_NEWNS))
 	require.NoError(t, unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))

@@ -12,9 +12,11 @@ import (
 	"github.com/muster-edge/muster/cli/clitest"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/steps"
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 func TestImportDatasource_AppliesConfigDrive(t *testing.T) {
+	systemtest.Needs(t, "mformat")
 	dir, oem := t.TempDir(), t.TempDir()
 	medium := filepath.Join(dir, "medium")
 	runTool(t, "mformat", "-C", "-i", medium, "-f", "1440", "-v", "CIDATA", "::")

@@ -23,6 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -65,9 +66,7 @@ func (s fakeImage) Unpack(_ context.Context, dir string, _ func(image.Progress))
 // newFixture creates the machine and points this test's commands at it. COS_STATE has freeMiB of space for a new slot.
 func newFixture(t *testing.T, freeMiB int) *fixture {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("mounts need root")
-	}
+	systemtest.Needs(t, "root")
 	dir := t.TempDir()
 	fx := &fixture{Machine: localMachine()}
 	fx.Root, fx.OEM, fx.Run, fx.Model = filepath.Join(dir, "root"), filepath.Join(dir, "oem"),

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-edge/muster/config/bootstage"
 	"github.com/muster-edge/muster/config/trial"
 	"github.com/muster-edge/muster/internal/host"
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/node"
 	"github.com/muster-edge/muster/upgrade/boot"
 )
@@ -125,9 +126,7 @@ func TestAssessCommand_DoesNothingWithoutSlots(t *testing.T) {
 }
 
 func TestStagesRun_AppliesCloudInitKeys(t *testing.T) {
-	if testing.Short() {
-		t.Skip("stages give files to their owners, which needs root")
-	}
+	systemtest.Needs(t, "root")
 	dir := t.TempDir()
 	file := clitest.WriteConfig(t, `#cloud-config
 hostname: box-{{ trunc 4 .MachineID }}

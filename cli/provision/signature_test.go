@@ -12,12 +12,14 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/clitest"
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade/image/imagetest"
 )
 
 const publicKey = "../../upgrade/image/testdata/cosign/ec.pub"
 
 func TestDeployDisk_RequiresSignatureWhenKeyIsConfigured(t *testing.T) {
+	systemtest.Needs(t, "root")
 	key, err := filepath.Abs(publicKey)
 	require.NoError(t, err)
 	out := filepath.Join(t.TempDir(), "disk.raw")
@@ -30,9 +32,7 @@ func TestDeployDisk_RequiresSignatureWhenKeyIsConfigured(t *testing.T) {
 }
 
 func TestInstallCommand_RejectsUnsignedImageWithKey(t *testing.T) {
-	if testing.Short() {
-		t.Skip("loop devices need root")
-	}
+	systemtest.Needs(t, "root")
 	disk := filepath.Join(t.TempDir(), "disk")
 	require.NoError(t, os.WriteFile(disk, nil, 0o600))
 	require.NoError(t, os.Truncate(disk, 8<<30))

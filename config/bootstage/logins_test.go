@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 const (
@@ -47,6 +48,7 @@ func TestMachine_RemovesKeyWithoutReboot(t *testing.T) {
 }
 
 func TestMachine_ChangesAccountsWithoutReboot(t *testing.T) {
+	systemtest.Needs(t, "root")
 	const sshd = "/etc/ssh/sshd_config.d/05-muster-logins.conf"
 	n := newNode(t, t.TempDir(), "users: [{name: ops, groups: [admin], passwd: $6$a$b}, {name: root, passwd: $6$a$c}]")
 	require.Contains(t, n.read(sshd), "Match User ops")

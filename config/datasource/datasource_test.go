@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // imageBuilders create volumes in the formats of common tools. The host kernel need not support their file systems.
@@ -31,6 +32,7 @@ var imageBuilders = map[string]func(t *testing.T, files map[string]string) strin
 
 func buildFAT(t *testing.T, files map[string]string, kib string, options ...string) string {
 	t.Helper()
+	systemtest.Needs(t, "mtools")
 	path := filepath.Join(t.TempDir(), "medium")
 	runTool(t, "mformat", append(options, "-C", "-i", path, "-T", kib+"k", "-v", "CIDATA", "::")...)
 	for name, text := range files {
@@ -69,6 +71,7 @@ func buildISO(t *testing.T, files map[string]string, options iso9660.FinalizeOpt
 const userData = "#cloud-config\np2p: {minimum_nodes: 4}\n"
 
 func TestNoCloud_ReadsFATAndISO9660(t *testing.T) {
+	systemtest.Needs(t, "mformat")
 	long := userData + strings.Repeat("# a comment\n", 20000) // spans many clusters
 	for name, volume := range imageBuilders {
 		t.Run(name, func(t *testing.T) {

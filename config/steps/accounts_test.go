@@ -10,6 +10,8 @@ import (
 	"github.com/mudler/yip/pkg/schema"
 	"github.com/stretchr/testify/require"
 	"github.com/twpayne/go-vfs/v5"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // readOnlyFS is a file system with read-only home directories.
@@ -70,9 +72,7 @@ func TestHashPassword_ReturnsSingleShadowField(t *testing.T) {
 
 // An unprivileged user creates the symlink, and the next boot would make that user the owner of its target.
 func TestAuthorizeKeys_RejectsSymlinkToSystemPath(t *testing.T) {
-	if testing.Short() {
-		t.Skip("changing the owner of home directories requires root")
-	}
+	systemtest.Needs(t, "root")
 	for _, link := range []string{"home/a/.ssh", "home/a/.ssh/authorized_keys"} {
 		root := t.TempDir()
 		for _, f := range baseFiles {

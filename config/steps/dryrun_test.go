@@ -12,6 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"github.com/twpayne/go-vfs/v5"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 const testKey = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJdD7y3aLq454yWBdwLWbieU1ebz9/cu7/QEXn9OIeZJ x"
@@ -149,9 +151,7 @@ func TestDryRun_ReportsLoginsAndFailures(t *testing.T) {
 
 // A dry run only simulates owners and modes. This test compares them with a real file system.
 func TestDryRun_MatchesRealFileSystem(t *testing.T) {
-	if testing.Short() {
-		t.Skip("stages change file ownership, which requires root")
-	}
+	systemtest.Needs(t, "root")
 	list := func(files vfs.FS, root string) string {
 		var all strings.Builder
 		require.NoError(t, filepath.WalkDir(root, func(file string, _ fs.DirEntry, err error) error {

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 const otherKey = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIO3jvbTrW5R5hXGvF0w8kD5b5b9mP7oV3D6mO0xq2k1T other"
@@ -96,6 +98,7 @@ func TestFetchedKeys_RequireAnAuthenticatedServer(t *testing.T) {
 }
 
 func TestFetchedKeys_AreRemoved(t *testing.T) {
+	systemtest.Needs(t, "root")
 	var response atomic.Value
 	server := keyServer(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, response.Load()) })
 	m := newKeyMachine(t, server.Client())

@@ -16,6 +16,7 @@ import (
 	"github.com/twpayne/go-vfs/v5"
 
 	"github.com/muster-edge/muster/config/tree"
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // recordingShell is a Shell that records commands. Those that contain "fail" return an error.
@@ -146,9 +147,7 @@ func TestSystemShell_DoesNotWaitForBackgroundProcess(t *testing.T) {
 }
 
 func TestRunStage_WritesFilesAndRunsCommands(t *testing.T) {
-	if testing.Short() {
-		t.Skip("stages change file ownership, which requires root")
-	}
+	systemtest.Needs(t, "root")
 	dir := t.TempDir()
 	c := parseStages(t, `
   boot:

@@ -8,6 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 const requiredBuiltins = "kernel/net/bridge/br_netfilter.ko\nkernel/fs/overlayfs/overlay.ko\n"
@@ -81,9 +83,7 @@ func TestPreflight_ReportsBlockersWithFixes(t *testing.T) {
 
 // k3s#6474, #7296, #7372: K3s exits with only "permission denied".
 func TestPreflight_ReportsNoexecMount(t *testing.T) {
-	if testing.Short() {
-		t.Skip("mounts need root")
-	}
+	systemtest.Needs(t, "root")
 	h := newEligibleHost(t)
 	h.writeFile(t, "/var/lib/x", "")
 	require.NoError(t, unix.Mount("muster-test", h.Root+"/var", "tmpfs", unix.MS_NOEXEC, ""))

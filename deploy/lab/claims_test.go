@@ -10,6 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 const claimsChildArg = "claims-elsewhere"
@@ -52,6 +54,7 @@ func init() {
 
 // A thread that enters a node's namespace never leaves it, and may be the main thread.
 func TestReadClaims_WorksWithMainThreadInOtherNamespace(t *testing.T) {
+	systemtest.Needs(t, "root")
 	out, err := exec.Command("/proc/self/exe", claimsChildArg).CombinedOutput()
 	require.NoError(t, err, string(out))
 }

@@ -7,11 +7,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
 func TestWriteImage_SatisfiesImageContract(t *testing.T) {
+	systemtest.Needs(t, "root")
 	dir := t.TempDir()
 	require.NoError(t, WriteImage(dir, "v7", map[string]string{"usr/share/x": "x"}))
 	require.Empty(t, contract.Check(dir, image.DefaultPlatform()))

@@ -23,6 +23,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 func ctxForChild() context.Context { return context.Background() }
@@ -30,6 +31,7 @@ func ctxForChild() context.Context { return context.Background() }
 // labUp starts a lab of fake agents, and checks for leaks after it is taken down.
 func labUp(t *testing.T, opts Options) *Lab {
 	t.Helper()
+	systemtest.Needs(t, "root")
 	checkNoLeaks(t)
 	return NewForTest(t.Context(), t, withTestDefaults(opts))
 }
@@ -318,6 +320,7 @@ func TestLabUp_WaitsForRolesAndWritesTimeline(t *testing.T) {
 }
 
 func TestLabUp_KeepsLabAndExplainsTimeout(t *testing.T) {
+	systemtest.Needs(t, "root")
 	checkNoLeaks(t)
 	var progress strings.Builder
 	l, err := New(withTestDefaults(Options{
@@ -376,6 +379,7 @@ func TestLabDown_RemovesPartiallyWrittenFiles(t *testing.T) {
 }
 
 func TestLabUp_ReplacesInterruptedLab(t *testing.T) {
+	systemtest.Needs(t, "root")
 	checkNoLeaks(t)
 	dir := filepath.Join(t.TempDir(), "lab")
 	up := exec.Command("/proc/self/exe", "lab-up", dir, "2")
@@ -405,6 +409,7 @@ func countRunning(l *Lab) int {
 }
 
 func TestLabDown_FindsLabWithLostState(t *testing.T) {
+	systemtest.Needs(t, "root")
 	checkNoLeaks(t)
 	dir := filepath.Join(t.TempDir(), "lab")
 	l := NewForTest(t.Context(), t, withTestDefaults(Options{Dir: dir, Nodes: 2}))
@@ -428,6 +433,7 @@ func TestLabUp_RejectsDirectoryInUse(t *testing.T) {
 }
 
 func TestLab_IsIsolatedUnlessBridgeIsShared(t *testing.T) {
+	systemtest.Needs(t, "root")
 	checkNoLeaks(t)
 	labUp := func(opts Options) *Lab { return NewForTest(t.Context(), t, withTestDefaults(opts)) }
 	one := labUp(Options{Nodes: 1, Until: MilestoneSeen})

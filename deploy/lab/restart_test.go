@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/grub"
 )
@@ -35,6 +36,7 @@ func waitForAgentStarts(t *testing.T, l *Lab, name string, times int) {
 }
 
 func TestLabDown_CleansUpAfterKilledDiskBuild(t *testing.T) {
+	systemtest.Needs(t, "root")
 	checkNoLeaks(t)
 	image, dir := t.TempDir(), filepath.Join(t.TempDir(), "lab")
 	require.NoError(t, WriteImage(image, "v1", nil))

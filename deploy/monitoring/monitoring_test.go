@@ -23,6 +23,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/internal/testcache"
 	"github.com/muster-edge/muster/node/server/metrics"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -126,6 +127,7 @@ func TestAlerts_HaveSeverityAndRunbook(t *testing.T) {
 }
 
 func TestAlertRules_PassPromtoolTests(t *testing.T) {
+	systemtest.Needs(t, "promtool")
 	// Debian's Prometheus is built without Kubernetes support, and cannot parse the service discovery section.
 	config := strings.Replace(readFile(t, "prometheus.yaml"), "kubernetes_sd_configs:\n      - role: node\n", "static_configs: []\n", 1)
 	file := filepath.Join(t.TempDir(), "prometheus.yaml")

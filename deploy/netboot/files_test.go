@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
@@ -39,6 +40,7 @@ func (i *treeImage) Unpack(ctx context.Context, dir string, _ func(image.Progres
 // newTree creates a minimal valid rootfs.
 func newTree(t *testing.T) string {
 	t.Helper()
+	systemtest.Needs(t, "GRUB")
 	tree := t.TempDir()
 	out, err := exec.CommandContext(t.Context(), "sh", "-ec", `
 		out=$1; CGO_ENABLED=0 go build -o "$out/init" ../../cmd/muster-init; cd "$out"

@@ -20,12 +20,15 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // inNamespace reruns the test in a child process, in a new network namespace with the interface lan0. It returns true
 // in the child.
 func inNamespace(t *testing.T) (inside bool) {
 	t.Helper()
+	systemtest.Needs(t, "root")
 	const mark = "MUSTER_NETBOOT_NAMESPACE"
 	if os.Getenv(mark) != "" {
 		for _, line := range []string{

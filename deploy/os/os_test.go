@@ -15,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/internal/testcache"
 )
 
@@ -205,9 +206,7 @@ echo "whole $$" > "$last"; echo public > "$last.pub"
 
 // Each build recreates the rootfs from the packages, so that leftovers from one build cannot make the next one match.
 func TestLongOSBuild_IsReproducible(t *testing.T) {
-	if testing.Short() {
-		t.Skip("building an image needs root and takes minutes")
-	}
+	systemtest.Needs(t, "root")
 	out, err := exec.Command("./base").Output() // packages to build from
 	require.NoError(t, err)
 	kept, err := filepath.Glob(filepath.Join(filepath.Dir(string(out)), "os-packages-*"))
@@ -237,6 +236,7 @@ const fakeMuster = "#!/bin/sh\n[ \"$1\" = features ] && echo 2 || echo \"$*\"\n"
 // buildTree runs the build script as far as the rootfs. A few files replace Debian's packages, and GRUB is a stub.
 func buildTree(t *testing.T, env ...string) (root, output string, err error) {
 	t.Helper()
+	systemtest.Needs(t, "root")
 	testcache.DependOn(t, "adopt", "build", "../../hack/verify-k3s")
 	base, top := newTree(t), t.TempDir()
 	here := top + "/deploy/os"

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/deploy"
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/internal/testcache"
 )
 
@@ -109,6 +110,7 @@ func TestSmokeTest_TimesOutOnHang(t *testing.T) {
 
 // QEMU silently pauses a machine whose disk cannot grow (tmt#3480 hit this before the machine started).
 func TestSmokeTest_ReportsFullDisk(t *testing.T) {
+	systemtest.Needs(t, "root")
 	dir := t.TempDir()
 	require.NoError(t, unix.Mount("muster-test", dir, "tmpfs", 0, "size=2m"))
 	t.Cleanup(func() { require.NoError(t, unix.Unmount(dir, 0)) })

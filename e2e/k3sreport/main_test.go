@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/internal/testcache"
 )
 
@@ -44,6 +45,7 @@ func readFile(t *testing.T, path string) string {
 }
 
 func TestRunner_ReportsEveryTestOutcome(t *testing.T) {
+	systemtest.Slow(t)
 	r := newSampleRunner(t)
 	require.Equal(t, []string{
 		"TestSubtests | FAIL | a subtest failed",

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -177,6 +178,7 @@ func requireOneSite(t *testing.T, cfg Config, seeds []uint64) {
 
 // This checks the convergence target of issue 4. Time is virtual, so the speed of the test machine is irrelevant.
 func TestSim_ReplicatesToThousandNodesWithin15Seconds(t *testing.T) {
+	systemtest.Slow(t)
 	for _, seed := range seeds(t, 2) {
 		r := check(t, Config{Seed: seed, Nodes: 1000, Preformed: true, Decision: true, Loss: 0.1 * float64(seed%2)})
 		require.NotZero(t, r.Replicated, "MUSTER_SIM_SEED=%d: not held by all", seed)

@@ -17,6 +17,8 @@ import (
 	"github.com/chromedp/chromedp/kb"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // browser is a headless browser.
@@ -25,6 +27,7 @@ type browser struct{ context.Context }
 // startBrowser starts Chromium for the duration of the test.
 func startBrowser(t *testing.T) browser {
 	t.Helper()
+	systemtest.Needs(t, "chromium")
 	binary, err := exec.LookPath("chromium")
 	require.NoError(t, err, "e2e/ui/prepare installs it")
 	options := append(slices.Clone(chromedp.DefaultExecAllocatorOptions[:]), chromedp.ExecPath(binary),

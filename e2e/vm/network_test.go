@@ -7,9 +7,12 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 func TestVMNetwork_IsIsolatedFromHost(t *testing.T) {
+	systemtest.Needs(t, "root")
 	before, err := os.ReadDir("/sys/class/net")
 	require.NoError(t, err)
 	n, err := NewNetwork(t.Context())

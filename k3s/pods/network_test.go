@@ -17,15 +17,14 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
 // inNetNS runs fn, and the processes that it starts, in a new network namespace. The thread is discarded afterwards.
 func inNetNS(t *testing.T, fn func() error) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("network namespaces need root")
-	}
+	systemtest.Needs(t, "root")
 	require.Zero(t, os.Getuid(), "network namespaces need root")
 	done := make(chan error, 1)
 	go func() {

@@ -15,6 +15,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 const fakeBinary = "#!/bin/sh\necho k3s version v1.36.4+k3s1 '(abc)'\n"
@@ -208,9 +210,7 @@ func TestFinder_CachesVersionPerFile(t *testing.T) {
 // smallDisk mounts a 64 KiB tmpfs on dir.
 func smallDisk(t *testing.T, dir string) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("mounts need root")
-	}
+	systemtest.Needs(t, "root")
 	require.NoError(t, unix.Mount("muster-test", dir, "tmpfs", 0, "size=64k"))
 	t.Cleanup(func() { require.NoError(t, unix.Unmount(dir, 0)) })
 }

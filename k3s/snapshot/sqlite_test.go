@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
@@ -26,6 +27,7 @@ func runSQLite(t *testing.T, database, commands string) string {
 // K3s keeps writing during the copy, and SQLite would restart its WAL after each write. The copy must be a consistent
 // view from its start, and must not block writes.
 func TestLockedSQLite_CopiesConsistentlyDuringWrites(t *testing.T) {
+	systemtest.Needs(t, "sqlite3")
 	s := newTestStore(t, map[string]string{"state.db": ""})
 	dir := s.Root + upstream.DatabaseDir
 	writer := exec.CommandContext(t.Context(), "sqlite3", "-bail", filepath.Join(dir, "state.db"))

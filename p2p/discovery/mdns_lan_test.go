@@ -16,6 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/token"
@@ -80,9 +81,7 @@ type testLAN struct {
 }
 
 func newTestLAN(t *testing.T) *testLAN {
-	if testing.Short() {
-		t.Skip("network namespaces need root")
-	}
+	systemtest.Needs(t, "root")
 	l := &testLAN{t: t, prefix: fmt.Sprintf("mp2p%d", os.Getpid())}
 	l.namespace("sw")
 	l.ip("-n", l.prefix+"sw", "link", "add", "br0", "type", "bridge")

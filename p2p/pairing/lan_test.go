@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // lanRoleEnv makes the test binary run as one of two machines on a LAN. With "wait", it waits and prints its code and
@@ -44,9 +46,7 @@ func runOnLAN(role string) int {
 }
 
 func TestPairing_FindsMachineByMDNS(t *testing.T) {
-	if testing.Short() {
-		t.Skip("network namespaces need root")
-	}
+	systemtest.Needs(t, "root")
 	prefix := fmt.Sprintf("mpair%d", os.Getpid())
 	ip := func(args ...string) {
 		out, err := exec.Command("ip", args...).CombinedOutput()

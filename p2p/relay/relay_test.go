@@ -26,6 +26,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/muster-edge/muster/internal/fetch"
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
@@ -169,9 +170,7 @@ func TestRelay_ListsAndCallsMachineWithoutToken(t *testing.T) {
 }
 
 func TestRelay_KeepsConcurrentCommandsOfOneUser(t *testing.T) {
-	if testing.Short() {
-		t.Skip("waits until duplicate connections would be closed")
-	}
+	systemtest.Slow(t)
 	t.Parallel()
 	r, machine, anna := relaytest.Start(t), newKey(t), newKey(t)
 	if machine.ID() > anna.ID() { // the smaller ID closes duplicates
@@ -516,9 +515,7 @@ func TestHostileRelay_CannotFloodErrorMessages(t *testing.T) {
 }
 
 func TestLongRelay_ServesWitnessWhileItsSlotsAreFlooded(t *testing.T) {
-	if testing.Short() {
-		t.Skip("registers 300 machines")
-	}
+	systemtest.Slow(t)
 	r, anna := relaytest.Start(t), newKey(t)
 	const admitted = 300 // more than one address may hold at the witness
 	r.Server.SetMaxMachines(2 * admitted)

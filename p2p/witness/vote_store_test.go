@@ -11,6 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 const site = "1234"
@@ -120,9 +122,7 @@ func TestVoteStore_InvalidatesStaleOrCorruptState(t *testing.T) {
 }
 
 func TestVoteStore_GrantsNothingWhenDiskIsFull(t *testing.T) {
-	if testing.Short() {
-		t.Skip("mounts need root")
-	}
+	systemtest.Needs(t, "root")
 	dir, c := t.TempDir(), &clock{time.Unix(1e9, 0)}
 	require.NoError(t, unix.Mount("muster-test", dir, "tmpfs", 0, "size=64k"))
 	t.Cleanup(func() { require.NoError(t, unix.Unmount(dir, 0)) })

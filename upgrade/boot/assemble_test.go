@@ -11,6 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // initramfs is a directory that simulates the root of an initramfs, with an image, in a private mount namespace.
@@ -25,6 +27,7 @@ type initramfs struct {
 // inNamespace runs test in a new mount namespace, on a thread that is discarded afterwards.
 func inNamespace(t *testing.T, test func()) {
 	t.Helper()
+	systemtest.Needs(t, "root")
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

@@ -9,11 +9,14 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // newImage returns a machine whose image has a shell, and script at the path executable.
 func newImage(t *testing.T, executable, script string) *machine {
 	t.Helper()
+	systemtest.Needs(t, "root")
 	m := newMachine(t.TempDir(), &console{}, nil)
 	root := m.path(sysroot)
 	shell, err := exec.LookPath("sh")

@@ -7,9 +7,12 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 func TestWriteInitrd_StartsWithUncompressedMicrocode(t *testing.T) {
+	systemtest.Needs(t, "cpio")
 	root := newTree(t)
 	plain := writeInitrd(t, root, nil)
 	putFiles(t, root+"/usr/lib/firmware", map[string]string{

@@ -11,6 +11,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 const mib = 1 << 20
@@ -18,6 +20,7 @@ const mib = 1 << 20
 // newDisk returns a disk with partitions of 4 MiB and 20 MiB that was copied to a larger disk of size bytes.
 func newDisk(t *testing.T, size int64) *os.File {
 	t.Helper()
+	systemtest.Needs(t, "sgdisk")
 	name := filepath.Join(t.TempDir(), "disk")
 	require.NoError(t, os.WriteFile(name, nil, 0o600))
 	require.NoError(t, os.Truncate(name, 32*mib))

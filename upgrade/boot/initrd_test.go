@@ -11,6 +11,8 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // newTree returns an image tree with a few kernel modules.
@@ -79,6 +81,7 @@ func TestWriteInitrd_IsReadableByCPIO(t *testing.T) {
 
 func unpack(t *testing.T, initrd []byte, dir string) {
 	t.Helper()
+	systemtest.Needs(t, "cpio")
 	r, err := zstd.NewReader(bytes.NewReader(initrd))
 	require.NoError(t, err)
 	defer r.Close()
@@ -108,6 +111,7 @@ func TestWriteInitrd_IsReproducible(t *testing.T) {
 
 // Debian 13, Ubuntu 24.04, Fedora and Arch compress them.
 func TestWriteInitrd_DecompressesModules(t *testing.T) {
+	systemtest.Needs(t, "xz")
 	for _, compress := range [][]string{{"xz", "--check=crc32"}, {"zstd", "-q", "--rm"}, {"gzip"}} {
 		root := newTree(t)
 		plain := writeInitrd(t, root, nil)

@@ -11,9 +11,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 func TestSeed_CopiesImageTree(t *testing.T) {
+	systemtest.Needs(t, "root")
 	root, state := t.TempDir(), filepath.Join(t.TempDir(), ".state")
 	dir := filepath.Join(root, "etc/ssh")
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "sub"), 0o750))

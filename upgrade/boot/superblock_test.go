@@ -8,9 +8,12 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 func TestReadDevice_ReadsExt4Label(t *testing.T) {
+	systemtest.Needs(t, "mkfs.ext4")
 	for _, test := range []struct {
 		label string
 		args  []string
@@ -36,6 +39,7 @@ func TestReadDevice_ReadsExt4Label(t *testing.T) {
 }
 
 func TestReadDevice_MatchesGRUBsISOUUID(t *testing.T) {
+	systemtest.Needs(t, "xorriso")
 	name := filepath.Join(t.TempDir(), "medium.iso")
 	runCommand(t, "xorriso", "-as", "mkisofs", "-quiet", "-V", "MUSTER_LIVE", "--modification-date=2026122116304599",
 		"-o", name, t.TempDir())

@@ -8,11 +8,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // withMuster returns a machine whose muster binary is script, and the path of its console output.
 func withMuster(t *testing.T, script string) (m *machine, output string) {
 	t.Helper()
+	systemtest.Needs(t, "root")
 	output = filepath.Join(t.TempDir(), "console")
 	screen, err := os.Create(output)
 	require.NoError(t, err)
@@ -94,6 +97,7 @@ func TestUnlocker_IsKilledAfterStopTimeout(t *testing.T) {
 
 // The defaults of mkfs differ between distributions, and a reset uses those of the image.
 func TestProbeContent_IgnoresInodesOfFeatures(t *testing.T) {
+	systemtest.Needs(t, "mkfs.ext4")
 	oneFile := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(oneFile, "data"), nil, 0o600))
 	for _, features := range []string{"^orphan_file", "orphan_file", "orphan_file,quota,project"} {
@@ -106,6 +110,7 @@ func TestProbeContent_IgnoresInodesOfFeatures(t *testing.T) {
 }
 
 func TestProbeContent_ClassifiesPartition(t *testing.T) {
+	systemtest.Needs(t, "mkfs.ext4")
 	file := filepath.Join(t.TempDir(), "partition")
 	require.NoError(t, os.WriteFile(file, make([]byte, 4096), 0o600))
 	require.NoError(t, os.Truncate(file, 32*mib))

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 func TestCmdline_JoinsArgumentsAndSkipsComments(t *testing.T) {
@@ -19,6 +21,7 @@ func TestCmdline_JoinsArgumentsAndSkipsComments(t *testing.T) {
 }
 
 func TestContractCheck_RejectsInvalidCmdline(t *testing.T) {
+	systemtest.Needs(t, "root")
 	tree := completeTree(t, buildInit(t))
 	for text, want := range map[string]string{
 		"quiet\nacpi_osi=\"Windows 2020\"": "line 2",

@@ -18,6 +18,7 @@ import (
 	"github.com/pierrec/lz4/v4"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
@@ -155,6 +156,7 @@ func completeTree(t testing.TB, exe []byte) string {
 const kernelHint = "; found a kernel at /usr/lib/modules/6.1.0-56/vmlinuz, run `/usr/lib/muster/adopt ROOTFS VERSION` to move it into place"
 
 func TestContractCheck_ReportsEachViolation(t *testing.T) {
+	systemtest.Needs(t, "root")
 	exe := buildInit(t)
 	require.Empty(t, Check(completeTree(t, exe), "linux/amd64"))
 	write := func(name string, data []byte) func(*testing.T, string) {
@@ -294,6 +296,7 @@ func fakeEFIBinary(machine uint16) string {
 }
 
 func TestContractCheck_RejectsWrongArchitecture(t *testing.T) {
+	systemtest.Needs(t, "root")
 	root := completeTree(t, buildInit(t))
 	writeFile(t, root, "boot/vmlinuz", string(gzipped(t, []byte(fakeEFIBinary(pe.IMAGE_FILE_MACHINE_ARM64)+
 		strings.Repeat("code", 1<<19)+"Linux version %s Linux version 6.1.0-56 (somebody@somewhere)"))))

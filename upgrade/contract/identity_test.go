@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade/boot"
 )
 
@@ -26,6 +27,7 @@ func newTree(t *testing.T, files map[string]string) string {
 }
 
 func TestTidy_MakesStorageNamesUnique(t *testing.T) {
+	systemtest.Needs(t, "root")
 	root := newTree(t, map[string]string{
 		"etc/iscsi/initiatorname.iscsi": "## DO NOT EDIT\nInitiatorName=iqn.1993-08.org.debian:01:187bb6704796\n",
 		"etc/iscsi/iscsid.conf":         "",
@@ -126,6 +128,7 @@ func TestNotes_WarnsOfSuspectedIdentities(t *testing.T) {
 }
 
 func TestTidy_RestoresLinkToRun(t *testing.T) {
+	systemtest.Needs(t, "root")
 	root := newTree(t, map[string]string{"var/run/agent/pid": "1"})
 	_, err := Tidy(root, nil)
 	require.NoError(t, err)
@@ -137,6 +140,7 @@ func TestTidy_RestoresLinkToRun(t *testing.T) {
 
 // A NetBird configuration without a private key holds only shared settings, so it must be kept.
 func TestTidy_KeepsNetBirdConfigWithoutKey(t *testing.T) {
+	systemtest.Needs(t, "root")
 	const shared = `{"ManagementURL": {"Host": "netbird.example:443"}, "PrivateKey": ""}`
 	root := newTree(t, map[string]string{
 		"etc/netbird/config.json":      shared,

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // testModules are enough for a node with K3s and network policies.
@@ -33,6 +35,7 @@ func modularTree(t *testing.T) string {
 }
 
 func TestContractCheck_ReportsModulesThatCannotLoad(t *testing.T) {
+	systemtest.Needs(t, "root")
 	requireViolations(t, modularTree(t))
 	const modules = "usr/lib/modules/6.1.0-56/"
 	for name, c := range map[string]struct {
@@ -80,6 +83,7 @@ func TestContractCheck_ReportsModulesThatCannotLoad(t *testing.T) {
 
 // A false positive would quarantine the image on all machines of a model.
 func TestContractCheck_AcceptsAlternativeModule(t *testing.T) {
+	systemtest.Needs(t, "root")
 	root := modularTree(t)
 	writeFile(t, root, "etc/modprobe.d/cis.conf", "install wireguard /bin/false\n")
 	dep := "usr/lib/modules/6.1.0-56/modules.dep"
@@ -89,6 +93,7 @@ func TestContractCheck_AcceptsAlternativeModule(t *testing.T) {
 }
 
 func TestContractCheck_AcceptsBuiltInModules(t *testing.T) {
+	systemtest.Needs(t, "root")
 	root := modularTree(t)
 	require.NoError(t, os.RemoveAll(root+"/usr/lib/modules/6.1.0-56"))
 	writeFile(t, root, "usr/lib/modules/6.1.0-56/modules.builtin",
@@ -98,6 +103,7 @@ func TestContractCheck_AcceptsBuiltInModules(t *testing.T) {
 }
 
 func TestNotes_WarnsOfMissingNetworkPolicyModule(t *testing.T) {
+	systemtest.Needs(t, "root")
 	root := modularTree(t)
 	before, err := Notes(root)
 	require.NoError(t, err)

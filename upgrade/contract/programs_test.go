@@ -3,11 +3,12 @@ package contract
 import (
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // requireViolations requires exactly these violations, and no note about a kernel module.
@@ -25,9 +26,7 @@ func requireViolations(t *testing.T, root string, want ...string) {
 }
 
 func TestContractCheck_ReportsProgramsAndUnitsThatCannotStart(t *testing.T) {
-	if runtime.GOARCH != "amd64" {
-		t.Skip("the test uses a program of the host, which must be for amd64")
-	}
+	systemtest.Needs(t, "a /bin/true for amd64 and glibc")
 	dynamic, err := os.ReadFile("/bin/true")
 	require.NoError(t, err)
 	const linker = "/lib64/ld-linux-x86-64.so.2"
@@ -71,6 +70,7 @@ func TestContractCheck_ReportsProgramsAndUnitsThatCannotStart(t *testing.T) {
 }
 
 func TestContractCheck_RunsNoProgram(t *testing.T) {
+	systemtest.Needs(t, "root")
 	root, marker := completeTree(t, buildInit(t)), filepath.Join(t.TempDir(), "ran")
 	for _, name := range []string{k3sPath, systemdPath, "usr/sbin/modprobe"} {
 		writeFile(t, root, name, "#!/bin/sh\n: >"+marker+"\n")
@@ -81,6 +81,7 @@ func TestContractCheck_RunsNoProgram(t *testing.T) {
 
 // A false positive would quarantine the image on all machines of a model.
 func TestContractCheck_IgnoresMaskedUnits(t *testing.T) {
+	systemtest.Needs(t, "root")
 	root := completeTree(t, buildInit(t))
 	// Debian masks the units of a removed package.
 	writeFile(t, root, "usr/lib/systemd/system/setup.service", "[Service]\nType=oneshot\nStandardInput=tty\n")

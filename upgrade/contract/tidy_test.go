@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
@@ -42,6 +43,7 @@ func untidyTree(t *testing.T) string {
 }
 
 func TestTidy_RemovesLeftoversOfOtherMachines(t *testing.T) {
+	systemtest.Needs(t, "root")
 	root := untidyTree(t)
 	before := listTree(t, root)
 	noted, err := Notes(root)
@@ -87,6 +89,7 @@ func TestTidy_RemovesLeftoversOfOtherMachines(t *testing.T) {
 }
 
 func TestContractCheck_ReportsProblemsWithoutAutomaticFix(t *testing.T) {
+	systemtest.Needs(t, "root")
 	exe := buildInit(t)
 	for name, c := range map[string]struct {
 		spoil      func(root string) error
@@ -117,6 +120,7 @@ func TestContractCheck_ReportsProblemsWithoutAutomaticFix(t *testing.T) {
 }
 
 func TestTidy_KeepsManagedResolvConf(t *testing.T) {
+	systemtest.Needs(t, "root")
 	for name, c := range map[string]struct {
 		link, text string
 		programs   []string
@@ -243,6 +247,7 @@ func TestNotes_WarnsOfFirewallThatBlocksMesh(t *testing.T) {
 }
 
 func TestTidy_UpdatesHashOfSameSizeReplacement(t *testing.T) {
+	systemtest.Needs(t, "root")
 	const before = "/swapfile  none  swap  defaults   0   0\n"
 	root := t.TempDir()
 	require.NoError(t, os.Mkdir(filepath.Join(root, "etc"), 0o755))

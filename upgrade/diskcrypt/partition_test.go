@@ -22,6 +22,7 @@ import (
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade/boot"
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
@@ -35,6 +36,7 @@ func (d testDisk) persistent() string { return filepath.Join(d.dir, "persistent.
 // newDisk returns a disk as written by `muster deploy disk`, after it has been grown.
 func newDisk(t testing.TB) testDisk {
 	t.Helper()
+	systemtest.Needs(t, "root")
 	d := testDisk{tempDir(t)}
 	runCommand(t, "mkfs.ext4", "-q", "-b", "1024", d.oem(), "3m")
 	runCommand(t, "mkfs.ext4", "-q", "-b", "4096", "-L", Label, d.persistent(), "40m")
@@ -215,6 +217,7 @@ func TestPartition_IsUnchangedIfEncryptionIsImpossible(t *testing.T) {
 // emulatedTPM starts a TPM emulator for the duration of the test.
 func emulatedTPM(t testing.TB) func() (unlock.Sealer, error) {
 	t.Helper()
+	systemtest.Needs(t, "swtpm")
 	dir := tempDir(t)
 	socket := filepath.Join(dir, "tpm")
 	cmd := exec.Command("swtpm", "socket", "--tpm2", "--tpmstate", "dir="+dir, "--server", "type=unixio,path="+socket,

@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/internal/testcache"
 )
 
@@ -41,6 +42,7 @@ func (d *memoryDisk) WriteAt(p []byte, off int64) (int, error) {
 func (d *memoryDisk) Sync() error { return nil }
 
 func loaderFiles(t *testing.T) (boot, core []byte) {
+	systemtest.Needs(t, "GRUB")
 	dir := t.TempDir()
 	testcache.DependOn(t, "mkimage", "embedded.cfg", "modules")
 	runTool(t, "./mkimage", dir)

@@ -20,6 +20,8 @@ import (
 
 	"github.com/creack/pty"
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // emulator runs the script in grub-emu, on three small file systems.
@@ -42,6 +44,7 @@ func goodSlot(id string) SlotView    { return SlotView{ID: id, Match: true} }
 func refusedSlot(id string) SlotView { return SlotView{ID: id, Match: true, Refused: true} }
 
 func newEmulator(t *testing.T) *emulator {
+	systemtest.Needs(t, "GRUB")
 	e := &emulator{dir: t.TempDir(), slots: map[SlotView]string{}}
 	for _, id := range []string{idA, idB, idC, "short"} {
 		for _, view := range []SlotView{goodSlot(id), {ID: id}, refusedSlot(id)} {
@@ -371,6 +374,7 @@ func randomState(r *rand.Rand) (Env, map[string]SlotView) {
 }
 
 func TestGRUB_FallsBackToRecoveryConfig(t *testing.T) {
+	systemtest.Needs(t, "mkfs.ext4")
 	dir := t.TempDir()
 	writeFile(t, dir+"/start/embedded/grub.cfg", embeddedScript)
 	writeFile(t, dir+"/state/nothing", "")
@@ -387,6 +391,7 @@ func TestGRUB_FallsBackToRecoveryConfig(t *testing.T) {
 
 // An old disk in the machine may have file systems with the same labels.
 func TestGRUB_StaysOnBootDisk(t *testing.T) {
+	systemtest.Needs(t, "sgdisk")
 	dir := t.TempDir()
 	for name, embed := range map[string]bool{"grub.cfg": false, "what is in the boot loader": true} {
 		t.Run(name, func(t *testing.T) {

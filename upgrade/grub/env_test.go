@@ -10,6 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 var (
@@ -173,6 +175,7 @@ func FuzzDecodeEnv(f *testing.F) {
 }
 
 func TestCreateEnv_OverwritesBindMountedFile(t *testing.T) {
+	systemtest.Needs(t, "root")
 	clear, path := filepath.Join(t.TempDir(), "grubenv"), filepath.Join(t.TempDir(), "grubenv")
 	for _, name := range []string{clear, path} {
 		require.NoError(t, os.WriteFile(name, nil, 0o644))

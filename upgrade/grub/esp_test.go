@@ -14,6 +14,8 @@ import (
 	"github.com/diskfs/go-diskfs/filesystem/fat32"
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 const espSize = 4 << 20
@@ -186,6 +188,7 @@ func equalFiles(a, b Files) bool {
 }
 
 func TestLoaders_SignedGRUBFindsMustersOnCD(t *testing.T) {
+	systemtest.Needs(t, "xorriso")
 	files, err := Loaders("BOOTX64.EFI", func(name string) ([]byte, error) { return []byte(name), nil })
 	require.NoError(t, err)
 	tree, dir := t.TempDir(), t.TempDir()

@@ -9,9 +9,12 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 func TestMediumConfig_InstallsUnlessDiskIsComplete(t *testing.T) {
+	systemtest.Needs(t, "mkfs.ext4")
 	// Stub out the commands that need hardware. The selection logic is unchanged.
 	script := string(MediumConfig())
 	for from, to := range map[string]string{

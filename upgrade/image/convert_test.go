@@ -7,9 +7,12 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/types"
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 func TestConvert_PreservesContent(t *testing.T) {
+	systemtest.Needs(t, "root")
 	out := t.TempDir()
 	writeIndex(t, out, imageSpec{platform: "linux/amd64", edit: func(m *v1.Manifest, _ *v1.ConfigFile) {
 		m.MediaType, m.Layers[0].MediaType = types.DockerManifestSchema2, types.DockerLayer

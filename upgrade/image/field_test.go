@@ -17,11 +17,14 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // These tests cover images as real tools produce them. See e2e/COMPLAINTS.md, "Images".
 
 func TestUnpack_ResolvesAbsolutePathsInImage(t *testing.T) {
+	systemtest.Needs(t, "root")
 	for name, files := range map[string][]file{
 		"kaniko": {{name: "/", kind: tar.TypeDir}, dir("/usr"), {name: "/usr/perlbug", body: "x"}, hardlink(
 			"/usr/perlthanks", "/usr/perlbug",
@@ -82,6 +85,7 @@ func TestOCILayout_SelectsImageByName(t *testing.T) {
 }
 
 func TestDockerArchive_SelectsImageByName(t *testing.T) {
+	systemtest.Needs(t, "root")
 	saved := func(body string) v1.Image {
 		layer := filepath.Join(t.TempDir(), "layer.tar")
 		require.NoError(t, os.WriteFile(layer, tarOf(t, file{name: "x", body: body}), 0o600))
@@ -125,6 +129,7 @@ func TestDockerArchive_SelectsImageByName(t *testing.T) {
 }
 
 func TestOCILayout_ReadsSkopeoDirectory(t *testing.T) {
+	systemtest.Needs(t, "root")
 	layout, digest := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: "1"}))
 	blobs := filepath.Join(layout, "blobs", "sha256") // skopeo's dir: format is flat, with a manifest.json
 	require.NoError(t, os.Rename(filepath.Join(blobs, digest.Hex), filepath.Join(blobs, "manifest.json")))
@@ -134,6 +139,7 @@ func TestOCILayout_ReadsSkopeoDirectory(t *testing.T) {
 }
 
 func TestUnpack_ReadsEveryLayerMediaType(t *testing.T) {
+	systemtest.Needs(t, "root")
 	z, err := zstd.NewWriter(nil)
 	require.NoError(t, err)
 	plain := func(l []byte) []byte { return l }
@@ -196,6 +202,7 @@ func TestOpenImage_ExplainsNonOSArtifacts(t *testing.T) {
 
 // rules_oci, kaniko and nix write an entry for each parent directory of a file.
 func TestUnpack_RejectsDirectoryOverSystemLink(t *testing.T) {
+	systemtest.Needs(t, "root")
 	system := tarOf(t, dir("usr"), dir("usr/bin"), dir("usr/lib"), file{name: "usr/bin/sh", body: "x"},
 		symlink("bin", "usr/bin"), symlink("lib", "/usr/lib"), symlink("usr/sbin", "bin"), symlink("srv", "usr/lib"))
 	for name, c := range map[string]struct {
@@ -231,6 +238,7 @@ func TestUnpack_RejectsDirectoryOverSystemLink(t *testing.T) {
 
 // The archive comes from a real `docker save`. It is opened locally and through a peer.
 func TestImport_SharesDockerArchiveWithPeers(t *testing.T) {
+	systemtest.Needs(t, "root")
 	saved, err := Parse("ocifile:testdata/docker/saved.tar:box:v1")
 	require.NoError(t, err)
 	cache := t.TempDir()
@@ -312,6 +320,7 @@ func TestOpenImage_PrefersBaselineVariant(t *testing.T) {
 }
 
 func TestUnpack_SkipsAndReportsUnknownXattrs(t *testing.T) {
+	systemtest.Needs(t, "root")
 	out, _ := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: "1", pax: map[string]string{
 		xattrPrefix + "com.apple.provenance": "x", xattrPrefix + "trusted.overlay.origin": "x",
 		xattrPrefix + "user.note": "kept", aclPrefix + "access": "user::rw-",

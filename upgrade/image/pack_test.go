@@ -16,11 +16,14 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // fullTree returns a tree with every kind of file.
 func fullTree(t testing.TB) string {
 	t.Helper()
+	systemtest.Needs(t, "root")
 	root := t.TempDir()
 	for _, d := range []string{"usr/bin", "etc"} {
 		require.NoError(t, os.MkdirAll(filepath.Join(root, d), 0o755))
@@ -157,6 +160,7 @@ func TestUnpack_RejectsMoreThanDeclaredSize(t *testing.T) {
 }
 
 func TestPull_ScansOnlyIfSizeIsUndeclared(t *testing.T) {
+	systemtest.Needs(t, "root")
 	ours, more := tarOf(t, file{name: "x", body: noise(8 << 10)}), tarOf(t, file{name: "y", body: noise(40 << 10)})
 	for name, c := range map[string]struct {
 		announced   []string

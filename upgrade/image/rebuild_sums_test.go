@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 func requireSums(t *testing.T, i *Image, dir string, files map[string]string) {
@@ -67,6 +69,7 @@ func TestFileSum_DoesNotRehashListedFiles(t *testing.T) {
 
 // The rebuilt layer is correct byte for byte, so its digest does not expose the false TOC.
 func TestFileSum_IgnoresSwappedNamesInTOC(t *testing.T) {
+	systemtest.Needs(t, "root")
 	files, layer := smallSystem(t)
 	files["usr/lib/01"] = noise(len(files["usr/lib/00"]) + 1)[1:]
 	next := maps.Clone(files)

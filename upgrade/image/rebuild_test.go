@@ -18,6 +18,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 	"github.com/klauspost/compress/zstd"
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // localTree returns a local tree with a file list.
@@ -94,6 +96,7 @@ func smallSystem(t testing.TB) (files map[string]string, layer func(map[string]s
 }
 
 func TestDeltaPull_FetchesOnlyChanges(t *testing.T) {
+	systemtest.Needs(t, "root")
 	files, layer := smallSystem(t)
 	tree := localTree(t, files)
 	next := maps.Clone(files)
@@ -121,6 +124,7 @@ func TestDeltaPull_FetchesOnlyChanges(t *testing.T) {
 }
 
 func TestDeltaPull_RefetchesCorruptLocalFile(t *testing.T) {
+	systemtest.Needs(t, "root")
 	files, layer := smallSystem(t)
 	tree := localTree(t, files)
 	require.NoError(t, os.WriteFile(filepath.Join(tree.Dir, "usr/lib/03"), []byte(noise(20<<10+2)+"x"), 0o600))
@@ -141,6 +145,7 @@ func TestDeltaPull_RefetchesCorruptLocalFile(t *testing.T) {
 }
 
 func TestDeltaPull_SkipsHostWithBadChunks(t *testing.T) {
+	systemtest.Needs(t, "root")
 	files, layer := smallSystem(t)
 	tree := localTree(t, files)
 	files["usr/lib/07"], files["usr/lib/31"] = noise(9<<10), noise(8<<10)
@@ -209,6 +214,7 @@ func rewriteTOC(
 // These are known attacks on containers/storage and containers/image (by issue number), and variants. A malicious TOC
 // may waste time, but the result must match the image's configuration.
 func TestDeltaPull_FallsBackOnMaliciousTOC(t *testing.T) {
+	systemtest.Needs(t, "root")
 	files, layer := smallSystem(t)
 	tree := localTree(t, files)
 	files["usr/lib/07"] = noise(9 << 10)
@@ -358,6 +364,7 @@ func TestChunkReader_StopsAtDeclaredSize(t *testing.T) {
 
 // The sample was written by skopeo 1.18 of Debian 13 (`skopeo copy --dest-compress-format zstd:chunked`).
 func TestDeltaPull_MatchesPodmanChunking(t *testing.T) {
+	systemtest.Needs(t, "root")
 	const sample = "testdata/podman"
 	host := startRegistry(t, nil)
 	push(t, sample, host, "v1")

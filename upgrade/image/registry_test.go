@@ -21,6 +21,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 	"github.com/google/go-containerregistry/pkg/v1/types"
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // faultyRegistry passes blob GET requests to resp. If resp returns false, the registry handles the request.
@@ -66,6 +68,7 @@ func truncateResponse(w http.ResponseWriter, r *http.Request, next http.Handler,
 }
 
 func TestPull_CachesImage(t *testing.T) {
+	systemtest.Needs(t, "root")
 	layout, digest := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: "1"}),
 		tarOf(t, file{name: "y", body: "2"}))
 	var blobs atomic.Int32
@@ -105,6 +108,7 @@ func TestPull_CachesImage(t *testing.T) {
 }
 
 func TestPull_ResumesInterruptedDownload(t *testing.T) {
+	systemtest.Needs(t, "root")
 	body := noise(200 << 10)
 	layout, _ := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: body}))
 	var mu sync.Mutex
@@ -236,6 +240,7 @@ func TestPull_ClassifiesRegistryFailures(t *testing.T) {
 }
 
 func TestPull_RefetchesCorruptCacheData(t *testing.T) {
+	systemtest.Needs(t, "root")
 	layout, _ := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: noise(50 << 10)}))
 	host := startRegistry(t, nil)
 	push(t, layout, host, "v1")
@@ -255,6 +260,7 @@ func TestPull_RefetchesCorruptCacheData(t *testing.T) {
 }
 
 func TestPull_TriesMirrorsFirstAndFallsBack(t *testing.T) {
+	systemtest.Needs(t, "root")
 	layout, digest := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: noise(50 << 10)}))
 	home := startRegistry(t, nil)
 	push(t, layout, home, "v1")
@@ -367,6 +373,7 @@ func TestClassify_SlowDialFailureIsUnreachable(t *testing.T) {
 }
 
 func TestPull_FetchesForeignLayerFromItsURL(t *testing.T) {
+	systemtest.Needs(t, "root")
 	layer := tarOf(t, file{name: "x", body: noise(10 << 10)})
 	vendor := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		require.Empty(t, r.Header.Get("Authorization"))

@@ -23,6 +23,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/remote"
 	"github.com/google/go-containerregistry/pkg/v1/static"
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 func readKey(t testing.TB, name string) []byte {
@@ -41,6 +43,7 @@ func copyLayout(t testing.TB, layout string) string {
 }
 
 func TestSignature_VerifiesCosignOutput(t *testing.T) {
+	systemtest.Needs(t, "root")
 	for name, c := range map[string]struct {
 		layout, key string
 		want        error

@@ -8,10 +8,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // For any layers, the tree model must predict what ends up on the disk.
 func TestTreeModel_MatchesDisk(t *testing.T) {
+	systemtest.Needs(t, "root")
 	part := rapid.SampledFrom([]string{"a", "b", "c"})
 	path := rapid.Custom(func(t *rapid.T) string {
 		p := part.Draw(t, "part")
@@ -48,6 +51,7 @@ func TestTreeModel_MatchesDisk(t *testing.T) {
 }
 
 func TestTreeModel_RejectsHardLinkIntoReplacedDirectory(t *testing.T) {
+	systemtest.Needs(t, "root")
 	body := file{name: "a/b/f", body: "x"}
 	requireAgreement(t, t, [][]file{{body, hardlink("a", "a/b/f")}})
 	requireAgreement(t, t, [][]file{{body, symlink("l", "a/b"), hardlink("a", "l/f")}})
@@ -55,6 +59,7 @@ func TestTreeModel_RejectsHardLinkIntoReplacedDirectory(t *testing.T) {
 }
 
 func TestTreeModel_HardLinkBelongsToItsLayer(t *testing.T) {
+	systemtest.Needs(t, "root")
 	requireAgreement(t, t, [][]file{{symlink("a", "a")}, {hardlink("c/a", "a"), {name: "c/" + opaqueMarker}}})
 }
 

@@ -12,9 +12,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 func TestUnpack_FollowsLayerRules(t *testing.T) {
+	systemtest.Needs(t, "root")
 	for name, c := range map[string]struct {
 		layers [][]file
 		want   map[string]string
@@ -145,6 +148,7 @@ func TestUnpack_FollowsLayerRules(t *testing.T) {
 }
 
 func TestUnpack_NeverEscapesTree(t *testing.T) {
+	systemtest.Needs(t, "root")
 	outside := t.TempDir()
 	secret := filepath.Join(outside, "secret")
 	require.NoError(t, os.WriteFile(secret, []byte("mine"), 0o600))
@@ -256,6 +260,7 @@ func TestUnpack_NeverEscapesTree(t *testing.T) {
 }
 
 func TestUnpack_PreservesMetadata(t *testing.T) {
+	systemtest.Needs(t, "root")
 	capability := "\x01\x00\x00\x02\x00\x04\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00"
 	layer := tarOf(t,
 		file{name: "su", body: "x", mode: 0o4755}, dir("tmp"),
@@ -308,6 +313,7 @@ func TestUnpack_RejectsDecompressionBomb(t *testing.T) {
 }
 
 func TestUnpack_EnforcesBudget(t *testing.T) {
+	systemtest.Needs(t, "root")
 	many := func(f func(i int) file) (all []file) {
 		for i := range 3000 {
 			all = append(all, f(i))
@@ -358,6 +364,7 @@ func TestUnpack_EnforcesBudget(t *testing.T) {
 }
 
 func TestUnpack_RequiresEmptyDirectory(t *testing.T) {
+	systemtest.Needs(t, "root")
 	layout, _ := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: "1"}))
 	i := open(t, "ocifile:"+layout, Options{})
 	to := t.TempDir()
@@ -368,6 +375,7 @@ func TestUnpack_RequiresEmptyDirectory(t *testing.T) {
 }
 
 func TestUnpack_CleansUpOnFullDisk(t *testing.T) {
+	systemtest.Needs(t, "root")
 	small := t.TempDir()
 	require.NoError(t, unix.Mount("tmpfs", small, "tmpfs", 0, "size=256k"))
 	defer func() { require.NoError(t, unix.Unmount(small, 0)) }()
@@ -378,6 +386,7 @@ func TestUnpack_CleansUpOnFullDisk(t *testing.T) {
 }
 
 func TestPlainTree_IdentityIsIndependentOfFormat(t *testing.T) {
+	systemtest.Needs(t, "root")
 	files := []file{
 		dir("etc"),
 		{name: "etc/os-release", body: "IMAGE_ID=box\nIMAGE_VERSION=\"v7\"\n"},
@@ -442,6 +451,7 @@ func FuzzLayer(f *testing.F) {
 }
 
 func TestSums_AreValidUntilFileChanges(t *testing.T) {
+	systemtest.Needs(t, "root")
 	layout, _ := layoutOf(t, "linux/amd64",
 		tarOf(t, file{name: "kept", body: "one"}, file{name: "replaced", body: "old"}),
 		tarOf(t, file{name: "edited", body: "abc"}),

@@ -10,15 +10,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // partition is the path of an ext4 image file.
 type partition string
 
 func newPartition(t *testing.T) partition {
-	if testing.Short() {
-		t.Skip("mounts need root")
-	}
+	systemtest.Needs(t, "root")
 	p := filepath.Join(t.TempDir(), "oem")
 	runCommand(t, "mkfs.ext4", "-q", "-b", "1024", p, "3m")
 	return partition(p)

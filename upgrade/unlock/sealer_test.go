@@ -12,6 +12,8 @@ import (
 
 	"github.com/google/go-tpm/tpm2"
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // testTimeout is generous, for a host that is busy with other tests.
@@ -20,6 +22,7 @@ const testTimeout = time.Minute
 // emulatedTPM starts a TPM emulator for the duration of the test, with its state in dir.
 func emulatedTPM(t testing.TB, dir string) Sealer {
 	t.Helper()
+	systemtest.Needs(t, "swtpm")
 	socket := filepath.Join(dir, "tpm")
 	cmd := exec.Command("swtpm", "socket", "--tpm2", "--tpmstate", "dir="+dir, "--server", "type=unixio,path="+socket,
 		"--ctrl", "type=unixio,path="+filepath.Join(dir, "control"), "--flags", "not-need-init,startup-clear")

@@ -20,6 +20,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netns"
 	"go.uber.org/goleak"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // machineEnv makes the test binary act as a booting machine. Its value is the lock's path, the TPM's socket, and the
@@ -119,9 +121,7 @@ func linkName(link int) string { return fmt.Sprintf("munlock%d-link%d", os.Getpi
 func newTopologyWith(
 	t testing.TB, newSite func(testing.TB, ...Sealer) ([]*Lock, [][]byte), links ...int,
 ) []*testMachine {
-	if testing.Short() {
-		t.Skip("network namespaces need root")
-	}
+	systemtest.Needs(t, "root")
 	for _, link := range slices.Compact(slices.Sorted(slices.Values(links))) {
 		name := linkName(link)
 		newNamespace(t, name)

@@ -39,7 +39,7 @@ func TestUpgrade_ChangesVersionAndKeepsIdentity(t *testing.T) {
 	require.Empty(t, s.Quarantined)
 	require.Equal(t, "good", s.LastUpgrade["outcome"])
 
-	// `make test` leaves this third boot to `make test-long`.
+	// `make test-system` leaves this third boot to `make test-long`.
 	t.Run("rollback", func(t *testing.T) {
 		m := m.withT(t)
 		m.sh("muster rollback --yes")

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 )
 
@@ -31,9 +32,7 @@ func (h *fakeHost) ForceReboot() error             { return errors.ErrUnsupporte
 func (h *fakeHost) Uptime() (time.Duration, error) { return h.uptime, nil }
 
 func TestErrorMonitor_RebootsOncePerDayForReadOnlyDisk(t *testing.T) {
-	if testing.Short() {
-		t.Skip("mounts need root")
-	}
+	systemtest.Needs(t, "root")
 	host := &fakeHost{}
 	d := &ErrorMonitor{Env: controllertest.Env(nil), StateDir: t.TempDir(), OEMDir: t.TempDir(), Host: host}
 	check := func() []condition.Code {

@@ -11,14 +11,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/crypto/ssh"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 var statement = Statement{Site: Site{ID: "5a17e", Generation: 1<<32 | 0xc0ffee}, Node: "12D3KooWnode"}
 
 func TestStatement_VerifiesSignaturesOfOpenSSH(t *testing.T) {
-	if testing.Short() {
-		t.Skip("needs ssh-keygen")
-	}
+	systemtest.Needs(t, "ssh-keygen")
 	require.Equal(t, "site=5a17e generation=1-00c0ffee node=12D3KooWnode", statement.String())
 	for _, kind := range []string{"ed25519", "ecdsa", "rsa"} {
 		file := filepath.Join(t.TempDir(), "key")

@@ -13,6 +13,8 @@ import (
 	wal "github.com/hashicorp/raft-wal"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // A voter truncates uncommitted entries when a new leader overwrites them. The remaining entries must be readable after
@@ -69,9 +71,7 @@ func TestLog_SurvivesRestartAfterTruncation(t *testing.T) {
 
 // raft-wal needs disk space for a new segment when one is full, and does not retry.
 func TestLog_RecoversFromFullDisk(t *testing.T) {
-	if testing.Short() {
-		t.Skip("mounts need root")
-	}
+	systemtest.Needs(t, "root")
 	dir := t.TempDir()
 	require.NoError(t, unix.Mount("tmpfs", dir, "tmpfs", 0, "size=8m"))
 	t.Cleanup(func() { require.NoError(t, unix.Unmount(dir, 0)) })

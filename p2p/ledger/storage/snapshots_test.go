@@ -10,12 +10,12 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 func TestSnapshots_RemoveFailedSnapshotOnFullDisk(t *testing.T) {
-	if testing.Short() {
-		t.Skip("mounts need root")
-	}
+	systemtest.Needs(t, "root")
 	dir := t.TempDir()
 	require.NoError(t, unix.Mount("tmpfs", dir, "tmpfs", 0, "size=256k"))
 	t.Cleanup(func() { require.NoError(t, unix.Unmount(dir, unix.MNT_DETACH)) }) // Raft's store has files open there

@@ -11,6 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 var mac = net.HardwareAddr{2, 0, 0, 0, 0, 1}
@@ -40,9 +42,7 @@ func TestAdvertisementFrame_HasValidChecksum(t *testing.T) {
 // thread is discarded afterwards.
 func inNamespace(t *testing.T, fn func(lan netlink.Link) error) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("network namespaces need root")
-	}
+	systemtest.Needs(t, "root")
 	require.Zero(t, os.Getuid(), "network namespaces need root")
 	done := make(chan error, 1)
 	go func() {
