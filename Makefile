@@ -10,16 +10,21 @@ GO ?= go
 # The binaries, the tests and the fake K3s use the same flags, so that they share the build cache. Omitting DWARF cuts
 # build time by a quarter.
 export GOFLAGS := $(GOFLAGS) -trimpath -gcflags=all=-dwarf=false
-# One race-enabled test binary saturates two cores; running more in parallel only causes swapping.
 TESTFLAGS ?= -v -count=1 -timeout 20m
 D ?= 10m
 SEED ?= 1
-# Building Helm first keeps the build out of their timeouts.
+# Building Helm first keeps the build out of the tests' timeouts.
 WITH_HELM = HELM_BIN=$${HELM_BIN:-$$(e2e/helm/build)}
 
+describe = for target in $(1); do printf '%-22s%s\n' $$target "$$(sed -n "s/^$$target:.*\#\# //p" Makefile)"; done
+
 .PHONY: help
-help: ## list the targets
-	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):.*## /\1\t/' | column -t -s $$'\t'
+help:
+	@$(call describe,build demo test test-system test-e2e lint docs clean help-all)
+
+.PHONY: help-all
+help-all: ## list every target, including releases, images and the long suites
+	@$(call describe,$$(sed -nE 's/^([a-z0-9-]+):.*## .*/\1/p' Makefile))
 	@echo; echo 'For the benchmarks, run: make -C e2e/bench'
 
 .PHONY: build
@@ -84,63 +89,31 @@ os-image: build ## build the Muster OS image with a K3s release in build/os, or 
 demo: ## show a site form, upgrade, run pods and survive a power cut (needs root; DEMO_EXIT=1 takes it down afterwards)
 	@hack/demo
 
-.PHONY: check
-check: lint ## run lint and the fast tests, which need no root
-	@# deploy, upgrade and e2e need root for disks and VMs. Other tests that need root or take over 30 s check
-	@# testing.Short(). Tests mostly wait, so run four packages in parallel.
-	RAPID_SEED=1 $(GO) test -short -vet=off -p 4 -timeout 5m -skip '^TestLong' ./e2e/repo \
-		$$($(GO) list ./... | grep -vE '/(deploy|upgrade|e2e)(/|$$)')
-
 .PHONY: test
-test: ## run lint and all tests required for a merge, then list the slowest tests
-	@mkdir -p build; set -o pipefail; $(MAKE) --no-print-directory test-all | tee build/test.log; result=$$?; \
-		hack/slowest build/test.log; exit $$result
+test: ## run the fast tests, which need only Go
+	@hack/test short
 
-.PHONY: test-all
-test-all: build
-	hack/prepare
-	e2e/ui/prepare
-	@# The unit tests need some of the VM tools too, such as swtpm.
-	e2e/vm/prepare
-	@mkdir -p build; : >build/test-vm.log
-	@# Run the slowest first-time steps (the fake K3s and the base images) alongside the unit tests. `cat` stops the
-	@# fake's progress line from overwriting the test output. The VM starts after lint, when compilation is over and the
-	@# remaining unit tests mostly wait. It is not niced, because a starved guest misses its timeouts.
-	if [ -z "$$K3S_BIN" ]; then nice e2e/k3slab/build 2>&1 >/dev/null | cat >&2 & fi; \
-	OS_KERNEL=linux-image-cloud-amd64 nice deploy/os/base >/dev/null & \
-	nice e2e/systemd/prepare >/dev/null & \
-	{ nice $(MAKE) --no-print-directory lint && $(MAKE) test-vm >build/test-vm.log 2>&1; } & beside=$$!; \
-	$(MAKE) test-unit; failed=$$?; wait $$beside || failed=1; wait; cat build/test-vm.log; exit $$failed
-	$(MAKE) test-e2e
+.PHONY: test-system
+test-system: require-root test build ## after `make test`, run the rest of the merge gate: lint, race detector, lab and VM (needs root)
+	@hack/test system
+
+.PHONY: require-root
+require-root:
+	@[ "$$(id -u)" = 0 ] || { echo 'These tests need root. Run: sudo env "PATH=$$PATH" make $(MAKECMDGOALS)' >&2; exit 1; }
 
 # The timers of a synctest bubble share one race context, and the detector aborts if two threads use it at the same
 # time (golang/go#78156). It does not need parallel threads to find a race, and packages still run in parallel.
 RACETEST = CGO_ENABLED=1 $(GO) test -race -cpu 1
 
-.PHONY: test-unit
-test-unit: ## run unit, property and simulation tests, with the race detector on concurrent packages (hack/packages)
-	@# A fixed seed keeps failures reproducible; test-long uses random seeds. `make lint` runs go vet. Go's test cache
-	@# skips unchanged packages (internal/testcache).
-	sequential=$$(hack/packages sequential) && concurrent=$$(hack/packages concurrent) || exit; failed=0; export RAPID_SEED=1; \
-	flags="$(filter-out -count=1,$(TESTFLAGS)) -vet=off -skip ^TestLong"; \
-	$(GO) test $$flags $$sequential || failed=1; \
-	$(RACETEST) $$flags $$concurrent || failed=1; \
-	exit $$failed
-
 .PHONY: test-e2e
-test-e2e: build ## run the lab scenarios on K3S_BIN or the fake K3s, and the systemd tests
+test-e2e: require-root build ## run the lab and systemd scenarios, or those that match RUN, N times (needs root)
 	hack/prepare
 	e2e/systemd/prepare
-	@# The e2e/systemd containers are mostly idle, so they can share the CPU with the scenarios.
-	$(WITH_HELM) MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test $(TESTFLAGS) -vet=off -timeout 45m -p 2 -skip '^TestLong' ./e2e/systemd ./e2e/scenario
-
-.PHONY: test-vm
-test-vm: build ## build the OS image, and upgrade a VM
-	e2e/vm/prepare
-	$(VMTEST) -timeout 60m -run '^Test(Upgrade_ChangesVersion|OSImage_)' -skip 'Upgrade_/^rollback$$' ./e2e/vm/scenario
+	$(WITH_HELM) MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -v -vet=off -count=$(or $(N),1) -timeout 300m \
+		$(if $(value RUN),-run '$(value RUN)',-skip '^TestLong') ./e2e/scenario ./e2e/systemd
 
 .PHONY: test-long
-test-long: test test-long-e2e test-long-unit ## run `make test` and the tests that are too slow for every merge
+test-long: test-system test-long-e2e test-long-unit ## run the merge gate and the tests that are too slow for every merge
 
 .PHONY: test-long-properties
 test-long-properties: ## run only the long property tests and simulations, which need no root
@@ -154,14 +127,15 @@ test-long-properties: ## run only the long property tests and simulations, which
 test-long-unit: build ## run only the long package tests and simulations, and a few VM scenarios
 	hack/prepare
 	cd e2e/k3slab && $(GO) test -count=1 -vet=off ./... && ./smoke_test.sh
-	packages=$$(hack/packages sequential) && $(RACETEST) $(TESTFLAGS) -vet=off -short -skip '^TestLong' $$packages
+	e2e/ui/prepare
+	e2e/vm/prepare
+	packages=$$(hack/packages sequential) && $(RACETEST) $(TESTFLAGS) -vet=off -skip '^TestLong' $$packages
 	$(MAKE) test-edgevpn
 	e2e/bench/prepare
 	$(GO) test -C e2e/bench $(TESTFLAGS) -vet=off ./...
-	@# test-unit runs one round of power cuts under the race detector; this runs all thousand.
+	@# test-system runs one round of power cuts under the race detector; this runs all thousand.
 	$(GO) test $(TESTFLAGS) -vet=off -run '^TestSlots_StayBootableAfterPowerCut' ./upgrade
 	$(MAKE) test-long-properties
-	e2e/vm/prepare
 	packages=$$(hack/packages unsimulated) && $(WITH_HELM) $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestLong' $$packages
 	$(VMTEST) -timeout 45m -run '^Test(ClockSkew_|BIOS_Boots|Netboot_InstallsEmptyMachine|Upgrade_ChangesVersion)' ./e2e/vm/scenario
 
@@ -224,7 +198,7 @@ e2e-powercut: build ## cut the power N times (50) at random points (SEED) during
 	MUSTER_POWERCUTS=$(or $(N),50) MUSTER_SEED=$(SEED) $(VMTEST) -timeout 0 -run '^TestPowerCut_IntactSlot' ./e2e/vm/scenario
 
 .PHONY: lint
-lint: ## run shellcheck, and golangci-lint with go vet, staticcheck and gofumpt (.golangci.yaml); LINTFLAGS=--fix also formats
+lint: ## run ShellCheck and golangci-lint; LINTFLAGS=--fix also formats
 	hack/shellcheck
 	$(GO) run github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0 run $(LINTFLAGS)
 
@@ -245,7 +219,7 @@ fuzz: ## run every fuzz target for FUZZTIME (60s)
 	hack/fuzz $${FUZZTIME:-60s}
 
 .PHONY: docs
-docs: charts ## generate the reference pages, build the site into build/site and check its links, and write man pages into build/man
+docs: charts ## regenerate the reference pages, and build the site and the man pages in build/
 	$(GO) test -vet=off ./api/condition ./deploy/monitoring ./cli ./config ./node -run '^TestDocument' -update
 	$(GO) test -vet=off ./e2e/repo -run '^TestSurface' -update
 	$(GO) run ./cli/manpages build/man
