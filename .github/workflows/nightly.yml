@@ -83,7 +83,7 @@ jobs:
           name: logs-${{ matrix.suite }}
           if-no-files-found: ignore
           path: |
-            build/test.log
+            build/test
             build/e2e-k3s.md
             build/vm-logs
             **/testdata/fuzz
