@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -17,7 +18,6 @@ import (
 const (
 	opsKeys        = "/home/ops/.ssh/authorized_keys"
 	annKey, bobKey = "ssh-ed25519 AAAA ann", "ssh-ed25519 BBBB bob"
-	logout         = "loginctl terminate-user 1000"
 )
 
 func opsWith(keys ...string) string {
@@ -34,6 +34,10 @@ func (n *node) requireRejected() {
 // meta-balena#2530
 func TestMachine_RemovesKeyWithoutReboot(t *testing.T) {
 	n := newNode(t, t.TempDir(), opsWith(annKey))
+	// The UID depends on who runs the test, because the owners of existing homes are avoided.
+	account := regexp.MustCompile(`(?m)^ops:x:(\d+):`).FindStringSubmatch(n.read("/etc/passwd"))
+	require.NotNil(t, account)
+	logout := "loginctl terminate-user " + account[1]
 	n.write(recoveryConfig, "")
 	n.apply(opsWith(annKey, bobKey), true)
 	require.Equal(t, annKey+"\n"+bobKey+"\n", n.read(opsKeys))
