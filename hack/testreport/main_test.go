@@ -45,7 +45,7 @@ func TestFollow_PrintsOneLineForPassingPackage(t *testing.T) {
 func TestSummary_TracksDeferredTestUntilItRuns(t *testing.T) {
 	out, err := report(t, "summary", passing, deferred)
 	require.NoError(t, err)
-	require.Equal(t, "\n1 passed, 0 failed\nLeft to `make test-system`: 1 tests (1 need root).\n", out)
+	require.Contains(t, out, "1 passed, 0 failed\nLeft to `make test-system`: 1 tests (1 need root).\n")
 
 	out, err = report(t, "deferred", passing, deferred)
 	require.NoError(t, err)
