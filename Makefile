@@ -13,6 +13,7 @@ export GOFLAGS := $(GOFLAGS) -trimpath -gcflags=all=-dwarf=false
 TESTFLAGS ?= -v -count=1 -timeout 20m
 D ?= 10m
 SEED ?= 1
+MACHINES ?= 3
 # Building Helm first keeps the build out of the tests' timeouts.
 WITH_HELM = HELM_BIN=$${HELM_BIN:-$$(e2e/helm/build)}
 
@@ -173,8 +174,10 @@ e2e-ui: ## test the web UI in a browser; screenshots go to build/ui (MUSTER_UI_P
 	MUSTER_UI_PICTURES=$${MUSTER_UI_PICTURES:-$(CURDIR)/build/ui} $(GO) test $(TESTFLAGS) -vet=off ./cli/ui ./e2e/ui
 
 .PHONY: soak
-soak: build ## inject random faults into a lab site for D (10m) with SEED (1), and report violations and leaks (KUBERNETES=1 adds K3s)
-	$(GO) run ./e2e/soak/run -d $(D) -seed $(SEED) $(if $(KUBERNETES),-k3s $${K3S_BIN:-$$(e2e/k3slab/build)})
+soak: build ## inject random faults into a shop of MACHINES (3) for D (10m) with SEED (1), and judge Muster's verdicts; SOAKFLAGS=-h lists more
+	hack/prepare
+	$(GO) run ./e2e/soak/run -machines $(MACHINES) -d $(D) -seed $(SEED) -helm "$${HELM_BIN:-$$(e2e/helm/build)}" \
+		-k3s "$${K3S_BIN:-$$(e2e/k3slab/build)}" -addons "$$(e2e/addons/build)" $(SOAKFLAGS)
 
 # VM tests use KVM if it works. Otherwise they fall back to emulation and take hours.
 VMTEST = MUSTER_VM_LOGS=$${MUSTER_VM_LOGS:-$(CURDIR)/build/vm-logs} MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -v -count=1 -vet=off

@@ -74,7 +74,7 @@ jobs:
           rotation/Mon) make test-system test-long-unit ;;
           rotation/Wed) make e2e-vm ;;
           rotation/Thu) make e2e-libvirt ;;
-          rotation/*) make soak D=30m KUBERNETES=1 SEED="$GITHUB_RUN_NUMBER" ;;
+          rotation/*) make soak D=30m MACHINES=$((GITHUB_RUN_NUMBER % 4 + 1)) SEED="$GITHUB_RUN_NUMBER" ;;
           *) make "$SUITE" ;;
           esac
       - if: failure()

@@ -1,15 +1,44 @@
-// Package soak runs random actions against a site in the lab. After each one it waits until the site has settled, and
-// checks that:
+// Package soak injects faults into a shop in the lab, and compares what Muster says with what a customer sees. It needs
+// root and loop devices.
 //
-//   - There is one site and one coordinator, and every live node sees every other.
+//	make soak MACHINES=2 D=30m SEED=7
+//	make soak MACHINES=1 SOAKFLAGS='-n 20'
+//	make soak MACHINES=1 SOAKFLAGS='-n 2 -faults scale-to-zero=shop/till,stop-process=coredns -muster /tmp/old/muster'
+//	make soak D=30m SOAKFLAGS='-faults idle'
+//
+// # The shop
+//
+// The site has one master, two with a witness, or three; further machines are workers. A fleet directory gives it a
+// virtual IP and a bundled application (./shop and ./chart), in which each sale needs a LoadBalancer, a Secret, a
+// Service's name and a local volume. A client on the LAN makes a numbered sale every second. A laptop, which reaches
+// only the relay, polls `muster sites` and calls each machine.
+//
+// # Faults
+//
+// One fault is injected at a time. Its target is drawn from the processes, ports, interfaces and objects that the site
+// has at that moment, so it includes what nobody thought of. The fault is lifted once Muster reports a problem, or
+// after 10 to 25 seconds if sales go on, or else when the first rule is violated. The next one follows as soon as the
+// site has settled. Only file systems that the soak has created are filled or frozen.
+//
+// The seed determines the faults and their targets. The nodes are not deterministic, so the outcome may differ. Replay
+// with -n: with -d, the last third of the run may begin at another fault. To add a kind of fault, extend faultKinds.
+//
+// # Rules
+//
+// Package [github.com/muster-edge/muster/e2e/soak/judge] finds these violations:
+//
+//  1. Sales fail for two minutes while the site is healthy.
+//  2. The site is not healthy, or does not sell, ten minutes after a fault was lifted. It is then power-cycled.
+//  3. An acknowledged sale is missing.
+//  4. An admin cannot reach a machine for two minutes, although no fault blocks the path.
+//
+// The soak also looks inside the site after each fault, and ends the run unless:
+//
+//   - There is one site and one coordinator, and every node sees every other.
 //   - All nodes have the same decisions, and a new one can be committed.
-//   - With -k3s, every node is Ready and the API server accepts a write.
+//   - Every node is Ready, and the API server accepts a write.
 //   - An identity keeps its address and name, no address is reused, and there are never more masters than requested.
 //
 // Finally it checks every agent for leaks of goroutines, memory, open files and state files, compared with the newly
-// settled site. No agent restarts in the last third of the run, so that leaks accumulate. The seed, which is printed,
-// determines the actions, their targets and their durations. The nodes are not deterministic, so the outcome may
-// differ.
-//
-//	make soak D=10m SEED=1
+// settled site. No random fault restarts an agent in the last third of the run, so that leaks accumulate.
 package soak

@@ -32,13 +32,11 @@ const (
 	memorySlack    = 40e6
 	stateSizeSlack = 32 << 20
 	stateFileSlack = 60
-	// quietPeriod is the idle time before a measurement, so that pending work finishes.
-	quietPeriod = 45 * time.Second
 )
 
 // collectUsage measures every agent.
 func (s *soak) collectUsage(ctx context.Context) (map[string]usage, error) {
-	if err := process.Sleep(ctx, quietPeriod); err != nil {
+	if err := process.Sleep(ctx, s.quietPeriod); err != nil {
 		return nil, err
 	}
 	rows, err := s.Status(ctx)
@@ -116,9 +114,6 @@ func readMetrics(ctx context.Context, socket string) (map[string]float64, error)
 // checkLeaks compares each agent's usage with the initial maximum of all agents, and with its own usage at the start of
 // the last third.
 func (s *soak) checkLeaks(ctx context.Context) error {
-	if s.violations > 0 {
-		return nil
-	}
 	now, err := s.collectUsage(ctx)
 	if err != nil {
 		return err

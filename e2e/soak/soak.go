@@ -1,218 +1,324 @@
 package soak
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
-	"math/rand/v2"
+	"log"
+	"net/http"
+	"net/netip"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
 	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/e2e/soak/judge"
+	"github.com/muster-edge/muster/internal/process"
 )
 
+// These are deadlines for a busy machine, not expected durations.
 const (
-	initialNodes = 5
-	maxNodes     = 8
-	masters      = 3
-	// settleTimeout is how long the site may take to settle after an action, and kubernetesSettleTimeout the same with
-	// Kubernetes. They are deadlines for a busy machine, not expected durations.
-	settleTimeout           = 4 * time.Minute
-	kubernetesSettleTimeout = 12 * time.Minute
-	commandTimeout          = 2 * time.Minute
+	setupTimeout   = 20 * time.Minute
+	changeTimeout  = 10 * time.Minute
+	commandTimeout = time.Minute
 )
 
 // soak is one run.
 type soak struct {
+	options
 	*lab.Lab
-	out  io.Writer
-	rand *rand.Rand
+	logger   *log.Logger
+	dir      string
+	teardown undoStack
 
-	actions    int
-	violations int
-	leaks      int
-	wiped      int
-	token      string // the site's current token
-	k3s        string // the binary that the nodes run; "": no Kubernetes
+	disks       map[string]disk // by machine
+	identities  sync.Map        // each machine's node ID
+	virtualIP   netip.Addr
+	lan         *http.Transport
+	laptopNetNS string
+	releases    int
+
+	journal journal
+	logged  map[finding]bool
+	faults  int
+	leaks   int
 
 	history      history
 	initialUsage map[string]usage // by node, when the site first settled
-	// lastThirdUsage is the resource usage at the start of the last third of the run, or nil until then. No agent
-	// restarts after that point, so that leaks accumulate.
+	// lastThirdUsage is the resource usage at the start of the last third of the run, or nil until then. No random fault
+	// restarts an agent after that point, so that leaks accumulate.
 	lastThirdUsage map[string]usage
 }
 
-// Main runs a soak and returns the exit code: 0 if nothing was violated and nothing leaks.
+// Main runs a soak and returns the exit code: 0 if it ran to its end, nothing was violated and nothing leaks.
 func Main(args []string, out io.Writer) int {
-	flags := flag.NewFlagSet("soak", flag.ContinueOnError)
-	flags.SetOutput(out)
-	duration := flags.Duration("d", 10*time.Minute, "duration of the run")
-	seed := flags.Uint64("seed", 1, "random seed for the actions, their targets and their timing")
-	binary := flags.String("muster", filepath.Join("bin", "muster"), "path of the muster binary")
-	k3s := flags.String("k3s", "", "path of the k3s binary (default: no Kubernetes)")
-	dir := flags.String("dir", "", "directory of the lab (default: a temporary one)")
-	if err := flags.Parse(args); err != nil {
+	opts, err := parseOptions(args, out)
+	var turns *schedule
+	if err == nil {
+		turns, err = newSchedule(opts.seed, opts.size, opts.named)
+	}
+	if err != nil {
+		fmt.Fprintln(out, "soak:", err)
 		return 2
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
-	s := &soak{out: out, rand: rand.New(rand.NewPCG(*seed, 0x736f616b)), history: newHistory(), k3s: *k3s}
-	fmt.Fprintf(out, "soak: d=%s seed=%d\n", *duration, *seed)
-	err := s.run(ctx, *duration, *binary, *dir)
-	if err != nil {
-		s.recordViolation("%v", err)
+	s := &soak{
+		options: opts, logger: log.New(out, "", log.Ltime|log.LUTC), history: newHistory(),
+		disks: map[string]disk{}, logged: map[finding]bool{},
 	}
-	fmt.Fprintf(out, "soak: d=%s seed=%d actions=%d violations=%d leaks=%d\n", *duration, *seed, s.actions,
-		s.violations, s.leaks)
-	if s.violations+s.leaks > 0 {
+	fmt.Fprintf(out, "soak: machines=%d seed=%d muster=%s\n", s.size, s.seed, s.muster)
+	err = s.run(ctx, turns)
+	report := s.evaluate()
+	hasFailed := err != nil || len(report.Violations) > 0 || s.leaks > 0
+	if hasFailed {
+		s.saveLogs()
+	}
+	err = errors.Join(err, s.teardown.run(ctx))
+	fmt.Fprintf(out, "\n%ssoak: machines=%d seed=%d faults=%d violations=%d false-alerts=%d leaks=%d\n",
+		report, s.size, s.seed, s.faults, len(report.Violations), len(report.FalseAlerts), s.leaks)
+	if err != nil {
+		fmt.Fprintln(out, "soak: FAILED:", err)
+	}
+	if hasFailed || err != nil {
 		return 1
 	}
 	return 0
 }
 
-func (s *soak) logf(format string, args ...any) {
-	fmt.Fprintf(s.out, "%s %s\n", time.Now().UTC().Format("15:04:05"), fmt.Sprintf(format, args...))
-}
+func (s *soak) logf(format string, args ...any) { s.logger.Printf(format, args...) }
 
-func (s *soak) recordViolation(format string, args ...any) {
-	s.violations++
-	s.logf("VIOLATION: "+format, args...)
-}
-
-func (s *soak) run(ctx context.Context, d time.Duration, binary, dir string) (err error) {
-	if dir == "" {
-		parent, err := os.MkdirTemp("", "muster-soak-")
-		if err != nil {
-			return err
-		}
-		defer func() { _ = os.RemoveAll(parent) }() // empty once the lab is down; logs are copied elsewhere
-		dir = filepath.Join(parent, "lab")
-	}
-	token, err := exec.CommandContext(ctx, binary, "token", "generate").Output()
-	if err != nil {
-		return fmt.Errorf("generate a token: %w", err)
-	}
-	s.token = strings.TrimSpace(string(token))
-	s.Lab, err = lab.New(lab.Options{
-		Dir: dir, Nodes: initialNodes, Config: s.config(), Binary: binary, K3s: s.k3s, Until: lab.MilestoneRoles,
-		Timeout: settleTimeout,
-		Env:     []string{"K3SLAB_HOLLOW=1"}, // pods would be most of the load
-	})
+func (s *soak) run(ctx context.Context, turns *schedule) error {
+	dir, err := os.MkdirTemp("", "muster-soak-")
 	if err != nil {
 		return err
 	}
-	defer func() {
-		if err != nil {
-			s.dumpDiagnostics()
-		}
-		down, cancel := context.WithTimeout(context.Background(), time.Minute)
-		defer cancel()
-		err = errors.Join(err, s.Down(down))
-	}()
-	if err := s.Up(ctx); err != nil {
+	s.teardown.push(func(context.Context) error { return os.RemoveAll(dir) })
+	if s.dir, err = filepath.EvalSymlinks(dir); err != nil { // as the kernel names a loop device's file
 		return err
 	}
-	if err := s.waitSettled(ctx, "the site has formed"); err != nil {
+	if err := s.openShop(ctx); err != nil {
+		return err
+	}
+	stop := s.observe(ctx)
+	defer stop()
+	if err := s.waitSettled(ctx, time.Now()); err != nil {
 		return err
 	}
 	if s.initialUsage, err = s.collectUsage(ctx); err != nil {
 		return err
 	}
-	for end := time.Now().Add(d); time.Now().Before(end) && s.violations == 0; {
-		if s.lastThirdUsage == nil && time.Until(end) < d/3 {
+	for start := time.Now(); s.progress(s.faults, time.Since(start)) < 1; {
+		if s.lastThirdUsage == nil && s.progress(s.faults, time.Since(start)) >= 2.0/3 {
 			if s.lastThirdUsage, err = s.collectUsage(ctx); err != nil {
 				return err
 			}
 		}
-		desc, err := s.runRandomAction(ctx)
-		if err != nil {
-			return err
-		}
-		if err := s.waitSettled(ctx, desc); err != nil {
+		if err := s.playTurn(ctx, turns.next()); err != nil {
 			return err
 		}
 	}
 	return s.checkLeaks(ctx)
 }
 
-// config returns a cloud-config for a site with three masters. Kubernetes is off by default, because the fake K3s would
-// dominate the load.
-func (s *soak) config() []byte {
-	return fmt.Appendf(nil, `#cloud-config
-p2p:
-  network_token: %s
-  disable_dht: true
-  minimum_nodes: %d
-  auto:
-    ha:
-      enable: true
-      master_nodes: %d
-k3s:
-  enabled: %t
-`, s.token, initialNodes, masters-1, s.k3s != "")
+// playTurn injects and lifts one fault, and waits until the site has settled.
+func (s *soak) playTurn(ctx context.Context, t turn) error {
+	// A late alert about the previous fault must not count as a report of this one.
+	if !s.journal.snapshot().IsSteady(time.Time{}) {
+		if err := s.settleOrVisit(ctx); err != nil {
+			return err
+		}
+	}
+	faults, err := t.kind.list(s, ctx)
+	if err != nil {
+		return fmt.Errorf("list the targets of %s: %w", t.kind.name, err)
+	}
+	f, ok := t.choose(faults)
+	isRandom := s.named == ""
+	hidesLeaks := f.restartsAgent && s.lastThirdUsage != nil
+	if isRandom && (!ok || hidesLeaks) {
+		return nil
+	}
+	if !ok {
+		return fmt.Errorf("%s has no target that matches %q; it has %q", t.kind.name, t.filter, targets(faults))
+	}
+	s.faults++
+	title := strings.TrimSuffix(fmt.Sprintf("#%d %s=%s", s.faults, t.kind.name, f.target), "=")
+	err = s.recordFault(judge.Fault{Name: title, Blocks: f.blocks, IsPlanned: t.kind.isPlanned}, func() error {
+		return s.hold(ctx, f, t.patience)
+	})
+	if err == nil {
+		err = s.settleOrVisit(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", title, err)
+	}
+	return nil
 }
 
-// waitSettled waits until the site has settled, and fails on a violation.
-func (s *soak) waitSettled(ctx context.Context, desc string) error {
-	start, timeout := time.Now(), settleTimeout
-	if s.k3s != "" {
-		timeout = kubernetesSettleTimeout
+func targets(faults []fault) (names []string) {
+	for _, f := range faults {
+		names = append(names, f.target)
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("not settled after %s", timeout))
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// recordFault tells the judge that the fault is present while hold runs.
+func (s *soak) recordFault(f judge.Fault, hold func() error) error {
+	s.logf("%s", f.Name)
+	f.Injected = time.Now()
+	s.journal.record(func(o *judge.Observations) { o.Faults = append(o.Faults, f) })
+	if err := hold(); err != nil {
+		return err
+	}
+	s.journal.record(func(o *judge.Observations) { o.Faults[len(o.Faults)-1].Lifted = time.Now() })
+	s.logf("  lifted after %s", time.Since(f.Injected).Round(time.Second))
+	return nil
+}
+
+// hold injects a fault, waits until it has shown what it can, and lifts it.
+func (s *soak) hold(ctx context.Context, f fault, patience time.Duration) (err error) {
+	var lift undoStack
+	defer func() { err = errors.Join(err, lift.run(ctx)) }()
+	injectCtx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	if err := f.inject(injectCtx, &lift); err != nil {
+		return err
+	}
+	for start := time.Now(); !canLift(s.evaluate(), time.Since(start), patience) || time.Since(start) < s.minHold; {
+		if err := process.Sleep(ctx, time.Second); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// settleOrVisit waits until the site has settled. Once the judge has found that it does not recover, the site gets
+// what a visit would bring, a power cycle, so that the run can try the remaining faults.
+func (s *soak) settleOrVisit(ctx context.Context) error {
+	start := time.Now()
+	err := s.waitSettled(ctx, start)
+	wasJudged := slices.ContainsFunc(s.evaluate().Violations, func(v judge.Violation) bool {
+		return (v.Rule == judge.NoRecovery || v.Rule == judge.Unreachable) && v.At.After(start)
+	})
+	if !errors.Is(err, errTimeout) || !wasJudged {
+		return err
+	}
+	s.logStatus(ctx)
+	visit := judge.Fault{Name: "power cycle by a visitor", Blocks: s.machines()}
+	if err := s.recordFault(visit, func() error { return s.Restart(ctx) }); err != nil {
+		return err
+	}
+	return s.waitSettled(ctx, time.Now())
+}
+
+// waitSettled waits until the site is healthy, sells, meets its invariants and answers the admin. It then audits the
+// sales.
+func (s *soak) waitSettled(ctx context.Context, start time.Time) error {
+	err := poll(ctx, judge.RecoveryDeadline, func(ctx context.Context) error {
+		s.evaluate()
+		if !s.journal.snapshot().IsSteady(start) {
+			return errors.New("the site is not healthy, or does not sell")
+		}
+		if err := s.check(ctx); err != nil {
+			return err
+		}
+		return errors.Join(s.reachMachines(ctx), s.audit(ctx))
+	})
+	if err == nil {
+		s.logf("  settled after %s", time.Since(start).Round(time.Second))
+	}
+	return err
+}
+
+var errTimeout = errors.New("timed out")
+
+// poll repeats try until it succeeds or returns an *invariantError. After the timeout, it returns errTimeout.
+func poll(ctx context.Context, timeout time.Duration, try step) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errTimeout)
 	defer cancel()
 	for last := error(nil); ; {
-		problem := s.check(ctx)
-		if ctx.Err() != nil && last != nil {
-			problem = last // the latest error is only the timeout
+		err := try(ctx)
+		if _, isViolation := errors.AsType[*invariantError](err); err == nil || isViolation {
+			return err
 		}
-		last = problem
-		if problem == nil {
-			s.logf("%s: settled after %s", desc, time.Since(start).Round(time.Second))
-			return nil
+		if ctx.Err() == nil || last == nil { // otherwise the error is only the timeout
+			last = err
 		}
-		var violation *invariantError
-		if errors.As(problem, &violation) {
-			return fmt.Errorf("after %s: %w", desc, violation)
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("%s: %w: %w", desc, context.Cause(ctx), problem)
-		case <-time.After(2 * time.Second):
+		if process.Sleep(ctx, 2*time.Second) != nil {
+			return fmt.Errorf("%w: %w", context.Cause(ctx), last)
 		}
 	}
 }
 
-// dumpDiagnostics logs every node's status and saves the agents' logs.
-func (s *soak) dumpDiagnostics() {
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
-	if dir, err := os.MkdirTemp("", "muster-soak-logs-"); err == nil {
-		names, _ := s.Nodes() // on error there is nothing to save
-		for _, name := range names {
-			var log bytes.Buffer
-			_ = s.Logs(ctx, name, &log, false)                                    // best effort
-			_ = os.WriteFile(filepath.Join(dir, name+".log"), log.Bytes(), 0o600) // best effort
+// finding identifies a line that the soak logs once.
+type finding struct {
+	label string
+	at    time.Time
+}
+
+// evaluate returns the judge's report so far, and logs what is new in it.
+func (s *soak) evaluate() judge.Report {
+	logOnce := func(f finding, detail any) {
+		if !s.logged[f] {
+			s.logged[f] = true
+			s.logf("%s: %v", f.label, detail)
 		}
-		s.logf("logs are in %s", dir)
 	}
-	rows, err := s.Status(ctx)
-	if err != nil {
-		s.logf("status: %v", err)
-		return
+	report := judge.Evaluate(s.journal.snapshot())
+	for _, outage := range report.Outages {
+		logOnce(finding{"  sales fail", outage.From}, outage.LastErr)
+		if outage.IsOver {
+			logOnce(finding{"  sales go on", outage.From}, fmt.Sprintf("%d failed", outage.Failed))
+		}
 	}
-	for _, row := range rows {
-		why, err := s.Why(ctx, row.Name)
+	for _, v := range report.Violations {
+		logOnce(finding{"VIOLATION", v.At}, v)
+	}
+	for _, v := range report.FalseAlerts {
+		logOnce(finding{"FALSE ALERT", v.At}, v)
+	}
+	return report
+}
+
+// logStatus logs what each node and Kubernetes say about themselves.
+func (s *soak) logStatus(ctx context.Context) {
+	for _, machine := range s.machines() {
+		why, err := s.Why(ctx, machine)
 		if err != nil {
 			why = err.Error()
 		}
-		s.logf("%s %s %q %s ready=%v: %s", row.Name, row.Phase, row.Role, row.Address, row.Ready, strings.TrimSpace(why))
+		s.logf("%s: %s", machine, why)
 	}
+	if pods, err := s.kubectl(ctx, "get", "pods", "--all-namespaces", "-o", "wide"); err == nil {
+		s.logf("pods:\n%s", pods)
+	}
+}
+
+// saveLogs logs the site's status, and copies the logs of the agents and K3s to a directory that outlasts the lab.
+func (s *soak) saveLogs() {
+	if len(s.machines()) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
+	defer cancel()
+	dir, err := os.MkdirTemp("", "muster-soak-logs-")
+	if err != nil {
+		s.logf("save the logs: %v", err)
+		return
+	}
+	_ = os.CopyFS(dir, os.DirFS(filepath.Join(s.Dir(), "log"))) // best effort
+	for _, machine := range s.machines() {
+		source := filepath.Join(s.NodeDir(machine), "var-log", "k3s.log")
+		_ = process.Run(ctx, "cp", source, filepath.Join(dir, machine+".k3s.log")) // K3s may not have started
+	}
+	s.logStatus(ctx)
+	s.logf("logs are in %s", dir)
 }

@@ -23,7 +23,7 @@ func healthyLedger(more ...string) []decision {
 }
 
 func TestSoakCheck_DetectsUnsettledSite(t *testing.T) {
-	s := &soak{history: newHistory()}
+	s := &soak{options: options{size: 3}, history: newHistory()}
 	require.ErrorContains(t, s.checkInvariants(healthyLedger("replacement", "{}")), "replacement is still in progress")
 	require.ErrorContains(t, s.checkInvariants(healthyLedger()[:4]), "2 masters")
 	s.history.records["soak1"] = []string{"192.0.2.1", "192.0.2.21"}
@@ -47,7 +47,7 @@ func TestSoakCheck_DetectsInvariantViolations(t *testing.T) {
 		"a record of a kind": rows("role/a", `[]`),
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := &soak{history: newHistory()}
+			s := &soak{options: options{size: 3}, history: newHistory()}
 			require.NoError(t, s.checkInvariants(good))
 			require.NoError(t, s.checkInvariants(good))
 			var violation *invariantError

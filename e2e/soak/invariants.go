@@ -1,17 +1,14 @@
 package soak
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/deploy/lab"
 )
 
 // invariantError is a violation, which waiting cannot resolve.
@@ -81,6 +78,7 @@ func (s *soak) check(ctx context.Context) error {
 			return fmt.Errorf("%s and %s report different coordinators", names[0], node)
 		}
 		all[node] = st
+		s.identities.Store(node, st.ID)
 		if st.Role.IsMaster() {
 			masterNodes = append(masterNodes, node)
 		}
@@ -117,9 +115,6 @@ func (s *soak) check(ctx context.Context) error {
 
 // checkKubernetes checks that every node is Ready and that the API server accepts a write.
 func (s *soak) checkKubernetes(ctx context.Context) error {
-	if s.k3s == "" {
-		return nil
-	}
 	members, err := s.Status(ctx)
 	if err != nil {
 		return err
@@ -138,16 +133,6 @@ func (s *soak) checkKubernetes(ctx context.Context) error {
 	_, err = s.kubectl(ctx, "annotate", "node", members[0].Hostname, fmt.Sprintf("soak=%d", s.history.decisions),
 		"--overwrite")
 	return err
-}
-
-func (s *soak) kubectl(ctx context.Context, args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
-	defer cancel()
-	var out, stderr bytes.Buffer
-	if err := s.Kubectl(ctx, lab.Command{Args: args, Stdout: &out, Stderr: &stderr}); err != nil {
-		return "", fmt.Errorf("%w: %s", err, stderr.String())
-	}
-	return out.String(), nil
 }
 
 // checkDecisions compares every node's replica with the first node's, and that one with the history.
@@ -217,10 +202,10 @@ func (s *soak) checkInvariants(rows []decision) error {
 		}
 	}
 	switch {
-	case count > masters:
-		return newInvariantError("%d masters, want %d", count, masters)
-	case count < masters:
-		return fmt.Errorf("%d masters, want %d", count, masters)
+	case count > s.masters():
+		return newInvariantError("%d masters, want %d", count, s.masters())
+	case count < s.masters():
+		return fmt.Errorf("%d masters, want %d", count, s.masters())
 	case open != "":
 		return fmt.Errorf("%s is still in progress", open)
 	case len(s.history.address) == 0:

@@ -1,0 +1,119 @@
+package soak
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/muster-edge/muster/deploy/lab"
+)
+
+// deletableKinds omits volumes, their claims and their owners. It also omits ServiceAccounts, because recreating one
+// does not make its pods' tokens valid again.
+const deletableKinds = "deployments,daemonsets,pods,services,endpointslices,configmaps,secrets"
+
+// object is the part of a Kubernetes object that faults need.
+type object struct {
+	Kind     string
+	Metadata struct {
+		Namespace, Name, GenerateName string
+		OwnerReferences               []struct{ Controller bool }
+	}
+	Spec struct{ Replicas int }
+}
+
+var hashSuffixRE = regexp.MustCompile(`(-[0-9a-f]{8,10})?-?$`)
+
+// target names the object without the suffixes that Kubernetes generates.
+func (o object) target() string {
+	stem := hashSuffixRE.ReplaceAllString(cmp.Or(o.Metadata.GenerateName, o.Metadata.Name), "")
+	return strings.ToLower(o.Kind) + "/" + o.Metadata.Namespace + "/" + stem
+}
+
+func (o object) hasController() bool {
+	return slices.ContainsFunc(o.Metadata.OwnerReferences, func(owner struct{ Controller bool }) bool { return owner.Controller })
+}
+
+// args returns the arguments of a kubectl command on the object.
+func (o object) args(command ...string) []string {
+	return append(command, "--namespace", o.Metadata.Namespace, o.Kind+"/"+o.Metadata.Name)
+}
+
+func (s *soak) kubectl(ctx context.Context, args ...string) (string, error) {
+	return s.kubectlWithInput(ctx, nil, args...)
+}
+
+func (s *soak) kubectlWithInput(ctx context.Context, input io.Reader, args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	var out, stderr bytes.Buffer
+	if err := s.Kubectl(ctx, lab.Command{Args: args, Stdin: input, Stdout: &out, Stderr: &stderr}); err != nil {
+		return "", fmt.Errorf("%w: %s", err, stderr.String())
+	}
+	return out.String(), nil
+}
+
+func (s *soak) objects(ctx context.Context, kinds string) ([]object, error) {
+	out, err := s.kubectl(ctx, "get", kinds, "--all-namespaces", "-o", "json")
+	if err != nil {
+		return nil, err
+	}
+	var list struct{ Items []object }
+	err = json.Unmarshal([]byte(out), &list)
+	return list.Items, err
+}
+
+func (s *soak) deleteObject(ctx context.Context) (faults []fault, err error) {
+	objects, err := s.objects(ctx, deletableKinds)
+	for _, o := range objects {
+		faults = append(faults, fault{target: o.target(), inject: func(ctx context.Context, lift *undoStack) error {
+			if !o.hasController() {
+				// Helm's next upgrade would conflict with another field manager.
+				manifest, err := s.kubectl(ctx, o.args("get", "--show-managed-fields", "-o", "json")...)
+				if err != nil {
+					return err
+				}
+				lift.push(onceAPIResponds(func(ctx context.Context) error { return s.restore(ctx, o, manifest) }))
+			}
+			_, err := s.kubectl(ctx, o.args("delete", "--ignore-not-found")...)
+			return err
+		}})
+	}
+	return faults, err
+}
+
+// restore creates a deleted object again, unless something else has done so.
+func (s *soak) restore(ctx context.Context, o object, manifest string) error {
+	found, err := s.kubectl(ctx, o.args("get", "--ignore-not-found", "-o", "name")...)
+	if err == nil && found == "" {
+		_, err = s.kubectlWithInput(ctx, strings.NewReader(manifest), "create", "--validate=false", "-f", "-")
+	}
+	return err
+}
+
+func (s *soak) scaleToZero(ctx context.Context) (faults []fault, err error) {
+	objects, err := s.objects(ctx, "deployments,statefulsets")
+	for _, o := range objects {
+		scale := func(ctx context.Context, replicas int) error {
+			_, err := s.kubectl(ctx, o.args("scale", "--replicas", strconv.Itoa(replicas))...)
+			return err
+		}
+		faults = append(faults, fault{target: o.target(), inject: func(ctx context.Context, lift *undoStack) error {
+			lift.push(onceAPIResponds(func(ctx context.Context) error { return scale(ctx, o.Spec.Replicas) }))
+			return scale(ctx, 0)
+		}})
+	}
+	return faults, err
+}
+
+// onceAPIResponds repeats a step until it succeeds, because the fault may have restarted K3s.
+func onceAPIResponds(request step) step {
+	return func(ctx context.Context) error { return poll(ctx, changeTimeout, request) }
+}
