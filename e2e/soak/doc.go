@@ -27,7 +27,7 @@
 //
 // Package [github.com/muster-edge/muster/e2e/soak/judge] finds these violations:
 //
-//  1. Sales fail for two minutes while the site is healthy.
+//  1. Sales fail for two minutes while the site is healthy, or claims an update that nobody started.
 //  2. The site is not healthy, or does not sell, ten minutes after a fault was lifted. It is then power-cycled.
 //  3. An acknowledged sale is missing.
 //  4. An admin cannot reach a machine for two minutes, although no fault blocks the path.

@@ -29,7 +29,8 @@ const (
 type Rule string
 
 const (
-	// SilentOutage means that sales failed for ReportDeadline while the site was healthy.
+	// SilentOutage means that sales failed for ReportDeadline while the site was healthy, or claimed an update that
+	// nobody had started.
 	SilentOutage Rule = "silent-outage"
 	// NoRecovery means that the site was not healthy, or did not sell, RecoveryDeadline after a fault was lifted.
 	NoRecovery Rule = "no-recovery"
@@ -64,7 +65,7 @@ func Evaluate(o Observations) Report {
 }
 
 func (o Observations) violation(rule Rule, at time.Time, format string, args ...any) Violation {
-	return Violation{Rule: rule, At: at, Cause: o.cause(at), Detail: fmt.Sprintf(format, args...)}
+	return Violation{Rule: rule, At: at, Cause: o.lastFault(at).Name, Detail: fmt.Sprintf(format, args...)}
 }
 
 func (o Observations) outcome(i int) Outcome {
@@ -91,11 +92,11 @@ func (o Observations) outcome(i int) Outcome {
 }
 
 func (o Observations) silentOutages(outages []Outage) (found []Violation) {
-	for _, healthy := range o.healthyPeriods() {
+	for _, silence := range o.silentPeriods() {
 		for _, outage := range outages {
-			if silent := outage.intersect(healthy); silent.Duration() >= ReportDeadline {
+			if silent := outage.intersect(silence); silent.Duration() >= ReportDeadline {
 				found = append(found, o.violation(SilentOutage, silent.From.Add(ReportDeadline),
-					"the site was healthy for %s of an outage in which %d of %d sales failed: %v",
+					"Muster reported nothing for %s of an outage in which %d of %d sales failed: %v",
 					seconds(silent.Duration()), outage.Failed, outage.Attempted, outage.LastErr))
 			}
 		}

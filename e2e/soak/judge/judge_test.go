@@ -119,13 +119,16 @@ func TestEvaluate_FindsFalseAlerts(t *testing.T) {
 }
 
 func TestEvaluate_TakesAnUpdateForNeitherAlertNorRecovery(t *testing.T) {
-	o := timeline{faults: fault(10, 20)}.observe()
+	o := timeline{faults: fault(10, 500), failing: spans{10, 500}}.observe()
 	for i := range o.Verdicts {
 		o.Verdicts[i].State = "updating"
 	}
 	outcome := Evaluate(o).Faults[0]
 	require.Nil(t, outcome.Alert)
 	require.Zero(t, outcome.Recovered)
+	require.Len(t, Evaluate(o).Violations, 1, "nobody started an update")
+	o.Faults[0].IsPlanned = true
+	require.Empty(t, Evaluate(o).Violations)
 }
 
 func TestIsSteady_NeedsRecentSalesAndVerdicts(t *testing.T) {
@@ -144,7 +147,7 @@ seen    30s    40            25s        30s       degraded: Broken
 missed  2m10s  130           -          10s       -
 Sales: 830 of 1000 succeeded (83.0 %).
 Longest outage: 2m9s, after missed.
-Violation at 00:05:20: silent-outage after missed: the site was healthy for 2m9s of an outage in which 130 of 130 sales failed: refused
+Violation at 00:05:20: silent-outage after missed: Muster reported nothing for 2m9s of an outage in which 130 of 130 sales failed: refused
 `, Evaluate(o).String())
 }
 

@@ -104,6 +104,16 @@ func (o Observations) healthyPeriods() []Period {
 	return periods(o.Verdicts, func(v Verdict) (time.Time, bool) { return v.At, v.IsHealthy() })
 }
 
+// silentPeriods returns when the operator had no reason to expect an outage. An update is a reason only if there is one.
+func (o Observations) silentPeriods() []Period {
+	return periods(o.Verdicts, func(v Verdict) (time.Time, bool) {
+		if o.lastFault(v.At).IsPlanned {
+			return v.At, v.IsHealthy()
+		}
+		return v.At, !v.isAlert()
+	})
+}
+
 // firstSteady returns the first time at which the site had been healthy and selling for steadyFor within the period.
 func (o Observations) firstSteady(within Period) (time.Time, bool) {
 	selling := periods(o.Sales, func(s Sale) (time.Time, bool) { return s.At, s.Err == nil })
@@ -154,7 +164,7 @@ func (o Observations) outages() []Outage {
 			continue
 		}
 		if streak >= salesToEndOutage {
-			all = append(all, Outage{Period: Period{From: s.At}, Cause: o.cause(s.Ended)})
+			all = append(all, Outage{Period: Period{From: s.At}, Cause: o.lastFault(s.Ended).Name})
 			streak = 0
 		}
 		outage := &all[len(all)-1]
@@ -167,12 +177,12 @@ func (o Observations) outages() []Outage {
 	return all
 }
 
-// cause returns the name of the last fault that was injected by the given time.
-func (o Observations) cause(at time.Time) string {
+// lastFault returns the last fault that was injected by the given time.
+func (o Observations) lastFault(at time.Time) Fault {
 	for _, f := range slices.Backward(o.Faults) {
 		if !f.Injected.After(at) {
-			return f.Name
+			return f
 		}
 	}
-	return "no fault"
+	return Fault{Name: "no fault"}
 }
