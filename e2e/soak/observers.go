@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"regexp"
 	"slices"
 	"sync"
 	"time"
@@ -133,9 +134,12 @@ func (s *soak) audit(ctx context.Context) error {
 	return nil
 }
 
+// numberRE matches the ages and counts that change in a reason while the problem stays the same.
+var numberRE = regexp.MustCompile(`\d+`)
+
 // watchFleet records Muster's verdicts, and logs each change. A command that prints no row has reported nothing.
 func (s *soak) watchFleet(ctx context.Context) {
-	var last judge.Verdict
+	var last string
 	for process.Sleep(ctx, verdictInterval) == nil {
 		var rows [1]struct{ State, Reason string }
 		if err := s.query(ctx, &rows, "sites"); err != nil || rows[0].State == "" {
@@ -146,10 +150,10 @@ func (s *soak) watchFleet(ctx context.Context) {
 		}
 		verdict := judge.Verdict{At: time.Now(), State: rows[0].State, Reason: rows[0].Reason}
 		s.journal.record(func(o *judge.Observations) { o.Verdicts = append(o.Verdicts, verdict) })
-		if verdict.String() != last.String() {
+		if gist := numberRE.ReplaceAllString(verdict.String(), ""); gist != last {
 			s.logf("  verdict: %s", verdict)
+			last = gist
 		}
-		last = verdict
 	}
 }
 
