@@ -34,6 +34,8 @@ type Status struct {
 	ImageVersion string  `json:"image_version"`
 	Verdict      Verdict `json:"health_check"`
 
+	// Health is that of the whole site.
+	Health Health `json:"health"`
 	// Conditions is what is wrong or pending on the node and, as far as it can see, in its site.
 	Conditions condition.Reports `json:"conditions"`
 

@@ -1,0 +1,69 @@
+package condition
+
+// Causes of a failed health check that no controller reports.
+var (
+	CheckNotRun = define(Definition{
+		Code: "CheckNotRun", Type: TypeAgentDegraded, Severity: Pending,
+		Message: "The {check} check has no recent result.",
+	})
+	CheckTimedOut = define(Definition{
+		Code: "CheckTimedOut", Type: TypeAgentDegraded, Severity: Error,
+		Message: "The {check} check has not completed within {timeout}.",
+	})
+	NodeSilent = define(Definition{
+		Code: "NodeSilent", Type: TypeAgentDegraded, Severity: Error,
+		Message: "The node is online, but has not reported its checks recently. Its agent is starting, or its disk hangs.",
+		Remedy:  "If this lasts, power the machine off and on.",
+	})
+	DiskUnresponsive = define(Definition{
+		Code: "DiskUnresponsive", Type: TypeHardwareFault, Severity: Error,
+		Message: "The disk has not completed a write within {timeout}.",
+		Remedy:  "Power the machine off and on. If it happens again, replace the disk.",
+	})
+	DiskFilling = define(Definition{
+		Code: "DiskFilling", Type: TypeResourcePressure, Severity: Warning,
+		Message: "The disk of {path} has {percent}% of its {resource} left, and pods are evicted at 5%. " +
+			"Its largest volume: {volume}.",
+		Remedy: "Delete data that the application no longer needs, or use a larger disk.",
+	})
+	DiskFailing = define(Definition{
+		Code: "DiskFailing", Type: TypeHardwareFault, Severity: Warning,
+		Message: "The disk {device} fails its SMART health assessment.",
+		Remedy:  "Check the site's backups, and replace the disk or the machine.",
+	})
+	LedgerNotConfirmed = define(Definition{
+		Code: "LedgerNotConfirmed", Type: TypeLedgerUnavailable, Severity: Error, Causes: ledgerOutage,
+		Message: "No quorum confirms the node's copy of the ledger: {error}.",
+	})
+	LedgerDiverged = define(Definition{
+		Code: "LedgerDiverged", Type: TypeDataCorrupt, Severity: Error,
+		Message: "The node's copy of the ledger differs from that of {@other} at index {index}.",
+		Remedy:  "Compare `muster ledger get` on both nodes, and reset the one that lacks changes.",
+	})
+	AddonUnhealthy = define(Definition{
+		Code: "AddonUnhealthy", Type: TypeKubernetesNotReady, Severity: Error, SiteWide: true,
+		Message: "K3s's add-on {object} is not ready: {reason}.",
+		Remedy:  "Run `kubectl get all -n kube-system`. K3s recreates a deleted add-on when a master reboots.",
+	})
+	ServiceUnreachable = define(Definition{
+		Code: "ServiceUnreachable", Type: TypePodNetworkUnavailable, Severity: Error,
+		Message: "Pods on the node do not reach {service}: {error}.",
+		Remedy:  "Check `kubectl get endpointslices,networkpolicies -A`, and the node's firewall.",
+	})
+	VIPNotAnswering = define(Definition{
+		Code: "VIPNotAnswering", Type: TypeVIPUnavailable, Severity: Error, SiteWide: true,
+		Message: "The virtual IP does not answer for {service}: {error}.",
+		Remedy:  "Check `kubectl get services,endpointslices -A`, and the firewall of the master that has the address.",
+	})
+	ApplicationNotInstalled = define(Definition{
+		Code: "ApplicationNotInstalled", Type: TypeApplicationDegraded, Severity: Error, SiteWide: true,
+		Message: "The site's release is not installed yet.",
+		Remedy:  "Run `muster rollout status` to see what it waits for.",
+	})
+	RevisionOverdue = define(Definition{
+		Code: "RevisionOverdue", Type: TypeConfigDrift, Severity: Warning, SiteWide: true,
+		Message: "The site does not run its configured revision, which was due by {time}.",
+		Remedy: "Run `muster config status` and `muster rollout status` to see what it waits for. " +
+			"The machines must be on during the maintenance window.",
+	})
+)

@@ -1,0 +1,131 @@
+package api
+
+import (
+	"slices"
+
+	"github.com/muster-edge/muster/api/condition"
+)
+
+// CheckName identifies one of the checks whose recent success makes a site healthy. Scripts and alerts select on it, so
+// record changes in docs/CHANGELOG.md.
+type CheckName string
+
+// The checks. docs/explanation/health.md says what each one does.
+const (
+	CheckNodes       CheckName = "nodes"
+	CheckDisks       CheckName = "disks"
+	CheckHardware    CheckName = "hardware"
+	CheckLedger      CheckName = "ledger"
+	CheckKubernetes  CheckName = "kubernetes"
+	CheckAddons      CheckName = "add-ons"
+	CheckPodNetwork  CheckName = "pod-network"
+	CheckApplication CheckName = "application"
+	CheckVIP         CheckName = "virtual-ip"
+	CheckRevision    CheckName = "revision"
+	CheckRedundancy  CheckName = "redundancy"
+	CheckCustom      CheckName = "custom"
+)
+
+// CheckNames lists all checks. A check comes after those that it depends on.
+var CheckNames = []CheckName{
+	CheckNodes, CheckDisks, CheckHardware, CheckLedger, CheckKubernetes, CheckAddons, CheckPodNetwork,
+	CheckApplication, CheckVIP, CheckRevision, CheckRedundancy, CheckCustom,
+}
+
+// CheckState is the result of a check.
+type CheckState string
+
+// The states of a check.
+const (
+	// CheckPassing means that the check has recently succeeded on every online node that runs it.
+	CheckPassing CheckState = "passing"
+	// CheckNotApplicable means that the site is not configured to have what the check tests.
+	CheckNotApplicable CheckState = "n/a"
+	// CheckInterrupted means that the check stopped passing during a planned restart or a trial, a short time ago.
+	CheckInterrupted CheckState = "interrupted"
+	// CheckUnknown means that there is no recent result.
+	CheckUnknown CheckState = "unknown"
+	// CheckFailing means that the check has failed repeatedly, or hangs.
+	CheckFailing CheckState = "failing"
+)
+
+// IsOK reports whether a site can be healthy with a check in this state.
+func (s CheckState) IsOK() bool { return s == CheckPassing || s == CheckNotApplicable }
+
+// Check is the result of one check for the whole site.
+type Check struct {
+	Name  CheckName  `json:"name"`
+	State CheckState `json:"state"`
+	// Subjects names the nodes, or for the application the workloads, that do not pass. It has at most [MaxSubjects]
+	// entries, and is empty if the check fails for the site as a whole.
+	Subjects []string `json:"subjects,omitempty"`
+	// Causes explain a state that is not OK. Unlike in [Status.Conditions], one about the responding node names it.
+	Causes condition.Reports `json:"causes,omitempty"`
+}
+
+// Limits on a [Health].
+const (
+	MaxSubjects  = 16
+	MaxCauses    = 8 // of one check
+	MaxWorkloads = 64
+)
+
+// Workload is one of the application's Deployments, StatefulSets and DaemonSets, or a resource for which an operator
+// runs pods.
+type Workload struct {
+	Kind      string `json:"kind"`
+	Namespace string `json:"namespace"`
+	Name      string `json:"name"`
+	// Ready and Wanted count pods. Wanted is what the release declares, unless the workload has an autoscaler.
+	Ready  int `json:"ready"`
+	Wanted int `json:"wanted"`
+}
+
+// Health is the evidence on which a site's verdict rests.
+type Health struct {
+	// Checks has an entry for each of [CheckNames], in that order. It is empty on a machine without a site.
+	Checks []Check `json:"checks"`
+	// Workloads is empty without a recent observation of the application.
+	Workloads []Workload `json:"workloads,omitempty"`
+}
+
+// SiteVerdict says whether a site does its job.
+type SiteVerdict string
+
+// The verdicts on a site.
+const (
+	// SiteHealthy means that every check that applies has recently succeeded.
+	SiteHealthy SiteVerdict = "healthy"
+	// SiteUpdating means that a planned change interrupts a check. The site may not serve, but needs no attention yet.
+	SiteUpdating SiteVerdict = "updating"
+	// SiteDegraded means that a check fails, or has no recent result.
+	SiteDegraded SiteVerdict = "degraded"
+)
+
+// Verdict returns the verdict that every command, page and metric shows. A missing check, or a state that this version
+// does not know, is not a success.
+func (h Health) Verdict() SiteVerdict {
+	verdict := SiteHealthy
+	for _, name := range CheckNames {
+		if h.Check(name).State == CheckUnknown {
+			return SiteDegraded
+		}
+	}
+	for _, c := range h.Checks { // a newer version may have further ones
+		switch {
+		case c.State == CheckInterrupted:
+			verdict = SiteUpdating
+		case !c.State.IsOK():
+			return SiteDegraded
+		}
+	}
+	return verdict
+}
+
+// Check returns the check with this name. Its state is [CheckUnknown] if there is none.
+func (h Health) Check(name CheckName) Check {
+	if i := slices.IndexFunc(h.Checks, func(c Check) bool { return c.Name == name }); i >= 0 {
+		return h.Checks[i]
+	}
+	return Check{Name: name, State: CheckUnknown}
+}
