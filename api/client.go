@@ -24,6 +24,8 @@ type Client struct {
 	// therefore fall back to a worker. All requests go through Masters, except those that [Route.WorkerCanServe]
 	// allows. It is nil if this client addresses one node.
 	Masters *Client
+	// Site is the value of --site that reaches the same site, for the commands in remedies. It is empty on a node.
+	Site string
 
 	socket          string // of the local agent
 	remote          string // name of the remote site or node
@@ -97,6 +99,7 @@ func Call[Req, Resp any](
 	} else if err = json.Unmarshal(sanitize.JSON(text, sanitize.Text), &resp); err != nil {
 		err = fmt.Errorf("read the agent's response: %w", err)
 	}
+	c.adaptRemedies(&resp)
 	return resp, err
 }
 

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"encoding/json"
 	"slices"
 
 	"github.com/muster-edge/muster/api/condition"
@@ -48,6 +49,9 @@ const (
 	// CheckFailing means that the check has failed repeatedly, or hangs.
 	CheckFailing CheckState = "failing"
 )
+
+// CheckStates lists all states.
+var CheckStates = []CheckState{CheckPassing, CheckNotApplicable, CheckInterrupted, CheckUnknown, CheckFailing}
 
 // IsOK reports whether a site can be healthy with a check in this state.
 func (s CheckState) IsOK() bool { return s == CheckPassing || s == CheckNotApplicable }
@@ -102,24 +106,51 @@ const (
 	SiteDegraded SiteVerdict = "degraded"
 )
 
-// Verdict returns the verdict that every command, page and metric shows. A missing check, or a state that this version
-// does not know, is not a success.
+// SiteVerdicts lists all verdicts.
+var SiteVerdicts = []SiteVerdict{SiteHealthy, SiteUpdating, SiteDegraded}
+
+// Verdict returns the verdict that every command, page and metric shows.
 func (h Health) Verdict() SiteVerdict {
-	verdict := SiteHealthy
-	for _, name := range CheckNames {
-		if h.Check(name).State == CheckUnknown {
-			return SiteDegraded
-		}
+	switch {
+	case len(h.Failed()) > 0:
+		return SiteDegraded
+	case h.IsInterrupted():
+		return SiteUpdating
 	}
+	return SiteHealthy
+}
+
+// Failed returns the checks that make the site degraded. A missing check, or a state that this version does not know, is
+// not a success.
+func (h Health) Failed() (failed []Check) {
 	for _, c := range h.Checks { // a newer version may have further ones
-		switch {
-		case c.State == CheckInterrupted:
-			verdict = SiteUpdating
-		case !c.State.IsOK():
-			return SiteDegraded
+		if !c.State.IsOK() && c.State != CheckInterrupted {
+			failed = append(failed, c)
 		}
 	}
-	return verdict
+	for _, name := range CheckNames {
+		if !slices.ContainsFunc(h.Checks, func(c Check) bool { return c.Name == name }) {
+			failed = append(failed, h.Check(name))
+		}
+	}
+	return failed
+}
+
+// IsInterrupted reports whether a planned change interrupts a check, whether or not others have failed.
+func (h Health) IsInterrupted() bool {
+	return slices.ContainsFunc(h.Checks, func(c Check) bool { return c.State == CheckInterrupted })
+}
+
+// MarshalJSON adds the verdict, for scripts. Decoding ignores it.
+func (h Health) MarshalJSON() ([]byte, error) {
+	type fields Health
+	if h.Checks == nil {
+		h.Checks = []Check{}
+	}
+	return json.Marshal(struct {
+		Verdict SiteVerdict `json:"verdict"`
+		fields
+	}{h.Verdict(), fields(h)})
 }
 
 // Check returns the check with this name. Its state is [CheckUnknown] if there is none.

@@ -139,14 +139,14 @@ func WriteStatus(w io.Writer, s Status) error {
 	if s.DiskUnlockHint == HintEncrypt {
 		rows = append(rows, []string{"disk", diskUnlockHints[HintEncrypt]})
 	}
-	switch {
-	case s.Healthy() && s.IsSiteDegraded():
-		rows = append(rows, []string{"health", "the node works, but its site is degraded"})
-	case s.Healthy():
-		rows = append(rows, []string{"health", "healthy"})
+	if s.Site != "" {
+		rows = append(rows, []string{"health", describeHealth(s.Health)})
 	}
-	for _, c := range s.Conditions {
-		rows = append(rows, []string{string(c.Severity), c.Title() + ": " + c.String()})
+	for _, f := range s.Faults() {
+		rows = append(rows, []string{string(f.Severity), f.Title() + ": " + f.String()})
+		for _, c := range f.Consequences {
+			rows = append(rows, []string{"", "- " + c.Title() + ": " + c.String()})
+		}
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, r := range rows {
@@ -155,29 +155,32 @@ func WriteStatus(w io.Writer, s Status) error {
 	return t.Flush()
 }
 
-// WriteWhy writes the node's conditions, and then its fault tolerance and disk protection where they are not obvious.
-// Lines are not wrapped, so that commands can be copied from them.
+// describeHealth returns the verdict and the names of the failed checks.
+func describeHealth(h Health) string {
+	var failed []string
+	for _, c := range h.Failed() {
+		failed = append(failed, string(c.Name))
+	}
+	if len(failed) == 0 {
+		return string(h.Verdict())
+	}
+	return fmt.Sprintf("%s (%s)", h.Verdict(), strings.Join(failed, ", "))
+}
+
+const noSite = "This machine has no site yet."
+
+// WriteWhy writes the verdict, the checks and the faults, and then the fault tolerance and the disk protection where they
+// are not obvious. Lines are not wrapped, so that commands can be copied from them.
 func WriteWhy(w io.Writer, s Status) error {
 	var b printer
-	switch {
-	case s.Healthy() && s.IsSiteDegraded():
-		b.line("This node works, but its site is degraded.")
-	case s.Healthy():
-		b.line("This node is healthy.")
+	if s.Site == "" {
+		b.line(noSite)
+	} else {
+		b.line("The site is %s.", s.Health.Verdict())
+		b.checks(s.Health.Checks)
 	}
-	for _, c := range s.Conditions {
-		b.paragraph()
-		heading := fmt.Sprintf("%s: %s", c.Severity, c.Title())
-		if c.Hostname != "" {
-			heading += " (" + c.Hostname + ")"
-		}
-		b.line("%s\n  %s", oneLine.Replace(heading), oneLine.Replace(c.Message))
-		if c.Remedy != "" {
-			b.line("  %s", oneLine.Replace(c.Remedy))
-		}
-		if url := c.Type.URL(); url != "" && c.Severity != condition.Pending {
-			b.line("  See %s", url)
-		}
+	for _, f := range s.Faults() {
+		b.fault(f)
 	}
 	var notes []string
 	if s.Masters == 2 { // the number alone does not show whether either of the two may fail
@@ -195,6 +198,43 @@ func WriteWhy(w io.Writer, s Status) error {
 		b.line("%s", oneLine.Replace(note))
 	}
 	return b.flush(w)
+}
+
+func (p *printer) checks(all []Check) {
+	p.paragraph()
+	for _, c := range all {
+		row := fmt.Sprintf("%-13s %-13s %s", c.Name, c.State, strings.Join(c.Subjects, ", "))
+		p.line("  %s", strings.TrimSpace(oneLine.Replace(row)))
+	}
+}
+
+func (p *printer) fault(f Fault) {
+	indented := func(indent, text string) {
+		if text != "" {
+			p.line("%s%s", indent, oneLine.Replace(text))
+		}
+	}
+	p.paragraph()
+	indented("", string(f.Severity)+": "+heading(f.Report))
+	indented("  ", f.Message)
+	indented("  ", f.Remedy)
+	if f.Severity != condition.Pending {
+		indented("  See ", f.Type.URL())
+	}
+	if len(f.Consequences) > 0 {
+		p.line("  Consequences:")
+	}
+	for _, c := range f.Consequences {
+		indented("  - ", heading(c)+": "+c.Message)
+		indented("    ", c.Remedy)
+	}
+}
+
+func heading(r condition.Report) string {
+	if r.Hostname == "" {
+		return r.Title()
+	}
+	return r.Title() + " (" + r.Hostname + ")"
 }
 
 // printer buffers text output, so that it is written in one call.

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -33,7 +35,21 @@ var testNodes = []Node{
 	{ID: "12D3KooWC", Phase: PhaseSearching, Path: PathNone, LastSeen: at, Reason: "unreachable"},
 }
 
+// healthWith returns a health in which all checks pass, except for c.
+func healthWith(c Check) (h Health) {
+	for _, name := range CheckNames {
+		h.Checks = append(h.Checks, Check{Name: name, State: CheckPassing})
+	}
+	h.Checks[slices.Index(CheckNames, c.Name)] = c
+	return h
+}
+
 var testStatus = Status{
+	Health: healthWith(Check{
+		Name: CheckNodes, State: CheckFailing, Subjects: []string{"n3"},
+		Causes: condition.NodeUnreachable.New("duration", 250*time.Second).About("12D3KooWC").List().
+			Explain(func(string) string { return "n3" }),
+	}),
 	ID: "12D3KooWA", Hostname: "n1", Site: "5a17e", Phase: PhaseRunning, Role: roles.MasterInit, Address: "10.1.0.1",
 	Coordinator: "12D3KooWA", CoordinatorHostname: "n1",
 	Voters: []string{"12D3KooWA", "12D3KooWB", "12D3KooWC"}, Quorum: true, Members: 4, Generation: 0, Index: 42,
@@ -77,7 +93,9 @@ func TestTextOutput_MatchesGoldenFiles(t *testing.T) {
 		"why.txt":        func(w io.Writer) error { return WriteWhy(w, testStatus) },
 		"why_unhealthy.txt": func(w io.Writer) error {
 			lost := condition.QuorumLost.New("required", 2, "total", 3, "missing", 1, "nodes", []string{"n2", "n3"})
-			return WriteWhy(w, Status{Phase: PhaseRunning, Conditions: lost.List().RootCauses(nil)})
+			return WriteWhy(w, Status{Site: "5a17e", Health: healthWith(Check{
+				Name: CheckLedger, State: CheckFailing, Causes: lost.List().Explain(nil),
+			})})
 		},
 		"status_starting.txt": func(w io.Writer) error {
 			return WriteStatus(w, Status{
@@ -212,22 +230,28 @@ func TestWriteWhy_DescribesFaultToleranceAndDiskProtection(t *testing.T) {
 	} {
 		require.NoError(t, WriteWhy(&out, s))
 	}
-	golden(t, "why_protection.txt", out.String())
+	notes := strings.NewReplacer(noSite+"\n\n", "", noSite+"\n", "").Replace(out.String())
+	golden(t, "why_protection.txt", notes)
 }
 
-func TestStatus_IsHealthyWhenRunningWithoutErrors(t *testing.T) {
-	require.True(t, testStatus.Healthy(), "warnings and pending conditions do not count")
-	require.False(t, Status{Phase: PhaseInstalling}.Healthy())
-	require.False(t, Status{Phase: PhaseRunning, Conditions: condition.List{{Code: condition.DiskFull}}.RootCauses(nil)}.Healthy())
+func TestVerdict_IsTheSameInEveryOutput(t *testing.T) {
+	for state, want := range map[CheckState]string{
+		CheckPassing: "healthy", CheckNotApplicable: "healthy", CheckInterrupted: "updating",
+		CheckUnknown: "degraded", CheckFailing: "degraded", "from the future": "degraded",
+	} {
+		s := Status{Site: "5a17e", Health: healthWith(Check{Name: CheckVIP, State: state})}
+		var out bytes.Buffer
+		require.NoError(t, WriteWhy(&out, s))
+		require.NoError(t, WriteStatus(&out, s))
+		require.NoError(t, WriteJSON(&out, s))
+		require.Regexp(t, fmt.Sprintf(`(?s)^The site is %s\..*health +%[1]s.*"verdict": "%[1]s"`, want), out.String())
+	}
 }
 
-func TestWriteWhy_DoesNotCallADegradedSiteHealthy(t *testing.T) {
-	s := Status{Phase: PhaseRunning, Conditions: condition.MasterSlotsOpen.New().List().RootCauses(nil)}
-	var out bytes.Buffer
-	require.NoError(t, WriteWhy(&out, s))
-	require.NoError(t, WriteStatus(&out, s))
-	require.Contains(t, out.String(), "degraded")
-	require.NotContains(t, out.String(), "healthy")
+func TestHealth_IgnoresVerdictWithoutChecks(t *testing.T) {
+	var h Health
+	require.NoError(t, json.Unmarshal([]byte(`{"verdict":"healthy"}`), &h))
+	require.Equal(t, SiteDegraded, h.Verdict())
 }
 
 func TestWriteStatus_MentionsAnUnencryptedDisk(t *testing.T) {

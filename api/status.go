@@ -46,11 +46,3 @@ type Status struct {
 	// DiskUnlockHint is empty if the disk is protected, or if the machine runs its own operating system.
 	DiskUnlockHint DiskUnlockHint `json:"disk_unlock_hint"`
 }
-
-// IsSiteDegraded reports whether the node sees that its site lacks its application, a member or its redundancy.
-func (s Status) IsSiteDegraded() bool { return len(s.Conditions.Degrading()) > 0 }
-
-// Healthy reports whether the node is running and has no condition that is an error. Its site may still be degraded.
-func (s Status) Healthy() bool {
-	return s.Phase == PhaseRunning && len(s.Conditions.WithSeverity(condition.Error)) == 0
-}

@@ -16,12 +16,11 @@ type Summary struct {
 	Proof    []byte `json:"proof,omitempty"`
 	IsMaster bool   `json:"master"`
 
-	// Healthy means that the site does its job: it is not degraded, every node is ready, nothing has halted or failed,
-	// and the responding node reports no error.
-	Healthy bool `json:"healthy"`
-	Quorum  bool `json:"quorum"`
-	Nodes   int  `json:"nodes"`
-	Ready   int  `json:"ready"`
+	// Health has no causes and no workloads. They change often, and each change of a summary crosses the uplink.
+	Health Health `json:"health"`
+	Quorum bool   `json:"quorum"`
+	Nodes  int    `json:"nodes"`
+	Ready  int    `json:"ready"`
 	// Pending counts the machines that wait for an approval.
 	Pending int `json:"pending,omitempty"`
 	// Versions counts the nodes by the version of their OS image or, if they have none, as muster-VERSION.
@@ -38,6 +37,6 @@ type Summary struct {
 	ConfigState ConfigurationState `json:"config_state,omitempty"`
 	// Drift counts the settings that differ from the policy, and the nodes that deviate from the site's configuration.
 	Drift int `json:"drift"`
-	// Conditions are the most severe ones.
+	// Conditions start with the root causes of the failed checks. The most severe of the others follow.
 	Conditions condition.Reports `json:"conditions"`
 }

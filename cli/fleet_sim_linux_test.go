@@ -21,6 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/apitest"
 	"github.com/muster-edge/muster/cli/clitest"
 	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/node/server/access"
@@ -203,7 +204,7 @@ func (m *simMachine) handlers(secret token.Token) []api.Handler {
 		api.Handle(api.GetSummary, func(context.Context, api.Empty) (api.Summary, error) {
 			return api.Summary{
 				Site: m.site, Proof: cmp.Or(m.rotated, &secret).ProveSite(m.id, m.site),
-				IsMaster: true, Healthy: true, Quorum: true,
+				IsMaster: true, Health: apitest.Health(), Quorum: true,
 				Nodes: 1, Ready: 1, Versions: map[string]int{"v8": 1}, Config: "4f1c09aa",
 			}, nil
 		}),

@@ -24,7 +24,7 @@ import (
 const (
 	// maxFullTable is the number of sites above which the table omits the quiet ones.
 	maxFullTable = 30
-	// metricsMinAge is the minimum time between two calls to a site for the fleet's metrics.
+	// metricsMinAge is [fleet.Monitor.MinAge] for the fleet's metrics.
 	metricsMinAge = 5 * time.Minute
 	maxScrapers   = 16
 	maxCSVSize    = 8 << 20

@@ -102,6 +102,7 @@ Exit codes: 0 all sites match, 1 a change has failed or made a site worse,
 	c.Flags().DurationVar(&opts.OfflineTimeout, "offline-timeout", unreachableTimeout,
 		"how long a site may be offline during its own change")
 	c.Flags().DurationVar(&opts.Timeout, "timeout", time.Hour, "how long to wait for a site to finish")
+	c.Flags().DurationVar(&opts.Soak, "soak", time.Minute, "how long to wait after a ring before checking its health again")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if opts.OfflineTimeout <= 0 || opts.Timeout <= 0 {
 			return cmdutil.UsageError(errors.New("--timeout and --offline-timeout must be positive"))

@@ -70,7 +70,7 @@ func isLaptop(c *cobra.Command) bool {
 	return errors.Is(err, fs.ErrNotExist) && !c.Flags().Changed(cmdutil.RunDirFlag) && len(cfg.Sites()) > 0
 }
 
-// uiMinAge is the minimum time between two calls to a site for the fleet page.
+// uiMinAge is [fleet.Monitor.MinAge] for the fleet page.
 const uiMinAge = 30 * time.Second
 
 // monitoredFleet implements [ui.Fleet].

@@ -6,22 +6,26 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/cli/cmdutil"
 )
 
-// errUnhealthy sets the exit code of `muster why`. It has no text, because the conditions have been printed.
-var errUnhealthy = &api.ExitError{Code: api.ExitFailed, Err: errors.New("")}
+// errDegraded sets the exit code of `muster why`. It has no text, because the conditions have been printed.
+var errDegraded = &api.ExitError{Code: api.ExitFailed, Err: errors.New("")}
 
 func newWhyCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "why", Args: cobra.NoArgs, SuggestFor: []string{"health"},
-		Short: "Show what is wrong or pending on this node, and how to fix it",
-		Long: `Show the conditions of this node and of its site, each with its severity, type,
-reason, message and remedy. In scripts, match the type and the severity. Reasons
-and messages can change in any release.
+		Short: "Show whether the site is healthy, what is wrong, and how to fix it",
+		Long: `Show the verdict on the site and its checks. Then show each root cause, with its
+remedy and its consequences, and this node's other conditions.
 
-The exit code is 0 if the node is healthy, and 1 if it is not running or has a
-condition with the severity "error". A degraded site alone does not change it.`,
+JSON and YAML list the conditions, each root cause before its consequences. Match
+the type and the severity: reasons and messages can change in any release.
+` + "`muster status -o json`" + ` has the verdict and the checks.
+
+The exit code is 0 if the site is healthy or updating, and 1 if it is degraded or
+the machine has no site.`,
 		Example: `  muster why
   muster why -o json | jq -r '.[].type'`,
 	}
@@ -32,12 +36,16 @@ condition with the severity "error". A degraded site alone does not change it.`,
 			return err
 		}
 		if output.IsStructured() {
-			err = output.Encode(c.OutOrStdout(), s.Conditions)
+			all := condition.Reports{}
+			for _, f := range s.Faults() {
+				all = append(append(all, f.Report), f.Consequences...)
+			}
+			err = output.Encode(c.OutOrStdout(), all)
 		} else {
 			err = api.WriteWhy(c.OutOrStdout(), s)
 		}
-		if err == nil && !s.Healthy() {
-			return errUnhealthy
+		if err == nil && s.Health.Verdict() == api.SiteDegraded {
+			return errDegraded
 		}
 		return err
 	}

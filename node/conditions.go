@@ -179,7 +179,10 @@ func (v siteView) identityConflicts() (all condition.List) {
 func (v siteView) unexplainedAbsences() []roles.NodeID {
 	var ids []roles.NodeID
 	for _, m := range v.state.ActiveMembers() {
-		explains := func(c condition.Condition) bool { return c.Node == string(m.ID) && c.Code.DegradesSite() }
+		explains := func(c condition.Condition) bool {
+			isAboutLoss := c.Type == condition.TypeControlPlaneDegraded || c.Code == condition.ReplacementBlocked
+			return c.Node == string(m.ID) && isAboutLoss
+		}
 		if !slices.ContainsFunc(v.waiting, explains) {
 			ids = append(ids, m.ID)
 		}

@@ -203,13 +203,6 @@ func TestSiteConditions_DegradeTheSiteButNotTheNode(t *testing.T) {
 			v.state.Policy.HA, v.state.Policy.AdditionalMasters = true, 1
 			c.change(&v)
 			require.Equal(t, c.want, v.conditions().Codes())
-
-			all := append(condition.RestartQueued.New().List(), v.conditions()...)
-			status := api.Status{Phase: api.PhaseRunning, Conditions: all.RootCauses(nil)}
-			require.True(t, status.Healthy())
-			summary := summarize(status, []api.Node{{Ready: true}}, api.Rollout{}, api.Configuration{})
-			require.Equal(t, c.want == nil, summary.Healthy)
-			require.Equal(t, append(c.want, condition.RestartQueued)[0], summary.Conditions[0].Code)
 		})
 	}
 }

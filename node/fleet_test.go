@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/apitest"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/cli/remote"
@@ -171,24 +172,32 @@ func TestConfiguredUser_ReachesMachineWithoutSite(t *testing.T) {
 	}))
 	summary, err := laptop.Summary(t.Context(), "shop", waitFor)
 	require.NoError(t, err)
-	require.False(t, summary.Healthy)
+	require.Equal(t, api.SiteDegraded, summary.Health.Verdict())
 	require.NotEmpty(t, summary.Conditions)
 	require.True(t, a.tokens.Current().SiteKey().Verify(member.ID, "", summary.Proof))
 }
 
-// A new shop has no application until it gets its values. The master that answers need not be the coordinator.
-func TestSummarize_SiteWithoutItsValuesIsNotHealthy(t *testing.T) {
-	progress := api.Rollout{Conditions: condition.ValuesLost.New().List().Explain(nil)}
-	s := summarize(api.Status{Phase: api.PhaseRunning}, []api.Node{{Ready: true}}, progress, api.Configuration{})
-	require.False(t, s.Healthy)
+func TestSummarize_StartsWithRootCauseAndOmitsDetails(t *testing.T) {
+	status := api.Status{
+		ID: "a", Conditions: condition.List{condition.QuorumLost.New(), condition.RestartQueued.New()}.RootCauses(nil),
+		Health: apitest.Health(apitest.Failing(api.CheckNodes, condition.NodeUnreachable.New().About("b"))),
+	}
+	status.Health.Workloads = []api.Workload{{Name: "till"}}
+	s := summarize(status, nil, api.Rollout{}, api.Configuration{})
+	want := api.Check{Name: api.CheckNodes, State: api.CheckFailing, Subjects: []string{"b"}}
+	require.Equal(t, apitest.Health(want), s.Health)
+	require.Len(t, s.Conditions, 3)
+	require.Equal(t, condition.NodeUnreachable, s.Conditions[0].Code)
+	require.Equal(t, condition.QuorumLost, s.Conditions[1].Code)
 }
 
 func TestSummarize_ReportsApplication(t *testing.T) {
-	for state, healthy := range map[rollout.ApplicationMode]bool{rollout.ModeTrial: true, rollout.ModeFailed: false} {
-		progress := api.Rollout{Application: &api.RolloutApplication{Version: "v9", State: state}}
-		s := summarize(api.Status{Phase: api.PhaseRunning}, []api.Node{{Ready: true}}, progress, api.Configuration{})
-		require.Equal(t, "v9", s.Application)
-		require.Equal(t, state, s.ApplicationState)
-		require.Equal(t, healthy, s.Healthy, state)
+	progress := api.Rollout{
+		Application: &api.RolloutApplication{Version: "v9", State: rollout.ModeFailed},
+		Conditions:  condition.ValuesLost.New().List().Explain(nil),
 	}
+	s := summarize(api.Status{}, nil, progress, api.Configuration{})
+	require.Equal(t, "v9", s.Application)
+	require.Equal(t, rollout.ModeFailed, s.ApplicationState)
+	require.Equal(t, progress.Conditions, s.Conditions)
 }

@@ -10,7 +10,6 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/trial"
-	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // summary serves [api.GetSummary]. It works without a site, so that users can see why none forms.
@@ -77,19 +76,18 @@ func summarize(status api.Status, nodes []api.Node, progress api.Rollout, config
 	if app := progress.Application; app != nil {
 		s.Application, s.ApplicationState = app.Version, app.State
 	}
-	all := slices.Concat(status.Conditions, progress.Conditions, configuration.Conditions)
+	for _, c := range status.Health.Checks {
+		c.Causes = nil
+		s.Health.Checks = append(s.Health.Checks, c)
+	}
+	s.Conditions = summaryConditions(status, nodes, slices.Concat(progress.Conditions, configuration.Conditions))
 	for _, n := range nodes {
 		version := fmt.Sprintf("%.64s", cmp.Or(n.ImageVersion, "muster-"+cmp.Or(n.Version, "unknown")))
 		if s.Versions[version] > 0 || len(s.Versions) < api.MaxSummaryVersions {
 			s.Versions[version]++
 		}
-		isReported := func(r condition.Report) bool { return r.Node == n.ID }
-		switch {
-		case n.Ready:
+		if n.Ready {
 			s.Ready++
-		case n.ID != status.ID && n.Condition.Code != "" && !slices.ContainsFunc(all, isReported):
-			n.Condition.Hostname = n.Hostname
-			all = append(all, n.Condition)
 		}
 	}
 	for _, r := range status.Conditions {
@@ -98,24 +96,34 @@ func summarize(status api.Status, nodes []api.Node, progress api.Rollout, config
 		}
 	}
 	s.Drift += len(configuration.Drift)
-	halted := s.Rollout == rollout.PhaseHalted || configuration.State == api.ConfigurationHalted
-	failed := halted || s.ApplicationState == rollout.ModeFailed // it stays failed after `muster rollout stop`
-	isComplete := s.Ready == s.Nodes && len(all.Degrading()) == 0
-	s.Healthy = status.Healthy() && isComplete && !failed
-	slices.SortStableFunc(all, func(a, b condition.Report) int { return urgency(a) - urgency(b) })
-	s.Conditions = append(condition.Reports{}, all[:min(len(all), api.MaxSummaryConditions)]...)
 	return s
 }
 
-// urgency ranks a summary's conditions, lowest first. The fleet view shows the first as the reason for a site's state.
-func urgency(r condition.Report) int {
-	switch {
-	case r.Severity == condition.Error:
-		return 0
-	case r.Code.DegradesSite():
-		return 1
-	case r.Severity == condition.Pending:
-		return 2
+// summaryConditions returns [api.Summary.Conditions]. The fleet view shows the first as the reason for a site's state.
+// changes are the conditions of the rollout and of the configuration.
+func summaryConditions(status api.Status, nodes []api.Node, changes condition.Reports) condition.Reports {
+	var causes, others condition.Reports
+	for _, f := range status.Faults() {
+		if f.Check != "" {
+			causes = append(causes, f.Report)
+		} else {
+			others = append(others, f.Report)
+		}
+		others = append(others, f.Consequences...)
 	}
-	return 3
+	for _, r := range changes {
+		if !causes.Has(r.Code) {
+			others = append(others, r)
+		}
+	}
+	for _, n := range nodes {
+		isAbout := func(r condition.Report) bool { return r.Node == n.ID }
+		isReported := slices.ContainsFunc(causes, isAbout) || slices.ContainsFunc(others, isAbout)
+		if !n.Ready && !n.Condition.IsZero() && !isReported {
+			n.Condition.Hostname = n.Hostname
+			others = append(others, n.Condition)
+		}
+	}
+	all := slices.Concat(causes, others.BySeverity())
+	return append(condition.Reports{}, all[:min(len(all), api.MaxSummaryConditions)]...)
 }

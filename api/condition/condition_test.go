@@ -221,12 +221,11 @@ reason that it does not know as a warning, with the type that the other node gav
 
 | Severity | Meaning |
 |---|---|
-| error | The node or the site does not do its job. ` + "`muster why`" + ` exits with 1. |
+| error | The node or the site does not do its job. |
 | pending | An operation is in progress, or waits for something that is expected to happen. |
 | warning | The node works, but it or the site needs attention. |
 
-A site is *degraded* while it lacks its application, a member or its redundancy. Those conditions are warnings, because
-they are no fault of the node that reports them.
+[Checks](../explanation/health.md), not conditions, decide whether a site is healthy. Conditions explain a failed check.
 
 ## Types
 

@@ -11,7 +11,7 @@ import (
 type Severity string
 
 const (
-	// Error means that the node or the site is not working. `muster why` exits with 1.
+	// Error means that the node or the site is not working.
 	Error Severity = "error"
 	// Warning means that the node works, but it or the site needs attention.
 	Warning Severity = "warning"
@@ -30,15 +30,14 @@ type Definition struct {
 	Severity Severity
 	Message  string
 	// Remedy is the next step for the user. It is empty if none is needed, or if the code does not establish the cause.
+	// Write each command in backticks, as root would run it on the node that the condition is about. If it runs
+	// elsewhere, say so directly after it: "on {@node}", "on a master". [Reader.Remedy] adapts it for other readers.
 	Remedy string
 	// SiteWide marks a condition of the site. As a cause, it explains conditions about any node.
 	SiteWide bool
 	// NodeLocal marks an error that affects only the node that it is about. Other nodes report it as a warning, so that
 	// a worker cannot make the coordinator unhealthy with its configuration or its facts.
 	NodeLocal bool
-	// Degrades marks a condition under which the site lacks its application, a member or its redundancy. It is
-	// independent of the severity, and so of the health of the node that reports it.
-	Degrades bool
 	// Causes are the codes of which this one is only a consequence. It is suppressed while one of them is present.
 	Causes []Code
 }
@@ -81,9 +80,6 @@ func (code Code) IsDefined() bool {
 
 // IsSiteWide reports whether the code is about the site, and not about one node.
 func (code Code) IsSiteWide() bool { return definitions[code].SiteWide }
-
-// DegradesSite reports whether a site with this condition is degraded; see [Definition.Degrades].
-func (code Code) DegradesSite() bool { return definitions[code].Degrades }
 
 // ArgNames returns the sorted names of the placeholders in the message and the remedy.
 func (d Definition) ArgNames() []string {

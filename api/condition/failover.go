@@ -47,13 +47,13 @@ var (
 		Causes:  []Code{LinkDown},
 	})
 	VolumesLost = define(Definition{
-		Code: "VolumesLost", Type: TypeWorkloadFailover, Severity: Warning, Degrades: true,
+		Code: "VolumesLost", Type: TypeWorkloadFailover, Severity: Warning,
 		Message: "The node has left the site with its local volumes, so their pods cannot run: {claims} " +
 			"({count} in total).",
 		Remedy: "To delete their claims and pods, run `muster node remove {id}` on a master.",
 	})
 	VolumesDeleting = define(Definition{
-		Code: "VolumesDeleting", Type: TypeWorkloadFailover, Severity: Pending, Degrades: true,
+		Code: "VolumesDeleting", Type: TypeWorkloadFailover, Severity: Pending,
 		Message: "The claims and pods of the removed node's local volumes are being deleted.",
 		Remedy:  "If this lasts, look for a terminating claim with `kubectl get pvc -A`, and check its finalizers.",
 	})

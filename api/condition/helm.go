@@ -72,7 +72,7 @@ var (
 			"previous one.",
 	})
 	ValuesLost = define(Definition{
-		Code: "ValuesLost", Type: TypeApplicationDegraded, Severity: Warning, Degrades: true,
+		Code: "ValuesLost", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "The application is not installed, updated or repaired, because the coordinator does not have the " +
 			"site's values.",
 		Remedy: "Run `muster sites apply` in a fleet, or else `muster config apply` with your copy of the site's " +

@@ -122,7 +122,7 @@ const datastoreTooNewMessage = "K3s is not serving. A newer K3s version has modi
 // Conditions of the tiebreaker of a site with two masters.
 var (
 	TiebreakerStateLost = define(Definition{
-		Code: "TiebreakerStateLost", Type: TypeTiebreakerDegraded, Severity: Warning, Degrades: true,
+		Code: "TiebreakerStateLost", Type: TypeTiebreakerDegraded, Severity: Warning,
 		Message: "The tiebreaker on {@store} lost its state. It will be recreated automatically after both masters " +
 			"are serving.",
 	})
@@ -154,13 +154,13 @@ var (
 		Remedy:  "Run `muster sites apply` in a fleet, or else `muster config apply` with the complete line in p2p.witness.",
 	})
 	WitnessNotVoting = define(Definition{
-		Code: "WitnessNotVoting", Type: TypeTiebreakerDegraded, Severity: Warning, SiteWide: true, Degrades: true,
+		Code: "WitnessNotVoting", Type: TypeTiebreakerDegraded, Severity: Warning, SiteWide: true,
 		Message: "The site's witness does not vote yet, so the site may not survive the loss of a master.",
 		Remedy: "A new site of a fleet waits for its first `muster sites apply`. Otherwise, if this lasts, check that " +
 			"both masters are online and can reach the witness.",
 	})
 	WitnessUnreachable = define(Definition{
-		Code: "WitnessUnreachable", Type: TypeTiebreakerDegraded, Severity: Warning, Degrades: true,
+		Code: "WitnessUnreachable", Type: TypeTiebreakerDegraded, Severity: Warning,
 		Message: "The witness at {address} has not responded for {duration}: {error}. " +
 			"If a master fails now, writes stop until the master or the witness is back.",
 		Remedy: "Check the witness, or put its new address or another witness in p2p.witness.",

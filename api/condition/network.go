@@ -114,24 +114,24 @@ var (
 		Remedy: "Replace the cable, or use another switch port.",
 	})
 	VIPWithoutMajority = define(Definition{
-		Code: "VIPWithoutMajority", Type: TypeVIPUnavailable, Severity: Warning, SiteWide: true, Degrades: true,
+		Code: "VIPWithoutMajority", Type: TypeVIPUnavailable, Severity: Warning, SiteWide: true,
 		Message: "The virtual IP {address} is down, as far as this node can see. A master holds it only while it " +
 			"reaches a majority of: {voters}.",
 		Remedy: "Check their power and their network. Applications still respond on the nodes' own addresses.",
 		Causes: []Code{LedgerUnreachable, LinkDown},
 	})
 	VIPUnusable = define(Definition{
-		Code: "VIPUnusable", Type: TypeVIPUnavailable, Severity: Warning, Degrades: true,
+		Code: "VIPUnusable", Type: TypeVIPUnavailable, Severity: Warning,
 		Message: "The virtual IP {address} is down, because the master with its lease cannot serve it: {error}.",
 		Remedy:  "Check the masters' cables, and that kubevip.eip and kubevip.interface match their network.",
 	})
 	VIPInUse = define(Definition{
-		Code: "VIPInUse", Type: TypeVIPUnavailable, Severity: Warning, Degrades: true,
+		Code: "VIPInUse", Type: TypeVIPUnavailable, Severity: Warning,
 		Message: "The virtual IP {address} is down, because the device with the MAC address {mac} uses it.",
 		Remedy:  vipConflictRemedy,
 	})
 	VIPShared = define(Definition{
-		Code: "VIPShared", Type: TypeVIPUnavailable, Severity: Warning, Degrades: true,
+		Code: "VIPShared", Type: TypeVIPUnavailable, Severity: Warning,
 		Message: "The device with the MAC address {mac} has also taken the virtual IP {address}. Clients may reach it " +
 			"instead of the site, and no other master can take the address over.",
 		Remedy: vipConflictRemedy,

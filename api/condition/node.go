@@ -41,7 +41,7 @@ var (
 			"bootstrap from this node.",
 	})
 	IdentityConflict = define(Definition{
-		Code: "IdentityConflict", Type: TypeIdentityConflict, Severity: Error, NodeLocal: true, Degrades: true,
+		Code: "IdentityConflict", Type: TypeIdentityConflict, Severity: Error, NodeLocal: true,
 		Message: "Another running machine has this node's key.",
 		Remedy:  "Shut down one of the two machines, or wipe its state directory.",
 	})
@@ -101,26 +101,26 @@ func definePhase(code Code, t Type, message string) Code {
 // Conditions of other nodes.
 var (
 	NodeUnreachable = define(Definition{
-		Code: "NodeUnreachable", Type: TypeNodeUnreachable, Severity: Warning, Degrades: true,
+		Code: "NodeUnreachable", Type: TypeNodeUnreachable, Severity: Warning,
 		Message: "The node has been unreachable for {duration}.",
 		Remedy:  "Check its power and its network.",
 		Causes:  []Code{LinkDown},
 	})
 	NodeNotSeen = define(Definition{
-		Code: "NodeNotSeen", Type: TypeNodeUnreachable, Severity: Warning, Degrades: true,
+		Code: "NodeNotSeen", Type: TypeNodeUnreachable, Severity: Warning,
 		Message: "The node has been unreachable since this agent started.",
 		Remedy:  "Check its power and its network.",
 		Causes:  []Code{LinkDown},
 	})
 	FounderUnreachable = define(Definition{
-		Code: "FounderUnreachable", Type: TypeNodeUnreachable, Severity: Warning, Degrades: true,
+		Code: "FounderUnreachable", Type: TypeNodeUnreachable, Severity: Warning,
 		Message: "This initial master has not started in its role yet, and has been unreachable for {duration}.",
 		Remedy:  "Check its power and its network.",
 		Causes:  []Code{LinkDown},
 	})
 	// PeerFailing quotes the peer's condition, so that a peer cannot make this node unhealthy or hide its conditions.
 	PeerFailing = define(Definition{
-		Code: "PeerFailing", Type: TypeAgentDegraded, Severity: Warning, Degrades: true,
+		Code: "PeerFailing", Type: TypeAgentDegraded, Severity: Warning,
 		Message: "The node reports an error: {report}",
 	})
 )

@@ -9,31 +9,31 @@ var (
 		Causes:  []Code{LinkDown},
 	})
 	RebootedMasterMissing = define(Definition{
-		Code: "RebootedMasterMissing", Type: TypeControlPlaneDegraded, Severity: Pending, Degrades: true,
+		Code: "RebootedMasterMissing", Type: TypeControlPlaneDegraded, Severity: Pending,
 		Message: "The master has rebooted and is not back yet.",
 		Remedy:  "If it is permanently lost, run `muster node replace {@node}`.",
 	})
 	ReplacementScheduled = define(Definition{
-		Code: "ReplacementScheduled", Type: TypeControlPlaneDegraded, Severity: Warning, Degrades: true,
+		Code: "ReplacementScheduled", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "The master has been unreachable for {duration}. After {timeout} another node is promoted to " +
 			"replace it.",
 		Remedy: "Check its power and its network.",
 		Causes: []Code{LinkDown},
 	})
 	ReplacementManual = define(Definition{
-		Code: "ReplacementManual", Type: TypeControlPlaneDegraded, Severity: Warning, Degrades: true,
+		Code: "ReplacementManual", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "The master is unreachable. {@successor} would replace it after {timeout}, but p2p.dynamic_roles is " +
 			"false.",
 		Remedy: "Run `muster node replace {@node}`.",
 		Causes: []Code{LinkDown},
 	})
 	ReplacementDisabled = define(Definition{
-		Code: "ReplacementDisabled", Type: TypeControlPlaneDegraded, Severity: Warning, Degrades: true,
+		Code: "ReplacementDisabled", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "The master is unreachable. It would be replaced after {timeout}, but p2p.dynamic_roles is false.",
 		Causes:  []Code{LinkDown},
 	})
 	ReplacementBlocked = define(Definition{
-		Code: "ReplacementBlocked", Type: TypeRoleChangeBlocked, Severity: Warning, Degrades: true,
+		Code: "ReplacementBlocked", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "The master is unreachable and cannot be replaced now.",
 		Causes:  []Code{LinkDown},
 	})

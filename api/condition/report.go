@@ -97,7 +97,7 @@ func (l List) RootCauses(names Names) Reports {
 				continue
 			}
 			duplicate := slices.ContainsFunc(l[:i], c.Equal)
-			if !duplicate && !slices.ContainsFunc(l, c.isCausedBy) {
+			if !duplicate && !slices.ContainsFunc(l, c.IsCausedBy) {
 				reports = append(reports, c.Report(names))
 			}
 		}
@@ -128,7 +128,8 @@ func (rs Reports) Paragraph() string {
 	return strings.Join(append(messages, remedies...), " ")
 }
 
-func (c Condition) isCausedBy(cause Condition) bool {
+// IsCausedBy reports whether the condition is only a consequence of cause; see [Definition.Causes].
+func (c Condition) IsCausedBy(cause Condition) bool {
 	applies := cause.Node == c.Node || definitions[cause.Code].SiteWide
 	return applies && slices.Contains(definitions[c.Code].Causes, cause.Code)
 }
@@ -159,13 +160,13 @@ func (rs Reports) WithSeverity(severities ...Severity) Reports {
 	return slices.DeleteFunc(slices.Clone(rs), func(r Report) bool { return !slices.Contains(severities, r.Severity) })
 }
 
+// BySeverity returns the errors, then the pending conditions, then the warnings.
+func (rs Reports) BySeverity() Reports {
+	return slices.Concat(rs.WithSeverity(Error), rs.WithSeverity(Pending), rs.WithSeverity(Warning))
+}
+
 // Blocking returns the errors and the pending conditions: what the node is waiting for.
 func (rs Reports) Blocking() Reports { return rs.WithSeverity(Error, Pending) }
-
-// Degrading returns the reports under which the site is degraded.
-func (rs Reports) Degrading() Reports {
-	return slices.DeleteFunc(slices.Clone(rs), func(r Report) bool { return !r.Code.DegradesSite() })
-}
 
 // Strings returns each report as one line of text.
 func (rs Reports) Strings() []string {

@@ -126,17 +126,17 @@ var (
 		Message: "The control plane is forming: {ready} of {total} masters are Ready.",
 	})
 	ControlPlaneDegraded = define(Definition{
-		Code: "ControlPlaneDegraded", Type: TypeControlPlaneDegraded, Severity: Warning, Degrades: true,
+		Code: "ControlPlaneDegraded", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "The control plane is degraded: {ready} of {total} masters are Ready.",
 		Causes:  []Code{QuorumLost, LinkDown},
 	})
 	MasterSlotsOpen = define(Definition{
-		Code: "MasterSlotsOpen", Type: TypeControlPlaneDegraded, Severity: Warning, Degrades: true,
+		Code: "MasterSlotsOpen", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "{open} of {total} master roles are unassigned.",
 		Remedy:  "Add a node, unless the site has a worker that can be promoted.",
 	})
 	MasterSlotsRequireNodes = define(Definition{
-		Code: "MasterSlotsRequireNodes", Type: TypeControlPlaneDegraded, Severity: Warning, Degrades: true,
+		Code: "MasterSlotsRequireNodes", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "{open} of {total} master roles are unassigned, and too few workers can be promoted.",
 		Remedy:  "Add nodes to the site: {missing} more.",
 	})

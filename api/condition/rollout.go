@@ -319,7 +319,7 @@ var (
 		Message: "Application {version} failed its health check. {reason}",
 	})
 	ApplicationUnhealthy = define(Definition{
-		Code: "ApplicationUnhealthy", Type: TypeApplicationDegraded, Severity: Warning, SiteWide: true, Degrades: true,
+		Code: "ApplicationUnhealthy", Type: TypeApplicationDegraded, Severity: Warning, SiteWide: true,
 		Message: "Application {version} is not healthy. {reason}",
 		Remedy:  "Inspect it with kubectl. It has passed its trial, so it is not rolled back.",
 	})
@@ -334,12 +334,12 @@ var (
 			"or `muster rollout stop` to keep {version}.",
 	})
 	ApplicationRollbackFailed = define(Definition{
-		Code: "ApplicationRollbackFailed", Type: TypeApplicationDegraded, Severity: Warning, Degrades: true,
+		Code: "ApplicationRollbackFailed", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "The rollback has not restored application {version}. A chart that could not be applied is retried.",
 		Remedy:  "Run `muster rollout start` with a fixed bundle, or inspect the application's pods with kubectl.",
 	})
 	ApplicationCannotRollBack = define(Definition{
-		Code: "ApplicationCannotRollBack", Type: TypeApplicationDegraded, Severity: Warning, Degrades: true,
+		Code: "ApplicationCannotRollBack", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "Application {version} is not rolled back: the site has no earlier one to return to, " +
 			"or a bundle sets `rollback: false`. Any of its charts that Helm has applied stay in place.",
 		Remedy: "Run `muster rollout start` with another bundle, or correct the site's values. New values retry a " +

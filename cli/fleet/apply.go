@@ -17,7 +17,7 @@ const (
 	// pollInterval is the time between two questions to a site that is changing.
 	pollInterval = 3 * time.Second
 	// settleTimeout is how long a site may stay less healthy than before once its change is over. Its nodes and pods may
-	// still be starting.
+	// still be starting, and a check takes half a minute to recover.
 	settleTimeout = 2 * time.Minute
 )
 
@@ -27,6 +27,9 @@ type ApplyOptions struct {
 	OfflineTimeout time.Duration
 	// Timeout is how long to wait for a site that responds, but does not finish.
 	Timeout time.Duration
+	// Soak is the time from the end of a ring's changes to the look at its health that lets the next ring begin. Until
+	// they expire, a site's checks may still rest on results from before the change.
+	Soak time.Duration
 	// Progress is called concurrently, with one line for the user.
 	Progress func(format string, args ...any)
 }
@@ -111,6 +114,10 @@ func (a *applier) applyRing(ctx context.Context, ring, later []*SitePlan) (reaso
 			stopped.Store(true)
 		}
 	})
+	isAwaited := slices.ContainsFunc(later, func(s *SitePlan) bool { return s.isDue })
+	if isAwaited && !stopped.Load() {
+		a.soak(ctx, ring)
+	}
 	if blockers := with(ring, StatusFailed, StatusWorse, StatusProgressing); len(blockers) > 0 {
 		return fmt.Sprintf("%s has the status %s", blockers[0].Name, blockers[0].Status)
 	}
@@ -122,6 +129,27 @@ func (a *applier) applyRing(ctx context.Context, ring, later []*SitePlan) (reaso
 		return "none of its sites has finished"
 	}
 	return ""
+}
+
+// soak waits for [ApplyOptions.Soak], and then checks the sites again that have finished in this run.
+func (a *applier) soak(ctx context.Context, ring []*SitePlan) {
+	finished := slices.DeleteFunc(with(ring, StatusDone, StatusOverridden), func(s *SitePlan) bool { return !s.wasWatched })
+	if len(finished) == 0 || a.Soak <= 0 {
+		return
+	}
+	a.Progress("Checking ring %s again in %s.", ring[0].Ring, a.Soak)
+	if process.Sleep(ctx, a.Soak) != nil {
+		return
+	}
+	ForEach(ctx, finished, func(s *SitePlan) {
+		revision := revisionNumber(s.current)
+		client, hangUp := a.Dialer.Dial(s.Name)
+		status, _, err := a.poll(ctx, client, s, revision)
+		hangUp()
+		if err != nil || status != s.Status {
+			a.watch(ctx, s, revision)
+		}
+	})
 }
 
 func (s *SitePlan) changesRelease() bool {

@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/apitest"
 	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 	"github.com/muster-edge/muster/p2p/token"
@@ -32,8 +32,8 @@ type fakeSite struct {
 	// effect is what else a change does to the site. It may be nil.
 	effect       func(*fakeSite)
 	offlineUntil time.Time
-	unhealthy    bool
-	errors       []condition.Type
+	// checks returns the checks that do not pass. It may be nil.
+	checks       func() []api.Check
 	isInvalid    bool
 	isOverridden bool
 	losesReply   bool
@@ -91,10 +91,9 @@ func (s *fakeSite) configuration(context.Context, api.Empty) (api.Configuration,
 }
 
 func (s *fakeSite) summary(context.Context, api.Empty) (api.Summary, error) {
-	summary := api.Summary{Healthy: !s.unhealthy, Nodes: 2, Ready: 2}
-	for _, t := range s.errors {
-		report := condition.Report{Condition: condition.Condition{Type: t}, Severity: condition.Error}
-		summary.Conditions = append(summary.Conditions, report)
+	summary := api.Summary{Health: apitest.Health(), Nodes: 2, Ready: 2}
+	if s.checks != nil {
+		summary.Health = apitest.Health(s.checks()...)
 	}
 	return summary, nil
 }
@@ -195,7 +194,9 @@ func (f *fakeFleet) compare(p *Plan) *Plan {
 
 // apply ends a run, and returns its exit code and the statuses in the order of the rings.
 func (f *fakeFleet) apply(ctx context.Context, p *Plan) string {
-	opts := ApplyOptions{OfflineTimeout: 10 * time.Minute, Timeout: time.Hour, Progress: func(string, ...any) {}}
+	opts := ApplyOptions{
+		OfflineTimeout: 10 * time.Minute, Timeout: time.Hour, Soak: time.Minute, Progress: func(string, ...any) {},
+	}
 	require.NoError(f.t, p.Apply(ctx, opts))
 	result := fmt.Sprint(p.ExitCode())
 	for _, s := range p.Sites {
@@ -207,7 +208,20 @@ func (f *fakeFleet) apply(ctx context.Context, p *Plan) string {
 func (f *fakeFleet) run(p Plan) string { return f.apply(f.t.Context(), f.compare(&p)) }
 
 func TestApply_PassesRingOnlyIfOneSiteFinishesAndNoneIsWorse(t *testing.T) {
-	sicken := func(s *fakeSite) { s.unhealthy, s.errors = true, append(s.errors, "New") }
+	// during puts a check into a state for a period, which counts from the start of the change.
+	during := func(state api.CheckState, from, to time.Duration) func(*fakeSite) {
+		return func(s *fakeSite) {
+			began := time.Now()
+			s.checks = func() []api.Check {
+				if elapsed := time.Since(began); elapsed < from || elapsed > to {
+					return nil
+				}
+				return []api.Check{{Name: api.CheckApplication, State: state}}
+			}
+		}
+	}
+	sicken := during(api.CheckFailing, 0, time.Hour)
+	badDisk := func() []api.Check { return failing(api.CheckDisks, "a") }
 	awayFor := func(d time.Duration) func(*fakeSite) {
 		return func(s *fakeSite) { s.offlineUntil = time.Now().Add(d) }
 	}
@@ -223,11 +237,21 @@ func TestApply_PassesRingOnlyIfOneSiteFinishesAndNoneIsWorse(t *testing.T) {
 		"all are deferred":  {ring0: []*fakeSite{{result: api.ConfigurationDeferred}}, first: "3 deferred differs"},
 		"one rolls back":    {ring0: []*fakeSite{{result: api.ConfigurationHalted}}, first: "1 failed differs"},
 		"one becomes worse": {ring0: []*fakeSite{{effect: sicken}, {}}, first: "1 worse done differs"},
+		"a check fails after the change has finished": {
+			ring0: []*fakeSite{{effect: during(api.CheckFailing, 110*time.Second, time.Hour)}}, first: "1 worse differs",
+		},
+		"a check recovers": {ring0: []*fakeSite{{effect: during(api.CheckFailing, 0, 2*time.Minute)}}, first: "0 done done"},
+		"updating for a while": {
+			ring0: []*fakeSite{{effect: during(api.CheckInterrupted, 0, 10*time.Minute)}}, first: "0 done done",
+		},
+		"keeps updating": {
+			ring0: []*fakeSite{{effect: during(api.CheckInterrupted, 0, 24*time.Hour)}}, first: "3 progressing differs",
+		},
 		"degraded before": {
-			ring0: []*fakeSite{{unhealthy: true, errors: []condition.Type{"Old"}}},
+			ring0: []*fakeSite{{checks: badDisk}},
 			first: "0 done done",
 		},
-		"degraded, and more": {ring0: []*fakeSite{{unhealthy: true, effect: sicken}}, first: "1 worse differs"},
+		"degraded, and more": {ring0: []*fakeSite{{checks: badDisk, effect: sicken}}, first: "1 worse differs"},
 		"reboots":            {ring0: []*fakeSite{{effect: awayFor(9 * time.Minute)}}, first: "0 done done"},
 		"reply is lost":      {ring0: []*fakeSite{{losesReply: true}}, first: "0 done done"},
 		"never finishes": {

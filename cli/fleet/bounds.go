@@ -30,7 +30,7 @@ func shorten[T ~string](text T, limit int) T {
 func bounded(s api.Summary) api.Summary {
 	count := func(n int) int { return min(max(n, 0), p2p.MaxMembers) }
 	b := api.Summary{
-		Site: shorten(s.Site, maxWordLength), IsMaster: s.IsMaster, Healthy: s.Healthy, Quorum: s.Quorum,
+		Site: shorten(s.Site, maxWordLength), IsMaster: s.IsMaster, Health: boundedHealth(s.Health), Quorum: s.Quorum,
 		Nodes: count(s.Nodes), Ready: count(min(s.Ready, s.Nodes)), Pending: count(s.Pending), Drift: count(s.Drift),
 		Target: shorten(s.Target, maxWordLength), Rollout: shorten(s.Rollout, maxWordLength),
 		Application: shorten(s.Application, maxWordLength), ApplicationState: shorten(s.ApplicationState, maxWordLength),
@@ -49,6 +49,24 @@ func bounded(s api.Summary) api.Summary {
 			Hostname: shorten(r.Hostname, maxWordLength), Severity: shorten(r.Severity, maxWordLength),
 			Message: Shorten(r.Message), Remedy: Shorten(r.Remedy),
 		})
+	}
+	return b
+}
+
+// maxChecks leaves room for the checks of a newer version. maxSubjectLength, in characters, fits a workload's kind,
+// namespace and name.
+const maxChecks, maxSubjectLength = 24, 150
+
+func boundedHealth(h api.Health) (b api.Health) {
+	for _, c := range h.Checks[:min(len(h.Checks), maxChecks)] {
+		check := api.Check{Name: shorten(c.Name, maxWordLength), State: api.CheckUnknown}
+		if slices.Contains(api.CheckStates, c.State) {
+			check.State = c.State
+		}
+		for _, subject := range c.Subjects[:min(len(c.Subjects), api.MaxSubjects)] {
+			check.Subjects = append(check.Subjects, shorten(subject, maxSubjectLength))
+		}
+		b.Checks = append(b.Checks, check)
 	}
 	return b
 }

@@ -37,7 +37,8 @@ func TestEntry_IsDueAfterChangeOrAnHour(t *testing.T) {
 		want    bool
 	}{
 		{time.Minute, "a:1", false},
-		{time.Minute, "a:2", false},
+		{listInterval, "a:2", false},
+		{2 * listInterval, "a:2", true},
 		{time.Minute, "", true},
 		{-time.Hour, "a:1", true},
 		{10 * time.Minute, "a:1", false},

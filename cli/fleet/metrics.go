@@ -6,6 +6,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/muster-edge/muster/api"
 )
 
 // MetricsHandler serves the metrics of the rows that get returns. A scrape calls no site.
@@ -27,6 +29,7 @@ func newRegistry(rows []Row, stale error) *prometheus.Registry {
 		valid   = gauge("muster_fleet_valid", "1 while the key and all site files can be read.")
 		up      = gauge("muster_site_up", "1 if the site is accepted and responded to the last call.", "site")
 		state   = gauge("muster_site_state", "1 for the site's state, as in `muster sites`.", "site", "state")
+		check   = gauge("muster_site_check", "1 for the state of each check.", "site", "check", "state")
 		label   = gauge("muster_site_label", "1 for each label in the site file.", "site", "label", "value")
 		seen    = gauge("muster_site_seen_timestamp_seconds", "Time of the last authenticated response.", "site")
 		nodes   = gauge("muster_site_nodes", "Number of nodes.", "site")
@@ -59,6 +62,9 @@ func newRegistry(rows []Row, stale error) *prometheus.Registry {
 		ready.WithLabelValues(r.Name).Set(float64(s.Ready))
 		quorum.WithLabelValues(r.Name).Set(number[s.Quorum])
 		drift.WithLabelValues(r.Name).Set(float64(s.Drift))
+		for _, name := range api.CheckNames {
+			check.WithLabelValues(r.Name, string(name), string(s.Health.Check(name).State)).Set(1)
+		}
 		for name, count := range s.Versions {
 			version.WithLabelValues(r.Name, name).Set(float64(count))
 		}

@@ -189,17 +189,23 @@ func (s *SitePlan) setDifferences(preview api.ConfigurationPlan) {
 // setProgress sets the status of a site that has the desired text.
 func (s *SitePlan) setProgress(summary api.Summary) {
 	c := s.current
-	isWorse := c.Revision != nil && healthOf(summary).isWorseThan(healthBefore(*c.Revision))
+	var regressions []string
+	if c.Revision != nil {
+		regressions = healthOf(summary).regressions(healthBefore(*c.Revision))
+	}
 	s.Reason = Shorten(c.Conditions.Paragraph())
 	switch {
 	case c.State == api.ConfigurationHalted:
 		s.Status = StatusFailed
 	case !c.IsFinished() && c.State != api.ConfigurationNone:
 		s.Status = StatusProgressing
-	case isWorse:
+	case len(regressions) > 0:
 		s.Status = StatusWorse
-		s.Reason = Shorten(fmt.Sprintf("It is less healthy than before its last change, with %d of %d nodes ready. %s",
-			summary.Ready, summary.Nodes, summary.Conditions[:min(len(summary.Conditions), 1)].Paragraph()))
+		s.Reason = Shorten(fmt.Sprintf("These checks are worse than before its last change: %s. %s",
+			strings.Join(regressions, ", "), summary.Conditions[:min(len(summary.Conditions), 1)].Paragraph()))
+	case summary.Health.IsInterrupted():
+		s.Status = StatusProgressing
+		s.Reason = "A planned restart or a trial interrupts its checks."
 	case c.State == api.ConfigurationDeferred:
 		s.Status = StatusDeferred
 	case c.ReleaseState == rollout.ReleaseOverridden:

@@ -19,11 +19,11 @@ import (
 // State is the state of a site, as seen from this machine.
 type State string
 
-// The states of a site.
+// The states of a site. Those of a site whose master responds are the values of [api.SiteVerdict].
 const (
 	StateConflict    State = "conflict"    // machines with its token are not the pinned ones
 	StateRescue      State = "rescue"      // a machine runs no agent, and waits to be repaired
-	StateDegraded    State = "degraded"    // it responds, and reports a problem
+	StateDegraded    State = "degraded"    // it responds, and a check has failed
 	StateRefused     State = "refused"     // it does not accept the user's key, or a relay rejects it
 	StateError       State = "error"       // the query failed for another reason
 	StateUnconfirmed State = "unconfirmed" // a master responds, but no user has accepted it
@@ -31,13 +31,14 @@ const (
 	StateUnknown     State = "unknown"     // neither the site nor any of its relays responds
 	StateForming     State = "forming"     // machines respond, but none is a master yet
 	StateNew         State = "new"         // it is not accepted, and does not respond
+	StateUpdating    State = "updating"    // a planned change interrupts a check
 	StateHealthy     State = "healthy"
 )
 
 // States lists all states, the most urgent first.
 var States = []State{
 	StateConflict, StateRescue, StateDegraded, StateRefused, StateError, StateUnconfirmed, StateOffline, StateUnknown,
-	StateForming, StateHealthy, StateNew,
+	StateForming, StateUpdating, StateHealthy, StateNew,
 }
 
 // Row is a site as `muster sites -o json` shows it.
@@ -62,12 +63,13 @@ type Row struct {
 // IsUp reports whether the pinned site responded to the last attempt.
 func (r Row) IsUp() bool { return r.Summary.Site != "" && !r.IsStale() && r.State != StateUnconfirmed }
 
-// IsQuiet reports whether the site is healthy, and has no drift, nothing outdated and no change in progress.
+// IsQuiet reports whether the site is healthy, and has no drift, nothing outdated and no unfinished change.
 func (r Row) IsQuiet() bool {
 	s := r.Summary
 	isIdle := (s.Rollout == "" || s.Rollout == rollout.PhaseDone) && s.ConfigState != api.ConfigurationProgressing
 	isCurrent := s.Drift == 0 && !r.IsOutdated
-	return r.State == StateHealthy && isCurrent && isIdle
+	hasFailedChange := s.ConfigState == api.ConfigurationHalted || s.ApplicationState == rollout.ModeFailed
+	return r.State == StateHealthy && isCurrent && isIdle && !hasFailedChange
 }
 
 // IsStale reports whether the row's summary is from an earlier attempt than the last.

@@ -25,6 +25,9 @@ const (
 	MaxAge = time.Hour
 	// listInterval is how often a [Monitor] asks the relays.
 	listInterval = 15 * time.Second
+	// changedMinAge limits the calls to a site that keeps announcing changes. Together with listInterval, it is under
+	// the minute within which a [Monitor] shows a new verdict.
+	changedMinAge = 30 * time.Second
 
 	// A site that no relay lists is dialled only briefly: it may be on this LAN, or refuse the user's key.
 	dialTimeout, absentDialTimeout = 25 * time.Second, 3 * time.Second
@@ -104,7 +107,7 @@ func (t *Table) entry(site api.Site) entry {
 type RefreshOptions struct {
 	// OnlyChanged skips the sites that responded within [MaxAge], if the relays report no change since.
 	OnlyChanged bool
-	// MinAge skips the sites that were checked more recently, unless they have joined or left the relays.
+	// MinAge skips the sites that were checked more recently, unless the relays report a change.
 	MinAge time.Duration
 	// Progress is called after each site. It may be nil.
 	Progress func(done, total int)
@@ -163,6 +166,9 @@ func (e entry) isDue(present string, opts RefreshOptions) bool {
 	if age < 0 || age >= MaxAge || (present == "") != (e.Presence == "") {
 		return true
 	}
+	if present != e.Presence && age >= changedMinAge {
+		return true
+	}
 	isSettled := e.IsUp() && e.State != StateConflict
 	isUnchanged := present != "" && present == e.Presence && isSettled
 	return age >= opts.MinAge && (!opts.OnlyChanged || !isUnchanged)
@@ -196,10 +202,8 @@ func (t *Table) check(ctx context.Context, site api.Site, s survey, last Row) Ro
 	case err == nil && site.ID == "":
 		row.State = StateUnconfirmed
 		row.Reason = strings.TrimSpace("Run `muster sites accept " + site.Name + "`. " + row.Reason)
-	case err == nil && summary.Healthy && summary.IsMaster:
-		row.State = StateHealthy
 	case err == nil && summary.IsMaster:
-		row.State = StateDegraded
+		row.State = State(summary.Health.Verdict())
 	case err == nil:
 		row.State, row.Reason = StateDegraded, "Only a worker responds. If you made it the master, run `muster --site "+
 			site.Name+" --node NAME login`. "+row.Reason
@@ -258,7 +262,7 @@ func (t *Table) query(
 type Monitor struct {
 	Table    *Table
 	Selector string
-	// MinAge is the minimum time between two calls to one site.
+	// MinAge is the time between two calls to a site that does not respond, or that no relay lists.
 	MinAge time.Duration
 
 	mu    sync.Mutex

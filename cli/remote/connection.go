@@ -87,6 +87,7 @@ func (c *Connection) Client() *api.Client {
 		name = c.node + " of " + name
 	}
 	client := api.NewRemoteClient(c.dial, name)
+	client.Site = c.site
 	if c.masterConn != nil {
 		client.Masters = c.masterConn.Client()
 	}

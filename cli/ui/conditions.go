@@ -23,8 +23,7 @@ func mergeConditions(statuses ...api.Status) condition.Reports {
 			}
 		}
 	}
-	return slices.Concat(
-		all.WithSeverity(condition.Error), all.WithSeverity(condition.Pending), all.WithSeverity(condition.Warning))
+	return all.BySeverity()
 }
 
 // RowConditions returns the condition that explains the machine's state, if there is one.
@@ -52,6 +51,7 @@ type conditionView struct {
 	condition.Report
 	Badge                              badge
 	Subject, MessageSpans, RemedySpans []span
+	Consequences                       []conditionView
 }
 
 var severityTones = map[condition.Severity]tone{

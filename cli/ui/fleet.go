@@ -109,7 +109,7 @@ func (fleetView) Tone(state fleet.State) tone {
 	switch state {
 	case fleet.StateHealthy:
 		return toneGood
-	case fleet.StateNew, fleet.StateForming, fleet.StateUnconfirmed, fleet.StateUnknown:
+	case fleet.StateNew, fleet.StateForming, fleet.StateUnconfirmed, fleet.StateUnknown, fleet.StateUpdating:
 		return toneBusy
 	}
 	return toneBad

@@ -28,7 +28,9 @@ func TestUIPages_ShowHealthySite(t *testing.T) {
 	home := b.get("")
 	require.Equal(t, []string{"The site is healthy"}, home.texts("h1"))
 	require.Contains(t, home.text(), "6 of 6 ready")
-	require.Empty(t, home.texts("table"))
+	require.Subset(t, home.texts("dt"), []string{"nodes", "pod-network", "custom"})
+	require.Subset(t, home.texts("dd"), []string{"passing", "n/a", "192.168.7.10 on kiosk-1"})
+	require.Subset(t, home.texts("td"), []string{"3 of 3", "PF4A7310"})
 	require.Equal(t, []string{"Target image v8"}, b.get("image").texts("h1"))
 	require.Contains(t, b.get("image").text(), "6 of 6 nodes are up to date")
 	events := b.get("nodes/kiosk-1").texts("tr")
@@ -49,16 +51,18 @@ func TestUIPages_ShowOfflineMasterDuringRollout(t *testing.T) {
 	site.Status.Conditions = condition.CoordinatorElection.New().List().RootCauses(nil)
 	b := open(t, site.Start(t))
 	home := b.get("")
-	require.Equal(t, []string{"kiosk-2 is unreachable"}, home.texts("h1"))
+	require.Equal(t, []string{"The site is degraded"}, home.texts("h1"))
 	require.Contains(t, home.texts("small"), "warning NodeUnreachable on kiosk-2")
-	require.Contains(t, home.texts("small"), "pending LedgerUnavailable/CoordinatorElection",
+	require.Contains(t, home.texts("li"), site.Status.Conditions[0].Text(),
 		"a site-wide condition names no node")
-	require.Contains(t, home.texts("table")[0], "unreachable")
+	require.Subset(t, home.texts("td"), []string{"unreachable", "1 of 2"})
+	require.Len(t, home.texts("strong"), 1, "one fault is one message")
+	require.Contains(t, home.texts("code"), "muster --site berlin node remove kiosk-2")
 	require.Contains(t, b.get("nodes").text(), "4 min ago")
 	image := b.get("image")
 	require.Contains(t, image.text(), "2 of 6 nodes are up to date")
 	require.Contains(t, image.text(), "kiosk-6 rolled back from v8 to v7")
-	require.Contains(t, b.get("nodes").texts("a"), "kiosk-2 is unreachable", "every page shows the summary")
+	require.Contains(t, b.get("nodes").texts("a"), "The site is degraded", "every page shows the summary")
 	dead := b.get("nodes/kiosk-2")
 	require.Contains(t, dead.text(), "Cannot load events from this node.")
 	require.Contains(t, dead.text(), "Check its power and its network.", "conditions come from the other nodes")
@@ -71,27 +75,15 @@ func TestOverviewPage_IncludesCoordinatorConditions(t *testing.T) {
 	site.Update(func(s *uitest.Site) { s.Status.Coordinator = s.Nodes[2].ID })
 	b := open(t, site.Start(t))
 	require.Eventually(t, func() bool {
-		return strings.Contains(b.get("").text(), string(condition.NodeUnreachable))
+		return strings.Contains(b.get("").text(), "shop/db-2")
 	}, 10*time.Second, time.Millisecond)
 }
 
-func TestOverviewPage_ShowsMostSevereProblem(t *testing.T) {
+func TestOverviewPage_ShowsVerdictOfChecks(t *testing.T) {
 	for word, change := range map[string]func(*uitest.Site){
-		"The site has lost quorum": func(s *uitest.Site) { s.Status.Quorum = false },
-		"The rollout has halted":   func(s *uitest.Site) { s.Rollout.State = rollout.PhaseHalted },
-		"The configuration rollout has halted": func(s *uitest.Site) {
-			s.Config.State = api.ConfigurationHalted
-		},
-		"Another site has the same token": func(s *uitest.Site) {
-			s.Status.Conditions = condition.List{{Code: condition.SiteConflict}}.RootCauses(nil)
-		},
-		"The site is degraded": func(s *uitest.Site) {
-			s.Status.Conditions = condition.List{{Code: condition.MasterSlotsOpen}}.RootCauses(nil)
-		},
-		"2 nodes are unreachable": func(s *uitest.Site) {
-			s.Nodes[1].LastSeen, s.Nodes[2].LastSeen = time.Time{}, s.Nodes[2].LastSeen.Add(-time.Hour)
-		},
-		"kiosk-3 is not ready":                   func(s *uitest.Site) { s.Nodes[2].Ready, s.Nodes[2].Phase = false, api.PhaseInstalling },
+		"The site is healthy":                    func(s *uitest.Site) { s.Rollout.State = rollout.PhaseHalted },
+		"The site is updating":                   func(s *uitest.Site) { s.Status.Health.Checks[0].State = api.CheckInterrupted },
+		"The site is degraded":                   func(s *uitest.Site) { s.Status.Health = api.Health{} },
 		"The site has not been bootstrapped yet": func(s *uitest.Site) { s.Status.Site, s.Status.Quorum = "", false },
 	} {
 		site := uitest.Healthy()

@@ -13,8 +13,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // siteState is the state of a site as reported by the queried node.
@@ -253,80 +251,34 @@ const (
 	toneGood tone = "good"
 	toneBusy tone = "busy"
 	toneBad  tone = "bad"
+	toneNone tone = "none"
 )
 
-// Summary returns the site's overall health in one sentence.
-func (s siteState) Summary() badge {
-	var offline, unhealthy []string
-	for _, m := range s.Machines {
-		switch {
-		case m.IsOffline():
-			offline = append(offline, m.Name())
-		case !m.Ready:
-			unhealthy = append(unhealthy, m.Name())
-		}
-	}
-	switch {
-	case s.Status.Site != "" && !s.Status.Quorum:
-		return badge{"The site has lost quorum", toneBad}
-	case s.Status.Conditions.HasType(condition.TypeSiteConflict):
-		return badge{"Another site has the same token", toneBad}
-	case s.Rollout.State == rollout.PhaseHalted:
-		return badge{"The rollout has halted", toneBad}
-	case s.Config.State == api.ConfigurationHalted:
-		return badge{"The configuration rollout has halted", toneBad}
-	case len(offline) > 0:
-		return badge{countMachines(offline, "is", "are") + " unreachable", toneBad}
-	case len(unhealthy) > 0:
-		return badge{countMachines(unhealthy, "is", "are") + " not ready", toneBusy}
-	case s.Status.Site == "":
-		return badge{"The site has not been bootstrapped yet", toneBusy}
-	case len(s.Status.Conditions.WithSeverity(condition.Error)) > 0:
-		return badge{"The site reports an error", toneBad}
-	case s.Status.IsSiteDegraded():
-		return badge{"The site is degraded", toneBad}
-	case len(s.Status.Conditions.Blocking()) > 0:
-		return badge{"The site is healthy, with operations in progress", toneGood}
-	}
-	return badge{"The site is healthy", toneGood}
-}
-
-// countMachines returns the name of a single machine or the number of several, followed by the matching verb.
-func countMachines(names []string, one, several string) string {
-	if len(names) == 1 {
-		return names[0] + " " + one
-	}
-	return fmt.Sprintf("%d nodes %s", len(names), several)
-}
-
-// Unhealthy returns the machines that are offline or not ready.
-func (s siteState) Unhealthy() []machine {
-	return slices.DeleteFunc(slices.Clone(s.Machines), func(m machine) bool { return m.Ready && !m.IsOffline() })
-}
-
 // ReadyCount returns the number of machines that are online and ready.
-func (s siteState) ReadyCount() int { return len(s.Machines) - len(s.Unhealthy()) }
-
-// Versions returns the distinct values of a version field, sorted and separated by commas.
-func (s siteState) Versions(of func(machine) string) string {
-	var all []string
+func (s siteState) ReadyCount() (n int) {
 	for _, m := range s.Machines {
-		if version := of(m); version != "" && !slices.Contains(all, version) {
-			all = append(all, version)
+		if m.Ready && !m.IsOffline() {
+			n++
 		}
 	}
-	slices.Sort(all)
-	return strings.Join(all, ", ")
+	return n
 }
 
 // ImageVersions lists the OS image versions in use.
 func (s siteState) ImageVersions() string {
-	return s.Versions(func(m machine) string { return m.ImageVersion })
+	var all []string
+	for _, m := range s.Machines {
+		if m.ImageVersion != "" {
+			all = append(all, m.ImageVersion)
+		}
+	}
+	slices.Sort(all)
+	return strings.Join(slices.Compact(all), ", ")
 }
 
-// K3sVersions lists the K3s versions in use.
-func (s siteState) K3sVersions() string {
-	return s.Versions(func(m machine) string { return m.K3sVersion })
+// HasKubernetes reports whether any machine has K3s.
+func (s siteState) HasKubernetes() bool {
+	return slices.ContainsFunc(s.Machines, func(m machine) bool { return m.K3sVersion != "" })
 }
 
 // errUnknownMachine is returned for stale links.

@@ -22,6 +22,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/apitest"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/internal/testcache"
@@ -43,9 +44,10 @@ func scrape() string {
 	sample := metrics.Sample{
 		Status:  api.Status{ID: "a", Site: "5a17e", Slot: "active", Conditions: condition.List{{Code: condition.DiskFull}}.RootCauses(nil)},
 		Rollout: rollout.PhaseDone, Refused: map[string]uint64{"auth_failed": 1}, Gossip: map[string]int{"alive": 1},
-		Application:          rollout.ApplicationState{Mode: rollout.ModeInstalled, Problem: condition.PodNotReady.New()},
+		Application:          rollout.ApplicationState{Mode: rollout.ModeInstalled},
 		HasFailedApplication: true, Peers: []metrics.Peer{{ID: "b", Path: api.PathDirect}},
 	}
+	sample.Health = apitest.Health()
 	resp := httptest.NewRecorder()
 	handler := metrics.Handler(func() metrics.Sample { return sample })
 	handler.ServeHTTP(resp, httptest.NewRequest(http.MethodGet, "/metrics", nil))

@@ -4,49 +4,19 @@
 groups:
   - name: muster
     rules:
-      # A disconnected node reports QuorumLost, too. The site has lost quorum only if no node has it.
-      - alert: MusterQuorumLost
-        expr: max without (instance, node) (muster_ledger_quorum) == 0
-        for: 2m
-        labels:
-          severity: critical
-        annotations:
-          summary: The site has lost quorum (QuorumLost).
-          description: Pods keep running, but a virtual IP is released, no node can join, no master is replaced and no image is rolled out. The Kubernetes API is usually unavailable, too.
-          runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#quorumlost
-
-      - alert: MusterNodeDown
-        expr: up{job="muster"} == 0
-        for: 15m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ or $labels.node $labels.instance }} is unreachable (NodeUnreachable)."
-          description: The node is powered off or disconnected. If it is a master, a worker may be promoted to replace it.
-          runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#nodeunreachable
-
-      - alert: MusterNodeBlocked
-        expr: muster_phase{phase="blocked"} == 1
+      # A site that is updating raises no alert. The delay covers a node that has just booted and has no results yet.
+      - alert: MusterSiteDegraded
+        expr: max without (instance, node, verdict) (muster_health{verdict="degraded"}) == 1
         for: 5m
         labels:
           severity: critical
         annotations:
-          summary: "{{ or $labels.node $labels.instance }} cannot continue without intervention."
-          description: &conditions >-
-            Run `muster why` on the node. Its conditions:
-            {{- range query (printf "muster_condition{instance=%q,severity!='warning'}" $labels.instance) | sortByLabel "type" }}
-            {{ .Labels.type }}/{{ .Labels.reason }}{{ end }}
+          summary: The site is degraded.
+          description: >-
+            Run `muster {{ with $labels.site }}--site {{ . }} {{ end }}why`. Failed checks:
+            {{- range query (printf "max by (check) (muster_check{site=%q,state=~'failing|unknown'})" $labels.site) | sortByLabel "check" }}
+            {{ .Labels.check }}{{ end }}
           runbook_url: https://github.com/muster-edge/muster/blob/main/docs/guides/troubleshooting.md
-
-      - alert: MusterNodeNotReady
-        expr: muster_ready == 0 unless on (instance) muster_phase{phase="blocked"}
-        for: 15m
-        labels:
-          severity: warning
-        annotations:
-          summary: "{{ or $labels.node $labels.instance }} is not healthy in its role."
-          description: *conditions
-          runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#kubernetesnotready
 
       - alert: MusterSiteConflict
         expr: max without (instance, node, reason, severity) (muster_condition{type="SiteConflict"}) > 0
@@ -77,26 +47,6 @@ groups:
           summary: "Application {{ $labels.version }} failed its health check (ApplicationDegraded)."
           description: "{{ $labels.reason }} Run `muster rollout status` to see whether the site has rolled back."
           runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#applicationdegraded
-
-      # Muster reports it only after two minutes, so the alert does not wait.
-      - alert: MusterApplicationUnhealthy
-        expr: max without (instance, node) (muster_application_unhealthy) == 1
-        labels:
-          severity: critical
-        annotations:
-          summary: "Application {{ $labels.version }} is not healthy (ApplicationDegraded)."
-          description: "{{ $labels.reason }} It has passed its trial, so it is not rolled back."
-          runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#applicationdegraded
-
-      - alert: MusterSiteDegraded
-        expr: max without (instance, node) (muster_degraded) == 1
-        for: 30m
-        labels:
-          severity: warning
-        annotations:
-          summary: The site lacks its application, a member or its redundancy.
-          description: Run `muster why` on a master.
-          runbook_url: https://github.com/muster-edge/muster/blob/main/docs/guides/troubleshooting.md
 
       - alert: MusterImageOnTrial
         expr: muster_image_good == 0

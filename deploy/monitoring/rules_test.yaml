@@ -2,68 +2,41 @@
 rule_files: [rules.yaml]
 evaluation_interval: 1m
 tests:
-  - name: two of three masters lose power while a worker keeps running
+  - name: a degraded site is one alert, which names its failed checks
     interval: 1m
     input_series:
-      - {series: 'muster_ledger_quorum{job="muster",instance="10.1.0.1:4848",node="m1"}', values: "1x9 _x60"}
-      - {series: 'muster_ledger_quorum{job="muster",instance="10.1.0.2:4848",node="m2"}', values: "1x9 _x60"}
-      - {series: 'muster_ledger_quorum{job="muster",instance="10.1.0.3:4848",node="m3"}', values: "1x9 0x60"}
-      - {series: 'muster_ledger_quorum{job="muster",instance="10.1.0.4:4848",node="w1"}', values: "1x9 0x60"}
-      - {series: 'up{job="muster",instance="10.1.0.1:4848",node="m1"}', values: "1x9 0x60"}
-      - {series: 'up{job="muster",instance="10.1.0.2:4848",node="m2"}', values: "1x9 0x60"}
-      - {series: 'up{job="muster",instance="10.1.0.3:4848",node="m3"}', values: "1x70"}
-      - {series: 'up{job="muster",instance="10.1.0.4:4848",node="w1"}', values: "1x70"}
+      - {series: 'muster_health{job="muster",instance="10.1.0.1:4848",node="m1",verdict="degraded"}', values: "0x9 1x20"}
+      - {series: 'muster_health{job="muster",instance="10.1.0.2:4848",node="m2",verdict="degraded"}', values: "0x9 1x20"}
+      - {series: 'muster_check{node="m1",check="nodes",state="failing"}', values: "_x10 1x20"}
+      - {series: 'muster_check{node="m2",check="nodes",state="failing"}', values: "_x10 1x20"}
+      - {series: 'muster_check{node="m1",check="application",state="unknown"}', values: "_x10 1x20"}
+      - {series: 'muster_check{node="m1",check="disks",state="passing"}', values: "1x30"}
     alert_rule_test:
-      - {eval_time: 9m, alertname: MusterQuorumLost}
-      - eval_time: 20m
-        alertname: MusterQuorumLost
+      - {eval_time: 12m, alertname: MusterSiteDegraded}
+      - eval_time: 16m
+        alertname: MusterSiteDegraded
         exp_alerts:
           - exp_labels: {severity: critical, job: muster}
             exp_annotations:
-              summary: The site has lost quorum (QuorumLost).
-              description: Pods keep running, but a virtual IP is released, no node can join, no master is replaced and no image is rolled out. The Kubernetes API is usually unavailable, too.
-              runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#quorumlost
-      - {eval_time: 20m, alertname: MusterNodeDown}
-      - eval_time: 40m
-        alertname: MusterNodeDown
-        exp_alerts:
-          - exp_labels: {severity: warning, job: muster, instance: "10.1.0.1:4848", node: m1}
-            exp_annotations:
-              summary: m1 is unreachable (NodeUnreachable).
-              description: &down The node is powered off or disconnected. If it is a master, a worker may be promoted to replace it.
-              runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#nodeunreachable
-          - exp_labels: {severity: warning, job: muster, instance: "10.1.0.2:4848", node: m2}
-            exp_annotations:
-              summary: m2 is unreachable (NodeUnreachable).
-              description: *down
-              runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#nodeunreachable
+              summary: The site is degraded.
+              description: "Run `muster why`. Failed checks: application nodes"
+              runbook_url: https://github.com/muster-edge/muster/blob/main/docs/guides/troubleshooting.md
 
-  - name: one node is partitioned while the others keep quorum
+  - name: a receiver of many sites keeps them apart
     interval: 1m
     input_series:
-      - {series: 'muster_ledger_quorum{job="muster",instance="10.1.0.1:4848",node="m1"}', values: "1x60"}
-      - {series: 'muster_ledger_quorum{job="muster",instance="10.1.0.4:4848",node="w1"}', values: "0x60"}
+      - {series: 'muster_health{site="a",verdict="degraded"}', values: "1x10"}
+      - {series: 'muster_check{site="a",check="hardware",state="failing"}', values: "1x10"}
+      - {series: 'muster_health{site="b",verdict="degraded"}', values: "0x8 1x1"}
+      - {series: 'muster_check{site="b",check="nodes",state="failing"}', values: "_x9 1x1"}
     alert_rule_test:
-      - {eval_time: 30m, alertname: MusterQuorumLost}
-
-  - name: a blocked node raises only one alert
-    interval: 1m
-    input_series:
-      - {series: 'muster_phase{job="muster",instance="10.1.0.4:4848",phase="blocked"}', values: "1x60"}
-      - {series: 'muster_ready{job="muster",instance="10.1.0.4:4848"}', values: "0x60"}
-      - {series: 'muster_condition{job="muster",instance="10.1.0.4:4848",type="DataCorrupt",reason="LedgerCorrupt",severity="error"}', values: "1x60"}
-      - {series: 'muster_condition{job="muster",instance="10.1.0.4:4848",type="ResourcePressure",reason="DiskFull",severity="error"}', values: "1x60"}
-      - {series: 'muster_condition{job="muster",instance="10.1.0.4:4848",type="ConfigDrift",reason="PolicyDrift",severity="warning"}', values: "1x60"}
-      - {series: 'muster_condition{job="muster",instance="10.1.0.1:4848",type="DatastoreUnavailable",reason="EtcdFull",severity="error"}', values: "1x60"}
-    alert_rule_test:
-      - {eval_time: 30m, alertname: MusterNodeNotReady}
-      - eval_time: 30m
-        alertname: MusterNodeBlocked
+      - eval_time: 10m
+        alertname: MusterSiteDegraded
         exp_alerts:
-          - exp_labels: {severity: critical, job: muster, instance: "10.1.0.4:4848", phase: blocked}
+          - exp_labels: {severity: critical, site: a}
             exp_annotations:
-              summary: 10.1.0.4:4848 cannot continue without intervention.
-              description: "Run `muster why` on the node. Its conditions: DataCorrupt/LedgerCorrupt ResourcePressure/DiskFull"
+              summary: The site is degraded.
+              description: "Run `muster --site a why`. Failed checks: hardware"
               runbook_url: https://github.com/muster-edge/muster/blob/main/docs/guides/troubleshooting.md
 
   - name: a healthy site is quiet while it rolls out an image
@@ -72,13 +45,13 @@ tests:
       - {series: 'up{job="muster",instance="10.1.0.1:4848"}', values: "1x10 0x5 1x60"}
       - {series: 'muster_ready{job="muster",instance="10.1.0.1:4848"}', values: "1x10 _x5 0x5 1x60"}
       - {series: 'muster_image_good{job="muster",instance="10.1.0.1:4848"}', values: "1x10 _x5 0x10 1x60"}
-      - {series: 'muster_ledger_quorum{job="muster",instance="10.1.0.1:4848"}', values: "1x10 _x5 0x0 1x60"}
+      - {series: 'muster_health{job="muster",instance="10.1.0.1:4848",verdict="degraded"}', values: "0x10 _x5 1x1 0x60"}
+      - {series: 'muster_health{job="muster",instance="10.1.0.2:4848",verdict="updating"}', values: "0x10 1x30"}
       - {series: 'muster_rollout{job="muster",instance="10.1.0.1:4848",state="masters"}', values: "1x70"}
       - {series: 'muster_condition{job="muster",instance="10.1.0.1:4848",type="HealthCheckPending",reason="ImageOnTrial",severity="pending"}', values: "_x15 1x10"}
     alert_rule_test:
-      - {eval_time: 30m, alertname: MusterQuorumLost}
-      - {eval_time: 30m, alertname: MusterNodeDown}
-      - {eval_time: 30m, alertname: MusterNodeNotReady}
+      - {eval_time: 17m, alertname: MusterSiteDegraded}
+      - {eval_time: 30m, alertname: MusterSiteDegraded}
       - {eval_time: 30m, alertname: MusterImageOnTrial}
       - {eval_time: 30m, alertname: MusterRolloutHalted}
       - {eval_time: 30m, alertname: MusterSiteConflict}
@@ -98,31 +71,6 @@ tests:
               summary: Application v9 failed its health check (ApplicationDegraded).
               description: Pod web-1 restarted. Run `muster rollout status` to see whether the site has rolled back.
               runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#applicationdegraded
-
-  - name: an application that stops working alerts at once, and a lasting loss of redundancy later
-    interval: 1m
-    input_series:
-      - {series: 'muster_application_unhealthy{job="muster",instance="10.1.0.1:4848",version="v9",reason="Pod db-0 is not ready."}', values: "1x10"}
-      - {series: 'muster_degraded{job="muster",instance="10.1.0.1:4848"}', values: "1x60"}
-      - {series: 'muster_degraded{job="muster",instance="10.1.0.2:4848"}', values: "0x60"}
-    alert_rule_test:
-      - eval_time: 1m
-        alertname: MusterApplicationUnhealthy
-        exp_alerts:
-          - exp_labels: {severity: critical, job: muster, version: v9, reason: Pod db-0 is not ready.}
-            exp_annotations:
-              summary: Application v9 is not healthy (ApplicationDegraded).
-              description: Pod db-0 is not ready. It has passed its trial, so it is not rolled back.
-              runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#applicationdegraded
-      - {eval_time: 20m, alertname: MusterSiteDegraded}
-      - eval_time: 40m
-        alertname: MusterSiteDegraded
-        exp_alerts:
-          - exp_labels: {severity: warning, job: muster}
-            exp_annotations:
-              summary: The site lacks its application, a member or its redundancy.
-              description: Run `muster why` on a master.
-              runbook_url: https://github.com/muster-edge/muster/blob/main/docs/guides/troubleshooting.md
 
   - name: a site conflict that two nodes report is one alert
     interval: 1m

@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/apitest"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -89,7 +90,9 @@ func (s *Site) Start(t testing.TB) func(context.Context, string) (*api.Client, e
 		if dirs[id] == "" {
 			return nil, errors.New("the node is unreachable")
 		}
-		return api.NewClient(dirs[id]), nil
+		client := api.NewClient(dirs[id])
+		client.Site = "berlin"
+		return client, nil
 	}
 }
 
@@ -221,7 +224,7 @@ func Healthy() *Site {
 		s.Nodes = append(s.Nodes, api.Node{
 			ID: nodeID(i), Hostname: name, Role: role, Address: "10.1.0." + string(rune('1'+i)), Phase: api.PhaseRunning,
 			Ready: true, Path: api.PathDirect, Version: "v1.4.0", K3sVersion: "v1.36.3+k3s1", Slot: "active",
-			Image: "sha256:7a5c", ImageVersion: "v8", LastSeen: now,
+			Image: "sha256:7a5c", ImageVersion: "v8", LastSeen: now, Serial: fmt.Sprintf("PF4A%d", 7310+17*i),
 			LANAddresses: []netip.Addr{netip.AddrFrom4([4]byte{192, 168, 7, byte(21 + i)})},
 		})
 		s.Rollout.Machines = append(s.Rollout.Machines, api.RolloutMachine{
@@ -238,6 +241,12 @@ func Healthy() *Site {
 		FaultTolerance: api.FaultTolerance{Failures: 1, Masters: 3, Online: 3},
 		DiskUnlock:     &api.DiskUnlock{TPM: true, Peers: []string{"kiosk-2", "kiosk-3"}},
 		Members:        len(nodeRoles), Verdict: api.VerdictGood,
+		VIP: "192.168.7.10", VIPHolder: "kiosk-1",
+		Health: apitest.Health(api.Check{Name: api.CheckCustom, State: api.CheckNotApplicable}),
+	}
+	s.Status.Health.Workloads = []api.Workload{
+		{Kind: "StatefulSet", Namespace: "shop", Name: "db", Ready: 2, Wanted: 2},
+		{Kind: "Deployment", Namespace: "shop", Name: "till", Ready: 3, Wanted: 3},
 	}
 	ago := func(d time.Duration) time.Time { return now.Add(-d) }
 	historyEntry := func(version, digest string, at time.Duration) rollout.HistoryEntry {
@@ -360,7 +369,20 @@ func MidRollout() *Site {
 	dead.Condition = unreachable.Report(func(string) string { return dead.Hostname })
 	dead.Ready, dead.Path, dead.Reason = false, api.PathNone, dead.Condition.Text()
 	dead.LastSeen = dead.LastSeen.Add(-250 * time.Second)
-	s.CoordinatorConditions = condition.Reports{dead.Condition}
+	s.CoordinatorConditions = condition.List{
+		unreachable, condition.WorkloadsFailedOver.New().About(dead.ID),
+		condition.VolumesUnavailable.New("claims", "shop/db-2", "count", 1, "node", dead.ID).About(dead.ID),
+	}.Explain(func(string) string { return dead.Hostname })
+	s.Status.Health.Checks = apitest.Health(
+		api.Check{
+			Name: api.CheckNodes, State: api.CheckFailing, Subjects: []string{dead.Hostname},
+			Causes: condition.Reports{dead.Condition},
+		},
+		api.Check{Name: api.CheckApplication, State: api.CheckFailing, Subjects: []string{"shop/db"}},
+		api.Check{Name: api.CheckRedundancy, State: api.CheckFailing},
+		s.Status.Health.Check(api.CheckCustom),
+	).Checks
+	s.Status.Health.Workloads[0].Ready = 1
 	s.Status.FaultTolerance = api.FaultTolerance{Masters: 3, Online: 2}
 	s.Nodes = append(s.Nodes, api.Node{
 		ID: nodeID(9), Hostname: "kiosk-1", Serial: "PF3XK9T2", Phase: api.PhasePending,

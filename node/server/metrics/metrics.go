@@ -75,8 +75,12 @@ var (
 		[]string{"type", "reason", "severity"}, nil)
 	descBlocking = prometheus.NewDesc("muster_blocking_conditions",
 		"Number of errors and pending conditions that the node reports.", nil, nil)
-	descDegraded = prometheus.NewDesc("muster_degraded",
-		"1 while the node sees that its site lacks its application, a member or its redundancy.", nil, nil)
+	descHealth = prometheus.NewDesc("muster_health",
+		"1 for the verdict on the site, as in `muster why`, and 0 for the others: healthy, updating or degraded.",
+		[]string{"verdict"}, nil)
+	descCheck = prometheus.NewDesc("muster_check",
+		"1 for the state of each of the site's checks: passing, n/a, interrupted, unknown or failing.",
+		[]string{"check", "state"}, nil)
 	descRollout = prometheus.NewDesc("muster_rollout",
 		"1 for the current state of the rollout, as in `muster rollout status`.", []string{"state"}, nil)
 	descApplication = prometheus.NewDesc("muster_application_info",
@@ -84,9 +88,6 @@ var (
 		[]string{"state", "version"}, nil)
 	descApplicationFailed = prometheus.NewDesc("muster_application_failed",
 		"1 after an application has failed its health check, until another one is rolled out. The reason names the pod.",
-		[]string{"version", "reason"}, nil)
-	descApplicationUnhealthy = prometheus.NewDesc("muster_application_unhealthy",
-		"1 while an application that has passed its trial does not work. The reason names the pod.",
 		[]string{"version", "reason"}, nil)
 	descControllerRuns = prometheus.NewDesc("muster_controller_runs_total",
 		"Number of times that the agent has run a controller.", nil, nil)
@@ -142,8 +143,13 @@ func (sample collector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descImage, 1, s.Slot, s.Image, s.ImageVersion)
 		gauge(descImageGood, boolToFloat(s.Verdict == api.VerdictGood))
 	}
+	for _, verdict := range api.SiteVerdicts {
+		gauge(descHealth, boolToFloat(verdict == s.Health.Verdict()), string(verdict))
+	}
+	for _, c := range s.Health.Checks {
+		gauge(descCheck, 1, string(c.Name), string(c.State))
+	}
 	if s.Site != "" {
-		gauge(descDegraded, boolToFloat(s.IsSiteDegraded()))
 		gauge(descQuorum, boolToFloat(s.Quorum))
 		gauge(descIndex, float64(s.Index))
 		gauge(descGeneration, float64(s.Generation))
@@ -157,9 +163,6 @@ func (sample collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	if a := s.Application; s.HasFailedApplication {
 		gauge(descApplicationFailed, 1, a.Failed.Version, a.Reason.Report(nil).Message)
-	}
-	if a := s.Application; !a.Problem.IsZero() {
-		gauge(descApplicationUnhealthy, 1, a.Good.Version, a.Problem.Report(nil).Message)
 	}
 }
 
