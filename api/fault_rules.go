@@ -57,6 +57,7 @@ var causalRules = []causalRule{
 	},
 	{cause: causesOf{CheckKubernetes}, onNode: stoppedK3s, inSite: lostKubernetes},
 	{cause: causesOf{CheckAddons}, inSite: lostService},
+	{cause: causesOf{CheckPodNetwork}, inSite: lostService},
 	{cause: causesOf{CheckApplication}, inSite: anyOf{codes{condition.ServiceUnreachable, condition.VIPNotAnswering}}},
 	{cause: types{condition.TypeSiteForming, condition.TypeNodeStarting}, inSite: anyOf{codes{condition.CheckNotRun}}},
 	{cause: codes{condition.CheckNotRun}, inSite: anyOf{codes{condition.CheckNotRun}}},

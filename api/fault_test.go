@@ -96,10 +96,14 @@ func TestFaults_GroupConsequencesByRootCause(t *testing.T) {
 			causes{"add-ons": "AddonUnhealthy@a AddonUnhealthy@b", "pod-network": "ServiceUnreachable@b"}, "",
 			[]string{"AddonUnhealthy ServiceUnreachable@b"},
 		},
+		"the pod network is down": {
+			causes{"pod-network": "ServiceUnreachable@a ServiceUnreachable@b", "application": "ApplicationUnhealthy"}, "",
+			[]string{"ServiceUnreachable@a ServiceUnreachable@b ApplicationUnhealthy"},
+		},
 		"the application is down": {
 			causes{
-				"pod-network": "ServiceUnreachable@a", "application": "ApplicationUnhealthy",
-				"virtual-ip": "VIPNotAnswering@a,error=refused VIPNotAnswering@b,error=timeout",
+				"application": "ApplicationUnhealthy ServiceUnreachable@a",
+				"virtual-ip":  "VIPNotAnswering@a,error=refused VIPNotAnswering@b,error=timeout",
 			},
 			"", []string{"ApplicationUnhealthy ServiceUnreachable@a VIPNotAnswering"},
 		},

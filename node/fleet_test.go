@@ -179,7 +179,7 @@ func TestConfiguredUser_ReachesMachineWithoutSite(t *testing.T) {
 
 func TestSummarize_StartsWithRootCauseAndOmitsDetails(t *testing.T) {
 	status := api.Status{
-		ID: "a", Conditions: condition.List{condition.QuorumLost.New(), condition.RestartQueued.New()}.RootCauses(nil),
+		ID: "a", Conditions: condition.List{condition.QuorumLost.New(), condition.ClockSkew.New()}.RootCauses(nil),
 		Health: apitest.Health(apitest.Failing(api.CheckNodes, condition.NodeUnreachable.New().About("b"))),
 	}
 	status.Health.Workloads = []api.Workload{{Name: "till"}}

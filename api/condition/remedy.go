@@ -59,6 +59,7 @@ var (
 	quotedCommand = regexp.MustCompile("`[^`]+`")
 	placeClause   = regexp.MustCompile("^(?: (?:and|or) `[^`]+`)? (there|on .*)")
 	onSubject     = regexp.MustCompile(`^on (?:it\b[^-]|that node|this node|the node\.)`)
+	onAnyMaster   = regexp.MustCompile(`^ on a master(?:[.,]| to )`)
 	onDescribed   = regexp.MustCompile(`^there|^on (?:a|another|any|both|each|one|the) `)
 	shellSafeName = regexp.MustCompile(`^\w[\w.-]*$`)
 )
@@ -76,6 +77,9 @@ func (r Reader) Remedy(remedy, subject string) string {
 		}
 		if r.Site != "" {
 			b.WriteString("`" + r.remoteCommand(command, place, subject) + "`")
+			if scopeOf(command) == scopeSite && onAnyMaster.MatchString(remedy[end:]) {
+				end += len(" on a master") // --site finds one
+			}
 			continue
 		}
 		b.WriteString("`" + command + "`")

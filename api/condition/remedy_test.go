@@ -8,7 +8,7 @@ import (
 
 func TestReader_AdaptsCommandsForRemoteUser(t *testing.T) {
 	for remedy, want := range map[string]string{
-		"`muster node remove b` on a master.":   "`muster --site s node remove b` on a master.",
+		"`muster node remove b` on a master.":   "`muster --site s node remove b`.",
 		"`muster reboot` on it.":                "`muster --site s --node b reboot` on it.",
 		"`muster reboot` on it-2.":              "`muster --site s --node it-2 reboot` on it-2.",
 		"`muster why` and `muster logs` on c.":  "`muster --site s --node c why` and `muster --site s --node c logs` on c.",
