@@ -199,13 +199,13 @@ func (s *SitePlan) setProgress(summary api.Summary) {
 		s.Status = StatusFailed
 	case !c.IsFinished() && c.State != api.ConfigurationNone:
 		s.Status = StatusProgressing
+	case summary.Health.IsInterrupted(): // a check that had failed before now also lists the restarting node
+		s.Status = StatusProgressing
+		s.Reason = "A planned restart or a trial interrupts its checks."
 	case len(regressions) > 0:
 		s.Status = StatusWorse
 		s.Reason = Shorten(fmt.Sprintf("These checks are worse than before its last change: %s. %s",
 			strings.Join(regressions, ", "), summary.Conditions[:min(len(summary.Conditions), 1)].Paragraph()))
-	case summary.Health.IsInterrupted():
-		s.Status = StatusProgressing
-		s.Reason = "A planned restart or a trial interrupts its checks."
 	case c.State == api.ConfigurationDeferred:
 		s.Status = StatusDeferred
 	case c.ReleaseState == rollout.ReleaseOverridden:

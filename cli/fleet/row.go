@@ -69,7 +69,8 @@ func (r Row) IsQuiet() bool {
 	isIdle := (s.Rollout == "" || s.Rollout == rollout.PhaseDone) && s.ConfigState != api.ConfigurationProgressing
 	isCurrent := s.Drift == 0 && !r.IsOutdated
 	hasFailedChange := s.ConfigState == api.ConfigurationHalted || s.ApplicationState == rollout.ModeFailed
-	return r.State == StateHealthy && isCurrent && isIdle && !hasFailedChange
+	isSettled := isIdle && !hasFailedChange
+	return r.State == StateHealthy && isCurrent && isSettled
 }
 
 // IsStale reports whether the row's summary is from an earlier attempt than the last.
