@@ -20,7 +20,8 @@ type Fault struct {
 // Faults groups the causes of the checks and the node's conditions by root cause. Those that fail a check come first,
 // in the order of the checks. A report about the responding node names it.
 //
-// The grouping is inferred from what occurs together, so it drops nothing but duplicates.
+// The grouping is inferred from what occurs together, so it drops only duplicates, and what [condition.List.RootCauses]
+// would. A node whose own link is down cannot tell whether another is unreachable.
 func (s Status) Faults() []Fault {
 	all := s.findings()
 	linkCauses(all)
@@ -41,10 +42,12 @@ func (s Status) Faults() []Fault {
 
 func (f *Fault) addConsequence(effect *finding) {
 	r := effect.Report
+	if r.IsCausedBy(effect.cause.Condition) {
+		return
+	}
 	hasSameRemedy := func(other condition.Report) bool { return other.Remedy == r.Remedy }
 	isRepeated := hasSameRemedy(f.Report) || slices.ContainsFunc(f.Consequences, hasSameRemedy)
-	isMisleading := diagnosticRemedies.matches(effect) || r.IsCausedBy(effect.cause.Condition)
-	if isRepeated || isMisleading {
+	if isRepeated || diagnosticRemedies.matches(effect) {
 		r.Remedy = ""
 	}
 	f.Consequences = append(f.Consequences, r)

@@ -43,6 +43,8 @@ var causalRules = []causalRule{
 		onNode: anyOf{stalledNode, codes{condition.DiskFilling, condition.DiskTooSlow, condition.KubeNodePressure}},
 		inSite: anyOf{lostQuorum, lostKubernetes},
 	},
+	{cause: codes{condition.DiskFilling}, onNode: anyOf{codes{condition.KubeNodePressure}}},
+	{cause: codes{condition.KubeNodePressure}, inSite: anyOf{lostService, causesOf{CheckAddons}}},
 	{cause: codes{condition.NodeSilent}, onNode: stalledNode, inSite: anyOf{lostQuorum, lostKubernetes}},
 	{
 		cause:  anyOf{types{condition.TypeQuorumLost}, codes{condition.EtcdQuorumLost, condition.EtcdPairBroken}},

@@ -61,16 +61,19 @@ func TestFaults_GroupConsequencesByRootCause(t *testing.T) {
 			},
 		},
 		"two dead nodes": {
-			causes{"nodes": "NodeUnreachable@b NodeUnreachable@c"}, "WorkloadsFailedOver@c ReplacementScheduled@b",
+			causes{"nodes": "NodeUnreachable@b NodeUnreachable@c"},
+			"WorkloadsFailedOver@c ReplacementScheduled@b",
 			[]string{"NodeUnreachable@b ReplacementScheduled@b", "NodeUnreachable@c WorkloadsFailedOver@c"},
 		},
 		"a dead node, and K3s is down on another": {
-			causes{"nodes": "NodeUnreachable@b", "kubernetes": "K3sCrashLooping@c"}, "",
+			causes{"nodes": "NodeUnreachable@b", "kubernetes": "K3sCrashLooping@c"},
+			"",
 			[]string{"NodeUnreachable@b", "K3sCrashLooping@c"},
 		},
 		"the responding node is unplugged": {
-			causes{"nodes": "NodeUnreachable@b", "ledger": "LedgerNotConfirmed@a"}, "LinkDown",
-			[]string{"LinkDown NodeUnreachable@b LedgerNotConfirmed@a"},
+			causes{"nodes": "NodeUnreachable@b", "ledger": "LedgerNotConfirmed@a"},
+			"LinkDown",
+			[]string{"LinkDown LedgerNotConfirmed@a"},
 		},
 		"a full disk": {
 			causes{"disks": "DiskFilling@a", "kubernetes": "K3sCrashLooping@a", "add-ons": "AddonUnhealthy"},
@@ -78,26 +81,31 @@ func TestFaults_GroupConsequencesByRootCause(t *testing.T) {
 			[]string{"DiskFull@a DiskFilling@a K3sCrashLooping@a AddonUnhealthy"},
 		},
 		"a filling disk explains nothing": {
-			causes{"disks": "DiskFilling@a", "application": "ApplicationUnhealthy"}, "",
+			causes{"disks": "DiskFilling@a", "application": "ApplicationUnhealthy"},
+			"",
 			[]string{"DiskFilling@a", "ApplicationUnhealthy"},
 		},
 		"a hung disk": {
-			causes{"nodes": "NodeSilent@b", "disks": "DiskUnresponsive@b", "ledger": "CheckTimedOut@b"}, "",
+			causes{"nodes": "NodeSilent@b", "disks": "DiskUnresponsive@b", "ledger": "CheckTimedOut@b"},
+			"",
 			[]string{"DiskUnresponsive@b NodeSilent@b CheckTimedOut@b"},
 		},
 		"a silent node": {
 			causes{"nodes": "NodeSilent@b", "disks": "CheckNotRun@b"}, "", []string{"NodeSilent@b CheckNotRun@b"},
 		},
 		"K3s is down": {
-			causes{"kubernetes": "APIServerUnreachable@a", "application": "CheckNotRun"}, "K3sExited",
+			causes{"kubernetes": "APIServerUnreachable@a", "application": "CheckNotRun"},
+			"K3sExited",
 			[]string{"K3sExited@a APIServerUnreachable@a CheckNotRun"},
 		},
 		"an add-on is down": {
-			causes{"add-ons": "AddonUnhealthy@a AddonUnhealthy@b", "pod-network": "ServiceUnreachable@b"}, "",
+			causes{"add-ons": "AddonUnhealthy@a AddonUnhealthy@b", "pod-network": "ServiceUnreachable@b"},
+			"",
 			[]string{"AddonUnhealthy ServiceUnreachable@b"},
 		},
 		"the pod network is down": {
-			causes{"pod-network": "ServiceUnreachable@a ServiceUnreachable@b", "application": "ApplicationUnhealthy"}, "",
+			causes{"pod-network": "ServiceUnreachable@a ServiceUnreachable@b", "application": "ApplicationUnhealthy"},
+			"",
 			[]string{"ServiceUnreachable@a ServiceUnreachable@b ApplicationUnhealthy"},
 		},
 		"the application is down": {
@@ -105,14 +113,17 @@ func TestFaults_GroupConsequencesByRootCause(t *testing.T) {
 				"application": "ApplicationUnhealthy ServiceUnreachable@a",
 				"virtual-ip":  "VIPNotAnswering@a,error=refused VIPNotAnswering@b,error=timeout",
 			},
-			"", []string{"ApplicationUnhealthy ServiceUnreachable@a VIPNotAnswering"},
+			"",
+			[]string{"ApplicationUnhealthy ServiceUnreachable@a VIPNotAnswering"},
 		},
 		"a missing result explains no failure": {
-			causes{"kubernetes": "CheckNotRun,check=k", "add-ons": "CheckNotRun,check=a", "virtual-ip": "VIPNotAnswering"}, "",
+			causes{"kubernetes": "CheckNotRun,check=k", "add-ons": "CheckNotRun,check=a", "virtual-ip": "VIPNotAnswering"},
+			"",
 			[]string{"CheckNotRun CheckNotRun", "VIPNotAnswering"},
 		},
 		"only duplicates are dropped": {
-			causes{"redundancy": "MasterSlotsOpen"}, "MasterSlotsOpen ConfigWarning,warning=x ConfigWarning,warning=y",
+			causes{"redundancy": "MasterSlotsOpen"},
+			"MasterSlotsOpen ConfigWarning,warning=x ConfigWarning,warning=y",
 			[]string{"MasterSlotsOpen", "ConfigWarning@a", "ConfigWarning@a"},
 		},
 	} {
@@ -138,7 +149,7 @@ func TestFaults_KeepOnlyRemediesThatAddSomething(t *testing.T) {
 	require.NotEmpty(t, consequences[2].Remedy)
 
 	s = statusOf(t, causes{"ledger": "QuorumLost"}, "LinkDown")
-	require.Empty(t, s.Faults()[0].Consequences[0].Remedy, "an unplugged node must not advise a recovery")
+	require.Empty(t, s.Faults()[0].Consequences, "an unplugged node must not advise a recovery")
 }
 
 func TestFaults_PutFailedChecksBeforeInterruptedOnes(t *testing.T) {
