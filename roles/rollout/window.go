@@ -42,6 +42,25 @@ func (w Window) nextOpening(now time.Time) (at time.Time, open bool) {
 	}
 }
 
+// unwindowedDelay is how long a change may wait in a site without a maintenance window.
+const unwindowedDelay = 24 * time.Hour
+
+// Overdue returns a condition if a whole maintenance window has passed since a change became due.
+func (s *Input) Overdue(since time.Time) condition.Condition {
+	deadline := since.Add(unwindowedDelay)
+	if w := s.Window; w.Length > 0 {
+		opening, isOpen := w.nextOpening(since)
+		if isOpen { // only a part of it was left
+			opening, _ = w.nextOpening(opening.Add(w.Length))
+		}
+		deadline = opening.Add(w.Length)
+	}
+	if s.Now.Before(deadline) {
+		return condition.Condition{}
+	}
+	return condition.RevisionOverdue.New("time", deadline.Format(displayTimeLayout))
+}
+
 // Deferral returns why no planned reboot may begin now: the site is paused, or its maintenance window is closed.
 func (s *Input) Deferral() condition.Condition {
 	if _, paused := s.activeHold(""); paused {

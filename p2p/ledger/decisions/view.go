@@ -1,6 +1,9 @@
 package decisions
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -80,4 +83,13 @@ func (v View) List(prefix string) []roles.Entry {
 	}
 	slices.SortFunc(out, func(a, b roles.Entry) int { return strings.Compare(a.Key, b.Key) })
 	return out
+}
+
+// Digest returns a hash of the entries, in hexadecimal digits. All copies of a ledger have the same one at the same index.
+func (v View) Digest() string {
+	hash := sha256.New()
+	for _, e := range v.List("") {
+		fmt.Fprintf(hash, "%q %d %d %s", e.Key, e.Index, len(e.Value), e.Value)
+	}
+	return hex.EncodeToString(hash.Sum(nil)[:16])
 }

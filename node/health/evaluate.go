@@ -1,0 +1,227 @@
+package health
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/netprobe"
+	"github.com/muster-edge/muster/roles"
+)
+
+const (
+	// settleTime is how long pods and probes get to recover after a planned change has ended.
+	settleTime = 2 * time.Minute
+	// maxInterruption is the longest time for which planned changes excuse one failure.
+	maxInterruption = 15 * time.Minute
+)
+
+// Input is the site as one node sees it.
+type Input struct {
+	Now   time.Time
+	Self  roles.NodeID
+	Nodes []Node
+	Names condition.Names
+	// Decided has the site's results that follow from the ledger and gossip. They replace the coordinator's.
+	Decided Results
+	// IsChanging is set during a planned restart, and during the trial or rollback of an application.
+	IsChanging bool
+}
+
+// Node is a member of the site.
+type Node struct {
+	ID roles.NodeID
+	// Absence is why the node is not present, or zero if it is.
+	Absence condition.Condition
+	// Report is nil if there is no recent one.
+	Report *Report
+}
+
+// Evaluation is the health of the site, and what the nodes' probes and trials need to know.
+type Evaluation struct {
+	Health api.Health `json:"health"`
+	// Passing and Failing count the nodes by their own result of each check.
+	Passing map[api.CheckName]int `json:"passing,omitempty"`
+	Failing map[api.CheckName]int `json:"failing,omitempty"`
+	Ports   []netprobe.Port       `json:"ports,omitempty"`
+}
+
+// siteChecks have one result for the site. All checks but siteOnlyChecks have one from each node.
+var (
+	siteChecks     = []api.CheckName{api.CheckAddons, api.CheckApplication, api.CheckRevision, api.CheckRedundancy}
+	siteOnlyChecks = []api.CheckName{api.CheckAddons, api.CheckRevision}
+)
+
+// unaffectedChecks do not fail because of a restart or a trial, although their results may be missing.
+var unaffectedChecks = []api.CheckName{api.CheckDisks, api.CheckHardware, api.CheckRevision}
+
+// precedence orders the states. A check has the last one that any of its results has.
+var precedence = []api.CheckState{
+	api.CheckNotApplicable, api.CheckPassing, api.CheckInterrupted, api.CheckUnknown, api.CheckFailing,
+}
+
+// Evaluator combines the nodes' reports. It has no I/O and no clock. The zero value has seen nothing.
+type Evaluator struct {
+	lastChange time.Time // when Input.IsChanging was last set
+	outages    map[source]outage
+}
+
+// source identifies a result. node is empty for the site's.
+type source struct {
+	check api.CheckName
+	node  roles.NodeID
+}
+
+// outage is a period in which a result has not been OK.
+type outage struct {
+	since     time.Time
+	isPlanned bool // it began during a planned change
+}
+
+type finding struct {
+	source
+	Result
+}
+
+// Evaluate returns the health of the site.
+func (e *Evaluator) Evaluate(in Input) Evaluation {
+	if in.IsChanging {
+		e.lastChange = in.Now
+	}
+	application := in.siteReport(api.CheckApplication).Application
+	out := Evaluation{
+		Health: api.Health{Workloads: application.Workloads}, Ports: application.Ports,
+		Passing: map[api.CheckName]int{}, Failing: map[api.CheckName]int{},
+	}
+	outages := map[source]outage{}
+	for _, name := range api.CheckNames {
+		findings := in.findings(name)
+		for i, f := range findings {
+			out.count(f)
+			if f.State.IsOK() {
+				continue
+			}
+			outages[f.source] = e.outageOf(f.source, in.Now)
+			if e.excuses(f, outages[f.source], in.Now) {
+				findings[i].State = api.CheckInterrupted
+			}
+		}
+		out.Health.Checks = append(out.Health.Checks, combine(name, findings, in.Names))
+	}
+	e.outages = outages
+	return out
+}
+
+func (e Evaluation) count(f finding) {
+	switch {
+	case f.node == "":
+	case f.State == api.CheckPassing:
+		e.Passing[f.check]++
+	case f.State == api.CheckFailing:
+		e.Failing[f.check]++
+	}
+}
+
+func (e *Evaluator) isSettling(now time.Time) bool { return now.Sub(e.lastChange) < settleTime }
+
+func (e *Evaluator) outageOf(s source, now time.Time) outage {
+	if o, isOngoing := e.outages[s]; isOngoing {
+		return o
+	}
+	// A failure shows only when the last success has expired.
+	return outage{since: now, isPlanned: now.Sub(e.lastChange) < Interval+Grace}
+}
+
+// excuses reports whether a planned change explains an outage. It never explains one that began before it.
+func (e *Evaluator) excuses(f finding, o outage, now time.Time) bool {
+	if f.State == api.CheckFailing && slices.Contains(unaffectedChecks, f.check) {
+		return false
+	}
+	return o.isPlanned && e.isSettling(now) && now.Sub(o.since) < maxInterruption
+}
+
+// findings returns the results of a check. A node that is absent or silent fails only [api.CheckNodes].
+func (in Input) findings(name api.CheckName) (all []finding) {
+	if slices.Contains(siteChecks, name) {
+		r, isDecided := in.Decided[name]
+		if !isDecided {
+			r = in.siteReport(name).Site.get(name)
+		}
+		all = append(all, finding{source{check: name}, r})
+		if slices.Contains(siteOnlyChecks, name) || r.State == api.CheckNotApplicable {
+			return all
+		}
+	}
+	own := in.ownLedger()
+	for _, n := range in.Nodes {
+		var r Result
+		switch isReporting := n.Absence.IsZero() && n.Report != nil; {
+		case isReporting && name == api.CheckLedger && n.Report.Ledger.contradicts(own):
+			r = ResultOf(condition.LedgerDiverged.New("other", in.Self, "index", own.Index))
+		case isReporting:
+			r = n.Report.Node.get(name)
+		case name == api.CheckNodes:
+			r = ResultOf(condition.First(n.Absence, condition.NodeSilent.New()))
+		default:
+			continue
+		}
+		all = append(all, finding{source{name, n.ID}, r})
+	}
+	return all
+}
+
+func (in Input) ownLedger() LedgerCopy {
+	for _, n := range in.Nodes {
+		if n.ID == in.Self && n.Report != nil {
+			return n.Report.Ledger
+		}
+	}
+	return LedgerCopy{}
+}
+
+// siteReport returns the report that speaks for the site on a check. After an election, that of the last coordinator
+// counts until it expires or the next one finds a failure.
+func (in Input) siteReport(name api.CheckName) (found Report) {
+	for _, n := range in.Nodes {
+		switch {
+		case n.Report == nil || !n.Absence.IsZero():
+		case n.Report.Site[name].State == api.CheckFailing:
+			return *n.Report
+		case n.Report.Site[name].State.IsOK():
+			found = *n.Report
+		}
+	}
+	return found
+}
+
+func combine(name api.CheckName, findings []finding, names condition.Names) api.Check {
+	if len(findings) == 0 {
+		return api.Check{Name: name, State: api.CheckUnknown}
+	}
+	slices.SortStableFunc(findings, func(a, b finding) int {
+		return slices.Index(precedence, b.State) - slices.Index(precedence, a.State)
+	})
+	check := api.Check{Name: name, State: findings[0].State}
+	var causes condition.List
+	for _, f := range head(findings, api.MaxSubjects) {
+		switch {
+		case f.State.IsOK():
+		case f.node == "":
+			check.Subjects = append(check.Subjects, f.Subjects...)
+			causes = append(causes, f.Causes...)
+		default:
+			check.Subjects = append(check.Subjects, names(string(f.node)))
+			for _, c := range f.Causes {
+				causes = append(causes, c.About(cmp.Or(c.Node, string(f.node))))
+			}
+		}
+	}
+	slices.Sort(check.Subjects)
+	check.Subjects = head(slices.Compact(check.Subjects), api.MaxSubjects)
+	if len(causes) > 0 {
+		check.Causes = head(causes, api.MaxCauses).Explain(names)
+	}
+	return check
+}

@@ -1,0 +1,130 @@
+package health
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/roles"
+)
+
+// healthySite returns the input of the coordinator a, the master b and the worker c.
+func healthySite() Input {
+	in := Input{
+		Now: time.Unix(1e9, 0), Self: "a", Names: func(id string) string { return id },
+		Decided: Results{api.CheckRevision: ResultOf(), api.CheckRedundancy: ResultOf()},
+	}
+	for _, id := range []roles.NodeID{"a", "b", "c"} {
+		r := Report{Node: Results{}, Site: Results{}, Ledger: LedgerCopy{Index: 7, Digest: "same"}}
+		for _, name := range api.CheckNames {
+			r.Node[name] = ResultOf()
+		}
+		in.Nodes = append(in.Nodes, Node{ID: id, Report: &r})
+	}
+	in.Nodes[0].Report.Site = Results{api.CheckAddons: ResultOf(), api.CheckApplication: ResultOf()}
+	return in
+}
+
+func describe(h api.Health) (lines []string) {
+	for _, c := range h.Checks {
+		if !c.State.IsOK() {
+			lines = append(lines, fmt.Sprintf("%s %s %s %s", c.Name, c.State, c.Subjects, c.Causes[0].Code))
+		}
+	}
+	return lines
+}
+
+func TestEvaluate_NeedsEvidenceFromEveryNode(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(a, b *Node)
+		want   string
+	}{
+		"nothing is wrong":  {func(_, _ *Node) {}, ""},
+		"a node is offline": {func(_, b *Node) { b.Absence = condition.NodeNotSeen.New() }, "nodes failing [b] NodeNotSeen"},
+		"a node is silent":  {func(_, b *Node) { b.Report = nil }, "nodes failing [b] NodeSilent"},
+		"a probe has not run": {
+			func(_, b *Node) { delete(b.Report.Node, api.CheckDisks) }, "disks unknown [b] CheckNotRun",
+		},
+		"a node excuses itself": {
+			func(_, b *Node) { b.Report.Node[api.CheckDisks] = Result{State: api.CheckInterrupted} },
+			"disks unknown [b] CheckNotRun",
+		},
+		"a probe fails": {
+			func(_, b *Node) { b.Report.Node[api.CheckPodNetwork] = failed }, "pod-network failing [b] IPForwardingDisabled",
+		},
+		"the ledgers differ": {func(_, b *Node) { b.Report.Ledger.Digest = "other" }, "ledger failing [b] LedgerDiverged"},
+		"a ledger is newer":  {func(_, b *Node) { b.Report.Ledger = LedgerCopy{Index: 8, Digest: "other"} }, ""},
+		"nobody observes the application": {
+			func(a, _ *Node) { delete(a.Report.Site, api.CheckApplication) }, "application unknown [] CheckNotRun",
+		},
+		"a new coordinator finds a failure": {
+			func(_, b *Node) { b.Report.Site[api.CheckAddons] = failed }, "add-ons failing [] IPForwardingDisabled",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			in := healthySite()
+			c.change(&in.Nodes[0], &in.Nodes[1])
+			h := new(Evaluator).Evaluate(in).Health
+			require.Equal(t, c.want, strings.Join(describe(h), "; "))
+			require.Equal(t, c.want == "", h.Verdict() == api.SiteHealthy)
+		})
+	}
+}
+
+func TestEvaluate_ExcusesOnlyWhatAPlannedChangeInterrupts(t *testing.T) {
+	type step struct {
+		after      time.Duration
+		isChanging bool
+		want       api.SiteVerdict
+	}
+	for name, c := range map[string]struct {
+		check api.CheckName
+		steps []step
+	}{
+		"until it has settled": {api.CheckVIP, []step{
+			{0, true, api.SiteUpdating}, {time.Minute, false, api.SiteUpdating}, {settleTime, false, api.SiteDegraded},
+		}},
+		"not for ever":           {api.CheckVIP, []step{{0, true, api.SiteUpdating}, {maxInterruption, true, api.SiteDegraded}}},
+		"not an earlier failure": {api.CheckVIP, []step{{0, false, api.SiteDegraded}, {time.Second, true, api.SiteDegraded}}},
+		"not a full disk":        {api.CheckDisks, []step{{0, true, api.SiteDegraded}}},
+	} {
+		var e Evaluator
+		in := healthySite()
+		in.Nodes[1].Report.Node[c.check] = failed
+		for i, s := range c.steps {
+			in.Now = in.Now.Add(s.after)
+			in.IsChanging = s.isChanging
+			require.Equal(t, s.want, e.Evaluate(in).Health.Verdict(), "%s: step %d", name, i)
+		}
+	}
+}
+
+// Whatever a worker sends, it cannot hide a failure of the site, blame another node or choose ports.
+func FuzzReport(f *testing.F) {
+	f.Add(`{"site": {"application": {"state": "passing"}}, "application": {"ports": [{"number": 22}]}}`)
+	f.Add(`{"node": {"disks": {"state": "failing", "subjects": ["a"], "causes": [{"reason": "DiskFull", "node": "a"}]}}}`)
+	f.Fuzz(func(t *testing.T, text string) {
+		var r Report
+		if json.Unmarshal([]byte(text), &r) != nil {
+			return
+		}
+		in := healthySite()
+		delete(in.Nodes[0].Report.Site, api.CheckApplication)
+		*in.Nodes[2].Report = r.Bounded(false)
+		e := new(Evaluator).Evaluate(in)
+		require.False(t, e.Health.Check(api.CheckApplication).State.IsOK())
+		require.Empty(t, e.Ports)
+		for _, c := range e.Health.Checks {
+			require.Subset(t, []string{"c"}, c.Subjects)
+			for _, cause := range c.Causes {
+				require.Contains(t, []string{"", "c"}, cause.Node)
+			}
+		}
+	})
+}
