@@ -11,8 +11,8 @@ import (
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
-// ObserveAddons returns the state of the Deployments and Jobs of K3s's own add-ons. It omits those that do not exist,
-// because the site has disabled them or its K3s has none. It may be called while another method runs.
+// ObserveAddons returns the state of the Deployments and Jobs of K3s's own add-ons. It omits those that the site has
+// disabled, or that its K3s lacks. It may be called while another method runs.
 func (c *Client) ObserveAddons(ctx context.Context) (all []Object, _ error) {
 	s, err := c.open()
 	if err != nil {
@@ -23,6 +23,9 @@ func (c *Client) ObserveAddons(ctx context.Context) (all []Object, _ error) {
 		objects, err := s.observeAddon(ctx, metav1.NamespaceSystem, name, "")
 		if err != nil {
 			return nil, err
+		}
+		if len(objects) == 0 && upstream.IsAddonEnabled("", name) {
+			objects = []Object{{Kind: "Deployment", Namespace: metav1.NamespaceSystem, Name: name, NotReady: "it does not exist"}}
 		}
 		all = append(all, objects...)
 	}
@@ -51,7 +54,8 @@ func (s *session) observeConfigured(ctx context.Context, objects []object, value
 	return all, nil
 }
 
-// observeAddon returns the state of the Job that installs an add-on, and of its Deployment, if they exist.
+// observeAddon returns the state of the Job that installs an add-on, and of its Deployment, if they exist. It
+// adds the release if that has failed.
 func (s *session) observeAddon(ctx context.Context, namespace, name, values string) (all []Object, _ error) {
 	for _, o := range []object{
 		newObject("batch/v1", "Job", namespace, upstream.HelmInstallJobPrefix+name),
@@ -59,6 +63,9 @@ func (s *session) observeAddon(ctx context.Context, namespace, name, values stri
 	} {
 		state := Object{Kind: o.GetKind(), Namespace: namespace, Name: o.GetName()}
 		live, err := s.observe(ctx, o, values, &state)
+		if err == nil {
+			err = s.compareWithDeclared(ctx, o, live, &state)
+		}
 		if isAbsent(err) {
 			continue
 		} else if err != nil {
@@ -69,5 +76,19 @@ func (s *session) observeAddon(ctx context.Context, namespace, name, values stri
 		}
 		all = append(all, state)
 	}
-	return all, nil
+	// A Job whose upgrade has failed again exits with 0, and the old Deployment stays ready (entry in k3s-io/klipper-helm).
+	h, err := s.history(ctx, ID{namespace, name})
+	if failed := h.failedUpgrade(); failed != nil {
+		reason := "its latest revision has the status " + failed.status()
+		all = append(all, Object{Kind: "HelmChart", Namespace: namespace, Name: name, NotReady: reason})
+	}
+	return all, err
+}
+
+// failedUpgrade returns the latest revision if that is not deployed, and otherwise nil.
+func (h history) failedUpgrade() *record {
+	if len(h.abandoned) == 0 || (h.base != nil && h.base.number("version") > h.abandoned[0].number("version")) {
+		return nil
+	}
+	return &h.abandoned[0]
 }

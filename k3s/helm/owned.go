@@ -17,7 +17,7 @@ func newObject(apiVersion, kind, namespace, name string) (o object) {
 	return o
 }
 
-// ownedResources are what an operator creates to run pods.
+// ownedResources are what an operator creates to run pods, and to reach them.
 var ownedResources = []struct{ api, apiVersion, kind, name string }{
 	{"/apis/apps/v1", "apps/v1", "Deployment", "deployments"},
 	{"/apis/apps/v1", "apps/v1", "StatefulSet", "statefulsets"},
@@ -25,6 +25,7 @@ var ownedResources = []struct{ api, apiVersion, kind, name string }{
 	{"/apis/apps/v1", "apps/v1", "ReplicaSet", "replicasets"},
 	{"/apis/batch/v1", "batch/v1", "Job", "jobs"},
 	{"/api/v1", "v1", "Pod", "pods"},
+	{"/api/v1", "v1", "Service", "services"},
 }
 
 // observeOwned returns the state of the workloads and pods whose chain of owners leads to one of the roots, and

@@ -6,13 +6,16 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/muster-edge/muster/internal/netprobe"
 	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
@@ -29,6 +32,25 @@ type Object struct {
 	Pods []Pod
 	// OwnedPods are those that an operator runs for the object. They are assessed as other objects.
 	OwnedPods []Pod
+
+	// IsWorkload marks the kinds that keep pods running. Wanted is how many they, or an operator's resource, should have.
+	IsWorkload bool
+	Wanted     int
+	// Ports are those on which it serves, and Addresses those that a load balancer has given it.
+	Ports     []netprobe.Port
+	Addresses []netip.Addr
+	// IsIdle means that it should have no pods, or leads to a workload that should have none.
+	IsIdle bool
+}
+
+// Explain returns why the object is not ready, preferably as the state of a pod.
+func (o Object) Explain() string {
+	for _, pod := range o.Pods {
+		if pod.NotReady != "" {
+			return pod.NotReady
+		}
+	}
+	return o.NotReady
 }
 
 // Pod is the state of a pod.
@@ -64,7 +86,8 @@ const (
 var podOwnerKinds = []string{kindDeployment, kindStatefulSet, kindDaemonSet, kindReplicaSet, kindJob}
 
 // Observe returns the state of the objects of a chart's release, as of its last successful revision, and of the
-// workloads that operators have created for them. It omits the kinds that have no status.
+// workloads that operators have created for them. It omits the kinds that have no status, unless pods need
+// an object that is missing.
 func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 	s, err := c.open()
 	if err != nil {
@@ -83,15 +106,20 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 	var owners []metav1.ObjectMeta
 	positions := map[types.UID]int{} // of the owners in all
 	for _, o := range base.objects {
-		_, hasStatus, err := s.locate(ctx, o)
+		path, hasStatus, err := s.locate(ctx, o)
 		state := Object{Kind: o.GetKind(), Namespace: o.GetNamespace(), Name: o.GetName()}
 		if err == nil && (hasStatus || o.isCustom()) {
 			var live liveObject
 			live, err = s.observe(ctx, o, chart.secrets(), &state)
+			if err == nil {
+				err = s.compareWithDeclared(ctx, o, live, &state)
+			}
 			state.IsUnconfirmed = hasStatus && o.isCustom() && len(live.Status.Conditions) == 0
 			if err == nil && (o.isCustom() || o.isWorkload()) {
 				owners, positions[live.Metadata.UID] = append(owners, live.Metadata), len(all)
 			}
+		} else if err == nil && slices.Contains(podInputKinds, o.groupKind()) {
+			_, err = s.api.GetAs(ctx, path, objectMetadata)
 		}
 		_, isRefused := errors.AsType[*ChartError](s.attribute(ctx, chart, ignoreAbsent(err)))
 		switch {
@@ -107,6 +135,7 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 		}
 		all = append(all, state)
 	}
+	markIdle(base.objects, all)
 	owned, pods, err := s.observeOwned(ctx, owners, chart.secrets())
 	if err != nil {
 		return nil, err
@@ -136,6 +165,14 @@ func (s *session) observe(ctx context.Context, o object, values string, state *O
 	kind := o.groupKind()
 	if reason := live.notReadyReason(); reason != "" {
 		state.NotReady, state.HasFailed = redact(reason, values), live.hasFailed()
+	}
+	state.Ports = live.ports()
+	for _, ingress := range live.Status.LoadBalancer.Ingress {
+		address, _ := netip.ParseAddr(ingress.IP) // a host name is no node's address either
+		state.Addresses = append(state.Addresses, address)
+	}
+	if state.IsWorkload = o.isWorkload(); state.IsWorkload {
+		state.Wanted = max(live.Spec.Replicas, live.Status.DesiredNumberScheduled)
 	}
 	var pods []liveObject
 	if kind == kindPod {
@@ -179,6 +216,12 @@ type liveObject struct {
 		Replicas       int
 		Selector       *metav1.LabelSelector
 		NodeName, Type string
+		Template       struct {
+			Spec struct {
+				NodeSelector map[string]string
+				Containers   []struct{ Ports []corev1.ContainerPort }
+			}
+		}
 		UpdateStrategy struct {
 			Type          string
 			RollingUpdate struct{ Partition int }
@@ -191,7 +234,7 @@ type liveObject struct {
 		AvailableReplicas, DesiredNumberScheduled, NumberAvailable int
 		CurrentRevision, UpdateRevision                            string
 		Active, Ready, Failed                                      int // pods of a Job
-		LoadBalancer                                               struct{ Ingress []struct{} }
+		LoadBalancer                                               struct{ Ingress []struct{ IP string } }
 
 		Phase                                    string
 		InitContainerStatuses, ContainerStatuses []liveContainer

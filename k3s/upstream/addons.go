@@ -1,5 +1,10 @@
 package upstream
 
+import (
+	"os"
+	"path/filepath"
+)
+
 // CloudControllerUser is the only user of K3s's components whose name does not start with "system:". With several
 // servers it renews a lease, and K3s exits if it cannot.
 //
@@ -69,6 +74,29 @@ var AddonAPIGroups = []string{
 //
 // Test: MusterKnowsEveryAddon, HelmChartConfigChangesTraefik, TestLongAddons_ServeBundleOnNewSite.
 var Addons = []string{CoreDNS, "local-path-provisioner", "metrics-server", "traefik", "traefik-crd", "gateway-api-crd"}
+
+// addonManifests are the files from which K3s creates the Deployments that no Helm chart installs.
+var addonManifests = map[string]string{
+	CoreDNS:                  "coredns.yaml",
+	"local-path-provisioner": "local-storage.yaml",
+	"metrics-server":         "metrics-server/metrics-server-deployment.yaml",
+}
+
+// IsAddonEnabled reports whether the server at root deploys one of the [Addons] from a manifest. K3s writes the bundled
+// manifests at each start, deletes those that are disabled, and ignores those that have a .skip file.
+//
+// Source: pkg/deploy/stage.go and pkg/deploy/controller.go (listFilesIn).
+//
+// Test: BundledCoreDNSIsDeployed.
+func IsAddonEnabled(root, name string) bool {
+	file, hasManifest := addonManifests[name]
+	exists := func(file string) bool {
+		_, err := os.Stat(filepath.Join(root, DataDir, "server/manifests", file))
+		return err == nil
+	}
+	isSkipped := exists(file+".skip") || exists(filepath.Base(file)+".skip")
+	return hasManifest && exists(file) && !isSkipped
+}
 
 // HelmInstallJobPrefix is described at [Addons].
 //

@@ -167,6 +167,10 @@ const (
 	FlannelConfig = AgentDir + "/etc/cni/net.d/10-flannel.conflist"
 	// PodResolvConfs matches the resolv.conf of each pod, as containerd's CRI plugin stores it.
 	PodResolvConfs = AgentDir + "/containerd/io.containerd.grpc.v1.cri/sandboxes/*/resolv.conf"
+	// ContainerdStateDir is cleared by a reboot. ContainerdTaskDir has a directory for each running sandbox and
+	// container, with the ID of its first process in init.pid.
+	ContainerdStateDir = RunDir + "/containerd"
+	ContainerdTaskDir  = ContainerdStateDir + "/io.containerd.runtime.v2.task/k8s.io"
 	// NodeDir holds NodePassword.
 	NodeDir = "/etc/rancher/node"
 	// NodePassword proves to the cluster that the node owns its name. The cluster keeps the first one that it sees
