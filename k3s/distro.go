@@ -45,6 +45,7 @@ import (
 	"reflect"
 	"regexp"
 	"strings"
+	"time"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s/flags"
@@ -170,6 +171,10 @@ type State struct {
 	// NodeReady is the Ready condition of this node's Node object. NodeMissing is set if the API server reports that
 	// the object does not exist.
 	NodeReady, NodeMissing bool
+	// LeaseSeenAt is when the Node's Lease was last found current. Changed does not signal it.
+	LeaseSeenAt time.Time
+	// PodsReported is set once Kubernetes has no pod status from before the machine booted.
+	PodsReported bool
 	// CAHash is the SHA-256 of the cluster CA in hex, empty until there is one.
 	CAHash string
 	// Certificate is the validity of this node's client certificate.
@@ -191,7 +196,10 @@ type State struct {
 // Conditions returns Unready and Degraded, if they are set.
 func (s State) Conditions() condition.List { return append(s.Unready.List(), s.Degraded.List()...) }
 
-func (s State) equal(other State) bool { return reflect.DeepEqual(s, other) }
+func (s State) equal(other State) bool {
+	s.LeaseSeenAt = other.LeaseSeenAt
+	return reflect.DeepEqual(s, other)
+}
 
 var (
 	// ErrReserved is wrapped when the user's arguments or environment set a reserved option.

@@ -133,7 +133,8 @@ func (d *Driver) Apply(ctx context.Context, spec Spec) error {
 	}
 	datastore.Corruption = corruption
 	// K3s can run without these steps, so their errors are returned last.
-	missing := errors.Join(linkImages(d.opts.Root), syncCgroupDropIn(d.opts.Root), migrateErr, d.linkCommand(p.binary))
+	missing := errors.Join(linkImages(d.opts.Root), syncCgroupDropIn(d.opts.Root), writeImageGCDropIn(d.opts.Root),
+		migrateErr, d.linkCommand(p.binary))
 	if err := d.machine().SaveSysctls(); err != nil {
 		d.opts.Log.Warn("cannot save sysctls; they will not be restored when this node leaves the site", "error", err)
 	}

@@ -3,6 +3,7 @@ package k3s
 import (
 	"errors"
 	"os"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -15,6 +16,26 @@ func checkIPForwarding(root string) condition.Condition {
 		return condition.Condition{}
 	}
 	return condition.IPForwardingDisabled.New()
+}
+
+// limitCheckInterval is the time between two runs of a [limitCheck].
+const limitCheckInterval = time.Minute
+
+// limitCheck finds what keeps new pods and connections from a Node that is Ready.
+type limitCheck struct {
+	lastCheck time.Time // initially, when the Node became Ready
+	result    condition.Condition
+}
+
+func (c *limitCheck) check(root string, role Role, n node, name string) condition.Condition {
+	if c.lastCheck.IsZero() {
+		c.lastCheck = time.Now() // taints are removed only after the Node is Ready
+	}
+	if time.Since(c.lastCheck) >= limitCheckInterval {
+		c.lastCheck = time.Now()
+		c.result = condition.First(checkKernelLimits(root, role), n.checkTaints(name))
+	}
+	return c.result
 }
 
 // checkKernelLimits detects a kernel limit that breaks pods. Kubernetes reports none of them.

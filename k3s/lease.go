@@ -27,6 +27,7 @@ const (
 type leaseMonitor struct {
 	renewTime  time.Time // by the kubelet's clock
 	observedAt time.Time // when renewTime was first read
+	seenAt     time.Time // when the lease was last read, and current
 	lastProbe  time.Time // time of the last test write
 	diagnosis  condition.Condition
 }
@@ -52,6 +53,7 @@ func (l *leaseMonitor) check(
 	// The kubelet can be configured to renew less often (nodeLeaseDurationSeconds).
 	configured := time.Duration(ptr.Deref(lease.Spec.LeaseDurationSeconds, 0)) * time.Second
 	if time.Since(l.observedAt) < max(leaseDuration, configured) {
+		l.seenAt = time.Now()
 		return condition.Condition{}, nil
 	}
 	if time.Since(l.lastProbe) >= writeProbeInterval {

@@ -32,7 +32,8 @@ type observer struct {
 	unresponsiveSince time.Time // zero while K3s responds
 	node              node      // from the last poll, if it was Ready
 	lease             leaseMonitor
-	podNetwork        podNetworkCheck
+	limits            limitCheck
+	podsReported      bool
 	clock             clockCheck
 }
 
@@ -81,12 +82,13 @@ func (o *observer) observe(ctx context.Context, role Role, name string) State {
 		unready = condition.K3sStatusUnknown.New("error", firstLine(err.Error()))
 	}
 	if s.Unready = condition.First(hung, checkCertificateDates(err), unready); !s.Unready.IsZero() {
-		o.node, o.podNetwork = node{}, podNetworkCheck{root: o.root}
+		o.node, o.limits = node{}, limitCheck{}
 		return s
 	}
 	s.NodeReady = true
+	o.podsReported = o.podsReported || hasReportedPods(ctx, o.root, client, name)
 	s.Degraded = condition.First(
-		o.node.checkPressure(name), checkClockSkew(client.ClockSkew()), o.podNetwork.check(ctx, role, o.node, name))
+		o.node.checkPressure(name), checkClockSkew(client.ClockSkew()), o.limits.check(o.root, role, o.node, name))
 	return s
 }
 

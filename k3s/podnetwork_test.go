@@ -8,15 +8,14 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/netprobe"
 	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/k3s/kubeapi/kubeapitest"
 	"github.com/muster-edge/muster/k3s/upstream"
@@ -29,17 +28,28 @@ func resolvConfPath(name string) string {
 	return strings.Replace(upstream.PodResolvConfs, "*", name, 1)
 }
 
+// startPod adds the files of a running sandbox, whose first process is in the given network namespace.
+func startPod(t *testing.T, m *machine, pid, namespace, resolvConf string) {
+	m.write(resolvConfPath(pid), resolvConf)
+	m.write(upstream.ContainerdTaskDir+"/"+pid+"/init.pid", pid)
+	linkNamespace(t, m, pid, namespace)
+}
+
+func linkNamespace(t *testing.T, m *machine, pid, namespace string) {
+	require.NoError(t, os.MkdirAll(m.path("/proc/"+pid+"/ns"), 0o700))
+	require.NoError(t, os.Symlink(namespace, m.path("/proc/"+pid+"/ns/net")))
+}
+
 func TestPodResolver_UsesPodWithClusterDNS(t *testing.T) {
 	m := newMachine(t)
-	server, _ := podResolver(m.root)
-	require.False(t, server.IsValid())
-	m.write(resolvConfPath("a"), "search lan\nnameserver 192.168.1.1\n") // dnsPolicy: Default
-	server, _ = podResolver(m.root)
-	require.False(t, server.IsValid())
-	m.write(resolvConfPath("b"), podConf)
-	server, domain := podResolver(m.root)
-	require.Equal(t, netip.MustParseAddr("10.43.0.10"), server)
-	require.Equal(t, "site.lan", domain)
+	linkNamespace(t, m, "self", "net:[1]")
+	startPod(t, m, "10", "net:[2]", "search lan\nnameserver 192.168.1.1\n") // dnsPolicy: Default
+	startPod(t, m, "11", "net:[1]", podConf)                                // hostNetwork
+	m.write(resolvConfPath("12"), podConf)                                  // from before the boot
+	require.Empty(t, podResolvers(m.root))
+	startPod(t, m, "13", "net:[3]", podConf)
+	want := resolver{netprobe.Namespace(m.path("/proc/13/ns/net")), netip.MustParseAddrPort("10.43.0.10:53"), "site.lan"}
+	require.Equal(t, []resolver{want}, podResolvers(m.root))
 }
 
 // startDNSServer echoes the first bytes of each query until the test ends. A complete echo is a valid response.
@@ -108,39 +118,43 @@ func TestDiagnoseDNS_IdentifiesCause(t *testing.T) {
 			defer api.Close()
 			m := newMachine(t)
 			m.write(upstream.KubeProxyKubeconfig, string(kubeapitest.Kubeconfig(t, api, testServerToken)))
-			require.Equal(t, c.want, diagnoseDNS(t.Context(), m.root, Agent, "kiosk-1", server, "cluster.local"))
+			problem, applies := diagnoseDNS(t.Context(), m.root, Agent, "kiosk-1", netip.AddrPortFrom(server, 53))
+			require.Equal(t, c.want, problem)
+			require.Equal(t, name != "CoreDNS is disabled", applies)
 		})
 	}
-	noKubeconfig := diagnoseDNS(t.Context(), t.TempDir(), Agent, "kiosk-1", server, "a")
+	noKubeconfig, _ := diagnoseDNS(t.Context(), t.TempDir(), Agent, "kiosk-1", netip.AddrPortFrom(server, 53))
 	require.Equal(t, condition.ClusterDNSUnreachable, noKubeconfig.Code)
 	require.Equal(t, "127.0.0.77", noKubeconfig.Args["server"])
 }
 
-func TestPodNetworkCheck_ProbesOncePerInterval(t *testing.T) {
+func TestPodNetwork_PassesOnlyWithAnAnswer(t *testing.T) {
 	m := newMachine(t)
-	o := podNetworkCheck{root: m.root}
-	check := func(later time.Duration) condition.Condition {
-		o.lastCheck = o.lastCheck.Add(-later)
-		return o.check(t.Context(), Agent, node{}, "n1")
+	network := PodNetwork{root: m.root}
+	_, applies := network.Probe(t.Context(), Agent, "n1")
+	require.False(t, applies, "another network than flannel may keep machines from pods")
+	probe := func() condition.Code {
+		problem, applies := network.Probe(t.Context(), Agent, "n1")
+		require.True(t, applies)
+		return problem.Code
 	}
-	const forwards = "/proc/sys/net/ipv4/ip_forward"
-	m.write(forwards, "0\n")
-	require.Empty(t, o.check(t.Context(), Agent, node{}, "n1"), "what starts after the node has time to")
-	require.Empty(t, check(podNetworkCheckInterval/2))
-	require.Empty(t, check(podNetworkCheckInterval/2), "there are no pods")
-
-	m.write(resolvConfPath("a"), strings.Replace(podConf, "10.43.0.10", "127.0.0.77", 1))
-	require.Empty(t, check(podNetworkCheckInterval/2))
-	require.Empty(t, check(podNetworkCheckInterval/2), "another network than flannel may keep machines from pods")
 	m.write(upstream.FlannelConfig, "{}")
-	require.Equal(t, condition.IPForwardingDisabled, check(podNetworkCheckInterval).Code)
-	m.write(forwards, "1\n")
-	require.Empty(t, check(podNetworkCheckInterval), "nobody answers there, and the name server may just move")
-	for range 2 {
-		require.Equal(t, condition.ClusterDNSUnreachable, check(podNetworkCheckInterval).Code)
-	}
-	require.NoError(t, os.RemoveAll(filepath.Dir(m.path(resolvConfPath("a")))))
-	require.Empty(t, check(podNetworkCheckInterval))
+	require.Equal(t, condition.K3sStatusUnknown, probe())
+	startPod(t, m, "10", "net:[2]", strings.Replace(podConf, "10.43.0.10", "127.0.0.77", 1))
+	require.Equal(t, condition.ClusterDNSUnreachable, probe())
+	m.write("/proc/sys/net/ipv4/ip_forward", "0\n")
+	require.Equal(t, condition.IPForwardingDisabled, probe())
+}
+
+func TestMissingDNS_FailsUnlessCoreDNSIsDisabled(t *testing.T) {
+	m := newMachine(t)
+	const manifest = upstream.DataDir + "/server/manifests/coredns.yaml"
+	m.write(manifest, "")
+	problem, _ := missingDNS(m.root)
+	require.Equal(t, condition.AddonUnhealthy, problem.Code)
+	m.write(manifest+".skip", "")
+	_, applies := missingDNS(m.root)
+	require.False(t, applies)
 }
 
 func TestCheckKernelLimits_ReportsFullConntrackTable(t *testing.T) {

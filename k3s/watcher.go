@@ -168,6 +168,8 @@ func (w *watcher) watch(ctx context.Context) {
 		} else {
 			now, crashes = w.observe(ctx, o, *spec, crashes)
 			now.Version = version
+			now.PodsReported = o.podsReported
+			now.LeaseSeenAt = o.lease.seenAt
 		}
 		w.mu.Lock()
 		now.RestartReason, now.TokenEpoch = w.state.RestartReason, w.state.TokenEpoch // set by Apply
@@ -186,6 +188,7 @@ func (w *watcher) watch(ctx context.Context) {
 		}
 		if generation == w.generation {
 			w.crashes = crashes
+			w.state.LeaseSeenAt = now.LeaseSeenAt
 			w.registered = w.registered.observe(now, time.Now())
 			if spec != nil && o.apiResponded {
 				w.join = w.join.withResponse(time.Now())
@@ -202,7 +205,7 @@ func (w *watcher) watch(ctx context.Context) {
 		switch {
 		case spec == nil:
 			interval = unmanagedPollInterval
-		case !now.NodeReady:
+		case !now.NodeReady, !now.PodsReported:
 			interval = startingPollInterval
 		}
 		timer := time.NewTimer(interval)

@@ -19,7 +19,7 @@ import (
 // wipedPaths tie a node to a cluster: the datastore, server certificates and credentials, the node password, and the
 // tokens in Muster's drop-in. Manifests are kept, because they belong to the user or to K3s.
 var wipedPaths = []string{
-	configFile, cgroupV1DropIn, upstream.AdminKubeconfig, upstream.NodeDir,
+	configFile, cgroupV1DropIn, imageGCDropIn, upstream.AdminKubeconfig, upstream.NodeDir,
 	upstream.DatabaseDir, upstream.ServerDir + "/tls", upstream.CredDir, upstream.ServerToken,
 	upstream.ServerDir + "/agent-token", upstream.ServerDir + "/node-token",
 	// Pods that start before flannel rewrites its directory would get addresses of another node's subnet.
@@ -187,7 +187,7 @@ func Volumes(root string) map[string]string {
 	for _, entry := range entries {
 		name := entry.Name()
 		switch parts := strings.Split(name, "_"); {
-		case strings.HasPrefix(name, preservedStoragePrefix), name == "lost+found":
+		case strings.HasPrefix(name, preservedStoragePrefix), name == "lost+found", name == DiskProbeFile:
 		case len(parts) == 3: // local-path's VOLUME_NAMESPACE_CLAIM
 			names[parts[0]] = parts[1] + "/" + parts[2]
 		default:
@@ -208,7 +208,7 @@ func preserveVolumes(root string, now time.Time) (string, error) {
 	}
 	var volumes []string
 	for _, entry := range entries {
-		if !strings.HasPrefix(entry.Name(), preservedStoragePrefix) {
+		if !strings.HasPrefix(entry.Name(), preservedStoragePrefix) && entry.Name() != DiskProbeFile {
 			volumes = append(volumes, entry.Name())
 		}
 	}

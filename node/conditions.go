@@ -1,16 +1,15 @@
 package node
 
 import (
-	"errors"
 	"maps"
 	"net/netip"
 	"slices"
-	"syscall"
 	"time"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/node/controller/checks"
 	"github.com/muster-edge/muster/node/controller/coordinator"
 	"github.com/muster-edge/muster/node/controller/failover"
 	"github.com/muster-edge/muster/node/controller/member"
@@ -23,7 +22,7 @@ import (
 // conditions returns what is wrong or pending on this node and, as far as it can see, in its site. A node that is not
 // running always has an error or a pending condition.
 func (v *statusView) conditions() condition.Reports {
-	all := condition.List{writeFailure(v.phases.writeError()), v.state.corruption.get(), v.localAddrs.CheckLink()}
+	all := condition.List{checks.WriteFailure(v.phases.writeError()), v.state.corruption.get(), v.localAddrs.CheckLink()}
 	if host := v.host.Load(); host != nil {
 		all = append(all, refusalByPeers(host))
 		if err := host.Refusals().IdentityConflict(); err != nil {
@@ -54,52 +53,8 @@ func (v *statusView) conditions() condition.Reports {
 	return reports
 }
 
-// fault returns [site.Facts.Fault]. previous is the last result.
-func (v *statusView) fault(previous condition.Condition) condition.Condition {
-	own := condition.List{writeFailure(v.phases.writeError()), v.state.corruption.get()}
-	if m := v.state.member.Load(); m != nil {
-		own = append(own, writeFailure(m.ledger.Status().WriteErr))
-	}
-	return selectFault(append(own, v.loop.Conditions()...), v.phases.get().Condition, previous)
-}
-
-// faultTypes are the types of the errors that originate on a node. The others follow from the state of the site, which
-// each node observes for itself, or are retried within seconds.
-var faultTypes = []condition.Type{
-	condition.TypeResourcePressure, condition.TypeHardwareFault, condition.TypeDataCorrupt, condition.TypeClockSkew,
-	condition.TypeKubernetesNotReady, condition.TypeConfigInvalid,
-}
-
-// selectFault returns the first error that originates on this node, among its conditions and the reason for its phase.
-func selectFault(own condition.List, phase, previous condition.Condition) condition.Condition {
-	for _, r := range append(own, phase).RootCauses(nil).WithSeverity(condition.Error) {
-		isFault := slices.Contains(faultTypes, r.Type) || r.Code == condition.StateWriteFailed
-		switch {
-		case !isFault || r.Node != "":
-		case r.Code == previous.Code && !r.Equal(phase):
-			// The text of an error can differ on every retry, and publishing it would trigger the next retry. The
-			// reason for the phase is published anyway.
-			return previous
-		default:
-			return r.Condition
-		}
-	}
-	return condition.Condition{}
-}
-
 // nodeName implements [condition.Names].
 func (v *statusView) nodeName(id string) string { return v.agent.NodeName(roles.NodeID(id)) }
-
-// writeFailure returns the condition for the result of a write to the state directory.
-func writeFailure(err error) condition.Condition {
-	switch {
-	case err == nil:
-		return condition.Condition{}
-	case errors.Is(err, syscall.ENOSPC):
-		return condition.DiskFull.New("error", err)
-	}
-	return condition.StateWriteFailed.New("error", err)
-}
 
 // memberConditions returns the conditions that only a member of a site can have.
 func (v *statusView) memberConditions(m *siteMember) condition.List {
@@ -107,15 +62,9 @@ func (v *statusView) memberConditions(m *siteMember) condition.List {
 	if err != nil {
 		return condition.LedgerRecordUnreadable.New("error", err).List()
 	}
-	failing := map[roles.NodeID]string{}
-	for _, other := range s.State.Members {
-		if f, alive := s.LiveFacts(other.ID); alive && other.ID != s.Self && !f.Fault.IsZero() {
-			failing[other.ID] = f.Fault.Report(v.nodeName).Text()
-		}
-	}
 	view := siteView{
 		self: s.Self, founded: s.IsFounded(), status: m.ledger.Status(), state: s.State, health: s.Health(time.Now()),
-		etcdFull: s.IsEtcdFull(), waiting: m.coordinator.Waiting(s), failing: failing,
+		etcdFull: s.IsEtcdFull(), waiting: m.coordinator.Waiting(s),
 	}
 	all := append(view.conditions(), RenameWarning(v.hostname, string(s.Self), roles.AssignedName(s.View, s.Self)))
 	// Any other node's file is about to be replaced.
@@ -141,15 +90,10 @@ type siteView struct {
 	etcdFull bool
 	// waiting is what the role planner is waiting for. It is set only on the coordinator.
 	waiting condition.List
-	// failing has the text of the other nodes' faults; see [site.Facts.Fault].
-	failing map[roles.NodeID]string
 }
 
 func (v siteView) conditions() condition.List {
 	all := append(v.ledgerConditions(), v.overlapConditions()...)
-	for _, id := range slices.Sorted(maps.Keys(v.failing)) {
-		all = append(all, condition.PeerFailing.New("report", v.failing[id]).About(string(id)))
-	}
 	all = slices.Concat(all, v.waiting, v.identityConflicts())
 	if v.founded && !v.status.HasQuorum {
 		return append(all, v.quorumConditions()...)
@@ -207,7 +151,7 @@ func (v siteView) redundancyCondition() condition.Condition {
 // ledgerConditions returns the conditions of this node's copy of the ledger.
 func (v siteView) ledgerConditions() condition.List {
 	s := v.status
-	all := writeFailure(s.WriteErr).List()
+	all := checks.WriteFailure(s.WriteErr).List()
 	if s.Superseded > 0 {
 		all = append(all, condition.LedgerSuperseded.New(
 			"new", generations.Format(s.Superseded), "current", generations.Format(s.Site.Generation)))

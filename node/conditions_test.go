@@ -103,13 +103,6 @@ func TestSiteConditions_DescribeSiteProblems(t *testing.T) {
 			},
 			want: append(slices.Clone(planned), unreachable(3)),
 		},
-		"a K3s that ends again and again is said by all": {
-			siteView: siteView{
-				self: n(1), founded: true, status: voter, health: alive(1, 2, 3),
-				failing: map[roles.NodeID]string{n(2): "K3s has ended 5 times in a row"},
-			},
-			want: condition.List{condition.PeerFailing.New("report", "K3s has ended 5 times in a row").About(string(n(2)))},
-		},
 		"a full etcd is said, with what helps": {
 			siteView: siteView{self: n(1), founded: true, status: voter, health: alive(1, 2, 3), etcdFull: true},
 			want:     condition.List{condition.EtcdFull.New()},
@@ -186,10 +179,6 @@ func TestSiteConditions_DegradeTheSiteButNotTheNode(t *testing.T) {
 			func(v *siteView) { v.health["w"] = roles.Health{Alive: true, Conflict: true} },
 			[]condition.Code{condition.IdentityConflict},
 		},
-		"another node has a fault": {
-			func(v *siteView) { v.failing = map[roles.NodeID]string{"b": "The disk is full."} },
-			[]condition.Code{condition.PeerFailing},
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			v := siteView{
@@ -205,20 +194,6 @@ func TestSiteConditions_DegradeTheSiteButNotTheNode(t *testing.T) {
 			require.Equal(t, c.want, v.conditions().Codes())
 		})
 	}
-}
-
-func TestSelectFault_ReturnsOnlyErrorsThatOriginateOnTheNode(t *testing.T) {
-	var none condition.Condition
-	full, crashing := condition.DiskFull.New("error", "tmp1"), condition.K3sCrashLooping.New("error", "bad flag")
-	symptoms := condition.List{
-		condition.QuorumLost.New(), condition.ControllerFailed.New(), condition.MemoryLow.New(),
-		condition.RejoinBlocked.New().About("b"),
-	}
-	require.Zero(t, selectFault(symptoms, condition.APIServerUnreachable.New(), none))
-	require.Equal(t, crashing, selectFault(symptoms, crashing, none))
-	require.Equal(t, full, selectFault(full.List(), crashing, crashing))
-	require.Equal(t, full, selectFault(condition.DiskFull.New("error", "tmp2").List(), none, full), "it is not republished")
-	require.Equal(t, crashing, selectFault(nil, crashing, condition.K3sCrashLooping.New("error", "another flag")))
 }
 
 func TestSiteConditions_ReportDatastoreOfLostOnlyMaster(t *testing.T) {

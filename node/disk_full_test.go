@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/systemtest"
-	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/node/controller/checks"
 )
 
 // mountSmallDisk mounts a tmpfs with the given options, and returns a function that fills it.
@@ -38,6 +38,7 @@ func TestAgent_StartsOnFullDiskAndReportsIt(t *testing.T) {
 	systemtest.Needs(t, "root")
 	a := newTestAgent(t, "n1", loopbackConfig(testToken(t), "", 1))
 	a.stop()
+	a.opts.Hardware = checks.Linux{}
 	fill := mountSmallDisk(t, a.opts.StateDir, "size=16m")
 	t.Cleanup(a.stop) // before the disk is unmounted
 	a.start()
@@ -54,10 +55,8 @@ func TestAgent_StartsOnFullDiskAndReportsIt(t *testing.T) {
 		return err == nil && s.Phase == api.PhaseRunning &&
 			s.Conditions.Has(condition.DiskFull)
 	})
-	a.waitUntil("its peers can learn the cause", func() bool {
-		published, _ := a.facts.Get(a.identity.ID())
-		f, err := site.DecodeFacts(published)
-		return err == nil && f.Fault.Code == condition.DiskFull
+	a.waitUntil("the check of its disk fails", func() bool {
+		return a.status().Health.Check(api.CheckDisks).Causes.Has(condition.DiskFilling)
 	})
 	require.NoError(t, os.Remove(filepath.Join(a.opts.StateDir, "rubbish")))
 	a.waitUntil("healthy once disk space is free", func() bool {

@@ -76,13 +76,13 @@ func (a *Agent) reportFacts(f *site.Facts) {
 	f.Hostname, f.StaticRole, f.Version, f.FeatureLevel = a.enrolRequest.Hostname, staticRole(c), api.Version, FeatureLevel
 	f.JoinOnly, f.Policy = c.P2P.JoinOnly || isTokenReplaced(a.sharedHost.Load()), a.localAddrs.LocalPolicy
 	f.Phase, f.Ready, f.Condition = phase.Phase, phase.Phase == api.PhaseRunning, phase.Condition
-	f.Fault = a.view.fault(a.factCache.Own().Fault)
 	kubernetes := a.distro.State()
 	f.Kubernetes = site.KubernetesFacts{
 		Version: kubernetes.Version, Serving: kubernetes.Serving, NodeReady: kubernetes.NodeReady,
 		CAHash: kubernetes.CAHash, TokenEpoch: kubernetes.TokenEpoch, Snapshot: kubernetes.Datastore.RollbackSnapshot,
 		SharedSettings: k3s.SharedSettings(c.K3s.Args, c.K3s.EmbeddedRegistry), Stopped: !kubernetes.Running,
 		Corrupt: kubernetes.Datastore.Corruption != nil, HasVolumes: len(k3s.Volumes("")) > 0,
+		StalePods: !kubernetes.PodsReported,
 	}
 	f.RestartRequest = a.restartStore.RebootRequest()
 	f.Rollout.Platform = "linux/" + runtime.GOARCH

@@ -121,6 +121,7 @@ func newTestAgent(t *testing.T, hostname, text string) *testAgent {
 	a := &testAgent{t: t, opts: Options{
 		Config: testConfig(t, text), StateDir: filepath.Join(dir, "state"), RunDir: filepath.Join(dir, "run"),
 		Hostname: hostname, Listen: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, Port: allocatePort(t), NoMDNS: true,
+		Hardware: &testHardware{},
 		ProbeDNS: func(context.Context) bool { return false },
 		Log: slog.New(slog.NewTextHandler(testLog{t}, &slog.HandlerOptions{Level: slog.LevelInfo})).
 			With("host", hostname),

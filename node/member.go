@@ -13,6 +13,7 @@ import (
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/application"
 	"github.com/muster-edge/muster/node/controller/bundles"
+	"github.com/muster-edge/muster/node/controller/checks"
 	"github.com/muster-edge/muster/node/controller/clock"
 	"github.com/muster-edge/muster/node/controller/configuration"
 	"github.com/muster-edge/muster/node/controller/coordinator"
@@ -77,6 +78,7 @@ type siteMember struct {
 	bundleProxy   *imageshare.Proxy
 	bundleMirror  *bundles.Mirror
 	usbWatcher    *imageshare.USBWatcher
+	health        *checks.Monitor
 	peerUnlock    *disk.PeerUnlock
 
 	reopenRequests chan reopenRequest
@@ -121,6 +123,7 @@ func (m *siteMember) run(ctx context.Context) (err error) {
 	a.forward(ctx, l.Changed)
 	a.loop.Start(ctx, &running, m.watch, controllers...)
 	running.Go(func() { m.vip.Run(ctx) })
+	running.Go(func() { m.health.Run(ctx) })
 	defer close(m.done)
 	select {
 	case <-ctx.Done():

@@ -46,5 +46,7 @@ func (s *siteState) observation(ctx context.Context) assessment.Observation {
 		input.BlockedReason, input.NoBackupSpace = attempt.BlockedReason, attempt.NoBackupSpace
 		input.StartError = attempt.Err
 	}
-	return a.bootAssessor.BuildObservation(ctx, input)
+	o := a.bootAssessor.BuildObservation(ctx, input)
+	o.Failures = m.health.Failures(snapshot)
+	return o
 }

@@ -25,6 +25,7 @@ func TestAgentStatus_ShowsSlotAndImageOnTrial(t *testing.T) {
 	require.Equal(t, condition.ImageOnTrial.New("image", "v2", "slot", upgrade.Active), onTrial.Condition)
 	a.waitUntil("running", func() bool { return a.phase().Phase == api.PhaseRunning })
 	require.Equal(t, api.VerdictUndecided, a.status().Verdict)
+	a.waitUntil("its checks pass", func() bool { return len(a.observation(t.Context()).Failures) == 0 })
 	require.Equal(t, assessment.Observation{Member: true, Role: roles.Master, Masters: 1, Connected: true},
 		a.observation(t.Context()))
 	a.waitUntil("its own row", func() bool { rows := a.nodes(); return len(rows) == 1 && rows[0].ImageVersion == "v2" })

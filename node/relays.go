@@ -37,6 +37,7 @@ type relayNode struct {
 	summary      api.Summary
 	summarizedAt time.Time
 	counter      uint64
+	pending      chan api.Summary // set while a summary is being computed
 }
 
 // summaryInterval limits how often a change of the site's summary is announced to the relays.
@@ -76,8 +77,8 @@ func (n *relayNode) summaryCounter(ctx context.Context) uint64 {
 	if time.Since(n.summarizedAt) < summaryInterval {
 		return n.counter
 	}
-	s, _ := n.agent.summary(ctx, nil) // never fails
-	for i, r := range s.Conditions {  // arguments and messages contain durations
+	s := n.awaitSummary(ctx)
+	for i, r := range s.Conditions { // arguments and messages contain durations
 		s.Conditions[i] = condition.Report{Condition: condition.Condition{Code: r.Code, Node: r.Node}}
 	}
 	if !reflect.DeepEqual(s, n.summary) {
@@ -85,6 +86,29 @@ func (n *relayNode) summaryCounter(ctx context.Context) uint64 {
 	}
 	n.summarizedAt = time.Now()
 	return n.counter
+}
+
+// summaryTimeout is how long a summary may take before the agent counts as hung.
+const summaryTimeout = 5 * time.Second
+
+// awaitSummary returns the zero value while the summary hangs, as on a hung disk. That changes the counter, so a laptop
+// that watches the relay calls the site instead of showing its last state.
+func (n *relayNode) awaitSummary(ctx context.Context) api.Summary {
+	if n.pending == nil {
+		result := make(chan api.Summary, 1)
+		n.pending = result
+		n.agent.forwarders.Go(func() {
+			s, _ := n.agent.summary(ctx, nil) // never fails
+			result <- s
+		})
+	}
+	select {
+	case s := <-n.pending:
+		n.pending = nil
+		return s
+	case <-time.After(summaryTimeout):
+		return api.Summary{}
+	}
 }
 
 // RecentRelays implements [configuration.Node].

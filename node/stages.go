@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -16,6 +17,7 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/controller/checks"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -38,9 +40,6 @@ const stageTimeout = 10 * time.Minute
 // restartStageTimeout limits stageRestart. A machine has ten minutes to start its lease, and the drain needs some of
 // them.
 const restartStageTimeout = 5 * time.Minute
-
-// checkStageTimeout limits stageCheck. A slower check fails.
-const checkStageTimeout = time.Minute
 
 // stageRunner runs the agent's stages of the cloud-config.
 type stageRunner struct {
@@ -91,19 +90,19 @@ func (s *stageRunner) Superseded(c *config.Config) (names []string) {
 
 // beforeRestart runs stageRestart. An error prevents the restart.
 func (s *stageRunner) beforeRestart(ctx context.Context) error {
-	return s.runWithTimeout(ctx, stageRestart, restartStageTimeout)
+	return s.runWithTimeout(ctx, stageRestart, restartStageTimeout, s.Log)
 }
 
-// Check runs the user's custom health check.
+// Check runs the user's custom health check. It runs twice a minute, so its steps are not logged.
 func (s *stageRunner) Check(ctx context.Context) error {
-	return s.runWithTimeout(ctx, stageCheck, checkStageTimeout)
+	return s.runWithTimeout(ctx, stageCheck, checks.CustomTimeout, slog.New(slog.DiscardHandler))
 }
 
 // runWithTimeout runs a stage unconditionally, and returns its error.
-func (s *stageRunner) runWithTimeout(ctx context.Context, name string, timeout time.Duration) error {
+func (s *stageRunner) runWithTimeout(ctx context.Context, name string, timeout time.Duration, log *slog.Logger) error {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	err := steps.Runner{Log: s.Log, Managed: s.managed}.RunStage(limited, name, s.config.Stages())
+	err := steps.Runner{Log: log, Managed: s.managed}.RunStage(limited, name, s.config.Stages())
 	switch {
 	case errors.Is(limited.Err(), context.DeadlineExceeded):
 		return fmt.Errorf("stage %s timed out after %s", name, condition.FormatDuration(timeout))

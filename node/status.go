@@ -69,6 +69,7 @@ func (v *statusView) status() api.Status {
 	if m == nil {
 		return s
 	}
+	s.Health = m.health.Health()
 	l := m.ledger
 	s.Site, s.Generation, s.Index = l.Site().ID, generations.Number(l.Site().Generation), l.Index()
 	ls := l.Status()

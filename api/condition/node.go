@@ -118,9 +118,4 @@ var (
 		Remedy:  "Check its power and its network.",
 		Causes:  []Code{LinkDown},
 	})
-	// PeerFailing quotes the peer's condition, so that a peer cannot make this node unhealthy or hide its conditions.
-	PeerFailing = define(Definition{
-		Code: "PeerFailing", Type: TypeAgentDegraded, Severity: Warning,
-		Message: "The node reports an error: {report}",
-	})
 )

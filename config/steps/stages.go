@@ -59,13 +59,17 @@ func (s Stages) StageEqual(other Stages, name string) bool {
 }
 
 // StageDigest identifies the steps of a stage, including its .before and .after phases.
-func (s Stages) StageDigest(name string) string {
+func (s Stages) StageDigest(name string) string { return digest(s.stepsOf(name)) }
+
+// HasStage reports whether a stage, or its .before or .after phase, has steps.
+func (s Stages) HasStage(name string) bool { return len(s.stepsOf(name)) > 0 }
+
+func (s Stages) stepsOf(name string) (all []schema.Stage) {
 	stages, _ := s.Steps() // Check reports invalid stages
-	var all []schema.Stage
 	for _, part := range stageSuffixes {
 		all = append(all, stages[name+part]...)
 	}
-	return digest(all)
+	return all
 }
 
 // Steps returns the steps by stage. It returns an error if a step does not match yip's schema.

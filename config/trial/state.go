@@ -88,6 +88,8 @@ type Options struct {
 	Resolves  bool     `json:"resolves,omitempty"`
 	// Relays are the keys of the relays that were connected before the change. One of them must be connected again.
 	Relays []string `json:"relays,omitempty"`
+	// Passing names the health checks that passed on the node before the change. They must pass again.
+	Passing []string `json:"passing,omitempty"`
 }
 
 // RunsStages reports whether the trial runs stages on this machine. Only a reboot can undo their effects.

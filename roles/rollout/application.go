@@ -78,8 +78,6 @@ type ApplicationState struct {
 	Reason condition.Condition `json:"reason,omitzero"`
 	// RollbackProblem is why the rollback failed. It stays until Good is healthy again, or the next trial begins.
 	RollbackProblem condition.Condition `json:"rollback_problem,omitzero"`
-	// Problem is why Good has stopped working after its trial. It is set only in ModeInstalled, and causes no rollback.
-	Problem condition.Condition `json:"problem,omitzero"`
 	// Irreversible means that an application with NoRollback has been tried since Good passed.
 	Irreversible bool `json:"irreversible,omitempty"`
 }
@@ -148,15 +146,6 @@ func (a ApplicationState) Version() string {
 	return cmp.Or(a.Trial.Version, a.Good.Version)
 }
 
-// Health returns a condition while the installed application does not work. It quotes the problem, whose own severity
-// is meant for a trial.
-func (a ApplicationState) Health() condition.Condition {
-	if a.Problem.IsZero() {
-		return condition.Condition{}
-	}
-	return condition.ApplicationUnhealthy.New("version", a.Good.Version, "reason", a.Problem.Report(nil).Message)
-}
-
 // Outcome describes a trial or rollback in progress, or what became of a failed trial. It is empty otherwise.
 func (a ApplicationState) Outcome() condition.List {
 	switch {
@@ -208,11 +197,8 @@ type (
 		Desired DesiredApplication
 		Reason  condition.Condition
 	}
-	// ReportApplication records why the installed application does not work or, if Problem is zero, that it works again.
-	ReportApplication struct {
-		Desired DesiredApplication
-		Problem condition.Condition
-	}
+	// RecoverApplication records that the good application works again after a failed rollback.
+	RecoverApplication struct{ Desired DesiredApplication }
 	// RetryApplication ends a halt for which [State.HasFailedFirstApplication] holds. Unlike [Resume], it keeps a pause.
 	RetryApplication struct{}
 )
@@ -253,7 +239,7 @@ func (d FailApplication) apply(s *State) {
 	switch {
 	case d.Desired.Attempt != a.Attempt:
 	case a.Mode == ModeRollback:
-		a.Mode, a.RollbackProblem, a.Problem = ModeInstalled, reason, reason
+		a.Mode, a.RollbackProblem = ModeInstalled, reason
 	case a.Mode == ModeTrial:
 		a.Mode, a.Failed, a.Reason, a.Trial = ModeFailed, a.Trial, reason, Application{}
 		if a.canRollBack() {
@@ -267,11 +253,9 @@ func (d FailApplication) apply(s *State) {
 	}
 }
 
-func (d ReportApplication) apply(s *State) {
+func (d RecoverApplication) apply(s *State) {
 	if a := &s.Application; a.Mode == ModeInstalled && a.Attempt == d.Desired.Attempt {
-		if a.Problem = bounded(d.Problem, MaxReasonLength); a.Problem.IsZero() {
-			a.RollbackProblem = condition.Condition{}
-		}
+		a.RollbackProblem = condition.Condition{}
 	}
 }
 
@@ -286,7 +270,7 @@ func (a *ApplicationState) canRollBack() bool { return !a.Good.IsZero() && !a.Ir
 
 func (a *ApplicationState) beginRollback() {
 	a.Mode, a.Attempt, a.Trial, a.RolledBack = ModeRollback, a.Attempt+1, Application{}, true
-	a.Problem, a.RollbackProblem = condition.Condition{}, condition.Condition{}
+	a.RollbackProblem = condition.Condition{}
 }
 
 // undo rolls back the application that a bundle brought, if that is possible.
@@ -324,11 +308,8 @@ func (d FailApplication) Describe(name func(string) string) string {
 }
 
 // Describe implements [Decision].
-func (d ReportApplication) Describe(name func(string) string) string {
-	if d.Problem.IsZero() {
-		return "application " + d.Desired.Version + " is healthy again"
-	}
-	return "application " + d.Desired.Version + " is not healthy: " + d.Problem.Report(name).Text()
+func (d RecoverApplication) Describe(func(string) string) string {
+	return "application " + d.Desired.Version + " is healthy again"
 }
 
 // Describe implements [Decision].

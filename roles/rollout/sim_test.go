@@ -162,8 +162,8 @@ func (s *simulation) reconcileApplication() {
 	s.attemptMinutes++
 	isAnyOffline := slices.ContainsFunc(s.Machines, func(m *Machine) bool { return !m.Alive })
 	switch isBad := s.badApplications[desired.Version]; {
-	case !isBad && !s.State.Application.Problem.IsZero():
-		s.commit(ReportApplication{Desired: desired})
+	case !isBad && !s.State.Application.RollbackProblem.IsZero():
+		s.commit(RecoverApplication{Desired: desired})
 	case desired.Mode != ModeTrial && desired.Mode != ModeRollback:
 	case isBad && s.attemptMinutes == trialMinutes:
 		s.commit(FailApplication{desired, reported("pod web-1 restarted 5 times")})

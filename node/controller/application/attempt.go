@@ -12,14 +12,14 @@ import (
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
 const (
-	// stepInterval is the least time between two observations. idleInterval applies outside a trial or rollback.
+	// stepInterval is the least time between two observations.
 	stepInterval = 2 * time.Second
-	idleInterval = time.Minute
 	// maxObservationGap is the most that one observation adds to the timers. The agent may have been frozen.
 	maxObservationGap = 30 * time.Second
 	// operatorTime is how long a chart must stay ready before the next is applied, if an operator has yet to report.
@@ -70,7 +70,8 @@ type attempt struct {
 	// leftOver are the releases that were not among the charts at the last step.
 	leftOver []helm.ID
 	assessor assessor
-	monitor  monitor
+	// readyCount counts the consecutive observations in which the accepted application was ready.
+	readyCount int
 	// unusedValues names the site's values that match none of the charts.
 	unusedValues condition.Condition
 
@@ -191,8 +192,12 @@ func (c *Controller) step(ctx context.Context, s *site.Snapshot) (condition.List
 	}
 	a.leftOver = a.others(releases)
 	notes := append(a.orphans().List(), a.unusedValues.List()...)
+	c.recordHealth(s, o)
 	if a.goal.isMonitoring() {
 		return notes, c.monitor(ctx, s, o)
+	}
+	if a.goal.isTrial() {
+		o = c.probePorts(ctx, s, c.baseline.exclude(o))
 	}
 	result, reason := a.assessor.assess(o)
 	return append(reason.List(), notes...), c.conclude(ctx, s, result, reason)
@@ -286,6 +291,10 @@ func (c *Controller) apply(ctx context.Context, s *site.Snapshot, chart chart) (
 		c.Log.Info("applying a chart", "release", chart.ID.String(), "version", a.assessor.version)
 	}
 	chart.Sensitive = c.allValues(ctx, s)
+	if !a.goal.isMonitoring() {
+		c.Evidence.Discard() // it is about another version
+		c.record(health.Result{})
+	}
 	start := time.Now()
 	err := c.whileWanted(ctx, a.goal, func(ctx context.Context) error {
 		if chart.isRemoval {
@@ -373,7 +382,10 @@ func (c *Controller) observe(ctx context.Context, s *site.Snapshot, charts []cha
 		if err != nil {
 			return o, fmt.Errorf("observe chart %s: %w", chart.Name, err)
 		}
-		o.charts = append(o.charts, chartState{name: chart.Name, objects: objects, timeout: chart.timeout})
+		distrustStalePods(s, objects)
+		o.charts = append(o.charts, chartState{
+			name: chart.Name, fingerprint: chart.Fingerprint(), objects: objects, timeout: chart.timeout,
+		})
 	}
 	if last := c.attempt.lastObserved; !last.IsZero() {
 		o.elapsed = min(time.Since(last), maxObservationGap)
@@ -410,7 +422,8 @@ func (c *Controller) conclude(ctx context.Context, s *site.Snapshot, result verd
 	case isAboutValues:
 		return c.rejectValues(ctx, s, reason)
 	case desired.Mode == rollout.ModeInstalled: // Helm cannot restore a chart
-		return c.recordHealth(ctx, s, reason)
+		c.record(health.ResultOf(c.unhealthy(reason)))
+		a.nextStep = time.Now().Add(health.Interval)
 	case result == passed:
 		return c.commit(ctx, s, rollout.PassApplication{Desired: desired, Retained: c.retained(s.RolloutState.Application)})
 	default:

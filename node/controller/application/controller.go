@@ -8,11 +8,13 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -33,15 +35,21 @@ type Controller struct {
 	Quorum interface{ Sync(context.Context) error }
 	// Deadline is how long a chart may take to become ready, unless the bundle sets its timeout.
 	Deadline time.Duration
+	Ports    PortProber
+	// Evidence receives every observation of the whole application.
+	Evidence *health.Evidence
 
-	values  map[string]config.Applications // by the ID of a revision of the configuration
-	loaded  *bundle.Application            // the last result of Bundles.Load
-	attempt attempt
+	values    map[string]config.Applications // by the ID of a revision of the configuration
+	loaded    *bundle.Application            // the last result of Bundles.Load
+	attempt   attempt
+	baseline  baseline
+	announced api.CheckState
 	// interrupted is a release that Helm was changing when this node stopped being the coordinator.
 	interrupted helm.ID
 
-	mu     sync.Mutex
-	report report
+	mu       sync.Mutex
+	report   report
+	observed health.Application
 }
 
 // Helm manages the cluster's releases; *helm.Client implements it.
@@ -91,6 +99,9 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	if err != nil {
 		progress = condition.ControllerFailed.New("controller", c.Info().Name, "error", err)
 	}
+	if err != nil || progress.Code == condition.ValuesLost {
+		c.record(health.ResultOf(progress.About(string(s.Self))))
+	}
 	c.update(func(r *report) { r.progress = progress })
 	if s.IsCoordinator() && !s.Configuration.ValuesFailure.IsZero() {
 		rejected := condition.ValuesRejected.New("revision", s.Configuration.TargetRevision().Number)
@@ -109,6 +120,7 @@ func (c *Controller) reconcile(ctx context.Context, s *site.Snapshot) (condition
 	}
 	if !s.IsCoordinator() {
 		c.attempt = attempt{}
+		c.baseline = nil
 		return nil, nil
 	}
 	if err := errors.Join(c.acceptWithoutTrial(ctx, s), c.checkTarget(ctx, s)); err != nil {

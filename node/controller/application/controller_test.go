@@ -175,7 +175,7 @@ func TestController_ReappliesTheGoodApplicationAfterARestore(t *testing.T) {
 		r.begin("v9", shop("9", "8", "9")...)
 		r.requireInstalled("v9")
 		cluster.releases, cluster.running = releases, running
-		r.run(2 * idleInterval)
+		r.run(2 * time.Minute)
 		require.Equal(t, map[string]string{"db": "9", "mqtt": "8", "till": "9"}, cluster.running)
 		require.Empty(t, r.conditions)
 	})
@@ -392,7 +392,7 @@ func TestValues_AreNotRemovedByACoordinatorThatLacksThem(t *testing.T) {
 func TestValues_ForAnUnknownChartAreReported(t *testing.T) {
 	withV8(t, func(t *testing.T, r *rig, _ *fakeHelm) {
 		r.configure(valuesOf("til", "+store"))
-		r.run(2 * idleInterval)
+		r.run(2 * time.Minute)
 		require.Equal(t, condition.ValuesUnused.New("names", "til", "version", "v8", "charts", "db, mqtt, till").List(), r.conditions)
 	})
 }

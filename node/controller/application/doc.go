@@ -17,6 +17,6 @@
 // hooks, and needs neither Helm's history nor a network. It has a verdict too, so it always ends. The same loop also
 // repairs an application after a restore of the datastore. It does not correct other drift.
 //
-// After the trial, the controller observes the application once a minute (monitor.go). It records a lasting failure in
-// the ledger, and rolls nothing back.
+// Every observation is also evidence for the site's application check (monitor.go). After the trial, a failure rolls
+// nothing back, but the next trial does not blame it on a change to another chart (baseline.go).
 package application

@@ -2,102 +2,142 @@ package application
 
 import (
 	"context"
-	"maps"
+	"net/netip"
 	"slices"
 	"time"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/netprobe"
 	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// The thresholds of a [monitor], in observations. These are idleInterval apart.
-const failureThreshold, successThreshold = 3, 2
-
-// monitor decides when a change in the health of an installed application is lasting. Unlike in a Kubernetes probe, the
-// failures need not be consecutive, because a crash-looping pod is ready from time to time.
-type monitor struct {
-	failures  int // since the application was last healthy for successThreshold observations
-	successes int // consecutive
+// Health returns the state of the application's check, and what the last observation found.
+func (c *Controller) Health() (health.Result, health.Application) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.Evidence.Result(), c.observed
 }
 
-// isLasting counts an observation, and reports whether its result should be recorded.
-func (m *monitor) isLasting(isHealthy bool) bool {
-	if !isHealthy {
-		m.failures, m.successes = m.failures+1, 0
-		return m.failures >= failureThreshold
-	}
-	if m.successes++; m.successes < successThreshold {
-		return false
-	}
-	m.failures = 0
-	return true
-}
-
-// monitor assesses an application after its trial.
-func (c *Controller) monitor(ctx context.Context, s *site.Snapshot, o observation) error {
-	a := &c.attempt
-	a.nextStep = time.Now().Add(idleInterval)
-	// A trial must not blame the application for a lost node, but the site needs its pods whatever the cause.
-	maps.DeleteFunc(o.unavailable, func(_, id string) bool {
-		_, hasLease := s.RolloutState.Leases[id]
-		return !hasLease
-	})
-	restarted := a.assessor.findRestart(o)
-	outage, awaitsRestart := o.findOutage()
-	problem := condition.First(outage, restarted)
-	if problem.IsZero() && awaitsRestart {
-		return nil
-	}
-	a.isSettled = a.isSettled || problem.IsZero()
-	return c.recordHealth(ctx, s, problem)
-}
-
-// findOutage returns why an object is not ready, preferably as the state of a pod. It skips the objects that wait for
-// an unavailable node, and reports whether there are any.
-func (o observation) findOutage() (problem condition.Condition, awaitsNode bool) {
-	isAwaiting := func(pod helm.Pod) bool { return o.awaitedBy(pod) != "" }
-	isUnready := func(pod helm.Pod) bool { return pod.NotReady != "" }
+// recordHealth adds an observation of all charts to the evidence. A trial does not blame the application for a lost
+// node, but the site needs its pods whatever the cause.
+func (c *Controller) recordHealth(s *site.Snapshot, o observation) {
+	r := health.ResultOf()
+	var app health.Application
 	for _, chart := range o.charts {
 		for _, object := range chart.objects {
-			switch i := slices.IndexFunc(object.Pods, isUnready); {
-			case object.NotReady == "":
-			case i >= 0 && !isAwaiting(object.Pods[i]):
-				return podProblem(chart.name, object.Pods[i]), awaitsNode
-			case o.awaitedByObject(object) != "":
-				awaitsNode = true
-			default:
-				problem = condition.First(problem, objectProblem(chart.name, object))
+			if w, isWorkload := workloadOf(object); isWorkload {
+				app.Workloads = append(app.Workloads, w)
+			}
+			app.Ports = append(app.Ports, portsOf(s, object)...)
+			if object.NotReady != "" {
+				r.Fail(object.Namespace+"/"+object.Name, c.unhealthy(explainObject(chart.name, object)))
 			}
 		}
 	}
-	return problem, awaitsNode
+	// A report has room for only so many ports, and the published ones matter most.
+	slices.SortStableFunc(app.Ports, func(a, b netprobe.Port) int { return a.ClusterIP.Compare(b.ClusterIP) })
+	c.mu.Lock()
+	c.observed = app
+	c.mu.Unlock()
+	c.record(r)
 }
 
-// recordHealth counts an observation, and commits a lasting change. problem is zero if the application is healthy. The
-// ledger keeps the result for every node, and for the next coordinator.
-func (c *Controller) recordHealth(ctx context.Context, s *site.Snapshot, problem condition.Condition) error {
-	c.attempt.nextStep = time.Now().Add(idleInterval)
-	if !c.attempt.monitor.isLasting(problem.IsZero()) {
-		return nil
+func (c *Controller) record(r health.Result) {
+	c.Evidence.Record(r)
+	if state := c.Evidence.Result().State; state != c.announced {
+		c.announced = state
+		c.Changed()
 	}
-	d := rollout.ReportApplication{Desired: s.RolloutState.DesiredApplication(), Problem: problem}
-	before, after := s.RolloutState.Application, rollout.Apply(s.RolloutState, d).Application
-	if isSameProblem(before.Problem, after.Problem) {
-		return nil
-	}
-	committed, err := s.CommitRollout(ctx, c.Ledger, d)
-	if committed && before.Problem.IsZero() != after.Problem.IsZero() {
-		c.Event("site", d.Describe(c.Names()), "", after.Health().List()...)
-	}
-	return err
 }
 
-// isSameProblem ignores the number of restarts. Each increase would write to the ledger and renew the alert.
-func isSameProblem(a, b condition.Condition) bool {
-	a.Args, b.Args = maps.Clone(a.Args), maps.Clone(b.Args)
-	delete(a.Args, "restarts")
-	delete(b.Args, "restarts")
-	return a.Equal(b)
+// unhealthy quotes a problem, whose own severity is meant for a trial.
+func (c *Controller) unhealthy(problem condition.Condition) condition.Condition {
+	return condition.ApplicationUnhealthy.New("version", c.attempt.assessor.version, "reason", problem.Report(nil).Message)
 }
+
+// explainObject returns why an object is not ready, preferably as the state of a pod.
+func explainObject(chart string, object helm.Object) condition.Condition {
+	isUnready := func(pod helm.Pod) bool { return pod.NotReady != "" }
+	if i := slices.IndexFunc(object.Pods, isUnready); i >= 0 {
+		return podProblem(chart, object.Pods[i])
+	}
+	return objectProblem(chart, object)
+}
+
+func workloadOf(object helm.Object) (api.Workload, bool) {
+	w := api.Workload{Kind: object.Kind, Namespace: object.Namespace, Name: object.Name, Wanted: object.Wanted}
+	pods := object.Pods
+	if !object.IsWorkload {
+		pods = object.OwnedPods
+		w.Wanted = max(w.Wanted, len(pods))
+	}
+	for _, pod := range pods {
+		if pod.NotReady == "" && !pod.Terminating {
+			w.Ready++
+		}
+	}
+	return w, object.IsWorkload || len(pods) > 0
+}
+
+// portsOf returns those of an object's ports that should answer now.
+func portsOf(s *site.Snapshot, object helm.Object) []netprobe.Port {
+	if object.IsIdle {
+		return nil
+	}
+	isOfSite := func(address netip.Addr) bool { return isSiteAddress(s, address) }
+	if len(object.Addresses) == 0 || slices.ContainsFunc(object.Addresses, isOfSite) {
+		return object.Ports
+	}
+	return slices.DeleteFunc(slices.Clone(object.Ports), netprobe.Port.IsPublished) // as with MetalLB
+}
+
+func isSiteAddress(s *site.Snapshot, address netip.Addr) bool {
+	for id, meshAddress := range s.State.Addresses {
+		if f, _ := s.Facts(id); address == meshAddress || slices.Contains(f.LANAddresses(), address) {
+			return true
+		}
+	}
+	return address == s.State.Policy.VIP
+}
+
+// distrustStalePods marks the pods as not ready whose status may be from before their node's boot.
+func distrustStalePods(s *site.Snapshot, objects []helm.Object) {
+	const reason = "its node has not reported on it since it started"
+	isStale := map[string]bool{}
+	for id, name := range s.State.Names {
+		f, _ := s.Facts(id)
+		isStale[name] = f.Kubernetes.StalePods
+	}
+	for i, object := range objects {
+		for j, pod := range object.Pods {
+			if isStale[pod.Node] && pod.NotReady == "" && !pod.Terminating {
+				object.Pods[j].NotReady = reason
+				objects[i].NotReady = reason
+			}
+		}
+	}
+}
+
+// monitor follows an application after its trial. It rolls nothing back.
+func (c *Controller) monitor(ctx context.Context, s *site.Snapshot, o observation) error {
+	a := &c.attempt
+	a.nextStep = time.Now().Add(c.Evidence.Pause() - stepInterval) // the loop's next tick is then in time
+	c.baseline = baselineOf(c.probePorts(ctx, s, o))
+	isReady := c.Evidence.Latest().State == api.CheckPassing
+	a.isSettled = a.isSettled || isReady
+	if a.readyCount++; !isReady {
+		a.readyCount = 0
+	}
+	if a.readyCount < recoveryThreshold || s.RolloutState.Application.RollbackProblem.IsZero() {
+		return nil
+	}
+	return c.commit(ctx, s, rollout.RecoverApplication{Desired: s.RolloutState.DesiredApplication()})
+}
+
+// recoveryThreshold is how often in a row an application must be ready after a failed rollback. A crash-looping pod is
+// ready from time to time.
+const recoveryThreshold = 3

@@ -6,78 +6,95 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s/helm"
-	"github.com/muster-edge/muster/roles/rollout"
+	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/node/health"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
 )
+
+func (r *rig) check() health.Result {
+	result, _ := r.controller.Health()
+	return result
+}
 
 func TestMonitor_RecordsALastingFailureWithoutRollingBack(t *testing.T) {
 	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
-		cluster.running["mqtt"] = "crash"
-		r.run(failureThreshold * idleInterval)
-		require.Equal(t, "mqtt", r.state().Problem.Args["pod"])
-
 		index := r.Ledger.View().Index()
+		cluster.running["mqtt"] = "crash"
+		r.run(health.Interval + health.Grace)
+		require.Equal(t, api.CheckFailing, r.check().State)
+		require.Contains(t, r.check().Causes[0].String(), "mqtt")
+
 		r.restart()
+		require.Equal(t, api.CheckUnknown, r.check().State)
 		r.run(2 * testDeadline)
-		require.Equal(t, index, r.Ledger.View().Index(), "neither more restarts nor a new coordinator change it")
-		require.Equal(t, rollout.ModeInstalled, r.state().Mode)
-		require.False(t, r.Snapshot().RolloutState.IsHalted())
+		require.Equal(t, api.CheckFailing, r.check().State)
+		require.Equal(t, index, r.Ledger.View().Index())
 		require.Empty(t, cluster.takeApplied())
 
 		cluster.running["mqtt"] = "8"
-		r.run(successThreshold * idleInterval)
-		require.Zero(t, r.state().Problem)
+		r.run(2 * health.RetryInterval)
+		require.Equal(t, api.CheckPassing, r.check().State)
+		time.Sleep(health.Interval + health.Grace)
+		require.Equal(t, api.CheckUnknown, r.check().State, "the controller has stopped")
 	})
 }
 
 func TestMonitor_IgnoresShortOutages(t *testing.T) {
 	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
-		index := r.Ledger.View().Index()
-		for range 3 {
-			cluster.running["mqtt"] = "crash"
-			r.run((failureThreshold - 1) * idleInterval)
+		for second := range 600 {
 			cluster.running["mqtt"] = "8"
-			r.run(successThreshold * idleInterval)
+			if second%67 < 15 {
+				cluster.running["mqtt"] = "crash"
+			}
+			r.run(time.Second)
+			require.Equal(t, api.CheckPassing, r.check().State)
 		}
-		require.Equal(t, index, r.Ledger.View().Index())
 	})
 }
 
-func TestMonitor_OnlyReadsOnceAMinute(t *testing.T) {
+func TestMonitor_OnlyReadsTwiceAMinute(t *testing.T) {
 	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
-		cluster.observed, cluster.stuck["db"] = 0, true
+		cluster.observed = 0
 		r.run(10 * time.Minute)
-		require.Equal(t, 10*len(runningV8), cluster.observed)
+		require.LessOrEqual(t, cluster.observed, 22*len(runningV8))
+		cluster.stuck["db"] = true
+		r.run(10 * time.Minute)
 		require.True(t, cluster.stuck["db"], "it deletes no pod")
 	})
 }
 
-func TestMonitor_ExcusesAPlannedRestartButNotALostNode(t *testing.T) {
-	r := newRig(t, newFakeHelm())
-	r.decide(rollout.BeginTrial{Application: rollout.Application{Digest: "8"}})
-	r.decide(rollout.PassApplication{Desired: r.Snapshot().RolloutState.DesiredApplication()})
-	db := workload(helm.Pod{Node: "n2", NotReady: "the node is offline", Terminating: true})
-	observe := func() {
-		for range failureThreshold {
-			objects := []helm.Object{{Kind: "Cluster", NotReady: "a replica is missing", OwnedPods: db.Pods}, db}
-			o := observation{
-				charts: []chartState{{name: "db", objects: objects}}, unavailable: map[string]string{"n2": "id2"},
-			}
-			require.NoError(t, r.controller.monitor(t.Context(), r.Snapshot(), o))
-		}
-	}
-	r.decide(rollout.GrantLease{ID: "id2"})
-	observe()
-	require.Zero(t, r.state().Problem)
-	r.decide(rollout.ReleaseLease{ID: "id2"})
-	observe()
-	require.Equal(t, db.Pods[0].Name, r.state().Problem.Args["pod"])
+func TestTrial_IgnoresWhatWasBrokenAndIsUnchanged(t *testing.T) {
+	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+		cluster.running["mqtt"] = "crash"
+		r.run(time.Minute)
+		r.begin("v9", shop("8", "8", "9")...)
+		r.requireInstalled("v9")
+		require.Equal(t, api.CheckFailing, r.check().State, "it is still reported")
+
+		r.begin("v10", shop("8", "crash-10", "9")...)
+		r.requireInstalled("v9")
+	})
 }
 
-func TestMonitor_CountsFailuresAcrossASingleSuccess(t *testing.T) {
-	var m monitor
-	for _, isHealthy := range []bool{false, true, false, true} {
-		require.False(t, m.isLasting(isHealthy))
-	}
-	require.True(t, m.isLasting(false))
+func TestTrial_FailsIfAPublishedPortStopsAnswering(t *testing.T) {
+	withV8(t, func(t *testing.T, r *rig, _ *fakeHelm) {
+		r.begin("v9", shop("8", "8", "9")...)
+		r.portProblem = condition.VIPNotAnswering.New("service", "till", "error", "connection refused")
+		r.requireInstalled("v8")
+		require.Contains(t, r.state().Reason.String(), "connection refused")
+	})
+}
+
+func TestDistrustStalePods_MarksThePodsOfARebootedNode(t *testing.T) {
+	lan := controllertest.NewLANSite(t)
+	lan.Put(roles.PrefixName+string(lan.Join("n1", roles.Master)), roles.Name{Name: "n1"})
+	lan.Publish("n1", site.Facts{Hostname: "n1", Kubernetes: site.KubernetesFacts{StalePods: true}})
+	objects := []helm.Object{workload(helm.Pod{Node: "n1"}), workload(helm.Pod{Node: "n2"})}
+	distrustStalePods(lan.SnapshotOf("n1"), objects)
+	require.NotEmpty(t, objects[0].NotReady)
+	require.Empty(t, objects[1].NotReady)
 }

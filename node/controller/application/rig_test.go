@@ -16,9 +16,11 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/trial"
+	"github.com/muster-edge/muster/internal/netprobe"
 	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/coordinator"
+	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
@@ -47,6 +49,7 @@ type rig struct {
 	archives     map[v1.Hash]string
 	local        config.Applications
 	revisions    map[string]config.Applications // by slot
+	portProblem  condition.Condition
 }
 
 func newRig(t *testing.T, h Helm) *rig {
@@ -64,7 +67,12 @@ func (r *rig) restart() {
 	r.controller = &Controller{
 		Env: controllertest.Env(r.Ledger), Helm: r.helm, Bundles: r, Secrets: r, Config: r, K3s: &r.k3s,
 		Site: r.Watch, Quorum: r.Ledger, Deadline: testDeadline,
+		Ports: r, Evidence: health.NewEvidence(health.Interval, health.Grace),
 	}
+}
+
+func (r *rig) Unanswered(context.Context, *site.Snapshot, []netprobe.Port) condition.Condition {
+	return r.portProblem
 }
 
 func (r *rig) Load(digest string) (*bundle.Application, error) {

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-edge/muster/config/trial"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/restart"
+	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 )
 
@@ -105,7 +106,11 @@ func (a *ConfigAssessor) observe(ctx context.Context, before trial.Options) Obse
 	if before.Reboot && IsUnitActivating(ctx, NetworkStageUnit) {
 		return Observation{FailedCheck: condition.NetworkStageRunning.New()}
 	}
-	o := a.Check.Apply(ctx, a.Node.Observe(ctx))
+	o := a.Node.Observe(ctx)
+	o.Failures = slices.DeleteFunc(o.Failures, func(f health.Failure) bool {
+		return !slices.Contains(before.Passing, string(f.Check))
+	})
+	o = a.Check.Apply(ctx, o)
 	if health, _ := o.Health(); health != Healthy {
 		return o
 	}

@@ -2,6 +2,7 @@ package assessment
 
 import (
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -63,6 +64,10 @@ type Observation struct {
 
 	// FailedCheck is the failure of an additional check, which applies only to an otherwise healthy node.
 	FailedCheck condition.Condition
+	// PendingCheck is like FailedCheck, if the cause may be elsewhere.
+	PendingCheck condition.Condition
+	// Failures are those of the node's health checks. They count only during a trial; see [HealthCheck.Apply].
+	Failures []health.Failure
 }
 
 // Health is the state of a node at one moment.
@@ -79,6 +84,9 @@ func (o Observation) Health() (Health, condition.Condition) {
 	health, reason := o.nodeHealth()
 	if health == Healthy && !o.FailedCheck.IsZero() {
 		return Unhealthy, o.FailedCheck
+	}
+	if health == Healthy && !o.PendingCheck.IsZero() {
+		return Inconclusive, o.PendingCheck
 	}
 	return health, reason
 }

@@ -27,14 +27,29 @@ type CheckStage interface {
 // healthCheckInterval is the least time between two runs, because a check may be expensive.
 const healthCheckInterval = 10 * time.Second
 
-// Apply adds the result of the check to the observation, if the node is otherwise healthy in its role. The check is not
-// run before then, because it would be certain to fail.
+// Apply makes the node's health checks count, and then the user's, if the node is otherwise healthy in its role. Before
+// then they would be certain to fail.
 func (c *HealthCheck) Apply(ctx context.Context, o Observation) Observation {
 	awaitsRole := !o.Member || (o.Kubernetes && o.Role == roles.None)
 	awaitsSite := awaitsRole || o.AwaitingUpgrade
 	if health, _ := o.nodeHealth(); c == nil || health != Healthy || awaitsSite {
 		return o
 	}
+	for _, f := range o.Failures {
+		if f.IsLocal {
+			o.FailedCheck = condition.First(o.FailedCheck, f.Cause)
+		} else {
+			o.PendingCheck = condition.First(o.PendingCheck, f.Cause)
+		}
+	}
+	if len(o.Failures) == 0 {
+		o.FailedCheck = c.Run(ctx)
+	}
+	return o
+}
+
+// Run returns the failure of the user's check, if there is one.
+func (c *HealthCheck) Run(ctx context.Context) condition.Condition {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.lastRun.IsZero() || time.Since(c.lastRun) >= healthCheckInterval {
@@ -44,6 +59,5 @@ func (c *HealthCheck) Apply(ctx context.Context, o Observation) Observation {
 		}
 		c.lastRun = time.Now()
 	}
-	o.FailedCheck = c.failure
-	return o
+	return c.failure
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -58,4 +59,17 @@ func TestCustomHealthCheck_RunsOnlyOnHealthyNode(t *testing.T) {
 		require.Zero(t, stage.calls, name)
 	}
 	require.Equal(t, healthyWorker, (*HealthCheck)(nil).Apply(t.Context(), healthyWorker))
+}
+
+func TestHealthCheck_BlamesTheImageOnlyForALocalFailure(t *testing.T) {
+	for isLocal, want := range map[bool]api.Verdict{true: api.VerdictBad, false: api.VerdictUndecided} {
+		failure := health.Failure{Check: api.CheckPodNetwork, Cause: condition.IPForwardingDisabled.New(), IsLocal: isLocal}
+		o := healthyWorker.with(func(o *Observation) { o.Failures = []health.Failure{failure} })
+		o = (&HealthCheck{Stage: &fakeStage{}}).Apply(t.Context(), o)
+		var a assessor
+		a.assess(imagePolicy(testDeadline), 0, o)
+		r := a.assess(imagePolicy(testDeadline), 2*testDeadline, o)
+		require.Equal(t, want, r.verdict)
+		require.Equal(t, failure.Cause, r.reason)
+	}
 }

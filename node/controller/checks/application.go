@@ -17,7 +17,7 @@ type Application struct{ controller.Env }
 func (Application) Info() controller.Info {
 	return controller.Info{
 		Name: "application-status", Scope: controller.Member, Period: time.Minute,
-		Description: "Reports that the site's application is on trial, is being rolled back or is not healthy.",
+		Description: "Reports that the site's application is on trial, is being rolled back or has failed its trial.",
 	}
 }
 
@@ -30,8 +30,7 @@ func (c Application) Reconcile(_ context.Context, s *site.Snapshot) (found condi
 		reason := a.Reason.Report(c.Names()).Message
 		found = condition.ApplicationTrialFailed.New("version", a.Failed.Version, "reason", reason).List()
 	case a.Mode != rollout.ModeTrial && a.Mode != rollout.ModeRollback:
-		return a.Health().List(), nil
+		return nil, nil
 	}
-	found = append(found, condition.First(a.Outcome()...))
-	return append(found, a.Health().List()...), nil
+	return append(found, condition.First(a.Outcome()...)), nil
 }

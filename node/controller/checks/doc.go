@@ -1,3 +1,3 @@
-// Package checks reports host problems that affect a node: slow storage, low memory, undervoltage, missing drivers and
-// an unsynchronised clock. It also collects the host data for `muster support`.
+// Package checks runs the probes whose results make a site healthy (package health), and exchanges those with the
+// masters. It also reports missing drivers and an unsynchronised clock, and collects the host data for `muster support`.
 package checks

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/host"
@@ -29,9 +30,10 @@ type Drivers struct {
 
 // Info implements [controller.Controller].
 func (*Drivers) Info() controller.Info {
-	i := info("drivers", "Reports network and storage controllers that have no driver.")
-	i.Scope = controller.Machine
-	return i
+	return controller.Info{
+		Name: "drivers", Scope: controller.Machine, Period: time.Minute, MinInterval: controller.ProbeInterval,
+		Description: "Reports network and storage controllers that have no driver.",
+	}
 }
 
 // Reconcile lists the controllers. It keeps the last result while udev is busy.

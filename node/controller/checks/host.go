@@ -1,39 +1,44 @@
 package checks
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/internal/host"
-	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/k3s"
 )
 
-// checkInterval is the time between two measurements.
-const checkInterval = time.Minute
+// Usage is the size of a file system, and what unprivileged users may still use of it, as the kubelet measures it.
+type Usage struct {
+	Device             uint64
+	Bytes, FreeBytes   uint64
+	Inodes, FreeInodes uint64
+}
 
 // Host measures the machine. [Linux] implements it.
 type Host interface {
-	// SyncLatency writes a few bytes in dir, as etcd does for each change, and returns how long fsync took.
-	SyncLatency(dir string) (time.Duration, error)
+	// SyncWrite writes one block in dir, as etcd does for each change, and returns how long that took to sync.
+	SyncWrite(dir string) (time.Duration, error)
+	Usage(dir string) (Usage, error)
+	// LargestVolume describes the largest local volume that it finds before ctx is done.
+	LargestVolume(ctx context.Context) string
+	// FailingDisks returns the devices whose SMART health assessment has failed.
+	FailingDisks(ctx context.Context) []string
 	// Memory returns the total and the available memory in bytes, or zeros if they are unknown.
 	Memory() (total, free uint64)
 	// KernelLog returns the kernel's ring buffer.
 	KernelLog() ([]byte, error)
 	Uptime() (time.Duration, error)
-}
-
-// info describes a check. Each check is a separate controller, so that a hung disk delays only the check that writes to
-// it.
-func info(name, description string) controller.Info {
-	return controller.Info{
-		Name: name, Description: description, Scope: controller.Member,
-		Period: checkInterval, MinInterval: controller.ProbeInterval,
-	}
 }
 
 // Linux is the machine that the agent runs on.
@@ -45,20 +50,57 @@ func (Linux) Memory() (total, free uint64) { return host.Memory("/") }
 // Uptime implements [Host].
 func (Linux) Uptime() (time.Duration, error) { return host.Uptime() }
 
-// SyncLatency implements [Host].
-func (Linux) SyncLatency(dir string) (elapsed time.Duration, err error) {
-	// The name is fixed, so that power cuts leave at most one file.
-	f, err := os.OpenFile(filepath.Join(dir, ".muster-latency"), os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
+// SyncWrite implements [Host]. It overwrites one file, because creating another costs several blocks of the journal.
+func (Linux) SyncWrite(dir string) (elapsed time.Duration, err error) {
+	f, err := os.OpenFile(filepath.Join(dir, k3s.DiskProbeFile), os.O_CREATE|os.O_WRONLY|unix.O_NOFOLLOW|unix.O_DSYNC, 0o600)
 	if err != nil {
 		return 0, err
 	}
-	defer func() { err = errors.Join(err, f.Close(), os.Remove(f.Name())) }()
+	defer func() { err = errors.Join(err, f.Close()) }()
+	start := time.Now()
 	if _, err = f.Write(make([]byte, 4<<10)); err != nil {
 		return 0, err
 	}
-	start := time.Now()
-	err = f.Sync()
-	return time.Since(start), err
+	return time.Since(start), nil
+}
+
+// Usage implements [Host].
+func (Linux) Usage(dir string) (Usage, error) {
+	var file unix.Stat_t
+	var disk unix.Statfs_t
+	if err := cmp.Or(unix.Stat(dir, &file), unix.Statfs(dir, &disk)); err != nil {
+		return Usage{}, fmt.Errorf("measure the file system of %s: %w", dir, err)
+	}
+	size := uint64(disk.Bsize)
+	return Usage{
+		Device: file.Dev, Bytes: disk.Blocks * size, FreeBytes: disk.Bavail * size, Inodes: disk.Files, FreeInodes: disk.Ffree,
+	}, nil
+}
+
+// LargestVolume implements [Host].
+func (Linux) LargestVolume(ctx context.Context) string {
+	name, size := k3s.LargestVolume(ctx, "")
+	if name == "" {
+		return "none"
+	}
+	return fmt.Sprintf("%s (%d MiB)", name, size>>20)
+}
+
+// FailingDisks implements [Host]. It finds none without smartctl, or on disks without SMART, such as eMMC.
+func (Linux) FailingDisks(ctx context.Context) (failing []string) {
+	const diskFailing = 1 << 3 // in the exit status; smartctl(8)
+	scan, _ := process.Output(ctx, "smartctl", "--scan")
+	for line := range strings.Lines(scan) {
+		device, _, _ := strings.Cut(line, " ")
+		if !strings.HasPrefix(device, "/dev/") {
+			continue
+		}
+		_, err := process.Output(ctx, "smartctl", "--health", "--nocheck=standby", device)
+		if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.Exited() && exit.ExitCode()&diskFailing != 0 {
+			failing = append(failing, device)
+		}
+	}
+	return failing
 }
 
 // KernelLog implements [Host].

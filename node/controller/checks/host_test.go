@@ -1,6 +1,7 @@
 package checks
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -14,16 +15,21 @@ import (
 // fakeHost is a machine with 906 MiB of memory.
 type fakeHost struct {
 	latency time.Duration
+	usage   Usage
+	failing []string
 	free    uint64
 	log     string
 	booted  time.Time
 	err     error
 }
 
-func (h *fakeHost) SyncLatency(string) (time.Duration, error) { return h.latency, h.err }
-func (h *fakeHost) Memory() (total, free uint64)              { return 906 << 20, h.free }
-func (h *fakeHost) KernelLog() ([]byte, error)                { return []byte(h.log), h.err }
-func (h *fakeHost) Uptime() (time.Duration, error)            { return time.Since(h.booted), nil }
+func (h *fakeHost) Usage(string) (Usage, error)             { return h.usage, nil }
+func (h *fakeHost) LargestVolume(context.Context) string    { return "shop/db" }
+func (h *fakeHost) FailingDisks(context.Context) []string   { return h.failing }
+func (h *fakeHost) SyncWrite(string) (time.Duration, error) { return h.latency, h.err }
+func (h *fakeHost) Memory() (total, free uint64)            { return 906 << 20, h.free }
+func (h *fakeHost) KernelLog() ([]byte, error)              { return []byte(h.log), h.err }
+func (h *fakeHost) Uptime() (time.Duration, error)          { return time.Since(h.booted), nil }
 
 func reconcile(t *testing.T, c controller.Controller, s *site.Snapshot) condition.List {
 	t.Helper()

@@ -1,11 +1,9 @@
 package checks
 
 import (
-	"context"
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 )
 
@@ -17,19 +15,13 @@ const (
 	lowMemoryGracePeriod = 5 * time.Minute
 )
 
-// Memory reports a lasting memory shortage, such as that of a master with 1 GB.
-type Memory struct {
-	Host Host
-
+// memoryMonitor reports a lasting memory shortage, such as that of a master with 1 GB.
+type memoryMonitor struct {
 	lowSince time.Time // zero while there is enough
 }
 
-// Info implements [controller.Controller].
-func (*Memory) Info() controller.Info { return info("memory", "Reports sustained memory pressure.") }
-
-// Reconcile reads the available memory.
-func (m *Memory) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, error) {
-	total, free := m.Host.Memory()
+func (m *memoryMonitor) check(host Host, s *site.Snapshot) condition.Condition {
+	total, free := host.Memory()
 	switch {
 	case free >= total/lowMemoryDivisor:
 		m.lowSince = time.Time{}
@@ -37,10 +29,10 @@ func (m *Memory) Reconcile(_ context.Context, s *site.Snapshot) (condition.List,
 		m.lowSince = time.Now()
 	}
 	if m.lowSince.IsZero() || time.Since(m.lowSince) < lowMemoryGracePeriod {
-		return nil, nil
+		return condition.Condition{}
 	}
 	if isKubernetesMaster(s) {
-		return condition.MasterMemoryLow.New("free_mib", free>>20, "total_mib", total>>20).List(), nil
+		return condition.MasterMemoryLow.New("free_mib", free>>20, "total_mib", total>>20)
 	}
-	return condition.MemoryLow.New("free_mib", free>>20, "total_mib", total>>20).List(), nil
+	return condition.MemoryLow.New("free_mib", free>>20, "total_mib", total>>20)
 }

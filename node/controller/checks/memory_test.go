@@ -18,8 +18,8 @@ func TestMemoryCheck_ReportsLastingShortage(t *testing.T) {
 		s.State.Policy.Kubernetes = true
 		s.State.Roles = map[roles.NodeID]roles.Role{"a": roles.Master}
 		host := &fakeHost{free: 300 << 20}
-		m := &Memory{Host: host}
-		check := func() condition.List { return reconcile(t, m, s) }
+		m := &memoryMonitor{}
+		check := func() condition.List { return m.check(host, s).List() }
 		require.Empty(t, check())
 		host.free = 41 << 20
 		require.Empty(t, check())

@@ -15,8 +15,8 @@ func TestPowerCheck_ReportsUndervoltage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := "<6>[    0.000000] Booting Linux on physical CPU 0x0000000000 [0x410fd083]\n"
 		host := &fakeHost{booted: time.Now(), log: log}
-		p := &Power{Host: host}
-		check := func() condition.List { return reconcile(t, p, nil) }
+		p := &powerMonitor{}
+		check := func() condition.List { return p.check(host).List() }
 		require.Empty(t, check())
 		host.log += "<2>[   21.102030] hwmon hwmon1: Undervoltage detected!\n<6>[   25.134680] hwmon hwmon1: Voltage normalised\n" +
 			"<2>[   60.000001] Under-voltage detected! (0x00050005)\n"
@@ -26,7 +26,7 @@ func TestPowerCheck_ReportsUndervoltage(t *testing.T) {
 		require.Empty(t, check())
 
 		host.err = errors.New("operation not permitted")
-		time.Sleep(checkInterval)
+		time.Sleep(kernelLogInterval)
 		require.Empty(t, check())
 	})
 }

@@ -93,6 +93,8 @@ type Node interface {
 	ProbeDNS(context.Context) bool
 	// RecentRelays returns the keys of the relays at which this node is registered, or was just before.
 	RecentRelays() []string
+	// PassingChecks returns the health checks that pass on this node, and that a configuration can break.
+	PassingChecks() []string
 }
 
 // status is the result of the last evaluation.
@@ -470,6 +472,7 @@ func (c *Controller) beginTrial(ctx context.Context, s *site.Snapshot, want cand
 		}
 	}
 	next.Resolves = !next.Connected && c.Node.ProbeDNS(ctx)
+	next.Passing = c.Node.PassingChecks()
 	if relays := c.Node.RecentRelays(); len(relays) > 0 && !plan.Config.DisablesRelays() {
 		next.Relays, next.Deadline = relays, deadline+relayAllowance
 	}

@@ -101,6 +101,7 @@ func (m machine) Observe(context.Context) assessment.Observation {
 }
 func (m machine) PeerReachability() map[string]bool    { return m.others }
 func (m machine) RecentRelays() []string               { return m.relays }
+func (m machine) PassingChecks() []string              { return nil }
 func (m machine) ProbeDNS(context.Context) bool        { return true }
 func (m machine) Check(context.Context) error          { return m.check }
 func (m machine) RestartAgent(context.Context) error   { m.restarted++; return nil }

@@ -103,7 +103,7 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	if err != nil {
 		return nil, err
 	}
-	conditions := c.check(s, record.Value)
+	conditions := c.check(s)
 	if in.fitness.Flapping {
 		conditions = append(conditions, condition.LinkFlapping.New(
 			"link", c.link.name, "count", len(c.link.lostAt), "duration", flapWindow))
@@ -128,23 +128,34 @@ func fitnessOf(s *site.Snapshot, hasLink, isFlapping bool) lease.Fitness {
 	return f
 }
 
-// check reports why the address is down, from the masters' facts, so that every node can tell.
-func (c *Controller) check(s *site.Snapshot, record roles.VIP) (conditions condition.List) {
+// check returns [Problem], unless a failover may be in progress.
+func (c *Controller) check(s *site.Snapshot) condition.List {
+	problem := Problem(s)
+	if problem.Code != condition.VIPWithoutMajority {
+		c.downSince = time.Time{}
+		return problem.List()
+	}
+	if c.downSince.IsZero() {
+		c.downSince = time.Now()
+	}
+	if time.Since(c.downSince) < downReportDelay {
+		return nil
+	}
+	return problem.List()
+}
+
+// Problem returns why the address is down, from the masters' facts, so that every node can tell.
+func Problem(s *site.Snapshot) condition.Condition {
 	for _, id := range s.State.Masters() {
 		if f, online := s.LiveFacts(id); online && !f.VIP.Problem.IsZero() {
-			conditions = append(conditions, f.VIP.Problem.About(string(id)))
+			return f.VIP.Problem.About(string(id))
 		}
 	}
-	address := s.State.Policy.VIP
-	switch {
-	case !address.IsValid() || len(conditions) > 0 || Holder(s) != "":
-		c.downSince = time.Time{}
-	case c.downSince.IsZero():
-		c.downSince = time.Now()
-	case time.Since(c.downSince) >= downReportDelay:
-		return condition.VIPWithoutMajority.New("address", address, "voters", describeVoters(s.State, record)).List()
+	if !s.State.Policy.VIP.IsValid() || Holder(s) != "" {
+		return condition.Condition{}
 	}
-	return conditions
+	record, _, _ := roles.Read[roles.VIP](s.View, roles.KeyVIP) // the controller reports the error
+	return condition.VIPWithoutMajority.New("address", s.State.Policy.VIP, "voters", describeVoters(s.State, record.Value))
 }
 
 // Holder returns the online master that reports having the address, or "" if there is none.

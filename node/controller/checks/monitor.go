@@ -1,0 +1,252 @@
+package checks
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/netprobe"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/health"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
+)
+
+const (
+	// evaluationPeriod is the time between two evaluations while nothing changes.
+	evaluationPeriod = 10 * time.Second
+	// evaluationLifetime is how long one counts. Without the next, no check is known to pass.
+	evaluationLifetime = 3 * evaluationPeriod
+	// eventDelay is how long a site must be degraded before the coordinator announces it. A new coordinator starts
+	// without evidence.
+	eventDelay = 2 * time.Minute
+)
+
+// Monitor keeps the health of the site. A master evaluates the nodes' reports, and a worker shows a master's evaluation
+// while it has one. It needs both Reconcile and [Monitor.Run] to be called.
+type Monitor struct {
+	controller.Env
+
+	Site *site.Watcher
+	// Wake makes the loop run this controller and the [Reporter].
+	Wake       Notifier
+	Generation uint64 // of the ledger
+	// Probers run the node's own checks.
+	Probers     map[api.CheckName]*Prober
+	Addons      *Prober
+	Application interface {
+		Health() (health.Result, health.Application)
+	}
+	Configuration interface {
+		Configuration(context.Context, api.Empty) (api.Configuration, error)
+	}
+
+	// Only Reconcile uses these fields.
+	evaluator     health.Evaluator
+	revision      revisionCheck
+	triggers      map[*Prober]string
+	degradedSince time.Time
+	isAnnounced   bool
+
+	mu         sync.Mutex
+	reports    map[roles.NodeID]timed[health.Report]
+	evaluation timed[health.Evaluation]
+	answer     timed[health.Evaluation] // from a master
+	answeredBy roles.NodeID
+	ports      []netprobe.Port
+	ledger     health.LedgerCopy
+}
+
+// timed is a value and the time at which this node got it.
+type timed[T any] struct {
+	value T
+	at    time.Time
+}
+
+// Info implements [controller.Controller].
+func (*Monitor) Info() controller.Info {
+	return controller.Info{
+		Name: "health", Scope: controller.Member, Period: evaluationPeriod, Input: controller.PartialSnapshot,
+		MinInterval: time.Second, WatchesPeers: true,
+		Description: "Combines the results of the nodes' checks into the health of the site.",
+	}
+}
+
+// Run runs the probes until ctx is cancelled.
+func (m *Monitor) Run(ctx context.Context) {
+	var running sync.WaitGroup
+	for _, p := range m.Probers {
+		running.Go(func() { p.run(ctx, m.Site, m.Wake) })
+	}
+	m.Addons.run(ctx, m.Site, m.Wake)
+	running.Wait()
+}
+
+// Reconcile implements [controller.Controller].
+func (m *Monitor) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+	if !s.IsFounded() {
+		return nil, nil
+	}
+	evaluation, isAnswered := m.mastersEvaluation(s)
+	if !isAnswered {
+		evaluation = m.evaluator.Evaluate(m.input(ctx, s))
+	}
+	m.mu.Lock()
+	m.evaluation = timed[health.Evaluation]{evaluation, time.Now()}
+	// The application still has its ports while no master can observe it.
+	if len(evaluation.Health.Workloads) > 0 || evaluation.Health.Check(api.CheckApplication).State.IsOK() {
+		m.ports = evaluation.Ports
+	}
+	m.mu.Unlock()
+	m.triggerProbes(s)
+	m.announce(s, evaluation.Health)
+	return nil, nil
+}
+
+func (m *Monitor) mastersEvaluation(s *site.Snapshot) (health.Evaluation, bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	isCurrent := time.Since(m.answer.at) < health.ReportLifetime && s.IsOnline(m.answeredBy)
+	return m.answer.value, isCurrent && !s.State.Roles[s.Self].IsMaster()
+}
+
+func (m *Monitor) input(ctx context.Context, s *site.Snapshot) health.Input {
+	now := time.Now()
+	in := health.Input{
+		Now: now, Self: s.Self, Names: m.Names(), Nodes: membersOf(s, now), IsChanging: isChanging(s),
+		Decided: health.Results{api.CheckRedundancy: decideRedundancy(s)},
+	}
+	if !s.State.Policy.Kubernetes {
+		in.Decided[api.CheckAddons] = health.NotApplicable()
+	}
+	if r, isDecided := decideApplication(s); isDecided {
+		in.Decided[api.CheckApplication] = r
+	}
+	if configuration, err := m.Configuration.Configuration(ctx, nil); err == nil { // otherwise the check is unknown
+		in.Decided[api.CheckRevision] = m.revision.decide(s.Rollout(now), configuration)
+	}
+	m.receive(s.Self, m.report(s))
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	maps.DeleteFunc(m.reports, func(id roles.NodeID, r timed[health.Report]) bool {
+		return now.Sub(r.at) >= health.ReportLifetime
+	})
+	for i, n := range in.Nodes {
+		if r, found := m.reports[n.ID]; found {
+			in.Nodes[i].Report = &r.value
+		}
+	}
+	return in
+}
+
+// report returns this node's evidence.
+func (m *Monitor) report(s *site.Snapshot) health.Report {
+	r := health.Report{Node: health.Results{}, Site: health.Results{}}
+	for name, p := range m.Probers {
+		r.Node[name] = p.Result()
+	}
+	if addons := m.Addons.Result(); addons.State != api.CheckNotApplicable {
+		r.Site[api.CheckAddons] = addons
+	}
+	r.Site[api.CheckApplication], r.Application = m.Application.Health()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.ledger.Index != s.View.Index() {
+		m.ledger = health.LedgerCopy{Generation: m.Generation, Index: s.View.Index(), Digest: s.View.Digest()}
+	}
+	r.Ledger = m.ledger
+	return r.Bounded(s.State.Roles[s.Self].IsMaster())
+}
+
+// receive stores a node's report, and reports whether it has changed.
+func (m *Monitor) receive(from roles.NodeID, r health.Report) (isNew bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.reports == nil {
+		m.reports = map[roles.NodeID]timed[health.Report]{}
+	}
+	last, isKnown := m.reports[from]
+	m.reports[from] = timed[health.Report]{r, time.Now()}
+	return !isKnown || last.value.Fingerprint() != r.Fingerprint()
+}
+
+// triggerProbes runs the probes early whose subject has changed.
+func (m *Monitor) triggerProbes(s *site.Snapshot) {
+	own, _ := s.Facts(s.Self)
+	role := s.State.Roles[s.Self]
+	if s.IsCoordinator() {
+		m.triggerOn(m.Addons, s.LeaderSince, own.Ready, len(s.RolloutState.Leases))
+	}
+	for _, name := range []api.CheckName{api.CheckNodes, api.CheckKubernetes, api.CheckPodNetwork, api.CheckRedundancy} {
+		m.triggerOn(m.Probers[name], own.Ready, role)
+	}
+	app := s.RolloutState.Application
+	m.triggerOn(m.Probers[api.CheckApplication], m.Ports(), app.Mode, app.Attempt)
+	m.triggerOn(m.Probers[api.CheckVIP], m.Ports(), s.State.Policy.VIP, role)
+}
+
+func (m *Monitor) triggerOn(p *Prober, inputs ...any) {
+	if m.triggers == nil {
+		m.triggers = map[*Prober]string{}
+	}
+	if key := fmt.Sprintln(inputs...); key != m.triggers[p] {
+		m.triggers[p] = key
+		p.trigger()
+	}
+}
+
+// announce adds an event on the coordinator when the site has become degraded, or healthy again. Offline nodes and
+// halted rollouts have events of their own.
+func (m *Monitor) announce(s *site.Snapshot, h api.Health) {
+	verdict := h.Verdict()
+	if verdict == api.SiteHealthy && m.isAnnounced {
+		m.isAnnounced = false
+		m.Event("site", "the site is healthy again", "")
+	}
+	if verdict != api.SiteDegraded || !s.IsCoordinator() {
+		m.degradedSince = time.Time{}
+		return
+	}
+	if m.degradedSince.IsZero() {
+		m.degradedSince = time.Now()
+	}
+	isOffline := h.Check(api.CheckNodes).Causes.Has(condition.NodeUnreachable)
+	if m.isAnnounced || isOffline || time.Since(m.degradedSince) < eventDelay {
+		return
+	}
+	for _, c := range h.Checks {
+		isHalted := c.Name == api.CheckRevision && s.RolloutState.IsHalted()
+		if !c.State.IsOK() && !isHalted {
+			m.isAnnounced = true
+			m.Event("site", fmt.Sprintf("the site is degraded: its %s check is %s", c.Name, c.State), c.Causes.Paragraph())
+			return
+		}
+	}
+}
+
+func (m *Monitor) currentEvaluation() health.Evaluation {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if time.Since(m.evaluation.at) < evaluationLifetime {
+		return m.evaluation.value
+	}
+	var unknown health.Evaluation
+	for _, name := range api.CheckNames {
+		unknown.Health.Checks = append(unknown.Health.Checks, api.Check{Name: name, State: api.CheckUnknown})
+	}
+	return unknown
+}
+
+// Health returns the health of the site. It never blocks, even on a hung disk.
+func (m *Monitor) Health() api.Health { return m.currentEvaluation().Health }
+
+// Ports implements [PortSource].
+func (m *Monitor) Ports() []netprobe.Port {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.ports
+}

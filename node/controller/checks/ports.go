@@ -1,0 +1,160 @@
+package checks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"sync"
+	"syscall"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/netprobe"
+	"github.com/muster-edge/muster/node/controller/vip"
+	"github.com/muster-edge/muster/node/health"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
+)
+
+// PortSource knows the application's ports; *Monitor implements it.
+type PortSource interface{ Ports() []netprobe.Port }
+
+// apiPort shows whether the virtual IP answers at all. A refusal will do, so it also serves without Kubernetes.
+var apiPort = netprobe.Port{Name: "the Kubernetes API", Number: 6443}
+
+// VIP passes if the virtual IP answers on its LAN, also on every port that the application publishes.
+type VIP struct{ Application PortSource }
+
+// Probe implements [Probe].
+func (p VIP) Probe(ctx context.Context, s *site.Snapshot) health.Result {
+	address := s.State.Policy.VIP
+	isMaster := s.State.Roles[s.Self].IsMaster()
+	if !address.IsValid() || (!isMaster && s.Self != probingWorker(s)) {
+		return health.NotApplicable()
+	}
+	if problem := vip.Problem(s); !problem.IsZero() {
+		return health.ResultOf(problem)
+	}
+	if vip.Holder(s) != s.Self && !isOnLAN(s, s.Self, address) {
+		return health.NotApplicable()
+	}
+	if err := pingVIP(ctx, address); err != nil {
+		return health.ResultOf(condition.VIPNotAnswering.New("service", apiPort, "error", err))
+	}
+	return health.ResultOf(probePublished(ctx, address, p.Application.Ports())...)
+}
+
+func pingVIP(ctx context.Context, address netip.Addr) error {
+	if err := netprobe.Host.Probe(ctx, address, apiPort); !errors.Is(err, syscall.ECONNREFUSED) {
+		return err
+	}
+	return nil
+}
+
+// probingWorker returns the worker that probes the address of a sole master, or "".
+func probingWorker(s *site.Snapshot) roles.NodeID {
+	if len(s.State.Masters()) > 1 {
+		return ""
+	}
+	for _, m := range s.State.ActiveMembers() {
+		if !s.State.Roles[m.ID].IsMaster() && isOnLAN(s, m.ID, s.State.Policy.VIP) {
+			return m.ID
+		}
+	}
+	return ""
+}
+
+func isOnLAN(s *site.Snapshot, id roles.NodeID, address netip.Addr) bool {
+	f, _ := s.LiveFacts(id)
+	return slices.ContainsFunc(f.LANs, func(lan netip.Prefix) bool { return lan.Contains(address) })
+}
+
+// probePublished returns a condition for each port, which is zero unless it is published and does not answer.
+func probePublished(ctx context.Context, address netip.Addr, ports []netprobe.Port) condition.List {
+	causes := make(condition.List, len(ports))
+	var probes sync.WaitGroup
+	for i, port := range ports {
+		if !port.IsPublished() {
+			continue
+		}
+		probes.Go(func() {
+			if err := netprobe.Host.Probe(ctx, address, port); err != nil {
+				causes[i] = condition.VIPNotAnswering.New("service", port, "error", err)
+			}
+		})
+	}
+	probes.Wait()
+	return causes
+}
+
+// Pods probes from the pods on this node; *k3s.PodNetwork implements it.
+type Pods interface {
+	Namespaces() []netprobe.Namespace
+}
+
+// maxProbingPods limits the pods from which one port is tried. Each attempt can take [netprobe.Timeout].
+const maxProbingPods = 3
+
+// Services passes while the pods on this node reach each of the application's ports that they have reached before. A
+// port that never answered is no failure: charts declare unused ones, and a NetworkPolicy may close any.
+//
+// The holder of the virtual IP also tries the published ports from its pods. Their packets are forwarded like a
+// client's, which its own are not, and a site of one node has no other vantage point.
+type Services struct {
+	Application PortSource
+	Pods        Pods
+
+	release   string                               // to which reachedBy applies
+	reachedBy map[netprobe.Port]netprobe.Namespace // the last pod that reached each port
+}
+
+// Probe implements [Probe].
+func (p *Services) Probe(ctx context.Context, s *site.Snapshot) health.Result {
+	app := s.RolloutState.Application
+	if release := fmt.Sprint(app.Mode, app.Attempt, s.Configuration.Target, s.Configuration.LastGood); release != p.release {
+		p.release = release
+		p.reachedBy = nil
+	}
+	ports := p.Application.Ports()
+	if len(ports) == 0 {
+		return health.NotApplicable()
+	}
+	pods := p.Pods.Namespaces()
+	reachedBy := make([]netprobe.Namespace, len(ports))
+	causes := make(condition.List, len(ports))
+	var probes sync.WaitGroup
+	for i, port := range ports {
+		address := port.ClusterIP
+		if port.IsPublished() && vip.Holder(s) == s.Self {
+			address = s.State.Policy.VIP
+		}
+		if address.IsValid() {
+			probes.Go(func() { reachedBy[i], causes[i] = p.probePort(ctx, pods, address, port) })
+		}
+	}
+	probes.Wait()
+	p.reachedBy = map[netprobe.Port]netprobe.Namespace{}
+	for i, port := range ports {
+		p.reachedBy[port] = reachedBy[i]
+	}
+	return health.ResultOf(causes...)
+}
+
+// probePort returns the pod that last reached a port, and a condition if that pod still runs and none reaches it now.
+func (p *Services) probePort(
+	ctx context.Context, pods []netprobe.Namespace, address netip.Addr, port netprobe.Port,
+) (netprobe.Namespace, condition.Condition) {
+	last := slices.Index(pods, p.reachedBy[port])
+	var err error
+	for i := range min(len(pods), maxProbingPods) {
+		pod := pods[(max(last, 0)+i)%len(pods)]
+		if err = pod.Probe(ctx, address, port); err == nil {
+			return pod, condition.Condition{}
+		}
+	}
+	if last < 0 {
+		return "", condition.Condition{}
+	}
+	return pods[last], condition.ServiceUnreachable.New("service", port, "error", err)
+}

@@ -1,0 +1,36 @@
+package checks
+
+import (
+	"net"
+	"net/netip"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/netprobe"
+	"github.com/muster-edge/muster/node/site"
+)
+
+// localApplication has ports on this machine, which is also its only pod.
+type localApplication []netprobe.Port
+
+func (a localApplication) Ports() []netprobe.Port         { return a }
+func (localApplication) Namespaces() []netprobe.Namespace { return []netprobe.Namespace{netprobe.Host} }
+
+func TestServices_RequiresOnlyWhatAnsweredInThisRelease(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	at := netip.MustParseAddrPort(l.Addr().String())
+	app := localApplication{{Name: "db", ClusterIP: at.Addr(), Number: at.Port()}, {Name: "unused", ClusterIP: at.Addr(), Number: 1}}
+	services := &Services{Application: app, Pods: app}
+	s := &site.Snapshot{}
+	require.Equal(t, api.CheckPassing, services.Probe(t.Context(), s).State)
+	require.NoError(t, l.Close())
+	for range 2 {
+		require.Equal(t, []condition.Code{condition.ServiceUnreachable}, services.Probe(t.Context(), s).Causes.Codes())
+	}
+	s.RolloutState.Application.Attempt++
+	require.Equal(t, api.CheckPassing, services.Probe(t.Context(), s).State)
+}

@@ -1,0 +1,114 @@
+package checks
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/health"
+	"github.com/muster-edge/muster/node/site"
+)
+
+// Probe tests one thing on its real path.
+type Probe interface {
+	// Probe is never called concurrently with itself. It returns the zero result if it cannot tell yet.
+	Probe(context.Context, *site.Snapshot) health.Result
+}
+
+// Notifier is told when the state of a check may have changed.
+type Notifier interface{ Notify() }
+
+// timing is how often a probe runs, and how long it may take.
+type timing struct{ interval, timeout, grace time.Duration }
+
+func timingOf(name api.CheckName) timing {
+	t := timing{interval: health.Interval, timeout: 20 * time.Second, grace: health.Grace}
+	switch name {
+	case api.CheckAddons: // it takes many requests, and other checks notice sooner if DNS or Ingress are down
+		t.interval = 2 * time.Minute
+	case api.CheckCustom:
+		t.timeout = CustomTimeout + health.RetryInterval
+		t.grace = t.timeout
+	}
+	return t
+}
+
+// Prober runs one probe. It is not a controller, because no change of the site should start a probe or delay one.
+type Prober struct {
+	*health.Evidence
+
+	name    api.CheckName
+	probe   Probe
+	timeout time.Duration
+	wake    chan struct{}
+}
+
+// NewProber returns the prober of a check.
+func NewProber(name api.CheckName, probe Probe) *Prober {
+	t := timingOf(name)
+	return &Prober{
+		Evidence: health.NewEvidence(t.interval, t.grace),
+		name:     name, probe: probe, timeout: t.timeout, wake: make(chan struct{}, 1),
+	}
+}
+
+// trigger makes the next probe due.
+func (p *Prober) trigger() {
+	select {
+	case p.wake <- struct{}{}:
+	default: // already signalled
+	}
+}
+
+// run probes until ctx is cancelled and the current probe has returned.
+func (p *Prober) run(ctx context.Context, source controller.SnapshotSource, changed Notifier) {
+	var announced api.CheckState
+	for {
+		pause := time.Second
+		if s, _ := source.Snapshot(); s.IsFounded() { // an unreadable record fails the check of the node
+			before := p.Result().State
+			p.probeOnce(ctx, s)
+			if state := p.Result().State; state != announced || state != before {
+				announced = state
+				changed.Notify()
+			}
+			pause = p.Pause()
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-p.wake:
+		case <-time.After(pause):
+		}
+	}
+}
+
+// probeOnce records failures for as long as the probe is overdue. A system call on a hung disk ignores its context, and
+// another probe would only hang beside it.
+func (p *Prober) probeOnce(ctx context.Context, s *site.Snapshot) {
+	ctx, cancel := context.WithTimeout(ctx, p.timeout)
+	defer cancel()
+	result := make(chan health.Result, 1)
+	var running sync.WaitGroup
+	defer running.Wait()
+	running.Go(func() { result <- p.probe.Probe(ctx, s) })
+	for {
+		select {
+		case r := <-result:
+			p.Record(r)
+			return
+		case <-time.After(p.timeout):
+			p.Record(health.ResultOf(p.overdue()))
+		}
+	}
+}
+
+func (p *Prober) overdue() condition.Condition {
+	if p.name == api.CheckDisks {
+		return condition.DiskUnresponsive.New("timeout", p.timeout)
+	}
+	return condition.CheckTimedOut.New("check", p.name, "timeout", p.timeout)
+}

@@ -1,0 +1,124 @@
+package checks
+
+import (
+	"time"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/health"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+// membersOf returns the nodes that must be present. A worker gets no reports, so it leaves out the other workers that
+// are online. It evaluates the site only while no master answers, and then finds the masters absent or silent.
+func membersOf(s *site.Snapshot, now time.Time) (all []health.Node) {
+	states := s.Health(now)
+	isWorker := func(id roles.NodeID) bool { return !s.State.Roles[id].IsMaster() }
+	for _, id := range site.WatchedNodes(s.State) {
+		n := health.Node{ID: id}
+		switch state := states[id]; {
+		case roles.HasLeft(s.View, id) && id != s.Self:
+			continue
+		case !state.Alive:
+			n.Absence = condition.NodeUnreachable.New("duration", state.DeadFor)
+		case state.Conflict:
+			n.Absence = condition.IdentityConflict.New()
+		case isWorker(s.Self) && isWorker(id) && id != s.Self:
+			continue
+		}
+		all = append(all, n)
+	}
+	return all
+}
+
+// isChanging reports whether Muster is restarting a node, or changing the application.
+func isChanging(s *site.Snapshot) bool {
+	mode := s.RolloutState.Application.Mode
+	if mode == rollout.ModeTrial || mode == rollout.ModeRollback {
+		return true
+	}
+	hasValuesOnTrial := s.Configuration.AwaitsVerdict() && s.IsConfigurationApplied()
+	if hasValuesOnTrial && !s.Rollout(time.Now()).AwaitsRelease() {
+		return true
+	}
+	return len(s.RolloutState.Leases) > 0
+}
+
+// decideApplication returns the result for a site that has no application to observe, or false.
+func decideApplication(s *site.Snapshot) (health.Result, bool) {
+	state := s.RolloutState
+	// Until a site's first release is resolved, it may well be a bundle.
+	isUnresolved := s.Settings.Release != "" && len(state.History) == 0
+	switch {
+	case !s.State.Policy.Kubernetes:
+	case state.Application.Mode == rollout.ModeFailed:
+		return health.ResultOf(state.Application.Outcome()...), true
+	case state.Application.Mode != rollout.ModeNone:
+		return health.Result{}, false
+	case isUnresolved, !state.Target.Application.IsZero() && !state.Undo:
+		return health.ResultOf(condition.ApplicationNotInstalled.New()), true
+	}
+	return health.NotApplicable(), true
+}
+
+// decideRedundancy counts the masters. Each of them also runs [Redundancy].
+func decideRedundancy(s *site.Snapshot) health.Result {
+	wanted, masters := s.State.Policy.MasterCount(), s.State.Voters()
+	online := 0
+	for _, id := range masters {
+		if s.IsOnline(id) {
+			online++
+		}
+	}
+	switch {
+	case wanted == 1:
+		return health.NotApplicable()
+	case len(masters) < wanted:
+		return health.ResultOf(condition.MasterSlotsOpen.New("open", wanted-len(masters), "total", wanted))
+	case online < wanted:
+		return health.ResultOf(condition.ControlPlaneDegraded.New("ready", online, "total", wanted))
+	}
+	return health.ResultOf()
+}
+
+// revisionCheck passes if the site runs its configuration and its release, or has not missed a whole window for them.
+type revisionCheck struct {
+	// currentAt is when the site was last seen up to date. A spare that joins with an old image has missed no window.
+	currentAt time.Time
+}
+
+func (c *revisionCheck) decide(in rollout.Input, configuration api.Configuration) health.Result {
+	if configuration.State == api.ConfigurationHalted {
+		return failure(resultOf(configuration.Conditions).Causes)
+	}
+	var pendingSince time.Time
+	isApplying := configuration.State == api.ConfigurationProgressing || configuration.State == api.ConfigurationDeferred
+	if isApplying && configuration.Revision != nil {
+		pendingSince = configuration.Revision.CreatedAt
+	}
+	if history := in.State.History; in.State.Target.Digest != "" && len(history) > 0 {
+		switch report := rollout.Status(in); report.Phase {
+		case rollout.PhaseDone:
+		case rollout.PhaseHalted:
+			return failure(report.Conditions)
+		default:
+			if at := history[len(history)-1].At; pendingSince.IsZero() || at.Before(pendingSince) {
+				pendingSince = at
+			}
+		}
+	}
+	if pendingSince.IsZero() {
+		c.currentAt = in.Now
+		return health.ResultOf()
+	}
+	if c.currentAt.After(pendingSince) {
+		pendingSince = c.currentAt
+	}
+	return health.ResultOf(in.Overdue(pendingSince))
+}
+
+func failure(causes condition.List) health.Result {
+	return health.Result{State: api.CheckFailing, Causes: causes}
+}

@@ -1,0 +1,55 @@
+package checks
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/health"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+func TestRevisionCheck_FailsAfterAWholeWindow(t *testing.T) {
+	hour := func(h int) time.Time { return time.Date(2026, 1, 1, h, 0, 0, 0, time.UTC) }
+	nightly := rollout.Window{Start: 2 * time.Hour, Length: 3 * time.Hour}
+	for name, c := range map[string]struct {
+		window           rollout.Window
+		applied, overdue int
+	}{
+		"applied at noon":     {nightly, 12, 29},
+		"applied in a window": {nightly, 4, 29},
+		"applied just before": {nightly, 1, 5},
+		"there is no window":  {rollout.Window{}, 1, 25},
+	} {
+		configuration := api.Configuration{State: api.ConfigurationDeferred, Revision: &roles.Revision{CreatedAt: hour(c.applied)}}
+		at := func(h int) health.Result {
+			return new(revisionCheck).decide(rollout.Input{Now: hour(h), Window: c.window}, configuration)
+		}
+		require.Equal(t, api.CheckPassing, at(c.overdue-1).State, name)
+		require.True(t, at(c.overdue).Causes.Has(condition.RevisionOverdue), name)
+	}
+	halted := new(revisionCheck).decide(rollout.Input{}, api.Configuration{State: api.ConfigurationHalted})
+	require.Equal(t, api.CheckFailing, halted.State)
+}
+
+func TestDecideApplication_FailsUntilTheReleaseIsInstalled(t *testing.T) {
+	s := &site.Snapshot{}
+	s.State.Policy.Kubernetes = true
+	after := func(decisions ...rollout.Decision) api.CheckState {
+		s.RolloutState = rollout.Apply(s.RolloutState, decisions...)
+		r, _ := decideApplication(s)
+		return r.State
+	}
+	require.Equal(t, api.CheckNotApplicable, after())
+	s.Settings.Release = "registry.example/shop:v1"
+	require.Equal(t, api.CheckFailing, after())
+	bundle := rollout.Image{Digest: "v1", Application: rollout.Application{Digest: "v1"}}
+	require.Equal(t, api.CheckFailing, after(rollout.Start{Target: rollout.NewTarget(bundle), Revision: "v1"}))
+	require.Empty(t, after(rollout.BeginTrial{Application: bundle.Application}), "the coordinator observes it")
+	require.Equal(t, api.CheckFailing, after(rollout.FailApplication{Desired: s.RolloutState.DesiredApplication()}))
+}

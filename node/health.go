@@ -1,0 +1,61 @@
+package node
+
+import (
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/k3s/upstream"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/controller/checks"
+	"github.com/muster-edge/muster/p2p"
+)
+
+// healthControllers run the node's checks, and combine them with those of the other nodes.
+func (m *siteMember) healthControllers() []controller.Controller {
+	a := m.agent
+	addons := checks.Addons{K3s: a.distro, Cluster: &helm.Client{Kubeconfig: k3s.KubeconfigPath(k3s.Server)}}
+	m.health = &checks.Monitor{
+		Env: m.env(), Site: m.watch, Wake: &a.loop.Peers, Generation: m.ledger.Site().Generation,
+		Application: m.application, Configuration: m.commands(),
+		Probers: map[api.CheckName]*checks.Prober{}, Addons: checks.NewProber(api.CheckAddons, addons),
+	}
+	for name, probe := range m.probes() {
+		m.health.Probers[name] = checks.NewProber(name, probe)
+	}
+	a.host.Handle(checks.Protocol, p2p.AccessMember, m.health.HandleStream)
+	return []controller.Controller{m.health, &checks.Reporter{Monitor: m.health, Mesh: a.host}}
+}
+
+// probes returns the probes that every node runs.
+func (m *siteMember) probes() map[api.CheckName]checks.Probe {
+	a := m.agent
+	status := nodeStatus{a.view}
+	disk := &checks.Disk{Host: a.opts.Hardware, Dirs: []string{a.opts.StateDir, upstream.DataDir, upstream.StorageDir}}
+	pods := &k3s.PodNetwork{}
+	custom := checks.Custom{Status: status}
+	if a.opts.Config.Stages().HasStage(stageCheck) {
+		custom.Stage = a.healthCheck
+	}
+	return map[api.CheckName]checks.Probe{
+		api.CheckNodes:       checks.Node{Status: status},
+		api.CheckDisks:       disk,
+		api.CheckHardware:    &checks.Hardware{Host: a.opts.Hardware, Disk: disk},
+		api.CheckLedger:      checks.Ledger{Replica: m.ledger},
+		api.CheckKubernetes:  checks.Kubernetes{K3s: a.distro},
+		api.CheckPodNetwork:  checks.PodNetwork{K3s: a.distro, Network: pods},
+		api.CheckApplication: &checks.Services{Application: m.health, Pods: pods},
+		api.CheckVIP:         checks.VIP{Application: m.health},
+		api.CheckRedundancy:  checks.Redundancy{Replica: m.ledger, Status: status},
+		api.CheckCustom:      custom,
+	}
+}
+
+// nodeStatus implements [checks.NodeStatus].
+type nodeStatus struct{ view *statusView }
+
+func (s nodeStatus) IsRunning() bool               { return s.view.phases.get().Phase == api.PhaseRunning }
+func (s nodeStatus) Conditions() condition.Reports { return s.view.conditions() }
+
+// PassingChecks implements [configuration.Node].
+func (m *siteMember) PassingChecks() []string { return m.health.PassingChecks() }
