@@ -128,7 +128,7 @@ func TestLongApplication_IsRetriedWithValuesAndThenMonitored(t *testing.T) {
 	_, err := s.kubectl("delete", "deployment", "web", "-n", "shop")
 	require.NoError(t, err)
 	s.waitCondition(readyTimeout, s.worker, condition.ApplicationUnhealthy, "Deployment web")
-	t.Log(s.run(s.worker, "muster", "why"))
+	t.Log(s.why(s.worker))
 }
 
 func TestLongApplication_RollsBackWithoutAnOperator(t *testing.T) {

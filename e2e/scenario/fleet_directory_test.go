@@ -107,7 +107,7 @@ func (f *shopFleet) asCarol(args ...string) (string, error) {
 // apply runs `muster sites apply`, and checks its exit code and the statuses of shop-a, shop-b and shop-c.
 func (f *shopFleet) apply(code int, want ...fleet.Status) {
 	f.t.Helper()
-	out := f.muster(code, "", "sites", "apply", "--yes", "-o", "json")
+	out := f.muster(code, "", "sites", "apply", "--yes", "--soak", "0", "-o", "json")
 	require.NotContains(f.t, out, "secret-of")
 	var sites []fleet.SitePlan
 	require.NoError(f.t, json.Unmarshal([]byte(out), &sites))

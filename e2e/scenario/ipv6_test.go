@@ -32,6 +32,7 @@ func TestLongIPv6Only_FormsSiteAndReportsWhatDoesNotWork(t *testing.T) {
 		s.run(name, "ip", "address", "add", fmt.Sprintf("fd00:6::%d/64", i+1), "dev", "eth0", "nodad")
 	}
 	s.waitReady(formTimeout, "n1", "n2")
+	s.waitFailedChecks("n1")
 	require.NotContains(t, s.waitWhy(shortTimeout, "n1"), "link-local")
 	s.waitWhy(shortTimeout, "n3", "pods have only IPv4 addresses")
 	s.waitPaths("n1", "n2", "direct")

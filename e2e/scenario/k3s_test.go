@@ -197,6 +197,7 @@ func (c *conformance) checkFreshCluster() {
 			"--namespace=kube-system", "pods", "--selector="+upstream.DNSPodSelector)
 		owner := "{.metadata.annotations." + strings.ReplaceAll(upstream.AddonAnnotation, ".", `\.`) + "}"
 		c.waitFor(shortTimeout, upstream.CoreDNS, owner, "--namespace=kube-system", "deployment", upstream.CoreDNS)
+		c.requirePaths(serverNode, upstream.DataDir+"/server/manifests/coredns.yaml")
 	})
 	waitTraefikRelease := func(c *conformance) {
 		c.waitFor(readyTimeout, "Helm", "{.items[0].metadata.managedFields[0].manager}",
@@ -349,7 +350,7 @@ func (c *conformance) checkPaths() {
 		c.requirePaths(agentNode, upstream.KubeletKubeconfig, upstream.KubeletCertificate, upstream.KubeProxyKubeconfig,
 			upstream.FlannelConfig, upstream.PodResolvConfs, upstream.NodePassword, upstream.RunDir,
 			upstream.PodNamespaces, upstream.FlannelDir+"/subnet.env", "/sys/class/net/"+upstream.PodBridge,
-			"/var/lib/cni/networks/"+upstream.PodNetwork)
+			"/var/lib/cni/networks/"+upstream.PodNetwork, upstream.ContainerdTaskDir+"/*/init.pid")
 		interfaces := c.run(agentNode, "/bin/sh", "-c", "ls /sys/class/net | grep -E '^(cni|flannel|kube)'")
 		require.Subset(c.t, upstream.Interfaces, strings.Fields(interfaces))
 	})

@@ -63,6 +63,9 @@ func TestSiteMerge_UnusedSitesMergeAutomatically(t *testing.T) {
 	joiner, err := s.Add(t.Context(), 1)
 	require.NoError(t, err)
 	s.waitReady(formTimeout, joiner...)
+	for _, name := range s.names() {
+		s.waitFailedChecks(name)
+	}
 	require.NotContains(t, s.collectWhy(), "SiteConflict")
 }
 

@@ -56,6 +56,9 @@ func TestRemoteAccess_EnforcesUserPermissions(t *testing.T) {
 	var rows []api.Node
 	require.NoError(t, s.runJSON("n4", &rows, at("nodes", "-o", "json")...))
 	require.Len(t, rows, 3)
+	for _, name := range nodes {
+		s.waitFailedChecks(name)
+	}
 	for _, command := range []string{
 		"nodes", "nodes -o wide", "why", "status", "events", "ledger get role/", "config status", "dns list", "rollout status",
 		"rollout history", "user list",
