@@ -94,5 +94,6 @@ nav:
           - reference/benchmarks.md
   - Explanation:
       - explanation/architecture.md
+      - explanation/health.md
       - explanation/threat-model.md
       - explanation/k3s.md
