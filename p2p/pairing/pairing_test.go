@@ -180,6 +180,11 @@ func TestPairing_SucceedsDuringIdleConnectionFlood(t *testing.T) {
 		require.NoError(t, err)
 		defer silent.Close()
 	}
+	// The limiter admits nobody while too many evicted handlers have yet to return. This connection stays idle too.
+	require.Eventually(t, func() bool {
+		_, err := dial(t.Context(), m.addr)
+		return err == nil
+	}, sessionTimeout/2, 10*time.Millisecond)
 	require.NoError(t, m.pair(m.code))
 	require.Equal(t, testConfig, <-m.got)
 }
