@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
@@ -50,6 +51,9 @@ type stageRunner struct {
 	loop   *controller.Loop
 	// managed is false on a package installation, where no boot stage would remove what a step creates.
 	managed bool
+
+	// mu lets one stage run at a time, because yip has global state.
+	mu sync.Mutex
 }
 
 // runOnce runs a stage once per boot. As in Kairos, a failure is reported and does not stop the node.
@@ -58,6 +62,8 @@ func (s *stageRunner) runOnce(ctx context.Context, name string) {
 	if _, err := os.Stat(marker); !errors.Is(err, fs.ErrNotExist) {
 		return
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	limited, cancel := context.WithTimeout(ctx, stageTimeout)
 	defer cancel()
 	err := steps.Runner{Log: s.Log, Managed: s.managed}.RunStage(limited, name, s.config.Stages())
@@ -100,6 +106,8 @@ func (s *stageRunner) Check(ctx context.Context) error {
 
 // runWithTimeout runs a stage unconditionally, and returns its error.
 func (s *stageRunner) runWithTimeout(ctx context.Context, name string, timeout time.Duration, log *slog.Logger) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	err := steps.Runner{Log: log, Managed: s.managed}.RunStage(limited, name, s.config.Stages())
