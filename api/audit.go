@@ -41,6 +41,7 @@ var auditActions = map[string]string{
 	ChangeRollout.Route:    "change rollout",
 	GetConfigText.Route:    "read configuration",
 	ChangeConfig.Route:     "change configuration",
+	SetFleet.Route:         "record fleet state",
 	GetToken.Route:         "read token",
 	RotateToken.Route:      "rotate token",
 	Revoke.Route:           "revoke node",

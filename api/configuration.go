@@ -54,6 +54,22 @@ type Configuration struct {
 	ReleaseState rollout.ReleaseState `json:"release_state,omitempty"`
 	// Drift describes what lasts at the site and is not in its configuration.
 	Drift []string `json:"drift,omitempty"`
+	// Fleet is zero unless `muster sites apply` manages the site.
+	Fleet roles.Fleet `json:"fleet,omitzero"`
+}
+
+// IsHandApplied reports whether the current revision is neither a fleet's nor the file that the site was installed with.
+func (c Configuration) IsHandApplied() bool {
+	return c.Revision != nil && c.Revision.Number > max(c.Fleet.Revision, 1)
+}
+
+// Source returns the state of the fleet directory that the current revision is from. It is zero for a revision that was
+// applied by hand.
+func (c Configuration) Source() roles.Source {
+	if c.IsHandApplied() {
+		return roles.Source{}
+	}
+	return c.Fleet.Source
 }
 
 // ConfigurationMachine is one node's progress.
@@ -105,6 +121,8 @@ type ConfigurationRequest struct {
 	Now bool `json:"now,omitempty"`
 	// HealthBefore is stored as [roles.Revision.HealthBefore].
 	HealthBefore string `json:"health_before,omitempty"`
+	// Fleet is stored in the same transaction as the new revision, and gets its number.
+	Fleet *roles.Fleet `json:"fleet,omitempty"`
 	// DryRun returns the plan without applying it.
 	DryRun bool `json:"dry_run,omitempty"`
 	// ExpectedID is the ID of the revision that the user saw when confirming. The request is refused if the revision
@@ -125,6 +143,8 @@ type ConfigurationPlan struct {
 	Deferral condition.Report `json:"deferral,omitzero"`
 	// Changes are the keys that differ, each with the restart that it requires.
 	Changes []ConfigurationChange `json:"changes,omitempty"`
+	// Ignored repeats those warnings that name something in the text that will not be in effect.
+	Ignored []string `json:"ignored,omitempty"`
 	// IgnoredKeys are the per-node keys in the text. Each node keeps its own values for them.
 	IgnoredKeys []string               `json:"ignored_keys,omitempty"`
 	Warnings    []string               `json:"warnings,omitempty"`
@@ -259,6 +279,15 @@ func DescribeRevision(r roles.Revision) string {
 		r.Number, cmp.Or(r.Author, "unknown author"), r.CreatedAt.Local().Format(time.DateTime))
 }
 
+// DescribeSource returns a source's commit, and who applied it when, for display.
+func DescribeSource(s roles.Source) string {
+	what := fmt.Sprintf("commit %.12s", s.Commit)
+	if s.IsUncommitted {
+		what = "uncommitted files"
+	}
+	return fmt.Sprintf("%s (applied by %.64s, %s)", what, s.Author, s.At.Local().Format(time.DateTime))
+}
+
 // WriteConfiguration writes the output of `muster config status`.
 func WriteConfiguration(w io.Writer, c Configuration) error {
 	var b printer
@@ -270,6 +299,9 @@ func WriteConfiguration(w io.Writer, c Configuration) error {
 		if c.Previous != nil {
 			b.line("`muster config undo` rolls back to %s.", DescribeRevision(*c.Previous))
 		}
+	}
+	if source := c.Source(); source.Commit != "" {
+		b.line("It is from %s.", DescribeSource(source))
 	}
 	if c.Release != "" {
 		b.line("Release %s: %s", c.Release, c.ReleaseState)

@@ -60,6 +60,7 @@ var (
 	// A configuration grants root on every node, and its text contains the site's secrets.
 	GetConfigText = readOnlyEndpoint[Empty, ConfigurationText]("GET /v1/configuration/text", roles.LevelAdmin)
 	ChangeConfig  = auditedEndpoint[ConfigurationRequest, ConfigurationPlan]("POST /v1/configuration", roles.LevelAdmin)
+	SetFleet      = auditedEndpoint[roles.Fleet, Empty]("PUT /v1/fleet", roles.LevelAdmin)
 
 	GetToken        = auditedEndpoint[Empty, string]("GET /v1/token", roles.LevelAdmin)
 	RotateToken     = auditedEndpoint[Empty, string]("POST /v1/token", roles.LevelAdmin)

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/roles"
 )
 
 // CheckName identifies one of the checks whose recent success makes a site healthy. Scripts and alerts select on it, so
@@ -134,6 +135,32 @@ func (h Health) Failed() (failed []Check) {
 		}
 	}
 	return failed
+}
+
+// Failures returns what a change may be excused for. It omits the revision check, which is about the change itself. It
+// also omits interrupted checks: they are expected to pass again.
+func (h Health) Failures() roles.FailedChecks {
+	failures := roles.FailedChecks{}
+	for _, c := range h.Failed() {
+		if c.Name != CheckRevision {
+			failures[string(c.Name)] = c.Subjects
+		}
+	}
+	return failures
+}
+
+// Regressions returns the sorted names of the checks that fail, for the site or for a subject, and did not before.
+func (h Health) Regressions(before roles.FailedChecks) (names []string) {
+	for name, subjects := range h.Failures() {
+		known, hadFailed := before[name]
+		isNew := func(subject string) bool { return !slices.Contains(known, subject) }
+		hasSpread := len(known) > 0 && (len(subjects) == 0 || slices.ContainsFunc(subjects, isNew))
+		if !hadFailed || hasSpread {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
 }
 
 // IsInterrupted reports whether a planned change interrupts a check, whether or not others have failed.

@@ -1,6 +1,8 @@
 package api
 
 import (
+	"time"
+
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -15,6 +17,8 @@ type Summary struct {
 	// Proof shows that the node has the token; see token.Token.ProveSite.
 	Proof    []byte `json:"proof,omitempty"`
 	IsMaster bool   `json:"master"`
+	// Generation is that of the node's ledger.
+	Generation uint64 `json:"generation,omitempty"`
 
 	// Health has no causes and no workloads. They change often, and each change of a summary crosses the uplink.
 	Health Health `json:"health"`
@@ -35,6 +39,8 @@ type Summary struct {
 	// Config is a short digest of the configuration, without applications.values and the masters' other settings.
 	Config      string             `json:"config,omitempty"`
 	ConfigState ConfigurationState `json:"config_state,omitempty"`
+	// RingDeadline is [roles.Fleet.Deadline].
+	RingDeadline time.Time `json:"ring_deadline,omitzero"`
 	// Drift counts the settings that differ from the policy, and the nodes that deviate from the site's configuration.
 	Drift int `json:"drift"`
 	// Conditions start with the root causes of the failed checks. The most severe of the others follow.

@@ -45,6 +45,8 @@ type Site struct {
 	// Name is the suggested local name for the site.
 	Name    string       `json:"name"`
 	Members []SiteMember `json:"members"`
+	// Generation is that of the ledger that lists these members.
+	Generation uint64 `json:"generation,omitempty"`
 	// SnapshotKeyHash is the [HashSnapshotKey] of the site's snapshot key. It is empty if the site has no such key, or
 	// if the node that answers cannot read it.
 	SnapshotKeyHash string `json:"snapshot_key_hash,omitempty"`

@@ -445,6 +445,14 @@ var musterFields = []Field{
 		KairosNote: "Muster only.", impact: restartsAgent, target: func(c *Config) any { return &c.Upgrade.Tries },
 	},
 	{
+		Key: "upgrade.ring_wait", Default: "2m", Unit: "duration, 1s to 720h, or `off`", minDuration: time.Second,
+		maxDuration: 720 * time.Hour, allowOff: true,
+		Description: "How long this site must run a change, with no check becoming worse, before `muster sites apply` " +
+			"gives it to [the next ring](../guides/fleet.md#rings). Time without power does not count.",
+		KairosNote: "Muster only.",
+		impact:     atCommit, target: func(c *Config) any { return &c.Upgrade.RingWait },
+	},
+	{
 		Key: "upgrade.window", Default: "always open", Unit: "[DAY,…] FROM-TO [ZONE]",
 		Description: "The [maintenance window](../guides/rollouts.md#maintenance-windows-and-pacing) in which planned " +
 			"reboots and application updates may begin, such as `Sat,Sun 02:00-05:00 Europe/Berlin`. The default " +

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-edge/muster/config/template"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/k3s/flags"
+	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -30,7 +31,9 @@ func defaults() *Config {
 			VPN:           VPN{Create: true, Use: true, Port: 51820},
 			Auto:          Auto{Enable: true, HA: HA{MasterNodes: 2}},
 		},
-		Upgrade: Upgrade{HealthDeadline: 10 * time.Minute, Tries: 2, drainTimeout: 2 * time.Minute},
+		Upgrade: Upgrade{
+			HealthDeadline: 10 * time.Minute, Tries: 2, drainTimeout: 2 * time.Minute, RingWait: roles.DefaultRingWait,
+		},
 		Notify:  Notify{Events: defaultEvents},
 		Install: Install{Auto: true, Device: "auto", Reboot: true},
 		origins: make(map[string]Origin),

@@ -24,7 +24,9 @@ func (m *siteMember) healthControllers() []controller.Controller {
 		m.health.Probers[name] = checks.NewProber(name, probe)
 	}
 	a.host.Handle(checks.Protocol, p2p.AccessMember, m.health.HandleStream)
-	return []controller.Controller{m.health, &checks.Reporter{Monitor: m.health, Mesh: a.host}}
+	return []controller.Controller{
+		m.health, &checks.Reporter{Monitor: m.health, Mesh: a.host}, &checks.RingTrial{Env: m.env(), Monitor: m.health},
+	}
 }
 
 // probes returns the probes that every node runs.

@@ -69,6 +69,7 @@ func summarize(status api.Status, nodes []api.Node, progress api.Rollout, config
 	s := api.Summary{
 		Site: status.Site, IsMaster: status.Role.IsMaster(), Quorum: status.Quorum, Nodes: len(nodes),
 		Versions: map[string]int{}, ConfigState: configuration.State,
+		Generation: status.Generation, RingDeadline: configuration.Fleet.Deadline,
 	}
 	if progress.Target.Digest != "" {
 		s.Target, s.Rollout = progress.Target.Version, progress.State

@@ -45,6 +45,7 @@ var recordKinds = []recordKind{
 
 	{KeyRollout, byAnyMember, permanent, handler[rollout.State]{validate: checkRollout}},
 	{KeyConfiguration, byMaster, permanent, handler[Configuration]{validate: checkConfiguration}},
+	{KeyFleet, byMaster, permanent, handler[Fleet]{validate: checkFleet}},
 	{KeyVIP, byCoordinatorOrMaster, deletable, handler[VIP]{validate: checkVIP}},
 	{PrefixSecret, byCoordinatorOrMaster, deletable, handler[Sealed]{validate: checkSecret}},
 	{KeySnapshotKey, byCoordinatorOrMaster, permanent, handler[SnapshotKey]{validate: checkSnapshotKey}},

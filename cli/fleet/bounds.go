@@ -36,6 +36,7 @@ func bounded(s api.Summary) api.Summary {
 		Application: shorten(s.Application, maxWordLength), ApplicationState: shorten(s.ApplicationState, maxWordLength),
 		Config: shorten(s.Config, maxWordLength), ConfigState: shorten(s.ConfigState, maxWordLength),
 		Versions: map[string]int{}, Conditions: condition.Reports{},
+		Generation: s.Generation, RingDeadline: s.RingDeadline,
 	}
 	versions := slices.Sorted(maps.Keys(s.Versions))
 	for _, version := range versions[:min(len(versions), api.MaxSummaryVersions)] {

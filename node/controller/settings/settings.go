@@ -31,6 +31,8 @@ type Plan struct {
 	// Changes describe the differences from the ledger, without secrets.
 	Changes  []api.ConfigurationChange
 	Warnings []string
+	// Ignored has those warnings that name something in the configuration that will not be in effect.
+	Ignored []string
 	// HasOnlyRevokedKeys means that cosign-key lists nothing else, so the site keeps keys that the text omits.
 	HasOnlyRevokedKeys bool
 
@@ -93,6 +95,11 @@ func (p *Plan) describe(key, text string) {
 
 func (p *Plan) warnf(format string, args ...any) {
 	p.Warnings = append(p.Warnings, fmt.Sprintf(format, args...))
+}
+
+func (p *Plan) ignoref(format string, args ...any) {
+	p.warnf(format, args...)
+	p.Ignored = append(p.Ignored, fmt.Sprintf(format, args...))
 }
 
 func (p *Plan) planPolicy(witness string) error {
@@ -224,7 +231,7 @@ func (p *Plan) planSigningKeys() error {
 	var next []string
 	for _, key := range listed {
 		if slices.Contains(s.RevokedKeys, fingerprint(key)) {
-			p.warnf("cosign-key: the key %s was revoked, and is ignored", fingerprint(key))
+			p.ignoref("cosign-key: the key %s was revoked, and is ignored", fingerprint(key))
 		} else if !slices.Contains(next, key) {
 			next = append(next, key)
 		}

@@ -97,6 +97,7 @@ func Handlers(open func() (*Commands, error)) []api.Handler {
 		handle(open, api.GetConfig, (*Commands).Configuration),
 		handle(open, api.GetConfigText, (*Commands).ConfigurationText),
 		handle(open, api.ChangeConfig, (*Commands).ChangeConfiguration),
+		handle(open, api.SetFleet, (*Commands).SetFleet),
 		handle(open, api.GetDNS, (*Commands).DNS),
 		handle(open, api.SetDNS, (*Commands).SetDNS),
 		handle(open, api.RemoveDNS, (*Commands).RemoveDNS),

@@ -32,7 +32,10 @@ func (c *Commands) Configuration(context.Context, api.Empty) (api.Configuration,
 	if !s.IsFounded() {
 		return api.Configuration{}, ErrNoSite
 	}
-	return withRelease(s, configurationOf(s)), nil
+	resp := withRelease(s, configurationOf(s))
+	fleet, _, err := roles.Read[roles.Fleet](s.View, roles.KeyFleet)
+	resp.Fleet = fleet.Value
+	return resp, err
 }
 
 // configurationOf returns the progress of the site's configuration, apart from its release.
@@ -219,7 +222,7 @@ func (c *Commands) ChangeConfiguration(ctx context.Context, req api.Configuratio
 			return result, err
 		}
 	}
-	if err := c.commitConfiguration(ctx, s, txn, next, given); err != nil {
+	if err := c.commitConfiguration(ctx, s, txn, next, given, req.Fleet); err != nil {
 		return result, c.moveWitness(ctx, s, siteWide, err)
 	}
 	result.ID = next.TargetRevision().ID()
@@ -404,6 +407,7 @@ func (c *Commands) currentText(s *site.Snapshot) (string, error) {
 // the nodes' existing cloud-config in the other configuration slot, as the rollback target.
 func (c *Commands) commitConfiguration(
 	ctx context.Context, s *site.Snapshot, txn decisions.Txn, next roles.Configuration, given trial.Document,
+	fleet *roles.Fleet,
 ) error {
 	record, _, err := roles.Read[roles.Configuration](s.View, roles.KeyConfiguration)
 	if err != nil {
@@ -434,6 +438,12 @@ func (c *Commands) commitConfiguration(
 	}
 	if err := add(next.Target, given); err != nil {
 		return asUsageError(err)
+	}
+	if fleet != nil {
+		fleet.Revision = next.TargetRevision().Number
+		if txn, err = withFleet(ctx, s, txn, *fleet); err != nil {
+			return err
+		}
 	}
 	record.Value = next
 	value, err := record.Encode()

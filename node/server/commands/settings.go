@@ -57,6 +57,7 @@ func (c *Commands) planSettings(
 		return nil, txn, asUsageError(err)
 	}
 	result.Changes, result.Warnings = slices.Clone(plan.Changes), append(result.Warnings, plan.Warnings...)
+	result.Ignored = plan.Ignored
 	result.Repeats = current == string(given.Text) && len(plan.Changes) == 0
 	if err := checkKeepsAdmin(ctx, s, plan.Settings); err != nil {
 		return nil, txn, err

@@ -153,6 +153,7 @@ func (c *Commands) Site(context.Context, api.Empty) (api.Site, error) {
 		SnapshotKeyHash: api.HashSnapshotKey(snapshotKey),
 		MDNSLabel:       c.Discovery.MDNSLabel(),
 		Relays:          c.Relays,
+		Generation:      c.Ledger.Site().Generation,
 	}
 	tokens, _ := c.currentTokens(s.View) // unknown on a new node; a laptop then keeps the key that it has
 	if current, err := token.Parse(tokens.Current); err == nil {

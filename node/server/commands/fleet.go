@@ -1,0 +1,37 @@
+package commands
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+)
+
+// SetFleet stores the record of `muster sites apply`, and changes no setting.
+func (c *Commands) SetFleet(ctx context.Context, next roles.Fleet) (api.Empty, error) {
+	s, err := c.requireMaster("record the state of the fleet")
+	if err != nil {
+		return nil, err
+	}
+	txn, err := withFleet(ctx, s, decisions.Txn{}, next)
+	if err != nil {
+		return nil, err
+	}
+	return nil, c.propose(ctx, txn)
+}
+
+// withFleet extends txn to store the record of `muster sites apply`.
+func withFleet(ctx context.Context, s *site.Snapshot, txn decisions.Txn, next roles.Fleet) (decisions.Txn, error) {
+	record, _, err := roles.Read[roles.Fleet](s.View, roles.KeyFleet)
+	if err != nil {
+		return txn, err
+	}
+	if record.Value, err = record.Value.Update(next, cmp.Or(api.CallerOf(ctx).Name, "root")); err != nil {
+		return txn, err
+	}
+	value, err := record.Encode()
+	return txn.If(roles.KeyFleet, record.Index).Set(roles.KeyFleet, value), err
+}
