@@ -17,6 +17,7 @@ import (
 	"github.com/muster-edge/muster/config/steps"
 	"github.com/muster-edge/muster/config/template"
 	"github.com/muster-edge/muster/config/tree"
+	"github.com/muster-edge/muster/internal/registrykeys"
 	"github.com/muster-edge/muster/k3s/flags"
 )
 
@@ -205,6 +206,7 @@ func (r rules) checkK3sFiles(key string, n *tree.Node) {
 		} else {
 			r.warnIgnoredRegistryKeys(at, key, text)
 		}
+	case !r.config.K3s.Enabled: // the user manages K3s, but Muster still reads registries.yaml for OS images
 	case flags.IsConfigFile(file):
 		r.checkK3sConfigFile(at, key, text)
 	case path.Dir(file) == manifestsDir:
@@ -247,13 +249,8 @@ type registriesConfig struct {
 // credentials (k3s#10135).
 func (r rules) warnIgnoredRegistryKeys(at Origin, key string, text []byte) {
 	var read registriesConfig
-	all := yaml.NewDecoder(bytes.NewReader(text))
-	all.KnownFields(true)
-	if typed, ok := errors.AsType[*yaml.TypeError](all.Decode(&read)); ok {
-		line, problem := tree.CutLineNumber(typed.Errors[0])
-		field, _, _ := strings.Cut(strings.TrimPrefix(problem, "field "), " not found")
-		r.Warnf(at, key, "K3s ignores %s on line %d of this file; endpoint and rewrite belong under mirrors, and "+
-			"auth and tls under configs", tree.SafeKey(field), line)
+	for _, problem := range registrykeys.Ignored(text, &read) {
+		r.Warnf(at, key, "%s", problem)
 	}
 	for _, name := range slices.Concat(slices.Sorted(maps.Keys(read.Mirrors)), slices.Sorted(maps.Keys(read.Configs))) {
 		if strings.Contains(name, "://") {

@@ -192,9 +192,9 @@ func (r rules) applyK3s() {
 			"bundle, because any node could replace its images")
 	}
 	r.checkProxies()
+	r.checkK3sFiles("write_files", c.root.Get("write_files"))
+	r.checkK3sFiles("stages", c.root.Get("stages"))
 	if c.K3s.Enabled { // otherwise the user manages K3s
-		r.checkK3sFiles("write_files", c.root.Get("write_files"))
-		r.checkK3sFiles("stages", c.root.Get("stages"))
 		r.warnK3sConflicts()
 	}
 	c.K3s.SHA256 = strings.ToLower(c.K3s.SHA256)

@@ -18,6 +18,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/authn"
 	"github.com/google/go-containerregistry/pkg/name"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/muster-edge/muster/internal/registrykeys"
 )
 
 // RegistriesFile is K3s's configuration of registry mirrors, credentials and certificates. Muster uses it too, so that
@@ -79,6 +81,9 @@ func readRegistries(path string) (registriesConfig, error) {
 			return r, fmt.Errorf("%s: registry names must not include a scheme; use %s",
 				path, strings.TrimRight(host, "/"))
 		}
+	}
+	if ignored := registrykeys.Ignored(text, &registriesConfig{}); len(ignored) > 0 {
+		return r, fmt.Errorf("%s: %s", path, ignored[0])
 	}
 	return r, nil
 }

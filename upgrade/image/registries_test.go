@@ -120,6 +120,8 @@ func TestRegistries_ApplyWildcardCredentialsToMirror(t *testing.T) {
 
 func TestRegistries_ReportConfigErrors(t *testing.T) {
 	for text, message := range map[string]string{
+		"mirrors: {registry.invalid: {endpoints: [secret]}}":     "did you mean endpoint?",
+		"configs: {registry.invalid: {auth: {password:secret}}}": "K3s ignores password",
 		"mirrors: secret": "not in K3s's registries.yaml format",
 		"mirrors: {registry.invalid: {endpoint: ['ftp://u:secret@x']}}":                       "mirrors.registry.invalid.endpoint: an endpoint must be a URL",
 		"mirrors: {registry.invalid: {endpoint: ['https://x/artifactory/v2']}}":               "must begin with /v2",
