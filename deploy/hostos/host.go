@@ -55,8 +55,7 @@ func (h Host) Preflight() []string {
 		addf("Linux %s is too old; K3s and Muster require 5.4 or later", h.Kernel)
 	}
 	if !h.hasMemoryCgroup() {
-		addf("the memory cgroup, which Kubernetes requires, is disabled; add `cgroup_enable=memory cgroup_memory=1` " +
-			"to the kernel command line (/boot/firmware/cmdline.txt on a Raspberry Pi) and reboot")
+		addf("the memory cgroup, which Kubernetes requires, is disabled; %s", h.memoryCgroupRemedy())
 	}
 	all = append(all, h.missingModules()...)
 	const binDir = "/var/lib/rancher"
@@ -145,6 +144,36 @@ func (h Host) hasMemoryCgroup() bool {
 		}
 	}
 	return err != nil && v1Err != nil
+}
+
+// memoryCgroupRemedy returns the next step, given what the user has already done.
+func (h Host) memoryCgroupRemedy() string {
+	const enable, words = "cgroup_enable=memory", "`cgroup_enable=memory cgroup_memory=1`"
+	read := func(path string) string {
+		text, _ := os.ReadFile(h.Root + path) // a missing file has no words
+		return string(text)
+	}
+	const oldFile = "/boot/cmdline.txt"
+	file := "/boot/firmware/cmdline.txt"
+	if !h.exists(file) && h.exists(oldFile) {
+		file = oldFile
+	}
+	running := read("/proc/cmdline")
+	isDisabled := strings.Contains(running, "cgroup_disable=memory")
+	switch firstLine, rest, _ := strings.Cut(read(file), "\n"); {
+	case strings.Contains(running, enable) && isDisabled:
+		return "the kernel was started with `" + enable + "`, but obeys `cgroup_disable=memory`. Remove that from " +
+			"the boot loader's settings or the device tree's bootargs, or update the kernel and the firmware, and reboot"
+	case strings.Contains(running, enable):
+		return "the kernel was started with `" + enable + "`, so it lacks CONFIG_MEMCG. Install another kernel"
+	case strings.Contains(firstLine, enable):
+		return file + " enables it, but the running kernel was started without that. Reboot"
+	case strings.Contains(rest, enable):
+		return "only the first line of " + file + " counts. Move " + words + " to its end, and reboot"
+	case strings.Contains(read(oldFile), enable):
+		return "this machine ignores " + oldFile + ". Move " + words + " to the first line of " + file + ", and reboot"
+	}
+	return "add " + words + " to the kernel command line (the first line of " + file + " on a Raspberry Pi) and reboot"
 }
 
 // missingModules returns a message if required modules are neither built in nor installed.

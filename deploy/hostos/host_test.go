@@ -169,3 +169,21 @@ func TestHost_WarnsOfMissingNetworkPolicyModules(t *testing.T) {
 	require.Empty(t, h.Preflight())
 	require.Contains(t, strings.Join(h.Advisories(51820), "\n"), "ip_set")
 }
+
+func TestPreflight_DoesNotRepeatCgroupAdviceThatWasFollowed(t *testing.T) {
+	const file, enable = "/boot/firmware/cmdline.txt", "cgroup_enable=memory"
+	for want, files := range map[string]map[string]string{
+		"only the first line":       {file: "rootwait\n" + enable},
+		"Reboot":                    {file: "rootwait " + enable},
+		"ignores /boot/cmdline.txt": {file: "rootwait", "/boot/cmdline.txt": enable},
+		"obeys `cgroup_disable":     {file: enable, "/proc/cmdline": "cgroup_disable=memory " + enable},
+		"CONFIG_MEMCG":              {"/proc/cmdline": enable},
+	} {
+		h := newEligibleHost(t)
+		h.writeFile(t, "/sys/fs/cgroup/cgroup.controllers", "cpu\n")
+		for path, text := range files {
+			h.writeFile(t, path, text)
+		}
+		require.Contains(t, h.Preflight()[0], want)
+	}
+}
