@@ -209,6 +209,7 @@ func TestWriteWhy_DescribesFaultToleranceAndDiskProtection(t *testing.T) {
 		{Masters: 1, Online: 1},
 		{Masters: 1, Online: 1, BackupNode: "n2", BackupTime: at},
 		{Masters: 2, Online: 1},
+		{Masters: 2, Unready: 1},
 		{Masters: 2, Online: 1, Lagging: "n2"},
 		{Masters: 2, Online: 2},
 		{Masters: 2, Online: 2, Failures: 1, Witness: "192.0.2.9:4849"},

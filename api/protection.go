@@ -14,6 +14,8 @@ type FaultTolerance struct {
 	Masters  int `json:"masters"`
 	// Online counts the masters that are serving and up to date.
 	Online int `json:"online"`
+	// Unready counts the masters that run, but whose Kubernetes does not serve.
+	Unready int `json:"unready,omitempty"`
 	// Lagging is a master that is serving, but does not have all data yet.
 	Lagging string `json:"lagging,omitempty"`
 	// Witness is the address of the witness that breaks the tie between two masters.
@@ -46,6 +48,8 @@ func (t FaultTolerance) String() string {
 		return fmt.Sprintf("%d of %d masters may fail.", t.Failures, t.Masters)
 	case t.Lagging != "":
 		return "none. " + t.Lagging + " is still catching up."
+	case t.Unready > 0:
+		return fmt.Sprintf("none. Masters online: %d of %d. Kubernetes serves on %d.", t.Online+t.Unready, t.Masters, t.Online)
 	case t.Online < t.Masters:
 		return fmt.Sprintf("none. Masters online: %d of %d.", t.Online, t.Masters)
 	}

@@ -221,6 +221,10 @@ func (v siteView) quorumConditions() condition.List {
 		all = append(all, condition.QuorumLostInOverlap.New(
 			"nodes", condition.IDs(down), "network", lan, "range", v.state.Policy.Range))
 	}
+	isHalfOfPair := len(voters) == 2 && len(down) == 1
+	if t := v.state.Tiebreaker; isHalfOfPair && t != nil && t.StoreNode == "" {
+		all = append(all, condition.QuorumLostWithWitness.New("nodes", condition.IDs(down), "witness", t.WitnessAddress()))
+	}
 	// QuorumLost suppresses EtcdQuorumLost, which in turn suppresses the failures of the API servers.
 	all = append(all, v.etcdCondition().List()...)
 	hadDatastore := site.NeedsDatastoreBackup(v.state, v.health) && v.state.CAHash() != ""

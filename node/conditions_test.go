@@ -332,3 +332,16 @@ func TestSiteConditions_NameOverlapInsteadOfAdvisingRecovery(t *testing.T) {
 	}
 	require.True(t, onWorker("10.1.20.2/24", false).Has(condition.QuorumLost), "no address can collide")
 }
+
+func TestSiteConditions_CountTheWitnessOfTwoMasters(t *testing.T) {
+	voters := []peer.ID{"a", "b"}
+	self := site.NodeID(voters[0])
+	view := siteView{
+		self: self, founded: true, status: ledger.Status{Voter: true, Voters: voters},
+		state:  roles.State{Tiebreaker: &roles.Tiebreaker{Witness: "witness1-x@192.0.2.9:4849"}},
+		health: map[roles.NodeID]roles.Health{self: {Alive: true}},
+	}
+	text := view.quorumConditions().RootCauses(nil).Paragraph()
+	require.Contains(t, text, "192.0.2.9:4849")
+	require.NotContains(t, text, "2 of 2")
+}

@@ -9,6 +9,15 @@ var (
 		Remedy: "Check that these masters are powered on and reachable from this node; quorum needs {missing} more. " +
 			"If you are certain that they are permanently lost, run `muster ledger recover` on a remaining master, " +
 			"or on any node if no master remains.",
+		Causes: []Code{QuorumLostInOverlap, QuorumLostWithWitness, LinkDown},
+	})
+	QuorumLostWithWitness = define(Definition{
+		Code: "QuorumLostWithWitness", Type: TypeQuorumLost, Severity: Error, SiteWide: true,
+		Message: "Quorum is lost: a master needs the vote of the other master or of the witness. Unreachable: {@nodes}. " +
+			"The witness at {witness} is unreachable too, or votes with that master. Pods keep running, but none is " +
+			"rescheduled.",
+		Remedy: "Check the power and the network of {@nodes}, and the uplink. Run `muster ledger recover` only if you are " +
+			"certain that {@nodes} is permanently lost, and the witness does not help.",
 		Causes: []Code{QuorumLostInOverlap, LinkDown},
 	})
 	QuorumLostInOverlap = define(Definition{

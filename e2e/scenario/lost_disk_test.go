@@ -50,7 +50,7 @@ func TestTwoMasters_LedgerSurvivesLossOfEitherDisk(t *testing.T) {
 	})
 	require.NoError(t, s.Kill(t.Context(), "n1"))
 	require.NoError(t, s.Start(t.Context(), "n2"))
-	s.waitCondition(shortTimeout, "n2", condition.QuorumLost)
+	s.waitCondition(shortTimeout, "n2", condition.QuorumLostWithWitness)
 	s.run("n2", "muster", "ledger", "recover", "--yes")
 	require.NoError(t, s.Start(t.Context(), "n1"))
 	s.waitFaultTolerance("n2", eitherMayFail)

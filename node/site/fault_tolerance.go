@@ -16,7 +16,11 @@ func (s *Snapshot) FaultTolerance(status ledger.Status) api.FaultTolerance {
 	t := api.FaultTolerance{Masters: len(masters)}
 	for _, id := range masters {
 		f, live := s.LiveFacts(id)
-		if serving := f.Kubernetes.Serving || !s.State.Policy.Kubernetes; !live || !serving {
+		if !live {
+			continue
+		}
+		if s.State.Policy.Kubernetes && !f.Kubernetes.Serving {
+			t.Unready++
 			continue
 		}
 		isThisNode := func(voter peer.ID) bool { return NodeID(voter) == id }

@@ -49,6 +49,10 @@ func TestFaultTolerance_ReportsSurvivableFailures(t *testing.T) {
 		"the second one has written alone": {
 			2, 2, witnessed, api.FaultTolerance{Masters: 2, Online: 1, Lagging: "a"}, func(b *nodeState) { b.facts.Kubernetes.Degraded = true },
 		},
+		"one does not serve": {
+			2, 2, witnessed, api.FaultTolerance{Masters: 2, Online: 1, Unready: 1},
+			func(b *nodeState) { b.facts.Kubernetes.Serving = false },
+		},
 		"three masters":              {3, 3, nil, api.FaultTolerance{Failures: 1, Masters: 3, Online: 3}, nil},
 		"three, of which one is off": {3, 2, nil, api.FaultTolerance{Masters: 3, Online: 2}, nil},
 		"five masters":               {5, 5, nil, api.FaultTolerance{Failures: 2, Masters: 5, Online: 5}, nil},
