@@ -26,6 +26,8 @@ type Client struct {
 	Masters *Client
 	// Site is the value of --site that reaches the same site, for the commands in remedies. It is empty on a node.
 	Site string
+	// BeforeChange can refuse a request to a route that is not read-only. It may be nil.
+	BeforeChange func(ctx context.Context, route string) error
 
 	socket          string // of the local agent
 	remote          string // name of the remote site or node
@@ -73,6 +75,11 @@ func Call[Req, Resp any](
 ) (resp Resp, err error) {
 	if c.Masters != nil && !routes[e.Route].WorkerCanServe() {
 		c = c.Masters
+	}
+	if c.BeforeChange != nil && !routes[e.Route].ReadOnly {
+		if err := c.BeforeChange(ctx, e.Route); err != nil {
+			return resp, fmt.Errorf("%s: %w", c.remote, err)
+		}
 	}
 	method, path, _ := strings.Cut(e.Route, " ")
 	name, body := requestParts(&req)

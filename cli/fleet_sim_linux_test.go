@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -204,7 +205,7 @@ func (m *simMachine) handlers(secret token.Token) []api.Handler {
 		api.Handle(api.GetSummary, func(context.Context, api.Empty) (api.Summary, error) {
 			return api.Summary{
 				Site: m.site, Proof: cmp.Or(m.rotated, &secret).ProveSite(m.id, m.site),
-				IsMaster: true, Health: apitest.Health(), Quorum: true,
+				IsMaster: m.site != "", Health: apitest.Health(), Quorum: true,
 				Nodes: 1, Ready: 1, Versions: map[string]int{"v8": 1}, Config: "4f1c09aa",
 			}, nil
 		}),
@@ -214,7 +215,9 @@ func (m *simMachine) handlers(secret token.Token) []api.Handler {
 			return api.Site{Version: api.SiteVersion, ID: m.site, Name: m.name, Key: key, Members: members}, nil
 		}),
 		api.Handle(api.GetNodes, func(context.Context, api.Empty) ([]api.Node, error) {
-			return []api.Node{{ID: m.id, Serial: "SN-" + m.id}, {ID: "pending", Serial: "SN-pending"}}, nil
+			lan := []netip.Addr{netip.MustParseAddr("192.168.1.7")}
+			own := api.Node{ID: m.id, Hostname: "box", LANAddresses: lan, Serial: "SN-" + m.id}
+			return []api.Node{own, {ID: "pending", Serial: "SN-pending"}}, nil
 		}),
 		api.Handle(api.GetConfig, func(context.Context, api.Empty) (api.Configuration, error) {
 			return api.Configuration{State: api.ConfigurationDone, Revision: revision()}, nil

@@ -94,6 +94,9 @@ func newCredentialCommand() *cobra.Command {
 				}
 				_ = conn.Close() // another kubectl started it first
 			}
+			if err := clientConfig.CheckForward(c.Context(), site, credential); err != nil {
+				return err
+			}
 			return api.WriteJSON(c.OutOrStdout(), clientauthv1.ExecCredential{
 				TypeMeta: metav1.TypeMeta{APIVersion: clientauthv1.SchemeGroupVersion.String(), Kind: "ExecCredential"},
 				Status: &clientauthv1.ExecCredentialStatus{

@@ -140,8 +140,27 @@ func TestSites_ReportsTwoMachinesWithOneIdentity(t *testing.T) {
 		}, time.Minute, 10*time.Millisecond)
 		f.requireFirstRow(fleet.StateConflict, "two machines")
 		f.accept(api.ExitRefused, simName(0))
+		f.require(api.ExitRefused, f.base, "--site", simName(0), "config", "apply", "-", "--yes")
+		m.with(func() { require.NotContains(t, m.requests, api.ChangeConfig.Route) })
 		clone.Unregister()
 		waitForState(otherwise)
 		f.accept(api.ExitOK, "all")
 	}
+}
+
+func TestSitesAccept_NamesRelayThatItCannotReach(t *testing.T) {
+	f := newSimFleet(t, 1)
+	f.relay.Stop()
+	require.Contains(t, f.accept(api.ExitTimeout, "all").Stderr, "Relay "+f.relay.Spec.Address+": dial tcp")
+}
+
+func TestSites_NamesMachineThatHasNotJoined(t *testing.T) {
+	f := newSimFleet(t, 1)
+	f.startAll(1)
+	spare := f.start(0, 0)
+	spare.with(func() { spare.site = "" })
+	f.waitForMachines(2)
+	f.requireFirstRow(fleet.StateHealthy, "not joined: box (192.168.1.7, behind 127.0.0.1)")
+	require.False(t, f.firstRow().IsQuiet())
+	f.requireOnlyStatusRequests(spare)
 }

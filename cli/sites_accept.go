@@ -177,12 +177,13 @@ func writeClaims(w io.Writer, rows []claimRow) error {
 
 // notAcceptedError names the sites that could not be pinned. It returns nil if there are none.
 func notAcceptedError(candidates []*siteCandidate) error {
-	var absent []string
+	var absent, problems []string
 	var errs []error
 	for _, c := range candidates {
 		switch {
 		case errors.Is(c.err, api.ErrNoAgent):
 			absent = append(absent, c.site.Name)
+			problems = append(problems, c.contact.RelayProblems...)
 		case c.err != nil:
 			errs = append(errs, fmt.Errorf("%s was not accepted: %w", c.site.Name, c.err))
 		}
@@ -192,6 +193,9 @@ func notAcceptedError(candidates []*siteCandidate) error {
 	}
 	err := fmt.Errorf("no master of these sites responds (%d): %s. Repeat the command once they are running",
 		len(absent), fleet.JoinNames(absent))
+	if slices.Sort(problems); len(problems) > 0 {
+		err = fmt.Errorf("%w and reachable. %s", err, strings.Join(slices.Compact(problems), " "))
+	}
 	if len(errs) == 0 {
 		return cmdutil.TimeoutError(err)
 	}

@@ -1,8 +1,10 @@
 package fleet
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -70,6 +72,43 @@ func describeRejection(l remote.Listing) string {
 			"--passes`) and apply the new p2p.relays, or reinstall the machine.", l.Relay, l.Source)
 	}
 	return fmt.Sprintf("Relay %s rejects a machine at %s: %v. Correct the relay's settings.", l.Relay, l.Source, l.Error)
+}
+
+// UnjoinedRow is a machine that has a site's token and is not one of its nodes. It reports its name and address itself.
+type UnjoinedRow struct {
+	ID         string     `json:"id"`
+	Hostname   string     `json:"hostname"`
+	LANAddress netip.Addr `json:"lan_address,omitzero"`
+	// Source is the address from which the machine connects, according to the relay.
+	Source netip.Addr `json:"source,omitzero"`
+}
+
+// withUnjoined names the machines that have not joined. If the LAN keeps them from the site, no node knows of them.
+func withUnjoined(row Row, claims []remote.Claim) Row {
+	row.Unjoined = nil
+	var names []string
+	for _, c := range claims {
+		m := UnjoinedRow{ID: c.ID.String(), Hostname: shorten(c.Node.Hostname, maxWordLength), Source: c.Source}
+		place := "behind " + m.Source.String()
+		if len(c.Node.LANAddresses) > 0 {
+			m.LANAddress = c.Node.LANAddresses[0].WithZone("")
+			place = m.LANAddress.String() + ", " + place
+		}
+		row.Unjoined = append(row.Unjoined, m)
+		names = append(names, fmt.Sprintf("%s (%s)", cmp.Or(m.Hostname, m.ID), place))
+	}
+	if len(names) == 0 {
+		return row
+	}
+	row.Reason = strings.TrimSpace(row.Reason + " At the relay, but not joined: " + JoinNames(names) + ".")
+	switch {
+	case !row.IsUp():
+	case row.Summary.Pending >= len(names):
+		row.Reason += " See `muster --site " + row.Name + " nodes`."
+	default:
+		row.Reason += " If that lasts, check that it is on the nodes' LAN. If mDNS is blocked, list it in p2p.bootstrap."
+	}
+	return row
 }
 
 // withOutdated adds to a row what the relays report about replaced passes and tokens.

@@ -24,6 +24,7 @@ const (
 	StateConflict    State = "conflict"    // machines with its token are not the pinned ones
 	StateRescue      State = "rescue"      // a machine runs no agent, and waits to be repaired
 	StateDegraded    State = "degraded"    // it responds, and a check has failed
+	StateStalled     State = "stalled"     // it works, but its change waits for a ring that makes no progress
 	StateRefused     State = "refused"     // it does not accept the user's key, or a relay rejects it
 	StateError       State = "error"       // the query failed for another reason
 	StateUnconfirmed State = "unconfirmed" // a master responds, but no user has accepted it
@@ -38,7 +39,7 @@ const (
 // States lists all states, the most urgent first.
 var States = []State{
 	StateConflict, StateRescue, StateDegraded, StateRefused, StateError, StateUnconfirmed, StateOffline, StateUnknown,
-	StateForming, StateUpdating, StateHealthy, StateNew,
+	StateStalled, StateForming, StateUpdating, StateHealthy, StateNew,
 }
 
 // Row is a site as `muster sites -o json` shows it.
@@ -52,6 +53,8 @@ type Row struct {
 	SeenAt  time.Time   `json:"seen_at,omitzero"`
 	// Rescues are the nodes in rescue mode.
 	Rescues []RescueRow `json:"rescues,omitempty"`
+	// Unjoined are the machines that have the site's token and reach a relay, but are not its nodes.
+	Unjoined []UnjoinedRow `json:"unjoined,omitempty"`
 	// OldPass lists the relays, as HOST:PORT, for which the site still has a pass that was replaced. IsOutdated is set
 	// then, or if a machine has a token that was replaced.
 	OldPass    []string `json:"old_pass,omitempty"`
@@ -67,10 +70,21 @@ func (r Row) IsUp() bool { return r.Summary.Site != "" && !r.IsStale() && r.Stat
 func (r Row) IsQuiet() bool {
 	s := r.Summary
 	isIdle := (s.Rollout == "" || s.Rollout == rollout.PhaseDone) && s.ConfigState != api.ConfigurationProgressing
-	isCurrent := s.Drift == 0 && !r.IsOutdated
+	isCurrent := s.Drift == 0 && !r.IsOutdated && len(r.Unjoined) == 0
 	hasFailedChange := s.ConfigState == api.ConfigurationHalted || s.ApplicationState == rollout.ModeFailed
 	isSettled := isIdle && !hasFailedChange
 	return r.State == StateHealthy && isCurrent && isSettled
+}
+
+// withStall reports a change that is overdue. The deadline also passes if nobody runs `muster sites apply` any more.
+func withStall(r Row) Row {
+	deadline := r.Summary.RingDeadline
+	if r.State == StateHealthy && !deadline.IsZero() && !time.Now().Before(deadline) {
+		r.State = StateStalled
+		r.Reason = strings.TrimSpace("The site works, but a change for it is held up. `muster sites apply --dry-run` " +
+			"names the cause. " + r.Reason)
+	}
+	return r
 }
 
 // IsStale reports whether the row's summary is from an earlier attempt than the last.

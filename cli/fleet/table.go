@@ -87,7 +87,7 @@ func (t *Table) cachePath() string {
 func (t *Table) Rows(sites []api.Site) []Row {
 	rows := make([]Row, len(sites))
 	for i, site := range sites {
-		rows[i] = t.entry(site).Row
+		rows[i] = withStall(t.entry(site).Row)
 	}
 	return rows
 }
@@ -122,7 +122,7 @@ func (t *Table) Refresh(ctx context.Context, sites []api.Site, opts RefreshOptio
 	t.readCache()
 	s := survey{presence, sync.OnceValue(func() map[string]remote.Stray { return t.nameStrays(ctx, presence) })}
 	done, changed := 0, false
-	ForEach(ctx, sites, func(site api.Site) {
+	forEach(ctx, maxParallelChecks, sites, func(site api.Site) {
 		e := t.entry(site)
 		present := fingerprint(presence.Listings(site))
 		rescues := presence.Rescues(site)
@@ -169,7 +169,7 @@ func (e entry) isDue(present string, opts RefreshOptions) bool {
 	if present != e.Presence && age >= changedMinAge {
 		return true
 	}
-	isSettled := e.IsUp() && e.State != StateConflict
+	isSettled := e.IsUp() && e.State != StateConflict && len(e.Unjoined) == 0
 	isUnchanged := present != "" && present == e.Presence && isSettled
 	return age >= opts.MinAge && (!opts.OnlyChanged || !isUnchanged)
 }
@@ -183,9 +183,9 @@ func (t *Table) check(ctx context.Context, site api.Site, s survey, last Row) Ro
 	if len(site.Relays) > 0 && len(machines) == 0 {
 		timeout = absentDialTimeout
 	}
-	summary, err := t.query(ctx, site, presence, timeout)
+	summary, strangers, err := t.query(ctx, site, presence, timeout)
 	if errors.Is(err, api.ErrNoAgent) && len(machines) > 0 { // the many concurrent calls may have delayed this one
-		summary, err = t.query(ctx, site, presence, timeout)
+		summary, strangers, err = t.query(ctx, site, presence, timeout)
 	}
 	if summary = bounded(summary); summary.Nodes > 0 {
 		row.Summary, row.SeenAt = summary, row.CheckedAt
@@ -219,43 +219,45 @@ func (t *Table) check(ctx context.Context, site api.Site, s survey, last Row) Ro
 	if updated, err := t.config.Site(site.Name); err == nil { // a master may have reported new members, or a new token
 		site = updated
 	}
-	return withOutdated(row, presence.Listings(site))
+	return withOutdated(withUnjoined(row, strangers), presence.Listings(site))
 }
 
 var errForming = errors.New("the site has no master yet")
 
-// query returns a site's summary. With [errForming] or [remote.ErrConflict], the summary may be set too.
+// query returns a site's summary, and the machines that have its token but are not its nodes. With [errForming] or
+// [remote.ErrConflict], the summary may be set too.
 func (t *Table) query(
 	ctx context.Context, site api.Site, presence remote.Presence, timeout time.Duration,
-) (api.Summary, error) {
+) (api.Summary, []remote.Claim, error) {
 	if site.ID == "" {
 		contact := t.config.Contact(ctx, site, presence)
 		master, err := contact.Master()
 		if errors.Is(err, api.ErrNoAgent) && len(contact.Claims) > 0 {
-			return contact.Claims[0].Summary, errForming
+			return contact.Claims[0].Summary, nil, errForming
 		}
-		return master.Summary, err
+		return master.Summary, nil, err
 	}
 	summary, err := t.config.Summary(ctx, site.Name, timeout)
 	if updated, err := t.config.Site(site.Name); err == nil { // a master may have reported new members
 		site = updated
 	}
 	if summary.IsMaster && summary.Site != "" && summary.Site != site.ID {
-		return summary, remote.ConflictError(site.Name)
+		return summary, nil, remote.ConflictError(site.Name)
 	}
 	if err := t.config.CheckDuplicates(ctx, site, presence, summary); err != nil {
-		return summary, err
+		return summary, nil, err
 	}
 	// While a pinned master responds, only another site is a conflict. Otherwise the ID proves nothing: it is public.
-	for _, claim := range t.config.Claims(ctx, site, presence) {
+	claims := t.config.Claims(ctx, site, presence)
+	for _, claim := range claims {
 		if claim.IsFromMaster() && (claim.File.ID != site.ID || !summary.IsMaster) {
-			return summary, remote.ConflictError(site.Name)
+			return summary, nil, remote.ConflictError(site.Name)
 		}
 	}
 	if errors.Is(err, api.ErrNoAgent) {
 		err = cmp.Or(t.config.CheckRebuilt(ctx, site, presence), err)
 	}
-	return summary, err
+	return summary, claims, err
 }
 
 // Monitor keeps a table up to date for the sites that a selector selects.

@@ -22,6 +22,8 @@ const maxClaimants = 8
 type Claim struct {
 	relay.Machine
 	Summary api.Summary
+	// Node is the machine as it describes itself. It may be zero.
+	Node api.Node
 	// Key is the key of that token: the site file's current one, or a former one.
 	Key string
 	// File is the machine's site file, and Serials are the serial numbers that it reports for the members. Both are
@@ -91,16 +93,16 @@ func (cfg Config) claim(ctx context.Context, site api.Site, machine relay.Machin
 		return Claim{}
 	}
 	claim := Claim{Machine: machine, Summary: summary, Key: keys[proved]}
-	if !summary.IsMaster {
+	nodes, err := api.Call(ctx, client, api.GetNodes, nil)
+	if i := slices.IndexFunc(nodes, func(n api.Node) bool { return n.ID == id }); i >= 0 {
+		claim.Node = nodes[i]
+	}
+	if err != nil || !summary.IsMaster {
 		return claim
 	}
 	file, err := api.Call(ctx, client, api.GetSite, nil)
 	isOwnFile := file.Version == api.SiteVersion && file.ID == summary.Site
 	if err != nil || !isOwnFile || !isMaster(file, id) {
-		return claim
-	}
-	nodes, err := api.Call(ctx, client, api.GetNodes, nil)
-	if err != nil {
 		return claim
 	}
 	claim.File = file
@@ -132,6 +134,8 @@ func ConflictError(name string) error {
 // Contact is the result of calling the machines that the relays list for a site.
 type Contact struct {
 	Claims []Claim
+	// RelayProblems say why claims may be missing.
+	RelayProblems []string
 
 	site   api.Site
 	listed int
@@ -144,7 +148,10 @@ func (cfg Config) Contact(ctx context.Context, site api.Site, presence Presence)
 	if len(machines) == 0 && site.ID != "" {
 		machines, keys = presence.connected(site, true), site.FormerKeys
 	}
-	return Contact{Claims: cfg.claims(ctx, site, machines, keys...), site: site, listed: len(machines)}
+	return Contact{
+		Claims: cfg.claims(ctx, site, machines, keys...), RelayProblems: presence.RelayProblems(site),
+		site: site, listed: len(machines),
+	}
 }
 
 // Master returns the claim of a master. It fails with [api.ErrNoAgent] if there is none, and with [ErrConflict] if the
@@ -233,6 +240,9 @@ func (cfg Config) Summary(ctx context.Context, site string, dialTimeout time.Dur
 	defer cancel()
 	if err := connection.connect(dialCtx); err != nil {
 		return api.Summary{}, err
+	}
+	if s := connection.summary; s != nil && s.IsMaster {
+		return *s, nil
 	}
 	client := connection.Client()
 	defer client.Close()

@@ -61,7 +61,8 @@ type Connection struct {
 	host       *p2p.Host
 	relays     *relayDialer
 	current    peer.ID
-	lastFailed peer.ID // the node that last failed to respond
+	summary    *api.Summary // what current answered when it was chosen among several masters, or nil
+	lastFailed peer.ID      // the node that last failed to respond
 }
 
 // Connection returns a connection to a site. If node is a host name or ID, that node gets every request. If node is "",
@@ -88,6 +89,9 @@ func (c *Connection) Client() *api.Client {
 	}
 	client := api.NewRemoteClient(c.dial, name)
 	client.Site = c.site
+	if c.mastersOnly {
+		client.BeforeChange = c.refuseDuplicate
+	}
 	if c.masterConn != nil {
 		client.Masters = c.masterConn.Client()
 	}
@@ -121,12 +125,18 @@ func (c *Connection) open(ctx context.Context, proto protocol.ID) (p2p.HalfClose
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.host == nil || !c.host.IsConnected(c.current) {
-		if err := c.connect(ctx); err != nil {
-			return nil, err
-		}
+	if err := c.ensureConnected(ctx); err != nil {
+		return nil, err
 	}
 	return openStream(ctx, c.host, c.current, proto)
+}
+
+// ensureConnected requires c.mu.
+func (c *Connection) ensureConnected(ctx context.Context) error {
+	if c.host != nil && c.host.IsConnected(c.current) {
+		return nil
+	}
+	return c.connect(ctx)
 }
 
 func openStream(ctx context.Context, host *p2p.Host, id peer.ID, proto protocol.ID) (p2p.HalfCloseConn, error) {
@@ -163,7 +173,7 @@ func (c *Connection) connect(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		c.relays = &relayDialer{client: relay.Client{Key: key}}
+		c.relays = &relayDialer{client: newRelayClient(key)}
 		c.host, err = p2p.NewHost(p2p.HostConfig{Identity: key, MembershipStatus: c.membershipStatus, RelayDialer: c.relays})
 		if err != nil {
 			return err
@@ -195,8 +205,13 @@ func (c *Connection) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if c.summary = nil; found.Master && c.node == "" {
+		found, c.summary = c.bestMaster(ctx, site, found, search)
+	}
 	c.current = found.id
-	if found.Master { // a compromised worker must not rewrite the site file
+	// Neither a compromised worker nor a master that may have been replaced must rewrite the site file.
+	isCurrent := c.summary == nil || (c.summary.Quorum && standingOf(site, *c.summary) != standingNone)
+	if found.Master && isCurrent {
 		host := c.host
 		c.refreshes.Go(func() { c.refreshSite(host, found.id) })
 	}
@@ -351,9 +366,7 @@ func (c *Connection) notAuthorizedError() error {
 func (c *Connection) refreshSite(host *p2p.Host, master peer.ID) {
 	ctx, cancel := context.WithTimeout(context.Background(), refreshTimeout)
 	defer cancel()
-	client := api.NewRemoteClient(func(ctx context.Context) (net.Conn, error) {
-		return openStream(ctx, host, master, api.Protocol)
-	}, c.site)
+	client := c.clientOf(host, master)
 	defer client.Close()
 	// Ignore errors: the saved member list still works, and the next connection retries.
 	latest, err := api.Call(ctx, client, api.GetSite, nil)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/p2p/relay"
@@ -41,6 +42,32 @@ func (cfg Config) CheckDuplicates(ctx context.Context, site api.Site, presence P
 		if err == nil && summary.Quorum && !own.Quorum {
 			return duplicateError(site, m, "the site")
 		}
+	}
+	return nil
+}
+
+// duplicateTimeout limits the question to the relays for a master that is reached directly. A LAN must work without them.
+const duplicateTimeout = 2 * time.Second
+
+// refuseDuplicate returns [ErrConflict] if a relay sees two machines with the identity of the connected master, because
+// a change or a secret might reach only the copy. A conflict never prevents the withdrawal of a key.
+func (c *Connection) refuseDuplicate(ctx context.Context, route string) error {
+	if route == api.RemoveUser.Route || route == api.Revoke.Route {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if err := c.ensureConnected(ctx); err != nil {
+		return err
+	}
+	site, err := c.siteFile()
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, duplicateTimeout)
+	defer cancel()
+	if m := c.relays.listing(ctx, usedRelays(site), c.current); m.Duplicate.IsValid() {
+		return duplicateError(site, m, m.Duplicate.String())
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
+	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
 	"encoding/pem"
@@ -231,6 +232,44 @@ func (cfg Config) Forward(ctx context.Context, site string, ready func()) (err e
 			}
 		})
 	}
+}
+
+// handshakeTimeout is how long an API server may take to respond through a forwarder before Muster looks for the cause.
+const handshakeTimeout = 4 * time.Second
+
+// CheckForward returns why no API server responds through a running forwarder, which cannot tell kubectl itself. It
+// returns nil if one responds, or if the site knows of no cause.
+func (cfg Config) CheckForward(ctx context.Context, site string, c Credential) error {
+	if c.reachesServer(ctx) {
+		return nil
+	}
+	connection := cfg.masterConnection(site)
+	defer connection.Close()
+	client := connection.Client()
+	defer client.Close()
+	summary, err := api.Call(ctx, client, api.GetSummary, nil)
+	if err != nil {
+		return err
+	}
+	hasCause := len(summary.Conditions) > 0 && !summary.Health.Check(api.CheckKubernetes).State.IsOK()
+	if !hasCause || c.reachesServer(ctx) { // the forwarder has moved on to another master
+		return nil
+	}
+	return fmt.Errorf("site %s: no API server responds. %s", site, summary.Conditions[:1].Paragraph())
+}
+
+// reachesServer reports whether a TLS server responds through the forwarder. kubectl judges its certificate.
+func (c Credential) reachesServer(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
+	defer cancel()
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM([]byte(c.CA))
+	dialer := tls.Dialer{Config: &tls.Config{RootCAs: roots, MinVersion: tls.VersionTLS12}}
+	conn, err := dialer.DialContext(ctx, "tcp", c.Address())
+	if err == nil {
+		_ = conn.Close() // only the handshake matters
+	}
+	return err == nil || errors.As(err, new(*tls.CertificateVerificationError))
 }
 
 // trackedConn records whether data was sent and received, to detect a master without a working API server.

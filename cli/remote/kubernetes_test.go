@@ -2,6 +2,8 @@ package remote
 
 import (
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"testing"
@@ -10,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
 )
 
@@ -57,4 +60,23 @@ func TestFreePort_IsStableAndSkipsUsedPorts(t *testing.T) {
 	third, err := cfg.freePort("berlin")
 	require.NoError(t, err)
 	require.NotContains(t, []int{first, second}, third, "somebody else listens there")
+}
+
+func TestCheckForward_NamesWhyNoAPIServerResponds(t *testing.T) {
+	server := httptest.NewTLSServer(nil)
+	credential := Credential{Port: server.Listener.Addr().(*net.TCPAddr).Port}
+	cause := condition.QuorumLost.New("required", 2, "total", 3, "missing", 1, "nodes", []string{"b"}).List().Explain(nil)
+	master := serve(t, func(*http.Request) any { return api.Summary{Conditions: cause} })
+	master.Master = true
+	check := func() error {
+		cfg, site := Config{Dir: t.TempDir()}, testSite()
+		site.Members, site.MDNSLabel = []api.SiteMember{master}, ""
+		require.NoError(t, cfg.SaveSite(site))
+		return cfg.CheckForward(t.Context(), site.Name, credential)
+	}
+	require.NoError(t, check())
+	server.Close()
+	require.ErrorContains(t, check(), "Quorum is lost")
+	master.Addresses = nil
+	require.ErrorIs(t, check(), api.ErrNoAgent)
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/sanitize"
@@ -54,8 +55,10 @@ func (cfg Config) UndeniedKeys(ctx context.Context, relay string, keys []string)
 
 func (cfg Config) relayClient() (relay.Client, error) {
 	key, err := cfg.Key()
-	return relay.Client{Key: key}, err
+	return newRelayClient(key), err
 }
+
+func newRelayClient(key *identity.Identity) relay.Client { return relay.Client{Key: key, IsUser: true} }
 
 // relayAddress returns the HOST:PORT of a relay's spec.
 func relayAddress(spec string) string {
@@ -73,9 +76,10 @@ type relayDialer struct {
 	client relay.Client
 
 	mu       sync.Mutex
-	results  map[string]error // by the relay's HOST:PORT
-	pending  int              // calls in progress
-	accepted bool             // a relay has accepted a call
+	results  map[string]error          // by the relay's HOST:PORT
+	pending  int                       // calls in progress
+	accepted bool                      // a relay has accepted a call
+	listings map[peer.ID]relay.Machine // what the relays said about the machines that were called
 }
 
 // errCallUnanswered is the result of a successful call. It is reported only if no connection resulted.
@@ -86,7 +90,7 @@ func (d *relayDialer) Call(ctx context.Context, publicSpec string, machine peer.
 	d.mu.Lock()
 	d.pending++
 	d.mu.Unlock()
-	conn, err := d.client.Call(ctx, publicSpec, machine)
+	conn, listed, err := d.call(ctx, publicSpec, machine)
 	result := err
 	if err == nil {
 		result = errCallUnanswered
@@ -96,11 +100,54 @@ func (d *relayDialer) Call(ctx context.Context, publicSpec string, machine peer.
 	defer d.mu.Unlock()
 	d.pending--
 	d.accepted = d.accepted || err == nil
+	if err == nil && !d.listings[machine].Duplicate.IsValid() { // another relay must not hide a duplicate
+		d.listings[machine] = listed
+	}
 	// Most nodes of a site are absent, so any other result says more.
 	if previous := d.results[hostPort]; previous == nil || errors.Is(previous, relay.ErrAbsent) {
 		d.results[hostPort] = result
 	}
 	return conn, err
+}
+
+// maxHandshakes limits this process's unanswered calls at one relay. A relay evicts the unauthenticated connections of
+// an address that has more than 256, or fewer if it is also a busy witness.
+const maxHandshakes = 160
+
+// handshakes holds a semaphore for each relay, by its public spec.
+var handshakes sync.Map
+
+func (d *relayDialer) call(ctx context.Context, publicSpec string, machine peer.ID) (net.Conn, relay.Machine, error) {
+	stored, _ := handshakes.LoadOrStore(publicSpec, semaphore.NewWeighted(maxHandshakes))
+	slots := stored.(*semaphore.Weighted)
+	if err := slots.Acquire(ctx, 1); err != nil {
+		return nil, relay.Machine{}, err
+	}
+	defer slots.Release(1)
+	return d.client.CallListed(ctx, publicSpec, machine)
+}
+
+// listing returns what the relays say about a machine, or zero. It calls the machine unless this attempt already has.
+func (d *relayDialer) listing(ctx context.Context, publicSpecs []string, machine peer.ID) relay.Machine {
+	d.mu.Lock()
+	listed, isKnown := d.listings[machine]
+	d.listings[machine] = listed // relays that do not respond are asked only once
+	d.mu.Unlock()
+	if isKnown {
+		return listed
+	}
+	var calls sync.WaitGroup
+	for _, spec := range publicSpecs {
+		calls.Go(func() {
+			if conn, err := d.Call(ctx, spec, machine); err == nil {
+				_ = conn.Close() // only the relay's reply matters
+			}
+		})
+	}
+	calls.Wait()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.listings[machine]
 }
 
 // begin starts an attempt to connect. The attempt is cancelled after refusalGrace if by then a relay has refused the
@@ -109,6 +156,7 @@ func (d *relayDialer) begin(ctx context.Context) (_ context.Context, end func())
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.results, d.accepted = map[string]error{}, false
+	d.listings = map[peer.ID]relay.Machine{}
 	ctx, cancel := context.WithCancel(ctx)
 	timer := time.AfterFunc(refusalGrace, func() {
 		_, refused := d.describe()

@@ -28,6 +28,8 @@ type Client struct {
 	Proxy func(*http.Request) (*url.URL, error)
 	// RootCAs verifies a server that lacks the relay's key, such as a reverse proxy. Nil means the system's CAs.
 	RootCAs *x509.CertPool
+	// IsUser is set on a user's machine. Errors then give no advice that only a node can follow.
+	IsUser bool
 }
 
 // Addrs returns the addresses at which a host with a RelayDialer can call any machine, one for each valid public spec.
@@ -92,15 +94,25 @@ func (c Client) query(ctx context.Context, publicSpec string, h hello) (reply, e
 // Call returns an unauthenticated byte stream to a machine. ctx bounds only the connection attempt. Call implements
 // [p2p.RelayDialer], which secures the stream.
 func (c Client) Call(ctx context.Context, publicSpec string, machine peer.ID) (net.Conn, error) {
+	conn, _, err := c.CallListed(ctx, publicSpec, machine)
+	return conn, err
+}
+
+// CallListed is like [Client.Call]. If a second machine has the same key, it also returns the addresses of both.
+func (c Client) CallListed(ctx context.Context, publicSpec string, machine peer.ID) (net.Conn, Machine, error) {
 	relay, err := witness.ParsePublicRelaySpec(publicSpec)
 	if err != nil {
-		return nil, err
+		return nil, Machine{}, err
 	}
-	conn, _, err := c.request(ctx, relay, hello{Op: opCall, Machine: machine})
+	conn, r, err := c.request(ctx, relay, hello{Op: opCall, Machine: machine})
 	if err != nil {
-		return nil, err
+		return nil, Machine{}, err
 	}
-	return conn, nil
+	listed := Machine{ID: machine}
+	if len(r.Machines) > 0 {
+		listed.Source, listed.Duplicate = r.Machines[0].Source, r.Machines[0].Duplicate
+	}
+	return conn, listed, nil
 }
 
 // request connects to a relay, sends h and reads the reply.

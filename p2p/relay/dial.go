@@ -2,11 +2,14 @@ package relay
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"context"
+	"crypto/ed25519"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -46,7 +49,10 @@ func (c Client) dial(
 				if pinned = relay.HasKey(state.PeerCertificates[0].PublicKey); pinned {
 					return nil
 				}
-				return verifyChain(state.PeerCertificates, host, c.RootCAs, time.Now())
+				if err := verifyChain(state.PeerCertificates, host, c.RootCAs, time.Now()); err != nil {
+					return c.explainCertificate(state.PeerCertificates[0], err)
+				}
+				return nil
 			},
 		},
 	}
@@ -139,10 +145,21 @@ func verifyChain(chain []*x509.Certificate, host string, roots *x509.CertPool, n
 			opts.CurrentTime = certificate.NotBefore
 		}
 	}
-	if _, err := chain[0].Verify(opts); err != nil {
-		return fmt.Errorf("the server has neither the relay's key nor a trusted certificate: %w", fetch.CleanError(err))
+	_, err := chain[0].Verify(opts)
+	return err
+}
+
+// explainCertificate adds the next step to an error of [verifyChain].
+func (c Client) explainCertificate(leaf *x509.Certificate, err error) error {
+	_, isRelayKey := leaf.PublicKey.(ed25519.PublicKey)
+	switch isSelfSigned := bytes.Equal(leaf.RawIssuer, leaf.RawSubject); {
+	case isRelayKey && isSelfSigned:
+		return errors.New("the server has another key than the relay. If it was reinstalled, restore its witness.json")
+	case c.IsUser && errors.As(err, new(x509.UnknownAuthorityError)):
+		return fmt.Errorf("the certificate's issuer %s is not trusted. If it inspects TLS on this network, add its CA "+
+			"to this machine's trust store, or on Linux set SSL_CERT_FILE", fetch.DescribeIssuer(err))
 	}
-	return nil
+	return fmt.Errorf("the server has neither the relay's key nor a trusted certificate: %w", fetch.CleanError(err))
 }
 
 // boundedConn fails once it has read a number of bytes, until unbounded is set.

@@ -168,16 +168,16 @@ func (s *Server) find(caller peer.ID, tags []string) (all []Machine) {
 	return all
 }
 
-// lookup returns the session of a machine that accepts calls from caller.
-func (s *Server) lookup(id, caller peer.ID) (*machine, error) {
+// lookup returns the session of a machine that accepts calls from caller, and the address of its duplicate.
+func (s *Server) lookup(id, caller peer.ID) (_ *machine, duplicate netip.Addr, _ error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.machines[id]) == 0 {
-		return nil, ErrAbsent
+		return nil, netip.Addr{}, ErrAbsent
 	}
-	m, _ := s.machines[id].current()
+	m, duplicate := s.machines[id].current()
 	if !slices.Contains(m.registration.Callers, caller) {
-		return nil, ErrRefused
+		return nil, netip.Addr{}, ErrRefused
 	}
-	return m, nil
+	return m, duplicate, nil
 }

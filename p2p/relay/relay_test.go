@@ -207,7 +207,7 @@ func TestRelay_RejectsWrongPassWrongKeyAndDeniedKeys(t *testing.T) {
 	_, err = relay.Client{Key: stolen}.Call(t.Context(), r.Spec.Public(), anna.ID())
 	require.ErrorIs(t, err, relay.ErrDenied)
 	_, err = relay.Client{Key: anna}.List(t.Context(), witness.Spec{Address: r.Listen}.Relay().Public())
-	require.ErrorContains(t, err, "neither the relay's key nor a trusted certificate")
+	require.ErrorContains(t, err, "witness.json")
 }
 
 func TestListener_ReturnsAfterRelayStartsLateOrRestarts(t *testing.T) {
@@ -364,6 +364,9 @@ func TestClient_AcceptsTLSInterceptionOnlyWithTrustedCAAndRelaysOwnAddress(t *te
 
 	_, err := relay.Client{Key: anna, Proxy: proxy}.List(t.Context(), r.Spec.Public())
 	require.ErrorContains(t, err, "ca_certs.trusted")
+	_, err = relay.Client{Key: anna, Proxy: proxy, IsUser: true}.List(t.Context(), r.Spec.Public())
+	require.ErrorContains(t, err, "SSL_CERT_FILE")
+	require.NotContains(t, err.Error(), "ca_certs")
 	_, err = client.List(t.Context(), strings.Replace(r.Spec.Public(), "@", "@evil.", 1))
 	require.ErrorIs(t, err, relay.ErrAddress, "a server that claims the relay's key cannot borrow the user's signature")
 }

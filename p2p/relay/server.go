@@ -226,7 +226,7 @@ func (s *Server) rateOf(m *machine, caller peer.ID) *rate.Limiter {
 
 // serveCall connects a caller to a machine until either closes the call.
 func (s *Server) serveCall(c *conn, h hello) error {
-	m, err := s.lookup(h.Machine, h.ID)
+	m, duplicate, err := s.lookup(h.Machine, h.ID)
 	if err != nil {
 		return err
 	}
@@ -250,7 +250,11 @@ func (s *Server) serveCall(c *conn, h hello) error {
 		return ErrAbsent
 	}
 	defer stream.Close()
-	if err := c.send(reply{}); err != nil {
+	var accepted reply
+	if duplicate.IsValid() {
+		accepted.Machines = []Machine{{ID: h.Machine, Source: m.source, Duplicate: duplicate}}
+	}
+	if err := c.send(accepted); err != nil {
 		return err
 	}
 	var wg sync.WaitGroup
