@@ -448,7 +448,7 @@ var musterFields = []Field{
 		Key: "upgrade.ring_wait", Default: "2m", Unit: "duration, 1s to 720h, or `off`", minDuration: time.Second,
 		maxDuration: 720 * time.Hour, allowOff: true,
 		Description: "How long this site must run a change, with no check becoming worse, before `muster sites apply` " +
-			"gives it to [the next ring](../guides/fleet.md#rings). Time without power does not count.",
+			"gives it to [the next ring](../guides/fleet.md#roll-out-a-change). Time without power does not count.",
 		KairosNote: "Muster only.",
 		impact:     atCommit, target: func(c *Config) any { return &c.Upgrade.RingWait },
 	},

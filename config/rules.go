@@ -13,7 +13,6 @@ import (
 	"github.com/muster-edge/muster/config/template"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/k3s/flags"
-	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -32,7 +31,7 @@ func defaults() *Config {
 			Auto:          Auto{Enable: true, HA: HA{MasterNodes: 2}},
 		},
 		Upgrade: Upgrade{
-			HealthDeadline: 10 * time.Minute, Tries: 2, drainTimeout: 2 * time.Minute, RingWait: roles.DefaultRingWait,
+			HealthDeadline: 10 * time.Minute, Tries: 2, drainTimeout: 2 * time.Minute, RingWait: 2 * time.Minute,
 		},
 		Notify:  Notify{Events: defaultEvents},
 		Install: Install{Auto: true, Device: "auto", Reboot: true},

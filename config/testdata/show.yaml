@@ -43,6 +43,7 @@ kubevip:
 upgrade:
   health_deadline: 10m # default
   tries: 2 # default
+  ring_wait: 2m # default
   drain_timeout: 2m # default
 applications:
   values_omitted: false # default
