@@ -326,8 +326,8 @@ func newKillCommand(open labOpener) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "kill NODE",
 		Short: "Simulate a power failure, or signal a node's processes",
-		Long: `Simulate a power failure: kill all processes of a node and keep its disk. Any signal
-other than KILL is sent to all processes and leaves the node powered on.`,
+		Long: `Simulate a power failure: kill all processes of a node and drop its unsynced writes.
+Any signal other than KILL is sent to all processes and leaves the node powered on.`,
 		Args: cobra.ExactArgs(1),
 		RunE: withLab(open, func(cmd *cobra.Command, l *lab.Lab, args []string) error {
 			sig := unix.SignalNum("SIG" + strings.TrimPrefix(strings.ToUpper(name), "SIG"))
@@ -336,6 +336,9 @@ other than KILL is sent to all processes and leaves the node powered on.`,
 			}
 			if agent {
 				return l.KillAgent(cmd.Context(), args[0], sig)
+			}
+			if err := l.CheckDataDisks(); err != nil && sig == unix.SIGKILL {
+				cmd.PrintErrln("warning:", err)
 			}
 			return l.Signal(cmd.Context(), args[0], sig)
 		}),

@@ -11,6 +11,12 @@
 //
 // A node has no systemd. A systemctl script runs K3s instead, and writes its log to /var/log.
 //
+// # Power cuts
+//
+// A node's directory and its /oem are ext4 file systems on loop devices (data_disk.go). A power cut shuts them down
+// without a flush and mounts them again, so unsynced writes are lost. It does not tear sectors, or model a disk that
+// ignores flushes. On a host without loop devices they are plain directories, which lose nothing.
+//
 // # Slots
 //
 // With [Options.Image], each node also has a disk with A/B slots, built as for a real machine (disk.go). On each boot
@@ -23,11 +29,11 @@
 //
 // # Cleanup
 //
-// No namespace, mount, link or bridge is named outside the lab. Processes hold them all, and the kernel removes each
-// with its last user. Taking a lab down therefore means killing its processes and removing its directory. A crash
-// cannot leave anything that [Lab.Down] would miss: a process starts work only after it is recorded in DIR/lab.json,
-// and as a fallback Down also finds processes by the directory in their arguments. Processes are recorded with their
-// start time, so a recycled PID is never signalled.
+// No namespace, link or bridge is named outside the lab. Processes hold them all, and the kernel removes each
+// with its last user. Taking a lab down therefore means killing its processes, unmounting the nodes' directories and
+// removing its own. A crash cannot leave anything that [Lab.Down] would miss: a process starts work only after it is
+// recorded in DIR/lab.json, and as a fallback Down also finds processes by the directory in their arguments. Processes
+// are recorded with their start time, so a recycled PID is never signalled.
 //
 // Cgroups are an exception, because the kernel keeps empty ones. Each node has its own in every hierarchy, since
 // kubelets that shared one would remove each other's pods. They are named after the lab's directory, and are removed by

@@ -76,7 +76,7 @@ var fakeGroup = &net.UDPAddr{IP: net.IPv4(239, 77, 77, 77), Port: 7777}
 func fakeAgent([]string) error {
 	enough, _ := strconv.Atoi(os.Getenv("FAKE_ROLES")) // never, if unset
 	self := os.Getenv("MUSTER_HARDWARE_ID")
-	stamp, err := os.OpenFile(fakeStamp, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	stamp, err := os.OpenFile(fakeStamp, os.O_CREATE|os.O_APPEND|os.O_WRONLY|os.O_SYNC, 0o600)
 	if err != nil {
 		return err
 	}

@@ -61,7 +61,8 @@ func At(dir string) (*Lab, error) {
 // Dir returns the lab's state directory.
 func (l *Lab) Dir() string { return l.dir }
 
-// NodeDir returns the host directory with the node's persistent data: oem, usr-local, var-lib-rancher and so on.
+// NodeDir returns the host directory with the node's persistent data: oem, usr-local, var-lib-rancher and so on. It
+// and oem are mount points.
 func (l *Lab) NodeDir(name string) string { return filepath.Join(l.dir, "nodes", name) }
 
 // bootParallelism limits concurrent node boots. A boot is mostly mounting and copying, and labs run on small machines.
@@ -105,6 +106,11 @@ func (l *Lab) build(ctx context.Context) error {
 	}
 	if err := s.save(l.dir); err != nil {
 		return err
+	}
+	if err := checkLoopDevices(l.opts.Binary); err != nil {
+		fmt.Fprintf(kernel.out, "warning: %v: %v\n", ErrNoDataDisks, err)
+	} else {
+		s.HasDataDisks = true
 	}
 	if l.opts.Config != nil {
 		// Kept for nodes that are added later; 0600 because it holds the token.
@@ -170,6 +176,11 @@ func (l *Lab) addNodes(ctx context.Context, s *state, m Machines, perNode map[st
 		if n.LAN != "" {
 			n.NAT = NATRestricted
 		}
+		if s.HasDataDisks {
+			if err := l.dataDisk(n.Name).create(ctx); err != nil {
+				return fmt.Errorf("create the file systems of %s: %w", n.Name, err)
+			}
+		}
 		if err := makeNodeDir(l.NodeDir(n.Name)); err != nil {
 			return err
 		}
@@ -224,6 +235,11 @@ func (l *Lab) powerOn(ctx context.Context, s *state, nodes []*node) error {
 	for _, n := range nodes {
 		if n.Init.isAlive() {
 			continue
+		}
+		if s.HasDataDisks {
+			if err := l.dataDisk(n.Name).prepareBoot(ctx); err != nil {
+				return err
+			}
 		}
 		// Remove the cgroups of the previous boot, because they no longer accept processes.
 		if err := removeCgroups(ctx, l.dir, n.Name); err != nil {
@@ -305,7 +321,7 @@ func (l *Lab) hostname(name string) string {
 func (l *Lab) Down(ctx context.Context) error {
 	if !exists(l.dir, "lab.json") && !exists(l.dir, "lock") {
 		// This is not a lab directory, or it was deleted manually. Its processes may still be running.
-		err := l.killProcesses(ctx, nil)
+		err := l.stop(ctx, nil)
 		_ = os.Remove(l.dir) // succeeds only if empty, as after a command that was killed early
 		return err
 	}
@@ -353,7 +369,7 @@ func exists(dir, name string) bool {
 func (l *Lab) clear(ctx context.Context) error {
 	// Unreadable state must not prevent cleanup. Processes are also found by their arguments.
 	s, _ := loadState(l.dir)
-	if err := l.killProcesses(ctx, s); err != nil {
+	if err := l.stop(ctx, s); err != nil {
 		return err
 	}
 	if err := l.detachStaleLoops(ctx); err != nil {
@@ -375,6 +391,14 @@ func (l *Lab) clear(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// stop kills the lab's processes and unmounts its file systems. s may be nil.
+func (l *Lab) stop(ctx context.Context, s *state) error {
+	if err := l.eachDataDisk(dataDisk.thaw); err != nil {
+		return err
+	}
+	return errors.Join(l.killProcesses(ctx, s), l.eachDataDisk(dataDisk.unmount))
 }
 
 func (l *Lab) killProcesses(ctx context.Context, s *state) error {

@@ -171,7 +171,8 @@ func TestLabKill_KeepsOnlyPersistentData(t *testing.T) {
 	l := labUp(t, Options{Nodes: 1, Until: MilestoneSeen})
 	ctx := t.Context()
 	_, err := l.Exec(ctx, "n1", "sh", "-c",
-		"echo kept | tee /usr/local/f /var/lib/rancher/f /etc/rancher/f; echo lost | tee /etc/f /run/f /tmp/f /f; hostname other")
+		"echo kept | tee /usr/local/f /var/lib/rancher/f /etc/rancher/f; sync -f /usr/local; "+
+			"echo lost | tee /etc/f /run/f /tmp/f /f; hostname other")
 	require.NoError(t, err)
 	_, err = l.Exec(ctx, "n1", "/usr/local/bin/muster", "orphan")
 	require.NoError(t, err)
@@ -417,8 +418,7 @@ func TestLabDown_FindsLabWithLostState(t *testing.T) {
 	require.NoError(t, l.Down(t.Context()))
 
 	require.NoError(t, l.Up(t.Context()))
-	// Retry, because the running nodes create files during the removal.
-	require.Eventually(t, func() bool { return os.RemoveAll(dir) == nil }, 10*time.Second, 10*time.Millisecond)
+	require.Error(t, os.RemoveAll(dir), "only the mount points remain")
 }
 
 func TestLabUp_RejectsDirectoryInUse(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// Kill cuts the power of the named nodes, or of all nodes if none are named. Every process gets SIGKILL, and the
-// persistent directories are kept. Nodes that are already off are unaffected.
+// Kill cuts the power of the named nodes, or of all nodes if none are named. They lose their unsynced writes, unless
+// [Lab.CheckDataDisks] fails. Nodes that are already off are unaffected.
 func (l *Lab) Kill(ctx context.Context, names ...string) error {
 	return l.updateNodes(ctx, names, func(s *state, nodes []*node) error {
 		for _, n := range nodes {
@@ -23,14 +23,55 @@ func (l *Lab) Kill(ctx context.Context, names ...string) error {
 				n.LastHostname = resp.Hostname
 			}
 		}
-		return s.powerOff(ctx, nodes)
+		return l.cutPower(ctx, s, nodes)
 	})
 }
 
-func (s *state) powerOff(ctx context.Context, nodes []*node) error {
+// cutPower powers nodes off together, and drops their unsynced writes.
+func (l *Lab) cutPower(ctx context.Context, s *state, nodes []*node) error {
+	var cuts errgroup.Group
+	for _, n := range nodes {
+		cuts.Go(func() error {
+			if !s.HasDataDisks || !n.Init.isAlive() {
+				return l.powerOff(ctx, s, []*node{n})
+			}
+			if err := l.crash(ctx, s, n); err != nil {
+				return fmt.Errorf("cut the power of %s: %w", n.Name, err)
+			}
+			return nil
+		})
+	}
+	return cuts.Wait()
+}
+
+// crash stops a node's processes, then its disk, and only then kills the processes. A running process would act on the
+// I/O errors, and the exit of a container syncs the file system beneath its overlay.
+func (l *Lab) crash(ctx context.Context, s *state, n *node) error {
+	disk := l.dataDisk(n.Name)
+	_, _ = l.callInit(ctx, n, request{Op: opSignalAll, Signal: int(unix.SIGSTOP)}) // a broken node loses its power too
+	// K3s's log is kept, as the agent's is, because it explains a failed test.
+	logPath := filepath.Join(l.NodeDir(n.Name), "var-log", "k3s.log")
+	log, logErr := os.ReadFile(logPath)
+	if err := errors.Join(disk.unmount(), l.powerOff(ctx, s, []*node{n})); err != nil {
+		return err
+	}
+	if err := disk.remount(ctx); err != nil {
+		return err
+	}
+	if logErr == nil {
+		_ = os.WriteFile(logPath, log, 0o644) // the disk may be full
+	}
+	return nil
+}
+
+// powerOff kills the nodes' processes, and keeps all that they have written.
+func (l *Lab) powerOff(ctx context.Context, s *state, nodes []*node) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, n := range nodes {
 		g.Go(func() error {
+			if err := l.dataDisk(n.Name).thaw(); err != nil {
+				return err
+			}
 			if err := n.Init.kill(ctx); err != nil {
 				return fmt.Errorf("power off %s: %w", n.Name, err)
 			}
@@ -87,7 +128,7 @@ func (l *Lab) Start(ctx context.Context, names ...string) error {
 // Restart power-cycles the named nodes, or all nodes if none are named. All are off before the first one boots.
 func (l *Lab) Restart(ctx context.Context, names ...string) error {
 	return l.updateNodes(ctx, names, func(s *state, nodes []*node) error {
-		if err := s.powerOff(ctx, nodes); err != nil {
+		if err := l.cutPower(ctx, s, nodes); err != nil {
 			return err
 		}
 		return l.powerOn(ctx, s, nodes)
@@ -101,7 +142,7 @@ func (l *Lab) SwapAddrs(ctx context.Context, a, b string) error {
 		if len(nodes) != 2 || nodes[0].NAT != NATNone || nodes[1].NAT != NATNone {
 			return fmt.Errorf("%w: swapping addresses requires two nodes that are not behind NAT", ErrUsage)
 		}
-		if err := s.powerOff(ctx, nodes); err != nil {
+		if err := l.powerOff(ctx, s, nodes); err != nil {
 			return err
 		}
 		one, other := nodes[0], nodes[1]
@@ -125,7 +166,7 @@ func (l *Lab) Wipe(ctx context.Context, names ...string) error {
 		return fmt.Errorf("%w: specify at least one node to wipe", ErrUsage)
 	}
 	return l.updateNodes(ctx, names, func(s *state, nodes []*node) error {
-		if err := s.powerOff(ctx, nodes); err != nil {
+		if err := l.powerOff(ctx, s, nodes); err != nil {
 			return err
 		}
 		for _, n := range nodes {
@@ -136,6 +177,23 @@ func (l *Lab) Wipe(ctx context.Context, names ...string) error {
 		}
 		return nil
 	})
+}
+
+// Erase is like [Lab.Wipe], but also empties /oem.
+func (l *Lab) Erase(ctx context.Context, name string) error {
+	if err := l.Wipe(ctx, name); err != nil {
+		return err
+	}
+	return emptyDir(filepath.Join(l.NodeDir(name), "oem"))
+}
+
+// emptyDir keeps the directory itself, which may be a mount point.
+func emptyDir(dir string) error {
+	entries, err := os.ReadDir(dir)
+	for _, entry := range entries {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(dir, entry.Name())))
+	}
+	return err
 }
 
 // CloneState copies the persistent directories of one node to another, like a cloned disk: same configuration, state
@@ -149,12 +207,12 @@ func (l *Lab) CloneState(ctx context.Context, from, to string) error {
 		if source == target {
 			return fmt.Errorf("%w: cannot clone %s onto itself", ErrUsage, from)
 		}
-		if err := s.powerOff(ctx, []*node{target}); err != nil {
+		if err := l.powerOff(ctx, s, []*node{target}); err != nil {
 			return err
 		}
 		for _, d := range persistentDirs {
 			path := filepath.Join(l.NodeDir(to), d.name)
-			err := errors.Join(os.RemoveAll(path), copyTree(filepath.Join(l.NodeDir(from), d.name), path))
+			err := errors.Join(emptyDir(path), copyTree(filepath.Join(l.NodeDir(from), d.name), path))
 			if err != nil {
 				return fmt.Errorf("clone %s to %s: %w", from, to, err)
 			}

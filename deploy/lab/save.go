@@ -3,6 +3,7 @@ package lab
 import (
 	"context"
 	"fmt"
+	"os"
 	"path/filepath"
 
 	"github.com/muster-edge/muster/internal/process"
@@ -12,11 +13,16 @@ import (
 // copy with [Options.Saved].
 func (l *Lab) Save(ctx context.Context, dir string) error {
 	return l.update(ctx, func(s *state) error {
-		if err := s.powerOff(ctx, s.Nodes); err != nil {
+		if err := l.powerOff(ctx, s, s.Nodes); err != nil {
 			return err
 		}
-		if err := copyExactly(ctx, filepath.Join(l.dir, "nodes"), filepath.Join(dir, "nodes")); err != nil {
-			return fmt.Errorf("save the lab: %w", err)
+		if err := os.MkdirAll(filepath.Join(dir, "nodes"), 0o755); err != nil {
+			return err
+		}
+		for _, n := range s.Nodes {
+			if err := copyExactly(ctx, l.NodeDir(n.Name), filepath.Join(dir, "nodes", n.Name)); err != nil {
+				return fmt.Errorf("save %s: %w", n.Name, err)
+			}
 		}
 		return s.save(dir)
 	})
@@ -38,7 +44,7 @@ func (l *Lab) loadSaved(ctx context.Context, n *node) error {
 	return nil
 }
 
-// copyExactly copies a directory. Unlike copyTree it keeps holes, and modification times, which K3s compares with
+// copyExactly copies a file or directory. Unlike copyTree it keeps holes, and modification times, which K3s compares with
 // those in its datastore.
 func copyExactly(ctx context.Context, from, to string) error {
 	return process.Run(ctx, "cp", "--archive", "--sparse=always", "--reflink=auto", "--no-target-directory", from, to)

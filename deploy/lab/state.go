@@ -36,6 +36,9 @@ type state struct {
 	Partition [][]string        `json:"partition,omitempty"`
 	OneWay    bool              `json:"one_way,omitempty"` // later groups of the partition can reach earlier ones
 	NoDHCP    bool              `json:"no_dhcp,omitempty"` // nodes boot without an address
+
+	// HasDataDisks is false on a host without loop devices.
+	HasDataDisks bool `json:"data_disks,omitempty"`
 }
 
 // node is one machine of the lab.

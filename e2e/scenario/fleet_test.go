@@ -2,13 +2,11 @@ package scenario
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"os"
-	"path/filepath"
 	"regexp"
 	"runtime"
 	"strings"
@@ -82,9 +80,7 @@ func (f *testFleet) write(name, text string) {
 // install gives a node a cloud-config from the laptop, and an empty disk.
 func (f *testFleet) install(name, file string) {
 	text := f.run(f.laptop, "cat", file)
-	require.NoError(f.t, f.Wipe(f.t.Context(), name))
-	oem := filepath.Join(f.NodeDir(name), "oem") // survives a wipe
-	require.NoError(f.t, errors.Join(os.RemoveAll(oem), os.Mkdir(oem, 0o700)))
+	require.NoError(f.t, f.Erase(f.t.Context(), name))
 	require.NoError(f.t, f.Configure(f.t.Context(), name, []byte(strings.TrimSpace(text)+"\n")))
 	require.NoError(f.t, f.Start(f.t.Context(), name))
 }

@@ -10,7 +10,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
-	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -138,10 +137,8 @@ func (g *guideSite) prepareKiosks() {
 
 // replaceMachines simulates the loss of the site, and new machines that are installed with a new token.
 func (g *guideSite) replaceMachines() {
-	require.NoError(g.t, g.Wipe(g.t.Context(), kiosks...))
 	for node, config := range g.kioskConfigs() {
-		oem := filepath.Join(g.NodeDir(node), "oem") // survives a wipe
-		require.NoError(g.t, errors.Join(os.RemoveAll(oem), os.Mkdir(oem, 0o755)))
+		require.NoError(g.t, g.Erase(g.t.Context(), node))
 		require.NoError(g.t, g.Configure(g.t.Context(), node, config))
 	}
 	require.NoError(g.t, g.Start(g.t.Context(), kiosks...))

@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -114,7 +115,8 @@ func (s *testSite) installK3s(name string) {
 	dir := filepath.Join(s.NodeDir(name), "usr-local", "bin")
 	require.NoError(s.t, os.MkdirAll(dir, 0o755))
 	require.NoError(s.t, exec.CommandContext(s.t.Context(), "cp", binaries.k3s, filepath.Join(dir, "k3s.part")).Run())
-	require.NoError(s.t, os.Rename(filepath.Join(dir, "k3s.part"), filepath.Join(dir, "k3s")))
+	require.NoError(s.t, durable.Sync(filepath.Join(dir, "k3s.part")))
+	require.NoError(s.t, durable.Rename(filepath.Join(dir, "k3s.part"), filepath.Join(dir, "k3s")))
 }
 
 // etcd has two members, and the second dies before the third joins, which blocks writes and joins. The first member

@@ -73,5 +73,5 @@ func simulateTakeover(dir string) error {
 			return fmt.Errorf("take %s over: %w", dir, err)
 		}
 	}
-	return os.Remove(filepath.Join(dir, "usr-local", "asked"))
+	return os.RemoveAll(filepath.Join(dir, "usr-local", "asked"))
 }

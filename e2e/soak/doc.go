@@ -18,7 +18,7 @@
 // One fault is injected at a time. Its target is drawn from the processes, ports, interfaces and objects that the site
 // has at that moment, so it includes what nobody thought of. The fault is lifted once Muster reports a problem, or
 // after 10 to 25 seconds if sales go on, or else when the first rule is violated. The next one follows as soon as the
-// site has settled. Only file systems that the soak has created are filled or frozen.
+// site has settled. A power cut loses unsynced writes.
 //
 // The seed determines the faults and their targets. The nodes are not deterministic, so the outcome may differ. Replay
 // with -n: with -d, the last third of the run may begin at another fault. To add a kind of fault, extend faultKinds.

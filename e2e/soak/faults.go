@@ -131,26 +131,20 @@ func (s *soak) freezeMachine(context.Context) ([]fault, error) {
 }
 
 func (s *soak) fillDisk(context.Context) ([]fault, error) {
-	return s.onEachMachine(machineEffect{}, func(_ context.Context, machine string, lift *undoStack) error {
+	return s.onEachMachine(machineEffect{}, func(ctx context.Context, machine string, lift *undoStack) error {
 		lift.push(s.startAll)
-		release, err := s.disks[machine].persistent.fill()
+		filler, err := s.FillDisk(ctx, machine)
 		if err == nil {
-			lift.push(release)
+			lift.push(func(context.Context) error { return filler.Close() })
 		}
 		return err
 	}), nil
 }
 
 func (s *soak) freezeDisk(context.Context) ([]fault, error) {
-	return s.onEachMachine(machineEffect{}, func(_ context.Context, machine string, lift *undoStack) error {
+	return s.onEachMachine(machineEffect{}, func(ctx context.Context, machine string, lift *undoStack) error {
 		lift.push(s.startAll)
-		for _, partition := range []*filesystem{s.disks[machine].persistent, s.disks[machine].oem} {
-			thaw, err := partition.freeze()
-			if err != nil {
-				return err
-			}
-			lift.push(thaw)
-		}
-		return nil
+		lift.push(func(ctx context.Context) error { return s.ThawDisk(ctx, machine) })
+		return s.FreezeDisk(ctx, machine)
 	}), nil
 }

@@ -3,17 +3,10 @@ package soak
 import (
 	"context"
 	"io"
-	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
-
-func TestOpenFilesystem_RefusesTheHosts(t *testing.T) {
-	dir := t.TempDir()
-	_, err := openFilesystem(filepath.Join(dir, "disk.img"), dir)
-	require.ErrorIs(t, err, errForeignFilesystem)
-}
 
 func TestUndoStack_RunsEveryStepAfterFailureAndCancellation(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"net"
 	"net/http"
 	"os"
@@ -62,6 +61,9 @@ func (s *soak) startLab(ctx context.Context) (err error) {
 	}
 	s.teardown.push(s.Down)
 	if err := s.Up(ctx); err != nil {
+		return err
+	}
+	if err := s.CheckDataDisks(); err != nil {
 		return err
 	}
 	s.logf("the lab is in %s", s.Dir())
@@ -222,14 +224,10 @@ func (s *soak) installSite(ctx context.Context) error {
 }
 
 // machines returns the lab's names of the site's machines.
-func (s *soak) machines() []string { return slices.Sorted(maps.Keys(s.disks)) }
-
-func (s *soak) nextMachine() string { return fmt.Sprintf("n%d", len(s.disks)+1) }
+func (s *soak) machines() []string { return slices.Clone(s.installed) }
 
 func (s *soak) installMachine(ctx context.Context, config []byte) error {
-	if err := s.addDisk(ctx, s.nextMachine()); err != nil {
-		return err
-	}
-	_, err := s.AddMachines(ctx, lab.Machines{Count: 1, Config: config})
+	names, err := s.AddMachines(ctx, lab.Machines{Count: 1, Config: config})
+	s.installed = append(s.installed, names...)
 	return err
 }

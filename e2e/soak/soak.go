@@ -37,8 +37,8 @@ type soak struct {
 	dir      string
 	teardown undoStack
 
-	disks       map[string]disk // by machine
-	identities  sync.Map        // each machine's node ID
+	installed   []string // the machines
+	identities  sync.Map // each machine's node ID
 	virtualIP   netip.Addr
 	lan         *http.Transport
 	laptopNetNS string
@@ -71,7 +71,7 @@ func Main(args []string, out io.Writer) int {
 	defer stop()
 	s := &soak{
 		options: opts, logger: log.New(out, "", log.Ltime|log.LUTC), history: newHistory(),
-		disks: map[string]disk{}, logged: map[finding]bool{},
+		logged: map[finding]bool{},
 	}
 	fmt.Fprintf(out, "soak: machines=%d seed=%d muster=%s\n", s.size, s.seed, s.muster)
 	err = s.run(ctx, turns)
@@ -100,9 +100,7 @@ func (s *soak) run(ctx context.Context, turns *schedule) error {
 		return err
 	}
 	s.teardown.push(func(context.Context) error { return os.RemoveAll(dir) })
-	if s.dir, err = filepath.EvalSymlinks(dir); err != nil { // as the kernel names a loop device's file
-		return err
-	}
+	s.dir = dir
 	if err := s.openShop(ctx); err != nil {
 		return err
 	}
