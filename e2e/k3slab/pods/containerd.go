@@ -89,7 +89,9 @@ func connect(ctx context.Context) (*client.Client, error) {
 }
 
 func (n Node) configureContainerd(bin string) error {
+	dropIns := n.path("etc", "containerd", "config-v3.toml.d", "*.toml") // k3s#13680
 	text := fmt.Sprintf(`version = 3
+imports = [%q]
 root = %q
 state = %q
 disabled_plugins = [
@@ -117,7 +119,7 @@ disabled_plugins = [
     [plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.runc.options]
       BinaryName = %q
       SystemdCgroup = %t
-`, n.path("containerd"), containerdDir, containerdSocket, snapshotter, PauseImage, !mayLowerOOMScore(), bin,
+`, dropIns, n.path("containerd"), containerdDir, containerdSocket, snapshotter, PauseImage, !mayLowerOOMScore(), bin,
 		n.path("etc", "cni", "net.d"), filepath.Join(bin, "runc"), usesSystemdCgroups())
 	for _, dir := range []string{
 		n.path("containerd"), n.path("etc", "containerd"), n.path("etc", "cni", "net.d"), containerdDir,

@@ -47,14 +47,15 @@ func (n Node) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error { return runtime.wait(ctx) }) // K3s also exits if containerd fails to start
 	images, err := n.importImages(ctx, bin)
 	if err != nil {
-		return endOf(ctx, err)
+		group.Go(func() error { return endOf(ctx, err) })
+		return group.Wait()
 	}
 	defer images.client.Close()
-	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { images.watch(ctx); return nil })
-	group.Go(func() error { return runtime.wait(ctx) })
 	group.Go(func() error { return n.runNetwork(ctx) })
 	group.Go(func() error { return n.runProxy(ctx) })
 	group.Go(func() error { return n.runKubelet(ctx) })
