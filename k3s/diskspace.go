@@ -3,38 +3,17 @@ package k3s
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"io/fs"
 	"path/filepath"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
 // DiskProbeFile is the file with which the agent tests each file system that holds the node's data.
 const DiskProbeFile = ".muster-probe"
-
-// imageGCDropIn sorts before the user's files, as [cgroupV1DropIn] does.
-const imageGCDropIn = upstream.KubeletDropInDir + "/05-muster-image-gc.conf"
-
-// By default the kubelet keeps unused images until the disk is 85% full, which is where the site becomes degraded. K3s
-// pins the images that it imports, and a bundle's can be pulled again from the node itself.
-const imageGCConfig = `# Written by muster.
-apiVersion: kubelet.config.k8s.io/v1beta1
-kind: KubeletConfiguration
-imageGCHighThresholdPercent: 75
-imageGCLowThresholdPercent: 70
-`
-
-func writeImageGCDropIn(root string) error {
-	if _, err := durable.WriteIfChanged(root+imageGCDropIn, []byte(imageGCConfig), 0o600); err != nil {
-		return fmt.Errorf("configure the kubelet's image collection: %w", err)
-	}
-	return nil
-}
 
 // LargestVolume returns the claim, or else the directory, of the local volume that takes the most space, and its size in
 // bytes. It returns "" if there is none. Once ctx is done, it uses what it has measured.

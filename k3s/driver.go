@@ -16,6 +16,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/host"
+	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/k3s/pods"
 	"github.com/muster-edge/muster/k3s/release"
 	"github.com/muster-edge/muster/k3s/snapshot"
@@ -29,6 +30,8 @@ type Options struct {
 	DownloadDir, RunDir string
 	Client              *http.Client
 	Log                 *slog.Logger
+	// Repairs records and limits the repairs of K3s's files.
+	Repairs repair.Journal
 	// Root is prepended to host paths. It is empty except in tests.
 	Root string
 }
@@ -47,6 +50,7 @@ type Driver struct {
 	opMu     sync.Mutex
 	started  lastStart
 	rollback rollbackStore
+	runtime  runtimeCheck
 	// datastoreChecked reports that the datastore was checked since K3s last served or was stopped.
 	datastoreChecked bool
 }
@@ -102,6 +106,9 @@ func (d *Driver) Apply(ctx context.Context, spec Spec) error {
 	if err != nil {
 		return err
 	}
+	if err := d.repairCrashingRuntime(ctx, spec.Role); err != nil {
+		return err
+	}
 	if err := d.detectCorruption(ctx, spec); err != nil {
 		return err
 	}
@@ -133,7 +140,7 @@ func (d *Driver) Apply(ctx context.Context, spec Spec) error {
 	}
 	datastore.Corruption = corruption
 	// K3s can run without these steps, so their errors are returned last.
-	missing := errors.Join(linkImages(d.opts.Root), syncCgroupDropIn(d.opts.Root), writeImageGCDropIn(d.opts.Root),
+	missing := errors.Join(linkImages(d.opts.Root), writeDropIns(d.opts.Root), d.runtime.err,
 		migrateErr, d.linkCommand(p.binary))
 	if err := d.machine().SaveSysctls(); err != nil {
 		d.opts.Log.Warn("cannot save sysctls; they will not be restored when this node leaves the site", "error", err)

@@ -32,7 +32,7 @@ var nonEmptyFiles = []string{
 const syncedMarker = ".flushed"
 
 // Sync implements Distro. It includes SQLite's write-ahead log, which K3s does not sync at each commit. It omits etcd,
-// which does, and images, which containerd can be configured to sync (docs/guides/operations.md).
+// which does, and images, which containerd syncs ([containerdConfig]).
 func (d *Driver) Sync() error {
 	errs := syncWAL(d.opts.Root)
 	for _, pattern := range nonEmptyFiles {
@@ -122,10 +122,13 @@ func (d *Driver) repair(ctx context.Context, role Role) error {
 		old, oldErr := unusedBinaryDirs(d.opts.Root)
 		errs = errors.Join(err, oldErr, removeMatching(d.opts.Root, podIPAMPaths...)) // leases of pods from before the boot
 		errs = errors.Join(errs, removeMatching(d.opts.Root, preloadGlob))            // they were never synced
+		// They describe no running container, and only the kubelet could verify their checksums.
+		errs = errors.Join(errs, removeMatching(d.opts.Root, upstream.KubeletCheckpoints))
 		for _, dir := range slices.Concat(broken, old) {
 			errs = errors.Join(errs, remove(dir))
 		}
 	}
+	d.repairRuntime(ctx)
 	return errors.Join(errs, removeEmptyFiles(d.opts.Root), fillBootstrapDirs(d.opts.Root), ensureNodePassword(d.opts.Root))
 }
 

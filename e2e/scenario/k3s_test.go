@@ -243,6 +243,9 @@ func (c *conformance) checkNodes() {
 	c.check("KubeletReadsDropIns", "pkg/daemons/agent/agent.go", func(c *conformance) {
 		c.waitFor(shortTimeout, "77 77", "{.items[*].status.capacity.pods}", "nodes")
 	})
+	c.check("ContainerdImportsDropIns", "pkg/agent/templates/templates.go", func(c *conformance) {
+		require.Contains(c.t, c.read(agentNode, k3sAgentDir+"etc/containerd/config.toml"), upstream.ContainerdDropInDir+"/*.toml")
+	})
 	c.check("KubeletHasTheEvictionThreshold", "pkg/daemons/agent/agent.go", func(c *conformance) {
 		c.waitRaw("/api/v1/nodes/"+agentNode+"/proxy/configz",
 			fmt.Sprintf(`"nodefs.available":"%d%%"`, upstream.EvictionPercent))
