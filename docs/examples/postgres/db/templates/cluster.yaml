@@ -24,9 +24,14 @@ spec:
     parameters:
       # Commits wait until a replica has connected to the new primary.
       wal_retrieve_retry_interval: 1s
+  {{- if gt $instances 1 }}
   # A replica waits this long before it takes over. It is synchronous replication that keeps the old primary from
   # acknowledging commits, so the default of 15 seconds would only prolong the outage.
   primaryLease: {leaseDurationSeconds: 4, renewDeadlineSeconds: 3, retryPeriodSeconds: 1}
+  {{- else }}
+  # No replica can take over, and each renewal wears the disk.
+  primaryLease: {leaseDurationSeconds: 30, renewDeadlineSeconds: 20, retryPeriodSeconds: 10}
+  {{- end }}
   # Connection pools never disconnect, so do not wait three minutes for them at each shutdown.
   smartShutdownTimeout: 0
   # Leave the API server of a lost machine after 5 seconds, instead of 45.
