@@ -52,7 +52,7 @@ func withDir(dir string) siteOption {
 }
 
 // packBundle writes the files to dir, runs `muster bundle pack` on bundle.yaml, and returns the bundle's reference.
-func packBundle(t *testing.T, dir, name string, files map[string]string) string {
+func packBundle(t testing.TB, dir, name string, files map[string]string) string {
 	t.Helper()
 	for path, text := range files {
 		require.NoError(t, os.MkdirAll(filepath.Dir(filepath.Join(dir, path)), 0o755))

@@ -66,7 +66,7 @@ type postgresSite struct {
 
 // useLocalPostgres makes the copy of the example in dir take the operator's chart and the images from
 // e2e/postgres/build.
-func useLocalPostgres(t *testing.T, dir string) {
+func useLocalPostgres(t testing.TB, dir string) {
 	t.Helper()
 	built := runBuildScript(t, "../postgres/build")
 	read := func(name string, into any) {
@@ -95,7 +95,7 @@ func useLocalPostgres(t *testing.T, dir string) {
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "bundle.yaml"), text, 0o600))
 }
 
-func startPostgres(t *testing.T, shape siteShape) *postgresSite {
+func installPostgres(t testing.TB, shape siteShape) *mastersSite {
 	t.Helper()
 	dir, config := t.TempDir(), newConfig(t)
 	require.NoError(t, os.CopyFS(dir, os.DirFS(postgresExample)))
@@ -109,6 +109,12 @@ func startPostgres(t *testing.T, shape siteShape) *postgresSite {
 	require.NoError(t, err)
 	require.Len(t, slices.DeleteFunc(pods, func(p corev1.Pod) bool { return !isPodReady(p) }), shape.nodes,
 		"the trial has passed before every instance was ready")
+	return site
+}
+
+func startPostgres(t *testing.T, shape siteShape) *postgresSite {
+	t.Helper()
+	site := installPostgres(t, shape)
 	s := &postgresSite{site, site.startPostgresClient()}
 	s.waitRecovered()
 	return s

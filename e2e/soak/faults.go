@@ -34,6 +34,7 @@ var faultKinds = []faultKind{
 	{name: "freeze-machine", list: (*soak).freezeMachine, weight: 1},
 	{name: "power-cut", list: (*soak).cutPower, weight: 1},
 	{name: "power-cycle", list: (*soak).cyclePower, weight: 1},
+	{name: "cut-after-unpack", list: (*soak).cutAfterUnpack, weight: 1},
 	{name: "blackout", list: (*soak).blackout, weight: 1, minSize: 2},
 	{name: "unplug-cable", list: (*soak).unplugCable, weight: 1},
 	{name: "flap-link", list: (*soak).flapLink, weight: 1},
