@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
@@ -23,11 +24,15 @@ const maxEvents = 500
 type eventLog struct {
 	notifier *webhook.Notifier // receives each event, if it is set
 
-	mu     sync.Mutex
+	// Only the functions that writes runs use the fields below it.
+	writes durable.Queue
 	path   string
 	file   *os.File
 	lines  int
-	events []api.Event
+
+	mu        sync.Mutex
+	events    []api.Event
+	unwritten int // how many of the last events are not in the file
 }
 
 // openEventLog loads the readable events from path. If the file cannot be written, it returns an error and a usable
@@ -47,32 +52,48 @@ func openEventLog(path string) (*eventLog, error) {
 	return l, l.rewrite()
 }
 
-// add records an event. It ignores write errors, such as a full disk.
+// add records an event. It ignores write errors, such as a full or hung disk.
 func (l *eventLog) add(kind, what, reason string, conditions ...condition.Report) {
 	e := api.Event{Time: time.Now().UTC(), Kind: kind, Message: what, Reason: reason, Conditions: conditions}
 	if l.notifier != nil {
 		l.notifier.Enqueue(e)
 	}
 	l.mu.Lock()
-	defer l.mu.Unlock()
 	l.events = append(l.events, e)
+	l.unwritten++
 	if len(l.events) > 2*maxEvents {
 		l.trim() // even if the file cannot be written
 	}
+	l.mu.Unlock()
+	_ = l.writes.Do(l.flush)
+}
+
+// flush appends the unwritten events to the file.
+func (l *eventLog) flush() error {
+	l.mu.Lock()
+	events := slices.Clone(l.events[max(0, len(l.events)-l.unwritten):])
+	l.unwritten = 0
+	l.mu.Unlock()
 	if l.lines >= 2*maxEvents && l.rewrite() == nil {
-		return
+		return nil
 	}
-	if data, err := json.Marshal(e); err == nil && l.file != nil {
-		if _, err := l.file.Write(append(data, '\n')); err == nil {
-			l.lines++
+	for _, e := range events {
+		if err := json.NewEncoder(l.file).Encode(e); err != nil { // also without a file
+			return err
 		}
+		l.lines++
 	}
+	return nil
 }
 
 func (l *eventLog) rewrite() error {
+	l.mu.Lock()
 	l.trim()
+	events := slices.Clone(l.events)
+	l.unwritten = 0
+	l.mu.Unlock()
 	var data []byte
-	for _, e := range l.events {
+	for _, e := range events {
 		line, err := json.Marshal(e)
 		if err != nil {
 			return fmt.Errorf("write events: %w", err)
@@ -89,7 +110,7 @@ func (l *eventLog) rewrite() error {
 	if l.file != nil {
 		_ = l.file.Close() // its content is in the new file
 	}
-	l.file, l.lines = f, len(l.events)
+	l.file, l.lines = f, len(events)
 	return nil
 }
 
@@ -106,9 +127,9 @@ func (l *eventLog) list() []api.Event {
 	return append([]api.Event(nil), l.events...)
 }
 
-func (l *eventLog) close() error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+func (l *eventLog) close() error { return l.writes.Do(l.closeFile) }
+
+func (l *eventLog) closeFile() error {
 	if l.file == nil {
 		return nil
 	}

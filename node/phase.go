@@ -44,9 +44,10 @@ type phaseRecord struct {
 	Condition condition.Condition `json:"condition,omitzero"`
 }
 
-// phaseTracker holds and persists the current phase. It has its own lock because it blocks on disk I/O.
+// phaseTracker holds and persists the current phase. It keeps working while the disk hangs.
 type phaseTracker struct {
-	path string
+	path   string
+	writes durable.Queue
 
 	mu       sync.Mutex
 	current  phaseRecord
@@ -66,33 +67,43 @@ const (
 // readable. If the file cannot be written, it returns an error and a usable in-memory tracker, because a disk problem
 // must not prevent the node from starting.
 func openPhaseTracker(path string) (*phaseTracker, api.Phase, error) {
-	p := &phaseTracker{path: path}
+	p := &phaseTracker{path: path, current: phaseRecord{Phase: api.PhaseStarting, Since: time.Now()}}
 	var last phaseRecord
 	if data, err := os.ReadFile(path); err == nil {
 		_ = json.Unmarshal(data, &last)
 	}
-	return p, last.Phase, p.write(phaseRecord{Phase: api.PhaseStarting, Since: time.Now()})
+	return p, last.Phase, p.write()
 }
 
 // set enters the phase next and persists it. Setting the current phase again only updates its reason. If the write
 // fails, the phase still changes in memory, and set returns both the change and the error.
 func (p *phaseTracker) set(next api.Phase, reason condition.Condition) (phaseChange, error) {
+	change, err := p.enter(next, reason)
+	if change != phaseUnchanged {
+		return change, p.writes.Do(p.write)
+	}
+	if p.writeError() != nil {
+		_ = p.writes.Do(p.write) // already reported; writeError returns it until a write succeeds
+	}
+	return change, err
+}
+
+func (p *phaseTracker) enter(next api.Phase, reason condition.Condition) (phaseChange, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	previous := p.current
 	if previous.Phase == next && previous.Condition.Equal(reason) {
-		if p.writeErr != nil {
-			_ = p.write(previous) // already reported; writeError returns it until a write succeeds
-		}
 		return phaseUnchanged, nil
 	}
 	if previous.Phase == next {
-		return phaseReasonChanged, p.write(phaseRecord{Phase: next, Since: previous.Since, Condition: reason})
+		p.current.Condition = reason
+		return phaseReasonChanged, nil
 	}
 	if next != api.PhaseBlocked && next != api.PhaseStarting && !slices.Contains(phaseTransitions[previous.Phase], next) {
 		return phaseUnchanged, fmt.Errorf("enter phase %s from %s: %w", next, previous.Phase, ErrInvalidTransition)
 	}
-	return phaseEntered, p.write(phaseRecord{Phase: next, Since: time.Now(), Condition: reason})
+	p.current = phaseRecord{Phase: next, Since: time.Now(), Condition: reason}
+	return phaseEntered, nil
 }
 
 func (p *phaseTracker) get() phaseRecord {
@@ -108,12 +119,10 @@ func (p *phaseTracker) writeError() error {
 	return p.writeErr
 }
 
-func (p *phaseTracker) write(r phaseRecord) error {
-	data, err := json.Marshal(r)
-	if err == nil {
-		err = durable.WriteFile(p.path, data, 0o600)
-		p.current = r
-	}
+func (p *phaseTracker) write() error {
+	err := durable.WriteJSON(p.path, p.get())
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	p.writeErr = err
 	if err != nil {
 		return fmt.Errorf("write phase: %w", err)

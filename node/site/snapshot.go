@@ -250,7 +250,7 @@ func (w *Watcher) isStale() bool {
 	})
 }
 
-// Decisions returns the ledger's view and its decoded state. Unlike Snapshot it never blocks, even on a hung disk.
+// Decisions returns the ledger's view and its decoded state. Unlike Snapshot it takes no lock.
 func (w *Watcher) Decisions() (decisions.View, roles.State, error) {
 	d := w.decode()
 	return d.view, d.state, d.err

@@ -42,13 +42,16 @@ type Store struct {
 	id      *identity.Identity
 	changed notify.Notifier
 
-	mu         sync.Mutex
-	facts      map[peer.ID]Fact
-	published  bool                                    // this process has called Publish
-	superseded int                                     // times that a received version of our fact was ahead of ours
-	conflicts  map[peer.ID]time.Time                   // when each conflict was last seen
-	statusOf   func(peer.ID) identity.MembershipStatus // if nil, every node is a member
-	dirty      bool                                    // other nodes' facts need flushing
+	// ownMu serialises changes of this node's fact, which wait for the disk. It is taken before mu.
+	ownMu      sync.Mutex
+	published  bool // this process has called Publish
+	superseded int  // times that a received version of our fact was ahead of ours
+
+	mu        sync.Mutex
+	facts     map[peer.ID]Fact
+	conflicts map[peer.ID]time.Time                   // when each conflict was last seen
+	statusOf  func(peer.ID) identity.MembershipStatus // if nil, every node is a member
+	dirty     bool                                    // other nodes' facts need flushing
 }
 
 // Open loads this node's fact and the cached facts of other nodes from dir, which it creates if necessary.
@@ -95,27 +98,28 @@ func (s *Store) Publish(body []byte) error {
 	if !json.Valid(body) {
 		return fmt.Errorf("publish fact: %w: body is not JSON", ErrInvalid)
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	own, ok := s.facts[s.id.ID()]
+	s.ownMu.Lock()
+	defer s.ownMu.Unlock()
+	own, ok := s.Get(s.id.ID())
 	s.published = true
 	if ok && bytes.Equal(own.Body, body) {
 		return nil
 	}
-	return s.publishLocked(own.Version+1, bytes.Clone(body))
+	return s.publish(own.Version+1, bytes.Clone(body))
 }
 
-func (s *Store) publishLocked(version uint64, body []byte) error {
+func (s *Store) publish(version uint64, body []byte) error {
 	fact := Fact{ID: s.id.ID(), Version: version, Body: body}
 	sig, err := s.id.Sign(factContext, fact.signedBytes())
 	if err != nil {
 		return fmt.Errorf("publish fact: %w", err)
 	}
 	fact.Signature = sig
-	return s.setOwnLocked(fact)
+	return s.setOwn(fact)
 }
 
-func (s *Store) setOwnLocked(fact Fact) error {
+// setOwn persists this node's fact, and then makes it visible. The caller holds ownMu.
+func (s *Store) setOwn(fact Fact) error {
 	raw, err := fact.MarshalBinary()
 	if err != nil {
 		return fmt.Errorf("publish fact: %w", err)
@@ -128,6 +132,8 @@ func (s *Store) setOwnLocked(fact Fact) error {
 	if err != nil {
 		return fmt.Errorf("publish fact: %w", err)
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.facts[fact.ID] = fact
 	s.changed.Notify()
 	return nil
@@ -225,9 +231,23 @@ func (s *Store) Merge(fact Fact) (newer bool, err error) {
 	if err := fact.Verify(); err != nil {
 		return false, fmt.Errorf("merge fact: %w", err)
 	}
+	fact.Body, fact.Signature = bytes.Clone(fact.Body), bytes.Clone(fact.Signature)
+	if fact.ID == s.id.ID() {
+		return s.mergeOwn(fact)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	stored, ok = s.facts[fact.ID]
+	if newer, err = s.checkNewerLocked(fact); newer {
+		s.facts[fact.ID] = fact
+		s.dirty = true
+		s.changed.Notify()
+	}
+	return newer, err
+}
+
+// checkNewerLocked reports whether fact should replace the stored one, and records a conflict with that.
+func (s *Store) checkNewerLocked(fact Fact) (bool, error) {
+	stored, ok := s.facts[fact.ID]
 	switch {
 	case ok && fact.Version < stored.Version:
 		return false, nil
@@ -239,29 +259,37 @@ func (s *Store) Merge(fact Fact) (newer bool, err error) {
 	case !ok && len(s.facts) >= MaxFacts:
 		return false, fmt.Errorf("merge fact of %s: %w", fact.ID, ErrTooMany)
 	}
-	fact.Body, fact.Signature = bytes.Clone(fact.Body), bytes.Clone(fact.Signature)
-	if fact.ID == s.id.ID() {
-		return true, s.handleNewerOwnLocked(stored, fact)
-	}
-	s.facts[fact.ID] = fact
-	s.dirty = true
-	s.changed.Notify()
 	return true, nil
 }
 
-// handleNewerOwnLocked handles a received version of our own fact that is ahead of ours.
-func (s *Store) handleNewerOwnLocked(stored, ahead Fact) error {
+func (s *Store) mergeOwn(fact Fact) (newer bool, err error) {
+	s.ownMu.Lock()
+	defer s.ownMu.Unlock()
+	s.mu.Lock()
+	stored := s.facts[fact.ID]
+	newer, err = s.checkNewerLocked(fact)
+	s.mu.Unlock()
+	if !newer {
+		return false, err
+	}
+	return true, s.handleNewerOwn(stored, fact)
+}
+
+// handleNewerOwn handles a received version of our own fact that is ahead of ours.
+func (s *Store) handleNewerOwn(stored, ahead Fact) error {
 	if !s.published {
-		return s.setOwnLocked(ahead)
+		return s.setOwn(ahead)
 	}
 	s.superseded++
 	if s.superseded > 1 {
 		// Record a conflict instead of publishing again. Otherwise two machines with the same key would keep
 		// overwriting each other's fact forever.
+		s.mu.Lock()
 		s.recordConflictLocked(ahead.ID)
-		return s.setOwnLocked(ahead)
+		s.mu.Unlock()
+		return s.setOwn(ahead)
 	}
-	return s.publishLocked(ahead.Version+1, stored.Body)
+	return s.publish(ahead.Version+1, stored.Body)
 }
 
 func (s *Store) recordConflictLocked(id peer.ID) {

@@ -49,6 +49,8 @@ const (
 type AuditLog struct {
 	dir string
 	log *slog.Logger
+	// writes keeps a hung disk from blocking the requests that would diagnose it.
+	writes durable.Queue
 
 	mu         sync.Mutex
 	day        string
@@ -78,12 +80,22 @@ func (l *AuditLog) WrapLocal(routes http.Handler) http.Handler {
 // hasCapacity reports whether the log has space for a change by this key. The caller must refuse a change that cannot
 // be logged.
 func (l *AuditLog) hasCapacity(key string) bool {
+	err := l.writes.Do(func() error { return l.checkCapacity(key) })
+	return !errors.Is(err, errNoCapacity) // a failed disk must not keep users from repairing the site
+}
+
+var errNoCapacity = errors.New("the audit log is full")
+
+func (l *AuditLog) checkCapacity(key string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := l.rotate(time.Now().UTC()); err != nil {
-		return true // a failed disk must not keep users from repairing the site
+		return err
 	}
-	return min(maxBytesPerUser-l.bytesByKey[key], maxFileSize-l.size) >= maxLineLength
+	if min(maxBytesPerUser-l.bytesByKey[key], maxFileSize-l.size) < maxLineLength {
+		return errNoCapacity
+	}
+	return nil
 }
 
 func (l *AuditLog) record(r *http.Request, caller *api.Caller, peer, outcome string) {
@@ -104,7 +116,11 @@ func (l *AuditLog) record(r *http.Request, caller *api.Caller, peer, outcome str
 }
 
 func (l *AuditLog) add(e api.AuditEntry, readOnly bool) {
-	if err := l.write(e, readOnly); err != nil { // a full disk loses the entry but does not fail the request
+	err := l.writes.Do(func() error { return l.write(e, readOnly) })
+	if readOnly && errors.Is(err, durable.ErrOverdue) {
+		return // most are duplicates
+	}
+	if err != nil { // a full disk loses the entry but does not fail the request
 		l.log.Warn("failed to write audit log entry", "peer", e.Peer,
 			"request", strings.Join([]string{e.User, e.Route, e.Target, e.Outcome}, " "), "error", err)
 	}
