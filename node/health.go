@@ -5,7 +5,6 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/helm"
-	"github.com/muster-edge/muster/k3s/upstream"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/checks"
 	"github.com/muster-edge/muster/p2p"
@@ -18,7 +17,8 @@ func (m *siteMember) healthControllers() []controller.Controller {
 	m.health = &checks.Monitor{
 		Env: m.env(), Site: m.watch, Wake: &a.loop.Peers, Generation: m.ledger.Site().Generation,
 		Application: m.application, Configuration: m.commands(),
-		Probers: map[api.CheckName]*checks.Prober{}, Addons: checks.NewProber(api.CheckAddons, addons),
+		Probers: map[api.CheckName]*checks.Prober{api.CheckDisks: a.diskProber},
+		Addons:  checks.NewProber(api.CheckAddons, addons),
 	}
 	for name, probe := range m.probes() {
 		m.health.Probers[name] = checks.NewProber(name, probe)
@@ -33,7 +33,6 @@ func (m *siteMember) healthControllers() []controller.Controller {
 func (m *siteMember) probes() map[api.CheckName]checks.Probe {
 	a := m.agent
 	status := nodeStatus{a.view}
-	disk := &checks.Disk{Host: a.opts.Hardware, Dirs: []string{a.opts.StateDir, upstream.DataDir, upstream.StorageDir}}
 	pods := &k3s.PodNetwork{}
 	custom := checks.Custom{Status: status}
 	if a.opts.Config.Stages().HasStage(stageCheck) {
@@ -41,8 +40,7 @@ func (m *siteMember) probes() map[api.CheckName]checks.Probe {
 	}
 	return map[api.CheckName]checks.Probe{
 		api.CheckNodes:       checks.Node{Status: status},
-		api.CheckDisks:       disk,
-		api.CheckHardware:    &checks.Hardware{Host: a.opts.Hardware, Disk: disk},
+		api.CheckHardware:    &checks.Hardware{Host: a.opts.Hardware, Disk: a.disk},
 		api.CheckLedger:      checks.Ledger{Replica: m.ledger},
 		api.CheckKubernetes:  checks.Kubernetes{K3s: a.distro},
 		api.CheckPodNetwork:  checks.PodNetwork{K3s: a.distro, Network: pods},

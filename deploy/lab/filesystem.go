@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/internal/process"
 	initramfs "github.com/muster-edge/muster/upgrade/boot"
 )
@@ -103,7 +104,7 @@ func (f filesystem) withRoot(use func(fd int, device string) error) error {
 	if err := unix.Fstat(fd, &stat); err != nil {
 		return fmt.Errorf("%s: %w", f.dir, err)
 	}
-	device := fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(stat.Dev), unix.Minor(stat.Dev))
+	device := host.BlockDevice(stat.Dev)
 	if !f.isAttachedTo(device) {
 		return fmt.Errorf("%s: %w", f.dir, errForeignFilesystem)
 	}

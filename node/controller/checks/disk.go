@@ -1,8 +1,10 @@
 package checks
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"slices"
 	"sync"
@@ -25,6 +27,13 @@ const (
 	volumeScanInterval = 10 * time.Minute
 	volumeScanTimeout  = 5 * time.Second
 
+	// reserveBytes are set aside on a disk of at least minReserveDisk bytes, and freed when it is full. That lets the
+	// ledger, Kubernetes and Helm accept the release that fixes it.
+	reserveBytes   = 128 << 20
+	minReserveDisk = 4 << 30
+	// hangTimeout is how long a write may take before the node leaves its duties to others.
+	hangTimeout = 20 * time.Second
+
 	// latencySamples is the number of writes that are measured. A single write may be slow only because another process
 	// kept the disk busy.
 	latencySamples = 20
@@ -33,7 +42,8 @@ const (
 	slowWriteThreshold = 200 * time.Millisecond
 )
 
-// Disk passes if each file system with the node's data completes a synced write, and has room.
+// Disk passes if each file system with the node's data completes a synced write, and has room. It is the agent's only
+// write probe. Its other methods are safe for concurrent use, and never wait for the disk.
 type Disk struct {
 	Host Host
 	// Dirs are the agent's state directory, and then K3s's directories, which need not exist.
@@ -45,6 +55,15 @@ type Disk struct {
 
 	mu        sync.Mutex
 	latencies []time.Duration // the most recent ones
+	pending   pendingWrite
+	stateErr  error // of the last write to the state directory
+}
+
+// pendingWrite is the probe's write in progress, or zero.
+type pendingWrite struct {
+	dir    string
+	device uint64
+	since  time.Time
 }
 
 // Probe implements [Probe].
@@ -58,18 +77,70 @@ func (d *Disk) Probe(ctx context.Context, _ *site.Snapshot) health.Result {
 		if isProbed || (i > 0 && errors.Is(err, fs.ErrNotExist)) {
 			continue
 		}
-		if err != nil {
-			return health.ResultOf(WriteFailure(err))
-		}
-		elapsed, err := d.Host.SyncWrite(dir)
-		latency = max(latency, elapsed)
+		causes = append(causes, WriteFailure(err))
 		filling := d.checkRoom(ctx, dir, usage)
+		elapsed, err := d.write(dir, usage, filling.IsZero())
+		latency = max(latency, elapsed)
 		isFilling[usage.Device] = !filling.IsZero()
 		causes = append(causes, filling, WriteFailure(err))
 	}
 	d.isFilling = isFilling
 	d.addLatency(latency)
 	return health.ResultOf(causes...)
+}
+
+func (d *Disk) write(dir string, u Usage, hasRoom bool) (time.Duration, error) {
+	d.mu.Lock()
+	d.pending = pendingWrite{dir, u.Device, time.Now()}
+	d.mu.Unlock()
+	elapsed, err := d.Host.SyncWrite(dir)
+	// Reserving is best effort, because not every file system can preallocate.
+	switch {
+	case u.IsExhausted:
+		_ = d.Host.Reserve(dir, 0)
+		err = cmp.Or(err, fmt.Errorf("%s: %w", dir, syscall.ENOSPC)) // overwriting a block needs no space
+	case hasRoom && u.Bytes >= minReserveDisk:
+		_ = d.Host.Reserve(dir, reserveBytes)
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.pending = pendingWrite{}
+	if dir == d.Dirs[0] {
+		d.stateErr = err
+	}
+	return elapsed, err
+}
+
+// PendingWrite returns the device to which the probe is writing, and since when. since is zero between writes.
+func (d *Disk) PendingWrite() (device uint64, since time.Time) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.pending.device, d.pending.since
+}
+
+// IsHung reports whether a write to the state directory is overdue.
+func (d *Disk) IsHung() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.pending.dir == d.Dirs[0] && time.Since(d.pending.since) >= hangTimeout
+}
+
+// Err returns the result of the last write to the state directory.
+func (d *Disk) Err() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.stateErr
+}
+
+// Blockage returns a condition while the state directory's disk hangs or is full.
+func (d *Disk) Blockage() condition.Condition {
+	if d.IsHung() {
+		return condition.DiskUnresponsive.New("timeout", hangTimeout)
+	}
+	if err := d.Err(); errors.Is(err, syscall.ENOSPC) {
+		return WriteFailure(err)
+	}
+	return condition.Condition{}
 }
 
 func (d *Disk) checkRoom(ctx context.Context, dir string, u Usage) condition.Condition {

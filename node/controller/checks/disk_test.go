@@ -93,3 +93,33 @@ esac
 	hardware := &Hardware{Host: &fakeHost{failing: Linux{}.FailingDisks(t.Context())}, Disk: &Disk{}}
 	require.Equal(t, condition.DiskFailing.New("device", "/dev/nvme0").List(), hardware.Probe(t.Context(), &site.Snapshot{}).Causes)
 }
+
+func TestDisk_FreesItsReserveOnlyWhenFull(t *testing.T) {
+	host := &fakeHost{}
+	disk := &Disk{Host: host, Dirs: []string{"/state"}}
+	reservedWith := func(free uint64) int64 {
+		host.usage = Usage{Bytes: 100 << 30, FreeBytes: free << 30, IsExhausted: free == 0}
+		disk.Probe(t.Context(), nil)
+		return host.reserved
+	}
+	require.Positive(t, reservedWith(50))
+	require.Positive(t, reservedWith(1))
+	require.Zero(t, reservedWith(0))
+	require.Equal(t, condition.DiskFull, disk.Blockage().Code)
+	require.Zero(t, reservedWith(1))
+	require.Positive(t, reservedWith(50))
+	require.Zero(t, disk.Blockage())
+}
+
+func TestDisk_IsHungWhileAWriteIsOverdue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := &Disk{Host: &fakeHost{delay: time.Minute}, Dirs: []string{"/state"}}
+		go disk.Probe(t.Context(), nil)
+		time.Sleep(hangTimeout - time.Second)
+		require.False(t, disk.IsHung())
+		time.Sleep(time.Second)
+		require.True(t, disk.IsHung())
+		time.Sleep(time.Minute)
+		require.False(t, disk.IsHung())
+	})
+}

@@ -23,12 +23,16 @@ type Usage struct {
 	Device             uint64
 	Bytes, FreeBytes   uint64
 	Inodes, FreeInodes uint64
+	// IsExhausted means that not even root has room.
+	IsExhausted bool
 }
 
 // Host measures the machine. [Linux] implements it.
 type Host interface {
 	// SyncWrite writes one block in dir, as etcd does for each change, and returns how long that took to sync.
 	SyncWrite(dir string) (time.Duration, error)
+	// Reserve keeps this many bytes allocated in dir, after a SyncWrite there. With 0 it frees them.
+	Reserve(dir string, bytes int64) error
 	Usage(dir string) (Usage, error)
 	// LargestVolume describes the largest local volume that it finds before ctx is done.
 	LargestVolume(ctx context.Context) string
@@ -50,6 +54,8 @@ func (Linux) Memory() (total, free uint64) { return host.Memory("/") }
 // Uptime implements [Host].
 func (Linux) Uptime() (time.Duration, error) { return host.Uptime() }
 
+const probeSize = 4 << 10 // bytes
+
 // SyncWrite implements [Host]. It overwrites one file, because creating another costs several blocks of the journal.
 func (Linux) SyncWrite(dir string) (elapsed time.Duration, err error) {
 	f, err := os.OpenFile(filepath.Join(dir, k3s.DiskProbeFile), os.O_CREATE|os.O_WRONLY|unix.O_NOFOLLOW|unix.O_DSYNC, 0o600)
@@ -58,10 +64,28 @@ func (Linux) SyncWrite(dir string) (elapsed time.Duration, err error) {
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	start := time.Now()
-	if _, err = f.Write(make([]byte, 4<<10)); err != nil {
+	if _, err = f.Write(make([]byte, probeSize)); err != nil {
 		return 0, err
 	}
 	return time.Since(start), nil
+}
+
+// Reserve implements [Host]. The blocks lie beyond the end of the probe's file, so they are never written or copied.
+func (Linux) Reserve(dir string, bytes int64) error {
+	fd, err := unix.Open(filepath.Join(dir, k3s.DiskProbeFile), unix.O_WRONLY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	if bytes == 0 {
+		return unix.Ftruncate(fd, probeSize)
+	}
+	const blockSize = 512 // stat(2)
+	var file unix.Stat_t
+	if err := unix.Fstat(fd, &file); err != nil || file.Blocks*blockSize >= bytes {
+		return err
+	}
+	return unix.Fallocate(fd, unix.FALLOC_FL_KEEP_SIZE, 0, bytes)
 }
 
 // Usage implements [Host].
@@ -74,6 +98,7 @@ func (Linux) Usage(dir string) (Usage, error) {
 	size := uint64(disk.Bsize)
 	return Usage{
 		Device: file.Dev, Bytes: disk.Blocks * size, FreeBytes: disk.Bavail * size, Inodes: disk.Files, FreeInodes: disk.Ffree,
+		IsExhausted: disk.Bavail*size < 1<<20 && disk.Bfree*size < 32<<20, // ext4 keeps up to 16 MiB for itself
 	}, nil
 }
 

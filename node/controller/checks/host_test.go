@@ -21,15 +21,27 @@ type fakeHost struct {
 	log     string
 	booted  time.Time
 	err     error
+
+	reserved int64
+	delay    time.Duration // of SyncWrite
 }
 
-func (h *fakeHost) Usage(string) (Usage, error)             { return h.usage, nil }
-func (h *fakeHost) LargestVolume(context.Context) string    { return "shop/db" }
-func (h *fakeHost) FailingDisks(context.Context) []string   { return h.failing }
-func (h *fakeHost) SyncWrite(string) (time.Duration, error) { return h.latency, h.err }
-func (h *fakeHost) Memory() (total, free uint64)            { return 906 << 20, h.free }
-func (h *fakeHost) KernelLog() ([]byte, error)              { return []byte(h.log), h.err }
-func (h *fakeHost) Uptime() (time.Duration, error)          { return time.Since(h.booted), nil }
+func (h *fakeHost) Reserve(_ string, bytes int64) error {
+	h.reserved = bytes
+	return nil
+}
+
+func (h *fakeHost) SyncWrite(string) (time.Duration, error) {
+	time.Sleep(h.delay)
+	return h.latency, h.err
+}
+
+func (h *fakeHost) Usage(string) (Usage, error)           { return h.usage, nil }
+func (h *fakeHost) LargestVolume(context.Context) string  { return "shop/db" }
+func (h *fakeHost) FailingDisks(context.Context) []string { return h.failing }
+func (h *fakeHost) Memory() (total, free uint64)          { return 906 << 20, h.free }
+func (h *fakeHost) KernelLog() ([]byte, error)            { return []byte(h.log), h.err }
+func (h *fakeHost) Uptime() (time.Duration, error)        { return time.Since(h.booted), nil }
 
 func reconcile(t *testing.T, c controller.Controller, s *site.Snapshot) condition.List {
 	t.Helper()

@@ -79,8 +79,10 @@ func (*Monitor) Info() controller.Info {
 // Run runs the probes until ctx is cancelled.
 func (m *Monitor) Run(ctx context.Context) {
 	var running sync.WaitGroup
-	for _, p := range m.Probers {
-		running.Go(func() { p.run(ctx, m.Site, m.Wake) })
+	for name, p := range m.Probers {
+		if name != api.CheckDisks { // the agent runs that one, also outside a site
+			running.Go(func() { p.run(ctx, m.Site, m.Wake) })
+		}
 	}
 	m.Addons.run(ctx, m.Site, m.Wake)
 	running.Wait()

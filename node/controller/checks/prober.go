@@ -63,12 +63,19 @@ func (p *Prober) trigger() {
 	}
 }
 
+// RunOnMachine runs a probe that needs no site, until ctx is cancelled. The probe gets a nil snapshot.
+func (p *Prober) RunOnMachine(ctx context.Context, changed Notifier) { p.run(ctx, nil, changed) }
+
 // run probes until ctx is cancelled and the current probe has returned.
 func (p *Prober) run(ctx context.Context, source controller.SnapshotSource, changed Notifier) {
 	var announced api.CheckState
 	for {
 		pause := time.Second
-		if s, _ := source.Snapshot(); s.IsFounded() { // an unreadable record fails the check of the node
+		var s *site.Snapshot
+		if source != nil {
+			s, _ = source.Snapshot() // an unreadable record fails the check of the node
+		}
+		if source == nil || s.IsFounded() {
 			before := p.Result().State
 			p.probeOnce(ctx, s)
 			if state := p.Result().State; state != announced || state != before {

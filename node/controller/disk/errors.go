@@ -10,27 +10,47 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 )
 
-// minRebootInterval is the minimum time between two reboots for disk errors, which recur on a worn disk.
-const minRebootInterval = 24 * time.Hour
+const (
+	// minRebootInterval is the minimum time between two reboots for disk errors, which recur on a worn disk.
+	minRebootInterval = 24 * time.Hour
+	// hangTimeout is how long a disk must complete no write at all before the machine reboots.
+	hangTimeout = 5 * time.Minute
+	// minHangUptime limits the reboots for a hung disk, on which they cannot be recorded.
+	minHangUptime = time.Hour
+)
 
-// writeProbeInterval is the time between two tests of whether the disk is writable. Each costs a write.
-const writeProbeInterval = time.Minute
-
-// ErrorMonitor reboots the machine after an error in the file system that holds the agent's state.
+// ErrorMonitor reboots the machine after an error in the file system that holds the agent's state, or if a disk hangs.
 type ErrorMonitor struct {
 	controller.Env
 
 	StateDir, OEMDir string
 	Host             Host
+	Probe            Probe
+	Image            interface{ Verdict() api.Verdict }
 
-	lastProbe time.Time
-	failed    bool
+	progress   progress
+	progressAt time.Time
+}
+
+// progress stays the same for as long as a disk hangs.
+type progress struct {
+	pendingSince time.Time
+	bytesWritten uint64
+}
+
+// Probe writes to the disks; *checks.Disk implements it.
+type Probe interface {
+	// Err returns the result of the last write to the state directory.
+	Err() error
+	// PendingWrite returns a zero time unless a write is in progress.
+	PendingWrite() (device uint64, since time.Time)
 }
 
 // Host reboots the machine.
@@ -39,31 +59,27 @@ type Host interface {
 	// ForceReboot reboots without running a program, which would be read from the failed disk.
 	ForceReboot() error
 	Uptime() (time.Duration, error)
+	// BytesWritten counts the completed writes of a block device. It fails for other devices.
+	BytesWritten(device uint64) (uint64, error)
 }
 
 // Info implements [controller.Controller].
 func (*ErrorMonitor) Info() controller.Info {
 	return controller.Info{
-		Name: "disk-errors", Scope: controller.Machine, Period: writeProbeInterval,
-		Description: "Reboots the machine to repair a file system that has become read-only after an error.",
+		Name: "disk-errors", Scope: controller.Machine, Period: 30 * time.Second,
+		Description: "Reboots the machine if a disk hangs, or a file system has become read-only after an error.",
 	}
 }
 
-// Reconcile tests whether the disk is writable. After an error, ext4 rejects writes and otherwise looks normal;
+// Reconcile acts on the probe's last write. After an error, ext4 rejects writes and otherwise looks normal;
 // muster-init repairs it at boot (package upgrade/boot). The reboot takes no lease: without its disk, the node cannot
 // request one.
 func (m *ErrorMonitor) Reconcile(ctx context.Context, _ *site.Snapshot) (condition.List, error) {
-	if !m.failed && time.Since(m.lastProbe) < writeProbeInterval {
-		return nil, nil
+	if m.hasHung() {
+		return nil, m.rebootHung()
 	}
-	m.lastProbe = time.Now()
-	probe, err := os.CreateTemp(m.StateDir, "probe-")
-	if err == nil {
-		err = errors.Join(probe.Close(), os.Remove(probe.Name()))
-	}
-	// A full disk is not a failed one.
-	m.failed = errors.Is(err, unix.EROFS) || errors.Is(err, unix.EIO)
-	if !m.failed {
+	err := m.Probe.Err()
+	if !errors.Is(err, unix.EROFS) && !errors.Is(err, unix.EIO) { // a full disk is not a failed one
 		return nil, nil
 	}
 	marker := filepath.Join(m.OEMDir, "muster", "disk-restart") // on another file system
@@ -89,4 +105,29 @@ func (m *ErrorMonitor) Reconcile(ctx context.Context, _ *site.Snapshot) (conditi
 		return nil, errors.Join(err, os.Remove(marker))
 	}
 	return condition.FilesystemFailed.New("path", m.StateDir).List(), nil
+}
+
+// hasHung reports whether neither the probe's write nor any other has completed for hangTimeout. On a slow disk, the
+// probe can wait that long behind others. A network file system never counts, because a reboot does not fix its server.
+func (m *ErrorMonitor) hasHung() bool {
+	device, since := m.Probe.PendingWrite()
+	if since.IsZero() {
+		return false
+	}
+	written, err := m.Host.BytesWritten(device)
+	if now := (progress{since, written}); err != nil || now != m.progress {
+		m.progress = now
+		m.progressAt = time.Now()
+	}
+	return time.Since(m.progressAt) >= hangTimeout
+}
+
+// rebootHung neither logs nor shuts down, because both may wait for the disk. It leaves an image on trial alone, whose
+// boot attempts it would use up.
+func (m *ErrorMonitor) rebootHung() error {
+	up, err := m.Host.Uptime()
+	if err != nil || up < minHangUptime || m.Image.Verdict() != api.VerdictGood {
+		return err
+	}
+	return m.Host.ForceReboot()
 }

@@ -5,7 +5,14 @@ import (
 	"os"
 	"strconv"
 	"strings"
+
+	"golang.org/x/sys/unix"
 )
+
+// BlockDevice returns the directory in sysfs for a device number of stat(2). It exists only for a block device.
+func BlockDevice(number uint64) string {
+	return fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(number), unix.Minor(number))
+}
 
 // BytesWritten returns the size of the writes that a block device has completed. device is its directory in sysfs.
 func BytesWritten(device string) (uint64, error) {
