@@ -191,6 +191,8 @@ type State struct {
 	Unready condition.Condition
 	// Degraded describes a problem that does not keep the node from being Ready.
 	Degraded condition.Condition
+	// HasDiskPressure is set while the kubelet evicts pods for lack of disk space.
+	HasDiskPressure bool
 }
 
 // Conditions returns Unready and Degraded, if they are set.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/url"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -89,6 +90,12 @@ func (n node) checkPressure(name string) condition.Condition {
 		}
 	}
 	return condition.Condition{}
+}
+
+func (n node) hasDiskPressure() bool {
+	return slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
+		return c.Type == corev1.NodeDiskPressure && c.Status == corev1.ConditionTrue
+	})
 }
 
 // Taints that Kubernetes sets. Users' taints have other names and are intentional.

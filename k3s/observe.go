@@ -86,6 +86,7 @@ func (o *observer) observe(ctx context.Context, role Role, name string) State {
 		return s
 	}
 	s.NodeReady = true
+	s.HasDiskPressure = o.node.hasDiskPressure()
 	o.podsReported = o.podsReported || hasReportedPods(ctx, o.root, client, name)
 	s.Degraded = condition.First(
 		o.node.checkPressure(name), checkClockSkew(client.ClockSkew()), o.limits.check(o.root, role, o.node, name))

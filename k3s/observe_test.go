@@ -84,7 +84,10 @@ func TestObserver_ReportsNodeState(t *testing.T) {
 		"disk pressure": {
 			Agent, nil, serve(`{"status":{"conditions":[
 				{"type":"DiskPressure","status":"True","message":"kubelet has disk pressure"},{"type":"Ready","status":"True"}]}}`),
-			State{NodeReady: true, Degraded: condition.KubeNodePressure.New("name", "muster-2", "reason", "kubelet has disk pressure")},
+			State{
+				NodeReady: true, HasDiskPressure: true,
+				Degraded: condition.KubeNodePressure.New("name", "muster-2", "reason", "kubelet has disk pressure"),
+			},
 		},
 		"clock": {
 			Agent, nil, func(w http.ResponseWriter, r *http.Request) {

@@ -47,6 +47,7 @@ func (s *siteState) observation(ctx context.Context) assessment.Observation {
 		input.StartError = attempt.Err
 	}
 	o := a.bootAssessor.BuildObservation(ctx, input)
+	o.DiskBlockage = a.disk.Blockage()
 	o.Failures = m.health.Failures(snapshot)
 	return o
 }

@@ -55,6 +55,8 @@ type assessor struct {
 	// excused is the time that the node has waited for a site that is down, or for disk space, since it was last
 	// unhealthy.
 	excused time.Duration
+	// paused is the time for which the disk has kept the node from being healthy.
+	paused time.Duration
 }
 
 // result is the state of a trial after an observation.
@@ -76,6 +78,10 @@ func (a *assessor) assess(p policy, now time.Duration, o Observation) result {
 	if health == Inconclusive && p.inconclusiveFails {
 		health = Unhealthy
 	}
+	if health == Unhealthy && o.isExcusedByDisk() {
+		health, reason = Inconclusive, o.DiskBlockage
+		a.paused += now - a.observedAt
+	}
 	a.advance(now, health, o)
 
 	deadline, used := p.deadline, a.unhealthy
@@ -83,7 +89,7 @@ func (a *assessor) assess(p policy, now time.Duration, o Observation) result {
 		deadline = max(deadline, p.dnsDeadline)
 	}
 	if p.sinceStart {
-		used = now
+		used = now - a.paused
 	}
 	// The image may not be at fault, but the machine is usable with the previous one.
 	previousWorks := o.Isolated || o.NoBackupSpace

@@ -95,7 +95,8 @@ func (a *ConfigAssessor) Reconcile(ctx context.Context, _ *site.Snapshot) (condi
 	case r.verdict == api.VerdictUndecided:
 		return r.explain(condition.ConfigOnTrial.New()), nil
 	case t.Reconciles && !a.reconciled:
-		a.reconciled, a.assessor = true, assessor{} // the node must be healthy after the stage, too
+		a.reconciled = true
+		a.assessor = assessor{paused: a.assessor.paused, observedAt: elapsed} // it must be healthy after the stage, too
 		return nil, a.Host.ReconcileStage(ctx)
 	}
 	return nil, a.commit(t)
@@ -110,22 +111,32 @@ func (a *ConfigAssessor) observe(ctx context.Context, before trial.Options) Obse
 	o.Failures = slices.DeleteFunc(o.Failures, func(f health.Failure) bool {
 		return !slices.Contains(before.Passing, string(f.Check))
 	})
-	o = a.Check.Apply(ctx, o)
-	if health, _ := o.Health(); health != Healthy {
+	// The checks need pods. Waiting for those would hold up the next configuration, which may free the disk.
+	if !o.HasDiskPressure {
+		o = a.Check.Apply(ctx, o)
+	}
+	if health, _ := o.Health(); health != Healthy && !o.isExcusedByDisk() {
 		return o
 	}
-	if before.Resolves && !a.Node.ProbeDNS(ctx) {
-		o.FailedCheck = condition.ConfigBrokeDNS.New()
-	} else {
-		o.FailedCheck = lostConnectivity(before, a.Node.PeerReachability())
-	}
-	if len(before.Relays) > 0 && !a.Node.ReachesRelay(before.Relays) {
-		o.FailedCheck = condition.First(o.FailedCheck, condition.ConfigLostRelays.New())
+	if lost := a.checkNetwork(ctx, before); !lost.IsZero() {
+		o.FailedCheck = lost
+		o.DiskBlockage = condition.Condition{}
 	}
 	if o.NodeReady {
 		o.FailedCheck = condition.First(o.FailedCheck, o.NodeOutdated)
 	}
 	return o
+}
+
+func (a *ConfigAssessor) checkNetwork(ctx context.Context, before trial.Options) condition.Condition {
+	if before.Resolves && !a.Node.ProbeDNS(ctx) {
+		return condition.ConfigBrokeDNS.New()
+	}
+	lost := lostConnectivity(before, a.Node.PeerReachability())
+	if len(before.Relays) > 0 && !a.Node.ReachesRelay(before.Relays) {
+		return condition.First(lost, condition.ConfigLostRelays.New())
+	}
+	return lost
 }
 
 // lostConnectivity returns a condition if this node has lost connectivity since the trial began. paths reports for each

@@ -47,6 +47,10 @@ type Observation struct {
 	// Waiting is what the K3s driver reports.
 	Waiting condition.Condition
 
+	// DiskBlockage is set while the disk hangs or is full, and HasDiskPressure while the kubelet evicts pods.
+	DiskBlockage    condition.Condition
+	HasDiskPressure bool
+
 	// EtcdFull is set while etcd is full and rejects writes, which can keep K3s from starting.
 	EtcdFull bool
 	// Masters is the number of masters, including this node. ExternalDB is set if they use an external datastore.
@@ -124,6 +128,13 @@ func (o Observation) nodeHealth() (Health, condition.Condition) {
 		return Inconclusive, o.Waiting
 	}
 	return Inconclusive, condition.ComponentNotReady.New()
+}
+
+// isExcusedByDisk reports whether the disk can explain a failure. It cannot explain one of the network, after which
+// nobody could reach the node to free the disk.
+func (o Observation) isExcusedByDisk() bool {
+	hasLostNetwork := o.NoNIC || o.Isolated || !o.DNSFailure.IsZero()
+	return !o.DiskBlockage.IsZero() && !hasLostNetwork
 }
 
 func (o Observation) needsK3s() bool { return o.Member && o.Kubernetes && o.Role != roles.None }

@@ -45,6 +45,10 @@ func (c *HealthCheck) Apply(ctx context.Context, o Observation) Observation {
 	if len(o.Failures) == 0 {
 		o.FailedCheck = c.Run(ctx)
 	}
+	if o.HasDiskPressure {
+		o.PendingCheck = condition.First(o.FailedCheck, o.PendingCheck)
+		o.FailedCheck = condition.Condition{}
+	}
 	return o
 }
 

@@ -63,6 +63,7 @@ func (a *BootAssessor) BuildObservation(ctx context.Context, in HealthInput) Obs
 		rollout.MachineProgress(s.Rollout(time.Now()), string(s.Self)).Step == rollout.CatchingUp
 	o.Serving, o.NodeReady, o.Waiting = in.K3s.Serving, in.K3s.NodeReady, in.K3s.Unready
 	o.NodeOutdated = in.NodeOutdated
+	o.HasDiskPressure = in.K3s.HasDiskPressure
 	o.Running = in.K3s.Running && !in.K3s.CrashLooping // it will crash again within seconds
 	o.Kubelet = o.NodeReady || (o.Running && k3s.ProbeKubelet(ctx) == nil)
 	if o.Running && !o.Kubelet && o.BlockedReason.IsZero() {
