@@ -47,7 +47,7 @@ func (a *Agent) openHost() error {
 		return errors.Join(err, host.Close())
 	}
 	a.ledgerConfig = ledger.Config{
-		Dir: a.path("ledger"), Identity: a.identity, Host: host, Log: a.log,
+		Dir: a.path("ledger"), Identity: a.identity, Host: host, Log: a.log, IsDiskHung: a.disk.IsHung,
 		CheckJoin: a.sites.CheckJoin, SSHKeys: (&adminKeys{config: a.configReader}).current,
 	}
 	a.host = host

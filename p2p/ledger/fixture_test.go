@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -41,6 +42,8 @@ type testNode struct {
 	host     *memnet.Host
 	*Ledger
 	configure func(*Config)
+
+	isDiskHung atomic.Bool
 }
 
 func newIdentity(t testing.TB, name string) (*identity.Identity, string) {
@@ -134,7 +137,7 @@ func (n *testNode) config() Config {
 	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level}))
 	c := Config{
 		Dir: n.dir, Identity: n.identity, Host: n.host, Log: log.With("node", identity.ShortID(n.identity.ID())),
-		Timing: n.site.timing,
+		Timing: n.site.timing, IsDiskHung: n.isDiskHung.Load,
 	}
 	if n.configure != nil {
 		n.configure(&c)

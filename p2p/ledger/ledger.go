@@ -58,6 +58,9 @@ type Config struct {
 	// the first copy of the ledger, because any pending machine can claim to belong to the site.
 	AdmittedBy peer.ID
 
+	// IsDiskHung reports whether this node should leave the decisions to the other masters. It may be nil.
+	IsDiskHung func() bool
+
 	// SSHKeys returns the keys in this node's configuration that may confirm a recovery. It may be nil.
 	SSHKeys func() []ssh.PublicKey
 

@@ -174,6 +174,7 @@ func (n *raftNode) open(m meta) error {
 		Timing:         n.cfg.Timing.Timing,
 		Log:            n.cfg.Log,
 		Changed:        n.changed.Notify,
+		IsDiskHung:     n.cfg.IsDiskHung,
 		Genesis:        func() ([]byte, error) { return n.genesisCommand(m.Genesis) },
 	})
 	if err != nil {

@@ -36,6 +36,8 @@ type Status struct {
 	Yielded bool
 	// WriteErr is the error that prevents writing the replica or the Raft term.
 	WriteErr error
+	// IsDiskHung is the result of [Config.IsDiskHung].
+	IsDiskHung bool
 }
 
 // Status returns the locally known status, without contacting any peer.
@@ -49,6 +51,7 @@ func (l *Ledger) Status() Status {
 	}
 	_, s.HasQuorum = l.Coordinator()
 	l.fillStatus(&s)
+	s.IsDiskHung = l.cfg.IsDiskHung != nil && l.cfg.IsDiskHung()
 	s.Superseded = max(l.surveyor.superseded.Load(), l.raftNode.superseded)
 	s.Yielded = l.raftNode.superseded > 0
 	if v := l.currentVoter(); v != nil {

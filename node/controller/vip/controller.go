@@ -93,7 +93,11 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 		in.target, linkErr = c.link.observe(c.Kernel, address)
 		in.fitness = fitnessOf(s, linkErr == nil, c.link.isFlapping())
 		own, _ := s.Facts(s.Self)
-		in.abstains = own.Conflict || c.Replica.Status().Yielded
+		replica := c.Replica.Status()
+		in.abstains = own.Conflict || replica.Yielded
+		if replica.IsDiskHung {
+			in.fitness.Service = min(in.fitness.Service, lease.ServiceNone)
+		}
 	}
 	o := c.exchange(in)
 	c.recordMove(o.assigned)

@@ -58,6 +58,9 @@ type Replica struct {
 	changed *notify.Notifier
 	current atomic.Pointer[decisions.View]
 
+	errMu       sync.Mutex
+	reportedErr error // see Err
+
 	mu          sync.Mutex
 	state       *decisions.State
 	log         *os.File
@@ -127,11 +130,16 @@ func (r *Replica) Close() error {
 
 func (r *Replica) View() decisions.View { return *r.current.Load() }
 
-// Err returns the error that prevents the replica from being written, if any.
+// Err returns the error that prevents the replica from being written, if any. It does not wait for a write in progress,
+// but then repeats its previous result.
 func (r *Replica) Err() error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.writeErr
+	r.errMu.Lock()
+	defer r.errMu.Unlock()
+	if r.mu.TryLock() {
+		r.reportedErr = r.writeErr
+		r.mu.Unlock()
+	}
+	return r.reportedErr
 }
 
 // Retry retries a failed write without waiting for the next command.

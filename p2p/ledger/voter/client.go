@@ -12,7 +12,8 @@ import (
 // client wraps Raft and tracks its outstanding requests.
 type client struct {
 	*raft.Raft
-	inFlight sync.WaitGroup
+	isDiskHung func() bool // see Config
+	inFlight   sync.WaitGroup
 
 	mu     sync.Mutex
 	closed bool // no new requests are accepted
@@ -44,7 +45,12 @@ func (c *client) apply(command []byte, timeout time.Duration) (decisions.Result,
 	return r, nil
 }
 
-func (c *client) isLeader() bool { return c.State() == raft.Leader }
+func (c *client) isLeader() bool { return c.State() == raft.Leader && !c.standsAside() }
+
+// standsAside reports whether Raft's state is stale, because it waits for the disk while the other voters go on.
+func (c *client) standsAside() bool {
+	return c.isDiskHung != nil && c.isDiskHung() && len(c.servers()) > 1
+}
 
 // servers returns the Raft configuration.
 func (c *client) servers() []raft.Server {

@@ -124,7 +124,7 @@ func (l *leadership) watch(ctx context.Context, changed func()) {
 const establishRetries = 6
 
 func (l *leadership) establish(ctx context.Context) {
-	for l.raft.isLeader() && ctx.Err() == nil {
+	for l.raft.State() == raft.Leader && ctx.Err() == nil {
 		term := l.raft.CurrentTerm()
 		_, err := doRequest(l.raft, func() raft.Future { return l.raft.Barrier(l.timing.RPCTimeout) })
 		if err == nil {

@@ -47,10 +47,11 @@ type Host interface {
 // streamLayer implements raft.StreamLayer over mesh streams. Addresses are peer IDs, so they survive changes of IP
 // address.
 type streamLayer struct {
-	host      Host
-	proto     protocol.ID
-	hello     func() hello
-	isAllowed func(peer.ID) bool // whether a member may open Raft streams
+	host       Host
+	proto      protocol.ID
+	hello      func() hello
+	isAllowed  func(peer.ID) bool // whether a member may open Raft streams
+	isDiskHung func() bool        // see Config
 
 	accepted chan net.Conn
 	done     chan struct{}
@@ -210,6 +211,9 @@ type streamConn struct {
 }
 
 func (c *streamConn) exchange(local hello) (hello, error) {
+	if err := c.layer.checkDisk(); err != nil {
+		return hello{}, err
+	}
 	if err := c.SetDeadline(time.Now().Add(helloTimeout)); err != nil {
 		return hello{}, err
 	}
@@ -234,8 +238,22 @@ func readHello(r *bufio.Reader) (hello, error) {
 	return h, nil
 }
 
-func (c *streamConn) Read(p []byte) (int, error)  { return c.in.Read(p) }
-func (c *streamConn) Write(p []byte) (int, error) { return c.out.Write(p) }
+func (c *streamConn) Read(p []byte) (int, error) { return c.in.Read(p) }
+
+// Write fails while the disk hangs, which ends the connection at the next request or response.
+func (c *streamConn) Write(p []byte) (int, error) {
+	if err := c.layer.checkDisk(); err != nil {
+		return 0, err
+	}
+	return c.out.Write(p)
+}
+
+func (l *streamLayer) checkDisk() error {
+	if l.isDiskHung != nil && l.isDiskHung() {
+		return errors.New("this node's disk hangs")
+	}
+	return nil
+}
 
 // Close closes both directions. Raft closes a connection only when it no longer needs it.
 func (c *streamConn) Close() error {

@@ -73,6 +73,10 @@ type Config struct {
 	Log            *slog.Logger
 	Changed        func() // called when the leader or its contacts change; must not block
 
+	// IsDiskHung makes the voter act as if it were partitioned. It may be nil, and must not block. Raft's heartbeats need
+	// no disk, so the others would never replace it as leader, or let the tiebreaker stand in (hashicorp/raft#503).
+	IsDiskHung func() bool
+
 	// Genesis returns the site's first command, or nil if it is already committed.
 	Genesis func() ([]byte, error)
 }
@@ -106,6 +110,7 @@ func Open(cfg Config) (_ *Voter, err error) {
 		_, known := findServer(v.Servers(), id)
 		return known || cfg.IsMaster(id)
 	})
+	v.layer.isDiskHung = cfg.IsDiskHung
 	v.transport = newTransport(raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream:  v.layer,
 		MaxPool: 2, // one for heartbeats, one for entries
@@ -135,7 +140,7 @@ func Open(cfg Config) (_ *Voter, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("start Raft in %s: %w", dir, err)
 	}
-	v.raft = &client{Raft: r}
+	v.raft = &client{Raft: r, isDiskHung: cfg.IsDiskHung}
 	v.transport.raft.Store(v.raft)
 	v.leadership = &leadership{raft: v.raft, genesis: cfg.Genesis, timing: cfg.Timing, log: cfg.Log}
 	close(v.ready)
@@ -188,6 +193,9 @@ func (v *Voter) Err() error { return v.stable.Err() }
 
 // Coordinator returns the leader that this voter knows.
 func (v *Voter) Coordinator() (peer.ID, bool) {
+	if v.raft.standsAside() {
+		return "", false
+	}
 	_, id := v.raft.LeaderWithID()
 	return PeerOf(id)
 }
