@@ -2,6 +2,7 @@ package api_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -161,16 +162,27 @@ func TestFaults_PutFailedChecksBeforeInterruptedOnes(t *testing.T) {
 func TestFaults_ShowEachCauseOnce(t *testing.T) {
 	definitions := rapid.SampledFrom(condition.Definitions())
 	rapid.Check(t, func(t *rapid.T) {
-		s, shown := api.Status{Health: apitest.Health()}, 0
-		all := rapid.SliceOfN(definitions, 0, 60).Draw(t, "causes")
-		for i, d := range all {
+		s := api.Status{Health: apitest.Health()}
+		var all condition.List
+		for i, d := range rapid.SliceOfN(definitions, 0, 60).Draw(t, "causes") {
 			c := condition.Condition{Code: d.Code, Node: fmt.Sprint(i % 2), Args: map[string]string{"n": fmt.Sprint(i)}}
 			check := &s.Health.Checks[i%len(api.CheckNames)]
 			check.Causes = append(check.Causes, c.Report(nil))
+			if c.Code.IsSiteWide() {
+				c.Node = ""
+			}
+			all = append(all, c)
 		}
+		shown := map[string]int{}
 		for _, f := range s.Faults() {
-			shown += 1 + len(f.Consequences)
+			for _, r := range append(f.Consequences, f.Report) {
+				shown[r.Args["n"]]++
+			}
 		}
-		require.Len(t, all, shown)
+		for _, c := range all {
+			count := shown[c.Args["n"]]
+			isReplacedByCause := count == 0 && slices.ContainsFunc(all, c.IsCausedBy)
+			require.True(t, count == 1 || isReplacedByCause, "%s is shown %d times", c.Code, count)
+		}
 	})
 }
