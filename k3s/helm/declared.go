@@ -29,6 +29,7 @@ func (o object) count(field string, fallback int) int {
 // compareWithDeclared marks an object that has reached its state in the cluster, but not the one that its manifest
 // declares. To Kubernetes, a Deployment that was scaled to zero is ready.
 func (s *session) compareWithDeclared(ctx context.Context, declared object, live liveObject, state *Object) error {
+	state.NotReady = cmp.Or(state.NotReady, findEdit(declared, live.whole))
 	switch kind := declared.groupKind(); {
 	case kind == kindService:
 		change := findServiceChange(as[corev1.Service](declared).Spec, as[corev1.Service](live.whole).Spec)

@@ -191,9 +191,6 @@ const (
 	onlyMetadata = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
 )
 
-// objectMetadata is the media type of one object without its contents.
-const objectMetadata = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1"
-
 // list returns the objects of a collection that match a label selector.
 func list[T any](ctx context.Context, s *session, path, selector, accept string) (all []T, err error) {
 	query := url.Values{"labelSelector": {selector}, "limit": {"100"}}

@@ -87,7 +87,7 @@ var podOwnerKinds = []string{kindDeployment, kindStatefulSet, kindDaemonSet, kin
 
 // Observe returns the state of the objects of a chart's release, as of its last successful revision, and of the
 // workloads that operators have created for them. It omits the kinds that have no status, unless pods need
-// an object that is missing.
+// an object that is missing or was edited.
 func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 	s, err := c.open()
 	if err != nil {
@@ -119,7 +119,10 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 				owners, positions[live.Metadata.UID] = append(owners, live.Metadata), len(all)
 			}
 		} else if err == nil && slices.Contains(podInputKinds, o.groupKind()) {
-			_, err = s.api.GetAs(ctx, path, objectMetadata)
+			var live object
+			if err = s.api.GetJSON(ctx, path, &live); err == nil {
+				state.NotReady = findEdit(o, live)
+			}
 		}
 		_, isRefused := errors.AsType[*ChartError](s.attribute(ctx, chart, ignoreAbsent(err)))
 		switch {
@@ -130,7 +133,7 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 			state.NotReady = redact(err.Error(), chart.secrets())
 		case err != nil:
 			return nil, err
-		case !hasStatus && !o.isCustom():
+		case !hasStatus && !o.isCustom() && state.NotReady == "":
 			continue
 		}
 		all = append(all, state)
