@@ -55,7 +55,7 @@ type resolver struct {
 }
 
 // Namespaces returns the network namespaces of the running pods that use cluster DNS.
-func (p *PodNetwork) Namespaces() (all []netprobe.Namespace) {
+func (p LocalPods) Namespaces() (all []netprobe.Namespace) {
 	for _, r := range podResolvers(p.root) {
 		all = append(all, r.from)
 	}

@@ -33,7 +33,6 @@ func (m *siteMember) healthControllers() []controller.Controller {
 func (m *siteMember) probes() map[api.CheckName]checks.Probe {
 	a := m.agent
 	status := nodeStatus{a.view}
-	pods := &k3s.PodNetwork{}
 	custom := checks.Custom{Status: status}
 	if a.opts.Config.Stages().HasStage(stageCheck) {
 		custom.Stage = a.healthCheck
@@ -43,9 +42,9 @@ func (m *siteMember) probes() map[api.CheckName]checks.Probe {
 		api.CheckHardware:    &checks.Hardware{Host: a.opts.Hardware, Disk: a.disk},
 		api.CheckLedger:      checks.Ledger{Replica: m.ledger},
 		api.CheckKubernetes:  checks.Kubernetes{K3s: a.distro},
-		api.CheckPodNetwork:  checks.PodNetwork{K3s: a.distro, Network: pods},
-		api.CheckApplication: &checks.Services{Application: m.health, Pods: pods},
-		api.CheckVIP:         checks.VIP{Application: m.health},
+		api.CheckPodNetwork:  checks.PodNetwork{K3s: a.distro, Network: &k3s.PodNetwork{}},
+		api.CheckApplication: &checks.Services{Application: m.health, Pods: k3s.LocalPods{}},
+		api.CheckVIP:         &checks.VIP{Application: m.health, Interface: a.opts.Config.KubeVIP.Interface},
 		api.CheckRedundancy:  checks.Redundancy{Replica: m.ledger, Status: status},
 		api.CheckCustom:      custom,
 	}

@@ -50,10 +50,15 @@ var (
 		Message: "Pods on the node do not reach {service}: {error}.",
 		Remedy:  "Check `kubectl get endpointslices,networkpolicies -A`, and the node's firewall.",
 	})
+	VolumeNotWritable = define(Definition{
+		Code: "VolumeNotWritable", Type: TypeApplicationDegraded, Severity: Error,
+		Message: "The pod {pod} cannot write to its volume at {path}: {error}.",
+		Remedy:  "Check the volume's disk and the site's backups. Deleting the pod mounts the volume again.",
+	})
 	VIPNotAnswering = define(Definition{
 		Code: "VIPNotAnswering", Type: TypeVIPUnavailable, Severity: Error, SiteWide: true,
-		Message: "The virtual IP does not answer for {service}: {error}.",
-		Remedy:  "Check `kubectl get services,endpointslices -A`, and the firewall of the master that has the address.",
+		Message: "The virtual IP does not serve {service}: {error}.",
+		Remedy:  "Check `kubectl get services,endpointslices -A`, and the firewall and routes of the address's master.",
 	})
 	ApplicationNotInstalled = define(Definition{
 		Code: "ApplicationNotInstalled", Type: TypeApplicationDegraded, Severity: Error, SiteWide: true,

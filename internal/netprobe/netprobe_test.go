@@ -45,3 +45,11 @@ func TestProbe_FailsOnAServerThatHangs(t *testing.T) {
 	require.Error(t, probe(ctx, l, Port{Scheme: "http"}))
 	require.NoError(t, probe(t.Context(), l, Port{}), "a handshake cannot tell")
 }
+
+func TestProbe_DistinguishesAServerError(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusInternalServerError)
+	}))
+	defer server.Close()
+	require.ErrorIs(t, probe(t.Context(), server.Listener, Port{Scheme: "http"}), ErrServerError)
+}

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"syscall"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/netprobe"
 	"github.com/muster-edge/muster/node/controller/vip"
@@ -23,11 +24,30 @@ type PortSource interface{ Ports() []netprobe.Port }
 // apiPort shows whether the virtual IP answers at all. A refusal will do, so it also serves without Kubernetes.
 var apiPort = netprobe.Port{Name: "the Kubernetes API", Number: 6443}
 
-// VIP passes if the virtual IP answers on its LAN, also on every port that the application publishes.
-type VIP struct{ Application PortSource }
+// VIP passes if the virtual IP answers on its LAN, also on every port that the application publishes, and if its
+// holder sees no real client go without an answer.
+type VIP struct {
+	Application PortSource
+	// Interface is the configured link for the address, or "".
+	Interface string
+
+	clients clientMonitor
+}
 
 // Probe implements [Probe].
-func (p VIP) Probe(ctx context.Context, s *site.Snapshot) health.Result {
+func (p *VIP) Probe(ctx context.Context, s *site.Snapshot) health.Result {
+	r := p.probeAddress(ctx, s)
+	if r.State != api.CheckPassing || vip.Holder(s) != s.Self {
+		p.clients.stop() // requests during a known outage must not prolong it
+		return r
+	}
+	return health.ResultOf(p.clients.check(s, p.Interface, p.Application.Ports())...)
+}
+
+// Stop ends the capture of the clients' handshakes.
+func (p *VIP) Stop() { p.clients.stop() }
+
+func (p *VIP) probeAddress(ctx context.Context, s *site.Snapshot) health.Result {
 	address := s.State.Policy.VIP
 	isMaster := s.State.Roles[s.Self].IsMaster()
 	if !address.IsValid() || (!isMaster && s.Self != probingWorker(s)) {
@@ -79,7 +99,8 @@ func probePublished(ctx context.Context, address netip.Addr, ports []netprobe.Po
 			continue
 		}
 		probes.Go(func() {
-			if err := netprobe.Host.Probe(ctx, address, port); err != nil {
+			// Some servers always fail on a request that they do not expect. [Services] notices when one begins to.
+			if err := netprobe.Host.Probe(ctx, address, port); err != nil && !errors.Is(err, netprobe.ErrServerError) {
 				causes[i] = condition.VIPNotAnswering.New("service", port, "error", err)
 			}
 		})
@@ -88,16 +109,18 @@ func probePublished(ctx context.Context, address netip.Addr, ports []netprobe.Po
 	return causes
 }
 
-// Pods probes from the pods on this node; *k3s.PodNetwork implements it.
+// Pods probes from the pods on this node; k3s.LocalPods implements it.
 type Pods interface {
 	Namespaces() []netprobe.Namespace
+	UnwritableVolumes() condition.List
 }
 
 // maxProbingPods limits the pods from which one port is tried. Each attempt can take [netprobe.Timeout].
 const maxProbingPods = 3
 
-// Services passes while the pods on this node reach each of the application's ports that they have reached before. A
-// port that never answered is no failure: charts declare unused ones, and a NetworkPolicy may close any.
+// Services passes while the pods on this node can write to their volumes, and reach each of the application's ports that
+// they have reached before. A port that never answered is no failure: charts declare unused ones, and a NetworkPolicy
+// may close any.
 //
 // The holder of the virtual IP also tries the published ports from its pods. Their packets are forwarded like a
 // client's, which its own are not, and a site of one node has no other vantage point.
@@ -115,6 +138,9 @@ func (p *Services) Probe(ctx context.Context, s *site.Snapshot) health.Result {
 	if release := fmt.Sprint(app.Mode, app.Attempt, s.Configuration.Target, s.Configuration.LastGood); release != p.release {
 		p.release = release
 		p.reachedBy = nil
+	}
+	if volumes := p.Pods.UnwritableVolumes(); len(volumes) > 0 {
+		return health.ResultOf(volumes...)
 	}
 	ports := p.Application.Ports()
 	if len(ports) == 0 {

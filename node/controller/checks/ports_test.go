@@ -16,8 +16,9 @@ import (
 // localApplication has ports on this machine, which is also its only pod.
 type localApplication []netprobe.Port
 
-func (a localApplication) Ports() []netprobe.Port         { return a }
-func (localApplication) Namespaces() []netprobe.Namespace { return []netprobe.Namespace{netprobe.Host} }
+func (a localApplication) Ports() []netprobe.Port          { return a }
+func (localApplication) Namespaces() []netprobe.Namespace  { return []netprobe.Namespace{netprobe.Host} }
+func (localApplication) UnwritableVolumes() condition.List { return nil }
 
 func TestServices_RequiresOnlyWhatAnsweredInThisRelease(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")

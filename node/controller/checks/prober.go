@@ -68,6 +68,9 @@ func (p *Prober) RunOnMachine(ctx context.Context, changed Notifier) { p.run(ctx
 
 // run probes until ctx is cancelled and the current probe has returned.
 func (p *Prober) run(ctx context.Context, source controller.SnapshotSource, changed Notifier) {
+	if probe, holdsResources := p.probe.(interface{ Stop() }); holdsResources {
+		defer probe.Stop()
+	}
 	var announced api.CheckState
 	for {
 		pause := time.Second
