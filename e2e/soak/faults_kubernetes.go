@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -27,6 +28,8 @@ type object struct {
 		OwnerReferences               []struct{ Controller bool }
 	}
 	Spec struct{ Replicas int }
+	Type string
+	Data map[string]string
 }
 
 var hashSuffixRE = regexp.MustCompile(`(-[0-9a-f]{8,10})?-?$`)
@@ -96,6 +99,30 @@ func (s *soak) restore(ctx context.Context, o object, manifest string) error {
 		_, err = s.kubectlWithInput(ctx, strings.NewReader(manifest), "create", "--validate=false", "-f", "-")
 	}
 	return err
+}
+
+// editObject gives a key of one of the application's Secrets another value, and restarts the pods.
+func (s *soak) editObject(ctx context.Context) (faults []fault, err error) {
+	objects, err := s.objects(ctx, "secrets")
+	for _, o := range objects {
+		if o.Type != "Opaque" || o.Metadata.Namespace != "shop" {
+			continue
+		}
+		for key, original := range o.Data {
+			set := func(ctx context.Context, value string) error {
+				_, err := s.kubectl(ctx, o.args("patch", "--patch", fmt.Sprintf(`{"data": {%q: %q}}`, key, value))...)
+				if err == nil {
+					_, err = s.kubectl(ctx, "delete", "pods", "--all", "--namespace", o.Metadata.Namespace)
+				}
+				return err
+			}
+			faults = append(faults, fault{target: o.target() + "/" + key, inject: func(ctx context.Context, lift *undoStack) error {
+				lift.push(onceAPIResponds(func(ctx context.Context) error { return set(ctx, original) }))
+				return set(ctx, base64.StdEncoding.EncodeToString([]byte("edited")))
+			}})
+		}
+	}
+	return faults, err
 }
 
 func (s *soak) scaleToZero(ctx context.Context) (faults []fault, err error) {

@@ -136,6 +136,31 @@ func (s *soak) dropInterface(ctx context.Context) (faults []fault, err error) {
 	return faults, err
 }
 
+// filterClients makes every machine lose the packets of the LAN's clients, while the machines still reach each other.
+func (s *soak) filterClients(context.Context) (faults []fault, err error) {
+	client, err := s.SwitchAddr()
+	for target, command := range map[string]struct{ format, add, remove string }{
+		"drop":   {"iptables --wait %s FORWARD -i eth0 -s %s -j DROP", "--insert", "--delete"},
+		"reject": {"iptables --wait %s FORWARD -i eth0 -s %s -j REJECT", "--insert", "--delete"},
+		"route":  {"ip route %s blackhole %s", "add", "delete"},
+	} {
+		run := func(ctx context.Context, machine, verb string) error {
+			_, err := s.Exec(ctx, machine, strings.Fields(fmt.Sprintf(command.format, verb, client))...)
+			return err
+		}
+		faults = append(faults, fault{target: target, inject: func(ctx context.Context, lift *undoStack) error {
+			for _, machine := range s.machines() {
+				if err := run(ctx, machine, command.add); err != nil {
+					return err
+				}
+				lift.push(func(ctx context.Context) error { return run(ctx, machine, command.remove) })
+			}
+			return nil
+		}})
+	}
+	return faults, err
+}
+
 func (s *soak) cutUplink(context.Context) ([]fault, error) {
 	router, err := s.SwitchNetNS()
 	inject := dropPackets(router, "PREROUTING ! -s "+laptopAddr+" -d "+serverAddr, "OUTPUT -s "+serverAddr+" ! -d "+laptopAddr)

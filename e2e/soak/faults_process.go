@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/internal/process"
 )
 
@@ -116,4 +117,31 @@ func (s *soak) killAgent(context.Context) ([]fault, error) {
 		lift.push(s.startAll)
 		return s.KillAgent(ctx, machine, unix.SIGKILL)
 	}), nil
+}
+
+// remountVolume makes the store's volume read-only in its container, and nowhere else.
+func (s *soak) remountVolume(ctx context.Context) (faults []fault, err error) {
+	programs, err := s.programs(ctx)
+	for _, p := range programs {
+		if p.name != "shop-store" {
+			continue
+		}
+		faults = append(faults, fault{target: p.name, inject: func(ctx context.Context, lift *undoStack) error {
+			namespace, err := os.Open(p.dirs[0] + "/ns/mnt")
+			if err != nil {
+				return err
+			}
+			lift.push(func(context.Context) error { return errors.Join(remountData(namespace, 0), namespace.Close()) })
+			// A mount is busy while a file is open for writing.
+			return poll(ctx, commandTimeout, func(context.Context) error { return remountData(namespace, unix.MS_RDONLY) })
+		}})
+	}
+	return faults, err
+}
+
+// remountData sets the flags of /data in a mount namespace. MS_BIND leaves its file system unchanged.
+func remountData(namespace *os.File, flags uintptr) error {
+	return lab.InMountNS(namespace, func() error {
+		return unix.Mount("", "/data", "", unix.MS_REMOUNT|unix.MS_BIND|flags, "")
+	})
 }
