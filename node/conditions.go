@@ -208,6 +208,9 @@ func (v siteView) quorumConditions() condition.List {
 	down := v.unreachable(voters)
 	required := len(voters)/2 + 1
 	missing := required - (len(voters) - len(down))
+	if missing <= 0 && v.status.AwaitsVote {
+		return append(condition.LedgerVoteMissing.New().List(), v.describeUnreachable(down)...)
+	}
 	if missing <= 0 {
 		return append(condition.CoordinatorElection.New().List(), v.describeUnreachable(down)...)
 	}

@@ -74,6 +74,10 @@ func TestSiteConditions_DescribeSiteProblems(t *testing.T) {
 			siteView: siteView{self: n(1), founded: true, status: ledger.Status{Voter: true}, health: alive(1, 2)},
 			want:     condition.List{condition.CoordinatorElection.New(), unreachable(3)},
 		},
+		"a master that lost its log does not count towards an election": {
+			siteView: siteView{self: n(1), founded: true, status: ledger.Status{Voter: true, AwaitsVote: true}, health: alive(1, 2)},
+			want:     condition.List{condition.LedgerVoteMissing.New(), unreachable(3)},
+		},
 		"all masters lost leave it to any node": {
 			siteView: siteView{
 				self: site.NodeID(worker), founded: true,

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/connlimit"
+	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
@@ -47,8 +48,8 @@ func (a *Agent) openHost() error {
 		return errors.Join(err, host.Close())
 	}
 	a.ledgerConfig = ledger.Config{
-		Dir: a.path("ledger"), Identity: a.identity, Host: host, Log: a.log, IsDiskHung: a.disk.IsHung,
-		CheckJoin: a.sites.CheckJoin, SSHKeys: (&adminKeys{config: a.configReader}).current,
+		Dir: a.path("ledger"), Identity: a.identity, Host: host, Log: a.log, Repairs: repair.Journal{Dir: a.opts.StateDir},
+		CheckJoin: a.sites.CheckJoin, SSHKeys: (&adminKeys{config: a.configReader}).current, IsDiskHung: a.disk.IsHung,
 	}
 	a.host = host
 	a.sharedHost.Store(host)
@@ -116,7 +117,9 @@ func (a *Agent) membershipStatus(id peer.ID) identity.MembershipStatus {
 			return identity.StatusMember
 		}
 	}
-	if founding := a.founding.Load(); founding != nil {
+	// A replica that is rebuilding cannot tell which initial members were revoked.
+	isRebuilding := m != nil && m.ledger.IsRebuilding()
+	if founding := a.founding.Load(); founding != nil && !isRebuilding {
 		cert, founded := founding.Certificate()
 		isFounder := founded && cert.Genesis.IsFounder(id.String())
 		if isFounder && (m == nil || m.ledger.IsBootstrappedBy(cert.Genesis)) {

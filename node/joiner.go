@@ -16,9 +16,11 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/founding"
@@ -45,6 +47,8 @@ const (
 type joiner struct {
 	agent  *Agent
 	gossip *membership.Membership // the pool of nodes without a site
+	// wasMember is set if this node has lost its whole ledger. It may rejoin its site, but never starts an empty one.
+	wasMember bool
 
 	// A cache for propose, which the bootstrap protocol calls ten times a second.
 	candidates   []planner.Candidate
@@ -72,7 +76,7 @@ func (a *Agent) foundOrJoinSite(ctx context.Context) (*ledger.Ledger, error) {
 		return nil, err
 	}
 	a.gossip.Store(gossip)
-	j := &joiner{agent: a, gossip: gossip, startedAt: time.Now()}
+	j := &joiner{agent: a, gossip: gossip, startedAt: time.Now(), wasMember: network.HasID(a.opts.StateDir)}
 	if err := j.openFounding(); err != nil {
 		return nil, err
 	}
@@ -142,6 +146,9 @@ func (j *joiner) run(ctx context.Context) (*ledger.Ledger, error) {
 		cert, err := j.runFounding(ctx, changed)
 		if err != nil {
 			return nil, err
+		}
+		if cert != nil && j.wasMember {
+			return nil, &durable.CorruptError{File: j.agent.ledgerConfig.Dir, Reason: "only the bootstrap state is left"}
 		}
 		if cert != nil {
 			j.agent.setPhase(api.PhaseFounding, condition.Condition{})
@@ -297,7 +304,11 @@ func (j *joiner) openFounding() error {
 	now := make(chan struct{})
 	close(now)
 	j.stale = now
-	return j.agent.resetFounding(founding.Config{Alive: j.alivePeers, Propose: j.propose})
+	cfg := founding.Config{Alive: j.alivePeers}
+	if !j.wasMember {
+		cfg.Propose = j.propose
+	}
+	return j.agent.resetFounding(cfg)
 }
 
 // join tries to enrol through the connected members of the site, in random order, until one admits this node or is busy.
@@ -391,6 +402,9 @@ func (j *joiner) Reconcile(context.Context, *site.Snapshot) (condition.List, err
 	if len(sites) == 1 && j.canJoin() {
 		refusal, _ := j.lastRefusal.Load().(condition.Condition)
 		return condition.First(refusal, condition.EnrolmentPending.New("site", sites[0].ID)).List(), nil
+	}
+	if j.wasMember {
+		return condition.LedgerLost.New("directory", a.ledgerConfig.Dir).List(), nil
 	}
 	if j.isPending() && j.canJoin() {
 		a.setPhase(api.PhaseSearching, condition.Condition{})

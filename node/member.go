@@ -9,7 +9,6 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/application"
 	"github.com/muster-edge/muster/node/controller/bundles"
@@ -99,19 +98,11 @@ func (m *siteMember) run(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, m.bundleMirror.Close()) }()
 	defer func() { err = errors.Join(err, l.Close()) }()
 	a.setPhase(api.PhaseJoining, condition.Condition{})
-	if corrupt, was := l.Corruption(); was {
-		a.events.add("state-corrupt", corrupt.File+" is corrupt; it was backed up and will be fetched again",
-			corrupt.Reason)
-	}
 	if err := network.SaveID(a.opts.StateDir, a.opts.Config.P2P.NetworkID); err != nil {
 		a.log.Error("cannot save network_id; a change to it will not be detected", "error", err)
 	}
 	// An initial member that was offline may still ask for the outcome of the bootstrap.
-	var corrupt *durable.CorruptError
-	switch err := a.resetFounding(founding.Config{Alive: a.alivePeers}); {
-	case errors.As(err, &corrupt): // a member takes part in no other founding
-		a.corruption.report(corrupt, condition.FoundingRecordCorrupt.New("file", corrupt.File, "reason", corrupt.Reason))
-	case err != nil:
+	if err := a.resetFounding(founding.Config{Alive: a.alivePeers}); err != nil {
 		return err
 	}
 

@@ -46,7 +46,21 @@ var (
 	CoordinatorElection = define(Definition{
 		Code: "CoordinatorElection", Type: TypeLedgerUnavailable, Severity: Pending, SiteWide: true,
 		Message: "The masters are electing a coordinator.",
-		Causes:  []Code{LinkDown},
+		Causes:  []Code{LinkDown, LedgerVoteMissing},
+	})
+	LedgerVoteMissing = define(Definition{
+		Code: "LedgerVoteMissing", Type: TypeQuorumLost, Severity: Error,
+		Message: "This master has no vote, because its Raft log was damaged or is new, and there is no quorum without it. " +
+			"Running workloads are not affected.",
+		Remedy: "Start the other masters and the witness, if there are any. If they are running or permanently lost, " +
+			"run `muster ledger recover` on this master.",
+		Causes: []Code{LinkDown},
+	})
+	LedgerLost = define(Definition{
+		Code: "LedgerLost", Type: TypeDataCorrupt, Severity: Error,
+		Message: "This node belonged to a site, but {directory} is empty. It waits for that site, and does not start a new one.",
+		Remedy: "Start the site's other nodes. If this was the only master, run `muster ledger recover` on one of them. " +
+			"If there are none, copy the volumes elsewhere, and run `muster reset`.",
 	})
 	LedgerSuperseded = define(Definition{
 		Code: "LedgerSuperseded", Type: TypeRecovering, Severity: Pending,
@@ -61,7 +75,7 @@ var (
 )
 
 // ledgerOutage lists the conditions under which this node can neither write to the ledger nor receive updates.
-var ledgerOutage = []Code{QuorumLost, LedgerUnreachable}
+var ledgerOutage = []Code{QuorumLost, LedgerUnreachable, LedgerVoteMissing}
 
 // Conditions of the ledger's voters.
 var (

@@ -1,14 +1,13 @@
 package founding
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/repair"
 )
 
 const (
@@ -47,36 +46,49 @@ type attemptState struct {
 	LastRound uint64      `json:"last_round,omitempty"` // this node's last round; ballots are never reused
 }
 
-// readState loads the state file. A corrupt file is an error, because a promise or vote must never be forgotten.
+// readState loads the state file. The loss of both copies is an error, because a promise or vote must never be forgotten.
 func readState(path string) (diskState, error) {
 	var state diskState
-	corrupt := func(reason string) error {
-		return fmt.Errorf("read bootstrap state: %w", &durable.CorruptError{File: path, Reason: reason})
-	}
-	raw, err := os.ReadFile(path)
+	err := repair.SpareOf(path).ReadJSON(&state)
 	if errors.Is(err, fs.ErrNotExist) {
 		return state, nil
 	}
-	if err == nil {
-		err = json.Unmarshal(raw, &state)
+	if err == nil && state.Version != stateVersion {
+		err = durable.AsCorrupt(path, fmt.Errorf("unsupported version %d, expected %d", state.Version, stateVersion))
 	}
 	if err != nil {
-		return state, corrupt(err.Error())
-	}
-	if state.Version != stateVersion {
-		return state, corrupt(fmt.Sprintf("unsupported version %d, expected %d", state.Version, stateVersion))
+		return state, fmt.Errorf("read bootstrap state: %w", err)
 	}
 	return state, nil
 }
 
+func writeState(path string, encoded []byte) error {
+	return repair.SpareOf(path).Write(encoded)
+}
+
+// repairFiles restores a damaged copy of each file from the other. If both are damaged, a member starts afresh: it
+// takes part in no other bootstrap, so it can break no promise.
+func repairFiles(cfg Config) (err error) {
+	isMember := cfg.Propose == nil
+	for _, name := range []string{stateFile, incarnationFile} {
+		file := repair.SpareOf(filepath.Join(cfg.Dir, name))
+		failure := file.Heal(cfg.Repairs)
+		if _, lost := file.Read(); isMember && durable.IsCorrupt(lost) {
+			failure = file.Discard(cfg.Repairs, lost)
+		}
+		err = errors.Join(err, failure)
+	}
+	return err
+}
+
 // CopyState copies the founding state, if any, from one ledger directory to another.
 func CopyState(from, to string) error {
-	raw, err := os.ReadFile(filepath.Join(from, stateFile))
+	state, err := repair.SpareOf(filepath.Join(from, stateFile)).Read()
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	return durable.WriteFile(filepath.Join(to, stateFile), raw, 0o600)
+	return writeState(filepath.Join(to, stateFile), state)
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -17,7 +16,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/identity"
 )
@@ -47,7 +46,7 @@ type Host interface {
 	Open(ctx context.Context, to peer.ID, proto protocol.ID) (network.Stream, error)
 }
 
-// Config configures a [Founding]. All fields except Propose and Log are required.
+// Config configures a [Founding]. All fields except Propose, Log and Repairs are required.
 type Config struct {
 	// Dir is the ledger's directory. Promises, votes and the certificate are stored alongside the Raft log and are
 	// wiped with it.
@@ -66,9 +65,10 @@ type Config struct {
 	// view. It is nil on a member of a site, which only helps other nodes reach an outcome.
 	Propose func(present []string) (*Genesis, condition.List)
 
-	Log *slog.Logger // nil: slog.Default
+	Log     *slog.Logger // nil: slog.Default
+	Repairs repair.Journal
 
-	write func(path string, data []byte, perm os.FileMode) error // tests inject power cuts
+	write func(path string, data []byte) error // tests inject power cuts
 }
 
 // New loads the persisted state and starts the protocol.
@@ -79,7 +79,10 @@ func New(cfg Config) (*Founding, error) {
 	}
 	cfg.Log = cmp.Or(cfg.Log, slog.Default())
 	if cfg.write == nil {
-		cfg.write = durable.WriteFile
+		cfg.write = writeState
+	}
+	if err := repairFiles(cfg); err != nil {
+		cfg.Log.Error("failed to repair the bootstrap state", "error", err)
 	}
 	incarnation, err := Incarnation(cfg.Dir)
 	if err != nil {
@@ -270,7 +273,7 @@ func (f *Founding) execute(fn func()) error {
 		return err
 	}
 	if out.State != nil {
-		if err := f.cfg.write(filepath.Join(f.cfg.Dir, stateFile), out.State, 0o600); err != nil {
+		if err := f.cfg.write(filepath.Join(f.cfg.Dir, stateFile), out.State); err != nil {
 			return fmt.Errorf("save bootstrap state: %w", err)
 		}
 		f.signalFounded()

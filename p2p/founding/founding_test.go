@@ -23,6 +23,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/repair/repairtest"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/identity"
 )
@@ -137,7 +138,7 @@ func (fx *fixture) propose([]string) (*Genesis, condition.List) {
 	return g, nil
 }
 
-type writeFunc func(path string, data []byte, perm os.FileMode) error
+type writeFunc func(path string, data []byte) error
 
 func (fx *fixture) start(i int, write writeFunc) {
 	f, err := New(Config{
@@ -255,12 +256,12 @@ var errPowerCut = errors.New("power cut")
 
 func powerCut(at int, written bool) writeFunc {
 	n := 0
-	return func(path string, data []byte, perm os.FileMode) error {
+	return func(path string, data []byte) error {
 		if n++; n < at {
-			return durable.WriteFile(path, data, perm)
+			return writeState(path, data)
 		}
 		if written && n == at {
-			if err := durable.WriteFile(path, data, perm); err != nil {
+			if err := writeState(path, data); err != nil {
 				return err
 			}
 		}
@@ -340,8 +341,41 @@ func TestFounding_RejectsCorruptOrNewerStateFile(t *testing.T) {
 	}
 	require.NoError(t, os.MkdirAll(cfg.Dir, 0o700))
 	for content, want := range map[string]string{`{"version":`: "corrupt", `{"version":9}`: "version 9"} {
-		require.NoError(t, os.WriteFile(filepath.Join(cfg.Dir, stateFile), []byte(content), 0o600))
+		require.NoError(t, writeState(filepath.Join(cfg.Dir, stateFile), []byte(content)))
 		_, err := New(cfg)
 		require.ErrorContains(t, err, want)
 	}
+}
+
+func TestFounding_RepairsAnyDamagedFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fx := newFixture(t, 2)
+		defer fx.close()
+		fx.start(0, nil)
+		fx.start(1, nil)
+		fx.requireOneSite(time.Minute)
+		fx.stop(0)
+		fx.stop(1)
+		dir := fx.dirs[0]
+		good := repairtest.Capture(t, dir)
+		for _, name := range good.Names() {
+			for _, fault := range repairtest.Faults {
+				fault.Apply(t, dir, name, 0.5, repairtest.Image{stateFile: []byte(`{"version":1}`)})
+				fx.start(0, nil)
+				fx.stop(0)
+				require.Equal(t, good, repairtest.Capture(t, dir), "%s is %s", name, fault)
+			}
+		}
+
+		for _, name := range good.Names() {
+			repairtest.Corrupted.Apply(t, dir, name, 0.5, nil)
+		}
+		cfg := Config{Dir: dir, Identity: fx.ids[0], Host: pipeHost{fx.net, fx.ids[0].ID()}, Alive: fx.net.alive, Propose: fx.propose}
+		_, err := New(cfg)
+		require.True(t, durable.IsCorrupt(err), "a founder must not forget a promise")
+		cfg.Propose = nil
+		member, err := New(cfg)
+		require.NoError(t, err)
+		member.Close()
+	})
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/repair"
 )
 
 const (
@@ -23,7 +24,7 @@ const (
 // The directory must be wiped as a whole.
 func Incarnation(dir string) (string, error) {
 	path := filepath.Join(dir, incarnationFile)
-	raw, err := os.ReadFile(path)
+	raw, err := repair.SpareOf(path).Read()
 	switch {
 	case err == nil:
 		s := strings.TrimSpace(string(raw))
@@ -33,13 +34,13 @@ func Incarnation(dir string) (string, error) {
 		}
 		return s, nil
 	case !errors.Is(err, fs.ErrNotExist):
-		return "", fmt.Errorf("read storage incarnation: %w", &durable.CorruptError{File: path, Reason: err.Error()})
+		return "", fmt.Errorf("read storage incarnation: %w", err)
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return "", fmt.Errorf("create storage incarnation: %w", err)
 	}
 	s := NewIncarnation()
-	if err := durable.WriteFile(path, []byte(s+"\n"), 0o600); err != nil {
+	if err := repair.SpareOf(path).Write([]byte(s + "\n")); err != nil {
 		return "", fmt.Errorf("create storage incarnation: %w", err)
 	}
 	return s, nil

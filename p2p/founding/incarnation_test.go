@@ -20,6 +20,7 @@ func TestIncarnation_IsStableUntilStorageIsWiped(t *testing.T) {
 	require.NoError(t, err)
 	require.NotEqual(t, first, other)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, incarnationFile), []byte("zz"), 0o600))
+	require.NoError(t, os.RemoveAll(filepath.Join(dir, "spare")))
 	_, err = Incarnation(dir)
 	require.ErrorContains(t, err, "corrupt")
 }

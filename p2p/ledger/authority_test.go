@@ -302,7 +302,7 @@ func TestFollow_KeepsAnchorAfterReplicaCorruption(t *testing.T) {
 	n.join(site)
 	s.commit(dnsTxn("a", "192.0.2.1", 0).Ops...)
 	eventually(t, "it has saved the masters", func() bool {
-		_, err := os.Stat(n.anchorPath())
+		_, err := os.Stat(n.anchorSpare().File)
 		return err == nil
 	})
 	n.stop()

@@ -2,7 +2,6 @@ package ledger
 
 import (
 	"encoding/json"
-	"io/fs"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -12,10 +11,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/repair/repairtest"
 )
 
-// With any corruption in a voter's directory, Open either succeeds or returns an error. It never crashes.
+// With any corruption in a voter's directory, Open neither crashes nor loses an entry.
 func TestOpen_NeverCrashesOnCorruptVoterDirectory(t *testing.T) {
 	s := newSite(t, 1, 1).found()
 	n := s.coordinator()
@@ -23,15 +22,9 @@ func TestOpen_NeverCrashesOnCorruptVoterDirectory(t *testing.T) {
 		_, err := n.Propose(testContext(t), dnsTxn(string(rune('a'+i)), "192.0.2.1", 0))
 		require.NoError(t, err)
 	}
+	want := n.List("")
 	n.stop()
-	original := map[string][]byte{}
-	require.NoError(t, filepath.WalkDir(n.dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || !d.Type().IsRegular() {
-			return err
-		}
-		original[path], err = os.ReadFile(path)
-		return err
-	}))
+	original := repairtest.Capture(t, n.dir)
 	var files []string
 	for path, b := range original {
 		if len(b) > 0 {
@@ -40,11 +33,8 @@ func TestOpen_NeverCrashesOnCorruptVoterDirectory(t *testing.T) {
 	}
 	slices.Sort(files)
 	rand := rand.New(rand.NewPCG(2, 0))
-	refused := 0
 	for range 40 {
-		for path, b := range original {
-			require.NoError(t, os.WriteFile(path, b, 0o600))
-		}
+		original.Restore(t, n.dir)
 		path := files[rand.IntN(len(files))]
 		b := append([]byte(nil), original[path]...)
 		if rand.IntN(2) == 0 {
@@ -55,18 +45,13 @@ func TestOpen_NeverCrashesOnCorruptVoterDirectory(t *testing.T) {
 				b[i] ^= byte(1 + rand.IntN(255))
 			}
 		}
-		require.NoError(t, os.WriteFile(path, b, 0o600))
+		require.NoError(t, os.WriteFile(filepath.Join(n.dir, path), b, 0o600))
 		l, err := Open(n.config())
-		if err != nil {
-			var corrupt *durable.CorruptError
-			require.ErrorAs(t, err, &corrupt, "%s, %d of %d bytes", path, len(b), len(original[path]))
-			refused++
-			continue
-		}
+		require.NoError(t, err, "%s, %d of %d bytes", path, len(b), len(original[path]))
+		require.Equal(t, want, l.List(""))
 		time.Sleep(20 * time.Millisecond) // let Raft read its log
 		require.NoError(t, l.Close())
 	}
-	require.Positive(t, refused)
 }
 
 // A corrupt ledger.json that still parses must not crash the agent later.

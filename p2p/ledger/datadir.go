@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/muster-edge/muster/p2p/ledger/generations"
+	"github.com/muster-edge/muster/p2p/ledger/replica"
 )
 
 const generationPrefix = "generation-"
@@ -20,6 +22,12 @@ func dataDir(dir string, s Site) string {
 		return dir
 	}
 	return filepath.Join(dir, generationPrefix+generations.Format(s.Generation))
+}
+
+// hasData reports whether dir has the replica of any generation.
+func hasData(dir string) bool {
+	later, _ := filepath.Glob(filepath.Join(dir, generationPrefix+"*")) // the pattern is valid
+	return slices.ContainsFunc(append(later, dir), replica.Exists)
 }
 
 // removeUncommittedGenerations cleans up after an interrupted recovery or adoption. It removes the directories of

@@ -15,4 +15,11 @@
 //
 // Reads are local and may lag behind the coordinator by the replication delay. A proposer reads its own writes:
 // [Ledger.Propose] returns once the local replica holds the result. The index never decreases, even across a restart.
+//
+// # Damaged storage
+//
+// [Open] detects the damage, loss or reversion of any one file. It restores metadata from a spare, and the replica from
+// the Raft log or from a master; the view is empty, not older, until then. A voter that lost part of its log or its
+// votes becomes a new Raft server (raft_storage.go). A node cannot detect that a log was reverted together with its
+// watermark, as in a restored disk image. [Ledger.Sync] and the views' digests reveal the divergence that may follow.
 package ledger

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
 )
 
 var (
@@ -35,6 +37,16 @@ func (e *RefusedError) Error() string { return "refused: " + e.Reason }
 
 // Is makes errors.Is(err, ErrRefused) true.
 func (e *RefusedError) Is(target error) bool { return target == ErrRefused }
+
+// DivergedError means that this node's replica has an entry that the quorum has forgotten.
+type DivergedError struct {
+	Coordinator peer.ID
+	Index       uint64 // of the replica
+}
+
+func (e *DivergedError) Error() string {
+	return fmt.Sprintf("the coordinator lacks entry %d, which was committed", e.Index)
+}
 
 // BusyError means that a member is enrolling too many other nodes. Ask no member again before RetryAfter has passed.
 type BusyError struct{ RetryAfter time.Duration }

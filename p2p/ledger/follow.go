@@ -39,6 +39,8 @@ type followStatus struct {
 	// Voter is set if the server receives every commit. A server that is itself a follower sends what it has and closes
 	// the stream; otherwise two followers could follow each other and both appear up to date.
 	Voter bool `json:"voter"`
+	// AwaitsVote is [Status.AwaitsVote].
+	AwaitsVote bool `json:"awaits_vote,omitempty"`
 	// Chain is set in the answer to a probe.
 	Chain chain `json:"chain,omitzero"`
 }

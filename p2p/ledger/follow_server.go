@@ -81,6 +81,7 @@ func (f *followServer) serve(ctx context.Context, s network.Stream) error {
 // status returns the status to send to followers.
 func (f *followServer) status() followStatus {
 	s := followStatus{Version: 1, Site: f.site, Index: f.Index(), Voter: f.raftNode.currentVoter() != nil}
+	s.AwaitsVote = f.raftNode.awaitsVote()
 	if c, ok := f.follower.Coordinator(); ok {
 		s.Coordinator = c.String()
 	}

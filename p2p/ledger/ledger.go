@@ -16,6 +16,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/founding"
 	"github.com/muster-edge/muster/p2p/identity"
@@ -48,6 +49,7 @@ type Config struct {
 	Host     Host
 	Log      *slog.Logger // nil: slog.Default
 	Timing   Timing       // zero: DefaultTiming
+	Repairs  repair.Journal
 
 	// CheckJoin returns an error if the site must not grow now, although its policy admits the joining node. It runs on
 	// the contacted node and again on the coordinator, but not for a node that an admin approved by its ID or that comes
@@ -118,9 +120,9 @@ func Join(cfg Config, site Site) (*Ledger, error) {
 	return create(cfg, meta{Version: metaVersion, Site: site, Self: cfg.Identity.ID().String()})
 }
 
-// Open starts the ledger that is on disk. It returns ErrNoLedger if there is none, and a *durable.CorruptError if an
-// irreplaceable file is corrupt; [Ledger.Corruption] reports a replaceable one. Open needs no other node, and committed
-// state is readable immediately.
+// Open starts the ledger that is on disk, and repairs damaged files. It returns ErrNoLedger if there is none, and a
+// *durable.CorruptError if too much is lost. Open needs no other node, and committed state is readable immediately
+// unless [Ledger.IsRebuilding].
 func Open(cfg Config) (*Ledger, error) {
 	// Remove the remains of an interrupted Move, or the old ledger after a completed one.
 	if err := os.RemoveAll(cfg.Dir + nextSuffix); err != nil {
@@ -174,19 +176,17 @@ func start(cfg Config, m meta) (*Ledger, error) {
 	}
 	l := &Ledger{local: own, raftNode: &raftNode{local: own, superseded: m.Superseded}}
 	if m.Voter && m.Superseded == 0 {
-		needsReplay := m.Bootstrapped && own.Index() == 0
-		err := l.raftNode.open(m)
-		if err == nil && needsReplay {
-			err = l.raftNode.waitForReplay()
-		}
-		if errors.Is(err, syscall.ENOSPC) {
+		switch err := l.raftNode.open(m); {
+		case errors.Is(err, syscall.ENOSPC):
 			cfg.Log.Error("disk is full, not participating in Raft until space is available", "error", err)
 			own.tasks.Go(l.raftNode.retryStartVoter)
-		} else if err != nil {
+		case errors.Is(err, repair.ErrLimit): // workloads need only the replica, and SetVoter reports the error
+			cfg.Log.Error("not participating in Raft", "error", err)
+		case err != nil:
 			return nil, errors.Join(fmt.Errorf("open ledger: %w", err), l.raftNode.close(), own.close())
 		}
 	}
-	l.peerSet = newPeerSet(own, l.raftNode)
+	l.peerSet = &peerSet{local: own, raftNode: l.raftNode}
 	l.followClient = &followClient{local: own, raftNode: l.raftNode, peers: l.peerSet}
 	followers := &followServer{own, l.raftNode, l.followClient, p2p.NewLimiter(maxFollowers, maxStreamsPerFollower)}
 	lead := &leader{local: own, raftNode: l.raftNode}

@@ -7,16 +7,15 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
@@ -371,20 +370,14 @@ func counterValue(t *testing.T, d roles.DNS) int {
 	return int(b[2])<<8 | int(b[3])
 }
 
-func TestOpen_RefusesVoterThatLostRaftState(t *testing.T) {
+func TestFound_RefusesMasterThatWasWiped(t *testing.T) {
 	s := newSite(t, 3, 3).found()
 	s.waitForIndex(s.coordinator().Index())
 	n := s.nodes[0]
 	n.stop()
-	require.NoError(t, os.RemoveAll(filepath.Join(n.dir, voter.Dir)))
-	_, err := Open(n.config())
-	var corrupt *durable.CorruptError
-	require.ErrorAs(t, err, &corrupt)
-	require.Contains(t, corrupt.File, voter.Dir)
-
 	// After a full wipe, the node has a new storage ID and is no longer a voter.
 	require.NoError(t, os.RemoveAll(n.dir))
-	_, err = Open(n.config())
+	_, err := Open(n.config())
 	require.ErrorIs(t, err, ErrNoLedger)
 	_, err = Found(n.config(), s.cert)
 	require.ErrorContains(t, err, "storage was replaced during the bootstrap")
@@ -400,12 +393,8 @@ func TestLedger_SurvivesPowerCutDuringRaftBootstrap(t *testing.T) {
 	m, err := foundingMeta(n.config(), s.cert)
 	require.NoError(t, err)
 	require.NoError(t, writeMeta(n.dir, m))
-	dir := filepath.Join(n.dir, voter.Dir)
-	require.NoError(t, os.MkdirAll(dir, 0o700))
-	w, err := storage.OpenLog(dir, voter.Logger(n.config().Log))
-	require.NoError(t, err)
-	require.NoError(t, w.SetUint64([]byte("CurrentTerm"), 1)) // the first write of raft.BootstrapCluster
-	require.NoError(t, w.Close())
+	// The power fails after the term is written, and before the configuration is.
+	require.NoError(t, storage.Create(n.dir, raft.ServerID(m.Server), storage.Origin{}, voter.Logger(n.config().Log)))
 
 	n.restart()
 	require.Equal(t, n, s.coordinator())
@@ -454,59 +443,6 @@ func TestFollow_DropsServerThatGossipReportsDead(t *testing.T) {
 	follower.ReportDead(lost, time.Now())
 	eventually(t, "it follows another master", func() bool { now := server(); return now != "" && now != lost })
 	require.Contains(t, Masters(follower.View()), server())
-}
-
-func TestOpen_RebuildsCorruptReplicaOfFollowerOrSoleVoter(t *testing.T) {
-	s := newSite(t, 3, 1).found()
-	c := s.coordinator()
-	for i := range 5 {
-		index, err := c.Propose(testContext(t), dnsTxn(fmt.Sprint("d", i), "192.0.2.1", 0))
-		require.NoError(t, err)
-		s.waitForIndex(index) // separate frames: a corrupt last one would pass as a torn write
-	}
-	rand := rand.New(rand.NewPCG(1, 1))
-	for _, n := range s.nodes {
-		if n == c {
-			continue
-		}
-		n.stop()
-		path := filepath.Join(n.dir, "replica.log")
-		b, err := os.ReadFile(path)
-		require.NoError(t, err)
-		b[8+rand.IntN(len(b)/2)] ^= 0x10
-		require.NoError(t, os.WriteFile(path, b, 0o600))
-		n.restart()
-		corrupt, ok := n.Corruption()
-		require.True(t, ok)
-		require.Contains(t, corrupt.File, "replica.log")
-		kept, err := os.ReadFile(path + ".damaged")
-		require.NoError(t, err)
-		require.Equal(t, b, kept)
-	}
-	s.waitForIndex(c.Index())
-	for _, n := range s.nodes {
-		require.Equal(t, c.List(""), n.List(""))
-	}
-
-	// A sole master rebuilds its replica from the Raft log.
-	before := c.List("")
-	c.stop()
-	require.NoError(t, os.WriteFile(filepath.Join(c.dir, "replica.snapshot"), []byte("rubbish"), 0o600))
-	c.restart()
-	require.Equal(t, before, c.List(""), "restored immediately, or the node would initialise an existing cluster again")
-	_, ok := c.Corruption()
-	require.True(t, ok)
-}
-
-func TestOpen_FailsOnCorruptReplicaOfOneOfSeveralVoters(t *testing.T) {
-	s := newSite(t, 3, 3).found()
-	n := s.nodes[0]
-	s.waitForIndex(n.Index())
-	n.stop()
-	require.NoError(t, os.WriteFile(filepath.Join(n.dir, "replica.snapshot"), []byte("rubbish"), 0o600))
-	var corrupt *durable.CorruptError
-	_, err := Open(n.config())
-	require.ErrorAs(t, err, &corrupt)
 }
 
 func TestFollow_RejectsOutsiderThatClaimsTheSite(t *testing.T) {

@@ -2,30 +2,28 @@ package ledger
 
 import (
 	"errors"
+	"os"
 
 	"github.com/gofrs/flock"
-	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/notify"
 	"github.com/muster-edge/muster/p2p/founding"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/p2p/ledger/replica"
-	"github.com/muster-edge/muster/p2p/ledger/voter"
 	"github.com/muster-edge/muster/roles"
 )
 
 // local is the node-local state that all components of a Ledger share.
 type local struct {
-	cfg        Config
-	site       Site
-	genesis    *founding.Genesis // nil on a node that joined later
-	lock       *flock.Flock
-	replica    *replica.Replica
-	corruption *durable.CorruptError // set if the previous replica was corrupt
-	changed    notify.Notifier
-	tasks      *taskGroup
+	cfg     Config
+	site    Site
+	genesis *founding.Genesis // nil on a node that joined later
+	lock    *flock.Flock
+	replica *replica.Replica
+	saved   anchor // loaded from anchorFile at startup; empty if there was none
+	changed notify.Notifier
+	tasks   *taskGroup
 }
 
 func openLocal(cfg Config, m meta) (_ *local, err error) {
@@ -33,11 +31,11 @@ func openLocal(cfg Config, m meta) (_ *local, err error) {
 	if l.lock, err = lockDir(cfg.Dir); err != nil {
 		return nil, err
 	}
-	dir := dataDir(cfg.Dir, m.Site)
-	l.replica, err = replica.Open(dir, m.Site, cfg.disk, &l.changed)
-	if errors.As(err, &l.corruption) && l.canRebuild(dir, m) {
-		cfg.Log.Error("moving corrupt ledger replica aside and rebuilding it", "error", l.corruption)
-		l.replica, err = replica.Recreate(dir, m.Site, cfg.disk, &l.changed)
+	if err := errors.Join(metaSpare(cfg.Dir).Heal(cfg.Repairs), l.loadAnchor()); err != nil {
+		cfg.Log.Error("failed to repair a redundant ledger file", "error", err)
+	}
+	if err = os.MkdirAll(l.dataDir(), 0o700); err == nil {
+		l.replica, err = replica.OpenOrRepair(l.dataDir(), m.Site, cfg.disk, &l.changed, cfg.Repairs)
 	}
 	if err != nil {
 		return nil, errors.Join(err, l.lock.Close())
@@ -45,18 +43,7 @@ func openLocal(cfg Config, m meta) (_ *local, err error) {
 	return l, nil
 }
 
-// canRebuild reports whether a corrupt replica can be recreated. A follower fetches it from its peers, and a sole voter
-// replays its Raft log. One of several voters cannot, because without member records it would not accept its peers.
-func (l *local) canRebuild(dir string, m meta) bool {
-	if !m.Voter {
-		return true
-	}
-	sole, err := voter.IsSoleVoter(dir, raft.ServerID(m.Server), l.cfg.Timing.Timing, l.cfg.Log)
-	if err != nil {
-		l.cfg.Log.Error("failed to read Raft storage", "error", err)
-	}
-	return err == nil && sole
-}
+func (l *local) dataDir() string { return dataDir(l.cfg.Dir, l.site) }
 
 // Site returns the ledger's site and generation.
 func (l *local) Site() Site { return l.site }
@@ -77,8 +64,8 @@ func (l *local) Changed() <-chan struct{} { return l.changed.Changed() }
 // RetryWrite retries a failed write of the replica. [Ledger.Status] reports any remaining error.
 func (l *local) RetryWrite() { _ = l.replica.Retry() }
 
-// Corruption returns the error that caused the replica to be recreated at startup, if any.
-func (l *local) Corruption() (*durable.CorruptError, bool) { return l.corruption, l.corruption != nil }
+// IsRebuilding reports whether the replica was damaged, and is empty until it has all its entries again.
+func (l *local) IsRebuilding() bool { return l.replica.IsRebuilding() }
 
 func (l *local) self() peer.ID { return l.cfg.Identity.ID() }
 

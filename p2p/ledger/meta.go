@@ -1,7 +1,6 @@
 package ledger
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,6 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/p2p/founding"
 	"github.com/muster-edge/muster/p2p/ledger/voter"
 )
@@ -21,7 +21,8 @@ const (
 	metaVersion = 1
 )
 
-// meta is the content of ledger.json. It describes the other files and is written before them.
+// meta is the content of ledger.json. It describes the other files and is written before them. Nothing could rebuild
+// it, so it has a spare.
 type meta struct {
 	Version        int               `json:"version"`
 	Site           Site              `json:"site"`
@@ -30,10 +31,36 @@ type meta struct {
 	Server         string            `json:"server,omitempty"` // Raft server ID
 	InitialServers []raft.Server     `json:"initial_servers,omitempty"`
 	Genesis        *founding.Genesis `json:"genesis,omitempty"`
-	Bootstrapped   bool              `json:"bootstrapped,omitempty"`
+	// InitialIndex and InitialTerm are set if the Raft log starts with the replica as its snapshot.
+	InitialIndex uint64 `json:"initial_index,omitempty"`
+	InitialTerm  uint64 `json:"initial_term,omitempty"`
+	// Bootstrapped is set once the server's storage exists, and before the server first runs.
+	Bootstrapped bool `json:"bootstrapped,omitempty"`
 	// Superseded is a newer ledger generation, started by a recovery, that this node has accepted but not yet fetched.
 	// While it is set, the node does not vote.
 	Superseded uint64 `json:"superseded,omitempty"`
+}
+
+// asFollower returns m without a Raft server.
+func (m meta) asFollower() meta {
+	return meta{Version: m.Version, Site: m.Site, Self: m.Self, Genesis: m.Genesis, Superseded: m.Superseded}
+}
+
+// asNewServer returns m with a new Raft server, which has no vote until the coordinator adds it.
+func (m meta) asNewServer(self peer.ID) meta {
+	m = m.asFollower()
+	m.Voter = true
+	m.Server = string(voter.ServerID(self, founding.NewIncarnation()))
+	return m
+}
+
+// asSoleServer returns m with a new Raft server that is the only voter, and continues from the replica.
+func (m meta) asSoleServer(self peer.ID, index, term uint64) meta {
+	m = m.asNewServer(self)
+	m.InitialServers = []raft.Server{voter.NewServer(raft.ServerID(m.Server))}
+	m.InitialIndex = index
+	m.InitialTerm = term
+	return m
 }
 
 func foundingMeta(cfg Config, cert founding.Certificate) (meta, error) {
@@ -55,11 +82,7 @@ func foundingMeta(cfg Config, cert founding.Certificate) (meta, error) {
 		if err != nil {
 			return meta{}, err
 		}
-		m.InitialServers = append(m.InitialServers, raft.Server{
-			Suffrage: raft.Voter,
-			ID:       voter.ServerID(id, cert.Incarnation(master)),
-			Address:  raft.ServerAddress(master),
-		})
+		m.InitialServers = append(m.InitialServers, voter.NewServer(voter.ServerID(id, cert.Incarnation(master))))
 	}
 	if !cert.Genesis.IsMaster(self) {
 		return m, nil
@@ -78,18 +101,17 @@ func foundingMeta(cfg Config, cert founding.Certificate) (meta, error) {
 	return m, nil
 }
 
+func metaSpare(dir string) repair.Spare { return repair.SpareOf(filepath.Join(dir, metaFile)) }
+
 func readMeta(dir string) (meta, error) {
 	path := filepath.Join(dir, metaFile)
-	b, err := durable.ReadFileLimit(path, 1<<20)
-	if errors.Is(err, fs.ErrNotExist) {
+	var m meta
+	err := metaSpare(dir).ReadJSON(&m)
+	if errors.Is(err, fs.ErrNotExist) && !hasData(dir) {
 		return meta{}, fmt.Errorf("open ledger in %s: %w", dir, ErrNoLedger)
 	}
 	if err != nil {
-		return meta{}, &durable.CorruptError{File: path, Reason: err.Error()}
-	}
-	var m meta
-	if err := json.Unmarshal(b, &m); err != nil {
-		return meta{}, &durable.CorruptError{File: path, Reason: err.Error()}
+		return meta{}, durable.AsCorrupt(path, err)
 	}
 	if m.Version != metaVersion {
 		return meta{}, &durable.CorruptError{File: path, Reason: fmt.Sprintf("unknown version %d", m.Version)}
@@ -100,13 +122,7 @@ func readMeta(dir string) (meta, error) {
 	return m, nil
 }
 
-func writeMeta(dir string, m meta) error {
-	b, err := json.MarshalIndent(m, "", "  ")
-	if err != nil {
-		return fmt.Errorf("write ledger metadata: %w", err)
-	}
-	return durable.WriteFile(filepath.Join(dir, metaFile), append(b, '\n'), 0o600)
-}
+func writeMeta(dir string, m meta) error { return metaSpare(dir).WriteJSON(m) }
 
 // lockDir locks the directory against other processes, which would share the Raft log or block forever on its lock. The
 // lock is released when the process exits.

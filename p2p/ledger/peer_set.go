@@ -2,7 +2,6 @@ package ledger
 
 import (
 	"context"
-	"encoding/json"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -11,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/p2p/ledger/voter"
 )
 
@@ -23,22 +22,20 @@ const anchorFile = "masters.json"
 type peerSet struct {
 	*local
 	raftNode *raftNode
-	saved    anchor                 // loaded from anchorFile at startup; empty if there was none
 	current  atomic.Pointer[anchor] // cached for the last view
 	proven   sync.Map               // set of peer.ID: the masters of all verified chains
 }
 
-func newPeerSet(own *local, s *raftNode) *peerSet {
-	ps := &peerSet{local: own, raftNode: s}
-	data, err := durable.ReadFileLimit(ps.anchorPath(), 64<<10)
-	if err != nil || json.Unmarshal(data, &ps.saved) != nil || ps.saved.Site != own.site {
-		ps.saved = anchor{} // persistAnchor rewrites it from the replica
+// loadAnchor reads and heals anchorFile. If it is lost, persistAnchor rewrites it from the replica.
+func (l *local) loadAnchor() error {
+	if l.anchorSpare().ReadJSON(&l.saved) != nil || l.saved.Site != l.site {
+		l.saved = anchor{}
 	}
-	return ps
+	return l.anchorSpare().Heal(l.cfg.Repairs)
 }
 
-func (ps *peerSet) anchorPath() string {
-	return filepath.Join(dataDir(ps.cfg.Dir, ps.site), anchorFile)
+func (l *local) anchorSpare() repair.Spare {
+	return repair.SpareOf(filepath.Join(l.dataDir(), anchorFile))
 }
 
 // anchor returns the latest known masters, or false if this node has never had a replica. The caller must not modify
@@ -69,10 +66,10 @@ func (ps *peerSet) recordProven(proven authority) {
 
 // IsProvenMaster reports whether a peer has presented a valid chain of promotions or recoveries that makes id a master.
 // An outdated replica may not list id yet, and this node's token may have been rotated. The chain is then the only way
-// to authenticate id.
+// to authenticate id. While the replica is rebuilding, the saved anchor is such a proof too.
 func (ps *peerSet) IsProvenMaster(id peer.ID) bool {
 	_, proven := ps.proven.Load(id)
-	return proven
+	return proven || (ps.IsRebuilding() && slices.Contains(ps.saved.Masters, id))
 }
 
 // persistAnchor writes anchorFile whenever the masters change, until ctx is done.
@@ -81,7 +78,7 @@ func (ps *peerSet) persistAnchor(ctx context.Context) {
 	for {
 		changed := ps.Changed()
 		if current, _ := ps.anchor(); current.Index > 0 && !slices.Equal(current.Masters, written) {
-			if err := durable.WriteJSON(ps.anchorPath(), current); err != nil {
+			if err := ps.anchorSpare().WriteJSON(current); err != nil {
 				ps.cfg.Log.Debug("failed to save list of masters", "error", err) // Status reports a full disk
 			} else {
 				written = current.Masters

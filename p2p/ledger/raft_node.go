@@ -5,19 +5,17 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/p2p/founding"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/ledger/storage"
 	"github.com/muster-edge/muster/p2p/ledger/voter"
 	"github.com/muster-edge/muster/p2p/witness"
 	"github.com/muster-edge/muster/roles"
@@ -133,17 +131,18 @@ func (n *raftNode) retryStartVoter() {
 	}
 }
 
+// awaitsVote reports whether this node runs a Raft server that the voters have not promoted.
+func (n *raftNode) awaitsVote() bool {
+	v := n.currentVoter()
+	return v != nil && !v.HasVote()
+}
+
 // currentVoter returns the Raft voter, or nil on a follower.
 func (n *raftNode) currentVoter() *voter.Voter { return n.voter.Load() }
 
 func (n *raftNode) startVoter(m meta) error {
 	if !m.Voter {
-		// An interrupted stopVoter may have left Raft state, which must not be reused.
-		if err := os.RemoveAll(filepath.Join(dataDir(n.cfg.Dir, n.site), voter.Dir)); err != nil {
-			return err
-		}
-		m.Voter, m.Bootstrapped, m.InitialServers = true, false, nil
-		m.Server = string(voter.ServerID(n.self(), founding.NewIncarnation()))
+		m = m.asNewServer(n.self())
 		if err := writeMeta(n.cfg.Dir, m); err != nil {
 			return err
 		}
@@ -152,71 +151,43 @@ func (n *raftNode) startVoter(m meta) error {
 }
 
 func (n *raftNode) stopVoter(m meta, v *voter.Voter) error {
-	m.Voter, m.Bootstrapped, m.InitialServers, m.Server = false, false, nil, ""
-	if err := writeMeta(n.cfg.Dir, m); err != nil {
+	if err := writeMeta(n.cfg.Dir, m.asFollower()); err != nil {
 		return err
 	}
 	n.voter.Store(nil)
-	return errors.Join(v.Close(), os.RemoveAll(filepath.Join(dataDir(n.cfg.Dir, n.site), voter.Dir)))
+	return errors.Join(v.Close(), storage.Remove(n.dataDir()))
 }
 
 func (n *raftNode) open(m meta) error {
+	store, err := n.openStorage(m)
+	if err != nil {
+		return err
+	}
 	v, err := voter.Open(voter.Config{
-		Dir:            dataDir(n.cfg.Dir, m.Site),
-		Host:           n.cfg.Host,
-		Protocol:       ProtocolRaft(m.Site),
-		Self:           raft.ServerID(m.Server),
-		InitialServers: m.InitialServers,
-		Fresh:          !m.Bootstrapped,
-		Replica:        n.replica,
-		IsMaster:       func(id peer.ID) bool { return slices.Contains(Masters(n.View()), id) },
-		Tiebreakers:    &n.tiebreakers,
-		Timing:         n.cfg.Timing.Timing,
-		Log:            n.cfg.Log,
-		Changed:        n.changed.Notify,
-		IsDiskHung:     n.cfg.IsDiskHung,
-		Genesis:        func() ([]byte, error) { return n.genesisCommand(m.Genesis) },
+		Store:       store,
+		Host:        n.cfg.Host,
+		Protocol:    ProtocolRaft(m.Site),
+		Replica:     n.replica,
+		IsMaster:    func(id peer.ID) bool { return slices.Contains(Masters(n.View()), id) },
+		Tiebreakers: &n.tiebreakers,
+		Timing:      n.cfg.Timing.Timing,
+		Log:         n.cfg.Log,
+		Changed:     n.changed.Notify,
+		IsDiskHung:  n.cfg.IsDiskHung,
+		Genesis:     func() ([]byte, error) { return n.genesisCommand(m.Genesis) },
 	})
 	if err != nil {
 		return err
 	}
 	n.voter.Store(v)
-	if m.Bootstrapped {
-		return nil
-	}
-	m.Bootstrapped = true
-	if err := writeMeta(n.cfg.Dir, m); err != nil {
-		n.voter.Store(nil)
-		return errors.Join(err, v.Close())
-	}
 	return nil
-}
-
-// replayTimeout is how long Raft may take to elect this node and apply its log.
-const replayTimeout = time.Minute
-
-// waitForReplay blocks until a sole voter has rebuilt its lost replica from the Raft log. Otherwise the node would know
-// none of the members and would initialise an existing cluster again.
-func (n *raftNode) waitForReplay() error {
-	if len(n.currentVoter().Servers()) != 1 {
-		return nil
-	}
-	timeout := time.After(replayTimeout)
-	for {
-		changed := n.Changed()
-		if n.IsCoordinator() {
-			return nil
-		}
-		select {
-		case <-changed:
-		case <-timeout:
-			return errors.New("timed out rebuilding the ledger replica from the Raft log of this sole voter")
-		}
-	}
 }
 
 // genesisCommand returns the site's first command, or nil if it is already committed.
 func (n *raftNode) genesisCommand(g *founding.Genesis) ([]byte, error) {
+	if n.IsRebuilding() { // a coordinator would take the empty view for a new site
+		return nil, errors.New("the Raft log lacks entries that this node's replica had")
+	}
 	if _, ok := n.replica.View().Get(roles.KeyGenesis); ok || g == nil {
 		return nil, nil
 	}

@@ -4,20 +4,14 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
-
-	"github.com/hashicorp/raft"
 
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/notify"
-	"github.com/muster-edge/muster/p2p/founding"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
 	"github.com/muster-edge/muster/p2p/ledger/replica"
-	"github.com/muster-edge/muster/p2p/ledger/storage"
-	"github.com/muster-edge/muster/p2p/ledger/voter"
 )
 
 // RecoveryOptions describes a new generation.
@@ -58,10 +52,6 @@ func recoverAs(cfg Config, opts RecoveryOptions) (_ Site, err error) {
 	next := Site{
 		ID: c.site.ID, Generation: generations.Next(max(opts.HighestGeneration, c.site.Generation, m.Site.Generation, m.Superseded)),
 	}
-	incarnation, err := founding.Incarnation(cfg.Dir)
-	if err != nil {
-		return Site{}, err
-	}
 	state, err := recoveredState(cfg.Identity, next, opts)
 	if err != nil {
 		return Site{}, err
@@ -72,16 +62,8 @@ func recoverAs(cfg Config, opts RecoveryOptions) (_ Site, err error) {
 	if err := initReplica(cfg, next, state); err != nil {
 		return Site{}, err
 	}
-	self := raft.Server{
-		Suffrage: raft.Voter, ID: voter.ServerID(cfg.Identity.ID(), incarnation),
-		Address: raft.ServerAddress(cfg.Identity.ID().String()),
-	}
-	if err := initRaft(cfg, dataDir(cfg.Dir, next), self, state); err != nil {
-		return Site{}, err
-	}
 	m.Site, m.Superseded = next, 0
-	m.Voter, m.Bootstrapped, m.Server, m.InitialServers = true, true, string(self.ID), []raft.Server{self}
-	if err := writeMeta(cfg.Dir, m); err != nil {
+	if err := writeMeta(cfg.Dir, m.asSoleServer(cfg.Identity.ID(), state.Index(), 1)); err != nil {
 		return Site{}, err
 	}
 	return next, cfg.stepDone("ledger.json")
@@ -138,8 +120,7 @@ func adopt(cfg Config, c Snapshot) (err error) {
 		return err
 	}
 	m.Site, m.Superseded = c.site, 0
-	m.Voter, m.Bootstrapped, m.Server, m.InitialServers = false, false, "", nil
-	return errors.Join(writeMeta(cfg.Dir, m), cfg.stepDone("ledger.json"))
+	return errors.Join(writeMeta(cfg.Dir, m.asFollower()), cfg.stepDone("ledger.json"))
 }
 
 // Yield performs only the first step of [Adopt], for a valid [Successor] whose snapshot cannot be fetched yet. The node
@@ -188,33 +169,4 @@ func initReplica(cfg Config, site Site, s *decisions.State) error {
 		return err
 	}
 	return errors.Join(r.WriteSnapshot(s), r.Close(), durable.Sync(cfg.Dir), cfg.stepDone("replica.snapshot"))
-}
-
-// initRaft writes the Raft state of a single-node cluster that starts from s: a snapshot and a term. The result matches
-// that of raft.RecoverCluster, but needs no Raft log, which a follower lacks.
-func initRaft(cfg Config, dir string, self raft.Server, s *decisions.State) error {
-	dir = filepath.Join(dir, voter.Dir)
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return err
-	}
-	log := voter.Logger(cfg.Log)
-	snaps, err := storage.OpenSnapshots(dir, log)
-	if err != nil {
-		return fmt.Errorf("create Raft snapshot: %w", err)
-	}
-	servers := raft.Configuration{Servers: []raft.Server{self}}
-	_, trans := raft.NewInmemTransport(self.Address) // only encodes the configuration
-	sink, err := snaps.Create(raft.SnapshotVersionMax, s.Index(), 1, servers, s.Index(), trans)
-	if err != nil {
-		return fmt.Errorf("create Raft snapshot: %w", err)
-	}
-	if err := voter.Snapshot(s.Encode()).Persist(sink); err != nil {
-		return err
-	}
-	w, err := storage.OpenLog(dir, log)
-	if err != nil {
-		return fmt.Errorf("create Raft log: %w", err)
-	}
-	err = w.SetUint64([]byte(storage.TermKey), 1)
-	return errors.Join(err, w.Close(), durable.Sync(filepath.Dir(dir)), cfg.stepDone("raft"))
 }

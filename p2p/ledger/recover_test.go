@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
-	"github.com/muster-edge/muster/p2p/ledger/voter"
+	"github.com/muster-edge/muster/p2p/ledger/storage"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -121,7 +121,7 @@ func TestRecover_LostMastersAdoptSurvivorsGeneration(t *testing.T) {
 		require.Equal(t, survivor.List(""), n.List(""))
 		// The old Raft state is kept on disk.
 		if n != follower {
-			require.DirExists(t, filepath.Join(n.dir, voter.Dir))
+			require.DirExists(t, filepath.Join(n.dir, storage.Dir))
 		}
 		_, err := n.Propose(testContext(t), dnsTxn("x", "10.0.0.1", 0))
 		require.ErrorIs(t, err, ErrRefused, "the node is now a worker")
@@ -157,7 +157,7 @@ func TestRecover_WorksFromFollowerReplica(t *testing.T) {
 
 func TestRecover_IsAtomicUnderPowerCuts(t *testing.T) {
 	cut := errors.New("power cut")
-	for _, step := range []string{"replica.snapshot", "raft", "ledger.json"} {
+	for _, step := range []string{"replica.snapshot", "ledger.json"} {
 		t.Run(step, func(t *testing.T) {
 			s, survivor, _, _ := newSiteWithoutQuorum(t)
 			before, c := survivor.Site(), survivor.mustSnapshot()

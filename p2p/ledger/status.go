@@ -11,6 +11,8 @@ type Status struct {
 	Site   Site
 	Voter  bool
 	Voters []peer.ID
+	// AwaitsVote is set if this node runs Raft without a vote, because it was just promoted or has lost its log.
+	AwaitsVote bool
 	// HasQuorum is set if the ledger can commit, as far as this node knows.
 	HasQuorum bool
 	// Solo is set if this node is one of two masters and commits without the other. The other master lacks those
@@ -58,6 +60,7 @@ func (l *Ledger) Status() Status {
 		s.WriteErr = errors.Join(s.WriteErr, v.Err())
 		// A leader without quorum steps down within its lease.
 		s.HasQuorum = s.HasQuorum || v.IsLeader()
+		s.AwaitsVote = !v.HasVote()
 		s.Solo = v.IsSolo()
 		s.Tiebreakers = v.Tiebreakers()
 	}

@@ -31,6 +31,7 @@ type SurveyResult struct {
 	// Voter is set if the node runs Raft. Coordinator is the leader that it knows, or "".
 	Voter       bool
 	Coordinator string
+	AwaitsVote  bool // see Status
 }
 
 // surveyor queries the replicas of other nodes.
@@ -45,7 +46,9 @@ type surveyor struct {
 // Survey probes all reachable members. The local replica comes first, and nodes that do not respond are omitted.
 func (sv *surveyor) Survey(ctx context.Context) []SurveyResult {
 	result := func(id peer.ID, s followStatus) SurveyResult {
-		return SurveyResult{Node: id, Site: s.Site, Index: s.Index, Voter: s.Voter, Coordinator: s.Coordinator}
+		return SurveyResult{
+			Node: id, Site: s.Site, Index: s.Index, Voter: s.Voter, Coordinator: s.Coordinator, AwaitsVote: s.AwaitsVote,
+		}
 	}
 	all := []SurveyResult{result(sv.self(), sv.followers.status())}
 	own, _ := sv.peers.anchor()

@@ -23,7 +23,8 @@ type syncResponse struct {
 // the call. A quorum confirms the coordinator after the call starts, and nothing is written. State
 // read after Sync is at least as recent as the start of the call.
 //
-// It returns ErrNoQuorum if there is no confirmation within ctx or Timing.ProposeAttemptTimeout, or ErrClosed.
+// It returns ErrNoQuorum if there is no confirmation within ctx or Timing.ProposeAttemptTimeout, a *DivergedError, or
+// ErrClosed.
 func (p *proposer) Sync(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, p.cfg.Timing.ProposeAttemptTimeout)
 	defer cancel()
@@ -39,12 +40,16 @@ func (p *proposer) Sync(ctx context.Context) error {
 	if !known || c == p.self() {
 		return fmt.Errorf("sync: %w (no coordinator is known)", ErrNoQuorum)
 	}
+	committed := p.Index()
 	var resp syncResponse
 	if err := call(ctx, p.cfg.Host, c, protocolSync, syncRequest{Version: 1, Site: p.site}, &resp); err != nil {
 		return fmt.Errorf("sync: %w (query %s: %w)", ErrNoQuorum, identity.ShortID(c), err)
 	}
 	if resp.Version != 1 || resp.RetryReason != "" {
 		return fmt.Errorf("sync: %w (%s: %.200s)", ErrNoQuorum, identity.ShortID(c), resp.RetryReason)
+	}
+	if resp.Index < committed {
+		return fmt.Errorf("sync: %w", &DivergedError{Coordinator: c, Index: committed})
 	}
 	return p.waitCaughtUp(ctx, resp.Index)
 }

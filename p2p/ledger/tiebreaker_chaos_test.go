@@ -15,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/repair/repairtest"
 	"github.com/muster-edge/muster/p2p/witness"
 	"github.com/muster-edge/muster/roles"
 )
@@ -194,6 +195,17 @@ var chaosEvents = []struct {
 		s.waitForRedundancy()
 		s.powerCycle(1-i, name)
 	}},
+	{"a master returns with a damaged file", func(s *chaosRun, name string) {
+		i := s.Int() % 2
+		earlier := s.nodes[i].image()
+		s.waitForCommit("that")
+		s.cutPower(i)
+		s.nodes[i].damageAny(s.Rand, earlier)
+		s.sleepUpTo(5 * time.Second)
+		s.powerOn(i)
+		s.waitForCommit(name)
+		s.waitForVote(i)
+	}},
 	{"the witness loses its ballots", func(s *chaosRun, name string) {
 		s.number++
 		s.query = s.client(s.t, s.number)
@@ -259,7 +271,7 @@ func runChaos(t *testing.T, seed uint64, rounds int) {
 
 func TestTwoMasters_KeepAckedWritesUnderFaults(t *testing.T) { runChaos(t, 1, len(chaosEvents)) }
 
-// Each pass over the eight events has seven power cuts.
+// Each pass over the nine events has eight power cuts.
 func TestLongTwoMasters_KeepAckedWritesOverEightyPowerCuts(t *testing.T) {
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint(2+seed), func(t *testing.T) { runChaos(t, 2+seed, 3*len(chaosEvents)) })
@@ -316,5 +328,42 @@ func TestTwoMasters_WitnessSideWinsPartition(t *testing.T) {
 		require.Equal(t, 1-isolated, s.leader())
 		s.net.Heal()
 		s.nodes[isolated].SetTiebreaker(s.number, s.query)
+	})
+}
+
+func (s *chaosRun) waitForVote(i int) {
+	s.t.Helper()
+	require.Eventually(s.t, func() bool { return !s.nodes[i].lacksVote() }, 2*time.Minute, time.Second)
+}
+
+// The witness has no log to compare, so it would elect a master that has lost entries.
+func TestTwoMasters_DamagedMasterDoesNotLeadWithWitness(t *testing.T) {
+	forEachMaster(t, func(_ *testing.T, s *chaosRun, i int) {
+		s.waitForCommit("the start")
+		s.cutPower(i)
+		s.cutPower(1 - i)
+		s.nodes[i].damage(".wal", repairtest.Truncated, nil)
+		s.powerOn(i)
+		s.requireNoCommit(i)
+		s.powerOn(1 - i)
+		s.waitForVote(i)
+		s.waitForRedundancy()
+		s.powerCycle(1-i, "the repaired master is alone")
+	})
+}
+
+func TestTwoMasters_BlockWhenSoloMasterLosesItsLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newChaosRun(t, 1)
+		s.waitForRedundancy()
+		s.cutPower(1)
+		s.waitForCommit("one master is alone")
+		s.cutPower(0)
+		s.nodes[0].damage(".wal", repairtest.Emptied, nil)
+		s.powerOn(0)
+		s.powerOn(1)
+		s.requireNoCommit(1)
+		require.True(t, s.nodes[0].lacksVote())
+		require.Equal(t, s.nodes[0].List(""), s.nodes[1].List(""), "a recovery on either loses nothing")
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/p2p/ledger/voter"
 	"github.com/muster-edge/muster/p2p/witness"
 	"github.com/muster-edge/muster/roles"
@@ -29,7 +30,7 @@ type testWitness struct {
 
 func newTestWitness(t testing.TB) *testWitness {
 	t.Helper()
-	k, err := witness.OpenVoteStore(t.TempDir(), time.Now)
+	k, err := witness.OpenVoteStore(t.TempDir(), time.Now, repair.Journal{})
 	require.NoError(t, err)
 	return &testWitness{store: k}
 }

@@ -101,16 +101,16 @@ func TestOpen_ValidatesLedgerMetadata(t *testing.T) {
 	good, err := os.ReadFile(path)
 	require.NoError(t, err)
 	for _, bad := range []string{
-		"", "{", `{"version":1}`, strings.Replace(string(good), `"version": 1`, `"version": 9`, 1),
+		"", "{", `{"version":1}`, strings.Replace(string(good), `"version":1`, `"version":9`, 1),
 		strings.Replace(string(good), n.id().String(), s.nodes[0].id().String(), 1),
 	} {
-		require.NoError(t, os.WriteFile(path, []byte(bad), 0o600))
+		require.NoError(t, metaSpare(n.dir).Write([]byte(bad)))
 		_, err := Open(n.config())
 		var corrupt *durable.CorruptError
 		require.ErrorAs(t, err, &corrupt)
 		require.Equal(t, path, corrupt.File)
 	}
-	require.NoError(t, os.WriteFile(path, good, 0o600))
+	require.NoError(t, metaSpare(n.dir).Write(good))
 	_, err = Join(n.config(), Site{ID: "other"})
 	require.ErrorContains(t, err, "holds")
 	_, err = Join(n.config(), Site{})

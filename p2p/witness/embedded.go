@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"log/slog"
 	"time"
+
+	"github.com/muster-edge/muster/internal/repair"
 )
 
 // EmbeddedPort is the port of the witness that is embedded in a master. It differs from [Port] because the same machine
@@ -15,8 +17,8 @@ const EmbeddedPort = 4851
 
 // OpenEmbedded opens the witness that one of the masters hosts when the site has no external one. Its key is derived
 // from a secret that all masters share.
-func OpenEmbedded(dir string, secret []byte, log *slog.Logger) (*Server, error) {
-	store, err := OpenVoteStore(dir, time.Now)
+func OpenEmbedded(dir string, secret []byte, repairs repair.Journal, log *slog.Logger) (*Server, error) {
+	store, err := OpenVoteStore(dir, time.Now, repairs)
 	if err != nil {
 		return nil, err
 	}

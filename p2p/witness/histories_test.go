@@ -5,6 +5,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3"
+
+	"github.com/muster-edge/muster/p2p/witness"
 )
 
 // These simulation histories are scripted rather than random. e2e/HISTORIES.md lists them.
@@ -65,4 +67,41 @@ func (w *simulation) canCommit(t *testing.T) bool {
 	before := w.commits
 	require.NoError(t, w.runSteps(minute, 2*minute))
 	return w.commits > before
+}
+
+func TestWitness_LostVoteStateLosesNoWrite(t *testing.T) {
+	for seed := range int64(10) {
+		_, err := seeded(seed, ruleNone, func(w *simulation) error {
+			lostAt := w.Intn(steps / 2)
+			require.NoError(t, w.runSteps(0, lostAt))
+			w.voteState = witness.VoteState{Invalid: true}
+			require.NoError(t, w.runSteps(lostAt, steps))
+			return w.checkRecovery()
+		})
+		require.NoError(t, err, "history %d", seed)
+	}
+}
+
+// The witness's whole disk is reverted while one machine commits alone. Only that machine can notice.
+// docs/explanation/architecture.md states this limit.
+func TestWitness_RevertedDiskIsSafeOnlyIfSoloMachineAsksFirst(t *testing.T) {
+	for _, asksFirst := range []bool{true, false} {
+		_, err := seeded(0, ruleNone, func(w *simulation) error {
+			w.pace = 8
+			require.True(t, w.canCommit(t))
+			backup := w.voteState
+			w.machines[2].up = false
+			require.True(t, w.canCommit(t))
+			w.voteState, w.reverted = backup, true
+			if asksFirst {
+				w.canCommit(t)
+				require.True(t, w.voteState.Invalid)
+			}
+			w.machines[1].up = false
+			w.net, w.delayed, w.calm = nil, map[int][]func(){}, steps
+			w.start(w.machines[2])
+			return w.runSteps(0, steps/4)
+		})
+		require.Equal(t, asksFirst, err == nil, "%v", err)
+	}
 }

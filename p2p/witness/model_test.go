@@ -105,8 +105,9 @@ func TestWitnessModel_ToleratesMaliciousWitnessWhileConnected(t *testing.T) {
 
 type simulation struct {
 	*rand.Rand
-	broken  rule
-	hostile bool // the witness is malicious
+	broken   rule
+	hostile  bool // the witness is malicious
+	reverted bool // the witness has forgotten a part of its state, and may not know
 
 	now         int
 	voteState   witness.VoteState
@@ -491,7 +492,8 @@ func (w *simulation) last() uint64 { return uint64(len(w.committed) - 1) }
 
 // checkInvariants checks that every machine that is eligible for the third vote has all committed entries.
 func (w *simulation) checkInvariants() error {
-	if !w.changed || w.hostile {
+	isReliable := !w.hostile && !w.reverted && !w.voteState.Invalid
+	if !w.changed || !isReliable {
 		return nil
 	}
 	w.changed = false

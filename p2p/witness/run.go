@@ -16,7 +16,6 @@ import (
 	"sync"
 
 	"github.com/muster-edge/muster/internal/connlimit"
-	"github.com/muster-edge/muster/internal/durable"
 )
 
 // Options configures a standalone witness.
@@ -97,7 +96,7 @@ func Run(ctx context.Context, o Options) (err error) {
 	defer listener.Close() // in case Serve is not reached
 	if len(o.Passes) > 0 && !slices.Equal(o.Passes, server.id.Passes) {
 		server.id.Passes = o.Passes
-		if err := durable.WriteJSON(filepath.Join(o.Dir, identityFile), server.id); err != nil {
+		if err := server.id.save(o.Dir); err != nil {
 			return fmt.Errorf("store the accepted passes: %w", err)
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/internal/connlimit"
+	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/roles/vip"
 )
 
@@ -60,13 +61,17 @@ type Server struct {
 
 // NewServer opens or creates a witness in dir.
 func NewServer(dir string, log *slog.Logger) (*Server, error) {
-	store, err := OpenVoteStore(dir, time.Now)
+	repairs := repair.Journal{Dir: dir}
+	store, err := OpenVoteStore(dir, time.Now, repairs)
 	if err != nil {
 		return nil, err
 	}
-	id, err := openIdentity(dir)
+	id, err := openIdentity(dir, repairs)
 	if err != nil {
 		return nil, errors.Join(err, store.Close())
+	}
+	for _, r := range repairs.Recent() {
+		log.Warn("a damaged file was restored from its copy; check the disk", "error", r.Cause)
 	}
 	return &Server{Store: store, Log: log, id: id}, nil
 }

@@ -16,11 +16,14 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/internal/connlimit"
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/repair"
+	"github.com/muster-edge/muster/internal/repair/repairtest"
 )
 
 // serve runs a witness on loopback until stop is called or the test ends.
@@ -244,4 +247,26 @@ func TestWitnessOptions_ValidateRejectsInvalidValues(t *testing.T) {
 		corrupt(&bad)
 		require.ErrorContains(t, bad.Validate(), want)
 	}
+}
+
+func TestWitnessServer_RepairsIdentityAndAcceptsBackup(t *testing.T) {
+	open := func(dir string) identity {
+		id, err := openIdentity(dir, repair.Journal{})
+		require.NoError(t, err)
+		return id
+	}
+	dir, other := t.TempDir(), t.TempDir()
+	want, path := open(dir), filepath.Join(dir, identityFile)
+	for _, fault := range repairtest.Faults {
+		info, err := os.Stat(path)
+		require.NoError(t, err)
+		if fault.Apply(t, dir, identityFile, 0.3, nil); fault == repairtest.Corrupted {
+			require.NoError(t, os.Chtimes(path, time.Time{}, info.ModTime()))
+		}
+		require.Equal(t, want, open(dir), fault)
+	}
+	want = open(other)
+	require.NoError(t, os.Rename(filepath.Join(other, identityFile), path))
+	require.NoError(t, os.Chtimes(path, time.Time{}, time.Unix(1e9, 0)))
+	require.Equal(t, want, open(dir))
 }

@@ -19,6 +19,7 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/repair"
 )
 
 // Port is the default port of `muster relay`, the standalone witness. It passes nearly every firewall and HTTP proxy.
@@ -168,27 +169,48 @@ func (id identity) accepts(pass []byte) bool {
 
 const identityFile = "witness.json"
 
-// openIdentity loads or creates a witness's identity. A corrupt file is an error, because no site would recognise a new
-// identity.
-func openIdentity(dir string) (identity, error) {
-	path := filepath.Join(dir, identityFile)
-	text, err := durable.ReadFileLimit(path, maxFileSize)
+// openIdentity loads or creates a witness's identity. A corrupt file without a spare is an error, because no site would
+// recognise a new identity.
+func openIdentity(dir string, repairs repair.Journal) (identity, error) {
+	file := repair.SpareOf(filepath.Join(dir, identityFile))
+	if m := file.Compare(); m != nil && m.WasWritten {
+		if id, isValid := parseIdentity(m.Found); isValid { // the operator has restored a backup
+			return id, file.Keep(m.Found)
+		}
+	}
+	text, err := file.Read()
 	if errors.Is(err, fs.ErrNotExist) {
 		id := identity{Seed: make([]byte, ed25519.SeedSize), Pass: make([]byte, fieldLen)}
 		_, _ = rand.Read(id.Seed) // never fails
 		_, _ = rand.Read(id.Pass)
-		return id, durable.WriteJSON(path, id)
+		return id, id.save(dir)
 	}
-	var id identity
-	if err == nil {
-		if json.Unmarshal(text, &id) != nil || len(id.Seed) != ed25519.SeedSize || len(id.Pass) != fieldLen {
-			err = &durable.CorruptError{File: path, Reason: "missing or truncated key"}
-		}
+	id, isValid := parseIdentity(text)
+	if err == nil && !isValid {
+		err = &durable.CorruptError{File: file.File, Reason: "missing or truncated key"}
 	}
 	if err != nil {
 		return identity{}, fmt.Errorf("open witness identity: %w", err)
 	}
+	_ = file.Heal(repairs) // a relay works on a full disk
 	return id, nil
+}
+
+func parseIdentity(text []byte) (id identity, isValid bool) {
+	err := json.Unmarshal(text, &id)
+	return id, err == nil && len(id.Seed) == ed25519.SeedSize && len(id.Pass) == fieldLen
+}
+
+func (id identity) save(dir string) error {
+	text, err := json.Marshal(id)
+	if err != nil {
+		return err
+	}
+	file := repair.SpareOf(filepath.Join(dir, identityFile))
+	if err := file.Write(text); err != nil {
+		return err
+	}
+	return file.Keep(text)
 }
 
 func (id identity) key() ed25519.PrivateKey { return ed25519.NewKeyFromSeed(id.Seed) }

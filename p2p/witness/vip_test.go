@@ -6,13 +6,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/roles/vip"
 )
 
 func TestLeaseVIP_KeepsPromiseAndVersionAcrossRestart(t *testing.T) {
 	dir, now := t.TempDir(), time.Now()
 	open := func() *VoteStore {
-		store, err := OpenVoteStore(dir, func() time.Time { return now })
+		store, err := OpenVoteStore(dir, func() time.Time { return now }, repair.Journal{})
 		require.NoError(t, err)
 		require.NoError(t, store.Create("site"))
 		return store

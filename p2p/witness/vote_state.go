@@ -11,7 +11,7 @@ type VoteState struct {
 	// SoloVoter is the candidate that commits without the other machine. Only it has all acknowledged entries, so no
 	// other candidate gets the vote. 0 means that both machines have all entries.
 	SoloVoter uint64 `json:"solo_voter,omitempty"`
-	// Invalid is set if the state was rolled back, as when an old file is restored, so that it may have forgotten a
+	// Invalid is set if the state was rolled back, as when an old disk is restored, so that it may have forgotten a
 	// vote. It then grants nothing, and must be replaced by a new vote state.
 	Invalid bool `json:"invalid,omitempty"`
 	// VIPVersion is the newest known version of the virtual IP's voters; see [VoteStore.LeaseVIP].

@@ -1,7 +1,6 @@
 package witness
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -14,6 +13,7 @@ import (
 	"github.com/gofrs/flock"
 
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/roles/vip"
 )
 
@@ -36,11 +36,12 @@ const (
 	// writeCheckInterval is how long a successful write is taken as proof that the disk is writable.
 	writeCheckInterval = 10 * time.Minute
 
-	fileSuffix = ".vote"
-	lockFile   = "lock"
+	fileSuffix  = ".vote"
+	spareSuffix = ".spare"
+	lockFile    = "lock"
 )
 
-// VoteStore persists vote states, one per file. It is safe for concurrent use.
+// VoteStore persists vote states, each in a file with a spare. It is safe for concurrent use.
 type VoteStore struct {
 	dir      string
 	lock     *flock.Flock
@@ -64,15 +65,15 @@ type storeEntry struct {
 // OpenVoteStore loads the vote states in dir, which it creates if necessary. now is [time.Now], except in tests.
 //
 // Leases are not persisted, so the store grants no vote until any lease from before the restart has expired.
-func OpenVoteStore(dir string, now func() time.Time) (*VoteStore, error) {
+func OpenVoteStore(dir string, now func() time.Time, repairs repair.Journal) (*VoteStore, error) {
 	s := &VoteStore{dir: dir, now: now, lock: flock.New(filepath.Join(dir, lockFile)), entries: map[string]*storeEntry{}}
-	if err := s.open(); err != nil {
+	if err := s.open(repairs); err != nil {
 		return nil, errors.Join(fmt.Errorf("open vote store in %s: %w", dir, err), s.Close())
 	}
 	return s, nil
 }
 
-func (s *VoteStore) open() error {
+func (s *VoteStore) open(repairs repair.Journal) error {
 	if err := os.MkdirAll(s.dir, 0o700); err != nil {
 		return err
 	}
@@ -90,11 +91,15 @@ func (s *VoteStore) open() error {
 		return err
 	}
 	for _, file := range files {
-		name, ok := strings.CutSuffix(file.Name(), fileSuffix)
-		if !ok {
+		name, ok := strings.CutSuffix(strings.TrimSuffix(file.Name(), spareSuffix), fileSuffix)
+		if !ok || s.entries[name] != nil {
 			continue
 		}
-		entry, err := readVoteState(s.path(name))
+		_ = s.file(name).Heal(repairs) // Apply reports a lost state, and a disk that cannot be written
+		entry, err := readVoteState(s.file(name))
+		if errors.Is(err, fs.ErrNotExist) { // Create was interrupted
+			continue
+		}
 		if err != nil {
 			return err
 		}
@@ -103,23 +108,23 @@ func (s *VoteStore) open() error {
 	return nil
 }
 
-// readVoteState returns an invalid state for a corrupt file. That affects only one site, which then creates a new vote
-// state.
-func readVoteState(file string) (entry VoteState, err error) {
-	text, err := durable.ReadFileLimit(file, maxFileSize)
-	if errors.Is(err, fs.ErrPermission) {
-		return entry, err // as the wrong user, every file would appear corrupt
-	}
-	if err != nil || json.Unmarshal(text, &entry) != nil {
+// readVoteState returns an invalid state if both copies are corrupt. That affects only one site, which then creates a
+// new vote state.
+func readVoteState(file repair.Spare) (entry VoteState, err error) {
+	if err = file.ReadJSON(&entry); durable.IsCorrupt(err) {
 		return VoteState{Invalid: true}, nil
 	}
-	return entry, nil
+	return entry, err
 }
 
 // Close releases the directory for other processes. The store must not be used afterwards.
 func (s *VoteStore) Close() error { return s.lock.Close() }
 
-func (s *VoteStore) path(name string) string { return filepath.Join(s.dir, name+fileSuffix) }
+// file gives each vote state its own directory of copies, because every write lists that directory.
+func (s *VoteStore) file(name string) repair.Spare {
+	path := filepath.Join(s.dir, name+fileSuffix)
+	return repair.Spare{File: path, Dir: path + spareSuffix}
+}
 
 // Create creates a vote state unless it exists. name must be alphanumeric.
 func (s *VoteStore) Create(name string) error {
@@ -131,7 +136,7 @@ func (s *VoteStore) Create(name string) error {
 	if len(s.entries) >= MaxEntries {
 		return ErrFull
 	}
-	if err := durable.WriteJSON(s.path(name), VoteState{}); err != nil {
+	if err := s.file(name).WriteJSON(VoteState{}); err != nil {
 		return fmt.Errorf("create vote state: %w", err)
 	}
 	s.entries[name] = &storeEntry{}
@@ -148,7 +153,8 @@ func (s *VoteStore) Delete(name string) error {
 	}
 	entry.mu.Lock() // a concurrent Apply would recreate the file
 	defer entry.mu.Unlock()
-	if err := os.Remove(s.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	file := s.file(name)
+	if err := errors.Join(os.RemoveAll(file.Dir), os.RemoveAll(file.File+repair.Suffix), os.RemoveAll(file.File)); err != nil {
 		return fmt.Errorf("delete vote state: %w", err)
 	}
 	entry.deleted = true
@@ -211,7 +217,7 @@ func (s *VoteStore) LeaseVIP(name string, m vip.Message) (vip.Message, error) {
 }
 
 func (s *VoteStore) write(name string, entry VoteState) error {
-	if err := durable.WriteJSON(s.path(name), entry); err != nil {
+	if err := s.file(name).WriteJSON(entry); err != nil {
 		return err
 	}
 	s.mu.Lock()

@@ -1,6 +1,7 @@
 package witness
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -11,7 +12,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+	"pgregory.net/rapid"
 
+	"github.com/muster-edge/muster/internal/repair"
+	"github.com/muster-edge/muster/internal/repair/repairtest"
 	"github.com/muster-edge/muster/internal/systemtest"
 )
 
@@ -27,7 +31,7 @@ func (c *clock) advance(d time.Duration) { c.Time = c.Add(d) }
 // openStore returns a store that has been open for LeaseDuration.
 func openStore(t *testing.T, dir string, c *clock) *VoteStore {
 	t.Helper()
-	k, err := OpenVoteStore(dir, c.now)
+	k, err := OpenVoteStore(dir, c.now, repair.Journal{})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = k.Close() })
 	c.advance(LeaseDuration)
@@ -52,12 +56,12 @@ func TestVoteStore_PersistsAcrossRestart(t *testing.T) {
 	want := requireResponse(t, k, Request{OpEnterSolo, 1, 1, 1}, true)
 	require.NoError(t, k.Create(site), "Create is idempotent and keeps the vote state")
 
-	_, err = OpenVoteStore(dir, c.now)
+	_, err = OpenVoteStore(dir, c.now, repair.Journal{})
 	require.ErrorIs(t, err, ErrLocked, "two stores could grant the same vote twice")
 	require.ErrorContains(t, err, dir)
 	require.NoError(t, k.Close())
 
-	k, err = OpenVoteStore(dir, c.now)
+	k, err = OpenVoteStore(dir, c.now, repair.Journal{})
 	require.NoError(t, err)
 	requireResponse(t, k, Request{OpPreVote, 1, 2, 0}, false) // an earlier lease may still be valid
 	c.advance(LeaseDuration)
@@ -82,7 +86,7 @@ func TestVoteStore_LeaseReservesVoteForLeader(t *testing.T) {
 	requireResponse(t, k, Request{OpVote, 2, 5, 0}, true)
 }
 
-func TestVoteStore_InvalidatesStaleOrCorruptState(t *testing.T) {
+func TestVoteStore_InvalidatesStaleOrCorruptStateWithoutSpare(t *testing.T) {
 	c := &clock{time.Unix(1e9, 0)}
 	for name, drop := range map[string]func(t *testing.T, file string, old []byte){
 		"an old file came back": func(t *testing.T, file string, old []byte) { require.NoError(t, os.WriteFile(file, old, 0o600)) },
@@ -101,12 +105,13 @@ func TestVoteStore_InvalidatesStaleOrCorruptState(t *testing.T) {
 			require.NoError(t, k.Create(site))
 			require.NoError(t, k.Create("another"))
 			requireResponse(t, k, Request{OpVote, 1, 1, 0}, true)
-			old, err := os.ReadFile(k.path(site))
+			old, err := os.ReadFile(k.file(site).File)
 			require.NoError(t, err)
 			seen := requireResponse(t, k, Request{OpEnterSolo, 1, 1, 1}, true)
 			require.NoError(t, k.Close())
 
-			drop(t, k.path(site), old)
+			require.NoError(t, os.RemoveAll(k.file(site).Dir))
+			drop(t, k.file(site).File, old)
 			k = openStore(t, dir, c)
 			a, err := k.Apply(site, Request{OpLead, 1, 1, seen.Revision})
 			if err == nil { // otherwise the file is not writable
@@ -178,4 +183,33 @@ func TestVoteStore_LimitsEntries(t *testing.T) {
 	require.NoError(t, k.Create(site))
 	require.NoError(t, k.Delete(site))
 	require.NoError(t, k.Create("another"))
+}
+
+func TestVoteStore_ForgetsNothingWhenOneFileIsDamaged(t *testing.T) {
+	base := t.TempDir()
+	rapid.Check(t, func(t *rapid.T) {
+		dir, err := os.MkdirTemp(base, "")
+		require.NoError(t, err)
+		k, err := OpenVoteStore(dir, time.Now, repair.Journal{})
+		require.NoError(t, err)
+		require.NoError(t, k.Create(site))
+		var want Response
+		for range 2 { // the first repair must restore the redundancy
+			earlier := repairtest.Capture(t, dir)
+			from := rapid.Uint64Range(1, 2).Draw(t, "from")
+			want, err = k.Apply(site, Request{OpLead, from, want.Term + 1, want.Revision})
+			if err == nil && rapid.Bool().Draw(t, "solo") {
+				want, err = k.Apply(site, Request{OpEnterSolo, from, want.Term, want.Revision})
+			}
+			require.NoError(t, errors.Join(err, k.Close()))
+			name := rapid.SampledFrom(repairtest.Capture(t, dir).Names()).Draw(t, "file")
+			at := float64(rapid.IntRange(0, 30).Draw(t, "at")) / 30
+			rapid.SampledFrom(repairtest.Faults).Draw(t, "fault").Apply(t, dir, name, at, earlier)
+			k, err = OpenVoteStore(dir, time.Now, repair.Journal{})
+			require.NoError(t, err)
+			require.Equal(t, want.VoteState, k.entries[site].state)
+		}
+		require.NoError(t, errors.Join(k.Delete(site), k.Close()))
+		require.Equal(t, []string{lockFile}, repairtest.Capture(t, dir).Names())
+	})
 }

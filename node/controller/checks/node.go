@@ -2,6 +2,7 @@ package checks
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -58,7 +59,11 @@ type Ledger struct{ Replica Replica }
 
 // Probe implements [Probe].
 func (p Ledger) Probe(ctx context.Context, _ *site.Snapshot) health.Result {
-	if err := p.Replica.Sync(ctx); err != nil {
+	err := p.Replica.Sync(ctx)
+	if diverged, ok := errors.AsType[*ledger.DivergedError](err); ok {
+		return health.ResultOf(condition.LedgerDiverged.New("other", diverged.Coordinator, "index", diverged.Index))
+	}
+	if err != nil {
 		return health.ResultOf(condition.LedgerNotConfirmed.New("error", err))
 	}
 	return health.ResultOf(WriteFailure(p.Replica.Status().WriteErr))

@@ -35,6 +35,12 @@ func CheckID(stateDir, own string) error {
 	return nil
 }
 
+// HasID reports whether this node has been a member of a site since its state was last wiped.
+func HasID(stateDir string) bool {
+	_, err := os.Stat(filepath.Join(stateDir, IDFile))
+	return err == nil
+}
+
 // SaveID records the network_id of this node's site, unless one is recorded already.
 func SaveID(stateDir, own string) error {
 	path := filepath.Join(stateDir, IDFile)

@@ -205,7 +205,7 @@ func (in Input) refusals() condition.List {
 		case s.Coordinator == in.Self.String() && in.isStranded():
 		case s.Coordinator != "":
 			all = append(all, condition.QuorumExists.New("node", s.Node, "coordinator", s.Coordinator))
-		case s.Voter && slices.Contains(in.Status.Voters, s.Node):
+		case s.Voter && !s.AwaitsVote && slices.Contains(in.Status.Voters, s.Node):
 			voting++
 		}
 	}
@@ -234,7 +234,9 @@ func (in Input) refusalsWithData() (all condition.List) {
 		}
 	}
 	servesWithPeers := in.Serving && in.EtcdVoters != 1 && in.State.UsesEtcd()
-	if servesWithPeers && len(in.masters()) > 1 {
+	// A master that lost its Raft log still counts towards etcd's quorum, but no longer towards the ledger's.
+	lostVote := slices.ContainsFunc(in.Survey, func(s ledger.SurveyResult) bool { return s.AwaitsVote && in.isTrusted(s.Node) })
+	if servesWithPeers && len(in.masters()) > 1 && !lostVote {
 		all = append(all, condition.EtcdQuorumExists.New())
 	}
 	return all

@@ -57,6 +57,10 @@ func TestRecovery_IsRefusedWhileQuorumExists(t *testing.T) {
 		Name:   func(peer.ID) string { return "kiosk-2" },
 	}
 	require.Empty(t, in.refusals())
+	in.Survey[1].Voter = true
+	require.True(t, in.refusals().Has(condition.QuorumReachable))
+	in.Survey[1].AwaitsVote = true
+	require.Empty(t, in.refusals(), "a master that lost its log cannot vote")
 	in.Survey[1].Coordinator = self.String() // a worker's claim is enough
 	require.Len(t, in.refusals(), 1)
 	require.Equal(t, condition.QuorumExists.New("node", other, "coordinator", self), in.refusals()[0])

@@ -228,7 +228,7 @@ func TestVoteStore_DeleteRemovesAllVotes(t *testing.T) {
 	secret := []byte("the masters' own")
 	for n := range 3 {
 		// The previous agent stored a vote here until its machine rebooted.
-		kept, err := witness.OpenEmbedded(b.Dir, secret, b.Log)
+		kept, err := witness.OpenEmbedded(b.Dir, secret, b.Repairs, b.Log)
 		require.NoError(t, err)
 		require.NoError(t, kept.Store.Create(fmt.Sprint("vote", n)))
 		require.NoError(t, kept.Close())

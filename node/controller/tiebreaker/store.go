@@ -10,6 +10,7 @@ import (
 	"os"
 	"sync"
 
+	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
@@ -18,8 +19,9 @@ type VoteStore struct {
 	Dir string
 	// Allow reports whether a source address may connect; nil allows all. Binding to the mesh address is not enough,
 	// because Linux accepts packets for it on every NIC.
-	Allow func(netip.Addr) bool
-	Log   *slog.Logger
+	Allow   func(netip.Addr) bool
+	Log     *slog.Logger
+	Repairs repair.Journal
 
 	addr   netip.AddrPort
 	secret []byte
@@ -34,7 +36,7 @@ func (s *VoteStore) Serve(ctx context.Context, secret []byte, at netip.AddrPort)
 	}
 	s.Close()
 	fail := func(err error) error { return fmt.Errorf("start the tiebreaker's vote store: %w", err) }
-	server, err := witness.OpenEmbedded(s.Dir, secret, s.Log)
+	server, err := witness.OpenEmbedded(s.Dir, secret, s.Repairs, s.Log)
 	if err != nil {
 		return fail(err)
 	}

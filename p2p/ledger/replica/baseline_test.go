@@ -15,6 +15,7 @@ import (
 
 func TestBaseline_FormatsAreCompatible(t *testing.T) {
 	b := baselinetest.Open(t)
+	b.JSON("file "+watermarkFile, position{})
 	command := func(index uint64) []Command {
 		txn := decisions.Txn{ID: decisions.TxnID{byte(index)}}.Set("key", []byte{byte(index)})
 		data, err := decisions.EncodeCommand(decisions.Command{Author: "author", Txn: txn})

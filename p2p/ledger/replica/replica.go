@@ -1,6 +1,6 @@
 // Package replica stores a node's copy of the committed ledger state, in memory and on disk. State is persisted before
-// it becomes visible, so it never regresses, even after a power cut. The caller authenticates the source of the
-// commands.
+// it becomes visible, so it never regresses, even after a power cut. A watermark extends that to files that are
+// damaged or reverted. The caller authenticates the source of the commands.
 package replica
 
 import (
@@ -55,8 +55,9 @@ type Replica struct {
 	site generations.Site
 	disk Disk
 
-	changed *notify.Notifier
-	current atomic.Pointer[decisions.View]
+	changed    *notify.Notifier
+	current    atomic.Pointer[decisions.View]
+	rebuilding atomic.Bool
 
 	errMu       sync.Mutex
 	reportedErr error // see Err
@@ -65,6 +66,7 @@ type Replica struct {
 	state       *decisions.State
 	log         *os.File
 	logSize     int64
+	watermark   *durable.Watermark[position]
 	stale       bool // the on-disk log lacks commands that are in memory
 	writeErr    error
 	recent      []Command
@@ -95,31 +97,25 @@ func (OSDisk) WriteFile(path string, b []byte) error { return durable.WriteFile(
 // final write to the log is not corruption, because that write never became visible.
 func Open(dir string, site generations.Site, disk Disk, changed *notify.Notifier) (*Replica, error) {
 	r := &Replica{dir: dir, site: site, disk: disk, changed: changed}
+	r.watermark = durable.NewWatermark[position](filepath.Join(dir, watermarkFile))
 	if err := r.readSnapshot(); err != nil {
 		return nil, err
 	}
 	f, err := os.OpenFile(filepath.Join(dir, logFile), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("open ledger replica: %w", err)
+		return nil, fmt.Errorf("open ledger replica: %w", durable.AsCorrupt(filepath.Join(dir, logFile), err))
 	}
 	r.log = f
 	if err := r.replay(); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
+	// The log may be new, or end in a write that a crash interrupted before its sync.
+	if r.writeErr = errors.Join(f.Sync(), durable.Sync(dir)); r.writeErr == nil {
+		r.writeErr = r.raiseWatermark(r.positionAt(r.state.Index()))
+	}
+	r.stale = r.writeErr != nil
 	r.publish()
 	return r, nil
-}
-
-// Recreate replaces a corrupt replica with an empty one. It keeps the most recent corrupt files with the suffix
-// ".damaged".
-func Recreate(dir string, site generations.Site, disk Disk, changed *notify.Notifier) (*Replica, error) {
-	for _, name := range []string{snapshotFile, logFile} {
-		path := filepath.Join(dir, name)
-		if err := os.Rename(path, path+".damaged"); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return nil, fmt.Errorf("back up corrupt ledger replica: %w", err)
-		}
-	}
-	return Open(dir, site, disk, changed)
 }
 
 func (r *Replica) Close() error {
@@ -231,7 +227,7 @@ func (r *Replica) Install(encoded []byte, storedElsewhere bool) error {
 func (r *Replica) Since(index uint64) (batch []Command, snapshot []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if index >= r.state.Index() {
+	if index >= r.state.Index() || r.IsRebuilding() {
 		return nil, nil
 	}
 	for i, c := range r.recent {
@@ -301,7 +297,12 @@ func (r *Replica) addRecent(c Command) {
 
 func (r *Replica) publish() {
 	v := r.state.View()
+	rebuilding := v.Index() < r.watermark.Get().Index
+	if rebuilding {
+		v = decisions.NewState().View()
+	}
 	r.current.Store(&v)
+	r.rebuilding.Store(rebuilding)
 	r.changed.Notify()
 }
 
@@ -325,7 +326,9 @@ func (r *Replica) persist(batch []Command) error {
 		return fmt.Errorf("write ledger replica %s: %w", r.log.Name(), err)
 	}
 	r.logSize += int64(len(frame))
-	return nil
+	err := r.raiseWatermark(positionAfter(batch[len(batch)-1]))
+	r.stale = err != nil
+	return err
 }
 
 // WriteSnapshot writes s and truncates the log. A power cut between the two leaves commands in the log that the
@@ -344,7 +347,7 @@ func (r *Replica) WriteSnapshot(s *decisions.State) error {
 		return fmt.Errorf("truncate ledger log %s: %w", r.log.Name(), err)
 	}
 	r.logSize, r.stale = 0, false
-	return nil
+	return r.raiseWatermark(r.positionAt(s.Index()))
 }
 
 func (r *Replica) readSnapshot() error {
@@ -355,7 +358,7 @@ func (r *Replica) readSnapshot() error {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	case err != nil: // such as an I/O error from a failing disk
-		return &durable.CorruptError{File: path, Reason: err.Error()}
+		return durable.AsCorrupt(path, err)
 	}
 	corrupt := func(reason string) error { return &durable.CorruptError{File: path, Reason: reason} }
 	if len(b) < len(snapshotMagic)+4 || string(b[:len(snapshotMagic)]) != snapshotMagic {
@@ -385,7 +388,7 @@ func (r *Replica) readSnapshot() error {
 func (r *Replica) replay() error {
 	b, err := io.ReadAll(io.LimitReader(r.log, maxLogSize+1))
 	if err != nil {
-		return &durable.CorruptError{File: r.log.Name(), Reason: err.Error()}
+		return durable.AsCorrupt(r.log.Name(), err)
 	}
 	offset := 0
 	for offset < len(b) {
@@ -412,6 +415,9 @@ func (r *Replica) replay() error {
 		}
 		offset += size
 	}
+	if err := r.checkComplete(); err != nil {
+		return err
+	}
 	r.logSize = int64(offset)
 	if err := r.truncateLog(r.logSize); err != nil {
 		return fmt.Errorf("trim ledger log %s: %w", r.log.Name(), err)
@@ -429,8 +435,9 @@ func (r *Replica) truncateLog(size int64) error {
 }
 
 const (
-	frameHeaderSize = 8 // length and checksum, 4 bytes each
-	maxFrameSize    = maxRecentBytes + 64*(decisions.MaxTxnSize+32)
+	frameHeaderSize = 8  // length and checksum, 4 bytes each
+	maxBatch        = 64 // commands that Raft applies at once
+	maxFrameSize    = maxRecentBytes + maxBatch*(decisions.MaxTxnSize+32)
 	maxLogSize      = compactThreshold + maxFrameSize + frameHeaderSize
 )
 

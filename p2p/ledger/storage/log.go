@@ -1,211 +1,117 @@
-// Package storage persists a Raft voter's log, votes and snapshots. It wraps raft-wal and Raft's file snapshot store to
-// handle full disks, I/O errors and power cuts. A voter that cannot write waits instead of crashing the process.
 package storage
 
 import (
+	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"io/fs"
-	"os"
-	"path/filepath"
-	"runtime/debug"
-	"slices"
-	"sync"
-	"syscall"
-	"time"
+	"iter"
 
-	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	wal "github.com/hashicorp/raft-wal"
-	"github.com/hashicorp/raft-wal/metadb"
-	"go.etcd.io/bbolt"
-	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/durable"
 )
 
-// walSegmentSize is what raft-wal preallocates per file. An entry is a few hundred bytes, so one segment holds more
-// than TrailingLogs entries.
-const walSegmentSize = 1 << 20
-
-// Log stores the Raft log and votes. Every write is synced.
-type Log struct {
-	dir    string
-	logger hclog.Logger
-
-	mu     sync.RWMutex // write-locked while wal is replaced
-	wal    *wal.WAL
-	closed bool
-}
-
-// OpenLog opens or creates the log in dir. An error other than syscall.ENOSPC means that the log is corrupt.
-func OpenLog(dir string, logger hclog.Logger) (*Log, error) {
-	if err := checkMeta(filepath.Join(dir, metadb.FileName)); err != nil {
-		return nil, err
-	}
-	l := &Log{dir: dir, logger: logger}
-	if err := l.open(); err != nil {
-		return nil, err
-	}
-	return l, nil
-}
-
-func (l *Log) open() error {
-	meta := &metadb.BoltMetaDB{}
-	if err := unsealTail(l.dir, meta); err != nil {
-		// The log is still readable, and StoreLogs retries.
-		l.logger.Error("log is not writable", "error", err)
-	}
-	w, err := wal.Open(l.dir, wal.WithMetaStore(meta), wal.WithSegmentSize(walSegmentSize), wal.WithLogger(l.logger))
-	if err != nil {
-		return errors.Join(err, meta.Close()) // raft-wal v0.4.1 leaves it open and locked when it cannot open the log
-	}
-	l.wal = w
-	return nil
+// entryChecksum returns what is stored in an entry's Extensions, for which the ledger has no other use.
+func entryChecksum(entry *raft.Log) []byte {
+	b := binary.BigEndian.AppendUint64(nil, entry.Index)
+	b = binary.BigEndian.AppendUint64(b, entry.Term)
+	b = append(b, byte(entry.Type))
+	b = durable.AppendChecksum(append(b, entry.Data...))
+	return b[len(b)-crc32.Size:]
 }
 
 // StoreLogs implements raft.LogStore.
-func (l *Log) StoreLogs(logs []*raft.Log) error {
-	return l.mutate(func(w *wal.WAL) error { return w.StoreLogs(logs) })
-}
-
-// DeleteRange implements raft.LogStore.
-func (l *Log) DeleteRange(first, last uint64) error {
-	return l.mutate(func(w *wal.WAL) error { return w.DeleteRange(first, last) })
-}
-
-// mutate runs fn, and reopens the log if it is stuck. raft-wal v0.4.1 tries only once to create the next segment. If
-// the disk is full at that moment, it rejects all further entries.
-func (l *Log) mutate(fn func(*wal.WAL) error) error {
-	l.mu.RLock()
-	err := fn(l.wal)
-	l.mu.RUnlock()
-	stuck := []error{wal.ErrSealed, wal.ErrClosed, syscall.ENOSPC, fs.ErrExist}
-	if !slices.ContainsFunc(stuck, func(target error) bool { return errors.Is(err, target) }) {
+func (s *Store) StoreLogs(entries []*raft.Log) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	extent := s.watermark.Get()
+	stored := make([]*raft.Log, len(entries))
+	for i, entry := range entries {
+		stored[i] = new(*entry)
+		stored[i].Extensions = entryChecksum(entry)
+		extent = extent.with(entry)
+	}
+	if err := s.log.StoreLogs(stored); err != nil {
 		return err
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.closed {
-		return err
-	}
-	var disk unix.Statfs_t
-	if unix.Statfs(l.dir, &disk) == nil && int64(disk.Bfree)*disk.Bsize < 4*walSegmentSize {
-		return fmt.Errorf("create Raft log segment: %w", syscall.ENOSPC)
-	}
-	if err := errors.Join(l.wal.Close(), l.open()); err != nil {
-		return fmt.Errorf("reopen unwritable Raft log: %w", err)
-	}
-	l.logger.Info("log is writable again")
-	return fn(l.wal)
-}
-
-// StoreLog implements raft.LogStore.
-func (l *Log) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }
-
-// FirstIndex implements raft.LogStore.
-func (l *Log) FirstIndex() (uint64, error) {
-	l.mu.RLock()
-	defer l.mu.RUnlock()
-	return l.wal.FirstIndex()
-}
-
-// LastIndex implements raft.LogStore.
-func (l *Log) LastIndex() (uint64, error) {
-	l.mu.RLock()
-	defer l.mu.RUnlock()
-	return l.wal.LastIndex()
-}
-
-// GetLog implements raft.LogStore.
-func (l *Log) GetLog(index uint64, log *raft.Log) error {
-	l.mu.RLock()
-	defer l.mu.RUnlock()
-	return l.wal.GetLog(index, log)
-}
-
-// IsMonotonic implements raft.MonotonicLogStore.
-func (l *Log) IsMonotonic() bool { return true }
-
-// Set implements raft.StableStore.
-func (l *Log) Set(key, value []byte) error {
-	l.mu.RLock()
-	defer l.mu.RUnlock()
-	return l.wal.Set(key, value)
-}
-
-// Get implements raft.StableStore.
-func (l *Log) Get(key []byte) ([]byte, error) {
-	l.mu.RLock()
-	defer l.mu.RUnlock()
-	return l.wal.Get(key)
-}
-
-// SetUint64 implements raft.StableStore.
-func (l *Log) SetUint64(key []byte, value uint64) error {
-	l.mu.RLock()
-	defer l.mu.RUnlock()
-	return l.wal.SetUint64(key, value)
-}
-
-// GetUint64 implements raft.StableStore. It returns 0 for a missing key.
-func (l *Log) GetUint64(key []byte) (uint64, error) {
-	l.mu.RLock()
-	defer l.mu.RUnlock()
-	return l.wal.GetUint64(key)
-}
-
-// checkMeta reads all of the log's metadata to detect corruption. raft-wal v0.4.1 stores it in bbolt v1.5.1, which
-// memory-maps the file and trusts it, so corruption crashes the process, on open or on a later access. checkMeta reads
-// an in-memory copy, because a database that has panicked can be neither closed nor reopened.
-func checkMeta(path string) (err error) {
-	raw, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	fd, err := unix.MemfdCreate("wal-meta", unix.MFD_CLOEXEC)
-	if err != nil {
-		return fmt.Errorf("copy %s: %w", path, err)
-	}
-	f := os.NewFile(uintptr(fd), path)
-	defer func() { _ = f.Close() }() // in-memory file
-	if _, err := f.Write(raw); err != nil {
-		return fmt.Errorf("copy %s: %w", path, err)
-	}
-	if err := readMetaDB(fmt.Sprintf("/proc/self/fd/%d", fd)); err != nil {
-		return fmt.Errorf("%s: %w", path, err)
+	if err := s.watermark.Set(extent); err != nil {
+		// Raft will store these indices again, which raft-wal refuses while it has them.
+		return errors.Join(err, s.log.DeleteRange(entries[0].Index, extent.LastIndex))
 	}
 	return nil
 }
 
-func readMetaDB(path string) (err error) {
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
-	defer func() {
-		if fault := recover(); fault != nil {
-			err = fmt.Errorf("%v", fault)
+// StoreLog implements raft.LogStore.
+func (s *Store) StoreLog(entry *raft.Log) error { return s.StoreLogs([]*raft.Log{entry}) }
+
+// DeleteRange implements raft.LogStore. It lowers the watermark first, or a power cut would look like a loss.
+func (s *Store) DeleteRange(first, last uint64) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if extent := s.watermark.Get(); first <= extent.LastIndex && extent.LastIndex <= last {
+		var remaining raft.Log // zero if no entry remains
+		if err := s.GetLog(first-1, &remaining); err != nil && !errors.Is(err, raft.ErrLogNotFound) {
+			return err
 		}
-	}()
-	db, err := bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true, PreLoadFreelist: true, Timeout: time.Second})
+		extent.Sole = extent.Sole && last <= extent.Snapshot // otherwise another server leads
+		extent.LastIndex = remaining.Index
+		extent.LastTerm = remaining.Term
+		extent.LastCommand = min(extent.LastCommand, extent.Index())
+		if err := s.watermark.Set(extent); err != nil {
+			return err
+		}
+	}
+	return s.log.DeleteRange(first, last)
+}
+
+// GetLog implements raft.LogStore. It never returns a damaged entry, which Raft would apply or replicate.
+func (s *Store) GetLog(index uint64, entry *raft.Log) error {
+	first, err := s.log.FirstIndex()
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, db.Close()) }()
-	return db.View(func(tx *bbolt.Tx) error {
-		return tx.ForEach(func(_ []byte, bucket *bbolt.Bucket) error {
-			return bucket.ForEach(func(key, value []byte) error {
-				_ = crc32.Update(crc32.ChecksumIEEE(key), crc32.IEEETable, value) // touches every byte
-				return nil
-			})
-		})
-	})
+	if index < first { // raft-wal v0.4.1 returns a deleted entry while it is in the last segment
+		return raft.ErrLogNotFound
+	}
+	switch err = s.log.GetLog(index, entry); {
+	case errors.Is(err, raft.ErrLogNotFound), errors.Is(err, wal.ErrClosed):
+		return err // Raft compares it with ==
+	case err != nil:
+	case entry.Index != index || !bytes.Equal(entry.Extensions, entryChecksum(entry)):
+		err = durable.ErrChecksum
+	default:
+		entry.Extensions = nil
+		return nil
+	}
+	return s.readFailed(s.dir, fmt.Errorf("entry %d: %w", index, err))
 }
 
-// Close closes the log permanently.
-func (l *Log) Close() error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.closed = true
-	return l.wal.Close()
+// Entries returns the log's entries in order. Raft must not be running.
+func (s *Store) Entries() iter.Seq2[*raft.Log, error] {
+	return func(yield func(*raft.Log, error) bool) {
+		first, firstErr := s.FirstIndex()
+		last, lastErr := s.LastIndex()
+		if err := errors.Join(firstErr, lastErr); err != nil {
+			yield(nil, err)
+			return
+		}
+		for index := first; index > 0 && index <= last; index++ {
+			entry := new(raft.Log)
+			if err := s.GetLog(index, entry); !yield(entry, err) {
+				return
+			}
+		}
+	}
 }
+
+// FirstIndex implements raft.LogStore.
+func (s *Store) FirstIndex() (uint64, error) { return s.log.FirstIndex() }
+
+// LastIndex implements raft.LogStore.
+func (s *Store) LastIndex() (uint64, error) { return s.log.LastIndex() }
+
+// IsMonotonic implements raft.MonotonicLogStore.
+func (*Store) IsMonotonic() bool { return true }

@@ -1,71 +1,154 @@
 package storage
 
 import (
+	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 
-	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
 )
 
-// snapshotStore wraps Raft's file snapshot store to remove failed snapshots. Raft v1.8.0 leaves them behind, so on a
-// nearly full disk its retries would consume all free space.
-type snapshotStore struct {
-	*raft.FileSnapshotStore
-	dir string
+// snapshotFile holds the only snapshot: its metadata as a line of JSON, the state, and a checksum of both. Raft's own
+// file store has no checksum for the metadata, which names the voters, and silently falls back to an older snapshot.
+const snapshotFile = "raft.snapshot"
+
+func (s *Store) snapshotPath() string { return filepath.Join(s.dir, snapshotFile) }
+
+func newSnapshotMeta(index, term uint64, c raft.Configuration, configIndex uint64) raft.SnapshotMeta {
+	return raft.SnapshotMeta{
+		Version: raft.SnapshotVersionMax, ID: fmt.Sprintf("%d-%d", term, index), Index: index, Term: term,
+		Configuration: c, ConfigurationIndex: configIndex,
+	}
 }
 
-// retainSnapshots includes one spare, in case the newest is corrupt.
-const retainSnapshots = 2
-
-// OpenSnapshots opens the snapshot store in dir and removes incomplete snapshots.
-func OpenSnapshots(dir string, logger hclog.Logger) (raft.SnapshotStore, error) {
-	store, err := raft.NewFileSnapshotStoreWithLogger(dir, retainSnapshots, logger)
-	if err != nil {
-		return nil, fmt.Errorf("open Raft snapshots in %s: %w", dir, err)
-	}
-	s := snapshotStore{store, filepath.Join(dir, "snapshots")}
-	partial, err := filepath.Glob(filepath.Join(s.dir, "*"+tmpSuffix))
-	for _, path := range partial {
-		err = errors.Join(err, os.RemoveAll(path))
-	}
-	if err != nil {
-		return nil, fmt.Errorf("remove unfinished Raft snapshots: %w", err)
-	}
-	return s, nil
+func encodeSnapshot(meta raft.SnapshotMeta, state []byte) ([]byte, error) {
+	header, err := json.Marshal(meta)
+	return durable.AppendChecksum(append(append(header, '\n'), state...)), err
 }
 
-// tmpSuffix marks an incomplete snapshot.
-const tmpSuffix = ".tmp"
+func decodeSnapshot(b []byte) (meta raft.SnapshotMeta, state []byte, err error) {
+	if b, err = durable.CutChecksum(b); err != nil {
+		return meta, nil, err
+	}
+	header, state, _ := bytes.Cut(b, []byte("\n"))
+	err = json.Unmarshal(header, &meta)
+	return meta, state, err
+}
+
+func (s *Store) readSnapshot() (raft.SnapshotMeta, []byte, error) {
+	b, err := os.ReadFile(s.snapshotPath())
+	if err != nil {
+		return raft.SnapshotMeta{}, nil, err
+	}
+	return decodeSnapshot(b)
+}
+
+func (s *Store) loadSnapshot() error {
+	unfinished, _ := filepath.Glob(durable.TempPattern(s.snapshotPath())) // the pattern is valid
+	for _, path := range unfinished {
+		_ = os.Remove(path) // it only takes space
+	}
+	meta, _, err := s.readSnapshot()
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err == nil {
+		s.snapshot.Store(&meta)
+	}
+	return durable.AsCorrupt(s.snapshotPath(), err)
+}
+
+func (s *Store) saveSnapshot(meta raft.SnapshotMeta, state []byte) error {
+	meta.Size = int64(len(state))
+	b, err := encodeSnapshot(meta, state)
+	if err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	extent := s.watermark.Get()
+	if meta.Index < extent.Snapshot {
+		return nil // the leader's snapshot and this voter's own have crossed
+	}
+	if err := durable.WriteFile(s.snapshotPath(), b, 0o600); err != nil {
+		return err
+	}
+	s.snapshot.Store(&meta)
+	extent.Snapshot = meta.Index
+	if meta.Index >= extent.LastIndex {
+		extent.Sole = isSole(extent.Server, meta.Configuration)
+	}
+	return s.watermark.Set(extent)
+}
+
+// State returns the content of the snapshot, or nil if there is none.
+func (s *Store) State() ([]byte, error) {
+	if s.snapshot.Load() == nil {
+		return nil, nil
+	}
+	_, state, err := s.readSnapshot()
+	return state, err
+}
+
+// List implements raft.SnapshotStore.
+func (s *Store) List() ([]*raft.SnapshotMeta, error) {
+	if meta := s.snapshot.Load(); meta != nil {
+		return []*raft.SnapshotMeta{meta}, nil
+	}
+	return nil, nil
+}
+
+// Open implements raft.SnapshotStore. It returns the latest snapshot, which includes any that Raft can ask for.
+func (s *Store) Open(string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	meta, state, err := s.readSnapshot()
+	if err != nil {
+		return nil, nil, s.readFailed(s.snapshotPath(), err)
+	}
+	return &meta, io.NopCloser(bytes.NewReader(state)), nil
+}
 
 // Create implements raft.SnapshotStore.
-func (s snapshotStore) Create(
-	version raft.SnapshotVersion, index, term uint64, c raft.Configuration, configIndex uint64, t raft.Transport,
+func (s *Store) Create(
+	_ raft.SnapshotVersion, index, term uint64, c raft.Configuration, configIndex uint64, _ raft.Transport,
 ) (raft.SnapshotSink, error) {
-	sink, err := s.FileSnapshotStore.Create(version, index, term, c, configIndex, t)
-	if err != nil {
-		// The pattern is valid, so Glob cannot fail.
-		partial, _ := filepath.Glob(filepath.Join(s.dir, fmt.Sprintf("%d-%d-*%s", term, index, tmpSuffix)))
-		for _, path := range partial {
-			err = errors.Join(err, os.RemoveAll(path))
-		}
-		return nil, err
+	return &snapshotSink{store: s, meta: newSnapshotMeta(index, term, c, configIndex)}, nil
+}
+
+// snapshotSink collects a snapshot in memory, where the whole ledger is anyway.
+type snapshotSink struct {
+	store *Store
+	meta  raft.SnapshotMeta
+	state []byte
+	done  bool // Raft closes a sink that its FSM has closed already
+}
+
+func (s *snapshotSink) ID() string { return s.meta.ID }
+
+func (s *snapshotSink) Write(b []byte) (int, error) {
+	if len(s.state)+len(b) > decisions.MaxSnapshotSize {
+		return 0, fmt.Errorf("the snapshot exceeds %d bytes", decisions.MaxSnapshotSize)
 	}
-	return cleanupSink{sink, filepath.Join(s.dir, sink.ID()+tmpSuffix)}, nil
+	s.state = append(s.state, b...)
+	return len(b), nil
 }
 
-type cleanupSink struct {
-	raft.SnapshotSink
-	path string // temporary directory; gone once the snapshot is complete
+func (s *snapshotSink) Cancel() error {
+	s.done = true
+	return nil
 }
 
-func (s cleanupSink) Close() error  { return errors.Join(s.SnapshotSink.Close(), s.cleanup()) }
-func (s cleanupSink) Cancel() error { return errors.Join(s.SnapshotSink.Cancel(), s.cleanup()) }
-
-func (s cleanupSink) cleanup() error {
-	// Raft's store may still have the file open, which would keep its space allocated.
-	_ = os.Truncate(filepath.Join(s.path, "state.bin"), 0) // usually already gone
-	return os.RemoveAll(s.path)
+func (s *snapshotSink) Close() error {
+	if s.done {
+		return nil
+	}
+	s.done = true
+	return s.store.saveSnapshot(s.meta, s.state)
 }

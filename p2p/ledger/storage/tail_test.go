@@ -67,7 +67,7 @@ func TestLog_SurvivesPowerCutDuringSegmentRotation(t *testing.T) {
 			require.NoError(t, meta.Close())
 
 			for range 2 {
-				l, err := OpenLog(dir, log)
+				l, err := openWAL(dir, log)
 				require.NoError(t, err)
 				stored, err := l.LastIndex()
 				require.NoError(t, err)

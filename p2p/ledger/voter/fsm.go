@@ -41,7 +41,7 @@ func (f fsm) Apply(l *raft.Log) any { return f.ApplyBatch([]*raft.Log{l})[0] }
 
 // Snapshot implements raft.FSM. The replica may be ahead of Raft's applied index, because the follower stream is
 // faster. Such a snapshot is safe: all of it is committed, and duplicate commands are skipped.
-func (f fsm) Snapshot() (raft.FSMSnapshot, error) { return Snapshot(f.replica.Encode()), nil }
+func (f fsm) Snapshot() (raft.FSMSnapshot, error) { return snapshot(f.replica.Encode()), nil }
 
 // Restore implements raft.FSM.
 func (f fsm) Restore(rc io.ReadCloser) error {
@@ -56,11 +56,11 @@ func (f fsm) Restore(rc io.ReadCloser) error {
 	return nil
 }
 
-// Snapshot is an encoded state. It implements raft.FSMSnapshot.
-type Snapshot []byte
+// snapshot is an encoded state. It implements raft.FSMSnapshot.
+type snapshot []byte
 
 // Persist implements raft.FSMSnapshot.
-func (s Snapshot) Persist(sink raft.SnapshotSink) error {
+func (s snapshot) Persist(sink raft.SnapshotSink) error {
 	if _, err := io.Copy(sink, bytes.NewReader(s)); err != nil {
 		_ = sink.Cancel() // the write error is more useful
 		return fmt.Errorf("write ledger snapshot: %w", err)
@@ -69,4 +69,4 @@ func (s Snapshot) Persist(sink raft.SnapshotSink) error {
 }
 
 // Release implements raft.FSMSnapshot.
-func (s Snapshot) Release() {}
+func (s snapshot) Release() {}

@@ -43,7 +43,7 @@ func (v *Voter) Apply(command []byte, timeout time.Duration) (decisions.Result, 
 func (v *Voter) ReadIndex() (last uint64, err error) {
 	_, err = doRequest(v.raft, func() raft.Future {
 		var err error
-		if last, err = lastCommandIndex(v.wal, v.raft.CommitIndex()); err != nil {
+		if last, err = lastCommandIndex(v.store, v.raft.CommitIndex()); err != nil {
 			return errorFuture{err}
 		}
 		return v.raft.VerifyLeader()

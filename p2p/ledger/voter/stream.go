@@ -44,7 +44,7 @@ type Host interface {
 	Open(ctx context.Context, to peer.ID, proto protocol.ID) (network.Stream, error)
 }
 
-// streamLayer implements raft.StreamLayer over mesh streams. Addresses are peer IDs, so they survive changes of IP
+// streamLayer implements raft.StreamLayer over mesh streams. Addresses name peers, so they survive changes of IP
 // address.
 type streamLayer struct {
 	host       Host
@@ -152,9 +152,8 @@ func (l *streamLayer) untrack(c net.Conn) {
 // Addr implements net.Listener. Raft uses it as the local address.
 func (l *streamLayer) Addr() net.Addr { return p2p.PeerAddr(l.host.ID()) }
 
-// Dial implements raft.StreamLayer. A voter that was added later uses its full server ID as its address, and Dial
-// requires exactly that server. Otherwise the acknowledgements of a node that was demoted and promoted again would be
-// credited to its old server.
+// Dial implements raft.StreamLayer. An address is a server ID, and Dial requires exactly that server. Otherwise a node
+// that has replaced its storage would vote and acknowledge in the name of its old server.
 func (l *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	id, ok := PeerOf(raft.ServerID(address))
 	if !ok {
@@ -163,7 +162,7 @@ func (l *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	conn, remote, err := l.connect(ctx, id, false)
-	if err == nil && string(address) != id.String() && remote.Server != string(address) {
+	if err == nil && remote.Server != string(address) {
 		_ = conn.Close() // wrong server
 		return nil, fmt.Errorf("dial voter %s: the peer's ledger storage was replaced (different "+
 			"incarnation ID)", identity.ShortID(id))

@@ -45,7 +45,8 @@ type progress struct {
 
 func newTransport(inner *raft.NetworkTransport, cfg Config) *transport {
 	t := &transport{
-		NetworkTransport: inner, self: cfg.Self, witnesses: cfg.Tiebreakers, timing: cfg.Timing, log: cfg.Log, notify: cfg.Changed,
+		NetworkTransport: inner, self: cfg.Store.Extent().Server, witnesses: cfg.Tiebreakers,
+		timing: cfg.Timing, log: cfg.Log, notify: cfg.Changed,
 		tiebreakers: map[raft.ServerID]*tiebreaker{}, progress: map[raft.ServerID]progress{},
 	}
 	t.ctx, t.stop = context.WithCancel(context.Background())

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"path/filepath"
 	"strings"
 	"sync"
 
@@ -17,12 +16,8 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/storage"
 )
 
-const (
-	// Dir is the subdirectory of the ledger directory that holds the Raft state.
-	Dir = "raft"
-
-	logCacheSize = 128 // log entries kept in memory for voters that lag a little
-)
+// logCacheSize is how many log entries are kept in memory, for voters that lag a little.
+const logCacheSize = 128
 
 // Voter is a master's Raft node. It is safe for concurrent use.
 type Voter struct {
@@ -30,7 +25,7 @@ type Voter struct {
 	ready      chan struct{} // closed when raft is set
 	transport  *transport
 	layer      *streamLayer
-	wal        *storage.Log
+	store      *storage.Store
 	stable     *storage.TermStore
 	self       raft.ServerID
 	timing     Timing
@@ -45,10 +40,15 @@ type Voter struct {
 	proposalLock chan struct{}
 }
 
-// ServerID returns the Raft server ID for a peer and its storage. A voter that lost its disk, and with it its votes,
+// ServerID returns the Raft server ID for a peer and its storage. A voter that lost any of its log or its votes
 // returns as a new server.
 func ServerID(id peer.ID, incarnation string) raft.ServerID {
 	return raft.ServerID(id.String() + "/" + incarnation)
+}
+
+// NewServer returns a voter of an initial configuration.
+func NewServer(id raft.ServerID) raft.Server {
+	return raft.Server{Suffrage: raft.Voter, ID: id, Address: raft.ServerAddress(id)}
 }
 
 // PeerOf returns the peer ID in a server ID, or false if it has none.
@@ -60,18 +60,15 @@ func PeerOf(id raft.ServerID) (peer.ID, bool) {
 
 // Config configures a [Voter].
 type Config struct {
-	Dir            string // the ledger's directory
-	Host           Host
-	Protocol       protocol.ID // includes the site and generation
-	Self           raft.ServerID
-	InitialServers []raft.Server      // empty if the coordinator will send the configuration
-	Fresh          bool               // not known to have been bootstrapped
-	Replica        *replica.Replica   // receives committed commands
-	IsMaster       func(peer.ID) bool // admits Raft streams from masters not yet in the configuration
-	Tiebreakers    *Tiebreakers       // for two-master sites
-	Timing         Timing
-	Log            *slog.Logger
-	Changed        func() // called when the leader or its contacts change; must not block
+	Store       *storage.Store // names the server; the voter closes it, also if Open fails
+	Host        Host
+	Protocol    protocol.ID        // includes the site and generation
+	Replica     *replica.Replica   // receives committed commands
+	IsMaster    func(peer.ID) bool // admits Raft streams from masters not yet in the configuration
+	Tiebreakers *Tiebreakers       // for two-master sites
+	Timing      Timing
+	Log         *slog.Logger
+	Changed     func() // called when the leader or its contacts change; must not block
 
 	// IsDiskHung makes the voter act as if it were partitioned. It may be nil, and must not block. Raft's heartbeats need
 	// no disk, so the others would never replace it as leader, or let the tiebreaker stand in (hashicorp/raft#503).
@@ -81,25 +78,19 @@ type Config struct {
 	Genesis func() ([]byte, error)
 }
 
-// Open starts Raft. If a voter that has run before finds its storage empty, it could vote twice, so Open returns a
-// [*durable.CorruptError].
+// Open starts Raft.
 func Open(cfg Config) (_ *Voter, err error) {
 	logger := Logger(cfg.Log)
-	dir := filepath.Join(cfg.Dir, Dir)
-	store, err := openStorage(dir, cfg.Fresh, logger)
-	if err != nil {
-		return nil, err
-	}
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, store.log.Close())
+			err = errors.Join(err, cfg.Store.Close())
 		}
 	}()
 	v := &Voter{
 		ready:        make(chan struct{}),
-		wal:          store.log,
-		stable:       storage.NewTermStore(store.log, cfg.Log),
-		self:         cfg.Self,
+		store:        cfg.Store,
+		stable:       storage.NewTermStore(cfg.Store, cfg.Log),
+		self:         cfg.Store.Extent().Server,
 		timing:       cfg.Timing,
 		log:          cfg.Log,
 		notify:       cfg.Changed,
@@ -125,20 +116,15 @@ func Open(cfg Config) (_ *Voter, err error) {
 			err = errors.Join(err, v.transport.Close())
 		}
 	}()
-	conf := cfg.Timing.raftConfig(cfg.Self)
+	conf := cfg.Timing.raftConfig(v.self)
 	conf.Logger = logger
-	if !store.initialized {
-		if err := store.bootstrap(conf, v.transport, cfg.InitialServers); err != nil {
-			return nil, err
-		}
-	}
-	logs, err := raft.NewLogCache(logCacheSize, store.log)
+	logs, err := raft.NewLogCache(logCacheSize, cfg.Store)
 	if err != nil {
 		return nil, fmt.Errorf("open Raft log: %w", err)
 	}
-	r, err := raft.NewRaft(conf, fsm{cfg.Replica}, logs, v.stable, store.snapshots, v.transport)
+	r, err := raft.NewRaft(conf, fsm{cfg.Replica}, logs, v.stable, cfg.Store, v.transport)
 	if err != nil {
-		return nil, fmt.Errorf("start Raft in %s: %w", dir, err)
+		return nil, fmt.Errorf("start Raft: %w", err)
 	}
 	v.raft = &client{Raft: r, isDiskHung: cfg.IsDiskHung}
 	v.transport.raft.Store(v.raft)
@@ -169,7 +155,7 @@ func (v *Voter) Close() error {
 	v.transport.shutdown()
 	// Shutdown closes the transport too, once Raft no longer uses it.
 	err := v.raft.Shutdown().Error()
-	return errors.Join(err, v.transport.Close(), v.wal.Close())
+	return errors.Join(err, v.transport.Close(), v.store.Close())
 }
 
 // hello returns this voter's handshake message.
@@ -188,8 +174,8 @@ func (v *Voter) hello() hello {
 // Self returns this voter's Raft server ID.
 func (v *Voter) Self() raft.ServerID { return v.self }
 
-// Err returns the error that prevents the Raft term from being saved, if any.
-func (v *Voter) Err() error { return v.stable.Err() }
+// Err returns the error that prevents the Raft term from being saved, or the log from being read.
+func (v *Voter) Err() error { return errors.Join(v.stable.Err(), v.store.Err()) }
 
 // Coordinator returns the leader that this voter knows.
 func (v *Voter) Coordinator() (peer.ID, bool) {
@@ -224,6 +210,9 @@ func findServer(servers []raft.Server, id peer.ID) (raft.Server, bool) {
 
 // InConfig reports whether this server is in its latest known Raft configuration.
 func (v *Voter) InConfig() bool { return hasServer(v.Servers(), v.self) }
+
+// HasVote reports whether this server is a voter in its latest known Raft configuration.
+func (v *Voter) HasVote() bool { return hasVote(v.Servers(), v.self) }
 
 // IsSolo reports whether this voter commits without the other of two masters.
 func (v *Voter) IsSolo() bool { return v.transport.isSolo() }

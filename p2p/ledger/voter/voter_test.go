@@ -5,24 +5,23 @@ import (
 	"errors"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
-	"github.com/hashicorp/raft-wal/metadb"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/notify"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
 	"github.com/muster-edge/muster/p2p/ledger/replica"
+	"github.com/muster-edge/muster/p2p/ledger/storage"
 )
 
 // testTimeout is a generous limit for operations that normally take milliseconds.
@@ -40,8 +39,8 @@ func (isolatedHost) Open(context.Context, peer.ID, protocol.ID) (network.Stream,
 	return nil, errors.New("nobody is there")
 }
 
-// openVoter starts a site's only voter from the state in dir.
-func openVoter(t *testing.T, dir string, fresh bool, disk replica.Disk) (*Voter, error) {
+// openVoter starts a site's only voter in dir.
+func openVoter(t *testing.T, dir string, disk replica.Disk) (*Voter, error) {
 	t.Helper()
 	var changed notify.Notifier
 	rep, err := replica.Open(dir, generations.Site{ID: "alone"}, disk, &changed)
@@ -52,12 +51,14 @@ func openVoter(t *testing.T, dir string, fresh bool, disk replica.Disk) (*Voter,
 	timing := DefaultTiming()
 	timing.HeartbeatTimeout, timing.ElectionTimeout = 100*time.Millisecond, 100*time.Millisecond
 	timing.LeaderLeaseTimeout = 90 * time.Millisecond
+	require.NoError(t, storage.Create(dir, self, storage.Origin{Servers: []raft.Server{NewServer(self)}}, hclog.NewNullLogger()))
+	store, err := storage.Open(dir, self, 0, hclog.NewNullLogger())
+	require.NoError(t, err)
 	return Open(Config{
-		Dir: dir, Host: isolatedHost(id), Protocol: "/raft", Self: self, Fresh: fresh, Replica: rep, Timing: timing,
-		Tiebreakers:    &Tiebreakers{},
-		InitialServers: []raft.Server{{Suffrage: raft.Voter, ID: self, Address: raft.ServerAddress(id.String())}},
-		IsMaster:       func(peer.ID) bool { return false },
-		Log:            slog.New(slog.DiscardHandler), Changed: changed.Notify,
+		Store: store, Host: isolatedHost(id), Protocol: "/raft", Replica: rep, Timing: timing,
+		Tiebreakers: &Tiebreakers{},
+		IsMaster:    func(peer.ID) bool { return false },
+		Log:         slog.New(slog.DiscardHandler), Changed: changed.Notify,
 		Genesis: func() ([]byte, error) { return nil, nil },
 	})
 }
@@ -65,23 +66,6 @@ func openVoter(t *testing.T, dir string, fresh bool, disk replica.Disk) (*Voter,
 func waitForLeadership(t *testing.T, v *Voter) {
 	t.Helper()
 	require.Eventually(t, v.IsReadyLeader, testTimeout, time.Millisecond)
-}
-
-func TestVoter_RefusesLostVotesDespiteSnapshots(t *testing.T) {
-	dir := t.TempDir()
-	v, err := openVoter(t, dir, true, replica.OSDisk{})
-	require.NoError(t, err)
-	waitForLeadership(t, v)
-	_, err = v.Apply([]byte("not a command"), testTimeout)
-	require.NoError(t, err)
-	require.NoError(t, v.raft.Snapshot().Error())
-	require.NoError(t, v.Close())
-	require.NoError(t, os.Remove(filepath.Join(dir, Dir, metadb.FileName)))
-
-	_, err = openVoter(t, dir, false, replica.OSDisk{})
-	var corrupt *durable.CorruptError
-	require.ErrorAs(t, err, &corrupt)
-	require.Contains(t, corrupt.File, Dir)
 }
 
 // slowDisk blocks appends while busy is locked.
@@ -99,7 +83,7 @@ func (d *slowDisk) Append(f *os.File, b []byte) error {
 // At shutdown Raft never completes the futures of committed but unapplied entries, so Close must wait for them first.
 func TestVoter_CloseWaitsForOutstandingRequests(t *testing.T) {
 	disk := &slowDisk{}
-	v, err := openVoter(t, t.TempDir(), true, disk)
+	v, err := openVoter(t, t.TempDir(), disk)
 	require.NoError(t, err)
 	waitForLeadership(t, v)
 	const waiting = 16

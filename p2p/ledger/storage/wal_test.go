@@ -22,17 +22,17 @@ import (
 // 31).
 func TestLog_SurvivesRestartAfterTruncation(t *testing.T) {
 	dir := t.TempDir()
-	open := func() *Log {
-		l, err := OpenLog(dir, hclog.NewNullLogger())
+	open := func() *walLog {
+		l, err := openWAL(dir, hclog.NewNullLogger())
 		require.NoError(t, err)
 		return l
 	}
-	store := func(l *Log, first, last, term uint64) {
+	store := func(l *walLog, first, last, term uint64) {
 		for i := first; i <= last; i++ {
 			require.NoError(t, l.StoreLog(&raft.Log{Index: i, Term: term, Data: fmt.Appendf(nil, "%d of %d", i, term)}))
 		}
 	}
-	check := func(l *Log) {
+	check := func(l *walLog) {
 		for i := uint64(1); i <= 9; i++ {
 			var entry raft.Log
 			require.NoError(t, l.GetLog(i, &entry), "entry %d", i)
@@ -75,7 +75,7 @@ func TestLog_RecoversFromFullDisk(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, unix.Mount("tmpfs", dir, "tmpfs", 0, "size=8m"))
 	t.Cleanup(func() { require.NoError(t, unix.Unmount(dir, 0)) })
-	l, err := OpenLog(dir, hclog.NewNullLogger())
+	l, err := openWAL(dir, hclog.NewNullLogger())
 	require.NoError(t, err)
 	full := filepath.Join(dir, "full")
 	require.ErrorIs(t, os.WriteFile(full, bytes.Repeat([]byte{1}, 8<<20), 0o600), syscall.ENOSPC)
@@ -98,3 +98,5 @@ func TestLog_RecoversFromFullDisk(t *testing.T) {
 	require.NoError(t, l.Close())
 	require.ErrorIs(t, l.StoreLog(entry(last+31)), wal.ErrClosed)
 }
+
+func (l *walLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
