@@ -350,6 +350,12 @@ var (
 		Message: "The rollout of {version} was undone.",
 		Remedy:  "Run `muster rollout resume` to continue with {version}.",
 	})
+	ReleaseTooFarAhead = define(Definition{
+		Code: "ReleaseTooFarAhead", Type: TypeUpdateUnavailable, Severity: Warning,
+		Message: "{image} has K3s 1.{minor}, but this site runs 1.{current}, and Kubernetes cannot skip a minor version.",
+		Remedy: "Set upgrade.release to a release with K3s 1.{next} for this site alone, and apply it. " +
+			"Repeat that for each minor version.",
+	})
 	ReleaseStartFailed = define(Definition{
 		Code: "ReleaseStartFailed", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Cannot start the release: {error}.",

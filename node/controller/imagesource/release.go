@@ -2,6 +2,7 @@ package imagesource
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/muster-edge/muster/api"
@@ -65,13 +66,26 @@ func (r *ReleaseStarter) Reconcile(ctx context.Context, s *site.Snapshot) (condi
 		*a = releaseAttempts{}
 		return nil, nil
 	}
-	a.failure = condition.ReleaseStartFailed.New("error", err).Bounded(rollout.MaxReasonLength)
+	a.failure = startFailure(err).Bounded(rollout.MaxReasonLength)
 	a.retryAt = time.Now().Add(min(minReleaseRetryDelay<<min(a.count, 10), tagRetryInterval))
 	r.Log.Warn("cannot start the release", "error", err)
-	if a.count++; a.count < attemptsBeforeHalt || reference != s.Settings.Release {
+	a.count++
+	isLasting := a.count >= attemptsBeforeHalt || a.failure.Code == condition.ReleaseTooFarAhead
+	if !isLasting || reference != s.Settings.Release {
 		return a.failure.List(), nil
 	}
 	return a.failure.List(), r.recordFailure(ctx, s)
+}
+
+// startFailure tells a site that is too far behind from a release that is at fault, which alone should stop a fleet.
+func startFailure(err error) condition.Condition {
+	if halt, ok := errors.AsType[*rollout.HaltError](err); ok {
+		if skip := condition.First(halt.Reason...); skip.Code == condition.TargetSkipsK3sVersion {
+			return condition.ReleaseTooFarAhead.New(
+				"image", skip.Args["image"], "minor", skip.Args["minor"], "current", skip.Args["current"], "next", skip.Args["next"])
+		}
+	}
+	return condition.ReleaseStartFailed.New("error", err)
 }
 
 // dueReference returns what to start now, or "". A release waits until the nodes have applied the rest of its revision,
@@ -90,10 +104,10 @@ func (r *ReleaseStarter) dueReference(s *site.Snapshot) string {
 	return ""
 }
 
-// recordFailure commits the first lasting failure, so that every node reports the release as halted.
+// recordFailure commits a new kind of lasting failure, so that every node reports the release as halted.
 func (r *ReleaseStarter) recordFailure(ctx context.Context, s *site.Snapshot) error {
 	record, _, err := roles.Read[roles.Settings](s.View, roles.KeySettings)
-	if err != nil || !record.Value.ReleaseFailure.IsZero() {
+	if err != nil || record.Value.ReleaseFailure.Code == r.attempts.failure.Code {
 		return err
 	}
 	record.Value.ReleaseFailure = r.attempts.failure

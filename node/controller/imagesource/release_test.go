@@ -81,6 +81,19 @@ func TestReleaseStarter_StartsBundleOfMediaOnce(t *testing.T) {
 	})
 }
 
+func TestReleaseStarter_NamesNextStepOfSiteThatIsFarBehind(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeBundleSource{site: controllertest.NewSingleNodeSite(t), image: shopBundle, err: errors.New("no uplink")}
+		f.set(t, roles.KeySettings, roles.Settings{Release: "shop:v9"})
+		f.run(t, "")
+		skip := condition.TargetSkipsK3sVersion.New("image", "v9", "minor", 39, "current", 36, "next", 37)
+		f.err = &rollout.HaltError{Reason: skip.List()}
+		f.run(t, "")
+		_, reason := f.site.Snapshot().Rollout(time.Now()).ReleaseStatus()
+		require.Equal(t, condition.ReleaseTooFarAhead.New("image", "v9", "minor", 39, "current", 36, "next", 37).List(), reason)
+	})
+}
+
 func TestReleaseStarter_ReportsFailureAndKeepsTrying(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBundleSource{site: controllertest.NewSingleNodeSite(t), image: shopBundle, err: errors.New("unsigned")}

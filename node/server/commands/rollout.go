@@ -268,7 +268,7 @@ const minDigestPrefix = 8
 func checkStartable(now rollout.Input) error {
 	for _, l := range rollout.Next(now) {
 		if halt, ok := l.(rollout.Halt); ok {
-			return fmt.Errorf("%w: %s", api.ErrRefused, halt.Reason.Explain(now.Name).Paragraph())
+			return fmt.Errorf("%w: %w", api.ErrRefused, &rollout.HaltError{Reason: halt.Reason, Names: now.Name})
 		}
 	}
 	return nil
