@@ -65,6 +65,9 @@ type Approval struct {
 	IsMember bool `json:"member,omitempty"`
 	Machines int  `json:"machines"`
 	Hours    int  `json:"hours"`
+	// MaxTokenAge is the number of replaced tokens that the site knows. It is set if the site has had more, and the
+	// machine has not tried to join.
+	MaxTokenAge int `json:"max_token_age,omitempty"`
 }
 
 // String describes the result in one line.
@@ -75,6 +78,9 @@ func (a Approval) String() string {
 		return a.ID + " is already a member"
 	case a.Machines == 0:
 		return "withdrew the approval of " + cmp.Or(a.ID, "machines on the LAN")
+	case a.MaxTokenAge > 0:
+		return fmt.Sprintf("approved %s to join within %s, but it has not contacted the site. It cannot if its token is "+
+			"more than %d rotations old; in that case, reinstall it with a current cloud-config", a.ID, ttl, a.MaxTokenAge)
 	case a.ID != "":
 		return fmt.Sprintf("approved %s to join within %s", a.ID, ttl)
 	case a.Machines == 1:

@@ -29,7 +29,7 @@ func (a *Agent) openHost() error {
 	cfg := p2p.HostConfig{
 		Identity: a.identity, Network: a.tokens.Networks().Current, Port: a.opts.Port, Listen: a.opts.Listen,
 		MembershipStatus: a.membershipStatus, IsHidden: a.localAddrs.IsExcluded, LANAddrs: a.localAddrs.LANAddrs,
-		Log: a.log,
+		IsApproved: a.isApproved, Log: a.log,
 	}
 	if len(a.opts.Config.P2P.Relays) > 0 {
 		cfg.RelayListener = a.relayListener
@@ -130,6 +130,12 @@ func (a *Agent) membershipStatus(id peer.ID) identity.MembershipStatus {
 		return identity.StatusUser
 	}
 	return identity.StatusUnknown
+}
+
+// isApproved implements [p2p.HostConfig.IsApproved].
+func (a *Agent) isApproved(id peer.ID) bool {
+	m := a.member.Load()
+	return m != nil && roles.MayUseReplacedToken(m.ledger.View(), site.NodeID(id))
 }
 
 // Peers returns the connected peers, or nil before the control plane has started.

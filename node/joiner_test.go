@@ -5,10 +5,13 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/p2p/identity/identitytest"
+	"github.com/muster-edge/muster/p2p/token"
 )
 
 func TestAgent_StartsNoNewSiteAfterLosingItsLedger(t *testing.T) {
@@ -20,4 +23,37 @@ func TestAgent_StartsNoNewSiteAfterLosingItsLedger(t *testing.T) {
 	a.start()
 	a.waitUntil("the loss is reported", func() bool { return a.has(condition.LedgerLost) })
 	require.Empty(t, a.status().Site)
+}
+
+func TestAgent_AdmitsApprovedSpareWithReplacedToken(t *testing.T) {
+	first := testToken(t)
+	master := newTestAgent(t, "master", loopbackConfig(first, "", 1))
+	master.start()
+	master.waitUntil("running", func() bool { return master.phase().Phase == api.PhaseRunning })
+	rotate := func() {
+		next := master.host.Networks().Epoch + 1
+		require.NoError(t, do(master.client(), api.RotateToken, nil))
+		master.waitUntil("rotated", func() bool { return master.host.Networks().Epoch == next })
+	}
+	approve := func(id peer.ID) api.Approval {
+		result, err := api.Call(t.Context(), master.client(), api.ApproveNode, api.ApprovalRequest{ID: id.String(), Hours: 1})
+		require.NoError(t, err)
+		return result
+	}
+	rotate()
+	spare := newTestAgent(t, "spare", loopbackConfig(first, master.bootstrap(), 2))
+	spare.start()
+	spare.waitUntil("refused", func() bool { return spare.has(condition.TokenReplaced) })
+	approve(spare.identity.ID())
+	spare.waitUntil("it has joined, and has the current token", func() bool {
+		return spare.phase().Phase == api.PhaseRunning && spare.tokens.Tokens().Current == master.tokens.Tokens().Current
+	})
+
+	other := identitytest.PeerID(t, 1)
+	for range token.MaxPreviousNetworks {
+		require.Zero(t, approve(other).MaxTokenAge)
+		rotate()
+		require.False(t, master.isApproved(other), "a rotation locks out a machine that was approved before")
+	}
+	require.Equal(t, token.MaxPreviousNetworks, approve(other).MaxTokenAge)
 }

@@ -15,7 +15,7 @@ func refusalByPeers(host *p2p.Host) condition.Condition {
 		case errors.Is(r.Reason, p2p.ErrRevokedByPeer):
 			return condition.RevokedByPeer.New("peer", r.Peer)
 		case errors.Is(r.Reason, p2p.ErrTokenReplaced):
-			return condition.TokenReplaced.New("peer", r.Peer)
+			return condition.TokenReplaced.New("peer", r.Peer, "id", host.ID())
 		}
 	}
 	return condition.Condition{}

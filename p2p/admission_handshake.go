@@ -1,6 +1,7 @@
 package p2p
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -44,17 +45,18 @@ type handshake struct {
 	binding       []byte  // see transcript
 	keys          enrolmentKeys
 	remoteStatus  identity.MembershipStatus // of remote
+	isApproved    bool                      // remote may dial with a previous token
 	localInfo     infoMessage
 }
 
-// run performs the handshake over rw and returns the peer's info. A failed handshake discloses only the hellos and
+// run performs the handshake over rw. A failed handshake discloses only the hellos and
 // possibly a proof. A side that holds a key always sends its proof, because the peer may not know that it is a member.
-func (h handshake) run(rw io.ReadWriter) (infoMessage, error) {
+func (h handshake) run(rw io.ReadWriter) (admission, error) {
 	if _, err := identity.PublicKey(h.remote); err != nil {
-		return infoMessage{}, err
+		return admission{}, err
 	}
 	if h.remoteStatus == identity.StatusRevoked && h.role == roleDialer {
-		return infoMessage{}, identity.ErrRevoked
+		return admission{}, identity.ErrRevoked
 	}
 	local := newHello(h.role, h.keys.epoch).encode()
 	if h.role == roleDialer {
@@ -63,71 +65,85 @@ func (h handshake) run(rw io.ReadWriter) (infoMessage, error) {
 	return h.listen(rw, local)
 }
 
-func (h handshake) dial(rw io.ReadWriter, local []byte) (infoMessage, error) {
+func (h handshake) dial(rw io.ReadWriter, local []byte) (admission, error) {
 	if err := writeFrame(rw, local); err != nil {
-		return infoMessage{}, wrapClosed(err)
+		return admission{}, wrapClosed(err)
 	}
 	remote, err := readHello(rw, roleListener)
 	if err != nil {
-		return infoMessage{}, err
+		return admission{}, err
 	}
 	t := transcript{Dialer: h.local, Listener: h.remote, DialerHello: local, ListenerHello: remote, Binding: h.binding}
 	if err := writeFrame(rw, t.encodeProof(h.keys.current, roleDialer)); err != nil {
-		return infoMessage{}, wrapClosed(err)
+		return admission{}, wrapClosed(err)
 	}
-	if err := h.authenticate(rw, t, roleListener); err != nil {
-		return infoMessage{}, err
+	if _, err := h.authenticate(rw, t, roleListener); err != nil {
+		return admission{}, err
 	}
 	info, err := readInfoMessage(rw)
 	if err != nil {
-		return infoMessage{}, err
+		return admission{}, err
 	}
 	if err := writeFrame(rw, h.localInfo.encode()); err != nil {
-		return infoMessage{}, wrapClosed(err)
+		return admission{}, wrapClosed(err)
 	}
-	return info, nil
+	return admission{remoteInfo: info, epoch: h.keys.epoch}, nil
 }
 
-func (h handshake) listen(rw io.ReadWriter, local []byte) (infoMessage, error) {
+func (h handshake) listen(rw io.ReadWriter, local []byte) (admission, error) {
 	remote, err := readHello(rw, roleDialer)
 	if err != nil {
-		return infoMessage{}, err
+		return admission{}, err
 	}
 	if err := writeFrame(rw, local); err != nil {
-		return infoMessage{}, wrapClosed(err)
+		return admission{}, wrapClosed(err)
 	}
 	t := transcript{Dialer: h.remote, Listener: h.local, DialerHello: remote, ListenerHello: local, Binding: h.binding}
-	if err := h.authenticate(rw, t, roleDialer); err != nil {
-		return infoMessage{}, h.refuse(rw, t, err)
+	previous, err := h.authenticate(rw, t, roleDialer)
+	if err != nil {
+		return admission{}, h.refuse(rw, t, err)
 	}
-	if err := writeFrame(rw, t.encodeProof(h.keys.current, roleListener), h.localInfo.encode()); err != nil {
-		return infoMessage{}, wrapClosed(err)
+	// Until a dialer has the ledger, it can authenticate this node only by its own token.
+	if err := writeFrame(rw, t.encodeProof(cmp.Or(previous, h.keys.current), roleListener), h.localInfo.encode()); err != nil {
+		return admission{}, wrapClosed(err)
 	}
-	return readInfoMessage(rw)
+	admitted := admission{epoch: h.keys.epoch}
+	if previous != nil {
+		admitted.epoch = previousTokenEpoch
+	}
+	admitted.remoteInfo, err = readInfoMessage(rw)
+	return admitted, err
 }
 
 // authenticate reads and checks the peer's proof. Members and users do not need a valid proof, because TLS has already
-// authenticated their identity.
-func (h handshake) authenticate(r io.Reader, t transcript, prover admissionRole) error {
+// authenticated their identity. If an accepted peer has proved a previous token, authenticate returns that token's key.
+func (h handshake) authenticate(r io.Reader, t transcript, prover admissionRole) (previous *[32]byte, err error) {
 	proof, err := readFrame(r)
 	if err != nil {
-		return wrapClosed(err)
+		return nil, wrapClosed(err)
 	}
 	verified, err := t.verifyProof(proof, h.keys.current, prover)
 	switch {
 	case err != nil:
-		return fmt.Errorf("%w: %w", ErrBadProtocol, err)
+		return nil, fmt.Errorf("%w: %w", ErrBadProtocol, err)
 	case h.remoteStatus == identity.StatusRevoked:
-		return identity.ErrRevoked
-	case h.remoteStatus == identity.StatusMember || h.remoteStatus == identity.StatusUser || verified:
-		return nil
+		return nil, identity.ErrRevoked
+	case h.remoteStatus == identity.StatusUser || verified:
+		return nil, nil
 	}
-	for _, previous := range h.keys.previous {
-		if verified, err := t.verifyProof(proof, &previous, prover); err == nil && verified {
-			return &replacedError{key: previous}
+	for _, key := range h.keys.previous {
+		if verified, err := t.verifyProof(proof, &key, prover); err == nil && verified {
+			previous = &key
 		}
 	}
-	return ErrAuthFailed
+	switch {
+	case h.remoteStatus == identity.StatusMember:
+	case previous == nil:
+		return nil, ErrAuthFailed
+	case !h.isApproved || prover != roleDialer:
+		return nil, &replacedError{key: *previous}
+	}
+	return previous, nil
 }
 
 // replacedError wraps ErrTokenReplaced with the key that the peer proved.

@@ -26,7 +26,7 @@ type enrolmentKeys struct {
 }
 
 const (
-	// previousTokenEpoch is the epoch of a peer that was dialled with a previous token.
+	// previousTokenEpoch is the epoch of a peer that was admitted with a previous token.
 	previousTokenEpoch = math.MaxUint64
 	// userEpoch is the epoch of a user, who is admitted without a token.
 	userEpoch = previousTokenEpoch - 1

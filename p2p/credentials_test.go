@@ -40,6 +40,23 @@ func TestTokenRotation_IsReportedToJoiningNode(t *testing.T) {
 	}
 }
 
+func TestTokenRotation_LetsApprovedMachineOnlyEnrol(t *testing.T) {
+	old, current := testToken(t).Network("a"), testToken(t).Network("a")
+	ours := newTestHost(t, current, func(c *HostConfig) { c.IsApproved = func(peer.ID) bool { return true } })
+	require.NoError(t, ours.SetNetworks(token.Networks{Epoch: 1, Current: current, Previous: []token.Network{old}}))
+	spare, enrolled, revoked := newTestHost(t, old), newTestHost(t, old), newTestHost(t, old)
+	ours.ledger.set(enrolled.ID(), identity.StatusMember)
+	ours.ledger.set(revoked.ID(), identity.StatusRevoked)
+
+	require.NoError(t, spare.Connect(testContext(t), ours.info()))
+	ours.eventually(t, "the spare", func() bool { return ours.hasPeer(spare.ID()) })
+	require.NoError(t, authorize(ours.Host, spare.ID(), AccessBootstrap))
+	require.ErrorIs(t, authorize(ours.Host, spare.ID(), AccessAdmitted), ErrTokenReplaced)
+	require.NoError(t, enrolled.Connect(testContext(t), ours.info()), "it lost power before it had the ledger")
+	require.Error(t, revoked.Connect(testContext(t), ours.info()))
+	require.Error(t, newTestHost(t, testToken(t).Network("a")).Connect(testContext(t), ours.info()))
+}
+
 func TestTokenRotation_DisconnectsOnlyNonMembers(t *testing.T) {
 	old, current := testToken(t).Network("a"), testToken(t).Network("a")
 	a, member, joiner := newTestHost(t, old), newTestHost(t, old), newTestHost(t, old)

@@ -42,6 +42,15 @@ type Approval struct {
 	Machines int `json:"machines"`
 	// TTLSteps is the remaining lifetime, as in [User].
 	TTLSteps int `json:"ttl_steps"`
+	// Epoch is the enrolment epoch in which it was given.
+	Epoch uint64 `json:"epoch,omitempty"`
+}
+
+// MayUseReplacedToken reports whether a machine's ID was approved since the last rotation of the token. An earlier
+// approval does not count, because the rotation may be meant to lock out that machine, or whoever approved it.
+func MayUseReplacedToken(v View, id NodeID) bool {
+	approval, exists, err := Read[Approval](v, ApprovalKey(id))
+	return exists && err == nil && approval.Value.Epoch == EnrolmentEpoch(v)
 }
 
 // Limits on approvals.
@@ -63,6 +72,8 @@ func checkApproval(c change[Approval]) error {
 		return fmt.Errorf("an approval admits 1 to %d machines", MaxApprovedMachines)
 	case len(c.After.List(PrefixApproval)) > MaxApprovals:
 		return fmt.Errorf("a site can have at most %d unused approvals", MaxApprovals)
+	case c.new.Epoch > EnrolmentEpoch(c.Before):
+		return errors.New("an approval cannot be for a future token")
 	case c.key == KeyLANApproval:
 		return nil
 	case c.new.Machines > 1:

@@ -167,7 +167,7 @@ var (
 	MachineHasReplacedToken = define(Definition{
 		Code: "MachineHasReplacedToken", Type: TypeJoinPending, Severity: Warning,
 		Message: "A machine with a replaced token tries to join from {source}: ID {id}.",
-		Remedy:  "If it is yours, install it again with the token from `muster token show`.",
+		Remedy:  "If it is yours, run `muster node approve {id}`.",
 	})
 	LANApprovalUnused = define(Definition{
 		Code: "LANApprovalUnused", Type: TypeJoinPending, Severity: Warning,
@@ -184,7 +184,7 @@ var (
 	TokenReplaced = define(Definition{
 		Code: "TokenReplaced", Type: TypeMembershipLost, Severity: Error,
 		Message: "{@peer} reports that this node's token was replaced and is no longer accepted.",
-		Remedy:  "Run `muster token show` on a master, and put the current token into the cloud-config.",
+		Remedy:  "Run `muster node approve {id}` on a master, or put the current token into the cloud-config.",
 	})
 	FirstEntryPending = define(Definition{
 		Code: "FirstEntryPending", Type: TypeSiteForming, Severity: Pending,

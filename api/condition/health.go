@@ -38,7 +38,8 @@ var (
 	LedgerDiverged = define(Definition{
 		Code: "LedgerDiverged", Type: TypeDataCorrupt, Severity: Error,
 		Message: "The node's copy of the ledger differs from that of {@other} at index {index}.",
-		Remedy:  "Compare `muster ledger get` on both nodes, and reset the one that lacks changes.",
+		Remedy: "Compare `muster ledger get` on both nodes. Reset the one that differs from most masters, " +
+			"and repeat the changes that only it had.",
 	})
 	AddonUnhealthy = define(Definition{
 		Code: "AddonUnhealthy", Type: TypeKubernetesNotReady, Severity: Error, SiteWide: true,

@@ -119,8 +119,8 @@ func withOutdated(row Row, listings []remote.Listing) Row {
 		switch {
 		case l.HasFormerToken:
 			if l.Source.IsValid() && row.State != StateConflict {
-				note = fmt.Sprintf(" A machine at %s has a token that the site has replaced, and cannot join. If it is "+
-					"a spare, reinstall it with a current cloud-config.", l.Source)
+				note = fmt.Sprintf(" A machine at %s has a token that the site has replaced. If it is a spare, "+
+					"approve the ID that `muster nodes` lists, or reinstall it if there is none.", l.Source)
 			}
 		case l.OldPass, l.Error == relay.ErrPass && row.IsUp(): // another relay still works
 			if !slices.Contains(row.OldPass, l.Relay) {

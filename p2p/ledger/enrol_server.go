@@ -102,7 +102,7 @@ func (e *enroller) handleEnrol(ctx context.Context, from peer.ID, source netip.A
 		return enrolResponse{Version: 1, Refused: "a joining node may only enrol itself"}
 	}
 	var ok bool
-	if m.Epoch, ok = e.tokenEpoch(from); !ok {
+	if m.Epoch, ok = e.tokenEpoch(from); !ok && !roles.MayUseReplacedToken(v, nodeID(id)) {
 		return enrolResponse{Version: 1, Refused: "the token has been rotated"}
 	}
 	isMaster := slices.Contains(Masters(v), e.self())
@@ -128,8 +128,12 @@ func (e *enroller) handleEnrol(ctx context.Context, from peer.ID, source netip.A
 // tokenEpoch returns the enrolment epoch of the token that a peer authenticated with. ok is false for a rotated token.
 func (e *enroller) tokenEpoch(id peer.ID) (epoch uint64, ok bool) {
 	for _, p := range e.cfg.Host.Peers() {
-		if p.ID == id {
-			return p.Epoch, !p.UsesPreviousToken
+		switch {
+		case p.ID != id:
+		case p.UsesPreviousToken:
+			return 0, false
+		default:
+			return p.Epoch, true
 		}
 	}
 	return 0, true // the peer has disconnected and will get no response
@@ -188,7 +192,7 @@ func (e *enroller) forward(ctx context.Context, coordinator peer.ID, m enrolRequ
 
 // admit writes the Member record, on the coordinator.
 func (e *enroller) admit(ctx context.Context, id peer.ID, r EnrolmentRequest, m enrolRequest) enrolResponse {
-	key, epoch := roles.MemberKey(nodeID(id)), m.Epoch
+	key := roles.MemberKey(nodeID(id))
 	for {
 		v := e.View()
 		if roles.IsRevoked(v, nodeID(id)) {
@@ -196,6 +200,10 @@ func (e *enroller) admit(ctx context.Context, id peer.ID, r EnrolmentRequest, m 
 		}
 		if reason := enrolLimitReason(v, e.replica.Size()); reason != "" && !IsMember(v, id) {
 			return enrolResponse{Version: 1, Refused: reason}
+		}
+		epoch := m.Epoch
+		if roles.MayUseReplacedToken(v, nodeID(id)) { // withAdmission makes the transaction depend on that approval
+			epoch = roles.EnrolmentEpoch(v)
 		}
 		// The forwarding member may not have seen the token rotation yet.
 		if current := roles.EnrolmentEpoch(v); epoch < current && !IsMember(v, id) {

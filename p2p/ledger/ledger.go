@@ -203,7 +203,7 @@ func start(cfg Config, m meta) (*Ledger, error) {
 	cfg.Host.Handle(protocolPropose, p2p.AccessMember,
 		serve(withTimeout(attempt, rpcHandler(own.tasks, l.handlePropose, retryLater(busyReason)))))
 	cfg.Host.Handle(protocolFollow, p2p.AccessMember, serve(followers.serve))
-	cfg.Host.Handle(protocolEnrol, p2p.AccessBootstrap, // so that a peer with a rotated token learns the reason
+	cfg.Host.Handle(protocolEnrol, p2p.AccessBootstrap, // a peer with a rotated token may have an approval
 		serve(withTimeout(enrolTimeout, l.serveEnrol)))
 	cfg.Host.Handle(protocolSync, p2p.AccessMember,
 		serve(withTimeout(attempt, rpcHandler(own.tasks, l.handleSync, syncResponse{Version: 1, RetryReason: busyReason}))))

@@ -5,8 +5,8 @@ package token
 const MaxPreviousNetworks = 4
 
 // Networks holds the networks of a site's current token and of its previous ones, newest first. Only the current one
-// admits joining nodes. A node still responds under the previous names, so that members that were offline find it, and
-// joining nodes learn that their token was replaced.
+// admits nodes without an approval. A node still responds under the previous names, so that members that were offline
+// find it, and joining nodes learn that their token was replaced.
 type Networks struct {
 	Epoch    uint64 // enrolment epoch: the number of token rotations
 	Current  Network

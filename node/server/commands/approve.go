@@ -5,11 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -45,6 +48,7 @@ func (c *Commands) Approve(ctx context.Context, req api.ApprovalRequest) (api.Ap
 		next := roles.Approval{
 			By: cmp.Or(api.CallerOf(ctx).Name, "root"), User: api.CallerOf(ctx).Key,
 			Machines: result.Machines, TTLSteps: roles.UserTTLSteps(time.Duration(req.Hours) * time.Hour),
+			Epoch: roles.EnrolmentEpoch(s.View),
 		}
 		if req.Add {
 			next.Machines, next.TTLSteps = next.Machines+record.Value.Machines, max(next.TTLSteps, record.Value.TTLSteps)
@@ -56,7 +60,16 @@ func (c *Commands) Approve(ctx context.Context, req api.ApprovalRequest) (api.Ap
 		return api.Approval{}, fmt.Errorf("change the approval: %w", err)
 	}
 	c.Event("site", result.String(), requestedBy(ctx))
+	if req.ID != "" && result.Machines > 0 && c.mayHaveForgottenToken(s, req.ID) {
+		result.MaxTokenAge = token.MaxPreviousNetworks
+	}
 	return result, nil
+}
+
+// mayHaveForgottenToken reports whether a machine's silence can be due to a token that the site no longer knows.
+func (c *Commands) mayHaveForgottenToken(s *site.Snapshot, id string) bool {
+	hasID := func(m p2p.PendingMachine) bool { return m.ID.String() == id }
+	return roles.EnrolmentEpoch(s.View) > token.MaxPreviousNetworks && !slices.ContainsFunc(c.Pending.List(), hasID)
 }
 
 // checkApprovable returns an error if node is no ID, or cannot join. Names are not accepted, because a pending machine

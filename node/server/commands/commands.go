@@ -19,6 +19,7 @@ import (
 	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/node/controller/recovery"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
@@ -45,6 +46,8 @@ type Commands struct {
 		KnownAddrs() map[peer.ID][]string
 		MDNSLabel() string
 	}
+	// Pending lists the machines that have tried to join through this node.
+	Pending *p2p.PendingList
 	// Relays are the public specs of this node's relays.
 	Relays []string
 	// Sites returns the other discovered sites that have this token.
