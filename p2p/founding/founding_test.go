@@ -221,6 +221,7 @@ func TestFounding_ReportsBlockersFromPropose(t *testing.T) {
 
 // A founder loses power just before or after its nth disk write, either briefly or long enough for the others to abort.
 func TestFounding_SurvivesPowerCutAtEachWrite(t *testing.T) {
+	repairtest.SkipSyncs(t)
 	for node := range 4 {
 		for step := 1; step <= 3; step++ {
 			for _, written := range []bool{false, true} {

@@ -16,6 +16,7 @@ import (
 
 // With any corruption in a voter's directory, Open neither crashes nor loses an entry.
 func TestOpen_NeverCrashesOnCorruptVoterDirectory(t *testing.T) {
+	repairtest.SkipSyncs(t)
 	s := newSite(t, 1, 1).found()
 	n := s.coordinator()
 	for i := range 20 {

@@ -31,6 +31,7 @@ type damageRun struct {
 }
 
 func runDamage(t *testing.T, nodes, masters int, scenario func(*testing.T, *damageRun)) {
+	repairtest.SkipSyncs(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := &damageRun{testSite: newSite(t, nodes, masters), acked: map[string]uint64{}}
 		s.timing = DefaultTiming()

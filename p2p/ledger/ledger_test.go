@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/internal/repair/repairtest"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/p2p/ledger/replica"
@@ -163,6 +164,7 @@ func TestLedger_ServesReadsFromDiskWithoutPeers(t *testing.T) {
 }
 
 func TestLedger_OfflineNodesCatchUpByLogOrSnapshot(t *testing.T) {
+	repairtest.SkipSyncs(t)
 	s := newSite(t, 4, 3)
 	s.timing.SnapshotThreshold = 16
 	s.timing.TrailingLogs = 4

@@ -256,6 +256,7 @@ func (s *chaosRun) report() {
 }
 
 func runChaos(t *testing.T, seed uint64, rounds int) {
+	repairtest.SkipSyncs(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := newChaosRun(t, seed)
 		for i := range rounds {
@@ -280,6 +281,7 @@ func TestLongTwoMasters_KeepAckedWritesOverEightyPowerCuts(t *testing.T) {
 
 // forEachMaster runs a scenario twice: for the coordinator, and for the other master.
 func forEachMaster(t *testing.T, scenario func(t *testing.T, s *chaosRun, i int)) {
+	repairtest.SkipSyncs(t)
 	for other, name := range []string{"the coordinator", "the other master"} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -186,6 +186,7 @@ func TestVoteStore_LimitsEntries(t *testing.T) {
 }
 
 func TestVoteStore_ForgetsNothingWhenOneFileIsDamaged(t *testing.T) {
+	repairtest.SkipSyncs(t)
 	base := t.TempDir()
 	rapid.Check(t, func(t *rapid.T) {
 		dir, err := os.MkdirTemp(base, "")

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"testing"
 
 	"github.com/stretchr/testify/require"
 
@@ -88,4 +89,13 @@ func dataOffset(content []byte, at float64) int {
 		}
 	}
 	return offsets[int(at*float64(len(offsets)-1))]
+}
+
+// SkipSyncs puts the test's temporary directories in memory, if the host allows that. Call it before t.TempDir. A test
+// that injects its own faults gains nothing from waiting for thousands of syncs.
+func SkipSyncs(t *testing.T) {
+	if dir, err := os.MkdirTemp("/dev/shm", "muster-test"); err == nil {
+		t.Cleanup(func() { require.NoError(t, os.RemoveAll(dir)) })
+		t.Setenv("TMPDIR", dir)
+	}
 }

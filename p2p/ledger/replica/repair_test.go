@@ -20,6 +20,7 @@ func mustRepair(t require.TestingT, dir string) *Replica {
 }
 
 func TestReplica_NeverShowsOlderStateAfterDamage(t *testing.T) {
+	repairtest.SkipSyncs(t)
 	base := t.TempDir()
 	rapid.Check(t, func(t *rapid.T) {
 		dir, err := os.MkdirTemp(base, "")

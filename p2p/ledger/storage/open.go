@@ -20,8 +20,8 @@ type LostError struct {
 	Cause error
 	// Extent is what the storage held. It is zero if neither the watermark nor the log has survived.
 	Extent Extent
-	// Damaged is the watermark's file if only that is lost, and otherwise the log's directory. Without it, Open still
-	// returns the same Extent.
+	// Damaged is the watermark's file if only that is lost, and otherwise the log's directory. The other one is the
+	// source of Extent.
 	Damaged string
 }
 
@@ -48,6 +48,9 @@ func Open(dir string, self raft.ServerID, committed uint64, logger hclog.Logger)
 	}
 	switch err = durable.AsCorrupt(s.dir, err); {
 	case durable.IsCorrupt(err):
+		if found.Votes > promised.Votes { // the watermark is outdated, so there may be more voters now
+			promised.Sole = promised.Sole && found.Sole
+		}
 		return nil, &LostError{Cause: err, Extent: promised, Damaged: s.dir}
 	case err != nil:
 		return nil, fmt.Errorf("open Raft log in %s: %w", s.dir, err)
@@ -57,6 +60,12 @@ func Open(dir string, self raft.ServerID, committed uint64, logger hclog.Logger)
 	found.LastCommand = max(found.LastCommand, promised.LastCommand) // it may have been compacted
 	if found != promised {
 		if err := s.adopt(found); err != nil {
+			return nil, fmt.Errorf("open Raft storage: %w", err)
+		}
+	}
+	// A crash can follow the leader's snapshot before Raft deletes the older log, which would refuse the next entry.
+	if 0 < found.LastIndex && found.LastIndex < found.Snapshot {
+		if err := s.DeleteRange(1, found.LastIndex); err != nil {
 			return nil, fmt.Errorf("open Raft storage: %w", err)
 		}
 	}
@@ -110,17 +119,15 @@ func (s *Store) load(self raft.ServerID, logger hclog.Logger) (found Extent, err
 
 // checkComplete returns an error if the files hold less than the watermark has promised.
 func (s *Store) checkComplete(found, promised Extent, committed uint64) error {
-	reached := promised.LastIndex
-	if found.Sole { // one of several voters can learn of a commit before it has the entry
-		reached = max(reached, committed)
-	}
 	switch {
 	case found.Votes < promised.Votes:
 		return errors.New("the latest term or vote is missing")
 	case found.Snapshot < promised.Snapshot:
 		return fmt.Errorf("the snapshot at index %d is missing", promised.Snapshot)
-	case found.Index() < reached:
-		return fmt.Errorf("the log ends at index %d, but had reached %d", found.Index(), reached)
+	case found.LastIndex < promised.LastIndex: // even if the snapshot has the rest, raft-wal could not append to it
+		return fmt.Errorf("the log ends at index %d, but had reached %d", found.LastIndex, promised.LastIndex)
+	case found.Sole && found.Index() < committed: // one of several voters can learn of a commit before it has the entry
+		return fmt.Errorf("the log ends at index %d, but %d is committed", found.Index(), committed)
 	case promised.LastIndex <= found.Snapshot:
 		return nil
 	}

@@ -62,8 +62,8 @@ func write(t *rapid.T, s *Store) {
 		require.NoError(t, s.SetUint64([]byte(TermKey), e.Term+1))
 		require.NoError(t, s.DeleteRange(max(e.Snapshot+1, e.LastIndex), e.LastIndex))
 	case "compact":
-		if e.LastIndex > e.Snapshot+1 {
-			require.NoError(t, s.saveSnapshot(newSnapshotMeta(e.LastIndex-1, e.Term, pair, 1), []byte("own")))
+		if e.LastIndex > e.Snapshot {
+			require.NoError(t, s.saveSnapshot(newSnapshotMeta(e.LastIndex, e.Term, pair, 1), []byte("own")))
 			require.NoError(t, s.DeleteRange(first, e.LastIndex-1))
 		}
 	case "install":
@@ -75,6 +75,7 @@ func write(t *rapid.T, s *Store) {
 }
 
 func TestOpen_ReturnsEverythingOrReportsLoss(t *testing.T) {
+	repairtest.SkipSyncs(t)
 	dir := t.TempDir()
 	rapid.Check(t, func(t *rapid.T) {
 		s := create(t, dir, pair.Servers)
@@ -102,11 +103,15 @@ func TestOpen_ReturnsEverythingOrReportsLoss(t *testing.T) {
 		if err == nil {
 			defer s.Close()
 			require.Equal(t, want, contents(t, s))
+			require.NoError(t, s.StoreLog(&raft.Log{Index: index + 1}))
+			require.NoError(t, s.GetLog(index+1, new(raft.Log)))
 			return
 		}
 		var lost *LostError
 		require.ErrorAs(t, err, &lost)
-		require.Equal(t, index, lost.Extent.Index())
+		if name != watermarkFile {
+			require.Equal(t, index, lost.Extent.Index())
+		}
 	})
 }
 
@@ -122,6 +127,17 @@ func TestOpen_CompletesWriteThatDidNotReachWatermark(t *testing.T) {
 	s, err := open(dir)
 	require.NoError(t, err)
 	require.Equal(t, want, s.Extent())
+	require.NoError(t, s.Close())
+}
+
+func TestOpen_DeletesLogThatSnapshotHasReplaced(t *testing.T) {
+	dir := t.TempDir()
+	s := create(t, dir, pair.Servers)
+	require.NoError(t, s.saveSnapshot(newSnapshotMeta(9, 1, pair, 1), []byte("state")))
+	require.NoError(t, s.Close())
+	s, err := open(dir)
+	require.NoError(t, err)
+	require.NoError(t, s.StoreLog(&raft.Log{Index: 10, Term: 1}))
 	require.NoError(t, s.Close())
 }
 
