@@ -35,11 +35,6 @@ var (
 		Remedy: "If the disk is healthy, stop the agent and wipe {directory}, so that the machine joins as a new node. " +
 			"If it was a master, run `muster node replace NAME` on another master.",
 	})
-	FoundingRecordCorrupt = define(Definition{
-		Code: "FoundingRecordCorrupt", Type: TypeDataCorrupt, Severity: Warning,
-		Message: "{file} is corrupt: {reason}. An initial node that was offline cannot learn the result of the site " +
-			"bootstrap from this node.",
-	})
 	IdentityConflict = define(Definition{
 		Code: "IdentityConflict", Type: TypeIdentityConflict, Severity: Error, NodeLocal: true,
 		Message: "Another running machine has this node's key.",

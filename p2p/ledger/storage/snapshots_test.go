@@ -27,10 +27,10 @@ func TestSnapshots_RemoveFailedSnapshotOnFullDisk(t *testing.T) {
 		_, err = sink.Write(state)
 		return errors.Join(err, sink.Close())
 	}
-	require.NoError(t, persist(7, []byte("state")))
+	require.NoError(t, persist(1, []byte("state")))
 	before := repairtest.Capture(t, dir).Names()
-	require.ErrorIs(t, persist(8, make([]byte, 2<<20)), unix.ENOSPC)
-	require.NoError(t, persist(6, []byte("older")))
+	require.ErrorIs(t, persist(2, make([]byte, 2<<20)), unix.ENOSPC)
+	require.NoError(t, persist(0, []byte("older")))
 	require.Equal(t, before, repairtest.Capture(t, dir).Names())
 	require.NoError(t, s.Close())
 
