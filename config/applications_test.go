@@ -67,3 +67,11 @@ func TestMarkValues_HidesEveryValueInADiff(t *testing.T) {
 		require.Equal(t, want, got)
 	}
 }
+
+func TestParse_RejectsCiphertext(t *testing.T) {
+	text := []byte("#cloud-config\napplications.values.till:\n  key: ENC[AES256_GCM,data:eA==,type:str]\n")
+	_, _, err := Parse("f", text, nil)
+	require.ErrorContains(t, err, "f:3:8: this value is SOPS ciphertext")
+	_, err = CheckSite("f", text)
+	require.ErrorContains(t, err, "f:3:8: this value is SOPS ciphertext")
+}

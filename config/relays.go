@@ -3,18 +3,15 @@ package config
 import (
 	"errors"
 	"log/slog"
-	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/muster-edge/muster/internal/redact"
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
 // Relays holds the specs of relays; see [witness.Spec]. Their passes are never printed.
 type Relays []string
-
-// specPass matches a spec up to the end of its pass.
-var specPass = regexp.MustCompile(`((?:relay|witness)1-\w*)\.\w*`)
 
 // Specs parses the specs. It rejects a relay that is listed twice, whose two sessions would keep replacing each other.
 func (r Relays) Specs() (all []witness.Spec, _ error) {
@@ -35,7 +32,7 @@ func (r Relays) Specs() (all []witness.Spec, _ error) {
 func (r Relays) Public() []string {
 	all := make([]string, len(r))
 	for i, text := range r {
-		all[i] = specPass.ReplaceAllString(strings.TrimSpace(text), "$1")
+		all[i] = redact.Pass.ReplaceAllString(strings.TrimSpace(text), "$1")
 	}
 	return all
 }

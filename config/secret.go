@@ -4,10 +4,12 @@ import (
 	"log/slog"
 	"regexp"
 	"strings"
+
+	"github.com/muster-edge/muster/internal/redact"
 )
 
 // redacted replaces secrets in all output.
-const redacted = "redacted"
+const redacted = redact.Placeholder
 
 // Secret is a string that is formatted, logged and marshalled as "redacted".
 type Secret string
@@ -113,7 +115,7 @@ func MaskSecrets(difference string) string {
 			continue
 		}
 		hidden = -1
-		if at := secretValue.FindStringIndex(text); at != nil {
+		if at := redact.Assignment.FindStringIndex(text); at != nil {
 			if value := text[at[1]:]; strings.TrimLeft(value, "|>+-0123456789 ") == "" {
 				hidden = indent
 			} else {
@@ -123,8 +125,7 @@ func MaskSecrets(difference string) string {
 			!strings.Contains(text, "ecdsa-") {
 			text = text[:indent] + redacted
 		}
-		text = specPass.ReplaceAllString(text, "${1}."+redacted)
-		masked.WriteString(mark + secretURL.ReplaceAllString(text, "${1}"+redacted+"@") + "\n")
+		masked.WriteString(mark + redact.Credentials(text) + "\n")
 	}
 	return masked.String()
 }
@@ -154,10 +155,7 @@ func closingBrackets(shown, hidden string) string {
 }
 
 var (
-	secretValue = regexp.MustCompile(
-		`(?i)([\w-]*(token|secret|passw|passphrase|credential|external_db|witness|webhook|heartbeat)[\w-]*|[\w-]*(key|auth))["']?\s*[:=]\s*`)
 	secretLine = regexp.MustCompile(`[A-Za-z0-9+/=]{40,}|-----BEGIN`)
-	secretURL  = regexp.MustCompile(`(://)[^/\s@]+@`)
 
 	// secretName matches the names of variables and flags whose values are redacted. False positives are harmless,
 	// because the output is only for display.

@@ -13,6 +13,7 @@ type TokenChecker func(token string) error
 func Parse(name string, data []byte, check TokenChecker) (*Config, []Warning, error) {
 	d := decoder{config: defaults(), checkToken: check}
 	if root := parse(name, data, &d.Report); root != nil {
+		tree.RejectCiphertext(root, &d.Report)
 		if cloudInit := steps.ExtractCloudInit(root); cloudInit != nil {
 			d.config.stages.CloudInit = []*tree.Node{cloudInit}
 		}
@@ -63,6 +64,7 @@ func parseSite(name string, data []byte, oneNode bool) (*Config, []Warning, erro
 				"the masters' settings. Run `muster config show --raw` on a master, or add those settings and remove this key")
 			return nil, d.Warnings(), d.Err()
 		}
+		tree.RejectCiphertext(root, &d.Report)
 		root, _, _ = splitTree(root, isLocalKey)
 		if cloudInit := steps.ExtractCloudInit(root); cloudInit != nil {
 			d.config.stages.CloudInit = []*tree.Node{cloudInit}

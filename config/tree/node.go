@@ -1,6 +1,7 @@
 package tree
 
 import (
+	"iter"
 	"slices"
 	"strconv"
 	"strings"
@@ -29,7 +30,8 @@ type Node struct {
 	Entries []Entry // of a map, in the order written
 	Items   []*Node // of a list
 
-	Anchored bool // has an anchor (&name)
+	Anchored  bool // has an anchor (&name)
+	Encrypted bool // of a scalar: its file stores it encrypted, whether or not Text has been decrypted
 
 	index map[string]int // of a map: key to entry
 }
@@ -121,6 +123,31 @@ func (n *Node) Get(key string) *Node {
 	return nil
 }
 
+// All returns n and every value below it. n may be nil.
+func (n *Node) All() iter.Seq[*Node] {
+	return func(yield func(*Node) bool) { n.walk(yield) }
+}
+
+func (n *Node) walk(yield func(*Node) bool) bool {
+	if n == nil {
+		return true
+	}
+	stopsInItem := func(item *Node) bool { return !item.walk(yield) }
+	stopsInEntry := func(e Entry) bool { return !e.Value.walk(yield) }
+	return yield(n) && !slices.ContainsFunc(n.Items, stopsInItem) && !slices.ContainsFunc(n.Entries, stopsInEntry)
+}
+
+// Without returns a map that has the entries of n, except for key.
+func (n *Node) Without(key string) *Node {
+	rest := &Node{Kind: Map, Origin: n.Origin}
+	for _, e := range n.Entries {
+		if e.Key != key {
+			rest.Set(e.Key, e.Origin, e.Value)
+		}
+	}
+	return rest
+}
+
 // Set sets a key of a map. An existing key keeps its position.
 func (n *Node) Set(key string, origin Origin, value *Node) {
 	if i, ok := n.index[key]; ok {
@@ -151,7 +178,8 @@ func (n *Node) YAML() *yaml.Node {
 		y.Kind, y.Tag = yaml.MappingNode, "!!map"
 		for _, e := range n.Entries {
 			key := &yaml.Node{
-				Kind: yaml.ScalarNode, Tag: "!!str", Value: e.Key, Line: e.Origin.Line, Column: e.Origin.Column,
+				Kind: yaml.ScalarNode, Tag: "!!str", Value: e.Key, Style: keyStyle(e.Key),
+				Line: e.Origin.Line, Column: e.Origin.Column,
 			}
 			y.Content = append(y.Content, key, e.Value.YAML())
 		}
@@ -176,32 +204,42 @@ func (n *Node) Sorted() *Node {
 // Merge merges b over a as Kairos does: maps merge recursively, lists of maps concatenate, other lists form a union,
 // and any other value of b replaces a's. Neither a nor b may be used afterwards. Unlike in Kairos, args lists merge by
 // flag: Kairos turns [--disable, a] and [--disable, b] into --disable a b, and K3s ignores b.
-func Merge(a, b *Node) *Node { return merge("", a, b) }
+//
+// A chart's values merge as with `helm -f a -f b`: lists replace, and so does null, which deletes the chart's default.
+func Merge(a, b *Node) *Node { return merge(nil, a, b) }
 
-func merge(key string, a, b *Node) *Node {
+// Replaces reports whether [Merge] discards a in favour of b, if those are the values at path.
+func Replaces(path []string, a, b *Node) bool {
 	switch {
-	case a == nil:
-		return b
-	case b == nil:
-		return a
-	case a.Kind == Map && b.Kind == Map:
-		for _, e := range b.Entries {
-			a.Set(e.Key, e.Origin, merge(e.Key, a.Get(e.Key), e.Value))
-		}
-		a.Origin = b.Origin
-		return a
-	case a.Kind == Map && b.Kind == Null:
-		return a // a block whose keys are all commented out
-	case a.Kind == List && b.Kind == List:
-		if key == "args" {
-			a.Items = mergeArguments(a.Items, b.Items)
-		} else {
-			a.Items = mergeItems(a.Items, b.Items)
-		}
-		a.Origin = b.Origin
-		return a
+	case a == nil, b == nil, a.Kind == Map && b.Kind == Map:
+		return false
+	case IsChartValue(path):
+		return true
+	case a.Kind == Map:
+		return b.Kind != Null // a block whose keys are all commented out
 	}
-	return b
+	return a.Kind != List || b.Kind != List
+}
+
+func merge(path []string, a, b *Node) *Node {
+	switch {
+	case a == nil, Replaces(path, a, b):
+		return b
+	case b.IsNull():
+		return a
+	case a.Kind == Map:
+		for _, e := range b.Entries {
+			a.Set(e.Key, e.Origin, merge(append(slices.Clip(path), e.Key), a.Get(e.Key), e.Value))
+		}
+	case len(path) > 0 && path[len(path)-1] == "args":
+		a.Items = mergeArguments(a.Items, b.Items)
+	case slices.Equal(path, []string{"runcmd"}): // a node runs the commands of each file, even if they repeat
+		a.Items = append(a.Items, b.Items...)
+	default:
+		a.Items = mergeItems(a.Items, b.Items)
+	}
+	a.Origin = b.Origin
+	return a
 }
 
 func mergeItems(a, b []*Node) []*Node {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 	"sort"
 	"strconv"
 	"strings"
@@ -159,7 +160,8 @@ type converter struct {
 	report      *Report
 	nodes       int
 	textBytes   int
-	path        []string // sanitized keys
+	keys        []string // that lead to the current value
+	path        []string // keys, sanitized
 	aliasOrigin *Origin  // the outermost alias being expanded, where limit errors are reported
 }
 
@@ -189,7 +191,7 @@ func (c *converter) convert(y *yaml.Node, depth int) (*Node, bool) {
 		}
 		return c.convert(y.Alias, depth+1)
 	case yaml.ScalarNode:
-		n.Tag, n.Text, n.Style = y.ShortTag(), y.Value, y.Style&^yaml.TaggedStyle
+		n.Tag, n.Text, n.Style = y.ShortTag(), y.Value, scalarStyle(y)
 		if n.Tag != "!!null" {
 			n.Kind = Scalar
 		}
@@ -226,7 +228,8 @@ func (c *converter) addText(pos Origin, text string) bool {
 }
 
 func (c *converter) convertMap(n *Node, y *yaml.Node, depth int) bool {
-	var inherited []*Node
+	isHelms := holdsChartValues(c.keys)
+	written := map[string]int{} // the lines of the keys that are not inherited
 	for i := 0; i+1 < len(y.Content); i += 2 {
 		key := y.Content[i]
 		origin := Origin{c.file, key.Line, key.Column}
@@ -249,37 +252,51 @@ func (c *converter) convertMap(n *Node, y *yaml.Node, depth int) bool {
 			c.report.Errorf(origin, strings.Join(c.path, "."), "a key contains %s", what)
 			return false
 		}
+		c.keys = append(c.keys, key.Value)
 		c.path = append(c.path, SafeKey(key.Value))
 		path := strings.Join(c.path, ".")
 		value, ok := c.convert(y.Content[i+1], depth+1)
+		c.keys = c.keys[:len(c.keys)-1]
 		c.path = c.path[:len(c.path)-1]
 		if !ok {
 			return false
 		}
 		if key.ShortTag() == "!!merge" {
-			if value.Kind == List {
-				inherited = append(inherited, value.Items...)
-			} else {
-				inherited = append(inherited, value)
-			}
+			c.inherit(n, value, isHelms)
 			continue
 		}
-		if first, twice := n.index[key.Value]; twice {
-			c.report.Errorf(origin, path, "duplicate key; first defined on line %d", n.Entries[first].Origin.Line)
+		name := key.Value
+		if isHelms {
+			name = chartKey(key)
+		}
+		if line, twice := written[name]; twice {
+			c.report.Errorf(origin, path, "duplicate key; first defined on line %d", line)
 			continue
 		}
-		n.Set(key.Value, origin, value)
+		written[name] = origin.Line
+		n.Set(name, origin, value)
 	}
-	for _, from := range inherited {
+	return true
+}
+
+// inherit applies the value of a merge key (<<) to n. For Helm, it overrides the keys that are written above it.
+func (c *converter) inherit(n, value *Node, overrides bool) {
+	sources := []*Node{value}
+	if value.Kind == List {
+		sources = value.Items
+	}
+	if overrides {
+		slices.Reverse(sources) // the first still wins
+	}
+	for _, from := range sources {
 		if from.Kind != Map {
 			c.report.Errorf(from.Origin, "<<", "must refer to a map, got %s", from.TypeName())
 			continue
 		}
 		for _, e := range from.Entries {
-			if n.Get(e.Key) == nil {
+			if overrides || n.Get(e.Key) == nil {
 				n.Set(e.Key, e.Origin, e.Value)
 			}
 		}
 	}
-	return true
 }
