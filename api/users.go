@@ -42,8 +42,8 @@ type Me struct {
 type Site struct {
 	Version int    `json:"version"`
 	ID      string `json:"id"`
-	// Name is the suggested local name for the site.
-	Name    string       `json:"name"`
+	// Name is the suggested local name for the site. A saved file has only its file name.
+	Name    string       `json:"name,omitempty"`
 	Members []SiteMember `json:"members"`
 	// Generation is that of the ledger that lists these members.
 	Generation uint64 `json:"generation,omitempty"`
@@ -60,8 +60,8 @@ type Site struct {
 	// FormerKeys are earlier values of Key, which identify a machine that was installed from an old cloud-config. They
 	// exist only in the file.
 	FormerKeys []string `json:"former_keys,omitempty"`
-	// Labels are for selectors. They exist only in the file.
-	Labels map[string]string `json:"labels,omitempty"`
+	// Labels are for selectors and overlays. They come from the fleet's list of sites.
+	Labels map[string]string `json:"-"`
 }
 
 // SiteMember is a node of the site.
@@ -99,7 +99,7 @@ func ParseSite(text []byte) (s Site, err error) {
 		return Site{}, fmt.Errorf("read site file: unsupported version %d (expected %d)", s.Version, SiteVersion)
 	case (s.ID == "") != (len(s.Members) == 0), s.ID == "" && s.Key == "":
 		return Site{}, errors.New("read site file: the site ID or the list of nodes is missing")
-	case !roles.IsLabel(s.Name):
+	case s.Name != "" && !roles.IsLabel(s.Name):
 		return Site{}, fmt.Errorf(
 			"read site file: invalid site name %.64q; use lower-case letters, digits and inner hyphens", s.Name)
 	}

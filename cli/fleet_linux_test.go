@@ -34,15 +34,16 @@ func TestSitesAdd_IsRepeatableAndKeepsSecretsOutOfSiteFiles(t *testing.T) {
 	f := newSimFleet(t, 2)
 	first := f.token(0)
 	require.NotEqual(t, first.SiteKey(), f.token(1).SiteKey())
-	file := filepath.Join(f.laptop.SitesDir(), "shop-0000.json")
+	file := filepath.Join(f.laptop.SitesDir(), remote.SiteFile("shop-0000"))
 	text, err := os.ReadFile(file)
 	require.NoError(t, err)
-	require.NotContains(t, string(text), "muster1-")
+	require.NotRegexp(t, `muster1-|shop-|"ring"`, string(text))
 	require.NotContains(t, string(text), f.relay.Spec.String())
 
 	add := func(code int, csv, base, out string) string {
 		f.write("base.yaml", base)
-		return f.require(code, csv, "sites", "add", "-", "--out", out).Stderr
+		f.write(fleet.InventoryFile, csv)
+		return f.require(code, "", "sites", "add", "--out", out).Stderr
 	}
 	require.NoError(t, os.Remove(file)) // as after a power cut between the two files
 	add(api.ExitOK, "\ufeffname, region\r\nshop-0000,de\r\nshop-0001,fr\r\n", f.base, f.factory)
@@ -54,19 +55,20 @@ func TestSitesAdd_IsRepeatableAndKeepsSecretsOutOfSiteFiles(t *testing.T) {
 	require.FileExists(t, filepath.Join(f.factory, ".gitignore"))
 
 	for csv, want := range map[string]string{
-		"": "header", "site\na\n": "header", "name\na\n../b\n": "row 3", "name\na\na\n": "twice", "name\nall\n": "row 2",
-		"name\n": "no sites", "name;x\na;b\n": "commas",
+		"": "header", "site\na\n": "header", "name\na\n../b\n": "line 3", "name\na\na\n": "twice", "name\nall\n": "line 2",
+		"name\n": "has no row", "name,Ring\na,0\n": "lower case", "name;x\na;b\n": "commas",
 		"name,x\na,b c\n": "invalid label", "name,x,x\na,b,c\n": "twice", "name,x\na\n": "wrong number",
 	} {
 		require.Contains(t, add(api.ExitUsage, csv, f.base, f.factory), want)
 	}
-	require.Contains(t, add(api.ExitUsage, "name\na\n", f.base+"  network_token: "+first.Encode(), f.factory), "remove")
-	require.Contains(t, add(api.ExitUsage, "name\na\n", "#cloud-config\np2p: {dns: true}\n", f.factory), "no relays")
+	const oneMore = "name\nshop-0000\nshop-0001\na\n"
+	require.Contains(t, add(api.ExitUsage, oneMore, f.base+"  network_token: "+first.Encode(), f.factory), "remove")
+	require.Contains(t, add(api.ExitUsage, oneMore, "#cloud-config\np2p: {dns: true}\n", f.factory), "no relays")
 	withoutUsers, _, _ := strings.Cut(f.base, "  users:")
-	require.Contains(t, add(api.ExitUsage, "name\na\n", withoutUsers, f.factory), "no admin")
+	require.Contains(t, add(api.ExitUsage, oneMore, withoutUsers, f.factory), "no admin")
 	notRelay := strings.Replace(f.base, f.relay.Spec.String(), "r1.example", 1)
-	require.Contains(t, add(api.ExitUsage, "name\na\n", notRelay, f.factory), "relay1-")
-	require.Contains(t, add(api.ExitUsage, "name\na\n", f.base, f.laptop.SitesDir()+"/factory"), "contain tokens")
+	require.Contains(t, add(api.ExitUsage, oneMore, notRelay, f.factory), "relay1-")
+	require.Contains(t, add(api.ExitUsage, oneMore, f.base, f.laptop.SitesDir()+"/factory"), "contain tokens")
 	require.Len(t, f.laptop.Sites(), 2)
 }
 
@@ -74,13 +76,12 @@ func TestSitesAdd_WarnsIfSitesAreHardToManage(t *testing.T) {
 	f := newSimFleet(t, 1)
 	add := func(code int, name, base string) string {
 		f.write("base.yaml", base)
-		return f.require(code, "name\n"+name, "sites", "add", "-", "--out", t.TempDir()).Stderr
+		f.write(fleet.InventoryFile, f.read(f.laptop.SitesDir(), fleet.InventoryFile)+name+",0\n")
+		return f.require(code, "", "sites", "add", "--out", t.TempDir()).Stderr
 	}
 	require.Contains(t, add(api.ExitOK, "a", f.base), "only one admin key")
 	require.Empty(t, add(api.ExitOK, "b", f.base+adminLine("bob", identitytest.PeerID(t, 1).String())))
 	require.Contains(t, add(api.ExitUsage, "c", strings.Replace(f.base, "role: admin", "role: viewer", 1)), "no admin")
-	f.write("sites/typo.yaml", "")
-	require.Contains(t, add(api.ExitOK, "d", f.base), "apply to no site: sites/typo.yaml")
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir()) // another laptop
 	require.Contains(t, add(api.ExitOK, "e", f.base), "does not list this machine's key")
 }
@@ -93,7 +94,7 @@ func TestSites_ExplainsSelectionMistakes(t *testing.T) {
 		"--sites shop-*,ring=0 status":        "without site names",
 		"--sites all logs":                    "--sites works only with",
 		"--site shop-* status":                "use --sites",
-		"--site shpo-0000 status":             "no shpo-0000.json in " + f.laptop.SitesDir(),
+		"--site shpo-0000 status":             "no pins/shpo-0000.json in " + f.laptop.SitesDir(),
 	} {
 		require.Contains(t, f.require(api.ExitUsage, "", strings.Fields(args)...).Stderr, want)
 	}

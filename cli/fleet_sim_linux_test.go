@@ -24,6 +24,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/apitest"
 	"github.com/muster-edge/muster/cli/clitest"
+	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/node/server/access"
 	"github.com/muster-edge/muster/p2p"
@@ -61,7 +62,8 @@ func newSimFleet(t testing.TB, sites int) *simFleet {
 	for i := range sites {
 		csv += fmt.Sprintf("%s,%d\n", simName(i), i%2)
 	}
-	f.require(api.ExitOK, csv, "sites", "add", "-", "--out", f.factory)
+	f.write(fleet.InventoryFile, csv)
+	f.require(api.ExitOK, "", "sites", "add", "--out", f.factory)
 	return f
 }
 
@@ -146,6 +148,7 @@ type simMachine struct {
 	users     []api.User
 	approvals []api.ApprovalRequest
 	revision  uint64
+	fleet     roles.Fleet
 	rotations []string
 	// before is called before each request is served, without holding mu. It may be nil.
 	before   func(*http.Request)
@@ -220,7 +223,10 @@ func (m *simMachine) handlers(secret token.Token) []api.Handler {
 			return []api.Node{own, {ID: "pending", Serial: "SN-pending"}}, nil
 		}),
 		api.Handle(api.GetConfig, func(context.Context, api.Empty) (api.Configuration, error) {
-			return api.Configuration{State: api.ConfigurationDone, Revision: revision()}, nil
+			return api.Configuration{State: api.ConfigurationDone, Revision: revision(), Fleet: m.fleet}, nil
+		}),
+		api.Handle(api.GetConfigText, func(context.Context, api.Empty) (api.ConfigurationText, error) {
+			return api.ConfigurationText{Text: m.config}, nil
 		}),
 		api.Handle(api.ChangeConfig, func(_ context.Context, req api.ConfigurationRequest) (api.ConfigurationPlan, error) {
 			plan := api.ConfigurationPlan{Repeats: req.Text == m.config}
@@ -231,6 +237,8 @@ func (m *simMachine) handlers(secret token.Token) []api.Handler {
 			default:
 				m.config, m.revision = req.Text, m.revision+1
 				plan.ID = revision().ID()
+				m.fleet = *cmp.Or(req.Fleet, &m.fleet)
+				m.fleet.Revision = revision().Number
 			}
 			return plan, nil
 		}),

@@ -27,21 +27,18 @@ const (
 	// metricsMinAge is [fleet.Monitor.MinAge] for the fleet's metrics.
 	metricsMinAge = 5 * time.Minute
 	maxScrapers   = 16
-	maxCSVSize    = 8 << 20
 )
 
 func newSitesCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "sites", Args: cobra.NoArgs,
 		Short: "List all sites, problems first",
-		Long: `List the sites that this machine has site files for, problems first. The files are
-in the fleet directory, $` + remote.SitesEnv + `, if it is set. It can be shared in Git, but
+		Long: `List the sites of the fleet directory, $` + remote.SitesEnv + `, problems first. Without one,
+list those that this machine has logged in to. The directory can be shared in Git, but
 whoever can write to it is root on every site.
 
 A selector is "all", a list of names with optional wildcards, or a Kubernetes
-label selector. Commands that list --sites in their help accept one too.
-
-To remove a site from the list, delete its file.`,
+label selector. Commands that list --sites in their help accept one too.`,
 		Example: `  muster sites
   muster sites --sites 'region=de,ring!=0' --search DiskFull
   muster sites --listen 127.0.0.1:4852     # serve /metrics for all sites
@@ -79,7 +76,7 @@ To remove a site from the list, delete its file.`,
 	}
 	c.AddCommand(
 		newSitesAddCommand(), newSitesAcceptCommand(), newSitesDiffCommand(), newSitesApplyCommand(),
-		newSitesSpareCommand(),
+		newSitesSpareCommand(), newSitesRenameCommand(), newSitesRemoveCommand(),
 	)
 	return c
 }
@@ -151,20 +148,17 @@ func serveFleetMetrics(c *cobra.Command, monitor *fleet.Monitor, address string)
 
 func newSitesAddCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "add CSV --out DIR", Args: cobra.ExactArgs(1),
-		Short: "Add the sites in a CSV file to the fleet directory, and write their cloud-configs",
-		Long: `Add a site for each row of CSV (- for standard input). The first column is "name".
-The other columns are labels.
+		Use: "add --out DIR", Args: cobra.NoArgs,
+		Short: "Create the tokens and cloud-configs of the new sites in " + fleet.InventoryFile,
+		Long: `Add a site for each new row of ` + fleet.InventoryFile + ` in the fleet directory. The first column is
+"name". The other columns are labels.
 
 Each site gets a token, and a cloud-config for its machines in DIR/NAME.yaml. That
 is merged from base.yaml and the overlays in $` + remote.SitesEnv + `, which need p2p.relays and
 an admin in p2p.users; see ` + "`muster sites diff --help`" + `. It lacks the masters' secrets,
 which the first ` + "`muster sites apply`" + ` brings. Keep these files secret, and delete
-them once the machines are installed.
-
-Sites that already have a site file keep their token, and get the new labels.`,
-		Example:           "  muster sites add shops.csv --out factory/",
-		ValidArgsFunction: cobra.FixedCompletions([]string{"csv"}, cobra.ShellCompDirectiveFilterFileExt),
+them once the machines are installed.`,
+		Example: "  muster sites add --out factory/",
 	}
 	out := c.Flags().String("out", "", "`DIR` for the sites' cloud-configs (required)")
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -177,17 +171,6 @@ Sites that already have a site file keep their token, and get the new labels.`,
 		case isInside(*out, cfg.SitesDir()):
 			return cmdutil.UsageError(fmt.Errorf("--out must be outside %s, because its files contain tokens", cfg.SitesDir()))
 		}
-		list, err := cmdutil.ReadInput(c, args[0], maxCSVSize)
-		if err == nil && len(list) > maxCSVSize {
-			err = fmt.Errorf("%s is larger than %d MB", args[0], maxCSVSize>>20)
-		}
-		if err != nil {
-			return cmdutil.UsageError(err)
-		}
-		sites, err := fleet.ParseCSV(list)
-		if err != nil {
-			return cmdutil.UsageError(fmt.Errorf("%s: %w", args[0], err))
-		}
 		dir, err := openDirectory(cfg)
 		if err != nil {
 			return err
@@ -196,25 +179,39 @@ Sites that already have a site file keep their token, and get the new labels.`,
 		if err != nil {
 			return err
 		}
-		added, err := dir.Enrol(c.Context(), sites, *out)
+		added, err := dir.Enrol(c.Context(), *out)
 		if err != nil {
 			return err
 		}
-		warnAboutFiles(c, cfg, dir, added)
+		warnAboutFiles(c, added)
 		if slices.ContainsFunc(added, func(s fleet.Desired) bool { return !s.HasUser(key.ID().String()) }) {
 			warnf(c, "p2p.users does not list this machine's key, %s, so you cannot reach the new sites from here.", key.ID())
 		}
 		return cmdutil.Printf(c, "Sites: %d added, %d already known.\n"+
 			"Cloud-configs (secret):   %s\nFleet directory (commit): %s\n",
-			len(added), len(sites)-len(added), *out, cfg.SitesDir())
+			len(added), len(dir.Sites())-len(added), *out, cfg.SitesDir())
 	}
 	return c
 }
 
-// isInside reports whether path is dir or below it. It does not follow symbolic links.
+// isInside reports whether path is dir or below it, as it is written or after its symbolic links are resolved.
 func isInside(path, dir string) bool {
 	path, _ = filepath.Abs(path) // on failure, Rel fails too
 	dir, _ = filepath.Abs(dir)
-	relative, err := filepath.Rel(dir, path)
-	return err == nil && filepath.IsLocal(relative)
+	isBelow := func(path, dir string) bool {
+		relative, err := filepath.Rel(dir, path)
+		return err == nil && filepath.IsLocal(relative)
+	}
+	return isBelow(path, dir) || isBelow(resolveLinks(path), resolveLinks(dir))
+}
+
+// resolveLinks resolves the symbolic links in the part of a path that exists.
+func resolveLinks(path string) string {
+	if resolved, err := filepath.EvalSymlinks(path); err == nil {
+		return resolved
+	}
+	if parent := filepath.Dir(path); parent != path {
+		return filepath.Join(resolveLinks(parent), filepath.Base(path))
+	}
+	return path
 }

@@ -2,8 +2,6 @@ package cli
 
 import (
 	"encoding/json"
-	"os"
-	"path/filepath"
 	"testing"
 	"time"
 
@@ -68,7 +66,6 @@ func TestSites_ShowsMachineWhoseTokenNoSiteFileKnows(t *testing.T) {
 	f := newSimFleet(t, 1)
 	old := f.startAll(1)[0]
 	require.Equal(t, fleet.StateHealthy, f.firstRow().State)
-	require.NoError(t, os.Remove(filepath.Join(f.laptop.SitesDir(), simName(0)+".json")))
 	require.NoError(t, f.laptop.SaveSite(api.Site{
 		Version: api.SiteVersion, Name: simName(0), Key: "00", Relays: []string{f.relay.Spec.Public()},
 	}))

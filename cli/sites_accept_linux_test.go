@@ -19,7 +19,7 @@ func TestSites_SendsOnlyStatusRequestsToUnconfirmedSite(t *testing.T) {
 	f.waitForMachines(2)
 	file := f.base + "k3s: {env: {AWS_SECRET_ACCESS_KEY: FLEET-WIDE-MASTER-SECRET}}\n"
 	f.write("base.yaml", file)
-	require.Regexp(t, "shop-0001 .* unconfirmed", f.require(api.ExitTimeout, "", "sites", "diff").Stdout)
+	require.Regexp(t, "shop-0001 .* not been accepted", f.require(api.ExitTimeout, "", "sites", "diff").Stdout)
 	f.require(api.ExitTimeout, "", "sites", "apply", "--yes")
 	f.require(api.ExitOK, "", "sites", "spare", "shop-0001", "--out", "-")
 	f.require(api.ExitRefused, "", "--sites", "all", "token", "rotate", "--once", "x", "--yes")

@@ -18,49 +18,6 @@ import (
 	"github.com/muster-edge/muster/cli/remote"
 )
 
-func newSitesDiffCommand() *cobra.Command {
-	c := &cobra.Command{
-		Use: "diff [SELECTOR]", Args: cobra.MaximumNArgs(1),
-		Short: "Show how the sites differ from the fleet directory",
-		Long: `Show how the sites differ from the fleet directory, $` + remote.SitesEnv + `, and change
-nothing. Sites with the same difference are grouped, and secrets are redacted.
-
-A site's cloud-config is merged from these files, in this order:
-
-  base.yaml
-  labels/KEY=VALUE.yaml   for each of the site's labels
-  sites/NAME.yaml
-
-Maps merge, lists and other values replace, and null deletes. Two label overlays
-must not disagree about a key, unless the site's overlay sets it. Each file may
-have a twin that ends in .sops.yaml, which your sops decrypts in memory.
-
-Exit codes: 0 all sites match, 1 a change has failed at a site, 2 invalid file,
-3 a site differs, has drift, is not finished or was not reached.`,
-		Example: `  muster sites diff
-  muster sites diff ring=0 -o json`,
-	}
-	output := cmdutil.AddOutputFlag(c)
-	c.RunE = func(c *cobra.Command, args []string) error {
-		plan := &fleet.Plan{}
-		sites, err := compareSites(c, plan, args)
-		if err != nil {
-			return err
-		}
-		if err := printPlan(c, *output, plan); err != nil {
-			return err
-		}
-		warnUnrecordedTokens(c, plan)
-		code := plan.ExitCode()
-		hasDrift := slices.ContainsFunc(plan.Sites, func(s *fleet.SitePlan) bool { return len(s.Drift) > 0 })
-		if isDenied := checkRelays(c, plan.Directory, sites); hasDrift || !isDenied {
-			code = cmp.Or(code, api.ExitTimeout)
-		}
-		return exitWith(code, "")
-	}
-	return c
-}
-
 // applyErrors are the messages of `muster sites apply`, by exit code.
 var applyErrors = map[int]string{
 	api.ExitUsage: "a site refuses its configuration, so no site was changed",
@@ -167,7 +124,7 @@ func compareSites(c *cobra.Command, plan *fleet.Plan, args []string) ([]api.Site
 	if err != nil {
 		return nil, cmdutil.WrapInterrupted(err, "nothing was changed")
 	}
-	warnAboutFiles(c, cfg, plan.Directory, desired)
+	warnAboutFiles(c, desired)
 	table, opts := fleet.OpenTable(cfg), fleet.RefreshOptions{OnlyChanged: true, Progress: siteProgress(c)}
 	if err = table.Refresh(c.Context(), sites, opts); err == nil {
 		plan.Dialer = fleet.Masters(cfg)
@@ -177,20 +134,10 @@ func compareSites(c *cobra.Command, plan *fleet.Plan, args []string) ([]api.Site
 }
 
 // warnAboutFiles names the likely mistakes in a valid directory.
-func warnAboutFiles(c *cobra.Command, cfg remote.Config, dir *fleet.Directory, desired []fleet.Desired) {
-	if all, err := fleet.Select(cfg, fleet.All); err == nil && len(dir.Unused(all)) > 0 {
-		warnf(c, "these files apply to no site: %s.", fleet.JoinNames(dir.Unused(all)))
-	}
+func warnAboutFiles(c *cobra.Command, desired []fleet.Desired) {
 	if slices.ContainsFunc(desired, func(s fleet.Desired) bool { return len(s.Admins()) == 1 }) {
 		warnf(c, "p2p.users has only one admin key. If it is lost, so are the tokens and all remote access. "+
 			"Add a second key, and keep it offline.")
-	}
-}
-
-func warnUnrecordedTokens(c *cobra.Command, plan *fleet.Plan) {
-	if sites := plan.UnrecordedTokens(); len(sites) > 0 {
-		warnf(c, "the current tokens of these sites are not recorded for their admins: %s. "+
-			"`muster sites apply` records them.", fleet.Names(sites))
 	}
 }
 

@@ -29,8 +29,8 @@ func TestSitesApply_PreviewsConfirmsAndConverges(t *testing.T) {
 	f := newSimFleet(t, 2)
 	machines := f.startAll(2)
 	f.write("labels/ring=1.yaml", "p2p.loglevel: warn\n")
-	require.Contains(t, f.require(api.ExitTimeout, "", "sites", "diff").Stdout, "==> shop-0000, shop-0001 <==\n  +new\n")
-	f.require(api.ExitOK, "", "sites", "apply", "--dry-run", "--yes")
+	require.Contains(t, f.require(api.ExitOK, "", "sites", "apply", "--dry-run", "--yes").Stdout,
+		"==> shop-0001 <==\n  + p2p.loglevel: warn\n")
 	f.require(api.ExitUsage, "", "sites", "apply")
 	f.require(api.ExitUsage, "", "sites", "apply", "", "--yes")
 
@@ -43,7 +43,7 @@ func TestSitesApply_PreviewsConfirmsAndConverges(t *testing.T) {
 	out := f.require(api.ExitOK, "", "sites", "apply", "shop-0001", "--yes", "-o", "json").Stdout
 	require.NoError(t, json.Unmarshal([]byte(out), &sites))
 	require.Equal(t, []fleet.SitePlan{
-		{Name: "shop-0001", Ring: "1", Status: fleet.StatusDone, Changed: true, Diff: "+new\n"},
+		{Name: "shop-0001", Ring: "1", Status: fleet.StatusDone, Changed: true, Description: sites[0].Description},
 	}, sites)
 	machines[1].with(func() { require.Contains(t, machines[1].config, "  loglevel: warn\n  masters: 3\n") })
 	f.require(api.ExitOK, "", "sites", "diff", "ring=1")

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/spf13/cobra"
@@ -62,7 +63,10 @@ func noteRemovedUser(c *cobra.Command, u api.User) {
 // only if all sites were selected.
 func (f *fanOut) denyRemovedUser() error {
 	c, user, removed := f.command, f.args[0], f.removedUsers.users
-	if len(f.sites) < len(f.config.Sites()) {
+	isOmitted := func(name string) bool {
+		return !slices.ContainsFunc(f.sites, func(s api.Site) bool { return s.Name == name })
+	}
+	if slices.ContainsFunc(f.config.Sites(), isOmitted) {
 		warnf(c, "the key is not added to %s, because not all sites are selected.", fleet.DenyFile)
 		return nil
 	}
@@ -73,7 +77,7 @@ func (f *fanOut) denyRemovedUser() error {
 	if _, isKey := identity.Parse(user); isKey {
 		removed = append(removed, api.User{ID: user})
 	}
-	users, err := dir.Deniable(c.Context(), removed, user)
+	users, err := dir.Deniable(removed, user)
 	if err == nil {
 		err = dir.Deny(users)
 	}

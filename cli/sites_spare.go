@@ -99,6 +99,11 @@ func spareFile(c *cobra.Command, cfg remote.Config, name string, rebuild bool) (
 	if err != nil {
 		return nil, fmt.Errorf("get the token of %s: %w", name, err)
 	}
+	if rebuild || isNew {
+		if err := dir.RecordRelays(desired[0]); err != nil {
+			return nil, err
+		}
+	}
 	return desired[0].InstallationFile(own, rebuild || isNew)
 }
 
@@ -149,7 +154,7 @@ func fetchTokens(c *cobra.Command, names []string) error {
 			return err
 		}
 	}
-	desired, err := dir.Render(c.Context(), sites...)
+	desired, err := dir.Stored(sites...)
 	if err == nil {
 		err = dir.FetchTokens(c.Context(), fleet.Masters(cfg), desired)
 	}

@@ -58,11 +58,10 @@ func TestFleet_EnrolsSiteAndKeepsStolenAdminKeyOut(t *testing.T) {
 	}
 	original := baseWith("  users:\n" + admin("anna", annaKey) + admin("bob", bobKey))
 	require.NoError(t, os.WriteFile(filepath.Join(anna.SharedDir, "base.yaml"), []byte(original), 0o600))
+	require.NoError(t, anna.WriteFile(fleet.InventoryFile, []byte("name,region\nshop,de\n"), 0o600))
 	dir, err := fleet.OpenDirectory(anna, nil)
 	require.NoError(t, err)
-	sites, err := fleet.ParseCSV([]byte("name,region\nshop,de\n"))
-	require.NoError(t, err)
-	added, err := dir.Enrol(ctx, sites, factory)
+	added, err := dir.Enrol(ctx, factory)
 	require.NoError(t, err)
 	original = added[0].Text
 	text, err := os.ReadFile(filepath.Join(factory, "shop.yaml"))
@@ -158,7 +157,6 @@ func TestFleet_EnrolsSiteAndKeepsStolenAdminKeyOut(t *testing.T) {
 	after, err := anna.Site("shop")
 	require.NoError(t, err)
 	require.NotEqual(t, before.Key, after.Key)
-	require.Equal(t, before.Labels, after.Labels)
 }
 
 func TestConfiguredUser_ReachesMachineWithoutSite(t *testing.T) {

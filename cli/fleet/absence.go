@@ -30,6 +30,9 @@ type survey struct {
 
 // explainAbsence returns the state of a site that does not respond, with the cause and the next step.
 func explainAbsence(site api.Site, s survey) (State, string) {
+	if !hasSiteFile(site) {
+		return StateNew, reasonNotAdded
+	}
 	if len(site.Relays) == 0 {
 		return StateOffline, "No node responds, and the site has no relay. Check its power and the route to it."
 	}

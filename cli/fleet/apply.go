@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/roles"
 )
 
 const (
@@ -153,7 +154,7 @@ func (a *applier) soak(ctx context.Context, ring []*SitePlan) {
 }
 
 func (s *SitePlan) changesRelease() bool {
-	return slices.ContainsFunc(s.Changes, func(c api.ConfigurationChange) bool { return c.Key == "upgrade.release" })
+	return slices.ContainsFunc(s.Changes, func(c Change) bool { return c.Path == pathRelease })
 }
 
 // hold explains to the sites that still differ why ring has not passed.
@@ -205,6 +206,7 @@ func (a *applier) send(ctx context.Context, s *SitePlan) (_ api.ConfigurationPla
 	plan, err := call(ctx, client, api.ChangeConfig, api.ConfigurationRequest{
 		Action: api.ConfigurationApply, Text: s.desired.Text, Now: a.Now,
 		ExpectedID: new(s.current.ID()), HealthBefore: before.encode(),
+		Fleet: &roles.Fleet{Serial: s.current.Fleet.Serial + 1, Source: roles.Source{Digest: s.desired.Digest}},
 	})
 	return plan, true, err
 }

@@ -64,6 +64,9 @@ func (s *fakeSite) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	mux := http.NewServeMux()
 	for _, h := range []api.Handler{
 		api.Handle(api.GetConfig, s.configuration), api.Handle(api.ChangeConfig, s.change),
+		api.Handle(api.GetConfigText, func(context.Context, api.Empty) (api.ConfigurationText, error) {
+			return api.ConfigurationText{Text: s.text}, nil
+		}),
 		api.Handle(api.GetSummary, s.summary),
 		api.Handle(api.GetUsers, func(context.Context, api.Empty) ([]api.User, error) { return s.users, nil }),
 		api.Handle(api.GetToken, func(context.Context, api.Empty) (string, error) { return s.token.Encode(), nil }),
@@ -135,7 +138,8 @@ func newFakeFleet(t *testing.T, sites ...*fakeSite) *fakeFleet {
 	f := &fakeFleet{t: t, laptop: newLaptop(t), sites: map[string]*fakeSite{}}
 	key, err := f.laptop.Key()
 	require.NoError(t, err)
-	f.base = "p2p.users:\n- {name: anna, role: admin, key: " + key.ID().String() + "}\n"
+	f.base = "upgrade.release: shop:v1\np2p.users:\n- {name: anna, role: admin, key: " + key.ID().String() + "}\n"
+	inventory := "name,ring\n"
 	for i, s := range sites {
 		s.token, err = token.Generate(token.Options{})
 		require.NoError(t, err)
@@ -143,9 +147,11 @@ func newFakeFleet(t *testing.T, sites ...*fakeSite) *fakeFleet {
 		f.sites[name], s.revision.Number = s, 1
 		require.NoError(t, f.laptop.SaveSite(api.Site{
 			Version: api.SiteVersion, Name: name, ID: name, Key: string(s.token.SiteKey()),
-			Members: []api.SiteMember{{ID: name}}, Labels: map[string]string{RingLabel: s.ring},
+			Members: []api.SiteMember{{ID: name}},
 		}))
+		inventory += name + "," + s.ring + "\n"
 	}
+	writeFiles(t, f.laptop, map[string]string{InventoryFile: inventory})
 	return f
 }
 

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/relay"
 	"github.com/muster-edge/muster/roles"
@@ -23,13 +22,8 @@ const relayTimeout = 10 * time.Second
 // deniedKey is a line of the deny list. name is the line's comment.
 type deniedKey struct{ key, name string }
 
-func (d *Directory) readDenyFile() error {
-	text, err := durable.ReadFileLimit(d.Path(DenyFile), maxFileSize)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	d.denied = nil
-	for i, line := range strings.Split(string(text), "\n") {
+func (d *Directory) parseDenyFile() error {
+	for i, line := range strings.Split(string(d.files[DenyFile]), "\n") {
 		keys, err := relay.ParseDenyList(line)
 		if err != nil {
 			return fmt.Errorf("%s:%d: expected a user's key, or a # comment", DenyFile, i+1)
@@ -53,7 +47,7 @@ func (d *Directory) IsDeniedName(name string) bool {
 
 // Deny appends the users' keys to the deny list, unless it has them.
 func (d *Directory) Deny(users []api.User) error {
-	old, err := durable.ReadFileLimit(d.Path(DenyFile), maxFileSize)
+	old, err := d.config.ReadFile(DenyFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		old, err = []byte("# The keys of former users, for `muster relay --deny-file`."), nil
 	}
@@ -71,14 +65,14 @@ func (d *Directory) Deny(users []api.User) error {
 	if added.Len() == 0 {
 		return nil
 	}
-	return durable.WriteFile(d.Path(DenyFile), []byte(strings.TrimRight(string(old), "\n")+"\n"+added.String()), 0o644)
+	return d.config.WriteFile(DenyFile, []byte(strings.TrimRight(string(old), "\n")+"\n"+added.String()), 0o644)
 }
 
 // Deniable returns those of the candidates whose keys may be added to the deny list, each once. Sites name the
 // candidates, and a stolen master must not get a colleague or another site's node locked out. So it omits the keys of
 // nodes, this machine's key, and the keys that any site's files list, except under the name or key removed. With
-// removed, it adds the keys that the files list under that name.
-func (d *Directory) Deniable(ctx context.Context, candidates []api.User, removed string) ([]api.User, error) {
+// removed, it adds the keys that the files list under that name. It decrypts nothing.
+func (d *Directory) Deniable(candidates []api.User, removed string) ([]api.User, error) {
 	own, keyErr := d.config.Key()
 	sites, err := Select(d.config, All)
 	if err := cmp.Or(keyErr, err); err != nil {
@@ -90,14 +84,12 @@ func (d *Directory) Deniable(ctx context.Context, candidates []api.User, removed
 			skip[m.ID] = true
 		}
 	}
-	var desired []Desired
-	if d.HasBase() {
-		if desired, err = d.Render(ctx, sites...); err != nil {
-			return nil, err
-		}
-	}
 	var listed, deniable []api.User
-	for _, s := range desired {
+	for _, site := range sites {
+		s, err := d.merge(site, (*sourceFile).stored)
+		if err != nil {
+			return nil, api.UsageError(err)
+		}
 		for _, u := range s.Users {
 			if removed != "" && (u.Name == removed || u.ID == removed) {
 				listed = append(listed, u)

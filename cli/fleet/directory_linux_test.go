@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -9,13 +10,16 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/remote"
 )
 
-// useFakeSOPS installs a sops that prints the lines of a file that start with "#= ". calls counts its runs.
+// useFakeSOPS installs a sops that decrypts the results of [sealed], except for "locked". calls counts its runs.
 func useFakeSOPS(t *testing.T) (calls func() int) {
 	dir := t.TempDir()
 	script := "#!/bin/sh\nfor file; do :; done\necho >>" + dir + "/calls\n" +
-		`grep -q '^#= ' "$file" || { echo no key >&2; exit 128; }` + "\nsed -n 's/^#= //p' \"$file\"\n"
+		`grep -q data:locked "$file" && { echo no key >&2; exit 128; }
+		sed -E '/^sops:|type:comment/d; s/ENC\[AES256_GCM,data:([^,]*),type:str\]/plain-\1/' "$file"
+		echo; echo 'unreviewed: key'`
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "sops"), []byte(script), 0o700))
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 	return func() int {
@@ -27,20 +31,24 @@ func useFakeSOPS(t *testing.T) (calls func() int) {
 func TestRender_DecryptsEachFileOnce(t *testing.T) {
 	calls := useFakeSOPS(t)
 	dir := openTestDirectory(t, newLaptop(t), map[string]string{
-		"base.sops.yaml":    "sops: {}\n#= p2p: {witness: shared}\n",
-		"sites/a.sops.yaml": "sops: {}\n#= write_files: [{content: own}]\n",
-		"sites/c.sops.yaml": "sops: {}\n",
+		InventoryFile:    "name\na\nb\nc",
+		"base.sops.yaml": "sops: {}\np2p.witness: " + sealed("shared"),
+		// The suffix does not matter (flux2#797).
+		"sites/a.yaml":      "sops: {}\nruncmd:\n- ENC[AES256_GCM,data:x,type:comment]\n- " + sealed("own"),
+		"sites/c.sops.yaml": "sops: {}\na: " + sealed("locked"),
 	})
+	stored, err := dir.Stored(dir.Sites()...)
+	require.NoError(t, err)
+	require.Zero(t, calls())
 	for range 2 {
 		desired, err := dir.Render(t.Context(), api.Site{Name: "a"}, api.Site{Name: "b"})
 		require.NoError(t, err)
-		require.Equal(t, "#cloud-config\np2p:\n  witness: shared\nwrite_files:\n  - content: own\n", desired[0].Text)
-		require.True(t, desired[0].hidesDiff, "a site cannot tell that a file's content is secret")
-		require.False(t, desired[1].hidesDiff)
+		require.YAMLEq(t, "{p2p: {witness: plain-shared}, runcmd: [plain-own]}", desired[0].Text)
+		require.Equal(t, stored[0].Digest, desired[0].Digest)
 	}
 	require.Equal(t, 2, calls())
 
-	_, err := dir.Render(t.Context(), api.Site{Name: "c"})
+	_, err = dir.Render(t.Context(), api.Site{Name: "c"})
 	require.ErrorContains(t, err, "sites/c.sops.yaml: sops: exit status 128: no key")
 	t.Setenv("PATH", "")
 	_, err = openTestDirectory(t, dir.config, nil).Render(t.Context(), api.Site{Name: "b"})
@@ -56,4 +64,53 @@ func TestSplitsDots_CoversEveryDottedKeyOfMuster(t *testing.T) {
 	for _, key := range keys {
 		require.True(t, splitsDots(key[1:]), key[1])
 	}
+}
+
+func TestDirectory_FollowsNoLink(t *testing.T) {
+	for _, name := range []string{
+		"base.yaml", InventoryFile, DenyFile, "sites/a.yaml", "pins/a.json", "tokens/a.json", "sites", "pins", "tokens",
+	} {
+		laptop, outside := newLaptop(t), t.TempDir()
+		link, target, written := filepath.Join(laptop.SitesDir(), name), outside, name+"/a.json"
+		if filepath.Ext(name) != "" {
+			target, written = filepath.Join(outside, "file"), name
+		}
+		require.NoError(t, os.MkdirAll(filepath.Dir(link), 0o700))
+		require.NoError(t, os.Symlink(target, link))
+		_, err := OpenDirectory(laptop, nil)
+		require.ErrorIs(t, err, remote.ErrLink, name)
+		require.ErrorIs(t, laptop.WriteFile(written, []byte("x"), 0o600), remote.ErrLink, name)
+		require.NoError(t, os.Remove(outside), "it is still empty")
+	}
+}
+
+func TestDescribe_HidesValuesThatAreOrWereEncrypted(t *testing.T) {
+	useFakeSOPS(t)
+	render := func(plain, encrypted string) Desired {
+		dir := openTestDirectory(t, newLaptop(t), map[string]string{
+			InventoryFile: "name\na", "base.yaml": plain, "sites/a.sops.yaml": "sops: {}\n" + encrypted,
+		})
+		desired, err := dir.Render(t.Context(), dir.Sites()...)
+		require.NoError(t, err)
+		return desired[0]
+	}
+	before := render("applications.values.till: {cpu: 1}",
+		"applications.values.till:\n  gone: "+sealed("1")+"\n  same: "+sealed("2")+"\nkubevip.interface: "+sealed("3"))
+	after := render("applications.values.till: {cpu: 2}",
+		"applications.values.till:\n  same: "+sealed("2")+"\nkubevip.interface: "+sealed("4"))
+	plan := api.ConfigurationPlan{
+		Changes:  []api.ConfigurationChange{{Key: "kubevip.interface", Text: "plain-4 instead of plain-3"}},
+		Warnings: []string{`there is no "plain-4"`},
+	}
+	require.Equal(t, Description{
+		Changes: []Change{
+			{Path: "applications.values.till.cpu", Old: "1", New: "2"},
+			{Path: "applications.values.till.gone", Old: "redacted"},
+			{Path: "kubevip.interface", Old: "redacted", New: "redacted"},
+		},
+		Notes: []string{"warning: there is no redacted"},
+	}, describe(before.Text, after, plan))
+
+	withoutComments := regexp.MustCompile(`#.*`).ReplaceAllString(before.Text, "")
+	require.NotContains(t, fmt.Sprint(describe(withoutComments, after, plan)), "plain-")
 }

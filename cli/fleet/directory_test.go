@@ -19,12 +19,16 @@ func newLaptop(t *testing.T) remote.Config {
 	return remote.Config{Dir: t.TempDir(), SharedDir: t.TempDir()}
 }
 
-func openTestDirectory(t *testing.T, laptop remote.Config, files map[string]string) *Directory {
+func writeFiles(t *testing.T, laptop remote.Config, files map[string]string) {
 	for name, text := range files {
 		path := filepath.Join(laptop.SitesDir(), name)
 		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
 		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
 	}
+}
+
+func openTestDirectory(t *testing.T, laptop remote.Config, files map[string]string) *Directory {
+	writeFiles(t, laptop, files)
 	dir, err := OpenDirectory(laptop, nil)
 	require.NoError(t, err)
 	return dir
@@ -39,13 +43,29 @@ func TestRender_FollowsMergeRules(t *testing.T) {
 		},
 		"lists and scalars": {
 			base: "{a: [1, 2], b: 1}", ring: "{a: [3], b: 2}", site: "b: 3",
-			want: "{a: [3], b: 3}",
+			want: "{a: [1, 2, 3], b: 3}",
 		},
-		"null deletes":         {base: "{a: {x: 1, y: 1}, b: 1}", site: "{a: {x: null, z: ~}, b: ~}", want: "a: {y: 1}"},
-		"no value is not null": {base: "a: {x: 1}", site: "a:\n#  x: 2\n", want: "a: {x: 1}"},
-		"null for Helm": {
-			base: "applications.values.c: {x: null}",
-			want: "applications: {values: {c: {x: null}}}",
+		"steps of one stage": { // kairos#1341
+			base: "stages.boot: [{name: firewall}]", region: "stages.boot: [{name: ntp}]", ring: "stages.boot: [{name: wifi}]",
+			want: "stages: {boot: [{name: firewall}, {name: ntp}, {name: wifi}]}",
+		},
+		"flags": {
+			base: "k3s.args: [--disable, traefik]", site: "k3s.args: [--disable, servicelb, --disable, traefik]",
+			want: "k3s: {args: [--disable, traefik, --disable, servicelb]}",
+		},
+		"users":                         {base: "p2p.users: [{key: a}]", site: "p2p.users: [{key: b}]", want: "p2p: {users: [{key: a}, {key: b}]}"},
+		"repeated command":              {base: "runcmd: [a, reload]", site: "runcmd: [b, reload]", want: "runcmd: [a, reload, b, reload]"},
+		"login in two files":            {base: "users: [{name: a}]", site: "users: [{name: a}]", err: "also defined at base.yaml"},
+		"keys for another file's login": {base: "users: [{name: a}]", site: "ssh_authorized_keys: [k]", err: "would also apply"},
+		"null restores a default":       {base: "{a: [1], b: 1}", site: "{a: null, b: ~}", want: "{a: null, b: null}"},
+		"ciphertext":                    {site: "applications.values.c:\n  x: " + sealed("x"), err: "sites/shop.yaml:2:6: this value is SOPS"},
+		"encrypted users":               {site: "sops: {}\np2p.users:\n- key: " + sealed("x"), err: "must not be encrypted"},
+		"endless key":                   {site: "p2p" + strings.Repeat(".a", 100) + ": 1", err: "nested deeper"},
+		"no value is not null":          {base: "a: {x: 1}", site: "a:\n#  x: 2\n", want: "a: {x: 1}"},
+		"Helm's rules": { // rancher/fleet#264
+			base: "applications.values.c: {cpu: 2, limits: {a: 1}, args: [-a], on: 1}",
+			site: "applications.values.c: {cpu: null, limits: , args: [-b], 'on': 2}",
+			want: "applications: {values: {c: {cpu: null, limits: null, args: [-b], 'true': 1, 'on': 2}}}",
 		},
 		"dotted keys": {base: "p2p: {vpn.port: 1}", site: "p2p.vpn: {port: 2}", want: "p2p: {vpn: {port: 2}}"},
 		"dots in other keys": {
@@ -58,7 +78,7 @@ func TestRender_FollowsMergeRules(t *testing.T) {
 			region: "a: {x: 1}", ring: "a: {x: 2}", site: "a: {y: 1}",
 			err: "ring=0.yaml:1:8: a.x: conflicts with labels/example.com/region=de.yaml:1:8",
 		},
-		"labels conflict by null": {region: "a: {x: 1}", ring: "a: null", err: "conflicts"},
+		"labels conflict by null": {region: "a: [1]", ring: "a: null", err: "conflicts"},
 		"the site decides":        {region: "a: {x: 1}", ring: "a: {x: 2}", site: "a: {x: 3}", want: "a: {x: 3}"},
 		"relays change defaults": {
 			base: "p2p.relays: [r]",
@@ -79,8 +99,9 @@ func TestRender_FollowsMergeRules(t *testing.T) {
 			dir := openTestDirectory(t, newLaptop(t), map[string]string{
 				"base.yaml": c.base, "labels/example.com/region=de.yaml": c.region, "labels/ring=0.yaml": c.ring,
 				"sites/shop.yaml": c.site, "labels/ring=1.yaml": "other: ring", DenyFile: denied + " # carol\r\n",
+				InventoryFile: "name,ring,example.com/region\nshop,0,de\nother,1,\n",
 			})
-			site := api.Site{Name: "shop", Labels: map[string]string{"ring": "0", "example.com/region": "de"}}
+			site := api.Site{Name: "shop"}
 			desired, err := dir.Render(t.Context(), site, site)
 			if c.err != "" {
 				require.ErrorContains(t, err, c.err)
@@ -89,32 +110,48 @@ func TestRender_FollowsMergeRules(t *testing.T) {
 			require.NoError(t, err)
 			require.YAMLEq(t, c.want, desired[0].Text)
 			require.Equal(t, desired[0].Text, desired[1].Text)
-			require.Equal(t, []string{"labels/ring=1.yaml"}, dir.Unused([]api.Site{site}))
 		})
 	}
 }
 
 func TestRender_DoesNotDependOnWhichFileSetsKey(t *testing.T) {
 	render := func(base, site string) string {
-		dir := openTestDirectory(t, newLaptop(t), map[string]string{"base.yaml": base, "sites/a.yaml": site})
+		dir := openTestDirectory(t, newLaptop(t), map[string]string{InventoryFile: "name\na", "base.yaml": base, "sites/a.yaml": site})
 		desired, err := dir.Render(t.Context(), api.Site{Name: "a"})
 		require.NoError(t, err)
-		return desired[0].Text
+		return desired[0].Text + desired[0].Digest
 	}
 	require.Equal(t, render("p2p: {b: 1}", "p2p: {a: 2}"), render("# comment\np2p:\n  a: 2\n", "p2p.b: 1"))
 }
 
+// sealed returns ciphertext that the fake sops decrypts to "plain-" and the name.
+func sealed(name string) string { return "ENC[AES256_GCM,data:" + name + ",type:str]" }
+
+// See rancher/fleet#359.
 func TestDirectory_RejectsFilesThatWouldBeMisread(t *testing.T) {
+	const misnamed, unmatched, ignored = "looks like an overlay", "applies to no site", ""
 	for name, want := range map[string]string{
-		"base.yml": "must end in", DenyFile: "deny.txt:1", "base.sops.yaml": "not encrypted",
+		"base.yml": misnamed, "Base.yaml": misnamed, "shop.yaml": misnamed, "ring=0.yaml": misnamed,
+		"sites/shop.yml": misnamed, "sites/shop.yaml.enc": misnamed, "site/shop.yaml": misnamed,
+		"pins/shop.yaml": misnamed, "secrets.sops.yaml": misnamed,
+		"sites/shop.enc.yaml": unmatched, "sites/de/shop.yaml": unmatched, "labels/ring=1.yaml": unmatched,
+		DenyFile: "deny.txt:1", "base.sops.yaml": "not encrypted",
+		"renovate.json": ignored, "mkdocs.yml": ignored, ".sops.yaml": ignored, "sites/README.md": ignored,
+		"sites/shop.yaml~": ignored, "charts/shop.yaml": ignored,
 	} {
 		laptop := newLaptop(t)
-		require.NoError(t, os.WriteFile(filepath.Join(laptop.SitesDir(), name), []byte("a: secret"), 0o600))
+		writeFiles(t, laptop, map[string]string{InventoryFile: "name,ring\nshop,0", "base.yaml": "", name: "a: secret"})
+		sites, err := Select(laptop, All)
+		require.NoError(t, err, "%s must not stop an urgent command", name)
 		dir, err := OpenDirectory(laptop, nil)
 		if err == nil {
-			_, err = dir.Render(t.Context(), api.Site{Name: "a"})
+			_, err = dir.Render(t.Context(), sites...)
 		}
-		require.ErrorContains(t, err, want)
+		if want == ignored {
+			require.NoError(t, err, name)
+			continue
+		}
+		require.ErrorContains(t, err, want, name)
 		require.NotContains(t, err.Error(), "a: secret")
 	}
 }
@@ -124,7 +161,8 @@ func TestOfflineToken_IsCurrentOrNewForRebuild(t *testing.T) {
 	key, err := laptop.Key()
 	require.NoError(t, err)
 	dir := openTestDirectory(t, laptop, map[string]string{
-		"base.yaml": "p2p.users: [{role: admin, key: " + key.ID().String() + "}]",
+		InventoryFile: "name\na",
+		"base.yaml":   "p2p.users: [{role: admin, key: " + key.ID().String() + "}]",
 	})
 	desired, err := dir.Render(t.Context(), api.Site{Version: api.SiteVersion, Name: "a"})
 	require.NoError(t, err)
@@ -158,5 +196,8 @@ func FuzzParseSource(f *testing.F) {
 		}
 		merged := mergeLevels([][]*tree.Node{{a, b}}, new(tree.Report))
 		require.Equal(t, tree.Map, merged.Kind)
+		for _, change := range Diff(Desired{root: a}, Desired{root: merged}) {
+			require.NotRegexp(t, `[[:cntrl:]]`, change.String())
+		}
 	})
 }

@@ -1,19 +1,13 @@
 package fleet
 
 import (
-	"bytes"
 	"context"
-	"encoding/csv"
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
-
-	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/remote"
@@ -21,72 +15,12 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/p2p/witness"
-	"github.com/muster-edge/muster/roles"
 )
 
-// ParseCSV parses a list of sites. The header is "name", followed by the keys of labels. An empty cell sets no label.
-func ParseCSV(text []byte) (all []api.Site, _ error) {
-	reader := csv.NewReader(bytes.NewReader(bytes.TrimPrefix(text, []byte("\ufeff")))) // spreadsheets add a BOM
-	records, err := reader.ReadAll()
-	if err != nil {
-		return nil, err
-	}
-	for _, record := range records {
-		for i := range record {
-			record[i] = strings.TrimSpace(record[i])
-		}
-	}
-	switch {
-	case len(records) > 0 && records[0][0] != "name": // not quoted, because the wrong file may hold a token
-		return nil, errors.New(`the header must start with "name", in lower case, and use commas, as in "name,region"`)
-	case len(records) < 2:
-		return nil, errors.New("there are no sites; expected a header and one row per site")
-	}
-	keys, seen := records[0][1:], map[string]bool{}
-	if len(slices.Compact(slices.Sorted(slices.Values(keys)))) < len(keys) {
-		return nil, errors.New("the header lists a label twice")
-	}
-	for row, record := range records[1:] {
-		site := api.Site{Version: api.SiteVersion, Name: record[0], Members: []api.SiteMember{}, Labels: map[string]string{}}
-		for i, value := range record[1:] {
-			if value == "" {
-				continue
-			}
-			if _, err := labels.ValidatedSelectorFromSet(labels.Set{keys[i]: value}); err != nil {
-				return nil, fmt.Errorf("row %d: invalid label %.64q=%.64q; as in Kubernetes, use at most 63 letters, "+
-					"digits and inner hyphens, underscores or dots", row+2, keys[i], value)
-			}
-			site.Labels[keys[i]] = value
-		}
-		switch {
-		case site.Name == All:
-			return nil, fmt.Errorf("row %d: the name %s is reserved for the selector", row+2, All)
-		case !roles.IsLabel(site.Name):
-			return nil, fmt.Errorf("row %d: invalid name %.64q; use lower-case letters, digits and inner hyphens",
-				row+2, site.Name)
-		case seen[site.Name]:
-			return nil, fmt.Errorf("row %d: %s is listed twice", row+2, site.Name)
-		}
-		seen[site.Name], all = true, append(all, site)
-	}
-	return all, nil
-}
-
-// Enrol adds the sites that have no site file, and returns them. Each gets a new token, and an installation file in
-// out/NAME.yaml. The other sites only get their labels replaced. It can be repeated after an interruption.
-func (d *Directory) Enrol(ctx context.Context, sites []api.Site, out string) (added []Desired, _ error) {
-	var fresh, relabelled []api.Site
-	for _, site := range sites {
-		switch existing, err := d.config.Site(site.Name); {
-		case errors.Is(err, remote.ErrNoSite):
-			fresh = append(fresh, site)
-		case err != nil:
-			return nil, fmt.Errorf("add site %s: %w", site.Name, err)
-		case !maps.Equal(existing.Labels, site.Labels):
-			existing.Labels = site.Labels
-			relabelled = append(relabelled, existing)
-		}
-	}
+// Enrol adds the listed sites that have no site file, and returns them. Each gets a new token, and an installation file
+// in out/NAME.yaml. It can be repeated after an interruption.
+func (d *Directory) Enrol(ctx context.Context, out string) (added []Desired, _ error) {
+	fresh := slices.DeleteFunc(d.Sites(), hasSiteFile)
 	added, err := d.Render(ctx, fresh...)
 	if err != nil {
 		return nil, err
@@ -104,32 +38,47 @@ func (d *Directory) Enrol(ctx context.Context, sites []api.Site, out string) (ad
 			return nil, fmt.Errorf("add site %s: %w", s.Site.Name, err)
 		}
 	}
-	for _, site := range relabelled {
-		if err := d.config.SaveSite(site); err != nil {
-			return nil, err
-		}
-	}
 	return added, nil
 }
 
 // publicRelays returns the relays for a new site's file. It fails if no admin would be able to reach the site.
 func (s Desired) publicRelays() (public []string, _ error) {
+	relays := items(s.root.Get("p2p").Get("relays"))
 	switch {
-	case len(s.relays) == 0:
+	case len(relays) == 0:
 		return nil, errors.New("the p2p block has no relays, so nobody could reach the site. " +
 			"Add the line that `muster relay` prints")
 	case len(s.Admins()) == 0:
 		return nil, errors.New("p2p.users has no admin, so nobody could manage the site. " +
 			"Add `users: [{name: NAME, role: admin, key: KEY}]`, with the key that `muster login` prints")
 	}
-	for _, line := range s.relays {
-		spec, err := witness.ParseRelaySpec(line)
+	for _, line := range relays {
+		spec, err := witness.ParseRelaySpec(line.Text)
 		if err != nil {
 			return nil, fmt.Errorf("p2p.relays: %w", err)
 		}
 		public = append(public, spec.Public())
 	}
 	return public, nil
+}
+
+// RecordRelays adds the relays of a new installation file to the site file, so that a site which has missed a change of
+// relays is found at the new ones. It keeps the old ones until a master reports its own.
+func (d *Directory) RecordRelays(s Desired) error {
+	site, err := d.config.Site(s.Site.Name)
+	if err != nil {
+		return err
+	}
+	for _, line := range slices.Backward(items(s.root.Get("p2p").Get("relays"))) {
+		spec, err := witness.ParseRelaySpec(line.Text)
+		if err != nil {
+			return fmt.Errorf("p2p.relays: %w", err)
+		}
+		if !slices.Contains(site.Relays, spec.Public()) {
+			site.Relays = slices.Insert(site.Relays, 0, spec.Public())
+		}
+	}
+	return d.config.SaveSite(site)
 }
 
 // makeSecretDir creates the directory for the installation files. It is often next to the fleet directory, so a new one
@@ -164,7 +113,7 @@ func (d *Directory) addSite(s Desired, file string) error {
 }
 
 func readInstallationToken(file, site string) (token.Token, error) {
-	text, err := durable.ReadFileLimit(file, maxFileSize)
+	text, err := durable.ReadFileLimit(file, remote.MaxFileSize)
 	if err != nil {
 		return token.Token{}, err
 	}

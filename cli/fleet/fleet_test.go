@@ -116,12 +116,13 @@ func TestBounded_LimitsWhatSiteCanShow(t *testing.T) {
 	require.Equal(t, 1, strings.Count(w.Body.String(), "\nmuster_site_up{"))
 }
 
-func FuzzParseCSV(f *testing.F) {
+func FuzzParseInventory(f *testing.F) {
 	f.Add([]byte("name,region\nshop-1,de\n"))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		sites, _ := ParseCSV(text)
-		for _, site := range sites {
-			require.True(t, roles.IsLabel(site.Name), "the name becomes a path")
+		rows, _ := parseInventory(text)
+		for name, row := range rows {
+			require.True(t, roles.IsLabel(name), "the name becomes a path")
+			require.Contains(t, strings.Split(string(text), "\n")[row.line-1], name)
 		}
 	})
 }

@@ -26,6 +26,10 @@ func expandDots(n *tree.Node, path []string, r *tree.Report) *tree.Node {
 	}
 	expanded := &tree.Node{Kind: tree.Map, Origin: n.Origin}
 	for _, e := range n.Entries {
+		if strings.Count(e.Key, ".") >= tree.MaxDepth {
+			r.Errorf(e.Origin, "", "nested deeper than %d levels", tree.MaxDepth)
+			continue
+		}
 		key, rest, isDotted := strings.Cut(e.Key, ".")
 		value := e.Value
 		if isDotted {
@@ -40,47 +44,14 @@ func expandDots(n *tree.Node, path []string, r *tree.Report) *tree.Node {
 	return expanded
 }
 
-// isOmitted reports whether a key is absent or has no value at all, as in a block whose lines are commented out. Only a
-// null that is written out deletes.
-func isOmitted(n *tree.Node) bool { return n == nil || (n.Kind == tree.Null && n.Text == "") }
-
-// merge returns the value at path once over is merged into base: maps merge, null deletes, and any other value
-// replaces. It returns nil for no value. Neither argument is changed, but the result shares nodes with both.
-func merge(base, over *tree.Node, path []string) *tree.Node {
-	isChartValue := len(path) > 3 && path[0] == "applications"
-	switch {
-	case over.Is(tree.Null) && base.IsNull() && isChartValue: // it tells Helm to delete the chart's default
-		return over
-	case isOmitted(over):
-		return base
-	case over.Kind == tree.Null:
-		return nil
-	case over.Kind != tree.Map:
-		return over
-	}
-	merged := &tree.Node{Kind: tree.Map, Origin: over.Origin}
-	if base.Is(tree.Map) {
-		for _, e := range base.Entries {
-			if over.Get(e.Key) == nil {
-				merged.Set(e.Key, e.Origin, e.Value)
-			}
-		}
-	}
-	for _, e := range over.Entries {
-		if value := merge(base.Get(e.Key), e.Value, append(slices.Clip(path), e.Key)); value != nil {
-			merged.Set(e.Key, e.Origin, value)
-		}
-	}
-	return merged
-}
-
-// reportConflicts reports each key to which two files of one level give different values, unless a later level decides
-// it. The arguments are the files' values at path.
+// reportConflicts reports each key whose value depends on the order of two files of one level, unless a later level
+// decides it. The arguments are the files' values at path.
 func reportConflicts(a, b *tree.Node, later []*tree.Node, path []string, r *tree.Report) {
-	replaces := func(n *tree.Node) bool { return !isOmitted(n) && n.Kind != tree.Map }
+	decides := func(n *tree.Node) bool { return tree.Replaces(path, a, n) && tree.Replaces(path, b, n) }
+	dependsOnOrder := tree.Replaces(path, a, b) && tree.Replaces(path, b, a)
 	switch {
-	case isOmitted(a), isOmitted(b), slices.ContainsFunc(later, replaces):
-	case a.Kind == tree.Map && b.Kind == tree.Map:
+	case slices.ContainsFunc(later, decides):
+	case a.Is(tree.Map) && b.Is(tree.Map):
 		for _, e := range a.Entries {
 			var below []*tree.Node
 			for _, n := range later {
@@ -88,26 +59,45 @@ func reportConflicts(a, b *tree.Node, later []*tree.Node, path []string, r *tree
 			}
 			reportConflicts(e.Value, b.Get(e.Key), below, append(slices.Clip(path), tree.SafeKey(e.Key)), r)
 		}
-	case !tree.Equal(a, b):
+	case dependsOnOrder && !tree.Equal(a, b):
 		r.Errorf(b.Origin, strings.Join(path, "."), "conflicts with %s. Remove one, or set the key in the site's overlay",
 			a.Origin)
 	}
 }
 
-// mergeLevels merges files in the order of their levels. The result shares no node with them, and its keys are sorted,
-// so that it does not depend on which file sets a key.
-func mergeLevels(levels [][]*tree.Node, r *tree.Report) *tree.Node {
-	root := &tree.Node{Kind: tree.Map}
-	for i, files := range levels {
-		later := slices.Concat(levels[i+1:]...)
-		for j, file := range files {
-			for _, earlier := range files[:j] {
-				reportConflicts(earlier, file, later, nil, r)
-			}
-			root = merge(root, file, nil)
+// reportSharedLogins reports the logins that would change their meaning when two files become one. A node applies each
+// file's users on their own, and gives a file's top-level SSH keys only to those.
+func reportSharedLogins(a, b *tree.Node, r *tree.Report) {
+	for _, pair := range [][2]*tree.Node{{a, b}, {b, a}} {
+		keys, users := pair[0].Get("ssh_authorized_keys"), pair[1].Get("users")
+		if keys != nil && users != nil {
+			r.Errorf(keys.Origin, "ssh_authorized_keys", "would also apply to the users in %s. Move the keys into an "+
+				"entry of users", users.Origin.File)
 		}
 	}
-	return root.Sorted()
+	for _, first := range items(a.Get("users")) {
+		for _, second := range items(b.Get("users")) {
+			if name := first.Get("name"); name != nil && tree.Equal(name, second.Get("name")) {
+				r.Errorf(second.Origin, "users", "this user is also defined at %s. Keep one entry", first.Origin)
+			}
+		}
+	}
+}
+
+// mergeLevels merges files in the order of their levels, as a node merges its own. The result shares no node with them.
+func mergeLevels(levels [][]*tree.Node, r *tree.Report) *tree.Node {
+	root := &tree.Node{Kind: tree.Map}
+	for i, level := range levels {
+		later := slices.Concat(levels[i+1:]...)
+		for j, file := range level {
+			for _, earlier := range level[:j] {
+				reportConflicts(earlier, file, later, nil, r)
+			}
+			reportSharedLogins(root, file, r)
+			root = tree.Merge(root, file.Sorted())
+		}
+	}
+	return root
 }
 
 // mapOrigins records, for each position in a rendered text, the position in the file that the key or value is from.

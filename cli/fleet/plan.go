@@ -38,8 +38,8 @@ var Statuses = []Status{
 	StatusOverridden, StatusDone,
 }
 
-// Limits on a site's preview.
-const maxDiffLength, maxNotes = 2 * api.MaxRequestSize, 100
+// maxNotes limits the lines of a site's own preview.
+const maxNotes = 100
 
 // SitePlan is an element of the output of `muster sites diff -o json` and `muster sites apply -o json`.
 type SitePlan struct {
@@ -49,10 +49,7 @@ type SitePlan struct {
 	Reason string `json:"reason,omitempty"`
 	// Changed is set if this run has given the site a new revision.
 	Changed bool `json:"changed,omitempty"`
-	// Diff, Changes and Warnings are from the site's preview, which redacts secrets.
-	Diff     string                    `json:"diff,omitempty"`
-	Changes  []api.ConfigurationChange `json:"changes,omitempty"`
-	Warnings []string                  `json:"warnings,omitempty"`
+	Description
 	// Drift is what lasts at the site and is not in its configuration.
 	Drift []string `json:"drift,omitempty"`
 
@@ -114,7 +111,7 @@ func (p *Plan) Compare(ctx context.Context, desired []Desired, rows []Row) error
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return p.findLeavers(ctx)
+	return p.findLeavers()
 }
 
 // compareRings orders numbers by value, then other names alphabetically, and then the sites without a ring.
@@ -148,10 +145,12 @@ func (p *Plan) preview(ctx context.Context, client *api.Client, s *SitePlan) (er
 	if err := s.readUsers(ctx, client); err != nil {
 		return err
 	}
-	s.Warnings, s.Drift = shortenAll(preview.Warnings), shortenAll(s.current.Drift)
+	s.Drift = shortenAll(s.current.Drift)
 	if !preview.Repeats {
 		s.setDifferences(preview)
-		return nil
+		text, err := call(ctx, client, api.GetConfigText, nil)
+		s.Description = describe(text.Text, s.desired, preview)
+		return err
 	}
 	summary, err := call(ctx, client, api.GetSummary, nil)
 	s.setProgress(bounded(summary))
@@ -177,13 +176,6 @@ func shortenAll(texts []string) (short []string) {
 
 func (s *SitePlan) setDifferences(preview api.ConfigurationPlan) {
 	s.Status, s.Reason, s.isDue = StatusDiffers, Shorten(strings.Join(preview.Effects(), "; ")), true
-	if !s.desired.hidesDiff {
-		s.Diff = fmt.Sprintf("%.*s", maxDiffLength, preview.Diff)
-	}
-	for _, c := range preview.Changes[:min(len(preview.Changes), maxNotes)] {
-		c.Key, c.Text, c.RestartScope = Shorten(c.Key), Shorten(c.Text), Shorten(c.RestartScope)
-		s.Changes = append(s.Changes, c)
-	}
 }
 
 // setProgress sets the status of a site that has the desired text.
@@ -217,7 +209,7 @@ func (s *SitePlan) setProgress(summary api.Summary) {
 
 // findLeavers looks for the users of an earlier p2p.users among those of the sites, and among the recipients of the
 // tokens, which covers the admins of offline sites.
-func (p *Plan) findLeavers(ctx context.Context) (err error) {
+func (p *Plan) findLeavers() (err error) {
 	var named, recipients []api.User
 	for _, s := range p.Sites {
 		if len(s.desired.Users) == 0 { // a site keeps its users if p2p.users is omitted
@@ -237,7 +229,7 @@ func (p *Plan) findLeavers(ctx context.Context) (err error) {
 		}
 	}
 	if candidates := slices.Concat(named, recipients); len(candidates) > 0 {
-		p.Leavers, err = p.Directory.Deniable(ctx, candidates, "")
+		p.Leavers, err = p.Directory.Deniable(candidates, "")
 	}
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"slices"
@@ -24,14 +25,15 @@ const maxParallelRenders = 8
 // Desired is what the directory says about one site.
 type Desired struct {
 	Site api.Site
-	// Text is the site's cloud-config. It has secrets, but no token.
+	// Text is the site's cloud-config. It has secrets, but no token. [Directory.Stored] leaves it empty.
 	Text string
+	// Digest is the SHA-256 of the site's merged files as they are stored, in hexadecimal digits. It covers their
+	// ciphertext, so nobody can test a guess at an encrypted value against it.
+	Digest string
 	// Users is p2p.users, without the denied keys.
 	Users []api.User
 
-	relays []string // p2p.relays
-	// hidesDiff is set if an encrypted file sets keys that the site may not recognise as secret, such as write_files.
-	hidesDiff bool
+	root *tree.Node // the merged files, which are decrypted if Text is set
 }
 
 // HasUser reports whether the site's users have a key.
@@ -50,95 +52,127 @@ func (s Desired) Admins() (keys []string) {
 	return slices.Compact(keys)
 }
 
-// Render returns the desired state of each site, in the same order. The same files always give the same text. Unless
-// ctx is done, an error is a usage error that names the file.
+// Stored returns the desired state of each site without its text, in the same order. It decrypts nothing and runs no
+// program, so it is safe for a directory that nobody has reviewed. An error is a usage error that names the file.
+func (d *Directory) Stored(sites ...api.Site) ([]Desired, error) {
+	return d.forSites(sites, func(site api.Site) (Desired, error) {
+		desired, err := d.stored(site)
+		if err != nil {
+			return desired, err
+		}
+		return desired, d.validateStored(desired.root)
+	})
+}
+
+// Render is like [Directory.Stored], but decrypts the files and sets the texts. The same files always give the same text.
 func (d *Directory) Render(ctx context.Context, sites ...api.Site) ([]Desired, error) {
-	if !d.HasBase() {
-		return nil, api.UsageError(fmt.Errorf("there is no %s. Create it with the cloud-config that all sites share, "+
-			"or set $MUSTER_SITES to the fleet's directory", d.Path(baseName+plainSuffix)))
+	all, err := d.forSites(sites, func(site api.Site) (Desired, error) { return d.render(ctx, site) })
+	return all, cmp.Or(ctx.Err(), err)
+}
+
+func (d *Directory) forSites(sites []api.Site, derive func(api.Site) (Desired, error)) ([]Desired, error) {
+	if err := d.checkLayout(); err != nil {
+		return nil, api.UsageError(err)
 	}
 	all, errs := make([]Desired, len(sites)), make([]error, len(sites))
 	var group errgroup.Group
 	group.SetLimit(maxParallelRenders)
 	for i, site := range sites {
 		group.Go(func() error {
-			all[i], errs[i] = d.render(ctx, site)
+			all[i], errs[i] = derive(site)
 			return errs[i]
 		})
 		if i == 0 && group.Wait() != nil { // the first runs alone, because sops may ask for a passphrase
 			break
 		}
 	}
-	if group.Wait() == nil || ctx.Err() != nil {
-		return all, ctx.Err()
+	if group.Wait() == nil {
+		return all, nil
 	}
 	first := slices.IndexFunc(errs, func(err error) bool { return err != nil })
 	return nil, api.UsageError(fmt.Errorf("site %s: %w", sites[first].Name, errs[first]))
 }
 
-// redactedBlocks are the blocks whose secrets a site always redacts in a diff.
-var redactedBlocks = []string{"applications", "notify", "p2p"}
+// stored merges a site's files as they are stored, and does not validate the result.
+func (d *Directory) stored(site api.Site) (Desired, error) {
+	desired, err := d.merge(site, (*sourceFile).stored)
+	if err != nil {
+		return desired, err
+	}
+	text, err := encode(desired.root)
+	desired.Digest = fmt.Sprintf("%x", sha256.Sum256(text))
+	return desired, err
+}
 
 func (d *Directory) render(ctx context.Context, site api.Site) (Desired, error) {
+	stored, err := d.stored(site)
+	if err != nil {
+		return stored, err
+	}
+	desired, err := d.merge(site, func(f *sourceFile) (*tree.Node, error) { return f.decrypted(ctx) })
+	if err != nil {
+		return desired, err
+	}
+	text, err := encode(desired.root)
+	if err != nil {
+		return desired, err
+	}
+	desired.Text = string(text)
+	desired.Digest = stored.Digest
+	return desired, d.validate(text, desired.root)
+}
+
+// merge merges a site's files in the form that read returns.
+func (d *Directory) merge(site api.Site, read func(*sourceFile) (*tree.Node, error)) (Desired, error) {
+	site.Labels = d.inventory[site.Name].labels
 	desired := Desired{Site: site}
 	var levels [][]*tree.Node
-	for _, names := range d.levels(site) {
+	for _, names := range d.levels(site.Name) {
 		var level []*tree.Node
 		for _, name := range names {
-			f, err := d.load(ctx, name)
+			root, err := read(d.sources[name])
 			if err != nil {
 				return desired, err
 			}
-			isUnredacted := func(e tree.Entry) bool { return f.isEncrypted && !slices.Contains(redactedBlocks, e.Key) }
-			desired.hidesDiff = desired.hidesDiff || slices.ContainsFunc(f.root.Entries, isUnredacted)
-			level = append(level, f.root)
+			level = append(level, root)
 		}
 		levels = append(levels, level)
 	}
 	var r tree.Report
 	root := mergeLevels(levels, &r)
-	if err := r.Err(); err != nil {
-		return desired, err
-	}
 	p2p := root.Get("p2p")
-	desired.Users, desired.relays = d.allowedUsers(p2p.Get("users")), scalars(p2p.Get("relays"))
-	if len(desired.relays) > 0 {
+	desired.Users = d.allowedUsers(p2p.Get("users"))
+	if len(items(p2p.Get("relays"))) > 0 {
 		setRemoteDefaults(p2p)
 	}
-	root = root.Sorted()
-	text, err := encode(root)
-	if err != nil {
-		return desired, err
-	}
-	desired.Text = string(text)
-	return desired, d.validate(text, root)
+	desired.root = root.Sorted() // so that it does not depend on which file sets a key
+	return desired, r.Err()
 }
 
 // setRemoteDefaults sets the defaults of a site that is managed through relays. Its token has passed through a factory.
 func setRemoteDefaults(p2p *tree.Node) {
 	// The public DHT would only help a token holder to find the site.
-	if setsDHT := cmp.Or(p2p.Get("disable_dht"), p2p.Get("dht_enabled"), p2p.Get("dht_bootstrap")) != nil; !setsDHT {
+	isSet := func(key string) bool { return !p2p.Get(key).IsBlank() }
+	if !slices.ContainsFunc([]string{"disable_dht", "dht_enabled", "dht_bootstrap"}, isSet) {
 		p2p.Set("disable_dht", p2p.Origin, scalar("!!bool", "true"))
 	}
 	// No admin sees who plugs a machine into the site's LAN.
-	if p2p.Get("join") == nil {
+	if !isSet("join") {
 		p2p.Set("join", p2p.Origin, scalar("!!str", string(roles.JoinApproval)))
 	}
 }
 
 // allowedUsers removes the denied keys from p2p.users, so that no revert adds one again, and returns the others.
-func (d *Directory) allowedUsers(list *tree.Node) (users []api.User) {
+func (d *Directory) allowedUsers(list *tree.Node) []api.User {
 	if list == nil {
 		return nil
 	}
-	field := func(user *tree.Node, key string) string {
-		if value := user.Get(key); value != nil {
-			return value.Text
-		}
-		return ""
-	}
 	list.Items = slices.DeleteFunc(list.Items, func(user *tree.Node) bool { return d.IsDenied(field(user, "key")) })
-	for _, user := range list.Items {
+	return parseUsers(list)
+}
+
+func parseUsers(list *tree.Node) (users []api.User) {
+	for _, user := range items(list) {
 		users = append(users, api.User{
 			ID: field(user, "key"), Name: field(user, "name"), Role: roles.AccessLevel(field(user, "role")),
 		})
@@ -146,69 +180,45 @@ func (d *Directory) allowedUsers(list *tree.Node) (users []api.User) {
 	return users
 }
 
-// renderedName stands for the rendered text in an error whose place is in none of the files.
-const renderedName = "the merged configuration"
-
-// validate checks the text of root. Its errors point into the files, because nobody sees the text.
-func (d *Directory) validate(text []byte, root *tree.Node) error {
-	if len(text) > api.MaxRequestSize {
-		return fmt.Errorf("%s is larger than %d KB; put large files into the image", renderedName, api.MaxRequestSize>>10)
-	}
-	if d.check == nil {
-		return nil
-	}
-	err := d.check(renderedName, text)
-	if invalid, ok := errors.AsType[*tree.InvalidError](err); ok {
-		origins := map[tree.Origin]tree.Origin{}
-		if rendered := tree.Read(renderedName, text, new(tree.Report)); rendered != nil {
-			mapOrigins(rendered, root, origins)
-		}
-		for i, problem := range invalid.Problems {
-			if origin := origins[problem.Origin]; !origin.IsDefault() {
-				invalid.Problems[i].Origin = origin
-			}
-		}
-	}
-	return err
-}
-
 // InstallationFile returns the cloud-config for a new machine of the site. It has the token, but none of the masters'
 // secrets, which a master gets from the site or from `muster sites apply`. Unless mayFound is set, the machine only
 // joins.
 func (s Desired) InstallationFile(own token.Token, mayFound bool) ([]byte, error) {
-	root, err := parseSource(renderedName, []byte(s.Text))
-	if err != nil {
-		return nil, err
-	}
+	root := s.root.Sorted()
 	workerpart.Reduce(root)
-	settings := &tree.Node{Kind: tree.Map}
+	p2p := tree.Merge(&tree.Node{Kind: tree.Map}, root.Get("p2p"))
 	if !mayFound {
-		settings.Set("minimum_nodes", root.Origin, &tree.Node{Kind: tree.Null, Text: "null"})
-		settings.Set("join_only", root.Origin, scalar("!!bool", "true"))
+		p2p = p2p.Without("minimum_nodes")
+		p2p.Set("join_only", root.Origin, scalar("!!bool", "true"))
 	}
-	settings.Set("network_token", root.Origin, scalar("!!str", own.Encode()))
-	root.Set("p2p", root.Origin, merge(root.Get("p2p"), settings, nil))
+	p2p.Set("network_token", root.Origin, scalar("!!str", own.Encode()))
+	root.Set("p2p", root.Origin, p2p)
 	return encode(root)
 }
 
 func scalar(tag, text string) *tree.Node { return &tree.Node{Kind: tree.Scalar, Tag: tag, Text: text} }
 
-// scalars returns the texts of a list, or of a single value that stands for one.
-func scalars(n *tree.Node) (texts []string) {
+// field returns the text of a map's key, or "" if there is none.
+func field(n *tree.Node, key string) string {
+	if value := n.Get(key); value != nil {
+		return value.Text
+	}
+	return ""
+}
+
+// items returns the items of a list, or a single value that stands for one.
+func items(n *tree.Node) []*tree.Node {
 	switch {
 	case n.IsBlank():
 		return nil
-	case n.Kind == tree.Scalar:
-		return []string{n.Text}
+	case n.Kind != tree.List:
+		return []*tree.Node{n}
 	}
-	for _, item := range n.Items {
-		texts = append(texts, item.Text)
-	}
-	return texts
+	return n.Items
 }
 
 func encode(root *tree.Node) ([]byte, error) {
-	text := bytes.NewBufferString("#cloud-config\n")
+	text := bytes.NewBufferString("#cloud-config\n" + encryptedPathsComment(root))
 	encoder := yaml.NewEncoder(text)
 	encoder.SetIndent(2)
 	if err := errors.Join(encoder.Encode(root.YAML()), encoder.Close()); err != nil {

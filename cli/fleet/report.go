@@ -29,49 +29,17 @@ func Names(sites []*SitePlan) string {
 	return JoinNames(names)
 }
 
-// notes returns the site's changed keys and warnings, one per line.
-func (s *SitePlan) notes() (text string) {
-	for _, c := range s.Changes {
-		text += c.Key + ": " + c.Text + "\n"
-	}
-	for _, warning := range s.Warnings {
-		text += "warning: " + warning + "\n"
-	}
-	if s.desired.hidesDiff && s.Status == StatusDiffers {
-		text += "The diff is not shown, because it may quote an encrypted file.\n"
-	}
-	return text
-}
-
-// changedLines returns a unified diff without its context and its line numbers, which differ between sites.
-func changedLines(diff string) string {
-	var changed strings.Builder
-	for line := range strings.Lines(diff) {
-		if line[0] == '+' || line[0] == '-' {
-			changed.WriteString(line)
-		}
-	}
-	return changed.String()
-}
-
-// WriteDiffs writes each distinct difference once, under the names of its sites, and then the users that are removed.
+// WriteDiffs writes each distinct change once, under the names of its sites, and then the users that are removed.
 func (p *Plan) WriteDiffs(w io.Writer) error {
-	var order []string
-	groups := map[string][]*SitePlan{}
+	var changes preview
 	for _, s := range p.Sites {
-		if key := changedLines(s.Diff) + s.notes(); key != "" {
-			if groups[key] = append(groups[key], s); len(groups[key]) == 1 {
-				order = append(order, key)
-			}
+		changes.addChanges(s.Name, s.Changes)
+		for _, note := range s.Notes {
+			changes.add(s.Name, "    "+note)
 		}
 	}
 	var out strings.Builder
-	for _, key := range order {
-		first := groups[key][0]
-		// The text is indented so that a site cannot forge another one's heading.
-		text := strings.ReplaceAll(strings.Trim(first.Diff+"\n"+first.notes(), "\n"), "\n", "\n  ")
-		fmt.Fprintf(&out, "==> %s <==\n  %s\n\n", Names(groups[key]), text)
-	}
+	out.WriteString(changes.String())
 	for _, u := range p.Leavers {
 		user := strings.TrimSpace(u.Name + " " + u.ID)
 		fmt.Fprintf(&out, "The files no longer list %s. The key goes into %s.\n", user, DenyFile)

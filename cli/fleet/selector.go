@@ -64,31 +64,41 @@ func namePatterns(text string) []string {
 	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
 }
 
-// Select returns the site files that a selector selects. It fails if there are none. It also fails if a name is unknown
-// or any file is invalid, because that site would silently miss a change, and if a label is unknown.
-func Select(cfg remote.Config, text string) (all []api.Site, _ error) {
+// Select returns the sites that a selector selects, with their labels. It fails if there are none. It also fails if a
+// name is unknown or any site file is invalid, because that site would silently miss a change, and if a label is unknown.
+// It does not depend on the cloud-configs, so that no mistake in those stops an urgent command.
+func Select(cfg remote.Config, text string) ([]api.Site, error) {
+	d, err := open(cfg, nil, describesSites)
+	if err != nil {
+		return nil, err
+	}
+	return d.Select(text)
+}
+
+// Select is [Select] for the files that d has read.
+func (d *Directory) Select(text string) (all []api.Site, _ error) {
 	selects, err := ParseSelector(text)
 	if err != nil {
 		return nil, api.UsageError(err)
 	}
-	names, labelKeys := cfg.Sites(), map[string]bool{}
-	if len(names) == 0 {
-		return nil, api.UsageError(fmt.Errorf("there are no site files in %s. Set $%s to their directory, or add sites "+
-			"with `muster sites add` or `muster login FILE`", cfg.SitesDir(), remote.SitesEnv))
+	cfg := d.config
+	if len(d.sites) == 0 {
+		return nil, api.UsageError(fmt.Errorf("there are no sites in %s. Set $%s to the fleet's directory, list sites "+
+			"in %s, or run `muster login FILE`", cfg.SitesDir(), remote.SitesEnv, InventoryFile))
 	}
 	if text != All && !isLabelSelector(text) {
 		for _, name := range namePatterns(text) {
-			if roles.IsLabel(name) && !slices.Contains(names, name) {
+			if _, isKnown := d.sites[name]; roles.IsLabel(name) && !isKnown {
 				return nil, api.UsageError(fmt.Errorf("there is no site %s in %s", name, cfg.SitesDir()))
 			}
 		}
 	}
-	for _, name := range names {
-		site, err := cfg.Site(name)
-		if err != nil {
-			return nil, api.UsageError(fmt.Errorf("%s.json in %s: %w", name, cfg.SitesDir(), err))
+	labelKeys := map[string]bool{}
+	for _, site := range d.Sites() {
+		if !d.isListed(site.Name) && isLabelSelector(text) { // its labels are unknown, so it must not match ring!=0
+			continue
 		}
-		if selects(name, site.Labels) {
+		if selects(site.Name, site.Labels) {
 			all = append(all, site)
 		}
 		for key := range site.Labels {

@@ -6,15 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
-	"path/filepath"
 	"slices"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/secrets"
 	"github.com/muster-edge/muster/p2p/token"
@@ -32,10 +29,10 @@ var (
 	errTokenRotated = errors.New("the site's token was rotated after the directory recorded it")
 )
 
-func (d *Directory) tokenPath(site string) string { return d.Path(tokensDir + "/" + site + ".json") }
+func tokenFile(site string) string { return tokensDir + "/" + site + ".json" }
 
 func (d *Directory) readToken(site string) (record tokenRecord, _ error) {
-	text, err := durable.ReadFileLimit(d.tokenPath(site), maxFileSize)
+	text, err := d.config.ReadFile(tokenFile(site))
 	if errors.Is(err, fs.ErrNotExist) {
 		return record, errTokenMissing
 	}
@@ -43,7 +40,7 @@ func (d *Directory) readToken(site string) (record tokenRecord, _ error) {
 		err = json.Unmarshal(text, &record)
 	}
 	if err != nil {
-		return record, fmt.Errorf("read %s: %w", d.tokenPath(site), err)
+		return record, fmt.Errorf("read %s: %w", tokenFile(site), err)
 	}
 	return record, nil
 }
@@ -62,7 +59,7 @@ func (d *Directory) recordedToken(name string) (token.Token, error) {
 	line, err := record.Open(key)
 	if err != nil {
 		return token.Token{}, fmt.Errorf("%s is not encrypted to this machine's key. Another admin must run "+
-			"`muster sites apply`", d.tokenPath(name))
+			"`muster sites apply`", tokenFile(name))
 	}
 	own, err := token.Parse(string(line))
 	if err == nil && string(own.SiteKey()) != site.Key {
@@ -98,11 +95,10 @@ func (d *Directory) saveToken(s Desired, own token.Token) error {
 		return err
 	}
 	text, err := json.MarshalIndent(tokenRecord{own.SiteKey(), sealed}, "", "  ")
-	path := d.tokenPath(s.Site.Name)
-	if err := errors.Join(err, os.MkdirAll(filepath.Dir(path), 0o700)); err != nil {
+	if err != nil {
 		return err
 	}
-	return durable.WriteFile(path, append(text, '\n'), 0o600)
+	return d.config.WriteFile(tokenFile(s.Site.Name), append(text, '\n'), 0o600)
 }
 
 // FetchToken gets the site's current token from a master, and records it.

@@ -17,7 +17,6 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/secrets"
 	"github.com/muster-edge/muster/roles"
@@ -26,14 +25,14 @@ import (
 // Config is the directory on a user's machine that holds the key and the site files.
 type Config struct {
 	Dir string
-	// SharedDir holds the site files instead, if it is set.
+	// SharedDir is the fleet directory, if it is not in Dir.
 	SharedDir string
 }
 
 // SitesEnv is the environment variable for [Config.SharedDir].
 const SitesEnv = "MUSTER_SITES"
 
-// SitesDir returns the directory of the site files.
+// SitesDir returns the fleet directory. Without a fleet, it holds only the site files.
 func (cfg Config) SitesDir() string { return cmp.Or(cfg.SharedDir, filepath.Join(cfg.Dir, "sites")) }
 
 // DefaultConfig returns the Config in the current user's configuration directory.
@@ -52,7 +51,7 @@ func (cfg Config) Key() (*identity.Identity, error) {
 // ErrNoSite indicates that there is no site file with the given name.
 var ErrNoSite = errors.New("unknown site")
 
-// Site reads the site file with the given name.
+// Site reads the site file with the given name. It has no labels.
 func (cfg Config) Site(name string) (api.Site, error) {
 	if strings.ContainsAny(name, ",*=") {
 		return api.Site{}, fmt.Errorf("%w: %.64q. To select several sites, use --sites", ErrNoSite, name)
@@ -60,16 +59,16 @@ func (cfg Config) Site(name string) (api.Site, error) {
 	if !roles.IsLabel(name) { // also prevents path traversal
 		return api.Site{}, fmt.Errorf("%w: %.64q", ErrNoSite, name)
 	}
-	text, err := durable.ReadFileLimit(cfg.sitePath(name), api.MaxSiteFileSize)
+	text, err := cfg.ReadFile(SiteFile(name))
 	if errors.Is(err, fs.ErrNotExist) {
-		return api.Site{}, fmt.Errorf("%w: there is no %s.json in %s. Check the name and $%s, or add the site with "+
-			"`muster login FILE`", ErrNoSite, name, cfg.SitesDir(), SitesEnv)
+		return api.Site{}, fmt.Errorf("%w: there is no %s in %s. Check the name and $%s, or add the site with "+
+			"`muster sites add` or `muster login FILE`", ErrNoSite, SiteFile(name), cfg.SitesDir(), SitesEnv)
 	}
 	if err != nil {
 		return api.Site{}, err
 	}
 	site, err := api.ParseSite(text)
-	site.Name = name // the file may have been renamed
+	site.Name = name
 	return site, err
 }
 
@@ -157,25 +156,28 @@ func (cfg Config) unseal(parts []roles.Sealed) (string, error) {
 // SaveSite writes the site file for s, named after the site. The file is indented, for Git. It refuses a file that
 // [Config.Site] could not read, because one such file stops every command on the fleet.
 func (cfg Config) SaveSite(s api.Site) error {
+	name := s.Name
+	if !roles.IsLabel(name) {
+		return fmt.Errorf("save site %.64q: invalid name", name)
+	}
+	s.Name = ""
 	var text bytes.Buffer
 	if err := api.WriteJSON(&text, s); err != nil {
 		return err
 	}
 	if _, err := api.ParseSite(text.Bytes()); err != nil {
-		return fmt.Errorf("save site %.64s: %w", s.Name, err)
+		return fmt.Errorf("save site %s: %w", name, err)
 	}
-	if old, _ := durable.ReadFileLimit(cfg.sitePath(s.Name), api.MaxSiteFileSize); bytes.Equal(old, text.Bytes()) {
-		return nil
-	}
-	if err := os.MkdirAll(filepath.Dir(cfg.sitePath(s.Name)), 0o700); err != nil {
-		return fmt.Errorf("save site %s: %w", s.Name, err)
-	}
-	return durable.WriteFile(cfg.sitePath(s.Name), text.Bytes(), 0o600)
+	return cfg.WriteFile(SiteFile(name), text.Bytes(), 0o600)
 }
 
 // Sites returns the names of all saved sites. It ignores hidden files, which Git repositories and editors have.
 func (cfg Config) Sites() (names []string) {
-	files, _ := os.ReadDir(cfg.SitesDir()) // it does not exist before the first login
+	dir, err := cfg.Path(PinsDir)
+	if err != nil {
+		return nil
+	}
+	files, _ := os.ReadDir(dir) // it does not exist before the first login
 	for _, file := range files {
 		if name, isJSON := strings.CutSuffix(file.Name(), ".json"); isJSON && !strings.HasPrefix(name, ".") {
 			names = append(names, name)
@@ -183,5 +185,3 @@ func (cfg Config) Sites() (names []string) {
 	}
 	return names
 }
-
-func (cfg Config) sitePath(name string) string { return filepath.Join(cfg.SitesDir(), name+".json") }

@@ -38,7 +38,7 @@ func TestClientConfig_PersistsKeyAndSites(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, testSite(), kept)
 	require.Equal(t, []string{"berlin"}, cfg.Sites())
-	for _, name := range []string{"identity.json", "sites/berlin.json"} {
+	for _, name := range []string{"identity.json", "sites/pins/berlin.json"} {
 		info, err := os.Stat(filepath.Join(cfg.Dir, name))
 		require.NoError(t, err)
 		require.Equal(t, os.FileMode(0o600), info.Mode(), name)
@@ -124,7 +124,7 @@ func TestUpdateSite_IgnoresClaimsOnAnotherSite(t *testing.T) {
 		Members: []api.SiteMember{{ID: "liar", Master: true}},
 	}
 	require.NoError(t, errors.Join(cfg.SaveSite(victim), cfg.SaveSite(liar)))
-	require.NoError(t, os.WriteFile(filepath.Join(cfg.SitesDir(), ".prettierrc.json"), nil, 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(cfg.SitesDir(), "renovate.json"), nil, 0o600))
 	require.Equal(t, []string{"berlin", "hamburg"}, cfg.Sites())
 
 	lie := victim

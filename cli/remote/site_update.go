@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/internal/durable"
 )
 
 // updateSite saves and returns the site file that results when the master with the ID source reports latest.
@@ -78,10 +77,7 @@ func (cfg Config) ImportSite(site api.Site, replace bool) error {
 		site.Key = cmp.Or(site.Key, old.Key)
 		site.FormerKeys = formerKeys(old, site.Key)
 	case !replace:
-		return fmt.Errorf("%s: %w", cfg.sitePath(site.Name), ErrNameTaken)
-	}
-	if site.Labels == nil {
-		site.Labels = old.Labels
+		return fmt.Errorf("%s: %w", SiteFile(site.Name), ErrNameTaken)
 	}
 	return cfg.SaveSite(site)
 }
@@ -93,12 +89,12 @@ func (cfg Config) sitesMentioning(words []string) (all []api.Site) {
 		return nil
 	}
 	for _, name := range cfg.Sites() {
-		text, _ := durable.ReadFileLimit(cfg.sitePath(name), api.MaxSiteFileSize) // an unreadable file mentions nothing
+		text, _ := cfg.ReadFile(SiteFile(name)) // an unreadable file mentions nothing
 		if !slices.ContainsFunc(words, func(word string) bool { return bytes.Contains(text, []byte(word)) }) {
 			continue
 		}
 		if site, err := api.ParseSite(text); err == nil {
-			site.Name = name // the file may have been renamed
+			site.Name = name
 			all = append(all, site)
 		}
 	}
@@ -107,7 +103,8 @@ func (cfg Config) sitesMentioning(words []string) (all []api.Site) {
 
 // mergeSite returns latest, with missing information filled in from old.
 func mergeSite(old, latest api.Site) api.Site {
-	latest.Name, latest.Labels, latest.Key = old.Name, old.Labels, cmp.Or(latest.Key, old.Key)
+	latest.Name = old.Name
+	latest.Key = cmp.Or(latest.Key, old.Key)
 	// A former master cannot read the snapshot key, and a master may have a node-only configuration without relays.
 	latest.SnapshotKeyHash = cmp.Or(latest.SnapshotKeyHash, old.SnapshotKeyHash)
 	if len(latest.Relays) == 0 {

@@ -77,8 +77,8 @@ upgrade:
 	f.setWindow("shop-b", 6*time.Hour, "Europe/Berlin")
 	f.setWindow("shop-c", 12*time.Hour, "America/New_York")
 
-	f.muster(api.ExitOK, "name,ring,boxes\nshop-a,0,1\nshop-b,1,2\nshop-c,1,1\n",
-		"sites", "add", "-", "--out", "/tmp/factory")
+	f.write(fleet.InventoryFile, "name,ring,boxes\nshop-a,0,1\nshop-b,1,2\nshop-c,1,1\n")
+	f.muster(api.ExitOK, "", "sites", "add", "--out", "/tmp/factory")
 	for shop, nodes := range shopNodes {
 		file := "/tmp/factory/" + shop + ".yaml"
 		require.NotRegexp(t, `secret-of|witness1-\w+\.`, f.run(f.laptop, "cat", file))
@@ -183,7 +183,7 @@ func TestLongFleetDirectory_ConvergesThreeShopsByRings(t *testing.T) {
 	require.Contains(t, denied, f.carolKey)
 	require.NoError(t, os.WriteFile(f.relayDenyFile, []byte(denied), 0o600))
 	f.eventually(shortTimeout, "the relay loads the deny list", func() error {
-		_, err := f.Exec(t.Context(), f.laptop, "muster", "sites", "diff", "shop-a")
+		_, err := f.Exec(t.Context(), f.laptop, "muster", "sites", "apply", "shop-a", "--yes")
 		return err
 	})
 	require.NoError(t, f.Start(t.Context(), "n4"))

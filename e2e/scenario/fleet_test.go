@@ -61,7 +61,8 @@ p2p:
 		csv += "shop-" + name + ",de\n"
 	}
 	f.write("base.yaml", f.base)
-	f.muster(api.ExitOK, csv, "sites", "add", "-", "--out", "/tmp/factory")
+	f.write(fleet.InventoryFile, csv)
+	f.muster(api.ExitOK, "", "sites", "add", "--out", "/tmp/factory")
 	for _, name := range f.others(f.laptop) {
 		f.install(name, "/tmp/factory/shop-"+name+".yaml")
 	}
@@ -175,7 +176,7 @@ func TestFleet_IsManagedThroughRelays(t *testing.T) {
 	f.accept("region=de")
 	f.waitSites("all", "all sites are healthy", isHealthy)
 	require.Contains(t, f.muster(api.ExitOK, "", "--sites", "region=de", "nodes"), "==> shop-n3 <==")
-	f.muster(api.ExitOK, "", "sites", "diff") // the installation files are exactly what the directory says
+	f.muster(api.ExitTimeout, "", "sites", "diff") // no site knows the digest of its files yet
 	f.write("labels/region=de.yaml", "p2p.loglevel: warn\n")
 	f.muster(api.ExitOK, "", "sites", "apply", "--yes")
 

@@ -192,10 +192,10 @@ func (s *soak) describeFleet(ctx context.Context) error {
 	if s.masters() == 2 {
 		config += "p2p.witness: " + relay.Witness + "\n"
 	}
-	if err := errors.Join(s.write("fleet/base.yaml", config), s.write("shops.csv", "name\n"+siteName+"\n")); err != nil {
+	if err := errors.Join(s.write("fleet/base.yaml", config), s.write("fleet/sites.csv", "name\n"+siteName+"\n")); err != nil {
 		return err
 	}
-	_, err = s.laptop(ctx, "sites", "add", "shops.csv", "--out", "factory")
+	_, err = s.laptop(ctx, "sites", "add", "--out", "factory")
 	return err
 }
 

@@ -1,0 +1,129 @@
+package fleet
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/roles"
+)
+
+// commitID matches what a site may name as its commit. Git would interpret other texts.
+var commitID = regexp.MustCompile(`^[0-9a-f]{40,64}$`)
+
+// CompareDigests compares each site with the digest of its stored files. desired is from [Directory.Stored].
+//
+// The directory chooses the machines, so they get only a viewer's requests, which have no content. The changes come
+// from Git: they are those since the commit that the site names.
+func (d *Directory) CompareDigests(ctx context.Context, sites Dialer, desired []Desired) ([]SiteDiff, error) {
+	type answer struct {
+		Desired
+		current api.Configuration
+		err     error
+	}
+	var answers []*answer
+	for _, s := range desired {
+		answers = append(answers, &answer{Desired: s})
+	}
+	ForEach(ctx, answers, func(a *answer) {
+		client, hangUp := sites.Dial(a.Site.Name)
+		defer hangUp()
+		a.current, a.err = call(ctx, client, api.GetConfig, nil)
+	})
+	var all []SiteDiff
+	past := history{d, map[string]*Directory{}}
+	for _, a := range answers {
+		s := SiteDiff{Name: a.Site.Name, Status: StatusUnreached, Drift: shortenAll(a.current.Drift)}
+		switch {
+		case !hasSiteFile(a.Site):
+			s.Reason = reasonNotAdded
+		case a.err != nil:
+			s.Reason = Shorten(a.err.Error())
+		default:
+			s.Status, s.Reason = compareDigest(a.current, a.Digest)
+		}
+		if s.Status == StatusDiffers {
+			s.Changes = past.changesSince(ctx, a.current.Source(), a.Desired)
+		}
+		all = append(all, s)
+	}
+	return all, ctx.Err()
+}
+
+func compareDigest(c api.Configuration, digest string) (_ Status, reason string) {
+	switch {
+	case c.Revision == nil:
+		return StatusDiffers, "It has only its installation file."
+	case c.Source().Digest == "":
+		return StatusDiffers, Shorten("It has " + api.DescribeRevision(*c.Revision) + ", which is not from the directory.")
+	case c.Source().Digest != digest:
+		return StatusDiffers, Shorten("It has " + api.DescribeRevision(*c.Revision) + ", from other files.")
+	}
+	reason = Shorten(c.Conditions.Paragraph())
+	switch c.State {
+	case api.ConfigurationDone:
+		return StatusDone, reason
+	case api.ConfigurationHalted:
+		return StatusFailed, reason
+	case api.ConfigurationDeferred:
+		return StatusDeferred, reason
+	}
+	return StatusProgressing, reason
+}
+
+// history reads each commit of a directory once.
+type history struct {
+	current *Directory
+	commits map[string]*Directory // nil if the clone lacks it
+}
+
+// changesSince returns nil unless the clone has exactly the files that the site's configuration came from.
+func (h history) changesSince(ctx context.Context, source roles.Source, desired Desired) []Change {
+	old, isRead := h.commits[source.Commit]
+	if !isRead && commitID.MatchString(source.Commit) {
+		old, _ = h.current.At(ctx, source.Commit)
+		h.commits[source.Commit] = old
+	}
+	if old == nil {
+		return nil
+	}
+	before, err := old.stored(desired.Site)
+	if err != nil || before.Digest != source.Digest {
+		return nil
+	}
+	return Diff(before, desired)
+}
+
+// IsSettled reports whether the site has its files in effect, and nothing else.
+func (s SiteDiff) IsSettled() bool { return s.Status == StatusDone && len(s.Drift) == 0 }
+
+// WriteComparison writes the result of [Directory.CompareDigests].
+func WriteComparison(w io.Writer, diffs []SiteDiff) error {
+	var out strings.Builder // which does not fail
+	_ = WriteChanges(&out, diffs)
+	if shown := slices.DeleteFunc(slices.Clone(diffs), SiteDiff.IsSettled); len(shown) > 0 {
+		_ = api.WriteTable(&out, []string{"SITE", "STATUS", "REASON"}, shown, func(s SiteDiff) []string {
+			if len(s.Drift) > 0 {
+				s.Reason += " Drift: " + strings.Join(s.Drift, "; ")
+			}
+			return []string{s.Name, string(s.Status), strings.TrimSpace(s.Reason)}
+		})
+		out.WriteString("\n")
+	}
+	counts := map[Status]int{}
+	for _, s := range diffs {
+		counts[s.Status]++
+	}
+	fmt.Fprintf(&out, "Sites: %d in total", len(diffs))
+	for _, status := range Statuses {
+		if counts[status] > 0 {
+			fmt.Fprintf(&out, ", %d %s", counts[status], status)
+		}
+	}
+	_, err := fmt.Fprintln(w, out.String()+".")
+	return err
+}

@@ -1,0 +1,93 @@
+package fleet
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/roles"
+)
+
+// filesNamedAfter returns the files that a site may have. The site file comes last, and the row changes first. So an
+// interrupted rename or removal leaves a site file without a row, which stops every apply until it is repeated.
+func filesNamedAfter(site string) []string {
+	overlay := sitesDir + "/" + site
+	return []string{overlay + plainSuffix, overlay + sopsSuffix, tokenFile(site), remote.SiteFile(site)}
+}
+
+func (d *Directory) hasFile(name string) bool {
+	_, exists := d.files[name]
+	return exists
+}
+
+// FilesOf returns the files that belong to one site alone. It fails if the directory has no trace of the site.
+func (d *Directory) FilesOf(site string) ([]string, error) {
+	files := slices.DeleteFunc(filesNamedAfter(site), func(name string) bool { return !d.hasFile(name) })
+	isKnown := len(files) > 0 || d.isListed(site)
+	if !isKnown || !roles.IsLabel(site) {
+		return nil, api.UsageError(fmt.Errorf("there is no site %.64q in %s", site, d.config.SitesDir()))
+	}
+	return files, nil
+}
+
+// Rename renames a site's row and files. It also completes a rename that was interrupted, or begun by hand.
+func (d *Directory) Rename(from, to string) error {
+	if _, err := d.FilesOf(from); err != nil {
+		return err
+	}
+	if err := checkName(to); err != nil {
+		return api.UsageError(err)
+	}
+	if hasSiteFile(d.sites[to]) || (d.isListed(from) && d.isListed(to)) {
+		return api.UsageError(fmt.Errorf("there already is a site %s", to))
+	}
+	sources, targets := filesNamedAfter(from), filesNamedAfter(to)
+	for i, source := range sources {
+		if d.hasFile(source) && d.hasFile(targets[i]) {
+			return api.UsageError(fmt.Errorf("both %s and %s exist. Remove one", source, targets[i]))
+		}
+	}
+	if err := d.editRow(from, func(line string) string { return strings.Replace(line, from, to, 1) }); err != nil {
+		return err
+	}
+	for i, source := range sources {
+		if !d.hasFile(source) {
+			continue
+		}
+		sourcePath, sourceErr := d.config.Path(source)
+		targetPath, targetErr := d.config.Path(targets[i])
+		if err := errors.Join(sourceErr, targetErr); err != nil {
+			return err
+		}
+		if err := durable.Rename(sourcePath, targetPath); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Remove deletes a site's row and files. It does not call the site.
+func (d *Directory) Remove(site string) error {
+	files, err := d.FilesOf(site)
+	if err != nil {
+		return err
+	}
+	if err := d.editRow(site, func(string) string { return "" }); err != nil {
+		return err
+	}
+	for _, name := range files {
+		path, err := d.config.Path(name)
+		if err != nil {
+			return err
+		}
+		if err := os.Remove(path); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,193 @@
+package fleet
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/internal/redact"
+)
+
+// SiteDiff is an element of the output of `muster sites diff -o json`.
+type SiteDiff struct {
+	Name    string   `json:"site"`
+	Changes []Change `json:"changes,omitempty"`
+	// The other fields are empty in a comparison with a Git revision.
+	Status Status   `json:"status,omitempty"`
+	Reason string   `json:"reason,omitempty"`
+	Drift  []string `json:"drift,omitempty"`
+}
+
+// ChangesSince returns the sites that differ from an earlier state of the directory, sorted by name. desired is from
+// [Directory.Stored]. Removed sites are always included.
+func (d *Directory) ChangesSince(old *Directory, desired []Desired) []SiteDiff {
+	all := []SiteDiff{}
+	removed := slices.DeleteFunc(old.Sites(), func(s api.Site) bool { return d.isListed(s.Name) })
+	denials := diffSets(DenyFile, old.deniedLines(), d.deniedLines(), "decides who is locked out")
+	for _, after := range desired {
+		site := after.Site
+		former, existed := old.sites[site.Name]
+		isSameSite := func(s api.Site) bool { return hasSiteFile(s) && s.ID == site.ID && s.Key == site.Key }
+		if i := slices.IndexFunc(removed, isSameSite); i >= 0 && !existed {
+			former = removed[i]
+			removed = slices.Delete(removed, i, i+1)
+		}
+		changes := slices.Concat(diffRows(former, site), diffPins(former, site), denials)
+		if !isSameText(old.files[tokenFile(former.Name)], d.files[tokenFile(site.Name)]) {
+			changes = append(changes, Change{Path: tokensDir, Old: old.tokenState(former), New: d.tokenState(site)})
+		}
+		if changes = append(changes, Diff(old.earlier(former.Name), after)...); len(changes) > 0 {
+			all = append(all, SiteDiff{Name: site.Name, Changes: changes})
+		}
+	}
+	for _, site := range removed {
+		all = append(all, SiteDiff{Name: site.Name, Changes: []Change{
+			{Path: InventoryFile, Old: site.Name, Caution: "the site is no longer managed, but this erases nothing"},
+		}})
+	}
+	slices.SortFunc(all, func(a, b SiteDiff) int { return cmp.Compare(a.Name, b.Name) })
+	return all
+}
+
+// earlier returns a site's stored state in a directory from [Directory.At]. It has no settings if the site was not
+// listed, or one of its files was malformed.
+func (d *Directory) earlier(site string) Desired {
+	if !d.isListed(site) {
+		return Desired{}
+	}
+	desired, _ := d.merge(d.sites[site], (*sourceFile).stored)
+	return desired
+}
+
+func (d *Directory) tokenState(site api.Site) string {
+	if d.hasFile(tokenFile(site.Name)) {
+		return redact.Placeholder
+	}
+	return ""
+}
+
+func (d *Directory) deniedLines() (lines []string) {
+	for _, k := range d.denied {
+		lines = append(lines, k.key+" "+k.name)
+	}
+	return lines
+}
+
+func diffRows(before, after api.Site) (all []Change) {
+	if before.Name != after.Name {
+		all = append(all, Change{Path: InventoryFile, Old: before.Name, New: after.Name})
+	}
+	for _, key := range keysOf(before.Labels, after.Labels) {
+		if before.Labels[key] != after.Labels[key] {
+			all = append(all, Change{Path: "label " + key, Old: before.Labels[key], New: after.Labels[key]})
+		}
+	}
+	return all
+}
+
+// diffPins compares what two site files trust. It omits the nodes' addresses, which are only hints.
+func diffPins(before, after api.Site) []Change {
+	trusted := func(s api.Site) (lines []string) {
+		add := func(kind string, values ...string) {
+			for _, value := range values {
+				if value != "" {
+					lines = append(lines, kind+" "+quoteUnless(plainValue, value))
+				}
+			}
+		}
+		add("site", s.ID)
+		if s.Generation > 0 {
+			add("generation", fmt.Sprint(s.Generation))
+		}
+		for _, m := range s.Members {
+			if m.Master {
+				add("master", m.ID+"/"+m.Hostname)
+			} else {
+				add("worker", m.ID+"/"+m.Hostname)
+			}
+		}
+		add("relay", s.Relays...)
+		add("token key", s.Key)
+		add("former token key", s.FormerKeys...)
+		add("snapshot key", s.SnapshotKeyHash)
+		return lines
+	}
+	return diffSets(remote.PinsDir, trusted(before), trusted(after), "decides who gets the site's secrets")
+}
+
+func diffSets(path string, before, after []string, caution string) (all []Change) {
+	for _, line := range before {
+		if !slices.Contains(after, line) {
+			all = append(all, Change{Path: path, Old: Shorten(line), Caution: caution})
+		}
+	}
+	for _, line := range after {
+		if !slices.Contains(before, line) {
+			all = append(all, Change{Path: path, New: Shorten(line), Caution: caution})
+		}
+	}
+	return all
+}
+
+// preview collects the lines that describe the changes of many sites.
+type preview struct {
+	lines    []string
+	sitesOf  map[string][]string // by line
+	cautions []string            // paths
+}
+
+func (p *preview) add(site, line string) {
+	if p.sitesOf == nil {
+		p.sitesOf = map[string][]string{}
+	}
+	sites := p.sitesOf[line]
+	if len(sites) == 0 {
+		p.lines = append(p.lines, line)
+	} else if sites[len(sites)-1] == site {
+		return
+	}
+	p.sitesOf[line] = append(sites, site)
+}
+
+func (p *preview) addChanges(site string, changes []Change) {
+	for _, c := range changes {
+		p.add(site, c.String())
+		if c.Caution != "" && !slices.Contains(p.cautions, c.Path) {
+			p.cautions = append(p.cautions, c.Path)
+		}
+	}
+}
+
+// String returns each line once, under the names of its sites. It ends with the cautions, which a long diff would bury.
+func (p *preview) String() string {
+	var order []string
+	groups := map[string][]string{}
+	for _, line := range p.lines {
+		sites := strings.Join(p.sitesOf[line], ",")
+		if groups[sites] = append(groups[sites], line); len(groups[sites]) == 1 {
+			order = append(order, sites)
+		}
+	}
+	var out strings.Builder
+	for _, sites := range order {
+		fmt.Fprintf(&out, "==> %s <==\n%s\n\n", JoinNames(strings.Split(sites, ",")), strings.Join(groups[sites], "\n"))
+	}
+	if len(p.cautions) > 0 {
+		fmt.Fprintf(&out, "Check the changes marked with \"!\": %s.\n\n", strings.Join(p.cautions, ", "))
+	}
+	return out.String()
+}
+
+// WriteChanges writes each distinct change once, under the names of its sites.
+func WriteChanges(w io.Writer, diffs []SiteDiff) error {
+	var p preview
+	for _, s := range diffs {
+		p.addChanges(s.Name, s.Changes)
+	}
+	_, err := io.WriteString(w, p.String())
+	return err
+}

@@ -1,0 +1,164 @@
+package fleet
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/muster-edge/muster/config/tree"
+)
+
+// sourceFile is the base file or an overlay. It is parsed and decrypted at most once. Its trees have no dotted keys, and
+// must not be changed.
+type sourceFile struct {
+	name string
+	text []byte
+
+	parsing, decryption parseResult
+	isEncrypted         bool // set by parsing
+}
+
+type parseResult struct {
+	once sync.Once
+	root *tree.Node
+	err  error
+}
+
+func (r *parseResult) get(parse func() (*tree.Node, error)) (*tree.Node, error) {
+	r.once.Do(func() { r.root, r.err = parse() })
+	return r.root, r.err
+}
+
+// stored returns the file's settings with their ciphertext. SOPS encrypts only values, so all keys are there.
+func (f *sourceFile) stored() (*tree.Node, error) {
+	return f.parsing.get(func() (*tree.Node, error) {
+		root, err := parseSource(f.name, f.text)
+		if err != nil {
+			return nil, err
+		}
+		var r tree.Report
+		switch f.isEncrypted = root.Get("sops") != nil; {
+		case f.isEncrypted:
+			root = root.Without("sops")
+			markCiphertext(root)
+		case strings.HasSuffix(f.name, sopsSuffix):
+			return nil, fmt.Errorf("%s is not encrypted. Run `sops encrypt --in-place` on it before you commit it", f.name)
+		default:
+			tree.RejectCiphertext(root, &r)
+		}
+		if users := root.Get("p2p").Get("users"); holdsEncrypted(users) {
+			r.Errorf(users.Origin, "p2p.users", "must not be encrypted, because a reviewer must see who gets access. "+
+				"The keys are public, so move them to a plain file")
+		}
+		return root, r.Err()
+	})
+}
+
+// markCiphertext marks the encrypted values, and removes the items that SOPS makes of the comments in a list.
+func markCiphertext(root *tree.Node) {
+	isComment := func(n *tree.Node) bool { return n.IsCiphertext() && strings.HasSuffix(n.Text, ",type:comment]") }
+	for n := range root.All() {
+		n.Encrypted = n.IsCiphertext()
+		n.Items = slices.DeleteFunc(n.Items, isComment)
+	}
+}
+
+func holdsEncrypted(root *tree.Node) bool {
+	for n := range root.All() {
+		if n.Encrypted {
+			return true
+		}
+	}
+	return false
+}
+
+// decrypted returns the stored settings, with plain text in place of the ciphertext. It takes nothing else from sops, so
+// no key can reach a site that a reviewer has not seen.
+func (f *sourceFile) decrypted(ctx context.Context) (*tree.Node, error) {
+	return f.decryption.get(func() (*tree.Node, error) {
+		stored, err := f.stored()
+		if err != nil || !f.isEncrypted {
+			return stored, err
+		}
+		text, err := decrypt(ctx, f.text)
+		if err != nil {
+			return nil, fmt.Errorf("decrypt %s: %w", f.name, err)
+		}
+		plain, err := parseSource(f.name, text)
+		if err != nil {
+			return nil, err
+		}
+		root := stored.Sorted()
+		fillIn(root, plain)
+		var r tree.Report
+		tree.RejectCiphertext(root, &r)
+		return root, r.Err()
+	})
+}
+
+// fillIn replaces each encrypted value of stored with the scalar that plain has in the same place.
+func fillIn(stored, plain *tree.Node) {
+	if stored.Encrypted && plain.Is(tree.Scalar) {
+		origin := stored.Origin
+		*stored = *plain
+		stored.Origin = origin
+		stored.Encrypted = true
+	}
+	for _, e := range stored.Entries {
+		fillIn(e.Value, plain.Get(e.Key))
+	}
+	if plain.Is(tree.List) && len(plain.Items) == len(stored.Items) {
+		for i, item := range stored.Items {
+			fillIn(item, plain.Items[i])
+		}
+	}
+}
+
+// parseSource parses a base file or an overlay. It needs no header, because SOPS encrypts comments.
+func parseSource(name string, text []byte) (*tree.Node, error) {
+	var r tree.Report
+	root := expandDots(tree.Read(name, text, &r), nil, &r)
+	switch token := root.Get("p2p").Get("network_token"); {
+	case root.IsNull():
+		root = &tree.Node{Kind: tree.Map}
+	case root.Kind != tree.Map:
+		r.Errorf(root.Origin, "", `the file must be a map of blocks such as "p2p:", got %s`, root.TypeName())
+	case token != nil:
+		r.Errorf(token.Origin, "p2p.network_token", "remove this key, because each site gets its own token")
+	}
+	return root, r.Err()
+}
+
+// decrypt runs the user's sops, which knows the user's keys. It gets a copy of the ciphertext, because the file may have
+// changed since it was read. The plain text comes through a pipe.
+func decrypt(ctx context.Context, ciphertext []byte) ([]byte, error) {
+	dir, err := os.MkdirTemp("", "muster-sops")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(dir)
+	file := filepath.Join(dir, "encrypted.yaml")
+	if err := os.WriteFile(file, ciphertext, 0o600); err != nil {
+		return nil, err
+	}
+	var stderr bytes.Buffer
+	cmd := exec.CommandContext(ctx, "sops", "--decrypt", file)
+	cmd.Stderr = &stderr
+	text, err := cmd.Output()
+	switch {
+	case errors.Is(err, exec.ErrNotFound):
+		return nil, errors.New("the file is encrypted with SOPS, but sops is not in PATH")
+	case err != nil:
+		message := Shorten(strings.Join(strings.Fields(stderr.String()), " "))
+		return nil, cmp.Or(ctx.Err(), fmt.Errorf("sops: %w: %s", err, message))
+	}
+	return text, nil
+}

@@ -1,0 +1,86 @@
+package cli
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/p2p/identity/identitytest"
+	"github.com/muster-edge/muster/p2p/relay/relaytest"
+	"github.com/muster-edge/muster/roles"
+)
+
+// See siderolabs/omni#861.
+func TestSitesRename_CompletesHalfRenameThatChangesNoSite(t *testing.T) {
+	f := newSimFleet(t, 2)
+	m := f.startAll(1)[0]
+	f.write("sites/shop-0000.yaml", "applications.values.till: {paymentKey: own}")
+	commitAll(t, f.laptop.SitesDir())
+
+	f.write(fleet.InventoryFile, "name,ring\r\n# the pilot\r\nharbour,0\r\n\"shop-0001\", 1\r\n")
+	require.NoError(t, os.Rename(f.path("sites/shop-0000.yaml"), f.path("sites/harbour.yaml")))
+	commitAll(t, f.laptop.SitesDir())
+	for _, args := range [][]string{{"sites", "add", "--out", f.factory}, {"sites", "apply", "--yes"}} {
+		require.Contains(t, f.require(api.ExitUsage, "", args...).Stderr, "muster sites rename shop-0000")
+	}
+	f.requireOnlyStatusRequests(m)
+
+	for _, names := range []string{"shop-0000 shop-0001", "shop-0000 shop-0000", "shop-0000 ../a", "shop-0000 all", "a b"} {
+		f.require(api.ExitUsage, "", strings.Fields("sites rename "+names)...)
+	}
+	f.require(api.ExitOK, "", "sites", "rename", "shop-0000", "harbour")
+	require.Equal(t, "==> harbour <==\n  ~ sites.csv: shop-0000 -> harbour\n\nSites: 2 in total, 1 changed.\n",
+		f.require(api.ExitOK, "", "sites", "diff", "--from", "HEAD~").Stdout)
+	require.Equal(t, []fleet.State{fleet.StateHealthy}, f.states("--sites", "ring=0"))
+
+	f.require(api.ExitOK, "", "sites", "rename", "shop-0001", "pier")
+	require.Equal(t, "name,ring\r\n# the pilot\r\nharbour,0\r\n\"pier\", 1\r\n", f.read(f.path(fleet.InventoryFile)))
+	require.Contains(t, f.require(api.ExitOK, "", "sites", "spare", "pier", "--out", "-").Stdout, f.token(1).Encode())
+}
+
+func TestSitesRemove_IsNeededAfterRowIsDeletedAndErasesNothing(t *testing.T) {
+	f := newSimFleet(t, 2)
+	m := f.startAll(2)[1]
+	f.write("sites/shop-0001.sops.yaml", encryptedFile)
+	f.write(fleet.InventoryFile, "name,ring\nshop-0000,0\n")
+	require.Contains(t, f.require(api.ExitUsage, "", "sites", "apply", "--yes").Stderr, "muster sites remove shop-0001")
+	require.Len(t, f.states(), 2, "the shop is still monitored")
+	require.Len(t, f.states("--sites", "ring!=1"), 1)
+
+	f.require(api.ExitUsage, "", "sites", "remove", "shop-0001")
+	f.require(api.ExitUsage, "", "sites", "remove", "all", "--yes")
+	f.require(api.ExitOK, "", "sites", "remove", "shop-0001", "--yes")
+	f.require(api.ExitOK, "", "sites", "remove", "shop-0000", "--yes")
+	require.Equal(t, "name,ring\n", f.read(f.path(fleet.InventoryFile)))
+	for _, dir := range []string{"sites", "pins", "tokens"} {
+		require.NoError(t, os.Remove(f.path(dir)), "it is empty")
+	}
+	f.requireOnlyStatusRequests(m)
+}
+
+func TestUserRemove_NeedsNoSOPSKeyAndNoTidyDirectory(t *testing.T) {
+	f := newSimFleet(t, 1)
+	forbidSOPS(t)
+	m, carol := f.startAll(1)[0], identitytest.PeerID(t, 1).String()
+	m.with(func() { m.users = []api.User{{ID: carol, Name: "carol", Role: roles.LevelAdmin}} })
+	for _, name := range []string{"renovate.json", "sites/shop-0000.sops.yaml", "sites/typo.yml"} {
+		f.write(name, encryptedFile)
+	}
+	f.require(api.ExitTimeout, "", "--sites", "all", "user", "remove", "carol", "--yes") // until the relay denies her
+	m.with(func() { require.Empty(t, m.users) })
+	require.Contains(t, f.read(f.path(fleet.DenyFile)), carol)
+}
+
+func TestSitesSpare_FindsSiteInStockAtNewRelay(t *testing.T) {
+	f := newSimFleet(t, 1)
+	old := f.relay
+	old.Stop()
+	f.relay = relaytest.Start(t)
+	f.write("base.yaml", strings.Replace(f.base, old.Spec.String(), f.relay.Spec.String(), 1))
+	f.require(api.ExitOK, "", "sites", "spare", "shop-0000", "--out", "-")
+	f.startAll(1)
+}
