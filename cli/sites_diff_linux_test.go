@@ -132,6 +132,7 @@ Sites: 2 in total, 2 changed.
 		diff(api.ExitUsage, revision)
 	}
 
+	encrypt := strings.NewReplacer("ENC", ciphertext, "BOOL", strings.Replace(ciphertext, "str", "bool", 1))
 	for text, code := range map[string]int{
 		"p2p.masters: 2\np2p.witness: ENC":                                    api.ExitOK,
 		"kubevip.eip: ENC\nnotify.webhook: ENC\nk3s.env.A: ENC":               api.ExitOK,
@@ -139,12 +140,12 @@ Sites: 2 in total, 2 changed.
 		"stages.boot:\n- files:\n  - path: ENC\n    permissions: ENC":         api.ExitOK,
 		"write_files:\n- path: ENC\n  encoding: ENC\n  content: ENC":          api.ExitOK,
 		"users:\n- name: ENC\n  passwd: ENC\n  ssh_authorized_keys:\n  - ENC": api.ExitOK,
-		"upgrade.allow-insecure-registries: ENC":                              api.ExitOK,
-		"p2p.witnes: ENC":                                                     api.ExitUsage,
-		"p2p.masters: many\nkubevip.eip: ENC":                                 api.ExitUsage,
-		"p2p.masters: 2\nnotify.heartbeat: ENC":                               api.ExitUsage,
+		"upgrade.allow-insecure-registries: BOOL":                             api.ExitOK,
+		"p2p.witnes: ENC":                                             api.ExitUsage,
+		"p2p.masters: many\nkubevip.eip: ENC":                         api.ExitUsage,
+		"upgrade: {release: a, follow: 'a:b'}\nnotify.heartbeat: ENC": api.ExitUsage,
 	} {
-		f.write("sites/shop-0000.sops.yaml", "sops: {}\n"+strings.ReplaceAll(text, "ENC", ciphertext))
+		f.write("sites/shop-0000.sops.yaml", "sops: {}\n"+encrypt.Replace(text))
 		r := clitest.Run(t, "", "sites", "diff", "--from", "HEAD")
 		assert.Equal(t, code, r.Code, "%s\n%s", text, r.Stderr)
 	}

@@ -104,6 +104,7 @@ func mergeLevels(levels [][]*tree.Node, r *tree.Report) *tree.Node {
 // rendered is the result of parsing the text of source.
 func mapOrigins(rendered, source *tree.Node, origins map[tree.Origin]tree.Origin) {
 	origins[rendered.Origin] = source.Origin
+	origins[tree.Origin{File: rendered.Origin.File, Line: rendered.Origin.Line}] = source.Origin // yip knows no columns
 	for i, e := range rendered.Entries[:min(len(rendered.Entries), len(source.Entries))] {
 		mapOrigins(e.Value, source.Entries[i].Value, origins)
 		origins[e.Origin] = source.Entries[i].Origin

@@ -70,7 +70,7 @@ func (d *Directory) Render(ctx context.Context, sites ...api.Site) ([]Desired, e
 	return all, cmp.Or(ctx.Err(), err)
 }
 
-func (d *Directory) forSites(sites []api.Site, derive func(api.Site) (Desired, error)) ([]Desired, error) {
+func (d *Directory) forSites(sites []api.Site, load func(api.Site) (Desired, error)) ([]Desired, error) {
 	if err := d.checkLayout(); err != nil {
 		return nil, api.UsageError(err)
 	}
@@ -79,7 +79,7 @@ func (d *Directory) forSites(sites []api.Site, derive func(api.Site) (Desired, e
 	group.SetLimit(maxParallelRenders)
 	for i, site := range sites {
 		group.Go(func() error {
-			all[i], errs[i] = derive(site)
+			all[i], errs[i] = load(site)
 			return errs[i]
 		})
 		if i == 0 && group.Wait() != nil { // the first runs alone, because sops may ask for a passphrase

@@ -82,7 +82,9 @@ func (d *Directory) validateStored(stored *tree.Node) error {
 func replaceCiphertext(root *tree.Node, standIn string, places map[tree.Origin]bool) {
 	for n := range root.All() {
 		places[n.Origin] = true
-		if n.Encrypted {
+		if n.Encrypted && strings.HasSuffix(n.Text, ",type:bool]") {
+			n.Text = "true"
+		} else if n.Encrypted {
 			n.Text = standIn
 		}
 	}
