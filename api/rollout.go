@@ -52,6 +52,8 @@ func (a RolloutApplication) Summary() string {
 		return "rolling back to " + a.Version
 	case a.State == rollout.ModeFailed:
 		return a.Version + ", failed"
+	case a.Failed != "" && a.Failed == a.Version:
+		return a.Version + ", rolled back to its last good values"
 	case a.Failed != "":
 		return a.Version + ", rolled back from " + a.Failed
 	}

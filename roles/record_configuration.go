@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"time"
-
-	"github.com/muster-edge/muster/api/condition"
 )
 
 // KeyConfiguration is the key of the site's Configuration.
@@ -27,8 +25,6 @@ type Configuration struct {
 	// Now lets the target, and the release that it names, reboot nodes outside the maintenance window. It is cleared
 	// once the live nodes have finished.
 	Now bool `json:"now,omitempty"`
-	// ValuesFailure is why the application failed with the target's values. The target then never becomes LastGood.
-	ValuesFailure condition.Condition `json:"values_failure,omitzero"`
 }
 
 // ConfigurationSlots are the names of the two slots.
@@ -68,23 +64,6 @@ func (c Configuration) OtherSlot() string {
 		return ConfigurationSlots[1]
 	}
 	return ConfigurationSlots[0]
-}
-
-// AwaitsVerdict reports whether the target has neither become the last good revision nor failed with its values.
-func (c Configuration) AwaitsVerdict() bool {
-	return c.LastGood != c.Target && c.ValuesFailure.IsZero()
-}
-
-// FallbackSlot returns the slot whose values apply while the target's are not on trial. Until a revision has proved
-// good, that is revision 1: the cloud-config that the site was installed with.
-func (c Configuration) FallbackSlot() string {
-	switch {
-	case c.LastGood != "":
-		return c.LastGood
-	case c.Slots[c.OtherSlot()].Number == 1:
-		return c.OtherSlot()
-	}
-	return c.Target
 }
 
 // maxAuthorLength limits a revision's Author, in bytes.

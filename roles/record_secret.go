@@ -31,6 +31,9 @@ const (
 	// These two names are prefixes, to which the name of a configuration slot is appended.
 	SecretConfiguration       = "configuration-"        // the worker part of the text, to every member
 	SecretMasterConfiguration = "master-configuration-" // the full text if it has more, to masters
+
+	// SecretValues is a prefix, to which the ID of a set of the application's values is appended.
+	SecretValues = "values-" // to masters
 )
 
 // SecretKey returns the key of a secret.
@@ -40,7 +43,7 @@ func SecretKey(name string) string { return PrefixSecret + name }
 // secrets only to members. Admins may also read the snapshot key, because the only master may be lost.
 func checkSecret(c change[Sealed]) error {
 	name, _, _ := strings.Cut(strings.TrimPrefix(c.key, PrefixSecret), "/") // strip the part number
-	mastersOnly := slices.Contains([]string{
+	mastersOnly := strings.HasPrefix(name, SecretValues) || slices.Contains([]string{
 		SecretServerToken, SecretKubeconfig, SecretVoteStateKey, SecretWitness, SecretSnapshotKey,
 		SecretMasterConfiguration + ConfigurationSlots[0], SecretMasterConfiguration + ConfigurationSlots[1],
 	}, name)

@@ -26,6 +26,8 @@ type Settings struct {
 	ReleaseSerial uint64 `json:"release_serial,omitempty"`
 	// ReleaseFailure is why the coordinator cannot start Release, after several attempts.
 	ReleaseFailure condition.Condition `json:"release_failure,omitzero"`
+	// Values is the ID of applications.values ([SecretValues]), or "" if there are none.
+	Values string `json:"values,omitempty"`
 	// Users is p2p.users, by key.
 	Users map[NodeID]User `json:"users,omitempty"`
 

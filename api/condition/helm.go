@@ -19,6 +19,11 @@ var (
 		Message: "The assessment of {version} waits for {@node}, which is offline or restarting.",
 		Remedy:  "If the node is lost, run `muster node remove {@node}`.",
 	})
+	ApplicationAwaitsSpace = define(Definition{
+		Code: "ApplicationAwaitsSpace", Type: TypeApplicationDegraded, Severity: Warning,
+		Message: "Application {version} does not work, but is not rolled back, because the disk of {@node} is full.",
+		Remedy:  "Free space on {@node}. The application is then checked again.",
+	})
 	ApplicationAwaitsBundle = define(Definition{
 		Code: "ApplicationAwaitsBundle", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The coordinator cannot apply {version} until it has downloaded the bundle.",
@@ -61,13 +66,9 @@ var (
 
 // Conditions of the site's values, and of releases that no bundle manages any more.
 var (
-	ValuesOnTrial = define(Definition{
-		Code: "ValuesOnTrial", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "The coordinator is checking the application with the new configuration.",
-	})
 	ValuesRejected = define(Definition{
 		Code: "ValuesRejected", Type: TypeApplicationDegraded, Severity: Warning,
-		Message: "The application failed with the values of configuration {revision}, and uses the previous values.",
+		Message: "Application {version} uses its previous values, not those of the configuration.",
 		Remedy: "Run `muster config apply` with a fixed configuration, or `muster config undo` to return to the " +
 			"previous one.",
 	})

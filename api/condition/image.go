@@ -164,7 +164,7 @@ var (
 	})
 	ImagesNotInBundle = define(Definition{
 		Code: "ImagesNotInBundle", Type: TypeApplicationDegraded, Severity: Warning,
-		Message: "containerd keeps requesting images that no bundle on this node contains: {images}.",
-		Remedy:  "If the site cannot reach their registry, add them to `images` in bundle.yaml and roll out a new bundle.",
+		Message: "Pods use images that bundle {version} does not contain: {images}.",
+		Remedy:  "Add them to `images` in bundle.yaml, or else these pods need their registry to start.",
 	})
 )

@@ -321,7 +321,8 @@ var (
 	ApplicationUnhealthy = define(Definition{
 		Code: "ApplicationUnhealthy", Type: TypeApplicationDegraded, Severity: Warning, SiteWide: true,
 		Message: "Application {version} is not healthy. {reason}",
-		Remedy:  "Inspect it with kubectl. It has passed its trial, so it is not rolled back.",
+		Remedy: "Inspect it with kubectl. To restore objects that were edited or deleted, run `muster rollout start` " +
+			"with the current release.",
 	})
 	ApplicationRollingBack = define(Definition{
 		Code: "ApplicationRollingBack", Type: TypeRolloutProgressing, Severity: Pending,
@@ -335,7 +336,7 @@ var (
 	})
 	ApplicationRollbackFailed = define(Definition{
 		Code: "ApplicationRollbackFailed", Type: TypeApplicationDegraded, Severity: Warning,
-		Message: "The rollback has not restored application {version}. A chart that could not be applied is retried.",
+		Message: "The rollback has not restored application {version}.",
 		Remedy:  "Run `muster rollout start` with a fixed bundle, or inspect the application's pods with kubectl.",
 	})
 	ApplicationCannotRollBack = define(Definition{

@@ -172,20 +172,21 @@ func rollbackKeepsATemplatedCRD(c *upgradeCase) {
 
 // The test plays the operator.
 func operatorsWorkloadIsAssessed(c *upgradeCase) {
-	monitoring := func(policy bundle.Policy) bundletest.Chart {
-		chart := c.chart("monitoring", policy, "{apiVersion: operator.example/v1, kind: Vault, metadata: {name: main}}")
+	monitoring := func(policy bundle.Policy, version string) bundletest.Chart {
+		chart := c.chart("monitoring", policy,
+			"{apiVersion: operator.example/v1, kind: Vault, metadata: {name: main}, spec: {version: "+version+"}}")
 		chart.Files["crds/crd.yaml"] = crdOf("operator.example", "v1")
 		return chart
 	}
 	const vault = "vaults.operator.example/main"
-	c.passes("v1", monitoring(impatient))
+	c.passes("v1", monitoring(impatient, "v1"))
 	owner := fmt.Sprintf(
 		"{name: db, ownerReferences: [{apiVersion: operator.example/v1, kind: Vault, name: main, uid: %s}]}",
 		c.get(vault, objectUID))
 	c.create(strings.Replace(workloadOf("StatefulSet", "db", "v1", unschedulable), "{name: db}", owner, 1))
-	out := c.fails("v2", monitoring(impatient))
+	out := c.fails("v2", monitoring(impatient, "v2"))
 	require.Contains(c.t, out, c.namespace+"/db-0")
-	require.Contains(c.t, out, "The rollback has not restored", "the previous version has the same fault")
+	require.Contains(c.t, out, "The site runs application", "the previous version had the same fault")
 
 	c.kube("delete", "statefulset/db")
 	setAvailable := func(status string) {
@@ -193,9 +194,9 @@ func operatorsWorkloadIsAssessed(c *upgradeCase) {
 			"-p", `{"status":{"conditions":[{"type":"Available","reason":"NoPodReady","status":"`+status+`"}]}}`)
 	}
 	setAvailable("False")
-	require.Contains(c.t, c.fails("v3", monitoring(impatient)), "NoPodReady")
+	require.Contains(c.t, c.fails("v3", monitoring(impatient, "v3")), "NoPodReady")
 	setAvailable("True")
-	c.passes("v4", monitoring(standard))
+	c.passes("v4", monitoring(standard, "v4"))
 }
 
 func (c *upgradeCase) create(manifest string) {

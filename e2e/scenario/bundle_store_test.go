@@ -209,9 +209,6 @@ func TestLongBundle_PodsStartWithoutRegistry(t *testing.T) {
 	s.run(master, "rm", "/run/shop.tar")
 	require.NoError(t, s.apply(bundledPods))
 	s.waitBundledPods(2)
-	_, err = s.kubectl("run", "missing", "--image=registry.example/missing:1", "--overrides",
-		fmt.Sprintf(`{"spec": {"nodeName": %q}}`, s.assignments()[master].Hostname))
-	require.NoError(t, err)
 
 	t.Log("after image garbage collection")
 	_, err = s.kubectl("delete", "daemonset", "bundled", "--cascade=foreground")
@@ -226,7 +223,6 @@ func TestLongBundle_PodsStartWithoutRegistry(t *testing.T) {
 	pulled, err := s.kubectl("get", "events", "--field-selector=reason=Pulled", "--output=jsonpath={.items[*].message}")
 	require.NoError(t, err)
 	require.Equal(t, 4, strings.Count(pulled, "Successfully pulled"), pulled)
-	t.Log(s.waitCondition(readyTimeout, master, condition.ImagesNotInBundle, "registry.example/missing:1"))
 
 	t.Log("after a cold start without containerd's images, and on a node that joins")
 	_, err = s.kubectl("delete", "daemonset", "bundled", "--cascade=foreground")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
@@ -22,6 +23,7 @@ import (
 
 	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/k3s/kubeapi"
+	"github.com/muster-edge/muster/k3s/manifest"
 	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
 )
 
@@ -67,7 +69,7 @@ type helmRig struct {
 	binary, archive string
 	upstream        http.Handler
 	api             *kubeapi.Client
-	direct          *helm.Client
+	direct          *manifest.Client
 	claims          map[string]string // the UID of each namespace's claim, once it exists
 }
 
@@ -94,7 +96,7 @@ func newHelmRig(t *testing.T) *helmRig {
 func (r *helmRig) Find(context.Context) (string, error) { return r.binary, nil }
 
 // client returns a driver whose nth write request waits for stop, and is dropped if that returns true.
-func (r *helmRig) client(n int32, stop func() (drop bool)) *helm.Client {
+func (r *helmRig) client(n int32, stop func() (drop bool)) *manifest.Client {
 	var writes atomic.Int32
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		if req.Method != http.MethodGet && writes.Add(1) == n && stop() {
@@ -107,7 +109,7 @@ func (r *helmRig) client(n int32, stop func() (drop bool)) *helm.Client {
 	client := &helm.Client{Binary: r, Kubeconfig: filepath.Join(dir, "kubeconfig"), Dir: filepath.Join(dir, "home")}
 	require.NoError(r.t, os.WriteFile(client.Kubeconfig, fmt.Appendf(nil, "current-context: c\n"+
 		"contexts: [{name: c, context: {cluster: c}}]\nclusters: [{name: c, cluster: {server: %q}}]\n", server.URL), 0o600))
-	return client
+	return &manifest.Client{Client: client, Log: slog.New(slog.NewTextHandler(r.t.Output(), nil))}
 }
 
 func (r *helmRig) chart(namespace string, version int) helm.Chart {
@@ -117,7 +119,7 @@ func (r *helmRig) chart(namespace string, version int) helm.Chart {
 	}
 }
 
-func (r *helmRig) apply(ctx context.Context, c *helm.Client, namespace string, version int) error {
+func (r *helmRig) apply(ctx context.Context, c *manifest.Client, namespace string, version int) error {
 	isRollback := version == 8
 	opts := helm.Options{Cause: "test", Timeout: time.Minute, Restore: isRollback, KeepCRDs: isRollback}
 	return c.Apply(ctx, r.chart(namespace, version), opts)

@@ -8,6 +8,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/muster-edge/muster/k3s/kubeapi"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
@@ -61,12 +62,12 @@ func (s *session) observeAddon(ctx context.Context, namespace, name, values stri
 		newObject("batch/v1", "Job", namespace, upstream.HelmInstallJobPrefix+name),
 		newObject("apps/v1", "Deployment", namespace, name),
 	} {
-		state := Object{Kind: o.GetKind(), Namespace: namespace, Name: o.GetName()}
+		state := Object{Kind: o.GetKind(), Namespace: namespace, Name: o.GetName(), IsAddon: true}
 		live, err := s.observe(ctx, o, values, &state)
 		if err == nil {
 			err = s.compareWithDeclared(ctx, o, live, &state)
 		}
-		if isAbsent(err) {
+		if kubeapi.IsAbsent(err) {
 			continue
 		} else if err != nil {
 			return nil, err

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
 	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
@@ -25,6 +27,10 @@ type Options struct {
 	KeepCRDs bool
 	// Timeout limits each hook.
 	Timeout time.Duration
+	// Manifest replaces the chart's objects, other than hooks and Namespaces, unless it is nil.
+	Manifest []*unstructured.Unstructured
+	// Edit may change the objects and hooks before Helm applies them. It may be nil.
+	Edit func([]*unstructured.Unstructured) error
 }
 
 const (
@@ -177,9 +183,7 @@ func (u *upgrade) discard(ctx context.Context, r revision) error {
 	}
 	added := without(r.objects, u.base.objects)
 	if r.fingerprint() != u.chart.Fingerprint() {
-		// A failed first installation may have initialised a volume with a generated password.
-		obsolete := only(added, func(o object) bool { return u.base.record != nil || !o.isSecret() })
-		if _, err := u.prune(ctx, u.chart.ID, obsolete); err != nil {
+		if _, err := u.prune(ctx, u.chart.ID, added); err != nil {
 			return err
 		}
 	} else if u.base.record != nil && len(added) > 0 {
@@ -196,7 +200,7 @@ func (u *upgrade) discard(ctx context.Context, r revision) error {
 			return err
 		}
 	}
-	return ignoreAbsent(u.api.Delete(ctx, r.path(), string(r.Metadata.UID)))
+	return kubeapi.IgnoreAbsent(u.api.Delete(ctx, r.path(), string(r.Metadata.UID)))
 }
 
 // forgetUnserved removes objects from a record if their API version is no longer served, after an upgrade of Kubernetes
@@ -204,9 +208,9 @@ func (u *upgrade) discard(ctx context.Context, r revision) error {
 func (s *session) forgetUnserved(ctx context.Context, r *revision) error {
 	var served []object
 	for _, o := range r.objects {
-		if _, _, err := s.locate(ctx, o); err == nil {
+		if _, _, err := s.resolver.Locate(ctx, &o.Unstructured); err == nil {
 			served = append(served, o)
-		} else if !isAbsent(err) {
+		} else if !kubeapi.IsAbsent(err) {
 			return err
 		}
 	}
@@ -219,7 +223,7 @@ func (s *session) forgetUnserved(ctx context.Context, r *revision) error {
 
 // postRender is the last step before Helm runs hooks and changes objects.
 func (u *upgrade) postRender(ctx context.Context, manifest []byte) ([]byte, error) {
-	all, err := parseManifest(manifest, u.chart.Namespace)
+	manifest, all, err := u.opts.customize(manifest, u.chart.Namespace)
 	if err != nil {
 		return nil, err
 	}
@@ -233,8 +237,9 @@ func (u *upgrade) postRender(ctx context.Context, manifest []byte) ([]byte, erro
 			return nil, err
 		}
 	}
+	keepsSecrets := u.isRollback() || slices.ContainsFunc(dropped, object.mayHaveVolume)
 	for _, o := range dropped {
-		if err := u.protectDropped(ctx, o); err != nil {
+		if err := u.protectDropped(ctx, o, keepsSecrets); err != nil {
 			return nil, err
 		}
 	}
@@ -265,7 +270,7 @@ func (u *upgrade) edit(ctx context.Context, o object) (keep bool, err error) {
 		return editHook(o, u.hasRunPreHooks), nil
 	case kind == kindJob && u.isRollback(): // it has run before, and may be an older migration
 		_, err := u.get(ctx, o, &struct{}{})
-		return err == nil, ignoreAbsent(err)
+		return err == nil, kubeapi.IgnoreAbsent(err)
 	case slices.Contains(u.refused, o.key()):
 		return true, u.keepRefusedFields(ctx, o)
 	}

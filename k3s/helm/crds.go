@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
 const kindCRD = "CustomResourceDefinition.apiextensions.k8s.io"
@@ -19,7 +20,7 @@ func (u *upgrade) isOutdated(ctx context.Context, crd object) (bool, error) {
 		Status struct{ StoredVersions []string }
 	}
 	if _, err := u.get(ctx, crd, &live); err != nil {
-		return false, ignoreAbsent(err)
+		return false, kubeapi.IgnoreAbsent(err)
 	}
 	defined := crdVersions(crd)
 	isLacking := func(version string) bool { return !slices.Contains(defined, version) }
@@ -72,7 +73,7 @@ func (u *upgrade) applyCRDs(ctx context.Context) error {
 // awaitEstablished waits until the API server serves the CRDs, for up to 30 seconds. Helm reports those that are late.
 func (s *session) awaitEstablished(ctx context.Context, paths []string) error {
 	const attempts = 120
-	defer clear(s.resources)
+	s.resolver = kubeapi.Resolver{Client: s.api} // there are new kinds
 	for attempt := 0; len(paths) > 0 && attempt < attempts; {
 		var crd liveObject
 		if err := s.api.GetJSON(ctx, paths[0], &crd); err != nil {

@@ -10,9 +10,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
+
+	"github.com/muster-edge/muster/k3s/drift"
+	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
 // podInputKinds have no status, but no pod starts without them.
@@ -29,10 +30,10 @@ func (o object) count(field string, fallback int) int {
 // compareWithDeclared marks an object that has reached its state in the cluster, but not the one that its manifest
 // declares. To Kubernetes, a Deployment that was scaled to zero is ready.
 func (s *session) compareWithDeclared(ctx context.Context, declared object, live liveObject, state *Object) error {
-	state.NotReady = cmp.Or(state.NotReady, findEdit(declared, live.whole))
+	state.NotReady = cmp.Or(state.NotReady, drift.Find(&declared.Unstructured, &live.whole.Unstructured))
 	switch kind := declared.groupKind(); {
 	case kind == kindService:
-		change := findServiceChange(as[corev1.Service](declared).Spec, as[corev1.Service](live.whole).Spec)
+		change := drift.FindInService(as[corev1.Service](declared).Spec, as[corev1.Service](live.whole).Spec)
 		state.NotReady = cmp.Or(state.NotReady, change)
 	case kind == kindDaemonSet:
 		selector, _, _ := unstructured.NestedMap(declared.Object, "spec", "template", "spec", "nodeSelector")
@@ -55,34 +56,12 @@ func (s *session) compareWithDeclared(ctx context.Context, declared object, live
 // disables one. KEDA scales to zero itself, and owns an autoscaler for the other sizes.
 func (s *session) isAutoscaled(ctx context.Context, workload liveObject) (bool, error) {
 	path := collectionPath("/apis/autoscaling/v1", workload.Metadata.Namespace, "horizontalpodautoscalers")
-	all, err := list[autoscalingv1.HorizontalPodAutoscaler](ctx, s, path, "", wholeObjects)
+	all, err := kubeapi.List[autoscalingv1.HorizontalPodAutoscaler](ctx, s.api, path, "", kubeapi.WholeObjects)
 	return slices.ContainsFunc(all, func(a autoscalingv1.HorizontalPodAutoscaler) bool {
 		target := a.Spec.ScaleTargetRef
 		if target.Kind != workload.whole.GetKind() || target.Name != workload.Metadata.Name {
 			return false
 		}
 		return workload.Spec.Replicas >= int(ptr.Deref(a.Spec.MinReplicas, 1)) || metav1.GetControllerOf(&a) != nil
-	}), ignoreAbsent(err)
-}
-
-// findServiceChange returns what a Service has lost of its manifest, or "". Controllers may add to it.
-func findServiceChange(declared, live corev1.ServiceSpec) string {
-	isPublished := declared.Type == corev1.ServiceTypeNodePort || declared.Type == corev1.ServiceTypeLoadBalancer
-	if isPublished && live.Type != declared.Type {
-		return "its type was changed"
-	}
-	if !labels.SelectorFromValidatedSet(declared.Selector).Matches(labels.Set(live.Selector)) {
-		return "its selector was changed"
-	}
-	for _, want := range declared.Ports {
-		target := cmp.Or(want.TargetPort, intstr.FromInt32(want.Port))
-		isKept := func(p corev1.ServicePort) bool {
-			hasTarget := p.TargetPort == target || target == intstr.FromString("")
-			return p.Port == want.Port && hasTarget && p.NodePort == cmp.Or(want.NodePort, p.NodePort)
-		}
-		if !slices.ContainsFunc(live.Ports, isKept) {
-			return fmt.Sprintf("its port %d was changed", want.Port)
-		}
-	}
-	return ""
+	}), kubeapi.IgnoreAbsent(err)
 }

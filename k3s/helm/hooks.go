@@ -5,6 +5,8 @@ import (
 	"context"
 	"slices"
 	"strings"
+
+	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
 // The annotations of a hook.
@@ -49,9 +51,9 @@ func (s *session) checkHooks(ctx context.Context, r revision) error {
 	for _, hook := range r.hooks {
 		name := hook.GetKind() + " " + hook.GetName()
 		switch hasEnded, failure, err := s.hookState(ctx, hook); {
-		case isAbsent(err) && hook.hasFailed: // its delete policy has removed it
+		case kubeapi.IsAbsent(err) && hook.hasFailed: // its delete policy has removed it
 			return failuref(Definite, "the hook %s failed", name)
-		case isAbsent(err):
+		case kubeapi.IsAbsent(err):
 		case err != nil:
 			return err
 		case failure != "":
@@ -71,7 +73,7 @@ func (s *session) stopHooks(ctx context.Context, r revision) error {
 		if err == nil && !hasEnded {
 			err = s.delete(ctx, hook.object, background)
 		}
-		if ignoreAbsent(err) != nil {
+		if kubeapi.IgnoreAbsent(err) != nil {
 			return err
 		}
 	}

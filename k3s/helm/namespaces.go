@@ -10,6 +10,8 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
 // Charts share Namespaces. Helm lets only one release own an object, and applies the objects of all releases as the
@@ -30,7 +32,7 @@ func bareNamespace(name string) []byte {
 // ensureNamespace creates a Namespace unless it exists. Helm's --create-namespace would overwrite it.
 func (s *session) ensureNamespace(ctx context.Context, name string) error {
 	_, err := s.api.Get(ctx, namespacesPath+"/"+name)
-	if isAbsent(err) {
+	if kubeapi.IsAbsent(err) {
 		_, err = s.api.Do(ctx, http.MethodPost, namespacesPath, bareNamespace(name))
 	}
 	return err
@@ -50,7 +52,7 @@ func (s *session) applyNamespace(ctx context.Context, id ID, o object) error {
 // withdrawFromNamespaces removes the labels and annotations that a release has set on Namespaces other than those among
 // the objects. A failed version's Pod Security label could keep the previous version's pods from starting.
 func (s *session) withdrawFromNamespaces(ctx context.Context, id ID, objects []object) error {
-	all, err := list[metav1.PartialObjectMetadata](ctx, s, namespacesPath, "", onlyMetadata)
+	all, err := kubeapi.List[metav1.PartialObjectMetadata](ctx, s.api, namespacesPath, "", kubeapi.OnlyMetadata)
 	if err != nil {
 		return err
 	}

@@ -82,7 +82,7 @@ func (s *session) keepRefusedFields(ctx context.Context, o object) error {
 	objectPath, err := s.get(ctx, o, &live)
 	spec, hasSpec := o.Object["spec"].(map[string]any)
 	if err != nil || !hasSpec {
-		return ignoreAbsent(err)
+		return kubeapi.IgnoreAbsent(err)
 	}
 	for name, current := range live.Spec {
 		patch, err := json.Marshal(map[string]any{"spec": map[string]any{name: spec[name]}}) // null removes it
@@ -141,7 +141,7 @@ func (u *upgrade) replaceImmutable(ctx context.Context, failure error) error {
 		if slices.Contains(podOwnerKinds, o.groupKind()) {
 			policy = foreground // the old and the new pods must not share a volume
 		}
-		if err := u.delete(ctx, o, policy); ignoreAbsent(err) != nil {
+		if err := u.delete(ctx, o, policy); kubeapi.IgnoreAbsent(err) != nil {
 			return err
 		}
 	}
@@ -157,7 +157,7 @@ func (u *upgrade) canBypass(o object) bool {
 
 // isCreatable reports whether only an existing object of the same name keeps this one from being created.
 func (s *session) isCreatable(ctx context.Context, o object) (bool, error) {
-	objectPath, _, err := s.locate(ctx, o)
+	objectPath, _, err := s.resolver.Locate(ctx, &o.Unstructured)
 	if err != nil {
 		return false, err
 	}
@@ -197,7 +197,7 @@ func (u *upgrade) adopt(ctx context.Context, o object) error {
 	var live metav1.PartialObjectMetadata
 	path, err := u.get(ctx, o, &live)
 	if err != nil {
-		return ignoreAbsent(err)
+		return kubeapi.IgnoreAbsent(err)
 	}
 	owner, isKept := ownerOf(live.ObjectMeta), live.Annotations[resourcePolicy] == keepPolicy
 	if mayAdopt := u.chart.Adopt || isKept; !mayAdopt || owner == u.chart.ID {

@@ -7,6 +7,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
 func newObject(apiVersion, kind, namespace, name string) (o object) {
@@ -45,7 +47,7 @@ func (s *session) observeOwned(
 	for _, namespace := range namespaces {
 		for _, resource := range ownedResources {
 			path := collectionPath(resource.api, namespace, resource.name)
-			candidates, err := list[metav1.PartialObjectMetadata](ctx, s, path, "", onlyMetadata)
+			candidates, err := kubeapi.List[metav1.PartialObjectMetadata](ctx, s.api, path, "", kubeapi.OnlyMetadata)
 			if err != nil {
 				return nil, nil, err
 			}
@@ -60,11 +62,12 @@ func (s *session) observeOwned(
 				}
 				o := newObject(resource.apiVersion, resource.kind, c.Namespace, c.Name)
 				state, counts, err := s.observeDependent(ctx, o, values)
-				if ignoreAbsent(err) != nil {
+				if kubeapi.IgnoreAbsent(err) != nil {
 					return nil, nil, err
 				} else if err != nil || !counts {
 					continue
 				}
+				state.owner = root
 				if pods[root] = append(pods[root], state.Pods...); c.DeletionTimestamp == nil {
 					all = append(all, state)
 				}

@@ -3,9 +3,11 @@ package helm
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -70,6 +72,32 @@ func (p postRenderer) attach(cmd *exec.Cmd) (wait func() error, err error) {
 		}
 		return <-result
 	}, nil
+}
+
+// customize applies [Options.Manifest] and [Options.Edit]. It returns the result, and its objects.
+func (opts Options) customize(manifest []byte, namespace string) (_ []byte, all []object, err error) {
+	var stored []object
+	for _, o := range opts.Manifest {
+		stored = append(stored, object{*o})
+	}
+	manifest, err = editManifest(manifest, namespace, func(o object) (bool, error) {
+		return stored == nil || o.isHook() || o.groupKind() == kindNamespace, nil
+	})
+	manifest, appendErr := appendManifest(manifest, stored)
+	all, parseErr := parseManifest(manifest, namespace)
+	if err := cmp.Or(err, appendErr, parseErr); err != nil || opts.Edit == nil {
+		return manifest, all, err
+	}
+	if err := opts.Edit(exported(all)); err != nil {
+		return nil, nil, err
+	}
+	rest := all
+	manifest, err = editManifest(manifest, namespace, func(o object) (bool, error) {
+		maps.Copy(o.Object, rest[0].Object)
+		rest = rest[1:]
+		return true, nil
+	})
+	return manifest, all, err
 }
 
 // editManifest calls edit for each named object, and omits those that it does not keep. A document whose objects edit

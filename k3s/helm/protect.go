@@ -8,6 +8,8 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
 // The annotation that stops Helm from deleting an object.
@@ -29,11 +31,11 @@ func (s *session) protectData(ctx context.Context, objects []object) error {
 		if !slices.Contains(keptKinds, o.groupKind()) {
 			continue
 		}
-		path, _, err := s.locate(ctx, o)
+		path, _, err := s.resolver.Locate(ctx, &o.Unstructured)
 		if err == nil {
 			err = s.keep(ctx, path)
 		}
-		if ignoreAbsent(err) != nil {
+		if kubeapi.IgnoreAbsent(err) != nil {
 			return err
 		}
 	}
@@ -49,22 +51,30 @@ func (s *session) keep(ctx context.Context, path string) error {
 	return s.patch(ctx, path, fmt.Sprintf(`{"metadata":{"annotations":{%q:%q}}}`, resourcePolicy, keepPolicy))
 }
 
+func (o object) mayHaveVolume() bool {
+	return o.groupKind() == "PersistentVolumeClaim" || o.groupKind() == kindStatefulSet || o.isCustom()
+}
+
 // protectDropped makes sure that no claim goes with an object that Helm is about to delete. A custom resource with
-// claims is kept, because its operator may not use them again for a new one.
-func (s *session) protectDropped(ctx context.Context, o object) error {
-	if o.groupKind() != kindStatefulSet && !o.isCustom() {
+// claims is kept, because its operator may not use them again for a new one. A Secret may have a volume's password.
+func (s *session) protectDropped(ctx context.Context, o object, keepsSecrets bool) error {
+	isKept := keepsSecrets && o.isSecret()
+	if o.groupKind() != kindStatefulSet && !o.isCustom() && !isKept {
 		return nil
 	}
 	var live metav1.PartialObjectMetadata
 	path, err := s.get(ctx, o, &live)
 	if err != nil {
-		return ignoreAbsent(err)
+		return kubeapi.IgnoreAbsent(err)
+	}
+	if isKept {
+		return s.keep(ctx, path)
 	}
 	if !o.isCustom() {
 		return s.releaseClaims(ctx, path, live.ObjectMeta)
 	}
 	claimsPath := collectionPath("/api/v1", live.Namespace, "persistentvolumeclaims")
-	claims, err := list[metav1.PartialObjectMetadata](ctx, s, claimsPath, "", onlyMetadata)
+	claims, err := kubeapi.List[metav1.PartialObjectMetadata](ctx, s.api, claimsPath, "", kubeapi.OnlyMetadata)
 	if err != nil {
 		return err
 	}
@@ -98,7 +108,7 @@ func (s *session) retainVolumes(ctx context.Context, namespace string, objects [
 		Metadata metav1.ObjectMeta
 		Spec     struct{ VolumeName string }
 	}
-	claims, err := list[claim](ctx, s, "/api/v1/namespaces/"+namespace+"/persistentvolumeclaims", "", wholeObjects)
+	claims, err := kubeapi.List[claim](ctx, s.api, "/api/v1/namespaces/"+namespace+"/persistentvolumeclaims", "", kubeapi.WholeObjects)
 	if err != nil {
 		return err
 	}

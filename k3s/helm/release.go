@@ -17,6 +17,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
 // Muster's labels on a release record.
@@ -90,7 +93,7 @@ type history struct {
 
 // histories returns the history of every release whose records match a label selector.
 func (s *session) histories(ctx context.Context, path, selector string) (map[ID]history, error) {
-	records, err := list[record](ctx, s, path, selector, onlyMetadata)
+	records, err := kubeapi.List[record](ctx, s.api, path, selector, kubeapi.OnlyMetadata)
 	if err != nil {
 		return nil, fmt.Errorf("list Helm releases: %w", err)
 	}
@@ -144,6 +147,21 @@ func (c *Client) Releases(ctx context.Context) (map[ID]Release, error) {
 		releases[id] = r
 	}
 	return releases, err
+}
+
+// Objects returns the manifest of a release's last successful revision, without hooks.
+func (c *Client) Objects(ctx context.Context, id ID) ([]*unstructured.Unstructured, error) {
+	s, err := c.open()
+	if err != nil {
+		return nil, err
+	}
+	defer s.api.Close()
+	h, err := s.history(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	base, err := s.revision(ctx, h.base)
+	return exported(base.objects), err
 }
 
 // Invalidate records that a release's objects may differ from its record, so that it matches no chart.

@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
 // Uninstall removes a release, whatever state it is in, and runs no hooks. Claims, CRDs and Namespaces stay. So do
@@ -51,7 +52,7 @@ func (s *session) uninstall(ctx context.Context, id ID) error {
 			return err
 		}
 	}
-	if _, err := s.prune(ctx, id, slices.DeleteFunc(objects, object.isSecret)); err != nil {
+	if _, err := s.prune(ctx, id, objects); err != nil {
 		return err
 	}
 	if err := s.withdrawFromNamespaces(ctx, id, nil); err != nil {
@@ -87,7 +88,7 @@ func (s *session) pruneInOrder(ctx context.Context, owner ID, objects []object) 
 	deadline := time.Now().Add(finalizerTime)
 	for _, o := range objects {
 		var live metav1.PartialObjectMetadata
-		if _, err := s.get(ctx, o, &live); ignoreAbsent(err) != nil {
+		if _, err := s.get(ctx, o, &live); kubeapi.IgnoreAbsent(err) != nil {
 			return false, err
 		} else if err != nil || !isPrunable(owner, o, live.ObjectMeta) {
 			continue
@@ -96,7 +97,7 @@ func (s *session) pruneInOrder(ctx context.Context, owner ID, objects []object) 
 		if err == nil && len(live.Finalizers) > 0 {
 			_, err = s.awaitDeletion(ctx, o, deadline)
 		}
-		if ignoreAbsent(err) != nil {
+		if kubeapi.IgnoreAbsent(err) != nil {
 			return false, err
 		}
 		hasPruned = true
@@ -105,7 +106,7 @@ func (s *session) pruneInOrder(ctx context.Context, owner ID, objects []object) 
 }
 
 func isPrunable(owner ID, o object, live metav1.ObjectMeta) bool {
-	isKept := live.Annotations[resourcePolicy] == keepPolicy || slices.Contains(keptKinds, o.groupKind())
+	isKept := live.Annotations[resourcePolicy] == keepPolicy || slices.Contains(keptKinds, o.groupKind()) || o.isSecret()
 	return !isKept && ownerOf(live) == owner
 }
 
@@ -144,7 +145,7 @@ func (s *session) releaseClaims(ctx context.Context, path string, set metav1.Obj
 // disownClaims keeps Kubernetes from deleting claims together with their owner.
 func (s *session) disownClaims(ctx context.Context, owner metav1.ObjectMeta) error {
 	path := collectionPath("/api/v1", owner.Namespace, "persistentvolumeclaims")
-	claims, err := list[metav1.PartialObjectMetadata](ctx, s, path, "", onlyMetadata)
+	claims, err := kubeapi.List[metav1.PartialObjectMetadata](ctx, s.api, path, "", kubeapi.OnlyMetadata)
 	if err != nil {
 		return err
 	}
@@ -170,7 +171,7 @@ func (s *session) awaitDeletion(ctx context.Context, o object, deadline time.Tim
 	for {
 		var live metav1.PartialObjectMetadata
 		if _, err := s.get(ctx, o, &live); err != nil || live.DeletionTimestamp == nil {
-			return false, ignoreAbsent(err)
+			return false, kubeapi.IgnoreAbsent(err)
 		}
 		if time.Now().After(deadline) {
 			return true, nil

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 	"net/url"
@@ -31,14 +30,14 @@ const pollInterval = 250 * time.Millisecond
 type session struct {
 	*Client
 
-	api       *kubeapi.Client
-	binary    string                          // set by findHelm
-	resources map[string][]metav1.APIResource // by API version
+	api      *kubeapi.Client
+	binary   string // set by findHelm
+	resolver kubeapi.Resolver
 }
 
 func (c *Client) open() (*session, error) {
 	api, err := kubeapi.Open(c.Kubeconfig, requestTimeout)
-	return &session{Client: c, api: api, resources: map[string][]metav1.APIResource{}}, err
+	return &session{Client: c, api: api, resolver: kubeapi.Resolver{Client: api}}, err
 }
 
 func (s *session) findHelm(ctx context.Context) (err error) {
@@ -48,6 +47,13 @@ func (s *session) findHelm(ctx context.Context) (err error) {
 
 // object is a Kubernetes object in a manifest.
 type object struct{ unstructured.Unstructured }
+
+func exported(objects []object) (all []*unstructured.Unstructured) {
+	for _, o := range objects {
+		all = append(all, &o.Unstructured)
+	}
+	return all
+}
 
 // objectKey identifies an object in every version of its API.
 type objectKey struct{ groupKind, namespace, name string }
@@ -117,43 +123,9 @@ func only(objects []object, matches func(object) bool) []object {
 	return slices.DeleteFunc(slices.Clone(objects), func(o object) bool { return !matches(o) })
 }
 
-// errUnknownKind is wrapped if the API server does not serve an object's kind.
-var errUnknownKind = errors.New("the API server does not serve this kind")
-
-// locate returns an object's path, and whether its kind has a status.
-func (s *session) locate(ctx context.Context, o object) (objectPath string, hasStatus bool, err error) {
-	base := "/apis/" + o.GetAPIVersion()
-	if o.GetAPIVersion() == "v1" {
-		base = "/api/v1"
-	}
-	resources, known := s.resources[base]
-	if !known {
-		var list metav1.APIResourceList
-		if err := s.api.GetJSON(ctx, base, &list); err != nil && !isAbsent(err) {
-			return "", false, err
-		}
-		resources, s.resources[base] = list.APIResources, list.APIResources
-	}
-	for _, r := range resources {
-		switch {
-		case r.Kind != o.GetKind():
-		case strings.Contains(r.Name, "/"):
-			hasStatus = hasStatus || path.Base(r.Name) == "status"
-		case r.Namespaced:
-			objectPath = path.Join(base, "namespaces", url.PathEscape(o.GetNamespace()), r.Name, url.PathEscape(o.GetName()))
-		default:
-			objectPath = path.Join(base, r.Name, url.PathEscape(o.GetName()))
-		}
-	}
-	if objectPath == "" {
-		return "", false, fmt.Errorf("%s: %w", o.groupKind(), errUnknownKind)
-	}
-	return objectPath, hasStatus, nil
-}
-
 // get reads an object, and returns its path.
 func (s *session) get(ctx context.Context, o object, into any) (objectPath string, err error) {
-	if objectPath, _, err = s.locate(ctx, o); err != nil {
+	if objectPath, _, err = s.resolver.Locate(ctx, &o.Unstructured); err != nil {
 		return "", err
 	}
 	return objectPath, s.api.GetJSON(ctx, objectPath, into)
@@ -167,48 +139,8 @@ func collectionPath(api, namespace, resource string) string {
 	return path.Join(api, "namespaces", url.PathEscape(namespace), resource)
 }
 
-// isAbsent reports whether an error means that an object does not exist.
-func isAbsent(err error) bool {
-	return errors.Is(err, errUnknownKind) || kubeapi.IsStatus(err, http.StatusNotFound)
-}
-
-func ignoreAbsent(err error) error {
-	if isAbsent(err) {
-		return nil
-	}
-	return err
-}
-
 // patch applies a JSON merge patch to an object, if that exists.
 func (s *session) patch(ctx context.Context, path, patch string) error {
 	_, err := s.api.Do(ctx, http.MethodPatch, path, []byte(patch))
-	return ignoreAbsent(err)
-}
-
-// Media types for [list].
-const (
-	wholeObjects = "application/json"
-	onlyMetadata = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
-)
-
-// list returns the objects of a collection that match a label selector.
-func list[T any](ctx context.Context, s *session, path, selector, accept string) (all []T, err error) {
-	query := url.Values{"labelSelector": {selector}, "limit": {"100"}}
-	for {
-		body, err := s.api.GetAs(ctx, path+"?"+query.Encode(), accept)
-		if err != nil {
-			return nil, err
-		}
-		var page struct {
-			Metadata metav1.ListMeta
-			Items    []T
-		}
-		if err := kubeapi.Decode(body, &page); err != nil {
-			return nil, fmt.Errorf("read %s: %w", path, err)
-		}
-		if all = append(all, page.Items...); page.Metadata.Continue == "" {
-			return all, nil
-		}
-		query.Set("continue", page.Metadata.Continue)
-	}
+	return kubeapi.IgnoreAbsent(err)
 }

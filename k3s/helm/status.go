@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"net/netip"
 	"slices"
 	"strings"
@@ -16,12 +17,17 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/muster-edge/muster/internal/netprobe"
+	"github.com/muster-edge/muster/k3s/drift"
 	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
 // Object is the state of one of a release's objects, or of a workload that one of them owns.
 type Object struct {
 	Kind, Namespace, Name string
+	// Version changes with the spec of the object or its owner, and when it is created again.
+	Version uint32
+	// IsAddon marks what K3s installs for the release.
+	IsAddon bool
 	// NotReady is the reason why the object has not reached its desired state, or "" if it has.
 	NotReady string
 	// HasFailed means that the object will never be ready unless it is changed.
@@ -41,16 +47,16 @@ type Object struct {
 	Addresses []netip.Addr
 	// IsIdle means that it should have no pods, or leads to a workload that should have none.
 	IsIdle bool
+
+	owner types.UID
 }
 
-// Explain returns why the object is not ready, preferably as the state of a pod.
-func (o Object) Explain() string {
-	for _, pod := range o.Pods {
-		if pod.NotReady != "" {
-			return pod.NotReady
-		}
+// UnreadyPod returns the first pod that is not ready, or the zero value.
+func (o Object) UnreadyPod() Pod {
+	if i := slices.IndexFunc(o.Pods, func(p Pod) bool { return p.NotReady != "" }); i >= 0 {
+		return o.Pods[i]
 	}
-	return o.NotReady
+	return Pod{}
 }
 
 // Pod is the state of a pod.
@@ -70,6 +76,9 @@ type Pod struct {
 	Stuck bool
 	// LacksImage means that a container waits for an image that cannot be pulled.
 	LacksImage bool
+	Images     []string
+	// IsFlapping marks a pod that has crashed, and has only just become ready again.
+	IsFlapping bool
 }
 
 const (
@@ -106,7 +115,7 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 	var owners []metav1.ObjectMeta
 	positions := map[types.UID]int{} // of the owners in all
 	for _, o := range base.objects {
-		path, hasStatus, err := s.locate(ctx, o)
+		path, hasStatus, err := s.resolver.Locate(ctx, &o.Unstructured)
 		state := Object{Kind: o.GetKind(), Namespace: o.GetNamespace(), Name: o.GetName()}
 		if err == nil && (hasStatus || o.isCustom()) {
 			var live liveObject
@@ -121,13 +130,13 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 		} else if err == nil && slices.Contains(podInputKinds, o.groupKind()) {
 			var live object
 			if err = s.api.GetJSON(ctx, path, &live); err == nil {
-				state.NotReady = findEdit(o, live)
+				state.NotReady = drift.Find(&o.Unstructured, &live.Unstructured)
 			}
 		}
-		_, isRefused := errors.AsType[*ChartError](s.attribute(ctx, chart, ignoreAbsent(err)))
+		_, isRefused := errors.AsType[*ChartError](s.attribute(ctx, chart, kubeapi.IgnoreAbsent(err)))
 		switch {
-		case isAbsent(err) && o.groupKind() == kindJob: // ttlSecondsAfterFinished
-		case isAbsent(err):
+		case kubeapi.IsAbsent(err) && o.groupKind() == kindJob: // ttlSecondsAfterFinished
+		case kubeapi.IsAbsent(err):
 			state.NotReady = "it does not exist"
 		case isRefused: // for example, the chart's conversion webhook is down
 			state.NotReady = redact(err.Error(), chart.secrets())
@@ -142,6 +151,9 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 	owned, pods, err := s.observeOwned(ctx, owners, chart.secrets())
 	if err != nil {
 		return nil, err
+	}
+	for i, o := range owned {
+		owned[i].Version ^= all[positions[o.owner]].Version
 	}
 	for uid, i := range positions {
 		all[i].OwnedPods = pods[uid]
@@ -169,6 +181,7 @@ func (s *session) observe(ctx context.Context, o object, values string, state *O
 	if reason := live.notReadyReason(); reason != "" {
 		state.NotReady, state.HasFailed = redact(reason, values), live.hasFailed()
 	}
+	state.Version = crc32.ChecksumIEEE(fmt.Append(nil, live.Metadata.UID, live.whole.Object["spec"]))
 	state.Ports = live.ports()
 	for _, ingress := range live.Status.LoadBalancer.Ingress {
 		address, _ := netip.ParseAddr(ingress.IP) // a host name is no node's address either
@@ -186,7 +199,7 @@ func (s *session) observe(ctx context.Context, o object, values string, state *O
 			return live, err
 		}
 		path := collectionPath("/api/v1", state.Namespace, "pods")
-		pods, err = list[liveObject](ctx, s, path, selector.String(), wholeObjects)
+		pods, err = kubeapi.List[liveObject](ctx, s.api, path, selector.String(), kubeapi.WholeObjects)
 		if err != nil {
 			return live, err
 		}
@@ -209,17 +222,18 @@ func (c *Client) DeletePod(ctx context.Context, pod Pod) error {
 		return err
 	}
 	defer s.api.Close()
-	return ignoreAbsent(s.api.Delete(ctx, "/api/v1/namespaces/"+pod.Namespace+"/pods/"+pod.Name, pod.UID))
+	return kubeapi.IgnoreAbsent(s.api.Delete(ctx, "/api/v1/namespaces/"+pod.Namespace+"/pods/"+pod.Name, pod.UID))
 }
 
 // liveObject has the fields of all kinds that Muster reads, so that one type serves custom resources too.
 type liveObject struct {
 	Metadata metav1.ObjectMeta
 	Spec     struct {
-		Replicas       int
-		Selector       *metav1.LabelSelector
-		NodeName, Type string
-		Template       struct {
+		Replicas                   int
+		Selector                   *metav1.LabelSelector
+		NodeName, Type             string
+		Containers, InitContainers []struct{ Image string }
+		Template                   struct {
 			Spec struct {
 				NodeSelector map[string]string
 				Containers   []struct{ Ports []corev1.ContainerPort }
@@ -316,6 +330,10 @@ func (o liveObject) pod(values string) Pod {
 			waiting, p.LacksImage = reason+" (image "+c.Image+")", strings.Contains(reason, "Image")
 		}
 	}
+	for _, c := range slices.Concat(o.Spec.InitContainers, o.Spec.Containers) {
+		p.Images = append(p.Images, c.Image)
+	}
+	p.IsFlapping = p.LastExit != "" && time.Since(o.readinessChanged()) < podStartTime
 	if o.condition("Ready", "True") == "" {
 		reason := cmp.Or(o.condition("PodScheduled", "False"), waiting, o.condition("Ready", "False"), "it is starting")
 		p.NotReady = redact(reason, values)

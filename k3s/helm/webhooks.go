@@ -26,7 +26,7 @@ func (s *session) pruneWebhooks(ctx context.Context, owner ID, objects []object)
 	var services []ID
 	for _, o := range only(objects, func(o object) bool { return o.groupKind() == kindService }) {
 		var live metav1.PartialObjectMetadata
-		if _, err := s.get(ctx, o, &live); ignoreAbsent(err) != nil {
+		if _, err := s.get(ctx, o, &live); kubeapi.IgnoreAbsent(err) != nil {
 			return false, err
 		} else if err != nil || isPrunable(owner, o, live.ObjectMeta) {
 			services = append(services, ID{o.GetNamespace(), o.GetName()})
@@ -43,7 +43,7 @@ func (s *session) pruneWebhooks(ctx context.Context, owner ID, objects []object)
 	hasOtherServer := func(w webhook) bool { return !slices.Contains(services, w.ClientConfig.Service) }
 	for _, resource := range []string{"validatingwebhookconfigurations", "mutatingwebhookconfigurations"} {
 		path := "/apis/" + admissionGroup + "/v1/" + resource
-		all, err := list[configuration](ctx, s, path, "", wholeObjects)
+		all, err := kubeapi.List[configuration](ctx, s.api, path, "", kubeapi.WholeObjects)
 		if err != nil {
 			return false, err
 		}
@@ -52,7 +52,7 @@ func (s *session) pruneWebhooks(ctx context.Context, owner ID, objects []object)
 			if !isDead || ownerOf(c.Metadata) != (ID{}) {
 				continue
 			}
-			if err := s.api.Delete(ctx, path+"/"+c.Metadata.Name, string(c.Metadata.UID)); ignoreAbsent(err) != nil {
+			if err := s.api.Delete(ctx, path+"/"+c.Metadata.Name, string(c.Metadata.UID)); kubeapi.IgnoreAbsent(err) != nil {
 				return false, err
 			}
 			hasPruned = true

@@ -29,6 +29,11 @@ func (s *Snapshot) IsConfigurationApplied() bool {
 	return taken
 }
 
+// IsConfigurationPending reports whether live members have yet to apply the target revision, or have rejected it.
+func (s *Snapshot) IsConfigurationPending() bool {
+	return s.Configuration.LastGood != s.Configuration.Target && !s.IsConfigurationApplied() && !s.IsConfigurationOverridden()
+}
+
 // IsConfigurationOverridden reports whether every live member has a configuration of its own, and there is at least one.
 func (s *Snapshot) IsConfigurationOverridden() (overridden bool) {
 	for _, m := range s.State.ActiveMembers() {

@@ -25,6 +25,7 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 		Configuration: s.Configuration.TargetRevision().ID(), ConfigurationCanary: string(s.Configuration.Canary),
 		ConfigurationNow: s.Configuration.Now, Window: s.Settings.Window, DrainTimeout: s.Settings.DrainTimeout,
 		Release: s.Settings.Release, ReleaseSerial: s.Settings.ReleaseSerial, ReleaseFailure: s.Settings.ReleaseFailure,
+		Values: s.Settings.Values, ConfigurationPending: s.IsConfigurationPending(),
 		WithoutKubernetes: !s.State.Policy.Kubernetes,
 	}
 	if s.IsCoordinator() {
@@ -125,10 +126,10 @@ func (s *Snapshot) CommitRollout(ctx context.Context, l Proposer, plan ...rollou
 	return Commit(ctx, l, roles.KeyRollout, record, same)
 }
 
-// isDisruptive reports whether a decision allows a node or its K3s to restart.
+// isDisruptive reports whether a decision allows a node, its K3s or the application to restart.
 func isDisruptive(d rollout.Decision) bool {
 	switch d.(type) {
-	case rollout.GrantLease, rollout.BeginRestart:
+	case rollout.GrantLease, rollout.BeginRestart, rollout.BeginTrial:
 		return true
 	}
 	return false

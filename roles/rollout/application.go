@@ -1,7 +1,7 @@
 package rollout
 
 import (
-	"cmp"
+	"fmt"
 	"slices"
 
 	"github.com/muster-edge/muster/api/condition"
@@ -21,6 +21,8 @@ type Application struct {
 	Platforms []string `json:"platforms,omitempty"`
 	// NoRollback means that no earlier application may be installed automatically once this one has been tried.
 	NoRollback bool `json:"no_rollback,omitempty"`
+	// Values is the ID of the site's values for it, or "" if there are none. It is not set in a [Target].
+	Values string `json:"values,omitempty"`
 }
 
 // IsZero reports whether there is no application.
@@ -48,7 +50,7 @@ const (
 	ModeNone ApplicationMode = ""
 	// ModeInstalled keeps the good application installed, for example after a restore of the datastore. It has no verdict.
 	ModeInstalled ApplicationMode = "installed"
-	// ModeTrial installs a new application with its hooks, and assesses it.
+	// ModeTrial installs a new pair with its hooks, and assesses it.
 	ModeTrial ApplicationMode = "trial"
 	// ModeRollback installs the good application again without hooks, and waits until it is ready.
 	ModeRollback ApplicationMode = "rollback"
@@ -61,7 +63,7 @@ type ApplicationState struct {
 	Mode ApplicationMode `json:"mode,omitempty"`
 	// Attempt increases with every trial and every rollback. It fences verdicts: one on an earlier attempt has no effect.
 	Attempt uint64 `json:"attempt,omitempty"`
-	// Good is the last application that passed its trial. Previous is the one before it, which [Undo] returns to.
+	// Good is the last pair that passed its trial. Previous is the last one with another bundle, which [Undo] returns to.
 	Good     Application `json:"good,omitzero"`
 	Previous Application `json:"previous,omitzero"`
 	// GoodAttempt and PreviousAttempt are the attempts in which they passed. What later attempts installed has not passed.
@@ -80,6 +82,15 @@ type ApplicationState struct {
 	RollbackProblem condition.Condition `json:"rollback_problem,omitzero"`
 	// Irreversible means that an application with NoRollback has been tried since Good passed.
 	Irreversible bool `json:"irreversible,omitempty"`
+	// Baseline is recorded before a trial first changes Good. It also applies to the rollback.
+	Baseline Baseline `json:"baseline,omitzero"`
+}
+
+// Baseline holds what did not work before a trial.
+type Baseline struct {
+	IsRecorded bool `json:"recorded,omitempty"`
+	// Broken are the reconciler's keys for at most maxBaseline objects.
+	Broken []uint32 `json:"broken,omitempty"`
 }
 
 // DesiredApplication is the application reconciler's work.
@@ -128,23 +139,28 @@ func (s State) KeptApplications() (kept []Application) {
 func (s State) HasFailedApplication() bool {
 	a := s.Application
 	hasRecovered := a.Mode == ModeInstalled && a.RollbackProblem.IsZero()
-	return !a.Failed.IsZero() && (!hasRecovered || a.Failed.Digest == s.Target.Application.Digest)
+	return !a.Failed.IsZero() && (!hasRecovered || s.isFailedWanted())
 }
 
-// HasFailedFirstApplication reports whether the rollout has halted because of its application, in a site that has never
-// had a good one. Another attempt then puts nothing at risk.
-func (s State) HasFailedFirstApplication() bool {
-	hasFailed := s.HaltReason.Has(condition.ApplicationRejected) || s.HaltReason.Has(condition.ChartInvalid)
-	return hasFailed && s.Application.Good.IsZero() && !s.Undo
+// isFailedWanted reports whether the site has not been given another pair than the one that failed.
+func (s State) isFailedWanted() bool {
+	failed := s.Application.Failed.Pair()
+	return failed == s.WantedApplication().Pair() || failed == Pair{s.Target.Application.Digest, s.Pair.Values}
+}
+
+// current returns the application that is installed, or is being installed.
+func (a ApplicationState) current() Application {
+	switch a.Mode {
+	case ModeFailed:
+		return a.Failed
+	case ModeTrial:
+		return a.Trial
+	}
+	return a.Good
 }
 
 // Version returns the version of the application that is installed, or is being installed.
-func (a ApplicationState) Version() string {
-	if a.Mode == ModeFailed {
-		return a.Failed.Version
-	}
-	return cmp.Or(a.Trial.Version, a.Good.Version)
-}
+func (a ApplicationState) Version() string { return a.current().Version }
 
 // Outcome describes a trial or rollback in progress, or what became of a failed trial. It is empty otherwise.
 func (a ApplicationState) Outcome() condition.List {
@@ -157,6 +173,8 @@ func (a ApplicationState) Outcome() condition.List {
 		return condition.ApplicationRollingBack.New("version", a.Good.Version).List()
 	case a.Mode == ModeFailed:
 		return condition.ApplicationCannotRollBack.New("version", a.Failed.Version).List()
+	case a.Failed.Digest == a.Good.Digest && a.Failed.Values != a.Good.Values:
+		return condition.ValuesRejected.New("version", a.Good.Version).List()
 	case !a.Failed.IsZero():
 		return condition.ApplicationRolledBack.New("version", a.Good.Version).List()
 	}
@@ -182,7 +200,7 @@ func (s State) applicationUndoBlocker() condition.Condition {
 
 // Decisions about the application. Only the coordinator may commit them.
 type (
-	// BeginTrial puts the target's application on trial, in place of any other. The planner issues it, see [Next].
+	// BeginTrial puts a pair on trial, in place of any other. The planner issues it, see [Next].
 	BeginTrial struct{ Application Application }
 	// PassApplication is the reconciler's verdict that a trial has passed, or that a rollback is complete.
 	// After a trial, Retained replaces that of the [ApplicationState].
@@ -199,16 +217,25 @@ type (
 	}
 	// RecoverApplication records that the good application works again after a failed rollback.
 	RecoverApplication struct{ Desired DesiredApplication }
-	// RetryApplication ends a halt for which [State.HasFailedFirstApplication] holds. Unlike [Resume], it keeps a pause.
-	RetryApplication struct{}
+	// RecordBaseline records the [Baseline] of a trial.
+	RecordBaseline struct {
+		Desired DesiredApplication
+		Broken  []uint32
+	}
 )
 
 func (d BeginTrial) apply(s *State) {
 	a := s.Application
+	isNewBundle := d.Application.Digest != a.Good.Digest
+	s.Reapply = false
 	s.Application = ApplicationState{
 		Mode: ModeTrial, Attempt: a.Attempt + 1, Good: a.Good, Previous: a.Previous, Trial: d.Application,
 		GoodAttempt: a.GoodAttempt, PreviousAttempt: a.PreviousAttempt, Retained: a.Retained,
-		Irreversible: a.Irreversible || d.Application.NoRollback,
+		Irreversible: a.Irreversible || (isNewBundle && d.Application.NoRollback),
+		RolledBack:   !isNewBundle && (a.RolledBack || a.Mode != ModeInstalled),
+	}
+	if a.Mode != ModeInstalled { // what an unfinished attempt has broken is no excuse
+		s.Application.Baseline = Baseline{IsRecorded: a.Baseline.IsRecorded || a.Good.IsZero(), Broken: a.Baseline.Broken}
 	}
 }
 
@@ -221,7 +248,7 @@ func (d PassApplication) apply(s *State) {
 	case a.Mode == ModeTrial:
 		next := ApplicationState{
 			Mode: ModeInstalled, Attempt: a.Attempt, Good: a.Trial, GoodAttempt: a.Attempt,
-			Retained: d.Retained[:min(len(d.Retained), maxRetained)],
+			Retained: d.Retained[:min(len(d.Retained), maxRetained)], RolledBack: a.RolledBack,
 		}
 		switch {
 		case a.Irreversible:
@@ -245,10 +272,11 @@ func (d FailApplication) apply(s *State) {
 		if a.canRollBack() {
 			a.beginRollback()
 		}
-		if a.Failed.Digest == s.Target.Application.Digest {
+		if s.isFailedWanted() {
 			failed := condition.ApplicationRejected.New("version", a.Failed.Version)
 			Halt{Reason: append(failed.List(), reason.List()...)}.apply(s)
-			s.Undo = s.Undo || (s.Target.UndoOnFailure && a.Mode == ModeRollback)
+			leavesBundle := a.Mode == ModeRollback && a.Failed.Digest != a.Good.Digest
+			s.Undo = s.Undo || (s.Target.UndoOnFailure && leavesBundle)
 		}
 	}
 }
@@ -259,9 +287,9 @@ func (d RecoverApplication) apply(s *State) {
 	}
 }
 
-func (RetryApplication) apply(s *State) {
-	if s.HasFailedFirstApplication() {
-		s.HaltReason, s.HaltedBy = nil, ""
+func (d RecordBaseline) apply(s *State) {
+	if a := &s.Application; a.Attempt == d.Desired.Attempt {
+		a.Baseline = Baseline{IsRecorded: true, Broken: d.Broken[:min(len(d.Broken), maxBaseline)]}
 	}
 }
 
@@ -313,6 +341,9 @@ func (d RecoverApplication) Describe(func(string) string) string {
 }
 
 // Describe implements [Decision].
-func (RetryApplication) Describe(func(string) string) string {
-	return "trying the application again, because its values have changed"
+func (d RecordBaseline) Describe(func(string) string) string {
+	if len(d.Broken) == 0 {
+		return "the application was healthy before " + d.Desired.Version + " was applied"
+	}
+	return fmt.Sprintf("%d of the application's objects did not work before %s was applied", len(d.Broken), d.Desired.Version)
 }

@@ -7,13 +7,19 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// needsTrial reports whether the target's application has yet to be put on trial.
+// needsTrial reports whether the wanted pair has yet to be put on trial.
 func (s *Input) needsTrial() bool {
-	wanted := s.State.Target.Application
-	if wanted.IsZero() || s.State.Undo || s.WithoutKubernetes {
+	wanted := s.State.WantedApplication()
+	if wanted.IsZero() || s.WithoutKubernetes {
 		return false
 	}
-	return s.State.DesiredApplication().Digest != wanted.Digest
+	return s.State.DesiredApplication().Pair() != wanted.Pair() || s.State.Reapply
+}
+
+// isTrialHalted reports whether a halt applies to the wanted pair. That of an OS image does not hold up new values.
+func (s *Input) isTrialHalted() bool {
+	hasFailed := !s.State.Application.Failed.IsZero() && s.State.isFailedWanted()
+	return s.State.IsHalted() && (s.State.bringsApplication() || hasFailed)
 }
 
 // lacksApplication reports whether an online machine has yet to stage the target's application.
@@ -35,12 +41,13 @@ func (s *Input) awaitsApplication(m *Machine) bool {
 	return s.lacksApplication(m) && (m.Master || !isExempt)
 }
 
-// planTrial begins the trial of the target's application. It comes last, because it may need the new OS.
+// planTrial begins the trial of the wanted pair. It comes last, because it may need the new OS.
 func (p *planner) planTrial() {
 	_, paused := p.activeHold("")
-	isRunning := p.State.Staged && !paused && !p.State.IsHalted()
-	if isRunning && p.needsTrial() && p.trialBlocker() == nil {
-		p.decide(BeginTrial{p.State.Target.Application})
+	isStaged := p.State.Staged || !p.State.bringsApplication()
+	isRunning := isStaged && !paused && !p.isTrialHalted()
+	if isDue := p.IsPaired() && p.needsTrial(); isDue && isRunning && p.trialBlocker() == nil {
+		p.decide(BeginTrial{p.State.WantedApplication()})
 	}
 }
 
@@ -64,6 +71,7 @@ func (s *Input) trialBlocker() condition.List {
 	for _, m := range s.Machines {
 		isFetchingOS := m.Problem.IsZero() && (m.Master || s.timeInStep(m) < stagingTimeout)
 		switch step, _ := s.step(m); {
+		case !s.State.bringsApplication(): // only the values are new
 		case s.awaitsApplication(m):
 			return s.notStaged(m)
 		case step == Waiting, step == Staging && isFetchingOS:
@@ -76,6 +84,9 @@ func (s *Input) trialBlocker() condition.List {
 	}
 	if isQuarantined && !isProven {
 		return condition.ApplicationLacksOS.New("version", target.Application.Version).List()
+	}
+	if s.State.WantedApplication().Pair() == s.State.DesiredApplication().Pair() {
+		return nil // a repair
 	}
 	if s.isFirstApplication() {
 		return nil

@@ -22,6 +22,7 @@ const (
 	MaxKeptApplications = 4 + maxRetained
 
 	maxRetained   = 3
+	maxBaseline   = 32
 	maxLeases     = 100 // of workers
 	maxHistory    = 10
 	maxFailures   = 8

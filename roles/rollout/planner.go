@@ -28,6 +28,7 @@ const (
 func Next(s Input) []Decision {
 	p := &planner{Input: s}
 	p.collectGarbage()
+	p.planValues()
 	// A decision can invalidate an earlier lease: a rollback stops the machines that have not begun. So iterate to a
 	// fixed point.
 	for range maxPasses {

@@ -44,15 +44,6 @@ func (s Input) SkipRelease() Decision {
 	return ObserveOrigin{Origin: OriginCloudConfig, Revision: s.releaseRevision()}
 }
 
-// AwaitsRelease reports whether the configuration's release may bring an application whose trial has not begun. New
-// values wait for that, because they may suit only the new charts.
-func (s Input) AwaitsRelease() bool {
-	if s.IsReleaseDue() {
-		return s.ReleaseFailure.IsZero()
-	}
-	return s.Release != "" && s.isStartingBundle()
-}
-
 // ReleaseStatus returns the state of the configuration's release, which must be set, and the conditions that explain it.
 func (s Input) ReleaseStatus() (ReleaseState, condition.List) {
 	switch {

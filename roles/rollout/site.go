@@ -33,6 +33,10 @@ type Input struct {
 	ReleaseFailure condition.Condition
 	// ReleaseSerial changes with Release. It tells a return to an earlier reference from no change.
 	ReleaseSerial uint64
+	// Values is the ID of the application's values in the same configuration, or empty.
+	Values string
+	// ConfigurationPending means that the nodes have yet to apply that configuration.
+	ConfigurationPending bool
 	// WithoutKubernetes means that the site runs no Kubernetes, so an application is only staged.
 	WithoutKubernetes bool
 	// ApplicationProgress is what the application reconciler is doing or waiting for. It is for display only.

@@ -79,7 +79,8 @@ func (s *Input) windowBlocker() condition.Condition {
 // targetWindowBlocker returns a condition while the rollout waits for the window. A rollback does not, because it repairs
 // the site.
 func (s *Input) targetWindowBlocker() condition.Condition {
-	isUrgent := s.State.Target.Now || (s.ConfigurationNow && s.State.isFrom(OriginCloudConfig))
+	isConfigured := s.State.isFrom(OriginCloudConfig) || s.Values != s.State.Application.Good.Values
+	isUrgent := s.State.Target.Now || (s.ConfigurationNow && isConfigured)
 	if isUrgent || s.State.Undo {
 		return condition.Condition{}
 	}

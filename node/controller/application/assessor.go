@@ -27,9 +27,9 @@ type observation struct {
 }
 
 type chartState struct {
-	name        string
-	fingerprint helm.Fingerprint
-	objects     []helm.Object
+	name    string
+	id      helm.ID
+	objects []helm.Object
 	// timeout replaces the deadline unless it is zero.
 	timeout time.Duration
 }

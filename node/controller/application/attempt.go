@@ -15,6 +15,7 @@ import (
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
+	"github.com/muster-edge/muster/upgrade/bundle"
 )
 
 const (
@@ -41,32 +42,26 @@ type goal struct {
 	// mode and number are those of the rollout's attempt.
 	mode   rollout.ApplicationMode
 	number uint64
-	// revision is the ID of the configuration whose values are on trial, or "".
-	revision string
 }
 
 // isTrial reports whether the application or its values are new.
-func (g goal) isTrial() bool { return g.mode == rollout.ModeTrial || g.revision != "" }
+func (g goal) isTrial() bool { return g.mode == rollout.ModeTrial }
 
-// isMonitoring reports whether the application and its values have passed their trials, so that no verdict is due.
-func (g goal) isMonitoring() bool { return g.mode == rollout.ModeInstalled && g.revision == "" }
+// isMonitoring reports whether the application and its values have been accepted, so that no verdict is due.
+func (g goal) isMonitoring() bool { return g.mode == rollout.ModeInstalled }
 
 // cause marks the releases that were changed for this goal, for any later coordinator.
-func (g goal) cause() string {
-	if g.revision != "" {
-		return "configuration-" + g.revision
-	}
-	return fmt.Sprint("attempt-", g.number)
-}
+func (g goal) cause() string { return fmt.Sprint("attempt-", g.number) }
 
 // attempt is the progress towards a goal.
 type attempt struct {
-	goal      goal
-	began     time.Time
-	deadline  time.Duration // the site's
-	charts    []chart
-	uninstall []string // as in the bundle
-	values    config.ChartValues
+	goal     goal
+	began    time.Time
+	deadline time.Duration // the site's
+	charts   []chart
+	app      *bundle.Application
+	// sensitive are the values that no message may quote.
+	sensitive []string
 	// leftOver are the releases that were not among the charts at the last step.
 	leftOver []helm.ID
 	assessor assessor
@@ -78,6 +73,13 @@ type attempt struct {
 	isChecked bool // the charts render
 	isSettled bool // the application has been ready since Helm last ran
 	failures  map[helm.ID]failure
+	// repaired is how many of the charts have been repaired since Helm last ran.
+	repaired        int
+	repairFailure   failure
+	disksCheckedAt  time.Time
+	hasSeenFullDisk bool
+	// brokenFor is how long the baseline has been observed.
+	brokenFor time.Duration
 	// readyFor is how long the charts before the next one have been ready.
 	readyFor time.Duration
 
@@ -138,10 +140,13 @@ func (f failure) isFinal(deadline time.Duration, isNodeUnavailable bool) bool {
 	return f.count >= maxHelmFailures || f.spent >= deadline
 }
 
-func (c *Controller) newAttempt(s *site.Snapshot, g goal) attempt {
-	a := attempt{goal: g, began: time.Now(), deadline: c.Deadline, failures: map[helm.ID]failure{}}
+func (c *Controller) newAttempt(s *site.Snapshot, g goal, app *bundle.Application, values config.ChartValues) attempt {
+	a := attempt{
+		goal: g, began: time.Now(), deadline: c.Deadline, failures: map[helm.ID]failure{},
+		app: app, charts: c.charts(app, values), sensitive: c.allValues(s), unusedValues: unusedValues(app, values),
+	}
 	a.assessor.version, a.assessor.deadline = s.RolloutState.DesiredApplication().Version, c.Deadline
-	a.assessor.mustEnd = g.mode == rollout.ModeRollback && !g.isTrial()
+	a.assessor.mustEnd = g.mode == rollout.ModeRollback
 	if target := s.RolloutState.Target; g.isTrial() {
 		if target.Digest == "" { // the rollout was stopped
 			target = rollout.NewTarget(rollout.Image{})
@@ -160,13 +165,18 @@ func (c *Controller) step(ctx context.Context, s *site.Snapshot) (condition.List
 	if err != nil {
 		return nil, err
 	}
-	if lacksValues(s, a.charts, releases) {
-		return condition.ValuesLost.New().List(), nil
+	if a.goal.isTrial() && !state.Baseline.IsRecorded {
+		return nil, c.recordBaseline(ctx, s)
+	}
+	if a.goal.isTrial() && time.Since(a.disksCheckedAt) >= diskCheckInterval {
+		if _, err := c.findFullDisk(ctx, s); err != nil {
+			return nil, err
+		}
 	}
 	matches := func(chart chart) bool { return releases[chart.ID].Matches(chart.Chart) }
 	// Removals come first, because a failed version's webhook may refuse the other changes.
 	changes := a.removals(state, releases)
-	for _, orphan := range c.changedOrphans(state, releases) {
+	for _, orphan := range c.changedOrphans(s, releases) {
 		if !matches(orphan) && !hasChart(changes, orphan.ID) {
 			changes = append(changes, orphan)
 		}
@@ -183,32 +193,59 @@ func (c *Controller) step(ctx context.Context, s *site.Snapshot) (condition.List
 	if !a.goal.isTrial() && len(changes) > 0 {
 		return c.awaitRetry(ctx, s, changes)
 	}
-	if next := slices.IndexFunc(a.charts, func(chart chart) bool { return !matches(chart) }); next >= 0 {
+	next := slices.IndexFunc(a.charts, func(chart chart) bool { return !matches(chart) })
+	if next < 0 {
+		next = len(a.charts)
+	}
+	if !a.goal.isMonitoring() && a.repaired < next {
+		if conditions, err := c.repair(ctx, s, next); a.repaired < next {
+			return conditions, err
+		}
+	}
+	if next < len(a.charts) {
 		return c.advanceTrial(ctx, s, releases, next)
 	}
+	return c.assess(ctx, s, releases)
+}
+
+// repair makes the cluster match the first n charts, which are installed. A later chart may need them.
+func (c *Controller) repair(ctx context.Context, s *site.Snapshot, n int) (condition.List, error) {
+	a, start := &c.attempt, time.Now()
+	if err := c.Quorum.Sync(ctx); err != nil || !c.isWanted(a.goal) {
+		return nil, err
+	}
+	err := c.whileWanted(ctx, a.goal, func(ctx context.Context) error { return c.Helm.Repair(ctx, helmCharts(a.charts[:n])) })
+	switch refused, isRefused := errors.AsType[*helm.ChartError](err); {
+	case errors.Is(err, errUnwanted):
+		return nil, nil
+	case isRefused:
+		if a.repairFailure = a.repairFailure.add(refused, start, a.deadline); a.repairFailure.isFinal(a.deadline, false) {
+			return c.conclude(ctx, s, failed, a.repairFailure.reason)
+		}
+		return a.repairFailure.reason.List(), nil
+	case err != nil:
+		return nil, fmt.Errorf("restore the application's objects: %w", err)
+	}
+	a.repaired = n
+	return nil, nil
+}
+
+// assess observes an application whose charts are all installed.
+func (c *Controller) assess(ctx context.Context, s *site.Snapshot, releases map[helm.ID]helm.Release) (condition.List, error) {
+	a := &c.attempt
 	o, err := c.observe(ctx, s, a.charts)
 	if err != nil {
 		return nil, err
 	}
 	a.leftOver = a.others(releases)
-	notes := append(a.orphans().List(), a.unusedValues.List()...)
+	notes := slices.Concat(a.orphans().List(), a.unusedValues.List(), missingImages(a.app, o).List())
 	c.recordHealth(s, o)
 	if a.goal.isMonitoring() {
 		return notes, c.monitor(ctx, s, o)
 	}
-	if a.goal.isTrial() {
-		o = c.probePorts(ctx, s, c.baseline.exclude(o))
-	}
-	result, reason := a.assessor.assess(o)
-	return append(reason.List(), notes...), c.conclude(ctx, s, result, reason)
-}
-
-// lacksValues reports whether the releases were made with values from another master's file, which this one lacks. A
-// worker that joined with only the token may have been promoted, in a site that has no site-wide configuration.
-func lacksValues(s *site.Snapshot, charts []chart, releases map[helm.ID]helm.Release) bool {
-	hasOwn := slices.ContainsFunc(charts, func(c chart) bool { return c.Values != "" })
-	hadSome := slices.ContainsFunc(charts, func(c chart) bool { return releases[c.ID].Fingerprint.Values != "" })
-	return s.Configuration.Target == "" && hadSome && !hasOwn
+	result, reason := a.assessor.assess(c.probePorts(ctx, s, c.withoutBaseline(s, o, releases)))
+	conditions, err := c.conclude(ctx, s, result, reason)
+	return append(conditions, notes...), err
 }
 
 // advanceTrial applies the chart at index next, once the charts that the trial has changed before it are ready.
@@ -223,7 +260,7 @@ func (c *Controller) advanceTrial(
 		if reason, err := c.check(ctx, a.charts); err != nil {
 			return nil, err
 		} else if !reason.IsZero() {
-			return reason.List(), c.conclude(ctx, s, failed, reason)
+			return c.conclude(ctx, s, failed, reason)
 		}
 		a.isChecked = true
 	}
@@ -233,10 +270,11 @@ func (c *Controller) advanceTrial(
 	if err != nil {
 		return nil, err
 	}
+	o = c.withoutBaseline(s, o, releases)
 	if slices.ContainsFunc(o.charts, func(chart chartState) bool { return !chart.isReady() }) {
 		a.readyFor = 0
 		result, reason := a.assessor.assess(o)
-		return reason.List(), c.conclude(ctx, s, result, reason)
+		return c.conclude(ctx, s, result, reason)
 	}
 	a.readyFor += o.elapsed
 	if reason := o.findUnconfirmed(); !reason.IsZero() && a.readyFor < operatorTime {
@@ -244,7 +282,7 @@ func (c *Controller) advanceTrial(
 	}
 	chart := a.charts[next]
 	if f := a.failures[chart.ID]; f.isFinal(chart.deadline, len(o.unavailable) > 0) {
-		return f.reason.List(), c.conclude(ctx, s, failed, f.reason)
+		return c.conclude(ctx, s, failed, f.reason)
 	} else if time.Now().Before(f.retryAt) {
 		return f.reason.List(), nil
 	}
@@ -266,7 +304,7 @@ func (c *Controller) awaitRetry(ctx context.Context, s *site.Snapshot, changes [
 	if slices.ContainsFunc(changes, mayStillWork) {
 		return reason.List(), nil
 	}
-	return reason.List(), c.conclude(ctx, s, failed, reason)
+	return c.conclude(ctx, s, failed, reason)
 }
 
 // apply applies or uninstalls one chart. It first returns once without doing so, so that the status shows the run.
@@ -290,7 +328,7 @@ func (c *Controller) apply(ctx context.Context, s *site.Snapshot, chart chart) (
 	} else {
 		c.Log.Info("applying a chart", "release", chart.ID.String(), "version", a.assessor.version)
 	}
-	chart.Sensitive = c.allValues(ctx, s)
+	chart.Sensitive = a.sensitive
 	if !a.goal.isMonitoring() {
 		c.Evidence.Discard() // it is about another version
 		c.record(health.Result{})
@@ -303,6 +341,7 @@ func (c *Controller) apply(ctx context.Context, s *site.Snapshot, chart chart) (
 		return c.Helm.Apply(ctx, chart.Chart, a.options(s.RolloutState.Application, chart))
 	})
 	a.isSettled, a.lastObserved = false, time.Time{}
+	a.repaired = 0
 	if refused, ok := errors.AsType[*helm.ChartError](err); ok {
 		a.failures[chart.ID] = a.failures[chart.ID].add(refused, start, chart.deadline)
 		return a.failures[chart.ID].reason.List(), nil
@@ -326,7 +365,7 @@ func (a *attempt) options(state rollout.ApplicationState, chart chart) helm.Opti
 		opts.Restore, opts.KeepCRDs = true, true
 	case state.Mode == rollout.ModeTrial:
 		opts.Trial = state.Attempt
-	case state.Mode == rollout.ModeRollback, !a.goal.isTrial():
+	default:
 		opts.Restore = true
 	}
 	return opts
@@ -359,8 +398,7 @@ func (c *Controller) isWanted(g goal) bool {
 	if err != nil {
 		return false
 	}
-	sameValues := g.revision == "" || g.revision == s.Configuration.TargetRevision().ID()
-	return s.LeaderSince.Equal(g.term) && s.RolloutState.Application.Attempt == g.number && sameValues
+	return s.LeaderSince.Equal(g.term) && s.RolloutState.Application.Attempt == g.number
 }
 
 // observe returns the state of the charts' objects. Until the application has settled, it also deletes the pods that
@@ -372,9 +410,8 @@ func (c *Controller) observe(ctx context.Context, s *site.Snapshot, charts []cha
 			o.unavailable[m.Name] = m.ID
 		}
 	}
-	sensitive := c.allValues(ctx, s)
 	for _, chart := range charts {
-		chart.Sensitive = sensitive
+		chart.Sensitive = c.attempt.sensitive
 		objects, err := c.Helm.Observe(ctx, chart.Chart)
 		if err == nil && !c.attempt.isSettled {
 			err = c.deleteStuckPods(ctx, objects, o.unavailable)
@@ -384,7 +421,7 @@ func (c *Controller) observe(ctx context.Context, s *site.Snapshot, charts []cha
 		}
 		distrustStalePods(s, objects)
 		o.charts = append(o.charts, chartState{
-			name: chart.Name, fingerprint: chart.Fingerprint(), objects: objects, timeout: chart.timeout,
+			name: chart.Name, id: chart.ID, objects: objects, timeout: chart.timeout,
 		})
 	}
 	if last := c.attempt.lastObserved; !last.IsZero() {
@@ -410,24 +447,43 @@ func (c *Controller) deleteStuckPods(ctx context.Context, objects []helm.Object,
 	return nil
 }
 
-// conclude acts on a verdict. A commit that loses a race is repeated by the next step.
-func (c *Controller) conclude(ctx context.Context, s *site.Snapshot, result verdict, reason condition.Condition) error {
+// conclude acts on a verdict, and returns what to report. A commit that loses a race is repeated by the next step.
+func (c *Controller) conclude(
+	ctx context.Context, s *site.Snapshot, result verdict, reason condition.Condition,
+) (condition.List, error) {
 	a, desired := &c.attempt, s.RolloutState.DesiredApplication()
-	// During an application's trial, the verdict is the application's. New values then get a trial of their own.
-	isAboutValues := a.goal.revision != "" && desired.Mode != rollout.ModeTrial
 	switch {
 	case result == undecided:
-	case isAboutValues && result == passed:
-		c.acceptValues(s)
-	case isAboutValues:
-		return c.rejectValues(ctx, s, reason)
-	case desired.Mode == rollout.ModeInstalled: // Helm cannot restore a chart
+		return reason.List(), nil
+	case a.goal.isMonitoring(): // Helm cannot restore a chart
 		c.record(health.ResultOf(c.unhealthy(reason)))
 		a.nextStep = time.Now().Add(health.Interval)
+		return reason.List(), nil
 	case result == passed:
-		return c.commit(ctx, s, rollout.PassApplication{Desired: desired, Retained: c.retained(s.RolloutState.Application)})
-	default:
-		return c.commit(ctx, s, rollout.FailApplication{Desired: desired, Reason: reason})
+		return nil, c.pass(ctx, s)
+	case a.goal.isTrial():
+		if full, err := c.findFullDisk(ctx, s); err != nil || !full.IsZero() {
+			return append(full.List(), reason.List()...), err
+		}
+		if a.hasSeenFullDisk {
+			return nil, c.commit(ctx, s, rollout.BeginTrial{Application: desired.Application})
+		}
 	}
-	return nil
+	return reason.List(), c.commit(ctx, s, rollout.FailApplication{Desired: desired, Reason: reason})
+}
+
+// pass ends a rollback, or a trial once its objects are recorded for the next rollback.
+func (c *Controller) pass(ctx context.Context, s *site.Snapshot) error {
+	state := s.RolloutState.Application
+	if g := c.attempt.goal; g.isTrial() {
+		if err := c.Quorum.Sync(ctx); err != nil || !c.isWanted(g) {
+			return err
+		}
+		for _, chart := range c.attempt.charts {
+			if err := c.Helm.Accept(ctx, chart.Chart, state.Attempt, state.GoodAttempt, state.PreviousAttempt); err != nil {
+				return fmt.Errorf("record the objects of chart %s: %w", chart.Name, err)
+			}
+		}
+	}
+	return c.commit(ctx, s, rollout.PassApplication{Desired: s.RolloutState.DesiredApplication(), Retained: c.retained(state)})
 }

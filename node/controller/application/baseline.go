@@ -2,12 +2,17 @@ package application
 
 import (
 	"context"
+	"fmt"
+	"hash/crc32"
 	"slices"
+	"time"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/netprobe"
 	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles/rollout"
+	"github.com/muster-edge/muster/upgrade/bundle"
 )
 
 // PortProber probes the application from outside; checks.PublishedPorts implements it.
@@ -16,36 +21,66 @@ type PortProber interface {
 	Unanswered(context.Context, *site.Snapshot, []netprobe.Port) condition.Condition
 }
 
-// baseline holds the objects that did not work at the last observation of the accepted application. A trial requires
-// everything in the charts that it changes, and of the others what worked before. A coordinator that was elected during
-// a trial has no baseline, and requires everything.
-type baseline map[objectKey]bool
+// A verdict requires every object, except those that did not work before the trial and that it has not changed. They are
+// committed before the first change, so they hold for every coordinator.
 
-type objectKey struct {
-	chart                 helm.Fingerprint
-	kind, namespace, name string
+// baselineTime is how long an object must be broken to count as that. Its pods may only be starting after a reboot.
+const baselineTime = 20 * time.Second
+
+// keyOf identifies an object with its spec, which covers its pods' Secrets and ConfigMaps, and with what an application
+// has for its images.
+func keyOf(o helm.Object, app *bundle.Application) uint32 {
+	text := fmt.Appendln(nil, o.Kind, o.Namespace, o.Name, o.Version)
+	for _, image := range imagesOf(o) {
+		text = append(text, digestIn(app, image)...)
+	}
+	return crc32.ChecksumIEEE(text)
 }
 
-func (c chartState) keyOf(o helm.Object) objectKey {
-	return objectKey{c.fingerprint, o.Kind, o.Namespace, o.Name}
+func isBroken(o helm.Object) bool {
+	return o.NotReady != "" || slices.ContainsFunc(o.Pods, func(p helm.Pod) bool { return p.IsFlapping })
 }
 
-func baselineOf(o observation) baseline {
-	b := baseline{}
+// recordBaseline observes the accepted application, and commits the result.
+func (c *Controller) recordBaseline(ctx context.Context, s *site.Snapshot) error {
+	a, d := &c.attempt, rollout.RecordBaseline{Desired: s.RolloutState.DesiredApplication()}
+	good, err := c.Bundles.Load(s.RolloutState.Application.Good.Digest)
+	if err != nil { // this node may never get it
+		good = a.app
+	}
+	o, err := c.observe(ctx, s, c.charts(good, nil))
+	if err != nil {
+		return err
+	}
 	for _, chart := range o.charts {
 		for _, object := range chart.objects {
-			if object.NotReady != "" {
-				b[chart.keyOf(object)] = true
+			if isBroken(object) || !c.Ports.Unanswered(ctx, s, portsOf(s, object)).IsZero() {
+				d.Broken = append(d.Broken, keyOf(object, good))
 			}
 		}
 	}
-	return b
+	if a.brokenFor += o.elapsed; len(d.Broken) > 0 && a.brokenFor < baselineTime {
+		return nil
+	}
+	a.pause()
+	return c.commit(ctx, s, d)
 }
 
-// exclude removes the objects from an observation that say nothing about the change.
-func (b baseline) exclude(o observation) observation {
+// withoutBaseline removes the objects from an observation that say nothing about the change.
+func (c *Controller) withoutBaseline(s *site.Snapshot, o observation, releases map[helm.ID]helm.Release) observation {
+	a := &c.attempt
+	wasBroken := func(object helm.Object) bool {
+		return slices.Contains(s.RolloutState.Application.Baseline.Broken, keyOf(object, a.app))
+	}
 	for i, chart := range o.charts {
-		o.charts[i].objects = slices.DeleteFunc(chart.objects, func(object helm.Object) bool { return b[chart.keyOf(object)] })
+		// A change to its pods changes a Service too. So a changed chart must answer, unless broken pods remain.
+		isChanged := a.goal.isTrial() && releases[chart.id].Cause == a.goal.cause()
+		mustAnswer := isChanged && !slices.ContainsFunc(chart.objects, func(object helm.Object) bool {
+			return wasBroken(object) && isBroken(object)
+		})
+		o.charts[i].objects = slices.DeleteFunc(chart.objects, func(object helm.Object) bool {
+			return wasBroken(object) && (len(object.Pods) > 0 || !mustAnswer)
+		})
 	}
 	return o
 }
@@ -54,7 +89,7 @@ func (b baseline) exclude(o observation) observation {
 // are the better explanation.
 func (c *Controller) probePorts(ctx context.Context, s *site.Snapshot, o observation) observation {
 	for _, chart := range o.charts {
-		if !chart.isReady() && !c.attempt.goal.isMonitoring() {
+		if !chart.isReady() {
 			continue
 		}
 		for i, object := range chart.objects {

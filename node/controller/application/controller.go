@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"sync"
 	"time"
 
@@ -14,9 +13,9 @@ import (
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
-	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade/bundle"
 )
@@ -28,7 +27,7 @@ type Controller struct {
 	Helm    Helm
 	Bundles Bundles
 	Secrets Secrets
-	Config  ConfigLoader
+	Nodes   Nodes
 	K3s     interface{ State() k3s.State }
 	// Site and Quorum tell whether a run of Helm is still wanted.
 	Site   controller.SnapshotSource
@@ -39,10 +38,8 @@ type Controller struct {
 	// Evidence receives every observation of the whole application.
 	Evidence *health.Evidence
 
-	values    map[string]config.Applications // by the ID of a revision of the configuration
-	loaded    *bundle.Application            // the last result of Bundles.Load
+	loaded    *bundle.Application // the last result of Bundles.Load
 	attempt   attempt
-	baseline  baseline
 	announced api.CheckState
 	// interrupted is a release that Helm was changing when this node stopped being the coordinator.
 	interrupted helm.ID
@@ -52,11 +49,13 @@ type Controller struct {
 	observed health.Application
 }
 
-// Helm manages the cluster's releases; *helm.Client implements it.
+// Helm manages the cluster's releases; *manifest.Client implements it.
 type Helm interface {
 	Releases(context.Context) (map[helm.ID]helm.Release, error)
 	Check(context.Context, []helm.Chart) error
 	Apply(context.Context, helm.Chart, helm.Options) error
+	Repair(context.Context, []helm.Chart) error
+	Accept(ctx context.Context, chart helm.Chart, trial uint64, keep ...uint64) error
 	Uninstall(context.Context, helm.Chart) error
 	Invalidate(context.Context, helm.ID) error
 	Observe(context.Context, helm.Chart) ([]helm.Object, error)
@@ -74,10 +73,8 @@ type Bundles interface {
 // report is what the controller tells others.
 type report struct {
 	progress condition.Condition
-	// acceptedRevision is the ID of the last configuration whose values need no further trial.
-	acceptedRevision string
-	// checkedTarget identifies the last target whose charts were rendered; see targetKey.
-	checkedTarget string
+	// checked is the last pair whose charts were rendered.
+	checked rollout.Pair
 }
 
 // Info implements [controller.Controller].
@@ -92,7 +89,7 @@ func (*Controller) Info() controller.Info {
 // Reconcile implements [controller.Controller].
 func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	conditions, err := c.reconcile(ctx, s)
-	if errors.Is(err, errValuesPending) {
+	if errors.Is(err, member.ErrValuesPending) {
 		conditions, err = condition.ApplicationAwaitsValues.New().List(), nil
 	}
 	progress := condition.First(conditions...)
@@ -103,10 +100,6 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 		c.record(health.ResultOf(progress.About(string(s.Self))))
 	}
 	c.update(func(r *report) { r.progress = progress })
-	if s.IsCoordinator() && !s.Configuration.ValuesFailure.IsZero() {
-		rejected := condition.ValuesRejected.New("revision", s.Configuration.TargetRevision().Number)
-		conditions = append(slices.Clip(conditions), rejected)
-	}
 	return conditions, err
 }
 
@@ -120,10 +113,9 @@ func (c *Controller) reconcile(ctx context.Context, s *site.Snapshot) (condition
 	}
 	if !s.IsCoordinator() {
 		c.attempt = attempt{}
-		c.baseline = nil
 		return nil, nil
 	}
-	if err := errors.Join(c.acceptWithoutTrial(ctx, s), c.checkTarget(ctx, s)); err != nil {
+	if err := c.checkTarget(ctx, s); err != nil {
 		return nil, err
 	}
 	desired := s.RolloutState.DesiredApplication()
@@ -134,30 +126,15 @@ func (c *Controller) reconcile(ctx context.Context, s *site.Snapshot) (condition
 	if err != nil {
 		return condition.ApplicationAwaitsBundle.New("version", desired.Version).List(), nil //nolint:nilerr // staging reports why
 	}
-	values, onTrial, err := c.selectValues(ctx, s, chartNames(app))
-	if err != nil {
-		return nil, err
-	}
-	if onTrial.Number == 0 && s.Configuration.AwaitsVerdict() && s.IsConfigurationApplied() {
-		c.acceptValues(s) // only those of other charts differ
-	}
-	if isNew := onTrial.Number > 0 && onTrial.ID() != c.attempt.goal.revision; isNew && s.Rollout(time.Now()).AwaitsRelease() {
-		if values, err = c.loadValues(ctx, s, s.Configuration.FallbackSlot()); err != nil {
+	if g := (goal{term: s.LeaderSince, epoch: s.State.Epoch.N, mode: desired.Mode, number: desired.Attempt}); g != c.attempt.goal {
+		values, err := c.Secrets.Values(s.View, desired.Values)
+		if errors.Is(err, member.ErrValuesLost) {
+			return c.reportLostValues(ctx, s)
+		} else if err != nil {
 			return nil, err
 		}
-		onTrial = roles.Revision{}
+		c.attempt = c.newAttempt(s, g, app, values)
 	}
-	if values.ValuesOmitted {
-		return condition.ValuesLost.New().List(), nil
-	}
-	g := goal{
-		term: s.LeaderSince, epoch: s.State.Epoch.N, mode: desired.Mode, number: desired.Attempt, revision: onTrial.ID(),
-	}
-	if g != c.attempt.goal {
-		c.attempt = c.newAttempt(s, g)
-	}
-	c.attempt.charts, c.attempt.uninstall = c.charts(app, values.Values), app.Uninstall
-	c.attempt.values, c.attempt.unusedValues = values.Values, unusedValues(app, values.Values)
 	if !c.K3s.State().Serving {
 		c.attempt.pause()
 		return nil, nil
@@ -170,6 +147,15 @@ func (c *Controller) reconcile(ctx context.Context, s *site.Snapshot) (condition
 		c.attempt.pause()
 	}
 	return c.attempt.conditions, err
+}
+
+// reportLostValues also ends a rollback, which cannot wait for an admin.
+func (c *Controller) reportLostValues(ctx context.Context, s *site.Snapshot) (_ condition.List, err error) {
+	lost := condition.ValuesLost.New()
+	if desired := s.RolloutState.DesiredApplication(); desired.Mode == rollout.ModeRollback {
+		err = c.commit(ctx, s, rollout.FailApplication{Desired: desired, Reason: lost})
+	}
+	return lost.List(), err
 }
 
 func (c *Controller) load(digest string) (*bundle.Application, error) {
@@ -215,13 +201,16 @@ func (c *Controller) charts(app *bundle.Application, values config.ChartValues) 
 	return all
 }
 
-// check returns a condition if a chart does not render.
-func (c *Controller) check(ctx context.Context, charts []chart) (condition.Condition, error) {
-	var all []helm.Chart
+func helmCharts(charts []chart) (all []helm.Chart) {
 	for _, chart := range charts {
 		all = append(all, chart.Chart)
 	}
-	err := c.Helm.Check(ctx, all)
+	return all
+}
+
+// check returns a condition if a chart does not render.
+func (c *Controller) check(ctx context.Context, charts []chart) (condition.Condition, error) {
+	err := c.Helm.Check(ctx, helmCharts(charts))
 	if invalid, ok := errors.AsType[*helm.ChartError](err); ok {
 		return condition.ChartInvalid.New("chart", invalid.Chart, "error", invalid.Message), nil
 	}
@@ -238,16 +227,11 @@ func (c *Controller) awaitsAddons(ctx context.Context, s *site.Snapshot) bool {
 	return err == nil && isInstalling // the next request reports an outage
 }
 
-// targetKey identifies the target's application and the configuration.
-func targetKey(s *site.Snapshot) string {
-	return s.RolloutState.Target.Application.Digest + " " + s.Configuration.TargetRevision().ID()
-}
-
 // HasCheckedTarget reports whether the rollout may proceed, because [Controller.checkTarget] has nothing left to do.
 func (c *Controller) HasCheckedTarget(s *site.Snapshot) bool {
 	state := s.RolloutState
 	isNew := !state.Target.Application.IsZero() && state.Target.Application.Digest != state.DesiredApplication().Digest
-	return !isNew || c.currentReport().checkedTarget == targetKey(s)
+	return !isNew || c.currentReport().checked == state.WantedApplication().Pair()
 }
 
 // checkTarget renders the target's charts as soon as they are staged, and halts the rollout before any node restarts if
@@ -258,15 +242,18 @@ func (c *Controller) checkTarget(ctx context.Context, s *site.Snapshot) error {
 	if c.HasCheckedTarget(s) || state.IsHalted() || state.Undo {
 		return nil
 	}
+	if !s.Rollout(time.Now()).IsPaired() {
+		return nil
+	}
 	app, err := c.Bundles.Load(state.Target.Application.Digest)
 	if err != nil {
 		return nil //nolint:nilerr // it is not staged yet
 	}
-	values, _, err := c.selectValues(ctx, s, chartNames(app))
+	values, err := c.Secrets.Values(s.View, state.Pair.Values)
 	var reason condition.Condition
-	canCheck := err == nil && !values.ValuesOmitted && c.K3s.State().Serving
+	canCheck := err == nil && c.K3s.State().Serving
 	if canCheck && !c.awaitsAddons(ctx, s) {
-		reason, err = c.check(ctx, c.charts(app, values.Values))
+		reason, err = c.check(ctx, c.charts(app, values))
 	}
 	if !reason.IsZero() {
 		return c.commit(ctx, s, rollout.Halt{Reason: reason.Bounded(rollout.MaxReasonLength).List()})
@@ -274,22 +261,16 @@ func (c *Controller) checkTarget(ctx context.Context, s *site.Snapshot) error {
 	if err != nil {
 		c.Log.Warn("cannot check the charts before the rollout", "error", err)
 	}
-	c.update(func(r *report) { r.checkedTarget = targetKey(s) })
+	c.update(func(r *report) { r.checked = state.WantedApplication().Pair() })
 	return nil
 }
 
 func (c *Controller) commit(ctx context.Context, s *site.Snapshot, d rollout.Decision) error {
-	_, err := c.tryCommit(ctx, s, d)
-	return err
-}
-
-// tryCommit reports false if the rollout's state has changed since the snapshot.
-func (c *Controller) tryCommit(ctx context.Context, s *site.Snapshot, d rollout.Decision) (bool, error) {
 	committed, err := s.CommitRollout(ctx, c.Ledger, d)
 	if committed {
 		site.LogDecisions(c.Log, c.Event, "rollout", d.Describe(c.Names()))
 	}
-	return committed, err
+	return err
 }
 
 func (c *Controller) update(change func(*report)) {
@@ -298,8 +279,7 @@ func (c *Controller) update(change func(*report)) {
 	change(&c.report)
 	after := c.report
 	c.mu.Unlock()
-	sameKeys := before.acceptedRevision == after.acceptedRevision && before.checkedTarget == after.checkedTarget
-	if !sameKeys || !before.progress.Equal(after.progress) {
+	if before.checked != after.checked || !before.progress.Equal(after.progress) {
 		c.Changed()
 	}
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -36,10 +35,6 @@ func withV8(t *testing.T, test func(*testing.T, *rig, *fakeHelm)) {
 		require.Equal(t, []string{"db 8", "mqtt 8", "till 8"}, cluster.takeApplied())
 		test(t, r, cluster)
 	})
-}
-
-func valuesOf(chart, text string) config.Applications {
-	return config.Applications{Values: config.ChartValues{chart: config.Secret(text)}}
 }
 
 func TestController_AppliesChangedChartsInOrder(t *testing.T) {
@@ -214,7 +209,8 @@ func TestController_RemovesAnAddedChartBeforeItRollsBack(t *testing.T) {
 		want := []string{"till 9", "ingress crash-webhook", "uninstall ingress", "till 8 without hooks"}
 		require.Equal(t, want, cluster.takeApplied())
 
-		r.configure(valuesOf("till", "+store"))
+		r.stage("v8", shop("8", "8", "8")...)
+		r.tryValues("till", "+store")
 		r.requireInstalled("v8")
 		require.True(t, cluster.keptCRDs, "v9 may have left newer ones")
 		r.begin("v10", shop("8", "8", "10")...)
@@ -306,84 +302,24 @@ func TestController_EndsARollbackThatFails(t *testing.T) {
 	}
 }
 
-func TestValues_BecomeGoodOnlyAfterTheirTrial(t *testing.T) {
-	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
-		r.configure(valuesOf("till", "+store"))
-		applied, _ := r.Snapshot().Facts(r.Self)
-		r.Publish(func(*site.Facts) {})
-		r.run(testDeadline)
-		require.Empty(t, cluster.takeApplied(), "the node has not accepted the revision")
-
-		r.Publish(func(f *site.Facts) { *f = applied })
-		r.run(testSoak)
-		require.True(t, r.Snapshot().Configuration.AwaitsVerdict())
-		r.run(testSoak)
-		require.Equal(t, "b", r.Snapshot().Configuration.LastGood)
-		r.restart()
-		r.run(testSoak)
-		require.Equal(t, []string{"till 8+store"}, cluster.takeApplied())
-	})
-}
-
 func TestValues_RollBackWhenTheyBreakTheApplication(t *testing.T) {
 	for fault, reason := range map[string]condition.Code{
 		"late-crash": condition.PodRestarted, "bad-hook": condition.ChartFailed, "invalid": condition.ChartInvalid,
 	} {
 		t.Run(fault, func(t *testing.T) {
 			withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
-				r.configure(valuesOf("till", fault))
+				r.tryValues("till", fault)
 				r.requireInstalled("v8")
-				require.Equal(t, reason, r.Snapshot().Configuration.ValuesFailure.Code)
-				require.Empty(t, r.Snapshot().Configuration.LastGood)
+				require.Equal(t, reason, r.state().Reason.Code)
 				require.Contains(t, cluster.sensitive, fault, "a status may still quote the rejected values")
 				require.Equal(t, runningV8, cluster.running)
-				require.Equal(t, []condition.Code{condition.ValuesRejected}, r.conditions.Codes())
-				require.False(t, r.Snapshot().RolloutState.IsHalted())
+				require.Equal(t, []condition.Code{condition.ValuesRejected}, r.state().Outcome().Codes())
+				require.True(t, r.Snapshot().RolloutState.IsHalted())
 
-				r.configure(valuesOf("till", "+store"))
+				r.tryValues("till", "+store")
 				r.requireInstalled("v8")
 				require.Equal(t, "8+store", cluster.running["till"])
 				require.Empty(t, r.conditions)
-			})
-		})
-	}
-}
-
-func TestValues_NeedNoTrialIfNoChartUsesThem(t *testing.T) {
-	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
-		r.k3s.Serving = false
-		for _, values := range []config.Applications{{}, valuesOf("future", "+store")} {
-			r.configure(values)
-			r.run(time.Second)
-			require.False(t, r.Snapshot().Configuration.AwaitsVerdict())
-		}
-		require.Empty(t, cluster.takeApplied())
-	})
-}
-
-func TestValues_AreNotRemovedByACoordinatorThatLacksThem(t *testing.T) {
-	for name, lose := range map[string]func(*rig){
-		"joined without them": func(r *rig) { r.local = config.Applications{} },
-		"recovered on a worker": func(r *rig) {
-			r.configure(r.local)
-			r.run(time.Second)
-			r.revisions["b"] = config.Applications{ValuesOmitted: true}
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
-				r.local = valuesOf("till", "+store")
-				r.requireInstalled("v8")
-				lose(r)
-				r.restart()
-				r.requireInstalled("v8")
-				require.Equal(t, []condition.Code{condition.ValuesLost}, r.conditions.Codes())
-				require.Equal(t, "8+store", cluster.running["till"])
-
-				r.configure(valuesOf("till", "+store"))
-				r.requireInstalled("v8")
-				require.Empty(t, r.conditions)
-				require.Len(t, cluster.takeApplied(), 1)
 			})
 		})
 	}
@@ -391,7 +327,7 @@ func TestValues_AreNotRemovedByACoordinatorThatLacksThem(t *testing.T) {
 
 func TestValues_ForAnUnknownChartAreReported(t *testing.T) {
 	withV8(t, func(t *testing.T, r *rig, _ *fakeHelm) {
-		r.configure(valuesOf("til", "+store"))
+		r.tryValues("til", "+store")
 		r.run(2 * time.Minute)
 		require.Equal(t, condition.ValuesUnused.New("names", "til", "version", "v8", "charts", "db, mqtt, till").List(), r.conditions)
 	})
@@ -413,46 +349,67 @@ func TestController_DeletesNoPodOfAnUnavailableNode(t *testing.T) {
 	require.Equal(t, map[string]bool{"web-n2": true}, cluster.stuck)
 }
 
-func TestValues_RetryAFailedFirstApplicationOnce(t *testing.T) {
-	for name, start := range map[string]func(*rig){
-		"before its trial": func(r *rig) { r.stage("v1", shop("1", "1", "1")...) },
-		"in its trial":     func(r *rig) { r.begin("v1", shop("1", "1", "1")...) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				r := newRig(t, newFakeHelm())
-				isHaltedAfter := func(values string) bool {
-					r.configure(valuesOf("till", values))
-					r.run(time.Second)
-					return r.Snapshot().RolloutState.IsHalted()
-				}
-				r.local = valuesOf("till", "invalid")
-				start(r)
-				r.run(time.Minute)
-				r.decide(rollout.Hold{})
-				require.True(t, isHaltedAfter("invalid"), "the values are the same")
+func TestValues_RollBackWithTheirBundle(t *testing.T) {
+	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+		r.tryValues("till", "+old")
+		r.requireInstalled("v8")
+		cluster.accepted = nil
+		r.stage("v9", shop("8", "8", "crash")...)
+		r.tryValues("till", "+new")
+		r.requireInstalled("v8")
+		require.Equal(t, []string{"till 8+old", "till crash+new", "till 8+old without hooks"}, cluster.takeApplied())
+		require.Empty(t, cluster.accepted)
+	})
+}
 
-				require.False(t, isHaltedAfter("invalid too"))
-				r.run(time.Minute)
-				require.True(t, r.Snapshot().RolloutState.IsHalted(), "it has failed again")
+func TestValues_AreNotRemovedByACoordinatorThatLacksThem(t *testing.T) {
+	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+		r.tryValues("till", "+store")
+		r.requireInstalled("v8")
+		delete(r.values, "+store")
+		r.restart()
+		r.requireInstalled("v8")
+		require.Equal(t, []condition.Code{condition.ValuesLost}, r.conditions.Codes())
+		require.Equal(t, "8+store", cluster.running["till"])
 
-				require.False(t, isHaltedAfter("+store"))
-				r.run(time.Minute)
-				require.True(t, r.controller.HasCheckedTarget(r.Snapshot()))
-				require.Contains(t, r.Snapshot().RolloutState.Holds, "", "the pause remains")
-				r.decide(rollout.BeginTrial{Application: r.Snapshot().RolloutState.Target.Application})
-				r.requireInstalled("v1")
-			})
+		r.tryValues("till", "crash")
+		r.requireInstalled("v8")
+		require.Equal(t, condition.ValuesLost, r.state().RollbackProblem.Code, "the rollback ends")
+	})
+}
+
+func TestTrial_OfAnUnchangedPairOnlyRepairs(t *testing.T) {
+	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+		cluster.repaired, cluster.accepted = nil, nil
+		r.decide(rollout.BeginTrial{Application: r.state().Good})
+		r.requireInstalled("v8")
+		require.Empty(t, cluster.takeApplied())
+		require.Equal(t, []string{"db", "mqtt", "till"}, cluster.repaired)
+		require.Equal(t, cluster.repaired, cluster.accepted)
+	})
+}
+
+func TestTrial_IsNotFailedByAFullDisk(t *testing.T) {
+	for afterwards, want := range map[string]string{"9": "v9", "crash": "v8"} {
+		withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+			r.fullNodes = []string{r.Snapshot().State.Names[r.Self]}
+			cluster.beforeApply = func(context.Context) error { return &helm.ChartError{Chart: "db", Kind: helm.Definite} }
+			r.begin("v9", shop(afterwards, "8", "8")...)
+			r.run(3 * testDeadline)
+			require.Equal(t, rollout.ModeTrial, r.state().Mode)
+			require.True(t, r.conditions.Has(condition.ApplicationAwaitsSpace))
+
+			r.fullNodes, cluster.beforeApply = nil, func(context.Context) error { return nil }
+			r.requireInstalled(want)
 		})
 	}
 }
 
-func TestValues_DoNotRetryALaterApplication(t *testing.T) {
+func TestTrial_ReportsImagesThatTheBundleLacks(t *testing.T) {
 	withV8(t, func(t *testing.T, r *rig, _ *fakeHelm) {
-		r.begin("v9", shop("8", "crash", "8")...)
-		r.requireInstalled("v8")
-		r.configure(valuesOf("till", "+store"))
-		r.requireInstalled("v8")
-		require.True(t, r.Snapshot().RolloutState.IsHalted())
+		r.begin("v9", shop("image", "8", "image")...)
+		r.applications[r.state().Trial.Digest].Images = []bundle.Image{{Name: "docker.io/library/till:1"}}
+		r.requireInstalled("v9")
+		require.Equal(t, condition.ImagesNotInBundle.New("version", "v9", "images", "db:1").List(), r.conditions)
 	})
 }

@@ -61,9 +61,8 @@ func (c *Controller) unhealthy(problem condition.Condition) condition.Condition 
 
 // explainObject returns why an object is not ready, preferably as the state of a pod.
 func explainObject(chart string, object helm.Object) condition.Condition {
-	isUnready := func(pod helm.Pod) bool { return pod.NotReady != "" }
-	if i := slices.IndexFunc(object.Pods, isUnready); i >= 0 {
-		return podProblem(chart, object.Pods[i])
+	if pod := object.UnreadyPod(); pod.NotReady != "" {
+		return podProblem(chart, pod)
 	}
 	return objectProblem(chart, object)
 }
@@ -126,13 +125,15 @@ func distrustStalePods(s *site.Snapshot, objects []helm.Object) {
 func (c *Controller) monitor(ctx context.Context, s *site.Snapshot, o observation) error {
 	a := &c.attempt
 	a.nextStep = time.Now().Add(c.Evidence.Pause() - stepInterval) // the loop's next tick is then in time
-	c.baseline = baselineOf(c.probePorts(ctx, s, o))
 	isReady := c.Evidence.Latest().State == api.CheckPassing
 	a.isSettled = a.isSettled || isReady
 	if a.readyCount++; !isReady {
 		a.readyCount = 0
 	}
 	if a.readyCount < recoveryThreshold || s.RolloutState.Application.RollbackProblem.IsZero() {
+		return nil
+	}
+	if slices.ContainsFunc(c.probePorts(ctx, s, o).charts, func(chart chartState) bool { return !chart.isReady() }) {
 		return nil
 	}
 	return c.commit(ctx, s, rollout.RecoverApplication{Desired: s.RolloutState.DesiredApplication()})

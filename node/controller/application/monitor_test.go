@@ -13,6 +13,7 @@ import (
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/upgrade/bundle"
 )
 
 func (r *rig) check() health.Result {
@@ -70,8 +71,9 @@ func TestMonitor_OnlyReadsTwiceAMinute(t *testing.T) {
 func TestTrial_IgnoresWhatWasBrokenAndIsUnchanged(t *testing.T) {
 	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
 		cluster.running["mqtt"] = "crash"
-		r.run(time.Minute)
 		r.begin("v9", shop("8", "8", "9")...)
+		r.run(time.Minute)
+		r.restart() // the baseline is in the ledger
 		r.requireInstalled("v9")
 		require.Equal(t, api.CheckFailing, r.check().State, "it is still reported")
 
@@ -83,9 +85,14 @@ func TestTrial_IgnoresWhatWasBrokenAndIsUnchanged(t *testing.T) {
 func TestTrial_FailsIfAPublishedPortStopsAnswering(t *testing.T) {
 	withV8(t, func(t *testing.T, r *rig, _ *fakeHelm) {
 		r.begin("v9", shop("8", "8", "9")...)
+		r.run(5 * time.Second)
 		r.portProblem = condition.VIPNotAnswering.New("service", "till", "error", "connection refused")
-		r.requireInstalled("v8")
+		r.run(3 * testDeadline)
 		require.Contains(t, r.state().Reason.String(), "connection refused")
+		require.True(t, r.state().Outcome().Has(condition.ApplicationRollbackFailed), "v8 does not answer either")
+		r.portProblem = condition.Condition{}
+		r.requireInstalled("v8")
+		require.True(t, r.state().Outcome().Has(condition.ApplicationRolledBack))
 	})
 }
 
@@ -97,4 +104,23 @@ func TestDistrustStalePods_MarksThePodsOfARebootedNode(t *testing.T) {
 	distrustStalePods(lan.SnapshotOf("n1"), objects)
 	require.NotEmpty(t, objects[0].NotReady)
 	require.Empty(t, objects[1].NotReady)
+}
+
+func TestTrial_RequiresABrokenWorkloadWhoseImageItChanges(t *testing.T) {
+	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+		cluster.running["till"] = "image-crash"
+		r.begin("v9", shop("8", "8", "8")...)
+		image := bundle.Image{Name: "docker.io/library/till:1", Manifest: bundle.Blob{Digest: hashOf("fix")}}
+		r.applications[r.state().Trial.Digest].Images = []bundle.Image{image}
+		r.requireInstalled("v8")
+	})
+}
+
+func TestTrial_IsNotExcusedByTheTrialThatItReplaces(t *testing.T) {
+	withV8(t, func(_ *testing.T, r *rig, _ *fakeHelm) {
+		r.begin("v9", shop("8", "8", "crash")...)
+		r.run(20 * time.Second)
+		r.begin("v10", shop("10", "8", "crash")...)
+		r.requireInstalled("v8")
+	})
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -34,17 +35,17 @@ func (a *attempt) removals(state rollout.ApplicationState, releases map[helm.ID]
 		// A later attempt than the current one is from before the site was rebuilt.
 		first := releases[id].FirstTrial
 		hasNeverPassed := first > state.GoodAttempt && first < state.Attempt
-		isUnwanted := state.Mode != rollout.ModeTrial && slices.Contains(a.uninstall, id.String())
+		isUnwanted := state.Mode != rollout.ModeTrial && slices.Contains(a.app.Uninstall, id.String())
 		if hasNeverPassed || isUnwanted {
-			removal := helm.Chart{ID: id, Values: a.values[id.Name].Reveal()} // for redaction
-			all = append(all, chart{Chart: removal, deadline: a.deadline, isRemoval: true})
+			all = append(all, chart{Chart: helm.Chart{ID: id}, deadline: a.deadline, isRemoval: true})
 		}
 	}
 	return all
 }
 
 // changedOrphans returns the charts that restore the orphans which a version has upgraded without passing its trial.
-func (c *Controller) changedOrphans(state rollout.ApplicationState, releases map[helm.ID]helm.Release) (all []chart) {
+func (c *Controller) changedOrphans(s *site.Snapshot, releases map[helm.ID]helm.Release) (all []chart) {
+	state := s.RolloutState.Application
 	changed := slices.DeleteFunc(c.attempt.others(releases), func(id helm.ID) bool {
 		return releases[id].LastTrial <= state.GoodAttempt
 	})
@@ -52,7 +53,11 @@ func (c *Controller) changedOrphans(state rollout.ApplicationState, releases map
 		return nil
 	}
 	for _, earlier := range earlierApplications(state) {
-		charts, _ := c.chartsOf(earlier, c.attempt.values) // the next step tries again
+		values, err := c.Secrets.Values(s.View, earlier.Values)
+		if err != nil {
+			continue // the next step tries again
+		}
+		charts, _ := c.chartsOf(earlier, values) // likewise
 		for _, chart := range charts {
 			if slices.Contains(changed, chart.ID) && !hasChart(all, chart.ID) {
 				chart.isOrphan = true
@@ -96,7 +101,7 @@ func (c *Controller) chartsOf(a rollout.Application, values config.ChartValues) 
 func (a *attempt) orphans() condition.Condition {
 	var names []string
 	for _, id := range a.leftOver {
-		if !slices.Contains(a.uninstall, id.String()) {
+		if !slices.Contains(a.app.Uninstall, id.String()) {
 			names = append(names, id.String())
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"maps"
 	"strings"
 	"testing"
@@ -15,15 +16,13 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
-	"github.com/muster-edge/muster/config/trial"
 	"github.com/muster-edge/muster/internal/netprobe"
 	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/node/controller/controllertest"
-	"github.com/muster-edge/muster/node/controller/coordinator"
+	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
-	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade/bundle"
 )
@@ -33,8 +32,7 @@ const (
 	testSoak     = time.Minute
 )
 
-// rig runs a controller and the configuration's promoter on a site of one master. It is also the controller's bundle
-// store and configuration.
+// rig runs a controller on a site of one master. It is also the controller's bundle store and secrets.
 type rig struct {
 	*controllertest.SingleNodeSite
 
@@ -47,8 +45,8 @@ type rig struct {
 
 	applications map[string]*bundle.Application
 	archives     map[v1.Hash]string
-	local        config.Applications
-	revisions    map[string]config.Applications // by slot
+	values       map[string]config.ChartValues // by ID
+	fullNodes    []string
 	portProblem  condition.Condition
 }
 
@@ -56,7 +54,7 @@ func newRig(t *testing.T, h Helm) *rig {
 	r := &rig{
 		SingleNodeSite: controllertest.NewSingleNodeSite(t), t: t, helm: h, k3s: controllertest.K3s{Serving: true},
 		applications: map[string]*bundle.Application{}, archives: map[v1.Hash]string{},
-		revisions: map[string]config.Applications{}, soak: testSoak,
+		values: map[string]config.ChartValues{"": {}}, soak: testSoak,
 	}
 	r.restart()
 	return r
@@ -65,7 +63,7 @@ func newRig(t *testing.T, h Helm) *rig {
 // restart replaces the controller, as a power cut or another coordinator does.
 func (r *rig) restart() {
 	r.controller = &Controller{
-		Env: controllertest.Env(r.Ledger), Helm: r.helm, Bundles: r, Secrets: r, Config: r, K3s: &r.k3s,
+		Env: controllertest.Env(r.Ledger), Helm: r.helm, Bundles: r, Secrets: r, Nodes: r, K3s: &r.k3s,
 		Site: r.Watch, Quorum: r.Ledger, Deadline: testDeadline,
 		Ports: r, Evidence: health.NewEvidence(health.Interval, health.Grace),
 	}
@@ -86,15 +84,14 @@ func (r *rig) ChartPath(_ string, chart bundle.Chart) (string, error) {
 	return r.archives[chart.Archive.Digest], nil
 }
 
-func (r *rig) Configuration(_ decisions.View, slot string, _ bool) (trial.Document, error) {
-	return trial.Document{Text: []byte(slot)}, nil
+func (r *rig) Values(_ decisions.View, id string) (config.ChartValues, error) {
+	if values, exist := r.values[id]; exist {
+		return values, nil
+	}
+	return nil, member.ErrValuesLost
 }
 
-func (r *rig) Applied() *config.Config { return &config.Config{Applications: r.local} }
-
-func (r *rig) LoadWith(_ context.Context, doc trial.Document) (*config.Config, error) {
-	return &config.Config{Applications: r.revisions[string(doc.Text)]}, nil
-}
+func (r *rig) NodesWithDiskPressure(context.Context) ([]string, error) { return r.fullNodes, nil }
 
 func hashOf(text string) v1.Hash {
 	hash, _, _ := v1.SHA256(strings.NewReader(text))
@@ -109,7 +106,7 @@ func (r *rig) stage(version string, charts ...bundle.Chart) rollout.Application 
 	target.Application = rollout.Application{Digest: app.Digest.String(), Version: version, Bundle: app.Digest.String()}
 	target.Soak = r.soak
 	r.decide(rollout.Start{Target: target, Origin: "test", Revision: version})
-	return target.Application
+	return r.Snapshot().RolloutState.WantedApplication()
 }
 
 // begin puts an application on trial.
@@ -123,33 +120,18 @@ func (r *rig) decide(d rollout.Decision) {
 	require.True(r.t, committed)
 }
 
-// configure commits a revision of the site's configuration, which the node applies.
-func (r *rig) configure(values config.Applications) {
-	record, _, err := roles.Read[roles.Configuration](r.Ledger.View(), roles.KeyConfiguration)
-	require.NoError(r.t, err)
-	now := record.Value
-	if now.Target == "" {
-		now = roles.Configuration{Slots: map[string]roles.Revision{"a": {Number: 1}}, Target: "b"}
-		now.Slots["b"], r.revisions["a"] = now.Slots["a"], r.local
-	}
-	next := roles.Configuration{Slots: maps.Clone(now.Slots), Target: now.Target, LastGood: now.LastGood}
-	if now.LastGood == now.Target {
-		next.Target = now.OtherSlot()
-	}
-	next.Slots[next.Target] = roles.Revision{Number: now.TargetRevision().Number + 1}
-	record.Value, r.revisions[next.Target] = next, values
-	_, err = site.Commit(r.t.Context(), r.Ledger, roles.KeyConfiguration, record, decisions.Txn{})
-	require.NoError(r.t, err)
-	r.Publish(func(f *site.Facts) { f.Configuration.ID = next.TargetRevision().ID() })
+// tryValues gives the target values for one chart, and puts that pair on trial. Their text is also their ID.
+func (r *rig) tryValues(chart, text string) {
+	r.values[text] = config.ChartValues{chart: config.Secret(text)}
+	r.decide(rollout.SetValues{Values: text})
+	r.decide(rollout.BeginTrial{Application: r.Snapshot().RolloutState.WantedApplication()})
 }
 
 func (r *rig) state() rollout.ApplicationState { return r.Snapshot().RolloutState.Application }
 
 func (r *rig) step(ctx context.Context) (err error) {
 	r.conditions, err = r.controller.Reconcile(ctx, r.Snapshot())
-	promoter := coordinator.ConfigPromoter{Env: r.controller.Env, Application: r.controller}
-	_, promoteErr := promoter.Reconcile(ctx, r.Snapshot())
-	return errors.Join(err, promoteErr)
+	return err
 }
 
 // run reconciles once a second, in virtual time.
@@ -189,6 +171,7 @@ type fakeHelm struct {
 	hasMetWebhook      bool
 	isInstallingAddons bool
 	keptCRDs           bool     // in the last run
+	repaired, accepted []string // the charts' names
 	observed           int      // calls of Observe
 	sensitive          []string // in the last of them
 }
@@ -264,6 +247,18 @@ func (f *fakeHelm) Apply(ctx context.Context, c helm.Chart, opts helm.Options) e
 	return nil
 }
 
+func (f *fakeHelm) Repair(_ context.Context, charts []helm.Chart) error {
+	for _, c := range charts {
+		f.repaired = append(f.repaired, c.Name)
+	}
+	return nil
+}
+
+func (f *fakeHelm) Accept(_ context.Context, c helm.Chart, _ uint64, _ ...uint64) error {
+	f.accepted = append(f.accepted, c.Name)
+	return nil
+}
+
 func (f *fakeHelm) Uninstall(_ context.Context, c helm.Chart) error {
 	f.applied = append(f.applied, "uninstall "+c.Name)
 	delete(f.releases, c.ID)
@@ -288,7 +283,11 @@ func (f *fakeHelm) Observe(_ context.Context, c helm.Chart) ([]helm.Object, erro
 	case age < 10*time.Second:
 		pod.NotReady = "it is starting"
 	}
+	if strings.Contains(f.running[c.Name], "image") {
+		pod.Images = []string{c.Name + ":1"}
+	}
 	object := workload(pod)
+	object.Name, object.Version = c.Name, crc32.ChecksumIEEE([]byte(f.running[c.Name]))
 	object.Pods[0].Name, object.Pods[0].UID = c.Name, c.Name+f.running[c.Name]
 	return []helm.Object{object}, nil
 }

@@ -10,8 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/stretchr/testify/require"
@@ -194,30 +192,12 @@ func TestRegistry_ServesOnlyImagesOfKeptApplications(t *testing.T) {
 	require.True(t, n.Store.Has(a.Digest))
 }
 
-func TestMissLog_ReportsOnlyImagesThatTheirRegistryLacksToo(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var l missLog
-		missing := pull{registry: "quay.io", repository: "missing", reference: "1", isManifest: true}
-		online := pull{registry: "quay.io", repository: "online", reference: "1", isManifest: true}
-		for range minMisses {
-			require.Empty(t, l.conditions())
-			l.record(missing, http.MethodHead, false)
-			l.record(online, http.MethodHead, false)
-			l.record(pull{registry: "quay.io", repository: "online", reference: "sha256:1"}, http.MethodGet, false)
-			time.Sleep(5 * time.Minute)
-		}
-		require.Equal(t, condition.ImagesNotInBundle.New("images", "quay.io/missing:1").List(), l.conditions())
-		time.Sleep(missLifetime)
-		require.Empty(t, l.conditions())
-	})
-}
-
 func FuzzParsePull(f *testing.F) {
 	f.Add("/v2/library/web/manifests/v1", "ns=docker.io")
 	f.Add("/v2/a/blobs/../../x", "ns=%1b[2J")
 	f.Fuzz(func(t *testing.T, path, query string) {
 		if p, valid := parsePull(&http.Request{URL: &url.URL{Path: path, RawQuery: query}}); valid {
-			require.Regexp(t, `^[!-~]{1,700}$`, p.name(), "`muster why` prints it")
+			require.Regexp(t, `^[!-~]{1,700}$`, p.name(), "it is logged")
 		}
 	})
 }

@@ -94,7 +94,6 @@ func (m *Mirror) Reconcile(ctx context.Context, s *site.Snapshot) (conditions co
 		}
 		state := m.K3s.State()
 		facts.MirrorPending = m.server == nil || (state.Running && !state.UsesMirror)
-		conditions = append(conditions, m.Registry.misses.conditions()...)
 	}
 	m.mu.Lock()
 	changed := !reflect.DeepEqual(facts, m.facts)

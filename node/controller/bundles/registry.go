@@ -25,8 +25,6 @@ type Registry struct {
 	RunDir string
 	Log    *slog.Logger
 
-	misses missLog
-
 	mu           sync.Mutex
 	applications []*bundle.Application // the most urgent first
 }
@@ -100,7 +98,6 @@ func (r *Registry) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		return
 	}
 	application, blob, found := r.find(p)
-	r.misses.record(p, req.Method, found)
 	if !found {
 		http.NotFound(w, req)
 		return

@@ -1,6 +1,7 @@
 package checks
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -54,7 +55,8 @@ func (p Addons) Probe(ctx context.Context, s *site.Snapshot) health.Result {
 	r := health.ResultOf()
 	for _, o := range objects {
 		if o.NotReady != "" {
-			r.Fail(o.Name, condition.AddonUnhealthy.New("object", o.Kind+" "+o.Name, "reason", o.Explain()))
+			reason := cmp.Or(o.UnreadyPod().NotReady, o.NotReady)
+			r.Fail(o.Name, condition.AddonUnhealthy.New("object", o.Kind+" "+o.Name, "reason", reason))
 		}
 	}
 	return r

@@ -39,10 +39,6 @@ func isChanging(s *site.Snapshot) bool {
 	if mode == rollout.ModeTrial || mode == rollout.ModeRollback {
 		return true
 	}
-	hasValuesOnTrial := s.Configuration.AwaitsVerdict() && s.IsConfigurationApplied()
-	if hasValuesOnTrial && !s.Rollout(time.Now()).AwaitsRelease() {
-		return true
-	}
 	return len(s.RolloutState.Leases) > 0
 }
 

@@ -18,9 +18,6 @@ import (
 // the effect of `config apply --now`, so that a node that returns later waits for the maintenance window.
 type ConfigPromoter struct {
 	controller.Env
-
-	// Application may be nil.
-	Application interface{ AcceptsConfiguration(*site.Snapshot) bool }
 }
 
 // Info implements [controller.Controller].
@@ -35,8 +32,9 @@ func (*ConfigPromoter) Info() controller.Info {
 // Reconcile implements [controller.Controller].
 func (c *ConfigPromoter) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	wanted := s.Configuration.TargetRevision()
-	isApplied := s.Configuration.AwaitsVerdict() && s.IsConfigurationApplied()
-	isGood := isApplied && (c.Application == nil || c.Application.AcceptsConfiguration(s))
+	application := s.RolloutState.Application.Good
+	hasGoodValues := application.IsZero() || application.Values == s.Settings.Values
+	isGood := s.Configuration.LastGood != s.Configuration.Target && s.IsConfigurationApplied() && hasGoodValues
 	isUrgent := s.Configuration.Now && isUnderway(s)
 	if !isGood && isUrgent == s.Configuration.Now {
 		return nil, nil
@@ -58,12 +56,13 @@ func (c *ConfigPromoter) Reconcile(ctx context.Context, s *site.Snapshot) (condi
 
 // isUnderway reports whether the live nodes are still applying the target revision or its release.
 func isUnderway(s *site.Snapshot) bool {
-	if s.Configuration.AwaitsVerdict() && !s.IsConfigurationApplied() && !s.IsConfigurationOverridden() {
+	now := s.Rollout(time.Now())
+	if values, _ := now.ValuesStatus(); now.ConfigurationPending || (values == rollout.ReleaseProgressing && !now.IsReleaseDue()) {
 		return true
 	}
 	if s.Settings.Release == "" {
 		return false
 	}
-	state, _ := s.Rollout(time.Now()).ReleaseStatus()
+	state, _ := now.ReleaseStatus()
 	return state == rollout.ReleaseProgressing
 }

@@ -94,9 +94,8 @@ func (r *ReleaseStarter) dueReference(s *site.Snapshot) string {
 	if s.Settings.Release == "" && r.Media == "" {
 		return ""
 	}
-	now, c := s.Rollout(time.Now()), s.Configuration
-	switch isSettled := c.LastGood == c.Target || s.IsConfigurationApplied() || s.IsConfigurationOverridden(); {
-	case now.IsReleaseDue() && isSettled:
+	switch now := s.Rollout(time.Now()); {
+	case now.IsReleaseDue() && !now.ConfigurationPending:
 		return s.Settings.Release
 	case now.IsInitialBundleDue() && s.View.IndexOf(roles.KeySettings) > 0:
 		return r.Media

@@ -147,7 +147,7 @@ func AddConfiguration(view decisions.View, txn decisions.Txn, slot string, full 
 	return txn, nil
 }
 
-// sealMasterConfigurations encrypts the full texts for the masters that cannot read them yet. Every master that can
+// sealMasterConfigurations encrypts the full texts and the values for the masters that cannot read them yet. Every master that can
 // read a text does this, not only the coordinator: after a recovery on a worker, the coordinator cannot read them, but
 // a lost master that can may return and be promoted again.
 func (k *Secrets) sealMasterConfigurations(ctx context.Context, s *site.Snapshot) error {
@@ -155,8 +155,11 @@ func (k *Secrets) sealMasterConfigurations(ctx context.Context, s *site.Snapshot
 		return nil
 	}
 	var all error
+	names := usedValues(s)
 	for _, slot := range roles.ConfigurationSlots {
-		name := roles.SecretMasterConfiguration + slot
+		names = append(names, roles.SecretMasterConfiguration+slot)
+	}
+	for _, name := range names {
 		secret, err := secrets.Read(s.View, name)
 		if readable := len(secret.Missing([]peer.ID{k.Identity.ID()})) == 0; readable {
 			err = k.ensureSealed(ctx, s.View, name, ledger.Masters(s.View))

@@ -72,6 +72,7 @@ func (k *Secrets) Reconcile(ctx context.Context, s *site.Snapshot) (condition.Li
 		return nil, nil
 	}
 	err = errors.Join(
+		k.deleteUnusedValues(ctx, s),
 		k.ensureSealed(ctx, s.View, roles.SecretServerToken, masters),
 		k.ensureSealed(ctx, s.View, roles.SecretAgentToken, allNodes),
 	)

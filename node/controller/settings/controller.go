@@ -14,6 +14,7 @@ import (
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
@@ -45,7 +46,7 @@ func (*Controller) Info() controller.Info {
 func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	index := s.View.IndexOf(roles.KeySettings)
 	if index == 0 && s.IsCoordinator() && slices.Contains(s.State.FoundingMasters, s.Self) {
-		return nil, c.initialize(ctx)
+		return nil, c.initialize(ctx, s)
 	}
 	if index == c.savedIndex {
 		return nil, nil
@@ -59,14 +60,16 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 
 // initialize commits the settings even if the keys cannot be read, so that an admin can connect and correct them. Until
 // then each node uses its own cosign-key, and so accepts no image.
-func (c *Controller) initialize(ctx context.Context) error {
+func (c *Controller) initialize(ctx context.Context, s *site.Snapshot) error {
 	upgrade := c.Config.Upgrade
 	keys, off, keysErr := staging.SigningKeys(c.Config)
+	// Values that cannot be stored keep their ID, so that the application is not installed without them.
+	values, txn, valuesErr := member.AddValues(s.View, decisions.Txn{}, c.Config.Applications.Values)
 	_, err := site.Commit(ctx, c.Ledger, roles.KeySettings, roles.Record[roles.Settings]{Value: roles.Settings{
 		Window: upgrade.Window, Release: upgrade.Release, Follow: upgrade.Follow, DrainTimeout: upgrade.DrainTimeout,
-		Users: Users(c.Config.P2P.Users), SigningKeys: keys, Unverified: off,
-	}}, decisions.Txn{})
-	return errors.Join(keysErr, err)
+		Users: Users(c.Config.P2P.Users), SigningKeys: keys, Unverified: off, Values: values,
+	}}, txn)
+	return errors.Join(keysErr, valuesErr, err)
 }
 
 func (c *Controller) saveKeys(keys []string) error {

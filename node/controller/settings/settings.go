@@ -52,10 +52,16 @@ func NewPlan(s *site.Snapshot, before, after *config.Config, witness string) (*P
 }
 
 // Txn returns the transaction that carries out the plan. Its errors are those of [roles.ChangePolicy].
-func (p *Plan) Txn() (txn decisions.Txn, err error) {
+func (p *Plan) Txn(secrets *member.Secrets) (txn decisions.Txn, err error) {
 	view := p.site.View
 	if len(p.Policy) > 0 {
 		if txn, err = member.PolicyTxn(view, p.Policy); err != nil {
+			return txn, err
+		}
+	}
+	if p.owns("applications.values") {
+		p.Settings.Values, txn, err = secrets.PlanValues(p.site, txn, p.Settings.Release, p.after.Applications.Values)
+		if err != nil {
 			return txn, err
 		}
 	}

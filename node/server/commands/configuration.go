@@ -75,9 +75,6 @@ func configurationOf(s *site.Snapshot) api.Configuration {
 	}
 	switch failed := s.RolloutState.Failure(rollout.Configuration(wanted.ID())); {
 	case wanted.Number == 0:
-	case !c.ValuesFailure.IsZero():
-		rejected := condition.List{condition.ValuesRejected.New("revision", wanted.Number), c.ValuesFailure}
-		resp.State, resp.Conditions = api.ConfigurationHalted, rejected.Explain(now.Name)
 	case rejection != nil && (failed.Node != "" || !progressing):
 		resp.State, resp.Conditions = api.ConfigurationHalted, rejection.Explain(now.Name)
 		for i := range resp.Machines {
@@ -89,10 +86,6 @@ func configurationOf(s *site.Snapshot) api.Configuration {
 		resp.State, resp.Conditions = api.ConfigurationDeferred, deferral.Explain(now.Name)
 	case progressing || hasConfigurationLease(s):
 		resp.State = api.ConfigurationProgressing
-	case now.AwaitsRelease(): // and so do the values
-	case c.AwaitsVerdict() && s.IsConfigurationApplied() && !s.RolloutState.DesiredApplication().IsZero():
-		onTrial := append(condition.ValuesOnTrial.New().List(), now.ApplicationProgress.List()...)
-		resp.State, resp.Conditions = api.ConfigurationProgressing, onTrial.Explain(now.Name)
 	}
 	return resp
 }

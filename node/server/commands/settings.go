@@ -48,7 +48,7 @@ func (c *Commands) planSettings(
 		return nil, txn, err
 	}
 	if plan, err = settings.NewPlan(s, before, after, witness); err == nil {
-		txn, err = plan.Txn()
+		txn, err = plan.Txn(c.Secrets)
 	}
 	switch {
 	case errors.Is(err, roles.ErrImmutablePolicy):
@@ -110,10 +110,14 @@ func deferralOf(s *site.Snapshot, next roles.Settings, plan api.ConfigurationPla
 // withReleaseRetry extends txn to resume the rollout of a halted release. It leaves a pause in place.
 func withReleaseRetry(s *site.Snapshot, txn decisions.Txn) (decisions.Txn, error) {
 	now := s.Rollout(time.Now())
-	if now.Release == "" || now.IsReleaseDue() || !now.State.IsHalted() {
+	if now.IsReleaseDue() || !now.State.IsHalted() {
 		return txn, nil
 	}
-	if state, _ := now.ReleaseStatus(); state != rollout.ReleaseHalted {
+	state, _ := now.ValuesStatus()
+	if now.Release != "" && state != rollout.ReleaseHalted {
+		state, _ = now.ReleaseStatus()
+	}
+	if state != rollout.ReleaseHalted {
 		return txn, nil
 	}
 	record, _, err := roles.Read[rollout.State](s.View, roles.KeyRollout)
@@ -152,13 +156,20 @@ func withRelease(s *site.Snapshot, c api.Configuration) api.Configuration {
 	for _, e := range s.View.List(roles.PrefixDNS) {
 		c.Drift = append(c.Drift, fmt.Sprintf("the DNS record %s is from `muster dns set`", e.Node()))
 	}
-	if c.Release = s.Settings.Release; c.Release == "" {
-		return c
-	}
 	now := s.Rollout(time.Now())
-	state, conditions := now.ReleaseStatus()
-	if c.ReleaseState = state; state == rollout.ReleaseOverridden {
-		c.Drift = append(c.Drift, "a `muster rollout` command overrides upgrade.release until that changes")
+	state, conditions := now.ValuesStatus()
+	if c.Release = s.Settings.Release; c.Release != "" {
+		var ofRelease condition.List
+		if c.ReleaseState, ofRelease = now.ReleaseStatus(); c.ReleaseState == rollout.ReleaseOverridden {
+			c.Drift = append(c.Drift, "a `muster rollout` command overrides upgrade.release until that changes")
+		}
+		// Until the values are paired with the release, its state is that of the previous pair.
+		isCurrent := now.IsPaired() || now.IsReleaseDue()
+		if !isCurrent {
+			state = rollout.ReleaseProgressing
+		} else if _, isUnfinished := releaseStates[c.ReleaseState]; isUnfinished {
+			state, conditions = c.ReleaseState, ofRelease
+		}
 	}
 	isApplied := c.State == api.ConfigurationDone || c.State == api.ConfigurationNone
 	if next, isUnfinished := releaseStates[state]; isUnfinished && isApplied {

@@ -37,12 +37,6 @@ func workloadImages(o object) (names []string, _ error) {
 	return names, nil
 }
 
-// builtInImages lists kinds whose operator has a default image compiled in, and the key that replaces it.
-var builtInImages = map[string]string{
-	"postgresql.cnpg.io/v1/Cluster": "spec.imageName",
-	"postgresql.cnpg.io/v1/Pooler":  "the image of the container pgbouncer in spec.template",
-}
-
 // hasTag reports whether an image's name has a tag or a digest.
 func hasTag(name string) bool { return strings.Contains(path.Base(name), ":") }
 

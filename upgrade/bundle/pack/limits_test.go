@@ -4,7 +4,6 @@ import (
 	"encoding/base64"
 	"fmt"
 	"math/rand/v2"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -52,10 +51,6 @@ func TestNewPlan_ChecksWhatASiteEnforces(t *testing.T) {
 		"large Secret":    {first: object("v1", "Secret", "", zeros(maxDataSize+1)), failure: "Secret/x: it has"},
 		"large ConfigMap": {first: object("v1", "ConfigMap", "", zeros(800<<10)), failure: "ConfigMap/x: it has"},
 		"large release":   {first: object("v1", "Secret", "", "data: {a: "+noise(400<<10)+"}"), failure: "Split"},
-		"built-in image": {
-			first:  strings.Replace(crd("Cluster"), "a.example", "postgresql.cnpg.io", 1),
-			second: object("postgresql.cnpg.io/v1", "Cluster", "", ""), warning: "spec.imageName",
-		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var warnings []string

@@ -110,10 +110,6 @@ func (p *Plan) findImages(c *chart) error {
 		if err != nil {
 			return err
 		}
-		usesCatalog := strings.Contains(string(o.text), "imageCatalogRef")
-		if key := builtInImages[o.api()]; key != "" && len(names) == 0 && !usesCatalog {
-			p.warnf("chart %s: %s runs its operator's default image, which is not packed. Set %s.", c.Name, o, key)
-		}
 		for _, name := range names {
 			if p.images[name].Action != Include {
 				p.images[name] = Image{Name: name, Action: Include, Chart: c.Name, Object: o.String()}

@@ -1,34 +1,35 @@
-package helm
+// Package drift compares the objects in a cluster with what their manifests declare. It has no I/O.
+package drift
 
 import (
+	"encoding/base64"
 	"fmt"
 	"maps"
 	"regexp"
 	"slices"
 	"strings"
 
-	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 )
 
-// findEdit returns how someone has changed what a manifest declares, or "". It names a key or a field, never a value.
+// Find returns how someone has changed what a manifest declares, or "". It names a key or a field, never a value.
 // Pods stay ready with a wrong key or a wrong image.
-func findEdit(declared, live object) string {
+func Find(declared, live *unstructured.Unstructured) string {
 	// Operators and admission webhooks change objects by design, for example to renew a certificate.
 	isEdited := slices.ContainsFunc(live.GetManagedFields(), func(entry metav1.ManagedFieldsEntry) bool {
 		return strings.HasPrefix(entry.Manager, "kubectl")
 	})
 	var path []string
-	switch kind := declared.groupKind(); {
+	switch kind := declared.GroupVersionKind().GroupKind().String(); {
 	case kind == "Secret", kind == "ConfigMap":
-		return findEditedKey(declared.data(), live.data(), isEdited)
+		return findEditedKey(Data(declared), Data(live), isEdited)
 	case !isEdited:
 		return ""
-	case declared.isWorkload():
+	case strings.HasSuffix(kind, ".apps"):
 		path = []string{"spec", "template", "spec"}
-	case kind == kindIngress:
+	case kind == "Ingress.networking.k8s.io":
 		path = []string{"spec"}
 	default:
 		return ""
@@ -36,7 +37,7 @@ func findEdit(declared, live object) string {
 	want, _, _ := unstructured.NestedMap(declared.Object, path...)
 	got, _, _ := unstructured.NestedMap(live.Object, path...)
 	for _, field := range slices.Sorted(maps.Keys(want)) {
-		if !includes(got[field], want[field]) {
+		if !Includes(got[field], want[field]) {
 			return fmt.Sprintf("its %s.%s was changed with kubectl", strings.Join(path, "."), field)
 		}
 	}
@@ -56,35 +57,37 @@ func findEditedKey(declared, live map[string]string, isEdited bool) string {
 	return ""
 }
 
-// data returns the decoded entries of a Secret or a ConfigMap.
-func (o object) data() map[string]string {
-	var text map[string]string
-	var binary map[string][]byte
-	if o.groupKind() == "Secret" {
-		secret := as[corev1.Secret](o)
-		text = secret.StringData
-		binary = secret.Data
-	} else {
-		configMap := as[corev1.ConfigMap](o)
-		text = configMap.Data
-		binary = configMap.BinaryData
-	}
+// Data returns the decoded entries of a Secret or a ConfigMap, which may be nil.
+func Data(o *unstructured.Unstructured) map[string]string {
 	all := map[string]string{}
-	for key, value := range binary {
-		all[key] = string(value)
+	if o == nil {
+		return all
 	}
-	maps.Copy(all, text)
+	encodedField, plainField := "binaryData", "data"
+	if o.GetKind() == "Secret" {
+		encodedField, plainField = "data", "stringData"
+	}
+	encoded, _ := o.Object[encodedField].(map[string]any)
+	for key, value := range encoded {
+		text, _ := value.(string)
+		decoded, _ := base64.StdEncoding.DecodeString(text) // the API server refuses the object otherwise
+		all[key] = string(decoded)
+	}
+	plain, _ := o.Object[plainField].(map[string]any)
+	for key, value := range plain {
+		all[key], _ = value.(string)
+	}
 	return all
 }
 
-// includes reports whether a live JSON value has everything that was declared. The API server adds defaults, drops zero
+// Includes reports whether a live JSON value has everything that was declared. The API server adds defaults, drops zero
 // values, and rewrites quantities such as 0.5 to 500m.
-func includes(live, declared any) bool {
+func Includes(live, declared any) bool {
 	switch declared := declared.(type) {
 	case map[string]any:
 		fields, _ := live.(map[string]any)
 		for name, value := range declared {
-			if !includes(fields[name], value) {
+			if !Includes(fields[name], value) {
 				return false
 			}
 		}
@@ -92,7 +95,7 @@ func includes(live, declared any) bool {
 	case []any:
 		items, _ := live.([]any)
 		for _, value := range declared {
-			if !slices.ContainsFunc(items, func(item any) bool { return includes(item, value) }) {
+			if !slices.ContainsFunc(items, func(item any) bool { return Includes(item, value) }) {
 				return false
 			}
 		}

@@ -1,13 +1,15 @@
-package helm
+package drift
 
 import (
+	"encoding/json"
 	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 )
 
-func TestFindEdit_ReportsWhatAPersonHasChanged(t *testing.T) {
+func TestFind_ReportsWhatAPersonHasChanged(t *testing.T) {
 	pod := func(container string) string {
 		return `"spec": {"template": {"spec": {"containers": [{"name": "till", ` + container + `}]}}}`
 	}
@@ -37,11 +39,10 @@ func TestFindEdit_ReportsWhatAPersonHasChanged(t *testing.T) {
 				version = "apps/v1"
 			}
 			const format = `{"apiVersion": %q, "kind": %q, "metadata": {"name": "till", "managedFields": [{"manager": %q}]}, %s}`
-			declared, err := parseManifest(fmt.Appendf(nil, format, version, c.kind, "", c.declared), "shop")
-			require.NoError(t, err)
-			live, err := decodeLive(fmt.Appendf(nil, format, version, c.kind, c.manager, c.live))
-			require.NoError(t, err)
-			edit := findEdit(declared[0], live.whole)
+			var declared, live unstructured.Unstructured
+			require.NoError(t, json.Unmarshal(fmt.Appendf(nil, format, version, c.kind, "", c.declared), &declared.Object))
+			require.NoError(t, live.UnmarshalJSON(fmt.Appendf(nil, format, version, c.kind, c.manager, c.live)))
+			edit := Find(&declared, &live)
 			require.Equal(t, c.want == "", edit == "", edit)
 			require.Contains(t, edit, c.want)
 		})

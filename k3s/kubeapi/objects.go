@@ -1,0 +1,100 @@
+package kubeapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"path"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+)
+
+// errUnknownKind is wrapped if the API server does not serve an object's kind.
+var errUnknownKind = errors.New("the API server does not serve this kind")
+
+// Resolver finds the paths of objects of any kind. It remembers what the API server serves, so it must be replaced when
+// CRDs change.
+type Resolver struct {
+	Client *Client
+
+	resources map[string][]metav1.APIResource // by API version
+}
+
+// Locate returns an object's path, and whether its kind has a status.
+func (r *Resolver) Locate(ctx context.Context, o *unstructured.Unstructured) (objectPath string, hasStatus bool, err error) {
+	base := "/apis/" + o.GetAPIVersion()
+	if o.GetAPIVersion() == "v1" {
+		base = "/api/v1"
+	}
+	if r.resources == nil {
+		r.resources = map[string][]metav1.APIResource{}
+	}
+	resources, known := r.resources[base]
+	if !known {
+		var list metav1.APIResourceList
+		if err := r.Client.GetJSON(ctx, base, &list); err != nil && !IsAbsent(err) {
+			return "", false, err
+		}
+		resources, r.resources[base] = list.APIResources, list.APIResources
+	}
+	for _, resource := range resources {
+		switch {
+		case resource.Kind != o.GetKind():
+		case strings.Contains(resource.Name, "/"):
+			hasStatus = hasStatus || path.Base(resource.Name) == "status"
+		case resource.Namespaced:
+			objectPath = path.Join(base, "namespaces", url.PathEscape(o.GetNamespace()), resource.Name, url.PathEscape(o.GetName()))
+		default:
+			objectPath = path.Join(base, resource.Name, url.PathEscape(o.GetName()))
+		}
+	}
+	if objectPath == "" {
+		return "", false, fmt.Errorf("%s: %w", o.GroupVersionKind().GroupKind(), errUnknownKind)
+	}
+	return objectPath, hasStatus, nil
+}
+
+// IsAbsent reports whether an error means that an object does not exist.
+func IsAbsent(err error) bool {
+	return errors.Is(err, errUnknownKind) || IsStatus(err, http.StatusNotFound)
+}
+
+// IgnoreAbsent returns nil if [IsAbsent] holds, and otherwise err.
+func IgnoreAbsent(err error) error {
+	if IsAbsent(err) {
+		return nil
+	}
+	return err
+}
+
+// Media types for [List].
+const (
+	WholeObjects = "application/json"
+	OnlyMetadata = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
+)
+
+// List returns the objects of a collection that match a label selector.
+func List[T any](ctx context.Context, c *Client, path, selector, accept string) (all []T, err error) {
+	query := url.Values{"labelSelector": {selector}, "limit": {"100"}}
+	for {
+		body, err := c.GetAs(ctx, path+"?"+query.Encode(), accept)
+		if err != nil {
+			return nil, err
+		}
+		var page struct {
+			Metadata metav1.ListMeta
+			Items    []T
+		}
+		if err := Decode(body, &page); err != nil {
+			return nil, fmt.Errorf("read %s: %w", path, err)
+		}
+		if all = append(all, page.Items...); page.Metadata.Continue == "" {
+			return all, nil
+		}
+		query.Set("continue", page.Metadata.Continue)
+	}
+}

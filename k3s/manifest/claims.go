@@ -1,0 +1,136 @@
+package manifest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/muster-edge/muster/k3s/drift"
+	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/k3s/kubeapi"
+)
+
+// Each claim of an accepted release is recorded in a ConfigMap, with the object that would create it again: itself, a
+// StatefulSet or an operator's resource. Deleting the record gives the claim up.
+const (
+	kindClaim   = "PersistentVolumeClaim"
+	recordsPath = "/api/v1/namespaces/kube-system/configmaps"
+	labelClaim  = "muster/claim"
+
+	keyClaim = "claim"
+	keyOwner = "owner"
+)
+
+func recordName(namespace, claim string) string {
+	return strings.TrimRight(fmt.Sprintf("%.253s", "muster-claim."+namespace+"."+claim), ".-")
+}
+
+// ClaimRecordPath returns the path of the object that keeps a vanished claim from being created again.
+func ClaimRecordPath(namespace, claim string) string {
+	return recordsPath + "/" + recordName(namespace, claim)
+}
+
+// records returns the claims' records by their owners' names.
+func (s *session) records(ctx context.Context) (map[string][]corev1.ConfigMap, error) {
+	all, err := kubeapi.List[corev1.ConfigMap](ctx, s.api, recordsPath, labelClaim, kubeapi.WholeObjects)
+	byOwner := map[string][]corev1.ConfigMap{}
+	for _, r := range all {
+		byOwner[r.Data[keyOwner]] = append(byOwner[r.Data[keyOwner]], r)
+	}
+	return byOwner, err
+}
+
+// claims returns the cluster's claims, without those that are being deleted.
+func (s *session) claims(ctx context.Context) ([]metav1.PartialObjectMetadata, error) {
+	all, err := kubeapi.List[metav1.PartialObjectMetadata](ctx, s.api, "/api/v1/persistentvolumeclaims", "", kubeapi.OnlyMetadata)
+	return slices.DeleteFunc(all, func(c metav1.PartialObjectMetadata) bool { return c.DeletionTimestamp != nil }), err
+}
+
+// creates reports whether applying an object leads to a claim. A pod's own claims are scratch space.
+func creates(o object, claim metav1.ObjectMeta) bool {
+	switch {
+	case claim.Namespace != o.GetNamespace(), kindOf(o) == "Pod":
+		return false
+	case kindOf(o) == kindClaim:
+		return claim.Name == o.GetName()
+	case kindOf(o) == "StatefulSet.apps": // TEMPLATE-SET-ORDINAL
+		templates, _ := mapAt(o.Object, "spec")["volumeClaimTemplates"].([]any)
+		name, isOfSet := strings.CutSuffix(strings.TrimRight(claim.Name, "0123456789"), "-"+o.GetName()+"-")
+		return isOfSet && slices.ContainsFunc(templates, func(template any) bool {
+			return drift.Includes(template, map[string]any{"metadata": map[string]any{"name": name}})
+		})
+	}
+	return slices.ContainsFunc(claim.OwnerReferences, func(r metav1.OwnerReference) bool {
+		return r.Kind == o.GetKind() && r.Name == o.GetName()
+	})
+}
+
+// recordClaims replaces the records of the objects that have claims now.
+func (s *session) recordClaims(ctx context.Context, objects []object) error {
+	records, recordsErr := s.records(ctx)
+	claims, err := s.claims(ctx)
+	if err := errors.Join(recordsErr, err); err != nil {
+		return err
+	}
+	for _, o := range objects {
+		var current []string
+		for _, claim := range claims {
+			if !creates(o, claim.ObjectMeta) {
+				continue
+			}
+			name := recordName(claim.Namespace, claim.Name)
+			current = append(current, name)
+			err = errors.Join(err, s.put(ctx, recordsPath, name, corev1.ConfigMap{
+				ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{labelClaim: "true"}},
+				Data:       map[string]string{keyClaim: claim.Name, keyOwner: nameOf(o)},
+			}))
+		}
+		for _, r := range records[nameOf(o)] {
+			if err == nil && len(current) > 0 && !slices.Contains(current, r.Name) {
+				err = kubeapi.IgnoreAbsent(s.api.Delete(ctx, recordsPath+"/"+r.Name, string(r.UID)))
+			}
+		}
+	}
+	return err
+}
+
+// checkClaims returns a [*helm.ChartError] if applying the objects would replace lost data with an empty volume.
+func (s *session) checkClaims(ctx context.Context, chart helm.Chart, objects ...object) error {
+	records, recordsErr := s.records(ctx)
+	claims, err := s.claims(ctx)
+	if err := errors.Join(recordsErr, err); err != nil {
+		return err
+	}
+	for _, o := range objects {
+		var names []string
+		for _, r := range records[nameOf(o)] {
+			names = append(names, r.Name)
+		}
+		isRecorded := func(c metav1.PartialObjectMetadata) bool {
+			return slices.Contains(names, recordName(c.Namespace, c.Name))
+		}
+		if len(names) == 0 || slices.ContainsFunc(claims, isRecorded) {
+			continue
+		}
+		live, _, err := s.get(ctx, o)
+		if err != nil {
+			return err
+		}
+		if live == nil || (isStopped(live) && !isStopped(o)) {
+			return &helm.ChartError{Chart: chart.Name, Kind: helm.Definite, Message: fmt.Sprintf(
+				"the data of the %s has vanished. Restore its claim, or run `kubectl -n kube-system delete configmap %s` "+
+					"to start with an empty volume", nameOf(o), strings.Join(names, " "))}
+		}
+	}
+	return nil
+}
+
+func isStopped(o object) bool {
+	n, isSet := replicasOf(o)
+	return isSet && n == 0
+}
