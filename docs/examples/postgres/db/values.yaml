@@ -4,6 +4,4 @@ instances: 3
 # the replica has caught up loses acknowledged writes. The default is "preferred" only for two instances.
 dataDurability: ""
 image: ghcr.io/cloudnative-pg/postgresql:15.18-minimal-bookworm
-# Local volumes do not enforce it.
-size: 10Gi
 resources: {requests: {cpu: 500m, memory: 512Mi}}

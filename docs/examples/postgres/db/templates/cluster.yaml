@@ -7,7 +7,8 @@ metadata:
 spec:
   instances: {{ $instances }}
   imageName: {{ .Values.image }}
-  storage: {storageClass: local-path, size: {{ .Values.size }}}
+  # Local volumes neither enforce nor change their size, and a refused change would stop the operator.
+  storage: {storageClass: local-path, size: 10Gi, resizeInUseVolumes: false}
   resources: {{ toJson .Values.resources }}
   # A local volume never moves, so two instances must not start on one machine.
   affinity: {podAntiAffinityType: required, topologyKey: kubernetes.io/hostname}
