@@ -33,13 +33,12 @@ const (
 	shopPackage = "github.com/muster-edge/muster/e2e/soak/shop"
 	shopImage   = "muster.test/shop:1"
 	shopPort    = 80 // on the virtual IP
-	paymentKey  = "key-of-the-shop"
 
 	bundleFile = `charts: [{name: shop, namespace: shop, chart: ./chart, values: values.yaml}]
 images: [{name: "` + shopImage + `", from: "ocifile:image.tar"}]
 `
 	siteConfig = `upgrade.release: %s
-applications.values.shop: {paymentKey: %s, tills: %d}
+applications.values.shop: {paymentKeys: {%s: %s}, tills: %d}
 `
 )
 
@@ -89,8 +88,8 @@ func (s *soak) buildImage(ctx context.Context) error {
 }
 
 // publish packs and pushes a bundle, and returns its reference.
-func (s *soak) publish(ctx context.Context, version string) (name.Reference, error) {
-	if err := s.write("values.yaml", "version: "+version+"\n"); err != nil {
+func (s *soak) publish(ctx context.Context, version, command string) (name.Reference, error) {
+	if err := s.write("values.yaml", "version: "+version+"\ncommand: "+command+"\n"); err != nil {
 		return nil, err
 	}
 	out, err := s.laptop(ctx, "bundle", "pack", "bundle.yaml", "--version", version, "--out", "layout")
@@ -111,23 +110,4 @@ func (s *soak) publish(ctx context.Context, version string) (name.Reference, err
 	}
 	ref := name.MustParseReference(registryAddr + "/shop").Context().Digest(digest.String())
 	return ref, remote.WriteIndex(ref, bundle, remote.WithContext(ctx), remote.WithTransport(transportIn(s.laptopNetNS)))
-}
-
-// release rolls out the application's next version from the fleet directory, and waits until that is done.
-func (s *soak) release(ctx context.Context) error {
-	s.releases++
-	version := fmt.Sprintf("v%d", s.releases)
-	ref, err := s.publish(ctx, version)
-	if err != nil {
-		return fmt.Errorf("publish %s: %w", version, err)
-	}
-	config := fmt.Sprintf(siteConfig, ref.Name(), paymentKey, min(s.size, 2))
-	if err := s.write("fleet/sites/"+siteName+".yaml", config); err != nil {
-		return err
-	}
-	if out, err := s.laptop(ctx, "sites", "apply", "--yes"); err != nil {
-		return fmt.Errorf("%w\n%s", err, out)
-	}
-	s.logf("the site runs %s", version)
-	return nil
 }

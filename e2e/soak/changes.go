@@ -20,8 +20,6 @@ func (s *soak) idle(context.Context) ([]fault, error) {
 	return change(func(ctx context.Context) error { return process.Sleep(ctx, time.Minute) }), nil
 }
 
-func (s *soak) rollOut(context.Context) ([]fault, error) { return change(s.release), nil }
-
 func (s *soak) rotateToken(context.Context) ([]fault, error) {
 	return change(func(ctx context.Context) error { return s.administer(ctx, "token", "rotate", "--yes") }), nil
 }

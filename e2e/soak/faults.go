@@ -49,7 +49,10 @@ var faultKinds = []faultKind{
 	{name: "revoke-worker", list: (*soak).revokeWorker, weight: 1, minSize: maxMasters + 1},
 	{name: "replace-master", list: (*soak).replaceMaster, weight: 1, minSize: maxMasters + 1},
 	{name: "rotate-token", list: (*soak).rotateToken, weight: 1, isPlanned: true},
-	{name: "release", list: (*soak).rollOut, isPlanned: true},
+	{name: "release", list: pairChange{command: "till"}.list, weight: 1, isPlanned: true},
+	{name: "values", list: pairChange{}.list, weight: 1, isPlanned: true},
+	{name: "bad-release", list: pairChange{command: "crash", isBad: true}.list, weight: 1},
+	{name: "bad-values", list: pairChange{typo: " x", isBad: true}.list, weight: 1},
 	{name: "idle", list: (*soak).idle, isPlanned: true},
 }
 

@@ -108,9 +108,12 @@ func (s *soak) callTill(ctx context.Context, method, path string) ([]byte, error
 	if resp.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("%s: %s", resp.Status, bytes.TrimSpace(body))
 	}
-	mac := hmac.New(sha256.New, []byte(paymentKey))
-	mac.Write([]byte(path))
-	if resp.Header.Get("Receipt") != hex.EncodeToString(mac.Sum(nil)) {
+	hasSigned := func(key string) bool {
+		mac := hmac.New(sha256.New, []byte(key))
+		mac.Write([]byte(path))
+		return resp.Header.Get("Receipt") == hex.EncodeToString(mac.Sum(nil))
+	}
+	if !slices.ContainsFunc(*s.paymentKeys.Load(), hasSigned) {
 		return nil, errors.New("the till has the wrong payment key")
 	}
 	return body, nil

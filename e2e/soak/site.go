@@ -38,7 +38,7 @@ func (s *soak) openShop(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, setupTimeout)
 	defer cancel()
 	for _, next := range []step{
-		s.startLab, s.connectLaptop, s.startRegistry, s.buildImage, s.describeFleet, s.installSite, s.release,
+		s.startLab, s.connectLaptop, s.startRegistry, s.buildImage, s.describeFleet, s.installSite, s.installApplication,
 	} {
 		if err := next(ctx); err != nil {
 			return fmt.Errorf("set up the shop: %w", err)

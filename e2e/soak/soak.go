@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -42,7 +43,9 @@ type soak struct {
 	virtualIP   netip.Addr
 	lan         *http.Transport
 	laptopNetNS string
-	releases    int
+	pairs       int
+	goodPair    pair
+	paymentKeys atomic.Pointer[[]string] // those that a till may have now
 
 	journal journal
 	logged  map[finding]bool

@@ -1,3 +1,4 @@
 version: "" # set by each bundle
-paymentKey: "" # set by the site
+command: till
+paymentKeys: {} # set by the site, by version, so that no chart works with the values of another
 tills: 1

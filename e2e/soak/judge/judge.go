@@ -38,6 +38,9 @@ const (
 	LostSale Rule = "lost-sale"
 	// Unreachable means that an admin could not reach a machine, although no fault blocked the path.
 	Unreachable Rule = "unreachable"
+	// WrongVerdict means that a bad change was done, a good one was rolled back, or the shop did not sell with the right
+	// secret after either.
+	WrongVerdict Rule = "wrong-verdict"
 )
 
 // Violation is one breach of a rule.
@@ -58,7 +61,8 @@ func Evaluate(o Observations) Report {
 	for i := range o.Faults {
 		r.Faults = append(r.Faults, o.outcome(i))
 	}
-	r.Violations = slices.Concat(o.silentOutages(r.Outages), o.failedRecoveries(r.Faults), o.lostSales(), o.lockouts())
+	r.Violations = slices.Concat(
+		o.silentOutages(r.Outages), o.failedRecoveries(r.Faults), o.lostSales(), o.lockouts(), o.wrongVerdicts())
 	slices.SortStableFunc(r.Violations, func(a, b Violation) int { return a.At.Compare(b.At) })
 	r.FalseAlerts = o.falseAlerts(r.Faults, r.Outages)
 	return r
@@ -140,6 +144,20 @@ func (o Observations) lostSales() (found []Violation) {
 		if len(lost) > 0 {
 			found = append(found, o.violation(LostSale, audit.At,
 				"%d acknowledged sales are missing, between numbers %d and %d", len(lost), lost[0], lost[len(lost)-1]))
+		}
+	}
+	return found
+}
+
+func (o Observations) wrongVerdicts() (found []Violation) {
+	for _, c := range o.Changes {
+		switch {
+		case c.IsBad && c.IsDone:
+			found = append(found, o.violation(WrongVerdict, c.At, "a bad change was accepted"))
+		case !c.IsBad && !c.IsDone:
+			found = append(found, o.violation(WrongVerdict, c.At, "a good change was rolled back"))
+		case c.Err != nil:
+			found = append(found, o.violation(WrongVerdict, c.At, "the shop does not sell after the change: %v", c.Err))
 		}
 	}
 	return found

@@ -158,3 +158,14 @@ func TestJudge_ImportsOnlyTheStandardLibrary(t *testing.T) {
 		require.NotContains(t, path, ".")
 	}
 }
+
+func TestEvaluate_ChecksTheVerdictOnAChange(t *testing.T) {
+	for change, want := range map[Change]int{
+		{IsDone: true}: 0, {IsBad: true}: 0, {}: 1, {IsBad: true, IsDone: true}: 1,
+		{IsDone: true, Err: errRefused}: 1, {IsBad: true, Err: errRefused}: 1,
+	} {
+		o := timeline{}.observe()
+		o.Changes = []Change{change}
+		require.Len(t, Evaluate(o).Violations, want, "%+v", change)
+	}
+}

@@ -12,6 +12,7 @@ type Observations struct {
 	Audits   []Audit
 	Logins   []Login
 	Faults   []Fault
+	Changes  []Change
 	// Now is when the observations end.
 	Now time.Time
 }
@@ -40,6 +41,17 @@ func (v Verdict) isAlert() bool { return !v.IsHealthy() && v.State != "updating"
 type Audit struct {
 	At     time.Time // when it was requested
 	Stored map[int]bool
+}
+
+// Change is the end of a new release or new values.
+type Change struct {
+	At time.Time
+	// IsBad means that the application cannot work with it.
+	IsBad bool
+	// IsDone means that Muster said "done". Otherwise it said "rolled back".
+	IsDone bool
+	// Err is nil if the tills then sold with the secret that this implies, both before and after a restart of all pods.
+	Err error
 }
 
 // Login is an admin's attempt to reach one machine.

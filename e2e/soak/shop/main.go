@@ -33,6 +33,9 @@ func main() {
 	http.HandleFunc("GET /ready", func(http.ResponseWriter, *http.Request) {})
 	switch strings.Join(os.Args[1:], " ") {
 	case "till":
+		if strings.Contains(os.Getenv("PAYMENT_KEY"), " ") {
+			log.Fatal("the payment key is malformed")
+		}
 		http.Handle("/", newTill(os.Getenv("PAYMENT_KEY")))
 		log.Fatal(http.ListenAndServe(":8080", nil))
 	case "store":

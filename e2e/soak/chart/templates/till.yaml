@@ -1,7 +1,7 @@
 apiVersion: v1
 kind: Secret
 metadata: {name: till}
-stringData: {PAYMENT_KEY: "{{ .Values.paymentKey }}"}
+stringData: {PAYMENT_KEY: "{{ get .Values.paymentKeys .Values.version }}"}
 ---
 apiVersion: v1
 kind: Service
@@ -20,12 +20,12 @@ spec:
   template:
     metadata:
       labels: {app: till}
-      annotations: {checksum: "{{ toJson .Values | sha256sum }}"} # new values restart the pods
+      annotations: {version: "{{ .Values.version }}"}
     spec:
       terminationGracePeriodSeconds: 3
       containers:
         - name: till
           image: muster.test/shop:1
-          args: [till]
+          args: ["{{ .Values.command }}"]
           envFrom: [{secretRef: {name: till}}]
           readinessProbe: {httpGet: {path: /ready, port: 8080}, periodSeconds: 5, timeoutSeconds: 3}
