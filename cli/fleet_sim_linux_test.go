@@ -165,6 +165,7 @@ func (f *simFleet) start(own, claimed int) *simMachine {
 	key, _, err := identity.Open(dir, identity.Hardware{ID: "env:test"})
 	require.NoError(f.t, err)
 	m := &simMachine{id: key.ID().String(), site: rand.Text(), config: f.base, tag: f.token(claimed).SiteKey().Tag()}
+	m.users = []api.User{{ID: f.key.ID().String(), Name: "anna", Role: roles.LevelAdmin}}
 	m.key, m.listener = key, relay.NewListener(relay.Client{Key: key}, []witness.Spec{f.relay.Spec}, nil)
 	host, err := p2p.NewHost(p2p.HostConfig{
 		Identity: key, RelayListener: m.listener,
@@ -241,6 +242,10 @@ func (m *simMachine) handlers(secret token.Token) []api.Handler {
 				m.fleet.Revision = revision().Number
 			}
 			return plan, nil
+		}),
+		api.Handle(api.SetFleet, func(_ context.Context, next roles.Fleet) (_ api.Empty, err error) {
+			m.fleet, err = m.fleet.Update(next, "anna")
+			return nil, err
 		}),
 		api.Handle(api.GetUsers, func(context.Context, api.Empty) ([]api.User, error) { return m.users, nil }),
 		api.Handle(api.RemoveUser, func(_ context.Context, id string) (api.Empty, error) {

@@ -18,58 +18,53 @@ import (
 	"github.com/muster-edge/muster/cli/remote"
 )
 
-// applyErrors are the messages of `muster sites apply`, by exit code.
-var applyErrors = map[int]string{
-	api.ExitUsage: "a site refuses its configuration, so no site was changed",
-	api.ExitFailed: "a change has failed, and later rings do not get it. Do not repair it with `muster rollout` or " +
-		"`muster config`: revert or correct the files and apply them, or repeat the same revision with --retry",
-	api.ExitTimeout: "work remains. Repeat the command later",
-}
-
 func newSitesApplyCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "apply [SELECTOR]", Args: cobra.MaximumNArgs(1),
 		Short: "Roll out the fleet directory, ring by ring",
 		Long: `Give each site the configuration and the release that the fleet directory has for
-it; see ` + "`muster sites diff --help`" + `. If any site refuses its file, none is changed.
+it; see ` + "`muster sites diff --help`" + `. No site gets them if a file is invalid or
+not committed, or if a site has seen a commit that this checkout lacks.
 
-The label "ring" orders the selected sites: numbers first, and sites without the
-label last. A ring passes when at least one of its sites has finished, and none
-is worse than before. A site that is offline or in conflict is left for later. One
-that is paused or outside its window continues by itself, and does not count as
-finished.
+The label "ring" orders the sites: numbers first, and sites without the label
+last. A site gets a change once the earlier rings have run it for their
+upgrade.ring_wait, with no check becoming worse. If no earlier ring is to get it,
+one site goes first. A first configuration and a return to the last good one do not
+wait. SELECTOR limits which sites change, but not which ones they wait for.
 
 A user who has left the files is removed first, at every site whose master responds,
 even one in conflict. The other sites keep the user until a later run. The key is
 added to ` + fleet.DenyFile + `, and the sites' tokens are recorded in tokens/. Commit those changes.
 
-The command keeps no state, so repeat it until it exits with 0. Ctrl-C stops it,
-but not the changes that have begun.
+Repeat the command, from any checkout, until it exits with 0. Ctrl-C stops it, but
+not the changes that have begun.
 
 Exit codes: 0 all sites match, 1 a change has failed or made a site worse,
-2 invalid file, 3 work remains, 4 declined.`,
+2 invalid file, 3 work remains, 4 declined, or it needs --force or --overwrite.`,
 		Example: `  muster sites apply
-  muster sites apply ring=0 --now
-  muster sites apply --yes -o json    # from a timer`,
+  muster sites apply --skip-wait --now    # an urgent fix
+  muster sites apply --yes -o json        # from a timer`,
 	}
 	output, confirm := cmdutil.AddOutputFlag(c), cmdutil.AddConfirmFlags(c)
 	plan, opts := &fleet.Plan{}, fleet.ApplyOptions{}
 	c.Flags().BoolVar(&plan.Now, "now", false, nowUsage)
-	c.Flags().BoolVar(&plan.Retry, "retry", false, "try a revision again at the sites where it has failed")
+	c.Flags().BoolVar(&plan.Retry, "retry", false, "try a revision, or its wait, again at the sites where it has failed")
+	c.Flags().BoolVar(&plan.Force, "force", false, "apply a checkout that is old or has uncommitted edits")
+	c.Flags().BoolVar(&plan.Overwrite, "overwrite", false, "reverse the changes that were made at a site by hand")
+	c.Flags().BoolVar(&plan.SkipWait, "skip-wait", false, "begin each ring as soon as the one before has the change")
+	skip := c.Flags().StringArray("skip", nil, "neither change nor wait for the sites of this `SELECTOR`")
 	c.Flags().DurationVar(&opts.OfflineTimeout, "offline-timeout", unreachableTimeout,
 		"how long a site may be offline during its own change")
-	c.Flags().DurationVar(&opts.Timeout, "timeout", time.Hour, "how long to wait for a site to finish")
-	c.Flags().DurationVar(&opts.Soak, "soak", time.Minute, "how long to wait after a ring before checking its health again")
+	c.Flags().DurationVar(&opts.Timeout, "timeout", time.Hour, "how long to wait for a site to finish, or for its ring")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if opts.OfflineTimeout <= 0 || opts.Timeout <= 0 {
 			return cmdutil.UsageError(errors.New("--timeout and --offline-timeout must be positive"))
 		}
-		sites, err := compareSites(c, plan, args)
-		if err != nil {
-			return err
+		if err := compareSites(c, plan, args, *skip, confirm.DryRun()); err != nil {
+			return cmdutil.WrapInterrupted(err, "nothing was changed")
 		}
-		if plan.ExitCode() == api.ExitUsage {
-			return cmp.Or(printPlan(c, *output, plan), exitWith(api.ExitUsage, applyErrors[api.ExitUsage]))
+		if refusal := plan.Refusal(); refusal != nil && (confirm.DryRun() || !plan.HasChanges()) {
+			return cmp.Or(printPlan(c, *output, plan), refusal)
 		}
 		if confirm.DryRun() || plan.HasChanges() {
 			preview := func(w io.Writer, _ []*fleet.SitePlan) error { return writePlan(w, plan) }
@@ -77,29 +72,32 @@ Exit codes: 0 all sites match, 1 a change has failed or made a site worse,
 				return err
 			}
 		}
-		leavers, unrecorded := plan.Leavers, len(plan.UnrecordedTokens())
-		opts.Progress = timedLines(c.ErrOrStderr())
-		if err := plan.Apply(c.Context(), opts); err != nil {
-			return err
-		}
-		statuses := func(w io.Writer, _ []*fleet.SitePlan) error { return plan.WriteStatuses(w) }
-		if err := cmdutil.Print(c, *output, plan.Sites, statuses); err != nil {
-			return err
-		}
-		if len(plan.UnrecordedTokens()) < unrecorded {
-			fmt.Fprintf(c.ErrOrStderr(), "Updated %s. Commit it.\n", plan.Directory.Path("tokens"))
-		}
-		explainDenial(c, plan.Directory, leavers)
-		if c.Context().Err() != nil {
-			return cmdutil.TimeoutError(errors.New("interrupted; the changes that have begun continue. Repeat the command"))
-		}
-		code := plan.ExitCode()
-		if !checkRelays(c, plan.Directory, sites) {
-			code = cmp.Or(code, api.ExitTimeout)
-		}
-		return exitWith(code, applyErrors[code])
+		return applyPlan(c, *output, plan, opts)
 	}
 	return c
+}
+
+func applyPlan(c *cobra.Command, output cmdutil.Format, plan *fleet.Plan, opts fleet.ApplyOptions) error {
+	leavers, unrecorded := plan.Leavers, len(plan.UnrecordedTokens())
+	opts.Progress = timedLines(c.ErrOrStderr())
+	if err := plan.Apply(c.Context(), opts); err != nil {
+		return err
+	}
+	statuses := func(w io.Writer, _ []*fleet.SitePlan) error { return plan.WriteStatuses(w) }
+	if err := cmdutil.Print(c, output, plan.Sites, statuses); err != nil {
+		return err
+	}
+	if len(plan.UnrecordedTokens()) < unrecorded {
+		fmt.Fprintf(c.ErrOrStderr(), "Updated %s. Commit it.\n", plan.Directory.Path("tokens"))
+	}
+	explainDenial(c, plan.Directory, leavers)
+	if c.Context().Err() != nil {
+		return cmdutil.TimeoutError(errors.New("interrupted; the changes that have begun continue. Repeat the command"))
+	}
+	if !checkRelays(c, plan.Directory, plan.Selected) {
+		return cmp.Or(plan.Result(), exitWith(api.ExitTimeout, "work remains. Repeat the command later"))
+	}
+	return plan.Result()
 }
 
 // openDirectory opens the fleet directory. Where this platform cannot validate a configuration, only the sites do.
@@ -107,30 +105,59 @@ func openDirectory(cfg remote.Config) (*fleet.Directory, error) {
 	return fleet.OpenDirectory(cfg, localConfig.check)
 }
 
-// compareSites fills in plan for the sites that the optional argument selects, and returns their site files.
-func compareSites(c *cobra.Command, plan *fleet.Plan, args []string) ([]api.Site, error) {
+// compareSites fills in plan for the sites that the optional argument selects.
+func compareSites(c *cobra.Command, plan *fleet.Plan, args, skip []string, isDryRun bool) error {
+	cfg, dir, err := openDefaultDirectory()
+	if err != nil {
+		return err
+	}
+	plan.Directory = dir
+	plan.Dialer = fleet.Masters(cfg)
 	selector := fleet.All
 	if len(args) > 0 { // even if it is empty, as from an unset shell variable
 		selector = args[0]
 	}
-	cfg, sites, err := selectSites(selector)
+	if plan.Selected, err = dir.Select(selector); err != nil {
+		return err
+	}
+	for _, selector := range skip {
+		sites, err := dir.Select(selector)
+		if err != nil {
+			return fmt.Errorf("--skip: %w", err)
+		}
+		plan.Skipped = append(plan.Skipped, sites...)
+	}
+	sites := dir.Sites()
+	stored, err := dir.Stored(sites...)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	if plan.Directory, err = openDirectory(cfg); err != nil {
-		return nil, err
+	warnAboutFiles(c, stored)
+	if err := readCheckout(c, plan, isDryRun); err != nil {
+		return err
 	}
-	desired, err := plan.Directory.Render(c.Context(), sites...)
-	if err != nil {
-		return nil, cmdutil.WrapInterrupted(err, "nothing was changed")
-	}
-	warnAboutFiles(c, desired)
 	table, opts := fleet.OpenTable(cfg), fleet.RefreshOptions{OnlyChanged: true, Progress: siteProgress(c)}
-	if err = table.Refresh(c.Context(), sites, opts); err == nil {
-		plan.Dialer = fleet.Masters(cfg)
-		err = plan.Compare(c.Context(), desired, table.Rows(sites))
+	if err := table.Refresh(c.Context(), sites, opts); err != nil {
+		return err
 	}
-	return sites, cmdutil.WrapInterrupted(err, "nothing was changed")
+	return plan.Compare(c.Context(), stored, table.Rows(sites))
+}
+
+// readCheckout refuses uncommitted edits, which the next run from another checkout would not have.
+func readCheckout(c *cobra.Command, plan *fleet.Plan, isDryRun bool) (err error) {
+	if plan.Checkout, err = plan.Directory.Checkout(c.Context()); err != nil {
+		return fmt.Errorf("read the history of the fleet directory: %w", err)
+	}
+	switch edited := fleet.JoinNames(plan.Checkout.Uncommitted); {
+	case !plan.Checkout.HasGit():
+		warnf(c, "the fleet directory is not in Git, so nothing keeps an old copy of it from undoing changes.")
+	case edited == "":
+	case plan.Force, isDryRun:
+		warnf(c, "these files are not committed: %s.", edited)
+	default:
+		return exitWith(api.ExitRefused, "these files are not committed: "+edited+". Commit and push them, or pass --force")
+	}
+	return nil
 }
 
 // warnAboutFiles names the likely mistakes in a valid directory.

@@ -191,3 +191,16 @@ func peakMemory(pid int) (megabytes float64) {
 	}
 	return megabytes
 }
+
+func TestSitesApply_RefusesUncommittedEdits(t *testing.T) {
+	f := newSimFleet(t, 1)
+	commitAll(t, f.laptop.SitesDir())
+	m := f.startAll(1)[0] // which changes its pins
+	f.write("sites/shop-0000.yaml", "p2p.loglevel: warn\n")
+	f.require(api.ExitOK, "", "sites", "apply", "--dry-run")
+	require.Contains(t, f.require(api.ExitRefused, "", "sites", "apply", "--yes").Stderr, "committed: sites/shop-0000.yaml.")
+	f.require(api.ExitUsage, "", "sites", "apply", "--yes", "--force", "--skip", "shpo")
+	m.with(func() { require.Zero(t, m.revision) })
+	f.require(api.ExitOK, "", "sites", "apply", "--yes", "--force")
+	m.with(func() { require.True(t, m.fleet.Source.IsUncommitted) })
+}

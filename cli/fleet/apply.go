@@ -1,17 +1,17 @@
 package fleet
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync/atomic"
 	"time"
 
+	"k8s.io/apimachinery/pkg/util/duration"
+
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/fleet/rings"
 	"github.com/muster-edge/muster/internal/process"
-	"github.com/muster-edge/muster/roles"
 )
 
 const (
@@ -26,40 +26,35 @@ const (
 type ApplyOptions struct {
 	// OfflineTimeout is how long a site may not respond during its change, because it may be rebooting.
 	OfflineTimeout time.Duration
-	// Timeout is how long to wait for a site that responds, but does not finish.
+	// Timeout is how long to wait for a site that responds, but does not finish. A longer wait of a ring is left to a
+	// later run.
 	Timeout time.Duration
-	// Soak is the time from the end of a ring's changes to the look at its health that lets the next ring begin. Until
-	// they expire, a site's checks may still rest on results from before the change.
-	Soak time.Duration
 	// Progress is called concurrently, with one line for the user.
 	Progress func(format string, args ...any)
 }
 
-// Apply carries out a plan that has no invalid site, and updates the statuses. It fails only if it cannot write the
-// deny list. If ctx ends, the sites finish the changes that have begun.
-//
-// A removal must not wait for a ring, so former users lose their access everywhere first.
+// Apply removes the former users, and then changes the sites as far as the rings allow, unless there is a
+// [Plan.Refusal]. It fails only if it cannot write the deny list. If ctx ends, the sites finish the changes that have
+// begun.
 func (p *Plan) Apply(ctx context.Context, opts ApplyOptions) error {
 	if err := p.Directory.Deny(p.Leavers); err != nil {
 		return fmt.Errorf("update %s: %w", DenyFile, err)
 	}
 	p.Leavers = nil
 	a := &applier{Plan: p, ApplyOptions: opts}
-	ForEach(ctx, p.Sites, func(s *SitePlan) { a.removeFormerUsers(ctx, s) })
+	a.removeFormerUsers(ctx)
+	if p.Refusal() != nil {
+		return nil
+	}
 	ForEach(ctx, p.UnrecordedTokens(), func(s *SitePlan) { a.recordToken(ctx, s) })
-	for rest := p.Sites; len(rest) > 0 && ctx.Err() == nil; {
-		size := 1
-		for size < len(rest) && rest[size].Ring == rest[0].Ring {
-			size++
+	for {
+		if p.HasChanges() { // the evidence is from before a prompt, or before the last round
+			p.read(ctx, filter(p.all, (*SitePlan).takesPart))
 		}
-		ring := rest[:size]
-		rest = rest[size:]
-		if reason := a.applyRing(ctx, ring, rest); reason != "" && ctx.Err() == nil {
-			a.hold(ring, rest, reason)
-			break
+		if p.decide(); ctx.Err() != nil || p.Refusal() != nil || !a.round(ctx) {
+			return nil
 		}
 	}
-	return nil
 }
 
 type applier struct {
@@ -67,29 +62,12 @@ type applier struct {
 	ApplyOptions
 }
 
-func (a *applier) removeFormerUsers(ctx context.Context, s *SitePlan) {
-	former := a.formerUsers(s)
-	if len(former) == 0 {
-		return
-	}
-	client, hangUp := a.Dialer.Dial(s.Name)
-	defer hangUp()
-	for _, u := range former {
-		if _, err := call(ctx, client, api.RemoveUser, u.ID); err != nil {
-			a.Progress("%s: cannot remove %s: %s", s.Name, Shorten(u.Name), Shorten(err.Error()))
-			continue
-		}
-		a.Progress("%s: removed %s.", s.Name, Shorten(u.Name))
-		s.users = slices.DeleteFunc(s.users, func(other api.User) bool { return other.ID == u.ID })
-	}
-}
-
 // recordToken encrypts the site's token to its present admins, and asks the site for it if necessary.
 func (a *applier) recordToken(ctx context.Context, s *SitePlan) {
 	own, err := a.Directory.recordedToken(s.Name)
 	if err == nil {
 		err = a.Directory.saveToken(s.desired, own)
-	} else if s.Status != StatusUnreached {
+	} else if s.takesPart() {
 		_, err = a.Directory.FetchToken(ctx, a.Dialer, s.desired)
 	}
 	if err != nil {
@@ -97,191 +75,156 @@ func (a *applier) recordToken(ctx context.Context, s *SitePlan) {
 	}
 }
 
-// applyRing changes the sites of a ring at once, and waits for them. It returns why the later sites must wait, or "" if
-// the ring has passed.
-func (a *applier) applyRing(ctx context.Context, ring, later []*SitePlan) (reason string) {
-	var stopped atomic.Bool // no further change begins
-	stopped.Store(slices.ContainsFunc(with(ring, StatusFailed), func(s *SitePlan) bool { return !s.isDue }))
-	ForEach(ctx, ring, func(s *SitePlan) {
+// round carries out the planned steps, or else waits for the trials that hold others. It reports whether it has done
+// either. Each happens at most once per site, so the rounds end.
+func (a *applier) round(ctx context.Context) bool {
+	needsRecord := func(s *SitePlan) bool { return s.step.Record != nil && !s.step.Send && s.summary.Quorum }
+	a.ask(ctx, filter(a.all, needsRecord), a.storeRecord)
+
+	changing := filter(a.Sites, func(s *SitePlan) bool {
+		return s.step.Send || (s.Status == StatusProgressing && !s.wasWatched)
+	})
+	var hasFailed atomic.Bool // the planner must see that before a further change begins
+	ForEach(ctx, changing, func(s *SitePlan) {
 		switch {
-		case s.isDue && !stopped.Load():
-			a.change(ctx, s)
-		case s.Status == StatusProgressing:
+		case !s.step.Send:
 			a.watch(ctx, s, 0)
-		default:
-			return
+		case s.step.IsExempt, !hasFailed.Load():
+			a.change(ctx, s)
 		}
 		if s.Status == StatusFailed || s.Status == StatusWorse {
-			stopped.Store(true)
+			hasFailed.Store(true)
 		}
 	})
-	isAwaited := slices.ContainsFunc(later, func(s *SitePlan) bool { return s.isDue })
-	if isAwaited && !stopped.Load() {
-		a.soak(ctx, ring)
+	if len(changing) > 0 {
+		return true
 	}
-	if blockers := with(ring, StatusFailed, StatusWorse, StatusProgressing); len(blockers) > 0 {
-		return fmt.Sprintf("%s has the status %s", blockers[0].Name, blockers[0].Status)
-	}
-	finished := with(ring, StatusDone)
-	if !slices.ContainsFunc(later, (*SitePlan).changesRelease) { // an override hides only how the release does
-		finished = with(ring, StatusDone, StatusOverridden)
-	}
-	if len(finished) == 0 {
-		return "none of its sites has finished"
-	}
-	return ""
-}
-
-// soak waits for [ApplyOptions.Soak], and then checks the sites again that have finished in this run.
-func (a *applier) soak(ctx context.Context, ring []*SitePlan) {
-	finished := slices.DeleteFunc(with(ring, StatusDone, StatusOverridden), func(s *SitePlan) bool { return !s.wasWatched })
-	if len(finished) == 0 || a.Soak <= 0 {
-		return
-	}
-	a.Progress("Checking ring %s again in %s.", ring[0].Ring, a.Soak)
-	if process.Sleep(ctx, a.Soak) != nil {
-		return
-	}
-	ForEach(ctx, finished, func(s *SitePlan) {
-		revision := revisionNumber(s.current)
-		client, hangUp := a.Dialer.Dial(s.Name)
-		status, _, err := a.poll(ctx, client, s, revision)
-		hangUp()
-		if err != nil || status != s.Status {
-			a.watch(ctx, s, revision)
-		}
-	})
-}
-
-func (s *SitePlan) changesRelease() bool {
-	return slices.ContainsFunc(s.Changes, func(c Change) bool { return c.Path == pathRelease })
-}
-
-// hold explains to the sites that still differ why ring has not passed.
-func (a *applier) hold(ring, later []*SitePlan, reason string) {
-	for _, s := range slices.Concat(ring, later) {
-		if s.Status != StatusDiffers || !s.isDue {
-			continue
-		}
-		s.Reason = fmt.Sprintf("It waits for ring %s: %s.", cmp.Or(ring[0].Ring, "(none)"), reason)
-		for _, worse := range with(ring, StatusWorse) {
-			worse.holdsRing = true
-		}
-	}
-}
-
-// change gives a site its text, and waits for the result.
-func (a *applier) change(ctx context.Context, s *SitePlan) {
-	s.isDue = false
-	plan, wasSent, err := a.send(ctx, s)
-	switch {
-	case err == nil && plan.ID != "":
-		s.Changed = true
-		if err := plan.CheckEffect(); err != nil { // it stays visible as drift
-			a.Progress("%s: %s", s.Name, Shorten(err.Error()))
-		}
-		a.watch(ctx, s, revisionNumber(s.current)+1)
-	case wasSent && isRejection(err):
-		a.finish(s, StatusFailed, err.Error())
-	case wasSent && !errors.Is(err, api.ErrNoAgent): // the change may have been committed, and have cut the connection
+	awaited := a.awaitedTrials()
+	ForEach(ctx, awaited, func(s *SitePlan) {
+		s.wasAwaited = true
+		rest := duration.HumanDuration(s.current.Fleet.Trial.Remaining())
+		a.Progress("%s: watching its checks for %s (%s).", s.Name, rest, pathRingWait)
 		a.watch(ctx, s, 0)
-	default:
-		a.finish(s, StatusUnreached, err.Error())
+	})
+	return len(awaited) > 0
+}
+
+func (a *applier) storeRecord(ctx context.Context, client *api.Client, s *SitePlan) error {
+	if _, s.problem = call(ctx, client, api.SetFleet, *s.step.Record); s.problem != nil {
+		a.Progress("%s: cannot record this run: %s", s.Name, Shorten(s.problem.Error()))
+	}
+	return s.read(ctx, client)
+}
+
+// awaitedTrials returns the sites of the rings that hold others, if their waits end within the timeout.
+func (a *applier) awaitedTrials() []*SitePlan {
+	isHolding := map[string]bool{}
+	for _, s := range a.Sites {
+		if hold := s.step.Hold; hold.Evidence == rings.Running {
+			isHolding[a.all[hold.Site].Ring] = true
+		}
+	}
+	return filter(a.all, func(s *SitePlan) bool {
+		trial := s.current.Fleet.Trial
+		isOnTrial := s.takesPart() && s.state() == rings.InEffect && trial.IsRunning()
+		endsSoon := !a.SkipWait && !s.wasAwaited && trial.Remaining() <= a.Timeout
+		return isHolding[s.Ring] && isOnTrial && endsSoon
+	})
+}
+
+// change gives a site its files, and waits for the result.
+func (a *applier) change(ctx context.Context, s *SitePlan) {
+	s.wasSent = true
+	s.problem = nil
+	client, hangUp := a.Dialer.Dial(s.Name)
+	err := a.send(ctx, client, s)
+	hangUp()
+	switch _, isAnswered := errors.AsType[*api.ExitError](err); {
+	case err == nil:
+		a.watch(ctx, s, s.step.Record.Serial)
+	case errors.Is(err, api.ErrNoAgent):
+		s.absence = err
+	case isAnswered:
+		s.problem = errors.New(withoutSecrets(err.Error(), s.desired.root))
+		a.Progress("%s: %s", s.Name, Shorten(s.problem.Error()))
+	default: // the change may have been committed, and have cut the connection
+		a.watch(ctx, s, 0)
 	}
 }
 
-// send asks for the site's health first. That also shows whether the site has gone offline since the preview, which is
-// no fault of the change.
-func (a *applier) send(ctx context.Context, s *SitePlan) (_ api.ConfigurationPlan, wasSent bool, _ error) {
-	client, hangUp := a.Dialer.Dial(s.Name)
-	defer hangUp()
-	summary, err := call(ctx, client, api.GetSummary, nil)
-	if err != nil {
-		return api.ConfigurationPlan{}, false, err
-	}
-	before := healthOf(bounded(summary))
-	if isRepeat := s.Status != StatusDiffers; isRepeat && s.current.Revision != nil {
-		before = healthBefore(*s.current.Revision)
+// send sends only the record if the site needs no new revision, as after a file was encrypted again.
+func (a *applier) send(ctx context.Context, client *api.Client, s *SitePlan) error {
+	record, c := *s.step.Record, s.comparison
+	record.Ignored = shortenAll(c.plan.Ignored)
+	wouldOnlyRetry := s.state() == rings.Halted && len(c.lacks) == 0
+	if c.plan.IsNoOp(s.current.State, a.Now) || (wouldOnlyRetry && !a.Retry) {
+		if s.current.Revision != nil {
+			record.Revision = s.current.Revision.Number
+		}
+		_, err := call(ctx, client, api.SetFleet, record)
+		return err
 	}
 	plan, err := call(ctx, client, api.ChangeConfig, api.ConfigurationRequest{
-		Action: api.ConfigurationApply, Text: s.desired.Text, Now: a.Now,
-		ExpectedID: new(s.current.ID()), HealthBefore: before.encode(),
-		Fleet: &roles.Fleet{Serial: s.current.Fleet.Serial + 1, Source: roles.Source{Digest: s.desired.Digest}},
+		Action: api.ConfigurationApply, Text: s.desired.Text, Now: a.Now, ExpectedID: &c.revision, Fleet: &record,
 	})
-	return plan, true, err
-}
-
-func revisionNumber(c api.Configuration) uint64 {
-	if c.Revision == nil {
-		return 0
+	if s.Changed = plan.ID != ""; err == nil && !s.Changed { // its window has opened since the preview
+		_, err = call(ctx, client, api.SetFleet, record)
 	}
-	return c.Revision.Number
+	return err
 }
 
-func (a *applier) finish(s *SitePlan, status Status, reason string) {
-	s.Status, s.Reason = status, Shorten(reason)
-	a.Progress("%s: %s. %s", s.Name, s.Status, s.Reason)
+// report sets a site's status, and prints it if it is new.
+func (a *applier) report(s *SitePlan, status Status, reason string) {
+	lastStatus, lastReason := s.Status, s.Reason
+	if s.setStatus(status, reason); s.Status != lastStatus || s.Reason != lastReason {
+		a.Progress("%s: %s. %s", s.Name, s.Status, s.Reason)
+	}
 }
 
-// watch waits until a site has at least the given revision, and has come to rest with it.
-func (a *applier) watch(ctx context.Context, s *SitePlan, revision uint64) {
-	s.wasWatched = true
-	a.finish(s, StatusProgressing, "")
+// watch waits until a site has at least the record with this serial number, and has come to rest. An awaited site must
+// also end its trial.
+func (a *applier) watch(ctx context.Context, s *SitePlan, serial uint64) {
+	isUntouched := serial > 0 && !s.Changed
+	s.wasWatched = s.wasWatched || !isUntouched
+	if s.Changed && serial > 0 {
+		a.report(s, StatusProgressing, "")
+	}
 	client, hangUp := a.Dialer.Dial(s.Name)
 	defer func() { hangUp() }()
 	began, respondedAt, movedAt := time.Now(), time.Now(), time.Now()
-	for process.Sleep(ctx, pollInterval) == nil {
-		status, reason, err := a.poll(ctx, client, s, revision)
-		if err != nil { // after a reboot, the old connection would take long to fail
+	for pause := time.Duration(0); process.Sleep(ctx, pause) == nil; pause = pollInterval {
+		err := s.read(ctx, client)
+		if err != nil || !s.summary.Quorum { // after a reboot, the old connection would take long to fail
 			hangUp()
 			client, hangUp = a.Dialer.Dial(s.Name)
-			status, reason = StatusProgressing, "The site does not respond. It may be rebooting."
-		} else {
-			respondedAt = time.Now()
 		}
-		if status == StatusProgressing {
-			movedAt = time.Now()
-		}
-		isSettling := status == StatusWorse && time.Since(movedAt) < settleTimeout
+		status, reason := a.statusOf(s)
 		switch {
 		case ctx.Err() != nil:
 			return
 		case err != nil && time.Since(respondedAt) >= a.OfflineTimeout:
-			a.finish(s, StatusFailed, fmt.Sprintf("It vanished during its change, and has not responded for %s: %v",
-				a.OfflineTimeout, err))
+			s.absence = fmt.Errorf("no response for %s: %w", a.OfflineTimeout, err)
+			s.hasVanished = true
+			a.report(s, StatusFailed, "It has vanished.")
 			return
-		case status != StatusProgressing && !isSettling:
-			a.finish(s, status, reason)
+		case err != nil:
+			movedAt = time.Now()
+			a.report(s, StatusProgressing, "The site does not respond. It may be rebooting.")
+			continue
+		case s.current.Fleet.Serial < serial: // this master lags behind
+			status, reason = StatusProgressing, ""
+		}
+		if respondedAt = time.Now(); status == StatusProgressing {
+			movedAt = respondedAt
+		}
+		isSettling := status == StatusWorse && !isUntouched && time.Since(movedAt) < settleTimeout
+		if isSettling {
+			status = StatusProgressing
+		}
+		a.report(s, status, reason)
+		isOnTrial := s.wasAwaited && s.state() == rings.InEffect && s.current.Fleet.Trial.IsRunning()
+		if isBusy := status == StatusProgressing || isOnTrial; !isBusy || time.Since(began) >= a.Timeout {
 			return
-		case err == nil && !isSettling && time.Since(began) >= a.Timeout:
-			a.finish(s, StatusProgressing, fmt.Sprintf("It has not finished within %s. %s", a.Timeout, reason))
-			return
-		case reason != s.Reason:
-			a.finish(s, StatusProgressing, reason)
 		}
 	}
-}
-
-// poll returns the status of a site that is changing.
-func (a *applier) poll(ctx context.Context, client *api.Client, s *SitePlan, revision uint64) (Status, string, error) {
-	current, err := call(ctx, client, api.GetConfig, nil)
-	if err != nil {
-		return "", "", err
-	}
-	if revisionNumber(current) < revision || current.State == api.ConfigurationProgressing { // this master may lag behind
-		return StatusProgressing, Shorten(current.Conditions.Paragraph()), nil
-	}
-	// Only a preview shows whether the revision has this text: the request may have been lost, or been superseded.
-	latest := &SitePlan{desired: s.desired}
-	if err := a.preview(ctx, client, latest); err != nil {
-		return "", "", err
-	}
-	s.current, s.Drift, s.users = latest.current, latest.Drift, latest.users
-	switch latest.Status {
-	case StatusDiffers:
-		return StatusDiffers, "The request was lost, or somebody else has changed the site since.", nil
-	case StatusInvalid:
-		return StatusFailed, latest.Reason, nil
-	}
-	return latest.Status, latest.Reason, nil
 }

@@ -3,280 +3,89 @@ package fleet
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
-	"net"
-	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
-	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/api/apitest"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
-	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// fakeSite takes a minute for each change, and then has the given result.
-type fakeSite struct {
-	ring string
-	// result is the state after a change. Empty means done.
-	result api.ConfigurationState
-	// effect is what else a change does to the site. It may be nil.
-	effect       func(*fakeSite)
-	offlineUntil time.Time
-	// checks returns the checks that do not pass. It may be nil.
-	checks       func() []api.Check
-	isInvalid    bool
-	isOverridden bool
-	losesReply   bool
-	users        []api.User
-
-	mu        sync.Mutex
-	token     token.Token
-	text      string
-	revision  roles.Revision
-	changedAt time.Time
-	changes   int
-}
-
-var forever = time.Date(3000, 1, 1, 0, 0, 0, 0, time.UTC)
-
-func (s *fakeSite) isOffline() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return time.Now().Before(s.offlineUntil)
-}
-
-func (s *fakeSite) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if s.isOffline() {
-		panic(http.ErrAbortHandler)
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	mux := http.NewServeMux()
-	for _, h := range []api.Handler{
-		api.Handle(api.GetConfig, s.configuration), api.Handle(api.ChangeConfig, s.change),
-		api.Handle(api.GetConfigText, func(context.Context, api.Empty) (api.ConfigurationText, error) {
-			return api.ConfigurationText{Text: s.text}, nil
-		}),
-		api.Handle(api.GetSummary, s.summary),
-		api.Handle(api.GetUsers, func(context.Context, api.Empty) ([]api.User, error) { return s.users, nil }),
-		api.Handle(api.GetToken, func(context.Context, api.Empty) (string, error) { return s.token.Encode(), nil }),
-		api.Handle(api.RemoveUser, func(_ context.Context, id string) (api.Empty, error) {
-			s.users = slices.DeleteFunc(s.users, func(u api.User) bool { return u.ID == id })
-			return nil, nil
-		}),
-	} {
-		mux.Handle(h.Route, h.Handler)
-	}
-	mux.ServeHTTP(w, r)
-}
-
-func (s *fakeSite) configuration(context.Context, api.Empty) (api.Configuration, error) {
-	c := api.Configuration{State: api.ConfigurationDone, Revision: &s.revision}
-	if s.isOverridden {
-		c.ReleaseState = rollout.ReleaseOverridden
-	}
-	if time.Since(s.changedAt) < time.Minute {
-		c.State = api.ConfigurationProgressing
-	} else if s.changes > 0 && s.result != "" {
-		c.State = s.result
-	}
-	return c, nil
-}
-
-func (s *fakeSite) summary(context.Context, api.Empty) (api.Summary, error) {
-	summary := api.Summary{Health: apitest.Health(), Nodes: 2, Ready: 2}
-	if s.checks != nil {
-		summary.Health = apitest.Health(s.checks()...)
-	}
-	return summary, nil
-}
-
-func (s *fakeSite) change(_ context.Context, req api.ConfigurationRequest) (api.ConfigurationPlan, error) {
-	switch {
-	case s.isInvalid:
-		return api.ConfigurationPlan{}, api.UsageError(errors.New("invalid"))
-	case req.DryRun && req.Text == s.text:
-		return api.ConfigurationPlan{Repeats: true}, nil
-	case req.DryRun:
-		return api.ConfigurationPlan{Changes: []api.ConfigurationChange{{Key: "upgrade.release"}}}, nil
-	case *req.ExpectedID != s.revision.ID():
-		return api.ConfigurationPlan{}, api.ErrRefused
-	}
-	s.text, s.changedAt, s.changes = req.Text, time.Now(), s.changes+1
-	s.revision = roles.Revision{Number: s.revision.Number + 1, HealthBefore: req.HealthBefore}
-	if req.Now {
-		s.result = ""
-	}
-	if s.effect != nil {
-		s.effect(s)
-	}
-	if s.losesReply {
-		panic(http.ErrAbortHandler)
-	}
-	return api.ConfigurationPlan{ID: s.revision.ID()}, nil
-}
-
-// fakeFleet is a [Dialer] whose sites are named by their index.
-type fakeFleet struct {
-	t      *testing.T
-	laptop remote.Config
-	base   string
-	sites  map[string]*fakeSite
-}
-
-func newFakeFleet(t *testing.T, sites ...*fakeSite) *fakeFleet {
-	f := &fakeFleet{t: t, laptop: newLaptop(t), sites: map[string]*fakeSite{}}
-	key, err := f.laptop.Key()
-	require.NoError(t, err)
-	f.base = "upgrade.release: shop:v1\np2p.users:\n- {name: anna, role: admin, key: " + key.ID().String() + "}\n"
-	inventory := "name,ring\n"
-	for i, s := range sites {
-		s.token, err = token.Generate(token.Options{})
-		require.NoError(t, err)
-		name := fmt.Sprint("s", i)
-		f.sites[name], s.revision.Number = s, 1
-		require.NoError(t, f.laptop.SaveSite(api.Site{
-			Version: api.SiteVersion, Name: name, ID: name, Key: string(s.token.SiteKey()),
-			Members: []api.SiteMember{{ID: name}},
-		}))
-		inventory += name + "," + s.ring + "\n"
-	}
-	writeFiles(t, f.laptop, map[string]string{InventoryFile: inventory})
-	return f
-}
-
-// pipeListener accepts one connection.
-type pipeListener struct {
-	net.Listener
-	conn net.Conn
-}
-
-func (l *pipeListener) Accept() (conn net.Conn, _ error) {
-	if conn, l.conn = l.conn, nil; conn == nil {
-		return nil, net.ErrClosed
-	}
-	return conn, nil
-}
-
-func (*pipeListener) Close() error { return nil }
-
-func (f *fakeFleet) Dial(name string) (*api.Client, func()) {
-	client := api.NewRemoteClient(func(context.Context) (net.Conn, error) {
-		if f.sites[name].isOffline() {
-			return nil, api.ErrNoAgent
-		}
-		near, far := net.Pipe()
-		server := &http.Server{Handler: f.sites[name], ReadHeaderTimeout: time.Hour}
-		_ = server.Serve(&pipeListener{conn: far}) // it fails after the first connection, which stays open
-		return near, nil
-	}, name)
-	return client, client.Close
-}
-
-// compare starts a run.
-func (f *fakeFleet) compare(p *Plan) *Plan {
-	p.Directory, p.Dialer = openTestDirectory(f.t, f.laptop, map[string]string{"base.yaml": f.base}), f
-	sites, err := Select(f.laptop, All)
-	require.NoError(f.t, err)
-	desired, err := p.Directory.Render(f.t.Context(), sites...)
-	require.NoError(f.t, err)
-	var rows []Row
-	for _, site := range sites {
-		rows = append(rows, Row{Name: site.Name, Labels: site.Labels, Summary: api.Summary{Site: site.ID}})
-	}
-	require.NoError(f.t, p.Compare(f.t.Context(), desired, rows))
-	return p
-}
-
-// apply ends a run, and returns its exit code and the statuses in the order of the rings.
-func (f *fakeFleet) apply(ctx context.Context, p *Plan) string {
-	opts := ApplyOptions{
-		OfflineTimeout: 10 * time.Minute, Timeout: time.Hour, Soak: time.Minute, Progress: func(string, ...any) {},
-	}
-	require.NoError(f.t, p.Apply(ctx, opts))
-	result := fmt.Sprint(p.ExitCode())
-	for _, s := range p.Sites {
-		result += " " + string(s.Status)
-	}
-	return result
-}
-
-func (f *fakeFleet) run(p Plan) string { return f.apply(f.t.Context(), f.compare(&p)) }
-
-func TestApply_PassesRingOnlyIfOneSiteFinishesAndNoneIsWorse(t *testing.T) {
-	// during puts a check into a state for a period, which counts from the start of the change.
-	during := func(state api.CheckState, from, to time.Duration) func(*fakeSite) {
-		return func(s *fakeSite) {
-			began := time.Now()
-			s.checks = func() []api.Check {
-				if elapsed := time.Since(began); elapsed < from || elapsed > to {
-					return nil
-				}
-				return []api.Check{{Name: api.CheckApplication, State: state}}
+// during puts a check into a state for a period, which counts from the start of the change.
+func during(state api.CheckState, from, to time.Duration) func(*fakeSite) {
+	return func(s *fakeSite) {
+		began := time.Now()
+		s.checks = func(at time.Time) []api.Check {
+			if elapsed := at.Sub(began); elapsed < from || elapsed > to {
+				return nil
 			}
+			return []api.Check{{Name: api.CheckApplication, State: state}}
 		}
 	}
+}
+
+func awayFor(d time.Duration) func(*fakeSite) {
+	return func(s *fakeSite) { s.offlineUntil = time.Now().Add(d) }
+}
+
+func named(name string) []api.Site { return []api.Site{{Name: name}} }
+
+func TestApply_PassesRingOnlyIfOneSiteVouchesAndNoneIsWorse(t *testing.T) {
 	sicken := during(api.CheckFailing, 0, time.Hour)
-	badDisk := func() []api.Check { return failing(api.CheckDisks, "a") }
-	awayFor := func(d time.Duration) func(*fakeSite) {
-		return func(s *fakeSite) { s.offlineUntil = time.Now().Add(d) }
-	}
+	badDisk := func(time.Time) []api.Check { return failing(api.CheckDisks, "a") }
 	for name, c := range map[string]struct {
-		ring0 []*fakeSite
+		ring0          []*fakeSite
+		isFirstOffline bool
 		// The results of two runs, with a site of ring 1 at the end. An empty second is the same as first.
 		first, second string
 	}{
 		"healthy":           {ring0: []*fakeSite{{}}, first: "0 done done"},
-		"one is offline":    {ring0: []*fakeSite{{offlineUntil: forever}, {}}, first: "3 unreached done done"},
-		"all are offline":   {ring0: []*fakeSite{{offlineUntil: forever}}, first: "3 unreached differs"},
+		"one is offline":    {ring0: []*fakeSite{{}, {}}, isFirstOffline: true, first: "3 unreached done done"},
+		"all are offline":   {ring0: []*fakeSite{{}}, isFirstOffline: true, first: "3 unreached waiting"},
 		"one is deferred":   {ring0: []*fakeSite{{result: api.ConfigurationDeferred}, {}}, first: "3 deferred done done"},
-		"all are deferred":  {ring0: []*fakeSite{{result: api.ConfigurationDeferred}}, first: "3 deferred differs"},
-		"one rolls back":    {ring0: []*fakeSite{{result: api.ConfigurationHalted}}, first: "1 failed differs"},
-		"one becomes worse": {ring0: []*fakeSite{{effect: sicken}, {}}, first: "1 worse done differs"},
+		"all are deferred":  {ring0: []*fakeSite{{result: api.ConfigurationDeferred}}, first: "3 deferred waiting"},
+		"one rolls back":    {ring0: []*fakeSite{{result: api.ConfigurationHalted}}, first: "1 failed waiting"},
+		"one becomes worse": {ring0: []*fakeSite{{effect: sicken}, {}}, first: "1 worse done waiting"},
 		"a check fails after the change has finished": {
-			ring0: []*fakeSite{{effect: during(api.CheckFailing, 110*time.Second, time.Hour)}}, first: "1 worse differs",
+			ring0: []*fakeSite{{effect: during(api.CheckFailing, 110*time.Second, time.Hour)}}, first: "1 worse waiting",
 		},
 		"a check recovers": {ring0: []*fakeSite{{effect: during(api.CheckFailing, 0, 2*time.Minute)}}, first: "0 done done"},
 		"updating for a while": {
 			ring0: []*fakeSite{{effect: during(api.CheckInterrupted, 0, 10*time.Minute)}}, first: "0 done done",
 		},
 		"keeps updating": {
-			ring0: []*fakeSite{{effect: during(api.CheckInterrupted, 0, 24*time.Hour)}}, first: "3 progressing differs",
+			ring0: []*fakeSite{{effect: during(api.CheckInterrupted, 0, 24*time.Hour)}}, first: "3 progressing waiting",
 		},
-		"degraded before": {
-			ring0: []*fakeSite{{checks: badDisk}},
-			first: "0 done done",
-		},
-		"degraded, and more": {ring0: []*fakeSite{{checks: badDisk, effect: sicken}}, first: "1 worse differs"},
+		"degraded before":    {ring0: []*fakeSite{{checks: badDisk}}, first: "0 done done"},
+		"degraded, and more": {ring0: []*fakeSite{{checks: badDisk, effect: sicken}}, first: "1 worse waiting"},
 		"reboots":            {ring0: []*fakeSite{{effect: awayFor(9 * time.Minute)}}, first: "0 done done"},
 		"reply is lost":      {ring0: []*fakeSite{{losesReply: true}}, first: "0 done done"},
 		"never finishes": {
-			ring0: []*fakeSite{{result: api.ConfigurationProgressing}, {}},
-			first: "3 progressing done differs",
+			ring0: []*fakeSite{{result: api.ConfigurationProgressing}, {}}, first: "3 progressing done waiting",
 		},
-		"release overridden": {ring0: []*fakeSite{{isOverridden: true}}, first: "3 overridden differs"},
 		"vanishes": {
-			ring0: []*fakeSite{{effect: awayFor(time.Hour)}}, first: "1 failed differs", second: "3 unreached differs",
+			ring0: []*fakeSite{{effect: awayFor(time.Hour)}, {}},
+			first: "1 failed done waiting", second: "3 unreached done waiting",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				for _, s := range c.ring0 {
-					s.ring = "0"
+			for _, s := range c.ring0 {
+				s.ring = "0"
+			}
+			testFleet(t, append(c.ring0, &fakeSite{ring: "1"}), func(t *testing.T, f *fakeFleet) {
+				if c.isFirstOffline {
+					c.ring0[0].offlineUntil = forever
 				}
-				f := newFakeFleet(t, append(c.ring0, &fakeSite{ring: "1"})...)
-				require.Equal(t, c.first, f.run(Plan{}))
-				require.Equal(t, cmp.Or(c.second, c.first), f.run(Plan{}))
+				f.release("v2")
+				f.run(c.first, Plan{})
+				f.run(cmp.Or(c.second, c.first), Plan{})
 				for name, s := range f.sites {
 					require.LessOrEqual(t, s.changes, 1, name)
 				}
@@ -285,87 +94,275 @@ func TestApply_PassesRingOnlyIfOneSiteFinishesAndNoneIsWorse(t *testing.T) {
 	}
 }
 
-func TestApply_LeavesSiteThatWentOfflineAfterPreview(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		dropped := &fakeSite{ring: "0"}
-		f := newFakeFleet(t, dropped, &fakeSite{ring: "0"}, &fakeSite{ring: "1"})
-		plan := f.compare(&Plan{})
-		synctest.Wait()
-		dropped.offlineUntil = forever
-		require.Equal(t, "3 unreached done done", f.apply(t.Context(), plan))
-		dropped.offlineUntil = time.Time{}
-		require.Equal(t, "0 done done done", f.run(Plan{}))
+func TestApply_DoesNotCountSiteThatPinsAnotherRelease(t *testing.T) {
+	testFleet(t, inRings("0", "0", "1", "1"), func(_ *testing.T, f *fakeFleet) {
+		f.sites["s1"].offlineUntil, f.sites["s2"].result = forever, api.ConfigurationHalted
+		f.write("sites/s0.yaml", "upgrade.release: shop:v2")
+		f.release("v3")
+		f.run("3 done unreached waiting waiting", Plan{})
+		f.run("3 waiting", Plan{Selected: named("s3")})
+		f.run("1 done skipped failed waiting", Plan{Skipped: named("s1")})
 	})
 }
 
-func TestApply_DoesNotOverwriteChangeMadeAfterPreview(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := &fakeSite{}
-		f := newFakeFleet(t, s)
-		plan := f.compare(&Plan{})
-		synctest.Wait()
-		s.revision.Number++
-		require.Equal(t, "1 failed", f.apply(t.Context(), plan))
-		require.Zero(t, s.changes)
+func TestApply_RemembersFailureBetweenRuns(t *testing.T) {
+	testFleet(t, inRings("0", "1"), func(t *testing.T, f *fakeFleet) {
+		f.sites["s0"].effect = during(api.CheckFailing, 5*time.Hour, 5*time.Hour+time.Minute)
+		f.write("labels/ring=0.yaml", "upgrade.ring_wait: 12h")
+		f.release("v2")
+		f.run("3 done waiting", Plan{})
+		time.Sleep(13 * time.Hour)
+		require.Equal(t, StateHealthy, f.state("s1"))
+		f.run("1 worse waiting", Plan{SkipWait: true})
+		require.Equal(t, StateStalled, f.state("s1"))
+
+		f.run("3 done waiting", Plan{Retry: true})
+		require.Equal(t, StateHealthy, f.state("s1"))
+		time.Sleep(37 * time.Hour)
+		require.Equal(t, StateStalled, f.state("s1"), "nobody has repeated the command")
+		f.run("0 done done", Plan{})
+		require.Equal(t, StateHealthy, f.state("s1"))
+
+		f.release("v3")
+		f.run("0 done done", Plan{SkipWait: true})
+	})
+}
+
+func TestApply_DoesNotLetNextChangeExcuseFailure(t *testing.T) {
+	testFleet(t, inRings("0", "1"), func(_ *testing.T, f *fakeFleet) {
+		f.sites["s0"].effect = during(api.CheckFailing, 0, 24*time.Hour)
+		f.release("v2")
+		f.run("1 worse waiting", Plan{})
+		f.write("sites/s0.yaml", "p2p.loglevel: debug")
+		f.run("1 worse waiting", Plan{})
+	})
+}
+
+func TestApply_ComparesValuesThatDifferPerSiteByPath(t *testing.T) {
+	testFleet(t, inRings("0", "1", "1"), func(_ *testing.T, f *fakeFleet) {
+		setKeys := func(key string, sites ...string) {
+			for _, site := range sites {
+				f.write("sites/"+site+".yaml", "upgrade.ring_wait: 1h\napplications.values.till.key: "+key+site)
+			}
+			f.commit()
+		}
+		setKeys("a", "s0", "s1", "s2")
+		f.run("3 done waiting waiting", Plan{})
+		time.Sleep(2 * time.Hour)
+		f.run("0 done done done", Plan{})
+
+		setKeys("b", "s0")
+		f.run("0 done done done", Plan{})
+		time.Sleep(2 * time.Hour)
+		setKeys("c", "s1", "s2") // the pilot's earlier change says nothing about this one
+		f.run("3 done done waiting", Plan{})
+		time.Sleep(2 * time.Hour)
+		f.run("0 done done done", Plan{})
+
+		f.sites["s0"].offlineUntil = forever
+		setKeys("d", "s1")
+		f.run("3 unreached done done", Plan{})
+		setKeys("e", "s0", "s1")
+		f.run("3 unreached waiting done", Plan{})
+	})
+}
+
+func TestApply_ReturnsToLastGoodRevisionWithoutRing(t *testing.T) {
+	testFleet(t, inRings("0", "1"), func(_ *testing.T, f *fakeFleet) {
+		f.release("v2")
+		f.run("0 done done", Plan{})
+		f.sites["s0"].offlineUntil = forever
+		f.release("v1")
+		f.run("3 unreached done", Plan{})
+		f.release("v2")
+		f.run("3 unreached waiting", Plan{})
+	})
+}
+
+func TestApply_LeavesSiteThatWentOfflineAfterPreview(t *testing.T) {
+	testFleet(t, inRings("0", "0", "1"), func(t *testing.T, f *fakeFleet) {
+		f.release("v2")
+		f.compare(Plan{})
+		f.sites["s0"].offlineUntil = forever
+		f.apply(t.Context(), "3 unreached done done")
+		f.sites["s0"].offlineUntil = time.Time{}
+		f.run("0 done done done", Plan{})
+	})
+}
+
+func TestApply_OverwritesChangeByHandOnlyIfAsked(t *testing.T) {
+	testFleet(t, inRings("0"), func(t *testing.T, f *fakeFleet) {
+		f.release("v2")
+		f.compare(Plan{Overwrite: true})
+		f.sites["s0"].current.Revision = &roles.Revision{Number: 3, Author: "ben"}
+		f.apply(t.Context(), "3 differs")
+		f.run("4 edited", Plan{Force: true})
+		require.Contains(t, f.last.Sites[0].Reason, "ben")
+		require.Zero(t, f.sites["s0"].changes)
+		f.run("0 done", Plan{Overwrite: true})
 	})
 }
 
 func TestApply_RetriesAndOverridesWindowOnlyIfAsked(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		canary := &fakeSite{ring: "2", result: api.ConfigurationHalted}
-		f := newFakeFleet(t, &fakeSite{ring: "10", result: api.ConfigurationDeferred}, canary)
-		require.Equal(t, "1 failed differs", f.run(Plan{}))
+	canary := &fakeSite{ring: "2", result: api.ConfigurationHalted}
+	testFleet(t, []*fakeSite{{ring: "10", result: api.ConfigurationDeferred}, canary}, func(_ *testing.T, f *fakeFleet) {
+		f.release("v2")
+		f.run("1 failed waiting", Plan{})
 		canary.effect = func(s *fakeSite) { s.result = "" }
-		require.Equal(t, "1 failed differs", f.run(Plan{Now: true}))
-		require.Equal(t, "3 done deferred", f.run(Plan{Retry: true}))
-		require.Equal(t, "0 done done", f.run(Plan{Now: true}))
+		f.run("1 failed waiting", Plan{Now: true})
+		f.run("3 done deferred", Plan{Retry: true})
+		f.run("0 done done", Plan{Now: true})
 	})
 }
 
 func TestApply_StartsNoLaterRingAfterInterruption(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := newFakeFleet(t, &fakeSite{ring: "0"}, &fakeSite{ring: "1"})
+	testFleet(t, inRings("0", "1"), func(t *testing.T, f *fakeFleet) {
+		f.release("v2")
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		require.Equal(t, "3 progressing differs", f.apply(ctx, f.compare(&Plan{})))
-		require.Equal(t, "0 done done", f.run(Plan{}))
+		f.compare(Plan{})
+		f.apply(ctx, "3 progressing waiting")
+		f.run("0 done done", Plan{})
 		require.Equal(t, 1, f.sites["s0"].changes)
 	})
 }
 
-func TestCompare_ReportsSiteThatRefusesItsFile(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := newFakeFleet(t, &fakeSite{ring: "0"}, &fakeSite{ring: "1", isInvalid: true})
-		require.Equal(t, api.ExitUsage, f.compare(&Plan{}).ExitCode())
+func TestApply_StopsForRefusalUnlessSiteIsBehind(t *testing.T) {
+	testFleet(t, inRings("0", "0", "1"), func(_ *testing.T, f *fakeFleet) {
+		f.release("v2")
+		f.sites["s0"].isInvalid = true
+		f.run("2 invalid differs differs", Plan{})
+		f.sites["s0"].version = "old"
+		f.run("3 behind done done", Plan{})
 	})
 }
 
-func TestApply_RemovesLeaverEverywhereWithoutWaitingForRing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		carol := api.User{ID: identitytest.PeerID(t, 1).String(), Name: "carol"}
-		guest := api.User{ID: identitytest.PeerID(t, 2).String(), Name: "guest", Expires: forever}
-		canary := &fakeSite{ring: "0", users: []api.User{carol}}
-		later := &fakeSite{ring: "1", users: []api.User{carol, guest}}
-		f := newFakeFleet(t, canary, later)
-		without := f.base
-		f.base += "- {name: carol, role: admin, key: " + carol.ID + "}\n"
-		require.Equal(t, "0 done done", f.run(Plan{}))
-		recipients := func() []string {
-			record, err := openTestDirectory(t, f.laptop, nil).readToken("s0")
+func TestApply_DoesNotWaitForSiteThatNeedsIntermediateRelease(t *testing.T) {
+	old := &fakeSite{ring: "0", result: api.ConfigurationHalted, effect: func(s *fakeSite) {
+		s.current.Conditions = condition.ReleaseTooFarAhead.New().List().Explain(nil)
+	}}
+	testFleet(t, append(inRings("1", "1"), old), func(_ *testing.T, f *fakeFleet) {
+		f.release("v9")
+		f.run("3 behind done done", Plan{})
+		old.effect = func(s *fakeSite) { s.result, s.current.Conditions = "", nil }
+		f.write("sites/s2.yaml", "upgrade.release: shop:v5")
+		f.run("0 done done done", Plan{})
+	})
+}
+
+// addCarol adds an admin to the next base file. The result removes her again.
+func (f *fakeFleet) addCarol() (key string, remove func()) {
+	key, without := identitytest.PeerID(f.t, 1).String(), f.users
+	f.users += "- {name: carol, role: admin, key: " + key + "}\n"
+	return key, func() { f.users = without }
+}
+
+func TestApply_RemovesLeaverAtOnceAndChangesNothingElse(t *testing.T) {
+	for want, obstacle := range map[string]func(*fakeSite){
+		"3 unreached waiting": awayFor(time.Hour),
+		"2 invalid differs":   func(s *fakeSite) { s.isInvalid = true },
+		"4 newer differs":     func(s *fakeSite) { s.current.Fleet.Source.Commit = "--invented" },
+	} {
+		testFleet(t, inRings("0", "1"), func(t *testing.T, f *fakeFleet) {
+			carol, remove := f.addCarol()
+			f.release("v1")
+			f.commit()
+			f.run("0 done done", Plan{})
+
+			obstacle(f.sites["s0"])
+			remove()
+			f.release("v2")
+			f.commit()
+			f.run(want, Plan{})
+			require.Equal(t, []string{carol}, f.sites["s1"].removed)
+			require.Contains(t, f.sites["s1"].text, "shop:v1")
+			require.True(t, openTestDirectory(t, f.laptop, nil).IsDenied(carol))
+
+			f.sites["s0"].isInvalid = false
+			time.Sleep(time.Hour)
+			f.run("0 done done", Plan{Force: true})
+			require.Equal(t, []string{carol}, f.sites["s0"].removed)
+			record, err := f.last.Directory.readToken("s0")
 			require.NoError(t, err)
-			return record.To
+			require.NotContains(t, record.To, carol)
+		})
+	}
+}
+
+func TestApply_DoesNotRetryFailedChangeWithRemoval(t *testing.T) {
+	testFleet(t, []*fakeSite{{ring: "0", result: api.ConfigurationHalted}}, func(t *testing.T, f *fakeFleet) {
+		_, remove := f.addCarol()
+		f.release("v2")
+		f.run("1 failed", Plan{})
+		remove()
+		f.release("v2")
+		f.run("1 failed", Plan{})
+		require.Len(t, f.sites["s0"].removed, 1)
+		require.Equal(t, 1, f.sites["s0"].changes)
+	})
+}
+
+func TestApply_IsDoneOnlyIfEverythingIsInEffect(t *testing.T) {
+	testFleet(t, inRings("0", "0", "0"), func(_ *testing.T, f *fakeFleet) {
+		f.sites["s0"].removed = []string{f.sites["s0"].users()[0].ID}
+		f.sites["s1"].current.Fleet.Ignored = []string{"cosign-key: the key was revoked"}
+		f.sites["s2"].current.Machines = []api.ConfigurationMachine{{Step: api.ConfigurationLocal}}
+		f.run("3 partial partial partial", Plan{})
+	})
+}
+
+func TestApply_ChangesNothingFromOldCheckout(t *testing.T) {
+	testFleet(t, inRings("0", "1"), func(t *testing.T, anna *fakeFleet) {
+		anna.commit()
+		ben, withoutGit := anna.clone(), anna.clone()
+		require.NoError(t, os.RemoveAll(filepath.Join(withoutGit.laptop.SharedDir, ".git")))
+		anna.addCarol()
+		anna.release("v1")
+		anna.commit()
+		anna.run("0 done done", Plan{})
+		for _, old := range []*fakeFleet{ben, withoutGit} {
+			old.run("4 newer newer", Plan{Overwrite: true})
+			require.ErrorContains(t, old.last.Result(), "applied by anna, ")
+			require.NoFileExists(t, old.last.Directory.Path(DenyFile))
+			require.Empty(t, anna.sites["s0"].removed)
 		}
-		require.Contains(t, recipients(), carol.ID)
 
-		f.base, canary.offlineUntil = without, forever
-		require.Equal(t, "3 unreached differs", f.run(Plan{}))
-		require.Equal(t, []api.User{guest}, later.users)
-		require.True(t, openTestDirectory(t, f.laptop, nil).IsDenied(carol.ID))
-		require.NotContains(t, recipients(), carol.ID)
+		ben.git("pull")
+		anna.commit() // only the tokens, which Muster has written
+		anna.run("0 done done", Plan{})
+		ben.run("0 done done", Plan{})
 
-		canary.offlineUntil = time.Time{}
-		require.Equal(t, "0 done done", f.run(Plan{}))
-		require.Empty(t, canary.users)
+		anna.release("v2")
+		anna.commit()
+		shallow := anna.clone("--depth=1")
+		shallow.run("4 newer newer", Plan{})
+		require.ErrorContains(t, shallow.last.Result(), "git pull --unshallow")
+		shallow.git("pull", "--unshallow")
+		shallow.run("0 done done", Plan{})
+
+		anna.git("revert", "--no-edit", "HEAD")
+		anna.run("0 done done", Plan{})
+		shallow.run("4 newer newer", Plan{})
+		require.Contains(t, anna.sites["s1"].text, "shop:v1")
+		shallow.run("0 done done", Plan{Force: true})
+	})
+}
+
+func TestApply_DoesNotUndoForcedEditFromCleanCheckout(t *testing.T) {
+	testFleet(t, inRings("0"), func(t *testing.T, f *fakeFleet) {
+		f.git("init")
+		f.compare(Plan{})
+		require.Equal(t, []string{"base.yaml", InventoryFile}, f.last.Checkout.Uncommitted)
+		f.commit()
+		timer := f.clone()
+		f.addCarol()
+		f.release("v2")
+		f.run("0 done", Plan{Force: true})
+		timer.run("4 edited", Plan{})
+		require.Empty(t, f.sites["s0"].removed)
+		f.commit()
+		f.run("0 done", Plan{})
+		require.False(t, f.sites["s0"].current.Fleet.Source.IsUncommitted)
 	})
 }
 
@@ -373,4 +370,26 @@ func TestCompareRings_OrdersNumbersThenNamesThenNone(t *testing.T) {
 	rings := []string{"", "late", "10", "early", "2"}
 	slices.SortFunc(rings, compareRings)
 	require.Equal(t, []string{"2", "10", "early", "late", ""}, rings)
+}
+
+func TestCheckout_FindsDirectoryInLargerRepository(t *testing.T) {
+	top := &fakeFleet{t: t, laptop: newLaptop(t)}
+	top.write(".gitignore", "scratch/")
+	for _, dir := range []string{"shops", "scratch"} {
+		top.write(dir+"/"+InventoryFile, "name\na\n")
+	}
+	checkout := func(dir string) Checkout {
+		laptop := remote.Config{SharedDir: filepath.Join(top.laptop.SitesDir(), dir)}
+		c, err := openTestDirectory(t, laptop, nil).Checkout(t.Context())
+		require.NoError(t, err)
+		return c
+	}
+	top.commit()
+	first := checkout("shops")
+	require.NotEmpty(t, first.Commit)
+	require.Empty(t, first.Uncommitted)
+	top.write("main.go", "")
+	top.commit()
+	require.Equal(t, first.Commit, checkout("shops").Commit)
+	require.False(t, checkout("scratch").HasGit())
 }

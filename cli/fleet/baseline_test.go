@@ -14,5 +14,4 @@ func TestBaseline_FormatsAreCompatible(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "0", rows["shop"].labels[RingLabel])
 	b.JSON("token record", tokenRecord{})
-	b.JSON("health before a revision", health{})
 }

@@ -23,6 +23,7 @@ func (d *Directory) CompareDigests(ctx context.Context, sites Dialer, desired []
 	type answer struct {
 		Desired
 		current api.Configuration
+		users   []api.User
 		err     error
 	}
 	var answers []*answer
@@ -32,7 +33,9 @@ func (d *Directory) CompareDigests(ctx context.Context, sites Dialer, desired []
 	ForEach(ctx, answers, func(a *answer) {
 		client, hangUp := sites.Dial(a.Site.Name)
 		defer hangUp()
-		a.current, a.err = call(ctx, client, api.GetConfig, nil)
+		if a.current, a.err = call(ctx, client, api.GetConfig, nil); a.err == nil {
+			a.users, a.err = call(ctx, client, api.GetUsers, nil)
+		}
 	})
 	var all []SiteDiff
 	past := history{d, map[string]*Directory{}}
@@ -46,6 +49,9 @@ func (d *Directory) CompareDigests(ctx context.Context, sites Dialer, desired []
 		default:
 			s.Status, s.Reason = compareDigest(a.current, a.Digest)
 		}
+		if missing := notInEffect(a.current, a.Desired, a.users); s.Status == StatusDone && missing != "" {
+			s.Status, s.Reason = StatusPartial, Shorten(missing)
+		}
 		if s.Status == StatusDiffers {
 			s.Changes = past.changesSince(ctx, a.current.Source(), a.Desired)
 		}
@@ -56,16 +62,17 @@ func (d *Directory) CompareDigests(ctx context.Context, sites Dialer, desired []
 
 func compareDigest(c api.Configuration, digest string) (_ Status, reason string) {
 	switch {
+	case c.Source().Digest == digest:
 	case c.Revision == nil:
 		return StatusDiffers, "It has only its installation file."
 	case c.Source().Digest == "":
 		return StatusDiffers, Shorten("It has " + api.DescribeRevision(*c.Revision) + ", which is not from the directory.")
-	case c.Source().Digest != digest:
+	default:
 		return StatusDiffers, Shorten("It has " + api.DescribeRevision(*c.Revision) + ", from other files.")
 	}
-	reason = Shorten(c.Conditions.Paragraph())
+	reason = Shorten(withoutRemedies(c.Conditions))
 	switch c.State {
-	case api.ConfigurationDone:
+	case api.ConfigurationDone, api.ConfigurationNone:
 		return StatusDone, reason
 	case api.ConfigurationHalted:
 		return StatusFailed, reason
@@ -83,19 +90,25 @@ type history struct {
 
 // changesSince returns nil unless the clone has exactly the files that the site's configuration came from.
 func (h history) changesSince(ctx context.Context, source roles.Source, desired Desired) []Change {
-	old, isRead := h.commits[source.Commit]
-	if !isRead && commitID.MatchString(source.Commit) {
-		old, _ = h.current.At(ctx, source.Commit)
-		h.commits[source.Commit] = old
-	}
-	if old == nil {
-		return nil
-	}
-	before, err := old.stored(desired.Site)
-	if err != nil || before.Digest != source.Digest {
+	before, isKnown := h.storedAt(ctx, source.Commit, desired.Site)
+	if !isKnown || before.Digest != source.Digest {
 		return nil
 	}
 	return Diff(before, desired)
+}
+
+// storedAt returns a site's files in a commit that a site has named, and false if the clone lacks them.
+func (h history) storedAt(ctx context.Context, commit string, site api.Site) (Desired, bool) {
+	old, isRead := h.commits[commit]
+	if !isRead && commitID.MatchString(commit) {
+		old, _ = h.current.At(ctx, commit)
+		h.commits[commit] = old
+	}
+	if old == nil {
+		return Desired{}, false
+	}
+	before, err := old.stored(site)
+	return before, err == nil
 }
 
 // IsSettled reports whether the site has its files in effect, and nothing else.

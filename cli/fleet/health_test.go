@@ -2,7 +2,6 @@ package fleet
 
 import (
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -10,7 +9,6 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/apitest"
-	"github.com/muster-edge/muster/roles"
 )
 
 func failing(name api.CheckName, subjects ...string) []api.Check {
@@ -20,28 +18,22 @@ func failing(name api.CheckName, subjects ...string) []api.Check {
 func TestHealth_IsWorseIfCheckOrSubjectNoLongerPasses(t *testing.T) {
 	disks := func(subjects ...string) []api.Check { return failing(api.CheckDisks, subjects...) }
 	interrupted := []api.Check{{Name: api.CheckDisks, State: api.CheckInterrupted}}
-	many := failing(api.CheckNodes, slices.Repeat([]string{strings.Repeat("n", 63)}, api.MaxSubjects)...)
 	for name, c := range map[string]struct {
 		before, after []api.Check
 		isWorse       bool
 	}{
-		"a check fails":             {nil, disks("a"), true},
-		"a check expires":           {nil, []api.Check{{Name: api.CheckDisks, State: api.CheckUnknown}}, true},
-		"fewer subjects":            {disks("a", "b"), disks("b"), false},
-		"another subject":           {disks("a"), disks("b"), true},
-		"now the whole site":        {disks("a"), disks(), true},
-		"the whole site before":     {disks(), disks("a"), false},
-		"the revision":              {nil, failing(api.CheckRevision), false},
-		"interrupted":               {nil, interrupted, false},
-		"interrupted before":        {interrupted, disks(), true},
-		"a long record":             {many, many, false},
-		"the rest of a long record": {append(disks("a"), many...), disks("b"), true},
+		"a check fails":         {nil, disks("a"), true},
+		"a check expires":       {nil, []api.Check{{Name: api.CheckDisks, State: api.CheckUnknown}}, true},
+		"fewer subjects":        {disks("a", "b"), disks("b"), false},
+		"another subject":       {disks("a"), disks("b"), true},
+		"now the whole site":    {disks("a"), disks(), true},
+		"the whole site before": {disks(), disks("a"), false},
+		"the revision":          {nil, failing(api.CheckRevision), false},
+		"interrupted":           {nil, interrupted, false},
+		"interrupted before":    {interrupted, disks(), true},
 	} {
-		record := healthOf(api.Summary{Health: apitest.Health(c.before...)}).encode()
-		assert.LessOrEqual(t, len(record), roles.MaxHealthBeforeLength, name)
-		before := healthBefore(roles.Revision{HealthBefore: record})
-		after := healthOf(api.Summary{Health: apitest.Health(c.after...)})
-		assert.Equal(t, c.isWorse, len(after.regressions(before)) > 0, name)
+		before := apitest.Health(c.before...).Failures()
+		assert.Equal(t, c.isWorse, len(apitest.Health(c.after...).Regressions(before)) > 0, name)
 	}
 }
 

@@ -3,115 +3,105 @@ package fleet
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/p2p/relay"
-	"github.com/muster-edge/muster/roles/rollout"
+	"github.com/muster-edge/muster/cli/fleet/rings"
+	"github.com/muster-edge/muster/roles"
 )
 
 // RingLabel is the label that orders the sites.
 const RingLabel = "ring"
 
-// Status is how far a site is from the directory.
-type Status string
-
-// The statuses of a site.
-const (
-	StatusInvalid     Status = "invalid"     // it refuses its configuration, so no site is changed
-	StatusFailed      Status = "failed"      // it has rolled back, or has vanished during its change
-	StatusWorse       Status = "worse"       // it has the configuration, and is less healthy than before
-	StatusDiffers     Status = "differs"     // it does not have the configuration
-	StatusProgressing Status = "progressing" // it is applying the configuration or the release
-	StatusDeferred    Status = "deferred"    // it continues in its window, or after its pause
-	StatusUnreached   Status = "unreached"   // it is offline, is not accepted, or could not be asked
-	StatusOverridden  Status = "overridden"  // it has the configuration, but a rollout command has replaced the release
-	StatusDone        Status = "done"
-)
-
-// Statuses lists all statuses, the most urgent first.
-var Statuses = []Status{
-	StatusInvalid, StatusFailed, StatusWorse, StatusDiffers, StatusProgressing, StatusDeferred, StatusUnreached,
-	StatusOverridden, StatusDone,
-}
-
-// maxNotes limits the lines of a site's own preview.
-const maxNotes = 100
-
-// SitePlan is an element of the output of `muster sites diff -o json` and `muster sites apply -o json`.
-type SitePlan struct {
-	Name   string `json:"site"`
-	Ring   string `json:"ring,omitempty"`
-	Status Status `json:"status"`
-	Reason string `json:"reason,omitempty"`
-	// Changed is set if this run has given the site a new revision.
-	Changed bool `json:"changed,omitempty"`
-	Description
-	// Drift is what lasts at the site and is not in its configuration.
-	Drift []string `json:"drift,omitempty"`
-
-	desired Desired
-	current api.Configuration
-	users   []api.User
-	// isDue is set if the site is to get its text, and wasWatched once this run has waited for it.
-	isDue, wasWatched bool
-	// holdsRing is set if the site is worse than before, and a later ring waits for that reason.
-	holdsRing bool
-}
-
-// Plan compares sites with the directory, and makes them match it. It keeps nothing between runs: what is left to do
-// follows from what the sites report.
+// Plan compares sites with the directory, and makes them match it. What one run must tell the next is kept at the
+// sites; see [roles.Fleet].
 type Plan struct {
 	Directory *Directory
+	Checkout  Checkout
 	Dialer    Dialer
-	// Now overrides the sites' windows and pauses. Retry repeats a revision that has failed at a site.
+	// Selected are the sites to change. The others still vouch for a change or hold it, unless they are Skipped.
+	Selected, Skipped []api.Site
+	// Now overrides the sites' windows and pauses. Retry repeats a revision, or its wait, where it has failed.
 	Now, Retry bool
+	// Force applies a checkout that is old or has uncommitted edits. Overwrite reverses changes that were made by hand.
+	Force, Overwrite bool
+	// SkipWait is [rings.Input.SkipWait].
+	SkipWait bool
 
-	// Sites are in the order of their rings.
+	// Sites are the selected sites, in the order of their rings.
 	Sites []*SitePlan
 	// Leavers are the users that no site's files list any more, and that the deny list lacks.
 	Leavers []api.User
+
+	all  []*SitePlan // in the order of their rings
+	past history
+	run  roles.FleetRun
+	// blockers are the sites that keep every site from being changed.
+	blockers []*SitePlan
 }
 
-// Compare asks each site for a preview, and changes nothing. rows has the state of each desired site.
-func (p *Plan) Compare(ctx context.Context, desired []Desired, rows []Row) error {
-	var reachable, inConflict []*SitePlan
+// Compare asks each site for its state, and changes nothing. stored is [Directory.Stored] for the whole fleet, and rows
+// has the state of each of its sites. Only the files of the sites that differ are decrypted.
+func (p *Plan) Compare(ctx context.Context, stored []Desired, rows []Row) error {
+	p.past = history{p.Directory, map[string]*Directory{}}
+	var asked []*SitePlan
 	for i, row := range rows {
+		isNamed := func(site api.Site) bool { return site.Name == row.Name }
 		s := &SitePlan{
-			Name: row.Name, Ring: row.Labels[RingLabel], desired: desired[i],
-			Status: StatusUnreached, Reason: string(row.State) + ": " + row.Reason,
+			Name: row.Name, Ring: row.Labels[RingLabel], desired: stored[i], values: stored[i].Values(),
+			isSelected: slices.ContainsFunc(p.Selected, isNamed), isSkipped: slices.ContainsFunc(p.Skipped, isNamed),
+			absence: fmt.Errorf("%s: %s", row.State, row.Reason),
 		}
 		switch {
-		case desired[i].Site.ID == "": // not accepted
+		case stored[i].Site.ID == "": // not accepted
 		case row.State == StateConflict:
-			inConflict = append(inConflict, s)
-		case row.IsUp(), row.State == StateError: // after an error, the preview may still work
-			reachable = append(reachable, s)
+			// Anybody with a site's token can cause a conflict, such as an admin who is leaving. It must not prevent a
+			// removal, which sends no secret.
+			asked = append(asked, s)
+		case row.IsUp(), row.State == StateError: // after an error, other requests may still work
+			s.absence = nil
+			asked = append(asked, s)
 		}
-		p.Sites = append(p.Sites, s)
+		p.all = append(p.all, s)
 	}
-	slices.SortStableFunc(p.Sites, func(a, b *SitePlan) int { return compareRings(a.Ring, b.Ring) })
-	ForEach(ctx, reachable, func(s *SitePlan) {
-		client, hangUp := p.Dialer.Dial(s.Name)
-		defer hangUp()
-		if err := p.preview(ctx, client, s); err != nil {
-			s.Status, s.Reason, s.isDue = StatusUnreached, Shorten(err.Error()), false
-		}
-	})
-	// Anybody with a site's token can cause a conflict, such as an admin who is leaving. It must not prevent a removal,
-	// which sends no secret.
-	ForEach(ctx, inConflict, func(s *SitePlan) {
-		client, hangUp := p.Dialer.Dial(s.Name)
-		defer hangUp()
-		_ = s.readUsers(ctx, client) // the site is unreached in any case
-	})
-	if err := ctx.Err(); err != nil {
+	slices.SortStableFunc(p.all, func(a, b *SitePlan) int { return compareRings(a.Ring, b.Ring) })
+	p.Sites = filter(p.all, func(s *SitePlan) bool { return s.isSelected })
+	p.read(ctx, asked)
+	if err := p.compareTexts(ctx, filter(p.all, p.needsText)); err != nil {
 		return err
 	}
-	return p.findLeavers()
+	p.estimateUnreached(ctx)
+	p.decide()
+	return cmp.Or(ctx.Err(), p.findLeavers(ctx))
+}
+
+func filter(sites []*SitePlan, keep func(*SitePlan) bool) []*SitePlan {
+	return slices.DeleteFunc(slices.Clone(sites), func(s *SitePlan) bool { return !keep(s) })
+}
+
+func (s *SitePlan) takesPart() bool { return s.absence == nil && !s.isSkipped }
+
+// ask calls the sites. One that fails is unreached for the rest of the run.
+func (p *Plan) ask(ctx context.Context, sites []*SitePlan, do func(context.Context, *api.Client, *SitePlan) error) {
+	forEach(ctx, maxParallelChecks, sites, func(s *SitePlan) {
+		client, hangUp := p.Dialer.Dial(s.Name)
+		defer hangUp()
+		if err := do(ctx, client, s); ctx.Err() == nil {
+			s.absence = cmp.Or(s.absence, err)
+		}
+	})
+}
+
+func (p *Plan) read(ctx context.Context, sites []*SitePlan) {
+	p.ask(ctx, sites, func(ctx context.Context, client *api.Client, s *SitePlan) error { return s.read(ctx, client) })
 }
 
 // compareRings orders numbers by value, then other names alphabetically, and then the sites without a ring.
@@ -130,150 +120,254 @@ func compareRings(a, b string) int {
 	return cmp.Or(cmp.Compare(classA, classB), cmp.Compare(numberA, numberB), cmp.Compare(a, b))
 }
 
-func (p *Plan) preview(ctx context.Context, client *api.Client, s *SitePlan) (err error) {
-	if s.current, err = call(ctx, client, api.GetConfig, nil); err != nil {
-		return err
-	}
-	req := api.ConfigurationRequest{Action: api.ConfigurationApply, Text: s.desired.Text, Now: p.Now, DryRun: true}
-	preview, err := call(ctx, client, api.ChangeConfig, req)
-	if isRejection(err) {
-		s.Status, s.Reason = StatusInvalid, Shorten(err.Error())
-		return nil
-	} else if err != nil {
-		return err
-	}
-	if err := s.readUsers(ctx, client); err != nil {
-		return err
-	}
-	s.Drift = shortenAll(s.current.Drift)
-	if !preview.Repeats {
-		s.setDifferences(preview)
-		text, err := call(ctx, client, api.GetConfigText, nil)
-		s.Description = describe(text.Text, s.desired, preview)
-		return err
-	}
-	summary, err := call(ctx, client, api.GetSummary, nil)
-	s.setProgress(bounded(summary))
-	isRetry := s.Status == StatusFailed && p.Retry
-	s.isDue = isRetry || (s.Status == StatusDeferred && p.Now)
-	return err
+func (p *Plan) isNewer(s *SitePlan) bool {
+	_, isNewer := rings.Newer(s.current.Fleet, p.Checkout.ancestors)
+	return isNewer && !p.Force
 }
 
-func (s *SitePlan) readUsers(ctx context.Context, client *api.Client) error {
-	users, err := call(ctx, client, api.GetUsers, nil)
-	if err == nil {
-		s.users = users[:min(len(users), relay.MaxCallers)]
+func (p *Plan) needsText(s *SitePlan) bool {
+	if !s.takesPart() || p.isNewer(s) {
+		return false
 	}
-	return err
+	hasFailed := s.state() == rings.Halted || s.current.Fleet.Trial.HasFailed()
+	isHurried := p.Now && s.state() == rings.Deferred
+	isRetried := p.Retry && hasFailed
+	return s.differs() || isHurried || isRetried
 }
 
-func shortenAll(texts []string) (short []string) {
-	for _, text := range texts[:min(len(texts), maxNotes)] {
-		short = append(short, Shorten(text))
+func (p *Plan) compareTexts(ctx context.Context, plans []*SitePlan) error {
+	var sites []api.Site
+	for _, s := range plans {
+		sites = append(sites, s.desired.Site)
 	}
-	return short
+	rendered, err := p.Directory.Render(ctx, sites...)
+	if err != nil {
+		return err
+	}
+	for i, s := range plans {
+		s.desired = rendered[i]
+	}
+	p.ask(ctx, plans, func(ctx context.Context, c *api.Client, s *SitePlan) error { return s.compare(ctx, c, p.Now) })
+	return nil
 }
 
-func (s *SitePlan) setDifferences(preview api.ConfigurationPlan) {
-	s.Status, s.Reason, s.isDue = StatusDiffers, Shorten(strings.Join(preview.Effects(), "; ")), true
+// estimateUnreached finds in Git which paths change for the sites that cannot say, since the commits of those that can.
+func (p *Plan) estimateUnreached(ctx context.Context) {
+	commits := map[string]bool{}
+	for _, s := range filter(p.Sites, (*SitePlan).isCompared) {
+		commits[s.current.Fleet.Source.Commit] = true
+	}
+	for _, s := range filter(p.all, func(s *SitePlan) bool { return s.absence != nil }) {
+		s.comparison.lacks = map[string]bool{}
+		for commit := range commits {
+			if before, isKnown := p.past.storedAt(ctx, commit, s.desired.Site); isKnown {
+				maps.Copy(s.comparison.lacks, changedPaths(before.Values(), s.values))
+			}
+		}
+	}
 }
 
-// setProgress sets the status of a site that has the desired text.
-func (s *SitePlan) setProgress(summary api.Summary) {
-	c := s.current
-	var regressions []string
-	if c.Revision != nil {
-		regressions = healthOf(summary).regressions(healthBefore(*c.Revision))
+// decide sets each site's next step and its status, from what the sites have last reported.
+func (p *Plan) decide() {
+	for _, s := range p.all {
+		s.holdsOthers = false
+		s.setStatus(p.statusOf(s))
 	}
-	s.Reason = Shorten(c.Conditions.Paragraph())
-	switch {
-	case c.State == api.ConfigurationHalted:
-		s.Status = StatusFailed
-	case !c.IsFinished() && c.State != api.ConfigurationNone:
-		s.Status = StatusProgressing
-	case summary.Health.IsInterrupted(): // a check that had failed before now also lists the restarting node
-		s.Status = StatusProgressing
-		s.Reason = "A planned restart or a trial interrupts its checks."
-	case len(regressions) > 0:
-		s.Status = StatusWorse
-		s.Reason = Shorten(fmt.Sprintf("These checks are worse than before its last change: %s. %s",
-			strings.Join(regressions, ", "), summary.Conditions[:min(len(summary.Conditions), 1)].Paragraph()))
-	case c.State == api.ConfigurationDeferred:
-		s.Status = StatusDeferred
-	case c.ReleaseState == rollout.ReleaseOverridden:
-		s.Status = StatusOverridden
+	p.blockers = with(p.all, StatusInvalid, StatusNewer)
+	if len(p.blockers) > 0 {
+		for _, s := range p.all {
+			s.step = rings.Step{}
+		}
+		return
+	}
+	now := time.Now().UTC()
+	in := rings.Input{
+		Sites: p.ringSites(), SkipWait: p.SkipWait,
+		Source: roles.Source{Commit: p.Checkout.Commit, IsUncommitted: len(p.Checkout.Uncommitted) > 0, At: now},
+	}
+	p.run = cmp.Or(p.run, rings.NewRun(now, in.Sites))
+	in.Run = p.run
+	for i, step := range rings.Plan(in) {
+		if p.all[i].step = step; !step.Hold.IsZero() {
+			p.all[step.Hold.Site].holdsOthers = true
+		}
+	}
+	for _, s := range p.all {
+		if !s.step.Hold.IsZero() {
+			s.setStatus(StatusWaiting, p.explainHold(s))
+		} else if s.holdsOthers {
+			s.setStatus(p.statusOf(s))
+		}
+	}
+}
+
+func (s *SitePlan) setStatus(status Status, reason string) {
+	s.Status = status
+	s.Reason = Shorten(strings.TrimSpace(reason))
+}
+
+// statusOf returns a site's status, apart from the rings.
+func (p *Plan) statusOf(s *SitePlan) (_ Status, reason string) {
+	switch refusal := s.comparison.refusal; {
+	case s.isSkipped:
+		return StatusSkipped, ""
+	case s.hasVanished:
+		return StatusFailed, "It vanished during its change: " + s.absence.Error()
+	case s.absence != nil:
+		return StatusUnreached, s.absence.Error()
+	case p.isNewer(s):
+		source, _ := rings.Newer(s.current.Fleet, p.Checkout.ancestors)
+		return StatusNewer, p.Checkout.explainNewer(source)
+	case refusal != nil && p.runsOtherVersion(s):
+		return StatusBehind, "Its version refuses the files. Upgrade it first, with a release in its overlay: " + refusal.Error()
+	case refusal != nil:
+		return StatusInvalid, refusal.Error()
+	case !s.differs():
+		return s.progress()
+	case s.problem != nil:
+		return StatusDiffers, s.problem.Error()
+	case s.wasSent, !s.isCompared():
+		return StatusDiffers, "The request was lost, or somebody else has changed the site since the preview."
+	}
+	effects := cmp.Or(strings.Join(s.comparison.plan.Effects(), "; "), "no setting changes")
+	switch edit := p.overwrittenEdit(s); {
+	case edit == "":
+		return StatusDiffers, effects
+	case p.Overwrite:
+		return StatusDiffers, "It loses " + edit + "; " + effects
 	default:
-		s.Status = StatusDone
+		return StatusEdited, "It has " + edit + ". Put that into the files, or pass --overwrite."
 	}
 }
 
-// findLeavers looks for the users of an earlier p2p.users among those of the sites, and among the recipients of the
-// tokens, which covers the admins of offline sites.
-func (p *Plan) findLeavers() (err error) {
-	var named, recipients []api.User
-	for _, s := range p.Sites {
-		if len(s.desired.Users) == 0 { // a site keeps its users if p2p.users is omitted
-			continue
-		}
-		hasLeft := func(key string) bool { return !p.Directory.IsDenied(key) && !s.desired.HasUser(key) }
-		for _, u := range s.users {
-			if isFromFile := u.Expires.IsZero(); isFromFile && hasLeft(u.ID) {
-				named = append(named, u)
-			}
-		}
-		record, _ := p.Directory.readToken(s.Name) // Apply replaces a record that cannot be read
-		for _, key := range record.To {
-			if hasLeft(key) {
-				recipients = append(recipients, api.User{ID: key})
-			}
-		}
-	}
-	if candidates := slices.Concat(named, recipients); len(candidates) > 0 {
-		p.Leavers, err = p.Directory.Deniable(candidates, "")
-	}
-	return err
-}
-
-// formerUsers returns the site's users whose keys are denied, or are about to be.
-func (p *Plan) formerUsers(s *SitePlan) []api.User {
-	return slices.DeleteFunc(slices.Clone(s.users), func(u api.User) bool {
-		return !p.Directory.IsDenied(u.ID) && !slices.ContainsFunc(p.Leavers, func(l api.User) bool { return l.ID == u.ID })
+// runsOtherVersion reports whether some sites accept their files, and none of them runs a version that s does. A refusal
+// then says more about s than about the files.
+func (p *Plan) runsOtherVersion(s *SitePlan) bool {
+	accepting := filter(p.all, func(other *SitePlan) bool { return other.takesPart() && other.comparison.refusal == nil })
+	return len(accepting) > 0 && !slices.ContainsFunc(accepting, func(other *SitePlan) bool {
+		own, others := s.summary.Versions, other.summary.Versions
+		return len(keysOf(own, others)) < len(own)+len(others)
 	})
 }
 
-// HasChanges reports whether [Plan.Apply] may change a site or the deny list.
+// overwrittenEdit describes the change by hand that the site's files would reverse, with its author, or returns "".
+func (p *Plan) overwrittenEdit(s *SitePlan) string {
+	switch source := s.current.Source(); {
+	case len(s.comparison.lacks) == 0:
+	case s.current.IsHandApplied():
+		return api.DescribeRevision(*s.current.Revision)
+	case source.IsUncommitted && !p.Force:
+		return api.DescribeSource(source)
+	}
+	return ""
+}
+
+func (p *Plan) ringSites() (all []rings.Site) {
+	ring := 0
+	for i, s := range p.all {
+		if i > 0 && s.Ring != p.all[i-1].Ring {
+			ring++
+		}
+		site := rings.Site{
+			Name: s.Name, Ring: ring, Digest: s.desired.Digest, Values: s.values, Wait: s.ringWait(),
+			State: s.state(), Record: s.current.Fleet, Differs: s.differs(), IsSelected: s.isSelected,
+			Failures: s.summary.Health.Failures(), IsWorse: len(s.regressions()) > 0,
+		}
+		if site.Differs {
+			site.Lacks = s.comparison.lacks
+		}
+		switch {
+		case s.isSkipped, s.desired.Site.ID == "", s.Status == StatusBehind:
+			site.State = rings.Excluded
+		case s.absence != nil:
+			site.State = rings.Offline
+		case site.Differs && !s.isCompared(): // it has changed during this run, so its values are unknown
+			site.State = rings.Edited
+		case s.isSelected && s.isCompared() && !s.wasSent:
+			site.IsDue = s.Status != StatusEdited && p.needsText(s)
+		}
+		all = append(all, site)
+	}
+	return all
+}
+
+var holdCauses = map[rings.Evidence]string{
+	rings.Unreached: "is not reached", rings.Untried: "has not tried it", rings.Postponed: "waits for its window",
+	rings.Running: "tries it first", rings.Degraded: "is worse with it", rings.Failed: "has failed with it, or undone it",
+	rings.Vanished: "has not responded since its change",
+}
+
+func (p *Plan) explainHold(s *SitePlan) string {
+	hold := s.step.Hold
+	other := p.all[hold.Site]
+	text := fmt.Sprintf("%s: %s %s", hold.Path, other.Name, holdCauses[hold.Evidence])
+	rest := other.current.Fleet.Trial.Remaining()
+	if other.step.Send {
+		rest = other.ringWait()
+	}
+	switch {
+	case hold.Evidence == rings.Unreached, hold.Evidence == rings.Untried, hold.Evidence == rings.Vanished:
+		return text + ". To go on without it, pass --skip " + other.Name + "."
+	case hold.Evidence == rings.Running && rest > 0 && !p.SkipWait:
+		text += ", for " + duration.HumanDuration(rest)
+	}
+	if effects := s.comparison.plan.Effects(); hold.Evidence <= rings.Running && len(effects) > 0 {
+		text += ". Then " + strings.Join(effects, "; ")
+	}
+	return strings.TrimSuffix(text, ".") + "."
+}
+
+// HasChanges reports whether [Plan.Apply] may change a site's settings or the deny list.
 func (p *Plan) HasChanges() bool {
 	return len(p.Leavers) > 0 || slices.ContainsFunc(p.Sites, func(s *SitePlan) bool {
-		return s.isDue || len(p.formerUsers(s)) > 0
+		return s.step.Send || !s.step.Hold.IsZero() || len(p.formerUsers(s)) > 0
 	})
 }
 
 // UnrecordedTokens returns the sites whose current token the directory lacks, or has encrypted to other admins.
 func (p *Plan) UnrecordedTokens() []*SitePlan {
-	return slices.DeleteFunc(slices.Clone(p.Sites), func(s *SitePlan) bool {
-		return len(s.desired.Admins()) == 0 || p.Directory.hasToken(s.desired)
+	return filter(p.Sites, func(s *SitePlan) bool {
+		return hasSiteFile(s.desired.Site) && len(s.desired.Admins()) > 0 && !p.Directory.hasToken(s.desired)
 	})
 }
 
-// With returns the sites that have one of the statuses.
+// With returns the selected sites that have one of the statuses.
 func (p *Plan) With(statuses ...Status) []*SitePlan { return with(p.Sites, statuses...) }
 
 func with(sites []*SitePlan, statuses ...Status) []*SitePlan {
-	return slices.DeleteFunc(slices.Clone(sites), func(s *SitePlan) bool { return !slices.Contains(statuses, s.Status) })
+	return filter(sites, func(s *SitePlan) bool { return slices.Contains(statuses, s.Status) })
 }
 
-// ExitCode is [api.ExitUsage] if a configuration is invalid, otherwise [api.ExitFailed] if a change has failed, and
-// otherwise [api.ExitTimeout] while work remains. A site that has become worse since an earlier run is a failure only
-// if it holds a ring, because the cause may be any fault in the months since.
-func (p *Plan) ExitCode() int {
-	isBlamed := func(s *SitePlan) bool { return s.wasWatched || s.holdsRing }
-	switch {
-	case len(p.With(StatusInvalid)) > 0:
-		return api.ExitUsage
-	case len(p.With(StatusFailed)) > 0, slices.ContainsFunc(p.With(StatusWorse), isBlamed):
-		return api.ExitFailed
-	case p.HasChanges(), len(p.With(StatusDiffers, StatusProgressing, StatusDeferred, StatusUnreached)) > 0:
-		return api.ExitTimeout
+// Refusal returns why no site gets its files, as an [api.ExitError], or nil.
+func (p *Plan) Refusal() error {
+	if newer := with(p.blockers, StatusNewer); len(newer) > 0 {
+		return &api.ExitError{Code: api.ExitRefused, Err: fmt.Errorf("this checkout is older than %s, so no site gets its "+
+			"files. %s To go back, use `git revert`. --force overrides this", newer[0].Name, newer[0].Reason)}
 	}
-	return api.ExitOK
+	if len(p.blockers) > 0 {
+		return api.UsageError(errors.New("a site refuses its files, so no site gets them. Correct them, or use --skip"))
+	}
+	return nil
+}
+
+// Result returns nil if the selected sites match the directory, and otherwise an [api.ExitError]. A site that has become
+// worse since an earlier run is a failure only if it holds others, because the cause may be any fault in the months since.
+func (p *Plan) Result() error {
+	exit := func(code int, message string) error { return &api.ExitError{Code: code, Err: errors.New(message)} }
+	isBlamed := func(s *SitePlan) bool { return s.wasWatched || s.holdsOthers }
+	isUnfinished := func(s *SitePlan) bool {
+		return s.problem != nil || !slices.Contains([]Status{StatusDone, StatusWorse, StatusSkipped}, s.Status)
+	}
+	switch {
+	case len(p.blockers) > 0:
+		return p.Refusal()
+	case len(p.With(StatusFailed)) > 0, slices.ContainsFunc(with(p.all, StatusFailed, StatusWorse), isBlamed):
+		return exit(api.ExitFailed, "a change has failed, and later rings do not get it. Revert or correct the files. "+
+			"If they are not the cause, use --retry or --skip")
+	case len(p.With(StatusEdited)) > 0:
+		return exit(api.ExitRefused, "these sites keep their changes by hand: "+Names(p.With(StatusEdited)))
+	case p.HasChanges(), slices.ContainsFunc(p.Sites, isUnfinished):
+		return exit(api.ExitTimeout, "work remains. Repeat the command later")
+	}
+	return nil
 }

@@ -55,10 +55,14 @@ p2p:
   users:
     - {name: anna, role: admin, key: %s}
     - {name: carol, role: admin, key: %s}
+stages: {muster.check: [{commands: [test ! -e /run/broken]}]}
 upgrade:
+  ring_wait: 5s
   allow-insecure-registries: true
 `, p.public, findKey(f.muster(api.ExitOK, "", "login")), f.carolKey)
 	f.write("base.yaml", f.base)
+
+	f.git("init", "--initial-branch", "main")
 
 	sopsKey, err := age.GenerateX25519Identity()
 	require.NoError(t, err)
@@ -104,10 +108,17 @@ func (f *shopFleet) asCarol(args ...string) (string, error) {
 	return f.Exec(f.t.Context(), f.laptop, append([]string{"sh", "-c", script, "sh"}, args...)...)
 }
 
-// apply runs `muster sites apply`, and checks its exit code and the statuses of shop-a, shop-b and shop-c.
+func (f *shopFleet) git(args ...string) {
+	script := `cd "` + fleetDir + `" && git -c user.name=anna -c user.email=anna@example.org "$@"`
+	f.run(f.laptop, append([]string{"sh", "-c", script, "sh"}, args...)...)
+}
+
+// apply commits, runs `muster sites apply`, and checks its exit code and the statuses of shop-a, shop-b and shop-c.
 func (f *shopFleet) apply(code int, want ...fleet.Status) {
 	f.t.Helper()
-	out := f.muster(code, "", "sites", "apply", "--yes", "--soak", "0", "-o", "json")
+	f.git("add", ".")
+	f.git("commit", "--allow-empty", "--message", "edit")
+	out := f.muster(code, "", "sites", "apply", "--yes", "-o", "json")
 	require.NotContains(f.t, out, "secret-of")
 	var sites []fleet.SitePlan
 	require.NoError(f.t, json.Unmarshal([]byte(out), &sites))
@@ -157,12 +168,17 @@ func TestLongFleetDirectory_ConvergesThreeShopsByRings(t *testing.T) {
 	t.Log("A bad release stops at ring 0, is not retried, and is undone by a revert.")
 	boots = f.boots("n2", "n3")
 	setRelease(publish("v3", map[string]string{"usr/bin/muster": crashingAgent(t)}))
-	f.apply(api.ExitFailed, fleet.StatusFailed, fleet.StatusDiffers, unreached)
+	f.apply(api.ExitFailed, fleet.StatusFailed, fleet.StatusWaiting, unreached)
 	boots += f.boots("n1")
-	f.apply(api.ExitFailed, fleet.StatusFailed, fleet.StatusDiffers, unreached)
+	f.apply(api.ExitFailed, fleet.StatusFailed, fleet.StatusWaiting, unreached)
 	require.Equal(t, boots, f.boots("n1", "n2", "n3"))
 	setRelease(good)
 	f.apply(api.ExitTimeout, done, done, unreached)
+
+	t.Log("The checkout from before the revert changes nothing.")
+	f.git("switch", "--force", "--detach", "HEAD~")
+	f.apply(api.ExitRefused, fleet.StatusNewer, fleet.StatusNewer, unreached)
+	f.git("switch", "--force", "main")
 
 	t.Log("A new signing key replaces the old one.")
 	next, signedByOldKey := f.newPublisher(), publish("v4", nil)
@@ -198,4 +214,27 @@ func TestLongFleetDirectory_ConvergesThreeShopsByRings(t *testing.T) {
 	f.apply(api.ExitTimeout, done, done, deferred)
 	require.NotContains(t, f.muster(api.ExitOK, "", "--sites", "all", "user", "list"), f.carolKey)
 	require.Equal(t, boots, f.boots("n1", "n2", "n3", "n4"), "no shop has rebooted for a key or a user")
+
+	t.Log("A check that fails between two runs holds the ring, and raises the alert.")
+	f.base = strings.Replace(f.base, "ring_wait: 5s", "ring_wait: 12h\n  drain_timeout: 3m", 1)
+	setRelease(good)
+	f.apply(api.ExitTimeout, done, fleet.StatusWaiting, fleet.StatusWaiting)
+	f.run("n1", "touch", "/run/broken")
+	f.eventually(readyTimeout, "the pilot records the failure", func() error {
+		_, err := f.Exec(t.Context(), "n1", "sh", "-c", "muster config status -o json | grep regressions")
+		return err
+	})
+	f.run("n1", "rm", "/run/broken")
+	f.waitSites("shop-a", "the pilot has recovered", isHealthy)
+	f.apply(api.ExitFailed, fleet.StatusWorse, fleet.StatusWaiting, fleet.StatusWaiting)
+	f.waitSites("shop-b", "the change has stalled", func(r fleet.Row) bool { return r.State == fleet.StateStalled })
+
+	t.Log("Of two masters that have lost each other, the laptop uses the one with the witness's vote.")
+	for _, rule := range []string{"INPUT -p tcp", "INPUT -p udp", "OUTPUT -p tcp", "OUTPUT -p udp"} {
+		f.run("n2", "sh", "-c", "iptables -A "+rule+" -m multiport --ports 4847 -j DROP")
+	}
+	f.waitSites("shop-b", "the masters are apart", func(r fleet.Row) bool { return r.Summary.Ready == 1 && r.Summary.Quorum })
+	for range 6 {
+		f.muster(api.ExitOK, "", "--site", "shop-b", "dns", "set", "till", "192.0.2.1")
+	}
 }

@@ -50,6 +50,7 @@ func startFleet(t *testing.T, sites int, kubernetes bool, change ...siteOption) 
 	key := regexp.MustCompile(`12D3Koo\w+`).FindString(f.muster(api.ExitOK, "", "login"))
 	f.killFirstRelay, f.base = kill, fmt.Sprintf(`#cloud-config
 k3s: {enabled: %t}
+upgrade: {ring_wait: off}
 p2p:
   disable_dht: true
   minimum_nodes: 1

@@ -1,0 +1,80 @@
+package fleet
+
+import (
+	"context"
+	"slices"
+
+	"github.com/muster-edge/muster/api"
+)
+
+// findLeavers looks for the users who have left the files among those of the sites, and among the recipients of the
+// tokens, which covers the admins of offline sites.
+//
+// An old checkout lacks the users who were added since. But a site's claim to be newer counts only for that site, or a
+// stolen master could keep a user's access everywhere.
+func (p *Plan) findLeavers(ctx context.Context) (err error) {
+	mayBeOld := slices.ContainsFunc(p.all, p.isNewer)
+	var named, recipients []api.User
+	for _, s := range p.Sites {
+		isProvablyOlder := p.Checkout.ancestors[s.current.Fleet.Source.Commit] && !p.isNewer(s)
+		if len(s.desired.Users) == 0 || (mayBeOld && !isProvablyOlder) { // a site keeps its users if p2p.users is omitted
+			continue
+		}
+		for _, u := range s.users {
+			if !s.desired.HasUser(u.ID) && p.isFromFiles(ctx, s, u) {
+				s.unlisted = append(s.unlisted, u.ID)
+				named = append(named, u)
+			}
+		}
+		record, _ := p.Directory.readToken(s.Name) // Apply replaces a record that cannot be read
+		for _, key := range record.To {
+			if !mayBeOld && !s.desired.HasUser(key) {
+				recipients = append(recipients, api.User{ID: key})
+			}
+		}
+	}
+	if candidates := slices.Concat(named, recipients); len(candidates) > 0 {
+		p.Leavers, err = p.Directory.Deniable(candidates, "")
+	}
+	return err
+}
+
+// isFromFiles reports whether a site got a user from the directory, and not by hand.
+func (p *Plan) isFromFiles(ctx context.Context, s *SitePlan, u api.User) bool {
+	source := s.current.Fleet.Source
+	if s.current.IsHandApplied() || (source.IsUncommitted && !p.Force) {
+		before, _ := p.past.storedAt(ctx, source.Commit, s.desired.Site)
+		return before.HasUser(u.ID)
+	}
+	return u.Expires.IsZero()
+}
+
+// formerUsers returns the site's users who have left its files, or whose keys are denied or are about to be.
+func (p *Plan) formerUsers(s *SitePlan) []api.User {
+	if p.isNewer(s) {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(s.users), func(u api.User) bool {
+		isLeaver := slices.ContainsFunc(p.Leavers, func(l api.User) bool { return l.ID == u.ID })
+		isUnlisted := slices.Contains(s.unlisted, u.ID) && s.comparison.refusal == nil
+		return !isLeaver && !isUnlisted && !p.Directory.IsDenied(u.ID)
+	})
+}
+
+// removeFormerUsers changes nothing else, so it waits for no ring and no window.
+func (a *applier) removeFormerUsers(ctx context.Context) {
+	sites := filter(a.Sites, func(s *SitePlan) bool { return len(a.formerUsers(s)) > 0 })
+	a.ask(ctx, sites, func(ctx context.Context, client *api.Client, s *SitePlan) error {
+		for _, u := range a.formerUsers(s) {
+			if _, err := call(ctx, client, api.RemoveUser, u.ID); err != nil {
+				a.Progress("%s: cannot remove %s: %s", s.Name, Shorten(u.Name), Shorten(err.Error()))
+			} else {
+				a.Progress("%s: removed %s.", s.Name, Shorten(u.Name))
+			}
+		}
+		if err := s.read(ctx, client); err != nil || !s.isCompared() {
+			return err
+		}
+		return s.compare(ctx, client, a.Now) // a removal edits the site's text
+	})
+}

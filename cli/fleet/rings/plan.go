@@ -1,0 +1,205 @@
+package rings
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/muster-edge/muster/roles"
+)
+
+// releasePath is never compared by path: one release says nothing about another.
+const releasePath = "upgrade.release"
+
+// Input is the whole fleet, whichever sites are selected.
+type Input struct {
+	Sites []Site
+	// Source is the checkout, without a digest. Its time is the current time.
+	Source roles.Source
+	// Run is from [NewRun].
+	Run roles.FleetRun
+	// SkipWait lets a site vouch as soon as its change is in effect.
+	SkipWait bool
+}
+
+// Step is the decision for one site.
+type Step struct {
+	// Send is set if the site gets its files now. IsExempt is set if it does whatever happens at other sites.
+	Send, IsExempt bool
+	// Hold is why a site that is due must wait, or zero.
+	Hold Hold
+	// Record is stored with the files, or else on its own. It is nil if it stays as it is. The sites that get no files
+	// must store theirs first, because those records name the sites that are about to change.
+	Record *roles.Fleet
+}
+
+// Hold names the site, by its index in [Input.Sites], whose evidence about a path keeps another one waiting.
+type Hold struct {
+	Site     int
+	Path     string
+	Evidence Evidence
+}
+
+// IsZero reports whether nothing is held.
+func (h Hold) IsZero() bool { return h.Evidence == None }
+
+func (h Hold) blocks() bool { return !h.IsZero() && h.Evidence != Passed }
+
+func strongest(a, b Hold) Hold {
+	if b.Evidence > a.Evidence {
+		return b
+	}
+	return a
+}
+
+// maxClockSkew limits how far another admin's clock, or a lying site, can advance a run.
+const maxClockSkew = 24 * time.Hour
+
+// NewRun returns a run that is later than those that the sites know.
+func NewRun(now time.Time, sites []Site) roles.FleetRun {
+	run, limit := roles.FleetRun(now.UnixMilli()), roles.FleetRun(now.Add(maxClockSkew).UnixMilli())
+	for _, s := range sites {
+		if last := max(s.Record.Trial.Run, s.Record.MatchedRun); last < limit {
+			run = max(run, last+1)
+		}
+	}
+	return run
+}
+
+type planner struct {
+	Input
+	steps    []Step
+	lastRing int
+	onTrial  map[string]roles.FleetRun // according to any site
+}
+
+// Plan returns a step for each site, in the same order. Call it again once the sites have finished those steps.
+func Plan(in Input) []Step {
+	p := &planner{Input: in, steps: make([]Step, len(in.Sites)), onTrial: map[string]roles.FleetRun{}}
+	var due []int
+	for i, s := range in.Sites {
+		p.lastRing = max(p.lastRing, s.Ring)
+		if s.State != Excluded {
+			for name, run := range s.Record.OnTrial {
+				p.onTrial[name] = max(p.onTrial[name], min(run, in.Run))
+			}
+		}
+		if s.IsDue {
+			due = append(due, i)
+		}
+	}
+	// The healthiest site goes first, because it has the most checks that can fail.
+	slices.SortStableFunc(due, func(i, j int) int {
+		a, b := &in.Sites[i], &in.Sites[j]
+		return cmp.Or(a.Ring-b.Ring, len(a.Failures)-len(b.Failures))
+	})
+	for _, i := range due {
+		p.steps[i] = p.decide(&in.Sites[i])
+	}
+	p.planRecords()
+	return p.steps
+}
+
+func (p *planner) decide(s *Site) Step {
+	if s.isFirst() || s.isReturn() || len(s.Lacks) == 0 {
+		return Step{Send: true, IsExempt: true}
+	}
+	var hold Hold
+	for _, name := range slices.Sorted(maps.Keys(s.Lacks)) {
+		hold = strongest(hold, p.holdOf(s, newPath(name)))
+	}
+	if cause := p.steps[hold.Site].Hold; hold.Evidence == Untried && !cause.IsZero() {
+		hold = cause
+	}
+	return Step{Send: hold.IsZero(), Hold: hold}
+}
+
+// tally is the evidence of some sites of one ring.
+type tally struct {
+	Hold           // the strongest
+	hasPassed bool // at one site or more
+}
+
+func (t *tally) add(h Hold) {
+	t.Hold = strongest(t.Hold, h)
+	t.hasPassed = t.hasPassed || h.Evidence == Passed
+}
+
+// holdOf returns why s must not get its value at a path yet, or zero.
+func (p *planner) holdOf(s *Site, at path) Hold {
+	byValue, byPath, isShared := p.count(s, at)
+	peers := byPath
+	if isShared {
+		peers = byValue
+	}
+	isTested := false
+	for ring := range s.Ring {
+		// A list may differ between the rings, and yet have the same new item in all.
+		if evidence := cmp.Or(byValue[ring], byPath[ring]); evidence.blocks() {
+			return evidence.Hold
+		}
+		isTested = isTested || peers[ring].hasPassed
+	}
+	own := peers[s.Ring]
+	isPilot := s.Ring == 0 && p.lastRing > 0
+	switch {
+	case own.Evidence == Failed:
+		return own.Hold
+	case isTested, isPilot, own.hasPassed, own.Evidence < Postponed:
+		return Hold{}
+	}
+	return own.Hold
+}
+
+// count returns, for each ring, the evidence of the other sites that are to have the value of s at a path, and of those
+// that change the path in the same way: by setting it, or by removing it. isShared is false for a value of s alone.
+func (p *planner) count(s *Site, at path) (byValue, byPath []tally, isShared bool) {
+	byValue, byPath = make([]tally, p.lastRing+1), make([]tally, p.lastRing+1)
+	want, isSet := s.Values[at.name]
+	isShared = isSet && at.name == releasePath
+	for i := range p.Sites {
+		other := &p.Sites[i]
+		value, hasValue := other.Values[at.name]
+		if other == s || other.State == Excluded || hasValue != isSet {
+			continue
+		}
+		evidence, isChanging := p.evidence(i, at, s.Record.MatchedRun)
+		if isSet && value == want {
+			byValue[other.Ring].add(Hold{i, at.name, evidence})
+			isShared = true
+		}
+		// An older change of the path vouches for nothing, but may be the pilot of this one.
+		isUnsettled := evidence == Postponed || evidence == Running || evidence == Failed
+		isPilot := other.Ring < s.Ring && slices.Contains(other.Record.Trial.Paths, at.id)
+		if isChanging || (isPilot && isUnsettled) {
+			byPath[other.Ring].add(Hold{i, at.name, evidence})
+		}
+	}
+	return byValue, byPath, isShared
+}
+
+// evidence returns what a site says about its own value at a path, and whether that has changed after the run since.
+func (p *planner) evidence(site int, at path, since roles.FleetRun) (_ Evidence, isChanging bool) {
+	s := &p.Sites[site]
+	lacks := s.Lacks[at.name]
+	isRecent := s.Record.Trial.Run > since && s.tries(at)
+	isUndone := s.State == Edited && lacks && isRecent
+	switch {
+	case s.State == Offline && p.onTrial[s.Name] > since:
+		return Vanished, true
+	case s.State == Offline:
+		return Unreached, lacks
+	case p.steps[site].Send && (lacks || s.isFirst()):
+		return Running, true
+	case isUndone:
+		return Failed, true
+	case lacks, s.State == Edited:
+		return Untried, lacks || isRecent
+	case !s.tries(at):
+		return Passed, false
+	case p.SkipWait && s.State == InEffect && s.verdict() == Running:
+		return Passed, isRecent
+	}
+	return s.verdict(), isRecent
+}

@@ -1,0 +1,165 @@
+package rings
+
+import (
+	"maps"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/muster-edge/muster/roles"
+)
+
+// StallTimeout is how long a change may wait without progress.
+const StallTimeout = 24 * time.Hour
+
+// Limits that keep a record well within one request. A trial with more paths covers all.
+const maxPaths, maxOnTrial = 256, 256
+
+// planRecords adds to the steps what later runs must know.
+func (p *planner) planRecords() {
+	var lastTrial roles.FleetRun
+	for i, s := range p.Sites {
+		lastTrial = max(lastTrial, min(s.Record.Trial.Run, p.Run))
+		if p.steps[i].Send {
+			lastTrial = p.Run
+		}
+	}
+	onTrial := p.nextOnTrial()
+	for i := range p.Sites {
+		s, step := &p.Sites[i], &p.steps[i]
+		if !s.isPresent() && !step.Send {
+			continue
+		}
+		next := s.Record
+		next.OnTrial = onTrial
+		if step.Send {
+			p.beginTrial(s, &next)
+		}
+		switch {
+		case !step.Hold.IsZero():
+			next.Pending = p.source(s, next.Pending)
+			next.Deadline = p.deadline(step.Hold, next.Deadline)
+		case step.Send, !s.Differs:
+			next.MatchedRun = min(max(next.MatchedRun, lastTrial), p.Run)
+			if s.IsSelected {
+				next.Source = p.source(s, next.Source)
+				next.Pending, next.Deadline = roles.Source{}, time.Time{}
+			}
+		}
+		if step.Send || !reflect.DeepEqual(next, s.Record) {
+			next.Serial++
+			step.Record = &next
+		}
+	}
+}
+
+// source returns the checkout as a source for s. It keeps the author and the time of last if nothing else differs.
+func (p *planner) source(s *Site, last roles.Source) roles.Source {
+	next := p.Source
+	next.Digest = s.Digest
+	isSame := next.Digest == last.Digest && next.Commit == last.Commit
+	if isCommittedNow := last.IsUncommitted && !next.IsUncommitted; isSame && !isCommittedNow {
+		return last
+	}
+	next.IsUncommitted = next.IsUncommitted && (next.Digest != last.Digest || last.IsUncommitted)
+	return next
+}
+
+// beginTrial sets the trial of a site that gets its files. What has not passed yet stays on trial.
+func (p *planner) beginTrial(s *Site, next *roles.Fleet) {
+	last, verdict := s.Record.Trial, s.verdict()
+	if isSameSettings := s.Differs && len(s.Lacks) == 0; isSameSettings && verdict != Untried {
+		if last.IsRunning() {
+			next.Trial.Wait = s.Wait
+		}
+		return
+	}
+	next.Trial = roles.RingTrial{Run: p.Run, Wait: s.Wait, Observation: roles.Observation{Excused: s.Failures}}
+	if verdict == Untried { // nothing is known about any path
+		return
+	}
+	isGood := verdict == Passed || (next.GoodDigest == "" && verdict == Running)
+	if isGood && s.Differs && !s.isReturn() {
+		next.GoodDigest = s.Record.Source.Digest
+	}
+	var paths []string
+	for name := range s.Lacks {
+		paths = append(paths, newPath(name).id)
+	}
+	if verdict != Passed {
+		// Another change must not excuse what the last one broke, while other sites have yet to get that one.
+		if !s.Differs || (!s.isReturn() && p.isAwaited(s, last.Run)) {
+			next.Trial.Observation.Excused = last.Observation.Excused
+		}
+		if len(last.Paths) == 0 {
+			return
+		}
+		paths = append(paths, last.Paths...)
+	}
+	slices.Sort(paths)
+	if paths = slices.Compact(paths); len(paths) <= maxPaths {
+		next.Trial.Paths = paths
+	}
+}
+
+// isAwaited reports whether another site may still depend on the trial that s began in a run.
+func (p *planner) isAwaited(s *Site, run roles.FleetRun) bool {
+	for i := range p.Sites {
+		other := &p.Sites[i]
+		isLeft := other.isPresent() && other.Differs && !p.steps[i].Send
+		isWaiting := isLeft && other.Ring >= s.Ring && other.Record.MatchedRun < run
+		if isWaiting || (other.State == Offline && other.Ring > s.Ring) {
+			return true
+		}
+	}
+	return false
+}
+
+// nextOnTrial returns [roles.Fleet.OnTrial]. If there are too many, it omits the latest rings.
+func (p *planner) nextOnTrial() map[string]roles.FleetRun {
+	runs, rings := map[string]roles.FleetRun{}, map[string]int{}
+	for i := range p.Sites {
+		s := &p.Sites[i]
+		var run roles.FleetRun
+		switch {
+		case p.steps[i].Send && (len(s.Lacks) > 0 || s.isFirst()):
+			run = p.Run
+		case s.State == Offline:
+			run = p.onTrial[s.Name]
+		case s.State != Excluded && s.verdict() != Passed:
+			run = s.Record.Trial.Run
+		}
+		if run > 0 && p.isAwaited(s, run) {
+			runs[s.Name], rings[s.Name] = run, s.Ring
+		}
+	}
+	if len(runs) == 0 {
+		return nil
+	}
+	names := slices.Sorted(maps.Keys(runs))
+	slices.SortStableFunc(names, func(a, b string) int { return rings[a] - rings[b] })
+	for _, name := range names[min(len(names), maxOnTrial):] {
+		delete(runs, name)
+	}
+	return runs
+}
+
+// deadline returns when a held change has stalled. A site that misses its window or never finishes fails its own
+// revision check, so both count as progress.
+func (p *planner) deadline(hold Hold, last time.Time) time.Time {
+	now := p.Source.At
+	cause := &p.Sites[hold.Site]
+	expected := now.Add(cause.Wait)
+	mayRecover := cause.State == InEffect && cause.Record.Trial.IsRunning() // it may be starting
+	isFinal := hold.Evidence == Failed && !mayRecover
+	isProgressing := hold.Evidence == Running || hold.Evidence == Postponed
+	switch {
+	case isFinal && (last.IsZero() || last.After(now)):
+		return now
+	case isProgressing && last.Before(expected.Add(StallTimeout/2)): // so that few runs write
+		return expected.Add(StallTimeout)
+	case last.IsZero():
+		return now.Add(StallTimeout)
+	}
+	return last
+}
