@@ -13,6 +13,7 @@ import (
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
+	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
 )
@@ -29,13 +30,18 @@ func TestSite_HasHashOfSnapshotKey(t *testing.T) {
 	c := &Commands{
 		Watch:   siteFunc(func() (*site.Snapshot, error) { return &site.Snapshot{View: ledger.View()}, nil }),
 		Secrets: &member.Secrets{Identity: master}, Tokens: &network.TokenStore{},
-		Agent: new(controllertest.Agent), Discovery: emptyDiscovery{},
+		Agent: new(controllertest.Agent), Discovery: emptyDiscovery{}, Ledger: recoveredLedger{},
 	}
 	file, err := c.Site(t.Context(), nil)
 	require.NoError(t, err)
 	require.Equal(t, api.HashSnapshotKey(key), file.SnapshotKeyHash)
 	require.Equal(t, "c0ffee", file.MDNSLabel)
+	require.EqualValues(t, 2, file.Generation)
 }
+
+type recoveredLedger struct{ Ledger }
+
+func (recoveredLedger) Site() ledger.Site { return ledger.Site{Generation: 2} }
 
 type emptyDiscovery struct{}
 
