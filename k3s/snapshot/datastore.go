@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/k3s/sqlite"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
@@ -132,6 +133,9 @@ func (s Store) copyRunning(
 		err = withLockedSQLite(ctx, s.Root+upstream.DatabaseDir, func(name string, content io.Reader) error {
 			return write(name, func(w io.Writer) error { _, err := io.Copy(w, content); return err })
 		})
+		if err == nil { // a damaged copy must not displace a good one
+			err = sqlite.Check(filepath.Join(dir, datastoreFiles[SQLite][0]))
+		}
 	}
 	if err == nil {
 		err = s.copyToken(dir)

@@ -23,7 +23,7 @@ import (
 // with the metadata first. `age -d -i KEY sealed.age | zstd -d | tar x` opens it without Muster.
 const sealedFile = "sealed.age"
 
-// maxIdentities limits a key to 7.5 kB. A node keeps only three sealed snapshots, so older identities matter only for
+// maxIdentities limits a key to 7.5 kB. A node keeps only ten sealed snapshots, so older identities matter only for
 // copies that are stored elsewhere.
 const maxIdentities = 100
 

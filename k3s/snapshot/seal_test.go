@@ -135,7 +135,7 @@ func TestPrune_SealedSnapshotsDoNotDisplaceOthers(t *testing.T) {
 	}
 	all, err := s.List()
 	require.NoError(t, err)
-	require.Equal(t, []Snapshot{before, sealed[4], sealed[3], sealed[2]}, all)
+	require.Equal(t, []Snapshot{before, sealed[4], sealed[3], sealed[2], sealed[0]}, all, "the last is the daily one")
 }
 
 func TestSelectEvictions_KeepsNewestSealedSnapshot(t *testing.T) {
@@ -168,4 +168,18 @@ func TestReceive_DiscardsTruncatedSnapshot(t *testing.T) {
 	all, err := s.List()
 	require.NoError(t, err)
 	require.Empty(t, all)
+}
+
+func TestStore_KeepsDailyBackupsHoweverManyFollow(t *testing.T) {
+	s, start := Store{Root: t.TempDir()}, time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+	for i := range 4 * (maxDaily + 1) {
+		_, err := s.Receive(Snapshot{Taken: start.Add(time.Duration(i) * 6 * time.Hour), Size: 1}, strings.NewReader("x"))
+		require.NoError(t, err)
+	}
+	all, err := s.List()
+	require.NoError(t, err)
+	require.Len(t, all, maxRetained+maxDaily)
+	require.Equal(t, start.AddDate(0, 0, 1), all[len(all)-1].Taken)
+	evicted, _ := selectEvictions(all, maxRetained-1)
+	require.ElementsMatch(t, all[1:maxRetained], evicted, "nor when the disk is full")
 }

@@ -38,6 +38,8 @@ const (
 	partialPrefix = ".partial-"
 	// maxRetained is the number of unpinned snapshots to keep. It applies separately to sealed and unsealed ones.
 	maxRetained = 3
+	// maxDaily is the number of days whose first sealed snapshot is also kept. Only days with a snapshot count.
+	maxDaily = 7
 )
 
 // ErrNotFound means that the snapshot or the datastore does not exist.
@@ -255,11 +257,27 @@ func (s Store) prunable(sealed bool) ([]Snapshot, error) {
 // prune removes the oldest prunable snapshots. It keeps newest even if the clock is wrong.
 func (s Store) prune(newest Snapshot) error {
 	all, err := s.prunable(newest.Sealed)
+	daily := dailySnapshots(all)
 	all = slices.DeleteFunc(all, func(snap Snapshot) bool { return snap.Name == newest.Name })
 	for _, old := range all[min(len(all), maxRetained-1):] {
-		err = errors.Join(err, s.Remove(old.Name))
+		if !slices.Contains(daily, old) {
+			err = errors.Join(err, s.Remove(old.Name))
+		}
 	}
 	return err
+}
+
+// dailySnapshots returns the first sealed snapshot of each of the last days, in UTC. A cluster that has lost its objects is
+// backed up like any other, and displaces all other snapshots within minutes. Both lists are sorted newest first.
+func dailySnapshots(all []Snapshot) (daily []Snapshot) {
+	day := func(snap Snapshot) string { return snap.Taken.UTC().Format(time.DateOnly) }
+	for i, snap := range all {
+		isFirstOfDay := i == len(all)-1 || day(all[i+1]) != day(snap)
+		if snap.Sealed && isFirstOfDay && len(daily) < maxDaily {
+			daily = append(daily, snap)
+		}
+	}
+	return daily
 }
 
 // reservedSpace is the disk space that a snapshot leaves free for etcd, K3s and the agent, in bytes.
@@ -296,12 +314,14 @@ func (s Store) ensureSpace(size int64, sealed, mayEvict bool) error {
 }
 
 // selectEvictions selects the oldest candidates that free the missing bytes, and returns how many bytes are still
-// missing. candidates are sorted newest first.
+// missing. Daily snapshots go last. candidates are sorted newest first.
 func selectEvictions(candidates []Snapshot, missing int64) (evicted []Snapshot, still int64) {
 	if len(candidates) > 0 && candidates[0].Sealed {
 		candidates = candidates[1:] // needed if the only master is lost before the next backup is complete
 	}
-	for _, snap := range slices.Backward(candidates) {
+	daily := dailySnapshots(candidates)
+	others := slices.DeleteFunc(slices.Clone(candidates), func(snap Snapshot) bool { return slices.Contains(daily, snap) })
+	for _, snap := range slices.Backward(slices.Concat(daily, others)) {
 		if missing > 0 {
 			evicted, missing = append(evicted, snap), missing-snap.Size
 		}
