@@ -92,8 +92,7 @@ var (
 var (
 	// The kubeconfig is valid for a year and cannot be revoked.
 	GetKubeconfig = auditedEndpoint[Empty, string]("GET /v1/kubeconfig", localOnly)
-	// Users cannot be removed while quorum is lost, so a stolen user key could not be revoked. Remote users must
-	// therefore not choose which copy of the ledger the site recovers from.
+	// Only root chooses the copy of the ledger that the site recovers from. An admin does so through `muster ssh`.
 	RecoverLedger  = auditedEndpoint[RecoveryRequest, RecoveryPlan]("POST /v1/ledger/recover", localOnly)
 	FollowRecovery = auditedEndpoint[FollowRequest, Recovery]("POST /v1/ledger/follow", localOnly)
 	// A node without a site has no users.

@@ -52,6 +52,12 @@ var causalRules = []causalRule{
 	},
 	{
 		cause: codes{
+			condition.DatastoreCorruptRejoining, condition.DatastoreCorruptRestorable, condition.DatastoreCorruptNoSnapshot,
+		},
+		onNode: stoppedK3s, inSite: lostKubernetes,
+	},
+	{
+		cause: codes{
 			condition.K3sCrashLooping, condition.K3sStartFailed, condition.K3sUnresponsive, condition.K3sExited,
 			condition.K3sNotRunning, condition.K3sStarting,
 		},

@@ -186,7 +186,7 @@ func (f *simFleet) start(own, claimed int) *simMachine {
 		m.requests = append(m.requests, r.Method+" "+r.URL.Path)
 		mux.ServeHTTP(w, r)
 	})
-	server := access.Serve(host, &access.Authorizer{Users: m, Routes: routes, Log: access.NewAuditLog(dir, log)}, log)
+	server := access.Serve(host, &access.Authorizer{Users: m, Routes: routes, Log: access.NewAuditLog(dir, log)}, access.SystemSSH, log)
 	f.t.Cleanup(func() { require.NoError(f.t, errors.Join(server.Close(), host.Close())) })
 	f.register(m, 0)
 	return m

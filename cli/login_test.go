@@ -62,11 +62,11 @@ func TestLogin_ReplacesAnotherSiteOnlyOnRequest(t *testing.T) {
 func TestSiteFlag_IsRejectedByLocalCommands(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	for _, args := range [][]string{
-		{"--site", "berlin", "reset", "--yes"},
-		{"state", "--site", "berlin"},
+		{"--site", "berlin", "drift"},
+		{"drift", "--site", "berlin"},
 		{"--site", "berlin", "upgrade", "dir:/nowhere"},
 		{"--site", "berlin", "node", "leave", "--yes"},
-		{"--node", "kiosk-7", "state"},
+		{"--node", "kiosk-7", "drift"},
 	} {
 		r := clitest.Run(t, "", args...)
 		require.Equal(t, api.ExitUsage, r.Code, args)

@@ -52,6 +52,7 @@ Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 timeout,
 	)
 	root.AddCommand(newQueryCommands()...)
 	addLinuxCommands(root)
+	addRemoteRepair(root)
 	addGroups(root)
 	addFanOut(root)
 	root.InitDefaultHelpCmd() // cobra would add it too late for WrapArgs

@@ -26,20 +26,22 @@ const sshStopTimeout = 5 * time.Second
 // shellSafeName matches the node names that can be a part of ssh's ProxyCommand.
 var shellSafeName = regexp.MustCompile(`^\w[\w.-]*$`)
 
-// sshFlags are the flags of `muster ssh`.
-type sshFlags struct {
+// sshSession holds the target and the flags of `muster ssh`.
+type sshSession struct {
+	site, node         string
 	login, identity    string
 	options            []string
 	tty, rescue, stdio bool
 }
 
 func newSSHCommand() *cobra.Command {
-	var flags sshFlags
+	var flags sshSession
 	c := cmdutil.AllowFlags(&cobra.Command{
 		Use: "ssh [COMMAND...]", Args: cobra.ArbitraryArgs,
 		Short: "Log in to a node, or run a command there, without an open port",
-		Long: `Run this machine's ssh through the site's tunnel. It requires the role admin, and an SSH
-login on the node. The node records the session in its audit log, and supplies its host
+		Long: `Run this machine's ssh through the site's tunnel. It requires the role admin. On Muster's
+OS, that is enough, and the session is root's. A node on another Linux also asks for one
+of its own logins. The node records the session in its audit log, and supplies its host
 key through the tunnel. The exit code is that of ssh.
 
 With --rescue, connect to a machine that runs no agent: it is in the recovery system, its
@@ -47,15 +49,18 @@ disk is locked, or its agent keeps failing. ` + "`muster sites`" + ` lists such 
 
 For ssh's configuration, the host is named NODE.SITE. Agent and X11 forwarding are off.
 Ports are forwarded only with --ssh-option ClearAllForwardings=no.`,
-		Example: `  muster --site berlin --node kiosk-7 ssh -l ops
-  muster --site berlin --node kiosk-7 ssh --rescue -l ops sudo muster state
-  scp -o ProxyCommand='muster --site berlin --node %h ssh --stdio' os.tar ops@kiosk-7:`,
-		RunE: func(c *cobra.Command, args []string) error { return flags.run(c, args) },
+		Example: `  muster --site berlin --node kiosk-7 ssh
+  muster --site berlin --node kiosk-7 ssh --rescue journalctl -u muster
+  scp -o ProxyCommand='muster --site berlin --node %h ssh --stdio' os.tar kiosk-7:/usr/local`,
+		RunE: func(c *cobra.Command, args []string) error {
+			flags.site, flags.node = cmdutil.Target(c)
+			return flags.run(c, args)
+		},
 	}, cmdutil.SiteFlag, cmdutil.NodeFlag)
 	f := c.Flags()
 	f.SetInterspersed(false) // later flags belong to COMMAND
-	f.StringVarP(&flags.login, "login", "l", "", "log in as `USER` (default: as configured for ssh)")
-	f.StringVarP(&flags.identity, "identity", "i", "", "use the private SSH key in `FILE`")
+	f.StringVarP(&flags.login, "login", "l", "", "on another Linux, log in as `USER` (default: as configured for ssh)")
+	f.StringVarP(&flags.identity, "identity", "i", "", "on another Linux, use the private SSH key in `FILE`")
 	f.StringArrayVar(&flags.options, "ssh-option", nil, "pass `KEY=VALUE` to ssh -o (repeatable)")
 	f.BoolVarP(&flags.tty, "tty", "t", false, "allocate a terminal for COMMAND")
 	f.BoolVar(&flags.rescue, "rescue", false, "connect to the rescue service instead of the agent")
@@ -63,10 +68,10 @@ Ports are forwarded only with --ssh-option ClearAllForwardings=no.`,
 	return c
 }
 
-func (f sshFlags) run(c *cobra.Command, command []string) error {
-	switch site, node := cmdutil.Target(c); {
-	case site == "" || !shellSafeName.MatchString(node):
-		return cmdutil.UsageError(errors.New("select a node with --site and --node; see `muster ssh --help`"))
+func (f sshSession) run(c *cobra.Command, command []string) error {
+	switch {
+	case f.site == "" || !shellSafeName.MatchString(f.node):
+		return cmdutil.UsageError(fmt.Errorf("select a node with --site and --node; see `%s --help`", c.CommandPath()))
 	case f.stdio && len(command) > 0:
 		return cmdutil.UsageError(errors.New("--stdio takes no command"))
 	}
@@ -90,16 +95,15 @@ func (f sshFlags) run(c *cobra.Command, command []string) error {
 	return f.runSSH(c, hostKeys, command)
 }
 
-func (f sshFlags) connect(c *cobra.Command) (*remote.Connection, error) {
-	name, node := cmdutil.Target(c)
+func (f sshSession) connect(c *cobra.Command) (*remote.Connection, error) {
 	cfg, err := remote.DefaultConfig()
 	if err != nil {
 		return nil, err
 	}
 	if !f.rescue {
-		return cfg.Connection(name, node), nil
+		return cfg.Connection(f.site, f.node), nil
 	}
-	site, err := cfg.PinnedSite(name)
+	site, err := cfg.PinnedSite(f.site)
 	if err != nil {
 		return nil, err
 	}
@@ -107,7 +111,7 @@ func (f sshFlags) connect(c *cobra.Command) (*remote.Connection, error) {
 	if err != nil {
 		return nil, err
 	}
-	rescue, err := presence.FindRescue(site, node)
+	rescue, err := presence.FindRescue(site, f.node)
 	if err != nil {
 		return nil, err
 	}
@@ -116,8 +120,8 @@ func (f sshFlags) connect(c *cobra.Command) (*remote.Connection, error) {
 		if sources := presence.Sources(site); len(sources) > 0 {
 			others = "the site connects from " + strings.Trim(fmt.Sprint(sources), "[]")
 		}
-		fmt.Fprintf(c.ErrOrStderr(), "%s connects from %s, and %s. Enter no secret if the machine or its disk may "+
-			"have been stolen.\n", node, rescue.Source, others)
+		fmt.Fprintf(c.ErrOrStderr(), "%s is in rescue mode. It connects from %s, and %s. Enter no secret if the "+
+			"machine or its disk may have been stolen.\n", f.node, rescue.Source, others)
 	}
 	return cfg.RescueConnection(site, rescue), nil
 }
@@ -149,7 +153,7 @@ func pipeSSH(c *cobra.Command, connection *remote.Connection) error {
 }
 
 // runSSH runs ssh, which accepts only hostKeys.
-func (f sshFlags) runSSH(c *cobra.Command, hostKeys, command []string) error {
+func (f sshSession) runSSH(c *cobra.Command, hostKeys, command []string) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -166,8 +170,7 @@ func (f sshFlags) runSSH(c *cobra.Command, hostKeys, command []string) error {
 	if err := errors.Join(err, knownHosts.Close()); err != nil {
 		return err
 	}
-	site, node := cmdutil.Target(c)
-	ssh := exec.CommandContext(c.Context(), "ssh", slices.Concat(f.sshArgs(self, knownHosts.Name(), site, node), command)...)
+	ssh := exec.CommandContext(c.Context(), "ssh", slices.Concat(f.sshArgs(self, knownHosts.Name(), f.site, f.node), command)...)
 	ssh.Stdin, ssh.Stdout, ssh.Stderr = c.InOrStdin(), c.OutOrStdout(), c.ErrOrStderr()
 	ssh.Cancel, ssh.WaitDelay = func() error { return ssh.Process.Signal(os.Interrupt) }, sshStopTimeout
 	err = ssh.Run()
@@ -178,7 +181,7 @@ func (f sshFlags) runSSH(c *cobra.Command, hostKeys, command []string) error {
 }
 
 // sshArgs returns ssh's arguments, up to the destination.
-func (f sshFlags) sshArgs(self, knownHosts, site, node string) (args []string) {
+func (f sshSession) sshArgs(self, knownHosts, site, node string) (args []string) {
 	quote := func(path string) string { return `"` + strings.ReplaceAll(path, "%", "%%") + `"` }
 	// ssh uses the first value of each option, so the user's configuration cannot override these.
 	for _, option := range slices.Concat([]string{

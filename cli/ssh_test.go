@@ -20,7 +20,7 @@ func TestSSH_RejectsNodeNamesThatShellOrSSHWouldInterpret(t *testing.T) {
 
 func TestSSH_ForwardsNothingAndEndsOptions(t *testing.T) {
 	for _, rescue := range []bool{false, true} {
-		flags := sshFlags{rescue: rescue, options: []string{"ForwardAgent=yes"}}
+		flags := sshSession{rescue: rescue, options: []string{"ForwardAgent=yes"}}
 		args := flags.sshArgs("/muster", "/hosts", "shop", "kiosk")
 		require.Subset(t, args, []string{"ForwardAgent=no", "ClearAllForwardings=yes", "StrictHostKeyChecking=yes"})
 		require.Less(t, slices.Index(args, "ForwardAgent=no"), slices.Index(args, "ForwardAgent=yes"), "the first one wins")
@@ -29,7 +29,7 @@ func TestSSH_ForwardsNothingAndEndsOptions(t *testing.T) {
 }
 
 func TestSSH_ForwardsPortsOnRequest(t *testing.T) {
-	args := sshFlags{options: []string{"ClearAllForwardings=no"}}.sshArgs("/muster", "/hosts", "shop", "kiosk")
+	args := sshSession{options: []string{"ClearAllForwardings=no"}}.sshArgs("/muster", "/hosts", "shop", "kiosk")
 	require.Contains(t, args, "ClearAllForwardings=no")
 	require.Less(t, slices.Index(args, "ClearAllForwardings=no"), slices.Index(args, "ClearAllForwardings=yes"))
 }

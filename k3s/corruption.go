@@ -4,11 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
-	"os"
 
 	"github.com/muster-edge/muster/k3s/etcd"
+	"github.com/muster-edge/muster/k3s/sqlite"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
@@ -29,6 +28,9 @@ func (d *Driver) detectCorruption(ctx context.Context, spec Spec) error {
 	}
 	d.datastoreChecked = true // whatever the result, or K3s would be stopped again before it can come up
 	err := checkDatastore(d.opts.Root)
+	if log, _ := d.units.journal(ctx, unitName(Server)); err == nil && upstream.HasLostEtcdEntries(log) {
+		err = fmt.Errorf("%w: etcd has lost entries that it had acknowledged", etcd.ErrCorrupt)
+	}
 	switch {
 	case errors.Is(err, etcd.ErrCorrupt):
 		d.opts.Log.Error("K3s cannot start", "error", err)
@@ -40,23 +42,56 @@ func (d *Driver) detectCorruption(ctx context.Context, spec Spec) error {
 	return nil
 }
 
-// checkDatastore inspects the datastore of a stopped server. The error wraps etcd.ErrCorrupt if K3s cannot start with
-// it. For SQLite, only the header is checked.
+// checkDatastore inspects the datastore of a stopped server. The error wraps etcd.ErrCorrupt if it is damaged.
 func checkDatastore(root string) error {
-	const begin = "SQLite format 3\x00" // sqlite.org/fileformat.html
-	file, err := os.Open(root + upstream.SQLite)
-	if errors.Is(err, fs.ErrNotExist) {
+	err := sqlite.Check(root + upstream.SQLite)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
 		return etcd.Check(root + upstream.EtcdDir)
+	case errors.Is(err, sqlite.ErrMalformed), errors.Is(err, sqlite.ErrEmpty):
+		return fmt.Errorf("%w: %w", etcd.ErrCorrupt, err)
 	}
-	if err != nil {
-		return err
+	return err
+}
+
+// errDatastoreLost is the corruption of a server whose datastore has disappeared.
+var errDatastoreLost = errors.New("the datastore is missing or empty")
+
+// checkDataLoss keeps K3s stopped if it has lost the data that it served. Alone, it would create an empty cluster, and
+// reinstall the application without its volumes. With peers, it would join as an etcd member that has forgotten its votes.
+//
+// Other damage to SQLite is only recorded: K3s may well serve in spite of it, or hang without ever exiting.
+func (d *Driver) checkDataLoss(ctx context.Context, spec Spec) error {
+	isLost := !hasDatastore(d.opts.Root)
+	d.isRejoining = d.isRejoining && isLost
+	if !spec.HadDatastore || spec.DatastoreEndpoint != "" || d.isRejoining {
+		return nil
 	}
-	defer file.Close()
-	head := make([]byte, len(begin))
-	if _, err := io.ReadFull(file, head); err == nil && string(head) != begin {
-		return fmt.Errorf("%w: %s is not an SQLite database", etcd.ErrCorrupt, upstream.SQLite)
+	if !isLost && !d.sqliteChecked && !hasJoined(d.opts.Root, Server) {
+		if running, err := d.units.isRunning(ctx, Server); err != nil || running {
+			d.sqliteChecked = running
+			return err
+		}
+		err := checkDatastore(d.opts.Root)
+		isLost = errors.Is(err, sqlite.ErrEmpty)
+		d.sqliteChecked = !isLost
+		if errors.Is(err, sqlite.ErrMalformed) {
+			d.setCorruption(err)
+		}
 	}
-	return nil
+	wasLost := errors.Is(d.State().Datastore.Corruption, errDatastoreLost)
+	if isLost != wasLost { // root may have put the files back
+		if err := d.stop(ctx); err != nil {
+			return err
+		}
+	}
+	if !isLost {
+		return nil
+	}
+	if !wasLost {
+		d.setCorruption(errDatastoreLost)
+	}
+	return fmt.Errorf("%w: %w", ErrCorrupt, errDatastoreLost)
 }
 
 // preserveCorruptDatastore archives a corrupt datastore, replacing any earlier one, and returns its new path. It does

@@ -104,6 +104,8 @@ type Spec struct {
 	ClusterInit bool
 	// DiscardEtcd removes the etcd data of an earlier ClusterInit attempt; see the package comment.
 	DiscardEtcd bool
+	// HadDatastore reports that this server has held the cluster's data, and that the site has not wiped it since.
+	HadDatastore bool
 	// MigrateToEtcd makes a cluster's only server migrate from SQLite to etcd, so that others can join. That requires a
 	// restart, and so AllowRestart if the server is serving.
 	MigrateToEtcd bool
@@ -210,6 +212,7 @@ var (
 	ErrNoClusterData = errors.New("this node's disk has no cluster data")
 	// ErrCorrupt is wrapped when K3s keeps exiting and its datastore is damaged. Apply still starts K3s, and the error
 	// clears if K3s serves. ResetCluster refuses, because etcd would drop acknowledged writes.
+	// It is also wrapped if the datastore is lost, and K3s then stays stopped.
 	ErrCorrupt = errors.New("K3s cannot start")
 	// ErrIncomplete is wrapped when K3s runs as specified but an optional step failed, such as linking the OS image's
 	// container images.

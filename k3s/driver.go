@@ -53,6 +53,10 @@ type Driver struct {
 	runtime  runtimeCheck
 	// datastoreChecked reports that the datastore was checked since K3s last served or was stopped.
 	datastoreChecked bool
+	// sqliteChecked reports that the database was checked since K3s was last stopped.
+	sqliteChecked bool
+	// isRejoining is set from when the driver removes the data of a former etcd member until there is new data.
+	isRejoining bool
 }
 
 // New returns a driver without starting anything. A K3s that an earlier agent started keeps running.
@@ -83,8 +87,14 @@ func (d *Driver) Apply(ctx context.Context, spec Spec) error {
 	}
 	d.opMu.Lock()
 	defer d.opMu.Unlock()
-	var err error
+	err := repair.SpareOf(d.opts.Root + metaFile).Restore(d.opts.Repairs)
+	if err != nil {
+		return err
+	}
 	if spec.migrating, err = d.reconcileMigration(ctx); err != nil {
+		return err
+	}
+	if err := d.checkDataLoss(ctx, spec); err != nil {
 		return err
 	}
 	p, version, startCfg, err := d.prepare(ctx, spec)
@@ -221,6 +231,8 @@ func (d *Driver) prepare(ctx context.Context, spec Spec) (p unitSpec, version st
 			p.skipIfExists = d.opts.Root + upstream.EtcdWAL
 		} else if spec.resumesAlone() {
 			p.skipIfExists = d.opts.Root + upstream.EtcdTombstone
+			// systemd restarts K3s without asking the agent.
+			p.requireOneOf = [2]string{d.opts.Root + upstream.SQLite, d.opts.Root + upstream.EtcdWAL}
 		}
 	}
 	startCfg, err = spec.startConfig(version)
@@ -257,6 +269,7 @@ func (d *Driver) stopIfStale(
 	}
 	err := d.units.stop(ctx, spec.Role)
 	if err == nil && tombstoned {
+		d.isRejoining = true
 		err = removeEtcdData(d.opts.Root)
 	}
 	return true, condition.Condition{}, join, err
@@ -326,6 +339,7 @@ func (d *Driver) stop(ctx context.Context) error {
 	err := errors.Join(d.units.stop(ctx, Server), d.units.stop(ctx, Agent))
 	if err == nil {
 		d.datastoreChecked = false
+		d.sqliteChecked = false
 		d.started.startConfig = startConfig{} // the next start records its own
 		_, err = d.reconcileMigration(ctx)    // a partial migration must not be used or copied
 	}

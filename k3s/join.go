@@ -97,7 +97,10 @@ func hasJoined(root string, role Role) bool { return role == Server && exists(ro
 // hasDatastore reports whether a server's datastore is on disk.
 func hasDatastore(root string) bool {
 	return slices.ContainsFunc([]string{upstream.EtcdWAL, upstream.SQLite}, func(path string) bool {
-		_, err := os.Stat(root + path)
-		return !errors.Is(err, fs.ErrNotExist) // an unreadable datastore still exists
+		info, err := os.Stat(root + path)
+		if err != nil {
+			return !errors.Is(err, fs.ErrNotExist) // an unreadable datastore still exists
+		}
+		return info.IsDir() || info.Size() > 0
 	})
 }

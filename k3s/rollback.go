@@ -12,7 +12,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/k3s/etcd"
 	"github.com/muster-edge/muster/k3s/release"
 	"github.com/muster-edge/muster/k3s/snapshot"
@@ -63,9 +63,12 @@ func (r rollbackStore) readMeta() (meta datastoreMeta, err error) {
 
 func (r rollbackStore) writeMeta(meta datastoreMeta) error {
 	path := r.snapshots.Root + metaFile
-	err := os.MkdirAll(filepath.Dir(path), 0o700)
+	text, err := json.Marshal(meta)
 	if err == nil {
-		err = durable.WriteJSON(path, meta)
+		err = os.MkdirAll(filepath.Dir(path), 0o700)
+	}
+	if err == nil {
+		err = repair.SpareOf(path).Write(text)
 	}
 	if err != nil {
 		return fmt.Errorf("record the datastore's K3s version: %w", err)

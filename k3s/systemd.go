@@ -28,6 +28,8 @@ type unitSpec struct {
 	removeBeforeStart string
 	// skipIfExists is a file whose existence keeps K3s from starting. It may be empty.
 	skipIfExists string
+	// requireOneOf keeps K3s from starting unless one of these files or directories has a size. It may be zero.
+	requireOneOf [2]string
 }
 
 // systemd runs K3s under its standard units, k3s.service and k3s-agent.service. If the OS image ships them, it writes
@@ -156,6 +158,10 @@ func dropInText(p unitSpec, environment string) string {
 	if p.skipIfExists != "" {
 		// Use ExecCondition: since version 254, systemd ignores a unit's Condition settings on automatic restarts.
 		fmt.Fprintf(&b, "ExecCondition=/bin/sh -c %s %s\n", quoteUnit(`[ ! -e "$0" ]`), quoteUnit(p.skipIfExists))
+	}
+	if paths := p.requireOneOf; paths[0] != "" {
+		fmt.Fprintf(&b, "ExecCondition=/bin/sh -c %s %s %s\n",
+			quoteUnit(`[ -s "$0" ] || [ -s "$1" ]`), quoteUnit(paths[0]), quoteUnit(paths[1]))
 	}
 	if p.removeBeforeStart != "" {
 		fmt.Fprintf(&b, "ExecStartPre=/bin/rm -f %s\n", quoteUnit(p.removeBeforeStart))

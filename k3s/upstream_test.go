@@ -250,3 +250,22 @@ func TestDriver_AllowsTimeToRewriteALargeDatastore(t *testing.T) {
 		require.Equal(t, want, d.State().Datastore.RewriteTime)
 	}
 }
+
+func TestDriver_NeverStartsServerThatLostItsDatastore(t *testing.T) {
+	for _, server := range []string{"", joiningServer().ServerURL} {
+		m, spec := newMachine(t), joiningServer()
+		spec.ServerURL, spec.HadDatastore = server, true
+		d := m.driver()
+		require.ErrorIs(t, d.Apply(t.Context(), spec), ErrCorrupt, "missing")
+		for _, empty := range []string{"", "S"} {
+			m.write(upstream.SQLite, empty)
+			require.ErrorIs(t, d.Apply(t.Context(), spec), ErrCorrupt)
+		}
+		require.Error(t, d.State().Datastore.Corruption, "the site lets it rejoin")
+		require.NoFileExists(t, m.path(configFile))
+
+		m.write(upstream.EtcdWAL+"/0.wal", "put back")
+		require.NoError(t, d.Apply(t.Context(), spec))
+		m.waitStarts(1)
+	}
+}

@@ -22,7 +22,7 @@ import (
 // conditions returns what is wrong or pending on this node and, as far as it can see, in its site. A node that is not
 // running always has an error or a pending condition.
 func (v *statusView) conditions() condition.Reports {
-	all := condition.List{checks.WriteFailure(v.phases.writeError()), v.state.corruption.get(), v.localAddrs.CheckLink()}
+	all := condition.List{checks.WriteFailure(v.phases.writeError()), v.localAddrs.CheckLink()}
 	if host := v.host.Load(); host != nil {
 		all = append(all, refusalByPeers(host))
 		if err := host.Refusals().IdentityConflict(); err != nil {

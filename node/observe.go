@@ -23,7 +23,7 @@ func (o observer) ProbeDNS(ctx context.Context) bool { return o.agent.resolverMo
 func (s *siteState) observation(ctx context.Context) assessment.Observation {
 	m, joining := s.member.Load(), s.joining.Load()
 	if m == nil || !m.isFounded() {
-		return assessment.Observation{Loading: m == nil && !joining, StateError: s.corruption.get()}
+		return assessment.Observation{Loading: m == nil && !joining}
 	}
 	if _, merged := m.conflicts.Merged(); merged {
 		return assessment.Observation{} // like a joining node: the other site will assign its role

@@ -38,7 +38,7 @@ func TestAgentStatus_ShowsSlotAndImageOnTrial(t *testing.T) {
 }
 
 func TestObservation_IsInconclusiveUntilStateIsLoaded(t *testing.T) {
-	a := siteState{corruption: &corruptionReporter{}}
+	var a siteState
 	how := func() assessment.Health {
 		c, _ := a.observation(t.Context()).Health()
 		return c
@@ -47,9 +47,6 @@ func TestObservation_IsInconclusiveUntilStateIsLoaded(t *testing.T) {
 		"a stage may take minutes, and a member with a dead K3s looks like a newcomer until then")
 	a.joining.Store(true)
 	require.Equal(t, assessment.Healthy, how())
-	a.joining.Store(false)
-	a.corruption.last.Store(&condition.Condition{Code: condition.LedgerCorrupt})
-	require.Equal(t, assessment.Unhealthy, how())
 }
 
 const trialImage = "2222222222222222222222222222222222222222222222222222222222222222"

@@ -7,6 +7,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/node/rescue"
 	"github.com/muster-edge/muster/node/server/access"
+	"github.com/muster-edge/muster/node/server/shell"
 )
 
 func (a *Agent) rescueWriter() *rescue.Writer {
@@ -15,6 +16,14 @@ func (a *Agent) rescueWriter() *rescue.Writer {
 		w.OEM = a.opts.OEMDir
 	}
 	return w
+}
+
+// sshServer returns the server behind `muster ssh`. The logins of a package installation belong to the machine's owner.
+func (a *Agent) sshServer() access.SSHServer {
+	if a.bootAssessor == nil {
+		return access.SystemSSH
+	}
+	return shell.Server{Identity: a.identity, RunDir: a.opts.RunDir}
 }
 
 // auditEntries returns the audit logs of the agent and of the rescue service, oldest entry first.

@@ -10,12 +10,10 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// siteState tracks whether this node belongs to a site. That is unknown until the agent has read its state, and while
-// the state is corrupt.
+// siteState tracks whether this node belongs to a site. That is unknown until the agent has read its state.
 type siteState struct {
-	member     atomic.Pointer[siteMember] // nil before there is a ledger
-	joining    atomic.Bool                // the disk holds no site
-	corruption *corruptionReporter
+	member  atomic.Pointer[siteMember] // nil before there is a ledger
+	joining atomic.Bool                // the disk holds no site
 	// configuredUsers are the users in this machine's p2p.users. They apply only while it has no site.
 	configuredUsers map[roles.NodeID]roles.User
 }
@@ -28,8 +26,6 @@ func (s *siteState) asMember() (*siteMember, error) {
 	switch m := s.member.Load(); {
 	case m != nil:
 		return m, nil
-	case !s.corruption.get().IsZero():
-		return nil, errors.New(s.corruption.get().String())
 	case s.joining.Load():
 		return nil, commands.ErrNoSite
 	}

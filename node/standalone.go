@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/p2p/token"
 )
@@ -58,10 +59,10 @@ func removeStandaloneToken(dir, networkID string) error {
 	id := filepath.Join(dir, network.IDFile)
 	_, err := os.Stat(id)
 	if err == nil {
-		err = durable.WriteFile(id, []byte(networkID), 0o600)
+		err = repair.SpareOf(id).Write([]byte(networkID))
 	}
 	if err == nil || errors.Is(err, fs.ErrNotExist) { // last, so that a power cut before it is harmless
-		err = os.Remove(own)
+		err = repair.SpareOf(own).Remove()
 	}
 	if err != nil {
 		return fmt.Errorf("remove the standalone token: %w", err)

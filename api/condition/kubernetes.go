@@ -64,11 +64,6 @@ var (
 		Message: "This node's configuration selects a different datastore than the site's: {difference}.",
 		Remedy:  "Set p2p.auto.ha.external_db as on the other masters.",
 	})
-	DatastoreMissing = define(Definition{
-		Code: "DatastoreMissing", Type: TypeDataCorrupt, Severity: Error,
-		Message: "This master's Kubernetes data is missing, and no other master has a copy.",
-		Remedy:  "Restore /var/lib/rancher/k3s from a backup.",
-	})
 	RestoreWaitingForMaster = define(Definition{
 		Code: "RestoreWaitingForMaster", Type: TypeRecovering, Severity: Pending,
 		Message: "This master will restore the snapshot {snapshot} once K3s has stopped on {@masters}.",
@@ -83,12 +78,12 @@ var (
 	})
 	DatastoreCorruptRestorable = define(Definition{
 		Code: "DatastoreCorruptRestorable", Type: TypeDataCorrupt, Severity: Error,
-		Message: "K3s cannot start: {error}. No other master is serving.",
-		Remedy:  "Run `muster cluster restore {snapshot}` to restore the newest snapshot, taken at {time}.",
+		Message: "Kubernetes has lost data: {error}. No other master is serving.",
+		Remedy:  "Run `muster cluster restore {snapshot}` to restore the newest snapshot, taken at {time}. Volumes are kept.",
 	})
 	DatastoreCorruptNoSnapshot = define(Definition{
 		Code: "DatastoreCorruptNoSnapshot", Type: TypeDataCorrupt, Severity: Error,
-		Message: "K3s cannot start: {error}. No other master is serving, and this master has no snapshot.",
+		Message: "Kubernetes has lost data: {error}. No other master is serving, and this master has no snapshot.",
 		Remedy: "Look for a snapshot on the other masters, " +
 			"or run `muster cluster restore FILE` with one that you keep elsewhere.",
 	})

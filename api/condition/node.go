@@ -28,12 +28,10 @@ var (
 		Message: "The state directory cannot be written: {error}.",
 		Causes:  []Code{FilesystemFailed, FilesystemFailedAgain, DiskFailed},
 	})
-	LedgerCorrupt = define(Definition{
-		Code: "LedgerCorrupt", Type: TypeDataCorrupt, Severity: Error,
-		Message: "{file} is corrupt: {reason}. The node does not take part in its site, because its votes may be " +
-			"lost. Running workloads are not affected.",
-		Remedy: "If the disk is healthy, stop the agent and wipe {directory}, so that the machine joins as a new node. " +
-			"If it was a master, run `muster node replace NAME` on another master.",
+	StateRepaired = define(Definition{
+		Code: "StateRepaired", Type: TypeDataCorrupt, Severity: Warning,
+		Message: "The node repaired {subject} at {time} UTC: {cause}.",
+		Remedy:  "If this recurs, replace the disk. What was damaged is kept with the suffix .damaged.",
 	})
 	IdentityConflict = define(Definition{
 		Code: "IdentityConflict", Type: TypeIdentityConflict, Severity: Error, NodeLocal: true,

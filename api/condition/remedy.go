@@ -20,9 +20,9 @@ type scope int
 const (
 	scopeAnywhere scope = iota // it needs no target, or is no command
 	scopeSite                  // through the API of any master
-	scopeNode                  // through the API of one node
+	scopeNode                  // on the node that --node names
 	scopeShell                 // as root on one node
-	scopeSurvivor              // as root on a node that only the user can choose
+	scopeSurvivor              // on a node that only the user can choose
 )
 
 // scopes lists commands by their first words. The first match counts. A test in cli compares it with the commands' flags.
@@ -32,12 +32,14 @@ var scopes = []struct {
 }{
 	// `muster site merge` discards the site that it runs in, which need not be the reader's.
 	{scopeAnywhere, []string{"muster image", "muster install", "muster sites", "muster site merge"}},
-	{scopeSurvivor, []string{"muster ledger recover", "muster site abandon"}},
+	{scopeSurvivor, []string{"muster ledger recover"}},
 	{scopeShell, []string{
-		"muster join", "muster reset", "muster rollback", "muster state", "muster upgrade",
-		"date", "dmesg", "journalctl", "ss", "sysctl", "systemctl",
+		"muster join", "muster site abandon", "muster upgrade", "date", "dmesg", "journalctl", "ss", "sysctl", "systemctl",
 	}},
-	{scopeNode, []string{"muster logs", "muster reboot", "muster why"}},
+	{scopeNode, []string{
+		"muster cluster restore", "muster logs", "muster reboot", "muster reset", "muster rollback", "muster ssh",
+		"muster state", "muster why",
+	}},
 	{scopeSite, []string{"muster"}},
 }
 
@@ -106,8 +108,7 @@ func (r Reader) remoteCommand(command, place, subject string) string {
 	case scopeNode:
 		return site + " --node " + nodeAt(place, subject) + args
 	case scopeSurvivor:
-		subject = unknownNode
-		fallthrough
+		return site + " --node " + nodeAt(place, unknownNode) + args
 	case scopeShell:
 		return site + " --node " + nodeAt(place, subject) + " ssh -t sudo " + command
 	default:

@@ -16,7 +16,8 @@ func TestReader_AdaptsCommandsForRemoteUser(t *testing.T) {
 		"`muster ledger get` on both nodes.":    "`muster --site s --node NODE ledger get` on both nodes.",
 		"`systemctl restart k3s`.":              "`muster --site s --node b ssh -t sudo systemctl restart k3s`.",
 		"`systemctl stop muster` on the rest.":  "`muster --site s --node NODE ssh -t sudo systemctl stop muster` on the rest.",
-		"`muster ledger recover`.":              "`muster --site s --node NODE ssh -t sudo muster ledger recover`.",
+		"`muster ledger recover`.":              "`muster --site s --node NODE ledger recover`.",
+		"`muster cluster restore x`.":           "`muster --site s --node b cluster restore x`.",
 		"`muster sites apply`, `seq`, `kubectl": "`muster sites apply`, `seq`, `kubectl",
 	} {
 		assert.Equal(t, want, Reader{Site: "s"}.Remedy(remedy, "b"))

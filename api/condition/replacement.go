@@ -5,7 +5,7 @@ var (
 	OnlyMasterLost = define(Definition{
 		Code: "OnlyMasterLost", Type: TypeQuorumLost, Severity: Error,
 		Message: "The only master is lost, and is not replaced automatically.",
-		Remedy:  "Power it on. If it is permanently lost, restore a backup with `muster cluster restore`.",
+		Remedy:  "Power it on. If it is permanently lost, run `muster cluster restore` on the node that stores its backups.",
 		Causes:  []Code{LinkDown},
 	})
 	RebootedMasterMissing = define(Definition{

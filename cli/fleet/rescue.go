@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/internal/sanitize"
 )
@@ -46,11 +47,20 @@ func (t *Table) withRescues(ctx context.Context, row Row, site api.Site, listed 
 	}
 	var reasons []string
 	for _, r := range row.Rescues {
-		reasons = append(reasons, r.Hostname+": "+r.Reason)
+		reasons = append(reasons, r.Hostname+": "+r.Reason, rescueRemedy(site, r))
 	}
 	if row.State != StateOffline { // a compromised worker must not hide the site's own problem
 		reasons = append(reasons, row.Reason)
 	}
 	row.State, row.Reason = StateRescue, strings.TrimSpace(strings.Join(reasons, " "))
 	return row
+}
+
+// rescueRemedy is written by the laptop, because a stolen disk must not choose the commands that an admin pastes.
+func rescueRemedy(site api.Site, r RescueRow) string {
+	remedy := "Log in with `muster ssh --rescue`."
+	if r.State == api.RescueAgentDown && len(site.Members) > 1 {
+		remedy += " If other nodes have its data, `muster reset` erases it and adds it again."
+	}
+	return condition.Reader{Site: site.Name}.Remedy(remedy, r.Hostname)
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/muster-edge/muster/node"
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/memory"
+	"github.com/muster-edge/muster/node/rescue"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/boot"
@@ -39,8 +40,12 @@ func newAgentCommand() *cobra.Command {
 The agent reads the cloud-config from /oem, /usr/local/cloud-config, /etc/muster and the
 kernel command line, joins or bootstraps the site, and runs K3s in the node's role.
 SIGTERM stops the agent and leaves K3s running.`,
-		RunE: func(c *cobra.Command, _ []string) error {
+		RunE: withLastError(func(c *cobra.Command) error {
 			store := newConfigStore(c)
+			guard := newConfigGuard(store, opts.StateDir, flags.files)
+			if err := errors.Join(guard.Restore(c.Context()), node.RestoreState(opts.StateDir)); err != nil {
+				return err
+			}
 			start := store.RecordStart(trial.StartedByAgent)
 			cfg, warnings, log, err := flags.load(c.Context())
 			if err != nil && store.OnTrial() { // an older image may not support a key
@@ -95,12 +100,7 @@ SIGTERM stops the agent and leaves K3s running.`,
 					"reset` to erase and recreate the file system"))
 			}
 			opts.Config, opts.Log, opts.ConfigStore = cfg, log, store
-			opts.Load = func(ctx context.Context, overrides map[string][]byte) (*config.Config, error) {
-				src := cmdutil.ConfigSources(flags.files)
-				src.Fetcher, src.Overlay = nil, overrides
-				cfg, _, err := config.Load(ctx, src)
-				return cfg, err
-			}
+			opts.Load = guard.Load
 			if len(flags.files) == 0 {
 				src := stageSources(nil)
 				src.Trust = nil // the agent has installed the CAs
@@ -122,11 +122,32 @@ SIGTERM stops the agent and leaves K3s running.`,
 				return fmt.Errorf("start agent: %w", err)
 			}
 			return runAgent(c.Context(), agent)
-		},
+		}),
 	}
 	flags.add(c, &opts.StateDir, node.DefaultStateDir, "directory for the node's identity and site state")
 	c.Flags().IntVar(&opts.Port, "port", node.DefaultPort, "UDP and TCP port of the mesh control plane")
 	return c
+}
+
+// withLastError lets rescue mode show why the agent has exited.
+func withLastError(run func(*cobra.Command) error) func(*cobra.Command, []string) error {
+	return func(c *cobra.Command, _ []string) error {
+		if (rescueMachine{cmdutil.RunDir(c)}).AgentResponds(c.Context()) {
+			return run(c) // it fails, but that says nothing about the agent that runs
+		}
+		return rescue.RecordError(cmdutil.RunDir(c), func() error { return run(c) })
+	}
+}
+
+// newConfigGuard returns the guard of the files in /oem. files replace the machine's configuration, as with --config.
+func newConfigGuard(store *trial.Store, stateDir string, files []string) trial.Guard {
+	load := func(ctx context.Context, overlay map[string][]byte) (*config.Config, error) {
+		src := cmdutil.ConfigSources(files)
+		src.Fetcher, src.Overlay = nil, overlay
+		cfg, _, err := config.Load(ctx, src)
+		return cfg, err
+	}
+	return trial.Guard{Dir: oemDir, StateDir: stateDir, Store: store, Load: load}
 }
 
 // runAgent runs the agent, and meanwhile returns the process's unused memory to the kernel.

@@ -38,7 +38,8 @@ func newRescueCommand() *cobra.Command {
 		Short: "Keep a machine without a working agent reachable through its relays (run by muster-rescue.timer)",
 		RunE: func(c *cobra.Command, _ []string) error {
 			log := slog.New(slog.NewTextHandler(c.ErrOrStderr(), nil))
-			return rescue.Service{OEM: oemDir, Machine: rescueMachine{cmdutil.RunDir(c)}, Log: log}.Run(c.Context())
+			runDir := cmdutil.RunDir(c)
+			return rescue.Service{OEM: oemDir, RunDir: runDir, Machine: rescueMachine{runDir}, Log: log}.Run(c.Context())
 		},
 	})
 }
@@ -54,7 +55,10 @@ func (m rescueMachine) Status() api.Rescue {
 	case line.Slot != boot.SlotRecovery && isDataMissing(m.runDir):
 		return api.Rescue{State: api.RescueAgentDown, Reason: "The data partition is not mounted."}
 	case line.Slot != boot.SlotRecovery:
-		return api.Rescue{State: api.RescueAgentDown, Reason: "The agent keeps failing."}
+		if err := rescue.LastError(m.runDir); err != nil {
+			return api.Rescue{State: api.RescueAgentDown, Reason: fmt.Sprintf("The agent exited: %v.", err)}
+		}
+		return api.Rescue{State: api.RescueAgentDown, Reason: "The agent stopped responding, and left no error."}
 	case isLocked:
 		return api.Rescue{State: api.RescueLocked, Reason: "The disk is locked: " + reason + "."}
 	case diskcrypt.NewSecrets(oemDir).IsLocked():

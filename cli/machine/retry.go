@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/internal/host"
+	"github.com/muster-edge/muster/node/server/shell"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/diskcrypt"
 )
@@ -30,6 +31,9 @@ hours while the disk stays locked.`,
 			if user := loggedInUser("/run/systemd/sessions"); user != "" {
 				fmt.Fprintf(c.OutOrStdout(), "not rebooting: %s is logged in\n", user)
 				return nil
+			}
+			if shell.InUse(cmdutil.RunDir(c)) {
+				return cmdutil.Printf(c, "not rebooting: an admin is logged in\n")
 			}
 			if isDataMissing(cmdutil.RunDir(c)) {
 				if up, err := host.Uptime(); err != nil || up < dataRetryInterval {

@@ -55,7 +55,11 @@ file is invalid. To inspect a file without running it, use ` + "`muster stages l
 			}
 			if len(files) == 0 {
 				m := bootstage.Machine{Sources: src, Store: newConfigStore(c), RunDir: node.DefaultRunDir}
-				return runStage(c.Context(), m, name)
+				var restoreErr error
+				if slices.Contains(steps.PreNetworkStages, name) { // they set up the network that a repair would need
+					restoreErr = newConfigGuard(m.Store, node.DefaultStateDir, nil).Restore(c.Context())
+				}
+				return errors.Join(restoreErr, runStage(c.Context(), m, name))
 			}
 			cfg, _, err := config.Load(c.Context(), src)
 			if err != nil {

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/repair"
 )
 
 // State is the persistent state of a machine's configuration.
@@ -132,7 +132,11 @@ func (st *Store) Read() (State, error) {
 }
 
 func (st *Store) write(s State, step string) error {
-	if err := durable.WriteJSON(st.path(stateFile), s); err != nil {
+	text, err := json.Marshal(s)
+	if err == nil {
+		err = repair.SpareOf(st.path(stateFile)).Write(text)
+	}
+	if err != nil {
 		return fmt.Errorf("save configuration state: %w", err)
 	}
 	st.last.Store(&s)

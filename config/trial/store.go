@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// Dir is the only place where a machine stores copies of configurations, which contain secrets.
+// Dir is where a machine stores copies of configurations, which contain secrets. Only [Guard] keeps another.
 const Dir = "/oem/muster/configuration"
 
 // MachineFile holds the machine-specific keys, which site configurations never contain. It is in the same directory as

@@ -105,6 +105,7 @@ var withoutOwnFormat = []string{
 	// Cloud-configs, for which package config has test data.
 	"00_machine.yaml", "90_custom.yaml", "muster-recovery.yaml",
 	// Markers, and plain values.
+	"agent-error",
 	"application", "configuration-ready", "configuration-restarts", "damaged", "deny.txt", "encrypting", "feature-level",
 	"image-assessed", "incarnation", "lock", "network_id", "rolled-back", "standalone.token", "token",
 }
@@ -324,7 +325,7 @@ var notStateFiles = []string{
 func (s productSource) stateFiles() []string {
 	isDurable := map[string]bool{}
 	s.inspect(func(dir string, n ast.Node) {
-		isDurable[dir] = isDurable[dir] || literal(n) == module+"/internal/durable"
+		isDurable[dir] = isDurable[dir] || literal(n) == module+"/internal/durable" || literal(n) == module+"/internal/repair"
 	})
 	jsonFile, bareName := regexp.MustCompile(`(?:^|/)([a-z-]+\.jsonl?)$`), regexp.MustCompile(`^(\d+_)?[a-z][\w.-]*$`)
 	var names []string

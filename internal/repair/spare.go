@@ -23,9 +23,12 @@ type Spare struct {
 	File, Dir string
 }
 
+// SpareDir is the name of a directory of copies.
+const SpareDir = "spare"
+
 // SpareOf returns the spare of a file, in a directory next to it.
 func SpareOf(file string) Spare {
-	return Spare{File: file, Dir: filepath.Join(filepath.Dir(file), "spare")}
+	return Spare{File: file, Dir: filepath.Join(filepath.Dir(file), SpareDir)}
 }
 
 // Write replaces the file and its copy. Both get mode 0600.

@@ -80,3 +80,10 @@ func unquote(text string) string {
 	}
 	return text
 }
+
+// HasLostEtcdEntries reports whether the last panic in K3s's log is that of an etcd member whose log is shorter than its
+// leader remembers (commitTo in go.etcd.io/raft/v3/log.go). The files of such a member can look intact.
+func HasLostEtcdEntries(log string) bool {
+	last := log[strings.LastIndex(log, "\npanic: ")+1:]
+	return strings.HasPrefix(last, "panic: tocommit(") && ExitReason(last) == ""
+}

@@ -105,7 +105,7 @@ func (*Writer) Info() controller.Info {
 
 // Reconcile implements [controller.Controller].
 func (w *Writer) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, error) {
-	if w.OEM == "" {
+	if w.OEM == "" || !s.IsFounded() { // a copy of the ledger that is being repaired is empty
 		return nil, nil
 	}
 	if err := w.update(s); err != nil {

@@ -38,11 +38,15 @@ func newWriter(t *testing.T) *Writer {
 	return &Writer{OEM: t.TempDir(), Identity: node, Relays: []string{"relay"}, Config: onTrial(false)}
 }
 
+func genesis(t *testing.T) roles.Entry {
+	return sitetest.Record(t, roles.KeyGenesis, 1, roles.Genesis{})
+}
+
 // write reconciles with one admin, and returns the file.
 func write(t *testing.T, w *Writer, admin string) File {
 	t.Helper()
 	user := roles.User{Name: admin, Level: roles.LevelAdmin}
-	view := decisions.NewView(1, sitetest.Record(t, roles.UserKey(roles.NodeID(admin)), 1, user))
+	view := decisions.NewView(1, genesis(t), sitetest.Record(t, roles.UserKey(roles.NodeID(admin)), 1, user))
 	conditions, err := w.Reconcile(t.Context(), &site.Snapshot{View: view})
 	require.NoError(t, err)
 	require.Empty(t, conditions)
@@ -88,6 +92,32 @@ func TestWriter_KeepsRelaysButNotUsersDuringConfigurationTrial(t *testing.T) {
 	}
 }
 
+func TestWriter_KeepsUsersWhileLedgerIsRepaired(t *testing.T) {
+	w := newWriter(t)
+	before := write(t, w, "anna")
+	_, err := w.Reconcile(t.Context(), &site.Snapshot{View: decisions.NewView(0)})
+	require.NoError(t, err)
+	after, err := Read(w.OEM)
+	require.NoError(t, err)
+	require.Equal(t, before, after)
+}
+
+func TestLastError_StartsServiceAtOnceUntilAgentIsStable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		machine := &flakyMachine{state: api.RescueAgentDown, pattern: "-"}
+		service := Service{RunDir: t.TempDir(), Machine: machine}
+		require.ErrorIs(t, RecordError(service.RunDir, func() error { return os.ErrInvalid }), os.ErrInvalid)
+		require.True(t, service.isNeeded(t.Context()))
+		require.Equal(t, 1, machine.probes)
+
+		require.NoError(t, RecordError(service.RunDir, func() error {
+			require.EqualError(t, LastError(service.RunDir), os.ErrInvalid.Error())
+			time.Sleep(2 * stableAfter)
+			return LastError(service.RunDir)
+		}))
+	})
+}
+
 func TestWriter_OmitsProxyLoginOnEncryptedDisk(t *testing.T) {
 	for proxy, want := range map[string]string{"http://u:S3@cret@proxy:3128": "http://proxy:3128", "u:S3cret@proxy": "proxy"} {
 		t.Setenv("HTTPS_PROXY", proxy)
@@ -101,7 +131,7 @@ func TestWriter_OmitsProxyLoginOnEncryptedDisk(t *testing.T) {
 func TestWriter_ReportsUnwritableFile(t *testing.T) {
 	w := newWriter(t)
 	require.NoError(t, os.WriteFile(filepath.Dir(Path(w.OEM)), nil, 0o600))
-	conditions, err := w.Reconcile(t.Context(), &site.Snapshot{View: decisions.NewView(1)})
+	conditions, err := w.Reconcile(t.Context(), &site.Snapshot{View: decisions.NewView(1, genesis(t))})
 	require.NoError(t, err)
 	require.Equal(t, condition.RescueFileStale, conditions[0].Code)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/node/server/access"
+	"github.com/muster-edge/muster/node/server/shell"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/relay"
@@ -33,6 +34,7 @@ type Machine interface {
 // Service is the rescue service.
 type Service struct {
 	OEM     string // the mount point of COS_OEM
+	RunDir  string
 	Machine Machine
 	Log     *slog.Logger
 
@@ -67,20 +69,24 @@ func (s Service) Run(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, host.Close()) }()
+	ssh := shell.Server{Identity: key, RunDir: s.RunDir}
 	routes := api.NewMux([]api.Handler{
 		api.Handle(api.GetRescue, func(context.Context, api.Empty) (api.Rescue, error) { return s.Machine.Status(), nil }),
-		api.Handle(api.GetSSHHostKeys, access.SSHHostKeys),
+		access.HandleHostKeys(ssh),
 	})
 	audit := access.NewAuditLog(AuditDir(s.OEM), s.Log)
-	server := access.Serve(host, &access.Authorizer{Users: users, Routes: routes, Log: audit}, s.Log)
+	server := access.Serve(host, &access.Authorizer{Users: users, Routes: routes, Log: audit}, ssh, s.Log)
 	defer func() { err = errors.Join(err, server.Close()) }()
-	host.RemoveHandler(api.KubernetesProtocol) // the file's users may be out of date, and SSH asks for a second key
+	host.RemoveHandler(api.KubernetesProtocol) // only admins have access to a machine without an agent
 
 	s.Log.Info("entering rescue mode", "reason", s.Machine.Status().Reason)
-	for ctx.Err() == nil {
+	for responses := 0; responses < probesPerRound || server.HasSSHSessions(); {
 		listener.Register(relay.Registration{Tag: f.Tag, Callers: users.keys()})
-		if s.failedProbes(ctx) == 0 && !server.HasSSHSessions() {
+		if process.Sleep(ctx, cmp.Or(s.interval, probeInterval)) != nil {
 			break
+		}
+		if responses++; !s.Machine.AgentResponds(ctx) {
+			responses = 0
 		}
 		// An agent that runs now and then, or has recovered, may have removed a user. That user must not be able to
 		// keep the service and their access alive with an open tunnel.
@@ -103,7 +109,11 @@ func (s Service) isNeeded(ctx context.Context) bool {
 	if s.Machine.Status().State != api.RescueAgentDown {
 		return true
 	}
-	return !s.Machine.AgentResponds(ctx) && s.failedProbes(ctx) > maxRestartFailures
+	hasFailed := LastError(s.RunDir) != nil
+	if s.Machine.AgentResponds(ctx) { // an agent in a crash loop does so now and then
+		return hasFailed && s.failedProbes(ctx) > 0
+	}
+	return hasFailed || s.failedProbes(ctx) > maxRestartFailures
 }
 
 // failedProbes probes the agent for one round.

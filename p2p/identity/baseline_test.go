@@ -7,5 +7,5 @@ import (
 )
 
 func TestBaseline_FormatsAreCompatible(t *testing.T) {
-	baselinetest.Open(t).JSON("file "+identityFile, identityRecord{})
+	baselinetest.Open(t).JSON("file "+File, identityRecord{})
 }

@@ -55,7 +55,7 @@ func WaitForNICs(ctx context.Context, dir string, log *slog.Logger) error {
 }
 
 func waitForNICs(ctx context.Context, dir string, log *slog.Logger, read func() (Hardware, error)) error {
-	record, _ := readIdentity(filepath.Join(dir, identityFile)) // Open reports the error
+	record, _ := readIdentity(filepath.Join(dir, File)) // Open reports the error
 	identified := func() bool {
 		hw, err := read()
 		return err == nil && (hw.ID != "" || record.Hardware.IsSameMachine(hw))

@@ -42,11 +42,12 @@ func (o Outcome) String() string {
 
 // ErrCorrupt means that the identity file exists but is invalid. The file is not recreated, because the machine would
 // rejoin as a new node and be given a second address, role and vote.
-var ErrCorrupt = errors.New(
-	"identity file is corrupt; restore it, or wipe the whole state directory to start as a new node")
+var ErrCorrupt = errors.New("identity file is corrupt")
+
+// File holds the identity in a state directory.
+const File = "identity.json"
 
 const (
-	identityFile    = "identity.json"
 	identityVersion = 1
 	maxIdentityFile = 16 << 10 // bytes
 
@@ -91,7 +92,7 @@ func openIdentity(dir string, hw Hardware, disk stateDisk) (*Identity, Outcome, 
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, 0, fmt.Errorf("open identity: %w", err)
 	}
-	path := filepath.Join(dir, identityFile)
+	path := filepath.Join(dir, File)
 	record, err := readIdentity(path)
 	interrupted := exists(filepath.Join(dir, replacedPartialDir))
 
@@ -133,7 +134,7 @@ func openIdentity(dir string, hw Hardware, disk stateDisk) (*Identity, Outcome, 
 // only one backup is kept.
 func (i *Identity) ReplacedDir() string {
 	dir := filepath.Join(i.dir, replacedDir)
-	if before, err := readIdentity(filepath.Join(dir, identityFile)); err != nil || before.Replaced {
+	if before, err := readIdentity(filepath.Join(dir, File)); err != nil || before.Replaced {
 		return ""
 	}
 	return dir
@@ -282,7 +283,7 @@ func newIdentity(dir string, disk stateDisk, record identityRecord) (*Identity, 
 func (i *Identity) save() error {
 	b, err := json.MarshalIndent(i.file, "", "  ")
 	if err == nil {
-		err = i.disk.Write(filepath.Join(i.dir, identityFile), append(b, '\n'))
+		err = i.disk.Write(filepath.Join(i.dir, File), append(b, '\n'))
 	}
 	if err != nil {
 		return fmt.Errorf("write identity: %w", err)

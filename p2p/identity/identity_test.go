@@ -34,7 +34,7 @@ func TestIdentity_IsCreatedOnceAndReloaded(t *testing.T) {
 	first, outcome, err := Open(dir, machineA)
 	require.NoError(t, err)
 	require.Equal(t, Created, outcome)
-	info, err := os.Stat(filepath.Join(dir, identityFile))
+	info, err := os.Stat(filepath.Join(dir, File))
 	require.NoError(t, err)
 	require.Equal(t, os.FileMode(0o600), info.Mode().Perm())
 
@@ -47,7 +47,7 @@ func TestIdentity_IsCreatedOnceAndReloaded(t *testing.T) {
 
 func TestIdentity_CorruptFileIsNeverReplaced(t *testing.T) {
 	dir := t.TempDir()
-	path := filepath.Join(dir, identityFile)
+	path := filepath.Join(dir, File)
 	_, _, err := Open(dir, machineA)
 	require.NoError(t, err)
 	whole, err := os.ReadFile(path)
@@ -94,7 +94,7 @@ func TestIdentity_IsReplacedOnClonedDisk(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, Replaced, outcome)
 	require.NotEqual(t, original.ID(), clone.ID())
-	requireEntries(t, dir, identityFile, replacedDir)
+	requireEntries(t, dir, File, replacedDir)
 	requireFile(t, filepath.Join(dir, replacedDir, "ledger", "raft", "votes"), "a's")
 
 	// The outcome repeats until the caller confirms that it has wiped the other data.
@@ -112,8 +112,8 @@ func TestIdentity_IsReplacedOnClonedDisk(t *testing.T) {
 	_, outcome, err = Open(dir, machineA)
 	require.NoError(t, err)
 	require.Equal(t, Replaced, outcome)
-	requireEntries(t, dir, identityFile, replacedDir)
-	requireEntries(t, filepath.Join(dir, replacedDir), identityFile, "ledger")
+	requireEntries(t, dir, File, replacedDir)
+	requireEntries(t, filepath.Join(dir, replacedDir), File, "ledger")
 	requireFile(t, filepath.Join(dir, replacedDir, "ledger", "raft", "votes"), "b's")
 }
 
@@ -199,8 +199,8 @@ func TestIdentity_ReplacementResumesAfterPowerCut(t *testing.T) {
 		require.NoError(t, err, "cut %d", cut)
 		require.NotEqual(t, original.ID(), id.ID())
 		require.Equal(t, Replaced, outcome, "cut %d", cut)
-		requireEntries(t, dir, identityFile, replacedDir)
-		requireEntries(t, filepath.Join(dir, replacedDir), identityFile, "facts", "ledger", "book.json")
+		requireEntries(t, dir, File, replacedDir)
+		requireEntries(t, filepath.Join(dir, replacedDir), File, "facts", "ledger", "book.json")
 	}
 }
 
@@ -336,7 +336,7 @@ func FuzzParseIdentity(f *testing.F) {
 	dir := f.TempDir()
 	_, _, err := Open(dir, machineA)
 	require.NoError(f, err)
-	b, err := os.ReadFile(filepath.Join(dir, identityFile))
+	b, err := os.ReadFile(filepath.Join(dir, File))
 	require.NoError(f, err)
 	f.Add(b)
 	f.Fuzz(func(t *testing.T, b []byte) {

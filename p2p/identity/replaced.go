@@ -42,14 +42,14 @@ func stageBackup(dir string, disk stateDisk) error {
 	}
 	for _, e := range entries {
 		switch e.Name() {
-		case replacedPartialDir, replacedDir, identityFile:
+		case replacedPartialDir, replacedDir, File:
 			continue
 		}
 		if err := disk.Rename(filepath.Join(dir, e.Name()), filepath.Join(partial, e.Name())); err != nil {
 			return err
 		}
 	}
-	err = disk.Rename(filepath.Join(dir, identityFile), filepath.Join(partial, identityFile))
+	err = disk.Rename(filepath.Join(dir, File), filepath.Join(partial, File))
 	if errors.Is(err, os.ErrNotExist) {
 		return nil // already moved before an interruption
 	}

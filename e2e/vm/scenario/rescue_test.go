@@ -86,9 +86,7 @@ func (l laptop) mustRun(stdin string, args ...string) (out string) {
 
 // ssh returns the arguments of `muster ssh`.
 func (l laptop) ssh(args ...string) []string {
-	return append([]string{
-		"--site", "shop", "--node", l.node, "ssh", "-l", "owner", "-i", l.sshKey, "--ssh-option", "BatchMode=yes",
-	}, args...)
+	return append([]string{"--site", "shop", "--node", l.node, "ssh"}, args...)
 }
 
 // waitListed waits until `muster sites` shows the machine in a rescue state, or as healthy if state is "".
@@ -133,7 +131,7 @@ func TestRescue_RepairsBothSlotsFromLaptop(t *testing.T) {
 
 	require.Contains(t, l.waitListed(api.RescueRecovery), "Neither slot boots")
 	l.mustRun("", l.ssh("--rescue", "sudo", "systemctl", "stop", "muster-recovery.timer")...)
-	require.Contains(t, l.mustRun("", l.ssh("--rescue", "sudo", "muster", "state")...), "from the recovery slot")
+	require.Contains(t, l.mustRun("", "--site", "shop", "state"), "from the recovery slot")
 	_, err := l.run("", l.ssh("--rescue", "sudo", upgradeCommand(v2))...)
 	require.NoError(t, err)
 	l.rebootFromRescue()

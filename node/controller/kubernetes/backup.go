@@ -20,6 +20,7 @@ import (
 	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/snapshot"
+	"github.com/muster-edge/muster/k3s/sqlite"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
@@ -28,7 +29,7 @@ import (
 )
 
 // DatastoreBackup protects the datastore of a site's only master against disk loss. Every few minutes, the master
-// encrypts a backup and sends it to another machine on its LAN. Both keep the last few.
+// encrypts a backup and sends it to another machine on its LAN. Both keep the last few, and one a day.
 type DatastoreBackup struct {
 	controller.Env
 
@@ -57,6 +58,8 @@ type DatastoreBackup struct {
 	storeNode  roles.NodeID // the node that received the last backup
 	// lastAttempt is when replication of the newest backup was last attempted.
 	lastAttempt time.Time
+	// corruption is the damage that the last backup found, although K3s serves.
+	corruption error
 
 	facts     atomic.Pointer[site.BackupFacts]
 	receiving sync.Mutex // one transfer at a time
@@ -98,6 +101,7 @@ func (b *DatastoreBackup) Reconcile(ctx context.Context, s *site.Snapshot) (cond
 	isOnlyMaster := site.NeedsDatastoreBackup(s.State, s.Health(time.Now())) && s.State.Roles[s.Self].IsMaster()
 	servesSiteCluster := now.Serving && now.CAHash != "" && now.CAHash == s.State.CAHash()
 	if !isOnlyMaster || !servesSiteCluster || s.State.Restore.InProgress() {
+		b.corruption = nil
 		return nil, nil
 	}
 	if time.Since(b.lastCheck) >= backupInterval {
@@ -105,7 +109,11 @@ func (b *DatastoreBackup) Reconcile(ctx context.Context, s *site.Snapshot) (cond
 		if err != nil || key == "" {
 			return nil, err // the coordinator will create or replace it soon
 		}
-		if err := b.create(ctx, s, now, key); err != nil {
+		b.corruption = nil
+		switch err := b.create(ctx, s, now, key); {
+		case errors.Is(err, sqlite.ErrMalformed):
+			b.corruption = sqlite.ErrMalformed
+		case err != nil:
 			return nil, fmt.Errorf("back up the datastore: %w", err)
 		}
 		b.lastCheck = time.Now()
@@ -118,6 +126,9 @@ func (b *DatastoreBackup) Reconcile(ctx context.Context, s *site.Snapshot) (cond
 	if unreplicated && len(to) > 0 && time.Since(b.lastAttempt) >= replicateRetryInterval {
 		b.replicate(ctx, to)
 		b.lastAttempt = time.Now()
+	}
+	if b.corruption != nil {
+		return corruptionCondition(s, b.corruption).List(), nil
 	}
 	return b.warnings(s), nil
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/snapshot"
 	"github.com/muster-edge/muster/node/controller"
@@ -192,6 +193,10 @@ func isImageFault(err error) bool {
 func (c *Controller) run(ctx context.Context, s *site.Snapshot, attempted *bool) (condition.List, error) {
 	needsRestart := false
 	defer func() { c.Restarter.observe(needsRestart, c.Distro.State()) }()
+	// Damage to the marker could make this node wipe its data.
+	if err := repair.SpareOf(c.Data.markerPath()).Restore(repair.Journal{Dir: c.Data.StateDir}); err != nil {
+		return nil, err
+	}
 	if err := c.Data.archiveMergedSiteData(ctx); err != nil {
 		return nil, err
 	}
@@ -290,6 +295,8 @@ func (c *Controller) start(
 	role, certificate := s.State.Roles[s.Self], c.Distro.State().Certificate
 	spec.RenewCerts, spec.AllowRestart = c.shouldRenew(certificate), certificate.Expired(time.Now()) // with an expired certificate it serves no client
 	if role.IsMaster() {
+		isOnlyCopy := len(s.State.Masters()) == 1 && spec.CAHash != ""
+		spec.HadDatastore = isOnlyCopy || marker.Address.IsValid()
 		spec.TokenEpoch = roles.EnrolmentEpoch(s.View)
 		// A revocation replaces the agent token. A recovery of the ledger can replace it, or return to an earlier one.
 		spec.AgentTokenReplaced = spec.TokenEpoch > 0 || marker.Generation > 0

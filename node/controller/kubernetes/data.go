@@ -8,7 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/snapshot"
 	"github.com/muster-edge/muster/node/controller"
@@ -144,7 +144,7 @@ func (d *DataManager) Detach(ctx context.Context, site string) error {
 		return err
 	}
 	marker.Site = site
-	if err := durable.WriteJSON(d.markerPath(), marker); err != nil {
+	if err := marker.save(d.markerPath()); err != nil {
 		return fmt.Errorf("write the Kubernetes data marker: %w", err)
 	}
 	return nil
@@ -158,7 +158,7 @@ func (d *DataManager) archiveMergedSiteData(ctx context.Context) error {
 	}
 	data, volumes, err := ArchiveData(ctx, d.Distro)
 	if err == nil {
-		err = os.Remove(d.markerPath())
+		err = repair.SpareOf(d.markerPath()).Remove()
 	}
 	if err != nil {
 		return fmt.Errorf("leave the cluster of site %s: %w", marker.Site, err)

@@ -8,7 +8,7 @@ import (
 	"net/netip"
 	"os"
 
-	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -70,8 +70,16 @@ func WriteDataMarker(path string, marker DataMarker) error {
 	if err != nil || (existing.SameData(marker) && existing.Address == marker.Address) {
 		return err
 	}
-	if err := durable.WriteJSON(path, marker); err != nil {
+	if err := marker.save(path); err != nil {
 		return fmt.Errorf("record cluster epoch %d: %w", marker.Epoch, err)
 	}
 	return nil
+}
+
+func (m DataMarker) save(path string) error {
+	text, err := json.Marshal(m)
+	if err != nil {
+		return err
+	}
+	return repair.SpareOf(path).Write(text)
 }

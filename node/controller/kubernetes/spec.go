@@ -123,17 +123,17 @@ func (s specInput) configureDatastore(spec *k3s.Spec, role roles.Role) condition
 		// The servers share the external datastore, so none joins another.
 	case s.state.Restore.InProgress():
 		// This master is restoring its snapshot, and the others are stopped (see roles.CanStart).
-	case role == roles.Master && (spec.CAHash == "" || hasData):
+	case role == roles.Master:
 		// A single master uses SQLite and has no peer to join, until the site needs more masters.
 		spec.MigrateToEtcd = spec.CAHash != "" && s.state.IsMigratingToEtcd()
-	case role == roles.Master:
-		return condition.DatastoreMissing.New()
 	case isInit && spec.CAHash == "":
 		spec.ClusterInit = true
 	case s.serverURL != "":
 		spec.ServerURL = s.serverURL
 	case hasData:
 		// No server is up, as after a site-wide power failure. The servers find each other through etcd's data on disk.
+	case len(s.state.Masters()) == 1 && spec.CAHash != "":
+		// There is nobody to wait for. The driver reports the loss, and does not start K3s.
 	default:
 		return s.apiServerPending()
 	}

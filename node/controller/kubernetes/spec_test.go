@@ -92,7 +92,10 @@ func TestK3sSpec_FollowsRoleAndClusterState(t *testing.T) {
 		},
 		"the only master that lost its disk founds no second cluster": {
 			specInput: specInput{self: "init", state: single(testCAHash)},
-			why:       condition.DatastoreMissing.New(),
+			want: func(t *testing.T, s k3s.Spec) {
+				require.False(t, s.ClusterInit)
+				require.Equal(t, testCAHash, s.CAHash, "the driver then requires a datastore")
+			},
 		},
 		"the only master goes on from its disk": {
 			specInput: specInput{self: "init", state: single(testCAHash), hasDatastore: true},

@@ -7,7 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/repair"
 )
 
 // ErrNetworkIDMismatch is returned for a node whose state belongs to a mesh of another
@@ -47,7 +47,7 @@ func SaveID(stateDir, own string) error {
 	if _, err := os.Stat(path); err == nil {
 		return nil
 	}
-	if err := durable.WriteFile(path, []byte(own), 0o600); err != nil {
+	if err := repair.SpareOf(path).Write([]byte(own)); err != nil {
 		return fmt.Errorf("save network_id: %w", err)
 	}
 	return nil

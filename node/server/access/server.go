@@ -50,12 +50,12 @@ type Server struct {
 }
 
 // Serve registers the stream handlers on host and starts serving.
-func Serve(host Host, authorizer *Authorizer, log *slog.Logger) *Server {
+func Serve(host Host, authorizer *Authorizer, ssh SSHServer, log *slog.Logger) *Server {
 	l := &streamListener{
 		limiter: p2p.NewLimiter(maxRequests, maxRequestsPerPeer), streams: make(chan net.Conn), closed: make(chan struct{}),
 	}
 	s := &Server{
-		host: host, listener: l, authorizer: authorizer, tunnel: newTunnel(apiServerAddr, log), ssh: newTunnel(sshAddr, log),
+		host: host, listener: l, authorizer: authorizer, tunnel: newTunnel(apiServerAddr, log), ssh: newTunnel(ssh, log),
 		server: api.ServeOn(l, &http.Server{
 			Handler: authorizer, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
 		}, log),
@@ -109,7 +109,7 @@ func (s *Server) Close() error {
 	s.host.RemoveHandler(api.KubernetesProtocol)
 	s.host.RemoveHandler(api.SSHProtocol)
 	s.tunnel.close()
-	s.ssh.close()
+	s.closeSSH()
 	return s.server.Close()
 }
 

@@ -39,7 +39,7 @@ func TestAccessServer_ServesUserOverMesh(t *testing.T) {
 	laptop := newHost(t, token.Network{}, identity.StatusMember)
 	a := newAuthorizer(t)
 	a.Users = fakeUsers{roles.NodeID(laptop.ID().String()): testUsers["viola"]}
-	server := Serve(node, a, slog.New(slog.DiscardHandler))
+	server := Serve(node, a, SystemSSH, slog.New(slog.DiscardHandler))
 	require.NoError(t, laptop.Connect(t.Context(), peer.AddrInfo{ID: node.ID(), Addrs: node.Addrs()}))
 	var dials atomic.Int64
 	client := api.NewRemoteClient(func(ctx context.Context) (net.Conn, error) {

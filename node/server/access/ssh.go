@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
 
@@ -13,11 +14,23 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// sshAddr is the only target of the SSH tunnel. sshd sees a local client, so its source restrictions do not apply.
-const sshAddr = "127.0.0.1:22"
+// SSHServer serves the admins' SSH connections.
+type SSHServer interface {
+	backend
+	HostKeys() ([]string, error)
+}
 
-// SSHHostKeys returns the public keys of the machine's SSH server. The recovery system has new ones after each boot.
-func SSHHostKeys(context.Context, api.Empty) (keys []string, _ error) {
+// HandleHostKeys returns the handler from which a laptop learns the server's keys.
+func HandleHostKeys(server SSHServer) api.Handler {
+	return api.Handle(api.GetSSHHostKeys, func(context.Context, api.Empty) ([]string, error) { return server.HostKeys() })
+}
+
+// SystemSSH is the machine's sshd. It sees a local client, so its source restrictions do not apply.
+var SystemSSH SSHServer = systemSSH{"127.0.0.1:22"}
+
+type systemSSH struct{ localServer }
+
+func (systemSSH) HostKeys() (keys []string, _ error) {
 	files, _ := filepath.Glob("/etc/ssh/ssh_host_*_key.pub") // the pattern is valid
 	for _, file := range files {
 		text, err := os.ReadFile(file)
@@ -32,7 +45,7 @@ func SSHHostKeys(context.Context, api.Empty) (keys []string, _ error) {
 	return keys, nil
 }
 
-// handleSSH forwards an admin's stream to sshd. It is audited at its start, because it may end with a reboot.
+// handleSSH forwards an admin's stream to the SSH server. It is audited at its start, because it may end with a reboot.
 func (s *Server) handleSSH(stream network.Stream) {
 	key := stream.Conn().RemotePeer().String()
 	user, known := s.authorizer.Users.LookupUser(roles.NodeID(key))
@@ -62,4 +75,13 @@ func (s *Server) HasSSHSessions() bool {
 	s.ssh.mu.Lock()
 	defer s.ssh.mu.Unlock()
 	return len(s.ssh.conns) > 0
+}
+
+// sshGracePeriod lets a command that reboots the machine report its result.
+const sshGracePeriod = 2 * time.Second
+
+func (s *Server) closeSSH() {
+	defer s.ssh.cancel()
+	defer time.AfterFunc(sshGracePeriod, s.ssh.cancel).Stop()
+	s.ssh.wg.Wait()
 }

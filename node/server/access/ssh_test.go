@@ -38,9 +38,8 @@ func TestSSHTunnel_IsForAdminsAuditedAtStartAndClosedOnDemotion(t *testing.T) {
 	}
 	authorizer := newAuthorizer(t)
 	authorizer.Users = users
-	server := Serve(node, authorizer, slog.New(slog.DiscardHandler))
+	server := Serve(node, authorizer, systemSSH{localServer(sshd.Addr().String())}, slog.New(slog.DiscardHandler))
 	defer server.Close()
-	server.ssh.target = sshd.Addr().String()
 	open := func(name string) io.ReadWriter {
 		require.NoError(t, laptops[name].Connect(t.Context(), peer.AddrInfo{ID: node.ID(), Addrs: node.Addrs()}))
 		s, err := laptops[name].Open(t.Context(), node.ID(), api.SSHProtocol)
@@ -73,4 +72,5 @@ func TestSSHTunnel_IsForAdminsAuditedAtStartAndClosedOnDemotion(t *testing.T) {
 	require.NoError(t, err)
 	require.Eventually(t, func() bool { return !echoes(bob) }, time.Minute, time.Millisecond)
 	require.True(t, echoes(anna))
+	server.ssh.interrupt() // or Close would wait for anna
 }

@@ -16,14 +16,32 @@ import (
 )
 
 // apiServerAddr is the loopback address of a master's API server.
-const apiServerAddr = "127.0.0.1:" + upstream.APIPort
+const apiServerAddr localServer = "127.0.0.1:" + upstream.APIPort
 
 // dialTimeout limits the connection to the target.
 const dialTimeout = 5 * time.Second
 
-// tunnel forwards users' connections to a local server, which authenticates them again.
+// backend serves a tunnel's connection until that is closed, or ctx is cancelled.
+type backend interface {
+	Serve(ctx context.Context, conn p2p.HalfCloseConn) error
+}
+
+// localServer is the TCP address of a backend that authenticates the user again.
+type localServer string
+
+func (address localServer) Serve(ctx context.Context, conn p2p.HalfCloseConn) error {
+	dialer := net.Dialer{Timeout: dialTimeout}
+	server, err := dialer.DialContext(ctx, "tcp", string(address))
+	if err != nil {
+		return err
+	}
+	defer context.AfterFunc(ctx, func() { _ = server.Close() })()
+	return p2p.Splice(conn, server.(*net.TCPConn))
+}
+
+// tunnel passes users' connections to a backend.
 type tunnel struct {
-	target  string
+	target  backend
 	limiter *p2p.Limiter
 	log     *slog.Logger
 
@@ -35,7 +53,7 @@ type tunnel struct {
 	conns map[network.Stream]context.CancelFunc
 }
 
-func newTunnel(to string, log *slog.Logger) *tunnel {
+func newTunnel(to backend, log *slog.Logger) *tunnel {
 	ctx, cancel := context.WithCancel(context.Background())
 	return &tunnel{
 		target: to, limiter: p2p.NewLimiter(maxRequests, maxRequestsPerPeer), log: log, ctx: ctx, cancel: cancel,
@@ -68,15 +86,15 @@ func (t *tunnel) forward(s network.Stream) error {
 		defer t.mu.Unlock()
 		delete(t.conns, s)
 	}()
-	dialer := net.Dialer{Timeout: dialTimeout}
-	server, err := dialer.DialContext(ctx, "tcp", t.target)
-	if err != nil {
-		return err
-	}
+	serving, stop := context.WithCancel(context.WithoutCancel(ctx))
+	defer stop()
 	// An idle client would block shutdown. Reset the stream first: if the other connection closed first, kubectl would
 	// take that for the end of the response.
-	defer context.AfterFunc(ctx, func() { _, _ = s.Reset(), server.Close() })()
-	return p2p.Splice(p2p.NewStreamConn(s), server.(*net.TCPConn))
+	defer context.AfterFunc(ctx, func() {
+		_ = s.Reset()
+		stop()
+	})()
+	return t.target.Serve(serving, p2p.NewStreamConn(s))
 }
 
 // interrupt resets all open connections. kubectl reconnects for its next request.

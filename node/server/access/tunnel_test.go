@@ -40,7 +40,7 @@ func TestTunnel_ForwardsToAPIServer(t *testing.T) {
 	require.NoError(t, err)
 	node := newHost(t, secret.Network(""), identity.StatusUser)
 	client := newHost(t, token.Network{}, identity.StatusMember)
-	tun := newTunnel(server.Addr().String(), slog.New(slog.DiscardHandler))
+	tun := newTunnel(localServer(server.Addr().String()), slog.New(slog.DiscardHandler))
 	node.Handle(api.KubernetesProtocol, p2p.AccessUser, tun.handleStream)
 	require.NoError(t, client.Connect(t.Context(), peer.AddrInfo{ID: node.ID(), Addrs: node.Addrs()}))
 	open := func() p2p.HalfCloseConn {
@@ -89,7 +89,7 @@ func TestTunnel_ForwardsToAPIServer(t *testing.T) {
 
 	// Without an API server, the connection fails.
 	require.NoError(t, server.Close())
-	tun = newTunnel(server.Addr().String(), slog.New(slog.DiscardHandler))
+	tun = newTunnel(localServer(server.Addr().String()), slog.New(slog.DiscardHandler))
 	node.Handle(api.KubernetesProtocol, p2p.AccessUser, tun.handleStream)
 	conn = open()
 	_, _ = conn.Write([]byte("get pods"))
@@ -112,7 +112,7 @@ func TestTunnel_IdleClientDoesNotBlockClose(t *testing.T) {
 	require.NoError(t, err)
 	node := newHost(t, secret.Network(""), identity.StatusUser)
 	client := newHost(t, token.Network{}, identity.StatusMember)
-	tun := newTunnel(server.Addr().String(), slog.New(slog.DiscardHandler))
+	tun := newTunnel(localServer(server.Addr().String()), slog.New(slog.DiscardHandler))
 	node.Handle(api.KubernetesProtocol, p2p.AccessUser, tun.handleStream)
 	require.NoError(t, client.Connect(t.Context(), peer.AddrInfo{ID: node.ID(), Addrs: node.Addrs()}))
 	s, err := client.Open(t.Context(), node.ID(), api.KubernetesProtocol)
@@ -126,7 +126,7 @@ func TestTunnel_IdleClientDoesNotBlockClose(t *testing.T) {
 
 func TestAccessServer_ClosesTunnelsAfterRoleDowngrade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tun := newTunnel("", slog.New(slog.DiscardHandler))
+		tun := newTunnel(nil, slog.New(slog.DiscardHandler))
 		broken := 0
 		tun.conns[nil] = func() { broken++ }
 		s := &Server{tunnel: tun, ssh: &tunnel{}}

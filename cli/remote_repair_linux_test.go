@@ -1,0 +1,52 @@
+package cli
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/clitest"
+	"github.com/muster-edge/muster/cli/cmdutil"
+)
+
+func TestRemoteRepair_LosesDataOnlyOnOneNamedMachine(t *testing.T) {
+	for _, command := range []string{"reset", "ledger recover"} {
+		for target, want := range map[string]string{"--site=shop": "--node", "--sites=all": "--sites works only"} {
+			r := clitest.Run(t, "", append(strings.Fields(command), target, "--yes")...)
+			require.Equal(t, api.ExitUsage, r.Code)
+			require.Contains(t, r.Stderr, want)
+		}
+	}
+}
+
+func TestRemoteRepair_PassesFlagsThroughShellUnchanged(t *testing.T) {
+	c, _, err := NewRootCommand().Find([]string{"reset"})
+	require.NoError(t, err)
+	require.NoError(t, c.ParseFlags([]string{"--site=shop", "--node=box", "-y", "--lose-volumes=a", "--lose-volumes=b'; $(id)"}))
+	bin := t.TempDir()
+	for name, script := range map[string]string{"muster": `printf '%s\n' "$@"`, "id": "echo 1000", "sudo": `exec "$@"`} {
+		require.NoError(t, os.WriteFile(filepath.Join(bin, name), []byte("#!/bin/sh\n"+script), 0o755))
+	}
+	shell := exec.CommandContext(t.Context(), "/bin/sh", "-c", rootCommandLine(givenFlags(c)))
+	shell.Env = []string{"PATH=" + bin}
+	out, err := shell.Output()
+	require.NoError(t, err)
+	require.Equal(t, "--lose-volumes=a,b'; $(id)\n--yes=true\n", string(out))
+}
+
+func TestRemoteRepair_ExistsOnOtherPlatforms(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	root := &cobra.Command{Use: "muster", SilenceErrors: true, SilenceUsage: true}
+	root.AddCommand(newLedgerCommand())
+	addRemoteRepair(root)
+	cmdutil.WrapArgs(root)
+	cmdutil.AddTargetFlags(root)
+	root.SetArgs([]string{"--site", "nowhere", "reset", "--node=box", "--yes"})
+	require.ErrorContains(t, cmdutil.Execute(t.Context(), root), "nowhere")
+}
