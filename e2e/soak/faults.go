@@ -34,6 +34,7 @@ var faultKinds = []faultKind{
 	{name: "scale-to-zero", list: (*soak).scaleToZero, weight: 2},
 	{name: "fill-disk", list: (*soak).fillDisk, weight: 1},
 	{name: "freeze-disk", list: (*soak).freezeDisk, weight: 1},
+	{name: "damage-file", list: (*soak).damageFile, weight: 2},
 	{name: "freeze-machine", list: (*soak).freezeMachine, weight: 1},
 	{name: "power-cut", list: (*soak).cutPower, weight: 1},
 	{name: "power-cycle", list: (*soak).cyclePower, weight: 1},

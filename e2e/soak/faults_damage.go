@@ -1,0 +1,31 @@
+package soak
+
+import (
+	"context"
+	"errors"
+
+	"github.com/muster-edge/muster/e2e/damage"
+)
+
+// damageFile boots a machine with one of Muster's files damaged. Nothing lifts that: the machine must repair itself.
+func (s *soak) damageFile(context.Context) (faults []fault, _ error) {
+	for _, machine := range s.machines() {
+		for _, file := range damage.StateFiles(s.NodeDir(machine)) {
+			for _, kind := range []damage.Kind{damage.Emptied, damage.Truncated, damage.Corrupted, damage.Deleted} {
+				faults = append(faults, fault{
+					target: machine + "/" + file + "/" + string(kind), blocks: []string{machine}, restartsAgent: true,
+					inject: func(ctx context.Context, _ *undoStack) error { return s.bootDamaged(ctx, machine, file, kind) },
+				})
+			}
+		}
+	}
+	return faults, nil
+}
+
+func (s *soak) bootDamaged(ctx context.Context, machine, file string, kind damage.Kind) error {
+	err := s.Kill(ctx, machine)
+	if path := damage.Find(s.NodeDir(machine), file); err == nil && path != "" { // the power cut may have lost it
+		err = kind.Apply(path, nil)
+	}
+	return errors.Join(err, s.Start(ctx, machine))
+}
