@@ -98,8 +98,7 @@ func (s powerCutSite) powerOn() {
 func (s powerCutSite) verify(what string, start time.Time) {
 	s.t.Helper()
 	s.waitRecovered()
-	writes, _ := s.etcd.requireNoLostWrites(s.names()...)
-	s.t.Logf("all %d acknowledged writes are in etcd", writes)
+	s.etcd.requireNoLostWrites(s.names()...)
 	s.logPause(what, s.client.longestPause(start, s.names()...))
 }
 

@@ -31,6 +31,8 @@ const (
 	// ledger, Kubernetes and Helm accept the release that fixes it.
 	reserveBytes   = 128 << 20
 	minReserveDisk = 4 << 30
+	// minRootBytes is the room below which a disk is full.
+	minRootBytes = 8 << 20
 	// hangTimeout is how long a write may take before the node leaves its duties to others.
 	hangTimeout = 20 * time.Second
 
@@ -96,7 +98,7 @@ func (d *Disk) write(dir string, u Usage, hasRoom bool) (time.Duration, error) {
 	elapsed, err := d.Host.SyncWrite(dir)
 	// Reserving is best effort, because not every file system can preallocate.
 	switch {
-	case u.IsExhausted:
+	case !hasRoom && u.FreeBytes < minRootBytes && d.Host.IsExhausted(dir):
 		_ = d.Host.Reserve(dir, 0)
 		err = cmp.Or(err, fmt.Errorf("%s: %w", dir, syscall.ENOSPC)) // overwriting a block needs no space
 	case hasRoom && u.Bytes >= minReserveDisk:

@@ -98,7 +98,7 @@ func TestDisk_FreesItsReserveOnlyWhenFull(t *testing.T) {
 	host := &fakeHost{}
 	disk := &Disk{Host: host, Dirs: []string{"/state"}}
 	reservedWith := func(free uint64) int64 {
-		host.usage = Usage{Bytes: 100 << 30, FreeBytes: free << 30, IsExhausted: free == 0}
+		host.usage = Usage{Bytes: 100 << 30, FreeBytes: free << 30}
 		disk.Probe(t.Context(), nil)
 		return host.reserved
 	}

@@ -23,14 +23,14 @@ type Usage struct {
 	Device             uint64
 	Bytes, FreeBytes   uint64
 	Inodes, FreeInodes uint64
-	// IsExhausted means that not even root has room.
-	IsExhausted bool
 }
 
 // Host measures the machine. [Linux] implements it.
 type Host interface {
 	// SyncWrite writes one block in dir, as etcd does for each change, and returns how long that took to sync.
 	SyncWrite(dir string) (time.Duration, error)
+	// IsExhausted reports whether not even root has room for a new file in dir.
+	IsExhausted(dir string) bool
 	// Reserve keeps this many bytes allocated in dir, after a SyncWrite there. With 0 it frees them.
 	Reserve(dir string, bytes int64) error
 	Usage(dir string) (Usage, error)
@@ -70,6 +70,16 @@ func (Linux) SyncWrite(dir string) (elapsed time.Duration, err error) {
 	return time.Since(start), nil
 }
 
+// IsExhausted implements [Host]. It tries, because statfs(2) does not say how much the file system keeps for itself.
+func (Linux) IsExhausted(dir string) bool {
+	fd, err := unix.Open(dir, unix.O_TMPFILE|unix.O_WRONLY|unix.O_CLOEXEC, 0o600)
+	if err == nil {
+		defer unix.Close(fd)
+		err = unix.Fallocate(fd, 0, 0, minRootBytes)
+	}
+	return errors.Is(err, unix.ENOSPC)
+}
+
 // Reserve implements [Host]. The blocks lie beyond the end of the probe's file, so they are never written or copied.
 func (Linux) Reserve(dir string, bytes int64) error {
 	fd, err := unix.Open(filepath.Join(dir, k3s.DiskProbeFile), unix.O_WRONLY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
@@ -98,7 +108,6 @@ func (Linux) Usage(dir string) (Usage, error) {
 	size := uint64(disk.Bsize)
 	return Usage{
 		Device: file.Dev, Bytes: disk.Blocks * size, FreeBytes: disk.Bavail * size, Inodes: disk.Files, FreeInodes: disk.Ffree,
-		IsExhausted: disk.Bavail*size < 1<<20 && disk.Bfree*size < 32<<20, // ext4 keeps up to 16 MiB for itself
 	}, nil
 }
 

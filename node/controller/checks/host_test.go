@@ -36,6 +36,7 @@ func (h *fakeHost) SyncWrite(string) (time.Duration, error) {
 	return h.latency, h.err
 }
 
+func (h *fakeHost) IsExhausted(string) bool               { return h.usage.Bytes > 0 && h.usage.FreeBytes == 0 }
 func (h *fakeHost) Usage(string) (Usage, error)           { return h.usage, nil }
 func (h *fakeHost) LargestVolume(context.Context) string  { return "shop/db" }
 func (h *fakeHost) FailingDisks(context.Context) []string { return h.failing }
