@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"io/fs"
 	"os"
 	"runtime/debug"
 	"time"
@@ -25,8 +26,11 @@ const maxDepth = 32
 // It reads a copy in memory, because a database that has panicked can be neither closed nor reopened.
 func Walk(file string, visit func(path []string, value []byte)) error {
 	raw, err := os.ReadFile(file)
-	if err != nil {
+	if errors.Is(err, fs.ErrNotExist) {
 		return err
+	}
+	if err != nil {
+		return durable.AsCorrupt(file, err)
 	}
 	if len(raw) == 0 {
 		return &durable.CorruptError{File: file, Reason: "it is empty"}
@@ -40,10 +44,7 @@ func Walk(file string, visit func(path []string, value []byte)) error {
 	if _, err := f.Write(raw); err != nil {
 		return fmt.Errorf("copy %s: %w", file, err)
 	}
-	if err := walkCopy(fmt.Sprintf("/proc/self/fd/%d", fd), visit); err != nil {
-		return &durable.CorruptError{File: file, Reason: err.Error()}
-	}
-	return nil
+	return durable.AsCorrupt(file, walkCopy(fmt.Sprintf("/proc/self/fd/%d", fd), visit))
 }
 
 func walkCopy(file string, visit func([]string, []byte)) (err error) {

@@ -3,22 +3,19 @@ package storage
 import (
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"io/fs"
-	"os"
 	"path/filepath"
-	"runtime/debug"
 	"slices"
 	"sync"
 	"syscall"
-	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	wal "github.com/hashicorp/raft-wal"
 	"github.com/hashicorp/raft-wal/metadb"
-	"go.etcd.io/bbolt"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/boltfile"
 )
 
 // walSegmentSize is what raft-wal preallocates per file. An entry is a few hundred bytes, so one segment holds more
@@ -37,7 +34,9 @@ type walLog struct {
 
 // openWAL opens or creates the log in dir.
 func openWAL(dir string, logger hclog.Logger) (*walLog, error) {
-	if err := checkMeta(filepath.Join(dir, metadb.FileName)); err != nil {
+	// raft-wal v0.4.1 would crash on damaged metadata.
+	err := boltfile.Walk(filepath.Join(dir, metadb.FileName), func([]string, []byte) {})
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	l := &walLog{dir: dir, logger: logger}
@@ -130,54 +129,6 @@ func (l *walLog) Get(key []byte) ([]byte, error) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.wal.Get(key)
-}
-
-// checkMeta reads all of the log's metadata to detect corruption. raft-wal v0.4.1 stores it in bbolt v1.5.1, which
-// memory-maps the file and trusts it, so corruption crashes the process, on open or on a later access. checkMeta reads
-// an in-memory copy, because a database that has panicked can be neither closed nor reopened.
-func checkMeta(path string) (err error) {
-	raw, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	fd, err := unix.MemfdCreate("wal-meta", unix.MFD_CLOEXEC)
-	if err != nil {
-		return fmt.Errorf("copy %s: %w", path, err)
-	}
-	f := os.NewFile(uintptr(fd), path)
-	defer func() { _ = f.Close() }() // in-memory file
-	if _, err := f.Write(raw); err != nil {
-		return fmt.Errorf("copy %s: %w", path, err)
-	}
-	if err := readMetaDB(fmt.Sprintf("/proc/self/fd/%d", fd)); err != nil {
-		return fmt.Errorf("%s: %w", path, err)
-	}
-	return nil
-}
-
-func readMetaDB(path string) (err error) {
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
-	defer func() {
-		if fault := recover(); fault != nil {
-			err = fmt.Errorf("%v", fault)
-		}
-	}()
-	db, err := bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true, PreLoadFreelist: true, Timeout: time.Second})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, db.Close()) }()
-	return db.View(func(tx *bbolt.Tx) error {
-		return tx.ForEach(func(_ []byte, bucket *bbolt.Bucket) error {
-			return bucket.ForEach(func(key, value []byte) error {
-				_ = crc32.Update(crc32.ChecksumIEEE(key), crc32.IEEETable, value) // touches every byte
-				return nil
-			})
-		})
-	})
 }
 
 // Close closes the log permanently.
