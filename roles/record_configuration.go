@@ -17,9 +17,6 @@ type Configuration struct {
 	// Target is the slot that all nodes should apply. LastGood is the slot that all nodes applied successfully, or "".
 	Target   string `json:"target"`
 	LastGood string `json:"last_good,omitempty"`
-	// InitialDigest is the digest of the worker part of the nodes' configuration before the first revision. A node with
-	// a different file is assumed to differ on purpose, and keeps it.
-	InitialDigest string `json:"initial_digest,omitempty"`
 	// Canary is the node that tries the target first, or "" for any.
 	Canary NodeID `json:"canary,omitempty"`
 	// Now lets the target, and the release that it names, reboot nodes outside the maintenance window. It is cleared

@@ -28,8 +28,8 @@ var (
 	})
 	ConfigFileDiffers = define(Definition{
 		Code: "ConfigFileDiffers", Type: TypeConfigDrift, Severity: Pending,
-		Message: "The node uses a local configuration file that differs from the one on the node that you queried.",
-		Remedy:  "Run `muster config resume` on it to use the site's configuration.",
+		Message: "The node's file differs from the one in this preview and is replaced too, which may need a reboot.",
+		Remedy:  "To keep its own settings, first run `muster config apply` with --node and its file.",
 	})
 )
 

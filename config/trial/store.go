@@ -310,11 +310,6 @@ func (st *Store) FollowSite() error {
 	return st.update(func(s *State) { s.Version, s.Rejected = Version{Digest: s.Current().Digest}, nil })
 }
 
-// Pin marks the existing text of file as node-specific, so that the site's revisions do not replace it.
-func (st *Store) Pin(file string, text []byte) error {
-	return st.update(func(s *State) { s.File, s.Version = file, Version{Digest: Digest(text), NodeOnly: true} })
-}
-
 // update modifies the state. It does nothing during a trial.
 func (st *Store) update(do func(*State)) error {
 	s, err := st.Read()

@@ -1,7 +1,6 @@
 package site
 
 import (
-	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -44,11 +43,4 @@ func (s *Snapshot) IsConfigurationOverridden() (overridden bool) {
 		}
 	}
 	return overridden
-}
-
-// MayKeepOwnFile reports whether a node keeps its cloud-config if that differs from the others at the site's first
-// revision. A machine that joined after the site's first hour never does: its file is only outdated.
-func (s *Snapshot) MayKeepOwnFile(id roles.NodeID) bool {
-	m, _ := s.State.Member(id)
-	return !m.Admission.IsLate()
 }

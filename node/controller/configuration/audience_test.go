@@ -1,6 +1,7 @@
 package configuration
 
 import (
+	"errors"
 	"os"
 	"testing"
 	"time"
@@ -27,7 +28,11 @@ func TestConfiguration_FactsDoNotDependOnMasterSecrets(t *testing.T) {
 		b := installedWith(t, roles.Master, secret)
 		for _, change := range []func() error{
 			func() error { return nil },
-			func() error { return b.Store.Pin(b.file, []byte(withSecret(secret))) },
+			func() error {
+				text := []byte(withSecret(secret))
+				return errors.Join(b.Store.Prepare(false),
+					b.Store.Begin(b.file, text, nil, trial.Version{NodeOnly: true}, trial.Options{}), b.Store.Commit())
+			},
 			func() error { return os.WriteFile(b.file, []byte(withSecret(secret+"-edited")), 0o600) },
 			b.Store.FollowSite,
 		} {
@@ -39,20 +44,12 @@ func TestConfiguration_FactsDoNotDependOnMasterSecrets(t *testing.T) {
 	require.Equal(t, ids[0], ids[1])
 }
 
-func TestConfiguration_MasterKeepsFileThatDiffersOnlyInMasterSettings(t *testing.T) {
-	_, installed, err := installedWith(t, roles.Master, "usual").Reader.SiteConfig()
-	require.NoError(t, err)
-	former, err := trial.PublicDigest(installed)
-	require.NoError(t, err)
-	for secret, keeps := range map[string]bool{"usual": false, "own": true} {
-		b := installedWith(t, roles.Master, secret)
-		b.decide(2, newText)
-		b.documents["b"], b.site.Configuration.InitialDigest = trial.Document{Text: installed}, former
-		b.site.Configuration.Slots["b"] = roles.Revision{Number: 1, Digest: former}
-		now, err := b.initialText(b.site)
-		require.NoError(t, err)
-		require.Equal(t, keeps, now.NodeOnly, secret)
-	}
+func TestConfiguration_ReplacesInstalledFileThatDiffers(t *testing.T) {
+	b := installedWith(t, roles.Master, "own")
+	b.decide(2, newText)
+	b.step()
+	require.False(t, b.facts().Local)
+	require.NotZero(t, b.Request())
 }
 
 func TestConfiguration_NewMasterWaitsForItsSettingsWithoutTimeLimit(t *testing.T) {

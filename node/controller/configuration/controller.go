@@ -1,12 +1,10 @@
 package configuration
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"reflect"
 	"slices"
 	"strings"
@@ -149,7 +147,7 @@ func (c *Controller) evaluate(ctx context.Context, s *site.Snapshot) (*candidate
 	c.recordStartupTime(ctx, s)
 	current := state.Current()
 	if state.File == "" {
-		if current, err = c.initialText(s); err != nil {
+		if current, err = c.initialText(); err != nil {
 			return nil, err
 		}
 	}
@@ -313,11 +311,9 @@ func (c *Controller) awaitsMasterSettings(s *site.Snapshot) bool {
 	return err == nil
 }
 
-// initialText returns the version of a machine that has never applied a site configuration. If its cloud-config differs
-// from the one that the site started with, the difference is presumed intentional and the machine is pinned to its own
-// file.
-func (c *Controller) initialText(s *site.Snapshot) (trial.Version, error) {
-	file, text, err := c.Reader.SiteConfig()
+// initialText returns the version of a machine that has never applied a site configuration.
+func (c *Controller) initialText() (trial.Version, error) {
+	_, text, err := c.Reader.SiteConfig()
 	if err != nil {
 		return trial.Version{}, err
 	}
@@ -328,36 +324,7 @@ func (c *Controller) initialText(s *site.Snapshot) (trial.Version, error) {
 		}
 		c.installed = trial.Version{Digest: digest, Name: name}
 	}
-	current := c.installed
-	former := s.Configuration.InitialDigest
-	if former == "" || c.Node.IsFirstK3sStart() || !s.MayKeepOwnFile(s.Self) {
-		return current, nil
-	}
-	if former == current.Name && !c.hasOwnMasterSettings(s, text) {
-		return current, nil
-	}
-	present, err := os.ReadFile(file)
-	if err == nil {
-		err = c.Store.Pin(file, present)
-	}
-	return trial.Version{Digest: current.Digest, NodeOnly: true}, err
-}
-
-// hasOwnMasterSettings reports whether a master's cloud-config differs from the one that the site started with. The
-// published digest covers only the part that workers receive, so a master compares the full text. That text is revision
-// 1, and is available only while the ledger still stores that revision.
-func (c *Controller) hasOwnMasterSettings(s *site.Snapshot, text []byte) bool {
-	if !s.State.Roles[s.Self].IsMaster() {
-		return false
-	}
-	for slot, revision := range s.Configuration.Slots {
-		if revision.Number == 1 {
-			installed, err := c.Secrets.Configuration(s.View, slot, true)
-			isFull := err == nil && installed.Text != nil && !config.IsWorkerPart(installed.Text)
-			return isFull && !bytes.Equal(installed.Text, text)
-		}
-	}
-	return false
+	return c.installed, nil
 }
 
 // nextCandidate returns the configuration to apply next, or false if there is none.

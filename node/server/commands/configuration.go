@@ -242,7 +242,7 @@ func (c *Commands) nextRevision(
 	now := s.Configuration
 	number := max(now.Slots["a"].Number, now.Slots["b"].Number) + 1
 	next = roles.Configuration{
-		Slots: map[string]roles.Revision{}, Target: now.OtherSlot(), LastGood: now.LastGood, InitialDigest: now.InitialDigest,
+		Slots: map[string]roles.Revision{}, Target: now.OtherSlot(), LastGood: now.LastGood,
 		Now: req.Now,
 	}
 	for slot, revision := range now.Slots {
@@ -355,13 +355,12 @@ func (c *Commands) planConfiguration(
 		if !row.Role.IsMaster() {
 			need = max(need, workersNeed)
 		}
-		differs := f.Configuration.ID != ownFacts.Configuration.ID && s.MayKeepOwnFile(roles.NodeID(row.ID))
-		if s.Configuration.Target == "" && differs && row.Step != api.ConfigurationOffline {
-			row.Step = api.ConfigurationLocal
-			row.Conditions = condition.ConfigFileDiffers.New().List().Explain(nil)
+		note := unapplied[k]
+		if s.Configuration.Target == "" && f.Configuration.ID != ownFacts.Configuration.ID {
+			note = condition.First(note, condition.ConfigFileDiffers.New())
 		}
 		if row.RestartScope = need.String(); row.Step != api.ConfigurationLocal && row.Step != api.ConfigurationOffline {
-			row.Step, row.Conditions = api.ConfigurationWaiting, unapplied[k].List().Explain(nil)
+			row.Step, row.Conditions = api.ConfigurationWaiting, note.List().Explain(nil)
 		}
 		result.Machines = append(result.Machines, row)
 	}
@@ -416,12 +415,13 @@ func (c *Commands) commitConfiguration(
 			return err
 		}
 		wanted := next.TargetRevision()
-		if next.InitialDigest, err = trial.PublicDigest(former); err != nil {
+		digest, err := trial.PublicDigest(former)
+		if err != nil {
 			return err
 		}
 		next.Slots[next.OtherSlot()] = roles.Revision{
-			Number: wanted.Number, Digest: next.InitialDigest, Author: "installer", CreatedAt: wanted.CreatedAt,
-			IsLateFile: !s.MayKeepOwnFile(s.Self),
+			Number: wanted.Number, Digest: digest, Author: "installer", CreatedAt: wanted.CreatedAt,
+			IsLateFile: hasLateFile(s),
 		}
 		wanted.Number++
 		next.Slots[next.Target] = wanted
@@ -559,4 +559,10 @@ func asUsageError(err error) error {
 		return err
 	}
 	return api.UsageError(err)
+}
+
+// hasLateFile reports whether the site's first text is the file of a machine that joined late, which may be outdated.
+func hasLateFile(s *site.Snapshot) bool {
+	m, _ := s.State.Member(s.Self)
+	return m.Admission.IsLate()
 }

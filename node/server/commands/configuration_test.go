@@ -185,7 +185,7 @@ func (s *configSite) readable(n *configNode) string {
 	for _, slot := range roles.ConfigurationSlots {
 		fmt.Fprintln(&all, now.Configuration.Slots[slot].Digest)
 	}
-	return all.String() + now.Configuration.InitialDigest
+	return all.String()
 }
 
 func requireSecret(t *testing.T, c *config.Config, secret string) {

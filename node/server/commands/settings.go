@@ -36,7 +36,7 @@ func (c *Commands) planSettings(
 	}
 	// The current text was valid for an earlier version or a single machine. Only the keys that it sets matter.
 	before, _, _ := config.ParseNode("the site's configuration", []byte(current))
-	if before == nil || (s.Configuration.Target == "" && !s.MayKeepOwnFile(s.Self)) { // a late file owns no setting
+	if before == nil || (s.Configuration.Target == "" && hasLateFile(s)) { // a late file owns no setting
 		before = new(config.Config)
 	}
 	after, _, err := config.ParseSite("the configuration", given.Text)
