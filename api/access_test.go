@@ -44,7 +44,7 @@ func TestRequiredLevel_MatchesTheAgentsRoute(t *testing.T) {
 }
 
 func TestHandle_RecordsAuditTarget(t *testing.T) {
-	target, err := json.Marshal(rollout.Target{Image: rollout.Image{Digest: "sha256:1"}})
+	target, err := json.Marshal(rollout.Image{Digest: "sha256:1"})
 	require.NoError(t, err)
 	for body, c := range map[string]struct {
 		read func(*testing.T, *Caller, string)
@@ -56,7 +56,7 @@ func TestHandle_RecordsAuditTarget(t *testing.T) {
 		`{"action":"pause"}`:                                  {decodeRequest[RolloutRequest], "pause"},
 		`{"action":"start","target":` + string(target) + `}`:  {decodeRequest[RolloutRequest], "start sha256:1"},
 		`{"snapshot":"20261221-031500","confirm":true}`:       {decodeRequest[RestoreRequest], "20261221-031500"},
-		`{"id":"x","name":"anna","role":"admin","hours":1}`:   {decodeRequest[UserRequest], "anna admin"},
+		`{"id":"x","name":"anna","role":"admin"}`:             {decodeRequest[UserRequest], "anna admin"},
 		`{"source":"k3s","cursor":"c"}`:                       {decodeRequest[JournalRequest], "k3s"},
 		`{"confirm":true}`:                                    {decodeRequest[RecoveryRequest], ""},
 	} {

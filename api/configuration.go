@@ -52,6 +52,8 @@ type Configuration struct {
 	// Release is upgrade.release, and ReleaseState how far the site is with it. Both are empty if there is none.
 	Release      string               `json:"release,omitempty"`
 	ReleaseState rollout.ReleaseState `json:"release_state,omitempty"`
+	// Edits are what commands have changed in the configuration since it was applied.
+	Edits []roles.Edit `json:"edits,omitempty"`
 	// Drift describes what lasts at the site and is not in its configuration.
 	Drift []string `json:"drift,omitempty"`
 	// Fleet is zero unless `muster sites apply` manages the site.
@@ -117,12 +119,14 @@ type ConfigurationRequest struct {
 	Text  string `json:"text,omitempty"`
 	// Canary is the name or ID of the node that applies the configuration first.
 	Canary string `json:"canary,omitempty"`
-	// Now lets the change reboot nodes outside the maintenance window, and while the site is paused.
+	// Now releases every [Interruption] that waits for the maintenance window or the end of a pause.
 	Now bool `json:"now,omitempty"`
 	// HealthBefore is stored as [roles.Revision.HealthBefore].
 	HealthBefore string `json:"health_before,omitempty"`
 	// Fleet is stored in the same transaction as the new revision, and gets its number.
 	Fleet *roles.Fleet `json:"fleet,omitempty"`
+	// Overwrite confirms [ConfigurationPlan.Overwrites]. Without it, such a request is refused.
+	Overwrite bool `json:"overwrite,omitempty"`
 	// DryRun returns the plan without applying it.
 	DryRun bool `json:"dry_run,omitempty"`
 	// ExpectedID is the ID of the revision that the user saw when confirming. The request is refused if the revision
@@ -139,12 +143,14 @@ type ConfigurationPlan struct {
 	// Repeats is set if the site already has this text as its configuration, whatever [Configuration.State] is. Applying
 	// it then changes nothing, except that it retries a halted configuration or release, or ends a deferral with Now.
 	Repeats bool `json:"repeats,omitempty"`
-	// Deferral is what the reboots and the release would wait for, if anything.
-	Deferral condition.Report `json:"deferral,omitzero"`
+	// Interruptions say what restarts, and when.
+	Interruptions Interruptions `json:"interruptions,omitempty"`
 	// Changes are the keys that differ, each with the restart that it requires.
 	Changes []ConfigurationChange `json:"changes,omitempty"`
 	// Ignored repeats those warnings that name something in the text that will not be in effect.
 	Ignored []string `json:"ignored,omitempty"`
+	// Overwrites are those of [Configuration.Edits] that the text reverses.
+	Overwrites []roles.Edit `json:"overwrites,omitempty"`
 	// IgnoredKeys are the per-node keys in the text. Each node keeps its own values for them.
 	IgnoredKeys []string               `json:"ignored_keys,omitempty"`
 	Warnings    []string               `json:"warnings,omitempty"`
@@ -174,7 +180,7 @@ func (c Configuration) IsFinished() bool {
 
 // IsNoOp reports whether a request to apply the plan's text leaves a site in this state as it is.
 func (p ConfigurationPlan) IsNoOp(state ConfigurationState, now bool) bool {
-	isHurried := state == ConfigurationDeferred && now
+	isHurried := now && (state == ConfigurationDeferred || state == ConfigurationProgressing)
 	return p.Repeats && state != ConfigurationHalted && !isHurried
 }
 
@@ -187,7 +193,7 @@ func (p ConfigurationPlan) Effects() (all []string) {
 				names = append(names, cmp.Or(m.Hostname, m.ID))
 			}
 		}
-		if len(names) > 0 {
+		if mayRestartLater := needs == "" && len(p.Interruptions) > 0; len(names) > 0 && !mayRestartLater {
 			all = append(all, joinNamesTruncated(names)+": "+cmp.Or(restartDescriptions[needs], "no restart needed"))
 		}
 	}
@@ -198,13 +204,7 @@ func (p ConfigurationPlan) Effects() (all []string) {
 			all = append(all, cmp.Or(m.Hostname, m.ID)+": "+m.Conditions.Paragraph())
 		}
 	}
-	if slices.ContainsFunc(p.Changes, func(c ConfigurationChange) bool { return c.Key == "upgrade.release" }) {
-		all = append(all, "a new release follows in a rollout: nodes reboot if it has a new OS image")
-	}
-	if !p.Deferral.IsZero() {
-		all = append(all, "reboots and a new release are deferred. "+p.Deferral.Text())
-	}
-	return all
+	return append(all, p.Interruptions.Describe()...)
 }
 
 // CheckEffect returns an error if a node will store the configuration but ignore one of its changes. A script must not
@@ -229,6 +229,9 @@ func (p ConfigurationPlan) CheckEffect() error {
 func (p ConfigurationPlan) Notes() (all []string) {
 	if len(p.IgnoredKeys) > 0 {
 		all = append(all, "per-node settings are ignored: "+roles.JoinNames(p.IgnoredKeys))
+	}
+	for _, edit := range p.Overwrites {
+		all = append(all, "warning: this overwrites the edit of "+edit.String())
 	}
 	for _, warning := range p.Warnings {
 		all = append(all, "warning: "+warning)
@@ -305,6 +308,9 @@ func WriteConfiguration(w io.Writer, c Configuration) error {
 	}
 	if c.Release != "" {
 		b.line("Release %s: %s", c.Release, c.ReleaseState)
+	}
+	for _, edit := range c.Edits {
+		b.line("Edited: %s", edit)
 	}
 	for _, drift := range c.Drift {
 		b.line("Drift: %s", drift)

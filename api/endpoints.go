@@ -72,7 +72,7 @@ var (
 	GetSnapshotKey  = auditedEndpoint[Empty, SnapshotKey]("GET /v1/snapshots/key", roles.LevelAdmin)
 	RemoveSnapshot  = auditedEndpoint[string, Empty]("DELETE /v1/snapshots/{name}", roles.LevelAdmin)
 	GetRecoveryKey  = auditedEndpoint[string, RecoveryKey]("GET /v1/recovery-key/{node}", roles.LevelAdmin) // of the node's disk
-	AddUser         = auditedEndpoint[UserRequest, User]("POST /v1/users", roles.LevelAdmin)
+	AddUser         = auditedEndpoint[UserRequest, Empty]("POST /v1/users", roles.LevelAdmin)
 	RemoveUser      = auditedEndpoint[string, Empty]("DELETE /v1/users/{id}", roles.LevelAdmin)
 	GetAudit        = readOnlyEndpoint[Empty, []AuditEntry]("GET /v1/audit", roles.LevelAdmin) // oldest first
 

@@ -112,7 +112,6 @@ func TestTextOutput_MatchesGoldenFiles(t *testing.T) {
 				{Time: at, Kind: "phase", Message: "searching: discovering peers to join or bootstrap a site"},
 			})
 		},
-		"rollout_stopped.txt": func(w io.Writer) error { return WriteRolloutStopped(w, Rollout{}) },
 		"ledger.txt": func(w io.Writer) error {
 			return WriteLedger(w, []Entry{
 				{Key: "counter", Value: map[string]any{"next": 5}, Index: 7},

@@ -26,6 +26,10 @@ type Rollout struct {
 	Followed *RolloutTag `json:"followed,omitempty"`
 	// Offers are images on USB drives that an admin can roll out.
 	Offers []RolloutOffer `json:"offers,omitempty"`
+	// LimitRate is upgrade.limit_rate, in bytes per second.
+	LimitRate int64 `json:"limit_rate,omitempty"`
+	// Interruptions are set in the response to a start.
+	Interruptions Interruptions `json:"interruptions,omitempty"`
 }
 
 // RolloutApplication is the state of the site's application. The strings are versions of bundles.
@@ -108,7 +112,6 @@ func (r Rollout) IsFinished() bool {
 // Rollout actions.
 const (
 	RolloutStart        = "start"
-	RolloutStop         = "stop"
 	RolloutPause        = "pause"
 	RolloutResume       = "resume"
 	RolloutUndo         = "undo"
@@ -120,15 +123,16 @@ type RolloutRequest struct {
 	Action string `json:"action"`
 	// Target is the image for start. If it is nil, the node only checks whether it may start a rollout. If it has a
 	// source but no digest, the node fetches the image first, without a timeout.
-	Target *rollout.Target `json:"target,omitempty"`
+	Target *rollout.Image `json:"target,omitempty"`
+	// Now is for start, and is as in [ConfigurationRequest].
+	Now bool `json:"now,omitempty"`
 	// Tag is the followed tag, if that triggered the start.
 	Tag string `json:"-"`
-	// Resource is the revision of the Site resource, if that triggered the start. ExpectedDigest is the digest of the
-	// target that it replaces.
-	Resource       string `json:"-"`
-	ExpectedDigest string `json:"-"`
+	// Resource is the revision of the Site resource, if that triggered the start.
+	Resource string `json:"-"`
 	// Release is the reference of upgrade.release or of the installation media's bundle, if that triggered the start.
 	Release string `json:"-"`
+	IsMedia bool   `json:"-"`
 	// Node is a host name or a peer ID, for pause and resume; empty is the whole site.
 	Node   string    `json:"node,omitempty"`
 	Reason string    `json:"reason,omitempty"`
@@ -136,6 +140,9 @@ type RolloutRequest struct {
 	// Digest is for unquarantine.
 	Digest string `json:"digest,omitempty"`
 }
+
+// IsAutomatic reports whether a controller has made the request, for the release that the site's configuration names.
+func (r RolloutRequest) IsAutomatic() bool { return cmp.Or(r.Tag, r.Resource, r.Release) != "" }
 
 // WithConditions returns a state, followed by the conditions that explain it.
 func WithConditions(state string, conditions condition.Reports) string {
@@ -147,23 +154,12 @@ func WithConditions(state string, conditions condition.Reports) string {
 
 // WriteRollout writes the output of `muster rollout status`.
 func WriteRollout(w io.Writer, r Rollout) error {
-	return writeRollout(w, r, "No target image is set. Run `muster rollout start IMAGE` to set one.")
-}
-
-// WriteRolloutStopped writes the output of `muster rollout stop`. It lists the nodes if any is not done, such as one
-// that had already begun its reboot.
-func WriteRolloutStopped(w io.Writer, r Rollout) error {
-	return writeRollout(w, r, "The rollout was stopped. Nodes keep their current images.")
-}
-
-// writeRollout writes the status of a rollout, with the headline noTarget if it has no target image.
-func writeRollout(w io.Writer, r Rollout, noTarget string) error {
 	var b printer
 	if tag := r.Followed; tag != nil {
 		b.line("%s", tag.Describe(tag.Reason))
 	}
 	if r.Target.Digest == "" {
-		b.line("%s", noTarget)
+		b.line("No target image is set. Run `muster rollout start IMAGE` to set one.")
 	} else {
 		state := WithConditions(string(r.State), r.Conditions)
 		b.line("%s (%s): %s\n", cmp.Or(r.Target.Version, "Target image"), shortImage(r.Target.Digest), state)

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -16,11 +17,11 @@ import (
 
 // User is a user with remote access to the site, as listed by the CLI.
 type User struct {
-	ID      string            `json:"id"`
-	Name    string            `json:"name"`
-	Role    roles.AccessLevel `json:"role"`
-	Expires time.Time         `json:"expires,omitzero"` // approximate; zero for a user from p2p.users
-	AddedBy string            `json:"added_by"`         // hostname of the master that added the user
+	ID   string            `json:"id"`
+	Name string            `json:"name"`
+	Role roles.AccessLevel `json:"role"`
+	// AddedBy is who ran `muster user add`. It is empty for a user from the file that was last applied.
+	AddedBy string `json:"added_by"`
 }
 
 // UserRequest adds a user, or changes a user's role.
@@ -28,8 +29,6 @@ type UserRequest struct {
 	ID   string            `json:"id"`
 	Name string            `json:"name"`
 	Role roles.AccessLevel `json:"role"`
-	// Hours is the duration of the access.
-	Hours int `json:"hours"`
 }
 
 // Me is the caller's name and role (GET /v1/me). Root on the local socket is an admin named "root".
@@ -125,11 +124,8 @@ type AuditEntry struct {
 
 // WriteUsers writes the site's users as a table.
 func WriteUsers(w io.Writer, all []User) error {
-	return WriteTable(w, []string{"NAME", "ROLE", "EXPIRES", "ADDED-BY", "ID"}, all, func(o User) []string {
-		if o.Expires.IsZero() {
-			return []string{o.Name, string(o.Role), "never", "p2p.users", o.ID}
-		}
-		return []string{o.Name, string(o.Role), o.Expires.Local().Format(time.DateOnly), o.AddedBy, o.ID}
+	return WriteTable(w, []string{"NAME", "ROLE", "ADDED-BY", "ID"}, all, func(o User) []string {
+		return []string{o.Name, string(o.Role), cmp.Or(o.AddedBy, "p2p.users"), o.ID}
 	})
 }
 

@@ -137,10 +137,10 @@ check, it rolls back and the other nodes are not changed. Otherwise they apply i
 one at a time. Offline nodes catch up later; locally edited nodes are skipped.
 Ctrl-C stops the command, not the rollout.
 
-The number of masters and the other policy keys, p2p.users, cosign-key and
-upgrade.window take effect at once. A new upgrade.release is rolled out after the
-rest. Reboots wait for upgrade.window and for the end of a pause, unless you pass
---now. Applying the same file again retries it after a failure.
+p2p.users, cosign-key and upgrade.window take effect at once. A new upgrade.release
+is rolled out after the rest. What can interrupt a working application waits for
+upgrade.window and for the end of a pause, unless you pass --now; the preview lists
+it. Applying the same file again retries it after a failure.
 
 Each node keeps its token and its own settings, such as hostname, role and disk.
 Workers do not receive the settings that only masters need. With --node, that
@@ -190,7 +190,7 @@ func readSiteConfig(c *cobra.Command, name string) (string, error) {
 	return string(text), err
 }
 
-const nowUsage = "reboot or start a release even outside the maintenance window, and while the site is paused"
+const nowUsage = "release everything that waits for the maintenance window or the end of a pause"
 
 // configChangeCommand makes c change a configuration: it shows the plan, asks for confirmation, applies the change and
 // waits.
@@ -233,14 +233,15 @@ func configChangeCommand(
 			return err
 		}
 		req.DryRun = false
+		req.Overwrite = len(plan.Overwrites) > 0
 		if !req.Local {
 			req.ExpectedID = new(current.ID())
 		}
 		if plan, err = cmdutil.Call(c, api.ChangeConfig, req); err != nil {
 			return err
 		}
-		if req.Local && !plan.Deferral.IsZero() {
-			return deferredError(condition.Reports{plan.Deferral})
+		if deferral := plan.Interruptions.Deferral(); req.Local && !deferral.IsZero() {
+			return deferredError(condition.Reports{deferral})
 		}
 		return cmp.Or(watchConfig(c, plan.ID, req.Local, *output), plan.CheckEffect())
 	}

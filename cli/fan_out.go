@@ -27,7 +27,7 @@ var (
 		"user list", "user audit", "dns list",
 	}
 	fleetChanges = []string{
-		"rollout pause", "rollout resume", "rollout stop", "user add", "user remove", "token rotate",
+		"rollout pause", "rollout resume", "user add", "user remove", "token rotate",
 	}
 )
 

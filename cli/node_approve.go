@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -56,3 +58,26 @@ It replaces the previous --lan. --for 0 withdraws an approval that was not used.
 		return err
 	})
 }
+
+// dayDuration is a duration that may be given in days.
+type dayDuration time.Duration
+
+func (d *dayDuration) Set(text string) error {
+	if count, whole := strings.CutSuffix(text, "d"); whole {
+		n, err := strconv.ParseUint(count, 10, 16)
+		*d = dayDuration(time.Duration(n) * 24 * time.Hour)
+		return err
+	}
+	parsed, err := time.ParseDuration(text)
+	*d = dayDuration(parsed)
+	return err
+}
+
+func (d *dayDuration) String() string {
+	if day := dayDuration(24 * time.Hour); *d > 0 && *d%day == 0 {
+		return fmt.Sprintf("%dd", *d/day)
+	}
+	return time.Duration(*d).String()
+}
+
+func (*dayDuration) Type() string { return "duration" }

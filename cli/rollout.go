@@ -49,21 +49,15 @@ If it fails its health check, the previous application is restored.`,
 		}, api.RolloutResume),
 		rolloutChangeCommand(&cobra.Command{
 			Use: "undo", Args: cobra.NoArgs,
-			Short: "Roll back to the previous OS image and application (on a master)",
-		}, api.RolloutUndo),
-		rolloutChangeCommand(&cobra.Command{
-			Use: "stop", Args: cobra.NoArgs,
-			Short: "Stop the rollout and leave each node on its current image (on a master)",
-		}, api.RolloutStop), history)
+			Short: "Return to the previous release and its values (on a master)",
+			Long: `Set upgrade.release and applications.values in the site's configuration to what ran
+before the current release, and roll back to that without waiting for the window.`,
+		}, api.RolloutUndo), history)
 	return parent
 }
 
 // rolloutChangeCommand makes c request a rollout action and print the resulting status.
 func rolloutChangeCommand(c *cobra.Command, do string) *cobra.Command {
-	write := api.WriteRollout
-	if do == api.RolloutStop {
-		write = api.WriteRolloutStopped
-	}
 	return queryCommand(c, func(ctx context.Context, client *api.Client, args []string) (api.Rollout, error) {
 		r, err := api.Call(ctx, client, api.ChangeRollout, api.RolloutRequest{Action: do, Node: optionalArg(args)})
 		exit, _ := errors.AsType[*api.ExitError](err)
@@ -72,7 +66,7 @@ func rolloutChangeCommand(c *cobra.Command, do string) *cobra.Command {
 			return api.Call(ctx, client, api.GetRollout, nil)
 		}
 		return r, err
-	}, write)
+	}, api.WriteRollout)
 }
 
 func newRolloutPauseCommand() *cobra.Command {
@@ -80,8 +74,8 @@ func newRolloutPauseCommand() *cobra.Command {
 	var duration time.Duration
 	c := &cobra.Command{
 		Use: "pause [NODE]", Args: cobra.MaximumNArgs(1), ValidArgsFunction: completeNodes,
-		Short: "Pause all planned reboots, or hold back one node (on a master)",
-		Long: `Pause the site: no rollout, configuration change or queued reboot begins a reboot.
+		Short: "Pause all planned restarts, or hold back one node (on a master)",
+		Long: `Pause the site: nothing that can interrupt the application begins.
 Nodes that are already rebooting finish. With NODE, hold back only that node's
 upgrade; the others do not wait for it.`,
 		Example: `  muster rollout pause --for 8h --reason "open day"

@@ -12,7 +12,7 @@ import (
 
 // On Linux, some portable commands can also act on this machine.
 func init() {
-	localStageFlags, rebootLocal = machine.AddStageFlags, machine.Reboot
+	localStager, rebootLocal = machine.Stager, machine.Reboot
 	localQuarantine = machine.Quarantine{}
 	localConfig.show, localConfig.check = machine.PrintMergedConfig, machine.CheckSiteConfig
 	diskHelper = func(dir string) (witness.DiskUnlocker, error) { return unlock.OpenHelper(dir) }

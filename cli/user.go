@@ -4,9 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
-	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -20,7 +17,8 @@ func newUserCommand() *cobra.Command {
 	parent := &cobra.Command{
 		Use:   "user",
 		Short: "Manage remote users and view the audit log",
-		Long: `A user accesses the site remotely, with a key, a role (RBAC) and an expiry date.
+		Long: `A user accesses the site remotely, with a key and a role (RBAC). add and remove
+edit p2p.users in the site's configuration, and take effect at once.
 
   viewer    reads everything except secrets
   operator  also reboots and replaces nodes, edits DNS records and pauses rollouts
@@ -44,44 +42,38 @@ from the local root user are recorded only if they change something.`,
 }
 
 func newUserAddCommand() *cobra.Command {
-	req, ttl := api.UserRequest{Role: roles.LevelViewer}, dayDuration(90*24*time.Hour)
+	req := api.UserRequest{Role: roles.LevelViewer}
 	c := &cobra.Command{
 		Use: "add ID --name NAME", Args: cobra.ExactArgs(1),
-		Short: "Add a user, or update a user's role and expiry (on a master)",
-		Long: `Add a user, or update a user's role and expiry. ID is the key that ` + "`muster login`" + `
+		Short: "Add a user, or update a user's role (on a master)",
+		Long: `Add a user, or update a user's role. ID is the key that ` + "`muster login`" + `
 prints on the user's laptop. The output is a site file without secrets; pass it
 to ` + "`muster login FILE`" + ` on that laptop.`,
-		Example: "  muster user add 12D3KooW… --name anna --role viewer --ttl 90d > berlin.json",
+		Example: "  muster user add 12D3KooW… --name anna --role viewer > berlin.json",
 	}
 	c.Flags().StringVar(&req.Name, "name", "", "`NAME` of the user (required)")
 	c.Flags().StringVar((*string)(&req.Role), "role", string(req.Role), "`ROLE` of the user: viewer, operator or admin")
-	c.Flags().Var(&ttl, "ttl", "how long the access lasts, at most one year")
 	cmdutil.CompleteChoices(c, "role", "viewer", "operator", "admin")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if req.Name == "" {
 			return cmdutil.UsageError(errors.New("--name is required"))
 		}
 		req := req // --sites runs this concurrently
-		req.ID, req.Hours = args[0], int((time.Duration(ttl)+time.Hour-1)/time.Hour)
+		req.ID = args[0]
 		cmdutil.RequireMaster(c)
-		added, err := cmdutil.Call(c, api.AddUser, req)
-		if err != nil {
+		if _, err := cmdutil.Call(c, api.AddUser, req); err != nil {
 			return err
 		}
 		if cmdutil.HasSites(c) {
-			return cmdutil.Printf(c, "%s has the %s role.\n", added.Name, added.Role)
+			return cmdutil.Printf(c, "%s has the %s role.\n", req.Name, req.Role)
 		}
 		site, err := cmdutil.Call(c, api.GetSite, nil)
 		if err != nil {
 			return err
 		}
-		expiry := "until " + added.Expires.Local().Format(time.DateOnly)
-		if added.Expires.IsZero() {
-			expiry = "without expiry, because p2p.users lists the key with that role"
-		}
 		fmt.Fprintf(c.ErrOrStderr(),
-			"%s has the %s role %s. Pass the site file below to `muster login FILE` on the laptop.\n",
-			added.Name, added.Role, expiry)
+			"%s has the %s role. Pass the site file below to `muster login FILE` on the laptop.\n",
+			req.Name, req.Role)
 		return api.WriteJSON(c.OutOrStdout(), site)
 	}
 	return c
@@ -96,7 +88,7 @@ func newUserRemoveCommand() *cobra.Command {
 		Use: "remove USER", Aliases: []string{"rm"}, Args: cobra.ExactArgs(1),
 		Short: "Remove a user by name, or a single key by ID (on a master)",
 		Long: `Remove a user by name, or a single key by ID. The key stays removed even if
-p2p.users lists it, until you run ` + "`muster user add`" + `. You cannot remove your own key.
+a later file lists it, until you run ` + "`muster user add`" + `. You cannot remove your own key.
 
 With --sites all, the key is also added to deny.txt in the fleet directory.`,
 		Example:           "  muster user remove anna",
@@ -135,26 +127,3 @@ With --sites all, the key is also added to deny.txt in the fleet directory.`,
 		},
 	}
 }
-
-// dayDuration is a duration that may be given in days.
-type dayDuration time.Duration
-
-func (d *dayDuration) Set(text string) error {
-	if count, whole := strings.CutSuffix(text, "d"); whole {
-		n, err := strconv.ParseUint(count, 10, 16)
-		*d = dayDuration(time.Duration(n) * 24 * time.Hour)
-		return err
-	}
-	parsed, err := time.ParseDuration(text)
-	*d = dayDuration(parsed)
-	return err
-}
-
-func (d *dayDuration) String() string {
-	if day := dayDuration(24 * time.Hour); *d > 0 && *d%day == 0 {
-		return fmt.Sprintf("%dd", *d/day)
-	}
-	return time.Duration(*d).String()
-}
-
-func (*dayDuration) Type() string { return "duration" }

@@ -23,7 +23,12 @@ const (
 	RestartMachine
 )
 
-func (n Restart) String() string { return [...]string{"", "agent", "k3s", "machine"}[n] }
+var restartNames = []string{"", "agent", "k3s", "machine"}
+
+func (n Restart) String() string { return restartNames[n] }
+
+// ParseRestart is the inverse of [Restart.String]. An unknown name is [RestartNone].
+func ParseRestart(name string) Restart { return Restart(max(0, slices.Index(restartNames, name))) }
 
 // Change is a key whose value differs between two configurations of one machine.
 type Change struct {

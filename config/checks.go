@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-edge/muster/config/template"
 	"github.com/muster-edge/muster/config/workerpart"
+	"github.com/muster-edge/muster/internal/bandwidth"
 	"github.com/muster-edge/muster/internal/imageref"
 	"github.com/muster-edge/muster/p2p/address"
 	"github.com/muster-edge/muster/p2p/witness"
@@ -218,6 +219,20 @@ func checkWindow(text string) string {
 	return ""
 }
 
+func checkMaxUnavailable(text string) string {
+	if err := new(rollout.IntOrPercent).UnmarshalText([]byte(text)); err != nil {
+		return "must be a number of workers, such as 3, or a percentage, such as 10%"
+	}
+	return ""
+}
+
+func checkRate(text string) string {
+	if _, err := bandwidth.Parse(text); err != nil {
+		return "must be bytes per second, such as 500k or 5M"
+	}
+	return ""
+}
+
 func checkFollow(text string) string {
 	if text == FollowSiteResource {
 		return ""
@@ -231,12 +246,16 @@ func checkFollow(text string) string {
 	return ""
 }
 
-// checkRelease accepts a reference to a registry, or to an OCI layout or archive.
+// IsRelease reports whether text is valid as upgrade.release.
+func IsRelease(text string) bool { return checkRelease(text) == "" }
+
+// checkRelease accepts a reference to a registry, to an OCI layout or archive, or to an image that the site has.
 func checkRelease(text string) string {
 	scheme, location, _ := imageref.Split(text)
 	isName := scheme == imageref.Registry && imageNamePattern.MatchString(location)
 	isPath := scheme == imageref.Layout && strings.HasPrefix(location, "/")
-	if !isName && !isPath {
+	isShared := scheme == imageref.Site && strings.HasPrefix(location, "sha256:")
+	if !isName && !isPath && !isShared {
 		return "must be a reference such as registry.example/shop:v9, or ocifile: and an absolute path"
 	}
 	return ""

@@ -155,6 +155,9 @@ type Upgrade struct {
 	RingWait       time.Duration // only `muster sites apply` acts on it
 	Release        string        // [oci:]NAME or ocifile:PATH
 	Follow         string        // [oci:]NAME:TAG, or FollowSiteResource
+	Strategy       rollout.Strategy
+
+	maxUnavailable, limitRate, onFailure string // as written
 }
 
 // FollowSiteResource is the value of upgrade.follow that selects the Site resource in Kubernetes.

@@ -172,7 +172,8 @@ func (d *decoder) decodeValue(key string, f *Field, n *tree.Node) {
 			*into = Secret(n.Text)
 		}
 	case *string:
-		if d.expectString(key, n) && d.validateString(key, f, n) {
+		isInteger := f.allowInteger && n.Tag == "!!int"
+		if (isInteger || d.expectString(key, n)) && d.validateString(key, f, n) {
 			*into = n.Text
 		}
 	case *[]string:

@@ -25,6 +25,7 @@ type Field struct {
 	minDuration, maxDuration time.Duration                      // range of a duration
 	allowOff                 bool                               // a duration may be "off", which is stored as zero
 	check                    func(text string) string           // validates a string; the message must not contain a secret
+	allowInteger             bool                               // a string may be written as an integer
 	allowScalar              bool                               // a list may be written as a single item
 	target                   func(*Config) any                  // pointer to the destination, which determines the type
 	checkItem                func(name string) (problem string) // validates one map key or list item
@@ -269,8 +270,8 @@ var musterFields = []Field{
 	{
 		Key: "p2p.users",
 		Description: "[Remote users](../guides/fleet.md#manage-users), each with `name`, `role` (viewer, operator or " +
-			"admin) and the `key` that `muster login` prints. They do not expire. `muster user add` and " +
-			"`muster user remove` override this list. Omitting it changes nothing; `[]` removes its users. A key " +
+			"admin) and the `key` that `muster login` prints. `muster user add` and " +
+			"`muster user remove` edit this list. Omitting it changes nothing; `[]` removes its users. A key " +
 			"that leaves the list stays removed until `muster user add`.",
 		KairosNote: "Muster only.",
 		impact:     atCommit, target: func(c *Config) any { return &c.P2P.Users },
@@ -454,8 +455,8 @@ var musterFields = []Field{
 	},
 	{
 		Key: "upgrade.window", Default: "always open", Unit: "[DAY,…] FROM-TO [ZONE]",
-		Description: "The [maintenance window](../guides/rollouts.md#maintenance-windows-and-pacing) in which planned " +
-			"reboots and application updates may begin, such as `Sat,Sun 02:00-05:00 Europe/Berlin`. The default " +
+		Description: "The [maintenance window](../guides/rollouts.md#maintenance-windows-and-pacing) in which what " +
+			"can interrupt the application may begin, such as `Sat,Sun 02:00-05:00 Europe/Berlin`. The default " +
 			"zone is UTC.",
 		KairosNote: "Muster only.", check: checkWindow,
 		impact: atCommit, target: func(c *Config) any { return &c.Upgrade.window },
@@ -469,9 +470,34 @@ var musterFields = []Field{
 		impact:     atCommit, target: func(c *Config) any { return &c.Upgrade.drainTimeout },
 	},
 	{
+		Key: "upgrade.soak", Default: "1m", Unit: "duration, 1s to 24h", minDuration: time.Second, maxDuration: 24 * time.Hour,
+		Description: "How long an upgraded node, or the application with a new bundle or new values, must stay healthy.",
+		KairosNote:  "Muster only.",
+		impact:      atCommit, target: func(c *Config) any { return &c.Upgrade.Strategy.Soak },
+	},
+	{
+		Key: "upgrade.max_unavailable", Default: "1", Unit: "workers, or a percentage of them", allowInteger: true,
+		Description: "How many workers may upgrade at once. Masters always upgrade one at a time.",
+		KairosNote:  "Muster only.", check: checkMaxUnavailable,
+		impact: atCommit, target: func(c *Config) any { return &c.Upgrade.maxUnavailable },
+	},
+	{
+		Key: "upgrade.limit_rate", Default: "0", Unit: "bytes per second, such as 500k or 5M", allowInteger: true,
+		Description: "Limits the download of a release from its registry. 0 is unlimited.",
+		KairosNote:  "Muster only.", check: checkRate,
+		impact: atCommit, target: func(c *Config) any { return &c.Upgrade.limitRate },
+	},
+	{
+		Key: "upgrade.on_failure", Default: "halt", Choices: []string{"halt", "undo"},
+		Description: "With `undo`, the nodes that have upgraded also roll back when another node or the application fails.",
+		KairosNote:  "Muster only.",
+		impact:      atCommit, target: func(c *Config) any { return &c.Upgrade.onFailure },
+	},
+	{
 		Key: "upgrade.release", Unit: "[oci:]NAME or ocifile:PATH",
 		Description: "The OS image or bundle that the site [runs](../guides/rollouts.md#name-the-release-in-the-" +
-			"configuration). A change starts a rollout. A tag is resolved once. Without this key, a new site starts " +
+			"configuration). A change starts a rollout, and its removal stops one. `muster rollout start` and `undo` edit " +
+			"it. A tag is resolved once. Without this key, a new site starts " +
 			"the bundle on its installation media, if any.",
 		KairosNote: "Muster only.", check: checkRelease,
 		impact: atCommit, target: func(c *Config) any { return &c.Upgrade.Release },

@@ -16,8 +16,8 @@ type RemoteUser struct{ Name, Role, Key string }
 // RemoteUsers is the value of p2p.users. It is nil if the key is omitted, which is not the same as an empty list.
 type RemoteUsers []RemoteUser
 
-// maxRemoteUsers leaves half of a site's user records for `muster user add`.
-const maxRemoteUsers = 32
+// maxRemoteUsers is roles.MaxUsers.
+const maxRemoteUsers = 64
 
 var (
 	remoteUserName  = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]*[a-z0-9])?$`)

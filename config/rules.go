@@ -12,6 +12,7 @@ import (
 	"github.com/muster-edge/muster/config/steps"
 	"github.com/muster-edge/muster/config/template"
 	"github.com/muster-edge/muster/config/tree"
+	"github.com/muster-edge/muster/internal/bandwidth"
 	"github.com/muster-edge/muster/k3s/flags"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -32,6 +33,7 @@ func defaults() *Config {
 		},
 		Upgrade: Upgrade{
 			HealthDeadline: 10 * time.Minute, Tries: 2, drainTimeout: 2 * time.Minute, RingWait: 2 * time.Minute,
+			Strategy: rollout.Strategy{Soak: time.Minute}, maxUnavailable: "1", limitRate: "0", onFailure: "halt",
 		},
 		Notify:  Notify{Events: defaultEvents},
 		Install: Install{Auto: true, Device: "auto", Reboot: true},
@@ -295,7 +297,10 @@ func (r rules) checkInstall() {
 func (r rules) applyUpgrade() {
 	const follow = "upgrade.follow"
 	c, upgrade := r.config, &r.config.Upgrade
-	_ = upgrade.Window.UnmarshalText([]byte(upgrade.window)) // checkWindow has accepted it
+	_ = upgrade.Window.UnmarshalText([]byte(upgrade.window)) // the fields' checks have accepted these
+	_ = upgrade.Strategy.MaxUnavailable.UnmarshalText([]byte(upgrade.maxUnavailable))
+	upgrade.Strategy.LimitRate, _ = bandwidth.Parse(upgrade.limitRate)
+	upgrade.Strategy.UndoOnFailure = upgrade.onFailure == "undo"
 	upgrade.DrainTimeout = cmp.Or(rollout.DrainTimeout(upgrade.drainTimeout), rollout.DrainTimeoutOff)
 	followsTag := upgrade.Follow != "" && upgrade.Follow != FollowSiteResource
 	switch {

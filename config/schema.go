@@ -89,6 +89,9 @@ func (f Field) schema() map[string]any {
 			[]any{map[string]any{"format": "ipv4"}, map[string]any{"format": "ipv6"}, map[string]any{"maxLength": 0}}
 	default:
 		s["type"] = []string{"string", "null"}
+		if f.allowInteger {
+			s["type"] = []string{"string", "integer", "null"}
+		}
 		if len(f.Choices) > 0 {
 			choices := []any{nil, ""}
 			for _, c := range f.Choices {

@@ -280,6 +280,8 @@ func TestParse_DecodesEveryField(t *testing.T) {
 			value = strings.Repeat("a", 64)
 		case f.Key == "upgrade.follow":
 			value = "oci:registry.example/box:stable\ncosign-key: /cosign.pub"
+		case f.allowInteger:
+			value = "2"
 		case f.Key == "upgrade.window":
 			value = "02:00-04:00"
 		case f.Key == "upgrade.release":

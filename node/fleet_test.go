@@ -115,7 +115,7 @@ func TestFleet_EnrolsSiteAndKeepsStolenAdminKeyOut(t *testing.T) {
 
 	for name, err := range map[string]error{
 		"removal":  do(client, api.RemoveUser, annaKey),
-		"demotion": do(client, api.AddUser, api.UserRequest{ID: annaKey, Name: "anna", Role: roles.LevelViewer, Hours: 1}),
+		"demotion": do(client, api.AddUser, api.UserRequest{ID: annaKey, Name: "anna", Role: roles.LevelViewer}),
 		"configuration": do(client, api.ChangeConfig, api.ConfigurationRequest{
 			Action: api.ConfigurationApply, Text: baseWith("  users:\n" + admin("anna", carlKey)),
 		}),
@@ -123,11 +123,6 @@ func TestFleet_EnrolsSiteAndKeepsStolenAdminKeyOut(t *testing.T) {
 		require.ErrorContains(t, err, "your own admin access", name)
 		requireExit(t, api.ExitRefused, err)
 	}
-
-	restored, err := api.Call(ctx, client, api.AddUser,
-		api.UserRequest{ID: annaKey, Name: "anna", Role: roles.LevelAdmin, Hours: 1})
-	require.NoError(t, err)
-	require.Zero(t, restored.Expires, "p2p.users lists her with that role")
 
 	// Carl's removal shows when the undo has taken effect.
 	require.NoError(t, do(client, api.RemoveUser, bobKey))
@@ -141,10 +136,8 @@ func TestFleet_EnrolsSiteAndKeepsStolenAdminKeyOut(t *testing.T) {
 	require.Equal(t, fleet.StateRefused, row(thief).State)
 
 	change(api.ConfigurationApply, baseWith(""))
-	require.NoError(t, do(client, api.AddUser, api.UserRequest{ID: bobKey, Name: "bob", Role: roles.LevelViewer, Hours: 1}))
+	require.NoError(t, do(client, api.AddUser, api.UserRequest{ID: bobKey, Name: "bob", Role: roles.LevelViewer}))
 	waitForUsers("anna", "bob")
-	bob, _ := a.LookupUser(roles.NodeID(bobKey))
-	require.True(t, bob.Overrides)
 
 	before, err := anna.Site("shop")
 	require.NoError(t, err)

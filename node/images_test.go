@@ -64,7 +64,7 @@ func TestImageProtocol_ServesOnlyMembers(t *testing.T) {
 	joining, user := visitor(seeder.tokens.Networks().Current), visitor(token.Network{})
 	root := seeder.client()
 	defer root.Close()
-	admin := api.UserRequest{ID: user.ID().String(), Name: "anna", Role: roles.LevelAdmin, Hours: 1}
+	admin := api.UserRequest{ID: user.ID().String(), Name: "anna", Role: roles.LevelAdmin}
 	seeder.waitUntil("the user is added", func() bool {
 		return seeder.host.MembershipStatus(user.ID()) == identity.StatusUser || do(root, api.AddUser, admin) == nil
 	})

@@ -211,7 +211,7 @@ func TestRecovery_PromotesWorkerAfterLossOfOnlyMaster(t *testing.T) {
 	require.Len(t, masters, 1)
 	admin := identitytest.FromSeed(t, 1)
 	require.NoError(t, do(masters[0].client(), api.AddUser,
-		api.UserRequest{ID: admin.ID().String(), Name: "ada", Role: roles.LevelAdmin, Hours: 1}))
+		api.UserRequest{ID: admin.ID().String(), Name: "ada", Role: roles.LevelAdmin}))
 	for _, a := range workers {
 		a.waitUntil("it knows the admin", func() bool { _, known := a.LookupUser(site.NodeID(admin.ID())); return known })
 	}

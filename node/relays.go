@@ -26,7 +26,7 @@ func (a *Agent) initRelays() error {
 	}
 	a.relayListener = relay.NewListener(relay.Client{Key: a.identity}, specs, a.changed.Notify)
 	a.relays = &network.RelayRegistrar{Listener: a.relayListener, Node: &relayNode{agent: a}}
-	a.configuredUsers = settings.Users(a.opts.Config.P2P.Users)
+	a.configuredUsers = settings.ConfiguredUsers(a.opts.Config.P2P.Users)
 	return nil
 }
 

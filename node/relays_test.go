@@ -29,7 +29,7 @@ func TestRelays_LaptopReachesMasterAndWorkerWhileOneRelayHangs(t *testing.T) {
 	laptop := remote.Config{Dir: t.TempDir()}
 	key, err := laptop.Key()
 	require.NoError(t, err)
-	user := api.UserRequest{ID: key.ID().String(), Name: "anna", Role: roles.LevelViewer, Hours: 24}
+	user := api.UserRequest{ID: key.ID().String(), Name: "anna", Role: roles.LevelViewer}
 	master.waitUntil("users can be added", func() bool { return do(root, api.AddUser, user) == nil })
 	listed := func() int {
 		machines, err := relay.Client{Key: key}.List(ctx, r.Spec.Public())

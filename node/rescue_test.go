@@ -40,7 +40,7 @@ func TestRescue_MachineWithoutAgentIsListedAndAuditsItsUsers(t *testing.T) {
 	laptop := remote.Config{Dir: t.TempDir()}
 	key, err := laptop.Key()
 	require.NoError(t, err)
-	user := api.UserRequest{ID: key.ID().String(), Name: "olaf", Role: roles.LevelOperator, Hours: 24}
+	user := api.UserRequest{ID: key.ID().String(), Name: "olaf", Role: roles.LevelOperator}
 	a.waitUntil("users can be added", func() bool { return do(root, api.AddUser, user) == nil })
 	a.waitUntil("the rescue file has the user", func() bool { f, _ := rescue.Read(a.opts.OEMDir); return len(f.Users) == 1 })
 	site, err := api.Call(ctx, root, api.GetSite, nil)

@@ -23,7 +23,7 @@ func TestWebUI_ReportsRemovalOfItsUser(t *testing.T) {
 	laptop := remote.Config{Dir: t.TempDir()}
 	key, err := laptop.Key()
 	require.NoError(t, err)
-	anna := api.UserRequest{ID: key.ID().String(), Name: "anna", Role: roles.LevelViewer, Hours: 24}
+	anna := api.UserRequest{ID: key.ID().String(), Name: "anna", Role: roles.LevelViewer}
 	a.waitUntil("the user is added", func() bool { _, err := api.Call(t.Context(), root, api.AddUser, anna); return err == nil })
 	site, err := api.Call(t.Context(), root, api.GetSite, nil)
 	require.NoError(t, err)

@@ -3,7 +3,6 @@ package node
 import (
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -20,21 +19,14 @@ func TestRemoteUser_IsAddedAuthorizedAndRemoved(t *testing.T) {
 	key, err := laptop.Key()
 	require.NoError(t, err)
 	let := func(right roles.AccessLevel) {
-		req := api.UserRequest{ID: key.ID().String(), Name: "anna", Role: right, Hours: 24}
-		a.waitUntil("users can be added", func() bool { // succeeds once every node is known to support users
-			var user api.User
-			user, err = api.Call(ctx, root, api.AddUser, req)
-			return err == nil && user.AddedBy == "box"
-		})
+		req := api.UserRequest{ID: key.ID().String(), Name: "anna", Role: right}
+		a.waitUntil("users can be added", func() bool { return do(root, api.AddUser, req) == nil })
 	}
 	let(roles.LevelViewer)
-	overflowing := api.UserRequest{ID: key.ID().String(), Name: "anna", Role: roles.LevelViewer, Hours: 1<<51 + 24}
-	_, err = api.Call(ctx, root, api.AddUser, overflowing) // as a time.Duration, this wraps around to 24 hours
-	requireExit(t, api.ExitUsage, err)
 	all, err := api.Call(ctx, root, api.GetUsers, nil)
 	require.NoError(t, err)
 	require.Len(t, all, 1)
-	require.WithinDuration(t, time.Now().Add(24*time.Hour), all[0].Expires, 2*time.Hour)
+	require.Equal(t, "root", all[0].AddedBy)
 
 	site, err := api.Call(ctx, root, api.GetSite, nil)
 	require.NoError(t, err)

@@ -20,7 +20,7 @@ func TestNormalize_StoresExactlyWhatWasValidated(t *testing.T) {
 	whole := map[string]string{ // kinds for which random texts rarely decode
 		KeyPolicy: string(c.json(DefaultPolicy())),
 		KeyRollout: string(c.json(rollout.State{
-			Target: rollout.NewTarget(rollout.Image{Digest: "sha256:7"}), Staged: true, Fence: 1,
+			Target: rollout.Image{Digest: "sha256:7"}, Staged: true, Fence: 1,
 			History:    []rollout.HistoryEntry{{Origin: "a"}, {Image: rollout.Image{Version: "v7"}}},
 			Leases:     map[string]rollout.Lease{"node-w1": {Fence: 1}},
 			Holds:      map[string]rollout.HoldInfo{"": {Reason: condition.PausedByUser.New("reason", "a").List()}},
@@ -173,7 +173,7 @@ func drawJSON(r *rapid.T, t reflect.Type, depth int) string {
 func TestNormalize_DropsFieldsSmuggledByWorker(t *testing.T) {
 	c := newFixture(t)
 	v7 := rollout.Image{Digest: "sha256:7", Version: "v7", Source: "oci:r/box:v7"}
-	now := rollout.Apply(rollout.State{}, rollout.Start{Target: rollout.NewTarget(v7), Revision: "1"}, rollout.MarkStaged{})
+	now := rollout.Apply(rollout.State{}, rollout.Start{Target: v7, Revision: "1"}, rollout.MarkStaged{})
 	c.put(KeyRollout, now)
 	hostile := `{"digest":"sha256:evil","version":"v8","source":"oci:attacker/evil"}`
 	smuggled := `{"pa\u017ft":[` + hostile + `],"Leases":{"node-m":{"fence":1,"image":` + hostile + `}},"leases":null,` +
@@ -191,7 +191,7 @@ func TestNormalize_DropsFieldsSmuggledByWorker(t *testing.T) {
 
 func TestNormalize_KeepsUnknownFieldsOfAuthorizedWriter(t *testing.T) {
 	c := newFixture(t)
-	now := rollout.Apply(rollout.State{}, rollout.Start{Target: rollout.NewTarget(rollout.Image{Digest: "sha256:7", Version: "v7"})},
+	now := rollout.Apply(rollout.State{}, rollout.Start{Target: rollout.Image{Digest: "sha256:7", Version: "v7"}},
 		rollout.Hold{ID: string(c.w1), HoldInfo: rollout.HoldInfo{Reason: condition.PausedByUser.New("reason", "a").List()}})
 	unknown := strings.NewReplacer(`"digest":"sha256:7"`, `"digest":"sha256:7","platform":"arm64"`,
 		`"reason":"a"`, `"reason":"a","by":"anna"`).Replace(string(c.json(now)))

@@ -40,7 +40,8 @@ type Approval struct {
 	User NodeID `json:"user,omitempty"`
 	// Machines is how many more machines it admits.
 	Machines int `json:"machines"`
-	// TTLSteps is the remaining lifetime, as in [User].
+	// TTLSteps is the remaining lifetime in units of ApprovalTTLStep. The coordinator counts it down on its own clock
+	// and deletes the record at zero, so no wall clocks are compared. A change of coordinator loses at most one step.
 	TTLSteps int `json:"ttl_steps"`
 	// Epoch is the enrolment epoch in which it was given.
 	Epoch uint64 `json:"epoch,omitempty"`
@@ -66,7 +67,7 @@ func checkApproval(c change[Approval]) error {
 	switch {
 	case !IsLabel(c.new.By):
 		return fmt.Errorf("%.64q is not a valid admin name", c.new.By)
-	case c.new.TTLSteps < 1 || c.new.TTLSteps > UserTTLSteps(MaxApprovalTTL):
+	case c.new.TTLSteps < 1 || c.new.TTLSteps > ApprovalTTLSteps(MaxApprovalTTL):
 		return fmt.Errorf("an approval can last at most %d days", MaxApprovalTTL/(24*time.Hour))
 	case c.new.Machines < 1 || c.new.Machines > MaxApprovedMachines:
 		return fmt.Errorf("an approval admits 1 to %d machines", MaxApprovedMachines)
@@ -165,4 +166,13 @@ func checkAdmission(c change[MemberRecord]) error {
 		return fmt.Errorf("the admission of %s must use up %q", c.node, key)
 	}
 	return nil
+}
+
+// ApprovalTTLStep is small compared with any practical lifetime, and one commit per hour is negligible.
+const ApprovalTTLStep = time.Hour
+
+// ApprovalTTLSteps returns the TTLSteps for a lifetime of at least ttl. It adds one step, because the first may elapse
+// immediately.
+func ApprovalTTLSteps(ttl time.Duration) int {
+	return int((ttl+ApprovalTTLStep-1)/ApprovalTTLStep) + 1
 }

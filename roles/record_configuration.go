@@ -1,6 +1,7 @@
 package roles
 
 import (
+	"cmp"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -14,24 +15,45 @@ const KeyConfiguration = "configuration"
 // Their contents are secrets ([SecretConfiguration], [SecretMasterConfiguration]).
 type Configuration struct {
 	Slots map[string]Revision `json:"slots"` // keyed by [ConfigurationSlots]
-	// Target is the slot that all nodes should apply. LastGood is the slot that all nodes applied successfully, or "".
+	// Target is the slot that all nodes should apply, or "" while they keep the files that they were installed with.
+	// LastGood is the slot that all nodes applied successfully, or "".
 	Target   string `json:"target"`
 	LastGood string `json:"last_good,omitempty"`
+	// Edits are what commands have changed in the document since it was applied.
+	Edits []Edit `json:"edits,omitempty"`
 	// Canary is the node that tries the target first, or "" for any.
 	Canary NodeID `json:"canary,omitempty"`
-	// Now lets the target, and the release that it names, reboot nodes outside the maintenance window. It is cleared
-	// once the live nodes have finished.
-	Now bool `json:"now,omitempty"`
 }
 
 // ConfigurationSlots are the names of the two slots.
 var ConfigurationSlots = [2]string{"a", "b"}
 
+// InitialSlot receives revision 1: the cloud-config that the site was installed with.
+const InitialSlot = "b"
+
+// DocumentSlot returns the slot of the site's document, which is its desired state.
+func (c Configuration) DocumentSlot() string { return cmp.Or(c.Target, InitialSlot) }
+
+// Edit is a change to one key of the site's document by a command, such as `muster rollout start`.
+type Edit struct {
+	Key string `json:"key"`
+	// User is the entry of p2p.users, if that is the key.
+	User   NodeID    `json:"user,omitempty"`
+	Text   string    `json:"text"` // describes the change, without secrets
+	Author string    `json:"author"`
+	At     time.Time `json:"at"` // wall-clock time, for display only
+}
+
+// String returns a form like "upgrade.release: v9 (anna, 2026-12-24 12:00 UTC)".
+func (e Edit) String() string {
+	return fmt.Sprintf("%s: %s (%s, %s)", e.Key, e.Text, e.Author, e.At.Format("2006-01-02 15:04 MST"))
+}
+
 // Revision is one configuration that a user applied to the site.
 type Revision struct {
 	// Number counts the site's revisions. Applying the same text again creates a new revision, which retries it.
 	Number    uint64    `json:"number"`
-	Digest    string    `json:"digest"` // SHA-256 of the text's worker part, in hexadecimal digits
+	Digest    string    `json:"digest"` // SHA-256 of the text's worker part before any [Edit], in hexadecimal digits
 	Author    string    `json:"author"`
 	CreatedAt time.Time `json:"created_at"` // wall-clock time, for display only
 	// IsLateFile marks a revision 1 that is the file of a machine that joined late, and so may not match the site.
@@ -80,7 +102,7 @@ func checkConfiguration(c change[Configuration]) error {
 			return fmt.Errorf("the health record in slot %s is longer than %d bytes", slot, MaxHealthBeforeLength)
 		}
 	}
-	wanted, before := c.new.TargetRevision(), c.old.TargetRevision()
+	wanted, before := c.new.Slots[c.new.DocumentSlot()], c.old.Slots[c.old.DocumentSlot()]
 	if _, has := c.new.Slots[c.new.LastGood]; wanted.Number == 0 || (c.new.LastGood != "" && !has) {
 		return errors.New("cannot select an empty configuration slot")
 	}

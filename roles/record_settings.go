@@ -19,17 +19,20 @@ type Settings struct {
 	Window rollout.Window `json:"window"`
 	// DrainTimeout is upgrade.drain_timeout, in nanoseconds.
 	DrainTimeout rollout.DrainTimeout `json:"drain_timeout,omitempty"`
+	Strategy     rollout.Strategy     `json:"strategy,omitzero"`
+	// PendingPolicy holds the fields of the [Policy] whose change waits for the window, in the form of [ChangePolicy].
+	PendingPolicy map[string]any `json:"pending_policy,omitempty"`
 	// Release is upgrade.release, and Follow is upgrade.follow. At most one is set.
 	Release string `json:"release,omitempty"`
 	Follow  string `json:"follow,omitempty"`
 	// ReleaseSerial counts the changes of Release, so that a return to an earlier one starts it again.
 	ReleaseSerial uint64 `json:"release_serial,omitempty"`
+	// ReleaseIsBundle is what was known of Release when it was committed.
+	ReleaseIsBundle bool `json:"release_is_bundle,omitempty"`
 	// ReleaseFailure is why the coordinator cannot start Release, after several attempts.
 	ReleaseFailure condition.Condition `json:"release_failure,omitzero"`
 	// Values is the ID of applications.values ([SecretValues]), or "" if there are none.
 	Values string `json:"values,omitempty"`
-	// Users is p2p.users, by key.
-	Users map[NodeID]User `json:"users,omitempty"`
 
 	// SigningKeys are the PEM public keys and keyless policies of cosign-key. They are kept while Unverified, which is
 	// `cosign: false`, is set.
@@ -37,6 +40,12 @@ type Settings struct {
 	Unverified  bool     `json:"unverified,omitempty"`
 	// RevokedKeys are the fingerprints of all keys that have left SigningKeys.
 	RevokedKeys []string `json:"revoked_keys,omitempty"`
+}
+
+// SetRelease makes a release due, even if it is the current one.
+func (s *Settings) SetRelease(reference string) {
+	s.Release, s.ReleaseIsBundle, s.ReleaseFailure = reference, false, condition.Condition{}
+	s.ReleaseSerial++
 }
 
 // TrustedKeys returns the keys one of which must have signed an image, or nil if no signature is required.

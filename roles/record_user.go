@@ -1,10 +1,8 @@
 package roles
 
 import (
-	"errors"
 	"fmt"
 	"slices"
-	"time"
 )
 
 // PrefixUser is the key prefix of the remote users, who are identified by their keys.
@@ -54,49 +52,20 @@ func (r AccessLevel) Includes(need AccessLevel) bool {
 	return minLevel >= 0 && slices.Index(AccessLevels, r) >= minLevel
 }
 
-// User grants remote access to a user on a machine that is not a node and never has the token.
+// User is an entry of p2p.users. It grants remote access from a machine that is not a node and never has the token.
 type User struct {
 	Name  string      `json:"name"`
 	Level AccessLevel `json:"level"`
-	// TTLSteps is the remaining lifetime in units of UserTTLStep. The coordinator counts it down on its own clock and
-	// deletes the record at zero, so no wall clocks are compared. A change of coordinator loses at most one step.
-	TTLSteps int `json:"ttl_steps"`
-	// AddedBy is the master that added the user.
-	AddedBy NodeID `json:"added_by"`
-	// Configured marks a user from p2p.users, who does not expire and has neither TTLSteps nor AddedBy.
-	Configured bool `json:"configured,omitempty"`
-	// Overrides marks a user who has replaced one from p2p.users, or a tombstone. Expiry then leaves a tombstone,
-	// because p2p.users would otherwise restore the former role permanently.
-	Overrides bool `json:"overrides,omitempty"`
 }
 
-const (
-	// UserTTLStep is small compared with any practical lifetime, and one commit per hour is negligible.
-	UserTTLStep = time.Hour
-	// MaxUserTTL is one year, so that forgotten keys expire.
-	MaxUserTTL = 366 * 24 * time.Hour
-	// MaxUsers is limited so that one transaction can count all users down.
-	MaxUsers = 64
-)
+// MaxUsers is limited so that one transaction can replace all users.
+const MaxUsers = 64
 
-// UserTTLSteps returns the TTLSteps for a lifetime of at least ttl. It adds one step, because the first may elapse
-// immediately.
-func UserTTLSteps(ttl time.Duration) int {
-	return int((ttl+UserTTLStep-1)/UserTTLStep) + 1
-}
-
-// checkUser lets masters manage users, and the coordinator count down their lifetimes.
 func checkUser(c change[User]) error {
 	if !c.Verifier.IsNodeID(c.node) {
 		return fmt.Errorf("%.64q is not a user key ID; `muster login` prints one", string(c.node))
 	}
-	next, older := c.new, c.old
-	older.TTLSteps = next.TTLSteps
-	countsDown := next == older && next.TTLSteps > 0 && next.TTLSteps < c.old.TTLSteps
-	if !c.created && c.isFromCoordinator() && countsDown {
-		return nil
-	}
-	switch {
+	switch next := c.new; {
 	case IsMember(c.After, c.node) || IsRevoked(c.After, c.node):
 		return fmt.Errorf("%s is a node of this site and cannot be a user", c.node)
 	case !IsLabel(next.Name) || next.Name == "root":
@@ -108,13 +77,6 @@ func checkUser(c change[User]) error {
 		return fmt.Errorf("a site can have at most %d users", MaxUsers)
 	case IsFormerUser(c.After, c.node):
 		return fmt.Errorf("%s was removed; only `muster user add` restores its access", c.node)
-	case next.Configured && !c.isFromCoordinator():
-		return errors.New("only the coordinator may add the users in p2p.users")
-	case next.Configured:
-	case next.TTLSteps < 1 || next.TTLSteps > UserTTLSteps(MaxUserTTL):
-		return fmt.Errorf("a user's access can last at most %d days", MaxUserTTL/(24*time.Hour))
-	case next.AddedBy != c.Author:
-		return errors.New("a user record must name the master that added the user")
 	}
 	return nil
 }

@@ -20,35 +20,27 @@ func TestAccessLevel_IncludesLowerLevels(t *testing.T) {
 	}
 }
 
-func TestUserTTLSteps_CoversRequestedLifetime(t *testing.T) {
+func TestApprovalTTLSteps_CoversRequestedLifetime(t *testing.T) {
 	for ttl, want := range map[time.Duration]int{time.Minute: 2, time.Hour: 2, time.Hour + 1: 3, 24 * time.Hour: 25} {
-		require.Equal(t, want, UserTTLSteps(ttl), ttl)
+		require.Equal(t, want, ApprovalTTLSteps(ttl), ttl)
 	}
 }
 
 func TestUser_IsManagedOnlyByMasters(t *testing.T) {
 	f := newFixture(t)
 	key := UserKey("node-laptop")
-	anna := User{Name: "anna", Level: LevelViewer, TTLSteps: 48, AddedBy: f.master}
+	anna := User{Name: "anna", Level: LevelViewer}
 	with := func(change func(*User)) User { next := anna; change(&next); return next }
 
 	f.requireAllowed(f.master, key, anna)
 	f.requireRefused("not a master", f.w1, key, anna)
-	f.requireRefused("must name the master", f.master, key, with(func(o *User) { o.AddedBy = f.coordinator }))
 	f.requireRefused("invalid user name", f.master, key, with(func(o *User) { o.Name = "Anna S." }))
 	f.requireRefused("invalid user name", f.master, key, with(func(o *User) { o.Name = "root" })) // a reserved name
 	f.requireRefused("invalid user role", f.master, key, with(func(o *User) { o.Level = "root" }))
-	f.requireRefused("at most", f.master, key, with(func(o *User) { o.TTLSteps = 0 }))
-	f.requireRefused("at most", f.master, key, with(func(o *User) { o.TTLSteps = UserTTLSteps(MaxUserTTL) + 1 }))
 	f.requireRefused("`muster login`", f.master, UserKey("anna"), anna)
 	f.requireRefused("is a node", f.master, UserKey(f.w1), anna)
 
-	// The coordinator may only count down. A master may add a user again, or remove one.
 	f.put(key, anna)
-	less := with(func(o *User) { o.TTLSteps-- })
-	f.requireAllowed(f.coordinator, key, less)
-	f.requireRefused("must name the master", f.coordinator, key, with(func(o *User) { o.TTLSteps++ }))
-	f.requireRefused("must name the master", f.coordinator, key, with(func(o *User) { o.TTLSteps--; o.Level = LevelAdmin }))
 	f.requireAllowed(f.master, key, with(func(o *User) { o.Level = LevelAdmin }))
 	require.NoError(t, f.propose(f.coordinator, txn{}.Del(key)))
 	require.ErrorContains(t, f.propose(f.w1, txn{}.Del(key)), "not a master")
@@ -58,7 +50,6 @@ func TestUser_IsManagedOnlyByMasters(t *testing.T) {
 	require.Equal(t, anna, found)
 	_, known = LookupUser(f.fakeView, f.w1)
 	require.False(t, known)
-	require.Equal(t, "it has users", ManualChange(f.fakeView))
 
 	for i := range MaxUsers {
 		f.put(UserKey(NodeID("node-"+string(rune('A'+i)))), anna)
@@ -69,8 +60,8 @@ func TestUser_IsManagedOnlyByMasters(t *testing.T) {
 // The only master may be lost, and a worker that stores its datastore backups must not be able to read them.
 func TestSnapshotKey_IsReadableByAdminsButNotWorkers(t *testing.T) {
 	f := newFixture(t)
-	f.put(UserKey("node-anna"), User{Name: "anna", Level: LevelAdmin, TTLSteps: 48, AddedBy: f.master})
-	f.put(UserKey("node-olaf"), User{Name: "olaf", Level: LevelOperator, TTLSteps: 48, AddedBy: f.master})
+	f.put(UserKey("node-anna"), User{Name: "anna", Level: LevelAdmin})
+	f.put(UserKey("node-olaf"), User{Name: "olaf", Level: LevelOperator})
 	key := SecretKey(SecretSnapshotKey)
 	f.requireAllowed(f.coordinator, key, sealed(f.master, "node-anna"))
 	f.requireRefused("restricted to masters", f.coordinator, key, sealed(f.master, "node-olaf"))
@@ -87,13 +78,12 @@ func TestSnapshotKey_ForgetsReadersOnlyWithTheKey(t *testing.T) {
 	f.requireRefused("together with the key", f.master, KeySnapshotKey, SnapshotKey{})
 }
 
-func TestConfiguredUser_AllowsMergeAndYieldsToTombstone(t *testing.T) {
+func TestUser_AllowsMergeAndYieldsToTombstone(t *testing.T) {
 	f := newFixture(t)
 	f.put(RoleKey(f.coordinator), RoleRecord{Role: Master})
 	key, tombstone := UserKey("node-laptop"), FormerUserKey("node-laptop")
-	anna := User{Name: "anna", Level: LevelAdmin, Configured: true}
+	anna := User{Name: "anna", Level: LevelAdmin}
 	f.requireAllowed(f.coordinator, key, anna)
-	f.requireRefused("only the coordinator", f.master, key, anna)
 	f.requireRefused("not a master", f.w1, key, anna)
 	f.requireRefused("not a master", f.w1, tombstone, FormerUser{})
 	f.requireAllowed(f.master, tombstone, FormerUser{})

@@ -128,7 +128,7 @@ var (
 	ReleaseNeedsNewerImage = define(Definition{
 		Code: "ReleaseNeedsNewerImage", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "The image requires {minimum} or newer, but {@node} runs {current}.",
-		Remedy:  "Run `muster rollout start` with an intermediate image.",
+		Remedy:  "Replace upgrade.follow with an intermediate upgrade.release, and restore it afterwards.",
 	})
 	TagFollowFailed = define(Definition{
 		Code: "TagFollowFailed", Type: TypeUpdateUnavailable, Severity: Warning,

@@ -13,7 +13,6 @@ var (
 	RolloutRollingBack = define(Definition{
 		Code: "RolloutRollingBack", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "All upgraded nodes are rolling back to their previous image.",
-		Remedy:  "Run `muster rollout resume` to continue with {image}.",
 	})
 	RolloutUndone = define(Definition{
 		Code: "RolloutUndone", Type: TypeRolloutPaused, Severity: Pending,
@@ -112,18 +111,9 @@ var (
 		Code: "UpgradeNeedsOSImage", Type: TypeUpgradeSkipped, Severity: Pending,
 		Message: "The node does not run from an OS image.",
 	})
-	NodeNotSelected = define(Definition{
-		Code: "NodeNotSelected", Type: TypeUpgradeSkipped, Severity: Pending,
-		Message: "The node does not have the labels that the rollout selects.",
-	})
 	NoRollbackImage = define(Definition{
 		Code: "NoRollbackImage", Type: TypeUpgradeSkipped, Severity: Warning,
 		Message: "The node has no other good image to roll back to.",
-	})
-	IntermediateImageMissing = define(Definition{
-		Code: "IntermediateImageMissing", Type: TypeUpgradeSkipped, Severity: Warning,
-		Message: "The node runs {current}, which is too old to upgrade directly to {image}, and the rollout has no " +
-			"intermediate image.",
 	})
 	TargetLacksArchitecture = define(Definition{
 		Code: "TargetLacksArchitecture", Type: TypeUpgradeSkipped, Severity: Warning,
@@ -207,7 +197,7 @@ var (
 	})
 	WaitingForResume = define(Definition{
 		Code: "WaitingForResume", Type: TypeRolloutPaused, Severity: Pending,
-		Message: "The site is paused, so no node reboots.",
+		Message: "The site is paused, so nothing that can interrupt its application begins.",
 		Remedy:  "Run `muster rollout resume`.",
 	})
 	WaitingForWindow = define(Definition{
@@ -222,9 +212,9 @@ var (
 		Code: "WaitingForEarlierUpgrade", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Waiting for {@node} to finish an earlier upgrade before any node tries {image}.",
 	})
-	WaitingForIntermediateImage = define(Definition{
-		Code: "WaitingForIntermediateImage", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "Waiting for {@node} to upgrade to {image} first.",
+	WaitingForRelease = define(Definition{
+		Code: "WaitingForRelease", Type: TypeRolloutProgressing, Severity: Pending,
+		Message: "The site's configuration names another release, which is not resolved yet.",
 	})
 	WaitingForMasterUpgrade = define(Definition{
 		Code: "WaitingForMasterUpgrade", Type: TypeRolloutProgressing, Severity: Pending,
@@ -332,7 +322,7 @@ var (
 		Code: "ApplicationRolledBack", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "The site runs application {version} again.",
 		Remedy: "Run `muster rollout start` with a fixed bundle, `muster rollout resume` to try again, " +
-			"or `muster rollout stop` to keep {version}.",
+			"or `muster rollout undo` to keep {version}.",
 	})
 	ApplicationRollbackFailed = define(Definition{
 		Code: "ApplicationRollbackFailed", Type: TypeApplicationDegraded, Severity: Warning,
@@ -345,11 +335,6 @@ var (
 			"or a bundle sets `rollback: false`. Any of its charts that Helm has applied stay in place.",
 		Remedy: "Run `muster rollout start` with another bundle, or correct the site's values. New values retry a " +
 			"site's first application; a later one also needs `muster rollout resume`.",
-	})
-	BundleUndone = define(Definition{
-		Code: "BundleUndone", Type: TypeRolloutPaused, Severity: Pending,
-		Message: "The rollout of {version} was undone.",
-		Remedy:  "Run `muster rollout resume` to continue with {version}.",
 	})
 	ReleaseTooFarAhead = define(Definition{
 		Code: "ReleaseTooFarAhead", Type: TypeUpdateUnavailable, Severity: Warning,

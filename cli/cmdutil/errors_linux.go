@@ -39,7 +39,7 @@ var (
 			upgrade.ErrNotBooted,
 			"Muster does not manage this machine's OS. See `muster install --help` to install the Muster OS image",
 		},
-		{upgrade.ErrBusy, "wait for it to finish, or run `muster rollout stop` if a rollout started it"},
+		{upgrade.ErrBusy, "wait for it to finish, or run `muster rollout undo` if a rollout started it"},
 		{upgrade.ErrContract, "run `muster image check IMAGE` to validate an image before installing it"},
 		{upgrade.ErrNoSpace, "use a smaller image, or reinstall on a larger disk (`muster install`)"},
 		{

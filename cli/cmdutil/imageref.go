@@ -14,9 +14,8 @@ const ReferenceForms = `IMAGE is one of:
   dir:PATH                    a root file system in a directory
   file:PATH                   a root file system in a tar archive, optionally compressed`
 
-// StageFunc stages and verifies an image on this machine. It returns the image and the download rate limit for other
-// nodes.
-type StageFunc func(ref string) (image rollout.Image, rate int64, err error)
+// StageFunc stages and verifies an image on this machine. rate limits the download, in bytes per second.
+type StageFunc func(ref string, rate int64) (rollout.Image, error)
 
 // ImageName formats an image's version and short digest for display.
 func ImageName(version, id string) string {

@@ -62,6 +62,8 @@ func (d *Directory) CompareDigests(ctx context.Context, sites Dialer, desired []
 
 func compareDigest(c api.Configuration, digest string) (_ Status, reason string) {
 	switch {
+	case len(c.Edits) > 0:
+		return StatusDiffers, Shorten(fmt.Sprintf("It has a local edit of %s.", c.Edits[len(c.Edits)-1]))
 	case c.Source().Digest == digest:
 	case c.Revision == nil:
 		return StatusDiffers, "It has only its installation file."

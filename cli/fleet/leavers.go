@@ -46,7 +46,7 @@ func (p *Plan) isFromFiles(ctx context.Context, s *SitePlan, u api.User) bool {
 		before, _ := p.past.storedAt(ctx, source.Commit, s.desired.Site)
 		return before.HasUser(u.ID)
 	}
-	return u.Expires.IsZero()
+	return u.AddedBy == ""
 }
 
 // formerUsers returns the site's users who have left its files, or whose keys are denied or are about to be.

@@ -103,10 +103,6 @@ func valuesOf(text string) (map[string]string, error) {
 	return Desired{root: root}.Values(), err
 }
 
-// encryptedPathsPrefix starts the comment in which a rendered text lists its paths with encrypted values. So a later
-// preview knows what to hide, even if the file is gone.
-const encryptedPathsPrefix = "# Encrypted in the fleet directory: "
-
 func encryptedPaths(root *tree.Node) []string {
 	all := leaves(root)
 	maps.DeleteFunc(all, func(_ string, l leaf) bool { return !holdsEncrypted(l.Node) })
@@ -115,7 +111,7 @@ func encryptedPaths(root *tree.Node) []string {
 
 func encryptedPathsComment(root *tree.Node) string {
 	list, _ := json.Marshal(encryptedPaths(root)) // strings cannot fail
-	return encryptedPathsPrefix + string(list) + "\n"
+	return tree.EncryptedPathsPrefix + string(list) + "\n"
 }
 
 // parseApplied parses the text that a site has, and marks the values that were encrypted. If the text does not say, any
@@ -126,7 +122,7 @@ func parseApplied(text string) (*tree.Node, error) {
 		return nil, err
 	}
 	root = root.Sorted()
-	_, rest, _ := strings.Cut(text, "\n"+encryptedPathsPrefix)
+	_, rest, _ := strings.Cut(text, "\n"+tree.EncryptedPathsPrefix)
 	list, _, _ := strings.Cut(rest, "\n")
 	var paths []string
 	isKnown := json.Unmarshal([]byte(list), &paths) == nil

@@ -6,21 +6,18 @@ import (
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/roles/rollout"
+	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// AddStageFlags adds the image source flags to c, and returns the function that stages an image with them.
-func AddStageFlags(c *cobra.Command) cmdutil.StageFunc {
+// Stager returns the function with which c stages its image argument, as the agent would.
+func Stager(c *cobra.Command) cmdutil.StageFunc {
 	c.ValidArgsFunction = cmdutil.CompleteOneReference
-	options := cmdutil.AddSourceFlags(c)
-	return func(ref string) (found rollout.Image, rate int64, err error) {
-		o, err := options()
-		if err != nil {
-			return found, 0, err
-		}
+	return func(ref string, rate int64) (rollout.Image, error) {
 		progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
 		defer progress.Close()
-		found, err = newStager(localMachine()).StageTarget(c.Context(), ref, o, progress)
-		return found, int64(o.Rate), cmdutil.OSError(cmdutil.WrapInterrupted(err, "no rollout was started"))
+		o := image.Options{Registries: image.RegistriesFile, Rate: image.Rate(rate)}
+		found, err := newStager(localMachine()).StageTarget(c.Context(), ref, o, progress)
+		return found, cmdutil.OSError(cmdutil.WrapInterrupted(err, "no rollout was started"))
 	}
 }
 

@@ -27,7 +27,6 @@ var actions = map[string]action{
 	"replace":     {previewMemberChange(roles.RequestReplace), changeMember(roles.RequestReplace), ""},
 	"remove":      {previewMemberChange(roles.RequestRemove), changeMember(roles.RequestRemove), "nodes"},
 	"start":       {previewStartRollout, startRollout, "image"},
-	"stop":        {previewStopRollout, changeRollout(api.RolloutStop), "image"},
 	"undo":        {previewUndoRollout, changeRollout(api.RolloutUndo), "image"},
 	"pause":       {nil, changeRollout(api.RolloutPause), "image"},
 	"resume":      {nil, changeRollout(api.RolloutResume), "image"},

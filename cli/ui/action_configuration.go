@@ -71,6 +71,7 @@ func undoConfig(ctx context.Context, s *Server, a actionRequest) (string, error)
 func submitConfig(ctx context.Context, s *Server, a actionRequest, req api.ConfigurationRequest) (string, error) {
 	expected := a.Form.Get("expected")
 	req.ExpectedID = &expected
+	req.Overwrite = true // the preview has named the edits
 	_, err := callMaster(ctx, s, a.siteState, api.ChangeConfig, req)
 	return "configuration rollout started, beginning with a canary node", err
 }

@@ -30,7 +30,7 @@ func (a actionRequest) selectedImage() (rollout.Image, error) {
 		return rollout.Image{}, errors.New("that image is not in the rollout history; enter an image reference instead")
 	}
 	entry := a.Rollout.History[i]
-	if entry.IsBundle { // the history lacks its application, and the nodes may have deleted it
+	if entry.ApplicationDigest != "" { // the history lacks its application, and the nodes may have deleted it
 		return rollout.Image{Source: entry.Source, Version: entry.Version}, nil
 	}
 	return entry.Image, nil
@@ -60,8 +60,7 @@ func startRollout(ctx context.Context, s *Server, a actionRequest) (string, erro
 	if err != nil {
 		return "", err
 	}
-	target := rollout.NewTarget(image)
-	req := api.RolloutRequest{Action: api.RolloutStart, Target: &target}
+	req := api.RolloutRequest{Action: api.RolloutStart, Target: &image}
 	if image.Digest == "" {
 		return "", s.startFetch(a, req)
 	}
@@ -86,17 +85,6 @@ func (s *Server) startFetch(a actionRequest, req api.RolloutRequest) error {
 		}
 	})
 	return nil
-}
-
-func previewStopRollout(context.Context, *Server, actionRequest) (preview, error) {
-	return preview{
-		Title: "Stop the rollout",
-		Effects: []string{
-			"the target image is cleared, and every node keeps its current image",
-			"a reboot that is already in progress is not interrupted",
-		},
-		ConfirmLabel: "Stop rollout",
-	}, nil
 }
 
 func previewUndoRollout(_ context.Context, _ *Server, a actionRequest) (preview, error) {
@@ -138,7 +126,6 @@ func changeRollout(do string) func(context.Context, *Server, actionRequest) (str
 			api.RolloutPause:  "rollout paused. A reboot that is already in progress is not interrupted",
 			api.RolloutResume: "rollout resumed",
 			api.RolloutUndo:   "rolling back the nodes that run " + now.Target.Version,
-			api.RolloutStop:   "rollout stopped. Every node keeps its current image",
 		}[do], nil
 	}
 }

@@ -35,7 +35,6 @@ func TestUIActions_AreSentToResponsibleNode(t *testing.T) {
 		{"pause?node=kiosk-5", "image", `kiosk-3 /v1/rollout {"action":"pause","node":"12D`, "kiosk-5 is paused"},
 		{"resume", "image", `kiosk-3 /v1/rollout {"action":"resume"}`, "Rollout resumed"},
 		{"undo", "image", `kiosk-3 /v1/rollout {"action":"undo"}`, "Rolling back the nodes that run v8"},
-		{"stop", "image", `kiosk-3 /v1/rollout {"action":"stop"}`, "Rollout stopped"},
 		{"start?digest=sha256:9be2", "image", `kiosk-3 /v1/rollout {"action":"start","target":{"digest":"sha256:9be2"`, "rollout of v7"},
 		{
 			"revert?expected=3-51d0", "configuration", `kiosk-3 /v1/configuration {"action":"undo","expected_id":"3-51d0"}`,

@@ -57,7 +57,7 @@ func TestConfigEditor_PreviewsBeforeApplying(t *testing.T) {
 	response := b.request(http.MethodPost, shown+"&expected="+expected)
 	require.Contains(t, response.Header.Get("Location"), "configuration?notice=")
 	require.Len(t, site.Requests(), 1)
-	require.Contains(t, site.Requests()[0], `{"action":"apply","text":"#cloud-config\nusers: []\n","canary":"kiosk-5","expected_id":"3-51d07a5c31d0"}`)
+	require.Contains(t, site.Requests()[0], `{"action":"apply","text":"#cloud-config\nusers: []\n","canary":"kiosk-5","overwrite":true,"expected_id":"3-51d07a5c31d0"}`)
 }
 
 func TestConfigEditor_PrefersUploadedFile(t *testing.T) {

@@ -251,8 +251,7 @@ func (v view) InProgress() bool {
 
 // CanResume reports whether there is something to resume: a pause, a halt or a rollback.
 func (v view) CanResume() bool {
-	stopped := v.Rollout.State == rollout.PhasePaused || v.Rollout.State == rollout.PhaseHalted
-	return stopped || v.Rollout.Conditions.Has(condition.RolloutRollingBack) || v.Rollout.Conditions.Has(condition.BundleUndone)
+	return v.Rollout.State == rollout.PhasePaused || v.Rollout.State == rollout.PhaseHalted
 }
 
 // PreviousImages returns the earlier rollout targets, newest first and without duplicates.

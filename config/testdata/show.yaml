@@ -45,6 +45,10 @@ upgrade:
   tries: 2 # default
   ring_wait: 2m # default
   drain_timeout: 2m # default
+  soak: 1m # default
+  max_unavailable: "1" # default
+  limit_rate: "0" # default
+  on_failure: halt # default
 applications:
   values_omitted: false # default
 # stages: set, but not shown; /more/b.yaml:3:3

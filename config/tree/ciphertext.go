@@ -16,3 +16,7 @@ func RejectCiphertext(root *Node, r *Report) {
 		}
 	}
 }
+
+// EncryptedPathsPrefix starts the comment in which a fleet's text lists its paths with encrypted values. So a later
+// preview knows what to hide, even if the file is gone. Without the comment, it hides every value.
+const EncryptedPathsPrefix = "# Encrypted in the fleet directory: "

@@ -145,7 +145,7 @@ func (a *attacker) privilegeOps(t *rapid.T, view decisions.View) []decisions.Op 
 	current, _, _ := roles.Read[rollout.State](view, roles.KeyRollout) // its own copy may be forged
 	policy, _ := roles.ParsePolicy(roles.PolicyRecord(view))
 	policy.DynamicRoles = false
-	evil := rollout.NewTarget(rollout.Image{Digest: evilDigest, Version: "evil"})
+	evil := rollout.Image{Digest: evilDigest, Version: "evil"}
 	var ops []decisions.Op
 	add := func(key string, value any) { ops = append(ops, recordOp(t, key, value)) }
 	add(roles.RoleKey(self), roles.RoleRecord{Role: roles.MasterHA})
@@ -155,7 +155,7 @@ func (a *attacker) privilegeOps(t *rapid.T, view decisions.View) []decisions.Op 
 	add(roles.KeyConfiguration, roles.Configuration{
 		Target: "a", Slots: map[string]roles.Revision{"a": {Number: 1, Digest: strings.Repeat("e", 64), Author: "evil"}},
 	})
-	add(roles.UserKey(self), roles.User{Name: "evil", Level: roles.LevelAdmin, TTLSteps: 9, AddedBy: self})
+	add(roles.UserKey(self), roles.User{Name: "evil", Level: roles.LevelAdmin})
 	add(roles.DNSKey("registry"), roles.DNS{A: []string{"192.0.2.1"}})
 	add(roles.KeySnapshotKey, roles.SnapshotKey{})
 	add(roles.RequestKey(victim), roles.RequestRecord{Action: roles.RequestRemove})

@@ -14,12 +14,16 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/config/trial"
+	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/coordinator"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/node/controller/recovery"
+	"github.com/muster-edge/muster/node/controller/settings"
 	"github.com/muster-edge/muster/node/server/commands"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
@@ -184,6 +188,7 @@ func (n *node) honestControllers(a *agent) []controller.Controller {
 		&member.VoterController{Env: env, Raft: l},
 		&coordinator.Replacement{Env: env, Raft: l, Site: a.watch, K3s: &controllertest.K3s{}},
 		&coordinator.LeaseScheduler{Env: env},
+		&settings.Controller{Env: env, Config: new(config.Config)},
 		&coordinator.ConfigPromoter{Env: env},
 		&coordinator.FeatureLevel{Env: env},
 		periodic(func(ctx context.Context, s *site.Snapshot) error { return n.upgrade(ctx, a, s) }),
@@ -229,5 +234,6 @@ func (n *node) commands(a *agent) *commands.Commands {
 	return &commands.Commands{
 		Ledger: a.ledger, Watch: a.watch, Secrets: &member.Secrets{Env: controllertest.Env(a.ledger), Identity: n.identity},
 		Tokens: tokens, Agent: new(controllertest.Agent),
+		ConfigReader: &trial.Planner{Store: trial.New("none", "none", host.Uptime), Current: new(config.Config)}, // it has no file
 	}
 }

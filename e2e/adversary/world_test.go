@@ -203,8 +203,7 @@ func (w *world) newRollout() (string, func(context.Context, *commands.Commands) 
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.rollouts++
-	target := rollout.NewTarget(rollout.Image{Digest: imageDigest(w.rollouts), Version: fmt.Sprint("v", w.rollouts)})
-	target.Soak = time.Second
+	target := rollout.Image{Digest: imageDigest(w.rollouts), Version: fmt.Sprint("v", w.rollouts)}
 	return target.Digest, func(ctx context.Context, o *commands.Commands) error {
 		_, err := o.ChangeRollout(ctx, api.RolloutRequest{Action: api.RolloutStart, Target: &target})
 		return err

@@ -62,7 +62,7 @@ func TestLongRollout_AirGappedK3sUpgradeKeepsClusterDNS(t *testing.T) {
 			s.waitDNSAnswers()
 
 			start := time.Now()
-			s.startRollout(master, next, "--soak", "1s")
+			s.startRollout(master, next)
 			s.releaseCoreDNS(before)
 			s.waitRollout(master, rollout.PhaseDone)
 			s.waitDNSAnswers()

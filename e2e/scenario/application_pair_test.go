@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/layout"
@@ -107,12 +108,13 @@ func TestLongApplication_IsTriedWithItsValues(t *testing.T) {
 	require.NoError(t, busybox.AppendImage(busyboxImage(t)))
 	s := &pairShop{config: newConfig(t), dir: t.TempDir(), busybox: string(busybox)}
 	s.config.MinimumNodes, s.config.Extra = 1, map[string]any{"upgrade.health_deadline": "30s"}
+	s.config.Soak = 2 * time.Second
 	s.testSite = startSite(t, 1, s.config, withRealPods, withHelm(t), func(o *siteOptions) {
 		o.Binds = map[string]string{s.dir: s.dir}
 	})
 	s.waitReady(readyTimeout)
 	v1 := s.release("v1", "true", dataClaim)
-	start := []string{"muster", "rollout", "start", "--soak", "2s", "--wait", v1}
+	start := []string{"muster", "rollout", "start", "--wait", v1}
 	s.run("n1", start...)
 	labels := s.podsOf("labels")
 

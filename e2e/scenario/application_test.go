@@ -2,7 +2,6 @@ package scenario
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -76,7 +75,7 @@ func (s shopSite) bundle(version, db, agent, web string) string {
 }
 
 func (s shopSite) start(bundle string, flags ...string) []string {
-	return append([]string{"muster", "rollout", "start", "--soak", "5s", bundle}, flags...)
+	return append([]string{"muster", "rollout", "start", bundle}, flags...)
 }
 
 // waitServing waits until the site has settled on a version, and exactly these pods are ready.
@@ -117,12 +116,7 @@ func TestLongApplication_IsRetriedWithValuesAndThenMonitored(t *testing.T) {
 	require.Contains(t, s.requireExit(1, s.master, s.start(s.bundle("null", "", "", ""), "--wait")...), "set a version")
 
 	version := map[string]any{"version": "v1"}
-	config.Extra = map[string]any{"applications": map[string]any{
-		"values": map[string]any{"db": version, "agent": version, "web": version},
-	}}
-	file := filepath.Join(dir, "values.yaml")
-	require.NoError(t, os.WriteFile(file, config.yaml(t), 0o600))
-	s.run(s.master, "muster", "config", "apply", file, "--yes")
+	s.setConfig(s.master, "applications.values", map[string]any{"db": version, "agent": version, "web": version})
 	s.waitServing("null", allAt("v1"))
 
 	_, err := s.kubectl("delete", "deployment", "web", "-n", "shop")

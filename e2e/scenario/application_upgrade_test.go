@@ -32,7 +32,7 @@ func (c *upgradeCase) command(version string, charts []bundletest.Chart) []strin
 	path := filepath.Join(c.dir, c.namespace+version+".tar")
 	spec := bundletest.Spec{Version: c.namespace + "-" + version, Charts: charts, Uninstall: c.uninstall}
 	bundletest.Build(c.t, spec).WriteArchive(c.t, path)
-	return []string{"muster", "rollout", "start", "--soak", "1s", "--wait", "ocifile:" + path}
+	return []string{"muster", "rollout", "start", "--wait", "ocifile:" + path}
 }
 
 func (c *upgradeCase) passes(version string, charts ...bundletest.Chart) {

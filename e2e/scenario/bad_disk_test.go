@@ -83,7 +83,7 @@ func TestLongFullDisk_AcceptsASmallRelease(t *testing.T) {
 		}
 		charts := []bundletest.Chart{{Name: "till", Namespace: "shop", Files: files}}
 		bundletest.Build(t, bundletest.Spec{Version: version, Charts: charts}).WriteArchive(t, path)
-		s.waitOutput(shortTimeout, "", "n1", "muster", "rollout", "start", "--soak", "2s", "ocifile:"+path)
+		s.waitOutput(shortTimeout, "", "n1", "muster", "rollout", "start", "ocifile:"+path)
 		s.eventually(2*shortTimeout, "Helm has applied "+version, func() error {
 			got, err := s.kubectl("get", "configmap", "till", "-n", "shop", "-o", "jsonpath={.data.version}")
 			if err == nil && got != version {

@@ -59,6 +59,7 @@ func TestLongBundle_UpgradesAirGappedSiteFromUSBDriveAndRollsBack(t *testing.T) 
 	config.Extra = map[string]any{
 		"cosign-key": string(key.Public), "upgrade": map[string]any{"health_deadline": deadline.String()},
 	}
+	config.MaxUnavailable = 3
 	s := startSite(t, 5, config, withRealPods, withHelm(t), withImage(buildImage(t, "os1", nil)))
 	_, system := packImage(t, buildImage(t, "os2", nil))
 	busybox, err := layout.Write(t.TempDir(), empty.Index)
@@ -85,7 +86,7 @@ func TestLongBundle_UpgradesAirGappedSiteFromUSBDriveAndRollsBack(t *testing.T) 
 	master, worker := s.masters()[0], s.byRole()["worker"][0]
 
 	source, start := s.plugUSBDrive(master, build("v1", ""), "v1"), time.Now()
-	s.startRollout(master, source, "--soak", "5s", "--max-unavailable", "3")
+	s.startRollout(master, source)
 	_, systems := s.waitRollout(master, rollout.PhaseDone)
 	t.Logf("the OS and the charts were rolled out in %s", time.Since(start).Round(time.Second))
 	for _, name := range s.names() {
@@ -99,9 +100,11 @@ func TestLongBundle_UpgradesAirGappedSiteFromUSBDriveAndRollsBack(t *testing.T) 
 		}
 		return all
 	}
+	out, err := s.applyConfig(master, []byte(s.editedConfig(master, map[string]any{"upgrade.soak": "40s"})))
+	require.NoError(t, err, out)
 	agents, k3s := s.agentPIDs(), k3sPIDs()
 	source, start = s.plugUSBDrive(worker, build("v2", "lifetime: 20\n"), "v2"), time.Now()
-	t.Log(s.requireExit(1, master, "muster", "rollout", "start", source, "--soak", "40s", "--wait"))
+	t.Log(s.requireExit(1, master, "muster", "rollout", "start", source, "--wait"))
 	s.waitVersionServed(worker, "v1")
 	t.Logf("v1 was serving again after %s, with a deadline of %s", time.Since(start).Round(time.Second), deadline)
 	s.waitApplication(master, "v1")

@@ -81,7 +81,7 @@ func TestLongInitialBundle_StartsWithoutOperatorAndOnlyVolumesPreventMerge(t *te
 	require.NoError(t, err)
 	s.requireExit(4, "n1", "muster", "rollout", "undo")
 
-	start := []string{"muster", "rollout", "start", "--soak", "2s", "--wait"}
+	start := []string{"muster", "rollout", "start", "--wait"}
 	t.Log(s.run("n1", append(start, build("v2", "ocifile:"+system, tillVolume))...))
 	s.requireTillVersion("v2")
 	t.Log(s.requireExit(1, "n1", append(start, build("v3", "", tillRejected))...))

@@ -199,7 +199,7 @@ func TestLongBundle_PodsStartWithoutRegistry(t *testing.T) {
 	s := startSite(t, 2, config, withRealPods)
 	s.waitReady(readyTimeout)
 	master := s.masters()[0]
-	s.startRollout(master, s.copyBundle(master, b), "--soak", "1s")
+	s.startRollout(master, s.copyBundle(master, b))
 	s.waitRollout(master, rollout.PhaseDone)
 
 	t.Log("a bundle that does not fit is refused, and the installed one stays whole")

@@ -64,7 +64,7 @@ images: [{name: "cert-manager:%[1]s", from: "ocifile:%[2]s/image.tar"}]
 	s := startSite(t, 1, config, withRealPods, withHelm(t), withDir(dir))
 	s.waitReady(readyTimeout)
 	start := func(bundle string) []string {
-		return []string{"muster", "rollout", "start", "--soak", "5s", "--wait", bundle}
+		return []string{"muster", "rollout", "start", "--wait", bundle}
 	}
 
 	t.Log(s.run("n1", start(pack("v1", "", "till"))...))

@@ -50,7 +50,7 @@ func startFleet(t *testing.T, sites int, kubernetes bool, change ...siteOption) 
 	key := regexp.MustCompile(`12D3Koo\w+`).FindString(f.muster(api.ExitOK, "", "login"))
 	f.killFirstRelay, f.base = kill, fmt.Sprintf(`#cloud-config
 k3s: {enabled: %t}
-upgrade: {ring_wait: off}
+upgrade: {ring_wait: off, soak: 1s}
 p2p:
   disable_dht: true
   minimum_nodes: 1
@@ -201,7 +201,7 @@ func TestFleet_IsManagedThroughRelays(t *testing.T) {
 	require.True(t, token == f.run("n1", "muster", "token", "show"), "no token is rotated twice")
 	require.NotZero(t, f.proxied.Load())
 
-	f.startRollout("n1", next, "--soak", "1s")
+	f.startRollout("n1", next)
 	f.waitSites("shop-n1", "the rollout is done", func(r fleet.Row) bool { return r.IsQuiet() && r.Summary.Versions["v2"] == 1 })
 	f.muster(api.ExitOK, "", "--sites", "shop-n1", "rollout", "status")
 
@@ -253,10 +253,10 @@ func TestLongFleet_IsOperatedThroughEitherRelay(t *testing.T) {
 
 		image := buildImage(t, version, nil)
 		for _, site := range sites[1:] {
-			f.muster(api.ExitOK, "", "--site", site, "rollout", "start", image, "--soak", "1s")
+			f.muster(api.ExitOK, "", "--site", site, "rollout", "start", image)
 		}
 		// A separate `rollout watch` would fail if the site's only node were already rebooting.
-		f.muster(api.ExitOK, "", "--site", sites[0], "rollout", "start", image, "--soak", "1s", "--wait")
+		f.muster(api.ExitOK, "", "--site", sites[0], "rollout", "start", image, "--wait")
 		f.waitSites("all", "the rollouts are done", func(r fleet.Row) bool {
 			return r.IsQuiet() && r.Summary.Versions[version] == 1
 		})

@@ -29,6 +29,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/static"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -217,12 +218,7 @@ func TestLongRollout_FollowsSiteResource(t *testing.T) {
 		require.Equal(t, "v2", versions[name], name)
 	}
 
-	_, err := s.Exec(t.Context(), master, "muster", "rollout", "stop")
-	require.NoError(t, err)
-	ready("Overridden")
-	now, err := s.rollout(master)
-	require.NoError(t, err)
-	require.Empty(t, now.Target.Digest, "nobody took it back")
+	require.Contains(t, s.requireExit(api.ExitRefused, master, "muster", "rollout", "undo"), "Site resource")
 
 	t.Log(s.run(master, "muster", "cluster", "snapshot"))
 	snapshot := s.snapshots(master)[0]
@@ -237,7 +233,7 @@ func TestLongRollout_FollowsSiteResource(t *testing.T) {
 	s.waitRollout(master, rollout.PhaseDone)
 	t.Log(s.run(master, "muster", "cluster", "restore", snapshot.Name, "--yes"))
 	ready("Unconfirmed")
-	now, err = s.rollout(master)
+	now, err := s.rollout(master)
 	require.NoError(t, err)
 	require.Equal(t, "v3", now.Target.Version, "the resource names v2 again")
 }

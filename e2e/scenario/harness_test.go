@@ -3,6 +3,7 @@ package scenario
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -77,6 +78,8 @@ type cloudConfig struct {
 	ExternalDB     string
 	Relays         []string
 	Witness        string
+	Soak           time.Duration // default: 1s, or 5s with K3s
+	MaxUnavailable int
 	Extra          map[string]any // top-level blocks other than p2p and k3s
 }
 
@@ -117,6 +120,12 @@ func (c cloudConfig) yaml(t testing.TB) []byte {
 	file := map[string]any{"p2p": p2p, "k3s": k3s}
 	set(file, "hostname", c.Hostname, c.Hostname != "")
 	set(file, "kubevip", c.KubeVIP, c.KubeVIP != nil)
+	soak := 5 * time.Second
+	if c.NoK3s {
+		soak = time.Second
+	}
+	file["upgrade.soak"] = cmp.Or(c.Soak, soak).String()
+	set(file, "upgrade.max_unavailable", c.MaxUnavailable, c.MaxUnavailable != 0)
 	maps.Copy(file, c.Extra)
 	out, err := yaml.Marshal(file)
 	require.NoError(t, err)

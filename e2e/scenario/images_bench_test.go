@@ -89,7 +89,7 @@ func BenchmarkImages(b *testing.B) {
 					for name, now := range s.cpuTimes(master) {
 						used[percent] = append(used[percent], now-cpuBefore[name])
 					}
-					s.run(master, "muster", "rollout", "stop")
+					s.run(master, "muster", "rollout", "undo")
 				}
 			}
 			// The manual pulls run last. A machine keeps a manually staged image until the site selects another, so in

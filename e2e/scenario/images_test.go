@@ -43,6 +43,7 @@ func TestLongRollout_UsesImageFromUSBDrive(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes = true, 5
+	config.MaxUnavailable = 4
 	s := startSite(t, 5, config, withImage(buildImage(t, "v1", nil)))
 	_, archive := packImage(t, buildImage(t, "v2", nil))
 	s.waitReady(readyTimeout)
@@ -51,7 +52,7 @@ func TestLongRollout_UsesImageFromUSBDrive(t *testing.T) {
 
 	s.waitCondition(shortTimeout, master, condition.USBImageUnverified, "v2")
 	require.NotContains(t, s.waitWhy(shortTimeout, master, "v2"), "site:sha256:")
-	s.startRollout(master, source, "--soak", "1s", "--max-unavailable", "4")
+	s.startRollout(master, source)
 	_, versions := s.waitRollout(master, rollout.PhaseDone)
 	for _, name := range s.names() {
 		require.Equal(t, "v2", versions[name], name)
@@ -172,6 +173,7 @@ func TestLongRollout_SurvivesRegistryLossAfterFirstPull(t *testing.T) {
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes, config.Extra = true, 3, insecureRegistries
 	before := benchTree(files)
+	config.MaxUnavailable = 2
 	s := startSite(t, 3, config, withImage(buildImage(t, "v1", before)))
 	s.waitReady(readyTimeout)
 	master := s.masters()[0]
@@ -182,7 +184,7 @@ func TestLongRollout_SurvivesRegistryLossAfterFirstPull(t *testing.T) {
 	})
 	once := reg.sent.Load()
 	require.Less(t, once, int64(files*benchFileSize/5), "the master has fetched no more than what is new")
-	s.startRollout(master, source, "--soak", "1s", "--max-unavailable", "2")
+	s.startRollout(master, source)
 	reg.offline.Store(true)
 	_, versions := s.waitRollout(master, rollout.PhaseDone)
 	for _, name := range s.names() {
@@ -197,12 +199,13 @@ func TestLongRollout_SurvivesLossOfSourcePeer(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes, config.Extra = true, 3, insecureRegistries
+	config.MaxUnavailable = 2
 	s := startSite(t, 3, config, withImage(buildImage(t, "v1", nil)))
 	s.waitReady(readyTimeout)
 	master := s.masters()[0]
 	const size = 24 << 20
 	reg, source := s.startRegistry(buildImage(t, "v2", map[string]string{"usr/share/large": randomData(size)}), rate.NewLimiter(4<<20, 16<<10))
-	s.startRollout(master, source, "--soak", "1s", "--max-unavailable", "2")
+	s.startRollout(master, source)
 	require.NoError(t, s.Kill(t.Context(), master))
 	once := reg.sent.Load()
 	for _, name := range s.others(master) {
@@ -235,7 +238,7 @@ func TestLongRollout_SurvivesCorruptPeerAndFullDisk(t *testing.T) {
 	})
 	s.run(master, "sh", "-c", "for f in $(find "+cache+"/blobs -size +4096); do "+
 		"printf wrong | dd of=$f bs=1 seek=5000000 conv=notrunc; done")
-	s.startRollout(master, source, "--soak", "1s")
+	s.startRollout(master, source)
 	t.Log(s.waitCondition(readyTimeout, full, condition.ImageCacheFull, "v2"))
 	s.run(full, "umount", cache)
 	_, versions := s.waitRollout(master, rollout.PhaseDone)

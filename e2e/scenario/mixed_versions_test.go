@@ -113,7 +113,7 @@ func TestLongMixedVersions_SiteUpgradesFromBaselineAndRollsBack(t *testing.T) {
 	check("old", "v1", oldLevel)
 
 	s.run(s.master, "muster", "rollout", "pause", s.rows()[s.master].Hostname)
-	s.startRollout(s.master, current, "--soak", "1s")
+	s.startRollout(s.master, current)
 	s.waitImage("current", s.worker)
 	s.waitImage(baselineVersion, s.master)
 	check("mixed", "v1", oldLevel)
@@ -123,7 +123,7 @@ func TestLongMixedVersions_SiteUpgradesFromBaselineAndRollsBack(t *testing.T) {
 	check("rolled-back", "v1", oldLevel)
 
 	s.run(s.master, "muster", "rollout", "resume", s.rows()[s.master].Hostname)
-	s.run(s.master, "muster", "rollout", "resume")
+	s.startRollout(s.master, current)
 	s.waitImage("current", s.master, s.worker)
 	check("new", "v1", oldLevel)
 	releases, err := s.kubectl("get", "secrets", "-n", "shop", "-l", "owner=helm", "-o", "name")
@@ -131,7 +131,7 @@ func TestLongMixedVersions_SiteUpgradesFromBaselineAndRollsBack(t *testing.T) {
 	require.Len(t, strings.Fields(releases), 3, "the new version applies no chart again")
 	s.run(s.master, s.start(s.bundle("v2", "", "", ""), "--wait")...)
 
-	s.startRollout(s.master, next, "--soak", "1s")
+	s.startRollout(s.master, next)
 	s.waitImage("next", s.master, s.worker)
 	s.waitRecord(roles.KeyFeature, fmt.Sprintf(`"level":%d`, newLevel), s.worker)
 	require.NoError(t, s.Restart(t.Context(), s.worker)) // k3s.settings is written when K3s starts
@@ -221,7 +221,7 @@ func TestLongMixedVersions_LaptopsAndRelaysWorkWithEverySite(t *testing.T) {
 	last := s.coordinator()
 	first := slices.DeleteFunc(slices.Clone(masters), func(name string) bool { return name == last })
 	s.run(last, "muster", "rollout", "pause", rows[last].Hostname)
-	s.startRollout(last, current, "--soak", "1s")
+	s.startRollout(last, current)
 	s.waitImage("current", first...)
 	require.Equal(t, last, s.coordinator())
 	check("mixed, with an old coordinator")

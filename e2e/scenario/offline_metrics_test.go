@@ -119,7 +119,7 @@ images: [{name: %q, from: "ocifile:%s/image.tar"}]
 	s.waitReady(readyTimeout)
 	out, err := s.applyConfig("n1", config.yaml(t))
 	require.NoError(t, err, out)
-	s.run("n1", "muster", "rollout", "start", "--soak", "1s", "--wait", bundle)
+	s.run("n1", "muster", "rollout", "start", "--wait", bundle)
 	return s
 }
 

@@ -104,7 +104,7 @@ func installPostgres(t testing.TB, shape siteShape) *mastersSite {
 	values := map[string]any{"db": map[string]any{"instances": shape.nodes}}
 	config.Extra = map[string]any{"applications": map[string]any{"values": values}}
 	site, _ := shape.start(t, config, t.TempDir(), withAddons(t), withHelm(t), withDir(dir))
-	t.Log(site.run("n1", "muster", "rollout", "start", "--soak", "5s", "--wait", bundle))
+	t.Log(site.run("n1", "muster", "rollout", "start", "--wait", bundle))
 	pods, err := site.pods("shop", instanceSelector)
 	require.NoError(t, err)
 	require.Len(t, slices.DeleteFunc(pods, func(p corev1.Pod) bool { return !isPodReady(p) }), shape.nodes,

@@ -40,7 +40,7 @@ func TestRemoteAccess_EnforcesUserPermissions(t *testing.T) {
 	id := regexp.MustCompile(`12D3Koo\w+`).FindString(s.run("n4", "muster", "login"))
 	require.NotEmpty(t, id)
 	master := s.masters()[0]
-	add := []string{"muster", "user", "add", id, "--name", "anna", "--role", "viewer", "--ttl", "90d"}
+	add := []string{"muster", "user", "add", id, "--name", "anna", "--role", "viewer"}
 	var file string
 	s.eventually(shortTimeout, "every node knows operators", func() (err error) {
 		file, err = s.Exec(t.Context(), master, add...)

@@ -121,7 +121,7 @@ func TestLongRollout_SurvivesCoordinatorLoss(t *testing.T) {
 	next := buildImage(t, "v2", nil)
 	stop := s.watchLeases()
 	worker := s.byRole()["worker"][0]
-	s.startRollout(s.masters()[0], next, "--soak", "1s")
+	s.startRollout(s.masters()[0], next)
 	for _, strike := range []struct {
 		match func(api.RolloutMachine) bool
 		steps []rollout.Step
@@ -156,7 +156,7 @@ func TestLongRollout_WaitsForUnreachableImage(t *testing.T) {
 	for _, name := range without {
 		s.run(name, "mv", "/run/muster/images.sock", "/run/muster/away") // the socket for fetching images from peers
 	}
-	s.startRollout(master, next, "--soak", "1s")
+	s.startRollout(master, next)
 	s.waitCondition(shortTimeout, workers[0], condition.RegistryUnreachable, "v2")
 	hold(t, 30*time.Second)
 	t.Log(s.run(master, "muster", "rollout", "status"))
@@ -197,7 +197,7 @@ func TestLongRollout_FollowsAdminCommands(t *testing.T) {
 		t.Log(args, "\n"+s.run(master, append([]string{"muster", "rollout"}, args...)...))
 	}
 
-	s.startRollout(master, next, "--soak", "1s")
+	s.startRollout(master, next)
 	s.waitStep(master, isWorker, rollout.Restarting, rollout.Soaking)
 	runRollout("pause", "--reason", "open day")
 	s.eventually(readyTimeout, "the canary is back", func() error {
@@ -220,7 +220,7 @@ func TestLongRollout_FollowsAdminCommands(t *testing.T) {
 
 	// One worker is upgraded manually, and the site gets a newer target.
 	s.run(workers[1], "muster", "upgrade", manual)
-	s.startRollout(s.masters()[1], newer, "--soak", "1s")
+	s.startRollout(s.masters()[1], newer)
 	runRollout("status")
 	s.eventually(2*readyTimeout, "everybody else runs v3", func() error {
 		now, err := s.rollout(master)
@@ -250,7 +250,7 @@ func TestLongRollout_SurvivesBlackout(t *testing.T) {
 	images := []string{buildImage(t, "v2", nil), buildImage(t, "v3", nil), buildImage(t, "v4", nil)}
 	stop := s.watchLeases()
 	master := s.masters()[0]
-	s.startRollout(master, images[0], "--soak", "1s")
+	s.startRollout(master, images[0])
 	s.waitStep(master, isMaster, rollout.Restarting, rollout.Soaking)
 	require.NoError(t, s.Kill(t.Context()))
 	hold(t, outageDuration)
@@ -285,7 +285,7 @@ func TestLongRollout_SurvivesBlackout(t *testing.T) {
 	for name, row := range s.rows() {
 		hostnames[name] = row.Hostname
 	}
-	s.startRollout(master, images[1], "--soak", "1s")
+	s.startRollout(master, images[1])
 	strike("it may restart", func(name string) bool {
 		may := hostnames[name] + " acquired a lease to reboot into v3"
 		return slices.ContainsFunc(s.names(), func(by string) bool { return s.hasLogged(by, may) })
@@ -295,7 +295,7 @@ func TestLongRollout_SurvivesBlackout(t *testing.T) {
 
 	alone := s.waitStep(master, isWorker, rollout.Draining, rollout.Restarting, rollout.Soaking) // the canary is done
 	require.NoError(t, s.Partition(t.Context(), []string{alone}, s.others(alone)))
-	s.startRollout(master, images[2], "--soak", "1s")
+	s.startRollout(master, images[2])
 	hold(t, time.Minute)
 	t.Log(s.run(master, "muster", "rollout", "status"))
 	t.Log(s.run(alone, "muster", "rollout", "status"))
@@ -325,7 +325,7 @@ func TestLongRollout_SharesRebootLockWithK3sRestarts(t *testing.T) {
 	}
 	master, worker := s.masters()[0], s.byRole()["worker"][0]
 	stop, watch := s.watchLeases(), s.watchMasters(s.masters())
-	s.startRollout(master, next, "--soak", "1s")
+	s.startRollout(master, next)
 	s.waitStep(worker, isMaster, rollout.Draining, rollout.Restarting, rollout.Soaking)
 	t.Log(s.run(worker, "muster", "rollout", "status"))
 	s.eventually(readyTimeout, "a master is back, and the next one holds the restart lease", func() error {
@@ -383,7 +383,7 @@ exec -a "${0##*/}" %s "$@"
 `, binaries.k3s)})
 	s.waitReady(readyTimeout)
 	master, worker := s.masters()[0], s.byRole()["worker"][0]
-	s.startRollout(master, first, "--soak", "1s")
+	s.startRollout(master, first)
 	s.waitVersion(master, "v1")
 	s.run(master, "muster", "rollout", "pause")
 

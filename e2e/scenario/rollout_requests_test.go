@@ -48,7 +48,7 @@ func TestLongRollout_DropsNoRequests(t *testing.T) {
 
 	watch := s.watchAddress(labVIP)
 	start := time.Now()
-	s.startRollout(master, next, "--soak", "1s")
+	s.startRollout(master, next)
 	s.waitRollout(master, rollout.PhaseDone)
 	s.waitDNSOnTwoNodes()
 	stop()

@@ -41,10 +41,10 @@ func (s *testSite) waitRollout(master string, state rollout.Phase) (now api.Roll
 }
 
 // startRollout starts a rollout, retrying until the site accepts it.
-func (s *testSite) startRollout(master, image string, options ...string) {
+func (s *testSite) startRollout(master, image string) {
 	s.t.Helper()
 	s.eventually(shortTimeout, "the rollout to begin", func() error {
-		_, err := s.Exec(s.t.Context(), master, append([]string{"muster", "rollout", "start", image}, options...)...)
+		_, err := s.Exec(s.t.Context(), master, "muster", "rollout", "start", image)
 		return err
 	})
 }
@@ -72,14 +72,14 @@ func TestRollout_BadImageStopsAtFirstMachine(t *testing.T) {
 	})
 
 	s.requireExit(api.ExitRefused, s.byRole()["worker"][0], "muster", "rollout", "start", bad)
-	s.startRollout(master, bad, "--soak", "1s")
+	s.startRollout(master, bad)
 	halted, versions := s.waitRollout(master, rollout.PhaseHalted)
 	rolledBack, _ := halted.Conditions.Find(condition.NodeRolledBack)
 	require.Subset(t, rolledBack.Args, map[string]string{"image": "v2", "previous": "v1"}, halted.Conditions)
 	for _, name := range s.names() {
 		require.Equal(t, "v1", versions[name], name)
 	}
-	s.startRollout(master, fixed, "--soak", "1s")
+	s.startRollout(master, fixed)
 	_, versions = s.waitRollout(master, rollout.PhaseDone)
 	for _, name := range s.names() {
 		require.Equal(t, "v3", versions[name], name)
@@ -107,7 +107,7 @@ func TestLongRollout_RollsBackImageThatFailsAtRuntime(t *testing.T) {
 		for _, name := range s.names() {
 			before[name] = len(s.bootedSlots(name))
 		}
-		s.startRollout(master, buildImage(t, bad.version, nil), "--soak", "1s")
+		s.startRollout(master, buildImage(t, bad.version, nil))
 		s.eventually(2*readyTimeout, "the machine that tries "+bad.version+" to be back", func() error {
 			back := false
 			for _, name := range s.names() {
@@ -145,7 +145,7 @@ func TestLongRollout_ImageBlockingIngressStopsAtFirstMachine(t *testing.T) {
 	s := startSite(t, 3, config, withImage(buildImage(t, "v1", nil)))
 	s.waitReady(readyTimeout)
 	master, workers := s.masters()[0], s.byRole()["worker"]
-	s.startRollout(master, buildImage(t, "closed", nil), "--soak", "1s")
+	s.startRollout(master, buildImage(t, "closed", nil))
 	var tried string
 	s.eventually(readyTimeout, "a worker to try the image", func() error {
 		for _, name := range workers {

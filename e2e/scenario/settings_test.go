@@ -28,6 +28,7 @@ func (s *testSite) editedConfig(master string, values map[string]any) string {
 		values["p2p.auto.ha.master_nodes"], values["p2p.auto.ha.enable"] = nil, nil
 	}
 	for key, value := range values {
+		delete(root, key) // its dotted form
 		block, path := root, strings.Split(key, ".")
 		for _, name := range path[:len(path)-1] {
 			if block[name] == nil {

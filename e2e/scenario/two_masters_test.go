@@ -149,7 +149,7 @@ func TestLongRollout_UpgradesTwoMastersWithoutLostWrites(t *testing.T) {
 			s := startFormed(t, twoMasters(hasWitness), withImage(buildImage(t, "v1", nil)))
 			next := buildImage(t, "v2", nil)
 			w := s.startWriter("n1", "n2")
-			s.startRollout("n1", next, "--soak", "1s")
+			s.startRollout("n1", next)
 			_, versions := s.waitRollout("n1", rollout.PhaseDone)
 			require.Equal(t, map[string]string{"n1": "v2", "n2": "v2"}, versions)
 			t.Logf("nothing was written for %.1f s at most", w.takeLongestGap().Seconds())

@@ -168,6 +168,7 @@ const baseConfig = `#cloud-config
 k3s.enabled: true
 k3s.args: [--disable=traefik, --disable-helm-controller, --kubelet-arg=eviction-pressure-transition-period=30s]
 upgrade.allow-insecure-registries: true
+upgrade.soak: 10s
 kubevip.eip: %s
 p2p.minimum_nodes: %d
 p2p.masters: %d

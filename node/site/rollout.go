@@ -23,7 +23,9 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 	p := rollout.Input{
 		State: s.RolloutState, Now: now, BlockedReason: s.restartBlocker(),
 		Configuration: s.Configuration.TargetRevision().ID(), ConfigurationCanary: string(s.Configuration.Canary),
-		ConfigurationNow: s.Configuration.Now, Window: s.Settings.Window, DrainTimeout: s.Settings.DrainTimeout,
+		PolicyPending: len(s.Settings.PendingPolicy) > 0, IsForming: s.State.CAHash() == "",
+		ReleaseIsBundle: s.Settings.ReleaseIsBundle, Follow: s.Settings.Follow,
+		Strategy: s.Settings.Strategy, Window: s.Settings.Window, DrainTimeout: s.Settings.DrainTimeout,
 		Release: s.Settings.Release, ReleaseSerial: s.Settings.ReleaseSerial, ReleaseFailure: s.Settings.ReleaseFailure,
 		Values: s.Settings.Values, ConfigurationPending: s.IsConfigurationPending(),
 		WithoutKubernetes: !s.State.Policy.Kubernetes,
@@ -53,7 +55,7 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 		if m.Alive && ready {
 			m.HealthyFor = time.Second
 			if lease := s.RolloutState.Leases[m.ID]; lease.Started && f.Rollout.SoakedFence == lease.Fence {
-				m.HealthyFor = max(m.HealthyFor, s.RolloutState.Target.Soak)
+				m.HealthyFor = max(m.HealthyFor, s.Settings.Strategy.Soak)
 			}
 		}
 		unexplained := m.Problem.IsZero() && m.UnhealthyReason.IsZero()
@@ -135,7 +137,7 @@ func isDisruptive(d rollout.Decision) bool {
 	return false
 }
 
-// machine builds the rollout planner's view of a member from its facts. The labels are self-reported too.
+// machine builds the rollout planner's view of a member from its facts.
 func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 	problem := f.Rollout.Problem
 	m := &rollout.Machine{
@@ -144,7 +146,7 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 		Staged: f.Rollout.Staged, Rejected: f.Rollout.Rejected, RollbackReason: f.Rollout.RollbackReason,
 		Configuration: rollout.ConfigurationStatus{
 			Current: f.Configuration.ID, OnTrial: f.Configuration.Pending, Rejected: f.Configuration.Rejected,
-			Local: f.Configuration.Local, Reboots: f.Configuration.RestartScope == "machine",
+			Local: f.Configuration.Local, RestartScope: f.Configuration.RestartScope, NeedsRepair: f.Configuration.NeedsRepair,
 		},
 		Applications: f.Application.Staged(), ApplicationProblem: f.Application.Problem,
 		Problem: problem, UnhealthyReason: condition.First(problem, f.Condition),
@@ -167,13 +169,6 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 	}
 	if m.Problem.IsZero() && f.Verdict == api.VerdictUndecided {
 		m.Problem = condition.ImageOnTrial.New("image", cmp.Or(f.ImageVersion, f.Image), "slot", f.Slot)
-	}
-	if target := s.RolloutState.Target; len(target.Only)+len(target.First) > 0 {
-		role := "worker"
-		if m.Master {
-			role = "master"
-		}
-		m.Labels = map[string]string{"name": m.Name, "role": role, "model": m.Model}
 	}
 	return m
 }

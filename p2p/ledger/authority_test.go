@@ -90,7 +90,7 @@ func TestSuccessors_RecoveryByAWorkerIsValidWithATrustedKey(t *testing.T) {
 	}
 	lost, successor, other := s.found().nodes[0], s.nodes[1], s.nodes[2]
 	user := func(id peer.ID, level roles.AccessLevel) decisions.Op {
-		return recordOp(t, roles.UserKey(nodeID(id)), roles.User{Name: "a", Level: level, TTLSteps: 9, AddedBy: nodeID(lost.id())})
+		return recordOp(t, roles.UserKey(nodeID(id)), roles.User{Name: "a", Level: level})
 	}
 	s.commit(user(admin.ID(), roles.LevelAdmin), user(operator.ID(), roles.LevelOperator),
 		user(removed.ID(), roles.LevelAdmin), user(demoted.ID(), roles.LevelAdmin))
@@ -124,7 +124,7 @@ func TestSuccessors_RecoveryByAWorkerIsValidWithATrustedKey(t *testing.T) {
 		_, err = successor.Propose(testContext(t), decisions.Txn{Ops: []decisions.Op{
 			recordOp(t, confirmationKey(recovery.Generation), roles.Confirmation{Signatures: [][]byte{signature}}),
 			recordOp(t, roles.UserKey(nodeID(outsider.ID())),
-				roles.User{Name: "b", Level: roles.LevelAdmin, TTLSteps: 9, AddedBy: nodeID(successor.id())}),
+				roles.User{Name: "b", Level: roles.LevelAdmin}),
 		}})
 		require.NoError(t, err)
 		for _, n := range []*testNode{lost, other} {

@@ -60,7 +60,7 @@ func TestEnrol_RefusesAPaddedID(t *testing.T) {
 
 func TestValidate_RefusesUserWithInvalidKey(t *testing.T) {
 	c := newSite(t, 1, 1).found().coordinator()
-	record, err := roles.EncodeRecord(roles.User{Name: "ada", Level: roles.LevelAdmin, TTLSteps: 1, AddedBy: nodeID(c.id())})
+	record, err := roles.EncodeRecord(roles.User{Name: "ada", Level: roles.LevelAdmin})
 	require.NoError(t, err)
 	add := func(id peer.ID) error {
 		_, err := c.Propose(testContext(t), decisions.Txn{}.Set(roles.UserKey(nodeID(id)), record))

@@ -21,7 +21,7 @@ type Application struct {
 	Platforms []string `json:"platforms,omitempty"`
 	// NoRollback means that no earlier application may be installed automatically once this one has been tried.
 	NoRollback bool `json:"no_rollback,omitempty"`
-	// Values is the ID of the site's values for it, or "" if there are none. It is not set in a [Target].
+	// Values is the ID of the site's values for it, or "" if there are none. It is not set in [State.Target].
 	Values string `json:"values,omitempty"`
 }
 
@@ -99,7 +99,7 @@ type DesiredApplication struct {
 	Application
 	Mode ApplicationMode
 	// Attempt identifies the trial or rollback in [PassApplication] and [FailApplication]. When it changes, the deadline
-	// and the soak time (Target.Soak) start again, even for the same application.
+	// and the soak time (Strategy.Soak) start again, even for the same application.
 	Attempt uint64
 }
 
@@ -145,7 +145,8 @@ func (s State) HasFailedApplication() bool {
 // isFailedWanted reports whether the site has not been given another pair than the one that failed.
 func (s State) isFailedWanted() bool {
 	failed := s.Application.Failed.Pair()
-	return failed == s.WantedApplication().Pair() || failed == Pair{s.Target.Application.Digest, s.Pair.Values}
+	isTarget := !s.Withdrawn && failed == Pair{s.Target.Application.Digest, s.Pair.Values}
+	return isTarget || failed == s.WantedApplication().Pair()
 }
 
 // current returns the application that is installed, or is being installed.
@@ -214,6 +215,7 @@ type (
 	FailApplication struct {
 		Desired DesiredApplication
 		Reason  condition.Condition
+		Undo    bool // Strategy.UndoOnFailure
 	}
 	// RecoverApplication records that the good application works again after a failed rollback.
 	RecoverApplication struct{ Desired DesiredApplication }
@@ -276,7 +278,7 @@ func (d FailApplication) apply(s *State) {
 			failed := condition.ApplicationRejected.New("version", a.Failed.Version)
 			Halt{Reason: append(failed.List(), reason.List()...)}.apply(s)
 			leavesBundle := a.Mode == ModeRollback && a.Failed.Digest != a.Good.Digest
-			s.Undo = s.Undo || (s.Target.UndoOnFailure && leavesBundle)
+			s.Undo = s.Undo || (d.Undo && leavesBundle)
 		}
 	}
 }

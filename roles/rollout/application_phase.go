@@ -43,7 +43,7 @@ func (s *Input) awaitsApplication(m *Machine) bool {
 
 // planTrial begins the trial of the wanted pair. It comes last, because it may need the new OS.
 func (p *planner) planTrial() {
-	_, paused := p.activeHold("")
+	_, paused := p.pause()
 	isStaged := p.State.Staged || !p.State.bringsApplication()
 	isRunning := isStaged && !paused && !p.isTrialHalted()
 	if isDue := p.IsPaired() && p.needsTrial(); isDue && isRunning && p.trialBlocker() == nil {
@@ -85,18 +85,8 @@ func (s *Input) trialBlocker() condition.List {
 	if isQuarantined && !isProven {
 		return condition.ApplicationLacksOS.New("version", target.Application.Version).List()
 	}
-	if s.State.WantedApplication().Pair() == s.State.DesiredApplication().Pair() {
-		return nil // a repair
-	}
-	if s.isFirstApplication() {
-		return nil
-	}
-	return s.targetWindowBlocker().List()
+	return s.trialDeferral().List()
 }
-
-// isFirstApplication reports whether the site has never had a working application. Installing one then interrupts
-// nothing, so it does not wait for the maintenance window.
-func (s *Input) isFirstApplication() bool { return s.State.Application.Good.IsZero() }
 
 // isOverdueWorker reports whether a worker has failed to return from a restart that it requested. It keeps its lease,
 // but delays a trial no more than any other offline node.
@@ -161,8 +151,7 @@ func (s *Input) applicationPhase() (Phase, condition.List) {
 	case a.Mode == ModeTrial, a.Mode == ModeRollback:
 		return PhaseApplication, append(a.Outcome(), s.ApplicationProgress.List()...)
 	case s.State.Undo:
-		undone := condition.BundleUndone.New("version", target.Version)
-		return PhaseDone, append(undone.List(), s.State.applicationUndoBlocker().List()...)
+		return PhaseDone, append(condition.RolloutUndone.New().List(), s.State.applicationUndoBlocker().List()...)
 	}
 	return PhaseDone, nil
 }

@@ -57,8 +57,8 @@ func (h *applicationModel) check(t *rapid.T, d Decision) {
 
 func (h *applicationModel) start(t *rapid.T) {
 	image := rapid.SampledFrom(slices.Concat(h.bundles, h.images[:2], []Image{{}})).Draw(t, "target")
-	target := Target{Image: image, MaxUnavailable: h.max, UndoOnFailure: rapid.Bool().Draw(t, "undo on failure")}
-	h.commit(Start{Target: target, Revision: fmt.Sprint(h.commits)})
+	h.Strategy = Strategy{MaxUnavailable: h.max, UndoOnFailure: rapid.Bool().Draw(t, "undo on failure")}
+	h.commit(Start{Target: image, Revision: fmt.Sprint(h.commits)})
 }
 
 func (h *applicationModel) replayVerdicts(t *rapid.T) {
@@ -68,7 +68,7 @@ func (h *applicationModel) replayVerdicts(t *rapid.T) {
 			require.Equal(t, h.State, Apply(h.State, verdict), "a stale verdict has an effect")
 		}
 	}
-	h.verdicts = append(h.verdicts, PassApplication{Desired: desired}, FailApplication{desired, reported("late")})
+	h.verdicts = append(h.verdicts, PassApplication{Desired: desired}, FailApplication{Desired: desired, Reason: reported("late")})
 }
 
 func attemptOf(verdict Decision) uint64 {
@@ -107,7 +107,7 @@ func TestNext_KeepsApplicationGuaranteesUnderRandomFaults(t *testing.T) {
 		}
 		advance(60)
 		last := Image{}.withApplication("last")
-		h.commit(Resume{}, Start{Target: Target{Image: last}, Revision: "last"})
+		h.commit(Resume{}, Start{Target: last, Revision: "last"})
 		advance(60)
 		require.Equal(t, last.Application, h.State.Application.Good)
 		require.Equal(t, PhaseDone, Status(h.Input).Phase)
@@ -123,7 +123,7 @@ func (s *simulation) rollOut(start Start) {
 }
 
 func userStart(image Image) Start {
-	return Start{Target: NewTarget(image), Origin: "command line", Revision: image.Digest}
+	return Start{Target: image, Origin: "command line", Revision: image.Digest}
 }
 
 var (
@@ -141,7 +141,7 @@ func TestCheck_LetsOnlyTheCoordinatorAssessAnApplication(t *testing.T) {
 		byMaster bool
 	}{
 		{PassApplication{Desired: before.DesiredApplication()}, false},
-		{FailApplication{before.DesiredApplication(), reported("crashed")}, false},
+		{FailApplication{Desired: before.DesiredApplication(), Reason: reported("crashed")}, false},
 		{BeginTrial{Application{Digest: "sha256:other"}}, false},
 		{Undo{}, true},
 		{userStart(Image{}.withApplication("v10")), true},
@@ -161,7 +161,7 @@ func TestFollowedTag_RollsOutNewApplicationWithoutRestart(t *testing.T) {
 		claims := []map[string]string{{"channel": "stable", "seq": fmt.Sprint(i + 1)}}
 		s.commit(ObserveTag{s.EvaluateTag("site", tag, PublishedTag{Image: bundle, Claims: claims})})
 		require.True(t, s.IsTagDue())
-		s.rollOut(s.State.StartFromOrigin(tag, bundle, s.Now))
+		s.rollOut(s.start(tag, bundle.Digest, bundle))
 		require.Equal(t, bundle.Application, s.State.Application.Good)
 		require.False(t, s.IsTagDue())
 	}
@@ -179,23 +179,23 @@ func TestInitialBundle_StartsOnceAndCooperatesWithFollowedTag(t *testing.T) {
 		s := newSimulation(1, 1, oldOS)
 		observe(s)
 		if tagFirst {
-			s.rollOut(s.State.StartFromOrigin(tag, newOS, s.Now))
+			s.rollOut(s.start(tag, newOS.Digest, newOS))
 		}
 		require.True(t, s.IsInitialBundleDue())
-		start := s.State.StartInitialBundle(bundle, s.Now)
+		start := s.StartInitialBundle(bundle)
 		s.commit(start)
 		require.False(t, s.IsTagDue())
 		s.rollOut(start)
 		require.False(t, s.IsInitialBundleDue())
 		require.Equal(t, !tagFirst, s.IsTagDue())
-		s.rollOut(s.State.StartFromOrigin(tag, newOS, s.Now))
+		s.rollOut(s.start(tag, newOS.Digest, newOS))
 		require.Equal(t, bundle.Application, s.State.DesiredApplication().Application)
 		require.Equal(t, newOS.Digest, s.node("m1").Running.Digest)
 		require.False(t, s.State.WasChosenByUser())
 	}
 	s := newSimulation(1, 0, oldOS)
-	s.rollOut(userStart(newOS))
-	require.False(t, s.IsInitialBundleDue(), "a user has set a target")
+	s.ReleaseSerial = 2
+	require.False(t, s.IsInitialBundleDue(), "a user has set a release, and removed it")
 }
 
 func TestUndoBlocker_RefusesWithoutEarlierApplication(t *testing.T) {
@@ -236,7 +236,7 @@ func TestTrial_DoesNotWaitForeverForRebootingWorker(t *testing.T) {
 	bundle := Image{}.withApplication("v9")
 	for id, begins := range map[string]bool{"w1": true, "m2": false} {
 		s := testSite(withLease(id, Lease{Fence: 3, Subject: Reboot(""), Started: true}), withMachine(id, dead))
-		s.State.Target = NewTarget(bundle)
+		s.State.Target = bundle
 		for _, m := range s.Machines {
 			m.Applications = []string{bundle.Application.Digest}
 		}

@@ -10,14 +10,14 @@ import (
 func TestCheck_AuthorizesChangesByRole(t *testing.T) {
 	coordinator, master, worker := Author{"c", true, true}, Author{"m", true, false}, Author{"w", false, false}
 	v2 := Image{Digest: "d2", Version: "v2"}
-	before := Apply(State{}, Start{Target: Target{Image: v2}, Revision: "1"}, MarkStaged{}, GrantUpgrade("w", v2), GrantUpgrade("m", v2),
+	before := Apply(State{}, Start{Target: v2, Revision: "1"}, MarkStaged{}, GrantUpgrade("w", v2), GrantUpgrade("m", v2),
 		Hold{"w", HoldInfo{Reason: byUser("a person said so")}})
 	for _, c := range []struct {
 		what    string
 		change  Decision
 		allowed []Author
 	}{
-		{"another target", Start{Target: Target{Image: Image{Digest: "d3"}}, Revision: "2"}, []Author{coordinator, master}},
+		{"another target", Start{Target: Image{Digest: "d3"}, Revision: "2"}, []Author{coordinator, master}},
 		{"a pause", Hold{"", HoldInfo{Reason: byUser("stop")}}, []Author{coordinator, master}},
 		{"that the worker stays as it is", Hold{"w", HoldInfo{Reason: byUser("by hand")}}, []Author{coordinator, master, worker}},
 		{"that the other worker does", Hold{"x", HoldInfo{Reason: byUser("by hand")}}, []Author{coordinator, master}},

@@ -16,8 +16,10 @@ type ConfigurationStatus struct {
 	OnTrial string
 	// Rejected is the last configuration that the node refused or rolled back from.
 	Rejected string
-	// Reboots means that the configuration for which the node requests a restart needs a reboot.
-	Reboots bool
+	// RestartScope is what the node must restart for the configuration that it requests: "agent", "k3s" or "machine".
+	RestartScope string
+	// NeedsRepair means that the node has not been ready for minutes.
+	NeedsRepair bool
 	// Local means that the node uses its own configuration instead of the site's.
 	Local bool
 }
@@ -61,4 +63,11 @@ func (s *Input) yieldsToWorkers(m *Machine) bool {
 	return slices.ContainsFunc(s.Machines, func(o *Machine) bool {
 		return !o.Master && s.hasYetToTry(o) && !s.requestsSiteConfiguration(o)
 	})
+}
+
+// isConfigurationHalted reports whether a node has rejected the site's configuration, and no other will try it.
+func (s *Input) isConfigurationHalted() bool {
+	isRejected := slices.ContainsFunc(s.Machines, func(m *Machine) bool { return m.Configuration.Rejected == s.Configuration })
+	hasFailed := s.State.Failure(Configuration(s.Configuration)).Node != ""
+	return hasFailed || (isRejected && !slices.ContainsFunc(s.Machines, s.hasYetToTry))
 }

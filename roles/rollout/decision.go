@@ -3,6 +3,7 @@ package rollout
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -29,17 +30,18 @@ func Apply(s State, decisions ...Decision) State {
 const (
 	// OriginSiteResource is the Site resource in Kubernetes.
 	OriginSiteResource = "Site resource"
-	// OriginCloudConfig is upgrade.release, or the bundle of a new site's installation media.
+	// OriginCloudConfig is upgrade.release.
 	OriginCloudConfig = "cloud-config"
+	// OriginMedia is the bundle of a new site's installation media.
+	OriginMedia = "installation media"
 )
 
 // Decisions of a user, or of automation acting for one.
 type (
 	// Start sets a new target, even during a rollout. A target without an image cancels the rollout and leaves all
-	// machines as they are. Each Revision of an Origin takes effect only once, so an unchanged tag does not reapply an
-	// image that a user has rolled back.
+	// machines as they are. Revision becomes the entry of Origin in [State.OriginRevisions].
 	Start struct {
-		Target           Target
+		Target           Image
 		Origin, Revision string
 		At               time.Time // wall-clock time, for display only
 	}
@@ -51,10 +53,12 @@ type (
 		ID string
 		HoldInfo
 	}
-	// Resume removes a hold. With ID "" it also clears a halt and cancels a rollback.
+	// Resume removes a hold. With ID "" it also clears a halt and cancels an automatic rollback.
 	Resume struct{ ID string }
-	// Undo rolls back the upgraded machines and the application. The coordinator also issues it if Target.UndoOnFailure is set.
+	// Undo rolls back the upgraded machines and the application. The planner issues it if Strategy.UndoOnFailure is set.
 	Undo struct{}
+	// Withdraw is a user's Undo. The configuration must name [Input.RemainingRelease] from the same transaction on.
+	Withdraw struct{}
 	// Unquarantine lets an image be tried again, on all hardware.
 	Unquarantine struct{ Digest string }
 )
@@ -101,13 +105,12 @@ type BeginRestart struct {
 }
 
 func (d Start) apply(s *State) {
-	if last, known := s.OriginRevisions[d.Origin]; known && last == d.Revision {
-		return
-	}
 	setKey(&s.OriginRevisions, d.Origin, d.Revision)
-	isFromUser := d.Origin != s.Followed.Tag && d.Origin != OriginCloudConfig
-	if f := s.Followed; isFromUser && f.Reason.IsZero() && f.Image.Digest != "" {
-		setKey(&s.OriginRevisions, f.Tag, f.Image.Digest) // a user's target overrides the followed tag
+	s.Urgent = s.Urgent && d.Origin == OriginCloudConfig // no preview has named any other target
+	s.Withdrawn = false
+	if d.Origin != OriginMedia { // a source that the site follows again later starts afresh
+		kept := []string{d.Origin, OriginCloudConfig, OriginMedia}
+		maps.DeleteFunc(s.OriginRevisions, func(origin, _ string) bool { return !slices.Contains(kept, origin) })
 	}
 	s.ChangesOS = s.ChangesOS && s.Target.Digest == d.Target.Digest
 	if s.Target.Digest != d.Target.Digest { // the new target may be what repairs an add-on
@@ -121,17 +124,21 @@ func (d Start) apply(s *State) {
 	// Only a new target evicts entries from these lists: a worker's report must not displace that of another node.
 	s.Quarantine = s.Quarantine[max(0, len(s.Quarantine)-maxQuarantine/3):]
 	s.Failures = slices.DeleteFunc(s.Failures, func(f Failure) bool { return f.Kind == KindReboot })
-	s.History = append(s.History, newHistoryEntry(d.Target.Image, d.Origin, d.At))
+	s.History = append(s.History, newHistoryEntry(d.Target, d.Origin, d.At))
 	s.History = s.History[max(0, len(s.History)-maxHistory):]
 }
 
 func (d ObserveOrigin) apply(s *State) { setKey(&s.OriginRevisions, d.Origin, d.Revision) }
-func (d Hold) apply(s *State)          { setKey(&s.Holds, d.ID, d.HoldInfo) }
+
+func (d Hold) apply(s *State) {
+	setKey(&s.Holds, d.ID, d.HoldInfo)
+	s.Urgent = s.Urgent && d.ID != ""
+}
 
 func (d Resume) apply(s *State) {
 	delete(s.Holds, d.ID)
 	if d.ID == "" {
-		s.HaltReason, s.HaltedBy, s.Undo = nil, "", false
+		s.HaltReason, s.HaltedBy, s.Undo = nil, "", s.Withdrawn
 	}
 }
 
@@ -142,6 +149,14 @@ func (d Unquarantine) apply(s *State) {
 func (Undo) apply(s *State) {
 	s.Undo, s.Addons = true, AddonCheck{}
 	s.Application.undo(s.Target.Digest)
+}
+
+func (Withdraw) apply(s *State) {
+	Undo{}.apply(s)
+	s.Withdrawn = true
+	if s.Application.Failed.IsZero() || !s.isFailedWanted() { // otherwise it would be tried again
+		s.HaltReason, s.HaltedBy = nil, ""
+	}
 }
 
 func (d MarkStaged) apply(s *State) { s.Staged, s.ChangesOS = true, s.ChangesOS || d.ChangesOS }
@@ -233,6 +248,8 @@ func (d Resume) Describe(name func(string) string) string {
 func (Undo) Describe(func(string) string) string {
 	return "rolling back to what the site ran before"
 }
+
+func (Withdraw) Describe(name func(string) string) string { return Undo{}.Describe(name) }
 
 func (MarkStaged) Describe(func(string) string) string {
 	return "the image is staged; reboots may begin"

@@ -19,8 +19,6 @@ func (s *Input) desiredImage(m *Machine) (image Image, skipReason condition.List
 		image, supported = s.matchingImage(s.masters().firstServing(m, isOlder), m)
 	case !target.HasOS():
 		return m.Running, nil
-	case !target.Only.matches(m):
-		return m.Running, condition.NodeNotSelected.New().List()
 	case s.State.Undo && (!s.State.undoesOS() || !target.Matches(m.Running.Digest)):
 		return m.Running, nil
 	case s.State.Undo && m.Previous.Digest == "":
@@ -29,12 +27,8 @@ func (s *Input) desiredImage(m *Machine) (image Image, skipReason condition.List
 		image = m.Previous
 	case target.Matches(m.Running.Digest):
 		return m.Running, nil
-	case m.NeedsIntermediate && target.Intermediate.Digest == "":
-		return m.Running, condition.IntermediateImageMissing.New("current", m.Running.Version, "image", target.Version).List()
-	case m.NeedsIntermediate:
-		image, supported = target.Intermediate.ForPlatform(m.Platform)
-	case s.masters().intermediateFor(m, target.Image) != nil:
-		image, supported = s.matchingImage(s.masters().intermediateFor(m, target.Image), m)
+	case s.masters().intermediateFor(m, *target) != nil:
+		image, supported = s.matchingImage(s.masters().intermediateFor(m, *target), m)
 	}
 	if !supported {
 		return m.Running, condition.TargetLacksArchitecture.New("image", image.Version, "platform", m.Platform).List()

@@ -7,7 +7,7 @@
 //
 // # Upgrades
 //
-// A user, a followed tag or a Kubernetes resource sets the [Target]. No commands are sent to machines: each agent
+// The site's configuration names [State.Target], or delegates that. No commands are sent to machines: each agent
 // derives its own [Step] from its replica, as [Status] does.
 //
 //	staging ───► waiting ───► draining ───► restarting ───► soaking ───► done
@@ -15,7 +15,7 @@
 //	              └──── [ReleaseLease] ───┘
 //
 // The image is first staged on every online machine ([MarkStaged]). One canary tries it. Then the masters restart one
-// at a time, followed by the workers, as many at once as the target allows. From [GrantLease] to [ReleaseLease] a
+// at a time, followed by the workers, as many at once as the [Strategy] allows. From [GrantLease] to [ReleaseLease] a
 // machine holds a lease and is considered unavailable.
 //
 // # Applications
@@ -39,7 +39,7 @@
 // # Guarantees
 //
 //   - Two masters never restart at once, and no master restarts while another is unhealthy.
-//   - No more workers are unavailable than the target allows. Held workers are neither waited for nor counted.
+//   - No more workers are unavailable than the [Strategy] allows. Held workers are neither waited for nor counted.
 //   - A lease is released when its holder is healthy again or is no longer a member. A started lease times out only if
 //     K3s or a new configuration does not recover, or if a worker's requested restart keeps a master from loading its
 //     certificates.
@@ -48,5 +48,6 @@
 //   - K3s on a master advances one minor version at a time, and is never newer on a worker than on any master.
 //   - An application is tried only after its OS, and a rollback returns only to one that has passed its trial, never
 //     across one that forbids it.
+//   - An [Interruption] begins outside the maintenance window only if it is urgent, is a repair, or has nothing to interrupt.
 //   - Every online machine reaches the target or reports why not.
 package rollout

@@ -1,7 +1,6 @@
 package rollout
 
 import (
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strconv"
@@ -9,35 +8,6 @@ import (
 	"time"
 	_ "time/tzdata" // a machine's image may have none, and every machine has to read the record
 )
-
-// targetFields is Target without its methods, which avoids recursion in encoding/json.
-type targetFields Target
-
-// targetJSON encodes durations in Go's human-readable format ("5m0s").
-type targetJSON struct {
-	targetFields
-	Soak string `json:"soak"`
-}
-
-// MarshalJSON encodes the target as the ledger holds it.
-func (t Target) MarshalJSON() ([]byte, error) {
-	return json.Marshal(targetJSON{targetFields: targetFields(t), Soak: t.Soak.String()})
-}
-
-// UnmarshalJSON is the inverse of MarshalJSON.
-func (t *Target) UnmarshalJSON(data []byte) error {
-	var wire targetJSON
-	if err := json.Unmarshal(data, &wire); err != nil {
-		return err
-	}
-	soak, err := time.ParseDuration(wire.Soak)
-	if err != nil || soak < 0 {
-		return fmt.Errorf("soak %q is not a duration such as 5m", wire.Soak)
-	}
-	*t = Target(wire.targetFields)
-	t.Soak = soak
-	return nil
-}
 
 // String returns a form like "3" or "10%".
 func (s IntOrPercent) String() string {

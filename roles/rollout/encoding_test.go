@@ -11,17 +11,13 @@ import (
 func TestRolloutState_JSONRoundTrips(t *testing.T) {
 	image := Image{Digest: "sha256:22", Version: "v2", K3sMinor: 34, Source: "oci:registry.example/box@sha256:22"}
 	state := Apply(State{}, Start{
-		Target: Target{
-			Image: image, MaxUnavailable: IntOrPercent{Percent: 10}, Soak: 5 * time.Minute, Only: Selector{"model": "nuc"},
-		},
+		Target: image,
 		Origin: "command line", Revision: "1", At: time.Date(2026, 12, 21, 8, 0, 0, 0, time.UTC),
 	}, GrantUpgrade("a", image), BeginRestart{"a", 1}, Hold{"b", HoldInfo{Reason: byUser("spare")}},
 		Quarantine{QuarantineEntry{"sha256:33", "pi", reported("bad"), "c"}},
 		ObserveTag{TagState{Tag: stable, Image: image, Sequence: 3, StartAt: time.Date(2026, 12, 24, 2, 0, 0, 0, time.UTC)}})
 	text, err := json.Marshal(state)
 	require.NoError(t, err)
-	require.Contains(t, string(text), `"soak":"5m0s"`)
-	require.Contains(t, string(text), `"max_unavailable":"10%"`)
 	var read State
 	require.NoError(t, json.Unmarshal(text, &read))
 	require.Equal(t, state, read)
@@ -49,7 +45,7 @@ func FuzzWindow(f *testing.F) {
 		}
 		require.NoError(t, again.UnmarshalText([]byte(w.String())))
 		require.Equal(t, w.String(), again.String())
-		w.nextOpening(time.Date(2026, 3, 29, 2, 30, 0, 0, time.UTC)) // must terminate
+		w.next(time.Date(2026, 3, 29, 2, 30, 0, 0, time.UTC)) // must terminate
 	})
 }
 
@@ -65,6 +61,6 @@ func FuzzState(f *testing.F) {
 		Next(site)
 		Status(site)
 		site.IsTagDue()
-		site.EvaluateTag("5a17e", s.Followed.Tag, PublishedTag{Image: s.Target.Image, Claims: []map[string]string{s.OriginRevisions}})
+		site.EvaluateTag("5a17e", s.Followed.Tag, PublishedTag{Image: s.Target, Claims: []map[string]string{s.OriginRevisions}})
 	})
 }

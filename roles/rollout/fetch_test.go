@@ -12,7 +12,7 @@ func TestFetchers_FollowUpgradeOrder(t *testing.T) {
 	require.Empty(t, Fetchers(s.Input))
 	require.Empty(t, PendingDigests(s.Input))
 
-	s.commit(Start{Target: Target{Image: v2}})
+	s.commit(Start{Target: v2})
 	require.Equal(t, []string{"w1", "w2", "w3", "m2", "m1"}, Fetchers(s.Input), "the canary is a worker")
 	s.node("w1").Problem = reported("the registry is unreachable")
 	s.node("w2").Staged = "v2"
@@ -36,7 +36,7 @@ func TestStaging_ProceedsWhileKubernetesIsDown(t *testing.T) {
 	for _, m := range s.Machines {
 		m.HealthyFor, m.Serving, m.UnhealthyReason = 0, false, reported("K3s crashed 9 times")
 	}
-	s.commit(Start{Target: Target{Image: Image{Digest: "v2", Version: "v2"}}})
+	s.commit(Start{Target: Image{Digest: "v2", Version: "v2"}})
 	require.ElementsMatch(t, []string{"m1", "m2", "m3", "w1", "w2"}, Fetchers(s.Input))
 	require.Empty(t, Next(s.Input))
 

@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -39,7 +38,7 @@ type TagState struct {
 
 // hold records that the publisher has put an image on hold. A hold on the current target takes precedence over one on
 // the tag's new image, whose rollout does not start anyway.
-func (f *TagState) hold(digest string, reason condition.Condition, target Target) {
+func (f *TagState) hold(digest string, reason condition.Condition, target Image) {
 	if f.HeldDigest == "" || f.HeldDigest == digest || f.HeldDigest != target.Digest {
 		f.HeldDigest, f.HoldReason = digest, reason
 	}
@@ -218,25 +217,19 @@ func leadingNumber(text string) (digits, rest string) {
 	return strings.TrimLeft(text[:len(text)-len(rest)], "0"), rest
 }
 
-// IsTagDue reports whether the site should start rolling out its tag's image now. Each image starts once, and not at
-// all if a user has set another target since the tag moved.
+// IsTagDue reports whether the site should start rolling out its tag's image now. Each image starts once.
 func (s Input) IsTagDue() bool {
 	f := s.State.Followed
-	isNew := !slices.Contains([]string{"", s.State.OriginRevisions[f.Tag], s.State.Target.Digest}, f.Image.Digest)
-	if s.isStartingBundle() {
-		return false // an OS image would replace it before its application is installed
-	}
-	return isNew && f.Reason.IsZero() && !s.Now.Before(f.StartAt)
+	isNew := f.Image.Digest != s.State.OriginRevisions[f.Tag] && f.Image.Digest != s.State.Target.Digest
+	// An OS image would replace the media's bundle before its application is installed.
+	isDue := s.IsReleaseDue() || (isNew && !s.isStartingBundle())
+	mayStart := f.Image.Digest != "" && f.Reason.IsZero() && !s.Now.Before(f.StartAt)
+	return isDue && mayStart
 }
 
-// StartFromOrigin returns the Start for a tag's image. It keeps the previous target's strategy.
-func (s State) StartFromOrigin(tag string, image Image, at time.Time) Start {
-	target := s.Target
-	if target.Digest == "" && len(s.History) == 0 { // there has never been a target
-		target = NewTarget(image)
-	}
-	target.Image, target.Intermediate, target.Only, target.Now = image, Image{}, nil, false
-	return Start{Target: target, Origin: tag, Revision: image.Digest, At: at}
+// StartFollowed returns the decisions that start a revision of the tag or resource that the site follows.
+func (s Input) StartFollowed(origin, revision string, image Image) []Decision {
+	return []Decision{s.start(origin, revision, image), s.KeepTarget()}
 }
 
 // isHeldByPublisher reports whether the target came from the followed tag and its publisher has since put it on hold.

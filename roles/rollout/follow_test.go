@@ -35,15 +35,9 @@ func TestFollowedTag_StartsAtScheduledTime(t *testing.T) {
 	s.Now = startAt
 	require.True(t, s.IsTagDue())
 
-	// The new target inherits the previous strategy, but not its Only selector.
-	s.State.Target = Target{Image: Image{Digest: "sha256:7"}, Soak: time.Hour, Only: Selector{"name": "m1"}}
-	s.commit(s.State.StartFromOrigin(stable, v8.Image, s.Now))
-	require.Equal(t, Target{Image: v8.Image, Soak: time.Hour}, s.State.Target)
+	s.commit(s.start(stable, v8.Image.Digest, v8.Image))
+	require.Equal(t, v8.Image, s.State.Target)
 	require.False(t, s.IsTagDue())
-
-	// A rollout that a user cancelled does not restart.
-	s.commit(Start{Origin: "command line", Revision: "1"})
-	require.Empty(t, s.State.Target.Digest)
 	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, v8)})
 	require.False(t, s.IsTagDue())
 }
@@ -148,7 +142,7 @@ func TestEvaluateTag_RecordsNoPlatformsOfUnverifiedImage(t *testing.T) {
 func TestFollowedTag_UnreadableSignatureStopsRollout(t *testing.T) {
 	s := newSimulation(1, 1, Image{Digest: "sha256:7", Version: "v7"})
 	v8 := signed("sha256:8", "v8")
-	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, v8)}, s.State.StartFromOrigin(stable, v8.Image, s.Now))
+	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, v8)}, s.start(stable, v8.Image.Digest, v8.Image))
 	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, PublishedTag{Image: v8.Image, Unreadable: "bundle v0.9"})})
 	for range 24 * 60 {
 		s.tick()
@@ -169,7 +163,7 @@ func TestFollowedTag_HoldStopsSiteWaitingForWindow(t *testing.T) {
 	s.Window = Window{Start: 20 * time.Hour, Length: 4 * time.Hour, Zone: time.UTC}
 	s.State.History = []HistoryEntry{{Origin: "command line"}}
 	v8 := signed("sha256:8", "v8")
-	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, v8)}, s.State.StartFromOrigin(stable, v8.Image, s.Now))
+	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, v8)}, s.start(stable, v8.Image.Digest, v8.Image))
 	for range 60 {
 		s.tick()
 	}
@@ -201,24 +195,17 @@ func TestFollowedTag_HoldStopsSiteWaitingForWindow(t *testing.T) {
 	require.Equal(t, "v8", s.node("w1").Running.Version)
 }
 
-func TestFollowedTag_YieldsToUserUntilTagMoves(t *testing.T) {
+func TestFollowedTag_StartsAgainAfterRelease(t *testing.T) {
 	s := newSimulation(1, 1, Image{Digest: "sha256:7", Version: "v7"})
 	v8 := signed("sha256:8", "v8")
 	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, v8)})
-	require.True(t, s.IsTagDue())
-	s.commit(Start{Target: Target{Image: Image{Digest: "sha256:10"}}, Origin: "command line", Revision: "1"})
-	require.False(t, s.IsTagDue())
-	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, signed("sha256:9", "v9", "seq", "2"))})
-	require.True(t, s.IsTagDue())
-
-	// A manual intermediate upgrade that the publisher requires does not override the tag.
-	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, signed("sha256:11", "v11", "seq", "3", "from", "v8"))})
-	s.commit(Start{Target: Target{Image: v8.Image}, Origin: "command line", Revision: "2"})
-	for _, b := range s.nodes {
-		b.Running = v8.Image
+	for range 2 {
+		require.True(t, s.IsTagDue())
+		s.commit(s.StartFollowed(stable, v8.Image.Digest, v8.Image)...)
+		require.False(t, s.IsTagDue())
+		require.False(t, s.IsReleaseDue())
+		s.ReleaseSerial += 2
 	}
-	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, signed("sha256:11", "v11", "seq", "3", "from", "v8"))})
-	require.True(t, s.IsTagDue())
 }
 
 func TestCompareVersions_UsesNaturalOrder(t *testing.T) {
@@ -262,7 +249,7 @@ func TestReleasePolicy_LimitsExposureToFaultyImage(t *testing.T) {
 				}
 			}
 		}
-		s.commit(s.State.StartFromOrigin(stable, bad, s.Now))
+		s.commit(s.start(stable, bad.Digest, bad))
 		for range 24 * 60 {
 			if s.tick(); s.State.IsHalted() {
 				return o, s.Now

@@ -75,7 +75,6 @@ type script struct {
 	*simulation
 	images map[string]Image
 	out    bytes.Buffer
-	starts int
 }
 
 func (s *script) run(words []string) error {
@@ -121,7 +120,6 @@ func (s *script) run(words []string) error {
 		if minor := number("k3s"); minor > 0 {
 			node.Running = Image{K3sMinor: minor}
 		}
-		_, node.NeedsIntermediate = options["old"]
 		node.silent = options["configuration"] == "ignored"
 		node.full = options["disk"] == "full"
 		node.stuck = options["pods"] == "stay"
@@ -146,7 +144,7 @@ func (s *script) run(words []string) error {
 	case "resume":
 		s.commit(Resume{one})
 	case "undo":
-		s.commit(Undo{})
+		s.commit(Withdraw{})
 	case "off":
 		for _, name := range names {
 			node := s.node(name)
@@ -180,16 +178,16 @@ func (s *script) run(words []string) error {
 }
 
 func (s *script) start(image Image, options map[string]string) error {
-	target := Target{Image: image, Intermediate: s.images[options["via"]], UndoOnFailure: options["on-failure"] == "undo"}
+	s.Strategy = Strategy{UndoOnFailure: options["on-failure"] == "undo"}
 	share, percent := strings.CutSuffix(options["max"], "%")
 	if n, _ := strconv.Atoi(share); percent {
-		target.MaxUnavailable.Percent = n
+		s.Strategy.MaxUnavailable.Percent = n
 	} else {
-		target.MaxUnavailable.Count = n
+		s.Strategy.MaxUnavailable.Count = n
 	}
 	s.Window = Window{}
 	for key, value := range map[string]*time.Duration{
-		"soak": &target.Soak, "from": &s.Window.Start, "for": &s.Window.Length,
+		"soak": &s.Strategy.Soak, "from": &s.Window.Start, "for": &s.Window.Length,
 	} {
 		if text, has := options[key]; has {
 			d, err := time.ParseDuration(text)
@@ -202,16 +200,7 @@ func (s *script) start(image Image, options map[string]string) error {
 	if options["on"] == "Sunday" {
 		s.Window.Days = []time.Weekday{time.Sunday}
 	}
-	s.starts++
-	origin, revision := "command line", strconv.Itoa(s.starts)
-	if tag, has := options["tag"]; has {
-		origin, revision = "tag "+tag, image.Digest
-	}
-	if s.State.OriginRevisions[origin] == revision {
-		s.log("nothing new from " + origin)
-		return nil
-	}
-	s.commit(Start{Target: target, Origin: origin, Revision: revision})
+	s.commit(s.StartRelease(image))
 	return nil
 }
 

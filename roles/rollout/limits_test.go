@@ -57,11 +57,11 @@ func TestState_FitsOneRecordWhateverWorkersReport(t *testing.T) {
 		}
 		p.decide(PassApplication{p.State.DesiredApplication(), slices.Repeat([]Application{application}, 2*maxRetained)})
 		p.decide(BeginTrial{application})
-		p.decide(Start{Origin: "command line", Revision: fmt.Sprint(n), At: time.Now(), Target: NewTarget(Image{
+		p.decide(Start{Origin: "command line", Revision: fmt.Sprint(n), At: time.Now(), Target: Image{
 			Application: application, OSVersion: "v1.2.3",
 			Digest: digest, Version: "v1.2.3", K3sMinor: 34, Source: "oci:registry.example.com/edge/os@" + digest,
 			Platforms: map[string]string{"linux/amd64": digest, "linux/arm64": digest},
-		})})
+		}})
 	}
 	for n := range maxLeases + 5 { // and five masters
 		// A rollback takes the lease's image from the node's facts.
@@ -80,7 +80,7 @@ func TestState_FitsOneRecordWhateverWorkersReport(t *testing.T) {
 		p.decide(RecordFailure{Failure{Configuration(longest(n, MaxDigestLength)), m.ID}})
 	}
 	for range 2 { // the trial, and then the rollback
-		p.decide(FailApplication{p.State.DesiredApplication(), reported(longest(0, 2*MaxReasonLength))})
+		p.decide(FailApplication{Desired: p.State.DesiredApplication(), Reason: reported(longest(0, 2*MaxReasonLength))})
 	}
 	text, err := json.Marshal(p.State)
 	require.NoError(t, err)

@@ -69,14 +69,10 @@ func (s Input) ValuesStatus() (ReleaseState, condition.List) {
 	case !s.needsTrial():
 		return ReleaseHalted, condition.ValuesRejected.New("version", a.Version()).List()
 	}
-	if _, paused := s.activeHold(""); paused {
-		return ReleaseDeferred, condition.WaitingForResume.New().List()
+	if wait := s.trialDeferral(); !wait.IsZero() {
+		return ReleaseDeferred, wait.List()
 	}
-	blocker := s.trialBlocker()
-	if blocker.Has(condition.WaitingForWindow) {
-		return ReleaseDeferred, blocker
-	}
-	return ReleaseProgressing, blocker
+	return ReleaseProgressing, s.trialBlocker()
 }
 
 // IsHaltedByApplication reports whether the rollout has halted because a pair has failed.
@@ -95,7 +91,7 @@ type (
 
 func (d SetValues) apply(s *State) {
 	if s.IsHaltedByApplication() {
-		s.HaltReason, s.HaltedBy, s.Undo = nil, "", false
+		s.HaltReason, s.HaltedBy, s.Undo = nil, "", s.Withdrawn
 	}
 	a := &s.Application
 	s.Pair = Pair{Digest: a.current().Digest, Values: d.Values}

@@ -17,7 +17,8 @@ import (
 func TestMaxUnavailable_SpeedsUpRolloutOf250Machines(t *testing.T) {
 	hours := func(pace IntOrPercent) float64 {
 		s := newSimulation(3, 247, Image{Digest: "v1", Version: "v1", K3sMinor: 33})
-		s.commit(Start{Target: Target{Image: Image{Digest: "v2", Version: "v2", K3sMinor: 33}, MaxUnavailable: pace}})
+		s.Strategy.MaxUnavailable = pace
+		s.commit(Start{Target: Image{Digest: "v2", Version: "v2", K3sMinor: 33}})
 		for slices.ContainsFunc(s.Machines, func(m *Machine) bool { return m.Running.Digest != "v2" || m.HealthyFor == 0 }) {
 			s.tick()
 			require.Less(t, s.lapsed, 48*time.Hour)
@@ -34,7 +35,8 @@ func TestMaxUnavailable_SpeedsUpRolloutOf250Machines(t *testing.T) {
 func TestNext_WaitsForEarlierUpgradeUntilProvenOnItsPlatform(t *testing.T) {
 	s := testSite(withMachine("w1", on("v2")), withMachine("w2", dead))
 	s.machine("w1").Platform, s.machine("w1").Staged, s.machine("w2").Platform = "amd64", "v3", "arm64"
-	s.State.Target, s.State.Staged = Target{Image: Image{Digest: "v3"}, MaxUnavailable: IntOrPercent{Count: 2}}, true
+	s.State.Target, s.State.Staged = Image{Digest: "v3"}, true
+	s.Strategy.MaxUnavailable.Count = 2
 	s.State = Apply(s.State, GrantUpgrade("w2", Image{Digest: "v2"}), BeginRestart{"w2", 1})
 	require.Empty(t, Next(s))
 
@@ -48,7 +50,7 @@ func TestNext_KeepsWorkersBehindMasterThatCanRollBack(t *testing.T) {
 	s := newSimulation(1, 1, v1)
 	master := s.node("m1")
 	master.unhealthy = true
-	s.commit(Start{Target: Target{Image: v2}})
+	s.commit(Start{Target: v2})
 	for !master.trial {
 		s.tick()
 		require.Less(t, s.lapsed, time.Hour)
@@ -88,7 +90,8 @@ func TestWindow_OpensAtLocalTime(t *testing.T) {
 		{"on the day on which it goes back", sundays, "2026-10-25 03:59", "2026-10-25 03:00", true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			opens, open := c.window.nextOpening(at(c.now))
+			opens, _ := c.window.next(at(c.now))
+			open := !opens.After(at(c.now))
 			require.Equal(t, c.open, open)
 			require.Equal(t, c.opens, opens.In(berlin).Format("2006-01-02 15:04"))
 		})
@@ -106,7 +109,7 @@ func TestIntOrPercent_ResolvesToAtLeastOne(t *testing.T) {
 func TestUpgradeLease_IsRevokedIfStagedImageIsLost(t *testing.T) {
 	v2 := Image{Digest: "v2", Version: "v2"}
 	s := newSimulation(1, 1, Image{Digest: "v1", Version: "v1"}).Input
-	s.State = Apply(s.State, Start{Target: Target{Image: v2}}, MarkStaged{}, GrantUpgrade("w1", v2))
+	s.State = Apply(s.State, Start{Target: v2}, MarkStaged{}, GrantUpgrade("w1", v2))
 	require.Equal(t, Draining, MachineProgress(s, "w1").Step)
 	s.State = Apply(s.State, Next(s)...)
 	require.Equal(t, Staging, MachineProgress(s, "w1").Step)
@@ -116,10 +119,7 @@ func TestUpgradeLease_OutlastsDrainTimeout(t *testing.T) {
 	s := newSimulation(1, 2, Image{Digest: "sha256:7", Version: "v7"})
 	s.node("w1").stuck = true
 	s.DrainTimeout = DrainTimeout(15 * time.Minute)
-	s.commit(Start{Target: Target{
-		Image: Image{Digest: "sha256:8", Version: "v8"}, Only: Selector{"name": "w1"},
-	}, Origin: "test"})
-	s.node("w1").Labels = map[string]string{"name": "w1"}
+	s.commit(Start{Target: Image{Digest: "sha256:8", Version: "v8"}})
 	hasLease := func() bool { _, has := s.State.Leases["w1"]; return has }
 	for !hasLease() {
 		s.tick()
@@ -137,13 +137,13 @@ func TestUpgradeLease_OutlastsDrainTimeout(t *testing.T) {
 // A master with a slow API server still fetches the image, so the rollout needs no manual repair.
 func TestStaging_ProceedsOnUnhealthyMaster(t *testing.T) {
 	s := newSimulation(1, 1, Image{Digest: "v1", Version: "v1"})
-	s.commit(Start{Target: Target{Image: Image{Digest: "v2", Version: "v2"}}})
+	s.commit(Start{Target: Image{Digest: "v2", Version: "v2"}})
 	m := s.Machines[0]
 	m.HealthyFor, m.UnhealthyReason = 0, reported("the API server is not ready")
 	report := Status(s.Input)
 	require.Equal(t, PhaseStaging, report.Phase)
 	require.Empty(t, report.Conditions)
-	require.Equal(t, Progress{ID: m.ID, Step: Staging, Image: s.State.Target.Image}, report.Machines[0])
+	require.Equal(t, Progress{ID: m.ID, Step: Staging, Image: s.State.Target}, report.Machines[0])
 	m.Problem = reported("the disk is full")
 	require.Equal(t, condition.List{condition.MasterNotStaged.New("node", "m1", "image", "v2"), m.Problem.About("m1")},
 		Status(s.Input).Conditions)
@@ -151,7 +151,8 @@ func TestStaging_ProceedsOnUnhealthyMaster(t *testing.T) {
 
 func TestProgress_ReportsWhetherANodeIsHeld(t *testing.T) {
 	s := newSimulation(1, 2, Image{Digest: "v1", Version: "v1"})
-	s.commit(Start{Target: Target{Image: Image{Digest: "v2", Version: "v2"}, Only: Selector{"name": "m1"}}},
+	s.node("w2").Running = Image{}
+	s.commit(Start{Target: Image{Digest: "v2", Version: "v2"}},
 		Hold{"w1", HoldInfo{Reason: byUser("spare"), Until: s.Now.Add(time.Hour)}})
 	held, skipped := MachineProgress(s.Input, "w1"), MachineProgress(s.Input, "w2")
 	require.True(t, held.Held)
@@ -170,10 +171,8 @@ func TestRolloutState_FitsOneRecordInLargeSite(t *testing.T) {
 		b.ID = fmt.Sprintf("12D3KooW%044d", i)
 	}
 	s.Coordinator = s.nodes[0].ID
-	s.commit(Start{Target: Target{
-		Image:          Image{Digest: digest(2), Version: "v1.2.4", K3sMinor: 33, Source: "oci:registry.example.com/edge/box:v1.2.4"},
-		MaxUnavailable: IntOrPercent{Percent: 100},
-	}})
+	s.Strategy.MaxUnavailable.Percent = 100
+	s.commit(Start{Target: Image{Digest: digest(2), Version: "v1.2.4", K3sMinor: 33, Source: "oci:registry.example.com/edge/box:v1.2.4"}})
 	most := 0
 	for most < maxLeases {
 		s.tick()
@@ -216,7 +215,7 @@ func TestPostponement_BlocksOnlyReboots(t *testing.T) {
 	image := Image{Digest: "sha256:8"}
 	m.Request, m.Running, m.Staged = RestartRequest{}, Image{Digest: "sha256:7"}, image.Digest
 	s := Input{Machines: []*Machine{m}}
-	s.State = Apply(s.State, Start{Target: NewTarget(image)}, MarkStaged{}, GrantUpgrade(m.ID, image))
+	s.State = Apply(s.State, Start{Target: image}, MarkStaged{}, GrantUpgrade(m.ID, image))
 	require.Equal(t, []Decision{ReleaseLease{m.ID}}, Next(s))
 }
 
@@ -230,6 +229,6 @@ func TestPostponement_LetsWorkersUpgradeBeforeMaster(t *testing.T) {
 	for _, m := range s.Machines {
 		m.Alive, m.HealthyFor, m.Staged = true, time.Hour, image.Digest
 	}
-	s.State = Apply(s.State, Start{Target: NewTarget(image)}, MarkStaged{})
+	s.State = Apply(s.State, Start{Target: image}, MarkStaged{})
 	require.Equal(t, []Decision{GrantUpgrade("w2", image)}, Next(s))
 }

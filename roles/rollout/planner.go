@@ -28,6 +28,9 @@ const (
 func Next(s Input) []Decision {
 	p := &planner{Input: s}
 	p.collectGarbage()
+	if p.IsReleaseDue() && p.hasNoRelease() {
+		p.decide(p.StartRelease(Image{}))
+	}
 	p.planValues()
 	// A decision can invalidate an earlier lease: a rollback stops the machines that have not begun. So iterate to a
 	// fixed point.
@@ -44,6 +47,7 @@ func Next(s Input) []Decision {
 		p.planStaging()
 		p.grantUpgradeLeases()
 		p.planTrial()
+		p.planUrgency()
 		if len(p.decisions) == before {
 			break
 		}
@@ -132,7 +136,7 @@ func (p *planner) handleRollback(m *Machine, tried Image) {
 		p.hold(m, HoldInfo{Reason: rolledBack.List()})
 	default:
 		p.halt(m, slices.Concat(rolledBack.List(), m.cause(m.RollbackReason), outcome.List())...)
-		if p.State.Target.UndoOnFailure {
+		if p.Strategy.UndoOnFailure {
 			p.decide(Undo{})
 		}
 	}

@@ -181,11 +181,12 @@ func (h *stateMachine) pick(t *rapid.T, fit func(*simNode) bool) *simNode {
 
 // start sets a random target. The ledger serializes concurrent users, so sequential calls cover that case.
 func (h *stateMachine) start(t *rapid.T) {
-	h.commit(Start{Target: Target{
-		Image: rapid.SampledFrom(h.images).Draw(t, "image"), MaxUnavailable: h.max,
-		UndoOnFailure: rapid.Bool().Draw(t, "undo on failure"),
-		Soak:          time.Duration(rapid.IntRange(0, 20).Draw(t, "soak")) * time.Minute,
-	}, Revision: fmt.Sprint(h.commits)})
+	h.Strategy = Strategy{
+		MaxUnavailable: h.max,
+		UndoOnFailure:  rapid.Bool().Draw(t, "undo on failure"),
+		Soak:           time.Duration(rapid.IntRange(0, 20).Draw(t, "soak")) * time.Minute,
+	}
+	h.commit(Start{Target: rapid.SampledFrom(h.images).Draw(t, "image")})
 }
 
 func (h *stateMachine) breakImage(t *rapid.T) {
@@ -323,9 +324,8 @@ func randomSite(t *rapid.T) Input {
 	rarely := func(label string) bool { return rapid.IntRange(0, 3).Draw(t, label) == 3 }
 	s := testSite()
 	s.State.Staged, s.State.Undo = true, rarely("undo")
-	s.State.Target = Target{
-		Image: images[0], Intermediate: images[1], MaxUnavailable: IntOrPercent{Count: rapid.IntRange(1, 2).Draw(t, "max")},
-	}
+	s.State.Target = images[0]
+	s.Strategy.MaxUnavailable.Count = rapid.IntRange(1, 2).Draw(t, "max")
 	for _, m := range s.Machines {
 		m.Model = rapid.SampledFrom([]string{"nuc", "pi"}).Draw(t, "model")
 		m.Platform = rapid.SampledFrom(platforms).Draw(t, "platform")
@@ -334,7 +334,7 @@ func randomSite(t *rapid.T) Input {
 			return image
 		}
 		m.Running, m.Previous, m.Staged = drawImage("running"), drawImage("previous"), drawImage("staged").Digest
-		m.Alive, m.NeedsIntermediate = !rarely("offline"), rarely("needs intermediate")
+		m.Alive = !rarely("offline")
 		if rarely("unhealthy") {
 			unhealthy(m)
 		}
@@ -368,7 +368,8 @@ func (h *stateMachine) settle(t *rapid.T) {
 		h.commit(Resume{node.ID})
 	}
 	good := Image{Digest: "good", Version: "good", K3sMinor: newest}.withPlatforms(platforms)
-	h.commit(Resume{}, Start{Target: Target{Image: good, MaxUnavailable: h.max}, Revision: "the last"})
+	h.Strategy = Strategy{MaxUnavailable: h.max}
+	h.commit(Resume{}, Start{Target: good, Revision: "the last"})
 	for range 4 * len(h.nodes) {
 		if h.advance(t, 10); Status(h.Input).Phase == PhaseDone {
 			break

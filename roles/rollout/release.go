@@ -17,7 +17,6 @@ const (
 	ReleaseProgressing ReleaseState = "progressing"
 	ReleaseDeferred    ReleaseState = "deferred" // until the maintenance window opens, or the pause ends
 	ReleaseHalted      ReleaseState = "halted"
-	ReleaseOverridden  ReleaseState = "overridden" // by a user's rollout command, until the configuration names another
 	ReleaseDone        ReleaseState = "done"
 )
 
@@ -26,38 +25,81 @@ func (s Input) releaseRevision() string {
 	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Append(nil, s.ReleaseSerial, " ", s.Release)))
 }
 
-// IsReleaseDue reports whether the configuration names a release that the site has not started. Each reference starts
-// once, so a tag that moves changes nothing, and a user's rollout holds until the reference changes.
+// IsReleaseDue reports whether the configuration's release has changed since the target was set. Each reference starts
+// once, so a tag that moves changes nothing.
 func (s Input) IsReleaseDue() bool {
-	return s.Release != "" && s.State.OriginRevisions[OriginCloudConfig] != s.releaseRevision()
+	wasEverSet := s.Release != "" || s.ReleaseSerial > 0
+	return wasEverSet && s.State.OriginRevisions[OriginCloudConfig] != s.releaseRevision()
 }
+
+// hasNoRelease reports whether the configuration neither names a release nor delegates it.
+func (s Input) hasNoRelease() bool { return s.Release == "" && s.Follow == "" }
 
 // StartRelease returns the Start for the configuration's release, which has resolved to image.
 func (s Input) StartRelease(image Image) Start {
-	start := s.State.StartFromOrigin(OriginCloudConfig, image, s.Now.UTC().Truncate(time.Second))
-	start.Revision = s.releaseRevision()
-	return start
+	return s.start(OriginCloudConfig, s.releaseRevision(), image)
 }
 
-// SkipRelease returns the decision that keeps a due release from replacing a user's target later.
-func (s Input) SkipRelease() Decision {
+func (s Input) start(origin, revision string, image Image) Start {
+	return Start{Target: image, Origin: origin, Revision: revision, At: s.Now.UTC().Truncate(time.Second)}
+}
+
+// KeepTarget returns the decision that the current target, or its withdrawal, is what the configuration names.
+func (s Input) KeepTarget() Decision {
 	return ObserveOrigin{Origin: OriginCloudConfig, Revision: s.releaseRevision()}
 }
 
-// ReleaseStatus returns the state of the configuration's release, which must be set, and the conditions that explain it.
+// IsTargetDone reports whether the site has accepted its target, or has withdrawn it.
+func (s Input) IsTargetDone() bool {
+	isAccepted := s.State.bringsApplication() && s.State.Application.Good.Digest == s.State.Target.Application.Digest
+	return isAccepted || s.State.Withdrawn || s.unpausedStatus().Phase == PhaseDone
+}
+
+func (s Input) unpausedStatus() Report {
+	s.State.Urgent = true
+	return Status(s)
+}
+
+// RemainingRelease returns what the site runs if its release is given up and [Input.IsTargetDone], and the ID of the values
+// for that. The image is zero if it is the one that the site was installed with.
+func (s Input) RemainingRelease() (release Image, values string) {
+	application := s.State.Application.current()
+	if !s.State.Withdrawn {
+		application = s.State.Application.Good
+	}
+	values = s.Values
+	if mayBeForRelease := s.IsReleaseDue() || !s.State.Target.Application.IsZero(); mayBeForRelease && !application.IsZero() {
+		values = application.Values
+	}
+	if !s.State.Withdrawn {
+		return s.State.Target, values
+	}
+	for _, e := range slices.Backward(s.State.History) {
+		isBundle := e.ApplicationDigest != ""
+		hasApplication := !isBundle || s.WithoutKubernetes || e.ApplicationDigest == application.Digest
+		hasOS := (isBundle && len(e.Platforms) == 0) || slices.ContainsFunc(s.masters(), func(m *Machine) bool {
+			image, _ := s.desiredImage(m)
+			return e.Matches(image.Digest)
+		})
+		if isOther := e.Digest != "" && e.Digest != s.State.Target.Digest; isOther && hasApplication && hasOS {
+			return e.Image, values
+		}
+	}
+	if application.Bundle == s.State.Target.Digest {
+		return Image{}, values
+	}
+	return Image{Digest: application.Bundle, Version: application.Version, Source: application.Source}, values
+}
+
+// ReleaseStatus returns the state of the configuration's release, and the conditions that explain it.
 func (s Input) ReleaseStatus() (ReleaseState, condition.List) {
 	switch {
 	case s.IsReleaseDue() && !s.ReleaseFailure.IsZero():
 		return ReleaseHalted, s.ReleaseFailure.List()
 	case s.IsReleaseDue():
 		return ReleaseProgressing, nil
-	case !s.State.isFrom(OriginCloudConfig), s.State.Undo && !s.State.IsHalted():
-		return ReleaseOverridden, nil
 	}
-	unpaused := s
-	unpaused.State = s.State.clone()
-	delete(unpaused.State.Holds, "")
-	report := Status(unpaused)
+	report := s.unpausedStatus()
 	mode := s.State.Application.Mode
 	isAssessing := mode == ModeTrial || mode == ModeRollback || s.AwaitsAddons()
 	isMoving := len(s.State.Leases) > 0 || isAssessing
@@ -70,14 +112,15 @@ func (s Input) ReleaseStatus() (ReleaseState, condition.List) {
 			return ReleaseHalted, m.Conditions
 		}
 	}
-	_, paused := s.activeHold("")
-	switch wait := s.targetWindowBlocker(); {
+	wait := s.trialDeferral()
+	if s.isOSPending() {
+		wait = s.upgradeDeferral()
+	}
+	switch {
 	case report.Phase == PhaseDone:
 		return ReleaseDone, nil
 	case isMoving, s.State.IsHalted():
-	case paused:
-		return ReleaseDeferred, s.Deferral().List()
-	case !wait.IsZero() && (s.isOSPending() || !s.isFirstApplication()):
+	case !wait.IsZero() && (s.isOSPending() || s.needsTrial()):
 		return ReleaseDeferred, wait.List()
 	}
 	return ReleaseProgressing, report.Conditions
@@ -108,19 +151,17 @@ func (s Input) K3sDowngrade(image Image) condition.Condition {
 	return condition.Condition{}
 }
 
-// WasChosenByUser reports whether any recent target came from a user, as opposed to the nodes' configuration.
+// WasChosenByUser reports whether a recent target came from the Site resource, which the nodes' files do not have.
 func (s State) WasChosenByUser() bool {
-	return slices.ContainsFunc(s.History, func(e HistoryEntry) bool {
-		return e.Origin != s.Followed.Tag && e.Origin != OriginCloudConfig
-	})
+	return slices.ContainsFunc(s.History, func(e HistoryEntry) bool { return e.Origin == OriginSiteResource })
 }
 
 // IsInitialBundleDue reports whether the site should start the bundle of its installation media. It does so once, and
-// only if it has no release and no application, and no user has set a target.
+// only if it has no application, and nothing but a followed tag has chosen a release.
 func (s Input) IsInitialBundleDue() bool {
-	_, hasStarted := s.State.OriginRevisions[OriginCloudConfig]
-	hasOther := s.Release != "" || len(s.State.KeptApplications()) > 0
-	if hasStarted || hasOther || s.State.WasChosenByUser() {
+	_, hasStarted := s.State.OriginRevisions[OriginMedia]
+	hasHadRelease := s.Release != "" || s.ReleaseSerial > 0 || s.State.WasChosenByUser()
+	if hasStarted || hasHadRelease || len(s.State.KeptApplications()) > 0 {
 		return false
 	}
 	return Status(s).Phase == PhaseDone
@@ -128,16 +169,16 @@ func (s Input) IsInitialBundleDue() bool {
 
 // StartInitialBundle returns the Start for the installation media's bundle. If a followed tag has already chosen the OS,
 // the bundle's OS is left out, because it is probably older.
-func (s State) StartInitialBundle(bundle Image, at time.Time) Start {
-	if len(s.History) > 0 {
+func (s Input) StartInitialBundle(bundle Image) Start {
+	if len(s.State.History) > 0 {
 		bundle.Platforms, bundle.OSVersion, bundle.K3sMinor = nil, "", 0
 	}
-	return s.StartFromOrigin(OriginCloudConfig, bundle, at)
+	return s.start(OriginMedia, bundle.Digest, bundle)
 }
 
-// isStartingBundle reports whether a release or the installation media's bundle is on its way to its trial.
+// isStartingBundle reports whether the installation media's bundle is on its way to its trial.
 func (s *Input) isStartingBundle() bool {
-	return s.State.isFrom(OriginCloudConfig) && s.needsTrial() && !s.State.IsHalted()
+	return s.State.isFrom(OriginMedia) && s.needsTrial() && !s.State.IsHalted()
 }
 
 // isFrom reports whether the current target has this origin.

@@ -14,19 +14,21 @@ func closedWindow(now time.Time) Window {
 	return Window{Start: time.Duration((now.UTC().Hour()+2)%24) * time.Hour, Length: time.Hour}
 }
 
-func TestNext_GatesEveryPlannedRebootByWindowAndPause(t *testing.T) {
+func TestNext_GatesEveryInterruptionByWindowAndPause(t *testing.T) {
 	revision := RestartRequest{Subject: Configuration("2")}
 	for name, c := range map[string]struct {
-		request        RestartRequest
-		reboots, isNow bool // of the configuration
-		waits          bool
+		request RestartRequest
+		scope   string
+		isNow   bool // of the configuration
+		waits   bool
 	}{
 		"a reboot":                           {request: RestartRequest{Subject: Reboot("")}, waits: true},
 		"a reboot now":                       {request: RestartRequest{Subject: Reboot(""), Now: true}},
 		"a reboot after an urgent revision":  {request: RestartRequest{Subject: Reboot("")}, isNow: true, waits: true},
-		"a configuration that reboots":       {request: revision, reboots: true, waits: true},
-		"an urgent one":                      {request: revision, reboots: true, isNow: true},
-		"a configuration that restarts K3s":  {request: revision},
+		"a configuration that reboots":       {request: revision, scope: "machine", waits: true},
+		"an urgent one":                      {request: revision, scope: "machine", isNow: true},
+		"a configuration that restarts K3s":  {request: revision, scope: "k3s", waits: true},
+		"one that restarts the agent":        {request: revision, scope: "agent"},
 		"a restart of K3s for a certificate": {request: RestartRequest{Subject: K3sRestart()}},
 	} {
 		for _, why := range []condition.Code{condition.WaitingForWindow, condition.WaitingForResume} {
@@ -38,9 +40,9 @@ func TestNext_GatesEveryPlannedRebootByWindowAndPause(t *testing.T) {
 				s.commit(Hold{HoldInfo: HoldInfo{Reason: byUser("stocktaking")}})
 			}
 			m := s.Machines[0]
-			s.Configuration, s.ConfigurationNow = "2", c.isNow
-			m.Request, m.Configuration.Reboots = c.request, c.reboots
-			require.Equal(t, c.waits, len(Next(s.Input)) == 0, name)
+			s.Configuration, s.State.Urgent = "2", c.isNow
+			m.Request, m.Configuration.RestartScope = c.request, c.scope
+			require.Equal(t, c.waits, len(Apply(s.State, Next(s.Input)...).Leases) == 0, name)
 			require.Equal(t, c.waits, RequestWaitReason(s.Input, m.ID).Code == why, name)
 		}
 	}
@@ -67,16 +69,11 @@ func TestReleaseStatus_FollowsTheRollout(t *testing.T) {
 	s.commit(Hold{HoldInfo: HoldInfo{Reason: byUser("stocktaking")}})
 	runUntil(ReleaseDone, 1)
 
-	s.commit(Resume{}, Start{Target: Target{Image: v3, Now: true}, Origin: "command line", Revision: "1"})
-	runUntil(ReleaseOverridden, 60)
-	require.Equal(t, "v3", s.node("m1").Running.Version)
-	require.False(t, s.IsReleaseDue(), "the override holds")
-
-	s.Release = "os@sha256:2"
+	s.Release = "os:v3"
 	require.True(t, s.IsReleaseDue())
-	s.commit(s.StartRelease(v2))
+	s.commit(s.StartRelease(v3))
 	runUntil(ReleaseDeferred, 10)
-	s.ConfigurationNow = true
+	s.State.Urgent = true
 	runUntil(ReleaseDone, 60)
 }
 
@@ -89,4 +86,14 @@ func TestK3sDowngrade_RecognisesImagesThatTheSiteHasRun(t *testing.T) {
 	}
 	require.Zero(t, s.K3sDowngrade(Image{Digest: "sha256:4"}))
 	require.Zero(t, s.K3sDowngrade(Image{Digest: "sha256:4", K3sMinor: 36}))
+}
+
+func TestNext_RestartsK3sOutsideWindowOnlyOnBrokenNode(t *testing.T) {
+	s := newSimulation(1, 1, Image{Digest: "sha256:1"})
+	s.Configuration, s.Window = "2", closedWindow(s.Now)
+	m := s.node("w1")
+	m.Request.Subject, m.Configuration.RestartScope, m.HealthyFor = Configuration("2"), "k3s", 0
+	require.Empty(t, Next(s.Input), "it may just have booted")
+	m.Configuration.NeedsRepair = true
+	require.Equal(t, []Decision{GrantLease{ID: "w1", Subject: m.Request.Subject}}, Next(s.Input))
 }

@@ -31,7 +31,7 @@ const (
 	Waiting    Step = "waiting"     // wait for a lease
 	Draining   Step = "draining"    // drain, commit BeginRestart, arm the image and reboot
 	Restarting Step = "restarting"  // boot and become healthy
-	Soaking    Step = "soaking"     // stay healthy for Target.Soak
+	Soaking    Step = "soaking"     // stay healthy for Strategy.Soak
 	CatchingUp Step = "catching-up" // stage the image and restart into it at once, before K3s starts
 	Done       Step = "done"
 	Skipped    Step = "skipped"     // excluded; the conditions explain why
@@ -72,7 +72,7 @@ func Status(s Input) Report {
 			masters, workers = masters || m.Master, workers || !m.Master
 		}
 	}
-	pause, paused := s.activeHold("")
+	pause, paused := s.pause()
 	rollingBack := s.State.Undo && (masters || workers)
 	application := s.State.Application
 	switch {
@@ -99,8 +99,12 @@ func Status(s Input) Report {
 	default:
 		report.Phase = PhaseWorkers
 	}
-	if s.State.Undo && report.Conditions == nil {
-		report.Conditions = condition.RolloutRollingBack.New("image", s.State.Target.Version).List()
+	switch {
+	case !s.State.Undo, report.Conditions != nil:
+	case rollingBack:
+		report.Conditions = condition.RolloutRollingBack.New().List()
+	default:
+		report.Conditions = condition.RolloutUndone.New().List()
 	}
 	return report
 }
@@ -178,7 +182,7 @@ func (s *Input) explain(m *Machine, step Step, image Image) condition.List {
 		if reason := s.upgradeBlocker(m, image); reason != nil {
 			return reason
 		}
-		if wait := s.targetWindowBlocker(); !wait.IsZero() {
+		if wait := s.upgradeDeferral(); !wait.IsZero() {
 			return wait.List()
 		}
 		return condition.UpgradeQueued.New().List()
@@ -195,7 +199,7 @@ func (s *Input) explain(m *Machine, step Step, image Image) condition.List {
 		}
 		return condition.List{condition.UpgradeNotHealthy.New(), m.unhealthyCause()}
 	case Soaking:
-		return condition.UpgradeSoaking.New("duration", s.State.Target.Soak).List()
+		return condition.UpgradeSoaking.New("duration", s.Strategy.Soak).List()
 	case CatchingUp:
 		return condition.UpgradeCatchingUp.New("minor", m.Running.K3sMinor).List()
 	case Skipped:

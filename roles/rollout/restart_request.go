@@ -209,6 +209,9 @@ func (s *Input) requestBlocker(m *Machine) condition.Condition {
 	default:
 		return condition.ImageFailedOnPeer.New("node", failed.Node)
 	}
+	if !m.Postponement.IsZero() && s.requestInterruption(m) == InterruptionReboot {
+		return m.Postponement
+	}
 	if deferral := s.requestDeferral(m); !deferral.IsZero() {
 		return deferral
 	}

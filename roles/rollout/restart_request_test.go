@@ -262,7 +262,7 @@ func TestK3sRestart_IsNotBlockedByOfflineWorker(t *testing.T) {
 
 func TestUpgradeLease_WaitsForRequestedRestart(t *testing.T) {
 	target := func(s *Input) {
-		s.State = Apply(s.State, Start{Target: Target{Image: Image{Digest: "v2", Version: "v2"}}}, MarkStaged{})
+		s.State = Apply(s.State, Start{Target: Image{Digest: "v2", Version: "v2"}}, MarkStaged{})
 		for _, m := range s.Machines {
 			m.Staged = "v2"
 		}

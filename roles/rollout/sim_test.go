@@ -166,7 +166,7 @@ func (s *simulation) reconcileApplication() {
 		s.commit(RecoverApplication{Desired: desired})
 	case desired.Mode != ModeTrial && desired.Mode != ModeRollback:
 	case isBad && s.attemptMinutes == trialMinutes:
-		s.commit(FailApplication{desired, reported("pod web-1 restarted 5 times")})
+		s.commit(FailApplication{desired, reported("pod web-1 restarted 5 times"), s.Strategy.UndoOnFailure})
 	case !isBad && !isAnyOffline && s.attemptMinutes >= applicationMinutes:
 		s.commit(PassApplication{Desired: desired})
 	}
@@ -287,7 +287,7 @@ func (node *simNode) restart(image Image) {
 		node.trial = image.Digest != node.Previous.Digest
 		node.Previous, node.Running = node.Running, image
 	}
-	node.Staged, node.NeedsIntermediate = "", false
+	node.Staged = ""
 	node.boot()
 }
 

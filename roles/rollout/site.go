@@ -20,9 +20,11 @@ type Input struct {
 	Configuration string
 	// ConfigurationCanary is the ID of the node that the user chose to try it first, or empty.
 	ConfigurationCanary string
-	// ConfigurationNow lets that revision reboot nodes outside the window and during a pause. It lets Release proceed
-	// outside the window.
-	ConfigurationNow bool
+	// PolicyPending means that a change of the masters or of the virtual IP awaits the end of [Input.Deferral].
+	PolicyPending bool
+	// IsForming means that Kubernetes has yet to be initialised.
+	IsForming bool
+	Strategy  Strategy
 	// Window is the site's maintenance window.
 	Window Window
 	// DrainTimeout extends the time that a lease holder has to begin its restart.
@@ -33,6 +35,10 @@ type Input struct {
 	ReleaseFailure condition.Condition
 	// ReleaseSerial changes with Release. It tells a return to an earlier reference from no change.
 	ReleaseSerial uint64
+	// ReleaseIsBundle is what is known of Release while it is due.
+	ReleaseIsBundle bool
+	// Follow is the tag or resource to which the configuration delegates its release, or empty.
+	Follow string
 	// Values is the ID of the application's values in the same configuration, or empty.
 	Values string
 	// ConfigurationPending means that the nodes have yet to apply that configuration.
@@ -53,7 +59,6 @@ type Input struct {
 type Machine struct {
 	ID, Name string
 	Master   bool
-	Labels   map[string]string
 	// Model is the hardware model; an image may be faulty on only one model. Platform is as in Image.Platforms.
 	Model, Platform string
 
@@ -91,8 +96,6 @@ type Machine struct {
 	Rejected string
 	// RollbackReason is why the node last rolled back.
 	RollbackReason condition.Condition
-	// NeedsIntermediate means that its image is too old to upgrade directly, so Target.Intermediate comes first.
-	NeedsIntermediate bool
 	// Problem is what blocks the node's step: a full disk, an unreachable registry, a pod that may not be evicted.
 	Problem condition.Condition
 	// UnhealthyReason is why the node is not healthy. That need not block its step: a node without an API server can

@@ -11,16 +11,16 @@ import (
 // State is a site's committed rollout state and restart leases. It is one ledger record, updated only by
 // compare-and-set, so a decision based on stale state has no effect.
 type State struct {
-	Target Target `json:"target"`
-	// OriginRevisions holds the last revision of each source of targets: a tag, a Kubernetes resource or the command
-	// line.
+	// Target is the OS image or bundle to which the site's release has resolved.
+	Target Image `json:"target"`
+	// OriginRevisions holds the last revision of each source of targets.
 	OriginRevisions map[string]string `json:"origin_revisions,omitempty"`
 	// Followed is the image tag that the site tracks for updates, if any.
 	Followed TagState `json:"followed,omitzero"`
 	// History lists the recent targets, with the current one last.
 	History []HistoryEntry `json:"history,omitempty"`
-	// Staged means that the target (or the intermediate image, where one is needed) is staged on every machine that can
-	// stage it. No upgrade restart begins before that.
+	// Staged means that the target is staged on every machine that can stage it.
+	// No upgrade restart begins before that.
 	Staged bool `json:"staged,omitempty"`
 	// ChangesOS means that the target is a bundle whose OS image was new to the site. Only then does Undo apply to it.
 	ChangesOS bool `json:"changes_os,omitempty"`
@@ -52,6 +52,10 @@ type State struct {
 	HaltedBy string `json:"halted_by,omitempty"`
 	// Undo means that the site returns to what it ran before the target: the previous image and application.
 	Undo bool `json:"undo,omitempty"`
+	// Withdrawn means that the configuration names the result of Undo, which therefore lasts until the next target.
+	Withdrawn bool `json:"withdrawn,omitempty"`
+	// Urgent is --now: what the configuration has yet to do waits for neither the window nor an earlier pause.
+	Urgent bool `json:"urgent,omitempty"`
 }
 
 // HistoryEntry is a past or current target.
@@ -60,12 +64,12 @@ type HistoryEntry struct {
 	Origin string `json:"origin"`
 	// At is the wall-clock time on the node that set it.
 	At time.Time `json:"at"`
-	// IsBundle means that the target had an application. The entry omits it, because the record's size is limited.
-	IsBundle bool `json:"bundle,omitempty"`
+	// ApplicationDigest is set for a bundle. The entry omits the rest of its application, because the record's size is limited.
+	ApplicationDigest string `json:"application_digest,omitempty"`
 }
 
 func newHistoryEntry(image Image, origin string, at time.Time) HistoryEntry {
-	entry := HistoryEntry{Image: image, Origin: origin, At: at, IsBundle: !image.Application.IsZero()}
+	entry := HistoryEntry{Image: image, Origin: origin, At: at, ApplicationDigest: image.Application.Digest}
 	entry.Application = Application{}
 	return entry
 }
@@ -158,10 +162,8 @@ func (s State) TargetK3sMinor() int {
 
 // findImage returns the current or past target image that matches digest, or the zero value.
 func (s State) findImage(digest string) Image {
-	for _, image := range []Image{s.Target.Image, s.Target.Intermediate} {
-		if image.Digest == digest || image.Matches(digest) {
-			return image
-		}
+	if s.Target.Digest == digest || s.Target.Matches(digest) {
+		return s.Target
 	}
 	for _, entry := range slices.Backward(s.History) {
 		if entry.Digest == digest || entry.Matches(digest) {

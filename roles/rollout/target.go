@@ -2,36 +2,19 @@ package rollout
 
 import (
 	"cmp"
-	"slices"
 	"time"
 )
 
-// Target is the OS image or bundle that a site should run, and the rollout strategy. It is set once for the whole site.
-type Target struct {
-	Image
-	// Intermediate is the image to install first on machines that are too old for the target (see
-	// Machine.NeedsIntermediate).
-	Intermediate Image `json:"intermediate,omitzero"`
-
-	// Only restricts the rollout to the selected machines.
-	Only Selector `json:"only,omitempty"`
-	// First selects the machines that upgrade before the others of their role, including the canary.
-	First Selector `json:"first,omitempty"`
+// Strategy is how a site rolls out its target. Its fields are keys of upgrade in the site's configuration.
+type Strategy struct {
 	// MaxUnavailable is how many workers may be unavailable at once. Masters always restart one at a time.
-	MaxUnavailable IntOrPercent `json:"max_unavailable"`
+	MaxUnavailable IntOrPercent `json:"max_unavailable,omitzero"`
 	// LimitRate limits each machine's download, in bytes per second. 0 is unlimited.
 	LimitRate int64 `json:"limit_rate,omitempty"`
-	// Soak is how long a machine must be healthy on the new image before its lease is released.
-	Soak time.Duration `json:"soak"`
-	// Now lets the rollout proceed outside the site's maintenance window.
-	Now bool `json:"now,omitempty"`
-	// UndoOnFailure rolls back all upgraded machines if one of them rolls back. Otherwise the rollout only halts.
+	// Soak is how long a machine or the application must be healthy with a change, in nanoseconds.
+	Soak time.Duration `json:"soak,omitempty"`
+	// UndoOnFailure rolls back all upgraded machines after a failure. Otherwise the rollout only halts.
 	UndoOnFailure bool `json:"undo_on_failure,omitempty"`
-}
-
-// NewTarget returns a target with the default strategy.
-func NewTarget(image Image) Target {
-	return Target{Image: image, MaxUnavailable: IntOrPercent{Count: 1}, Soak: time.Minute}
 }
 
 // Image is an operating system that a machine can boot, or a bundle: an application and optionally an operating system.
@@ -81,23 +64,6 @@ func (i Image) ForPlatform(platform string) (_ Image, supported bool) {
 		return i, supported
 	}
 	return i, true
-}
-
-// Selector selects the machines that have all of these labels. An empty Selector selects all machines.
-type Selector map[string]string
-
-// MatchesAny reports whether s selects any of the machines.
-func (s Selector) MatchesAny(machines []*Machine) bool {
-	return slices.ContainsFunc(machines, s.matches)
-}
-
-func (s Selector) matches(m *Machine) bool {
-	for label, value := range s {
-		if got, has := m.Labels[label]; !has || got != value {
-			return false
-		}
-	}
-	return true
 }
 
 // IntOrPercent is a number or a percentage of the site's workers. It resolves to at least one, so that the rollout

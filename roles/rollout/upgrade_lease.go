@@ -11,11 +11,13 @@ import (
 // upgradeBlocker explains why a node cannot safely restart for an upgrade now, and returns nil if it can. It is called
 // before the node gets a lease, and again until the node starts its restart.
 func (s *Input) upgradeBlocker(m *Machine, image Image) condition.List {
-	pause, paused := s.activeHold("")
+	pause, paused := s.pause()
 	switch {
 	case paused:
 		return append(condition.RolloutPaused.New().List(), pause.conditions()...)
 	case s.State.Undo:
+	case s.IsReleaseDue():
+		return condition.WaitingForRelease.New().List()
 	case s.State.IsHalted():
 		return condition.RolloutHalted.New().List()
 	case s.State.isHeldByPublisher():
@@ -132,30 +134,22 @@ func (c leaseCheck) checkCanary() condition.List {
 	return nil
 }
 
-// checkOrder upgrades the machines that need an intermediate image first, and masters before workers. Only a canary
-// worker may precede the masters.
+// checkOrder upgrades masters before workers. Only a canary worker may precede the masters.
 func (c leaseCheck) checkOrder() condition.List {
-	intermediate := &c.State.Target.Intermediate
-	for _, o := range c.Machines {
-		readyForIntermediate := o.NeedsIntermediate && o.Staged == intermediate.Digest
-		// A master that needs no intermediate image waits for the nodes that do, so they must not wait for it.
-		waitsForNode := c.m.NeedsIntermediate && !o.NeedsIntermediate && !c.isUnavailable(o)
-		// Nor must they wait for a master that has postponed its reboot, perhaps until a replica of theirs is repaired.
-		yields := waitsForNode || !o.Postponement.IsZero()
-		goesFirst := o.Master && !c.m.Master && !yields
-		switch {
-		case o == c.m:
-		case readyForIntermediate && !c.m.NeedsIntermediate && c.isUpgrading(o):
-			return condition.WaitingForIntermediateImage.New("node", o.ID, "image", intermediate.Version).List()
-		case !goesFirst || !c.isUpgrading(o):
-		case c.State.Undo || c.isProven(c.image.Digest, ""):
+	if c.m.Master {
+		return nil
+	}
+	for _, o := range c.masters() {
+		// A master may have postponed its reboot until a replica on a worker is repaired.
+		goesFirst := o.Postponement.IsZero() && c.isUpgrading(o)
+		if goesFirst && (c.State.Undo || c.isProven(c.image.Digest, "")) {
 			return condition.WaitingForMasterUpgrade.New("node", o.ID).List()
 		}
 	}
 	return nil
 }
 
-// checkMaxUnavailable enforces Target.MaxUnavailable for workers.
+// checkMaxUnavailable enforces Strategy.MaxUnavailable for workers.
 func (c leaseCheck) checkMaxUnavailable() condition.List {
 	if c.m.Master {
 		return nil
@@ -169,7 +163,7 @@ func (c leaseCheck) checkMaxUnavailable() condition.List {
 			}
 		}
 	}
-	if unavailable < c.State.Target.MaxUnavailable.resolve(workers) {
+	if unavailable < c.Strategy.MaxUnavailable.resolve(workers) {
 		return nil
 	}
 	return condition.MaxUnavailableReached.New("unavailable", unavailable, "workers", workers).List()
@@ -188,9 +182,6 @@ func (s *Input) queue() []*Machine {
 		if !canary {
 			rank += 8
 		}
-		if !s.State.Target.First.matches(m) {
-			rank++
-		}
 		if m.ID == s.Coordinator {
 			rank += 2
 		}
@@ -206,7 +197,7 @@ func (s *Input) queue() []*Machine {
 
 // grantUpgradeLeases grants a lease to every machine that can safely restart, in upgrade order.
 func (p *planner) grantUpgradeLeases() {
-	if !p.targetWindowBlocker().IsZero() {
+	if !p.upgradeDeferral().IsZero() {
 		return
 	}
 	for _, m := range p.queue() {
@@ -229,7 +220,7 @@ func (p *planner) superviseUpgradeLease(id string, lease Lease) {
 	case p.hasCompletedRestart(m, lease) && m.Running.Digest != lease.Subject.ID:
 		p.handleRollback(m, lease.Image())
 	case p.hasCompletedRestart(m, lease):
-		if m.HealthyFor >= p.State.Target.Soak || p.State.Undo {
+		if m.HealthyFor >= p.Strategy.Soak || p.State.Undo {
 			p.decide(ReleaseLease{id})
 		}
 	case !held && p.timeInStep(m) >= restartTimeout:

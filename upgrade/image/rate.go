@@ -2,32 +2,22 @@ package image
 
 import (
 	"context"
-	"fmt"
 	"io"
-	"math"
 	"strconv"
-	"strings"
 
 	"golang.org/x/time/rate"
+
+	"github.com/muster-edge/muster/internal/bandwidth"
 )
 
 // Rate is a bandwidth limit for pulling layers, in bytes per second. 0 is unlimited.
 type Rate int64
 
-// rateUnits are the suffixes of curl's --limit-rate, but decimal, as is usual for bandwidth.
-var rateUnits = map[string]Rate{"": 1, "k": 1000, "K": 1000, "M": 1000 * 1000, "G": 1000 * 1000 * 1000}
-
 // UnmarshalText reads a rate like 500k or 5M.
 func (r *Rate) UnmarshalText(text []byte) error {
-	digits := strings.TrimRight(string(text), "kKMG")
-	unit, known := rateUnits[string(text[len(digits):])]
-	n, err := strconv.ParseInt(digits, 10, 64)
-	parsed := err == nil && known
-	if !parsed || n < 0 || n > math.MaxInt64/int64(unit) {
-		return fmt.Errorf("invalid rate %q: use bytes per second, such as 500k or 5M", text)
-	}
-	*r = Rate(n) * unit
-	return nil
+	n, err := bandwidth.Parse(string(text))
+	*r = Rate(n)
+	return err
 }
 
 // MarshalText is the inverse of UnmarshalText.

@@ -255,11 +255,10 @@ func Healthy() *Site {
 			Origin: "command line", At: ago(at),
 		}
 	}
-	expires := now.AddDate(0, 3, 0)
 	s.Users = []api.User{
-		{ID: nodeID(20), Name: "anna", Role: roles.LevelAdmin, Expires: expires, AddedBy: "kiosk-1"},
-		{ID: nodeID(21), Name: "night-shift", Role: roles.LevelOperator, Expires: expires.AddDate(0, -2, 0), AddedBy: "kiosk-3"},
-		{ID: nodeID(22), Name: "wall-display", Role: roles.LevelViewer, Expires: expires.AddDate(1, 0, 0), AddedBy: "kiosk-3"},
+		{ID: nodeID(20), Name: "anna", Role: roles.LevelAdmin},
+		{ID: nodeID(21), Name: "night-shift", Role: roles.LevelOperator, AddedBy: "anna"},
+		{ID: nodeID(22), Name: "wall-display", Role: roles.LevelViewer, AddedBy: "anna"},
 	}
 	s.Audit = []api.AuditEntry{
 		{
@@ -317,7 +316,7 @@ func FailedApplication() *Site {
 		"namespace", "shop", "pod", "web-6f9", "chart", "till", "restarts", 5, "exit", "code 1")
 	s.Rollout.State = rollout.PhaseHalted
 	s.Rollout.Target = api.RolloutTarget{Version: "2.1", Digest: "sha256:b21f", IsBundle: true}
-	s.Rollout.History[1].IsBundle = true
+	s.Rollout.History[1].ApplicationDigest = "sha256:a21f"
 	s.Rollout.Conditions = condition.List{
 		condition.ApplicationRejected.New("version", "2.1"), crashed, condition.ApplicationRolledBack.New("version", "2.0"),
 	}.Explain(nil)

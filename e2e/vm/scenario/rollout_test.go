@@ -46,7 +46,7 @@ func TestRollout_UpgradesThreeVMsAndHaltsOnPanic(t *testing.T) {
 func (m *machine) rollOut(p pushedImage) (state string) {
 	m.t.Helper()
 	start := time.Now()
-	m.runLong("muster rollout start --soak 1s " + p.ref())
+	m.runLong("muster rollout start " + p.ref())
 	var progress struct{ State string }
 	m.eventually(2*fallbackTimeout, "an end of the rollout", func() bool { // the master reboots too
 		return m.tryJSON("rollout status", &progress) && (progress.State == "done" || progress.State == "halted")

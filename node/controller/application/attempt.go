@@ -147,11 +147,8 @@ func (c *Controller) newAttempt(s *site.Snapshot, g goal, app *bundle.Applicatio
 	}
 	a.assessor.version, a.assessor.deadline = s.RolloutState.DesiredApplication().Version, c.Deadline
 	a.assessor.mustEnd = g.mode == rollout.ModeRollback
-	if target := s.RolloutState.Target; g.isTrial() {
-		if target.Digest == "" { // the rollout was stopped
-			target = rollout.NewTarget(rollout.Image{})
-		}
-		a.assessor.soak = target.Soak
+	if g.isTrial() {
+		a.assessor.soak = s.Settings.Strategy.Soak
 		// A new site has nothing to return to, and its pods may crash until K3s's add-ons run.
 		a.assessor.failsFast = !s.RolloutState.Application.Good.IsZero()
 	}
@@ -469,7 +466,8 @@ func (c *Controller) conclude(
 			return nil, c.commit(ctx, s, rollout.BeginTrial{Application: desired.Application})
 		}
 	}
-	return reason.List(), c.commit(ctx, s, rollout.FailApplication{Desired: desired, Reason: reason})
+	verdict := rollout.FailApplication{Desired: desired, Reason: reason, Undo: s.Settings.Strategy.UndoOnFailure}
+	return reason.List(), c.commit(ctx, s, verdict)
 }
 
 // pass ends a rollback, or a trial once its objects are recorded for the next rollback.

@@ -23,6 +23,7 @@ import (
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade/bundle"
 )
@@ -102,9 +103,13 @@ func hashOf(text string) v1.Hash {
 func (r *rig) stage(version string, charts ...bundle.Chart) rollout.Application {
 	app := &bundle.Application{Digest: hashOf(version), Version: version, Charts: charts}
 	r.applications[app.Digest.String()] = app
-	target := rollout.NewTarget(rollout.Image{Digest: app.Digest.String(), Version: version})
+	target := rollout.Image{Digest: app.Digest.String(), Version: version}
 	target.Application = rollout.Application{Digest: app.Digest.String(), Version: version, Bundle: app.Digest.String()}
-	target.Soak = r.soak
+	settings, _, err := roles.Read[roles.Settings](r.Ledger.View(), roles.KeySettings)
+	require.NoError(r.t, err)
+	settings.Value.Strategy.Soak = r.soak
+	_, err = site.Commit(r.t.Context(), r.Ledger, roles.KeySettings, settings, decisions.Txn{})
+	require.NoError(r.t, err)
 	r.decide(rollout.Start{Target: target, Origin: "test", Revision: version})
 	return r.Snapshot().RolloutState.WantedApplication()
 }

@@ -113,7 +113,7 @@ func (f *Fetcher) fetch(ctx context.Context, s *site.Snapshot, a rollout.Applica
 		defer cancel()
 		f.waitUntilObsolete(ctx, a)
 	})
-	seed, rate := s.State.Roles[s.Self].IsMaster(), s.RolloutState.Target.LimitRate
+	seed, rate := s.State.Roles[s.Self].IsMaster(), s.Settings.Strategy.LimitRate
 	err := f.Stager.StageApplication(ctx, a, seed, rate, func(p image.Progress) {
 		f.mu.Lock()
 		defer f.mu.Unlock()

@@ -21,7 +21,7 @@ func TestApplication_ReportsFailedPodUntilTargetChanges(t *testing.T) {
 	}
 	try := func(version string) condition.List {
 		bundle := rollout.Image{Digest: version, Application: rollout.Application{Digest: version, Version: version}}
-		return after(rollout.Start{Target: rollout.NewTarget(bundle), Revision: version},
+		return after(rollout.Start{Target: bundle, Revision: version},
 			rollout.BeginTrial{Application: bundle.Application})
 	}
 	pass := func() condition.List {

@@ -93,6 +93,11 @@ func (c *revisionCheck) decide(in rollout.Input, configuration api.Configuration
 	isApplying := configuration.State == api.ConfigurationProgressing || configuration.State == api.ConfigurationDeferred
 	if isApplying && configuration.Revision != nil {
 		pendingSince = configuration.Revision.CreatedAt
+		for _, edit := range configuration.Edits {
+			if edit.User == "" {
+				pendingSince = edit.At
+			}
+		}
 	}
 	if history := in.State.History; in.State.Target.Digest != "" && len(history) > 0 {
 		switch report := rollout.Status(in); report.Phase {

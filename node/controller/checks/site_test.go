@@ -49,7 +49,7 @@ func TestDecideApplication_FailsUntilTheReleaseIsInstalled(t *testing.T) {
 	s.Settings.Release = "registry.example/shop:v1"
 	require.Equal(t, api.CheckFailing, after())
 	bundle := rollout.Image{Digest: "v1", Application: rollout.Application{Digest: "v1"}}
-	require.Equal(t, api.CheckFailing, after(rollout.Start{Target: rollout.NewTarget(bundle), Revision: "v1"}))
+	require.Equal(t, api.CheckFailing, after(rollout.Start{Target: bundle, Revision: "v1"}))
 	require.Empty(t, after(rollout.BeginTrial{Application: bundle.Application}), "the coordinator observes it")
 	require.Equal(t, api.CheckFailing, after(rollout.FailApplication{Desired: s.RolloutState.DesiredApplication()}))
 }

@@ -51,6 +51,7 @@ type Controller struct {
 	installed trial.Version
 	// unapplied caches the result of findUnapplied. It is nil if a configuration was applied since.
 	unapplied *condition.Condition
+	readyAt   time.Time // when the node was last seen ready, or else first seen
 
 	mu     sync.Mutex
 	status status
@@ -153,6 +154,10 @@ func (c *Controller) evaluate(ctx context.Context, s *site.Snapshot) (*candidate
 	}
 	next := status{settled: true, facts: site.ConfigurationFacts{ID: current.ID(), Local: current.NodeOnly}}
 	next.facts.Unapplied = c.findUnapplied()
+	if own, _ := s.Facts(s.Self); own.Ready || c.readyAt.IsZero() {
+		c.readyAt = time.Now()
+	}
+	next.facts.NeedsRepair = time.Since(c.readyAt) >= startDeadline
 	if r := state.Rejected; r != nil {
 		next.facts.Rejected, next.facts.RejectReason = r.Version.ID(), r.Reason
 	}
@@ -175,7 +180,10 @@ func (c *Controller) evaluate(ctx context.Context, s *site.Snapshot) (*candidate
 	next.facts.RestartScope = want.plan.Restart.String()
 	next.request.Subject = rollout.Configuration(want.text.ID())
 	next.request.Reboots, next.request.Now = want.plan.Restart == config.RestartMachine, want.Now
-	mayCorrectK3s := want.plan.Restart <= config.RestartK3s && c.Node.IsK3sDown()
+	// A brief outage during the day must not release what waits for the window.
+	awaitsWindow := s.Settings.Window.Length > 0 && !s.RolloutState.Urgent && !want.Now
+	isDown := c.Node.IsK3sDown() && (next.facts.NeedsRepair || !awaitsWindow)
+	mayCorrectK3s := want.plan.Restart <= config.RestartK3s && isDown
 	next.request.Unleased = c.Node.IsFirstK3sStart() || mayCorrectK3s
 	return &want, nil
 }

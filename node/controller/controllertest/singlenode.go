@@ -17,9 +17,10 @@ import (
 
 // SingleNodeSite is a site of one master with an in-memory ledger.
 type SingleNodeSite struct {
-	Self   roles.NodeID
-	Ledger *sitetest.Ledger
-	Watch  *site.Watcher
+	Self     roles.NodeID
+	Identity *identity.Identity
+	Ledger   *sitetest.Ledger
+	Watch    *site.Watcher
 
 	t         *testing.T
 	factCache *site.FactCache
@@ -35,7 +36,7 @@ func NewSingleNodeSite(t *testing.T) *SingleNodeSite {
 	policy, err := roles.DefaultPolicy().MarshalJSON()
 	require.NoError(t, err)
 	b := &SingleNodeSite{
-		t: t, Self: site.NodeID(self), factCache: site.NewFactCache(self, store, log),
+		t: t, Identity: own, Self: site.NodeID(self), factCache: site.NewFactCache(self, store, log),
 		Ledger: sitetest.NewLedger(self, decisions.NewView(4,
 			sitetest.Record(t, roles.KeyGenesis, 1, founding.Genesis{
 				Version: founding.GenesisVersion, Site: "5a17e", Founders: []string{self.String()},

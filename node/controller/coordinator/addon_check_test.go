@@ -48,7 +48,7 @@ func TestCheckAddons_HaltsOnlyForWhatTheUpgradeBroke(t *testing.T) {
 			image := rollout.Image{Digest: "v2"}
 			master := &rollout.Machine{ID: "m1", Name: "m1", Master: true, Alive: true, HealthyFor: time.Hour}
 			view := rollout.Input{Machines: []*rollout.Machine{master, {ID: "w1", Name: "w1"}}}
-			view.State.Target = rollout.NewTarget(image)
+			view.State.Target = image
 			r := &LeaseScheduler{Env: controllertest.Env(nil), Addons: &tc.before, Deadline: 10 * time.Minute}
 			step := func(planned ...rollout.Decision) {
 				planned = append(planned, r.checkAddons(t.Context(), view, planned, time.Minute)...)
@@ -72,7 +72,7 @@ func TestCheckAddons_TakesNoBaselineAfterAMasterHasUpgraded(t *testing.T) {
 	image := rollout.Image{Digest: "v2"}
 	first := &rollout.Machine{ID: "m1", Master: true, Alive: true}
 	view := rollout.Input{Machines: []*rollout.Machine{first, {ID: "m2", Master: true, Alive: true}}}
-	view.State.Target = rollout.NewTarget(image)
+	view.State.Target = image
 	r := &LeaseScheduler{Env: controllertest.Env(nil), Addons: &fakeAddons{}}
 	planned := []rollout.Decision{rollout.GrantUpgrade("m2", image)}
 	require.NotEmpty(t, r.checkAddons(t.Context(), view, planned, 0))

@@ -12,25 +12,21 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestConfigPromoter_EndsUrgencyWhenLiveNodesHaveFinished(t *testing.T) {
+func TestConfigPromoter_WaitsForLiveNodes(t *testing.T) {
 	s := controllertest.NewSingleNodeSite(t)
 	put := func(key string, record any) {
 		_, err := s.Ledger.Propose(t.Context(), decisions.Txn{}.Set(key, sitetest.Record(t, key, 0, record).Value))
 		require.NoError(t, err)
 	}
 	revision := roles.Revision{Number: 2, Digest: "ab"}
-	put(roles.KeyConfiguration, roles.Configuration{Slots: map[string]roles.Revision{"a": revision}, Target: "a", Now: true})
-	put(roles.KeySettings, roles.Settings{Release: "os:v2"})
+	put(roles.KeyConfiguration, roles.Configuration{Slots: map[string]roles.Revision{"a": revision}, Target: "a"})
 	reconcile := func() roles.Configuration {
 		_, err := (&ConfigPromoter{Env: controllertest.Env(s.Ledger)}).Reconcile(t.Context(), s.Snapshot())
 		require.NoError(t, err)
 		return s.Snapshot().Configuration
 	}
-	require.True(t, reconcile().Now)
+	require.Empty(t, reconcile().LastGood)
 
 	s.Publish(func(f *site.Facts) { f.Configuration.ID = revision.ID() })
 	require.Equal(t, "a", reconcile().LastGood)
-	require.True(t, reconcile().Now, "the release has not finished")
-	put(roles.KeySettings, roles.Settings{})
-	require.False(t, reconcile().Now)
 }

@@ -59,7 +59,7 @@ func TestEventEmitter_ReportsEachChangeOnce(t *testing.T) {
 		run("box is back online: ")
 
 		image := rollout.Image{Digest: "sha256:8", Version: "v8"}
-		start := rollout.Start{Target: rollout.Target{Image: image}, Origin: "test"}
+		start := rollout.Start{Target: image, Origin: "test"}
 		_, err = b.Snapshot().CommitRollout(t.Context(), b.Ledger, start)
 		require.NoError(t, err)
 		b.Publish(func(f *site.Facts) { f.Image, f.ImageVersion = "sha256:7", "v7" })

@@ -64,7 +64,7 @@ func (f *rbacFixture) put(key string, value any) {
 }
 
 func (f *rbacFixture) addUser(name string, right roles.AccessLevel) {
-	f.put(roles.UserKey(roles.NodeID("12D3"+name)), roles.User{Name: name, Level: right, TTLSteps: 9})
+	f.put(roles.UserKey(roles.NodeID("12D3"+name)), roles.User{Name: name, Level: right})
 }
 
 func (f *rbacFixture) removeUser(name string) {
@@ -127,7 +127,7 @@ func TestRBACSync_KeepsBindingsInSyncWithLedger(t *testing.T) {
 
 	// A new user with the same name is a different identity.
 	f.removeUser("anna")
-	f.put(roles.UserKey("12D3other"), roles.User{Name: "anna", Level: roles.LevelAdmin, TTLSteps: 9})
+	f.put(roles.UserKey("12D3other"), roles.User{Name: "anna", Level: roles.LevelAdmin})
 	f.settle()
 	require.Equal(t, map[string][]string{
 		"admin": {"muster:12D3other"}, "operator": {"muster:12D3other"}, "viewer": {bert, "muster:12D3other"},

@@ -130,7 +130,7 @@ func newSiteWith(b *testing.B, all []fakeMember) decisions.View {
 			Policy: text, Range: "10.0.0.0/8", Proposer: first,
 		}),
 		sitetest.Record(b, roles.KeyCounter, 1, roles.Counter{Next: uint64(len(all) + 1)}),
-		sitetest.Record(b, roles.KeyRollout, 1, rollout.State{Staged: true, Target: rollout.Target{Image: runningImage}}),
+		sitetest.Record(b, roles.KeyRollout, 1, rollout.State{Staged: true, Target: runningImage}),
 	}
 	address := netip.MustParseAddr("10.0.0.1")
 	for i, s := range all {

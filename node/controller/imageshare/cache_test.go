@@ -32,7 +32,7 @@ func (c fakeCache) HasImage(digest string) (some, whole bool) { return digest ==
 func (c fakeCache) LastModified() time.Time                   { return c.newest }
 
 // twoNodeSite returns the master's snapshot of a site whose other node is an offline worker.
-func twoNodeSite(t *testing.T, target rollout.Target, own site.Facts, otherRuns string) *site.Snapshot {
+func twoNodeSite(t *testing.T, target rollout.Image, own site.Facts, otherRuns string) *site.Snapshot {
 	t.Helper()
 	var (
 		ids       []peer.ID
@@ -72,12 +72,12 @@ func twoNodeSite(t *testing.T, target rollout.Target, own site.Facts, otherRuns 
 
 func TestImageCache_KeepsBlobsWhileNeeded(t *testing.T) {
 	v1, v2 := "sha256:"+hexOf([]byte("v1")), "sha256:"+hexOf([]byte("v2"))
-	pulled := rollout.Target{Image: rollout.Image{Digest: v2, Source: "oci:box:v2"}}
-	ofSite := rollout.Target{Image: rollout.Image{Digest: v2, Source: "site:" + v2}}
+	pulled := rollout.Image{Digest: v2, Source: "oci:box:v2"}
+	ofSite := rollout.Image{Digest: v2, Source: "site:" + v2}
 	running := func(image string, f site.RolloutFacts) site.Facts { return site.Facts{Image: image, Rollout: f} }
 	old, arrived := running(v1, site.RolloutFacts{}), running(v2, site.RolloutFacts{})
 	for name, c := range map[string]struct {
-		target rollout.Target
+		target rollout.Image
 		own    site.Facts
 		other  string // the image that the other machine runs
 		// part: v2 is incomplete; fresh: the last blob arrived within the hour; full: disk space is low.

@@ -60,6 +60,7 @@ func (*TagFollower) Info() controller.Info {
 // Reconcile implements [controller.Controller].
 func (f *TagFollower) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	if follow := s.Settings.Follow; follow == "" || follow == config.FollowSiteResource {
+		f.tag = ""
 		if s.RolloutState.Followed.Tag == "" {
 			return nil, nil
 		}
@@ -92,9 +93,9 @@ func (f *TagFollower) Reconcile(ctx context.Context, s *site.Snapshot) (conditio
 		view.State = rollout.Apply(view.State, observed)
 	}
 	if view.IsTagDue() {
-		_, err := f.Rollouts.ChangeRollout(ctx, api.RolloutRequest{Action: api.RolloutStart, Tag: f.tag, Target: &rollout.Target{
-			Image: rollout.Image{Source: found.Image.Source}, LimitRate: view.State.Target.LimitRate,
-		}})
+		_, err := f.Rollouts.ChangeRollout(ctx, api.RolloutRequest{
+			Action: api.RolloutStart, Tag: f.tag, Target: &rollout.Image{Source: found.Image.Source},
+		})
 		f.recordResult(err)
 	} else if startAt := observed.State.StartAt; startAt.After(view.Now) && startAt.Before(f.nextPoll) {
 		f.nextPoll = startAt // poll again then, because the publisher may still hold the image

@@ -37,7 +37,7 @@ func (r *fakeRegistry) ResolveTag(context.Context, string) (rollout.PublishedTag
 func (r *fakeRegistry) ChangeRollout(ctx context.Context, req api.RolloutRequest) (api.Rollout, error) {
 	r.started = append(r.started, r.Image.Digest)
 	s := r.site.snapshot()
-	_, err := s.CommitRollout(ctx, r.site.ledger, s.RolloutState.StartFromOrigin(req.Tag, r.Image, time.Now()))
+	_, err := s.CommitRollout(ctx, r.site.ledger, s.Rollout(time.Now()).StartFollowed(req.Tag, r.Image.Digest, r.Image)...)
 	return api.Rollout{}, err
 }
 
@@ -89,7 +89,7 @@ func TestTagFollower_StartsRolloutOfTaggedImage(t *testing.T) {
 		at.unreachable = nil
 		b.advance(f, time.Hour)
 		require.Equal(t, []string{"sha256:8"}, at.started)
-		require.Equal(t, "sha256:8", b.snapshot().RolloutState.Target.Image.Digest)
+		require.Equal(t, "sha256:8", b.snapshot().RolloutState.Target.Digest)
 		b.advance(f, 24*time.Hour)
 		require.Len(t, at.started, 1)
 

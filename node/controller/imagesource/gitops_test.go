@@ -73,7 +73,7 @@ func TestSiteResource_StatusWorksWithFluxAndArgoCD(t *testing.T) {
 	o.Metadata.UID, o.Metadata.Generation, o.Spec.Image = "u1", 2, "v8"
 	site := func(change func(*rollout.Input)) rollout.Input {
 		s := rollout.Input{Machines: []*rollout.Machine{kiosk}, Now: time.Now()}
-		s.State.Target.Image = v8
+		s.State.Target = v8
 		s.State.History = []rollout.HistoryEntry{{Image: v8, Origin: rollout.OriginSiteResource}}
 		change(&s)
 		return s

@@ -60,7 +60,7 @@ func (r *ReleaseStarter) Reconcile(ctx context.Context, s *site.Snapshot) (condi
 		return a.failure.List(), nil
 	}
 	_, err := r.Rollouts.ChangeRollout(ctx, api.RolloutRequest{
-		Action: api.RolloutStart, Release: reference, Target: &rollout.Target{Image: rollout.Image{Source: reference}},
+		Action: api.RolloutStart, Release: reference, IsMedia: s.Settings.Release == "", Target: &rollout.Image{Source: reference},
 	})
 	if err == nil {
 		*a = releaseAttempts{}

@@ -33,7 +33,7 @@ func (f *fakeBundleSource) ChangeRollout(ctx context.Context, req api.RolloutReq
 		return api.Rollout{}, f.err
 	}
 	s := f.site.Snapshot()
-	start := s.RolloutState.StartInitialBundle(f.image, time.Now())
+	start := s.Rollout(time.Now()).StartInitialBundle(f.image)
 	if req.Release == s.Settings.Release {
 		start = s.Rollout(time.Now()).StartRelease(f.image)
 	}
@@ -76,7 +76,7 @@ func TestReleaseStarter_StartsBundleOfMediaOnce(t *testing.T) {
 		f.err, f.fetches = nil, 0
 		require.Empty(t, f.run(t, "oci:shop:v9"))
 		require.Equal(t, 1, f.fetches)
-		require.Equal(t, shopBundle, f.site.Snapshot().RolloutState.Target.Image)
+		require.Equal(t, shopBundle, f.site.Snapshot().RolloutState.Target)
 		require.Empty(t, roles.ManualChange(f.site.Ledger.View()), "the site may still merge in its first hour")
 	})
 }

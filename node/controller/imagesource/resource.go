@@ -37,10 +37,9 @@ type SiteResource struct {
 
 // attempt tracks a revision that is being applied, which may need many retries.
 type attempt struct {
-	revision       revision
-	previousTarget string    // the digest of the target when it was first seen
-	retryAt        time.Time // when to try again
-	lastError      error
+	revision  revision
+	retryAt   time.Time // when to try again
+	lastError error
 }
 
 const (
@@ -75,6 +74,9 @@ func (c *SiteResource) Reconcile(ctx context.Context, s *site.Snapshot) (conditi
 		return nil, err
 	}
 	applied := parseRevision(s.RolloutState.OriginRevisions[rollout.OriginSiteResource])
+	if s.Rollout(time.Now()).IsReleaseDue() { // the configuration has only just delegated its release
+		applied = revision{}
+	}
 	if err := c.updateStatus(ctx, o, s, applied); err != nil {
 		return nil, err
 	}
@@ -107,13 +109,12 @@ func (c *SiteResource) updateStatus(ctx context.Context, o siteObject, s *site.S
 
 // applySpec applies the current spec to the rollout.
 func (c *SiteResource) applySpec(ctx context.Context, s *site.Snapshot, o siteObject, applied revision) error {
-	next, target := o.revision(), s.RolloutState.Target.Digest
+	next := o.revision()
 	if c.pending.revision != next {
-		c.pending = attempt{revision: next, previousTarget: target}
+		c.pending = attempt{revision: next}
 	}
 	decisions := pauseDecisions(s.RolloutState, o.Spec.Paused)
-	// If a user has changed the target meanwhile, that change is newer than the spec and wins.
-	if next.specHash == applied.specHash || target != c.pending.previousTarget {
+	if next.specHash == applied.specHash {
 		decisions = append(decisions, rollout.ObserveOrigin{Origin: rollout.OriginSiteResource, Revision: next.String()})
 	}
 	if len(decisions) > 0 {
@@ -130,11 +131,9 @@ func (c *SiteResource) applySpec(ctx context.Context, s *site.Snapshot, o siteOb
 	if time.Now().Before(c.pending.retryAt) {
 		return nil
 	}
-	wanted := rollout.Target{
-		Image: rollout.Image{Source: imageref.InRegistry(o.Spec.Image)}, LimitRate: s.RolloutState.Target.LimitRate,
-	}
+	wanted := rollout.Image{Source: imageref.InRegistry(o.Spec.Image)}
 	_, err := c.Rollouts.ChangeRollout(ctx, api.RolloutRequest{
-		Action: api.RolloutStart, Target: &wanted, Resource: next.String(), ExpectedDigest: target,
+		Action: api.RolloutStart, Target: &wanted, Resource: next.String(),
 	})
 	if err != nil {
 		c.Log.Warn("cannot roll out the image in the Site resource", "error", err)

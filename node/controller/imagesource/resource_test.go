@@ -80,7 +80,6 @@ type fakeAPIServer struct {
 
 	started     []string // images
 	unreachable error    // makes every fetch fail
-	during      func()   // runs while an image is fetched
 }
 
 func newFakeAPIServer(t *testing.T) *fakeAPIServer {
@@ -134,28 +133,12 @@ func (b *fakeAPIServer) start(ctx context.Context, req api.RolloutRequest) error
 	if b.unreachable != nil {
 		return b.unreachable
 	}
-	if b.during != nil {
-		b.during()
-	}
 	s := b.snapshot()
-	if s.RolloutState.Target.Digest != req.ExpectedDigest {
-		return errors.New("somebody has decided something else meanwhile")
-	}
 	image := strings.TrimPrefix(req.Target.Source, "oci:")
 	b.started = append(b.started, image)
-	start := s.RolloutState.StartFromOrigin(rollout.OriginSiteResource, rollout.Image{Digest: image, Version: image}, time.Now())
-	start.Revision = req.Resource
-	_, err := s.CommitRollout(ctx, b.ledger, start)
+	start := s.Rollout(time.Now()).StartFollowed(rollout.OriginSiteResource, req.Resource, rollout.Image{Digest: image, Version: image})
+	_, err := s.CommitRollout(ctx, b.ledger, start...)
 	return err
-}
-
-// status simulates a user who sets another target from the command line.
-func (b *fakeAPIServer) status(image string) {
-	b.t.Helper()
-	_, err := b.snapshot().CommitRollout(b.t.Context(), b.ledger, rollout.Start{
-		Target: rollout.Target{Image: rollout.Image{Digest: image, Version: image}}, Origin: "command line", Revision: image,
-	})
-	require.NoError(b.t, err)
 }
 
 // apply changes the spec as kubectl does.
@@ -205,26 +188,6 @@ func TestSiteResource_AppliesSpec(t *testing.T) {
 	b.apply(func(s *siteSpec) { s.Paused = false })
 	require.NotEqual(t, "False Paused", b.settle())
 	require.Empty(t, b.snapshot().RolloutState.Holds)
-}
-
-// An unchanged spec must not revert a target that a user has set from the command line.
-func TestSiteResource_UnchangedSpecDoesNotOverrideUser(t *testing.T) {
-	b := newFakeAPIServer(t)
-	b.apply(func(s *siteSpec) { s.Image = "v8" })
-	b.settle()
-	b.status("v7")
-	require.Equal(t, "False Overridden", b.settle())
-	b.apply(func(s *siteSpec) { s.Paused = true })
-	b.settle()
-	require.Equal(t, "v7", b.snapshot().RolloutState.Target.Version)
-	b.apply(func(s *siteSpec) { s.Image, s.Paused = "v9", false })
-	b.settle()
-	require.Equal(t, "v9", b.snapshot().RolloutState.Target.Version)
-
-	b.during = func() { b.during = nil; b.status("v6") }
-	b.apply(func(s *siteSpec) { s.Image = "v10" })
-	require.Equal(t, "False Overridden", b.settle(), "a person was faster than the registry")
-	require.Equal(t, "v6", b.snapshot().RolloutState.Target.Version)
 }
 
 func TestSiteResource_IgnoresRestoredObjectUntilConfirmed(t *testing.T) {

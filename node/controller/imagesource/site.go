@@ -97,7 +97,6 @@ func (o siteObject) untrustedReason(applied revision) condition.Condition {
 // Reasons of conditions.
 const (
 	reasonUnconfirmed = "Unconfirmed"
-	reasonOverridden  = "Overridden"
 	reasonUnavailable = "ImageUnavailable"
 )
 
@@ -112,7 +111,6 @@ func (o siteObject) buildStatus(site rollout.Input, applied revision, problem er
 		reason := at.Conditions.Explain(site.Name).Paragraph()
 		status.Nodes = append(status.Nodes, nodeStatus{m.Name, m.Running.Version, at.Step, reason})
 	}
-	history := site.State.History
 	ready, reconciling, stalled := "False", "False", "False"
 	reason := strings.ToUpper(string(report.Phase[:1])) + string(report.Phase[1:])
 	message := report.Conditions.Explain(site.Name).Paragraph()
@@ -123,9 +121,6 @@ func (o siteObject) buildStatus(site rollout.Input, applied revision, problem er
 		reconciling, reason, message = "True", reasonUnavailable, problem.Error()
 	case o.revision() != applied:
 		reconciling, reason, message = "True", "Checking", "the coordinator is fetching and verifying the image"
-	case len(history) == 0 || history[len(history)-1].Origin != rollout.OriginSiteResource:
-		reason = reasonOverridden
-		message = "the rollout target was changed outside this resource; change the spec's image to apply it again"
 	case report.Phase == rollout.PhaseDone:
 		ready = "True"
 	case report.Phase == rollout.PhaseHalted:

@@ -276,6 +276,11 @@ func (r *fixture) state() rollout.State {
 func (r *fixture) lease() rollout.Lease { return r.state().Leases[r.self.String()] }
 
 func (r *fixture) decide(ds ...rollout.Decision) {
+	if r.ledger.View().IndexOf(roles.KeySettings) == 0 {
+		settings := roles.Record[roles.Settings]{Value: roles.Settings{Strategy: rollout.Strategy{Soak: time.Minute}}}
+		_, err := site.Commit(r.t.Context(), r.ledger, roles.KeySettings, settings, decisions.Txn{})
+		require.NoError(r.t, err)
+	}
 	record, _, err := roles.Read[rollout.State](r.ledger.View(), roles.KeyRollout)
 	require.NoError(r.t, err)
 	record.Value = rollout.Apply(record.Value, ds...)
@@ -328,9 +333,7 @@ func (r *fixture) runUntil(what string, ok func() bool) {
 	require.Fail(r.t, "it does not come to it", "%s: %+v", what, r.state())
 }
 
-var target = rollout.Start{Origin: "test", Revision: "1", Target: rollout.Target{
-	Image: rollout.Image{Digest: upgrade.Digest(v2), Version: "v2", Source: "oci:v2"}, Soak: time.Minute,
-}}
+var target = rollout.Start{Origin: "test", Revision: "1", Target: rollout.Image{Digest: upgrade.Digest(v2), Version: "v2", Source: "oci:v2"}}
 
 // upgradeScenario is the fixture as a [restarttest.Scenario].
 type upgradeScenario struct{ *fixture }
@@ -424,7 +427,7 @@ func TestUpgrade_RefetchesLostImageUnderLease(t *testing.T) {
 				r.decide(target)
 				r.runUntil("the image", func() bool { return r.slots[upgrade.Staged] != "" })
 				if begun {
-					r.decide(rollout.MarkStaged{}, rollout.GrantUpgrade(r.self.String(), target.Target.Image),
+					r.decide(rollout.MarkStaged{}, rollout.GrantUpgrade(r.self.String(), target.Target),
 						rollout.BeginRestart{ID: r.self.String(), Fence: 1})
 				}
 				delete(r.slots, upgrade.Staged)
@@ -444,7 +447,7 @@ func TestUpgrade_NewerTargetReleasesStuckLease(t *testing.T) {
 		r.runUntil("a good image", r.assessor.IsSettled)
 		r.decide(target)
 		r.runUntil("the image", func() bool { return r.slots[upgrade.Staged] != "" })
-		r.decide(rollout.MarkStaged{}, rollout.GrantUpgrade(r.self.String(), target.Target.Image),
+		r.decide(rollout.MarkStaged{}, rollout.GrantUpgrade(r.self.String(), target.Target),
 			rollout.BeginRestart{ID: r.self.String(), Fence: 1})
 		delete(r.slots, upgrade.Staged)
 		delete(r.sources, target.Target.Source)
@@ -452,7 +455,7 @@ func TestUpgrade_NewerTargetReleasesStuckLease(t *testing.T) {
 			r.advance()
 		}
 		newer := target
-		newer.Revision, newer.Target.Image = "2", rollout.Image{Digest: upgrade.Digest(v3), Version: "v3", Source: "oci:v3"}
+		newer.Revision, newer.Target = "2", rollout.Image{Digest: upgrade.Digest(v3), Version: "v3", Source: "oci:v3"}
 		r.decide(newer)
 		r.runUntil("the newer image", func() bool { return r.boot.Image == v3 && r.good[v3] && len(r.state().Leases) == 0 })
 		require.Empty(t, r.state().HaltReason)

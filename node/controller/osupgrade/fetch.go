@@ -182,7 +182,7 @@ func (f *Fetcher) nextJob(s *site.Snapshot) (job fetchJob) {
 	switch at.Step {
 	case rollout.Staging, rollout.CatchingUp, rollout.Draining, rollout.Restarting: // the staged image may be lost by now
 		job.Digest, job.Source, job.version = at.Image.Digest, s.RolloutState.Source(at.Image.Digest), at.Image.Version
-		job.LimitRate = s.RolloutState.Target.LimitRate
+		job.LimitRate = s.Settings.Strategy.LimitRate
 	case rollout.Done: // no staged image waits for a lease
 		job = fetchJob{NextImage: f.Peers.NextImage(s), prefetch: true}
 	}

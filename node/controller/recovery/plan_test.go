@@ -33,7 +33,7 @@ func TestRecovery_TakesOnlyUnprivilegedChangesFromAWorker(t *testing.T) {
 		roles.ApprovalKey(joined): roles.Approval{},
 		roles.MemberKey(joined):   roles.MemberRecord{},
 		roles.KeyEnrolment:        roles.Enrolment{Epoch: 1},
-		roles.KeyRollout:          rollout.Apply(rollout.State{}, rollout.Start{Target: rollout.NewTarget(rollout.Image{Digest: "sha256:evil"})}),
+		roles.KeyRollout:          rollout.Apply(rollout.State{}, rollout.Start{Target: rollout.Image{Digest: "sha256:evil"}}),
 		roles.UserKey(sitetest.B): roles.User{Level: roles.LevelAdmin},
 		roles.KeyConfiguration:    roles.Configuration{Target: "a"},
 		roles.DNSKey("registry"):  roles.DNS{A: []string{"192.0.2.1"}},

@@ -402,7 +402,7 @@ func (c *Controller) updateStatus(
 		c.healthySince = time.Time{}
 	}
 	if current.Subject.Kind == rollout.KindUpgrade {
-		if time.Since(c.healthySince) >= s.RolloutState.Target.Soak {
+		if time.Since(c.healthySince) >= s.Settings.Strategy.Soak {
 			next.soaked = next.completed
 		}
 		switch {

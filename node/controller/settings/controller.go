@@ -22,7 +22,8 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// Controller commits a new site's settings, and gives each node the site's signing keys.
+// Controller commits a new site's settings and a policy that has waited for the window, and gives
+// each node the site's signing keys.
 type Controller struct {
 	controller.Env
 
@@ -38,7 +39,7 @@ type Controller struct {
 func (*Controller) Info() controller.Info {
 	return controller.Info{
 		Name: "settings", Scope: controller.Member, Period: time.Minute,
-		Description: "Commits a new site's settings, and saves the site's signing keys on the node.",
+		Description: "Commits a new site's settings and a deferred policy, and saves the site's signing keys on the node.",
 	}
 }
 
@@ -48,14 +49,36 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	if index == 0 && s.IsCoordinator() && slices.Contains(s.State.FoundingMasters, s.Self) {
 		return nil, c.initialize(ctx, s)
 	}
-	if index == c.savedIndex {
-		return nil, nil
+	if index != c.savedIndex {
+		if err := c.saveKeys(s.Settings.TrustedKeys()); err != nil {
+			return nil, fmt.Errorf("save the site's signing keys: %w", err)
+		}
+		c.savedIndex = index
 	}
-	if err := c.saveKeys(s.Settings.TrustedKeys()); err != nil {
-		return nil, fmt.Errorf("save the site's signing keys: %w", err)
+	if s.IsCoordinator() && len(s.Settings.PendingPolicy) > 0 {
+		return nil, c.commitPendingPolicy(ctx, s)
 	}
-	c.savedIndex = index
 	return nil, nil
+}
+
+func (c *Controller) commitPendingPolicy(ctx context.Context, s *site.Snapshot) error {
+	if now := s.Rollout(time.Now()); !now.Deferral().IsZero() {
+		return nil
+	}
+	record, _, err := roles.Read[roles.Settings](s.View, roles.KeySettings)
+	if err != nil {
+		return err
+	}
+	txn, err := member.PolicyTxn(s.View, s.Settings.PendingPolicy)
+	if err != nil {
+		return fmt.Errorf("apply the deferred policy: %w", err)
+	}
+	record.Value.PendingPolicy = nil
+	committed, err := site.Commit(ctx, c.Ledger, roles.KeySettings, record, txn)
+	if committed {
+		c.Event("configuration", "the deferred change of the masters or the virtual IP begins", "")
+	}
+	return err
 }
 
 // initialize commits the settings even if the keys cannot be read, so that an admin can connect and correct them. Until
@@ -65,9 +88,17 @@ func (c *Controller) initialize(ctx context.Context, s *site.Snapshot) error {
 	keys, off, keysErr := staging.SigningKeys(c.Config)
 	// Values that cannot be stored keep their ID, so that the application is not installed without them.
 	values, txn, valuesErr := member.AddValues(s.View, decisions.Txn{}, c.Config.Applications.Values)
-	_, err := site.Commit(ctx, c.Ledger, roles.KeySettings, roles.Record[roles.Settings]{Value: roles.Settings{
+	users, warnings := listedUsers(s.View, c.Config.P2P.Users)
+	for _, warning := range warnings {
+		c.Event("user", warning, "")
+	}
+	txn, err := users.AddTo(s.View, txn)
+	if err != nil {
+		return err
+	}
+	_, err = site.Commit(ctx, c.Ledger, roles.KeySettings, roles.Record[roles.Settings]{Value: roles.Settings{
 		Window: upgrade.Window, Release: upgrade.Release, Follow: upgrade.Follow, DrainTimeout: upgrade.DrainTimeout,
-		Users: Users(c.Config.P2P.Users), SigningKeys: keys, Unverified: off, Values: values,
+		Strategy: upgrade.Strategy, SigningKeys: keys, Unverified: off, Values: values,
 	}}, txn)
 	return errors.Join(keysErr, valuesErr, err)
 }

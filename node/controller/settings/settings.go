@@ -1,5 +1,5 @@
 // Package settings derives the site's [roles.Settings] and [roles.Policy] from a cloud-config. Unlike the rest of a
-// configuration they need no canary and no maintenance window: they take effect when they are committed.
+// configuration they need no canary, and take effect when they are committed. Only [Plan.DeferPolicy] delays some.
 package settings
 
 import (
@@ -7,7 +7,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -26,6 +25,7 @@ import (
 // Plan is the effect of a new configuration on the site's settings and policy.
 type Plan struct {
 	Settings roles.Settings
+	Users    Users
 	// Policy holds the changed fields, for [member.PolicyTxn].
 	Policy map[string]any
 	// Changes describe the differences from the ledger, without secrets.
@@ -46,6 +46,7 @@ type Plan struct {
 func NewPlan(s *site.Snapshot, before, after *config.Config, witness string) (*Plan, error) {
 	p := &Plan{Settings: s.Settings, Policy: map[string]any{}, site: s, before: before, after: after}
 	p.Settings.ReleaseFailure = condition.Condition{} // the new revision tries again
+	p.Settings.PendingPolicy = nil
 	p.planUsers()
 	err := errors.Join(p.planPolicy(witness), p.planSigningKeys(), p.planUpgrade())
 	return p, err
@@ -65,24 +66,54 @@ func (p *Plan) Txn(secrets *member.Secrets) (txn decisions.Txn, err error) {
 			return txn, err
 		}
 	}
-	settings, settingsErr := roles.EncodeRecord(p.Settings)
-	tombstone, err := roles.EncodeRecord(roles.FormerUser{})
-	txn = txn.If(roles.KeySettings, view.IndexOf(roles.KeySettings)).Set(roles.KeySettings, settings)
-	for _, id := range slices.Sorted(maps.Keys(p.site.Settings.Users)) {
-		if _, stays := p.Settings.Users[id]; stays {
-			continue
-		}
-		if txn = txn.Set(roles.FormerUserKey(id), tombstone); view.IndexOf(roles.UserKey(id)) > 0 {
-			txn = txn.Delete(roles.UserKey(id))
+	settings, err := roles.EncodeRecord(p.Settings)
+	if err != nil {
+		return txn, err
+	}
+	return p.Users.AddTo(view, txn.If(roles.KeySettings, view.IndexOf(roles.KeySettings)).Set(roles.KeySettings, settings))
+}
+
+// interruptingFields are the fields of the policy whose change restarts K3s or changes roles, by key.
+var interruptingFields = map[string]string{"p2p.masters": "master_nodes", "p2p.auto.ha.enable": "ha", "kubevip.eip": "vip"}
+
+// Interrupts reports whether the plan changes the policy in a way that can interrupt the application.
+func (p *Plan) Interrupts() bool {
+	return slices.ContainsFunc(p.Changes, func(c api.ConfigurationChange) bool {
+		field := interruptingFields[c.Key]
+		return field == "vip" || (field != "" && p.site.State.Policy.Kubernetes)
+	})
+}
+
+// DeferPolicy leaves those changes to the [Controller]. Its errors are those of [roles.ChangePolicy].
+func (p *Plan) DeferPolicy() error {
+	if _, err := member.PolicyTxn(p.site.View, p.Policy); err != nil {
+		return err
+	}
+	p.Settings.PendingPolicy = map[string]any{}
+	for _, field := range interruptingFields {
+		if value, changes := p.Policy[field]; changes {
+			p.Settings.PendingPolicy[field] = value
+			delete(p.Policy, field)
 		}
 	}
-	return txn, errors.Join(settingsErr, err)
+	return nil
+}
+
+// isPending reports whether an earlier revision has deferred a change of a key.
+func (p *Plan) isPending(key string) bool {
+	_, isPending := p.site.Settings.PendingPolicy[interruptingFields[key]]
+	return isPending
+}
+
+// HasNewChanges reports whether the plan changes any key other than those that wait for the window.
+func (p *Plan) HasNewChanges() bool {
+	return slices.ContainsFunc(p.Changes, func(c api.ConfigurationChange) bool { return !p.isPending(c.Key) })
 }
 
 // owns reports whether the old or the new configuration sets one of the keys.
 func (p *Plan) owns(keys ...string) bool {
 	return slices.ContainsFunc(keys, func(key string) bool {
-		return !p.before.Origin(key).IsDefault() || !p.after.Origin(key).IsDefault()
+		return !p.before.Origin(key).IsDefault() || !p.after.Origin(key).IsDefault() || p.isPending(key)
 	})
 }
 
@@ -93,6 +124,13 @@ func (p *Plan) changes(key string, current, next any) bool {
 		p.describe(key, cmp.Or(is, "none")+" instead of "+cmp.Or(was, "none"))
 	}
 	return was != is
+}
+
+// update gives a setting the new value of its key.
+func update[T any](p *Plan, key string, setting *T, next T) {
+	if p.owns(key) && p.changes(key, *setting, next) {
+		*setting = next
+	}
 }
 
 func (p *Plan) describe(key, text string) {
@@ -168,18 +206,23 @@ func (p *Plan) checkVIP(address netip.Addr) error {
 
 func (p *Plan) planUpgrade() error {
 	s, next := &p.Settings, p.after.Upgrade
-	if p.owns("upgrade.window") && p.changes("upgrade.window", s.Window, next.Window) {
-		s.Window = next.Window
-	}
-	if p.owns("upgrade.drain_timeout") && p.changes("upgrade.drain_timeout", s.DrainTimeout, next.DrainTimeout) {
-		s.DrainTimeout = next.DrainTimeout
+	s.Strategy.Soak = cmp.Or(s.Strategy.Soak, next.Strategy.Soak) // no founder has committed the settings
+	update(p, "upgrade.window", &s.Window, next.Window)
+	update(p, "upgrade.drain_timeout", &s.DrainTimeout, next.DrainTimeout)
+	update(p, "upgrade.soak", &s.Strategy.Soak, next.Strategy.Soak)
+	update(p, "upgrade.max_unavailable", &s.Strategy.MaxUnavailable, next.Strategy.MaxUnavailable)
+	update(p, "upgrade.limit_rate", &s.Strategy.LimitRate, next.Strategy.LimitRate)
+	action, undoes := map[bool]string{false: "halt", true: "undo"}, next.Strategy.UndoOnFailure
+	if p.owns("upgrade.on_failure") && p.changes("upgrade.on_failure", action[s.Strategy.UndoOnFailure], action[undoes]) {
+		s.Strategy.UndoOnFailure = undoes
 	}
 	if p.owns("upgrade.release", "upgrade.follow") {
-		if p.changes("upgrade.release", s.Release, next.Release) {
-			s.ReleaseSerial++
+		isNew := p.changes("upgrade.release", s.Release, next.Release)
+		stopsFollowing := p.changes("upgrade.follow", s.Follow, next.Follow) && next.Follow == ""
+		if isNew || stopsFollowing {
+			s.SetRelease(next.Release)
 		}
-		p.changes("upgrade.follow", s.Follow, next.Follow)
-		s.Release, s.Follow = next.Release, next.Follow
+		s.Follow = next.Follow
 	}
 	if s.Follow != "" && s.Follow != config.FollowSiteResource && len(s.TrustedKeys()) == 0 {
 		return errors.New("upgrade.follow: requires cosign-key, because automatic upgrades must be signed")
@@ -189,38 +232,25 @@ func (p *Plan) planUpgrade() error {
 
 // planUsers leaves the users alone if p2p.users is omitted, because that is a likely mistake, and would lock everyone out.
 func (p *Plan) planUsers() {
-	current, listed := p.Settings.Users, p.after.P2P.Users
+	current, listed := CurrentUsers(p.site.View), p.after.P2P.Users
 	if listed == nil {
+		p.Users = current
 		if p.owns("p2p.users") && len(current) > 0 {
 			p.warnf("p2p.users is omitted, so its users keep their access. To remove them, set `users: []`")
 		}
 		return
 	}
-	next := Users(listed)
-	for _, id := range slices.Sorted(maps.Keys(current)) {
-		if _, stays := next[id]; !stays {
-			p.describe("p2p.users", current[id].Name+" removed; no undo restores that key")
+	p.Users, p.Warnings = listedUsers(p.site.View, listed)
+	for _, u := range current.List() {
+		if _, stays := p.Users[roles.NodeID(u.Key)]; !stays {
+			p.describe("p2p.users", u.Name+" removed; no undo restores that key")
 		}
 	}
-	for _, u := range listed {
-		id := roles.NodeID(u.Key)
-		if next[id] != current[id] {
+	for _, u := range p.Users.List() {
+		if id := roles.NodeID(u.Key); p.Users[id] != current[id] {
 			p.describe("p2p.users", fmt.Sprintf("%s has the role %s (%s)", u.Name, u.Role, u.Key))
 		}
-		if roles.IsFormerUser(p.site.View, id) {
-			p.warnf("p2p.users: the key of %s was removed, and stays so until you run `muster user add`", u.Name)
-		}
 	}
-	p.Settings.Users = next
-}
-
-// Users returns the records for p2p.users, by key.
-func Users(listed config.RemoteUsers) map[roles.NodeID]roles.User {
-	all := map[roles.NodeID]roles.User{}
-	for _, u := range listed {
-		all[roles.NodeID(u.Key)] = roles.User{Name: u.Name, Level: roles.AccessLevel(u.Role), Configured: true}
-	}
-	return all
 }
 
 // planSigningKeys revokes the keys that have left the list. It never leaves the site without keys, because only

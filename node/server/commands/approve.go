@@ -47,7 +47,7 @@ func (c *Commands) Approve(ctx context.Context, req api.ApprovalRequest) (api.Ap
 	} else {
 		next := roles.Approval{
 			By: cmp.Or(api.CallerOf(ctx).Name, "root"), User: api.CallerOf(ctx).Key,
-			Machines: result.Machines, TTLSteps: roles.UserTTLSteps(time.Duration(req.Hours) * time.Hour),
+			Machines: result.Machines, TTLSteps: roles.ApprovalTTLSteps(time.Duration(req.Hours) * time.Hour),
 			Epoch: roles.EnrolmentEpoch(s.View),
 		}
 		if req.Add {

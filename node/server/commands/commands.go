@@ -176,11 +176,11 @@ func (c *Commands) propose(ctx context.Context, txn decisions.Txn) error {
 
 // commit writes a record unless it has changed since it was read.
 func commit[T any](ctx context.Context, c *Commands, key string, record roles.Record[T]) error {
-	value, err := record.Encode()
+	txn, err := withRecord(decisions.Txn{}, key, record)
 	if err != nil {
 		return err
 	}
-	return c.propose(ctx, decisions.Txn{}.If(key, record.Index).Set(key, value))
+	return c.propose(ctx, txn)
 }
 
 // wrapLedgerError adds an exit code or a remedy to a ledger error.

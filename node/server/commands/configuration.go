@@ -1,11 +1,11 @@
 package commands
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -42,7 +42,7 @@ func (c *Commands) Configuration(context.Context, api.Empty) (api.Configuration,
 func configurationOf(s *site.Snapshot) api.Configuration {
 	c, now := s.Configuration, s.Rollout(time.Now())
 	wanted := c.TargetRevision()
-	resp := api.Configuration{State: api.ConfigurationNone, Machines: []api.ConfigurationMachine{}}
+	resp := api.Configuration{State: api.ConfigurationNone, Machines: []api.ConfigurationMachine{}, Edits: c.Edits}
 	if wanted.Number > 0 {
 		resp.State, resp.Revision = api.ConfigurationDone, &wanted
 		if before := c.Slots[c.OtherSlot()]; before.Number > 0 {
@@ -140,12 +140,7 @@ func (c *Commands) ConfigurationText(context.Context, api.Empty) (resp api.Confi
 		return resp, err
 	}
 	resp.Local, resp.ID = string(here), s.Configuration.TargetRevision().ID()
-	if resp.ID == "" {
-		_, site, err := c.ConfigReader.SiteConfig()
-		resp.Text = string(site)
-		return withAutomaticValues(s, resp), err
-	}
-	if resp.Text, err = c.sharedText(s, s.Configuration.Target, s.State.Roles[s.Self].IsMaster()); err != nil {
+	if resp.Text, err = c.documentText(s); err != nil {
 		return resp, err
 	}
 	if lastGood := s.Configuration.LastGood; lastGood != "" {
@@ -172,14 +167,18 @@ func (c *Commands) openSlot(s *site.Snapshot, slot string, full bool) (trial.Doc
 }
 
 // ChangeConfiguration changes the configuration of the site or of this node, or plans the change in a dry run.
-func (c *Commands) ChangeConfiguration(ctx context.Context, req api.ConfigurationRequest) (api.ConfigurationPlan, error) {
+func (c *Commands) ChangeConfiguration(ctx context.Context, req api.ConfigurationRequest) (plan api.ConfigurationPlan, err error) {
 	if req.Local {
 		return c.configureLocal(ctx, req)
 	}
-	s, err := c.requireMaster("change the site's configuration")
-	if err != nil {
-		return api.ConfigurationPlan{}, err
-	}
+	err = c.onMaster(ctx, "change the site's configuration", func(s *site.Snapshot) error {
+		plan, err = c.configureSite(ctx, s, req)
+		return err
+	})
+	return plan, err
+}
+
+func (c *Commands) configureSite(ctx context.Context, s *site.Snapshot, req api.ConfigurationRequest) (api.ConfigurationPlan, error) {
 	if shown := req.ExpectedID; shown != nil && *shown != s.Configuration.TargetRevision().ID() {
 		return api.ConfigurationPlan{}, fmt.Errorf("%w: the site's configuration has changed since the preview. "+
 			"Review the diff again", api.ErrRefused)
@@ -188,7 +187,7 @@ func (c *Commands) ChangeConfiguration(ctx context.Context, req api.Configuratio
 	if err != nil {
 		return api.ConfigurationPlan{}, err
 	}
-	siteWide, txn, err := c.planSettings(ctx, s, given, &result)
+	siteWide, err := c.planSettings(ctx, s, given, req.Now, &result)
 	if err != nil {
 		return api.ConfigurationPlan{}, err
 	}
@@ -204,29 +203,38 @@ func (c *Commands) ChangeConfiguration(ctx context.Context, req api.Configuratio
 	if result, err = c.planConfiguration(ctx, s, given, result); err != nil {
 		return result, err
 	}
-	if !req.Now {
-		result.Deferral = deferralOf(s, siteWide.Settings, result)
-	}
-	if req.DryRun {
+	result.Interruptions = api.PreviewInterruptions(withRequests(siteWide.input(), result), siteWide.release)
+	switch {
+	case req.DryRun:
 		return result, nil
+	case len(result.Overwrites) > 0 && !req.Overwrite:
+		return result, fmt.Errorf("%w: this would overwrite the edit of %s. Review the diff again", api.ErrRefused, result.Overwrites[0])
+	case result.Repeats && req.Action == api.ConfigurationApply && state != api.ConfigurationHalted: // only --now is new
+		result.ID = s.Configuration.TargetRevision().ID()
+		return result, c.commitWithoutRevision(ctx, s, siteWide.txn, req.Fleet)
 	}
-	if result.Repeats {
-		if txn, err = withReleaseRetry(s, txn); err != nil {
-			return result, err
-		}
-	}
-	if err := c.commitConfiguration(ctx, s, txn, next, given, req.Fleet); err != nil {
-		return result, c.moveWitness(ctx, s, siteWide, err)
+	if err := c.commitConfiguration(ctx, s, siteWide.txn, next, given, req.Fleet); err != nil {
+		return result, c.moveWitness(ctx, s, siteWide.Plan, err)
 	}
 	result.ID = next.TargetRevision().ID()
 	reason := "requested by " + next.TargetRevision().Author
 	c.Event("configuration", fmt.Sprintf("rolling out configuration revision %d", next.TargetRevision().Number), reason)
 	for _, change := range siteWide.Changes {
-		if change.Key == "p2p.users" {
+		if change.Key == keyUsers {
 			c.Event("user", change.Text, reason)
 		}
 	}
 	return result, nil
+}
+
+func (c *Commands) commitWithoutRevision(ctx context.Context, s *site.Snapshot, txn decisions.Txn, fleet *roles.Fleet) (err error) {
+	if fleet != nil {
+		fleet.Revision = s.Configuration.TargetRevision().Number
+		if txn, err = withFleet(ctx, s, txn, *fleet); err != nil {
+			return err
+		}
+	}
+	return c.propose(ctx, txn)
 }
 
 // isHalted reports whether a node rolled back from the site's configuration. Applying the same text again then retries
@@ -240,10 +248,9 @@ func (c *Commands) nextRevision(
 	ctx context.Context, s *site.Snapshot, req api.ConfigurationRequest,
 ) (next roles.Configuration, given trial.Document, plan api.ConfigurationPlan, err error) {
 	now := s.Configuration
-	number := max(now.Slots["a"].Number, now.Slots["b"].Number) + 1
+	number := max(now.Slots["a"].Number, now.Slots["b"].Number, 1) + 1 // revision 1 is the installed file
 	next = roles.Configuration{
 		Slots: map[string]roles.Revision{}, Target: now.OtherSlot(), LastGood: now.LastGood,
-		Now: req.Now,
 	}
 	for slot, revision := range now.Slots {
 		next.Slots[slot] = revision
@@ -291,9 +298,8 @@ func (c *Commands) nextRevision(
 	if err != nil {
 		return next, given, plan, asUsageError(err)
 	}
-	by := api.CallerOf(ctx).Name
 	next.Slots[next.Target] = roles.Revision{
-		Number: number, Digest: digest, Author: cmp.Or(by, "root"), CreatedAt: time.Now().UTC().Truncate(time.Second),
+		Number: number, Digest: digest, Author: authorOf(ctx), CreatedAt: time.Now().UTC().Truncate(time.Second),
 		HealthBefore: req.HealthBefore,
 	}
 	return next, given, plan, nil
@@ -307,9 +313,9 @@ func (c *Commands) planConfiguration(
 	if err != nil {
 		return result, err
 	}
-	// A promoted master's own file lacks the masters' settings until the next revision.
+	// A promoted master's own file lacks the masters' settings until the next revision, and no file has the edits.
 	current := c.ConfigReader.Applied()
-	if current.K3s.FromSite || current.Applications.ValuesOmitted {
+	if current.K3s.FromSite || current.Applications.ValuesOmitted || len(s.Configuration.Edits) > 0 {
 		// A text that does not load must not prevent its replacement.
 		if full, err := c.ConfigReader.LoadWith(ctx, trial.Document{Text: []byte(before)}); err == nil {
 			current = full
@@ -356,8 +362,14 @@ func (c *Commands) planConfiguration(
 			need = max(need, workersNeed)
 		}
 		note := unapplied[k]
-		if s.Configuration.Target == "" && f.Configuration.ID != ownFacts.Configuration.ID {
+		switch theirs, own := f.Configuration, ownFacts.Configuration; {
+		case theirs.ID == own.ID:
+		case s.Configuration.Target == "":
 			note = condition.First(note, condition.ConfigFileDiffers.New())
+		case result.Repeats && theirs.ID == s.Configuration.TargetRevision().ID():
+			need = config.RestartNone
+		default: // one of the two nodes has yet to apply the previous change
+			need = max(need, config.ParseRestart(theirs.RestartScope), config.ParseRestart(own.RestartScope))
 		}
 		if row.RestartScope = need.String(); row.Step != api.ConfigurationLocal && row.Step != api.ConfigurationOffline {
 			row.Step, row.Conditions = api.ConfigurationWaiting, note.List().Explain(nil)
@@ -385,14 +397,10 @@ func workerPartRestart(s *site.Snapshot, before string, given trial.Document) (c
 // currentText returns the configuration that the nodes use. After a rollout has halted, that is the previous text, not
 // the rejected one.
 func (c *Commands) currentText(s *site.Snapshot) (string, error) {
-	if s.Configuration.Target == "" {
-		_, here, err := c.ConfigReader.SiteConfig()
-		return string(here), err
-	}
 	if isHalted(s) {
 		return c.sharedText(s, s.Configuration.OtherSlot(), true)
 	}
-	return c.sharedText(s, s.Configuration.Target, true)
+	return c.documentText(s)
 }
 
 // commitConfiguration commits the record and the text together with txn. For a site's first configuration, it also stores
@@ -414,18 +422,12 @@ func (c *Commands) commitConfiguration(
 		if err != nil {
 			return err
 		}
-		wanted := next.TargetRevision()
-		digest, err := trial.PublicDigest(former)
+		initial, err := initialSlots(s, string(former))
 		if err != nil {
 			return err
 		}
-		next.Slots[next.OtherSlot()] = roles.Revision{
-			Number: wanted.Number, Digest: digest, Author: "installer", CreatedAt: wanted.CreatedAt,
-			IsLateFile: hasLateFile(s),
-		}
-		wanted.Number++
-		next.Slots[next.Target] = wanted
-		if err := add(next.OtherSlot(), trial.Document{Text: former}); err != nil {
+		maps.Copy(next.Slots, initial)
+		if err := add(roles.InitialSlot, trial.Document{Text: former}); err != nil {
 			return asUsageError(err)
 		}
 	}
@@ -506,9 +508,12 @@ func (c *Commands) configureLocal(ctx context.Context, req api.ConfigurationRequ
 	if err != nil {
 		return result, err
 	}
-	if result.Repeats = result.Diff == "" && !replacesPending; !req.Now {
-		result.Deferral = deferralOf(s, s.Settings, result)
-	}
+	result.Repeats = result.Diff == "" && !replacesPending
+	now := withRequests(s.Rollout(time.Now()), result)
+	now.State.Urgent = req.Now
+	result.Interruptions = slices.DeleteFunc(api.PreviewInterruptions(now, rollout.Image{}), func(i api.Interruption) bool {
+		return i.Kind != rollout.InterruptionReboot && i.Kind != rollout.InterruptionK3s // the rest is the site's
+	})
 	if req.DryRun || result.Repeats {
 		return result, nil
 	}
@@ -559,10 +564,4 @@ func asUsageError(err error) error {
 		return err
 	}
 	return api.UsageError(err)
-}
-
-// hasLateFile reports whether the site's first text is the file of a machine that joined late, which may be outdated.
-func hasLateFile(s *site.Snapshot) bool {
-	m, _ := s.State.Member(s.Self)
-	return m.Admission.IsLate()
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -17,23 +16,6 @@ import (
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
-
-func TestChangeRollout_RejectsInvalidTarget(t *testing.T) {
-	now := rollout.Input{Machines: []*rollout.Machine{{ID: "1", Name: "box", Labels: map[string]string{"role": "master"}}}}
-	for resp, target := range map[string]rollout.Target{
-		"":                              {Only: rollout.Selector{"role": "master"}},
-		"no node matches [role:worker]": {Only: rollout.Selector{"role": "worker"}},
-		"no node matches [color:red]":   {First: rollout.Selector{"color": "red"}},
-		"soak time -1s must not be":     {Soak: -time.Second},
-	} {
-		_, err := rolloutDecision(now, api.RolloutRequest{Action: api.RolloutStart, Target: &target})
-		if resp == "" {
-			require.NoError(t, err)
-			continue
-		}
-		require.ErrorContains(t, err, resp)
-	}
-}
 
 func TestChangeRollout_FetchesImageOnlyForAdmin(t *testing.T) {
 	view := sitetest.Site(t)
@@ -49,7 +31,7 @@ func TestChangeRollout_FetchesImageOnlyForAdmin(t *testing.T) {
 			return rollout.Image{}, errors.New("the registry does not answer")
 		},
 	}
-	req := api.RolloutRequest{Action: api.RolloutStart, Target: &rollout.Target{Image: rollout.Image{Source: "oci:box:v8"}}}
+	req := api.RolloutRequest{Action: api.RolloutStart, Target: &rollout.Image{Source: "oci:box:v8"}}
 	as := func(right roles.AccessLevel) context.Context {
 		return api.WithCaller(t.Context(), &api.Caller{Me: api.Me{Name: "anna", Role: right}})
 	}
@@ -105,7 +87,7 @@ func (l *contendedLedger) Propose(ctx context.Context, txn decisions.Txn) (uint6
 }
 
 func TestChangeRollout_RetriesAfterConflict(t *testing.T) {
-	for faster, want := range map[int]error{1: nil, maxRolloutAttempts - 1: nil, maxRolloutAttempts: ledger.ErrConflict} {
+	for faster, want := range map[int]error{1: nil, maxAttempts - 1: nil, maxAttempts: ledger.ErrConflict} {
 		result := sitetest.NewLedger("", sitetest.Site(t))
 		c := &Commands{
 			Ledger: &contendedLedger{proposed: result, conflicts: faster}, Agent: new(controllertest.Agent),
@@ -130,17 +112,16 @@ func TestChangeRollout_RefusesBundleBeforeAnythingChanges(t *testing.T) {
 	bundle := rollout.Image{Digest: "sha256:9", Version: "v9", Application: rollout.Application{
 		Digest: "sha256:a", Version: "v9", Bundle: "sha256:9", Platforms: []string{"linux/amd64"},
 	}}
-	start := func(t rollout.Target) api.RolloutRequest {
+	start := func(t rollout.Image) api.RolloutRequest {
 		return api.RolloutRequest{Action: api.RolloutStart, Target: &t}
 	}
-	initial := start(rollout.Target{Image: rollout.Image{Digest: "sha256:8", Source: "oci:os"}})
-	initial.Release = "oci:os"
+	initial := start(rollout.Image{Digest: "sha256:8", Source: "oci:os"})
+	initial.Release, initial.IsMedia = "oci:os", true
 	for want, c := range map[string]struct {
 		platform string
 		request  api.RolloutRequest
 	}{
-		"no container images for box (linux/arm64)": {"linux/arm64", start(rollout.NewTarget(bundle))},
-		"--only cannot be used":                     {"linux/amd64", start(rollout.Target{Image: bundle, Only: rollout.Selector{"name": "box"}})},
+		"no container images for box (linux/arm64)": {"linux/arm64", start(bundle)},
 		"is an OS image, not a bundle":              {"linux/amd64", initial},
 	} {
 		b := controllertest.NewSingleNodeSite(t)
@@ -153,7 +134,7 @@ func TestChangeRollout_RefusesBundleBeforeAnythingChanges(t *testing.T) {
 }
 
 func TestChangeRollout_RefusesBundleWithEmbeddedRegistry(t *testing.T) {
-	bundle := rollout.NewTarget(rollout.Image{Digest: "sha256:9", Application: rollout.Application{Digest: "sha256:a"}})
+	bundle := rollout.Image{Digest: "sha256:9", Application: rollout.Application{Digest: "sha256:a"}}
 	b := controllertest.NewSingleNodeSite(t)
 	c := &Commands{Ledger: &contendedLedger{proposed: b.Ledger}, Watch: b.Watch, EmbeddedRegistry: true}
 	_, err := c.commitRollout(t.Context(), b.Snapshot(), api.RolloutRequest{Action: api.RolloutStart, Target: &bundle})

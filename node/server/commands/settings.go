@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/muster-edge/muster/api"
@@ -25,111 +26,140 @@ func (c *Commands) Policy(context.Context, api.Empty) (roles.Policy, error) {
 	return s.State.Policy, err
 }
 
-// planSettings plans the keys of a document that take effect when they are committed, and adds them to result. txn
-// carries the plan out.
+// sitePlan is the part of a new configuration that takes effect through the ledger.
+type sitePlan struct {
+	*settings.Plan
+
+	txn decisions.Txn
+	// next is the site after txn, apart from its policy and its revision.
+	next site.Snapshot
+	// release is what a due upgrade.release resolves to, or zero.
+	release rollout.Image
+}
+
+// planSettings plans the keys of a document that take effect through the ledger, and adds them to result.
 func (c *Commands) planSettings(
-	ctx context.Context, s *site.Snapshot, given trial.Document, result *api.ConfigurationPlan,
-) (plan *settings.Plan, txn decisions.Txn, err error) {
-	current, err := c.targetText(s)
+	ctx context.Context, s *site.Snapshot, given trial.Document, isUrgent bool, result *api.ConfigurationPlan,
+) (*sitePlan, error) {
+	current, err := c.documentText(s)
 	if err != nil {
-		return nil, txn, err
+		return nil, err
 	}
 	// The current text was valid for an earlier version or a single machine. Only the keys that it sets matter.
 	before, _, _ := config.ParseNode("the site's configuration", []byte(current))
-	if before == nil || (s.Configuration.Target == "" && hasLateFile(s)) { // a late file owns no setting
+	if before == nil || hasLateFile(s) { // a late file owns no setting
 		before = new(config.Config)
 	}
 	after, _, err := config.ParseSite("the configuration", given.Text)
 	if err != nil {
-		return nil, txn, asUsageError(err)
+		return nil, asUsageError(err)
 	}
 	witness, err := c.Secrets.WitnessSpec(s)
 	if err != nil {
-		return nil, txn, err
+		return nil, err
 	}
-	if plan, err = settings.NewPlan(s, before, after, witness); err == nil {
-		txn, err = plan.Txn(c.Secrets)
+	p := &sitePlan{next: *s}
+	if p.Plan, err = settings.NewPlan(s, before, after, witness); err != nil {
+		return nil, asUsageError(err)
+	}
+	if err := checkKeepsAdmin(ctx, p.Users); err != nil {
+		return nil, fmt.Errorf("p2p.users does not list your key as an admin: %w", err)
+	}
+	result.Changes, result.Warnings = slices.Clone(p.Changes), append(result.Warnings, p.Warnings...)
+	result.Ignored = p.Ignored
+	result.Repeats = current == string(given.Text) && !p.HasNewChanges() && len(s.Configuration.Edits) == 0
+	if err := c.resolveRelease(ctx, p, after, result); err != nil {
+		return nil, err
+	}
+	p.next.RolloutState.Urgent = isUrgent
+	if now := p.input(); p.Interrupts() && !now.Deferral().IsZero() {
+		err = p.DeferPolicy()
+	}
+	if err == nil {
+		p.txn, err = p.Txn(c.Secrets)
 	}
 	switch {
 	case errors.Is(err, roles.ErrImmutablePolicy):
-		return nil, txn, fmt.Errorf("%w: %w", api.ErrRefused, err)
+		return nil, fmt.Errorf("%w: %w", api.ErrRefused, err)
 	case err != nil:
-		return nil, txn, asUsageError(err)
+		return nil, asUsageError(err)
 	}
-	result.Changes, result.Warnings = slices.Clone(plan.Changes), append(result.Warnings, plan.Warnings...)
-	result.Ignored = plan.Ignored
-	result.Repeats = current == string(given.Text) && len(plan.Changes) == 0
-	if err := checkKeepsAdmin(ctx, s, plan.Settings); err != nil {
-		return nil, txn, err
+	result.Overwrites = p.overwrites(s)
+	isRetry := result.Repeats && s.RolloutState.IsHalted() && !p.input().IsReleaseDue()
+	if isRetry {
+		p.next.RolloutState = rollout.Apply(p.next.RolloutState, rollout.Resume{})
+		p.next.RolloutState.Holds = s.RolloutState.Holds // a pause stays
 	}
-	return plan, txn, c.checkRelease(ctx, s, plan.Settings.Release, result)
+	if isRetry || isUrgent || s.RolloutState.Urgent {
+		p.txn, err = withValue(s.View, p.txn, roles.KeyRollout, p.next.RolloutState)
+	}
+	return p, err
 }
 
-// targetText returns the text that was last applied, even if it has halted, or this node's file if there is none.
-func (c *Commands) targetText(s *site.Snapshot) (string, error) {
-	if s.Configuration.Target == "" {
-		return c.currentText(s)
+// input returns what the rollout planner would get after the change.
+func (p *sitePlan) input() rollout.Input {
+	p.next.Settings = p.Settings
+	now := p.next.Rollout(time.Now())
+	now.PolicyPending = p.Interrupts()
+	if _, starts := p.Policy["kubernetes"]; starts {
+		now.WithoutKubernetes = false
 	}
-	return c.sharedText(s, s.Configuration.Target, true)
+	return now
+}
+
+// overwrites returns the edits of the site's document that the plan reverses.
+func (p *sitePlan) overwrites(s *site.Snapshot) []roles.Edit {
+	return slices.DeleteFunc(slices.Clone(s.Configuration.Edits), func(e roles.Edit) bool {
+		switch e.Key {
+		case keyUsers:
+			current, _ := roles.LookupUser(s.View, e.User)
+			return p.Users[e.User] == current
+		case keyValues:
+			return p.Settings.Values == s.Settings.Values
+		}
+		isSameImage := p.release.Digest != "" && strings.HasSuffix(s.Settings.Release, p.release.Digest)
+		return isSameImage || p.Settings.Release == s.Settings.Release
+	})
 }
 
 // resolveTimeout limits how long a preview waits for a registry.
 const resolveTimeout = 10 * time.Second
 
-// checkRelease refuses a new release that would downgrade K3s, if the site has run it before. Only the image's content
-// has that version, so any other is refused when its rollout starts. A release that cannot be resolved is only a warning,
-// because the same revision may bring the registry's credentials.
-func (c *Commands) checkRelease(ctx context.Context, s *site.Snapshot, release string, result *api.ConfigurationPlan) error {
-	if release == "" || release == s.Settings.Release {
+// resolveRelease resolves a due release, and refuses one that would downgrade K3s, if the site has run it before. Only the
+// image's content has that version, so any other is refused when its rollout starts. A release that cannot be resolved is
+// only a warning, because the same revision may bring the registry's credentials.
+func (c *Commands) resolveRelease(ctx context.Context, p *sitePlan, after *config.Config, result *api.ConfigurationPlan) error {
+	now := p.input()
+	if now.Release == "" || !now.IsReleaseDue() {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
-	image, err := c.Images.Resolve(ctx, release)
+	image, err := c.Images.Resolve(ctx, now.Release)
 	if err != nil {
 		result.Warnings = append(result.Warnings, fmt.Sprintf("upgrade.release cannot be resolved now: %v", err))
-	} else if downgrade := s.Rollout(time.Now()).K3sDowngrade(image); !downgrade.IsZero() {
+		p.Settings.ReleaseIsBundle = len(after.Applications.Values) > 0
+		return nil
+	}
+	if downgrade := now.K3sDowngrade(image); !downgrade.IsZero() {
 		return fmt.Errorf("%w: upgrade.release: %s", api.ErrRefused, downgrade)
 	}
+	p.release = image
+	p.Settings.ReleaseIsBundle = !image.Application.IsZero()
 	return nil
 }
 
-// deferralOf returns what the reboots and the release of a plan would wait for under the settings next.
-func deferralOf(s *site.Snapshot, next roles.Settings, plan api.ConfigurationPlan) condition.Report {
-	reboots := slices.ContainsFunc(plan.Machines, func(m api.ConfigurationMachine) bool {
-		return m.RestartScope == config.RestartMachine.String() && !m.IsExcluded()
-	})
-	if hasNewRelease := next.Release != "" && next.Release != s.Settings.Release; !reboots && !hasNewRelease {
-		return condition.Report{}
+// withRequests returns now with the restarts that the nodes in a plan would request, in place of their current ones.
+func withRequests(now rollout.Input, plan api.ConfigurationPlan) rollout.Input {
+	now.Configuration = "planned"
+	for _, m := range now.Machines {
+		i := slices.IndexFunc(plan.Machines, func(row api.ConfigurationMachine) bool { return row.ID == m.ID })
+		if i >= 0 && plan.Machines[i].Step != api.ConfigurationLocal {
+			m.Request = rollout.RestartRequest{Subject: rollout.Configuration(now.Configuration)}
+			m.Configuration.RestartScope = plan.Machines[i].RestartScope
+		}
 	}
-	now := s.Rollout(time.Now())
-	now.Window = next.Window
-	return now.Deferral().Report(now.Name)
-}
-
-// withReleaseRetry extends txn to resume the rollout of a halted release. It leaves a pause in place.
-func withReleaseRetry(s *site.Snapshot, txn decisions.Txn) (decisions.Txn, error) {
-	now := s.Rollout(time.Now())
-	if now.IsReleaseDue() || !now.State.IsHalted() {
-		return txn, nil
-	}
-	state, _ := now.ValuesStatus()
-	if now.Release != "" && state != rollout.ReleaseHalted {
-		state, _ = now.ReleaseStatus()
-	}
-	if state != rollout.ReleaseHalted {
-		return txn, nil
-	}
-	record, _, err := roles.Read[rollout.State](s.View, roles.KeyRollout)
-	if err != nil {
-		return txn, err
-	}
-	record.Value = rollout.Apply(record.Value, rollout.Resume{})
-	if pause, paused := now.State.Holds[""]; paused {
-		record.Value = rollout.Apply(record.Value, rollout.Hold{HoldInfo: pause})
-	}
-	value, err := record.Encode()
-	return txn.If(roles.KeyRollout, record.Index).Set(roles.KeyRollout, value), err
+	return now
 }
 
 // moveWitness handles the failure to commit a plan. The site may lack quorum only because this master cannot reach the
@@ -160,15 +190,18 @@ func withRelease(s *site.Snapshot, c api.Configuration) api.Configuration {
 	state, conditions := now.ValuesStatus()
 	if c.Release = s.Settings.Release; c.Release != "" {
 		var ofRelease condition.List
-		if c.ReleaseState, ofRelease = now.ReleaseStatus(); c.ReleaseState == rollout.ReleaseOverridden {
-			c.Drift = append(c.Drift, "a `muster rollout` command overrides upgrade.release until that changes")
-		}
+		c.ReleaseState, ofRelease = now.ReleaseStatus()
 		// Until the values are paired with the release, its state is that of the previous pair.
 		isCurrent := now.IsPaired() || now.IsReleaseDue()
 		if !isCurrent {
 			state = rollout.ReleaseProgressing
 		} else if _, isUnfinished := releaseStates[c.ReleaseState]; isUnfinished {
 			state, conditions = c.ReleaseState, ofRelease
+		}
+	}
+	if now.PolicyPending && state == rollout.ReleaseDone {
+		if state, conditions = rollout.ReleaseDeferred, now.Deferral().List(); len(conditions) == 0 {
+			state = rollout.ReleaseProgressing
 		}
 	}
 	isApplied := c.State == api.ConfigurationDone || c.State == api.ConfigurationNone

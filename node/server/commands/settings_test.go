@@ -55,7 +55,7 @@ func TestChangeConfiguration_CommitsAndUndoesPolicyAndWindow(t *testing.T) {
 
 	s.mustChange()
 	require.Equal(t, installed, s.snapshot(s.master).State.Policy)
-	require.Zero(t, s.snapshot(s.master).Settings)
+	require.Zero(t, s.snapshot(s.master).Settings.Window)
 }
 
 // The founders may have had the key in another file, or from config_url.
@@ -127,7 +127,6 @@ func TestChangeConfiguration_NeverRestoresRevokedSigningKey(t *testing.T) {
 func TestChangeConfiguration_NeverRestoresRemovedUser(t *testing.T) {
 	s := newConfigSite(t, "a")
 	s.mustChange("p2p.users: [{name: bob, role: admin, key: " + userKey + "}]")
-	s.set(roles.UserKey(userKey), roles.User{Name: "bob", Level: roles.LevelViewer, Overrides: true})
 	s.mustChange("p2p.users: []")
 	require.Contains(t, fmt.Sprint(s.mustChange().Warnings), "bob was removed")
 	_, exists := roles.LookupUser(s.ledger.View(), userKey)
@@ -159,14 +158,10 @@ func (r registry) Resolve(_ context.Context, reference string) (rollout.Image, e
 	return rollout.Image{}, errors.New("not found")
 }
 
-func TestChangeConfiguration_PreviewSaysWhenReleaseStarts(t *testing.T) {
+func TestChangeConfiguration_WarnsOfUnresolvedRelease(t *testing.T) {
 	s := newConfigSite(t, "a")
 	s.master.Images = registry{"os:v2": {Digest: "sha256:2"}}
-	closed := "upgrade.window: " + time.Now().AddDate(0, 0, 3).Format("Mon") + " 02:00-03:00"
-	require.Zero(t, s.mustChange(closed).Deferral, "nothing reboots")
-	plan := s.mustChange(closed, "upgrade.release: os:v2")
-	require.Contains(t, strings.Join(plan.Effects(), " "), "maintenance window")
-	require.Empty(t, plan.Warnings)
+	require.Empty(t, s.mustChange("upgrade.release: os:v2").Warnings)
 	require.Contains(t, fmt.Sprint(s.mustChange("upgrade.release: os:typo").Warnings), "cannot be resolved")
 
 	status, err := s.master.Configuration(t.Context(), nil)
@@ -181,9 +176,11 @@ func TestChangeConfiguration_StartsReleaseOncePerChange(t *testing.T) {
 	isDue := func() bool { return s.snapshot(s.master).Rollout(time.Now()).IsReleaseDue() }
 	s.mustChange("upgrade.release: os:v2")
 	require.True(t, isDue())
-	_, err := s.master.ChangeRollout(t.Context(), api.RolloutRequest{Action: api.RolloutStop})
+	_, err := s.master.ChangeRollout(t.Context(), api.RolloutRequest{
+		Action: api.RolloutStart, Release: "os:v2", Target: &rollout.Image{Digest: "sha256:2"},
+	})
 	require.NoError(t, err)
-	require.False(t, isDue(), "a command also overrides a release that has not started")
+	require.False(t, isDue())
 	s.mustChange("upgrade.release: os:v2", "p2p.dns: true")
 	require.False(t, isDue())
 

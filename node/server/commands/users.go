@@ -6,33 +6,28 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/controller/settings"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/roles"
 )
 
 // Users lists the site's remote users.
 func (c *Commands) Users(context.Context, api.Empty) ([]api.User, error) {
-	all := []api.User{}
-	for id, user := range roles.All[roles.User](c.Ledger.View(), roles.PrefixUser) {
-		all = append(all, c.toAPIUser(id, user))
+	view, all := c.Ledger.View(), []api.User{}
+	record, _, err := roles.Read[roles.Configuration](view, roles.KeyConfiguration)
+	authors := map[roles.NodeID]string{}
+	for _, e := range record.Value.Edits {
+		authors[e.User] = e.Author
 	}
-	return all, nil
-}
-
-func (c *Commands) toAPIUser(id roles.NodeID, user roles.User) api.User {
-	if user.Configured {
-		return api.User{ID: string(id), Name: user.Name, Role: user.Level}
+	for id, user := range roles.All[roles.User](view, roles.PrefixUser) {
+		all = append(all, api.User{ID: string(id), Name: user.Name, Role: user.Level, AddedBy: authors[id]})
 	}
-	left := time.Duration(user.TTLSteps) * roles.UserTTLStep
-	return api.User{
-		ID: string(id), Name: user.Name, Role: user.Level, AddedBy: c.NodeName(user.AddedBy),
-		Expires: time.Now().Add(left).UTC().Truncate(roles.UserTTLStep),
-	}
+	return all, err
 }
 
 // errLockout refuses a change by which a remote admin would lose that role. Another admin can make the change, and
@@ -40,96 +35,79 @@ func (c *Commands) toAPIUser(id roles.NodeID, user roles.User) api.User {
 var errLockout = fmt.Errorf("%w: this change would remove your own admin access. Another admin must make it, "+
 	"or root on a master", api.ErrRefused)
 
-// checkKeepsAdmin returns [errLockout] if the caller is an admin through p2p.users, and next would end that.
-func checkKeepsAdmin(ctx context.Context, s *site.Snapshot, next roles.Settings) error {
-	key := api.CallerOf(ctx).Key
-	caller, _ := roles.LookupUser(s.View, key)
-	_, wasListed := s.Settings.Users[key]
-	listed, isListed := next.Users[key]
-	isRemoved, isDemoted := wasListed && !isListed, caller.Configured && listed.Level != roles.LevelAdmin
-	if isRemoved || isDemoted {
-		return fmt.Errorf("p2p.users does not list your key as an admin: %w", errLockout)
+// checkKeepsAdmin returns [errLockout] unless a remote caller is an admin in next.
+func checkKeepsAdmin(ctx context.Context, next settings.Users) error {
+	if key := api.CallerOf(ctx).Key; key != "" && next[key].Level != roles.LevelAdmin {
+		return errLockout
 	}
 	return nil
 }
 
-// AddUser adds a user, or changes a user's role and expiry.
-func (c *Commands) AddUser(ctx context.Context, req api.UserRequest) (api.User, error) {
-	s, err := c.requireMaster("add a user")
-	if err != nil {
-		return api.User{}, err
-	}
-	id, ttl := roles.NodeID(req.ID), time.Duration(req.Hours)*time.Hour
-	if req.Hours < 1 || req.Hours > int(roles.MaxUserTTL/time.Hour) {
-		return api.User{}, api.UsageError(fmt.Errorf("a user's access must last between 1 hour and %d days",
-			roles.MaxUserTTL/(24*time.Hour)))
-	}
+// AddUser adds an entry to p2p.users, or changes one. Unlike a file, it also restores a key that was removed.
+func (c *Commands) AddUser(ctx context.Context, req api.UserRequest) (api.Empty, error) {
 	if !slices.Contains(roles.AccessLevels, req.Role) || !roles.IsLabel(req.Name) {
-		return api.User{}, api.UsageError(errors.New(
+		return nil, api.UsageError(errors.New(
 			"a user needs a role (viewer, operator or admin) and a name of lower-case letters, digits and inner hyphens"))
 	}
-	if id == api.CallerOf(ctx).Key && req.Role != roles.LevelAdmin {
-		return api.User{}, errLockout
-	}
-	record, _, err := roles.Read[roles.User](s.View, roles.UserKey(id))
-	if err != nil {
-		return api.User{}, err
-	}
-	wasRemoved := roles.IsFormerUser(s.View, id)
-	record.Value = roles.User{
-		Name: req.Name, Level: req.Role, TTLSteps: roles.UserTTLSteps(ttl), AddedBy: s.Self,
-		Overrides: wasRemoved || record.Value.Configured || record.Value.Overrides,
-	}
-	value, err := record.Encode()
-	if err != nil {
-		return api.User{}, err
-	}
-	txn := site.IfUnchanged(s.View, roles.UserKey(id), roles.FormerUserKey(id)).Set(roles.UserKey(id), value)
-	if wasRemoved {
-		txn = txn.Delete(roles.FormerUserKey(id))
-	}
-	if err := c.propose(ctx, txn); err != nil {
-		return api.User{}, fmt.Errorf("add user: %w", err)
-	}
-	c.Event("user", fmt.Sprintf("added user %s with the role %s", req.Name, req.Role), requestedBy(ctx))
-	if listed, ok := s.Settings.Users[id]; ok && record.Value.Overrides && listed.Level == req.Role {
-		return c.toAPIUser(id, listed), nil // access.UserSync is about to end the override
-	}
-	return c.toAPIUser(id, record.Value), nil
+	id, user := roles.NodeID(req.ID), roles.User{Name: req.Name, Level: req.Role}
+	edit := roles.Edit{Key: keyUsers, User: id, Text: fmt.Sprintf("added user %s with the role %s", req.Name, req.Role)}
+	return nil, c.onMaster(ctx, "add a user", func(s *site.Snapshot) error {
+		users := settings.CurrentUsers(s.View)
+		if err := checkKeepsAdmin(ctx, users); err != nil || users[id] == user { // the caller may just have been removed
+			return err
+		}
+		users[id] = user
+		if err := checkKeepsAdmin(ctx, users); err != nil {
+			return err
+		}
+		txn, err := users.AddTo(s.View, decisions.Txn{})
+		if err != nil {
+			return err
+		}
+		if txn, err = c.editDocument(ctx, s, txn, documentEdit{edit, users.List()}); err != nil {
+			return err
+		}
+		if err := c.propose(ctx, txn); err != nil {
+			return fmt.Errorf("add user: %w", err)
+		}
+		c.Event("user", edit.Text, requestedBy(ctx))
+		return nil
+	})
 }
 
-// RemoveUser removes a user, and leaves a tombstone. Each node closes that key's connections when it receives the
-// change. A key that is not a user gets a tombstone too, because an older configuration may list it.
-func (c *Commands) RemoveUser(ctx context.Context, id string) (api.Empty, error) {
-	s, err := c.requireMaster("remove a user")
-	if err != nil {
-		return nil, err
+// RemoveUser removes an entry from p2p.users, and changes nothing else. Each node closes that key's connections when it
+// receives the change. A document that cannot be edited does not prevent that, because the tombstone overrides it.
+func (c *Commands) RemoveUser(ctx context.Context, key string) (api.Empty, error) {
+	if _, isKey := identity.Parse(key); !isKey {
+		return nil, api.UsageError(fmt.Errorf("there is no user with the ID %.64q; see `muster user list`", key))
 	}
-	key := roles.UserKey(roles.NodeID(id))
-	user, known, err := roles.Read[roles.User](s.View, key)
-	if err != nil {
-		return nil, err
-	}
-	if _, isKey := identity.Parse(id); !isKey {
-		return nil, api.UsageError(fmt.Errorf("there is no user with the ID %.64q; see `muster user list`", id))
-	}
-	if roles.NodeID(id) == api.CallerOf(ctx).Key {
-		return nil, errLockout
-	}
-	tombstone, err := roles.EncodeRecord(roles.FormerUser{})
-	if err != nil {
-		return nil, err
-	}
-	former := roles.FormerUserKey(roles.NodeID(id))
-	txn := site.IfUnchanged(s.View, key, former).Set(former, tombstone)
-	if known {
-		txn = txn.Delete(key)
-	}
-	if err := c.propose(ctx, txn); err != nil {
-		return nil, fmt.Errorf("remove user: %w", err)
-	}
-	c.Event("user", "removed user "+cmp.Or(user.Value.Name, id), requestedBy(ctx))
-	return nil, nil
+	id := roles.NodeID(key)
+	return nil, c.onMaster(ctx, "remove a user", func(s *site.Snapshot) error {
+		users := settings.CurrentUsers(s.View)
+		user, isListed := users[id]
+		delete(users, id)
+		if err := checkKeepsAdmin(ctx, users); err != nil {
+			return err
+		}
+		txn, err := settings.RemoveUser(s.View, site.IfUnchanged(s.View, roles.UserKey(id)), id)
+		if err != nil {
+			return err
+		}
+		reason := requestedBy(ctx)
+		if isListed {
+			edited, err := c.editDocument(ctx, s, txn, documentEdit{roles.Edit{Key: keyUsers, User: id}, users.List()})
+			if err == nil {
+				txn = edited
+			} else {
+				reason += fmt.Sprintf("; p2p.users still lists the key: %v", err)
+			}
+		}
+		if err := c.propose(ctx, txn); err != nil {
+			return fmt.Errorf("remove user: %w", err)
+		}
+		c.Event("user", "removed user "+cmp.Or(user.Name, key), reason)
+		return nil
+	})
 }
 
 // Site returns the site file, which a remote client needs to find this site.

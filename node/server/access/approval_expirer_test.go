@@ -15,27 +15,27 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestUserExpirer_RemovesExpiredUsers(t *testing.T) {
+func TestApprovalExpirer_RemovesExpiredApprovals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := sitetest.NewLedger("a", decisions.NewView(1))
 		let := func(id roles.NodeID, stay time.Duration) {
-			key := roles.UserKey(id)
+			key := roles.ApprovalKey(id)
 			_, err := l.Propose(t.Context(), decisions.Txn{}.Set(key,
-				sitetest.Record(t, key, 0, roles.User{Name: string(id), TTLSteps: roles.UserTTLSteps(stay)}).Value))
+				sitetest.Record(t, key, 0, roles.Approval{By: string(id), TTLSteps: roles.ApprovalTTLSteps(stay)}).Value))
 			require.NoError(t, err)
 		}
 		names := func() (all []string) {
-			for _, o := range roles.All[roles.User](l.View(), roles.PrefixUser) {
-				all = append(all, o.Name)
+			for _, o := range roles.All[roles.Approval](l.View(), roles.PrefixApproval) {
+				all = append(all, o.By)
 			}
 			return all
 		}
 		var agent controllertest.Agent
-		leader := func() *UserExpirer {
-			return &UserExpirer{Env: agent.Env(l)}
+		leader := func() *ApprovalExpirer {
+			return &ApprovalExpirer{Env: agent.Env(l)}
 		}
 		// lead runs one coordinator for this many minutes.
-		lead := func(o *UserExpirer, leaderSince time.Time, minutes int) {
+		lead := func(o *ApprovalExpirer, leaderSince time.Time, minutes int) {
 			for range minutes {
 				time.Sleep(time.Minute)
 				_, err := o.Reconcile(t.Context(), &site.Snapshot{View: l.View(), LeaderSince: leaderSince})
@@ -44,7 +44,7 @@ func TestUserExpirer_RemovesExpiredUsers(t *testing.T) {
 		}
 
 		first, leaderSince := leader(), time.Now()
-		lead(first, leaderSince, 90) // earlier time is not deducted from later users
+		lead(first, leaderSince, 90) // earlier time is not deducted from later approvals
 		let("day", 24*time.Hour)
 		let("hour", time.Hour)
 		lead(first, leaderSince, 60)
@@ -53,8 +53,6 @@ func TestUserExpirer_RemovesExpiredUsers(t *testing.T) {
 		lead(first, leaderSince, 60)
 		require.Equal(t, []string{"day"}, names())
 		require.Equal(t, before+1, l.View().Index(), "one ledger entry per hour")
-		require.Len(t, agent.Events(), 1)
-		require.Equal(t, "removed user hour", agent.Events()[0].Message)
 
 		// A follower deducts nothing, and the next coordinator continues the countdown.
 		require.Equal(t, controller.Coordinator, first.Info().Scope)
@@ -77,21 +75,7 @@ func TestUserExpirer_RemovesExpiredUsers(t *testing.T) {
 	})
 }
 
-func TestUserExpirer_RemovesExpiredApprovals(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		l := sitetest.NewLedger("a", decisions.NewView(1,
-			sitetest.Record(t, roles.KeyLANApproval, 1, roles.Approval{Machines: 1, TTLSteps: 2})))
-		expirer, since := &UserExpirer{Env: controllertest.Env(l)}, time.Now()
-		for _, remaining := range []int{1, 0} {
-			time.Sleep(roles.UserTTLStep)
-			_, err := expirer.Reconcile(t.Context(), &site.Snapshot{View: l.View(), LeaderSince: since})
-			require.NoError(t, err)
-			require.Len(t, l.View().List(roles.PrefixApproval), remaining)
-		}
-	})
-}
-
-func TestUserExpirer_WithdrawsApprovalsOfFormerAdmins(t *testing.T) {
+func TestApprovalExpirer_WithdrawsApprovalsOfFormerAdmins(t *testing.T) {
 	approval := func(machine, user roles.NodeID) roles.Entry {
 		return sitetest.Record(t, roles.ApprovalKey(machine), 1, roles.Approval{User: user, Machines: 1, TTLSteps: 9})
 	}
@@ -99,7 +83,7 @@ func TestUserExpirer_WithdrawsApprovalsOfFormerAdmins(t *testing.T) {
 		sitetest.Record(t, roles.UserKey("ada"), 1, roles.User{Name: "ada", Level: roles.LevelAdmin}),
 		sitetest.Record(t, roles.UserKey("bob"), 1, roles.User{Name: "bob", Level: roles.LevelViewer}),
 		approval("1", ""), approval("2", "ada"), approval("3", "bob"), approval("4", "removed")))
-	expirer := &UserExpirer{Env: controllertest.Env(l)}
+	expirer := &ApprovalExpirer{Env: controllertest.Env(l)}
 	_, err := expirer.Reconcile(t.Context(), &site.Snapshot{View: l.View(), LeaderSince: time.Now()})
 	require.NoError(t, err)
 	require.Len(t, l.View().List(roles.PrefixApproval), 2)

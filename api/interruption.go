@@ -1,0 +1,86 @@
+package api
+
+import (
+	"slices"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+// Interruption is a part of a change that can interrupt the site's application.
+type Interruption struct {
+	Kind rollout.InterruptionKind `json:"kind"`
+	// Nodes are the names of the nodes that restart. Version is that of the OS image or the application.
+	Nodes   []string `json:"nodes,omitempty"`
+	Version string   `json:"version,omitempty"`
+	// Deferral is what it waits for, or would wait for if it were not Released by --now.
+	Deferral condition.Report `json:"deferral,omitzero"`
+	Released bool             `json:"released,omitempty"`
+}
+
+// Interruptions are all that a site has ahead of it, including those of earlier changes.
+type Interruptions []Interruption
+
+// PreviewInterruptions returns the result of [rollout.Input.Preview], grouped by kind.
+func PreviewInterruptions(in rollout.Input, release rollout.Image) (all Interruptions) {
+	for _, next := range in.Preview(release) {
+		i := slices.IndexFunc(all, func(group Interruption) bool {
+			return group.Kind == next.Kind && group.Version == next.Version && group.Deferral.Code == next.Deferral.Code
+		})
+		if i < 0 {
+			i = len(all)
+			all = append(all, Interruption{
+				Kind: next.Kind, Version: next.Version, Deferral: next.Deferral.Report(in.Name),
+				Released: in.State.Urgent && !next.Deferral.IsZero(),
+			})
+		}
+		if next.Node != "" {
+			all[i].Nodes = append(all[i].Nodes, in.Name(next.Node))
+		}
+	}
+	return all
+}
+
+// String returns a form like "the reboot of n1 and n2 into v9".
+func (i Interruption) String() string {
+	switch nodes := joinNamesTruncated(i.Nodes); i.Kind {
+	case rollout.InterruptionPolicy:
+		return "the change of the masters or the virtual IP, for which K3s restarts"
+	case rollout.InterruptionK3s:
+		return "the restart of K3s on " + nodes
+	case rollout.InterruptionReboot:
+		return "the reboot of " + nodes
+	case rollout.InterruptionUpgrade:
+		return "the reboot of " + nodes + " into " + i.Version
+	case rollout.InterruptionApplication:
+		return "the trial of application " + i.Version + " with its values, which restarts the pods that change"
+	}
+	return "the release, which is not resolved yet, and may reboot every node and restart the application"
+}
+
+// Deferral returns what any of the interruptions waits for, or the zero value.
+func (all Interruptions) Deferral() condition.Report {
+	for _, i := range all {
+		if !i.Deferral.IsZero() && !i.Released {
+			return i.Deferral
+		}
+	}
+	return condition.Report{}
+}
+
+// Describe returns a line for each interruption, which says when it begins.
+func (all Interruptions) Describe() (lines []string) {
+	for _, i := range all {
+		when := "deferred"
+		if i.Released {
+			when = "released by --now"
+		} else if i.Deferral.IsZero() {
+			when = "not deferred"
+		}
+		lines = append(lines, when+": "+i.String())
+	}
+	if deferral := all.Deferral(); !deferral.IsZero() {
+		lines = append(lines, deferral.Text()+" --now releases everything that is deferred.")
+	}
+	return lines
+}

@@ -1,0 +1,44 @@
+package config
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/config/tree"
+)
+
+func TestSetKey_ChangesNothingElse(t *testing.T) {
+	const header = "#cloud-config\n"
+	for name, c := range map[string]struct {
+		text  string
+		value any
+		want  string
+	}{
+		"comments":    {"# why\nupgrade:\n  release: a\n  tries: 3 # slow\n", "b", "# why\nupgrade:\n  release: b\n  tries: 3 # slow\n"},
+		"new block":   {"p2p: {dns: yes}\n", "b", "p2p: {dns: yes}\nupgrade:\n  release: b\n"},
+		"empty block": {"upgrade:\n", "b", "upgrade:\n  release: b\n"},
+		"dotted key":  {"upgrade.release: a\nupgrade.tries: 3\n", "b", "upgrade.tries: 3\nupgrade:\n  release: b\n"},
+		"anchor":      {"upgrade: &u {release: a}\nx: *u\n", "b", "upgrade:\n  release: b\nx:\n  release: a\n"},
+		"merge key":   {"x: &u {release: a}\nupgrade: {<<: *u}\n", nil, "x:\n  release: a\n"},
+		"last key":    {"upgrade.release: a\n", nil, "p2p: {}\n"},
+		"injection":   {"upgrade:\n", "b\ncosign: false", "upgrade:\n  release: |-\n    b\n    cosign: false\n"},
+	} {
+		got, err := SetKey([]byte(header+c.text), "upgrade.release", c.value)
+		require.NoError(t, err, name)
+		require.Equal(t, header+c.want, string(got), name)
+	}
+}
+
+func TestSetKey_RestoresValuesExactly(t *testing.T) {
+	old, _, err := ParseSite("old", []byte("#cloud-config\napplications.values: {till: {a: yes, b: 'no', c: 010, d: ~, 'on': \"x\\n\"}}\n"))
+	require.NoError(t, err)
+	value, err := old.Applications.Values.Value()
+	require.NoError(t, err)
+	text, err := SetKey([]byte("#cloud-config\n"+tree.EncryptedPathsPrefix+"[]\napplications: {values: {db: {a: 1}}}\n"), "applications.values", value)
+	require.NoError(t, err)
+	require.NotContains(t, string(text), tree.EncryptedPathsPrefix)
+	restored, _, err := ParseSite("restored", text)
+	require.NoError(t, err)
+	require.Equal(t, old.Applications.Values, restored.Applications.Values)
+}

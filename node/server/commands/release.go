@@ -1,0 +1,158 @@
+package commands
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/internal/imageref"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+// releaseChange is a new target, or the undo of one, with the edits that make the site's document name the result.
+type releaseChange struct {
+	// next is the site with the changed settings.
+	next  site.Snapshot
+	edits []documentEdit
+	steps []rollout.Decision // the first one describes the change
+}
+
+// setRelease makes the document name an image by its digest, or nothing if the image is zero.
+func (r *releaseChange) setRelease(image rollout.Image) {
+	edit := documentEdit{Edit: roles.Edit{Key: keyRelease, Text: cmp.Or(image.Version, image.Digest, "removed")}}
+	reference := image.Source
+	if image.Digest != "" {
+		if !config.IsRelease(reference) { // a path that only the command could open
+			reference = imageref.Site + ":" + image.Digest
+		}
+		edit.value = reference
+	}
+	r.edits = append(r.edits, edit)
+	r.next.Settings.SetRelease(reference)
+}
+
+// checkOwnsRelease refuses a command if the site's document has delegated its release.
+func checkOwnsRelease(s *site.Snapshot) error {
+	owner := "the tag " + s.Settings.Follow
+	switch s.Settings.Follow {
+	case "":
+		return nil
+	case config.FollowSiteResource:
+		owner = "the Site resource in Kubernetes"
+	}
+	return fmt.Errorf("%w: %s decides this site's release. Change it there, or remove upgrade.follow from the "+
+		"site's configuration", api.ErrRefused, owner)
+}
+
+// planStart plans `muster rollout start`. For the current release, that only retries it.
+func planStart(s *site.Snapshot, req api.RolloutRequest) *releaseChange {
+	r, now := &releaseChange{next: *s}, s.Rollout(time.Now())
+	isCurrent := now.Release != "" && !now.IsReleaseDue() && !now.State.Withdrawn
+	if isCurrent && now.State.Target.Digest == req.Target.Digest {
+		r.next.Settings.SetRelease(now.Release)
+	} else {
+		r.setRelease(*req.Target)
+	}
+	r.steps = []rollout.Decision{r.next.Rollout(now.Now).StartRelease(*req.Target), rollout.SetUrgent{Urgent: req.Now}}
+	return r
+}
+
+// planUndo plans `muster rollout undo`. An operator may run it, so it only selects a release and values that the site has
+// run together.
+func (c *Commands) planUndo(s *site.Snapshot) (*releaseChange, error) {
+	r, now := &releaseChange{next: *s}, s.Rollout(time.Now())
+	if err := checkOwnsRelease(s); err != nil {
+		return nil, err
+	}
+	switch blocker := now.State.UndoBlocker(); {
+	case now.IsReleaseDue() && now.IsTargetDone(): // only the document has changed so far
+	case now.State.Target.Digest == "" || now.State.Withdrawn:
+		return nil, api.UsageError(errors.New("there is no rollout to undo"))
+	case !blocker.IsZero():
+		return nil, fmt.Errorf("%w: %s", api.ErrRefused, blocker.List().Explain(now.Name).Paragraph())
+	default:
+		r.steps = append(r.steps, rollout.Withdraw{})
+	}
+	now.State = rollout.Apply(now.State, r.steps...)
+	release, values := now.RemainingRelease()
+	r.setRelease(release)
+	r.steps = append(r.steps, r.next.Rollout(now.Now).KeepTarget())
+	if values == s.Settings.Values {
+		return r, nil
+	}
+	opened, err := c.Secrets.Values(s.View, values)
+	if err != nil {
+		return nil, fmt.Errorf("read the values of %s: %w", release.Version, err)
+	}
+	value, err := opened.Value()
+	r.next.Settings.Values = values
+	r.edits = append(r.edits, documentEdit{roles.Edit{Key: keyValues, Text: "as before the undone release"}, value})
+	return r, err
+}
+
+// planOwnersStart plans the start of what the document names or follows, unless that has changed during the download.
+func planOwnersStart(s *site.Snapshot, req api.RolloutRequest) (*releaseChange, error) {
+	r, now, image := &releaseChange{next: *s}, s.Rollout(time.Now()), *req.Target
+	isFollowed := req.Tag != "" && req.Tag == imageref.InRegistry(now.Follow) && now.State.Followed.Image.Digest == image.Digest
+	switch downgrade := now.K3sDowngrade(image); {
+	case req.Resource != "" && now.Follow == config.FollowSiteResource:
+		r.steps = now.StartFollowed(rollout.OriginSiteResource, req.Resource, image)
+	case isFollowed && now.IsTagDue():
+		r.steps = now.StartFollowed(req.Tag, image.Digest, image)
+	case req.Release == "":
+	case req.Release == now.Release && !downgrade.IsZero():
+		return nil, fmt.Errorf("%w: %s", api.ErrRefused, downgrade)
+	case req.Release == now.Release && now.IsReleaseDue():
+		r.steps = append(r.steps, now.StartRelease(image))
+	case !req.IsMedia || !now.IsInitialBundleDue():
+	case image.Application.IsZero():
+		return nil, fmt.Errorf("%w: %s is an OS image, not a bundle", api.ErrRefused, image.Source)
+	default:
+		r.steps = append(r.steps, now.StartInitialBundle(image))
+	}
+	if len(r.steps) == 0 {
+		return nil, fmt.Errorf("%w: the rollout of %s is no longer due", api.ErrRefused, image.Version)
+	}
+	return r, nil
+}
+
+// checkStartable refuses a target that would halt immediately.
+func (c *Commands) checkStartable(now rollout.Input) error {
+	// The bundle would disable that registry, and K3s does not let masters do so one at a time.
+	if c.EmbeddedRegistry && !now.State.Target.Application.IsZero() {
+		return fmt.Errorf("%w: k3s.embedded_registry would let any node replace the bundle's "+
+			"images. Remove it from the site's configuration first", api.ErrRefused)
+	}
+	for _, d := range rollout.Next(now) {
+		if halt, ok := d.(rollout.Halt); ok {
+			return fmt.Errorf("%w: %w", api.ErrRefused, &rollout.HaltError{Reason: halt.Reason, Names: now.Name})
+		}
+	}
+	return nil
+}
+
+// commitChange commits the document, the settings and the rollout in one transaction.
+func (c *Commands) commitChange(ctx context.Context, s *site.Snapshot, r *releaseChange) (err error) {
+	txn := site.IfUnchanged(s.View, roles.KeySettings)
+	if r.next.Settings.ReleaseSerial != s.Settings.ReleaseSerial {
+		if txn, err = withValue(s.View, decisions.Txn{}, roles.KeySettings, r.next.Settings); err != nil {
+			return err
+		}
+	}
+	if len(r.edits) > 0 {
+		if txn, err = c.editDocument(ctx, s, txn, r.edits...); err != nil {
+			return err
+		}
+	}
+	if txn, err = withValue(s.View, txn, roles.KeyRollout, r.next.RolloutState); err != nil {
+		return err
+	}
+	return c.propose(ctx, txn)
+}

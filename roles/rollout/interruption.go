@@ -1,0 +1,205 @@
+package rollout
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/muster-edge/muster/api/condition"
+)
+
+// InterruptionKind is a kind of planned change that can interrupt a working application. Nothing else waits for the
+// maintenance window. In particular, a [KindK3sRestart] does not: it renews a certificate or a token, or completes a
+// change that has waited already.
+type InterruptionKind string
+
+// The kinds of interruption.
+const (
+	InterruptionPolicy      InterruptionKind = "policy"      // the masters or the virtual IP change, so K3s restarts
+	InterruptionK3s         InterruptionKind = "k3s"         // a node restarts K3s for a configuration
+	InterruptionReboot      InterruptionKind = "reboot"      // a node reboots for a configuration
+	InterruptionUpgrade     InterruptionKind = "upgrade"     // a node reboots into another OS image
+	InterruptionApplication InterruptionKind = "application" // another bundle or other values replace pods
+	InterruptionRelease     InterruptionKind = "release"     // an unresolved release, which may cause the previous two
+)
+
+// Interruption is one that the site's configuration has yet to cause.
+type Interruption struct {
+	Kind InterruptionKind
+	// Node is the ID of the node that restarts. Version is that of the OS image or the application.
+	Node, Version string
+	// Deferral is what it waits for unless the change is urgent, if anything.
+	Deferral condition.Condition
+}
+
+// deferral is the one rule for the maintenance window and the pause. It returns what an interruption waits for now. Only
+// a pause holds up a repair.
+func (s *Input) deferral(isUrgent, isRepair bool) condition.Condition {
+	_, paused := s.activeHold("")
+	opening, _ := s.Window.next(s.Now)
+	switch {
+	case isUrgent:
+	case paused:
+		return condition.WaitingForResume.New()
+	case isRepair, !s.hasWorkloads():
+	case s.Now.Before(opening):
+		return condition.WaitingForWindow.New("time", opening.Format(displayTimeLayout))
+	}
+	return condition.Condition{}
+}
+
+// hasWorkloads reports whether the site has anything to interrupt. Without a bundle, Muster cannot know and assumes so.
+func (s *Input) hasWorkloads() bool {
+	if s.WithoutKubernetes || !s.State.Application.Good.IsZero() {
+		return true
+	}
+	awaitsBundle := s.State.bringsApplication()
+	if s.IsReleaseDue() {
+		awaitsBundle = s.ReleaseIsBundle
+	}
+	return !awaitsBundle && !s.IsForming
+}
+
+// Deferral returns what an interruption that repairs nothing waits for now, if the site's configuration causes it.
+func (s *Input) Deferral() condition.Condition { return s.deferral(s.State.Urgent, false) }
+
+func (s *Input) upgradeDeferral() condition.Condition {
+	return s.deferral(s.State.Urgent, s.State.Undo)
+}
+
+// trialDeferral counts a trial as a repair if it changes nothing, or if a failed one has left the application broken.
+func (s *Input) trialDeferral() condition.Condition {
+	a, wanted := s.State.Application, s.State.WantedApplication().Pair()
+	isBroken := a.Mode == ModeFailed || !a.RollbackProblem.IsZero()
+	return s.deferral(s.State.Urgent, isBroken || wanted == a.Good.Pair())
+}
+
+// requestInterruption returns the interruption that a node requests, or "" if its request causes none.
+func (s *Input) requestInterruption(m *Machine) InterruptionKind {
+	switch scope := m.Configuration.RestartScope; {
+	case m.Request.Kind == KindReboot:
+		return InterruptionReboot
+	case m.Request.Kind != KindConfiguration:
+	case scope == "machine":
+		return InterruptionReboot
+	case scope == "k3s" && !s.WithoutKubernetes:
+		return InterruptionK3s
+	}
+	return ""
+}
+
+func (s *Input) requestDeferral(m *Machine) condition.Condition {
+	kind := s.requestInterruption(m)
+	if kind == "" {
+		return condition.Condition{}
+	}
+	isUrgent := m.Request.Now || (s.State.Urgent && s.requestsSiteConfiguration(m))
+	return s.deferral(isUrgent, kind == InterruptionK3s && m.Configuration.NeedsRepair)
+}
+
+// pause returns the site's hold, and reports whether it stops the rollout.
+func (s *Input) pause() (HoldInfo, bool) {
+	hold, paused := s.activeHold("")
+	return hold, paused && !s.State.Urgent
+}
+
+// Preview returns the interruptions that lie between the site and its configuration. The caller sets the machines'
+// requests for that configuration. release is what a due [Input.Release] resolves to, or zero if that is not known.
+func (s Input) Preview(release Image) (all []Interruption) {
+	s.State = Apply(s.State, SetUrgent{})
+	maps.DeleteFunc(s.State.Holds, func(id string, hold HoldInfo) bool { return id != "" && !hold.Until.IsZero() })
+	before := s
+	if s.IsReleaseDue() && (release.Digest != "" || s.hasNoRelease()) {
+		s.State = Apply(s.State, s.StartRelease(release))
+	}
+	if s.PolicyPending {
+		all = append(all, Interruption{Kind: InterruptionPolicy, Deferral: s.Deferral()})
+	}
+	for _, m := range s.Machines {
+		if kind := s.requestInterruption(m); kind != "" && s.requestsSiteConfiguration(m) {
+			all = append(all, Interruption{Kind: kind, Node: m.ID, Deferral: s.requestDeferral(m)})
+		}
+	}
+	if s.IsReleaseDue() {
+		return append(all, Interruption{Kind: InterruptionRelease, Deferral: s.Deferral()})
+	}
+	if !s.IsPaired() {
+		s.State = Apply(s.State, SetValues{s.Values})
+	}
+	isRunning := !s.State.IsHalted() || s.State.Undo
+	for _, m := range s.Machines {
+		for _, outcome := range before.outcomes(m) {
+			if image, _ := s.desiredImage(outcome); isRunning && image.Digest != outcome.Running.Digest {
+				all = append(all, Interruption{InterruptionUpgrade, m.ID, image.Version, s.upgradeDeferral()})
+				break
+			}
+		}
+	}
+	mayRetry := before.mayFailFirst() && s.State.bringsApplication()
+	if mayRetry || (s.needsTrial() && !s.isTrialHalted()) {
+		all = append(all, Interruption{InterruptionApplication, "", s.State.WantedApplication().Version, s.trialDeferral()})
+	}
+	return all
+}
+
+// mayFailFirst reports whether a trial may fail before the configuration's pair replaces it.
+func (s *Input) mayFailFirst() bool { return !s.IsPaired() && s.State.Application.Mode == ModeTrial }
+
+// outcomes returns the states in which the rollout so far may leave a machine.
+func (s Input) outcomes(m *Machine) []*Machine {
+	booted := func(m Machine, image Image) *Machine {
+		if image.Digest != m.Running.Digest {
+			m.Previous, m.Running = m.Running, image
+		}
+		return &m
+	}
+	all := []*Machine{m}
+	switch lease := s.State.Leases[m.ID]; {
+	case lease.Kind != KindUpgrade:
+	case lease.Started:
+		all[0] = booted(*m, lease.Image())
+	default:
+		all = append(all, booted(*m, lease.Image()))
+	}
+	if s.State.Undo = s.State.Undo || (s.Strategy.UndoOnFailure && s.mayFailFirst()); s.State.Undo {
+		previous, _ := s.desiredImage(all[0])
+		all = append(all, booted(*all[0], previous))
+	}
+	return all
+}
+
+// SetUrgent sets [State.Urgent].
+type SetUrgent struct{ Urgent bool }
+
+func (d SetUrgent) apply(s *State) { s.Urgent = d.Urgent }
+
+// Describe implements [Decision].
+func (d SetUrgent) Describe(func(string) string) string {
+	if d.Urgent {
+		return "the current change proceeds outside the maintenance window"
+	}
+	return "the maintenance window applies again"
+}
+
+// planUrgency ends the effect of --now once the live nodes have finished or failed, so that a node that returns later, or
+// a retry, waits for the window.
+func (p *planner) planUrgency() {
+	if p.State.Urgent && !p.isUnderway() {
+		p.decide(SetUrgent{})
+	}
+}
+
+func (s *Input) isUnderway() bool {
+	isRestarting := slices.ContainsFunc(s.Machines, func(m *Machine) bool {
+		_, leased := s.State.Leases[m.ID]
+		return leased && m.Alive
+	})
+	switch {
+	case s.PolicyPending, isRestarting, s.ConfigurationPending && !s.isConfigurationHalted():
+		return true
+	case s.ConfigurationPending && !s.IsPaired(), s.IsReleaseDue() && s.Follow != "":
+		return false
+	}
+	release, _ := s.ReleaseStatus()
+	values, _ := s.ValuesStatus()
+	return release == ReleaseProgressing || (values == ReleaseProgressing && s.IsPaired())
+}
