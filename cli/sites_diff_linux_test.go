@@ -74,7 +74,7 @@ func TestSitesDiff_GivesAuthorOfBranchNothing(t *testing.T) {
 	})
 	f.require(api.ExitTimeout, "", "sites", "diff")
 	author.with(func() {
-		require.Contains(t, author.requests, api.GetConfig.Route, api.GetUsers.Route)
+		require.Contains(t, author.requests, api.GetConfig.Route)
 		require.Subset(t, []string{api.GetConfig.Route, api.GetUsers.Route, api.GetSite.Route, api.GetSummary.Route}, author.requests)
 	})
 	require.Contains(t, f.require(api.ExitOK, "", "sites", "diff", "--from", "HEAD").Stdout, "\n! + pins: master "+author.id)
