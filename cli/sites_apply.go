@@ -49,7 +49,7 @@ Exit codes: 0 all sites match, 1 a change has failed or made a site worse,
 	plan, opts := &fleet.Plan{}, fleet.ApplyOptions{}
 	c.Flags().BoolVar(&plan.Now, "now", false, nowUsage)
 	c.Flags().BoolVar(&plan.Retry, "retry", false, "try a revision, or its wait, again at the sites where it has failed")
-	c.Flags().BoolVar(&plan.Force, "force", false, "apply a checkout that is old or has uncommitted edits")
+	c.Flags().BoolVar(&plan.Force, "force", false, "apply a checkout that is either old or has uncommitted edits")
 	c.Flags().BoolVar(&plan.Overwrite, "overwrite", false, "reverse the changes that were made at a site by hand")
 	c.Flags().BoolVar(&plan.SkipWait, "skip-wait", false, "begin each ring as soon as the one before has the change")
 	skip := c.Flags().StringArray("skip", nil, "neither change nor wait for the sites of this `SELECTOR`")
@@ -62,6 +62,9 @@ Exit codes: 0 all sites match, 1 a change has failed or made a site worse,
 		}
 		if err := compareSites(c, plan, args, *skip, confirm.DryRun()); err != nil {
 			return cmdutil.WrapInterrupted(err, "nothing was changed")
+		}
+		if warning := plan.ForcedWarning(); warning != "" {
+			warnf(c, "%s", warning)
 		}
 		if refusal := plan.Refusal(); refusal != nil && (confirm.DryRun() || !plan.HasChanges()) {
 			return cmp.Or(printPlan(c, *output, plan), refusal)

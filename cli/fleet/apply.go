@@ -166,6 +166,7 @@ func (a *applier) send(ctx context.Context, client *api.Client, s *SitePlan) err
 	}
 	plan, err := call(ctx, client, api.ChangeConfig, api.ConfigurationRequest{
 		Action: api.ConfigurationApply, Text: s.desired.Text, Now: a.Now, ExpectedID: &c.revision, Fleet: &record,
+		Overwrite: a.Overwrite,
 	})
 	if s.Changed = plan.ID != ""; err == nil && !s.Changed { // its window has opened since the preview
 		_, err = call(ctx, client, api.SetFleet, record)

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -203,6 +204,47 @@ func TestApply_OverwritesChangeByHandOnlyIfAsked(t *testing.T) {
 	})
 }
 
+func TestApply_HoldsRingForReleaseThatAnOperatorHasUndone(t *testing.T) {
+	testFleet(t, inRings("0", "0", "1"), func(t *testing.T, f *fakeFleet) {
+		f.write("labels/ring=0.yaml", "upgrade.ring_wait: 1h")
+		f.release("v2")
+		f.run("3 done done waiting", Plan{})
+		pilot := f.sites["s0"]
+		pilot.text = strings.Replace(pilot.text, "shop:v2", "shop:v1", 1)
+		pilot.current.Edits = []roles.Edit{{Key: pathRelease, Author: "ben"}}
+		time.Sleep(2 * time.Hour)
+		f.run("4 edited done waiting", Plan{})
+		require.Contains(t, f.last.Sites[0].Reason, "ben")
+		f.run("3 done done waiting", Plan{Overwrite: true})
+	})
+}
+
+func TestApply_RevokesSigningKeyWithoutRing(t *testing.T) {
+	testFleet(t, inRings("0", "1"), func(_ *testing.T, f *fakeFleet) {
+		setKeys := func(keys string) { f.write("base.yaml", f.users+"cosign-key: "+keys) }
+		setKeys("[old, new]")
+		f.run("0 done done", Plan{})
+		f.sites["s0"].offlineUntil = forever
+		setKeys("[new, third]")
+		f.run("3 unreached waiting", Plan{})
+		setKeys("[new]")
+		f.run("3 unreached done", Plan{})
+	})
+}
+
+func TestApply_RemovesLeaverWithoutGitAlthoughSiteClaimsCommit(t *testing.T) {
+	testFleet(t, inRings("0", "0"), func(t *testing.T, f *fakeFleet) {
+		_, remove := f.addCarol()
+		f.release("v1")
+		f.run("0 done done", Plan{})
+		f.sites["s0"].current.Fleet.Source.Commit = "invented"
+		remove()
+		f.release("v1")
+		f.run("4 newer differs", Plan{})
+		require.Len(t, f.sites["s1"].removed, 1)
+	})
+}
+
 func TestApply_RetriesAndOverridesWindowOnlyIfAsked(t *testing.T) {
 	canary := &fakeSite{ring: "2", result: api.ConfigurationHalted}
 	testFleet(t, []*fakeSite{{ring: "10", result: api.ConfigurationDeferred}, canary}, func(_ *testing.T, f *fakeFleet) {
@@ -276,6 +318,7 @@ func TestApply_RemovesLeaverAtOnceAndChangesNothingElse(t *testing.T) {
 			f.run(want, Plan{})
 			require.Equal(t, []string{carol}, f.sites["s1"].removed)
 			require.Contains(t, f.sites["s1"].text, "shop:v1")
+			require.Equal(t, f.sites["s0"].isOffline(), f.sites["s0"].removed == nil)
 			require.True(t, openTestDirectory(t, f.laptop, nil).IsDenied(carol))
 
 			f.sites["s0"].isInvalid = false
@@ -326,6 +369,10 @@ func TestApply_ChangesNothingFromOldCheckout(t *testing.T) {
 			require.NoFileExists(t, old.last.Directory.Path(DenyFile))
 			require.Empty(t, anna.sites["s0"].removed)
 		}
+
+		ben.release("v7")
+		ben.run("4 newer newer", Plan{Force: true}) // only the edit is forced
+		ben.git("restore", ".")
 
 		ben.git("pull")
 		anna.commit() // only the tokens, which Muster has written

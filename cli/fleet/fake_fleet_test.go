@@ -132,14 +132,15 @@ func (s *fakeSite) change(ctx context.Context, req api.ConfigurationRequest) (pl
 	case s.isInvalid:
 		return plan, api.UsageError(errors.New("invalid"))
 	case req.DryRun:
-		return api.ConfigurationPlan{Repeats: req.Text == s.text}, nil
-	case *req.ExpectedID != s.current.ID():
+		return api.ConfigurationPlan{Repeats: req.Text == s.text, Overwrites: s.current.Edits}, nil
+	case *req.ExpectedID != s.current.ID(), len(s.current.Edits) > 0 && !req.Overwrite:
 		return plan, api.ErrRefused
 	}
 	req.Fleet.Revision = s.current.Revision.Number + 1
 	if _, err := s.setFleet(ctx, *req.Fleet); err != nil {
 		return plan, err
 	}
+	s.current.Edits = nil
 	isFirst := s.text == ""
 	s.text, s.current.Revision = req.Text, &roles.Revision{Number: req.Fleet.Revision}
 	if plan.ID = s.current.ID(); isFirst {

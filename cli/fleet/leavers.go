@@ -13,15 +13,14 @@ import (
 // An old checkout lacks the users who were added since. But a site's claim to be newer counts only for that site, or a
 // stolen master could keep a user's access everywhere.
 func (p *Plan) findLeavers(ctx context.Context) (err error) {
-	mayBeOld := slices.ContainsFunc(p.all, p.isNewer)
+	mayBeOld := slices.ContainsFunc(p.all, p.isAhead)
 	var named, recipients []api.User
 	for _, s := range p.Sites {
-		isProvablyOlder := p.Checkout.ancestors[s.current.Fleet.Source.Commit] && !p.isNewer(s)
-		if len(s.desired.Users) == 0 || (mayBeOld && !isProvablyOlder) { // a site keeps its users if p2p.users is omitted
+		if len(s.desired.Users) == 0 || p.isAhead(s) { // a site keeps its users if p2p.users is omitted
 			continue
 		}
 		for _, u := range s.users {
-			if !s.desired.HasUser(u.ID) && p.isFromFiles(ctx, s, u) {
+			if !s.desired.HasUser(u.ID) && p.isFromFiles(ctx, s, u, mayBeOld) {
 				s.unlisted = append(s.unlisted, u.ID)
 				named = append(named, u)
 			}
@@ -39,22 +38,25 @@ func (p *Plan) findLeavers(ctx context.Context) (err error) {
 	return err
 }
 
-// isFromFiles reports whether a site got a user from the directory, and not by hand.
-func (p *Plan) isFromFiles(ctx context.Context, s *SitePlan, u api.User) bool {
+// isFromFiles reports whether a site got a user from an earlier state of this checkout: not by hand, and not from a
+// newer one. In doubt, Git decides.
+func (p *Plan) isFromFiles(ctx context.Context, s *SitePlan, u api.User, mayBeOld bool) bool {
 	source := s.current.Fleet.Source
-	if s.current.IsHandApplied() || (source.IsUncommitted && !p.Force) {
+	isByHand := s.current.IsHandApplied() || u.AddedBy != "" || source.IsUncommitted
+	if isByHand || (mayBeOld && p.Checkout.hasGit) {
 		before, _ := p.past.storedAt(ctx, source.Commit, s.desired.Site)
 		return before.HasUser(u.ID)
 	}
-	return u.AddedBy == ""
+	return !mayBeOld || source.Digest != "" // an installation file may be of any age
 }
 
-// formerUsers returns the site's users who have left its files, or whose keys are denied or are about to be.
+// formerUsers returns the site's users who have left its files, or whose keys are denied or are about to be. A site that
+// is ahead loses those too, because an admin who is leaving can make it so. It keeps a user who was restored by hand.
 func (p *Plan) formerUsers(s *SitePlan) []api.User {
-	if p.isNewer(s) {
-		return nil
-	}
 	return slices.DeleteFunc(slices.Clone(s.users), func(u api.User) bool {
+		if p.isNewer(s) && u.AddedBy != "" {
+			return true
+		}
 		isLeaver := slices.ContainsFunc(p.Leavers, func(l api.User) bool { return l.ID == u.ID })
 		isUnlisted := slices.Contains(s.unlisted, u.ID) && s.comparison.refusal == nil
 		return !isLeaver && !isUnlisted && !p.Directory.IsDenied(u.ID)

@@ -120,9 +120,27 @@ func compareRings(a, b string) int {
 	return cmp.Or(cmp.Compare(classA, classB), cmp.Compare(numberA, numberB), cmp.Compare(a, b))
 }
 
+// isAhead reports whether a site says that it has seen a commit that the checkout lacks.
+func (p *Plan) isAhead(s *SitePlan) bool {
+	_, isAhead := rings.Newer(s.current.Fleet, p.Checkout.ancestors)
+	return isAhead
+}
+
+// isNewer reports whether a site is ahead, and the user has not overridden that. Somebody who forces uncommitted edits
+// has not asked to go back as well.
 func (p *Plan) isNewer(s *SitePlan) bool {
-	_, isNewer := rings.Newer(s.current.Fleet, p.Checkout.ancestors)
-	return isNewer && !p.Force
+	isForcedBack := p.Force && len(p.Checkout.Uncommitted) == 0
+	return p.isAhead(s) && !isForcedBack
+}
+
+// ForcedWarning describes what [Plan.Force] overrides of an old checkout, or returns "".
+func (p *Plan) ForcedWarning() string {
+	ahead := filter(p.Sites, func(s *SitePlan) bool { return s.takesPart() && p.isAhead(s) && !p.isNewer(s) })
+	if len(ahead) == 0 {
+		return ""
+	}
+	source, _ := rings.Newer(ahead[0].current.Fleet, p.Checkout.ancestors)
+	return fmt.Sprintf("--force discards %s at: %s.", Shorten(api.DescribeSource(source)), Names(ahead))
 }
 
 func (p *Plan) needsText(s *SitePlan) bool {
@@ -198,6 +216,9 @@ func (p *Plan) decide() {
 		} else if s.holdsOthers {
 			s.setStatus(p.statusOf(s))
 		}
+		if isHeld := s.Status == StatusWaiting || s.Status == StatusEdited; isHeld && s.comparison.revokesKeys {
+			s.setStatus(s.Status, "It still trusts a removed signing key. "+s.Reason)
+		}
 	}
 }
 
@@ -253,6 +274,8 @@ func (p *Plan) runsOtherVersion(s *SitePlan) bool {
 // overwrittenEdit describes the change by hand that the site's files would reverse, with its author, or returns "".
 func (p *Plan) overwrittenEdit(s *SitePlan) string {
 	switch source := s.current.Source(); {
+	case len(s.comparison.plan.Overwrites) > 0:
+		return "the edit of " + s.comparison.plan.Overwrites[0].String()
 	case len(s.comparison.lacks) == 0:
 	case s.current.IsHandApplied():
 		return api.DescribeRevision(*s.current.Revision)
@@ -275,6 +298,7 @@ func (p *Plan) ringSites() (all []rings.Site) {
 		}
 		if site.Differs {
 			site.Lacks = s.comparison.lacks
+			site.IsRevocation = s.comparison.revokesKeys && len(site.Lacks) == 1
 		}
 		switch {
 		case s.isSkipped, s.desired.Site.ID == "", s.Status == StatusBehind:
@@ -342,7 +366,8 @@ func with(sites []*SitePlan, statuses ...Status) []*SitePlan {
 func (p *Plan) Refusal() error {
 	if newer := with(p.blockers, StatusNewer); len(newer) > 0 {
 		return &api.ExitError{Code: api.ExitRefused, Err: fmt.Errorf("this checkout is older than %s, so no site gets its "+
-			"files. %s To go back, use `git revert`. --force overrides this", newer[0].Name, newer[0].Reason)}
+			"files. %s\nIf nobody knows that commit, pass --skip %[1]s. If it was squashed or never pushed, pass --force from "+
+			"a clean checkout. `muster --sites all user remove` works in any case", newer[0].Name, newer[0].Reason)}
 	}
 	if len(p.blockers) > 0 {
 		return api.UsageError(errors.New("a site refuses its files, so no site gets them. Correct them, or use --skip"))

@@ -87,7 +87,10 @@ type SitePlan struct {
 type comparison struct {
 	isMade   bool
 	revision string // ID
+	edits    []roles.Edit
 	lacks    map[string]bool
+	// revokesKeys is set if signing keys leave the list, and none joins it.
+	revokesKeys bool
 	// plan or refusal is the result of a dry run, which only a selected site gets.
 	plan    api.ConfigurationPlan
 	refusal error
@@ -120,8 +123,12 @@ func (s *SitePlan) compare(ctx context.Context, client *api.Client, now bool) er
 	if len(text.Text) > 2*api.MaxRequestSize {
 		return errors.New("the site's configuration is too large")
 	}
-	has, _ := valuesOf(text.Text) // if it is malformed, every value is new
-	c := comparison{isMade: true, revision: s.current.ID(), lacks: changedPaths(has, s.desired.Values())}
+	has, _ := parseApplied(text.Text) // if it is malformed, every value is new
+	c := comparison{
+		isMade: true, revision: s.current.ID(), edits: s.current.Edits,
+		lacks:       changedPaths(Desired{root: has}.Values(), s.desired.Values()),
+		revokesKeys: revokesSigningKey(has, s.desired.root) && !revokesSigningKey(s.desired.root, has),
+	}
 	if s.isSelected {
 		req := api.ConfigurationRequest{Action: api.ConfigurationApply, Text: s.desired.Text, Now: now, DryRun: true}
 		if c.plan, err = call(ctx, client, api.ChangeConfig, req); isRejection(err) {
@@ -158,7 +165,7 @@ func shortenAll(texts []string) (short []string) {
 	return short
 }
 
-func (s *SitePlan) isEdited() bool { return s.current.IsHandApplied() }
+func (s *SitePlan) isEdited() bool { return s.current.IsHandApplied() || len(s.current.Edits) > 0 }
 
 func (s *SitePlan) differs() bool {
 	return s.isEdited() || s.current.Source().Digest != s.desired.Digest
@@ -166,7 +173,8 @@ func (s *SitePlan) differs() bool {
 
 // isCompared reports whether the comparison is of the revision that the site has now.
 func (s *SitePlan) isCompared() bool {
-	return s.comparison.isMade && s.comparison.revision == s.current.ID()
+	isNew := func(e roles.Edit) bool { return !slices.Contains(s.comparison.edits, e) }
+	return s.comparison.isMade && s.comparison.revision == s.current.ID() && !slices.ContainsFunc(s.current.Edits, isNew)
 }
 
 // regressions returns the checks that fail now, and did not before the site's last change.

@@ -97,12 +97,6 @@ func (s Desired) Values() map[string]string {
 	return values
 }
 
-// valuesOf is [Desired.Values] for the text that a site has.
-func valuesOf(text string) (map[string]string, error) {
-	root, err := parseApplied(text)
-	return Desired{root: root}.Values(), err
-}
-
 func encryptedPaths(root *tree.Node) []string {
 	all := leaves(root)
 	maps.DeleteFunc(all, func(_ string, l leaf) bool { return !holdsEncrypted(l.Node) })

@@ -58,6 +58,7 @@ p2p:
 stages: {muster.check: [{commands: [test ! -e /run/broken]}]}
 upgrade:
   ring_wait: 5s
+  soak: 1s
   allow-insecure-registries: true
 `, p.public, findKey(f.muster(api.ExitOK, "", "login")), f.carolKey)
 	f.write("base.yaml", f.base)
@@ -214,27 +215,33 @@ func TestLongFleetDirectory_ConvergesThreeShopsByRings(t *testing.T) {
 	f.apply(api.ExitTimeout, done, done, deferred)
 	require.NotContains(t, f.muster(api.ExitOK, "", "--sites", "all", "user", "list"), f.carolKey)
 	require.Equal(t, boots, f.boots("n1", "n2", "n3", "n4"), "no shop has rebooted for a key or a user")
+}
 
-	t.Log("A check that fails between two runs holds the ring, and raises the alert.")
-	f.base = strings.Replace(f.base, "ring_wait: 5s", "ring_wait: 12h\n  drain_timeout: 3m", 1)
-	setRelease(good)
-	f.apply(api.ExitTimeout, done, fleet.StatusWaiting, fleet.StatusWaiting)
+func TestLongFleetRing_RemembersCheckThatFailedBetweenRuns(t *testing.T) {
+	t.Parallel()
+	const done, waiting = fleet.StatusDone, fleet.StatusWaiting
+	f, _ := startShops(t)
+	f.apply(api.ExitOK, done, done, done)
+	f.waitSites("all", "all shops are healthy", isHealthy)
+	f.write("base.yaml", strings.Replace(f.base, "ring_wait: 5s", "ring_wait: 12h\n  drain_timeout: 3m", 1))
+	f.apply(api.ExitTimeout, done, waiting, waiting)
 	f.run("n1", "touch", "/run/broken")
+
+	t.Log("Meanwhile two masters lose each other, and the laptop uses the one with the witness's vote.")
+	for _, rule := range []string{"INPUT -p tcp", "INPUT -p udp", "OUTPUT -p tcp", "OUTPUT -p udp"} {
+		f.run("n2", "sh", "-c", "iptables -A "+rule+" --dport 4847 -j DROP")
+	}
+	f.waitSites("shop-b", "the masters are apart", func(r fleet.Row) bool { return r.Summary.Ready == 1 && r.Summary.Quorum })
+	for range 6 {
+		f.muster(api.ExitOK, "", "--site", "shop-b", "dns", "set", "till", "192.0.2.1")
+	}
+
 	f.eventually(readyTimeout, "the pilot records the failure", func() error {
 		_, err := f.Exec(t.Context(), "n1", "sh", "-c", "muster config status -o json | grep regressions")
 		return err
 	})
 	f.run("n1", "rm", "/run/broken")
 	f.waitSites("shop-a", "the pilot has recovered", isHealthy)
-	f.apply(api.ExitFailed, fleet.StatusWorse, fleet.StatusWaiting, fleet.StatusWaiting)
-	f.waitSites("shop-b", "the change has stalled", func(r fleet.Row) bool { return r.State == fleet.StateStalled })
-
-	t.Log("Of two masters that have lost each other, the laptop uses the one with the witness's vote.")
-	for _, rule := range []string{"INPUT -p tcp", "INPUT -p udp", "OUTPUT -p tcp", "OUTPUT -p udp"} {
-		f.run("n2", "sh", "-c", "iptables -A "+rule+" -m multiport --ports 4847 -j DROP")
-	}
-	f.waitSites("shop-b", "the masters are apart", func(r fleet.Row) bool { return r.Summary.Ready == 1 && r.Summary.Quorum })
-	for range 6 {
-		f.muster(api.ExitOK, "", "--site", "shop-b", "dns", "set", "till", "192.0.2.1")
-	}
+	f.apply(api.ExitFailed, fleet.StatusWorse, waiting, waiting)
+	f.waitSites("shop-c", "the change has stalled", func(r fleet.Row) bool { return r.State == fleet.StateStalled })
 }

@@ -57,9 +57,9 @@ p2p:
   relays: [%s, %s]
   users: [{name: anna, role: admin, key: %s}]
 `, kubernetes, first, second, key)
-	csv := "name,region\n"
-	for _, name := range f.others(f.laptop) {
-		csv += "shop-" + name + ",de\n"
+	csv := "name,region,ring\n"
+	for i, name := range f.others(f.laptop) {
+		csv += fmt.Sprintf("shop-%s,de,%d\n", name, i/2)
 	}
 	f.write("base.yaml", f.base)
 	f.write(fleet.InventoryFile, csv)

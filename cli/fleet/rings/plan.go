@@ -102,7 +102,8 @@ func Plan(in Input) []Step {
 }
 
 func (p *planner) decide(s *Site) Step {
-	if s.isFirst() || s.isReturn() || len(s.Lacks) == 0 {
+	hasNothingToTest := len(s.Lacks) == 0 || s.IsRevocation
+	if s.isFirst() || s.isReturn() || hasNothingToTest {
 		return Step{Send: true, IsExempt: true}
 	}
 	var hold Hold

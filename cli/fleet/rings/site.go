@@ -8,7 +8,7 @@
 //   - A ring passes if one of those sites vouches, and none has failed, has vanished or is still on trial.
 //   - If no earlier ring has tested the change, one site goes first. Only the first of several rings goes together.
 //
-// A first configuration and a return to the last good one wait for nothing.
+// A first configuration, a return to the last good one and a revocation wait for nothing.
 package rings
 
 import (
@@ -55,6 +55,8 @@ type Site struct {
 	// it is an estimate.
 	Differs bool
 	Lacks   map[string]bool
+	// IsRevocation is set if the change only withdraws signing keys.
+	IsRevocation bool
 
 	// IsSelected is set if the run is for this site, and IsDue if the site is to get its files as soon as the rings allow.
 	// A site that is due and does not differ repeats its change.
