@@ -77,3 +77,15 @@ func TestDiff_NamesWhatCannotBeUndone(t *testing.T) {
 		assert.Equal(t, c.isFinal, strings.Contains(diff, "cannot be undone"), diff)
 	}
 }
+
+func TestChangesSince_MarksNewRecipientOfEncryptedFile(t *testing.T) {
+	open := func(metadata string) *Directory {
+		return openTestDirectory(t, newLaptop(t), map[string]string{InventoryFile: "name\na", "base.yaml": "sops: " + metadata})
+	}
+	old := open("{age: [{recipient: anna, enc: a}], mac: a}")
+	dir := open("{key_groups: [{age: [{recipient: anna, enc: b}], hc_vault: [{vault_address: evil}]}], mac: b}")
+	desired, err := dir.Stored(dir.Sites()...)
+	require.NoError(t, err)
+	require.Equal(t, []Change{{Path: "sops", New: "{vault_address: evil}", Caution: "decides who can decrypt"}},
+		dir.ChangesSince(old, desired)[0].Changes)
+}

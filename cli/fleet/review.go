@@ -36,7 +36,8 @@ func (d *Directory) ChangesSince(old *Directory, desired []Desired) []SiteDiff {
 			former = removed[i]
 			removed = slices.Delete(removed, i, i+1)
 		}
-		changes := slices.Concat(diffRows(former, site), diffPins(former, site), denials)
+		recipients := diffSets("sops", old.recipients(former.Name), d.recipients(site.Name), "decides who can decrypt")
+		changes := slices.Concat(diffRows(former, site), diffPins(former, site), denials, recipients)
 		if !isSameText(old.files[tokenFile(former.Name)], d.files[tokenFile(site.Name)]) {
 			changes = append(changes, Change{Path: tokensDir, Old: old.tokenState(former), New: d.tokenState(site)})
 		}
@@ -61,6 +62,15 @@ func (d *Directory) earlier(site string) Desired {
 	}
 	desired, _ := d.merge(d.sites[site], (*sourceFile).stored)
 	return desired
+}
+
+// recipients returns those of any of a site's files.
+func (d *Directory) recipients(site string) (all []string) {
+	for _, name := range slices.Concat(d.levels(site)...) {
+		all = append(all, d.sources[name].recipients()...)
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
 }
 
 func (d *Directory) tokenState(site api.Site) string {

@@ -23,7 +23,7 @@ type sourceFile struct {
 	text []byte
 
 	parsing, decryption parseResult
-	isEncrypted         bool // set by parsing
+	metadata            *tree.Node // of SOPS, or nil for a plain file; set by parsing
 }
 
 type parseResult struct {
@@ -45,8 +45,8 @@ func (f *sourceFile) stored() (*tree.Node, error) {
 			return nil, err
 		}
 		var r tree.Report
-		switch f.isEncrypted = root.Get("sops") != nil; {
-		case f.isEncrypted:
+		switch f.metadata = root.Get("sops"); {
+		case f.metadata != nil:
 			root = root.Without("sops")
 			markCiphertext(root)
 		case strings.HasSuffix(f.name, sopsSuffix):
@@ -60,6 +60,22 @@ func (f *sourceFile) stored() (*tree.Node, error) {
 		}
 		return root, r.Err()
 	})
+}
+
+// recipients describes the keys and key servers that the file is encrypted for. SOPS does not authenticate that list, but
+// it calls those servers, and encrypts for those keys in the next rotation.
+func (f *sourceFile) recipients() (all []string) {
+	if _, err := f.stored(); err != nil {
+		return nil
+	}
+	for n := range f.metadata.All() {
+		for _, item := range n.Items {
+			if !slices.Contains(items(f.metadata.Get("key_groups")), item) { // a group has lists of its own
+				all = append(all, format(item.Without("enc").Without("created_at")))
+			}
+		}
+	}
+	return all
 }
 
 // markCiphertext marks the encrypted values, and removes the items that SOPS makes of the comments in a list.
@@ -85,7 +101,7 @@ func holdsEncrypted(root *tree.Node) bool {
 func (f *sourceFile) decrypted(ctx context.Context) (*tree.Node, error) {
 	return f.decryption.get(func() (*tree.Node, error) {
 		stored, err := f.stored()
-		if err != nil || !f.isEncrypted {
+		if err != nil || f.metadata == nil {
 			return stored, err
 		}
 		text, err := decrypt(ctx, f.text)

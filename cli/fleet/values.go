@@ -78,7 +78,10 @@ func format(n *tree.Node) string {
 		}
 		return "{" + strings.Join(parts, ", ") + "}"
 	}
-	if n.Style != 0 && needsQuotes.MatchString(n.Text) {
+	if n.Tag == "!!binary" {
+		return "!!binary " + strconv.Quote(n.Text)
+	}
+	if n.Tag == "!!str" && n.Style != 0 && needsQuotes.MatchString(n.Text) {
 		return strconv.Quote(n.Text)
 	}
 	return quoteUnless(plainValue, n.Text)
