@@ -82,7 +82,7 @@ func startTutorial(t *testing.T) *tutorialReader {
 // shell runs a command in ~/shops, with the variables and functions of the earlier ones, and returns its combined
 // output. A command with input gets a terminal.
 func (r *tutorialReader) shell(command, input string) (string, error) {
-	const timeout = 5 * readyTimeout // the first `muster sites apply` installs PostgreSQL in one ring after the other
+	const timeout = 5 * readyTimeout // the first `muster sites apply` installs PostgreSQL in all shops
 	ctx, cancel := context.WithTimeout(r.t.Context(), timeout)
 	defer cancel()
 	script := shellPrelude + "cd ~/shops\n" + command
