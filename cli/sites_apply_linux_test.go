@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"filippo.io/age"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
@@ -135,15 +136,17 @@ func TestUserRemove_DeniesKeyAndReportsRelayUntilItHasLoadedIt(t *testing.T) {
 	require.NotContains(t, remove(api.ExitOK, "carol"), "has not loaded")
 }
 
-// BenchmarkSitesApply measures `muster sites diff`, and an apply without changes, with 1,000 sites that each have an
-// overlay. The command is the binary in MUSTER_BIN, so that its memory is not that of the sites.
+// BenchmarkSitesApply measures the comparisons of 1,000 sites that each have a plain and an encrypted overlay. It needs
+// sops. The command is the binary in MUSTER_BIN, so that its memory is not that of the sites.
 func BenchmarkSitesApply(b *testing.B) {
 	const sites = 1000
 	binary := os.Getenv("MUSTER_BIN")
 	require.NotEmpty(b, binary, "set MUSTER_BIN to bin/muster")
 	f := newSimFleet(b, sites)
 	machines := f.startAll(sites)
+	encrypted := encryptWithSOPS(b, "applications.values.till: {paymentKey: secret}")
 	for i := range sites {
+		f.write("sites/"+simName(i)+".sops.yaml", encrypted) // nothing is cached by content
 		f.write("sites/"+simName(i)+".yaml", fmt.Sprintf("applications.values.till: {store: %d}\n", i))
 	}
 	measure := func(name string, code int, args ...string) {
@@ -163,18 +166,38 @@ func BenchmarkSitesApply(b *testing.B) {
 		b.ReportMetric(time.Since(began).Seconds(), name+"-s")
 		b.ReportMetric(megabytes, name+"-MB")
 	}
-	measure("diff", api.ExitTimeout, "sites", "diff")
+	commitAll(b, f.laptop.SitesDir())
+	f.write("base.yaml", f.base+"k3s.enabled: true\nupgrade.release: registry.example/shop:v2\n")
+	measure("offline-diff", api.ExitOK, "sites", "diff", "--from", "HEAD")
 
+	commit := commitAll(b, f.laptop.SitesDir())
 	dir, err := fleet.OpenDirectory(f.laptop, nil)
 	require.NoError(b, err)
-	all, err := fleet.Select(f.laptop, fleet.All)
+	began := time.Now()
+	desired, err := dir.Render(b.Context(), dir.Sites()...)
 	require.NoError(b, err)
-	desired, err := dir.Render(b.Context(), all...)
-	require.NoError(b, err)
+	b.ReportMetric(time.Since(began).Seconds(), "decrypt-s")
 	for i, m := range machines {
-		m.with(func() { m.config = desired[i].Text })
+		m.with(func() {
+			m.config = desired[i].Text
+			m.users = desired[i].Users
+			m.fleet = roles.Fleet{Revision: 1, Source: roles.Source{Commit: commit, Digest: desired[i].Digest}}
+		})
 	}
+	measure("diff", api.ExitOK, "sites", "diff")
 	measure("idle-apply", api.ExitOK, "sites", "apply", "--yes")
+}
+
+// encryptWithSOPS encrypts a file for a new key, which it puts into the environment.
+func encryptWithSOPS(t testing.TB, text string) string {
+	key, err := age.GenerateX25519Identity()
+	require.NoError(t, err)
+	t.Setenv("SOPS_AGE_KEY", key.String())
+	cmd := exec.CommandContext(t.Context(), "sops", "encrypt", "--age", key.Recipient().String(), "--filename-override", "a.yaml")
+	cmd.Stdin = strings.NewReader(text)
+	out, err := cmd.Output()
+	require.NoError(t, err)
+	return string(out)
 }
 
 // peakMemory follows a child until it exits, and returns its peak resident set in MB. The figure from wait4 would

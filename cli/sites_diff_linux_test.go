@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"fmt"
 	"net/http"
 	"os"
 	"os/exec"
@@ -168,19 +167,4 @@ func TestSitesDiff_ShowsChangesSinceCommitOfSite(t *testing.T) {
 
 	f.write("sites/shop-0000.sops.yaml", strings.Replace(encryptedFile, "eA", "eQ", 1))
 	require.Contains(t, f.require(api.ExitTimeout, "", "sites", "diff").Stdout, "~ applications.values.till.paymentKey")
-}
-
-// BenchmarkSitesDiff measures the offline diff of 1,000 sites that each have two overlays, after a change to all.
-func BenchmarkSitesDiff(b *testing.B) {
-	const sites = 1000
-	f := newSimFleet(b, sites)
-	for i := range sites {
-		f.write("sites/"+simName(i)+".yaml", fmt.Sprintf("applications.values.till: {store: %d}\n", i))
-		f.write("sites/"+simName(i)+".sops.yaml", strings.Replace(encryptedFile, "eA", simName(i), 1))
-	}
-	commitAll(b, f.laptop.SitesDir())
-	f.write("base.yaml", f.base+"k3s.enabled: true\nupgrade.release: registry.example/shop:v2\n")
-	for b.Loop() {
-		require.Contains(b, f.require(api.ExitOK, "", "sites", "diff", "--from", "HEAD").Stdout, "1000 changed")
-	}
 }
