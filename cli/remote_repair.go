@@ -95,6 +95,9 @@ func (r repairCommand) run(c *cobra.Command, flags []string) error {
 	if site == "" || (node == "" && r.losesData) {
 		return cmdutil.UsageError(fmt.Errorf("`muster %s` acts on one machine; name it with --site and --node", r.path))
 	}
+	if slices.ContainsFunc(flags, func(flag string) bool { return strings.HasPrefix(flag, "--erase") }) {
+		return cmdutil.RefusedError(fmt.Errorf("only `muster sites remove %s --erase` erases machines remotely", site))
+	}
 	return runOnNode(c, site, node, append(strings.Fields(r.path), flags...)...)
 }
 

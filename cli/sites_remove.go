@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 
@@ -13,14 +14,24 @@ import (
 func newSitesRemoveCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "remove NAME", Args: cobra.ExactArgs(1),
-		Short: "Remove a site from the fleet directory",
+		Short: "Remove a site from the fleet directory, and optionally erase its machines",
 		Long: `Delete a site's row in ` + fleet.InventoryFile + `, its overlays, and what Muster has recorded about it.
-Its machines keep running, with their data, secrets and users.`,
-		Example: `  muster sites remove shop-0042`,
+Its machines keep running, with their data, secrets and users.
+
+With --erase, every machine first destroys its data and its configuration. All of them
+must be reachable, and run Muster's OS. You must type the site's name, or repeat it
+with --confirm; --yes is not enough.`,
+		Example: `  muster sites remove shop-0042
+  muster sites remove shop-0042 --erase    # the shop has closed`,
 	}
 	confirm := cmdutil.AddConfirmFlags(c)
+	erase := c.Flags().Bool("erase", false, "erase the site's machines")
+	confirmed := c.Flags().String("confirm", "", "with --erase and --yes, the site's `NAME` again")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		name := args[0]
+		if *erase && confirm.Confirmed() && *confirmed != name {
+			return cmdutil.RefusedError(errors.New("--yes alone erases no site; repeat its name with --confirm"))
+		}
 		cfg, dir, err := openDefaultDirectory()
 		if err != nil {
 			return err
@@ -29,10 +40,23 @@ Its machines keep running, with their data, secrets and users.`,
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(c.ErrOrStderr(), "This deletes: %s.\n", strings.Join(append(files, "the row of "+name), ", "))
-		fmt.Fprintln(c.ErrOrStderr(), "The site's machines keep running, with their data, secrets and users.")
+		var machines *erasure
+		effect := "The site's machines keep running, with their data, secrets and users."
+		if *erase {
+			if machines, err = planErasure(c, cfg, dir, name); err != nil {
+				return err
+			}
+			effect = "It erases " + fleet.JoinNames(machines.nodes) + ", which cannot be undone."
+			confirm.RequireWord(name)
+		}
+		fmt.Fprintf(c.ErrOrStderr(), "This deletes %s.\n%s\n", strings.Join(append(files, "the site's row"), ", "), effect)
 		if proceed, err := confirm.Ask(c); !proceed {
 			return err
+		}
+		if *erase {
+			if err := machines.run(); err != nil {
+				return err
+			}
 		}
 		if err := dir.Remove(name); err != nil {
 			return err

@@ -2,12 +2,15 @@ package cli
 
 import (
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/clitest"
 	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 	"github.com/muster-edge/muster/p2p/relay/relaytest"
@@ -83,4 +86,45 @@ func TestSitesSpare_FindsSiteInStockAtNewRelay(t *testing.T) {
 	f.write("base.yaml", strings.Replace(f.base, old.Spec.String(), f.relay.Spec.String(), 1))
 	f.require(api.ExitOK, "", "sites", "spare", "shop-0000", "--out", "-")
 	f.startAll(1)
+}
+
+func TestSitesRemove_ErasesOnlyOneReachableSiteByConfirmedName(t *testing.T) {
+	f := newSimFleet(t, 2)
+	f.startAll(1)
+	var resets []string
+	failing, original := "", resetNode
+	t.Cleanup(func() { resetNode = original })
+	resetNode = func(_ *cobra.Command, _, node string, flags ...string) error {
+		if slices.Contains(flags, failing) {
+			return api.ErrNoAgent
+		}
+		if !slices.Contains(flags, "--dry-run") {
+			resets = append(resets, node+" "+strings.Join(flags, " "))
+		}
+		return nil
+	}
+	erase := func(code int, typed, args string) {
+		f.require(code, typed, strings.Fields("sites remove --erase "+args)...)
+	}
+	clitest.FakeTerminal(t)
+	f.require(api.ExitRefused, "", "--site", "shop-0000", "--node", "box", "reset", "--erase", "--yes")
+	erase(api.ExitRefused, "", "shop-0000 --yes")
+	erase(api.ExitRefused, "", "shop-0000 --yes --confirm shop-0001")
+	erase(api.ExitRefused, "yes\n", "shop-0000")
+	erase(api.ExitUsage, "", "shop-* --yes --confirm shop-*")
+	erase(api.ExitRefused, "shop-0001\n", "shop-0001") // not accepted
+	erase(api.ExitOK, "", "shop-0000 --dry-run")
+	f.write("pins/closed.json", f.read(f.path("pins/shop-0000.json")))
+	erase(api.ExitRefused, "closed\n", "closed")
+	require.NoError(t, os.Remove(f.path("pins/closed.json")))
+	for _, failing = range []string{"--dry-run", "--no-reboot"} {
+		erase(api.ExitFailed, "shop-0000\n", "shop-0000")
+	}
+	require.Empty(t, resets)
+	require.Len(t, f.laptop.Sites(), 2)
+
+	failing = ""
+	erase(api.ExitOK, "shop-0000\n", "shop-0000")
+	require.Equal(t, []string{"box --erase --yes --no-reboot", "box --erase --yes"}, resets)
+	require.Equal(t, []string{"shop-0001"}, f.laptop.Sites())
 }

@@ -12,7 +12,15 @@ import (
 
 // RequestReset makes the next boot enter recovery and wipe COS_PERSISTENT. It returns ErrRefused if the recovery image
 // is unreadable.
-func (m *Machine) RequestReset(o Options) error {
+func (m *Machine) RequestReset(o Options) error { return m.requestReset(o, false) }
+
+// RequestErase is like RequestReset, but the reset also destroys the configuration; see [diskcrypt.Erase].
+func (m *Machine) RequestErase(o Options) error { return m.requestReset(o, true) }
+
+// IsEraseRequested reports whether the next reset is one from [Machine.RequestErase].
+func (m *Machine) IsEraseRequested() bool { return diskcrypt.IsEraseRequested(m.OEM) }
+
+func (m *Machine) requestReset(o Options, erase bool) error {
 	return m.locked("request a reset", o, func(_ Boot, store metadataStore) error {
 		err := withVolume(m.RecoveryDevice, func(v volume) error {
 			_, err := ReadSlot(v.path(Recovery))
@@ -21,8 +29,13 @@ func (m *Machine) RequestReset(o Options) error {
 		if err != nil {
 			return fmt.Errorf("%w: the recovery slot is unreadable: %w", ErrRefused, err)
 		}
-		if err := diskcrypt.PrepareReset(store.oem); err != nil {
-			return fmt.Errorf("prepare /oem to unlock after the reset: %w", err)
+		if err := diskcrypt.SetEraseRequested(store.oem, erase); err != nil {
+			return err
+		}
+		if !erase { // erasing needs no key
+			if err := diskcrypt.PrepareReset(store.oem); err != nil {
+				return fmt.Errorf("prepare /oem to unlock after the reset: %w", err)
+			}
 		}
 		return store.setNextEntry(grub.EntryStateReset)
 	})
@@ -35,7 +48,7 @@ func (m *Machine) CancelReset(o Options) error {
 		if boot.Reset {
 			return fmt.Errorf("%w: the reset has already started", ErrRefused)
 		}
-		return errors.Join(store.setNextEntry(""), diskcrypt.CancelReset(store.oem))
+		return errors.Join(store.setNextEntry(""), diskcrypt.CancelReset(store.oem), diskcrypt.SetEraseRequested(store.oem, false))
 	})
 }
 
@@ -81,6 +94,9 @@ func (r repair) reset(ctx context.Context) error {
 }
 
 func (r repair) wipe(ctx context.Context) error {
+	if diskcrypt.IsEraseRequested(r.store.oem) {
+		return diskcrypt.Erase(ctx, r.persistent, r.store.oem, r.o.step)
+	}
 	if err := diskcrypt.Wipe(ctx, r.persistent, r.store.oem, r.o.step); err != nil {
 		return err
 	}

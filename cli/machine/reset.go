@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/deploy/hostos"
 	"github.com/muster-edge/muster/k3s/admin"
+	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/upgrade"
 )
@@ -24,7 +26,7 @@ const leaveTimeout = 2 * time.Minute
 const planTimeout = 5 * time.Second
 
 func newResetCommand() *cobra.Command {
-	var cancel bool
+	var cancel, erase, noReboot bool
 	var loseVolumes []string
 	var confirm *cmdutil.Confirmation
 	c := &cobra.Command{
@@ -39,11 +41,21 @@ The node first leaves its site. If the site refuses or does not respond within t
 minutes, the reset continues; remove the old node with ` + "`muster node remove`" + `.
 
 A machine that was added with ` + "`muster join`" + ` does not reboot, and loses only its site and
-Kubernetes state.`,
+Kubernetes state.
+
+--erase is for a machine that leaves your hands. It also destroys the configuration and
+all keys, overwrites what is not encrypted, and powers the machine off. The site is not
+told, and --yes gives up all volumes.`,
 		Example: `  muster reset
   muster reset --yes       # in a script; with local volumes, add --lose-volumes
   muster reset --cancel    # before the machine has rebooted`,
 		RunE: func(c *cobra.Command, _ []string) error {
+			if erase {
+				return requestErase(c, confirm, noReboot)
+			}
+			if noReboot {
+				return cmdutil.UsageError(errors.New("--no-reboot requires --erase"))
+			}
 			m, boot, err := bootedMachine()
 			if errors.Is(err, upgrade.ErrNotBooted) && hostos.Local().IsJoined() {
 				if cancel { // a reset takes effect at once here, so only the request to leave can be pending
@@ -67,15 +79,7 @@ Kubernetes state.`,
 				return errors.Join(err, cancelLeave(c))
 			}
 			if boot.Slot == upgrade.Recovery && boot.Reset && !confirm.DryRun() { // confirmed before the reboot
-				progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
-				progress.Report("erase COS_PERSISTENT", 0, 0)
-				err := m.Reset(c.Context(), upgrade.Options{Progress: progress.ShowProgress})
-				progress.Close()
-				if err != nil {
-					return cmdutil.OSError(cmdutil.WrapInterrupted(err, "the data may be partly erased. Run "+
-						"`muster reset` again to finish"))
-				}
-				return restartMachine(c.Context())
+				return finishReset(c, m)
 			}
 			lost := "All data on COS_PERSISTENT (/usr/local) of this machine will be lost. /oem is kept."
 			if m.IsEncrypted() {
@@ -99,9 +103,48 @@ Kubernetes state.`,
 	confirm = cmdutil.AddConfirmFlags(c)
 	cmdutil.AddLoseVolumesFlag(c, &loseVolumes)
 	c.Flags().BoolVar(&cancel, "cancel", false, "cancel a reset that is scheduled for the next boot")
+	c.Flags().BoolVar(&erase, "erase", false, "also destroy the configuration, and power off instead of rejoining")
+	c.Flags().BoolVar(&noReboot, "no-reboot", false, "with --erase, only schedule it for the next boot")
+	c.MarkFlagsMutuallyExclusive("cancel", "erase")
 	c.MarkFlagsMutuallyExclusive("cancel", "yes")
 	c.MarkFlagsMutuallyExclusive("cancel", "dry-run")
 	return c
+}
+
+// finishReset carries out the reset for which the recovery system has booted.
+func finishReset(c *cobra.Command, m *upgrade.Machine) error {
+	shutDown := restartMachine
+	if m.IsEraseRequested() {
+		shutDown = restart.PowerOff
+	}
+	progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
+	progress.Report("erase COS_PERSISTENT", 0, 0)
+	err := m.Reset(c.Context(), upgrade.Options{Progress: progress.ShowProgress})
+	progress.Close()
+	if err != nil {
+		return cmdutil.OSError(cmdutil.WrapInterrupted(err, "the data may be partly erased. Run "+
+			"`muster reset` again to finish"))
+	}
+	return shutDown(c.Context())
+}
+
+func requestErase(c *cobra.Command, confirm *cmdutil.Confirmation, noReboot bool) error {
+	m, _, err := bootedMachine()
+	if err != nil {
+		return fmt.Errorf("only a machine with Muster's OS can erase itself: %w", err)
+	}
+	if !confirm.Confirmed() {
+		volumes := cmp.Or(strings.Join(ownVolumes(c, m.Root), ", "), "none")
+		fmt.Fprintf(c.ErrOrStderr(), "All data, keys and configuration of this machine will be lost. Local volumes: %s.\n",
+			volumes)
+	}
+	if proceed, err := confirm.AskTyped(c, "erase"); !proceed {
+		return err
+	}
+	if err := m.RequestErase(upgrade.Options{}); err != nil || noReboot {
+		return cmdutil.OSError(err)
+	}
+	return restartMachine(c.Context())
 }
 
 // ownVolumes names this machine's local volumes. It needs neither the agent nor K3s, but finds fewer without them.

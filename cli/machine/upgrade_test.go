@@ -577,6 +577,18 @@ func TestResetCommand_RequiresConfirmation(t *testing.T) {
 	require.Equal(t, 2, fx.restarts)
 }
 
+func TestResetCommand_SchedulesErasureOnlyOnceConfirmed(t *testing.T) {
+	fx := newFixture(t, scarceSpace)
+	require.Equal(t, api.ExitUsage, clitest.Run(t, "", "reset", "--erase").Code)
+	require.Equal(t, api.ExitOK, clitest.Run(t, "", "reset", "--erase", "--dry-run").Code)
+	require.False(t, fx.IsEraseRequested())
+	require.Equal(t, api.ExitOK, clitest.Run(t, "", "reset", "--erase", "--yes", "--no-reboot").Code)
+	require.True(t, fx.IsEraseRequested())
+	require.Zero(t, fx.restarts)
+	require.Equal(t, api.ExitOK, clitest.Run(t, "", "reset", "--erase", "--yes").Code)
+	require.Equal(t, 1, fx.restarts)
+}
+
 func TestResetCommand_RequiresVolumesByName(t *testing.T) {
 	fx := newFixture(t, scarceSpace)
 	for _, dir := range []string{"pvc-1_shop_db", "lost+found", "storage-20261120T120000.000Z"} {

@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -205,16 +204,8 @@ func (s *Secrets) overwrite() error {
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	entries, err := os.ReadDir(s.OEM)
-	if err != nil {
+	if err := removeAllExcept(s.OEM, plaintextEntries...); err != nil {
 		return err
-	}
-	for _, e := range entries {
-		if !slices.Contains(plaintextEntries, e.Name()) {
-			if err := os.RemoveAll(filepath.Join(s.OEM, e.Name())); err != nil {
-				return err
-			}
-		}
 	}
 	if err := boot.SyncFS(s.OEM); err != nil { // the sync frees the blocks
 		return err
