@@ -76,7 +76,9 @@ func TestSitesDiff_GivesAuthorOfBranchNothing(t *testing.T) {
 		require.Contains(t, author.requests, api.GetConfig.Route)
 		require.Subset(t, []string{api.GetConfig.Route, api.GetUsers.Route, api.GetSite.Route, api.GetSummary.Route}, author.requests)
 	})
-	require.Contains(t, f.require(api.ExitOK, "", "sites", "diff", "--from", "HEAD").Stdout, "\n! + pins: master "+author.id)
+	review := f.require(api.ExitOK, "", "sites", "diff", "--from", "HEAD").Stdout
+	require.Contains(t, review, "\n! + pins: master "+author.id)
+	require.Contains(t, review, "\n! + applications.values.till.paymentKey: redacted (gives the site a secret of other")
 }
 
 // Git would take these committed files for a bare repository, and fetch its missing commit with the author's command.

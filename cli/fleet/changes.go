@@ -38,15 +38,20 @@ func (c Change) String() string {
 	return "  " + text
 }
 
+func (c *Change) addCaution(caution string) {
+	if c.Caution != "" && caution != "" {
+		caution += "; "
+	}
+	c.Caution = caution + c.Caution
+}
+
 // Diff returns the changes between two states of a site, sorted by path. Either may be zero.
 func Diff(before, after Desired) (all []Change) {
 	was, is := leaves(before.root), leaves(after.root)
 	for _, path := range keysOf(was, is) {
 		changes := diffLeaf(path, was[path], is[path])
 		for i, c := range changes {
-			if caution := cautionFor(c, before, after); caution != "" {
-				changes[i].Caution = caution
-			}
+			changes[i].addCaution(cautionFor(c, before, after))
 		}
 		all = append(all, changes...)
 	}
@@ -66,11 +71,11 @@ func diffLeaf(path string, was, is leaf) []Change {
 	// A secret that has moved between a plain and an encrypted file is hidden on both sides.
 	isExposed := countCiphertext(was.Node) > countCiphertext(is.Node)
 	c := Change{Path: path}
+	if is.Node != nil {
+		c = addition(path, is.Node, is.redacted(path, isExposed))
+	}
 	if was.Node != nil {
 		c.Old = display(path, was.redacted(path, holdsEncrypted(is.Node)))
-	}
-	if is.Node != nil {
-		c.New = display(path, is.redacted(path, isExposed))
 	}
 	if isExposed && !is.IsNull() {
 		c.Caution = "no longer encrypted"
@@ -78,9 +83,21 @@ func diffLeaf(path string, was, is leaf) []Change {
 	return []Change{c}
 }
 
+// addition returns the change that adds value, of which shown is the redacted copy. A branch's author can make any text
+// look like a secret, so it is marked if a plain part is not shown.
+func addition(path string, value, shown *tree.Node) Change {
+	c := Change{Path: path, New: display(path, shown)}
+	isShown := func(a, b *tree.Node) bool { return a.Encrypted || a.Kind != tree.Scalar || a.Text == b.Text }
+	isWhole := slices.EqualFunc(slices.Collect(value.All()), slices.Collect(shown.All()), isShown)
+	if !isWhole || len(c.New) > maxValueLength {
+		c.Caution = "not encrypted, but not shown in full: read the file"
+	}
+	return c
+}
+
 // diffItems returns a change for each item that only one of two lists has.
 func diffItems(path string, was, is leaf) (all []Change) {
-	onlyIn := func(list, other leaf) (shown []string) {
+	onlyIn := func(list, other leaf) (added []Change) {
 		if list.Node == nil {
 			return nil
 		}
@@ -92,18 +109,15 @@ func diffItems(path string, was, is leaf) (all []Change) {
 		for i, item := range list.Items {
 			text := format(item)
 			if unmatched[text]--; unmatched[text] < 0 {
-				shown = append(shown, display(path, redacted.Items[i]))
+				added = append(added, addition(path, item, redacted.Items[i]))
 			}
 		}
-		return shown
+		return added
 	}
-	for _, item := range onlyIn(was, is) {
-		all = append(all, Change{Path: path, Old: item})
+	for _, c := range onlyIn(was, is) {
+		all = append(all, Change{Path: path, Old: c.New})
 	}
-	for _, item := range onlyIn(is, was) {
-		all = append(all, Change{Path: path, New: item})
-	}
-	return all
+	return append(all, onlyIn(is, was)...)
 }
 
 func countCiphertext(root *tree.Node) (count int) {
@@ -126,7 +140,13 @@ func display(path string, n *tree.Node) string {
 	return shorten(text, maxValueLength)
 }
 
+// privilegedBlocks can run a command as root, or decide whose code a node runs.
+var privilegedBlocks = []string{"ca_certs", "config_url", "install", "k3s", "k3s-agent", "runcmd", "stages", "write_files"}
+
 func cautionFor(c Change, before, after Desired) string {
+	if block, _, _ := strings.Cut(c.Path, "."); slices.Contains(privilegedBlocks, block) {
+		return "acts as root on the nodes"
+	}
 	switch c.Path {
 	case pathUsers:
 		isRemoved := func(u api.User) bool { return !after.HasUser(u.ID) && strings.Contains(c.Old, u.ID) }

@@ -26,6 +26,7 @@ func TestDiff_ShowsEveryPathAndPlainValue(t *testing.T) {
 	digest := "@sha256:" + strings.Repeat("a", 64)
 	for _, c := range []struct{ before, after, want string }{
 		{"a: {b: x}", `a: {b: "x"} # the same`, ""},
+		{"", "stages.boot: [{commands: [a]}]", "! + stages.boot: {commands: [a]} (acts as root on the nodes)"},
 		{"a: 1", `a: "1"`, `~ a: 1 -> "1"`},
 		{"a: yes", `a: 'yes'`, `~ a: yes -> "yes"`},
 		{"a: [x, z]", "a: [z, w]", "- a: x\n+ a: w"},
@@ -58,6 +59,7 @@ func TestDiff_HidesKnownSecretsOfPlainFiles(t *testing.T) {
 		both := diffFiles(t, "", text) + diffFiles(t, text, "")
 		assert.Contains(t, both, "redacted")
 		assert.NotContains(t, both, "hush")
+		assert.Regexp(t, `(?m)^! \+.*read the file`, both, "the redaction may hide a command")
 	}
 }
 

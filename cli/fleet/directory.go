@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"unicode"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/remote"
@@ -61,6 +62,8 @@ func open(cfg remote.Config, check Checker, visits func(name string) bool) (*Dir
 		case name == "." && errors.Is(err, fs.ErrNotExist): // before the first login
 			return nil
 		case err != nil, name == ".":
+		case visits(name) && strings.ContainsFunc(name, unicode.IsControl): // it could forge lines of a CI job's log
+			return fmt.Errorf("%q has a control character in its name", name)
 		case entry.IsDir() && !visits(name+"/"):
 			return fs.SkipDir
 		case entry.IsDir(), !visits(name):

@@ -135,7 +135,7 @@ func TestDirectory_RejectsFilesThatWouldBeMisread(t *testing.T) {
 		"sites/shop.yml": misnamed, "sites/shop.yaml.enc": misnamed, "site/shop.yaml": misnamed,
 		"pins/shop.yaml": misnamed, "secrets.sops.yaml": misnamed,
 		"sites/shop.enc.yaml": unmatched, "sites/de/shop.yaml": unmatched, "labels/ring=1.yaml": unmatched,
-		DenyFile: "deny.txt:1", "base.sops.yaml": "not encrypted",
+		"sites/a\n::error::b.yaml": "control character", DenyFile: "deny.txt:1", "base.sops.yaml": "not encrypted",
 		"renovate.json": ignored, "mkdocs.yml": ignored, ".sops.yaml": ignored, "sites/README.md": ignored,
 		"sites/shop.yaml~": ignored, "charts/shop.yaml": ignored,
 	} {

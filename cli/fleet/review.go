@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/internal/redact"
 )
 
@@ -28,6 +29,7 @@ func (d *Directory) ChangesSince(old *Directory, desired []Desired) []SiteDiff {
 	all := []SiteDiff{}
 	removed := slices.DeleteFunc(old.Sites(), func(s api.Site) bool { return d.isListed(s.Name) })
 	denials := diffSets(DenyFile, old.deniedLines(), d.deniedLines(), "decides who is locked out")
+	isInUse := d.ciphertextInUse(old)
 	for _, after := range desired {
 		site := after.Site
 		former, existed := old.sites[site.Name]
@@ -41,7 +43,7 @@ func (d *Directory) ChangesSince(old *Directory, desired []Desired) []SiteDiff {
 		if !isSameText(old.files[tokenFile(former.Name)], d.files[tokenFile(site.Name)]) {
 			changes = append(changes, Change{Path: tokensDir, Old: old.tokenState(former), New: d.tokenState(site)})
 		}
-		if changes = append(changes, Diff(old.earlier(former.Name), after)...); len(changes) > 0 {
+		if changes = append(changes, diffWithCopies(old.earlier(former.Name), after, isInUse)...); len(changes) > 0 {
 			all = append(all, SiteDiff{Name: site.Name, Changes: changes})
 		}
 	}
@@ -52,6 +54,48 @@ func (d *Directory) ChangesSince(old *Directory, desired []Desired) []SiteDiff {
 	}
 	slices.SortFunc(all, func(a, b SiteDiff) int { return cmp.Compare(a.Name, b.Name) })
 	return all
+}
+
+// ciphertextInUse returns the encrypted values that old had, or that several files of d have.
+func (d *Directory) ciphertextInUse(old *Directory) map[string]bool {
+	isInUse := map[string]bool{}
+	for _, dir := range []*Directory{d, old} {
+		for _, f := range dir.sources {
+			root, _ := f.stored() // a malformed file has none
+			for text := range ciphertextOf(root) {
+				_, isRepeated := isInUse[text]
+				isInUse[text] = isRepeated || dir == old
+			}
+		}
+	}
+	return isInUse
+}
+
+func ciphertextOf(root *tree.Node) map[string]bool {
+	all := map[string]bool{}
+	for n := range root.All() {
+		if n.IsCiphertext() {
+			// The nonce identifies it. Its spelling does not, because base64 ignores line breaks and the last bits.
+			_, nonce, _ := strings.Cut(strings.Join(strings.Fields(n.Text), ""), ",iv:")
+			all[cmp.Or(fmt.Sprintf("%.32s", nonce), n.Text)] = true
+		}
+	}
+	return all
+}
+
+// diffWithCopies is like [Diff], but marks the existing secrets that a site gains. SOPS does not bind a file to its name,
+// so a copy of another site's overlay would look like a rotation.
+func diffWithCopies(before, after Desired, isInUse map[string]bool) []Change {
+	changes, values, had := Diff(before, after), leaves(after.root), ciphertextOf(before.root)
+	for i, c := range changes {
+		for text := range ciphertextOf(values[c.Path].Node) {
+			if c.New != "" && isInUse[text] && !had[text] {
+				changes[i].addCaution("gives the site a secret of other sites")
+				break
+			}
+		}
+	}
+	return changes
 }
 
 // earlier returns a site's stored state in a directory from [Directory.At]. It has no settings if the site was not

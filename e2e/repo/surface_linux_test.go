@@ -107,7 +107,7 @@ var withoutOwnFormat = []string{
 	// Markers, and plain values.
 	"agent-error",
 	"application", "configuration-ready", "configuration-restarts", "damaged", "deny.txt", "encrypting", "feature-level",
-	"image-assessed", "incarnation", "lock", "network_id", "rolled-back", "standalone.token", "token",
+	"erase", "image-assessed", "incarnation", "lock", "network_id", "rolled-back", "standalone.token", "token",
 }
 
 // Each package checks its own fixtures (internal/baselinetest). This test finds the formats that none of them lists.
