@@ -51,7 +51,9 @@ If it fails its health check, the previous application is restored.`,
 			Use: "undo", Args: cobra.NoArgs,
 			Short: "Return to the previous release and its values (on a master)",
 			Long: `Set upgrade.release and applications.values in the site's configuration to what ran
-before the current release, and roll back to that without waiting for the window.`,
+before the current release, and roll back to that without waiting for the window.
+Secrets that have changed since return too. If only new values are waiting or have
+failed, only those are undone.`,
 		}, api.RolloutUndo), history)
 	return parent
 }

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -61,7 +62,7 @@ upgrade.follow, or if the image would skip a minor version of K3s.`,
 		if err != nil {
 			return err
 		}
-		for _, line := range resp.Interruptions.Describe() {
+		for _, line := range slices.Concat(resp.Edits, resp.Interruptions.Describe()) {
 			fmt.Fprintln(c.ErrOrStderr(), line)
 		}
 		switch {

@@ -119,11 +119,21 @@ With --sites all, the key is also added to deny.txt in the fleet directory.`,
 					continue
 				}
 				fmt.Fprintf(c.OutOrStdout(), "Removed %s (%s).\n", u.Name, u.ID)
+				warnOfUsersAddedBy(c, u.Name, all)
 			}
 			if !found {
 				return cmdutil.UsageError(fmt.Errorf("%w: %.64q; run `muster user list`", errUserNotFound, args[0]))
 			}
 			return failures
 		},
+	}
+}
+
+// warnOfUsersAddedBy names the keys with which a removed admin might return.
+func warnOfUsersAddedBy(c *cobra.Command, name string, all []api.User) {
+	for _, u := range all {
+		if u.AddedBy == name && u.Name != name {
+			fmt.Fprintf(c.ErrOrStderr(), "warning: %s added %s (%s), who keeps the role %s\n", name, u.Name, u.ID, u.Role)
+		}
 	}
 }

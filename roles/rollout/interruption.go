@@ -63,14 +63,27 @@ func (s *Input) hasWorkloads() bool {
 func (s *Input) Deferral() condition.Condition { return s.deferral(s.State.Urgent, false) }
 
 func (s *Input) upgradeDeferral() condition.Condition {
-	return s.deferral(s.State.Urgent, s.State.Undo)
+	return s.deferral(s.State.Urgent, s.State.Undo || s.isRevert())
+}
+
+// isRevert reports whether the configuration has returned to the previous pair, as after `git revert`. The way forward
+// from there is a release like any other, although that pair is then the previous one.
+func (s *Input) isRevert() bool {
+	a := s.State.Application
+	if a.Previous.IsZero() || !s.IsPaired() || s.State.WantedApplication().Pair() != a.Previous.Pair() {
+		return false
+	}
+	firstStart := func(of Application) int {
+		return slices.IndexFunc(s.State.History, func(e HistoryEntry) bool { return e.ApplicationDigest == of.Digest })
+	}
+	return s.State.Target.Digest == a.Previous.Bundle && firstStart(a.Previous) < firstStart(a.Good)
 }
 
 // trialDeferral counts a trial as a repair if it changes nothing, or if a failed one has left the application broken.
 func (s *Input) trialDeferral() condition.Condition {
 	a, wanted := s.State.Application, s.State.WantedApplication().Pair()
 	isBroken := a.Mode == ModeFailed || !a.RollbackProblem.IsZero()
-	return s.deferral(s.State.Urgent, isBroken || wanted == a.Good.Pair())
+	return s.deferral(s.State.Urgent, isBroken || wanted == a.Good.Pair() || s.isRevert())
 }
 
 // requestInterruption returns the interruption that a node requests, or "" if its request causes none.

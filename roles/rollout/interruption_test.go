@@ -151,7 +151,8 @@ func (h *shop) judgeStart(t *rapid.T, got Interruption) {
 	}
 	require.NotContains(t, h.State.Holds, "", "%+v begins during a pause", got)
 	isOpen := h.opensAt < 0 || (h.Now.Hour()-h.opensAt+24)%24 < 3
-	require.True(t, isOpen || !h.hasSold, "%+v begins at %s", got, h.Now)
+	isRevert := isOfRelease && h.State.Application.Previous.Pair() == Pair{h.releases[h.Release].Application.Digest, h.Values}
+	require.True(t, isOpen || isRevert || !h.hasSold, "%+v begins at %s", got, h.Now)
 }
 
 func TestNext_AppliesOnlyNamedPairsAndInterruptsOnlyAsPreviewed(t *testing.T) {

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"slices"
@@ -58,6 +59,33 @@ func (s Input) IsTargetDone() bool {
 func (s Input) unpausedStatus() Report {
 	s.State.Urgent = true
 	return Status(s)
+}
+
+// namesGoodApplication reports whether the configuration's values are meant for the bundle that last passed its trial.
+func (s Input) namesGoodApplication() bool {
+	good := s.State.Application.Good
+	namesAnother := s.State.bringsApplication() && s.State.Target.Application.Digest != good.Digest
+	return !good.IsZero() && !s.IsReleaseDue() && !namesAnother
+}
+
+// HasOnlyNewValues reports whether the site has accepted the configuration's bundle, but not its values.
+func (s Input) HasOnlyNewValues() bool {
+	return s.namesGoodApplication() && s.State.bringsApplication() && s.Values != s.State.Application.Good.Values
+}
+
+// ValuesFor returns the ID of the values for an image that replaces the configuration's release. An application that the
+// site has run gets its own, not those that were written for another version.
+func (s Input) ValuesFor(release Image) string {
+	a := s.State.Application
+	isUndoing := s.State.Undo && !s.State.Withdrawn
+	switch digest := cmp.Or(release.Application.Digest, a.Good.Digest); {
+	case digest == "":
+	case digest == a.Good.Digest && (isUndoing || !s.namesGoodApplication()):
+		return a.Good.Values
+	case digest == a.Previous.Digest && digest != s.State.Target.Application.Digest:
+		return a.Previous.Values
+	}
+	return s.Values
 }
 
 // RemainingRelease returns what the site runs if its release is given up and [Input.IsTargetDone], and the ID of the values

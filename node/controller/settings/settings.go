@@ -218,8 +218,9 @@ func (p *Plan) planUpgrade() error {
 	}
 	if p.owns("upgrade.release", "upgrade.follow") {
 		isNew := p.changes("upgrade.release", s.Release, next.Release)
-		stopsFollowing := p.changes("upgrade.follow", s.Follow, next.Follow) && next.Follow == ""
-		if isNew || stopsFollowing {
+		// A new site that begins to follow a source keeps the bundle of its installation media.
+		keepsMedia := next.Follow != "" && p.site.RolloutState.Application.Good.IsZero()
+		if (p.changes("upgrade.follow", s.Follow, next.Follow) && !keepsMedia) || isNew {
 			s.SetRelease(next.Release)
 		}
 		s.Follow = next.Follow

@@ -75,6 +75,8 @@ func TestRolloutUndo_SelectsOnlyPreviousReleaseWithItsValues(t *testing.T) {
 
 func TestChangeRollout_RefusesToEditDelegatedRelease(t *testing.T) {
 	inOpenShop(t, func(s *shop) {
+		s.apply(false, "applications.values: {till: {key: old}}\n")
+		s.run()
 		s.apply(true, "upgrade.follow: site-resource\napplications.values: {till: {key: new}}\n")
 		s.requireStarted() // the values are for the resource's bundle
 		for _, req := range []api.RolloutRequest{startV2, undo} {
@@ -121,4 +123,31 @@ func TestRemoveUser_NeedsNoReadableDocument(t *testing.T) {
 	_, err := s.worker.RemoveUser(t.Context(), userKey)
 	require.NoError(t, err)
 	require.Empty(t, roles.Admins(s.ledger.View()))
+}
+
+func TestRolloutStart_GivesEarlierReleaseItsOwnValues(t *testing.T) {
+	for isInstalled, started := range map[bool][]string{false: nil, true: {"os1", "v1 with old"}} {
+		inOpenShop(t, func(s *shop) {
+			s.apply(isInstalled, till("v2", "new"))
+			s.run()
+			s.started = nil
+			back := api.RolloutRequest{Action: api.RolloutStart, Target: &rollout.Image{Source: "shop:v1"}, Now: true}
+			require.NoError(s.t, s.as(roles.LevelAdmin, back))
+			s.requireStarted(started...)
+			require.Contains(s.t, s.document(), "key: old")
+		})
+	}
+}
+
+func TestRolloutUndo_KeepsReleaseIfOnlyValuesAreNew(t *testing.T) {
+	inOpenShop(t, func(s *shop) {
+		s.apply(true, till("v2", "new"))
+		s.requireStarted("os2", "v2 with new")
+		s.apply(false, till("v2", "typo"))
+		s.run()
+		require.NoError(s.t, s.as(roles.LevelOperator, undo))
+		s.requireStarted()
+		require.Equal(s.t, "shop:v2", s.requireState(api.ConfigurationDone).Release)
+		require.Contains(s.t, s.document(), "key: new")
+	})
 }

@@ -52,7 +52,7 @@ func checkOwnsRelease(s *site.Snapshot) error {
 }
 
 // planStart plans `muster rollout start`. For the current release, that only retries it.
-func planStart(s *site.Snapshot, req api.RolloutRequest) *releaseChange {
+func (c *Commands) planStart(s *site.Snapshot, req api.RolloutRequest) (*releaseChange, error) {
 	r, now := &releaseChange{next: *s}, s.Rollout(time.Now())
 	isCurrent := now.Release != "" && !now.IsReleaseDue() && !now.State.Withdrawn
 	if isCurrent && now.State.Target.Digest == req.Target.Digest {
@@ -61,7 +61,7 @@ func planStart(s *site.Snapshot, req api.RolloutRequest) *releaseChange {
 		r.setRelease(*req.Target)
 	}
 	r.steps = []rollout.Decision{r.next.Rollout(now.Now).StartRelease(*req.Target), rollout.SetUrgent{Urgent: req.Now}}
-	return r
+	return r, c.restoreValues(r, now.ValuesFor(*req.Target))
 }
 
 // planUndo plans `muster rollout undo`. An operator may run it, so it only selects a release and values that the site has
@@ -72,6 +72,10 @@ func (c *Commands) planUndo(s *site.Snapshot) (*releaseChange, error) {
 		return nil, err
 	}
 	switch blocker := now.State.UndoBlocker(); {
+	case now.HasOnlyNewValues():
+		r.next.Settings.SetRelease(now.Release)
+		r.steps = append(r.steps, r.next.Rollout(now.Now).KeepTarget())
+		return r, c.restoreValues(r, now.State.Application.Good.Values)
 	case now.IsReleaseDue() && now.IsTargetDone(): // only the document has changed so far
 	case now.State.Target.Digest == "" || now.State.Withdrawn:
 		return nil, api.UsageError(errors.New("there is no rollout to undo"))
@@ -84,17 +88,22 @@ func (c *Commands) planUndo(s *site.Snapshot) (*releaseChange, error) {
 	release, values := now.RemainingRelease()
 	r.setRelease(release)
 	r.steps = append(r.steps, r.next.Rollout(now.Now).KeepTarget())
-	if values == s.Settings.Values {
-		return r, nil
+	return r, c.restoreValues(r, values)
+}
+
+// restoreValues puts values that the site has run back into the document.
+func (c *Commands) restoreValues(r *releaseChange, id string) error {
+	if id == r.next.Settings.Values {
+		return nil
 	}
-	opened, err := c.Secrets.Values(s.View, values)
+	opened, err := c.Secrets.Values(r.next.View, id)
 	if err != nil {
-		return nil, fmt.Errorf("read the values of %s: %w", release.Version, err)
+		return fmt.Errorf("read the earlier values: %w", err)
 	}
 	value, err := opened.Value()
-	r.next.Settings.Values = values
-	r.edits = append(r.edits, documentEdit{roles.Edit{Key: keyValues, Text: "as before the undone release"}, value})
-	return r, err
+	r.next.Settings.Values = id
+	r.edits = append(r.edits, documentEdit{roles.Edit{Key: keyValues, Text: "those with which the release last ran"}, value})
+	return err
 }
 
 // planOwnersStart plans the start of what the document names or follows, unless that has changed during the download.

@@ -107,6 +107,9 @@ func (c *Commands) commitRollout(ctx context.Context, s *site.Snapshot, req api.
 		return api.Rollout{}, fmt.Errorf("%s the rollout: %w", req.Action, err)
 	}
 	c.Event("rollout", change.steps[0].Describe(now.Name), requestedBy(ctx))
+	for _, e := range change.edits {
+		resp.Edits = append(resp.Edits, e.Key+": "+e.Text)
+	}
 	return resp, nil
 }
 
@@ -115,7 +118,7 @@ func (c *Commands) planRollout(s *site.Snapshot, req api.RolloutRequest) (*relea
 	case req.IsAutomatic():
 		return planOwnersStart(s, req)
 	case req.Action == api.RolloutStart:
-		return planStart(s, req), nil
+		return c.planStart(s, req)
 	case req.Action == api.RolloutUndo:
 		return c.planUndo(s)
 	}

@@ -281,3 +281,15 @@ func TestWindow_HoldsGrowthToTwoMasters(t *testing.T) {
 		})
 	}
 }
+
+func TestWindow_DoesNotHoldRevertButHoldsWayForward(t *testing.T) {
+	inOpenShop(t, func(s *shop) {
+		s.apply(true, till("v2", "new"))
+		s.requireStarted("os2", "v2 with new")
+		require.Equal(s.t, []string{"not deferred: the reboot of box into os1", "not deferred: " + trialOf("v1")},
+			s.apply(false, till("v1", "old")))
+		s.requireStarted("os1", "v1 with old")
+		s.apply(false, till("v2", "new"))
+		s.awaitWindow()
+	})
+}
