@@ -238,6 +238,9 @@ func (w *world) checkInvariants(n *node, a *agent, s *site.Snapshot) {
 	if !w.isAdminImage(s.RolloutState.Target.Digest) || !w.isAdminImage(n.image()) {
 		violated("has an attacker's image")
 	}
+	if s.Configuration.Target != "" { // the admin only edits the release
+		violated("has an attacker's configuration")
+	}
 	if s.RolloutState.Undo {
 		violated("an attacker has rolled the site back")
 	}
@@ -273,12 +276,12 @@ func (w *world) isAdminImage(digest string) bool {
 }
 
 // forbiddenReason returns why a record must not be in an honest node's ledger, or the empty string. The admin of this test
-// sets no configuration, DNS record or user.
+// sets no DNS record or user.
 func (w *world) forbiddenReason(e roles.Entry) string {
 	kind, _, _ := strings.Cut(e.Key, "/")
 	subject, _ := site.PeerOf(e.Node()) // empty for records about no node
 	switch {
-	case slices.Contains([]string{"approval", "configuration", "dns", "user", "recovery", "confirmation", "snapshot_key"}, kind):
+	case slices.Contains([]string{"approval", "dns", "user", "recovery", "confirmation", "snapshot_key"}, kind):
 		return "only an attacker can have written it"
 	case w.join != roles.JoinOpen && subject != "" && !w.isHonest(subject):
 		return "the ledger has a record of a pending machine"
