@@ -144,6 +144,9 @@ func vanishedClaimsAreNotReplaced(c *helmCase) {
 	require.Eventually(c.t, func() bool { return c.read(coreAPI, ofChart) == "" }, readyTimeout, time.Second)
 	c.repair(app)
 	require.Empty(c.t, c.read(coreAPI, ofChart))
+	objects, err := c.direct.Observe(c.t.Context(), app)
+	require.NoError(c.t, err)
+	require.Contains(c.t, objects[0].NotReady, "delete configmap muster-claim.vanished.data")
 }
 
 // Helm has only text for its errors. This pins the wordings that TestLongHelm_GetsPastObstacles does not depend on.

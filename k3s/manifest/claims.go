@@ -1,6 +1,7 @@
 package manifest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -99,22 +100,60 @@ func (s *session) recordClaims(ctx context.Context, objects []object) error {
 	return err
 }
 
-// checkClaims returns a [*helm.ChartError] if applying the objects would replace lost data with an empty volume.
-func (s *session) checkClaims(ctx context.Context, chart helm.Chart, objects ...object) error {
+// vanished explains the loss for each owner whose recorded claims are all gone, by its name.
+func (s *session) vanished(ctx context.Context) (map[string]string, error) {
 	records, recordsErr := s.records(ctx)
 	claims, err := s.claims(ctx)
 	if err := errors.Join(recordsErr, err); err != nil {
-		return err
+		return nil, err
 	}
-	for _, o := range objects {
+	reasons := map[string]string{}
+	for owner, own := range records {
 		var names []string
-		for _, r := range records[nameOf(o)] {
+		for _, r := range own {
 			names = append(names, r.Name)
 		}
 		isRecorded := func(c metav1.PartialObjectMetadata) bool {
 			return slices.Contains(names, recordName(c.Namespace, c.Name))
 		}
-		if len(names) == 0 || slices.ContainsFunc(claims, isRecorded) {
+		if !slices.ContainsFunc(claims, isRecorded) {
+			reasons[owner] = "its data has vanished. Restore its claim, or allow an empty volume with " +
+				"`kubectl -n kube-system delete configmap " + strings.Join(names, " ") + "`"
+		}
+	}
+	return reasons, nil
+}
+
+// Observe is [helm.Client.Observe], and says why [Client.Repair] would not restore an object.
+func (c *Client) Observe(ctx context.Context, chart helm.Chart) ([]helm.Object, error) {
+	objects, err := c.Client.Observe(ctx, chart)
+	isDown := func(o helm.Object) bool { return o.NotReady != "" && len(o.Pods)+len(o.OwnedPods) == 0 }
+	if err != nil || !slices.ContainsFunc(objects, isDown) {
+		return objects, err
+	}
+	s, err := c.open()
+	if err != nil {
+		return nil, err
+	}
+	defer s.api.Close()
+	reasons, err := s.vanished(ctx)
+	for i, o := range objects {
+		if isDown(o) {
+			objects[i].NotReady = cmp.Or(reasons[describe(o.Kind, o.Namespace, o.Name)], o.NotReady)
+		}
+	}
+	return objects, err
+}
+
+// checkClaims returns a [*helm.ChartError] if applying the objects would replace lost data with an empty volume.
+func (s *session) checkClaims(ctx context.Context, chart helm.Chart, objects ...object) error {
+	reasons, err := s.vanished(ctx)
+	if err != nil {
+		return err
+	}
+	for _, o := range objects {
+		reason, hasVanished := reasons[nameOf(o)]
+		if !hasVanished {
 			continue
 		}
 		live, _, err := s.get(ctx, o)
@@ -122,9 +161,7 @@ func (s *session) checkClaims(ctx context.Context, chart helm.Chart, objects ...
 			return err
 		}
 		if live == nil || (isStopped(live) && !isStopped(o)) {
-			return &helm.ChartError{Chart: chart.Name, Kind: helm.Definite, Message: fmt.Sprintf(
-				"the data of the %s has vanished. Restore its claim, or run `kubectl -n kube-system delete configmap %s` "+
-					"to start with an empty volume", nameOf(o), strings.Join(names, " "))}
+			return &helm.ChartError{Chart: chart.Name, Kind: helm.Definite, Message: nameOf(o) + ": " + reason}
 		}
 	}
 	return nil

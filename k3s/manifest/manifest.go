@@ -110,7 +110,9 @@ func isRefused(err error) bool {
 func kindOf(o object) string { return o.GroupVersionKind().GroupKind().String() }
 
 // nameOf identifies an object, also for a person.
-func nameOf(o object) string { return o.GetKind() + " " + o.GetNamespace() + "/" + o.GetName() }
+func nameOf(o object) string { return describe(o.GetKind(), o.GetNamespace(), o.GetName()) }
+
+func describe(kind, namespace, name string) string { return kind + " " + namespace + "/" + name }
 
 // annotation returns "" for a nil object. Unlike GetAnnotations, it tolerates the nulls that templates produce.
 func annotation(o object, key string) string {
