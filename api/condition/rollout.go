@@ -333,8 +333,7 @@ var (
 		Code: "ApplicationCannotRollBack", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "Application {version} is not rolled back: the site has no earlier one to return to, " +
 			"or a bundle sets `rollback: false`. Any of its charts that Helm has applied stay in place.",
-		Remedy: "Run `muster rollout start` with another bundle, or correct the site's values. New values retry a " +
-			"site's first application; a later one also needs `muster rollout resume`.",
+		Remedy: "Run `muster rollout start` with another bundle, or correct the site's values.",
 	})
 	ReleaseTooFarAhead = define(Definition{
 		Code: "ReleaseTooFarAhead", Type: TypeUpdateUnavailable, Severity: Warning,

@@ -95,7 +95,7 @@ func (d SetValues) apply(s *State) {
 	}
 	a := &s.Application
 	s.Pair = Pair{Digest: a.current().Digest, Values: d.Values}
-	if s.bringsApplication() {
+	if !s.Target.Application.IsZero() && !s.Withdrawn { // the configuration names it, even if its OS was rolled back
 		s.Pair.Digest = s.Target.Application.Digest
 	}
 	switch {

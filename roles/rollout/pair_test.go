@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // pairSite is a site whose only master has staged the applications v1 and v2.
@@ -90,4 +92,14 @@ func TestPair_WaitsForTheWindowUnlessItIsUnchanged(t *testing.T) {
 	s.Values = "b"
 	require.Equal(t, Pair{"v1", "a"}, s.plan())
 	require.Equal(t, ReleaseDeferred, s.valuesState())
+}
+
+func TestPair_KeepsValuesWithAReleaseWhoseOSWasRolledBack(t *testing.T) {
+	s := newPairSite()
+	s.Release, s.Machines[0].Applications = "v2", nil
+	s.resolve()
+	s.plan(Halt{Reason: condition.HaltedByFaultyImage.New().List()}, Undo{})
+	s.Values = "b"
+	require.Equal(t, Pair{"v1", "a"}, s.plan())
+	require.Equal(t, ReleaseHalted, s.valuesState())
 }
