@@ -147,6 +147,15 @@ func vanishedClaimsAreNotReplaced(c *helmCase) {
 	objects, err := c.direct.Observe(c.t.Context(), app)
 	require.NoError(c.t, err)
 	require.Contains(c.t, objects[0].NotReady, "delete configmap muster-claim.vanished.data")
+
+	c.t.Log("a claim that is being deleted would go with its pod")
+	_, err = c.api.Do(c.t.Context(), http.MethodDelete, manifest.ClaimRecordPath(c.namespace, "data"), nil)
+	require.NoError(c.t, err)
+	require.Eventually(c.t, func() bool { return c.read(coreAPI, ofSet) != "" }, readyTimeout, time.Second)
+	c.accept(app)
+	c.kubectl(http.MethodPatch, coreAPI, ofSet, `{"metadata":{"finalizers":["example.com/in-use"]}}`)
+	c.kubectl(http.MethodDelete, coreAPI, ofSet, "")
+	c.fails(app, c.nextTrial(), helm.Definite)
 }
 
 // Helm has only text for its errors. This pins the wordings that TestLongHelm_GetsPastObstacles does not depend on.

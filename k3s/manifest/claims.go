@@ -100,7 +100,7 @@ func (s *session) recordClaims(ctx context.Context, objects []object) error {
 	return err
 }
 
-// vanished explains the loss for each owner whose recorded claims are all gone, by its name.
+// vanished explains the loss for each owner whose claims are all gone, by its name.
 func (s *session) vanished(ctx context.Context) (map[string]string, error) {
 	records, recordsErr := s.records(ctx)
 	claims, err := s.claims(ctx)
@@ -113,11 +113,12 @@ func (s *session) vanished(ctx context.Context) (map[string]string, error) {
 		for _, r := range own {
 			names = append(names, r.Name)
 		}
-		isRecorded := func(c metav1.PartialObjectMetadata) bool {
-			return slices.Contains(names, recordName(c.Namespace, c.Name))
+		isOwn := func(c metav1.PartialObjectMetadata) bool { // an operator replaces claims under other names
+			isOwner := func(r metav1.OwnerReference) bool { return describe(r.Kind, c.Namespace, r.Name) == owner }
+			return slices.Contains(names, recordName(c.Namespace, c.Name)) || slices.ContainsFunc(c.OwnerReferences, isOwner)
 		}
-		if !slices.ContainsFunc(claims, isRecorded) {
-			reasons[owner] = "its data has vanished. Restore its claim, or allow an empty volume with " +
+		if !slices.ContainsFunc(claims, isOwn) {
+			reasons[owner] = "its claim was deleted. Restore it, or allow an empty volume with " +
 				"`kubectl -n kube-system delete configmap " + strings.Join(names, " ") + "`"
 		}
 	}
@@ -145,22 +146,15 @@ func (c *Client) Observe(ctx context.Context, chart helm.Chart) ([]helm.Object, 
 	return objects, err
 }
 
-// checkClaims returns a [*helm.ChartError] if applying the objects would replace lost data with an empty volume.
+// checkClaims returns a [*helm.ChartError] if applying the objects would replace lost data with an empty volume. That
+// includes a restart: a claim that is being deleted lasts only as long as its pod.
 func (s *session) checkClaims(ctx context.Context, chart helm.Chart, objects ...object) error {
 	reasons, err := s.vanished(ctx)
 	if err != nil {
 		return err
 	}
 	for _, o := range objects {
-		reason, hasVanished := reasons[nameOf(o)]
-		if !hasVanished {
-			continue
-		}
-		live, _, err := s.get(ctx, o)
-		if err != nil {
-			return err
-		}
-		if live == nil || (isStopped(live) && !isStopped(o)) {
+		if reason, hasVanished := reasons[nameOf(o)]; hasVanished && !isStopped(o) {
 			return &helm.ChartError{Chart: chart.Name, Kind: helm.Definite, Message: nameOf(o) + ": " + reason}
 		}
 	}

@@ -58,6 +58,9 @@ func (s *session) restart(ctx context.Context, chart helm.Chart, o object) error
 	if live == nil || stampOf(live) == stampOf(o) {
 		return err
 	}
+	if err := s.checkClaims(ctx, chart, o); err != nil {
+		return err
+	}
 	patch := map[string]any{}
 	setStamp(patch, stampOf(o))
 	if err = s.send(ctx, http.MethodPatch, path, patch); isRefused(err) {
