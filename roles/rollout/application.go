@@ -82,6 +82,8 @@ type ApplicationState struct {
 	RollbackProblem condition.Condition `json:"rollback_problem,omitzero"`
 	// Irreversible means that an application with NoRollback has been tried since Good passed.
 	Irreversible bool `json:"irreversible,omitempty"`
+	// IsRepeated means that the trial has replaced one of the same pair.
+	IsRepeated bool `json:"repeated,omitempty"`
 	// Baseline is recorded before a trial first changes Good. It also applies to the rollback.
 	Baseline Baseline `json:"baseline,omitzero"`
 }
@@ -235,6 +237,7 @@ func (d BeginTrial) apply(s *State) {
 		GoodAttempt: a.GoodAttempt, PreviousAttempt: a.PreviousAttempt, Retained: a.Retained,
 		Irreversible: a.Irreversible || (isNewBundle && d.Application.NoRollback),
 		RolledBack:   !isNewBundle && (a.RolledBack || a.Mode != ModeInstalled),
+		IsRepeated:   a.Trial.Pair() == d.Application.Pair(),
 	}
 	if a.Mode != ModeInstalled { // what an unfinished attempt has broken is no excuse
 		s.Application.Baseline = Baseline{IsRecorded: a.Baseline.IsRecorded || a.Good.IsZero(), Broken: a.Baseline.Broken}

@@ -78,6 +78,9 @@ type attempt struct {
 	repairFailure   failure
 	disksCheckedAt  time.Time
 	hasSeenFullDisk bool
+	// podNodes holds the nodes that have had one of the pods. hasPendingPod describes the last observation.
+	podNodes      map[string]bool
+	hasPendingPod bool
 	// brokenFor is how long the baseline has been observed.
 	brokenFor time.Duration
 	// readyFor is how long the charts before the next one have been ready.
@@ -142,7 +145,7 @@ func (f failure) isFinal(deadline time.Duration, isNodeUnavailable bool) bool {
 
 func (c *Controller) newAttempt(s *site.Snapshot, g goal, app *bundle.Application, values config.ChartValues) attempt {
 	a := attempt{
-		goal: g, began: time.Now(), deadline: c.Deadline, failures: map[helm.ID]failure{},
+		goal: g, began: time.Now(), deadline: c.Deadline, failures: map[helm.ID]failure{}, podNodes: map[string]bool{},
 		app: app, charts: c.charts(app, values), sensitive: c.allValues(s), unusedValues: unusedValues(app, values),
 	}
 	a.assessor.version, a.assessor.deadline = s.RolloutState.DesiredApplication().Version, c.Deadline
@@ -425,6 +428,7 @@ func (c *Controller) observe(ctx context.Context, s *site.Snapshot, charts []cha
 		o.elapsed = min(time.Since(last), maxObservationGap)
 	}
 	c.attempt.lastObserved = time.Now()
+	c.attempt.notePods(o)
 	return o, nil
 }
 
@@ -458,11 +462,11 @@ func (c *Controller) conclude(
 		return reason.List(), nil
 	case result == passed:
 		return nil, c.pass(ctx, s)
-	case a.goal.isTrial():
+	case a.goal.isTrial() && reason.Code != condition.ChartInvalid:
 		if full, err := c.findFullDisk(ctx, s); err != nil || !full.IsZero() {
 			return append(full.List(), reason.List()...), err
 		}
-		if a.hasSeenFullDisk {
+		if a.hasSeenFullDisk && !s.RolloutState.Application.IsRepeated {
 			return nil, c.commit(ctx, s, rollout.BeginTrial{Application: desired.Application})
 		}
 	}

@@ -413,3 +413,25 @@ func TestTrial_ReportsImagesThatTheBundleLacks(t *testing.T) {
 		require.Equal(t, condition.ImagesNotInBundle.New("version", "v9", "images", "db:1").List(), r.conditions)
 	})
 }
+
+func TestTrial_IsNotExcusedByEveryFullDisk(t *testing.T) {
+	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+		full := []string{r.Snapshot().State.Names[r.Self]}
+		t.Log("the node has none of the pods")
+		r.fullNodes = full
+		r.begin("v9", shop("8", "8", "crash")...)
+		r.requireInstalled("v8")
+
+		t.Log("the version fills the disk each time")
+		cluster.beforeApply = func(context.Context) error {
+			r.fullNodes = full
+			return &helm.ChartError{Chart: "db", Kind: helm.Definite}
+		}
+		r.begin("v10", shop("10", "8", "8")...)
+		for range 3 {
+			r.fullNodes = nil
+			r.run(time.Minute)
+		}
+		require.Equal(t, "v10", r.state().Failed.Version)
+	})
+}
