@@ -31,6 +31,7 @@
 //  2. The site is not healthy, or does not sell, ten minutes after a fault was lifted. It is then power-cycled.
 //  3. An acknowledged sale is missing.
 //  4. An admin cannot reach a machine for two minutes, although no fault blocks the path.
+//  5. A release or new values get the wrong verdict, or the tills then lack the right secret, before or after a restart.
 //
 // The soak also looks inside the site after each fault, and ends the run unless:
 //
