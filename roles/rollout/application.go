@@ -84,14 +84,14 @@ type ApplicationState struct {
 	Irreversible bool `json:"irreversible,omitempty"`
 	// IsRepeated means that the trial has replaced one of the same pair.
 	IsRepeated bool `json:"repeated,omitempty"`
-	// Baseline is recorded before a trial first changes Good. It also applies to the rollback.
+	// Baseline is recorded before a trial, or its bundle's OS, first changes Good. It also applies to the rollback.
 	Baseline Baseline `json:"baseline,omitzero"`
 }
 
 // Baseline holds what did not work before a trial.
 type Baseline struct {
 	IsRecorded bool `json:"recorded,omitempty"`
-	// Broken are the reconciler's keys for at most maxBaseline objects.
+	// Broken are the reconciler's keys for at most MaxBaseline objects.
 	Broken []uint32 `json:"broken,omitempty"`
 }
 
@@ -239,7 +239,10 @@ func (d BeginTrial) apply(s *State) {
 		RolledBack:   !isNewBundle && (a.RolledBack || a.Mode != ModeInstalled),
 		IsRepeated:   a.Trial.Pair() == d.Application.Pair(),
 	}
-	if a.Mode != ModeInstalled { // what an unfinished attempt has broken is no excuse
+	switch {
+	case a.Mode == ModeInstalled && isNewBundle && s.ChangesOS: // what its OS has broken is no excuse
+		s.Application.Baseline = Baseline{IsRecorded: true, Broken: a.Baseline.Broken}
+	case a.Mode != ModeInstalled: // nor is what an unfinished attempt has broken
 		s.Application.Baseline = Baseline{IsRecorded: a.Baseline.IsRecorded || a.Good.IsZero(), Broken: a.Baseline.Broken}
 	}
 }
@@ -294,7 +297,7 @@ func (d RecoverApplication) apply(s *State) {
 
 func (d RecordBaseline) apply(s *State) {
 	if a := &s.Application; a.Attempt == d.Desired.Attempt {
-		a.Baseline = Baseline{IsRecorded: true, Broken: d.Broken[:min(len(d.Broken), maxBaseline)]}
+		a.Baseline = Baseline{IsRecorded: true, Broken: d.Broken}
 	}
 }
 
@@ -348,7 +351,7 @@ func (d RecoverApplication) Describe(func(string) string) string {
 // Describe implements [Decision].
 func (d RecordBaseline) Describe(func(string) string) string {
 	if len(d.Broken) == 0 {
-		return "the application was healthy before " + d.Desired.Version + " was applied"
+		return "the application was healthy before the change"
 	}
-	return fmt.Sprintf("%d of the application's objects did not work before %s was applied", len(d.Broken), d.Desired.Version)
+	return fmt.Sprintf("%d of the application's objects did not work before the change", len(d.Broken))
 }

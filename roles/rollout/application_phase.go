@@ -155,3 +155,10 @@ func (s *Input) applicationPhase() (Phase, condition.List) {
 	}
 	return PhaseDone, nil
 }
+
+// NeedsEarlyBaseline reports whether a bundle's OS image is about to restart the application for the first time.
+func (s Input) NeedsEarlyBaseline() bool {
+	runsTarget := func(m *Machine) bool { return s.State.Target.Matches(m.Running.Digest) }
+	hasBegun := len(s.State.Leases) > 0 || slices.ContainsFunc(s.Machines, runsTarget)
+	return s.needsTrial() && s.State.Target.HasOS() && !hasBegun
+}

@@ -20,9 +20,10 @@ const (
 
 	// MaxKeptApplications limits [State.KeptApplications].
 	MaxKeptApplications = 4 + maxRetained
+	// MaxBaseline limits [Baseline.Broken].
+	MaxBaseline = 32
 
 	maxRetained   = 3
-	maxBaseline   = 32
 	maxLeases     = 100 // of workers
 	maxHistory    = 10
 	maxFailures   = 8

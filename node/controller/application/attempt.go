@@ -241,7 +241,7 @@ func (c *Controller) assess(ctx context.Context, s *site.Snapshot, releases map[
 	notes := slices.Concat(a.orphans().List(), a.unusedValues.List(), missingImages(a.app, o).List())
 	c.recordHealth(s, o)
 	if a.goal.isMonitoring() {
-		return notes, c.monitor(ctx, s, o)
+		return notes, errors.Join(c.recordEarlyBaseline(ctx, s, o), c.monitor(ctx, s, o))
 	}
 	result, reason := a.assessor.assess(c.probePorts(ctx, s, c.withoutBaseline(s, o, releases)))
 	conditions, err := c.conclude(ctx, s, result, reason)

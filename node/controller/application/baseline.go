@@ -41,6 +41,29 @@ func isBroken(o helm.Object) bool {
 	return o.NotReady != "" || slices.ContainsFunc(o.Pods, func(p helm.Pod) bool { return p.IsFlapping })
 }
 
+func (c *Controller) findBroken(ctx context.Context, s *site.Snapshot, o observation, app *bundle.Application) (keys []uint32) {
+	for _, chart := range o.charts {
+		for _, object := range chart.objects {
+			if isBroken(object) || !c.Ports.Unanswered(ctx, s, portsOf(s, object)).IsZero() {
+				keys = append(keys, keyOf(object, app))
+			}
+		}
+	}
+	return keys[:min(len(keys), rollout.MaxBaseline)]
+}
+
+// recordEarlyBaseline keeps the baseline current until the first node reboots into a bundle's OS.
+func (c *Controller) recordEarlyBaseline(ctx context.Context, s *site.Snapshot, o observation) error {
+	if !s.Rollout(time.Now()).NeedsEarlyBaseline() {
+		return nil
+	}
+	broken := c.findBroken(ctx, s, o, c.attempt.app)
+	if slices.Equal(broken, s.RolloutState.Application.Baseline.Broken) {
+		return nil
+	}
+	return c.commit(ctx, s, rollout.RecordBaseline{Desired: s.RolloutState.DesiredApplication(), Broken: broken})
+}
+
 // recordBaseline observes the accepted application, and commits the result.
 func (c *Controller) recordBaseline(ctx context.Context, s *site.Snapshot) error {
 	a, d := &c.attempt, rollout.RecordBaseline{Desired: s.RolloutState.DesiredApplication()}
@@ -52,13 +75,7 @@ func (c *Controller) recordBaseline(ctx context.Context, s *site.Snapshot) error
 	if err != nil {
 		return err
 	}
-	for _, chart := range o.charts {
-		for _, object := range chart.objects {
-			if isBroken(object) || !c.Ports.Unanswered(ctx, s, portsOf(s, object)).IsZero() {
-				d.Broken = append(d.Broken, keyOf(object, good))
-			}
-		}
-	}
+	d.Broken = c.findBroken(ctx, s, o, good)
 	if a.brokenFor += o.elapsed; len(d.Broken) > 0 && a.brokenFor < baselineTime {
 		return nil
 	}

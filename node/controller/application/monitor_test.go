@@ -13,6 +13,7 @@ import (
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade/bundle"
 )
 
@@ -123,4 +124,24 @@ func TestTrial_IsNotExcusedByTheTrialThatItReplaces(t *testing.T) {
 		r.begin("v10", shop("10", "8", "crash")...)
 		r.requireInstalled("v8")
 	})
+}
+
+func TestTrial_IsNotExcusedByItsOwnOS(t *testing.T) {
+	for before, want := range map[string]string{"8": "v8", "crash": "v9"} {
+		withV8(t, func(_ *testing.T, r *rig, cluster *fakeHelm) {
+			app := r.stage("v9", shop("8", "8", "9")...)
+			target := r.Snapshot().RolloutState.Target
+			target.Platforms = map[string]string{"linux/amd64": "sha256:os"}
+			r.decide(rollout.Start{Target: target, Origin: "test", Revision: "with an OS"})
+			cluster.running["db"] = before
+			r.run(time.Minute)
+			r.decide(rollout.MarkStaged{ChangesOS: true})
+			r.Publish(func(f *site.Facts) { f.Image = "sha256:os" })
+			cluster.running["db"] = "crash"
+			r.run(time.Minute)
+			r.decide(rollout.BeginTrial{Application: app})
+			r.run(testDeadline)
+			r.requireInstalled(want)
+		})
+	}
 }
