@@ -87,6 +87,9 @@ func (m *siteMember) leaveGossip(ctx context.Context, from *membership.Membershi
 }
 
 func (m *siteMember) waitingForFounding() condition.List {
+	if m.ledger.IsRebuilding() {
+		return condition.LedgerRebuilding.New().List()
+	}
 	s := m.ledger.Status()
 	masters := roles.SortedNames(s.Voters, peer.ID.String)
 	if s.Voter {

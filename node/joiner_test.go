@@ -1,6 +1,7 @@
 package node
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -10,8 +11,12 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/node/rescue"
+	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 	"github.com/muster-edge/muster/p2p/token"
+	"github.com/muster-edge/muster/roles"
 )
 
 func TestAgent_StartsNoNewSiteAfterLosingItsLedger(t *testing.T) {
@@ -56,4 +61,35 @@ func TestAgent_AdmitsApprovedSpareWithReplacedToken(t *testing.T) {
 		require.False(t, master.isApproved(other), "a rotation locks out a machine that was approved before")
 	}
 	require.Equal(t, token.MaxPreviousNetworks, approve(other).MaxTokenAge)
+}
+
+func TestAgent_AdmitsOnlyItsLastUsersWithoutLedger(t *testing.T) {
+	shared := testToken(t)
+	master := newTestAgent(t, "master", loopbackConfig(shared, "", 1))
+	master.start()
+	master.waitUntil("running", func() bool { return master.phase().Phase == api.PhaseRunning })
+	removed, current := site.NodeID(identitytest.PeerID(t, 1)), site.NodeID(identitytest.PeerID(t, 2))
+	users := fmt.Sprintf("  users: [{name: removed, role: admin, key: %s}]\n", removed)
+	worker := newTestAgent(t, "worker", loopbackConfig(shared, master.bootstrap(), 2)+users)
+	worker.opts.OEMDir = t.TempDir()
+	worker.start()
+	worker.waitUntil("running", func() bool { return worker.phase().Phase == api.PhaseRunning })
+	master.stop()
+	path := rescue.Path(worker.opts.OEMDir)
+	require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
+	require.NoError(t, durable.WriteJSON(path, rescue.File{Version: 1, Users: map[roles.NodeID]rescue.User{current: {}}}))
+
+	for _, c := range []struct {
+		lost string
+		want condition.Code
+	}{{"ledger/replica.log", condition.LedgerRebuilding}, {"ledger", condition.LedgerLost}} {
+		worker.stop()
+		require.NoError(t, os.RemoveAll(filepath.Join(worker.opts.StateDir, c.lost)))
+		worker.start()
+		worker.waitUntil(string(c.want), func() bool { return worker.has(c.want) })
+		for _, id := range []roles.NodeID{removed, current} {
+			_, isUser := worker.LookupUser(id)
+			require.Equal(t, id == current, isUser, c.want)
+		}
+	}
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/network"
-	"github.com/muster-edge/muster/node/controller/settings"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/relay"
 	"github.com/muster-edge/muster/roles"
@@ -26,7 +25,7 @@ func (a *Agent) initRelays() error {
 	}
 	a.relayListener = relay.NewListener(relay.Client{Key: a.identity}, specs, a.changed.Notify)
 	a.relays = &network.RelayRegistrar{Listener: a.relayListener, Node: &relayNode{agent: a}}
-	a.configuredUsers = settings.ConfiguredUsers(a.opts.Config.P2P.Users)
+	a.loadFallbackUsers()
 	return nil
 }
 
@@ -56,10 +55,10 @@ func (n *relayNode) MasterPresence() (isMaster, seesMaster bool) {
 	return false, seesMaster
 }
 
-// RelayRegistration names the site's users as callers, or without a site those in the node's configuration.
+// RelayRegistration names the site's users as callers, or without a ledger the fallback users.
 func (n *relayNode) RelayRegistration(ctx context.Context) relay.Registration {
-	users := maps.All(n.agent.configuredUsers)
-	if m := n.agent.member.Load(); m != nil {
+	users := maps.All(*n.agent.fallbackUsers.Load())
+	if m := n.agent.member.Load(); m != nil && !m.ledger.IsRebuilding() {
 		users = roles.All[roles.User](m.ledger.View(), roles.PrefixUser)
 	}
 	r := relay.Registration{Tag: n.agent.tokens.Current().SiteKey().Tag(), Counter: n.summaryCounter(ctx)}

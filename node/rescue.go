@@ -5,9 +5,12 @@ import (
 	"slices"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/controller/network"
+	"github.com/muster-edge/muster/node/controller/settings"
 	"github.com/muster-edge/muster/node/rescue"
 	"github.com/muster-edge/muster/node/server/access"
 	"github.com/muster-edge/muster/node/server/shell"
+	"github.com/muster-edge/muster/roles"
 )
 
 func (a *Agent) rescueWriter() *rescue.Writer {
@@ -16,6 +19,21 @@ func (a *Agent) rescueWriter() *rescue.Writer {
 		w.OEM = a.opts.OEMDir
 	}
 	return w
+}
+
+// loadFallbackUsers decides who may use this machine without a ledger. A new one admits the users in its configuration.
+// A member admits those of rescue mode, because its configuration may still list a user whom the site has removed.
+func (a *Agent) loadFallbackUsers() {
+	users := map[roles.NodeID]roles.User{}
+	if !network.HasID(a.opts.StateDir) {
+		users = settings.ConfiguredUsers(a.opts.Config.P2P.Users)
+	} else if a.opts.OEMDir != "" {
+		file, _ := rescue.Read(a.opts.OEMDir) // without it, no user is known
+		for id, user := range file.Users {
+			users[id] = roles.User{Name: user.Name, Level: user.Role}
+		}
+	}
+	a.fallbackUsers.Store(&users)
 }
 
 // sshServer returns the server behind `muster ssh`. The logins of a package installation belong to the machine's owner.

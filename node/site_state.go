@@ -14,8 +14,8 @@ import (
 type siteState struct {
 	member  atomic.Pointer[siteMember] // nil before there is a ledger
 	joining atomic.Bool                // the disk holds no site
-	// configuredUsers are the users in this machine's p2p.users. They apply only while it has no site.
-	configuredUsers map[roles.NodeID]roles.User
+	// fallbackUsers apply only while the machine has no site, or its copy of the ledger is rebuilding.
+	fallbackUsers atomic.Pointer[map[roles.NodeID]roles.User]
 }
 
 // errAgentStarting is returned until the agent has read its state from disk.
@@ -60,12 +60,14 @@ func (s *siteState) members() *network.MemberSet {
 	return nil
 }
 
-// LookupUser returns the user with the given key ID, from the local copy of the ledger. A machine without a site uses
-// its own configuration.
+// LookupUser returns the user with the given key ID, from the local copy of the ledger if there is one.
 func (s *siteState) LookupUser(id roles.NodeID) (roles.User, bool) {
-	if m := s.member.Load(); m != nil {
+	switch m := s.member.Load(); {
+	case m != nil && !m.ledger.IsRebuilding():
 		return roles.LookupUser(m.ledger.View(), id)
+	case m == nil && !s.joining.Load():
+		return roles.User{}, false
 	}
-	user, listed := s.configuredUsers[id]
-	return user, listed && s.joining.Load()
+	user, listed := (*s.fallbackUsers.Load())[id]
+	return user, listed
 }

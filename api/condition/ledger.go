@@ -56,6 +56,11 @@ var (
 			"run `muster ledger recover` on this master.",
 		Causes: []Code{LinkDown},
 	})
+	LedgerRebuilding = define(Definition{
+		Code: "LedgerRebuilding", Type: TypeDataCorrupt, Severity: Error,
+		Message: "This node's copy of the ledger was damaged. It does not start K3s until a master has sent it a new one.",
+		Remedy:  "Check that the other masters are running, and reachable from this node.",
+	})
 	LedgerLost = define(Definition{
 		Code: "LedgerLost", Type: TypeDataCorrupt, Severity: Error,
 		Message: "This node belonged to a site, but {directory} is empty. It waits for that site, and does not start a new one.",
