@@ -1,4 +1,4 @@
-# Benchmarks. Run `make -C e2e/bench NAME` as root. All but `disk` rewrite their tables in docs/reference/benchmarks.md.
+# Benchmarks. Run `make -C e2e/bench NAME` as root. All but `disk` and `wear` rewrite their tables in docs/reference/benchmarks.md.
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 # Benchmarks that ran at the same time would disturb each other.
@@ -42,13 +42,17 @@ peers: build ## comparison with EdgeVPN, Nebula and wireguard-go (BENCH_ARGS; se
 
 .PHONY: faults
 faults: lab ## failure detection, elections, replacement, commits, revocation and idle links (80 minutes; BENCH=NAME selects one)
-	$(call scenario,$(or $(BENCH),.),20) -skip '^Benchmark(Scale|IdleWorkers|Images|MasterLost|VIPOutage|Failover.*)$$'
+	$(call scenario,$(or $(BENCH),.),20) -skip '^Benchmark(Scale|IdleWorkers|IdleWrites|Images|MasterLost|VIPOutage|Failover.*)$$'
 
 .PHONY: failover
 failover: lab ## failover after N (10) power cuts of each kind (BENCH=ThreeMasters[/Follower|/Leader], TwoMasters or Idle selects a part)
 	$(ROOT)/hack/install keepalived
 	$(call scenario,^BenchmarkFailover$(BENCH),$(or $(N),10))
 	$(CHARTS)
+
+.PHONY: wear
+wear: lab ## bytes that an idle site with PostgreSQL writes per day (30 minutes; BENCH=machines=1 selects a size)
+	$(call scenario,^BenchmarkIdleWrites$$/$(BENCH),1)
 
 .PHONY: vip
 vip: lab ## moves of the virtual IP during N (30) seconds of 10 % loss, and N outages of one second (2 minutes)
