@@ -121,8 +121,6 @@ type ConfigurationRequest struct {
 	Canary string `json:"canary,omitempty"`
 	// Now releases every [Interruption] that waits for the maintenance window or the end of a pause.
 	Now bool `json:"now,omitempty"`
-	// HealthBefore is stored as [roles.Revision.HealthBefore].
-	HealthBefore string `json:"health_before,omitempty"`
 	// Fleet is stored in the same transaction as the new revision, and gets its number.
 	Fleet *roles.Fleet `json:"fleet,omitempty"`
 	// Overwrite confirms [ConfigurationPlan.Overwrites]. Without it, such a request is refused.

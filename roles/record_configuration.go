@@ -58,13 +58,7 @@ type Revision struct {
 	CreatedAt time.Time `json:"created_at"` // wall-clock time, for display only
 	// IsLateFile marks a revision 1 that is the file of a machine that joined late, and so may not match the site.
 	IsLateFile bool `json:"late_file,omitempty"`
-	// HealthBefore is what the author saw of the site's health before this revision. Only `muster sites apply` sets and
-	// interprets it, so that a later run can tell whether the site has become worse.
-	HealthBefore string `json:"health_before,omitempty"`
 }
-
-// MaxHealthBeforeLength limits [Revision.HealthBefore], in bytes.
-const MaxHealthBeforeLength = 512
 
 // ID returns an identifier that is unique within the site, or "" for the zero Revision.
 func (r Revision) ID() string {
@@ -97,9 +91,6 @@ func checkConfiguration(c change[Configuration]) error {
 		validDigest := err == nil && len(digest) == 32
 		if !validDigest || revision.Number == 0 || len(revision.Author) > maxAuthorLength {
 			return fmt.Errorf("the configuration in slot %s lacks a number, digest or name", slot)
-		}
-		if len(revision.HealthBefore) > MaxHealthBeforeLength {
-			return fmt.Errorf("the health record in slot %s is longer than %d bytes", slot, MaxHealthBeforeLength)
 		}
 	}
 	wanted, before := c.new.Slots[c.new.DocumentSlot()], c.old.Slots[c.old.DocumentSlot()]

@@ -300,7 +300,6 @@ func (c *Commands) nextRevision(
 	}
 	next.Slots[next.Target] = roles.Revision{
 		Number: number, Digest: digest, Author: authorOf(ctx), CreatedAt: time.Now().UTC().Truncate(time.Second),
-		HealthBefore: req.HealthBefore,
 	}
 	return next, given, plan, nil
 }
