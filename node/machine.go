@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 
-	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/node/controller/restart"
 )
 
@@ -25,8 +24,3 @@ func (m machine) ForceReboot() error {
 
 // RunRestartHook implements [restart.Host].
 func (m machine) RunRestartHook(ctx context.Context) error { return m.agent.stages.beforeRestart(ctx) }
-
-// BytesWritten implements [disk.Host].
-func (machine) BytesWritten(device uint64) (uint64, error) {
-	return host.BytesWritten(host.BlockDevice(device))
-}

@@ -111,9 +111,13 @@ func (a *ConfigAssessor) observe(ctx context.Context, before trial.Options) Obse
 	o.Failures = slices.DeleteFunc(o.Failures, func(f health.Failure) bool {
 		return !slices.Contains(before.Passing, string(f.Check))
 	})
-	// The checks need pods. Waiting for those would hold up the next configuration, which may free the disk.
-	if !o.HasDiskPressure {
+	// The checks need pods. A configuration that was sent to a full disk may be what frees it, so it does without them.
+	// Any other waits: it may have filled the disk, and must not reach the other nodes.
+	if hadRoom := slices.Contains(before.Passing, string(api.CheckDisks)); hadRoom || !o.HasDiskPressure {
 		o = a.Check.Apply(ctx, o)
+	}
+	if o.HasDiskPressure {
+		o.DiskBlockage = condition.First(o.DiskBlockage, o.PendingCheck)
 	}
 	if health, _ := o.Health(); health != Healthy && !o.isExcusedByDisk() {
 		return o

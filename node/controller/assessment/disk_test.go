@@ -53,6 +53,11 @@ func TestTrials_AreNotFailedByTheDisk(t *testing.T) {
 		require.Equal(t, c.image, afterAnHour(imagePolicy(time.Minute), a.Check.Apply(t.Context(), c.node.Observation)), name)
 	}
 
+	node := fullNode{Observation: evicting}
+	filled := &ConfigAssessor{Node: node, Check: &HealthCheck{Stage: node}}
+	o := filled.observe(t.Context(), trial.Options{Passing: []string{string(api.CheckDisks)}})
+	require.Equal(t, api.VerdictUndecided, afterAnHour(configPolicy(time.Minute), o), "it may have filled the disk")
+
 	var a assessor
 	a.assess(configPolicy(time.Minute), time.Hour, full)
 	require.Equal(t, api.VerdictUndecided, a.assess(configPolicy(time.Minute), time.Hour+time.Second, down).verdict)

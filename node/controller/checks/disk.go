@@ -33,7 +33,7 @@ const (
 	minReserveDisk = 4 << 30
 	// minRootBytes is the room below which a disk is full.
 	minRootBytes = 8 << 20
-	// hangTimeout is how long a write may take before the node leaves its duties to others.
+	// hangTimeout is how long a disk may complete no write before the node leaves its duties to others.
 	hangTimeout = 20 * time.Second
 
 	// latencySamples is the number of writes that are measured. A single write may be slow only because another process
@@ -55,17 +55,20 @@ type Disk struct {
 	largestVolume string
 	scannedAt     time.Time
 
-	mu        sync.Mutex
-	latencies []time.Duration // the most recent ones
-	pending   pendingWrite
-	stateErr  error // of the last write to the state directory
+	mu            sync.Mutex
+	latencies     []time.Duration // the most recent ones
+	pending       pendingWrite
+	stateErr      error // of the last write to the state directory
+	hasLackedRoom bool
 }
 
 // pendingWrite is the probe's write in progress, or zero.
 type pendingWrite struct {
 	dir    string
 	device uint64
-	since  time.Time
+	// written is the device's counter, and since is when that last changed or the write began.
+	written uint64
+	since   time.Time
 }
 
 // Probe implements [Probe].
@@ -92,8 +95,10 @@ func (d *Disk) Probe(ctx context.Context, _ *site.Snapshot) health.Result {
 }
 
 func (d *Disk) write(dir string, u Usage, hasRoom bool) (time.Duration, error) {
+	written, _ := d.Host.BytesWritten(u.Device) // see stall
 	d.mu.Lock()
-	d.pending = pendingWrite{dir, u.Device, time.Now()}
+	d.pending = pendingWrite{dir, u.Device, written, time.Now()}
+	d.hasLackedRoom = d.hasLackedRoom || !hasRoom
 	d.mu.Unlock()
 	elapsed, err := d.Host.SyncWrite(dir)
 	// Reserving is best effort, because not every file system can preallocate.
@@ -113,18 +118,39 @@ func (d *Disk) write(dir string, u Usage, hasRoom bool) (time.Duration, error) {
 	return elapsed, err
 }
 
-// PendingWrite returns the device to which the probe is writing, and since when. since is zero between writes.
-func (d *Disk) PendingWrite() (device uint64, since time.Time) {
+// stall returns the directory of the probe's pending write, and for how long its disk has completed no write at all. On a
+// slow disk the probe can wait for minutes behind others. A file system without a block device never counts, because
+// nothing shows its progress.
+func (d *Disk) stall() (dir string, duration time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.pending.device, d.pending.since
+	if d.pending.since.IsZero() {
+		return "", 0
+	}
+	if written, err := d.Host.BytesWritten(d.pending.device); err != nil || written != d.pending.written {
+		d.pending.written = written
+		d.pending.since = time.Now()
+	}
+	return d.pending.dir, time.Since(d.pending.since)
 }
 
-// IsHung reports whether a write to the state directory is overdue.
+// StalledFor returns how long one of the disks has completed neither the probe's write nor any other.
+func (d *Disk) StalledFor() time.Duration {
+	_, duration := d.stall()
+	return duration
+}
+
+// IsHung reports whether the state directory's disk has stalled for so long that other nodes should take over.
 func (d *Disk) IsHung() bool {
+	dir, duration := d.stall()
+	return dir == d.Dirs[0] && duration >= hangTimeout
+}
+
+// HasLackedRoom reports whether a disk has been filling since the agent started.
+func (d *Disk) HasLackedRoom() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.pending.dir == d.Dirs[0] && time.Since(d.pending.since) >= hangTimeout
+	return d.hasLackedRoom
 }
 
 // Err returns the result of the last write to the state directory.

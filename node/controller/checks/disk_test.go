@@ -111,14 +111,17 @@ func TestDisk_FreesItsReserveOnlyWhenFull(t *testing.T) {
 	require.Zero(t, disk.Blockage())
 }
 
-func TestDisk_IsHungWhileAWriteIsOverdue(t *testing.T) {
+func TestDisk_IsHungOnlyWhileNoWriteCompletes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk := &Disk{Host: &fakeHost{delay: time.Minute}, Dirs: []string{"/state"}}
+		host := &fakeHost{delay: time.Minute}
+		disk := &Disk{Host: host, Dirs: []string{"/state"}}
 		go disk.Probe(t.Context(), nil)
 		time.Sleep(hangTimeout - time.Second)
 		require.False(t, disk.IsHung())
 		time.Sleep(time.Second)
 		require.True(t, disk.IsHung())
+		host.written.Add(1)
+		require.Zero(t, disk.StalledFor(), "the disk is only slow")
 		time.Sleep(time.Minute)
 		require.False(t, disk.IsHung())
 	})

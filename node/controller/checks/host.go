@@ -29,6 +29,8 @@ type Usage struct {
 type Host interface {
 	// SyncWrite writes one block in dir, as etcd does for each change, and returns how long that took to sync.
 	SyncWrite(dir string) (time.Duration, error)
+	// BytesWritten counts the completed writes of a block device. It fails for other devices.
+	BytesWritten(device uint64) (uint64, error)
 	// IsExhausted reports whether not even root has room for a new file in dir.
 	IsExhausted(dir string) bool
 	// Reserve keeps this many bytes allocated in dir, after a SyncWrite there. With 0 it frees them.
@@ -68,6 +70,11 @@ func (Linux) SyncWrite(dir string) (elapsed time.Duration, err error) {
 		return 0, err
 	}
 	return time.Since(start), nil
+}
+
+// BytesWritten implements [Host].
+func (Linux) BytesWritten(device uint64) (uint64, error) {
+	return host.BytesWritten(host.BlockDevice(device))
 }
 
 // IsExhausted implements [Host]. It tries, because statfs(2) does not say how much the file system keeps for itself.

@@ -2,6 +2,7 @@ package checks
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,6 +23,7 @@ type fakeHost struct {
 	booted  time.Time
 	err     error
 
+	written  atomic.Uint64
 	reserved int64
 	delay    time.Duration // of SyncWrite
 }
@@ -37,6 +39,7 @@ func (h *fakeHost) SyncWrite(string) (time.Duration, error) {
 }
 
 func (h *fakeHost) IsExhausted(string) bool               { return h.usage.Bytes > 0 && h.usage.FreeBytes == 0 }
+func (h *fakeHost) BytesWritten(uint64) (uint64, error)   { return h.written.Load(), nil }
 func (h *fakeHost) Usage(string) (Usage, error)           { return h.usage, nil }
 func (h *fakeHost) LargestVolume(context.Context) string  { return "shop/db" }
 func (h *fakeHost) FailingDisks(context.Context) []string { return h.failing }

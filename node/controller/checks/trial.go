@@ -33,9 +33,10 @@ func (m *Monitor) Failures(s *site.Snapshot) (all []health.Failure) {
 	return all
 }
 
-// PassingChecks returns the checks that pass on this node, and must still do so with a new configuration.
+// PassingChecks returns the checks that pass on this node, and must still do so with a new configuration. It
+// includes the disks, which only tell whether a lack of room is older than the configuration.
 func (m *Monitor) PassingChecks() (names []string) {
-	for _, name := range trialChecks {
+	for _, name := range append([]api.CheckName{api.CheckDisks}, trialChecks...) {
 		if m.Probers[name].Latest().State == api.CheckPassing {
 			names = append(names, string(name))
 		}

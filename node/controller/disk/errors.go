@@ -34,23 +34,14 @@ type ErrorMonitor struct {
 	Host             Host
 	Probe            Probe
 	Image            interface{ Verdict() api.Verdict }
-
-	progress   progress
-	progressAt time.Time
-}
-
-// progress stays the same for as long as a disk hangs.
-type progress struct {
-	pendingSince time.Time
-	bytesWritten uint64
 }
 
 // Probe writes to the disks; *checks.Disk implements it.
 type Probe interface {
 	// Err returns the result of the last write to the state directory.
 	Err() error
-	// PendingWrite returns a zero time unless a write is in progress.
-	PendingWrite() (device uint64, since time.Time)
+	// StalledFor returns how long a disk has completed no write, although one is pending.
+	StalledFor() time.Duration
 }
 
 // Host reboots the machine.
@@ -59,8 +50,6 @@ type Host interface {
 	// ForceReboot reboots without running a program, which would be read from the failed disk.
 	ForceReboot() error
 	Uptime() (time.Duration, error)
-	// BytesWritten counts the completed writes of a block device. It fails for other devices.
-	BytesWritten(device uint64) (uint64, error)
 }
 
 // Info implements [controller.Controller].
@@ -75,7 +64,7 @@ func (*ErrorMonitor) Info() controller.Info {
 // muster-init repairs it at boot (package upgrade/boot). The reboot takes no lease: without its disk, the node cannot
 // request one.
 func (m *ErrorMonitor) Reconcile(ctx context.Context, _ *site.Snapshot) (condition.List, error) {
-	if m.hasHung() {
+	if m.Probe.StalledFor() >= hangTimeout {
 		return nil, m.rebootHung()
 	}
 	err := m.Probe.Err()
@@ -107,23 +96,8 @@ func (m *ErrorMonitor) Reconcile(ctx context.Context, _ *site.Snapshot) (conditi
 	return condition.FilesystemFailed.New("path", m.StateDir).List(), nil
 }
 
-// hasHung reports whether neither the probe's write nor any other has completed for hangTimeout. On a slow disk, the
-// probe can wait that long behind others. A network file system never counts, because a reboot does not fix its server.
-func (m *ErrorMonitor) hasHung() bool {
-	device, since := m.Probe.PendingWrite()
-	if since.IsZero() {
-		return false
-	}
-	written, err := m.Host.BytesWritten(device)
-	if now := (progress{since, written}); err != nil || now != m.progress {
-		m.progress = now
-		m.progressAt = time.Now()
-	}
-	return time.Since(m.progressAt) >= hangTimeout
-}
-
 // rebootHung neither logs nor shuts down, because both may wait for the disk. It leaves an image on trial alone, whose
-// boot attempts it would use up.
+// boot attempts it would use up. The kernel's hung_task_panic is still on then, because its driver may be at fault.
 func (m *ErrorMonitor) rebootHung() error {
 	up, err := m.Host.Uptime()
 	if err != nil || up < minHangUptime || m.Image.Verdict() != api.VerdictGood {

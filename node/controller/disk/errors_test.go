@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -22,11 +21,10 @@ type fakeHost struct {
 	uptime  time.Duration
 	err     error
 
-	isForced            bool
-	writeErr, deviceErr error
-	pendingSince        time.Time
-	written             uint64
-	verdict             api.Verdict
+	isForced bool
+	writeErr error
+	stalled  time.Duration
+	verdict  api.Verdict
 }
 
 func (h *fakeHost) Reboot(context.Context) error {
@@ -41,11 +39,10 @@ func (h *fakeHost) ForceReboot() error {
 	return nil
 }
 
-func (h *fakeHost) Err() error                          { return h.writeErr }
-func (h *fakeHost) PendingWrite() (uint64, time.Time)   { return 1, h.pendingSince }
-func (h *fakeHost) BytesWritten(uint64) (uint64, error) { return h.written, h.deviceErr }
-func (h *fakeHost) Verdict() api.Verdict                { return h.verdict }
-func (h *fakeHost) Uptime() (time.Duration, error)      { return h.uptime, nil }
+func (h *fakeHost) Err() error                     { return h.writeErr }
+func (h *fakeHost) StalledFor() time.Duration      { return h.stalled }
+func (h *fakeHost) Verdict() api.Verdict           { return h.verdict }
+func (h *fakeHost) Uptime() (time.Duration, error) { return h.uptime, nil }
 
 func TestErrorMonitor_RebootsOncePerDayForReadOnlyDisk(t *testing.T) {
 	host := &fakeHost{}
@@ -87,28 +84,15 @@ func TestErrorMonitor_RebootsOncePerDayForReadOnlyDisk(t *testing.T) {
 	require.Equal(t, 3, host.reboots)
 }
 
-func TestErrorMonitor_RebootsOnlyIfNoWriteCompletes(t *testing.T) {
-	for name, c := range map[string]struct {
-		step    func(*fakeHost)
-		reboots bool
-	}{
-		"hung":                   {step: func(*fakeHost) {}, reboots: true},
-		"idle":                   {step: func(h *fakeHost) { h.pendingSince = time.Time{} }},
-		"slow":                   {step: func(h *fakeHost) { h.pendingSince = time.Now() }},
-		"busy with other writes": {step: func(h *fakeHost) { h.written++ }},
-		"network file system":    {step: func(h *fakeHost) { h.deviceErr = os.ErrNotExist }},
-		"recently booted":        {step: func(h *fakeHost) { h.uptime = minHangUptime - 1 }},
-		"image on trial":         {step: func(h *fakeHost) { h.verdict = api.VerdictUndecided }},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			host := &fakeHost{uptime: minHangUptime, pendingSince: time.Now(), verdict: api.VerdictGood}
-			d := &ErrorMonitor{Host: host, Probe: host, Image: host}
-			for start := time.Now(); time.Since(start) < time.Hour; time.Sleep(time.Minute) {
-				c.step(host)
-				_, err := d.Reconcile(t.Context(), nil)
-				require.NoError(t, err)
-				require.Equal(t, c.reboots && time.Since(start) >= hangTimeout, host.isForced, name)
-			}
-		})
+func TestErrorMonitor_ForcesRebootForHungDisk(t *testing.T) {
+	reboots := func(stalled, uptime time.Duration, verdict api.Verdict) bool {
+		host := &fakeHost{stalled: stalled, uptime: uptime, verdict: verdict}
+		_, err := (&ErrorMonitor{Host: host, Probe: host, Image: host}).Reconcile(t.Context(), nil)
+		require.NoError(t, err)
+		return host.isForced
 	}
+	require.True(t, reboots(hangTimeout, minHangUptime, api.VerdictGood))
+	require.False(t, reboots(hangTimeout-1, minHangUptime, api.VerdictGood))
+	require.False(t, reboots(hangTimeout, minHangUptime-1, api.VerdictGood))
+	require.False(t, reboots(hangTimeout, minHangUptime, api.VerdictUndecided))
 }
