@@ -33,7 +33,7 @@ func withAddons(t testing.TB) siteOption {
 	if !binaries.isFake {
 		return withRealPods
 	}
-	require.True(t, strings.HasPrefix(t.Name(), "TestLong"), "`make test-system` must not build the add-ons")
+	require.Regexp(t, "^(TestLong|Benchmark)", t.Name(), "`make test-system` must not build the add-ons")
 	dir := runBuildScript(t, "../addons/build")
 	return func(o *siteOptions) {
 		o.hasRealPods = true
@@ -191,6 +191,7 @@ images: [{name: "busybox:1.37", from: "ocifile:busybox"}]
 	t.Log("the volume outlives its pod and a power cut")
 	_, err = s.kubectl("delete", "pod", "--namespace=shop", pods[0].Name)
 	require.NoError(t, err)
+	s.syncDisks() // the application does not
 	require.NoError(t, s.Restart(t.Context(), master, worker))
 	waitServing()
 }

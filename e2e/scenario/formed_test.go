@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
-// siteShape describes a site with Kubernetes, several masters and otherwise default settings.
+// siteShape describes a site with Kubernetes and otherwise default settings.
 type siteShape struct {
 	nodes, masters int
 	hasWitness     bool
@@ -64,6 +64,10 @@ func (shape siteShape) start(
 	s, stopWitness = &mastersSite{startSite(t, shape.nodes, config, change...), config}, func() {}
 	if shape.hasWitness {
 		_, stopWitness = s.serveWitness(server, witnessPort)
+	}
+	if shape.masters == 1 { // it has no etcd
+		s.waitReady(readyTimeout)
+		return s, stopWitness
 	}
 	started := time.Now()
 	s.waitConverged(readyTimeout, shape.masters, true)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/api/condition"
 )
@@ -90,6 +91,9 @@ func TestLongEtcdMigration_SurvivesPowerCuts(t *testing.T) {
 	server := filepath.Join(s.NodeDir("n1"), "var-lib-rancher/k3s/server")
 	databases, caFile := filepath.Join(server, "db"), filepath.Join(server, "tls/server-ca.crt")
 	ca := s.clusterCA("n1")
+	// SQLite may lose its last second, which is not the migration's fault.
+	require.NoError(t, s.Signal(t.Context(), "n1", unix.SIGSTOP))
+	s.syncDisks()
 	s.cutPower("n1")
 	require.NoError(t, os.Truncate(caFile, 0))
 	require.NoError(t, s.Start(t.Context(), "n1"))

@@ -134,6 +134,15 @@ func (c *postgresClient) forgetLost(from, to time.Time) (total, lost int) {
 	return total, before - len(c.commits)
 }
 
+// syncDisks keeps the next power cut from losing what has been written so far.
+func (s *testSite) syncDisks() {
+	s.t.Helper()
+	for _, name := range s.names() {
+		_, err := s.SyncDisk(s.t.Context(), name)
+		require.NoError(s.t, err)
+	}
+}
+
 func TestLongImages_SurvivePowerCutAndDamage(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
