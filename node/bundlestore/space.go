@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/k3s/upstream"
+	"github.com/muster-edge/muster/upgrade/image"
 )
 
 const (
@@ -14,8 +15,6 @@ const (
 	containerdGrowth = 3
 	// margin is how many bytes must remain free above the kubelet's eviction threshold.
 	margin = 256 << 20
-	// smallRelease is the size in bytes up to which a release only has to fit. It may be what frees the disk.
-	smallRelease = 64 << 20
 )
 
 // spaceNeed is the disk space in bytes that a bundle adds in the store, and in K3s's directory once its pods run.
@@ -36,7 +35,7 @@ func checkSpace(dir string, need int64) error {
 	if err := unix.Statfs(dir, &fs); err != nil {
 		return fmt.Errorf("check free space in %s: %w", dir, err)
 	}
-	if need <= min(smallRelease, int64(fs.Bfree)*fs.Bsize) { // root may use the reserved blocks
+	if image.FitsInReserve(dir, need) {
 		return nil
 	}
 	return checkFree(int64(fs.Bavail)*fs.Bsize, int64(fs.Blocks)*fs.Bsize, need)

@@ -12,6 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -136,4 +138,17 @@ func TestCheckFree_StaysClearOfEvictionThreshold(t *testing.T) {
 	require.NoError(t, checkFree(7*gib, 100*gib, gib))
 	require.ErrorIs(t, checkFree(6*gib, 100*gib, gib), unix.ENOSPC)
 	require.NoError(t, checkFree(0, 100*gib, 0), "a bundle that is already stored needs no space")
+}
+
+func TestStage_FitsASmallBundleIntoTheReservedBlocks(t *testing.T) {
+	systemtest.Needs(t, "root")
+	disk, dir := filepath.Join(t.TempDir(), "disk"), t.TempDir()
+	require.NoError(t, process.Run(t.Context(), "mkfs.ext4", "-q", "-m", "50", disk, "32M"))
+	require.NoError(t, process.Run(t.Context(), "mount", "-o", "loop", disk, dir))
+	defer func() { require.NoError(t, unix.Unmount(dir, unix.MNT_DETACH)) }()
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "filler"), make([]byte, 16<<20), 0o600))
+	free, err := image.FreeBytes(dir)
+	require.NoError(t, err)
+	require.Zero(t, free)
+	require.NoError(t, stage(t, Store{Dir: filepath.Join(dir, DirName)}, build(t, "v1", "1", "base")))
 }

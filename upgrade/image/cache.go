@@ -91,6 +91,9 @@ func (c *cache) ensureSpace(blobs []v1.Descriptor) error {
 		wanted[d.Digest.Hex] = true
 	}
 	if c.minFree == 0 {
+		if FitsInReserve(c.dir, missing) {
+			return nil
+		}
 		return CheckSpace(c.dir, missing, cacheRemedy)
 	}
 	free, err := c.free(c.dir)

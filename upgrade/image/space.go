@@ -33,6 +33,14 @@ func CheckSpace(dir string, bytes int64, remedy string) error {
 	return err
 }
 
+// FitsInReserve reports whether a download is small, and fits in dir if root uses the file system's reserved blocks. No
+// other limit should refuse it, because it may be the release that frees the disk.
+func FitsInReserve(dir string, bytes int64) bool {
+	const small = 64 << 20
+	var fs unix.Statfs_t
+	return os.Geteuid() == 0 && unix.Statfs(dir, &fs) == nil && bytes <= min(small, int64(fs.Bfree)*fs.Bsize)
+}
+
 // FreeBytes returns the space available in dir.
 func FreeBytes(dir string) (int64, error) {
 	var fs unix.Statfs_t
