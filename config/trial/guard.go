@@ -31,6 +31,12 @@ func (g Guard) spares() (all []repair.Spare) {
 	for _, name := range append([]string{MachineFile}, siteFileNames...) {
 		all = append(all, repair.Spare{File: filepath.Join(g.Dir, name), Dir: filepath.Join(g.StateDir, repair.SpareDir)})
 	}
+	const driveDir = "95_userdata" // holds the copy of a config drive
+	for _, name := range []string{MachineFile, "userdata.yaml"} {
+		all = append(all, repair.Spare{
+			File: filepath.Join(g.Dir, driveDir, name), Dir: filepath.Join(g.StateDir, repair.SpareDir+"-userdata"),
+		})
+	}
 	return all
 }
 

@@ -102,7 +102,8 @@ func (s Spare) Restore(j Journal) error {
 	if err := j.Begin(filepath.Base(s.File), m.Cause, s.File); err != nil {
 		return err
 	}
-	return durable.WriteFile(s.File, m.Copy, 0o600)
+	_, err := durable.WriteIfChanged(s.File, m.Copy, 0o600) // its directory may be lost too
+	return err
 }
 
 func (s Spare) copyPath(content []byte) string {
