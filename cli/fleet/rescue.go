@@ -59,7 +59,8 @@ func (t *Table) withRescues(ctx context.Context, row Row, site api.Site, listed 
 // rescueRemedy is written by the laptop, because a stolen disk must not choose the commands that an admin pastes.
 func rescueRemedy(site api.Site, r RescueRow) string {
 	remedy := "Log in with `muster ssh --rescue`."
-	if r.State == api.RescueAgentDown && len(site.Members) > 1 {
+	hasOtherMaster := slices.ContainsFunc(site.Members, func(m api.SiteMember) bool { return m.Master && m.ID != r.ID })
+	if r.State == api.RescueAgentDown && hasOtherMaster {
 		remedy += " If other nodes have its data, `muster reset` erases it and adds it again."
 	}
 	return condition.Reader{Site: site.Name}.Remedy(remedy, r.Hostname)

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -215,4 +216,19 @@ func FuzzRescueFile(f *testing.F) {
 			_, _ = identity.FromSeed(file.Seed)
 		}
 	})
+}
+
+func TestLastError_ShowsPanic(t *testing.T) {
+	const dirEnv = "RESCUE_TEST_RUN_DIR"
+	if dir := os.Getenv(dirEnv); dir != "" {
+		_ = RecordError(dir, func() error {
+			go func() { panic("bad page") }()
+			select {}
+		})
+	}
+	dir := t.TempDir()
+	require.Error(t, RecordError(dir, func() error { return os.ErrDeadlineExceeded }))
+	t.Setenv(dirEnv, dir)
+	require.Error(t, exec.CommandContext(t.Context(), os.Args[0], "-test.run", t.Name()).Run())
+	require.EqualError(t, LastError(dir), "panic: bad page")
 }
