@@ -5,6 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
 
 	"github.com/muster-edge/muster/k3s/etcd"
 	"github.com/muster-edge/muster/k3s/sqlite"
@@ -62,7 +65,7 @@ var errDatastoreLost = errors.New("the datastore is missing or empty")
 //
 // Other damage to SQLite is only recorded: K3s may well serve in spite of it, or hang without ever exiting.
 func (d *Driver) checkDataLoss(ctx context.Context, spec Spec) error {
-	isLost := !hasDatastore(d.opts.Root)
+	isLost := !hasDatastore(d.opts.Root) || lacksEtcdLog(d.opts.Root)
 	d.isRejoining = d.isRejoining && isLost
 	if !spec.HadDatastore || spec.DatastoreEndpoint != "" || d.isRejoining {
 		return nil
@@ -92,6 +95,13 @@ func (d *Driver) checkDataLoss(ctx context.Context, spec Spec) error {
 		d.setCorruption(errDatastoreLost)
 	}
 	return fmt.Errorf("%w: %w", ErrCorrupt, errDatastoreLost)
+}
+
+// lacksEtcdLog reports whether the directory of etcd's WAL has no segment. K3s looks only for the directory, and etcd
+// would then bootstrap a new member.
+func lacksEtcdLog(root string) bool {
+	entries, err := os.ReadDir(root + upstream.EtcdWAL)
+	return err == nil && !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return filepath.Ext(e.Name()) == ".wal" })
 }
 
 // preserveCorruptDatastore archives a corrupt datastore, replacing any earlier one, and returns its new path. It does

@@ -261,6 +261,8 @@ func TestDriver_NeverStartsServerThatLostItsDatastore(t *testing.T) {
 			m.write(upstream.SQLite, empty)
 			require.ErrorIs(t, d.Apply(t.Context(), spec), ErrCorrupt)
 		}
+		m.write(upstream.EtcdWAL+"/0.tmp", "preallocated")
+		require.ErrorIs(t, d.Apply(t.Context(), spec), ErrCorrupt, "no segment")
 		require.Error(t, d.State().Datastore.Corruption, "the site lets it rejoin")
 		require.NoFileExists(t, m.path(configFile))
 
