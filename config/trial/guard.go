@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io/fs"
 	"math/bits"
 	"os"
 	"path/filepath"
@@ -57,11 +58,27 @@ func (g Guard) Restore(ctx context.Context) error {
 	// With a damaged state, the file would count as edited, and the node would ignore the site's revisions.
 	err := repair.SpareOf(g.Store.path(stateFile)).Restore(journal)
 	for _, spare := range g.spares() {
-		if g.isDamaged(ctx, spare) {
+		switch {
+		case wasRenamed(spare):
+			_ = spare.Remove() // it fails for the missing file, after it has removed the copy
+		case g.isDamaged(ctx, spare):
 			err = errors.Join(err, spare.Restore(journal))
 		}
 	}
 	return err
+}
+
+// wasRenamed reports whether a file is missing, and another in its directory has its content.
+func wasRenamed(spare repair.Spare) bool {
+	m := spare.Compare()
+	if m == nil || !errors.Is(m.Cause, fs.ErrNotExist) {
+		return false
+	}
+	others, _ := filepath.Glob(filepath.Join(filepath.Dir(spare.File), "*.yaml")) // the pattern is valid
+	return slices.ContainsFunc(others, func(path string) bool {
+		text, err := os.ReadFile(path)
+		return err == nil && bytes.Equal(text, m.Copy)
+	})
 }
 
 // isDamaged tells damage from a new revision, and from root's edit. An edit that leaves the machine unable to start, or

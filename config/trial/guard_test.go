@@ -80,3 +80,17 @@ func TestGuard_RestoresDamageButNotEdits(t *testing.T) {
 		})
 	}
 }
+
+func TestGuard_RestoresDeletedButNotRenamedFile(t *testing.T) {
+	g := Guard{Dir: t.TempDir(), StateDir: t.TempDir(), Store: New(t.TempDir(), t.TempDir(), host.Uptime)}
+	file := filepath.Join(g.Dir, "95_userdata", "userdata.yaml")
+	require.NoError(t, os.Mkdir(filepath.Dir(file), 0o700))
+	require.NoError(t, os.WriteFile(file, []byte("masters 2"), 0o600))
+	require.NoError(t, g.Keep(t.Context()))
+	require.NoError(t, os.RemoveAll(filepath.Dir(file)))
+	require.NoError(t, g.Restore(t.Context()))
+
+	require.NoError(t, os.Rename(file, file+".yaml"))
+	require.NoError(t, g.Restore(t.Context()))
+	require.NoFileExists(t, file)
+}
