@@ -138,6 +138,9 @@ func requestErase(c *cobra.Command, confirm *cmdutil.Confirmation, noReboot bool
 		fmt.Fprintf(c.ErrOrStderr(), "All data, keys and configuration of this machine will be lost. Local volumes: %s.\n",
 			volumes)
 	}
+	if confirm.DryRun() { // without saying so, because `muster sites remove` shows this above its real prompt
+		return nil
+	}
 	if proceed, err := confirm.AskTyped(c, "erase"); !proceed {
 		return err
 	}
