@@ -2,6 +2,7 @@ package scenario
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/deploy/lab"
 )
@@ -231,6 +233,14 @@ func TestLongFleetRing_RemembersCheckThatFailedBetweenRuns(t *testing.T) {
 	for _, rule := range []string{"INPUT -p tcp", "INPUT -p udp", "OUTPUT -p tcp", "OUTPUT -p udp"} {
 		f.run("n2", "sh", "-c", "iptables -A "+rule+" --dport 4847 -j DROP")
 	}
+	f.eventually(shortTimeout, "one master knows that it has no quorum", func() error {
+		for _, node := range shopNodes["shop-b"] {
+			if strings.Contains(f.run(node, "muster", "status", "-o", "json"), string(condition.TypeQuorumLost)) {
+				return nil
+			}
+		}
+		return errors.New("both report quorum")
+	})
 	f.waitSites("shop-b", "the masters are apart", func(r fleet.Row) bool { return r.Summary.Ready == 1 && r.Summary.Quorum })
 	for range 6 {
 		f.muster(api.ExitOK, "", "--site", "shop-b", "dns", "set", "till", "192.0.2.1")
