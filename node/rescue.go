@@ -21,14 +21,24 @@ func (a *Agent) rescueWriter() *rescue.Writer {
 	return w
 }
 
+// rescueFile returns the zero value if the machine has no readable one.
+func (a *Agent) rescueFile() (f rescue.File) {
+	if a.opts.OEMDir != "" {
+		f, _ = rescue.Read(a.opts.OEMDir)
+	}
+	return f
+}
+
 // loadFallbackUsers decides who may use this machine without a ledger. A new one admits the users in its configuration.
 // A member admits those of rescue mode, because its configuration may still list a user whom the site has removed.
 func (a *Agent) loadFallbackUsers() {
-	users := map[roles.NodeID]roles.User{}
+	users, file := map[roles.NodeID]roles.User{}, a.rescueFile()
 	if !network.HasID(a.opts.StateDir) {
 		users = settings.ConfiguredUsers(a.opts.Config.P2P.Users)
-	} else if a.opts.OEMDir != "" {
-		file, _ := rescue.Read(a.opts.OEMDir) // without it, no user is known
+		for _, id := range file.Removed { // before a reset
+			delete(users, id)
+		}
+	} else {
 		for id, user := range file.Users {
 			users[id] = roles.User{Name: user.Name, Level: user.Role}
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/node/rescue"
 	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/identity/identitytest"
 	"github.com/muster-edge/muster/p2p/relay"
 	"github.com/muster-edge/muster/p2p/relay/relaytest"
 	"github.com/muster-edge/muster/roles"
@@ -89,4 +90,29 @@ func TestRescue_MachineWithoutAgentIsListedAndAuditsItsUsers(t *testing.T) {
 	require.NoError(t, err)
 	_, err = relay.Client{Key: unknown}.Call(ctx, r.Spec.Public(), found.ID)
 	require.ErrorIs(t, err, relay.ErrRefused)
+}
+
+func TestReset_DoesNotBringBackRemovedAdmin(t *testing.T) {
+	anna, bob := identitytest.FromSeed(t, 1).ID().String(), identitytest.FromSeed(t, 2).ID().String()
+	a := newTestAgent(t, "kiosk", loopbackConfig(testToken(t), "", 1)+"  relays: ["+relaytest.Start(t).Spec.String()+"]\n"+
+		"  users: [{name: anna, role: admin, key: "+anna+"}, {name: bob, role: admin, key: "+bob+"}]\n")
+	a.opts.OEMDir, a.opts.Slots = t.TempDir(), trialSlots{}
+	a.opts.Reboot = func(context.Context) error { return errors.New("never") }
+	a.start()
+	root := a.client()
+	defer root.Close()
+	a.waitUntil("both are users", func() bool { return len(a.rescueFile().Users) == 2 })
+	a.waitUntil("bob is removed", func() bool { return do(root, api.RemoveUser, bob) == nil })
+	a.waitUntil("the rescue file says so", func() bool { return len(a.rescueFile().Removed) == 1 })
+	a.stop()
+
+	require.NoError(t, os.RemoveAll(a.opts.StateDir))
+	a.start()
+	a.waitUntil("the new site has anna", func() bool {
+		isMember := a.member.Load() != nil
+		_, hasAnna := a.LookupUser(roles.NodeID(anna))
+		_, hasBob := a.LookupUser(roles.NodeID(bob))
+		require.False(t, hasBob)
+		return isMember && hasAnna
+	})
 }

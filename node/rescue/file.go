@@ -16,6 +16,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"time"
 
 	"golang.org/x/net/http/httpproxy"
@@ -34,6 +35,7 @@ import (
 const (
 	fileVersion = 1
 	maxFileSize = 64 << 10 // bytes
+	maxRemoved  = 500      // keys, which then take less than half of the file
 )
 
 // File is the rescue file. Its format is frozen, because recovery images are rarely upgraded: fields may only be added.
@@ -47,6 +49,8 @@ type File struct {
 	Proxy   string                `json:"proxy,omitempty"`
 	NoProxy string                `json:"no_proxy,omitempty"`
 	Users   map[roles.NodeID]User `json:"users"`
+	// Removed are the keys of former users. The cloud-config may still list them, and both files survive a reset.
+	Removed []roles.NodeID `json:"removed,omitempty"`
 }
 
 // User is a remote user in a [File]. It does not expire, because the machine has no trusted clock.
@@ -132,6 +136,7 @@ func (w *Writer) update(s *site.Snapshot) error {
 	for id, user := range roles.All[roles.User](s.View, roles.PrefixUser) {
 		f.Users[id] = User{Name: user.Name, Role: user.Level}
 	}
+	f.Removed = w.removedUsers(s, f.Users)
 	// The key is derived, so a lost file comes back unchanged, and a cloned or reset machine gets another key.
 	f.Seed = w.Identity.DeriveSeed("muster rescue key v1")
 	key, err := identity.FromSeed(f.Seed)
@@ -147,6 +152,18 @@ func (w *Writer) update(s *site.Snapshot) error {
 	}
 	_, err = durable.WriteIfChanged(Path(w.OEM), text, 0o600)
 	return err
+}
+
+// removedUsers adds the site's former users to those in the file, which a site that is being founded does not know yet.
+func (w *Writer) removedUsers(s *site.Snapshot, current map[roles.NodeID]User) []roles.NodeID {
+	old, _ := Read(w.OEM) // it is being replaced
+	removed := slices.DeleteFunc(old.Removed, func(id roles.NodeID) bool { _, isBack := current[id]; return isBack })
+	for id := range roles.All[roles.FormerUser](s.View, roles.PrefixFormerUser) {
+		removed = append(removed, id)
+	}
+	slices.Sort(removed)
+	removed = slices.Compact(removed)
+	return removed[:min(len(removed), maxRemoved)]
 }
 
 // agentProxy returns this process's proxy settings. A login must not be written next to an encrypted configuration.

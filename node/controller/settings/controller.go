@@ -29,6 +29,8 @@ type Controller struct {
 
 	// Config is this node's configuration. It counts only on the founder that coordinates first.
 	Config *config.Config
+	// FormerUsers were removed before this machine was reset. They stay removed in a site that it founds.
+	FormerUsers []roles.NodeID
 	// KeysFile is the path of [staging.SiteKeysFile].
 	KeysFile string
 
@@ -92,8 +94,17 @@ func (c *Controller) initialize(ctx context.Context, s *site.Snapshot) error {
 	for _, warning := range warnings {
 		c.Event("user", warning, "")
 	}
-	txn, err := users.AddTo(s.View, txn)
+	tombstone, err := roles.EncodeRecord(roles.FormerUser{})
 	if err != nil {
+		return err
+	}
+	for _, id := range c.FormerUsers {
+		if _, isListed := users[id]; isListed {
+			delete(users, id)
+			txn = txn.Set(roles.FormerUserKey(id), tombstone)
+		}
+	}
+	if txn, err = users.AddTo(s.View, txn); err != nil {
 		return err
 	}
 	_, err = site.Commit(ctx, c.Ledger, roles.KeySettings, roles.Record[roles.Settings]{Value: roles.Settings{
