@@ -178,7 +178,7 @@ func TestFleet_IsManagedThroughRelays(t *testing.T) {
 	f.waitSites("all", "all sites are healthy", isHealthy)
 	require.Contains(t, f.muster(api.ExitOK, "", "--sites", "region=de", "nodes"), "==> shop-n3 <==")
 	f.muster(api.ExitTimeout, "", "sites", "diff") // no site knows the digest of its files yet
-	f.write("labels/region=de.yaml", "p2p.loglevel: warn\n")
+	f.write("labels/region=de.yaml", "upgrade.drain_timeout: 3m\n")
 	f.muster(api.ExitOK, "", "sites", "apply", "--yes")
 
 	f.killFirstRelay()
@@ -212,7 +212,8 @@ func TestFleet_IsManagedThroughRelays(t *testing.T) {
 	f.waitSites("shop-n2", "the reset is noticed", func(r fleet.Row) bool { return r.State == fleet.StateConflict })
 	f.accept("shop-n2")
 	f.muster(api.ExitOK, "", "sites", "apply", "shop-n2", "--yes")
-	f.muster(api.ExitOK, "", "sites", "diff")
+	f.muster(api.ExitOK, "", "sites", "diff", "shop-n2,shop-n3")
+	require.Regexp(t, `shop-n1 .*edited .*upgrade.release.*root`, f.muster(api.ExitRefused, "", "sites", "apply", "--yes"))
 	f.waitSites("all", "all sites are healthy", isHealthy)
 }
 
@@ -246,7 +247,7 @@ func TestLongFleet_IsOperatedThroughEitherRelay(t *testing.T) {
 
 		labelled := strings.Replace(f.base, "enabled: true", "enabled: true, args: [--node-label=round="+version+"]", 1)
 		f.write("base.yaml", labelled)
-		f.muster(api.ExitOK, "", "sites", "apply", "--yes")
+		f.muster(api.ExitOK, "", "sites", "apply", "--yes", "--overwrite") // the last round's `rollout start`
 		for _, site := range sites {
 			f.onLaptop(site, "sh", "-c", `kubectl get nodes -l "round=$0" | grep -w Ready`, version)
 		}
