@@ -216,7 +216,10 @@ func (s *agedShop) checkHealed(ctx context.Context) error {
 		return errors.Join(err, fmt.Errorf("rescue mode accepts %v", f.Users))
 	}
 	if s.kubernetes {
-		const check = `grep 42 "$0" && k3s kubectl get configmap till && grep -qa 'core[d]ns' /proc/[0-9]*/cmdline`
+		check := `grep 42 "$0" && k3s kubectl get configmap till`
+		if len(s.names()) == 1 { // otherwise the pod may be elsewhere
+			check += ` && grep -qa 'core[d]ns' /proc/[0-9]*/cmdline`
+		}
 		if _, err := s.Exec(ctx, damagedNode, "sh", "-c", check, salesFile); err != nil {
 			return err
 		}

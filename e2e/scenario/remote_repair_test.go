@@ -68,6 +68,10 @@ func startRemoteShop(t *testing.T, boxes int, kubernetes bool) *remoteShop {
 	for _, name := range s.names() {
 		s.waitBooted(name, "v1 from active")
 	}
+	// A revision gives the nodes their 00_machine.yaml, and the state of their configuration.
+	config.Extra = map[string]any{"upgrade": map[string]any{"drain_timeout": "7m"}}
+	out, err := s.applyConfig("n1", config.yaml(t))
+	require.NoError(t, err, out)
 	s.laptop, _ = s.addAdmin("anna")
 	return s
 }
