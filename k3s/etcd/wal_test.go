@@ -54,6 +54,8 @@ func TestCommitAll_MatchesEtcdsOwnOutput(t *testing.T) {
 
 // The agent runs commands all the time, and each inherits its open files until exec.
 func TestCommitAll_SucceedsWhileProcessesStart(t *testing.T) {
+	// Before its first command, Go probes for pidfds with a clone that ignores syscall.ForkLock. The agent is past that.
+	require.NoError(t, exec.Command("true").Run())
 	ctx, cancel := context.WithCancel(t.Context())
 	var starting sync.WaitGroup
 	defer starting.Wait()
