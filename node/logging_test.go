@@ -48,6 +48,7 @@ var knownLogFields = map[string]string{
 	"mtu":            "bytes of the largest packet: of this machine's links, or to a peer, 0 where nothing but the device bounds it",
 	"neighbour":      "ID of a machine on the same link that unlocks its disk, 32 hexadecimal digits",
 	"node":           "peer ID of this node",
+	"object":         "kind, namespace and name of a Kubernetes object",
 	"op":             "operation requested from a witness",
 	"operation":      "operation of the staging worker",
 	"path":           "path of a file",

@@ -50,6 +50,8 @@ var plan = []test{
 	{scenarios, "TestLongEtcdMigration_SurvivesPowerCuts"},
 	{scenarios, "TestLongRestore_WorkerRecoversOnlyMasterFromBackup"},
 	{scenarios, "TestLongRestore_RevertsClusterToSnapshot"},
+	{scenarios, "TestLongImages_SurvivePowerCutAndDamage"},
+	{scenarios, "TestLongDamage_KubernetesFiles"},
 
 	// Downloads and upgrades.
 	{scenarios, "TestLongK3sDownload_VerifiesChecksum"},

@@ -83,6 +83,8 @@ func unquote(text string) string {
 
 // HasLostEtcdEntries reports whether the last panic in K3s's log is that of an etcd member whose log is shorter than its
 // leader remembers (commitTo in go.etcd.io/raft/v3/log.go). The files of such a member can look intact.
+//
+// Test: TestLongDamage_KubernetesFiles.
 func HasLostEtcdEntries(log string) bool {
 	last := log[strings.LastIndex(log, "\npanic: ")+1:]
 	return strings.HasPrefix(last, "panic: tocommit(") && ExitReason(last) == ""
