@@ -16,8 +16,19 @@ import (
 // Spellings that YAML 1.1, YAML 1.2 and JSON treat differently. Each group of keys is one key for Helm.
 var (
 	keySpellings = [][]string{
-		{"a", `"a"`}, {"b"}, {"args"}, {"a.b"}, {"on", "y", "True", `"true"`}, {`"on"`}, {"'n'"}, {"16", "0x10", "020"},
-		{"1.50", "'1.5'"}, {`"<<"`}, {"<<"}, {"2001-01-01"}, {`"~"`},
+		{"a", `"a"`},
+		{"b"},
+		{"args"},
+		{"a.b"},
+		{"on", "y", "True", `"true"`},
+		{`"on"`},
+		{"'n'"},
+		{"16", "0x10", "020"},
+		{"1.50", "'1.5'"},
+		{`"<<"`},
+		{"<<"},
+		{"2001-01-01"},
+		{`"~"`},
 	}
 	valueSpellings = []string{
 		"", "~", "null", `"null"`, "''", "yes", `"yes"`, "!!str no", "!!str 1", "!!float 1", "Off", "true", "0755", "0o17",

@@ -50,7 +50,8 @@ func TestFaultTolerance_ReportsSurvivableFailures(t *testing.T) {
 			2, 2, witnessed, api.FaultTolerance{Masters: 2, Online: 1, Lagging: "a"}, func(b *nodeState) { b.facts.Kubernetes.Degraded = true },
 		},
 		"one does not serve": {
-			2, 2, witnessed, api.FaultTolerance{Masters: 2, Online: 1, Unready: 1},
+			2, 2, witnessed,
+			api.FaultTolerance{Masters: 2, Online: 1, Unready: 1},
 			func(b *nodeState) { b.facts.Kubernetes.Serving = false },
 		},
 		"three masters":              {3, 3, nil, api.FaultTolerance{Failures: 1, Masters: 3, Online: 3}, nil},

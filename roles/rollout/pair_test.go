@@ -34,6 +34,7 @@ func (s *pairSite) resolve() Pair {
 }
 
 func (s *pairSite) pass() Pair { return s.plan(PassApplication{Desired: s.State.DesiredApplication()}) }
+
 func (s *pairSite) fail() Pair { return s.plan(FailApplication{Desired: s.State.DesiredApplication()}) }
 
 func (s *pairSite) valuesState() ReleaseState {

@@ -34,7 +34,7 @@ func create(t require.TestingT, dir string, servers []raft.Server) *Store {
 func contents(t require.TestingT, s *Store) []string {
 	state, err := s.State()
 	require.NoError(t, err)
-	all := []string{fmt.Sprint(s.votes.Load(), s.snapshot.Load(), state)}
+	all := []string{fmt.Sprint(s.votes.Load(), s.snapshot.Load(), string(state))}
 	for entry, err := range s.Entries() {
 		require.NoError(t, err)
 		if entry.Index > s.Extent().Snapshot {
