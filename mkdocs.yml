@@ -70,7 +70,6 @@ nav:
           - guides/fleet.md
           - guides/operations.md
           - guides/backup.md
-          - guides/site-backup.md
           - guides/rollouts.md
           - guides/upgrade.md
           - guides/monitoring.md

@@ -19,14 +19,13 @@ import (
 //     are output. What follows "[y/N] " in the output is input too.
 //
 // A comment such as <!-- test: as anna, fails --> on the line before a block sets options: "skip" omits the block,
-// "as anna" selects the second laptop, "fails" means that the block's last command must fail, and "in a fleet" leaves
-// the block to a scenario that has a fleet directory. In the tutorial, "until it succeeds" repeats the block's first
-// command, and so does "until TEXT" while its output lacks TEXT.
+// "as anna" selects the second laptop, and "fails" means that the block's last command must fail. In the tutorial,
+// "until it succeeds" repeats the block's first command, and so does "until TEXT" while its output lacks TEXT.
 type guideStep struct {
-	heading                string // of the enclosing section
-	asAnna, fails, inFleet bool
-	repeats                bool
-	until                  string
+	heading       string // of the enclosing section
+	asAnna, fails bool
+	repeats       bool
+	until         string
 
 	path, content          string
 	command, input, output string
@@ -50,7 +49,6 @@ func readPage(t *testing.T, page string) (steps []guideStep) {
 		}
 		options, language, body := strings.Split(match[2], ", "), match[3], match[4]
 		step := guideStep{heading: heading, asAnna: slices.Contains(options, "as anna")}
-		step.inFleet = slices.Contains(options, "in a fleet")
 		file := guideFileName.FindStringSubmatch(body)
 		first := len(steps)
 		switch {

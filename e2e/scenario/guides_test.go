@@ -50,11 +50,10 @@ var kiosks = []string{"n1", "n2"}
 func TestLongGuides_RunAsWritten(t *testing.T) {
 	t.Parallel()
 	g := startGuideSite(t)
-	g.follow("applications", nil)
-	g.follow("helm-and-flux", nil)
-	g.follow("storage", nil)
-	g.follow("debug-node", nil)
-	g.follow("site-backup", map[string]func(){"Restore the site": g.replaceMachines})
+	g.follow("applications")
+	g.follow("helm-and-flux")
+	g.follow("storage")
+	g.follow("debug-node")
 }
 
 type guideSite struct {
@@ -68,7 +67,7 @@ func startGuideSite(t *testing.T) *guideSite {
 	t.Helper()
 	laptop := newConfig(t) // a different token; the agents are killed below
 	laptop.NoK3s, laptop.JoinOnly = true, true
-	certificate, caFile := newRegistryCertificate(t)
+	certificate, caFile := newSelfSignedCertificate(t, "registry.example", "index.docker.io")
 	crane := findTool(t, cranePackage)
 	cosign := findTool(t, "github.com/sigstore/cosign/v3/cmd/cosign@v3.0.4")
 	g := &guideSite{t: t, keyDir: t.TempDir()}
@@ -135,17 +134,6 @@ func (g *guideSite) prepareKiosks() {
 	}
 }
 
-// replaceMachines simulates the loss of the site, and new machines that are installed with a new token.
-func (g *guideSite) replaceMachines() {
-	for node, config := range g.kioskConfigs() {
-		require.NoError(g.t, g.Erase(g.t.Context(), node))
-		require.NoError(g.t, g.Configure(g.t.Context(), node, config))
-	}
-	require.NoError(g.t, g.Start(g.t.Context(), kiosks...))
-	g.prepareKiosks()
-	g.enrol(adminLaptop, "ben", "admin")
-}
-
 func (g *guideSite) resolveToSwitch(node, hosts string) {
 	address, err := g.SwitchAddr()
 	require.NoError(g.t, err)
@@ -166,16 +154,9 @@ func (g *guideSite) enrol(laptop, user, role string) {
 	}), &out)
 }
 
-// follow runs a guide's steps and logs the transcript. before holds what to do ahead of a section, by its heading.
-func (g *guideSite) follow(page string, before map[string]func()) {
+// follow runs a guide's steps and logs the transcript.
+func (g *guideSite) follow(page string) {
 	for _, step := range readPage(g.t, "guides/"+page) {
-		if step.inFleet {
-			continue
-		}
-		if prepare, ok := before[step.heading]; ok {
-			delete(before, step.heading)
-			prepare()
-		}
 		if step.path != "" {
 			g.writeFile(step)
 			continue
@@ -189,7 +170,6 @@ func (g *guideSite) follow(page string, before map[string]func()) {
 		}
 		assert.Empty(g.t, step.missingWords(out), "%s shows other output for %s", page, step.command)
 	}
-	require.Empty(g.t, before, "%s lacks these sections", page)
 }
 
 func (g *guideSite) writeFile(step guideStep) {
@@ -225,14 +205,14 @@ func (g *guideSite) runStep(step guideStep) (string, error) {
 	return out.String(), err
 }
 
-// newRegistryCertificate returns a self-signed certificate for the guides' registries, and a file that holds it.
-func newRegistryCertificate(t *testing.T) (certificate tls.Certificate, file string) {
+// newSelfSignedCertificate returns a certificate for the hosts, and a file that holds it.
+func newSelfSignedCertificate(t *testing.T, hosts ...string) (certificate tls.Certificate, file string) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	require.NoError(t, err)
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(24 * time.Hour), IsCA: true, BasicConstraintsValid: true,
-		DNSNames: []string{"registry.example", "index.docker.io"},
+		DNSNames: hosts,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	require.NoError(t, err)

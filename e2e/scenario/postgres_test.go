@@ -3,19 +3,19 @@ package scenario
 import (
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
-	"go.yaml.in/yaml/v3"
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/muster-edge/muster/e2e/shop"
+	"github.com/muster-edge/muster/internal/process"
 )
 
 const (
-	postgresExample  = "../../docs/examples/postgres"
 	instanceSelector = "cnpg.io/podRole=instance"
 
 	// The failover of these leaders delays that of the database.
@@ -58,47 +58,24 @@ func TestLongPostgres_SurvivesFaultsOnTwoMachines(t *testing.T) {
 	s.replacePrimary()
 }
 
-// postgresSite runs the example bundle, with one instance on each node.
+// postgresSite runs the example's database, with one instance on each node.
 type postgresSite struct {
 	*mastersSite
 	client *postgresClient
 }
 
-// useLocalPostgres makes the copy of the example in dir take the operator's chart and the images from
-// e2e/postgres/build.
+// useLocalPostgres makes a copy of the example, which has no till, use the output of e2e/postgres/build.
 func useLocalPostgres(t testing.TB, dir string) {
 	t.Helper()
-	built := runBuildScript(t, "../postgres/build")
-	read := func(name string, into any) {
-		text, err := os.ReadFile(filepath.Join(dir, name))
-		require.NoError(t, err)
-		require.NoError(t, yaml.Unmarshal(text, into))
-	}
-	var bundle map[string]any
-	var operator struct{ Image struct{ Tag string } }
-	var db struct{ Image string }
-	read("bundle.yaml", &bundle)
-	read("operator.yaml", &operator)
-	read("db/values.yaml", &db)
-
-	chart := bundle["charts"].([]any)[0].(map[string]any)
-	chart["chart"] = built + "/chart"
-	delete(chart, "repo")
-	delete(chart, "version")
-	delete(bundle, "platforms")
-	bundle["images"] = []map[string]string{
-		{"name": "ghcr.io/cloudnative-pg/cloudnative-pg:" + operator.Image.Tag, "from": "ocifile:" + built + "/operator.tar"},
-		{"name": db.Image, "from": "ocifile:" + built + "/postgres.tar"},
-	}
-	text, err := yaml.Marshal(bundle)
-	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "bundle.yaml"), text, 0o600))
+	require.NoError(t, shop.UseLocalBuilds(dir, shop.Builds{Postgres: runBuildScript(t, "../postgres/build")}))
 }
 
+// installPostgres installs only the operator and the database.
 func installPostgres(t testing.TB, shape siteShape) *mastersSite {
 	t.Helper()
 	dir, config := t.TempDir(), newConfig(t)
-	require.NoError(t, os.CopyFS(dir, os.DirFS(postgresExample)))
+	require.NoError(t, os.CopyFS(dir, os.DirFS(shopExample)))
+	require.NoError(t, process.Run(t.Context(), "sed", "-i", "/name: ingress/,$d", dir+"/bundle.yaml"))
 	useLocalPostgres(t, dir)
 	bundle := packBundle(t, dir, "v1", nil)
 	values := map[string]any{"db": map[string]any{"instances": shape.nodes}}

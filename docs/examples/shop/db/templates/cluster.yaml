@@ -25,6 +25,11 @@ spec:
     parameters:
       # Commits wait until a replica has connected to the new primary.
       wal_retrieve_retry_interval: 1s
+      # A lost replica must not fill the disk. One that misses more than this must be rebuilt.
+      max_slot_wal_keep_size: 2GB
+      # Nothing archives WAL. The operator's default starts a new 16 MiB file every five minutes, and would reach that
+      # limit in eleven hours.
+      archive_timeout: "0"
   {{- if gt $instances 1 }}
   # A replica waits this long before it takes over. It is synchronous replication that keeps the old primary from
   # acknowledging commits, so the default of 15 seconds would only prolong the outage.

@@ -1,5 +1,4 @@
 # Values for CloudNativePG's chart.
-image: {tag: 1.30.2}
 
 # The operator performs the failover, so a second one waits on another machine.
 replicaCount: 2
