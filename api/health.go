@@ -3,6 +3,7 @@ package api
 import (
 	"encoding/json"
 	"slices"
+	"time"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
@@ -23,6 +24,7 @@ const (
 	CheckPodNetwork  CheckName = "pod-network"
 	CheckApplication CheckName = "application"
 	CheckVIP         CheckName = "virtual-ip"
+	CheckBackup      CheckName = "backup"
 	CheckRevision    CheckName = "revision"
 	CheckRedundancy  CheckName = "redundancy"
 	CheckCustom      CheckName = "custom"
@@ -31,7 +33,7 @@ const (
 // CheckNames lists all checks. A check comes after those that it depends on.
 var CheckNames = []CheckName{
 	CheckNodes, CheckDisks, CheckHardware, CheckLedger, CheckKubernetes, CheckAddons, CheckPodNetwork,
-	CheckApplication, CheckVIP, CheckRevision, CheckRedundancy, CheckCustom,
+	CheckApplication, CheckVIP, CheckBackup, CheckRevision, CheckRedundancy, CheckCustom,
 }
 
 // CheckState is the result of a check.
@@ -92,6 +94,9 @@ type Health struct {
 	Checks []Check `json:"checks"`
 	// Workloads is empty without a recent observation of the application.
 	Workloads []Workload `json:"workloads,omitempty"`
+	// LastBackup is when the application's backup last succeeded, by the site's clock. With several backups, it is the
+	// earliest such time. It is zero if one has never succeeded, and without a recent observation.
+	LastBackup time.Time `json:"last_backup,omitzero"`
 }
 
 // SiteVerdict says whether a site does its job.
@@ -137,12 +142,13 @@ func (h Health) Failed() (failed []Check) {
 	return failed
 }
 
-// Failures returns what a change may be excused for. It omits the revision check, which is about the change itself. It
-// also omits interrupted checks: they are expected to pass again.
+// Failures returns what a change may be excused for. It omits the revision check, which is about the change itself, and
+// the backup check, which depends on a store outside the site. It also omits interrupted checks, which are
+// expected to pass again.
 func (h Health) Failures() roles.FailedChecks {
 	failures := roles.FailedChecks{}
 	for _, c := range h.Failed() {
-		if c.Name != CheckRevision {
+		if c.Name != CheckRevision && c.Name != CheckBackup {
 			failures[string(c.Name)] = c.Subjects
 		}
 	}

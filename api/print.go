@@ -142,6 +142,9 @@ func WriteStatus(w io.Writer, s Status) error {
 	if s.Site != "" {
 		rows = append(rows, []string{"health", describeHealth(s.Health)})
 	}
+	if at := s.Health.LastBackup; !at.IsZero() {
+		rows = append(rows, []string{"app backup", at.Format(time.RFC3339)})
+	}
 	for _, f := range s.Faults() {
 		rows = append(rows, []string{string(f.Severity), f.Title() + ": " + f.String()})
 		for _, c := range f.Consequences {

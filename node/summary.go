@@ -77,6 +77,7 @@ func summarize(status api.Status, nodes []api.Node, progress api.Rollout, config
 	if app := progress.Application; app != nil {
 		s.Application, s.ApplicationState = app.Version, app.State
 	}
+	s.Health.LastBackup = status.Health.LastBackup
 	for _, c := range status.Health.Checks {
 		c.Causes = nil
 		s.Health.Checks = append(s.Health.Checks, c)

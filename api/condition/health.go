@@ -46,6 +46,22 @@ var (
 		Message: "K3s's add-on {object} is not ready: {reason}.",
 		Remedy:  "Run `kubectl get all -n kube-system`. K3s recreates a deleted add-on when a master reboots.",
 	})
+	BackupOverdue = define(Definition{
+		Code: "BackupOverdue", Type: TypeBackupUnavailable, Severity: Warning, SiteWide: true,
+		Message: "The CronJob {cronjob} has not completed a backup for more than {limit}.",
+		Remedy:  "Read the logs of its pods, and check the uplink and the backup store.",
+	})
+	BackupInFuture = define(Definition{
+		Code: "BackupInFuture", Type: TypeBackupUnavailable, Severity: Warning, SiteWide: true,
+		Message: "The CronJob {cronjob} is dated {time}, which is in the future. It starts no backup until then.",
+		Remedy: "Check the masters' clocks. If they are right, delete the CronJob, and run `muster rollout start` with " +
+			"the current release.",
+	})
+	BackupMaxAgeInvalid = define(Definition{
+		Code: "BackupMaxAgeInvalid", Type: TypeBackupUnavailable, Severity: Warning, SiteWide: true,
+		Message: "The annotation muster/backup-max-age of the CronJob {cronjob} is not a positive duration.",
+		Remedy:  "Give it a value such as 90m or 26h.",
+	})
 	ServiceUnreachable = define(Definition{
 		Code: "ServiceUnreachable", Type: TypePodNetworkUnavailable, Severity: Error,
 		Message: "Pods on the node do not reach {service}: {error}.",

@@ -47,7 +47,7 @@ var (
 	TypeDataCorrupt = defineType("DataCorrupt",
 		"A node's ledger or Kubernetes data is corrupt, missing or from another cluster.")
 	TypeBackupUnavailable = defineType("BackupUnavailable",
-		"No other node has a current backup of the only master's datastore, or its key has not been saved.")
+		"The application or the only master's datastore has no current backup, or the snapshot key has not been saved.")
 	TypeRecovering = defineType("Recovering",
 		"The site is restoring a snapshot, or is switching to a recovered ledger.")
 	TypeRecoveryBlocked = defineType("RecoveryBlocked",

@@ -59,6 +59,9 @@ func bounded(s api.Summary) api.Summary {
 const maxChecks, maxSubjectLength = 24, 150
 
 func boundedHealth(h api.Health) (b api.Health) {
+	if _, err := h.LastBackup.MarshalJSON(); err == nil { // not every time that decodes can be encoded again
+		b.LastBackup = h.LastBackup
+	}
 	for _, c := range h.Checks[:min(len(h.Checks), maxChecks)] {
 		check := api.Check{Name: shorten(c.Name, maxWordLength), State: api.CheckUnknown}
 		if slices.Contains(api.CheckStates, c.State) {

@@ -56,6 +56,7 @@ func TestMetrics_AreDocumentedAndOmitStaleValues(t *testing.T) {
 	summary := api.Summary{
 		Site: "id", Nodes: 3, Versions: map[string]int{"v8": 3}, Rollout: rollout.PhaseDone,
 		Conditions: condition.Reports{full, full}, Application: "v9", ApplicationState: rollout.ModeTrial,
+		Health: boundedHealth(api.Health{LastBackup: now.Add(-90 * time.Minute)}),
 	}
 	rows := []Row{
 		{Name: "up", Labels: map[string]string{"ring": "0"}, Summary: summary, SeenAt: now, CheckedAt: now},
@@ -68,6 +69,8 @@ func TestMetrics_AreDocumentedAndOmitStaleValues(t *testing.T) {
 	require.Contains(t, served, `muster_site_up{site="down"} 0`)
 	require.Contains(t, served, `muster_site_nodes{site="up"} 3`)
 	require.NotContains(t, served, `muster_site_nodes{site="down"}`)
+	require.Contains(t, served, `muster_site_backup_timestamp_seconds{site="down"}`, "it says what a rebuild loses")
+	require.Equal(t, "1h", rows[1].Cells().Backup)
 
 	require.Contains(t, served, `muster_site_up{site="cached"} 0`)
 	require.Contains(t, served, `muster_site_application{site="up",state="trial",version="v9"} 1`)

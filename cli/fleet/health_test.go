@@ -28,6 +28,7 @@ func TestHealth_IsWorseIfCheckOrSubjectNoLongerPasses(t *testing.T) {
 		"another subject":       {disks("a"), disks("b"), true},
 		"now the whole site":    {disks("a"), disks(), true},
 		"the whole site before": {disks(), disks("a"), false},
+		"the backup":            {nil, failing(api.CheckBackup), false},
 		"the revision":          {nil, failing(api.CheckRevision), false},
 		"interrupted":           {nil, interrupted, false},
 		"interrupted before":    {interrupted, disks(), true},

@@ -32,6 +32,7 @@ func newRegistry(rows []Row, stale error) *prometheus.Registry {
 		check   = gauge("muster_site_check", "1 for the state of each check.", "site", "check", "state")
 		label   = gauge("muster_site_label", "1 for each label in the site file.", "site", "label", "value")
 		seen    = gauge("muster_site_seen_timestamp_seconds", "Time of the last authenticated response.", "site")
+		backup  = gauge("muster_site_backup_timestamp_seconds", "Time of the application's last backup.", "site")
 		nodes   = gauge("muster_site_nodes", "Number of nodes.", "site")
 		ready   = gauge("muster_site_nodes_ready", "Number of nodes that are healthy in their role.", "site")
 		quorum  = gauge("muster_site_quorum", "1 while the ledger has quorum.", "site")
@@ -53,6 +54,9 @@ func newRegistry(rows []Row, stale error) *prometheus.Registry {
 		}
 		if !r.SeenAt.IsZero() {
 			seen.WithLabelValues(r.Name).Set(float64(r.SeenAt.Unix()))
+		}
+		if at := r.Summary.Health.LastBackup; !at.IsZero() {
+			backup.WithLabelValues(r.Name).Set(float64(at.Unix()))
 		}
 		if !isUp { // old values would hide the outage
 			continue

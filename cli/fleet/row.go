@@ -91,7 +91,7 @@ func withStall(r Row) Row {
 func (r Row) IsStale() bool { return r.SeenAt.Before(r.CheckedAt) }
 
 // Cells are the columns of a [Row] that depend on a response. They are empty if there never was one.
-type Cells struct{ Ready, Version, Application, Rollout, Config, Drift, Seen string }
+type Cells struct{ Ready, Version, Application, Rollout, Config, Drift, Backup, Seen string }
 
 // Cells formats the row for display.
 func (r Row) Cells() (c Cells) {
@@ -113,6 +113,9 @@ func (r Row) Cells() (c Cells) {
 	}
 	if s.Drift > 0 {
 		c.Drift = fmt.Sprint(s.Drift)
+	}
+	if at := s.Health.LastBackup; !at.IsZero() {
+		c.Backup = duration.ShortHumanDuration(max(0, time.Since(at)))
 	}
 	return c
 }
@@ -167,14 +170,15 @@ func Count(rows []Row) (all []StateCount) {
 
 // WriteRows writes the table of `muster sites`.
 func WriteRows(w io.Writer, rows []Row, wide bool) error {
-	header := []string{"SITE", "STATE", "READY", "VERSION", "APP", "ROLLOUT", "CONFIG", "DRIFT", "SEEN", "REASON"}
+	header := []string{"SITE", "STATE", "READY", "VERSION", "APP", "ROLLOUT", "CONFIG", "DRIFT", "BACKUP", "SEEN", "REASON"}
 	if wide {
 		header = slices.Insert(header, 1, "LABELS")
 	}
 	return api.WriteTable(w, header, rows, func(r Row) []string {
 		c := r.Cells()
 		cells := []string{
-			r.Name, string(r.State), c.Ready, c.Version, c.Application, c.Rollout, c.Config, c.Drift, c.Seen, r.Reason,
+			r.Name, string(r.State), c.Ready, c.Version, c.Application, c.Rollout, c.Config, c.Drift, c.Backup, c.Seen,
+			r.Reason,
 		}
 		if wide {
 			return slices.Insert(cells, 1, r.LabelText())

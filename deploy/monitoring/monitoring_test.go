@@ -17,6 +17,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v3"
@@ -48,6 +49,7 @@ func scrape() string {
 		HasFailedApplication: true, Peers: []metrics.Peer{{ID: "b", Path: api.PathDirect}},
 	}
 	sample.Health = apitest.Health()
+	sample.Health.LastBackup = time.Unix(2e9, 0)
 	resp := httptest.NewRecorder()
 	handler := metrics.Handler(func() metrics.Sample { return sample })
 	handler.ServeHTTP(resp, httptest.NewRequest(http.MethodGet, "/metrics", nil))

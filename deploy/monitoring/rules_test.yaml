@@ -26,7 +26,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'muster_health{site="a",verdict="degraded"}', values: "1x10"}
-      - {series: 'muster_check{site="a",check="hardware",state="failing"}', values: "1x10"}
+      - {series: 'muster_check{site="a",check="backup",state="failing"}', values: "1x10"}
       - {series: 'muster_health{site="b",verdict="degraded"}', values: "0x8 1x1"}
       - {series: 'muster_check{site="b",check="nodes",state="failing"}', values: "_x9 1x1"}
     alert_rule_test:
@@ -36,7 +36,7 @@ tests:
           - exp_labels: {severity: critical, site: a}
             exp_annotations:
               summary: The site is degraded.
-              description: "Run `muster --site a why`. Failed checks: hardware"
+              description: "Run `muster --site a why`. Failed checks: backup"
               runbook_url: https://github.com/muster-edge/muster/blob/main/docs/guides/troubleshooting.md
 
   - name: a healthy site is quiet while it rolls out an image

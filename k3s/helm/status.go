@@ -47,6 +47,8 @@ type Object struct {
 	Addresses []netip.Addr
 	// IsIdle means that it should have no pods, or leads to a workload that should have none.
 	IsIdle bool
+	// Backup is nil unless the object is a CronJob that is marked as a backup.
+	Backup *Backup
 
 	owner types.UID
 }
@@ -123,6 +125,7 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 			if err == nil {
 				err = s.compareWithDeclared(ctx, o, live, &state)
 			}
+			state.Backup = backupOf(o, live)
 			state.IsUnconfirmed = hasStatus && o.isCustom() && len(live.Status.Conditions) == 0
 			if err == nil && (o.isCustom() || o.isWorkload()) {
 				owners, positions[live.Metadata.UID] = append(owners, live.Metadata), len(all)
@@ -250,7 +253,8 @@ type liveObject struct {
 
 		AvailableReplicas, DesiredNumberScheduled, NumberAvailable int
 		CurrentRevision, UpdateRevision                            string
-		Active, Ready, Failed                                      int // pods of a Job
+		Active, Ready, Failed                                      int    // pods of a Job
+		LastSuccessfulTime                                         string // of a CronJob
 		LoadBalancer                                               struct{ Ingress []struct{ IP string } }
 
 		Phase                                    string
@@ -276,9 +280,11 @@ type liveCondition struct {
 }
 
 type liveContainer struct {
-	Image            string
+	Name, Image      string
+	Ready            bool
 	RestartCount     int
 	State, LastState struct {
+		Running    *struct{}
 		Waiting    struct{ Reason string }
 		Terminated struct {
 			Reason   string
@@ -322,9 +328,13 @@ func (o liveObject) pod(values string) Pod {
 		exit := c.LastState.Terminated
 		// A power cut leaves no exit status, so containerd reports "Unknown", and init containers run again.
 		isLost := exit.Reason == "Unknown" || exit.Reason == "ContainerStatusUnknown"
-		isFinishedInit := i < len(o.Status.InitContainerStatuses) && exit.ExitCode == 0
+		isInit := i < len(o.Status.InitContainerStatuses)
+		isFinishedInit := isInit && exit.ExitCode == 0
 		if exit.Reason != "" && !isLost && !isFinishedInit {
 			p.LastExit = redact(fmt.Sprintf("%s with code %d", exit.Reason, exit.ExitCode), "")
+		}
+		if isInit && c.State.Running != nil && !c.Ready {
+			waiting = cmp.Or(waiting, "it waits for its init container "+c.Name+"; see that container's log")
 		}
 		if reason := c.State.Waiting.Reason; reason != "" && waiting == "" {
 			waiting, p.LacksImage = reason+" (image "+c.Image+")", strings.Contains(reason, "Image")

@@ -24,3 +24,12 @@ func TestPod_HasNoLastExitAfterPowerCut(t *testing.T) {
 		require.Equal(t, c.want, live.pod("").LastExit, name)
 	}
 }
+
+func TestPod_NamesTheInitContainerThatItWaitsFor(t *testing.T) {
+	live, err := decodeLive([]byte(`{"apiVersion": "v1", "kind": "Pod", "status": {"initContainerStatuses": [
+		{"name": "sidecar", "ready": true, "state": {"running": {}}},
+		{"name": "restore", "state": {"running": {}}},
+		{"name": "migrate", "state": {"waiting": {"reason": "PodInitializing"}}}]}}`))
+	require.NoError(t, err)
+	require.Contains(t, live.pod("").NotReady, "restore")
+}

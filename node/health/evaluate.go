@@ -50,12 +50,14 @@ type Evaluation struct {
 
 // siteChecks have one result for the site. All checks but siteOnlyChecks have one from each node.
 var (
-	siteChecks     = []api.CheckName{api.CheckAddons, api.CheckApplication, api.CheckRevision, api.CheckRedundancy}
-	siteOnlyChecks = []api.CheckName{api.CheckAddons, api.CheckRevision}
+	siteChecks = []api.CheckName{
+		api.CheckAddons, api.CheckApplication, api.CheckBackup, api.CheckRevision, api.CheckRedundancy,
+	}
+	siteOnlyChecks = []api.CheckName{api.CheckAddons, api.CheckBackup, api.CheckRevision}
 )
 
 // unaffectedChecks do not fail because of a restart or a trial, although their results may be missing.
-var unaffectedChecks = []api.CheckName{api.CheckDisks, api.CheckHardware, api.CheckRevision}
+var unaffectedChecks = []api.CheckName{api.CheckDisks, api.CheckHardware, api.CheckBackup, api.CheckRevision}
 
 // precedence orders the states. A check has the last one that any of its results has.
 var precedence = []api.CheckState{
@@ -92,7 +94,7 @@ func (e *Evaluator) Evaluate(in Input) Evaluation {
 	}
 	application := in.siteReport(api.CheckApplication).Application
 	out := Evaluation{
-		Health: api.Health{Workloads: application.Workloads}, Ports: application.Ports,
+		Health: api.Health{Workloads: application.Workloads, LastBackup: application.LastBackup}, Ports: application.Ports,
 		Passing: map[api.CheckName]int{}, Failing: map[api.CheckName]int{},
 	}
 	outages := map[source]outage{}

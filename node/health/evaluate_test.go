@@ -27,7 +27,7 @@ func healthySite() Input {
 		}
 		in.Nodes = append(in.Nodes, Node{ID: id, Report: &r})
 	}
-	in.Nodes[0].Report.Site = Results{api.CheckAddons: ResultOf(), api.CheckApplication: ResultOf()}
+	in.Nodes[0].Report.Site = Results{api.CheckAddons: ResultOf(), api.CheckApplication: ResultOf(), api.CheckBackup: ResultOf()}
 	return in
 }
 

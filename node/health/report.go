@@ -40,8 +40,9 @@ type Results map[api.CheckName]Result
 
 // Application is what the application consists of.
 type Application struct {
-	Workloads []api.Workload  `json:"workloads,omitempty"`
-	Ports     []netprobe.Port `json:"ports,omitempty"`
+	Workloads  []api.Workload  `json:"workloads,omitempty"`
+	Ports      []netprobe.Port `json:"ports,omitempty"`
+	LastBackup time.Time       `json:"last_backup,omitzero"`
 }
 
 // LedgerCopy identifies the contents of a node's copy of the ledger.
@@ -64,7 +65,7 @@ func (r Report) Fingerprint() string {
 			fmt.Fprint(&b, result.State, result.Subjects, result.Causes.Codes())
 		}
 	}
-	fmt.Fprint(&b, r.Application.Workloads)
+	fmt.Fprint(&b, r.Application.Workloads, r.Application.LastBackup)
 	for _, p := range r.Application.Ports {
 		fmt.Fprint(&b, p, p.ClusterIP, p.Scheme, p.Host, p.Path)
 	}
@@ -80,6 +81,7 @@ func (r Report) Bounded(isFromMaster bool) Report {
 		b.Site = r.Site.bounded(isFromMaster)
 		b.Application.Workloads = head(r.Application.Workloads, api.MaxWorkloads)
 		b.Application.Ports = head(r.Application.Ports, maxPorts)
+		b.Application.LastBackup = r.Application.LastBackup
 	}
 	return b
 }

@@ -44,9 +44,11 @@ type Controller struct {
 	// interrupted is a release that Helm was changing when this node stopped being the coordinator.
 	interrupted helm.ID
 
-	mu       sync.Mutex
-	report   report
-	observed health.Application
+	mu         sync.Mutex
+	report     report
+	observed   health.Application
+	backups    health.Result
+	observedAt time.Time
 }
 
 // Helm manages the cluster's releases; *manifest.Client implements it.

@@ -15,11 +15,15 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Health returns the state of the application's check, and what the last observation found.
-func (c *Controller) Health() (health.Result, health.Application) {
+// Health returns the states of the checks of the application and its backups, and what the last observation found.
+func (c *Controller) Health() (health.Results, health.Application) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.Evidence.Result(), c.observed
+	results := health.Results{api.CheckApplication: c.Evidence.Result()}
+	if time.Since(c.observedAt) < health.Interval+health.Grace {
+		results[api.CheckBackup] = c.backups
+	}
+	return results, c.observed
 }
 
 // recordHealth adds an observation of all charts to the evidence. A trial does not blame the application for a lost
@@ -41,6 +45,8 @@ func (c *Controller) recordHealth(s *site.Snapshot, o observation) {
 	// A report has room for only so many ports, and the published ones matter most.
 	slices.SortStableFunc(app.Ports, func(a, b netprobe.Port) int { return a.ClusterIP.Compare(b.ClusterIP) })
 	c.mu.Lock()
+	c.observedAt = time.Now()
+	c.backups, app.LastBackup = checkBackups(o, c.observedAt)
 	c.observed = app
 	c.mu.Unlock()
 	c.record(r)

@@ -18,8 +18,8 @@ import (
 )
 
 func (r *rig) check() health.Result {
-	result, _ := r.controller.Health()
-	return result
+	results, _ := r.controller.Health()
+	return results[api.CheckApplication]
 }
 
 func TestMonitor_RecordsALastingFailureWithoutRollingBack(t *testing.T) {

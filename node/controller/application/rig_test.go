@@ -294,7 +294,7 @@ func (f *fakeHelm) Observe(_ context.Context, c helm.Chart) ([]helm.Object, erro
 	object := workload(pod)
 	object.Name, object.Version = c.Name, crc32.ChecksumIEEE([]byte(f.running[c.Name]))
 	object.Pods[0].Name, object.Pods[0].UID = c.Name, c.Name+f.running[c.Name]
-	return []helm.Object{object}, nil
+	return []helm.Object{object, {Kind: "CronJob", Backup: &helm.Backup{MaxAge: time.Hour}}}, nil
 }
 
 func (f *fakeHelm) IsInstallingAddonCRDs(context.Context) (bool, error) {

@@ -39,7 +39,7 @@ type Monitor struct {
 	Probers     map[api.CheckName]*Prober
 	Addons      *Prober
 	Application interface {
-		Health() (health.Result, health.Application)
+		Health() (health.Results, health.Application)
 	}
 	Configuration interface {
 		Configuration(context.Context, api.Empty) (api.Configuration, error)
@@ -127,6 +127,7 @@ func (m *Monitor) input(ctx context.Context, s *site.Snapshot) health.Input {
 	}
 	if r, isDecided := decideApplication(s); isDecided {
 		in.Decided[api.CheckApplication] = r
+		in.Decided[api.CheckBackup] = health.NotApplicable()
 	}
 	if configuration, err := m.Configuration.Configuration(ctx, nil); err == nil { // otherwise the check is unknown
 		in.Decided[api.CheckRevision] = m.revision.decide(s.Rollout(now), configuration)
@@ -147,14 +148,14 @@ func (m *Monitor) input(ctx context.Context, s *site.Snapshot) health.Input {
 
 // report returns this node's evidence.
 func (m *Monitor) report(s *site.Snapshot) health.Report {
-	r := health.Report{Node: health.Results{}, Site: health.Results{}}
+	r := health.Report{Node: health.Results{}}
+	r.Site, r.Application = m.Application.Health()
 	for name, p := range m.Probers {
 		r.Node[name] = p.Result()
 	}
 	if addons := m.Addons.Result(); addons.State != api.CheckNotApplicable {
 		r.Site[api.CheckAddons] = addons
 	}
-	r.Site[api.CheckApplication], r.Application = m.Application.Health()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.ledger.Index != s.View.Index() {

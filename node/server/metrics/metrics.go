@@ -81,6 +81,8 @@ var (
 	descCheck = prometheus.NewDesc("muster_check",
 		"1 for the state of each of the site's checks: passing, n/a, interrupted, unknown or failing.",
 		[]string{"check", "state"}, nil)
+	descBackup = prometheus.NewDesc("muster_backup_timestamp_seconds",
+		"Time of the application's last successful backup. Absent before the first.", nil, nil)
 	descRollout = prometheus.NewDesc("muster_rollout",
 		"1 for the current state of the rollout, as in `muster rollout status`.", []string{"state"}, nil)
 	descApplication = prometheus.NewDesc("muster_application_info",
@@ -148,6 +150,9 @@ func (sample collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	for _, c := range s.Health.Checks {
 		gauge(descCheck, 1, string(c.Name), string(c.State))
+	}
+	if at := s.Health.LastBackup; !at.IsZero() {
+		gauge(descBackup, float64(at.Unix()))
 	}
 	if s.Site != "" {
 		gauge(descQuorum, boolToFloat(s.Quorum))
