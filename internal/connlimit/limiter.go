@@ -20,7 +20,8 @@ import (
 
 // Limiter allocates connection slots. With a limit of 0 it rejects every client.
 type Limiter struct {
-	allow func(netip.Addr) bool
+	allow      func(netip.Addr) bool
+	staleAfter time.Duration // 0 for never
 
 	mu          sync.Mutex
 	limit       int
@@ -47,6 +48,14 @@ func New(limit int, allow func(netip.Addr) bool) *Limiter {
 		allow = func(netip.Addr) bool { return true }
 	}
 	return &Limiter{limit: limit, allow: allow}
+}
+
+// EvictingStale makes an address with less than half of the slots evict any connection that has been idle for this long
+// before one of its own. Otherwise idle connections from many addresses leave each other address a single slot. It suits
+// protocols whose clients reconnect. It returns l, and must be called before l is used.
+func (l *Limiter) EvictingStale(after time.Duration) *Limiter {
+	l.staleAfter = after
+	return l
 }
 
 // SetLimit changes the number of slots and the grace period in which a slot cannot be evicted. Protocols with a long
@@ -82,7 +91,7 @@ func (l *Limiter) admit(s *Slot) (victim *Slot, ok bool) {
 		}
 	}
 	if free := l.limit - len(l.slots); len(own) >= free {
-		if len(own) == 0 {
+		if len(own) == 0 || (len(own) < l.limit/2 && l.hasStaleSlot()) {
 			own = l.slots
 		}
 		victim = longestIdle(own)
@@ -94,6 +103,14 @@ func (l *Limiter) admit(s *Slot) (victim *Slot, ok bool) {
 	}
 	l.slots = append(l.slots, s)
 	return victim, true
+}
+
+func (l *Limiter) hasStaleSlot() bool {
+	if l.staleAfter == 0 {
+		return false
+	}
+	oldest := longestIdle(l.slots)
+	return oldest != nil && time.Since(oldest.lastActive) >= l.staleAfter
 }
 
 // sourceNetwork returns the prefix whose addresses share a limit.
