@@ -51,7 +51,7 @@ type Site struct {
 	SnapshotKeyHash string `json:"snapshot_key_hash,omitempty"`
 	// MDNSLabel is the label under which the nodes announce themselves. Every host on their LAN sees it.
 	MDNSLabel string `json:"mdns_label,omitempty"`
-	// Relays are the site's p2p.relays without their passwords: relay1-KEY@HOST:PORT.
+	// Relays are the site's p2p.relays: relay1-KEY@HOST:PORT.
 	Relays []string `json:"relays,omitempty"`
 	// Key is the token.SiteKey of the site's token. A file from `muster sites add` has no ID and no members until
 	// `muster sites accept` adds those of a master that has proved that it has this key.

@@ -38,7 +38,6 @@ func TestSitesAdd_IsRepeatableAndKeepsSecretsOutOfSiteFiles(t *testing.T) {
 	text, err := os.ReadFile(file)
 	require.NoError(t, err)
 	require.NotRegexp(t, `muster1-|shop-|"ring"`, string(text))
-	require.NotContains(t, string(text), f.relay.Spec.String())
 
 	add := func(code int, csv, base, out string) string {
 		f.write("base.yaml", base)

@@ -31,6 +31,7 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/relay"
 	"github.com/muster-edge/muster/p2p/relay/relaytest"
+	"github.com/muster-edge/muster/p2p/roster"
 	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/p2p/witness"
 	"github.com/muster-edge/muster/roles"
@@ -49,12 +50,13 @@ type simFleet struct {
 func newSimFleet(t testing.TB, sites int) *simFleet {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	t.Setenv(remote.SitesEnv, t.TempDir())
-	f := &simFleet{t: t, relay: relaytest.Start(t), factory: t.TempDir()}
+	f := &simFleet{t: t, factory: t.TempDir()}
 	var err error
 	f.laptop, err = remote.DefaultConfig()
 	require.NoError(t, err)
 	f.key, err = f.laptop.Key()
 	require.NoError(t, err)
+	f.relay = f.addRelay("r1")
 	f.base = fmt.Sprintf("#cloud-config\np2p:\n  relays: [%s]\n  users:\n    - {name: anna, role: admin, key: %s}\n",
 		f.relay.Spec.String(), f.key.ID())
 	f.write("base.yaml", f.base)
@@ -65,6 +67,21 @@ func newSimFleet(t testing.TB, sites int) *simFleet {
 	f.write(fleet.InventoryFile, csv)
 	f.require(api.ExitOK, "", "sites", "add", "--out", f.factory)
 	return f
+}
+
+// addRelay creates a relay in the directory, and installs it.
+func (f *simFleet) addRelay(name string, flags ...string) *relaytest.Relay {
+	r := relaytest.Start(f.t)
+	r.Admin = f.key
+	f.require(api.ExitOK, "", append([]string{"relay", "add", name, r.Listen}, flags...)...)
+	r.Install(f.exportRelay(name))
+	return r
+}
+
+func (f *simFleet) exportRelay(name string) relay.Installation {
+	installation, err := relay.ParseInstallation([]byte(f.require(api.ExitOK, "", "relay", "export", name).Stdout))
+	require.NoError(f.t, err)
+	return installation
 }
 
 func simName(i int) string { return fmt.Sprintf("shop-%04d", i) }
@@ -128,7 +145,7 @@ func (f *simFleet) requireOnlyStatusRequests(machines ...*simMachine) {
 // waitForMachines waits until the relay lists exactly n machines.
 func (f *simFleet) waitForMachines(n int) {
 	require.Eventually(f.t, func() bool {
-		listed, err := relay.Client{Key: f.key}.List(f.t.Context(), f.relay.Spec.Public())
+		listed, err := relay.Client{Key: f.key}.List(f.t.Context(), f.relay.Spec.String())
 		return err == nil && len(listed) == n
 	}, 5*time.Minute, 20*time.Millisecond)
 }
@@ -139,6 +156,7 @@ type simMachine struct {
 	key      *identity.Identity
 	listener *relay.Listener
 	tag      string
+	proof    []byte
 
 	mu        sync.Mutex
 	site      string
@@ -165,6 +183,7 @@ func (f *simFleet) start(own, claimed int) *simMachine {
 	key, _, err := identity.Open(dir, identity.Hardware{ID: "env:test"})
 	require.NoError(f.t, err)
 	m := &simMachine{id: key.ID().String(), site: rand.Text(), config: f.base, tag: f.token(claimed).SiteKey().Tag()}
+	m.proof = roster.Prove(f.token(claimed), key.ID()) // as if the relay did not check it
 	m.users = []api.User{{ID: f.key.ID().String(), Name: "anna", Role: roles.LevelAdmin}}
 	m.key, m.listener = key, relay.NewListener(relay.Client{Key: key}, []witness.Spec{f.relay.Spec}, nil)
 	host, err := p2p.NewHost(p2p.HostConfig{
@@ -193,7 +212,7 @@ func (f *simFleet) start(own, claimed int) *simMachine {
 }
 
 func (f *simFleet) register(m *simMachine, counter uint64) {
-	m.listener.Register(relay.Registration{Callers: []peer.ID{f.key.ID()}, Tag: m.tag, Counter: counter})
+	m.listener.Register(relay.Registration{Callers: []peer.ID{f.key.ID()}, Tag: m.tag, Proof: m.proof, Counter: counter})
 }
 
 // with calls do while no request is being served.

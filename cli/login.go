@@ -90,6 +90,7 @@ Then copy site.json to this machine, and choose a name for the site:
 		if err != nil {
 			return err
 		}
+		sendSites(c, clientConfig, site.Name)
 		return confirmLogin(c, site.Name)
 	}
 	return c

@@ -66,7 +66,7 @@ label selector. Commands that list --sites in their help accept one too.`,
 			fmt.Fprint(c.ErrOrStderr(), table.StrayWarning())
 		}
 		if dir, err := openDirectory(cfg); err == nil && !*cached { // the table does not depend on the other files
-			checkRelays(c, dir, sites)
+			warnAboutRelays(c, dir.CompareRoster(c.Context()))
 		}
 		rows := fleet.Search(table.Rows(sites), *search)
 		fleet.Sort(rows)
@@ -184,6 +184,11 @@ them once the machines are installed.`,
 			return err
 		}
 		warnAboutFiles(c, added)
+		var names []string
+		for _, s := range added {
+			names = append(names, s.Site.Name)
+		}
+		sendSites(c, cfg, names...)
 		if slices.ContainsFunc(added, func(s fleet.Desired) bool { return !s.HasUser(key.ID().String()) }) {
 			warnf(c, "p2p.users does not list this machine's key, %s, so you cannot reach the new sites from here.", key.ID())
 		}

@@ -67,7 +67,7 @@ func TestSites_ShowsMachineWhoseTokenNoSiteFileKnows(t *testing.T) {
 	old := f.startAll(1)[0]
 	require.Equal(t, fleet.StateHealthy, f.firstRow().State)
 	require.NoError(t, f.laptop.SaveSite(api.Site{
-		Version: api.SiteVersion, Name: simName(0), Key: "00", Relays: []string{f.relay.Spec.Public()},
+		Version: api.SiteVersion, Name: simName(0), Key: "00", Relays: []string{f.relay.Spec.String()},
 	}))
 	require.Contains(t, f.require(api.ExitOK, "", "sites").Stderr, "match no site file (1), at 127.0.0.1")
 	row := f.firstRow()
@@ -80,31 +80,12 @@ func TestSites_ShowsMachineWhoseTokenNoSiteFileKnows(t *testing.T) {
 	f.requireOnlyStatusRequests(old)
 }
 
-func TestSites_ShowsOldPassAndThenItsRejection(t *testing.T) {
-	f := newSimFleet(t, 1)
-	m, oldSpec := f.startAll(1)[0], f.relay.Spec
-	restart := func(passes ...int) {
-		m.listener.Unregister() // reconnects without a backoff
-		f.relay.SetPasses(passes...)
-		f.register(m, 0)
-		f.waitForMachines(1)
-	}
-	restart(1, 2)
-	row := f.firstRow()
-	require.Equal(t, fleet.StateHealthy, row.State)
-	require.Equal(t, []string{oldSpec.Address}, row.OldPass)
-	require.False(t, row.IsQuiet())
-
-	restart(2)
-	f.requireFirstRow(fleet.StateRefused, "--passes")
-}
-
 func TestSites_TellsCausesOfAbsenceApart(t *testing.T) {
 	f := newSimFleet(t, 1)
 	f.requireFirstRow(fleet.StateNew, "Not installed yet")
 	m := f.start(0, 0)
 	f.waitForMachines(1)
-	m.listener.Register(relay.Registration{Callers: []peer.ID{identitytest.PeerID(t, 1)}, Tag: m.tag})
+	m.listener.Register(relay.Registration{Callers: []peer.ID{identitytest.PeerID(t, 1)}, Tag: m.tag, Proof: m.proof})
 	f.waitForMachines(0)
 	f.requireFirstRow(fleet.StateRefused, "does not accept your key")
 
@@ -130,9 +111,9 @@ func TestSites_ReportsTwoMachinesWithOneIdentity(t *testing.T) {
 	defer clone.Close()
 	waitForState := func(want fleet.State) { f.waitForFirstRow(func(r fleet.Row) bool { return r.State == want }) }
 	for _, otherwise := range []fleet.State{fleet.StateUnconfirmed, fleet.StateHealthy} {
-		clone.Register(relay.Registration{Callers: []peer.ID{f.key.ID()}, Tag: m.tag})
+		clone.Register(relay.Registration{Callers: []peer.ID{f.key.ID()}, Tag: m.tag, Proof: m.proof})
 		require.Eventually(t, func() bool {
-			listed, err := relay.Client{Key: f.key}.List(t.Context(), f.relay.Spec.Public())
+			listed, err := relay.Client{Key: f.key}.List(t.Context(), f.relay.Spec.String())
 			return err == nil && listed[0].Duplicate.IsValid()
 		}, time.Minute, 10*time.Millisecond)
 		f.requireFirstRow(fleet.StateConflict, "two machines")

@@ -60,6 +60,11 @@ you have reinstalled the site.`,
 				accepted = append(accepted, candidate.rows()...)
 			}
 		}
+		var names []string
+		for _, row := range accepted {
+			names = append(names, row.Site)
+		}
+		sendSites(c, cfg, names...)
 		err = cmdutil.Print(c, *output, accepted, func(w io.Writer, accepted []claimRow) error {
 			_, err := fmt.Fprintf(w, "Sites accepted: %d.\n", len(accepted))
 			return err

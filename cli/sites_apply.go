@@ -35,6 +35,7 @@ wait. SELECTOR limits which sites change, but not which ones they wait for.
 A user who has left the files is removed first, at every site whose master responds,
 even one in conflict. The other sites keep the user until a later run. The key is
 added to ` + fleet.DenyFile + `, and the sites' tokens are recorded in tokens/. Commit those changes.
+The relays get the roster; see ` + "`muster relay sync --help`" + `.
 
 Repeat the command, from any checkout, until it exits with 0. Ctrl-C stops it, but
 not the changes that have begun.
@@ -97,10 +98,22 @@ func applyPlan(c *cobra.Command, output cmdutil.Format, plan *fleet.Plan, opts f
 	if c.Context().Err() != nil {
 		return cmdutil.TimeoutError(errors.New("interrupted; the changes that have begun continue. Repeat the command"))
 	}
-	if !checkRelays(c, plan.Directory, plan.Selected) {
+	// One relay may be down, unless it would then admit a denied key when it returns.
+	if !updateRelays(c, plan) && plan.Directory.HasDenials() {
 		return cmp.Or(plan.Result(), exitWith(api.ExitTimeout, "work remains. Repeat the command later"))
 	}
 	return plan.Result()
+}
+
+// updateRelays reports whether all relays are up to date. A checkout that is refused, or was edited during the run,
+// sends only its denials.
+func updateRelays(c *cobra.Command, plan *fleet.Plan) bool {
+	_, dir, err := openDefaultDirectory() // the run may have recorded new tokens
+	if err != nil || plan.Refusal() != nil || len(dir.EditedSince(plan.Directory)) > 0 {
+		return sendDenials(c, plan.Directory)
+	}
+	updateRelayAdmins(c, dir)
+	return warnAboutRelays(c, dir.SendRoster(c.Context()))
 }
 
 // openDirectory opens the fleet directory. Where this platform cannot validate a configuration, only the sites do.

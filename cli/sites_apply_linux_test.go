@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"filippo.io/age"
-	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
@@ -89,7 +88,7 @@ func TestSitesSpare_HasCurrentTokenAndNoMastersSecret(t *testing.T) {
 	require.Contains(t, spare, current())
 	require.Contains(t, spare, "join_only: true")
 	require.NotContains(t, spare, "SECRET")
-	require.NotContains(t, spare, f.relay.Witness.String())
+	require.Contains(t, spare, f.relay.Witness.String())
 	f.require(api.ExitOK, "", "config", "validate", file)
 	m.with(func() { require.Equal(t, []api.ApprovalRequest{{Machines: 1, Add: true, Hours: 168}}, m.approvals) })
 	require.Contains(t, f.require(api.ExitOK, "", "sites", "spare", "shop-0000", "--out", "-").Stderr, "node approve")
@@ -111,7 +110,7 @@ func TestConfigValidate_AcceptsBaseFileWithoutWarning(t *testing.T) {
 	require.NotContains(t, r.Stdout, "network_token is not set")
 }
 
-func TestUserRemove_DeniesKeyAndReportsRelayUntilItHasLoadedIt(t *testing.T) {
+func TestUserRemove_DeniesKeyAndReportsRelayUntilItHasConfirmed(t *testing.T) {
 	f := newSimFleet(t, 2)
 	machines := f.startAll(2)
 	carol, bob := identitytest.PeerID(t, 1), identitytest.PeerID(t, 2).String()
@@ -125,15 +124,19 @@ func TestUserRemove_DeniesKeyAndReportsRelayUntilItHasLoadedIt(t *testing.T) {
 		return f.require(code, "", "--sites", "all", "user", "remove", user, "--yes").Stderr
 	}
 	require.Contains(t, remove(api.ExitUsage, "carl"), "no selected site has the user")
+	second := f.addRelay("r2")
+	f.require(api.ExitOK, "", "relay", "sync")
+	second.Stop()
 	out := remove(api.ExitTimeout, "carol")
 	require.Contains(t, out, "token rotate")
-	require.Contains(t, out, "has not loaded deny.txt")
+	require.Contains(t, out, second.Listen+" has not confirmed")
 	_, keys, _ := strings.Cut(f.read(f.laptop.SitesDir(), fleet.DenyFile), "\n")
 	require.Equal(t, carol.String()+" # carol\n", keys)
-	require.Contains(t, f.require(api.ExitOK, "", "sites").Stderr, "has not loaded deny.txt")
+	second.Start()
+	require.Contains(t, f.require(api.ExitOK, "", "sites").Stderr, second.Listen+" lacks")
 
-	f.relay.Server.Deny([]peer.ID{carol})
-	require.NotContains(t, remove(api.ExitOK, "carol"), "has not loaded")
+	remove(api.ExitOK, "carol")
+	require.Empty(t, f.require(api.ExitOK, "", "sites").Stderr)
 }
 
 // BenchmarkSitesApply measures the comparisons of 1,000 sites that each have a plain and an encrypted overlay. It needs

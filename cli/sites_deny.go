@@ -12,13 +12,14 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
 const secretsToRotate = `If that person was an admin or could decrypt the files, rotate these:
   - the sites' tokens: ` + "`muster --sites all token rotate --once NAME`" + `
   - the recipients of the SOPS files (sops updatekeys, sops rotate), and the secrets in them
-  - the passes of the relays and the witness: ` + "`muster relay --passes`" + `
+  - the relays' keys: add new relays, and remove the old ones
   - that person's SSH keys in the files, and any signing key that the person held
 `
 
@@ -33,11 +34,25 @@ func explainDenial(c *cobra.Command, dir *fleet.Directory, users []api.User) {
 	}
 }
 
-// checkRelays reports whether all relays of the sites have loaded the deny list, and warns about the others.
-func checkRelays(c *cobra.Command, dir *fleet.Directory, sites []api.Site) bool {
-	warnings := dir.RelayWarnings(c.Context(), sites)
+// sendDenials reports whether all relays have the deny list, and warns about the others.
+func sendDenials(c *cobra.Command, dir *fleet.Directory) bool {
+	return warnAboutRelays(c, dir.SendDenials(c.Context()))
+}
+
+// sendSites reports whether all relays have the named sites as their files are now, and warns about the others.
+func sendSites(c *cobra.Command, cfg remote.Config, names ...string) bool {
+	dir, err := openDirectory(cfg)
+	if err != nil {
+		warnf(c, "cannot send the roster to the relays: %v.", err)
+		return false
+	}
+	return warnAboutRelays(c, dir.SendSites(c.Context(), names...))
+}
+
+// warnAboutRelays reports whether there are no warnings.
+func warnAboutRelays(c *cobra.Command, warnings []string) bool {
 	for _, warning := range warnings {
-		fmt.Fprintln(c.ErrOrStderr(), warning)
+		warnf(c, "%s", warning)
 	}
 	return len(warnings) == 0
 }
@@ -86,8 +101,8 @@ func (f *fanOut) denyRemovedUser() error {
 	}
 	explainDenial(c, dir, users)
 	f.isUserKnown = len(removed) > 0 || dir.IsDeniedName(user)
-	if !checkRelays(c, dir, f.sites) {
-		return cmdutil.TimeoutError(errors.New("not every relay denies the key yet. Repeat the command to check again"))
+	if !sendDenials(c, dir) {
+		return cmdutil.TimeoutError(errors.New("not every relay denies the key yet. Run `muster relay sync` later"))
 	}
 	return nil
 }

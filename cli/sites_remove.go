@@ -16,7 +16,8 @@ func newSitesRemoveCommand() *cobra.Command {
 		Use: "remove NAME", Args: cobra.ExactArgs(1),
 		Short: "Remove a site from the fleet directory, and optionally erase its machines",
 		Long: `Delete a site's row in ` + fleet.InventoryFile + `, its overlays, and what Muster has recorded about it.
-Its machines keep running, with their data, secrets and users.
+Its machines keep running, with their data, secrets and users, but the relays and
+the witness no longer serve them.
 
 With --erase, every machine first destroys its data and its configuration. All of them
 must be reachable, and run Muster's OS. You must type the site's name, or repeat it
@@ -41,7 +42,8 @@ with --confirm; --yes is not enough.`,
 			return err
 		}
 		var machines *erasure
-		effect := "The site's machines keep running, with their data, secrets and users."
+		effect := "The site's machines keep running, with their data, secrets and users.\n" +
+			"They lose the relays and the witness."
 		if *erase {
 			if machines, err = planErasure(c, cfg, dir, name); err != nil {
 				return err
@@ -66,7 +68,11 @@ with --confirm; --yes is not enough.`,
 				warnf(c, "%v.", err)
 			}
 		}
-		return cmdutil.Printf(c, "Removed %s. Commit %s.\n", name, cfg.SitesDir())
+		err = cmdutil.Printf(c, "Removed %s. Commit %s.\n", name, cfg.SitesDir())
+		if !sendDenials(c, dir) {
+			return cmdutil.TimeoutError(errors.New("a relay may still serve the site. Run `muster relay sync` later"))
+		}
+		return err
 	}
 	return c
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/muster-edge/muster/cli/clitest"
 	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
-	"github.com/muster-edge/muster/p2p/relay/relaytest"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -73,7 +72,7 @@ func TestUserRemove_NeedsNoSOPSKeyAndNoTidyDirectory(t *testing.T) {
 	for _, name := range []string{"renovate.json", "sites/shop-0000.sops.yaml", "sites/typo.yml"} {
 		f.write(name, encryptedFile)
 	}
-	f.require(api.ExitTimeout, "", "--sites", "all", "user", "remove", "carol", "--yes") // until the relay denies her
+	f.require(api.ExitOK, "", "--sites", "all", "user", "remove", "carol", "--yes")
 	m.with(func() { require.Empty(t, m.users) })
 	require.Contains(t, f.read(f.path(fleet.DenyFile)), carol)
 }
@@ -82,7 +81,7 @@ func TestSitesSpare_FindsSiteInStockAtNewRelay(t *testing.T) {
 	f := newSimFleet(t, 1)
 	old := f.relay
 	old.Stop()
-	f.relay = relaytest.Start(t)
+	f.relay = f.addRelay("r2")
 	f.write("base.yaml", strings.Replace(f.base, old.Spec.String(), f.relay.Spec.String(), 1))
 	f.require(api.ExitOK, "", "sites", "spare", "shop-0000", "--out", "-")
 	f.startAll(1)

@@ -104,6 +104,7 @@ func spareFile(c *cobra.Command, cfg remote.Config, name string, rebuild bool) (
 			return nil, err
 		}
 	}
+	sendSites(c, cfg, name)
 	return desired[0].InstallationFile(own, rebuild || isNew)
 }
 
@@ -144,6 +145,7 @@ func fetchTokens(c *cobra.Command, names []string) error {
 	if err != nil {
 		return err
 	}
+	defer sendSites(c, cfg, names...)
 	dir, err := openDirectory(cfg)
 	if err != nil || !dir.HasBase() || len(names) == 0 {
 		return err

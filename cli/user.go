@@ -90,7 +90,7 @@ func newUserRemoveCommand() *cobra.Command {
 		Long: `Remove a user by name, or a single key by ID. The key stays removed even if
 a later file lists it, until you run ` + "`muster user add`" + `. You cannot remove your own key.
 
-With --sites all, the key is also added to deny.txt in the fleet directory.`,
+With --sites all, the key is also added to deny.txt, and the relays deny it.`,
 		Example:           "  muster user remove anna",
 		ValidArgsFunction: completeOne(api.GetUsers, func(u api.User) string { return u.Name }),
 		RunE: func(c *cobra.Command, args []string) error {

@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/config/template"
-	"github.com/muster-edge/muster/config/workerpart"
 	"github.com/muster-edge/muster/internal/bandwidth"
 	"github.com/muster-edge/muster/internal/imageref"
 	"github.com/muster-edge/muster/p2p/address"
@@ -99,13 +98,8 @@ func checkDatastore(text string) string {
 	return "must be a datastore endpoint that starts with postgres://, mysql://, nats://, sqlite://, http:// or https://"
 }
 
-// checkWitness also accepts a line without the pass, which is what workers receive.
 func checkWitness(text string) string {
-	parse := witness.ParseSpec
-	if workerpart.WitnessWithoutPass(text) == text {
-		parse = witness.ParsePublicSpec
-	}
-	if _, err := parse(text); err != nil {
+	if _, err := witness.ParseSpec(text); err != nil {
 		return "invalid witness address: " + err.Error()
 	}
 	return ""

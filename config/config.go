@@ -76,7 +76,7 @@ type P2P struct {
 
 	FailoverAfter time.Duration // zero: off
 	Join          string        // a roles.JoinPolicy
-	Witness       Secret        // see witness.ParseSpec; empty: none
+	Witness       string        // see witness.ParseSpec; empty: none
 
 	masters    int  // see Masters
 	dhtEnabled bool // the opposite of DisableDHT, as Kairos 4 writes it

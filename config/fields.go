@@ -186,8 +186,8 @@ var musterFields = []Field{
 		impact:     derived, target: func(c *Config) any { return &c.P2P.Auto.HA.MasterNodes },
 	},
 	{
-		Key: "p2p.witness", Secret: true,
-		Description: "The `witness1-` line of `muster relay`, which runs on a machine that is not a master. The " +
+		Key: "p2p.witness",
+		Description: "The `witness1-` line of `muster relay add`, for a server that is not a master. The " +
 			"witness is the tiebreaker for [two-node high availability](../guides/high-availability.md).",
 		KairosNote: "Muster only.", check: checkWitness,
 		impact: atCommit, target: func(c *Config) any { return &c.P2P.Witness },
@@ -260,8 +260,8 @@ var musterFields = []Field{
 		impact: restartsAgent, target: func(c *Config) any { return &c.P2P.Bootstrap },
 	},
 	{
-		Key: "p2p.relays", Secret: true,
-		Description: "The `relay1-` lines of `muster relay`. Masters stay connected to each, so that users can " +
+		Key: "p2p.relays",
+		Description: "The `relay1-` lines of `muster relay add`. Masters stay connected to each, so that users can " +
 			"[reach the site](../guides/remote-access.md#reach-a-site-through-relays) without an open port. A change " +
 			"after which a master reaches none of its previous relays is rolled back, unless the new value is `[]`.",
 		KairosNote: "Muster only.", checkItem: checkRelay,

@@ -2,15 +2,12 @@ package config
 
 import (
 	"errors"
-	"log/slog"
 	"slices"
-	"strings"
 
-	"github.com/muster-edge/muster/internal/redact"
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
-// Relays holds the specs of relays; see [witness.Spec]. Their passes are never printed.
+// Relays holds the specs of relays; see [witness.Spec].
 type Relays []string
 
 // Specs parses the specs. It rejects a relay that is listed twice, whose two sessions would keep replacing each other.
@@ -27,19 +24,6 @@ func (r Relays) Specs() (all []witness.Spec, _ error) {
 	}
 	return all, nil
 }
-
-// Public returns the specs without their passes.
-func (r Relays) Public() []string {
-	all := make([]string, len(r))
-	for i, text := range r {
-		all[i] = redact.Pass.ReplaceAllString(strings.TrimSpace(text), "$1")
-	}
-	return all
-}
-
-func (r Relays) String() string       { return "[" + strings.Join(r.Public(), " ") + "]" }
-func (r Relays) GoString() string     { return r.String() }
-func (r Relays) LogValue() slog.Value { return slog.StringValue(r.String()) }
 
 // DisablesRelays reports whether p2p.relays is an explicit empty list, which confirms that the site is to leave its
 // relays. Omitting the key does not, because that is a likely mistake.

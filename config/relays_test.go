@@ -1,17 +1,15 @@
 package config
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 )
 
-func TestRelays_AreValidatedAndNeverShowTheirPass(t *testing.T) {
-	pass := strings.Repeat("e", 26)
+func TestRelays_AreValidated(t *testing.T) {
 	line := func(key string) string {
-		return "relay1-" + strings.Repeat(key, 26) + "." + pass + "@r-" + key + ":443"
+		return "relay1-" + strings.Repeat(key, 26) + "@r-" + key + ":443"
 	}
 	load := func(relays string) (*Config, error) {
 		c, _, err := Parse("site.yaml", []byte("#cloud-config\np2p:\n  loglevel: info\n"+relays), checkTestToken)
@@ -24,18 +22,14 @@ func TestRelays_AreValidatedAndNeverShowTheirPass(t *testing.T) {
 	}
 	for _, bad := range []string{
 		line("a") + ", " + line("a"), strings.TrimSuffix(line("a"), ":443"), "r1.example:443",
-		strings.Replace(line("a"), "relay1-", "witness1-", 1), // workers would get the witness's pass
+		strings.Replace(line("a"), "relay1-", "witness1-", 1),
 	} {
 		_, err := load("  relays: [" + bad + "]")
 		require.ErrorContains(t, err, "p2p.relays")
-		require.NotContains(t, err.Error(), pass)
 	}
 
 	one, both := valid("  relays: ["+line("a")+"]"), valid("  relays: ["+line("a")+", "+line("i")+"]")
-	shown := fmt.Sprintf("%s %+v %#[2]v %v %s", both.Redacted(), both.P2P, Diff(one, both, true, false),
-		MaskSecrets("+    - "+line("a")+"\n"))
-	require.Contains(t, shown, "r-i:443")
-	require.NotContains(t, shown, pass)
+	require.Contains(t, string(both.Redacted()), line("i"))
 	require.Subset(t, both.ExternalHosts(), []string{"r-a", "r-i"})
 
 	require.Empty(t, noteRelayChange(both, one))

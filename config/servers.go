@@ -22,12 +22,12 @@ var ipv4Pattern = regexp.MustCompile(`\b\d{1,3}(\.\d{1,3}){3}(/\d{1,2}\b)?`)
 // proxies, the datastore, the witness, relays, bootstrap peers, and the hosts of k3s.url, config_url, upgrade.follow
 // and upgrade.release.
 func (c *Config) ExternalHosts() (all []string) {
-	endpoints := append(slices.Clone(c.P2P.Bootstrap), c.P2P.Auto.HA.ExternalDB.Reveal(), c.P2P.Witness.Reveal())
+	endpoints := append(slices.Clone(c.P2P.Bootstrap), c.P2P.Auto.HA.ExternalDB.Reveal(), c.P2P.Witness)
 	scheme, name, _ := imageref.Split(cmp.Or(c.Upgrade.Release, c.Upgrade.Follow))
 	if registry, _, _ := strings.Cut(name, "/"); scheme == imageref.Registry && name != FollowSiteResource {
 		endpoints = append(endpoints, registry)
 	}
-	endpoints = append(endpoints, c.P2P.Relays.Public()...)
+	endpoints = append(endpoints, c.P2P.Relays...)
 	for _, text := range []string{c.ConfigURL, c.K3s.URL} {
 		if u, err := url.Parse(text); err == nil {
 			endpoints = append(endpoints, u.Host)

@@ -73,7 +73,7 @@ func (f Field) redactedValue(c *Config) any {
 	case *RemoteUsers:
 		return at.Strings()
 	case *Relays:
-		return at.Public()
+		return []string(*at)
 	case *Env:
 		return at.Redacted()
 	case *ChartValues:

@@ -265,7 +265,7 @@ func TestParse_DecodesEveryField(t *testing.T) {
 		case f.Key == "p2p.auto.ha.external_db":
 			value = "postgres://u:p@h/db"
 		case f.Key == "p2p.witness":
-			value = "witness1-" + strings.Repeat("a", 26) + "." + strings.Repeat("a", 26) + "@192.168.1.9:4849"
+			value = "witness1-" + strings.Repeat("a", 26) + "@192.168.1.9:4849"
 		case f.Key == "applications.values":
 			value = "{till: {store: 117}}"
 		case f.Key == "p2p.users":

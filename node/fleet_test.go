@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
@@ -16,7 +17,9 @@ import (
 	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/relay/relaytest"
+	"github.com/muster-edge/muster/p2p/roster"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -64,6 +67,11 @@ func TestFleet_EnrolsSiteAndKeepsStolenAdminKeyOut(t *testing.T) {
 	added, err := dir.Enrol(ctx, factory)
 	require.NoError(t, err)
 	original = added[0].Text
+	annaID, _ := identity.Parse(annaKey)
+	r.Send(roster.Roster{Admins: roster.Admins{Keys: []peer.ID{annaID}}})
+	dir, err = fleet.OpenDirectory(anna, nil)
+	require.NoError(t, err)
+	require.Empty(t, dir.SendRoster(ctx))
 	text, err := os.ReadFile(filepath.Join(factory, "shop.yaml"))
 	require.NoError(t, err)
 	row := func(laptop remote.Config) fleet.Row {

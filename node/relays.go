@@ -14,6 +14,7 @@ import (
 	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/relay"
+	"github.com/muster-edge/muster/p2p/roster"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -61,7 +62,10 @@ func (n *relayNode) RelayRegistration(ctx context.Context) relay.Registration {
 	if m := n.agent.member.Load(); m != nil && !m.ledger.IsRebuilding() {
 		users = roles.All[roles.User](m.ledger.View(), roles.PrefixUser)
 	}
-	r := relay.Registration{Tag: n.agent.tokens.Current().SiteKey().Tag(), Counter: n.summaryCounter(ctx)}
+	own := n.agent.tokens.Current()
+	r := relay.Registration{
+		Tag: own.SiteKey().Tag(), Proof: roster.Prove(own, n.agent.identity.ID()), Counter: n.summaryCounter(ctx),
+	}
 	for user := range users {
 		if id, ok := identity.Parse(string(user)); ok {
 			r.Callers = append(r.Callers, id)

@@ -15,7 +15,8 @@ import (
 )
 
 func TestRelays_LaptopReachesMasterAndWorkerWhileOneRelayHangs(t *testing.T) {
-	r, ctx, token := relaytest.Start(t), t.Context(), testToken(t)
+	ctx, token := t.Context(), testToken(t)
+	r := relaytest.Start(t, token)
 	relays := "  relays: [" + r.Spec.String() + "]\n"
 	master := newTestAgent(t, "master", loopbackConfig(token, "", 1)+relays)
 	master.start()
@@ -32,7 +33,7 @@ func TestRelays_LaptopReachesMasterAndWorkerWhileOneRelayHangs(t *testing.T) {
 	user := api.UserRequest{ID: key.ID().String(), Name: "anna", Role: roles.LevelViewer}
 	master.waitUntil("users can be added", func() bool { return do(root, api.AddUser, user) == nil })
 	listed := func() int {
-		machines, err := relay.Client{Key: key}.List(ctx, r.Spec.Public())
+		machines, err := relay.Client{Key: key}.List(ctx, r.Spec.String())
 		require.NoError(t, err)
 		return len(machines)
 	}
@@ -43,7 +44,7 @@ func TestRelays_LaptopReachesMasterAndWorkerWhileOneRelayHangs(t *testing.T) {
 
 	onLAN, err := api.Call(ctx, root, api.GetSite, nil)
 	require.NoError(t, err)
-	require.Equal(t, []string{r.Spec.Public()}, onLAN.Relays)
+	require.Equal(t, []string{r.Spec.String()}, onLAN.Relays)
 	onLAN.Relays = append([]string{relaytest.Hung(t)}, onLAN.Relays...)
 	outside := onLAN
 	outside.Members, outside.MDNSLabel = slices.Clone(onLAN.Members), ""

@@ -30,7 +30,8 @@ func (lockedMachine) Status() api.Rescue {
 }
 
 func TestRescue_MachineWithoutAgentIsListedAndAuditsItsUsers(t *testing.T) {
-	r, ctx, token := relaytest.Start(t), t.Context(), testToken(t)
+	ctx, token := t.Context(), testToken(t)
+	r := relaytest.Start(t, token)
 	a := newTestAgent(t, "kiosk", loopbackConfig(token, "", 1)+"  relays: ["+r.Spec.String()+"]\n")
 	a.opts.OEMDir, a.opts.Slots = t.TempDir(), trialSlots{}
 	a.opts.Reboot = func(context.Context) error { return errors.New("never") }
@@ -47,6 +48,7 @@ func TestRescue_MachineWithoutAgentIsListedAndAuditsItsUsers(t *testing.T) {
 	site, err := api.Call(ctx, root, api.GetSite, nil)
 	require.NoError(t, err)
 	site.MDNSLabel = ""
+	r.Pin(a.identity.ID())
 	require.NoError(t, laptop.SaveSite(site))
 	text, err := os.ReadFile(rescue.Path(a.opts.OEMDir))
 	require.NoError(t, err)
@@ -88,7 +90,7 @@ func TestRescue_MachineWithoutAgentIsListedAndAuditsItsUsers(t *testing.T) {
 
 	unknown, err := remote.Config{Dir: t.TempDir()}.Key()
 	require.NoError(t, err)
-	_, err = relay.Client{Key: unknown}.Call(ctx, r.Spec.Public(), found.ID)
+	_, err = relay.Client{Key: unknown}.Call(ctx, r.Spec.String(), found.ID)
 	require.ErrorIs(t, err, relay.ErrRefused)
 }
 

@@ -17,8 +17,8 @@ import (
 
 // RelayDialer calls machines through relays; relay.Client implements it.
 type RelayDialer interface {
-	// Call returns an unauthenticated byte stream. publicSpec is the argument of [address.CallVia].
-	Call(ctx context.Context, publicSpec string, machine peer.ID) (net.Conn, error)
+	// Call returns an unauthenticated byte stream. relaySpec is the argument of [address.CallVia].
+	Call(ctx context.Context, relaySpec string, machine peer.ID) (net.Conn, error)
 }
 
 // inboundCall is the address of every accepted call. A caller's own address is unknown.

@@ -115,3 +115,12 @@ func TestCancelReplacement_DropsRequestForRevokedNode(t *testing.T) {
 		require.Equal(t, member, request)
 	}
 }
+
+func TestTiebreaker_KeepsIncarnationOfItsWitness(t *testing.T) {
+	assigned := Tiebreaker{N: 1, Witness: "witness1-x@192.0.2.9:4849"}
+	enrolled, other := assigned, assigned
+	enrolled.Incarnation, other.Incarnation = "A", "B"
+	require.NoError(t, checkTiebreaker(change[Tiebreaker]{old: assigned, new: enrolled}))
+	require.Error(t, checkTiebreaker(change[Tiebreaker]{old: enrolled, new: other}))
+	require.Error(t, checkTiebreaker(change[Tiebreaker]{old: enrolled, new: assigned}))
+}

@@ -37,7 +37,7 @@ func TestPolicy_RejectsInvalidSettings(t *testing.T) {
 		"five masters":              {masters(4), ""},
 		"two masters":               {masters(1), ""},
 		"two masters and a witness": {func(p *Policy) { masters(1)(p); p.Witness = "witness1-x@10.0.0.3:4849" }, ""},
-		"no witness":                {func(p *Policy) { p.Witness = "10.0.0.3:4849" }, "the line that `muster relay` prints"},
+		"no witness":                {func(p *Policy) { p.Witness = "10.0.0.3:4849" }, "the line that `muster relay add` prints"},
 		"four masters":              {masters(3), "the total would be 4"},
 		"seven masters":             {masters(6), "the maximum is 4 (5 masters in total)"},
 		"negative masters":          {masters(-1), "cannot be negative"},

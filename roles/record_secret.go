@@ -24,7 +24,6 @@ const (
 	SecretKubeconfig  = "kubeconfig"   // the admin's, to masters
 
 	SecretVoteStateKey = "vote-state-key" // to masters: authorizes votes on the tiebreaker's behalf
-	SecretWitness      = "witness"        // to masters: the witness connection string, including its pass
 	SecretSnapshotKey  = "snapshot-key"   // to masters and admins: decrypts datastore backups
 	SecretNetworkToken = "network-token"  // to every member, after the first rotation
 
@@ -44,7 +43,7 @@ func SecretKey(name string) string { return PrefixSecret + name }
 func checkSecret(c change[Sealed]) error {
 	name, _, _ := strings.Cut(strings.TrimPrefix(c.key, PrefixSecret), "/") // strip the part number
 	mastersOnly := strings.HasPrefix(name, SecretValues) || slices.Contains([]string{
-		SecretServerToken, SecretKubeconfig, SecretVoteStateKey, SecretWitness, SecretSnapshotKey,
+		SecretServerToken, SecretKubeconfig, SecretVoteStateKey, SecretSnapshotKey,
 		SecretMasterConfiguration + ConfigurationSlots[0], SecretMasterConfiguration + ConfigurationSlots[1],
 	}, name)
 	allNodes := slices.Contains([]string{

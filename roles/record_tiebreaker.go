@@ -17,10 +17,12 @@ type Tiebreaker struct {
 	// is not bound by the votes of the previous one. If Witness and StoreNode are both empty, there is no tiebreaker
 	// and N is the last number used.
 	N int `json:"n"`
-	// Witness is the witness's connection string without its password. It is empty if a master, StoreNode, stores the
-	// vote state.
+	// Witness is the witness's connection string. It is empty if a master, StoreNode, stores the vote state.
 	Witness   string `json:"witness,omitempty"`
 	StoreNode NodeID `json:"store_node,omitempty"`
+	// Incarnation is the installation of the witness with which all masters have enrolled. It is set before the vote state
+	// is created, and never changes, because an earlier installation may still be running.
+	Incarnation string `json:"incarnation,omitempty"`
 	// Stored is set once the vote state has been created. Until then the tiebreaker is not counted towards quorum.
 	Stored bool `json:"stored,omitempty"`
 	// EtcdMember is the voter's ID in etcd, in hexadecimal; "" until it is a member.
@@ -48,6 +50,8 @@ func checkTiebreaker(c change[Tiebreaker]) error {
 		return nil
 	case c.created, next.N != old.N, next.Witness != old.Witness, next.StoreNode != old.StoreNode:
 		return fmt.Errorf("tiebreaker revision %d is out of sequence: the current revision is %d", next.N, old.N)
+	case next.Incarnation != old.Incarnation && (old.Incarnation != "" || old.Stored):
+		return errors.New("only a new tiebreaker may use another installation of the witness")
 	case next.PreviousMember != "" && next.PreviousMember != old.PreviousMember:
 		return errors.New("only a new tiebreaker may name a previous etcd member")
 	case old.Stored && !next.Stored,

@@ -143,16 +143,16 @@ var (
 		Message: "The witness responds at {address}, but not at {recorded}, which is its address in the policy.",
 		Remedy:  "If it has moved, put the new address in p2p.witness and run `muster config apply`.",
 	})
-	WitnessPassMissing = define(Definition{
-		Code: "WitnessPassMissing", Type: TypeTiebreakerDegraded, Severity: Error,
-		Message: "The witness cannot vote until this master has its pass.",
-		Remedy:  "Run `muster sites apply` in a fleet, or else `muster config apply` with the complete line in p2p.witness.",
+	WitnessEnrolmentFailed = define(Definition{
+		Code: "WitnessEnrolmentFailed", Type: TypeTiebreakerDegraded, Severity: Error,
+		Message: "This master cannot enrol with the witness at {address}: {error}.",
+		Remedy:  "Check that the witness is running. If its roster lacks the site, run `muster relay sync` on an admin's laptop.",
 	})
 	WitnessNotVoting = define(Definition{
 		Code: "WitnessNotVoting", Type: TypeTiebreakerDegraded, Severity: Warning, SiteWide: true,
 		Message: "The site's witness does not vote yet, so the site may not survive the loss of a master.",
-		Remedy: "A new site of a fleet waits for its first `muster sites apply`. Otherwise, if this lasts, check that " +
-			"both masters are online and can reach the witness.",
+		Remedy: "If this lasts, check that both masters are online and can reach the witness. If it was installed " +
+			"again, switch off the old server.",
 	})
 	WitnessUnreachable = define(Definition{
 		Code: "WitnessUnreachable", Type: TypeTiebreakerDegraded, Severity: Warning,

@@ -31,7 +31,7 @@ var scopes = []struct {
 	commands []string
 }{
 	// `muster site merge` discards the site that it runs in, which need not be the reader's.
-	{scopeAnywhere, []string{"muster image", "muster install", "muster sites", "muster site merge"}},
+	{scopeAnywhere, []string{"muster image", "muster install", "muster relay", "muster sites", "muster site merge"}},
 	{scopeSurvivor, []string{"muster ledger recover"}},
 	{scopeShell, []string{
 		"muster join", "muster site abandon", "muster upgrade", "date", "dmesg", "journalctl", "ss", "sysctl", "systemctl",

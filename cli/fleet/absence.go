@@ -70,9 +70,13 @@ func describeRejection(l remote.Listing) string {
 	case relay.ErrRefused:
 		return fmt.Sprintf("A machine is connected to relay %s, but does not accept your key. If it was installed from "+
 			"an old cloud-config, ask a user in that file to add you, or reinstall it.", l.Relay)
-	case relay.ErrPass:
-		return fmt.Sprintf("Relay %s rejects the pass of a machine at %s. Accept the old pass again (`muster relay "+
-			"--passes`) and apply the new p2p.relays, or reinstall the machine.", l.Relay, l.Source)
+	case relay.ErrUnlisted:
+		if l.HasFormerToken {
+			return fmt.Sprintf("Relay %s refuses a machine at %s, which has a token that the site has replaced. If it is "+
+				"yours, reinstall it with a file from `muster sites spare`.", l.Relay, l.Source)
+		}
+		return fmt.Sprintf("The roster of relay %s lacks a machine at %s. Run `git pull` and `muster relay sync`.",
+			l.Relay, l.Source)
 	}
 	return fmt.Sprintf("Relay %s rejects a machine at %s: %v. Correct the relay's settings.", l.Relay, l.Source, l.Error)
 }
@@ -114,28 +118,13 @@ func withUnjoined(row Row, claims []remote.Claim) Row {
 	return row
 }
 
-// withOutdated adds to a row what the relays report about replaced passes and tokens.
+// withOutdated adds to a row what the relays report about replaced tokens.
 func withOutdated(row Row, listings []remote.Listing) Row {
-	row.OldPass = nil
-	note := ""
-	for _, l := range listings {
-		switch {
-		case l.HasFormerToken:
-			if l.Source.IsValid() && row.State != StateConflict {
-				note = fmt.Sprintf(" A machine at %s has a token that the site has replaced. If it is a spare, "+
-					"approve the ID that `muster nodes` lists, or reinstall it if there is none.", l.Source)
-			}
-		case l.OldPass, l.Error == relay.ErrPass && row.IsUp(): // another relay still works
-			if !slices.Contains(row.OldPass, l.Relay) {
-				row.OldPass = append(row.OldPass, l.Relay)
-			}
-		}
+	i := slices.IndexFunc(listings, func(l remote.Listing) bool { return l.HasFormerToken && l.Source.IsValid() })
+	if row.IsOutdated = i >= 0 && row.State != StateConflict && row.State != StateRefused; row.IsOutdated {
+		row.Reason = strings.TrimSpace(fmt.Sprintf("%s A machine at %s has a token that the site has replaced. If it is "+
+			"a spare, approve the ID that `muster nodes` lists, or reinstall it if there is none.", row.Reason, listings[i].Source))
 	}
-	if len(row.OldPass) > 0 {
-		note += fmt.Sprintf(" The site uses an old pass of relay %s. Apply the new p2p.relays.",
-			strings.Join(row.OldPass, " and "))
-	}
-	row.Reason, row.IsOutdated = strings.TrimSpace(row.Reason+note), note != ""
 	return row
 }
 

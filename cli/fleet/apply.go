@@ -40,9 +40,12 @@ func (p *Plan) Apply(ctx context.Context, opts ApplyOptions) error {
 	if err := p.Directory.Deny(p.Leavers); err != nil {
 		return fmt.Errorf("update %s: %w", DenyFile, err)
 	}
-	p.Leavers = nil
+	if len(p.Leavers) > 0 { // a rollout may take hours. The caller sends them again, and reports the result
+		p.Directory.SendDenials(ctx)
+	}
 	a := &applier{Plan: p, ApplyOptions: opts}
 	a.removeFormerUsers(ctx)
+	p.Leavers = nil
 	if p.Refusal() != nil {
 		return nil
 	}

@@ -395,6 +395,22 @@ func TestApply_ChangesNothingFromOldCheckout(t *testing.T) {
 	})
 }
 
+func TestApply_OldDenyListDoesNotRemoveRestoredUser(t *testing.T) {
+	testFleet(t, inRings("0"), func(t *testing.T, f *fakeFleet) {
+		carol, _ := f.addCarol()
+		f.release("v1")
+		f.write(DenyFile, carol+"\n")
+		f.commit()
+		old := f.clone()
+		f.write(DenyFile, carol+"\nrestore "+carol+"\n")
+		f.commit()
+		f.run("0 done", Plan{})
+		require.Contains(t, f.sites["s0"].text, carol)
+		old.run("4 newer", Plan{})
+		require.Empty(t, f.sites["s0"].removed)
+	})
+}
+
 func TestApply_DoesNotUndoForcedEditFromCleanCheckout(t *testing.T) {
 	testFleet(t, inRings("0"), func(t *testing.T, f *fakeFleet) {
 		f.git("init")

@@ -14,4 +14,5 @@ func TestBaseline_FormatsAreCompatible(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "0", rows["shop"].labels[RingLabel])
 	b.JSON("token record", tokenRecord{})
+	b.JSON("relay record", relayRecord{})
 }

@@ -51,7 +51,7 @@ func TestDiff_HidesKnownSecretsOfPlainFiles(t *testing.T) {
 		"applications.values.c: {paymentKey: hush}", "applications.values.c: {credentials: {user: hush}}",
 		"applications.values.c: {env: [{name: DB_PASSWORD, value: hush}]}", "applications.values.c: {db: 'pg://a:hush@b'}",
 		"k3s.args: [--token, hush]", "k3s.args: [--token hush]", "k3s.args: [--etcd-s3-secret-key=hush]",
-		"k3s.env.AWS_SECRET_ACCESS_KEY: hush", "p2p.relays: ['relay1-a.hush@b:443']", "p2p.witness: witness1-a.hush@b:443",
+		"k3s.env.AWS_SECRET_ACCESS_KEY: hush",
 		"notify.webhook: https://a/hush", "users: [{name: a, passwd: hush}]",
 		`write_files: [{content: "auth:\n  username: a\n  password: hush\n"}]`,
 		`write_files: [{content: "-----BEGIN PRIVATE KEY-----\nhush"}]`,

@@ -2,54 +2,63 @@ package fleet
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/p2p/identity"
-	"github.com/muster-edge/muster/p2p/relay"
+	"github.com/muster-edge/muster/p2p/roster"
 	"github.com/muster-edge/muster/roles"
 )
 
-// relayTimeout limits the question to a relay whether it has loaded the deny list.
-const relayTimeout = 10 * time.Second
+const (
+	// restorePrefix begins a line of the deny list that ends a denial. Deleting a line would look like an old checkout.
+	restorePrefix  = "restore "
+	denyFileHeader = `# Former users, revoked nodes and removed sites. Delete no line; to undo one, append "restore KEY".`
+)
 
-// deniedKey is a line of the deny list. name is the line's comment.
-type deniedKey struct{ key, name string }
-
+// parseDenyFile replays the lines of the deny list in their order. Errors quote nothing.
 func (d *Directory) parseDenyFile() error {
-	for i, line := range strings.Split(string(d.files[DenyFile]), "\n") {
-		keys, err := relay.ParseDenyList(line)
-		if err != nil {
-			return fmt.Errorf("%s:%d: expected a user's key, or a # comment", DenyFile, i+1)
-		}
-		if _, name, _ := strings.Cut(line, "#"); len(keys) > 0 {
-			d.denied = append(d.denied, deniedKey{keys[0].String(), strings.TrimSpace(name)})
+	for i, line := range strings.Split(strings.TrimPrefix(string(d.files[DenyFile]), "\ufeff"), "\n") {
+		line, name, _ := strings.Cut(line, "#")
+		switch key, isRestored := strings.CutPrefix(strings.TrimSpace(line), restorePrefix); {
+		case key == "":
+		case !roster.IsKey(key):
+			return fmt.Errorf(`%s:%d: expected KEY, "restore KEY" or a # comment`, DenyFile, i+1)
+		case isRestored:
+			d.denials.Restore(key)
+		default:
+			d.denials.Deny(key)
+			d.deniedNames[key] = strings.TrimSpace(name)
 		}
 	}
 	return nil
 }
 
-// IsDenied reports whether the deny list has a key.
-func (d *Directory) IsDenied(key string) bool {
-	return slices.ContainsFunc(d.denied, func(k deniedKey) bool { return k.key == key })
-}
+// IsDenied reports whether the deny list denies a key.
+func (d *Directory) IsDenied(key string) bool { return d.denials.Has(key) }
 
-// IsDeniedName reports whether the deny list has a key of the user with this name.
+// HasDenials reports whether the deny list has any entry.
+func (d *Directory) HasDenials() bool { return len(d.denials) > 0 }
+
+// IsDeniedName reports whether the deny list denies a key of the user with this name.
 func (d *Directory) IsDeniedName(name string) bool {
-	return slices.ContainsFunc(d.denied, func(k deniedKey) bool { return k.name == name })
+	for key, other := range d.deniedNames {
+		if other == name && d.IsDenied(key) {
+			return true
+		}
+	}
+	return false
 }
 
-// Deny appends the users' keys to the deny list, unless it has them.
+// Deny appends the keys of users, nodes or sites to the deny list, unless it denies them. See [Directory.SendDenials].
 func (d *Directory) Deny(users []api.User) error {
 	old, err := d.config.ReadFile(DenyFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		old, err = []byte("# The keys of former users, for `muster relay --deny-file`."), nil
+		old, err = []byte(denyFileHeader), nil
 	}
 	if err != nil {
 		return err
@@ -59,7 +68,8 @@ func (d *Directory) Deny(users []api.User) error {
 		if !d.IsDenied(u.ID) {
 			name := roles.ToLabel(u.Name) // it may be from a site
 			fmt.Fprintln(&added, strings.TrimSuffix(u.ID+" # "+name, " # "))
-			d.denied = append(d.denied, deniedKey{u.ID, name})
+			d.denials.Deny(u.ID)
+			d.deniedNames[u.ID] = name
 		}
 	}
 	if added.Len() == 0 {
@@ -104,39 +114,4 @@ func (d *Directory) Deniable(candidates []api.User, removed string) ([]api.User,
 		}
 	}
 	return slices.DeleteFunc(deniable, func(u api.User) bool { return d.IsDenied(u.ID) }), nil
-}
-
-// RelayWarnings returns a sentence for each relay of the sites that has not confirmed that it denies every key of the
-// deny list.
-func (d *Directory) RelayWarnings(ctx context.Context, sites []api.Site) []string {
-	var keys, relays []string
-	for _, k := range d.denied {
-		keys = append(keys, k.key)
-	}
-	for _, site := range sites {
-		relays = append(relays, site.Relays...)
-	}
-	slices.Sort(relays)
-	relays = slices.Compact(relays)
-	ctx, cancel := context.WithTimeout(ctx, relayTimeout)
-	defer cancel()
-	warnings := make([]string, len(relays))
-	for i, spec := range relays { // in case it is not asked in time
-		warnings[i] = fmt.Sprintf("Relay %s does not respond, so it may not have loaded %s.", relayHost(spec), DenyFile)
-	}
-	ForEach(ctx, relays, func(spec string) {
-		i, _ := slices.BinarySearch(relays, spec)
-		if undenied, err := d.config.UndeniedKeys(ctx, spec, keys); err == nil && len(undenied) == 0 {
-			warnings[i] = ""
-		} else if err == nil {
-			warnings[i] = fmt.Sprintf("Relay %s has not loaded %s, so %d of its keys can still reach a site that returns. "+
-				"Copy the file to the relay's --deny-file.", relayHost(spec), DenyFile, len(undenied))
-		}
-	})
-	return slices.DeleteFunc(warnings, func(w string) bool { return w == "" })
-}
-
-func relayHost(spec string) string {
-	_, hostPort, _ := strings.Cut(spec, "@")
-	return Shorten(hostPort)
 }

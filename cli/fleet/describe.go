@@ -28,7 +28,7 @@ func describe(current string, desired Desired, plan api.ConfigurationPlan) (d De
 	secret := slices.Concat(encryptedPaths(root), encryptedPaths(desired.root))
 	for _, c := range plan.Changes {
 		isBelow := func(path string) bool { return strings.HasPrefix(strings.ReplaceAll(path, `"`, "")+".", c.Key+".") }
-		mayQuoteSecret := slices.ContainsFunc(secret, isBelow) && c.Key != "p2p.relays" // of which it omits the passes
+		mayQuoteSecret := slices.ContainsFunc(secret, isBelow)
 		addsNothing := c.Key == "applications.values" || c.Key == pathRelease
 		if !mayQuoteSecret && !addsNothing {
 			d.Notes = append(d.Notes, "effect: "+c.Key+": "+c.Text)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/p2p/roster"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -24,7 +25,7 @@ type Checker func(name string, text []byte) error
 
 // Directory is the desired state of a fleet, as it was when it was opened. It is untrusted input: only
 // [Directory.Render] and [Directory.Enrol] decrypt anything. Its methods are safe for concurrent use, except for
-// [Directory.Deny].
+// those that change the denials or the relays.
 type Directory struct {
 	config remote.Config
 	check  Checker
@@ -36,7 +37,8 @@ type Directory struct {
 	inventory   map[string]inventoryRow
 	sites       map[string]api.Site // those with a row or a site file
 	sources     map[string]*sourceFile
-	denied      []deniedKey
+	denials     roster.Denials
+	deniedNames map[string]string // by key
 	checkLayout func() error
 }
 
@@ -44,6 +46,7 @@ func newDirectory(cfg remote.Config, check Checker) *Directory {
 	d := &Directory{
 		config: cfg, check: check,
 		files: map[string][]byte{}, sites: map[string]api.Site{}, sources: map[string]*sourceFile{},
+		denials: roster.Denials{}, deniedNames: map[string]string{},
 	}
 	d.checkLayout = sync.OnceValue(d.findLayoutError)
 	return d

@@ -69,6 +69,7 @@ func TestSplitsDots_CoversEveryDottedKeyOfMuster(t *testing.T) {
 func TestDirectory_FollowsNoLink(t *testing.T) {
 	for _, name := range []string{
 		"base.yaml", InventoryFile, DenyFile, "sites/a.yaml", "pins/a.json", "tokens/a.json", "sites", "pins", "tokens",
+		"relays/a.json", "relays",
 	} {
 		laptop, outside := newLaptop(t), t.TempDir()
 		link, target, written := filepath.Join(laptop.SitesDir(), name), outside, name+"/a.json"

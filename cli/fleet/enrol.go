@@ -47,7 +47,7 @@ func (s Desired) publicRelays() (public []string, _ error) {
 	switch {
 	case len(relays) == 0:
 		return nil, errors.New("the p2p block has no relays, so nobody could reach the site. " +
-			"Add the line that `muster relay` prints")
+			"Add the line that `muster relay add` prints")
 	case len(s.Admins()) == 0:
 		return nil, errors.New("p2p.users has no admin, so nobody could manage the site. " +
 			"Add `users: [{name: NAME, role: admin, key: KEY}]`, with the key that `muster login` prints")
@@ -57,7 +57,7 @@ func (s Desired) publicRelays() (public []string, _ error) {
 		if err != nil {
 			return nil, fmt.Errorf("p2p.relays: %w", err)
 		}
-		public = append(public, spec.Public())
+		public = append(public, spec.String())
 	}
 	return public, nil
 }
@@ -74,8 +74,8 @@ func (d *Directory) RecordRelays(s Desired) error {
 		if err != nil {
 			return fmt.Errorf("p2p.relays: %w", err)
 		}
-		if !slices.Contains(site.Relays, spec.Public()) {
-			site.Relays = slices.Insert(site.Relays, 0, spec.Public())
+		if !slices.Contains(site.Relays, spec.String()) {
+			site.Relays = slices.Insert(site.Relays, 0, spec.String())
 		}
 	}
 	return d.config.SaveSite(site)
@@ -101,6 +101,9 @@ func (d *Directory) addSite(s Desired, file string) error {
 	}
 	if err != nil {
 		return err
+	}
+	if d.IsDenied(string(own.SiteKey())) {
+		return fmt.Errorf("%s has the token of a site that was removed; delete it", file)
 	}
 	text, err := s.InstallationFile(own, true)
 	if err != nil {

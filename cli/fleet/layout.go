@@ -24,12 +24,13 @@ const (
 // The files that Muster writes, besides those in [remote.PinsDir].
 const (
 	tokensDir    = "tokens" // NAME
+	relaysDir    = "relays" // NAME
 	recordSuffix = ".json"
-	// DenyFile lists the keys of former users, for `muster relay --deny-file`.
+	// DenyFile records the keys of former users, revoked nodes and removed sites.
 	DenyFile = "deny.txt"
 )
 
-var layoutDirs = []string{labelsDir, sitesDir, remote.PinsDir, tokensDir}
+var layoutDirs = []string{labelsDir, sitesDir, remote.PinsDir, tokensDir, relaysDir}
 
 func topOf(name string) string {
 	top, _, _ := strings.Cut(name, "/")
@@ -46,7 +47,7 @@ func isSource(name string) bool {
 
 // isRead reports whether a file is part of the layout.
 func isRead(name string) bool {
-	if dir := path.Dir(name); dir == remote.PinsDir || dir == tokensDir {
+	if dir := path.Dir(name); dir == remote.PinsDir || dir == tokensDir || dir == relaysDir {
 		return path.Ext(name) == recordSuffix
 	}
 	return name == InventoryFile || name == DenyFile || isSource(name)

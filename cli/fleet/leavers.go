@@ -51,7 +51,8 @@ func (p *Plan) isFromFiles(ctx context.Context, s *SitePlan, u api.User, mayBeOl
 }
 
 // formerUsers returns the site's users who have left its files, or whose keys are denied or are about to be. A site that
-// is ahead loses those too, because an admin who is leaving can make it so. It keeps a user who was restored by hand.
+// is ahead loses the new leavers too, because an admin who is leaving can make it so. It keeps a user who was restored,
+// by hand or by a later deny list. If it lies, the relays still deny the key.
 func (p *Plan) formerUsers(s *SitePlan) []api.User {
 	return slices.DeleteFunc(slices.Clone(s.users), func(u api.User) bool {
 		if p.isNewer(s) && u.AddedBy != "" {
@@ -59,7 +60,8 @@ func (p *Plan) formerUsers(s *SitePlan) []api.User {
 		}
 		isLeaver := slices.ContainsFunc(p.Leavers, func(l api.User) bool { return l.ID == u.ID })
 		isUnlisted := slices.Contains(s.unlisted, u.ID) && s.comparison.refusal == nil
-		return !isLeaver && !isUnlisted && !p.Directory.IsDenied(u.ID)
+		isDenied := p.Directory.IsDenied(u.ID) && !p.isNewer(s)
+		return !isLeaver && !isUnlisted && !isDenied
 	})
 }
 

@@ -71,10 +71,13 @@ func (d *Directory) Rename(from, to string) error {
 	return nil
 }
 
-// Remove deletes a site's row and files. It does not call the site.
+// Remove deletes a site's row and files, and denies its key. It calls neither the site nor the relays.
 func (d *Directory) Remove(site string) error {
 	files, err := d.FilesOf(site)
 	if err != nil {
+		return err
+	}
+	if err := d.denySite(site); err != nil {
 		return err
 	}
 	if err := d.editRow(site, func(string) string { return "" }); err != nil {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 
@@ -29,6 +30,7 @@ func (d *Directory) ChangesSince(old *Directory, desired []Desired) []SiteDiff {
 	all := []SiteDiff{}
 	removed := slices.DeleteFunc(old.Sites(), func(s api.Site) bool { return d.isListed(s.Name) })
 	denials := diffSets(DenyFile, old.deniedLines(), d.deniedLines(), "decides who is locked out")
+	relays := diffSets(relaysDir, old.relayLines(), d.relayLines(), "decides who controls a relay")
 	isInUse := d.ciphertextInUse(old)
 	for _, after := range desired {
 		site := after.Site
@@ -39,7 +41,7 @@ func (d *Directory) ChangesSince(old *Directory, desired []Desired) []SiteDiff {
 			removed = slices.Delete(removed, i, i+1)
 		}
 		recipients := diffSets("sops", old.recipients(former.Name), d.recipients(site.Name), "decides who can decrypt")
-		changes := slices.Concat(diffRows(former, site), diffPins(former, site), denials, recipients)
+		changes := slices.Concat(diffRows(former, site), diffPins(former, site), denials, relays, recipients)
 		if !isSameText(old.files[tokenFile(former.Name)], d.files[tokenFile(site.Name)]) {
 			changes = append(changes, Change{Path: tokensDir, Old: old.tokenState(former), New: d.tokenState(site)})
 		}
@@ -125,8 +127,12 @@ func (d *Directory) tokenState(site api.Site) string {
 }
 
 func (d *Directory) deniedLines() (lines []string) {
-	for _, k := range d.denied {
-		lines = append(lines, k.key+" "+k.name)
+	for _, key := range slices.Sorted(maps.Keys(d.denials)) {
+		line := key + " " + d.deniedNames[key]
+		if !d.IsDenied(key) {
+			line = restorePrefix + line
+		}
+		lines = append(lines, line)
 	}
 	return lines
 }

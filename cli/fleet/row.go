@@ -55,10 +55,8 @@ type Row struct {
 	Rescues []RescueRow `json:"rescues,omitempty"`
 	// Unjoined are the machines that have the site's token and reach a relay, but are not its nodes.
 	Unjoined []UnjoinedRow `json:"unjoined,omitempty"`
-	// OldPass lists the relays, as HOST:PORT, for which the site still has a pass that was replaced. IsOutdated is set
-	// then, or if a machine has a token that was replaced.
-	OldPass    []string `json:"old_pass,omitempty"`
-	IsOutdated bool     `json:"outdated,omitempty"`
+	// IsOutdated is set if a machine has a token that was replaced.
+	IsOutdated bool `json:"outdated,omitempty"`
 	// CheckedAt is the time of the last attempt.
 	CheckedAt time.Time `json:"checked_at,omitzero"`
 }

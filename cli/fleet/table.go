@@ -155,7 +155,7 @@ func fingerprint(listings []remote.Listing) string {
 	var all []string
 	for _, l := range listings {
 		isCloned, isConnected := l.Duplicate.IsValid(), l.Error == ""
-		all = append(all, fmt.Sprintf("%s:%d:%t:%t:%t ", l.ID, l.Counter, isCloned, l.OldPass, isConnected))
+		all = append(all, fmt.Sprintf("%s:%d:%t:%t ", l.ID, l.Counter, isCloned, isConnected))
 	}
 	slices.Sort(all)
 	return strings.Join(slices.Compact(all), "")

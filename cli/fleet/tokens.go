@@ -149,6 +149,9 @@ func (d *Directory) saveSite(s Desired, own token.Token) error {
 	if err := d.saveToken(s, own); err != nil {
 		return err
 	}
+	if s.Site.Key != "" { // so that the relays recognise the site, and stop admitting that token
+		s.Site.FormerKeys = append(slices.Clone(s.Site.FormerKeys), s.Site.Key)
+	}
 	s.Site.Key = string(own.SiteKey())
 	return d.config.SaveSite(s.Site)
 }

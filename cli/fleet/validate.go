@@ -37,9 +37,9 @@ func (d *Directory) validate(text []byte, root *tree.Node) error {
 }
 
 // standInSpec is the valid end of a relay's or a witness's line.
-var standInSpec = strings.Repeat("a", 26) + "." + strings.Repeat("a", 26) + "@relay.example:443"
+var standInSpec = strings.Repeat("a", 26) + "@relay.example:443"
 
-// standIns are valid values for the keys that are usually encrypted. The rules between keys are checked only if every
+// standIns are valid values for the keys that may well be encrypted. The rules between keys are checked only if every
 // value is valid.
 var standIns = map[string]string{
 	"p2p.relays": "relay1-" + standInSpec, "p2p.witness": "witness1-" + standInSpec,

@@ -70,6 +70,6 @@ func exampleKeys(t *testing.T) *strings.Replacer {
 		"REPLACE_WITH_SSH_KEY", strings.TrimSpace(string(ssh.MarshalAuthorizedKey(sshKey))),
 		"REPLACE_WITH_COSIGN_KEY", base64.StdEncoding.EncodeToString(cosignKey),
 		"REPLACE_WITH_CA_CERTIFICATE", base64.StdEncoding.EncodeToString(ca),
-		"REPLACE_WITH_WITNESS", "witness1-"+witnessField+"."+witnessField+"@192.0.2.9:4849",
+		"REPLACE_WITH_WITNESS", "witness1-"+witnessField+"@192.0.2.9:4849",
 	)
 }

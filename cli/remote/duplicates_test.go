@@ -22,6 +22,7 @@ func TestCheckDuplicates_FindsCopyOfWorkerThatDoesNotRegister(t *testing.T) {
 	r, cfg, worker := relaytest.Start(t), Config{Dir: t.TempDir()}, identitytest.FromSeed(t, 1)
 	user, err := cfg.Key()
 	require.NoError(t, err)
+	r.Pin(worker.ID())
 	listener := relay.NewListener(relay.Client{Key: worker}, []witness.Spec{r.Spec}, nil)
 	host, err := p2p.NewHost(p2p.HostConfig{
 		Identity: worker, RelayListener: listener,
@@ -34,11 +35,11 @@ func TestCheckDuplicates_FindsCopyOfWorkerThatDoesNotRegister(t *testing.T) {
 	require.Eventually(t, func() bool { return listener.Status()[0].Connected }, time.Minute, 5*time.Millisecond)
 
 	master := identitytest.PeerID(t, 2)
-	site := api.Site{Relays: []string{r.Spec.Public()}, Members: []api.SiteMember{
+	site := api.Site{Relays: []string{r.Spec.String()}, Members: []api.SiteMember{
 		{ID: master.String(), Master: true}, {ID: worker.ID().String(), Hostname: "till-2"},
 	}}
 	check := func(masterSource string, ready int) error {
-		presence := Presence{r.Spec.Public(): {machines: []relay.Machine{
+		presence := Presence{r.Spec.String(): {machines: []relay.Machine{
 			{ID: master, Source: netip.MustParseAddr(masterSource)},
 			{ID: worker.ID(), Source: netip.MustParseAddr("192.0.2.2")},
 		}}}

@@ -17,7 +17,7 @@ import (
 // listGrace is how long the other relays may take once each site has a relay that has listed its machines.
 const listGrace = 2 * time.Second
 
-// Presence holds what each relay reports, by the relay's public spec. Nothing in it is authenticated.
+// Presence holds what each relay reports, by the relay's spec. Nothing in it is authenticated.
 type Presence map[string]relayReport
 
 type relayReport struct {
@@ -29,7 +29,7 @@ type relayReport struct {
 
 // Presence asks the relays of the sites for their machines. It costs the sites no traffic.
 func (cfg Config) Presence(ctx context.Context, sites ...api.Site) (Presence, error) {
-	client, err := cfg.relayClient()
+	client, err := cfg.RelayClient()
 	if err != nil {
 		return nil, err
 	}
@@ -158,7 +158,7 @@ func (p Presence) connected(site api.Site, hasFormerToken bool) (all []relay.Mac
 // Stray is a machine that names the user's key at a relay, but matches no site file.
 type Stray struct {
 	relay.Machine
-	relay string // public spec
+	relay string // spec
 }
 
 // Strays returns the machines that match none of the site files, sorted by ID.

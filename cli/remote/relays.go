@@ -36,7 +36,7 @@ func (cfg Config) UndeniedKeys(ctx context.Context, relay string, keys []string)
 			return nil, fmt.Errorf("invalid key %.64q", key)
 		}
 	}
-	client, err := cfg.relayClient()
+	client, err := cfg.RelayClient()
 	if err != nil {
 		return nil, err
 	}
@@ -53,7 +53,8 @@ func (cfg Config) UndeniedKeys(ctx context.Context, relay string, keys []string)
 	return undenied, nil
 }
 
-func (cfg Config) relayClient() (relay.Client, error) {
+// RelayClient returns a client with the user's key.
+func (cfg Config) RelayClient() (relay.Client, error) {
 	key, err := cfg.Key()
 	return newRelayClient(key), err
 }
@@ -86,16 +87,16 @@ type relayDialer struct {
 var errCallUnanswered = errors.New("the relay accepted the call, but no connection was established")
 
 // Call implements [p2p.RelayDialer].
-func (d *relayDialer) Call(ctx context.Context, publicSpec string, machine peer.ID) (net.Conn, error) {
+func (d *relayDialer) Call(ctx context.Context, relaySpec string, machine peer.ID) (net.Conn, error) {
 	d.mu.Lock()
 	d.pending++
 	d.mu.Unlock()
-	conn, listed, err := d.call(ctx, publicSpec, machine)
+	conn, listed, err := d.call(ctx, relaySpec, machine)
 	result := err
 	if err == nil {
 		result = errCallUnanswered
 	}
-	hostPort := relayAddress(publicSpec)
+	hostPort := relayAddress(relaySpec)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.pending--
@@ -114,21 +115,21 @@ func (d *relayDialer) Call(ctx context.Context, publicSpec string, machine peer.
 // an address that has more than 256, or fewer if it is also a busy witness.
 const maxHandshakes = 160
 
-// handshakes holds a semaphore for each relay, by its public spec.
+// handshakes holds a semaphore for each relay, by its spec.
 var handshakes sync.Map
 
-func (d *relayDialer) call(ctx context.Context, publicSpec string, machine peer.ID) (net.Conn, relay.Machine, error) {
-	stored, _ := handshakes.LoadOrStore(publicSpec, semaphore.NewWeighted(maxHandshakes))
+func (d *relayDialer) call(ctx context.Context, relaySpec string, machine peer.ID) (net.Conn, relay.Machine, error) {
+	stored, _ := handshakes.LoadOrStore(relaySpec, semaphore.NewWeighted(maxHandshakes))
 	slots := stored.(*semaphore.Weighted)
 	if err := slots.Acquire(ctx, 1); err != nil {
 		return nil, relay.Machine{}, err
 	}
 	defer slots.Release(1)
-	return d.client.CallListed(ctx, publicSpec, machine)
+	return d.client.CallListed(ctx, relaySpec, machine)
 }
 
 // listing returns what the relays say about a machine, or zero. It calls the machine unless this attempt already has.
-func (d *relayDialer) listing(ctx context.Context, publicSpecs []string, machine peer.ID) relay.Machine {
+func (d *relayDialer) listing(ctx context.Context, relaySpecs []string, machine peer.ID) relay.Machine {
 	d.mu.Lock()
 	listed, isKnown := d.listings[machine]
 	d.listings[machine] = listed // relays that do not respond are asked only once
@@ -137,7 +138,7 @@ func (d *relayDialer) listing(ctx context.Context, publicSpecs []string, machine
 		return listed
 	}
 	var calls sync.WaitGroup
-	for _, spec := range publicSpecs {
+	for _, spec := range relaySpecs {
 		calls.Go(func() {
 			if conn, err := d.Call(ctx, spec, machine); err == nil {
 				_ = conn.Close() // only the relay's reply matters

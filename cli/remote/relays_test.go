@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
@@ -36,7 +37,7 @@ func TestRelayDialer_GivesUpEarlyOnlyIfRefusedAndNoCallCanSucceed(t *testing.T) 
 			defer end()
 			for i, result := range c.results {
 				spec := witness.Spec{Address: fmt.Sprintf("r%d:443", i)}.Relay()
-				go func() { _, _ = d.Call(ctx, spec.Public(), "") }()
+				go func() { _, _ = d.Call(ctx, spec.String(), "") }()
 				if result != nil {
 					results <- result
 				}
@@ -52,21 +53,21 @@ func TestRelayDialer_GivesUpEarlyOnlyIfRefusedAndNoCallCanSucceed(t *testing.T) 
 func TestUndeniedKeys_ReturnsKeysThatRelayStillServes(t *testing.T) {
 	r, cfg := relaytest.Start(t), Config{Dir: t.TempDir()}
 	var keys []string
-	r.Stop()
+	var denied []peer.ID
 	for i := range relay.MaxCallers + 2 { // more than fit into one request
 		id := identitytest.PeerID(t, i)
 		if keys = append(keys, id.String()); i != 1 {
-			r.Deny = append(r.Deny, id)
+			denied = append(denied, id)
 		}
 	}
-	r.Start()
-	undenied, err := cfg.UndeniedKeys(t.Context(), r.Spec.Public(), keys)
+	r.Deny(denied...)
+	undenied, err := cfg.UndeniedKeys(t.Context(), r.Spec.String(), keys)
 	require.NoError(t, err)
 	require.Equal(t, keys[1:2], undenied)
 
-	_, err = cfg.UndeniedKeys(t.Context(), r.Spec.Public(), []string{"carol"})
+	_, err = cfg.UndeniedKeys(t.Context(), r.Spec.String(), []string{"carol"})
 	require.ErrorContains(t, err, "carol")
 	r.Stop()
-	_, err = cfg.UndeniedKeys(t.Context(), r.Spec.Public(), keys)
+	_, err = cfg.UndeniedKeys(t.Context(), r.Spec.String(), keys)
 	require.ErrorContains(t, err, r.Spec.Address)
 }

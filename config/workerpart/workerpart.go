@@ -14,7 +14,7 @@ import (
 const KeyFromSite, KeyValuesOmitted = "k3s.from_site", "applications.values_omitted"
 
 // Reduce removes the settings that only masters need, and reports whether there were any: applications.values, k3s.env,
-// the pass in p2p.witness, the credentials and options of p2p.auto.ha.external_db, and all of k3s.args except the flags
+// the credentials and options of p2p.auto.ha.external_db, and all of k3s.args except the flags
 // that define the cluster. root must have no dotted keys.
 func Reduce(root *tree.Node) (removed bool) {
 	k3s := root.Get("k3s")
@@ -23,8 +23,7 @@ func Reduce(root *tree.Node) (removed bool) {
 	removedCredentials := removeCredentials(root.Get("p2p").Get("auto").Get("ha").Get("external_db"))
 	removedK3s := removedArgs || removedEnv || removedCredentials
 	removedValues := clearMap(root.Get("applications").Get("values"))
-	removedPass := removeWitnessPass(root.Get("p2p").Get("witness"))
-	if !removedK3s && !removedValues && !removedPass {
+	if !removedK3s && !removedValues {
 		return false
 	}
 	// The marks are separate because the agent restarts when k3s.from_site changes, and values must restart nothing.
@@ -117,21 +116,4 @@ func DatastoreLocation(endpoint string) string {
 	scheme, rest, _ := strings.Cut(endpoint, "://")
 	location, _, _ := strings.Cut(rest[strings.LastIndexByte(rest, '@')+1:], "?")
 	return scheme + "://" + location
-}
-
-// removeWitnessPass removes the pass from p2p.witness, and reports whether there was one. Masters read it from the
-// ledger, so the worker part needs no mark.
-func removeWitnessPass(line *tree.Node) bool {
-	if line == nil || WitnessWithoutPass(line.Text) == line.Text {
-		return false
-	}
-	*line = tree.Node{Kind: tree.Scalar, Tag: "!!str", Text: WitnessWithoutPass(line.Text)}
-	return true
-}
-
-// WitnessWithoutPass turns witness1-KEY.PASS@HOST:PORT into witness1-KEY@HOST:PORT.
-func WitnessWithoutPass(line string) string {
-	credentials, _, _ := strings.Cut(line, "@")
-	key, _, _ := strings.Cut(credentials, ".")
-	return key + line[len(credentials):]
 }

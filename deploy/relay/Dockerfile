@@ -1,4 +1,5 @@
 # The image of `muster relay`. `make relay-image` builds it from the static binary in bin/.
+# Mount the output of `muster relay export` at /etc/muster-relay.json.
 FROM scratch AS empty
 WORKDIR /state
 

@@ -1,7 +1,7 @@
 #cloud-config
 p2p:
   network_token: REPLACE_WITH_TOKEN   # muster token generate
-  witness: REPLACE_WITH_WITNESS       # printed by muster relay, on a third machine
+  witness: REPLACE_WITH_WITNESS       # printed by muster relay add, for a third machine
   masters: 2
 
 # There is no default user. Members of the admin group can use sudo.

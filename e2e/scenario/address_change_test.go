@@ -3,7 +3,6 @@ package scenario
 import (
 	"encoding/json"
 	"errors"
-	"log/slog"
 	"regexp"
 	"strings"
 	"testing"
@@ -13,8 +12,6 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/deploy/lab"
-	"github.com/muster-edge/muster/p2p/witness"
-	"github.com/muster-edge/muster/roles"
 )
 
 // A laptop that knows only obsolete addresses finds its site by mDNS. The witness then moves and a master is lost, and
@@ -29,8 +26,7 @@ func TestLongAddressChange_PeersAreFoundByKey(t *testing.T) {
 	s.waitReady(formTimeout, "n1", "n2")
 	require.NoError(t, s.KillAgent(t.Context(), "n3", unix.SIGKILL))
 
-	server, err := witness.NewServer(t.TempDir(), slog.New(slog.DiscardHandler))
-	require.NoError(t, err)
+	server := openWitness(t, t.TempDir(), config.Token)
 	spec, stopWitness := s.serveWitness(server, witnessPort)
 	s.setConfig("n1", "p2p.witness", spec)
 	waitForWitness := func(spec string) {
@@ -62,7 +58,7 @@ func TestLongAddressChange_PeersAreFoundByKey(t *testing.T) {
 	apply := strings.Fields("muster --site berlin config apply --yes /tmp/site.yaml")
 	require.Contains(t, s.requireExit(api.ExitTimeout, "n3", apply...), "uses the witness's new address")
 	s.eventually(shortTimeout, "n1 commits the new address alone", func() error {
-		if got := s.policy("n1").Witness; got != roles.PublicWitnessSpec(spec) {
+		if got := s.policy("n1").Witness; got != spec {
 			return errors.New(got)
 		}
 		return nil

@@ -2,11 +2,9 @@ package scenario
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"sync"
 	"testing"
@@ -15,6 +13,7 @@ import (
 
 	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/p2p/relay/relaytest"
 	"github.com/muster-edge/muster/upgrade/diskcrypt"
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
@@ -30,7 +29,7 @@ func TestDiskUnlock_TwoMastersUseWitnessOnLink(t *testing.T) {
 		s.lockDisk(name)
 	}
 	keys := filepath.Join(t.TempDir(), "disks")
-	config.Witness = s.startWitnessOnLink(filepath.Dir(keys))
+	config.Witness = s.startWitnessOnLink(filepath.Dir(keys), config.Token)
 	for _, name := range s.names() {
 		config.Hostname = name
 		require.NoError(t, s.Configure(t.Context(), name, config.yaml(t)))
@@ -107,27 +106,14 @@ func (s *testSite) serveUnlock(name string) {
 	s.t.Cleanup(func() { cancel(); done.Wait() })
 }
 
-// startWitnessOnLink runs a witness on the switch and returns its spec.
-func (s *testSite) startWitnessOnLink(dir string) string {
-	t := s.t
-	t.Helper()
-	namespace, err := s.SwitchNetNS()
-	require.NoError(t, err)
+// startWitnessOnLink runs a witness for the site of a token on the switch, and returns its spec.
+func (s *testSite) startWitnessOnLink(dir, token string) string {
+	s.t.Helper()
 	address, err := s.SwitchAddr()
-	require.NoError(t, err)
-	c := exec.Command("nsenter", "--net="+namespace, "--", binaries.muster, "relay", "--state-dir", dir,
-		"--listen", fmt.Sprint(":", witnessPort), "--address", address.String(), "-o", "json")
-	c.Stderr = os.Stderr
-	out, err := c.StdoutPipe()
-	require.NoError(t, err)
-	require.NoError(t, c.Start())
-	t.Cleanup(func() {
-		_ = c.Process.Kill()
-		_ = c.Wait() // it was killed
-	})
-	var info struct{ Witness string }
-	require.NoError(t, json.NewDecoder(out).Decode(&info))
-	return info.Witness
+	require.NoError(s.t, err)
+	installation := relaytest.Installation(s.t, fmt.Sprintf("%s:%d", address, witnessPort), token)
+	lines, _ := s.installRelay(binaries.muster, relaytest.Export(s.t, installation), dir, fmt.Sprint(witnessPort))
+	return lines.Witness
 }
 
 func listDir(t *testing.T, dir string) (names []string) {

@@ -4,8 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -26,8 +24,7 @@ var shopNodes = map[string][]string{"shop-a": {"n1"}, "shop-b": {"n2", "n3"}, "s
 // shopFleet is a fleet whose directory has overlays and SOPS files. Its admins are anna and carol.
 type shopFleet struct {
 	*testFleet
-	relayDenyFile string
-	carolKey      string
+	carolKey string
 }
 
 // startShops leaves the shops installed and accepted. The two machines of shop-b are on the lab's switch, so a
@@ -36,13 +33,12 @@ func startShops(t *testing.T) (*shopFleet, *publisher) {
 	idle := newConfig(t)
 	idle.NoK3s, idle.JoinOnly = true, true
 	sops := findTool(t, sopsPackage)
-	f := &shopFleet{testFleet: &testFleet{laptop: "n5"}, relayDenyFile: filepath.Join(t.TempDir(), "deny.txt")}
+	f := &shopFleet{testFleet: &testFleet{laptop: "n5"}}
 	f.testSite = startSite(t, 5, idle, withoutK3sBinary, withImage(buildImage(t, "v1", nil)), func(o *siteOptions) {
 		o.NAT = map[string]lab.NAT{"n1": lab.NATSymmetric, "n4": lab.NATSymmetric, "n5": lab.NATSymmetric}
 		o.Binds["/usr/local/bin/sops"] = sops
 	})
-	require.NoError(t, os.WriteFile(f.relayDenyFile, []byte("# nobody\n"), 0o600))
-	relay, _ := f.startRelayWith("--state-dir", t.TempDir(), "--listen", ":443", "--deny-file", f.relayDenyFile)
+	relay, _ := f.startFleetRelay(f.laptop, "443")
 	p, findKey := f.newPublisher(), regexp.MustCompile(`12D3Koo\w+`).FindString
 	for _, protocol := range []string{"tcp", "udp"} {
 		f.run(f.laptop, "iptables", "-A", "OUTPUT", "-p", protocol, "--dport", "4847", "-j", "DROP")
@@ -54,6 +50,7 @@ func startShops(t *testing.T) (*shopFleet, *publisher) {
 cosign-key: [%q]
 p2p:
   minimum_nodes: 1
+  relays: [%s]
   users:
     - {name: anna, role: admin, key: %s}
     - {name: carol, role: admin, key: %s}
@@ -62,7 +59,7 @@ upgrade:
   ring_wait: 5s
   soak: 1s
   allow-insecure-registries: true
-`, p.public, findKey(f.muster(api.ExitOK, "", "login")), f.carolKey)
+`, p.public, relay.Relay, findKey(f.muster(api.ExitOK, "", "login")), f.carolKey)
 	f.write("base.yaml", f.base)
 
 	f.git("init", "--initial-branch", "main")
@@ -75,8 +72,7 @@ upgrade:
 		f.run(f.laptop, "sh", "-c", `sops encrypt --age "$1" --in-place "`+fleetDir+`/$0"`,
 			name, sopsKey.Recipient().String())
 	}
-	encrypt("base.sops.yaml", "p2p.relays: ["+relay.Relay+"]\n")
-	encrypt("labels/boxes=2.sops.yaml", "p2p: {masters: 2, minimum_nodes: 2, witness: "+relay.Witness+"}\n")
+	f.write("labels/boxes=2.yaml", "p2p: {masters: 2, minimum_nodes: 2, witness: "+relay.Witness+"}\n")
 	for shop := range shopNodes {
 		encrypt("sites/"+shop+".sops.yaml", "applications.values.till: {password: secret-of-"+shop+"}\n")
 	}
@@ -88,7 +84,7 @@ upgrade:
 	f.muster(api.ExitOK, "", "sites", "add", "--out", "/tmp/factory")
 	for shop, nodes := range shopNodes {
 		file := "/tmp/factory/" + shop + ".yaml"
-		require.NotRegexp(t, `secret-of|witness1-\w+\.`, f.run(f.laptop, "cat", file))
+		require.NotContains(t, f.run(f.laptop, "cat", file), "secret-of")
 		for _, node := range nodes {
 			f.install(node, file)
 		}
@@ -200,11 +196,6 @@ func TestLongFleetDirectory_ConvergesThreeShopsByRings(t *testing.T) {
 	f.apply(api.ExitTimeout, done, done, unreached)
 	denied := f.run(f.laptop, "sh", "-c", `cat "`+fleetDir+`/deny.txt"`)
 	require.Contains(t, denied, f.carolKey)
-	require.NoError(t, os.WriteFile(f.relayDenyFile, []byte(denied), 0o600))
-	f.eventually(shortTimeout, "the relay loads the deny list", func() error {
-		_, err := f.Exec(t.Context(), f.laptop, "muster", "sites", "apply", "shop-a", "--yes")
-		return err
-	})
 	require.NoError(t, f.Start(t.Context(), "n4"))
 	f.waitSites("shop-c", "the shop is back", isHealthy)
 	boots += f.boots("n4")

@@ -18,27 +18,24 @@ import (
 // witnessPort leaves the default port of `muster relay` on the switch to other servers.
 const witnessPort = 4849
 
-// startFleetRelay runs `muster relay` where every node reaches it, and returns the line for p2p.relays.
-func (s *testSite) startFleetRelay(dir, port string) (line string, kill func()) {
+// startFleetRelay creates a relay on a laptop, and installs it where every node reaches it.
+func (s *testSite) startFleetRelay(laptop, port string) (out relayLines, kill func()) {
 	s.t.Helper()
-	lines, kill := s.startRelayWith("--state-dir", dir, "--listen", ":"+port)
-	return lines.Relay, kill
+	s.run(laptop, "muster", "relay", "add", "r"+port, "switch.lab:"+port)
+	return s.installRelay(binaries.muster, s.run(laptop, "muster", "relay", "export", "r"+port), s.t.TempDir(), port)
 }
 
 // relayLines are the values for p2p.relays and p2p.witness.
 type relayLines struct{ Relay, Witness string }
 
-func (s *testSite) startRelayWith(flags ...string) (out relayLines, kill func()) {
-	s.t.Helper()
-	return s.startRelayBinary(binaries.muster, flags...)
-}
-
-func (s *testSite) startRelayBinary(binary string, flags ...string) (out relayLines, kill func()) {
+// installRelay runs `muster relay` on the switch.
+func (s *testSite) installRelay(binary, installation, dir, port string) (out relayLines, kill func()) {
 	s.t.Helper()
 	ns, err := s.SwitchNetNS()
 	require.NoError(s.t, err)
-	args := []string{"--net=" + ns, binary, "relay", "--address", "switch.lab", "-o", "json"}
-	cmd := exec.Command("nsenter", append(args, flags...)...)
+	cmd := exec.Command("nsenter", "--net="+ns, binary, "relay", "--installation=-", "--state-dir", dir,
+		"--listen", ":"+port, "-o", "json")
+	cmd.Stdin = strings.NewReader(installation)
 	stdout, err := cmd.StdoutPipe()
 	require.NoError(s.t, err)
 	require.NoError(s.t, cmd.Start())
@@ -58,8 +55,8 @@ func TestLongFleetRelay_ReachesSiteAndRollsBackLossOfRelays(t *testing.T) {
 	s := startSite(t, 2, config, withoutK3sBinary, withNodeConfig(t, "n2", laptop), func(o *siteOptions) {
 		o.NAT = map[string]lab.NAT{"n1": lab.NATSymmetric, "n2": lab.NATSymmetric}
 	})
-	first, killFirst := s.startFleetRelay(t.TempDir(), "443")
-	second, _ := s.startFleetRelay(t.TempDir(), "8443")
+	first, killFirst := s.startFleetRelay("n2", "443")
+	second, _ := s.startFleetRelay("n2", "8443")
 	s.waitReady(formTimeout, "n1")
 	require.NoError(t, s.KillAgent(t.Context(), "n2", unix.SIGKILL))
 	withInput := func(node, input string, args ...string) error {
@@ -70,7 +67,8 @@ func TestLongFleetRelay_ReachesSiteAndRollsBackLossOfRelays(t *testing.T) {
 	}
 	at := func(args ...string) []string { return append([]string{"muster", "--site", "shop"}, args...) }
 	withoutRelays := string(config.yaml(t))
-	config.Relays = []string{first, second}
+	config.Relays = []string{first.Relay, second.Relay}
+	require.NoError(t, withInput("n2", config.Token, "muster", "relay", "allow", "shop"))
 	require.NoError(t, withInput("n1", string(config.yaml(t)), "muster", "config", "apply", "-", "--yes"))
 
 	id := regexp.MustCompile(`12D3Koo\w+`).FindString(s.run("n2", "muster", "login"))
@@ -79,7 +77,6 @@ func TestLongFleetRelay_ReachesSiteAndRollsBackLossOfRelays(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		require.NotContains(t, file, first, "the site file has no password")
 		return withInput("n2", file, "muster", "login", "-", "--name", "shop")
 	})
 

@@ -45,8 +45,8 @@ func startFleet(t *testing.T, sites int, kubernetes bool, change ...siteOption) 
 	}
 	f.testSite = startSite(t, sites+1, idle, append([]siteOption{network}, change...)...)
 	f.serveProxy()
-	first, kill := f.startFleetRelay(t.TempDir(), "443")
-	second, _ := f.startFleetRelay(t.TempDir(), "8443")
+	first, kill := f.startFleetRelay(f.laptop, "443")
+	second, _ := f.startFleetRelay(f.laptop, "8443")
 	key := regexp.MustCompile(`12D3Koo\w+`).FindString(f.muster(api.ExitOK, "", "login"))
 	f.killFirstRelay, f.base = kill, fmt.Sprintf(`#cloud-config
 k3s: {enabled: %t}
@@ -56,7 +56,7 @@ p2p:
   minimum_nodes: 1
   relays: [%s, %s]
   users: [{name: anna, role: admin, key: %s}]
-`, kubernetes, first, second, key)
+`, kubernetes, first.Relay, second.Relay, key)
 	csv := "name,region,ring\n"
 	for i, name := range f.others(f.laptop) {
 		csv += fmt.Sprintf("shop-%s,de,%d\n", name, i/2)

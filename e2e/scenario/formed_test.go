@@ -1,8 +1,6 @@
 package scenario
 
 import (
-	"fmt"
-	"log/slog"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -11,8 +9,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/muster-edge/muster/p2p/witness"
 )
 
 // siteShape describes a site with Kubernetes and otherwise default settings.
@@ -51,15 +47,10 @@ func (shape siteShape) start(
 ) (s *mastersSite, stopWitness func()) {
 	t.Helper()
 	config.Masters, config.MinimumNodes = shape.masters-1, shape.nodes
-	var server *witness.Server
+	var server testWitness
 	if shape.hasWitness {
-		var err error
-		server, err = witness.NewServer(witnessDir, slog.New(slog.DiscardHandler))
-		require.NoError(t, err)
-		// By name, because the switch has another address in every lab.
-		spec, err := server.Spec(fmt.Sprintf("switch.lab:%d", witnessPort))
-		require.NoError(t, err)
-		config.Witness = spec.String()
+		server = openWitness(t, witnessDir, config.Token)
+		config.Witness = server.spec.String()
 	}
 	s, stopWitness = &mastersSite{startSite(t, shape.nodes, config, change...), config}, func() {}
 	if shape.hasWitness {

@@ -164,14 +164,19 @@ func TestLongMixedVersions_LaptopsAndRelaysWorkWithEverySite(t *testing.T) {
 			o.Binds[filepath.Dir(binary)] = filepath.Dir(binary)
 		}
 	})
-	oldRelay, _ := s.startRelayBinary(oldBinary, "--state-dir", t.TempDir(), "--listen", ":"+oldPort)
-	flags := []string{"--state-dir", t.TempDir(), "--listen", ":" + newPort}
-	before, stop := s.startRelayBinary(oldBinary, flags...)
-	stop()
-	newRelay, _ := s.startRelayWith(flags...)
-	require.Equal(t, before, newRelay, "an upgraded relay keeps its key and passes")
-
 	config = newConfig(t)
+	s.runWithStdin(laptop, config.Token, oldBinary, "relay", "allow", "shop")
+	export := func(port string) string {
+		s.run(laptop, oldBinary, "relay", "add", "r"+port, "switch.lab:"+port)
+		return s.run(laptop, oldBinary, "relay", "export", "r"+port)
+	}
+	oldRelay, _ := s.installRelay(oldBinary, export(oldPort), t.TempDir(), oldPort)
+	installation, dir := export(newPort), t.TempDir()
+	before, stop := s.installRelay(oldBinary, installation, dir, newPort)
+	stop()
+	newRelay, _ := s.installRelay(binaries.muster, installation, dir, newPort)
+	require.Equal(t, before, newRelay, "an upgraded relay keeps its key")
+
 	config.NoK3s, config.MinimumNodes, config.Masters = true, 3, 2
 	config.Relays = []string{oldRelay.Relay, newRelay.Relay}
 	require.NoError(t, os.WriteFile(filepath.Join(s.Dir(), "config.yaml"), config.yaml(t), 0o600))

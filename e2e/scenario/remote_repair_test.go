@@ -42,8 +42,7 @@ func (l shopLaptop) run(ctx context.Context, input, args string) (string, error)
 // remoteShop is the site "shop": masters on Muster's OS without any login, a relay, and the admin anna.
 type remoteShop struct {
 	*testSite
-	laptop   shopLaptop
-	denyFile string // the relay's
+	laptop shopLaptop
 }
 
 func startRemoteShop(t *testing.T, boxes int, kubernetes bool) *remoteShop {
@@ -53,11 +52,15 @@ func startRemoteShop(t *testing.T, boxes int, kubernetes bool) *remoteShop {
 	if kubernetes {
 		k3s = withRealPods
 	}
-	s := &remoteShop{testSite: startSite(t, boxes, config, k3s, withImage(buildImage(t, "v1", nil))), denyFile: t.TempDir() + "/deny"}
+	s := &remoteShop{testSite: startSite(t, boxes, config, k3s, withImage(buildImage(t, "v1", nil)))}
 	address, err := s.SwitchAddr()
 	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(s.denyFile, []byte("# nobody\n"), 0o600))
-	relay, _ := s.startRelayWith("--state-dir", t.TempDir(), "--listen", ":443", "--address", address.String(), "--deny-file", s.denyFile)
+	s.laptop = shopLaptop{s.Lab, t.TempDir()}
+	s.muster(api.ExitOK, config.Token, "relay allow shop")
+	s.muster(api.ExitOK, "", "relay add r1 "+address.String())
+	installation, err := s.laptop.run(t.Context(), "", "relay export r1")
+	require.NoError(t, err)
+	relay, _ := s.installRelay(binaries.muster, installation, t.TempDir(), "443")
 	config.Relays = []string{relay.Relay}
 	for _, name := range s.names() {
 		require.NoError(t, s.Wipe(t.Context(), name))
@@ -72,12 +75,17 @@ func startRemoteShop(t *testing.T, boxes int, kubernetes bool) *remoteShop {
 	config.Extra = map[string]any{"upgrade": map[string]any{"drain_timeout": "7m"}}
 	out, err := s.applyConfig("n1", config.yaml(t))
 	require.NoError(t, err, out)
-	s.laptop, _ = s.addAdmin("anna")
+	s.logIn(s.laptop, "anna")
 	return s
 }
 
 func (s *remoteShop) addAdmin(name string) (_ shopLaptop, key string) {
-	laptop, ctx := shopLaptop{s.Lab, s.t.TempDir()}, s.t.Context()
+	laptop := shopLaptop{s.Lab, s.t.TempDir()}
+	return laptop, s.logIn(laptop, name)
+}
+
+func (s *remoteShop) logIn(laptop shopLaptop, name string) (key string) {
+	ctx := s.t.Context()
 	out, err := laptop.run(ctx, "", "login")
 	require.NoError(s.t, err)
 	key = regexp.MustCompile(`12D3Koo\w+`).FindString(out)
@@ -89,7 +97,7 @@ func (s *remoteShop) addAdmin(name string) (_ shopLaptop, key string) {
 		return err
 	})
 	s.waitOutput(shortTimeout, key, "n1", "cat", "/oem/muster-disk/rescue.json")
-	return laptop, key
+	return key
 }
 
 // listedAs returns an error unless `muster sites` shows the shop in that state.
@@ -163,7 +171,10 @@ func TestLongRemoteRepair_NeedsOnlyAnAdminsKey(t *testing.T) {
 	require.Contains(t, s.muster(api.ExitOK, "id", login), "uid=0")
 	_, err := bob.run(ctx, "id", login)
 	require.Error(t, err)
-	s.requireLockOut(carol, login, func() { require.NoError(t, os.WriteFile(s.denyFile, []byte(carolKey+"\n"), 0o600)) })
+	s.requireLockOut(carol, login, func() {
+		require.NoError(t, os.WriteFile(s.laptop.configDir+"/muster/sites/deny.txt", []byte(carolKey+"\n"), 0o600))
+		s.muster(api.ExitOK, "", "relay sync")
+	})
 	s.muster(api.ExitOK, "", reset+" --yes")
 	s.waitOutput(shortTimeout, `"reset":true`, "n1", "cat", "/run/muster/boot.json") // a lab has no recovery system to go on
 

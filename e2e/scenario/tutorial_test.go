@@ -136,7 +136,7 @@ type tutorialCheck struct {
 func (r *tutorialReader) checks() []tutorialCheck {
 	const (
 		versions    = `muster sites -o json | jq -r 'sort_by(.name) | map(.summary.application) | join(" ")'`
-		findSecrets = `grep -rl key-of- fleet factory || true; grep -rlF -e $RELAY -e $WITNESS fleet || true`
+		findSecrets = `grep -rl key-of- fleet factory || true`
 		// The spare's database is the only replica.
 		readReplica = `export KUBECONFIG=shop-3.kubeconfig
 			read -r replica node < <(kubectl -n shop get pods -l cnpg.io/instanceRole=replica --no-headers \
@@ -158,7 +158,7 @@ func (r *tutorialReader) checks() []tutorialCheck {
 		{"SELECT item", r.prints("("+readReplica+")", "n5\ncoffee\ntea\n")},
 		{"/metrics", matches(`(?s)nodes_ready\{site="shop-3"\} 2\n(.*state="healthy"\} 1\n){3}`)},
 		{"keys/ben muster", r.prints("promtool check rules alerts.yaml >/dev/null", "")},
-		{"sites apply", r.prints(askAsBen, refused)}, // by the shops, because the relay does not know yet
+		{"sites apply", r.prints("muster --sites all user list 2>&1 | grep -cw -e ben -e safe", "3\n")},
 		{"keys/ben muster", r.prints(askAsBen, refused)},
 	}
 }

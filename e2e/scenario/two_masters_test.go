@@ -16,6 +16,8 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/p2p/relay"
+	"github.com/muster-edge/muster/p2p/relay/relaytest"
 	"github.com/muster-edge/muster/p2p/witness"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -211,14 +213,31 @@ func TestLongTwoMasters_FailOverWithoutWitness(t *testing.T) {
 func (s *testSite) startWitness() string {
 	t := s.t
 	t.Helper()
-	server, err := witness.NewServer(t.TempDir(), slog.New(slog.DiscardHandler))
-	require.NoError(t, err)
+	server := openWitness(t, t.TempDir(), strings.TrimSpace(s.run("n1", "muster", "token", "show")))
 	spec, _ := s.serveWitness(server, witnessPort)
 	return spec
 }
 
+// testWitness is a witness in the test's process.
+type testWitness struct {
+	*relay.Server
+	// spec names the switch, which has another address in every lab.
+	spec witness.Spec
+}
+
+// openWitness opens a witness for the site of a token. All have the same key, and each directory is an incarnation.
+func openWitness(t testing.TB, dir, token string) testWitness {
+	installation := relaytest.Installation(t, fmt.Sprint("switch.lab:", witnessPort), token)
+	server, err := relay.Open(relay.Options{Installation: installation, Dir: dir, Log: slog.New(slog.DiscardHandler)})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, server.Close()) })
+	spec, err := installation.Spec()
+	require.NoError(t, err)
+	return testWitness{server, spec}
+}
+
 // serveWitness serves a witness on a port of the switch until stop is called, and returns its spec.
-func (s *testSite) serveWitness(server *witness.Server, port int) (spec string, stop func()) {
+func (s *testSite) serveWitness(server testWitness, port int) (spec string, stop func()) {
 	t := s.t
 	t.Helper()
 	listener, err := s.ListenSwitch(t.Context(), fmt.Sprintf(":%d", port))
@@ -232,9 +251,8 @@ func (s *testSite) serveWitness(server *witness.Server, port int) (spec string, 
 	})
 	stop = func() { cancel(); done.Wait() }
 	t.Cleanup(stop)
-	addr, err := server.Spec(listener.Addr().String())
-	require.NoError(t, err)
-	return addr.String(), stop
+	server.spec.Address = listener.Addr().String()
+	return server.spec.String(), stop
 }
 
 func (s *testSite) checkTiebreakerActive() error {

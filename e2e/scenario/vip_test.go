@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os/exec"
 	"strings"
 	"testing"
@@ -15,7 +14,6 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/deploy/lab"
-	"github.com/muster-edge/muster/p2p/witness"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -155,8 +153,7 @@ func TestLongVIP_FollowsQuorumOfTwoMasters(t *testing.T) {
 	require.NoError(t, s.Start(t.Context(), host))
 	s.waitReady(shortTimeout)
 
-	server, err := witness.NewServer(t.TempDir(), slog.New(slog.DiscardHandler))
-	require.NoError(t, err)
+	server := openWitness(t, t.TempDir(), config.Token)
 	spec, stopWitness := s.serveWitness(server, 0)
 	s.setConfig(host, "p2p.witness", spec)
 	s.waitVIPVoters(other, 3)

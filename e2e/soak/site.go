@@ -145,12 +145,20 @@ func (s *soak) administer(ctx context.Context, args ...string) error {
 // relaySettings are the values of p2p.relays and p2p.witness.
 type relaySettings struct{ Relay, Witness string }
 
-func (s *soak) startRelay() (settings relaySettings, err error) {
+func (s *soak) startRelay(ctx context.Context) (settings relaySettings, err error) {
 	namespace, err := s.SwitchNetNS()
 	if err != nil {
 		return settings, err
 	}
-	cmd := exec.Command(s.muster, "relay", "--address", serverAddr, "--state-dir", s.path("relay"), "-o", "json")
+	if _, err := s.laptop(ctx, "relay", "add", "r1", serverAddr); err != nil {
+		return settings, err
+	}
+	installation, err := s.laptop(ctx, "relay", "export", "r1")
+	if err != nil {
+		return settings, err
+	}
+	cmd := exec.Command(s.muster, "relay", "--installation=-", "--state-dir", s.path("relay"), "-o", "json")
+	cmd.Stdin = bytes.NewReader(installation)
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		return settings, err
@@ -177,7 +185,7 @@ p2p.users: [{name: admin, role: admin, key: %s}]
 `
 
 func (s *soak) describeFleet(ctx context.Context) error {
-	relay, err := s.startRelay()
+	relay, err := s.startRelay(ctx)
 	if err != nil {
 		return fmt.Errorf("start the relay: %w", err)
 	}

@@ -380,19 +380,21 @@ func (c *container) k3sUnit() string {
 func TestLongPackage_RunsRelayWithoutRoot(t *testing.T) {
 	c := bootHosts(t, 1, "bookworm", "iptables")[0]
 	before := c.installPackage()
-	c.run("sh", "-c", "echo 'RELAY_ARGS=--address r1.example:443' > /etc/default/muster-relay")
-	c.run("systemctl", "enable", "--now", "muster-relay")
+	onLaptop := func(script string) { c.run("env", "XDG_CONFIG_HOME=/run/laptop", "sh", "-ec", script) }
+	onLaptop("muster relay add r1 127.0.0.1; muster relay export r1 | muster relay install")
 	require.NotEqual(t, "0\n", c.run("stat", "--format=%u", "/proc/"+c.unitProperty("muster-relay", "MainPID")))
-	c.run("bash", "-c", ": </dev/tcp/127.0.0.1/443")
+	require.Equal(t, "600\n", c.run("stat", "--format=%a", "/etc/muster-relay.json"))
+	onLaptop("! muster relay export typo | muster relay install")
+	onLaptop("muster token generate | muster relay allow shop")
 
-	c.run("systemctl", "restart", "muster-relay")
+	onLaptop("muster relay export r1 | muster relay install; muster relay sync")
 	var settings []string
 	c.eventually(time.Minute, "both starts print the setting", func() bool {
-		settings = regexp.MustCompile(`relay1-\S+@r1.example:443`).FindAllString(c.run("journalctl", "-u", "muster-relay"), -1)
+		settings = regexp.MustCompile(`relay1-\S+@127.0.0.1:443`).FindAllString(c.run("journalctl", "-u", "muster-relay"), -1)
 		return len(settings) == 2
 	})
-	require.Equal(t, settings[0], settings[1], "the key survives a restart")
+	require.Equal(t, settings[0], settings[1], "the key survives a new installation")
 
-	c.run("rm", "/etc/default/muster-relay")
+	c.run("rm", "-r", "/run/laptop")
 	c.purge(before)
 }

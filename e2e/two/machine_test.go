@@ -16,6 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
@@ -114,7 +115,7 @@ func (s *site) addTiebreaker() {
 const tlsDir = "var/lib/rancher/k3s/server/tls/etcd"
 
 func (s *site) startWitness() {
-	server, err := witness.NewServer(s.TempDir(), nil)
+	server, err := witness.OpenEmbedded(s.TempDir(), []byte(witnessSecret), repair.Journal{}, nil)
 	require.NoError(s, err)
 	listener, err := net.Listen("tcp", bridgeIP+":0")
 	require.NoError(s, err)
@@ -122,10 +123,10 @@ func (s *site) startWitness() {
 	done := make(chan struct{})
 	go func() { defer close(done); _ = server.Serve(ctx, listener) }()
 	s.Cleanup(func() { cancel(); <-done })
-	addr, err := server.Spec(listener.Addr().String())
+	addr, err := witness.EmbeddedSpec([]byte(witnessSecret), listener.Addr().String())
 	require.NoError(s, err)
 	s.witness = addr.String()
-	client := witness.NewClient(addr, []byte(witnessSecret))
+	client := newWitnessClient(addr, witnessSecret)
 	defer client.Close()
 	require.NoError(s, client.Create(ctx))
 }

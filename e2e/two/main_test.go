@@ -79,8 +79,12 @@ func runProxy(root, member, at, secret string) error {
 		return err
 	}
 	m := &thirdmember.Member{
-		ID: id, Address: thirdmember.Address, Root: root, Witness: witness.NewClient(addr, []byte(secret)), Etcd: &admin.Cluster{Root: root},
+		ID: id, Address: thirdmember.Address, Root: root, Witness: newWitnessClient(addr, secret), Etcd: &admin.Cluster{Root: root},
 		Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})),
 	}
 	return m.Run(ctx)
+}
+
+func newWitnessClient(at witness.Spec, secret string) *witness.Client {
+	return witness.NewClient(at, witness.NewCredential(at, witness.EmbeddedKey([]byte(secret)), []byte(secret), ""))
 }

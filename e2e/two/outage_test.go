@@ -186,7 +186,7 @@ func (s *site) waitForRedundancy() {
 	s.Helper()
 	addr, err := witness.ParseSpec(s.witness)
 	require.NoError(s, err)
-	c := witness.NewClient(addr, []byte(witnessSecret))
+	c := newWitnessClient(addr, witnessSecret)
 	defer c.Close()
 	eventually(s.TB, 2*time.Minute, "both masters are in sync", func() error {
 		for _, m := range s.machines {

@@ -10,14 +10,12 @@ import (
 // Placeholder replaces a secret.
 const Placeholder = "redacted"
 
-const secretName = `(?i:[\w-]*(?:token|secret|passw|passphrase|credential|external_db|witness|webhook|heartbeat)[\w-]*|` +
+const secretName = `(?i:[\w-]*(?:token|secret|passw|passphrase|credential|external_db|webhook|heartbeat)[\w-]*|` +
 	`[\w-]*(?:key|auth|psk))`
 
 var (
 	// Assignment matches the name of a secret, up to the start of its value.
 	Assignment = regexp.MustCompile(secretName + `["']?\s*[:=]\s*`)
-	// Pass matches the line of a relay or a witness up to the end of its pass. The first group is the public part.
-	Pass = regexp.MustCompile(`((?:relay|witness)1-\w*)\.\w*`)
 
 	name        = regexp.MustCompile(secretName + `$`)
 	assignment  = regexp.MustCompile(`(` + Assignment.String() + `(?:[|>][-+]?\s+)?).+`)
@@ -29,9 +27,8 @@ var (
 // IsSecretName reports whether the name of a key, a variable or a flag suggests that its value is secret.
 func IsSecretName(text string) bool { return name.MatchString(text) }
 
-// Credentials returns text without the passes of relays, network tokens, and the users and passwords in URLs.
+// Credentials returns text without network tokens, and without the users and passwords in URLs.
 func Credentials(text string) string {
-	text = Pass.ReplaceAllString(text, "${1}."+Placeholder)
 	text = tokenPrefix.ReplaceAllString(text, "${1}"+Placeholder)
 	return userInfo.ReplaceAllString(text, "${1}"+Placeholder+"@")
 }

@@ -44,7 +44,7 @@ type File struct {
 	// Seed is the rescue key. Tag is the node's endorsement of that key; see [relay.RescueTag].
 	Seed []byte `json:"seed"`
 	Tag  string `json:"tag"`
-	// Relays include their passes.
+	// Relays is p2p.relays.
 	Relays  []string              `json:"relays"`
 	Proxy   string                `json:"proxy,omitempty"`
 	NoProxy string                `json:"no_proxy,omitempty"`

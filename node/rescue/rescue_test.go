@@ -165,6 +165,7 @@ func TestService_IsNeededInRecoveryOrWhileAgentKeepsFailing(t *testing.T) {
 func TestService_DropsUserWhomAgentRemovesMeanwhile(t *testing.T) {
 	r, w := relaytest.Start(t), newWriter(t)
 	anna, bob := identitytest.FromSeed(t, 1), identitytest.FromSeed(t, 2)
+	r.Pin(w.Identity.ID())
 	w.Relays = []string{r.Spec.String()}
 	write(t, w, anna.ID().String())
 	service := Service{
@@ -178,7 +179,7 @@ func TestService_DropsUserWhomAgentRemovesMeanwhile(t *testing.T) {
 	var machines []relay.Machine
 	waitListed := func(user *identity.Identity) {
 		require.Eventually(t, func() bool {
-			machines, _ = relay.Client{Key: user}.List(ctx, r.Spec.Public()) // retried
+			machines, _ = relay.Client{Key: user}.List(ctx, r.Spec.String()) // retried
 			return len(machines) == 1
 		}, time.Minute, 5*time.Millisecond)
 	}
@@ -189,7 +190,7 @@ func TestService_DropsUserWhomAgentRemovesMeanwhile(t *testing.T) {
 	})
 	require.NoError(t, err)
 	defer laptop.Close()
-	machine := peer.AddrInfo{ID: machines[0].ID, Addrs: relay.Addrs([]string{r.Spec.Public()})}
+	machine := peer.AddrInfo{ID: machines[0].ID, Addrs: relay.Addrs([]string{r.Spec.String()})}
 	require.NoError(t, laptop.Connect(ctx, machine))
 	client := api.NewRemoteClient(func(ctx context.Context) (net.Conn, error) {
 		stream, err := laptop.Open(ctx, machine.ID, api.Protocol)

@@ -92,11 +92,11 @@ func CircuitVia(relay peer.ID) multiaddr.Multiaddr {
 	return multiaddr.StringCast("/p2p/" + relay.String() + "/p2p-circuit")
 }
 
-// CallVia returns the address for calling a machine through the relay with the given public spec (package relay), which
+// CallVia returns the address for calling a machine through the relay with the given spec (package relay), which
 // must not be empty. libp2p has no protocol for such an address and refuses a circuit on top of /p2p-circuit, so the
 // spec is stored in /http-path, which libp2p neither resolves nor interprets.
-func CallVia(publicSpec string) multiaddr.Multiaddr {
-	return multiaddr.StringCast("/http-path/" + url.QueryEscape(publicSpec))
+func CallVia(relaySpec string) multiaddr.Multiaddr {
+	return multiaddr.StringCast("/http-path/" + url.QueryEscape(relaySpec))
 }
 
 // IsCall reports whether addr begins with the result of [CallVia].

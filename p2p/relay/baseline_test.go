@@ -11,4 +11,6 @@ func TestBaseline_FormatsAreCompatible(t *testing.T) {
 	b.JSON("challenge", challenge{})
 	b.JSON("hello", hello{})
 	b.JSON("reply", reply{})
+	b.JSON("file muster-relay.json", Installation{})
+	b.JSON("file "+stateFile, state{})
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/relay"
+	"github.com/muster-edge/muster/p2p/relay/relaytest"
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
@@ -28,8 +29,15 @@ func BenchmarkFleet(b *testing.B) {
 	if binary == "" {
 		b.Skip("MUSTER_BIN is not set")
 	}
+	installation := relaytest.Installation(b, "127.0.0.1:8443")
+	keys := make([]*identity.Identity, machines)
+	for i := range keys {
+		keys[i] = newKey(b)
+		installation.Roster.Sites = append(installation.Roster.Sites, siteOf(newToken(b), keys[i].ID()))
+	}
 	start := func() (*exec.Cmd, witness.Spec) {
-		cmd := exec.Command(binary, "relay", "--state-dir", dir, "--listen", "127.0.0.1:8443", "-o", "json")
+		cmd := exec.Command(binary, "relay", "--state-dir", dir, "--listen", installation.Address, "--installation=-", "-o", "json")
+		cmd.Stdin = strings.NewReader(relaytest.Export(b, installation))
 		stdout, err := cmd.StdoutPipe()
 		require.NoError(b, err)
 		require.NoError(b, cmd.Start())
@@ -52,13 +60,12 @@ func BenchmarkFleet(b *testing.B) {
 	client := relay.Client{Key: user}
 	waitFor := func(n int) (listed []relay.Machine) {
 		require.Eventually(b, func() bool {
-			listed, _ = client.List(b.Context(), spec.Public())
+			listed, _ = client.List(b.Context(), spec.String())
 			return len(listed) >= n
 		}, 10*time.Minute, time.Second)
 		return listed
 	}
-	for range machines {
-		key := newKey(b)
+	for _, key := range keys {
 		l := relay.NewListener(relay.Client{Key: key}, []witness.Spec{spec}, nil)
 		l.Register(relay.Registration{Callers: []peer.ID{user.ID()}, Tag: strings.Repeat("t", 32)})
 		newHost(b, p2p.HostConfig{Identity: key, RelayListener: l, MembershipStatus: only(user.ID(), identity.StatusUser)}).
@@ -77,7 +84,7 @@ func BenchmarkFleet(b *testing.B) {
 	for _, m := range listed {
 		calls.Go(func() error {
 			defer laptop.Disconnect(m.ID)
-			return callAndEcho(b.Context(), laptop, m.ID, make([]byte, 1000), spec.Public())
+			return callAndEcho(b.Context(), laptop, m.ID, make([]byte, 1000), spec.String())
 		})
 	}
 	require.NoError(b, calls.Wait())

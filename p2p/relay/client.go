@@ -32,12 +32,12 @@ type Client struct {
 	IsUser bool
 }
 
-// Addrs returns the addresses at which a host with a RelayDialer can call any machine, one for each valid public spec.
+// Addrs returns the addresses at which a host with a RelayDialer can call any machine, one for each valid spec.
 // The host dials them concurrently.
-func Addrs(publicSpecs []string) (all []multiaddr.Multiaddr) {
-	for _, text := range publicSpecs {
-		if relay, err := witness.ParsePublicRelaySpec(text); err == nil {
-			all = append(all, address.CallVia(relay.Public()))
+func Addrs(relaySpecs []string) (all []multiaddr.Multiaddr) {
+	for _, text := range relaySpecs {
+		if relay, err := witness.ParseRelaySpec(text); err == nil {
+			all = append(all, address.CallVia(relay.String()))
 		}
 	}
 	return all
@@ -45,18 +45,18 @@ func Addrs(publicSpecs []string) (all []multiaddr.Multiaddr) {
 
 // List returns the machines at a relay that name c.Key as a caller, in no particular order. Those with a
 // [Machine.Error] are not connected.
-func (c Client) List(ctx context.Context, publicSpec string) ([]Machine, error) {
-	r, err := c.query(ctx, publicSpec, hello{Op: opList})
+func (c Client) List(ctx context.Context, relaySpec string) ([]Machine, error) {
+	r, err := c.query(ctx, relaySpec, hello{Op: opList})
 	return r.Machines, err
 }
 
 // Find returns the machines at a relay that have one of the tags and do not name c.Key, and how long the relay has been
 // running. Together with [Client.List], it explains why a machine is missing.
 func (c Client) Find(
-	ctx context.Context, publicSpec string, tags []string,
+	ctx context.Context, relaySpec string, tags []string,
 ) (all []Machine, uptime time.Duration, _ error) {
 	for batch := range slices.Chunk(tags, maxMessageSize/(2*MaxTagLen)) {
-		r, err := c.query(ctx, publicSpec, hello{Op: opFind, Tags: batch})
+		r, err := c.query(ctx, relaySpec, hello{Op: opFind, Tags: batch})
 		if err != nil {
 			return nil, 0, err
 		}
@@ -66,9 +66,9 @@ func (c Client) Find(
 }
 
 // Denied returns those of keys that a relay denies.
-func (c Client) Denied(ctx context.Context, publicSpec string, keys []peer.ID) (denied []peer.ID, _ error) {
+func (c Client) Denied(ctx context.Context, relaySpec string, keys []peer.ID) (denied []peer.ID, _ error) {
 	for batch := range slices.Chunk(keys, MaxCallers) {
-		r, err := c.query(ctx, publicSpec, hello{Op: opDenied, Keys: batch})
+		r, err := c.query(ctx, relaySpec, hello{Op: opDenied, Keys: batch})
 		if err != nil {
 			return nil, err
 		}
@@ -78,8 +78,8 @@ func (c Client) Denied(ctx context.Context, publicSpec string, keys []peer.ID) (
 }
 
 // query sends a request that ends with the reply.
-func (c Client) query(ctx context.Context, publicSpec string, h hello) (reply, error) {
-	relay, err := witness.ParsePublicRelaySpec(publicSpec)
+func (c Client) query(ctx context.Context, relaySpec string, h hello) (reply, error) {
+	relay, err := witness.ParseRelaySpec(relaySpec)
 	if err != nil {
 		return reply{}, err
 	}
@@ -93,14 +93,14 @@ func (c Client) query(ctx context.Context, publicSpec string, h hello) (reply, e
 
 // Call returns an unauthenticated byte stream to a machine. ctx bounds only the connection attempt. Call implements
 // [p2p.RelayDialer], which secures the stream.
-func (c Client) Call(ctx context.Context, publicSpec string, machine peer.ID) (net.Conn, error) {
-	conn, _, err := c.CallListed(ctx, publicSpec, machine)
+func (c Client) Call(ctx context.Context, relaySpec string, machine peer.ID) (net.Conn, error) {
+	conn, _, err := c.CallListed(ctx, relaySpec, machine)
 	return conn, err
 }
 
 // CallListed is like [Client.Call]. If a second machine has the same key, it also returns the addresses of both.
-func (c Client) CallListed(ctx context.Context, publicSpec string, machine peer.ID) (net.Conn, Machine, error) {
-	relay, err := witness.ParsePublicRelaySpec(publicSpec)
+func (c Client) CallListed(ctx context.Context, relaySpec string, machine peer.ID) (net.Conn, Machine, error) {
+	relay, err := witness.ParseRelaySpec(relaySpec)
 	if err != nil {
 		return nil, Machine{}, err
 	}
@@ -162,9 +162,6 @@ func (c Client) exchange(conn *conn, relay witness.Spec, h hello) (r reply, err 
 	transcript := h.transcript(relay.Key(), ch.Nonce)
 	if h.Signature, err = c.Key.Sign(helloContext, transcript); err != nil {
 		return r, err
-	}
-	if h.Op == opRegister {
-		h.Proof = relay.ProvePass(transcript)
 	}
 	if err := conn.send(h); err != nil {
 		return r, err

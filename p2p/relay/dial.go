@@ -154,7 +154,7 @@ func (c Client) explainCertificate(leaf *x509.Certificate, err error) error {
 	_, isRelayKey := leaf.PublicKey.(ed25519.PublicKey)
 	switch isSelfSigned := bytes.Equal(leaf.RawIssuer, leaf.RawSubject); {
 	case isRelayKey && isSelfSigned:
-		return errors.New("the server has another key than the relay. If it was reinstalled, restore its witness.json")
+		return errors.New("the server has another key than the relay. Install the relay there with `muster relay export`")
 	case c.IsUser && errors.As(err, new(x509.UnknownAuthorityError)):
 		return fmt.Errorf("the certificate's issuer %s is not trusted. If it inspects TLS on this network, add its CA "+
 			"to this machine's trust store, or on Linux set SSL_CERT_FILE", fetch.DescribeIssuer(err))

@@ -10,3 +10,5 @@ func (l *Listener) SetBackoff(d time.Duration) { l.backoff = d }
 func (s *Server) SetMaxMachines(n int) { s.machineSlots.SetLimit(n, 0) }
 
 func (s *Server) Calls() int { return s.callSlots.InUse() }
+
+const SessionsPerToken, CallsPerToken, CallsPerNode = sessionsPerToken, callsPerToken, maxCallsPerMachine

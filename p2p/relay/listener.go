@@ -59,8 +59,8 @@ type Status struct {
 	Err error
 }
 
-// NewListener returns a Listener that does nothing until [Listener.Register]. The specs must include their passes, and
-// have distinct keys. onChange may be nil; it is called after [Listener.Status] has changed.
+// NewListener returns a Listener that does nothing until [Listener.Register]. The specs must have distinct keys.
+// onChange may be nil; it is called after [Listener.Status] has changed.
 func NewListener(client Client, relays []witness.Spec, onChange func()) *Listener {
 	l := &Listener{client: client, onChange: onChange, backoff: minBackoff, calls: make(chan net.Conn)}
 	l.ctx, l.cancel = context.WithCancel(context.Background())

@@ -12,6 +12,7 @@ import (
 	"github.com/libp2p/go-yamux/v5"
 
 	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/roster"
 )
 
 const (
@@ -43,8 +44,10 @@ const (
 type Registration struct {
 	// Callers are the keys that may list and call the machine. The machine still authenticates each call itself.
 	Callers []peer.ID `json:"callers,omitempty"`
-	// Tag lets callers recognise the machine's site. It must match validTag, and is opaque to the relay.
+	// Tag lets callers recognise the machine's site. It must match validTag.
 	Tag string `json:"tag,omitempty"`
+	// Proof is from [roster.Prove], for the token of Tag. A pinned node and its rescue key need none.
+	Proof []byte `json:"proof,omitempty"`
 	// Counter changes when callers should query the machine again. It is opaque to the relay, and need not increase.
 	Counter uint64 `json:"counter,omitempty"`
 }
@@ -65,8 +68,6 @@ type Machine struct {
 	Source netip.Addr `json:"source,omitzero"`
 	// Duplicate is the Source of a second machine that is connected with the same key.
 	Duplicate netip.Addr `json:"duplicate,omitzero"`
-	// OldPass is set if the machine has registered with a pass that is accepted, but has been replaced.
-	OldPass bool `json:"old_pass,omitempty"`
 	// Error is why the machine cannot be called: [ErrRefused], or the reason for rejecting its registration.
 	Error Error `json:"error,omitempty"`
 }
@@ -84,6 +85,8 @@ const (
 	opFind     operation = "find"
 	opCall     operation = "call"
 	opDenied   operation = "denied"
+	opRoster   operation = "roster"
+	opCompare  operation = "compare"
 )
 
 // hello is the client's first message. Each connection carries one operation.
@@ -97,23 +100,28 @@ type hello struct {
 	Signature []byte `json:"signature"`
 
 	Machine      peer.ID      `json:"machine,omitempty"`     // for opCall
-	Proof        []byte       `json:"proof,omitempty"`       // of the pass, for opRegister
 	Registration Registration `json:"registration,omitzero"` // for opRegister
 	Tags         []string     `json:"tags,omitempty"`        // for opFind
 	Keys         []peer.ID    `json:"keys,omitempty"`        // for opDenied
+	Roster       []byte       `json:"roster,omitempty"`      // JSON, for opRoster and opCompare
 }
 
-// transcript returns the bytes that the signature and the proof cover.
+// transcript returns the bytes that the signature covers.
 func (h hello) transcript(relayKey, nonce string) []byte {
-	return identity.SignedFields(relayKey, nonce, h.Address, string(h.Op), h.ID.String(), h.Machine.String())
+	fields := []string{relayKey, nonce, h.Address, string(h.Op), h.ID.String(), h.Machine.String()}
+	if len(h.Roster) > 0 { // a proxy that terminates TLS must not change it
+		fields = append(fields, string(h.Roster))
+	}
+	return identity.SignedFields(fields...)
 }
 
 // reply answers a hello or a registration update.
 type reply struct {
-	Error    Error     `json:"error,omitempty"`
-	Machines []Machine `json:"machines,omitempty"` // for opList and opFind
-	Uptime   int       `json:"uptime,omitempty"`   // for opFind; seconds
-	Denied   []peer.ID `json:"denied,omitempty"`   // for opDenied
+	Error    Error          `json:"error,omitempty"`
+	Machines []Machine      `json:"machines,omitempty"` // for opList and opFind
+	Uptime   int            `json:"uptime,omitempty"`   // for opFind; seconds
+	Denied   []peer.ID      `json:"denied,omitempty"`   // for opDenied
+	Roster   roster.Outcome `json:"roster,omitzero"`    // for opRoster and opCompare
 }
 
 // Error is a relay's reason for rejecting a request. Any other error means that the relay was not reached.
@@ -121,13 +129,16 @@ type Error string
 
 // The reasons of protocol version 1.
 const (
-	ErrAbsent  Error = "absent"
-	ErrRefused Error = "refused"
-	ErrDenied  Error = "denied"
-	ErrFull    Error = "full"
-	ErrPass    Error = "pass"
-	ErrAddress Error = "address"
-	ErrInvalid Error = "invalid"
+	ErrAbsent   Error = "absent"
+	ErrRefused  Error = "refused"
+	ErrDenied   Error = "denied"
+	ErrFull     Error = "full"
+	ErrUnlisted Error = "unlisted"
+	ErrRevoked  Error = "revoked"
+	ErrNotAdmin Error = "not-admin"
+	ErrStorage  Error = "storage"
+	ErrAddress  Error = "address"
+	ErrInvalid  Error = "invalid"
 )
 
 func (e Error) Error() string {
@@ -137,13 +148,19 @@ func (e Error) Error() string {
 	case ErrRefused:
 		return "the machine does not accept this key"
 	case ErrDenied:
-		return "the relay denies this key (--deny-file)"
+		return "the relay denies this key"
 	case ErrFull:
-		return "the relay has too many connections"
-	case ErrPass:
-		return "the relay rejects the password in p2p.relays"
+		return "the relay has too many connections, in total or for this site"
+	case ErrUnlisted:
+		return "the relay's roster has neither this machine nor its token (`muster relay sync`)"
+	case ErrRevoked:
+		return "the machine was revoked"
+	case ErrNotAdmin:
+		return "this key is not one of the relay's admins"
+	case ErrStorage:
+		return "the relay cannot write to its disk"
 	case ErrAddress:
-		return "behind a proxy that terminates TLS, the relay must be dialled at its --address"
+		return "behind a proxy that terminates TLS, the relay must be dialled at the address given to `muster relay add`"
 	case ErrInvalid:
 		return "the relay rejects the request; its key may have changed"
 	}

@@ -30,14 +30,23 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
+	"github.com/muster-edge/muster/p2p/roster"
+	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
 func testSpec(t testing.TB, key string) witness.Spec {
-	credentials := strings.Repeat(key, 26) + "." + strings.Repeat("e", 26)
-	spec, err := witness.ParseRelaySpec("relay1-" + credentials + "@r1.example:443")
+	spec, err := witness.ParseRelaySpec("relay1-" + strings.Repeat(key, 26) + "@r1.example:443")
 	require.NoError(t, err)
 	return spec
+}
+
+// newTestServer returns a relay without a witness, whose roster pins the machines of these tests.
+func newTestServer(t testing.TB) *Server {
+	s := newServer(testSpec(t, "a"), slog.New(slog.DiscardHandler))
+	nodes := []peer.ID{identitytest.FromSeed(t, 1).ID(), identitytest.PeerID(t, 1)}
+	s.roster.Store(roster.NewIndex(roster.Roster{Sites: []roster.Site{{Keys: []token.SiteKey{"shop"}, Nodes: nodes}}}))
+	return s
 }
 
 func signedHello(t testing.TB, relay witness.Spec, nonce string) hello {
@@ -50,7 +59,6 @@ func signedHello(t testing.TB, relay witness.Spec, nonce string) hello {
 	var err error
 	h.Signature, err = key.Sign(helloContext, transcript)
 	require.NoError(t, err)
-	h.Proof = relay.ProvePass(transcript)
 	return h
 }
 
@@ -62,7 +70,7 @@ func TestProtocol_MatchesFrozenVectors(t *testing.T) {
 		"unsigned_call": hello{Op: opCall, ID: id, Machine: id}, "unsigned_list": hello{Op: opList, ID: id},
 		"accepted": reply{}, "rejected": reply{Error: ErrAbsent},
 		"listed": reply{Machines: []Machine{{ID: id, Tag: "tag", Counter: 7, Source: netip.MustParseAddr("192.0.2.1")}}},
-		"errors": []Error{ErrAbsent, ErrRefused, ErrDenied, ErrFull, ErrPass, ErrAddress, ErrInvalid},
+		"errors": []Error{ErrAbsent, ErrRefused, ErrDenied, ErrFull, ErrUnlisted, ErrAddress, ErrInvalid},
 	}, "", "  ")
 	require.NoError(t, err)
 	want, err := os.ReadFile("testdata/vectors.json")
@@ -72,9 +80,9 @@ func TestProtocol_MatchesFrozenVectors(t *testing.T) {
 
 func TestServer_RejectsReplayedOrAlteredHello(t *testing.T) {
 	own := testSpec(t, "a")
-	server := NewServer(slog.New(slog.DiscardHandler))
+	server := newTestServer(t)
 	defer server.Close()
-	web := httptest.NewServer(server.Handler([]witness.Spec{own}, nil, http.NotFoundHandler()))
+	web := httptest.NewServer(server.handler(http.NotFoundHandler()))
 	defer web.Close()
 	for name, c := range map[string]struct {
 		change func(h *hello, nonce string)
@@ -86,7 +94,7 @@ func TestServer_RejectsReplayedOrAlteredHello(t *testing.T) {
 		"another operation":  {func(h *hello, _ string) { h.Op = opList }, ErrInvalid},
 		"another ID":         {func(h *hello, _ string) { h.ID = identitytest.PeerID(t, 3) }, ErrInvalid},
 		"without address":    {func(h *hello, _ string) { h.Address = "" }, ErrInvalid},
-		"replayed proof":     {func(h *hello, _ string) { h.Proof = signedHello(t, own, "earlier").Proof }, ErrPass},
+		"added roster":       {func(h *hello, _ string) { h.Roster = []byte("{}") }, ErrInvalid},
 		"long tag":           {func(h *hello, _ string) { h.Registration.Tag = strings.Repeat("x", MaxTagLen+1) }, ErrInvalid},
 	} {
 		ws, response, err := websocket.DefaultDialer.Dial("ws://"+web.Listener.Addr().String()+path, nil)
@@ -105,14 +113,14 @@ func TestServer_RejectsReplayedOrAlteredHello(t *testing.T) {
 	}
 }
 
-// Anyone with the pass can register machines that name a user. If they made the list too long, it would hide all others.
+// Any site can register machines that name a user. If they made the list too long, it would hide all others.
 func TestList_FitsWhateverMachinesRegister(t *testing.T) {
 	longest := netip.MustParseAddr("ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff")
 	for c := range rune(256) {
 		r := Registration{Tag: strings.Repeat(string(c), MaxTagLen/len(string(c)))}
 		entry, err := json.Marshal(Machine{
 			ID: identitytest.PeerID(t, 1), Tag: r.Tag, Counter: math.MaxUint64,
-			Source: longest, Duplicate: longest, OldPass: true, Error: ErrAddress,
+			Source: longest, Duplicate: longest, Error: ErrUnlisted,
 		})
 		require.NoError(t, err)
 		if r.isValid() {
@@ -125,13 +133,13 @@ func TestServer_DropsSilentMachine(t *testing.T) {
 	own := testSpec(t, "a")
 	h := signedHello(t, own, "")
 	synctest.Test(t, func(t *testing.T) {
-		server := NewServer(slog.New(slog.DiscardHandler))
+		server := newTestServer(t)
 		defer server.Close()
 		near, far := net.Pipe()
 		pipes := &Listener{calls: make(chan net.Conn, 1)}
 		pipes.ctx, pipes.cancel = context.WithCancel(t.Context())
 		pipes.calls <- far
-		web := &http.Server{Handler: server.Handler([]witness.Spec{own}, nil, nil)}
+		web := &http.Server{Handler: server.handler(nil)}
 		defer web.Close()
 		go func() { _ = web.Serve(pipes) }()
 		dialer := websocket.Dialer{NetDial: func(string, string) (net.Conn, error) { return near, nil }}
@@ -154,7 +162,7 @@ func TestServer_DropsSilentMachine(t *testing.T) {
 func TestServer_ReplacesSilentSession(t *testing.T) {
 	id, anna := identitytest.PeerID(t, 1), identitytest.PeerID(t, 2)
 	synctest.Test(t, func(t *testing.T) {
-		server := NewServer(slog.New(slog.DiscardHandler))
+		server := newTestServer(t)
 		defer server.Close()
 		connect := func(source string) *machine {
 			near, router := net.Pipe()
@@ -179,13 +187,13 @@ func TestServer_ReplacesSilentSession(t *testing.T) {
 func TestServer_BoundsAndForgetsRejections(t *testing.T) {
 	anna := identitytest.PeerID(t, 1)
 	synctest.Test(t, func(t *testing.T) {
-		server := NewServer(slog.New(slog.DiscardHandler))
+		server := newTestServer(t)
 		defer server.Close()
 		flood := func(source byte) {
 			for range 2 * maxRejectionsPerSource {
 				from := netip.AddrFrom4([4]byte{192, 0, 2, source})
 				server.recordRejection(peer.ID(rand.Text()), rejection{
-					Registration{Callers: []peer.ID{anna}}, from, ErrPass, time.Now(),
+					Registration{Callers: []peer.ID{anna}}, from, ErrUnlisted, time.Now(),
 				})
 			}
 		}

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/muster-edge/muster/p2p"
+	"github.com/muster-edge/muster/p2p/roster"
 )
 
 const (
@@ -28,10 +29,11 @@ const (
 type machine struct {
 	session *yamux.Session
 	source  netip.Addr
-	oldPass bool
+	node    peer.ID // differs from the session's key in rescue mode
 	calls   *p2p.Limiter
 
 	// These are guarded by Server.mu.
+	account      roster.Account
 	registration Registration
 	rates        map[peer.ID]*rate.Limiter // by caller
 	coexists     bool                      // it has answered a ping since the key's latest session began
@@ -80,6 +82,7 @@ func (s *Server) add(id peer.ID, m *machine) {
 		s.tasks.Go(func() { s.probe(id, old) })
 	}
 	s.machines[id] = append(earlier, m)
+	s.readmit(id, m) // the roster may have changed during the handshake
 }
 
 func (s *Server) probe(id peer.ID, m *machine) {
@@ -127,9 +130,7 @@ func (s *Server) known() iter.Seq2[Machine, []peer.ID] {
 		for id, all := range s.machines {
 			m, duplicate := all.current()
 			r := m.registration
-			listed := Machine{
-				ID: id, Tag: r.Tag, Counter: r.Counter, Source: m.source, Duplicate: duplicate, OldPass: m.oldPass,
-			}
+			listed := Machine{ID: id, Tag: r.Tag, Counter: r.Counter, Source: m.source, Duplicate: duplicate}
 			if !yield(listed, r.Callers) {
 				return
 			}
@@ -172,6 +173,9 @@ func (s *Server) find(caller peer.ID, tags []string) (all []Machine) {
 func (s *Server) lookup(id, caller peer.ID) (_ *machine, duplicate netip.Addr, _ error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.roster.Load().IsDenied(id) {
+		return nil, netip.Addr{}, ErrRevoked
+	}
 	if len(s.machines[id]) == 0 {
 		return nil, netip.Addr{}, ErrAbsent
 	}

@@ -46,6 +46,11 @@ func newKey(t testing.TB) *identity.Identity {
 	return key
 }
 
+func pinned(r *relaytest.Relay, key *identity.Identity) *identity.Identity {
+	r.Pin(key.ID())
+	return key
+}
+
 func eventually(t testing.TB, ok func() bool) {
 	t.Helper()
 	require.Eventually(t, ok, time.Minute, 5*time.Millisecond)
@@ -98,8 +103,8 @@ func newLaptop(t testing.TB, key *identity.Identity, dialer p2p.RelayDialer) *p2
 }
 
 // callAndEcho connects unless it is connected, and sends text to the machine and back.
-func callAndEcho(ctx context.Context, from *p2p.Host, to peer.ID, text []byte, publicSpecs ...string) error {
-	if err := from.Connect(ctx, peer.AddrInfo{ID: to, Addrs: relay.Addrs(publicSpecs)}); err != nil {
+func callAndEcho(ctx context.Context, from *p2p.Host, to peer.ID, text []byte, relaySpecs ...string) error {
+	if err := from.Connect(ctx, peer.AddrInfo{ID: to, Addrs: relay.Addrs(relaySpecs)}); err != nil {
 		return err
 	}
 	s, err := from.Open(ctx, to, echoProtocol)
@@ -118,7 +123,7 @@ func callAndEcho(ctx context.Context, from *p2p.Host, to peer.ID, text []byte, p
 }
 
 func list(t testing.TB, key *identity.Identity, r *relaytest.Relay) []relay.Machine {
-	machines, err := relay.Client{Key: key}.List(t.Context(), r.Spec.Public())
+	machines, err := relay.Client{Key: key}.List(t.Context(), r.Spec.String())
 	require.NoError(t, err)
 	return machines
 }
@@ -136,16 +141,16 @@ func waitError(t testing.TB, l *relay.Listener) error {
 
 func TestRelay_ListsAndCallsMachineWithoutToken(t *testing.T) {
 	r, machine, anna, bob := relaytest.Start(t), newKey(t), newKey(t), newKey(t)
-	l := startMachine(t, relay.Client{Key: machine}, anna.ID(), r.Spec)
+	l := startMachine(t, relay.Client{Key: pinned(r, machine)}, anna.ID(), r.Spec)
 	waitListed(t, anna, r, 1)
 	require.Empty(t, list(t, bob, r))
 
 	laptop := newLaptop(t, anna, relay.Client{Key: anna})
 	large := bytes.Repeat([]byte(rand.Text()), 80_000) // many windows, and more than the witness's read limit
-	require.NoError(t, callAndEcho(t.Context(), laptop, machine.ID(), large, r.Spec.Public()))
-	_, err := relay.Client{Key: bob}.Call(t.Context(), r.Spec.Public(), machine.ID())
+	require.NoError(t, callAndEcho(t.Context(), laptop, machine.ID(), large, r.Spec.String()))
+	_, err := relay.Client{Key: bob}.Call(t.Context(), r.Spec.String(), machine.ID())
 	require.ErrorIs(t, err, relay.ErrRefused)
-	_, err = relay.Client{Key: anna}.Call(t.Context(), r.Spec.Public(), bob.ID())
+	_, err = relay.Client{Key: anna}.Call(t.Context(), r.Spec.String(), bob.ID())
 	require.ErrorIs(t, err, relay.ErrAbsent)
 
 	callers := []peer.ID{bob.ID()}
@@ -176,45 +181,47 @@ func TestRelay_KeepsConcurrentCommandsOfOneUser(t *testing.T) {
 	if machine.ID() > anna.ID() { // the smaller ID closes duplicates
 		machine, anna = anna, machine
 	}
-	startMachine(t, relay.Client{Key: machine}, anna.ID(), r.Spec)
+	startMachine(t, relay.Client{Key: pinned(r, machine)}, anna.ID(), r.Spec)
 	waitListed(t, anna, r, 1)
 	first, second := newLaptop(t, anna, relay.Client{Key: anna}), newLaptop(t, anna, relay.Client{Key: anna})
-	require.NoError(t, callAndEcho(t.Context(), first, machine.ID(), nil, r.Spec.Public()))
-	require.NoError(t, callAndEcho(t.Context(), second, machine.ID(), nil, r.Spec.Public()))
+	require.NoError(t, callAndEcho(t.Context(), first, machine.ID(), nil, r.Spec.String()))
+	require.NoError(t, callAndEcho(t.Context(), second, machine.ID(), nil, r.Spec.String()))
 	require.Never(t, func() bool { return !first.IsConnected(machine.ID()) || !second.IsConnected(machine.ID()) },
 		3*time.Second, 100*time.Millisecond)
 }
 
-func TestRelay_RejectsWrongPassWrongKeyAndDeniedKeys(t *testing.T) {
-	r, anna, stolen := relaytest.Start(t), newKey(t), newKey(t)
+func TestRelay_RejectsUnlistedAndDeniedKeys(t *testing.T) {
+	r, anna, unlisted, stolen := relaytest.Start(t), newKey(t), newKey(t), newKey(t)
+	r.Deny(pinned(r, stolen).ID())
 	r.Stop()
-	r.Deny = []peer.ID{stolen.ID()}
 	r.Start()
-	withoutPass, err := witness.ParsePublicRelaySpec(r.Spec.Public())
-	require.NoError(t, err)
-	require.ErrorIs(t, waitError(t, register(t, relay.Client{Key: newKey(t)}, anna.ID(), withoutPass)), relay.ErrPass)
+	require.ErrorIs(t, waitError(t, register(t, relay.Client{Key: unlisted}, anna.ID(), r.Spec)), relay.ErrUnlisted)
 	require.ErrorIs(t, waitError(t, register(t, relay.Client{Key: stolen}, anna.ID(), r.Spec)), relay.ErrDenied)
-	var reasons []relay.Error
-	for _, m := range list(t, anna, r) {
-		reasons = append(reasons, m.Error)
-		_, err = relay.Client{Key: anna}.Call(t.Context(), r.Spec.Public(), m.ID)
-		require.ErrorIs(t, err, relay.ErrAbsent)
-	}
-	require.ElementsMatch(t, []relay.Error{relay.ErrPass, relay.ErrDenied}, reasons)
+	listed := list(t, anna, r)
+	require.Len(t, listed, 1)
+	require.Equal(t, relay.ErrUnlisted, listed[0].Error)
+	_, err := relay.Client{Key: anna}.Call(t.Context(), r.Spec.String(), unlisted.ID())
+	require.ErrorIs(t, err, relay.ErrAbsent)
+	_, err = relay.Client{Key: anna}.Call(t.Context(), r.Spec.String(), stolen.ID())
+	require.ErrorIs(t, err, relay.ErrRevoked)
 
-	_, err = relay.Client{Key: stolen}.List(t.Context(), r.Spec.Public())
+	_, err = relay.Client{Key: stolen}.List(t.Context(), r.Spec.String())
 	require.ErrorIs(t, err, relay.ErrDenied)
-	_, err = relay.Client{Key: stolen}.Call(t.Context(), r.Spec.Public(), anna.ID())
+	_, err = relay.Client{Key: stolen}.Call(t.Context(), r.Spec.String(), anna.ID())
 	require.ErrorIs(t, err, relay.ErrDenied)
-	_, err = relay.Client{Key: anna}.List(t.Context(), witness.Spec{Address: r.Listen}.Relay().Public())
-	require.ErrorContains(t, err, "witness.json")
+	_, err = relay.Client{Key: anna}.List(t.Context(), witness.Spec{Address: r.Listen}.Relay().String())
+	require.ErrorContains(t, err, "another key")
 }
 
 func TestListener_ReturnsAfterRelayStartsLateOrRestarts(t *testing.T) {
 	r, anna := relaytest.Start(t), newKey(t)
-	r.Stop()
+	var keys []*identity.Identity
 	for range 10 {
-		require.Error(t, waitError(t, register(t, relay.Client{Key: newKey(t)}, anna.ID(), r.Spec)))
+		keys = append(keys, pinned(r, newKey(t)))
+	}
+	r.Stop()
+	for _, key := range keys {
+		require.Error(t, waitError(t, register(t, relay.Client{Key: key}, anna.ID(), r.Spec)))
 	}
 	for range 2 {
 		r.Start()
@@ -225,12 +232,12 @@ func TestListener_ReturnsAfterRelayStartsLateOrRestarts(t *testing.T) {
 
 func TestRelay_ReportsSecondMachineWithSameKeyUntilItLeaves(t *testing.T) {
 	r, machine, anna := relaytest.Start(t), newKey(t), newKey(t)
-	startMachine(t, relay.Client{Key: machine}, anna.ID(), r.Spec)
+	startMachine(t, relay.Client{Key: pinned(r, machine)}, anna.ID(), r.Spec)
 	waitListed(t, anna, r, 1)
-	clone := register(t, relay.Client{Key: machine}, anna.ID(), r.Spec) // accepts no call
+	clone := register(t, relay.Client{Key: pinned(r, machine)}, anna.ID(), r.Spec) // accepts no call
 	eventually(t, func() bool { return list(t, anna, r)[0].Duplicate.IsValid() })
 	laptop := newLaptop(t, anna, relay.Client{Key: anna})
-	require.NoError(t, callAndEcho(t.Context(), laptop, machine.ID(), []byte("x"), r.Spec.Public()))
+	require.NoError(t, callAndEcho(t.Context(), laptop, machine.ID(), []byte("x"), r.Spec.String()))
 
 	clone.Unregister()
 	eventually(t, func() bool { return !list(t, anna, r)[0].Duplicate.IsValid() })
@@ -239,56 +246,22 @@ func TestRelay_ReportsSecondMachineWithSameKeyUntilItLeaves(t *testing.T) {
 
 func TestRelay_ClosesCallOfNewlyDeniedKey(t *testing.T) {
 	r, machine, carol := relaytest.Start(t), newKey(t), newKey(t)
-	l := startMachine(t, relay.Client{Key: machine}, carol.ID(), r.Spec)
+	l := startMachine(t, relay.Client{Key: pinned(r, machine)}, carol.ID(), r.Spec)
 	waitListed(t, carol, r, 1)
 	laptop := newLaptop(t, carol, relay.Client{Key: carol})
-	require.NoError(t, callAndEcho(t.Context(), laptop, machine.ID(), nil, r.Spec.Public()))
-	r.Server.Deny([]peer.ID{carol.ID()})
+	require.NoError(t, callAndEcho(t.Context(), laptop, machine.ID(), nil, r.Spec.String()))
+	r.Deny(carol.ID())
 	eventually(t, func() bool { return !laptop.IsConnected(machine.ID()) })
 	require.True(t, l.Status()[0].Connected)
 }
 
-func TestRelay_ReplacesPassWithoutLosingMachines(t *testing.T) {
-	r, anna, outdated, updated := relaytest.Start(t), newKey(t), newKey(t), newKey(t)
-	first := r.Witness
-	register(t, relay.Client{Key: outdated}, anna.ID(), r.Spec)
-	r.SetPasses(1, 2)
-	second := r.Witness
-	register(t, relay.Client{Key: updated}, anna.ID(), r.Spec)
-	listed := func() map[peer.ID]relay.Machine {
-		waitListed(t, anna, r, 2)
-		all := list(t, anna, r)
-		return map[peer.ID]relay.Machine{all[0].ID: all[0], all[1].ID: all[1]}
-	}
-	createVoteState := func(spec witness.Spec) error {
-		votes := witness.NewClient(spec, make([]byte, 32))
-		defer votes.Close()
-		return votes.Create(t.Context())
-	}
-	require.True(t, listed()[outdated.ID()].OldPass)
-	require.False(t, listed()[updated.ID()].OldPass)
-	require.NoError(t, createVoteState(first))
-
-	r.SetPasses(2)
-	r.SetPasses() // the dropped pass does not return with a start that omits the flag
-	require.Equal(t, second, r.Witness)
-	require.Equal(t, relay.ErrPass, listed()[outdated.ID()].Error)
-	require.Empty(t, listed()[updated.ID()].Error)
-	require.Error(t, createVoteState(first))
-	require.NoError(t, createVoteState(second))
-
-	r.SetPasses(2, 1)
-	require.Equal(t, second, r.Witness)
-	require.Empty(t, listed()[outdated.ID()].Error)
-}
-
 func TestRelay_FindsMachineByTagWithoutRevealingItsAddress(t *testing.T) {
 	r, machine, anna, bob := relaytest.Start(t), newKey(t), newKey(t), newKey(t)
-	l := register(t, relay.Client{Key: machine}, anna.ID(), r.Spec)
+	l := register(t, relay.Client{Key: pinned(r, machine)}, anna.ID(), r.Spec)
 	l.Register(relay.Registration{Callers: []peer.ID{anna.ID()}, Tag: "shop"})
 	eventually(t, func() bool { all := list(t, anna, r); return len(all) == 1 && all[0].Tag == "shop" })
 	find := func(key *identity.Identity, tags ...string) []relay.Machine {
-		found, _, err := relay.Client{Key: key}.Find(t.Context(), r.Spec.Public(), tags)
+		found, _, err := relay.Client{Key: key}.Find(t.Context(), r.Spec.String(), tags)
 		require.NoError(t, err)
 		return found
 	}
@@ -329,14 +302,14 @@ func TestClient_ConnectsThroughProxyWithLoginAndWithoutDNS(t *testing.T) {
 	r, machine, anna := relaytest.Start(t), newKey(t), newKey(t)
 	spec, proxy := r.Spec, startProxy(t, r.Listen)
 	spec.Address = "relay.invalid:443"
-	startMachine(t, relay.Client{Key: machine, Proxy: http.ProxyURL(proxy)}, anna.ID(), spec)
+	startMachine(t, relay.Client{Key: pinned(r, machine), Proxy: http.ProxyURL(proxy)}, anna.ID(), spec)
 	waitListed(t, anna, r, 1)
 	laptop := newLaptop(t, anna, relay.Client{Key: anna, Proxy: http.ProxyURL(proxy)})
-	require.NoError(t, callAndEcho(t.Context(), laptop, machine.ID(), []byte("x"), spec.Public()))
+	require.NoError(t, callAndEcho(t.Context(), laptop, machine.ID(), []byte("x"), spec.String()))
 
 	wrong := *proxy
 	wrong.User = url.UserPassword("shop", "hunter3")
-	_, err := relay.Client{Key: anna, Proxy: http.ProxyURL(&wrong)}.List(t.Context(), spec.Public())
+	_, err := relay.Client{Key: anna, Proxy: http.ProxyURL(&wrong)}.List(t.Context(), spec.String())
 	require.ErrorIs(t, err, fetch.ProxyError(http.StatusProxyAuthRequired))
 	require.ErrorContains(t, err, "HTTP proxy "+proxy.Host)
 	require.NotContains(t, err.Error(), "hunter")
@@ -345,7 +318,7 @@ func TestClient_ConnectsThroughProxyWithLoginAndWithoutDNS(t *testing.T) {
 func TestClient_AcceptsTLSInterceptionOnlyWithTrustedCAAndRelaysOwnAddress(t *testing.T) {
 	r, machine, anna := relaytest.Start(t), newKey(t), newKey(t)
 	r.Stop()
-	r.Address = "example.com:443" // httptest's certificate is for example.com and its subdomains
+	r.Installation.Address = "example.com:443" // httptest's certificate is for example.com and its subdomains
 	r.Start()
 	reverse := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "https", Host: r.Listen})
 	reverse.Transport = &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}
@@ -355,19 +328,19 @@ func TestClient_AcceptsTLSInterceptionOnlyWithTrustedCAAndRelaysOwnAddress(t *te
 	roots.AddCert(interceptor.Certificate())
 	proxy := http.ProxyURL(startProxy(t, interceptor.Listener.Addr().String()))
 
-	startMachine(t, relay.Client{Key: machine, Proxy: proxy, RootCAs: roots}, anna.ID(), r.Spec)
+	startMachine(t, relay.Client{Key: pinned(r, machine), Proxy: proxy, RootCAs: roots}, anna.ID(), r.Spec)
 	client := relay.Client{Key: anna, Proxy: proxy, RootCAs: roots}
 	laptop := newLaptop(t, anna, client)
 	eventually(t, func() bool {
-		return callAndEcho(t.Context(), laptop, machine.ID(), []byte("x"), r.Spec.Public()) == nil
+		return callAndEcho(t.Context(), laptop, machine.ID(), []byte("x"), r.Spec.String()) == nil
 	})
 
-	_, err := relay.Client{Key: anna, Proxy: proxy}.List(t.Context(), r.Spec.Public())
+	_, err := relay.Client{Key: anna, Proxy: proxy}.List(t.Context(), r.Spec.String())
 	require.ErrorContains(t, err, "ca_certs.trusted")
-	_, err = relay.Client{Key: anna, Proxy: proxy, IsUser: true}.List(t.Context(), r.Spec.Public())
+	_, err = relay.Client{Key: anna, Proxy: proxy, IsUser: true}.List(t.Context(), r.Spec.String())
 	require.ErrorContains(t, err, "SSL_CERT_FILE")
 	require.NotContains(t, err.Error(), "ca_certs")
-	_, err = client.List(t.Context(), strings.Replace(r.Spec.Public(), "@", "@evil.", 1))
+	_, err = client.List(t.Context(), strings.Replace(r.Spec.String(), "@", "@evil.", 1))
 	require.ErrorIs(t, err, relay.ErrAddress, "a server that claims the relay's key cannot borrow the user's signature")
 }
 
@@ -380,8 +353,8 @@ type hostileRelay struct {
 	recorded []byte
 }
 
-func (h *hostileRelay) Call(ctx context.Context, publicSpec string, _ peer.ID) (net.Conn, error) {
-	conn, err := h.client.Call(ctx, publicSpec, h.machine)
+func (h *hostileRelay) Call(ctx context.Context, relaySpec string, _ peer.ID) (net.Conn, error) {
+	conn, err := h.client.Call(ctx, relaySpec, h.machine)
 	return recordingConn{conn, h}, err
 }
 
@@ -403,13 +376,13 @@ func TestHostileRelay_CannotReadMisdirectReplayOrGainAccess(t *testing.T) {
 	require.NoError(t, err)
 	machine := newHost(t, p2p.HostConfig{
 		Identity: key, Network: secret.Network(""), MembershipStatus: only(anna.ID(), identity.StatusUser),
-		RelayListener: register(t, relay.Client{Key: key}, accomplice.ID(), r.Spec),
+		RelayListener: register(t, relay.Client{Key: pinned(r, key)}, accomplice.ID(), r.Spec),
 	})
 	machine.Handle(echoProtocol, p2p.AccessUser, echo)
 	require.Len(t, machine.Paths().LocalAddrs(), 2, "the relay's address is not announced")
 	waitListed(t, accomplice, r, 1)
 	hostile := &hostileRelay{client: relay.Client{Key: accomplice}, machine: key.ID()}
-	ctx, spec, text := t.Context(), r.Spec.Public(), []byte("the site's secret")
+	ctx, spec, text := t.Context(), r.Spec.String(), []byte("the site's secret")
 
 	laptop := newLaptop(t, anna, hostile)
 	require.NoError(t, callAndEcho(ctx, laptop, key.ID(), text, spec))
@@ -467,9 +440,9 @@ func TestHostileRelay_CannotBlockNodesWithFloodOfCalls(t *testing.T) {
 // A stream that the machine has closed gets no more window updates, so a write to it would block forever.
 func TestRelay_FreesCallThatMachineClosesDuringUpload(t *testing.T) {
 	r, machine, anna := relaytest.Start(t), newKey(t), newKey(t)
-	l := register(t, relay.Client{Key: machine}, anna.ID(), r.Spec)
+	l := register(t, relay.Client{Key: pinned(r, machine)}, anna.ID(), r.Spec)
 	waitListed(t, anna, r, 1)
-	call, err := relay.Client{Key: anna}.Call(t.Context(), r.Spec.Public(), machine.ID())
+	call, err := relay.Client{Key: anna}.Call(t.Context(), r.Spec.String(), machine.ID())
 	require.NoError(t, err)
 	defer call.Close()
 	accepted, err := l.Accept()
@@ -489,11 +462,11 @@ func TestRelay_FreesCallThatMachineClosesDuringUpload(t *testing.T) {
 func TestRelay_DelaysCallsOfUserWhoFloodsMachine(t *testing.T) {
 	t.Parallel()
 	r, machine, viewer := relaytest.Start(t), newKey(t), newKey(t)
-	startMachine(t, relay.Client{Key: machine}, viewer.ID(), r.Spec)
+	startMachine(t, relay.Client{Key: pinned(r, machine)}, viewer.ID(), r.Spec)
 	waitListed(t, viewer, r, 1)
 	start := time.Now()
 	for range relay.MaxCallsPerCaller + relay.CallerRate {
-		call, err := relay.Client{Key: viewer}.Call(t.Context(), r.Spec.Public(), machine.ID())
+		call, err := relay.Client{Key: viewer}.Call(t.Context(), r.Spec.String(), machine.ID())
 		require.NoError(t, err)
 		require.NoError(t, call.Close())
 		eventually(t, func() bool { return r.Server.Calls() == 0 })
@@ -511,7 +484,7 @@ func TestHostileRelay_CannotFloodErrorMessages(t *testing.T) {
 	defer server.Close()
 	client := relay.Client{Key: newKey(t), Proxy: http.ProxyURL(&url.URL{Scheme: "http", Host: server.Listener.Addr().String()})}
 	spec := witness.Spec{Address: "relay.invalid:443"}.Relay()
-	_, err := client.List(t.Context(), spec.Public())
+	_, err := client.List(t.Context(), spec.String())
 	require.ErrorContains(t, err, "xxx")
 	require.Less(t, len(err.Error()), 1000)
 	require.Less(t, len(waitError(t, register(t, client, client.Key.ID(), spec)).Error()), 1000)
@@ -520,29 +493,28 @@ func TestHostileRelay_CannotFloodErrorMessages(t *testing.T) {
 func TestLongRelay_ServesWitnessWhileItsSlotsAreFlooded(t *testing.T) {
 	systemtest.Slow(t)
 	r, anna := relaytest.Start(t), newKey(t)
-	const admitted = 300 // more than one address may hold at the witness
+	const admitted = 300
 	r.Server.SetMaxMachines(2 * admitted)
 	key := newKey(t)
 	for i := range admitted {
-		l := register(t, relay.Client{Key: key}, anna.ID(), r.Spec)
+		l := register(t, relay.Client{Key: pinned(r, key)}, anna.ID(), r.Spec)
 		if key = newKey(t); i%50 == 49 {
 			eventually(t, func() bool { return l.Status()[0].Connected })
 		}
 	}
 	waitListed(t, anna, r, admitted)
-	require.ErrorIs(t, waitError(t, register(t, relay.Client{Key: key}, key.ID(), r.Spec)), relay.ErrFull)
+	require.ErrorIs(t, waitError(t, register(t, relay.Client{Key: pinned(r, key)}, key.ID(), r.Spec)), relay.ErrFull)
 
 	target := list(t, anna, r)[0].ID
 	for range relay.MaxCallsPerCaller {
-		call, err := relay.Client{Key: anna}.Call(t.Context(), r.Spec.Public(), target)
+		call, err := relay.Client{Key: anna}.Call(t.Context(), r.Spec.String(), target)
 		require.NoError(t, err)
 		defer call.Close()
 	}
-	_, err := relay.Client{Key: anna}.Call(t.Context(), r.Spec.Public(), target)
+	_, err := relay.Client{Key: anna}.Call(t.Context(), r.Spec.String(), target)
 	require.ErrorIs(t, err, relay.ErrFull)
 
-	votes := witness.NewClient(r.Witness, make([]byte, 32))
-	defer votes.Close()
+	votes := enrol(t, r.Witness, key, newToken(t), key.ID())
 	require.NoError(t, votes.Create(t.Context()))
 	eventually(t, func() bool { // a witness that has just started withholds its vote for one lease
 		response, err := votes.Do(t.Context(), witness.Request{Op: witness.OpVote, From: 1, Term: 1})

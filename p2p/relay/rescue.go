@@ -20,7 +20,7 @@ func RescueTag(node *identity.Identity, rescueKey peer.ID) (string, error) {
 
 // FindRescue returns the machine whose key is the rescue key of node.
 func FindRescue(machines []Machine, node peer.ID) (Machine, bool) {
-	prefix := rescuePrefix(node) // only once, because encoding an ID is slow and anyone with the pass can fill the list
+	prefix := rescuePrefix(node) // only once, because encoding an ID is slow and the list may be long
 	for _, m := range machines {
 		text, isOfNode := strings.CutPrefix(m.Tag, prefix)
 		if !isOfNode {
@@ -38,3 +38,11 @@ func FindRescue(machines []Machine, node peer.ID) (Machine, bool) {
 func (m Machine) IsRescue() bool { return strings.HasPrefix(m.Tag, "rescue:") }
 
 func rescuePrefix(node peer.ID) string { return "rescue:" + identity.ShortID(node) + ":" }
+
+// rescueShortID returns the short ID of the node that a tag claims to be the rescue key of, or "".
+func rescueShortID(tag string) string {
+	if fields := strings.Split(tag, ":"); len(fields) == 3 {
+		return fields[1]
+	}
+	return ""
+}

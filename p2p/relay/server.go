@@ -2,7 +2,6 @@ package relay
 
 import (
 	"context"
-	"crypto/hmac"
 	"crypto/rand"
 	"encoding/json"
 	"errors"
@@ -12,6 +11,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/gorilla/websocket"
@@ -20,8 +20,10 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/muster-edge/muster/internal/connlimit"
+	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/roster"
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
@@ -38,33 +40,43 @@ const (
 	copyBufferSize = 16 << 10
 )
 
-// Server is a relay. It implements [witness.Relay], and knows only who is connected or has just tried to connect.
+// Server is a relay, and the witness that shares its port, key and roster.
 type Server struct {
 	log                     *slog.Logger
+	spec                    witness.Spec
 	tasks                   *p2p.TaskGroup
 	machineSlots, callSlots *connlimit.Limiter
+	quotas                  quotas
 	started                 time.Time
-	specs, oldPasses        []witness.Spec // set by Handler
+	witness                 *witness.Server
+	unlocker                witness.DiskUnlocker // may be nil
+	closers                 []io.Closer
+	roster                  atomic.Pointer[roster.Index]
+
+	stateMu   sync.Mutex // taken before mu
+	state     state
+	stateFile repair.Spare
+	isUnsaved bool // the last write failed
 
 	mu         sync.Mutex
-	denied     map[peer.ID]bool
 	clients    map[*conn]peer.ID
 	machines   map[peer.ID]sessions // never empty
 	rejections map[peer.ID]rejection
 }
 
-// NewServer returns a relay that denies no key.
-func NewServer(log *slog.Logger) *Server {
-	return &Server{
-		log: log, tasks: p2p.NewTaskGroup(context.Background()), started: time.Now(),
-		machineSlots: connlimit.New(maxMachines, nil), callSlots: connlimit.New(maxCalls, nil),
+// newServer returns a relay with an empty roster and no witness.
+func newServer(spec witness.Spec, log *slog.Logger) *Server {
+	s := &Server{
+		log: log, spec: spec, tasks: p2p.NewTaskGroup(context.Background()), started: time.Now(),
+		machineSlots: connlimit.New(maxMachines, nil), callSlots: connlimit.New(maxCalls, nil), quotas: newQuotas(),
 		clients: map[*conn]peer.ID{}, machines: map[peer.ID]sessions{}, rejections: map[peer.ID]rejection{},
 	}
+	s.roster.Store(roster.NewIndex(roster.Roster{}))
+	return s
 }
 
-// Handler implements [witness.Relay].
-func (s *Server) Handler(specs, oldPasses []witness.Spec, next http.Handler) http.Handler {
-	s.specs, s.oldPasses = specs, oldPasses
+// handler serves the relay's route, and passes other requests to next.
+func (s *Server) handler(next http.Handler) http.Handler {
 	upgrader := websocket.Upgrader{ReadBufferSize: readBufferSize, WriteBufferPool: &writeBuffers}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != path {
@@ -82,53 +94,56 @@ func (s *Server) Handler(specs, oldPasses []witness.Spec, next http.Handler) htt
 	})
 }
 
-// Close disconnects all clients, and waits for the server's goroutines.
-func (s *Server) Close() {
+// Close disconnects all clients, waits for the server's goroutines, and releases its directory.
+func (s *Server) Close() (err error) {
 	s.tasks.Stop()
 	s.tasks.Wait()
+	for _, c := range slices.Backward(s.closers) {
+		err = errors.Join(err, c.Close())
+	}
+	return err
 }
 
 func (s *Server) serve(c *conn) {
 	defer c.Close()
 	defer context.AfterFunc(s.tasks.Ctx, func() { _ = c.Close() })()
-	h, transcript, err := s.authenticate(c)
+	h, err := s.authenticate(c)
 	if err == nil {
-		err = s.handle(c, h, transcript)
+		err = s.handle(c, h)
 	}
 	reason, rejected := errors.AsType[Error](err)
 	if !rejected {
 		return
 	}
 	s.log.Debug("rejected relay request", "peer", h.ID.String(), "from", c.RemoteAddr().String(), "error", err)
-	if h.Op == opRegister && reason != ErrInvalid {
+	if h.Op == opRegister && reason != ErrInvalid && reason != ErrDenied {
 		s.recordRejection(h.ID, rejection{h.Registration, connlimit.IPOf(c.RemoteAddr()), reason, time.Now()})
 	}
 	_ = c.send(reply{Error: reason}) // the client may have disconnected
 }
 
 // authenticate returns the client's hello, if it is signed for this relay and this connection.
-func (s *Server) authenticate(c *conn) (h hello, transcript []byte, _ error) {
+func (s *Server) authenticate(c *conn) (h hello, _ error) {
 	nonce := rand.Text()
 	_ = c.SetReadDeadline(time.Now().Add(handshakeTimeout)) // if it fails, so does the read
 	if err := c.send(challenge{Nonce: nonce}); err != nil {
-		return h, nil, err
+		return h, err
 	}
 	if c.receive(&h, maxMessageSize) != nil {
-		return h, nil, ErrInvalid
+		return h, ErrInvalid
 	}
-	transcript = h.transcript(s.specs[0].Key(), nonce)
-	isDialled := func(own witness.Spec) bool { return own.Address == h.Address }
+	transcript := h.transcript(s.spec.Key(), nonce)
 	switch {
 	case identity.Verify(h.ID, helloContext, transcript, h.Signature) != nil, !h.Registration.isValid():
-		return h, nil, ErrInvalid
-	case h.Address != "" && !slices.ContainsFunc(s.specs, isDialled):
-		return h, nil, ErrAddress
+		return h, ErrInvalid
+	case h.Address != "" && h.Address != s.spec.Address:
+		return h, ErrAddress
 	}
-	return h, transcript, nil
+	return h, nil
 }
 
 // handle performs an authenticated client's operation.
-func (s *Server) handle(c *conn, h hello, transcript []byte) error {
+func (s *Server) handle(c *conn, h hello) error {
 	release, err := s.admit(c, h.ID)
 	if err != nil {
 		return err
@@ -136,12 +151,9 @@ func (s *Server) handle(c *conn, h hello, transcript []byte) error {
 	defer release()
 	switch h.Op {
 	case opRegister:
-		isProved := func(spec witness.Spec) bool { return hmac.Equal(h.Proof, spec.ProvePass(transcript)) }
-		hasCurrentPass := isProved(s.specs[0])
-		if !hasCurrentPass && !slices.ContainsFunc(s.oldPasses, isProved) {
-			return ErrPass
-		}
-		return s.serveMachine(c, h, !hasCurrentPass)
+		return s.serveMachine(c, h)
+	case opRoster, opCompare:
+		return s.serveRoster(c, h)
 	case opList:
 		return c.send(reply{Machines: s.list(h.ID)})
 	case opFind:
@@ -166,7 +178,16 @@ func promote(c *conn, slots *connlimit.Limiter) (*connlimit.Slot, bool) {
 }
 
 // serveMachine registers a machine until its session ends.
-func (s *Server) serveMachine(c *conn, h hello, oldPass bool) error {
+func (s *Server) serveMachine(c *conn, h hello) error {
+	account, node, ok := admitMachine(s.roster.Load(), h.ID, h.Registration)
+	if !ok {
+		return ErrUnlisted
+	}
+	release, ok := s.quotas.acquireSession(account, node)
+	if !ok {
+		return ErrFull
+	}
+	defer release()
 	slot, ok := promote(c, s.machineSlots)
 	if !ok {
 		return ErrFull
@@ -181,7 +202,7 @@ func (s *Server) serveMachine(c *conn, h hello, oldPass bool) error {
 	}
 	defer session.Close()
 	m := &machine{
-		session: session, source: slot.Source, oldPass: oldPass, registration: h.Registration,
+		session: session, source: slot.Source, node: node, account: account, registration: h.Registration,
 		calls: p2p.NewLimiter(maxCallsPerMachine, maxCallsPerCaller), rates: map[peer.ID]*rate.Limiter{},
 	}
 	s.add(h.ID, m)
@@ -235,6 +256,11 @@ func (s *Server) serveCall(c *conn, h hello) error {
 		return ErrFull
 	}
 	defer release()
+	releaseQuota, ok := s.acquireCall(m, h.ID)
+	if !ok {
+		return ErrFull
+	}
+	defer releaseQuota()
 	slot, ok := promote(c, s.callSlots)
 	if !ok {
 		return ErrFull

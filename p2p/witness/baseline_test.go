@@ -8,7 +8,8 @@ import (
 
 func TestBaseline_FormatsAreCompatible(t *testing.T) {
 	b := baselinetest.Open(t)
-	b.JSON("file "+identityFile, identity{})
+	b.JSON("claim", claim{})
+	b.JSON("enrolment", Enrolment{})
 	b.JSON("vote state", VoteState{})
 	b.JSON("request", wireRequest{})
 	b.JSON("response", Response{})

@@ -11,20 +11,24 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/p2p/roster"
+	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/roles/vip"
 )
 
 // Client reads and updates a single tiebreaker's vote state, which is stored on a witness.
 type Client struct {
-	spec      Spec
-	address   *atomic.Pointer[string] // replaces spec.Address
-	secret    []byte
-	transport *http.Transport // not an http.Client, which would follow redirects
+	address    *atomic.Pointer[string]
+	credential Credential
+	transport  *http.Transport // not an http.Client, which would follow redirects
 }
 
 const (
@@ -41,8 +45,8 @@ const (
 	maxTermJump = 1 << 32
 )
 
-// NewClient returns a client for the vote state that a 32-byte secret identifies.
-func NewClient(spec Spec, secret []byte) *Client {
+// NewClient returns a client for the vote state of a credential.
+func NewClient(spec Spec, credential Credential) *Client {
 	pinned := &tls.Config{
 		MinVersion: tls.VersionTLS13,
 		// The witness's key is pinned. The certificate's names and dates are irrelevant.
@@ -54,7 +58,7 @@ func NewClient(spec Spec, secret []byte) *Client {
 			return nil
 		},
 	}
-	c := &Client{spec: spec, secret: secret, transport: &http.Transport{
+	c := &Client{credential: credential, transport: &http.Transport{
 		DialContext: (&net.Dialer{Timeout: dialTimeout}).DialContext, TLSHandshakeTimeout: dialTimeout, TLSClientConfig: pinned,
 		IdleConnTimeout: idleConnTimeout, MaxIdleConnsPerHost: 2, MaxResponseHeaderBytes: maxFileSize,
 	}}
@@ -72,24 +76,32 @@ func (c *Client) WithAddress(address string) *Client {
 // SetAddress sends later requests to another HOST:PORT. It is safe to call while requests are in flight.
 func (c *Client) SetAddress(address string) { c.address.Store(&address) }
 
-// WithSecret returns a client for another vote state or disk that shares c's connections.
-func (c *Client) WithSecret(secret []byte) *Client {
+// WithCredential returns a client for another vote state or disk that shares c's connections.
+func (c *Client) WithCredential(credential Credential) *Client {
 	with := *c
-	with.secret = secret
+	with.credential = credential
 	return &with
 }
 
-// WithPass returns a client that shares c's vote state and connections, but authenticates with the witness password
-// ("pass") of from.
-func (c *Client) WithPass(from Spec) *Client {
-	with := *c
-	with.spec.pass = from.pass
-	return &with
+// Enrol introduces the node to a standalone witness, and names its site's masters, who may then use its vote states.
+// Without masters, those that it named last remain. Enrol is idempotent, and does not reveal the token.
+func (c *Client) Enrol(ctx context.Context, own token.Token, masters []peer.ID) (Enrolment, error) {
+	req := enrolRequest{Masters: masters, Tag: own.SiteKey().Tag(), Proof: roster.Prove(own, c.credential.Node)}
+	var e Enrolment
+	if err := c.post(ctx, wireRequest{Enrol: &req}, &e); err != nil {
+		return Enrolment{}, err
+	}
+	if !validIncarnation.MatchString(e.Incarnation) {
+		return Enrolment{}, fmt.Errorf("the witness at %s reports an invalid incarnation", *c.address.Load())
+	}
+	return e, nil
 }
 
-// Create creates the vote state on the witness. It is idempotent.
+var validIncarnation = regexp.MustCompile(`^\w{1,64}$`)
+
+// Create creates the vote state on the witness. It is idempotent. At a standalone witness, all masters must have enrolled.
 func (c *Client) Create(ctx context.Context) error {
-	return c.post(ctx, wireRequest{Secret: c.secret, Pass: c.spec.pass[:]}, &Response{})
+	return c.post(ctx, wireRequest{Create: true}, &Response{})
 }
 
 // ErrUnlockUnsupported means that the witness does not support disk unlocking.
@@ -99,20 +111,20 @@ var ErrUnlockUnsupported = errors.New("this witness does not support disk unlock
 // that machine (see [DiskUnlocker]). Delete with the same secret revokes the registration.
 func (c *Client) RegisterDisk(ctx context.Context, machine []byte) (self []byte, err error) {
 	var resp json.RawMessage
-	err = c.post(ctx, wireRequest{Secret: c.secret, Pass: c.spec.pass[:], Disk: machine}, &resp)
+	err = c.post(ctx, wireRequest{Disk: machine}, &resp)
 	return resp, err
 }
 
 // Delete removes everything that the witness stores under this secret.
 func (c *Client) Delete(ctx context.Context) error {
-	return c.post(ctx, wireRequest{Secret: c.secret, Delete: true}, &Response{})
+	return c.post(ctx, wireRequest{Delete: true}, &Response{})
 }
 
 // Do sends a request to the vote state. After an error, the request may still have been applied. [ErrNotFound] means
-// that the witness has lost the vote state.
+// that the witness has lost the vote state, or is another incarnation.
 func (c *Client) Do(ctx context.Context, req Request) (Response, error) {
 	var resp Response
-	if err := c.post(ctx, wireRequest{Secret: c.secret, Request: &req}, &resp); err != nil {
+	if err := c.post(ctx, wireRequest{Request: &req}, &resp); err != nil {
 		return Response{}, err
 	}
 	if req.Term > 0 && resp.Term > req.Term+maxTermJump {
@@ -124,7 +136,7 @@ func (c *Client) Do(ctx context.Context, req Request) (Response, error) {
 
 // LeaseVIP sends a message of the lease on the site's virtual IP, and returns the reply.
 func (c *Client) LeaseVIP(ctx context.Context, m vip.Message) (reply vip.Message, err error) {
-	err = c.post(ctx, wireRequest{Secret: c.secret, VIP: &m}, &reply)
+	err = c.post(ctx, wireRequest{VIP: &m}, &reply)
 	return reply, err
 }
 
@@ -133,6 +145,7 @@ func (c *Client) Close() { c.transport.CloseIdleConnections() }
 
 // post sends req and decodes the response into resp.
 func (c *Client) post(ctx context.Context, req wireRequest, resp any) error {
+	req.Credential = c.credential
 	address := *c.address.Load()
 	text, err := c.roundTrip(ctx, address, req)
 	if err == nil {
@@ -169,6 +182,8 @@ func (c *Client) roundTrip(ctx context.Context, address string, req wireRequest)
 		return nil, ErrNotFound
 	case response.StatusCode == http.StatusNotImplemented:
 		return nil, ErrUnlockUnsupported
+	case response.StatusCode == http.StatusForbidden:
+		return nil, RefusalError(sanitize.Line(strings.TrimSpace(string(text))))
 	case response.StatusCode != http.StatusOK:
 		return nil, errors.New(sanitize.Line(cmp.Or(strings.TrimSpace(string(text)), response.Status)))
 	}

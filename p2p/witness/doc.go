@@ -17,6 +17,9 @@
 // To etcd and to Muster's ledger, the witness is therefore an ordinary voter that is sometimes unreachable.
 // etcd-io/raft discusses the same idea, with a proof (issue 133, "Witness").
 //
+// A standalone witness serves the sites of a roster, each within a [Quota]. Its key can be installed on a second server
+// while the first still runs, so a vote state belongs to one incarnation ([Enrolment]).
+//
 // The witness is also the third voter for the site's virtual IP (package roles/vip).
 //
 // A witness on the same link as the two machines can also help them unlock their encrypted disks. This package only

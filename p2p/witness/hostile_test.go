@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/repair"
 )
 
 // hostileServer is a malicious witness that has the right key.
@@ -28,14 +30,14 @@ type hostileServer struct {
 
 func newHostileServer(t *testing.T, resp func(net.Conn, *tls.Config)) *hostileServer {
 	t.Helper()
-	s, err := NewServer(t.TempDir(), slog.New(slog.DiscardHandler))
+	s, err := OpenEmbedded(t.TempDir(), secret("k"), repair.Journal{}, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	certificate, err := s.certificate()
 	require.NoError(t, err)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	h := &hostileServer{}
-	h.Spec, err = s.Spec(listener.Addr().String())
+	h.Spec, err = NewSpec(s.key, listener.Addr().String())
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	var all sync.WaitGroup
@@ -118,7 +120,7 @@ func TestWitnessClient_RejectsMaliciousResponses(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			client := NewClient(newHostileServer(t, c.answer).Spec, make([]byte, secretLen))
+			client := NewClient(newHostileServer(t, c.answer).Spec, Credential{})
 			defer client.Close()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
@@ -131,7 +133,7 @@ func TestWitnessClient_RejectsMaliciousResponses(t *testing.T) {
 	t.Run("a silent witness times out", func(t *testing.T) {
 		t.Parallel()
 		h := newHostileServer(t, func(plain net.Conn, _ *tls.Config) { _, _ = io.Copy(io.Discard, plain) })
-		client := NewClient(h.Spec, make([]byte, secretLen))
+		client := NewClient(h.Spec, Credential{})
 		defer client.Close()
 		for range 20 {
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)

@@ -1,7 +1,6 @@
 package witness
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -9,56 +8,57 @@ import (
 	"log/slog"
 	"maps"
 	"net/http"
-	"net/netip"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/internal/connlimit"
-	"github.com/muster-edge/muster/internal/durable"
-	"github.com/muster-edge/muster/internal/repair"
-	"github.com/muster-edge/muster/internal/repair/repairtest"
+	"github.com/muster-edge/muster/p2p/identity/identitytest"
+	"github.com/muster-edge/muster/p2p/roster"
+	"github.com/muster-edge/muster/p2p/token"
 )
 
 // serve runs a witness on loopback until stop is called or the test ends.
 func serve(t *testing.T, dir, listen string) (at Spec, stop func()) {
 	t.Helper()
-	return serveWith(t, Options{Dir: dir, Listen: listen})
+	return serveWith(t, Config{Dir: dir}, listen)
 }
 
-func serveWith(t *testing.T, o Options) (at Spec, stop func()) {
+const testIncarnation = "first"
+
+// serveWith serves one site, whose only master is that of [client].
+func serveWith(t *testing.T, cfg Config, listen string) (at Spec, stop func()) {
 	t.Helper()
+	master := []peer.ID{identitytest.FromSeed(t, 1).ID()}
+	cfg.Key, cfg.Incarnation, cfg.Log = identitytest.FromSeed(t, 100), testIncarnation, slog.New(slog.DiscardHandler)
+	cfg.Roster = roster.NewIndex(roster.Roster{Sites: []roster.Site{{Keys: []token.SiteKey{"shop"}, Nodes: master}}})
+	s, err := Open(cfg)
+	require.NoError(t, err)
+	_, err = s.handle(wireRequest{Credential: Credential{Node: master[0]}, Enrol: &enrolRequest{Masters: master}})
+	require.NoError(t, err)
+	listener, err := s.Listen(t.Context(), listen)
+	require.NoError(t, err)
+	at, err = NewSpec(cfg.Key, listener.Addr().String())
+	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
-	ready, ended := make(chan []Spec, 1), make(chan error, 1)
-	o.Log, o.Ready = slog.New(slog.DiscardHandler), func(specs []Spec) error { ready <- specs; return nil }
-	go func() { ended <- Run(ctx, o) }()
-	stop = func() {
+	ended := make(chan error, 1)
+	go func() { ended <- errors.Join(s.Serve(ctx, listener), s.Close()) }()
+	stop = sync.OnceFunc(func() {
 		cancel()
 		require.NoError(t, <-ended)
-		ended <- nil
-	}
+	})
 	t.Cleanup(stop)
-	select {
-	case specs := <-ready:
-		require.Len(t, specs, 1)
-		return specs[0], stop
-	case err := <-ended:
-		ended <- nil
-		require.NoError(t, err)
-		return Spec{}, stop
-	}
+	return at, stop
 }
 
 func secret(letter string) []byte { return []byte(strings.Repeat(letter, secretLen)) }
 
 func client(t *testing.T, at Spec, ballot string) *Client {
-	c := NewClient(at, secret(ballot))
+	c := NewClient(at, NewCredential(at, identitytest.FromSeed(t, 1), secret(ballot), testIncarnation))
 	t.Cleanup(c.Close)
 	return c
 }
@@ -98,17 +98,17 @@ func TestWitnessServer_ServesVoteStatesAcrossRestart(t *testing.T) {
 	require.ErrorIs(t, err, ErrNotFound)
 }
 
-func TestWitnessServer_RejectsWrongKeyPassOrRequest(t *testing.T) {
+func TestWitnessServer_RejectsWrongKeySignatureOrRequest(t *testing.T) {
 	at, _ := serve(t, t.TempDir(), "127.0.0.1:0")
 
 	impostor := at
 	impostor.key[0]++
 	require.ErrorContains(t, client(t, impostor, "a").Create(t.Context()), "does not match the configured witness")
-	noPass := at
-	noPass.pass[0]++
-	require.ErrorContains(t, client(t, noPass, "a").Create(t.Context()), "invalid witness password")
+	forged := NewCredential(at, identitytest.FromSeed(t, 2), secret("a"), testIncarnation)
+	forged.Node = identitytest.FromSeed(t, 1).ID()
+	require.ErrorContains(t, client(t, at, "a").WithCredential(forged).Create(t.Context()), "invalid request")
 	_, err := client(t, at, "a").Do(t.Context(), Request{OpLead, 1, 1, 0})
-	require.ErrorIs(t, err, ErrNotFound, "a wrong password creates no vote state")
+	require.ErrorIs(t, err, ErrNotFound, "a wrong signature creates no vote state")
 
 	httpClient := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
 	defer httpClient.CloseIdleConnections()
@@ -166,13 +166,8 @@ func (d *fakeUnlocker) machines() []string {
 
 func TestWitnessServer_RegistersAndRevokesDisks(t *testing.T) {
 	d := &fakeUnlocker{enrolled: map[string]string{}}
-	dir := t.TempDir()
-	at, _ := serveWith(t, Options{Dir: dir, Listen: "127.0.0.1:0", OpenUnlocker: func(in string) (DiskUnlocker, error) {
-		require.Equal(t, filepath.Join(dir, "disks"), in)
-		return d, nil
-	}})
-	one := client(t, at, "a")
-	other := one.WithSecret(secret("b"))
+	at, _ := serveWith(t, Config{Dir: t.TempDir(), Unlocker: d}, "127.0.0.1:0")
+	one, other := client(t, at, "a"), client(t, at, "b")
 	for name, c := range map[string]*Client{`"one"`: one, `"other"`: other} {
 		self, err := c.RegisterDisk(t.Context(), []byte(name))
 		require.NoError(t, err)
@@ -182,10 +177,9 @@ func TestWitnessServer_RegistersAndRevokesDisks(t *testing.T) {
 	_, err := one.RegisterDisk(t.Context(), []byte(`"stranger"`))
 	require.ErrorContains(t, err, "who is that?")
 
-	noPass := at
-	noPass.pass[0]++
-	_, err = client(t, noPass, "a").RegisterDisk(t.Context(), []byte(`"guest"`))
-	require.ErrorContains(t, err, "invalid witness password")
+	guest := one.WithCredential(NewCredential(at, identitytest.FromSeed(t, 2), secret("a"), ""))
+	_, err = guest.RegisterDisk(t.Context(), []byte(`"guest"`))
+	require.ErrorIs(t, err, errUnlisted)
 	require.NoError(t, client(t, at, "c").Delete(t.Context()))
 	require.Equal(t, []string{`"one"`, `"other"`}, d.machines(), "each secret is a separate machine")
 	require.NoError(t, other.Delete(t.Context()))
@@ -195,78 +189,4 @@ func TestWitnessServer_RegistersAndRevokesDisks(t *testing.T) {
 	_, err = client(t, without, "a").RegisterDisk(t.Context(), []byte(`"one"`))
 	require.ErrorIs(t, err, ErrUnlockUnsupported)
 	require.NoError(t, client(t, without, "a").Delete(t.Context()))
-}
-
-func TestWitnessServer_FailsOnCorruptIdentity(t *testing.T) {
-	dir := t.TempDir()
-	for _, text := range []string{"", "{}", `{"seed":"YQ==","pass":"YQ=="}`, strings.Repeat("x", 2*maxFileSize)} {
-		require.NoError(t, durable.WriteFile(filepath.Join(dir, identityFile), []byte(text), 0o600))
-		_, err := NewServer(dir, slog.New(slog.DiscardHandler))
-		require.ErrorContains(t, err, identityFile)
-		kept, err := os.ReadFile(filepath.Join(dir, identityFile))
-		require.NoError(t, err)
-		require.True(t, bytes.Equal(kept, []byte(text)))
-	}
-}
-
-func TestWitnessServer_AdvertisesReachableAddresses(t *testing.T) {
-	s, err := NewServer(t.TempDir(), slog.New(slog.DiscardHandler))
-	require.NoError(t, err)
-	defer s.Close()
-	for _, test := range []struct{ address, listens, want string }{
-		{"", "192.0.2.7:4849", "192.0.2.7:4849"},
-		{"", "[::ffff:192.0.2.7]:4849", "192.0.2.7:4849"},
-		{"witness.example", "[::]:4849", "witness.example:4849"},
-		{"witness.example:443", "[::]:4849", "witness.example:443"},
-		{"2001:db8::1", "[::]:4849", "[2001:db8::1]:4849"},
-	} {
-		specs, err := s.specs(test.address, netip.MustParseAddrPort(test.listens))
-		require.NoError(t, err)
-		require.Len(t, specs, 1)
-		require.Equal(t, test.want, specs[0].Address)
-	}
-	if specs, err := s.specs("", netip.MustParseAddrPort("[::]:4849")); err == nil { // the test machine may have no address
-		for _, p := range specs {
-			require.NotContains(t, p.Address, "127.0.0.1")
-		}
-	}
-}
-
-func TestWitnessOptions_ValidateRejectsInvalidValues(t *testing.T) {
-	good := Options{Dir: "/tmp", Listen: ":4849", Address: "witness.example"}
-	require.NoError(t, good.Validate())
-	for want, corrupt := range map[string]func(*Options){
-		"--state-dir is required":             func(o *Options) { o.Dir = "" },
-		"--listen 4849: expected [HOST]:PORT": func(o *Options) { o.Listen = "4849" },
-		"is not a unicast address":            func(o *Options) { o.Address = "0.0.0.0" },
-		"has no valid host":                   func(o *Options) { o.Address = "a b" },
-		`address "https:`:                     func(o *Options) { o.Address = "https://witness.example" },
-		"must have a port from 1 to 65535":    func(o *Options) { o.Address = "witness.example:0" },
-	} {
-		bad := good
-		corrupt(&bad)
-		require.ErrorContains(t, bad.Validate(), want)
-	}
-}
-
-func TestWitnessServer_RepairsIdentityAndAcceptsBackup(t *testing.T) {
-	open := func(dir string) identity {
-		id, err := openIdentity(dir, repair.Journal{})
-		require.NoError(t, err)
-		return id
-	}
-	dir, other := t.TempDir(), t.TempDir()
-	want, path := open(dir), filepath.Join(dir, identityFile)
-	for _, fault := range repairtest.Faults {
-		info, err := os.Stat(path)
-		require.NoError(t, err)
-		if fault.Apply(t, dir, identityFile, 0.3, nil); fault == repairtest.Corrupted {
-			require.NoError(t, os.Chtimes(path, time.Time{}, info.ModTime()))
-		}
-		require.Equal(t, want, open(dir), fault)
-	}
-	want = open(other)
-	require.NoError(t, os.Rename(filepath.Join(other, identityFile), path))
-	require.NoError(t, os.Chtimes(path, time.Time{}, time.Unix(1e9, 0)))
-	require.Equal(t, want, open(dir))
 }

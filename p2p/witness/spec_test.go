@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-var sample = Spec{Address: "192.0.2.7:4849", key: [fieldLen]byte{1, 2, 3}, pass: [fieldLen]byte{9, 8, 7}}
+var sample = Spec{Address: "192.0.2.7:4849", key: [fieldLen]byte{1, 2, 3}}
 
 func TestWitnessSpec_RoundTrips(t *testing.T) {
 	for _, address := range []string{"192.0.2.7:4849", "[2001:db8::1]:4849", "witness.example:443"} {
@@ -19,13 +19,13 @@ func TestWitnessSpec_RoundTrips(t *testing.T) {
 	}
 }
 
-func TestWitnessSpec_ErrorsOmitThePass(t *testing.T) {
+func TestWitnessSpec_ExplainsMalformedLines(t *testing.T) {
 	line := sample.String()
 	key, _, _ := strings.Cut(line, "@")
 	for text, want := range map[string]string{
-		"":                                 "`muster relay` prints",
-		"192.0.2.7:4849":                   "`muster relay` prints",
-		"muster1-abcdef":                   "`muster relay` prints",
+		"":                                 "`muster relay add` prints",
+		"192.0.2.7:4849":                   "`muster relay add` prints",
+		"muster1-abcdef":                   "`muster relay add` prints",
 		key:                                "missing @HOST:PORT",
 		strings.Replace(line, "a", "", 1):  "copy the address again",
 		strings.Replace(line, "a", "1", 1): "copy the address again",
@@ -41,41 +41,17 @@ func TestWitnessSpec_ErrorsOmitThePass(t *testing.T) {
 	} {
 		_, err := ParseSpec(text)
 		require.ErrorContains(t, err, want, text)
-		require.NotContains(t, err.Error(), strings.TrimPrefix(key, sample.prefix()), text)
 	}
 }
 
-func TestPublicSpec_UsesVoteStateButCannotCreate(t *testing.T) {
-	full, _ := serve(t, t.TempDir(), "127.0.0.1:0")
-	key, _, _ := strings.Cut(full.String(), ".")
-	line := key + "@" + full.Address
-	_, err := ParseSpec(line)
-	require.ErrorContains(t, err, "pass")
-	public, err := ParsePublicSpec(line)
+func TestRelaySpec_IsNotAWitnessSpec(t *testing.T) {
+	parsed, err := ParseRelaySpec(sample.Relay().String())
 	require.NoError(t, err)
-
-	c := client(t, public, "a")
-	require.ErrorContains(t, c.Create(t.Context()), errWrongPass.Error())
-	require.NoError(t, c.WithPass(full).Create(t.Context()))
-	_, err = c.Do(t.Context(), Request{Op: OpPreVote, From: 1})
-	require.NoError(t, err)
-}
-
-// Workers get the relay's spec.
-func TestRelaySpec_GivesNoAccessToWitness(t *testing.T) {
-	full, _ := serve(t, t.TempDir(), "127.0.0.1:0")
-	line := full.Relay().String()
-	parsed, err := ParseRelaySpec(line)
-	require.NoError(t, err)
-	require.Equal(t, full.Relay(), parsed)
-	_, err = ParseSpec(line)
+	require.Equal(t, sample.Relay(), parsed)
+	_, err = ParseSpec(parsed.String())
 	require.ErrorContains(t, err, "witness1-")
-	_, err = ParseRelaySpec(full.String())
+	_, err = ParseRelaySpec(sample.String())
 	require.ErrorContains(t, err, "relay1-")
-
-	relabelled, err := ParseSpec(strings.Replace(line, "relay1-", "witness1-", 1))
-	require.NoError(t, err)
-	require.ErrorContains(t, client(t, relabelled, "a").Create(t.Context()), errWrongPass.Error())
 }
 
 func FuzzParseSpec(f *testing.F) {

@@ -20,15 +20,15 @@ import (
 var (
 	// ErrNotFound means that the store has no such vote state. A caller that had created it needs a new one.
 	ErrNotFound = errors.New("the witness has no vote state for this site")
-	// ErrFull means that the store holds MaxEntries vote states.
-	ErrFull = errors.New("the witness's vote store is full")
+	// ErrFull means that the store holds MaxEntries vote states, or that a site has used its [Quota].
+	ErrFull = errors.New("the witness stores no more for this site")
 	// ErrLocked means that another process is using the directory.
 	ErrLocked = errors.New("the directory is in use by another process")
 )
 
 const (
-	// MaxEntries bounds the vote states on disk and in memory. It is enough for 5,000 sites, and takes a few megabytes.
-	MaxEntries = 10_000
+	// MaxEntries bounds the vote states on disk and in memory. It exceeds the quotas of 1,000 sites.
+	MaxEntries = 100_000
 
 	// maxFileSize exceeds the size of any vote state, in bytes.
 	maxFileSize = 1 << 10
@@ -153,13 +153,16 @@ func (s *VoteStore) Delete(name string) error {
 	}
 	entry.mu.Lock() // a concurrent Apply would recreate the file
 	defer entry.mu.Unlock()
-	file := s.file(name)
-	if err := errors.Join(os.RemoveAll(file.Dir), os.RemoveAll(file.File+repair.Suffix), os.RemoveAll(file.File)); err != nil {
+	if err := removeWithSpare(s.file(name)); err != nil {
 		return fmt.Errorf("delete vote state: %w", err)
 	}
 	entry.deleted = true
 	delete(s.entries, name)
 	return nil
+}
+
+func removeWithSpare(file repair.Spare) error {
+	return errors.Join(os.RemoveAll(file.Dir), os.RemoveAll(file.File+repair.Suffix), os.RemoveAll(file.File))
 }
 
 // Apply applies req to a vote state, and persists the result before returning it. Even an unchanged state is written

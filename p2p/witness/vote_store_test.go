@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -177,7 +178,7 @@ func TestVoteStore_LimitsEntries(t *testing.T) {
 	k := openStore(t, t.TempDir(), &clock{time.Unix(1e9, 0)})
 	require.NoError(t, k.Create(site))
 	for i := range MaxEntries - 1 {
-		k.entries[string(rune(0x4000+i))] = &storeEntry{} // as if created
+		k.entries["other"+strconv.Itoa(i)] = &storeEntry{} // as if created
 	}
 	require.ErrorIs(t, k.Create("another"), ErrFull)
 	require.NoError(t, k.Create(site))

@@ -22,6 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/e2e/vm"
+	"github.com/muster-edge/muster/p2p/relay/relaytest"
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
@@ -293,8 +294,8 @@ func TestEncryption_WitnessUnlocksMasterUntilRevoked(t *testing.T) {
 	t.Parallel()
 	acquireCapacity(t, 2)
 	net, dir := newNetwork(t), t.TempDir()
-	witnessSpec, stop := startWitness(t, net, dir)
 	config, _ := encryptedConfig(t, 2)
+	witnessSpec, stop := startWitness(t, net, dir, config)
 	config = strings.Replace(config, "\np2p:\n", "\np2p:\n  witness: "+witnessSpec+"\n  auto: {ha: {enable: true, master_nodes: 1}}\n", 1)
 	disk := bareSystem.disk(t, testName(t), config)
 	var site []*machine
@@ -317,7 +318,7 @@ func TestEncryption_WitnessUnlocksMasterUntilRevoked(t *testing.T) {
 	stop()
 	survivor.powerOn()
 	survivor.waitConsole(bootTimeout, "no peer responded")
-	_, stop = startWitness(t, net, dir)
+	_, stop = startWitness(t, net, dir, config)
 	defer stop()
 	survivor.eventually(readyTimeout, "the site to go on without the other master", func() bool {
 		_, err := survivor.try("muster node revoke " + name + " --yes")
@@ -340,14 +341,15 @@ func TestEncryption_WitnessUnlocksMasterUntilRevoked(t *testing.T) {
 	requireEncrypted(t, survivor)
 }
 
-// startWitness runs a witness on the network until stop is called.
-func startWitness(t *testing.T, net *vm.Network, dir string) (witnessSpec string, stop func()) {
+// startWitness runs a witness for the site of a cloud-config until stop is called.
+func startWitness(t *testing.T, net *vm.Network, dir, config string) (witnessSpec string, stop func()) {
 	t.Helper()
 	muster, err := musterBinary()
 	require.NoError(t, err)
 	ctx, kill := context.WithCancel(t.Context())
-	c := net.Command(ctx, muster, "relay", "--state-dir", dir, "--listen", ":4849",
-		"--address", vm.Host.String(), "-o", "json")
+	c := net.Command(ctx, muster, "relay", "--state-dir", dir, "--listen", ":4849", "--installation=-", "-o", "json")
+	installation := relaytest.Installation(t, vm.Host.String()+":4849", regexp.MustCompile(`muster1-\w+`).FindString(config))
+	c.Stdin = strings.NewReader(relaytest.Export(t, installation))
 	c.Stderr = os.Stderr
 	out, err := c.StdoutPipe()
 	require.NoError(t, err)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -13,7 +14,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/e2e/vm"
+	"github.com/muster-edge/muster/p2p/relay/relaytest"
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
@@ -29,8 +32,14 @@ func startWithRelay(t *testing.T, s system, config string) laptop {
 	net := newNetwork(t)
 	muster, err := musterBinary()
 	require.NoError(t, err)
+	l := laptop{configDir: t.TempDir()}
+	key, err := remote.Config{Dir: filepath.Join(l.configDir, "muster")}.Key()
+	require.NoError(t, err)
+	installation := relaytest.Installation(t, vm.Host.String()+":8443", regexp.MustCompile(`muster1-\w+`).FindString(config))
+	installation.Roster.Admins.Keys[0] = key.ID() // so that the login pins the node, which its rescue key needs
 	relay := net.Command(t.Context(), muster, "relay", "--state-dir", t.TempDir(), "--listen", ":8443",
-		"--address", vm.Host.String(), "-o", "json")
+		"--installation=-", "-o", "json")
+	relay.Stdin = strings.NewReader(relaytest.Export(t, installation))
 	relay.Stderr = os.Stderr
 	out, err := relay.StdoutPipe()
 	require.NoError(t, err)
@@ -39,7 +48,6 @@ func startWithRelay(t *testing.T, s system, config string) laptop {
 	var spec struct{ Relay string }
 	require.NoError(t, json.NewDecoder(out).Decode(&spec))
 
-	l := laptop{configDir: t.TempDir()}
 	config, l.sshKey = withOwnerKey(t, strings.Replace(config, "\np2p:\n", "\np2p:\n  relays: ["+spec.Relay+"]\n", 1))
 	disk := newOverlay(t, s.disk(t, testName(t), config))
 	runCommand(t, "qemu-img", "resize", "-q", disk, "11G")

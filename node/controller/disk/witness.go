@@ -18,6 +18,8 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/p2p/witness"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/upgrade/unlock"
@@ -35,9 +37,11 @@ type WitnessUnlock struct {
 
 	// Path is the file that stores the last update that the witness accepted, and the witness's identity for this
 	// machine. They are persisted because the disk still depends on the witness while the witness is unreachable.
-	Path    string
-	Secrets WitnessSecrets
-	Disk    LocalDisk
+	Path     string
+	Secrets  WitnessSecrets
+	Disk     LocalDisk
+	Identity *identity.Identity
+	Tokens   interface{ Current() token.Token }
 
 	// Only Reconcile uses these.
 	lastTried witnessUpdate
@@ -48,12 +52,10 @@ type WitnessUnlock struct {
 	state *witnessState // nil until it is loaded
 }
 
-// WitnessSecrets opens the secrets that masters need for the witness. Each is "" until this node has it.
+// WitnessSecrets opens the secret that masters need for the witness. It is "" until this node has it.
 type WitnessSecrets interface {
 	// DiskSecret returns the secret from which the key for each master's disk is derived.
 	DiskSecret(*site.Snapshot) (string, error)
-	// WitnessSpec returns the address of the site's witness, including its access credential (the pass).
-	WitnessSpec(*site.Snapshot) (string, error)
 }
 
 // witnessUpdate is the state that a master sends to the witness.
@@ -98,17 +100,13 @@ func (w *WitnessUnlock) Reconcile(ctx context.Context, s *site.Snapshot) (condit
 	if err != nil || secret == "" {
 		return nil, err
 	}
-	spec, err := w.Secrets.WitnessSpec(s)
-	if err != nil || spec == "" {
-		return nil, err
-	}
-	update := witnessUpdate{spec: spec, secret: secret, disk: w.Disk.Identity(), departed: departedNodes(s)}
+	update := witnessUpdate{spec: s.State.Policy.Witness, secret: secret, disk: w.Disk.Identity(), departed: departedNodes(s)}
 	// A change is sent even after a failure, because the witness unlocks a revoked machine until it has been told.
 	if time.Now().Before(w.nextSync) && reflect.DeepEqual(update, w.lastTried) {
 		return w.warnings(update)
 	}
 	w.lastTried = update
-	self, err := syncWitness(ctx, update, s.Self)
+	self, err := w.sync(ctx, update, s.Self)
 	if err != nil && w.lastErr == nil {
 		w.Log.Info("cannot sync disk registrations with the witness", "error", err)
 	}
@@ -137,14 +135,14 @@ func departedNodes(s *site.Snapshot) (all []roles.NodeID) {
 	return slices.Compact(all)
 }
 
-// syncWitness sends an update, and returns the witness's identity for this master. That is the zero value if there is
+// sync sends an update, and returns the witness's identity for this master. That is the zero value if there is
 // no encrypted disk, or the witness does not support unlocking.
-func syncWitness(ctx context.Context, update witnessUpdate, own roles.NodeID) (self unlock.Identity, err error) {
+func (w *WitnessUnlock) sync(ctx context.Context, update witnessUpdate, own roles.NodeID) (self unlock.Identity, err error) {
 	addr, err := witness.ParseSpec(update.spec)
 	if err != nil {
 		return self, err
 	}
-	all := witness.NewClient(addr, nil)
+	all := witness.NewClient(addr, witness.Credential{})
 	defer all.Close()
 	call := func(of roles.NodeID, do func(context.Context, *witness.Client) error) error {
 		ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
@@ -153,7 +151,14 @@ func syncWitness(ctx context.Context, update witnessUpdate, own roles.NodeID) (s
 		if err != nil {
 			return err
 		}
-		return do(ctx, all.WithSecret(key))
+		return do(ctx, all.WithCredential(witness.NewCredential(addr, w.Identity, key, "")))
+	}
+	err = call(own, func(ctx context.Context, c *witness.Client) error {
+		_, err := c.Enrol(ctx, w.Tokens.Current(), nil)
+		return err
+	})
+	if err != nil {
+		return self, err
 	}
 	for _, id := range update.departed {
 		if err := call(id, func(ctx context.Context, c *witness.Client) error { return c.Delete(ctx) }); err != nil {

@@ -13,6 +13,8 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/relay/relaytest"
+	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/p2p/witness"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/upgrade/unlock"
@@ -26,44 +28,28 @@ func (offLinkHelper) Serve(ctx context.Context, _ *slog.Logger) error {
 	return nil
 }
 
-// startWitness runs a witness on loopback until stop is called, and returns its spec.
-func startWitness(t *testing.T, dir, listen string) (line string, stop func()) {
-	t.Helper()
-	ctx, cancel := context.WithCancel(t.Context())
-	ready, done := make(chan string, 1), make(chan error, 1)
-	go func() {
-		done <- witness.Run(ctx, witness.Options{
-			Dir: dir, Listen: listen, Log: slog.New(slog.DiscardHandler),
-			Ready: func(places []witness.Spec) error { ready <- places[0].String(); return nil },
-			OpenUnlocker: func(dir string) (witness.DiskUnlocker, error) {
-				h, err := unlock.OpenHelper(dir)
-				return offLinkHelper{h}, err
-			},
-		})
-	}()
-	stop = func() {
-		cancel()
-		require.NoError(t, <-done)
-		done <- nil
+// startWitness runs a witness for the site of [fakeSecrets], and returns its spec.
+func startWitness(t *testing.T) (line string, _ *relaytest.Relay) {
+	r := relaytest.Start(t, fakeSecrets{}.Current().Encode())
+	r.OpenUnlocker = func(dir string) (witness.DiskUnlocker, error) {
+		h, err := unlock.OpenHelper(dir)
+		return offLinkHelper{h}, err
 	}
-	t.Cleanup(stop)
-	select {
-	case line = <-ready:
-	case err := <-done:
-		require.NoError(t, err)
-	}
-	return line, stop
+	r.Install(r.Installation)
+	return r.Witness.String(), r
 }
+
+var siteToken, _ = token.Generate(token.Options{}) // only options can be invalid
 
 type fakeSecrets struct{}
 
-func (fakeSecrets) DiskSecret(*site.Snapshot) (string, error)    { return "the masters'", nil }
-func (fakeSecrets) WitnessSpec(s *site.Snapshot) (string, error) { return s.State.Policy.Witness, nil }
+func (fakeSecrets) DiskSecret(*site.Snapshot) (string, error) { return "the masters'", nil }
+func (fakeSecrets) Current() token.Token                      { return siteToken }
 
 func newMasterWithWitness(t *testing.T) *WitnessUnlock {
 	return &WitnessUnlock{
 		Env: controllertest.Env(nil), Path: filepath.Join(t.TempDir(), "disk-witness.json"),
-		Secrets: fakeSecrets{}, Disk: &fakeDisk{newDisk(t)},
+		Secrets: fakeSecrets{}, Tokens: fakeSecrets{}, Identity: controllertest.NewIdentity(t), Disk: &fakeDisk{newDisk(t)},
 	}
 }
 
@@ -91,7 +77,7 @@ func (w *WitnessUnlock) runOnce(t *testing.T, s *site.Snapshot) (self unlock.Ide
 }
 
 func TestWitnessUnlock_DeletesKeyOfDepartedMaster(t *testing.T) {
-	line, _ := startWitness(t, t.TempDir(), "127.0.0.1:0")
+	line, _ := startWitness(t)
 	one, other := newMasterWithWitness(t), newMasterWithWitness(t)
 	first, waiting := one.runOnce(t, twoMasters("n1", line))
 	require.Empty(t, waiting)
@@ -112,14 +98,11 @@ func TestWitnessUnlock_DeletesKeyOfDepartedMaster(t *testing.T) {
 }
 
 func TestWitnessUnlock_RetriesDeletionAfterWitnessOutage(t *testing.T) {
-	dir := t.TempDir()
-	line, stop := startWitness(t, dir, "127.0.0.1:0")
-	spec, err := witness.ParseSpec(line)
-	require.NoError(t, err)
+	line, server := startWitness(t)
 	one, other := newMasterWithWitness(t), newMasterWithWitness(t)
 	self, _ := one.runOnce(t, twoMasters("n1", line))
 	stolen, _ := other.runOnce(t, twoMasters("n2", line))
-	stop()
+	server.Stop()
 
 	restarted := newMasterWithWitness(t)
 	restarted.Path, restarted.Disk = one.Path, one.Disk
@@ -132,7 +115,7 @@ func TestWitnessUnlock_RetriesDeletionAfterWitnessOutage(t *testing.T) {
 		require.Equal(t, []condition.Code{condition.WitnessKeyRevocationPending}, waiting.Codes())
 		require.Equal(t, "n2", waiting[0].Args["nodes"])
 	}
-	_, _ = startWitness(t, dir, spec.Address)
+	server.Start()
 	_, waiting := restarted.runOnce(t, twoMasters("n1", line, "n2"))
 	require.Empty(t, waiting)
 	late, _ := other.runOnce(t, twoMasters("n2", line))
@@ -141,17 +124,14 @@ func TestWitnessUnlock_RetriesDeletionAfterWitnessOutage(t *testing.T) {
 
 // The first update after a boot often fails, because the network is not up yet.
 func TestWitnessUnlock_DeletesKeyAtOnceAfterFailedUpdate(t *testing.T) {
-	dir := t.TempDir()
-	line, stop := startWitness(t, dir, "127.0.0.1:0")
-	spec, err := witness.ParseSpec(line)
-	require.NoError(t, err)
+	line, server := startWitness(t)
 	one, other := newMasterWithWitness(t), newMasterWithWitness(t)
 	stolen, _ := other.runOnce(t, twoMasters("n2", line))
-	stop()
+	server.Stop()
 	_, _ = one.runOnce(t, twoMasters("n1", line))
-	_, _ = startWitness(t, dir, spec.Address)
+	server.Start()
 
-	_, err = one.Reconcile(t.Context(), twoMasters("n1", line))
+	_, err := one.Reconcile(t.Context(), twoMasters("n1", line))
 	require.NoError(t, err)
 	require.Error(t, one.lastErr, "an unchanged update waits for the retry interval")
 	_, err = one.Reconcile(t.Context(), twoMasters("n1", line, "n2"))
@@ -161,7 +141,7 @@ func TestWitnessUnlock_DeletesKeyAtOnceAfterFailedUpdate(t *testing.T) {
 }
 
 func TestWitnessUnlock_ReportsPendingRevocationAfterAddressChange(t *testing.T) {
-	line, _ := startWitness(t, t.TempDir(), "127.0.0.1:0")
+	line, _ := startWitness(t)
 	w := newMasterWithWitness(t)
 	_, _ = w.runOnce(t, twoMasters("n1", line))
 	credentials, _, _ := strings.Cut(line, "@")
@@ -170,14 +150,14 @@ func TestWitnessUnlock_ReportsPendingRevocationAfterAddressChange(t *testing.T) 
 }
 
 func TestWitnessUnlock_FollowsChangeOfWitness(t *testing.T) {
-	first, _ := startWitness(t, t.TempDir(), "127.0.0.1:0")
-	second, stop := startWitness(t, t.TempDir(), "127.0.0.1:0")
+	first, _ := startWitness(t)
+	second, server := startWitness(t)
 	w := newMasterWithWitness(t)
 	before, _ := w.runOnce(t, twoMasters("n1", first))
 	after, _ := w.runOnce(t, twoMasters("n1", second))
 	require.NoError(t, after.Validate())
 	require.NotEqual(t, before, after)
-	stop()
+	server.Stop()
 	back, _ := w.runOnce(t, twoMasters("n1", first))
 	require.Equal(t, before, back)
 	stored, _ := w.runOnce(t, twoMasters("n1", second))
@@ -196,10 +176,10 @@ func TestWitnessUnlock_FollowsChangeOfWitness(t *testing.T) {
 }
 
 func TestWitnessUnlock_DoesNotResendUnchangedState(t *testing.T) {
-	line, stop := startWitness(t, t.TempDir(), "127.0.0.1:0")
+	line, server := startWitness(t)
 	w := newMasterWithWitness(t)
 	_, _ = w.runOnce(t, twoMasters("n1", line))
-	stop()
+	server.Stop()
 	for range 3 { // as after each change in the site
 		_, err := w.Reconcile(t.Context(), twoMasters("n1", line))
 		require.NoError(t, err)

@@ -10,8 +10,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// PolicyTxn returns a transaction that changes the given fields of the policy. The witness's access credential (its
-// pass) is encrypted for the masters.
+// PolicyTxn returns a transaction that changes the given fields of the policy.
 func PolicyTxn(view decisions.View, fields map[string]any) (decisions.Txn, error) {
 	changes, err := json.Marshal(fields)
 	if err != nil {
@@ -21,11 +20,7 @@ func PolicyTxn(view decisions.View, fields map[string]any) (decisions.Txn, error
 	if err != nil {
 		return decisions.Txn{}, err
 	}
-	txn := site.IfUnchanged(view, roles.KeyPolicy).Set(roles.KeyPolicy, record)
-	if line, changed := fields["witness"].(string); changed {
-		return AddWitnessSpec(view, txn, line)
-	}
-	return txn, nil
+	return site.IfUnchanged(view, roles.KeyPolicy).Set(roles.KeyPolicy, record), nil
 }
 
 // PolicyOf returns the site policy that a node's configuration specifies. It is used only to bootstrap the site. After
@@ -36,7 +31,7 @@ func PolicyOf(c *config.Config) roles.Policy {
 		Auto: mesh.Auto.Enable, HA: mesh.Auto.HA.Enable, AdditionalMasters: mesh.Masters() - 1,
 		MinimumNodes: mesh.MinimumNodes, DynamicRoles: mesh.DynamicRoles, ReplaceAfter: mesh.ReplaceAfter,
 		ExternalDB: mesh.Auto.HA.ExternalDB.Reveal(), VIP: c.KubeVIP.EIP, Range: mesh.VPN.Range,
-		Witness:       mesh.Witness.Reveal(),
+		Witness:       mesh.Witness,
 		FailoverAfter: mesh.FailoverAfter,
 		Join:          roles.JoinPolicy(mesh.Join),
 		Kubernetes:    c.K3s.Enabled || c.K3sAgent.Enabled,

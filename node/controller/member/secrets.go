@@ -31,8 +31,6 @@ type Secrets struct {
 	controller.Env
 
 	Identity *identity.Identity
-	// ConfiguredWitness is p2p.witness of this node's configuration, including the pass; "" if unset.
-	ConfiguredWitness string
 }
 
 // Info implements [controller.Controller].
@@ -45,7 +43,7 @@ func (*Secrets) Info() controller.Info {
 
 // Reconcile implements [controller.Controller].
 func (k *Secrets) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-	err := errors.Join(k.ensureWitnessSpec(ctx, s), k.sealMasterConfigurations(ctx, s))
+	err := k.sealMasterConfigurations(ctx, s)
 	if err != nil || !s.IsCoordinator() {
 		return nil, err
 	}

@@ -472,7 +472,6 @@ func (in Input) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error) {
 		// These secrets are sealed to the lost masters.
 		for _, name := range []string{
 			roles.SecretServerToken, roles.SecretKubeconfig, roles.SecretVoteStateKey, roles.SecretSnapshotKey,
-			roles.SecretWitness,
 		} {
 			text, kept := known[name]
 			for _, e := range view.List(roles.SecretKey(name)) {

@@ -41,14 +41,14 @@ type Plan struct {
 }
 
 // NewPlan compares the configuration after with the ledger. before is the configuration that it replaces. A key that
-// neither sets keeps its value, which the founders may have taken from another file. witness is the site's current
-// witness with its pass. An error means that after is invalid for this site.
-func NewPlan(s *site.Snapshot, before, after *config.Config, witness string) (*Plan, error) {
+// neither sets keeps its value, which the founders may have taken from another file.
+// An error means that after is invalid for this site.
+func NewPlan(s *site.Snapshot, before, after *config.Config) (*Plan, error) {
 	p := &Plan{Settings: s.Settings, Policy: map[string]any{}, site: s, before: before, after: after}
 	p.Settings.ReleaseFailure = condition.Condition{} // the new revision tries again
 	p.Settings.PendingPolicy = nil
 	p.planUsers()
-	err := errors.Join(p.planPolicy(witness), p.planSigningKeys(), p.planUpgrade())
+	err := errors.Join(p.planPolicy(), p.planSigningKeys(), p.planUpgrade())
 	return p, err
 }
 
@@ -146,7 +146,7 @@ func (p *Plan) ignoref(format string, args ...any) {
 	p.Ignored = append(p.Ignored, fmt.Sprintf(format, args...))
 }
 
-func (p *Plan) planPolicy(witness string) error {
+func (p *Plan) planPolicy() error {
 	current, next := p.site.State.Policy, member.PolicyOf(p.after)
 	was, is := current.Fields(), next.Fields()
 	for _, f := range []struct {
@@ -158,6 +158,7 @@ func (p *Plan) planPolicy(witness string) error {
 		{"join", []string{"p2p.join"}},
 		{"replace_after", []string{"p2p.replace_after"}},
 		{"failover_after", []string{"p2p.failover_after"}},
+		{"witness", []string{"p2p.witness"}},
 		{"vip", []string{"kubevip.eip", "kubevip.enable"}},
 		{"kubernetes", []string{"k3s.enabled"}},
 	} {
@@ -172,13 +173,6 @@ func (p *Plan) planPolicy(witness string) error {
 		if next.HA && !current.HA { // K3s cannot return from etcd to SQLite
 			p.Policy["ha"] = true
 			p.describe("p2p.auto.ha.enable", "the datastore moves from SQLite to etcd, which cannot be undone")
-		}
-	}
-	// A worker's copy has the witness without its pass.
-	isSame := next.Witness == witness || next.Witness == current.Witness
-	if p.owns("p2p.witness") && !isSame {
-		if p.Policy["witness"] = next.Witness; !p.changes("p2p.witness", was["witness"], is["witness"]) {
-			p.describe("p2p.witness", "the pass changed")
 		}
 	}
 	if _, changes := p.Policy["vip"]; changes && next.VIP.IsValid() {

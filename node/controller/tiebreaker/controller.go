@@ -16,8 +16,10 @@ import (
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/p2p/witness"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -32,6 +34,7 @@ type Controller struct {
 	Replica Replica
 	Secrets *member.Secrets
 	Cluster EtcdCluster
+	Tokens  interface{ Current() token.Token }
 	// Store holds the vote state on this master if the site has no witness.
 	Store *VoteStore
 	// Proxy acts as the third member for this node's etcd.
@@ -39,7 +42,8 @@ type Controller struct {
 	// Locator finds a witness whose address has changed.
 	Locator *WitnessLocator
 
-	voteNumber    int // the vote that this node is attached to
+	voteNumber    int    // the vote that this node is attached to
+	incarnation   string // of its witness
 	ledgerVote    *voteClient
 	etcdVote      *voteClient
 	retired       [][2]*voteClient // clients of earlier votes; nil right after the agent starts
@@ -52,6 +56,9 @@ type Controller struct {
 	alone         atomic.Bool
 	behind        atomic.Bool                // the other master has written alone, and this one lacks those writes
 	stored        atomic.Pointer[storedVote] // the last vote that existed, or nil
+
+	// The masters at the last poll, and those that the witness has last accepted from this one.
+	polledMasters, enrolledMasters []roles.NodeID
 }
 
 // storedVote is a vote that exists on its witness.
@@ -64,10 +71,6 @@ type storedVote struct {
 type voteClient struct {
 	*witness.Client
 	lost atomic.Bool
-}
-
-func newVoteClient(spec witness.Spec, secret []byte) *voteClient {
-	return &voteClient{Client: witness.NewClient(spec, secret)}
 }
 
 func (b *voteClient) Do(ctx context.Context, q witness.Request) (witness.Response, error) {
@@ -140,9 +143,6 @@ func (*Controller) IsIdle(s *site.Snapshot) bool { return !s.State.Roles[s.Self]
 // Reconcile implements [controller.Controller].
 func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	conditions, err := c.reconcileVote(ctx, s)
-	if errors.Is(err, errNoWitnessPass) { // expected when a fleet gives a new site a witness
-		conditions, err = condition.WitnessPassMissing.New().List(), nil
-	}
 	return conditions, errors.Join(err, c.Locator.commitRequest(ctx, s, c.Replica.Status().HasQuorum))
 }
 
@@ -169,7 +169,7 @@ func (c *Controller) reconcileVote(ctx context.Context, s *site.Snapshot) (condi
 	if err != nil || keys.Site == "" {
 		return nil, err // the coordinator will seal the keys to this node
 	}
-	spec, err := witness.ParsePublicSpec(vote.Witness)
+	spec, err := witness.ParseSpec(vote.Witness)
 	if vote.StoreNode != "" {
 		spec, err = c.localWitness(ctx, s, vote.StoreNode, []byte(keys.Site))
 	} else {
@@ -179,6 +179,11 @@ func (c *Controller) reconcileVote(ctx context.Context, s *site.Snapshot) (condi
 		return nil, err
 	}
 	c.attach(spec, keys, *vote)
+	if vote.Witness != "" && !vote.Stored && s.State.NeedsTiebreaker() {
+		if isReady, conditions, err := c.enrolForVote(ctx, s, *vote); !isReady {
+			return conditions, err
+		}
+	}
 	var advanceErr error
 	if s.IsCoordinator() {
 		advanceErr = c.advance(ctx, s, *vote)
@@ -198,7 +203,7 @@ func (c *Controller) reconcileVote(ctx context.Context, s *site.Snapshot) (condi
 	if vote.EtcdMember != "" {
 		etcdMember, err := strconv.ParseUint(vote.EtcdMember, 16, 64)
 		if err == nil {
-			err = c.Proxy.Ensure(etcdMember, spec, keys.DeriveSecret("etcd", vote.N))
+			err = c.Proxy.Ensure(etcdMember, spec, credential(spec, c.Secrets.Identity, keys, *vote, "etcd"))
 		}
 		if err != nil {
 			return nil, errors.Join(advanceErr, fmt.Errorf("run the etcd tiebreaker proxy: %w", err))
@@ -212,12 +217,16 @@ func (c *Controller) reconcileVote(ctx context.Context, s *site.Snapshot) (condi
 func (c *Controller) attach(spec witness.Spec, keys member.VoteKeys, vote roles.Tiebreaker) {
 	if c.retired == nil && vote.Witness != "" {
 		// The previous agent may have exited before it deleted the last vote from the witness.
-		c.retired = [][2]*voteClient{newVoteClients(spec, keys, vote.N-1)}
+		c.retired = [][2]*voteClient{newVoteClients(spec, c.Secrets.Identity, keys, roles.Tiebreaker{N: vote.N - 1})}
 	}
 	if c.voteNumber == vote.N {
-		return
+		if c.incarnation == vote.Incarnation {
+			return
+		}
+		c.etcdVote.Close() // it has only enrolled
 	}
-	clients := newVoteClients(spec, keys, vote.N)
+	clients := newVoteClients(spec, c.Secrets.Identity, keys, vote)
+	c.incarnation = vote.Incarnation
 	c.ledgerVote, c.etcdVote = clients[0], clients[1]
 	c.voteNumber, c.lastResponse = vote.N, time.Now()
 }
@@ -236,9 +245,22 @@ func (c *Controller) localWitness(
 	return witness.EmbeddedSpec(secret, at.String())
 }
 
-// newVoteClients returns the ledger client and the etcd client of vote n.
-func newVoteClients(spec witness.Spec, keys member.VoteKeys, n int) [2]*voteClient {
-	return [2]*voteClient{newVoteClient(spec, keys.DeriveSecret("ledger", n)), newVoteClient(spec, keys.DeriveSecret("etcd", n))}
+// newVoteClients returns a node's ledger client and etcd client for a vote.
+func newVoteClients(spec witness.Spec, node *identity.Identity, keys member.VoteKeys, vote roles.Tiebreaker) [2]*voteClient {
+	return [2]*voteClient{
+		{Client: witness.NewClient(spec, credential(spec, node, keys, vote, "ledger"))},
+		{Client: witness.NewClient(spec, credential(spec, node, keys, vote, "etcd"))},
+	}
+}
+
+// credential returns a node's credential for one of the two states of a vote.
+func credential(
+	spec witness.Spec, node *identity.Identity, keys member.VoteKeys, vote roles.Tiebreaker, purpose string,
+) witness.Credential {
+	if vote.StoreNode != "" {
+		node = witness.EmbeddedKey([]byte(keys.Site))
+	}
+	return witness.NewCredential(spec, node, keys.DeriveSecret(purpose, vote.N), vote.Incarnation)
 }
 
 // detach stops using the current vote. If this master stores the vote's state, it keeps the state, because other nodes
@@ -307,7 +329,7 @@ func (c *Controller) advance(ctx context.Context, s *site.Snapshot, vote roles.T
 		}
 		*next = roles.Tiebreaker{N: vote.N}
 	case !vote.Stored:
-		if err := c.createVote(ctx, s, vote); err != nil {
+		if err := c.createVote(ctx); err != nil {
 			return err
 		}
 		c.Replica.SetTiebreaker(vote.N, c.ledgerVote.Do) // before a second master becomes a voter
@@ -355,28 +377,11 @@ func (c *Controller) hasUnrecordedMember(s *site.Snapshot, vote roles.Tiebreaker
 	return vote.N == 1 && vote.EtcdMember == "" && c.listedMember(s) != ""
 }
 
-// errNoWitnessPass is returned when neither the ledger nor this node's configuration has the witness's pass.
-var errNoWitnessPass = errors.New("the witness's pass is missing")
-
-// createVote creates the state of a vote. It is the only request about a vote that needs the witness's pass.
-func (c *Controller) createVote(ctx context.Context, s *site.Snapshot, vote roles.Tiebreaker) error {
+// createVote creates the state of the attached vote.
+func (c *Controller) createVote(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
 	defer cancel()
-	if vote.StoreNode != "" {
-		return errors.Join(c.ledgerVote.Create(ctx), c.etcdVote.Create(ctx))
-	}
-	line, err := c.Secrets.WitnessSpec(s)
-	if err != nil {
-		return err
-	}
-	if roles.PublicWitnessSpec(line) != vote.Witness { // one witness must never see the pass of another
-		return errNoWitnessPass
-	}
-	spec, err := witness.ParseSpec(line)
-	if err != nil {
-		return err
-	}
-	return errors.Join(c.ledgerVote.WithPass(spec).Create(ctx), c.etcdVote.WithPass(spec).Create(ctx))
+	return errors.Join(c.ledgerVote.Create(ctx), c.etcdVote.Create(ctx))
 }
 
 // listedMember returns the ID of the third member in this node's last etcd member list, or "" if there is none.
@@ -463,11 +468,14 @@ func (c *Controller) monitor(
 	if vote.Witness != "" {
 		candidates = c.Locator.candidates(s, vote)
 	}
-	// A poll is also due if the interval has become shorter than the remaining wait, or if there is a new address.
+	// A poll is also due if the interval has become shorter than the remaining wait, or if there is a new address or
+	// a new master.
+	hasChanged := !slices.Equal(candidates, c.candidates) || !slices.Equal(s.State.Masters(), c.polledMasters)
 	wait := time.Until(c.nextPoll)
-	due := wait <= 0 || wait > c.pollInterval(allServing) || !slices.Equal(candidates, c.candidates)
+	due := wait <= 0 || wait > c.pollInterval(allServing) || hasChanged
 	if due && !c.isStateLost() {
 		c.candidates = candidates
+		c.polledMasters = s.State.Masters()
 		if len(candidates) > 1 {
 			err = c.relocate(ctx, vote)
 		}
@@ -517,8 +525,8 @@ func (c *Controller) pollInterval(allServing bool) time.Duration {
 func (c *Controller) poll(ctx context.Context, s *site.Snapshot) {
 	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
 	defer cancel()
-	own, _ := strconv.ParseUint(s.Health(time.Now())[s.Self].EtcdMember, 16, 64)    // 0 for none
-	a, err := c.etcdVote.Do(ctx, witness.Request{Op: witness.OpPreVote, From: own}) // without a term, it changes nothing
+	own, _ := strconv.ParseUint(s.Health(time.Now())[s.Self].EtcdMember, 16, 64)       // 0 for none
+	a, err := c.askEnrolled(ctx, s, witness.Request{Op: witness.OpPreVote, From: own}) // without a term, it changes nothing
 	if c.witnessErr = err; err != nil {
 		return
 	}

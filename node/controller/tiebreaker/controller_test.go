@@ -10,12 +10,10 @@ import (
 	"net/netip"
 	"path/filepath"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
@@ -173,28 +171,17 @@ func (l ledgerWithTiebreakers) Status() ledger.Status {
 }
 
 func TestTiebreaker_DeletesRetiredVoteOnceUnused(t *testing.T) {
-	server, err := witness.NewServer(t.TempDir(), slog.New(slog.DiscardHandler))
-	require.NoError(t, err)
-	defer server.Close()
-	listener, err := server.Listen(t.Context(), "127.0.0.1:0")
-	require.NoError(t, err)
-	ctx, stop := context.WithCancel(t.Context())
-	var done sync.WaitGroup
-	done.Go(func() { assert.NoError(t, server.Serve(ctx, listener)) })
-	defer done.Wait()
-	defer stop()
-	spec, err := server.Spec(listener.Addr().String())
-	require.NoError(t, err)
-
+	server, self := startWitness(t), controllertest.NewIdentity(t)
+	spec := server.Witness
 	secret := member.VoteKeys{Votes: []member.VoteKey{{Key: "the masters' own"}, {First: 2, Key: "rotated"}}}
-	ballots := newVoteClients(spec, secret, 1)
+	ballots := newVoteClients(spec, self, secret, roles.Tiebreaker{N: 1, Incarnation: server.enrol(t, self)})
 	next := &roles.Tiebreaker{N: 2, Witness: spec.String(), Stored: true, PreviousMember: "f"}
 	for name, restarts := range map[string]bool{"the agent goes on": false, "the agent restarts in between": true} {
 		t.Run(name, func(t *testing.T) {
 			for _, b := range ballots {
 				require.NoError(t, b.Create(t.Context()))
 			}
-			tiebreaker := &Controller{Env: controllertest.Env(nil), Replica: ledgerWithTiebreakers{}}
+			tiebreaker := &Controller{Env: controllertest.Env(nil), Replica: ledgerWithTiebreakers{}, Secrets: &member.Secrets{Identity: self}}
 			if !restarts {
 				tiebreaker.attach(spec, secret, roles.Tiebreaker{N: 1, Witness: spec.String()})
 				tiebreaker.detach()
@@ -245,7 +232,7 @@ func TestVoteStore_ServesEmbeddedWitness(t *testing.T) {
 	s := &site.Snapshot{Self: self, State: roles.State{Addresses: map[roles.NodeID]netip.Addr{self: address}}}
 	spec, err := tiebreaker.localWitness(t.Context(), s, self, []byte("the masters' own"))
 	require.NoError(t, err)
-	b := newVoteClient(spec, member.VoteKeys{}.DeriveSecret("etcd", 1))
+	b := newVoteClients(spec, nil, member.VoteKeys{Site: "the masters' own"}, roles.Tiebreaker{N: 1, StoreNode: self})[0]
 	defer b.Close()
 	require.NoError(t, b.Create(t.Context()))
 }
@@ -260,29 +247,37 @@ func TestVoteStore_RefusesSourcesOutsideSite(t *testing.T) {
 	defer ballots.Close()
 	spec, err := witness.EmbeddedSpec(secret, at.String())
 	require.NoError(t, err)
-	b := newVoteClient(spec, member.VoteKeys{}.DeriveSecret("etcd", 1))
+	b := newVoteClients(spec, nil, member.VoteKeys{Site: string(secret)}, roles.Tiebreaker{N: 1, StoreNode: "a"})[0]
 	defer b.Close()
 
 	require.Error(t, b.Create(t.Context()))
 	onSite.Store(true)
+	worker := witness.NewCredential(spec, controllertest.NewIdentity(t), make([]byte, 32), "")
+	require.ErrorAs(t, b.WithCredential(worker).Create(t.Context()), new(witness.RefusalError))
 	require.NoError(t, b.Create(t.Context()))
 }
 
-func TestTiebreaker_ReportsMissingWitnessPass(t *testing.T) {
+func TestTiebreaker_CreatesNoVoteUntilAllMastersHaveEnrolled(t *testing.T) {
+	t.Parallel()
 	s, other := newMovedWitnessSite(t), roles.NodeID(sitetest.B)
 	s.Ledger.NoQuorum = false
 	txn := decisions.Txn{}
 	for key, value := range map[string]any{
 		roles.MemberKey(other): roles.MemberRecord{Member: roles.Member{ID: other, Hostname: "b"}},
 		roles.RoleKey(other):   roles.RoleRecord{Role: roles.MasterHA},
-		roles.KeyTiebreaker:    roles.Tiebreaker{N: 2, Witness: roles.PublicWitnessSpec(s.witness.String())},
+		roles.KeyTiebreaker:    roles.Tiebreaker{N: 2, Witness: s.witness.String()},
 	} {
 		txn = txn.Set(key, sitetest.Record(t, key, 0, value).Value)
 	}
 	_, err := s.Ledger.Propose(t.Context(), txn)
 	require.NoError(t, err)
 
-	conditions, err := s.start().Reconcile(t.Context(), s.Snapshot())
+	c := s.start()
+	_, err = c.Reconcile(t.Context(), s.Snapshot())
 	require.NoError(t, err)
-	require.Equal(t, []condition.Code{condition.WitnessPassMissing}, conditions.Codes())
+	require.Equal(t, &roles.Tiebreaker{N: 2, Witness: s.witness.String()}, s.Snapshot().State.Tiebreaker)
+	require.Nil(t, s.ask)
+
+	s.server.Deny(s.secrets.Identity.ID())
+	require.Equal(t, []condition.Code{condition.WitnessEnrolmentFailed}, s.reconcile(c))
 }

@@ -29,6 +29,8 @@ type WitnessLocator struct {
 
 	Path    string // of the state file
 	Secrets *member.Secrets
+	// Configured is p2p.witness of this node's configuration.
+	Configured string
 
 	mu      sync.Mutex
 	state   *locatorState // nil until it is loaded
@@ -40,7 +42,7 @@ type locatorState struct {
 	// Address is where vote number Vote last responded. It is empty if that is the address in the vote's record.
 	Vote    int    `json:"vote,omitempty"`
 	Address string `json:"address,omitempty"`
-	// Requested is a witness spec, including its pass, that was accepted while there was no quorum. It will be written
+	// Requested is a witness spec that was accepted while there was no quorum. It will be written
 	// to the policy later, provided that the policy's witness still equals Replaces.
 	Requested string `json:"requested,omitempty"`
 	Replaces  string `json:"replaces,omitempty"`
@@ -64,7 +66,7 @@ func (l *WitnessLocator) Move(ctx context.Context, s *site.Snapshot, line string
 	if err != nil {
 		return err
 	}
-	client := witness.NewClient(spec, keys.DeriveSecret("etcd", vote.N))
+	client := witness.NewClient(spec, credential(spec, l.Secrets.Identity, keys, *vote, "etcd"))
 	defer client.Close()
 	if err := probeVote(ctx, client); err != nil {
 		return err
@@ -101,14 +103,14 @@ func (l *WitnessLocator) candidates(s *site.Snapshot, vote roles.Tiebreaker) (al
 	}
 	addSpecs := func(lines ...string) {
 		for _, line := range lines {
-			if spec, err := witness.ParsePublicSpec(line); err == nil && roles.SameWitness(line, vote.Witness) {
+			if spec, err := witness.ParseSpec(line); err == nil && roles.SameWitness(line, vote.Witness) {
 				add(spec.Address)
 			}
 		}
 	}
 	addSpecs(l.load().Requested, s.State.Policy.Witness)
 	add(l.address(vote))
-	addSpecs(vote.Witness, l.Secrets.ConfiguredWitness)
+	addSpecs(vote.Witness, l.Configured)
 	return all
 }
 
@@ -153,7 +155,7 @@ func (l *WitnessLocator) commitRequest(ctx context.Context, s *site.Snapshot, ha
 
 // check reports a witness that responds at another address than the policy's.
 func (l *WitnessLocator) check(s *site.Snapshot, vote roles.Tiebreaker) condition.Condition {
-	policy, err := witness.ParsePublicSpec(s.State.Policy.Witness)
+	policy, err := witness.ParseSpec(s.State.Policy.Witness)
 	switch address := l.address(vote); {
 	case err != nil, !vote.IsStoredOn(s.State.Policy.Witness), address == policy.Address:
 		return condition.Condition{}

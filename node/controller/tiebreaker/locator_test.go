@@ -3,22 +3,23 @@ package tiebreaker
 import (
 	"context"
 	"encoding/json"
-	"log/slog"
 	"os"
 	"path/filepath"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/relay/relaytest"
+	"github.com/muster-edge/muster/p2p/roster"
+	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/p2p/witness"
 	"github.com/muster-edge/muster/roles"
 )
@@ -26,21 +27,30 @@ import (
 // deadAddress refuses connections.
 const deadAddress = "127.0.0.1:9"
 
-// startWitness runs a witness on loopback until the test ends.
-func startWitness(t *testing.T) witness.Spec {
-	server, err := witness.NewServer(t.TempDir(), slog.New(slog.DiscardHandler))
+// fixedToken is the token of a site that never rotates it.
+type fixedToken struct{ token.Token }
+
+func (f fixedToken) Current() token.Token { return f.Token }
+
+// testWitness is a witness whose roster has one site.
+type testWitness struct {
+	*relaytest.Relay
+	tokens fixedToken
+}
+
+func startWitness(t *testing.T) testWitness {
+	own, err := token.Generate(token.Options{})
 	require.NoError(t, err)
-	listener, err := server.Listen(t.Context(), "127.0.0.1:0")
+	return testWitness{relaytest.Start(t, own.Encode()), fixedToken{own}}
+}
+
+// enrol enrols a node as the only master, and returns the witness's incarnation.
+func (w testWitness) enrol(t *testing.T, node *identity.Identity) string {
+	client := newVoteClients(w.Witness, node, member.VoteKeys{}, roles.Tiebreaker{})[0]
+	defer client.Close()
+	enrolment, err := client.Enrol(t.Context(), w.tokens.Token, []peer.ID{node.ID()})
 	require.NoError(t, err)
-	var done sync.WaitGroup
-	done.Go(func() { assert.NoError(t, server.Serve(t.Context(), listener)) })
-	t.Cleanup(func() {
-		done.Wait()
-		require.NoError(t, server.Close())
-	})
-	spec, err := server.Spec(listener.Addr().String())
-	require.NoError(t, err)
-	return spec
+	return enrolment.Incarnation
 }
 
 func lineAt(spec witness.Spec, address string) string {
@@ -51,27 +61,32 @@ func lineAt(spec witness.Spec, address string) string {
 // movedWitnessSite is a master without quorum, whose ledger has the witness at deadAddress.
 type movedWitnessSite struct {
 	*controllertest.SingleNodeSite
-	t       *testing.T
-	witness witness.Spec // at its new address
-	secrets *member.Secrets
-	path    string
-	ask     func(context.Context, witness.Request) (witness.Response, error) // as given to the ledger
+	t          *testing.T
+	witness    witness.Spec // at its new address
+	secrets    *member.Secrets
+	path       string
+	server     testWitness
+	configured string
+	ask        func(context.Context, witness.Request) (witness.Response, error) // as given to the ledger
 }
 
 func newMovedWitnessSite(t *testing.T) *movedWitnessSite {
 	s := &movedWitnessSite{
-		SingleNodeSite: controllertest.NewSingleNodeSite(t), t: t, witness: startWitness(t),
+		SingleNodeSite: controllertest.NewSingleNodeSite(t), t: t, server: startWitness(t),
 		secrets: &member.Secrets{Identity: controllertest.NewIdentity(t)}, path: filepath.Join(t.TempDir(), "state"),
 	}
 	keys := member.VoteKeys{Site: "site", Votes: []member.VoteKey{{Key: "vote"}}}
-	for _, client := range newVoteClients(s.witness, keys, 1) {
+	s.witness = s.server.Witness
+	self := s.secrets.Identity
+	s.server.Send(roster.Roster{Sites: []roster.Site{{Keys: []token.SiteKey{s.server.tokens.SiteKey()}, Nodes: []peer.ID{self.ID()}}}})
+	old := lineAt(s.witness, deadAddress)
+	vote := roles.Tiebreaker{N: 1, Witness: old, Incarnation: s.server.enrol(t, self), Stored: true}
+	for _, client := range newVoteClients(s.witness, self, keys, vote) {
 		require.NoError(t, client.Create(t.Context()))
 		client.Close()
 	}
 	text, err := json.Marshal(keys)
 	require.NoError(t, err)
-	old := lineAt(s.witness, deadAddress)
-	vote := roles.Tiebreaker{N: 1, Witness: roles.PublicWitnessSpec(old), Stored: true}
 	txn := decisions.Txn{}.Set(roles.KeyTiebreaker, sitetest.Record(t, roles.KeyTiebreaker, 0, vote).Value)
 	txn, err = member.AddSecret(s.Ledger.View(), txn, roles.SecretVoteStateKey, text, []peer.ID{s.secrets.Identity.ID()})
 	require.NoError(t, err)
@@ -102,8 +117,8 @@ func (r recordingReplica) SetTiebreaker(_ int, ask func(context.Context, witness
 func (s *movedWitnessSite) start() *Controller {
 	env := controllertest.Env(s.Ledger)
 	return &Controller{
-		Env: env, Replica: recordingReplica{s.Ledger, s}, Secrets: s.secrets,
-		Locator: &WitnessLocator{Env: env, Path: s.path, Secrets: s.secrets},
+		Env: env, Replica: recordingReplica{s.Ledger, s}, Secrets: s.secrets, Tokens: s.server.tokens,
+		Locator: &WitnessLocator{Env: env, Path: s.path, Secrets: s.secrets, Configured: s.configured},
 		Store:   &VoteStore{Dir: s.t.TempDir()},
 	}
 }
@@ -140,14 +155,14 @@ func TestWitnessLocator_AcceptsNewAddressWithoutQuorum(t *testing.T) {
 	require.Equal(t, s.witness.Address, c.Locator.address(*s.Snapshot().State.Tiebreaker))
 	s.Ledger.NoQuorum = false
 	s.reconcile(c)
-	require.Equal(t, roles.PublicWitnessSpec(s.witness.String()), s.policyWitness())
+	require.Equal(t, s.witness.String(), s.policyWitness())
 	require.Empty(t, s.reconcile(c))
 	require.True(t, s.canVote())
 	require.Empty(t, s.start().Locator.load().Requested)
 }
 
 func TestWitnessLocator_RejectsUnverifiedAddress(t *testing.T) {
-	s, other := newMovedWitnessSite(t), startWitness(t)
+	s, other := newMovedWitnessSite(t), startWitness(t).Witness
 	c := s.start()
 	for name, line := range map[string]string{
 		"nothing listens":            lineAt(s.witness, deadAddress),
@@ -168,13 +183,13 @@ func TestWitnessLocator_RequestDoesNotOverwriteLaterPolicy(t *testing.T) {
 	s.setPolicy(later)
 
 	require.Equal(t, []condition.Code{condition.WitnessAddressOutdated}, s.reconcile(s.startWithConfig()))
-	require.Equal(t, roles.PublicWitnessSpec(later), s.policyWitness())
+	require.Equal(t, later, s.policyWitness())
 	require.Empty(t, s.start().Locator.load().Requested)
 }
 
 // startWithConfig starts an agent whose cloud-config has the witness's new address.
 func (s *movedWitnessSite) startWithConfig() *Controller {
-	s.secrets.ConfiguredWitness = s.witness.String()
+	s.configured = s.witness.String()
 	return s.start()
 }
 

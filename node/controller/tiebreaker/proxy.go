@@ -53,11 +53,11 @@ const (
 type proxyConfig struct {
 	Member  uint64 `json:"member"`
 	Witness string `json:"witness"`
-	Secret  []byte `json:"secret"`
+	witness.Credential
 }
 
 // Ensure starts the process for member, unless it is already running with the same configuration.
-func (p *Proxy) Ensure(member uint64, spec witness.Spec, vote []byte) error {
+func (p *Proxy) Ensure(member uint64, spec witness.Spec, vote witness.Credential) error {
 	p.reap()
 	want, err := json.Marshal(proxyConfig{member, spec.String(), vote})
 	if err != nil {
@@ -147,7 +147,7 @@ func ServeProxy(ctx context.Context, root, path string) error {
 	})
 	defer watching.Wait()
 	defer cancel()
-	etcd, vote := &admin.Cluster{Root: root}, witness.NewClient(spec, cfg.Secret)
+	etcd, vote := &admin.Cluster{Root: root}, witness.NewClient(spec, cfg.Credential)
 	defer etcd.Close()
 	defer vote.Close()
 	m := thirdmember.Member{ID: cfg.Member, Address: thirdmember.Address, Root: root, Witness: vote, Etcd: etcd, Log: log}

@@ -30,20 +30,20 @@ func TestMain(m *testing.M) {
 func TestTiebreakerProxy_SurvivesAgentRestarts(t *testing.T) {
 	spec, err := witness.EmbeddedSpec([]byte("secret"), "192.0.2.1:4849")
 	require.NoError(t, err)
-	dir := t.TempDir()
+	dir, vote := t.TempDir(), witness.NewCredential(spec, witness.EmbeddedKey([]byte("secret")), []byte("ballot"), "")
 	agent := func() *Proxy { return &Proxy{Dir: dir, Log: slog.New(slog.DiscardHandler)} }
 
 	first := agent()
-	require.NoError(t, first.Ensure(3, spec, []byte("ballot")))
+	require.NoError(t, first.Ensure(3, spec, vote))
 	process := first.pid
 	require.True(t, isAlive(process))
-	require.NoError(t, first.Ensure(3, spec, []byte("ballot")))
+	require.NoError(t, first.Ensure(3, spec, vote))
 	require.Equal(t, process, first.pid)
 	next := agent()
-	require.NoError(t, next.Ensure(3, spec, []byte("ballot")))
+	require.NoError(t, next.Ensure(3, spec, vote))
 	require.Zero(t, next.pid, "the process of the agent before goes on")
 
-	require.NoError(t, next.Ensure(4, spec, []byte("ballot")), "another third member")
+	require.NoError(t, next.Ensure(4, spec, vote), "another third member")
 	require.True(t, isAlive(next.pid))
 	requireExits(t, process)
 

@@ -48,7 +48,7 @@ type Commands struct {
 	}
 	// Pending lists the machines that have tried to join through this node.
 	Pending *p2p.PendingList
-	// Relays are the public specs of this node's relays.
+	// Relays are the specs of this node's relays.
 	Relays []string
 	// Sites returns the other discovered sites that have this token.
 	Sites interface {

@@ -54,12 +54,8 @@ func (c *Commands) planSettings(
 	if err != nil {
 		return nil, asUsageError(err)
 	}
-	witness, err := c.Secrets.WitnessSpec(s)
-	if err != nil {
-		return nil, err
-	}
 	p := &sitePlan{next: *s}
-	if p.Plan, err = settings.NewPlan(s, before, after, witness); err != nil {
+	if p.Plan, err = settings.NewPlan(s, before, after); err != nil {
 		return nil, asUsageError(err)
 	}
 	if err := checkKeepsAdmin(ctx, p.Users); err != nil {

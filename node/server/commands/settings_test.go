@@ -134,20 +134,6 @@ func TestChangeConfiguration_NeverRestoresRemovedUser(t *testing.T) {
 	require.True(t, roles.IsFormerUser(s.ledger.View(), userKey))
 }
 
-func TestChangeConfiguration_HidesWitnessPassFromWorkers(t *testing.T) {
-	s, pass := newConfigSite(t, "a"), strings.Repeat("e", 26)
-	line := "witness1-" + strings.Repeat("a", 26) + "." + pass + "@192.0.2.1:443"
-	plan := s.mustChange("p2p.witness: " + line)
-	require.NotContains(t, fmt.Sprint(plan, s.displayedText(s.worker))+s.readable(s.worker), pass)
-	s.mustChange("p2p.witness: " + roles.PublicWitnessSpec(line))
-	spec, err := s.master.Secrets.WitnessSpec(s.snapshot(s.master))
-	require.NoError(t, err)
-	require.Equal(t, line, spec, "a file without the pass keeps it")
-
-	_, err = s.change("p2p.witness: " + roles.PublicWitnessSpec(line) + "0")
-	require.ErrorContains(t, err, "missing")
-}
-
 // registry resolves the references that it has.
 type registry map[string]rollout.Image
 

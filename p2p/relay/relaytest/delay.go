@@ -20,7 +20,7 @@ func (r *Relay) AddLatency(roundTrip time.Duration) {
 	listener, err := connlimit.New(1<<16, nil).Listen(r.t.Context(), "tcp", r.Listen)
 	require.NoError(r.t, err)
 	backend := net.JoinHostPort("127.0.0.2", port)
-	r.Address, r.Listen = r.Listen, backend
+	r.Listen = backend
 	r.Start()
 
 	var group sync.WaitGroup

@@ -1,0 +1,52 @@
+package witness
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/p2p/identity"
+)
+
+const (
+	credentialContext = "witness-client"
+	// secretLen is the length of [Credential.Secret], in bytes.
+	secretLen = 32
+)
+
+// Credential lets one master use one vote state or disk key on one witness. It is sent only to a server that has proved
+// the witness's key. A process that holds it does not need the master's key.
+type Credential struct {
+	// Secret is shared by the site's masters and identifies the state. The witness stores only its hash.
+	Secret    []byte  `json:"secret"`
+	Node      peer.ID `json:"node"`
+	Signature []byte  `json:"signature"`
+	// Incarnation is that of the witness which has the vote state; see [Enrolment].
+	Incarnation string `json:"incarnation,omitempty"`
+}
+
+// NewCredential returns a node's credential for the state that a 32-byte secret identifies.
+func NewCredential(witness Spec, node *identity.Identity, secret []byte, incarnation string) Credential {
+	c := Credential{Secret: secret, Node: node.ID(), Incarnation: incarnation}
+	var err error
+	if c.Signature, err = node.Sign(credentialContext, c.statement(witness)); err != nil {
+		panic(fmt.Sprint("sign credential: ", err)) // only for an invalid context
+	}
+	return c
+}
+
+func (c Credential) isValidAt(witness Spec) bool {
+	return len(c.Secret) == secretLen && identity.Verify(c.Node, credentialContext, c.statement(witness), c.Signature) == nil
+}
+
+func (c Credential) statement(witness Spec) []byte {
+	return identity.SignedFields(witness.Key(), c.name())
+}
+
+// name returns the name under which the witness stores the state.
+func (c Credential) name() string {
+	hash := sha256.Sum256(c.Secret)
+	return hex.EncodeToString(hash[:])
+}

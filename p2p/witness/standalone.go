@@ -1,0 +1,303 @@
+package witness
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/internal/repair"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/roster"
+)
+
+const (
+	// Quota limits the enrolments, vote states and disk keys of one [roster.Account]. Two masters need eight.
+	Quota = 32
+	// abandonedAfter is how long a claim must be unused before a full account reuses it. A site leaves claims behind if
+	// it is rebuilt, or retires a vote while the witness is unreachable. It uses the others at least every hour.
+	abandonedAfter = 3 * time.Hour
+	// maxMasters limits the masters that an enrolment names.
+	maxMasters = 8
+)
+
+// Enrolment is a witness's response to [Client.Enrol].
+type Enrolment struct {
+	// Incarnation tells this installation of the witness from others with the same key, which may still be running.
+	// Masters agree on one before they create a vote state, so no two servers ever act as the same voter.
+	Incarnation string `json:"incarnation"`
+	// Missing are the masters that have not enrolled with it. It creates no vote state until there are none.
+	Missing []peer.ID `json:"missing,omitempty"`
+}
+
+// enrolRequest names a site's masters. Tag and Proof are for [roster.Index.Admit].
+type enrolRequest struct {
+	Masters []peer.ID `json:"masters,omitempty"`
+	Tag     string    `json:"tag"`
+	Proof   []byte    `json:"proof"`
+}
+
+// Config describes a standalone witness.
+type Config struct {
+	// Dir holds the state of one incarnation.
+	Dir         string
+	Key         *identity.Identity
+	Incarnation string
+	Roster      *roster.Index
+	// Unlocker may be nil, which disables disk unlocking.
+	Unlocker DiskUnlocker
+	Log      *slog.Logger
+}
+
+// standalone is the part of a witness that keeps the sites of a roster apart.
+type standalone struct {
+	votes       *VoteStore
+	claims      *claimStore
+	unlocker    DiskUnlocker
+	incarnation string
+	roster      atomic.Pointer[roster.Index]
+
+	// writing serialises the changes of claims. A request first takes its account's mutex in queues, so that a flood
+	// from one site delays another by one write.
+	writing sync.Mutex
+	queues  sync.Map
+}
+
+// Open opens or creates a standalone witness.
+func Open(cfg Config) (*Server, error) {
+	repairs := repair.Journal{Dir: cfg.Dir}
+	votes, err := OpenVoteStore(cfg.Dir, time.Now, repairs)
+	if err != nil {
+		return nil, err
+	}
+	claims, err := openClaimStore(cfg.Dir, repairs)
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("open claims: %w", err), votes.Close())
+	}
+	for _, r := range repairs.Recent() {
+		cfg.Log.Warn("a damaged file was restored from its copy; check the disk", "error", r.Cause)
+	}
+	s := &Server{Store: votes, Log: cfg.Log, key: cfg.Key, standalone: &standalone{
+		votes: votes, claims: claims, unlocker: cfg.Unlocker, incarnation: cfg.Incarnation,
+	}}
+	if err := s.SetRoster(cfg.Roster); err != nil {
+		cfg.Log.Error("failed to write witness state", "error", err)
+	}
+	return s, nil
+}
+
+// SetRoster changes whom a standalone witness serves, even if it then fails to delete the state of removed sites and
+// the disk keys of denied nodes.
+func (s *Server) SetRoster(index *roster.Index) (err error) {
+	w := s.standalone
+	w.roster.Store(index)
+	w.writing.Lock()
+	defer w.writing.Unlock()
+	for _, c := range w.claims.filter(func(claim) bool { return true }) {
+		_, isListed := index.TokenAccount(c.Account.Site)
+		// The other master still needs a vote state that a denied one has created.
+		if !isListed || (c.Kind != kindVote && index.IsDenied(c.Owner)) {
+			err = errors.Join(err, w.delete(c.name))
+		}
+	}
+	return err
+}
+
+func (w *standalone) handle(req wireRequest) (any, error) {
+	isVoting := req.Request != nil || req.VIP != nil
+	if (isVoting || req.Create) && req.Incarnation != w.incarnation {
+		return nil, ErrNotFound
+	}
+	account, err := w.admit(req)
+	if err != nil {
+		return nil, err
+	}
+	if isVoting {
+		if err := w.authorize(req, account); err != nil {
+			return nil, err
+		}
+		return w.votes.respond(req)
+	}
+	queue, _ := w.queues.LoadOrStore(account, new(sync.Mutex))
+	queue.(*sync.Mutex).Lock()
+	defer queue.(*sync.Mutex).Unlock()
+	w.writing.Lock()
+	defer w.writing.Unlock()
+	return w.change(req)
+}
+
+// change handles a request that may change claims. The caller holds w.writing.
+func (w *standalone) change(req wireRequest) (any, error) {
+	// The roster may have changed during the wait. If it changes again, the claim must get the earlier token.
+	index := w.roster.Load()
+	account, err := w.admit(req)
+	if err != nil {
+		return nil, err
+	}
+	tokenAccount, isListed := index.TokenAccount(account.Site)
+	if !isListed {
+		return nil, errUnlisted
+	}
+	c := claim{name: req.name(), Owner: req.Node, Account: tokenAccount, usedAt: time.Now()}
+	if req.Enrol != nil {
+		return w.enrol(c, req.Enrol.Masters)
+	}
+	switch err := w.authorize(req, account); {
+	case err != nil && !errors.Is(err, ErrNotFound):
+		return nil, err
+	case req.Disk != nil:
+		return w.registerDisk(c, req.Disk)
+	case req.Create:
+		return Response{}, w.createVote(c)
+	case req.Delete:
+		return Response{}, w.delete(c.name)
+	}
+	return Response{}, nil
+}
+
+// admit returns the account of a request's sender. An enrolment lasts until the roster has another token, and extends
+// to the masters that it names. So a witness that no admin can reach still serves its site after a rotation, and its
+// spares.
+func (w *standalone) admit(req wireRequest) (roster.Account, error) {
+	index := w.roster.Load()
+	if index.IsDenied(req.Node) {
+		return roster.Account{}, errDenied
+	}
+	own, isEnrolled := w.claims.use(req.Node.String())
+	if account, isPinned := index.Pinned(req.Node); isPinned {
+		return account, nil
+	}
+	if req.Enrol != nil {
+		if account, hasToken := index.Admit(req.Node, req.Enrol.Tag, req.Enrol.Proof); hasToken {
+			return account, nil
+		}
+	}
+	if current, _ := index.TokenAccount(own.Account.Site); isEnrolled && current == own.Account {
+		return current, nil
+	}
+	namesNode := func(c claim) bool { return c.Kind == kindEnrolment && slices.Contains(c.Masters, req.Node) }
+	for _, c := range w.claims.filter(namesNode) {
+		current, isListed := index.TokenAccount(c.Account.Site)
+		isCurrent := c.payer(index).IsPinned() || c.Account == current
+		if isListed && isCurrent && !index.IsDenied(c.Owner) {
+			return current, nil
+		}
+	}
+	return roster.Account{}, errUnlisted
+}
+
+// authorize checks that an admitted node may use the state that its secret names. A thief has the secret and the token,
+// so those are not enough for a vote state. They are for a disk key, which no master may keep from being destroyed.
+func (w *standalone) authorize(req wireRequest, account roster.Account) error {
+	c, exists := w.claims.use(req.name())
+	if !exists {
+		return ErrNotFound
+	}
+	mayUse := c.Kind == kindDisk || account.IsPinned() || w.isMasterOf(c, req.Node)
+	if !mayUse || c.Account.Site != account.Site {
+		return errNotMaster
+	}
+	return nil
+}
+
+// isMasterOf reports whether a node was a master when a vote state was created, or is now named by one of those. A
+// denied master has no enrolment, so those whom a thief has named lose the vote with him.
+func (w *standalone) isMasterOf(vote claim, node peer.ID) bool {
+	return slices.ContainsFunc(vote.Masters, func(master peer.ID) bool {
+		enrolment, _ := w.claims.use(master.String())
+		return master == node || slices.Contains(enrolment.Masters, node)
+	})
+}
+
+func (w *standalone) enrol(own claim, masters []peer.ID) (Enrolment, error) {
+	own.name = own.Owner.String()
+	own.Kind = kindEnrolment
+	old, _ := w.claims.use(own.name)
+	if own.Masters = masters; len(masters) == 0 {
+		own.Masters = old.Masters
+	}
+	if err := w.save(own); err != nil {
+		return Enrolment{}, err
+	}
+	return Enrolment{Incarnation: w.incarnation, Missing: w.missing(own)}, nil
+}
+
+// missing returns the masters that an enrolment names, and that have none themselves.
+func (w *standalone) missing(enrolment claim) []peer.ID {
+	return slices.DeleteFunc(slices.Clone(enrolment.Masters), func(master peer.ID) bool {
+		other, _ := w.claims.use(master.String())
+		return other.Account.Site == enrolment.Account.Site
+	})
+}
+
+func (w *standalone) createVote(c claim) error {
+	if old, _ := w.claims.use(c.name); old.Kind == kindVote { // its masters never change
+		return w.votes.Create(c.name)
+	}
+	enrolment, _ := w.claims.use(c.Owner.String())
+	if len(enrolment.Masters) == 0 || len(w.missing(enrolment)) > 0 {
+		return errNotEnrolled
+	}
+	c.Kind = kindVote
+	c.Masters = enrolment.Masters
+	if err := w.save(c); err != nil {
+		return err
+	}
+	return w.votes.Create(c.name)
+}
+
+func (w *standalone) registerDisk(c claim, disk []byte) (json.RawMessage, error) {
+	if w.unlocker == nil {
+		return nil, ErrUnlockUnsupported
+	}
+	c.Kind = kindDisk
+	if err := w.save(c); err != nil {
+		return nil, err
+	}
+	self, err := w.unlocker.Register(c.name, disk)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", errRegisterDisk, err)
+	}
+	return self, nil
+}
+
+// save adds or updates a claim within its account's quota.
+func (w *standalone) save(c claim) error {
+	old, exists := w.claims.use(c.name)
+	if exists && old.Kind != c.Kind { // a disk key could otherwise escape its destruction
+		return errNotMaster
+	}
+	if old.Owner == c.Owner && old.Account == c.Account && slices.Equal(old.Masters, c.Masters) {
+		return nil
+	}
+	index := w.roster.Load()
+	payer := c.payer(index)
+	others := w.claims.filter(func(other claim) bool { return other.name != c.name && other.payer(index) == payer })
+	if len(others) >= Quota {
+		if time.Since(others[0].usedAt) < abandonedAfter {
+			return ErrFull
+		}
+		if err := w.delete(others[0].name); err != nil {
+			return err
+		}
+	}
+	return w.claims.put(c)
+}
+
+// delete removes a claim last, so that an interruption leaves nothing outside a quota.
+func (w *standalone) delete(name string) error {
+	err := w.votes.Delete(name)
+	if w.unlocker != nil {
+		err = errors.Join(err, w.unlocker.Revoke(name))
+	}
+	if err != nil {
+		return err
+	}
+	return w.claims.delete(name)
+}
