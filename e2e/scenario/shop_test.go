@@ -225,8 +225,8 @@ func (s *guideShop) rebuildWithOutage() {
 		assert.NoError(s.t, s.dropUplink(true))
 		panic(http.ErrAbortHandler)
 	}))
-	s.accept("all")
-	s.t.Log(s.waitShell("muster sites apply --yes --timeout 10s || [ $? = 3 ]"))
+	s.accept("shop-n1")
+	require.Contains(s.t, s.muster(api.ExitTimeout, "", "sites", "apply", "--yes", "--timeout", "10s"), "progressing")
 	var why string
 	s.eventually(readyTimeout, "the shop says that it waits", func() error {
 		why, _ = s.Exec(s.t.Context(), "n1", "muster", "why") // the exit code is the verdict
