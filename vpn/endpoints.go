@@ -1,6 +1,7 @@
 package vpn
 
 import (
+	"errors"
 	"net"
 	"net/netip"
 	"slices"
@@ -75,13 +76,37 @@ func isOverlay(name string) bool {
 	return isSiteInterface(name) || strings.HasPrefix(name, "docker") || strings.HasPrefix(name, "wg")
 }
 
-// isSiteInterface reports whether an interface leads to the site's nodes or pods: the mesh, flannel, other common CNIs
-// (Cilium, Calico, Weave, Antrea, OVN), and their per-pod interfaces.
-func isSiteInterface(name string) bool {
-	return slices.ContainsFunc([]string{
+// SiteInterfacePrefixes returns how the names of the interfaces begin that lead to the site's nodes or pods: the mesh,
+// flannel, other common CNIs (Cilium, Calico, Weave, Antrea, OVN), and their per-pod interfaces.
+func SiteInterfacePrefixes() []string {
+	return []string{
 		"muster", "flannel", "cni", "veth", "cali", "kube-", "lxc", "cilium", "vxlan.calico", "vxlan-v6.calico", "tunl0",
 		"weave", "antrea", "ovn", "nodelocaldns",
-	}, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
+	}
+}
+
+func isSiteInterface(name string) bool {
+	return slices.ContainsFunc(SiteInterfacePrefixes(), func(prefix string) bool { return strings.HasPrefix(name, prefix) })
+}
+
+// ExternalAddrs returns this machine's IPv4 addresses on all but the site's interfaces, with their broadcast addresses.
+func ExternalAddrs() (all []netip.Addr, _ error) {
+	addresses, err := netlink.AddrList(nil, netlink.FAMILY_V4)
+	for errors.Is(err, netlink.ErrDumpInterrupted) { // an address changed, so another may be missing
+		addresses, err = netlink.AddrList(nil, netlink.FAMILY_V4)
+	}
+	for _, a := range addresses {
+		if isSiteInterface(a.Label) {
+			continue
+		}
+		address := [4]byte(a.IP.To4())
+		broadcast := address // not a.Broadcast, for which a DHCP server can name any address
+		for i, mask := range a.Mask {
+			broadcast[i] |= ^mask
+		}
+		all = append(all, netip.AddrFrom4(address), netip.AddrFrom4(broadcast))
+	}
+	return all, err
 }
 
 // IsSiteAddr reports whether address belongs to this machine, a mesh node or a local pod, judging by the interface that
