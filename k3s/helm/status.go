@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"net/netip"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -215,7 +216,31 @@ func (s *session) observe(ctx context.Context, o object, values string, state *O
 			state.Pods = append(state.Pods, pod)
 		}
 	}
+	lacksPods := slices.Contains(podOwnerKinds, kind) && len(state.Pods) < max(state.Wanted, 1)
+	if lacksPods && state.NotReady != "" && kind != kindDeployment { // whose status has the reason
+		if refusal := s.podRefusal(ctx, live); refusal != "" {
+			state.NotReady = redact(refusal, values)
+		}
+	}
 	return live, nil
+}
+
+// maxRefusalAge exceeds the longest pause between a controller's attempts to create a pod.
+const maxRefusalAge = 20 * time.Minute
+
+// podRefusal returns why a workload has recently failed to create a pod, as under Pod Security, or "" if that is unknown.
+func (s *session) podRefusal(ctx context.Context, workload liveObject) string {
+	query := url.Values{"fieldSelector": {"involvedObject.uid=" + string(workload.Metadata.UID)}}
+	var events corev1.EventList
+	err := s.api.GetJSON(ctx, collectionPath("/api/v1", workload.Metadata.Namespace, "events")+"?"+query.Encode(), &events)
+	if err != nil || len(events.Items) == 0 {
+		return ""
+	}
+	slices.SortStableFunc(events.Items, func(a, b corev1.Event) int { return a.LastTimestamp.Compare(b.LastTimestamp.Time) })
+	if last := events.Items[len(events.Items)-1]; last.Reason == "FailedCreate" && time.Since(last.LastTimestamp.Time) < maxRefusalAge {
+		return last.Message
+	}
+	return ""
 }
 
 // DeletePod deletes a pod gracefully, if it still exists.
