@@ -19,6 +19,9 @@ p2p:
 
 k3s:
   enabled: true
+  # Refuse privileged pods, host ports and host paths outside kube-system. A Namespace
+  # opts out with the label pod-security.kubernetes.io/enforce: privileged.
+  pod_security: baseline
   # Extra flags for `k3s server`.
   # args: [--disable=traefik]
 

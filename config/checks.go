@@ -295,3 +295,10 @@ func checkCIDR(text string) string {
 	}
 	return ""
 }
+
+func checkNetwork(text string) string {
+	if network, err := netip.ParsePrefix(text); err != nil || network != network.Masked() {
+		return "must be a CIDR without host bits, such as 192.168.9.0/24, or 192.168.9.5/32 for one host"
+	}
+	return ""
+}

@@ -22,7 +22,7 @@ type Config struct {
 	CACerts   []string // PEM; CAs to trust in addition to the system's
 	P2P       P2P
 	K3s       K3s
-	K3sAgent  K3s // does not use Binary, URL, SHA256 or EmbeddedRegistry
+	K3sAgent  K3s // does not use Binary, URL, SHA256, EmbeddedRegistry or PodSecurity
 	KubeVIP   KubeVIP
 	Upgrade   Upgrade
 	Notify    Notify
@@ -78,8 +78,19 @@ type P2P struct {
 	Join          string        // a roles.JoinPolicy
 	Witness       string        // see witness.ParseSpec; empty: none
 
-	masters    int  // see Masters
-	dhtEnabled bool // the opposite of DisableDHT, as Kairos 4 writes it
+	masters         int // see Masters
+	trustedNetworks []string
+	dhtEnabled      bool // the opposite of DisableDHT, as Kairos 4 writes it
+}
+
+// TrustedNetworks returns the networks to which the firewall does not apply.
+func (p P2P) TrustedNetworks() (all []netip.Prefix) {
+	for _, text := range p.trustedNetworks {
+		if network, err := netip.ParsePrefix(text); err == nil { // validation reports the others
+			all = append(all, network)
+		}
+	}
+	return all
 }
 
 // LogValue keeps tokens and environment out of logs.
@@ -126,11 +137,15 @@ type K3s struct {
 	ReplaceArgs      bool
 	ReplaceEnv       bool // ignored
 	EmbeddedRegistry bool
+	PodSecurity      string // see HasPodSecurity
 	FromSite         bool   // see WorkerPart
 	Binary           string // absolute path
 	URL              string // http or https; SHA256 is set too
 	SHA256           string // 64 lower-case hexadecimal digits
 }
+
+// HasPodSecurity reports whether pods must meet the baseline standard, and get the default seccomp profile.
+func (k K3s) HasPodSecurity() bool { return k.PodSecurity == "baseline" }
 
 // LogValue keeps arguments and environment out of logs.
 func (k K3s) LogValue() slog.Value {

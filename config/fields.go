@@ -292,6 +292,13 @@ var musterFields = []Field{
 		impact: lanImpact, target: func(c *Config) any { return &c.P2P.LAN },
 	},
 	{
+		Key: "p2p.trusted_networks", allowScalar: true, Unit: "CIDRs",
+		Description: "Networks that the [firewall](../guides/networking.md#the-default-firewall) lets reach pods, " +
+			"Services, mesh addresses and the kubelet. `[0.0.0.0/0, \"::/0\"]` turns the firewall off.",
+		KairosNote: "Muster only. Kairos has no firewall.", checkItem: checkNetwork,
+		impact: restartsAgent, target: func(c *Config) any { return &c.P2P.trustedNetworks },
+	},
+	{
 		Key: "p2p.vpn.create", Default: "true",
 		Description: "Create the WireGuard VPN. If false, the mesh only coordinates the nodes and carries no traffic.",
 		impact:      immutable(reasonVPNImmutable), target: func(c *Config) any { return &c.P2P.VPN.Create },
@@ -364,6 +371,13 @@ var musterFields = []Field{
 			"answer for any image tag, so a site with this setting refuses bundles, and a site with an application " +
 			"ignores it.",
 		impact: restartsServers, target: func(c *Config) any { return &c.K3s.EmbeddedRegistry },
+	},
+	{
+		Key: "k3s.pod_security", Default: "privileged", Choices: []string{"privileged", "baseline"},
+		Description: "`baseline` enforces that [Pod Security Standard](../guides/applications.md#pod-security) outside " +
+			"`kube-system`, and gives containers on all nodes the default seccomp profile. `muster config init` and " +
+			"fleet directories with relays set it.",
+		KairosNote: "Muster only.", impact: restartsK3s, target: func(c *Config) any { return &c.K3s.PodSecurity },
 	},
 	{
 		Key: "k3s.binary", Unit: "absolute path", Description: "K3s binary to use if the OS image has none.",

@@ -103,6 +103,11 @@ func (f Field) noteOnChange(before, after *Config) string {
 	switch f.Key {
 	case "k3s.args":
 		return noteDelayedFlags(before, after)
+	case "k3s.pod_security":
+		if after.K3s.HasPodSecurity() {
+			return "pods that violate it keep running, but cannot be replaced; list them with `kubectl label " +
+				"--dry-run=server --overwrite namespace --all pod-security.kubernetes.io/enforce=baseline`"
+		}
 	case "p2p.relays":
 		return noteRelayChange(before, after)
 	}

@@ -107,6 +107,15 @@ func (r rules) checkFlagValues(at Origin, key string, parsedFlags []flags.Flag) 
 	}
 }
 
+// checkPodSecurity rejects a second admission configuration, because the API server reads only one.
+func (r rules) checkPodSecurity() {
+	const key, flag = "k3s.pod_security", "admission-control-config-file"
+	setsFile := func(arg string) bool { return strings.HasPrefix(strings.TrimLeft(arg, "-"), flag+"=") }
+	if c := r.config; c.K3s.HasPodSecurity() && slices.ContainsFunc(flags.Values(c.k3sFlags(true), "kube-apiserver-arg"), setsFile) {
+		r.Errorf(c.Origin(key), key, "baseline would replace your %s; set privileged, and configure PodSecurity in that file", flag)
+	}
+}
+
 func last(values []string) string {
 	if len(values) == 0 {
 		return ""

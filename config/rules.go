@@ -31,6 +31,7 @@ func defaults() *Config {
 			VPN:           VPN{Create: true, Use: true, Port: 51820},
 			Auto:          Auto{Enable: true, HA: HA{MasterNodes: 2}},
 		},
+		K3s: K3s{PodSecurity: "privileged"},
 		Upgrade: Upgrade{
 			HealthDeadline: 10 * time.Minute, Tries: 2, drainTimeout: 2 * time.Minute, RingWait: 2 * time.Minute,
 			Strategy: rollout.Strategy{Soak: time.Minute}, maxUnavailable: "1", limitRate: "0", onFailure: "halt",
@@ -192,6 +193,7 @@ func (r rules) applyK3s() {
 		r.Warnf(c.Origin("k3s.embedded_registry"), "k3s.embedded_registry", "the site refuses upgrade.release if it is a "+
 			"bundle, because any node could replace its images")
 	}
+	r.checkPodSecurity()
 	r.checkProxies()
 	r.checkK3sFiles("write_files", c.root.Get("write_files"))
 	r.checkK3sFiles("stages", c.root.Get("stages"))

@@ -61,22 +61,26 @@ func (s Spec) render() ([]byte, error) {
 // port 10250 could still exec into pods after losing that permission.
 const authzCacheTTLArg = "authorization-webhook-cache-authorized-ttl=5s"
 
-func setsAuthzCacheTTL(kubeletArg string) bool {
-	name, _, _ := strings.Cut(strings.TrimLeft(kubeletArg, "-"), "=")
-	return strings.HasPrefix(authzCacheTTLArg, name+"=")
+// addKubeletDefault adds an argument of the form NAME=VALUE for the kubelet, unless the user has set it.
+func (s Spec) addKubeletDefault(lists map[string][]string, arg string) {
+	overrides := func(userArg string) bool {
+		name, _, _ := strings.Cut(strings.TrimLeft(userArg, "-"), "=")
+		return strings.HasPrefix(arg, name+"=")
+	}
+	if !slices.ContainsFunc(flags.Values(append(parseArgs(s.Args), s.fileFlags...), "kubelet-arg"), overrides) {
+		lists["kubelet-arg"] = append(lists["kubelet-arg"], arg)
+	}
 }
 
-// listFlags returns Muster's values for the repeatable flags that the user may also set. It returns nil if the user's
-// arguments replace Muster's.
+// listFlags returns Muster's values for the repeatable flags that the user may also set. If the user's arguments
+// replace Muster's, only those for Pod Security remain, which the user has asked for.
 func (s Spec) listFlags() map[string][]string {
-	if s.ReplaceArgs {
-		return nil
-	}
 	all := map[string][]string{}
-	userArgs := flags.Values(append(parseArgs(s.Args), s.fileFlags...), "kubelet-arg")
-	if !slices.ContainsFunc(userArgs, setsAuthzCacheTTL) {
-		all["kubelet-arg"] = []string{authzCacheTTLArg}
+	s.addPodSecurityFlags(all)
+	if s.ReplaceArgs {
+		return all
 	}
+	s.addKubeletDefault(all, authzCacheTTLArg)
 	if s.Role == Server {
 		maps.Copy(all, s.electionFlags())
 	}

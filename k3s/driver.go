@@ -207,6 +207,9 @@ func (d *Driver) prepare(ctx context.Context, spec Spec) (p unitSpec, version st
 		return p, "", startCfg, err
 	}
 	args = append(args, registryArgs...)
+	if err := spec.writeAdmissionFile(d.opts.Root); err != nil {
+		return p, "", startCfg, err
+	}
 	text, err := spec.render()
 	if err != nil {
 		return p, "", startCfg, err

@@ -69,6 +69,9 @@ func (d *Driver) reset(ctx context.Context, spec Spec, snapshotFile string) erro
 	if err != nil {
 		return err
 	}
+	if err := spec.writeAdmissionFile(d.opts.Root); err != nil {
+		return err
+	}
 	text, err := spec.render()
 	if err != nil {
 		return err

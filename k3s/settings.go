@@ -44,9 +44,10 @@ func (s Spec) startConfig(version string) (startConfig, error) {
 		ReplaceArgs, Registry               bool
 		Datastore, FlannelInterface, NodeIP string
 		Trusted, Files                      string `json:",omitempty"`
+		PodSecurity                         bool   `json:",omitempty"`
 	}{
 		s.Role, flags.StartupArgs(s.Args), s.Env, s.ReplaceArgs, s.EmbeddedRegistry,
-		s.DatastoreEndpoint, s.FlannelInterface, s.NodeIP.String(), s.CABundleHash, s.FilesDigest,
+		s.DatastoreEndpoint, s.FlannelInterface, s.NodeIP.String(), s.CABundleHash, s.FilesDigest, s.PodSecurity,
 	})
 	if err != nil {
 		return startConfig{}, fmt.Errorf("compare K3s's settings: %w", err)

@@ -19,7 +19,7 @@ import (
 // wipedPaths tie a node to a cluster: the datastore, server certificates and credentials, the node password, and the
 // tokens in Muster's drop-in. Manifests are kept, because they belong to the user or to K3s.
 var wipedPaths = []string{
-	configFile, cgroupV1DropIn, kubeletDropIn, containerdDropIn, upstream.AdminKubeconfig, upstream.NodeDir,
+	configFile, admissionFile, cgroupV1DropIn, kubeletDropIn, containerdDropIn, upstream.AdminKubeconfig, upstream.NodeDir,
 	upstream.DatabaseDir, upstream.ServerDir + "/tls", upstream.CredDir, upstream.ServerToken,
 	upstream.ServerDir + "/agent-token", upstream.ServerDir + "/node-token",
 	// Pods that start before flannel rewrites its directory would get addresses of another node's subnet.

@@ -97,6 +97,17 @@ var (
 		Message: "The path to {@peers} loses some large packets, which slows down every transfer.",
 		Remedy:  "Replace the cable, switch port or NIC of the machine for which all other nodes report this.",
 	})
+	FirewallFailed = define(Definition{
+		Code: "FirewallFailed", Type: TypeNetworkDegraded, Severity: Error,
+		Message: "The firewall cannot be applied, so hosts on the LAN may reach every pod and Service: {error}.",
+		Remedy: "Use a kernel with the modules nf_tables, nft_ct and nft_reject_inet. To run without the firewall, " +
+			"add 0.0.0.0/0 and ::/0 to p2p.trusted_networks.",
+	})
+	FirewallRestored = define(Definition{
+		Code: "FirewallRestored", Type: TypeNetworkDegraded, Severity: Warning,
+		Message: "Another program recently changed or removed the nftables table `inet muster`. The node has restored it.",
+		Remedy:  "Remove `flush ruleset` from your own rules. To let a network reach the pods, add it to p2p.trusted_networks.",
+	})
 	WireGuardKeyConflict = define(Definition{
 		Code: "WireGuardKeyConflict", Type: TypeIdentityConflict, Severity: Warning,
 		Message: "{@claimant} claims the WireGuard key of {@owner}, and is excluded from the mesh.",

@@ -163,6 +163,8 @@ func cautionFor(c Change, before, after Desired) string {
 		return "decides who can publish releases"
 	case "p2p.relays", "p2p.witness":
 		return "decides which servers the site depends on"
+	case "p2p.trusted_networks":
+		return "decides who can reach the pods"
 	case "p2p.join", "users", "ssh_authorized_keys":
 		return "decides who can join or log in"
 	case "p2p.masters", "p2p.auto.ha.enable", "p2p.auto.ha.master_nodes":

@@ -82,11 +82,11 @@ func TestRender_FollowsMergeRules(t *testing.T) {
 		"the site decides":        {region: "a: {x: 1}", ring: "a: {x: 2}", site: "a: {x: 3}", want: "a: {x: 3}"},
 		"relays change defaults": {
 			base: "p2p.relays: [r]",
-			want: "p2p: {relays: [r], disable_dht: true, join: approval}",
+			want: "p2p: {relays: [r], disable_dht: true, join: approval}\nk3s: {pod_security: baseline}",
 		},
 		"but no settings": {
-			base: "p2p.relays: [r]", site: "p2p: {dht_enabled: true, join: lan}",
-			want: "p2p: {relays: [r], dht_enabled: true, join: lan}",
+			base: "p2p.relays: [r]", site: "p2p: {dht_enabled: true, join: lan}\nk3s: {pod_security: privileged}",
+			want: "p2p: {relays: [r], dht_enabled: true, join: lan}\nk3s: {pod_security: privileged}",
 		},
 		"denied key": {base: "p2p.users: [{key: " + denied + "}, {key: k}]", want: "p2p: {users: [{key: k}]}"},
 		"duplicate":  {base: "p2p.dns: true\np2p: {dns: false}", err: "base.yaml:2:1: p2p: duplicate key"},

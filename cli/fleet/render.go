@@ -144,6 +144,7 @@ func (d *Directory) merge(site api.Site, read func(*sourceFile) (*tree.Node, err
 	desired.Users = d.allowedUsers(p2p.Get("users"))
 	if len(items(p2p.Get("relays"))) > 0 {
 		setRemoteDefaults(p2p)
+		setPodSecurityDefault(root)
 	}
 	desired.root = root.Sorted() // so that it does not depend on which file sets a key
 	return desired, r.Err()
@@ -159,6 +160,19 @@ func setRemoteDefaults(p2p *tree.Node) {
 	// No admin sees who plugs a machine into the site's LAN.
 	if !isSet("join") {
 		p2p.Set("join", p2p.Origin, scalar("!!str", string(roles.JoinApproval)))
+	}
+}
+
+// setPodSecurityDefault gives a site with Kubernetes the same Pod Security Standard as `muster config init`.
+func setPodSecurityDefault(root *tree.Node) {
+	k3s := root.Get("k3s")
+	if k3s.IsBlank() {
+		k3s = &tree.Node{Kind: tree.Map}
+	}
+	isEnabled, _ := tree.ParseBool(cmp.Or(field(k3s, "enabled"), "true"))
+	if isEnabled && k3s.Is(tree.Map) && k3s.Get("pod_security").IsBlank() {
+		k3s.Set("pod_security", root.Origin, scalar("!!str", "baseline"))
+		root.Set("k3s", root.Origin, k3s)
 	}
 }
 

@@ -35,6 +35,7 @@ k3s:
     C: "3" # /more/cmdline:1:68
   from_site: false # default
   embedded_registry: false # default
+  pod_security: privileged # default
 k3s-agent:
   enabled: false # default
   replace_args: false # default

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/vpn"
+	"github.com/muster-edge/muster/vpn/firewall"
 )
 
 // Teardown stops the agent and everything that the node runs: K3s, pods, the mesh and its DNS servers. Data on disk is
@@ -76,7 +77,7 @@ func teardown(ctx context.Context, runDir string, wipe bool, log *slog.Logger) (
 	if ran {
 		err = distro.Teardown(ctx)
 	}
-	err = errors.Join(err, vpn.Resolver{}.Restore(ctx), config.InstallCACerts(nil, false))
+	err = errors.Join(err, new(firewall.Table).Remove(), vpn.Resolver{}.Restore(ctx), config.InstallCACerts(nil, false))
 	if err == nil {
 		err = os.RemoveAll(runDir)
 	}

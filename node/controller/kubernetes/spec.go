@@ -50,7 +50,7 @@ func (s specInput) spec() (k3s.Spec, condition.Condition) {
 		Role: k3s.Server, NodeName: s.state.Names[s.self], NodeIP: s.nodeIP,
 		AgentToken: s.agentToken, Args: settings.Args, Env: settings.Env,
 		ReplaceArgs: settings.ReplaceArgs, NoProxy: s.noProxy(), CABundleHash: strings.Join(s.config.CACerts, "\n"),
-		FilesDigest: s.filesDigest,
+		FilesDigest: s.filesDigest, PodSecurity: s.config.K3s.HasPodSecurity(),
 	}
 	if s.state.Epoch != nil {
 		spec.CAHash = s.state.Epoch.CAHash

@@ -1,0 +1,85 @@
+package network
+
+import (
+	"errors"
+	"net/netip"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/vpn/firewall"
+)
+
+type fakeFirewallTable struct {
+	config               *firewall.Config
+	isDamaged, isRemoved bool
+	err                  error
+}
+
+func (f *fakeFirewallTable) Apply(c firewall.Config) (bool, error) {
+	f.config = &c
+	return f.isDamaged, f.err
+}
+
+func (f *fakeFirewallTable) Remove() error {
+	f.isRemoved = true
+	return nil
+}
+
+func firewallSnapshot() *site.Snapshot {
+	return &site.Snapshot{OnMesh: true, State: roles.State{Policy: roles.Policy{
+		Kubernetes: true, Range: netip.MustParsePrefix("10.187.0.0/16"), VIP: netip.MustParseAddr("10.187.5.5"),
+	}}}
+}
+
+func TestFirewall_AppliesOnlyWhereKubernetesUsesMesh(t *testing.T) {
+	for name, c := range map[string]struct {
+		change               func(*site.Snapshot)
+		trusted              []string
+		isApplied, isRemoved bool
+	}{
+		"default":           {isApplied: true},
+		"off the mesh":      {change: func(s *site.Snapshot) { s.OnMesh = false }, isRemoved: true},
+		"no Kubernetes":     {change: func(s *site.Snapshot) { s.State.Policy.Kubernetes = false }, isRemoved: true},
+		"unreadable policy": {change: func(s *site.Snapshot) { s.State.Policy = roles.Policy{} }},
+		"IPv4 is trusted":   {trusted: []string{"0.0.0.0/0"}, isApplied: true},
+		"all are trusted":   {trusted: []string{"0.0.0.0/0", "::/0"}, isRemoved: true},
+	} {
+		s, table := firewallSnapshot(), &fakeFirewallTable{}
+		if c.change != nil {
+			c.change(s)
+		}
+		f := Firewall{Table: table, Trusted: controllertest.Prefixes(c.trusted...)}
+		conditions, err := f.Reconcile(t.Context(), s)
+		require.NoError(t, err, name)
+		require.Empty(t, conditions, name)
+		require.Equal(t, c.isApplied, table.config != nil, name)
+		require.Equal(t, c.isRemoved, table.isRemoved, name)
+	}
+}
+
+func TestFirewall_ReportsFailureAndRepair(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, table := firewallSnapshot(), &fakeFirewallTable{}
+		f := Firewall{Env: controllertest.Env(nil), Table: table}
+		reconcile := func(state fakeFirewallTable) condition.Code {
+			*table = state
+			conditions, err := f.Reconcile(t.Context(), s)
+			require.NoError(t, err)
+			return condition.First(conditions...).Code
+		}
+		require.Equal(t, condition.FirewallFailed, reconcile(fakeFirewallTable{err: errors.ErrUnsupported}))
+		require.Empty(t, reconcile(fakeFirewallTable{}))
+		require.Contains(t, table.config.Local, s.State.Policy.VIP)
+		require.Equal(t, condition.FirewallRestored, reconcile(fakeFirewallTable{isDamaged: true}))
+		require.Equal(t, condition.FirewallRestored, reconcile(fakeFirewallTable{}))
+		time.Sleep(firewallRepairMemory)
+		require.Empty(t, reconcile(fakeFirewallTable{}))
+	})
+}
