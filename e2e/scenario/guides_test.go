@@ -120,6 +120,7 @@ func (g *guideSite) kioskConfigs() map[string][]byte {
 	key, err := os.ReadFile(filepath.Join(g.keyDir, "cosign.pub"))
 	require.NoError(g.t, err)
 	config.Extra = map[string]any{"cosign-key": string(key), "upgrade": map[string]any{"health_deadline": "1m"}}
+	config.K3s = map[string]any{"pod_security": "baseline"}
 	for i, node := range kiosks {
 		config.Hostname = fmt.Sprintf("kiosk-%d", i+1)
 		configs[node] = config.yaml(g.t)

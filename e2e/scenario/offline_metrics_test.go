@@ -112,6 +112,7 @@ charts:
 images: [{name: %q, from: "ocifile:%s/image.tar"}]
 `, vmagentImage, debian),
 	})
+	config.K3s = map[string]any{"pod_security": "baseline"}
 	config.Extra = map[string]any{"applications.values.vmagent": map[string]string{
 		"url":  fmt.Sprintf("http://%s:8428/api/v1/write", address),
 		"site": "shop-0042", "username": "shop", "password": "secret", "interval": "2s",

@@ -76,6 +76,7 @@ func installPostgres(t testing.TB, shape siteShape) *mastersSite {
 	dir, config := t.TempDir(), newConfig(t)
 	require.NoError(t, os.CopyFS(dir, os.DirFS(shopExample)))
 	require.NoError(t, process.Run(t.Context(), "sed", "-i", "/name: ingress/,$d", dir+"/bundle.yaml"))
+	config.K3s = map[string]any{"pod_security": "baseline"}
 	useLocalPostgres(t, dir)
 	bundle := packBundle(t, dir, "v1", nil)
 	values := map[string]any{"db": map[string]any{"instances": shape.nodes}}
