@@ -45,6 +45,8 @@ type RolloutApplication struct {
 	// Failed is set if the last trial failed. Reason then names the pod or the chart.
 	Failed string           `json:"failed,omitempty"`
 	Reason condition.Report `json:"reason,omitzero"`
+	// Repair describes a repair that is in progress, or has failed.
+	Repair condition.Reports `json:"repair,omitempty"`
 }
 
 // Summary returns a form like "v9, on trial; the last good version is v8".
@@ -54,6 +56,10 @@ func (a RolloutApplication) Summary() string {
 		return a.Version + ", on trial; the last good version is " + a.Good
 	case a.State == rollout.ModeTrial:
 		return a.Version + ", on trial"
+	case len(a.Repair) > 0 && a.State == rollout.ModeRollback:
+		return a.Version + ", under repair"
+	case len(a.Repair) > 0:
+		return a.Version + ", not repaired"
 	case a.State == rollout.ModeRollback:
 		return "rolling back to " + a.Version
 	case a.State == rollout.ModeFailed:
@@ -117,6 +123,7 @@ const (
 	RolloutPause        = "pause"
 	RolloutResume       = "resume"
 	RolloutUndo         = "undo"
+	RolloutRepair       = "repair"
 	RolloutUnquarantine = "unquarantine"
 )
 

@@ -54,7 +54,7 @@ If it fails its health check, the previous application is restored.`,
 before the current release, and roll back to that without waiting for the window.
 Secrets that have changed since return too. If only new values are waiting or have
 failed, only those are undone.`,
-		}, api.RolloutUndo), history)
+		}, api.RolloutUndo), newRolloutRepairCommand(), history)
 	return parent
 }
 

@@ -311,8 +311,16 @@ var (
 	ApplicationUnhealthy = define(Definition{
 		Code: "ApplicationUnhealthy", Type: TypeApplicationDegraded, Severity: Warning, SiteWide: true,
 		Message: "Application {version} is not healthy. {reason}",
-		Remedy: "Inspect it with kubectl. To restore objects that were edited or deleted, run `muster rollout start` " +
-			"with the current release.",
+		Remedy:  "Inspect it with kubectl. To restore objects that were edited or deleted, run `muster rollout repair`.",
+	})
+	ApplicationRepairing = define(Definition{
+		Code: "ApplicationRepairing", Type: TypeRolloutProgressing, Severity: Pending,
+		Message: "The site is restoring the objects of application {version}.",
+	})
+	ApplicationRepairFailed = define(Definition{
+		Code: "ApplicationRepairFailed", Type: TypeApplicationDegraded, Severity: Warning,
+		Message: "Application {version} is still not healthy after its repair.",
+		Remedy:  "Inspect it with kubectl. This ends when it recovers, or with the next bundle or values.",
 	})
 	ApplicationRollingBack = define(Definition{
 		Code: "ApplicationRollingBack", Type: TypeRolloutProgressing, Severity: Pending,

@@ -41,7 +41,7 @@ func (a Application) Supports(platform string) bool {
 //	    └─── PassApplication ───┴────────────────────────────────┘
 //
 // A rollback always ends: FailApplication leads from there to installed too, with a [ApplicationState.RollbackProblem].
-// [BeginTrial] is possible in every mode. [Undo] also leads from installed to rollback.
+// [BeginTrial] is possible in every mode. [Undo] and [Repair] also lead from installed to rollback.
 type ApplicationMode string
 
 // The values appear in `muster rollout status -o json`.
@@ -80,6 +80,8 @@ type ApplicationState struct {
 	Reason condition.Condition `json:"reason,omitzero"`
 	// RollbackProblem is why the rollback failed. It stays until Good is healthy again, or the next trial begins.
 	RollbackProblem condition.Condition `json:"rollback_problem,omitzero"`
+	// IsRepair means that the rollback in progress, or RollbackProblem, is that of a [Repair].
+	IsRepair bool `json:"repair,omitempty"`
 	// Irreversible means that an application with NoRollback has been tried since Good passed.
 	Irreversible bool `json:"irreversible,omitempty"`
 	// IsRepeated means that the trial has replaced one of the same pair.
@@ -170,6 +172,10 @@ func (a ApplicationState) Outcome() condition.List {
 	switch {
 	case a.Mode == ModeTrial:
 		return condition.ApplicationOnTrial.New("version", a.Trial.Version).List()
+	case a.IsRepair && a.Mode == ModeRollback:
+		return condition.ApplicationRepairing.New("version", a.Good.Version).List()
+	case a.IsRepair:
+		return condition.List{condition.ApplicationRepairFailed.New("version", a.Good.Version), a.RollbackProblem}
 	case !a.RollbackProblem.IsZero():
 		return condition.List{condition.ApplicationRollbackFailed.New("version", a.Good.Version), a.RollbackProblem}
 	case a.Mode == ModeRollback:
@@ -231,7 +237,9 @@ type (
 func (d BeginTrial) apply(s *State) {
 	a := s.Application
 	isNewBundle := d.Application.Digest != a.Good.Digest
-	s.Reapply = false
+	if a.IsRepair { // it has applied nothing but Good
+		a.Mode = ModeInstalled
+	}
 	s.Application = ApplicationState{
 		Mode: ModeTrial, Attempt: a.Attempt + 1, Good: a.Good, Previous: a.Previous, Trial: d.Application,
 		GoodAttempt: a.GoodAttempt, PreviousAttempt: a.PreviousAttempt, Retained: a.Retained,
@@ -253,6 +261,7 @@ func (d PassApplication) apply(s *State) {
 	case d.Desired.Attempt != a.Attempt:
 	case a.Mode == ModeRollback:
 		a.Mode = ModeInstalled
+		a.IsRepair = false
 	case a.Mode == ModeTrial:
 		next := ApplicationState{
 			Mode: ModeInstalled, Attempt: a.Attempt, Good: a.Trial, GoodAttempt: a.Attempt,
@@ -292,6 +301,7 @@ func (d FailApplication) apply(s *State) {
 func (d RecoverApplication) apply(s *State) {
 	if a := &s.Application; a.Mode == ModeInstalled && a.Attempt == d.Desired.Attempt {
 		a.RollbackProblem = condition.Condition{}
+		a.IsRepair = false
 	}
 }
 
@@ -307,14 +317,16 @@ func (a *ApplicationState) canRollBack() bool { return !a.Good.IsZero() && !a.Ir
 func (a *ApplicationState) beginRollback() {
 	a.Mode, a.Attempt, a.Trial, a.RolledBack = ModeRollback, a.Attempt+1, Application{}, true
 	a.RollbackProblem = condition.Condition{}
+	a.IsRepair = false
 }
 
 // undo rolls back the application that a bundle brought, if that is possible.
 func (a *ApplicationState) undo(bundle string) {
+	runsGood := a.Mode == ModeInstalled || a.IsRepair
 	switch {
 	case a.Mode == ModeTrial && a.Trial.Bundle == bundle && a.canRollBack():
 		a.beginRollback()
-	case a.Mode == ModeInstalled && a.Good.Bundle == bundle && !a.Previous.IsZero():
+	case runsGood && a.Good.Bundle == bundle && !a.Previous.IsZero():
 		a.Good, a.Previous = a.Previous, Application{}
 		a.GoodAttempt, a.PreviousAttempt = a.PreviousAttempt, 0
 		a.beginRollback()

@@ -13,7 +13,7 @@ func (s *Input) needsTrial() bool {
 	if wanted.IsZero() || s.WithoutKubernetes {
 		return false
 	}
-	return s.State.DesiredApplication().Pair() != wanted.Pair() || s.State.Reapply
+	return s.State.DesiredApplication().Pair() != wanted.Pair()
 }
 
 // isTrialHalted reports whether a halt applies to the wanted pair. That of an OS image does not hold up new values.

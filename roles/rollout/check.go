@@ -55,9 +55,9 @@ func Check(before, after State, by Author) error {
 	return nil
 }
 
-// checkApplication limits a master other than the coordinator to undoing the application.
+// checkApplication limits a master other than the coordinator to undoing or repairing the application.
 func checkApplication(before, after State) error {
-	for _, allowed := range []State{before, Apply(before, Undo{})} {
+	for _, allowed := range []State{before, Apply(before, Undo{}), Apply(before, Repair{})} {
 		if reflect.DeepEqual(allowed.Application, after.Application) {
 			return nil
 		}

@@ -116,11 +116,7 @@ func (d Start) apply(s *State) {
 	if s.Target.Digest != d.Target.Digest { // the new target may be what repairs an add-on
 		s.Addons = AddonCheck{}
 	}
-	isRepeated := s.Target.Digest == d.Target.Digest
 	s.Target, s.Staged, s.HaltReason, s.HaltedBy, s.Undo = d.Target, false, nil, "", false
-	if s.Reapply = false; isRepeated {
-		Reapply{}.apply(s)
-	}
 	// Only a new target evicts entries from these lists: a worker's report must not displace that of another node.
 	s.Quarantine = s.Quarantine[max(0, len(s.Quarantine)-maxQuarantine/3):]
 	s.Failures = slices.DeleteFunc(s.Failures, func(f Failure) bool { return f.Kind == KindReboot })

@@ -82,7 +82,7 @@ func (s *Input) isRevert() bool {
 // trialDeferral counts a trial as a repair if it changes nothing, or if a failed one has left the application broken.
 func (s *Input) trialDeferral() condition.Condition {
 	a, wanted := s.State.Application, s.State.WantedApplication().Pair()
-	isBroken := a.Mode == ModeFailed || !a.RollbackProblem.IsZero()
+	isBroken := a.Mode == ModeFailed || (!a.RollbackProblem.IsZero() && !a.IsRepair)
 	return s.deferral(s.State.Urgent, isBroken || wanted == a.Good.Pair() || s.isRevert())
 }
 

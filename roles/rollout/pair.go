@@ -85,8 +85,9 @@ type (
 	// SetValues pairs the target with other values, and ends a halt that the previous pair has caused. The planner issues
 	// it, see [Next].
 	SetValues struct{ Values string }
-	// Reapply is a user's request to make the cluster match the installed pair again. That is a trial without a change.
-	Reapply struct{}
+	// Repair is a user's request to make the cluster match the good pair again, whatever the target is. Unlike a trial,
+	// it excuses nothing that was broken before. It has no effect outside [ModeInstalled].
+	Repair struct{}
 )
 
 func (d SetValues) apply(s *State) {
@@ -107,12 +108,17 @@ func (d SetValues) apply(s *State) {
 	}
 }
 
-func (Reapply) apply(s *State) {
-	s.Reapply = s.bringsApplication() && s.Application.Mode == ModeInstalled
+func (Repair) apply(s *State) {
+	if a := &s.Application; a.Mode == ModeInstalled {
+		a.Mode = ModeRollback
+		a.Attempt++
+		a.IsRepair = true
+		a.RollbackProblem = condition.Condition{}
+	}
 }
 
 // Describe implements [Decision].
 func (SetValues) Describe(func(string) string) string { return "the application's values have changed" }
 
 // Describe implements [Decision].
-func (Reapply) Describe(func(string) string) string { return "applying the release again" }
+func (Repair) Describe(func(string) string) string { return "repairing the application" }

@@ -87,9 +87,11 @@ func TestPair_RollsBackValuesAlone(t *testing.T) {
 func TestPair_WaitsForTheWindowUnlessItIsUnchanged(t *testing.T) {
 	s := newPairSite()
 	s.Window, s.Now = Window{Start: 2 * time.Hour, Length: time.Hour}, time.Date(2030, 1, 1, 12, 0, 0, 0, time.UTC)
-	s.plan(Reapply{})
-	require.Equal(t, ModeTrial, s.State.Application.Mode)
-	s.pass()
+	require.NoError(t, Check(s.State, Apply(s.State, Repair{}), Author{Master: true}))
+	s.plan(Repair{})
+	require.Equal(t, PhaseApplication, Status(s.Input).Phase)
+	s.plan(FailApplication{Desired: s.State.DesiredApplication(), Reason: reported("the printer is unplugged")})
+	require.Equal(t, PhaseHalted, Status(s.Input).Phase)
 	s.Values = "b"
 	require.Equal(t, Pair{"v1", "a"}, s.plan())
 	require.Equal(t, ReleaseDeferred, s.valuesState())

@@ -28,8 +28,6 @@ type State struct {
 	Application ApplicationState `json:"application,omitzero"`
 	// Pair holds the values that the site should use, and the application that was the target when they arrived.
 	Pair Pair `json:"pair,omitzero"`
-	// Reapply is set from the decision [Reapply] until the trial begins.
-	Reapply bool `json:"reapply,omitempty"`
 	// Addons is the assessment of K3s's add-ons after the upgrade to the target.
 	Addons AddonCheck `json:"addons,omitzero"`
 

@@ -25,6 +25,8 @@ const (
 	maxObservationGap = 30 * time.Second
 	// operatorTime is how long a chart must stay ready before the next is applied, if an operator has yet to report.
 	operatorTime = 10 * time.Second
+	// maxRepairSoak is enough to tell a repaired pod from one in a crash loop. A release may soak for hours.
+	maxRepairSoak = time.Minute
 	// maxHelmFailures is how often Helm may fail on a chart for an unknown reason. An API server that restarted in
 	// between fails the first run of a good chart.
 	maxHelmFailures = 3
@@ -150,6 +152,9 @@ func (c *Controller) newAttempt(s *site.Snapshot, g goal, app *bundle.Applicatio
 	}
 	a.assessor.version, a.assessor.deadline = s.RolloutState.DesiredApplication().Version, c.Deadline
 	a.assessor.mustEnd = g.mode == rollout.ModeRollback
+	if s.RolloutState.Application.IsRepair {
+		a.assessor.soak = min(s.Settings.Strategy.Soak, maxRepairSoak)
+	}
 	if g.isTrial() {
 		a.assessor.soak = s.Settings.Strategy.Soak
 		// A new site has nothing to return to, and its pods may crash until K3s's add-ons run.
@@ -474,15 +479,19 @@ func (c *Controller) conclude(
 	return reason.List(), c.commit(ctx, s, verdict)
 }
 
-// pass ends a rollback, or a trial once its objects are recorded for the next rollback.
+// pass ends a rollback, or a trial once its objects and claims are recorded. A repair may have created claims too.
 func (c *Controller) pass(ctx context.Context, s *site.Snapshot) error {
 	state := s.RolloutState.Application
-	if g := c.attempt.goal; g.isTrial() {
+	trial := state.Attempt
+	if state.IsRepair {
+		trial = state.GoodAttempt
+	}
+	if g := c.attempt.goal; g.isTrial() || state.IsRepair {
 		if err := c.Quorum.Sync(ctx); err != nil || !c.isWanted(g) {
 			return err
 		}
 		for _, chart := range c.attempt.charts {
-			if err := c.Helm.Accept(ctx, chart.Chart, state.Attempt, state.GoodAttempt, state.PreviousAttempt); err != nil {
+			if err := c.Helm.Accept(ctx, chart.Chart, trial, state.GoodAttempt, state.PreviousAttempt); err != nil {
 				return fmt.Errorf("record the objects of chart %s: %w", chart.Name, err)
 			}
 		}

@@ -85,6 +85,9 @@ func (c *Controller) recordBaseline(ctx context.Context, s *site.Snapshot) error
 
 // withoutBaseline removes the objects from an observation that say nothing about the change.
 func (c *Controller) withoutBaseline(s *site.Snapshot, o observation, releases map[helm.ID]helm.Release) observation {
+	if s.RolloutState.Application.IsRepair {
+		return o
+	}
 	a := &c.attempt
 	wasBroken := func(object helm.Object) bool {
 		return slices.Contains(s.RolloutState.Application.Baseline.Broken, keyOf(object, a.app))

@@ -15,7 +15,7 @@
 // A failure is committed first. That changes what should be installed, so a rollback is the same loop with the previous
 // pair. It first uninstalls the releases that the failed version added (releases.go). It runs no
 // hooks, and needs neither Helm's history nor a network. It has a verdict too, so it always ends. The same loop also
-// repairs an application after a restore of the datastore. Other drift stays until the next trial.
+// repairs an application after a restore of the datastore. Other drift stays until the next trial or [rollout.Repair].
 //
 // Every observation is also evidence for the site's application check (monitor.go). After the trial, a failure rolls
 // nothing back, but the next trial does not blame it on an unrelated change (baseline.go).

@@ -145,3 +145,22 @@ func TestTrial_IsNotExcusedByItsOwnOS(t *testing.T) {
 		})
 	}
 }
+
+func TestRepair_ExcusesNothingThatWasBroken(t *testing.T) {
+	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+		cluster.running["mqtt"] = "crash"
+		r.begin("v9", shop("8", "8", "crash")...) // leaves a baseline
+		r.requireInstalled("v8")
+		cluster.takeApplied()
+		cluster.repaired = nil
+		r.decide(rollout.Repair{})
+		r.requireInstalled("v8")
+		require.Equal(t, []string{"db", "mqtt", "till"}, cluster.repaired)
+		require.Empty(t, cluster.takeApplied())
+		require.True(t, r.state().Outcome().Has(condition.ApplicationRepairFailed))
+
+		cluster.running["mqtt"] = "8"
+		r.run(2 * time.Minute)
+		require.False(t, r.state().IsRepair)
+	})
+}

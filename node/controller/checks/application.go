@@ -29,7 +29,7 @@ func (c Application) Reconcile(_ context.Context, s *site.Snapshot) (found condi
 		// The reason is quoted as text. It is in the past, so its own severity must not affect this node's health.
 		reason := a.Reason.Report(c.Names()).Message
 		found = condition.ApplicationTrialFailed.New("version", a.Failed.Version, "reason", reason).List()
-	case a.Mode != rollout.ModeTrial && a.Mode != rollout.ModeRollback:
+	case a.Mode != rollout.ModeTrial && a.Mode != rollout.ModeRollback && !a.IsRepair:
 		return nil, nil
 	}
 	return append(found, condition.First(a.Outcome()...)), nil

@@ -87,6 +87,11 @@ func TestChangeRollout_RefusesToEditDelegatedRelease(t *testing.T) {
 		byOwner := startV2
 		byOwner.Resource = "1"
 		require.NoError(s.t, s.as(roles.LevelAdmin, byOwner))
+
+		repair := api.RolloutRequest{Action: api.RolloutRepair}
+		require.ErrorIs(s.t, s.as(roles.LevelOperator, repair), api.ErrRefused)
+		require.NoError(s.t, s.as(roles.LevelAdmin, repair))
+		s.requireStarted("v1 with old") // although v2 waits
 		s.awaitWindow()
 		s.requireStarted("os2", "v2 with new")
 	})

@@ -51,7 +51,7 @@ func checkOwnsRelease(s *site.Snapshot) error {
 		"site's configuration", api.ErrRefused, owner)
 }
 
-// planStart plans `muster rollout start`. For the current release, that only retries it.
+// planStart plans `muster rollout start`. For the current release, that only retries or repairs it.
 func (c *Commands) planStart(s *site.Snapshot, req api.RolloutRequest) (*releaseChange, error) {
 	r, now := &releaseChange{next: *s}, s.Rollout(time.Now())
 	isCurrent := now.Release != "" && !now.IsReleaseDue() && !now.State.Withdrawn
@@ -61,6 +61,10 @@ func (c *Commands) planStart(s *site.Snapshot, req api.RolloutRequest) (*release
 		r.setRelease(*req.Target)
 	}
 	r.steps = []rollout.Decision{r.next.Rollout(now.Now).StartRelease(*req.Target), rollout.SetUrgent{Urgent: req.Now}}
+	isRepeated := now.State.Target.Digest == req.Target.Digest || now.State.Withdrawn
+	if isRepeated && now.State.Application.Good.Bundle == req.Target.Digest {
+		r.steps = append(r.steps, rollout.Repair{})
+	}
 	return r, c.restoreValues(r, now.ValuesFor(*req.Target))
 }
 

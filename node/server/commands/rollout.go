@@ -42,6 +42,13 @@ func toAPIRollout(now rollout.Input, s *site.Snapshot) api.Rollout {
 			State: a.Mode, Version: a.Version(),
 			Good: a.Good.Version, Previous: a.Previous.Version, Failed: a.Failed.Version, Reason: a.Reason.Report(now.Name),
 		}
+		if a.IsRepair {
+			conditions := a.Outcome()
+			if a.Mode == rollout.ModeRollback {
+				conditions = append(conditions, now.ApplicationProgress.List()...)
+			}
+			resp.Application.Repair = conditions.Explain(now.Name)
+		}
 	}
 	if tag := now.State.Followed; tag.Tag != "" {
 		resp.Followed = &api.RolloutTag{TagState: tag, Reason: tag.Reason.Report(now.Name)}
@@ -126,12 +133,15 @@ func (c *Commands) planRollout(s *site.Snapshot, req api.RolloutRequest) (*relea
 	return &releaseChange{next: *s, steps: []rollout.Decision{d}}, err
 }
 
-// authorizeRollout returns an error if the request is a start that the caller may not make.
+// authorizeRollout returns an error if the request is a start or a repair that the caller may not make.
 func authorizeRollout(ctx context.Context, s *site.Snapshot, req api.RolloutRequest) error {
+	me := api.CallerOf(ctx)
+	if req.Action == api.RolloutRepair && !me.Role.Includes(roles.LevelAdmin) {
+		return fmt.Errorf("%w: a repair requires the role admin, because it reverts an admin's edits", api.ErrRefused)
+	}
 	if req.Action != api.RolloutStart || req.IsAutomatic() {
 		return nil
 	}
-	me := api.CallerOf(ctx)
 	level := me.Role
 	if me.Key != "" { // the user may have lost the role during a slow image fetch
 		user, _ := roles.LookupUser(s.View, me.Key)
@@ -166,6 +176,12 @@ func rolloutDecision(now rollout.Input, req api.RolloutRequest) (rollout.Decisio
 			return nil, api.UsageError(errors.New("nothing is paused; see `muster rollout status`"))
 		}
 		return rollout.Resume{ID: id}, nil
+	case api.RolloutRepair:
+		if a := now.State.Application; a.Mode != rollout.ModeInstalled && !a.IsRepair {
+			return nil, fmt.Errorf("%w: the site does not run an application that has passed its trial; "+
+				"see `muster rollout status`", api.ErrRefused)
+		}
+		return rollout.Repair{}, nil
 	case api.RolloutUnquarantine:
 		prefix := "sha256:" + strings.TrimPrefix(req.Digest, "sha256:") // users paste a prefix of the digest
 		for _, bad := range now.State.Quarantine {
