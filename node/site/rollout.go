@@ -48,6 +48,9 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 			p.ApplicationProgress = condition.First(p.ApplicationProgress, f.Rollout.ApplicationProgress)
 		}
 		settled := seenFor >= FactsSettleDelay
+		if m.Master && m.Alive && settled {
+			p.ApplicationDown = p.ApplicationDown || f.Rollout.ApplicationDown
+		}
 		m.Serving = f.Kubernetes.Serving && settled
 		// A node that does not boot from a slot has no image to assess.
 		imageIsGood := f.Verdict == api.VerdictGood || (f.Verdict == "" && f.Slot == "")

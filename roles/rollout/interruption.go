@@ -79,11 +79,13 @@ func (s *Input) isRevert() bool {
 	return s.State.Target.Digest == a.Previous.Bundle && firstStart(a.Previous) < firstStart(a.Good)
 }
 
-// trialDeferral counts a trial as a repair if it changes nothing, or if a failed one has left the application broken.
+// trialDeferral counts a trial as a repair if it changes nothing, if a failed one has left the application broken, or
+// if the application is down.
 func (s *Input) trialDeferral() condition.Condition {
 	a, wanted := s.State.Application, s.State.WantedApplication().Pair()
 	isBroken := a.Mode == ModeFailed || (!a.RollbackProblem.IsZero() && !a.IsRepair)
-	return s.deferral(s.State.Urgent, isBroken || wanted == a.Good.Pair() || s.isRevert())
+	isReturn := wanted == a.Good.Pair() || s.isRevert()
+	return s.deferral(s.State.Urgent, isBroken || isReturn || s.ApplicationDown)
 }
 
 // requestInterruption returns the interruption that a node requests, or "" if its request causes none.

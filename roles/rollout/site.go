@@ -47,6 +47,8 @@ type Input struct {
 	WithoutKubernetes bool
 	// ApplicationProgress is what the application reconciler is doing or waiting for. It is for display only.
 	ApplicationProgress condition.Condition
+	// ApplicationDown means that the good application has served no client for minutes.
+	ApplicationDown bool
 	// Timers holds the coordinator's step timers.
 	Timers StepTimers
 	// Now is the wall-clock time. It is used for maintenance windows, hold expiry and release policies.

@@ -85,6 +85,8 @@ type attempt struct {
 	hasPendingPod bool
 	// brokenFor is how long the baseline has been observed.
 	brokenFor time.Duration
+	// downFor is how long the accepted application has served no client.
+	downFor time.Duration
 	// readyFor is how long the charts before the next one have been ready.
 	readyFor time.Duration
 
@@ -94,7 +96,11 @@ type attempt struct {
 }
 
 // pause keeps the time until the next observation from being counted, and makes that observation due.
-func (a *attempt) pause() { a.lastObserved, a.nextStep = time.Time{}, time.Time{} }
+func (a *attempt) pause() {
+	a.lastObserved = time.Time{}
+	a.nextStep = time.Time{}
+	a.downFor = 0
+}
 
 // failure describes Helm's consecutive failures on one chart.
 type failure struct {

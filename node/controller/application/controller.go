@@ -75,6 +75,7 @@ type Bundles interface {
 // report is what the controller tells others.
 type report struct {
 	progress condition.Condition
+	isDown   bool
 	// checked is the last pair whose charts were rendered.
 	checked rollout.Pair
 }
@@ -101,7 +102,10 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	if err != nil || progress.Code == condition.ValuesLost {
 		c.record(health.ResultOf(progress.About(string(s.Self))))
 	}
-	c.update(func(r *report) { r.progress = progress })
+	c.update(func(r *report) {
+		r.progress = progress
+		r.isDown = err == nil && c.attempt.downFor >= outageTime
+	})
 	return conditions, err
 }
 
@@ -281,7 +285,7 @@ func (c *Controller) update(change func(*report)) {
 	change(&c.report)
 	after := c.report
 	c.mu.Unlock()
-	if before.checked != after.checked || !before.progress.Equal(after.progress) {
+	if before.checked != after.checked || before.isDown != after.isDown || !before.progress.Equal(after.progress) {
 		c.Changed()
 	}
 }
@@ -294,5 +298,7 @@ func (c *Controller) currentReport() report {
 
 // ReportFacts adds what the controller is doing or waiting for.
 func (c *Controller) ReportFacts(f *site.Facts) {
-	f.Rollout.ApplicationProgress = c.currentReport().progress
+	r := c.currentReport()
+	f.Rollout.ApplicationProgress = r.progress
+	f.Rollout.ApplicationDown = r.isDown
 }

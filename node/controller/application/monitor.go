@@ -133,6 +133,9 @@ func (c *Controller) monitor(ctx context.Context, s *site.Snapshot, o observatio
 	a.nextStep = time.Now().Add(c.Evidence.Pause() - stepInterval) // the loop's next tick is then in time
 	isReady := c.Evidence.Latest().State == api.CheckPassing
 	a.isSettled = a.isSettled || isReady
+	if a.downFor += o.elapsed; !c.isDown(ctx, s, o) {
+		a.downFor = 0
+	}
 	if a.readyCount++; !isReady {
 		a.readyCount = 0
 	}
@@ -148,3 +151,30 @@ func (c *Controller) monitor(ctx context.Context, s *site.Snapshot, o observatio
 // recoveryThreshold is how often in a row an application must be ready after a failed rollback. A crash-looping pod is
 // ready from time to time.
 const recoveryThreshold = 3
+
+// outageTime is how long an application must be down before a change skips the maintenance window.
+const outageTime = 3 * time.Minute
+
+// isDown reports whether a trial has nothing to interrupt: no workload has a working pod, or one has none and no published
+// port answers. An outage during a node's absence does not count, because it ends without a change.
+func (c *Controller) isDown(ctx context.Context, s *site.Snapshot, o observation) bool {
+	var hasWorking, hasStopped bool
+	var published []netprobe.Port
+	isWorking := func(p helm.Pod) bool { return p.NotReady == "" && !p.IsFlapping }
+	for _, chart := range o.charts {
+		for _, object := range chart.objects {
+			if slices.ContainsFunc(object.Pods, isWorking) {
+				hasWorking = true
+			} else if isBroken(object) {
+				hasStopped = true
+			}
+			published = append(published, portsOf(s, object)...)
+		}
+	}
+	if !hasStopped || len(o.unavailable) > 0 {
+		return false
+	}
+	published = slices.DeleteFunc(published, func(p netprobe.Port) bool { return !p.IsPublished() })
+	mayAnswer := func(p netprobe.Port) bool { return c.Ports.Unanswered(ctx, s, []netprobe.Port{p}).IsZero() }
+	return !hasWorking || (len(published) > 0 && !slices.ContainsFunc(published, mayAnswer))
+}

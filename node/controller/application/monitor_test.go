@@ -164,3 +164,21 @@ func TestRepair_ExcusesNothingThatWasBroken(t *testing.T) {
 		require.False(t, r.state().IsRepair)
 	})
 }
+
+func TestMonitor_ReportsAnOutageOnlyIfNothingServes(t *testing.T) {
+	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+		isDownAfter := func(d time.Duration) bool {
+			r.run(d)
+			var f site.Facts
+			r.controller.ReportFacts(&f)
+			return f.Rollout.ApplicationDown
+		}
+		cluster.stuck["mqtt"] = true
+		require.False(t, isDownAfter(2*outageTime), "the till answers")
+		r.portProblem = condition.VIPNotAnswering.New("service", "till", "error", "connection refused")
+		require.False(t, isDownAfter(time.Minute))
+		require.True(t, isDownAfter(outageTime))
+		cluster.stuck["mqtt"] = false
+		require.False(t, isDownAfter(2*health.RetryInterval), "only the probe fails")
+	})
+}

@@ -292,6 +292,7 @@ func (f *fakeHelm) Observe(_ context.Context, c helm.Chart) ([]helm.Object, erro
 		pod.Images = []string{c.Name + ":1"}
 	}
 	object := workload(pod)
+	object.Ports = []netprobe.Port{{Number: 80}}
 	object.Name, object.Version = c.Name, crc32.ChecksumIEEE([]byte(f.running[c.Name]))
 	object.Pods[0].Name, object.Pods[0].UID = c.Name, c.Name+f.running[c.Name]
 	return []helm.Object{object, {Kind: "CronJob", Backup: &helm.Backup{MaxAge: time.Hour}}}, nil

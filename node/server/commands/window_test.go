@@ -293,3 +293,12 @@ func TestWindow_DoesNotHoldRevertButHoldsWayForward(t *testing.T) {
 		s.awaitWindow()
 	})
 }
+
+func TestWindow_DoesNotHoldFixWhileApplicationIsDown(t *testing.T) {
+	inOpenShop(t, func(s *shop) {
+		s.facts.Rollout.ApplicationDown = true
+		s.run()
+		require.Equal(s.t, []string{"not deferred: " + trialOf("v1")}, s.apply(false, till("v1", "corrected")))
+		s.requireStarted("v1 with corrected")
+	})
+}
