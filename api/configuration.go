@@ -80,7 +80,7 @@ type ConfigurationMachine struct {
 	ID       string            `json:"id"`
 	Role     roles.Role        `json:"role,omitempty"`
 	Step     ConfigurationStep `json:"step"`
-	// RestartScope is what must restart on the node: "", "agent", "k3s" or "machine". In a plan it is a prediction.
+	// RestartScope is what must restart on the node: "", "agent", "pods", "k3s" or "machine". In a plan it is a prediction.
 	RestartScope string `json:"restart_scope,omitempty"`
 	// Conditions explain what the node waits for, or why it does not apply the configuration.
 	Conditions condition.Reports `json:"conditions,omitempty"`
@@ -159,7 +159,7 @@ type ConfigurationPlan struct {
 type ConfigurationChange struct {
 	Key  string `json:"key"`
 	Text string `json:"text"` // the difference, with secrets redacted
-	// RestartScope is what must restart on the affected nodes: "", "agent", "k3s" or "machine".
+	// RestartScope is what must restart on the affected nodes: "", "agent", "pods", "k3s" or "machine".
 	RestartScope string `json:"restart_scope,omitempty"`
 }
 
@@ -184,7 +184,7 @@ func (p ConfigurationPlan) IsNoOp(state ConfigurationState, now bool) bool {
 
 // Effects describes the plan's effect on the nodes, starting with the most disruptive restart.
 func (p ConfigurationPlan) Effects() (all []string) {
-	for _, needs := range []string{"machine", "k3s", "agent", ""} {
+	for _, needs := range []string{"machine", "k3s", "pods", "agent", ""} {
 		var names []string
 		for _, m := range p.Machines {
 			if m.RestartScope == needs && !m.IsExcluded() {
@@ -250,6 +250,7 @@ func joinNamesTruncated(names []string) string {
 // restartDescriptions describes each restart scope.
 var restartDescriptions = map[string]string{
 	"machine": "the node reboots", "k3s": "K3s restarts", "agent": "only the Muster agent restarts",
+	"pods": "the Muster agent restarts, and K3s applies the manifests",
 }
 
 // DescribeRestart describes the restart that the node requires. It returns "" if there is none.

@@ -48,6 +48,8 @@ func (i Interruption) String() string {
 		return "the change of the masters or the virtual IP, for which K3s restarts"
 	case rollout.InterruptionK3s:
 		return "the restart of K3s on " + nodes
+	case rollout.InterruptionManifests:
+		return "the change of K3s's manifests on " + nodes + ", which may restart pods"
 	case rollout.InterruptionReboot:
 		return "the reboot of " + nodes
 	case rollout.InterruptionUpgrade:

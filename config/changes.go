@@ -19,11 +19,12 @@ type Restart int
 const (
 	RestartNone Restart = iota
 	RestartAgent
-	RestartK3s // by the agent; masters restart one at a time
+	RestartPods // by K3s, when it applies the manifests that the agent writes at its start
+	RestartK3s  // by the agent; masters restart one at a time
 	RestartMachine
 )
 
-var restartNames = []string{"", "agent", "k3s", "machine"}
+var restartNames = []string{"", "agent", "pods", "k3s", "machine"}
 
 func (n Restart) String() string { return restartNames[n] }
 

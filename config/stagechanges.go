@@ -17,6 +17,8 @@ func bootStageRestart(before, after steps.Stages) Restart {
 		return RestartMachine
 	case before.K3sStartupDigest() != after.K3sStartupDigest():
 		return RestartK3s
+	case before.K3sWatchedDigest() != after.K3sWatchedDigest():
+		return RestartPods
 	}
 	return RestartNone
 }

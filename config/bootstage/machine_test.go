@@ -175,7 +175,10 @@ func (n *node) startAgent() {
 		n.boot()
 		return
 	}
-	_, err := n.machine.Sync(context.Background())
+	rolledBack, err := n.machine.Sync(context.Background())
+	if rolledBack { // the agent exits, and starts with the previous configuration
+		return
+	}
 	require.NoError(n.t, err)
 	current, err := n.Load(context.Background(), nil)
 	require.NoError(n.t, err)

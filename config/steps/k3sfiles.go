@@ -67,10 +67,15 @@ func k3sFiles(steps []placedStep) map[string]k3sFile {
 
 // K3sStartupDigest identifies the files of [Runner.Sync] that K3s reads only when it starts. It is empty if
 // there are none.
-func (s Stages) K3sStartupDigest() string {
+func (s Stages) K3sStartupDigest() string { return s.k3sDigest(false) }
+
+// K3sWatchedDigest is like [Stages.K3sStartupDigest], for the files that a running K3s applies.
+func (s Stages) K3sWatchedDigest() string { return s.k3sDigest(true) }
+
+func (s Stages) k3sDigest(isWatched bool) string {
 	contents := map[string]string{}
 	for name, f := range k3sFiles(s.automaticSteps()) {
-		if !isBelowAny(name, watchedK3sDirs) {
+		if isBelowAny(name, watchedK3sDirs) == isWatched {
 			contents[name] = f.content
 		}
 	}

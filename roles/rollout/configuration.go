@@ -16,7 +16,7 @@ type ConfigurationStatus struct {
 	OnTrial string
 	// Rejected is the last configuration that the node refused or rolled back from.
 	Rejected string
-	// RestartScope is what the node must restart for the configuration that it requests: "agent", "k3s" or "machine".
+	// RestartScope is what the node must restart for the configuration that it requests (config.Restart).
 	RestartScope string
 	// NeedsRepair means that the node has not been ready for minutes.
 	NeedsRepair bool

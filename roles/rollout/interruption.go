@@ -16,6 +16,7 @@ type InterruptionKind string
 const (
 	InterruptionPolicy      InterruptionKind = "policy"      // the masters or the virtual IP change, so K3s restarts
 	InterruptionK3s         InterruptionKind = "k3s"         // a node restarts K3s for a configuration
+	InterruptionManifests   InterruptionKind = "manifests"   // a node gives K3s other manifests
 	InterruptionReboot      InterruptionKind = "reboot"      // a node reboots for a configuration
 	InterruptionUpgrade     InterruptionKind = "upgrade"     // a node reboots into another OS image
 	InterruptionApplication InterruptionKind = "application" // another bundle or other values replace pods
@@ -98,6 +99,8 @@ func (s *Input) requestInterruption(m *Machine) InterruptionKind {
 		return InterruptionReboot
 	case scope == "k3s" && !s.WithoutKubernetes:
 		return InterruptionK3s
+	case scope == "pods" && !s.WithoutKubernetes:
+		return InterruptionManifests
 	}
 	return ""
 }
@@ -108,7 +111,7 @@ func (s *Input) requestDeferral(m *Machine) condition.Condition {
 		return condition.Condition{}
 	}
 	isUrgent := m.Request.Now || (s.State.Urgent && s.requestsSiteConfiguration(m))
-	return s.deferral(isUrgent, kind == InterruptionK3s && m.Configuration.NeedsRepair)
+	return s.deferral(isUrgent, kind != InterruptionReboot && m.Configuration.NeedsRepair)
 }
 
 // pause returns the site's hold, and reports whether it stops the rollout.

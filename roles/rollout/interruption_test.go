@@ -74,7 +74,7 @@ func (h *shop) apply(t *rapid.T) {
 	h.opensAt = rapid.SampledFrom([]int{h.opensAt, h.opensAt, h.Now.Hour(), 2, 22, -1}).Draw(t, "window")
 	h.revise(
 		rapid.SampledFrom(shopVersions).Draw(t, "release"), rapid.SampledFrom([]string{"a", "b", "c", "bad"}).Draw(t, "values"),
-		rapid.SampledFrom([]string{"", "", "agent", "k3s", "machine"}).Draw(t, "scope"), rapid.IntRange(0, 3).Draw(t, "now") == 3)
+		rapid.SampledFrom([]string{"", "", "agent", "pods", "k3s", "machine"}).Draw(t, "scope"), rapid.IntRange(0, 3).Draw(t, "now") == 3)
 }
 
 // undo adds no pair to those that are named, because an operator may run it.
@@ -132,6 +132,8 @@ func (h *shop) judge(t *rapid.T, d Decision) {
 		case d.Subject.Kind == KindUpgrade && h.State.Undo:
 		case d.Subject.Kind == KindUpgrade:
 			h.judgeStart(t, Interruption{Kind: InterruptionUpgrade, Node: d.ID, Version: d.Image.Version})
+		case scope == "pods":
+			h.judgeStart(t, Interruption{Kind: InterruptionManifests, Node: d.ID})
 		case scope == "k3s":
 			h.judgeStart(t, Interruption{Kind: InterruptionK3s, Node: d.ID})
 		case scope == "machine":

@@ -437,11 +437,10 @@ type fakeFiles struct {
 func (f *fakeFiles) Sync(context.Context) (bool, error) { f.syncs++; return false, nil }
 func (f *fakeFiles) Outdated() ([]string, error)        { return f.outdated, nil }
 
-func TestConfiguration_AppliesManifestWithoutRestart(t *testing.T) {
-	const manifest = "/var/lib/rancher/k3s/server/manifests/shop.yaml"
+func TestConfiguration_AppliesUserWithoutRestart(t *testing.T) {
 	b, files := newFixture(t), &fakeFiles{}
 	b.Files = files
-	b.decide(1, liveText+"write_files: [{path: "+manifest+", content: '{}'}]")
+	b.decide(1, liveText+"users: [{name: ops}]")
 	require.Empty(t, b.step())
 	require.Empty(t, b.step())
 	require.Equal(t, 1, files.syncs)
@@ -449,9 +448,9 @@ func TestConfiguration_AppliesManifestWithoutRestart(t *testing.T) {
 
 	plan, err := b.Reader.Plan(t.Context(), trial.Document{Text: []byte(liveText)}, true)
 	require.NoError(t, err)
-	require.Len(t, plan.Warnings, 1, "the next plan starts from the applied configuration")
+	require.NotEmpty(t, plan.Changes, "the next plan starts from the applied configuration")
 
-	files.outdated = []string{manifest}
+	files.outdated = []string{"user ops"}
 	b.decide(2, liveText)
 	b.step()
 	require.Equal(t, []condition.Code{condition.ConfigFilesOutdated}, b.step().Codes())

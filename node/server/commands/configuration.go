@@ -511,7 +511,7 @@ func (c *Commands) configureLocal(ctx context.Context, req api.ConfigurationRequ
 	now := withRequests(s.Rollout(time.Now()), result)
 	now.State.Urgent = req.Now
 	result.Interruptions = slices.DeleteFunc(api.PreviewInterruptions(now, rollout.Image{}), func(i api.Interruption) bool {
-		return i.Kind != rollout.InterruptionReboot && i.Kind != rollout.InterruptionK3s // the rest is the site's
+		return len(i.Nodes) == 0 || i.Kind == rollout.InterruptionUpgrade // those are the site's
 	})
 	if req.DryRun || result.Repeats {
 		return result, nil

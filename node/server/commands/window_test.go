@@ -302,3 +302,13 @@ func TestWindow_DoesNotHoldFixWhileApplicationIsDown(t *testing.T) {
 		s.requireStarted("v1 with corrected")
 	})
 }
+
+func TestWindow_HoldsManifestsOfK3s(t *testing.T) {
+	inOpenShop(t, func(s *shop) {
+		const manifest = "write_files: [{path: /var/lib/rancher/k3s/server/manifests/traefik-config.yaml, content: '{}'}]\n"
+		change := api.Interruption{Kind: rollout.InterruptionManifests, Nodes: []string{"box"}}
+		require.Equal(s.t, []string{"deferred: " + change.String()}, s.apply(false, till("v1", "old")+manifest))
+		s.awaitWindow()
+		s.requireStarted("pods")
+	})
+}
