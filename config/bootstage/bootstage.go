@@ -74,8 +74,8 @@ func (m Machine) Run(ctx context.Context, name string) (Restart, error) {
 	}
 	t, previous := state.Trial, m.Sources
 	previous.Fetcher, previous.Overlay = nil, map[string][]byte{state.File: t.Previous}
-	before, err := config.LoadStages(previous)
-	now, err2 := config.LoadStages(m.Sources)
+	before, err := m.loadStages(previous)
+	now, err2 := m.loadStages(m.Sources)
 	if err = errors.Join(startErr, err, err2); err != nil || now.StageEqual(*before, name) {
 		return NoRestart, errors.Join(err, m.run(ctx, name, m.runner()))
 	}
@@ -122,9 +122,9 @@ func (m Machine) isMaintenanceBoot() bool {
 func (m Machine) run(ctx context.Context, name string, runner steps.Runner) error {
 	cfg, _, err := config.Load(ctx, m.Sources) // the agent reports the warnings, once
 	if err == nil {
-		return errors.Join(m.catchUp(ctx, name, cfg, runner), runner.RunStage(ctx, name, cfg.Stages()))
+		return errors.Join(m.catchUp(ctx, name, cfg, runner), runner.RunStage(ctx, name, runner.WithEarlyKeys(cfg.Stages())))
 	}
-	stages, failed := config.LoadStages(m.Sources)
+	stages, failed := m.loadStages(m.Sources)
 	if failed == nil {
 		failed = runner.RunStage(ctx, name, *stages)
 	}
@@ -144,7 +144,7 @@ func (m Machine) catchUp(ctx context.Context, name string, cfg *config.Config, r
 	}
 	src := m.Sources
 	src.Fetcher, src.Cache = nil, nil
-	before, err := config.LoadStages(src)
+	before, err := m.loadStages(src)
 	err = errors.Join(err, os.Remove(marker))
 	missed := []string{"initramfs", "fs", "boot"}
 	if name == "reconcile" {
@@ -152,7 +152,7 @@ func (m Machine) catchUp(ctx context.Context, name string, cfg *config.Config, r
 	}
 	runner.Completed, runner.Previous, runner.OnNewStepError = before, nil, nil
 	for _, stage := range missed {
-		err = errors.Join(err, runner.RunStage(ctx, stage, cfg.Stages()))
+		err = errors.Join(err, runner.RunStage(ctx, stage, runner.WithEarlyKeys(cfg.Stages())))
 	}
 	return err
 }

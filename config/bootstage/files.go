@@ -29,11 +29,32 @@ func (m Machine) sync(ctx context.Context) error {
 	if m.isMaintenanceBoot() || m.Store.RestartPending() { // the next boot writes them
 		return nil
 	}
-	stages, err := config.LoadStages(m.Sources)
+	stages, err := m.loadStages(m.Sources)
 	if err != nil {
 		return err
 	}
 	return errors.Join(m.runner().Sync(ctx, *stages), m.updateRecoveryConfig(*stages))
+}
+
+// AdvanceKeys gives the users the SSH keys of a configuration that has yet to be applied, or again those of the machine's
+// own if next is nil.
+func (m Machine) AdvanceKeys(ctx context.Context, next *config.Config) error {
+	if next == nil {
+		return errors.Join(m.Runner.ClearEarlyKeys(), m.sync(ctx))
+	}
+	current, err := config.LoadStages(m.Sources)
+	if err != nil {
+		return err
+	}
+	return errors.Join(m.Runner.SetEarlyKeys(*current, next.Stages()), m.sync(ctx))
+}
+
+func (m Machine) loadStages(sources config.Sources) (*steps.Stages, error) {
+	stages, err := config.LoadStages(sources)
+	if err == nil {
+		*stages = m.Runner.WithEarlyKeys(*stages)
+	}
+	return stages, err
 }
 
 // updateRecoveryConfig keeps a removed key from logging in to the recovery system of an encrypted machine.
@@ -54,7 +75,7 @@ func (m Machine) updateRecoveryConfig(s steps.Stages) error {
 
 // Outdated returns the files, directories, units and users that should have been removed or changed, but were not.
 func (m Machine) Outdated() ([]string, error) {
-	stages, err := config.LoadStages(m.Sources)
+	stages, err := m.loadStages(m.Sources)
 	if err != nil {
 		return nil, err
 	}
@@ -68,7 +89,7 @@ func (m Machine) restore() error {
 	if err != nil || state.Trial == nil || !state.Trial.IsRollingBack() {
 		return err
 	}
-	stages, err := config.LoadStages(m.Sources)
+	stages, err := m.loadStages(m.Sources)
 	if err == nil {
 		err = m.runner().ClaimUnder(state.Trial.BackedUpDirs, *stages)
 	}

@@ -1,6 +1,7 @@
 package bootstage
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -12,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/config/trial"
 	"github.com/muster-edge/muster/internal/systemtest"
 )
 
@@ -129,4 +131,36 @@ func TestMachine_RemovesUserWhoReplacedAuthorizedKeys(t *testing.T) {
 	require.NoError(t, os.Mkdir(n.root+opsKeys, 0o700))
 	n.apply("", true)
 	require.NotContains(t, n.read("/etc/passwd"), "ops")
+}
+
+func (n *node) advanceKeys(text string) {
+	plan, err := n.planner.Plan(context.Background(), trial.Document{Text: []byte(header + text)}, true)
+	require.NoError(n.t, err)
+	require.NoError(n.t, n.machine.AdvanceKeys(context.Background(), plan.Config))
+}
+
+func TestMachine_ReplacesKeyBeforeTheRebootAndDespiteItsRollback(t *testing.T) {
+	n := newNode(t, t.TempDir(), "users: [{name: ops, ssh_authorized_keys: ["+annKey+"]}, {name: eve, passwd: $6$a$b}]")
+	n.write(recoveryConfig, "")
+	next := opsWith(bobKey) + "runcmd: [date]"
+	for _, event := range []func(){func() { n.advanceKeys(next) }, n.boot, func() { n.apply(next, false) }} {
+		event()
+		require.Equal(t, bobKey+"\n", n.read(opsKeys))
+		require.Contains(t, n.read("/etc/shadow"), "eve:!")
+		require.NotContains(t, n.read(recoveryConfig), annKey)
+	}
+	n.apply(opsWith(annKey), true)
+	require.NoError(t, n.machine.AdvanceKeys(t.Context(), nil))
+	require.Equal(t, annKey+"\n", n.read(opsKeys))
+}
+
+func TestMachine_KeepsKeyUntilItsReplacementCanLogIn(t *testing.T) {
+	n := newNode(t, t.TempDir(), opsWith(annKey))
+	for _, next := range []string{
+		opsWith(annKey), opsWith("github:bob"), "users: [{name: bob, ssh_authorized_keys: [" + bobKey + "]}]\n",
+	} {
+		n.advanceKeys(next + "runcmd: [date]")
+		require.Equal(t, annKey+"\n", n.read(opsKeys))
+		require.NotContains(t, strings.Join(n.commands, "\n"), "terminate-user")
+	}
 }

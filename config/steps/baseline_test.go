@@ -11,5 +11,6 @@ func TestBaseline_FormatsAreCompatible(t *testing.T) {
 	b := baselinetest.Open(t)
 	b.JSON("file "+filepath.Base(journalFile), records{})
 	b.JSON("file "+filepath.Base(grantsFile), []grant{})
+	b.JSON("file "+filepath.Base(earlyKeysFile), earlyKeys{})
 	b.JSON("file "+filepath.Base(loginsFile), loginRecords{})
 }

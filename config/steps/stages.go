@@ -27,6 +27,8 @@ type Stages struct {
 	Machine    func() template.Machine // data for templates; nil when only validating
 	Unreadable bool                    // not all files could be read
 	Incomplete bool                    // a file was skipped or a server was unreachable
+
+	earlyKeys earlyKeys
 }
 
 // StageSummary lists the names of a stage's steps.
@@ -88,6 +90,7 @@ func (s Stages) Steps() (map[string][]schema.Stage, error) {
 		}
 		stages[name] = append(stages[name], steps...)
 	}
+	s.earlyKeys.replaceIn(stages)
 	for _, name := range slices.Sorted(maps.Keys(stages)) {
 		if part, _, _ := strings.Cut(name, "."); slices.Contains(PreNetworkStages, part) {
 			for i := range stages[name] {

@@ -46,6 +46,7 @@ type Controller struct {
 	plan     trial.Plan
 	planErr  error
 	prepared string // the ID of the candidate for which the store holds backups
+	keysOf   string // identifies the last successful call of advanceKeys
 	// installed caches the version of the file on a machine that never applied a configuration, because computing its
 	// Name requires a YAML parse.
 	installed trial.Version
@@ -69,6 +70,8 @@ type Files interface {
 	// Sync applies what needs no reboot: the files of K3s, users and SSH keys. If that fails, it rolls back a
 	// configuration on trial.
 	Sync(context.Context) (rolledBack bool, err error)
+	// AdvanceKeys applies only the SSH keys of the next configuration, until it is called with nil.
+	AdvanceKeys(ctx context.Context, next *config.Config) error
 	// Outdated returns the files, units and users that should have been removed or changed.
 	Outdated() ([]string, error)
 }
@@ -153,6 +156,11 @@ func (c *Controller) evaluate(ctx context.Context, s *site.Snapshot) (*candidate
 		}
 	}
 	next := status{settled: true, facts: site.ConfigurationFacts{ID: current.ID(), Local: current.NodeOnly}}
+	want, hasCandidate, err := c.nextCandidate(s, state, current)
+	isCurrent := current.NodeOnly || current.Revision == s.Configuration.TargetRevision().ID()
+	if err == nil && isCurrent && !hasCandidate {
+		c.advanceKeys(ctx, current, nil)
+	}
 	next.facts.Unapplied = c.findUnapplied()
 	if own, _ := s.Facts(s.Self); own.Ready || c.readyAt.IsZero() {
 		c.readyAt = time.Now()
@@ -163,8 +171,7 @@ func (c *Controller) evaluate(ctx context.Context, s *site.Snapshot) (*candidate
 	}
 	defer func() { c.setStatus(next) }()
 
-	want, ok, err := c.nextCandidate(s, state, current)
-	if err != nil || !ok {
+	if err != nil || !hasCandidate {
 		return nil, err
 	}
 	want.plan, err = c.compare(ctx, s, want)
@@ -176,6 +183,7 @@ func (c *Controller) evaluate(ctx context.Context, s *site.Snapshot) (*candidate
 	case want.plan.Restart == config.RestartNone:
 		return nil, c.applyLive(ctx, want)
 	}
+	c.advanceKeys(ctx, want.text, want.plan.Config)
 	next.facts.Local = next.facts.Local || want.text.NodeOnly // the site's revisions do not wait for it
 	next.facts.RestartScope = want.plan.Restart.String()
 	next.request.Subject = rollout.Configuration(want.text.ID())
@@ -186,6 +194,20 @@ func (c *Controller) evaluate(ctx context.Context, s *site.Snapshot) (*candidate
 	mayCorrectK3s := want.plan.Restart <= config.RestartK3s && isDown
 	next.request.Unleased = c.Node.IsFirstK3sStart() || mayCorrectK3s
 	return &want, nil
+}
+
+// advanceKeys calls [Files.AdvanceKeys] until it has succeeded for a version. A failure must not hold up the rest.
+func (c *Controller) advanceKeys(ctx context.Context, version trial.Version, next *config.Config) {
+	key := fmt.Sprint(version.ID(), next == nil)
+	if c.Files == nil || c.keysOf == key {
+		return
+	}
+	c.unapplied = nil
+	c.keysOf = key
+	if err := c.Files.AdvanceKeys(ctx, next); err != nil {
+		c.Log.Warn("cannot update the SSH keys", "error", err)
+		c.keysOf = ""
+	}
 }
 
 // findUnapplied returns the part of the machine's configuration that is not in effect, if any.

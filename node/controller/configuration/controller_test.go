@@ -432,6 +432,12 @@ const liveText = "#cloud-config\np2p:\n  loglevel: info\n"
 type fakeFiles struct {
 	syncs    int
 	outdated []string
+	next     *config.Config
+}
+
+func (f *fakeFiles) AdvanceKeys(_ context.Context, next *config.Config) error {
+	f.next = next
+	return nil
 }
 
 func (f *fakeFiles) Sync(context.Context) (bool, error) { f.syncs++; return false, nil }
@@ -488,4 +494,19 @@ func TestConfiguration_RollsBackIfRelaysAreLost(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestConfiguration_AdvancesSSHKeysUntilARevisionIsApplied(t *testing.T) {
+	b, files := newFixture(t), &fakeFiles{}
+	b.Files = files
+	b.decide(1, liveText+"runcmd: [date]")
+	require.True(t, b.step().Has(condition.ConfigPending))
+	require.NotNil(t, files.next)
+	require.NoError(t, b.Store.Reject(trial.Version{Revision: b.site.Configuration.TargetRevision().ID()}, unreadableState))
+	b.step()
+	require.NotNil(t, files.next)
+	b.decide(2, liveText)
+	b.step()
+	b.step()
+	require.Nil(t, files.next)
 }
