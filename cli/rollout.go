@@ -52,8 +52,9 @@ If it fails its health check, the previous application is restored.`,
 			Short: "Return to the previous release and its values (on a master)",
 			Long: `Set upgrade.release and applications.values in the site's configuration to what ran
 before the current release, and roll back to that without waiting for the window.
-Secrets that have changed since return too. If only new values are waiting or have
-failed, only those are undone.`,
+Secrets that have changed since return too; the command and muster config status
+name their keys. If only new values are waiting or have failed,
+only those are undone.`,
 		}, api.RolloutUndo), newRolloutRepairCommand(), history)
 	return parent
 }

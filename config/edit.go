@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -90,3 +91,28 @@ func (v ChartValues) Value() (map[string]*yaml.Node, error) {
 }
 
 var encryptedPathsComment = regexp.MustCompile(`(?m)^` + tree.EncryptedPathsPrefix + `.*\n`)
+
+// ChangedPaths returns the sorted paths, such as "till.payment.key", at which v has a value that other does not have.
+func (v ChartValues) ChangedPaths(other ChartValues) (paths []string) {
+	var compare func(path string, a, b any)
+	compare = func(path string, a, b any) {
+		fields, isMap := a.(map[string]any)
+		others, _ := b.(map[string]any)
+		switch {
+		case a == nil:
+		case isMap:
+			for _, key := range sortedKeys(fields) {
+				compare(path+"."+tree.SafeKey(key), fields[key], others[key])
+			}
+		case !reflect.DeepEqual(a, b):
+			paths = append(paths, path)
+		}
+	}
+	for _, chart := range sortedKeys(v) {
+		var a, b any
+		if yaml.Unmarshal([]byte(v[chart]), &a) == nil && yaml.Unmarshal([]byte(other[chart]), &b) == nil {
+			compare(chart, a, b)
+		}
+	}
+	return paths
+}

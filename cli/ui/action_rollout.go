@@ -99,6 +99,7 @@ func previewUndoRollout(_ context.Context, _ *Server, a actionRequest) (preview,
 	if a.Rollout.Target.IsBundle {
 		p.Effects = []string{
 			"the application before " + a.Rollout.Target.Version + " is installed again; its data is not restored",
+			"its values return too, including secrets that have been rotated since",
 			"if the bundle brought a new OS, the nodes roll back to their previous image, one at a time",
 		}
 	}
@@ -125,7 +126,7 @@ func changeRollout(do string) func(context.Context, *Server, actionRequest) (str
 		return map[string]string{
 			api.RolloutPause:  "rollout paused. A reboot that is already in progress is not interrupted",
 			api.RolloutResume: "rollout resumed",
-			api.RolloutUndo:   "rolling back the nodes that run " + now.Target.Version,
+			api.RolloutUndo:   strings.Join(append([]string{"rolling back the nodes that run " + now.Target.Version}, now.Edits...), ". "),
 		}[do], nil
 	}
 }

@@ -55,7 +55,7 @@ func TestRolloutUndo_SelectsOnlyPreviousReleaseWithItsValues(t *testing.T) {
 			s.started = nil
 			require.NoError(s.t, s.as(roles.LevelOperator, undo), name)
 			s.requireStarted(started...)
-			s.requireState(api.ConfigurationDone)
+			require.Contains(s.t, s.requireState(api.ConfigurationDone).Edits[1].Text, "the earlier till.key;")
 			for _, want := range []string{"oci:shop@sha256:v1", "key: old", "join: approval"} {
 				require.Contains(s.t, s.document(), want, name)
 			}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/muster-edge/muster/api"
@@ -95,7 +96,8 @@ func (c *Commands) planUndo(s *site.Snapshot) (*releaseChange, error) {
 	return r, c.restoreValues(r, values)
 }
 
-// restoreValues puts values that the site has run back into the document.
+// restoreValues puts values that the site has run back into the document. It names them, because one may be a secret
+// that has been rotated since.
 func (c *Commands) restoreValues(r *releaseChange, id string) error {
 	if id == r.next.Settings.Values {
 		return nil
@@ -104,9 +106,15 @@ func (c *Commands) restoreValues(r *releaseChange, id string) error {
 	if err != nil {
 		return fmt.Errorf("read the earlier values: %w", err)
 	}
+	text := "those with which the release last ran"
+	current, _ := c.Secrets.Values(r.next.View, r.next.Settings.Values) // if they are lost, every path is named
+	if paths := opened.ChangedPaths(current); len(paths) > 0 {
+		text = "restored the earlier " + rollout.Truncate(strings.Join(paths, ", "), rollout.MaxReasonLength) +
+			"; set any rotated secret again"
+	}
 	value, err := opened.Value()
 	r.next.Settings.Values = id
-	r.edits = append(r.edits, documentEdit{roles.Edit{Key: keyValues, Text: "those with which the release last ran"}, value})
+	r.edits = append(r.edits, documentEdit{roles.Edit{Key: keyValues, Text: text}, value})
 	return err
 }
 
