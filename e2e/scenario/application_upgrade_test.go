@@ -134,6 +134,8 @@ func TestLongApplication_GetsFromAnyVersionToTheNext(t *testing.T) {
 		{"added-webhook", rollbackRemovesAnAddedChart},
 		{"templated-crd", rollbackKeepsATemplatedCRD},
 		{"operator", operatorsWorkloadIsAssessed},
+		{"on-delete", podsThatMissAChangeAreNoEvidence},
+		{"repair", repairEndsWithAVerdict},
 		{"immutable-job", immutableJobIsReplacedOnRequest},
 		{"namespace-labels", namespaceKeepsItsLabels},
 		{"addons", addonIsConfiguredAndAwaited},
@@ -262,4 +264,36 @@ func addonIsConfiguredAndAwaited(c *upgradeCase) {
 
 	c.rollsBack("v2", "it has no address", ingress, c.chart("web", impatient, `{apiVersion: v1, kind: Service,
   metadata: {name: web}, spec: {type: LoadBalancer, loadBalancerClass: none.example/lb, ports: [{port: 80}]}}`))
+}
+
+func podsThatMissAChangeAreNoEvidence(c *upgradeCase) {
+	app := func(policy bundle.Policy, key, version string) bundletest.Chart {
+		objects := []string{secretOf("db", "key: "+key)}
+		for _, workload := range []string{
+			workloadOf("StatefulSet", "db", version, "volumes: [{name: s, secret: {secretName: db}}]"),
+			workloadOf("DaemonSet", "agent", version, ""),
+		} {
+			objects = append(objects, strings.Replace(workload, "spec: {", "spec: {updateStrategy: {type: OnDelete}, ", 1))
+		}
+		return c.chart("app", policy, objects...)
+	}
+	c.passes("v1", app(standard, "old", "v1"))
+	pod := c.get("pod/db-0", objectUID)
+	c.rollsBack("v2", "db-0 has not restarted", app(impatient, "new", "v1"))
+	require.Equal(c.t, pod, c.get("pod/db-0", objectUID), "it has the right key again")
+	c.passes("v3", app(bundle.Policy{Replace: true}, "old", "v3"))
+	require.Equal(c.t, "v3 v3", c.get("pods", ".items[*].metadata.labels.version"))
+}
+
+func repairEndsWithAVerdict(c *upgradeCase) {
+	c.passes("v1", c.chart("app", impatient, configMapOf("app", ""), dataClaim))
+	c.kube("delete", "configmap/app", "pvc/data")
+	out := c.requireExit(1, "n1", "muster", "rollout", "repair")
+	c.t.Log(out, c.why("n1"))
+	require.Contains(c.t, out, "muster-claim.repair.data")
+	require.NotEmpty(c.t, c.get("configmap/app", objectUID))
+	_, err := c.kubectl("delete", "configmap/muster-claim.repair.data", "-n", "kube-system")
+	require.NoError(c.t, err)
+	c.t.Log(c.run("n1", "muster", "rollout", "repair"))
+	require.NotEmpty(c.t, c.get("pvc/data", objectUID))
 }

@@ -47,6 +47,9 @@ func (s *session) markInputs(ctx context.Context, objects []object, isRestore bo
 			return err
 		}
 		tag(o, live)
+		if err := s.markReaders(ctx, o, live, isRestore); err != nil {
+			return err
+		}
 		runsAsHook := live == nil || (!isRestore && strings.Contains(hookEvents(o), "upgrade"))
 		if hookEvents(o) == "" || runsAsHook {
 			inputs[nameOf(o)] = o
@@ -85,20 +88,29 @@ func tagsOf(o object) (tags map[string]string) {
 	return tags
 }
 
-// stamp annotates the pod template of a workload. It adds the inputs that it must read from the cluster to known.
+// lookUp returns the input that a reference names, or nil. It reads it from the cluster unless it is known, and adds it.
+func (s *session) lookUp(ctx context.Context, ref reference, known map[string]object) (input object, err error) {
+	input, isKnown := known[nameOf(ref.input)]
+	if !isKnown {
+		input, _, err = s.get(ctx, ref.input)
+		known[nameOf(ref.input)] = input
+	}
+	return input, err
+}
+
+// stamp annotates the pod template of a workload that has rolling updates.
 func (s *session) stamp(ctx context.Context, o object, known map[string]object) error {
+	if updatesOnDelete(o) {
+		return nil
+	}
 	var used []string
 	for _, ref := range referencesOf(o) {
-		name := nameOf(ref.input)
-		if _, isKnown := known[name]; !isKnown {
-			live, _, err := s.get(ctx, ref.input)
-			if err != nil {
-				return err
-			}
-			known[name] = live
+		input, err := s.lookUp(ctx, ref, known)
+		if err != nil {
+			return err
 		}
-		for key, tag := range tagsOf(known[name]) {
-			if ref.keys == nil || slices.Contains(ref.keys, key) {
+		for key, tag := range tagsOf(input) {
+			if ref.uses(key) {
 				used = append(used, tag)
 			}
 		}
@@ -124,6 +136,8 @@ type reference struct {
 	keys  []string
 }
 
+func (r reference) uses(key string) bool { return r.keys == nil || slices.Contains(r.keys, key) }
+
 // referenceFields are the fields of a pod's spec that name an input: in env, envFrom, volumes and projections.
 var referenceFields = map[string]string{
 	"secretKeyRef": kindSecret, "secretRef": kindSecret, "secret": kindSecret,
@@ -131,7 +145,14 @@ var referenceFields = map[string]string{
 }
 
 // referencesOf returns nothing unless the object is a workload.
-func referencesOf(o object) (all []reference) {
+func referencesOf(o object) []reference {
+	if !isWorkload(o) {
+		return nil
+	}
+	return referencesIn(o.GetNamespace(), o.Object["spec"])
+}
+
+func referencesIn(namespace string, spec any) (all []reference) {
 	var visit func(field string, value any)
 	visit = func(field string, value any) {
 		switch value := value.(type) {
@@ -140,7 +161,7 @@ func referencesOf(o object) (all []reference) {
 				visit(field, item)
 			}
 		case map[string]any:
-			if ref := newReference(referenceFields[field], o.GetNamespace(), value); ref.input != nil {
+			if ref := newReference(referenceFields[field], namespace, value); ref.input != nil {
 				all = append(all, ref)
 			}
 			for _, key := range slices.Sorted(maps.Keys(value)) {
@@ -148,9 +169,7 @@ func referencesOf(o object) (all []reference) {
 			}
 		}
 	}
-	if isWorkload(o) {
-		visit("spec", o.Object["spec"])
-	}
+	visit("spec", spec)
 	return all
 }
 
@@ -161,9 +180,7 @@ func newReference(kind, namespace string, fields map[string]any) (ref reference)
 	if name = cmp.Or(name, secretName); kind == "" || name == "" {
 		return ref
 	}
-	ref.input = &unstructured.Unstructured{Object: map[string]any{
-		"apiVersion": "v1", "kind": kind, "metadata": map[string]any{"namespace": namespace, "name": name},
-	}}
+	ref.input = newObject("v1", kind, namespace, name)
 	items, _ := fields["items"].([]any)
 	for _, item := range append([]any{fields}, items...) {
 		selector, _ := item.(map[string]any)

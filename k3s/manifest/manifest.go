@@ -2,6 +2,7 @@
 // Helm's records nor its errors.
 //
 //   - A workload restarts when a Secret or ConfigMap of its pods changes (inputs.go).
+//   - Pods that nothing restarts for such a change can be found (outdated.go).
 //   - A rollback restores the objects that were accepted, not a new rendering of their chart (accepted.go).
 //   - Objects that were deleted or edited are restored without running hooks (repair.go).
 //   - A claim that has vanished is not replaced with an empty one (claims.go).
@@ -54,6 +55,12 @@ func (c *Client) Apply(ctx context.Context, chart helm.Chart, opts helm.Options)
 }
 
 type object = *unstructured.Unstructured
+
+func newObject(apiVersion, kind, namespace, name string) object {
+	return &unstructured.Unstructured{Object: map[string]any{
+		"apiVersion": apiVersion, "kind": kind, "metadata": map[string]any{"namespace": namespace, "name": name},
+	}}
+}
 
 // requestTimeout allows for an admission webhook's maximum of 30 seconds.
 const requestTimeout = 35 * time.Second

@@ -83,6 +83,8 @@ type attempt struct {
 	// podNodes holds the nodes that have had one of the pods. hasPendingPod describes the last observation.
 	podNodes      map[string]bool
 	hasPendingPod bool
+	// podCounts holds how many pods an object had when an outdated one was deleted.
+	podCounts map[string]int
 	// brokenFor is how long the baseline has been observed.
 	brokenFor time.Duration
 	// downFor is how long the accepted application has served no client.
@@ -155,6 +157,7 @@ func (c *Controller) newAttempt(s *site.Snapshot, g goal, app *bundle.Applicatio
 	a := attempt{
 		goal: g, began: time.Now(), deadline: c.Deadline, failures: map[helm.ID]failure{}, podNodes: map[string]bool{},
 		app: app, charts: c.charts(app, values), sensitive: c.allValues(s), unusedValues: unusedValues(app, values),
+		podCounts: map[string]int{},
 	}
 	a.assessor.version, a.assessor.deadline = s.RolloutState.DesiredApplication().Version, c.Deadline
 	a.assessor.mustEnd = g.mode == rollout.ModeRollback
@@ -254,7 +257,11 @@ func (c *Controller) assess(ctx context.Context, s *site.Snapshot, releases map[
 	if a.goal.isMonitoring() {
 		return notes, errors.Join(c.recordEarlyBaseline(ctx, s, o), c.monitor(ctx, s, o))
 	}
-	result, reason := a.assessor.assess(c.probePorts(ctx, s, c.withoutBaseline(s, o, releases)))
+	o = c.withoutBaseline(s, o, releases)
+	if err := c.requireRestarts(ctx, o); err != nil {
+		return nil, err
+	}
+	result, reason := a.assessor.assess(c.probePorts(ctx, s, o))
 	conditions, err := c.conclude(ctx, s, result, reason)
 	return append(conditions, notes...), err
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"maps"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -166,6 +167,7 @@ type fakeHelm struct {
 	running  map[string]string    // the content and values of each chart
 	since    map[string]time.Time // of running
 	stuck    map[string]bool      // a StatefulSet's pod has crashed, and is not replaced
+	outdated []string             // the UIDs of the pods that have missed a change
 	applied  []string             // "NAME CONTENT", with " without hooks"
 	// beforeApply can fail or block a run.
 	beforeApply func(context.Context) error
@@ -292,6 +294,7 @@ func (f *fakeHelm) Observe(_ context.Context, c helm.Chart) ([]helm.Object, erro
 		pod.Images = []string{c.Name + ":1"}
 	}
 	object := workload(pod)
+	object.Namespace = object.Pods[0].Namespace
 	object.Ports = []netprobe.Port{{Number: 80}}
 	object.Name, object.Version = c.Name, crc32.ChecksumIEEE([]byte(f.running[c.Name]))
 	object.Pods[0].Name, object.Pods[0].UID = c.Name, c.Name+f.running[c.Name]
@@ -304,5 +307,10 @@ func (f *fakeHelm) IsInstallingAddonCRDs(context.Context) (bool, error) {
 
 func (f *fakeHelm) DeletePod(_ context.Context, pod helm.Pod) error {
 	delete(f.stuck, pod.Name)
+	f.outdated = slices.DeleteFunc(f.outdated, func(uid string) bool { return uid == pod.UID })
 	return nil
+}
+
+func (f *fakeHelm) OutdatedPods(context.Context, string) ([]string, error) {
+	return f.outdated, nil
 }
