@@ -308,8 +308,7 @@ func removedAPIVersionIsForgotten(c *helmCase) {
 	c.upgrade(operator("v1beta1", crdOf("removed.example", "v1beta1")))
 	vault := c.uid("/apis/removed.example/v1beta1", "vaults/main")
 	onlyV1 := strings.Replace(crdOf("removed.example", "v1beta1", "v1"), "served: true", "served: false", 1)
-	// Discovery may list the old version for a moment longer. The controller then runs Helm again.
-	require.NoError(c.t, c.applyWithCut(operator("v1", onlyV1), c.nextTrial(), 0))
+	c.upgrade(operator("v1", onlyV1))
 	require.Equal(c.t, vault, c.uid("/apis/removed.example/v1", "vaults/main"))
 }
 

@@ -3,11 +3,12 @@ package helm
 import (
 	"context"
 	"encoding/json"
+	"maps"
 	"slices"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 
-	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
@@ -22,20 +23,26 @@ func (u *upgrade) isOutdated(ctx context.Context, crd object) (bool, error) {
 	if _, err := u.get(ctx, crd, &live); err != nil {
 		return false, kubeapi.IgnoreAbsent(err)
 	}
-	defined := crdVersions(crd)
-	isLacking := func(version string) bool { return !slices.Contains(defined, version) }
-	return u.opts.KeepCRDs || slices.ContainsFunc(live.Status.StoredVersions, isLacking), nil
+	lacking := live.Status.StoredVersions
+	for defined := range crdVersions(crd) {
+		lacking = slices.DeleteFunc(lacking, func(version string) bool { return version == defined.Version })
+	}
+	return u.opts.KeepCRDs || len(lacking) > 0, nil
 }
 
-func crdVersions(crd object) (names []string) {
+// crdVersions returns whether each version of a CRD is served.
+func crdVersions(crd object) map[schema.GroupVersionKind]bool {
+	served := map[schema.GroupVersionKind]bool{}
+	group, _, _ := unstructured.NestedString(crd.Object, "spec", "group")
+	kind, _, _ := unstructured.NestedString(crd.Object, "spec", "names", "kind")
 	versions, _, _ := unstructured.NestedSlice(crd.Object, "spec", "versions")
 	for _, version := range versions {
 		fields, _ := version.(map[string]any)
 		if name, ok := fields["name"].(string); ok {
-			names = append(names, name)
+			served[schema.GroupVersionKind{Group: group, Version: name, Kind: kind}], _ = fields["served"].(bool)
 		}
 	}
-	return names
+	return served
 }
 
 // applyCRDs applies the crds directories of a chart and its enabled subcharts. Helm never upgrades them.
@@ -49,7 +56,7 @@ func (u *upgrade) applyCRDs(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var paths []string
+	served := map[schema.GroupVersionKind]bool{}
 	for _, o := range without(crds, templated) {
 		if isOutdated, err := u.isOutdated(ctx, o); err != nil {
 			return err
@@ -65,28 +72,7 @@ func (u *upgrade) applyCRDs(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		paths = append(paths, path)
+		maps.Copy(served, crdVersions(o))
 	}
-	return u.awaitEstablished(ctx, paths)
-}
-
-// awaitEstablished waits until the API server serves the CRDs, for up to 30 seconds. Helm reports those that are late.
-func (s *session) awaitEstablished(ctx context.Context, paths []string) error {
-	const attempts = 120
-	s.resolver = kubeapi.Resolver{Client: s.api} // there are new kinds
-	for attempt := 0; len(paths) > 0 && attempt < attempts; {
-		var crd liveObject
-		if err := s.api.GetJSON(ctx, paths[0], &crd); err != nil {
-			return err
-		}
-		if crd.condition("Established", "True") != "" {
-			paths = paths[1:]
-			continue
-		}
-		attempt++
-		if err := process.Sleep(ctx, pollInterval); err != nil {
-			return err
-		}
-	}
-	return nil
+	return u.resolver.Await(ctx, served) // Helm reports the kinds that are late
 }

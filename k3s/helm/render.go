@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 )
 
 // Check renders the charts in order, and changes nothing. It returns a [*ChartError] for the first that does not
@@ -62,11 +60,11 @@ func definedAPIs(objects []object) (apis []string) {
 		if o.groupKind() != kindCRD {
 			continue
 		}
-		group, _, _ := unstructured.NestedString(o.Object, "spec", "group")
-		kind, _, _ := unstructured.NestedString(o.Object, "spec", "names", "kind")
-		for _, version := range crdVersions(o) {
-			apis = append(apis, group+"/"+version, group+"/"+version+"/"+kind)
+		for defined := range crdVersions(o) {
+			version, kind := defined.ToAPIVersionAndKind()
+			apis = append(apis, version, version+"/"+kind)
 		}
 	}
+	slices.Sort(apis)
 	return apis
 }

@@ -8,9 +8,13 @@ import (
 	"net/url"
 	"path"
 	"strings"
+	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // errUnknownKind is wrapped if the API server does not serve an object's kind.
@@ -56,6 +60,31 @@ func (r *Resolver) Locate(ctx context.Context, o *unstructured.Unstructured) (ob
 		return "", false, fmt.Errorf("%s: %w", o.GroupVersionKind().GroupKind(), errUnknownKind)
 	}
 	return objectPath, hasStatus, nil
+}
+
+// Await waits for up to 30 seconds until discovery lists the kinds that are true in served, and none of the others. It
+// lags behind a change to a CRD, whose condition Established stays true meanwhile. A timeout is not an error.
+func (r *Resolver) Await(ctx context.Context, served map[schema.GroupVersionKind]bool) error {
+	const timeout, interval = 30 * time.Second, 250 * time.Millisecond
+	deadline := time.Now().Add(timeout)
+	for kind, want := range served {
+		var o unstructured.Unstructured
+		o.SetGroupVersionKind(kind)
+		for {
+			clear(r.resources)
+			_, _, err := r.Locate(ctx, &o)
+			if IgnoreAbsent(err) != nil {
+				return err
+			}
+			if isServed := err == nil; isServed == want || time.Now().After(deadline) {
+				break
+			}
+			if err := process.Sleep(ctx, interval); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // IsAbsent reports whether an error means that an object does not exist.
