@@ -29,7 +29,7 @@ func TestChartValues_AreNeverShown(t *testing.T) {
 
 func TestChartValues_RejectOtherShapes(t *testing.T) {
 	for _, values := range []string{"S3cret", "[S3cret]", "{till: S3cret}", "{till: [S3cret]}", "{Till: {a: S3cret}}"} {
-		_, err := CheckSite("site.yaml", []byte("#cloud-config\napplications: {values: "+values+"}\n"))
+		_, _, err := ParseSite("site.yaml", []byte("#cloud-config\napplications: {values: "+values+"}\n"))
 		require.ErrorContains(t, err, "applications.values", values)
 		require.NotContains(t, err.Error(), "S3cret")
 	}
@@ -48,7 +48,7 @@ func TestChartValues_RestartNothingAndStayOnMasters(t *testing.T) {
 	require.True(t, IsWorkerPart([]byte(part)))
 	require.False(t, LacksK3sSettings([]byte(part)))
 	require.Empty(t, Diff(mustLoad(t, none), mustLoad(t, part), false, false))
-	_, err := CheckSite("worker.yaml", []byte(part))
+	_, _, err := ParseSite("worker.yaml", []byte(part))
 	require.ErrorContains(t, err, keyValuesOmitted, "applying it would delete the values")
 }
 
@@ -72,6 +72,6 @@ func TestParse_RejectsCiphertext(t *testing.T) {
 	text := []byte("#cloud-config\napplications.values.till:\n  key: ENC[AES256_GCM,data:eA==,type:str]\n")
 	_, _, err := Parse("f", text, nil)
 	require.ErrorContains(t, err, "f:3:8: this value is SOPS ciphertext")
-	_, err = CheckSite("f", text)
+	_, _, err = ParseSite("f", text)
 	require.ErrorContains(t, err, "f:3:8: this value is SOPS ciphertext")
 }

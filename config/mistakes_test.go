@@ -38,7 +38,7 @@ func TestCheckSite_ReportsRealWorldMistakes(t *testing.T) {
 		printf := func(what string, args ...any) { fmt.Fprintf(&table, "  "+what+"\n", args...) }
 		text, err := os.ReadFile(file)
 		require.NoError(t, err)
-		warnings, err := CheckSite("line", text)
+		_, warnings, err := ParseSite("line", text)
 		if invalid := new(InvalidError); errors.As(err, &invalid) {
 			printf("refused: %s", invalid.Problems[0])
 			continue

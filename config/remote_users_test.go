@@ -20,7 +20,7 @@ func TestRemoteUsers_AreValidated(t *testing.T) {
 		"[{name: anna, role: admin, key: ssh-ed25519}]":          "`muster login`",
 		"[" + anna + ", " + anna + "]":                           "listed twice",
 	} {
-		_, err := CheckSite("site.yaml", text(users))
+		_, _, err := ParseSite("site.yaml", text(users))
 		require.ErrorContains(t, err, want, users)
 	}
 	for users, want := range map[string]RemoteUsers{"[" + anna + "]": {{"anna", "admin", key}}, "[]": {}, "": nil} {

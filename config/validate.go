@@ -39,12 +39,6 @@ func ParseNode(name string, data []byte) (*Config, []Warning, error) {
 	return parseSite(name, data, true)
 }
 
-// CheckSite is [ParseSite] without the result.
-func CheckSite(name string, data []byte) ([]Warning, error) {
-	_, warnings, err := ParseSite(name, data)
-	return warnings, err
-}
-
 // CheckNode is [ParseNode] without the result.
 func CheckNode(name string, data []byte) ([]Warning, error) {
 	_, warnings, err := ParseNode(name, data)

@@ -37,7 +37,7 @@ func TestWorkerPart_RemovesMasterSecretsInEverySpelling(t *testing.T) {
 
 			_, err := CheckNode("worker.yaml", []byte(part))
 			require.NoError(t, err)
-			_, err = CheckSite("worker.yaml", []byte(part))
+			_, _, err = ParseSite("worker.yaml", []byte(part))
 			require.ErrorContains(t, err, keyFromSite, "applying it would delete the masters' settings")
 
 			again, removed, err := WorkerPart("worker.yaml", []byte(part))

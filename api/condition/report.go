@@ -150,11 +150,6 @@ func (rs Reports) Has(code Code) bool {
 	return found
 }
 
-// HasType reports whether there is a report of this type.
-func (rs Reports) HasType(t Type) bool {
-	return slices.ContainsFunc(rs, func(r Report) bool { return r.Type == t })
-}
-
 // WithSeverity returns the reports that have one of these severities.
 func (rs Reports) WithSeverity(severities ...Severity) Reports {
 	return slices.DeleteFunc(slices.Clone(rs), func(r Report) bool { return !slices.Contains(severities, r.Severity) })

@@ -237,12 +237,6 @@ func (c *Commands) commitWithoutRevision(ctx context.Context, s *site.Snapshot, 
 	return c.propose(ctx, txn)
 }
 
-// isHalted reports whether a node rolled back from the site's configuration. Applying the same text again then retries
-// it.
-func isHalted(s *site.Snapshot) bool {
-	return configurationOf(s).State == api.ConfigurationHalted
-}
-
 // nextRevision returns the new record for a request, its document, and a plan with the document's warnings.
 func (c *Commands) nextRevision(
 	ctx context.Context, s *site.Snapshot, req api.ConfigurationRequest,
@@ -252,9 +246,7 @@ func (c *Commands) nextRevision(
 	next = roles.Configuration{
 		Slots: map[string]roles.Revision{}, Target: now.OtherSlot(), LastGood: now.LastGood,
 	}
-	for slot, revision := range now.Slots {
-		next.Slots[slot] = revision
-	}
+	maps.Copy(next.Slots, now.Slots)
 	switch req.Action {
 	case api.ConfigurationApply:
 		if given, plan, err = parseConfigurationRequest(req); err != nil {
@@ -283,12 +275,11 @@ func (c *Commands) nextRevision(
 		return next, given, plan, api.UsageError(fmt.Errorf("unknown action %q for the site's configuration", req.Action))
 	}
 	if req.Canary != "" {
-		machines := s.Rollout(time.Now()).Machines
-		i := slices.IndexFunc(machines, func(m *rollout.Machine) bool { return m.Name == req.Canary || m.ID == req.Canary })
-		if i < 0 {
-			return next, given, plan, api.UsageError(fmt.Errorf("there is no node %q; see `muster nodes`", req.Canary))
+		id, err := findMachine(s.Rollout(time.Now()), req.Canary)
+		if err != nil {
+			return next, given, plan, err
 		}
-		next.Canary = roles.NodeID(machines[i].ID)
+		next.Canary = roles.NodeID(id)
 		if f, _ := s.Facts(next.Canary); f.Configuration.Local {
 			return next, given, plan, fmt.Errorf("%w: %s has a local configuration and cannot be the canary",
 				api.ErrRefused, req.Canary)
@@ -396,7 +387,7 @@ func workerPartRestart(s *site.Snapshot, before string, given trial.Document) (c
 // currentText returns the configuration that the nodes use. After a rollout has halted, that is the previous text, not
 // the rejected one.
 func (c *Commands) currentText(s *site.Snapshot) (string, error) {
-	if isHalted(s) {
+	if configurationOf(s).State == api.ConfigurationHalted {
 		return c.sharedText(s, s.Configuration.OtherSlot(), true)
 	}
 	return c.documentText(s)
@@ -407,16 +398,12 @@ func (c *Commands) currentText(s *site.Snapshot) (string, error) {
 func (c *Commands) commitConfiguration(
 	ctx context.Context, s *site.Snapshot, txn decisions.Txn, next roles.Configuration, given trial.Document,
 	fleet *roles.Fleet,
-) error {
-	record, _, err := roles.Read[roles.Configuration](s.View, roles.KeyConfiguration)
-	if err != nil {
-		return err
-	}
+) (err error) {
 	add := func(slot string, g trial.Document) (err error) {
 		txn, err = member.AddConfiguration(s.View, txn, slot, g)
 		return err
 	}
-	if len(record.Value.Slots) == 0 {
+	if len(s.Configuration.Slots) == 0 {
 		_, former, err := c.ConfigReader.SiteConfig()
 		if err != nil {
 			return err
@@ -439,12 +426,10 @@ func (c *Commands) commitConfiguration(
 			return err
 		}
 	}
-	record.Value = next
-	value, err := record.Encode()
-	if err != nil {
+	if txn, err = withValue(s.View, txn, roles.KeyConfiguration, next); err != nil {
 		return err
 	}
-	return c.propose(ctx, txn.If(roles.KeyConfiguration, record.Index).Set(roles.KeyConfiguration, value))
+	return c.propose(ctx, txn)
 }
 
 // configureLocal changes only this node's configuration, or returns the node to the site-wide configuration.

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -155,14 +154,22 @@ func authorizeRollout(ctx context.Context, s *site.Snapshot, req api.RolloutRequ
 	return checkOwnsRelease(s)
 }
 
-func rolloutDecision(now rollout.Input, req api.RolloutRequest) (rollout.Decision, error) {
+// findMachine returns the ID of the node with this name or ID.
+func findMachine(now rollout.Input, node string) (string, error) {
+	for _, m := range now.Machines {
+		if m.Name == node || m.ID == node {
+			return m.ID, nil
+		}
+	}
+	return "", api.UsageError(fmt.Errorf("there is no node %q; see `muster nodes`", node))
+}
+
+func rolloutDecision(now rollout.Input, req api.RolloutRequest) (_ rollout.Decision, err error) {
 	id := ""
 	if req.Node != "" {
-		i := slices.IndexFunc(now.Machines, func(m *rollout.Machine) bool { return m.Name == req.Node || m.ID == req.Node })
-		if i < 0 {
-			return nil, api.UsageError(fmt.Errorf("there is no node %q; see `muster nodes`", req.Node))
+		if id, err = findMachine(now, req.Node); err != nil {
+			return nil, err
 		}
-		id = now.Machines[i].ID
 	}
 	switch req.Action {
 	case api.RolloutPause:
