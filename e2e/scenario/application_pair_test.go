@@ -101,8 +101,7 @@ func (s *pairShop) touch(file string) {
 	require.NoError(s.t, os.WriteFile(filepath.Join(s.dir, file), nil, 0o600))
 }
 
-func TestLongApplication_IsTriedWithItsValues(t *testing.T) {
-	t.Parallel()
+func startPairShop(t *testing.T) *pairShop {
 	busybox, err := layout.Write(t.TempDir(), empty.Index)
 	require.NoError(t, err)
 	require.NoError(t, busybox.AppendImage(busyboxImage(t)))
@@ -113,6 +112,12 @@ func TestLongApplication_IsTriedWithItsValues(t *testing.T) {
 		o.Binds = map[string]string{s.dir: s.dir}
 	})
 	s.waitReady(readyTimeout)
+	return s
+}
+
+func TestLongApplication_IsTriedWithItsValues(t *testing.T) {
+	t.Parallel()
+	s := startPairShop(t)
 	v1 := s.release("v1", "true", dataClaim)
 	start := []string{"muster", "rollout", "start", "--wait", v1}
 	s.run("n1", start...)
