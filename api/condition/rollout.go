@@ -324,7 +324,7 @@ var (
 	})
 	ApplicationRollingBack = define(Definition{
 		Code: "ApplicationRollingBack", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "The site is rolling back to application {version}.",
+		Message: "The site is rolling back to application {version} with its last good values.",
 	})
 	ApplicationRolledBack = define(Definition{
 		Code: "ApplicationRolledBack", Type: TypeApplicationDegraded, Severity: Warning,

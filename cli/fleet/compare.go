@@ -123,7 +123,7 @@ func WriteComparison(w io.Writer, diffs []SiteDiff) error {
 	if shown := slices.DeleteFunc(slices.Clone(diffs), SiteDiff.IsSettled); len(shown) > 0 {
 		_ = api.WriteTable(&out, []string{"SITE", "STATUS", "REASON"}, shown, func(s SiteDiff) []string {
 			if len(s.Drift) > 0 {
-				s.Reason += " Drift: " + strings.Join(s.Drift, "; ")
+				s.Reason = withDrift(s.Reason, s.Drift)
 			}
 			return []string{s.Name, string(s.Status), strings.TrimSpace(s.Reason)}
 		})

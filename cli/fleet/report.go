@@ -61,7 +61,7 @@ func (p *Plan) WriteStatuses(w io.Writer) error {
 		_ = api.WriteTable(&out, []string{"SITE", "RING", "STATUS", "REASON"}, shown, func(s *SitePlan) []string {
 			reason := s.Reason
 			if len(s.Drift) > 0 {
-				reason = strings.TrimSpace(reason + " Drift: " + strings.Join(s.Drift, "; "))
+				reason = withDrift(reason, s.Drift)
 			}
 			return []string{s.Name, s.Ring, string(s.Status), reason}
 		}) // a strings.Builder does not fail
@@ -75,4 +75,12 @@ func (p *Plan) WriteStatuses(w io.Writer) error {
 	}
 	_, err := fmt.Fprintln(w, out.String()+".")
 	return err
+}
+
+// withDrift adds a sentence to a reason, which may be empty or a phrase.
+func withDrift(reason string, drift []string) string {
+	if reason != "" {
+		reason = strings.TrimSuffix(reason, ".") + ". "
+	}
+	return reason + "Drift: " + strings.Join(drift, "; ")
 }
