@@ -77,14 +77,17 @@ func (c *Cluster) CheckQuorum(ctx context.Context) error {
 	return nil
 }
 
-// RemoveMember removes an etcd member and verifies that the local server no longer lists it. A missing member is not an
-// error.
+// RemoveMember removes an etcd member and verifies that the local server no longer lists it, even after a power cut. A
+// missing member is not an error.
 func (c *Cluster) RemoveMember(ctx context.Context, id uint64) error {
 	client, err := c.openEtcdClient()
 	if err != nil {
 		return err
 	}
-	return client.remove(ctx, id)
+	if err := client.remove(ctx, id); err != nil {
+		return err
+	}
+	return client.syncCommitIndex(ctx)
 }
 
 // AddMember adds an etcd member with the given peer URL and returns its ID, or the ID of an existing member with that
@@ -307,6 +310,16 @@ func (c *etcdClient) remove(ctx context.Context, id uint64) error {
 		err = fmt.Errorf("remove etcd member %x: it is still listed", id)
 	}
 	return err
+}
+
+// syncCommitIndex makes the local member remember what is committed. etcd syncs its commit index only with the next
+// entry, so after a power cut it would again need the vote of a member that it had just removed. Listing the alarms
+// appends an entry that changes nothing.
+func (c *etcdClient) syncCommitIndex(ctx context.Context) error {
+	if _, err := call(ctx, c, c.local, etcdAPI.Alarm, &pb.AlarmRequest{Action: pb.AlarmRequest_GET}); err != nil {
+		return fmt.Errorf("sync etcd's commit index: %w", err)
+	}
+	return nil
 }
 
 // CompactAndDefragment frees the space of old revisions in the local etcd and disarms the NOSPACE alarm. If the
