@@ -58,7 +58,7 @@ func checkDatastore(root string) error {
 }
 
 // errDatastoreLost is the corruption of a server whose datastore has disappeared.
-var errDatastoreLost = errors.New("the datastore is missing or empty")
+var errDatastoreLost = errors.New("the datastore is missing, empty or truncated")
 
 // checkDataLoss keeps K3s stopped if it has lost the data that it served. Alone, it would create an empty cluster, and
 // reinstall the application without its volumes. With peers, it would join as an etcd member that has forgotten its votes.
@@ -70,14 +70,15 @@ func (d *Driver) checkDataLoss(ctx context.Context, spec Spec) error {
 	if !spec.HadDatastore || spec.DatastoreEndpoint != "" || d.isRejoining {
 		return nil
 	}
-	if !isLost && !d.sqliteChecked && !hasJoined(d.opts.Root, Server) {
+	needsCheck := spec.HasTiebreaker || !hasJoined(d.opts.Root, Server)
+	if !isLost && !d.lossChecked && needsCheck {
 		if running, err := d.units.isRunning(ctx, Server); err != nil || running {
-			d.sqliteChecked = running
+			d.lossChecked = running
 			return err
 		}
 		err := checkDatastore(d.opts.Root)
-		isLost = errors.Is(err, sqlite.ErrEmpty)
-		d.sqliteChecked = !isLost
+		isLost = errors.Is(err, sqlite.ErrEmpty) || errors.Is(err, etcd.ErrTruncated)
+		d.lossChecked = !isLost
 		if errors.Is(err, sqlite.ErrMalformed) {
 			d.setCorruption(err)
 		}

@@ -106,6 +106,8 @@ type Spec struct {
 	DiscardEtcd bool
 	// HadDatastore reports that this server has held the cluster's data, and that the site has not wiped it since.
 	HadDatastore bool
+	// HasTiebreaker reports that etcd has a voter without a log, which would elect a member that has lost entries.
+	HasTiebreaker bool
 	// MigrateToEtcd makes a cluster's only server migrate from SQLite to etcd, so that others can join. That requires a
 	// restart, and so AllowRestart if the server is serving.
 	MigrateToEtcd bool

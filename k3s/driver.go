@@ -53,8 +53,8 @@ type Driver struct {
 	runtime  runtimeCheck
 	// datastoreChecked reports that the datastore was checked since K3s last served or was stopped.
 	datastoreChecked bool
-	// sqliteChecked reports that the database was checked since K3s was last stopped.
-	sqliteChecked bool
+	// lossChecked reports that the database was checked since K3s was last stopped.
+	lossChecked bool
 	// isRejoining is set from when the driver removes the data of a former etcd member until there is new data.
 	isRejoining bool
 }
@@ -342,7 +342,7 @@ func (d *Driver) stop(ctx context.Context) error {
 	err := errors.Join(d.units.stop(ctx, Server), d.units.stop(ctx, Agent))
 	if err == nil {
 		d.datastoreChecked = false
-		d.sqliteChecked = false
+		d.lossChecked = false
 		d.started.startConfig = startConfig{} // the next start records its own
 		_, err = d.reconcileMigration(ctx)    // a partial migration must not be used or copied
 	}

@@ -15,6 +15,7 @@ var restartExceptions = map[string]string{
 	"ClusterInit":        "it is cleared once the cluster exists, and K3s ignores it from then on",
 	"DiscardEtcd":        "it applies only to a K3s that is not running",
 	"HadDatastore":       "it only decides whether K3s may run",
+	"HasTiebreaker":      "it only decides whether K3s may run",
 	"MigrateToEtcd":      "it restarts only a server on SQLite; see TestMigration_NeverResumesFromPartialEtcd",
 	"ServerURL":          "a K3s that has joined knows all servers; joinState restarts one that has not",
 	"ServerToken":        "it is never rotated within a cluster",

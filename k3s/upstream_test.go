@@ -1,6 +1,7 @@
 package k3s
 
 import (
+	"encoding/binary"
 	"errors"
 	"net/http/httptest"
 	"os"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"go.etcd.io/bbolt"
 
 	"github.com/muster-edge/muster/k3s/release"
 	"github.com/muster-edge/muster/k3s/snapshot"
@@ -270,4 +272,30 @@ func TestDriver_NeverStartsServerThatLostItsDatastore(t *testing.T) {
 		require.NoError(t, d.Apply(t.Context(), spec))
 		m.waitStarts(1)
 	}
+}
+
+func TestDriver_NeverStartsTruncatedEtcdLogWithTiebreaker(t *testing.T) {
+	const segment = upstream.EtcdWAL + "/0000000000000000-0000000000000000.wal"
+	const database = upstream.EtcdDir + "/member/snap/db"
+	log, err := os.ReadFile("etcd/testdata/follower.wal") // it has 8 entries
+	require.NoError(t, err)
+	m, spec := newMachine(t), joiningServer()
+	spec.HadDatastore, spec.HasTiebreaker = true, true
+	m.write(database, "")
+	db, err := bbolt.Open(m.path(database), 0o600, &bbolt.Options{NoSync: true})
+	require.NoError(t, err)
+	require.NoError(t, db.Update(func(tx *bbolt.Tx) error {
+		meta, err := tx.CreateBucket([]byte("meta"))
+		require.NoError(t, err)
+		return meta.Put([]byte("consistent_index"), binary.BigEndian.AppendUint64(nil, 8))
+	}))
+	require.NoError(t, db.Close())
+
+	d := m.driver()
+	m.write(segment, string(log[:len(log)/2]))
+	require.ErrorIs(t, d.Apply(t.Context(), spec), ErrCorrupt)
+	require.Error(t, d.State().Datastore.Corruption, "the site lets it rejoin")
+	m.write(segment, string(log))
+	require.NoError(t, d.Apply(t.Context(), spec))
+	m.waitStarts(1)
 }

@@ -67,7 +67,7 @@ func Check(dir string) error {
 	}
 	// etcd would start, but without entries that it acknowledged to other members.
 	if applied > max(sum.last, newest) {
-		return fail("the etcd WAL ends at entry %d, but the database is at entry %d", sum.last, applied)
+		return fail("%w: it ends at entry %d, but the database is at entry %d", ErrTruncated, sum.last, applied)
 	}
 	return nil
 }

@@ -27,6 +27,9 @@ var ErrRunning = errors.New("etcd is running and its WAL is in use")
 // ErrCorrupt is wrapped when etcd cannot start with what is on the disk.
 var ErrCorrupt = errors.New("the datastore is corrupt")
 
+// ErrTruncated is wrapped along with ErrCorrupt when the WAL lacks entries that the member has applied.
+var ErrTruncated = errors.New("the etcd WAL is truncated")
+
 // sectorSize is the unit that a disk writes atomically, in bytes.
 const sectorSize = 512
 

@@ -297,6 +297,7 @@ func (c *Controller) start(
 	if role.IsMaster() {
 		isOnlyCopy := len(s.State.Masters()) == 1 && spec.CAHash != ""
 		spec.HadDatastore = isOnlyCopy || marker.Address.IsValid()
+		spec.HasTiebreaker = s.State.TiebreakerVotes() > 0
 		spec.TokenEpoch = roles.EnrolmentEpoch(s.View)
 		// A revocation replaces the agent token. A recovery of the ledger can replace it, or return to an earlier one.
 		spec.AgentTokenReplaced = spec.TokenEpoch > 0 || marker.Generation > 0
