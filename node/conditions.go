@@ -99,7 +99,11 @@ func (v siteView) conditions() condition.List {
 		return append(all, v.quorumConditions()...)
 	}
 	all = append(all, v.etcdCondition().List()...)
-	all = slices.Concat(all, v.describeUnreachable(v.unexplainedAbsences()), v.redundancyCondition().List())
+	all = append(all, v.describeUnreachable(v.unexplainedAbsences())...)
+	isPlanned := v.waiting.Has(condition.MasterSlotsOpen) || v.waiting.Has(condition.MasterSlotsRequireNodes)
+	if v.founded && !isPlanned {
+		all = append(all, checks.MissingVoter(v.state).List()...)
+	}
 	// An initial master that failed before it enrolled is a Raft voter, but has no role.
 	for _, id := range v.unreachable(v.state.FoundingMasters) {
 		if _, enrolled := v.state.Member(id); !enrolled {
@@ -132,20 +136,6 @@ func (v siteView) unexplainedAbsences() []roles.NodeID {
 		}
 	}
 	return v.unreachable(ids)
-}
-
-// redundancyCondition reports a site that has fewer masters than configured, or lacks the vote of its witness.
-func (v siteView) redundancyCondition() condition.Condition {
-	policy, masters := v.state.Policy, len(v.state.Voters())
-	isPlanned := v.waiting.Has(condition.MasterSlotsOpen) || v.waiting.Has(condition.MasterSlotsRequireNodes)
-	switch open := policy.MasterCount() - masters; {
-	case !v.founded || isPlanned:
-	case open > 0:
-		return condition.MasterSlotsOpen.New("open", open, "total", policy.MasterCount())
-	case masters == 2 && policy.Witness != "" && !v.state.Tiebreaker.IsStoredOn(policy.Witness):
-		return condition.WitnessNotVoting.New()
-	}
-	return condition.Condition{}
 }
 
 // ledgerConditions returns the conditions of this node's copy of the ledger.

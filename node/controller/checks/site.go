@@ -59,6 +59,17 @@ func decideApplication(s *site.Snapshot) (health.Result, bool) {
 	return health.NotApplicable(), true
 }
 
+// MissingVoter reports a site that has fewer masters than configured, or lacks the vote of its witness.
+func MissingVoter(s roles.State) condition.Condition {
+	switch wanted, masters := s.Policy.MasterCount(), len(s.Voters()); {
+	case masters < wanted:
+		return condition.MasterSlotsOpen.New("open", wanted-masters, "total", wanted)
+	case masters == 2 && s.Policy.Witness != "" && !s.Tiebreaker.IsStoredOn(s.Policy.Witness):
+		return condition.WitnessNotVoting.New()
+	}
+	return condition.Condition{}
+}
+
 // decideRedundancy counts the masters. Each of them also runs [Redundancy].
 func decideRedundancy(s *site.Snapshot) health.Result {
 	wanted, masters := s.State.Policy.MasterCount(), s.State.Voters()
@@ -71,12 +82,10 @@ func decideRedundancy(s *site.Snapshot) health.Result {
 	switch {
 	case wanted == 1:
 		return health.NotApplicable()
-	case len(masters) < wanted:
-		return health.ResultOf(condition.MasterSlotsOpen.New("open", wanted-len(masters), "total", wanted))
-	case online < wanted:
+	case online < wanted && len(masters) >= wanted:
 		return health.ResultOf(condition.ControlPlaneDegraded.New("ready", online, "total", wanted))
 	}
-	return health.ResultOf()
+	return health.ResultOf(MissingVoter(s.State))
 }
 
 // revisionCheck passes if the site runs its configuration and its release, or has not missed a whole window for them.
