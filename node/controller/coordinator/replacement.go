@@ -73,7 +73,8 @@ func (*Replacement) Info() controller.Info {
 
 // Reconcile implements [controller.Controller].
 func (r *Replacement) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-	voters, err := site.PeersOf(s.State.Voters())
+	wanted, waiting := desiredVoters(s)
+	voters, err := site.PeersOf(wanted)
 	if err != nil {
 		return nil, err
 	}
@@ -81,7 +82,6 @@ func (r *Replacement) Reconcile(ctx context.Context, s *site.Snapshot) (conditio
 	if err != nil {
 		return nil, err
 	}
-	var waiting condition.List
 	for _, id := range slices.Sorted(maps.Keys(lagging)) {
 		waiting = append(waiting, lagging[id].About(id.String()))
 	}
@@ -96,6 +96,22 @@ func (r *Replacement) Reconcile(ctx context.Context, s *site.Snapshot) (conditio
 	}
 	more, err := r.reconcileCluster(ctx, s)
 	return append(waiting, more...), err
+}
+
+// desiredVoters returns the masters that should vote now. A second master waits until the tiebreaker exists, or its loss
+// would stop the ledger. The coordinator enforces that, because a master that returns may still run its old Raft server.
+func desiredVoters(s *site.Snapshot) (voters []roles.NodeID, waiting condition.List) {
+	masters, t := s.State.Voters(), s.State.Tiebreaker
+	isPending := len(masters) == 2 && t.IsAssigned() && !t.Stored
+	for _, id := range masters {
+		votes := slices.ContainsFunc(s.Voters, func(voter peer.ID) bool { return site.NodeID(voter) == id })
+		if isPending && len(s.Voters) == 1 && !votes {
+			waiting = append(waiting, condition.VoterAwaitsTiebreaker.New().About(string(id)))
+		} else {
+			voters = append(voters, id)
+		}
+	}
+	return voters, waiting
 }
 
 // reconcileCluster removes the old node of a replacement from the cluster, and cleans up after nodes that begin a new

@@ -200,3 +200,13 @@ func TestReplacement_KeepsTheNodeOfAMemberThatHoldsARevokedName(t *testing.T) {
 	require.Empty(t, s.cluster.deletedNodes)
 	require.False(t, site.RevokedNodes(s.View())[0].InCluster())
 }
+
+func TestDesiredVoters_AddsSecondMasterOnlyWithTiebreaker(t *testing.T) {
+	s := newLANSite(t)
+	for isStored, want := range map[bool][]roles.NodeID{false: {s.ID("m1")}, true: {s.ID("m1"), s.ID("m2")}} {
+		s.Put(roles.KeyTiebreaker, roles.Tiebreaker{N: 2, StoreNode: s.ID("m1"), Stored: isStored})
+		voters, waiting := desiredVoters(s.SnapshotOf("m1"))
+		require.ElementsMatch(t, want, voters)
+		require.Equal(t, !isStored, waiting.Has(condition.VoterAwaitsTiebreaker))
+	}
+}

@@ -57,10 +57,6 @@ func (c *VoterController) Reconcile(_ context.Context, s *site.Snapshot) (condit
 	if !wanted && !roles.IsRemoved(s.View, s.Self) && c.Raft.InRaftConfig() {
 		return nil, nil
 	}
-	tiebreakerPending := s.State.Tiebreaker.IsAssigned() && !s.State.Tiebreaker.Stored
-	if wanted && tiebreakerPending && len(s.State.Masters()) == 2 {
-		return condition.VoterAwaitsTiebreaker.New().List(), nil
-	}
 	if wanted && lacksCoordinatorSecrets(s) {
 		return condition.VoterAwaitsSecrets.New().List(), nil
 	}

@@ -97,7 +97,7 @@ type EtcdCluster interface {
 
 const (
 	// witnessPollInterval is how often a master polls the witness normally, and witnessFastPollInterval while a master
-	// is down.
+	// or the witness is down.
 	witnessPollInterval     = time.Minute
 	witnessFastPollInterval = 10 * time.Second
 	// witnessTimeout limits one request.
@@ -105,7 +105,7 @@ const (
 	// minRecreateInterval is the minimum time between two recreations of a lost vote.
 	minRecreateInterval = 10 * time.Minute
 	// witnessWarningDelay is how long the witness may be unresponsive before a warning is reported.
-	witnessWarningDelay = 10 * time.Minute
+	witnessWarningDelay = 2 * time.Minute
 )
 
 // ReportFacts adds whether this node's etcd or ledger is running without the other master.
@@ -320,11 +320,7 @@ func (c *Controller) advance(ctx context.Context, s *site.Snapshot, vote roles.T
 	joined := c.areServing(s, slices.DeleteFunc(s.State.Masters(), s.State.IsWaitingForTiebreaker))
 	switch {
 	case !s.State.NeedsTiebreaker():
-		etcdMember := cmp.Or(vote.EtcdMember, vote.PreviousMember, c.listedMember(s))
-		if etcdMember != "" && !allServing {
-			return nil
-		}
-		if err := c.removeMember(ctx, etcdMember); err != nil {
+		if isUnused, err := c.retire(ctx, s, vote); !isUnused {
 			return err
 		}
 		*next = roles.Tiebreaker{N: vote.N}
@@ -370,6 +366,20 @@ func (c *Controller) advance(ctx context.Context, s *site.Snapshot, vote roles.T
 		c.Event("tiebreaker", "the tiebreaker for the two masters is active", "hosted by "+describeStore(s, vote))
 	}
 	return err
+}
+
+// retire removes the vote from etcd, and reports whether nothing counts it any more. Its record must stay until then,
+// or a master that restarts could never again ask for a vote that its quorum needs.
+func (c *Controller) retire(ctx context.Context, s *site.Snapshot, vote roles.Tiebreaker) (isUnused bool, _ error) {
+	etcdMember := cmp.Or(vote.EtcdMember, vote.PreviousMember, c.listedMember(s))
+	if len(c.Replica.Status().Tiebreakers) > 0 || (etcdMember != "" && !c.allMastersServing(s)) {
+		return false, nil
+	}
+	if err := c.removeMember(ctx, etcdMember); err != nil {
+		return false, err
+	}
+	record, _, _ := roles.Read[roles.VIP](s.View, roles.KeyVIP) // its own controller reports the error
+	return !slices.Contains(record.Value.Voters, roles.WitnessVoter(vote.N)), nil
 }
 
 // hasUnrecordedMember reports whether etcd lists a member for the first tiebreaker that the record lacks.
@@ -516,7 +526,7 @@ func (c *Controller) relocate(ctx context.Context, vote roles.Tiebreaker) error 
 func (c *Controller) isStateLost() bool { return c.etcdVote.lost.Load() || c.ledgerVote.lost.Load() }
 
 func (c *Controller) pollInterval(allServing bool) time.Duration {
-	if !allServing || c.alone.Load() {
+	if !allServing || c.alone.Load() || c.witnessErr != nil {
 		return witnessFastPollInterval
 	}
 	return witnessPollInterval

@@ -99,6 +99,22 @@ func TestTiebreaker_JoinsEtcdBeforeSecondMaster(t *testing.T) {
 	}
 }
 
+func TestTiebreaker_KeepsRecordWhileItsVoteCounts(t *testing.T) {
+	s := controllertest.NewLANSite(t)
+	s.Join("m2", roles.Worker)
+	vote := roles.Tiebreaker{N: 1, Witness: "witness1-x@192.0.2.9:443", Stored: true}
+	s.Put(roles.KeyTiebreaker, vote)
+	isKept := func(vipVoter roles.NodeID, inRaft ...int) bool {
+		s.Put(roles.KeyVIP, roles.VIP{Voters: []roles.NodeID{vipVoter}})
+		c := &Controller{Env: controllertest.Env(s), Replica: ledgerWithTiebreakers{tiebreakers: inRaft}}
+		require.NoError(t, c.advance(t.Context(), s.SnapshotOf("m1"), vote))
+		return s.SnapshotOf("m1").State.Tiebreaker.IsAssigned()
+	}
+	require.True(t, isKept(s.ID("m1"), 1), "Raft counts it")
+	require.True(t, isKept(roles.WitnessVoter(1)), "the virtual IP counts it")
+	require.False(t, isKept(s.ID("m1")))
+}
+
 func TestTiebreaker_RateLimitsRecreationOfVote(t *testing.T) {
 	b := controllertest.NewSingleNodeSite(t)
 	tiebreaker := &Controller{Env: controllertest.Env(b.Ledger), Replica: votingLedger{b.Ledger}}

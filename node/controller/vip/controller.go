@@ -218,7 +218,7 @@ func (c *Controller) planVoters(s *site.Snapshot, record roles.Record[roles.VIP]
 	for _, id := range s.Voters {
 		ledgerVoters = append(ledgerVoters, site.NodeID(id))
 	}
-	if c.change.version != record.Index {
+	if c.change.version != record.Index || mayBeHeldByLostMaster(s, record.Value) {
 		c.change = voterChange{version: record.Index, since: time.Now()}
 	}
 	wanted, current := s.State.VIPVoters(ledgerVoters), record.Value
@@ -227,6 +227,15 @@ func (c *Controller) planVoters(s *site.Snapshot, record roles.Record[roles.VIP]
 		return roles.VIP{Voters: wanted}
 	}
 	return roles.VIP{Voters: current.Voters, Next: wanted}
+}
+
+// mayBeHeldByLostMaster reports whether a demoted master that is offline could have the address by the witness's vote.
+// The coordinator's quorum does not rule that out, because a master that commits alone no longer asks the witness.
+func mayBeHeldByLostMaster(s *site.Snapshot, record roles.VIP) bool {
+	isLost := func(id roles.NodeID) bool { return s.State.Roles[id] == roles.Worker && !s.IsOnline(id) }
+	t := s.State.Tiebreaker
+	witnessVotes := t.IsAssigned() && slices.Contains(record.Voters, roles.WitnessVoter(t.N))
+	return witnessVotes && slices.ContainsFunc(record.Voters, isLost)
 }
 
 // recordMove adds an event if this node has acquired or released the address.

@@ -320,6 +320,23 @@ func TestController_ReplacesVotersThatAreGone(t *testing.T) {
 	})
 }
 
+// The lost master may be running behind a partition, and hold the address by the witness's vote.
+func TestController_LoneSurvivorNeverOverridesWitness(t *testing.T) {
+	s := controllertest.NewLANSite(t)
+	lost := s.Join("m2", roles.Worker)
+	s.Put(roles.KeyTiebreaker, roles.Tiebreaker{N: 1, Witness: "witness1-x@192.0.2.9:443", Stored: true})
+	alone := []roles.NodeID{s.ID("m1")}
+	joint := roles.VIP{Voters: []roles.NodeID{s.ID("m1"), lost, roles.WitnessVoter(1)}, Next: alone}
+	snapshot := *s.SnapshotOf("m1")
+	planOverdue := func() roles.VIP {
+		c := &Controller{change: voterChange{version: 7, since: time.Now().Add(-changeTimeout)}}
+		return c.planVoters(&snapshot, roles.Record[roles.VIP]{Value: joint, Index: 7})
+	}
+	require.Equal(t, joint, planOverdue())
+	delete(snapshot.State.Roles, lost)
+	require.Equal(t, roles.VIP{Voters: alone}, planOverdue(), "an admin has removed it")
+}
+
 func TestInputs_ExpireWhileReconcileIsBlocked(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		r.run(settle)
