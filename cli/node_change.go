@@ -56,7 +56,8 @@ node that has already left or was revoked.`,
 			Short: "Replace a master by promoting a worker (on a master)",
 			Long: `Promote a worker to replace the master NODE, without waiting for
 p2p.replace_after. The replaced master rejoins as a worker. The command refuses
-(exit code 4) if the site would lose quorum or no online worker is eligible.`,
+(exit code 4) if the site would lose quorum or no online worker is eligible.
+One of two masters that is offline needs no worker: the other continues alone.`,
 			Example: "  muster node replace kiosk-2",
 		}, roles.RequestReplace)),
 		cmdutil.AllowRemote(newNodeOutOfServiceCommand()),

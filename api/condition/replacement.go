@@ -20,6 +20,17 @@ var (
 		Remedy: "Check its power and its network.",
 		Causes: []Code{LinkDown},
 	})
+	DemotionScheduled = define(Definition{
+		Code: "DemotionScheduled", Type: TypeRoleChangeBlocked, Severity: Warning,
+		Message: "No online worker can replace the master. After {timeout}, the other becomes the only master, and " +
+			"needs no witness.",
+	})
+	TiebreakerRetiring = define(Definition{
+		Code: "TiebreakerRetiring", Type: TypeRoleChanging, Severity: Pending,
+		Message: "The only master is removing the tiebreaker, and depends on it until then.",
+		Remedy: "If this lasts, bring the witness back online. If the former master is permanently lost, " +
+			"`muster node remove` also ends the wait.",
+	})
 	ReplacementManual = define(Definition{
 		Code: "ReplacementManual", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "The master is unreachable. {@successor} would replace it after {timeout}, but p2p.dynamic_roles is " +

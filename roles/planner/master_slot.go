@@ -47,6 +47,9 @@ func (p masterSlot) assessLoss() (*roles.Replacement, condition.List) {
 		return nil, condition.ReplacementManual.New("node", p.holder, "successor", successor, "timeout", after).List()
 	case p.restartingPeer() != "":
 		return nil, append(blocked, condition.MasterRebooting.New("master", p.restartingPeer()))
+	case dead < after && successor == "" && p.canStayOpen():
+		scheduled := append(condition.DemotionScheduled.New("timeout", after).List(), p.workerBlockers()...)
+		return nil, append(condition.NodeUnreachable.New("duration", dead).List(), scheduled...)
 	case dead < after && successor == "":
 		return nil, append(condition.NodeUnreachable.New("duration", dead).List(), p.noSuccessorReasons()...)
 	case dead < after:
@@ -57,13 +60,28 @@ func (p masterSlot) assessLoss() (*roles.Replacement, condition.List) {
 		return nil, append(blocked, p.etcdBlocker())
 	case !p.removalBlocker(false).IsZero():
 		return nil, append(blocked, p.removalBlocker(false))
-	case successor == "" && survivor == "":
+	case successor == "" && survivor == "" && !p.canStayOpen():
 		return nil, append(blocked, p.noSuccessorReasons()...)
 	}
 	return &roles.Replacement{
 		Old: p.holder, EtcdMember: h.EtcdMember, Survivor: survivor, Successor: successor, Step: roles.StepRemove,
 		Reason: "unreachable for " + condition.FormatDuration(after),
 	}, nil
+}
+
+// canStayOpen reports whether a lost holder is demoted even without a successor. That is so for one of two masters: the
+// other then no longer needs the tiebreaker, and the holder is promoted again when it returns.
+func (p masterSlot) canStayOpen() bool {
+	isPair := len(slotHolders(p.State)) == 2 && (p.State.TiebreakerVotes() == 1 || p.awaitsVote())
+	isRefilled := p.State.Policy.DynamicRoles && promotionBatchSize(p.State, 1) == 1
+	return isPair && isRefilled && p.State.IsFormed()
+}
+
+// awaitsVote reports whether the holder was promoted alongside the coordinator, which stays the ledger's only voter
+// until their tiebreaker exists.
+func (p masterSlot) awaitsVote() bool {
+	isPending := len(slotHolders(p.State)) == 2 && p.State.Tiebreaker.IsAssigned() && !p.State.Tiebreaker.Stored
+	return isPending && p.Health[p.Self].Voter && !p.Health[p.holder].Voter
 }
 
 // isInitialising reports whether this master is initialising the cluster and has not committed a CA hash yet.
@@ -121,6 +139,7 @@ func (p masterSlot) ledgerQuorumBlocker() condition.Condition {
 		}
 	}
 	switch {
+	case p.awaitsVote():
 	case others < (len(masters)-1+tiebreaker)/2+1:
 		return condition.RemovalLosesQuorum.New("online", others-tiebreaker, "total", len(masters)-1)
 	case all < (len(masters)+tiebreaker)/2+1:

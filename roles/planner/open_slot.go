@@ -38,6 +38,9 @@ func (p *planner) planOpenSlot() {
 	masters, workers := slotHolders(p.State), open.successors()
 	due := promotionBatchSize(p.State, len(masters))
 	switch {
+	case len(masters) == 1 && p.State.Tiebreaker.IsAssigned():
+		// It may have left etcd or Raft already, so a second master could not rely on it.
+		p.wait("", condition.TiebreakerRetiring.New())
 	case len(workers) < due:
 		if blockers := open.workerBlockers(); len(blockers) > 0 {
 			p.wait("", append(condition.MasterSlotUnfilled.New().List(), blockers...)...)

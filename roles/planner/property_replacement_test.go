@@ -178,7 +178,9 @@ func (h *stateMachine) checkReplacement(t *rapid.T, state roles.State, r roles.R
 		after = min(after, FormationGracePeriod)
 	}
 	require.GreaterOrEqual(t, h.now-max(h.leaderSince, h.lastSeen[r.Old]), after, "a master is replaced too early")
-	require.True(t, r.Successor != "" && h.inService(r.Successor) || r.Survivor != "",
+	leavesSoleMaster := len(slotHolders(state)) == 2 && state.Tiebreaker.IsAssigned() && state.IsFormed()
+	hasSuccessor := r.Successor != "" && h.inService(r.Successor)
+	require.True(t, hasSuccessor || r.Survivor != "" || leavesSoleMaster,
 		"replaced, and nobody takes the place")
 	if state.HasEtcd() && r.EtcdMember != "" && r.Survivor == "" {
 		require.True(t, h.isEtcdServing(), "replaced without a majority of etcd")

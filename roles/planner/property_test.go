@@ -43,6 +43,46 @@ func TestPlanner_KeepsGuaranteesWhileControlPlaneForms(t *testing.T) {
 	})
 }
 
+// This test loses one of two masters that have no worker. The other's way to being the only master is interrupted at
+// any step by a random history.
+func TestPlanner_KeepsGuaranteesForLoneSurvivor(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		policy := randomPolicy().Draw(t, "policy")
+		policy.HA, policy.Auto, policy.DynamicRoles = true, true, true
+		policy.AdditionalMasters, policy.MinimumNodes = 1, 2
+		h := foundSite(t, policy, 0)
+		h.settle(t)
+		if store := h.state.Tiebreaker.StoreNode; store != "" {
+			h.becomeLeader(store)
+		} else {
+			h.newCoordinator(t)
+		}
+		h.loseMaster(t)
+		steps := []func(*rapid.T){h.commitPlan, h.executeNow, h.executeNow, h.commitPlan, func(*rapid.T) { h.clear() }}
+		if !policy.Kubernetes {
+			steps = steps[3:]
+		}
+		count := rapid.IntRange(0, len(steps)).Draw(t, "steps")
+		for _, step := range steps[:count] {
+			step(t)
+			h.check(t)
+		}
+		if count == len(steps) {
+			require.Equal(t, []roles.NodeID{h.coordinator}, h.state.Masters())
+			require.False(t, h.state.Tiebreaker.IsAssigned())
+			require.LessOrEqual(t, len(h.etcd), 1)
+		}
+		if rapid.Bool().Draw(t, "returns at once") {
+			h.settle(t)
+			require.Len(t, h.state.Masters(), 2)
+			require.Equal(t, 1, h.state.TiebreakerVotes())
+			return
+		}
+		t.Repeat(h.actions())
+		h.settle(t)
+	})
+}
+
 func (h *stateMachine) actions() map[string]func(*rapid.T) {
 	return map[string]func(*rapid.T){
 		"kill":            h.kill,
@@ -98,12 +138,17 @@ type stateMachine struct {
 }
 
 func foundRandomSite(t *rapid.T, policy roles.Policy) *stateMachine {
+	return foundSite(t, policy, rapid.IntRange(0, 6).Draw(t, "others"))
+}
+
+// foundSite founds a site of some random machines, and as many more as the policy requires.
+func foundSite(t *rapid.T, policy roles.Policy, others int) *stateMachine {
 	h := &stateMachine{
 		simulation: newSimulation(), owner: map[netip.Addr]roles.NodeID{}, addr: map[roles.NodeID]netip.Addr{},
 		generation: map[roles.NodeID]int{}, name: map[roles.NodeID]string{}, role: map[roles.NodeID]roles.Role{},
 		inits: map[int]roles.NodeID{},
 	}
-	for range rapid.IntRange(0, 6).Draw(t, "others") {
+	for range others {
 		h.powerOn(h.randomMachine(t, policy))
 	}
 	for {
@@ -259,6 +304,8 @@ func (h *stateMachine) next(t *rapid.T) []roles.Decision {
 			require.True(t, h.inService(d.ID) && !h.nodes[d.ID].Conflict && !h.nodes[d.ID].lease,
 				"promoted while it is away")
 			require.True(t, before.Policy.DynamicRoles && before.Policy.HA, "promoted though nobody may be")
+			require.False(t, len(slotHolders(before)) == 1 && before.Tiebreaker.IsAssigned(),
+				"a second master relies on a tiebreaker that is being removed")
 		case roles.TransferRole:
 			if d.Successor != "" && d.Successor != d.Old {
 				require.True(t, h.inService(d.Successor) && !h.nodes[d.Successor].Conflict, "a dead successor")

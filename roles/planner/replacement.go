@@ -89,7 +89,8 @@ func (p *planner) transferRole(r roles.Replacement) {
 		if successor = r.Successor; !canPromote(p.Input, chosen) {
 			successor = p.slot(r.Old).successor()
 		}
-		if successor == "" && !r.RemoveNode {
+		staysOpen := !p.IsAlive(r.Old) && p.slot(r.Old).canStayOpen()
+		if successor == "" && !r.RemoveNode && !staysOpen {
 			successor = r.Old // there is no other candidate, and it has lost only its data
 		}
 	}

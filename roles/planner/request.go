@@ -64,6 +64,8 @@ func RequestBlockers(in roles.Input, id roles.NodeID, request roles.Request) con
 		return condition.InitMasterBusy.New().List()
 	case !p.removalBlocker(true).IsZero():
 		return p.removalBlocker(true).List()
+	case !in.IsAlive(id) && p.canStayOpen():
+		return nil
 	case request == roles.RequestReplace && p.successor() == "" && p.survivor(true) == "":
 		return p.noSuccessorReasons()
 	}

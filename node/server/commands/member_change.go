@@ -196,7 +196,7 @@ func changeEffects(change api.Change, kubernetes bool) []string {
 		add("no node can replace it, so the site has one master fewer and lower fault tolerance until a node joins")
 	}
 	if change.Action == roles.RequestReplace {
-		add("when %s returns, it wipes its Kubernetes data and rejoins as a worker with the same address", change.Hostname)
+		add("when %s returns, it wipes its Kubernetes data and rejoins with the same address", change.Hostname)
 	} else {
 		add("%s is no longer a member, and its address is never reused; run `muster reset` on it to join as a new node",
 			change.Hostname)
