@@ -40,6 +40,7 @@ var faultKinds = []faultKind{
 	{name: "power-cycle", list: (*soak).cyclePower, weight: 1},
 	{name: "cut-after-unpack", list: (*soak).cutAfterUnpack, weight: 1},
 	{name: "blackout", list: (*soak).blackout, weight: 1, minSize: 2},
+	{name: "lone-survivor", list: (*soak).leaveLoneSurvivor, weight: 1, minSize: 2},
 	{name: "unplug-cable", list: (*soak).unplugCable, weight: 1},
 	{name: "flap-link", list: (*soak).flapLink, weight: 1},
 	{name: "degrade-link", list: (*soak).degradeLink, weight: 1},

@@ -199,6 +199,7 @@ func (s *soak) describeFleet(ctx context.Context) error {
 	key := regexp.MustCompile(`12D3Koo\w+`).Find(login)
 	config := fmt.Sprintf(baseConfig, s.virtualIP, s.size, s.masters(), relay.Relay, key)
 	if s.masters() == 2 {
+		config += "p2p.replace_after: 90s\n" // for leaveLoneSurvivor
 		config += "p2p.witness: " + relay.Witness + "\n"
 	}
 	if err := errors.Join(s.write("fleet/base.yaml", config), s.write("fleet/sites.csv", "name\n"+siteName+"\n")); err != nil {
