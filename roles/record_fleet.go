@@ -27,6 +27,8 @@ type Fleet struct {
 	// Pending is the source of a change that waits for other sites. It has stalled if it still waits at Deadline.
 	Pending  Source    `json:"pending,omitzero"`
 	Deadline time.Time `json:"deadline,omitzero"`
+	// HeldSince is when the site began to wait, for Pending or for a change that Pending has replaced.
+	HeldSince time.Time `json:"held_since,omitzero"`
 	// OnTrial has the sites that were sent a change and were not seen to pass, by name. It tells a site that vanished
 	// during its change from one that was offline before.
 	OnTrial map[string]FleetRun `json:"on_trial,omitempty"`
@@ -45,7 +47,7 @@ type Source struct {
 	Digest string `json:"digest"`
 	// Author is the user who applied it. The site fills it in.
 	Author string    `json:"author"`
-	At     time.Time `json:"at"` // for display only
+	At     time.Time `json:"at"`
 }
 
 // RingTrial is the time for which a site must run a change, and be no worse with it, before other sites get it.

@@ -1,6 +1,7 @@
 package rings
 
 import (
+	"cmp"
 	"maps"
 	"reflect"
 	"slices"
@@ -38,12 +39,17 @@ func (p *planner) planRecords() {
 		switch {
 		case !step.Hold.IsZero():
 			next.Pending = p.source(s, next.Pending)
+			next.HeldSince = cmp.Or(next.HeldSince, p.Source.At)
 			next.Deadline = p.deadline(step.Hold, next.Deadline)
+			if p.isStarved(s, step.Hold, next.HeldSince) {
+				next.Deadline = next.HeldSince
+			}
 		case step.Send, !s.Differs:
 			next.MatchedRun = min(max(next.MatchedRun, lastTrial), p.Run)
 			if s.IsSelected {
 				next.Source = p.source(s, next.Source)
 				next.Pending, next.Deadline = roles.Source{}, time.Time{}
+				next.HeldSince = time.Time{}
 			}
 		}
 		if step.Send || !reflect.DeepEqual(next, s.Record) {
@@ -142,6 +148,16 @@ func (p *planner) nextOnTrial() map[string]roles.FleetRun {
 		delete(runs, name)
 	}
 	return runs
+}
+
+// isStarved reports whether new changes keep restarting the trials that s waits for. Each looks like progress, but the
+// last one began when every ring should long have passed.
+func (p *planner) isStarved(s *Site, hold Hold, heldSince time.Time) bool {
+	cause := &p.Sites[hold.Site]
+	began := time.UnixMilli(int64(cause.Record.Trial.Run))
+	// The trials of the rings in between may begin late for a good reason, such as a weekly window.
+	isRestart := s.Record.Pending.At.After(heldSince.Add(StallTimeout))
+	return isRestart && began.Sub(heldSince) > time.Duration(s.Ring+1)*(cause.Wait+StallTimeout)
 }
 
 // deadline returns when a held change has stalled. A site that misses its window or never finishes fails its own
