@@ -172,6 +172,10 @@ type RevokeResult struct {
 	Done     bool   `json:"done"`
 	// Token is the site's new token, since the revoked node knows the old one. It is empty in a dry run.
 	Token string `json:"token"`
-	// Notes describe the remaining manual steps, and what cannot be revoked.
+	// HasClusterKeys is set if the node is or ever was a Kubernetes server.
+	HasClusterKeys bool `json:"cluster_keys,omitempty"`
+	// NeedsRemoval is set in a plan if the node is an etcd member, which [ChangeMember] must remove first.
+	NeedsRemoval bool `json:"needs_removal,omitempty"`
+	// Notes describe what follows the revocation.
 	Notes []string `json:"notes"`
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"golang.org/x/text/encoding/unicode"
@@ -29,6 +30,8 @@ type UserRequest struct {
 	ID   string            `json:"id"`
 	Name string            `json:"name"`
 	Role roles.AccessLevel `json:"role"`
+	// IsDemotion lowers the role of an existing user ahead of the fleet's files, so it is not a change by hand.
+	IsDemotion bool `json:"demotion,omitempty"`
 }
 
 // Me is the caller's name and role (GET /v1/me). Root on the local socket is an admin named "root".
@@ -59,6 +62,8 @@ type Site struct {
 	// FormerKeys are earlier values of Key, which identify a machine that was installed from an old cloud-config. They
 	// exist only in the file.
 	FormerKeys []string `json:"former_keys,omitempty"`
+	// Revoked has the IDs of revoked nodes. In a saved file, they are those that an admin has named.
+	Revoked []string `json:"revoked,omitempty"`
 	// Labels are for selectors and overlays. They come from the fleet's list of sites.
 	Labels map[string]string `json:"-"`
 }
@@ -93,15 +98,18 @@ func ParseSite(text []byte) (s Site, err error) {
 		return Site{}, fmt.Errorf("read site file: not the output of `muster user add` (%w). "+
 			"If the file is empty, that command may have failed", err)
 	}
+	hasNodes := len(s.Members)+len(s.Revoked) > 0 // all of them may have been stolen
 	switch {
 	case s.Version != SiteVersion:
 		return Site{}, fmt.Errorf("read site file: unsupported version %d (expected %d)", s.Version, SiteVersion)
-	case (s.ID == "") != (len(s.Members) == 0), s.ID == "" && s.Key == "":
+	case (s.ID != "") != hasNodes, s.ID == "" && s.Key == "":
 		return Site{}, errors.New("read site file: the site ID or the list of nodes is missing")
 	case s.Name != "" && !roles.IsLabel(s.Name):
 		return Site{}, fmt.Errorf(
 			"read site file: invalid site name %.64q; use lower-case letters, digits and inner hyphens", s.Name)
 	}
+	// A merge in Git may restore the entry of a revoked node.
+	s.Members = slices.DeleteFunc(s.Members, func(m SiteMember) bool { return slices.Contains(s.Revoked, m.ID) })
 	return s, nil
 }
 

@@ -121,6 +121,22 @@ func TestUsers_AreEditsThatCarryNoOtherChange(t *testing.T) {
 	})
 }
 
+func TestAddUser_DemotesWithoutEditByHand(t *testing.T) {
+	inNewShop(t, func(s *shop) {
+		demote := func(role roles.AccessLevel) error {
+			_, err := s.AddUser(s.t.Context(), api.UserRequest{ID: userKey, Name: "bob", Role: role, IsDemotion: true})
+			return err
+		}
+		require.ErrorIs(s.t, demote(roles.LevelViewer), api.ErrRefused)
+		s.apply(false, "p2p.users: [{name: bob, role: admin, key: "+userKey+"}]\nruncmd: [date]\n")
+		s.run()
+		require.NoError(s.t, demote(roles.LevelViewer))
+		require.ErrorIs(s.t, demote(roles.LevelAdmin), api.ErrRefused)
+		require.Empty(s.t, roles.Admins(s.Snapshot().View))
+		require.Empty(s.t, s.requireState(api.ConfigurationDeferred).Edits)
+	})
+}
+
 func TestRemoveUser_NeedsNoReadableDocument(t *testing.T) {
 	s := newConfigSite(t, "a")
 	s.mustChange("p2p.users: [{name: bob, role: admin, key: " + userKey + "}]")

@@ -120,11 +120,12 @@ func findNode(s *site.Snapshot, text string, name func(peer.ID) string) (peer.ID
 			len(present)))
 	}
 	if _, isRevoked := findRevoked(s, text); isRevoked {
-		return "", api.UsageError(fmt.Errorf(
-			"%s is already revoked. Run `muster token show` to print the new token", text))
+		return "", api.UsageError(fmt.Errorf("%s %w", text, errRevoked))
 	}
 	return "", api.UsageError(fmt.Errorf("there is no node %q; see `muster nodes`", text))
 }
+
+var errRevoked = errors.New("is revoked")
 
 func findRevoked(s *site.Snapshot, text string) (peer.ID, bool) {
 	for _, n := range site.RevokedNodes(s.View) {

@@ -2,6 +2,7 @@ package commands
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -17,7 +18,7 @@ import (
 )
 
 // Revoke permanently revokes a node. One transaction removes its membership and rotates both the site's token and the
-// K3s agent token.
+// K3s agent token. Repeating it changes nothing, and returns the current token.
 func (c *Commands) Revoke(ctx context.Context, r api.RevokeRequest) (api.RevokeResult, error) {
 	s, err := c.requireMaster("revoke a node")
 	if err != nil {
@@ -25,23 +26,26 @@ func (c *Commands) Revoke(ctx context.Context, r api.RevokeRequest) (api.RevokeR
 	}
 	view := s.View
 	id, err := findNode(s, r.Node, c.peerName)
+	if errors.Is(err, errRevoked) {
+		revoked, _ := findRevoked(s, r.Node)
+		return c.repeatRevocation(s, revoked, r.Confirm)
+	}
 	if err != nil {
 		return api.RevokeResult{}, err
 	}
 	name := c.peerName(id)
-	out := api.RevokeResult{ID: id.String(), Hostname: name, Notes: []string{}}
+	out := api.RevokeResult{ID: id.String(), Hostname: name, HasClusterKeys: hasClusterKeys(s, id), Notes: []string{}}
 	if slices.Contains(ledger.Masters(view), id) {
-		if err := checkRevokeMaster(s, c.Ledger.Status().Voters, id, name); err != nil {
+		err := checkRevokeMaster(s, c.Ledger.Status().Voters, id, name)
+		out.NeedsRemoval = errors.Is(err, errEtcdMember) && !r.Confirm
+		if err != nil && !out.NeedsRemoval {
 			return api.RevokeResult{}, err
 		}
-	}
-	if wasMaster(view, id) {
-		out.Notes = append(out.Notes, masterSecretsWarning(name))
 	}
 	if s.State.Policy.Kubernetes {
 		out.Notes = append(out.Notes, "K3s reads the new agent token only when it starts, so the masters restart K3s "+
 			"one at a time, and only while the other masters are healthy. A master accepts the old token until it "+
-			"has restarted; run `muster why` on a master to see its progress")
+			"has restarted; run `muster why` on a master to see its progress.")
 	}
 	if !r.Confirm {
 		return out, nil
@@ -62,6 +66,23 @@ func (c *Commands) Revoke(ctx context.Context, r api.RevokeRequest) (api.RevokeR
 	c.Event("revoked", "revoked node "+name+" ("+id.String()+")", r.Reason)
 	out.Done, out.Token = true, token
 	return out, nil
+}
+
+func (c *Commands) repeatRevocation(s *site.Snapshot, id peer.ID, isConfirmed bool) (api.RevokeResult, error) {
+	out := api.RevokeResult{
+		ID: id.String(), Hostname: lastKnownName(s.View, site.NodeID(id)), HasClusterKeys: hasClusterKeys(s, id),
+		Done: true, Notes: []string{},
+	}
+	if !isConfirmed {
+		return out, nil
+	}
+	tokens, err := c.currentTokens(s.View)
+	out.Token = tokens.Current
+	return out, err
+}
+
+func hasClusterKeys(s *site.Snapshot, id peer.ID) bool {
+	return s.State.Policy.Kubernetes && wasMaster(s.View, id)
 }
 
 // revocationTxn returns the transaction that revokes a node, and the new token.
@@ -116,14 +137,11 @@ func wasMaster(view decisions.View, id peer.ID) bool {
 	return err == nil && (removed.Value.Role.IsMaster() || removed.Value.RoleGeneration > 0)
 }
 
+// errEtcdMember exists because no other master can join while a lost etcd member remains.
+var errEtcdMember = errors.New("it must be removed from etcd first")
+
 // checkRevokeMaster refuses to revoke a master if the site would lose quorum.
 func checkRevokeMaster(s *site.Snapshot, voters []peer.ID, id peer.ID, name string) error {
-	if s.State.UsesEtcd() {
-		// Its etcd member must be removed before another master can join.
-		return fmt.Errorf("%w: %s is a master. Remove it from etcd with `muster node remove %s` first, "+
-			"then revoke it. Note that %s",
-			api.ErrRefused, name, name, masterSecretsWarning(name))
-	}
 	var rest, up []peer.ID
 	health := s.Health(time.Now())
 	for _, voter := range voters {
@@ -142,16 +160,11 @@ func checkRevokeMaster(s *site.Snapshot, voters []peer.ID, id peer.ID, name stri
 		return fmt.Errorf(
 			"%w: %s is the only master. Without it the site has no quorum, and the cluster's data is on its disk",
 			api.ErrRefused, name)
+	case s.State.UsesEtcd():
+		return fmt.Errorf("%w: %s is a master, and %w", api.ErrRefused, name, errEtcdMember)
 	case len(up) < needed:
 		return fmt.Errorf("%w: without %s, quorum requires %d of %d masters (online: %d). Start the other masters first",
 			api.ErrRefused, name, needed, len(rest), len(up))
 	}
 	return nil
-}
-
-// masterSecretsWarning describes the secrets that a revoked master keeps.
-func masterSecretsWarning(name string) string {
-	return fmt.Sprintf("%s was a master. Its disk holds the cluster's CA keys, etcd's keys, the server token and the "+
-		"admin kubeconfig, which give access to the Kubernetes API wherever port 6443 is reachable. "+
-		"Only a new cluster invalidates them", name)
 }

@@ -57,7 +57,7 @@ func TestRevocation_RefusesToRemoveRequiredMaster(t *testing.T) {
 		voters []peer.ID
 		id     peer.ID
 	}{
-		"Remove it from etcd":                 {roles.Policy{Kubernetes: true, HA: true}, []peer.ID{self, other}, other},
+		"removed from etcd":                   {roles.Policy{Kubernetes: true, HA: true}, []peer.ID{self, other}, other},
 		"cannot revoke itself":                {roles.Policy{}, []peer.ID{self, other}, self},
 		"is the only master":                  {roles.Policy{}, []peer.ID{other}, other},
 		"requires 1 of 1 masters (online: 0)": {roles.Policy{}, []peer.ID{self, other}, other},

@@ -50,11 +50,19 @@ func (c *Commands) AddUser(ctx context.Context, req api.UserRequest) (api.Empty,
 			"a user needs a role (viewer, operator or admin) and a name of lower-case letters, digits and inner hyphens"))
 	}
 	id, user := roles.NodeID(req.ID), roles.User{Name: req.Name, Level: req.Role}
-	edit := roles.Edit{Key: keyUsers, User: id, Text: fmt.Sprintf("added user %s with the role %s", req.Name, req.Role)}
+	event := fmt.Sprintf("added user %s with the role %s", req.Name, req.Role)
+	edit := roles.Edit{Key: keyUsers, User: id, Text: event}
+	if req.IsDemotion {
+		event = fmt.Sprintf("demoted user %s to the role %s", req.Name, req.Role)
+		edit.Text = ""
+	}
 	return nil, c.onMaster(ctx, "add a user", func(s *site.Snapshot) error {
 		users := settings.CurrentUsers(s.View)
 		if err := checkKeepsAdmin(ctx, users); err != nil || users[id] == user { // the caller may just have been removed
 			return err
+		}
+		if req.IsDemotion && !users[id].Level.Includes(req.Role) {
+			return fmt.Errorf("%w: %s has no higher role to be demoted from", api.ErrRefused, req.Name)
 		}
 		users[id] = user
 		if err := checkKeepsAdmin(ctx, users); err != nil {
@@ -70,7 +78,7 @@ func (c *Commands) AddUser(ctx context.Context, req api.UserRequest) (api.Empty,
 		if err := c.propose(ctx, txn); err != nil {
 			return fmt.Errorf("add user: %w", err)
 		}
-		c.Event("user", edit.Text, requestedBy(ctx))
+		c.Event("user", event, requestedBy(ctx))
 		return nil
 	})
 }
@@ -142,6 +150,9 @@ func (c *Commands) Site(context.Context, api.Empty) (api.Site, error) {
 			ID: id.String(), Hostname: c.peerName(id), Master: s.State.Roles[site.NodeID(id)].IsMaster(),
 			Addresses: append([]string{}, addresses[id]...),
 		})
+	}
+	for _, n := range site.RevokedNodes(s.View) {
+		file.Revoked = append(file.Revoked, n.ID.String())
 	}
 	return file, nil
 }
