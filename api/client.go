@@ -27,7 +27,7 @@ type Client struct {
 	// Site is the value of --site that reaches the same site, for the commands in remedies. It is empty on a node.
 	Site string
 	// BeforeChange can refuse a request to a route that is not read-only. It may be nil.
-	BeforeChange func(ctx context.Context, route string) error
+	BeforeChange func(ctx context.Context, name string, route Route) error
 
 	socket          string // of the local agent
 	remote          string // name of the remote site or node
@@ -77,7 +77,7 @@ func Call[Req, Resp any](
 		c = c.Masters
 	}
 	if c.BeforeChange != nil && !routes[e.Route].ReadOnly {
-		if err := c.BeforeChange(ctx, e.Route); err != nil {
+		if err := c.BeforeChange(ctx, e.Route, routes[e.Route]); err != nil {
 			return resp, fmt.Errorf("%s: %w", c.remote, err)
 		}
 	}

@@ -15,6 +15,8 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/cli/remote"
 )
 
 // localConfig holds the configuration operations that run locally. They are nil on platforms that cannot run a node.
@@ -232,6 +234,9 @@ func configChangeCommand(
 		if proceed, err := confirm.Ask(c); !proceed {
 			return err
 		}
+		if err := recordTargetRelays(c, req.Text); err != nil {
+			return err
+		}
 		req.DryRun = false
 		req.Overwrite = len(plan.Overwrites) > 0
 		if !req.Local {
@@ -246,6 +251,19 @@ func configChangeCommand(
 		return cmp.Or(watchConfig(c, plan.ID, req.Local, *output), plan.CheckEffect())
 	}
 	return c
+}
+
+// recordTargetRelays keeps the site that --site selects reachable if text moves it to other relays.
+func recordTargetRelays(c *cobra.Command, text string) error {
+	site, _ := cmdutil.Target(c)
+	if site == "" || text == "" {
+		return nil
+	}
+	cfg, err := remote.DefaultConfig()
+	if err != nil {
+		return err
+	}
+	return fleet.RecordRelays(cfg, site, text)
 }
 
 // reportUnchanged finishes a command that has nothing to change. It waits for a rollout that is still in progress, so

@@ -244,9 +244,6 @@ func (f *fanOut) runOn(ctx context.Context, r *siteResult) {
 	if r.fail(ctx, err); json.Valid(out.Bytes()) {
 		r.Result = out.Bytes()
 	}
-	if f.path == "token rotate" && err == nil { // the site file needs the new site key; any later call saves it too
-		_, _ = f.config.Summary(ctx, r.Site, 10*time.Second)
-	}
 	if f.isChange {
 		headline, _, _ := strings.Cut(r.output, "\n")
 		f.progress("%s: %s. %s", r.Site, r.Outcome, cmp.Or(r.Error, fleet.Shorten(strings.Trim(headline, "{"))))

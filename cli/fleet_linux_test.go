@@ -110,11 +110,11 @@ func TestSites_SendsNoSecretToStolenOrClonedMachine(t *testing.T) {
 	f.waitForMachines(4)
 	require.Equal(t, []fleet.State{fleet.StateConflict, fleet.StateHealthy, fleet.StateNew}, f.states())
 
-	// The thief knows the site's ID, and waits until the site is offline.
+	// The thief knows the site's ID, and waits until the site is offline. A spare would look the same.
 	stolen := f.start(0, 0)
 	stolen.with(func() { stolen.site = pinned.site })
 	pinned.listener.Unregister()
-	require.Eventually(t, func() bool { return f.states("--sites", "shop-0000")[0] == fleet.StateConflict },
+	require.Eventually(t, func() bool { return f.states("--sites", "shop-0000")[0] == fleet.StateUnconfirmed },
 		time.Minute, 10*time.Millisecond)
 	f.require(api.ExitTimeout, "", "sites", "apply", "--yes")
 	f.require(api.ExitFailed, f.base, "--site", "shop-0000", "config", "apply", "-", "--yes")
@@ -123,7 +123,7 @@ func TestSites_SendsNoSecretToStolenOrClonedMachine(t *testing.T) {
 
 	// A reinstalled site looks the same as the thief, so only its name replaces a site.
 	f.accept(api.ExitRefused, "all")
-	require.Equal(t, []fleet.State{fleet.StateConflict}, f.states("--sites", "shop-0000"))
+	require.Equal(t, []fleet.State{fleet.StateUnconfirmed}, f.states("--sites", "shop-0000"))
 	f.waitForMachines(4)
 	f.accept(api.ExitOK, "shop-0000")
 	require.Equal(t, []fleet.State{fleet.StateHealthy}, f.states("--sites", "shop-0000"))

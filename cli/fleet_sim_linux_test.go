@@ -150,7 +150,7 @@ func (f *simFleet) waitForMachines(n int) {
 	}, 5*time.Minute, 20*time.Millisecond)
 }
 
-// simMachine is the only master of a site.
+// simMachine is a master of a site, by default the only one.
 type simMachine struct {
 	id       string
 	key      *identity.Identity
@@ -158,16 +158,19 @@ type simMachine struct {
 	tag      string
 	proof    []byte
 
-	mu        sync.Mutex
-	site      string
-	name      string       // for the site file
-	rotated   *token.Token // replaces the factory's token
-	config    string
-	users     []api.User
-	approvals []api.ApprovalRequest
-	revision  uint64
-	fleet     roles.Fleet
-	rotations []string
+	mu         sync.Mutex
+	site       string
+	name       string       // for the site file
+	rotated    *token.Token // replaces the factory's token
+	config     string
+	users      []api.User
+	approvals  []api.ApprovalRequest
+	revision   uint64
+	fleet      roles.Fleet
+	rotations  []string
+	hostname   string
+	generation uint64
+	peers      []api.SiteMember // the other members
 	// before is called before each request is served, without holding mu. It may be nil.
 	before   func(*http.Request)
 	requests []string
@@ -184,6 +187,7 @@ func (f *simFleet) start(own, claimed int) *simMachine {
 	require.NoError(f.t, err)
 	m := &simMachine{id: key.ID().String(), site: rand.Text(), config: f.base, tag: f.token(claimed).SiteKey().Tag()}
 	m.proof = roster.Prove(f.token(claimed), key.ID()) // as if the relay did not check it
+	m.hostname = "box"
 	m.users = []api.User{{ID: f.key.ID().String(), Name: "anna", Role: roles.LevelAdmin}}
 	m.key, m.listener = key, relay.NewListener(relay.Client{Key: key}, []witness.Spec{f.relay.Spec}, nil)
 	host, err := p2p.NewHost(p2p.HostConfig{
@@ -228,14 +232,16 @@ func (m *simMachine) handlers(secret token.Token) []api.Handler {
 		api.Handle(api.GetSummary, func(context.Context, api.Empty) (api.Summary, error) {
 			return api.Summary{
 				Site: m.site, Proof: cmp.Or(m.rotated, &secret).ProveSite(m.id, m.site),
-				IsMaster: m.site != "", Health: apitest.Health(), Quorum: true,
+				IsMaster: m.site != "", Health: apitest.Health(), Quorum: true, Generation: m.generation,
 				Nodes: 1, Ready: 1, Versions: map[string]int{"v8": 1}, Config: "4f1c09aa",
 			}, nil
 		}),
 		api.Handle(api.GetSite, func(context.Context, api.Empty) (api.Site, error) {
-			members := []api.SiteMember{{ID: m.id, Hostname: "box", Master: true}}
+			members := append([]api.SiteMember{m.member()}, m.peers...)
 			key := string(cmp.Or(m.rotated, &secret).SiteKey())
-			return api.Site{Version: api.SiteVersion, ID: m.site, Name: m.name, Key: key, Members: members}, nil
+			return api.Site{
+				Version: api.SiteVersion, ID: m.site, Name: m.name, Key: key, Members: members, Generation: m.generation,
+			}, nil
 		}),
 		api.Handle(api.GetNodes, func(context.Context, api.Empty) ([]api.Node, error) {
 			lan := []netip.Addr{netip.MustParseAddr("192.168.1.7")}
@@ -266,6 +272,7 @@ func (m *simMachine) handlers(secret token.Token) []api.Handler {
 			m.fleet, err = m.fleet.Update(next, "anna")
 			return nil, err
 		}),
+		api.Handle(api.Revoke, m.revoke), api.Handle(api.ChangeMember, m.removePeer),
 		api.Handle(api.GetUsers, func(context.Context, api.Empty) ([]api.User, error) { return m.users, nil }),
 		api.Handle(api.RemoveUser, func(_ context.Context, id string) (api.Empty, error) {
 			m.users = slices.DeleteFunc(m.users, func(u api.User) bool { return u.ID == id })

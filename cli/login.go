@@ -27,9 +27,8 @@ fleet or in one site. For one site, ` + "`muster user add`" + ` prints a site fi
 secrets. Pass it as FILE (- for standard input). Other commands then accept
 --site.
 
-With --site and --node, refresh the site's node list from that node. Use this
-after you have made a worker the master: this machine then trusts that node with
-the site's secrets.`,
+With --site and --node, pin the nodes and the generation that this pinned master
+reports, whatever other machines say. They then get the site's secrets.`,
 		Example: `  muster login
   muster login berlin.json
   muster --site berlin nodes

@@ -1,73 +1,233 @@
 package cli
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/roles"
 )
 
+// removalTimeout limits the wait for a node to leave etcd, or for its claims to be deleted.
+const removalTimeout = 10 * time.Minute
+
 func newNodeRevokeCommand() *cobra.Command {
-	var req api.RevokeRequest
 	c := &cobra.Command{
-		Use: "revoke NODE", Args: cobra.ExactArgs(1),
-		Short: "Permanently revoke a stolen or compromised node (on a master)",
-		Long: `Permanently revoke a node and rotate the site's token, so that the machine cannot
-rejoin with a new identity. All nodes disconnect from it, and its mesh address is
-never reused. It still knows any secrets that it has read.
+		Use: "revoke NODE...", Args: cobra.MinimumNArgs(1),
+		Short: "Permanently revoke stolen or compromised nodes",
+		Long: `Remove nodes from the site for good, and rotate its token, so that the machines
+cannot rejoin with a new identity. The command lists the secrets to replace, and says
+whether the cluster must be rebuilt. NODE is a hostname or peer ID. Name all that
+were stolen.
 
-NODE is a hostname or peer ID. If it is a master and the site uses etcd, run
-` + "`muster node remove`" + ` first.
+Run it with --site if you can. It then never dials these machines, and first unpins
+them and denies them at the relays and the witness. That also works while the site
+is offline or in conflict. Repeat the command until it exits with 0.
 
-The new token is printed to standard output. Nodes receive it automatically;
-relays must be reconfigured.`,
-		Example: `  muster node revoke kiosk-7 --dry-run
+The new token goes into the fleet directory, or without one to standard output.`,
+		Example: `  muster --site shop-0042 node revoke kiosk-7
   (umask 077 && muster node revoke kiosk-7 --reason stolen > new-token.txt)`,
 		ValidArgsFunction: completeNodes,
 	}
-	output := cmdutil.AddOutputFlag(c)
-	confirm := cmdutil.AddConfirmFlags(c)
-	c.Flags().StringVar(&req.Reason, "reason", "", "one-line reason to record with the revocation")
+	r := &revocation{command: c, output: cmdutil.AddOutputFlag(c), confirm: cmdutil.AddConfirmFlags(c)}
+	c.Flags().StringVar(&r.reason, "reason", "", "one-line reason to record with the revocation")
+	cmdutil.AddLoseVolumesFlag(c, &r.loseVolumes)
 	c.RunE = func(c *cobra.Command, args []string) error {
-		req.Node = args[0]
-		if !confirm.Confirmed() {
-			plan, err := cmdutil.Call(c, api.Revoke, req)
+		if site, _ := cmdutil.Target(c); site != "" {
+			return revokeRemotely(r, args)
+		}
+		r.client = cmdutil.Client(c)
+		for _, name := range args {
+			node, err := r.plan(c.Context(), name)
 			if err != nil {
 				return err
 			}
-			if proceed, err := confirmPlan(c, confirm, *output, plan, writeRevocation); !proceed {
-				return err
-			}
-			req.Node = plan.ID // the name may refer to another node by now
+			r.Nodes = append(r.Nodes, node)
 		}
-		req.Confirm = true
-		done, err := cmdutil.Call(c, api.Revoke, req)
-		if err != nil {
+		if proceed, err := r.ask(); !proceed {
 			return err
 		}
-		if output.IsStructured() {
-			return errors.Join(output.Encode(c.OutOrStdout(), done), recordTargetToken(c))
-		}
-		_ = writeRevocation(c.ErrOrStderr(), done) // print the new token even if standard error is closed
-		return errors.Join(cmdutil.Println(c, done.Token), recordTargetToken(c))
+		return r.report(r.revokeAtSite())
 	}
 	return c
 }
 
-// writeRevocation describes a planned or completed revocation. It omits the new token.
-func writeRevocation(w io.Writer, r api.RevokeResult) error {
-	outcome := "will be permanently revoked, and the site's token will be rotated."
-	if r.Done {
-		outcome = "is revoked. New machines need the new token to join."
+// revocation is a run of `muster node revoke`, and its structured output.
+type revocation struct {
+	Nodes []revokedNode `json:"nodes"`
+	Done  bool          `json:"done"`
+	// Token is the site's new token, unless the fleet directory has it.
+	Token string `json:"token,omitempty"`
+	// Secrets are those of the fleet directory that must be replaced.
+	Secrets []fleet.Secret `json:"secrets,omitempty"`
+	// Rebuild says why and how the cluster must be rebuilt. It is empty if no master was stolen.
+	Rebuild string   `json:"rebuild,omitempty"`
+	Notes   []string `json:"notes,omitempty"`
+
+	command     *cobra.Command
+	output      *cmdutil.Format
+	confirm     *cmdutil.Confirmation
+	reason      string
+	loseVolumes []string
+	client      *api.Client
+	fleetSite   string // the site's name, if a fleet directory describes it
+}
+
+type revokedNode struct {
+	ID       string `json:"id"`
+	Hostname string `json:"hostname"`
+	// Volumes are its local volumes.
+	Volumes []string `json:"volumes,omitempty"`
+
+	hasClusterKeys bool
+}
+
+// plan asks the site what revoking a node involves.
+func (r *revocation) plan(ctx context.Context, name string) (revokedNode, error) {
+	plan, err := api.Call(ctx, r.client, api.Revoke, api.RevokeRequest{Node: name})
+	if err != nil {
+		return revokedNode{}, err
 	}
-	text := fmt.Sprintf("%s (%s) %s\n", r.Hostname, r.ID, outcome)
-	for _, note := range r.Notes {
-		text += "note: " + note + "\n"
+	r.Notes = slices.Compact(append(r.Notes, plan.Notes...))
+	removal, err := api.Call(ctx, r.client, api.ChangeMember, api.ChangeRequest{Action: roles.RequestRemove, Node: plan.ID})
+	if !plan.NeedsRemoval { // then it only names the volumes
+		err = nil
 	}
-	_, err := io.WriteString(w, text)
+	return revokedNode{plan.ID, plan.Hostname, removal.Volumes, plan.HasClusterKeys}, err
+}
+
+// ask completes the plan, and has it confirmed. An answer at the prompt also gives up the volumes.
+func (r *revocation) ask() (proceed bool, err error) {
+	if r.Rebuild == "" && slices.ContainsFunc(r.Nodes, func(n revokedNode) bool { return n.hasClusterKeys }) {
+		r.Rebuild = "A master's disk holds Kubernetes's CA keys, which cannot be replaced. Whoever has read it is " +
+			"cluster-admin from any network that reaches port 6443, such as the site's LAN. Unless you can rule that " +
+			"out, rebuild the cluster before it gets new secrets. " + r.howToRebuild()
+	}
+	if r.confirm.Confirmed() {
+		return true, nil
+	}
+	for _, n := range r.Nodes {
+		if r.loseVolumes = append(r.loseVolumes, n.Volumes...); len(n.Volumes) > 0 {
+			r.confirm.RequireWord(n.Hostname)
+		}
+	}
+	return confirmPlan(r.command, r.confirm, *r.output, r, writeRevocationPlan)
+}
+
+func (r *revocation) howToRebuild() string {
+	if r.fleetSite == "" {
+		return "Install every machine with a new token, and restore the application's data from its own backup."
+	}
+	return fmt.Sprintf("Install every machine from `muster sites spare %s --rebuild --out FILE`, run "+
+		"`muster sites accept %[1]s` and `muster sites apply`, and restore the application's data from its own backup.",
+		r.fleetSite)
+}
+
+// revokeAtSite goes on after a failure, because a master that cannot be removed must not spare a worker.
+func (r *revocation) revokeAtSite() (failures error) {
+	for _, n := range r.Nodes {
+		failures = errors.Join(failures, r.revokeNode(n))
+	}
+	return failures
+}
+
+func (r *revocation) revokeNode(n revokedNode) error {
+	ctx, req := r.command.Context(), api.RevokeRequest{Node: n.ID, Reason: r.reason}
+	plan, err := api.Call(ctx, r.client, api.Revoke, req)
+	if err == nil && plan.NeedsRemoval {
+		err = r.remove(n)
+	}
+	if err != nil {
+		return err
+	}
+	req.Confirm = true
+	done, err := api.Call(ctx, r.client, api.Revoke, req)
+	if err != nil {
+		return err
+	}
+	r.Token = done.Token
+	switch {
+	case plan.NeedsRemoval, len(n.Volumes) == 0:
+	case api.CheckVolumeLoss(n.Volumes, r.loseVolumes) == nil:
+		return r.remove(n)
+	default:
+		r.Notes = append(r.Notes, fmt.Sprintf("Pods wait for the local volumes of %s. To give them up, repeat the "+
+			"command with --lose-volumes %s.", n.Hostname, strings.Join(n.Volumes, ",")))
+	}
+	return nil
+}
+
+// remove does what `muster node remove` does.
+func (r *revocation) remove(n revokedNode) error {
+	ctx, cancel := context.WithTimeout(r.command.Context(), removalTimeout)
+	defer cancel()
+	req := api.ChangeRequest{Action: roles.RequestRemove, Node: n.ID, LoseVolumes: r.loseVolumes, Confirm: true}
+	change, err := api.Call(ctx, r.client, api.ChangeMember, req)
+	if err != nil {
+		return err
+	}
+	_, err = r.client.WaitForChange(ctx, req, change, func(waiting string) { fmt.Fprintln(r.command.ErrOrStderr(), waiting) })
 	return err
+}
+
+// report prints the result, and returns failure. The secrets must be replaced in either case.
+func (r *revocation) report(failure error) error {
+	c := r.command
+	if r.Done = failure == nil; r.output.IsStructured() {
+		return cmp.Or(failure, r.output.Encode(c.OutOrStdout(), r))
+	}
+	for _, n := range r.Nodes {
+		if r.Done {
+			fmt.Fprintf(c.ErrOrStderr(), "%s (%s) is revoked.\n", n.Hostname, n.ID)
+		}
+	}
+	fmt.Fprint(c.ErrOrStderr(), r.advice())
+	if r.Token == "" {
+		return failure
+	}
+	return cmp.Or(failure, cmdutil.Println(c, r.Token))
+}
+
+func writeRevocationPlan(w io.Writer, r *revocation) error {
+	var text strings.Builder
+	for _, n := range r.Nodes {
+		fmt.Fprintf(&text, "%s (%s) will be permanently revoked, and the site's token will be rotated.\n", n.Hostname, n.ID)
+		if len(n.Volumes) > 0 {
+			fmt.Fprintf(&text, "Its local volumes are given up: %s\n", strings.Join(n.Volumes, ", "))
+		}
+	}
+	_, err := io.WriteString(w, text.String()+r.advice())
+	return err
+}
+
+func (r *revocation) advice() string {
+	var text strings.Builder
+	text.WriteString("\nReplace these secrets, and withdraw the old values where they were issued:\n")
+	for _, s := range r.Secrets {
+		fmt.Fprintf(&text, "  - %s in %s", s.Path, s.File)
+		if s.OtherSites > 0 {
+			fmt.Fprintf(&text, ", which other sites share (%d)", s.OtherSites)
+		}
+		text.WriteString("\n")
+	}
+	if r.fleetSite == "" {
+		text.WriteString("  - those in the site's configuration, such as applications.values\n")
+	}
+	text.WriteString("  - the Secrets that were created in Kubernetes, such as generated database passwords\n")
+	rebuild := cmp.Or(r.Rebuild, "A kubelet's certificate cannot be revoked. Rebuild the cluster only if the attacker has "+
+		"used the node inside the site, or can reach port 6443. "+r.howToRebuild())
+	for _, paragraph := range append([]string{rebuild}, r.Notes...) {
+		text.WriteString("\n" + paragraph + "\n")
+	}
+	return text.String()
 }

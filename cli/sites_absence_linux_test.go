@@ -42,6 +42,8 @@ func TestSites_ShowsSiteThatWasRebuiltWithReplacedToken(t *testing.T) {
 	rotated, err := token.Generate(token.Options{})
 	require.NoError(t, err)
 	original.with(func() { original.rotated = &rotated })
+	f.requireFirstRow(fleet.StateHealthy, "new token")
+	f.require(api.ExitOK, "", "sites", "apply", "--yes")
 	require.True(t, f.firstRow().IsQuiet())
 
 	// The factory's token causes no conflict while the site runs, and is never accepted in its place.
@@ -53,13 +55,10 @@ func TestSites_ShowsSiteThatWasRebuiltWithReplacedToken(t *testing.T) {
 
 	original.listener.Unregister()
 	f.waitForMachines(1)
-	f.requireFirstRow(fleet.StateConflict, "muster sites accept shop-0000")
-	f.accept(api.ExitOK, "all")
+	f.requireFirstRow(fleet.StateRefused, "muster sites spare")
+	f.accept(api.ExitTimeout, simName(0))
 	f.require(api.ExitFailed, f.base, "--site", simName(0), "config", "apply", "-", "--yes")
 	f.requireOnlyStatusRequests(rebuilt)
-
-	require.Contains(t, f.accept(api.ExitOK, simName(0)).Stderr, "rotate")
-	require.True(t, f.firstRow().IsQuiet())
 }
 
 func TestSites_ShowsMachineWhoseTokenNoSiteFileKnows(t *testing.T) {
@@ -119,6 +118,7 @@ func TestSites_ReportsTwoMachinesWithOneIdentity(t *testing.T) {
 		f.requireFirstRow(fleet.StateConflict, "two machines")
 		f.accept(api.ExitRefused, simName(0))
 		f.require(api.ExitRefused, f.base, "--site", simName(0), "config", "apply", "-", "--yes")
+		f.require(api.ExitRefused, f.base, "--site", simName(0), "--node", "box", "config", "apply", "-", "--yes")
 		m.with(func() { require.NotContains(t, m.requests, api.ChangeConfig.Route) })
 		clone.Unregister()
 		waitForState(otherwise)

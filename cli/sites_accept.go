@@ -20,7 +20,7 @@ import (
 func newSitesAcceptCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "accept SELECTOR", Args: cobra.ExactArgs(1),
-		Short: "Trust the machines that respond for a new or reinstalled site",
+		Short: "Trust the machines of a new or reinstalled site, or a spare",
 		Long: `Show the ID, public address and serial numbers of each selected site that has not
 been accepted, and pin its nodes in its site file. Until then, a site gets only
 status requests.
@@ -29,8 +29,9 @@ This is trust on first use. Anyone who has a site's cloud-config is listed in th
 same way, and would receive the site's secrets. Check the address before you
 confirm. A site that several parties claim is refused.
 
-If SELECTOR is the name of one accepted site, replace its nodes. Use this after
-you have reinstalled the site.`,
+If SELECTOR is the name of one accepted site, update its pins. Use this after a
+machine has joined or left, after a recovery, and after you have reinstalled the
+site. A revoked node is never pinned again.`,
 		Example: `  muster sites accept region=de
   muster sites accept all --dry-run -o json
   muster sites accept shop-0007,shop-0042 --yes`,
@@ -54,9 +55,13 @@ you have reinstalled the site.`,
 		if proceed, err := confirmAcceptance(c, confirm, *output, plan); !proceed {
 			return err
 		}
-		accepted := []claimRow{}
+		dir, err := openDirectory(cfg)
+		if err != nil {
+			return err
+		}
+		accepted, userKeys := []claimRow{}, dir.UserKeys()
 		for _, candidate := range candidates {
-			if candidate.err = cfg.Pin(candidate.contact); candidate.err == nil {
+			if candidate.err = candidate.pin(cfg, userKeys); candidate.err == nil {
 				accepted = append(accepted, candidate.rows()...)
 			}
 		}
@@ -94,7 +99,19 @@ type siteCandidate struct {
 	err     error // from [remote.Config.Pin]
 }
 
-// findCandidates calls the sites. It omits those whose pinned master responds, unless they are contested.
+func (c *siteCandidate) pin(cfg remote.Config, userKeys []string) error {
+	master, _ := c.contact.Master() // Pin returns the same error
+	var ids []string
+	for _, m := range master.File.Members {
+		ids = append(ids, m.ID)
+	}
+	if err := refuseUserKeys(userKeys, ids); err != nil {
+		return err
+	}
+	return cfg.Pin(c.contact)
+}
+
+// findCandidates calls the sites. It omits those that match their pins.
 func findCandidates(ctx context.Context, cfg remote.Config, sites []api.Site) (all []*siteCandidate, _ error) {
 	presence, err := cfg.Presence(ctx, sites...)
 	if err != nil {
@@ -105,8 +122,8 @@ func findCandidates(ctx context.Context, cfg remote.Config, sites []api.Site) (a
 	}
 	fleet.ForEach(ctx, all, func(c *siteCandidate) { c.contact = cfg.Contact(ctx, c.site, presence) })
 	return slices.DeleteFunc(all, func(c *siteCandidate) bool {
-		_, err := c.contact.Master()
-		return err == nil && c.contact.IsPinned()
+		master, err := c.contact.Master()
+		return err == nil && c.contact.IsPinned(master) && len(c.contact.Changes(master)) == 0
 	}), ctx.Err()
 }
 
@@ -115,7 +132,8 @@ type claimAction string
 
 const (
 	actionAccept  claimAction = "accept"
-	actionReplace claimAction = "replace" // the site file already has members
+	actionUpdate  claimAction = "update"  // a pinned master vouches for the changes
+	actionReplace claimAction = "replace" // none does
 	actionRefuse  claimAction = "refuse"  // the site is contested
 )
 
@@ -128,6 +146,8 @@ type claimRow struct {
 	// Addresses are those from which the machines connect, according to the relays.
 	Addresses []string `json:"addresses"`
 	Serials   []string `json:"serials"`
+	// Changes are those to the pins of an accepted site.
+	Changes []string `json:"changes,omitempty"`
 	// HasFormerToken is set if the master has a token that the site had replaced.
 	HasFormerToken bool `json:"former_token,omitempty"`
 }
@@ -138,6 +158,8 @@ func (c *siteCandidate) rows() (all []claimRow) {
 	switch {
 	case err == nil && c.site.ID == "":
 		return []claimRow{c.row(actionAccept, master, c.contact.Claims...)}
+	case err == nil && c.contact.IsPinned(master):
+		return []claimRow{c.row(actionUpdate, master, c.contact.Claims...)}
 	case err == nil:
 		return []claimRow{c.row(actionReplace, master, c.contact.Claims...)}
 	}
@@ -153,10 +175,13 @@ func (c *siteCandidate) rows() (all []claimRow) {
 func (c *siteCandidate) row(action claimAction, master remote.Claim, machines ...remote.Claim) claimRow {
 	r := claimRow{
 		Site: c.site.Name, Action: action, ID: master.File.ID, Master: master.ID.String(), Serials: master.Serials,
-		HasFormerToken: master.Key != c.site.Key,
+		HasFormerToken: slices.Contains(c.site.FormerKeys, master.File.Key),
+	}
+	if c.site.ID != "" {
+		r.Changes = c.contact.Changes(master)
 	}
 	for _, m := range machines {
-		if address := m.Source.String(); !slices.Contains(r.Addresses, address) {
+		if address := m.Source.String(); m.Source.IsValid() && !slices.Contains(r.Addresses, address) {
 			r.Addresses = append(r.Addresses, address)
 		}
 	}
@@ -170,6 +195,17 @@ func writeClaims(w io.Writer, rows []claimRow) error {
 			fmt.Fprintf(w, "Warning: these machines have a token that %s had replaced, so they may be anyone's who has "+
 				"an old cloud-config. If you accept them, rotate the token again.\n", r.Site)
 			break
+		}
+	}
+	for _, r := range rows {
+		if r.Action == actionReplace {
+			fmt.Fprintf(w, "Warning: no pinned master of %s vouches for this. A thief looks the same, so accept only a "+
+				"recovery or an installation of your own.\n", r.Site)
+		}
+		for _, change := range r.Changes {
+			if r.Action != actionRefuse {
+				fmt.Fprintf(w, "%s: %s.\n", r.Site, fleet.Shorten(change))
+			}
 		}
 	}
 	return api.WriteTable(w, header, rows, func(r claimRow) []string {

@@ -75,6 +75,7 @@ func TestSitesAccept_KeepsPinnedSiteWhileItResponds(t *testing.T) {
 	genuine, impostor := f.startAll(1)[0], f.start(0, 0)
 	f.waitForMachines(2)
 	f.accept(api.ExitRefused, "shop-0000")
+	f.require(api.ExitRefused, f.base, "--site", "shop-0000", "config", "apply", "-", "--dry-run")
 	f.require(api.ExitOK, "", "--sites", "all", "token", "rotate", "--once", "after-factory", "--yes")
 	genuine.with(func() { require.NotEmpty(t, genuine.rotations) })
 	f.requireOnlyStatusRequests(impostor)

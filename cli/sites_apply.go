@@ -91,8 +91,8 @@ func applyPlan(c *cobra.Command, output cmdutil.Format, plan *fleet.Plan, opts f
 	if err := cmdutil.Print(c, output, plan.Sites, statuses); err != nil {
 		return err
 	}
-	if len(plan.UnrecordedTokens()) < unrecorded {
-		fmt.Fprintf(c.ErrOrStderr(), "Updated %s. Commit it.\n", plan.Directory.Path("tokens"))
+	if len(plan.UnrecordedTokens()) < unrecorded || plan.Directory.HasNewPins() {
+		fmt.Fprintf(c.ErrOrStderr(), "Updated %s. Commit it.\n", plan.Directory.Path(""))
 	}
 	explainDenial(c, plan.Directory, leavers)
 	if c.Context().Err() != nil {

@@ -27,17 +27,19 @@ type erasure struct {
 
 // planErasure fails unless every node of the site responds, and can be erased. It changes nothing.
 func planErasure(c *cobra.Command, cfg remote.Config, dir *fleet.Directory, name string) (*erasure, error) {
-	master, hangUp := fleet.Masters(cfg).Dial(name)
+	connection := cfg.MasterConnection(name)
+	defer connection.Close()
+	master := connection.Client()
+	defer master.Close()
 	live, err := api.Call(c.Context(), master, api.GetSite, nil)
-	hangUp()
+	if err == nil {
+		err = connection.CheckConflict(c.Context())
+	}
 	if err != nil {
 		return nil, fmt.Errorf("%w. Nothing was erased", err)
 	}
 	for _, s := range dir.Sites() {
-		switch isNamed := s.Name == name; {
-		case isNamed && s.ID != live.ID:
-			return nil, remote.ConflictError(name)
-		case !isNamed && s.ID == live.ID: // a copied site file must not erase a shop that is open
+		if s.Name != name && s.ID == live.ID { // a copied site file must not erase a shop that is open
 			return nil, cmdutil.RefusedError(fmt.Errorf("the machines of %s are those of %s. Nothing was erased", name, s.Name))
 		}
 	}

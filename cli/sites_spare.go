@@ -100,7 +100,7 @@ func spareFile(c *cobra.Command, cfg remote.Config, name string, rebuild bool) (
 		return nil, fmt.Errorf("get the token of %s: %w", name, err)
 	}
 	if rebuild || isNew {
-		if err := dir.RecordRelays(desired[0]); err != nil {
+		if err := fleet.RecordRelays(cfg, name, desired[0].Text); err != nil {
 			return nil, err
 		}
 	}
@@ -112,7 +112,7 @@ func admitSpare(c *cobra.Command, site string, lifetime time.Duration) error {
 	req := api.ApprovalRequest{Machines: 1, Add: true, Hours: int((lifetime + time.Hour - 1) / time.Hour)}
 	approval, err := api.Call(c.Context(), cmdutil.SiteClient(c, site, ""), api.ApproveNode, req)
 	if err == nil {
-		fmt.Fprintln(c.ErrOrStderr(), approval)
+		fmt.Fprintf(c.ErrOrStderr(), "%s\nOnce the machine has joined, run `muster sites accept %s`.\n", approval, site)
 		return nil
 	}
 	err = fmt.Errorf("the file is valid, but the machine is not admitted yet: %w. Run "+
@@ -131,7 +131,7 @@ func recordTargetToken(c *cobra.Command) error {
 	return nil
 }
 
-// recordTokens records the tokens of sites after a rotation, if they are in a fleet directory.
+// recordTokens records the tokens of sites after a rotation.
 func recordTokens(c *cobra.Command, names []string) error {
 	if err := fetchTokens(c, names); err != nil {
 		return fmt.Errorf("the token was rotated, but the fleet directory still has the old one: %w. "+
@@ -147,7 +147,7 @@ func fetchTokens(c *cobra.Command, names []string) error {
 	}
 	defer sendSites(c, cfg, names...)
 	dir, err := openDirectory(cfg)
-	if err != nil || !dir.HasBase() || len(names) == 0 {
+	if err != nil || len(names) == 0 {
 		return err
 	}
 	sites := make([]api.Site, len(names))
@@ -156,12 +156,23 @@ func fetchTokens(c *cobra.Command, names []string) error {
 			return err
 		}
 	}
-	desired, err := dir.Stored(sites...)
+	desired, err := storedOrBare(dir, sites...)
 	if err == nil {
 		err = dir.FetchTokens(c.Context(), fleet.Masters(cfg), desired)
 	}
-	if err == nil {
-		fmt.Fprintf(c.ErrOrStderr(), "Updated %s. Commit it.\n", dir.Path("tokens"))
+	if err == nil && dir.HasBase() {
+		fmt.Fprintf(c.ErrOrStderr(), "Updated %s. Commit it.\n", cfg.SitesDir())
 	}
 	return err
+}
+
+// storedOrBare is [fleet.Directory.Stored], but also serves a directory that has only site files.
+func storedOrBare(dir *fleet.Directory, sites ...api.Site) (all []fleet.Desired, _ error) {
+	if dir.HasBase() {
+		return dir.Stored(sites...)
+	}
+	for _, site := range sites {
+		all = append(all, fleet.Desired{Site: site})
+	}
+	return all, nil
 }

@@ -157,7 +157,8 @@ func TestFleet_EnrolsSiteAndKeepsStolenAdminKeyOut(t *testing.T) {
 	require.Equal(t, fleet.StateHealthy, row(anna).State)
 	after, err := anna.Site("shop")
 	require.NoError(t, err)
-	require.NotEqual(t, before.Key, after.Key)
+	require.Equal(t, before.Key, after.Key)
+	require.True(t, row(anna).HasNewToken)
 }
 
 func TestConfiguredUser_ReachesMachineWithoutSite(t *testing.T) {
@@ -166,11 +167,11 @@ func TestConfiguredUser_ReachesMachineWithoutSite(t *testing.T) {
 	a.start()
 	a.waitUntil("it searches", func() bool { return a.phase().Phase == api.PhaseSearching })
 	member := api.SiteMember{ID: a.status().ID, Addresses: []string{fmt.Sprintf("127.0.0.1:%d", a.opts.Port)}}
-	require.NoError(t, laptop.SaveSite(api.Site{
-		Version: api.SiteVersion, ID: "none", Name: "shop", Members: []api.SiteMember{member},
-	}))
-	summary, err := laptop.Summary(t.Context(), "shop", waitFor)
+	shop := api.Site{Version: api.SiteVersion, ID: "none", Name: "shop", Members: []api.SiteMember{member}}
+	require.NoError(t, laptop.SaveSite(shop))
+	found, err := laptop.Inspect(t.Context(), shop, nil, waitFor)
 	require.NoError(t, err)
+	summary := found.Summary
 	require.Equal(t, api.SiteDegraded, summary.Health.Verdict())
 	require.NotEmpty(t, summary.Conditions)
 	require.True(t, a.tokens.Current().SiteKey().Verify(member.ID, "", summary.Proof))

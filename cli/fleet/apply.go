@@ -50,6 +50,8 @@ func (p *Plan) Apply(ctx context.Context, opts ApplyOptions) error {
 		return nil
 	}
 	ForEach(ctx, p.UnrecordedTokens(), func(s *SitePlan) { a.recordToken(ctx, s) })
+	a.recordRelays()
+	defer a.recordRelays()
 	for {
 		if p.HasChanges() { // the evidence is from before a prompt, or before the last round
 			p.read(ctx, filter(p.all, (*SitePlan).takesPart))
@@ -68,10 +70,11 @@ type applier struct {
 // recordToken encrypts the site's token to its present admins, and asks the site for it if necessary.
 func (a *applier) recordToken(ctx context.Context, s *SitePlan) {
 	own, err := a.Directory.recordedToken(s.Name)
-	if err == nil {
+	if err == nil && !s.hasNewToken {
 		err = a.Directory.saveToken(s.desired, own)
 	} else if s.takesPart() {
 		_, err = a.Directory.FetchToken(ctx, a.Dialer, s.desired)
+		s.hasNewToken = s.hasNewToken && err != nil
 	}
 	if err != nil {
 		a.Progress("%s: cannot record the token: %s", s.Name, Shorten(err.Error()))

@@ -3,6 +3,7 @@ package fleet
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -229,6 +230,37 @@ func TestApply_RevokesSigningKeyWithoutRing(t *testing.T) {
 		f.run("3 unreached waiting", Plan{})
 		setKeys("[new]")
 		f.run("3 unreached done", Plan{})
+	})
+}
+
+func TestApply_DemotesAdminWhileReleaseWaits(t *testing.T) {
+	testFleet(t, inRings("0", "1"), func(t *testing.T, f *fakeFleet) {
+		f.addCarol()
+		f.release("v1")
+		f.run("0 done done", Plan{})
+		f.sites["s0"].offlineUntil = forever
+		f.users = strings.Replace(f.users, "carol, role: admin", "carol, role: viewer", 1)
+		f.release("v2")
+		f.run("3 unreached waiting", Plan{})
+		require.Equal(t, roles.LevelViewer, f.sites["s1"].users()[1].Role)
+		require.Contains(t, f.sites["s1"].text, "shop:v1")
+	})
+}
+
+func TestApply_ReportsRingThatFrequentChangesStarve(t *testing.T) {
+	testFleet(t, inRings("0", "1"), func(t *testing.T, f *fakeFleet) {
+		f.users += "upgrade.ring_wait: 20h\n"
+		var states []State
+		for i := range 8 {
+			f.release(fmt.Sprint("v", i+2))
+			f.run("3 done waiting", Plan{})
+			time.Sleep(18 * time.Hour)
+			states = append(states, f.state("s1"))
+		}
+		require.Equal(t, []State{StateHealthy, StateStalled}, slices.Compact(states))
+		time.Sleep(4 * time.Hour)
+		f.run("0 done done", Plan{})
+		require.Equal(t, StateHealthy, f.state("s1"))
 	})
 }
 

@@ -36,6 +36,9 @@ func call[Req, Resp any](ctx context.Context, c *api.Client, e api.Endpoint[Req,
 
 // isRejection reports whether a site has refused a request, or has found it invalid.
 func isRejection(err error) bool {
+	if errors.Is(err, remote.ErrConflict) || errors.Is(err, api.ErrNoAgent) { // the request was never sent
+		return false
+	}
 	exit, ok := errors.AsType[*api.ExitError](err)
 	return ok && (exit.Code == api.ExitUsage || exit.Code == api.ExitRefused)
 }

@@ -62,25 +62,6 @@ func (s Desired) publicRelays() (public []string, _ error) {
 	return public, nil
 }
 
-// RecordRelays adds the relays of a new installation file to the site file, so that a site which has missed a change of
-// relays is found at the new ones. It keeps the old ones until a master reports its own.
-func (d *Directory) RecordRelays(s Desired) error {
-	site, err := d.config.Site(s.Site.Name)
-	if err != nil {
-		return err
-	}
-	for _, line := range slices.Backward(items(s.root.Get("p2p").Get("relays"))) {
-		spec, err := witness.ParseRelaySpec(line.Text)
-		if err != nil {
-			return fmt.Errorf("p2p.relays: %w", err)
-		}
-		if !slices.Contains(site.Relays, spec.String()) {
-			site.Relays = slices.Insert(site.Relays, 0, spec.String())
-		}
-	}
-	return d.config.SaveSite(site)
-}
-
 // makeSecretDir creates the directory for the installation files. It is often next to the fleet directory, so a new one
 // tells Git to ignore it.
 func makeSecretDir(dir string) error {

@@ -78,6 +78,7 @@ func (s *fakeSite) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		api.Handle(api.GetConfigText, func(context.Context, api.Empty) (api.ConfigurationText, error) {
 			return api.ConfigurationText{Text: s.text}, nil
 		}),
+		api.Handle(api.AddUser, s.demoteUser),
 		api.Handle(api.GetUsers, func(context.Context, api.Empty) ([]api.User, error) { return s.users(), nil }),
 		api.Handle(api.GetToken, func(context.Context, api.Empty) (string, error) { return s.token.Encode(), nil }),
 	}).ServeHTTP(w, r)
@@ -109,6 +110,11 @@ func (s *fakeSite) users() []api.User {
 func (s *fakeSite) removeUser(_ context.Context, id string) (api.Empty, error) {
 	s.removed = append(s.removed, id)
 	s.text = regexp.MustCompile(` *- key: `+id+`\n.*\n.*\n`).ReplaceAllString(s.text, "")
+	return nil, nil
+}
+
+func (s *fakeSite) demoteUser(_ context.Context, req api.UserRequest) (api.Empty, error) {
+	s.text = regexp.MustCompile(`(- key: `+req.ID+`\n.*\n *role: ).*`).ReplaceAllString(s.text, "${1}"+string(req.Role))
 	return nil, nil
 }
 

@@ -20,6 +20,9 @@ func (p *Plan) findLeavers(ctx context.Context) (err error) {
 			continue
 		}
 		for _, u := range s.users {
+			if lower, isLower := demotionOf(u, s.desired); isLower && !s.current.IsHandApplied() && u.AddedBy == "" {
+				s.demoted = append(s.demoted, lower)
+			}
 			if !s.desired.HasUser(u.ID) && p.isFromFiles(ctx, s, u, mayBeOld) {
 				s.unlisted = append(s.unlisted, u.ID)
 				named = append(named, u)
@@ -37,6 +40,18 @@ func (p *Plan) findLeavers(ctx context.Context) (err error) {
 	}
 	return err
 }
+
+// demotionOf returns a user's entry in the files, if it has a lower role and there is no other.
+func demotionOf(u api.User, desired Desired) (api.User, bool) {
+	entries := slices.DeleteFunc(slices.Clone(desired.Users), func(listed api.User) bool { return listed.ID != u.ID })
+	if len(entries) != 1 {
+		return api.User{}, false
+	}
+	return entries[0], !entries[0].Role.Includes(u.Role)
+}
+
+// losesAccess reports whether a site has users to remove or to demote.
+func (p *Plan) losesAccess(s *SitePlan) bool { return len(p.formerUsers(s))+len(s.demoted) > 0 }
 
 // isFromFiles reports whether a site got a user from an earlier state of this checkout: not by hand, and not from a
 // newer one. In doubt, Git decides.
@@ -65,9 +80,9 @@ func (p *Plan) formerUsers(s *SitePlan) []api.User {
 	})
 }
 
-// removeFormerUsers changes nothing else, so it waits for no ring and no window.
+// removeFormerUsers also demotes users. It changes nothing else, so it waits for no ring and no window.
 func (a *applier) removeFormerUsers(ctx context.Context) {
-	sites := filter(a.Sites, func(s *SitePlan) bool { return len(a.formerUsers(s)) > 0 })
+	sites := filter(a.Sites, a.losesAccess)
 	a.ask(ctx, sites, func(ctx context.Context, client *api.Client, s *SitePlan) error {
 		for _, u := range a.formerUsers(s) {
 			if _, err := call(ctx, client, api.RemoveUser, u.ID); err != nil {
@@ -76,6 +91,15 @@ func (a *applier) removeFormerUsers(ctx context.Context) {
 				a.Progress("%s: removed %s.", s.Name, Shorten(u.Name))
 			}
 		}
+		for _, u := range s.demoted {
+			req := api.UserRequest{ID: u.ID, Name: u.Name, Role: u.Role, IsDemotion: true}
+			if _, err := call(ctx, client, api.AddUser, req); err != nil {
+				a.Progress("%s: cannot demote %s: %s", s.Name, u.Name, Shorten(err.Error()))
+			} else {
+				a.Progress("%s: %s now has the role %s.", s.Name, u.Name, u.Role)
+			}
+		}
+		s.demoted = nil // after a failure, the site still differs from its files
 		if err := s.read(ctx, client); err != nil || !s.isCompared() {
 			return err
 		}

@@ -58,7 +58,7 @@ func (p *Plan) Compare(ctx context.Context, stored []Desired, rows []Row) error 
 		s := &SitePlan{
 			Name: row.Name, Ring: row.Labels[RingLabel], desired: stored[i], values: stored[i].Values(),
 			isSelected: slices.ContainsFunc(p.Selected, isNamed), isSkipped: slices.ContainsFunc(p.Skipped, isNamed),
-			absence: fmt.Errorf("%s: %s", row.State, row.Reason),
+			absence: fmt.Errorf("%s: %s", row.State, row.Reason), hasNewToken: row.HasNewToken,
 		}
 		switch {
 		case stored[i].Site.ID == "": // not accepted
@@ -344,14 +344,15 @@ func (p *Plan) explainHold(s *SitePlan) string {
 // HasChanges reports whether [Plan.Apply] may change a site's settings or the deny list.
 func (p *Plan) HasChanges() bool {
 	return len(p.Leavers) > 0 || slices.ContainsFunc(p.Sites, func(s *SitePlan) bool {
-		return s.step.Send || !s.step.Hold.IsZero() || len(p.formerUsers(s)) > 0
+		return s.step.Send || !s.step.Hold.IsZero() || p.losesAccess(s)
 	})
 }
 
 // UnrecordedTokens returns the sites whose current token the directory lacks, or has encrypted to other admins.
 func (p *Plan) UnrecordedTokens() []*SitePlan {
 	return filter(p.Sites, func(s *SitePlan) bool {
-		return hasSiteFile(s.desired.Site) && len(s.desired.Admins()) > 0 && !p.Directory.hasToken(s.desired)
+		isRecordable := hasSiteFile(s.desired.Site) && len(s.desired.Admins()) > 0
+		return isRecordable && (s.hasNewToken || !p.Directory.hasToken(s.desired))
 	})
 }
 

@@ -44,9 +44,8 @@ func (p *Plan) WriteDiffs(w io.Writer) error {
 		user := strings.TrimSpace(u.Name + " " + u.ID)
 		fmt.Fprintf(&out, "The files no longer list %s. The key goes into %s.\n", user, DenyFile)
 	}
-	keepsNone := func(s *SitePlan) bool { return len(p.formerUsers(s)) == 0 }
-	if sites := slices.DeleteFunc(slices.Clone(p.Sites), keepsNone); len(sites) > 0 {
-		fmt.Fprintf(&out, "Former users are removed at once, without rings, at: %s\n\n", Names(sites))
+	if sites := filter(p.Sites, p.losesAccess); len(sites) > 0 {
+		fmt.Fprintf(&out, "Users are removed or demoted at once, without rings, at: %s\n\n", Names(sites))
 	}
 	_, err := io.WriteString(w, out.String())
 	return err

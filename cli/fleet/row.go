@@ -21,7 +21,7 @@ type State string
 
 // The states of a site. Those of a site whose master responds are the values of [api.SiteVerdict].
 const (
-	StateConflict    State = "conflict"    // machines with its token are not the pinned ones
+	StateConflict    State = "conflict"    // another site ID, an unconfirmed generation or a clone responds
 	StateRescue      State = "rescue"      // a machine runs no agent, and waits to be repaired
 	StateDegraded    State = "degraded"    // it responds, and a check has failed
 	StateStalled     State = "stalled"     // it works, but its change waits for a ring that makes no progress
@@ -51,6 +51,9 @@ type Row struct {
 	// Summary is the last authenticated response, and SeenAt its time. They remain while the site is offline.
 	Summary api.Summary `json:"summary,omitzero"`
 	SeenAt  time.Time   `json:"seen_at,omitzero"`
+	// PinChanges describe how the site differs from its pins. HasNewToken is set if that includes its token.
+	PinChanges  []string `json:"pin_changes,omitempty"`
+	HasNewToken bool     `json:"new_token,omitempty"`
 	// Rescues are the nodes in rescue mode.
 	Rescues []RescueRow `json:"rescues,omitempty"`
 	// Unjoined are the machines that have the site's token and reach a relay, but are not its nodes.
@@ -68,11 +71,13 @@ func (r Row) IsUp() bool { return r.Summary.Site != "" && !r.IsStale() && r.Stat
 func (r Row) IsQuiet() bool {
 	s := r.Summary
 	isIdle := (s.Rollout == "" || s.Rollout == rollout.PhaseDone) && s.ConfigState != api.ConfigurationProgressing
-	isCurrent := s.Drift == 0 && !r.IsOutdated && len(r.Unjoined) == 0
+	isCurrent := s.Drift == 0 && !r.IsOutdated && !r.awaitsAdmin()
 	hasFailedChange := s.ConfigState == api.ConfigurationHalted || s.ApplicationState == rollout.ModeFailed
 	isSettled := isIdle && !hasFailedChange
 	return r.State == StateHealthy && isCurrent && isSettled
 }
+
+func (r Row) awaitsAdmin() bool { return len(r.Unjoined)+len(r.PinChanges) > 0 }
 
 // withStall reports a change that is overdue. The deadline also passes if nobody runs `muster sites apply` any more.
 func withStall(r Row) Row {

@@ -65,6 +65,7 @@ type SitePlan struct {
 	desired               Desired
 	values                map[string]string // as stored
 	isSelected, isSkipped bool
+	hasNewToken           bool // it was rotated without the directory
 
 	// absence is why the site is unreached. The next three fields are its last answers.
 	absence error
@@ -73,6 +74,8 @@ type SitePlan struct {
 	users   []api.User
 	// unlisted has the keys of its users who have left its files.
 	unlisted []string
+	// demoted has its users to whom its files give a lower role, with that role.
+	demoted []api.User
 	// comparison is set if the site may need its text. An unreached site has only an estimate of the paths.
 	comparison comparison
 

@@ -1,7 +1,6 @@
 package fleet
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -18,6 +17,7 @@ import (
 	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 const (
@@ -169,7 +169,7 @@ func (e entry) isDue(present string, opts RefreshOptions) bool {
 	if present != e.Presence && age >= changedMinAge {
 		return true
 	}
-	isSettled := e.IsUp() && e.State != StateConflict && len(e.Unjoined) == 0
+	isSettled := e.IsUp() && e.State != StateConflict && !e.awaitsAdmin()
 	isUnchanged := present != "" && present == e.Presence && isSettled
 	return age >= opts.MinAge && (!opts.OnlyChanged || !isUnchanged)
 }
@@ -183,11 +183,12 @@ func (t *Table) check(ctx context.Context, site api.Site, s survey, last Row) Ro
 	if len(site.Relays) > 0 && len(machines) == 0 {
 		timeout = absentDialTimeout
 	}
-	summary, strangers, err := t.query(ctx, site, presence, timeout)
+	found, err := t.query(ctx, site, presence, timeout)
 	if errors.Is(err, api.ErrNoAgent) && len(machines) > 0 { // the many concurrent calls may have delayed this one
-		summary, strangers, err = t.query(ctx, site, presence, timeout)
+		found, err = t.query(ctx, site, presence, timeout)
 	}
-	if summary = bounded(summary); summary.Nodes > 0 {
+	summary := bounded(found.Summary)
+	if summary.Nodes > 0 {
 		row.Summary, row.SeenAt = summary, row.CheckedAt
 	}
 	row.Reason = ""
@@ -204,60 +205,57 @@ func (t *Table) check(ctx context.Context, site api.Site, s survey, last Row) Ro
 		row.Reason = strings.TrimSpace("Run `muster sites accept " + site.Name + "`. " + row.Reason)
 	case err == nil && summary.IsMaster:
 		row.State = State(summary.Health.Verdict())
+	case hasOnlyUnpinnedMaster(found, err):
+		row.State, row.Reason = StateUnconfirmed, "Only a master that is not pinned responds. If it is yours, run "+
+			"`muster sites accept "+site.Name+"`."
+		found.Strangers = nil
 	case err == nil:
-		row.State, row.Reason = StateDegraded, "Only a worker responds. If you made it the master, run `muster --site "+
-			site.Name+" --node NAME login`. "+row.Reason
+		row.State, row.Reason = StateDegraded, "Only a worker responds. If it is the master now, run "+
+			"`muster sites accept "+site.Name+"`. "+row.Reason
 	case errors.Is(err, remote.ErrConflict):
-		row.State, row.Reason = StateConflict, err.Error()
+		row.State, row.Reason = StateConflict, sanitize.Line(err.Error())
 	case exit != nil && exit.Code == api.ExitRefused:
 		row.State, row.Reason = StateRefused, "The site or its relay does not accept this machine's key."
 	case !errors.Is(err, api.ErrNoAgent):
 		row.State, row.Reason = StateError, Shorten(err.Error())
+	case len(site.Members) == 0 && len(site.Revoked) > 0:
+		row.State, row.Reason = StateOffline, "All its nodes are revoked. Run `muster sites spare "+site.Name+" --rebuild`."
 	default:
 		row.State, row.Reason = explainAbsence(site, s)
 	}
-	if updated, err := t.config.Site(site.Name); err == nil { // a master may have reported new members, or a new token
-		site = updated
+	return withOutdated(withUnjoined(withPinChanges(row, found), found.Strangers), presence.Listings(site))
+}
+
+// hasOnlyUnpinnedMaster is true for a spare whose peer is down. A site's ID is public, so it is also true for an impostor.
+func hasOnlyUnpinnedMaster(found remote.Inspection, err error) bool {
+	return (err == nil || errors.Is(err, api.ErrNoAgent)) && slices.ContainsFunc(found.Strangers, remote.Claim.IsFromMaster)
+}
+
+func withPinChanges(row Row, found remote.Inspection) Row {
+	row.PinChanges = shortenAll(found.PinChanges)
+	row.HasNewToken = found.HasNewToken
+	if len(row.PinChanges) > 0 && row.State != StateConflict {
+		row.Reason = strings.TrimSpace(fmt.Sprintf("%s Not pinned yet: %s. Run `muster sites accept %s`.",
+			row.Reason, Shorten(strings.Join(row.PinChanges, ", ")), row.Name))
 	}
-	return withOutdated(withUnjoined(row, strangers), presence.Listings(site))
+	return row
 }
 
 var errForming = errors.New("the site has no master yet")
 
-// query returns a site's summary, and the machines that have its token but are not its nodes. With [errForming] or
-// [remote.ErrConflict], the summary may be set too.
+// query calls a site. The result may be partly set despite an error.
 func (t *Table) query(
 	ctx context.Context, site api.Site, presence remote.Presence, timeout time.Duration,
-) (api.Summary, []remote.Claim, error) {
-	if site.ID == "" {
-		contact := t.config.Contact(ctx, site, presence)
-		master, err := contact.Master()
-		if errors.Is(err, api.ErrNoAgent) && len(contact.Claims) > 0 {
-			return contact.Claims[0].Summary, nil, errForming
-		}
-		return master.Summary, nil, err
+) (remote.Inspection, error) {
+	if site.ID != "" {
+		return t.config.Inspect(ctx, site, presence, timeout)
 	}
-	summary, err := t.config.Summary(ctx, site.Name, timeout)
-	if updated, err := t.config.Site(site.Name); err == nil { // a master may have reported new members
-		site = updated
+	contact := t.config.Contact(ctx, site, presence)
+	master, err := contact.Master()
+	if errors.Is(err, api.ErrNoAgent) && len(contact.Claims) > 0 {
+		return remote.Inspection{Summary: contact.Claims[0].Summary}, errForming
 	}
-	if summary.IsMaster && summary.Site != "" && summary.Site != site.ID {
-		return summary, nil, remote.ConflictError(site.Name)
-	}
-	if err := t.config.CheckDuplicates(ctx, site, presence, summary); err != nil {
-		return summary, nil, err
-	}
-	// While a pinned master responds, only another site is a conflict. Otherwise the ID proves nothing: it is public.
-	claims := t.config.Claims(ctx, site, presence)
-	for _, claim := range claims {
-		if claim.IsFromMaster() && (claim.File.ID != site.ID || !summary.IsMaster) {
-			return summary, nil, remote.ConflictError(site.Name)
-		}
-	}
-	if errors.Is(err, api.ErrNoAgent) {
-		err = cmp.Or(t.config.CheckRebuilt(ctx, site, presence), err)
-	}
-	return summary, claims, err
+	return remote.Inspection{Summary: master.Summary}, err
 }
 
 // Monitor keeps a table up to date for the sites that a selector selects.

@@ -6,12 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"slices"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/secrets"
 	"github.com/muster-edge/muster/p2p/token"
@@ -51,7 +53,7 @@ func (d *Directory) recordedToken(name string) (token.Token, error) {
 	if err != nil {
 		return token.Token{}, err
 	}
-	site, siteErr := d.config.Site(name) // any call to the site may have changed its key
+	site, siteErr := d.config.Site(name) // this command may have changed its key
 	key, keyErr := d.config.Key()
 	if err := errors.Join(siteErr, keyErr); err != nil {
 		return token.Token{}, err
@@ -113,7 +115,27 @@ func (d *Directory) FetchToken(ctx context.Context, sites Dialer, s Desired) (to
 	if err != nil {
 		return own, err
 	}
-	return own, d.saveToken(s, own)
+	return own, d.RecordToken(s, own)
+}
+
+// RecordToken records a token that a pinned master has given an admin. Without a base file, only its key is kept.
+func (d *Directory) RecordToken(s Desired, own token.Token) error {
+	if err := d.config.RecordKey(s.Site.Name, own.SiteKey()); err != nil || !d.HasBase() {
+		return err
+	}
+	return d.saveToken(s, own)
+}
+
+// DiscardToken deletes the record of a stolen token, so that no spare and no rebuilt site gets it.
+func DiscardToken(cfg remote.Config, site string) error {
+	path, err := cfg.Path(tokenFile(site))
+	if err != nil {
+		return err
+	}
+	if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
 }
 
 // FetchTokens is [Directory.FetchToken] for several sites. It returns the first error.

@@ -79,11 +79,10 @@ func (cfg Config) Site(name string) (api.Site, error) {
 // of its lines may match, because the key may have been replaced since a master last updated the file. If the file has
 // no hash, only a node that the caller names is trusted. Any other key is refused with [api.ExitRefused].
 func (cfg Config) SnapshotKey(ctx context.Context, site, node string) (string, error) {
-	connection := &Connection{config: cfg, site: site, node: node} // without masterConnection
+	connection := &Connection{config: cfg, site: site, node: node} // without MasterConnection
 	client := connection.Client()
 	resp, err := api.Call(ctx, client, api.GetSnapshotKey, nil)
 	client.Close()
-	// Close waits until a master that answered has updated the site file.
 	if err = errors.Join(err, connection.Close()); err != nil {
 		return "", err
 	}
@@ -109,9 +108,9 @@ func (cfg Config) SnapshotKey(ctx context.Context, site, node string) (string, e
 	return key, nil
 }
 
-// RefreshSite replaces the site file with one from a node that the caller trusts to be a master. This is needed after a
-// recovery on a former worker, when none of the masters in the old file is left to report the new master. RefreshSite
-// fails with [api.ExitRefused], and changes nothing, if the node does not report itself as a master of the same site.
+// RefreshSite pins the generation and the members that a pinned node reports. The user must have named that node, which
+// settles a conflict in its favour. RefreshSite fails with [api.ExitRefused], and changes nothing, if the node does not
+// report itself as a master of the same site.
 func (cfg Config) RefreshSite(ctx context.Context, site, node string) error {
 	connection := cfg.Connection(site, node)
 	client := connection.Client()
@@ -129,8 +128,7 @@ func (cfg Config) RefreshSite(ctx context.Context, site, node string) error {
 		return refusedError("%s is not a master of site %s. "+
 			"Use --node to select the node on which you recovered the site", node, site)
 	}
-	_, err = cfg.updateSite(old, latest, connection.current.String())
-	return err
+	return cfg.pin(old, latest, connection.current.String())
 }
 
 func refusedError(format string, args ...any) error {

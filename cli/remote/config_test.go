@@ -115,7 +115,7 @@ func TestMergeSite_LeavesFileAloneIfNoAddressIsNew(t *testing.T) {
 	require.Equal(t, old, mergeSite(old, latest))
 }
 
-func TestUpdateSite_IgnoresClaimsOnAnotherSite(t *testing.T) {
+func TestPin_IgnoresClaimsOnAnotherSite(t *testing.T) {
 	cfg := Config{Dir: filepath.Join(t.TempDir(), "[fleet]")}
 	victim := testSite()
 	victim.Key = "berlin-key"
@@ -129,13 +129,10 @@ func TestUpdateSite_IgnoresClaimsOnAnotherSite(t *testing.T) {
 
 	lie := victim
 	lie.ID, lie.Members = liar.ID, slices.Concat(liar.Members, victim.Members)
-	_, err := cfg.updateSite(liar, lie, "liar")
-	require.NoError(t, err)
-	lie.ID = victim.ID
-	_, err = cfg.updateSite(liar, lie, "liar")
-	require.ErrorIs(t, err, ErrConflict)
-	lie.ID, lie.Members = liar.ID, nil
-	_, err = cfg.updateSite(liar, lie, "liar")
+	require.NoError(t, cfg.pin(liar, lie, "liar"))
+	require.Error(t, cfg.RecordKey("hamburg", "berlin-key"))
+	lie.Members = nil
+	err := cfg.pin(liar, lie, "liar")
 	require.Error(t, err, "an invalid file would stop every command on the fleet")
 	saved, err := cfg.Site("hamburg")
 	require.NoError(t, err)
@@ -143,7 +140,41 @@ func TestUpdateSite_IgnoresClaimsOnAnotherSite(t *testing.T) {
 
 	alias := victim
 	alias.Name, alias.Members = "alias", victim.Members[1:]
-	alias, err = cfg.updateSite(alias, victim, kiosk1)
+	require.NoError(t, cfg.pin(alias, victim, kiosk1))
+	alias, err = cfg.Site("alias")
 	require.NoError(t, err)
 	require.Equal(t, victim.Members, alias.Members)
+}
+
+func TestPin_TakesNoRelayAndNoRevocationFromSite(t *testing.T) {
+	cfg, reported := Config{Dir: t.TempDir()}, testSite()
+	require.NoError(t, cfg.SaveSite(testSite()))
+	want, err := cfg.Unpin("berlin", kiosk2)
+	require.NoError(t, err)
+	reported.Revoked = []string{kiosk1}
+	require.NoError(t, cfg.ImportSite(reported, true))
+	require.Equal(t, want.Members, savedMembers(t, cfg))
+
+	reported.Relays = []string{"relay1-thief@thief.example:443"}
+	require.NoError(t, cfg.pin(want, reported, kiosk1))
+	saved, err := cfg.Site("berlin")
+	require.NoError(t, err)
+	require.Equal(t, want, saved)
+}
+
+func TestAddHints_ChangesNoPin(t *testing.T) {
+	site, want := testSite(), testSite()
+	site.SnapshotKeyHash, want.SnapshotKeyHash = "genuine", "genuine"
+	addHints(&site, answer{node: node{SiteMember: api.SiteMember{ID: kiosk2}}, file: api.Site{
+		Key: "thief", SnapshotKeyHash: "forged", Relays: []string{"thief"}, Revoked: []string{kiosk1},
+		Members: []api.SiteMember{
+			{ID: "accomplice", Master: true},
+			{ID: kiosk1, Hostname: "kiosk-2", Addresses: []string{"thief.example:1", "198.51.100.1:1"}},
+			{ID: kiosk2, Hostname: "kiosk-1", Addresses: []string{"198.51.100.2:1"}, Master: true},
+		},
+	}})
+	want.Members[0].Master = true
+	want.Members[0].Addresses = []string{"198.51.100.2:1"}
+	want.Members[1].Addresses = append(want.Members[1].Addresses, "198.51.100.1:1")
+	require.Equal(t, want, site)
 }

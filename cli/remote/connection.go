@@ -1,6 +1,7 @@
 package remote
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,8 +34,6 @@ const (
 	maxParallelDials, maxRelays = 8, 3
 	// maxPendingDials limits the requests that may wait for a connection.
 	maxPendingDials = 16
-	// refreshTimeout is the timeout for fetching the site's member list.
-	refreshTimeout = 3 * time.Second
 )
 
 // Connection is a connection to a site, or to one of its nodes. It connects on first use and reconnects after a
@@ -49,20 +48,23 @@ type Connection struct {
 	// pinned holds the IDs of the site's nodes, which are the only peers that are accepted. The client has no network
 	// token with which it could authenticate others.
 	pinned atomic.Pointer[map[peer.ID]bool]
-	// candidate replaces the site file, to call a machine that is not trusted yet; see [Config.Claims].
+	// candidate replaces the site file, for requests that carry no secret. Nothing is then checked or saved.
 	candidate *api.Site
 	// browse replaces [multicast.Browse] in tests.
 	browse browseFunc
 
-	refreshes sync.WaitGroup
-	dials     atomic.Int32
+	dials atomic.Int32
 
 	mu         sync.Mutex
 	host       *p2p.Host
 	relays     *relayDialer
 	current    peer.ID
-	summary    *api.Summary // what current answered when it was chosen among several masters, or nil
-	lastFailed peer.ID      // the node that last failed to respond
+	answer     answer  // the last one of current
+	lastFailed peer.ID // the node that last failed to respond
+	// inspection is the last one before a change. hasCleared is set once one has let a change pass.
+	inspection  Inspection
+	inspectedAt time.Time
+	hasCleared  bool
 }
 
 // Connection returns a connection to a site. If node is a host name or ID, that node gets every request. If node is "",
@@ -71,13 +73,13 @@ type Connection struct {
 func (cfg Config) Connection(site, node string) *Connection {
 	c := &Connection{config: cfg, site: site, node: node}
 	if node == "" {
-		c.masterConn = cfg.masterConnection(site)
+		c.masterConn = cfg.MasterConnection(site)
 	}
 	return c
 }
 
-// masterConnection returns a connection to any reachable master. Workers run no API server.
-func (cfg Config) masterConnection(site string) *Connection {
+// MasterConnection returns a connection to any reachable master. Workers run no API server.
+func (cfg Config) MasterConnection(site string) *Connection {
 	return &Connection{config: cfg, site: site, mastersOnly: true}
 }
 
@@ -89,8 +91,8 @@ func (c *Connection) Client() *api.Client {
 	}
 	client := api.NewRemoteClient(c.dial, name)
 	client.Site = c.site
-	if c.mastersOnly {
-		client.BeforeChange = c.refuseDuplicate
+	if c.candidate == nil {
+		client.BeforeChange = c.beforeChange
 	}
 	if c.masterConn != nil {
 		client.Masters = c.masterConn.Client()
@@ -103,7 +105,6 @@ func (c *Connection) Close() (err error) {
 	if c.masterConn != nil {
 		err = c.masterConn.Close()
 	}
-	c.refreshes.Wait()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.host == nil {
@@ -127,6 +128,11 @@ func (c *Connection) open(ctx context.Context, proto protocol.ID) (p2p.HalfClose
 	defer c.mu.Unlock()
 	if err := c.ensureConnected(ctx); err != nil {
 		return nil, err
+	}
+	if proto == api.KubernetesProtocol { // kubectl sends Secrets
+		if err := c.clear(ctx); err != nil {
+			return nil, err
+		}
 	}
 	return openStream(ctx, c.host, c.current, proto)
 }
@@ -182,8 +188,10 @@ func (c *Connection) connect(ctx context.Context) error {
 	ctx, end := c.relays.begin(ctx)
 	defer end()
 	search := newSearch(c.host.Paths(), site, c.browse)
-	found, err := c.find(ctx, nodes, search)
-	c.config.rememberAddresses(site, search.results())
+	found, err := c.find(ctx, site, search)
+	if c.candidate == nil {
+		c.config.rememberAddresses(site, search.results())
+	}
 	if errors.Is(err, api.ErrNoAgent) && c.candidate == nil && c.relays.reportsAbsence() {
 		return fmt.Errorf("%w: no master is connected to a relay. Check the site's power and uplink, or see "+
 			"`muster sites`", api.ErrNoAgent)
@@ -199,21 +207,28 @@ func (c *Connection) connect(ctx context.Context) error {
 	}
 	hasWorker := slices.ContainsFunc(nodes, func(n node) bool { return !n.Master })
 	if c.mastersOnly && hasWorker && errors.Is(err, api.ErrNoAgent) {
-		return fmt.Errorf("%w. This request needs a master. If you made another node the master, run "+
-			"`muster --site %s --node NAME login` with its name", err, c.site)
+		return fmt.Errorf("%w. This request needs a master. If another node is the master now, run "+
+			"`muster sites accept %s`", err, c.site)
 	}
 	if err != nil {
 		return err
 	}
-	if c.summary = nil; found.Master && c.node == "" {
-		found, c.summary = c.bestMaster(ctx, site, found, search)
+	chosen := answer{node: found}
+	if found.Master && c.node == "" {
+		chosen = c.bestMaster(ctx, site, found, search)
 	}
-	c.current = found.id
-	// Neither a compromised worker nor a master that may have been replaced must rewrite the site file.
-	isCurrent := c.summary == nil || (c.summary.Quorum && standingOf(site, *c.summary) != standingNone)
-	if found.Master && isCurrent {
-		host := c.host
-		c.refreshes.Go(func() { c.refreshSite(host, found.id) })
+	// The connection may break between the inspection and the request that it has cleared.
+	if c.hasCleared && c.mastersOnly {
+		if err := chosen.checkSpeaksFor(site); err != nil {
+			c.host.Disconnect(chosen.id)
+			return err
+		}
+	}
+	c.current = chosen.id
+	c.answer = chosen
+	c.inspectedAt = time.Time{}
+	if c.candidate == nil {
+		c.config.record(c.site, chosen, addHints)
 	}
 	return nil
 }
@@ -233,20 +248,14 @@ func (c *Connection) membershipStatus(id peer.ID) identity.MembershipStatus {
 }
 
 // find connects to the requested node, or else to the first node that responds, preferring masters.
-func (c *Connection) find(ctx context.Context, nodes []node, search *search) (node, error) {
+func (c *Connection) find(ctx context.Context, site api.Site, search *search) (node, error) {
+	nodes := nodesOf(site)
 	if c.node != "" {
-		matches := func(n node) bool { return n.Hostname == c.node || n.ID == c.node }
-		i := slices.IndexFunc(nodes, matches)
-		if i < 0 {
-			return node{}, &api.ExitError{Code: api.ExitUsage, Err: fmt.Errorf(
-				"unknown node %.64q; the site has %s", c.node, describeNodes(nodes))}
+		named, err := FindNode(site, c.node)
+		if err != nil {
+			return node{}, err
 		}
-		// Names may be ambiguous: until the coordinator has assigned a name to a new member, it is listed under the
-		// host name that it reports.
-		if slices.ContainsFunc(nodes[i+1:], matches) {
-			return node{}, &api.ExitError{Code: api.ExitUsage, Err: fmt.Errorf(
-				"more than one node is named %.64q. Use the node's ID", c.node)}
-		}
+		i := slices.IndexFunc(nodes, func(n node) bool { return n.ID == named.ID })
 		// From outside the site, a worker is reachable only through a master that is registered with a relay.
 		gateways := slices.DeleteFunc(slices.Clone(nodes), func(n node) bool {
 			return !n.Master || len(n.calls) == 0 || n.id == nodes[i].id
@@ -282,6 +291,24 @@ func (c *Connection) find(ctx context.Context, nodes []node, search *search) (no
 		return node{}, fmt.Errorf("%w: the site file lists no master", api.ErrNoAgent)
 	}
 	return node{}, unreachableError(tried)
+}
+
+// ErrUnknownNode means that a site file pins no node with a name or an ID.
+var ErrUnknownNode = errors.New("unknown node")
+
+// FindNode returns the pinned node with a host name or an ID. Every error is a usage error.
+func FindNode(site api.Site, name string) (api.SiteMember, error) {
+	_, isID := identity.Parse(name) // a node could take another's ID as its host name
+	matches := slices.DeleteFunc(nodesOf(site), func(n node) bool { return n.ID != name && (isID || n.Hostname != name) })
+	switch len(matches) {
+	case 0:
+		return api.SiteMember{}, api.UsageError(fmt.Errorf("%w %.64q; the site has %s. If it is new, run "+
+			"`muster sites accept %s`", ErrUnknownNode, name, cmp.Or(describeNodes(nodesOf(site)), "none"), site.Name))
+	case 1:
+		return matches[0].SiteMember, nil
+	}
+	// Until the coordinator has assigned a name to a new member, it is listed under the one that it reports.
+	return api.SiteMember{}, api.UsageError(fmt.Errorf("more than one node is named %.64q. Use the node's ID", name))
 }
 
 func unreachableError(nodes []node) error {
@@ -359,24 +386,6 @@ func (c *Connection) dialFirst(
 func (c *Connection) notAuthorizedError() error {
 	return fmt.Errorf("this machine's key is not authorized, or was removed. If it should have access, ask an admin "+
 		"to run `muster user add %s`", c.host.ID())
-}
-
-// refreshSite saves the site's current members, so that the site stays reachable after all known nodes have been
-// replaced.
-func (c *Connection) refreshSite(host *p2p.Host, master peer.ID) {
-	ctx, cancel := context.WithTimeout(context.Background(), refreshTimeout)
-	defer cancel()
-	client := c.clientOf(host, master)
-	defer client.Close()
-	// Ignore errors: the saved member list still works, and the next connection retries.
-	latest, err := api.Call(ctx, client, api.GetSite, nil)
-	if err != nil || len(latest.Members) == 0 {
-		return
-	}
-	// The file may have changed since the connection was made, for example by `git pull`.
-	if old, err := c.config.Site(c.site); err == nil && isMaster(old, master.String()) {
-		_, _ = c.config.updateSite(old, latest, master.String())
-	}
 }
 
 // node is a member of the site with its dial addresses.

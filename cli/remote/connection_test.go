@@ -23,6 +23,22 @@ func startNode(t *testing.T, site api.Site) api.SiteMember {
 	return serve(t, func(*http.Request) any { return site })
 }
 
+func masterSummary(generation uint64, hasQuorum bool) api.Summary {
+	return api.Summary{Site: testSite().ID, IsMaster: true, Generation: generation, Quorum: hasQuorum}
+}
+
+// statusOf returns the one that r asks for, or nil.
+func statusOf(r *http.Request, summary api.Summary, file api.Site) any {
+	return map[string]any{api.GetSummary.Route: summary, api.GetSite.Route: file}[r.Method+" "+r.URL.Path]
+}
+
+// startMaster starts a node that accepts every request, and returns its pin as a master.
+func startMaster(t *testing.T, summary api.Summary, file api.Site) api.SiteMember {
+	member := serve(t, func(r *http.Request) any { return statusOf(r, summary, file) })
+	member.Master = true
+	return member
+}
+
 // serve starts a node that responds to a user's requests with the result of answer.
 func serve(t *testing.T, answer func(*http.Request) any) api.SiteMember {
 	secret, err := token.Generate(token.Options{})
@@ -59,7 +75,9 @@ func respondWith(answer func(*http.Request) any) func(network.Stream) {
 // configWithOneNode returns a Config whose site file lists one running node.
 func configWithOneNode(t *testing.T, master bool) Config {
 	t.Helper()
-	member := startNode(t, testSite())
+	reported := testSite()
+	reported.MDNSLabel = "refreshed"
+	member := startMaster(t, masterSummary(0, true), reported)
 	member.Master = master
 	known := testSite()
 	known.Members = []api.SiteMember{member}
@@ -69,7 +87,7 @@ func configWithOneNode(t *testing.T, master bool) Config {
 }
 
 // Otherwise a compromised worker could redirect the laptop permanently.
-func TestConnection_RefreshesSiteFileOnlyFromMaster(t *testing.T) {
+func TestConnection_TakesHintsOnlyFromMaster(t *testing.T) {
 	for name, master := range map[string]bool{"a worker": false, "a master": true} {
 		t.Run(name, func(t *testing.T) {
 			cfg := configWithOneNode(t, master)
@@ -79,7 +97,8 @@ func TestConnection_RefreshesSiteFileOnlyFromMaster(t *testing.T) {
 			require.NoError(t, connection.Close())
 			kept, err := cfg.Site("berlin")
 			require.NoError(t, err)
-			require.Equal(t, master, kept.Members[0].ID == testSite().Members[0].ID)
+			require.Equal(t, master, kept.MDNSLabel == "refreshed")
+			require.Len(t, kept.Members, 1)
 		})
 	}
 }

@@ -90,7 +90,7 @@ func (cfg Config) renewCredential(ctx context.Context, site string) (c Credentia
 	if err != nil {
 		return c, err
 	}
-	connection := cfg.masterConnection(site)
+	connection := cfg.MasterConnection(site)
 	defer func() { err = errors.Join(err, connection.Close()) }()
 	client := connection.Client()
 	defer client.Close()
@@ -189,7 +189,7 @@ func (cfg Config) Forward(ctx context.Context, site string, ready func()) (err e
 	if err != nil {
 		return fmt.Errorf("forward kubectl connections to site %s: %w", site, err)
 	}
-	connection := cfg.masterConnection(site)
+	connection := cfg.MasterConnection(site)
 	var open sync.WaitGroup
 	defer func() {
 		err = errors.Join(err, connection.Close())
@@ -243,10 +243,13 @@ func (cfg Config) CheckForward(ctx context.Context, site string, c Credential) e
 	if c.reachesServer(ctx) {
 		return nil
 	}
-	connection := cfg.masterConnection(site)
+	connection := cfg.MasterConnection(site)
 	defer connection.Close()
 	client := connection.Client()
 	defer client.Close()
+	if err := connection.CheckConflict(ctx); err != nil {
+		return err
+	}
 	summary, err := api.Call(ctx, client, api.GetSummary, nil)
 	if err != nil {
 		return err

@@ -66,7 +66,7 @@ func TestCheckForward_NamesWhyNoAPIServerResponds(t *testing.T) {
 	server := httptest.NewTLSServer(nil)
 	credential := Credential{Port: server.Listener.Addr().(*net.TCPAddr).Port}
 	cause := condition.QuorumLost.New("required", 2, "total", 3, "missing", 1, "nodes", []string{"b"}).List().Explain(nil)
-	master := serve(t, func(*http.Request) any { return api.Summary{Conditions: cause} })
+	master := serve(t, func(*http.Request) any { return api.Summary{Site: testSite().ID, IsMaster: true, Conditions: cause} })
 	master.Master = true
 	check := func() error {
 		cfg, site := Config{Dir: t.TempDir()}, testSite()

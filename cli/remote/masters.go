@@ -2,45 +2,100 @@ package remote
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/p2p"
+	"github.com/muster-edge/muster/p2p/ledger/generations"
 )
 
-// nextMasterTimeout limits the question to a master whether it has quorum, and the search for another one.
-const nextMasterTimeout = 5 * time.Second
+// answerTimeout limits the question to a node what it is, and the search for another one to ask.
+const answerTimeout = 5 * time.Second
 
-// standing is how well a pinned master can speak for its site. More is better.
+// answer is what a node says about itself and its site. summary or file is zero if that request has failed.
+type answer struct {
+	node
+	at      time.Time
+	summary api.Summary
+	file    api.Site
+	err     error // of the summary
+}
+
+// ask sends a connected node two status requests.
+func (c *Connection) ask(ctx context.Context, n node, timeout time.Duration) answer {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	client := c.clientOf(c.host, n.id)
+	defer client.Close()
+	a := answer{node: n, at: time.Now()}
+	var calls sync.WaitGroup
+	calls.Go(func() { a.file, _ = api.Call(ctx, client, api.GetSite, nil) }) // fails on a node without a site
+	a.summary, a.err = api.Call(ctx, client, api.GetSummary, nil)
+	calls.Wait()
+	return a
+}
+
+// ledger returns the node's site and generation. It prefers the file, because a hung disk blocks the summary.
+func (a answer) ledger() generations.Site {
+	if a.file.ID != "" {
+		return generations.Site{ID: a.file.ID, Generation: a.file.Generation}
+	}
+	return generations.Site{ID: a.summary.Site, Generation: a.summary.Generation}
+}
+
+// standing is how well a node can speak for the site that is pinned. More is better.
 type standing int
 
 const (
-	standingNone      standing = iota // it does not answer, was demoted, or its generation is superseded
-	standingRecovered                 // it has a newer generation than the site file
-	standingNoQuorum                  // it may be cut off, or may not know that it was replaced
+	standingNone standing = iota // it does not answer, has no site, or has yet to follow the pinned generation
+	// standingForeign is for another site, or a generation that no admin has confirmed. It ranks below a lost quorum,
+	// because a stolen master can give itself quorum with a recovery.
+	standingForeign
+	standingWorker
+	standingNoQuorum // it may be cut off, or may not know that it was replaced
 	standingWithQuorum
 )
 
-// standingOf ranks a new generation below a lost quorum, because a stolen master can give itself quorum with a recovery.
-func standingOf(site api.Site, s api.Summary) standing {
-	switch {
-	case !s.IsMaster, s.Generation < site.Generation:
+func (a answer) standing(site api.Site) standing {
+	switch ledger := a.ledger(); {
+	case ledger.ID == "":
 		return standingNone
-	case s.Generation > site.Generation:
-		return standingRecovered
-	case !s.Quorum:
+	case ledger.ID != site.ID:
+		return standingForeign
+	case generations.Number(ledger.Generation) < generations.Number(site.Generation):
+		return standingNone
+	case ledger.Generation != site.Generation:
+		return standingForeign
+	case !isMaster(site, a.ID), !a.summary.IsMaster && !isMaster(a.file, a.ID):
+		return standingWorker
+	case !a.summary.Quorum:
 		return standingNoQuorum
 	}
 	return standingWithQuorum
 }
 
-// bestMaster tries the pinned masters, beginning with the connected one, until one has quorum. It returns the best that
-// responds, with its summary. The summary is nil if the site has no other master, and zero if none has answered.
-func (c *Connection) bestMaster(ctx context.Context, site api.Site, first node, search *search) (node, *api.Summary) {
+// checkSpeaksFor returns an error unless the node is a master of the pinned site and generation.
+func (a answer) checkSpeaksFor(site api.Site) error {
+	switch standing := a.standing(site); {
+	case standing >= standingNoQuorum:
+		return nil
+	case standing == standingForeign:
+		return foreignError(site, a)
+	case a.err != nil:
+		return fmt.Errorf("%w on %s: %w", api.ErrNoAgent, a.Hostname, a.err)
+	}
+	return fmt.Errorf("%w on a master: %s is no longer one. If the masters have changed, run `muster sites accept %s`",
+		api.ErrNoAgent, a.Hostname, site.Name)
+}
+
+// bestMaster tries the pinned masters, beginning with the connected one, until one has quorum. It returns the best.
+func (c *Connection) bestMaster(ctx context.Context, site api.Site, first node, search *search) answer {
 	nodes := nodesOf(site)
 	var untried []node
 	for _, n := range nodes {
@@ -48,34 +103,18 @@ func (c *Connection) bestMaster(ctx context.Context, site api.Site, first node, 
 			untried = append(untried, n.withRelays(nodes))
 		}
 	}
-	if len(untried) == 0 {
-		return first, nil
-	}
-	best, summary := first, c.summaryOf(ctx, first.id)
-	for standingOf(site, summary) < standingWithQuorum && len(untried) > 0 {
-		next, err := c.dialFirst(ctx, nextMasterTimeout, untried, nil, search)
+	best := c.ask(ctx, first, answerTimeout)
+	for best.standing(site) < standingWithQuorum && len(untried) > 0 {
+		next, err := c.dialFirst(ctx, answerTimeout, untried, nil, search)
 		if err != nil {
 			break
 		}
 		untried = slices.DeleteFunc(untried, func(n node) bool { return n.id == next.id })
-		if other := c.summaryOf(ctx, next.id); standingOf(site, other) > standingOf(site, summary) {
-			best, summary = next, other
+		if other := c.ask(ctx, next, answerTimeout); other.standing(site) > best.standing(site) {
+			best = other
 		}
 	}
-	return best, &summary
-}
-
-// summaryOf returns the summary of a connected node, or zero.
-func (c *Connection) summaryOf(ctx context.Context, id peer.ID) api.Summary {
-	ctx, cancel := context.WithTimeout(ctx, nextMasterTimeout)
-	defer cancel()
-	client := c.clientOf(c.host, id)
-	defer client.Close()
-	summary, err := api.Call(ctx, client, api.GetSummary, nil)
-	if err != nil {
-		return api.Summary{}
-	}
-	return summary
+	return best
 }
 
 // clientOf returns a client for a connected node. It does not take c.mu.

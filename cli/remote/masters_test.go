@@ -1,7 +1,6 @@
 package remote
 
 import (
-	"net/http"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -12,35 +11,29 @@ import (
 
 func TestConnection_PrefersMasterWithQuorumInKnownGeneration(t *testing.T) {
 	master := func(generation uint64, hasQuorum bool) api.Summary {
-		return api.Summary{IsMaster: true, Generation: generation, Quorum: hasQuorum}
+		return masterSummary(generation<<32, hasQuorum)
 	}
 	for name, c := range map[string]struct {
 		better, worse api.Summary
 		refreshes     bool
 	}{
 		"cut off or replaced":  {master(2, true), master(2, false), true},
-		"demoted":              {master(2, true), api.Summary{Generation: 2, Quorum: true}, true},
+		"demoted":              {master(2, true), api.Summary{Site: testSite().ID, Generation: 2 << 32, Quorum: true}, true},
 		"stolen and recovered": {master(2, false), master(3, true), false},
 		"superseded":           {master(2, false), master(1, true), false},
-		"recovered":            {master(3, true), master(1, true), true},
+		"recovered":            {master(3, true), master(1, true), false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			known, latest := testSite(), testSite()
-			known.Generation, known.Members, latest.MDNSLabel = 2, nil, "refreshed"
+			known.Generation, known.Members, latest.MDNSLabel = 2<<32, nil, "refreshed"
 			for _, summary := range []api.Summary{c.better, c.worse} {
-				member := serve(t, func(r *http.Request) any {
-					if "GET "+r.URL.Path == api.GetSite.Route {
-						return latest
-					}
-					return summary
-				})
-				member.Master = true
-				known.Members = append(known.Members, member)
+				latest.Generation = summary.Generation
+				known.Members = append(known.Members, startMaster(t, summary, latest))
 			}
 			for _, second := range known.Members {
 				cfg := Config{Dir: t.TempDir()}
 				require.NoError(t, cfg.SaveSite(known))
-				connection := cfg.masterConnection(known.Name)
+				connection := cfg.MasterConnection(known.Name)
 				connection.lastFailed, _ = identity.Parse(second.ID)
 				require.NoError(t, connection.connect(t.Context()))
 				require.NoError(t, connection.Close())

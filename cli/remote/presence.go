@@ -29,6 +29,10 @@ type relayReport struct {
 
 // Presence asks the relays of the sites for their machines. It costs the sites no traffic.
 func (cfg Config) Presence(ctx context.Context, sites ...api.Site) (Presence, error) {
+	return cfg.presence(ctx, relay.Filter{}, sites...)
+}
+
+func (cfg Config) presence(ctx context.Context, filter relay.Filter, sites ...api.Site) (Presence, error) {
 	client, err := cfg.RelayClient()
 	if err != nil {
 		return nil, err
@@ -46,7 +50,7 @@ func (cfg Config) Presence(ctx context.Context, sites ...api.Site) (Presence, er
 	all := Presence{}
 	for spec, served := range sitesOf {
 		queries.Go(func() {
-			report := queryRelay(ctx, client, spec, served)
+			report := queryRelay(ctx, client, spec, filter, served)
 			mu.Lock()
 			defer mu.Unlock()
 			if all[spec] = report; !slices.ContainsFunc(sites, all.lacks) {
@@ -59,8 +63,8 @@ func (cfg Config) Presence(ctx context.Context, sites ...api.Site) (Presence, er
 }
 
 // queryRelay lists the machines that name the user's key, and then searches by tag for the sites that have none.
-func queryRelay(ctx context.Context, client relay.Client, spec string, sites []api.Site) relayReport {
-	machines, err := client.List(ctx, spec)
+func queryRelay(ctx context.Context, client relay.Client, spec string, filter relay.Filter, sites []api.Site) relayReport {
+	machines, err := client.ListMatching(ctx, spec, filter)
 	if err != nil {
 		return relayReport{err: err}
 	}
@@ -126,7 +130,7 @@ func (p Presence) Listings(site api.Site) (all []Listing) {
 	for _, spec := range site.Relays {
 		for _, m := range p[spec].machines {
 			isMember := slices.ContainsFunc(members, func(n node) bool { return n.id == m.ID })
-			if isMember || slices.Contains(tags, m.Tag) {
+			if (isMember || slices.Contains(tags, m.Tag)) && !slices.Contains(site.Revoked, m.ID.String()) {
 				all = append(all, Listing{m, relayAddress(spec), isMember, !isMember && m.Tag != tags[0]})
 			}
 		}
@@ -137,14 +141,9 @@ func (p Presence) Listings(site api.Site) (all []Listing) {
 // Machines returns the connected machines that are members of a site or use its tag, sorted by ID. known is false if
 // none of the site's relays responded.
 func (p Presence) Machines(site api.Site) (all []relay.Machine, known bool) {
-	return p.connected(site, false), len(site.Relays) > 0 && !p.lacks(site)
-}
-
-// connected returns the connected machines of a site with or without a former token, sorted by ID.
-func (p Presence) connected(site api.Site, hasFormerToken bool) (all []relay.Machine) {
 	found := map[string]relay.Machine{}
 	for _, l := range p.Listings(site) {
-		isWanted := l.Error == "" && l.HasFormerToken == hasFormerToken
+		isWanted := l.Error == "" && !l.HasFormerToken
 		if id := l.ID.String(); isWanted && !found[id].Duplicate.IsValid() { // another relay must not hide a duplicate
 			found[id] = l.Machine
 		}
@@ -152,7 +151,7 @@ func (p Presence) connected(site api.Site, hasFormerToken bool) (all []relay.Mac
 	for _, id := range slices.Sorted(maps.Keys(found)) {
 		all = append(all, found[id])
 	}
-	return all
+	return all, len(site.Relays) > 0 && !p.lacks(site)
 }
 
 // Stray is a machine that names the user's key at a relay, but matches no site file.

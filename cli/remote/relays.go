@@ -77,10 +77,9 @@ type relayDialer struct {
 	client relay.Client
 
 	mu       sync.Mutex
-	results  map[string]error          // by the relay's HOST:PORT
-	pending  int                       // calls in progress
-	accepted bool                      // a relay has accepted a call
-	listings map[peer.ID]relay.Machine // what the relays said about the machines that were called
+	results  map[string]error // by the relay's HOST:PORT
+	pending  int              // calls in progress
+	accepted bool             // a relay has accepted a call
 }
 
 // errCallUnanswered is the result of a successful call. It is reported only if no connection resulted.
@@ -91,7 +90,7 @@ func (d *relayDialer) Call(ctx context.Context, relaySpec string, machine peer.I
 	d.mu.Lock()
 	d.pending++
 	d.mu.Unlock()
-	conn, listed, err := d.call(ctx, relaySpec, machine)
+	conn, err := d.call(ctx, relaySpec, machine)
 	result := err
 	if err == nil {
 		result = errCallUnanswered
@@ -101,9 +100,6 @@ func (d *relayDialer) Call(ctx context.Context, relaySpec string, machine peer.I
 	defer d.mu.Unlock()
 	d.pending--
 	d.accepted = d.accepted || err == nil
-	if err == nil && !d.listings[machine].Duplicate.IsValid() { // another relay must not hide a duplicate
-		d.listings[machine] = listed
-	}
 	// Most nodes of a site are absent, so any other result says more.
 	if previous := d.results[hostPort]; previous == nil || errors.Is(previous, relay.ErrAbsent) {
 		d.results[hostPort] = result
@@ -118,37 +114,21 @@ const maxHandshakes = 160
 // handshakes holds a semaphore for each relay, by its spec.
 var handshakes sync.Map
 
-func (d *relayDialer) call(ctx context.Context, relaySpec string, machine peer.ID) (net.Conn, relay.Machine, error) {
+func (d *relayDialer) call(ctx context.Context, relaySpec string, machine peer.ID) (net.Conn, error) {
 	stored, _ := handshakes.LoadOrStore(relaySpec, semaphore.NewWeighted(maxHandshakes))
 	slots := stored.(*semaphore.Weighted)
 	if err := slots.Acquire(ctx, 1); err != nil {
-		return nil, relay.Machine{}, err
+		return nil, err
 	}
 	defer slots.Release(1)
-	return d.client.CallListed(ctx, relaySpec, machine)
+	return d.client.Call(ctx, relaySpec, machine)
 }
 
-// listing returns what the relays say about a machine, or zero. It calls the machine unless this attempt already has.
-func (d *relayDialer) listing(ctx context.Context, relaySpecs []string, machine peer.ID) relay.Machine {
-	d.mu.Lock()
-	listed, isKnown := d.listings[machine]
-	d.listings[machine] = listed // relays that do not respond are asked only once
-	d.mu.Unlock()
-	if isKnown {
-		return listed
-	}
-	var calls sync.WaitGroup
-	for _, spec := range relaySpecs {
-		calls.Go(func() {
-			if conn, err := d.Call(ctx, spec, machine); err == nil {
-				_ = conn.Close() // only the relay's reply matters
-			}
-		})
-	}
-	calls.Wait()
+// hasAccepted reports whether a relay has accepted a call in this attempt.
+func (d *relayDialer) hasAccepted() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.listings[machine]
+	return d.accepted
 }
 
 // begin starts an attempt to connect. The attempt is cancelled after refusalGrace if by then a relay has refused the
@@ -157,7 +137,6 @@ func (d *relayDialer) begin(ctx context.Context) (_ context.Context, end func())
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.results, d.accepted = map[string]error{}, false
-	d.listings = map[peer.ID]relay.Machine{}
 	ctx, cancel := context.WithCancel(ctx)
 	timer := time.AfterFunc(refusalGrace, func() {
 		_, refused := d.describe()

@@ -86,13 +86,13 @@ func TestConnection_FindsMovedSiteByMDNSAndRemembersIt(t *testing.T) {
 	t.Parallel()
 	master := startNamedNode(t, "master", true)
 	cfg := configWithMembers(t, "c0ffee", moved(master))
-	connection := cfg.masterConnection("berlin") // as for kubectl
+	connection := cfg.MasterConnection("berlin") // as for kubectl
 	connection.browse = respondFromLoopback
 	_, err := whoResponds(t, connection)
 	require.NoError(t, err)
 	require.Equal(t, append(master.Addresses, moved(master).Addresses...), savedMembers(t, cfg)[0].Addresses)
 
-	connection = cfg.masterConnection("berlin")
+	connection = cfg.MasterConnection("berlin")
 	connection.browse = func(context.Context, string, func(netip.Addr)) error { return errors.New("no multicast") }
 	_, err = whoResponds(t, connection)
 	require.NoError(t, err)
@@ -103,7 +103,7 @@ func TestConnection_IgnoresResponderWithUnknownKey(t *testing.T) {
 	impostor := startNamedNode(t, "master", true)
 	impostor.ID = kiosk1
 	cfg := configWithMembers(t, "c0ffee", impostor)
-	connection := cfg.masterConnection("berlin")
+	connection := cfg.MasterConnection("berlin")
 	connection.browse = respondFromLoopback
 	_, err := whoResponds(t, connection)
 	require.ErrorIs(t, err, api.ErrNoAgent)

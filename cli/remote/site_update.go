@@ -9,17 +9,16 @@ import (
 	"slices"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/p2p/ledger/generations"
+	"github.com/muster-edge/muster/p2p/token"
 )
 
-// updateSite saves and returns the site file that results when the master with the ID source reports latest.
+// pin saves the ID, the generation and the members that the master with the ID source reports. Only a command in which
+// the user has chosen that master may call it.
 //
 // It ignores nodes and a site key that belong to another site file. A user's key opens many sites, so a compromised
-// master could otherwise have the commands for its own site sent to another. For the same reason it refuses
-// another ID, with which that master would obtain the user's signature for another site.
-func (cfg Config) updateSite(old, latest api.Site, source string) (api.Site, error) {
-	if latest.ID != old.ID {
-		return old, ConflictError(old.Name)
-	}
+// master could otherwise have the commands for its own site sent to another.
+func (cfg Config) pin(old, latest api.Site, source string) error {
 	latest = mergeSite(old, latest)
 	var added []string
 	for _, m := range latest.Members {
@@ -40,8 +39,87 @@ func (cfg Config) updateSite(old, latest api.Site, source string) (api.Site, err
 		}
 	}
 	latest.FormerKeys = formerKeys(old, latest.Key)
-	return latest, cfg.SaveSite(latest)
+	return cfg.SaveSite(latest)
 }
+
+// record lets update copy from a node's answer into the site file, if the node is a pinned master with quorum. It
+// ignores errors: the file still works, and the next connection tries again.
+func (cfg Config) record(name string, a answer, update func(*api.Site, answer)) {
+	site, err := cfg.Site(name) // it may have changed since the connection was made, for example by `git pull`
+	if err == nil && a.standing(site) == standingWithQuorum {
+		update(&site, a)
+		_ = cfg.SaveSite(site)
+	}
+}
+
+// addHints records where the pinned machines are, and which of them were promoted. That is all that a status request
+// changes. It takes nothing away from another machine, because a stolen master would hide the real one.
+func addHints(site *api.Site, a answer) {
+	site.MDNSLabel = cmp.Or(a.file.MDNSLabel, site.MDNSLabel)
+	site.SnapshotKeyHash = cmp.Or(site.SnapshotKeyHash, a.file.SnapshotKeyHash)
+	for i := range site.Members {
+		m := &site.Members[i]
+		reported := memberOf(a.file, m.ID)
+		m.Master = m.Master || reported.Master
+		var kept []string
+		if m.ID != a.ID {
+			kept = m.Addresses[:min(len(m.Addresses), maxAddresses/2)]
+		}
+		fresh := slices.DeleteFunc(slices.Clone(reported.Addresses), func(hostPort string) bool {
+			_, err := netip.ParseAddrPort(hostPort)
+			return err != nil || slices.Contains(kept, hostPort)
+		})
+		m.Addresses = mergeAddresses(m.Addresses, slices.Concat(kept, fresh[:min(len(fresh), maxAddresses-len(kept))]))
+	}
+}
+
+func replaceSnapshotKey(site *api.Site, a answer) {
+	site.SnapshotKeyHash = cmp.Or(a.file.SnapshotKeyHash, site.SnapshotKeyHash)
+}
+
+// RecordKey saves the key of the token that a site has given an admin. It refuses one that was in use before, which a
+// thief may have.
+func (cfg Config) RecordKey(name string, key token.SiteKey) error {
+	site, err := cfg.Site(name)
+	if err != nil || site.Key == string(key) {
+		return err
+	}
+	for _, other := range cfg.sitesMentioning([]string{string(key)}) {
+		if isAlias := other.ID == site.ID && other.Key == string(key); !isAlias {
+			return refusedError("the site reports a token that %s has used before. Rotate it", other.Name)
+		}
+	}
+	site.FormerKeys = formerKeys(site, string(key))
+	site.Key = string(key)
+	return cfg.SaveSite(site)
+}
+
+// pinChanges describes how the pins differ from what a master reports. Roles are not among them.
+func pinChanges(site, latest api.Site) (all []string) {
+	if latest.ID == site.ID && latest.Generation != site.Generation {
+		all = append(all, "generation "+generations.Format(latest.Generation))
+	}
+	for _, m := range latest.Members {
+		switch pinned := memberOf(site, m.ID); {
+		case slices.Contains(site.Revoked, m.ID):
+		case pinned.ID == "":
+			all = append(all, m.Hostname+" has joined")
+		case pinned.Hostname != m.Hostname:
+			all = append(all, pinned.Hostname+" is now "+m.Hostname)
+		}
+	}
+	for _, m := range site.Members {
+		if !isMember(latest, m.ID) {
+			all = append(all, m.Hostname+" has left")
+		}
+	}
+	if hasNewToken(site, latest) {
+		all = append(all, "new token")
+	}
+	return all
+}
+
+func hasNewToken(site, latest api.Site) bool { return latest.Key != "" && latest.Key != site.Key }
 
 // maxFormerKeys limits [api.Site.FormerKeys].
 const maxFormerKeys = 8
@@ -65,6 +143,8 @@ var ErrNameTaken = errors.New("the name belongs to another site")
 // Unless replace is set, it fails with [ErrNameTaken] if that file is unreadable or is for another site.
 func (cfg Config) ImportSite(site api.Site, replace bool) error {
 	old, err := cfg.Site(site.Name)
+	site.Revoked = nil // the relays deny these for good, so only an admin names them
+	site = Without(site, old.Revoked...)
 	if errors.Is(err, ErrNoSite) {
 		return cfg.SaveSite(site)
 	}
@@ -101,17 +181,16 @@ func (cfg Config) sitesMentioning(words []string) (all []api.Site) {
 	return all
 }
 
-// mergeSite returns latest, with missing information filled in from old.
+// mergeSite returns latest with the relays and the revocations of old, and with its own gaps filled in from old.
 func mergeSite(old, latest api.Site) api.Site {
 	latest.Name = old.Name
 	latest.Key = cmp.Or(latest.Key, old.Key)
-	// A former master cannot read the snapshot key, and a master may have a node-only configuration without relays.
-	latest.SnapshotKeyHash = cmp.Or(latest.SnapshotKeyHash, old.SnapshotKeyHash)
-	if len(latest.Relays) == 0 {
-		latest.Relays = old.Relays
+	if latest.ID == old.ID { // a former master cannot read the snapshot key
+		latest.SnapshotKeyHash = cmp.Or(latest.SnapshotKeyHash, old.SnapshotKeyHash)
 	}
-	latest.Relays = usedRelays(latest)
-	latest.Members = slices.Clone(latest.Members)
+	latest.Relays = old.Relays
+	latest.Revoked = nil
+	latest = Without(latest, old.Revoked...)
 	for i, m := range latest.Members {
 		if j := slices.IndexFunc(old.Members, func(before api.SiteMember) bool { return before.ID == m.ID }); j >= 0 {
 			latest.Members[i].Addresses = mergeAddresses(old.Members[j].Addresses, m.Addresses)

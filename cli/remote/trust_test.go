@@ -55,7 +55,7 @@ func TestConnection_SendsOnlyStatusRequestsToUnnamedWorker(t *testing.T) {
 	require.NoError(t, err)
 	for _, err := range sensitive(pool.Client("")) {
 		require.ErrorIs(t, err, api.ErrNoAgent)
-		require.ErrorContains(t, err, "`muster --site berlin --node NAME login`")
+		require.ErrorContains(t, err, "`muster sites accept berlin`")
 	}
 	mu.Lock()
 	require.Equal(t, []string{"GET /v1/status"}, received)
@@ -124,13 +124,14 @@ func TestSnapshotKey_LearnsHashFromMaster(t *testing.T) {
 	current := testSite()
 	current.SnapshotKeyHash = api.HashSnapshotKey(genuine)
 	master := serve(t, func(r *http.Request) any {
-		if r.URL.Path == "/v1/site" {
-			return current
+		if status := statusOf(r, masterSummary(0, true), current); status != nil {
+			return status
 		}
 		return api.SnapshotKey{Key: genuine}
 	})
 	master.Master = true
 	old := testSite()
+	old.SnapshotKeyHash = "replaced"
 	old.Members = []api.SiteMember{master}
 	cfg := Config{Dir: t.TempDir()}
 	require.NoError(t, cfg.SaveSite(old))

@@ -46,7 +46,22 @@ func Addrs(relaySpecs []string) (all []multiaddr.Multiaddr) {
 // List returns the machines at a relay that name c.Key as a caller, in no particular order. Those with a
 // [Machine.Error] are not connected.
 func (c Client) List(ctx context.Context, relaySpec string) ([]Machine, error) {
-	r, err := c.query(ctx, relaySpec, hello{Op: opList})
+	return c.ListMatching(ctx, relaySpec, Filter{})
+}
+
+// Filter selects the machines that have one of the tags or IDs. The zero Filter selects all.
+type Filter struct {
+	Tags []string
+	IDs  []peer.ID
+}
+
+func (f Filter) omits(m Machine) bool {
+	return len(f.Tags)+len(f.IDs) > 0 && !slices.Contains(f.Tags, m.Tag) && !slices.Contains(f.IDs, m.ID)
+}
+
+// ListMatching is [Client.List] with a filter.
+func (c Client) ListMatching(ctx context.Context, relaySpec string, filter Filter) ([]Machine, error) {
+	r, err := c.query(ctx, relaySpec, hello{Op: opList, Tags: filter.Tags, Keys: filter.IDs})
 	return r.Machines, err
 }
 
@@ -94,25 +109,15 @@ func (c Client) query(ctx context.Context, relaySpec string, h hello) (reply, er
 // Call returns an unauthenticated byte stream to a machine. ctx bounds only the connection attempt. Call implements
 // [p2p.RelayDialer], which secures the stream.
 func (c Client) Call(ctx context.Context, relaySpec string, machine peer.ID) (net.Conn, error) {
-	conn, _, err := c.CallListed(ctx, relaySpec, machine)
-	return conn, err
-}
-
-// CallListed is like [Client.Call]. If a second machine has the same key, it also returns the addresses of both.
-func (c Client) CallListed(ctx context.Context, relaySpec string, machine peer.ID) (net.Conn, Machine, error) {
 	relay, err := witness.ParseRelaySpec(relaySpec)
 	if err != nil {
-		return nil, Machine{}, err
+		return nil, err
 	}
-	conn, r, err := c.request(ctx, relay, hello{Op: opCall, Machine: machine})
+	conn, _, err := c.request(ctx, relay, hello{Op: opCall, Machine: machine})
 	if err != nil {
-		return nil, Machine{}, err
+		return nil, err
 	}
-	listed := Machine{ID: machine}
-	if len(r.Machines) > 0 {
-		listed.Source, listed.Duplicate = r.Machines[0].Source, r.Machines[0].Duplicate
-	}
-	return conn, listed, nil
+	return conn, nil
 }
 
 // request connects to a relay, sends h and reads the reply.

@@ -101,8 +101,8 @@ type hello struct {
 
 	Machine      peer.ID      `json:"machine,omitempty"`     // for opCall
 	Registration Registration `json:"registration,omitzero"` // for opRegister
-	Tags         []string     `json:"tags,omitempty"`        // for opFind
-	Keys         []peer.ID    `json:"keys,omitempty"`        // for opDenied
+	Tags         []string     `json:"tags,omitempty"`        // for opFind and opList
+	Keys         []peer.ID    `json:"keys,omitempty"`        // for opDenied and opList
 	Roster       []byte       `json:"roster,omitempty"`      // JSON, for opRoster and opCompare
 }
 

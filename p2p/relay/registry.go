@@ -169,19 +169,19 @@ func (s *Server) find(caller peer.ID, tags []string) (all []Machine) {
 	return all
 }
 
-// lookup returns the session of a machine that accepts calls from caller, and the address of its duplicate.
-func (s *Server) lookup(id, caller peer.ID) (_ *machine, duplicate netip.Addr, _ error) {
+// lookup returns the session of a machine that accepts calls from caller.
+func (s *Server) lookup(id, caller peer.ID) (*machine, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.roster.Load().IsDenied(id) {
-		return nil, netip.Addr{}, ErrRevoked
+		return nil, ErrRevoked
 	}
 	if len(s.machines[id]) == 0 {
-		return nil, netip.Addr{}, ErrAbsent
+		return nil, ErrAbsent
 	}
-	m, duplicate := s.machines[id].current()
+	m, _ := s.machines[id].current()
 	if !slices.Contains(m.registration.Callers, caller) {
-		return nil, netip.Addr{}, ErrRefused
+		return nil, ErrRefused
 	}
-	return m, duplicate, nil
+	return m, nil
 }

@@ -155,7 +155,7 @@ func (s *Server) handle(c *conn, h hello) error {
 	case opRoster, opCompare:
 		return s.serveRoster(c, h)
 	case opList:
-		return c.send(reply{Machines: s.list(h.ID)})
+		return c.send(reply{Machines: slices.DeleteFunc(s.list(h.ID), Filter{h.Tags, h.Keys}.omits)})
 	case opFind:
 		return c.send(reply{Machines: s.find(h.ID, h.Tags), Uptime: int(time.Since(s.started).Seconds())})
 	case opCall:
@@ -247,7 +247,7 @@ func (s *Server) rateOf(m *machine, caller peer.ID) *rate.Limiter {
 
 // serveCall connects a caller to a machine until either closes the call.
 func (s *Server) serveCall(c *conn, h hello) error {
-	m, duplicate, err := s.lookup(h.Machine, h.ID)
+	m, err := s.lookup(h.Machine, h.ID)
 	if err != nil {
 		return err
 	}
@@ -276,11 +276,7 @@ func (s *Server) serveCall(c *conn, h hello) error {
 		return ErrAbsent
 	}
 	defer stream.Close()
-	var accepted reply
-	if duplicate.IsValid() {
-		accepted.Machines = []Machine{{ID: h.Machine, Source: m.source, Duplicate: duplicate}}
-	}
-	if err := c.send(accepted); err != nil {
+	if err := c.send(reply{}); err != nil {
 		return err
 	}
 	var wg sync.WaitGroup

@@ -1,0 +1,221 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/token"
+	"github.com/muster-edge/muster/roles"
+)
+
+// revocationPlanTimeout limits how long a site that does not answer can delay the unpinning.
+const revocationPlanTimeout = 45 * time.Second
+
+// remoteRevocation is `muster --site NAME node revoke`. Neither the site's state nor an invalid overlay
+// keeps it from unpinning a node.
+type remoteRevocation struct {
+	*revocation
+	config remote.Config
+	dir    *fleet.Directory
+	site   api.Site // as it was pinned before
+}
+
+func revokeRemotely(shared *revocation, names []string) (err error) {
+	r := remoteRevocation{revocation: shared}
+	siteName, via := cmdutil.Target(r.command)
+	if r.config, r.dir, err = openDefaultDirectory(); err != nil {
+		return err
+	}
+	if r.site, err = r.config.PinnedSite(siteName); err != nil {
+		return err
+	}
+	for _, name := range names {
+		m, err := remote.FindNode(r.site, name)
+		if err != nil && !errors.Is(err, remote.ErrUnknownNode) {
+			return err
+		}
+		if id, isID := identity.Parse(name); isID {
+			m.ID = id.String()
+		}
+		// Until the site says otherwise, only a pinned worker is known not to have been a master.
+		r.Nodes = append(r.Nodes, revokedNode{ID: m.ID, Hostname: cmp.Or(m.Hostname, name), hasClusterKeys: m.Master || err != nil})
+	}
+	rest := remote.Without(r.site, r.ids()...)
+	if _, err := remote.FindNode(rest, via); via != "" && err != nil {
+		return cmdutil.UsageError(errors.New("--node must name a pinned node that is not being revoked"))
+	}
+	connection := r.config.RevocationConnection(rest, via)
+	defer connection.Close()
+	r.client = connection.Client()
+	defer r.client.Close()
+	if err := cmp.Or(r.planNodes(), r.command.Context().Err()); err != nil {
+		return cmdutil.WrapInterrupted(err, "nothing was changed")
+	}
+	if err := refuseUserKeys(r.dir.UserKeys(), r.ids()); err != nil {
+		return err
+	}
+	r.addAdvice(rest)
+	if proceed, err := r.ask(); !proceed {
+		return err
+	}
+	return r.run()
+}
+
+func (r remoteRevocation) ids() (all []string) {
+	for _, n := range r.Nodes {
+		all = append(all, n.ID)
+	}
+	return all
+}
+
+// planNodes adds what the site knows about the nodes. It needs the site only for one that is not pinned.
+func (r remoteRevocation) planNodes() error {
+	ctx, cancel := context.WithTimeout(r.command.Context(), revocationPlanTimeout)
+	defer cancel()
+	live, err := api.Call(ctx, r.client, api.GetSite, nil)
+	if err != nil {
+		if i := slices.Index(r.ids(), ""); i >= 0 {
+			return fmt.Errorf("%.64q is not pinned, so give its ID. The site cannot look it up: %w", r.Nodes[i].Hostname, err)
+		}
+		return nil
+	}
+	if me, err := api.Call(ctx, r.client, api.GetMe, nil); err == nil && me.Role != roles.LevelAdmin {
+		return cmdutil.RefusedError(fmt.Errorf("only an admin can revoke a node, and %s has the role %s", me.Name, me.Role))
+	}
+	for i := range r.Nodes {
+		if err := r.planNode(ctx, &r.Nodes[i], live); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// planNode never lets the site choose which pinned node is meant.
+func (r remoteRevocation) planNode(ctx context.Context, n *revokedNode, live api.Site) error {
+	isPinned := func(id string) bool { _, err := remote.FindNode(r.site, id); return err == nil }
+	isNamesake := func(m api.SiteMember) bool { return m.Hostname == n.Hostname && m.ID != n.ID }
+	isGivenByID := slices.Contains(r.command.Flags().Args(), n.ID)
+	plan, err := r.plan(ctx, cmp.Or(n.ID, n.Hostname))
+	_, isFound := identity.Parse(plan.ID)
+	switch {
+	case n.ID == "" && isPinned(plan.ID), n.ID != "" && !isGivenByID && slices.ContainsFunc(live.Members, isNamesake):
+		return cmdutil.UsageError(fmt.Errorf("the site and its pins disagree about which node is %.64q. Use its ID", n.Hostname))
+	case isFound:
+		if !isPinned(n.ID) {
+			n.Hostname = fleet.Shorten(plan.Hostname)
+		}
+		*n = revokedNode{cmp.Or(n.ID, plan.ID), n.Hostname, plan.Volumes, plan.hasClusterKeys}
+	case !isPinned(n.ID) && !slices.Contains(r.site.Revoked, n.ID):
+		return cmp.Or(err, errors.New("the site has reported an invalid ID"))
+	}
+	if err != nil {
+		warnf(r.command, "the site cannot revoke %s yet: %v", n.Hostname, err)
+	}
+	return nil
+}
+
+func refuseUserKeys(userKeys, nodeIDs []string) error {
+	if i := slices.IndexFunc(nodeIDs, func(id string) bool { return slices.Contains(userKeys, id) }); i >= 0 {
+		return cmdutil.RefusedError(fmt.Errorf("%s is a user's key. A master that lists it as a node is compromised", nodeIDs[i]))
+	}
+	return nil
+}
+
+// addAdvice adds what only the laptop knows to the plan. rest is the site file without the nodes.
+func (r remoteRevocation) addAdvice(rest api.Site) {
+	if r.dir.HasBase() {
+		r.fleetSite = rest.Name
+	}
+	var err error
+	if r.Secrets, err = r.dir.Secrets(rest); err != nil {
+		warnf(r.command, "the list of secrets is incomplete: %v", err)
+	}
+	if !slices.ContainsFunc(rest.Members, func(m api.SiteMember) bool { return m.Master }) {
+		r.confirm.RequireWord(rest.Name)
+		r.Rebuild = fmt.Sprintf("No pinned master is left, so the cluster must be rebuilt. %s If the site does have "+
+			"another master, run `muster sites accept %s` instead, and repeat this command.", r.howToRebuild(), rest.Name)
+	}
+	for _, name := range r.dir.LocalWitnesses(rest) {
+		r.Notes = append(r.Notes, fmt.Sprintf("The local witness %s is not told. Run `muster relay sync %[1]s` on its LAN.", name))
+	}
+}
+
+// run withdraws this laptop's trust, then that of the relays, and then that of the site.
+func (r remoteRevocation) run() error {
+	c, name := r.command, r.site.Name
+	rest, err := r.config.Unpin(name, r.ids()...)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(c.ErrOrStderr(), "Unpinned in %s.\n", remote.SiteFile(name))
+	var tokenErr, siteErr error
+	if len(rest.Revoked) > len(r.site.Revoked) {
+		tokenErr = fleet.DiscardToken(r.config, name)
+	}
+	relayErr := r.deny()
+	if len(rest.Members) > 0 {
+		siteErr = r.revokeAtSite()
+	}
+	if siteErr != nil {
+		siteErr = fmt.Errorf("the site has not revoked every node: %w\nIf it has lost its quorum for good, run "+
+			"`muster --site %s --node NAME ledger recover` and `muster sites accept %[2]s`", siteErr, name)
+	}
+	if r.Token != "" {
+		tokenErr = r.recordToken()
+		if !sendSites(c, r.config, name) {
+			relayErr = cmp.Or(relayErr, errRelaysBehind)
+		}
+	}
+	if r.fleetSite != "" {
+		r.Notes = append(r.Notes, fmt.Sprintf("Commit and push %s. For a replacement machine, run "+
+			"`muster sites spare %s`.", r.config.SitesDir(), name))
+	}
+	if err = errors.Join(tokenErr, relayErr, siteErr); err != nil {
+		err = cmdutil.TimeoutError(fmt.Errorf("%w\nTo finish, repeat `muster --site %s node revoke %s`",
+			err, name, strings.Join(r.ids(), " ")))
+	}
+	return r.report(err)
+}
+
+var errRelaysBehind = errors.New("not every relay has confirmed the revocation")
+
+// deny denies the nodes at the relays and the witness.
+func (r remoteRevocation) deny() error {
+	var keys []api.User
+	for _, n := range r.Nodes {
+		keys = append(keys, api.User{ID: n.ID, Name: n.Hostname})
+	}
+	if err := r.dir.Deny(keys); err != nil {
+		return fmt.Errorf("update %s: %w", fleet.DenyFile, err)
+	}
+	if !sendDenials(r.command, r.dir) {
+		return errRelaysBehind
+	}
+	return nil
+}
+
+func (r remoteRevocation) recordToken() error {
+	own, err := token.Parse(r.Token)
+	if err != nil {
+		return err
+	}
+	if err := r.config.RecordKey(r.site.Name, own.SiteKey()); err != nil || r.fleetSite == "" {
+		return err
+	}
+	r.Token = ""
+	desired, err := r.dir.Stored(r.site)
+	if err != nil {
+		return fmt.Errorf("record the new token: %w", err)
+	}
+	return r.dir.RecordToken(desired[0], own)
+}

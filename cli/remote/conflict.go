@@ -1,0 +1,347 @@
+package remote
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/p2p/ledger/generations"
+	"github.com/muster-edge/muster/p2p/relay"
+	"github.com/muster-edge/muster/roles"
+)
+
+const (
+	// inspectionTTL is how long a connection relies on an inspection. The web UI and kubectl keep theirs for hours.
+	inspectionTTL = 30 * time.Second
+	// absentTimeout limits the wait for a master that no relay lists, and for relays that the connection does not use.
+	// A site must be manageable without either.
+	absentTimeout = 2 * time.Second
+	// replicationGrace is how long a master with quorum may take to learn of a change of roles.
+	replicationGrace = time.Second
+)
+
+var (
+	// ErrConflict means that machines contradict a site's pins: they report another site ID or a generation that no
+	// admin has confirmed, or they are cloned or revoked. Quorum settles none of that, because a thief can have it too.
+	ErrConflict = errors.New("the site's identity is in doubt")
+	// errRival is a conflict that only a machine with the token causes, while the pinned ones are as they should be.
+	errRival = fmt.Errorf("%w", ErrConflict)
+)
+
+// Inspection compares the machines that respond for a site with its pins.
+type Inspection struct {
+	// Summary is from the best pinned node. Its IsMaster is from the pins, because any node can claim that.
+	Summary api.Summary
+	// PinChanges and HasNewToken are what a pinned master with quorum reports beyond the pins. They are no conflict.
+	PinChanges  []string
+	HasNewToken bool
+	// Strangers have the site's token, but are neither pinned nor members according to that node.
+	Strangers []Claim
+
+	conflict error
+}
+
+// Inspect calls an accepted site, if it responds within dialTimeout. [ErrConflict] takes precedence over other errors.
+// The result may be partly set despite an error.
+func (cfg Config) Inspect(
+	ctx context.Context, site api.Site, presence Presence, dialTimeout time.Duration,
+) (Inspection, error) {
+	c := &Connection{config: cfg, site: site.Name}
+	defer c.Close()
+	dialCtx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	err := c.connect(dialCtx)
+	if c.host == nil {
+		return Inspection{}, err
+	}
+	if err == nil && (c.answer.at.IsZero() || c.answer.err != nil) {
+		c.answer = c.ask(ctx, c.answer.node, nodeDialTimeout)
+		err = c.answer.err
+	}
+	found := c.inspect(ctx, site, presence, nodeDialTimeout)
+	return found, cmp.Or(found.conflict, err)
+}
+
+// inspect asks the other machines, and compares their answers and that of the connected node with the pins.
+func (c *Connection) inspect(ctx context.Context, site api.Site, presence Presence, timeout time.Duration) Inspection {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	listed, _ := presence.Machines(site)
+	unpinned := slices.DeleteFunc(slices.Clone(listed), func(m relay.Machine) bool { return isMember(site, m.ID.String()) })
+	var claims []Claim
+	var calls sync.WaitGroup
+	calls.Go(func() { claims = c.config.claims(ctx, site, unpinned) })
+	answers := c.askPinned(ctx, site, listed)
+	if findSplit(site, answers) != nil && process.Sleep(ctx, replicationGrace) == nil {
+		for i, a := range answers {
+			if again := c.ask(ctx, a.node, answerTimeout); again.err == nil && again.file.ID != "" {
+				answers[i] = again
+			}
+		}
+		c.answer = answers[0]
+	}
+	own := c.answer
+	denied := c.config.deniedNodes(ctx, site, presence, answers)
+	calls.Wait()
+
+	found := Inspection{Summary: own.summary, conflict: cmp.Or(
+		findRevoked(site, answers, denied), findForeign(site, answers), findClone(site, answers, listed),
+		findSplit(site, answers), findRival(site, claims),
+	)}
+	found.Summary.IsMaster = own.Master
+	if own.file.ID != "" && own.standing(site) == standingWithQuorum {
+		found.PinChanges = pinChanges(site, own.file)
+		found.HasNewToken = hasNewToken(site, own.file)
+	}
+	if found.conflict == nil {
+		found.Strangers = slices.DeleteFunc(claims, func(c Claim) bool { return isMember(own.file, c.ID.String()) })
+	}
+	return found
+}
+
+// askPinned returns the answers of the connected node, of the other masters, and of the workers that a relay lists. A
+// worker registers only while it sees no master, or believes that it is one.
+func (c *Connection) askPinned(ctx context.Context, site api.Site, listed []relay.Machine) []answer {
+	if c.current == "" {
+		return nil
+	}
+	others := slices.DeleteFunc(nodesOf(site), func(n node) bool {
+		return n.id == c.current || (!n.Master && listingOf(listed, n.id).ID == "")
+	})
+	answers := make([]answer, min(len(others), 2*maxParallelDials))
+	var calls sync.WaitGroup
+	for i, n := range others[:len(answers)] {
+		calls.Go(func() {
+			timeout := answerTimeout
+			if listingOf(listed, n.id).ID == "" {
+				timeout = absentTimeout
+			}
+			dialCtx, cancel := context.WithTimeout(ctx, timeout)
+			defer cancel()
+			if c.host.Connect(dialCtx, peer.AddrInfo{ID: n.id, Addrs: slices.Concat(n.addrs, n.calls)}) == nil {
+				answers[i] = c.ask(ctx, n, answerTimeout)
+			}
+		})
+	}
+	calls.Wait()
+	return append([]answer{c.answer}, slices.DeleteFunc(answers, func(a answer) bool { return a.id == "" })...)
+}
+
+// listingOf returns the machine with an ID, or zero.
+func listingOf(listed []relay.Machine, id peer.ID) relay.Machine {
+	if i := slices.IndexFunc(listed, func(m relay.Machine) bool { return m.ID == id }); i >= 0 {
+		return listed[i]
+	}
+	return relay.Machine{}
+}
+
+// deniedNodes returns the IDs of the nodes that have answered although a relay denies them. An old checkout still pins
+// a revoked node, which may have given it a direct address.
+func (cfg Config) deniedNodes(ctx context.Context, site api.Site, presence Presence, answers []answer) (denied []string) {
+	for _, spec := range usedRelays(site) {
+		var unlisted []string
+		for _, a := range answers {
+			if m := listingOf(presence[spec].machines, a.id); m.ID == "" || m.Error != "" {
+				unlisted = append(unlisted, a.ID)
+			}
+		}
+		if len(unlisted) == 0 || presence[spec].err != nil {
+			continue
+		}
+		if undenied, err := cfg.UndeniedKeys(ctx, spec, unlisted); err == nil {
+			denied = append(denied, slices.DeleteFunc(unlisted, func(id string) bool { return slices.Contains(undenied, id) })...)
+		}
+	}
+	return denied
+}
+
+// findRevoked looks for a revocation that either the pins or the site lack. A master or a relay that lies about one can
+// block changes, but cannot direct them to another machine.
+func findRevoked(site api.Site, answers []answer, denied []string) error {
+	for _, a := range answers {
+		accuser := "a relay"
+		i := slices.IndexFunc(answers, func(b answer) bool {
+			return b.standing(site) >= standingNoQuorum && slices.Contains(b.file.Revoked, a.ID)
+		})
+		if i >= 0 {
+			accuser = answers[i].Hostname
+		}
+		if i >= 0 || slices.Contains(denied, a.ID) {
+			return refusedError("%w: %.64s says that %.64s is revoked, but that node is pinned and responds. Run "+
+				"`git pull`, or find out which machine was stolen and revoke it", ErrConflict, accuser, a.Hostname)
+		}
+	}
+	for _, id := range site.Revoked { // the site would encrypt new secrets to it. Other masters may only lag.
+		if len(answers) > 0 && answers[0].standing(site) >= standingNoQuorum && isMember(answers[0].file, id) {
+			return refusedError("%w: a revoked node is still a member. Repeat `muster --site %s node revoke %.64s`",
+				ErrConflict, site.Name, id)
+		}
+	}
+	return nil
+}
+
+// findSplit looks for two masters that both claim quorum, although one does not count the other as a master.
+func findSplit(site api.Site, answers []answer) error {
+	masters := slices.DeleteFunc(slices.Clone(answers), func(a answer) bool { return a.standing(site) < standingWithQuorum })
+	for _, a := range masters {
+		for _, b := range masters {
+			if isMaster(a.file, a.ID) && !isMaster(a.file, b.ID) {
+				return refusedError("%w: %.64s and %.64s each claim quorum without the other. Find out which machine "+
+					"was stolen, and revoke it", ErrConflict, a.Hostname, b.Hostname)
+			}
+		}
+	}
+	return nil
+}
+
+func findForeign(site api.Site, answers []answer) error {
+	if i := slices.IndexFunc(answers, func(a answer) bool { return a.standing(site) == standingForeign }); i >= 0 {
+		return foreignError(site, answers[i])
+	}
+	return nil
+}
+
+func foreignError(site api.Site, a answer) error {
+	return refusedError("%w: %s. If that is your work, run `muster sites accept %s`. If a machine was stolen, run "+
+		"`muster --site %[3]s node revoke NODE`", ErrConflict, describeForeign(site, a), site.Name)
+}
+
+func findRival(site api.Site, claims []Claim) error {
+	for _, claim := range claims {
+		if a := claim.answer(); claim.IsFromMaster() && a.standing(site) == standingForeign {
+			return refusedError("%w: %s, and has the token. If you reinstalled the site, run `muster sites accept %s`. "+
+				"Otherwise revoke the stolen node, or rotate the token", errRival, describeForeign(site, a), site.Name)
+		}
+	}
+	return nil
+}
+
+func describeForeign(site api.Site, a answer) string {
+	if a.ledger().ID != site.ID {
+		return fmt.Sprintf("%.64s reports another site ID", a.Hostname)
+	}
+	return fmt.Sprintf("%.64s reports a recovery that no admin has confirmed (generation %s)",
+		a.Hostname, generations.Format(a.ledger().Generation))
+}
+
+// findClone looks for two machines with the identity of a pinned node.
+func findClone(site api.Site, answers []answer, listed []relay.Machine) error {
+	seesAllNodes := slices.ContainsFunc(answers, func(a answer) bool {
+		return a.standing(site) == standingWithQuorum && a.summary.Ready >= a.summary.Nodes
+	})
+	for _, m := range listed {
+		if isMember(site, m.ID.String()) && m.Duplicate.IsValid() {
+			return duplicateError(site, m, m.Duplicate.String())
+		}
+		// A relay sees only the copy of a worker. It is cut off somewhere else, while a master sees all nodes.
+		isCutOffWorker := slices.ContainsFunc(answers, func(a answer) bool {
+			return a.id == m.ID && !a.Master && a.isCutOff()
+		})
+		isAtSite := slices.ContainsFunc(listed, func(other relay.Machine) bool {
+			return other.Source == m.Source && isMaster(site, other.ID.String())
+		})
+		if seesAllNodes && isCutOffWorker && !isAtSite {
+			return duplicateError(site, m, "the site")
+		}
+	}
+	return nil
+}
+
+func (a answer) isCutOff() bool { return a.err == nil && !a.summary.Quorum }
+
+func duplicateError(site api.Site, m relay.Machine, otherPlace string) error {
+	name := cmp.Or(memberOf(site, m.ID.String()).Hostname, m.ID.String())
+	return refusedError("%w: two machines have the identity of %.64s, at %s and at %s. A disk or VM was cloned. "+
+		"Reset the copy, or if it is not yours, revoke the node", ErrConflict, name, m.Source, otherPlace)
+}
+
+// beforeChange refuses a request during a conflict, unless it withdraws a key or resolves the conflict. None of those
+// carries a secret.
+func (c *Connection) beforeChange(ctx context.Context, name string, route api.Route) error {
+	if slices.Contains([]string{api.RemoveUser.Route, api.Revoke.Route, api.ConfirmRecovery.Route}, name) {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	err := c.clear(ctx)
+	replacesToken := slices.Contains([]string{api.RotateToken.Route, api.RotateTokenOnce.Route, api.GetToken.Route}, name)
+	switch {
+	case errors.Is(err, errRival) && replacesToken:
+		return nil
+	case err == nil && route.Level == roles.LevelAdmin:
+		c.config.record(c.site, c.answer, replaceSnapshotKey)
+	}
+	return err
+}
+
+// CheckConflict returns the error with which the connection would refuse a change, such as [ErrConflict].
+func (c *Connection) CheckConflict(ctx context.Context) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.clear(ctx)
+}
+
+// clear returns nil if the connected node may get secrets. It requires c.mu.
+func (c *Connection) clear(ctx context.Context) error {
+	site, err := c.siteFile()
+	if err != nil {
+		return err
+	}
+	if !isMember(site, c.current.String()) { // another command has unpinned it
+		c.disconnect()
+	}
+	if err := c.ensureConnected(ctx); err != nil {
+		return err
+	}
+	if c.answer.ledger().ID == "" || time.Since(c.answer.at) >= inspectionTTL {
+		c.answer = c.ask(ctx, c.answer.node, masterDialTimeout)
+	}
+	if err := c.answer.checkSpeaksFor(site); err != nil && c.mastersOnly {
+		c.disconnect()
+		return err
+	}
+	if time.Since(c.inspectedAt) >= inspectionTTL {
+		presence, err := c.presence(ctx, site)
+		if err != nil {
+			return err
+		}
+		if c.inspection = c.inspect(ctx, site, presence, masterDialTimeout); ctx.Err() != nil {
+			return ctx.Err()
+		}
+		c.inspectedAt = time.Now()
+	}
+	c.hasCleared = c.hasCleared || c.inspection.conflict == nil
+	return c.inspection.conflict
+}
+
+// disconnect makes the next request choose a node again. It also ends the idle streams that a client would reuse.
+func (c *Connection) disconnect() {
+	if c.host != nil && c.current != "" {
+		c.host.Disconnect(c.current)
+	}
+	c.current = ""
+}
+
+func (c *Connection) presence(ctx context.Context, site api.Site) (Presence, error) {
+	filter := relay.Filter{Tags: tagsOf(site)[:1]} // a change of every site would otherwise list the fleet for each
+	for _, n := range nodesOf(site) {
+		if len(filter.IDs) < relay.MaxCallers {
+			filter.IDs = append(filter.IDs, n.id)
+		}
+	}
+	timeout := absentTimeout
+	if c.relays.hasAccepted() {
+		timeout = nodeDialTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return c.config.presence(ctx, filter, site)
+}

@@ -1,0 +1,121 @@
+package remote
+
+import (
+	"errors"
+	"net/http"
+	"net/netip"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/p2p/relay"
+)
+
+func TestFindClone_FindsCopyOfWorkerThatDoesNotRegister(t *testing.T) {
+	site := testSite()
+	master, worker := nodesOf(site)[0], nodesOf(site)[1]
+	check := func(masterSource string, ready int) error {
+		return findClone(site, []answer{
+			{node: master, summary: api.Summary{Site: site.ID, IsMaster: true, Quorum: true, Nodes: 2, Ready: ready}},
+			{node: worker, summary: api.Summary{Site: site.ID}},
+		}, []relay.Machine{
+			{ID: master.id, Source: netip.MustParseAddr(masterSource)},
+			{ID: worker.id, Source: netip.MustParseAddr("192.0.2.2")},
+		})
+	}
+	require.ErrorIs(t, check("192.0.2.1", 2), ErrConflict)
+	require.NoError(t, check("192.0.2.1", 1), "the worker is only cut off")
+	require.NoError(t, check("192.0.2.2", 2), "the worker is rejoining")
+}
+
+func TestConnection_RefusesChangesOnlyInConflict(t *testing.T) {
+	const pinned, sibling, newer = 1 << 32, 1<<32 | 1, 2 << 32
+	for name, c := range map[string]struct {
+		other      api.Summary
+		isRevoked  bool
+		isConflict bool
+	}{
+		"agreement":          {other: masterSummary(pinned, true)},
+		"lost quorum":        {other: masterSummary(pinned, false)},
+		"lag":                {other: masterSummary(0, true)},
+		"demotion":           {other: api.Summary{Site: testSite().ID, Generation: pinned}},
+		"damaged ledger":     {},
+		"recovery":           {other: masterSummary(newer, true), isConflict: true},
+		"rival recovery":     {other: masterSummary(sibling, false), isConflict: true},
+		"other site":         {other: api.Summary{Site: "0ther"}, isConflict: true},
+		"revoked, but alive": {other: masterSummary(pinned, true), isRevoked: true, isConflict: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			other, site := startMaster(t, c.other, api.Site{}), testSite()
+			site.Generation = pinned
+			reported := site
+			if c.isRevoked {
+				reported.Revoked = []string{other.ID}
+			}
+			site.Members = []api.SiteMember{startMaster(t, masterSummary(pinned, true), reported), other}
+			cfg, ctx := Config{Dir: t.TempDir()}, t.Context()
+			require.NoError(t, cfg.SaveSite(site))
+			_, err := cfg.Inspect(ctx, site, nil, time.Minute)
+			guarded := []error{err}
+			pool := cfg.ClientPool(site.Name)
+			defer pool.Close()
+			for _, node := range []string{"", site.Members[0].ID, other.ID} {
+				client := pool.Client(node)
+				_, preview := api.Call(ctx, client, api.ChangeConfig, api.ConfigurationRequest{DryRun: true})
+				_, rotation := api.Call(ctx, client, api.RotateToken, nil)
+				guarded = append(guarded, preview, rotation)
+				_, status := api.Call(ctx, client, api.GetStatus, nil)
+				_, removal := api.Call(ctx, client, api.RemoveUser, "ben")
+				_, revocation := api.Call(ctx, client, api.Revoke, api.RevokeRequest{})
+				_, ssh := api.Call(ctx, client, api.GetSSHHostKeys, nil)
+				require.NoError(t, errors.Join(status, removal, revocation, ssh))
+			}
+			if !c.isConflict {
+				require.NoError(t, errors.Join(guarded...))
+				return
+			}
+			kubectl := cfg.MasterConnection(site.Name)
+			defer kubectl.Close()
+			_, err = kubectl.open(ctx, api.KubernetesProtocol)
+			for _, err := range append(guarded, err) {
+				require.ErrorIs(t, err, ErrConflict)
+			}
+		})
+	}
+}
+
+// The web UI and kubectl keep their connections.
+func TestConnection_LeavesNodeThatAnotherCommandHasRevoked(t *testing.T) {
+	cfg := configWithOneNode(t, true)
+	connection := cfg.MasterConnection("berlin")
+	defer connection.Close()
+	require.NoError(t, connection.CheckConflict(t.Context()))
+	_, err := cfg.Unpin("berlin", savedMembers(t, cfg)[0].ID)
+	require.NoError(t, err)
+	require.ErrorIs(t, connection.CheckConflict(t.Context()), api.ErrNoAgent)
+}
+
+func TestContact_FindsNewMemberOfSiteWithoutRelays(t *testing.T) {
+	var reported atomic.Pointer[api.Site]
+	master := serve(t, func(r *http.Request) any { return statusOf(r, masterSummary(0, true), *reported.Load()) })
+	master.Master = true
+	cfg := configWithMembers(t, "", master)
+	site, err := cfg.Site("berlin")
+	require.NoError(t, err)
+	grown := testSite()
+	grown.Members[1] = master
+	reported.Store(&grown)
+	require.NoError(t, cfg.Pin(cfg.Contact(t.Context(), site, nil)))
+	require.Equal(t, grown.Members, savedMembers(t, cfg))
+}
+
+func TestFormerKeys_KeepFactoryKeyAndAreBounded(t *testing.T) {
+	site := api.Site{Key: "factory"}
+	for _, key := range []string{"a", "a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "i"} {
+		site.FormerKeys, site.Key = formerKeys(site, key), key
+	}
+	require.Equal(t, []string{"factory", "c", "d", "e", "f", "g", "h", "j"}, site.FormerKeys)
+}
