@@ -93,8 +93,7 @@ func TestLongCluster_AdminReplacesRemovesAndRevokesNodes(t *testing.T) {
 
 	// Remove another live master. The replaced one is promoted again.
 	gone := s.others(via, worker, old)[0]
-	require.Contains(t, s.requireExit(4, via, "muster", "node", "revoke", before[gone].Hostname, "--yes"),
-		"Remove it from etcd")
+	require.Contains(t, s.run(via, "muster", "node", "revoke", before[gone].Hostname, "--dry-run"), "CA keys")
 	s.run(via, "muster", "node", "remove", before[gone].Hostname, "--yes")
 	s.waitCondition(shortTimeout, gone, condition.NodeRemoved)
 	s.waitRows(replaceTimeout, "the former master is one again",

@@ -248,17 +248,15 @@ func TestCoordinator_LeavesSiteOnRequest(t *testing.T) {
 
 	// The node has left the site, but still knows the masters' secrets.
 	via := s.others(leaver, worker)[0]
-	require.Contains(t, s.run(via, "muster", "node", "revoke", before[leaver].ID, "--dry-run", "-o", "json"), "was a master")
-	require.Contains(t, s.run(via, "muster", "node", "revoke", before[leaver].ID, "--yes", "-o", "json"),
-		"was a master")
+	for range 2 { // it can be repeated
+		require.Contains(t, s.run(via, "muster", "node", "revoke", before[leaver].ID, "--yes"), "muster1-")
+	}
 	s.waitWhy(shortTimeout, leaver, "was revoked")
 
 	// Without etcd, another master can revoke a master immediately.
 	victim := s.others(leaver, worker, via)[0]
 	require.Contains(t, s.requireExit(4, victim, "muster", "node", "revoke", before[victim].Hostname, "--yes"),
 		"cannot revoke itself")
-	require.Contains(t, s.run(via, "muster", "node", "revoke", before[victim].Hostname, "--dry-run", "-o", "json"),
-		"was a master")
 	s.run(via, "muster", "node", "revoke", before[victim].Hostname, "--yes")
 	s.waitWhy(shortTimeout, victim, "was revoked")
 	for _, name := range []string{via, worker} {

@@ -1,7 +1,9 @@
 package soak
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"slices"
 	"strings"
@@ -38,7 +40,11 @@ func (s *soak) addWorker(context.Context) ([]fault, error) {
 		if err != nil {
 			return err
 		}
-		return s.installMachine(ctx, config)
+		if err := s.installMachine(ctx, config); err != nil {
+			return err
+		}
+		added := s.installed[len(s.installed)-1]
+		return poll(ctx, changeTimeout, func(ctx context.Context) error { return s.acceptSpare(ctx, added) })
 	}), nil
 }
 
@@ -97,5 +103,21 @@ func (s *soak) reinstall(ctx context.Context, machine string) error {
 	if err := errors.Join(s.Wipe(ctx, machine), s.Configure(ctx, machine, config)); err != nil {
 		return err
 	}
-	return s.Start(ctx, machine)
+	if err := s.Start(ctx, machine); err != nil {
+		return err
+	}
+	return poll(ctx, changeTimeout, func(ctx context.Context) error { return s.acceptSpare(ctx, machine) })
+}
+
+// acceptSpare fails unless the machine has joined, and the laptop pins it.
+func (s *soak) acceptSpare(ctx context.Context, machine string) error {
+	out, err := s.Exec(ctx, machine, "muster", "status", "-o", "json")
+	var status struct{ ID string }
+	if parseErr := json.Unmarshal([]byte(out), &status); parseErr != nil {
+		return cmp.Or(err, parseErr)
+	}
+	if _, err := s.laptop(ctx, "sites", "accept", siteName, "--yes"); err != nil {
+		return err
+	}
+	return s.query(ctx, &status, "--site", siteName, "--node", status.ID, "status")
 }
