@@ -188,7 +188,7 @@ type Install struct {
 	Partitions          Partitions
 	EncryptedPartitions []string // labels of partitions
 	ExtraCmdline        string   // appended to every kernel command line
-	MenuPassword        Secret   // hash from grub-mkpasswd-pbkdf2; empty if the boot menu is not locked
+	MenuPassword        Secret   // hash from grub-mkpasswd-pbkdf2; empty if nothing unlocks the boot menu
 }
 
 // Partitions holds the minimum partition sizes, in MiB.

@@ -633,7 +633,7 @@ var musterFields = []Field{
 	},
 	{
 		Key: "install.grub_options.password", Unit: "hash from `grub-mkpasswd-pbkdf2`", Secret: true,
-		Description: "[Locks](os.md#boot-menu) GRUB's editor, shell and reset entry. The user name is `admin`. " +
+		Description: "[Unlocks](os.md#boot-menu) GRUB's editor, shell and reset entry. The user name is `admin`. " +
 			"Also applies to installed machines.",
 		KairosNote: "Muster only.", check: checkMenuPassword,
 		impact: restartsAgent, target: func(c *Config) any { return &c.Install.MenuPassword },

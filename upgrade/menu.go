@@ -11,8 +11,8 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-// SetMenuPassword locks GRUB's editor, shell and reset entry with a hash from grub-mkpasswd-pbkdf2. An empty hash
-// unlocks them. It writes nothing if the password is unchanged.
+// SetMenuPassword sets the hash, from grub-mkpasswd-pbkdf2, that unlocks GRUB's editor, shell and reset entry. With an
+// empty hash, nothing unlocks them. It writes nothing if the password is unchanged.
 func (m *Machine) SetMenuPassword(hash string) error {
 	changed, err := writePassword(filepath.Join(m.OEM, grub.PasswordFile), hash)
 	if err != nil || !changed {

@@ -6,6 +6,7 @@
 //
 // The image build reads two files in this directory:
 //   - embedded.cfg is the script inside core.img and BOOTX64.EFI, which finds the file system that holds grub.cfg.
+//     It first locks the shell, where GRUB ends if there is none.
 //     Installation media have grub.cfg next to the boot loader. A disk has it on COS_STATE, with a fallback on
 //     COS_RECOVERY. The script searches for media last, because some firmware does not report its boot device. At this
 //     stage GRUB supports neither `if` nor comments.

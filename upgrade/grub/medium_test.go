@@ -27,11 +27,12 @@ func TestMediumConfig_InstallsUnlessDiskIsComplete(t *testing.T) {
 	require.NoError(t, err)
 	const finished = "echo CHOSEN-disk from $root\nhalt\n"
 	for name, test := range map[string]struct {
-		slot     SlotView
-		disk     map[string]string // files on COS_STATE
-		oem      string            // a directory on COS_OEM
-		want     []string
-		dialogue []exchange
+		slot       SlotView
+		disk       map[string]string // files on COS_STATE
+		oem        string            // a directory on COS_OEM
+		noPassword bool
+		want       []string
+		dialogue   []exchange
 	}{
 		"an empty disk": {
 			slot: goodSlot(idA),
@@ -55,6 +56,14 @@ func TestMediumConfig_InstallsUnlessDiskIsComplete(t *testing.T) {
 			},
 			want: []string{"MUSTER-GRUB boot live"},
 		},
+		"without a password, the installer boots but cannot be edited": {
+			slot: goodSlot(idA), disk: map[string]string{"grub2/grub.cfg": finished}, oem: "muster", noPassword: true,
+			dialogue: []exchange{
+				{"Press Esc", "\x1b"}, {"local disk", "^e"}, {"Enter username", "admin\r"}, {"Enter password", "\r"},
+				{"local disk", "\x01\r"},
+			},
+			want: []string{"MUSTER-GRUB boot live"},
+		},
 		"a Kairos disk": {
 			slot: goodSlot(idA), disk: map[string]string{"grub2/grub.cfg": finished}, oem: "kairos",
 			want: []string{"MUSTER-GRUB boot live"},
@@ -67,6 +76,7 @@ func TestMediumConfig_InstallsUnlessDiskIsComplete(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			dir, tree := t.TempDir(), t.TempDir()
 			writeFile(t, tree+"/grub2/grub.cfg",
 				strings.Replace(script, "interruptible 5", fmt.Sprint("interruptible ", 60*len(test.dialogue)), 1))
@@ -83,7 +93,9 @@ func TestMediumConfig_InstallsUnlessDiskIsComplete(t *testing.T) {
 				runTool(t, "mkfs.ext4", "-q", "-F", "-L", "COS_STATE", "-d", state, dir+"/disk.img", "8M")
 				oem := t.TempDir()
 				require.NoError(t, os.MkdirAll(filepath.Join(oem, test.oem), 0o755))
-				writeFile(t, filepath.Join(oem, PasswordFile), passwordFile(t))
+				if !test.noPassword {
+					writeFile(t, filepath.Join(oem, PasswordFile), passwordFile(t))
+				}
 				runTool(t, "mkfs.ext4", "-q", "-F", "-L", "COS_OEM", "-d", oem, dir+"/oem.img", "8M")
 				devices += "(hd1) " + dir + "/disk.img\n(hd2) " + dir + "/oem.img\n"
 			}

@@ -2,6 +2,7 @@ package grub
 
 import (
 	"fmt"
+	"os"
 	"os/exec"
 	"regexp"
 	"strings"
@@ -9,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 var threeSlots = map[string]SlotView{SlotActive: goodSlot(idA), SlotPassive: goodSlot(idB), SlotRecovery: goodSlot(idC)}
@@ -65,12 +68,12 @@ func TestGRUB_AddsSerialConsoleOnlyInVMs(t *testing.T) {
 	}
 }
 
-func TestGRUB_MenuTimesOutAndPasswordGuardsOnlyEditorAndReset(t *testing.T) {
+func TestGRUB_LocksOnlyEditorShellAndReset(t *testing.T) {
 	e, password := newEmulator(t), passwordFile(t)
 	const lastEntry, reset = "COS_PERSISTENT)", "vvvv\r"
 	openMenu, user := exchange{"Press Esc", "\x1b"}, exchange{"Enter username", "admin\r"}
-	guess := func(keys string) []exchange {
-		return []exchange{openMenu, {lastEntry, keys}, user, {"Enter password", "guess\r"}, {lastEntry, "\x01\r"}}
+	guess := func(keys, password string) []exchange {
+		return []exchange{openMenu, {lastEntry, keys}, user, {"Enter password", password + "\r"}, {lastEntry, "\x01\r"}}
 	}
 	for name, test := range map[string]struct {
 		password string
@@ -79,19 +82,24 @@ func TestGRUB_MenuTimesOutAndPasswordGuardsOnlyEditorAndReset(t *testing.T) {
 		slot     string
 		reset    bool
 	}{
-		"one stray Esc":        {dialogue: []exchange{openMenu}, slot: SlotActive},
-		"reset without a lock": {dialogue: []exchange{openMenu, {lastEntry, reset}}, slot: SlotRecovery, reset: true},
-		"unattended boot":      {password: password, slot: SlotActive},
-		"damaged password":     {password: password[:len(password)/2], slot: SlotActive},
-		"automatic fallback":   {password: password, env: Env{Active: Trial{idA, 2}}, slot: SlotPassive},
-		"requested recovery":   {password: password, env: Env{NextEntry: SlotRecovery}, slot: SlotRecovery},
-		"requested reset":      {password: password, env: Env{NextEntry: "reset2"}, slot: SlotRecovery, reset: true},
+		"one stray Esc":                       {dialogue: []exchange{openMenu}, slot: SlotActive},
+		"editor, no password":                 {dialogue: guess("e", ""), slot: SlotActive},
+		"shell, no password":                  {dialogue: guess("c", ""), slot: SlotActive},
+		"reset, no password":                  {dialogue: guess(reset, ""), slot: SlotActive},
+		"fallback, no password":               {dialogue: []exchange{openMenu, {lastEntry, "vv\r"}}, slot: SlotPassive},
+		"recovery, no password":               {dialogue: []exchange{openMenu, {lastEntry, "vvv\r"}}, slot: SlotRecovery},
+		"shell, password file without a hash": {password: signature, dialogue: guess("c", ""), slot: SlotActive},
+		"unattended boot":                     {password: password, slot: SlotActive},
+		"damaged password":                    {password: password[:len(password)/2], slot: SlotActive},
+		"automatic fallback":                  {password: password, env: Env{Active: Trial{idA, 2}}, slot: SlotPassive},
+		"requested recovery":                  {password: password, env: Env{NextEntry: SlotRecovery}, slot: SlotRecovery},
+		"requested reset":                     {password: password, env: Env{NextEntry: "reset2"}, slot: SlotRecovery, reset: true},
 		"fallback entry": {
 			password: password, dialogue: []exchange{openMenu, {lastEntry, "vv\r"}}, slot: SlotPassive,
 		},
-		"editor, wrong password": {password: password, dialogue: guess("e"), slot: SlotActive},
-		"shell, wrong password":  {password: password, dialogue: guess("c"), slot: SlotActive},
-		"reset, wrong password":  {password: password, dialogue: guess(reset), slot: SlotActive},
+		"editor, wrong password": {password: password, dialogue: guess("e", "guess"), slot: SlotActive},
+		"shell, wrong password":  {password: password, dialogue: guess("c", "guess"), slot: SlotActive},
+		"reset, wrong password":  {password: password, dialogue: guess(reset, "guess"), slot: SlotActive},
 		"reset, right password": {
 			password: password, dialogue: []exchange{openMenu, {lastEntry, reset}, user, {"Enter password", "secret\r"}},
 			slot: SlotRecovery, reset: true,
@@ -104,6 +112,26 @@ func TestGRUB_MenuTimesOutAndPasswordGuardsOnlyEditorAndReset(t *testing.T) {
 			d, console := e.run(t, encode(t, test.env), threeSlots)
 			require.Equal(t, test.slot, d.Slot, console)
 			require.Equal(t, test.reset, d.Reset, console)
+		})
+	}
+}
+
+// A loader that finds no grub.cfg ends at GRUB's shell.
+func TestLoaderScripts_LockShellWithoutConfig(t *testing.T) {
+	systemtest.Needs(t, "GRUB")
+	for _, name := range []string{"embedded.cfg", "signed.cfg"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			script, err := os.ReadFile(name)
+			require.NoError(t, err)
+			dir := t.TempDir()
+			// The shell would ask forever, so the script makes the same check once.
+			writeFile(t, dir+"/tree/loader/grub.cfg", string(script)+"if authenticate; then echo UNLOCKED; fi\nhalt\n")
+			runTool(t, "mkfs.ext4", "-q", "-F", "-d", dir+"/tree", dir+"/disk.img", "1M")
+			writeFile(t, dir+"/device.map", "(hd0) "+dir+"/disk.img\n")
+			console := grubEmu(t, dir+"/device.map", "hd0", "/loader",
+				exchange{"Enter username", superuser + "\r"}, exchange{"Enter password", "\r"})
+			require.NotContains(t, console, "UNLOCKED")
 		})
 	}
 }

@@ -1,6 +1,6 @@
 package grub
 
-// PasswordFile is the path on COS_OEM of the file that locks the boot menu. Its directory is never encrypted. The hash
+// PasswordFile is the path on COS_OEM of the boot menu's password hash. Its directory is never encrypted. The hash
 // is not in the boot environment, which is limited to [EnvSize] bytes and readable by every user.
 const PasswordFile = "muster-disk/grub-password" //nolint:gosec // a path
 

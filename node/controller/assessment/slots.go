@@ -35,7 +35,7 @@ type Slots interface {
 	// MarkBooted records that the running image has booted. maxTries is the number of boot attempts for an image on
 	// trial, from 1 to 9. Zero keeps the current limit.
 	MarkBooted(maxTries int) error
-	// SetMenuPassword locks the boot menu with a password hash, or unlocks it if the hash is empty.
+	// SetMenuPassword sets the password hash that unlocks the boot menu, or removes it if the hash is empty.
 	SetMenuPassword(hash string) error
 	// SetSiteLevel makes upgrades and rollbacks refuse images below the site's feature level.
 	SetSiteLevel(level int) error
