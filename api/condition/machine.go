@@ -34,6 +34,12 @@ var (
 		Code: "TimeSyncPending", Type: TypeNodeStarting, Severity: Pending,
 		Message: "K3s will create the cluster when the clock is synchronised, or after {timeout}.",
 	})
+	TimeServerRejected = define(Definition{
+		Code: "TimeServerRejected", Type: TypeClockSkew, Severity: Warning,
+		Message: "The time server from DHCP ({address}) is ignored, because it would move the clock by {offset}.",
+		Remedy: "If `date` is wrong on this node, name a time server in a `timesyncd` step. Otherwise check the router, " +
+			"and look for another DHCP server on the LAN.",
+	})
 	FilesystemFailed = define(Definition{
 		Code: "FilesystemFailed", Type: TypeHardwareFault, Severity: Error,
 		Message: "The file system of {path} had an error and cannot be written. The machine will reboot to check it.",

@@ -71,7 +71,7 @@ var (
 	TypeHardwareFault = defineType("HardwareFault",
 		"A disk, a file system or the power supply is failing or inadequate, or a controller has no driver.")
 	TypeClockSkew = defineType("ClockSkew",
-		"A node's clock differs from a master's, or is outside the validity of a certificate.")
+		"A node's clock differs from a master's or a time server's, or is outside the validity of a certificate.")
 	TypeDiskUnlockAtRisk = defineType("DiskUnlockAtRisk",
 		"An encrypted disk may stay locked at the next boot, or its keys need attention.")
 )

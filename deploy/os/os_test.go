@@ -123,23 +123,37 @@ func TestOSImage_EnablesEveryUnit(t *testing.T) {
 	}
 }
 
-func TestNTPSources_FollowTimesyncdRules(t *testing.T) {
+func TestNTPSources_TrustOnlyConfiguredServers(t *testing.T) {
 	const script = "files/usr/lib/muster/ntp-sources"
 	testcache.DependOn(t, script)
-	for name, tc := range map[string]struct{ step, dhcp, want string }{
-		"no server": {want: "pool 2.debian.pool.ntp.org iburst trust\n"},
-		"a step and DHCP": {
-			"[Time]\n#NTP=x\nNTP         = a b\nFallbackNTP = c\n", "DNS=10.0.0.2\nNTP=10.0.0.1\n",
-			"server 10.0.0.1 iburst trust\nserver a iburst trust\nserver b iburst trust\n",
+	const (
+		step  = "etc/systemd/timesyncd.conf.d/10-yip.conf"
+		dhcp  = "run/systemd/netif/state"
+		lease = "DNS=10.0.0.2\nNTP=10.0.0.1\n"
+		pool  = "pool 2.debian.pool.ntp.org iburst trust\n"
+	)
+	type files = map[string]string
+	for name, tc := range map[string]struct {
+		files files
+		want  string
+	}{
+		"no server": {files{}, pool},
+		"a step": {
+			files{step: "[Time]\n#NTP=x\nNTP         = a b\nFallbackNTP = c\n"},
+			"server a iburst trust\nserver b iburst trust\n",
 		},
-		"a fallback":  {step: "NTP=a\nNTP=\nFallbackNTP=c\n", want: "server c iburst trust\n"},
-		"no fallback": {step: "FallbackNTP = \n"},
+		"a static address": {
+			files{"etc/systemd/network/10-lan.network": lease, dhcp: lease}, "server 10.0.0.1 iburst trust\n",
+		},
+		"a fallback":              {files{step: "NTP=a\nNTP=\nFallbackNTP=c\n"}, "server c iburst trust\n"},
+		"no fallback":             {files{step: "FallbackNTP = \n"}, ""},
+		"DHCP without a site":     {files{dhcp: lease}, pool + "server 10.0.0.1 iburst\n"},
+		"DHCP on a new node":      {files{dhcp: lease, "run/chrony-muster/state.json": ""}, pool},
+		"DHCP while a node boots": {files{dhcp: lease, "var/lib/systemd/timesync/clock": ""}, pool},
 	} {
 		root := t.TempDir()
-		for path, text := range map[string]string{
-			"etc/systemd/timesyncd.conf.d/10-yip.conf": tc.step, "run/systemd/netif/state": tc.dhcp,
-			"bin/chronyc": "#!/bin/sh\n",
-		} {
+		tc.files["bin/chronyc"] = "#!/bin/sh\n"
+		for path, text := range tc.files {
 			path = filepath.Join(root, path)
 			require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
 			require.NoError(t, os.WriteFile(path, []byte(text), 0o755))

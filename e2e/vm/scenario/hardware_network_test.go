@@ -83,7 +83,7 @@ func requireClocksConverge(right, wrong *machine) {
 
 func requireTimeServers(pc, board *machine) {
 	t := board.t
-	require.Contains(t, board.sh("chronyc -n sources"), " "+vm.Host.String()+" ", "from DHCP")
+	require.NotContains(t, board.sh("chronyc -n sources"), " "+vm.Host.String()+" ", "from DHCP")
 	require.Contains(t, board.sh("chronyc -n sources"), " 10.77.0.200 ", "from the step")
 	board.sh(`printf '[Time]\nNTP=10.77.0.201\n' >/etc/systemd/timesyncd.conf.d/late.conf`)
 	board.waitOutput(time.Minute, "chronyc -n sources", " 10.77.0.201 ")

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -38,8 +39,13 @@ type Host interface {
 	// RTC returns the time of the hardware clock, or the zero time if there is none.
 	RTC() time.Time
 	SetRTC(time.Time) error
-	// RestartChrony restarts chronyd if it is running.
+	// RestartChrony restarts chronyd, without DHCP's servers, if it is running.
 	RestartChrony(context.Context) error
+	// Query returns how far an NTP server is ahead of the system clock. It does not affect the running chronyd.
+	Query(ctx context.Context, server netip.Addr) (time.Duration, error)
+	// Slew adds an offset to the system clock gradually, and Step at once.
+	Slew(ctx context.Context, offset time.Duration) error
+	Step(ctx context.Context, offset time.Duration) error
 }
 
 // Controller ranks the node's clock, and configures chrony with that rank and the site's masters.
@@ -51,8 +57,11 @@ type Controller struct {
 	Root    string // prefix of all paths, for tests
 
 	ranked   atomic.Int32  // the current rank, for the facts
-	applied  string        // the configuration that chronyd was last restarted with
+	applied  *string       // the configuration that chronyd was last restarted with; nil before that
 	nextSave time.Duration // an uptime
+
+	nextQuery time.Duration  // the uptime at which DHCP's servers are due
+	rejected  condition.List // the result of the last query
 
 	hadMajority bool // in the last run
 	// waitingSince is the uptime at which the clock's state last changed, or the node gained a majority.
@@ -86,7 +95,8 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	if err != nil {
 		return nil, err
 	}
-	reading, err := c.Host.Read(ctx, before.Rank != confirmed)
+	// Until its first restart, the chronyd of a new node may still follow a server from DHCP.
+	reading, err := c.Host.Read(ctx, c.applied != nil && before.Rank != confirmed)
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +107,7 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 			Rank: rankAtBoot(reading.Now, c.Host.RTC(), c.lastKnownTime(), isFounder), BootTime: reading.bootTime(),
 		}
 	}
-	hasMajority := isMasterInMajority(s)
+	hasMajority := isMasterInMajority(s) || !c.HasMesh // without the mesh, there is no master to learn from
 	if !hasMajority || !c.hadMajority {
 		c.waitingSince = reading.Uptime
 	}
@@ -105,6 +115,15 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	current = current.next(reading, reading.Uptime-c.waitingSince >= confirmDelay)
 	if current != before {
 		c.waitingSince = reading.Uptime
+		c.nextQuery = reading.Uptime + queryInterval
+	}
+	// A step from DHCP does not restart the wait, or a server could put off the confirmation forever.
+	var dhcpErr error
+	if c.applied != nil && reading.Uptime >= c.nextQuery {
+		c.nextQuery = reading.Uptime + queryInterval
+		current, dhcpErr = c.consultDHCP(ctx, s, current)
+	}
+	if current != before {
 		c.Log.Info("ranked the clock", "stratum", int(current.Rank))
 		if err := durable.WriteJSON(c.Root+stateFile, current); err != nil {
 			return nil, err
@@ -113,7 +132,7 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	if c.ranked.Swap(int32(current.Rank)) != int32(current.Rank) {
 		c.Changed()
 	}
-	return nil, errors.Join(c.configure(ctx, s, current.Rank), c.saveTime(reading, current.Rank))
+	return c.rejected, errors.Join(dhcpErr, c.configure(ctx, s, current.Rank, reading.Uptime), c.saveTime(reading, current.Rank))
 }
 
 // isMasterInMajority reports whether this node is a master, and a majority of the masters is online.
@@ -143,12 +162,12 @@ func (c *Controller) readState() (s state, _ error) {
 }
 
 // configure restarts chronyd for every change, which also discards the samples from before a jump.
-func (c *Controller) configure(ctx context.Context, s *site.Snapshot, r rank) error {
-	if !c.HasMesh {
-		return nil
+func (c *Controller) configure(ctx context.Context, s *site.Snapshot, r rank, uptime time.Duration) error {
+	var config string
+	if c.HasMesh {
+		config = chronyConfig(s, r)
 	}
-	config := chronyConfig(s, r)
-	if config == c.applied {
+	if c.applied != nil && config == *c.applied {
 		return nil
 	}
 	if err := durable.WriteFile(c.Root+configFile, []byte(config), 0o644); err != nil {
@@ -157,7 +176,8 @@ func (c *Controller) configure(ctx context.Context, s *site.Snapshot, r rank) er
 	if err := c.Host.RestartChrony(ctx); err != nil {
 		return err
 	}
-	c.applied = config
+	c.applied = &config
+	c.nextQuery = uptime + queryInterval
 	return nil
 }
 

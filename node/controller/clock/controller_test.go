@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
@@ -23,16 +24,24 @@ var noon = time.Date(2030, time.May, 1, 12, 0, 0, 0, time.UTC)
 // machine is a fake [Host] with its controller.
 type machine struct {
 	Reading
-	t          *testing.T
-	controller *Controller
-	site       *site.Snapshot
-	rtc        time.Time
-	restarts   int
-	restartErr error
+	t           *testing.T
+	controller  *Controller
+	site        *site.Snapshot
+	rtc         time.Time
+	restarts    int
+	restartErr  error
+	serverAhead time.Duration // the offset of DHCP's server
+	conditions  condition.List
 }
 
-func (m *machine) Read(context.Context, bool) (Reading, error) { return m.Reading, nil }
-func (m *machine) RTC() time.Time                              { return m.rtc }
+func (m *machine) Read(_ context.Context, withChrony bool) (Reading, error) {
+	if !withChrony {
+		return Reading{Now: m.Now, Uptime: m.Uptime}, nil
+	}
+	return m.Reading, nil
+}
+
+func (m *machine) RTC() time.Time { return m.rtc }
 
 func (m *machine) SetRTC(t time.Time) error {
 	m.rtc = t
@@ -80,8 +89,9 @@ func (m *machine) gainMajority() {
 func (m *machine) after(d time.Duration) string {
 	m.t.Helper()
 	m.Now, m.Uptime, m.rtc = m.Now.Add(d), m.Uptime+d, m.rtc.Add(d)
-	_, err := m.controller.Reconcile(m.t.Context(), m.site)
+	conditions, err := m.controller.Reconcile(m.t.Context(), m.site)
 	require.NoError(m.t, err)
+	m.conditions = conditions
 	text, err := os.ReadFile(m.controller.Root + configFile)
 	require.NoError(m.t, err)
 	return string(text)
@@ -164,6 +174,7 @@ func TestController_ConfirmsClock(t *testing.T) {
 			if !tc.hasRTC {
 				m.rtc = time.Time{}
 			}
+			m.after(0)
 			m.Stratum, m.Following = tc.stratum, tc.following
 			m.requireRank(0, tc.first)
 			m.requireRank(confirmDelay, tc.later)
@@ -183,6 +194,7 @@ func TestController_DoesNotConfirmClockWhileIsolated(t *testing.T) {
 func TestController_DistrustsClockThatJumps(t *testing.T) {
 	for _, jump := range []time.Duration{time.Minute, -time.Minute} {
 		m := newMachine(t, "m1")
+		m.after(0)
 		m.Stratum, m.Following = 12, true
 		m.requireRank(0, confirmed)
 		m.restartAgent()

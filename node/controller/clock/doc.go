@@ -8,4 +8,8 @@
 //
 // A rank is a node's opinion of itself. It protects against faults, not against a master that lies. If all masters boot
 // together with plausible clocks that differ, the lowest address still wins.
+//
+// chronyd follows only configured servers and the masters, because it cannot limit the steps of a single source, and
+// would pass a false time on to the other nodes. A node that follows nobody queries DHCP's servers separately. They may
+// set a clock that was never confirmed in this boot, and otherwise only correct its drift.
 package clock

@@ -2,7 +2,11 @@ package clock
 
 import (
 	"context"
+	"fmt"
+	"net/netip"
 	"os"
+	"os/exec"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -19,7 +23,8 @@ type Linux struct{}
 // Read implements [Host].
 func (Linux) Read(ctx context.Context, withChrony bool) (r Reading, err error) {
 	if withChrony {
-		tracking, _ := process.Output(ctx, "chronyc", "-c", "tracking") // an admin may have stopped chronyd
+		tracking, err := process.Output(ctx, "chronyc", "-c", "tracking")
+		r.Stopped = err != nil // an admin may have stopped it
 		r.Stratum, r.Following = parseTracking(tracking)
 	}
 	r.Now = time.Now()
@@ -64,6 +69,41 @@ func (Linux) SetRTC(t time.Time) error {
 
 // RestartChrony implements [Host].
 func (Linux) RestartChrony(ctx context.Context) error {
+	if _, err := host.Systemctl(ctx, "restart", "ntp-sources.service"); err != nil {
+		return err
+	}
 	_, err := host.Systemctl(ctx, "try-restart", "chrony.service")
 	return err
 }
+
+var offsetPattern = regexp.MustCompile(`System clock wrong by (-?[0-9.]+) seconds`)
+
+// Query implements [Host]. With -Q, a second chronyd validates a response, logs its offset and exits.
+func (Linux) Query(ctx context.Context, server netip.Addr) (time.Duration, error) {
+	directive := fmt.Sprintf("server %s iburst maxsamples 1", server)
+	out, err := exec.CommandContext(ctx, "chronyd", "-Q", "-t", "2", directive).CombinedOutput()
+	if err != nil {
+		return 0, fmt.Errorf("chronyd -Q: %w: %q", err, out)
+	}
+	match := offsetPattern.FindSubmatch(out)
+	if match == nil {
+		return 0, fmt.Errorf("chronyd -Q printed no offset: %q", out)
+	}
+	return time.ParseDuration(string(match[1]) + "s")
+}
+
+// Slew implements [Host].
+func (Linux) Slew(ctx context.Context, offset time.Duration) error {
+	return process.Run(ctx, "chronyc", offsetCommand(offset))
+}
+
+// Step implements [Host].
+func (Linux) Step(ctx context.Context, offset time.Duration) error {
+	// chronyc sends 24 significant bits, which would leave an error of seconds per year.
+	coarse := offset.Truncate(4096 * time.Second)
+	return process.Run(ctx, "chronyc", "-m", offsetCommand(coarse), offsetCommand(offset-coarse), "makestep")
+}
+
+// offsetCommand returns the command that makes chronyd add an offset to the clock. chronyc(1) omits it, but chrony's
+// own tests rely on it (test/system/100-clockupdate), and TestLongChrony_LANDoesNotOwnTheClock checks the image's.
+func offsetCommand(offset time.Duration) string { return fmt.Sprintf("doffset %f", -offset.Seconds()) }

@@ -10,7 +10,7 @@ type rank int
 const (
 	// confirmed is a clock that has followed a trusted one in this boot, or has become the site's reference.
 	confirmed rank = 11
-	// plausible is a clock that was set from a working RTC.
+	// plausible is a clock that was set from a working RTC, or agrees with a server from DHCP.
 	plausible rank = 13
 	// doubtful is a clock that was set from an RTC that is far ahead of the last known time.
 	doubtful rank = 14
@@ -35,6 +35,8 @@ type Reading struct {
 	Stratum int
 	// Following means that chronyd follows a server, and not its own clock.
 	Following bool
+	// Stopped means that chronyd was queried and did not respond.
+	Stopped bool
 }
 
 // isTrusted reports whether chronyd follows a plausible or better clock, or an admin has made it the reference.
@@ -52,6 +54,8 @@ func (r Reading) bootTime() time.Time { return r.Now.Round(0).Add(-r.Uptime) }
 type state struct {
 	Rank     rank      `json:"rank"`
 	BootTime time.Time `json:"boot_time"`
+	// WasConfirmed outlasts a jump, so that a server from DHCP cannot undo an admin's correction.
+	WasConfirmed bool `json:"was_confirmed"`
 }
 
 // rankAtBoot ranks the clock that a machine booted with. rtc and lastKnown are zero if the machine has none. A new
@@ -80,9 +84,11 @@ func (s state) next(r Reading, hasWaited bool) state {
 	switch {
 	case r.bootTime().Sub(s.BootTime).Abs() > tolerance:
 		// If chronyd made the step, it confirms the clock again within seconds.
-		return state{Rank: suspect, BootTime: r.bootTime()}
+		s.Rank = suspect
+		s.BootTime = r.bootTime()
 	case r.isTrusted(), isBestAvailable:
 		s.Rank = confirmed
+		s.WasConfirmed = true
 	}
 	return s
 }

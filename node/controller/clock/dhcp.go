@@ -1,0 +1,110 @@
+package clock
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
+)
+
+const (
+	// networkStateFile has a line NTP=, in which systemd-networkd lists the servers of all links.
+	networkStateFile = "/run/systemd/netif/state"
+	// maxDHCPServers limits the time that servers which do not respond add to a run.
+	maxDHCPServers = 3
+	// queryInterval is the time between two queries, and the head start of the configured servers and the masters.
+	queryInterval = time.Minute
+	// maxSlew limits the correction per query. It adds up to 14 seconds a day, and a poor crystal drifts by 9.
+	maxSlew = 10 * time.Millisecond
+	// maxDrift is the largest offset that counts as drift.
+	maxDrift = time.Minute
+)
+
+// consultDHCP corrects a clock that follows nobody with a server from DHCP, and returns the clock's new state.
+func (c *Controller) consultDHCP(ctx context.Context, s *site.Snapshot, current state) (state, error) {
+	c.rejected = nil
+	servers := c.dhcpServers()
+	if len(servers) == 0 {
+		return current, nil
+	}
+	reading, err := c.Host.Read(ctx, true)
+	if err != nil {
+		return current, err
+	}
+	if reading.Following || reading.Stopped || reading.isTrusted() {
+		return current, nil
+	}
+	server, offset := c.queryFirst(ctx, servers)
+	switch {
+	case !server.IsValid():
+		return current, nil
+	case !current.WasConfirmed && !c.hasConfirmedMaster(s):
+		if offset.Abs() > tolerance {
+			return c.step(ctx, current, server, offset)
+		}
+		current.Rank = plausible
+	case offset.Abs() > maxDrift:
+		c.rejected = condition.List{
+			condition.TimeServerRejected.New("address", server.String(), "offset", offset.Round(time.Minute)),
+		}
+		return current, nil
+	}
+	if err := c.Host.Slew(ctx, min(max(offset, -maxSlew), maxSlew)); err != nil {
+		return current, fmt.Errorf("correct the clock's drift: %w", err)
+	}
+	return current, nil
+}
+
+// step sets the clock. Unlike after other jumps it is then plausible, so that masters with worse clocks follow it
+// instead of undoing the step.
+func (c *Controller) step(ctx context.Context, current state, server netip.Addr, offset time.Duration) (state, error) {
+	if err := c.Host.Step(ctx, offset); err != nil {
+		return current, fmt.Errorf("set the clock from %s: %w", server, err)
+	}
+	c.Log.Warn("set the clock from DHCP's time server", "server", server, "offset", offset)
+	return state{Rank: plausible, BootTime: current.BootTime.Add(offset)}, nil
+}
+
+// queryFirst returns the first server that responds, if any, and how far it is ahead.
+func (c *Controller) queryFirst(ctx context.Context, servers []netip.Addr) (netip.Addr, time.Duration) {
+	for _, server := range servers {
+		offset, err := c.Host.Query(ctx, server)
+		if err == nil {
+			return server, offset
+		}
+		c.Log.Debug("cannot query DHCP's time server", "server", server, "error", err)
+	}
+	return netip.Addr{}, 0
+}
+
+func (c *Controller) dhcpServers() (servers []netip.Addr) {
+	text, _ := os.ReadFile(c.Root + networkStateFile) // absent until networkd has started
+	for line := range strings.Lines(string(text)) {
+		list, found := strings.CutPrefix(line, "NTP=")
+		if !found {
+			continue
+		}
+		for word := range strings.FieldsSeq(list) {
+			if address, err := netip.ParseAddr(word); err == nil && address.IsGlobalUnicast() {
+				servers = append(servers, address)
+			}
+		}
+	}
+	return servers[:min(len(servers), maxDHCPServers)]
+}
+
+// hasConfirmedMaster reports whether another master serves a confirmed clock. A node that reboots must then not
+// bring the LAN's time into the site.
+func (c *Controller) hasConfirmedMaster(s *site.Snapshot) bool {
+	return c.HasMesh && slices.ContainsFunc(s.State.Masters(), func(id roles.NodeID) bool {
+		facts, _ := s.LiveFacts(id)
+		return id != s.Self && rank(facts.ClockStratum) == confirmed
+	})
+}
