@@ -138,7 +138,7 @@ test-long-unit: build ## run only the long package tests and simulations, and a 
 	$(GO) test $(TESTFLAGS) -vet=off -run '^TestSlots_StayBootableAfterPowerCut' ./upgrade
 	$(MAKE) test-long-properties
 	packages=$$(hack/packages unsimulated) && $(WITH_HELM) $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestLong' $$packages
-	$(VMTEST) -timeout 45m -run '^Test(ClockSkew_|BIOS_Boots|Netboot_InstallsEmptyMachine|Upgrade_ChangesVersion)' ./e2e/vm/scenario
+	$(VMTEST) -timeout 45m -run '^Test(Outsider_|ClockSkew_|BIOS_Boots|Netboot_InstallsEmptyMachine|Upgrade_ChangesVersion)' ./e2e/vm/scenario
 
 .PHONY: test-long-e2e
 test-long-e2e: build ## run only the long scenarios

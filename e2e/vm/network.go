@@ -116,7 +116,7 @@ func (n *Network) StartDHCP(ctx context.Context, first, last int, lease time.Dur
 		"dnsmasq", "--keep-in-foreground", "--user=root", "--group=root", "--conf-file=/dev/null", "--port=0",
 		"--no-ping", "--interface=" + bridgeName, "--bind-interfaces", "--dhcp-authoritative",
 		fmt.Sprintf("--dhcp-range=10.77.0.%d,10.77.0.%d,%d", first, last, int(lease.Seconds())),
-		"--dhcp-option=option:ntp-server," + Host.String(), // which does not respond
+		"--dhcp-option=option:ntp-server," + Host.String(), // silent, unless a test listens
 		"--pid-file=", "--dhcp-leasefile=" + in("leases"), "--log-facility=" + in("log"),
 	})
 	n.dhcp = exec.Command(argv[0], argv[1:]...)
@@ -168,6 +168,21 @@ func (n *Network) Listen(ctx context.Context, port int) (net.Listener, error) {
 		return nil, fmt.Errorf("listen on the segment: %w", err)
 	}
 	return l, nil
+}
+
+// ListenUDP returns a UDP socket on Host.
+func (n *Network) ListenUDP(port int) (conn *net.UDPConn, err error) {
+	err = onLockedThread(func() error {
+		if err := netns.Set(n.ns); err != nil {
+			return err
+		}
+		conn, err = net.ListenUDP("udp", &net.UDPAddr{IP: Host.AsSlice(), Port: port})
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("listen on the segment: %w", err)
+	}
+	return conn, nil
 }
 
 // Dial connects from Host to a machine.
