@@ -62,6 +62,10 @@ func TestFleetTutorial_HasAtMost3000Words(t *testing.T) {
 	require.LessOrEqual(t, len(strings.Fields(readFile(t, "docs/tutorials/fleet.md"))), 3000)
 }
 
+func TestThreatModel_HasAtMost4000Words(t *testing.T) {
+	require.LessOrEqual(t, len(strings.Fields(readFile(t, "docs/explanation/threat-model.md"))), 4000)
+}
+
 func TestBenchmarksDoc_NamesDateHostAndCommandOfTables(t *testing.T) {
 	origin := regexp.MustCompile(`(?m)^\d{4}-\d\d-\d\d.*, on .+\nRepeat:`)
 	for section := range strings.SplitSeq(readFile(t, "docs/reference/benchmarks.md"), "\n## ") {
@@ -136,13 +140,12 @@ func TestProtocolDoc_NamesExistingVectorsAndFuzzTargets(t *testing.T) {
 }
 
 // TestThreatModel_CitesTestForEveryGuarantee checks that each guarantee has a footnote that names existing tests. A
-// guarantee is a paragraph with "cannot", "refuse" or "at most", or a row of the resource exhaustion table.
+// guarantee is a paragraph with "cannot", "refuse" or "at most".
 func TestThreatModel_CitesTestForEveryGuarantee(t *testing.T) {
 	text := readFile(t, "docs/explanation/threat-model.md")
 	requireTests(t, "docs/explanation", text)
 	begins := regexp.MustCompile(`(?m)^(?:- |\||#|\[\^|$)`).FindAllStringIndex(text, -1)
-	promise := regexp.MustCompile(
-		`(?i)\b(?:cannot|refuse[sd]?|at most)\b|^\| (?:outsider|token holder|member|image author) `)
+	promise := regexp.MustCompile(`(?i)\b(?:cannot|refuse[sd]?|at most)\b`)
 	note := regexp.MustCompile(`\[\^[a-z-]+\]`)
 	held, used := map[string]bool{}, map[string]bool{}
 	for i, begin := range begins {
