@@ -51,8 +51,8 @@ failover: lab ## failover after N (10) power cuts of each kind (BENCH=ThreeMaste
 	$(CHARTS)
 
 .PHONY: wear
-wear: lab ## bytes that an idle site with PostgreSQL writes per day (30 minutes; BENCH=machines=1 selects a size)
-	$(call scenario,^BenchmarkIdleWrites$$/$(BENCH),1)
+wear: lab ## bytes that an idle site with PostgreSQL writes per day, over N (1) times ten minutes (BENCH=machines=1 selects a size)
+	$(call scenario,^BenchmarkIdleWrites$$/$(BENCH),$(or $(N),1))
 
 .PHONY: vip
 vip: lab ## moves of the virtual IP during N (30) seconds of 10 % loss, and N outages of one second (2 minutes)

@@ -11,8 +11,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
@@ -179,11 +181,12 @@ func TestLongImages_SurvivePowerCutAndDamage(t *testing.T) {
 	t.Log(s.why("n1"))
 }
 
-// BenchmarkIdleWrites measures what the disks of an idle site write with the PostgreSQL example.
+// BenchmarkIdleWrites measures what the disks of an idle site write with the PostgreSQL example. The site must stay
+// healthy meanwhile.
 func BenchmarkIdleWrites(b *testing.B) {
 	const (
 		settleTime = time.Minute
-		duration   = 10 * time.Minute
+		round      = 10 * time.Minute
 		// writebackInterval is Linux's default, which the host may have raised.
 		writebackInterval = 30 * time.Second
 	)
@@ -200,13 +203,25 @@ func BenchmarkIdleWrites(b *testing.B) {
 			}
 			hold(b, settleTime)
 			before := writtenPerMachine()
-			for start := time.Now(); time.Since(start) < duration; {
-				hold(b, writebackInterval)
-				perDay := (writtenPerMachine() - before) / 1e9 * 24 / time.Since(start).Hours()
-				b.Logf("%.1f GB per day after %s", perDay, time.Since(start).Round(time.Second))
-				b.ReportMetric(perDay, "GB/day")
+			start := time.Now()
+			for b.Loop() {
+				for range round / writebackInterval {
+					s.assertStaysHealthy(writebackInterval)
+					perDay := (writtenPerMachine() - before) / 1e9 * 24 / time.Since(start).Hours()
+					b.Logf("%.1f GB per day after %s", perDay, time.Since(start).Round(time.Second))
+					b.ReportMetric(perDay, "GB/day")
+				}
 			}
-			s.waitFailedChecks("n1")
 		})
+	}
+}
+
+// assertStaysHealthy samples the site's verdict once a second.
+func (s *testSite) assertStaysHealthy(duration time.Duration) {
+	s.t.Helper()
+	for start := time.Now(); time.Since(start) < duration; hold(s.t, time.Second) {
+		status, err := s.status("n1")
+		require.NoError(s.t, err)
+		assert.Equal(s.t, api.SiteHealthy, status.Health.Verdict(), "%+v", status.Health.Checks)
 	}
 }
