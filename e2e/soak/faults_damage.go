@@ -3,6 +3,7 @@ package soak
 import (
 	"context"
 	"errors"
+	"os"
 
 	"github.com/muster-edge/muster/e2e/damage"
 )
@@ -11,6 +12,9 @@ import (
 func (s *soak) damageFile(context.Context) (faults []fault, _ error) {
 	for _, machine := range s.machines() {
 		for _, file := range damage.StateFiles(s.NodeDir(machine)) {
+			if info, err := os.Stat(damage.Find(s.NodeDir(machine), file)); err != nil || info.Size() == 0 {
+				continue // a lock file has nothing to lose
+			}
 			for _, kind := range []damage.Kind{damage.Emptied, damage.Truncated, damage.Corrupted, damage.Deleted} {
 				faults = append(faults, fault{
 					target: machine + "/" + file + "/" + string(kind), blocks: []string{machine}, restartsAgent: true,
