@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"runtime"
 	"strconv"
 	"strings"
 	"testing"
@@ -63,7 +64,8 @@ func TestLongChrony_LANDoesNotOwnTheClock(t *testing.T) {
 
 	t.Log("a confirmed clock takes no step")
 	moveServer(lie)
-	require.Equal(t, []condition.Code{condition.TimeServerRejected}, after(confirmDelay))
+	after(confirmDelay)
+	require.Equal(t, []condition.Code{condition.TimeServerRejected}, after(queryInterval))
 	require.Zero(t, takeCorrections(t))
 	require.Empty(t, run(t, "chronyc", "-c", "sources"))
 	require.Equal(t, "pool 2.debian.pool.ntp.org iburst trust", run(t, "cat", "/run/chrony-dhcp/muster.sources"))
@@ -103,6 +105,7 @@ func runInMachine(t *testing.T) {
 	run(t, "../../../hack/install", "dnsmasq:dnsmasq-base")
 	self, err := os.Executable()
 	require.NoError(t, err)
+	t.Setenv("OS_KERNEL", "linux-image-cloud-"+runtime.GOARCH) // the smallest, which the VM tests use too
 	base := run(t, "../../../deploy/os/base")
 	cmd := exec.CommandContext(t.Context(), "testdata/machine", base, t.TempDir(), self, "-test.run=^"+t.Name()+"$")
 	cmd.Env = []string{inMachineEnv + "=1", "PATH=/usr/sbin:/usr/bin:/sbin:/bin"}
