@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"net/netip"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -129,22 +128,15 @@ func serveTime(t *testing.T, n *vm.Network) *atomic.Int64 {
 
 // requireFirewall checks that the image's kernel enforces the rules. The lab's tests cover them in detail.
 func requireFirewall(t *testing.T, disk string) {
-	m := startMachine(t, vm.Options{Disk: newOverlay(t, disk)})
-	m.waitReady()
-	manifest, err := os.ReadFile("../../scenario/pods.yaml")
-	require.NoError(t, err)
-	m.sh("k3s kubectl apply -f - <<'E'\n" + string(manifest) + `---
-apiVersion: v1
-kind: Service
-metadata: {name: public}
-spec: {type: NodePort, clusterIP: 10.43.0.50, selector: {app: echo}, ports: [{port: 8080, nodePort: 30080}]}
-E`)
+	m := startMachine(t, vm.Options{Disk: newOverlay(t, disk), CPUs: 2})
+	m.waitDHCP()
+	m.waitOutput(bootTimeout, "nft list tables", "inet muster")
 	address, leased := m.net.Address(m.MAC())
 	require.True(t, leased)
 	node := address.String()
 	require.NoError(t, m.net.Command(t.Context(), "ip", "route", "add", "default", "via", node).Run())
 	dial := func(target string) error {
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
 		conn, err := m.net.Dial(ctx, netip.MustParseAddrPort(target))
 		if err != nil {
@@ -152,16 +144,22 @@ E`)
 		}
 		return conn.Close()
 	}
-	for _, port := range []string{":22", ":6443", ":30080"} {
-		m.eventually(readyTimeout, "port "+port+" to answer", func() bool { return dial(node+port) == nil })
+	dialListener := func(target string) error {
+		m.waitOutput(readyTimeout, "socat -u /dev/null TCP:"+target+",connect-timeout=2 2>/dev/null && echo listens", "listens")
+		err := dial(target)
+		t.Logf("%s from the LAN: %v", target, err)
+		return err
 	}
-	pod := m.sh("k3s kubectl get pods --selector app=echo --output 'jsonpath={.items[0].status.podIP}'")
-	for _, private := range []string{pod + ":8080", "10.43.0.50:8080", m.status().Address + ":22", node + ":10250"} {
-		m.sh("socat -u /dev/null TCP:" + private) // it does listen
-		assert.Error(t, dial(private), private)
-	}
-	assert.ErrorIs(t, dial(node+":10250"), syscall.ECONNREFUSED)
+	m.eventually(shellTimeout, "a mesh address", func() bool { return m.status().Address != "" })
+	mesh := m.status().Address + ":22"
+	assert.NoError(t, dialListener(node+":22"))
+	assert.Error(t, dialListener(mesh))
+	assert.NoError(t, dialListener(node+":6443"))
+	assert.ErrorIs(t, dialListener(node+":10250"), syscall.ECONNREFUSED)
+	assert.Error(t, dialListener("10.43.0.1:443"))
+
 	m.sh("systemctl stop muster")
-	assert.Error(t, dial(pod+":8080"), "without the agent")
-	assert.NoError(t, dial(node+":30080"), "without the agent")
+	assert.Error(t, dialListener(mesh), "without the agent")
+	m.sh("nft delete table inet muster")
+	assert.NoError(t, dialListener(mesh), "nothing else stops the LAN")
 }
