@@ -59,7 +59,10 @@ func TestMediumConfig_InstallsUnlessDiskIsComplete(t *testing.T) {
 		"without a password, the installer boots but cannot be edited": {
 			slot: goodSlot(idA), disk: map[string]string{"grub2/grub.cfg": finished}, oem: "muster", noPassword: true,
 			dialogue: []exchange{
-				{"Press Esc", "\x1b"}, {"local disk", "^e"}, {"Enter username", "admin\r"}, {"Enter password", "\r"},
+				{"Press Esc", "\x1b"},
+				{"local disk", "^e"},
+				{"Enter username", "admin\r"},
+				{"Enter password", "\r"},
 				{"local disk", "\x01\r"},
 			},
 			want: []string{"MUSTER-GRUB boot live"},

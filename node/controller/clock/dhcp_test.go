@@ -71,13 +71,13 @@ func TestDHCP_CannotStepConfirmedClock(t *testing.T) {
 }
 
 func TestDHCP_CorrectsDriftAtLimitedRate(t *testing.T) {
-	for _, sign := range []time.Duration{1, -1} {
+	for drift, slew := range map[time.Duration]time.Duration{maxDrift: maxSlew, -maxDrift: -maxSlew} {
 		m := newConfirmedMaster(t)
-		m.offerServer(sign * maxDrift)
+		m.offerServer(drift)
 		for range 10 {
 			m.requireRank(queryInterval/2+time.Second, confirmed)
 		}
-		require.Equal(t, sign*(maxDrift-5*maxSlew), m.serverAhead)
+		require.Equal(t, drift-5*slew, m.serverAhead)
 	}
 }
 
