@@ -104,6 +104,7 @@ func TestLongTheft_CostsOneSiteFiveSteps(t *testing.T) {
 		return isHealthy(r) && r.Summary.Ready == 2
 	})
 	muster(api.ExitOK, "sites accept shop --yes")
+	muster(api.ExitOK, "--site shop dns remove alone") // it is drift
 	f.waitSites("all", "nothing is left to do", fleet.Row.IsQuiet)
 	assert.Equal(t, otherBefore, otherShop())
 }
