@@ -56,7 +56,7 @@ func parseFlags(ctx context.Context, args []string) (suite.Config, error) {
 		Repeat:     repeatCommand(args),
 		IdleNodes:  report.TargetNodes,
 		Idle:       idle.Options{Settle: 20 * time.Second, Window: 60 * time.Second},
-		Throughput: throughput.Options{Rounds: 3, Duration: 5 * time.Second, Pings: 100, Settle: 3 * time.Second},
+		Throughput: throughput.Options{Rounds: 15, Duration: 2 * time.Second, Pings: 100, Settle: 3 * time.Second},
 		Output:     os.Stdout,
 		Log:        os.Stderr,
 	}

@@ -291,6 +291,9 @@ p2p:
 	if nodes >= 3 {
 		b.WriteString("    ha:\n      enable: true\n      master_nodes: 2 # additional masters: three in total\n")
 	}
+	if nodes == 2 { // the lab gives a master ten times a worker's CPU weight, which would slow a stream between them
+		b.WriteString("  masters: 2\n")
+	}
 	b.WriteString("k3s:\n  enabled: false\n")
 	return b.Bytes()
 }
