@@ -124,11 +124,13 @@ func TestNodeRevoke_KeepsStolenMasterFromReplacingSite(t *testing.T) {
 	stolen.with(func() { stolen.generation = 0 }) // he hides his recovery
 	f.atFirstSite(api.ExitRefused, "config apply - --dry-run")
 
+	// These do not name his machine, so either master may be asked.
+	f.atFirstSite(api.ExitRefused, "node revoke --yes "+machines[1].id)
+	f.atFirstSite(api.ExitRefused, "node revoke --yes "+f.key.ID().String())
+
 	stolen.with(func() { stolen.requests = nil })
 	f.atFirstSite(api.ExitOK, "node revoke box-2 --dry-run")
 	f.atFirstSite(api.ExitUsage, "--node box-2 "+revokeSecond)
-	f.atFirstSite(api.ExitRefused, "node revoke --yes "+machines[1].id)
-	f.atFirstSite(api.ExitRefused, "node revoke --yes "+f.key.ID().String())
 	require.Equal(t, before, f.pins(0))
 	var result revocation
 	require.NoError(t, json.Unmarshal([]byte(f.atFirstSite(api.ExitOK, revokeSecond+" -o json")), &result))
