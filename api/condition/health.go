@@ -54,7 +54,7 @@ var (
 	BackupInFuture = define(Definition{
 		Code: "BackupInFuture", Type: TypeBackupUnavailable, Severity: Warning, SiteWide: true,
 		Message: "The CronJob {cronjob} is dated {time}, which is in the future. It starts no backup until then.",
-		Remedy: "Check the masters' clocks. If they are right, delete the CronJob, and run `muster rollout repair`.",
+		Remedy:  "Check the masters' clocks. If they are right, delete the CronJob, and run `muster rollout repair`.",
 	})
 	BackupMaxAgeInvalid = define(Definition{
 		Code: "BackupMaxAgeInvalid", Type: TypeBackupUnavailable, Severity: Warning, SiteWide: true,
