@@ -25,7 +25,7 @@ func newNodeRevokeCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "revoke NODE...", Args: cobra.MinimumNArgs(1),
 		Short: "Permanently revoke stolen or compromised nodes",
-		Long: `Remove nodes from the site for good, and rotate its token, so that the machines
+		Long: `Permanently remove nodes from the site and rotate its token, so that the machines
 cannot rejoin with a new identity. The command lists the secrets to replace, and says
 whether the cluster must be rebuilt. NODE is a hostname or peer ID. Name all that
 were stolen.

@@ -167,7 +167,7 @@ func (r remoteRevocation) run() error {
 		siteErr = r.revokeAtSite()
 	}
 	if siteErr != nil {
-		siteErr = fmt.Errorf("the site has not revoked every node: %w\nIf it has lost its quorum for good, run "+
+		siteErr = fmt.Errorf("the site has not revoked every node: %w\nIf its quorum is permanently lost, run "+
 			"`muster --site %s --node NAME ledger recover` and `muster sites accept %[2]s`", siteErr, name)
 	}
 	if r.Token != "" {

@@ -170,7 +170,7 @@ func diffPins(before, after api.Site) []Change {
 				add("worker", m.ID+"/"+m.Hostname)
 			}
 		}
-		add("revoked for good", s.Revoked...)
+		add("permanently revoked", s.Revoked...)
 		add("relay", s.Relays...)
 		add("token key", s.Key)
 		add("former token key", s.FormerKeys...)

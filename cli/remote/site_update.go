@@ -143,7 +143,7 @@ var ErrNameTaken = errors.New("the name belongs to another site")
 // Unless replace is set, it fails with [ErrNameTaken] if that file is unreadable or is for another site.
 func (cfg Config) ImportSite(site api.Site, replace bool) error {
 	old, err := cfg.Site(site.Name)
-	site.Revoked = nil // the relays deny these for good, so only an admin names them
+	site.Revoked = nil // the relays deny these permanently, so only an admin names them
 	site = Without(site, old.Revoked...)
 	if errors.Is(err, ErrNoSite) {
 		return cfg.SaveSite(site)
