@@ -123,7 +123,7 @@ func (c *Client) do(ctx context.Context, method, path string, body []byte, readO
 		return nil, fmt.Errorf("call the agent: %w", ctx.Err())
 	case err != nil && ctx.Err() != nil:
 		return nil, fmt.Errorf("request interrupted (%w). The change may still take effect. "+
-			"Check with `muster ledger get`", ctx.Err())
+			"Check with `muster site ledger`", ctx.Err())
 	case err != nil:
 		return nil, c.wrapTransportError(err)
 	}

@@ -56,7 +56,7 @@ type Configuration struct {
 	Edits []roles.Edit `json:"edits,omitempty"`
 	// Drift describes what lasts at the site and is not in its configuration.
 	Drift []string `json:"drift,omitempty"`
-	// Fleet is zero unless `muster sites apply` manages the site.
+	// Fleet is zero unless `muster fleet apply` manages the site.
 	Fleet roles.Fleet `json:"fleet,omitzero"`
 }
 

@@ -343,9 +343,9 @@ func WriteMerge(w io.Writer, p MergePlan) error {
 func (p *printer) confirmationSteps(hostname, id, statement string) {
 	p.line("%s is now the master. It was a worker, so the other nodes accept it only after you confirm the", hostname)
 	p.line("recovery. Run one of these:\n")
-	p.line("  On an admin's laptop:\n    muster --site SITE ledger confirm %s", id)
+	p.line("  On an admin's laptop:\n    muster --site SITE site confirm %s", id)
 	p.line("  With an SSH key of the cloud-config:\n    %s", SSHConfirmCommand(statement, hostname))
-	p.line("  As root on each of the other nodes:\n    muster ledger confirm %s", id)
+	p.line("  As root on each of the other nodes:\n    muster site confirm %s", id)
 }
 
 // WriteRecovery writes the plan or the result of a ledger recovery.
@@ -381,7 +381,7 @@ func WriteRecovery(w io.Writer, p RecoveryPlan) error {
 		b.line("The recovery was refused, and nothing was changed:")
 		b.list(p.Blockers.Strings())
 	case p.NeedsConfirmation:
-		b.line("This node is a worker, so you must confirm the recovery afterwards. See `muster ledger confirm --help`.")
+		b.line("This node is a worker, so you must confirm the recovery afterwards. See `muster site confirm --help`.")
 	}
 	return b.flush(w)
 }

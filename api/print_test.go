@@ -188,7 +188,7 @@ func TestJSONOutput_AlwaysIncludesScriptFields(t *testing.T) {
 			"id", "hostname", "site", "phase", "role", "address", "coordinator", "voters", "quorum", "members",
 			"conditions",
 		}},
-		"ledger get": {Entry{}, []string{"key", "value", "index"}},
+		"site ledger": {Entry{}, []string{"key", "value", "index"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			text, err := json.Marshal(c.value)

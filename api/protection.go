@@ -110,7 +110,7 @@ var diskUnlockHints = map[DiskUnlockHint]string{
 	HintMoveWitness: "The witness does not respond on this machine's link. Run `muster relay` " +
 		"on that link. " + secondMachineGain,
 	HintResetLock: "Peers cannot help to unlock the disk, because its unlock keys belonged to a revoked node. " +
-		"`muster reset` wipes the data and creates new keys.",
+		"`muster os reset` wipes the data and creates new keys.",
 }
 
 // RecoveryKeyLocation identifies where the recovery key of an encrypted disk is stored.

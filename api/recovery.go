@@ -29,5 +29,5 @@ func (r FollowRequest) auditTarget() string { return r.Node }
 // SSHConfirmCommand returns the shell command that confirms the recovery on a node. statement is the text to sign.
 func SSHConfirmCommand(statement, hostname string) string {
 	return fmt.Sprintf("echo '%s' | ssh-keygen -Y sign -n muster-recovery -f ~/.ssh/id_ed25519 | "+
-		"ssh %s sudo muster ledger confirm --signature -", statement, hostname)
+		"ssh %s sudo muster site confirm --signature -", statement, hostname)
 }

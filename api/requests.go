@@ -102,7 +102,7 @@ type RebootRequest struct {
 	IgnoreBudgets bool `json:"ignore_budgets,omitempty"`
 }
 
-// RebootState is the output of `muster reboot -o json`.
+// RebootState is the output of `muster node reboot -o json`.
 type RebootState struct {
 	// Requested is set if the agent will reboot the node once it has a restart lease. Otherwise no lease is needed, and
 	// the caller must reboot the node.

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Snapshot is a copy of the cluster's datastore on a master's disk, as `muster cluster snapshot list -o json` shows it.
+// Snapshot is a copy of the cluster's datastore on a master's disk, as `muster snapshot list -o json` shows it.
 type Snapshot struct {
 	Name      string    `json:"name"`
 	CreatedAt time.Time `json:"created_at"`
@@ -103,7 +103,7 @@ func (c *Client) WaitForRestore(ctx context.Context, snapshot string, progress f
 	return last, err
 }
 
-// WriteSnapshots writes the table of `muster cluster snapshot list`.
+// WriteSnapshots writes the table of `muster snapshot list`.
 func WriteSnapshots(w io.Writer, all []Snapshot) error {
 	return WriteTable(w, []string{"SNAPSHOT", "K3S", "DATASTORE", "SIZE", "REASON"}, all, func(item Snapshot) []string {
 		return []string{item.Name, item.K3s, item.Datastore, fmt.Sprintf("%.1f MB", float64(item.Size)/1e6), item.Reason}
@@ -122,12 +122,12 @@ func WriteRestore(w io.Writer, r Restore) error {
 	case roles.RestoreCancelling, roles.RestoreCancelled:
 		b.line("Restore cancelled. The cluster continues with the data of the other masters, and %s rejoins them. "+
 			"If there are no other masters or they lack quorum, restore the snapshot that was taken before this restore. "+
-			"Run `muster cluster snapshot list` on a master to find it.", r.Node)
+			"Run `muster snapshot list` on a master to find it.", r.Node)
 	default:
 		b.line("Restoring the cluster from snapshot %s on %s. Run `muster why` to see the progress.", r.Snapshot, r.Node)
 	}
 	if r.NodeID != "" {
-		b.line("The snapshot key was replaced. Save the output of `muster cluster snapshot key` again.")
+		b.line("The snapshot key was replaced. Save the output of `muster snapshot key` again.")
 	}
 	if r.Statement != "" {
 		b.paragraph()

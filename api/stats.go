@@ -12,7 +12,7 @@ type NodeStats struct {
 	Load   string     `json:"load"`   // 1, 5 and 15 minute averages
 	Memory Capacity   `json:"memory"`
 	Disks  []Capacity `json:"disks"`
-	// Slots is the output of `muster state -o json`, on a machine with A/B slots.
+	// Slots is the output of `muster os status -o json`, on a machine with A/B slots.
 	Slots any `json:"slots,omitempty"`
 }
 

@@ -10,7 +10,7 @@ import (
 // Limits on a [Summary], much of which comes from the facts of workers.
 const MaxSummaryConditions, MaxSummaryVersions = 5, 8
 
-// Summary is one node's view of its whole site, for `muster sites`. It is small, because sites may have metered links.
+// Summary is one node's view of its whole site, for `muster fleet`. It is small, because sites may have metered links.
 type Summary struct {
 	// Site is the site's ID, or empty if the node has no site yet.
 	Site string `json:"site"`

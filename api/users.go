@@ -56,8 +56,8 @@ type Site struct {
 	MDNSLabel string `json:"mdns_label,omitempty"`
 	// Relays are the site's p2p.relays: relay1-KEY@HOST:PORT.
 	Relays []string `json:"relays,omitempty"`
-	// Key is the token.SiteKey of the site's token. A file from `muster sites add` has no ID and no members until
-	// `muster sites accept` adds those of a master that has proved that it has this key.
+	// Key is the token.SiteKey of the site's token. A file from `muster fleet add` has no ID and no members until
+	// `muster fleet accept` adds those of a master that has proved that it has this key.
 	Key string `json:"key,omitempty"`
 	// FormerKeys are earlier values of Key, which identify a machine that was installed from an old cloud-config. They
 	// exist only in the file.

@@ -8,7 +8,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Event is something that happened on this node, for `muster events`.
+// Event is something that happened on this node, for `muster logs events`.
 type Event struct {
 	Time    time.Time `json:"time"`
 	Kind    string    `json:"kind"`
@@ -18,7 +18,7 @@ type Event struct {
 	Conditions condition.Reports `json:"conditions,omitempty"`
 }
 
-// DNSRecord is a record as `muster dns list -o json` shows it.
+// DNSRecord is a record as `muster site dns list -o json` shows it.
 type DNSRecord struct {
 	Name      string       `json:"name"`
 	Addresses []netip.Addr `json:"addresses"`
@@ -111,7 +111,7 @@ type RecoveryKey struct {
 	SharedWith []string `json:"shared_with,omitempty"`
 }
 
-// Entry is an entry as `muster ledger get -o json` shows it; sealed values read "sealed".
+// Entry is an entry as `muster site ledger -o json` shows it; sealed values read "sealed".
 type Entry struct {
 	Key   string `json:"key"`
 	Value any    `json:"value"`

@@ -17,8 +17,8 @@ func TestCompletion_OffersReferencesDisksAndChoices(t *testing.T) {
 	require.NoError(t, os.Mkdir(filepath.Join(dir, "tree"), 0o755))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "tree.tar"), nil, 0o600))
 	for _, flags := range [][]string{
-		{"upgrade"},
-		{"install"},
+		{"os", "upgrade"},
+		{"os", "install"},
 		{"deploy", "disk"},
 		{"image", "check"},
 		{"image", "inspect"},
@@ -35,7 +35,7 @@ func TestCompletion_OffersReferencesDisksAndChoices(t *testing.T) {
 		require.Equal(t, []string{"file:" + dir + "/tree/", "file:" + dir + "/tree.tar"},
 			complete("file:"+dir+"/t"), flags)
 	}
-	require.Contains(t, clitest.Run(t, "", "__complete", "install", "--firmware", "").Stdout, "uefi\n")
-	require.Contains(t, clitest.Run(t, "", "__complete", "install", "--platform", "").Stdout, "linux/arm64\n")
-	require.Contains(t, clitest.Run(t, "", "__complete", "install", "--device", "").Stdout, ":4\n", "disks, not files")
+	require.Contains(t, clitest.Run(t, "", "__complete", "os", "install", "--firmware", "").Stdout, "uefi\n")
+	require.Contains(t, clitest.Run(t, "", "__complete", "os", "install", "--platform", "").Stdout, "linux/arm64\n")
+	require.Contains(t, clitest.Run(t, "", "__complete", "os", "install", "--device", "").Stdout, ":4\n", "disks, not files")
 }

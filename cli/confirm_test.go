@@ -74,8 +74,8 @@ func serveHandlers(t *testing.T, handlers []api.Handler) string {
 func TestDestructiveCommands_RequireConfirmation(t *testing.T) {
 	for _, command := range []string{
 		"node leave --timeout 0", "node remove kiosk-7 --timeout 0", "node replace kiosk-7 --timeout 0",
-		"node revoke kiosk-7", "ledger recover", "site abandon", "site merge --into 5a17e",
-		"cluster restore daily --timeout 0", "cluster snapshot remove daily", "token rotate",
+		"node revoke kiosk-7", "site recover", "site abandon", "site merge --into 5a17e",
+		"snapshot restore daily --timeout 0", "snapshot remove daily", "token rotate",
 	} {
 		t.Run(command, func(t *testing.T) {
 			runDir, changes := serveChanges(t)

@@ -23,8 +23,8 @@ import (
 // The commands that accept --sites. Their RunE must be safe for concurrent use, and a change must be idempotent.
 var (
 	fleetQueries = []string{
-		"status", "why", "nodes", "node list", "events", "config status", "rollout status", "rollout history",
-		"user list", "user audit", "dns list",
+		"status", "why", "nodes", "node list", "logs events", "config status", "rollout status", "rollout history",
+		"user list", "logs audit", "site dns list",
 	}
 	fleetChanges = []string{
 		"rollout pause", "rollout resume", "user add", "user remove", "token rotate",
@@ -34,7 +34,7 @@ var (
 var (
 	errSitesWithTarget  = cmdutil.UsageError(errors.New("--sites cannot be used with --site, --node or --run-dir"))
 	errSitesUnsupported = cmdutil.UsageError(fmt.Errorf("--sites works only with these commands: %s. For one site, use --site NAME",
-		strings.Join(slices.Sorted(slices.Values(slices.Concat(fleetQueries, fleetChanges, []string{"sites", "ui"}))), ", ")))
+		strings.Join(slices.Sorted(slices.Values(slices.Concat(fleetQueries, fleetChanges, []string{"fleet", "ui"}))), ", ")))
 )
 
 // addFanOut adds --sites to the commands that accept it.
@@ -44,7 +44,7 @@ func addFanOut(root *cobra.Command) {
 		if err != nil {
 			panic(err)
 		}
-		selector := c.Flags().String(cmdutil.SitesFlag, "", "run on each site that `SELECTOR` selects; see muster sites --help")
+		selector := c.Flags().String(cmdutil.SitesFlag, "", "run on each site that `SELECTOR` selects; see muster fleet --help")
 		isChange := slices.Contains(fleetChanges, path)
 		var added []string
 		if isChange && c.Flags().Lookup("yes") == nil {

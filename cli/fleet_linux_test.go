@@ -22,7 +22,7 @@ import (
 
 func (f *simFleet) states(args ...string) (all []fleet.State) {
 	var rows []fleet.Row
-	out := f.require(api.ExitOK, "", append([]string{"sites", "-o", "json"}, args...)...).Stdout
+	out := f.require(api.ExitOK, "", append([]string{"fleet", "-o", "json"}, args...)...).Stdout
 	require.NoError(f.t, json.Unmarshal([]byte(out), &rows))
 	for _, r := range rows {
 		all = append(all, r.State)
@@ -42,7 +42,7 @@ func TestSitesAdd_IsRepeatableAndKeepsSecretsOutOfSiteFiles(t *testing.T) {
 	add := func(code int, csv, base, out string) string {
 		f.write("base.yaml", base)
 		f.write(fleet.InventoryFile, csv)
-		return f.require(code, "", "sites", "add", "--out", out).Stderr
+		return f.require(code, "", "fleet", "add", "--out", out).Stderr
 	}
 	require.NoError(t, os.Remove(file)) // as after a power cut between the two files
 	add(api.ExitOK, "\ufeffname, region\r\nshop-0000,de\r\nshop-0001,fr\r\n", f.base, f.factory)
@@ -76,7 +76,7 @@ func TestSitesAdd_WarnsIfSitesAreHardToManage(t *testing.T) {
 	add := func(code int, name, base string) string {
 		f.write("base.yaml", base)
 		f.write(fleet.InventoryFile, f.read(f.laptop.SitesDir(), fleet.InventoryFile)+name+",0\n")
-		return f.require(code, "", "sites", "add", "--out", t.TempDir()).Stderr
+		return f.require(code, "", "fleet", "add", "--out", t.TempDir()).Stderr
 	}
 	require.Contains(t, add(api.ExitOK, "a", f.base), "only one admin key")
 	require.Empty(t, add(api.ExitOK, "b", f.base+adminLine("bob", identitytest.PeerID(t, 1).String())))
@@ -98,7 +98,7 @@ func TestSites_ExplainsSelectionMistakes(t *testing.T) {
 		require.Contains(t, f.require(api.ExitUsage, "", strings.Fields(args)...).Stderr, want)
 	}
 	t.Setenv(remote.SitesEnv, t.TempDir())
-	require.Contains(t, f.require(api.ExitUsage, "", "sites").Stderr, remote.SitesEnv)
+	require.Contains(t, f.require(api.ExitUsage, "", "fleet").Stderr, remote.SitesEnv)
 }
 
 func TestSites_SendsNoSecretToStolenOrClonedMachine(t *testing.T) {
@@ -116,7 +116,7 @@ func TestSites_SendsNoSecretToStolenOrClonedMachine(t *testing.T) {
 	pinned.listener.Unregister()
 	require.Eventually(t, func() bool { return f.states("--sites", "shop-0000")[0] == fleet.StateUnconfirmed },
 		time.Minute, 10*time.Millisecond)
-	f.require(api.ExitTimeout, "", "sites", "apply", "--yes")
+	f.require(api.ExitTimeout, "", "fleet", "apply", "--yes")
 	f.require(api.ExitFailed, f.base, "--site", "shop-0000", "config", "apply", "-", "--yes")
 	f.require(api.ExitRefused, f.base, "--site", "shop-0001", "config", "apply", "-", "--yes")
 	f.requireOnlyStatusRequests(clone, foreign, stolen)
@@ -234,7 +234,8 @@ func TestFanOut_ReportsHangingSiteAndInterruption(t *testing.T) {
 func TestFanOut_RejectsAmbiguousUse(t *testing.T) {
 	f := newSimFleet(t, 1)
 	for _, args := range []string{
-		"--sites= status", "--sites nowhere status", "--sites a=b=c status", "--sites [ status", "--sites all reboot",
+		"--sites= status", "--sites nowhere status", "--sites a=b=c status", "--sites [ status", "--sites all node reboot",
+		"--sites all rollout status --watch",
 		"--sites all --site shop-0000 status", "user remove anna --dry-run", "--sites all ui --site shop-0000",
 		"--sites shop-0000,typo status", "--sites , status", "token rotate -o json",
 	} {
@@ -242,7 +243,7 @@ func TestFanOut_RejectsAmbiguousUse(t *testing.T) {
 	}
 }
 
-// BenchmarkSites measures `muster sites` with 1,000 sites. The sites and the relay run in the same process as the
+// BenchmarkSites measures `muster fleet` with 1,000 sites. The sites and the relay run in the same process as the
 // command. It counts all loopback traffic, so run it in its own network namespace; see docs/reference/benchmarks.md.
 func BenchmarkSites(b *testing.B) {
 	const sites, offline = 1000, 100
@@ -259,7 +260,7 @@ func BenchmarkSites(b *testing.B) {
 		began := time.Now()
 		states := f.states(args...)
 		b.ReportMetric(time.Since(began).Seconds(), unit)
-		problems := f.require(api.ExitOK, "", "sites", "--cached").Stdout
+		problems := f.require(api.ExitOK, "", "fleet", "--cached").Stdout
 		require.Equal(b, healthy, sites-slices.Index(states, fleet.StateHealthy), "%s\n%s", unit, problems)
 	}
 	before := traffic()

@@ -65,7 +65,7 @@ func newSimFleet(t testing.TB, sites int) *simFleet {
 		csv += fmt.Sprintf("%s,%d\n", simName(i), i%2)
 	}
 	f.write(fleet.InventoryFile, csv)
-	f.require(api.ExitOK, "", "sites", "add", "--out", f.factory)
+	f.require(api.ExitOK, "", "fleet", "add", "--out", f.factory)
 	return f
 }
 
@@ -129,7 +129,7 @@ func (f *simFleet) startAll(n int) (machines []*simMachine) {
 
 func (f *simFleet) accept(code int, selector string) clitest.Result {
 	f.t.Helper()
-	return f.require(code, "", "sites", "accept", selector, "--yes")
+	return f.require(code, "", "fleet", "accept", selector, "--yes")
 }
 
 // requireOnlyStatusRequests checks that the machines have received nothing but the requests for their claims.

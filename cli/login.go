@@ -63,7 +63,7 @@ For a fleet, ask an admin to add this to p2p.users, and to apply the change:
 
   - {name: %s, role: viewer, key: %[1]s}
 
-Then set $%[3]s to your copy of the fleet's directory, and run muster sites.
+Then set $%[3]s to your copy of the fleet's directory, and run muster fleet.
 
 For a single site, ask an admin to run this, with --site or as root on a master:
 

@@ -62,17 +62,17 @@ func TestLogin_ReplacesAnotherSiteOnlyOnRequest(t *testing.T) {
 func TestSiteFlag_IsRejectedByLocalCommands(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	for _, args := range [][]string{
-		{"--site", "berlin", "drift"},
-		{"drift", "--site", "berlin"},
-		{"--site", "berlin", "upgrade", "dir:/nowhere"},
+		{"--site", "berlin", "os", "drift"},
+		{"os", "drift", "--site", "berlin"},
+		{"--site", "berlin", "os", "upgrade", "dir:/nowhere"},
 		{"--site", "berlin", "node", "leave", "--yes"},
-		{"--node", "kiosk-7", "drift"},
+		{"--node", "kiosk-7", "os", "drift"},
 	} {
 		r := clitest.Run(t, "", args...)
 		require.Equal(t, api.ExitUsage, r.Code, args)
 		require.Contains(t, r.Stderr, "runs only on the local machine", args)
 	}
-	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "reboot").Stderr, "--node is required")
+	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "node", "reboot").Stderr, "--node is required")
 	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "rollout", "start", "oci:box").Stderr, "`muster login FILE`")
 	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "nodez").Stderr, "did you mean")
 	require.Contains(t, clitest.Run(t, "", "--node", "kiosk-7", "nodes").Stderr, "--node requires --site")

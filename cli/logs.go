@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -14,22 +13,45 @@ import (
 )
 
 func newLogsCommand() *cobra.Command {
-	c := cmdutil.AllowRemote(&cobra.Command{
-		Use: "logs [agent|k3s|kernel]", Args: cobra.MaximumNArgs(1), Aliases: []string{"log"},
-		ValidArgs: []string{string(api.LogAgent), string(api.LogK3s), string(api.LogKernel)},
-		Short:     "Print the log of a node's agent, K3s or kernel",
-		Long: `Print a log from a node's journal, oldest line first. The default is the agent's log.
+	parent := journalCommand(api.LogAgent, &cobra.Command{
+		Use:   "logs",
+		Short: "Print a node's logs, events or audit log",
+		Long: `Print one of a node's logs, oldest line first. The default is the agent's log.
 The logs of K3s and the kernel may contain secrets, and require the role admin.
 
 With --follow, the command continues after the agent or the machine has restarted.`,
 		Example: `  muster --site berlin --node kiosk-7 logs | grep -i level=error
-  muster --site berlin --node kiosk-7 logs k3s --since 10m -f`,
+  muster --site berlin --node kiosk-7 logs k3s --since 10m -f
+  muster --site berlin logs events`,
 	})
+	events := queryCommand(&cobra.Command{
+		Use: "events", Args: cobra.NoArgs,
+		Short: "List this node's events, such as elections, failovers and reboots",
+	}, queryEndpoint(api.GetEvents), api.WriteEvents)
+	audit := queryCommand(&cobra.Command{
+		Use: "audit", Args: cobra.NoArgs,
+		Short: "Print this node's audit log",
+		Long: `Print the API requests that this node received, including denied ones. Each node
+keeps its own log for 30 days. Repeated reads are recorded once an hour. Requests
+from the local root user are recorded only if they change something.`,
+	}, queryEndpoint(api.GetAudit), api.WriteAudit)
+	parent.AddCommand(
+		journalCommand(api.LogAgent, &cobra.Command{Use: "agent", Short: "Print the log of Muster's agent"}),
+		journalCommand(api.LogK3s, &cobra.Command{Use: "k3s", Short: "Print the log of K3s (admins only)"}),
+		journalCommand(api.LogKernel, &cobra.Command{Use: "kernel", Short: "Print the kernel's log (admins only)"}),
+		events, audit,
+	)
+	return parent
+}
+
+// journalCommand makes c print a log from a node's journal.
+func journalCommand(source api.LogSource, c *cobra.Command) *cobra.Command {
+	cmdutil.AllowRemote(c).Args = cobra.NoArgs
 	since := c.Flags().Duration("since", 6*time.Hour, "start with the lines of the last `DURATION`")
 	follow := c.Flags().BoolP("follow", "f", false, "keep printing new lines")
 	output := cmdutil.AddOutputFlag(c)
-	c.RunE = func(c *cobra.Command, args []string) error {
-		source, isText := cmp.Or(api.LogSource(optionalArg(args)), api.LogAgent), *output == cmdutil.FormatText
+	c.RunE = func(c *cobra.Command, _ []string) error {
+		isText := *output == cmdutil.FormatText
 		site, node := cmdutil.Target(c)
 		switch {
 		case *since < 0:

@@ -128,8 +128,8 @@ func (r *revocation) howToRebuild() string {
 	if r.fleetSite == "" {
 		return "Install every machine with a new token, and restore the application's data from its own backup."
 	}
-	return fmt.Sprintf("Install every machine from `muster sites spare %s --rebuild --out FILE`, run "+
-		"`muster sites accept %[1]s` and `muster sites apply`, and restore the application's data from its own backup.",
+	return fmt.Sprintf("Install every machine from `muster fleet spare %s --rebuild --out FILE`, run "+
+		"`muster fleet accept %[1]s` and `muster fleet apply`, and restore the application's data from its own backup.",
 		r.fleetSite)
 }
 

@@ -78,8 +78,8 @@ const revokeSecond = "node revoke box-2 --yes --lose-volumes shop/db"
 func TestSitesAccept_PinsSpareWhichIsNoConflict(t *testing.T) {
 	f := newSimFleet(t, 1)
 	spare := f.join(f.startAll(1)[0], 2)
-	f.requireFirstRow(fleet.StateHealthy, "box-2 has joined. Run `muster sites accept shop-0000`")
-	f.require(api.ExitOK, "", "sites", "apply", "--yes")
+	f.requireFirstRow(fleet.StateHealthy, "box-2 has joined. Run `muster fleet accept shop-0000`")
+	f.require(api.ExitOK, "", "fleet", "apply", "--yes")
 	f.atFirstSite(api.ExitUsage, "--node box-2 nodes")
 	require.NotContains(t, f.pins(0), spare.id)
 	f.requireOnlyStatusRequests(spare)
@@ -112,7 +112,7 @@ func TestNodeRevoke_KeepsStolenMasterFromReplacingSite(t *testing.T) {
 
 	f.write("base.yaml", f.base+"applications.values.till: {password: SHARED, colour: red}\nupgrade.ring_wait: off\n")
 	f.write("sites/shop-0000.yaml", "applications.values.till: {paymentToken: NEW}\n")
-	f.require(api.ExitTimeout, "", "sites", "apply", "--yes")
+	f.require(api.ExitTimeout, "", "fleet", "apply", "--yes")
 	machines[1].with(func() { require.Contains(t, machines[1].config, "SHARED") })
 	f.requireFirstRow(fleet.StateConflict, "box-2")
 	f.accept(api.ExitRefused, "shop-0000")
@@ -138,9 +138,9 @@ func TestNodeRevoke_KeepsStolenMasterFromReplacingSite(t *testing.T) {
 		{Path: "applications.values.till.password", File: "base.yaml", OtherSites: 1},
 		{Path: "applications.values.till.paymentToken", File: "sites/shop-0000.yaml"},
 	}, result.Secrets)
-	require.Contains(t, result.Rebuild, "muster sites spare shop-0000 --rebuild")
+	require.Contains(t, result.Rebuild, "muster fleet spare shop-0000 --rebuild")
 	require.Empty(t, result.Token)
-	f.require(api.ExitOK, "", "sites", "apply", "--yes")
+	f.require(api.ExitOK, "", "fleet", "apply", "--yes")
 	genuine.with(func() { require.Contains(t, genuine.config, "NEW") })
 	require.Equal(t, otherBefore, f.pins(1))
 
@@ -181,7 +181,7 @@ func TestNodeRevoke_GivesNewTokenToSiteThatWasStolenWhole(t *testing.T) {
 	f.atFirstSite(api.ExitOK, "node revoke box --yes")
 	f.requireFirstRow(fleet.StateOffline, "--rebuild")
 	rebuild := func() string {
-		return f.require(api.ExitOK, "", "sites", "spare", "shop-0000", "--rebuild", "--out", "-").Stdout
+		return f.require(api.ExitOK, "", "fleet", "spare", "shop-0000", "--rebuild", "--out", "-").Stdout
 	}
 	file := rebuild()
 	require.NotContains(t, file, f.token(0).Encode())
@@ -195,7 +195,7 @@ func TestSitesApply_KeepsFormerRelayUntilSiteHasMoved(t *testing.T) {
 	f.startAll(1)
 	moved := "127.0.0.1:1"
 	f.write("base.yaml", strings.Replace(f.base, f.relay.Spec.Address, moved, 1))
-	f.require(api.ExitTimeout, "", "sites", "apply", "--yes")
+	f.require(api.ExitTimeout, "", "fleet", "apply", "--yes")
 	require.Contains(t, f.pins(0), moved)
 	require.NotContains(t, f.pins(0), f.relay.Spec.Address)
 	require.Contains(t, f.pins(1), moved)

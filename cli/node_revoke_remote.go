@@ -143,7 +143,7 @@ func (r remoteRevocation) addAdvice(rest api.Site) {
 	if !slices.ContainsFunc(rest.Members, func(m api.SiteMember) bool { return m.Master }) {
 		r.confirm.RequireWord(rest.Name)
 		r.Rebuild = fmt.Sprintf("No pinned master is left, so the cluster must be rebuilt. %s If the site does have "+
-			"another master, run `muster sites accept %s` instead, and repeat this command.", r.howToRebuild(), rest.Name)
+			"another master, run `muster fleet accept %s` instead, and repeat this command.", r.howToRebuild(), rest.Name)
 	}
 	for _, name := range r.dir.LocalWitnesses(rest) {
 		r.Notes = append(r.Notes, fmt.Sprintf("The local witness %s is not told. Run `muster relay sync %[1]s` on its LAN.", name))
@@ -168,7 +168,7 @@ func (r remoteRevocation) run() error {
 	}
 	if siteErr != nil {
 		siteErr = fmt.Errorf("the site has not revoked every node: %w\nIf its quorum is permanently lost, run "+
-			"`muster --site %s --node NAME ledger recover` and `muster sites accept %[2]s`", siteErr, name)
+			"`muster --site %s --node NAME site recover` and `muster fleet accept %[2]s`", siteErr, name)
 	}
 	if r.Token != "" {
 		tokenErr = r.recordToken()
@@ -178,7 +178,7 @@ func (r remoteRevocation) run() error {
 	}
 	if r.fleetSite != "" {
 		r.Notes = append(r.Notes, fmt.Sprintf("Commit and push %s. For a replacement machine, run "+
-			"`muster sites spare %s`.", r.config.SitesDir(), name))
+			"`muster fleet spare %s`.", r.config.SitesDir(), name))
 	}
 	if err = errors.Join(tokenErr, relayErr, siteErr); err != nil {
 		err = cmdutil.TimeoutError(fmt.Errorf("%w\nTo finish, repeat `muster --site %s node revoke %s`",

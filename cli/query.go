@@ -65,21 +65,3 @@ func optionalArg(args []string) string {
 	}
 	return args[0]
 }
-
-// newQueryCommands returns the top-level read-only commands.
-func newQueryCommands() []*cobra.Command {
-	return []*cobra.Command{
-		queryCommand(&cobra.Command{
-			Use: "status", Args: cobra.NoArgs,
-			Short: "Show this node's site, phase, role, address and quorum",
-			Example: `  muster status
-  muster --site berlin --node kiosk-7 status -o yaml`,
-		}, queryEndpoint(api.GetStatus), api.WriteStatus),
-		newWhyCommand(),
-		queryCommand(&cobra.Command{
-			Use: "events", Args: cobra.NoArgs,
-			Short: "List this node's events, oldest first",
-		}, queryEndpoint(api.GetEvents), api.WriteEvents),
-		newLogsCommand(),
-	}
-}

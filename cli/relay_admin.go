@@ -124,7 +124,7 @@ keys of the sites, their pinned nodes, the relay's admins, and ` + fleet.DenyFil
 that change these send it themselves, so you need this only after a relay's outage.
 
 A relay adds what is new, and refuses what is old. A site leaves its roster only
-through ` + "`muster sites remove`" + `. Like an apply, this trusts the directory.`,
+through ` + "`muster fleet remove`" + `. Like an apply, this trusts the directory.`,
 		RunE: func(c *cobra.Command, args []string) error {
 			_, dir, err := openDefaultDirectory()
 			if err != nil {

@@ -38,11 +38,11 @@ func TestRelaySync_OldCloneUndoesNothing(t *testing.T) {
 	f := newSimFleet(t, 2)
 	machines, sync := f.startAll(2), f.oldClone()
 	f.require(api.ExitOK, "", "--sites", simName(0), "token", "rotate", "--once", "x", "--yes")
-	f.require(api.ExitOK, "", "sites", "remove", simName(1), "--yes")
+	f.require(api.ExitOK, "", "fleet", "remove", simName(1), "--yes")
 	f.write(fleet.InventoryFile, "name,ring\nshop-0000,0\nshop-0002,0\n")
-	f.require(api.ExitOK, "", "sites", "add", "--out", f.factory)
+	f.require(api.ExitOK, "", "fleet", "add", "--out", f.factory)
 	require.Contains(t, sync(api.ExitTimeout), "refuses these entries: shop-0000, shop-0001")
-	require.NotContains(t, f.require(api.ExitOK, "", "sites").Stderr, "roster")
+	require.NotContains(t, f.require(api.ExitOK, "", "fleet").Stderr, "roster")
 	f.requireFirstRow(fleet.StateHealthy, "")
 
 	for _, m := range machines {
@@ -120,9 +120,9 @@ func TestSitesAdd_SendsNothingElseOfUnreviewedBranch(t *testing.T) {
 	f.write("relays/r1.json", record)
 	f.write(fleet.DenyFile, "restore "+author.ID().String())
 	f.write(fleet.InventoryFile, "name,ring\nshop-0000,0\nshop-0001,0\n")
-	f.require(api.ExitOK, "", "sites", "add", "--out", f.factory)
+	f.require(api.ExitOK, "", "fleet", "add", "--out", f.factory)
 	f.startAll(2)
-	f.require(api.ExitOK, "", "sites", "remove", simName(1), "--yes")
+	f.require(api.ExitOK, "", "fleet", "remove", simName(1), "--yes")
 	require.ErrorIs(t, f.relayError(author), relay.ErrDenied)
 	require.Equal(t, record, f.read(f.path("relays/r1.json")))
 }

@@ -24,15 +24,18 @@ type repairCommand struct {
 }
 
 var repairCommands = []repairCommand{
-	{path: "state"}, {path: "rollback"}, {path: "reset", losesData: true}, {path: "ledger recover", losesData: true},
+	{path: "os status"}, {path: "os rollback"}, {path: "os reset", losesData: true}, {path: "site recover", losesData: true},
 }
 
 // addRemoteRepair adds --site to the repair commands, and defines those that this platform lacks.
 func addRemoteRepair(root *cobra.Command) {
 	for _, r := range repairCommands {
-		c, _, err := root.Find(strings.Fields(r.path))
+		c, missing, err := root.Find(strings.Fields(r.path))
 		if err != nil {
-			root.AddCommand(r.remoteOnly())
+			panic(err)
+		}
+		if len(missing) > 0 { // c is the group
+			c.AddCommand(r.remoteOnly(missing[0]))
 			continue
 		}
 		c.Long += "\n\nWith --site, an admin runs this command on the machine that --node names."
@@ -47,9 +50,9 @@ func addRemoteRepair(root *cobra.Command) {
 }
 
 // remoteOnly returns a command that leaves all flags but the target to the machine.
-func (r repairCommand) remoteOnly() *cobra.Command {
+func (r repairCommand) remoteOnly(name string) *cobra.Command {
 	return cmdutil.AllowFlags(&cobra.Command{
-		Use: r.path, Args: cobra.ArbitraryArgs, DisableFlagParsing: true,
+		Use: name, Args: cobra.ArbitraryArgs, DisableFlagParsing: true,
 		Short: "Run `muster " + r.path + "` on the machine that --site and --node name",
 		RunE: func(c *cobra.Command, args []string) error {
 			target, others := splitTargetFlags(args)
@@ -96,7 +99,7 @@ func (r repairCommand) run(c *cobra.Command, flags []string) error {
 		return cmdutil.UsageError(fmt.Errorf("`muster %s` acts on one machine; name it with --site and --node", r.path))
 	}
 	if slices.ContainsFunc(flags, func(flag string) bool { return strings.HasPrefix(flag, "--erase") }) {
-		return cmdutil.RefusedError(fmt.Errorf("only `muster sites remove %s --erase` erases machines remotely", site))
+		return cmdutil.RefusedError(fmt.Errorf("only `muster fleet remove %s --erase` erases machines remotely", site))
 	}
 	return runOnNode(c, site, node, append(strings.Fields(r.path), flags...)...)
 }
@@ -125,7 +128,7 @@ func runOnNode(c *cobra.Command, siteName, node string, args ...string) error {
 	}
 	err = session.run(c, []string{rootCommandLine(args)})
 	if exit, ok := errors.AsType[*api.ExitError](err); ok && exit.Code == sshFailed {
-		return fmt.Errorf("the session on %s ended without a result. The machine may be rebooting; see `muster sites`", node)
+		return fmt.Errorf("the session on %s ended without a result. The machine may be rebooting; see `muster fleet`", node)
 	}
 	return err
 }

@@ -16,7 +16,7 @@ import (
 )
 
 func TestRemoteRepair_LosesDataOnlyOnOneNamedMachine(t *testing.T) {
-	for _, command := range []string{"reset", "ledger recover"} {
+	for _, command := range []string{"os reset", "site recover"} {
 		for target, want := range map[string]string{"--site=shop": "--node", "--sites=all": "--sites works only"} {
 			r := clitest.Run(t, "", append(strings.Fields(command), target, "--yes")...)
 			require.Equal(t, api.ExitUsage, r.Code)
@@ -26,7 +26,7 @@ func TestRemoteRepair_LosesDataOnlyOnOneNamedMachine(t *testing.T) {
 }
 
 func TestRemoteRepair_PassesFlagsThroughShellUnchanged(t *testing.T) {
-	c, _, err := NewRootCommand().Find([]string{"reset"})
+	c, _, err := NewRootCommand().Find([]string{"os", "reset"})
 	require.NoError(t, err)
 	require.NoError(t, c.ParseFlags([]string{"--site=shop", "--node=box", "-y", "--lose-volumes=a", "--lose-volumes=b'; $(id)"}))
 	bin := t.TempDir()
@@ -43,10 +43,10 @@ func TestRemoteRepair_PassesFlagsThroughShellUnchanged(t *testing.T) {
 func TestRemoteRepair_ExistsOnOtherPlatforms(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	root := &cobra.Command{Use: "muster", SilenceErrors: true, SilenceUsage: true}
-	root.AddCommand(newLedgerCommand())
+	root.AddCommand(newSiteCommand(), newOSCommand())
 	addRemoteRepair(root)
 	cmdutil.WrapArgs(root)
 	cmdutil.AddTargetFlags(root)
-	root.SetArgs([]string{"--site", "nowhere", "reset", "--node=box", "--yes"})
+	root.SetArgs([]string{"--site", "nowhere", "os", "reset", "--node=box", "--yes"})
 	require.ErrorContains(t, cmdutil.Execute(t.Context(), root), "nowhere")
 }

@@ -28,13 +28,9 @@ halts.
 A bundle (see muster bundle pack) adds an application, which is installed last.
 If it fails its health check, the previous application is restored.`,
 		Example: `  muster rollout start registry.example/os:v8
-  muster rollout watch
+  muster rollout status --watch
   muster rollout undo`,
 	}
-	status := queryCommand(&cobra.Command{
-		Use: "status", Args: cobra.NoArgs,
-		Short: "Show the target, the application and each node's progress",
-	}, queryEndpoint(api.GetRollout), api.WriteRollout)
 	history := queryCommand(&cobra.Command{
 		Use: "history", Args: cobra.NoArgs,
 		Short: "List the site's rollouts, oldest first",
@@ -42,7 +38,7 @@ If it fails its health check, the previous application is restored.`,
 		r, err := api.Call(ctx, c, api.GetRollout, nil)
 		return r.History, err
 	}, api.WriteRolloutHistory)
-	parent.AddCommand(newRolloutStartCommand(), status, cmdutil.AllowRemote(newRolloutWatchCommand()), newRolloutPauseCommand(),
+	parent.AddCommand(newRolloutStartCommand(), newRolloutStatusCommand(), newRolloutPauseCommand(),
 		rolloutChangeCommand(&cobra.Command{
 			Use: "resume [NODE]", Args: cobra.MaximumNArgs(1), ValidArgsFunction: completeNodes,
 			Short: "Resume a paused or halted rollout, or one paused node (on a master)",
@@ -102,26 +98,42 @@ upgrade; the others do not wait for it.`,
 	}, api.WriteRollout)
 }
 
-func newRolloutWatchCommand() *cobra.Command {
-	c := &cobra.Command{
-		Use: "watch", Args: cobra.NoArgs,
-		Short: "Follow the rollout until it finishes",
-		Long: `Print each node's progress until the rollout finishes.
+func newRolloutStatusCommand() *cobra.Command {
+	c := cmdutil.AllowRemote(&cobra.Command{
+		Use: "status", Args: cobra.NoArgs,
+		Short: "Show the target, the application and each node's progress",
+		Long: `Show the target, the application and each node's progress.
 
-Exit codes: 0 every online node runs the image or reported why not, and a bundle's
-application is healthy; 1 the rollout halted, after any rollback of the application;
-3 the command was interrupted (for example by this node's reboot) and the rollout
-continues.`,
-	}
+Exit codes with --watch: 0 every online node runs the image or reported why not, and
+a bundle's application is healthy; 1 the rollout halted, after any rollback of the
+application; 3 the command was interrupted (for example by this node's reboot) and
+the rollout continues.`,
+	})
 	output := cmdutil.AddOutputFlag(c)
-	c.RunE = func(c *cobra.Command, _ []string) error { return watchRollout(c, *output) }
+	watch := c.Flags().BoolP("watch", "w", false, "print each node's progress until the rollout finishes")
+	c.PreRunE = func(c *cobra.Command, _ []string) error {
+		if *watch && cmdutil.HasSites(c) {
+			return cmdutil.UsageError(errors.New("--watch follows one site; use --site NAME"))
+		}
+		return nil
+	}
+	c.RunE = func(c *cobra.Command, _ []string) error {
+		if *watch {
+			return watchRollout(c, *output)
+		}
+		current, err := cmdutil.Call(c, api.GetRollout, nil)
+		if err != nil {
+			return err
+		}
+		return cmdutil.Print(c, *output, current, api.WriteRollout)
+	}
 	return c
 }
 
 // watchRollout shows a rollout's progress until it finishes.
 func watchRollout(c *cobra.Command, output cmdutil.Format) error {
 	current, err := watcher[api.Rollout]{
-		subject: "the rollout", hint: "Run `muster rollout watch` on any node to follow it",
+		subject: "the rollout", hint: "Run `muster rollout status --watch` on any node to follow it",
 		endpoint: api.GetRollout, print: printRolloutProgress, isDone: api.Rollout.IsFinished,
 	}.watch(c)
 	if err != nil {

@@ -45,7 +45,7 @@ func watchRepair(c *cobra.Command) error {
 	case err != nil:
 		return err
 	case r.Application == nil || r.Application.State != rollout.ModeInstalled:
-		return errors.New("a trial has replaced the repair. Run `muster rollout watch` to follow it")
+		return errors.New("a trial has replaced the repair. Run `muster rollout status --watch` to follow it")
 	case len(r.Application.Repair) > 0:
 		return errors.New(r.Application.Repair.Paragraph())
 	}

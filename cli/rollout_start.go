@@ -39,7 +39,7 @@ upgrade.follow, or if the image would skip a minor version of K3s.`,
   muster rollout start ocifile:muster-os.tar`,
 	})
 	c.Flags().BoolVar(&now, "now", false, nowUsage)
-	c.Flags().BoolVar(&wait, "wait", false, "follow the rollout until it finishes, like muster rollout watch")
+	c.Flags().BoolVar(&wait, "wait", false, "follow the rollout until it finishes, like muster rollout status --watch")
 	output := cmdutil.AddOutputFlag(c)
 	var stage cmdutil.StageFunc
 	if localStager != nil {
@@ -71,7 +71,7 @@ upgrade.follow, or if the image would skip a minor version of K3s.`,
 		case output.IsStructured():
 			return output.Encode(c.OutOrStdout(), resp)
 		}
-		return cmdutil.Printf(c, "Started the rollout of %s. Run `muster rollout watch` to follow it.\n",
+		return cmdutil.Printf(c, "Started the rollout of %s. Run `muster rollout status --watch` to follow it.\n",
 			cmdutil.ImageName(resp.Target.Version, resp.Target.Digest))
 	}
 	return c

@@ -28,11 +28,11 @@ func TestRolloutWatch_ReportsCauseOfHaltOnce(t *testing.T) {
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, errors.Join(server.Close(), os.RemoveAll(dir))) })
 
-	text := clitest.Run(t, "", "--run-dir", dir, "rollout", "watch")
+	text := clitest.Run(t, "", "--run-dir", dir, "rollout", "status", "--watch")
 	require.Equal(t, api.ExitFailed, text.Code)
 	require.Equal(t, 1, strings.Count(text.Stdout+text.Stderr, cause))
 
-	structured := clitest.Run(t, "", "--run-dir", dir, "rollout", "watch", "-o", "json")
+	structured := clitest.Run(t, "", "--run-dir", dir, "rollout", "status", "--watch", "-o", "json")
 	require.Equal(t, api.ExitFailed, structured.Code)
 	require.Equal(t, 1, strings.Count(structured.Stderr, cause))
 }

@@ -44,13 +44,11 @@ Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 timeout,
 		return cmdutil.UsageError(fmt.Errorf("%w; see `%s --help`", err, c.CommandPath()))
 	})
 	root.AddCommand(
-		newTokenCommand(), newLoginCommand(), newUserCommand(), newUICommand(), newKubeconfigCommand(),
-		newCredentialCommand(), newForwardCommand(), newDNSCommand(), newLedgerCommand(),
-		newNodeCommand(), newConfigCommand(), newRebootCommand(), newSiteCommand(), newClusterCommand(), newRolloutCommand(),
-		newImageCommand(), newSitesCommand(),
-		newSupportCommand(), newRelayCommand(), newVersionCommand(), newSSHCommand(),
+		newStatusCommand(), newWhyCommand(), newLogsCommand(), newSSHCommand(), newKubeconfigCommand(), newUICommand(),
+		newSupportCommand(), newLoginCommand(), newFleetCommand(), newSiteCommand(), newConfigCommand(), newRolloutCommand(),
+		newNodeCommand(), newOSCommand(), newSnapshotCommand(), newTokenCommand(), newUserCommand(), newRelayCommand(),
+		newVersionCommand(), newInternalCommand(),
 	)
-	root.AddCommand(newQueryCommands()...)
 	addLinuxCommands(root)
 	addRemoteRepair(root)
 	addGroups(root)
@@ -63,11 +61,10 @@ Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 timeout,
 
 // commandGroups are the sections of `muster --help`.
 var commandGroups = []struct{ title, commands string }{
-	{"Site", "cluster config dns kubeconfig ledger login node policy rollout site sites token ui user"},
-	{"Node", "drift events join logs pair reboot reset rollback ssh stages state status support upgrade why"},
-	{"Images and installation", "bundle deploy image install"},
-	{"Services", "agent mesh-relay relay"},
-	{"Lab", "lab"},
+	{"Inspect and connect", "kubeconfig login logs ssh status support ui why"},
+	{"Manage", "config fleet node os rollout site snapshot token user"},
+	{"Build and install", "bundle deploy image lab"},
+	{"Services", "agent relay"},
 	{"Other", "version"},
 }
 

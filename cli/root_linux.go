@@ -20,7 +20,7 @@ func init() {
 
 // addLinuxCommands adds the commands that need Linux.
 func addLinuxCommands(root *cobra.Command) {
+	provision.AddCommands(root) // first, because it defines `muster deploy`
 	machine.AddCommands(root)
-	provision.AddCommands(root)
 	labcmd.AddCommands(root)
 }

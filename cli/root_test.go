@@ -24,28 +24,28 @@ func TestCLI_ExitsWithTwoAndHintOnUsageError(t *testing.T) {
 		"frobnicate":                             "see `muster --help`",
 		"get":                                    "see `muster --help`",
 		"help frobnicate":                        "see `muster --help`",
-		"upgrade os:v8 os:v9":                    "usage: `muster upgrade [IMAGE]",
+		"os upgrade os:v8 os:v9":                 "usage: `muster os upgrade [IMAGE]",
 		"muster1-secretsecretsecretsecretsecret": "unknown command; see",
 		"token muster1-secretsecretsecretsecretsecret":          "unknown command; see",
 		"token generate muster1-secretsecretsecretsecretsecret": "usage: `muster token generate",
-		"token make":                     "see `muster token --help`",
-		"ledger frob":                    "see `muster ledger --help`",
-		"status --nope":                  "see `muster status --help`",
-		"status now":                     "see `muster status --help`",
-		"nodes -o xml":                   "must be text, json, yaml or wide",
-		"status -o wide":                 "must be text, json or yaml",
-		"dns set name":                   "see `muster dns set --help`",
-		"ledger get a b":                 "see `muster ledger get --help`",
-		"config validate":                "see `muster config validate --help`",
-		"config validate /nowhere":       "no such file",
-		"config show --config /none":     "no such file",
-		"agent --config /nowhere":        "no such file",
-		"token generate --bootstrap x":   "bootstrap address 1",
-		"lab download-k3s v1.36":         "want a version such as v1.",
-		"token check muster1-secret":     "read from standard input",
-		"site open":                      "--max is required",
-		"join muster1-secret":            "token",
-		"join muster1-secret --config x": "not both",
+		"token make":                            "see `muster token --help`",
+		"site frob":                             "see `muster site --help`",
+		"status --nope":                         "see `muster status --help`",
+		"status now":                            "see `muster status --help`",
+		"nodes -o xml":                          "must be text, json, yaml or wide",
+		"status -o wide":                        "must be text, json or yaml",
+		"site dns set name":                     "see `muster site dns set --help`",
+		"site ledger a b":                       "see `muster site ledger --help`",
+		"config validate":                       "see `muster config validate --help`",
+		"config validate /nowhere":              "no such file",
+		"config show --config /none":            "no such file",
+		"agent --config /nowhere":               "no such file",
+		"token generate --bootstrap x":          "bootstrap address 1",
+		"lab download-k3s v1.36":                "want a version such as v1.",
+		"token check muster1-secret":            "read from standard input",
+		"site open":                             "--max is required",
+		"deploy join muster1-secret":            "token",
+		"deploy join muster1-secret --config x": "not both",
 	} {
 		t.Run(args, func(t *testing.T) {
 			r := clitest.Run(t, "", strings.Fields(args)...)
@@ -61,8 +61,8 @@ func TestCLI_ExitsWithTwoAndHintOnUsageError(t *testing.T) {
 func TestCLI_ExitsWithOneWithoutAgent(t *testing.T) {
 	dir := t.TempDir()
 	for _, args := range []string{
-		"status", "why", "nodes", "node list", "events", "kubeconfig",
-		"dns list", "dns set a.b 10.1.0.1", "dns remove a.b", "ledger get", "support",
+		"status", "why", "nodes", "node list", "logs events", "kubeconfig",
+		"site dns list", "site dns set a.b 10.1.0.1", "site dns remove a.b", "site ledger", "support",
 	} {
 		t.Run(args, func(t *testing.T) {
 			r := clitest.Run(t, "", append(strings.Fields(args), "--run-dir", dir)...)
@@ -97,7 +97,7 @@ func TestCLI_HasHelpForEveryCommand(t *testing.T) {
 	}
 	root := NewRootCommand()
 	walk(root)
-	for _, args := range [][]string{nil, {"--help"}, {"token"}, {"dns", "--help"}, {"help", "config", "validate"}} {
+	for _, args := range [][]string{nil, {"--help"}, {"token"}, {"site", "dns", "--help"}, {"help", "config", "validate"}} {
 		r := clitest.Run(t, "", args...)
 		require.Equal(t, api.ExitOK, r.Code, args)
 		require.Contains(t, r.Stdout, "Usage:")
@@ -159,7 +159,7 @@ func TestCompletion_SupportsEachShell(t *testing.T) {
 		require.Equal(t, api.ExitOK, r.Code)
 		require.Contains(t, r.Stdout, "muster")
 	}
-	require.Contains(t, clitest.Run(t, "", "__complete", "dns", "").Stdout, "list\t")
+	require.Contains(t, clitest.Run(t, "", "__complete", "site", "dns", "").Stdout, "list\t")
 	require.Contains(t, clitest.Run(t, "", "__complete", "nodes", "-o", "").Stdout, "json\nyaml\nwide\n")
 	require.Contains(t, clitest.Run(t, "", "__complete", "").Stdout, "why\t")
 }

@@ -8,8 +8,11 @@ import (
 )
 
 func newSiteCommand() *cobra.Command {
-	parent := &cobra.Command{Use: "site", Short: "Enrol machines by PXE boot, merge sites or abort a bootstrap"}
-	parent.AddCommand(newAbandonCommand(), newMergeCommand())
+	parent := &cobra.Command{Use: "site", Short: "Manage one site's DNS records, PXE enrolment and disaster recovery"}
+	parent.AddCommand(
+		newDNSCommand(), newAbandonCommand(), newMergeCommand(), newLedgerCommand(), newSiteRecoverCommand(),
+		newSiteConfirmCommand(),
+	)
 	return parent
 }
 

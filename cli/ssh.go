@@ -45,7 +45,7 @@ of its own logins. The node records the session in its audit log, and supplies i
 key through the tunnel. The exit code is that of ssh.
 
 With --rescue, connect to a machine that runs no agent: it is in the recovery system, its
-disk is locked, or its agent keeps failing. ` + "`muster sites`" + ` lists such machines.
+disk is locked, or its agent keeps failing. ` + "`muster fleet`" + ` lists such machines.
 
 For ssh's configuration, the host is named NODE.SITE. Agent and X11 forwarding are off.
 Ports are forwarded only with --ssh-option ClearAllForwardings=no.`,

@@ -16,7 +16,7 @@ import (
 func newUserCommand() *cobra.Command {
 	parent := &cobra.Command{
 		Use:   "user",
-		Short: "Manage remote users and view the audit log",
+		Short: "Manage remote users and their roles",
 		Long: `A user accesses the site remotely, with a key and a role (RBAC). add and remove
 edit p2p.users in the site's configuration, and take effect at once.
 
@@ -25,18 +25,11 @@ edit p2p.users in the site's configuration, and take effect at once.
   admin     also manages nodes and users, starts rollouts and reads secrets`,
 	}
 	list := queryCommand(&cobra.Command{
-		Use: "list", Aliases: []string{"ls"}, Args: cobra.NoArgs,
+		Use: "list", Args: cobra.NoArgs,
 		Short: "List the site's users",
 	}, queryEndpoint(api.GetUsers), api.WriteUsers)
-	audit := queryCommand(&cobra.Command{
-		Use: "audit", Args: cobra.NoArgs,
-		Short: "Print this node's audit log",
-		Long: `Print the API requests that this node received, including denied ones. Each node
-keeps its own log for 30 days. Repeated reads are recorded once an hour. Requests
-from the local root user are recorded only if they change something.`,
-	}, queryEndpoint(api.GetAudit), api.WriteAudit)
 	parent.AddCommand(
-		cmdutil.AllowRemote(newUserAddCommand()), cmdutil.AllowRemote(newUserRemoveCommand()), list, audit,
+		cmdutil.AllowRemote(newUserAddCommand()), cmdutil.AllowRemote(newUserRemoveCommand()), list,
 	)
 	return parent
 }
@@ -85,7 +78,7 @@ var errUserNotFound = errors.New("user not found")
 
 func newUserRemoveCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "remove USER", Aliases: []string{"rm"}, Args: cobra.ExactArgs(1),
+		Use: "remove USER", Args: cobra.ExactArgs(1),
 		Short: "Remove a user by name, or a single key by ID (on a master)",
 		Long: `Remove a user by name, or a single key by ID. The key stays removed even if
 a later file lists it, until you run ` + "`muster user add`" + `. You cannot remove your own key.

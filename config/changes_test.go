@@ -88,7 +88,7 @@ func TestConfigDiff_ReportsRequiredRestart(t *testing.T) {
 		{"", "p2p.lan: eth1", "p2p.lan: eth1 added [agent]", ""},
 		{"p2p.vpn.use: false", "p2p: {vpn: {use: false}, lan: eth1}", "p2p.lan: eth1 added [k3s]", ""},
 		{"", "p2p.minimum_nodes: 3", "p2p.minimum_nodes: 3 instead of 2 (takes effect only at site bootstrap) []", ""},
-		{"hostname: a", "hostname: b", "hostname: b instead of a (the node keeps its current name in Kubernetes and the site until you run `muster reset` on it) [agent]", ""},
+		{"hostname: a", "hostname: b", "hostname: b instead of a (the node keeps its current name in Kubernetes and the site until you run `muster os reset` on it) [agent]", ""},
 
 		{
 			"users: [{name: ops, passwd: a}]", "users: [{name: ops, passwd: b}, {name: eve}]",
@@ -152,7 +152,7 @@ func TestConfigDiff_ReportsRequiredRestart(t *testing.T) {
 func TestConfigDiff_RejectsImmutableKeys(t *testing.T) {
 	for _, c := range []struct{ before, after, refused string }{
 		{"p2p.replace_after: 30m", "", ""},
-		{"", "p2p.network_id: other", "`muster reset`"},
+		{"", "p2p.network_id: other", "`muster os reset`"},
 		{"", "p2p.vpn.create: false", "must use the same network"},
 		{"", "config_url: http://example.org", "without a canary test"},
 		{"", "k3s.args: [--cluster-cidr=10.44.0.0/16]", "--cluster-cidr cannot change after the cluster is initialised"},

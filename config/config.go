@@ -167,7 +167,7 @@ type Upgrade struct {
 	window         string // as written
 	DrainTimeout   rollout.DrainTimeout
 	drainTimeout   time.Duration // 0 is off
-	RingWait       time.Duration // only `muster sites apply` acts on it
+	RingWait       time.Duration // only `muster fleet apply` acts on it
 	Release        string        // [oci:]NAME or ocifile:PATH
 	Follow         string        // [oci:]NAME:TAG, or FollowSiteResource
 	Strategy       rollout.Strategy

@@ -48,8 +48,8 @@ var kairosJoin = withBackticks(`
 ## Join an external cluster
 
 A site cannot join a cluster that Muster did not create, but the image's K3s can run without a site. Omit ~p2p~, ~k3s~
-and ~k3s-agent~, and add your own unit. ~muster.service~ then exits with code 2, while ~muster upgrade~,
-~muster rollback~ and ~muster state~ still work. This setup is untested.
+and ~k3s-agent~, and add your own unit. ~muster.service~ then exits with code 2, while ~muster os upgrade~,
+~muster os rollback~ and ~muster os status~ still work. This setup is untested.
 
 ~~~yaml
 #cloud-config
@@ -114,7 +114,7 @@ func DocumentKairos(w io.Writer) error {
 		stages.add(describe(kind.When, kind.Hint), kind.Names...)
 	}
 	stages.write(&out, "Stages",
-		"`NAME.before` and `NAME.after` run around each stage. Run custom stages with `muster stages run NAME`.")
+		"`NAME.before` and `NAME.after` run around each stage. Run custom stages with `muster config stages run NAME`.")
 	out.WriteString("\n## Step fields\n\n")
 	out.WriteString("As in Kairos, yip evaluates a step's conditions and then applies its fields in this order.\n\n")
 	out.WriteString("| Field | Description |\n|---|---|\n")

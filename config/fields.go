@@ -77,7 +77,7 @@ var blocks = []Block{
 	{"notify", "Notifications. Use the same values on all nodes; each event is sent once. See " +
 		"[Monitoring](../guides/monitoring.md)."},
 	{"install", "Unattended [installation](../guides/install.md). `partitions` and `grub_options` also apply to " +
-		"`muster deploy disk` and `muster install`. After installation, only `encrypted_partitions` has an effect."},
+		"`muster deploy disk` and `muster os install`. After installation, only `encrypted_partitions` has an effect."},
 }
 
 // Partition sizes are minimums: the image determines how much space is needed.
@@ -141,7 +141,7 @@ var musterFields = []Field{
 			"separate meshes.",
 		KairosNote: "In Kairos, different IDs share a mesh and use separate ledger buckets.",
 		check:      checkNetworkID,
-		impact:     immutable("a site cannot be renamed; to move a node to another site, run `muster reset` on it"),
+		impact:     immutable("a site cannot be renamed; to move a node to another site, run `muster os reset` on it"),
 		target:     func(c *Config) any { return &c.P2P.NetworkID },
 	},
 	{
@@ -462,7 +462,7 @@ var musterFields = []Field{
 	{
 		Key: "upgrade.ring_wait", Default: "2m", Unit: "duration, 1s to 720h, or `off`", minDuration: time.Second,
 		maxDuration: 720 * time.Hour, allowOff: true,
-		Description: "How long this site must run a change, with no check becoming worse, before `muster sites apply` " +
+		Description: "How long this site must run a change, with no check becoming worse, before `muster fleet apply` " +
 			"gives it to [the next ring](../guides/fleet.md#roll-out-a-change). Time without power does not count.",
 		KairosNote: "Muster only.",
 		impact:     atCommit, target: func(c *Config) any { return &c.Upgrade.RingWait },
@@ -555,7 +555,7 @@ var musterFields = []Field{
 	},
 	{
 		Key: "notify.events", Default: strings.Join(defaultEvents, ", "), allowScalar: true, Unit: "kinds from " +
-			"`muster events`",
+			"`muster logs events`",
 		Description: "Events to send to `notify.webhook`.", KairosNote: "Muster only.", checkItem: checkEventKind,
 		impact: restartsAgent, target: func(c *Config) any { return &c.Notify.Events },
 	},
@@ -569,7 +569,7 @@ var musterFields = []Field{
 
 	{
 		Key: "install.auto", Default: "true",
-		Description: "Install without confirmation. If false, the installer waits for `muster install --device DISK`.",
+		Description: "Install without confirmation. If false, the installer waits for `muster os install --device DISK`.",
 		KairosNote:  "Kairos defaults to false.",
 		impact:      atInstall, target: func(c *Config) any { return &c.Install.Auto },
 	},
@@ -640,7 +640,7 @@ var musterFields = []Field{
 	},
 }
 
-// kairosUpgradeKeys are the Kairos keys of the upgrade block that `muster upgrade` reads through Config.Block.
+// kairosUpgradeKeys are the Kairos keys of the upgrade block that `muster os upgrade` reads through Config.Block.
 // ignoredUpgradeKeys are the others.
 var (
 	kairosUpgradeKeys = []string{

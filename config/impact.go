@@ -26,7 +26,7 @@ var (
 	atCommit        = changeImpact{restart: always(RestartNone), siteWide: true}
 	restartsAgent   = changeImpact{restart: always(RestartAgent)}
 	hostnameImpact  = changeImpact{restart: always(RestartAgent), note: "the node keeps its current name in " +
-		"Kubernetes and the site until you run `muster reset` on it"}
+		"Kubernetes and the site until you run `muster os reset` on it"}
 	restartsK3s     = changeImpact{restart: always(RestartK3s)}
 	restartsServers = changeImpact{restart: onMasters(RestartK3s), reject: rejectSharedFlagChange}
 	restartsWorkers = changeImpact{restart: func(_ *Config, master bool) Restart {

@@ -111,7 +111,7 @@ func noteDelayedFlags(before, after *Config) string {
 	notes := map[string]bool{}
 	for _, name := range flagsReadByWorkers {
 		if !slices.Equal(flags.Values(was, name), flags.Values(is, name)) {
-			notes["a worker gets "+flags.WithDashes(name)+" at its next `muster reboot`"] = true
+			notes["a worker gets "+flags.WithDashes(name)+" at its next `muster node reboot`"] = true
 		}
 	}
 	for _, name := range flags.Values(was, "tls-san") {

@@ -20,9 +20,9 @@ type foreignKeys struct {
 
 const (
 	hintInstall    = "the installer always installs its own image (see docs/guides/install.md)"
-	hintCmdline    = "use install.grub_options.extra_cmdline, or --cmdline with `muster deploy disk` or `muster install`"
+	hintCmdline    = "use install.grub_options.extra_cmdline, or --cmdline with `muster deploy disk` or `muster os install`"
 	hintVolumes    = "create a labelled file system and mount it with VOLUMES (see docs/guides/install.md)"
-	hintReset      = "use the flags of `muster reset`"
+	hintReset      = "use the flags of `muster os reset`"
 	hintEncryption = "use install.encrypted_partitions, which needs no key server (see docs/guides/encryption.md)"
 	hintNoUKI      = "Muster boots with GRUB and does not support UKI or measured boot"
 	hintK3s        = "Muster supports only K3s; use the k3s and k3s-agent blocks"

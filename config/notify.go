@@ -14,7 +14,7 @@ type Notify struct {
 	Heartbeat Secret // URL
 }
 
-// EventKinds are the kinds of events that `muster events` shows.
+// EventKinds are the kinds of events that `muster logs events` shows.
 var EventKinds = []string{
 	"configuration", "conflict", "coordinator", "decision", "disk", "enrolled", "etcd", "failover", "feature",
 	"founding", "generation", "identity", "image", "kubernetes", "ledger", "moved", "phase", "reboot", "recovery",

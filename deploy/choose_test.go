@@ -307,7 +307,7 @@ func TestChooseRunning_SelectsSystemDisk(t *testing.T) {
 		"unknown root disk":             {disks: []disk{root}, want: "cannot determine which disk this system runs from"},
 		"USB drive":                     {disks: []disk{usb}, roots: []string{"/dev/vda"}, want: "never uses"},
 		"too small":                     {disks: []disk{small}, roots: []string{"/dev/vda"}, want: "too small"},
-		"Muster":                        {disks: []disk{muster, other}, roots: []string{"/dev/vda"}, want: "`muster upgrade`"},
+		"Muster":                        {disks: []disk{muster, other}, roots: []string{"/dev/vda"}, want: "`muster os upgrade`"},
 		"no stable name, only disk":     {disks: []disk{unnamed}, roots: []string{"/dev/vda"}, want: "/dev/vda"},
 		"no stable name, several disks": {disks: []disk{unnamed, other}, roots: []string{"/dev/vda"}, want: "remove the other disks"},
 		"device auto":                   {disks: []disk{root}, roots: []string{"/dev/vda"}, selector: DiskSelector{Device: "auto"}, want: "/dev/vda"},

@@ -125,7 +125,7 @@ const diskOverhead = 128 * mib
 // ENOSPC if the free space is less than the bytes argument, or if the file system fills up.
 func writeAtomically(out string, bytes int64, do func(file string) error) (err error) {
 	if info, err := os.Stat(out); err == nil && !info.Mode().IsRegular() {
-		return fmt.Errorf("%w: refusing to replace anything but a regular file; use `muster install IMAGE --device "+
+		return fmt.Errorf("%w: refusing to replace anything but a regular file; use `muster os install IMAGE --device "+
 			"DISK` to write to a disk",
 			ErrNotAFile)
 	}

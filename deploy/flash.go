@@ -66,8 +66,8 @@ func isFileTarget(path string) bool {
 
 func (o FlashOptions) flashDisk(ctx context.Context, device Device, img io.Reader, size int64) error {
 	if device.SectorSize != sectorSize {
-		return fmt.Errorf("%w: the disk has %d-byte sectors, but disk images require %d-byte sectors; use `muster "+
-			"install IMAGE --device %s` or an installer from `muster deploy iso` instead",
+		return fmt.Errorf("%w: the disk has %d-byte sectors, but disk images require %d-byte sectors; use "+
+			"`muster os install IMAGE --device %s` or an installer from `muster deploy iso` instead",
 			ErrNotADisk, device.SectorSize, sectorSize, device.Path)
 	}
 	if device.Size < size {

@@ -53,7 +53,7 @@ func ChooseRunning(slot int64, s DiskSelector) (RunningDisk, error) {
 // chooseRunning applies the selection rule. roots are the paths of the disks that the system runs from.
 func (s DiskSelector) chooseRunning(found []disk, roots []string, minSize int64) (disk, error) {
 	if i := slices.IndexFunc(found, func(d disk) bool { return d.Installed && slices.Contains(roots, d.Path) }); i >= 0 {
-		return found[i], fmt.Errorf("this machine has Muster already installed on %s; use `muster upgrade` to "+
+		return found[i], fmt.Errorf("this machine has Muster already installed on %s; use `muster os upgrade` to "+
 			"change its image", found[i])
 	}
 	named := s.Device != "" && s.Device != "auto"

@@ -49,7 +49,7 @@ func TestInstall_RejectsUnbootable4KSectorDisk(t *testing.T) {
 
 	_, err = Flash(t.Context(), FlashOptions{Image: smallImage(t, oldConfig), Target: device})
 	require.ErrorIs(t, err, ErrNotADisk)
-	require.ErrorContains(t, err, "muster install IMAGE --device "+device)
+	require.ErrorContains(t, err, "muster os install IMAGE --device "+device)
 
 	// An image written with dd has the wrong sector size, and is not recognized as an installation.
 	runTool(t, "dd", "if="+smallImage(t, oldConfig), "of="+device, "bs=1M", "status=none")

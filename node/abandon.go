@@ -17,7 +17,7 @@ import (
 func (a *Agent) abandonFounding(_ context.Context, req api.AbandonRequest) (api.AbandonPlan, error) {
 	switch _, err := a.asMember(); {
 	case err == nil:
-		return api.AbandonPlan{}, fmt.Errorf("%w: this node is a member of a site; run `muster reset` to remove it",
+		return api.AbandonPlan{}, fmt.Errorf("%w: this node is a member of a site; run `muster os reset` to remove it",
 			api.ErrRefused)
 	case !errors.Is(err, commands.ErrNoSite):
 		return api.AbandonPlan{}, err

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// rebootHandler serves `muster reboot`.
+// rebootHandler serves `muster node reboot`.
 type rebootHandler struct {
 	state   *siteState
 	store   *restart.Store

@@ -8,7 +8,7 @@ import (
 // KeyFleet is the key of the site's Fleet record.
 const KeyFleet = "fleet"
 
-// Fleet is what `muster sites apply` keeps at a site. The next run may be another admin's, from another checkout, so the
+// Fleet is what `muster fleet apply` keeps at a site. The next run may be another admin's, from another checkout, so the
 // sites are its only memory. The site itself writes only the trial's [Observation].
 type Fleet struct {
 	// Serial counts the command's writes. Of two concurrent runs, only one can write the next.
@@ -34,7 +34,7 @@ type Fleet struct {
 	OnTrial map[string]FleetRun `json:"on_trial,omitempty"`
 }
 
-// FleetRun orders the runs of `muster sites apply`. It is a hybrid logical clock, in Unix milliseconds.
+// FleetRun orders the runs of `muster fleet apply`. It is a hybrid logical clock, in Unix milliseconds.
 type FleetRun int64
 
 // Source is a state of a fleet directory, and its first use at the site.
@@ -86,7 +86,7 @@ func (t RingTrial) Remaining() time.Duration { return max(0, t.Wait-t.Observatio
 const DefaultRingWait = 2 * time.Minute
 
 // ErrFleetChanged means that a run has based its record on one that has been replaced since.
-var ErrFleetChanged = errors.New("another `muster sites apply` has changed the site in the meantime")
+var ErrFleetChanged = errors.New("another `muster fleet apply` has changed the site in the meantime")
 
 // Update returns the record after a user has written next. It keeps the observation unless a new trial begins.
 func (f Fleet) Update(next Fleet, user string) (Fleet, error) {

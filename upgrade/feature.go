@@ -35,7 +35,7 @@ func (m *Machine) checkLevel(path string, o Options) error {
 		"Choose an image with a newer Muster", ErrRefused, displayName(id), max(1, id.FeatureLevel), required)
 }
 
-// featureLevel returns the feature level of the image's muster binary (muster features), or 0 if it is missing or
+// featureLevel returns the feature level of the image's muster binary (muster internal features), or 0 if it is missing or
 // invalid.
 func featureLevel(tree string) int { return readLevel(tree, fileFeatures) }
 

@@ -38,7 +38,7 @@ func (b *bootState) checkUpgrade(id string, o Options) error {
 	}
 	if q := b.history.findQuarantined(id, b.model); q != nil && !o.Force {
 		return fmt.Errorf("%w: the image has been quarantined on this hardware since %s. %s "+
-			"Run `muster image unquarantine %s`, or use --force",
+			"Run `muster os unquarantine %s`, or use --force",
 			ErrRefused, q.Since.Format(time.DateOnly), q.Reason, id)
 	}
 	return nil

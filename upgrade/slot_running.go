@@ -22,7 +22,7 @@ func (m *Machine) OpenRunning() (slot *os.File, id image.Identity, err error) {
 	if !slices.Contains(env.Good, boot.Image) {
 		return nil, id, fmt.Errorf(
 			"%w: only an image that passed its health check can be served, and the running image is still pending or "+
-				"was rolled back (see `muster state`)",
+				"was rolled back (see `muster os status`)",
 			ErrRefused)
 	}
 	if id, err = readIdentity(m.Root); err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-// State is the output of `muster state -o json`.
+// State is the output of `muster os status -o json`.
 type State struct {
 	Booted         string               `json:"booted"` // active, passive or recovery
 	Slots          map[string]SlotState `json:"slots"`  // includes Staged if an image is staged

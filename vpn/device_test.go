@@ -27,8 +27,8 @@ const agentCommand = "agent"
 func TestMain(m *testing.M) {
 	var err error
 	switch {
-	case len(os.Args) == 3 && os.Args[1] == DeviceCommand:
-		err = ServeDevice(context.Background(), os.Args[2])
+	case len(os.Args) == 4 && os.Args[2] == DeviceCommand:
+		err = ServeDevice(context.Background(), os.Args[3])
 	case len(os.Args) == 3 && os.Args[1] == agentCommand:
 		err = runAgent(os.Args[2])
 	default:

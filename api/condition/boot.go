@@ -175,7 +175,7 @@ var (
 		Code: "GoodImageNotBooting", Type: TypeBootFailed, Severity: Warning,
 		Message: "The image in the active slot passed its health check earlier, but has failed to boot {count} times " +
 			"in a row. The slot may be damaged.",
-		Remedy: "Run `muster upgrade` to write it again.",
+		Remedy: "Run `muster os upgrade` to write it again.",
 	})
 	SlotHashMismatch = define(Definition{
 		Code: "SlotHashMismatch", Type: TypeBootFailed, Severity: Warning,

@@ -127,7 +127,7 @@ func TestLinkDown_HidesAdviceToRecover(t *testing.T) {
 	for _, d := range Definitions() {
 		// RecoveryBlocked is about a recovery that a user has started, and DataCorrupt about this node's own disk.
 		isAboutLoss := d.Type != TypeRecoveryBlocked && d.Type != TypeDataCorrupt
-		if isAboutLoss && strings.Contains(d.Remedy, "muster ledger recover") {
+		if isAboutLoss && strings.Contains(d.Remedy, "muster site recover") {
 			assert.Contains(t, d.Causes, LinkDown, d.Code)
 		}
 	}

@@ -51,7 +51,7 @@ var (
 	ConfigAwaitsReboot = define(Definition{
 		Code: "ConfigAwaitsReboot", Type: TypeConfigDrift, Severity: Warning,
 		Message: "These keys take effect when the node next boots: {keys}.",
-		Remedy:  "Run `muster reboot` on it.",
+		Remedy:  "Run `muster node reboot` on it.",
 	})
 	ConfigFilesOutdated = define(Definition{
 		Code: "ConfigFilesOutdated", Type: TypeConfigDrift, Severity: Warning,

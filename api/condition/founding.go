@@ -177,7 +177,7 @@ var (
 	RevokedByPeer = define(Definition{
 		Code: "RevokedByPeer", Type: TypeMembershipLost, Severity: Error,
 		Message: "{@peer} reports that this node was revoked.",
-		Remedy: "Run `muster ledger get revoked/` on a master to see why. To use the machine again, wipe its state " +
+		Remedy: "Run `muster site ledger revoked/` on a master to see why. To use the machine again, wipe its state " +
 			"directory and give it the site's new token.",
 		Causes: []Code{NodeRevoked},
 	})

@@ -76,7 +76,7 @@ var (
 		Code: "ValuesLost", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "The application is not installed, updated or repaired, because the coordinator does not have the " +
 			"site's values.",
-		Remedy: "Run `muster sites apply` in a fleet, or else `muster config apply` with your copy of the site's " +
+		Remedy: "Run `muster fleet apply` in a fleet, or else `muster config apply` with your copy of the site's " +
 			"configuration file.",
 	})
 	ValuesUnused = define(Definition{

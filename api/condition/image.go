@@ -13,7 +13,7 @@ var (
 	ImageSourceUnknown = define(Definition{
 		Code: "ImageSourceUnknown", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Image {image} cannot be staged, because the site has no source for it.",
-		Remedy:  "Install it with `muster upgrade IMAGE`.",
+		Remedy:  "Install it with `muster os upgrade IMAGE`.",
 	})
 	ImagePolicyInvalid = define(Definition{
 		Code: "ImagePolicyInvalid", Type: TypeUpdateUnavailable, Severity: Warning,
@@ -41,7 +41,7 @@ var (
 	ImageTooLarge = define(Definition{
 		Code: "ImageTooLarge", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Image {image} does not fit on the slot partition: {error}.",
-		Remedy:  "Use a smaller image, or reinstall on a larger disk with `muster install`.",
+		Remedy:  "Use a smaller image, or reinstall on a larger disk with `muster os install`.",
 	})
 	ImageCacheFull = define(Definition{
 		Code: "ImageCacheFull", Type: TypeUpdateUnavailable, Severity: Warning,

@@ -26,7 +26,7 @@ var (
 	NodeRemoved = define(Definition{
 		Code: "NodeRemoved", Type: TypeMembershipLost, Severity: Error,
 		Message: "The node was removed from the site and runs none of its services.",
-		Remedy:  "Run `muster reset` on it to rejoin as a new node.",
+		Remedy:  "Run `muster os reset` on it to rejoin as a new node.",
 	})
 	K3sNotStarted = define(Definition{
 		Code: "K3sNotStarted", Type: TypeNodeStarting, Severity: Pending,
@@ -79,23 +79,23 @@ var (
 	DatastoreCorruptRestorable = define(Definition{
 		Code: "DatastoreCorruptRestorable", Type: TypeDataCorrupt, Severity: Error,
 		Message: "Kubernetes has lost data: {error}. No other master is serving.",
-		Remedy:  "Run `muster cluster restore {snapshot}` to restore the newest snapshot, taken at {time}. Volumes are kept.",
+		Remedy:  "Run `muster snapshot restore {snapshot}` to restore the newest snapshot, taken at {time}. Volumes are kept.",
 	})
 	DatastoreCorruptNoSnapshot = define(Definition{
 		Code: "DatastoreCorruptNoSnapshot", Type: TypeDataCorrupt, Severity: Error,
 		Message: "Kubernetes has lost data: {error}. No other master is serving, and this master has no snapshot.",
 		Remedy: "Look for a snapshot on the other masters, " +
-			"or run `muster cluster restore FILE` with one that you keep elsewhere.",
+			"or run `muster snapshot restore FILE` with one that you keep elsewhere.",
 	})
 	DatastoreTooNew = define(Definition{
 		Code: "DatastoreTooNew", Type: TypeDatastoreUnavailable, Severity: Error,
 		Message: datastoreTooNewMessage,
-		Remedy:  "Run `muster rollback` or `muster upgrade` to boot an image with the newer K3s version.",
+		Remedy:  "Run `muster os rollback` or `muster os upgrade` to boot an image with the newer K3s version.",
 	})
 	DatastoreTooNewRestorable = define(Definition{
 		Code: "DatastoreTooNewRestorable", Type: TypeDatastoreUnavailable, Severity: Error,
 		Message: datastoreTooNewMessage,
-		Remedy: "Boot an image with the newer K3s version, or run `muster cluster restore {snapshot}` to return the " +
+		Remedy: "Boot an image with the newer K3s version, or run `muster snapshot restore {snapshot}` to return the " +
 			"whole cluster to its state before the upgrade.",
 	})
 	BackupStale = define(Definition{
@@ -108,7 +108,7 @@ var (
 		Code: "SnapshotKeyUnsaved", Type: TypeBackupUnavailable, Severity: Warning,
 		Message: "The snapshot key was replaced after a user lost the admin role, or after a recovery. A key that " +
 			"was saved earlier cannot decrypt new backups.",
-		Remedy: "Run `muster cluster snapshot key` on the master or on an admin's laptop, and save its output.",
+		Remedy: "Run `muster snapshot key` on the master or on an admin's laptop, and save its output.",
 	})
 )
 
@@ -124,7 +124,7 @@ var (
 	EtcdBehindOfflineMaster = define(Definition{
 		Code: "EtcdBehindOfflineMaster", Type: TypeDatastoreUnavailable, Severity: Error,
 		Message: "{@master} accepted Kubernetes writes that were not replicated to this master.",
-		Remedy: "Power on {@master}. If it is permanently lost, run `muster ledger recover` to see what can be " +
+		Remedy: "Power on {@master}. If it is permanently lost, run `muster site recover` to see what can be " +
 			"recovered.",
 		Causes: []Code{QuorumLostInOverlap, LinkDown},
 	})
@@ -205,7 +205,7 @@ var (
 	K3sClusterMismatch = define(Definition{
 		Code: "K3sClusterMismatch", Type: TypeDataCorrupt, Severity: Error,
 		Message: "K3s runs a cluster with the CA {actual}, but the site's cluster has the CA {expected}.",
-		Remedy:  "Restore a snapshot of the site's cluster. Run `muster cluster snapshot list` to list them.",
+		Remedy:  "Restore a snapshot of the site's cluster. Run `muster snapshot list` to list them.",
 	})
 	APIServerNotReady = define(Definition{
 		Code: "APIServerNotReady", Type: TypeKubernetesNotReady, Severity: Pending, Causes: etcdOutage,
@@ -362,7 +362,7 @@ var (
 	PodAddressesExhausted = define(Definition{
 		Code: "PodAddressesExhausted", Type: TypePodsNotStarting, Severity: Error,
 		Message: "Pods do not start on {name} because deleted pods still hold its pod IP addresses: {error}.",
-		Remedy:  "Run `muster reboot` on {name} to release them.",
+		Remedy:  "Run `muster node reboot` on {name} to release them.",
 	})
 	PodAdmissionFailed = define(Definition{
 		Code: "PodAdmissionFailed", Type: TypePodsNotStarting, Severity: Error,

@@ -7,7 +7,7 @@ var (
 		Message: "Quorum is lost: {required} of {total} masters are required. Unreachable: {@nodes}. " +
 			"Pods keep running, but none is rescheduled, and no master may hold a virtual IP.",
 		Remedy: "Check that these masters are powered on and reachable from this node; quorum needs {missing} more. " +
-			"If you are certain that they are permanently lost, run `muster ledger recover` on a remaining master, " +
+			"If you are certain that they are permanently lost, run `muster site recover` on a remaining master, " +
 			"or on any node if no master remains.",
 		Causes: []Code{QuorumLostInOverlap, QuorumLostWithWitness, LinkDown},
 	})
@@ -16,7 +16,7 @@ var (
 		Message: "Quorum is lost: a master needs the vote of the other master or of the witness. Unreachable: {@nodes}. " +
 			"The witness at {witness} is unreachable too, or votes with that master. Pods keep running, but none is " +
 			"rescheduled.",
-		Remedy: "Check the power and the network of {@nodes}, and the uplink. Run `muster ledger recover` only if you are " +
+		Remedy: "Check the power and the network of {@nodes}, and the uplink. Run `muster site recover` only if you are " +
 			"certain that {@nodes} is permanently lost, and the witness does not help.",
 		Causes: []Code{QuorumLostInOverlap, LinkDown},
 	})
@@ -38,8 +38,8 @@ var (
 		Code: "DatastoreUnreachable", Type: TypeDatastoreUnavailable, Severity: Error, SiteWide: true,
 		Message: "The Kubernetes datastore exists only on unreachable masters.",
 		Remedy: "Only if you have confirmed that they are permanently lost, restore a backup: " +
-			"run `muster cluster snapshot list` and " +
-			"`muster cluster restore` on the node that stores it. Run `muster ledger recover` only if there is no " +
+			"run `muster snapshot list` and " +
+			"`muster snapshot restore` on the node that stores it. Run `muster site recover` only if there is no " +
 			"backup, because it starts an empty cluster.",
 		Causes: []Code{QuorumLostInOverlap, LinkDown},
 	})
@@ -53,7 +53,7 @@ var (
 		Message: "This master has no vote, because its Raft log was damaged or is new, and there is no quorum without it. " +
 			"Running workloads are not affected.",
 		Remedy: "Start the other masters and the witness, if there are any. If they are running or permanently lost, " +
-			"run `muster ledger recover` on this master.",
+			"run `muster site recover` on this master.",
 		Causes: []Code{LinkDown},
 	})
 	LedgerRebuilding = define(Definition{
@@ -64,8 +64,8 @@ var (
 	LedgerLost = define(Definition{
 		Code: "LedgerLost", Type: TypeDataCorrupt, Severity: Error,
 		Message: "This node belonged to a site, but {directory} is empty. It waits for that site, and does not start a new one.",
-		Remedy: "Start the site's other nodes. If this was the only master, run `muster ledger recover` on one of them. " +
-			"If there are none, copy the volumes elsewhere, and run `muster reset`.",
+		Remedy: "Start the site's other nodes. If this was the only master, run `muster site recover` on one of them. " +
+			"If there are none, copy the volumes elsewhere, and run `muster os reset`.",
 	})
 	LedgerSuperseded = define(Definition{
 		Code: "LedgerSuperseded", Type: TypeRecovering, Severity: Pending,

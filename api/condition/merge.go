@@ -64,12 +64,12 @@ var (
 		Code: "MergeUnverified", Type: TypeMembershipLost, Severity: Error,
 		Message: "Site {site} reports that this site was merged into it. This node cannot verify that, because too " +
 			"few masters that it knows have signed the merge record.",
-		Remedy: "Run `muster reset` to rejoin as a new node.",
+		Remedy: "Run `muster os reset` to rejoin as a new node.",
 	})
 	MergeTargetUnreachable = define(Definition{
 		Code: "MergeTargetUnreachable", Type: TypeSiteMerging, Severity: Pending,
 		Message: "This site has been merged. The node will join site {site} as soon as it discovers one of its nodes.",
-		Remedy:  "To start over as a new node instead, run `muster reset`.",
+		Remedy:  "To start over as a new node instead, run `muster os reset`.",
 	})
 	MergeAwaitsHealthCheck = define(Definition{
 		Code: "MergeAwaitsHealthCheck", Type: TypeSiteMerging, Severity: Pending,

@@ -50,7 +50,7 @@ var (
 		Code: "HostnameIgnored", Type: TypeConfigDrift, Severity: Warning,
 		Message: "The hostname {hostname} has no effect. The node keeps the name {name} in the site, in Kubernetes " +
 			"and in DNS.",
-		Remedy: "To join under the new name, run `muster reset`, which deletes the node's data.",
+		Remedy: "To join under the new name, run `muster os reset`, which deletes the node's data.",
 	})
 	ConfigWarning = define(Definition{
 		Code: "ConfigWarning", Type: TypeConfigInvalid, Severity: Warning,

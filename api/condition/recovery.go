@@ -6,15 +6,15 @@ var (
 		Code: "RecoveryUnconfirmed", Type: TypeRecoveryBlocked, Severity: Warning,
 		Message: "{@node} has recovered the ledger (generation {generation}). It is not a master, so this node does " +
 			"not accept the recovery without confirmation.",
-		Remedy: "If you ran `muster ledger recover` or `muster cluster restore` there, see " +
-			"`muster ledger confirm --help`. Otherwise treat that node as compromised, and run " +
+		Remedy: "If you ran `muster site recover` or `muster snapshot restore` there, see " +
+			"`muster site confirm --help`. Otherwise treat that node as compromised, and run " +
 			"`muster node revoke {@node}` on a master.",
 	})
 	RecoveryNotFollowed = define(Definition{
 		Code: "RecoveryNotFollowed", Type: TypeRecoveryBlocked, Severity: Error,
 		Message: "The recovery on this node is not accepted by {@nodes}, because it has not been confirmed with a " +
 			"trusted key.",
-		Remedy: "Confirm it with an SSH key (`{command}`), or see `muster ledger confirm --help`.",
+		Remedy: "Confirm it with an SSH key (`{command}`), or see `muster site confirm --help`.",
 	})
 	GenerationPending = define(Definition{
 		Code: "GenerationPending", Type: TypeRecovering, Severity: Pending,
@@ -22,7 +22,7 @@ var (
 	})
 )
 
-// Reasons why `muster ledger recover` refuses.
+// Reasons why `muster site recover` refuses.
 var (
 	QuorumExists = define(Definition{
 		Code: "QuorumExists", Type: TypeRecoveryBlocked, Severity: Error,
@@ -66,12 +66,12 @@ var (
 	IntactDatastoreElsewhere = define(Definition{
 		Code: "IntactDatastoreElsewhere", Type: TypeRecoveryBlocked, Severity: Error,
 		Message: "This master's datastore is corrupt, but the one on {@master} is intact.",
-		Remedy:  "Run `muster ledger recover` there.",
+		Remedy:  "Run `muster site recover` there.",
 	})
 	DatastoreElsewhere = define(Definition{
 		Code: "DatastoreElsewhere", Type: TypeRecoveryBlocked, Severity: Error,
 		Message: "The master {@master} responds and has the Kubernetes datastore.",
-		Remedy:  "Run `muster ledger recover` there.",
+		Remedy:  "Run `muster site recover` there.",
 	})
 	EtcdQuorumExists = define(Definition{
 		Code: "EtcdQuorumExists", Type: TypeRecoveryBlocked, Severity: Error,

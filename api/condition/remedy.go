@@ -31,14 +31,18 @@ var scopes = []struct {
 	commands []string
 }{
 	// `muster site merge` discards the site that it runs in, which need not be the reader's.
-	{scopeAnywhere, []string{"muster image", "muster install", "muster relay", "muster sites", "muster site merge"}},
-	{scopeSurvivor, []string{"muster ledger recover"}},
+	{scopeAnywhere, []string{
+		"muster fleet", "muster image", "muster os install", "muster os unquarantine", "muster relay", "muster site merge",
+	}},
+	{scopeSite, []string{"muster logs events"}}, // the masters record what happens to other nodes
+	{scopeSurvivor, []string{"muster site recover"}},
 	{scopeShell, []string{
-		"muster join", "muster site abandon", "muster upgrade", "date", "dmesg", "journalctl", "ss", "sysctl", "systemctl",
+		"muster deploy join", "muster site abandon", "muster os upgrade",
+		"date", "dmesg", "journalctl", "ss", "sysctl", "systemctl",
 	}},
 	{scopeNode, []string{
-		"muster cluster restore", "muster logs", "muster reboot", "muster reset", "muster rollback", "muster ssh",
-		"muster state", "muster why",
+		"muster logs", "muster node reboot", "muster os reset", "muster os rollback", "muster os status",
+		"muster snapshot restore", "muster ssh", "muster why",
 	}},
 	{scopeSite, []string{"muster"}},
 }

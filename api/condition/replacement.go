@@ -5,7 +5,7 @@ var (
 	OnlyMasterLost = define(Definition{
 		Code: "OnlyMasterLost", Type: TypeQuorumLost, Severity: Error,
 		Message: "The only master is lost, and is not replaced automatically.",
-		Remedy:  "Power it on. If it is permanently lost, run `muster cluster restore` on the node that stores its backups.",
+		Remedy:  "Power it on. If it is permanently lost, run `muster snapshot restore` on the node that stores its backups.",
 		Causes:  []Code{LinkDown},
 	})
 	RebootedMasterMissing = define(Definition{
@@ -129,7 +129,7 @@ var (
 	EtcdQuorumRequired = define(Definition{
 		Code: "EtcdQuorumRequired", Type: TypeRoleChangeBlocked, Severity: Error,
 		Message: "The etcd cluster has no quorum.",
-		Remedy: "Bring another master back. If none will return, run `muster ledger recover` on a master with " +
+		Remedy: "Bring another master back. If none will return, run `muster site recover` on a master with " +
 			"intact data.",
 		Causes: []Code{LinkDown},
 	})
@@ -150,20 +150,20 @@ var (
 	LastEtcdCopy = define(Definition{
 		Code: "LastEtcdCopy", Type: TypeRoleChangeBlocked, Severity: Error,
 		Message: "No other master's etcd responds, so the node may have the only copy of the data.",
-		Remedy: "Power it on. If its disk is lost, run `muster ledger recover` on another master to see what can be " +
+		Remedy: "Power it on. If its disk is lost, run `muster site recover` on another master to see what can be " +
 			"recovered.",
 		Causes: []Code{LinkDown},
 	})
 	RemovalRequiresQuorum = define(Definition{
 		Code: "RemovalRequiresQuorum", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "{online} of {total} masters are online, which is not a quorum.",
-		Remedy:  "If the others are permanently lost, run `muster ledger recover`.",
+		Remedy:  "If the others are permanently lost, run `muster site recover`.",
 		Causes:  []Code{LinkDown},
 	})
 	RemovalLosesQuorum = define(Definition{
 		Code: "RemovalLosesQuorum", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "{online} of the {total} other masters are online, which is not a quorum.",
-		Remedy:  "If the others are permanently lost, run `muster ledger recover`.",
+		Remedy:  "If the others are permanently lost, run `muster site recover`.",
 		Causes:  []Code{LinkDown},
 	})
 	RemovalLosesEtcdQuorum = define(Definition{

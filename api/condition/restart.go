@@ -48,7 +48,7 @@ var (
 		Message: "The reboot is postponed, because pod {pod} may not be evicted: {budget}. The node is uncordoned, and " +
 			"tries again later.",
 		Remedy: "Repair the application's other replicas. To reboot anyway and risk an outage, run " +
-			"`muster reboot --ignore-budgets` on the node.",
+			"`muster node reboot --ignore-budgets` on the node.",
 	})
 	Draining = define(Definition{
 		Code: "Draining", Type: TypeRestartPending, Severity: Pending,
@@ -77,7 +77,7 @@ var (
 	RebootFailed = define(Definition{
 		Code: "RebootFailed", Type: TypeRestartPending, Severity: Warning,
 		Message: "The reboot failed and was abandoned: {error}.",
-		Remedy:  "Run `muster reboot` to request it again.",
+		Remedy:  "Run `muster node reboot` to request it again.",
 	})
 	RestartRecovering = define(Definition{
 		Code: "RestartRecovering", Type: TypeRestartPending, Severity: Pending,
@@ -130,7 +130,7 @@ var (
 	ImageFailedOnPeer = define(Definition{
 		Code: "ImageFailedOnPeer", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "{@node} did not become healthy with the same image.",
-		Remedy: "Run `muster state` on {@node} for the cause, or `muster reboot --force` to try the image on this " +
+		Remedy: "Run `muster os status` on {@node} for the cause, or `muster node reboot --force` to try the image on this " +
 			"node.",
 	})
 	ConfigFailedOnPeer = define(Definition{

@@ -77,7 +77,7 @@ var (
 		Code: "RoleChangeRequiresReset", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "The node has the role {role} and should have {wanted} ({reason}). A role cannot change while the " +
 			"node holds cluster data.",
-		Remedy: "Run `muster reset` on it.",
+		Remedy: "Run `muster os reset` on it.",
 	})
 	EtcdMigrationPending = define(Definition{
 		Code: "EtcdMigrationPending", Type: TypeRoleChanging, Severity: Pending,
@@ -102,7 +102,7 @@ var (
 	PromotionDisabled = define(Definition{
 		Code: "PromotionDisabled", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "{@worker} could be promoted to fill a master vacancy, but p2p.dynamic_roles is false.",
-		Remedy:  "Run `muster reset` on that node to promote it.",
+		Remedy:  "Run `muster os reset` on that node to promote it.",
 	})
 )
 
@@ -148,18 +148,18 @@ var (
 	ClusterCAMismatch = define(Definition{
 		Code: "ClusterCAMismatch", Type: TypeDataCorrupt, Severity: Error, NodeLocal: true,
 		Message: "The node runs a Kubernetes cluster whose CA is not the site's.",
-		Remedy:  "Run `muster reset` on it.",
+		Remedy:  "Run `muster os reset` on it.",
 		Causes:  []Code{K3sClusterMismatch},
 	})
 	ClusterRestoring = define(Definition{
 		Code: "ClusterRestoring", Type: TypeRecovering, Severity: Pending,
 		Message: "The cluster is being restored from snapshot {snapshot} on {@master}.",
-		Remedy:  "To stop that, run `muster cluster restore --cancel`.",
+		Remedy:  "To stop that, run `muster snapshot restore --cancel`.",
 	})
 	RestoreSourceUnreachable = define(Definition{
 		Code: "RestoreSourceUnreachable", Type: TypeRecoveryBlocked, Severity: Error,
 		Message: "The cluster is being restored from a snapshot on {@master}, which is unreachable.",
-		Remedy:  "Power it on, or run `muster cluster restore --cancel` on another master.",
+		Remedy:  "Power it on, or run `muster snapshot restore --cancel` on another master.",
 	})
 	TiebreakerKeyExposed = define(Definition{
 		Code: "TiebreakerKeyExposed", Type: TypeTiebreakerDegraded, Severity: Pending,

@@ -37,7 +37,7 @@ var (
 	HaltedByRollback = define(Definition{
 		Code: "HaltedByRollback", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "The node could not determine that the image caused the failure.",
-		Remedy: "Run `muster state` on {@node} for details. " +
+		Remedy: "Run `muster os status` on {@node} for details. " +
 			"Run `muster rollout resume` to continue, or `muster rollout undo` to roll back the upgraded nodes.",
 	})
 	HaltedByFaultyImage = define(Definition{
@@ -227,7 +227,7 @@ var (
 	WaitingForHostK3s = define(Definition{
 		Code: "WaitingForHostK3s", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Waiting for master {@node}, a package install that rollouts do not upgrade, to run K3s 1.{minor}.",
-		Remedy:  "Run `muster join --k3s VERSION` on {@node}.",
+		Remedy:  "Run `muster deploy join --k3s VERSION` on {@node}.",
 	})
 	WaitingForOfflineMaster = define(Definition{
 		Code: "WaitingForOfflineMaster", Type: TypeRolloutProgressing, Severity: Pending,

@@ -37,17 +37,17 @@ var (
 	}{
 		{
 			upgrade.ErrNotBooted,
-			"Muster does not manage this machine's OS. See `muster install --help` to install the Muster OS image",
+			"Muster does not manage this machine's OS. See `muster os install --help` to install the Muster OS image",
 		},
 		{upgrade.ErrBusy, "wait for it to finish, or run `muster rollout undo` if a rollout started it"},
 		{upgrade.ErrContract, "run `muster image check IMAGE` to validate an image before installing it"},
-		{upgrade.ErrNoSpace, "use a smaller image, or reinstall on a larger disk (`muster install`)"},
+		{upgrade.ErrNoSpace, "use a smaller image, or reinstall on a larger disk (`muster os install`)"},
 		{
 			upgrade.ErrNoMounts,
 			"a container needs --privileged (`docker run`, `sudo podman run`), privileged = true in " +
 				"config.toml (GitLab Runner) or privileged: true (Kubernetes)",
 		},
-		{upgrade.ErrDamaged, "run `muster state --verify` to check every slot"},
+		{upgrade.ErrDamaged, "run `muster os status --verify` to check every slot"},
 		{image.ErrPlatform, "use an image built for this architecture, or set --platform if the command supports it"},
 		{image.ErrNotPushed, "for a local image, run `podman save -o os.tar NAME` (or docker save) and use ocifile:os.tar"},
 		{image.ErrTruncated, "copy, fetch or push the image again"},

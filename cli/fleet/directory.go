@@ -133,7 +133,7 @@ func (d *Directory) Sites() (all []api.Site) {
 	return all
 }
 
-const reasonNotAdded = "The site is only a row of " + InventoryFile + ". Run `muster sites add`."
+const reasonNotAdded = "The site is only a row of " + InventoryFile + ". Run `muster fleet add`."
 
 func hasSiteFile(site api.Site) bool { return site.ID != "" || site.Key != "" }
 

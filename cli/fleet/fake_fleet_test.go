@@ -309,7 +309,7 @@ func (f *fakeFleet) run(want string, p Plan) {
 	f.apply(f.t.Context(), want)
 }
 
-// state returns the state of a healthy site in `muster sites`.
+// state returns the state of a healthy site in `muster fleet`.
 func (f *fakeFleet) state(site string) State {
 	return withStall(Row{State: StateHealthy, Summary: api.Summary{RingDeadline: f.sites[site].current.Fleet.Deadline}}).State
 }

@@ -124,8 +124,8 @@ func (d *Directory) findLayoutError() error {
 	}
 	for _, site := range d.Sites() {
 		if !d.isListed(site.Name) {
-			return fmt.Errorf("site %s has no row in %s. Add the row, or run `muster sites rename %[1]s NEW` or "+
-				"`muster sites remove %[1]s`", site.Name, InventoryFile)
+			return fmt.Errorf("site %s has no row in %s. Add the row, or run `muster fleet rename %[1]s NEW` or "+
+				"`muster fleet remove %[1]s`", site.Name, InventoryFile)
 		}
 	}
 	unused := maps.Clone(d.sources)

@@ -28,7 +28,7 @@ func newRegistry(rows []Row, stale error) *prometheus.Registry {
 	var (
 		valid   = gauge("muster_fleet_valid", "1 while the key and all site files can be read.")
 		up      = gauge("muster_site_up", "1 if the site is accepted and responded to the last call.", "site")
-		state   = gauge("muster_site_state", "1 for the site's state, as in `muster sites`.", "site", "state")
+		state   = gauge("muster_site_state", "1 for the site's state, as in `muster fleet`.", "site", "state")
 		check   = gauge("muster_site_check", "1 for the state of each check.", "site", "check", "state")
 		label   = gauge("muster_site_label", "1 for each label in the site file.", "site", "label", "value")
 		seen    = gauge("muster_site_seen_timestamp_seconds", "Time of the last authenticated response.", "site")

@@ -195,7 +195,7 @@ func parseUsers(list *tree.Node) (users []api.User) {
 }
 
 // InstallationFile returns the cloud-config for a new machine of the site. It has the token, but none of the masters'
-// secrets, which a master gets from the site or from `muster sites apply`. Unless mayFound is set, the machine only
+// secrets, which a master gets from the site or from `muster fleet apply`. Unless mayFound is set, the machine only
 // joins.
 func (s Desired) InstallationFile(own token.Token, mayFound bool) ([]byte, error) {
 	root := s.root.Sorted()

@@ -61,7 +61,7 @@ func rescueRemedy(site api.Site, r RescueRow) string {
 	remedy := "Log in with `muster ssh --rescue`."
 	hasOtherMaster := slices.ContainsFunc(site.Members, func(m api.SiteMember) bool { return m.Master && m.ID != r.ID })
 	if r.State == api.RescueAgentDown && hasOtherMaster {
-		remedy += " If other nodes have its data, `muster reset` erases it and adds it again."
+		remedy += " If other nodes have its data, `muster os reset` erases it and adds it again."
 	}
 	return condition.Reader{Site: site.Name}.Remedy(remedy, r.Hostname)
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/internal/redact"
 )
 
-// SiteDiff is an element of the output of `muster sites diff -o json`.
+// SiteDiff is an element of the output of `muster fleet diff -o json`.
 type SiteDiff struct {
 	Name    string   `json:"site"`
 	Changes []Change `json:"changes,omitempty"`

@@ -50,14 +50,14 @@ func rosterEntry(site api.Site) (entry roster.Site, ok bool) {
 	return entry, roster.IsSiteKey(site.Key)
 }
 
-// AllowSite records the token of a site that `muster sites add` has not created, so that the roster has it.
+// AllowSite records the token of a site that `muster fleet add` has not created, so that the roster has it.
 func (d *Directory) AllowSite(name string, key token.SiteKey) error {
 	if err := checkName(name); err != nil {
 		return api.UsageError(err)
 	}
 	site, exists := d.sites[name]
 	if d.HasBase() && !hasSiteFile(site) {
-		return api.UsageError(fmt.Errorf("a fleet directory gets its sites from %s and `muster sites add`", InventoryFile))
+		return api.UsageError(fmt.Errorf("a fleet directory gets its sites from %s and `muster fleet add`", InventoryFile))
 	}
 	if other, isTaken := d.otherSiteWith(name, key); isTaken {
 		return api.UsageError(fmt.Errorf("this is a token of the site %s", other))

@@ -42,7 +42,7 @@ var States = []State{
 	StateStalled, StateForming, StateUpdating, StateHealthy, StateNew,
 }
 
-// Row is a site as `muster sites -o json` shows it.
+// Row is a site as `muster fleet -o json` shows it.
 type Row struct {
 	Name   string            `json:"name"`
 	Labels map[string]string `json:"labels,omitempty"`
@@ -79,12 +79,12 @@ func (r Row) IsQuiet() bool {
 
 func (r Row) awaitsAdmin() bool { return len(r.Unjoined)+len(r.PinChanges) > 0 }
 
-// withStall reports a change that is overdue. The deadline also passes if nobody runs `muster sites apply` any more.
+// withStall reports a change that is overdue. The deadline also passes if nobody runs `muster fleet apply` any more.
 func withStall(r Row) Row {
 	deadline := r.Summary.RingDeadline
 	if r.State == StateHealthy && !deadline.IsZero() && !time.Now().Before(deadline) {
 		r.State = StateStalled
-		r.Reason = strings.TrimSpace("The site works, but a change for it is held up. `muster sites apply --dry-run` " +
+		r.Reason = strings.TrimSpace("The site works, but a change for it is held up. `muster fleet apply --dry-run` " +
 			"names the cause. " + r.Reason)
 	}
 	return r
@@ -171,7 +171,7 @@ func Count(rows []Row) (all []StateCount) {
 	return all
 }
 
-// WriteRows writes the table of `muster sites`.
+// WriteRows writes the table of `muster fleet`.
 func WriteRows(w io.Writer, rows []Row, wide bool) error {
 	header := []string{"SITE", "STATE", "READY", "VERSION", "APP", "ROLLOUT", "CONFIG", "DRIFT", "BACKUP", "SEEN", "REASON"}
 	if wide {

@@ -109,7 +109,7 @@ func (d *Directory) Select(text string) (all []api.Site, _ error) {
 		return nil, api.UsageError(err)
 	}
 	if len(all) == 0 {
-		return nil, api.UsageError(fmt.Errorf("no site in %s matches %.64q; `muster sites --cached --all -o wide` "+
+		return nil, api.UsageError(fmt.Errorf("no site in %s matches %.64q; `muster fleet --cached --all -o wide` "+
 			"lists the names and labels", cfg.SitesDir(), text))
 	}
 	return all, nil

@@ -50,7 +50,7 @@ const maxNotes = 100
 // pathRingWait changes nothing at a site, so no ring tests it.
 const pathRingWait = "upgrade.ring_wait"
 
-// SitePlan is an element of the output of `muster sites apply -o json`.
+// SitePlan is an element of the output of `muster fleet apply -o json`.
 type SitePlan struct {
 	Name   string `json:"site"`
 	Ring   string `json:"ring,omitempty"`

@@ -202,16 +202,16 @@ func (t *Table) check(ctx context.Context, site api.Site, s survey, last Row) Ro
 		row.State, row.Summary.Site = StateForming, ""
 	case err == nil && site.ID == "":
 		row.State = StateUnconfirmed
-		row.Reason = strings.TrimSpace("Run `muster sites accept " + site.Name + "`. " + row.Reason)
+		row.Reason = strings.TrimSpace("Run `muster fleet accept " + site.Name + "`. " + row.Reason)
 	case err == nil && summary.IsMaster:
 		row.State = State(summary.Health.Verdict())
 	case hasOnlyUnpinnedMaster(found, err):
 		row.State, row.Reason = StateUnconfirmed, "Only a master that is not pinned responds. If it is yours, run "+
-			"`muster sites accept "+site.Name+"`."
+			"`muster fleet accept "+site.Name+"`."
 		found.Strangers = nil
 	case err == nil:
 		row.State, row.Reason = StateDegraded, "Only a worker responds. If it is the master now, run "+
-			"`muster sites accept "+site.Name+"`. "+row.Reason
+			"`muster fleet accept "+site.Name+"`. "+row.Reason
 	case errors.Is(err, remote.ErrConflict):
 		row.State, row.Reason = StateConflict, sanitize.Line(err.Error())
 	case exit != nil && exit.Code == api.ExitRefused:
@@ -219,7 +219,7 @@ func (t *Table) check(ctx context.Context, site api.Site, s survey, last Row) Ro
 	case !errors.Is(err, api.ErrNoAgent):
 		row.State, row.Reason = StateError, Shorten(err.Error())
 	case len(site.Members) == 0 && len(site.Revoked) > 0:
-		row.State, row.Reason = StateOffline, "All its nodes are revoked. Run `muster sites spare "+site.Name+" --rebuild`."
+		row.State, row.Reason = StateOffline, "All its nodes are revoked. Run `muster fleet spare "+site.Name+" --rebuild`."
 	default:
 		row.State, row.Reason = explainAbsence(site, s)
 	}
@@ -235,7 +235,7 @@ func withPinChanges(row Row, found remote.Inspection) Row {
 	row.PinChanges = shortenAll(found.PinChanges)
 	row.HasNewToken = found.HasNewToken
 	if len(row.PinChanges) > 0 && row.State != StateConflict {
-		row.Reason = strings.TrimSpace(fmt.Sprintf("%s Not pinned yet: %s. Run `muster sites accept %s`.",
+		row.Reason = strings.TrimSpace(fmt.Sprintf("%s Not pinned yet: %s. Run `muster fleet accept %s`.",
 			row.Reason, Shorten(strings.Join(row.PinChanges, ", ")), row.Name))
 	}
 	return row

@@ -61,7 +61,7 @@ func (d *Directory) recordedToken(name string) (token.Token, error) {
 	line, err := record.Open(key)
 	if err != nil {
 		return token.Token{}, fmt.Errorf("%s is not encrypted to this machine's key. Another admin must run "+
-			"`muster sites apply`", tokenFile(name))
+			"`muster fleet apply`", tokenFile(name))
 	}
 	own, err := token.Parse(string(line))
 	if err == nil && string(own.SiteKey()) != site.Key {

@@ -24,7 +24,10 @@ import (
 )
 
 // AddCommands adds this package's commands to root.
-func AddCommands(root *cobra.Command) { root.AddCommand(newLabCommand(), newLabInitCommand()) }
+func AddCommands(root *cobra.Command) {
+	root.AddCommand(newLabCommand())
+	cmdutil.AddToGroup(root, "internal", newLabInitCommand())
+}
 
 // newLabCommand returns `muster lab`, which runs a whole site in local namespaces.
 func newLabCommand() *cobra.Command {
@@ -92,8 +95,9 @@ files only to the lab directory.`,
 // newLabInitCommand returns the hidden command that runs as a node's PID 1.
 func newLabInitCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: lab.InitCommand, Hidden: true, DisableFlagParsing: true,
-		RunE: func(_ *cobra.Command, args []string) error { return labError(lab.Init(args)) },
+		Use: lab.InitCommand, DisableFlagParsing: true,
+		Short: "Run as a lab node's PID 1",
+		RunE:  func(_ *cobra.Command, args []string) error { return labError(lab.Init(args)) },
 	}
 }
 
@@ -502,7 +506,7 @@ or add DIR/usr/bin/k3s.`,
 		Example: `  muster lab image v1 /tmp/v1
   muster lab up --nodes 3 --config site.yaml --image dir:/tmp/v1
   muster lab image v2 .cache/lab/nodes/n1/usr-local/v2
-  muster lab exec n1 -- muster upgrade dir:/usr/local/v2 --reboot`,
+  muster lab exec n1 -- muster os upgrade dir:/usr/local/v2 --reboot`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(_ *cobra.Command, args []string) error {
 			return lab.WriteImage(args[1], args[0], map[string]string{

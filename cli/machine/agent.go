@@ -96,8 +96,8 @@ SIGTERM stops the agent and leaves K3s running.`,
 					log.Error("failed to record successful boot", "error", err)
 				}
 				return cmdutil.UsageError(errors.New("the data partition (COS_PERSISTENT on /usr/local) is not " +
-					"mounted, so the agent would join as a new node. Run `muster state` to see the cause, or `muster " +
-					"reset` to erase and recreate the file system"))
+					"mounted, so the agent would join as a new node. Run `muster os status` to see the cause, or " +
+					"`muster os reset` to erase and recreate the file system"))
 			}
 			opts.Config, opts.Log, opts.ConfigStore = cfg, log, store
 			opts.Load = guard.Load
@@ -163,16 +163,18 @@ func runAgent(ctx context.Context, agent *node.Agent) error {
 // newVPNDeviceCommand returns the hidden command that runs a userspace VPN device.
 func newVPNDeviceCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: node.VPNDeviceCommand + " INTERFACE", Hidden: true, Args: cobra.ExactArgs(1),
-		RunE: func(c *cobra.Command, args []string) error { return node.ServeVPNDevice(c.Context(), args[0]) },
+		Use: node.VPNDeviceCommand + " INTERFACE", Args: cobra.ExactArgs(1),
+		Short: "Run a user-space WireGuard device (run by the agent)",
+		RunE:  func(c *cobra.Command, args []string) error { return node.ServeVPNDevice(c.Context(), args[0]) },
 	}
 }
 
 // newTiebreakerCommand returns the hidden command that runs the proxy for etcd's third member.
 func newTiebreakerCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: node.TiebreakerProxyCommand + " FILE", Hidden: true, Args: cobra.ExactArgs(1),
-		RunE: func(c *cobra.Command, args []string) error { return node.ServeTiebreakerProxy(c.Context(), args[0]) },
+		Use: node.TiebreakerProxyCommand + " FILE", Args: cobra.ExactArgs(1),
+		Short: "Run the proxy for etcd's third member (run by the agent)",
+		RunE:  func(c *cobra.Command, args []string) error { return node.ServeTiebreakerProxy(c.Context(), args[0]) },
 	}
 }
 

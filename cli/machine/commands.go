@@ -1,5 +1,5 @@
-// Package machine implements the commands that act on the machine they run on, such as `muster agent`, `muster join`
-// and `muster upgrade`. It needs Linux.
+// Package machine implements the commands that act on the machine they run on, such as `muster agent`
+// and `muster os upgrade`. It needs Linux.
 package machine
 
 import (
@@ -8,25 +8,21 @@ import (
 	"github.com/muster-edge/muster/cli/cmdutil"
 )
 
-// AddCommands adds this package's commands to root, and to its portable command groups.
+// AddCommands adds this package's commands to root and to its command groups.
 func AddCommands(root *cobra.Command) {
-	root.AddCommand(
-		newMeshRelayCommand(), newVPNDeviceCommand(), newTiebreakerCommand(), newStateCommand(), newDriftCommand(),
-		newStagesCommand(), newBackgroundCommand(), newFeaturesCommand(), newDiskCommand(), newStagingWorkerCommand(),
-		newRescueCommand(),
+	local := cmdutil.AllowRunDir
+	root.AddCommand(local(newAgentCommand()))
+	cmdutil.AddToGroup(root, "config", local(newConfigValidateCommand()), newConfigSchemaCommand(), newStagesCommand())
+	cmdutil.AddToGroup(root, "deploy", local(newJoinCommand()), local(newPairCommand()))
+	cmdutil.AddToGroup(root, "os",
+		newOSStatusCommand(), local(newUpgradeCommand()), local(newRollbackCommand()), local(newResetCommand()),
+		newDriftCommand(), newRecoverDiskCommand(),
 	)
-	for _, c := range []*cobra.Command{
-		newAgentCommand(), newJoinCommand(), newWithdrawCommand(), newPairCommand(), newUpgradeCommand(),
-		newRollbackCommand(), newResetCommand(), newAssessCommand(), newRetryCommand(),
-	} {
-		root.AddCommand(cmdutil.AllowRunDir(c))
-	}
-	for _, group := range root.Commands() {
-		switch group.Name() {
-		case "config":
-			group.AddCommand(cmdutil.AllowRunDir(newConfigValidateCommand()), newConfigSchemaCommand())
-		case "site":
-			group.AddCommand(cmdutil.AllowRunDir(newSiteOpenCommand()), cmdutil.AllowRunDir(newSiteCloseCommand()))
-		}
-	}
+	cmdutil.AddToGroup(root, "relay", newMeshRelayCommand())
+	cmdutil.AddToGroup(root, "site", local(newSiteOpenCommand()), local(newSiteCloseCommand()))
+	cmdutil.AddToGroup(root, "internal",
+		local(newAssessCommand()), newBackgroundCommand(), newDatasourceCommand(), newDiskCommand(), newFeaturesCommand(),
+		newRescueCommand(), local(newRetryCommand()), newStagingWorkerCommand(), newTiebreakerCommand(),
+		newVPNDeviceCommand(), local(newWithdrawCommand()),
+	)
 }

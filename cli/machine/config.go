@@ -87,7 +87,7 @@ func parseFile(c *cobra.Command, name string, data []byte) (*config.Config, erro
 		return nil, cmdutil.WrapInvalid(err)
 	}
 	fmt.Fprintf(c.ErrOrStderr(), "note: %s has no token, so it is checked as a fleet's base file. "+
-		"`muster sites add` gives each site a token.\n", name)
+		"`muster fleet add` gives each site a token.\n", name)
 	for _, w := range warnings {
 		fmt.Fprintln(c.ErrOrStderr(), "warning:", w)
 	}

@@ -45,7 +45,7 @@ ssh_authorized_keys: [URL/key]
 runcmd: [PROGRAM]
 stages: {network: [{name: "\e[2J", if: PROGRAM, downloads: [{url: URL/file, path: /run/file}]}]}
 `))
-	for _, command := range []string{"config validate", "config show --config", "stages list --config"} {
+	for _, command := range []string{"config validate", "config show --config", "config stages list --config"} {
 		r := clitest.Run(t, "", append(strings.Fields(command), file)...)
 		require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 		require.Zero(t, requests.Load(), command)

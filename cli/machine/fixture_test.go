@@ -28,7 +28,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// fixture is a machine with file-backed slots, for testing `muster upgrade` and related commands. v1 runs from active
+// fixture is a machine with file-backed slots, for testing `muster os upgrade` and related commands. v1 runs from active
 // and is marked good; v0 is in passive.
 type fixture struct {
 	*upgrade.Machine

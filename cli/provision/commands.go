@@ -1,16 +1,16 @@
 // Package provision implements the commands that build images and install them on new machines: `muster image`,
-// `muster bundle`, `muster deploy` and `muster install`. It needs Linux.
+// `muster bundle`, `muster deploy` and `muster os install`. It needs Linux.
 package provision
 
-import "github.com/spf13/cobra"
+import (
+	"github.com/spf13/cobra"
 
-// AddCommands adds this package's commands to root, and to its portable command group `muster image`.
+	"github.com/muster-edge/muster/cli/cmdutil"
+)
+
+// AddCommands adds this package's commands to root and to its command groups.
 func AddCommands(root *cobra.Command) {
-	root.AddCommand(newBundleCommand(), newDeployCommand(), newInstallCommand())
-	for _, group := range root.Commands() {
-		if group.Name() == "image" {
-			group.AddCommand(newImageCheckCommand(), newImageTryCommand(), newImagePackCommand(), newImageConvertCommand(),
-				newImageInspectCommand(), newInitrdCommand())
-		}
-	}
+	root.AddCommand(newBundleCommand(), newDeployCommand(), newImageCommand())
+	cmdutil.AddToGroup(root, "os", newInstallCommand())
+	cmdutil.AddToGroup(root, "internal", cmdutil.AllowRunDir(newNetbootReportCommand()), newTakeoverHostCommand())
 }

@@ -21,14 +21,14 @@ func newDeployCommand() *cobra.Command {
 		Use:   "deploy",
 		Short: "Build boot media and provision machines",
 		Long: `Build boot media from an OS image, or install it on other machines. To install it on
-this machine, use ` + "`muster install`" + `.
+this machine, use ` + "`muster os install`" + `.
 
 ` + cmdutil.ReferenceForms + `
 
 With --key or a cosign-key in the cloud-config, the image must be signed (exit code 4).`,
 	}
 	parent.AddCommand(newDeployDiskCommand(), newDeployFlashCommand(), newDeployISOCommand(), newDeployNetbootCommand(),
-		newDeployLibvirtCommand(), newDeployTakeoverCommand(), newTakeoverHostCommand())
+		newDeployLibvirtCommand(), newDeployTakeoverCommand())
 	return parent
 }
 

@@ -54,9 +54,9 @@ func TestDeployCommands_ChangeNothingOnInvalidInput(t *testing.T) {
 		{"deploy", "libvirt", "--config", good},
 		{"deploy", "libvirt", "dir:" + dir, "--config", bad},
 		{"deploy", "libvirt", "dir:" + dir, "--config", good, "--nodes", "0"},
-		{"install"},
-		{"install", "--device", "/dev/null", "dir:" + dir},
-		{"install", "--device", good, "dir:" + dir, "--yes"},
+		{"os", "install"},
+		{"os", "install", "--device", "/dev/null", "dir:" + dir},
+		{"os", "install", "--device", good, "dir:" + dir, "--yes"},
 	} {
 		require.Equal(t, api.ExitUsage, clitest.Run(t, "", args...).Code, args)
 	}

@@ -18,6 +18,17 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
+func newImageCommand() *cobra.Command {
+	parent := &cobra.Command{
+		Use: "image", Short: "Build and check OS images",
+		Long: "An OS image is a container image with a complete root file system, a kernel and an initrd.\n\n" +
+			cmdutil.ReferenceForms,
+	}
+	parent.AddCommand(newImageCheckCommand(), newImageTryCommand(), newImagePackCommand(), newImageConvertCommand(),
+		newImageInspectCommand(), newInitrdCommand())
+	return parent
+}
+
 func newImageCheckCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "check IMAGE", Args: cobra.ExactArgs(1),

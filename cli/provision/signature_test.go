@@ -46,7 +46,7 @@ func TestInstallCommand_RejectsUnsignedImageWithKey(t *testing.T) {
 	before, err := os.Stat(disk)
 	require.NoError(t, err)
 	layout, _ := imagetest.Packed(t, "v1")
-	r := clitest.Run(t, "", "install", "--yes", "--device", device, "ocifile:"+layout,
+	r := clitest.Run(t, "", "os", "install", "--yes", "--device", device, "ocifile:"+layout,
 		"--key", publicKey)
 	require.Equal(t, api.ExitRefused, r.Code, r.Stderr)
 	require.Contains(t, r.Stderr, "not signed")

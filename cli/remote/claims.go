@@ -165,7 +165,7 @@ func (c Contact) Master() (Claim, error) {
 		return Claim{}, duplicateError(c.site, c.Claims[cloned].Machine, c.Claims[cloned].Duplicate.String())
 	case !agree(c.Claims):
 		return Claim{}, refusedError("%w: its machines contradict each other. Revoke any that was stolen, or switch "+
-			"off the copy. `muster sites accept %s --dry-run` lists them", ErrConflict, c.site.Name)
+			"off the copy. `muster fleet accept %s --dry-run` lists them", ErrConflict, c.site.Name)
 	case i < 0:
 		return Claim{}, fmt.Errorf("%w: no master of the site has responded yet", api.ErrNoAgent)
 	case c.proved < c.listed:
@@ -242,7 +242,7 @@ func (cfg Config) PinnedSite(name string) (api.Site, error) {
 		return site, api.UsageError(err)
 	case site.ID == "":
 		return site, refusedError("the site has not been accepted yet. Once it is running, run "+
-			"`muster sites accept %s`", name)
+			"`muster fleet accept %s`", name)
 	}
 	return site, nil
 }

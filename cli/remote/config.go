@@ -62,7 +62,7 @@ func (cfg Config) Site(name string) (api.Site, error) {
 	text, err := cfg.ReadFile(SiteFile(name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return api.Site{}, fmt.Errorf("%w: there is no %s in %s. Check the name and $%s, or add the site with "+
-			"`muster sites add` or `muster login FILE`", ErrNoSite, SiteFile(name), cfg.SitesDir(), SitesEnv)
+			"`muster fleet add` or `muster login FILE`", ErrNoSite, SiteFile(name), cfg.SitesDir(), SitesEnv)
 	}
 	if err != nil {
 		return api.Site{}, err

@@ -210,14 +210,14 @@ func findForeign(site api.Site, answers []answer) error {
 }
 
 func foreignError(site api.Site, a answer) error {
-	return refusedError("%w: %s. If that is your work, run `muster sites accept %s`. If a machine was stolen, run "+
+	return refusedError("%w: %s. If that is your work, run `muster fleet accept %s`. If a machine was stolen, run "+
 		"`muster --site %[3]s node revoke NODE`", ErrConflict, describeForeign(site, a), site.Name)
 }
 
 func findRival(site api.Site, claims []Claim) error {
 	for _, claim := range claims {
 		if a := claim.answer(); claim.IsFromMaster() && a.standing(site) == standingForeign {
-			return refusedError("%w: %s, and has the token. If you reinstalled the site, run `muster sites accept %s`. "+
+			return refusedError("%w: %s, and has the token. If you reinstalled the site, run `muster fleet accept %s`. "+
 				"Otherwise revoke the stolen node, or rotate the token", errRival, describeForeign(site, a), site.Name)
 		}
 	}

@@ -194,7 +194,7 @@ func (c *Connection) connect(ctx context.Context) error {
 	}
 	if errors.Is(err, api.ErrNoAgent) && c.candidate == nil && c.relays.reportsAbsence() {
 		return fmt.Errorf("%w: no master is connected to a relay. Check the site's power and uplink, or see "+
-			"`muster sites`", api.ErrNoAgent)
+			"`muster fleet`", api.ErrNoAgent)
 	}
 	if tried := search.describe(); tried != "" && errors.Is(err, api.ErrNoAgent) {
 		err = fmt.Errorf("%w. %s", err, tried)
@@ -208,7 +208,7 @@ func (c *Connection) connect(ctx context.Context) error {
 	hasWorker := slices.ContainsFunc(nodes, func(n node) bool { return !n.Master })
 	if c.mastersOnly && hasWorker && errors.Is(err, api.ErrNoAgent) {
 		return fmt.Errorf("%w. This request needs a master. If another node is the master now, run "+
-			"`muster sites accept %s`", err, c.site)
+			"`muster fleet accept %s`", err, c.site)
 	}
 	if err != nil {
 		return err
@@ -303,7 +303,7 @@ func FindNode(site api.Site, name string) (api.SiteMember, error) {
 	switch len(matches) {
 	case 0:
 		return api.SiteMember{}, api.UsageError(fmt.Errorf("%w %.64q; the site has %s. If it is new, run "+
-			"`muster sites accept %s`", ErrUnknownNode, name, cmp.Or(describeNodes(nodesOf(site)), "none"), site.Name))
+			"`muster fleet accept %s`", ErrUnknownNode, name, cmp.Or(describeNodes(nodesOf(site)), "none"), site.Name))
 	case 1:
 		return matches[0].SiteMember, nil
 	}

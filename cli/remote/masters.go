@@ -90,7 +90,7 @@ func (a answer) checkSpeaksFor(site api.Site) error {
 	case a.err != nil:
 		return fmt.Errorf("%w on %s: %w", api.ErrNoAgent, a.Hostname, a.err)
 	}
-	return fmt.Errorf("%w on a master: %s is no longer one. If the masters have changed, run `muster sites accept %s`",
+	return fmt.Errorf("%w on a master: %s is no longer one. If the masters have changed, run `muster fleet accept %s`",
 		api.ErrNoAgent, a.Hostname, site.Name)
 }
 

@@ -178,7 +178,7 @@ func checkStageName(r *tree.Report, e tree.Entry) {
 	if suggestion, ok := tree.Nearest(strings.TrimSuffix(strings.TrimSuffix(e.Key, ".before"), ".after"), running); ok {
 		hint = "; did you mean " + suggestion + "?"
 	}
-	r.Warnf(e.Origin, "stages."+tree.SafeKey(e.Key), "unknown stage, which runs only with `muster stages run`%s", hint)
+	r.Warnf(e.Origin, "stages."+tree.SafeKey(e.Key), "unknown stage, which runs only with `muster config stages run`%s", hint)
 }
 
 // warnIgnoredKeys warns about every key under n that yip silently ignores because type t has no such field.

@@ -41,7 +41,7 @@ func (c Config) machineYAML() ([]byte, error) {
 		found["p2p"] = map[string]any{"vpn": map[string]int{"port": c.Port}}
 	}
 	text, err := yaml.Marshal(found)
-	return append([]byte("#cloud-config\n# Written by `muster join`. Settings in site.yaml "+
+	return append([]byte("#cloud-config\n# Written by `muster deploy join`. Settings in site.yaml "+
 		"take precedence.\n"), text...), err
 }
 

@@ -1,5 +1,5 @@
 // Package installer installs an image on a machine's disk according to its configuration, either unattended or through
-// `muster install`. It connects package config, which reads the configuration, with package deploy, which selects and
+// `muster os install`. It connects package config, which reads the configuration, with package deploy, which selects and
 // writes the disk.
 //
 // The unattended installer does not exit on errors. It prints the problem and the fix on every console, and retries.
@@ -68,7 +68,7 @@ type Installer struct {
 	Config  config.Sources // how to load a configuration: command line, fetching, caching, validation
 	Choose  func(slot string, w deploy.DiskSelector) (deploy.Device, error)
 	Install func(ctx context.Context, o deploy.InstallOptions) (deploy.Result, error)
-	// Candidates lists the disks for `muster pair`.
+	// Candidates lists the disks for `muster deploy pair`.
 	Candidates func(slot string, sizes deploy.Sizes) ([]deploy.Candidate, error)
 	// AddBootEntry makes the firmware boot the installed disk. It is nil outside a live system, where the disk is meant
 	// for another machine.
@@ -89,7 +89,7 @@ type Installer struct {
 	// including those whose users are waiting for their own OS.
 	OnDeclined func(ctx context.Context, reason string) error
 
-	// confirmedDisk is the ID of the disk that the user of `muster pair` agreed to erase. It is never stored.
+	// confirmedDisk is the ID of the disk that the user of `muster deploy pair` agreed to erase. It is never stored.
 	confirmedDisk string
 }
 
@@ -110,7 +110,7 @@ func (i *Installer) Run(ctx context.Context) error {
 	case err != nil:
 		return err
 	case !settings.Auto:
-		i.printf("Automatic installation is disabled (install.auto: false). To install, run `muster install " +
+		i.printf("Automatic installation is disabled (install.auto: false). To install, run `muster os install " +
 			"--device DISK`.")
 		return nil
 	case settings.PowerOff:
@@ -224,7 +224,7 @@ func (i *Installer) choose(settings config.Install, start time.Time) (deploy.Dev
 		err = permanentError{err}
 	case occupied:
 		err = fmt.Errorf("%w\nThe machine will reboot into its existing system in one minute. To install anyway, log "+
-			"in and run: muster install --device DISK", err)
+			"in and run: muster os install --device DISK", err)
 	}
 	return disk, err
 }

@@ -117,7 +117,7 @@ func TestInstaller_HonorsInstallSettings(t *testing.T) {
 	fx = newFixture(t, siteConfig+"install: {auto: false}\n")
 	require.NoError(t, fx.Run(t.Context()))
 	require.Empty(t, fx.installed)
-	require.Contains(t, fx.out.String(), "muster install --device DISK")
+	require.Contains(t, fx.out.String(), "muster os install --device DISK")
 }
 
 func TestInstaller_WarnsIfBootEntryFails(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/p2p/pairing"
 )
 
-// PairingSource returns a source that displays a pairing code on screen and waits for `muster pair`.
+// PairingSource returns a source that displays a pairing code on screen and waits for `muster deploy pair`.
 func (i *Installer) PairingSource(screen io.Writer) Source {
 	return func(ctx context.Context) ([]byte, error) {
 		r, err := pairing.Wait(ctx, pairing.Options{

@@ -118,7 +118,7 @@ func enterCgroups(role, dir, node string) error {
 	if err != nil {
 		return err
 	}
-	return syscall.Exec(self, []string{os.Args[0], InitCommand, role, dir, node}, os.Environ())
+	return syscall.Exec(self, []string{os.Args[0], process.InternalCommand, InitCommand, role, dir, node}, os.Environ())
 }
 
 // enter creates the group if necessary and moves this process into it.

@@ -23,7 +23,7 @@ import (
 	"github.com/muster-edge/muster/api"
 )
 
-// TestMain lets the test binary play every role. Without a subcommand it runs the tests, with "lab-init" it is a node's
+// TestMain lets the test binary play every role. Without a subcommand it runs the tests, with "internal" it is a node's
 // PID 1, and as /usr/local/bin/muster in a node it is the agent and the CLI. The fake agent announces itself by
 // multicast and lists the peers that it has received from, which is all that the lab needs.
 func TestMain(m *testing.M) {
@@ -56,15 +56,15 @@ var fakeCommands map[string]func(args []string) error
 
 func init() {
 	fakeCommands = map[string]func(args []string) error{
-		InitCommand: Init,
-		"agent":     fakeAgent,
-		"why":       fakeWhy,
-		"lab-up":    fakeUp,
-		"tell":      fakeSend,
-		"hear":      fakeReceive,
-		"orphan":    fakeOrphan,
-		"echo":      fakeEcho,
-		"ask":       fakePing,
+		"internal": func(args []string) error { return Init(args[1:]) },
+		"agent":    fakeAgent,
+		"why":      fakeWhy,
+		"lab-up":   fakeUp,
+		"tell":     fakeSend,
+		"hear":     fakeReceive,
+		"orphan":   fakeOrphan,
+		"echo":     fakeEcho,
+		"ask":      fakePing,
 	}
 }
 

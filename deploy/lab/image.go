@@ -13,7 +13,7 @@ import (
 	"strings"
 )
 
-// WriteImage writes the rootfs of a lab image, a few kilobytes in size, to dir. [Options.Image] and `muster upgrade
+// WriteImage writes the rootfs of a lab image, a few kilobytes in size, to dir. [Options.Image] and `muster os upgrade
 // IMAGE` accept it as dir:PATH. It contains a version and stubs for the required files (docs/reference/os.md) that a lab node
 // does not use or gets from the lab. files maps additional paths to their contents. Nodes that boot the image run its
 // usr/bin/muster and usr/bin/k3s, if given.

@@ -43,7 +43,7 @@ type Options struct {
 	K3s string
 	// Helm is the helm binary to install in the nodes' /usr/local/bin. Only bundles with charts need it.
 	Helm string
-	// Image is the initial content of each node's slots, as a reference for `muster upgrade`. Such a node
+	// Image is the initial content of each node's slots, as a reference for `muster os upgrade`. Such a node
 	// selects a slot on each boot. It uses only the image's metadata, and its muster and k3s binaries unless they are
 	// stubs ([WriteImage]). If empty, nodes have no OS image.
 	Image string

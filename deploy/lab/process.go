@@ -118,7 +118,7 @@ func labProcesses(dir string) ([]processID, error) {
 	return findProcesses(func(p processID) bool {
 		line, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", p.PID)) // it may have exited
 		args := strings.Split(strings.TrimSuffix(string(line), "\x00"), "\x00")
-		return len(args) == 5 && args[1] == InitCommand && args[3] == dir
+		return len(args) == 6 && args[2] == InitCommand && args[4] == dir
 	})
 }
 

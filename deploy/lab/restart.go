@@ -88,7 +88,8 @@ func (s *supervisor) restart() error {
 		return fmt.Errorf("restart: %w", err)
 	}
 	lab, name := filepath.Dir(filepath.Dir(s.task.Dir)), filepath.Base(s.task.Dir)
-	return syscall.Exec(self, []string{os.Args[0], InitCommand, roleRestartedNode, lab, name}, os.Environ())
+	args := []string{os.Args[0], process.InternalCommand, InitCommand, roleRestartedNode, lab, name}
+	return syscall.Exec(self, args, os.Environ())
 }
 
 // initAfterRestart runs PID 1 after a reboot. It builds its task from the lab's state, as at power-on.

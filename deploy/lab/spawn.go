@@ -12,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // InitCommand is the hidden command that runs the muster binary as a node's PID 1 or as the process that holds a
@@ -41,7 +43,7 @@ type pendingProcess struct {
 	reply   *os.File
 }
 
-// spawn starts "BINARY lab-init ROLE DIR NAME" in new namespaces and a new session. The process inherits extra, if not
+// spawn starts "BINARY internal lab-init ROLE DIR NAME" in new namespaces and a new session. The process inherits extra, if not
 // nil, as an additional file descriptor.
 func spawn(binary, role, dir, name string, namespaces uintptr, extra *os.File) (_ *pendingProcess, err error) {
 	logPath := filepath.Join(dir, "log", name+".init.log")
@@ -71,7 +73,7 @@ func spawn(binary, role, dir, name string, namespaces uintptr, extra *os.File) (
 		}
 	}()
 
-	cmd := exec.Command(binary, InitCommand, role, dir, name)
+	cmd := exec.Command(binary, process.InternalCommand, InitCommand, role, dir, name)
 	cmd.Dir = "/"
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.ExtraFiles = []*os.File{specReader, replyWriter}

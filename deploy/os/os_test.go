@@ -245,7 +245,7 @@ func TestLongOSBuild_IsReproducible(t *testing.T) {
 }
 
 // fakeMuster prints its arguments instead of building an initrd.
-const fakeMuster = "#!/bin/sh\n[ \"$1\" = features ] && echo 2 || echo \"$*\"\n"
+const fakeMuster = "#!/bin/sh\n[ \"$2\" = features ] && echo 2 || echo \"$*\"\n"
 
 // buildTree runs the build script as far as the rootfs. A few files replace Debian's packages, and GRUB is a stub.
 func buildTree(t *testing.T, env ...string) (root, output string, err error) {

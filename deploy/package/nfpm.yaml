@@ -9,7 +9,7 @@ license: Apache-2.0
 section: admin
 description: |
   Turns identical machines into a Kubernetes site.
-  Run `muster join` to join the encrypted mesh, take a role and start K3s.
+  Run `muster deploy join` to join the encrypted mesh, take a role and start K3s.
 recommends: [ca-certificates]
 rpm: {buildhost: muster}
 contents:

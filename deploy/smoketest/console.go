@@ -180,7 +180,7 @@ func (c *console) readMuster(msg string) {
 	code, reason := condition.Code(logValue(msg, "code")), logValue(msg, "reason")
 	match := logLineRE.FindStringSubmatch(msg)
 	if match == nil {
-		// `muster assess` reports a dead agent. On a slow machine, the agent may only be late.
+		// `muster internal assess` reports a dead agent. On a slow machine, the agent may only be late.
 		if code == condition.AgentUnresponsive || code == condition.AgentCrashLooping {
 			c.lastError = reason
 		} else {

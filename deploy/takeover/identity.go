@@ -161,7 +161,7 @@ func (h Host) finish(ctx context.Context) error {
 // agent are no longer writing.
 const takeoverUnit = "muster-takeover.service"
 
-// scheduleReboot installs takeoverUnit and queues a coordinated reboot with `muster reboot`. The node keeps working
+// scheduleReboot installs takeoverUnit and queues a coordinated reboot with `muster node reboot`. The node keeps working
 // until then, and a power cut cancels the takeover.
 func scheduleReboot(ctx context.Context, dir string, identity *NodeIdentity) (reason string, err error) {
 	muster := filepath.Join(dir, "muster")
@@ -176,7 +176,7 @@ RequiresMountsFor=%[1]s %[3]s
 Type=oneshot
 RemainAfterExit=yes
 ExecStart=/bin/true
-ExecStop=%[2]s deploy takeover-host --leave %[1]s
+ExecStop=%[2]s internal takeover-host --leave %[1]s
 TimeoutStopSec=15min
 StandardOutput=journal+console
 StandardError=journal+console
@@ -192,9 +192,9 @@ StandardError=journal+console
 	if _, err := host.Systemctl(ctx, "restart", takeoverUnit); err != nil {
 		return "", err
 	}
-	out, err := exec.CommandContext(ctx, muster, "reboot").CombinedOutput() // the user needs both streams
+	out, err := exec.CommandContext(ctx, muster, "node", "reboot").CombinedOutput() // the user needs both streams
 	if reason = strings.TrimSpace(string(out)); err != nil {
-		return "", fmt.Errorf("%s reboot: %w: %s", muster, err, reason)
+		return "", fmt.Errorf("%s node reboot: %w: %s", muster, err, reason)
 	}
 	return reason, nil
 }

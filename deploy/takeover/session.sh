@@ -21,4 +21,4 @@ trap 'rm -rf "$folder"' EXIT
 trap "exit 1" HUP INT TERM
 head -c "$size" | gzip -d >"$folder/muster"
 chmod 700 "$folder/muster"
-"$folder/muster" deploy takeover-host --home "$1" --connection "$2" "$folder"
+"$folder/muster" internal takeover-host --home "$1" --connection "$2" "$folder"

@@ -26,7 +26,7 @@ func startJoinSite(t *testing.T, config cloudConfig) (s *testSite, remote string
 	s = startSite(t, config.MinimumNodes, config, withoutK3sBinary, withNodeConfig(t, remote, worker),
 		func(o *siteOptions) { o.NAT = map[string]lab.NAT{remote: lab.NATSymmetric} })
 	s.waitReady(formTimeout)
-	s.run("n1", "muster", "dns", "set", "in-use", "192.0.2.1")
+	s.run("n1", "muster", "site", "dns", "set", "in-use", "192.0.2.1")
 	return s, remote
 }
 
@@ -47,7 +47,7 @@ func (s *testSite) waitPending(name string) api.Node {
 	require.Contains(s.t, report.Remedy, status.ID)
 	require.Equal(s.t, api.PhasePending, status.Phase)
 	require.Empty(s.t, status.Site+status.Address+status.VPN)
-	require.NotContains(s.t, s.run("n1", "muster", "ledger", "get", "-o", "json"), status.ID)
+	require.NotContains(s.t, s.run("n1", "muster", "site", "ledger", "-o", "json"), status.ID)
 	return s.waitListedAsPending([]string{"n1"}, func(n api.Node) bool { return n.ID == status.ID })
 }
 
@@ -111,7 +111,7 @@ func TestJoinLAN_AdmitsOnlyMachinesOnAMastersLink(t *testing.T) {
 	s.waitReady(formTimeout, late)
 	var events string
 	for _, master := range s.masters() {
-		events += s.run(master, "muster", "events")
+		events += s.run(master, "muster", "logs", "events")
 	}
 	require.Equal(t, 1, strings.Count(events, "(ID "+s.rows()[late].ID), events)
 	require.NoError(t, s.Kill(t.Context(), "n3"))

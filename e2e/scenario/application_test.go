@@ -135,7 +135,7 @@ func TestLongApplication_RollsBackWithoutAnOperator(t *testing.T) {
 	s := shopSite{site, dir, site.byRole()["master"][0], site.byRole()["worker"][0]}
 	t.Log(s.run(s.master, s.start(s.bundle("v1", "", "", ""), "--wait")...))
 	s.waitServing("v1", allAt("v1"))
-	s.run(s.master, "muster", "cluster", "snapshot")
+	s.run(s.master, "muster", "snapshot", "create")
 
 	t.Log("a chart that does not render is refused")
 	out := s.requireExit(1, s.master, s.start(s.bundle("null", "", "", ""), "--wait")...)
@@ -191,6 +191,6 @@ func TestLongApplication_RollsBackWithoutAnOperator(t *testing.T) {
 	requireNoLeak(t, secrets, "the worker", s.run(s.worker, "/bin/sh", "-c", "cat /oem/*.yaml; muster config show --raw"))
 
 	t.Log("the datastore returns to the time of v1")
-	s.run(s.master, "muster", "cluster", "restore", s.snapshots(s.master)[0].Name, "--yes")
+	s.run(s.master, "muster", "snapshot", "restore", s.snapshots(s.master)[0].Name, "--yes")
 	s.waitServing("v4", allAt("v4")+"S3cret")
 }

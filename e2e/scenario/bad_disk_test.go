@@ -50,7 +50,7 @@ func (s *testSite) withHungDisk(hung string, check func()) {
 	ctx := s.t.Context()
 	s.waitFailedChecks(hung)
 	require.NoError(s.t, s.FreezeDisk(ctx, hung))
-	s.waitOutput(2*shortTimeout, "", s.others(hung)[0], "muster", "dns", "set", "till", "192.0.2.1")
+	s.waitOutput(2*shortTimeout, "", s.others(hung)[0], "muster", "site", "dns", "set", "till", "192.0.2.1")
 	for _, name := range s.names() {
 		s.eventually(2*shortTimeout, name+" reports the disk", func() error {
 			ctx, cancel := context.WithTimeout(ctx, shortTimeout)
@@ -65,7 +65,7 @@ func (s *testSite) withHungDisk(hung string, check func()) {
 	}
 	check()
 	s.t.Log(s.why(hung))
-	s.run(s.others(hung)[0], "muster", "dns", "set", "till", "192.0.2.2")
+	s.run(s.others(hung)[0], "muster", "site", "dns", "set", "till", "192.0.2.2")
 	require.NoError(s.t, s.ThawDisk(ctx, hung))
 	s.waitFailedChecks(hung)
 }

@@ -132,7 +132,7 @@ func BenchmarkCoordinatorLost(b *testing.B) {
 		deciding.Go(func() {
 			for try := 0; b.Context().Err() == nil && time.Since(cut) < shortTimeout; try++ {
 				if _, err := s.Exec(
-					b.Context(), master, "muster", "dns", "set", fmt.Sprintf("lost%d", run), "192.0.2.1",
+					b.Context(), master, "muster", "site", "dns", "set", fmt.Sprintf("lost%d", run), "192.0.2.1",
 				); err == nil {
 					first = time.Since(cut)
 					return

@@ -65,7 +65,7 @@ func (s *testSite) stageWithoutPeers(source string, b bundletest.Bundle) {
 	// The worker stops when its input ends.
 	script := strings.Join([]string{
 		"cd /run/muster", "mv bundles.sock hidden.sock", "mkfifo input",
-		`(echo "$1"; exec sleep 600) >input 2>&- & muster staging-worker <input`, "kill $!",
+		`(echo "$1"; exec sleep 600) >input 2>&- & muster internal staging-worker <input`, "kill $!",
 		"rm input", "mv hidden.sock bundles.sock",
 	}, "\n")
 	for _, name := range s.names() {

@@ -220,7 +220,7 @@ func TestLongFiveMasters_SurvivePartitionAndLossOfThree(t *testing.T) {
 		s.waitCondition(shortTimeout, name, condition.QuorumLost)
 	}
 	s.eventually(readyTimeout, "a plan that nothing speaks against", func() error {
-		out, err := s.Exec(t.Context(), small[0], "muster", "ledger", "recover", "--dry-run")
+		out, err := s.Exec(t.Context(), small[0], "muster", "site", "recover", "--dry-run")
 		if err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}

@@ -38,18 +38,18 @@ func TestLongRecovery_OnAWorkerIsFollowedOnceConfirmed(t *testing.T) {
 	t.Log(s.waitWhy(shortTimeout, second, statement))
 	require.NoError(t, s.Start(t.Context(), first))
 	s.waitCondition(shortTimeout, first, condition.RecoveryUnconfirmed)
-	s.runWithStdin(second, sign(statement), "muster", "ledger", "confirm", "--signature", "-")
+	s.runWithStdin(second, sign(statement), "muster", "site", "confirm", "--signature", "-")
 	s.waitGeneration(first, 1)
 	s.waitGeneration(third, 1)
 
 	require.NoError(t, s.Kill(t.Context(), second))
 	plan := s.recoverOn(third)
 	s.waitCondition(shortTimeout, first, condition.RecoveryUnconfirmed)
-	s.requireExit(api.ExitUsage, "n4", "muster", "--site", "berlin", "ledger", "confirm", plan.Node)
-	s.requireExit(api.ExitRefused, "n4", "muster", "--site", "berlin", "ledger", "confirm", names[first].ID)
-	t.Log(s.run("n4", "muster", "--site", "berlin", "ledger", "confirm", plan.NodeID))
+	s.requireExit(api.ExitUsage, "n4", "muster", "--site", "berlin", "site", "confirm", plan.Node)
+	s.requireExit(api.ExitRefused, "n4", "muster", "--site", "berlin", "site", "confirm", names[first].ID)
+	t.Log(s.run("n4", "muster", "--site", "berlin", "site", "confirm", plan.NodeID))
 	s.waitGeneration(first, 2)
-	s.run("n4", "muster", "--site", "berlin", "dns", "set", "after", "192.0.2.1")
+	s.run("n4", "muster", "--site", "berlin", "site", "dns", "set", "after", "192.0.2.1")
 }
 
 // A node that was offline returns to find a master that it has never seen, and a rotated token that it does not have.
@@ -68,10 +68,10 @@ func TestLongRecovery_ReachesANodeThatMissedATokenRotation(t *testing.T) {
 	successor := added[0]
 	s.waitReady(formTimeout, successor)
 	s.run(master, "muster", "token", "rotate", "--yes")
-	s.run(master, "muster", "dns", "set", "before", "192.0.2.1")
+	s.run(master, "muster", "site", "dns", "set", "before", "192.0.2.1")
 
 	require.NoError(t, s.Kill(t.Context(), master))
-	s.runWithStdin(successor, sign(s.recoverOn(successor).Statement), "muster", "ledger", "confirm", "--signature", "-")
+	s.runWithStdin(successor, sign(s.recoverOn(successor).Statement), "muster", "site", "confirm", "--signature", "-")
 	s.waitGeneration(observer, 1)
 	require.NoError(t, s.Start(t.Context(), offline))
 	s.waitGeneration(offline, 1)
@@ -101,7 +101,7 @@ func addSSHAdmin(t *testing.T, config *cloudConfig) (sign func(statement string)
 func (s *testSite) recoverOn(node string) (plan api.RecoveryPlan) {
 	s.t.Helper()
 	s.eventually(shortTimeout, node+" recovers the ledger", func() error {
-		return s.runJSON(node, &plan, "muster", "ledger", "recover", "--yes", "-o", "json")
+		return s.runJSON(node, &plan, "muster", "site", "recover", "--yes", "-o", "json")
 	})
 	return plan
 }

@@ -21,13 +21,13 @@ func TestSplitBrain_UsedSitesWaitForManualMerge(t *testing.T) {
 	s := startSite(t, 2, config)
 	older := s.names()
 	s.waitReady(formTimeout)
-	s.run(s.masters()[0], "muster", "dns", "set", "ours", "192.0.2.1")
+	s.run(s.masters()[0], "muster", "site", "dns", "set", "ours", "192.0.2.1")
 	before, sites := s.assignments(), map[string]string{"n1": s.siteID("n1")}
 	require.NoError(t, s.Kill(t.Context(), older...))
 	younger, err := s.Add(t.Context(), 2)
 	require.NoError(t, err)
 	s.waitReady(formTimeout, younger...)
-	s.run(s.masterOf(younger), "muster", "dns", "set", "theirs", "192.0.2.2")
+	s.run(s.masterOf(younger), "muster", "site", "dns", "set", "theirs", "192.0.2.2")
 	sites["n3"] = s.siteID("n3")
 	for _, name := range younger {
 		before[name] = s.assignments()[name]
@@ -44,7 +44,7 @@ func TestSplitBrain_UsedSitesWaitForManualMerge(t *testing.T) {
 	s.waitCondition(shortTimeout, joiner[0], condition.SiteConflictBlocksJoin)
 
 	// A commit in one site does not reach the other.
-	s.run(s.masterOf(older), "muster", "dns", "set", "older", "192.0.2.1")
+	s.run(s.masterOf(older), "muster", "site", "dns", "set", "older", "192.0.2.1")
 	hold(t, 5*time.Second)
 	rows, err := s.ledger("n3", "dns/older")
 	require.NoError(t, err)
@@ -86,12 +86,12 @@ func TestSplitBrain_TokenRotationResolvesConflict(t *testing.T) {
 	config.NoK3s, config.MinimumNodes = true, 1
 	s := startSite(t, 1, config)
 	s.waitReady(formTimeout)
-	s.run("n1", "muster", "dns", "set", "ours", "192.0.2.1")
+	s.run("n1", "muster", "site", "dns", "set", "ours", "192.0.2.1")
 	require.NoError(t, s.Kill(t.Context(), "n1"))
 	rival, err := s.Add(t.Context(), 1)
 	require.NoError(t, err)
 	s.waitReady(formTimeout, rival...)
-	s.run(rival[0], "muster", "dns", "set", "theirs", "192.0.2.2")
+	s.run(rival[0], "muster", "site", "dns", "set", "theirs", "192.0.2.2")
 	require.NoError(t, s.Start(t.Context(), "n1"))
 	s.waitCondition(shortTimeout, "n1", condition.SiteConflict)
 

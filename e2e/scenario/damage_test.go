@@ -92,7 +92,7 @@ func startAgedShop(t *testing.T, boxes int, kubernetes bool) *agedShop {
 	if kubernetes {
 		s.run(damagedNode, "sh", "-ec", `mkdir -p "${0%/*}"; echo 42 >"$0"; sync "$0"`, salesFile)
 		s.run(damagedNode, "k3s", "kubectl", "create", "configmap", "till")
-		s.run(damagedNode, "muster", "cluster", "snapshot")
+		s.run(damagedNode, "muster", "snapshot", "create")
 	}
 	for _, file := range s.files() {
 		s.older[file] = s.read(file)

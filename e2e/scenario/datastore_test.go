@@ -51,8 +51,8 @@ func TestLongExternalDatastore_IsSharedByMasters(t *testing.T) {
 		for name := range s.rows() {
 			requireNoLeak(t, secret, "the log of "+name, s.agentLog(name))
 			for _, command := range []string{
-				"muster status -o json", "muster config status", "muster ledger get -o json", "muster nodes -o json",
-				"muster events", "muster config show", "cat /proc/[0-9]*/cmdline | tr '\\0' ' '",
+				"muster status -o json", "muster config status", "muster site ledger -o json", "muster nodes -o json",
+				"muster logs events", "muster config show", "cat /proc/[0-9]*/cmdline | tr '\\0' ' '",
 			} {
 				requireNoLeak(t, secret, command+" on "+name, s.run(name, "/bin/sh", "-c", command+" 2>&1"))
 			}

@@ -101,7 +101,7 @@ func (s *testSite) serveUnlock(name string) {
 	var done sync.WaitGroup
 	done.Go(func() {
 		// Runs until the node or the test stops.
-		_ = s.Run(ctx, name, lab.Command{Args: []string{"muster", "disk", "answer"}, Stdout: io.Discard, Stderr: io.Discard})
+		_ = s.Run(ctx, name, lab.Command{Args: []string{"muster", "internal", "disk", "answer"}, Stdout: io.Discard, Stderr: io.Discard})
 	})
 	s.t.Cleanup(func() { cancel(); done.Wait() })
 }

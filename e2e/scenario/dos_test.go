@@ -173,7 +173,7 @@ func (s *attackedSite) measureDecision(n int) time.Duration {
 	s.t.Helper()
 	start := time.Now()
 	s.eventually(shortTimeout, "a decision", func() error {
-		_, err := s.Exec(s.t.Context(), s.targets[0], "muster", "dns", "set", "siege"+strconv.Itoa(n), "192.0.2.1")
+		_, err := s.Exec(s.t.Context(), s.targets[0], "muster", "site", "dns", "set", "siege"+strconv.Itoa(n), "192.0.2.1")
 		return err
 	})
 	return time.Since(start)

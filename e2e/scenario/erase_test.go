@@ -12,7 +12,7 @@ func TestLongSitesRemove_BootsEveryMachineToEraseIt(t *testing.T) {
 	t.Parallel()
 	systemtest.Needs(t, "ssh")
 	s := startRemoteShop(t, 3, false)
-	s.muster(api.ExitOK, "", "sites remove shop --erase --yes --confirm shop")
+	s.muster(api.ExitOK, "", "fleet remove shop --erase --yes --confirm shop")
 	for _, name := range s.names() {
 		s.waitOutput(shortTimeout, `"reset":true`, name, "cat", "/run/muster/boot.json", "/oem/muster-disk/erase")
 	}

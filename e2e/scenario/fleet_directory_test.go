@@ -81,7 +81,7 @@ upgrade:
 	f.setWindow("shop-c", 12*time.Hour, "America/New_York")
 
 	f.write(fleet.InventoryFile, "name,ring,boxes\nshop-a,0,1\nshop-b,1,2\nshop-c,1,1\n")
-	f.muster(api.ExitOK, "", "sites", "add", "--out", "/tmp/factory")
+	f.muster(api.ExitOK, "", "fleet", "add", "--out", "/tmp/factory")
 	for shop, nodes := range shopNodes {
 		file := "/tmp/factory/" + shop + ".yaml"
 		require.NotContains(t, f.run(f.laptop, "cat", file), "secret-of")
@@ -112,12 +112,12 @@ func (f *shopFleet) git(args ...string) {
 	f.run(f.laptop, append([]string{"sh", "-c", script, "sh"}, args...)...)
 }
 
-// apply commits, runs `muster sites apply`, and checks its exit code and the statuses of shop-a, shop-b and shop-c.
+// apply commits, runs `muster fleet apply`, and checks its exit code and the statuses of shop-a, shop-b and shop-c.
 func (f *shopFleet) apply(code int, want ...fleet.Status) {
 	f.t.Helper()
 	f.git("add", ".")
 	f.git("commit", "--allow-empty", "--message", "edit")
-	out := f.muster(code, "", "sites", "apply", "--yes", "-o", "json")
+	out := f.muster(code, "", "fleet", "apply", "--yes", "-o", "json")
 	require.NotContains(f.t, out, "secret-of")
 	var sites []fleet.SitePlan
 	require.NoError(f.t, json.Unmarshal([]byte(out), &sites))
@@ -187,8 +187,8 @@ func TestLongFleetDirectory_ConvergesThreeShopsByRings(t *testing.T) {
 	f.base = strings.Replace(f.base, fmt.Sprintf("%q", p.public), fmt.Sprintf("%q", next.public), 1)
 	setRelease(good)
 	f.apply(api.ExitTimeout, done, done, unreached)
-	f.requireExit(api.ExitRefused, "n2", "muster", "upgrade", "--stage", signedByOldKey)
-	f.run("n2", "muster", "upgrade", "--stage", publish("v5", nil))
+	f.requireExit(api.ExitRefused, "n2", "muster", "os", "upgrade", "--stage", signedByOldKey)
+	f.run("n2", "muster", "os", "upgrade", "--stage", publish("v5", nil))
 
 	t.Log("A colleague leaves, and her key does not open the shop that was offline.")
 	f.base = strings.Replace(f.base, "    - {name: carol, role: admin, key: "+f.carolKey+"}\n", "", 1)
@@ -234,7 +234,7 @@ func TestLongFleetRing_RemembersCheckThatFailedBetweenRuns(t *testing.T) {
 	})
 	f.waitSites("shop-b", "the masters are apart", func(r fleet.Row) bool { return r.Summary.Ready == 1 && r.Summary.Quorum })
 	for range 6 {
-		f.muster(api.ExitOK, "", "--site", "shop-b", "dns", "set", "till", "192.0.2.1")
+		f.muster(api.ExitOK, "", "--site", "shop-b", "site", "dns", "set", "till", "192.0.2.1")
 	}
 
 	f.eventually(readyTimeout, "the pilot records the failure", func() error {

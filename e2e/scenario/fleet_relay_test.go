@@ -89,7 +89,7 @@ func TestLongFleetRelay_ReachesSiteAndRollsBackLossOfRelays(t *testing.T) {
 	// The command loses the site while the configuration is on trial, so only the outcome is checked.
 	_ = withInput("n2", withoutRelays, at("config", "apply", "-", "--yes")...)
 	s.eventually(5*formTimeout, "the node rolls back and is reachable again", func() error {
-		events, err := s.Exec(t.Context(), "n2", at("events")...)
+		events, err := s.Exec(t.Context(), "n2", at("logs", "events")...)
 		if err == nil && !strings.Contains(events, "rolling back") {
 			err = errors.New(events)
 		}

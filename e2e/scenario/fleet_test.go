@@ -63,7 +63,7 @@ p2p:
 	}
 	f.write("base.yaml", f.base)
 	f.write(fleet.InventoryFile, csv)
-	f.muster(api.ExitOK, "", "sites", "add", "--out", "/tmp/factory")
+	f.muster(api.ExitOK, "", "fleet", "add", "--out", "/tmp/factory")
 	for _, name := range f.others(f.laptop) {
 		f.install(name, "/tmp/factory/shop-"+name+".yaml")
 	}
@@ -141,7 +141,7 @@ func (f *testFleet) muster(code int, input string, args ...string) string {
 func (f *testFleet) waitSites(selector, desc string, ok func(fleet.Row) bool) {
 	f.t.Helper()
 	f.eventually(2*readyTimeout, desc, func() error {
-		out, err := f.Exec(f.t.Context(), f.laptop, "muster", "sites", "--sites", selector, "-o", "json")
+		out, err := f.Exec(f.t.Context(), f.laptop, "muster", "fleet", "--sites", selector, "-o", "json")
 		var rows []fleet.Row
 		if err != nil || json.Unmarshal([]byte(out), &rows) != nil {
 			return fmt.Errorf("%q: %w", out, err)
@@ -153,15 +153,15 @@ func (f *testFleet) waitSites(selector, desc string, ok func(fleet.Row) bool) {
 		}
 		return nil
 	})
-	f.muster(api.ExitOK, "", "sites")
+	f.muster(api.ExitOK, "", "fleet")
 }
 
-// accept repeats `muster sites accept` until it succeeds. A site is contested for as long as a relay lists a machine
+// accept repeats `muster fleet accept` until it succeeds. A site is contested for as long as a relay lists a machine
 // that does not respond, such as one that was just powered off.
 func (f *testFleet) accept(selector string) {
 	f.t.Helper()
 	f.eventually(2*readyTimeout, selector+" is accepted", func() error {
-		_, err := f.Exec(f.t.Context(), f.laptop, "muster", "sites", "accept", selector, "--yes")
+		_, err := f.Exec(f.t.Context(), f.laptop, "muster", "fleet", "accept", selector, "--yes")
 		return err
 	})
 }
@@ -177,9 +177,9 @@ func TestFleet_IsManagedThroughRelays(t *testing.T) {
 	f.accept("region=de")
 	f.waitSites("all", "all sites are healthy", isHealthy)
 	require.Contains(t, f.muster(api.ExitOK, "", "--sites", "region=de", "nodes"), "==> shop-n3 <==")
-	f.muster(api.ExitTimeout, "", "sites", "diff") // no site knows the digest of its files yet
+	f.muster(api.ExitTimeout, "", "fleet", "diff") // no site knows the digest of its files yet
 	f.write("labels/region=de.yaml", "upgrade.drain_timeout: 3m\n")
-	f.muster(api.ExitOK, "", "sites", "apply", "--yes")
+	f.muster(api.ExitOK, "", "fleet", "apply", "--yes")
 
 	f.killFirstRelay()
 	require.NoError(t, f.Kill(t.Context(), "n3"))
@@ -187,7 +187,7 @@ func TestFleet_IsManagedThroughRelays(t *testing.T) {
 	applyAll := func(code int) {
 		withoutFirst := regexp.MustCompile(`relay1-\S+:443, `).ReplaceAllString(f.base, "")
 		f.write("base.yaml", withoutFirst)
-		f.muster(code, "", "sites", "apply", "--yes")
+		f.muster(code, "", "fleet", "apply", "--yes")
 		for _, args := range changes {
 			f.muster(code, "", append(args, "--sites", "all", "--yes")...)
 		}
@@ -207,13 +207,13 @@ func TestFleet_IsManagedThroughRelays(t *testing.T) {
 
 	// Only the directory has the dead site's rotated token.
 	require.NoError(t, f.Wipe(t.Context(), "n2"))
-	f.muster(api.ExitOK, "", "sites", "spare", "shop-n2", "--rebuild", "--out", "/tmp/rebuilt.yaml")
+	f.muster(api.ExitOK, "", "fleet", "spare", "shop-n2", "--rebuild", "--out", "/tmp/rebuilt.yaml")
 	f.install("n2", "/tmp/rebuilt.yaml")
 	f.waitSites("shop-n2", "the reset is noticed", func(r fleet.Row) bool { return r.State == fleet.StateConflict })
 	f.accept("shop-n2")
-	f.muster(api.ExitOK, "", "sites", "apply", "shop-n2", "--yes")
-	f.muster(api.ExitOK, "", "sites", "diff", "shop-n2,shop-n3")
-	require.Regexp(t, `shop-n1 .*edited .*upgrade.release.*root`, f.muster(api.ExitRefused, "", "sites", "apply", "--yes"))
+	f.muster(api.ExitOK, "", "fleet", "apply", "shop-n2", "--yes")
+	f.muster(api.ExitOK, "", "fleet", "diff", "shop-n2,shop-n3")
+	require.Regexp(t, `shop-n1 .*edited .*upgrade.release.*root`, f.muster(api.ExitRefused, "", "fleet", "apply", "--yes"))
 	f.waitSites("all", "all sites are healthy", isHealthy)
 }
 
@@ -247,7 +247,7 @@ func TestLongFleet_IsOperatedThroughEitherRelay(t *testing.T) {
 
 		labelled := strings.Replace(f.base, "enabled: true", "enabled: true, args: [--node-label=round="+version+"]", 1)
 		f.write("base.yaml", labelled)
-		f.muster(api.ExitOK, "", "sites", "apply", "--yes", "--overwrite") // the last round's `rollout start`
+		f.muster(api.ExitOK, "", "fleet", "apply", "--yes", "--overwrite") // the last round's `rollout start`
 		for _, site := range sites {
 			f.onLaptop(site, "sh", "-c", `kubectl get nodes -l "round=$0" | grep -w Ready`, version)
 		}
@@ -256,7 +256,7 @@ func TestLongFleet_IsOperatedThroughEitherRelay(t *testing.T) {
 		for _, site := range sites[1:] {
 			f.muster(api.ExitOK, "", "--site", site, "rollout", "start", image)
 		}
-		// A separate `rollout watch` would fail if the site's only node were already rebooting.
+		// A separate `rollout status --watch` would fail if the site's only node were already rebooting.
 		f.muster(api.ExitOK, "", "--site", sites[0], "rollout", "start", image, "--wait")
 		f.waitSites("all", "the rollouts are done", func(r fleet.Row) bool {
 			return r.IsQuiet() && r.Summary.Versions[version] == 1

@@ -220,7 +220,7 @@ func TestLongRollout_FollowsSiteResource(t *testing.T) {
 
 	require.Contains(t, s.requireExit(api.ExitRefused, master, "muster", "rollout", "undo"), "Site resource")
 
-	t.Log(s.run(master, "muster", "cluster", "snapshot"))
+	t.Log(s.run(master, "muster", "snapshot", "create"))
 	snapshot := s.snapshots(master)[0]
 	setImage(p.publish(buildImage(t, "v3", nil), "v3", map[string]string{"seq": "2"}))
 	s.eventually(readyTimeout, "the site takes v3", func() error {
@@ -231,7 +231,7 @@ func TestLongRollout_FollowsSiteResource(t *testing.T) {
 		return err
 	})
 	s.waitRollout(master, rollout.PhaseDone)
-	t.Log(s.run(master, "muster", "cluster", "restore", snapshot.Name, "--yes"))
+	t.Log(s.run(master, "muster", "snapshot", "restore", snapshot.Name, "--yes"))
 	ready("Unconfirmed")
 	now, err := s.rollout(master)
 	require.NoError(t, err)

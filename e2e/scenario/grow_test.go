@@ -141,7 +141,7 @@ func TestLongEtcdMigration_SurvivesPowerCuts(t *testing.T) {
 	s.eventually(shortTimeout, "writes go on", func() error { return w.checkCountAbove(before + 10) })
 	w.requireNoLostWrites("n1")
 	require.Equal(t, ca, s.clusterCA("n1"))
-	t.Log(s.run("n1", "muster", "cluster", "snapshot", "list"))
+	t.Log(s.run("n1", "muster", "snapshot", "list"))
 }
 
 func (s *testSite) checkSQLite(name string) error {

@@ -215,7 +215,7 @@ func withNodeConfig(t testing.TB, name string, c cloudConfig) siteOption {
 	}
 }
 
-// buildImage builds an image for [withImage] and `muster upgrade`, and returns its reference. files maps
+// buildImage builds an image for [withImage] and `muster os upgrade`, and returns its reference. files maps
 // additional paths to contents; usr/bin/muster and usr/bin/k3s replace the binaries of nodes that run the image.
 func buildImage(t testing.TB, version string, files map[string]string) (ref string) {
 	t.Helper()
@@ -231,8 +231,10 @@ func buildImage(t testing.TB, version string, files map[string]string) (ref stri
 	return "dir:" + dir
 }
 
-// binaryFeatures returns the output of `muster features`.
-var binaryFeatures = sync.OnceValues(func() ([]byte, error) { return exec.Command(binaries.muster, "features").Output() })
+// binaryFeatures returns the output of `muster internal features`.
+var binaryFeatures = sync.OnceValues(func() ([]byte, error) {
+	return exec.Command(binaries.muster, "internal", "features").Output()
+})
 
 // crashingAgent returns an agent binary that starts and then exits. It is the image's placeholder binary with one byte
 // appended, because nodes run the lab's binary if their image has the unmodified placeholder.
@@ -371,7 +373,7 @@ func (s *testSite) status(name string) (api.Status, error) {
 	return lab.Call(s.t.Context(), s.Lab, name, api.GetStatus, nil)
 }
 
-// decision is one row of `muster ledger get -o json`.
+// decision is one row of `muster site ledger -o json`.
 type decision struct {
 	Key   string          `json:"key"`
 	Value json.RawMessage `json:"value"`

@@ -212,7 +212,7 @@ func (s *testSite) stage(source string, names ...string) {
 	all := make([]error, len(names))
 	var done sync.WaitGroup
 	for i, name := range names {
-		done.Go(func() { _, all[i] = s.Exec(s.t.Context(), name, "muster", "upgrade", "--stage", source) })
+		done.Go(func() { _, all[i] = s.Exec(s.t.Context(), name, "muster", "os", "upgrade", "--stage", source) })
 	}
 	done.Wait()
 	require.NoError(s.t, errors.Join(all...))

@@ -179,7 +179,7 @@ func TestLongRollout_SurvivesRegistryLossAfterFirstPull(t *testing.T) {
 	master := s.masters()[0]
 	reg, source := s.startRegistry(buildImage(t, "v2", mutateTree(before, "v2", 10)), nil)
 	s.eventually(shortTimeout, "the master to have the image", func() error {
-		_, err := s.Exec(t.Context(), master, "muster", "upgrade", "--stage", source)
+		_, err := s.Exec(t.Context(), master, "muster", "os", "upgrade", "--stage", source)
 		return err
 	})
 	once := reg.sent.Load()
@@ -233,7 +233,7 @@ func TestLongRollout_SurvivesCorruptPeerAndFullDisk(t *testing.T) {
 	full := s.byRole()["worker"][0]
 	s.run(full, "sh", "-c", "mkdir -p "+cache+" && mount -t tmpfs -o size=4m tmpfs "+cache)
 	s.eventually(shortTimeout, "the master to have the image", func() error {
-		_, err := s.Exec(t.Context(), master, "muster", "upgrade", "--stage", source)
+		_, err := s.Exec(t.Context(), master, "muster", "os", "upgrade", "--stage", source)
 		return err
 	})
 	s.run(master, "sh", "-c", "for f in $(find "+cache+"/blobs -size +4096); do "+

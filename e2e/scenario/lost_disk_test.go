@@ -45,13 +45,13 @@ func TestTwoMasters_LedgerSurvivesLossOfEitherDisk(t *testing.T) {
 
 	require.NoError(t, s.Kill(t.Context(), "n2"))
 	s.eventually(shortTimeout, "n1 decides alone", func() error {
-		_, err := s.Exec(t.Context(), "n1", "muster", "dns", "set", "alone", "192.0.2.1")
+		_, err := s.Exec(t.Context(), "n1", "muster", "site", "dns", "set", "alone", "192.0.2.1")
 		return err
 	})
 	require.NoError(t, s.Kill(t.Context(), "n1"))
 	require.NoError(t, s.Start(t.Context(), "n2"))
 	s.waitCondition(shortTimeout, "n2", condition.QuorumLostWithWitness)
-	s.run("n2", "muster", "ledger", "recover", "--yes")
+	s.run("n2", "muster", "site", "recover", "--yes")
 	require.NoError(t, s.Start(t.Context(), "n1"))
 	s.waitFaultTolerance("n2", eitherMayFail)
 	s.waitReady(shortTimeout)
@@ -96,10 +96,10 @@ func TestLongTwoMasters_RecoverFromStaleMaster(t *testing.T) {
 	require.NoError(t, s.Start(t.Context(), "n2"))
 
 	s.waitCondition(readyTimeout, "n2", condition.EtcdBehindOfflineMaster)
-	out := s.run("n2", "muster", "ledger", "recover", "--dry-run")
+	out := s.run("n2", "muster", "site", "recover", "--dry-run")
 	require.Contains(t, out, "which was last in sync at "+months.Local().Format(time.DateTime))
 	before = w.count()
-	s.run("n2", "muster", "ledger", "recover", "--yes")
+	s.run("n2", "muster", "site", "recover", "--yes")
 	s.eventually(readyTimeout, "writes go on without n1", func() error { return w.checkCountAbove(before + 10) })
 
 	require.NoError(t, s.Start(t.Context(), "n1"))

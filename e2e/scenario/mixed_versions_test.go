@@ -29,7 +29,7 @@ func baselineImage(t *testing.T) (binary, image string, level int) {
 	binary = runBuildScript(t, "../baseline/build")
 	content, err := os.ReadFile(binary)
 	require.NoError(t, err)
-	features, err := exec.Command(binary, "features").Output()
+	features, err := exec.Command(binary, "internal", "features").Output()
 	require.NoError(t, err)
 	files := map[string]string{"usr/bin/muster": string(content), "usr/lib/muster/features": string(features)}
 	return binary, buildImage(t, baselineVersion, files), parseLevel(t, features)
@@ -103,7 +103,7 @@ func TestLongMixedVersions_SiteUpgradesFromBaselineAndRollsBack(t *testing.T) {
 		t.Helper()
 		t.Log(stage)
 		s.waitServing(application, allAt(application))
-		s.run(s.master, "muster", "dns", "set", stage, "192.0.2.1")
+		s.run(s.master, "muster", "site", "dns", "set", stage, "192.0.2.1")
 		s.waitRecord(roles.PrefixDNS+stage, "192.0.2.1", s.master, s.worker)
 		s.waitRecord(roles.KeyFeature, fmt.Sprintf(`"level":%d`, level), s.master, s.worker)
 		settings := s.run(s.worker, "cat", "/run/muster/k3s.settings")
@@ -146,7 +146,7 @@ func TestLongMixedVersions_SiteUpgradesFromBaselineAndRollsBack(t *testing.T) {
 	require.NoError(t, err)
 	s.waitImage("next", spares...)
 	if newLevel > oldLevel {
-		require.Contains(t, s.requireExit(api.ExitRefused, spares[0], "muster", "rollback", "--yes"), "feature level")
+		require.Contains(t, s.requireExit(api.ExitRefused, spares[0], "muster", "os", "rollback", "--yes"), "feature level")
 	}
 }
 
@@ -201,13 +201,13 @@ func TestLongMixedVersions_LaptopsAndRelaysWorkWithEverySite(t *testing.T) {
 			s.waitOutput(readyTimeout, rows[name].ID, laptop, at("--node", node, "status", "-o", "json")...)
 			writes++
 			record := fmt.Sprint("write", writes)
-			s.run(laptop, at("--node", node, "dns", "set", record, "192.0.2.1")...)
+			s.run(laptop, at("--node", node, "site", "dns", "set", record, "192.0.2.1")...)
 			s.waitRecord(roles.PrefixDNS+record, "192.0.2.1", masters...)
 		}
-		for _, command := range []string{"nodes", "events", "rollout status", "config status", "user list"} {
+		for _, command := range []string{"nodes", "logs events", "rollout status", "config status", "user list"} {
 			s.run(laptop, at(strings.Fields(command)...)...)
 		}
-		s.waitOutput(shortTimeout, "3/3", laptop, binary, "sites", "--all")
+		s.waitOutput(shortTimeout, "3/3", laptop, binary, "fleet", "--all")
 	}
 	check := func(stage string) {
 		t.Helper()

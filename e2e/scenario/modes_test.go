@@ -23,10 +23,10 @@ func TestSite_IsReadyWithoutKubernetes(t *testing.T) {
 		require.NoDirExists(t, filepath.Join(s.NodeDir(name), "var-lib-rancher", "k3s"))
 	}
 	master, worker := s.byRole()["master"][0], s.byRole()["worker"][0]
-	s.run(master, "muster", "dns", "set", "foo.bar", "2.2.2.2")
+	s.run(master, "muster", "site", "dns", "set", "foo.bar", "2.2.2.2")
 	s.waitDNSRecords(assignments)
 	s.requireExit(4, worker, "muster", "kubeconfig")
-	s.requireExit(4, worker, "muster", "dns", "set", "bar.foo", "2.2.2.3")
+	s.requireExit(4, worker, "muster", "site", "dns", "set", "bar.foo", "2.2.2.3")
 }
 
 // The mesh exists, and Kubernetes stays on the LAN.

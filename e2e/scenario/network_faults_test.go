@@ -69,7 +69,7 @@ func TestPartition_MajorityCommitsAndSiteHeals(t *testing.T) {
 		})
 	}
 	s.eventually(shortTimeout, "the larger side decides", func() error {
-		_, err := s.Exec(t.Context(), large[1], "muster", "dns", "set", "cut", "192.0.2.7")
+		_, err := s.Exec(t.Context(), large[1], "muster", "site", "dns", "set", "cut", "192.0.2.7")
 		return err
 	})
 	rows, err := s.ledger(small[1], "dns/cut")
@@ -103,7 +103,7 @@ func TestPartition_OneWayLossAffectsOnlyThatNode(t *testing.T) {
 		s.waitSeenDead(node, muted)
 	}
 	s.eventually(shortTimeout, "the others decide", func() error {
-		_, err := s.Exec(t.Context(), s.masters()[0], "muster", "dns", "set", "heard", "192.0.2.8")
+		_, err := s.Exec(t.Context(), s.masters()[0], "muster", "site", "dns", "set", "heard", "192.0.2.8")
 		return err
 	})
 	for _, node := range rest {
@@ -164,7 +164,7 @@ func TestLedger_CommitsOverLossyAndFlappingLinks(t *testing.T) {
 		linkDown := i%2 == 0
 		require.NoError(t, s.Link(t.Context(), flapping, lab.LinkChange{Down: &linkDown}))
 		s.eventually(2*shortTimeout, "a decision through the bad link", func() error {
-			_, err := s.Exec(t.Context(), bad, "muster", "dns", "set", fmt.Sprintf("bad%d", i), "192.0.2.9")
+			_, err := s.Exec(t.Context(), bad, "muster", "site", "dns", "set", fmt.Sprintf("bad%d", i), "192.0.2.9")
 			return err
 		})
 	}
@@ -214,7 +214,7 @@ cp -a /tmp/kept/. /usr/local/.muster/`)
 	// The last page of each file still fits a few commits.
 	decided := 0
 	s.eventually(2*shortTimeout, "decisions meet the full disk", func() error {
-		if _, err := s.Exec(t.Context(), rest[0], "muster", "dns", "set", fmt.Sprintf("full%d", decided%16),
+		if _, err := s.Exec(t.Context(), rest[0], "muster", "site", "dns", "set", fmt.Sprintf("full%d", decided%16),
 			fmt.Sprintf("192.0.2.%d", decided%250)); err != nil {
 			return err
 		}

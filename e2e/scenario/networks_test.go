@@ -112,7 +112,7 @@ func TestLongLAN_SiteMovesIntoItsMeshRange(t *testing.T) {
 	move(worker, "10.77.3.2")
 	s.waitReady(shortTimeout)
 	s.run(worker, "ping", "-c", "1", "-w", "60", mesh)
-	s.run(master, "muster", "dns", "set", "a.example", mesh)
+	s.run(master, "muster", "site", "dns", "set", "a.example", mesh)
 	for _, name := range []string{master, worker} {
 		s.waitCondition(shortTimeout, name, condition.MeshRangeOverlap, "10.77.0.0/21")
 	}

@@ -262,7 +262,7 @@ func (s *testSite) etcdMemberIDs(master string) map[string]string {
 func (s *testSite) requireCommit(via, record string) {
 	s.t.Helper()
 	s.eventually(shortTimeout, "a decision through "+via, func() error {
-		_, err := s.Exec(s.t.Context(), via, "muster", "dns", "set", record, "192.0.2.1")
+		_, err := s.Exec(s.t.Context(), via, "muster", "site", "dns", "set", record, "192.0.2.1")
 		return err
 	})
 	s.eventually(shortTimeout, "every node has the decision", func() error {

@@ -265,7 +265,7 @@ func (s *postgresSite) rebootAllWhileReplicaLags() {
 		s.run(name, "touch", bootMarker)
 	}
 	start := time.Now()
-	s.run(primary, "muster", "reboot")
+	s.run(primary, "muster", "node", "reboot")
 	s.eventually(readyTimeout, "the primary's node is cordoned", func() error {
 		var node corev1.Node
 		err := s.kubeGet("/api/v1/nodes/"+before[primary].Hostname, &node)
@@ -275,7 +275,7 @@ func (s *postgresSite) rebootAllWhileReplicaLags() {
 		return err
 	})
 	for _, name := range s.others(primary) {
-		s.run(name, "muster", "reboot")
+		s.run(name, "muster", "node", "reboot")
 	}
 	hold(s.t, outageDuration)
 	s.run(lagging, append([]string{"iptables", "-D"}, stopReplication...)...)

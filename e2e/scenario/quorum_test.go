@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// recoveryPlan is the output of `muster ledger recover -o json`.
+// recoveryPlan is the output of `muster site recover -o json`.
 type recoveryPlan struct {
 	Generation string   `json:"generation"`
 	Lost       []string `json:"lost_masters"`
@@ -23,7 +23,7 @@ type recoveryPlan struct {
 func (s *testSite) recoverLedger(name string, args ...string) recoveryPlan {
 	s.t.Helper()
 	var plan recoveryPlan
-	out := s.run(name, append([]string{"muster", "ledger", "recover", "-o", "json"}, args...)...)
+	out := s.run(name, append([]string{"muster", "site", "recover", "-o", "json"}, args...)...)
 	require.NoError(s.t, json.Unmarshal([]byte(out), &plan), out)
 	return plan
 }
@@ -36,25 +36,25 @@ func TestLongQuorumLoss_IsReportedAndRecoveredFromSurvivor(t *testing.T) {
 	masters, worker := s.masters(), s.byRole()["worker"][0]
 	survivor, lost := masters[0], masters[1:]
 	before := s.assignments()
-	require.Contains(t, s.requireExit(4, survivor, "muster", "ledger", "recover", "--yes"), "quorum")
+	require.Contains(t, s.requireExit(4, survivor, "muster", "site", "recover", "--yes"), "quorum")
 	k3s := s.k3sProcesses(s.rows()[worker])
 	for _, name := range lost {
 		s.cutPower(name)
 	}
 	for _, name := range []string{survivor, worker} {
 		s.waitCondition(shortTimeout, name, condition.QuorumLost, before[lost[0]].Hostname, before[lost[1]].Hostname,
-			"muster ledger recover")
+			"muster site recover")
 		status, err := s.status(name)
 		require.NoError(t, err)
 		require.False(t, status.Quorum, name)
 	}
 	s.run(worker, "ping", "-c", "1", "-w", "10", before[survivor].Address) // the mesh still works
 	require.Equal(t, k3s, s.k3sProcesses(s.rows()[worker]), "so does K3s")
-	require.Contains(t, s.requireExit(4, worker, "muster", "ledger", "recover", "--dry-run"), before[survivor].Hostname)
+	require.Contains(t, s.requireExit(4, worker, "muster", "site", "recover", "--dry-run"), before[survivor].Hostname)
 
 	// etcd takes longer to notice that it has lost quorum.
 	s.eventually(shortTimeout, "a plan that nothing speaks against", func() error {
-		out, err := s.Exec(t.Context(), survivor, "muster", "ledger", "recover", "--dry-run")
+		out, err := s.Exec(t.Context(), survivor, "muster", "site", "recover", "--dry-run")
 		if err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
@@ -104,7 +104,7 @@ func TestLongQuorumLoss_IsReportedAndRecoveredFromSurvivor(t *testing.T) {
 func (s *testSite) requireCommitAmong(names []string, via, record string) {
 	s.t.Helper()
 	s.eventually(shortTimeout, "a decision through "+via, func() error {
-		_, err := s.Exec(s.t.Context(), via, "muster", "dns", "set", record, "192.0.2.1")
+		_, err := s.Exec(s.t.Context(), via, "muster", "site", "dns", "set", record, "192.0.2.1")
 		return err
 	})
 	s.eventually(shortTimeout, "every node has the decision", func() error {

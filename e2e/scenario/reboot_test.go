@@ -42,7 +42,7 @@ func TestLongReboot_DrainsAndUncordonsNode(t *testing.T) {
 	s.eventually(readyTimeout, "pods on the worker", checkPods(true))
 
 	s.stubReboot(worker) // so that the drained node can be inspected
-	s.run(worker, "muster", "reboot")
+	s.run(worker, "muster", "node", "reboot")
 	s.eventually(readyTimeout, "the machine to be told", func() error {
 		command, err := os.ReadFile(filepath.Join(s.NodeDir(worker), "usr-local", "asked"))
 		if err == nil && string(command) != "reboot\n" {
@@ -114,7 +114,7 @@ func TestLongReboot_KeepsLastGoodReplica(t *testing.T) {
 	pods := kubectl(append(onWorker, "get", "pods", "-l", "app", "-o", "name")...)
 
 	s.stubReboot(worker)
-	s.run(worker, "muster", "reboot")
+	s.run(worker, "muster", "node", "reboot")
 	t.Log(s.waitWhy(shortTimeout, worker, "RebootPostponed", "db-primary", "--ignore-budgets"))
 	s.eventually(shortTimeout, "the worker is uncordoned", func() error {
 		if out := kubectl("get", "nodes"); strings.Contains(out, "SchedulingDisabled") {
@@ -126,5 +126,5 @@ func TestLongReboot_KeepsLastGoodReplica(t *testing.T) {
 
 	kubectl("label", "pod", primary, "primary-") // a switchover
 	s.waitCondition(readyTimeout, worker, condition.Rebooting)
-	require.Contains(t, s.run(s.masters()[0], "muster", "events"), "no other node has a replica of default/single-")
+	require.Contains(t, s.run(s.masters()[0], "muster", "logs", "events"), "no other node has a replica of default/single-")
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// startRelay runs `muster mesh-relay` where every node reaches it and returns its peer ID.
+// startRelay runs `muster relay mesh` where every node reaches it and returns its peer ID.
 func (s *testSite) startRelay(config cloudConfig) (id string) {
 	s.t.Helper()
 	dir := s.t.TempDir()
@@ -22,7 +22,7 @@ func (s *testSite) startRelay(config cloudConfig) (id string) {
 	require.NoError(s.t, os.WriteFile(file, config.yaml(s.t), 0o600))
 	ns, err := s.SwitchNetNS()
 	require.NoError(s.t, err)
-	cmd := exec.Command("nsenter", "--net="+ns, binaries.muster, "mesh-relay", "--config", file,
+	cmd := exec.Command("nsenter", "--net="+ns, binaries.muster, "relay", "mesh", "--config", file,
 		"--state-dir", filepath.Join(dir, "state"))
 	cmd.Env = append(os.Environ(), "MUSTER_HARDWARE_ID=relay")
 	stderr, err := cmd.StderrPipe()
@@ -71,12 +71,12 @@ func TestRelay_SiteFormsThroughDedicatedRelay(t *testing.T) {
 	offline := s.others(master)[0]
 	s.run(master, "muster", "token", "rotate", "--yes")
 	for _, name := range s.names() {
-		s.waitOutput(shortTimeout, "enrolment epoch 1", name, "muster", "events")
+		s.waitOutput(shortTimeout, "enrolment epoch 1", name, "muster", "logs", "events")
 	}
 	require.NoError(t, s.Kill(t.Context(), offline))
 	require.NoError(t, s.Start(t.Context(), offline))
 	s.waitReady(formTimeout, offline)
-	s.run(master, "muster", "dns", "set", "after", "192.0.2.1")
+	s.run(master, "muster", "site", "dns", "set", "after", "192.0.2.1")
 	for _, name := range s.others(offline) {
 		s.run(offline, "ping", "-c", "1", "-w", "30", s.assignments()[name].Address)
 	}

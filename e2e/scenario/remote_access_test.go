@@ -60,12 +60,13 @@ func TestRemoteAccess_EnforcesUserPermissions(t *testing.T) {
 		s.waitFailedChecks(name)
 	}
 	for _, command := range []string{
-		"nodes", "nodes -o wide", "why", "status", "events", "ledger get role/", "config status", "dns list", "rollout status",
+		"nodes", "nodes -o wide", "why", "status", "logs events", "site ledger role/", "config status",
+		"site dns list", "rollout status",
 		"rollout history", "user list",
 	} {
 		s.run("n4", at(strings.Fields(command)...)...)
 	}
-	for _, command := range []string{"token show", "config undo --yes", "user audit", "dns set a.example 192.0.2.1"} {
+	for _, command := range []string{"token show", "config undo --yes", "logs audit", "site dns set a.example 192.0.2.1"} {
 		require.Contains(t, s.requireExit(4, "n4", at(strings.Fields(command)...)...), "anna has the role viewer")
 	}
 
@@ -92,7 +93,7 @@ func TestRemoteAccess_EnforcesUserPermissions(t *testing.T) {
 	var all []string // any node may have served the request
 	for _, name := range nodes {
 		var log []api.AuditEntry
-		require.NoError(t, json.Unmarshal([]byte(s.run(name, "muster", "user", "audit", "-o", "json")), &log))
+		require.NoError(t, json.Unmarshal([]byte(s.run(name, "muster", "logs", "audit", "-o", "json")), &log))
 		for _, e := range log {
 			all = append(all, fmt.Sprintf("%s %s %s", e.User, e.Route, e.Outcome))
 		}
@@ -177,7 +178,7 @@ func TestLongRemoteAccess_KubectlFollowsCurrentRole(t *testing.T) {
 	grant("anna", "viewer")
 	waitCanI("no", kubectl, "*", "*")
 	waitCanI("yes", kubectl, "list", "nodes")
-	s.waitOutput(shortTimeout, "ClusterRoleBinding forever (ServiceAccount default/default)", master, "muster", "events")
+	s.waitOutput(shortTimeout, "ClusterRoleBinding forever (ServiceAccount default/default)", master, "muster", "logs", "events")
 
 	// Anna's certificate stays valid for the rest of the hour, and Bert's forwarder still reaches Kubernetes.
 	grant("anna", "admin")

@@ -100,9 +100,9 @@ func (s *remoteShop) logIn(laptop shopLaptop, name string) (key string) {
 	return key
 }
 
-// listedAs returns an error unless `muster sites` shows the shop in that state.
+// listedAs returns an error unless `muster fleet` shows the shop in that state.
 func (s *remoteShop) listedAs(ctx context.Context, state fleet.State) (reason string, _ error) {
-	out, _ := s.laptop.run(ctx, "", "sites --all -o json") // it has the error
+	out, _ := s.laptop.run(ctx, "", "fleet --all -o json") // it has the error
 	var rows []fleet.Row
 	err := json.NewDecoder(strings.NewReader(out[max(0, strings.Index(out, "[")):])).Decode(&rows)
 	if err != nil || len(rows) != 1 || rows[0].State != state {
@@ -150,22 +150,22 @@ func TestLongRemoteRepair_NeedsOnlyAnAdminsKey(t *testing.T) {
 	carol, carolKey := s.addAdmin("carol")
 
 	require.Contains(t, s.muster(api.ExitOK, "", on("n1")+"ssh --ssh-option RequestTTY=force echo $(id -u) $(tty)"), "0 /dev/pts")
-	require.True(t, json.Valid([]byte(s.muster(api.ExitOK, "", on("n1")+"state -o json"))))
-	s.muster(api.ExitOK, "", on("n1")+"rollback --dry-run")
-	s.muster(api.ExitUsage, "", on("n1")+"reset") // unconfirmed
+	require.True(t, json.Valid([]byte(s.muster(api.ExitOK, "", on("n1")+"os status -o json"))))
+	s.muster(api.ExitOK, "", on("n1")+"os rollback --dry-run")
+	s.muster(api.ExitUsage, "", on("n1")+"os reset") // unconfirmed
 	s.requireLockOut(bob, on("n1")+"ssh", func() { s.run("n2", "muster", "user", "remove", "bob") })
 
 	t.Log("n1 loses its identity and the spare")
 	s.run("n1", "sh", "-ec", "cd /usr/local/.muster; rm spare/identity.json@*; : >identity.json; sync -f .")
 	require.NoError(t, s.Restart(ctx, "n1"))
 	s.waitOutput(shortTimeout, "identity", "n1", "cat", "/run/muster/agent-error")
-	s.run("n1", "sh", "-c", "setsid muster rescue >/var/log/rescue.log 2>&1 &") // as its timer does
+	s.run("n1", "sh", "-c", "setsid muster internal rescue >/var/log/rescue.log 2>&1 &") // as its timer does
 	var reason string
 	s.eventually(shortTimeout, "rescue mode is listed", func() (err error) {
 		reason, err = s.listedAs(ctx, fleet.StateRescue)
 		return err
 	})
-	require.Contains(t, s.muster(api.ExitOK, "", "sites"), "identity.json")
+	require.Contains(t, s.muster(api.ExitOK, "", "fleet"), "identity.json")
 	remedies := printedCommand.FindAllStringSubmatch(reason, 2)
 	login, reset := remedies[0][1], remedies[1][1]
 	require.Contains(t, s.muster(api.ExitOK, "id", login), "uid=0")
@@ -181,9 +181,9 @@ func TestLongRemoteRepair_NeedsOnlyAnAdminsKey(t *testing.T) {
 	t.Log("n3 is the only survivor")
 	require.NoError(t, s.Kill(ctx, "n1", "n2"))
 	s.eventually(readyTimeout, "the ledger is recovered", func() error {
-		out, err := s.laptop.run(ctx, "", on("n3")+"ledger recover --yes")
+		out, err := s.laptop.run(ctx, "", on("n3")+"site recover --yes")
 		t.Log(out)
 		return err
 	})
-	s.waitOutput(shortTimeout, "", "n3", "muster", "dns", "set", "till.test", "10.1.0.1")
+	s.waitOutput(shortTimeout, "", "n3", "muster", "site", "dns", "set", "till.test", "10.1.0.1")
 }

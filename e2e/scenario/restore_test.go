@@ -58,17 +58,17 @@ func TestLongRestore_RevertsClusterToSnapshot(t *testing.T) {
 		require.NoError(t, err)
 	}
 	create("before")
-	t.Log(s.run(masters[1], "muster", "cluster", "snapshot"))
+	t.Log(s.run(masters[1], "muster", "snapshot", "create"))
 	snapshot := s.snapshots(masters[1])[0]
 	require.True(t, snapshot.Keep)
 	create("after")
 	s.run(masters[0], "muster", "node", "revoke", rows[workers[1]].Hostname, "--yes")
 	s.waitNodeDeleted(rows[workers[1]].Hostname)
 
-	s.requireExit(api.ExitRefused, workers[0], "muster", "cluster", "snapshot")
-	s.requireExit(api.ExitUsage, masters[0], "muster", "cluster", "restore", snapshot.Name)
-	t.Log(s.run(masters[1], "muster", "cluster", "restore", snapshot.Name, "--dry-run"))
-	t.Log(s.run(masters[1], "muster", "cluster", "restore", snapshot.Name, "--yes"))
+	s.requireExit(api.ExitRefused, workers[0], "muster", "snapshot", "create")
+	s.requireExit(api.ExitUsage, masters[0], "muster", "snapshot", "restore", snapshot.Name)
+	t.Log(s.run(masters[1], "muster", "snapshot", "restore", snapshot.Name, "--dry-run"))
+	t.Log(s.run(masters[1], "muster", "snapshot", "restore", snapshot.Name, "--yes"))
 	s.waitReady(readyTimeout, append(masters, workers[0])...)
 	s.eventually(shortTimeout, "what was in the snapshot, and nothing else", func() error {
 		known, err := s.configMaps("before", "after")
@@ -98,8 +98,8 @@ func TestLongRestore_WorkerRecoversOnlyMasterFromBackup(t *testing.T) {
 	s := startSite(t, 3, config)
 	s.waitReady(readyTimeout)
 	master, workers := s.masters()[0], s.byRole()["worker"]
-	s.requireExit(api.ExitRefused, workers[0], "muster", "cluster", "snapshot", "key")
-	key := strings.TrimSpace(s.run(master, "muster", "cluster", "snapshot", "key"))
+	s.requireExit(api.ExitRefused, workers[0], "muster", "snapshot", "key")
+	key := strings.TrimSpace(s.run(master, "muster", "snapshot", "key"))
 	_, err := s.kubectl("create", "configmap", "before")
 	require.NoError(t, err)
 	require.NoError(t, s.checkSQLite(master))
@@ -110,15 +110,15 @@ func TestLongRestore_WorkerRecoversOnlyMasterFromBackup(t *testing.T) {
 	// second.
 	s.eventually(shortTimeout, "writes continue", func() error { return w.checkCountAbove(backedUp.count() + 10) })
 	backupNode, backup := s.backUp(master, workers, written)
-	t.Log(s.run(backupNode, "muster", "cluster", "snapshot", "list"), backup.Size, " bytes")
+	t.Log(s.run(backupNode, "muster", "snapshot", "list"), backup.Size, " bytes")
 	t.Log(s.run(backupNode, "muster", "status"))
 	_, err = s.kubectl("create", "configmap", "after")
 	require.NoError(t, err)
 	before, names := s.requireOneEpoch(), s.assignments()
-	s.requireExit(api.ExitRefused, backupNode, "muster", "cluster", "restore", backup.Name) // the master is healthy
+	s.requireExit(api.ExitRefused, backupNode, "muster", "snapshot", "restore", backup.Name) // the master is healthy
 
 	require.NoError(t, s.Wipe(t.Context(), master))
-	restore := "muster cluster restore " + backup.Name
+	restore := "muster snapshot restore " + backup.Name
 	s.eventually(readyTimeout, "the master is missed", func() error {
 		out, err := s.Exec(t.Context(), backupNode, strings.Fields(restore+" --dry-run")...)
 		t.Log(out)
@@ -128,9 +128,9 @@ func TestLongRestore_WorkerRecoversOnlyMasterFromBackup(t *testing.T) {
 	successor, other := names[backupNode], s.others(master, backupNode)[0]
 	result := s.run(backupNode, "sh", "-c", "echo "+key+" | "+restore+" --yes")
 	t.Log(result)
-	require.Contains(t, result, "muster ledger confirm "+successor.ID)
+	require.Contains(t, result, "muster site confirm "+successor.ID)
 	s.waitCondition(shortTimeout, other, condition.RecoveryUnconfirmed)
-	s.run(other, "muster", "ledger", "confirm", successor.ID)
+	s.run(other, "muster", "site", "confirm", successor.ID)
 	s.waitGeneration(other, 1)
 	s.waitReady(readyTimeout, s.others(master)...)
 	require.Equal(t, []string{backupNode}, s.masters())
@@ -141,7 +141,7 @@ func TestLongRestore_WorkerRecoversOnlyMasterFromBackup(t *testing.T) {
 	backedUp.requireNoLostWrites(backupNode)
 	s.waitPoliciesEnforced()
 	s.waitCondition(shortTimeout, backupNode, condition.SnapshotKeyUnsaved)
-	require.Equal(t, []string{key}, strings.Fields(s.run(backupNode, "muster", "cluster", "snapshot", "key"))[1:])
+	require.Equal(t, []string{key}, strings.Fields(s.run(backupNode, "muster", "snapshot", "key"))[1:])
 	s.waitNoCondition(shortTimeout, backupNode, condition.SnapshotKeyUnsaved)
 
 	w = s.startWriter(backupNode)
@@ -195,7 +195,7 @@ func TestLongRestore_FromLaptopAfterAnAdminWasRemoved(t *testing.T) {
 	ada := regexp.MustCompile(`12D3Koo\w+`).FindString(s.run("n4", "muster", "login"))
 	s.runWithStdin("n4", s.run(master, "muster", "user", "add", ada, "--name", "ada", "--role", "admin"),
 		"muster", "login", "-", "--name", "berlin")
-	oldKey := strings.TrimSpace(s.run("n4", "muster", "--site", "berlin", "cluster", "snapshot", "key"))
+	oldKey := strings.TrimSpace(s.run("n4", "muster", "--site", "berlin", "snapshot", "key"))
 
 	s.run(master, "muster", "user", "remove", "bob")
 	s.waitCondition(shortTimeout, master, condition.SnapshotKeyUnsaved)
@@ -204,7 +204,7 @@ func TestLongRestore_FromLaptopAfterAnAdminWasRemoved(t *testing.T) {
 	hold(t, time.Second) // a snapshot's timestamp is rounded down to the second
 	backupNode, backup := s.backUp(master, workers, written)
 	require.NoError(t, s.Wipe(t.Context(), master))
-	restore := "muster cluster restore " + backup.Name
+	restore := "muster snapshot restore " + backup.Name
 	s.eventually(readyTimeout, "the master is missed", func() error {
 		_, err := s.Exec(t.Context(), backupNode, strings.Fields(restore+" --dry-run")...)
 		return err
@@ -217,7 +217,7 @@ func TestLongRestore_FromLaptopAfterAnAdminWasRemoved(t *testing.T) {
 	}
 	s.waitReady(readyTimeout, workers...)
 	s.waitConfigMapExists("before")
-	s.run("n4", "muster", "--site", "berlin", "dns", "set", "after", "192.0.2.1")
+	s.run("n4", "muster", "--site", "berlin", "site", "dns", "set", "after", "192.0.2.1")
 }
 
 // The only master boots an image with a newer K3s, which migrates the datastore and then crash-loops. The previous K3s
@@ -244,11 +244,11 @@ until %[1]s kubectl get --raw /readyz; do sleep 1; done
 kill -KILL $!
 exit 1
 `, binaries.k3s)})
-	s.run(master, "muster", "upgrade", newer)
-	s.run(master, "muster", "reboot")
+	s.run(master, "muster", "os", "upgrade", newer)
+	s.run(master, "muster", "node", "reboot")
 	s.eventually(readyTimeout, "the machine is back on its old image", func() error {
 		var state slotState
-		err := s.runJSON(master, &state, "muster", "state", "-o", "json")
+		err := s.runJSON(master, &state, "muster", "os", "status", "-o", "json")
 		if err == nil && state.Booted != "passive" {
 			err = fmt.Errorf("it runs %s", state.describe())
 		}
@@ -262,8 +262,8 @@ exit 1
 		return err
 	})
 	s.waitReady(readyTimeout)
-	t.Log(s.run(master, "muster", "events"))
-	t.Log(s.run(master, "muster", "cluster", "snapshot", "list"))
+	t.Log(s.run(master, "muster", "logs", "events"))
+	t.Log(s.run(master, "muster", "snapshot", "list"))
 }
 
 // A master whose datastore was corrupted by a power cut rejoins the others and keeps its role. If all masters are
@@ -273,7 +273,7 @@ func TestLongDatastore_RecoversFromCorruption(t *testing.T) {
 	s := startFormed(t, threeMastersAndWorker)
 	before, masters := s.assignments(), s.masters()
 	s.createConfigMap("before")
-	s.run(masters[0], "muster", "cluster", "snapshot")
+	s.run(masters[0], "muster", "snapshot", "create")
 	snapshot := s.snapshots(masters[0])[0]
 	s.createConfigMap("after")
 
@@ -290,7 +290,7 @@ func TestLongDatastore_RecoversFromCorruption(t *testing.T) {
 	s.waitConfigMapExists("after")
 
 	s.corruptEtcd("member/snap/db", 0, masters...)
-	command := "muster cluster restore " + snapshot.Name
+	command := "muster snapshot restore " + snapshot.Name
 	s.waitCondition(readyTimeout, masters[0], condition.DatastoreCorruptRestorable, command)
 	s.run(masters[0], strings.Fields(command+" --yes")...)
 	s.waitReady(readyTimeout)

@@ -171,7 +171,7 @@ func TestLongRevoke_InvalidatesK3sAgentToken(t *testing.T) {
 	}
 	s.waitReady(readyTimeout, masters...)
 	for _, master := range masters {
-		require.Equal(t, 1, strings.Count(s.run(master, "muster", "events"), "K3s restarted"), master)
+		require.Equal(t, 1, strings.Count(s.run(master, "muster", "logs", "events"), "K3s restarted"), master)
 		require.Len(t, s.etcdMemberIDs(master), len(masters))
 	}
 	// At startup K3s compares its files with the datastore, which still has the original token.

@@ -138,7 +138,7 @@ func TestLongRollout_SurvivesCoordinatorLoss(t *testing.T) {
 	s.waitVersion(worker, "v2")
 	stop()
 	for _, name := range s.names() {
-		require.Contains(t, s.run(name, "muster", "state"), "v2", name)
+		require.Contains(t, s.run(name, "muster", "os", "status"), "v2", name)
 	}
 }
 
@@ -219,7 +219,7 @@ func TestLongRollout_FollowsAdminCommands(t *testing.T) {
 	s.waitStep(master, isMaster, rollout.Restarting, rollout.Soaking)
 
 	// One worker is upgraded manually, and the site gets a newer target.
-	s.run(workers[1], "muster", "upgrade", manual)
+	s.run(workers[1], "muster", "os", "upgrade", manual)
 	s.startRollout(s.masters()[1], newer)
 	runRollout("status")
 	s.eventually(2*readyTimeout, "everybody else runs v3", func() error {
@@ -232,7 +232,7 @@ func TestLongRollout_FollowsAdminCommands(t *testing.T) {
 		return err
 	})
 	runRollout("status")
-	s.run(workers[1], "muster", "reboot")
+	s.run(workers[1], "muster", "node", "reboot")
 	s.waitBooted(workers[1], "v4 from active")
 	runRollout("status")
 	runRollout("resume", s.rows()[workers[1]].Hostname)
@@ -387,8 +387,8 @@ exec -a "${0##*/}" %s "$@"
 	s.waitVersion(master, "v1")
 	s.run(master, "muster", "rollout", "pause")
 
-	s.run(worker, "muster", "upgrade", newer)
-	s.run(worker, "muster", "reboot", "--now")
+	s.run(worker, "muster", "os", "upgrade", newer)
+	s.run(worker, "muster", "node", "reboot", "--now")
 	s.waitBooted(worker, "v9 from active")
 	hostname := s.rows()[worker].Hostname
 	s.eventually(shortTimeout, "the worker is held", func() error {
@@ -399,6 +399,6 @@ exec -a "${0##*/}" %s "$@"
 	s.endOutage(s.cutPower(worker))
 	s.waitBooted(worker, "v1 from passive")
 	s.waitReady(readyTimeout)
-	t.Log(s.run(worker, "muster", "events"))
+	t.Log(s.run(worker, "muster", "logs", "events"))
 	t.Log(s.run(master, "muster", "rollout", "status"))
 }

@@ -38,10 +38,10 @@ func (s *testSite) requireNoSecrets(secrets map[string]string) {
 		s.requireClean(secrets, name+": process list", s.run(name, "/bin/sh", "-c",
 			`cat /proc/[0-9]*/cmdline | tr '\000' ' '`))
 		for _, args := range [][]string{
-			{"muster", "ledger", "get", "-o", "json"},
+			{"muster", "site", "ledger", "-o", "json"},
 			{"muster", "status", "-o", "json"},
 			{"muster", "nodes", "-o", "json"},
-			{"muster", "events"},
+			{"muster", "logs", "events"},
 			{"muster", "config", "status"},
 			{"muster", "config", "show"},
 		} {

@@ -96,9 +96,9 @@ func TestSettings_OneFileOwnsPolicyWindowAndRelease(t *testing.T) {
 	})
 	t.Log(apply(api.ExitTimeout, text))
 	s.waitRows(formTimeout, "all are masters", func(r lab.NodeStatus) bool { return r.Role.IsMaster() })
-	s.run(master, "muster", "reboot")
+	s.run(master, "muster", "node", "reboot")
 	s.waitCondition(shortTimeout, master, condition.WaitingForWindow)
-	s.run(master, "muster", "reboot", "--cancel")
+	s.run(master, "muster", "node", "reboot", "--cancel")
 	for name, row := range s.rows() {
 		require.Equal(t, "v1", row.ImageVersion, name)
 		require.Equal(t, p.public, s.run(name, "cat", "/usr/local/.muster/signing-keys"))

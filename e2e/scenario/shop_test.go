@@ -177,7 +177,7 @@ func (s *guideShop) follow(heading string) (out string) {
 
 func (s *guideShop) installRebuilt() {
 	s.install("n1", "/root/rebuilt.yaml")
-	s.waitShell(`rm -f rebuilt.yaml; muster sites accept shop-0042 --dry-run | grep -E 'shop-0042 +replace'`)
+	s.waitShell(`rm -f rebuilt.yaml; muster fleet accept shop-0042 --dry-run | grep -E 'shop-0042 +replace'`)
 }
 
 // backUp returns the ID of a new backup, and the sales from before it.
@@ -218,7 +218,7 @@ func (s *guideShop) refuseUploads() {
 
 // rebuildWithOutage cuts the uplink when the shop has chosen its backup and begins to download it.
 func (s *guideShop) rebuildWithOutage() {
-	s.waitShell("muster sites spare shop-0042 --rebuild --out rebuilt.yaml")
+	s.waitShell("muster fleet spare shop-0042 --rebuild --out rebuilt.yaml")
 	s.installRebuilt()
 	sold := s.customer.receipts()
 	s.store.onDownload.Store(new(func() {
@@ -226,7 +226,7 @@ func (s *guideShop) rebuildWithOutage() {
 		panic(http.ErrAbortHandler)
 	}))
 	s.accept("shop-n1")
-	require.Contains(s.t, s.muster(api.ExitTimeout, "", "sites", "apply", "--yes", "--timeout", "10s"), "progressing")
+	require.Contains(s.t, s.muster(api.ExitTimeout, "", "fleet", "apply", "--yes", "--timeout", "10s"), "progressing")
 	var why string
 	s.eventually(readyTimeout, "the shop says that it waits", func() error {
 		why, _ = s.Exec(s.t.Context(), "n1", "muster", "why") // the exit code is the verdict

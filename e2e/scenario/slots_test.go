@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// slotState is the subset of `muster state -o json` that the tests read.
+// slotState is the subset of `muster os status -o json` that the tests read.
 type slotState struct {
 	Booted string
 	Slots  map[string]struct {
@@ -39,7 +39,7 @@ func (s *testSite) waitBooted(name, want string) (state slotState) {
 	s.t.Helper()
 	s.eventually(shortTimeout, name+" runs "+want, func() error {
 		state = slotState{}
-		err := s.runJSON(name, &state, "muster", "state", "-o", "json")
+		err := s.runJSON(name, &state, "muster", "os", "status", "-o", "json")
 		if err == nil && state.describe() != want {
 			err = fmt.Errorf("it runs %+v", state)
 		}
@@ -57,12 +57,12 @@ func TestLongSlots_RollBackToLastGoodImage(t *testing.T) {
 	s.waitReady(shortTimeout)
 	s.waitBooted("n1", "v1 from active")
 
-	s.run("n1", "muster", "upgrade", buildImage(t, "v2", nil))
-	s.run("n1", "muster", "reboot")
+	s.run("n1", "muster", "os", "upgrade", buildImage(t, "v2", nil))
+	s.run("n1", "muster", "node", "reboot")
 	s.waitBooted("n1", "v2 from active")
 
-	s.run("n1", "muster", "upgrade", buildImage(t, "v3", map[string]string{"usr/bin/muster": crashingAgent(t)}))
-	s.run("n1", "muster", "reboot")
+	s.run("n1", "muster", "os", "upgrade", buildImage(t, "v3", map[string]string{"usr/bin/muster": crashingAgent(t)}))
+	s.run("n1", "muster", "node", "reboot")
 	state := s.waitBooted("n1", "v2 from passive")
 	require.Contains(t, []condition.Code{
 		condition.BootAttemptsExhausted, condition.AgentUnresponsive, condition.AgentCrashLooping,
@@ -90,13 +90,13 @@ func TestUpgrade_SurvivesKilledCommandAndAgent(t *testing.T) {
 	session, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	err := s.Run(session, "n1", lab.Command{
-		Args: []string{"muster", "upgrade", v2}, Stderr: writerFunc(func(string) { cancel() }),
+		Args: []string{"muster", "os", "upgrade", v2}, Stderr: writerFunc(func(string) { cancel() }),
 	})
 	require.ErrorIs(t, err, context.Canceled, "the command was killed on its way")
 	require.NoError(t, s.KillAgent(t.Context(), "n1", unix.SIGKILL))
 	s.eventually(shortTimeout, "active holds v2", func() error {
 		var state slotState
-		err := s.runJSON("n1", &state, "muster", "state", "-o", "json")
+		err := s.runJSON("n1", &state, "muster", "os", "status", "-o", "json")
 		if err == nil && state.Slots["active"].Version != "v2" {
 			err = errors.New("not yet")
 		}
@@ -104,5 +104,5 @@ func TestUpgrade_SurvivesKilledCommandAndAgent(t *testing.T) {
 	})
 	require.NoError(t, s.Start(t.Context()))
 	s.waitReady(shortTimeout)
-	require.Contains(t, s.run("n1", "muster", "upgrade", v2), "contains v2")
+	require.Contains(t, s.run("n1", "muster", "os", "upgrade", v2), "contains v2")
 }

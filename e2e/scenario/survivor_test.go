@@ -45,7 +45,7 @@ func TestLongShop_LoneSurvivorSellsWithoutWitness(t *testing.T) {
 
 	s.sellsAfter("the dead machine returns, and then the uplink", func() {
 		require.NoError(t, s.Start(ctx, lost))
-		s.waitOutput(shortTimeout, "witness", survivor, "muster", "ledger", "get", "tiebreaker", "-o", "json")
+		s.waitOutput(shortTimeout, "witness", survivor, "muster", "site", "ledger", "tiebreaker", "-o", "json")
 		customer.waitSelling()
 		s.restoreUplink()
 		s.waitFaultTolerance(survivor, func(tolerance api.FaultTolerance) bool { return tolerance.Witness != "" })

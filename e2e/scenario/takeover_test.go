@@ -22,7 +22,7 @@ func TestLongTakeover_RollingTakeoverKeepsMasters(t *testing.T) {
 	w := s.startWriter(s.names()...)
 	for _, name := range s.names() {
 		s.stubReboot(name)
-		s.run(name, "muster", "reboot")
+		s.run(name, "muster", "node", "reboot")
 	}
 	for range s.names() {
 		var leaseHolder string

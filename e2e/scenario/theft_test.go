@@ -43,14 +43,14 @@ func TestLongTheft_CostsOneSiteFiveSteps(t *testing.T) {
 	f.write("sites/other.yaml", "k3s.enabled: false\np2p.minimum_nodes: 1\n")
 	setPassword("before-theft")
 	f.write(fleet.InventoryFile, "name,ring\nother,0\nshop,1\n")
-	muster(api.ExitOK, "sites add --out /tmp/factory")
+	muster(api.ExitOK, "fleet add --out /tmp/factory")
 	for node, site := range map[string]string{"n1": "other", genuine: "shop", stolen: "shop"} {
 		f.install(node, "/tmp/factory/"+site+".yaml")
 	}
 	f.waitReady(readyTimeout, genuine, stolen)
 	f.accept("all")
 	f.waitSites("all", "both shops are healthy", isHealthy)
-	muster(api.ExitOK, "sites apply --yes")
+	muster(api.ExitOK, "fleet apply --yes")
 	f.waitOutput(formTimeout, "while the witness", genuine, "muster", "status")
 	rows := f.rows()
 	shell("cp -r . /tmp/stale")
@@ -58,25 +58,25 @@ func TestLongTheft_CostsOneSiteFiveSteps(t *testing.T) {
 	t.Log("The theft.")
 	require.NoError(t, f.Kill(ctx, stolen))
 	require.NoError(t, f.Partition(ctx, []string{genuine}, []string{stolen}))
-	retry(genuine, "dns set alone 10.0.0.1")
+	retry(genuine, "site dns set alone 10.0.0.1")
 	require.NoError(t, f.Start(ctx, stolen))
-	retry(stolen, "ledger recover --yes --lose-newer")
+	retry(stolen, "site recover --yes --lose-newer")
 	retry(stolen, "node remove --yes --timeout 0 --lose-volumes "+api.UnknownVolumes+" "+rows[genuine].ID)
 	f.run(stolen, "sh", "-c", `printf '#cloud-config\np2p: {no_such_key: 1}\n' >/oem/99_thief.yaml`)
 	f.waitSites("shop", "the laptop shows a conflict", func(r fleet.Row) bool { return r.State == fleet.StateConflict })
 	const pins = `grep -E '"(id|master|key|generation)"|relay1' pins/shop.json`
-	assert.Equal(t, 20, strings.Count(shell(`for i in $(seq 20); do muster --site shop dns list; done`), "10.0.0.1"))
+	assert.Equal(t, 20, strings.Count(shell(`for i in $(seq 20); do muster --site shop site dns list; done`), "10.0.0.1"))
 	assert.Equal(t, shell("cd /tmp/stale; "+pins), shell(pins))
-	muster(api.ExitRefused, "sites accept shop --yes")
-	muster(api.ExitRefused, "--site shop dns set till 10.0.0.2")
-	audit := func() string { return f.run(stolen, "muster", "user", "audit", "-o", "json") }
+	muster(api.ExitRefused, "fleet accept shop --yes")
+	muster(api.ExitRefused, "--site shop site dns set till 10.0.0.2")
+	audit := func() string { return f.run(stolen, "muster", "logs", "audit", "-o", "json") }
 	changesSent := strings.Count(audit(), api.ChangeConfig.Route)
 	setPassword("during-conflict")
 	f.write("base.yaml", base)
-	muster(api.ExitTimeout, "sites apply --yes")
+	muster(api.ExitTimeout, "fleet apply --yes")
 	assert.NotContains(t, muster(api.ExitOK, "--sites all user list"), ben)
 	otherShop := func() string {
-		return shell("cat pins/other.json tokens/other.json") + f.run("n1", "muster", "ledger", "get", "configuration")
+		return shell("cat pins/other.json tokens/other.json") + f.run("n1", "muster", "site", "ledger", "configuration")
 	}
 	otherBefore := otherShop()
 
@@ -86,12 +86,12 @@ func TestLongTheft_CostsOneSiteFiveSteps(t *testing.T) {
 	t.Log(advice)
 	assert.Contains(t, advice, "applications.values.till.password in sites/shop.yaml")
 	assert.Contains(t, advice, "CA keys")
-	assert.Contains(t, shell("MUSTER_SITES=/tmp/stale muster --site shop dns set till 10.0.0.2 2>&1 || true"), "git pull")
+	assert.Contains(t, shell("MUSTER_SITES=/tmp/stale muster --site shop site dns set till 10.0.0.2 2>&1 || true"), "git pull")
 
 	t.Log("Steps 2 to 4: the spare's file, the new secret, and its delivery.")
-	muster(api.ExitOK, "sites spare shop --out /tmp/spare.yaml --admit 1h")
+	muster(api.ExitOK, "fleet spare shop --out /tmp/spare.yaml --admit 1h")
 	setPassword("after-theft")
-	retry(f.laptop, "sites apply --yes") // K3s restarts for its new token
+	retry(f.laptop, "fleet apply --yes") // K3s restarts for its new token
 	assert.Contains(t, f.run(genuine, "muster", "config", "show", "--raw"), "after-theft")
 	assert.Equal(t, changesSent, strings.Count(audit(), api.ChangeConfig.Route))
 	assert.NotContains(t, audit(), api.Revoke.Route)
@@ -103,8 +103,8 @@ func TestLongTheft_CostsOneSiteFiveSteps(t *testing.T) {
 		assert.NotEqual(t, fleet.StateConflict, r.State, r.Reason)
 		return isHealthy(r) && r.Summary.Ready == 2
 	})
-	muster(api.ExitOK, "sites accept shop --yes")
-	muster(api.ExitOK, "--site shop dns remove alone") // it is drift
+	muster(api.ExitOK, "fleet accept shop --yes")
+	muster(api.ExitOK, "--site shop site dns remove alone") // it is drift
 	f.waitSites("all", "nothing is left to do", fleet.Row.IsQuiet)
 	assert.Equal(t, otherBefore, otherShop())
 }

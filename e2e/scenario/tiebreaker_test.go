@@ -42,7 +42,7 @@ func TestThirdVote_IsReplacedAfterAMasterLeaves(t *testing.T) {
 
 	require.NoError(t, s.Kill(t.Context(), successor))
 	s.eventually(shortTimeout, "the new vote gives "+host+" a quorum", func() error {
-		_, err := s.Exec(t.Context(), host, "muster", "dns", "set", "alone", "192.0.2.1")
+		_, err := s.Exec(t.Context(), host, "muster", "site", "dns", "set", "alone", "192.0.2.1")
 		return err
 	})
 }

@@ -82,7 +82,7 @@ func startTutorial(t *testing.T) *tutorialReader {
 // shell runs a command in ~/shops, with the variables and functions of the earlier ones, and returns its combined
 // output. A command with input gets a terminal.
 func (r *tutorialReader) shell(command, input string) (string, error) {
-	const timeout = 5 * readyTimeout // the first `muster sites apply` installs PostgreSQL in all shops
+	const timeout = 5 * readyTimeout // the first `muster fleet apply` installs PostgreSQL in all shops
 	ctx, cancel := context.WithTimeout(r.t.Context(), timeout)
 	defer cancel()
 	script := shellPrelude + "cd ~/shops\n" + command
@@ -135,7 +135,7 @@ type tutorialCheck struct {
 // checks returns what the test does besides the page's commands, in order.
 func (r *tutorialReader) checks() []tutorialCheck {
 	const (
-		versions    = `muster sites -o json | jq -r 'sort_by(.name) | map(.summary.application) | join(" ")'`
+		versions    = `muster fleet -o json | jq -r 'sort_by(.name) | map(.summary.application) | join(" ")'`
 		findSecrets = `grep -rl key-of- fleet factory || true`
 		// The spare's database is the only replica.
 		readReplica = `export KUBECONFIG=shop-3.kubeconfig
@@ -150,15 +150,15 @@ func (r *tutorialReader) checks() []tutorialCheck {
 	refused := strings.Repeat(fmt.Sprintln(api.ExitRefused), 3)
 	return []tutorialCheck{
 		{">> app/bundle.yaml", func(string) error { useLocalPostgres(r.t, r.home+"/shops/app"); return nil }},
-		{"sites add", r.prints(findSecrets, "")},
+		{"fleet add", r.prints(findSecrets, "")},
 		{"echo $PAYMENT_KEY", matches(`^key-of-shop-1\nkey-of-shop-2\nkey-of-shop-3\n$`)},
-		{"sites apply", r.prints(versions, "v1 v1 v1\n")},
-		{"sites apply", ringsWentInOrder},
+		{"fleet apply", r.prints(versions, "v1 v1 v1\n")},
+		{"fleet apply", ringsWentInOrder},
 		{"read -r pod box", r.prints(versions, "v3 v3 v3\n")},
 		{"SELECT item", r.prints("("+readReplica+")", "n5\ncoffee\ntea\n")},
 		{"/metrics", matches(`(?s)nodes_ready\{site="shop-3"\} 2\n(.*state="healthy"\} 1\n){3}`)},
 		{"keys/ben muster", r.prints("promtool check rules alerts.yaml >/dev/null", "")},
-		{"sites apply", r.prints("muster --sites all user list 2>&1 | grep -cw -e ben -e safe", "3\n")},
+		{"fleet apply", r.prints("muster --sites all user list 2>&1 | grep -cw -e ben -e safe", "3\n")},
 		{"keys/ben muster", r.prints(askAsBen, refused)},
 	}
 }
@@ -183,7 +183,7 @@ func matches(pattern string) func(string) error {
 	}
 }
 
-// ringsWentInOrder checks the progress lines of `muster sites apply`.
+// ringsWentInOrder checks the progress lines of `muster fleet apply`.
 func ringsWentInOrder(out string) error {
 	pilotDone := strings.Index(out, "shop-1: done")
 	next := regexp.MustCompile(`shop-[23]: progressing`).FindStringIndex(out)

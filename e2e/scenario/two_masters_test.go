@@ -200,9 +200,9 @@ func TestLongTwoMasters_FailOverWithoutWitness(t *testing.T) {
 	s.eventually(shortTimeout, "both have everything again", func() error { return s.checkNoConditions("n1", "n2") })
 
 	require.NoError(t, s.Kill(t.Context(), storeNode))
-	s.waitWhy(shortTimeout, other, "`muster ledger recover`")
+	s.waitWhy(shortTimeout, other, "`muster site recover`")
 	before = w.count()
-	s.run(other, "muster", "ledger", "recover", "--yes")
+	s.run(other, "muster", "site", "recover", "--yes")
 	s.eventually(readyTimeout, "writes go on without "+storeNode, func() error { return w.checkCountAbove(before + 10) })
 	require.NoError(t, s.Wipe(t.Context(), storeNode))
 	require.NoError(t, s.Start(t.Context(), storeNode))

@@ -57,7 +57,7 @@ func (s *testSite) checkBasics(config cloudConfig) {
 	})
 	require.NotContains(t, kube[before[worker].Hostname].Labels, masterLabel)
 
-	s.run(master, "muster", "dns", "set", "foo.bar", "2.2.2.2")
+	s.run(master, "muster", "site", "dns", "set", "foo.bar", "2.2.2.2")
 	s.waitDNSRecords(before)
 	s.run(master, "ping", "-c", "1", "-w", "10", before[worker].Address)
 	s.run(worker, "ping", "-c", "1", "-w", "10", before[master].Address)
@@ -97,13 +97,13 @@ func (s *testSite) checkBasics(config cloudConfig) {
 // the API directly.
 func (s *testSite) requireJSONOutput(master string) {
 	s.t.Helper()
-	s.run(master, "muster", "cluster", "snapshot")
+	s.run(master, "muster", "snapshot", "create")
 	requireSameOutput(s, master, "status", api.GetStatus, nil, func(v api.Status) any { return []any{v.ID, v.Site, v.Role} })
 	requireSameOutput(s, master, "nodes", api.GetNodes, nil, func(v []api.Node) any { return len(v) })
-	requireSameOutput(s, master, "ledger get role/", api.GetLedger, "role/", func(v []api.Entry) any { return v })
+	requireSameOutput(s, master, "site ledger role/", api.GetLedger, "role/", func(v []api.Entry) any { return v })
 	requireSameOutput(s, master, "rollout status", api.GetRollout, nil, func(v api.Rollout) any { return v })
 	requireSameOutput(s, master, "config status", api.GetConfig, nil, func(v api.Configuration) any { return v })
-	requireSameOutput(s, master, "cluster snapshot list", api.GetSnapshots, nil, func(v []api.Snapshot) any { return v })
+	requireSameOutput(s, master, "snapshot list", api.GetSnapshots, nil, func(v []api.Snapshot) any { return v })
 }
 
 // requireSameOutput compares a command's JSON output with an endpoint's response. stable selects the parts that do not

@@ -98,6 +98,6 @@ func TestLongVolumes_StatefulSetStartsOverAfterConfirmedRemoval(t *testing.T) {
 	after := volumes()
 	require.Len(t, after, 2)
 	require.False(t, slices.ContainsFunc(before, func(name string) bool { return slices.Contains(after, name) }))
-	t.Log(s.run(survivor, "muster", "events"))
+	t.Log(s.run(survivor, "muster", "logs", "events"))
 	t.Log(s.run(survivor, "muster", "node", "remove", lostHost, "--yes"))
 }

@@ -29,7 +29,7 @@ func TestLongWitness_NeverMakesTwoWritersWhileOldServerRuns(t *testing.T) {
 	waitForVote := func(other roles.Tiebreaker) (vote roles.Tiebreaker) {
 		s.eventually(readyTimeout, "another incarnation votes", func() error {
 			var records []struct{ Value json.RawMessage }
-			if err := s.runJSON("n1", &records, "muster", "ledger", "get", roles.KeyTiebreaker, "-o", "json"); err != nil {
+			if err := s.runJSON("n1", &records, "muster", "site", "ledger", roles.KeyTiebreaker, "-o", "json"); err != nil {
 				return err
 			}
 			vote = roles.Tiebreaker{}
@@ -43,7 +43,7 @@ func TestLongWitness_NeverMakesTwoWritersWhileOldServerRuns(t *testing.T) {
 		return vote
 	}
 	write := func(name, record string) error {
-		_, err := s.Exec(t.Context(), name, "muster", "dns", "set", record, "192.0.2.1")
+		_, err := s.Exec(t.Context(), name, "muster", "site", "dns", "set", record, "192.0.2.1")
 		return err
 	}
 	s.waitReady(formTimeout)
@@ -69,5 +69,5 @@ func TestLongWitness_NeverMakesTwoWritersWhileOldServerRuns(t *testing.T) {
 	s.waitRecord(roles.PrefixDNS+"alone", "192.0.2.1", loser)
 	require.NoError(t, s.Kill(t.Context(), winner))
 	s.eventually(readyTimeout, "the other master continues with the new server", func() error { return write(loser, "after") })
-	require.NotContains(t, s.run(loser, "muster", "ledger", "get", roles.PrefixDNS), "split")
+	require.NotContains(t, s.run(loser, "muster", "site", "ledger", roles.PrefixDNS), "split")
 }

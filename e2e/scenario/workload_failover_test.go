@@ -92,7 +92,7 @@ func (s *testSite) waitUntainted(hostname string) {
 // failoverEventsAfter returns a node's failover events since t.
 func (s *testSite) failoverEventsAfter(name string, t time.Time) (events []api.Event) {
 	s.t.Helper()
-	require.NoError(s.t, s.runJSON(name, &events, "muster", "events", "-o", "json"))
+	require.NoError(s.t, s.runJSON(name, &events, "muster", "logs", "events", "-o", "json"))
 	return slices.DeleteFunc(events, func(e api.Event) bool { return e.Kind != "failover" || e.Time.Before(t) })
 }
 
@@ -160,7 +160,7 @@ func TestLongWorkloadFailover_OutlastsSwitchReboot(t *testing.T) {
 		s.waitCondition(shortTimeout, name, condition.LinkDown, "eth0")
 		why := s.why(name)
 		t.Log(why)
-		require.NotContains(t, why, "ledger recover")
+		require.NotContains(t, why, "site recover")
 		require.NotContains(t, why, "Unreachable")
 	}
 	require.NoError(t, s.Link(t.Context(), master, lab.LinkChange{Down: new(false)}))

@@ -28,7 +28,7 @@ func (s *soak) rotateToken(context.Context) ([]fault, error) {
 
 // admitSpare lets one more machine join, and returns its configuration.
 func (s *soak) admitSpare(ctx context.Context) ([]byte, error) {
-	return s.laptop(ctx, "sites", "spare", siteName, "--out", "-", "--admit", "1h")
+	return s.laptop(ctx, "fleet", "spare", siteName, "--out", "-", "--admit", "1h")
 }
 
 func (s *soak) addWorker(context.Context) ([]fault, error) {
@@ -116,7 +116,7 @@ func (s *soak) acceptSpare(ctx context.Context, machine string) error {
 	if parseErr := json.Unmarshal([]byte(out), &status); parseErr != nil {
 		return cmp.Or(err, parseErr)
 	}
-	if _, err := s.laptop(ctx, "sites", "accept", siteName, "--yes"); err != nil {
+	if _, err := s.laptop(ctx, "fleet", "accept", siteName, "--yes"); err != nil {
 		return err
 	}
 	return s.query(ctx, &status, "--site", siteName, "--node", status.ID, "status")

@@ -11,7 +11,7 @@
 // The site has one master, two with a witness, or three; further machines are workers. A fleet directory gives it a
 // virtual IP and a bundled application (./shop and ./chart), in which each sale needs a LoadBalancer, a Secret, a
 // Service's name and a local volume. A client on the LAN makes a numbered sale every second. A laptop, which reaches
-// only the relay, polls `muster sites` and calls each machine.
+// only the relay, polls `muster fleet` and calls each machine.
 //
 // # Faults
 //

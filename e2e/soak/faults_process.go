@@ -63,7 +63,7 @@ var subcommandRE = regexp.MustCompile(`^[a-z][a-z-]*$`)
 
 // programName returns the executable of a /proc/PID/cmdline, with its subcommand if it has one.
 func programName(cmdline string) string {
-	args := strings.Split(cmdline, "\x00")
+	args := slices.DeleteFunc(strings.Split(cmdline, "\x00"), func(arg string) bool { return arg == process.InternalCommand })
 	if len(args) > 1 && subcommandRE.MatchString(args[1]) {
 		return filepath.Base(args[0]) + "-" + args[1]
 	}

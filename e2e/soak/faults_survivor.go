@@ -43,7 +43,7 @@ func (s *soak) leaveLoneSurvivor(ctx context.Context) ([]fault, error) {
 func (s *soak) waitWithoutTiebreaker(ctx context.Context, machine string) error {
 	return poll(ctx, changeTimeout, func(ctx context.Context) error {
 		var rows []struct{ Value roles.Tiebreaker }
-		if err := s.runJSON(ctx, machine, &rows, "ledger", "get", roles.KeyTiebreaker, "-o", "json"); err != nil {
+		if err := s.runJSON(ctx, machine, &rows, "site", "ledger", roles.KeyTiebreaker, "-o", "json"); err != nil {
 			return err
 		}
 		if len(rows) != 1 || rows[0].Value.IsAssigned() {

@@ -34,6 +34,7 @@ func TestListeningPorts_OmitsConnectionsAndEphemeralPorts(t *testing.T) {
 
 func TestTargets_HaveNoGeneratedParts(t *testing.T) {
 	require.Equal(t, agentProgram, programName("muster\x00agent\x00"))
+	require.Equal(t, "muster-vpn-device", programName("muster\x00internal\x00vpn-device\x00muster0\x00"))
 	require.Equal(t, "containerd", programName("/data/3f9a/bin/containerd\x00-c\x00config.toml\x00"))
 	pod := object{Kind: "Pod"}
 	pod.Metadata.Namespace = "shop"

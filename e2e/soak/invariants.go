@@ -140,7 +140,7 @@ func (s *soak) checkDecisions(ctx context.Context, names []string) error {
 	var reference string
 	for i, node := range names {
 		var rows []decision
-		if err := s.runJSON(ctx, node, &rows, "ledger", "get", "-o", "json"); err != nil {
+		if err := s.runJSON(ctx, node, &rows, "site", "ledger", "-o", "json"); err != nil {
 			return err
 		}
 		var text strings.Builder
@@ -230,7 +230,7 @@ func (s *soak) commitDecision(ctx context.Context, masterNodes []string) error {
 	s.history.decisions++
 	node := masterNodes[s.history.decisions%len(masterNodes)]
 	value := fmt.Sprintf("192.0.2.%d", s.history.decisions%250+1)
-	if _, err := s.Exec(ctx, node, "muster", "dns", "set", record, value); err != nil {
+	if _, err := s.Exec(ctx, node, "muster", "site", "dns", "set", record, value); err != nil {
 		if candidates := s.history.records[record]; len(candidates) > 0 {
 			s.history.records[record] = append(candidates, value) // it may have been committed anyway
 		}

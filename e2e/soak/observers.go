@@ -145,7 +145,7 @@ func (s *soak) watchFleet(ctx context.Context) {
 	var last string
 	for process.Sleep(ctx, verdictInterval) == nil {
 		var rows [1]struct{ State, Reason string }
-		if err := s.query(ctx, &rows, "sites"); err != nil || rows[0].State == "" {
+		if err := s.query(ctx, &rows, "fleet"); err != nil || rows[0].State == "" {
 			if ctx.Err() == nil {
 				s.logf("  no verdict: %v", err)
 			}

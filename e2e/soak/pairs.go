@@ -47,7 +47,7 @@ func (s *soak) applyPair(ctx context.Context, p pair) error {
 	if err := s.write("fleet/sites/"+siteName+".yaml", config); err != nil {
 		return err
 	}
-	if out, err := s.laptop(ctx, "sites", "apply", "--yes"); err != nil {
+	if out, err := s.laptop(ctx, "fleet", "apply", "--yes"); err != nil {
 		return fmt.Errorf("%w\n%s", err, out)
 	}
 	s.logf("  the site runs %s with %s", p.version, p.paymentKey)

@@ -205,7 +205,7 @@ func (s *soak) describeFleet(ctx context.Context) error {
 	if err := errors.Join(s.write("fleet/base.yaml", config), s.write("fleet/sites.csv", "name\n"+siteName+"\n")); err != nil {
 		return err
 	}
-	_, err = s.laptop(ctx, "sites", "add", "--out", "factory")
+	_, err = s.laptop(ctx, "fleet", "add", "--out", "factory")
 	return err
 }
 
@@ -228,7 +228,7 @@ func (s *soak) installSite(ctx context.Context) error {
 	}
 	s.logf("the site has formed")
 	return poll(ctx, changeTimeout, func(ctx context.Context) error {
-		_, err := s.laptop(ctx, "sites", "accept", siteName, "--yes")
+		_, err := s.laptop(ctx, "fleet", "accept", siteName, "--yes")
 		return err
 	})
 }

@@ -82,7 +82,7 @@ func TestLongJoin_DownloadsK3s(t *testing.T) {
 	c.installPackage()
 	requireJoinFails := func(want string, extraArgs ...string) {
 		t.Helper()
-		out, err := c.try(append([]string{"muster", "join", "--config", "/shared/site.yaml"}, extraArgs...)...)
+		out, err := c.try(append([]string{"muster", "deploy", "join", "--config", "/shared/site.yaml"}, extraArgs...)...)
 		t.Log(out)
 		require.Error(t, err)
 		require.Contains(t, out, want)
@@ -96,19 +96,19 @@ func TestLongJoin_DownloadsK3s(t *testing.T) {
 	c.run("systemd-run", "--quiet", "--unit=releases", "/shared/releases")
 	c.eventually(waitTimeout, "the server", func() bool { _, err := os.Stat(filepath.Join(c.shared, "authority")); return err == nil })
 	c.eventually(waitTimeout, "the sentence about its certificate", func() bool {
-		out, _ := c.try("muster", "join", "--config", "/shared/site.yaml")
+		out, _ := c.try("muster", "deploy", "join", "--config", "/shared/site.yaml")
 		return strings.Contains(out, "add that CA to ca_certs.trusted")
 	})
 	c.run("sh", "-euc", `{ printf 'ca_certs:\n  trusted:\n  - |\n'; sed 's/^/    /' /shared/authority; } >>/shared/site.yaml`)
 	requireJoinFails("checksum is", "--k3s", corruptRelease)
 	requireJoinFails("unexpected EOF", "--k3s", truncatedRelease)
-	t.Log(c.run("muster", "join", "--config", "/shared/site.yaml"))
+	t.Log(c.run("muster", "deploy", "join", "--config", "/shared/site.yaml"))
 	c.waitReady()
 	// The server offers K3S_BIN under the name of the default release, whatever its version is.
 	require.Contains(t, c.run("muster", "nodes"), strings.Fields(c.run("/shared/k3s-real", "--version"))[2])
 
 	// A reset needs no download.
 	c.run("systemctl", "stop", "releases")
-	c.run("muster", "reset", "--yes")
+	c.run("muster", "os", "reset", "--yes")
 	c.waitReady()
 }

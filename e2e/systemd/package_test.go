@@ -196,15 +196,15 @@ func TestLongPackage_PurgeRestoresHost(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c := bootHosts(t, 1, system...)[0]
 			before := c.installPackage()
-			out, err := c.try("muster", "join", "muster1-wrong")
+			out, err := c.try("muster", "deploy", "join", "muster1-wrong")
 			require.Error(t, err)
 			require.NotContains(t, out, "wrong", "a token is never repeated")
 			c.run("sh", "-euc", `printf '#cloud-config\np2p: {minimum_nodes: 1, dns: true, network_token: %s}\n' \
 				"$(cat /shared/token)" >/shared/site.yaml`)
-			t.Log(c.run("muster", "join", "--config", "/shared/site.yaml", "--k3s", "/shared/k3s-real"))
+			t.Log(c.run("muster", "deploy", "join", "--config", "/shared/site.yaml", "--k3s", "/shared/k3s-real"))
 			c.waitReady()
 			require.Contains(t, c.run("cat", "/etc/resolv.conf"), "nameserver 10.187.0.1\n")
-			require.Contains(t, c.run("muster", "join"), "has already joined the site")
+			require.Contains(t, c.run("muster", "deploy", "join"), "has already joined the site")
 			c.runPods()
 			require.Contains(t, c.run("sh", "-c", "HOME=/tmp PATH=/usr/local/sbin:$PATH k3s kubectl get nodes"), "Ready")
 
@@ -218,7 +218,7 @@ func TestLongPackage_PurgeRestoresHost(t *testing.T) {
 			require.Equal(t, id, c.run("muster", "status", "-o", "json")[:80])
 
 			// A reset creates a new node, and a new site because it was the only member.
-			t.Log(c.run("muster", "reset", "--yes"))
+			t.Log(c.run("muster", "os", "reset", "--yes"))
 			c.waitReady()
 			require.NotEqual(t, id, c.run("muster", "status", "-o", "json")[:80])
 			c.purge(before)
@@ -238,7 +238,7 @@ func TestLongPackage_RPMInstallsUpgradesAndErases(t *testing.T) {
 	c.run("rpm", "--install", "--nodeps", "/shared/muster.rpm")
 	c.run("sh", "-euc", `printf '#cloud-config\np2p: {minimum_nodes: 1, dns: true, network_token: %s}\n' \
 		"$(cat /shared/token)" >/shared/site.yaml`)
-	t.Log(c.run("muster", "join", "--config", "/shared/site.yaml", "--k3s", "/shared/k3s-real"))
+	t.Log(c.run("muster", "deploy", "join", "--config", "/shared/site.yaml", "--k3s", "/shared/k3s-real"))
 	c.waitReady()
 	c.runPods()
 
@@ -285,7 +285,7 @@ func TestLongPackage_CoexistsWithDockerAndOtherVPN(t *testing.T) {
 	var before [][]string
 	for _, c := range machines {
 		before = append(before, c.installPackage())
-		out := c.run("sh", "-euc", "muster join - --k3s /shared/k3s-real </shared/token")
+		out := c.run("sh", "-euc", "muster deploy join - --k3s /shared/k3s-real </shared/token")
 		require.Contains(t, out, "the mesh uses UDP port 51821")
 		require.Contains(t, out, "Docker will keep running")
 	}
@@ -313,7 +313,7 @@ func TestLongPackage_ExistingHostsFormAndLeaveSite(t *testing.T) {
 		before = append(before, c.installPackage())
 	}
 	for _, c := range machines[:2] {
-		t.Log(c.run("sh", "-euc", "muster join - --k3s /shared/k3s-real </shared/token"))
+		t.Log(c.run("sh", "-euc", "muster deploy join - --k3s /shared/k3s-real </shared/token"))
 	}
 	first.waitReady()
 	second.waitReady()
@@ -321,17 +321,17 @@ func TestLongPackage_ExistingHostsFormAndLeaveSite(t *testing.T) {
 	// The third machine displays a pairing code.
 	joined := make(chan error, 1)
 	go func() {
-		_, err := third.try("sh", "-euc", "muster join --k3s /shared/k3s-real >/shared/screen 2>&1")
+		_, err := third.try("sh", "-euc", "muster deploy join --k3s /shared/k3s-real >/shared/screen 2>&1")
 		joined <- err
 	}()
 	var words string
 	third.eventually(waitTimeout, "six words", func() bool {
 		screen, _ := os.ReadFile(filepath.Join(third.shared, "screen"))
-		_, after, found := strings.Cut(string(screen), "muster pair ")
+		_, after, found := strings.Cut(string(screen), "muster deploy pair ")
 		words, _, _ = strings.Cut(after, "\n")
 		return found
 	})
-	first.run("sh", "-euc", "muster pair --yes "+words)
+	first.run("sh", "-euc", "muster deploy pair --yes "+words)
 	require.NoError(t, <-joined)
 	third.waitReady()
 
@@ -349,7 +349,7 @@ func TestLongPackage_ExistingHostsFormAndLeaveSite(t *testing.T) {
 		if c.status().Role == "worker" {
 			t.Log(c.run("muster", "node", "leave", "--yes"))
 			if i == 2 { // a failed join must not return the node to the site it left
-				out, err := c.try("sh", "-euc", "muster token generate | muster join - --k3s /nowhere")
+				out, err := c.try("sh", "-euc", "muster token generate | muster deploy join - --k3s /nowhere")
 				t.Log(out)
 				require.Error(t, err)
 				_, err = c.try("systemctl", "is-enabled", "muster")

@@ -4,7 +4,7 @@
 //	net, err := vm.NewNetwork(ctx)
 //	m, err := vm.Start(ctx, vm.Options{Disk: overlay, Network: net, MAC: …})
 //	_, err = m.WaitFor(ctx, regexp.MustCompile(`login:`))
-//	out, err := m.Run(ctx, "muster state -o json")
+//	out, err := m.Run(ctx, "muster os status -o json")
 //	m.PowerCut()
 //
 // Each reset starts a new QEMU process, up to Options.MaxResets, because under emulation a process gets slower with

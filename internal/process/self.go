@@ -13,13 +13,14 @@ import (
 // inheritedFD is the descriptor on which a detached process finds the file that it was started with.
 const inheritedFD = 3
 
-// selfCommand returns a command that runs this binary with args. If wrapper is not empty, that command runs it.
+// selfCommand returns a command that runs this binary with [InternalCommand] and args. If wrapper is not empty, that
+// command runs it.
 func selfCommand(ctx context.Context, wrapper []string, args ...string) (*exec.Cmd, error) {
 	executable, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
-	argv := slices.Concat(wrapper, []string{executable}, args)
+	argv := slices.Concat(wrapper, []string{executable, InternalCommand}, args)
 	return exec.CommandContext(ctx, argv[0], argv[1:]...), nil
 }
 

@@ -303,7 +303,7 @@ func (s Store) ensureSpace(size int64, sealed, mayEvict bool) error {
 		evicted, missing = selectEvictions(candidates, missing)
 	}
 	if missing > 0 {
-		return fmt.Errorf("%s needs %d MB more free space; run `muster cluster snapshot list` and remove the "+
+		return fmt.Errorf("%s needs %d MB more free space; run `muster snapshot list` and remove the "+
 			"snapshots that you no longer need",
 			Dir, missing>>20+1)
 	}

@@ -101,7 +101,7 @@ func (p Policy) Source(recovery bool) (string, error) {
 	}
 	if source == "" {
 		return "", invalid(fmt.Errorf("no image specified; pass IMAGE or set %s in the cloud-config. "+
-			"See `muster upgrade --help`",
+			"See `muster os upgrade --help`",
 			key))
 	}
 	if _, err := image.Parse(source); err != nil {

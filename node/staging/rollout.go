@@ -92,7 +92,7 @@ func (s Stager) stagePinned(
 		minor = k3s.MinorIn(ctx, "/")
 	case result.Unchanged:
 		return found, fmt.Errorf("%w: that image is already set for this node's next boot; "+
-			"run `muster reboot` first, or start the rollout on another master", upgrade.ErrRefused)
+			"run `muster node reboot` first, or start the rollout on another master", upgrade.ErrRefused)
 	}
 	found.Version, found.K3sMinor, found.Source = cmp.Or(result.Version, fmt.Sprintf("%.12s", result.ID)), minor, source.String()
 	return found, nil

@@ -110,11 +110,11 @@ func (s Stager) Arm(ctx context.Context, o upgrade.Options, r Reporter) (upgrade
 	staged := state.Slots[upgrade.Staged]
 	if staged.Digest == "" && staged.Problem != "" {
 		return upgrade.Result{},
-			fmt.Errorf("%w: cannot read the staged image: %s; run `muster upgrade --stage` to stage it again",
+			fmt.Errorf("%w: cannot read the staged image: %s; run `muster os upgrade --stage` to stage it again",
 				upgrade.ErrRefused, staged.Problem)
 	}
 	if staged.Digest == "" {
-		err := fmt.Errorf("%w: no image is staged; run `muster upgrade --stage` first", upgrade.ErrRefused)
+		err := fmt.Errorf("%w: no image is staged; run `muster os upgrade --stage` first", upgrade.ErrRefused)
 		return upgrade.Result{}, err
 	}
 	o.Source, o.Progress = "the staged image", r.ShowProgress
@@ -144,7 +144,7 @@ func (s Stager) checkK3sSkew(ctx context.Context, o *upgrade.Options, r Reporter
 	}
 	return func() {
 		if skew != nil {
-			r.Warn(skew.Error() + " (run `muster upgrade IMAGE` to replace this image)")
+			r.Warn(skew.Error() + " (run `muster os upgrade IMAGE` to replace this image)")
 		}
 	}
 }

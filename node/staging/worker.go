@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// WorkerCommand is the only argument of a worker process. The binary must then call [Stager.ServeWorker].
+// WorkerCommand is the internal command of a worker process. The binary must then call [Stager.ServeWorker].
 const WorkerCommand = "staging-worker"
 
 // progressInterval is the least time between two progress messages of one step.

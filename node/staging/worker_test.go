@@ -33,7 +33,7 @@ const (
 )
 
 func TestMain(m *testing.M) {
-	if len(os.Args) != 2 || os.Args[1] != WorkerCommand {
+	if len(os.Args) != 3 || os.Args[2] != WorkerCommand {
 		os.Exit(m.Run())
 	}
 	if script := os.Getenv(scriptEnv); script != "" {

@@ -359,7 +359,7 @@ func TestPairingScreen_FitsConsole(t *testing.T) {
 		rows += (len([]rune(strings.TrimSuffix(line, "\n"))) + 79) / 80
 	}
 	require.LessOrEqual(t, rows, 24)
-	require.Contains(t, s.String(), "  muster pair abstract absolute accident")
+	require.Contains(t, s.String(), "  muster deploy pair abstract absolute accident")
 	require.Contains(t, s.String(), "--at 127.0.0.1:40000\n")
 	require.Equal(t, "done\n", Screen{Notice: "done"}.String())
 }

@@ -25,7 +25,7 @@ func (s Screen) String() string {
 	if s.Code != nil {
 		out.WriteString(s.Code.QR())
 		fmt.Fprintf(&out, "This machine has no configuration. To pair it, run as root on any node:\n")
-		fmt.Fprintf(&out, "  muster pair %s\n", s.Code)
+		fmt.Fprintf(&out, "  muster deploy pair %s\n", s.Code)
 		fmt.Fprintf(&out, "To pair from a laptop with a configuration file, add: --config site.yaml\n")
 		if len(s.Addresses) > 0 {
 			fmt.Fprintf(&out, "From another network, add: --at %s\n", s.address())

@@ -42,8 +42,8 @@ func parseEdgeVPNToken(s string) (Token, error) {
 			return Token{}, &Error{"EdgeVPN encoding", "invalid base64; a character is missing or mistyped"}
 		}
 		return Token{}, &Error{
-			"prefix", "must start with " + tokenPrefix + " or be an EdgeVPN token; create one with `muster " +
-				"token generate`",
+			"prefix", "must start with " + tokenPrefix + " or be an EdgeVPN token; create one with " +
+				"`muster token generate`",
 		}
 	}
 	var y edgeVPNToken

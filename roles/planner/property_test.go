@@ -573,7 +573,7 @@ func (h *stateMachine) checkRoleOrReason(t *rapid.T, plan Plan) {
 	}
 }
 
-// etcdWasRemoved reports whether etcd has lost so many members that only `muster ledger recover` can restore it. That
+// etcdWasRemoved reports whether etcd has lost so many members that only `muster site recover` can restore it. That
 // happens when members are removed from the site, possibly while another is leaving or corrupt. It also happens when a
 // member loses its data after another's removal has begun, because the member being removed does not restart.
 func (h *stateMachine) etcdWasRemoved() bool {

@@ -96,7 +96,7 @@ func (r *chrootRunner) command(ctx context.Context, name string, args ...string)
 
 // runStage runs a cloud-config stage. It logs the output only on failure.
 func (r *chrootRunner) runStage(name string) error {
-	out, err := r.run(stageTimeout, []string{r.muster}, "stages", "run", name)
+	out, err := r.run(stageTimeout, []string{r.muster}, "config", "stages", "run", name)
 	if err != nil {
 		r.logf("stage %s: %s", name, tail(out))
 		return fmt.Errorf("stage %s: %w", name, err)

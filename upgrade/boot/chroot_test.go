@@ -51,13 +51,13 @@ func TestRunStage_RunsInChroot(t *testing.T) {
 	require.NoError(t, m.chroot.runStage("rootfs"))
 	ran, err := os.ReadFile(m.path(sysroot) + "/ran")
 	require.NoError(t, err)
-	require.Equal(t, "/ stages run rootfs\n", string(ran))
+	require.Equal(t, "/ config stages run rootfs\n", string(ran))
 }
 
 func TestRunStage_FailureIsNotFatal(t *testing.T) {
 	m := newImage(t, "/usr/bin/muster", "echo why; exit 3")
 	require.NoError(t, m.runStep(Step{Op: OpStage, Target: "initramfs", Optional: true}))
-	require.Equal(t, []string{"stage: stage initramfs: run /usr/bin/muster stages run initramfs: exit status 3"},
+	require.Equal(t, []string{"stage: stage initramfs: run /usr/bin/muster config stages run initramfs: exit status 3"},
 		m.problems)
 }
 

@@ -37,7 +37,7 @@ func (m *machine) openSecrets(oem, option string) error {
 	if m.secretsMounted || !needed {
 		return nil
 	}
-	args := []string{"disk", "secrets"}
+	args := []string{"internal", "disk", "secrets"}
 	switch {
 	case !exists:
 		args = append(args, "--encrypt")

@@ -30,7 +30,7 @@ func withSecrets(t *testing.T, script string) *initramfs {
 	m := i.machine
 	m.chroot.root, m.chroot.muster = "/", filepath.Join(t.TempDir(), "muster")
 	require.NoError(t, os.WriteFile(m.chroot.muster, []byte("#!/bin/sh\nat="+i.path(sysroot)+"/oem/muster-secrets\n"+
-		"case \"$*\" in 'disk secrets'*) ;; *) exit ;; esac\n"+script+"\n"), 0o755))
+		"case \"$*\" in 'internal disk secrets'*) ;; *) exit ;; esac\n"+script+"\n"), 0o755))
 	return i
 }
 

@@ -20,7 +20,7 @@ const (
 	unlockTimeout = 10 * 365 * 24 * time.Hour
 	// unlockerStopTimeout is how long a stopping unlocker may take to bring its NICs down. It needs far less.
 	unlockerStopTimeout = 10 * time.Second
-	// exitNotEncrypted is the exit code of `muster disk open` if the partition remains unencrypted.
+	// exitNotEncrypted is the exit code of `muster internal disk open` if the partition remains unencrypted.
 	exitNotEncrypted = 4
 )
 
@@ -45,7 +45,7 @@ func (m *machine) unlock(device string, wanted bool) error {
 	if !wanted && ProbeContent(device) == Used {
 		return nil
 	}
-	args := []string{"disk", "open", device, unlockedName}
+	args := []string{"internal", "disk", "open", device, unlockedName}
 	if wanted {
 		args = append(args, "--encrypt")
 	}

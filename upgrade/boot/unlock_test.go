@@ -40,7 +40,7 @@ func TestUnlockStep_FollowsUnlockerResult(t *testing.T) {
 		"no output": {script: "exit 0", problem: "was not unlocked"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m, output := withMuster(t, "[ \"$*\" = 'disk open /dev/vda6 persistent --encrypt' ] || exit 9\necho it waits\n"+test.script+"\n")
+			m, output := withMuster(t, "[ \"$*\" = 'internal disk open /dev/vda6 persistent --encrypt' ] || exit 9\necho it waits\n"+test.script+"\n")
 			require.NoError(t, m.runStep(Step{Op: OpUnlock, Source: partition, Options: optionEncrypt, Optional: true}))
 			stdout, err := os.ReadFile(output)
 			require.NoError(t, err)

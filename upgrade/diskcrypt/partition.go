@@ -59,7 +59,7 @@ func (p *Partition) Open(ctx context.Context, encrypt bool, owners []string) err
 		}
 		return nil
 	case content == boot.Used, content == boot.Unknown && !interrupted:
-		return fmt.Errorf("%w: the partition already contains data. Run `muster reset` to wipe it; the next boot "+
+		return fmt.Errorf("%w: the partition already contains data. Run `muster os reset` to wipe it; the next boot "+
 			"then encrypts it", ErrNotEncrypted)
 	case !interrupted && !encrypt:
 		return fmt.Errorf("%w: install.encrypted_partitions is not set", ErrNotEncrypted)

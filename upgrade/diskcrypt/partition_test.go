@@ -167,7 +167,7 @@ func TestPartition_IsUnchangedIfEncryptionIsImpossible(t *testing.T) {
 			owners: []string{"sk-ssh-ed25519@openssh.com AAAA", "github:somebody"}, says: "none of the 2",
 		},
 		"partition contains data": {
-			owners: []string{owner.line}, says: "muster reset",
+			owners: []string{owner.line}, says: "muster os reset",
 			before: func(t *testing.T, p *Partition) {
 				at := tempDir(t)
 				require.NoError(t, unix.Mount(p.Device, at, "ext4", 0, ""))
@@ -176,7 +176,7 @@ func TestPartition_IsUnchangedIfEncryptionIsImpossible(t *testing.T) {
 			},
 		},
 		"partition was pre-populated": {
-			owners: []string{owner.line}, says: "muster reset",
+			owners: []string{owner.line}, says: "muster os reset",
 			before: func(t *testing.T, p *Partition) {
 				kept := tempDir(t)
 				require.NoError(t, os.WriteFile(kept+"/mine", nil, 0o600))

@@ -174,7 +174,7 @@ func BenchmarkUpgrade(b *testing.B) {
 	const at = stateDir + "/dd.img"
 	measure("`dd bs=1M conv=fsync`, from slot to slot", "mount -o remount,rw "+stateDir+" && dd if="+stateDir+
 		"/cOS/passive.img of="+at+" bs=1M conv=fsync status=none && rm "+at+" && mount -o remount,ro "+stateDir)
-	measure("`muster upgrade` from the registry: pull, write, read back, swap", upgradeCommand(v2))
+	measure("`muster os upgrade` from the registry: pull, write, read back, swap", upgradeCommand(v2))
 	writeSection(b, "upgrade", table.String())
 }
 

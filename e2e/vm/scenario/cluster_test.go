@@ -199,7 +199,7 @@ func requireRejoinAfterReset(t *testing.T, master, m *machine) {
 	id := m.sh("cat /etc/machine-id")
 	m.sh("echo 1 >/usr/local/gone; echo 1 >/oem/kept; sync")
 	boots := m.Boots()
-	_, err := m.try("muster reset --yes")
+	_, err := m.try("muster os reset --yes")
 	var exit *vm.ExitError
 	require.False(t, errors.As(err, &exit), "%v", err) // the reboot may cut off the output
 	// The machine boots into recovery, then back automatically.

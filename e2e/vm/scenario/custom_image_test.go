@@ -73,7 +73,7 @@ RUN /usr/lib/muster/adopt / $VERSION
 	_, err := m.try("modinfo iscsi_target_mod")
 	require.Error(t, err, "only Debian's whole kernel has the module")
 	m.upgrade(v2)
-	m.rebootWith("muster reboot")
+	m.rebootWith("muster node reboot")
 	m.waitReady()
 	m.waitGood()
 	require.Equal(t, "v2", m.version())

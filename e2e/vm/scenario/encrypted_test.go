@@ -156,7 +156,7 @@ func TestEncryption_SurvivesUpgradeAndReset(t *testing.T) {
 	m.sh("echo mine >/usr/local/mine")
 	v2 := bareSystem.push(t, "v2")
 	m.upgrade(v2)
-	m.rebootWith("muster reboot")
+	m.rebootWith("muster node reboot")
 	m.waitReady()
 	m.waitGood()
 	require.Equal(t, "v2", m.version())
@@ -172,7 +172,7 @@ func TestEncryption_SurvivesUpgradeAndReset(t *testing.T) {
 	m.waitOutput(bootTimeout, "cat ~owner/.ssh/authorized_keys", "ssh-ed25519") // the boot stage may still run
 
 	before := m.sh("cryptsetup luksUUID /dev/vda6")
-	m.rebootWith("muster reset --yes")
+	m.rebootWith("muster os reset --yes")
 	m.eventually(readyTimeout, "the machine to be reset", func() bool {
 		out, err := m.try("cryptsetup luksUUID /dev/vda6")
 		return err == nil && strings.TrimSpace(out) != before && m.bootReport().Slot == "active"
@@ -365,7 +365,7 @@ func startWitness(t *testing.T, net *vm.Network, dir, config string) (witnessSpe
 func requireEncrypted(t *testing.T, m *machine) {
 	t.Helper()
 	require.Equal(t, persistentDevice, m.sh("findmnt -no SOURCE /usr/local"))
-	require.Regexp(t, `Encrypted: +COS_OEM, COS_PERSISTENT`, m.sh("muster state"))
+	require.Regexp(t, `Encrypted: +COS_OEM, COS_PERSISTENT`, m.sh("muster os status"))
 	m.sh("[ $(df --output=size -B1 /usr/local | tail -n 1) -gt $(($(blockdev --getsize64 /dev/disk/by-partlabel/persistent) / 10 * 9)) ]") // fills the partition
 }
 
@@ -392,11 +392,11 @@ func requireLocked(t *testing.T, disk, key, secret string) {
 	other.waitOutput(bootTimeout, "cat ~owner/.ssh/authorized_keys", "ssh-ed25519")
 	require.Equal(t, secret, other.sh("printf "+key+" | cryptsetup open --key-file - /dev/disk/by-partlabel/persistent box && "+
 		"mount -o ro /dev/mapper/box /mnt && head -n 1 /mnt/secret && umount /mnt && cryptsetup close box"), "by Debian's tools alone")
-	output, err := other.try("echo ABCD | muster disk recover")
+	output, err := other.try("echo ABCD | muster os recover-disk")
 	require.Error(t, err)
 	require.Contains(t, output, "wrong recovery key")
-	other.sh("echo " + key + " | muster disk recover")
-	require.Equal(t, secret, other.sh("muster disk open /dev/disk/by-partlabel/persistent data >/dev/null && "+
+	other.sh("echo " + key + " | muster os recover-disk")
+	require.Equal(t, secret, other.sh("muster internal disk open /dev/disk/by-partlabel/persistent data >/dev/null && "+
 		"mount /dev/mapper/data /mnt && head -n 1 /mnt/secret"))
 	other.reboot()
 	other.waitReady()

@@ -28,7 +28,7 @@ func requireFallback(t *testing.T, m *machine, old string, failed pushedImage, r
 func requireQuarantined(t *testing.T, m *machine, old string, failed pushedImage, reasons ...condition.Code) {
 	t.Helper()
 	require.Equal(t, old, m.version())
-	// Polling `muster state` would starve an emulated machine of CPU.
+	// Polling `muster os status` would starve an emulated machine of CPU.
 	m.eventually(readyTimeout, "the quarantine", func() bool {
 		_, err := m.try("grep -q '" + upgrade.OutcomeFellBack + "' /oem/muster/upgrade.json")
 		return err == nil
@@ -87,7 +87,7 @@ func TestFallback_SkipsCorruptKernel(t *testing.T) {
 	require.Equal(t, "v1", m.version())
 	m.eventually(readyTimeout, "the reason", func() bool {
 		var s state
-		return m.tryJSON("state", &s) && s.FallbackReason.Code == condition.SlotHashMismatch
+		return m.tryJSON("os status", &s) && s.FallbackReason.Code == condition.SlotHashMismatch
 	})
 	// The disk is at fault, not the image, so the image can be reinstalled.
 	require.Empty(t, m.state().Quarantined)
@@ -139,7 +139,7 @@ func TestFallback_LeavesGoodSlotThatStopsBooting(t *testing.T) {
 	m.waitReady()
 	m.eventually(readyTimeout, "the reason", func() bool {
 		var s state
-		return m.tryJSON("state", &s) && s.FallbackReason.Code == condition.GoodImageNotBooting
+		return m.tryJSON("os status", &s) && s.FallbackReason.Code == condition.GoodImageNotBooting
 	})
 	require.Empty(t, m.state().Quarantined)
 }

@@ -66,7 +66,7 @@ func TestBIOS_BootsReadOnlyAndKeepsPersistentData(t *testing.T) {
 		m.sh("ls /etc/gone /var/gone /oem/kept /usr/local/kept 2>/dev/null | sort | tr '\\n' ' ' | sed 's/ $//'"))
 	require.Equal(t, identity, m.identity())
 
-	drift := m.sh("muster drift")
+	drift := m.sh("muster os drift")
 	require.Contains(t, drift, "/usr/local/kept")
 	require.NotContains(t, drift, "/etc/gone")
 

@@ -184,9 +184,9 @@ func (m *machine) waitPairingCode() string {
 	m.t.Helper()
 	ctx, cancel := context.WithTimeout(m.t.Context(), bootTimeout)
 	defer cancel()
-	line, err := m.WaitFor(ctx, regexp.MustCompile(`muster pair( [a-z]+){6}\n`))
+	line, err := m.WaitFor(ctx, regexp.MustCompile(`muster deploy pair( [a-z]+){6}\n`))
 	require.NoError(m.t, err)
-	return strings.TrimSpace(strings.TrimPrefix(line, "muster pair"))
+	return strings.TrimSpace(strings.TrimPrefix(line, "muster deploy pair"))
 }
 
 // waitPairingAddress waits until the pairing screen has an address. It shows the code before DHCP has finished.
@@ -195,7 +195,7 @@ func (m *machine) waitPairingAddress() {
 	m.eventually(bootTimeout, "an address", func() bool { return strings.Contains(m.Console().String(), "add: --at") })
 }
 
-// pair runs `muster pair` on the machine's network with the configuration of a new site, and returns its output and
+// pair runs `muster deploy pair` on the machine's network with the configuration of a new site, and returns its output and
 // exit code.
 func (m *machine) pair(words string, flags ...string) (output string, code int) {
 	m.t.Helper()
@@ -204,7 +204,7 @@ func (m *machine) pair(words string, flags ...string) (output string, code int) 
 	m.waitPairingAddress()
 	file := filepath.Join(m.t.TempDir(), "site.yaml")
 	require.NoError(m.t, os.WriteFile(file, []byte(siteConfig(m.t, 1, false)), 0o600))
-	cmd := m.net.Command(m.t.Context(), muster, append([]string{"pair", words, "--config", file}, flags...)...)
+	cmd := m.net.Command(m.t.Context(), muster, append([]string{"deploy", "pair", words, "--config", file}, flags...)...)
 	out, _ := cmd.CombinedOutput() // the exit code is -1 if it did not run
 	return string(out), cmd.ProcessState.ExitCode()
 }

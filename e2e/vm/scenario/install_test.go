@@ -25,7 +25,7 @@ func TestInstall_DiskBootsWithBIOSAndUEFI(t *testing.T) {
 
 	m := startMachine(t, vm.Options{Name: "installer", Disk: newOverlay(t, formedDisk(t, bareSystem)), ExtraDisks: []string{second}})
 	m.waitReady()
-	install := "muster install --insecure --cmdline '" + emulatedCmdline + "' " + v2.ref()
+	install := "muster os install --insecure --cmdline '" + emulatedCmdline + "' " + v2.ref()
 	m.sh("cat >/run/site.yaml <<'E'\n" + siteConfig(t, 1, false) + "E")
 	requireRefused := func(command string, code int, pattern string) {
 		out, err := m.try(command)

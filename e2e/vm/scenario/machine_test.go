@@ -206,7 +206,7 @@ func (m *machine) status() (s status) {
 	return s
 }
 
-// slot and state are the subset of `muster state -o json` that the tests read.
+// slot and state are the subset of `muster os status -o json` that the tests read.
 type slot struct {
 	Version string
 	Digest  string
@@ -224,7 +224,7 @@ type state struct {
 
 func (m *machine) state() (s state) {
 	m.t.Helper()
-	require.True(m.t, m.tryJSON("state", &s), "muster state fails")
+	require.True(m.t, m.tryJSON("os status", &s), "muster os status fails")
 	return s
 }
 
@@ -293,7 +293,7 @@ func (m *machine) waitDHCP() (nic string) {
 // verify reads every file of all slots.
 func (m *machine) verify() {
 	m.t.Helper()
-	m.runLong("muster state --verify")
+	m.runLong("muster os status --verify")
 }
 
 // runLong runs a command that reads or writes whole images, and must succeed.
@@ -305,7 +305,7 @@ func (m *machine) runLong(command string) {
 	require.NoError(m.t, err, out)
 }
 
-func upgradeCommand(p pushedImage) string { return "muster upgrade --insecure " + p.ref() }
+func upgradeCommand(p pushedImage) string { return "muster os upgrade --insecure " + p.ref() }
 
 // reboot reboots the guest without the reboot lock, and returns when the next boot has begun.
 func (m *machine) reboot() {
@@ -344,7 +344,7 @@ func (m *machine) dumpDiagnostics() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for _, command := range []string{
-		"muster why", "muster state", "cat /run/muster/boot.json", "systemctl --failed --no-legend",
+		"muster why", "muster os status", "cat /run/muster/boot.json", "systemctl --failed --no-legend",
 		"journalctl -b -n 30 --no-pager -u muster -u k3s",
 	} {
 		out, err := m.Run(ctx, command+" 2>&1")

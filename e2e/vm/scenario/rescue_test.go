@@ -97,7 +97,7 @@ func (l laptop) ssh(args ...string) []string {
 	return append([]string{"--site", "shop", "--node", l.node, "ssh"}, args...)
 }
 
-// waitListed waits until `muster sites` shows the machine in a rescue state, or as healthy if state is "".
+// waitListed waits until `muster fleet` shows the machine in a rescue state, or as healthy if state is "".
 func (l laptop) waitListed(state api.RescueState) (reason string) {
 	l.t.Helper()
 	l.eventually(fallbackTimeout, "the list of sites to show "+string(state), func() bool {
@@ -105,7 +105,7 @@ func (l laptop) waitListed(state api.RescueState) (reason string) {
 			State, Reason string
 			Rescues       []api.Rescue
 		}
-		out, _ := l.run("", "sites", "--all", "-o", "json") // retried
+		out, _ := l.run("", "fleet", "--all", "-o", "json") // retried
 		if json.Unmarshal([]byte(out), &rows) != nil || len(rows) != 1 {
 			return false
 		}
@@ -139,13 +139,13 @@ func TestRescue_RepairsBothSlotsFromLaptop(t *testing.T) {
 
 	require.Contains(t, l.waitListed(api.RescueRecovery), "Neither slot boots")
 	l.mustRun("", l.ssh("--rescue", "sudo", "systemctl", "stop", "muster-recovery.timer")...)
-	require.Contains(t, l.mustRun("", "--site", "shop", "state"), "from the recovery slot")
+	require.Contains(t, l.mustRun("", "--site", "shop", "os", "status"), "from the recovery slot")
 	_, err := l.run("", l.ssh("--rescue", "sudo", upgradeCommand(v2))...)
 	require.NoError(t, err)
 	l.rebootFromRescue()
 
 	require.Equal(t, "v2\n", l.mustRun("", l.ssh(". /etc/os-release; echo $IMAGE_VERSION")...))
-	audit := l.mustRun("", "--site", "shop", "user", "audit")
+	audit := l.mustRun("", "--site", "shop", "logs", "audit")
 	require.GreaterOrEqual(t, len(regexp.MustCompile(`anna +admin +SSH`).FindAllString(audit, -1)), 5, audit)
 	require.Contains(t, l.mustRun("", "--site", "shop", "logs"), "level=INFO")
 	require.Contains(t, l.mustRun("", "--site", "shop", "logs", "kernel"), "muster.slot=active")
@@ -170,9 +170,9 @@ func TestRescue_UnlocksDiskFromLaptopAfterTPMIsCleared(t *testing.T) {
 	require.Contains(t, l.waitListed(api.RescueLocked), "TPM cannot unseal")
 	require.Equal(t, boots+2, l.Boots(), "one boot of the active slot, and one of the recovery system")
 	// The timer would reboot the machine as soon as the disk can be unlocked.
-	require.Contains(t, l.sh("systemctl is-active muster-recovery.timer && muster retry"), "not rebooting")
+	require.Contains(t, l.sh("systemctl is-active muster-recovery.timer && muster internal retry"), "not rebooting")
 	l.sh("systemctl stop muster-recovery.timer")
-	l.mustRun(string(key), l.ssh("--rescue", "sudo", "muster", "disk", "recover")...)
+	l.mustRun(string(key), l.ssh("--rescue", "sudo", "muster", "os", "recover-disk")...)
 	l.rebootFromRescue()
 
 	requireEncrypted(t, l.machine)

@@ -40,7 +40,7 @@ func requireSecureBoot(t *testing.T, tpm bool) {
 	v2 := bareSystem.push(t, "v2", "other-loader")
 	m.upgrade(v2)
 	require.NotEmpty(t, m.sh("grep -al 'another loader' /dev/vda2"))
-	m.rebootWith("muster reboot")
+	m.rebootWith("muster node reboot")
 	m.waitReady()
 	m.waitGood()
 	require.Equal(t, "v2", m.version())

@@ -75,7 +75,7 @@ func TestLongTakeover_ReplacesDebianOverSSH(t *testing.T) {
 	r.requireTakeover(debian, vm.BIOS)
 }
 
-// Uses UEFI, and a machine that is already a node through `muster join`.
+// Uses UEFI, and a machine that is already a node through `muster deploy join`.
 func TestLongTakeover_KeepsNodeIdentity(t *testing.T) {
 	parallel(t)
 	r := newRemoteServer(t)
@@ -152,7 +152,7 @@ func (r *remoteServer) requireTakeover(debian *machine, firmware vm.Firmware) *m
 	return muster
 }
 
-// join makes the Debian machine a node, as the package and `muster join` do.
+// join makes the Debian machine a node, as the package and `muster deploy join` do.
 func (r *remoteServer) join(debian *machine) (joined node) {
 	r.t.Helper()
 	muster, err := musterBinary()
@@ -168,7 +168,7 @@ func (r *remoteServer) join(debian *machine) (joined node) {
 		out, err := send.CombinedOutput()
 		require.NoError(r.t, errors.Join(err, file.Close()), "%s", out)
 	}
-	out, err := r.command("ssh", "root@"+serverAddress, "muster join --config /root/site.yaml").CombinedOutput()
+	out, err := r.command("ssh", "root@"+serverAddress, "muster deploy join --config /root/site.yaml").CombinedOutput()
 	require.NoError(r.t, err, "%s", out)
 	debian.eventually(readyTimeout, "the node to be one", func() bool {
 		out, err := r.command("ssh", "root@"+serverAddress, "muster status -o json").Output()

@@ -26,7 +26,7 @@ func TestUpgrade_ChangesVersionAndKeepsIdentity(t *testing.T) {
 	require.Equal(t, old.Slots["active"].Digest, written.Slots["passive"].Digest, "what runs is kept")
 	require.Equal(t, "v1", m.version())
 
-	m.rebootWith("muster reboot")
+	m.rebootWith("muster node reboot")
 	m.waitReady()
 	m.waitGood()
 	require.Equal(t, "v2", m.version())
@@ -42,7 +42,7 @@ func TestUpgrade_ChangesVersionAndKeepsIdentity(t *testing.T) {
 	// `make test-system` leaves this third boot to `make test-long`.
 	t.Run("rollback", func(t *testing.T) {
 		m := m.withT(t)
-		m.sh("muster rollback --yes")
+		m.sh("muster os rollback --yes")
 		m.reboot()
 		m.waitReady()
 		require.Equal(t, "v1", m.version())

@@ -175,7 +175,7 @@ func TestZeroTouch_AcceptsOnlyCurrentPairingCode(t *testing.T) {
 	})
 	requireRefused := func(words, wantOutput, wantConsole string) {
 		t.Helper()
-		_, err := member.try("muster pair --yes " + words)
+		_, err := member.try("muster deploy pair --yes " + words)
 		var exit *vm.ExitError
 		require.ErrorAs(t, err, &exit)
 		require.Equal(t, 4, exit.Code, exit.Output)
@@ -200,7 +200,7 @@ func TestZeroTouch_AcceptsOnlyCurrentPairingCode(t *testing.T) {
 	m.Console().Skip()
 	requireRefused(wrong, "wrong pairing code", "sent a wrong pairing code. Attempts left") // and redisplays the current code
 	out := m.Console().String()
-	second := out[strings.LastIndex(out, "muster pair ")+len("muster pair "):]
+	second := out[strings.LastIndex(out, "muster deploy pair ")+len("muster deploy pair "):]
 	second, _, _ = strings.Cut(second, "\n")
 	require.NotEqual(t, first, second)
 
@@ -208,7 +208,7 @@ func TestZeroTouch_AcceptsOnlyCurrentPairingCode(t *testing.T) {
 	at, there := network.Address(m.MAC())
 	require.True(t, there)
 	proxy := newReplayProxy(t, network, netip.AddrPortFrom(at, 4847))
-	require.Contains(t, member.sh("muster pair --yes --at "+proxy.addr+" "+second), "accepted the configuration and is installing")
+	require.Contains(t, member.sh("muster deploy pair --yes --at "+proxy.addr+" "+second), "accepted the configuration and is installing")
 	proxy.replay()
 	m.waitConsole(shellTimeout, "sent an invalid or replayed handshake")
 	requireRefused(second, "was already used", "reused the pairing code.")

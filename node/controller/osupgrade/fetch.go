@@ -201,7 +201,7 @@ func (f *Fetcher) hasRolledBackFrom(digest string) bool {
 
 // fetch stages the image. It also returns nil if the image became obsolete meanwhile.
 func (f *Fetcher) fetch(ctx context.Context, job fetchJob) error {
-	// The inventory may be stale, because `muster rollout start` and `muster upgrade` also stage images.
+	// The inventory may be stale, because `muster rollout start` and `muster os upgrade` also stage images.
 	if pending, err := f.Slots.PendingDigest(); err != nil || pending != f.Inventory.Staged() {
 		f.Inventory.Refresh(ctx)
 	}

@@ -324,7 +324,7 @@ func (in Input) describeBackup() string {
 	for _, id := range in.masters() {
 		if kept := in.Facts[id].Kubernetes.Backup; kept.Node != "" {
 			return fmt.Sprintf("%s has a backup of the Kubernetes datastore from %s. To restore it, run "+
-				"`muster cluster restore` on that node instead. "+
+				"`muster snapshot restore` on that node instead. "+
 				"Continuing with this recovery makes the backup unusable. ",
 				site.NameOf(kept.Node, in.Name), kept.CreatedAt.Local().Format(time.DateTime))
 		}
@@ -352,7 +352,7 @@ func (in Input) losses(p api.RecoveryPlan) []string {
 		for _, id := range in.reachableMasters() {
 			if in.holdsClusterData(id) {
 				all = append(all, fmt.Sprintf("data that is only in %s's etcd. If this master was partitioned "+
-					"while the others still had quorum, run `muster ledger recover` on that node instead", in.Name(id)))
+					"while the others still had quorum, run `muster site recover` on that node instead", in.Name(id)))
 			}
 		}
 	}

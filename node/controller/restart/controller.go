@@ -46,8 +46,8 @@ type Controller struct {
 	healthySince time.Time           // zero unless the node is healthy after its restart
 	postponed    postponement
 
-	budgetsIgnoredAt atomic.Pointer[time.Time] // set by `muster reboot --ignore-budgets`
-	cancelled        atomic.Bool               // `muster reboot --cancel` has yet to end the postponement
+	budgetsIgnoredAt atomic.Pointer[time.Time] // set by `muster node reboot --ignore-budgets`
+	cancelled        atomic.Bool               // `muster node reboot --cancel` has yet to end the postponement
 
 	mu     sync.Mutex
 	status status

@@ -22,7 +22,7 @@ const (
 	maxPostponement = 32
 	// maxReplicaWait keeps the wait for replicas within the time that the coordinator allows for a restart.
 	maxReplicaWait = 4 * time.Minute
-	// ignoreBudgetsDuration is how long `muster reboot --ignore-budgets` applies.
+	// ignoreBudgetsDuration is how long `muster node reboot --ignore-budgets` applies.
 	ignoreBudgetsDuration = time.Hour
 )
 

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Reboot is the [Handler] for `muster reboot`.
+// Reboot is the [Handler] for `muster node reboot`.
 type Reboot struct {
 	controller.Env
 

@@ -17,8 +17,8 @@ import (
 
 // TestMain runs the test binary as the proxy process when a [Proxy] starts it.
 func TestMain(m *testing.M) {
-	if len(os.Args) == 3 && os.Args[1] == ProxyCommand {
-		if err := ServeProxy(context.Background(), "/nowhere/", os.Args[2]); err != nil {
+	if len(os.Args) == 4 && os.Args[2] == ProxyCommand {
+		if err := ServeProxy(context.Background(), "/nowhere/", os.Args[3]); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}

@@ -80,7 +80,7 @@ func checkApprovable(s *site.Snapshot, node roles.NodeID) error {
 		return api.UsageError(errors.New(
 			"a machine is approved by its full ID, which `muster nodes` and the machine's console show"))
 	case roles.HasLeft(s.View, node):
-		return fmt.Errorf("%w: %s has left the site. Run `muster reset` on the machine, and approve its new ID",
+		return fmt.Errorf("%w: %s has left the site. Run `muster os reset` on the machine, and approve its new ID",
 			api.ErrRefused, node)
 	}
 	return nil

@@ -189,7 +189,7 @@ func wrapLedgerError(err error) error {
 	case errors.Is(err, ledger.ErrRefused):
 		return &api.ExitError{Code: api.ExitRefused, Err: err}
 	case errors.Is(err, ledger.ErrNoQuorum):
-		return fmt.Errorf("%w. The change may still be committed; check `muster ledger get` before you retry", err)
+		return fmt.Errorf("%w. The change may still be committed; check `muster site ledger` before you retry", err)
 	}
 	return err
 }

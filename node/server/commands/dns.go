@@ -53,7 +53,7 @@ func (c *Commands) SetDNS(ctx context.Context, req api.DNSRequest) (warnings []s
 	}
 	key := roles.DNSKey(strings.ToLower(req.Name))
 	if s.View.IndexOf(key) == 0 && len(s.View.List(roles.PrefixDNS)) >= maxDNSRecords {
-		return nil, fmt.Errorf("%w: the site has reached its limit of %d DNS records. Remove one with `muster dns remove`",
+		return nil, fmt.Errorf("%w: the site has reached its limit of %d DNS records. Remove one with `muster site dns remove`",
 			api.ErrRefused, maxDNSRecords)
 	}
 	if err := c.propose(ctx, decisions.Txn{}.If(key, s.View.IndexOf(key)).Set(key, value)); err != nil {
@@ -75,7 +75,7 @@ func (c *Commands) RemoveDNS(ctx context.Context, name string) (api.Empty, error
 	key := roles.DNSKey(strings.ToLower(name))
 	index := s.View.IndexOf(key)
 	if index == 0 {
-		return nil, api.UsageError(fmt.Errorf("there is no DNS record %s; see `muster dns list`", name))
+		return nil, api.UsageError(fmt.Errorf("there is no DNS record %s; see `muster site dns list`", name))
 	}
 	if err := c.propose(ctx, decisions.Txn{}.If(key, index).Delete(key)); err != nil {
 		return nil, fmt.Errorf("remove DNS record %s: %w", name, err)

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// SetFleet stores the record of `muster sites apply`, and changes no setting.
+// SetFleet stores the record of `muster fleet apply`, and changes no setting.
 func (c *Commands) SetFleet(ctx context.Context, next roles.Fleet) (api.Empty, error) {
 	s, err := c.requireMaster("record the state of the fleet")
 	if err != nil {
@@ -23,7 +23,7 @@ func (c *Commands) SetFleet(ctx context.Context, next roles.Fleet) (api.Empty, e
 	return nil, c.propose(ctx, txn)
 }
 
-// withFleet extends txn to store the record of `muster sites apply`.
+// withFleet extends txn to store the record of `muster fleet apply`.
 func withFleet(ctx context.Context, s *site.Snapshot, txn decisions.Txn, next roles.Fleet) (decisions.Txn, error) {
 	record, _, err := roles.Read[roles.Fleet](s.View, roles.KeyFleet)
 	if err != nil {

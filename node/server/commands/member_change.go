@@ -199,7 +199,7 @@ func changeEffects(change api.Change, kubernetes bool) []string {
 	if change.Action == roles.RequestReplace {
 		add("when %s returns, it wipes its Kubernetes data and rejoins with the same address", change.Hostname)
 	} else {
-		add("%s is no longer a member, and its address is never reused; run `muster reset` on it to join as a new node",
+		add("%s is no longer a member, and its address is never reused; run `muster os reset` on it to join as a new node",
 			change.Hostname)
 	}
 	return all

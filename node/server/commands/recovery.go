@@ -15,7 +15,7 @@ import (
 func (c *Commands) Recovery(context.Context, api.Empty) (api.Recovery, error) {
 	recovery, recovered := ledger.LastRecovery(c.Ledger.View())
 	if !recovered {
-		return api.Recovery{}, fmt.Errorf("%w: %w. Use the node on which you ran `muster ledger recover`",
+		return api.Recovery{}, fmt.Errorf("%w: %w. Use the node on which you ran `muster site recover`",
 			api.ErrRefused, ledger.ErrNotRecovered)
 	}
 	return api.Recovery{

@@ -40,7 +40,7 @@ func (c *Commands) RecoveryKey(_ context.Context, node string) (api.RecoveryKey,
 	case len(matches) == 0 || keys[matches[0]] == "":
 		return api.RecoveryKey{}, api.UsageError(fmt.Errorf(
 			"the site has no recovery key for node %q. Its disk is not encrypted, or it was never a member. "+
-				"Run `muster ledger get %s` to list the nodes that have one", node, roles.PrefixDisk))
+				"Run `muster site ledger %s` to list the nodes that have one", node, roles.PrefixDisk))
 	}
 	found := api.RecoveryKey{ID: string(matches[0]), Key: keys[matches[0]]}
 	for id, key := range keys {

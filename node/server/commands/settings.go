@@ -180,7 +180,7 @@ func withRelease(s *site.Snapshot, c api.Configuration) api.Configuration {
 		}
 	}
 	for _, e := range s.View.List(roles.PrefixDNS) {
-		c.Drift = append(c.Drift, fmt.Sprintf("the DNS record %s is from `muster dns set`", e.Node()))
+		c.Drift = append(c.Drift, fmt.Sprintf("the DNS record %s is from `muster site dns set`", e.Node()))
 	}
 	now := s.Rollout(time.Now())
 	state, conditions := now.ValuesStatus()

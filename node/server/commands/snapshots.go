@@ -55,7 +55,7 @@ func (c *Commands) RemoveSnapshot(_ context.Context, name string) (api.Empty, er
 
 func wrapSnapshotNotFound(err error) error {
 	if errors.Is(err, snapshot.ErrNotFound) {
-		return api.UsageError(fmt.Errorf("%w; run `muster cluster snapshot list` to list this node's snapshots", err))
+		return api.UsageError(fmt.Errorf("%w; run `muster snapshot list` to list this node's snapshots", err))
 	}
 	return err
 }
@@ -101,7 +101,7 @@ func checkManualSnapshotLimit(all []snapshot.Snapshot) error {
 	}
 	if manual >= maxManualSnapshots {
 		return fmt.Errorf("%w: this node has reached its limit with %d manual snapshots. Copy those that you need, "+
-			"then run `muster cluster snapshot remove NAME`", api.ErrRefused, manual)
+			"then run `muster snapshot remove NAME`", api.ErrRefused, manual)
 	}
 	return nil
 }
@@ -207,7 +207,7 @@ func (c *Commands) checkRestore(s *site.Snapshot, snap snapshot.Snapshot) error 
 	case snap.Cluster != "" && snap.Cluster != s.State.CAHash():
 		return errors.New("the snapshot belongs to another cluster, whose keys are no longer available")
 	case s.State.Restore.InProgress() && s.State.Roles[s.Self].IsMaster(): // on a worker, the restoring master is lost
-		return fmt.Errorf("snapshot %s on %s is already being restored; cancel that with `muster cluster restore --cancel`",
+		return fmt.Errorf("snapshot %s on %s is already being restored; cancel that with `muster snapshot restore --cancel`",
 			s.State.Restore.Snapshot, c.NodeName(s.State.Restore.Node))
 	case r != nil && r.Old == s.Self:
 		return errors.New("this master is being replaced or removed; run the command on another master")

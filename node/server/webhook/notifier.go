@@ -4,7 +4,7 @@
 // on disk and retried, so a receiver may get one twice, with the same webhook-id. A heartbeat shows that the site has
 // quorum and reaches the Internet; missing heartbeats signal an outage.
 //
-// Each node sends the events in its own `muster events`. Site-wide events, which every node records, are sent only by
+// Each node sends the events in its own `muster logs events`. Site-wide events, which every node records, are sent only by
 // the coordinator. The URLs are secrets, and never appear in errors or logs.
 package webhook
 

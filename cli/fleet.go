@@ -1,0 +1,229 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/internal/connlimit"
+)
+
+const (
+	// maxFullTable is the number of sites above which the table omits the quiet ones.
+	maxFullTable = 30
+	// metricsMinAge is [fleet.Monitor.MinAge] for the fleet's metrics.
+	metricsMinAge = 5 * time.Minute
+	maxScrapers   = 16
+)
+
+func newFleetCommand() *cobra.Command {
+	c := listSitesCommand(&cobra.Command{
+		Use:   "fleet",
+		Short: "List all sites, and manage them from one directory",
+		Long: `List the sites of the fleet directory, $` + remote.SitesEnv + `, problems first. Without one,
+list those that this machine has logged in to. The directory can be shared in Git, but
+whoever can write to it is root on every site.
+
+A selector is "all", a list of names with optional wildcards, or a Kubernetes
+label selector. Commands that list --sites in their help accept one too.`,
+		Example: `  muster fleet
+  muster fleet --sites 'region=de,ring!=0' --search DiskFull
+  muster fleet --listen 127.0.0.1:4852     # serve /metrics for all sites
+  muster --sites 'shop-00*' rollout status`,
+	})
+	c.AddCommand(
+		listSitesCommand(&cobra.Command{Use: "list", Short: "List all sites, problems first"}),
+		newFleetAddCommand(), newFleetAcceptCommand(), newFleetDiffCommand(), newFleetApplyCommand(),
+		newFleetSpareCommand(), newFleetRenameCommand(), newFleetRemoveCommand(),
+	)
+	return c
+}
+
+// listSitesCommand makes c print the fleet's sites.
+func listSitesCommand(c *cobra.Command) *cobra.Command {
+	c.Args = cobra.NoArgs
+	output := cmdutil.AddOutputFlag(c, cmdutil.FormatWide)
+	selector := c.Flags().String(cmdutil.SitesFlag, fleet.All, "`SELECTOR` of the sites to list")
+	search := c.Flags().String("search", "", "list only the sites whose row contains these `WORDS`")
+	all := c.Flags().Bool("all", false, "also list the healthy sites of a large fleet")
+	cached := c.Flags().Bool("cached", false, "print the last known state without calling any site")
+	listen := c.Flags().String("listen", "", "serve Prometheus metrics at `HOST:PORT`, without authentication")
+	c.RunE = func(c *cobra.Command, _ []string) error {
+		cfg, sites, err := selectSites(*selector)
+		if err != nil {
+			return err
+		}
+		table := fleet.OpenTable(cfg)
+		if *listen != "" {
+			return serveFleetMetrics(c, &fleet.Monitor{Table: table, Selector: *selector, MinAge: metricsMinAge}, *listen)
+		}
+		if !*cached {
+			if err := table.Refresh(c.Context(), sites, fleet.RefreshOptions{Progress: siteProgress(c)}); err != nil {
+				return cmdutil.WrapInterrupted(err, "nothing was changed")
+			}
+			fmt.Fprint(c.ErrOrStderr(), table.StrayWarning())
+		}
+		if dir, err := openDirectory(cfg); err == nil && !*cached { // the table does not depend on the other files
+			warnAboutRelays(c, dir.CompareRoster(c.Context()))
+		}
+		rows := fleet.Search(table.Rows(sites), *search)
+		fleet.Sort(rows)
+		return cmdutil.Print(c, *output, rows, func(w io.Writer, rows []fleet.Row) error {
+			return writeSites(w, rows, *all || *search != "", *output == cmdutil.FormatWide)
+		})
+	}
+	return c
+}
+
+func selectSites(selector string) (remote.Config, []api.Site, error) {
+	cfg, err := remote.DefaultConfig()
+	if err != nil {
+		return cfg, nil, err
+	}
+	sites, err := fleet.Select(cfg, selector)
+	return cfg, sites, err
+}
+
+// siteProgress returns a progress function that shows a counter on a terminal.
+func siteProgress(c *cobra.Command) func(done, total int) {
+	if !cmdutil.IsTerminal(c.ErrOrStderr()) {
+		return nil
+	}
+	return func(done, total int) {
+		line := fmt.Sprintf("Checked %d of %d sites", done, total)
+		if done == total {
+			line = strings.Repeat(" ", len(line))
+		}
+		fmt.Fprint(c.ErrOrStderr(), line, "\r")
+	}
+}
+
+func writeSites(w io.Writer, rows []fleet.Row, all, wide bool) error {
+	shown, counts := rows, []string{}
+	if !all && len(rows) > maxFullTable {
+		shown = slices.DeleteFunc(slices.Clone(rows), fleet.Row.IsQuiet)
+	}
+	for _, count := range fleet.Count(rows) {
+		counts = append(counts, fmt.Sprintf(", %d %s", count.Sites, count.State))
+	}
+	footer := fmt.Sprintf("\nSites: %d in total%s.", len(rows), strings.Join(counts, ""))
+	if hidden := len(rows) - len(shown); hidden > 0 {
+		footer += fmt.Sprintf(" --all lists %d more.", hidden)
+	}
+	if err := fleet.WriteRows(w, shown, wide); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintln(w, footer)
+	return err
+}
+
+func serveFleetMetrics(c *cobra.Command, monitor *fleet.Monitor, address string) error {
+	listener, err := connlimit.New(maxScrapers, nil).Listen(c.Context(), "tcp", address)
+	if err != nil {
+		return fmt.Errorf("serve metrics: %w", err)
+	}
+	mux := http.NewServeMux()
+	mux.Handle("GET /metrics", fleet.MetricsHandler(monitor.Rows))
+	server := connlimit.NewHTTPServer(mux, nil)
+	ctx, cancel := context.WithCancel(c.Context())
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	running.Go(func() {
+		monitor.Run(ctx)
+		_ = server.Close() // Prometheus retries
+	})
+	fmt.Fprintf(c.ErrOrStderr(), "Serving http://%s/metrics. Press Ctrl-C to stop.\n", listener.Addr())
+	if err := server.Serve(listener); ctx.Err() == nil {
+		return fmt.Errorf("serve metrics: %w", err)
+	}
+	return nil
+}
+
+func newFleetAddCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use: "add --out DIR", Args: cobra.NoArgs,
+		Short: "Create the tokens and cloud-configs of the new sites in " + fleet.InventoryFile,
+		Long: `Add a site for each new row of ` + fleet.InventoryFile + ` in the fleet directory. The first column is
+"name". The other columns are labels.
+
+Each site gets a token, and a cloud-config for its machines in DIR/NAME.yaml. That
+is merged from base.yaml and the overlays in $` + remote.SitesEnv + `, which need p2p.relays and
+an admin in p2p.users; see ` + "`muster fleet diff --help`" + `. It lacks the masters' secrets,
+which the first ` + "`muster fleet apply`" + ` brings. Keep these files secret, and delete
+them once the machines are installed.`,
+		Example: "  muster fleet add --out factory/",
+	}
+	out := c.Flags().String("out", "", "`DIR` for the sites' cloud-configs (required)")
+	c.RunE = func(c *cobra.Command, args []string) error {
+		cfg, err := remote.DefaultConfig()
+		switch {
+		case err != nil:
+			return err
+		case *out == "":
+			return cmdutil.UsageError(errors.New("--out is required"))
+		case isInside(*out, cfg.SitesDir()):
+			return cmdutil.UsageError(fmt.Errorf("--out must be outside %s, because its files contain tokens", cfg.SitesDir()))
+		}
+		dir, err := openDirectory(cfg)
+		if err != nil {
+			return err
+		}
+		key, err := cfg.Key()
+		if err != nil {
+			return err
+		}
+		added, err := dir.Enrol(c.Context(), *out)
+		if err != nil {
+			return err
+		}
+		warnAboutFiles(c, added)
+		var names []string
+		for _, s := range added {
+			names = append(names, s.Site.Name)
+		}
+		sendSites(c, cfg, names...)
+		if slices.ContainsFunc(added, func(s fleet.Desired) bool { return !s.HasUser(key.ID().String()) }) {
+			warnf(c, "p2p.users does not list this machine's key, %s, so you cannot reach the new sites from here.", key.ID())
+		}
+		return cmdutil.Printf(c, "Sites: %d added, %d already known.\n"+
+			"Cloud-configs (secret):   %s\nFleet directory (commit): %s\n",
+			len(added), len(dir.Sites())-len(added), *out, cfg.SitesDir())
+	}
+	return c
+}
+
+// isInside reports whether path is dir or below it, as it is written or after its symbolic links are resolved.
+func isInside(path, dir string) bool {
+	path, _ = filepath.Abs(path) // on failure, Rel fails too
+	dir, _ = filepath.Abs(dir)
+	isBelow := func(path, dir string) bool {
+		relative, err := filepath.Rel(dir, path)
+		return err == nil && filepath.IsLocal(relative)
+	}
+	return isBelow(path, dir) || isBelow(resolveLinks(path), resolveLinks(dir))
+}
+
+// resolveLinks resolves the symbolic links in the part of a path that exists.
+func resolveLinks(path string) string {
+	if resolved, err := filepath.EvalSymlinks(path); err == nil {
+		return resolved
+	}
+	if parent := filepath.Dir(path); parent != path {
+		return filepath.Join(resolveLinks(parent), filepath.Base(path))
+	}
+	return path
+}

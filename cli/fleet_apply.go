@@ -1,0 +1,216 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/cli/remote"
+)
+
+func newFleetApplyCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use: "apply [SELECTOR]", Args: cobra.MaximumNArgs(1),
+		Short: "Roll out the fleet directory, ring by ring",
+		Long: `Give each site the configuration and the release that the fleet directory has for
+it; see ` + "`muster fleet diff --help`" + `. No site gets them if a file is invalid or
+not committed, or if a site has seen a commit that this checkout lacks.
+
+The label "ring" orders the sites: numbers first, and sites without the label
+last. A site gets a change once the earlier rings have run it for their
+upgrade.ring_wait, with no check becoming worse. If no earlier ring is to get it,
+one site goes first. A first configuration and a return to the last good one do not
+wait. SELECTOR limits which sites change, but not which ones they wait for.
+
+A user who has left the files is removed first, at every site whose master responds,
+even one in conflict. The other sites keep the user until a later run. The key is
+added to ` + fleet.DenyFile + `, and the sites' tokens are recorded in tokens/. Commit those changes.
+The relays get the roster; see ` + "`muster relay sync --help`" + `.
+
+Repeat the command, from any checkout, until it exits with 0. Ctrl-C stops it, but
+not the changes that have begun.
+
+Exit codes: 0 all sites match, 1 a change has failed or made a site worse,
+2 invalid file, 3 work remains, 4 declined, or it needs --force or --overwrite.`,
+		Example: `  muster fleet apply
+  muster fleet apply --skip-wait --now    # an urgent fix
+  muster fleet apply --yes -o json        # from a timer`,
+	}
+	output, confirm := cmdutil.AddOutputFlag(c), cmdutil.AddConfirmFlags(c)
+	plan, opts := &fleet.Plan{}, fleet.ApplyOptions{}
+	c.Flags().BoolVar(&plan.Now, "now", false, nowUsage)
+	c.Flags().BoolVar(&plan.Retry, "retry", false, "try a revision, or its wait, again at the sites where it has failed")
+	c.Flags().BoolVar(&plan.Force, "force", false, "apply a checkout that is either old or has uncommitted edits")
+	c.Flags().BoolVar(&plan.Overwrite, "overwrite", false, "reverse the changes that were made at a site by hand")
+	c.Flags().BoolVar(&plan.SkipWait, "skip-wait", false, "begin each ring as soon as the one before has the change")
+	skip := c.Flags().StringArray("skip", nil, "neither change nor wait for the sites of this `SELECTOR`")
+	c.Flags().DurationVar(&opts.OfflineTimeout, "offline-timeout", unreachableTimeout,
+		"how long a site may be offline during its own change")
+	c.Flags().DurationVar(&opts.Timeout, "timeout", time.Hour, "how long to wait for a site to finish, or for its ring")
+	c.RunE = func(c *cobra.Command, args []string) error {
+		if opts.OfflineTimeout <= 0 || opts.Timeout <= 0 {
+			return cmdutil.UsageError(errors.New("--timeout and --offline-timeout must be positive"))
+		}
+		if err := compareSites(c, plan, args, *skip, confirm.DryRun()); err != nil {
+			return cmdutil.WrapInterrupted(err, "nothing was changed")
+		}
+		if warning := plan.ForcedWarning(); warning != "" {
+			warnf(c, "%s", warning)
+		}
+		if refusal := plan.Refusal(); refusal != nil && (confirm.DryRun() || !plan.HasChanges()) {
+			return cmp.Or(printPlan(c, *output, plan), refusal)
+		}
+		if confirm.DryRun() || plan.HasChanges() {
+			preview := func(w io.Writer, _ []*fleet.SitePlan) error { return writePlan(w, plan) }
+			if proceed, err := confirmPlan(c, confirm, *output, plan.Sites, preview); !proceed {
+				return err
+			}
+		}
+		return applyPlan(c, *output, plan, opts)
+	}
+	return c
+}
+
+func applyPlan(c *cobra.Command, output cmdutil.Format, plan *fleet.Plan, opts fleet.ApplyOptions) error {
+	leavers, unrecorded := plan.Leavers, len(plan.UnrecordedTokens())
+	opts.Progress = timedLines(c.ErrOrStderr())
+	if err := plan.Apply(c.Context(), opts); err != nil {
+		return err
+	}
+	statuses := func(w io.Writer, _ []*fleet.SitePlan) error { return plan.WriteStatuses(w) }
+	if err := cmdutil.Print(c, output, plan.Sites, statuses); err != nil {
+		return err
+	}
+	if len(plan.UnrecordedTokens()) < unrecorded || plan.Directory.HasNewPins() {
+		fmt.Fprintf(c.ErrOrStderr(), "Updated %s. Commit it.\n", plan.Directory.Path(""))
+	}
+	explainDenial(c, plan.Directory, leavers)
+	if c.Context().Err() != nil {
+		return cmdutil.TimeoutError(errors.New("interrupted; the changes that have begun continue. Repeat the command"))
+	}
+	// One relay may be down, unless it would then admit a denied key when it returns.
+	if !updateRelays(c, plan) && plan.Directory.HasDenials() {
+		return cmp.Or(plan.Result(), exitWith(api.ExitTimeout, "work remains. Repeat the command later"))
+	}
+	return plan.Result()
+}
+
+// updateRelays reports whether all relays are up to date. A checkout that is refused, or was edited during the run,
+// sends only its denials.
+func updateRelays(c *cobra.Command, plan *fleet.Plan) bool {
+	_, dir, err := openDefaultDirectory() // the run may have recorded new tokens
+	if err != nil || plan.Refusal() != nil || len(dir.EditedSince(plan.Directory)) > 0 {
+		return sendDenials(c, plan.Directory)
+	}
+	updateRelayAdmins(c, dir)
+	return warnAboutRelays(c, dir.SendRoster(c.Context()))
+}
+
+// openDirectory opens the fleet directory. Where this platform cannot validate a configuration, only the sites do.
+func openDirectory(cfg remote.Config) (*fleet.Directory, error) {
+	return fleet.OpenDirectory(cfg, localConfig.check)
+}
+
+// compareSites fills in plan for the sites that the optional argument selects.
+func compareSites(c *cobra.Command, plan *fleet.Plan, args, skip []string, isDryRun bool) error {
+	cfg, dir, err := openDefaultDirectory()
+	if err != nil {
+		return err
+	}
+	plan.Directory = dir
+	plan.Dialer = fleet.Masters(cfg)
+	selector := fleet.All
+	if len(args) > 0 { // even if it is empty, as from an unset shell variable
+		selector = args[0]
+	}
+	if plan.Selected, err = dir.Select(selector); err != nil {
+		return err
+	}
+	for _, selector := range skip {
+		sites, err := dir.Select(selector)
+		if err != nil {
+			return fmt.Errorf("--skip: %w", err)
+		}
+		plan.Skipped = append(plan.Skipped, sites...)
+	}
+	sites := dir.Sites()
+	stored, err := dir.Stored(sites...)
+	if err != nil {
+		return err
+	}
+	warnAboutFiles(c, stored)
+	if err := readCheckout(c, plan, isDryRun); err != nil {
+		return err
+	}
+	table, opts := fleet.OpenTable(cfg), fleet.RefreshOptions{OnlyChanged: true, Progress: siteProgress(c)}
+	if err := table.Refresh(c.Context(), sites, opts); err != nil {
+		return err
+	}
+	return plan.Compare(c.Context(), stored, table.Rows(sites))
+}
+
+// readCheckout refuses uncommitted edits, which the next run from another checkout would not have.
+func readCheckout(c *cobra.Command, plan *fleet.Plan, isDryRun bool) (err error) {
+	if plan.Checkout, err = plan.Directory.Checkout(c.Context()); err != nil {
+		return fmt.Errorf("read the history of the fleet directory: %w", err)
+	}
+	switch edited := fleet.JoinNames(plan.Checkout.Uncommitted); {
+	case !plan.Checkout.HasGit():
+		warnf(c, "the fleet directory is not in Git, so nothing keeps an old copy of it from undoing changes.")
+	case edited == "":
+	case plan.Force, isDryRun:
+		warnf(c, "these files are not committed: %s.", edited)
+	default:
+		return exitWith(api.ExitRefused, "these files are not committed: "+edited+". Commit and push them, or pass --force")
+	}
+	return nil
+}
+
+// warnAboutFiles names the likely mistakes in a valid directory.
+func warnAboutFiles(c *cobra.Command, desired []fleet.Desired) {
+	if slices.ContainsFunc(desired, func(s fleet.Desired) bool { return len(s.Admins()) == 1 }) {
+		warnf(c, "p2p.users has only one admin key. If it is lost, so are the tokens and all remote access. "+
+			"Add a second key, and keep it offline.")
+	}
+}
+
+func warnf(c *cobra.Command, format string, args ...any) {
+	fmt.Fprintf(c.ErrOrStderr(), "Warning: "+format+"\n", args...)
+}
+
+func printPlan(c *cobra.Command, output cmdutil.Format, plan *fleet.Plan) error {
+	text := func(w io.Writer, _ []*fleet.SitePlan) error { return writePlan(w, plan) }
+	return cmdutil.Print(c, output, plan.Sites, text)
+}
+
+func writePlan(w io.Writer, plan *fleet.Plan) error {
+	return errors.Join(plan.WriteDiffs(w), plan.WriteStatuses(w))
+}
+
+// timedLines returns a function that writes a line with the time. It is safe for concurrent use.
+func timedLines(w io.Writer) func(format string, args ...any) {
+	var mu sync.Mutex
+	return func(format string, args ...any) {
+		mu.Lock()
+		defer mu.Unlock()
+		fmt.Fprintf(w, "%s  %s\n", time.Now().Format(time.TimeOnly), strings.TrimSpace(fmt.Sprintf(format, args...)))
+	}
+}
+
+// exitWith returns the error for an exit code. An empty message prints nothing.
+func exitWith(code int, message string) error {
+	if code == api.ExitOK {
+		return nil
+	}
+	return &api.ExitError{Code: code, Err: errors.New(message)}
+}

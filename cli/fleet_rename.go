@@ -1,0 +1,29 @@
+package cli
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fleet"
+)
+
+func newFleetRenameCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "rename OLD NEW", Args: cobra.ExactArgs(2),
+		Short: "Rename a site in the fleet directory",
+		Long: `Rename a site's row in ` + fleet.InventoryFile + `, its overlays, and what Muster has recorded about it.
+This also completes a rename that was begun by hand. The site itself does not change.`,
+		Example: "  muster fleet rename shop-0042 harbour",
+		RunE: func(c *cobra.Command, args []string) error {
+			cfg, dir, err := openDefaultDirectory()
+			if err != nil {
+				return err
+			}
+			if err := dir.Rename(args[0], args[1]); err != nil {
+				return err
+			}
+			return cmdutil.Printf(c, "Renamed %s to %s. Commit %s, and print the site's kubeconfigs again.\n",
+				args[0], args[1], cfg.SitesDir())
+		},
+	}
+}

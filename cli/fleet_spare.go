@@ -1,0 +1,178 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/cli/remote"
+)
+
+func newFleetSpareCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use: "spare NAME --out FILE", Args: cobra.ExactArgs(1),
+		Short: "Write the cloud-config for a spare machine, or for rebuilding a site",
+		Long: `Write the cloud-config for a new machine of a site, from the fleet directory. It has
+the site's current token, so keep it secret. It has none of the masters' secrets.
+If the site does not respond, the token comes from the directory.
+
+A spare only joins the site, once it is approved. --admit does that in advance;
+omit it for a spare that goes on a shelf. With --rebuild, the machines bootstrap
+a new site, which replaces the lost one after ` + "`muster fleet accept NAME`" + `.`,
+		Example: `  muster fleet spare shop-0042 --out spare.yaml --admit 7d
+  muster fleet spare shop-0042 --out shop-0042.yaml --rebuild`,
+	}
+	var admit dayDuration
+	out := c.Flags().String("out", "", "`FILE` to create, or - for standard output (required)")
+	rebuild := c.Flags().Bool("rebuild", false, "none of the site's machines is left")
+	c.Flags().Var(&admit, "admit", "admit one more machine on the site's LAN for this long, at most 90d")
+	c.MarkFlagsMutuallyExclusive("admit", "rebuild")
+	c.RunE = func(c *cobra.Command, args []string) error {
+		cfg, err := remote.DefaultConfig()
+		if err != nil {
+			return err
+		}
+		switch _, err := os.Lstat(*out); {
+		case *out == "" || admit < 0:
+			return cmdutil.UsageError(errors.New("--out is required, and --admit cannot be negative"))
+		case *out == "-":
+		case isInside(*out, cfg.SitesDir()):
+			return cmdutil.UsageError(fmt.Errorf("--out must be outside %s, because the file has the token", cfg.SitesDir()))
+		case err == nil:
+			return cmdutil.RefusedError(fmt.Errorf("%s already exists; remove it or choose another name", *out))
+		}
+		text, err := spareFile(c, cfg, args[0], *rebuild)
+		if err != nil {
+			return err
+		}
+		if *out == "-" {
+			err = cmdutil.Printf(c, "%s", text)
+		} else if err = createPrivateFile(*out, string(text)); err == nil {
+			fmt.Fprintf(c.ErrOrStderr(), "Wrote %s. Delete it once the machine is installed.\n", *out)
+		}
+		switch {
+		case err != nil:
+			return err
+		case *rebuild:
+			fmt.Fprintf(c.ErrOrStderr(),
+				"Once the machines run, use `muster fleet accept %s` and `muster fleet apply %[1]s`.\n", args[0])
+		case admit > 0:
+			return admitSpare(c, args[0], time.Duration(admit))
+		default:
+			fmt.Fprintf(c.ErrOrStderr(), "Unless you have changed p2p.join, the machine needs an approval. "+
+				"When it is sent to the site, run `muster --site %s node approve --lan 1 --for 7d`.\n", args[0])
+		}
+		return nil
+	}
+	return c
+}
+
+// spareFile prefers the token that the site reports, because somebody may have rotated it without the directory.
+func spareFile(c *cobra.Command, cfg remote.Config, name string, rebuild bool) ([]byte, error) {
+	site, err := cfg.Site(name)
+	if err != nil {
+		return nil, cmdutil.UsageError(err)
+	}
+	dir, err := openDirectory(cfg)
+	if err != nil {
+		return nil, err
+	}
+	desired, err := dir.Render(c.Context(), site)
+	if err != nil {
+		return nil, err
+	}
+	isNew := site.ID == "" // it may not have formed yet
+	own, err := dir.FetchToken(c.Context(), fleet.Masters(cfg), desired[0])
+	isOffline := errors.Is(err, api.ErrNoAgent) && c.Context().Err() == nil
+	if isOffline && !rebuild {
+		warnf(c, "%s does not respond. A spare only joins, so use --rebuild if none of its machines is left.", name)
+	}
+	if isOffline || isNew {
+		own, err = dir.OfflineToken(desired[0], rebuild)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("get the token of %s: %w", name, err)
+	}
+	if rebuild || isNew {
+		if err := fleet.RecordRelays(cfg, name, desired[0].Text); err != nil {
+			return nil, err
+		}
+	}
+	sendSites(c, cfg, name)
+	return desired[0].InstallationFile(own, rebuild || isNew)
+}
+
+func admitSpare(c *cobra.Command, site string, lifetime time.Duration) error {
+	req := api.ApprovalRequest{Machines: 1, Add: true, Hours: int((lifetime + time.Hour - 1) / time.Hour)}
+	approval, err := api.Call(c.Context(), cmdutil.SiteClient(c, site, ""), api.ApproveNode, req)
+	if err == nil {
+		fmt.Fprintf(c.ErrOrStderr(), "%s\nOnce the machine has joined, run `muster fleet accept %s`.\n", approval, site)
+		return nil
+	}
+	err = fmt.Errorf("the file is valid, but the machine is not admitted yet: %w. Run "+
+		"`muster --site %s node approve --lan 1` later", err, site)
+	if errors.Is(err, api.ErrNoAgent) {
+		return cmdutil.TimeoutError(err)
+	}
+	return err
+}
+
+// recordTargetToken records the new token of the site that --site selects, if any.
+func recordTargetToken(c *cobra.Command) error {
+	if site, _ := cmdutil.Target(c); site != "" && !cmdutil.HasSites(c) {
+		return recordTokens(c, []string{site})
+	}
+	return nil
+}
+
+// recordTokens records the tokens of sites after a rotation.
+func recordTokens(c *cobra.Command, names []string) error {
+	if err := fetchTokens(c, names); err != nil {
+		return fmt.Errorf("the token was rotated, but the fleet directory still has the old one: %w. "+
+			"`muster fleet apply` records it", err)
+	}
+	return nil
+}
+
+func fetchTokens(c *cobra.Command, names []string) error {
+	cfg, err := remote.DefaultConfig()
+	if err != nil {
+		return err
+	}
+	defer sendSites(c, cfg, names...)
+	dir, err := openDirectory(cfg)
+	if err != nil || len(names) == 0 {
+		return err
+	}
+	sites := make([]api.Site, len(names))
+	for i, name := range names {
+		if sites[i], err = cfg.Site(name); err != nil {
+			return err
+		}
+	}
+	desired, err := storedOrBare(dir, sites...)
+	if err == nil {
+		err = dir.FetchTokens(c.Context(), fleet.Masters(cfg), desired)
+	}
+	if err == nil && dir.HasBase() {
+		fmt.Fprintf(c.ErrOrStderr(), "Updated %s. Commit it.\n", cfg.SitesDir())
+	}
+	return err
+}
+
+// storedOrBare is [fleet.Directory.Stored], but also serves a directory that has only site files.
+func storedOrBare(dir *fleet.Directory, sites ...api.Site) (all []fleet.Desired, _ error) {
+	if dir.HasBase() {
+		return dir.Stored(sites...)
+	}
+	for _, site := range sites {
+		all = append(all, fleet.Desired{Site: site})
+	}
+	return all, nil
+}

@@ -1,0 +1,105 @@
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/upgrade/diskcrypt"
+)
+
+const oemDir = "/oem"
+
+// newDiskCommand returns the commands that unlock an encrypted disk during boot.
+func newDiskCommand() *cobra.Command {
+	parent := &cobra.Command{Use: "disk", Short: "Unlock this machine's encrypted disk"}
+	var encrypt bool
+	open := &cobra.Command{
+		Use: "open DEVICE NAME", Args: cobra.ExactArgs(2),
+		Short: "Unlock an encrypted partition as /dev/mapper/NAME (run by muster-init)",
+		Long: `Unlock an encrypted partition. The last line of standard output is the mapped device;
+earlier lines are messages for the console. The command keeps running if peers may need
+this machine to unlock their own disks.`,
+		RunE: func(c *cobra.Command, args []string) error {
+			p := diskcrypt.New(args[0], args[1], oemDir)
+			p.Notify = func(text string) { fmt.Fprintln(c.OutOrStdout(), text) }
+			rescueWhenStalled(&p.Keys)
+			var owners []string
+			stages, err := config.LoadStages(stageSources(nil))
+			if err == nil {
+				owners, err = stages.SSHKeys()
+			}
+			if err != nil {
+				fmt.Fprintln(c.ErrOrStderr(), "muster:", err) // the recipients of the recovery key are then unknown
+			}
+			err = p.Open(c.Context(), encrypt, owners)
+			if errors.Is(err, diskcrypt.ErrNotEncrypted) {
+				return cmdutil.RefusedError(err)
+			}
+			if err == nil {
+				_, err = fmt.Fprintln(c.OutOrStdout(), p.MappedDevice())
+			}
+			p.Wait()
+			return err
+		},
+	}
+	open.Flags().BoolVar(&encrypt, "encrypt", false, "encrypt the partition first if it has never been used")
+	var timeout time.Duration
+	secrets := &cobra.Command{
+		Use: "secrets", Args: cobra.NoArgs,
+		Short: "Unlock the encrypted files in /oem (run by muster-init)",
+		Long:  `Unlock the encrypted files in /oem. The output has the format of ` + "`muster internal disk open`" + `.`,
+		RunE: func(c *cobra.Command, _ []string) error {
+			s := diskcrypt.NewSecrets(oemDir)
+			s.Notify = func(text string) { fmt.Fprintln(c.OutOrStdout(), text) }
+			rescueWhenStalled(&s.Keys)
+			ctx := c.Context()
+			if timeout > 0 {
+				var cancel context.CancelFunc
+				ctx, cancel = context.WithTimeout(ctx, timeout)
+				defer cancel()
+			}
+			var err error
+			if encrypt {
+				var guest []byte
+				if guest, err = loginOnlyConfig(); err == nil {
+					err = s.Encrypt(ctx, guest)
+				}
+			} else {
+				err = s.Open(ctx)
+			}
+			if err == nil {
+				_, err = fmt.Fprintln(c.OutOrStdout(), oemDir)
+			}
+			s.Wait()
+			return err
+		},
+	}
+	secrets.Flags().BoolVar(&encrypt, "encrypt", false, "encrypt the files first")
+	secrets.Flags().DurationVar(&timeout, "for", 0, "time out after `DURATION` (default: never)")
+	answerCmd := &cobra.Command{
+		Use: "answer", Args: cobra.NoArgs,
+		Short: "Serve disk unlock requests from peers (run by muster-unlock.service)",
+		RunE: func(c *cobra.Command, _ []string) error {
+			return diskcrypt.Serve(c.Context(), oemDir, slog.New(slog.NewTextHandler(c.ErrOrStderr(), nil)))
+		},
+	}
+	parent.AddCommand(open, secrets, answerCmd)
+	return parent
+}
+
+// loginOnlyConfig returns only the login settings of this machine's configuration. The recovery system uses them when
+// it cannot decrypt the full configuration.
+func loginOnlyConfig() ([]byte, error) {
+	stages, err := config.LoadStages(stageSources(nil))
+	if err != nil {
+		return nil, err
+	}
+	return stages.LoginConfig()
+}

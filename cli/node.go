@@ -1,0 +1,169 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/roles"
+)
+
+// newNodeCommand returns `muster node`, which lists and manages the site's nodes.
+func newNodeCommand() *cobra.Command {
+	parent := listNodesCommand(&cobra.Command{
+		Use: "node", Aliases: []string{"nodes"},
+		Short: "List and manage the site's nodes (alias: nodes)",
+		Long: `List the site's nodes as this node sees them, or manage them with a subcommand.
+
+REASON identifies the condition that a node reports; ` + "`muster why`" + ` on that node
+explains it. -o wide adds more columns, including the node's ID and the PATH to it:
+self, direct (over the mesh), relay (through another node), lan (Kubernetes does
+not use the mesh) or none.`,
+		Example: `  muster nodes
+  muster --site berlin nodes -o wide
+  muster node remove kiosk-7`,
+	})
+	parent.AddCommand(
+		listNodesCommand(&cobra.Command{Use: "list", Short: "List the site's nodes"}),
+		cmdutil.AllowRunDir(changeCommand(&cobra.Command{
+			Use: "leave", Args: cobra.NoArgs,
+			Short: "Remove this node from the site",
+			Long: `Remove this node from the site. K3s stops, and the node's etcd member and
+Kubernetes Node are deleted. If it is a master, an available worker is promoted.
+The command refuses (exit code 4) if the site would lose quorum.`,
+			Example: "  muster node leave",
+		}, roles.RequestLeave)),
+		cmdutil.AllowRemote(changeCommand(&cobra.Command{
+			Use: "remove NODE", Args: cobra.ExactArgs(1),
+			Short: "Remove a permanently lost node (on a master)",
+			Long: `Remove a permanently lost node. NODE is a hostname or peer ID. Its mesh address
+is never reused. If the machine may be compromised, use ` + "`muster node revoke`" + `.
+The command refuses (exit code 4) if the site would lose quorum.
+
+The node's local volumes are lost. An admin must confirm that, at the prompt or
+with --lose-volumes. Muster then deletes their claims and pods, so that a
+StatefulSet or an operator starts over on another node. This also works for a
+node that has already left or was revoked.`,
+			Example: `  muster node remove kiosk-7 --dry-run
+  muster node remove kiosk-7 --yes --lose-volumes shop/data-db-0`,
+		}, roles.RequestRemove)),
+		cmdutil.AllowRemote(changeCommand(&cobra.Command{
+			Use: "replace NODE", Args: cobra.ExactArgs(1),
+			Short: "Replace a master by promoting a worker (on a master)",
+			Long: `Promote a worker to replace the master NODE, without waiting for
+p2p.replace_after. The replaced master rejoins as a worker. The command refuses
+(exit code 4) if the site would lose quorum or no online worker is eligible.
+One of two masters that is offline needs no worker: the other continues alone.`,
+			Example: "  muster node replace kiosk-2",
+		}, roles.RequestReplace)),
+		cmdutil.AllowRemote(newNodeOutOfServiceCommand()),
+		newNodeApproveCommand(),
+		cmdutil.AllowRemote(newNodeRevokeCommand()),
+		newRecoveryKeyCommand(),
+		newRebootCommand(),
+	)
+	return parent
+}
+
+// listNodesCommand makes c print the site's nodes.
+func listNodesCommand(c *cobra.Command) *cobra.Command {
+	output := cmdutil.AddOutputFlag(c, cmdutil.FormatWide)
+	c.Args = cobra.NoArgs
+	c.RunE = func(c *cobra.Command, _ []string) error {
+		nodes, err := cmdutil.Call(c, api.GetNodes, nil)
+		if err != nil {
+			return err
+		}
+		if *output == cmdutil.FormatWide {
+			return api.WriteNodesWide(c.OutOrStdout(), nodes)
+		}
+		return cmdutil.Print(c, *output, nodes, api.WriteNodes)
+	}
+	return cmdutil.AllowRemote(c)
+}
+
+// timeoutUsage describes the --timeout flag of commands that wait for the site to finish a change.
+const timeoutUsage = "how long to wait for completion; 0 returns immediately"
+
+// changeCommand makes c show the plan for a membership change, request the change once it is confirmed, and wait.
+func changeCommand(c *cobra.Command, do roles.Request) *cobra.Command {
+	output := cmdutil.AddOutputFlag(c)
+	confirm := cmdutil.AddConfirmFlags(c)
+	timeout := c.Flags().Duration("timeout", 10*time.Minute, timeoutUsage)
+	cancel := c.Flags().Bool("cancel", false, "cancel an earlier request that has not started yet")
+	c.MarkFlagsMutuallyExclusive("cancel", "yes")
+	c.MarkFlagsMutuallyExclusive("cancel", "dry-run")
+	var loseVolumes []string
+	if do != roles.RequestReplace {
+		cmdutil.AddLoseVolumesFlag(c, &loseVolumes)
+	}
+	c.RunE = func(c *cobra.Command, args []string) error {
+		req := api.ChangeRequest{Action: do, Node: optionalArg(args), Cancel: *cancel, LoseVolumes: loseVolumes}
+		if !confirm.Confirmed() && !req.Cancel {
+			plan, err := cmdutil.RunChange(c, req, *timeout)
+			if err != nil {
+				return err
+			}
+			if plan.State != api.ChangePlanned { // it was requested earlier
+				return cmdutil.Print(c, *output, plan, api.WriteChange)
+			}
+			if req.LoseVolumes = plan.Volumes; len(plan.Volumes) > 0 {
+				confirm.RequireWord(plan.Hostname)
+			}
+			if proceed, err := confirmPlan(c, confirm, *output, plan, api.WriteChange); !proceed {
+				return err
+			}
+			if req.Node != "" {
+				req.Node = plan.ID // the name may refer to another node by now
+			}
+		}
+		req.Confirm = true
+		done, err := cmdutil.RunChange(c, req, *timeout)
+		if output.IsStructured() && (err == nil || done.ID != "") { // print the progress even after a timeout
+			return errors.Join(err, output.Encode(c.OutOrStdout(), done))
+		}
+		if err != nil {
+			return err
+		}
+		return api.WriteChange(c.OutOrStdout(), done)
+	}
+	if do != roles.RequestLeave {
+		c.ValidArgsFunction = completeNodes
+	}
+	return c
+}
+
+// completionTimeout limits how long shell completion waits for the agent.
+const completionTimeout = 2 * time.Second
+
+// completeOne completes a command's only argument from an agent endpoint.
+func completeOne[T any](known api.Endpoint[api.Empty, []T], name func(T) string) cobra.CompletionFunc {
+	return func(c *cobra.Command, args []string, _ string) (names []string, _ cobra.ShellCompDirective) {
+		if len(args) > 0 {
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+		ctx, cancel := context.WithTimeout(c.Context(), completionTimeout)
+		defer cancel()
+		all, err := api.Call(ctx, cmdutil.Client(c), known, nil)
+		if err != nil {
+			return nil, cobra.ShellCompDirectiveError
+		}
+		for _, one := range all {
+			if text := name(one); text != "" {
+				names = append(names, text)
+			}
+		}
+		return names, cobra.ShellCompDirectiveNoFileComp
+	}
+}
+
+var completeNodes = completeOne(api.GetNodes, func(n api.Node) string {
+	if n.Pending != nil {
+		return ""
+	}
+	return n.Hostname
+})

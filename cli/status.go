@@ -1,0 +1,16 @@
+package cli
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+)
+
+func newStatusCommand() *cobra.Command {
+	return queryCommand(&cobra.Command{
+		Use: "status", Args: cobra.NoArgs,
+		Short: "Show this node's site, phase, role, address and quorum",
+		Example: `  muster status
+  muster --site berlin --node kiosk-7 status -o yaml`,
+	}, queryEndpoint(api.GetStatus), api.WriteStatus)
+}
