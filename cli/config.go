@@ -38,10 +38,10 @@ apply, status and undo act on the whole site; run them on a master or with
   muster --site berlin config apply site.yaml`,
 	}
 	parent.AddCommand(newConfigInitCommand(), newConfigApplyCommand(), newConfigShowCommand(),
-		queryCommand(&cobra.Command{
+		fanOutQuery(queryCommand(&cobra.Command{
 			Use: "status", Args: cobra.NoArgs,
 			Short: "Show the site's configuration revision and each node's progress",
-		}, queryEndpoint(api.GetConfig), api.WriteConfiguration),
+		}, queryEndpoint(api.GetConfig), api.WriteConfiguration)),
 		configChangeCommand(&cobra.Command{
 			Use: "undo", Args: cobra.NoArgs,
 			Short: "Roll back to the previous configuration",

@@ -20,56 +20,66 @@ import (
 	"github.com/muster-edge/muster/cli/remote"
 )
 
-// The commands that accept --sites. Their RunE must be safe for concurrent use, and a change must be idempotent.
-var (
-	fleetQueries = []string{
-		"status", "why", "nodes", "node list", "logs events", "config status", "rollout status", "rollout history",
-		"user list", "logs audit", "site dns list",
-	}
-	fleetChanges = []string{
-		"rollout pause", "rollout resume", "user add", "user remove", "token rotate",
-	}
-)
+var errSitesWithTarget = cmdutil.UsageError(errors.New("--sites cannot be used with --site, --node or --run-dir"))
 
-var (
-	errSitesWithTarget  = cmdutil.UsageError(errors.New("--sites cannot be used with --site, --node or --run-dir"))
-	errSitesUnsupported = cmdutil.UsageError(fmt.Errorf("--sites works only with these commands: %s. For one site, use --site NAME",
-		strings.Join(slices.Sorted(slices.Values(slices.Concat(fleetQueries, fleetChanges, []string{"fleet", "ui"}))), ", ")))
-)
-
-// addFanOut adds --sites to the commands that accept it.
-func addFanOut(root *cobra.Command) {
-	for _, path := range slices.Concat(fleetQueries, fleetChanges) {
-		c, _, err := root.Find(strings.Fields(path))
-		if err != nil {
-			panic(err)
-		}
-		selector := c.Flags().String(cmdutil.SitesFlag, "", "run on each site that `SELECTOR` selects; see muster fleet --help")
-		isChange := slices.Contains(fleetChanges, path)
-		var added []string
-		if isChange && c.Flags().Lookup("yes") == nil {
-			cmdutil.AddConfirmFlags(c)
-			c.Flags().Lookup("yes").Usage = "with --sites, do not prompt for confirmation"
-			c.Flags().Lookup("dry-run").Usage = "with --sites, list the sites, and change nothing"
-			added = append(added, "dry-run")
-		}
-		if c.Flags().Lookup("output") == nil {
-			cmdutil.AddOutputFlag(c)
-			c.Flags().Lookup("output").Usage = "with --sites, output format: text, json or yaml"
-			added = append(added, "output")
-		}
-		run := c.RunE
-		c.RunE = func(c *cobra.Command, args []string) error {
-			if cmdutil.HasSites(c) {
-				f := &fanOut{command: c, args: args, run: run, path: path, isChange: isChange}
-				return f.execute(*selector)
-			}
-			if i := slices.IndexFunc(added, c.Flags().Changed); i >= 0 { // the command itself would ignore it
-				return cmdutil.UsageError(fmt.Errorf("--%s requires --sites", added[i]))
-			}
-			return run(c, args)
+// sitesUnsupportedError names the commands that accept --sites.
+func sitesUnsupportedError(root *cobra.Command) error {
+	var paths []string
+	for queue := []*cobra.Command{root}; len(queue) > 0; queue = queue[1:] {
+		c := queue[0]
+		queue = append(queue, c.Commands()...)
+		if c.Flags().Lookup(cmdutil.SitesFlag) != nil {
+			paths = append(paths, strings.TrimPrefix(c.CommandPath(), root.Name()+" "))
 		}
 	}
+	slices.Sort(paths)
+	return cmdutil.UsageError(fmt.Errorf("--sites works only with these commands: %s. For one site, use --site NAME",
+		strings.Join(paths, ", ")))
+}
+
+// fleetChange describes how a command that changes sites affects the fleet directory. The zero value leaves it alone.
+type fleetChange struct {
+	// record updates the directory after the command has run on the sites.
+	record func(*fanOut) error
+	// coversOfflineSites means that record has an effect even if no site can be reached.
+	coversOfflineSites bool
+}
+
+// fanOutQuery adds --sites to a command that only reads. Its RunE must be safe for concurrent use.
+func fanOutQuery(c *cobra.Command) *cobra.Command { return addSitesFlag(c, nil) }
+
+// fanOutChange adds --sites, with a confirmation, to a command that changes a site. Its RunE must be idempotent, and safe
+// for concurrent use.
+func fanOutChange(c *cobra.Command, change fleetChange) *cobra.Command {
+	return addSitesFlag(c, &change)
+}
+
+func addSitesFlag(c *cobra.Command, change *fleetChange) *cobra.Command {
+	selector := c.Flags().String(cmdutil.SitesFlag, "", "run on each site that `SELECTOR` selects; see muster fleet --help")
+	var added []string
+	if change != nil && c.Flags().Lookup("yes") == nil {
+		cmdutil.AddConfirmFlags(c)
+		c.Flags().Lookup("yes").Usage = "with --sites, do not prompt for confirmation"
+		c.Flags().Lookup("dry-run").Usage = "with --sites, list the sites, and change nothing"
+		added = append(added, "dry-run")
+	}
+	if c.Flags().Lookup("output") == nil {
+		cmdutil.AddOutputFlag(c)
+		c.Flags().Lookup("output").Usage = "with --sites, output format: text, json or yaml"
+		added = append(added, "output")
+	}
+	run := c.RunE
+	c.RunE = func(c *cobra.Command, args []string) error {
+		if cmdutil.HasSites(c) {
+			f := &fanOut{command: c, args: args, run: run, change: change}
+			return f.execute(*selector)
+		}
+		if i := slices.IndexFunc(added, c.Flags().Changed); i >= 0 { // the command itself would ignore it
+			return cmdutil.UsageError(fmt.Errorf("--%s requires --sites", added[i]))
+		}
+		return run(c, args)
+	}
+	return c
 }
 
 // siteTimeout keeps one slow or compromised site from holding up the report. Tests shorten it.
@@ -119,21 +129,19 @@ func (r *siteResult) fail(ctx context.Context, err error) {
 
 // fanOut runs one command on many sites. It keeps no state between runs: a site's own state says what is left to do.
 type fanOut struct {
-	command  *cobra.Command
-	args     []string
-	run      func(*cobra.Command, []string) error
-	path     string
-	isChange bool
+	command *cobra.Command
+	args    []string
+	run     func(*cobra.Command, []string) error
+	change  *fleetChange // nil for a query
 
 	config  remote.Config
 	sites   []api.Site
 	format  cmdutil.Format
 	results []*siteResult
 	mu      sync.Mutex // serialises progress lines
-
-	removedUsers userList
-	isUserKnown  bool // to a site or the deny list
 }
+
+func (f *fanOut) isChange() bool { return f.change != nil }
 
 func (f *fanOut) execute(selector string) error {
 	c := f.command
@@ -144,16 +152,16 @@ func (f *fanOut) execute(selector string) error {
 		return err
 	}
 	pending := f.with(outcomePending)
-	if !f.isChange {
+	if !f.isChange() {
 		f.runAll(pending)
 		return f.report()
 	}
 	f.printGroups(outcomeSkipped, outcomeUnreached, outcomeFailed)
-	if len(pending) == 0 && f.path != "user remove" { // the deny list is for the sites that are offline
+	if len(pending) == 0 && !f.change.coversOfflineSites {
 		return f.report()
 	}
-	fmt.Fprintf(c.ErrOrStderr(), "`muster %s` will run on these sites (%d), all at once: %s\n",
-		f.path, len(pending), siteNames(pending))
+	fmt.Fprintf(c.ErrOrStderr(), "`%s` will run on these sites (%d), all at once: %s\n",
+		c.CommandPath(), len(pending), siteNames(pending))
 	if proceed, err := cmdutil.ConfirmationOf(c).Ask(c); !proceed {
 		if err == nil && f.format.IsStructured() {
 			return f.format.Encode(c.OutOrStdout(), f.results)
@@ -164,23 +172,11 @@ func (f *fanOut) execute(selector string) error {
 		return err
 	}
 	f.runAll(pending)
-	directoryErr := f.updateDirectory()
-	return errors.Join(f.report(), directoryErr)
-}
-
-// updateDirectory records in the fleet directory what the command has changed at the sites.
-func (f *fanOut) updateDirectory() error {
-	switch f.path {
-	case "user remove":
-		return f.denyRemovedUser()
-	case "token rotate":
-		var names []string
-		for _, r := range f.with(outcomeDone) {
-			names = append(names, r.Site)
-		}
-		return recordTokens(f.command, names)
+	var directoryErr error
+	if f.change.record != nil {
+		directoryErr = f.change.record(f)
 	}
-	return nil
+	return errors.Join(f.report(), directoryErr)
 }
 
 // prepare checks the flags before any site is called.
@@ -189,10 +185,6 @@ func (f *fanOut) prepare() error {
 	if slices.ContainsFunc(cmdutil.TargetFlags, flags.Changed) {
 		return errSitesWithTarget
 	}
-	if f.path == "token rotate" && !flags.Changed("once") {
-		return cmdutil.UsageError(errors.New("--sites requires --once NAME, so that a repeat rotates no token twice"))
-	}
-	f.command.SetContext(context.WithValue(f.command.Context(), removedUsersKey{}, &f.removedUsers))
 	if f.format = cmdutil.Format(flags.Lookup("output").Value.String()); f.format.IsStructured() {
 		return flags.Set("output", string(cmdutil.FormatJSON))
 	}
@@ -244,7 +236,7 @@ func (f *fanOut) runOn(ctx context.Context, r *siteResult) {
 	if r.fail(ctx, err); json.Valid(out.Bytes()) {
 		r.Result = out.Bytes()
 	}
-	if f.isChange {
+	if f.isChange() {
 		headline, _, _ := strings.Cut(r.output, "\n")
 		f.progress("%s: %s. %s", r.Site, r.Outcome, cmp.Or(r.Error, fleet.Shorten(strings.Trim(headline, "{"))))
 	}
@@ -272,13 +264,14 @@ func (f *fanOut) printGroups(outcomes ...outcome) {
 	}
 }
 
-func siteNames(results []*siteResult) string {
-	var names []string
+func sitesOf(results []*siteResult) (names []string) {
 	for _, r := range results {
 		names = append(names, r.Site)
 	}
-	return fleet.JoinNames(names)
+	return names
 }
+
+func siteNames(results []*siteResult) string { return fleet.JoinNames(sitesOf(results)) }
 
 // report prints the results, and returns an error unless every site is done.
 func (f *fanOut) report() error {
@@ -286,7 +279,7 @@ func (f *fanOut) report() error {
 	switch {
 	case f.format.IsStructured():
 		err = f.format.Encode(f.command.OutOrStdout(), f.results)
-	case !f.isChange:
+	case !f.isChange():
 		for _, r := range f.results {
 			// The text is indented so that a site cannot forge another one's heading.
 			text := strings.ReplaceAll(strings.TrimSpace(r.output+r.Error), "\n", "\n  ")
@@ -310,11 +303,9 @@ func (f *fanOut) report() error {
 		}
 	}
 	switch {
-	case f.path == "user remove" && !f.isUserKnown && len(f.with(outcomeUnchanged)) == len(f.results):
-		text, code = fmt.Sprintf("no selected site has the user %.64q", f.args[0]), api.ExitUsage
-	case code == api.ExitTimeout && f.isChange:
+	case code == api.ExitTimeout && f.isChange():
 		text += "\nNothing is queued. Repeat the command to finish."
-	case code == api.ExitOK && f.isChange:
+	case code == api.ExitOK && f.isChange():
 		fmt.Fprintln(f.command.ErrOrStderr(), text+".")
 	}
 	if err != nil || code == api.ExitOK {

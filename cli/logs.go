@@ -39,7 +39,7 @@ from the local root user are recorded only if they change something.`,
 		journalCommand(api.LogAgent, &cobra.Command{Use: "agent", Short: "Print the log of Muster's agent"}),
 		journalCommand(api.LogK3s, &cobra.Command{Use: "k3s", Short: "Print the log of K3s (admins only)"}),
 		journalCommand(api.LogKernel, &cobra.Command{Use: "kernel", Short: "Print the kernel's log (admins only)"}),
-		events, audit,
+		fanOutQuery(events), fanOutQuery(audit),
 	)
 	return parent
 }

@@ -83,7 +83,7 @@ func listNodesCommand(c *cobra.Command) *cobra.Command {
 		}
 		return cmdutil.Print(c, *output, nodes, api.WriteNodes)
 	}
-	return cmdutil.AllowRemote(c)
+	return fanOutQuery(cmdutil.AllowRemote(c))
 }
 
 // timeoutUsage describes the --timeout flag of commands that wait for the site to finish a change.

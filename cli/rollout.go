@@ -38,20 +38,24 @@ If it fails its health check, the previous application is restored.`,
 		r, err := api.Call(ctx, c, api.GetRollout, nil)
 		return r.History, err
 	}, api.WriteRolloutHistory)
-	parent.AddCommand(newRolloutStartCommand(), newRolloutStatusCommand(), newRolloutPauseCommand(),
-		rolloutChangeCommand(&cobra.Command{
-			Use: "resume [NODE]", Args: cobra.MaximumNArgs(1), ValidArgsFunction: completeNodes,
-			Short: "Resume a paused or halted rollout, or one paused node (on a master)",
-		}, api.RolloutResume),
-		rolloutChangeCommand(&cobra.Command{
-			Use: "undo", Args: cobra.NoArgs,
-			Short: "Return to the previous release and its values (on a master)",
-			Long: `Set upgrade.release and applications.values in the site's configuration to what ran
+	resume := rolloutChangeCommand(&cobra.Command{
+		Use: "resume [NODE]", Args: cobra.MaximumNArgs(1), ValidArgsFunction: completeNodes,
+		Short: "Resume a paused or halted rollout, or one paused node (on a master)",
+	}, api.RolloutResume)
+	undo := rolloutChangeCommand(&cobra.Command{
+		Use: "undo", Args: cobra.NoArgs,
+		Short: "Return to the previous release and its values (on a master)",
+		Long: `Set upgrade.release and applications.values in the site's configuration to what ran
 before the current release, and roll back to that without waiting for the window.
 Secrets that have changed since return too; the command and muster config status
 name their keys. If only new values are waiting or have failed,
 only those are undone.`,
-		}, api.RolloutUndo), newRolloutRepairCommand(), history)
+	}, api.RolloutUndo)
+	parent.AddCommand(
+		newRolloutStartCommand(), undo, newRolloutRepairCommand(),
+		fanOutQuery(newRolloutStatusCommand()), fanOutQuery(history),
+		fanOutChange(newRolloutPauseCommand(), fleetChange{}), fanOutChange(resume, fleetChange{}),
+	)
 	return parent
 }
 

@@ -39,7 +39,7 @@ Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 timeout,
 	}
 	root.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
 		if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok && unknown.GetSpecifiedName() == cmdutil.SitesFlag {
-			return errSitesUnsupported
+			return sitesUnsupportedError(root)
 		}
 		return cmdutil.UsageError(fmt.Errorf("%w; see `%s --help`", err, c.CommandPath()))
 	})
@@ -52,7 +52,6 @@ Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 timeout,
 	addLinuxCommands(root)
 	addRemoteRepair(root)
 	addGroups(root)
-	addFanOut(root)
 	root.InitDefaultHelpCmd() // cobra would add it too late for WrapArgs
 	cmdutil.WrapArgs(root)
 	cmdutil.AddTargetFlags(cmdutil.AllowFlags(root, cmdutil.SiteFlag, cmdutil.NodeFlag))

@@ -46,6 +46,6 @@ here. With p2p.dns: true, a node also uses this server as its resolver.`,
 		Short: "List the custom DNS records",
 	},
 		queryEndpoint(api.GetDNS), api.WriteDNS)
-	parent.AddCommand(cmdutil.AllowRemote(set), cmdutil.AllowRemote(remove), list)
+	parent.AddCommand(cmdutil.AllowRemote(set), cmdutil.AllowRemote(remove), fanOutQuery(list))
 	return parent
 }

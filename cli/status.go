@@ -7,10 +7,10 @@ import (
 )
 
 func newStatusCommand() *cobra.Command {
-	return queryCommand(&cobra.Command{
+	return fanOutQuery(queryCommand(&cobra.Command{
 		Use: "status", Args: cobra.NoArgs,
 		Short: "Show this node's site, phase, role, address and quorum",
 		Example: `  muster status
   muster --site berlin --node kiosk-7 status -o yaml`,
-	}, queryEndpoint(api.GetStatus), api.WriteStatus)
+	}, queryEndpoint(api.GetStatus), api.WriteStatus))
 }

@@ -112,7 +112,15 @@ rejoin after a reset. A fleet directory records it too.`,
 		}
 		return cmdutil.Println(c, "The token was rotated. `muster token show` prints it.")
 	}
-	return c
+	c.PreRunE = func(c *cobra.Command, _ []string) error {
+		if cmdutil.HasSites(c) && !c.Flags().Changed("once") {
+			return cmdutil.UsageError(errors.New("--sites requires --once NAME, so that a repeat rotates no token twice"))
+		}
+		return nil
+	}
+	return fanOutChange(c, fleetChange{
+		record: func(f *fanOut) error { return recordTokens(c, sitesOf(f.with(outcomeDone))) },
+	})
 }
 
 // printToken prints the token that an endpoint returns.

@@ -29,7 +29,7 @@ edit p2p.users in the site's configuration, and take effect at once.
 		Short: "List the site's users",
 	}, queryEndpoint(api.GetUsers), api.WriteUsers)
 	parent.AddCommand(
-		cmdutil.AllowRemote(newUserAddCommand()), cmdutil.AllowRemote(newUserRemoveCommand()), list,
+		cmdutil.AllowRemote(newUserAddCommand()), cmdutil.AllowRemote(newUserRemoveCommand()), fanOutQuery(list),
 	)
 	return parent
 }
@@ -69,7 +69,7 @@ to ` + "`muster login FILE`" + ` on that laptop.`,
 			req.Name, req.Role)
 		return api.WriteJSON(c.OutOrStdout(), site)
 	}
-	return c
+	return fanOutChange(c, fleetChange{})
 }
 
 // errUserNotFound fails `--sites SELECTOR user remove` only if every site returns it, so that the command can be
@@ -77,7 +77,8 @@ to ` + "`muster login FILE`" + ` on that laptop.`,
 var errUserNotFound = errors.New("user not found")
 
 func newUserRemoveCommand() *cobra.Command {
-	return &cobra.Command{
+	var removed removedUsers
+	c := &cobra.Command{
 		Use: "remove USER", Args: cobra.ExactArgs(1),
 		Short: "Remove a user by name, or a single key by ID (on a master)",
 		Long: `Remove a user by name, or a single key by ID. The key stays removed even if
@@ -105,7 +106,7 @@ With --sites all, the key is also added to deny.txt, and the relays deny it.`,
 				}
 				found = true
 				if u.Role != "" { // otherwise the site does not know the key
-					noteRemovedUser(c, u)
+					removed.add(u)
 				}
 				if _, err := cmdutil.Call(c, api.RemoveUser, u.ID); err != nil {
 					failures = errors.Join(failures, err)
@@ -120,6 +121,7 @@ With --sites all, the key is also added to deny.txt, and the relays deny it.`,
 			return failures
 		},
 	}
+	return fanOutChange(c, fleetChange{record: removed.deny, coversOfflineSites: true})
 }
 
 // warnOfUsersAddedBy names the keys with which a removed admin might return.

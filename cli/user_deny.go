@@ -57,42 +57,42 @@ func warnAboutRelays(c *cobra.Command, warnings []string) bool {
 	return len(warnings) == 0
 }
 
-// userList collects the users that `--sites SELECTOR user remove` finds at the sites.
-type userList struct {
+// removedUsers collects the users that `--sites SELECTOR user remove` finds at the sites.
+type removedUsers struct {
 	mu    sync.Mutex
 	users []api.User
 }
 
-type removedUsersKey struct{}
-
-// noteRemovedUser adds a user to the command's list, if it runs with --sites.
-func noteRemovedUser(c *cobra.Command, u api.User) {
-	if list, ok := c.Context().Value(removedUsersKey{}).(*userList); ok {
-		list.mu.Lock()
-		defer list.mu.Unlock()
-		list.users = append(list.users, u)
-	}
+func (r *removedUsers) add(u api.User) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.users = append(r.users, u)
 }
 
-// denyRemovedUser follows `--sites SELECTOR user remove`. The deny list applies to the whole fleet, so a key is added
-// only if all sites were selected.
-func (f *fanOut) denyRemovedUser() error {
-	c, user, removed := f.command, f.args[0], f.removedUsers.users
+// deny follows `--sites SELECTOR user remove`. The deny list applies to the whole fleet, so a key is added only if all
+// sites were selected.
+func (r *removedUsers) deny(f *fanOut) error {
+	c := f.command
+	user := f.args[0]
+	var notFound error
+	if len(f.with(outcomeUnchanged)) == len(f.results) {
+		notFound = cmdutil.UsageError(fmt.Errorf("no selected site has the user %.64q", user))
+	}
 	isOmitted := func(name string) bool {
 		return !slices.ContainsFunc(f.sites, func(s api.Site) bool { return s.Name == name })
 	}
 	if slices.ContainsFunc(f.config.Sites(), isOmitted) {
 		warnf(c, "the key is not added to %s, because not all sites are selected.", fleet.DenyFile)
-		return nil
+		return notFound
 	}
 	dir, err := openDirectory(f.config)
 	if err != nil {
 		return err
 	}
 	if _, isKey := identity.Parse(user); isKey {
-		removed = append(removed, api.User{ID: user})
+		r.add(api.User{ID: user})
 	}
-	users, err := dir.Deniable(removed, user)
+	users, err := dir.Deniable(r.users, user)
 	if err == nil {
 		err = dir.Deny(users)
 	}
@@ -100,7 +100,9 @@ func (f *fanOut) denyRemovedUser() error {
 		return fmt.Errorf("add the user's key to %s: %w", dir.Path(fleet.DenyFile), err)
 	}
 	explainDenial(c, dir, users)
-	f.isUserKnown = len(removed) > 0 || dir.IsDeniedName(user)
+	if notFound != nil && !dir.IsDeniedName(user) { // for a denied user, the command is being repeated
+		return notFound
+	}
 	if !sendDenials(c, dir) {
 		return cmdutil.TimeoutError(errors.New("not every relay denies the key yet. Run `muster relay sync` later"))
 	}

@@ -49,5 +49,5 @@ the machine has no site.`,
 		}
 		return err
 	}
-	return c
+	return fanOutQuery(c)
 }
