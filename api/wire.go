@@ -58,6 +58,8 @@ const (
 	PhaseRunning Phase = "running"
 	// PhaseBlocked means that the node needs outside intervention. Its conditions give the cause.
 	PhaseBlocked Phase = "blocked"
+	// PhaseUnreachable is listed for another node whose current phase is unknown. No node reports it about itself.
+	PhaseUnreachable Phase = "unreachable"
 )
 
 // Node is a node as `muster nodes -o json` shows it. Scripts parse it, so record changes in docs/CHANGELOG.md.

@@ -61,4 +61,7 @@ func TestHealth_AllNodesGiveTheSameVerdict(t *testing.T) {
 	worker.waitUntil("the master is missed", func() bool {
 		return worker.status().Health.Check(api.CheckNodes).Causes.Has(condition.NodeUnreachable)
 	})
+	worker.waitUntil("the lost node is not listed as running", func() bool {
+		return slices.ContainsFunc(worker.nodes(), func(n api.Node) bool { return n.Phase == api.PhaseUnreachable })
+	})
 }

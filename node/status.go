@@ -159,7 +159,10 @@ func (v *statusView) nodes() []api.Node {
 				}
 			}
 			if !alive {
-				r.LastSeen, r.Ready, reported = s.Since.UTC(), false, condition.NodeNotSeen.New()
+				r.Phase = api.PhaseUnreachable
+				r.Ready = false
+				r.LastSeen = s.Since.UTC()
+				reported = condition.NodeNotSeen.New()
 				if known {
 					reported = condition.NodeUnreachable.New("duration", time.Since(s.Since))
 				}
