@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -52,8 +53,12 @@ func poll(
 			return err
 		}
 		for _, message := range waiting {
-			if !reported[message] && ctx.Err() == nil {
-				reported[message], last = true, message
+			if ctx.Err() != nil {
+				break
+			}
+			last = message
+			if key := condition.WithoutDurations(message); !reported[key] {
+				reported[key] = true
 				progress(message)
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/cli/cmdutil"
 )
 
@@ -71,10 +72,11 @@ func describeOutage(err error) string {
 
 // printChange prints msg if it differs from the last one for key, which is a machine ID or "" for the site.
 func printChange(w io.Writer, printed map[string]string, key, msg string) error {
-	if printed[key] == msg {
+	state := condition.WithoutDurations(msg)
+	if printed[key] == state {
 		return nil
 	}
-	printed[key] = msg
+	printed[key] = state
 	_, err := fmt.Fprintf(w, "%s  %s\n", time.Now().Format(time.TimeOnly), msg)
 	return err
 }

@@ -15,6 +15,7 @@ package condition
 import (
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -84,6 +85,12 @@ func FormatDuration(d time.Duration) string {
 	}
 	return text
 }
+
+var formattedDuration = regexp.MustCompile(` (?:\d+(?:h|ms|m|s))+\b`)
+
+// WithoutDurations removes the results of [FormatDuration] from a line of progress, so that the line is not printed
+// again only because time has passed.
+func WithoutDurations(line string) string { return formattedDuration.ReplaceAllString(line, "") }
 
 // First returns the first condition that is not zero, like [cmp.Or].
 func First(conditions ...Condition) Condition {
