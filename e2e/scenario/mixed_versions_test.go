@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
@@ -45,7 +46,8 @@ func parseLevel(t *testing.T, features []byte) int {
 // waitImage waits until nodes are ready with an image that has passed its health check, and have returned their leases.
 func (s *testSite) waitImage(version string, names ...string) {
 	s.t.Helper()
-	s.eventually(readyTimeout, fmt.Sprintf("%s run %s", names, version), func() error {
+	timeout := time.Duration(len(names)) * readyTimeout // they reboot one at a time
+	s.eventually(timeout, fmt.Sprintf("%s run %s", names, version), func() error {
 		for _, name := range names {
 			status, err := s.status(name)
 			if err != nil {
@@ -82,8 +84,8 @@ func (s *testSite) waitRecord(key, text string, names ...string) {
 	})
 }
 
-// A site on the baseline keeps its application through half an upgrade, a rollback and the whole upgrade. Its feature
-// level rises only with the next image, which replaces the baseline in the passive slots.
+// Three masters and a worker on the baseline keep their application through a partial upgrade, a rollback and the whole
+// upgrade. The feature level rises only with the next image, which replaces the baseline in the passive slots.
 func TestLongMixedVersions_SiteUpgradesFromBaselineAndRollsBack(t *testing.T) {
 	t.Parallel()
 	_, old, oldLevel := baselineImage(t)
@@ -91,40 +93,51 @@ func TestLongMixedVersions_SiteUpgradesFromBaselineAndRollsBack(t *testing.T) {
 	require.NoError(t, err)
 	newLevel, current, next := parseLevel(t, features), buildImage(t, "current", nil), buildImage(t, "next", nil)
 	config, dir := newConfig(t), t.TempDir()
-	config.MinimumNodes = 2
+	config.MinimumNodes = 4
+	config.Masters = 2
 	bind := func(o *siteOptions) { o.Binds[dir] = dir }
-	site := startSite(t, 2, config, withRealPods, withHelm(t), withImage(old), bind)
+	site := startSite(t, 4, config, withRealPods, withHelm(t), withImage(old), bind)
 	site.waitReady(readyTimeout)
-	s := shopSite{site, dir, site.byRole()["master"][0], site.byRole()["worker"][0]}
+	s := shopSite{site, dir, site.coordinator(), site.byRole()["worker"][0]}
+	masters := s.masters()
+	require.Len(t, masters, 3)
+	all := s.names()
+	others := slices.DeleteFunc(slices.Clone(all), func(name string) bool { return name == s.master })
 	s.run(s.master, s.start(s.bundle("v1", "", "", ""), "--wait")...)
 
-	// check requires that the application serves, that the ledger takes writes, and that the formats are the level's.
+	// check requires that the application serves, that the ledger and Kubernetes take writes on every master, and
+	// that the formats are the level's.
 	check := func(stage, application string, level int) {
 		t.Helper()
 		t.Log(stage)
-		s.waitServing(application, allAt(application))
-		s.run(s.master, "muster", "site", "dns", "set", stage, "192.0.2.1")
-		s.waitRecord(roles.PrefixDNS+stage, "192.0.2.1", s.master, s.worker)
-		s.waitRecord(roles.KeyFeature, fmt.Sprintf(`"level":%d`, level), s.master, s.worker)
+		s.waitServing(application, strings.Repeat("agent="+application+" ", len(all))+"db="+application+" web="+application)
+		for _, master := range masters {
+			record := stage + "-" + master
+			s.run(master, "muster", "site", "dns", "set", record, "192.0.2.1")
+			s.waitRecord(roles.PrefixDNS+record, "192.0.2.1", all...)
+			_, err := s.kubectlOn(master, "create", "configmap", record)
+			require.NoError(t, err)
+		}
+		s.waitRecord(roles.KeyFeature, fmt.Sprintf(`"level":%d`, level), all...)
 		settings := s.run(s.worker, "cat", "/run/muster/k3s.settings")
 		require.Equal(t, level >= roles.FeatureJSONSettings, json.Valid([]byte(settings)), settings)
 	}
-	s.waitImage(baselineVersion, s.master, s.worker)
+	s.waitImage(baselineVersion, all...)
 	check("old", "v1", oldLevel)
 
 	s.run(s.master, "muster", "rollout", "pause", s.rows()[s.master].Hostname)
 	s.startRollout(s.master, current)
-	s.waitImage("current", s.worker)
+	s.waitImage("current", others...)
 	s.waitImage(baselineVersion, s.master)
 	check("mixed", "v1", oldLevel)
 
 	s.run(s.master, "muster", "rollout", "undo")
-	s.waitImage(baselineVersion, s.master, s.worker)
+	s.waitImage(baselineVersion, all...)
 	check("rolled-back", "v1", oldLevel)
 
 	s.run(s.master, "muster", "rollout", "resume", s.rows()[s.master].Hostname)
 	s.startRollout(s.master, current)
-	s.waitImage("current", s.master, s.worker)
+	s.waitImage("current", all...)
 	check("new", "v1", oldLevel)
 	releases, err := s.kubectl("get", "secrets", "-n", "shop", "-l", "owner=helm", "-o", "name")
 	require.NoError(t, err)
@@ -132,7 +145,7 @@ func TestLongMixedVersions_SiteUpgradesFromBaselineAndRollsBack(t *testing.T) {
 	s.run(s.master, s.start(s.bundle("v2", "", "", ""), "--wait")...)
 
 	s.startRollout(s.master, next)
-	s.waitImage("next", s.master, s.worker)
+	s.waitImage("next", all...)
 	s.waitRecord(roles.KeyFeature, fmt.Sprintf(`"level":%d`, newLevel), s.worker)
 	require.NoError(t, s.Restart(t.Context(), s.worker)) // k3s.settings is written when K3s starts
 	s.waitImage("next", s.worker)
