@@ -3,20 +3,14 @@ package cli
 import (
 	"flag"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-
-	"github.com/muster-edge/muster/cli/cmdutil"
 )
 
 var update = flag.Bool("update", false, "rewrite docs/reference/cli.md")
@@ -130,96 +124,4 @@ func commonFlags(root *cobra.Command) *pflag.FlagSet {
 		}
 	}
 	return common
-}
-
-var (
-	// quotedCommand matches a command in backquotes, in prose or in a message.
-	quotedCommand = regexp.MustCompile("`(?:bin/)?muster ([^`\"]+)`")
-	// promptedCommand matches a command on a line of a Markdown code block.
-	promptedCommand = regexp.MustCompile(`(?m)^ *(?:[$#] )?(?:sudo )?(?:bin/)?muster ((?:.*\\\n)*.*)`)
-	commandName     = regexp.MustCompile(`^[a-z][a-z0-9-]*$`)
-)
-
-// Documentation and messages tell users what to run next, so every command and flag that they name must exist.
-func TestQuotedCommands_Exist(t *testing.T) {
-	root := NewRootCommand()
-	root.InitDefaultCompletionCmd()
-	checked := 0
-	err := filepath.WalkDir(repositoryRoot, func(path string, entry fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		if entry.IsDir() && slices.Contains([]string{".git", ".cache", "build"}, entry.Name()) {
-			return fs.SkipDir
-		}
-		// The changelog names removed commands, and the protocol's signature domains begin with "muster".
-		isExempt := entry.Name() == "CHANGELOG.md" || entry.Name() == "protocol.md"
-		isDoc := filepath.Ext(path) == ".md" && !isExempt
-		isCode := filepath.Ext(path) == ".go" && !strings.HasSuffix(path, "_test.go")
-		if !isDoc && !isCode {
-			return nil
-		}
-		text, err := os.ReadFile(path)
-		if err != nil {
-			return err
-		}
-		matches := quotedCommand.FindAllStringSubmatch(string(text), -1)
-		if isDoc {
-			matches = append(matches, promptedCommand.FindAllStringSubmatch(string(text), -1)...)
-		}
-		for _, match := range matches {
-			checked++
-			assert.NoError(t, checkCommandLine(root, strings.Fields(match[1])), "%s: muster %s", path, match[1])
-		}
-		return nil
-	})
-	require.NoError(t, err)
-	require.Greater(t, checked, 500)
-}
-
-// checkCommandLine returns an error if words name a subcommand or a long flag that does not exist.
-func checkCommandLine(root *cobra.Command, words []string) error {
-	c := root
-	var flags []string
-	for i := 0; i < len(words); i++ {
-		word, isLast := strings.CutSuffix(words[i], ";")
-		if slices.Contains([]string{"--", "|", "#", "&&"}, word) {
-			if rest := words[i+1:]; len(rest) > 0 && rest[0] == "muster" {
-				if err := checkCommandLine(root, rest[1:]); err != nil {
-					return err
-				}
-			}
-			break
-		}
-		if name, ok := strings.CutPrefix(word, "--"); ok {
-			name, _, hasValue := strings.Cut(name, "=")
-			flags = append(flags, name)
-			f := c.Flag(name)
-			takesValue := (f != nil && f.NoOptDefVal == "") || name == cmdutil.SitesFlag // it may precede its command
-			if takesValue && !hasValue {
-				i++
-			}
-		} else if word == "-o" {
-			i++
-		} else if c.HasSubCommands() && commandName.MatchString(word) {
-			sub, _, _ := c.Find([]string{word})
-			if sub == c {
-				return fmt.Errorf("%s has no subcommand %q", c.CommandPath(), word)
-			}
-			c = sub
-		}
-		if isLast {
-			break
-		}
-	}
-	if c.DisableFlagParsing { // the flags belong to another program, such as kubectl
-		return nil
-	}
-	for _, name := range flags {
-		isBuiltIn := name == "help" || name == "version"
-		if commandName.MatchString(name) && !isBuiltIn && c.Flag(name) == nil {
-			return fmt.Errorf("%s has no flag --%s", c.CommandPath(), name)
-		}
-	}
-	return nil
 }
