@@ -22,7 +22,7 @@ func newNodeCommand() *cobra.Command {
 REASON identifies the condition that a node reports; ` + "`muster why`" + ` on that node
 explains it. -o wide adds more columns, including the node's ID and the PATH to it:
 self, direct (over the mesh), relay (through another node), lan (Kubernetes does
-not use the mesh) or none.`,
+not use the mesh), idle (on this LAN, and not used yet) or none.`,
 		Example: `  muster nodes
   muster --site berlin nodes -o wide
   muster node remove kiosk-7`,

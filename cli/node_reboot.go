@@ -18,7 +18,13 @@ var rebootLocal func(context.Context) error
 func newRebootCommand() *cobra.Command {
 	var req api.RebootRequest
 	c := cmdutil.AllowRemote(&cobra.Command{
-		Use: "reboot", Args: cobra.NoArgs,
+		Use: "reboot",
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) > 0 { // as for the other commands of `muster node`
+				return errors.New("run this on the node, or select the node with --site and --node")
+			}
+			return nil
+		},
 		Short: "Reboot this node when it is safe for the site",
 		Long: `Queue a coordinated reboot of this node. Nodes reboot one at a time, each after
 the previous one is healthy again; a master reboots only while all other masters

@@ -26,6 +26,9 @@ func NewRootCommand() *cobra.Command {
 the same cloud-config: they discover each other, assign roles and addresses, set
 up an encrypted mesh and start K3s.
 
+On a node, a command acts on that node and its site. From a laptop, add --site NAME;
+that also covers the commands marked "(on a master)". Many sites make a fleet.
+
 Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 timeout,
 4 refused by policy.`,
 		Example: `  muster config init --out site.yaml            # configure a new site

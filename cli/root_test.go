@@ -21,6 +21,9 @@ func TestCLI_ExitsWithTwoAndHintOnUsageError(t *testing.T) {
 		"nod":                                    "did you mean `muster node`?",
 		"nodes remov kiosk-7":                    "did you mean `muster node remove`?",
 		"health":                                 "did you mean `muster why`?",
+		"reboot":                                 "did you mean `muster node reboot`?",
+		"rescue":                                 "see `muster --help`",
+		"node reboot kiosk-7":                    "--site and --node",
 		"frobnicate":                             "see `muster --help`",
 		"get":                                    "see `muster --help`",
 		"help frobnicate":                        "see `muster --help`",
@@ -113,6 +116,23 @@ func TestRootHelp_GroupsEveryCommand(t *testing.T) {
 		require.Contains(t, help, "\n"+group.title+":\n")
 	}
 	require.NotContains(t, help, "Additional Commands")
+}
+
+func TestCommandTree_HasOneNamePerCommandAndOneHiddenParent(t *testing.T) {
+	root := NewRootCommand()
+	root.InitDefaultCompletionCmd()
+	var hidden, aliases []string
+	for queue := []*cobra.Command{root}; len(queue) > 0; queue = queue[1:] {
+		c := queue[0]
+		queue = append(queue, c.Commands()...)
+		aliases = append(aliases, c.Aliases...)
+		if c.Hidden {
+			hidden = append(hidden, c.CommandPath())
+		}
+	}
+	require.Equal(t, []string{"muster internal"}, hidden)
+	require.Equal(t, []string{"nodes"}, aliases)
+	require.LessOrEqual(t, len(root.Commands())-len(hidden), 26, "add the command to a group")
 }
 
 func TestTargetFlags_AreEitherListedOrRejected(t *testing.T) {

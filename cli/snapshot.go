@@ -13,7 +13,12 @@ import (
 )
 
 func newSnapshotCommand() *cobra.Command {
-	parent := &cobra.Command{Use: "snapshot", Short: "Back up and restore the Kubernetes datastore"}
+	parent := &cobra.Command{
+		Use: "snapshot", SuggestFor: []string{"backup"},
+		Short: "Back up and restore the Kubernetes datastore",
+		Long: `A snapshot holds Kubernetes's objects, but not the contents of volumes. An
+application's database needs its own backup.`,
+	}
 	create := queryCommand(&cobra.Command{
 		Use: "create", Args: cobra.NoArgs,
 		Short: "Take a snapshot of the Kubernetes datastore (on a master)",
@@ -67,7 +72,7 @@ This command prints the key that decrypts them. Run it on the master or on an
 admin's laptop, and keep the key safe: if the master is lost, the key is available
 only from admins' laptops.
 
-The key is replaced when an admin is removed, demoted or expires, and when a
+The key is replaced when an admin is removed or demoted, and when a
 backup is restored on a worker. Save it again then. The new key has one more line,
 and also decrypts older backups.`,
 		Example: "  (umask 077 && muster snapshot key > berlin.key)",

@@ -75,7 +75,7 @@ func newTokenRotateCommand() *cobra.Command {
 		Use: "rotate", Args: cobra.NoArgs,
 		Short: "Replace the site's token (on a master)",
 		Long: `Replace the site's token and print the new one. Nothing restarts. New machines and
-relays need the new token, so update the images and configurations that contain
+mesh relays need the new token, so update the images and configurations that contain
 the old one.
 
 Existing nodes stay in the site and receive the new token automatically; offline
@@ -87,7 +87,7 @@ rejoin after a reset. A fleet directory records it too.`,
 	once := c.Flags().String("once", "", "do nothing if the last named rotation had this `NAME`, and do not print the token")
 	confirm := cmdutil.AddConfirmFlags(c)
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		const effect = "The site's token will be replaced. New machines and relays will no longer be able to use the old one."
+		const effect = "The site's token will be replaced. New machines and mesh relays will no longer be able to use the old one."
 		if proceed, err := confirmAction(c, confirm, effect); !proceed {
 			return err
 		}

@@ -70,7 +70,7 @@ var blocks = []Block{
 	{"p2p", "Site membership, role assignment and the mesh."},
 	{"k3s", "The K3s server on masters (control plane nodes)."},
 	{"k3s-agent", "The K3s agent on workers."},
-	{"kubevip", "A virtual IP (VIP) for the Kubernetes API, managed by the masters. See " +
+	{"kubevip", "A virtual IP (VIP) for the Kubernetes API and the application, managed by the masters. See " +
 		"[Networking](../guides/networking.md)."},
 	{"upgrade", "A/B upgrades of the OS. See [Upgrades](../guides/upgrade.md)."},
 	{"applications", "The charts of the site's bundle."},

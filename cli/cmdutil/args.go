@@ -75,9 +75,26 @@ func unknownCommand(c *cobra.Command, name string) error {
 	}
 	// Scale the allowed edit distance with the name's length, because any two short words are only a few edits apart.
 	c.SuggestionsMinimumDistance = min(2, len(name)/3)
-	if suggestions := c.SuggestionsFor(name); len(suggestions) > 0 {
-		return fmt.Errorf("unknown command %q; did you mean `%s %s`?",
-			name, c.CommandPath(), strings.Join(suggestions, "`, `"+c.CommandPath()+" "))
+	suggestions := pathsNamed(c, name)
+	for _, similar := range c.SuggestionsFor(name) {
+		suggestions = append(suggestions, c.CommandPath()+" "+similar)
+	}
+	if len(suggestions) > 0 {
+		return fmt.Errorf("unknown command %q; did you mean `%s`?", name, strings.Join(suggestions, "`, `"))
 	}
 	return fmt.Errorf("unknown command %q; see `%s --help`", name, c.CommandPath())
+}
+
+// pathsNamed returns the visible commands below c that have this name, for a user who has omitted the group.
+func pathsNamed(c *cobra.Command, name string) (paths []string) {
+	for _, sub := range c.Commands() {
+		if sub.Hidden {
+			continue
+		}
+		if sub.Name() == name {
+			paths = append(paths, sub.CommandPath())
+		}
+		paths = append(paths, pathsNamed(sub, name)...)
+	}
+	return paths
 }

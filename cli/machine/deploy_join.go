@@ -36,7 +36,7 @@ func newJoinCommand() *cobra.Command {
 machine keeps its operating system, hostname and users. If a preflight check fails,
 nothing is changed.
 
-Get TOKEN from ` + "`muster token generate`" + `, or from ` + "`muster token show`" + ` on a node. Use "-"
+Get TOKEN from ` + "`muster token generate`" + `, or from ` + "`muster token show`" + ` on a master. Use "-"
 to read it from standard input, which keeps it out of shell history and sudo logs. With
 neither a token nor --config, the machine displays a pairing code for ` + "`muster deploy pair`" + `.
 

@@ -40,8 +40,8 @@ failure.
 The node first leaves its site. If the site refuses or does not respond within two
 minutes, the reset continues; remove the old node with ` + "`muster node remove`" + `.
 
-A machine that was added with ` + "`muster deploy join`" + ` does not reboot, and loses only its site and
-Kubernetes state.
+A machine that was added with ` + "`muster deploy join`" + ` does not reboot, and loses only
+its site and Kubernetes state.
 
 --erase is for a machine that leaves your hands. It also destroys the configuration and
 all keys, overwrites what is not encrypted, and powers the machine off. The site is not

@@ -21,7 +21,8 @@ func newDeployCommand() *cobra.Command {
 		Use:   "deploy",
 		Short: "Build boot media and provision machines",
 		Long: `Build boot media from an OS image, or install it on other machines. To install it on
-this machine, use ` + "`muster os install`" + `.
+this machine, use ` + "`muster os install`" + `. To keep this machine's Linux, use
+` + "`muster deploy join`" + `.
 
 ` + cmdutil.ReferenceForms + `
 

@@ -36,7 +36,7 @@ var Kinds = []Kind{
 	{Names: roleStages("after"), AtBoot: true, ByAgent: true, When: "Once per boot, after K3s first starts."},
 	{
 		Names: []string{"muster.check"}, ByAgent: true,
-		When: "Custom health check for a new image or configuration, once the node is healthy. Persistent failure " +
+		When: "Custom health check, which runs repeatedly. Persistent failure of a new image or configuration " +
 			"causes a rollback.",
 	},
 	{
