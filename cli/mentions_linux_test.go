@@ -39,9 +39,12 @@ func TestMentionedCommands_Parse(t *testing.T) {
 		}
 		text, err := fs.ReadFile(repository, file)
 		for _, words := range mentions(t, file, text) {
+			if len(words) == 0 || slices.Contains(notCommands[file], words[0]) {
+				continue
+			}
 			checked++
 			if err := checkCommandLine(root, words); err != nil {
-				t.Errorf("%s: muster %s: %v", file, strings.Join(words, " "), err)
+				t.Errorf("%s: muster %s: %v (if this is no command, see notCommands)", file, strings.Join(words, " "), err)
 			}
 		}
 		return err
@@ -74,18 +77,35 @@ func mayMentionUnknownCommands(file string) bool {
 	return isUnitTest || file == "docs/CHANGELOG.md" || file == "docs/reference/protocol.md"
 }
 
+// notCommands lists, by file, the words that follow a "muster" that only looks like the program.
+var notCommands = map[string][]string{
+	"deploy/lab/rootfs.go":              {"kubernetes"},
+	"e2e/bench/report/report_test.go":   {"fails", "not"},
+	"e2e/bench/suite/sites.go":          {"edgevpn"},
+	"e2e/bench/suite/suite_test.go":     {"abc1234"},
+	"e2e/scenario/harness_test.go":      {"and"},
+	"e2e/systemd/agent_test.go":         {"k3s"},
+	"e2e/systemd/package_test.go":       {"amd64", "deb", "rpm"},
+	"e2e/ui/page_test.go":               {"ui"},
+	"e2e/vm/scenario/artifacts_test.go": {"muster-init"},
+	"e2e/vm/scenario/takeover_test.go":  {"v1"},
+	"vpn/endpoints.go":                  {"flannel"},
+}
+
 // unknownWord stands for a Go expression that is not a literal.
 const unknownWord = "…"
 
 var (
 	// commandPosition matches what precedes "muster" where it is a program, and not a unit, a file or a noun.
-	commandPosition = regexp.MustCompile(`(?:^\s*(?:[$#] )?|[` + "`" + `(=']|<code>|[|;&!] |` +
+	commandPosition = regexp.MustCompile(`(?:^\s*(?:[$#] )?|[` + "`" + `(']|Exec\w+=|<code>|[|;&!] |` +
 		`(?:--|sudo|exec|setsid|if|then|until|do|RUN|run:?|see) )"?(?:[\w$./-]*/|\$)?$`)
 	// commandEnd matches what follows a command's last word.
-	commandEnd  = regexp.MustCompile("[`\n|;&<>()#]|[.,:](?: |$)| -- ")
-	quotedWord  = regexp.MustCompile(`\B'[^'\n]*'|\B"[^"\n]*"|\{\{.*\}\}`)
-	commandName = regexp.MustCompile(`^[a-z][a-z0-9-]*$`)
-	flagName    = regexp.MustCompile(`^(?:--([a-z][a-z0-9-]*)|-([a-z]))(=|$)`)
+	commandEnd    = regexp.MustCompile("[`\n|;&<>()#]|[.,:](?: |$)| -- |   ")
+	continuedLine = regexp.MustCompile(`\\\n\s*`)
+	wrappedLine   = regexp.MustCompile(`\n\s*`)
+	quotedWord    = regexp.MustCompile(`\B'[^'\n]*'|\B"[^"\n]*"|\{\{.*\}\}`)
+	commandName   = regexp.MustCompile(`^[a-z][a-z0-9-]*$`)
+	flagName      = regexp.MustCompile(`^(?:--([a-z][a-z0-9-]*)|-([a-z]))(=|$)`)
 )
 
 // mentions returns the arguments of each muster command in a file.
@@ -100,7 +120,7 @@ func mentions(t *testing.T, file string, text []byte) [][]string {
 }
 
 func mentionsInText(text string) (found [][]string) {
-	text = strings.ReplaceAll(text, "\\\n", " ")
+	text = continuedLine.ReplaceAllString(text, " ")
 	for rest := text; strings.Contains(rest, "muster"); {
 		_, rest, _ = strings.Cut(rest, "muster")
 		before := text[:len(text)-len(rest)-len("muster")]
@@ -108,7 +128,7 @@ func mentionsInText(text string) (found [][]string) {
 		line, _, _ := strings.Cut(strings.TrimPrefix(rest, `"`), "\n")
 		if strings.HasSuffix(before, "`") { // prose may be wrapped
 			line, _, _ = strings.Cut(rest, "`")
-			line = strings.ReplaceAll(line, "\n", " ")
+			line = wrappedLine.ReplaceAllString(line, " ")
 		}
 		if strings.HasPrefix(line, " ") && commandPosition.MatchString(before) {
 			line = quotedWord.ReplaceAllString(line, unknownWord)

@@ -29,9 +29,9 @@ func withMuster(t *testing.T, script string) (m *machine, output string) {
 func TestUnlockStep_FollowsUnlockerResult(t *testing.T) {
 	const partition = "/dev/vda6"
 	for name, test := range map[string]struct{ script, device, problem string }{
-		"opened": {script: "echo /dev/mapper/$4", device: "/dev/mapper/persistent"},
+		"opened": {script: "echo /dev/mapper/$5", device: "/dev/mapper/persistent"},
 		"unlocks and keeps serving peers": {
-			script: "echo /dev/mapper/$4; exec >&- 2>&-; trap 'exit 0' TERM; while :; do read x </dev/null; done", device: "/dev/mapper/persistent",
+			script: "echo /dev/mapper/$5; exec >&- 2>&-; trap 'exit 0' TERM; while :; do read x </dev/null; done", device: "/dev/mapper/persistent",
 		},
 		"encryption skipped": {
 			script: "echo 'muster: the partition contains data' >&2; exit 4", device: partition, problem: "is not encrypted: the partition contains data",

@@ -224,7 +224,7 @@ type state struct {
 
 func (m *machine) state() (s state) {
 	m.t.Helper()
-	require.True(m.t, m.tryJSON("os status", &s), "muster os status fails")
+	require.True(m.t, m.tryJSON("os status", &s), "`muster os status` fails")
 	return s
 }
 
