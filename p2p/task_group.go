@@ -34,19 +34,21 @@ func (t *TaskGroup) Go(task func()) bool {
 	return true
 }
 
+// enter counts the caller as a task until it calls wg.Done. It returns false if the group has stopped.
+func (t *TaskGroup) enter() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.Ctx.Err() != nil {
+		return false
+	}
+	t.wg.Add(1)
+	return true
+}
+
 // WrapHandler returns a stream handler that runs as one of the group's tasks. The stream is reset when the group stops.
 func (t *TaskGroup) WrapHandler(handler func(network.Stream)) func(network.Stream) {
-	enter := func() bool {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		if t.Ctx.Err() != nil {
-			return false
-		}
-		t.wg.Add(1)
-		return true
-	}
 	return func(s network.Stream) {
-		if !enter() {
+		if !t.enter() {
 			_ = s.Reset() // the group has stopped
 			return
 		}

@@ -3,7 +3,6 @@ package p2p
 import (
 	"context"
 	"sync"
-	"time"
 
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/connmgr"
@@ -17,8 +16,6 @@ import (
 	"github.com/libp2p/go-libp2p/p2p/transport/quicreuse"
 	"github.com/libp2p/go-libp2p/p2p/transport/tcp"
 	"github.com/multiformats/go-multiaddr"
-
-	"github.com/muster-edge/muster/p2p/address"
 )
 
 // admittingTransports returns libp2p's QUIC and TCP transports with admission. It stores TCP's upgrader in upgrader,
@@ -28,14 +25,14 @@ func admittingTransports(g *gate, upgrader *transport.Upgrader) libp2p.Option {
 		libp2p.Transport(func(
 			key crypto.PrivKey, cm *quicreuse.ConnManager, psk pnet.PSK, gater connmgr.ConnectionGater,
 			rcmgr network.ResourceManager,
-		) (*admittingTransport, error) {
+		) (*admittingQUIC, error) {
 			template, err := newCertTemplate()
 			if err != nil {
 				return nil, err
 			}
 			inner, err := libp2pquic.NewTransport(key, cm, psk, gater, rcmgr,
 				libp2pquic.WithTLSIdentityOption(libp2ptls.WithCertTemplate(template)))
-			return &admittingTransport{Transport: inner, gate: g}, err
+			return &admittingQUIC{admittingTransport{Transport: inner, gate: g}, NewTaskGroup(context.Background())}, err
 		}),
 		libp2p.Transport(func(shared transport.Upgrader, rcmgr network.ResourceManager) (*admittingTCP, error) {
 			*upgrader = preAuthUpgrader{shared, g}
@@ -54,9 +51,6 @@ type admittingTransport struct {
 func (t *admittingTransport) Dial(
 	ctx context.Context, addr multiaddr.Multiaddr, p peer.ID,
 ) (transport.CapableConn, error) {
-	if address.IsQUIC(addr) && !address.IsCircuit(addr) {
-		return t.dialQUIC(ctx, addr, p)
-	}
 	if err := t.gate.dials.get(p).waitForQUIC(ctx); err != nil {
 		return nil, err
 	}
@@ -65,27 +59,6 @@ func (t *admittingTransport) Dial(
 		return nil, err
 	}
 	return t.gate.admitConn(ctx, conn, roleDialer)
-}
-
-func (t *admittingTransport) dialQUIC(
-	ctx context.Context, addr multiaddr.Multiaddr, p peer.ID,
-) (transport.CapableConn, error) {
-	start, progress := time.Now(), t.gate.dials.get(p)
-	conn, err := t.Transport.Dial(ctx, addr, p)
-	if err != nil {
-		return nil, err
-	}
-	t.gate.dialRanker.observe(time.Since(start))
-	progress.responded.Store(true)
-	if err := progress.lock(ctx); err != nil {
-		_ = conn.Close() // another address of the peer has won
-		return nil, err
-	}
-	admitted, err := t.gate.admitConn(ctx, conn, roleDialer)
-	if err != nil {
-		progress.fail()
-	}
-	return admitted, err
 }
 
 func (t *admittingTransport) Listen(addr multiaddr.Multiaddr) (transport.Listener, error) {
