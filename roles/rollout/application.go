@@ -146,6 +146,15 @@ func (s State) HasFailedApplication() bool {
 	return !a.Failed.IsZero() && (!hasRecovered || s.isFailedWanted())
 }
 
+// AwaitsLateStart reports whether the site's first application has failed only because a pod was not ready in time, as
+// during a long restore of its data. It gets one more trial when it has started, see [RepeatTrial].
+func (s State) AwaitsLateStart() bool {
+	a := s.Application
+	isFirstFailure := a.Mode == ModeFailed && a.Good.IsZero() && !a.IsRepeated
+	isStillWanted := s.IsHaltedByApplication() && !s.Undo && a.Failed.Pair() == s.WantedApplication().Pair()
+	return isFirstFailure && isStillWanted && a.Reason.Code == condition.PodNotReady
+}
+
 // isFailedWanted reports whether the site has not been given another pair than the one that failed.
 func (s State) isFailedWanted() bool {
 	failed := s.Application.Failed.Pair()
@@ -227,6 +236,8 @@ type (
 	}
 	// RecoverApplication records that the good application works again after a failed rollback.
 	RecoverApplication struct{ Desired DesiredApplication }
+	// RepeatTrial ends the halt, and puts the failed pair on trial again. It requires [State.AwaitsLateStart].
+	RepeatTrial struct{}
 	// RecordBaseline records the [Baseline] of a trial.
 	RecordBaseline struct {
 		Desired DesiredApplication
@@ -305,6 +316,16 @@ func (d RecoverApplication) apply(s *State) {
 	}
 }
 
+func (RepeatTrial) apply(s *State) {
+	if !s.AwaitsLateStart() {
+		return
+	}
+	s.HaltReason = nil
+	s.HaltedBy = ""
+	BeginTrial{s.Application.Failed}.apply(s)
+	s.Application.IsRepeated = true
+}
+
 func (d RecordBaseline) apply(s *State) {
 	if a := &s.Application; a.Attempt == d.Desired.Attempt {
 		a.Baseline = Baseline{IsRecorded: true, Broken: d.Broken}
@@ -358,6 +379,11 @@ func (d FailApplication) Describe(name func(string) string) string {
 // Describe implements [Decision].
 func (d RecoverApplication) Describe(func(string) string) string {
 	return "application " + d.Desired.Version + " is healthy again"
+}
+
+// Describe implements [Decision].
+func (RepeatTrial) Describe(func(string) string) string {
+	return "the application has started after its deadline, and is assessed again"
 }
 
 // Describe implements [Decision].

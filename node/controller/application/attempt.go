@@ -179,6 +179,9 @@ func (c *Controller) step(ctx context.Context, s *site.Snapshot) (condition.List
 	if err != nil {
 		return nil, err
 	}
+	if a.goal.mode == rollout.ModeFailed {
+		return nil, c.awaitLateStart(ctx, s, releases)
+	}
 	if a.goal.isTrial() && !state.Baseline.IsRecorded {
 		return nil, c.recordBaseline(ctx, s)
 	}

@@ -126,6 +126,9 @@ func (c *Controller) reconcile(ctx context.Context, s *site.Snapshot) (condition
 		return nil, err
 	}
 	desired := s.RolloutState.DesiredApplication()
+	if s.RolloutState.AwaitsLateStart() {
+		desired.Application = s.RolloutState.Application.Failed // it is only observed
+	}
 	if desired.IsZero() {
 		return nil, nil
 	}

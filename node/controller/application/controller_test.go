@@ -102,6 +102,30 @@ func TestController_LeavesAFailedFirstApplicationInPlace(t *testing.T) {
 	})
 }
 
+func TestController_AcceptsAFirstApplicationThatStartsLate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newFakeHelm()
+		r := newRig(t, cluster)
+		r.begin("v1", shop("1", "restore", "1")...)
+		r.run(2 * testDeadline)
+		require.Equal(t, rollout.ModeFailed, r.state().Mode, "the operator is told meanwhile")
+		r.restart()
+		r.requireInstalled("v1")
+		require.False(t, r.Snapshot().RolloutState.IsHalted())
+		require.Equal(t, []string{"db 1", "mqtt restore", "till 1"}, cluster.takeApplied())
+	})
+}
+
+func TestController_RepeatsALateTrialOnlyOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, newFakeHelm())
+		r.begin("v1", shop("1", "restore", "restore")...)
+		r.run(5 * testDeadline)
+		require.Equal(t, rollout.ModeFailed, r.state().Mode)
+		require.EqualValues(t, 2, r.state().Attempt)
+	})
+}
+
 func TestController_RefusesAChartThatDoesNotRender(t *testing.T) {
 	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
 		app := r.stage("v9", shop("9", "9", "invalid")...)

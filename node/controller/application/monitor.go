@@ -152,6 +152,19 @@ func (c *Controller) monitor(ctx context.Context, s *site.Snapshot, o observatio
 // ready from time to time.
 const recoveryThreshold = 3
 
+// awaitLateStart repeats a failed trial once the charts that it applied are ready.
+func (c *Controller) awaitLateStart(ctx context.Context, s *site.Snapshot, releases map[helm.ID]helm.Release) error {
+	a := &c.attempt
+	a.nextStep = time.Now().Add(health.Interval)
+	a.isSettled = true // no pod of a failed application is deleted
+	isMissing := func(chart chart) bool { return !releases[chart.ID].Matches(chart.Chart) }
+	o, err := c.observe(ctx, s, slices.DeleteFunc(slices.Clone(a.charts), isMissing))
+	if err != nil || slices.ContainsFunc(o.charts, func(chart chartState) bool { return !chart.isReady() }) {
+		return err
+	}
+	return c.commit(ctx, s, rollout.RepeatTrial{})
+}
+
 // outageTime is how long an application must be down before a change skips the maintenance window.
 const outageTime = 3 * time.Minute
 

@@ -287,6 +287,8 @@ func (f *fakeHelm) Observe(_ context.Context, c helm.Chart) ([]helm.Object, erro
 		pod = crashing(age, 20*time.Second)
 	case strings.Contains(content, "crash"):
 		pod = crashing(age, 0)
+	case content == "restore" && age < 2*testDeadline:
+		pod.NotReady = "its init container is running"
 	case age < 10*time.Second:
 		pod.NotReady = "it is starting"
 	}
