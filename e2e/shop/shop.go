@@ -32,6 +32,7 @@ func UseLocalBuilds(dir string, builds Builds) error {
 	operator := bundle.Charts[0]
 	operator["chart"] = builds.Postgres + "/chart"
 	delete(operator, "repo")
+	delete(operator, "version")
 	if builds.Till != "" {
 		bundle.Images[0]["from"] = "ocifile:" + builds.Till + "/till.tar"
 	}

@@ -3,11 +3,12 @@ version: v1
 platforms: [linux/amd64]
 charts:
   # The first `muster bundle pack` pins the latest chart in bundle.lock. Failover needs its operator to be 1.30.1 or
-  # later. Do not override the image: the chart's CRDs and permissions fit only its own version.
+  # later, and chart 0.29.0 has 1.30.0. Do not override the image: a chart fits only its own operator.
   - name: cloudnative-pg
     namespace: cnpg-system
     chart: cloudnative-pg
     repo: https://cloudnative-pg.github.io/charts
+    version: ">0.29.0"
     values: operator.yaml
   - {name: db, namespace: shop, chart: ./db}
   - {name: ingress, namespace: kube-system, manifests: traefik.yaml}
