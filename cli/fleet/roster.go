@@ -23,13 +23,16 @@ const compareTimeout = 5 * time.Second
 
 // roster returns the directory's roster for a relay that serves the sites.
 func (d *Directory) roster(admins roster.Admins, sites []api.Site) roster.Roster {
-	r := roster.Roster{Admins: admins, Denials: d.denials}
+	return roster.Roster{Admins: admins, Sites: rosterEntries(sites), Denials: d.denials}
+}
+
+func rosterEntries(sites []api.Site) (all []roster.Site) {
 	for _, site := range sites {
 		if entry, ok := rosterEntry(site); ok {
-			r.Sites = append(r.Sites, entry)
+			all = append(all, entry)
 		}
 	}
-	return r
+	return all
 }
 
 // rosterEntry omits what a relay would reject, so that one bad site file affects no other site.
@@ -98,14 +101,15 @@ func (d *Directory) denySite(name string) error {
 	return d.Deny([]api.User{{ID: string(entry.ID()), Name: name}})
 }
 
-// delivery is the roster for one relay.
+// delivery is a relay, with the admins and the sites that it is to know.
 type delivery struct {
 	relay  witness.Spec
-	roster roster.Roster
+	admins roster.Admins
+	sites  []api.Site
 }
 
-// deliveries returns the rosters of the named relays. Without names, it returns those of the directory's relays that are
-// not local, and of any other relay that a site file lists, which learns only of those sites.
+// deliveries returns the named relays. Without names, it returns the directory's relays that are not local, and any
+// other relay that a site file lists, which learns only of those sites.
 func (d *Directory) deliveries(names []string, sites []api.Site) (all []delivery, warnings []string) {
 	isNamed := len(names) > 0
 	if !isNamed {
@@ -117,19 +121,22 @@ func (d *Directory) deliveries(names []string, sites []api.Site) (all []delivery
 			warnings = append(warnings, Shorten(err.Error())+".")
 		} else if isNamed || !r.IsLocal {
 			isCovered[r.spec.Key()] = true
-			all = append(all, delivery{r.spec, d.roster(r.admins(), sites)})
+			all = append(all, delivery{relay: r.spec, admins: r.admins(), sites: sites})
 		}
+	}
+	if isNamed {
+		return all, warnings
 	}
 	sitesOf := map[witness.Spec][]api.Site{}
 	for _, site := range sites {
 		for _, line := range site.Relays {
-			if spec, err := witness.ParseRelaySpec(line); err == nil && !isNamed && !isCovered[spec.Key()] {
+			if spec, err := witness.ParseRelaySpec(line); err == nil && !isCovered[spec.Key()] {
 				sitesOf[spec] = append(sitesOf[spec], site)
 			}
 		}
 	}
 	for spec, served := range sitesOf {
-		all = append(all, delivery{spec, d.roster(roster.Admins{}, served)})
+		all = append(all, delivery{relay: spec, sites: served})
 	}
 	return all, warnings
 }
@@ -151,7 +158,9 @@ func (d *Directory) RequireRelays(names ...string) error {
 // SendRoster sends the roster to the named relays, or to all that are not local. It returns a warning for each that has
 // not confirmed all of it. It decrypts nothing, and calls no site.
 func (d *Directory) SendRoster(ctx context.Context, relays ...string) (warnings []string) {
-	return d.forRelays(relays, d.Sites(), func(client relay.Client, to delivery) string { return d.send(ctx, client, to) })
+	return d.forRelays(relays, d.Sites(), func(client relay.Client, to delivery) string {
+		return d.send(ctx, client, to.relay, d.roster(to.admins, to.sites))
+	})
 }
 
 // SendSites is like [Directory.SendRoster], but sends only the entries of the named sites. The rest of the directory may
@@ -165,7 +174,7 @@ func (d *Directory) SendSites(ctx context.Context, names ...string) (warnings []
 		return nil
 	}
 	return d.forRelays(nil, sites, func(client relay.Client, to delivery) string {
-		return d.send(ctx, client, delivery{to.relay, roster.Roster{Sites: to.roster.Sites}})
+		return d.send(ctx, client, to.relay, roster.Roster{Sites: rosterEntries(to.sites)})
 	})
 }
 
@@ -177,7 +186,7 @@ func (d *Directory) SendDenials(ctx context.Context) (warnings []string) {
 		return nil
 	}
 	return d.forRelays(nil, d.Sites(), func(client relay.Client, to delivery) string {
-		return d.send(ctx, client, delivery{to.relay, roster.Roster{Denials: denials}})
+		return d.send(ctx, client, to.relay, roster.Roster{Denials: denials})
 	})
 }
 
@@ -186,7 +195,7 @@ func (d *Directory) CompareRoster(ctx context.Context) (warnings []string) {
 	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
 	defer cancel()
 	return d.forRelays(nil, d.Sites(), func(client relay.Client, to delivery) string {
-		switch outcome, err := client.CompareRoster(ctx, to.relay.String(), to.roster); {
+		switch outcome, err := client.CompareRoster(ctx, to.relay.String(), d.roster(to.admins, to.sites)); {
 		case err != nil:
 			return fmt.Sprintf("cannot be asked for its roster: %s.", Shorten(err.Error()))
 		case outcome.HasNews && len(outcome.Old) == 0:
@@ -219,8 +228,8 @@ func (d *Directory) forRelays(names []string, sites []api.Site, ask func(relay.C
 	return warnings
 }
 
-func (d *Directory) send(ctx context.Context, client relay.Client, to delivery) (problem string) {
-	switch outcome, err := client.SendRoster(ctx, to.relay.String(), to.roster); {
+func (d *Directory) send(ctx context.Context, client relay.Client, to witness.Spec, r roster.Roster) (problem string) {
+	switch outcome, err := client.SendRoster(ctx, to.String(), r); {
 	case errors.Is(err, relay.ErrNotAdmin):
 		return "lacks a part of the roster, and this key is not one of its admins. One of them must run `muster relay sync`."
 	case err != nil:
