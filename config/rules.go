@@ -33,7 +33,7 @@ func defaults() *Config {
 		},
 		K3s: K3s{PodSecurity: "privileged"},
 		Upgrade: Upgrade{
-			HealthDeadline: 10 * time.Minute, Tries: 2, drainTimeout: 2 * time.Minute, RingWait: 2 * time.Minute,
+			HealthDeadline: 10 * time.Minute, Tries: 2, drainTimeout: 2 * time.Minute, RingWait: rollout.DefaultRingWait,
 			Strategy: rollout.Strategy{Soak: time.Minute}, maxUnavailable: "1", limitRate: "0", onFailure: "halt",
 		},
 		Notify:  Notify{Events: defaultEvents},

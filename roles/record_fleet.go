@@ -82,9 +82,6 @@ func (t RingTrial) IsRunning() bool { return !t.HasFailed() && t.Remaining() > 0
 // Remaining returns the rest of the wait.
 func (t RingTrial) Remaining() time.Duration { return max(0, t.Wait-t.Observation.Elapsed) }
 
-// DefaultRingWait is the default of upgrade.ring_wait. A check takes about a minute to fail.
-const DefaultRingWait = 2 * time.Minute
-
 // ErrFleetChanged means that a run has based its record on one that has been replaced since.
 var ErrFleetChanged = errors.New("another `muster fleet apply` has changed the site in the meantime")
 

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-edge/muster/cli/fleet/rings"
 	"github.com/muster-edge/muster/p2p/relay"
 	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // Status is how far a site is from the directory.
@@ -190,7 +191,7 @@ func (s *SitePlan) ringWait() time.Duration {
 	value := s.desired.root.Get("upgrade").Get("ring_wait")
 	switch {
 	case value.IsBlank():
-		return roles.DefaultRingWait
+		return rollout.DefaultRingWait
 	case value.IsCiphertext(): // the site does not differ, so its files were not decrypted
 		return s.current.Fleet.Trial.Wait
 	}

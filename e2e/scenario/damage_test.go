@@ -22,6 +22,7 @@ import (
 	"github.com/muster-edge/muster/e2e/damage"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/repair"
+	"github.com/muster-edge/muster/internal/repair/repairtest"
 	"github.com/muster-edge/muster/node/rescue"
 	"github.com/muster-edge/muster/roles"
 )
@@ -55,7 +56,7 @@ const (
 func testDamage(t *testing.T, kubernetes bool) {
 	t.Parallel()
 	for _, boxes := range []int{1, 3} {
-		for _, kind := range damage.Kinds {
+		for _, kind := range repairtest.Faults {
 			t.Run(fmt.Sprintf("%d-box/%s", boxes, kind), func(t *testing.T) {
 				t.Parallel()
 				// The cases share a shop for as long as it heals.
@@ -120,7 +121,7 @@ func (s *agedShop) read(file string) []byte {
 }
 
 // filesFor returns the files that a kind of damage changes. It logs those of the surface file that the node lacks.
-func (s *agedShop) filesFor(kind damage.Kind) []string {
+func (s *agedShop) filesFor(kind repairtest.Fault) []string {
 	surface, err := os.ReadFile("../repo/testdata/surface.txt")
 	require.NoError(s.t, err)
 	_, section, found := strings.Cut(string(surface), "## state files")
@@ -133,17 +134,17 @@ func (s *agedShop) filesFor(kind damage.Kind) []string {
 	return slices.DeleteFunc(s.files(), func(file string) bool {
 		now, older := s.read(file), s.older[file]
 		hasNoPast := older == nil || bytes.Equal(older, now)
-		return len(now) == 0 || (kind == damage.Reverted && hasNoPast)
+		return len(now) == 0 || (kind == repairtest.Reverted && hasNoPast)
 	})
 }
 
-func (s *agedShop) testCase(t *testing.T, file string, kind damage.Kind) {
+func (s *agedShop) testCase(t *testing.T, file string, kind repairtest.Fault) {
 	ctx, logged := t.Context(), len(s.agentLog(damagedNode))
 	require.NoError(t, s.Kill(ctx, damagedNode))
 	journal := repair.Journal{Dir: s.stateFile(damagedNode)}
 	require.NoError(t, errors.Join(s.undo(), os.RemoveAll(journal.Path())))                      // the cases are days apart
 	if target, intact := damage.Find(s.NodeDir(damagedNode), file), s.read(file); target != "" { // or the cut has lost it
-		require.NoError(t, kind.Apply(target, s.older[file]))
+		require.NoError(t, kind.Damage(target, 0.5, s.older[file]))
 		damaged := s.read(file)
 		s.undo = func() error {
 			if s.kubernetes || !bytes.Equal(s.read(file), damaged) {

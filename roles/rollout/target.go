@@ -5,6 +5,9 @@ import (
 	"time"
 )
 
+// DefaultRingWait is the default of upgrade.ring_wait. A check takes about a minute to fail.
+const DefaultRingWait = 2 * time.Minute
+
 // Strategy is how a site rolls out its target. Its fields are keys of upgrade in the site's configuration.
 type Strategy struct {
 	// MaxUnavailable is how many workers may be unavailable at once. Masters always restart one at a time.

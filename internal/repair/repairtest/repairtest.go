@@ -3,6 +3,7 @@ package repairtest
 
 import (
 	"bytes"
+	"errors"
 	"io/fs"
 	"maps"
 	"os"
@@ -10,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -58,19 +60,31 @@ func (i Image) Restore(t require.TestingT, dir string) {
 	}
 }
 
-// Apply damages the file name in dir. at, from 0 to 1, selects one of the bytes that are not padding. Reverted returns
-// the file to its state in earlier.
+// Apply is [Fault.Damage] for the file name in dir. Reverted returns the file to its state in earlier.
 func (f Fault) Apply(t require.TestingT, dir, name string, at float64, earlier Image) {
-	path := filepath.Join(dir, name)
+	older, existed := earlier[name]
+	if f == Reverted && !existed {
+		f = Deleted
+	}
+	require.NoError(t, f.Damage(filepath.Join(dir, name), at, older))
+}
+
+// Damage damages a file. at, from 0 to 1, selects one of the bytes that are not padding. older is the content for
+// Reverted. As on a bad disk, the modification time stays.
+func (f Fault) Damage(path string, at float64, older []byte) error {
+	info, err := os.Stat(path)
+	if err != nil {
+		return err
+	}
 	content, err := os.ReadFile(path)
-	require.NoError(t, err)
-	old, existed := earlier[name]
+	if err != nil {
+		return err
+	}
 	switch offset := dataOffset(content, at); {
-	case f == Deleted, f == Reverted && !existed:
-		require.NoError(t, os.Remove(path))
-		return
+	case f == Deleted:
+		return os.Remove(path)
 	case f == Reverted:
-		content = old
+		content = older
 	case f == Emptied, len(content) == 0:
 		content = nil
 	case f == Truncated:
@@ -78,17 +92,21 @@ func (f Fault) Apply(t require.TestingT, dir, name string, at float64, earlier I
 	default:
 		content[offset] ^= 1 << (offset % 8)
 	}
-	require.NoError(t, os.WriteFile(path, content, 0o600))
+	return errors.Join(os.WriteFile(path, content, 0o600), os.Chtimes(path, time.Time{}, info.ModTime()))
 }
 
 func dataOffset(content []byte, at float64) int {
-	offsets := []int{0}
-	for i, b := range bytes.TrimRight(content, "\x00") {
+	padding := bytes.Count(content, []byte{0}) + bytes.Count(content, []byte{' '})
+	remaining := int(at * float64(len(content)-padding))
+	for i, b := range content {
 		if b != 0 && b != ' ' {
-			offsets = append(offsets, i)
+			remaining--
+		}
+		if remaining <= 0 {
+			return i
 		}
 	}
-	return offsets[int(at*float64(len(offsets)-1))]
+	return 0
 }
 
 // SkipSyncs puts the test's temporary directories in memory, if the host allows that. Call it before t.TempDir. A test

@@ -1,7 +1,6 @@
 package commands
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/muster-edge/muster/api"
@@ -29,9 +28,8 @@ func withFleet(ctx context.Context, s *site.Snapshot, txn decisions.Txn, next ro
 	if err != nil {
 		return txn, err
 	}
-	if record.Value, err = record.Value.Update(next, cmp.Or(api.CallerOf(ctx).Name, "root")); err != nil {
+	if record.Value, err = record.Value.Update(next, authorOf(ctx)); err != nil {
 		return txn, err
 	}
-	value, err := record.Encode()
-	return txn.If(roles.KeyFleet, record.Index).Set(roles.KeyFleet, value), err
+	return withRecord(txn, roles.KeyFleet, record)
 }
