@@ -72,7 +72,7 @@ func (d *Driver) repairContainerd(ctx context.Context) error {
 			return err
 		}
 	}
-	// Only the databases and the log are kept, because the disk may have no room for two copies of every image.
+	// Only the databases and the log are kept, because the disk may have no space for two copies of every image.
 	aside := strings.NewReplacer(upstream.ContainerdDir, upstream.ContainerdDir+repair.Suffix).Replace
 	if exists(root+upstream.ContainerdDir) || !exists(root+aside(upstream.ContainerdDir)) {
 		return nil

@@ -48,7 +48,7 @@ func (s *siteState) observation(ctx context.Context) assessment.Observation {
 	}
 	o := a.bootAssessor.BuildObservation(ctx, input)
 	o.DiskBlockage = a.disk.Blockage()
-	o.HasDiskPressure = o.HasDiskPressure && a.disk.HasLackedRoom() // otherwise the kubelet's thresholds are wrong
+	o.HasDiskPressure = o.HasDiskPressure && a.disk.HasLackedSpace() // otherwise the kubelet's thresholds are wrong
 	o.Failures = m.health.Failures(snapshot)
 	return o
 }

@@ -38,7 +38,7 @@ var (
 	LedgerDiverged = define(Definition{
 		Code: "LedgerDiverged", Type: TypeDataCorrupt, Severity: Error,
 		Message: "The node's copy of the ledger differs from that of {@other} at index {index}.",
-		Remedy: "Compare `muster site ledger` on both nodes. Reset the one that differs from most masters, " +
+		Remedy: "Compare `muster site ledger` on both nodes. Reset the one that differs from the majority of masters, " +
 			"and repeat the changes that only it had.",
 	})
 	AddonUnhealthy = define(Definition{

@@ -208,7 +208,7 @@ func (t *Table) check(ctx context.Context, site api.Site, s survey, last Row) Ro
 	case hasOnlyUnpinnedMaster(found, err):
 		row.State, row.Reason = StateUnconfirmed, "Only a master that is not pinned responds. If it is yours, run "+
 			"`muster fleet accept "+site.Name+"`."
-		found.Strangers = nil
+		found.NonMembers = nil
 	case err == nil:
 		row.State, row.Reason = StateDegraded, "Only a worker responds. If it is the master now, run "+
 			"`muster fleet accept "+site.Name+"`. "+row.Reason
@@ -223,12 +223,12 @@ func (t *Table) check(ctx context.Context, site api.Site, s survey, last Row) Ro
 	default:
 		row.State, row.Reason = explainAbsence(site, s)
 	}
-	return withOutdated(withUnjoined(withPinChanges(row, found), found.Strangers), presence.Listings(site))
+	return withOutdated(withUnjoined(withPinChanges(row, found), found.NonMembers), presence.Listings(site))
 }
 
 // hasOnlyUnpinnedMaster is true for a spare whose peer is down. A site's ID is public, so it is also true for an impostor.
 func hasOnlyUnpinnedMaster(found remote.Inspection, err error) bool {
-	return (err == nil || errors.Is(err, api.ErrNoAgent)) && slices.ContainsFunc(found.Strangers, remote.Claim.IsFromMaster)
+	return (err == nil || errors.Is(err, api.ErrNoAgent)) && slices.ContainsFunc(found.NonMembers, remote.Claim.IsFromMaster)
 }
 
 func withPinChanges(row Row, found remote.Inspection) Row {

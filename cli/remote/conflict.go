@@ -43,8 +43,8 @@ type Inspection struct {
 	// PinChanges and HasNewToken are what a pinned master with quorum reports beyond the pins. They are no conflict.
 	PinChanges  []string
 	HasNewToken bool
-	// Strangers have the site's token, but are neither pinned nor members according to that node.
-	Strangers []Claim
+	// NonMembers have the site's token, but are neither pinned nor members according to that node.
+	NonMembers []Claim
 
 	conflict error
 }
@@ -102,7 +102,7 @@ func (c *Connection) inspect(ctx context.Context, site api.Site, presence Presen
 		found.HasNewToken = hasNewToken(site, own.file)
 	}
 	if found.conflict == nil {
-		found.Strangers = slices.DeleteFunc(claims, func(c Claim) bool { return isMember(own.file, c.ID.String()) })
+		found.NonMembers = slices.DeleteFunc(claims, func(c Claim) bool { return isMember(own.file, c.ID.String()) })
 	}
 	return found
 }

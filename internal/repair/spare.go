@@ -57,7 +57,7 @@ func (s Spare) Keep(content []byte) error {
 	return s.removeCopiesExcept(path)
 }
 
-// Remove removes the file for good.
+// Remove removes the file and its copy.
 func (s Spare) Remove() error {
 	if err := s.removeCopiesExcept(""); err != nil {
 		return err

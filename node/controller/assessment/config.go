@@ -113,7 +113,7 @@ func (a *ConfigAssessor) observe(ctx context.Context, before trial.Options) Obse
 	})
 	// The checks need pods. A configuration that was sent to a full disk may be what frees it, so it does without them.
 	// Any other waits: it may have filled the disk, and must not reach the other nodes.
-	if hadRoom := slices.Contains(before.Passing, string(api.CheckDisks)); hadRoom || !o.HasDiskPressure {
+	if hadSpace := slices.Contains(before.Passing, string(api.CheckDisks)); hadSpace || !o.HasDiskPressure {
 		o = a.Check.Apply(ctx, o)
 	}
 	if o.HasDiskPressure {

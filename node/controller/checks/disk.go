@@ -31,7 +31,7 @@ const (
 	// ledger, Kubernetes and Helm accept the release that fixes it.
 	reserveBytes   = 128 << 20
 	minReserveDisk = 4 << 30
-	// minRootBytes is the room below which a disk is full.
+	// minRootBytes is the free space below which a disk is full.
 	minRootBytes = 8 << 20
 	// hangTimeout is how long a disk may complete no write before the node leaves its duties to others.
 	hangTimeout = 20 * time.Second
@@ -44,7 +44,7 @@ const (
 	slowWriteThreshold = 200 * time.Millisecond
 )
 
-// Disk passes if each file system with the node's data completes a synced write, and has room. It is the agent's only
+// Disk passes if each file system with the node's data completes a synced write, and has free space. It is the agent's only
 // write probe. Its other methods are safe for concurrent use, and never wait for the disk.
 type Disk struct {
 	Host Host
@@ -55,11 +55,11 @@ type Disk struct {
 	largestVolume string
 	scannedAt     time.Time
 
-	mu            sync.Mutex
-	latencies     []time.Duration // the most recent ones
-	pending       pendingWrite
-	stateErr      error // of the last write to the state directory
-	hasLackedRoom bool
+	mu             sync.Mutex
+	latencies      []time.Duration // the most recent ones
+	pending        pendingWrite
+	stateErr       error // of the last write to the state directory
+	hasLackedSpace bool
 }
 
 // pendingWrite is the probe's write in progress, or zero.
@@ -83,7 +83,7 @@ func (d *Disk) Probe(ctx context.Context, _ *site.Snapshot) health.Result {
 			continue
 		}
 		causes = append(causes, WriteFailure(err))
-		filling := d.checkRoom(ctx, dir, usage)
+		filling := d.checkSpace(ctx, dir, usage)
 		elapsed, err := d.write(dir, usage, filling.IsZero())
 		latency = max(latency, elapsed)
 		isFilling[usage.Device] = !filling.IsZero()
@@ -94,19 +94,19 @@ func (d *Disk) Probe(ctx context.Context, _ *site.Snapshot) health.Result {
 	return health.ResultOf(causes...)
 }
 
-func (d *Disk) write(dir string, u Usage, hasRoom bool) (time.Duration, error) {
+func (d *Disk) write(dir string, u Usage, hasSpace bool) (time.Duration, error) {
 	written, _ := d.Host.BytesWritten(u.Device) // see stall
 	d.mu.Lock()
 	d.pending = pendingWrite{dir, u.Device, written, time.Now()}
-	d.hasLackedRoom = d.hasLackedRoom || !hasRoom
+	d.hasLackedSpace = d.hasLackedSpace || !hasSpace
 	d.mu.Unlock()
 	elapsed, err := d.Host.SyncWrite(dir)
 	// Reserving is best effort, because not every file system can preallocate.
 	switch {
-	case !hasRoom && u.FreeBytes < minRootBytes && d.Host.IsExhausted(dir):
+	case !hasSpace && u.FreeBytes < minRootBytes && d.Host.IsExhausted(dir):
 		_ = d.Host.Reserve(dir, 0)
 		err = cmp.Or(err, fmt.Errorf("%s: %w", dir, syscall.ENOSPC)) // overwriting a block needs no space
-	case hasRoom && u.Bytes >= minReserveDisk:
+	case hasSpace && u.Bytes >= minReserveDisk:
 		_ = d.Host.Reserve(dir, reserveBytes)
 	}
 	d.mu.Lock()
@@ -146,11 +146,11 @@ func (d *Disk) IsHung() bool {
 	return dir == d.Dirs[0] && duration >= hangTimeout
 }
 
-// HasLackedRoom reports whether a disk has been filling since the agent started.
-func (d *Disk) HasLackedRoom() bool {
+// HasLackedSpace reports whether a disk has been filling since the agent started.
+func (d *Disk) HasLackedSpace() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.hasLackedRoom
+	return d.hasLackedSpace
 }
 
 // Err returns the result of the last write to the state directory.
@@ -171,7 +171,7 @@ func (d *Disk) Blockage() condition.Condition {
 	return condition.Condition{}
 }
 
-func (d *Disk) checkRoom(ctx context.Context, dir string, u Usage) condition.Condition {
+func (d *Disk) checkSpace(ctx context.Context, dir string, u Usage) condition.Condition {
 	var margin uint64
 	if d.isFilling[u.Device] {
 		margin = hysteresisPercent

@@ -31,7 +31,7 @@ type Host interface {
 	SyncWrite(dir string) (time.Duration, error)
 	// BytesWritten counts the completed writes of a block device. It fails for other devices.
 	BytesWritten(device uint64) (uint64, error)
-	// IsExhausted reports whether not even root has room for a new file in dir.
+	// IsExhausted reports whether not even root has space for a new file in dir.
 	IsExhausted(dir string) bool
 	// Reserve keeps this many bytes allocated in dir, after a SyncWrite there. With 0 it frees them.
 	Reserve(dir string, bytes int64) error

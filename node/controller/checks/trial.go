@@ -17,7 +17,7 @@ var trialChecks = []api.CheckName{api.CheckLedger, api.CheckPodNetwork}
 // Failures returns the checks that a change on trial must pass, and whose last probe on this node has not.
 func (m *Monitor) Failures(s *site.Snapshot) (all []health.Failure) {
 	evaluation := m.currentEvaluation()
-	hasWorkingDisk := m.Probers[api.CheckDisks].Latest().State.IsOK() // without room, the kubelet evicts pods
+	hasWorkingDisk := m.Probers[api.CheckDisks].Latest().State.IsOK() // without free space, the kubelet evicts pods
 	for _, name := range trialChecks {
 		r := m.Probers[name].Latest()
 		if r.State.IsOK() {
@@ -34,7 +34,7 @@ func (m *Monitor) Failures(s *site.Snapshot) (all []health.Failure) {
 }
 
 // PassingChecks returns the checks that pass on this node, and must still do so with a new configuration. It
-// includes the disks, which only tell whether a lack of room is older than the configuration.
+// includes the disks, which only tell whether a lack of free space is older than the configuration.
 func (m *Monitor) PassingChecks() (names []string) {
 	for _, name := range append([]api.CheckName{api.CheckDisks}, trialChecks...) {
 		if m.Probers[name].Latest().State == api.CheckPassing {
