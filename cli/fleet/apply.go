@@ -56,7 +56,11 @@ func (p *Plan) Apply(ctx context.Context, opts ApplyOptions) error {
 		if p.HasChanges() { // the evidence is from before a prompt, or before the last round
 			p.read(ctx, filter(p.all, (*SitePlan).takesPart))
 		}
-		if p.decide(); ctx.Err() != nil || p.Refusal() != nil || !a.round(ctx) {
+		p.decide()
+		if ctx.Err() != nil || p.Refusal() != nil {
+			return nil
+		}
+		if hasProgressed := a.round(ctx); !hasProgressed {
 			return nil
 		}
 	}
@@ -88,7 +92,8 @@ func (a *applier) round(ctx context.Context) bool {
 	a.ask(ctx, filter(a.all, needsRecord), a.storeRecord)
 
 	changing := filter(a.Sites, func(s *SitePlan) bool {
-		return s.step.Send || (s.Status == StatusProgressing && !s.wasWatched)
+		isLeftFromEarlierRun := s.Status == StatusProgressing && !s.wasWatched
+		return s.step.Send || isLeftFromEarlierRun
 	})
 	var hasFailed atomic.Bool // the planner must see that before a further change begins
 	ForEach(ctx, changing, func(s *SitePlan) {
@@ -132,7 +137,7 @@ func (a *applier) awaitedTrials() []*SitePlan {
 	}
 	return filter(a.all, func(s *SitePlan) bool {
 		trial := s.current.Fleet.Trial
-		isOnTrial := s.takesPart() && s.state() == rings.InEffect && trial.IsRunning()
+		isOnTrial := s.takesPart() && s.isOnTrial()
 		endsSoon := !a.SkipWait && !s.wasAwaited && trial.Remaining() <= a.Timeout
 		return isHolding[s.Ring] && isOnTrial && endsSoon
 	})
@@ -229,7 +234,7 @@ func (a *applier) watch(ctx context.Context, s *SitePlan, serial uint64) {
 			status = StatusProgressing
 		}
 		a.report(s, status, reason)
-		isOnTrial := s.wasAwaited && s.state() == rings.InEffect && s.current.Fleet.Trial.IsRunning()
+		isOnTrial := s.wasAwaited && s.isOnTrial()
 		if isBusy := status == StatusProgressing || isOnTrial; !isBusy || time.Since(began) >= a.Timeout {
 			return
 		}

@@ -20,7 +20,8 @@ func (p *Plan) findLeavers(ctx context.Context) (err error) {
 			continue
 		}
 		for _, u := range s.users {
-			if lower, isLower := demotionOf(u, s.desired); isLower && !s.current.IsHandApplied() && u.AddedBy == "" {
+			isByHand := s.current.IsHandApplied() || u.AddedBy != ""
+			if lower, isLower := demotionOf(u, s.desired); isLower && !isByHand {
 				s.demoted = append(s.demoted, lower)
 			}
 			if !s.desired.HasUser(u.ID) && p.isFromFiles(ctx, s, u, mayBeOld) {

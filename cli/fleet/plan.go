@@ -267,7 +267,8 @@ func (p *Plan) runsOtherVersion(s *SitePlan) bool {
 	accepting := filter(p.all, func(other *SitePlan) bool { return other.takesPart() && other.comparison.refusal == nil })
 	return len(accepting) > 0 && !slices.ContainsFunc(accepting, func(other *SitePlan) bool {
 		own, others := s.summary.Versions, other.summary.Versions
-		return len(keysOf(own, others)) < len(own)+len(others)
+		sharesVersion := len(keysOf(own, others)) < len(own)+len(others)
+		return sharesVersion
 	})
 }
 

@@ -181,6 +181,11 @@ func (s *SitePlan) isCompared() bool {
 	return s.comparison.isMade && s.comparison.revision == s.current.ID() && !slices.ContainsFunc(s.current.Edits, isNew)
 }
 
+// isOnTrial reports whether the site runs its change, and has yet to complete its ring's wait.
+func (s *SitePlan) isOnTrial() bool {
+	return s.state() == rings.InEffect && s.current.Fleet.Trial.IsRunning()
+}
+
 // regressions returns the checks that fail now, and did not before the site's last change.
 func (s *SitePlan) regressions() []string {
 	return s.summary.Health.Regressions(s.current.Fleet.Trial.Observation.Excused)
@@ -203,8 +208,8 @@ func (s *SitePlan) ringWait() time.Duration {
 func (s *SitePlan) state() rings.State {
 	c := s.current
 	// A node that has its own configuration tests nothing.
-	isUntested := func(m api.ConfigurationMachine) bool {
-		return m.Step == api.ConfigurationLocal || m.Step == api.ConfigurationPartial
+	runsAllOfIt := func(m api.ConfigurationMachine) bool {
+		return m.Step != api.ConfigurationLocal && m.Step != api.ConfigurationPartial
 	}
 	switch {
 	case s.isEdited():
@@ -217,7 +222,7 @@ func (s *SitePlan) state() rings.State {
 		return rings.Deferred
 	case !c.IsFinished() && c.State != api.ConfigurationNone, s.summary.Health.IsInterrupted():
 		return rings.Applying
-	case len(c.Machines) > 0 && len(slices.DeleteFunc(slices.Clone(c.Machines), isUntested)) == 0:
+	case len(c.Machines) > 0 && !slices.ContainsFunc(c.Machines, runsAllOfIt):
 		return rings.Partial
 	}
 	return rings.InEffect

@@ -68,9 +68,10 @@ func (d *Directory) LocalWitnesses(site api.Site) []string {
 	if line == "" && err == nil && d.HasBase() {
 		return nil
 	}
-	spec, unknown := witness.ParseSpec(line)
+	spec, parseErr := witness.ParseSpec(line)
 	return slices.DeleteFunc(d.relayNames(), func(name string) bool {
 		r, _ := d.readRelay(name)
-		return !r.IsLocal || (unknown == nil && r.spec.Key() != spec.Key())
+		isOtherWitness := parseErr == nil && r.spec.Key() != spec.Key()
+		return !r.IsLocal || isOtherWitness
 	})
 }

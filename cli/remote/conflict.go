@@ -114,7 +114,8 @@ func (c *Connection) askPinned(ctx context.Context, site api.Site, listed []rela
 		return nil
 	}
 	others := slices.DeleteFunc(nodesOf(site), func(n node) bool {
-		return n.id == c.current || (!n.Master && listingOf(listed, n.id).ID == "")
+		isUnlistedWorker := !n.Master && listingOf(listed, n.id).ID == ""
+		return n.id == c.current || isUnlistedWorker
 	})
 	answers := make([]answer, min(len(others), 2*maxParallelDials))
 	var calls sync.WaitGroup

@@ -202,7 +202,8 @@ func mergeSite(old, latest api.Site) api.Site {
 // mergeAddresses returns the latest addresses of a node, and its old DNS names, which only users add. It returns old if
 // there is no new address: each master knows a different subset, and the file would change in Git after every command.
 func mergeAddresses(old, latest []string) []string {
-	if len(old) > 0 && !slices.ContainsFunc(latest, func(hostPort string) bool { return !slices.Contains(old, hostPort) }) {
+	isNew := func(hostPort string) bool { return !slices.Contains(old, hostPort) }
+	if len(old) > 0 && !slices.ContainsFunc(latest, isNew) {
 		return old
 	}
 	for _, hostPort := range old {

@@ -88,7 +88,11 @@ func (s *session) observeAddon(ctx context.Context, namespace, name, values stri
 
 // failedUpgrade returns the latest revision if that is not deployed, and otherwise nil.
 func (h history) failedUpgrade() *record {
-	if len(h.abandoned) == 0 || (h.base != nil && h.base.number("version") > h.abandoned[0].number("version")) {
+	if len(h.abandoned) == 0 {
+		return nil
+	}
+	isSuperseded := h.base != nil && h.base.number("version") > h.abandoned[0].number("version")
+	if isSuperseded {
 		return nil
 	}
 	return &h.abandoned[0]

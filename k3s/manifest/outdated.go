@@ -85,7 +85,8 @@ func (s *session) markReaders(ctx context.Context, o, live object, isRestore boo
 		})
 		isOutdated := isOutdatedReader(pod, live)
 		if isAffected {
-			isOutdated = !isRestore || !isOutdated
+			hasRestoredValue := isRestore && isOutdated
+			isOutdated = !hasRestoredValue
 		}
 		if isOutdated && pod.Status.Phase != corev1.PodPending {
 			readers = append(readers, pod.runID())

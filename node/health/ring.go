@@ -66,11 +66,13 @@ func (o *RingObserver) Observe(
 	}
 	next.Elapsed, next.Regressions = o.stored+o.unsaved, o.regressions
 	hasRecovered := len(next.Excused) < len(trial.Observation.Excused)
-	return next, len(o.regressions) > 0 || hasRecovered || o.unsaved >= min(ringCheckpoint, trial.Remaining())
+	isCheckpointDue := o.unsaved >= min(ringCheckpoint, trial.Remaining())
+	return next, len(o.regressions) > 0 || hasRecovered || isCheckpointDue
 }
 
 func (o *RingObserver) noteRegressions(now time.Time, h api.Health, regressions []string) {
-	if o.passedAt = (time.Time{}); o.worseSince.IsZero() {
+	o.passedAt = time.Time{}
+	if o.worseSince.IsZero() {
 		o.worseSince = now
 	}
 	isFailing := func(name string) bool { return h.Check(api.CheckName(name)).State == api.CheckFailing }

@@ -43,7 +43,8 @@ func (c Client) sendParts(ctx context.Context, spec string, op operation, r rost
 			return err
 		})
 		// A site may depend on its key having been restored, and the sender on still being an admin.
-		if len(part.Denials) > 0 || i >= len(parts)-2 {
+		isLastOrBeforeAdmins := i >= len(parts)-2
+		if len(part.Denials) > 0 || isLastOrBeforeAdmins {
 			if err := group.Wait(); err != nil {
 				return all, err
 			}

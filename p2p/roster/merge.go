@@ -80,11 +80,13 @@ func (m *merger) mergeSite(update Site) {
 		return
 	}
 	i := len(m.Sites)
-	if len(matches) == 0 {
+	switch {
+	case len(matches) == 0:
 		m.Sites = append(m.Sites, update)
-	} else if i = matches[0]; m.Sites[i].includes(update) {
+	case m.Sites[matches[0]].includes(update):
 		return
-	} else {
+	default:
+		i = matches[0]
 		m.Sites[i] = m.Sites[i].with(update)
 	}
 	m.HasNews = true

@@ -102,7 +102,8 @@ func (s *Server) SetRoster(index *roster.Index) (err error) {
 	for _, c := range w.claims.filter(func(claim) bool { return true }) {
 		_, isListed := index.TokenAccount(c.Account.Site)
 		// The other master still needs a vote state that a denied one has created.
-		if !isListed || (c.Kind != kindVote && index.IsDenied(c.Owner)) {
+		isRevoked := c.Kind != kindVote && index.IsDenied(c.Owner)
+		if !isListed || isRevoked {
 			err = errors.Join(err, w.delete(c.name))
 		}
 	}
@@ -273,7 +274,8 @@ func (w *standalone) save(c claim) error {
 	if exists && old.Kind != c.Kind { // a disk key could otherwise escape its destruction
 		return errNotMaster
 	}
-	if old.Owner == c.Owner && old.Account == c.Account && slices.Equal(old.Masters, c.Masters) {
+	isUnchanged := old.Owner == c.Owner && old.Account == c.Account && slices.Equal(old.Masters, c.Masters)
+	if isUnchanged {
 		return nil
 	}
 	index := w.roster.Load()

@@ -84,7 +84,8 @@ func (s *Input) isRevert() bool {
 // if the application is down.
 func (s *Input) trialDeferral() condition.Condition {
 	a, wanted := s.State.Application, s.State.WantedApplication().Pair()
-	isBroken := a.Mode == ModeFailed || (!a.RollbackProblem.IsZero() && !a.IsRepair)
+	hasFailedRollback := !a.RollbackProblem.IsZero() && !a.IsRepair
+	isBroken := a.Mode == ModeFailed || hasFailedRollback
 	isReturn := wanted == a.Good.Pair() || s.isRevert()
 	return s.deferral(s.State.Urgent, isBroken || isReturn || s.ApplicationDown)
 }
@@ -111,7 +112,8 @@ func (s *Input) requestDeferral(m *Machine) condition.Condition {
 		return condition.Condition{}
 	}
 	isUrgent := m.Request.Now || (s.State.Urgent && s.requestsSiteConfiguration(m))
-	return s.deferral(isUrgent, kind != InterruptionReboot && m.Configuration.NeedsRepair)
+	isRepair := kind != InterruptionReboot && m.Configuration.NeedsRepair
+	return s.deferral(isUrgent, isRepair)
 }
 
 // pause returns the site's hold, and reports whether it stops the rollout.
@@ -178,7 +180,9 @@ func (s Input) outcomes(m *Machine) []*Machine {
 	default:
 		all = append(all, booted(*m, lease.Image()))
 	}
-	if s.State.Undo = s.State.Undo || (s.Strategy.UndoOnFailure && s.mayFailFirst()); s.State.Undo {
+	mayBeUndone := s.Strategy.UndoOnFailure && s.mayFailFirst()
+	if s.State.Undo || mayBeUndone {
+		s.State.Undo = true // s is a copy
 		previous, _ := s.desiredImage(all[0])
 		all = append(all, booted(*all[0], previous))
 	}

@@ -105,7 +105,8 @@ func (s Input) RemainingRelease() (release Image, values string) {
 	for _, e := range slices.Backward(s.State.History) {
 		isBundle := e.ApplicationDigest != ""
 		hasApplication := !isBundle || s.WithoutKubernetes || e.ApplicationDigest == application.Digest
-		hasOS := (isBundle && len(e.Platforms) == 0) || slices.ContainsFunc(s.masters(), func(m *Machine) bool {
+		isOnlyApplication := isBundle && len(e.Platforms) == 0
+		hasOS := isOnlyApplication || slices.ContainsFunc(s.masters(), func(m *Machine) bool {
 			image, _ := s.desiredImage(m)
 			return e.Matches(image.Digest)
 		})

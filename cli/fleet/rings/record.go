@@ -67,7 +67,9 @@ func (p *planner) source(s *Site, last roles.Source) roles.Source {
 	if isCommittedNow := last.IsUncommitted && !next.IsUncommitted; isSame && !isCommittedNow {
 		return last
 	}
-	next.IsUncommitted = next.IsUncommitted && (next.Digest != last.Digest || last.IsUncommitted)
+	if hasCommittedFiles := next.Digest == last.Digest && !last.IsUncommitted; hasCommittedFiles {
+		next.IsUncommitted = false // the edits are for other sites
+	}
 	return next
 }
 
@@ -94,7 +96,9 @@ func (p *planner) beginTrial(s *Site, next *roles.Fleet) {
 	}
 	if verdict != Passed {
 		// Another change must not excuse what the last one broke, while other sites have yet to get that one.
-		if !s.Differs || (!s.isReturn() && p.isAwaited(s, last.Run)) {
+		isRetry := !s.Differs
+		replacesAwaitedTrial := !s.isReturn() && p.isAwaited(s, last.Run)
+		if isRetry || replacesAwaitedTrial {
 			next.Trial.Observation.Excused = last.Observation.Excused
 		}
 		if len(last.Paths) == 0 {
@@ -114,7 +118,8 @@ func (p *planner) isAwaited(s *Site, run roles.FleetRun) bool {
 		other := &p.Sites[i]
 		isLeft := other.isPresent() && other.Differs && !p.steps[i].Send
 		isWaiting := isLeft && other.Ring >= s.Ring && other.Record.MatchedRun < run
-		if isWaiting || (other.State == Offline && other.Ring > s.Ring) {
+		mayBeWaiting := other.State == Offline && other.Ring > s.Ring
+		if isWaiting || mayBeWaiting {
 			return true
 		}
 	}

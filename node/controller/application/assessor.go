@@ -103,7 +103,8 @@ func (a *assessor) assess(o observation) (verdict, condition.Condition) {
 		problem = condition.ApplicationAwaitsNode.New("version", a.version, "node", awaitedNode)
 	case problem.IsZero():
 		if a.suspectFor <= 0 {
-			a.spent, a.unhealthy, a.relapses = 0, 0, 0 // the node's pods get the whole time when it returns
+			// The node's pods get the whole time when it returns.
+			a.spent, a.unhealthy, a.relapses = 0, 0, 0
 		}
 		return undecided, condition.ApplicationAwaitsNode.New("version", a.version, "node", awaitedNode)
 	}
@@ -168,7 +169,8 @@ func (a *assessor) findHopeless(o observation) condition.Condition {
 func (a *assessor) isStarting(o helm.Object) bool {
 	isLooping := func(p helm.Pod) bool { return a.crashes[p.UID] >= loopCrashes }
 	mayStart := func(p helm.Pod) bool { return p.NotReady != "" && !isLooping(p) }
-	return o.NotReady != "" && (slices.ContainsFunc(o.Pods, mayStart) || !slices.ContainsFunc(o.Pods, isLooping))
+	isOnlyLooping := slices.ContainsFunc(o.Pods, isLooping) && !slices.ContainsFunc(o.Pods, mayStart)
+	return o.NotReady != "" && !isOnlyLooping
 }
 
 // findRestart returns a condition if a container has restarted since the previous observation, or if a pod of a healthy

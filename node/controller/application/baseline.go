@@ -92,14 +92,14 @@ func (c *Controller) withoutBaseline(s *site.Snapshot, o observation, releases m
 	wasBroken := func(object helm.Object) bool {
 		return slices.Contains(s.RolloutState.Application.Baseline.Broken, keyOf(object, a.app))
 	}
+	isStillBroken := func(object helm.Object) bool { return wasBroken(object) && isBroken(object) }
 	for i, chart := range o.charts {
 		// A change to its pods changes a Service too. So a changed chart must answer, unless broken pods remain.
 		isChanged := a.goal.isTrial() && releases[chart.id].Cause == a.goal.cause()
-		mustAnswer := isChanged && !slices.ContainsFunc(chart.objects, func(object helm.Object) bool {
-			return wasBroken(object) && isBroken(object)
-		})
+		mustAnswer := isChanged && !slices.ContainsFunc(chart.objects, isStillBroken)
 		o.charts[i].objects = slices.DeleteFunc(chart.objects, func(object helm.Object) bool {
-			return wasBroken(object) && (len(object.Pods) > 0 || !mustAnswer)
+			isRequired := mustAnswer && len(object.Pods) == 0
+			return wasBroken(object) && !isRequired
 		})
 	}
 	return o

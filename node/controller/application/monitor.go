@@ -187,7 +187,10 @@ func (c *Controller) isDown(ctx context.Context, s *site.Snapshot, o observation
 	if !hasStopped || len(o.unavailable) > 0 {
 		return false
 	}
+	if !hasWorking {
+		return true
+	}
 	published = slices.DeleteFunc(published, func(p netprobe.Port) bool { return !p.IsPublished() })
 	mayAnswer := func(p netprobe.Port) bool { return c.Ports.Unanswered(ctx, s, []netprobe.Port{p}).IsZero() }
-	return !hasWorking || (len(published) > 0 && !slices.ContainsFunc(published, mayAnswer))
+	return len(published) > 0 && !slices.ContainsFunc(published, mayAnswer)
 }

@@ -116,7 +116,8 @@ func (r *clientRequests) add(h iface.Handshake, now time.Time) {
 	if now.Sub(r.last) > clientMemory {
 		*r = clientRequests{wasAnswered: r.wasAnswered, first: now}
 	}
-	r.wasRepeated = slices.Contains(r.clients, h.Client) || (r.wasRepeated && r.last.Equal(now))
+	wasRepeatedInThisProbe := r.wasRepeated && r.last.Equal(now)
+	r.wasRepeated = wasRepeatedInThisProbe || slices.Contains(r.clients, h.Client)
 	r.clients = append(r.clients[max(0, len(r.clients)-maxRequests):], h.Client)
 	r.last = now
 }

@@ -79,7 +79,8 @@ func (d *Disk) Probe(ctx context.Context, _ *site.Snapshot) health.Result {
 	for i, dir := range d.Dirs {
 		usage, err := d.Host.Usage(dir)
 		_, isProbed := isFilling[usage.Device]
-		if isProbed || (i > 0 && errors.Is(err, fs.ErrNotExist)) {
+		isMissingK3sDir := i > 0 && errors.Is(err, fs.ErrNotExist)
+		if isProbed || isMissingK3sDir {
 			continue
 		}
 		causes = append(causes, WriteFailure(err))

@@ -49,8 +49,7 @@ func (p *VIP) Stop() { p.clients.stop() }
 
 func (p *VIP) probeAddress(ctx context.Context, s *site.Snapshot) health.Result {
 	address := s.State.Policy.VIP
-	isMaster := s.State.Roles[s.Self].IsMaster()
-	if !address.IsValid() || (!isMaster && s.Self != probingWorker(s)) {
+	if !address.IsValid() || !probesVIP(s) {
 		return health.NotApplicable()
 	}
 	if problem := vip.Problem(s); !problem.IsZero() {
@@ -70,6 +69,10 @@ func pingVIP(ctx context.Context, address netip.Addr) error {
 		return err
 	}
 	return nil
+}
+
+func probesVIP(s *site.Snapshot) bool {
+	return s.State.Roles[s.Self].IsMaster() || s.Self == probingWorker(s)
 }
 
 // probingWorker returns the worker that probes the address of a sole master, or "".

@@ -28,7 +28,8 @@ func (r *LeaseScheduler) checkAddons(
 	// An upgraded master has already changed the add-ons, so a later baseline would excuse what it broke.
 	hasUpgraded := func(m *rollout.Machine) bool { return m.Master && view.State.Target.Matches(m.Running.Digest) }
 	begins := view.NeedsAddonCheck(planned) && !slices.ContainsFunc(view.Machines, hasUpgraded)
-	if r.Addons == nil || (!begins && !view.AwaitsAddons()) {
+	isDue := begins || view.AwaitsAddons()
+	if r.Addons == nil || !isDue {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, addonTimeout)

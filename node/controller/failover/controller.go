@@ -213,7 +213,8 @@ func (c *Controller) step(ctx context.Context, s *site.Snapshot, id roles.NodeID
 	n.conditions = nil
 	o := c.observe(s, id)
 	// A write needs a fresh read, because the watch may have missed a renewal.
-	if time.Since(n.readAt) >= readInterval || (s.IsCoordinator() && decide(o).isWrite()) {
+	wouldWrite := s.IsCoordinator() && decide(o).isWrite()
+	if wouldWrite || time.Since(n.readAt) >= readInterval {
 		o.status = nil
 	}
 	if decide(o) == actionRead {

@@ -40,7 +40,9 @@ func (c *Controller) track(ctx context.Context, s *site.Snapshot, g gossip) {
 			n.noteLife(now)
 		}
 		hasRespondedSince := n.isSuspected || !n.aliveAt.IsZero() // by a refutation, or otherwise
-		if n.isSuspected = g.IsSuspect(id); !isEligible(s, id) || (!n.isSuspected && hasRespondedSince) {
+		n.isSuspected = g.IsSuspect(id)
+		hasRecovered := !n.isSuspected && hasRespondedSince
+		if !isEligible(s, id) || hasRecovered {
 			c.forget(id)
 		}
 	}

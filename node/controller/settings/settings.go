@@ -214,7 +214,8 @@ func (p *Plan) planUpgrade() error {
 		isNew := p.changes("upgrade.release", s.Release, next.Release)
 		// A new site that begins to follow a source keeps the bundle of its installation media.
 		keepsMedia := next.Follow != "" && p.site.RolloutState.Application.Good.IsZero()
-		if (p.changes("upgrade.follow", s.Follow, next.Follow) && !keepsMedia) || isNew {
+		hasNewSource := p.changes("upgrade.follow", s.Follow, next.Follow) && !keepsMedia
+		if isNew || hasNewSource {
 			s.SetRelease(next.Release)
 		}
 		s.Follow = next.Follow

@@ -83,7 +83,8 @@ func (c *Controller) askEnrolled(ctx context.Context, s *site.Snapshot, q witnes
 	a, err := c.etcdVote.Do(ctx, q)
 	isOutdated := err == nil && !slices.Equal(c.enrolledMasters, s.State.Masters())
 	isRefused := errors.As(err, new(witness.RefusalError))
-	if s.State.Tiebreaker.Witness == "" || (!isOutdated && !isRefused) {
+	needsEnrolment := isOutdated || isRefused
+	if s.State.Tiebreaker.Witness == "" || !needsEnrolment {
 		return a, err
 	}
 	if _, err := c.enrol(ctx, s.State.Masters()); err != nil {

@@ -196,7 +196,9 @@ func withRelease(s *site.Snapshot, c api.Configuration) api.Configuration {
 		}
 	}
 	if now.PolicyPending && state == rollout.ReleaseDone {
-		if state, conditions = rollout.ReleaseDeferred, now.Deferral().List(); len(conditions) == 0 {
+		state = rollout.ReleaseDeferred
+		conditions = now.Deferral().List()
+		if len(conditions) == 0 {
 			state = rollout.ReleaseProgressing
 		}
 	}
