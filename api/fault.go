@@ -72,9 +72,11 @@ func (s Status) findings() (all []*finding) {
 	add := func(r condition.Report, check CheckName) {
 		switch {
 		case r.Code.IsSiteWide():
-			r.Node, r.Hostname = "", ""
+			r.Node = ""
+			r.Hostname = ""
 		case check == "" && r.Node == "":
-			r.Node, r.Hostname = s.ID, s.Hostname
+			r.Node = s.ID
+			r.Hostname = s.Hostname
 		}
 		if f := (&finding{Report: r, check: check}); !slices.ContainsFunc(all, f.repeats) {
 			all = append(all, f)

@@ -21,7 +21,8 @@ func (c *Client) adaptRemedies(resp any) {
 
 // adaptRemediesIn walks v. A report that names no node is about the closest enclosing struct that has a Hostname.
 func adaptRemediesIn(v reflect.Value, reader condition.Reader, hostname string) {
-	switch v = reflect.Indirect(v); {
+	v = reflect.Indirect(v)
+	switch {
 	case !v.CanSet(): // nil or unexported
 	case v.Kind() == reflect.Slice && v.Type().Elem().Kind() == reflect.Struct:
 		for i := range v.Len() {

@@ -96,7 +96,8 @@ func MarkValues(text string) string {
 	if !values.Is(tree.Map) {
 		return text
 	}
-	first, end := values.Origin.Line, math.MaxInt
+	first := values.Origin.Line
+	end := math.MaxInt
 	for _, e := range slices.Concat(root.Entries, block.Entries) {
 		if e.Origin.Line > first {
 			end = min(end, e.Origin.Line)

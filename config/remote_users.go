@@ -32,7 +32,9 @@ func (d *decoder) decodeRemoteUsers(key string, n *tree.Node) RemoteUsers {
 	all := RemoteUsers{}
 	for i, item := range n.Items {
 		path := fmt.Sprintf("%s[%d]", key, i)
-		name, role, id := item.Get("name"), item.Get("role"), item.Get("key")
+		name := item.Get("name")
+		role := item.Get("role")
+		id := item.Get("key")
 		if slices.Contains([]*tree.Node{name, role, id}, nil) || len(item.Entries) != 3 {
 			d.Errorf(item.Origin, path, "must be a map with exactly the keys name, role and key")
 			continue

@@ -58,7 +58,8 @@ func LacksK3sSettings(text []byte) bool {
 // WithMasterSettings returns a copy of c in which the K3s settings that [WorkerPart] removes are restored from full.
 func (c *Config) WithMasterSettings(full *Config) *Config {
 	merged := *c
-	merged.K3s.Args, merged.K3s.Env = full.K3s.Args, full.K3s.Env
+	merged.K3s.Args = full.K3s.Args
+	merged.K3s.Env = full.K3s.Env
 	merged.P2P.Auto.HA.ExternalDB = full.P2P.Auto.HA.ExternalDB
 	return &merged
 }

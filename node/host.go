@@ -97,7 +97,8 @@ func (k *adminKeys) current() []ssh.PublicKey {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if applied := k.config.Applied(); applied != k.source {
-		k.source, k.keys = applied, applied.Stages().AdminKeys()
+		k.source = applied
+		k.keys = applied.Stages().AdminKeys()
 	}
 	return k.keys
 }

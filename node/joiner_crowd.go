@@ -32,7 +32,8 @@ func (a *Agent) gossipCandidates() []peer.ID {
 // crowdBlocker returns a condition if this node must not propose a site because of the crowd. A seed waits until it is
 // connected to the other seeds, because otherwise each might bootstrap a site with different founders.
 func (a *Agent) crowdBlocker() condition.Condition {
-	crowd, self := a.discovery.Crowd(), a.host.ID()
+	crowd := a.discovery.Crowd()
+	self := a.host.ID()
 	if crowd.Listening {
 		return condition.FoundingDiscovery.New("present", crowd.Size)
 	}
@@ -71,16 +72,19 @@ const (
 
 // collectFacts fetches the facts of the connected nodes in a crowd, until ctx is done.
 func (j *joiner) collectFacts(ctx context.Context) {
-	a, pulledAt := j.agent, map[peer.ID]time.Time{}
+	a := j.agent
+	pulledAt := map[peer.ID]time.Time{}
 	for {
-		changed, current := a.host.Changed(), map[peer.ID]time.Time{}
+		changed := a.host.Changed()
+		current := map[peer.ID]time.Time{}
 		if a.isCrowded() {
 			for _, id := range a.unjoinedPeers() {
 				interval := factRetryInterval
 				if _, known := a.factCache.Get(id); known {
 					interval = factRefreshInterval
 				}
-				if current[id] = pulledAt[id]; time.Since(current[id]) >= interval {
+				current[id] = pulledAt[id]
+				if time.Since(current[id]) >= interval {
 					current[id] = time.Now()
 					j.gossip.PullFact(id)
 				}

@@ -44,7 +44,8 @@ type relayNode struct {
 const summaryInterval = 15 * time.Second
 
 func (n *relayNode) MasterPresence() (isMaster, seesMaster bool) {
-	self, alive := roles.NodeID(n.agent.identity.ID().String()), n.agent.alivePeers()
+	self := roles.NodeID(n.agent.identity.ID().String())
+	alive := n.agent.alivePeers()
 	for _, master := range n.agent.LedgerState().Masters() {
 		if master == self {
 			return true, true
@@ -85,7 +86,8 @@ func (n *relayNode) summaryCounter(ctx context.Context) uint64 {
 		s.Conditions[i] = condition.Report{Condition: condition.Condition{Code: r.Code, Node: r.Node}}
 	}
 	if !reflect.DeepEqual(s, n.summary) {
-		n.summary, n.counter = s, uint64(rand.Uint32())
+		n.summary = s
+		n.counter = uint64(rand.Uint32())
 	}
 	n.summarizedAt = time.Now()
 	return n.counter

@@ -69,7 +69,8 @@ func (*repairController) Info() controller.Info {
 // Reconcile implements [controller.Controller].
 func (r *repairController) Reconcile(ctx context.Context, _ *site.Snapshot) (all condition.List, _ error) {
 	for _, record := range r.journal.Recent() {
-		when, cause := record.Time.UTC().Format(time.DateTime), sanitize.Line(record.Cause)
+		when := record.Time.UTC().Format(time.DateTime)
+		cause := sanitize.Line(record.Cause)
 		c := condition.StateRepaired.New("subject", record.Subject, "time", when, "cause", cause)
 		all = append(all, c)
 		message := "the node repaired " + record.Subject + " at " + when + " UTC"

@@ -72,10 +72,12 @@ func summarize(status api.Status, nodes []api.Node, progress api.Rollout, config
 		Generation: status.Generation, RingDeadline: configuration.Fleet.Deadline,
 	}
 	if progress.Target.Digest != "" {
-		s.Target, s.Rollout = progress.Target.Version, progress.State
+		s.Target = progress.Target.Version
+		s.Rollout = progress.State
 	}
 	if app := progress.Application; app != nil {
-		s.Application, s.ApplicationState = app.Version, app.State
+		s.Application = app.Version
+		s.ApplicationState = app.State
 	}
 	s.Health.LastBackup = status.Health.LastBackup
 	for _, c := range status.Health.Checks {

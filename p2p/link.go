@@ -32,11 +32,13 @@ func (h *Host) SendOnLink(packet []byte) error {
 	if err != nil {
 		return fmt.Errorf("list the network interfaces: %w", err)
 	}
-	sent, failures := false, errors.New("no network interface can send multicast")
+	sent := false
+	failures := errors.New("no network interface can send multicast")
 	for _, link := range links {
 		for _, group := range []netip.Addr{allHosts4, allHosts6} { // either family may be disabled
 			err := multicastOn(link, group, packet)
-			sent, failures = sent || err == nil, errors.Join(failures, err)
+			sent = sent || err == nil
+			failures = errors.Join(failures, err)
 		}
 	}
 	if sent {

@@ -44,7 +44,9 @@ type Settings struct {
 
 // SetRelease makes a release due, even if it is the current one.
 func (s *Settings) SetRelease(reference string) {
-	s.Release, s.ReleaseIsBundle, s.ReleaseFailure = reference, false, condition.Condition{}
+	s.Release = reference
+	s.ReleaseIsBundle = false
+	s.ReleaseFailure = condition.Condition{}
 	s.ReleaseSerial++
 }
 

@@ -53,7 +53,8 @@ func (s State) VIPVoters(ledgerVoters []NodeID) []NodeID {
 
 // checkVIP allows the voters to change only by way of [VIP.Next].
 func checkVIP(c change[VIP]) error {
-	next, old := c.new, c.old
+	next := c.new
+	old := c.old
 	if len(next.Voters) == 0 || max(len(next.Voters), len(next.Next)) > maxVIPVoters {
 		return fmt.Errorf("the virtual IP needs 1 to %d voters", maxVIPVoters)
 	}

@@ -77,7 +77,8 @@ func (r Reader) Remedy(remedy, subject string) string {
 	for _, at := range quotedCommand.FindAllStringIndex(remedy, -1) {
 		b.WriteString(remedy[end:at[0]])
 		end = at[1]
-		command, place := remedy[at[0]+1:end-1], ""
+		command := remedy[at[0]+1 : end-1]
+		place := ""
 		if match := placeClause.FindStringSubmatch(remedy[end:]); match != nil {
 			place = match[1]
 		}
@@ -102,7 +103,8 @@ func (r Reader) isOnWrongNode(command, subject string) bool {
 }
 
 func (r Reader) remoteCommand(command, place, subject string) string {
-	site, args := "muster --site "+r.Site, strings.TrimPrefix(command, "muster")
+	site := "muster --site " + r.Site
+	args := strings.TrimPrefix(command, "muster")
 	switch scopeOf(command) {
 	case scopeSite:
 		if place == "" || strings.HasPrefix(place, "on a master") {

@@ -17,7 +17,8 @@ func HasSites(c *cobra.Command) bool { return c.Flags().Changed(SitesFlag) }
 // ForSite returns a stand-in for c that has the same flags, but targets one site and writes to out. Stand-ins may run
 // concurrently. ctx must be derived from c's context. The caller must call release afterwards.
 func ForSite(ctx context.Context, c *cobra.Command, site string, out io.Writer) (_ *cobra.Command, release func()) {
-	standIn, pool := &cobra.Command{Use: c.Use, Annotations: c.Annotations}, &sitePool{}
+	standIn := &cobra.Command{Use: c.Use, Annotations: c.Annotations}
+	pool := &sitePool{}
 	standIn.Flags().String(SiteFlag, site, "")
 	flagsMu.Lock()
 	defer flagsMu.Unlock()

@@ -165,7 +165,8 @@ func (a *applier) change(ctx context.Context, s *SitePlan) {
 
 // send sends only the record if the site needs no new revision, as after a file was encrypted again.
 func (a *applier) send(ctx context.Context, client *api.Client, s *SitePlan) error {
-	record, c := *s.step.Record, s.comparison
+	record := *s.step.Record
+	c := s.comparison
 	record.Ignored = shortenAll(c.plan.Ignored)
 	wouldOnlyRetry := s.state() == rings.Halted && len(c.lacks) == 0
 	if c.plan.IsNoOp(s.current.State, a.Now) || (wouldOnlyRetry && !a.Retry) {
@@ -179,7 +180,8 @@ func (a *applier) send(ctx context.Context, client *api.Client, s *SitePlan) err
 		Action: api.ConfigurationApply, Text: s.desired.Text, Now: a.Now, ExpectedID: &c.revision, Fleet: &record,
 		Overwrite: a.Overwrite,
 	})
-	if s.Changed = plan.ID != ""; err == nil && !s.Changed { // its window has opened since the preview
+	s.Changed = plan.ID != ""
+	if err == nil && !s.Changed { // its window has opened since the preview
 		_, err = call(ctx, client, api.SetFleet, record)
 	}
 	return err
@@ -187,8 +189,10 @@ func (a *applier) send(ctx context.Context, client *api.Client, s *SitePlan) err
 
 // report sets a site's status, and prints it if it is new.
 func (a *applier) report(s *SitePlan, status Status, reason string) {
-	lastStatus, lastReason := s.Status, s.Reason
-	if s.setStatus(status, reason); s.Status != lastStatus || s.Reason != lastReason {
+	lastStatus := s.Status
+	lastReason := s.Reason
+	s.setStatus(status, reason)
+	if s.Status != lastStatus || s.Reason != lastReason {
 		a.Progress("%s: %s. %s", s.Name, s.Status, s.Reason)
 	}
 }
@@ -203,7 +207,9 @@ func (a *applier) watch(ctx context.Context, s *SitePlan, serial uint64) {
 	}
 	client, hangUp := a.Dialer.Dial(s.Name)
 	defer func() { hangUp() }()
-	began, respondedAt, movedAt := time.Now(), time.Now(), time.Now()
+	began := time.Now()
+	respondedAt := time.Now()
+	movedAt := time.Now()
 	for pause := time.Duration(0); process.Sleep(ctx, pause) == nil; pause = pollInterval {
 		err := s.read(ctx, client)
 		if err != nil || !s.summary.Quorum { // after a reboot, the old connection would take long to fail
@@ -224,9 +230,11 @@ func (a *applier) watch(ctx context.Context, s *SitePlan, serial uint64) {
 			a.report(s, StatusProgressing, "The site does not respond. It may be rebooting.")
 			continue
 		case s.current.Fleet.Serial < serial: // this master lags behind
-			status, reason = StatusProgressing, ""
+			status = StatusProgressing
+			reason = ""
 		}
-		if respondedAt = time.Now(); status == StatusProgressing {
+		respondedAt = time.Now()
+		if status == StatusProgressing {
 			movedAt = respondedAt
 		}
 		isSettling := status == StatusWorse && !isUntouched && time.Since(movedAt) < settleTimeout

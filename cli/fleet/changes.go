@@ -47,7 +47,8 @@ func (c *Change) addCaution(caution string) {
 
 // Diff returns the changes between two states of a site, sorted by path. Either may be zero.
 func Diff(before, after Desired) (all []Change) {
-	was, is := leaves(before.root), leaves(after.root)
+	was := leaves(before.root)
+	is := leaves(after.root)
 	for _, path := range keysOf(was, is) {
 		changes := diffLeaf(path, was[path], is[path])
 		for i, c := range changes {
@@ -108,7 +109,8 @@ func diffItems(path string, was, is leaf) (all []Change) {
 		redacted := list.redacted(path, countCiphertext(other.Node) > countCiphertext(list.Node))
 		for i, item := range list.Items {
 			text := format(item)
-			if unmatched[text]--; unmatched[text] < 0 {
+			unmatched[text]--
+			if unmatched[text] < 0 {
 				added = append(added, addition(path, item, redacted.Items[i]))
 			}
 		}

@@ -50,7 +50,8 @@ func (d *Directory) CompareDigests(ctx context.Context, sites Dialer, desired []
 			s.Status, s.Reason = compareDigest(a.current, a.Digest)
 		}
 		if missing := notInEffect(a.current, a.Desired, a.users); s.Status == StatusDone && missing != "" {
-			s.Status, s.Reason = StatusPartial, Shorten(missing)
+			s.Status = StatusPartial
+			s.Reason = Shorten(missing)
 		}
 		if s.Status == StatusDiffers {
 			s.Changes = past.changesSince(ctx, a.current.Source(), a.Desired)

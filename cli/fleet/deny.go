@@ -58,7 +58,8 @@ func (d *Directory) IsDeniedName(name string) bool {
 func (d *Directory) Deny(users []api.User) error {
 	old, err := d.config.ReadFile(DenyFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		old, err = []byte(denyFileHeader), nil
+		old = []byte(denyFileHeader)
+		err = nil
 	}
 	if err != nil {
 		return err
@@ -110,7 +111,8 @@ func (d *Directory) Deniable(candidates []api.User, removed string) ([]api.User,
 	}
 	for _, u := range slices.Concat(listed, candidates) {
 		if id, isKey := identity.Parse(u.ID); isKey && id.String() == u.ID && !skip[u.ID] {
-			skip[u.ID], deniable = true, append(deniable, api.User{ID: u.ID, Name: roles.ToLabel(u.Name)})
+			skip[u.ID] = true
+			deniable = append(deniable, api.User{ID: u.ID, Name: roles.ToLabel(u.Name)})
 		}
 	}
 	return slices.DeleteFunc(deniable, func(u api.User) bool { return d.IsDenied(u.ID) }), nil

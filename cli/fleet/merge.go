@@ -69,7 +69,8 @@ func reportConflicts(a, b *tree.Node, later []*tree.Node, path []string, r *tree
 // file's users on their own, and gives a file's top-level SSH keys only to those.
 func reportSharedLogins(a, b *tree.Node, r *tree.Report) {
 	for _, pair := range [][2]*tree.Node{{a, b}, {b, a}} {
-		keys, users := pair[0].Get("ssh_authorized_keys"), pair[1].Get("users")
+		keys := pair[0].Get("ssh_authorized_keys")
+		users := pair[1].Get("users")
 		if keys != nil && users != nil {
 			r.Errorf(keys.Origin, "ssh_authorized_keys", "would also apply to the users in %s. Move the keys into an "+
 				"entry of users", users.Origin.File)

@@ -206,7 +206,8 @@ func (p *Plan) decide() {
 	p.run = cmp.Or(p.run, rings.NewRun(now, in.Sites))
 	in.Run = p.run
 	for i, step := range rings.Plan(in) {
-		if p.all[i].step = step; !step.Hold.IsZero() {
+		p.all[i].step = step
+		if !step.Hold.IsZero() {
 			p.all[step.Hold.Site].holdsOthers = true
 		}
 	}
@@ -266,7 +267,8 @@ func (p *Plan) statusOf(s *SitePlan) (_ Status, reason string) {
 func (p *Plan) runsOtherVersion(s *SitePlan) bool {
 	accepting := filter(p.all, func(other *SitePlan) bool { return other.takesPart() && other.comparison.refusal == nil })
 	return len(accepting) > 0 && !slices.ContainsFunc(accepting, func(other *SitePlan) bool {
-		own, others := s.summary.Versions, other.summary.Versions
+		own := s.summary.Versions
+		others := other.summary.Versions
 		sharesVersion := len(keysOf(own, others)) < len(own)+len(others)
 		return sharesVersion
 	})

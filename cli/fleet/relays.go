@@ -147,7 +147,8 @@ func (d *Directory) AddRelay(name string, settings RelaySettings) (spec witness.
 		return spec, err
 	}
 	var r relayRecord
-	seed, admins := make([]byte, ed25519.SeedSize), []string{own.ID().String()}
+	seed := make([]byte, ed25519.SeedSize)
+	admins := []string{own.ID().String()}
 	_, _ = rand.Read(seed) // never fails
 	if d.hasFile(relayFile(name)) {
 		if r, seed, err = d.openRelay(name); err != nil {
@@ -190,7 +191,8 @@ func (d *Directory) UpdateRelayAdmins() (changed []string, errs error) {
 		if err == nil {
 			err = d.saveRelay(name, r, seed, admins)
 		}
-		if errs = errors.Join(errs, err); err == nil {
+		errs = errors.Join(errs, err)
+		if err == nil {
 			changed = append(changed, d.Path(relayFile(name)))
 		}
 	}

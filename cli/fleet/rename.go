@@ -46,7 +46,8 @@ func (d *Directory) Rename(from, to string) error {
 	if hasSiteFile(d.sites[to]) || (d.isListed(from) && d.isListed(to)) {
 		return api.UsageError(fmt.Errorf("there already is a site %s", to))
 	}
-	sources, targets := filesNamedAfter(from), filesNamedAfter(to)
+	sources := filesNamedAfter(from)
+	targets := filesNamedAfter(to)
 	for i, source := range sources {
 		if d.hasFile(source) && d.hasFile(targets[i]) {
 			return api.UsageError(fmt.Errorf("both %s and %s exist. Remove one", source, targets[i]))

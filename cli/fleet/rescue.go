@@ -52,7 +52,8 @@ func (t *Table) withRescues(ctx context.Context, row Row, site api.Site, listed 
 	if row.State != StateOffline { // a compromised worker must not hide the site's own problem
 		reasons = append(reasons, row.Reason)
 	}
-	row.State, row.Reason = StateRescue, strings.TrimSpace(strings.Join(reasons, " "))
+	row.State = StateRescue
+	row.Reason = strings.TrimSpace(strings.Join(reasons, " "))
 	return row
 }
 

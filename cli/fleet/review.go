@@ -45,7 +45,8 @@ func (d *Directory) ChangesSince(old *Directory, desired []Desired) []SiteDiff {
 		if !isSameText(old.files[tokenFile(former.Name)], d.files[tokenFile(site.Name)]) {
 			changes = append(changes, Change{Path: tokensDir, Old: old.tokenState(former), New: d.tokenState(site)})
 		}
-		if changes = append(changes, diffWithCopies(old.earlier(former.Name), after, isInUse)...); len(changes) > 0 {
+		changes = append(changes, diffWithCopies(old.earlier(former.Name), after, isInUse)...)
+		if len(changes) > 0 {
 			all = append(all, SiteDiff{Name: site.Name, Changes: changes})
 		}
 	}
@@ -88,7 +89,9 @@ func ciphertextOf(root *tree.Node) map[string]bool {
 // diffWithCopies is like [Diff], but marks the existing secrets that a site gains. SOPS does not bind a file to its name,
 // so a copy of another site's overlay would look like a rotation.
 func diffWithCopies(before, after Desired, isInUse map[string]bool) []Change {
-	changes, values, had := Diff(before, after), leaves(after.root), ciphertextOf(before.root)
+	changes := Diff(before, after)
+	values := leaves(after.root)
+	had := ciphertextOf(before.root)
 	for i, c := range changes {
 		for text := range ciphertextOf(values[c.Path].Node) {
 			if c.New != "" && isInUse[text] && !had[text] {
@@ -229,7 +232,8 @@ func (p *preview) String() string {
 	groups := map[string][]string{}
 	for _, line := range p.lines {
 		sites := strings.Join(p.sitesOf[line], ",")
-		if groups[sites] = append(groups[sites], line); len(groups[sites]) == 1 {
+		groups[sites] = append(groups[sites], line)
+		if len(groups[sites]) == 1 {
 			order = append(order, sites)
 		}
 	}

@@ -102,15 +102,18 @@ func (r Row) Cells() (c Cells) {
 	if r.SeenAt.IsZero() {
 		return c
 	}
-	c.Ready, c.Seen = fmt.Sprintf("%d/%d", s.Ready, s.Nodes), duration.ShortHumanDuration(max(0, time.Since(r.SeenAt)))
+	c.Ready = fmt.Sprintf("%d/%d", s.Ready, s.Nodes)
+	c.Seen = duration.ShortHumanDuration(max(0, time.Since(r.SeenAt)))
 	if s.Pending > 0 {
 		c.Ready += fmt.Sprintf(" +%d pending", s.Pending)
 	}
 	c.Version = shorten(strings.Join(slices.Sorted(maps.Keys(s.Versions)), ","), maxWordLength)
-	if c.Application = s.Application; s.Application != "" && s.ApplicationState != rollout.ModeInstalled {
+	c.Application = s.Application
+	if s.Application != "" && s.ApplicationState != rollout.ModeInstalled {
 		c.Application += " " + string(s.ApplicationState)
 	}
-	c.Rollout, c.Config = strings.TrimSpace(s.Target+" "+string(s.Rollout)), s.Config
+	c.Rollout = strings.TrimSpace(s.Target + " " + string(s.Rollout))
+	c.Config = s.Config
 	if s.ConfigState != "" && s.ConfigState != api.ConfigurationDone && s.ConfigState != api.ConfigurationNone {
 		c.Config += " " + string(s.ConfigState)
 	}

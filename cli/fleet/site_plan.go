@@ -230,7 +230,8 @@ func (s *SitePlan) state() rings.State {
 
 // progress returns the status of a site that has its files.
 func (s *SitePlan) progress() (_ Status, reason string) {
-	trial, state := s.current.Fleet.Trial, s.state()
+	trial := s.current.Fleet.Trial
+	state := s.state()
 	switch missing := notInEffect(s.current, s.desired, s.users); {
 	case s.current.Conditions.Has(condition.ReleaseTooFarAhead):
 		return StatusBehind, s.current.Conditions.Paragraph()

@@ -45,7 +45,8 @@ func (f *sourceFile) stored() (*tree.Node, error) {
 			return nil, err
 		}
 		var r tree.Report
-		switch f.metadata = root.Get("sops"); {
+		f.metadata = root.Get("sops")
+		switch {
 		case f.metadata != nil:
 			root = root.Without("sops")
 			markCiphertext(root)

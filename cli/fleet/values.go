@@ -165,7 +165,8 @@ func hideByName(n *tree.Node, isSecret bool) {
 		hideByName(item, isSecret || isSecretValue)
 	}
 	mayBeSecret := !n.IsBlank() && n.Tag != "!!bool"
-	if n.Text = redact.Text(n.Text); isSecret && mayBeSecret {
+	n.Text = redact.Text(n.Text)
+	if isSecret && mayBeSecret {
 		n.Text = redact.Placeholder
 	}
 }

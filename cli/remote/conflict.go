@@ -314,7 +314,8 @@ func (c *Connection) clear(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if c.inspection = c.inspect(ctx, site, presence, masterDialTimeout); ctx.Err() != nil {
+		c.inspection = c.inspect(ctx, site, presence, masterDialTimeout)
+		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 		c.inspectedAt = time.Now()

@@ -53,7 +53,8 @@ func (cfg Config) presence(ctx context.Context, filter relay.Filter, sites ...ap
 			report := queryRelay(ctx, client, spec, filter, served)
 			mu.Lock()
 			defer mu.Unlock()
-			if all[spec] = report; !slices.ContainsFunc(sites, all.lacks) {
+			all[spec] = report
+			if !slices.ContainsFunc(sites, all.lacks) {
 				time.AfterFunc(listGrace, cancel)
 			}
 		})
@@ -126,7 +127,8 @@ type Listing struct {
 
 // Listings returns every entry of a site's relays that concerns the site, including machines that cannot be called.
 func (p Presence) Listings(site api.Site) (all []Listing) {
-	tags, members := tagsOf(site), nodesOf(site)
+	tags := tagsOf(site)
+	members := nodesOf(site)
 	for _, spec := range site.Relays {
 		for _, m := range p[spec].machines {
 			isMember := slices.ContainsFunc(members, func(n node) bool { return n.id == m.ID })

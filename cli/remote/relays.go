@@ -136,7 +136,8 @@ func (d *relayDialer) hasAccepted() bool {
 func (d *relayDialer) begin(ctx context.Context) (_ context.Context, end func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.results, d.accepted = map[string]error{}, false
+	d.results = map[string]error{}
+	d.accepted = false
 	ctx, cancel := context.WithCancel(ctx)
 	timer := time.AfterFunc(refusalGrace, func() {
 		_, refused := d.describe()

@@ -38,7 +38,8 @@ func ListenFleet(sites Fleet) (*Server, error) {
 		s.mu.Lock()
 		if handlers[name] == nil {
 			site := newServer(s.ctx, sites.Site(name), s.root+"sites/"+name+"/")
-			site.siteName, site.fleetRoot = name, s.root
+			site.siteName = name
+			site.fleetRoot = s.root
 			s.queries.Go(func() { site.waitForQueries(s.ctx) })
 			handlers[name] = http.StripPrefix("/sites/"+name, site.routes())
 		}
@@ -80,10 +81,12 @@ func (s *Server) fleetView(r *http.Request, sites Fleet) fleetView {
 	v.Rows = slices.DeleteFunc(v.Rows, func(row fleet.Row) bool { return !selects(row.Name, row.Labels) })
 	v.Rows = fleet.Search(v.Rows, v.Search)
 	v.Counts = fleet.Count(v.Rows)
-	if v.State = fleet.State(r.FormValue("state")); v.State != "" {
+	v.State = fleet.State(r.FormValue("state"))
+	if v.State != "" {
 		v.Rows = slices.DeleteFunc(v.Rows, func(row fleet.Row) bool { return row.State != v.State })
 	}
-	if v.Matches = len(v.Rows); !r.Form.Has("all") {
+	v.Matches = len(v.Rows)
+	if !r.Form.Has("all") {
 		v.Rows = v.Rows[:min(len(v.Rows), maxFleetRows)]
 	}
 	return v

@@ -25,7 +25,8 @@ type earlyKeys map[string][]string
 // SetEarlyKeys records the keys of next for [Runner.WithEarlyKeys]. It does nothing if only a new
 // account or a new source of keys could log in afterwards, because next may never be applied.
 func (r Runner) SetEarlyKeys(current, next Stages) (err error) {
-	before, after := findLoginSteps(current.automaticSteps()).keys, findLoginSteps(next.automaticSteps()).keys
+	before := findLoginSteps(current.automaticSteps()).keys
+	after := findLoginSteps(next.automaticSteps()).keys
 	var needsAccess, keepsAccess bool
 	for name, lines := range after {
 		known, exists := before[name]

@@ -257,7 +257,8 @@ func (c *loginChange) add(j *journal, name string, wanted login) (pending loginR
 	if err != nil {
 		return pending, err
 	}
-	before, entry := c.before[name], passwd.lookup(name)
+	before := c.before[name]
+	entry := passwd.lookup(name)
 	if before.exceeds(wanted) {
 		if j.partial {
 			return pending, fmt.Errorf("change user %s: %w", name, errPartialConfig)
@@ -278,7 +279,8 @@ func (c *loginChange) add(j *journal, name string, wanted login) (pending loginR
 		}
 	}
 	if before.Account != wanted.Account {
-		c.accounts, pending.Account = append(c.accounts, name), interrupted
+		c.accounts = append(c.accounts, name)
+		pending.Account = interrupted
 	}
 	if before.Account == "" {
 		pending.Original, err = readOriginalAccount(j.files, name)

@@ -24,11 +24,13 @@ func (r Runner) Sync(ctx context.Context, s Stages) error {
 
 // CanSyncTo reports whether [Runner.Sync] has the same effect as booting with next instead of s.
 func (s Stages) CanSyncTo(next Stages) bool {
-	before, after := s.automaticSteps(), next.automaticSteps()
+	before := s.automaticSteps()
+	after := next.automaticSteps()
 	if !reflect.DeepEqual(withoutSynced(before), withoutSynced(after)) {
 		return false
 	}
-	was, is := findLoginSteps(before), findLoginSteps(after)
+	was := findLoginSteps(before)
+	is := findLoginSteps(after)
 	for _, name := range slices.AppendSeq(slices.Collect(maps.Keys(was.keys)), maps.Keys(is.keys)) {
 		needsBoot := slices.ContainsFunc(slices.Concat(before, after), func(step placedStep) bool {
 			return step.editsAccount(name)
@@ -64,7 +66,8 @@ func withoutSynced(steps []placedStep) (rest []placedStep) {
 			step.Files = nil
 		}
 		if step.runsOnEveryBoot() || len(step.Users)+len(step.SSHKeys) == 0 { // yip leaves empty maps
-			step.Users, step.SSHKeys = nil, nil
+			step.Users = nil
+			step.SSHKeys = nil
 		}
 		isFullySynced := hadSyncedParts && reflect.DeepEqual(step.Stage, schema.Stage{Name: step.Name})
 		if kind, _ := KindOf(step.stage); kind.AtBoot && !isFullySynced {

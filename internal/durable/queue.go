@@ -55,7 +55,8 @@ func (q *Queue) drain(w queuedWrite) {
 		q.mu.Lock()
 		w.result <- err
 		q.pending = q.pending[1:]
-		if hasMore = len(q.pending) > 0; hasMore {
+		hasMore = len(q.pending) > 0
+		if hasMore {
 			w = q.pending[0]
 		}
 		q.mu.Unlock()

@@ -206,6 +206,7 @@ func shareBudget(budgets []policyv1.PodDisruptionBudget, a, b pod) bool {
 }
 
 func haveSameController(a, b metav1.Object) bool {
-	first, second := metav1.GetControllerOf(a), metav1.GetControllerOf(b)
+	first := metav1.GetControllerOf(a)
+	second := metav1.GetControllerOf(b)
 	return first != nil && second != nil && first.UID == second.UID
 }

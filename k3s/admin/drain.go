@@ -99,13 +99,15 @@ func (s *DrainState) choose(replicas []pod, services backends) (spare, unprotect
 	}
 	var busy []string
 	for _, p := range replicas {
-		own, dependents := services.servicesOf(p), services.dependents(p)
+		own := services.servicesOf(p)
+		dependents := services.dependents(p)
 		switch {
 		case len(own) == 0:
 			unprotected = append(unprotected, p)
 		case slices.ContainsFunc(own, func(service string) bool { return slices.Contains(busy, service) }):
 		case len(dependents) == 0:
-			spare, busy = append(spare, p), append(busy, own...)
+			spare = append(spare, p)
+			busy = append(busy, own...)
 		case slices.ContainsFunc(dependents, func(service string) bool { return s.replicated[service] }):
 			// Another replica is on its way.
 		case time.Since(s.Start) >= soleReplicaDelay:
@@ -159,7 +161,8 @@ func (c apiClient) cordon(ctx context.Context, name string, on bool) error {
 	case on && node.Spec.Unschedulable, !on && !ours:
 		return nil
 	case on:
-		mark, unschedulable = time.Now().UTC().Format(time.RFC3339), true
+		mark = time.Now().UTC().Format(time.RFC3339)
+		unschedulable = true
 	}
 	return c.sendJSON(ctx, http.MethodPatch, nodePath(name), map[string]any{
 		"metadata": map[string]any{

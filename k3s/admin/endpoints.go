@@ -178,7 +178,8 @@ func (e evictor) awaitPropagation(ctx context.Context, pods []pod) (services bac
 func filterPods(pods []pod, keep func(pod) (bool, error)) (kept []pod, errs error) {
 	for _, p := range pods {
 		ok, err := keep(p)
-		if errs = errors.Join(errs, err); ok {
+		errs = errors.Join(errs, err)
+		if ok {
 			kept = append(kept, p)
 		}
 	}

@@ -207,7 +207,8 @@ func (c apiClient) listEndpointSlices(ctx context.Context) (all []endpointSlice,
 
 // soleBackends returns the pods on a node that serve a Service which has no ready endpoint on any other node.
 func soleBackends(all []endpointSlice, node string) (pods []string) {
-	onNode, isReadyElsewhere := map[string][]string{}, map[string]bool{}
+	onNode := map[string][]string{}
+	isReadyElsewhere := map[string]bool{}
 	for _, slice := range all {
 		service := slice.Namespace + "/" + slice.Labels[discoveryv1.LabelServiceName]
 		for _, e := range slice.Endpoints {
@@ -244,7 +245,9 @@ func (c apiClient) withdrawPods(ctx context.Context, node string, all []endpoint
 		isChanged := false
 		for _, e := range slice.Endpoints {
 			if e.isServingOn(node) && !slices.Contains(spared, e.pod()) {
-				e.conditions()["ready"], e.conditions()["serving"], isChanged = false, false, true
+				e.conditions()["ready"] = false
+				e.conditions()["serving"] = false
+				isChanged = true
 			}
 		}
 		if !isChanged {

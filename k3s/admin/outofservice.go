@@ -64,7 +64,8 @@ func (c *Cluster) ReturnToService(ctx context.Context) (returned, remaining []st
 					n.Spec.Taints = slices.DeleteFunc(n.Spec.Taints, matchesTaint(outOfServiceTaint))
 				})
 			}
-			if errs = errors.Join(errs, err); isBack && err == nil {
+			errs = errors.Join(errs, err)
+			if isBack && err == nil {
 				returned = append(returned, name)
 			} else {
 				remaining = append(remaining, name)

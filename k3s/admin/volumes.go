@@ -93,7 +93,8 @@ func (c apiClient) localVolumes(ctx context.Context) (all []LocalVolume, err err
 		}
 	}
 	err = forEach(ctx, c, volumesPath, "application/json", func(v persistentVolume) {
-		claim, node := v.Spec.ClaimRef, onlyNode(v.Spec.NodeAffinity.Required)
+		claim := v.Spec.ClaimRef
+		node := onlyNode(v.Spec.NodeAffinity.Required)
 		if claim.UID == "" || node == "" {
 			return
 		}
@@ -174,7 +175,8 @@ func (c *Cluster) DeleteVolumes(ctx context.Context, claims []Claim) (done bool,
 				return err
 			}
 		}
-		if done = !remain; done {
+		done = !remain
+		if done {
 			return client.deleteReleased(ctx, claims)
 		}
 		return nil

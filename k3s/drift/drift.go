@@ -63,9 +63,11 @@ func Data(o *unstructured.Unstructured) map[string]string {
 	if o == nil {
 		return all
 	}
-	encodedField, plainField := "binaryData", "data"
+	encodedField := "binaryData"
+	plainField := "data"
 	if o.GetKind() == "Secret" {
-		encodedField, plainField = "data", "stringData"
+		encodedField = "data"
+		plainField = "stringData"
 	}
 	encoded, _ := o.Object[encodedField].(map[string]any)
 	for key, value := range encoded {

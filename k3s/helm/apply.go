@@ -111,7 +111,8 @@ func (u *upgrade) runOnce(ctx context.Context) error {
 
 // labels returns Muster's labels for the new record.
 func (u *upgrade) labels() string {
-	f, firstTrial := u.chart.Fingerprint(), u.opts.Trial
+	f := u.chart.Fingerprint()
+	firstTrial := u.opts.Trial
 	if u.base.record != nil {
 		firstTrial = u.base.number(labelFirstTrial)
 	}

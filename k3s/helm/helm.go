@@ -104,9 +104,11 @@ func (s *session) run(
 	runCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	cmd := exec.CommandContext(runCtx, s.binary, args...)
-	cmd.Stdin, cmd.Stderr = strings.NewReader(chart.Values), &stderr
+	cmd.Stdin = strings.NewReader(chart.Values)
+	cmd.Stderr = &stderr
 	// Root's plugins, HELM_* variables and proxies must not change the result.
-	cmd.Env, cmd.Dir = []string{"HOME=" + s.Dir, "KUBECONFIG=" + s.Kubeconfig}, s.Dir
+	cmd.Env = []string{"HOME=" + s.Dir, "KUBECONFIG=" + s.Kubeconfig}
+	cmd.Dir = s.Dir
 	cmd.WaitDelay = time.Second
 	// Helm must not outlive the agent. The signal is sent when the starting thread exits (golang/go#27505).
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

@@ -69,7 +69,8 @@ func (u *upgrade) noteRefused(message string) (found bool) {
 	for _, o := range only(u.rendered, object.isCustom) {
 		isNamed := strings.Contains(message, o.GetKind()) && strings.Contains(message, o.GetName())
 		if isNamed && !slices.Contains(u.refused, o.key()) {
-			u.refused, found = append(u.refused, o.key()), true
+			u.refused = append(u.refused, o.key())
+			found = true
 		}
 	}
 	return found
@@ -127,7 +128,8 @@ func (u *upgrade) replaceImmutable(ctx context.Context, failure error) error {
 	case !mayReplace:
 		return classifiedError{failure, NeedsReplace}
 	}
-	if u.hasRunPreHooks = true; u.base.record != nil { // a power cut may follow
+	u.hasRunPreHooks = true
+	if u.base.record != nil { // a power cut may follow
 		if err := u.label(ctx, u.base.record, labelPreHooks, u.opts.Cause); err != nil {
 			return err
 		}
@@ -199,7 +201,8 @@ func (u *upgrade) adopt(ctx context.Context, o object) error {
 	if err != nil {
 		return kubeapi.IgnoreAbsent(err)
 	}
-	owner, isKept := ownerOf(live.ObjectMeta), live.Annotations[resourcePolicy] == keepPolicy
+	owner := ownerOf(live.ObjectMeta)
+	isKept := live.Annotations[resourcePolicy] == keepPolicy
 	if mayAdopt := u.chart.Adopt || isKept; !mayAdopt || owner == u.chart.ID {
 		return nil
 	}

@@ -35,13 +35,15 @@ var ownedResources = []struct{ api, apiVersion, kind, name string }{
 func (s *session) observeOwned(
 	ctx context.Context, roots []metav1.ObjectMeta, values string,
 ) (all []Object, pods map[types.UID][]Pod, _ error) {
-	chains, pods := s.chainsTo(roots...), map[types.UID][]Pod{}
+	chains := s.chainsTo(roots...)
+	pods = map[types.UID][]Pod{}
 	var namespaces []string
 	for _, root := range roots {
 		namespaces = append(namespaces, root.Namespace)
 	}
 	// Only an object without a namespace can own objects in another, and "" lists them all.
-	if namespaces = slices.Compact(slices.Sorted(slices.Values(namespaces))); slices.Contains(namespaces, "") {
+	namespaces = slices.Compact(slices.Sorted(slices.Values(namespaces)))
+	if slices.Contains(namespaces, "") {
 		namespaces = []string{""}
 	}
 	for _, namespace := range namespaces {
@@ -68,7 +70,8 @@ func (s *session) observeOwned(
 					continue
 				}
 				state.owner = root
-				if pods[root] = append(pods[root], state.Pods...); c.DeletionTimestamp == nil {
+				pods[root] = append(pods[root], state.Pods...)
+				if c.DeletionTimestamp == nil {
 					all = append(all, state)
 				}
 			}

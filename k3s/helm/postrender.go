@@ -51,7 +51,8 @@ func (p postRenderer) attach(cmd *exec.Cmd) (wait func() error, err error) {
 	if err != nil {
 		return nil, errors.Join(err, input.Close(), pluginOutput.Close())
 	}
-	cmd.Args, cmd.Env = append(cmd.Args, "--post-renderer=muster"), append(cmd.Env, "HELM_PLUGINS="+plugins)
+	cmd.Args = append(cmd.Args, "--post-renderer=muster")
+	cmd.Env = append(cmd.Env, "HELM_PLUGINS="+plugins)
 	cmd.ExtraFiles = []*os.File{pluginOutput, pluginInput}
 	result := make(chan error, 1)
 	go func() {

@@ -141,7 +141,8 @@ func (c *Client) Releases(ctx context.Context) (map[ID]Release, error) {
 			Changed: latest.Metadata.CreationTimestamp.Time,
 		}
 		if h.base != nil {
-			r.Fingerprint, r.Cause = h.base.fingerprint(), h.base.Metadata.Labels[labelCause]
+			r.Fingerprint = h.base.fingerprint()
+			r.Cause = h.base.Metadata.Labels[labelCause]
 			r.Complete = h.base.status() == statusDeployed && len(h.abandoned) == 0
 		}
 		releases[id] = r

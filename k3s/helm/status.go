@@ -129,7 +129,8 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 			state.Backup = backupOf(o, live)
 			state.IsUnconfirmed = hasStatus && o.isCustom() && len(live.Status.Conditions) == 0
 			if err == nil && (o.isCustom() || o.isWorkload()) {
-				owners, positions[live.Metadata.UID] = append(owners, live.Metadata), len(all)
+				owners = append(owners, live.Metadata)
+				positions[live.Metadata.UID] = len(all)
 			}
 		} else if err == nil && slices.Contains(podInputKinds, o.groupKind()) {
 			var live object
@@ -183,7 +184,8 @@ func (s *session) observe(ctx context.Context, o object, values string, state *O
 	}
 	kind := o.groupKind()
 	if reason := live.notReadyReason(); reason != "" {
-		state.NotReady, state.HasFailed = redact(reason, values), live.hasFailed()
+		state.NotReady = redact(reason, values)
+		state.HasFailed = live.hasFailed()
 	}
 	state.Version = crc32.ChecksumIEEE(fmt.Append(nil, live.Metadata.UID, live.whole.Object["spec"]))
 	state.Ports = live.ports()
@@ -191,7 +193,8 @@ func (s *session) observe(ctx context.Context, o object, values string, state *O
 		address, _ := netip.ParseAddr(ingress.IP) // a host name is no node's address either
 		state.Addresses = append(state.Addresses, address)
 	}
-	if state.IsWorkload = o.isWorkload(); state.IsWorkload {
+	state.IsWorkload = o.isWorkload()
+	if state.IsWorkload {
 		state.Wanted = max(live.Spec.Replicas, live.Status.DesiredNumberScheduled)
 	}
 	var pods []liveObject
@@ -362,7 +365,8 @@ func (o liveObject) pod(values string) Pod {
 			waiting = cmp.Or(waiting, "it waits for its init container "+c.Name+"; see that container's log")
 		}
 		if reason := c.State.Waiting.Reason; reason != "" && waiting == "" {
-			waiting, p.LacksImage = reason+" (image "+c.Image+")", strings.Contains(reason, "Image")
+			waiting = reason + " (image " + c.Image + ")"
+			p.LacksImage = strings.Contains(reason, "Image")
 		}
 	}
 	for _, c := range slices.Concat(o.Spec.InitContainers, o.Spec.Containers) {
@@ -381,7 +385,8 @@ const podStartTime = time.Minute
 
 // isBlockedBy reports whether a StatefulSet's rolling update waits for an obsolete pod that does not become ready.
 func (o liveObject) isBlockedBy(live liveObject, p Pod) bool {
-	strategy, observed := o.Spec.UpdateStrategy, o.Status.ObservedGeneration
+	strategy := o.Spec.UpdateStrategy
+	observed := o.Status.ObservedGeneration
 	updatesAll := strategy.Type != "OnDelete" && strategy.RollingUpdate.Partition == 0
 	if !updatesAll || observed == nil || *observed < o.Metadata.Generation {
 		return false

@@ -43,7 +43,8 @@ func (r *Resolver) Locate(ctx context.Context, o *unstructured.Unstructured) (ob
 		if err := r.Client.GetJSON(ctx, base, &list); err != nil && !IsAbsent(err) {
 			return "", false, err
 		}
-		resources, r.resources[base] = list.APIResources, list.APIResources
+		resources = list.APIResources
+		r.resources[base] = list.APIResources
 	}
 	for _, resource := range resources {
 		switch {
@@ -121,7 +122,8 @@ func List[T any](ctx context.Context, c *Client, path, selector, accept string) 
 		if err := Decode(body, &page); err != nil {
 			return nil, fmt.Errorf("read %s: %w", path, err)
 		}
-		if all = append(all, page.Items...); page.Metadata.Continue == "" {
+		all = append(all, page.Items...)
+		if page.Metadata.Continue == "" {
 			return all, nil
 		}
 		query.Set("continue", page.Metadata.Continue)

@@ -73,9 +73,12 @@ func tag(o, live object) {
 			delete(plain, key)
 		}
 	}
-	tags, liveTags, liveContent := map[string]string{}, tagsOf(live), drift.Data(live)
+	tags := map[string]string{}
+	liveTags := tagsOf(live)
+	liveContent := drift.Data(live)
 	for key, value := range drift.Data(o) {
-		if tags[key] = liveTags[key]; tags[key] == "" || value != liveContent[key] {
+		tags[key] = liveTags[key]
+		if tags[key] == "" || value != liveContent[key] {
 			tags[key] = rand.Text()[:tagLength]
 		}
 	}
@@ -115,7 +118,8 @@ func (s *session) stamp(ctx context.Context, o object, known map[string]object) 
 			}
 		}
 	}
-	if slices.Sort(used); len(used) > 0 {
+	slices.Sort(used)
+	if len(used) > 0 {
 		setStamp(o.Object, fmt.Sprintf("%.8x", sha256.Sum256([]byte(strings.Join(used, " ")))))
 	}
 	return nil
@@ -177,7 +181,8 @@ func referencesIn(namespace string, spec any) (all []reference) {
 func newReference(kind, namespace string, fields map[string]any) (ref reference) {
 	name, _ := fields["name"].(string)
 	secretName, _ := fields["secretName"].(string)
-	if name = cmp.Or(name, secretName); kind == "" || name == "" {
+	name = cmp.Or(name, secretName)
+	if kind == "" || name == "" {
 		return ref
 	}
 	ref.input = newObject("v1", kind, namespace, name)

@@ -134,7 +134,8 @@ func updatesOnDelete(o object) bool {
 
 // hasOldTemplate reports whether a pod's OnDelete workload has changed. An operator may postpone that for its own.
 func (s *session) hasOldTemplate(ctx context.Context, pod *corev1.Pod) (bool, error) {
-	owner, revision := metav1.GetControllerOf(pod), pod.Labels[appsv1.ControllerRevisionHashLabelKey]
+	owner := metav1.GetControllerOf(pod)
+	revision := pod.Labels[appsv1.ControllerRevisionHashLabelKey]
 	if owner == nil || owner.APIVersion != "apps/v1" || revision == "" {
 		return false, nil
 	}

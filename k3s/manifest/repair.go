@@ -99,7 +99,8 @@ func (s *session) write(ctx context.Context, release helm.ID, path string, o, li
 		return nil // another release has adopted it
 	}
 	notes := mapAt(o.Object, "metadata", "annotations")
-	notes[ownerName], notes[ownerNamespace] = release.Name, release.Namespace
+	notes[ownerName] = release.Name
+	notes[ownerNamespace] = release.Namespace
 	mapAt(o.Object, "metadata", "labels")["app.kubernetes.io/managed-by"] = "Helm"
 	if isInput(o) {
 		tag(o, live)

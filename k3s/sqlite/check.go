@@ -110,8 +110,10 @@ func (db *database) readNode(number uint32, visit func(record []byte)) (children
 
 // readPayload reads a cell's record and its overflow pages. The formulas are those of section 1.6.
 func (db *database) readPayload(cell *cursor, kind uint32, visit func(record []byte)) error {
-	size, usable := cell.varint(), uint64(db.usableSize)
-	minLocal, maxLocal := (usable-12)*32/255-23, (usable-12)*64/255-23
+	size := cell.varint()
+	usable := uint64(db.usableSize)
+	minLocal := (usable-12)*32/255 - 23
+	maxLocal := (usable-12)*64/255 - 23
 	if kind == tableLeaf {
 		cell.varint() // the row ID
 		maxLocal = usable - 35
@@ -140,7 +142,8 @@ func (db *database) readPayload(cell *cursor, kind uint32, visit func(record []b
 // rootPage returns the fourth column of a schema record. The first three are text.
 func rootPage(record []byte) uint32 {
 	const firstTextType, int32Type = 13, 4
-	header, body := cursor{rest: record}, cursor{rest: record}
+	header := cursor{rest: record}
+	body := cursor{rest: record}
 	body.skip(header.varint())
 	for range 3 {
 		body.skip((header.varint() - firstTextType) / 2)
@@ -162,7 +165,8 @@ func (c *cursor) skip(size uint64) (skipped []byte) {
 		*c = cursor{overrun: true}
 		return nil
 	}
-	skipped, c.rest = c.rest[:size], c.rest[size:]
+	skipped = c.rest[:size]
+	c.rest = c.rest[size:]
 	return skipped
 }
 
@@ -176,7 +180,8 @@ func (c *cursor) uint(size uint64) (value uint32) {
 func (c *cursor) varint() (value uint64) {
 	for range 8 {
 		b := uint64(c.uint(1))
-		if value = value<<7 | b&0x7f; b < 0x80 {
+		value = value<<7 | b&0x7f
+		if b < 0x80 {
 			return value
 		}
 	}

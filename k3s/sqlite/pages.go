@@ -55,7 +55,8 @@ func (db *database) readHeader() error {
 	case n <= 1: // SQLite also takes one byte for an empty file
 		return ErrEmpty
 	}
-	if db.pageSize = int64(binary.BigEndian.Uint16(header[16:])); db.pageSize == 1 {
+	db.pageSize = int64(binary.BigEndian.Uint16(header[16:]))
+	if db.pageSize == 1 {
 		db.pageSize = 1 << 16
 	}
 	db.usableSize = db.pageSize - int64(header[20])
@@ -71,7 +72,8 @@ func (db *database) readWAL(path string) (err error) {
 	if db.wal, err = os.Open(path); err != nil {
 		return ignore(err, fs.ErrNotExist)
 	}
-	header, frame := make([]byte, walHeaderSize), make([]byte, frameHeaderSize+db.pageSize)
+	header := make([]byte, walHeaderSize)
+	frame := make([]byte, frameHeaderSize+db.pageSize)
 	if _, err := db.wal.ReadAt(header, 0); err != nil {
 		return ignore(err, io.EOF)
 	}
@@ -79,10 +81,12 @@ func (db *database) readWAL(path string) (err error) {
 	if header[3]&1 == 1 {
 		sum.order = binary.BigEndian
 	}
-	if sum.add(header[:24]); !sum.equals(header[24:]) {
+	sum.add(header[:24])
+	if !sum.equals(header[24:]) {
 		return nil
 	}
-	salt, uncommitted := header[16:24], map[uint32]int64{}
+	salt := header[16:24]
+	uncommitted := map[uint32]int64{}
 	for offset := int64(walHeaderSize); ; offset += int64(len(frame)) {
 		if _, err := db.wal.ReadAt(frame, offset); err != nil {
 			return ignore(err, io.EOF)
@@ -113,9 +117,11 @@ func (db *database) claim(number uint32) ([]byte, error) {
 		return nil, malformed(number)
 	}
 	db.claimed[number] = true
-	file, offset := db.file, int64(number-1)*db.pageSize
+	file := db.file
+	offset := int64(number-1) * db.pageSize
 	if at, ok := db.inWAL[number]; ok {
-		file, offset = db.wal, at
+		file = db.wal
+		offset = at
 	}
 	page := make([]byte, db.usableSize)
 	_, err := file.ReadAt(page, offset)

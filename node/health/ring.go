@@ -44,27 +44,33 @@ func (o *RingObserver) Observe(
 	}
 	next = trial.Observation
 	if next.Elapsed != o.stored { // by this master or another, which has counted the same time
-		o.stored, o.unsaved = next.Elapsed, 0
+		o.stored = next.Elapsed
+		o.unsaved = 0
 	}
 	switch regressions := h.Regressions(next.Excused); {
 	case !trial.IsRunning():
 		return next, false
 	case len(o.regressions) > 0:
 	case !isInEffect, h.IsInterrupted():
-		o.passedAt, o.worseSince, o.hasSettled = time.Time{}, time.Time{}, false
+		o.passedAt = time.Time{}
+		o.worseSince = time.Time{}
+		o.hasSettled = false
 	case len(regressions) > 0:
 		o.noteRegressions(now, h, regressions)
 	default:
 		if !o.passedAt.IsZero() {
 			o.unsaved += min(now.Sub(o.passedAt), maxRingStep)
 		}
-		o.passedAt, o.worseSince, o.hasSettled = now, time.Time{}, true
+		o.passedAt = now
+		o.worseSince = time.Time{}
+		o.hasSettled = true
 		next.Excused = maps.Clone(next.Excused)
 		maps.DeleteFunc(next.Excused, func(name string, _ []string) bool {
 			return h.Check(api.CheckName(name)).State == api.CheckPassing
 		})
 	}
-	next.Elapsed, next.Regressions = o.stored+o.unsaved, o.regressions
+	next.Elapsed = o.stored + o.unsaved
+	next.Regressions = o.regressions
 	hasRecovered := len(next.Excused) < len(trial.Observation.Excused)
 	isCheckpointDue := o.unsaved >= min(ringCheckpoint, trial.Remaining())
 	return next, len(o.regressions) > 0 || hasRecovered || isCheckpointDue

@@ -11,7 +11,8 @@ func (s *Snapshot) IsConfigurationApplied() bool {
 	if wanted.Number == 0 {
 		return false
 	}
-	taken, failed := false, s.RolloutState.Failure(rollout.Configuration(wanted.ID())).Node != ""
+	taken := false
+	failed := s.RolloutState.Failure(rollout.Configuration(wanted.ID())).Node != ""
 	for _, m := range s.State.Members {
 		f, alive := s.LiveFacts(m.ID)
 		if m.Removed || !alive || f.Configuration.Local {

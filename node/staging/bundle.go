@@ -22,7 +22,8 @@ import (
 func (s Stager) findBundle(ctx context.Context, source image.Source, o image.Options) (*bundle.Bundle, error) {
 	o.Cache = ""
 	if digest, isSite := strings.CutPrefix(source.String(), imageref.Site+":"); isSite { // this node may be its only source
-		o.Cache, o.PeerSocket = s.Cache, s.bundleSocket()
+		o.Cache = s.Cache
+		o.PeerSocket = s.bundleSocket()
 		if dir, has := s.Bundles.CacheDir(digest); has {
 			o.Cache = dir
 		}
@@ -95,7 +96,8 @@ func (s Stager) stageBundleTarget(
 	if own := image.DefaultPlatform(); system.Platforms[own] != found.Platforms[own] {
 		return rollout.Image{}, fmt.Errorf("%s: %w: the bundle changed while it was read", source, image.ErrDigest)
 	}
-	found.OSVersion, found.K3sMinor = system.Version, system.K3sMinor
+	found.OSVersion = system.Version
+	found.K3sMinor = system.K3sMinor
 	return found, nil
 }
 
@@ -120,13 +122,15 @@ func (s Stager) stageApplication(ctx context.Context, req request, o image.Optio
 func (s Stager) storeApplication(
 	ctx context.Context, source image.Source, digest v1.Hash, seed bool, o image.Options, r Reporter,
 ) (err error) {
-	o.PeerSocket, o.Progress = s.bundleSocket(), r.ShowProgress
+	o.PeerSocket = s.bundleSocket()
+	o.Progress = r.ShowProgress
 	staging, err := s.Bundles.Stage(ctx, source, digest, o)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, staging.Close()) }()
-	all, platforms := staging.Application.Platforms, []string{image.DefaultPlatform()}
+	all := staging.Application.Platforms
+	platforms := []string{image.DefaultPlatform()}
 	if err := staging.Application.CheckPlatform(platforms[0]); err != nil {
 		return invalid(err)
 	}

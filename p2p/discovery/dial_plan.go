@@ -98,10 +98,13 @@ func (d *dialer) planLocked(now time.Time, topology *p2p.Topology, rank Rank) di
 	listenFor := min(listenQuiet-now.Sub(d.lastDiscovery), maxListen-now.Sub(d.firstDiscovery))
 	switch {
 	case listenFor > 0 && (p.crowded || d.crowdReported):
-		p.crowded, p.crowd.Listening, p.validFor = true, true, listenFor
+		p.crowded = true
+		p.crowd.Listening = true
+		p.validFor = listenFor
 		p.picked = pickHubs(slices.DeleteFunc(ranked, func(t *dialTarget) bool { return t.rank != RankHub }), SeedCount)
 	case p.crowded:
-		p.crowd.Seeds, p.picked = reachable[:SeedCount], pickHubs(ranked, SeedCount)
+		p.crowd.Seeds = reachable[:SeedCount]
+		p.picked = pickHubs(ranked, SeedCount)
 	}
 	return p
 }
@@ -111,7 +114,8 @@ func (d *dialer) pickSubstitutesLocked(p *dialPlan, now time.Time) {
 	hubs := p.topology.Hubs()
 	p.hubless = now.Before(d.substitutesUntil)
 	if len(hubs) == 0 { // a full mesh; start the timeout only once the site has hubs
-		d.hubsLostAt, p.hubless = time.Time{}, true
+		d.hubsLostAt = time.Time{}
+		p.hubless = true
 		return
 	}
 	if slices.Contains(hubs, d.host.ID()) || slices.ContainsFunc(hubs, d.host.IsConnected) {
@@ -149,7 +153,8 @@ func (p *dialPlan) mode(self peer.ID, t *dialTarget, now time.Time) dialMode {
 		return p.nonMemberMode(t)
 	}
 	hubs := p.topology.Hubs()
-	selfIsHub, peerIsHub := slices.Contains(hubs, self), slices.Contains(hubs, t.id)
+	selfIsHub := slices.Contains(hubs, self)
+	peerIsHub := slices.Contains(hubs, t.id)
 	switch {
 	case selfIsHub && !peerIsHub:
 		return dialBackup

@@ -43,13 +43,15 @@ const maxConcurrentPicks = 8
 // room for two more. The number of attempts therefore doubles with each round, and stale or invented IDs cause only a
 // logarithmic delay.
 func pickHubs(ordered []*dialTarget, want int) []*dialTarget {
-	connected, open := 0, want
+	connected := 0
+	open := want
 	for i, t := range ordered {
 		if t.unreachable {
 			open = min(open+1, maxConcurrentPicks)
 			continue
 		}
-		if open--; t.connected {
+		open--
+		if t.connected {
 			connected++
 		}
 		if open == 0 || connected == want {

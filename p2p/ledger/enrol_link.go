@@ -60,7 +60,8 @@ func (v *linkVerifier) challenge(id peer.ID) []byte {
 // verify reports whether proofs contains a recent secret for the node.
 func (v *linkVerifier) verify(id peer.ID, proofs [][]byte) bool {
 	now := time.Now()
-	current, previous := v.secret(id, now), v.secret(id, now.Add(-linkPeriod))
+	current := v.secret(id, now)
+	previous := v.secret(id, now.Add(-linkPeriod))
 	return slices.ContainsFunc(proofs, func(proof []byte) bool {
 		return hmac.Equal(proof, current) || hmac.Equal(proof, previous)
 	})

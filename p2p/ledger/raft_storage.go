@@ -122,7 +122,8 @@ func (n *raftNode) restoreReplica(store *storage.Store) error {
 		n.replica.Rebuild(commands)
 		return nil
 	}
-	if n.replica.Replay(commands); n.IsRebuilding() {
+	n.replica.Replay(commands)
+	if n.IsRebuilding() {
 		return n.unrecoverable()
 	}
 	return nil

@@ -53,6 +53,7 @@ func (m *Membership) recordSuspicion(message []byte) {
 	if member.Suspected != suspected {
 		m.changed.Notify()
 	}
-	member.Suspected, member.incarnation = suspected, subject.Incarnation
+	member.Suspected = suspected
+	member.incarnation = subject.Incarnation
 	m.members[id] = member
 }

@@ -75,7 +75,8 @@ func (c Client) Find(
 		if err != nil {
 			return nil, 0, err
 		}
-		all, uptime = append(all, r.Machines...), time.Duration(r.Uptime)*time.Second
+		all = append(all, r.Machines...)
+		uptime = time.Duration(r.Uptime) * time.Second
 	}
 	return all, uptime, nil
 }

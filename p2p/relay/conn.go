@@ -74,7 +74,8 @@ func (c *conn) Read(b []byte) (n int, err error) {
 			continue
 		}
 		if n, c.readErr = c.message.Read(b); errors.Is(c.readErr, io.EOF) {
-			c.message, c.readErr = nil, nil
+			c.message = nil
+			c.readErr = nil
 		}
 	}
 	if websocket.IsCloseError(c.readErr, websocket.CloseNormalClosure, websocket.CloseAbnormalClosure) {

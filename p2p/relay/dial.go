@@ -46,7 +46,8 @@ func (c Client) dial(
 			MinVersion:         tls.VersionTLS12, // for proxies that terminate TLS; the relay itself requires 1.3
 			InsecureSkipVerify: true,             // VerifyConnection replaces the default verification
 			VerifyConnection: func(state tls.ConnectionState) error {
-				if pinned = relay.HasKey(state.PeerCertificates[0].PublicKey); pinned {
+				pinned = relay.HasKey(state.PeerCertificates[0].PublicKey)
+				if pinned {
 					return nil
 				}
 				if err := verifyChain(state.PeerCertificates, host, c.RootCAs, time.Now()); err != nil {
@@ -95,7 +96,8 @@ func (c Client) dialTCP(
 	if err != nil {
 		return nil, err
 	}
-	if tcp = wrap(tcp); proxy == nil {
+	tcp = wrap(tcp)
+	if proxy == nil {
 		return tcp, nil
 	}
 	if proxy.Scheme == "https" {

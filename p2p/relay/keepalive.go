@@ -53,7 +53,8 @@ func (k *keepalive) run(ctx context.Context, session *yamux.Session, conn *watch
 		if _, err := session.Ping(); err != nil {
 			return fmt.Errorf("ping: %w", err)
 		}
-		if k.survived = interval; interval == pingInterval {
+		k.survived = interval
+		if interval == pingInterval {
 			k.shortPeriod = 0
 		}
 	}

@@ -144,7 +144,8 @@ func (l *Listener) maintain(ctx context.Context, index int, relay witness.Spec) 
 			err = fmt.Errorf("connection lost: %w", shortError{l.serve(ctx, watched, updated, &pings)})
 			switch {
 			case pings.adapt(watched.silence()):
-				outageStart, err = time.Now(), fmt.Errorf("%w; a NAT or proxy may drop idle connections, so the node "+
+				outageStart = time.Now()
+				err = fmt.Errorf("%w; a NAT or proxy may drop idle connections, so the node "+
 					"now pings every %s", err, pings.interval().Truncate(time.Second))
 			case time.Since(watched.opened) >= stableSession:
 				outageStart, err = time.Now(), nil // routine, unless the next attempt fails too

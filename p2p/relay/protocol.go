@@ -185,11 +185,14 @@ var errTooLong = errors.New("message is too long")
 // machine opens one for each registration update.
 func muxConfig(isMachine bool) *yamux.Config {
 	c := yamux.DefaultConfig()
-	c.LogOutput, c.ReadBufSize = io.Discard, 0
+	c.LogOutput = io.Discard
+	c.ReadBufSize = 0
 	c.EnableKeepAlive, c.ConnectionWriteTimeout = false, pingTimeout // the interval of yamux's pings cannot change
 	// The window is fixed to bound memory, so the round-trip time is not needed.
-	c.MaxStreamWindowSize, c.MeasureRTTInterval = c.InitialStreamWindowSize, 24*time.Hour
-	c.AcceptBacklog, c.MaxIncomingStreams = maxCallsPerMachine, maxCallsPerMachine
+	c.MaxStreamWindowSize = c.InitialStreamWindowSize
+	c.MeasureRTTInterval = 24 * time.Hour
+	c.AcceptBacklog = maxCallsPerMachine
+	c.MaxIncomingStreams = maxCallsPerMachine
 	if !isMachine {
 		c.MaxIncomingStreams = 2 // an update, and the previous one while it closes
 	}

@@ -92,7 +92,8 @@ func (s *Server) mergeRoster(admin peer.ID, update roster.Roster) (outcome roste
 	s.roster.Store(index)
 	s.dropUnlisted()
 	err := errors.Join(s.stateFile.WriteJSON(s.state), s.witness.SetRoster(index))
-	if s.isUnsaved = err != nil; err != nil {
+	s.isUnsaved = err != nil
+	if err != nil {
 		s.log.Error("failed to store the roster", "error", err)
 		return outcome, ErrStorage
 	}

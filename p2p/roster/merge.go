@@ -112,7 +112,8 @@ func (s Site) with(update Site) Site {
 		return Site{Keys: s.Keys, Nodes: nodes[:min(len(nodes), MaxNodes)]}
 	}
 	keys := slices.Concat(s.Keys, without(update.Keys, s.Keys), []token.SiteKey{update.Key()})
-	if keys = slices.Compact(keys); len(keys) > MaxKeys {
+	keys = slices.Compact(keys)
+	if len(keys) > MaxKeys {
 		keys = slices.Delete(keys, 1, len(keys)-MaxKeys+1)
 	}
 	return Site{Keys: keys, Nodes: update.Nodes}

@@ -106,9 +106,11 @@ func (r *Roster) UnmarshalJSON(text []byte) error {
 // Split returns at least one part. None has more than size keys, unless a single entry does. The admins are in the last,
 // because they may no longer include the sender.
 func (r Roster) Split(size int) []Roster {
-	parts, used := []Roster{{Denials: Denials{}}}, 0
+	parts := []Roster{{Denials: Denials{}}}
+	used := 0
 	reserve := func(keys int) *Roster {
-		if used += keys; used > size {
+		used += keys
+		if used > size {
 			parts = append(parts, Roster{Denials: Denials{}})
 			used = keys
 		}

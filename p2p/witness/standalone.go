@@ -220,7 +220,8 @@ func (w *standalone) enrol(own claim, masters []peer.ID) (Enrolment, error) {
 	own.name = own.Owner.String()
 	own.Kind = kindEnrolment
 	old, _ := w.claims.use(own.name)
-	if own.Masters = masters; len(masters) == 0 {
+	own.Masters = masters
+	if len(masters) == 0 {
 		own.Masters = old.Masters
 	}
 	if err := w.save(own); err != nil {

@@ -44,7 +44,8 @@ func (s Input) AwaitsAddons() bool {
 func (d BeginAddonCheck) apply(s *State) { s.Addons = AddonCheck{Pending: true, Excused: d.Excused} }
 
 func (d EndAddonCheck) apply(s *State) {
-	if s.Addons = (AddonCheck{}); !d.Problem.IsZero() {
+	s.Addons = AddonCheck{}
+	if !d.Problem.IsZero() {
 		Halt{Reason: bounded(d.Problem, MaxReasonLength).List()}.apply(s)
 	}
 }

@@ -128,16 +128,19 @@ func (s *Input) withApplication(m *Machine, p Progress) Progress {
 	switch wanted := s.State.Target.Application; {
 	case !isIdle || p.Held:
 	case !wanted.Supports(m.Platform) && p.Step == Done:
-		p.Step, p.Conditions = Skipped, unsupportedPlatform(wanted, m).List()
+		p.Step = Skipped
+		p.Conditions = unsupportedPlatform(wanted, m).List()
 	case s.lacksApplication(m):
-		p.Step, p.Conditions = Staging, m.ApplicationProblem.List()
+		p.Step = Staging
+		p.Conditions = m.ApplicationProblem.List()
 	}
 	return p
 }
 
 // applicationPhase returns the phase of a bundle's rollout once no machine has an upgrade pending.
 func (s *Input) applicationPhase() (Phase, condition.List) {
-	a, target := s.State.Application, s.State.Target
+	a := s.State.Application
+	target := s.State.Target
 	switch {
 	case target.Application.IsZero():
 	case s.WithoutKubernetes:

@@ -83,7 +83,8 @@ func (s *Input) isRevert() bool {
 // trialDeferral counts a trial as a repair if it changes nothing, if a failed one has left the application broken, or
 // if the application is down.
 func (s *Input) trialDeferral() condition.Condition {
-	a, wanted := s.State.Application, s.State.WantedApplication().Pair()
+	a := s.State.Application
+	wanted := s.State.WantedApplication().Pair()
 	hasFailedRollback := !a.RollbackProblem.IsZero() && !a.IsRepair
 	isBroken := a.Mode == ModeFailed || hasFailedRollback
 	isReturn := wanted == a.Good.Pair() || s.isRevert()
@@ -168,7 +169,8 @@ func (s *Input) mayFailFirst() bool { return !s.IsPaired() && s.State.Applicatio
 func (s Input) outcomes(m *Machine) []*Machine {
 	booted := func(m Machine, image Image) *Machine {
 		if image.Digest != m.Running.Digest {
-			m.Previous, m.Running = m.Running, image
+			m.Previous = m.Running
+			m.Running = image
 		}
 		return &m
 	}

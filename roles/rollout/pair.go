@@ -23,7 +23,8 @@ func (s State) bringsApplication() bool { return !s.Target.Application.IsZero() 
 func (s State) WantedApplication() Application {
 	wanted := s.Target.Application
 	if !s.bringsApplication() {
-		if wanted = s.Application.current(); wanted.IsZero() || wanted.Digest != s.Pair.Digest {
+		wanted = s.Application.current()
+		if wanted.IsZero() || wanted.Digest != s.Pair.Digest {
 			return Application{}
 		}
 	}
@@ -45,7 +46,8 @@ func (p *planner) planValues() {
 
 // UsedValues returns the IDs of the values that the site may still apply, or whose text a status may quote.
 func (s State) UsedValues() []string {
-	a, all := s.Application, []string{s.Pair.Values}
+	a := s.Application
+	all := []string{s.Pair.Values}
 	for _, application := range append([]Application{a.Trial, a.Good, a.Previous, a.Failed}, a.Retained...) {
 		all = append(all, application.Values)
 	}
@@ -92,7 +94,9 @@ type (
 
 func (d SetValues) apply(s *State) {
 	if s.IsHaltedByApplication() {
-		s.HaltReason, s.HaltedBy, s.Undo = nil, "", s.Withdrawn
+		s.HaltReason = nil
+		s.HaltedBy = ""
+		s.Undo = s.Withdrawn
 	}
 	a := &s.Application
 	s.Pair = Pair{Digest: a.current().Digest, Values: d.Values}
@@ -104,7 +108,8 @@ func (d SetValues) apply(s *State) {
 	case a.Mode == ModeTrial:
 		a.beginRollback()
 	case a.Failed.Digest == a.Good.Digest:
-		a.Failed, a.Reason = Application{}, condition.Condition{}
+		a.Failed = Application{}
+		a.Reason = condition.Condition{}
 	}
 }
 

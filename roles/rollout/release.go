@@ -200,7 +200,9 @@ func (s Input) IsInitialBundleDue() bool {
 // the bundle's OS is left out, because it is probably older.
 func (s Input) StartInitialBundle(bundle Image) Start {
 	if len(s.State.History) > 0 {
-		bundle.Platforms, bundle.OSVersion, bundle.K3sMinor = nil, "", 0
+		bundle.Platforms = nil
+		bundle.OSVersion = ""
+		bundle.K3sMinor = 0
 	}
 	return s.start(OriginMedia, bundle.Digest, bundle)
 }

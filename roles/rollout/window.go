@@ -33,7 +33,8 @@ func (w Window) next(now time.Time) (opens, closes time.Time) {
 		if len(w.Days) > 0 && !slices.Contains(w.Days, start.Weekday()) {
 			continue
 		}
-		opens, closes = whenClockReaches(start, zone), whenClockReaches(start.Add(w.Length), zone)
+		opens = whenClockReaches(start, zone)
+		closes = whenClockReaches(start.Add(w.Length), zone)
 		if now.Before(closes) && opens.Before(closes) {
 			return opens, closes
 		}

@@ -95,10 +95,13 @@ func (n *Node) Configure(now time.Time, config Config, fitness Fitness) {
 		if n.claim.lease.Permanent {
 			n.startRound(now, Request) // the last one may be long ago
 		}
-		n.rounds, n.nextSend = nil, now
-		n.claim.lease.Permanent, n.claim.settled = false, false
+		n.rounds = nil
+		n.nextSend = now
+		n.claim.lease.Permanent = false
+		n.claim.settled = false
 	}
-	n.config, n.fitness = config, fitness
+	n.config = config
+	n.fitness = fitness
 	n.Tick(now)
 }
 
@@ -145,7 +148,10 @@ func (n *Node) Receive(now time.Time, from roles.NodeID, m Message) {
 	}
 	reply := n.voter.Handle(now, n.config.Version, m)
 	if m.Claim != 0 && m.Claim == n.voter.claim {
-		n.isSuccessor, n.rounds, n.queryingSince, n.nextSend = m.Successor, nil, time.Time{}, now
+		n.isSuccessor = m.Successor
+		n.rounds = nil
+		n.queryingSince = time.Time{}
+		n.nextSend = now
 	}
 	if m.Kind != Release {
 		reply.Fitness = n.fitness
@@ -207,7 +213,8 @@ func (n *Node) nextQuery() time.Time {
 
 func (n *Node) startClaim(now time.Time) {
 	n.claim = claim{id: n.random() | 1, deadline: now.Add(claimTimeout), peers: map[roles.NodeID]peer{}}
-	n.rounds, n.queryingSince = nil, time.Time{}
+	n.rounds = nil
+	n.queryingSince = time.Time{}
 	n.startRound(now, Request)
 }
 
@@ -229,7 +236,9 @@ func (n *Node) startRound(now time.Time, kind Kind) {
 // release ends the claim.
 func (n *Node) release(now time.Time) {
 	n.broadcast(now, Message{Kind: Release, Claim: n.claim.id})
-	n.claim, n.rounds, n.isSuccessor = claim{}, nil, false
+	n.claim = claim{}
+	n.rounds = nil
+	n.isSuccessor = false
 }
 
 // broadcast queues m for the other participants, and returns the reply of this node's own voter.
@@ -265,7 +274,8 @@ func (n *Node) countReply(now time.Time, from roles.NodeID, m Message) {
 	if i < 0 || !m.Granted {
 		return
 	}
-	r, c := &n.rounds[i], &n.claim
+	r := &n.rounds[i]
+	c := &n.claim
 	r.granted = append(r.granted, from)
 	if m.Version == n.config.Version {
 		r.informed = append(r.informed, from)
@@ -279,7 +289,8 @@ func (n *Node) countReply(now time.Time, from roles.NodeID, m Message) {
 		n.startClaim(now)
 	default:
 		c.lease = Lease{Claim: c.id, Expiry: later(c.lease.Expiry, expiry), Permanent: n.config.IsSoleVoter(n.self)}
-		c.deadline, n.nextSend = c.lease.Expiry, later(n.nextSend, r.sent.Add(renewInterval))
+		c.deadline = c.lease.Expiry
+		n.nextSend = later(n.nextSend, r.sent.Add(renewInterval))
 		c.settled = c.settled || isMajority(r.informed, n.config.Voters)
 	}
 }
@@ -290,7 +301,8 @@ func (n *Node) successor(now time.Time) (best roles.NodeID, fitness Fitness) {
 		p := n.claim.peers[id]
 		isUsable := now.Sub(p.grantedAt) < peerTimeout && p.version == n.config.Version
 		if isUsable && p.fitness.Service != ServiceNoLink && p.fitness.compare(fitness) > 0 {
-			best, fitness = id, p.fitness
+			best = id
+			fitness = p.fitness
 		}
 	}
 	return best, fitness

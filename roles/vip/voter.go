@@ -14,7 +14,8 @@ func NewVoter(now time.Time) Voter { return Voter{until: now.Add(promiseDuration
 // Handle processes a Query, Request or Release, and returns the reply. version is the newest version of the voters that
 // this one has stored. It must not decrease, even across restarts.
 func (v *Voter) Handle(now time.Time, version uint64, m Message) Message {
-	isFree, isPromised := !now.Before(v.until), m.Claim != 0 && m.Claim == v.claim
+	isFree := !now.Before(v.until)
+	isPromised := m.Claim != 0 && m.Claim == v.claim
 	reply := Message{Kind: Reply, Version: version, Round: m.Round}
 	switch {
 	case m.Kind == Release && isPromised && !isFree:
@@ -23,7 +24,9 @@ func (v *Voter) Handle(now time.Time, version uint64, m Message) Message {
 	case m.Kind == Query:
 		reply.Granted = isFree
 	case m.Kind == Request && (isFree || isPromised):
-		v.claim, v.until, reply.Granted = m.Claim, now.Add(promiseDuration), true
+		v.claim = m.Claim
+		v.until = now.Add(promiseDuration)
+		reply.Granted = true
 	}
 	return reply
 }

@@ -57,7 +57,8 @@ func (a *Application) validate() error {
 	if len(a.Charts) > maxCharts {
 		return invalidf("it has %d charts; the limit is %d", len(a.Charts), maxCharts)
 	}
-	charts, images := map[string]bool{}, map[string]bool{}
+	charts := map[string]bool{}
+	images := map[string]bool{}
 	for _, c := range a.Charts {
 		if charts[c.Name] {
 			return invalidf("two charts are named %q", c.Name)

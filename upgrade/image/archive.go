@@ -39,7 +39,8 @@ func (a *Artifact) PullArchive(ctx context.Context) (*Archive, error) {
 		}
 		d := v1.Descriptor{MediaType: types.OCIManifestSchema1, Size: int64(len(raw)), Digest: hashBytes(raw)}
 		d.Annotations = map[string]string{"kind": signatureKind}
-		entries, archive.files = append(entries, d), append(archive.files, layoutEntry{blobName(d), raw})
+		entries = append(entries, d)
+		archive.files = append(archive.files, layoutEntry{blobName(d), raw})
 		archive.addBlobs(signatures)
 	}
 	files, err := layoutFilesFor(entries...)
@@ -61,7 +62,8 @@ func (a *Archive) addManifest(ctx context.Context, d v1.Descriptor, depth int) e
 	if err != nil {
 		return err
 	}
-	a.seen[d.Digest], a.files = true, append(a.files, layoutEntry{blobName(d), raw})
+	a.seen[d.Digest] = true
+	a.files = append(a.files, layoutEntry{blobName(d), raw})
 	if !d.MediaType.IsIndex() {
 		m, err := v1.ParseManifest(bytes.NewReader(raw))
 		if err != nil {
@@ -85,7 +87,8 @@ func (a *Archive) addManifest(ctx context.Context, d v1.Descriptor, depth int) e
 func (a *Archive) addBlobs(blobs []v1.Descriptor) {
 	for _, d := range blobs {
 		if !a.seen[d.Digest] {
-			a.seen[d.Digest], a.blobs = true, append(a.blobs, d)
+			a.seen[d.Digest] = true
+			a.blobs = append(a.blobs, d)
 		}
 	}
 }

@@ -68,7 +68,8 @@ func (w *LayoutWriter) Copy(ctx context.Context, from *Artifact, c Contents) err
 		if err != nil {
 			return err
 		}
-		if w.record(d); !intact {
+		w.record(d)
+		if !intact {
 			missing = append(missing, d)
 		}
 	}

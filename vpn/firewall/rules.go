@@ -122,9 +122,11 @@ var (
 func (f addressField) is(a netip.Addr) rule { return f.in(netip.PrefixFrom(a, a.BitLen())) }
 
 func (f addressField) in(network netip.Prefix) rule {
-	family, offset := byte(unix.NFPROTO_IPV4), f.v4
+	family := byte(unix.NFPROTO_IPV4)
+	offset := f.v4
 	if network.Addr().Is6() {
-		family, offset = unix.NFPROTO_IPV6, f.v6
+		family = unix.NFPROTO_IPV6
+		offset = f.v6
 	}
 	address := network.Masked().Addr().AsSlice()
 	return append(meta(expr.MetaKeyNFPROTO, family),

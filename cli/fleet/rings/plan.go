@@ -58,7 +58,8 @@ const maxClockSkew = 24 * time.Hour
 
 // NewRun returns a run that is later than those that the sites know.
 func NewRun(now time.Time, sites []Site) roles.FleetRun {
-	run, limit := roles.FleetRun(now.UnixMilli()), roles.FleetRun(now.Add(maxClockSkew).UnixMilli())
+	run := roles.FleetRun(now.UnixMilli())
+	limit := roles.FleetRun(now.Add(maxClockSkew).UnixMilli())
 	for _, s := range sites {
 		if last := max(s.Record.Trial.Run, s.Record.MatchedRun); last < limit {
 			run = max(run, last+1)
@@ -91,7 +92,8 @@ func Plan(in Input) []Step {
 	}
 	// The healthiest site goes first, because it has the most checks that can fail.
 	slices.SortStableFunc(due, func(i, j int) int {
-		a, b := &in.Sites[i], &in.Sites[j]
+		a := &in.Sites[i]
+		b := &in.Sites[j]
 		return cmp.Or(a.Ring-b.Ring, len(a.Failures)-len(b.Failures))
 	})
 	for _, i := range due {
@@ -156,7 +158,8 @@ func (p *planner) holdOf(s *Site, at path) Hold {
 // count returns, for each ring, the evidence of the other sites that are to have the value of s at a path, and of those
 // that change the path in the same way: by setting it, or by removing it. isShared is false for a value of s alone.
 func (p *planner) count(s *Site, at path) (byValue, byPath []tally, isShared bool) {
-	byValue, byPath = make([]tally, p.lastRing+1), make([]tally, p.lastRing+1)
+	byValue = make([]tally, p.lastRing+1)
+	byPath = make([]tally, p.lastRing+1)
 	want, isSet := s.Values[at.name]
 	isShared = isSet && at.name == releasePath
 	for i := range p.Sites {

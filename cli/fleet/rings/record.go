@@ -27,7 +27,8 @@ func (p *planner) planRecords() {
 	}
 	onTrial := p.nextOnTrial()
 	for i := range p.Sites {
-		s, step := &p.Sites[i], &p.steps[i]
+		s := &p.Sites[i]
+		step := &p.steps[i]
 		if !s.isPresent() && !step.Send {
 			continue
 		}
@@ -48,7 +49,8 @@ func (p *planner) planRecords() {
 			next.MatchedRun = min(max(next.MatchedRun, lastTrial), p.Run)
 			if s.IsSelected {
 				next.Source = p.source(s, next.Source)
-				next.Pending, next.Deadline = roles.Source{}, time.Time{}
+				next.Pending = roles.Source{}
+				next.Deadline = time.Time{}
 				next.HeldSince = time.Time{}
 			}
 		}
@@ -75,7 +77,8 @@ func (p *planner) source(s *Site, last roles.Source) roles.Source {
 
 // beginTrial sets the trial of a site that gets its files. What has not passed yet stays on trial.
 func (p *planner) beginTrial(s *Site, next *roles.Fleet) {
-	last, verdict := s.Record.Trial, s.verdict()
+	last := s.Record.Trial
+	verdict := s.verdict()
 	if isSameSettings := s.Differs && len(s.Lacks) == 0; isSameSettings && verdict != Untried {
 		if last.IsRunning() {
 			next.Trial.Wait = s.Wait
@@ -107,7 +110,8 @@ func (p *planner) beginTrial(s *Site, next *roles.Fleet) {
 		paths = append(paths, last.Paths...)
 	}
 	slices.Sort(paths)
-	if paths = slices.Compact(paths); len(paths) <= maxPaths {
+	paths = slices.Compact(paths)
+	if len(paths) <= maxPaths {
 		next.Trial.Paths = paths
 	}
 }
@@ -128,7 +132,8 @@ func (p *planner) isAwaited(s *Site, run roles.FleetRun) bool {
 
 // nextOnTrial returns [roles.Fleet.OnTrial]. If there are too many, it omits the latest rings.
 func (p *planner) nextOnTrial() map[string]roles.FleetRun {
-	runs, rings := map[string]roles.FleetRun{}, map[string]int{}
+	runs := map[string]roles.FleetRun{}
+	rings := map[string]int{}
 	for i := range p.Sites {
 		s := &p.Sites[i]
 		var run roles.FleetRun
@@ -141,7 +146,8 @@ func (p *planner) nextOnTrial() map[string]roles.FleetRun {
 			run = s.Record.Trial.Run
 		}
 		if run > 0 && p.isAwaited(s, run) {
-			runs[s.Name], rings[s.Name] = run, s.Ring
+			runs[s.Name] = run
+			rings[s.Name] = s.Ring
 		}
 	}
 	if len(runs) == 0 {

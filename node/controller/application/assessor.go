@@ -83,7 +83,8 @@ func (a *assessor) assess(o observation) (verdict, condition.Condition) {
 	problem, awaitedNode := o.findProblem()
 	problem = condition.First(restarted, problem)
 	isHealthy := problem.IsZero() && awaitedNode == ""
-	if a.soaked += o.elapsed; !isHealthy || !a.wasHealthy {
+	a.soaked += o.elapsed
+	if !isHealthy || !a.wasHealthy {
 		a.soaked = 0
 	}
 	if !isHealthy {
@@ -104,7 +105,9 @@ func (a *assessor) assess(o observation) (verdict, condition.Condition) {
 	case problem.IsZero():
 		if a.suspectFor <= 0 {
 			// The node's pods get the whole time when it returns.
-			a.spent, a.unhealthy, a.relapses = 0, 0, 0
+			a.spent = 0
+			a.unhealthy = 0
+			a.relapses = 0
 		}
 		return undecided, condition.ApplicationAwaitsNode.New("version", a.version, "node", awaitedNode)
 	}
@@ -128,7 +131,8 @@ func (o observation) deadline(standard time.Duration) time.Duration {
 	var ofAll, ofUnready time.Duration
 	for _, chart := range o.charts {
 		deadline := cmp.Or(chart.timeout, standard)
-		if ofAll = max(ofAll, deadline); !chart.isReady() {
+		ofAll = max(ofAll, deadline)
+		if !chart.isReady() {
 			ofUnready = max(ofUnready, deadline)
 		}
 	}

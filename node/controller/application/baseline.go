@@ -66,7 +66,8 @@ func (c *Controller) recordEarlyBaseline(ctx context.Context, s *site.Snapshot, 
 
 // recordBaseline observes the accepted application, and commits the result.
 func (c *Controller) recordBaseline(ctx context.Context, s *site.Snapshot) error {
-	a, d := &c.attempt, rollout.RecordBaseline{Desired: s.RolloutState.DesiredApplication()}
+	a := &c.attempt
+	d := rollout.RecordBaseline{Desired: s.RolloutState.DesiredApplication()}
 	good, err := c.Bundles.Load(s.RolloutState.Application.Good.Digest)
 	if err != nil { // this node may never get it
 		good = a.app
@@ -76,7 +77,8 @@ func (c *Controller) recordBaseline(ctx context.Context, s *site.Snapshot) error
 		return err
 	}
 	d.Broken = c.findBroken(ctx, s, o, good)
-	if a.brokenFor += o.elapsed; len(d.Broken) > 0 && a.brokenFor < baselineTime {
+	a.brokenFor += o.elapsed
+	if len(d.Broken) > 0 && a.brokenFor < baselineTime {
 		return nil
 	}
 	a.pause()

@@ -48,7 +48,8 @@ func missingImages(app *bundle.Application, o observation) condition.Condition {
 		}
 	}
 	missing = slices.DeleteFunc(missing, func(image string) bool { return digestIn(app, image) != "" })
-	if slices.Sort(missing); len(missing) == 0 {
+	slices.Sort(missing)
+	if len(missing) == 0 {
 		return condition.Condition{}
 	}
 	missing = slices.Compact(missing)

@@ -24,7 +24,8 @@ func (c *Controller) requireRestarts(ctx context.Context, o observation) error {
 	for i, chart := range o.charts {
 		for j := range chart.objects { // an operator's resource comes before its pods
 			object := &chart.objects[j]
-			pods, name := slices.Concat(object.Pods, object.OwnedPods), object.Kind+" "+object.Namespace+"/"+object.Name
+			pods := slices.Concat(object.Pods, object.OwnedPods)
+			name := object.Kind + " " + object.Namespace + "/" + object.Name
 			switch first := slices.IndexFunc(pods, isOutdated); {
 			case len(pods) < a.podCounts[name]:
 				object.NotReady = "a deleted pod has not been replaced"

@@ -83,7 +83,8 @@ func (c *Controller) retained(state rollout.ApplicationState) (all []rollout.App
 		charts, err := c.chartsOf(earlier, nil)
 		rest := slices.DeleteFunc(slices.Clone(left), func(id helm.ID) bool { return hasChart(charts, id) })
 		if err != nil || len(rest) < len(left) { // this node may not have fetched it yet
-			all, left = append(all, earlier), rest
+			all = append(all, earlier)
+			left = rest
 		}
 	}
 	return all
@@ -105,7 +106,8 @@ func (a *attempt) orphans() condition.Condition {
 			names = append(names, id.String())
 		}
 	}
-	if slices.Sort(names); len(names) == 0 {
+	slices.Sort(names)
+	if len(names) == 0 {
 		return condition.Condition{}
 	}
 	return condition.ReleasesOrphaned.New("version", a.assessor.version, "releases", names)

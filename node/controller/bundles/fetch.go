@@ -67,7 +67,8 @@ func (f *Fetcher) Reconcile(ctx context.Context, s *site.Snapshot) (condition.Li
 	}
 	err := f.fetch(ctx, s, next)
 	f.mu.Lock()
-	f.active, f.step = rollout.Application{}, progress.Step{}
+	f.active = rollout.Application{}
+	f.step = progress.Step{}
 	if err != nil {
 		f.Log.Warn("cannot stage the site's application", "version", next.Version, "error", err)
 		f.failures[next.Bundle] = failure{
@@ -96,10 +97,12 @@ func (f *Fetcher) begin(kept []rollout.Application) (next rollout.Application, f
 			failures[a.Bundle] = last
 		}
 		if !found && time.Since(last.at) >= last.backoff {
-			next, found = a, true
+			next = a
+			found = true
 		}
 	}
-	f.failures, f.active = failures, next
+	f.failures = failures
+	f.active = next
 	return next, found
 }
 
@@ -113,7 +116,8 @@ func (f *Fetcher) fetch(ctx context.Context, s *site.Snapshot, a rollout.Applica
 		defer cancel()
 		f.waitUntilObsolete(ctx, a)
 	})
-	seed, rate := s.State.Roles[s.Self].IsMaster(), s.Settings.Strategy.LimitRate
+	seed := s.State.Roles[s.Self].IsMaster()
+	rate := s.Settings.Strategy.LimitRate
 	err := f.Stager.StageApplication(ctx, a, seed, rate, func(p image.Progress) {
 		f.mu.Lock()
 		defer f.mu.Unlock()

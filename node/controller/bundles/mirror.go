@@ -143,7 +143,8 @@ func (m *Mirror) prune(s *site.Snapshot, kept []rollout.Application) error {
 	if err := m.Store.Pin(pins); err != nil {
 		return err
 	}
-	m.pinned, m.prunedAt = pins, time.Now()
+	m.pinned = pins
+	m.prunedAt = time.Now()
 	if next, _ := s.NextImage(); next.Digest != "" { // the OS image of the next bundle may take hours
 		return nil
 	}

@@ -69,7 +69,8 @@ var (
 )
 
 func parsePull(req *http.Request) (p pull, valid bool) {
-	match, registry := pullPath().FindStringSubmatch(req.URL.Path), req.URL.Query().Get("ns")
+	match := pullPath().FindStringSubmatch(req.URL.Path)
+	registry := req.URL.Query().Get("ns")
 	if match == nil || !hostSyntax().MatchString(registry) {
 		return p, false
 	}

@@ -45,7 +45,8 @@ func Journal(ctx context.Context, req api.JournalRequest) (api.JournalPage, erro
 	defer cancel()
 	// --lines is not used, because its meaning next to --since depends on systemd's version.
 	args := slices.Concat([]string{"--output=json", "--output-fields=MESSAGE", "--all", "--quiet", start}, filter)
-	cmd, stderr := exec.CommandContext(ctx, "journalctl", args...), &strings.Builder{}
+	cmd := exec.CommandContext(ctx, "journalctl", args...)
+	stderr := &strings.Builder{}
 	cmd.Stderr = stderr
 	stdout, err := cmd.StdoutPipe()
 	if err == nil {
@@ -85,7 +86,8 @@ func (e journalEntry) text() (text string) {
 }
 
 func readPage(r io.Reader, req api.JournalRequest) (api.JournalPage, error) {
-	page, entries := api.JournalPage{Lines: []string{}, Cursor: req.Cursor}, json.NewDecoder(r)
+	page := api.JournalPage{Lines: []string{}, Cursor: req.Cursor}
+	entries := json.NewDecoder(r)
 	for size := 0; size < maxPageSize; {
 		var entry journalEntry
 		if err := entries.Decode(&entry); errors.Is(err, io.EOF) {
@@ -94,7 +96,8 @@ func readPage(r io.Reader, req api.JournalRequest) (api.JournalPage, error) {
 			return page, err
 		}
 		text := entry.text()
-		page.Cursor, size = entry.Cursor, size+len(text)+1
+		page.Cursor = entry.Cursor
+		size = size + len(text) + 1
 		if req.Source != api.LogAgent {
 			page.Lines = append(page.Lines, time.UnixMicro(entry.Microseconds).UTC().Format(time.RFC3339)+" "+text)
 		} else if agentLogLine.MatchString(text) {

@@ -27,7 +27,8 @@ func (p Node) Probe(context.Context, *site.Snapshot) health.Result {
 	reports := p.Status.Conditions()
 	problems := reports.WithSeverity(condition.Error)
 	if !isRunning && len(problems) == 0 {
-		if problems = reports.Blocking(); len(problems) == 0 {
+		problems = reports.Blocking()
+		if len(problems) == 0 {
 			return health.Result{}
 		}
 	}

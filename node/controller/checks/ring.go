@@ -41,12 +41,14 @@ func (r *RingTrial) IsIdle(*site.Snapshot) bool { return !r.isRunning }
 
 // Reconcile implements [controller.Controller].
 func (r *RingTrial) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-	if r.isRunning = false; !s.State.Roles[s.Self].IsMaster() {
+	r.isRunning = false
+	if !s.State.Roles[s.Self].IsMaster() {
 		return nil, nil
 	}
 	record, _, err := roles.Read[roles.Fleet](s.View, roles.KeyFleet)
 	trial := &record.Value.Trial
-	if r.isRunning = trial.IsRunning(); err != nil || !r.isRunning {
+	r.isRunning = trial.IsRunning()
+	if err != nil || !r.isRunning {
 		return nil, err
 	}
 	configuration, err := r.Monitor.Configuration.Configuration(ctx, nil)

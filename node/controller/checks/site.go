@@ -72,7 +72,8 @@ func MissingVoter(s roles.State) condition.Condition {
 
 // decideRedundancy counts the masters. Each of them also runs [Redundancy].
 func decideRedundancy(s *site.Snapshot) health.Result {
-	wanted, masters := s.State.Policy.MasterCount(), s.State.Voters()
+	wanted := s.State.Policy.MasterCount()
+	masters := s.State.Voters()
 	online := 0
 	for _, id := range masters {
 		if s.IsOnline(id) {

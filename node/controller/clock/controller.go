@@ -137,7 +137,8 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 
 // isMasterInMajority reports whether this node is a master, and a majority of the masters is online.
 func isMasterInMajority(s *site.Snapshot) bool {
-	masters, online := s.State.Masters(), 0
+	masters := s.State.Masters()
+	online := 0
 	for _, id := range masters {
 		if s.IsOnline(id) {
 			online++

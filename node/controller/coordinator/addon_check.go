@@ -22,7 +22,8 @@ const addonTimeout = 10 * time.Second
 func (r *LeaseScheduler) checkAddons(
 	ctx context.Context, view rollout.Input, planned []rollout.Decision, elapsed time.Duration,
 ) []rollout.Decision {
-	if r.addonWait += elapsed; !view.AwaitsAddons() {
+	r.addonWait += elapsed
+	if !view.AwaitsAddons() {
 		r.addonWait = 0
 	}
 	// An upgraded master has already changed the add-ons, so a later baseline would excuse what it broke.

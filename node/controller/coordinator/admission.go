@@ -60,7 +60,8 @@ func (a *AdmissionPolicies) Reconcile(ctx context.Context, s *site.Snapshot) (co
 		return nil, nil
 	}
 	if isOff := a.isOff(); isOff != a.wasOff {
-		a.wasOff, a.checks = isOff, recheck{}
+		a.wasOff = isOff
+		a.checks = recheck{}
 		a.Changed()
 	}
 	if off := a.offConditions(s); len(off) > 0 {
@@ -69,7 +70,9 @@ func (a *AdmissionPolicies) Reconcile(ctx context.Context, s *site.Snapshot) (co
 	}
 	initialises := s.State.Epoch != nil && s.State.Epoch.Init == s.Self && s.State.CAHash() == ""
 	if isResponsible := initialises || s.IsCoordinator(); !isResponsible || !a.K3s.State().Serving {
-		a.checks, a.rejected, a.failures = recheck{}, nil, 0
+		a.checks = recheck{}
+		a.rejected = nil
+		a.failures = 0
 		a.settled.Store(false)
 		return nil, nil
 	}

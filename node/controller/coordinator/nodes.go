@@ -41,7 +41,8 @@ func (*NodeMonitor) Info() controller.Info {
 func (m *NodeMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	// A restore brings back former Nodes, and deletes them before it ends.
 	if !s.State.Policy.Kubernetes || !m.K3s.State().Serving || s.State.Restore.InProgress() {
-		m.checks, m.nonMembers = recheck{}, nil
+		m.checks = recheck{}
+		m.nonMembers = nil
 		return nil, nil
 	}
 	if !m.checks.isDue(s, maxNodeCheckInterval) {

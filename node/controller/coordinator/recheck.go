@@ -28,7 +28,8 @@ func (r *recheck) isDue(s *site.Snapshot, limit time.Duration) bool {
 	if time.Now().Before(r.next) {
 		return false
 	}
-	r.next, r.interval = time.Now().Add(r.interval), min(2*r.interval, limit)
+	r.next = time.Now().Add(r.interval)
+	r.interval = min(2*r.interval, limit)
 	return true
 }
 

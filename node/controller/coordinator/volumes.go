@@ -125,7 +125,8 @@ func (m *VolumeMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (all co
 	}
 	for _, id := range absent {
 		names := roles.SortedNames(m.claims[id], roles.Claim.String)
-		listed, count := names[:min(len(names), maxListedClaims)], len(names)
+		listed := names[:min(len(names), maxListedClaims)]
+		count := len(names)
 		var c condition.Condition
 		switch hasLeft := roles.HasLeft(s.View, id); {
 		case hasLeft && s.View.IndexOf(roles.VolumesKey(id)) > 0:

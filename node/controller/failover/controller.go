@@ -209,7 +209,8 @@ func (c *Controller) restorePods(ctx context.Context, s *site.Snapshot) {
 
 // step decides on a silent node, and acts if this master is the coordinator. It fails if Kubernetes cannot be read.
 func (c *Controller) step(ctx context.Context, s *site.Snapshot, id roles.NodeID) error {
-	n, name := c.suspects[id], s.State.Names[id]
+	n := c.suspects[id]
+	name := s.State.Names[id]
 	n.conditions = nil
 	o := c.observe(s, id)
 	// A write needs a fresh read, because the watch may have missed a renewal.
@@ -230,7 +231,8 @@ func (c *Controller) step(ctx context.Context, s *site.Snapshot, id roles.NodeID
 		}
 		c.Leases.observe(name, status.RenewedAt)
 		n.update(c.Leases.get(name))
-		n.status, n.readAt = &status, time.Now()
+		n.status = &status
+		n.readAt = time.Now()
 		o = c.observe(s, id)
 	}
 	next := decide(o)
@@ -270,7 +272,8 @@ func (c *Controller) act(
 		if err := c.Cluster.WithdrawPods(ctx, name); err != nil {
 			return nil, err
 		}
-		if n.withdrawn = true; !o.status.Unreachable {
+		n.withdrawn = true
+		if !o.status.Unreachable {
 			c.withdrawnAt[id] = time.Now()
 			c.Event("failover", name+" is silent, and its pods get no more traffic", silenceReason)
 		}
@@ -279,7 +282,8 @@ func (c *Controller) act(
 		if err := c.Cluster.MarkLost(ctx, name); err != nil {
 			return nil, err
 		}
-		n.withdrawn, n.status = true, nil
+		n.withdrawn = true
+		n.status = nil
 		c.Event("failover", name+" is lost, and its Node is marked as unreachable", silenceReason)
 	case actionEvict:
 		if !n.evicted {

@@ -81,7 +81,8 @@ func (w *returnWatch) reconcile(ctx context.Context, env controller.Env, cluster
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	returned, remaining, err := cluster.ReturnToService(ctx)
-	w.checkedAt, w.conditions = time.Now(), nil
+	w.checkedAt = time.Now()
+	w.conditions = nil
 	if err != nil {
 		env.Log.Debug("cannot check for nodes that are out of service", "error", err)
 	}

@@ -47,7 +47,8 @@ func startProber(ctx context.Context, probe Probe, address, lan netip.Addr) *pro
 
 func (p *prober) run(ctx context.Context, probe Probe, address, lan netip.Addr) {
 	for start := time.Now(); ctx.Err() == nil; {
-		sentAt, interval := time.Now(), slowProbeInterval
+		sentAt := time.Now()
+		interval := slowProbeInterval
 		p.send(ctx, probe, address)
 		if time.Since(start) < intenseProbing {
 			interval = probeInterval
@@ -66,7 +67,8 @@ func (p *prober) send(ctx context.Context, probe Probe, address netip.Addr) {
 		if probe(ctx, address) {
 			p.mu.Lock()
 			defer p.mu.Unlock()
-			p.answeredAt, p.silentFor = time.Now(), 0
+			p.answeredAt = time.Now()
+			p.silentFor = 0
 		}
 	})
 }
@@ -75,7 +77,8 @@ func (p *prober) send(ctx context.Context, probe Probe, address netip.Addr) {
 func (p *prober) endInterval(start time.Time, interval time.Duration) (answered bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if answered = !p.answeredAt.Before(start); !answered {
+	answered = !p.answeredAt.Before(start)
+	if !answered {
 		p.silentFor += interval
 	}
 	return answered

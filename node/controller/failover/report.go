@@ -31,7 +31,8 @@ func (r *report) update(all condition.List, answering []roles.NodeID) (changed b
 		return a.Code == b.Code && a.Node == b.Node
 	})
 	changed = !same || !slices.Equal(answering, r.answering)
-	r.conditions, r.answering = all, answering
+	r.conditions = all
+	r.answering = answering
 	return changed
 }
 
@@ -39,7 +40,8 @@ func (r *report) update(all condition.List, answering []roles.NodeID) (changed b
 func (c *Controller) ReportFacts(f *site.Facts) {
 	c.report.mu.Lock()
 	defer c.report.mu.Unlock()
-	f.Failover, f.Answering = c.report.conditions, c.report.answering
+	f.Failover = c.report.conditions
+	f.Answering = c.report.answering
 }
 
 // RemoteConditions returns the conditions that another node has published as the coordinator. Only masters are believed:

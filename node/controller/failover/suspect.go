@@ -43,7 +43,8 @@ type progress struct {
 // noteLife records a sign of life, unless it is older than the probes or already known.
 func (n *suspect) noteLife(at time.Time) {
 	if !at.Before(n.since) && at.After(n.aliveAt) {
-		n.aliveAt, n.progress = at, progress{}
+		n.aliveAt = at
+		n.progress = progress{}
 	}
 }
 

@@ -15,7 +15,8 @@ import (
 // track updates the suspects from gossip, the probes and the Leases. It never waits for Kubernetes.
 func (c *Controller) track(ctx context.Context, s *site.Snapshot, g gossip) {
 	if c.wasOnline == nil {
-		c.wasOnline, c.suspects = map[roles.NodeID]bool{}, map[roles.NodeID]*suspect{}
+		c.wasOnline = map[roles.NodeID]bool{}
+		c.suspects = map[roles.NodeID]*suspect{}
 		c.withdrawnAt = map[roles.NodeID]time.Time{}
 	}
 	now := time.Now()
@@ -70,7 +71,8 @@ func (c *Controller) watch(ctx context.Context, s *site.Snapshot, id roles.NodeI
 	if c.suspects[id] != nil {
 		return
 	}
-	n, address := &suspect{since: time.Now()}, s.EtcdHost(id)
+	n := &suspect{since: time.Now()}
+	address := s.EtcdHost(id)
 	var lan netip.Addr
 	if s.OnMesh {
 		path, _ := c.Mesh.Path(address)
@@ -93,7 +95,8 @@ func (c *Controller) survey(ctx context.Context, s *site.Snapshot) {
 	isDue := false
 	for _, n := range c.suspects {
 		if n.isSuspected && n.surveyedAt.IsZero() && n.silentFor() >= transientSuspicion {
-			n.surveyedAt, isDue = time.Now(), true
+			n.surveyedAt = time.Now()
+			isDue = true
 		}
 	}
 	for id := range s.State.Roles {

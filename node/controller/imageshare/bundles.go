@@ -43,7 +43,8 @@ func bundleSwarmOf(s *site.Snapshot, isLocal func(netip.Addr) bool) Swarm {
 		if !alive || m.ID == s.Self || !mayHave {
 			continue
 		}
-		has, local := slices.Contains(f.Application.Stored, swarm.Image), slices.ContainsFunc(f.Addresses(), isLocal)
+		has := slices.Contains(f.Application.Stored, swarm.Image)
+		local := slices.ContainsFunc(f.Addresses(), isLocal)
 		swarm.Seeders = append(swarm.Seeders, Seeder{ID: m.ID, Partial: !has, Local: local})
 		switch fetchesSame := !has && local && f.Rollout.Platform == own.Rollout.Platform; {
 		case swarm.Image == "" || !fetchesSame:
@@ -64,7 +65,8 @@ type Stores struct {
 
 // holder returns the cache that has most of a blob.
 func (s Stores) holder(blob v1.Hash) *image.BlobStore {
-	best, most := s.Images, int64(0)
+	best := s.Images
+	most := int64(0)
 	for _, cache := range append(s.Bundles.Caches(), s.Images) {
 		ranges, _, _ := cache.Ranges(blob) // none after an error
 		var held int64
@@ -72,7 +74,8 @@ func (s Stores) holder(blob v1.Hash) *image.BlobStore {
 			held += r.To - r.From
 		}
 		if held > most {
-			best, most = cache, held
+			best = cache
+			most = held
 		}
 	}
 	return best

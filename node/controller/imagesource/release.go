@@ -52,7 +52,9 @@ func (*ReleaseStarter) Info() controller.Info {
 
 // Reconcile implements [controller.Controller].
 func (r *ReleaseStarter) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-	reference, revision, a := r.dueReference(s), s.Configuration.TargetRevision().ID(), &r.attempts
+	reference := r.dueReference(s)
+	revision := s.Configuration.TargetRevision().ID()
+	a := &r.attempts
 	if reference != a.reference || revision != a.revision {
 		*a = releaseAttempts{reference: reference, revision: revision}
 	}

@@ -43,7 +43,8 @@ func (s *siteLinks) down(links []vpn.Link, peers []netip.Addr) []string {
 	var all, withPeers []string
 	hasCarrier := map[string]bool{}
 	for _, link := range links {
-		all, hasCarrier[link.Name] = append(all, link.Name), link.HasCarrier
+		all = append(all, link.Name)
+		hasCarrier[link.Name] = link.HasCarrier
 		if slices.ContainsFunc(peers, func(peer netip.Addr) bool { return isNeighbour(link, peer) }) {
 			withPeers = append(withPeers, link.Name)
 		}

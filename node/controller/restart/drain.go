@@ -64,7 +64,8 @@ func (c *Controller) drain(ctx context.Context, s *site.Snapshot) condition.Cond
 	}
 	switch protected, err := c.Pods.Cordon(ctx, s); {
 	case err == nil || len(protected) > 0:
-		d.protected, d.checked = protected, true
+		d.protected = protected
+		d.checked = true
 	case !d.checked && time.Since(d.cordonedAt) < budgetCheckTimeout:
 		return condition.DrainFailed.New("error", sanitize.Line(err.Error()))
 	}

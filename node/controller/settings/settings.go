@@ -119,7 +119,8 @@ func (p *Plan) owns(keys ...string) bool {
 
 // changes records the new value of a key if it differs, and reports whether it does.
 func (p *Plan) changes(key string, current, next any) bool {
-	was, is := fmt.Sprint(current), fmt.Sprint(next)
+	was := fmt.Sprint(current)
+	is := fmt.Sprint(next)
 	if was != is {
 		p.describe(key, cmp.Or(is, "none")+" instead of "+cmp.Or(was, "none"))
 	}
@@ -147,8 +148,10 @@ func (p *Plan) ignoref(format string, args ...any) {
 }
 
 func (p *Plan) planPolicy() error {
-	current, next := p.site.State.Policy, member.PolicyOf(p.after)
-	was, is := current.Fields(), next.Fields()
+	current := p.site.State.Policy
+	next := member.PolicyOf(p.after)
+	was := current.Fields()
+	is := next.Fields()
 	for _, f := range []struct {
 		field string
 		keys  []string
@@ -199,14 +202,16 @@ func (p *Plan) checkVIP(address netip.Addr) error {
 }
 
 func (p *Plan) planUpgrade() error {
-	s, next := &p.Settings, p.after.Upgrade
+	s := &p.Settings
+	next := p.after.Upgrade
 	s.Strategy.Soak = cmp.Or(s.Strategy.Soak, next.Strategy.Soak) // no founder has committed the settings
 	update(p, "upgrade.window", &s.Window, next.Window)
 	update(p, "upgrade.drain_timeout", &s.DrainTimeout, next.DrainTimeout)
 	update(p, "upgrade.soak", &s.Strategy.Soak, next.Strategy.Soak)
 	update(p, "upgrade.max_unavailable", &s.Strategy.MaxUnavailable, next.Strategy.MaxUnavailable)
 	update(p, "upgrade.limit_rate", &s.Strategy.LimitRate, next.Strategy.LimitRate)
-	action, undoes := map[bool]string{false: "halt", true: "undo"}, next.Strategy.UndoOnFailure
+	action := map[bool]string{false: "halt", true: "undo"}
+	undoes := next.Strategy.UndoOnFailure
 	if p.owns("upgrade.on_failure") && p.changes("upgrade.on_failure", action[s.Strategy.UndoOnFailure], action[undoes]) {
 		s.Strategy.UndoOnFailure = undoes
 	}
@@ -228,7 +233,8 @@ func (p *Plan) planUpgrade() error {
 
 // planUsers leaves the users alone if p2p.users is omitted, because that is a likely mistake, and would lock everyone out.
 func (p *Plan) planUsers() {
-	current, listed := CurrentUsers(p.site.View), p.after.P2P.Users
+	current := CurrentUsers(p.site.View)
+	listed := p.after.P2P.Users
 	if listed == nil {
 		p.Users = current
 		if p.owns("p2p.users") && len(current) > 0 {

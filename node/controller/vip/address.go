@@ -71,14 +71,16 @@ type probeResult struct {
 // sync assigns, renews or removes the address. After an error, the address may still be assigned without a lease.
 func (a *assigner) sync(ctx context.Context, to target, l lease.Lease) error {
 	if to.link == "" || !l.IsHeld() {
-		to, l = target{}, lease.Lease{}
+		to = target{}
+		l = lease.Lease{}
 	}
 	isSame := l.Claim == a.claim && to.address == a.address && to.link == a.link
 	isReconnected := to.carrier && to != a.target
 	// No voter vouches for a permanent lease. While the link was down, a recovery may have given the address away.
 	if !isSame || (isReconnected && l.Permanent) {
 		err := a.remove()
-		if a.isStuck = err != nil; err != nil {
+		a.isStuck = err != nil
+		if err != nil {
 			return err
 		}
 		a.assignment = assignment{claim: l.Claim, target: to, isProbing: a.isProbing}
@@ -96,7 +98,8 @@ func (a *assigner) sync(ctx context.Context, to target, l lease.Lease) error {
 		a.assign(l)
 	}
 	if a.assigned && a.toAnnounce > 0 && !now.Before(a.nextAnnounce) {
-		a.toAnnounce, a.nextAnnounce = a.toAnnounce-1, now.Add(announceInterval)
+		a.toAnnounce = a.toAnnounce - 1
+		a.nextAnnounce = now.Add(announceInterval)
 		if err := a.kernel.Announce(a.link, a.address); err != nil {
 			a.log.Debug("cannot announce the virtual IP", "error", err)
 		}
@@ -147,12 +150,14 @@ func (a *assigner) finishProbe(r probeResult) {
 	if r.claim != a.claim || r.target != a.target {
 		return
 	}
-	a.rival, a.nextProbe = r.rival, time.Now().Add(refreshInterval)
+	a.rival = r.rival
+	a.nextProbe = time.Now().Add(refreshInterval)
 	switch {
 	case a.isFree:
 		a.toAnnounce = max(a.toAnnounce, 1)
 	case r.rival != nil || r.err != nil:
-		a.err, a.nextProbe = r.err, time.Now().Add(retryInterval)
+		a.err = r.err
+		a.nextProbe = time.Now().Add(retryInterval)
 	default:
 		a.isFree = true
 	}
@@ -160,7 +165,8 @@ func (a *assigner) finishProbe(r probeResult) {
 
 // assign extends the address's lifetime as far as the lease allows.
 func (a *assigner) assign(l lease.Lease) {
-	seconds, expiry := iface.Permanent, time.Time{}
+	seconds := iface.Permanent
+	expiry := time.Time{}
 	if !l.Permanent {
 		now := time.Now()
 		seconds = l.Lifetime(now)
@@ -178,7 +184,8 @@ func (a *assigner) assign(l lease.Lease) {
 		if !a.assigned {
 			a.reannounce()
 		}
-		a.assigned, a.expiry = true, expiry
+		a.assigned = true
+		a.expiry = expiry
 	}
 }
 

@@ -221,7 +221,8 @@ func (c *Controller) planVoters(s *site.Snapshot, record roles.Record[roles.VIP]
 	if c.change.version != record.Index || mayBeHeldByLostMaster(s, record.Value) {
 		c.change = voterChange{version: record.Index, since: time.Now()}
 	}
-	wanted, current := s.State.VIPVoters(ledgerVoters), record.Value
+	wanted := s.State.VIPVoters(ledgerVoters)
+	current := record.Value
 	isOverdue := slices.Equal(wanted, current.Next) && time.Since(c.change.since) >= changeTimeout
 	if record.Index == 0 || isOverdue || slices.Equal(wanted, current.Voters) {
 		return roles.VIP{Voters: wanted}
@@ -247,7 +248,8 @@ func (c *Controller) recordMove(assigned netip.Addr) {
 		c.Log.Info("released the virtual IP", "address", c.assigned)
 		c.Event("vip", "this node released the virtual IP", c.assigned.String())
 	}
-	if c.assigned = assigned; assigned.IsValid() {
+	c.assigned = assigned
+	if assigned.IsValid() {
 		c.Log.Info("acquired the virtual IP", "address", assigned, "interface", c.link.name)
 		c.Event("vip", "this node acquired the virtual IP", fmt.Sprintf("%s on %s", assigned, c.link.name))
 	}

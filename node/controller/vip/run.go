@@ -124,9 +124,11 @@ func (r *runner) inherit() {
 // ledger, because the other masters soon refuse an outdated version.
 func (r *runner) configure() {
 	if view, state, _ := r.Site.Decisions(); view.Index() != r.viewIndex { // other controllers report the error
-		r.viewIndex, r.config = view.Index(), readConfig(view, state)
+		r.viewIndex = view.Index()
+		r.config = readConfig(view, state)
 	}
-	in, config := r.currentInputs(), r.config
+	in := r.currentInputs()
+	config := r.config
 	if in.abstains {
 		config.Candidates = nil
 	}
@@ -159,7 +161,8 @@ func (c *Controller) isParticipant(id roles.NodeID) bool {
 
 // apply makes the address agree with the lease, and then sends the node's messages.
 func (r *runner) apply(ctx context.Context) {
-	now, l := time.Now(), r.node.Lease()
+	now := time.Now()
+	l := r.node.Lease()
 	reachable := r.node.Reachable(now)
 	if reachable > r.reachable { // clients on the other side of a partition have missed the announcements
 		r.address.reannounce()

@@ -69,7 +69,8 @@ type transport struct {
 
 // start begins to accept messages. The transport outlives ctx until close, so that it can send a final release.
 func (t *transport) start(ctx context.Context) {
-	t.inbox, t.queues = make(chan received), map[roles.NodeID]chan lease.Message{}
+	t.inbox = make(chan received)
+	t.queues = map[roles.NodeID]chan lease.Message{}
 	t.tasks = p2p.NewTaskGroup(context.WithoutCancel(ctx))
 	t.mesh.Handle(t.protocol, p2p.AccessMember, t.tasks.WrapHandler(t.receive))
 }

@@ -34,7 +34,8 @@ func (*ApprovalExpirer) Info() controller.Info {
 // Reconcile updates all approvals in one transaction, once for each [roles.ApprovalTTLStep].
 func (x *ApprovalExpirer) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	if !x.leaderSince.Equal(s.LeaderSince) {
-		x.leaderSince, x.counted = s.LeaderSince, 0
+		x.leaderSince = s.LeaderSince
+		x.counted = 0
 	}
 	steps := int((time.Since(s.LeaderSince) - x.counted) / roles.ApprovalTTLStep)
 	if steps < 1 {
@@ -66,7 +67,8 @@ func expireApprovals(view decisions.View, steps int) (decisions.Txn, error) {
 			return txn, err
 		}
 		txn = txn.If(e.Key, e.Index)
-		if approval.Value.TTLSteps -= steps; approval.Value.TTLSteps < 1 {
+		approval.Value.TTLSteps -= steps
+		if approval.Value.TTLSteps < 1 {
 			txn = txn.Delete(e.Key)
 			continue
 		}

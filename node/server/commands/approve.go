@@ -30,17 +30,20 @@ func (c *Commands) Approve(ctx context.Context, req api.ApprovalRequest) (api.Ap
 		if err := checkApprovable(s, node); err != nil {
 			return api.Approval{}, err
 		}
-		if result.IsMember = roles.IsMember(s.View, node); result.IsMember {
+		result.IsMember = roles.IsMember(s.View, node)
+		if result.IsMember {
 			return result, nil
 		}
-		key, result.Machines = roles.ApprovalKey(node), 1
+		key = roles.ApprovalKey(node)
+		result.Machines = 1
 	}
 	record, exists, err := roles.Read[roles.Approval](s.View, key)
 	if err != nil {
 		return api.Approval{}, err
 	}
 	if req.Hours == 0 || result.Machines == 0 {
-		result.Machines, result.Hours = 0, 0
+		result.Machines = 0
+		result.Hours = 0
 		if exists {
 			err = c.propose(ctx, site.IfUnchanged(s.View, key).Delete(key))
 		}
@@ -51,9 +54,11 @@ func (c *Commands) Approve(ctx context.Context, req api.ApprovalRequest) (api.Ap
 			Epoch: roles.EnrolmentEpoch(s.View),
 		}
 		if req.Add {
-			next.Machines, next.TTLSteps = next.Machines+record.Value.Machines, max(next.TTLSteps, record.Value.TTLSteps)
+			next.Machines = next.Machines + record.Value.Machines
+			next.TTLSteps = max(next.TTLSteps, record.Value.TTLSteps)
 		}
-		record.Value, result.Machines = next, next.Machines
+		record.Value = next
+		result.Machines = next.Machines
 		err = commit(ctx, c, key, record)
 	}
 	if err != nil {

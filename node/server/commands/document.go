@@ -61,7 +61,8 @@ func (c *Commands) editDocument(
 		isReplaced := func(old roles.Edit) bool { return old.Key == e.Key && old.User == e.User }
 		record.Value.Edits = slices.DeleteFunc(slices.Clone(record.Value.Edits), isReplaced)
 		if e.Text != "" {
-			e.Author, e.At = authorOf(ctx), time.Now().UTC().Truncate(time.Second)
+			e.Author = authorOf(ctx)
+			e.At = time.Now().UTC().Truncate(time.Second)
 			record.Value.Edits = append(record.Value.Edits, e.Edit)
 		}
 	}

@@ -22,7 +22,8 @@ func (c *Commands) SetOutOfService(ctx context.Context, req api.OutOfServiceRequ
 	if err != nil {
 		return api.OutOfService{}, err
 	}
-	node, name := site.NodeID(id), c.peerName(id)
+	node := site.NodeID(id)
+	name := c.peerName(id)
 	if !s.State.Policy.Kubernetes || !s.HasKubernetesNode(node) {
 		return api.OutOfService{}, fmt.Errorf("%w: %s is not part of a Kubernetes cluster", api.ErrRefused, name)
 	}

@@ -54,7 +54,8 @@ func checkOwnsRelease(s *site.Snapshot) error {
 
 // planStart plans `muster rollout start`. For the current release, that only retries or repairs it.
 func (c *Commands) planStart(s *site.Snapshot, req api.RolloutRequest) (*releaseChange, error) {
-	r, now := &releaseChange{next: *s}, s.Rollout(time.Now())
+	r := &releaseChange{next: *s}
+	now := s.Rollout(time.Now())
 	isCurrent := now.Release != "" && !now.IsReleaseDue() && !now.State.Withdrawn
 	if isCurrent && now.State.Target.Digest == req.Target.Digest {
 		r.next.Settings.SetRelease(now.Release)
@@ -72,7 +73,8 @@ func (c *Commands) planStart(s *site.Snapshot, req api.RolloutRequest) (*release
 // planUndo plans `muster rollout undo`. An operator may run it, so it only selects a release and values that the site has
 // run together.
 func (c *Commands) planUndo(s *site.Snapshot) (*releaseChange, error) {
-	r, now := &releaseChange{next: *s}, s.Rollout(time.Now())
+	r := &releaseChange{next: *s}
+	now := s.Rollout(time.Now())
 	if err := checkOwnsRelease(s); err != nil {
 		return nil, err
 	}
@@ -120,7 +122,9 @@ func (c *Commands) restoreValues(r *releaseChange, id string) error {
 
 // planOwnersStart plans the start of what the document names or follows, unless that has changed during the download.
 func planOwnersStart(s *site.Snapshot, req api.RolloutRequest) (*releaseChange, error) {
-	r, now, image := &releaseChange{next: *s}, s.Rollout(time.Now()), *req.Target
+	r := &releaseChange{next: *s}
+	now := s.Rollout(time.Now())
+	image := *req.Target
 	isFollowed := req.Tag != "" && req.Tag == imageref.InRegistry(now.Follow) && now.State.Followed.Image.Digest == image.Digest
 	switch downgrade := now.K3sDowngrade(image); {
 	case req.Resource != "" && now.Follow == config.FollowSiteResource:

@@ -28,7 +28,8 @@ func (c *Commands) Rollout(context.Context, api.Empty) (api.Rollout, error) {
 }
 
 func toAPIRollout(now rollout.Input, s *site.Snapshot) api.Rollout {
-	target, report := now.State.Target, rollout.Status(now)
+	target := now.State.Target
+	report := rollout.Status(now)
 	resp := api.Rollout{
 		Target: api.RolloutTarget{
 			Version: target.Version, Digest: target.Digest, Source: target.Source, IsBundle: !target.Application.IsZero(),

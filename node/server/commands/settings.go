@@ -61,7 +61,8 @@ func (c *Commands) planSettings(
 	if err := checkKeepsAdmin(ctx, p.Users); err != nil {
 		return nil, fmt.Errorf("p2p.users does not list your key as an admin: %w", err)
 	}
-	result.Changes, result.Warnings = slices.Clone(p.Changes), append(result.Warnings, p.Warnings...)
+	result.Changes = slices.Clone(p.Changes)
+	result.Warnings = append(result.Warnings, p.Warnings...)
 	result.Ignored = p.Ignored
 	result.Repeats = current == string(given.Text) && !p.HasNewChanges() && len(s.Configuration.Edits) == 0
 	if err := c.resolveRelease(ctx, p, after, result); err != nil {
@@ -184,7 +185,8 @@ func withRelease(s *site.Snapshot, c api.Configuration) api.Configuration {
 	}
 	now := s.Rollout(time.Now())
 	state, conditions := now.ValuesStatus()
-	if c.Release = s.Settings.Release; c.Release != "" {
+	c.Release = s.Settings.Release
+	if c.Release != "" {
 		var ofRelease condition.List
 		c.ReleaseState, ofRelease = now.ReleaseStatus()
 		// Until the values are paired with the release, its state is that of the previous pair.
@@ -192,7 +194,8 @@ func withRelease(s *site.Snapshot, c api.Configuration) api.Configuration {
 		if !isCurrent {
 			state = rollout.ReleaseProgressing
 		} else if _, isUnfinished := releaseStates[c.ReleaseState]; isUnfinished {
-			state, conditions = c.ReleaseState, ofRelease
+			state = c.ReleaseState
+			conditions = ofRelease
 		}
 	}
 	if now.PolicyPending && state == rollout.ReleaseDone {
@@ -204,7 +207,8 @@ func withRelease(s *site.Snapshot, c api.Configuration) api.Configuration {
 	}
 	isApplied := c.State == api.ConfigurationDone || c.State == api.ConfigurationNone
 	if next, isUnfinished := releaseStates[state]; isUnfinished && isApplied {
-		c.State, c.Conditions = next, conditions.Explain(now.Name)
+		c.State = next
+		c.Conditions = conditions.Explain(now.Name)
 	}
 	return c
 }

@@ -18,7 +18,8 @@ import (
 
 // Users lists the site's remote users.
 func (c *Commands) Users(context.Context, api.Empty) ([]api.User, error) {
-	view, all := c.Ledger.View(), []api.User{}
+	view := c.Ledger.View()
+	all := []api.User{}
 	record, _, err := roles.Read[roles.Configuration](view, roles.KeyConfiguration)
 	authors := map[roles.NodeID]string{}
 	for _, e := range record.Value.Edits {
@@ -49,7 +50,8 @@ func (c *Commands) AddUser(ctx context.Context, req api.UserRequest) (api.Empty,
 		return nil, api.UsageError(errors.New(
 			"a user needs a role (viewer, operator or admin) and a name of lower-case letters, digits and inner hyphens"))
 	}
-	id, user := roles.NodeID(req.ID), roles.User{Name: req.Name, Level: req.Role}
+	id := roles.NodeID(req.ID)
+	user := roles.User{Name: req.Name, Level: req.Role}
 	event := fmt.Sprintf("added user %s with the role %s", req.Name, req.Role)
 	edit := roles.Edit{Key: keyUsers, User: id, Text: event}
 	if req.IsDemotion {

@@ -20,7 +20,8 @@ func (c *Commands) planVolumes(ctx context.Context, s *site.Snapshot, change *ap
 	if change.Action == roles.RequestLeave { // a node may not have claims deleted, because it may be stolen
 		ctx, cancel := context.WithTimeout(ctx, coordinator.VolumeListTimeout)
 		defer cancel()
-		if change.Volumes = c.Cluster.OwnVolumes(ctx, change.Hostname); len(change.Volumes) > 0 {
+		change.Volumes = c.Cluster.OwnVolumes(ctx, change.Hostname)
+		if len(change.Volumes) > 0 {
 			add("the cluster loses these local volumes, although their data stays on the disk: %s",
 				strings.Join(change.Volumes, ", "))
 			add("their pods wait until you run `muster node remove %s` on a master", change.ID)

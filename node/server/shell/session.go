@@ -138,7 +138,8 @@ func (s *session) run(ctx context.Context, args []string) {
 }
 
 func (s *session) runWithPipes(cmd *exec.Cmd) error {
-	cmd.Stdout, cmd.Stderr = lossyWriter{s.channel}, lossyWriter{s.channel.Stderr()}
+	cmd.Stdout = lossyWriter{s.channel}
+	cmd.Stderr = lossyWriter{s.channel.Stderr()}
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
 		return err
@@ -152,7 +153,9 @@ func (s *session) runWithPipes(cmd *exec.Cmd) error {
 
 func (s *session) runInTerminal(cmd *exec.Cmd) error {
 	cmd.Env = append(cmd.Env, "TERM="+s.term)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = s.device, s.device, s.device
+	cmd.Stdin = s.device
+	cmd.Stdout = s.device
+	cmd.Stderr = s.device
 	err := cmd.Start()
 	_ = s.device.Close() // the command has its own descriptors
 	if err != nil {

@@ -69,7 +69,8 @@ func readArchive(archive []byte) (map[string][]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	files, size := map[string][]byte{}, int64(0)
+	files := map[string][]byte{}
+	size := int64(0)
 	for r := tar.NewReader(plain); ; {
 		header, err := r.Next()
 		switch {
@@ -140,7 +141,8 @@ func (h HelmProgram) Template(ctx context.Context, r Release) ([]byte, error) {
 	err = os.WriteFile(chart, r.Archive, 0o600)
 	for n, text := range r.Values {
 		path := filepath.Join(dir, fmt.Sprintf("values-%d.yaml", n+1))
-		err, args = errors.Join(err, os.WriteFile(path, text, 0o600)), append(args, "--values", path)
+		err = errors.Join(err, os.WriteFile(path, text, 0o600))
+		args = append(args, "--values", path)
 	}
 	if err != nil {
 		return nil, err
@@ -161,7 +163,8 @@ func (h HelmProgram) run(ctx context.Context, args ...string) ([]byte, error) {
 		return nil, fmt.Errorf("%w; install Helm (https://helm.sh/docs/intro/install/), or set HELM_BIN to its path", err)
 	}
 	message, _, _ := strings.Cut(string(exit.Stderr), "Use --debug flag") // a flag of Helm, not of this command
-	if message = strings.TrimSpace(strings.TrimPrefix(message, "Error: ")); message == "" {
+	message = strings.TrimSpace(strings.TrimPrefix(message, "Error: "))
+	if message == "" {
 		message = exit.String()
 	}
 	for _, hint := range helmHints {

@@ -119,7 +119,8 @@ func (c candidates) search(value any, l label) {
 		next := l
 		for _, item := range value {
 			c.search(item, next)
-			if next = l; isFlag(stringAt(item)) {
+			next = l
+			if isFlag(stringAt(item)) {
 				next = l.child(stringAt(item))
 			}
 		}
@@ -180,14 +181,18 @@ func (c candidates) searchString(text string, l label) {
 			return
 		}
 	}
-	previous, end := "", 0
+	previous := ""
+	end := 0
 	for _, at := range wordSyntax.FindAllStringIndex(text, -1) {
-		word, gap := text[at[0]:at[1]], strings.Trim(text[end:at[0]], ` "'`)
+		word := text[at[0]:at[1]]
+		gap := strings.Trim(text[end:at[0]], ` "'`)
 		isAssigned := gap == "=" || gap == ":"
 		followsKey := gap == "" && (isFlag(previous) || strings.HasSuffix(previous, ":"))
-		own, isValue := l, word == strings.TrimSpace(text)
+		own := l
+		isValue := word == strings.TrimSpace(text)
 		if isAssigned || followsKey {
-			own, isValue = l.child(strings.TrimSuffix(previous, ":")), true
+			own = l.child(strings.TrimSuffix(previous, ":"))
+			isValue = true
 		}
 		if name := strings.TrimRight(word, ".:"); looksLikeImage(name, own, isValue) {
 			if l.aboutImages { // name the variable, not the "4.2" of "4.2=broker:4.2"
@@ -195,7 +200,8 @@ func (c candidates) searchString(text string, l label) {
 			}
 			c.add(name, own.key)
 		}
-		previous, end = word, at[1]
+		previous = word
+		end = at[1]
 	}
 }
 

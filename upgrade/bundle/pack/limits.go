@@ -26,7 +26,8 @@ const maxDataSize = 1 << 20
 
 // checkCharts returns the first reason why a new site would reject the charts.
 func (p *Plan) checkCharts() error {
-	apis, owners := k3sAPIs(), map[string]string{}
+	apis := k3sAPIs()
+	owners := map[string]string{}
 	for n, c := range p.charts {
 		err := cmp.Or(p.checkKinds(c, apis, p.charts[n+1:]), checkOwners(c, owners), checkObjects(c), checkRecord(c))
 		if err != nil {
@@ -40,7 +41,9 @@ func (p *Plan) checkCharts() error {
 // checkKinds checks that the kinds of a chart's objects exist when it is installed. A kind that nothing defines gets
 // only a warning: an operator may register it, and Helm offers templates some API versions that Kubernetes has removed.
 func (p *Plan) checkKinds(c *chart, served apiSet, later []*chart) error {
-	own, templated, reported := definedAPIs(c.first), definedAPIs(c.installed), apiSet{}
+	own := definedAPIs(c.first)
+	templated := definedAPIs(c.installed)
+	reported := apiSet{}
 	for _, o := range c.first {
 		api := o.api()
 		if served[api] || reported[api] {
@@ -70,7 +73,8 @@ func checkOwners(c *chart, owners map[string]string) error {
 			continue
 		}
 		key := o.api() + " " + cmp.Or(stringAt(o.fields, "metadata", "namespace"), c.Namespace) + " " + o.name()
-		if owners[key] = cmp.Or(owners[key], c.Name); owners[key] != c.Name {
+		owners[key] = cmp.Or(owners[key], c.Name)
+		if owners[key] != c.Name {
 			return fmt.Errorf("%s is also in chart %s, and an object belongs to only one release", o, owners[key])
 		}
 	}

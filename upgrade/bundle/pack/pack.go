@@ -94,7 +94,8 @@ type source struct {
 
 func (s *source) close() (err error) {
 	if s.artifact != nil {
-		err, s.artifact = s.artifact.Close(), nil
+		err = s.artifact.Close()
+		s.artifact = nil
 	}
 	return err
 }
@@ -157,8 +158,10 @@ func orDefault(platforms []string) []string {
 
 // open opens a source with the content that the lock file has for it, and pins it.
 func (p *Plan) open(ctx context.Context, s *source, platform string) (err error) {
-	o, ref := p.imageOptions(s, platform), s.ref
-	locked, lockLine := p.spec.lock.Images[s.name], p.spec.lock.at("images", s.name)
+	o := p.imageOptions(s, platform)
+	ref := s.ref
+	locked := p.spec.lock.Images[s.name]
+	lockLine := p.spec.lock.at("images", s.name)
 	scheme, location, _ := imageref.Split(ref)
 	followsLock := locked != "" && scheme == imageref.Registry && !strings.Contains(location, "@")
 	switch {
@@ -214,7 +217,8 @@ func (p *Plan) warnIfMoved(ctx context.Context, s *source, locked string, o imag
 // imageOptions returns the options for reading one image, whose progress is reported under its own step.
 func (p *Plan) imageOptions(s *source, platform string) image.Options {
 	o := p.options.Images
-	if o.Platform = platform; !s.isSystem {
+	o.Platform = platform
+	if !s.isSystem {
 		o.Key = nil
 	}
 	o.Progress = func(at image.Progress) {

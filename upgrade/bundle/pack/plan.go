@@ -83,7 +83,8 @@ func NewPlan(ctx context.Context, s *Spec, o Options) (*Plan, error) {
 	}
 	for _, listed := range s.Images {
 		i := p.images[listed.Name]
-		i.Name, i.Action = listed.Name, Include
+		i.Name = listed.Name
+		i.Action = Include
 		p.images[i.Name] = i
 	}
 	for _, name := range s.SkipImages {

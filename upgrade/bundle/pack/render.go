@@ -97,7 +97,8 @@ func (p *Plan) renderChart(ctx context.Context, n int, apis apiSet) (_ *chart, e
 		return nil, err
 	}
 	maps.Copy(apis, definedAPIs(c.first))
-	r.IncludeCRDs, r.APIVersions = false, slices.Sorted(maps.Keys(apis))
+	r.IncludeCRDs = false
+	r.APIVersions = slices.Sorted(maps.Keys(apis))
 	if c.installed, err = p.template(ctx, r); err != nil {
 		return nil, err
 	}

@@ -217,7 +217,8 @@ func (s *Spec) readValues(n int, key string, files Files) (all [][]byte, _ error
 		if err := validateValues(s.path(name), text); err != nil {
 			return nil, err
 		}
-		if text = bytes.TrimPrefix(text, []byte("\ufeff")); !bytes.HasSuffix(text, []byte("\n")) {
+		text = bytes.TrimPrefix(text, []byte("\ufeff"))
+		if !bytes.HasSuffix(text, []byte("\n")) {
 			text = append(text, '\n')
 		}
 		all = append(all, text)

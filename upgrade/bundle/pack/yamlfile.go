@@ -104,17 +104,21 @@ func resolveAlias(node *yaml.Node) *yaml.Node { return cmp.Or(node.Alias, node) 
 
 // at returns the position of a path of keys and list indexes, or of as much of the path as exists.
 func (f yamlFile) at(path ...any) position {
-	node, line := &f.root, max(f.root.Line, 1)
+	node := &f.root
+	line := max(f.root.Line, 1)
 	for _, step := range path {
-		children, isList := node.Content, node.Kind == yaml.SequenceNode
+		children := node.Content
+		isList := node.Kind == yaml.SequenceNode
 		node = new(yaml.Node)
 		for n, child := range children {
 			isKey := !isList && n%2 == 0
 			switch {
 			case isList && step == n:
-				node, line = child, child.Line
+				node = child
+				line = child.Line
 			case isKey && step == child.Value:
-				node, line = children[n+1], child.Line
+				node = children[n+1]
+				line = child.Line
 			}
 		}
 	}

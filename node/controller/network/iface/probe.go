@@ -51,9 +51,11 @@ func probe(
 	var protocol int
 	var request []byte
 	if address.Is6() {
-		protocol, request = unix.ETH_P_IPV6, solicitationFrame(l.HardwareAddr, address)
+		protocol = unix.ETH_P_IPV6
+		request = solicitationFrame(l.HardwareAddr, address)
 	} else {
-		protocol, request = unix.ETH_P_ARP, arpFrame(l.HardwareAddr, netip.IPv4Unspecified(), address)
+		protocol = unix.ETH_P_ARP
+		request = arpFrame(l.HardwareAddr, netip.IPv4Unspecified(), address)
 	}
 	conn, err := packet.Listen(l, packet.Raw, protocol, nil)
 	if err != nil {
