@@ -45,6 +45,7 @@ func healthWith(c Check) (h Health) {
 }
 
 var testStatus = Status{
+	SiteName: "berlin", Relay: RelayConnected,
 	Health: healthWith(Check{
 		Name: CheckNodes, State: CheckFailing, Subjects: []string{"n3"},
 		Causes: condition.NodeUnreachable.New("duration", 250*time.Second).About("12D3KooWC").List().

@@ -22,6 +22,9 @@ type Status struct {
 	Index       uint64     `json:"index"`
 	Version     string     `json:"version"`
 	VPN         string     `json:"vpn"`
+	// SiteName is the name in the token, or else p2p.network_id. It can be empty.
+	SiteName string     `json:"site_name"`
+	Relay    RelayState `json:"relay"`
 	// CoordinatorHostname is the display name of Coordinator, which is an ID.
 	CoordinatorHostname string `json:"coordinator_hostname"`
 	// VIP is the site's virtual IP, and VIPHolder the name of the master that has it. Both are empty without one.
@@ -46,3 +49,15 @@ type Status struct {
 	// DiskUnlockHint is empty if the disk is protected, or if the machine runs its own operating system.
 	DiskUnlockHint DiskUnlockHint `json:"disk_unlock_hint"`
 }
+
+// RelayState says whether users can reach a machine through the relays in p2p.relays.
+type RelayState string
+
+// The states of a machine's relays.
+const (
+	RelayNone        RelayState = "none"    // the machine has no relays
+	RelayStandby     RelayState = "standby" // users reach it through a master
+	RelayConnecting  RelayState = "connecting"
+	RelayConnected   RelayState = "connected" // to at least one
+	RelayUnreachable RelayState = "unreachable"
+)

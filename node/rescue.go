@@ -14,7 +14,9 @@ import (
 )
 
 func (a *Agent) rescueWriter() *rescue.Writer {
-	w := &rescue.Writer{Identity: a.identity, Relays: a.opts.Config.P2P.Relays, Config: a.configStore}
+	w := &rescue.Writer{
+		Identity: a.identity, SiteName: a.tokens.Name(), Relays: a.opts.Config.P2P.Relays, Config: a.configStore,
+	}
 	if a.bootAssessor != nil {
 		w.OEM = a.opts.OEMDir
 	}

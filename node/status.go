@@ -35,6 +35,7 @@ type statusView struct {
 	state        *siteState
 	self         peer.ID
 	hostname     string // the machine's own; the site may have assigned another
+	siteName     string
 	config       *config.Config
 	configReader *trial.Planner // knows the changes to config that needed no restart
 	warnings     []string       // from loading the configuration
@@ -44,6 +45,7 @@ type statusView struct {
 	notifier     *webhook.Notifier
 	localAddrs   *network.LocalAddresses
 	mesh         *network.Mesh
+	relays       *network.RelayRegistrar
 	sites        *merge.Detector
 	factCache    *site.FactCache
 	host         *atomic.Pointer[p2p.Host] // holds nil until it has started, as does gossip
@@ -54,7 +56,7 @@ type statusView struct {
 func (v *statusView) status() api.Status {
 	s := api.Status{
 		ID: v.self.String(), Hostname: v.hostname, Phase: v.phases.get().Phase, Version: api.Version,
-		Voters: []string{}, Conditions: v.conditions(),
+		Voters: []string{}, Conditions: v.conditions(), SiteName: v.siteName, Relay: v.relays.State(),
 	}
 	var own site.Facts
 	v.bootAssessor.ReportFacts(&own)

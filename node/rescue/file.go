@@ -51,6 +51,9 @@ type File struct {
 	Users   map[roles.NodeID]User `json:"users"`
 	// Removed are the keys of former users. The cloud-config may still list them, and both files survive a reset.
 	Removed []roles.NodeID `json:"removed,omitempty"`
+	// SiteName and Hostname are for the screen.
+	SiteName string `json:"site_name,omitempty"`
+	Hostname string `json:"hostname,omitempty"`
 }
 
 // User is a remote user in a [File]. It does not expire, because the machine has no trusted clock.
@@ -95,6 +98,7 @@ type Writer struct {
 	// OEM is the mount point of COS_OEM. It is empty on a machine that has no recovery system.
 	OEM      string
 	Identity *identity.Identity
+	SiteName string
 	Relays   []string
 	Config   interface{ OnTrial() bool }
 }
@@ -132,6 +136,8 @@ func (w *Writer) update(s *site.Snapshot) error {
 		}
 		return os.Remove(Path(w.OEM))
 	}
+	f.SiteName = w.SiteName
+	f.Hostname = s.State.Names[s.Self]
 	f.Users = map[roles.NodeID]User{}
 	for id, user := range roles.All[roles.User](s.View, roles.PrefixUser) {
 		f.Users[id] = User{Name: user.Name, Role: user.Level}

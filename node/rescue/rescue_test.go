@@ -169,7 +169,7 @@ func TestService_DropsUserWhomAgentRemovesMeanwhile(t *testing.T) {
 	w.Relays = []string{r.Spec.String()}
 	write(t, w, anna.ID().String())
 	service := Service{
-		OEM: w.OEM, Machine: &flakyMachine{state: api.RescueAgentDown, pattern: "-+"},
+		OEM: w.OEM, RunDir: t.TempDir(), Machine: &flakyMachine{state: api.RescueAgentDown, pattern: "-+"},
 		Log: slog.New(slog.DiscardHandler), interval: time.Millisecond,
 	}
 	ctx, stop := context.WithCancel(t.Context())
@@ -184,6 +184,7 @@ func TestService_DropsUserWhomAgentRemovesMeanwhile(t *testing.T) {
 		}, time.Minute, 5*time.Millisecond)
 	}
 	waitListed(anna)
+	require.Eventually(t, func() bool { return RelayState(service.RunDir) == api.RelayConnected }, time.Minute, time.Millisecond)
 	laptop, err := p2p.NewHost(p2p.HostConfig{
 		Identity: anna, RelayDialer: relay.Client{Key: anna},
 		MembershipStatus: func(peer.ID) identity.MembershipStatus { return identity.StatusMember },
@@ -207,6 +208,13 @@ func TestService_DropsUserWhomAgentRemovesMeanwhile(t *testing.T) {
 	waitListed(bob)
 	_, err = api.Call(ctx, client, api.GetRescue, nil)
 	require.Error(t, err, "an open connection keeps no access")
+}
+
+func TestRelayState_ExpiresWithService(t *testing.T) {
+	path := filepath.Join(t.TempDir(), relayStateFile)
+	require.NoError(t, os.WriteFile(path, []byte(api.RelayConnected), 0o600))
+	require.NoError(t, os.Chtimes(path, time.Time{}, time.Now().Add(-2*relayStateLifetime)))
+	require.Empty(t, RelayState(filepath.Dir(path)))
 }
 
 func FuzzRescueFile(f *testing.F) {

@@ -82,6 +82,7 @@ func (s Service) Run(ctx context.Context) (err error) {
 	s.Log.Info("entering rescue mode", "reason", s.Machine.Status().Reason)
 	for responses := 0; responses < probesPerRound || server.HasSSHSessions(); {
 		listener.Register(relay.Registration{Tag: f.Tag, Callers: users.keys()})
+		s.recordRelayState(listener)
 		if process.Sleep(ctx, cmp.Or(s.interval, probeInterval)) != nil {
 			break
 		}

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/node/controller"
@@ -81,10 +82,31 @@ func (r *RelayRegistrar) Reconcile(ctx context.Context, _ *site.Snapshot) (all c
 			all = append(all, condition.RelayUnreachable.New("relay", s.Relay.Address, "error", sanitize.Line(s.Err.Error())))
 		}
 	}
-	if len(all) > 0 && len(r.ConnectedRelays()) == 0 {
+	if r.State() == api.RelayUnreachable {
 		all = append(condition.NoRelayConnected.New().List(), all...)
 	}
 	return all, nil
+}
+
+// State returns the state of the node's relays.
+func (r *RelayRegistrar) State() api.RelayState {
+	if r.IsStandby() {
+		return api.RelayStandby
+	}
+	return RelayStateOf(r.Listener.Status())
+}
+
+// RelayStateOf summarises the connections of a listener.
+func RelayStateOf(relays []relay.Status) api.RelayState {
+	switch {
+	case len(relays) == 0:
+		return api.RelayNone
+	case slices.ContainsFunc(relays, func(s relay.Status) bool { return s.Connected }):
+		return api.RelayConnected
+	case slices.ContainsFunc(relays, func(s relay.Status) bool { return s.Err != nil }):
+		return api.RelayUnreachable
+	}
+	return api.RelayConnecting
 }
 
 // ConnectedRelays returns the keys of the relays at which the node is registered.
