@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -29,6 +30,13 @@ var bootPhases = []struct {
 	{"systemd, until the agent starts", regexp.MustCompile(`Start(ing|ed) .*muster\.service`)},
 }
 
+// verbose returns the system with a boot that prints the lines of bootPhases.
+func (s system) verbose() system {
+	s.name += "-verbose"
+	s.variants = append(slices.Clone(s.variants), "verbose")
+	return s
+}
+
 const (
 	// benchBoots is the number of boots per firmware.
 	benchBoots = 3
@@ -50,7 +58,7 @@ func BenchmarkBoot(b *testing.B) {
 		timings[n].name = machine.name
 		for range benchBoots {
 			m := startMachine(b, vm.Options{
-				Name: fmt.Sprintf("bench-%d", n), CPUs: benchCPUs, Disk: newOverlay(b, formedDisk(b, machine.system)),
+				Name: fmt.Sprintf("bench-%d", n), CPUs: benchCPUs, Disk: newOverlay(b, formedDisk(b, machine.system.verbose())),
 				Arch: machine.system.arch, Firmware: machine.firmware,
 			})
 			m.waitReady()
@@ -76,7 +84,7 @@ func BenchmarkEncryptedBoot(b *testing.B) {
 	var machines []*machine
 	for n, config := range []string{siteConfig(b, 1, false), config} {
 		name := fmt.Sprintf("bench-encrypted-%d", n)
-		m := startMachine(b, vm.Options{Name: name, CPUs: benchCPUs, Disk: newOverlay(b, bareSystem.disk(b, name, config)), TPM: true})
+		m := startMachine(b, vm.Options{Name: name, CPUs: benchCPUs, Disk: newOverlay(b, bareSystem.verbose().disk(b, name, config)), TPM: true})
 		m.waitReady()
 		require.Equal(b, n == 1, m.sh("findmnt -no SOURCE /usr/local") == persistentDevice)
 		m.powerOff()

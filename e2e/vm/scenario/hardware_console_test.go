@@ -73,7 +73,6 @@ func TestHardware_LocksMenuAndReadsRecoveryKeyFromUSBKeyboards(t *testing.T) {
 	m.typeOnKeyboard("x", "wrong recovery key")
 	require.NoError(t, m.Monitor(t.Context(), "device_del keyboard"))
 	require.NoError(t, m.Monitor(t.Context(), "device_add usb-kbd,bus=uhci.0"))
-	m.waitConsole(shellTimeout, "input: QEMU QEMU USB Keyboard")
 	m.typeOnKeyboard(key, "Recovery key accepted")
 	m.waitBooted(grub.SlotActive, bootTimeout)
 	require.Equal(t, persistentDevice, m.sh("findmnt -no SOURCE /usr/local"))
