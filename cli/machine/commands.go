@@ -22,7 +22,7 @@ func AddCommands(root *cobra.Command) {
 	cmdutil.AddToGroup(root, "site", local(newSiteOpenCommand()), local(newSiteCloseCommand()))
 	cmdutil.AddToGroup(root, "internal",
 		local(newAssessCommand()), newBackgroundCommand(), newDatasourceCommand(), newDiskCommand(), newFeaturesCommand(),
-		newRescueCommand(), local(newRetryCommand()), newStagingWorkerCommand(), newTiebreakerCommand(),
-		newVPNDeviceCommand(), local(newWithdrawCommand()),
+		newRescueCommand(), local(newRetryCommand()), newScreenCommand(), newStagingWorkerCommand(),
+		newTiebreakerCommand(), newVPNDeviceCommand(), local(newWithdrawCommand()),
 	)
 }

@@ -85,14 +85,15 @@ func kernelCommandLine() (line boot.CommandLine, parameters map[string]string) {
 	return line, boot.Parameters(string(text))
 }
 
-// rescueWhenStalled makes a slot's initramfs reboot into the recovery system if the disk stays locked. The initramfs has
-// no IP configuration, so nobody could reach the machine there.
+// rescueWhenStalled makes a slot's initramfs show that the disk is locked, and reboot into the recovery system if it stays
+// locked. The initramfs has no IP configuration, so nobody could reach the machine there.
 func rescueWhenStalled(k *diskcrypt.Keys) {
 	line, parameters := kernelCommandLine()
 	_, noSystemd := os.Stat("/run/systemd/system")
 	if isSlot := line.Slot == boot.SlotActive || line.Slot == boot.SlotPassive; !isSlot || noSystemd == nil {
 		return
 	}
+	k.BeforePrompt = showLockedScreen
 	if err := diskcrypt.ClearLocked(oemDir); err != nil {
 		k.Notify(err.Error())
 	}

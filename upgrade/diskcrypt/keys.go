@@ -55,6 +55,8 @@ type Keys struct {
 	OEM string // where COS_OEM is mounted
 	// Notify shows a message on the console.
 	Notify func(text string)
+	// BeforePrompt is called before each prompt for the recovery key. It may be nil.
+	BeforePrompt func()
 	// Stalled is called if the disk has been locked for StallTimeout without a typed key, unless that is zero. If it
 	// returns, the wait continues.
 	Stalled      func(reason string)
@@ -130,6 +132,9 @@ func (k *Keys) unlock(serveCtx context.Context, what string, open openFunc) erro
 				for _, console := range k.consoles {
 					work.Go(func() { readConsole(ctx, console, typed) })
 				}
+			}
+			if k.BeforePrompt != nil {
+				k.BeforePrompt()
 			}
 			k.Notify(what + " is LOCKED: " + status + ".")
 			k.Notify("The disk will unlock automatically once this is fixed. To unlock now, type the recovery key and " +

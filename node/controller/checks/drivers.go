@@ -2,9 +2,6 @@ package checks
 
 import (
 	"context"
-	"fmt"
-	"io"
-	"slices"
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
@@ -19,11 +16,9 @@ type DriverHost interface {
 	DriverlessControllers() (found []host.PCIController, known bool)
 }
 
-// Drivers reports network and storage controllers without a driver. It also prints them on the consoles, because a
-// machine without a network cannot be asked.
+// Drivers reports network and storage controllers without a driver.
 type Drivers struct {
-	Host     DriverHost
-	Consoles io.Writer
+	Host DriverHost
 
 	warnings condition.List
 }
@@ -44,11 +39,7 @@ func (d *Drivers) Reconcile(context.Context, *site.Snapshot) (condition.List, er
 	}
 	var warnings condition.List
 	for _, c := range found {
-		warning := condition.DriverMissing.New("kind", c.Kind, "id", c.ID, "address", c.Address)
-		if !slices.ContainsFunc(d.warnings, warning.Equal) {
-			fmt.Fprintf(d.Consoles, "\n%s\n", warning.Report(nil).Message)
-		}
-		warnings = append(warnings, warning)
+		warnings = append(warnings, condition.DriverMissing.New("kind", c.Kind, "id", c.ID, "address", c.Address))
 	}
 	d.warnings = warnings
 	return warnings, nil
