@@ -26,11 +26,10 @@ func TestOutsider_GainsNothingFromBootedImage(t *testing.T) {
 	t.Parallel()
 	acquireCapacity(t, 3)
 	plain := fullSystem.disk(t, "outsider", siteConfig(t, 1, false))
-	withK3s := fullSystem.disk(t, "outsider-k3s", siteConfig(t, 1, true))
 	var subtests sync.WaitGroup // with t.Parallel, they could wait for tests that wait for this one's capacity
 	subtests.Go(func() { t.Run("keyboard", func(t *testing.T) { requireLockedConsole(t, plain) }) })
 	subtests.Go(func() { t.Run("clock", func(t *testing.T) { requireGuardedClock(t, plain) }) })
-	subtests.Go(func() { t.Run("firewall", func(t *testing.T) { requireFirewall(t, withK3s) }) })
+	subtests.Go(func() { t.Run("firewall", requireFirewall) })
 	subtests.Wait()
 }
 
@@ -62,6 +61,12 @@ func requireLockedConsole(t *testing.T, disk string) {
 	m.waitConsole(bootTimeout, "login:")
 	require.Equal(t, grub.SlotRecovery, m.bootReport().Slot)
 	require.NotContains(t, m.sh("cat /proc/cmdline"), "muster.reset")
+	m.expectScreen("recovery", "State RESCUE MODE", "Version v1", "Gateway OK")
+	// A change of the state redraws the prompt, which discards what was just typed.
+	m.sh("systemctl stop muster-screen serial-getty@ttyS0")
+	m.Console().Skip()
+	m.sh("systemctl start serial-getty@ttyS0")
+	m.waitConsole(shellTimeout, "login:")
 	require.NoError(t, m.Type("root"))
 	m.waitConsole(shellTimeout, "Password:")
 	require.NoError(t, m.Type(""))
@@ -127,7 +132,8 @@ func serveTime(t *testing.T, n *vm.Network) *atomic.Int64 {
 }
 
 // requireFirewall checks that the image's kernel enforces the rules. The lab's tests cover them in detail.
-func requireFirewall(t *testing.T, disk string) {
+func requireFirewall(t *testing.T) {
+	disk := fullSystem.disk(t, "outsider-k3s", siteConfig(t, 1, true))
 	m := startMachine(t, vm.Options{Disk: newOverlay(t, disk), CPUs: 2})
 	m.waitDHCP()
 	m.waitOutput(bootTimeout, "nft list tables", "inet muster")

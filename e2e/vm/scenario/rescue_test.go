@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
@@ -26,17 +27,17 @@ type laptop struct {
 	configDir, sshKey, node string
 }
 
-// startWithRelay starts a relay and a machine, and returns once the machine's rescue file has the laptop's key.
-func startWithRelay(t *testing.T, s system, config string) laptop {
+var tokenPattern = regexp.MustCompile(`muster1-\w+`)
+
+// withRelay starts a relay for the site in config, and adds it to config.
+func withRelay(t *testing.T, net *vm.Network, config string, admins ...peer.ID) string {
 	t.Helper()
-	net := newNetwork(t)
 	muster, err := musterBinary()
 	require.NoError(t, err)
-	l := laptop{configDir: t.TempDir()}
-	key, err := remote.Config{Dir: filepath.Join(l.configDir, "muster")}.Key()
-	require.NoError(t, err)
-	installation := relaytest.Installation(t, vm.Host.String()+":8443", regexp.MustCompile(`muster1-\w+`).FindString(config))
-	installation.Roster.Admins.Keys[0] = key.ID() // so that the login pins the node, which its rescue key needs
+	installation := relaytest.Installation(t, vm.Host.String()+":8443", tokenPattern.FindString(config))
+	if len(admins) > 0 {
+		installation.Roster.Admins.Keys = admins
+	}
 	relay := net.Command(t.Context(), muster, "relay", "--state-dir", t.TempDir(), "--listen", ":8443",
 		"--installation=-", "-o", "json")
 	relay.Stdin = strings.NewReader(relaytest.Export(t, installation))
@@ -47,8 +48,18 @@ func startWithRelay(t *testing.T, s system, config string) laptop {
 	t.Cleanup(func() { _ = relay.Wait() }) // it was killed
 	var spec struct{ Relay string }
 	require.NoError(t, json.NewDecoder(out).Decode(&spec))
+	return strings.Replace(config, "\np2p:\n", "\np2p:\n  relays: ["+spec.Relay+"]\n", 1)
+}
 
-	config, l.sshKey = withOwnerKey(t, strings.Replace(config, "\np2p:\n", "\np2p:\n  relays: ["+spec.Relay+"]\n", 1))
+// startWithRelay starts a relay and a machine, and returns once the machine's rescue file has the laptop's key.
+func startWithRelay(t *testing.T, s system, config string) laptop {
+	t.Helper()
+	net := newNetwork(t)
+	l := laptop{configDir: t.TempDir()}
+	key, err := remote.Config{Dir: filepath.Join(l.configDir, "muster")}.Key()
+	require.NoError(t, err)
+	// As an admin of the relay, the laptop pins the node at its login, which the rescue key needs.
+	config, l.sshKey = withOwnerKey(t, withRelay(t, net, config, key.ID()))
 	disk := newOverlay(t, s.disk(t, testName(t), config))
 	runCommand(t, "qemu-img", "resize", "-q", disk, "11G")
 	l.machine = startMachine(t, vm.Options{Disk: disk, Network: net, TPM: true})
