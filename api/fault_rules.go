@@ -67,7 +67,13 @@ var causalRules = []causalRule{
 	{cause: causesOf{CheckAddons}, inSite: lostService},
 	{cause: causesOf{CheckPodNetwork}, inSite: lostService},
 	{cause: causesOf{CheckApplication}, inSite: anyOf{codes{condition.ServiceUnreachable, condition.VIPNotAnswering}}},
-	{cause: types{condition.TypeSiteForming, condition.TypeNodeStarting}, inSite: anyOf{codes{condition.CheckNotRun}}},
+	{
+		cause: anyOf{types{condition.TypeSiteForming, condition.TypeNodeStarting}, codes{
+			condition.ImageOnTrial, condition.ConfigOnTrial, condition.ApplicationOnTrial, condition.ApplicationSoaking,
+			condition.ApplicationRollingBack, condition.ApplicationRepairing, condition.ChartApplying,
+		}},
+		inSite: anyOf{codes{condition.CheckNotRun}},
+	},
 	{cause: codes{condition.CheckNotRun}, inSite: anyOf{codes{condition.CheckNotRun}}},
 }
 
@@ -76,7 +82,7 @@ var (
 	stoppedK3s = anyOf{causesOf{CheckKubernetes}, types{
 		condition.TypeKubernetesNotReady, condition.TypePodsNotStarting, condition.TypePodNetworkUnavailable,
 	}}
-	stalledNode = anyOf{stoppedK3s, types{
+	stalledNode = anyOf{stoppedK3s, codes{condition.CheckNotRun}, types{
 		condition.TypeAgentDegraded, condition.TypeLedgerUnavailable, condition.TypeControlPlaneDegraded,
 	}}
 )

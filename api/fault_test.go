@@ -122,6 +122,11 @@ func TestFaults_GroupConsequencesByRootCause(t *testing.T) {
 			"",
 			[]string{"CheckNotRun CheckNotRun", "VIPNotAnswering"},
 		},
+		"a trial explains a missing result": {
+			causes{"application": "CheckNotRun,check=a", "pod-network": "CheckNotRun@a,check=p"},
+			"ImageOnTrial",
+			[]string{"ImageOnTrial@a CheckNotRun@a CheckNotRun"},
+		},
 		"only duplicates are dropped": {
 			causes{"redundancy": "MasterSlotsOpen"},
 			"MasterSlotsOpen ConfigWarning,warning=x ConfigWarning,warning=y",

@@ -3,8 +3,8 @@ package condition
 // Causes of a failed health check that no controller reports.
 var (
 	CheckNotRun = define(Definition{
-		Code: "CheckNotRun", Type: TypeAgentDegraded, Severity: Pending,
-		Message: "The {check} check has no recent result.",
+		Code: "CheckNotRun", Type: TypeHealthCheckPending, Severity: Pending,
+		Message: "Waiting for a result of the {check} check.",
 	})
 	CheckTimedOut = define(Definition{
 		Code: "CheckTimedOut", Type: TypeAgentDegraded, Severity: Error,

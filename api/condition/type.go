@@ -111,7 +111,7 @@ var (
 	TypeUpgradeSkipped = defineType("UpgradeSkipped",
 		"A node keeps its image, because it is on hold, not selected or not compatible.")
 	TypeHealthCheckPending = defineType("HealthCheckPending",
-		"A new image or configuration is on trial, and is rolled back unless it passes.")
+		"A check awaits its result. An image or configuration on trial is rolled back unless it passes.")
 	TypeBootFailed = defineType("BootFailed",
 		"An image did not boot or failed its health check, or a step of the boot failed.")
 	TypeApplicationDegraded = defineType("ApplicationDegraded",
