@@ -88,7 +88,7 @@ func (s Status) findings() (all []*finding) {
 				continue
 			}
 			for _, r := range c.Causes {
-				add(r, c.Name)
+				add(s.refine(r), c.Name)
 			}
 		}
 	}
@@ -96,6 +96,14 @@ func (s Status) findings() (all []*finding) {
 		add(r, "")
 	}
 	return all
+}
+
+// refine replaces a check's cause with the coordinator's more precise report of the same fault.
+func (s Status) refine(cause condition.Report) condition.Report {
+	if precise, found := s.Conditions.Find(condition.MasterSlotsRequireNodes); found && cause.Code == condition.MasterSlotsOpen {
+		return precise
+	}
+	return cause
 }
 
 func (f *finding) repeats(earlier *finding) bool {

@@ -74,6 +74,13 @@ var causalRules = []causalRule{
 		}},
 		inSite: anyOf{codes{condition.CheckNotRun}},
 	},
+	{
+		cause: codes{condition.MasterSlotsRequireNodes, condition.MasterSlotsOpen},
+		inSite: anyOf{codes{
+			condition.ControlPlaneDegraded, condition.MasterSlotUnfilled, condition.PromotionDisabled,
+			condition.PromotionRequiresSettings, condition.PromotionRequiresUpgrade,
+		}},
+	},
 	{cause: codes{condition.CheckNotRun}, inSite: anyOf{codes{condition.CheckNotRun}}},
 }
 

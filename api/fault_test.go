@@ -127,6 +127,11 @@ func TestFaults_GroupConsequencesByRootCause(t *testing.T) {
 			"ImageOnTrial",
 			[]string{"ImageOnTrial@a CheckNotRun@a CheckNotRun"},
 		},
+		"a missing master is one fault": {
+			causes{"redundancy": "MasterSlotsOpen"},
+			"ControlPlaneDegraded MasterSlotsRequireNodes MasterSlotUnfilled",
+			[]string{"MasterSlotsRequireNodes ControlPlaneDegraded@a MasterSlotUnfilled@a"},
+		},
 		"only duplicates are dropped": {
 			causes{"redundancy": "MasterSlotsOpen"},
 			"MasterSlotsOpen ConfigWarning,warning=x ConfigWarning,warning=y",

@@ -136,7 +136,7 @@ var (
 		Remedy:  "Add a node, unless the site has a worker that can be promoted.",
 	})
 	MasterSlotsRequireNodes = define(Definition{
-		Code: "MasterSlotsRequireNodes", Type: TypeControlPlaneDegraded, Severity: Warning,
+		Code: "MasterSlotsRequireNodes", Type: TypeControlPlaneDegraded, Severity: Warning, SiteWide: true,
 		Message: "{open} of {total} master roles are unassigned, and too few workers can be promoted.",
 		Remedy:  "Add nodes to the site: {missing} more.",
 	})
