@@ -105,7 +105,7 @@ var withoutOwnFormat = []string{
 	// Cloud-configs, for which package config has test data.
 	"00_machine.yaml", "90_custom.yaml", "muster-recovery.yaml",
 	// Markers, and plain values.
-	"agent-error",
+	"agent-error", "rescue-relay",
 	"application", "configuration-ready", "configuration-restarts", "damaged", "deny.txt", "encrypting", "feature-level",
 	"erase", "image-assessed", "incarnation", "lock", "network_id", "rolled-back", "standalone.token", "token",
 }
