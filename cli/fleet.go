@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -54,7 +53,7 @@ If something goes wrong, start with the --help of:
 	c.AddCommand(
 		listSitesCommand(&cobra.Command{Use: "list", Short: "List all sites, problems first"}),
 		newFleetAddCommand(), newFleetAcceptCommand(), newFleetDiffCommand(), newFleetApplyCommand(),
-		newFleetSpareCommand(), newFleetRenameCommand(), newFleetRemoveCommand(),
+		newFleetInitCommand(), newFleetCloudConfigCommand(), newFleetRenameCommand(), newFleetRemoveCommand(),
 	)
 	return c
 }
@@ -158,59 +157,6 @@ func serveFleetMetrics(c *cobra.Command, monitor *fleet.Monitor, address string)
 		return fmt.Errorf("serve metrics: %w", err)
 	}
 	return nil
-}
-
-func newFleetAddCommand() *cobra.Command {
-	c := &cobra.Command{
-		Use: "add --out DIR", Args: cobra.NoArgs,
-		Short: "Create the tokens and cloud-configs of the new sites in " + fleet.InventoryFile,
-		Long: `Add a site for each new row of ` + fleet.InventoryFile + ` in the fleet directory. The first column is
-"name". The other columns are labels.
-
-Each site gets a token, and a cloud-config for its machines in DIR/NAME.yaml. That
-is merged from base.yaml and the overlays in $` + remote.SitesEnv + `, which need p2p.relays and
-an admin in p2p.users; see ` + "`muster fleet diff --help`" + `. It lacks the masters' secrets,
-which the first ` + "`muster fleet apply`" + ` brings. Keep these files secret, and delete
-them once the machines are installed.`,
-		Example: "  muster fleet add --out factory/",
-	}
-	out := c.Flags().String("out", "", "`DIR` for the sites' cloud-configs (required)")
-	c.RunE = func(c *cobra.Command, args []string) error {
-		cfg, err := remote.DefaultConfig()
-		switch {
-		case err != nil:
-			return err
-		case *out == "":
-			return cmdutil.UsageError(errors.New("--out is required"))
-		case isInside(*out, cfg.SitesDir()):
-			return cmdutil.UsageError(fmt.Errorf("--out must be outside %s, because its files contain tokens", cfg.SitesDir()))
-		}
-		dir, err := openDirectory(cfg)
-		if err != nil {
-			return err
-		}
-		key, err := cfg.Key()
-		if err != nil {
-			return err
-		}
-		added, err := dir.Enrol(c.Context(), *out)
-		if err != nil {
-			return err
-		}
-		warnAboutFiles(c, added)
-		var names []string
-		for _, s := range added {
-			names = append(names, s.Site.Name)
-		}
-		sendSites(c, cfg, names...)
-		if slices.ContainsFunc(added, func(s fleet.Desired) bool { return !s.HasUser(key.ID().String()) }) {
-			warnf(c, "p2p.users does not list this machine's key, %s, so you cannot reach the new sites from here.", key.ID())
-		}
-		return cmdutil.Printf(c, "Sites: %d added, %d already known.\n"+
-			"Cloud-configs (secret):   %s\nFleet directory (commit): %s\n",
-			len(added), len(dir.Sites())-len(added), *out, cfg.SitesDir())
-	}
-	return c
 }
 
 // isInside reports whether path is dir or below it, as it is written or after its symbolic links are resolved.

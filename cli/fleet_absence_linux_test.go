@@ -55,7 +55,7 @@ func TestSites_ShowsSiteThatWasRebuiltWithReplacedToken(t *testing.T) {
 
 	original.listener.Unregister()
 	f.waitForMachines(1)
-	f.requireFirstRow(fleet.StateRefused, "muster fleet spare")
+	f.requireFirstRow(fleet.StateRefused, "muster fleet cloud-config")
 	f.accept(api.ExitTimeout, simName(0))
 	f.require(api.ExitFailed, f.base, "--site", simName(0), "config", "apply", "-", "--yes")
 	f.requireOnlyStatusRequests(rebuilt)

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/p2p/token"
 )
 
 func newFleetAcceptCommand() *cobra.Command {
@@ -28,6 +29,9 @@ status requests.
 This is trust on first use. Anyone who has a site's cloud-config is listed in the
 same way, and would receive the site's secrets. Check the address before you
 confirm. A site that several parties claim is refused.
+
+Once all its machines are pinned, a new or rebuilt site's factory token is replaced,
+so that no copy of its cloud-config admits a machine. Commit the directory.
 
 If SELECTOR is the name of one accepted site, update its pins. Use this after a
 machine has joined or left, after a recovery, and after you have reinstalled the
@@ -61,7 +65,7 @@ site. A revoked node is never pinned again.`,
 		}
 		accepted, userKeys := []claimRow{}, dir.UserKeys()
 		for _, candidate := range candidates {
-			if candidate.err = candidate.pin(cfg, userKeys); candidate.err == nil {
+			if candidate.err = candidate.pin(cfg, dir, userKeys); candidate.err == nil {
 				accepted = append(accepted, candidate.rows()...)
 			}
 		}
@@ -74,7 +78,7 @@ site. A revoked node is never pinned again.`,
 			_, err := fmt.Fprintf(w, "Sites accepted: %d.\n", len(accepted))
 			return err
 		})
-		return cmp.Or(err, notAcceptedError(candidates))
+		return errors.Join(err, notAcceptedError(candidates), replaceFactoryTokens(c, args[0], candidates))
 	}
 	return c
 }
@@ -99,14 +103,22 @@ type siteCandidate struct {
 	err     error // from [remote.Config.Pin]
 }
 
-func (c *siteCandidate) pin(cfg remote.Config, userKeys []string) error {
-	master, _ := c.contact.Master() // Pin returns the same error
+func (c *siteCandidate) pin(cfg remote.Config, dir *fleet.Directory, userKeys []string) error {
+	master, err := c.contact.Master()
+	if err != nil {
+		return err
+	}
 	var ids []string
 	for _, m := range master.File.Members {
 		ids = append(ids, m.ID)
 	}
 	if err := refuseUserKeys(userKeys, ids); err != nil {
 		return err
+	}
+	if isNewInstallation := master.File.ID != c.site.ID; isNewInstallation {
+		if err := dir.MarkFactoryToken(c.site.Name, token.SiteKey(cmp.Or(master.File.Key, c.site.Key))); err != nil {
+			return err
+		}
 	}
 	return cfg.Pin(c.contact)
 }
@@ -193,7 +205,7 @@ func writeClaims(w io.Writer, rows []claimRow) error {
 	for _, r := range rows {
 		if r.HasFormerToken {
 			fmt.Fprintf(w, "Warning: these machines have a token that %s had replaced, so they may be anyone's who has "+
-				"an old cloud-config. If you accept them, rotate the token again.\n", r.Site)
+				"an old cloud-config.\n", r.Site)
 			break
 		}
 	}

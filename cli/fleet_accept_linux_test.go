@@ -2,6 +2,7 @@ package cli
 
 import (
 	"encoding/json"
+	"errors"
 	"strings"
 	"testing"
 
@@ -9,6 +10,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/p2p/identity/identitytest"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
 )
 
@@ -21,7 +23,7 @@ func TestSites_SendsOnlyStatusRequestsToUnconfirmedSite(t *testing.T) {
 	f.write("base.yaml", file)
 	require.Regexp(t, "shop-0001 .* not been accepted", f.require(api.ExitTimeout, "", "fleet", "diff").Stdout)
 	f.require(api.ExitTimeout, "", "fleet", "apply", "--yes")
-	f.require(api.ExitOK, "", "fleet", "spare", "shop-0001", "--out", "-")
+	f.require(api.ExitOK, "", "fleet", "cloud-config", "shop-0001")
 	f.require(api.ExitRefused, "", "--sites", "all", "token", "rotate", "--once", "x", "--yes")
 	genuine.with(func() { require.Contains(t, genuine.config, "MASTER-SECRET") })
 
@@ -107,4 +109,33 @@ func TestSites_MasterCannotObtainConfirmationForAnotherSite(t *testing.T) {
 	hostile.with(func() { hostile.site = "merged" })
 	f.accept(api.ExitOK, "shop-0000")
 	require.Equal(t, []fleet.State{fleet.StateHealthy, fleet.StateHealthy}, f.states())
+}
+
+func TestFleetAccept_ReplacesFactoryTokenOnceAllMachinesArePinned(t *testing.T) {
+	f := newSimFleet(t, 1)
+	f.write(fleet.InventoryFile, "name,boxes\nshop-0000,2\n")
+	m := f.startAll(1)[0]
+	require.Contains(t, f.require(api.ExitOK, "", "fleet", "apply", "--yes").Stderr, "factory token")
+	m.with(func() {
+		require.Empty(t, m.rotations)
+		m.peers = []api.SiteMember{{ID: identitytest.PeerID(t, 1).String(), Hostname: "second"}}
+		m.rotationErr = errors.New("the response is lost")
+	})
+	f.accept(api.ExitTimeout, "shop-0000")
+	f.accept(api.ExitOK, "all")
+	f.accept(api.ExitOK, "shop-0000")
+	require.NotContains(t, f.require(api.ExitOK, "", "fleet", "apply", "--yes").Stderr, "factory token")
+	m.with(func() {
+		require.Len(t, m.rotations, 1)
+		m.site = "rebuilt"
+		m.rotationErr = nil
+	})
+	f.accept(api.ExitOK, "shop-0000")
+
+	f.relay.Stop() // only the directory has the token now
+	spare := f.require(api.ExitOK, "", "fleet", "cloud-config", "shop-0000").Stdout
+	m.with(func() {
+		require.Len(t, m.rotations, 2)
+		require.Contains(t, spare, m.rotated.Encode())
+	})
 }

@@ -42,7 +42,7 @@ not the changes that have begun.
 
 Exit codes: 0 all sites match, 1 a change has failed or made a site worse,
 2 invalid file, 3 work remains, 4 declined, or it needs --force or --overwrite.`,
-		Example: `  muster fleet apply
+		Example: `  muster fleet apply --commit 'Release v2'
   muster fleet apply --skip-wait --now    # an urgent fix
   muster fleet apply --yes -o json        # from a timer`,
 	}
@@ -53,6 +53,8 @@ Exit codes: 0 all sites match, 1 a change has failed or made a site worse,
 	c.Flags().BoolVar(&plan.Force, "force", false, "apply a checkout that is either old or has uncommitted edits")
 	c.Flags().BoolVar(&plan.Overwrite, "overwrite", false, "reverse the changes that were made at a site by hand")
 	c.Flags().BoolVar(&plan.SkipWait, "skip-wait", false, "begin each ring as soon as the one before has the change")
+	message := c.Flags().String(commitFlag, "", "commit the fleet's files with this `MESSAGE`, and then what the run records")
+	c.MarkFlagsMutuallyExclusive(commitFlag, "force")
 	skip := c.Flags().StringArray("skip", nil, "neither change nor wait for the sites of this `SELECTOR`")
 	c.Flags().DurationVar(&opts.OfflineTimeout, "offline-timeout", unreachableTimeout,
 		"how long a site may be offline during its own change")
@@ -76,7 +78,11 @@ Exit codes: 0 all sites match, 1 a change has failed or made a site worse,
 				return err
 			}
 		}
-		return applyPlan(c, *output, plan, opts)
+		apply := func() error { return applyPlan(c, *output, plan, opts) }
+		if c.Flags().Changed(commitFlag) {
+			return commitAround(c, plan, *message, apply)
+		}
+		return apply()
 	}
 	return c
 }
@@ -92,7 +98,7 @@ func applyPlan(c *cobra.Command, output cmdutil.Format, plan *fleet.Plan, opts f
 		return err
 	}
 	if len(plan.UnrecordedTokens()) < unrecorded || plan.Directory.HasNewPins() {
-		fmt.Fprintf(c.ErrOrStderr(), "Updated %s. Commit it.\n", plan.Directory.Path(""))
+		remindToCommit(c, "Updated %s.", plan.Directory.Path(""))
 	}
 	explainDenial(c, plan.Directory, leavers)
 	if c.Context().Err() != nil {
@@ -149,6 +155,7 @@ func compareSites(c *cobra.Command, plan *fleet.Plan, args, skip []string, isDry
 		return err
 	}
 	warnAboutFiles(c, stored)
+	warnAboutFactoryTokens(c, dir, plan.Selected)
 	if err := readCheckout(c, plan, isDryRun); err != nil {
 		return err
 	}
@@ -167,11 +174,11 @@ func readCheckout(c *cobra.Command, plan *fleet.Plan, isDryRun bool) (err error)
 	switch edited := fleet.JoinNames(plan.Checkout.Uncommitted); {
 	case !plan.Checkout.HasGit():
 		warnf(c, "the fleet directory is not in Git, so nothing keeps an old copy of it from undoing changes.")
-	case edited == "":
+	case edited == "", c.Flags().Changed(commitFlag):
 	case plan.Force, isDryRun:
 		warnf(c, "these files are not committed: %s.", edited)
 	default:
-		return exitWith(api.ExitRefused, "these files are not committed: "+edited+". Commit and push them, or pass --force")
+		return exitWith(api.ExitRefused, "these files are not committed: "+edited+". Commit and push them, or pass --commit MESSAGE")
 	}
 	return nil
 }

@@ -83,7 +83,7 @@ func TestSitesSpare_HasCurrentTokenAndNoMastersSecret(t *testing.T) {
 	}
 	rotateLocally()
 	file := filepath.Join(t.TempDir(), "spare.yaml")
-	f.require(api.ExitOK, "", "fleet", "spare", "shop-0000", "--out", file, "--admit", "7d")
+	f.require(api.ExitOK, "", "fleet", "cloud-config", "shop-0000", "--out", file, "--admit", "7d")
 	spare := f.read(file)
 	require.Contains(t, spare, current())
 	require.Contains(t, spare, "join_only: true")
@@ -91,14 +91,14 @@ func TestSitesSpare_HasCurrentTokenAndNoMastersSecret(t *testing.T) {
 	require.Contains(t, spare, f.relay.Witness.String())
 	f.require(api.ExitOK, "", "config", "validate", file)
 	m.with(func() { require.Equal(t, []api.ApprovalRequest{{Machines: 1, Add: true, Hours: 168}}, m.approvals) })
-	require.Contains(t, f.require(api.ExitOK, "", "fleet", "spare", "shop-0000", "--out", "-").Stderr, "node approve")
-	f.require(api.ExitRefused, "", "fleet", "spare", "shop-0000", "--out", file)
-	f.require(api.ExitUsage, "", "fleet", "spare", "shop-0000", "--out", filepath.Join(f.laptop.SitesDir(), "spare"))
+	require.Contains(t, f.require(api.ExitOK, "", "fleet", "cloud-config", "shop-0000").Stderr, "node approve")
+	f.require(api.ExitRefused, "", "fleet", "cloud-config", "shop-0000", "--out", file)
+	f.require(api.ExitUsage, "", "fleet", "cloud-config", "shop-0000", "--out", filepath.Join(f.laptop.SitesDir(), "spare"))
 
 	f.require(api.ExitOK, "", "--sites", "all", "token", "rotate", "--once", "x", "--yes")
 	require.NotContains(t, f.read(f.laptop.SitesDir(), "tokens", "shop-0000.json"), "muster1-")
 	f.relay.Stop()
-	rebuilt := f.require(api.ExitOK, "", "fleet", "spare", "shop-0000", "--out", "-", "--rebuild").Stdout
+	rebuilt := f.require(api.ExitOK, "", "fleet", "cloud-config", "shop-0000", "--rebuild").Stdout
 	require.Contains(t, rebuilt, current())
 	require.NotContains(t, rebuilt, "join_only")
 }

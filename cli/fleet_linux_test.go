@@ -39,35 +39,33 @@ func TestSitesAdd_IsRepeatableAndKeepsSecretsOutOfSiteFiles(t *testing.T) {
 	require.NoError(t, err)
 	require.NotRegexp(t, `muster1-|shop-|"ring"`, string(text))
 
-	add := func(code int, csv, base, out string) string {
+	add := func(code int, csv, base string) string {
 		f.write("base.yaml", base)
 		f.write(fleet.InventoryFile, csv)
-		return f.require(code, "", "fleet", "add", "--out", out).Stderr
+		return f.require(code, "", "fleet", "add").Stderr
 	}
 	require.NoError(t, os.Remove(file)) // as after a power cut between the two files
-	add(api.ExitOK, "\ufeffname, region\r\nshop-0000,de\r\nshop-0001,fr\r\n", f.base, f.factory)
+	add(api.ExitOK, "\ufeffname, region\r\nshop-0000,de\r\nshop-0001,fr\r\n", f.base)
 	sites, err := fleet.Select(f.laptop, "region in (de,fr)")
 	require.NoError(t, err)
 	require.Len(t, sites, 2)
-	require.EqualValues(t, first.SiteKey(), sites[0].Key)
-
-	require.FileExists(t, filepath.Join(f.factory, ".gitignore"))
+	require.EqualValues(t, f.token(1).SiteKey(), sites[1].Key)
+	require.Contains(t, f.require(api.ExitOK, "", "fleet", "cloud-config", "shop-0000").Stdout, "muster1-")
 
 	for csv, want := range map[string]string{
 		"": "header", "site\na\n": "header", "name\na\n../b\n": "line 3", "name\na\na\n": "twice", "name\nall\n": "line 2",
 		"name\n": "has no row", "name,Ring\na,0\n": "lower case", "name;x\na;b\n": "commas",
 		"name,x\na,b c\n": "invalid label", "name,x,x\na,b,c\n": "twice", "name,x\na\n": "wrong number",
 	} {
-		require.Contains(t, add(api.ExitUsage, csv, f.base, f.factory), want)
+		require.Contains(t, add(api.ExitUsage, csv, f.base), want)
 	}
 	const oneMore = "name\nshop-0000\nshop-0001\na\n"
-	require.Contains(t, add(api.ExitUsage, oneMore, f.base+"  network_token: "+first.Encode(), f.factory), "remove")
-	require.Contains(t, add(api.ExitUsage, oneMore, "#cloud-config\np2p: {dns: true}\n", f.factory), "no relays")
+	require.Contains(t, add(api.ExitUsage, oneMore, f.base+"  network_token: "+first.Encode()), "remove")
+	require.Contains(t, add(api.ExitUsage, oneMore, "#cloud-config\np2p: {dns: true}\n"), "no relays")
 	withoutUsers, _, _ := strings.Cut(f.base, "  users:")
-	require.Contains(t, add(api.ExitUsage, oneMore, withoutUsers, f.factory), "no admin")
+	require.Contains(t, add(api.ExitUsage, oneMore, withoutUsers), "no admin")
 	notRelay := strings.Replace(f.base, f.relay.Spec.String(), "r1.example", 1)
-	require.Contains(t, add(api.ExitUsage, oneMore, notRelay, f.factory), "relay1-")
-	require.Contains(t, add(api.ExitUsage, oneMore, f.base, f.laptop.SitesDir()+"/factory"), "contain tokens")
+	require.Contains(t, add(api.ExitUsage, oneMore, notRelay), "relay1-")
 	require.Len(t, f.laptop.Sites(), 2)
 }
 
@@ -76,7 +74,7 @@ func TestSitesAdd_WarnsIfSitesAreHardToManage(t *testing.T) {
 	add := func(code int, name, base string) string {
 		f.write("base.yaml", base)
 		f.write(fleet.InventoryFile, f.read(f.laptop.SitesDir(), fleet.InventoryFile)+name+",0\n")
-		return f.require(code, "", "fleet", "add", "--out", t.TempDir()).Stderr
+		return f.require(code, "", "fleet", "add").Stderr
 	}
 	require.Contains(t, add(api.ExitOK, "a", f.base), "only one admin key")
 	require.Empty(t, add(api.ExitOK, "b", f.base+adminLine("bob", identitytest.PeerID(t, 1).String())))

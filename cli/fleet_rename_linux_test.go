@@ -26,7 +26,7 @@ func TestSitesRename_CompletesHalfRenameThatChangesNoSite(t *testing.T) {
 	f.write(fleet.InventoryFile, "name,ring\r\n# the pilot\r\nharbour,0\r\n\"shop-0001\", 1\r\n")
 	require.NoError(t, os.Rename(f.path("sites/shop-0000.yaml"), f.path("sites/harbour.yaml")))
 	commitAll(t, f.laptop.SitesDir())
-	for _, args := range [][]string{{"fleet", "add", "--out", f.factory}, {"fleet", "apply", "--yes"}} {
+	for _, args := range [][]string{{"fleet", "add"}, {"fleet", "apply", "--yes"}} {
 		require.Contains(t, f.require(api.ExitUsage, "", args...).Stderr, "muster fleet rename shop-0000")
 	}
 	f.requireOnlyStatusRequests(m)
@@ -41,7 +41,7 @@ func TestSitesRename_CompletesHalfRenameThatChangesNoSite(t *testing.T) {
 
 	f.require(api.ExitOK, "", "fleet", "rename", "shop-0001", "pier")
 	require.Equal(t, "name,ring\r\n# the pilot\r\nharbour,0\r\n\"pier\", 1\r\n", f.read(f.path(fleet.InventoryFile)))
-	require.Contains(t, f.require(api.ExitOK, "", "fleet", "spare", "pier", "--out", "-").Stdout, f.token(1).Encode())
+	require.Contains(t, f.require(api.ExitOK, "", "fleet", "cloud-config", "pier").Stdout, f.token(1).Encode())
 }
 
 func TestSitesRemove_IsNeededAfterRowIsDeletedAndErasesNothing(t *testing.T) {
@@ -83,7 +83,7 @@ func TestSitesSpare_FindsSiteInStockAtNewRelay(t *testing.T) {
 	old.Stop()
 	f.relay = f.addRelay("r2")
 	f.write("base.yaml", strings.Replace(f.base, old.Spec.String(), f.relay.Spec.String(), 1))
-	f.require(api.ExitOK, "", "fleet", "spare", "shop-0000", "--out", "-")
+	f.require(api.ExitOK, "", "fleet", "cloud-config", "shop-0000")
 	f.startAll(1)
 }
 

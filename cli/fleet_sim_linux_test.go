@@ -11,7 +11,6 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -43,14 +42,14 @@ type simFleet struct {
 	relay   *relaytest.Relay
 	laptop  remote.Config
 	key     *identity.Identity
-	factory string
+	factory map[string]token.Token // by site
 	base    string
 }
 
 func newSimFleet(t testing.TB, sites int) *simFleet {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	t.Setenv(remote.SitesEnv, t.TempDir())
-	f := &simFleet{t: t, factory: t.TempDir()}
+	f := &simFleet{t: t, factory: map[string]token.Token{}}
 	var err error
 	f.laptop, err = remote.DefaultConfig()
 	require.NoError(t, err)
@@ -65,8 +64,21 @@ func newSimFleet(t testing.TB, sites int) *simFleet {
 		csv += fmt.Sprintf("%s,%d\n", simName(i), i%2)
 	}
 	f.write(fleet.InventoryFile, csv)
-	f.require(api.ExitOK, "", "fleet", "add", "--out", f.factory)
+	f.addSites()
 	return f
+}
+
+// addSites adds the new rows, and remembers the tokens of the sites that are not accepted.
+func (f *simFleet) addSites() {
+	f.require(api.ExitOK, "", "fleet", "add")
+	dir, err := openDirectory(f.laptop)
+	require.NoError(f.t, err)
+	for _, site := range dir.Sites() {
+		if site.ID == "" {
+			f.factory[site.Name], err = dir.OfflineToken(fleet.Desired{Site: site}, false)
+			require.NoError(f.t, err)
+		}
+	}
 }
 
 // addRelay creates a relay in the directory, and installs it.
@@ -108,13 +120,7 @@ func (f *simFleet) require(code int, stdin string, args ...string) clitest.Resul
 	return clitest.Result{Code: got, Stdout: stdout.String(), Stderr: stderr.String()}
 }
 
-func (f *simFleet) token(site int) token.Token {
-	text, err := os.ReadFile(filepath.Join(f.factory, simName(site)+".yaml"))
-	require.NoError(f.t, err)
-	parsed, err := token.Parse(regexp.MustCompile(`muster1-\w+`).FindString(string(text)))
-	require.NoError(f.t, err)
-	return parsed
-}
+func (f *simFleet) token(site int) token.Token { return f.factory[simName(site)] }
 
 // startAll starts a machine for each of the first n sites, and accepts them.
 func (f *simFleet) startAll(n int) (machines []*simMachine) {
@@ -171,6 +177,8 @@ type simMachine struct {
 	hostname   string
 	generation uint64
 	peers      []api.SiteMember // the other members
+	// rotationErr replaces the response to a rotation that has taken effect.
+	rotationErr error
 	// before is called before each request is served, without holding mu. It may be nil.
 	before   func(*http.Request)
 	requests []string
@@ -284,6 +292,12 @@ func (m *simMachine) handlers(secret token.Token) []api.Handler {
 		}),
 		api.Handle(api.GetToken, func(context.Context, api.Empty) (string, error) {
 			return cmp.Or(m.rotated, &secret).Encode(), nil
+		}),
+		api.Handle(api.RotateToken, func(context.Context, api.Empty) (string, error) {
+			next, err := token.Generate(token.Options{})
+			m.rotations = append(m.rotations, "")
+			m.rotated = &next
+			return next.Encode(), cmp.Or(err, m.rotationErr)
 		}),
 		api.Handle(api.RotateTokenOnce, func(_ context.Context, name string) (bool, error) {
 			next, err := token.Generate(token.Options{})

@@ -56,7 +56,6 @@ reports, whatever other machines say. They then get the site's secrets.`,
 			return err
 		}
 		if len(args) == 0 {
-			username := cmp.Or(roles.ToLabel(os.Getenv("USER")), roles.ToLabel(os.Getenv("USERNAME")), "anna")
 			return cmdutil.Printf(c, `The key of this machine is %s.
 
 For a fleet, ask an admin to add this to p2p.users, and to apply the change:
@@ -72,7 +71,7 @@ For a single site, ask an admin to run this, with --site or as root on a master:
 Then copy site.json to this machine, and choose a name for the site:
 
   muster login site.json --name berlin
-`, key.ID(), username, remote.SitesEnv)
+`, key.ID(), localUserName(), remote.SitesEnv)
 		}
 		site, err := readSite(c, args[0])
 		if err != nil {
@@ -93,6 +92,11 @@ Then copy site.json to this machine, and choose a name for the site:
 		return confirmLogin(c, site.Name)
 	}
 	return c
+}
+
+// localUserName suggests a name for this machine's key.
+func localUserName() string {
+	return cmp.Or(roles.ToLabel(os.Getenv("USER")), roles.ToLabel(os.Getenv("USERNAME")), "admin")
 }
 
 // confirmLogin prints the name and role under which a site knows this machine.

@@ -128,7 +128,7 @@ func (r *revocation) howToRebuild() string {
 	if r.fleetSite == "" {
 		return "Install every machine with a new token, and restore the application's data from its own backup."
 	}
-	return fmt.Sprintf("Install every machine from `muster fleet spare %s --rebuild --out FILE`, run "+
+	return fmt.Sprintf("Install every machine from `muster fleet cloud-config %s --rebuild`, run "+
 		"`muster fleet accept %[1]s` and `muster fleet apply`, and restore the application's data from its own backup.",
 		r.fleetSite)
 }

@@ -138,7 +138,7 @@ func TestNodeRevoke_KeepsStolenMasterFromReplacingSite(t *testing.T) {
 		{Path: "applications.values.till.password", File: "base.yaml", OtherSites: 1},
 		{Path: "applications.values.till.paymentToken", File: "sites/shop-0000.yaml"},
 	}, result.Secrets)
-	require.Contains(t, result.Rebuild, "muster fleet spare shop-0000 --rebuild")
+	require.Contains(t, result.Rebuild, "muster fleet cloud-config shop-0000 --rebuild")
 	require.Empty(t, result.Token)
 	f.require(api.ExitOK, "", "fleet", "apply", "--yes")
 	genuine.with(func() { require.Contains(t, genuine.config, "NEW") })
@@ -181,7 +181,7 @@ func TestNodeRevoke_GivesNewTokenToSiteThatWasStolenWhole(t *testing.T) {
 	f.atFirstSite(api.ExitOK, "node revoke box --yes")
 	f.requireFirstRow(fleet.StateOffline, "--rebuild")
 	rebuild := func() string {
-		return f.require(api.ExitOK, "", "fleet", "spare", "shop-0000", "--rebuild", "--out", "-").Stdout
+		return f.require(api.ExitOK, "", "fleet", "cloud-config", "shop-0000", "--rebuild").Stdout
 	}
 	file := rebuild()
 	require.NotContains(t, file, f.token(0).Encode())

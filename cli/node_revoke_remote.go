@@ -178,7 +178,7 @@ func (r remoteRevocation) run() error {
 	}
 	if r.fleetSite != "" {
 		r.Notes = append(r.Notes, fmt.Sprintf("Commit and push %s. For a replacement machine, run "+
-			"`muster fleet spare %s`.", r.config.SitesDir(), name))
+			"`muster fleet cloud-config %s`.", r.config.SitesDir(), name))
 	}
 	if err = errors.Join(tokenErr, relayErr, siteErr); err != nil {
 		err = cmdutil.TimeoutError(fmt.Errorf("%w\nTo finish, repeat `muster --site %s node revoke %s`",

@@ -42,10 +42,7 @@ are the admins in base.yaml, or else those of --admin, or else you.`,
 		if err != nil {
 			return err
 		}
-		settings.Address = args[1]
-		if _, _, err := net.SplitHostPort(args[1]); err != nil {
-			settings.Address = net.JoinHostPort(strings.Trim(args[1], "[]"), strconv.Itoa(witness.Port))
-		}
+		settings.Address = relayAddress(args[1])
 		spec, err := dir.AddRelay(args[0], settings)
 		if err != nil {
 			return err
@@ -55,6 +52,14 @@ are the admins in base.yaml, or else those of --admin, or else you.`,
 		return printRelay(c, *output, spec)
 	}
 	return c
+}
+
+// relayAddress adds the default port to HOST[:PORT].
+func relayAddress(host string) string {
+	if _, _, err := net.SplitHostPort(host); err == nil {
+		return host
+	}
+	return net.JoinHostPort(strings.Trim(host, "[]"), strconv.Itoa(witness.Port))
 }
 
 func newRelayExportCommand() *cobra.Command {
@@ -146,7 +151,7 @@ through ` + "`muster fleet remove`" + `. Like an apply, this trusts the director
 func updateRelayAdmins(c *cobra.Command, dir *fleet.Directory) bool {
 	changed, err := dir.UpdateRelayAdmins()
 	for _, file := range changed {
-		fmt.Fprintf(c.ErrOrStderr(), "Updated the admins in %s. Commit it.\n", file)
+		remindToCommit(c, "Updated the admins in %s.", file)
 	}
 	if err != nil {
 		warnf(c, "cannot update the relays' admins: %v.", err)

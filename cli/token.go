@@ -82,7 +82,7 @@ Existing nodes stay in the site and receive the new token automatically; offline
 nodes receive it when they return. They store it on the OEM partition, so they can
 rejoin after a reset. A fleet directory records it too.`,
 		Example: `  (umask 077 && muster token rotate > new-token.txt)
-  muster --sites all token rotate --once after-factory`,
+  muster --sites all token rotate --once ben-left`,
 	})
 	once := c.Flags().String("once", "", "do nothing if the last named rotation had this `NAME`, and do not print the token")
 	confirm := cmdutil.AddConfirmFlags(c)

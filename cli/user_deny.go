@@ -26,8 +26,7 @@ const secretsToRotate = `If that person was an admin or could decrypt the files,
 // explainDenial tells what remains to be done after users were added to the deny list.
 func explainDenial(c *cobra.Command, dir *fleet.Directory, users []api.User) {
 	for _, u := range users {
-		fmt.Fprintf(c.ErrOrStderr(), "Added the key of %s to %s. Commit it.\n",
-			cmp.Or(u.Name, u.ID), dir.Path(fleet.DenyFile))
+		remindToCommit(c, "Added the key of %s to %s.", cmp.Or(u.Name, u.ID), dir.Path(fleet.DenyFile))
 	}
 	if len(users) > 0 {
 		fmt.Fprint(c.ErrOrStderr(), secretsToRotate)

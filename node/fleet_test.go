@@ -46,7 +46,7 @@ func newAgentFromFile(t *testing.T, hostname string, text []byte) *testAgent {
 }
 
 func TestFleet_EnrolsSiteAndKeepsStolenAdminKeyOut(t *testing.T) {
-	r, ctx, factory := relaytest.Start(t), t.Context(), t.TempDir()
+	r, ctx := relaytest.Start(t), t.Context()
 	anna, annaKey := newLaptop(t)
 	thief, bobKey := newLaptop(t)
 	_, carlKey := newLaptop(t)
@@ -64,7 +64,7 @@ func TestFleet_EnrolsSiteAndKeepsStolenAdminKeyOut(t *testing.T) {
 	require.NoError(t, anna.WriteFile(fleet.InventoryFile, []byte("name,region\nshop,de\n"), 0o600))
 	dir, err := fleet.OpenDirectory(anna, nil)
 	require.NoError(t, err)
-	added, err := dir.Enrol(ctx, factory)
+	added, err := dir.Enrol(ctx)
 	require.NoError(t, err)
 	original = added[0].Text
 	annaID, _ := identity.Parse(annaKey)
@@ -72,7 +72,9 @@ func TestFleet_EnrolsSiteAndKeepsStolenAdminKeyOut(t *testing.T) {
 	dir, err = fleet.OpenDirectory(anna, nil)
 	require.NoError(t, err)
 	require.Empty(t, dir.SendRoster(ctx))
-	text, err := os.ReadFile(filepath.Join(factory, "shop.yaml"))
+	factoryToken, err := dir.OfflineToken(added[0], false)
+	require.NoError(t, err)
+	text, err := added[0].InstallationFile(factoryToken, true)
 	require.NoError(t, err)
 	row := func(laptop remote.Config) fleet.Row {
 		sites, err := fleet.Select(laptop, "region=de")

@@ -53,6 +53,9 @@ func ReadConfig(c *cobra.Command, name string) (string, []byte, error) {
 	data, err := ReadInput(c, name, config.MaxSize)
 	if name == "-" {
 		name = "standard input"
+		if err == nil && len(data) == 0 { // a machine must not be installed without its token
+			err = errors.New("standard input is empty; the command before the pipe may have failed")
+		}
 	}
 	if err != nil {
 		return name, nil, UsageError(fmt.Errorf("read configuration: %w", err))

@@ -73,7 +73,7 @@ func describeRejection(l remote.Listing) string {
 	case relay.ErrUnlisted:
 		if l.HasFormerToken {
 			return fmt.Sprintf("Relay %s refuses a machine at %s, which has a token that the site has replaced. If it is "+
-				"yours, reinstall it with a file from `muster fleet spare`.", l.Relay, l.Source)
+				"yours, reinstall it with a file from `muster fleet cloud-config`.", l.Relay, l.Source)
 		}
 		return fmt.Sprintf("The roster of relay %s lacks a machine at %s. Run `git pull` and `muster relay sync`.",
 			l.Relay, l.Source)

@@ -56,7 +56,7 @@ func (d *Directory) Checkout(ctx context.Context) (Checkout, error) {
 	}
 	// Without --full-history, a merge that discards one side's changes would count as older than that side.
 	args := []string{"rev-list", "--max-count=1", "--full-history", "--topo-order", commits[0], "--"}
-	for _, name := range []string{InventoryFile, baseName + plainSuffix, baseName + sopsSuffix, labelsDir, sitesDir, DenyFile} {
+	for _, name := range []string{InventoryFile, baseFile, baseName + sopsSuffix, labelsDir, sitesDir, DenyFile} {
 		args = append(args, prefix+name)
 	}
 	c.Commit = run(args...)

@@ -25,7 +25,7 @@ type Checker func(name string, text []byte) error
 
 // Directory is the desired state of a fleet, as it was when it was opened. It is untrusted input: only
 // [Directory.Render] and [Directory.Enrol] decrypt anything. Its methods are safe for concurrent use, except for
-// those that change the denials or the relays.
+// those that change the rows, the denials or the relays.
 type Directory struct {
 	config remote.Config
 	check  Checker
@@ -35,6 +35,7 @@ type Directory struct {
 	others []string
 
 	inventory   map[string]inventoryRow
+	hasNewRow   bool                // which is not written yet
 	sites       map[string]api.Site // those with a row or a site file
 	sources     map[string]*sourceFile
 	denials     roster.Denials
@@ -96,7 +97,7 @@ func (d *Directory) parse() (err error) {
 		}
 	}
 	for name, row := range d.inventory {
-		d.sites[name] = api.Site{Version: api.SiteVersion, Name: name, Members: []api.SiteMember{}, Labels: row.labels}
+		d.sites[name] = row.site(name)
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.files)) {
 		if isSource(name) {
@@ -150,9 +151,12 @@ func (d *Directory) Path(name string) string {
 // EditedSince returns the hand-edited files that differ from those of old. It ignores line endings, which Git may
 // convert.
 func (d *Directory) EditedSince(old *Directory) []string {
+	return slices.DeleteFunc(d.changedSince(old), func(name string) bool { return !isHandEdited(name) })
+}
+
+func (d *Directory) changedSince(old *Directory) []string {
 	return slices.DeleteFunc(keysOf(old.files, d.files), func(name string) bool {
-		isHandEdited := name == InventoryFile || isSource(name)
-		return !isHandEdited || isSameText(old.files[name], d.files[name])
+		return isSameText(old.files[name], d.files[name])
 	})
 }
 

@@ -12,7 +12,6 @@ import (
 	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
-	"github.com/muster-edge/muster/p2p/token"
 )
 
 func newLaptop(t *testing.T) remote.Config {
@@ -166,9 +165,8 @@ func TestOfflineToken_IsCurrentOrNewForRebuild(t *testing.T) {
 	})
 	desired, err := dir.Render(t.Context(), api.Site{Version: api.SiteVersion, Name: "a"})
 	require.NoError(t, err)
-	first, err := token.Generate(token.Options{})
+	first, err := dir.createToken(desired[0])
 	require.NoError(t, err)
-	require.NoError(t, dir.saveSite(desired[0], first))
 	own, err := dir.OfflineToken(desired[0], true)
 	require.NoError(t, err)
 	require.Equal(t, first.Encode(), own.Encode())

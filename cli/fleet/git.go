@@ -21,8 +21,9 @@ var errNoRepository = errors.New("the fleet directory is not in a Git repository
 
 // git runs Git for the repository that holds dir, and returns its output. It fails with errNoRepository if there is none.
 //
-// Use only commands that read the object database. Those that look at the working tree, such as status and diff, run the
-// filters that a branch selects in .gitattributes. Paths are relative to the top of the repository.
+// Except for [Directory.Commit], use only commands that read the object database. Those that look at the working tree,
+// such as status and diff, run the filters that a branch selects in .gitattributes. Paths are relative to the top of the
+// repository.
 func git(ctx context.Context, dir string, stdin io.Reader, args ...string) ([]byte, error) {
 	top, _, err := findRepository(dir)
 	if err != nil {

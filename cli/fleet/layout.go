@@ -15,6 +15,7 @@ const (
 	// InventoryFile has the name and the labels of each site.
 	InventoryFile = "sites.csv"
 	baseName      = "base"
+	baseFile      = baseName + plainSuffix
 	labelsDir     = "labels" // KEY=VALUE
 	sitesDir      = "sites"  // NAME
 
@@ -42,8 +43,10 @@ func isSource(name string) bool {
 	if top := topOf(name); top == labelsDir || top == sitesDir {
 		return path.Ext(name) == plainSuffix
 	}
-	return name == baseName+plainSuffix || name == baseName+sopsSuffix
+	return name == baseFile || name == baseName+sopsSuffix
 }
+
+func isHandEdited(name string) bool { return name == InventoryFile || isSource(name) }
 
 // isRead reports whether a file is part of the layout.
 func isRead(name string) bool {
@@ -116,8 +119,8 @@ func (d *Directory) findLayoutError() error {
 	}
 	switch {
 	case !d.HasBase():
-		return fmt.Errorf("there is no %s. Create it with the cloud-config that all sites share, or set $%s to the "+
-			"fleet's directory", d.Path(baseName+plainSuffix), remote.SitesEnv)
+		return fmt.Errorf("there is no %s. Run `muster fleet init`, or set $%s to the fleet's directory",
+			d.Path(baseFile), remote.SitesEnv)
 	case d.inventory == nil:
 		return fmt.Errorf(`there is no %s. Create it with a header such as "name,ring", and one row for each site`,
 			d.Path(InventoryFile))

@@ -142,6 +142,7 @@ func (d *Directory) merge(site api.Site, read func(*sourceFile) (*tree.Node, err
 	root := mergeLevels(levels, &r)
 	p2p := root.Get("p2p")
 	desired.Users = d.allowedUsers(p2p.Get("users"))
+	setSizeDefaults(p2p, site.Labels)
 	if len(items(p2p.Get("relays"))) > 0 {
 		setRemoteDefaults(p2p)
 		setPodSecurityDefault(root)

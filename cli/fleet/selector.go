@@ -83,8 +83,8 @@ func (d *Directory) Select(text string) (all []api.Site, _ error) {
 	}
 	cfg := d.config
 	if len(d.sites) == 0 {
-		return nil, api.UsageError(fmt.Errorf("there are no sites in %s. Set $%s to the fleet's directory, list sites "+
-			"in %s, or run `muster login FILE`", cfg.SitesDir(), remote.SitesEnv, InventoryFile))
+		return nil, api.UsageError(fmt.Errorf("there are no sites in %s. Run `muster fleet init` and `muster fleet add`, "+
+			"set $%s to a fleet's directory, or run `muster login FILE`", cfg.SitesDir(), remote.SitesEnv))
 	}
 	if text != All && !isLabelSelector(text) {
 		for _, name := range namePatterns(text) {

@@ -219,7 +219,7 @@ func (t *Table) check(ctx context.Context, site api.Site, s survey, last Row) Ro
 	case !errors.Is(err, api.ErrNoAgent):
 		row.State, row.Reason = StateError, Shorten(err.Error())
 	case len(site.Members) == 0 && len(site.Revoked) > 0:
-		row.State, row.Reason = StateOffline, "All its nodes are revoked. Run `muster fleet spare "+site.Name+" --rebuild`."
+		row.State, row.Reason = StateOffline, "All its nodes are revoked. Run `muster fleet cloud-config "+site.Name+" --rebuild`."
 	default:
 		row.State, row.Reason = explainAbsence(site, s)
 	}

@@ -23,6 +23,8 @@ import (
 type tokenRecord struct {
 	// Key is the token's site key. It differs from the one in the site file after a rotation.
 	Key token.SiteKey `json:"key"`
+	// FactoryKey is set until the token with that key is replaced; see [Directory.MarkFactoryToken].
+	FactoryKey token.SiteKey `json:"factory_key,omitempty"`
 	secrets.Sealed
 }
 
@@ -80,7 +82,12 @@ func (d *Directory) hasToken(s Desired) bool {
 
 // saveToken leaves a record that is up to date as it is, because each encryption would be a change in Git.
 func (d *Directory) saveToken(s Desired, own token.Token) error {
-	if old, err := d.readToken(s.Site.Name); err == nil && old.Key == own.SiteKey() && slices.Equal(old.To, s.Admins()) {
+	old, _ := d.readToken(s.Site.Name) // a missing or damaged record is replaced
+	record := tokenRecord{Key: own.SiteKey()}
+	if old.FactoryKey == record.Key {
+		record.FactoryKey = old.FactoryKey
+	}
+	if old.Key == record.Key && old.FactoryKey == record.FactoryKey && slices.Equal(old.To, s.Admins()) {
 		return nil
 	}
 	var admins []peer.ID
@@ -96,18 +103,29 @@ func (d *Directory) saveToken(s Desired, own token.Token) error {
 	if err != nil {
 		return err
 	}
-	text, err := json.MarshalIndent(tokenRecord{own.SiteKey(), sealed}, "", "  ")
+	record.Sealed = sealed
+	return d.writeToken(s.Site.Name, record)
+}
+
+func (d *Directory) writeToken(site string, record tokenRecord) error {
+	text, err := json.MarshalIndent(record, "", "  ")
 	if err != nil {
 		return err
 	}
-	return d.config.WriteFile(tokenFile(s.Site.Name), append(text, '\n'), 0o600)
+	return d.config.WriteFile(tokenFile(site), append(text, '\n'), 0o600)
 }
 
 // FetchToken gets the site's current token from a master, and records it.
 func (d *Directory) FetchToken(ctx context.Context, sites Dialer, s Desired) (token.Token, error) {
+	return d.requestToken(ctx, sites, s, api.GetToken)
+}
+
+func (d *Directory) requestToken(
+	ctx context.Context, sites Dialer, s Desired, e api.Endpoint[api.Empty, string],
+) (token.Token, error) {
 	client, hangUp := sites.Dial(s.Site.Name)
 	defer hangUp()
-	line, err := call(ctx, client, api.GetToken, nil)
+	line, err := call(ctx, client, e, nil)
 	if err != nil {
 		return token.Token{}, err
 	}
@@ -160,20 +178,21 @@ func (d *Directory) OfflineToken(s Desired, rebuild bool) (token.Token, error) {
 	if err == nil || !rebuild {
 		return own, err
 	}
-	if own, err = token.Generate(token.Options{Name: s.Site.Name}); err != nil {
-		return own, err
-	}
-	return own, d.saveSite(s, own)
+	return d.createToken(s)
 }
 
-// saveSite records a site's new token, and then writes its site file.
-func (d *Directory) saveSite(s Desired, own token.Token) error {
+// createToken records a new token for a site, and then writes its site file.
+func (d *Directory) createToken(s Desired) (token.Token, error) {
+	own, err := token.Generate(token.Options{Name: s.Site.Name})
+	if err != nil {
+		return own, err
+	}
 	if err := d.saveToken(s, own); err != nil {
-		return err
+		return own, err
 	}
 	if s.Site.Key != "" { // so that the relays recognise the site, and stop admitting that token
 		s.Site.FormerKeys = append(slices.Clone(s.Site.FormerKeys), s.Site.Key)
 	}
 	s.Site.Key = string(own.SiteKey())
-	return d.config.SaveSite(s.Site)
+	return own, d.config.SaveSite(s.Site)
 }

@@ -383,8 +383,8 @@ func newAddCommand(open labOpener) *cobra.Command {
 			}
 			if config != "" {
 				var err error
-				if machines.Config, err = os.ReadFile(config); err != nil {
-					return fmt.Errorf("%w: --config: %w", lab.ErrUsage, err)
+				if _, machines.Config, err = cmdutil.ReadConfig(cmd, config); err != nil {
+					return err
 				}
 			}
 			names, err := l.AddMachines(cmd.Context(), machines)
@@ -395,7 +395,7 @@ func newAddCommand(open labOpener) *cobra.Command {
 			return nil
 		}),
 	}
-	cmd.Flags().StringVar(&config, "config", "", "cloud-config `FILE` for the new nodes (default: the lab's)")
+	cmd.Flags().StringVar(&config, "config", "", "cloud-config `FILE` for the new nodes, or - for standard input (default: the lab's)")
 	cmd.Flags().StringVar(&machines.LAN, "lan", "",
 		"put the nodes behind a NAT router, which all nodes with this `NAME` share")
 	return cmd

@@ -32,12 +32,13 @@ image. Show one with ` + "`muster image inspect`" + `, and deploy it with ` + "`
 
 func newBundlePackCommand() *cobra.Command {
 	var out imageOutput
+	var publish publication
 	var version string
 	var listImages bool
 	c := &cobra.Command{
-		Use: "pack FILE --out PATH", Args: cobra.ExactArgs(1),
+		Use: "pack FILE (--push REPOSITORY | --out PATH)", Args: cobra.ExactArgs(1),
 		Short: "Build a bundle from charts, manifests and images",
-		Long: `Build the bundle that FILE describes, and print its digest. Paths are relative to FILE:
+		Long: `Build the bundle that FILE describes. Paths are relative to FILE:
 
   version: v9
   system: oci:registry.example/os:v8       # optional; without it, the OS is unchanged
@@ -54,23 +55,27 @@ to images or to skip_images; --list-images shows them all.
 
 The first use of a tag pins it in a lock file next to FILE (bundle.lock); commit that file.
 The same input yields the same digest. An existing layout is updated, and its layers are
-not downloaded again. --key verifies the OS image; sign the bundle itself with cosign.`,
+not downloaded again. --key verifies the OS image.
+
+The command prints the digest, or with --push the reference NAME:VERSION@DIGEST. It uses the
+logins of Docker and Podman, and never moves a tag. --sign writes a cosign signature; for
+any other key, run cosign on the reference.`,
 		Example: `  muster bundle pack bundle.yaml --list-images
   muster bundle pack bundle.yaml --out shop-v9.tar
-  muster bundle pack bundle.yaml --out build/bundle
-  crane push build/bundle registry.example/shop:v9
-  cosign sign --key cosign.key "$(crane digest --full-ref registry.example/shop:v9)"`,
+  muster bundle pack bundle.yaml --push registry.example/shop --sign ~/.config/muster/signing.key --release
+  cosign sign --key cosign.key "$(muster bundle pack bundle.yaml --push registry.example/shop)"`,
 	}
 	output, imageOptions := cmdutil.AddOutputFlag(c), cmdutil.AddSourceFlags(c)
 	out.addTo(c)
+	publish.addTo(c)
 	c.Flags().StringVar(&version, "version", "", "version of the bundle (default: the version in FILE)")
 	c.Flags().BoolVar(&listImages, "list-images", false, "list the images without downloading them, and write nothing")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		switch {
-		case out.isEmpty() && !listImages:
-			return missingError(c, "FILE and --out")
-		case !out.isEmpty() && listImages:
-			return cmdutil.UsageError(errors.New("--list-images writes nothing; leave out --out"))
+		switch writes := !out.isEmpty() || publish.repository != ""; {
+		case !writes && !listImages:
+			return missingError(c, "FILE and one of --push and --out")
+		case writes && listImages:
+			return cmdutil.UsageError(errors.New("--list-images writes nothing; leave out --push and --out"))
 		}
 		spec, err := pack.Load(args[0])
 		if err != nil {
@@ -87,18 +92,23 @@ not downloaded again. --key verifies the OS image; sign the bundle itself with c
 		if o.Images, err = imageOptions(); err != nil {
 			return err
 		}
+		if err := publish.prepare(c, spec.Version, o.Images); err != nil {
+			return err
+		}
 		o.Helm = pack.HelmProgram{Path: cmp.Or(os.Getenv("HELM_BIN"), "helm"), Insecure: o.Images.Insecure}
 		meter := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
 		o.Images.Progress, o.Warn = meter.ShowProgress, meter.Warn
-		var digest string
+		var packed packedBundle
 		plan, err := pack.NewPlan(c.Context(), spec, o)
 		if err == nil && !listImages {
-			digest, err = writeBundle(c.Context(), plan, out)
+			packed, err = writeBundle(c.Context(), plan, out, &publish, meter)
 		}
 		meter.Close()
 		switch {
 		case errors.Is(err, pack.ErrSpec), errors.Is(err, bundle.ErrInvalid):
 			return cmdutil.UsageError(err)
+		case errors.Is(err, image.ErrTagTaken):
+			return cmdutil.RefusedError(fmt.Errorf("%w; choose a new --version", err))
 		case errors.Is(err, image.ErrPlatform): // the usual hint names a flag that this command lacks
 			return fmt.Errorf("%w; check `platforms` in %s, or list an unused image in `skip_images`", err, args[0])
 		case err != nil:
@@ -107,22 +117,40 @@ not downloaded again. --key verifies the OS image; sign the bundle itself with c
 			return output.Encode(c.OutOrStdout(), plan.Images())
 		case listImages:
 			return printImages(c.OutOrStdout(), plan.Images())
-		case output.IsStructured():
-			return output.Encode(c.OutOrStdout(), map[string]string{"digest": digest})
 		}
-		return cmdutil.Println(c, digest)
+		err = cmdutil.Print(c, *output, packed, func(w io.Writer, b packedBundle) error {
+			_, err := fmt.Fprintln(w, cmp.Or(b.Reference, b.Digest))
+			return err
+		})
+		if err != nil || !publish.isRelease {
+			return err
+		}
+		return publish.release(c, packed.Reference)
 	}
 	return c
 }
 
-func writeBundle(ctx context.Context, plan *pack.Plan, out imageOutput) (digest string, _ error) {
+// packedBundle is the output of `muster bundle pack -o json`.
+type packedBundle struct {
+	Digest    string `json:"digest"`
+	Reference string `json:"reference,omitempty"` // with --push
+}
+
+func writeBundle(
+	ctx context.Context, plan *pack.Plan, out imageOutput, publish *publication, meter *cmdutil.Meter,
+) (packed packedBundle, err error) {
 	if err := plan.CheckImages(); err != nil { // before out creates a directory
-		return "", err
+		return packed, err
 	}
-	return out.write(func(layout, archive string) (string, error) {
+	packed.Digest, err = out.write(func(layout, archive string) (string, error) {
 		digest, err := plan.Pack(ctx, layout, archive)
+		if err == nil && publish.destination != nil {
+			meter.Report("push to "+publish.repository, 0, 0)
+			packed.Reference, err = publish.destination.Push(ctx, layout, digest, publish.key)
+		}
 		return digest.String(), err
 	})
+	return packed, err
 }
 
 func printImages(out io.Writer, images []pack.Image) error {

@@ -31,6 +31,7 @@ To confirm overwriting a device, you type its name. A device that is in use is r
 (exit code 4). The data is read back and verified, and the device becomes bootable only
 at the end. Writing a file does not require root.`,
 		Example: `  muster deploy flash disk.raw.xz --to /dev/sdX --config site.yaml
+  muster fleet cloud-config shop-1 | sudo muster deploy flash disk.raw.xz --to /dev/sdX --config -
   muster deploy flash disk.raw --out berlin.raw --config berlin.yaml`,
 		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault),
 		RunE: func(c *cobra.Command, args []string) error {

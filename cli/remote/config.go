@@ -17,6 +17,7 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/secrets"
 	"github.com/muster-edge/muster/roles"
@@ -35,10 +36,32 @@ const SitesEnv = "MUSTER_SITES"
 // SitesDir returns the fleet directory. Without a fleet, it holds only the site files.
 func (cfg Config) SitesDir() string { return cmp.Or(cfg.SharedDir, filepath.Join(cfg.Dir, "sites")) }
 
+// defaultFleetFile, in [Config.Dir], has the path of the fleet directory to use if [SitesEnv] is not set.
+const defaultFleetFile = "default-fleet"
+
 // DefaultConfig returns the Config in the current user's configuration directory.
 func DefaultConfig() (Config, error) {
 	dir, err := os.UserConfigDir()
-	return Config{Dir: filepath.Join(dir, "muster"), SharedDir: os.Getenv(SitesEnv)}, err
+	cfg := Config{Dir: filepath.Join(dir, "muster"), SharedDir: os.Getenv(SitesEnv)}
+	if err != nil || cfg.SharedDir != "" {
+		return cfg, err
+	}
+	path, err := os.ReadFile(filepath.Join(cfg.Dir, defaultFleetFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return cfg, nil
+	}
+	cfg.SharedDir = strings.TrimRight(string(path), "\r\n")
+	return cfg, err
+}
+
+// AdoptFleet makes an absolute path the default fleet directory, unless that would hide another. It reports whether
+// later commands will use it.
+func (cfg Config) AdoptFleet(dir string) bool {
+	if files, _ := os.ReadDir(cfg.SitesDir()); len(files) > 0 || os.Getenv(SitesEnv) != "" {
+		current, _ := filepath.Abs(cfg.SitesDir())
+		return current == dir
+	}
+	return durable.WriteFile(filepath.Join(cfg.Dir, defaultFleetFile), []byte(dir+"\n"), 0o600) == nil
 }
 
 // Key returns the user's key, generating it on first use. Unlike a node's key it is not bound to hardware, so it can be

@@ -81,12 +81,11 @@ upgrade:
 	f.setWindow("shop-c", 12*time.Hour, "America/New_York")
 
 	f.write(fleet.InventoryFile, "name,ring,boxes\nshop-a,0,1\nshop-b,1,2\nshop-c,1,1\n")
-	f.muster(api.ExitOK, "", "fleet", "add", "--out", "/tmp/factory")
+	f.muster(api.ExitOK, "", "fleet", "add")
 	for shop, nodes := range shopNodes {
-		file := "/tmp/factory/" + shop + ".yaml"
-		require.NotContains(t, f.run(f.laptop, "cat", file), "secret-of")
+		require.NotContains(t, f.run(f.laptop, "muster", "fleet", "cloud-config", shop), "secret-of")
 		for _, node := range nodes {
-			f.install(node, file)
+			f.flash(node, shop)
 		}
 	}
 	f.accept("all")

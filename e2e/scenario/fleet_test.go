@@ -63,9 +63,9 @@ p2p:
 	}
 	f.write("base.yaml", f.base)
 	f.write(fleet.InventoryFile, csv)
-	f.muster(api.ExitOK, "", "fleet", "add", "--out", "/tmp/factory")
+	f.muster(api.ExitOK, "", "fleet", "add")
 	for _, name := range f.others(f.laptop) {
-		f.install(name, "/tmp/factory/shop-"+name+".yaml")
+		f.flash(name, "shop-"+name)
 	}
 	return f
 }
@@ -79,9 +79,15 @@ func (f *testFleet) write(name, text string) {
 	f.run(f.laptop, "sh", "-ec", `file="`+fleetDir+`/$0"; mkdir -p "${file%/*}"; printf %s "$1" >"$file"`, name, text)
 }
 
+// flash installs a node as a new machine of a site.
+func (f *testFleet) flash(name, site string) {
+	f.installText(name, f.run(f.laptop, "sh", "-c", `muster fleet cloud-config "$0" 2>/dev/null`, site))
+}
+
 // install gives a node a cloud-config from the laptop, and an empty disk.
-func (f *testFleet) install(name, file string) {
-	text := f.run(f.laptop, "cat", file)
+func (f *testFleet) install(name, file string) { f.installText(name, f.run(f.laptop, "cat", file)) }
+
+func (f *testFleet) installText(name, text string) {
 	require.NoError(f.t, f.Erase(f.t.Context(), name))
 	require.NoError(f.t, f.Configure(f.t.Context(), name, []byte(strings.TrimSpace(text)+"\n")))
 	require.NoError(f.t, f.Start(f.t.Context(), name))
@@ -174,7 +180,9 @@ func TestFleet_IsManagedThroughRelays(t *testing.T) {
 	next := buildImage(t, "v2", nil)
 	f.waitSites("all", "all sites respond", func(r fleet.Row) bool { return r.State == fleet.StateUnconfirmed })
 	f.muster(api.ExitRefused, f.base, "--site", "shop-n1", "config", "apply", "-", "--dry-run")
+	factoryToken := f.run("n1", "muster", "token", "show")
 	f.accept("region=de")
+	require.False(t, factoryToken == f.run("n1", "muster", "token", "show"), "the factory token is replaced")
 	f.waitSites("all", "all sites are healthy", isHealthy)
 	require.Contains(t, f.muster(api.ExitOK, "", "--sites", "region=de", "nodes"), "==> shop-n3 <==")
 	f.muster(api.ExitTimeout, "", "fleet", "diff") // no site knows the digest of its files yet
@@ -207,7 +215,7 @@ func TestFleet_IsManagedThroughRelays(t *testing.T) {
 
 	// Only the directory has the dead site's rotated token.
 	require.NoError(t, f.Wipe(t.Context(), "n2"))
-	f.muster(api.ExitOK, "", "fleet", "spare", "shop-n2", "--rebuild", "--out", "/tmp/rebuilt.yaml")
+	f.muster(api.ExitOK, "", "fleet", "cloud-config", "shop-n2", "--rebuild", "--out", "/tmp/rebuilt.yaml")
 	f.install("n2", "/tmp/rebuilt.yaml")
 	f.waitSites("shop-n2", "the reset is noticed", func(r fleet.Row) bool { return r.State == fleet.StateConflict })
 	f.accept("shop-n2")

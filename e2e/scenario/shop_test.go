@@ -218,7 +218,7 @@ func (s *guideShop) refuseUploads() {
 
 // rebuildWithOutage cuts the uplink when the shop has chosen its backup and begins to download it.
 func (s *guideShop) rebuildWithOutage() {
-	s.waitShell("muster fleet spare shop-0042 --rebuild --out rebuilt.yaml")
+	s.waitShell("muster fleet cloud-config shop-0042 --rebuild --out rebuilt.yaml")
 	s.installRebuilt()
 	sold := s.customer.receipts()
 	s.store.onDownload.Store(new(func() {

@@ -43,9 +43,9 @@ func TestLongTheft_CostsOneSiteFiveSteps(t *testing.T) {
 	f.write("sites/other.yaml", "k3s.enabled: false\np2p.minimum_nodes: 1\n")
 	setPassword("before-theft")
 	f.write(fleet.InventoryFile, "name,ring\nother,0\nshop,1\n")
-	muster(api.ExitOK, "fleet add --out /tmp/factory")
+	muster(api.ExitOK, "fleet add")
 	for node, site := range map[string]string{"n1": "other", genuine: "shop", stolen: "shop"} {
-		f.install(node, "/tmp/factory/"+site+".yaml")
+		f.flash(node, site)
 	}
 	f.waitReady(readyTimeout, genuine, stolen)
 	f.accept("all")
@@ -89,7 +89,7 @@ func TestLongTheft_CostsOneSiteFiveSteps(t *testing.T) {
 	assert.Contains(t, shell("MUSTER_SITES=/tmp/stale muster --site shop site dns set till 10.0.0.2 2>&1 || true"), "git pull")
 
 	t.Log("Steps 2 to 4: the spare's file, the new secret, and its delivery.")
-	muster(api.ExitOK, "fleet spare shop --out /tmp/spare.yaml --admit 1h")
+	muster(api.ExitOK, "fleet cloud-config shop --out /tmp/spare.yaml --admit 1h")
 	setPassword("after-theft")
 	retry(f.laptop, "fleet apply --yes") // K3s restarts for its new token
 	assert.Contains(t, f.run(genuine, "muster", "config", "show", "--raw"), "after-theft")

@@ -28,7 +28,7 @@ func (s *soak) rotateToken(context.Context) ([]fault, error) {
 
 // admitSpare lets one more machine join, and returns its configuration.
 func (s *soak) admitSpare(ctx context.Context) ([]byte, error) {
-	return s.laptop(ctx, "fleet", "spare", siteName, "--out", "-", "--admit", "1h")
+	return s.laptop(ctx, "fleet", "cloud-config", siteName, "--admit", "1h")
 }
 
 func (s *soak) addWorker(context.Context) ([]fault, error) {

@@ -205,7 +205,7 @@ func (s *soak) describeFleet(ctx context.Context) error {
 	if err := errors.Join(s.write("fleet/base.yaml", config), s.write("fleet/sites.csv", "name\n"+siteName+"\n")); err != nil {
 		return err
 	}
-	_, err = s.laptop(ctx, "fleet", "add", "--out", "factory")
+	_, err = s.laptop(ctx, "fleet", "add")
 	return err
 }
 
@@ -214,7 +214,7 @@ func (s *soak) write(file, content string) error {
 }
 
 func (s *soak) installSite(ctx context.Context) error {
-	config, err := os.ReadFile(s.path("factory/" + siteName + ".yaml"))
+	config, err := s.laptop(ctx, "fleet", "cloud-config", siteName)
 	if err != nil {
 		return err
 	}

@@ -55,6 +55,12 @@ func (s Spec) Relay() Spec {
 	return s
 }
 
+// Witness returns the spec of the same server's witness.
+func (s Spec) Witness() Spec {
+	s.isRelay = false
+	return s
+}
+
 func (s Spec) service() string {
 	if s.isRelay {
 		return "relay"

@@ -14,22 +14,25 @@ import (
 	"github.com/muster-edge/muster/cli/remote"
 )
 
-func newFleetSpareCommand() *cobra.Command {
-	c := &cobra.Command{
-		Use: "spare NAME --out FILE", Args: cobra.ExactArgs(1),
-		Short: "Write the cloud-config for a spare machine, or for rebuilding a site",
-		Long: `Write the cloud-config for a new machine of a site, from the fleet directory. It has
-the site's current token, so keep it secret. It has none of the masters' secrets.
-If the site does not respond, the token comes from the directory.
+// flashFromPipe is the usual reader of `muster fleet cloud-config`. Only it runs as root, so root needs no admin's key.
+const flashFromPipe = "sudo muster deploy flash DISK-IMAGE --to /dev/sdX --config -"
 
-A spare only joins the site, once it is approved. --admit does that in advance;
-omit it for a spare that goes on a shelf. With --rebuild, the machines bootstrap
-a new site, which replaces the lost one after ` + "`muster fleet accept NAME`" + `.`,
-		Example: `  muster fleet spare shop-0042 --out spare.yaml --admit 7d
-  muster fleet spare shop-0042 --out shop-0042.yaml --rebuild`,
+func newFleetCloudConfigCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use: "cloud-config NAME", Args: cobra.ExactArgs(1),
+		Short: "Print the cloud-config for a site's first machines, a spare or a rebuild",
+		Long: `Print the cloud-config for a new machine of a site, from the fleet directory. It has
+the site's current token, so pipe it to the command that needs it. It has none of the
+masters' secrets. If the site does not respond, the token comes from the directory.
+
+Once the site is accepted, the machine is a spare, which only joins after an approval.
+--admit gives that in advance; omit it for a spare that goes on a shelf. With --rebuild,
+the machines bootstrap a new site, which ` + "`muster fleet accept NAME`" + ` then pins.`,
+		Example: `  muster fleet cloud-config shop-1 | ` + flashFromPipe + `
+  muster fleet cloud-config shop-1 --admit 7d --out spare.yaml    # for a factory`,
 	}
 	var admit dayDuration
-	out := c.Flags().String("out", "", "`FILE` to create, or - for standard output (required)")
+	out := c.Flags().String("out", "-", "`FILE` to create, or - for standard output")
 	rebuild := c.Flags().Bool("rebuild", false, "none of the site's machines is left")
 	c.Flags().Var(&admit, "admit", "admit one more machine on the site's LAN for this long, at most 90d")
 	c.MarkFlagsMutuallyExclusive("admit", "rebuild")
@@ -40,14 +43,23 @@ a new site, which replaces the lost one after ` + "`muster fleet accept NAME`" +
 		}
 		switch _, err := os.Lstat(*out); {
 		case *out == "" || admit < 0:
-			return cmdutil.UsageError(errors.New("--out is required, and --admit cannot be negative"))
+			return cmdutil.UsageError(errors.New("--out cannot be empty, and --admit cannot be negative"))
+		case !c.Flags().Changed("out") && cmdutil.IsTerminal(c.OutOrStdout()):
+			return cmdutil.UsageError(errors.New("the output has the site's token; pipe it to `" + flashFromPipe + "`"))
 		case *out == "-":
 		case isInside(*out, cfg.SitesDir()):
 			return cmdutil.UsageError(fmt.Errorf("--out must be outside %s, because the file has the token", cfg.SitesDir()))
 		case err == nil:
 			return cmdutil.RefusedError(fmt.Errorf("%s already exists; remove it or choose another name", *out))
 		}
-		text, err := spareFile(c, cfg, args[0], *rebuild)
+		site, err := cfg.Site(args[0])
+		if err != nil {
+			return cmdutil.UsageError(err)
+		}
+		if site.ID == "" && admit > 0 {
+			return cmdutil.UsageError(fmt.Errorf("--admit is for a spare, but %s has not been accepted yet", site.Name))
+		}
+		text, err := installationFile(c, cfg, site, *rebuild)
 		if err != nil {
 			return err
 		}
@@ -59,7 +71,7 @@ a new site, which replaces the lost one after ` + "`muster fleet accept NAME`" +
 		switch {
 		case err != nil:
 			return err
-		case *rebuild:
+		case *rebuild, site.ID == "":
 			fmt.Fprintf(c.ErrOrStderr(),
 				"Once the machines run, use `muster fleet accept %s` and `muster fleet apply %[1]s`.\n", args[0])
 		case admit > 0:
@@ -73,12 +85,9 @@ a new site, which replaces the lost one after ` + "`muster fleet accept NAME`" +
 	return c
 }
 
-// spareFile prefers the token that the site reports, because somebody may have rotated it without the directory.
-func spareFile(c *cobra.Command, cfg remote.Config, name string, rebuild bool) ([]byte, error) {
-	site, err := cfg.Site(name)
-	if err != nil {
-		return nil, cmdutil.UsageError(err)
-	}
+// installationFile prefers the token that the site reports, because somebody may have rotated it without the directory.
+func installationFile(c *cobra.Command, cfg remote.Config, site api.Site, rebuild bool) ([]byte, error) {
+	name := site.Name
 	dir, err := openDirectory(cfg)
 	if err != nil {
 		return nil, err
@@ -115,7 +124,7 @@ func admitSpare(c *cobra.Command, site string, lifetime time.Duration) error {
 		fmt.Fprintf(c.ErrOrStderr(), "%s\nOnce the machine has joined, run `muster fleet accept %s`.\n", approval, site)
 		return nil
 	}
-	err = fmt.Errorf("the file is valid, but the machine is not admitted yet: %w. Run "+
+	err = fmt.Errorf("the cloud-config is valid, but the machine is not admitted yet: %w. Run "+
 		"`muster --site %s node approve --lan 1` later", err, site)
 	if errors.Is(err, api.ErrNoAgent) {
 		return cmdutil.TimeoutError(err)

@@ -1,0 +1,64 @@
+package fleet
+
+import (
+	"fmt"
+	"maps"
+	"strings"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/config/tree"
+)
+
+// plainBase returns the settings of base.yaml, provided that it can be edited.
+func (d *Directory) plainBase() (*tree.Node, error) {
+	file := d.sources[baseFile]
+	if file == nil {
+		return nil, api.UsageError(fmt.Errorf("there is no %s. Run `muster fleet init`, or set $%s to the fleet's directory",
+			d.Path(baseFile), remote.SitesEnv))
+	}
+	root, err := file.stored()
+	if err != nil {
+		return nil, api.UsageError(err)
+	}
+	if file.metadata != nil {
+		return nil, api.UsageError(fmt.Errorf("%s is encrypted, so only sops can edit it", d.Path(baseFile)))
+	}
+	return root, nil
+}
+
+// SigningKeys returns the public keys of cosign-key in base.yaml, in PEM format. It returns none if an entry is a path
+// or a keyless policy, whose files only the nodes have.
+func (d *Directory) SigningKeys() (keys []string, _ error) {
+	base, err := d.plainBase()
+	for _, entry := range items(base.Get(pathSigningKeys)) {
+		if !strings.HasPrefix(entry.Text, "-----BEGIN") {
+			return nil, nil
+		}
+		keys = append(keys, entry.Text)
+	}
+	return keys, err
+}
+
+// SetRelease sets upgrade.release in base.yaml, and leaves the rest as it was written. It returns the file's path.
+func (d *Directory) SetRelease(reference string) (path string, _ error) {
+	base, err := d.plainBase()
+	if err != nil {
+		return "", err
+	}
+	lines := strings.Split(strings.TrimSuffix(string(d.files[baseFile]), "\n"), "\n")
+	if old := base.Get("upgrade").Get("release"); old == nil {
+		lines = append(lines, pathRelease+": "+reference)
+	} else if i := old.Origin.Line - 1; i >= 0 && i < len(lines) {
+		lines[i] = strings.Replace(lines[i], old.Text, reference, 1)
+	}
+	text := []byte(strings.Join(lines, "\n") + "\n")
+
+	// YAML has many styles, and anchors. Check that the edit has had this effect and no other.
+	want := Desired{root: base}.Values()
+	want[pathRelease] = format(scalar("!!str", reference))
+	if edited, err := parseSource(baseFile, text); err != nil || !maps.Equal(want, Desired{root: edited}.Values()) {
+		return "", fmt.Errorf("cannot edit %s. Set %s to %s by hand", d.Path(baseFile), pathRelease, reference)
+	}
+	return d.Path(baseFile), d.config.WriteFile(baseFile, text, 0o644)
+}
