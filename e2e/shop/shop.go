@@ -11,8 +11,13 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// Builds are the directories that e2e/postgres/build and e2e/shop/build print.
-type Builds struct{ Postgres, Till string }
+// Builds are the local sources of the bundle.
+type Builds struct {
+	// Postgres and Till are the directories that e2e/postgres/build and e2e/shop/build print.
+	Postgres, Till string
+	// OS is the OCI archive of a lab image. Without it, the bundle has no OS.
+	OS string
+}
 
 var operatorImageRE = regexp.MustCompile(`ghcr\.io/cloudnative-pg/cloudnative-pg:\S+`)
 
@@ -21,6 +26,7 @@ var operatorImageRE = regexp.MustCompile(`ghcr\.io/cloudnative-pg/cloudnative-pg
 func UseLocalBuilds(dir string, builds Builds) error {
 	var bundle struct {
 		Version        string
+		System         string `yaml:",omitempty"`
 		Charts, Images []map[string]string
 	}
 	var db struct{ Image string }
@@ -28,6 +34,10 @@ func UseLocalBuilds(dir string, builds Builds) error {
 	release, err := os.ReadFile(builds.Postgres + "/chart/release.yaml")
 	if err := errors.Join(err, readYAML(file, &bundle), readYAML(dir+"/db/values.yaml", &db)); err != nil {
 		return fmt.Errorf("read the example: %w", err)
+	}
+	bundle.System = ""
+	if builds.OS != "" {
+		bundle.System = "ocifile:" + builds.OS
 	}
 	operator := bundle.Charts[0]
 	operator["chart"] = builds.Postgres + "/chart"

@@ -1,5 +1,6 @@
 # A shop for one, two or three machines. See docs/guides/storage.md and docs/guides/backup.md.
 version: v1
+system: ocifile:muster-os-amd64.tar # from Muster's release; machines that run it already do not reboot
 platforms: [linux/amd64]
 charts:
   # The first `muster bundle pack` pins the latest chart in bundle.lock. Failover needs its operator to be 1.30.1 or
