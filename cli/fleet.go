@@ -32,19 +32,21 @@ func newFleetCommand() *cobra.Command {
 	c := listSitesCommand(&cobra.Command{
 		Use: "fleet", SuggestFor: []string{"sites"},
 		Short: "List all sites, and manage them from one directory",
-		Long: `List the sites of the fleet directory, $` + remote.SitesEnv + `, problems first. Without one,
-list those that this machine has logged in to. The directory can be shared in Git, but
-whoever can write to it is root on every site.
+		Long: `List the sites of the fleet directory, problems first. That is $` + remote.SitesEnv + `, or else the
+one from ` + "`muster fleet init`" + `. Without one, list the sites that this machine has logged in
+to. Whoever can write to the directory is root on every site.
+
+To open a site, use init once, and then add, cloud-config, accept and apply.
 
 A selector is "all", a list of names with optional wildcards, or a Kubernetes
 label selector. Commands that list --sites in their help accept one too.
 
 If something goes wrong, start with the --help of:
-  muster node revoke     # a machine was stolen
-  muster fleet spare     # a machine has died, or all machines of a site
-  muster relay install   # a relay's server is lost
-  muster fleet apply     # a secret must change now
-  muster fleet remove    # a site has closed`,
+  muster node revoke          # a machine was stolen
+  muster fleet cloud-config   # a machine has died, or all machines of a site
+  muster relay install        # a relay's server is lost
+  muster fleet apply          # a secret must change now
+  muster fleet remove         # a site has closed`,
 		Example: `  muster fleet
   muster fleet --sites 'region=de,ring!=0' --search DiskFull
   muster fleet --listen 127.0.0.1:4852     # serve /metrics for all sites

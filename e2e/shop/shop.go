@@ -11,13 +11,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// Builds are the local sources of the bundle.
-type Builds struct {
-	// Postgres and Till are the directories that e2e/postgres/build and e2e/shop/build print.
-	Postgres, Till string
-	// OS is the OCI archive of a lab image. Without it, the bundle has no OS.
-	OS string
-}
+// Builds are the directories that e2e/postgres/build and e2e/shop/build print.
+type Builds struct{ Postgres, Till string }
 
 var operatorImageRE = regexp.MustCompile(`ghcr\.io/cloudnative-pg/cloudnative-pg:\S+`)
 
@@ -26,7 +21,6 @@ var operatorImageRE = regexp.MustCompile(`ghcr\.io/cloudnative-pg/cloudnative-pg
 func UseLocalBuilds(dir string, builds Builds) error {
 	var bundle struct {
 		Version        string
-		System         string `yaml:",omitempty"`
 		Charts, Images []map[string]string
 	}
 	var db struct{ Image string }
@@ -34,10 +28,6 @@ func UseLocalBuilds(dir string, builds Builds) error {
 	release, err := os.ReadFile(builds.Postgres + "/chart/release.yaml")
 	if err := errors.Join(err, readYAML(file, &bundle), readYAML(dir+"/db/values.yaml", &db)); err != nil {
 		return fmt.Errorf("read the example: %w", err)
-	}
-	bundle.System = ""
-	if builds.OS != "" {
-		bundle.System = "ocifile:" + builds.OS
 	}
 	operator := bundle.Charts[0]
 	operator["chart"] = builds.Postgres + "/chart"
