@@ -101,11 +101,11 @@ func TestSurface_HasPortsOfFirewallGuide(t *testing.T) {
 // withoutOwnFormat are the protocols and state files that need no fixture.
 var withoutOwnFormat = []string{
 	// Tunnels, and standard formats.
-	api.KubernetesProtocol, api.SSHProtocol, "etcd-snapshot", "recovery.age", "sealed.age",
+	api.KubernetesProtocol, api.SSHProtocol, "alerts.yaml", "etcd-snapshot", "recovery.age", "sealed.age",
 	// Cloud-configs, for which package config has test data.
 	"00_machine.yaml", "90_custom.yaml", "muster-recovery.yaml",
 	// Markers, and plain values.
-	"agent-error", "rescue-relay",
+	"agent-error", "default-fleet", "rescue-relay",
 	"application", "configuration-ready", "configuration-restarts", "damaged", "deny.txt", "encrypting", "feature-level",
 	"erase", "image-assessed", "incarnation", "lock", "network_id", "rolled-back", "standalone.token", "token",
 }
