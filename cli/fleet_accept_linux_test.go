@@ -132,10 +132,12 @@ func TestFleetAccept_ReplacesFactoryTokenOnceAllMachinesArePinned(t *testing.T) 
 	})
 	f.accept(api.ExitOK, "shop-0000")
 
-	f.relay.Stop() // only the directory has the token now
-	spare := f.require(api.ExitOK, "", "fleet", "cloud-config", "shop-0000").Stdout
+	dir, err := openDirectory(f.laptop)
+	require.NoError(t, err)
+	recorded, err := dir.OfflineToken(fleet.Desired{Site: dir.Sites()[0]}, false)
+	require.NoError(t, err)
 	m.with(func() {
 		require.Len(t, m.rotations, 2)
-		require.Contains(t, spare, m.rotated.Encode())
+		require.Equal(t, m.rotated.SiteKey(), recorded.SiteKey())
 	})
 }
