@@ -44,7 +44,6 @@ nav:
   - Tutorials:
       - tutorials/fleet.md
       - tutorials/quick-start.md
-      - tutorials/first-site.md
   - Guides:
       - Install:
           - guides/install.md
