@@ -3,6 +3,7 @@ package deploy
 import (
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -70,7 +71,14 @@ func TestDisk_MatchesDocumentedLayout(t *testing.T) {
 		}
 	}
 
+	require.NoError(t, withDiskImage(out, []byte("#cloud-config\n"), "", func(io.Reader, int64) error { return nil }),
+		"Flash finds COS_OEM behind the EFI system partition")
 	esp := extractPartition(t, out, r.Partitions[partEFI])
+	require.NoError(t, updateFile(esp, func(f *os.File) error {
+		return grub.Files{"/EFI/BOOT/BOOTX64.EFI": []byte("upgraded")}.Replace(f, efiSize)
+	}))
+	require.Equal(t, "upgraded", runTool(t, "mtype", "-i", esp, "::/EFI/BOOT/BOOTX64.EFI"))
+	esp = extractPartition(t, out, r.Partitions[partEFI])
 	require.Contains(t, runTool(t, "mdir", "-i", esp, "::/EFI/BOOT"), "BOOTX64  EFI")
 	boot := runTool(t, "mtype", "-i", esp, "::/EFI/BOOT/BOOTX64.EFI")
 	require.Equal(t, "MZ", boot[:2])

@@ -23,8 +23,8 @@ import (
 var ErrNotADiskImage = errors.New("not a Muster disk image")
 
 // maxHeadSize limits the part of a disk image that is held in memory: everything up to the end of COS_OEM, which Disk
-// places at 130 MiB.
-const maxHeadSize = 512 * mib
+// places at 578 MiB. Only its data takes up memory.
+const maxHeadSize = 1024 * mib
 
 // withDiskImage calls do with the decompressed disk image, after injecting the configuration and the extra kernel
 // arguments, if any.
@@ -87,7 +87,7 @@ func readHead(head *os.File, img io.Reader, config []byte, extraCmdline string) 
 		return 0, fmt.Errorf("%w: the \"oem\" partition is at an unexpected offset", ErrNotADiskImage)
 	}
 	start, end := int64(oem.Start)*sectorSize, int64(oem.End+1)*sectorSize
-	if _, err := io.CopyN(head, img, end-mib); err != nil {
+	if err := copySparse(head, img, mib, end); err != nil {
 		return 0, wrapTruncated(err)
 	}
 	if config != nil || extraCmdline != "" {
@@ -96,6 +96,24 @@ func readHead(head *os.File, img io.Reader, config []byte, extraCmdline string) 
 		}
 	}
 	return int64(sectors) * sectorSize, nil
+}
+
+// copySparse extends f from start to end bytes with the data of r, and leaves holes for runs of zeros.
+func copySparse(f *os.File, r io.Reader, start, end int64) error {
+	buffer := make([]byte, mib)
+	for at := start; at < end; at += mib {
+		data := buffer[:min(mib, end-at)]
+		if _, err := io.ReadFull(r, data); err != nil {
+			return err
+		}
+		if isZero(data) {
+			continue
+		}
+		if _, err := f.WriteAt(data, at); err != nil {
+			return err
+		}
+	}
+	return f.Truncate(end)
 }
 
 // rejectOtherFormats rejects file formats that users mistake for a raw disk image, including those that may contain

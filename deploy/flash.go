@@ -238,7 +238,7 @@ func wipeSignatures(disk syncWriterAt, size int64) error {
 // isUnfinished reports whether the first bytes of a disk indicate an interrupted installation.
 func isUnfinished(first []byte) bool { return bytes.HasPrefix(first, []byte(unfinishedMarker)) }
 
-func isZero(data []byte) bool { return len(bytes.TrimLeft(data, "\x00")) == 0 }
+func isZero(data []byte) bool { return bytes.Count(data, []byte{0}) == len(data) }
 
 // writeSync writes data and syncs it. Without the sync, the whole image is in the page cache within seconds, and
 // progress stalls for the minutes that a USB drive needs.

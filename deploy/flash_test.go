@@ -136,10 +136,10 @@ func TestWipeSignatures_ClearsOldRAIDMetadata(t *testing.T) {
 		_, err = f.Write(bytes.Repeat([]byte{1}, int(size)))
 		require.NoError(t, err)
 		require.NoError(t, wipeSignatures(f, size))
-		parts, err := planLayout(1<<30+size%mib, mib, Sizes{}) // the gap at the end is the same on any disk
+		parts, err := planLayout(2<<30+size%mib, mib, Sizes{}) // the gap at the end is the same on any disk
 		require.NoError(t, err)
 		last := parts[partPersistent]
-		fromEnd := 1<<30 + size%mib - last.Start - last.Size
+		fromEnd := 2<<30 + size%mib - last.Start - last.Size
 		marks := make([]byte, 512<<10)
 		_, err = f.ReadAt(marks, size-fromEnd-int64(len(marks)))
 		require.NoError(t, err)

@@ -103,7 +103,7 @@ func (o InstallOptions) write(ctx context.Context, s slotSource) (r Result, err 
 	}
 	r = Result{Identity: s.identity, Bundle: s.bundle.version, Size: device.Size, Device: device}
 	o.Sizes.bundle = s.bundle.size
-	if r.Partitions, err = planLayout(device.Size, s.size, o.Sizes.forSectors(device.SectorSize)); err != nil {
+	if r.Partitions, err = planLayout(device.Size, s.size, o.Sizes); err != nil {
 		return r, err
 	}
 	if _, err := (grub.Env{ExtraCmdline: o.ExtraCmdline}).Encode(); err != nil {

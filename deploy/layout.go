@@ -45,19 +45,12 @@ const (
 // Sizes holds minimum partition sizes, in bytes.
 type Sizes struct {
 	OEM, Recovery, State, Persistent int64
-	efi                              int64 // see forSectors
 	bundle                           int64 // size of the bundle that COS_STATE holds in addition to the slots
 }
 
-// minEFISize fits the smallest FAT32 with 512-byte sectors, which has 65525 one-sector clusters.
-const minEFISize = 64 * mib
-
-// forSectors adjusts s to a sector size in bytes. FAT32 needs the same number of clusters, so larger sectors need a
-// larger partition.
-func (s Sizes) forSectors(bytes int64) Sizes {
-	s.efi = minEFISize / sectorSize * bytes
-	return s
-}
+// efiSize fits several kernels with their initrds, which a boot loader other than GRUB would need: the partition cannot
+// grow later. It also fits the 65525 clusters of the smallest FAT32 with 4096-byte sectors.
+const efiSize = 512 * mib
 
 // minDiskSize returns the minimum disk size for the given slot file size.
 func minDiskSize(slot int64, want Sizes) int64 {
@@ -87,7 +80,7 @@ func minLayout(slot int64, want Sizes) []Partition {
 	overhead := 200*mib + room/32/mib*mib // the file system's own, and GRUB's files
 	parts := []Partition{
 		{Name: "bios", Size: mib, kind: gpt.BIOSBoot},
-		{Name: "efi", Label: upgrade.LabelGRUB, Size: minEFISize, kind: gpt.EFISystemPartition},
+		{Name: "efi", Label: upgrade.LabelGRUB, Size: efiSize, kind: gpt.EFISystemPartition},
 		{Name: "oem", Label: upgrade.LabelOEM, Size: 64 * mib, kind: gpt.LinuxFilesystem},
 		{
 			Name: "recovery", Label: upgrade.LabelRecovery, Size: 2*room + overhead, kind: gpt.LinuxFilesystem,
@@ -100,8 +93,7 @@ func minLayout(slot int64, want Sizes) []Partition {
 		{Name: "persistent", Label: upgrade.LabelPersistent, Size: minPersistentSize, kind: gpt.LinuxFilesystem},
 	}
 	for i, minSize := range map[int]int64{
-		partEFI: want.efi, partOEM: want.OEM, partRecovery: want.Recovery, partState: want.State,
-		partPersistent: want.Persistent,
+		partOEM: want.OEM, partRecovery: want.Recovery, partState: want.State, partPersistent: want.Persistent,
 	} {
 		parts[i].Size = max(parts[i].Size, minSize)
 	}

@@ -24,8 +24,7 @@ func newLargeSectorDisk(t *testing.T, size int64) string {
 
 func TestInstall_Supports4KSectorsWithUEFI(t *testing.T) {
 	img := newFakeImage(t)
-	sizes := Sizes{}.forSectors(4096)
-	size := minDiskSize(upgrade.SlotSize(img.Bytes()), sizes)
+	size := minDiskSize(upgrade.SlotSize(img.Bytes()), Sizes{})
 	device := newLargeSectorDisk(t, size)
 	r, err := install(t.Context(), InstallOptions{Device: device, Firmware: FirmwareUEFI, Confirm: alwaysConfirm}, img)
 	require.NoError(t, err)

@@ -21,7 +21,7 @@ func TestInstall_DiskBootsWithBIOSAndUEFI(t *testing.T) {
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	second := filepath.Join(dir, "second.qcow2")
-	require.NoError(t, vm.NewDisk(t.Context(), second, 6<<10))
+	require.NoError(t, vm.NewDisk(t.Context(), second, 7<<10))
 
 	m := startMachine(t, vm.Options{Name: "installer", Disk: newOverlay(t, formedDisk(t, bareSystem)), ExtraDisks: []string{second}})
 	m.waitReady()
