@@ -65,6 +65,9 @@ type history struct {
 	RolledBack     string // id
 	Inconclusive   string // id
 	Released       []release
+	// RecoveryChosenWith is the image that was running when a user last chose the recovery image.
+	RecoveryChosenWith string
+	Script             scriptTrial
 
 	unknown map[string]json.RawMessage
 }
@@ -73,6 +76,7 @@ func (h *history) fields() map[string]any {
 	return map[string]any{
 		"quarantined": &h.Quarantined, "last_upgrade": &h.LastUpgrade, "fallback_reason": &h.FallbackReason,
 		"bad": &h.Bad, "rolled_back": &h.RolledBack, "excused": &h.Inconclusive, "released": &h.Released,
+		"recovery_chosen_with": &h.RecoveryChosenWith, "script": &h.Script,
 	}
 }
 

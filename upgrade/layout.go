@@ -20,7 +20,8 @@ const (
 	Active   = grub.SlotActive
 	Passive  = grub.SlotPassive
 	Recovery = grub.SlotRecovery
-	Live     = "live" // the installer, which does not run from a disk
+	Previous = grub.SlotPrevious // the fallback of Recovery
+	Live     = "live"            // the installer, which does not run from a disk
 )
 
 // SlotDir is the directory of the slot files on COS_STATE and COS_RECOVERY.

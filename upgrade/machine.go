@@ -23,7 +23,8 @@ type Machine struct {
 	Model            string // hardware model; quarantine is per model
 
 	loader   loaderDevices
-	slotSize int64 // bytes; 0 is SlotSize of the image
+	script   []byte // replaces the boot loader's script in tests
+	slotSize int64  // bytes; 0 is SlotSize of the image
 	check    func(tree, platform string) []contract.Violation
 }
 
@@ -61,6 +62,8 @@ type Boot struct {
 	Problems []string `json:"problems"`
 	// StateDevice is the partition that the slot is on: COS_STATE or COS_RECOVERY.
 	StateDevice string `json:"state_device"`
+	// Script is the ID of the boot loader's script, if this boot is its trial.
+	Script string `json:"script,omitempty"`
 
 	// rolledBack is set if the image was rolled back during this boot. Its health is no longer assessed.
 	rolledBack bool

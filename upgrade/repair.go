@@ -80,13 +80,17 @@ func WriteScript(dir string) error {
 // copyRecovery copies the recovery image to the active slot.
 func (r repair) copyRecovery(ctx context.Context, v volume, env grub.Env) error {
 	return withVolume(r.recovery, func(from volume) error {
-		to, err := ReadSlot(from.path(Recovery))
+		source := from.path(Recovery)
+		if _, err := os.Stat(from.path(Previous)); err == nil && VerifySlot(ctx, source) != nil {
+			source = from.path(Previous)
+		}
+		to, err := ReadSlot(source)
 		if err != nil {
 			return err
 		}
 		t := transition{volume: v, o: r.o}
 		return v.writable(ctx, func() error {
-			if err := t.copy(ctx, from.path(Recovery)); err != nil {
+			if err := t.copy(ctx, source); err != nil {
 				return errors.Join(err, removeIfExists(v.path(transitionSlot)))
 			}
 			after := env

@@ -23,6 +23,9 @@ func (m *Machine) IsEraseRequested() bool { return diskcrypt.IsEraseRequested(m.
 func (m *Machine) requestReset(o Options, erase bool) error {
 	return m.locked("request a reset", o, func(_ Boot, store metadataStore) error {
 		err := withVolume(m.RecoveryDevice, func(v volume) error {
+			if _, err := ReadSlot(v.path(Previous)); err == nil {
+				return nil
+			}
 			_, err := ReadSlot(v.path(Recovery))
 			return err
 		})

@@ -40,7 +40,7 @@ func (m *Machine) OpenRunning() (slot *os.File, id image.Identity, err error) {
 
 // runningSlotPath returns the path of the running image's slot file, which an upgrade may have renamed.
 func (v volume) runningSlotPath(boot Boot) (string, error) {
-	for _, slot := range []string{boot.Slot, Passive} {
+	for _, slot := range []string{boot.Slot, Passive, Previous} {
 		if id, err := ReadSlot(v.path(slot)); err == nil && id.ID == boot.Image {
 			return v.path(slot), nil
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 
 	"github.com/muster-edge/muster/api/condition"
@@ -83,6 +84,9 @@ func (m *Machine) State(ctx context.Context, verify bool) (State, error) {
 		err := withVolume(device, func(v volume) error {
 			for _, slot := range slots {
 				s.Slots[slot] = v.inspect(ctx, slot, env, verify)
+			}
+			if _, err := os.Stat(v.path(Previous)); err == nil {
+				s.Slots[Previous] = v.inspect(ctx, Previous, env, verify)
 			}
 			if device == m.StateDevice && isComplete(v.path(transitionSlot)) {
 				s.Slots[Staged] = v.inspect(ctx, transitionSlot, env, verify)

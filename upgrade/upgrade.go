@@ -100,6 +100,11 @@ func (m *Machine) upgrade(ctx context.Context, img Image, boot Boot, store metad
 		t := transition{volume: v, o: o, root: m.Root, size: m.slotSize, check: m.contractCheck()}
 		return v.writable(ctx, func() error {
 			to, err := t.stage(ctx, img)
+			if errors.Is(err, ErrNoSpace) && o.Recovery { // COS_RECOVERY is sized for two images
+				if err = t.remove(ctx, Previous); err == nil {
+					to, err = t.stage(ctx, img)
+				}
+			}
 			if violations, ok := errors.AsType[contractError](err); ok && o.Stage {
 				// Quarantine the unbootable image. A rollout retries until the image is staged, and would otherwise
 				// unpack it again forever.
@@ -135,6 +140,10 @@ func (m *Machine) upgrade(ctx context.Context, img Image, boot Boot, store metad
 				return err
 			}
 			if target == Recovery {
+				hist.RecoveryChosenWith = boot.Image
+				if err := store.writeHistory(hist); err != nil {
+					return err
+				}
 				return t.promote(ctx, target, false)
 			}
 			hist, after := state.beginUpgrade(LastUpgrade{

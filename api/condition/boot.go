@@ -222,6 +222,11 @@ var (
 		Message: "This boot cannot be recorded as successful: {error}. " +
 			"After a few more boots, the boot loader selects the other slot.",
 	})
+	BootRefreshFailed = define(Definition{
+		Code: "BootRefreshFailed", Type: TypeBootFailed, Severity: Warning,
+		Message: "GRUB's script or the recovery system is out of date: {error}.",
+		Remedy:  "Check the slots with `muster os status --verify`. The node tries again daily, and with the next image.",
+	})
 	BootMenuPasswordNotSet = define(Definition{
 		Code: "BootMenuPasswordNotSet", Type: TypeConfigDrift, Severity: Warning,
 		Message: "install.grub_options.password cannot be applied to the boot menu: {error}.",

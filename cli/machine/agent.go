@@ -101,6 +101,8 @@ SIGTERM stops the agent and leaves K3s running.`,
 			}
 			opts.Config, opts.Log, opts.ConfigStore = cfg, log, store
 			opts.Load = guard.Load
+			_, parameters := kernelCommandLine()
+			opts.RefreshAfter, _ = time.ParseDuration(parameters["muster.refresh_after"]) // zero is the default
 			if len(flags.files) == 0 {
 				src := stageSources(nil)
 				src.Trust = nil // the agent has installed the CAs

@@ -59,14 +59,14 @@ progress.`,
 	return c
 }
 
-var slotNames = []string{upgrade.Active, upgrade.Passive, upgrade.Staged, upgrade.Recovery}
+var slotNames = []string{upgrade.Active, upgrade.Passive, upgrade.Staged, upgrade.Recovery, upgrade.Previous}
 
 // repairHint explains how to repair a damaged slot.
 func repairHint(slot string, boot upgrade.Boot) string {
 	switch {
 	case slot == upgrade.Recovery:
 		return "run `muster os upgrade --recovery IMAGE` to rewrite it"
-	case slot == upgrade.Passive, slot == upgrade.Staged:
+	case slot == upgrade.Passive, slot == upgrade.Staged, slot == upgrade.Previous:
 		return "the next upgrade overwrites it"
 	case boot.Slot == upgrade.Active:
 		return "run `muster os rollback --reboot`, then upgrade to rewrite it. Upgrading now would move the damaged " +
@@ -89,7 +89,7 @@ func writeState(w io.Writer, boot upgrade.Boot, s upgrade.State) error {
 		switch {
 		case slot.Good:
 			good = "yes"
-		case name == upgrade.Recovery || name == upgrade.Staged || slot.Digest == "":
+		case name == upgrade.Recovery, name == upgrade.Previous, name == upgrade.Staged, slot.Digest == "":
 			good = "-" // these have no health check
 		}
 		version, digest := cmp.Or(slot.Version, "-"), fmt.Sprintf("%.19s", slot.Digest)
@@ -135,7 +135,11 @@ func describeRunning(boot upgrade.Boot, s upgrade.State) string {
 
 // runningSlot returns the slot that now holds the running image, which an upgrade may have moved.
 func runningSlot(boot upgrade.Boot, s upgrade.State) string {
-	for _, name := range []string{boot.Slot, upgrade.Passive} {
+	fallback := upgrade.Passive
+	if boot.Slot == upgrade.Recovery {
+		fallback = upgrade.Previous
+	}
+	for _, name := range []string{boot.Slot, fallback} {
 		if strings.TrimPrefix(s.Slots[name].Digest, "sha256:") == boot.Image {
 			return name
 		}
@@ -154,6 +158,9 @@ func slotNotes(name string, boot upgrade.Boot, s upgrade.State) (notes []string)
 	untried := id != boot.Image && slot.Tries == 0
 	if name == upgrade.Active && written && untried {
 		notes = append(notes, "boots next")
+	}
+	if name == upgrade.Previous {
+		notes = append(notes, "fallback of recovery")
 	}
 	if name == upgrade.Staged && id != "" {
 		notes = append(notes, "activate with `muster os upgrade --arm`")

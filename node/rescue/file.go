@@ -38,7 +38,7 @@ const (
 	maxRemoved  = 500      // keys, which then take less than half of the file
 )
 
-// File is the rescue file. Its format is frozen, because recovery images are rarely upgraded: fields may only be added.
+// File is the rescue file. Its format is frozen, because the recovery image may be older: fields may only be added.
 type File struct {
 	Version int `json:"version"`
 	// Seed is the rescue key. Tag is the node's endorsement of that key; see [relay.RescueTag].

@@ -126,6 +126,7 @@ func (m *machine) boot(line string) error {
 		return err
 	}
 	m.report = Report{Slot: c.Slot, Image: c.Image, Reset: c.Reset, Modules: loadedModules()}
+	m.report.Script = Parameters(line)["muster.script"]
 	m.logf("slot %s, image %s, %s on %s", c.Slot, cmp.Or(c.Image, "-"), c.File, cmp.Or(c.Label, c.URL, "memory"))
 	if err = m.assemble(line); err == nil {
 		err = m.switchRoot(c.Init)

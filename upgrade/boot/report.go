@@ -15,6 +15,8 @@ type Report struct {
 	Reset       bool     `json:"reset"`
 	StateDevice string   `json:"state_device"`
 	Problems    []string `json:"problems"` // messages; never null
+	// Script is the ID of the boot loader's script, if this boot is its trial.
+	Script string `json:"script,omitempty"`
 	// Modules are the kernel modules that the initrd loaded before it searched for the disk.
 	Modules []string `json:"modules,omitempty"`
 }

@@ -7,6 +7,8 @@ const (
 	SlotActive   = "active"
 	SlotPassive  = "passive"
 	SlotRecovery = "recovery"
+	// SlotPrevious holds the recovery image that the last refresh has replaced. It boots as SlotRecovery.
+	SlotPrevious = "previous"
 )
 
 // EntryStateReset is the next_entry that boots recovery with muster.reset. The request must survive a power failure
@@ -56,23 +58,24 @@ type Decision struct {
 // Choose returns GRUB's decision for the given slots and environment, which is nil if unreadable. Config implements the
 // same logic as a GRUB script.
 func Choose(env *Env, slots map[string]SlotView) Decision {
-	order := []string{SlotActive, SlotPassive, SlotRecovery}
+	order := []string{SlotActive, SlotPassive, SlotRecovery, SlotPrevious}
 	if env == nil {
-		return firstBootable([]string{SlotPassive, SlotActive, SlotRecovery}, "", nil, slots)
+		return firstBootable([]string{SlotPassive, SlotActive, SlotRecovery, SlotPrevious}, "", nil, slots)
 	}
 	after := *env
 	entry := after.NextEntry
 	again, reset := nextResetEntry(entry)
 	after.NextEntry = again
+	after.NextScript = ""
 	switch {
 	case entry == SlotPassive:
-		order = []string{SlotPassive, SlotActive, SlotRecovery}
+		order = []string{SlotPassive, SlotActive, SlotRecovery, SlotPrevious}
 	case entry == SlotRecovery || reset:
-		order = []string{SlotRecovery}
+		order = []string{SlotRecovery, SlotPrevious}
 	}
 	d := firstBootable(order, entry, &after, slots)
 	d.Reset = reset && d.Slot != ""
-	if d.LastResort || (d.Slot == "" && len(order) > 1) {
+	if d.LastResort || (d.Slot == "" && !isRecovery(order[0])) {
 		// The machine may be unattended, so the next boot retries the slots.
 		after.Active.Tries, after.Passive.Tries = 0, 0
 	}
@@ -82,7 +85,7 @@ func Choose(env *Env, slots map[string]SlotView) Decision {
 // firstBootable selects the first bootable slot in order. The attempt limit does not apply to the requested slot.
 func firstBootable(order []string, requested string, env *Env, slots map[string]SlotView) Decision {
 	skip := func(slot, reason string) {
-		if env != nil && slot != SlotRecovery {
+		if env != nil && !isRecovery(slot) {
 			env.FellBack = slot + ":" + reason
 		}
 	}
@@ -92,8 +95,8 @@ func firstBootable(order []string, requested string, env *Env, slots map[string]
 			skip(slot, ReasonUnreadable)
 			continue
 		}
-		d := Decision{Slot: slot, ID: view.ID, Env: env, LastResort: slot == SlotRecovery && len(order) > 1}
-		if env != nil && slot != SlotRecovery {
+		d := Decision{Slot: slot, ID: view.ID, Env: env, LastResort: isRecovery(slot) && !isRecovery(order[0])}
+		if env != nil && !isRecovery(slot) {
 			trial := &env.Active
 			if slot == SlotPassive {
 				trial = &env.Passive
@@ -125,3 +128,5 @@ func firstBootable(order []string, requested string, env *Env, slots map[string]
 	}
 	return Decision{Env: env}
 }
+
+func isRecovery(slot string) bool { return slot == SlotRecovery || slot == SlotPrevious }

@@ -2,6 +2,7 @@ package grub
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"embed"
 	"fmt"
 	"strings"
@@ -13,6 +14,9 @@ var scripts embed.FS
 
 // ConfigFile is the path of the script on COS_STATE, and of its fallback copy on COS_RECOVERY.
 const ConfigFile = "grub2/grub.cfg"
+
+// NextConfigFile is the path on COS_STATE of a script that has yet to boot the machine; see [Env.NextScript].
+const NextConfigFile = "grub2/next.cfg"
 
 // MenuTimeout is how long the boot menu waits for a key, in seconds.
 const MenuTimeout = 2
@@ -40,15 +44,32 @@ func Config(timeout int) []byte {
 			again = append(again, map[string]string{"Entry": entry, "Next": fmt.Sprintf("%-*s", widthNextEntry, next)})
 		}
 	}
-	return render("grub.cfg", map[string]any{
+	return WithScriptID(render("grub.cfg", map[string]any{
 		"Timeout": timeout, "DefaultMaxTries": DefaultMaxTries, "GoodTries": GoodTries, "Count": count,
-		"FellBack": fellBack, "ResetAgain": again,
+		"FellBack": fellBack, "ResetAgain": again, "NextConfigFile": NextConfigFile,
+		"BlankScriptID":  strings.Repeat(" ", widthScriptID),
 		"BlankID":        strings.Repeat(" ", widthID),
 		"BlankGood":      strings.Repeat(" ", widthGood),
 		"BlankNextEntry": strings.Repeat(" ", widthNextEntry),
 		"BlankFellBack":  strings.Repeat(" ", widthFellBack),
 		"Digits":         strings.Repeat("[0-9a-f]", widthID), // GRUB's lexer would parse {64} as a block
-	})
+	}))
+}
+
+const scriptIDPrefix = "# ID "
+
+// WithScriptID returns the script with a checksum as its last line.
+func WithScriptID(script []byte) []byte {
+	return fmt.Appendf(nil, "%s%s%.*x\n", script, scriptIDPrefix, widthScriptID/2, sha256.Sum256(script))
+}
+
+// ScriptID returns the checksum that [WithScriptID] has added, or "" if the script is damaged.
+func ScriptID(script []byte) string {
+	i := bytes.LastIndex(script, []byte(scriptIDPrefix))
+	if i < 0 || !bytes.Equal(WithScriptID(script[:i]), script) {
+		return ""
+	}
+	return string(bytes.TrimSpace(script[i+len(scriptIDPrefix):]))
 }
 
 // MediumConfig returns the GRUB script for installation media. It boots the local disk if an installation is complete.

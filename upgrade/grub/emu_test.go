@@ -2,11 +2,8 @@ package grub
 
 import (
 	"cmp"
-	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -14,14 +11,12 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
-	"time"
 
-	"github.com/creack/pty"
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/internal/systemtest"
+	"github.com/muster-edge/muster/upgrade/grub/grubtest"
 )
 
 // emulator runs the script in grub-emu, on three small file systems.
@@ -34,8 +29,7 @@ type emulator struct {
 	dialogue []exchange // if not empty, GRUB waits for it at the first prompt
 }
 
-// exchange is a prompt, and the keys that are pressed when it appears.
-type exchange struct{ prompt, keys string }
+type exchange = grubtest.Exchange
 
 // slotCmdline is the kernel arguments of image A.
 const slotCmdline = "pcie_aspm=off memmap=4K$0x1000 pci=a;b* x=(y)"
@@ -59,49 +53,6 @@ func runTool(t *testing.T, name string, args ...string) string {
 	out, err := exec.Command(name, args...).CombinedOutput()
 	require.NoError(t, err, "%s %v: %s", name, args, out)
 	return string(out)
-}
-
-// grubEmu runs GRUB until it halts and returns its output. GRUB needs a terminal, so the test creates one: script(1)
-// hangs when job control stops GRUB.
-func grubEmu(t *testing.T, devices, root, dir string, dialogue ...exchange) (console string) {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, "grub-emu", "-m", devices, "-r", root, "-d", dir)
-	cmd.Env = append(os.Environ(), "TERM=xterm")
-	terminal, err := pty.StartWithSize(cmd, &pty.Winsize{Rows: 24, Cols: 80})
-	require.NoError(t, err)
-	defer terminal.Close()
-	out := user{keyboard: terminal, dialogue: dialogue}
-	read := make(chan error, 1)
-	go func() {
-		_, err := io.Copy(&out, terminal)
-		read <- err
-	}()
-	err = cmd.Wait()
-	if readErr := <-read; !errors.Is(readErr, syscall.EIO) { // EIO: the other end of the pty is closed
-		require.NoError(t, readErr)
-	}
-	require.NoError(t, err, "%s", out.screen)
-	require.Empty(t, out.dialogue, "%s", out.screen)
-	return out.screen
-}
-
-// user watches GRUB's output and responds to it.
-type user struct {
-	keyboard io.Writer
-	dialogue []exchange // still to come
-	screen   string
-	answered int // length of screen at the last response
-}
-
-func (u *user) Write(p []byte) (int, error) {
-	u.screen += string(p)
-	if len(u.dialogue) == 0 || !strings.Contains(u.screen[u.answered:], u.dialogue[0].prompt) {
-		return len(p), nil
-	}
-	_, err := io.WriteString(u.keyboard, u.dialogue[0].keys)
-	u.dialogue, u.answered = u.dialogue[1:], len(u.screen)
-	return len(p), err
 }
 
 func writeFile(t *testing.T, path, text string) {
@@ -134,16 +85,7 @@ func makeSlot(t *testing.T, out string, view SlotView) {
 func (e *emulator) run(t *testing.T, env []byte, slots map[string]SlotView) (d Decision, console string) {
 	dir, err := os.MkdirTemp(e.dir, "run")
 	require.NoError(t, err)
-	// Stub out the commands that need hardware. The selection logic is unchanged.
-	script := e.prelude + string(Config(60*len(e.dialogue)))
-	for from, to := range map[string]string{
-		`(?m)^ +loopback -d .*$`: "false", // GRUB keeps the device of a kernel that it refused
-		`(?m)^ +linux (.*)$`:     "echo LINUX $1 END", `(?m)^ +initrd .*$`: "true",
-		`(?m)^ +boot$`:   `if [ -e ($$1)/refused ]; then true; else halt; fi`,
-		`(?m)^ +reboot$`: "halt", `(?m)^ +sleep .*$`: "true",
-	} {
-		script = regexp.MustCompile(from).ReplaceAllString(script, to)
-	}
+	script := e.prelude + grubtest.Stub(string(Config(60*len(e.dialogue))))
 	if len(e.dialogue) == 1 { // the menu is opened and left alone
 		script = strings.Replace(script, "timeout=30", "timeout=1", 1)
 	}
@@ -157,7 +99,7 @@ func (e *emulator) run(t *testing.T, env []byte, slots map[string]SlotView) (d D
 	}
 	for slot, view := range slots {
 		path := dir + "/state/cOS/" + slot + ".img"
-		if slot == SlotRecovery {
+		if isRecovery(slot) {
 			path = dir + "/recovery/cOS/" + slot + ".img"
 		}
 		data, err := os.ReadFile(e.slots[view])
@@ -172,7 +114,7 @@ func (e *emulator) run(t *testing.T, env []byte, slots map[string]SlotView) (d D
 		devices += fmt.Sprintf("(hd%d) %s.img\n", i, name)
 	}
 	writeFile(t, dir+"/device.map", devices)
-	console = grubEmu(t, dir+"/device.map", "hd0", "/grub2", e.dialogue...)
+	console = grubtest.Run(t, dir+"/device.map", "hd0", "/grub2", e.dialogue...)
 
 	last := console[max(0, strings.LastIndex(console, "MUSTER-GRUB skip")):] // ignore slots that were refused
 	if m := regexp.MustCompile(`MUSTER-GRUB boot (\w+) try (\d) (muster.reset)?`).FindStringSubmatch(last); m != nil {
@@ -288,6 +230,13 @@ func TestGRUB_MatchesChoose(t *testing.T) {
 		"recovery requested but missing": {
 			Env{NextEntry: SlotRecovery, Active: Trial{idA, 3}}, map[string]SlotView{SlotActive: a}, " 0", "",
 		},
+		"a damaged recovery falls back to the previous one": {
+			Env{}, map[string]SlotView{SlotRecovery: {ID: idC}, SlotPrevious: b}, "previous 0", "passive:unreadable",
+		},
+		"reset with only the previous recovery": {
+			Env{NextEntry: EntryStateReset}, map[string]SlotView{SlotActive: a, SlotPrevious: b}, "previous 0", "",
+		},
+		"the next script is missing": {Env{NextScript: idA[:widthScriptID]}, all, "active 1", ""},
 		"only recovery": {
 			Env{}, map[string]SlotView{SlotRecovery: c}, "recovery 0", "passive:unreadable",
 		},
@@ -386,7 +335,7 @@ func TestGRUB_FallsBackToRecoveryConfig(t *testing.T) {
 		devices += fmt.Sprintf("(hd%d) %s.img\n", i, name)
 	}
 	writeFile(t, dir+"/device.map", devices)
-	require.Contains(t, grubEmu(t, dir+"/device.map", "hd0", "/embedded"), "CHOSEN-recovery")
+	require.Contains(t, grubtest.Run(t, dir+"/device.map", "hd0", "/embedded"), "CHOSEN-recovery")
 }
 
 // An old disk in the machine may have file systems with the same labels.
@@ -427,7 +376,7 @@ func TestGRUB_StaysOnBootDisk(t *testing.T) {
 				if embed {
 					hostDir = "/embedded"
 				}
-				out := grubEmu(t, dir+"/device.map", root, hostDir)
+				out := grubtest.Run(t, dir+"/device.map", root, hostDir)
 				if embed {
 					require.Contains(t, out, "CHOSEN-"+want)
 					continue

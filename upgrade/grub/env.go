@@ -33,6 +33,7 @@ const (
 	widthTries     = 1
 	widthNextEntry = len("statereset")
 	widthFellBack  = len("passive:unreadable")
+	widthScriptID  = 12
 )
 
 var (
@@ -74,6 +75,7 @@ type Env struct {
 	MaxTries        int        // 1 to 9; 0 is DefaultMaxTries
 	NextEntry       string     // active, passive, recovery or statereset: the next boot only; empty is none (see EntryStateReset)
 	FellBack        string     // SLOT:REASON of the last slot that GRUB skipped, or empty
+	NextScript      string     // the ScriptID of NextConfigFile, to use it for the next boot only; or empty
 	ExtraCmdline    string     // appended to every kernel command line
 	Other           []Variable // in block order
 }
@@ -88,12 +90,13 @@ const (
 	varMaxTries     = "max_tries"
 	varNextEntry    = "next_entry"
 	varFellBack     = "fell_back"
+	varNextScript   = "next_script"
 	varExtra        = "extra_cmdline"
 )
 
 var knownVariables = []string{
 	varGood, varActiveID, varActiveTries, varPassiveID, varPassiveTries, varMaxTries, varNextEntry, varFellBack,
-	varExtra,
+	varNextScript, varExtra,
 }
 
 // DecodeEnv parses an environment block. Like GRUB, it requires only the signature, and returns ErrEnvUnreadable
@@ -127,6 +130,11 @@ func DecodeEnv(block []byte) (Env, error) {
 			env.FellBack = ""
 			if isValidFellBack(trimmed) {
 				env.FellBack = trimmed
+			}
+		case varNextScript:
+			env.NextScript = ""
+			if isHex(trimmed, widthScriptID) {
+				env.NextScript = trimmed
 			}
 		case varExtra:
 			env.ExtraCmdline = v.Value
@@ -164,6 +172,7 @@ func (e Env) Encode() ([]byte, error) {
 	put(varMaxTries, fmt.Sprint(maxTries), widthTries)
 	put(varNextEntry, e.NextEntry, widthNextEntry)
 	put(varFellBack, e.FellBack, widthFellBack)
+	put(varNextScript, e.NextScript, widthScriptID)
 	put(varExtra, e.ExtraCmdline, 0)
 	for _, v := range e.Other {
 		put(v.Name, v.Value, 0)
@@ -191,6 +200,9 @@ func (e Env) validate() error {
 	}
 	if e.FellBack != "" && !isValidFellBack(e.FellBack) {
 		return fmt.Errorf("%w: fell_back %q", ErrEnvValue, e.FellBack)
+	}
+	if e.NextScript != "" && !isHex(e.NextScript, widthScriptID) {
+		return fmt.Errorf("%w: next_script %q", ErrEnvValue, e.NextScript)
 	}
 	if slices.Contains(e.Good, "") {
 		return fmt.Errorf("%w: empty ID in the list of good images", ErrEnvValue)
@@ -266,8 +278,10 @@ func isValidFellBack(reason string) bool {
 	return (slot == SlotActive || slot == SlotPassive) && slices.Contains(reasons, cause)
 }
 
-func isValidID(id string) bool {
-	return len(id) == widthID && strings.Trim(id, "0123456789abcdef") == ""
+func isValidID(id string) bool { return isHex(id, widthID) }
+
+func isHex(text string, digits int) bool {
+	return len(text) == digits && strings.Trim(text, "0123456789abcdef") == ""
 }
 
 func idOrEmpty(id string) string {

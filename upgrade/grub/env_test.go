@@ -43,6 +43,7 @@ func anyEnv() *rapid.Generator[Env] {
 			}).Draw(t, "next"),
 			FellBack: rapid.SampledFrom([]string{"", "active:tries", "passive:unreadable", "active:refused"}).
 				Draw(t, "fell"),
+			NextScript:   rapid.SampledFrom([]string{"", idA[:widthScriptID]}).Draw(t, "script"),
 			ExtraCmdline: rapid.StringMatching(`[ -~]{0,80}`).Draw(t, "extra"),
 		}
 	})

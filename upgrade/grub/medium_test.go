@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/internal/systemtest"
+	"github.com/muster-edge/muster/upgrade/grub/grubtest"
 )
 
 func TestMediumConfig_InstallsUnlessDiskIsComplete(t *testing.T) {
@@ -103,7 +104,7 @@ func TestMediumConfig_InstallsUnlessDiskIsComplete(t *testing.T) {
 				devices += "(hd1) " + dir + "/disk.img\n(hd2) " + dir + "/oem.img\n"
 			}
 			writeFile(t, dir+"/device.map", devices)
-			console := grubEmu(t, dir+"/device.map", "hd0", "/grub2", test.dialogue...)
+			console := grubtest.Run(t, dir+"/device.map", "hd0", "/grub2", test.dialogue...)
 			for _, want := range test.want {
 				require.Contains(t, stripWhitespace(console), stripWhitespace(want), console)
 			}

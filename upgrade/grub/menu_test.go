@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/internal/systemtest"
+	"github.com/muster-edge/muster/upgrade/grub/grubtest"
 )
 
 var threeSlots = map[string]SlotView{SlotActive: goodSlot(idA), SlotPassive: goodSlot(idB), SlotRecovery: goodSlot(idC)}
@@ -129,7 +130,7 @@ func TestLoaderScripts_LockShellWithoutConfig(t *testing.T) {
 			writeFile(t, dir+"/tree/loader/grub.cfg", string(script)+"if authenticate; then echo UNLOCKED; fi\nhalt\n")
 			runTool(t, "mkfs.ext4", "-q", "-F", "-d", dir+"/tree", dir+"/disk.img", "1M")
 			writeFile(t, dir+"/device.map", "(hd0) "+dir+"/disk.img\n")
-			console := grubEmu(t, dir+"/device.map", "hd0", "/loader",
+			console := grubtest.Run(t, dir+"/device.map", "hd0", "/loader",
 				exchange{"Enter username", superuser + "\r"}, exchange{"Enter password", "\r"})
 			require.NotContains(t, console, "UNLOCKED")
 		})

@@ -83,6 +83,8 @@ func (f *fakeSlots) SetMenuPassword(hash string) error {
 	return f.oemErr
 }
 
+func (f *fakeSlots) Refresh(context.Context, upgrade.Options) error { return nil }
+
 func (f *fakeSlots) SetSiteLevel(int) error { return nil }
 
 func (f *fakeSlots) MarkGood(upgrade.Options) error {

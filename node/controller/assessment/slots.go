@@ -37,6 +37,8 @@ type Slots interface {
 	MarkBooted(maxTries int) error
 	// SetMenuPassword sets the password hash that unlocks the boot menu, or removes it if the hash is empty.
 	SetMenuPassword(hash string) error
+	// Refresh updates GRUB's script and the recovery system from the running image.
+	Refresh(context.Context, upgrade.Options) error
 	// SetSiteLevel makes upgrades and rollbacks refuse images below the site's feature level.
 	SetSiteLevel(level int) error
 }

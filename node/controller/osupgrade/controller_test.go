@@ -59,6 +59,9 @@ type fixture struct {
 	// reads counts the calls of WithImage, which return readError.
 	reads     int
 	readError error
+	// refreshed holds the running image of each call of Refresh, which returns refreshError.
+	refreshed    []string
+	refreshError error
 
 	// sources holds the available images.
 	sources map[string]string
