@@ -32,6 +32,7 @@ var auditActions = map[string]string{
 	GetMetrics.Route:       "read metrics",
 	IssueCertificate.Route: "issue Kubernetes certificate",
 	GetLog.Route:           "read agent log",
+	GetTPMEventLog.Route:   "read TPM event log",
 	SetDNS.Route:           "set DNS record",
 	RemoveDNS.Route:        "remove DNS record",
 	ChangeMember.Route:     "change node",

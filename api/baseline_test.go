@@ -16,7 +16,7 @@ func TestBaseline_FormatsAreCompatible(t *testing.T) {
 		SetDNS, RemoveDNS, ChangeMember, Reboot, TakeSnapshot, SetOutOfService, ChangeRollout, GetConfigText,
 		ChangeConfig, GetToken, RotateToken, Revoke, ApproveNode, ConfirmRecovery, MergeSite, RestoreSnapshot,
 		GetSnapshotKey, RemoveSnapshot, GetRecoveryKey, AddUser, RemoveUser, GetAudit, RotateTokenOnce, GetRescue,
-		GetSSHHostKeys, GetJournal, GetKubeconfig, RecoverLedger, FollowRecovery, AbandonSite, SetFleet,
+		GetSSHHostKeys, GetJournal, GetKubeconfig, RecoverLedger, FollowRecovery, AbandonSite, SetFleet, GetTPMEventLog,
 	}
 	require.Len(t, endpoints, len(routes), "list every endpoint")
 	for _, e := range endpoints {

@@ -44,7 +44,8 @@ var (
 
 // Endpoints for operators.
 var (
-	GetLog          = readOnlyEndpoint[Empty, []string]("GET /v1/log", roles.LevelOperator) // the last few hours, oldest first
+	GetLog          = readOnlyEndpoint[Empty, []string]("GET /v1/log", roles.LevelOperator)         // the last few hours, oldest first
+	GetTPMEventLog  = readOnlyEndpoint[Empty, []byte]("GET /v1/tpm/event-log", roles.LevelOperator) // empty if there is none
 	SetDNS          = auditedEndpoint[DNSRequest, []string]("PUT /v1/dns/{name}", roles.LevelOperator)
 	RemoveDNS       = auditedEndpoint[string, Empty]("DELETE /v1/dns/{name}", roles.LevelOperator)
 	ChangeMember    = auditedEndpoint[ChangeRequest, Change]("POST /v1/change", roles.LevelOperator)

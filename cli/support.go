@@ -19,7 +19,8 @@ func newSupportCommand() *cobra.Command {
 		Short: "Collect a support bundle",
 		Long: `Write a zip file with diagnostics of this node or, with --site, of every reachable
 node: conditions, status, nodes, events, ledger, rollout, metrics, boot slots,
-memory and disk usage, and the agent's logs from the last six hours.
+memory and disk usage, the TPM's event log, and the agent's logs from the last
+six hours.
 
 The bundle contains no configuration, tokens, keys or K3s data. It does contain
 node names, addresses and IDs, so review it before you publish it.`,

@@ -61,6 +61,14 @@ var files = []struct {
 		return err
 	}},
 	{"machine.json", asJSON(api.GetStats, nil)},
+	{"tpm-event-log.bin", func(ctx context.Context, c *api.Client, w io.Writer) error {
+		log, err := api.Call(ctx, c, api.GetTPMEventLog, nil)
+		if err != nil {
+			return err
+		}
+		_, err = w.Write(log)
+		return err
+	}},
 	{"agent.log", func(ctx context.Context, c *api.Client, w io.Writer) error {
 		lines, err := api.Call(ctx, c, api.GetLog, nil)
 		if err != nil {
@@ -115,7 +123,7 @@ func Write(ctx context.Context, w io.Writer, machines []Machine) (failed []strin
 	}
 	for i, m := range machines {
 		for _, f := range files {
-			if text, ok := results[i][f.name]; ok {
+			if text := results[i][f.name]; len(text) > 0 {
 				add(m.dirName()+"/"+f.name, text)
 			}
 		}
