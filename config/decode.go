@@ -73,6 +73,9 @@ func (d *decoder) reportUnknownKey(path string, b *keyNode, e tree.Entry) {
 		return
 	}
 	if strings.HasPrefix(path, "install.") || strings.HasPrefix(path, "upgrade.") {
+		if d.warnLostProtection(path+"."+tree.SafeKey(e.Key), e) {
+			return
+		}
 		d.Warnf(e.Origin, path+"."+tree.SafeKey(e.Key), "has no effect; the supported keys are %s",
 			strings.Join(b.names(), ", "))
 		return

@@ -12,6 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/crypto/ssh"
+
+	"github.com/muster-edge/muster/p2p/identity"
 )
 
 func TestLoad_ValidatesInstallBlock(t *testing.T) {
@@ -79,47 +81,75 @@ func TestDiskCmdline_SelectsTargetDisk(t *testing.T) {
 	require.Empty(t, words("install: {wipe: /dev/"+strings.Repeat("x", maxDiskCmdlineLen)+"}"))
 }
 
-func TestEncryptedPartitions_RequireSSHKeyForRecovery(t *testing.T) {
-	const (
-		key  = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIHQnpbjouFnM5bndzfwUVniTpQByVxBgJILmgSH0UW2U"
-		card = "ecdsa-sha2-nistp256 AAAAE2VjZHNhLXNoYTItbmlzdHAyNTYAAAAIbmlzdHAyNTYAAABBBK7Gnoog5b+y+Zr2nJBHF67G426v1lP1e7Em4FHueadTDzTn+46LVq8LBUjRpfzWXXU1p0WqGnX5GhIA6X3x59Q="
-	)
-	for text, wantText := range map[string]string{
-		"install.encrypted_partitions: [COS_PERSISTENT]\nssh_authorized_keys: [" + key + " ann]":                                 "",
-		"install.encrypted_partitions: COS_PERSISTENT\nusers: [{name: ann, ssh_authorized_keys: ['from=\"10.*\" " + key + "']}]": "",
-		"install.encrypted_partitions: [COS_PERSISTENT]":                                                                         "requires an ssh-ed25519 or ssh-rsa key",
-		"install.encrypted_partitions: [COS_PERSISTENT]\nssh_authorized_keys: ['github:ann', " + card + "]":                      "requires an ssh-ed25519 or ssh-rsa key",
-		"install.encrypted_partitions: [COS_OEM]":                                                                                "together with COS_PERSISTENT",
-		"install.encrypted_partitions: [COS_STATE]":                                                                              "which holds no secrets",
-		"install.encrypted_partitions: [sda3]":                                                                                   "must be COS_PERSISTENT",
+const (
+	annKey       = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIHQnpbjouFnM5bndzfwUVniTpQByVxBgJILmgSH0UW2U"
+	adminAnn     = "\nusers: [{name: ann, groups: [admin], ssh_authorized_keys: [" + annKey + "]}]"
+	encryptionOn = "install.encrypted_partitions: [COS_PERSISTENT]"
+)
+
+func TestParse_RefusesProtectionThatCannotBeHonoured(t *testing.T) {
+	const ecdsa = "ecdsa-sha2-nistp256 AAAAE2VjZHNhLXNoYTItbmlzdHAyNTYAAAAIbmlzdHAyNTYAAABBBK7Gnoog5b+y+Zr2nJBHF67G426v1lP1e7Em4FHueadTDzTn+46LVq8LBUjRpfzWXXU1p0WqGnX5GhIA6X3x59Q="
+	const noRecipient = "nobody could decrypt"
+	for _, test := range [][2]string{
+		{encryptionOn, noRecipient},
+		{encryptionOn + strings.Replace(adminAnn, "admin", "video", 1), noRecipient},
+		{encryptionOn + strings.Replace(adminAnn, annKey, "'github:ann', "+ecdsa, 1), noRecipient},
+		{encryptionOn + strings.Replace(adminAnn, annKey, annKey[:40], 1), noRecipient},
+		{"install.encrypted_partitions: [COS_OEM]", "together with COS_PERSISTENT"},
+		{"install.encrypted_partitions: [COS_STATE]", "which holds no secrets"},
+		{"install.encrypted_partitions: [sda3]", "must be COS_PERSISTENT"},
+		{"encrypted_partitions: [COS_PERSISTENT]", "install.encrypted_partitions?"},
+		{"instal: {encrypted_partitions: [COS_PERSISTENT]}", "install.encrypted_partitions?"},
+		{"install: {partitions: {encrypted_partitions: [COS_PERSISTENT]}}", "install.encrypted_partitions?"},
+		{"install: {bind-mounts: [/srv]}", "install.bind_mounts?"},
+		{"install: {bind_mounts: [var/lib/till]}", "absolute paths"},
+		{"install: {bind_mounts: ['/srv/a:/data']}", "absolute paths"},
+		{"install: {bind_mounts: [/tmp/till]}", "absolute paths"},
+		{"ssh_hardening: true", "install.ssh_hardening?"},
+		{"cosign_key: x", "cosign-key?"},
 	} {
-		_, warnings, err := Parse("c", []byte("#cloud-config\n"+text+"\n"), nil)
-		output := ""
-		for _, w := range warnings {
-			output += w.Text
-		}
-		if err != nil {
-			output = err.Error()
-		}
-		require.Contains(t, output, wantText, text)
-		require.Equal(t, wantText == "", output == "", "%s: %s", text, output)
+		text := []byte("#cloud-config\n" + test[0] + "\n")
+		_, _, err := Parse("c", text, nil)
+		require.ErrorContains(t, err, test[1], test[0])
+		_, _, err = ParseSite("c", text)
+		require.ErrorContains(t, err, test[1], test[0])
 	}
-	stages, err := mustLoad(t, "#cloud-config\ninstall: {encrypted_partitions: [COS_PERSISTENT]}\nssh_authorized_keys: [b, a]\n"+
-		"users: [{name: ann, ssh_authorized_keys: [a, c]}]\n").Stages().SSHKeys()
+	mustLoad(t, "#cloud-config\n"+encryptionOn+"\n") // a machine that already has the file keeps running
+}
+
+func TestLoadEncryption_ReturnsAdminsOrFails(t *testing.T) {
+	load := func(text string) (bool, []string, error) {
+		return LoadEncryption(Sources{Inline: []byte("#cloud-config\n" + text + "\n")})
+	}
+	user, err := identity.FromSeed(make([]byte, ed25519.SeedSize))
 	require.NoError(t, err)
-	require.Equal(t, []string{"a", "b", "c"}, stages)
+	public, err := ssh.NewPublicKey(user.Ed25519().Public())
+	require.NoError(t, err)
+	for role, want := range map[string][]string{
+		"operator": {annKey}, "admin": {annKey, strings.TrimSpace(string(ssh.MarshalAuthorizedKey(public)))},
+	} {
+		encrypt, recipients, err := load(fmt.Sprintf("%s\np2p: {typo: 1, users: [{name: bo, role: %s, key: %s}]}",
+			encryptionOn+adminAnn, role, user.ID()))
+		require.NoError(t, err)
+		require.True(t, encrypt)
+		require.ElementsMatch(t, want, recipients)
+	}
+	for _, text := range []string{"hostname: a", "install.encrypted_partitions: []", "install.encrypted_partitions:"} {
+		encrypt, _, err := load(text)
+		require.NoError(t, err)
+		require.False(t, encrypt, text)
+	}
+	_, _, err = load(encryptionOn + "\nusers: [")
+	require.Error(t, err)
 }
 
 func TestSummary_ReportsWhetherDiskIsEncrypted(t *testing.T) {
 	const (
-		key = "\nssh_authorized_keys: [ssh-ed25519 AAAA ann]"
-		on  = "install.encrypted_partitions: [COS_PERSISTENT]"
+		key = adminAnn
 		off = "not encrypted: install.encrypted_partitions is not set"
 	)
 	for text, want := range map[string]string{
-		on + key: "data and configuration are encrypted on first boot",
-		on:       "not encrypted: no user has an ssh-ed25519 or ssh-rsa key for the recovery key",
-
+		encryptionOn + key:                       "data and configuration are encrypted on first boot",
 		"p2p.dns: true" + key:                    off,
 		"install.encrypted_partitions: []" + key: off,
 		"install.encrypted_partitions:" + key:    off,

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
@@ -196,6 +197,9 @@ func (d *decoder) checkForeignKey(e tree.Entry) {
 		}
 	}
 	name := tree.SafeKey(e.Key)
+	if d.warnLostProtection(name, e) {
+		return
+	}
 	if at := d.findMisplacedKey(e.Key); at != "" {
 		d.Warnf(e.Origin, name, "has no effect; did you mean %s?", at)
 	} else if suggestion, ok := tree.Nearest(e.Key, slices.Concat(keyTree.names(), supportedForeignKeys())); ok {
@@ -239,10 +243,34 @@ func (d *decoder) checkForeignBlock(e tree.Entry) {
 		names = append(names, ours.names()...)
 	}
 	for _, below := range e.Value.Entries {
-		if !slices.Contains(names, below.Key) {
+		if !slices.Contains(names, below.Key) && !d.warnLostProtection(e.Key+"."+tree.SafeKey(below.Key), below) {
 			d.WarnUnknownKey(e.Key, below, names)
 		}
 	}
+}
+
+// protectiveKeys holds the paths of the keys without which a machine works, but loses data or a defence unnoticed.
+var protectiveKeys = map[string]string{
+	"encrypted_partitions": "install.encrypted_partitions", "bind_mounts": "install.bind_mounts",
+	"ssh_hardening": "install.ssh_hardening", "cosign-key": "cosign-key",
+}
+
+// warnLostProtection reports whether an unknown key is, or directly contains, a misspelt or misplaced protective key.
+// That is severe, whereas other unknown keys may be meant for other software.
+func (d *decoder) warnLostProtection(path string, e tree.Entry) bool {
+	if e.Value.Anchored {
+		return false
+	}
+	name, found := tree.Nearest(e.Key, slices.Sorted(maps.Keys(protectiveKeys)))
+	for _, below := range e.Value.Entries {
+		if protectiveKeys[below.Key] != "" {
+			name, found = below.Key, true
+		}
+	}
+	if found {
+		d.WarnSeveref(e.Origin, path, "has no effect; did you mean %s?", protectiveKeys[name])
+	}
+	return found
 }
 
 // supportedForeignKeys returns the foreign top-level keys that have an effect.

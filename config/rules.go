@@ -281,10 +281,11 @@ func (r rules) checkInstall() {
 		r.Warnf(r.config.Origin(reboot), reboot, "has no effect: install.poweroff is true")
 	}
 	encrypted := "install.encrypted_partitions"
-	if len(r.config.Install.EncryptedPartitions) > 0 && !r.config.hasRecoveryKey() {
-		r.Warnf(r.config.Origin(encrypted), encrypted, "has no effect: protecting the recovery key requires an "+
-			"ssh-ed25519 or ssh-rsa key; add one to ssh_authorized_keys")
+	if r.config.EncryptsDisk() && len(recoveryRecipients(r.config.Stages())) == 0 {
+		r.WarnSeveref(r.config.Origin(encrypted), encrypted, "nobody could decrypt the recovery key; add an admin to "+
+			"p2p.users, or a user in the group admin with an ssh-ed25519 or ssh-rsa key")
 	}
+	steps.CheckBindMounts(r.Report, r.config.Stages())
 	cmdline := "install.grub_options.extra_cmdline"
 	for word := range strings.FieldsSeq(r.config.Install.ExtraCmdline) {
 		if name, _, _ := strings.Cut(word, "="); strings.HasPrefix(name, "rd.") {
@@ -360,15 +361,6 @@ func (c *Config) allowsLogin(byKey bool) bool {
 		}
 	}
 	return false
-}
-
-// hasRecoveryKey reports whether the configuration has an SSH key to which the recovery key can be encrypted. Sources
-// such as github:NAME do not qualify, because they need the network.
-func (c *Config) hasRecoveryKey() bool {
-	keys, err := c.Stages().SSHKeys()
-	return err != nil || slices.ContainsFunc(keys, func(key string) bool {
-		return strings.Contains(key, "ssh-ed25519 ") || strings.Contains(key, "ssh-rsa ")
-	})
 }
 
 // checkLogins warns if SSH hardening leaves no user who can log in over SSH.

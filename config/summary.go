@@ -71,10 +71,10 @@ var joinDescriptions = map[string]string{
 // describeDisk describes whether a new machine encrypts its disk, and if not, why.
 func (c *Config) describeDisk() string {
 	switch {
-	case len(c.Install.EncryptedPartitions) == 0:
+	case !c.EncryptsDisk():
 		return "not encrypted: install.encrypted_partitions is not set"
-	case !c.hasRecoveryKey():
-		return "not encrypted: no user has an ssh-ed25519 or ssh-rsa key for the recovery key"
+	case len(recoveryRecipients(c.Stages())) == 0:
+		return "unusable: nobody could decrypt the recovery key"
 	}
 	return "data and configuration are encrypted on first boot"
 }

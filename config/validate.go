@@ -9,7 +9,7 @@ import (
 type TokenChecker func(token string) error
 
 // Parse parses one file as a complete configuration, which may be an installer's. name is used in messages. The error
-// is an *InvalidError. Parse writes and fetches nothing.
+// is an *InvalidError. No machine has the file yet, so severe warnings are errors. Parse writes and fetches nothing.
 func Parse(name string, data []byte, check TokenChecker) (*Config, []Warning, error) {
 	d := decoder{config: defaults(), checkToken: check}
 	if root := parse(name, data, &d.Report); root != nil {
@@ -22,6 +22,7 @@ func Parse(name string, data []byte, check TokenChecker) (*Config, []Warning, er
 			d.applyRules()
 		}
 	}
+	d.PromoteSevere()
 	if err := d.Err(); err != nil {
 		return nil, d.Warnings(), err
 	}

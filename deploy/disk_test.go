@@ -191,3 +191,14 @@ func TestPlanLayout_PartitionsAreContiguousAndFit(t *testing.T) {
 		require.True(t, strings.Contains(err.Error(), "MiB"))
 	})
 }
+
+func TestDisk_RefusesEncryptionThatImageLacks(t *testing.T) {
+	systemtest.Needs(t, "root")
+	o := DiskOptions{
+		Out: filepath.Join(t.TempDir(), "disk.raw"), Firmware: FirmwareBoth,
+		Config: []byte("#cloud-config\ninstall.encrypted_partitions: [COS_PERSISTENT]\n"),
+	}
+	_, err := makeDisk(t.Context(), o, newFakeImage(t), nil)
+	require.ErrorIs(t, err, upgrade.ErrContract)
+	require.NoFileExists(t, o.Out)
+}

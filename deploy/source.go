@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/image"
@@ -23,12 +24,21 @@ type slotSource struct {
 func sourceFromImage(img upgrade.Image, b bundleFile) slotSource {
 	write := func(ctx context.Context, w *writer, active string) error {
 		return upgrade.WriteSlot(ctx, img, active, upgrade.SlotOptions{
-			Check:    contract.Check,
+			Check:    w.checkImage,
 			Progress: w.progress,
 			Step:     w.step,
 		})
 	}
 	return slotSource{img.Identity(), upgrade.SlotSize(img.Bytes()), write, b}
+}
+
+// checkImage is [contract.Check], with the requirements of disk encryption if the configuration requests it.
+func (w *writer) checkImage(tree, platform string) []contract.Violation {
+	violations := contract.Check(tree, platform)
+	if encrypt, _, _ := config.LoadEncryption(config.Sources{Inline: w.config}); encrypt { // the caller has validated it
+		violations = append(violations, contract.CheckEncrypted(tree)...)
+	}
+	return violations
 }
 
 // sourceFromSlot returns a source for an existing slot file. Package image has no such source, because reading a slot

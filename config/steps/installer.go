@@ -13,30 +13,54 @@ import (
 // Kairos's installer applies the install block once. Muster converts the parts that affect the running system to steps,
 // which run on every boot.
 
-// mountsStep returns the step that implements install.bind_mounts, install.ephemeral_mounts and
-// install.encrypted_partitions. muster-init reads the file that it writes (docs/guides/install.md).
+// mountsStep returns the step that implements install.bind_mounts and install.ephemeral_mounts. muster-init reads the
+// file that it writes (docs/guides/install.md).
 func (s Stages) mountsStep() schema.Stage {
 	step := schema.Stage{
 		Name: "mounts", EnvironmentFile: "/run/cos/custom-layout.env", Environment: map[string]string{},
 	}
-	install := s.Root.Get("install")
 	for key, variable := range map[string]string{
 		"bind_mounts": "CUSTOM_BIND_MOUNTS", "ephemeral_mounts": "CUSTOM_EPHEMERAL_MOUNTS",
-		"encrypted_partitions": "ENCRYPTED_PARTITIONS",
 	} {
-		var paths []string
-		if list := install.Get(key); list.Is(tree.List) {
-			for _, item := range list.Items {
-				paths = append(paths, item.Text)
-			}
-		} else if list != nil && list.Text != "" { // a scalar instead of a list
-			paths = []string{list.Text}
-		}
-		if len(paths) > 0 {
+		if paths := s.mountPaths(key); len(paths) > 0 {
 			step.Environment[variable] = strings.Join(paths, " ")
 		}
 	}
 	return step
+}
+
+func (s Stages) mountPaths(key string) (paths []string) {
+	list := s.Root.Get("install").Get(key)
+	if list == nil {
+		return nil
+	}
+	for _, item := range list.Items {
+		paths = append(paths, item.Text)
+	}
+	if list.Is(tree.Scalar) {
+		paths = strings.Fields(list.Text)
+	}
+	return paths
+}
+
+// BindMounts returns install.bind_mounts.
+func (s Stages) BindMounts() []string { return s.mountPaths("bind_mounts") }
+
+var (
+	// mountPointPattern matches the paths that a layout file can hold.
+	mountPointPattern = regexp.MustCompile(`^/[^\s,:\\"']+$`)
+	// volatilePathPattern matches writable paths that muster-init refuses to make persistent.
+	volatilePathPattern = regexp.MustCompile(`^/(dev|run|tmp)(/|$)|/\.\.(/|$)`)
+)
+
+// CheckBindMounts reports the entries of install.bind_mounts whose data would be lost at each reboot.
+func CheckBindMounts(r *tree.Report, s Stages) {
+	list := s.Root.Get("install").Get("bind_mounts")
+	isInvalid := func(p string) bool { return !mountPointPattern.MatchString(p) || volatilePathPattern.MatchString(p) }
+	if list.Is(tree.Map) || slices.ContainsFunc(s.BindMounts(), isInvalid) {
+		r.WarnSeveref(list.Origin, "install.bind_mounts", "must list absolute paths outside /dev, /run and /tmp, "+
+			"without spaces, commas or colons")
+	}
 }
 
 // sshdLoginsFile sorts before the image's files, because sshd uses the first value that it reads.

@@ -321,6 +321,8 @@ func (i *Installer) loadConfig(ctx context.Context, offered []byte) (*config.Con
 		switch {
 		case w.Key == "config_url" && c.Incomplete():
 			err = cmp.Or(err, errors.New(w.String())) // the cause comes before any warning about HTTP
+		case w.Severe:
+			return nil, errors.New(w.String())
 		case strings.HasPrefix(w.Key, "install"): // the agent never reports these
 			i.printf("%s", w)
 		}
