@@ -59,6 +59,16 @@ var (
 
 // Conditions of disk encryption.
 var (
+	DiskNotEncrypted = define(Definition{
+		Code: "DiskNotEncrypted", Type: TypeConfigDrift, Severity: Warning,
+		Message: "The configuration requests disk encryption, but the disk already had data, which remains in plaintext.",
+		Remedy:  "Make sure that the node's data exists elsewhere. Then `muster os reset` erases and encrypts the disk.",
+	})
+	DiskKeyUnprotected = define(Definition{
+		Code: "DiskKeyUnprotected", Type: TypeDiskUnlockAtRisk, Severity: Warning,
+		Message: "The disk is encrypted, but its key is stored next to the data, because the machine had no TPM.",
+		Remedy:  "Enable the TPM in the firmware and reinstall the machine, or add unlock peers (docs/guides/encryption.md).",
+	})
 	RecoveryKeyNotStored = define(Definition{
 		Code: "RecoveryKeyNotStored", Type: TypeDiskUnlockAtRisk, Severity: Warning,
 		Message: "The site does not have this disk's recovery key. " +

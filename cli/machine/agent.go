@@ -1,9 +1,11 @@
 package machine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -27,6 +29,7 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/boot"
+	"github.com/muster-edge/muster/upgrade/diskcrypt"
 )
 
 func newAgentCommand() *cobra.Command {
@@ -95,13 +98,20 @@ SIGTERM stops the agent and leaves K3s running.`,
 				if err != nil {
 					log.Error("failed to record successful boot", "error", err)
 				}
-				return cmdutil.UsageError(errors.New("the data partition (COS_PERSISTENT on /usr/local) is not " +
-					"mounted, so the agent would join as a new node. Run `muster os status` to see the cause, or " +
-					"`muster os reset` to erase and recreate the file system"))
+				return cmdutil.UsageError(fmt.Errorf("the data partition (COS_PERSISTENT) is not in use: %s. Correct that "+
+					"and reboot. If its file system is lost, `muster os reset` erases and recreates it",
+					dataMissingReason(cmdutil.RunDir(c))))
+			}
+			line, parameters := kernelCommandLine()
+			if line.Slot != "" { // muster-init has booted the machine
+				isEncrypted := upgrade.Local().IsEncrypted() && diskcrypt.HasSecrets(oemDir)
+				if err := checkEncryption(cfg, opts.StateDir, isEncrypted); err != nil {
+					return err
+				}
+				opts.Warnings = append(opts.Warnings, boot.Persist(cfg.Stages().BindMounts())...)
 			}
 			opts.Config, opts.Log, opts.ConfigStore = cfg, log, store
 			opts.Load = guard.Load
-			_, parameters := kernelCommandLine()
 			opts.RefreshAfter, _ = time.ParseDuration(parameters["muster.refresh_after"]) // zero is the default
 			if len(flags.files) == 0 {
 				src := stageSources(nil)
@@ -248,6 +258,24 @@ func (s *serviceFlags) load(ctx context.Context) (*config.Config, []string, *slo
 func isDataMissing(runDir string) bool {
 	_, err := os.Stat(filepath.Join(runDir, "no-persistent"))
 	return err == nil
+}
+
+// dataMissingReason returns muster-init's reason for [isDataMissing].
+func dataMissingReason(runDir string) string {
+	text, _ := os.ReadFile(filepath.Join(runDir, "no-persistent"))
+	return cmp.Or(sanitize.Line(string(text)), "it is not mounted")
+}
+
+// checkEncryption keeps a new node from storing anything in plaintext if its configuration requests encryption. A node
+// that already has data keeps running, and reports DiskNotEncrypted.
+func checkEncryption(cfg *config.Config, stateDir string, isEncrypted bool) error {
+	_, err := os.Stat(filepath.Join(stateDir, identity.File))
+	if isNew := errors.Is(err, fs.ErrNotExist); !isNew || isEncrypted || !cfg.EncryptsDisk() {
+		return nil
+	}
+	return cmdutil.UsageError(errors.New("install.encrypted_partitions is set, but the disk is not fully encrypted. " +
+		"If the setting came from a config drive or config_url, make sure that it is in /oem, and run `muster os reset`. " +
+		"Otherwise `muster os status` shows the cause"))
 }
 
 // newSupervisor returns a Supervisor that notifies systemd, if systemd started this process.

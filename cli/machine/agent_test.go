@@ -9,6 +9,8 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/clitest"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/p2p/identity"
 )
 
 func TestAgentCommand_RefusesToRunWithoutPersistentData(t *testing.T) {
@@ -39,4 +41,14 @@ func TestAgentCommand_FailsWithoutValidTokenOrConfig(t *testing.T) {
 			require.NoDirExists(t, run)
 		})
 	}
+}
+
+func TestCheckEncryption_RefusesOnlyNewNodeInPlaintext(t *testing.T) {
+	cfg, state := &config.Config{}, t.TempDir()
+	require.NoError(t, checkEncryption(cfg, state, false))
+	cfg.Install.EncryptedPartitions = []string{"COS_PERSISTENT"}
+	require.Error(t, checkEncryption(cfg, state, false))
+	require.NoError(t, checkEncryption(cfg, state, true))
+	require.NoError(t, os.WriteFile(filepath.Join(state, identity.File), nil, 0o600))
+	require.NoError(t, checkEncryption(cfg, state, false))
 }

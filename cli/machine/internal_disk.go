@@ -19,7 +19,6 @@ const oemDir = "/oem"
 // newDiskCommand returns the commands that unlock an encrypted disk during boot.
 func newDiskCommand() *cobra.Command {
 	parent := &cobra.Command{Use: "disk", Short: "Unlock this machine's encrypted disk"}
-	var encrypt bool
 	open := &cobra.Command{
 		Use: "open DEVICE NAME", Args: cobra.ExactArgs(2),
 		Short: "Unlock an encrypted partition as /dev/mapper/NAME (run by muster-init)",
@@ -30,15 +29,9 @@ this machine to unlock their own disks.`,
 			p := diskcrypt.New(args[0], args[1], oemDir)
 			p.Notify = func(text string) { fmt.Fprintln(c.OutOrStdout(), text) }
 			rescueWhenStalled(&p.Keys)
-			var owners []string
-			stages, err := config.LoadStages(stageSources(nil))
-			if err == nil {
-				owners, err = stages.SSHKeys()
-			}
-			if err != nil {
-				fmt.Fprintln(c.ErrOrStderr(), "muster:", err) // the recipients of the recovery key are then unknown
-			}
-			err = p.Open(c.Context(), encrypt, owners)
+			var policy diskcrypt.Policy
+			policy.Encrypt, policy.Recipients, policy.Err = config.LoadEncryption(stageSources(nil))
+			err := p.Open(c.Context(), policy)
 			if errors.Is(err, diskcrypt.ErrNotEncrypted) {
 				return cmdutil.RefusedError(err)
 			}
@@ -49,7 +42,7 @@ this machine to unlock their own disks.`,
 			return err
 		},
 	}
-	open.Flags().BoolVar(&encrypt, "encrypt", false, "encrypt the partition first if it has never been used")
+	var encrypt bool
 	var timeout time.Duration
 	secrets := &cobra.Command{
 		Use: "secrets", Args: cobra.NoArgs,

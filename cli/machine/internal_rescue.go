@@ -53,7 +53,7 @@ func (m rescueMachine) Status() api.Rescue {
 	reason, isLocked := diskcrypt.LockedReason(oemDir)
 	switch {
 	case line.Slot != boot.SlotRecovery && isDataMissing(m.runDir):
-		return api.Rescue{State: api.RescueAgentDown, Reason: "The data partition is not mounted."}
+		return api.Rescue{State: api.RescueAgentDown, Reason: "The data partition is not in use: " + dataMissingReason(m.runDir) + "."}
 	case line.Slot != boot.SlotRecovery:
 		if err := rescue.LastError(m.runDir); err != nil {
 			return api.Rescue{State: api.RescueAgentDown, Reason: fmt.Sprintf("The agent exited: %v.", err)}

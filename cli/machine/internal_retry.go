@@ -36,7 +36,8 @@ hours while the disk stays locked.`,
 				return cmdutil.Printf(c, "not rebooting: an admin is logged in\n")
 			}
 			if isDataMissing(cmdutil.RunDir(c)) {
-				if up, err := host.Uptime(); err != nil || up < dataRetryInterval {
+				onTrial, _ := localMachine().IsOnTrial() // the image may be the cause, and each reboot uses up an attempt
+				if up, err := host.Uptime(); err != nil || (up < dataRetryInterval && !onTrial) {
 					return err
 				}
 				fmt.Fprintln(c.OutOrStdout(), "the data partition is not mounted; rebooting to check it again")

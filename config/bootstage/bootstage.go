@@ -122,13 +122,22 @@ func (m Machine) isMaintenanceBoot() bool {
 func (m Machine) run(ctx context.Context, name string, runner steps.Runner) error {
 	cfg, _, err := config.Load(ctx, m.Sources) // the agent reports the warnings, once
 	if err == nil {
-		return errors.Join(m.catchUp(ctx, name, cfg, runner), runner.RunStage(ctx, name, runner.WithEarlyKeys(cfg.Stages())))
+		return errors.Join(m.catchUp(ctx, name, cfg, runner), m.runSteps(ctx, name, runner, runner.WithEarlyKeys(cfg.Stages())))
 	}
 	stages, failed := m.loadStages(m.Sources)
 	if failed == nil {
-		failed = runner.RunStage(ctx, name, *stages)
+		failed = m.runSteps(ctx, name, runner, *stages)
 	}
 	return errors.Join(&LoadError{err}, failed)
+}
+
+// runSteps runs a stage's steps. For stage rootfs, it tells muster-init that they have succeeded. The exit code cannot,
+// because it also covers errors that need the machine's data for their repair, such as a damaged file in /oem.
+func (m Machine) runSteps(ctx context.Context, name string, runner steps.Runner, stages steps.Stages) error {
+	if err := runner.RunStage(ctx, name, stages); err != nil || name != steps.PreNetworkStages[0] {
+		return err
+	}
+	return errors.Join(os.MkdirAll(m.RunDir, 0o755), os.WriteFile(filepath.Join(m.RunDir, "layout-complete"), nil, 0o600))
 }
 
 // catchUp runs the steps from config_url that this boot's earlier stages missed, because the remote configuration had

@@ -61,10 +61,20 @@ func newInitramfs(t *testing.T) *initramfs {
 	require.NoError(t, os.WriteFile(image+"/usr/lib/systemd/systemd", []byte("\x7fELF"), 0o755))
 	require.NoError(t, os.Mkdir(state+"/cOS", 0o755))
 	runCommand(t, "mkfs.ext4", "-q", "-O", "^has_journal", "-m", "0", "-d", image, state+"/cOS/active.img", "8M")
-	return &initramfs{t: t, machine: newMachine(root, &console{}, nil), devices: map[string]string{
+	i := &initramfs{t: t, machine: newMachine(root, &console{}, nil), devices: map[string]string{
 		labelState: loopDevice(t, labelState, "-d", state), labelOEM: loopDevice(t, labelOEM),
 		labelPersistent: loopDevice(t, labelPersistent),
 	}, state: state}
+	i.setMuster("")
+	return i
+}
+
+// setMuster replaces the image's muster with these cases of a shell's `case "$*"`. By default, it encrypts nothing.
+func (i *initramfs) setMuster(cases string) {
+	chroot := i.machine.chroot
+	chroot.root, chroot.muster = "/", filepath.Join(i.t.TempDir(), "muster")
+	script := "#!/bin/sh\ncd " + i.path("/") + "\ncase \"$*\" in\n" + cases + "\n*'disk open'*) exit 4 ;;\nesac\n"
+	require.NoError(i.t, os.WriteFile(chroot.muster, []byte(script), 0o755))
 }
 
 func loopDevice(t *testing.T, label string, args ...string) string {
@@ -93,14 +103,12 @@ func (i *initramfs) boot(slot string, layout ...[]byte) error {
 // runPlan executes every step of a plan.
 func (i *initramfs) runPlan(commandLine string, layout ...[]byte) error {
 	i.t.Helper()
-	steps, err := Plan(Input{CommandLine: commandLine, Layout: layout, Devices: i.devices, Secrets: i.secrets})
+	c, err := ParseCommandLine(commandLine)
 	require.NoError(i.t, err)
-	for _, s := range steps {
-		if err := i.machine.runStep(s); err != nil {
-			return err
-		}
+	for n, text := range layout {
+		require.NoError(i.t, writeFile(i.path("/run/cos/"+LayoutFiles[n]), text))
 	}
-	return nil
+	return i.machine.runPlan(c, Input{CommandLine: commandLine, Devices: i.devices, Secrets: i.secrets})
 }
 
 func (i *initramfs) report() Report {
@@ -110,22 +118,11 @@ func (i *initramfs) report() Report {
 	return r
 }
 
-func withoutStages(problems []string) []string {
-	var others []string
-	for _, p := range problems {
-		if !strings.Contains(p, "/usr/bin/muster: not in the image") {
-			others = append(others, p)
-		}
-	}
-	return others
-}
-
 func TestBoot_AssemblesRoot(t *testing.T) {
 	inNamespace(t, func() {
 		i := newInitramfs(t)
 		require.NoError(t, i.boot(SlotActive, nil, nil, []byte("CUSTOM_BIND_MOUNTS=/var/lib/mine")))
-		require.Empty(t, withoutStages(i.report().Problems))
-		require.Len(t, i.report().Problems, 2, "an image without stages boots and reports problems")
+		require.Empty(t, i.report().Problems)
 
 		require.ErrorIs(t, os.WriteFile(i.path("/sysroot/usr/x"), nil, 0o644), unix.EROFS)
 		for _, p := range []string{
@@ -166,11 +163,62 @@ func TestBoot_ContinuesAfterFailedMount(t *testing.T) {
 	})
 }
 
+func TestBoot_LeavesNewPartitionUnusedAfterFailure(t *testing.T) {
+	const once = "[ -e tried ] || { touch tried; exit 1; }"
+	for name, test := range map[string]struct{ muster, reason string }{
+		"the stage fails once":       {muster: "*rootfs) " + once + " ;;"},
+		"the stage is killed":        {muster: "*rootfs) kill -9 $$ ;;", reason: "stage rootfs"},
+		"an error outside its steps": {muster: "*rootfs) mkdir -p run/muster; touch ." + layoutMarker + "; exit 2 ;;"},
+		"the unlocker fails once":    {muster: "*open*) " + once + "; exit 4 ;;"},
+		"encryption is impossible":   {muster: "*open*) echo no such cipher >&2; exit 1 ;;", reason: "no such cipher"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inNamespace(t, func() {
+				i := newInitramfs(t)
+				i.setMuster(test.muster)
+				require.NoError(t, i.boot(SlotActive, []byte("PERSISTENT_STATE_PATHS=/home")))
+				if test.reason == "" {
+					require.NoFileExists(t, i.path(noPersistentMarker))
+					require.Equal(t, Used, ProbeContent(i.devices[labelPersistent]))
+					return
+				}
+				require.Contains(t, i.read(noPersistentMarker), test.reason)
+				require.Equal(t, Unused, ProbeContent(i.devices[labelPersistent]))
+			})
+		})
+	}
+}
+
+func TestBoot_AcceptsNoDataThatWouldNotPersist(t *testing.T) {
+	inNamespace(t, func() {
+		i, data := newInitramfs(t), t.TempDir()
+		for _, damaged := range []string{"/var/lib/mine", "/var/lib/rancher"} {
+			require.NoError(t, writeFile(data+"/.state/"+bindName(damaged), []byte("not a directory")))
+		}
+		i.devices[labelPersistent], i.devices["DATA"] = loopDevice(t, labelPersistent, "-d", data), ""
+		require.NoError(t, i.boot(SlotActive, []byte("PERSISTENT_STATE_PATHS=/var/lib/mine\nVOLUMES=LABEL=DATA:/srv/data")))
+		for _, p := range []string{"/var/lib/mine/x", "/srv/data/x"} {
+			require.ErrorIs(t, os.WriteFile(i.path(sysroot+p), nil, 0o644), unix.EROFS, p)
+		}
+		require.Contains(t, i.read(noPersistentMarker), "/var/lib/rancher")
+
+		for range 2 { // the agent restarts
+			i.machine.problems = nil
+			require.NoError(t, i.machine.persist(sysroot, []string{"/srv/late", "/var/lib"}))
+			require.Len(t, i.machine.problems, 1, "/var/lib would hide other mounts")
+		}
+		require.NoError(t, os.WriteFile(i.path(sysroot+"/srv/late/x"), nil, 0o644))
+		require.NoError(t, unix.Unmount(i.path(sysroot+"/srv/late"), unix.MNT_DETACH))
+		require.NoFileExists(t, i.path(sysroot+"/srv/late/x"), "it was mounted once")
+		require.FileExists(t, i.path(sysroot+pathState+"/srv-late.bind/x"))
+	})
+}
+
 func TestBoot_RecoveryLeavesPersistentUntouched(t *testing.T) {
 	inNamespace(t, func() {
 		i := newInitramfs(t)
 		require.NoError(t, i.boot(SlotRecovery))
-		require.Empty(t, withoutStages(i.report().Problems))
+		require.Empty(t, i.report().Problems)
 		require.NoError(t, os.WriteFile(i.path("/sysroot/usr/local/x"), nil, 0o644))
 		require.FileExists(t, i.path("/run/cos/recovery_mode"))
 		require.NoFileExists(t, i.path("/run/muster/no-persistent"))
@@ -189,7 +237,7 @@ func TestBoot_LiveSystemTouchesNoDisk(t *testing.T) {
 		require.NoError(t, i.runPlan("root=http://"+server+"/cOS/active.img muster.slot=live BOOTIF=01-"+
 			strings.ReplaceAll(nic.MAC, ":", "-")+" ip="+nic.Address.Addr().String()+":::255.255.255.0",
 			[]byte("VOLUMES=LABEL=COS_STATE:/srv/disk")))
-		require.Empty(t, withoutStages(i.report().Problems))
+		require.Empty(t, i.report().Problems)
 		require.Equal(t, "of the image", i.read("/sysroot/etc/ssh/sshd_config"))
 		for _, p := range []string{"/usr/local/x", "/oem/x", "/var/log/x"} {
 			require.NoError(t, os.WriteFile(i.path(sysroot+p), []byte("x"), 0o644), p)

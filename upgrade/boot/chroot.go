@@ -15,6 +15,8 @@ import (
 
 const (
 	stageTimeout = 60 * time.Second
+	// stageRetryTimeout is for the second attempt of stage rootfs, after which the machine boots without its data.
+	stageRetryTimeout = 5 * time.Minute
 	// fsckTimeout allows for repairing a whole disk, because an interrupted repair can make things worse. A clean file
 	// system takes milliseconds.
 	fsckTimeout = 2 * time.Hour
@@ -95,8 +97,8 @@ func (r *chrootRunner) command(ctx context.Context, name string, args ...string)
 }
 
 // runStage runs a cloud-config stage. It logs the output only on failure.
-func (r *chrootRunner) runStage(name string) error {
-	out, err := r.run(stageTimeout, []string{r.muster}, "config", "stages", "run", name)
+func (r *chrootRunner) runStage(name string, timeout time.Duration) error {
+	out, err := r.run(timeout, []string{r.muster}, "config", "stages", "run", name)
 	if err != nil {
 		r.logf("stage %s: %s", name, tail(out))
 		return fmt.Errorf("stage %s: %w", name, err)

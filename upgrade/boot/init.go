@@ -106,6 +106,7 @@ type machine struct {
 	unlockers      []*unlocker
 	secretsMounted bool // the encrypted directory of COS_OEM is mounted on /oem
 	report         Report
+	layoutErr      error // why stage rootfs has failed
 }
 
 func newMachine(prefix string, c *console, w *watchdog) *machine {
@@ -137,8 +138,7 @@ func (m *machine) boot(line string) error {
 	return err
 }
 
-// assemble executes the plan: first the steps up to stage rootfs, and then the rest with the layout that the stage
-// wrote.
+// assemble finds the slot's device, and assembles the root file system.
 func (m *machine) assemble(line string) error {
 	in := Input{CommandLine: line, Devices: map[string]string{}}
 	c, err := ParseCommandLine(line)
@@ -153,6 +153,11 @@ func (m *machine) assemble(line string) error {
 		}
 		in.Devices[c.Label] = m.report.StateDevice
 	}
+	return m.runPlan(c, in)
+}
+
+// runPlan executes the plan: first the steps up to stage rootfs, and then the rest with the layout that the stage wrote.
+func (m *machine) runPlan(c CommandLine, in Input) error {
 	m.findDevices(&in, requiredLabels(c, nil))
 	steps, err := Plan(in)
 	if err != nil {
@@ -168,9 +173,8 @@ func (m *machine) assemble(line string) error {
 			break
 		}
 	}
-	if in.Layout, err = m.readLayout(); err != nil {
-		m.addProblem("read the layout: %v", err)
-	}
+	in.Layout, err = m.readLayout()
+	in.LayoutError = cmp.Or(m.layoutErr, err)
 	m.findDevices(&in, requiredLabels(c, in.Layout))
 	if steps, err = Plan(in); err != nil {
 		return err
@@ -202,6 +206,21 @@ func (m *machine) findDevices(in *Input, labels []string) {
 			in.Secrets = m.devices.superblock(device).fscrypt
 		}
 	}
+}
+
+// runRootfsStage runs the stage that writes the layout. It retries once, with time for a machine that is merely slow.
+func (m *machine) runRootfsStage() (err error) {
+	for _, timeout := range []time.Duration{stageTimeout, stageRetryTimeout} {
+		if err != nil {
+			m.logf("retrying after an error in %v", err)
+		}
+		err = m.chroot.runStage(stageRootfs, timeout)
+		if _, incomplete := os.Stat(m.path(layoutMarker)); err == nil || incomplete == nil {
+			return err
+		}
+	}
+	m.layoutErr = err
+	return err
 }
 
 func (m *machine) readLayout() ([][]byte, error) {
@@ -278,7 +297,7 @@ func (m *machine) execute(s Step) error {
 	case OpGrow:
 		return m.grow(s.Source)
 	case OpUnlock:
-		return m.unlock(s.Source, s.Options == optionEncrypt)
+		return m.unlock(s.Source)
 	case OpSecrets:
 		return m.openSecrets(target, s.Options)
 	case OpResize:
@@ -288,7 +307,10 @@ func (m *machine) execute(s Step) error {
 		}
 		return m.resize(device, target)
 	case OpStage:
-		return m.chroot.runStage(s.Target)
+		if s.Target == stageRootfs {
+			return m.runRootfsStage()
+		}
+		return m.chroot.runStage(s.Target, stageTimeout)
 	case OpOverlay:
 		return mountOverlay(target, source)
 	case OpCopy:
@@ -297,6 +319,13 @@ func (m *machine) execute(s Step) error {
 		return m.watchdog.keepAlive(seedTimeout, func() error { return seed(source, target, s.Paths) })
 	case OpBind:
 		return bind(source, target)
+	case OpReadOnly:
+		return makeReadOnly(target)
+	case OpNoData:
+		if _, err := os.Stat(target); err == nil {
+			return nil // the first reason is the cause
+		}
+		return writeFile(target, []byte(m.problems[len(m.problems)-1]))
 	case OpMachineID:
 		return persistMachineID(source, m.path(s.Paths[0]), target)
 	case OpWrite:

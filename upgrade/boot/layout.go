@@ -46,7 +46,6 @@ type Layout struct {
 	Persistent []string
 	State      string // where the persistent paths are kept
 	Volumes    []Volume
-	Encrypted  bool     // encryption of COS_PERSISTENT is requested
 	Problems   []string // invalid settings in the layout files
 }
 
@@ -92,13 +91,6 @@ func NewLayout(files [][]byte) Layout {
 		}
 		for _, v := range splitList(env["VOLUMES"]) {
 			l.addVolume(v)
-		}
-		for _, v := range splitList(env["ENCRYPTED_PARTITIONS"]) {
-			if v == labelPersistent {
-				l.Encrypted = true
-			} else {
-				l.addProblem("cannot encrypt %s: only %s supports encryption", v, labelPersistent)
-			}
 		}
 	}
 	l.Ephemeral = l.cleanPaths("ephemeral", append(slices.Clone(ephemeral), requiredEphemeral...))

@@ -73,9 +73,10 @@ func mountOverlay(target, layer string) error {
 }
 
 func bind(source, target string) error {
-	if _, err := os.Stat(source); errors.Is(err, fs.ErrNotExist) { // seed has reported any failure
-		return fmt.Errorf("bind on %s: %w", target, errNotInImage)
-	} else if err != nil {
+	if _, err := os.Stat(source); err != nil {
+		if _, notLink := os.Readlink(target); notLink == nil { // seed skips links
+			err = errNotInImage
+		}
 		return fmt.Errorf("bind on %s: %w", target, err)
 	}
 	if err := ensureMountpoint(target); err != nil {
@@ -83,6 +84,20 @@ func bind(source, target string) error {
 	}
 	if err := unix.Mount(source, target, "", unix.MS_BIND, ""); err != nil {
 		return fmt.Errorf("bind %s on %s: %w", source, target, err)
+	}
+	return nil
+}
+
+// makeReadOnly mounts a directory read-only on itself.
+func makeReadOnly(target string) error {
+	if err := ensureMountpoint(target); errors.Is(err, errNotInImage) {
+		return nil // nobody else can create it either
+	}
+	if err := unix.Mount(target, target, "", unix.MS_BIND|unix.MS_REC, ""); err != nil {
+		return fmt.Errorf("bind %s: %w", target, err)
+	}
+	if err := unix.Mount("", target, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_RDONLY, ""); err != nil {
+		return fmt.Errorf("remount %s: %w", target, err)
 	}
 	return nil
 }

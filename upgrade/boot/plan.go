@@ -34,6 +34,8 @@ const (
 	OpCopy      Op = "copy"       // copy the contents of Source, if it exists, to Target
 	OpSeed      Op = "seed"       // copy each of Paths from Source to Target, unless it already has files
 	OpBind      Op = "bind"       // bind-mount Source on Target
+	OpReadOnly  Op = "read-only"  // make Target read-only, because its data would not persist
+	OpNoData    Op = "no-data"    // write the last problem to Target, which keeps the agent from starting
 	OpMachineID Op = "machine-id" // write the machine-id from Source, or its copy in Paths, to Target
 	OpWrite     Op = "write"      // write Options to Target
 	OpWriteUtab Op = "utab"       // list the mounts below Source in the utab file Target
@@ -86,6 +88,8 @@ type Input struct {
 	Layout      [][]byte          // contents of [LayoutFiles], nil before stage rootfs
 	Devices     map[string]string // label to device, for those found so far
 	Secrets     bool              // COS_OEM has an encrypted directory
+	// LayoutError is why Layout may be incomplete, or nil.
+	LayoutError error
 }
 
 const (
@@ -94,13 +98,15 @@ const (
 	overlayBase = "/run/overlay"
 	tmpfsMode   = "mode=0755,"
 	// noPersistentMarker exists if the machine runs without its persistent data. The agent would otherwise create a new
-	// identity.
+	// identity. The file holds the reason.
 	noPersistentMarker = "/run/muster/no-persistent"
+	// layoutMarker exists if the steps of stage rootfs have succeeded, whatever else has failed.
+	layoutMarker = "/run/muster/layout-complete"
+	stageRootfs  = "rootfs"
 )
 
 const (
-	// optionEncrypt makes [OpUnlock] encrypt the partition, and report a problem if it cannot. Without the option, the
-	// partition is only opened. On [OpSecrets], the option encrypts the secrets if the partition is encrypted.
+	// optionEncrypt makes [OpSecrets] encrypt the secrets if the partition is encrypted.
 	optionEncrypt = "encrypt"
 	// optionShortWait limits how long [OpSecrets] waits for a key. It is better for the recovery system to boot without
 	// its secrets than not at all.
@@ -147,7 +153,7 @@ func Plan(in Input) ([]Step, error) {
 			steps = append(steps, secretsStep(c))
 		}
 	}
-	steps = append(steps, Step{Op: OpStage, Target: "rootfs", Optional: true})
+	steps = append(steps, Step{Op: OpStage, Target: stageRootfs, Optional: true})
 
 	l := NewLayout(in.Layout)
 	for _, p := range l.Problems {
@@ -169,7 +175,7 @@ func Plan(in Input) ([]Step, error) {
 	if c.inMemory() {
 		steps = append(steps, Step{Op: OpCopy, Source: liveLocalDir, Target: sysroot + pathPersistent, Optional: true})
 	}
-	steps = append(steps, bindSteps(l)...)
+	steps = append(steps, bindSteps(sysroot, l)...)
 	return append(steps,
 		Step{
 			Op: OpMount, Source: "tmpfs", Target: sysroot + "/tmp", Type: "tmpfs",
@@ -276,6 +282,13 @@ func overlayStep(p string) Step {
 // flattenPath converts a path to Kairos's name for it in .state: no leading slash, and dashes for the others.
 func flattenPath(p string) string { return strings.ReplaceAll(strings.Trim(p, "/"), "/", "-") }
 
+// noData puts the machine into rescue mode.
+var noData = Step{Op: OpNoData, Target: noPersistentMarker}
+
+// readOnlyStep is the fallback of a mount that would have made target persistent. An application had better fail than
+// lose its data at the next reboot.
+func readOnlyStep(target string) Step { return Step{Op: OpReadOnly, Target: target, Optional: true} }
+
 func volumeSteps(c CommandLine, l Layout, in Input) []Step {
 	var steps []Step
 	inMemory := c.Reset || c.Slot == SlotRecovery || c.Slot == SlotLive // this boot does not use COS_PERSISTENT
@@ -285,35 +298,36 @@ func volumeSteps(c CommandLine, l Layout, in Input) []Step {
 		fallback := Step{
 			Op: OpMount, Source: "tmpfs", Target: target, Type: "tmpfs", Options: "size=25%," + tmpfsMode + "nodev",
 		}
-		lost := Step{Op: OpWrite, Target: noPersistentMarker, Options: "1\n"}
 		switch {
 		case v.Label == labelPersistent && inMemory:
 			steps = append(steps, fallback)
 		case c.Slot == SlotLive:
 			// The layout is meant for the installed system, and the disk may hold data that must be kept.
 		case v.Label == labelPersistent && device == "":
-			steps = append(steps, Step{Op: OpProblem, Options: "no device has label " + labelPersistent}, fallback, lost)
+			steps = append(steps, Step{Op: OpProblem, Options: "no device has label " + labelPersistent}, fallback, noData)
 		case device == "":
-			steps = append(steps, Step{Op: OpProblem, Options: "no device has label " + v.Label})
+			steps = append(steps, Step{Op: OpProblem, Options: "no device has label " + v.Label}, readOnlyStep(target))
+		case v.Label == labelPersistent && in.LayoutError != nil:
+			reason := fmt.Sprintf("the persistent paths are unknown: %v", in.LayoutError)
+			steps = append(steps, Step{Op: OpProblem, Options: reason}, fallback, noData)
 		case v.Label == labelPersistent:
-			unlock := Step{Op: OpUnlock, Source: device, Optional: true}
-			if l.Encrypted {
-				unlock.Options = optionEncrypt
-			}
 			steps = append(steps,
 				Step{Op: OpGrow, Source: device, Optional: true},
-				unlock,
+				Step{Op: OpUnlock, Source: device, Optional: true, Fallback: []Step{noData}},
 				Step{Op: OpSecrets, Target: memoryOEM.Target, Options: optionEncrypt},
 				Step{Op: OpCheck, Source: device, Optional: true},
 				Step{
 					Op: OpMount, Source: device, Target: target, Type: "ext4", Options: "rw,noatime,errors=remount-ro",
-					Optional: true, Fallback: []Step{fallback, lost},
+					Optional: true, Fallback: []Step{fallback, noData},
 				},
 				Step{Op: OpResize, Source: device, Target: target, Optional: true})
 		default:
 			steps = append(steps,
 				Step{Op: OpCheck, Source: device, Optional: true},
-				Step{Op: OpMount, Source: device, Target: target, Type: "ext4", Options: "rw,noatime", Optional: true})
+				Step{
+					Op: OpMount, Source: device, Target: target, Type: "ext4", Options: "rw,noatime",
+					Optional: true, Fallback: []Step{readOnlyStep(target)},
+				})
 		}
 	}
 	return steps
@@ -321,14 +335,18 @@ func volumeSteps(c CommandLine, l Layout, in Input) []Step {
 
 // bindSteps seeds all persistent paths before the first is mounted, so that a path inside another is seeded
 // from the image, too.
-func bindSteps(l Layout) []Step {
-	state := sysroot + l.State
-	steps := []Step{{Op: OpSeed, Source: sysroot, Target: state, Paths: l.Persistent, Optional: true}}
+func bindSteps(root string, l Layout) []Step {
+	state := root + l.State
+	steps := []Step{{Op: OpSeed, Source: root, Target: state, Paths: l.Persistent, Optional: true}}
 	for _, p := range l.Persistent {
-		steps = append(steps, Step{
-			Op: OpBind, Source: path.Join(state, bindName(p)), Target: sysroot + p,
-			Optional: true, Quiet: slices.Contains(persistentPaths, p),
-		})
+		step := Step{Op: OpBind, Source: path.Join(state, bindName(p)), Target: root + p, Optional: true}
+		if slices.Contains(requiredPaths, p) {
+			step.Fallback = []Step{noData}
+		} else {
+			step.Quiet = slices.Contains(persistentPaths, p)
+			step.Fallback = []Step{readOnlyStep(step.Target)}
+		}
+		steps = append(steps, step)
 	}
 	return steps
 }

@@ -27,10 +27,7 @@ func withSecrets(t *testing.T, script string) *initramfs {
 	i.devices[labelOEM] = loopDevice(t, labelOEM, "-O", "encrypt", "-d", oem)
 	require.True(t, SupportsFscrypt(i.devices[labelOEM]))
 	i.secrets = true
-	m := i.machine
-	m.chroot.root, m.chroot.muster = "/", filepath.Join(t.TempDir(), "muster")
-	require.NoError(t, os.WriteFile(m.chroot.muster, []byte("#!/bin/sh\nat="+i.path(sysroot)+"/oem/muster-secrets\n"+
-		"case \"$*\" in 'internal disk secrets'*) ;; *) exit ;; esac\n"+script+"\n"), 0o755))
+	i.setMuster("'internal disk secrets'*) at=sysroot/oem/muster-secrets; " + script + " ;;")
 	return i
 }
 

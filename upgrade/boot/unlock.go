@@ -20,11 +20,13 @@ const (
 	unlockTimeout = 10 * 365 * 24 * time.Hour
 	// unlockerStopTimeout is how long a stopping unlocker may take to bring its NICs down. It needs far less.
 	unlockerStopTimeout = 10 * time.Second
+	// unlockAttempts limits the runs of an unlocker that fails. One that lacks a key waits instead.
+	unlockAttempts = 2
 	// exitNotEncrypted is the exit code of `muster internal disk open` if the partition remains unencrypted.
 	exitNotEncrypted = 4
 )
 
-var errLocked = errors.New("the partition is encrypted and was not unlocked")
+var errLocked = errors.New("the partition was not unlocked")
 
 // notEncryptedError explains why a partition or directory remains unencrypted.
 type notEncryptedError string
@@ -39,33 +41,30 @@ type unlocker struct {
 	stopTimeout time.Duration
 }
 
-// unlock runs the image's muster to open an encrypted partition, or to encrypt an unused one if wanted is set. In
-// either case it completes an encryption that a power failure interrupted.
-func (m *machine) unlock(device string, wanted bool) error {
-	if !wanted && ProbeContent(device) == Used {
+// unlock runs the image's muster to open an encrypted partition, or to encrypt an unused one if the configuration
+// requests that. A new partition stays in plaintext only if muster says so: once mounted, it can never be encrypted.
+func (m *machine) unlock(device string) (err error) {
+	if ProbeContent(device) == Used {
 		return nil
-	}
-	args := []string{"internal", "disk", "open", device, unlockedName}
-	if wanted {
-		args = append(args, "--encrypt")
 	}
 	// Mark the partition locked until it is opened. It may be half encrypted or show an old ext4 superblock, and must
 	// then be neither repaired nor mounted.
 	m.unlocked[device] = ""
-	opened, err := m.runUnlocker(args...)
-	switch plain, isPlain := errors.AsType[notEncryptedError](err); {
-	case isPlain && wanted:
-		delete(m.unlocked, device)
-		return fmt.Errorf("%s is not encrypted: %w", device, plain)
-	case err != nil && !wanted && ProbeContent(device) != Encrypted: // encryption is neither requested nor present
-		delete(m.unlocked, device)
-		m.logf("%s is not encrypted: %v", device, err)
-		return nil
-	case err != nil:
-		return fmt.Errorf("unlock %s: %w", device, err)
+	for range unlockAttempts {
+		if err != nil {
+			m.logf("retrying after an error with %s: %v", device, err)
+		}
+		m.unlocked[device], err = m.runUnlocker("internal", "disk", "open", device, unlockedName)
+		if _, isPlain := errors.AsType[notEncryptedError](err); isPlain {
+			delete(m.unlocked, device)
+			m.logf("%s is not encrypted: %v", device, err)
+			return nil
+		}
+		if err == nil {
+			return nil
+		}
 	}
-	m.unlocked[device] = opened
-	return nil
+	return fmt.Errorf("%s: %w", device, err)
 }
 
 // runUnlocker runs the image's muster with args, and returns the path that it prints on success. Other output is shown

@@ -34,14 +34,14 @@ func TestUnlockStep_FollowsUnlockerResult(t *testing.T) {
 			script: "echo /dev/mapper/$5; exec >&- 2>&-; trap 'exit 0' TERM; while :; do read x </dev/null; done", device: "/dev/mapper/persistent",
 		},
 		"encryption skipped": {
-			script: "echo 'muster: the partition contains data' >&2; exit 4", device: partition, problem: "is not encrypted: the partition contains data",
+			script: "echo 'muster: the partition contains data' >&2; exit 4", device: partition,
 		},
 		"fails":     {script: "echo 'muster: no such cipher' >&2; exit 1", problem: "no such cipher"},
 		"no output": {script: "exit 0", problem: "was not unlocked"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m, output := withMuster(t, "[ \"$*\" = 'internal disk open /dev/vda6 persistent --encrypt' ] || exit 9\necho it waits\n"+test.script+"\n")
-			require.NoError(t, m.runStep(Step{Op: OpUnlock, Source: partition, Options: optionEncrypt, Optional: true}))
+			m, output := withMuster(t, "[ \"$*\" = 'internal disk open /dev/vda6 persistent' ] || exit 9\necho it waits\n"+test.script+"\n")
+			require.NoError(t, m.runStep(Step{Op: OpUnlock, Source: partition, Optional: true}))
 			stdout, err := os.ReadFile(output)
 			require.NoError(t, err)
 			require.Contains(t, string(stdout), "it waits")
@@ -65,30 +65,9 @@ func TestUnlockStep_FollowsUnlockerResult(t *testing.T) {
 	}
 }
 
-func TestUnlockStep_IsSilentIfEncryptionNotRequested(t *testing.T) {
-	for name, script := range map[string]string{
-		"it is not requested": "echo 'muster: encryption skipped' >&2; exit 4\n",
-		"muster fails":        "exit 1\n",
-	} {
-		t.Run(name, func(t *testing.T) {
-			m, output := withMuster(t, script)
-			disk := filepath.Join(t.TempDir(), "disk")
-			runCommand(t, "mkfs.ext4", "-q", disk, "8m")
-			require.NoError(t, m.runStep(Step{Op: OpUnlock, Source: disk, Optional: true}))
-			device, err := m.device(disk)
-			require.NoError(t, err)
-			require.Equal(t, disk, device)
-			require.Empty(t, m.problems)
-			stdout, err := os.ReadFile(output)
-			require.NoError(t, err)
-			require.Contains(t, string(stdout), "is not encrypted")
-		})
-	}
-}
-
 func TestUnlocker_IsKilledAfterStopTimeout(t *testing.T) {
 	m, _ := withMuster(t, "trap '' TERM; echo /dev/mapper/x; while :; do read x </dev/null; done\n")
-	require.NoError(t, m.unlock("/dev/vda6", false))
+	require.NoError(t, m.unlock("/dev/vda6"))
 	o := m.unlockers[0]
 	o.stopTimeout = time.Millisecond
 	o.stop()

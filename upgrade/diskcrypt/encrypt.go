@@ -12,9 +12,8 @@ import (
 const Label = "COS_PERSISTENT"
 
 // encrypt formats an empty partition with LUKS and an empty file system, and leaves it open. It checks all
-// prerequisites before it modifies the partition, and returns ErrNotEncrypted if one fails. interrupted is set if a
-// power failure interrupted an earlier attempt, so that there is no plain file system to fall back to.
-func (p *Partition) encrypt(ctx context.Context, owners []string, interrupted bool) error {
+// prerequisites before it modifies the partition.
+func (p *Partition) encrypt(ctx context.Context, owners []string) error {
 	recipients, err := parseRecipients(owners)
 	if err == nil {
 		err = p.probeCipher(ctx)
@@ -23,20 +22,17 @@ func (p *Partition) encrypt(ctx context.Context, owners []string, interrupted bo
 	if err == nil {
 		key, err = p.newKey()
 	}
-	switch {
-	case err != nil && interrupted:
-		return fmt.Errorf("encrypt %s: %w", p.Device, err)
-	case err != nil:
-		return fmt.Errorf("%w: %w", ErrNotEncrypted, err)
+	if err != nil {
+		return err
 	}
 	p.step("lock")
 	if err := durable.WriteFile(p.path(inProgressFile), nil, 0o600); err != nil {
-		return fmt.Errorf("%w: %w", ErrNotEncrypted, err)
+		return err
 	}
 	p.step("begin")
 	format := append([]string{"luksFormat", "--type", "luks2", "--label", Label, "--key-file", firstKeyPath}, keyslotArgs...)
 	if err := p.cryptsetup(ctx, [][]byte{key}, append(append(format, p.cipher...), p.Device)...); err != nil {
-		return fmt.Errorf("encrypt %s: %w", p.Device, err)
+		return err
 	}
 	p.step("format")
 	if err := p.writeRecoveryKey(key, recipients); err != nil {

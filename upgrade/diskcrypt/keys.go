@@ -13,8 +13,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/upgrade/boot"
 	"github.com/muster-edge/muster/upgrade/unlock"
@@ -43,7 +41,7 @@ const (
 	// resetLockFile is a second lock for the same key, used during a reset. It needs no peers, because the machine
 	// leaves its site first.
 	resetLockFile = "reset.json"
-	// recoveryFile holds the recovery key: the disk key, encrypted with age to the owners' SSH keys.
+	// recoveryFile holds the recovery key: the disk key, encrypted with age to the admins' keys.
 	recoveryFile = "recovery.age"
 	// inProgressFile exists while the partition is being encrypted. The partition holds no data then, so a boot that
 	// finds the file starts over.
@@ -63,6 +61,7 @@ type Keys struct {
 	StallTimeout time.Duration
 
 	consoles    []string                                 // where a user may type the recovery key
+	expectsTPM  bool                                     // the firmware announces one
 	openSealer  func() (unlock.Sealer, error)            // the machine's TPM
 	run         func(context.Context, toolCommand) error // runs an external command
 	step        func(name string)                        // called after each durable step
@@ -74,7 +73,7 @@ type Keys struct {
 
 func newKeys(oem string) Keys {
 	return Keys{
-		OEM: oem, Notify: func(string) {}, consoles: boot.Consoles{}.Devices(),
+		OEM: oem, Notify: func(string) {}, consoles: boot.Consoles{}.Devices(), expectsTPM: firmwareHasTPM(),
 		openSealer: waitForSealer, run: runTool, step: func(string) {}, promptDelay: 10 * time.Second,
 	}
 }
@@ -245,15 +244,17 @@ func (k *Keys) newKey() ([]byte, error) {
 	if key, err := os.ReadFile(k.cachedKeyPath()); err == nil {
 		return key, nil
 	}
-	var at unix.Statfs_t
-	if err := unix.Statfs(k.OEM, &at); err != nil {
+	sealer, err := k.openSealer()
+	if err != nil {
 		return nil, err
 	}
-	if at.Type == unix.TMPFS_MAGIC {
-		return nil, errors.New("no COS_OEM partition to store the key on")
+	defer sealer.Close()                       // nothing to flush
+	if k.expectsTPM && !unlock.IsTPM(sealer) { // the key would stay unsealed permanently
+		return nil, errors.New("the firmware announces a TPM, but its device has not appeared. " +
+			"Use an image with its driver, or disable it")
 	}
 	key := []byte((rand.Text() + rand.Text())[:keyLength])
-	return key, k.store(key, lockFile)
+	return key, createLock(k.path(lockFile), sealer, key)
 }
 
 // storeWithTPM is like store, but returns unlock.ErrTPMMissing if the existing lock needs a TPM that has since been
@@ -312,9 +313,14 @@ func removeDurably(path string) error {
 	return errors.Join(err, durable.Sync(filepath.Dir(path)))
 }
 
+func firmwareHasTPM() bool {
+	_, err := os.Stat("/sys/firmware/acpi/tables/TPM2")
+	return err == nil
+}
+
 // waitForSealer opens the TPM. If the firmware announces one, it waits for the driver, which may load after the disk's.
 func waitForSealer() (unlock.Sealer, error) {
-	if _, err := os.Stat("/sys/firmware/acpi/tables/TPM2"); err == nil {
+	if firmwareHasTPM() {
 		tick := time.NewTicker(50 * time.Millisecond)
 		defer tick.Stop()
 		for end := time.Now().Add(tpmTimeout); time.Now().Before(end); <-tick.C {

@@ -12,10 +12,12 @@ import (
 	"os"
 	"path/filepath"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/muster-edge/muster/upgrade/boot"
 )
 
-// ErrNotEncrypted means that the partition is not encrypted and was left unchanged.
+// ErrNotEncrypted means that the partition may be used in plaintext: it has data, or nobody requests encryption.
 var ErrNotEncrypted = errors.New("encryption skipped")
 
 // Partition is the device of COS_PERSISTENT.
@@ -36,15 +38,29 @@ func New(device, name, oem string) *Partition {
 // MappedDevice returns the path of the opened device.
 func (p *Partition) MappedDevice() string { return filepath.Join(p.mapper, p.Name) }
 
-// Open unlocks the partition as /dev/mapper/NAME. It blocks until a key is available or ctx is done. If encrypt is set,
-// it first encrypts an unused partition, with a recovery key for owners, which are SSH keys in authorized_keys format.
-// It returns ErrNotEncrypted if the partition remains unencrypted.
-func (p *Partition) Open(ctx context.Context, encrypt bool, owners []string) error {
-	if _, err := os.Stat(p.MappedDevice()); err == nil {
-		return nil
-	}
+// Policy is what the configuration requests for an unused partition.
+type Policy struct {
+	Encrypt bool
+	// Recipients can decrypt the recovery key. They are in authorized_keys format.
+	Recipients []string
+	// Err is why the configuration is unknown, or nil.
+	Err error
+}
+
+// Open unlocks the partition as /dev/mapper/NAME. It blocks until a key is available or ctx is done. It first encrypts
+// an unused partition if the policy requests that. After any error but ErrNotEncrypted, the partition must not be mounted.
+func (p *Partition) Open(ctx context.Context, policy Policy) error {
 	_, err := os.Stat(p.path(inProgressFile))
 	interrupted := err == nil
+	if _, err := os.Stat(p.MappedDevice()); err == nil {
+		if !interrupted {
+			return nil
+		}
+		// An attempt in this boot has failed. The next boot would start over, and erase whatever was stored by then.
+		if err := p.cryptsetup(ctx, nil, "close", p.Name); err != nil {
+			return err
+		}
+	}
 	content := boot.ProbeContent(p.Device)
 	switch {
 	case content == boot.Encrypted && !interrupted:
@@ -59,11 +75,22 @@ func (p *Partition) Open(ctx context.Context, encrypt bool, owners []string) err
 		}
 		return nil
 	case content == boot.Used, content == boot.Unknown && !interrupted:
-		return fmt.Errorf("%w: the partition already contains data. Run `muster os reset` to wipe it; the next boot "+
-			"then encrypts it", ErrNotEncrypted)
-	case !interrupted && !encrypt:
+		return fmt.Errorf("%w: the partition already contains data", ErrNotEncrypted)
+	case policy.Err != nil:
+		return policy.Err
+	case isInMemory(p.OEM):
+		return errors.New("COS_OEM is not mounted, and may request encryption")
+	case !interrupted && !policy.Encrypt:
 		return fmt.Errorf("%w: install.encrypted_partitions is not set", ErrNotEncrypted)
 	}
 	p.loadModules(ctx)
-	return p.encrypt(ctx, owners, interrupted)
+	if err := p.encrypt(ctx, policy.Recipients); err != nil {
+		return fmt.Errorf("encrypt the disk: %w", err)
+	}
+	return nil
+}
+
+func isInMemory(dir string) bool {
+	var at unix.Statfs_t
+	return unix.Statfs(dir, &at) == nil && at.Type == unix.TMPFS_MAGIC
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/ed25519"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -73,6 +74,7 @@ func (d testDisk) start(t testing.TB) (p *Partition, off func()) {
 	require.NoError(t, unix.Mount(oem.Name(), run, "ext4", 0, ""))
 	p = New(device.Name(), "test", run)
 	p.mapper, p.consoles = tempDir(t), nil
+	p.expectsTPM = false
 	var inside *os.File
 	p.run = func(ctx context.Context, call toolCommand) error {
 		args := slices.Clone(call.args)
@@ -143,14 +145,14 @@ func (o owner) recoveryKey(t testing.TB, p *Partition) string {
 func TestPartition_EncryptsOnceAndOpensOnEachBoot(t *testing.T) {
 	d, owner := newDisk(t), newOwner(t)
 	p, off := d.start(t)
-	require.NoError(t, p.Open(t.Context(), true, []string{"ecdsa-sha2-nistp256 AAAA card", owner.line}))
+	require.NoError(t, p.Open(t.Context(), Policy{Encrypt: true, Recipients: []string{"ecdsa-sha2-nistp256 AAAA card", owner.line}}))
 	require.Equal(t, boot.Encrypted, boot.ProbeContent(p.Device))
 	require.Equal(t, boot.Unused, boot.ProbeContent(p.MappedDevice()))
-	require.NoError(t, p.Open(t.Context(), true, nil), "already unlocked")
+	require.NoError(t, p.Open(t.Context(), Policy{Encrypt: true}), "already unlocked")
 	off()
 	for _, encrypt := range []bool{true, false} {
 		p, off = d.start(t)
-		require.NoError(t, p.Open(t.Context(), encrypt, nil), "an encrypted disk unlocks regardless of the configuration")
+		require.NoError(t, p.Open(t.Context(), Policy{Encrypt: encrypt}), "an encrypted disk unlocks regardless of the configuration")
 		off()
 	}
 }
@@ -158,16 +160,18 @@ func TestPartition_EncryptsOnceAndOpensOnEachBoot(t *testing.T) {
 func TestPartition_IsUnchangedIfEncryptionIsImpossible(t *testing.T) {
 	owner := newOwner(t)
 	for name, test := range map[string]struct {
-		before func(t *testing.T, p *Partition)
-		owners []string
-		says   string
+		before    func(t *testing.T, p *Partition)
+		owners    []string
+		says      string
+		configErr error
+		plaintext bool // the partition may be mounted
 	}{
 		"no SSH key": {says: "cannot protect the recovery key"},
 		"no SSH key that can decrypt": {
-			owners: []string{"sk-ssh-ed25519@openssh.com AAAA", "github:somebody"}, says: "none of the 2",
+			owners: []string{"sk-ssh-ed25519@openssh.com AAAA", "github:somebody"}, says: "no admin",
 		},
 		"partition contains data": {
-			owners: []string{owner.line}, says: "muster os reset",
+			owners: []string{owner.line}, says: "contains data", plaintext: true,
 			before: func(t *testing.T, p *Partition) {
 				at := tempDir(t)
 				require.NoError(t, unix.Mount(p.Device, at, "ext4", 0, ""))
@@ -176,7 +180,7 @@ func TestPartition_IsUnchangedIfEncryptionIsImpossible(t *testing.T) {
 			},
 		},
 		"partition was pre-populated": {
-			owners: []string{owner.line}, says: "muster os reset",
+			owners: []string{owner.line}, says: "contains data", plaintext: true,
 			before: func(t *testing.T, p *Partition) {
 				kept := tempDir(t)
 				require.NoError(t, os.WriteFile(kept+"/mine", nil, 0o600))
@@ -187,6 +191,15 @@ func TestPartition_IsUnchangedIfEncryptionIsImpossible(t *testing.T) {
 			owners: []string{owner.line}, says: "this image does not support disk encryption: no such cipher",
 			before: func(_ *testing.T, p *Partition) {
 				p.run = func(context.Context, toolCommand) error { return fmt.Errorf("no such cipher") }
+			},
+		},
+		"unreadable configuration": {owners: []string{owner.line}, configErr: io.EOF, says: "EOF"},
+		"no COS_OEM":               {says: "COS_OEM is not mounted", before: func(t *testing.T, p *Partition) { p.OEM = tempDir(t) }},
+		"the TPM is late": {
+			owners: []string{owner.line}, says: "has not appeared",
+			before: func(_ *testing.T, p *Partition) {
+				p.expectsTPM = true
+				p.openSealer = func() (unlock.Sealer, error) { return unlock.OpenSealer("/dev/no-such-tpm") }
 			},
 		},
 		"the TPM is broken": {
@@ -204,8 +217,8 @@ func TestPartition_IsUnchangedIfEncryptionIsImpossible(t *testing.T) {
 			}
 			was, err := os.ReadFile(p.Device)
 			require.NoError(t, err)
-			err = p.Open(t.Context(), true, test.owners)
-			require.ErrorIs(t, err, ErrNotEncrypted)
+			err = p.Open(t.Context(), Policy{Encrypt: true, Recipients: test.owners, Err: test.configErr})
+			require.Equal(t, test.plaintext, errors.Is(err, ErrNotEncrypted))
 			require.ErrorContains(t, err, test.says)
 			is, err := os.ReadFile(p.Device)
 			require.NoError(t, err)
@@ -239,7 +252,7 @@ func TestOpen_EncryptsOnlyOnRequest(t *testing.T) {
 	p, off := newDisk(t).start(t)
 	defer off()
 	p.openSealer = emulatedTPM(t)
-	require.ErrorIs(t, p.Open(t.Context(), false, []string{newOwner(t).line}), ErrNotEncrypted)
+	require.ErrorIs(t, p.Open(t.Context(), Policy{Recipients: []string{newOwner(t).line}}), ErrNotEncrypted)
 	require.Equal(t, boot.Unused, boot.ProbeContent(p.Device))
 	require.NoFileExists(t, p.path(lockFile))
 }
@@ -267,7 +280,7 @@ func TestPartition_EncryptionSurvivesPowerCut(t *testing.T) {
 	sealer := emulatedTPM(t)
 	open := func(p *Partition) error {
 		p.openSealer = sealer
-		return p.Open(t.Context(), true, []string{owner.line})
+		return p.Open(t.Context(), Policy{Encrypt: true, Recipients: []string{owner.line}})
 	}
 	forEachPowerCut(t, newDisk(t), open, func(t *testing.T, after string, d testDisk) {
 		p, off := d.start(t)
@@ -285,7 +298,7 @@ func TestPartition_EncryptionSurvivesPowerCut(t *testing.T) {
 func TestPartition_RecoverReplacesLostLock(t *testing.T) {
 	d, owner := newDisk(t), newOwner(t)
 	p, off := d.start(t)
-	require.NoError(t, p.Open(t.Context(), true, []string{owner.line}))
+	require.NoError(t, p.Open(t.Context(), Policy{Encrypt: true, Recipients: []string{owner.line}}))
 	key := owner.recoveryKey(t, p)
 	require.NoError(t, os.Remove(p.path(lockFile)))
 	off()
@@ -297,13 +310,13 @@ func TestPartition_RecoverReplacesLostLock(t *testing.T) {
 	off()
 	p, off = d.start(t)
 	defer off()
-	require.NoError(t, p.Open(t.Context(), false, nil))
+	require.NoError(t, p.Open(t.Context(), Policy{}))
 }
 
 func TestPartition_PromptsForRecoveryKey(t *testing.T) {
 	d, owner := newDisk(t), newOwner(t)
 	p, off := d.start(t)
-	require.NoError(t, p.Open(t.Context(), true, []string{owner.line}))
+	require.NoError(t, p.Open(t.Context(), Policy{Encrypt: true, Recipients: []string{owner.line}}))
 	key := owner.recoveryKey(t, p)
 	require.NoError(t, os.Remove(p.path(lockFile)))
 	off()
@@ -321,7 +334,7 @@ func TestPartition_KeepsLockWhileTPMIsDisabled(t *testing.T) {
 	d, owner, sealer := newDisk(t), newOwner(t), emulatedTPM(t)
 	p, off := d.start(t)
 	p.openSealer = sealer
-	require.NoError(t, p.Open(t.Context(), true, []string{owner.line}))
+	require.NoError(t, p.Open(t.Context(), Policy{Encrypt: true, Recipients: []string{owner.line}}))
 	key := owner.recoveryKey(t, p)
 	before, err := os.ReadFile(p.path(lockFile))
 	require.NoError(t, err)
@@ -366,7 +379,7 @@ func (p *Partition) openAtConsole(t *testing.T) console {
 	c := console{t, keyboard, make(chan string, 100), make(chan error, 1)}
 	p.consoles = []string{path, "/dev/null", "/dev/no-such-console"}
 	p.Notify = func(text string) { c.output <- text }
-	go func() { c.opened <- p.Open(t.Context(), false, nil) }()
+	go func() { c.opened <- p.Open(t.Context(), Policy{}) }()
 	return c
 }
 
@@ -394,20 +407,20 @@ func (c console) enter(line, answer string) {
 func TestPartition_OpenStopsOnCancel(t *testing.T) {
 	d := newDisk(t)
 	p, off := d.start(t)
-	require.NoError(t, p.Open(t.Context(), true, []string{newOwner(t).line}))
+	require.NoError(t, p.Open(t.Context(), Policy{Encrypt: true, Recipients: []string{newOwner(t).line}}))
 	require.NoError(t, os.Remove(p.path(lockFile)))
 	off()
 	p, off = d.start(t)
 	defer off()
 	ctx, cancel := context.WithCancel(t.Context())
 	p.Notify = func(string) { cancel() }
-	require.ErrorIs(t, p.Open(ctx, false, nil), context.Canceled)
+	require.ErrorIs(t, p.Open(ctx, Policy{}), context.Canceled)
 }
 
 func TestWipe_DestroysKeysDespitePowerCut(t *testing.T) {
 	d, owner := newDisk(t), newOwner(t)
 	p, off := d.start(t)
-	require.NoError(t, p.Open(t.Context(), true, []string{owner.line}))
+	require.NoError(t, p.Open(t.Context(), Policy{Encrypt: true, Recipients: []string{owner.line}}))
 	key := owner.recoveryKey(t, p)
 	off()
 	wiped := func(t *testing.T, after string, d testDisk) {
@@ -419,7 +432,7 @@ func TestWipe_DestroysKeysDespitePowerCut(t *testing.T) {
 		for _, name := range []string{lockFile, recoveryFile, inProgressFile} {
 			require.NoFileExists(t, p.path(name), after)
 		}
-		require.NoError(t, p.Open(t.Context(), true, []string{owner.line}), "%s: the next boot encrypts again", after)
+		require.NoError(t, p.Open(t.Context(), Policy{Encrypt: true, Recipients: []string{owner.line}}), "%s: the next boot encrypts again", after)
 	}
 	p, off = d.start(t)
 	require.NoError(t, Wipe(t.Context(), p.Device, p.OEM, func(name string) { wiped(t, name, d.copy(t)) }))

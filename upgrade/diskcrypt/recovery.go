@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 
 	"filippo.io/age"
 	"filippo.io/age/agessh"
@@ -24,8 +23,7 @@ func parseRecipients(owners []string) (all []age.Recipient, err error) {
 		}
 	}
 	if len(all) == 0 {
-		return nil, fmt.Errorf("cannot protect the recovery key: it requires an ssh-ed25519 or ssh-rsa key, and none "+
-			"of the %d SSH keys in the configuration has either type", len(owners))
+		return nil, errors.New("cannot protect the recovery key: the configuration has no admin with a usable key")
 	}
 	return all, nil
 }

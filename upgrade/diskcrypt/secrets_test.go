@@ -43,7 +43,7 @@ func withToken(t *testing.T) (d testDisk, key string) {
 	write("before.yaml", token)
 	require.NoError(t, boot.SyncFS(p.OEM))
 	require.NoError(t, os.Remove(p.OEM+"/before.yaml"))
-	require.NoError(t, p.Open(t.Context(), true, []string{owner.line}))
+	require.NoError(t, p.Open(t.Context(), Policy{Encrypt: true, Recipients: []string{owner.line}}))
 	return d, owner.recoveryKey(t, p)
 }
 
@@ -167,13 +167,13 @@ func TestWipe_KeepsSecretsAndKeyDespitePowerCut(t *testing.T) {
 		require.NoFileExists(t, p.path(resetLockFile), after)
 		off()
 		p, off = d.startWithSecrets(t)
-		require.NoError(t, p.Open(t.Context(), true, []string{newOwner(t).line}), after)
+		require.NoError(t, p.Open(t.Context(), Policy{Encrypt: true, Recipients: []string{newOwner(t).line}}), after)
 		require.NoError(t, tryRecoveryKey(t, p, key), "%s: one key opens both", after)
 		off()
 		p, off = d.startWithSecrets(t)
 		defer off()
 		require.NoError(t, os.Remove(p.path(lockFile)))
-		require.NoError(t, p.Open(t.Context(), false, nil), "%s: the key of the secrets unlocks the disk", after)
+		require.NoError(t, p.Open(t.Context(), Policy{}), "%s: the key of the secrets unlocks the disk", after)
 	}
 	p, off = d.startWithSecrets(t)
 	steps := 0
@@ -197,6 +197,6 @@ func TestPartition_OpenRemovesStaleResetLock(t *testing.T) {
 	off() // before next_entry is set
 	p, off = d.startWithSecrets(t)
 	defer off()
-	require.NoError(t, p.Open(t.Context(), true, nil))
+	require.NoError(t, p.Open(t.Context(), Policy{Encrypt: true}))
 	require.NoFileExists(t, p.path(resetLockFile))
 }
