@@ -126,7 +126,7 @@ const (
 func (l RecoveryKeyLocation) describe(hostname string) string {
 	switch l {
 	case RecoveryKeyOnNode:
-		return "only on this machine, in /oem/muster-disk/recovery.age. Keep a copy elsewhere."
+		return "on no other node. Without a fleet directory, keep a copy of /oem/muster-disk/recovery.age."
 	case RecoveryKeyInSite:
 		return "on every node of the site: muster node recovery-key " + hostname
 	}

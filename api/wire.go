@@ -107,7 +107,7 @@ const (
 // RecoveryKey is the recovery key of a node's encrypted disk.
 type RecoveryKey struct {
 	ID string `json:"id"` // node ID
-	// Key is encrypted with age to the SSH keys of the machine's owners.
+	// Key is encrypted with age to the keys of the machine's first admins.
 	Key string `json:"recovery_key"`
 	// SharedWith are the IDs of other nodes that registered the same file.
 	SharedWith []string `json:"shared_with,omitempty"`

@@ -74,6 +74,7 @@ site. A revoked node is never pinned again.`,
 			names = append(names, row.Site)
 		}
 		sendSites(c, cfg, names...)
+		saveRecoveryKeys(c, cfg, dir, names)
 		err = cmdutil.Print(c, *output, accepted, func(w io.Writer, accepted []claimRow) error {
 			_, err := fmt.Fprintf(w, "Sites accepted: %d.\n", len(accepted))
 			return err

@@ -158,6 +158,8 @@ func (f *simFleet) waitForMachines(n int) {
 
 // simMachine is a master of a site, by default the only one.
 type simMachine struct {
+	recoveryKey string // an age file
+
 	id       string
 	key      *identity.Identity
 	listener *relay.Listener
@@ -289,6 +291,9 @@ func (m *simMachine) handlers(secret token.Token) []api.Handler {
 		api.Handle(api.ApproveNode, func(_ context.Context, req api.ApprovalRequest) (api.Approval, error) {
 			m.approvals = append(m.approvals, req)
 			return api.Approval{Machines: req.Machines, Hours: req.Hours}, nil
+		}),
+		api.Handle(api.GetRecoveryKey, func(context.Context, string) (api.RecoveryKey, error) {
+			return api.RecoveryKey{ID: m.id, Key: m.recoveryKey}, nil
 		}),
 		api.Handle(api.GetToken, func(context.Context, api.Empty) (string, error) {
 			return cmp.Or(m.rotated, &secret).Encode(), nil

@@ -1,13 +1,18 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/cli/remote"
 )
 
 func newRecoveryKeyCommand() *cobra.Command {
@@ -15,15 +20,17 @@ func newRecoveryKeyCommand() *cobra.Command {
 		Use: "recovery-key NODE", Args: cobra.ExactArgs(1),
 		Short: "Print the recovery key of a node's encrypted disk",
 		Long: `Print the recovery key for a node that cannot unlock its disk. NODE is a hostname
-or peer ID, and may be offline, removed or revoked. The output is encrypted with
-age, to the SSH keys that were authorised when the disk was encrypted.
+or peer ID, and may be offline, removed or revoked.
 
-Run this on a master other than the locked node. Check that the decrypted key is
-32 letters and digits before you use it.`,
-		Example:           "  muster node recovery-key kiosk-7 | age -d -i ~/.ssh/id_ed25519",
+With --site, the key comes from the fleet directory or else from the site, and is
+decrypted with your key. If it is not encrypted to that key, or without --site, the
+output is an age file for the admins' SSH keys. Get that from a master other than
+the locked node, and check that it decrypts to 32 letters and digits.`,
+		Example: `  muster --site berlin node recovery-key kiosk-7
+  muster node recovery-key kiosk-7 | age -d -i ~/.ssh/id_ed25519`,
 		ValidArgsFunction: completeNodes,
 		RunE: func(c *cobra.Command, args []string) error {
-			resp, err := cmdutil.Call(c, api.GetRecoveryKey, args[0])
+			resp, err := findRecoveryKey(c, args[0])
 			if err != nil {
 				return err
 			}
@@ -36,5 +43,61 @@ Run this on a master other than the locked node. Check that the decrypted key is
 			_, err = fmt.Fprint(c.OutOrStdout(), resp.Key)
 			return err
 		},
+	})
+}
+
+// findRecoveryKey returns a node's recovery key, decrypted if this user can do that.
+func findRecoveryKey(c *cobra.Command, node string) (found api.RecoveryKey, _ error) {
+	name, _ := cmdutil.Target(c)
+	if name == "" {
+		return cmdutil.Call(c, api.GetRecoveryKey, node)
+	}
+	cfg, err := remote.DefaultConfig()
+	if err != nil {
+		return found, err
+	}
+	site, err := cfg.Site(name)
+	if err != nil {
+		return found, err
+	}
+	var key string
+	if found.ID, key = fleet.SavedRecoveryKey(cfg, site, node); key == "" {
+		if found, err = cmdutil.Call(c, api.GetRecoveryKey, node); err != nil {
+			return found, err
+		}
+		if key, err = cfg.OpenRecoveryKey(found); errors.Is(err, remote.ErrNotRecipient) {
+			warnf(c, "%v. Decrypt it with `age -d -i` and an admin's SSH key.", err)
+			return found, nil
+		} else if err != nil {
+			return found, err
+		}
+	}
+	found.Key = key + "\n"
+	found.SharedWith = append(found.SharedWith, fleet.OtherNodesWithRecoveryKey(cfg, name, found.ID, key)...)
+	return found, nil
+}
+
+// saveRecoveryKeys saves the recovery keys of sites that have just been accepted. A site with one machine has no other
+// copy that is available when its disk is locked.
+func saveRecoveryKeys(c *cobra.Command, cfg remote.Config, dir *fleet.Directory, names []string) {
+	if !dir.HasBase() || len(names) == 0 {
+		return
+	}
+	isOther := func(s api.Site) bool { return !slices.Contains(names, s.Name) }
+	desired, err := dir.Stored(slices.DeleteFunc(dir.Sites(), isOther)...)
+	if err != nil {
+		warnf(c, "cannot check for recovery keys: %v. `muster fleet apply` tries again.", err)
+	}
+	var mu sync.Mutex
+	fleet.ForEach(c.Context(), desired, func(s fleet.Desired) {
+		changed, err := dir.SaveRecoveryKeys(c.Context(), fleet.Masters(cfg), s)
+		mu.Lock()
+		defer mu.Unlock()
+		if changed {
+			fmt.Fprintf(c.ErrOrStderr(), "Saved the disk recovery keys of %s in the fleet directory. Commit them.\n", s.Site.Name)
+		}
+		if err != nil {
+			warnf(c, "cannot save a recovery key of %s: %s. `muster fleet apply` tries again.", s.Site.Name, fleet.Shorten(err.Error()))
+		}
 	})
 }

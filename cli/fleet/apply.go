@@ -50,6 +50,7 @@ func (p *Plan) Apply(ctx context.Context, opts ApplyOptions) error {
 		return nil
 	}
 	ForEach(ctx, p.UnrecordedTokens(), func(s *SitePlan) { a.recordToken(ctx, s) })
+	ForEach(ctx, p.Sites, func(s *SitePlan) { a.saveRecoveryKeys(ctx, s) })
 	a.recordRelays()
 	defer a.recordRelays()
 	for {
@@ -82,6 +83,20 @@ func (a *applier) recordToken(ctx context.Context, s *SitePlan) {
 	}
 	if err != nil {
 		a.Progress("%s: cannot record the token: %s", s.Name, Shorten(err.Error()))
+	}
+}
+
+func (a *applier) saveRecoveryKeys(ctx context.Context, s *SitePlan) {
+	var sites Dialer
+	if s.takesPart() {
+		sites = a.Dialer
+	}
+	changed, err := a.Directory.SaveRecoveryKeys(ctx, sites, s.desired)
+	if changed {
+		a.Progress("%s: updated %s. Commit it.", s.Name, recoveryFile(s.Name))
+	}
+	if err != nil {
+		a.Progress("%s: cannot save a recovery key: %s", s.Name, Shorten(err.Error()))
 	}
 }
 

@@ -24,14 +24,15 @@ const (
 
 // The files that Muster writes, besides those in [remote.PinsDir].
 const (
-	tokensDir    = "tokens" // NAME
-	relaysDir    = "relays" // NAME
+	tokensDir    = "tokens"   // NAME
+	relaysDir    = "relays"   // NAME
+	recoveryDir  = "recovery" // NAME
 	recordSuffix = ".json"
 	// DenyFile records the keys of former users, revoked nodes and removed sites.
 	DenyFile = "deny.txt"
 )
 
-var layoutDirs = []string{labelsDir, sitesDir, remote.PinsDir, tokensDir, relaysDir}
+var layoutDirs = []string{labelsDir, sitesDir, remote.PinsDir, tokensDir, relaysDir, recoveryDir}
 
 func topOf(name string) string {
 	top, _, _ := strings.Cut(name, "/")
@@ -50,7 +51,7 @@ func isHandEdited(name string) bool { return name == InventoryFile || isSource(n
 
 // isRead reports whether a file is part of the layout.
 func isRead(name string) bool {
-	if dir := path.Dir(name); dir == remote.PinsDir || dir == tokensDir || dir == relaysDir {
+	if slices.Contains([]string{remote.PinsDir, tokensDir, relaysDir, recoveryDir}, path.Dir(name)) {
 		return path.Ext(name) == recordSuffix
 	}
 	return name == InventoryFile || name == DenyFile || isSource(name)

@@ -17,7 +17,7 @@ import (
 // interrupted rename or removal leaves a site file without a row, which stops every apply until it is repeated.
 func filesNamedAfter(site string) []string {
 	overlay := sitesDir + "/" + site
-	return []string{overlay + plainSuffix, overlay + sopsSuffix, tokenFile(site), remote.SiteFile(site)}
+	return []string{overlay + plainSuffix, overlay + sopsSuffix, tokenFile(site), recoveryFile(site), remote.SiteFile(site)}
 }
 
 func (d *Directory) hasFile(name string) bool {

@@ -41,7 +41,8 @@ func (d *Directory) ChangesSince(old *Directory, desired []Desired) []SiteDiff {
 			removed = slices.Delete(removed, i, i+1)
 		}
 		recipients := diffSets("sops", old.recipients(former.Name), d.recipients(site.Name), "decides who can decrypt")
-		changes := slices.Concat(diffRows(former, site), diffPins(former, site), denials, relays, recipients)
+		disks := diffSets(recoveryDir, old.recoveryLines(former.Name), d.recoveryLines(site.Name), "unlocks a disk")
+		changes := slices.Concat(diffRows(former, site), diffPins(former, site), denials, relays, recipients, disks)
 		if !isSameText(old.files[tokenFile(former.Name)], d.files[tokenFile(site.Name)]) {
 			changes = append(changes, Change{Path: tokensDir, Old: old.tokenState(former), New: d.tokenState(site)})
 		}

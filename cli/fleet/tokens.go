@@ -90,16 +90,7 @@ func (d *Directory) saveToken(s Desired, own token.Token) error {
 	if old.Key == record.Key && old.FactoryKey == record.FactoryKey && slices.Equal(old.To, s.Admins()) {
 		return nil
 	}
-	var admins []peer.ID
-	for _, key := range s.Admins() {
-		if id, ok := identity.Parse(key); ok {
-			admins = append(admins, id)
-		}
-	}
-	if len(admins) == 0 {
-		return errors.New("p2p.users has no admin to whom the token could be encrypted")
-	}
-	sealed, err := secrets.Seal([]byte(own.Encode()), admins)
+	sealed, err := s.sealToAdmins(own.Encode())
 	if err != nil {
 		return err
 	}
@@ -113,6 +104,19 @@ func (d *Directory) writeToken(site string, record tokenRecord) error {
 		return err
 	}
 	return d.config.WriteFile(tokenFile(site), append(text, '\n'), 0o600)
+}
+
+func (s Desired) sealToAdmins(secret string) (secrets.Sealed, error) {
+	var admins []peer.ID
+	for _, key := range s.Admins() {
+		if id, ok := identity.Parse(key); ok {
+			admins = append(admins, id)
+		}
+	}
+	if len(admins) == 0 {
+		return secrets.Sealed{}, errors.New("p2p.users has no admin to whom the secret could be encrypted")
+	}
+	return secrets.Seal([]byte(secret), admins)
 }
 
 // FetchToken gets the site's current token from a master, and records it.
