@@ -42,7 +42,7 @@ func TestFleetAccept_SavesRecoveryKeysForAdmins(t *testing.T) {
 	require.Equal(t, key+"\n", f.require(api.ExitOK, "", "--site", "shop-0000", "node", "recovery-key", "box").Stdout)
 	require.Contains(t, f.require(api.ExitOK, "", "--site", "shop-0002", "node", "recovery-key", "box").Stderr, genuine.id)
 	f.write("recovery/shop-0001.json", strings.Replace(saved, genuine.id, machines[1].id, 1))
-	require.Empty(t, f.require(api.ExitFailure, "", "--site", "shop-0001", "node", "recovery-key", "box").Stdout)
+	require.Empty(t, f.require(api.ExitFailed, "", "--site", "shop-0001", "node", "recovery-key", "box").Stdout)
 
 	newcomer, err := identity.FromSeed(make([]byte, 32))
 	require.NoError(t, err)

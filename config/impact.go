@@ -44,7 +44,7 @@ var (
 	}}
 
 	atInstall  = changeImpact{restart: always(RestartNone), note: "takes effect at installation"}
-	atReset    = changeImpact{restart: always(RestartNone), note: "takes effect at installation or reset"}
+	atReset    = changeImpact{restart: always(RestartAgent), note: "takes effect at installation or reset"}
 	atJoin     = changeImpact{restart: always(RestartNone), note: "takes effect when a machine joins the site"}
 	atFounding = changeImpact{restart: always(RestartNone), note: "takes effect only at site bootstrap"}
 

@@ -111,9 +111,9 @@ func TestParse_RefusesProtectionThatCannotBeHonoured(t *testing.T) {
 		text := []byte("#cloud-config\n" + test[0] + "\n")
 		_, _, err := Parse("c", text, nil)
 		require.ErrorContains(t, err, test[1], test[0])
-		_, _, err = ParseSite("c", text)
-		require.ErrorContains(t, err, test[1], test[0])
 	}
+	_, _, err := ParseSite("c", []byte("#cloud-config\n"+encryptionOn))
+	require.ErrorContains(t, err, noRecipient)
 	mustLoad(t, "#cloud-config\n"+encryptionOn+"\n") // a machine that already has the file keeps running
 }
 

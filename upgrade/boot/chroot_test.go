@@ -48,7 +48,7 @@ func copyTo(t *testing.T, source, target string) {
 
 func TestRunStage_RunsInChroot(t *testing.T) {
 	m := newImage(t, "/usr/bin/muster", `echo "$PWD $*" > /ran`)
-	require.NoError(t, m.chroot.runStage("rootfs"))
+	require.NoError(t, m.chroot.runStage("rootfs", stageTimeout))
 	ran, err := os.ReadFile(m.path(sysroot) + "/ran")
 	require.NoError(t, err)
 	require.Equal(t, "/ config stages run rootfs\n", string(ran))

@@ -16,6 +16,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/muster-edge/muster/internal/systemtest"
+	"github.com/muster-edge/muster/upgrade/grub/grubtest"
 )
 
 const espSize = 4 << 20
@@ -198,5 +199,5 @@ func TestLoaders_SignedGRUBFindsMustersOnCD(t *testing.T) {
 	writeFile(t, tree+"/EFI/BOOT/SIGNED.CFG", "echo CHOSEN\nhalt\n")
 	runTool(t, "xorriso", "-as", "mkisofs", "-quiet", "-R", "-o", dir+"/cd.iso", tree)
 	writeFile(t, dir+"/device.map", "(hd0) "+dir+"/cd.iso\n")
-	require.Contains(t, grubEmu(t, dir+"/device.map", "hd0", "/EFI/debian"), "CHOSEN")
+	require.Contains(t, grubtest.Run(t, dir+"/device.map", "hd0", "/EFI/debian"), "CHOSEN")
 }
