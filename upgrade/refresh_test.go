@@ -32,6 +32,7 @@ func (d testDisk) edit(t testing.TB, partition string, change func(dir string)) 
 
 // newRefreshedDisk returns a disk that has both fallbacks. Its scripts are named "old" and "older".
 func newRefreshedDisk(t testing.TB) testDisk {
+	systemtest.Slow(t)
 	systemtest.Needs(t, "GRUB")
 	d := newDisk(t, "v1", "v0")
 	loader, err := os.ReadFile("grub/embedded.cfg")
@@ -117,7 +118,7 @@ func (d testDisk) requireRefreshed(t testing.TB) {
 	require.Equal(t, "recovery", d.requireRecoveryBoots(t))
 }
 
-func TestRefresh_KeepsPreviousScriptAndRecoveryAsFallbacks(t *testing.T) {
+func TestLongRefresh_KeepsPreviousScriptAndRecoveryAsFallbacks(t *testing.T) {
 	t.Parallel()
 	d := newRefreshedDisk(t)
 	for range 2 { // the second round repairs the damage, which must not replace the fallbacks
@@ -127,7 +128,7 @@ func TestRefresh_KeepsPreviousScriptAndRecoveryAsFallbacks(t *testing.T) {
 	}
 }
 
-func TestRefresh_GivesUpOnScriptThatDoesNotBoot(t *testing.T) {
+func TestLongRefresh_GivesUpOnScriptThatDoesNotBoot(t *testing.T) {
 	t.Parallel()
 	for script, trialBoots := range map[string]string{"halt\n": "", "if then {\n": "old"} {
 		d, script := newRefreshedDisk(t), grub.WithScriptID([]byte(script))
@@ -187,7 +188,6 @@ func tornCheckpoints(before, after snapshot) (all []snapshot) {
 }
 
 func TestLongRefresh_SurvivesPowerCutAtAnyStep(t *testing.T) {
-	systemtest.Slow(t)
 	d, script := newRefreshedDisk(t), namedScript("new")
 	check := func(name string, s snapshot) {
 		t.Run(name, func(t *testing.T) {

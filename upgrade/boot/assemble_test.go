@@ -148,7 +148,7 @@ func TestBoot_ContinuesAfterFailedMount(t *testing.T) {
 		for _, label := range []string{labelOEM, labelPersistent} {
 			f, err := os.OpenFile(i.devices[label], os.O_WRONLY, 0)
 			require.NoError(t, err)
-			_, err = f.WriteAt(make([]byte, 64<<10), 0)
+			_, err = f.WriteAt(make([]byte, 24<<20), 0) // with the backup superblocks
 			require.NoError(t, err)
 			require.NoError(t, f.Close())
 		}
