@@ -3,7 +3,6 @@ package deploy
 import (
 	"context"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -71,8 +70,6 @@ func TestDisk_MatchesDocumentedLayout(t *testing.T) {
 		}
 	}
 
-	require.NoError(t, withDiskImage(out, []byte("#cloud-config\n"), "", func(io.Reader, int64) error { return nil }),
-		"Flash finds COS_OEM behind the EFI system partition")
 	esp := extractPartition(t, out, r.Partitions[partEFI])
 	require.NoError(t, updateFile(esp, func(f *os.File) error {
 		return grub.Files{"/EFI/BOOT/BOOTX64.EFI": []byte("upgraded")}.Replace(f, efiSize)

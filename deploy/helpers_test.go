@@ -153,7 +153,12 @@ func requireNoLeaks(t *testing.T, dir string) {
 func extractPartition(t *testing.T, disk string, p Partition) string {
 	t.Helper()
 	out := filepath.Join(t.TempDir(), p.Name+".img")
+	used := p.Size
+	if p.Name == "efi" {
+		used = 16 * mib
+	}
 	runTool(t, "dd", "if="+disk, "of="+out, "bs=1M", "conv=sparse", "status=none",
-		"skip="+strconv.FormatInt(p.Start/mib, 10), "count="+strconv.FormatInt(p.Size/mib, 10))
+		"skip="+strconv.FormatInt(p.Start/mib, 10), "count="+strconv.FormatInt(used/mib, 10))
+	require.NoError(t, os.Truncate(out, p.Size))
 	return out
 }

@@ -188,6 +188,12 @@ func tornCheckpoints(before, after snapshot) (all []snapshot) {
 }
 
 func TestLongRefresh_SurvivesPowerCutAtAnyStep(t *testing.T) {
+	t.Run("without writeback", func(t *testing.T) { cutRefresh(t, false) })
+	t.Run("with writeback", func(t *testing.T) { cutRefresh(t, true) })
+}
+
+// cutRefresh boots GRUB on the disk that each step of a refresh leaves, and then lets the machine finish the refresh.
+func cutRefresh(t *testing.T, writeBack bool) {
 	d, script := newRefreshedDisk(t), namedScript("new")
 	check := func(name string, s snapshot) {
 		t.Run(name, func(t *testing.T) {
@@ -202,22 +208,19 @@ func TestLongRefresh_SurvivesPowerCutAtAnyStep(t *testing.T) {
 		m, _ := d.bootWithGRUB(t, script)
 		var last snapshot
 		require.NoError(t, m.Refresh(t.Context(), Options{Step: func(step string) {
-			name, now := phase+"/"+step, d.snapshot(t)
-			var torn []snapshot
+			if writeBack {
+				require.NoError(t, syncFS(m.OEM))
+				require.NotZero(t, syncMounted(t, m.StateDevice))
+				require.NotZero(t, syncMounted(t, m.RecoveryDevice))
+			}
+			now := d.snapshot(t)
+			check(phase+"/"+step, now)
 			if step == "file system read-only" {
-				torn = tornCheckpoints(last, now)
+				for _, torn := range tornCheckpoints(last, now) {
+					check(phase+"/torn checkpoint", torn)
+				}
 			}
 			last = now
-			require.NoError(t, syncFS(m.OEM))
-			require.NotZero(t, syncMounted(t, m.StateDevice))
-			require.NotZero(t, syncMounted(t, m.RecoveryDevice))
-			if synced := d.snapshot(t); synced.sum != now.sum {
-				check(name+", written back", synced)
-			}
-			check(name, now)
-			for _, s := range torn {
-				check(name+", torn", s)
-			}
 		}}))
 		m.powerOff()
 	}

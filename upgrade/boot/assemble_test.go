@@ -156,7 +156,7 @@ func TestBoot_ContinuesAfterFailedMount(t *testing.T) {
 		require.FileExists(t, i.path("/run/muster/no-persistent"))
 		problems := strings.Join(i.report().Problems, "\n")
 		require.Contains(t, problems, "on "+i.path("/sysroot/oem"))
-		require.Contains(t, problems, "on "+i.path("/sysroot/usr/local"))
+		require.Contains(t, i.read(noPersistentMarker), i.devices[labelPersistent])
 		for _, p := range []string{"/usr/local/x", "/oem/x", "/var/log/x"} {
 			require.NoError(t, os.WriteFile(i.path(sysroot+p), []byte("x"), 0o644), p)
 		}

@@ -17,7 +17,7 @@ func TestDryRun_PrintsPlan(t *testing.T) {
 	require.Empty(t, errs.String())
 	require.Contains(t, out.String(), "mount ext4 LABEL=COS_STATE /run/initramfs/cos-state [ro]\n")
 	require.Contains(t, out.String(),
-		"bind /sysroot/usr/local/.state/var-lib-mine.bind /sysroot/var/lib/mine (optional)\n")
+		"bind /sysroot/usr/local/.state/var-lib-mine.bind /sysroot/var/lib/mine (optional) else ")
 }
 
 func TestDryRun_RejectsInvalidArguments(t *testing.T) {
