@@ -14,6 +14,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/secrets"
+	"github.com/muster-edge/muster/roles"
 )
 
 // shop-0001 and shop-0002 are compromised, and try to have the admin decrypt the secrets of shop-0000.
@@ -47,6 +48,9 @@ func TestFleetAccept_SavesRecoveryKeysForAdmins(t *testing.T) {
 	newcomer, err := identity.FromSeed(make([]byte, 32))
 	require.NoError(t, err)
 	f.write("base.yaml", fmt.Sprintf("%s    - {name: bo, role: admin, key: %s}\n%s", f.base, newcomer.ID(), encrypted))
+	for _, m := range machines {
+		m.with(func() { m.users = append(m.users, api.User{ID: newcomer.ID().String(), Name: "bo", Role: roles.LevelAdmin}) })
+	}
 	f.require(api.ExitOK, "", "fleet", "apply", "--yes")
 	var records map[string]secrets.Sealed
 	require.NoError(t, json.Unmarshal([]byte(f.read(f.path("recovery/shop-0000.json"))), &records))
