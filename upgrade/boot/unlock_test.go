@@ -23,6 +23,11 @@ func withMuster(t *testing.T, script string) (m *machine, output string) {
 	m = newMachine("", &console{screen: screen}, nil)
 	m.chroot.root, m.chroot.muster = "/", filepath.Join(t.TempDir(), "muster")
 	require.NoError(t, os.WriteFile(m.chroot.muster, []byte("#!/bin/sh\n"+script), 0o755))
+	t.Cleanup(func() {
+		for _, u := range m.unlockers {
+			u.stop()
+		}
+	})
 	return m, output
 }
 
@@ -31,7 +36,7 @@ func TestUnlockStep_FollowsUnlockerResult(t *testing.T) {
 	for name, test := range map[string]struct{ script, device, problem string }{
 		"opened": {script: "echo /dev/mapper/$5", device: "/dev/mapper/persistent"},
 		"unlocks and keeps serving peers": {
-			script: "echo /dev/mapper/$5; exec >&- 2>&-; trap 'exit 0' TERM; while :; do read x </dev/null; done", device: "/dev/mapper/persistent",
+			script: "echo /dev/mapper/$5; exec >&- 2>&-; trap 'exit 0' TERM; while kill -0 $PPID; do sleep 0.05; done", device: "/dev/mapper/persistent",
 		},
 		"encryption skipped": {
 			script: "echo 'muster: the partition contains data' >&2; exit 4", device: partition,
@@ -58,15 +63,12 @@ func TestUnlockStep_FollowsUnlockerResult(t *testing.T) {
 				require.NoError(t, m.runStep(Step{Op: OpCheck, Source: partition}))
 				require.ErrorIs(t, m.execute(Step{Op: OpMount, Source: partition, Target: t.TempDir(), Type: "ext4"}), errLocked)
 			}
-			for _, o := range m.unlockers {
-				o.stop()
-			}
 		})
 	}
 }
 
 func TestUnlocker_IsKilledAfterStopTimeout(t *testing.T) {
-	m, _ := withMuster(t, "trap '' TERM; echo /dev/mapper/x; while :; do read x </dev/null; done\n")
+	m, _ := withMuster(t, "trap '' TERM; echo /dev/mapper/x; while kill -0 $PPID; do sleep 0.05; done\n")
 	require.NoError(t, m.unlock("/dev/vda6"))
 	o := m.unlockers[0]
 	o.stopTimeout = time.Millisecond
