@@ -97,7 +97,7 @@ func applyPlan(c *cobra.Command, output cmdutil.Format, plan *fleet.Plan, opts f
 	if err := cmdutil.Print(c, output, plan.Sites, statuses); err != nil {
 		return err
 	}
-	if len(plan.UnrecordedTokens()) < unrecorded || plan.Directory.HasNewPins() {
+	if len(plan.UnrecordedTokens()) < unrecorded || plan.Directory.HasNewPins() || plan.SavedRecoveryKeys() {
 		remindToCommit(c, "Updated %s.", plan.Directory.Path(""))
 	}
 	explainDenial(c, plan.Directory, leavers)

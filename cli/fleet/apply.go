@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -92,12 +93,15 @@ func (a *applier) saveRecoveryKeys(ctx context.Context, s *SitePlan) {
 		sites = a.Dialer
 	}
 	changed, err := a.Directory.SaveRecoveryKeys(ctx, sites, s.desired)
-	if changed {
-		a.Progress("%s: updated %s. Commit it.", s.Name, recoveryFile(s.Name))
-	}
+	s.savedRecoveryKeys = changed
 	if err != nil {
 		a.Progress("%s: cannot save a recovery key: %s", s.Name, Shorten(err.Error()))
 	}
+}
+
+// SavedRecoveryKeys reports whether [Plan.Apply] has written a recovery key to the directory.
+func (p *Plan) SavedRecoveryKeys() bool {
+	return slices.ContainsFunc(p.Sites, func(s *SitePlan) bool { return s.savedRecoveryKeys })
 }
 
 // round carries out the planned steps, or else waits for the trials that hold others. It reports whether it has done

@@ -67,6 +67,7 @@ type SitePlan struct {
 	values                map[string]string // as stored
 	isSelected, isSkipped bool
 	hasNewToken           bool // it was rotated without the directory
+	savedRecoveryKeys     bool
 
 	// absence is why the site is unreached. The next three fields are its last answers.
 	absence error
