@@ -53,11 +53,13 @@ node that has already left or was revoked.`,
 		}, roles.RequestRemove)),
 		cmdutil.AllowRemote(changeCommand(&cobra.Command{
 			Use: "replace NODE", Args: cobra.ExactArgs(1),
-			Short: "Replace a master by promoting a worker (on a master)",
+			Short: "Give a master's role to a worker (on a master)",
 			Long: `Promote a worker to replace the master NODE, without waiting for
 p2p.replace_after. The replaced master rejoins as a worker. The command refuses
 (exit code 4) if the site would lose quorum or no online worker is eligible.
-One of two masters that is offline needs no worker: the other continues alone.`,
+One of two masters that is offline needs no worker: the other continues alone.
+
+For a machine that will not return, use ` + "`muster node remove`.",
 			Example: "  muster node replace kiosk-2",
 		}, roles.RequestReplace)),
 		cmdutil.AllowRemote(newNodeOutOfServiceCommand()),

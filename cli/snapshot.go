@@ -15,7 +15,7 @@ import (
 func newSnapshotCommand() *cobra.Command {
 	parent := &cobra.Command{
 		Use: "snapshot", SuggestFor: []string{"backup"},
-		Short: "Back up and restore the Kubernetes datastore",
+		Short: "Back up and restore the Kubernetes datastore (not volumes)",
 		Long: `A snapshot holds Kubernetes's objects, but not the contents of volumes. An
 application's database needs its own backup.`,
 	}

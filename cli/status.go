@@ -9,7 +9,7 @@ import (
 func newStatusCommand() *cobra.Command {
 	return fanOutQuery(queryCommand(&cobra.Command{
 		Use: "status", Args: cobra.NoArgs,
-		Short: "Show this node's site, phase, role, address and quorum",
+		Short: "Show this node's role and address, and the site's quorum and health",
 		Example: `  muster status
   muster --site berlin --node kiosk-7 status -o yaml`,
 	}, queryEndpoint(api.GetStatus), api.WriteStatus))

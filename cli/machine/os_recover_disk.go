@@ -14,7 +14,7 @@ import (
 func newRecoverDiskCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "recover-disk", Args: cobra.NoArgs,
-		Short: "Restore automatic disk unlock with the recovery key",
+		Short: "Restore automatic unlock of an encrypted disk with its recovery key",
 		Long: `Restore automatic disk unlock after the mainboard was replaced or the TPM was cleared.
 Run this in the recovery system. The recovery key is read from standard input.
 

@@ -22,7 +22,7 @@ func newDeployCommand() *cobra.Command {
 		Short: "Build boot media and provision machines",
 		Long: `Build boot media from an OS image, or install it on other machines. To install it on
 this machine, use ` + "`muster os install`" + `. To keep this machine's Linux, use
-` + "`muster deploy join`" + `.
+` + "`muster deploy join`" + `. To deploy an application, use ` + "`muster rollout start`" + `.
 
 ` + cmdutil.ReferenceForms + `
 
