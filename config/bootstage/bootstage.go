@@ -137,6 +137,9 @@ func (m Machine) runSteps(ctx context.Context, name string, runner steps.Runner,
 	if err := runner.RunStage(ctx, name, stages); err != nil || name != steps.PreNetworkStages[0] {
 		return err
 	}
+	if err := ctx.Err(); err != nil {
+		return err // a step whose condition was interrupted has been skipped without an error
+	}
 	return errors.Join(os.MkdirAll(m.RunDir, 0o755), os.WriteFile(filepath.Join(m.RunDir, "layout-complete"), nil, 0o600))
 }
 

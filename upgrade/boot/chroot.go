@@ -84,15 +84,16 @@ func (r *chrootRunner) run(d time.Duration, names []string, args ...string) (str
 	return out.String(), err
 }
 
-// command returns a command that runs in the chroot. Its process group is killed when ctx is done.
+// command returns a command that runs in the chroot. Its process group is terminated when ctx is done.
 func (r *chrootRunner) command(ctx context.Context, name string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir = "/"
 	cmd.Env = initEnvironment
 	cmd.SysProcAttr = &syscall.SysProcAttr{Chroot: r.root, Setpgid: true}
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	cmd.WaitDelay = time.Second // a grandchild may hold the output open
-	cmd.Err = nil               // the name is looked up in the image, not here
+	// A stage's commands have process groups of their own. On SIGTERM, muster kills them, so that none overlaps a retry.
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
+	cmd.WaitDelay = 3 * time.Second // until SIGKILL; also, a grandchild may hold the output open
+	cmd.Err = nil                   // the name is looked up in the image, not here
 	return cmd
 }
 

@@ -39,6 +39,7 @@ func TestBootPath_FailsClosedAndRefreshes(t *testing.T) {
 	m.waitOutput(bootTimeout, "cat /run/muster/agent-error", "stage rootfs")
 	assert.Equal(t, "tmpfs", m.sh("findmnt -no FSTYPE /usr/local"))
 	assert.Regexp(t, `Mount count: +0\n`, m.sh("tune2fs -l /dev/vda6"))
+	assert.NotContains(t, m.sh("ps -e -o args"), "sleep 600")
 	done("a stage has timed out, and the partition is unused")
 
 	oldScript, newScript := grub.Config(1), grub.Config(grub.MenuTimeout)
