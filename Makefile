@@ -86,6 +86,15 @@ os-image: build ## build the Muster OS image with a K3s release in build/os, or 
 	set -e; helm=$${HELM_BIN-$$(GOARCH=$(OS_ARCH) e2e/helm/build)}; \
 	HELM_BIN=$$helm K3S_BIN=$${K3S_BIN:-download} VERSION=$(VERSION) MUSTER_BIN=$(CURDIR)/bin/muster deploy/os/build
 
+.PHONY: libvirt
+libvirt: require-root os-image ## build the OS image, and create a site of MACHINES (3) VMs from it; LIBVIRTFLAGS=-h lists more (needs root)
+	hack/install /etc/libvirt/libvirtd.conf:libvirt-daemon-system virsh:libvirt-clients dnsmasq:dnsmasq-base qemu-img:qemu-utils \
+		$(qemu-$(or $(OS_ARCH),$(shell $(GO) env GOARCH)))
+	bin/muster deploy libvirt ocifile:$(or $(OS_OUT),build/os$(OS_ARCH:%=-%))/muster-os.tar --nodes $(MACHINES) $(OS_ARCH:%=--platform linux/%) $(LIBVIRTFLAGS)
+
+qemu-amd64 = qemu-system-x86_64:qemu-system-x86
+qemu-arm64 = qemu-system-aarch64:qemu-system-arm /usr/share/AAVMF/AAVMF_CODE.fd:qemu-efi-aarch64
+
 .PHONY: demo
 demo: ## show a site form, upgrade, run pods and survive a power cut (needs root; DEMO_EXIT=1 takes it down afterwards)
 	@hack/demo
@@ -100,7 +109,7 @@ test-system: require-root test build ## after `make test`, run the rest of the m
 
 .PHONY: require-root
 require-root:
-	@[ "$$(id -u)" = 0 ] || { echo 'These tests need root. Run: sudo env "PATH=$$PATH" make $(MAKECMDGOALS)' >&2; exit 1; }
+	@[ "$$(id -u)" = 0 ] || { echo 'This target needs root. Run: sudo env "PATH=$$PATH" make $(MAKECMDGOALS)' >&2; exit 1; }
 
 # The timers of a synctest bubble share one race context, and the detector aborts if two threads use it at the same
 # time (golang/go#78156). It does not need parallel threads to find a race, and packages still run in parallel.

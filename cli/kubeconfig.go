@@ -53,28 +53,17 @@ func kubeconfig(c *cobra.Command) (string, error) {
 	if site == "" {
 		return cmdutil.Call(c, api.GetKubeconfig, nil)
 	}
-	clientConfig, err := remote.DefaultConfig()
-	if err != nil {
-		return "", err
-	}
-	executable, err := os.Executable()
-	if err != nil {
-		return "", err
-	}
-	return clientConfig.Kubeconfig(c.Context(), site, executable, "--site", site, process.InternalCommand, credentialCommand)
+	return cmdutil.SiteKubeconfig(c.Context(), site)
 }
 
-// Hidden commands that kubectl starts, directly or indirectly.
-const (
-	credentialCommand = "kubernetes-credential"
-	forwardCommand    = "kubernetes-forward"
-)
+// forwardCommand is the internal command that kubectl's credential plugin starts.
+const forwardCommand = "kubernetes-forward"
 
 // newCredentialCommand returns kubectl's exec credential plugin. It also starts the port forwarder, which kubectl
 // connects to afterwards.
 func newCredentialCommand() *cobra.Command {
 	return cmdutil.AllowFlags(&cobra.Command{
-		Use: credentialCommand, Args: cobra.NoArgs,
+		Use: cmdutil.CredentialCommand, Args: cobra.NoArgs,
 		Short: "Print an exec credential for kubectl",
 		RunE: func(c *cobra.Command, _ []string) error {
 			site, _ := cmdutil.Target(c)

@@ -86,14 +86,20 @@ func (f *deployFlags) read(
 	if err != nil {
 		return o, nil, err
 	}
+	err = setConfig(&o, text, cfg)
+	return o, cfg, err
+}
+
+// setConfig puts a cloud-config on the disk, and applies its settings for images and installation.
+func setConfig(o *deploy.DiskOptions, text []byte, cfg *config.Config) error {
 	policy, err := staging.PolicyFromConfig(cfg, o.Options.Key == nil)
 	if err != nil {
-		return o, nil, cmdutil.WrapInvalid(err)
+		return cmdutil.WrapInvalid(err)
 	}
 	policy.Apply(&o.Options)
 	o.Config, o.Sizes = text, installer.PartitionSizes(cfg.Install.Partitions)
-	o.ExtraCmdline = deploy.JoinCmdline(f.cmdline, cfg.Install.ExtraCmdline)
-	return o, cfg, nil
+	o.ExtraCmdline = deploy.JoinCmdline(o.ExtraCmdline, cfg.Install.ExtraCmdline)
+	return nil
 }
 
 func newDeployDiskCommand() *cobra.Command {

@@ -1,114 +1,216 @@
 package provision
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/deploy/libvirt"
+	"github.com/muster-edge/muster/deploy/smoketest"
 	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/upgrade/contract"
 )
 
+const (
+	libvirtDown = "`muster deploy libvirt --down`"
+	// minMemoryMiB is what a worker needs (docs/requirements.md).
+	minMemoryMiB = 1024
+)
+
+// libvirtFlags holds the flags of `muster deploy libvirt`.
+type libvirtFlags struct {
+	image            deployFlags
+	config           string
+	nodes, memoryMiB int
+	emulate          bool
+	timeout          time.Duration
+}
+
 func newDeployLibvirtCommand() *cobra.Command {
-	flags := deployFlags{firmware: string(deploy.FirmwareBoth)} // upLibvirt derives it from the image
+	flags := libvirtFlags{image: deployFlags{firmware: string(deploy.FirmwareBoth)}}
 	var confirm *cmdutil.Confirmation
-	var nodes int
 	var down bool
 	c := &cobra.Command{
-		Use: "libvirt IMAGE --config FILE [--nodes N]", Args: cobra.MaximumNArgs(1), ValidArgsFunction: cmdutil.CompleteOneReference,
+		Use: "libvirt IMAGE [--nodes N]", Args: cobra.MaximumNArgs(1), ValidArgsFunction: cmdutil.CompleteOneReference,
 		Short: "Create a site of virtual machines with libvirt",
-		Long: `Create the libvirt network "muster" and the virtual machines muster-n1 to muster-nN,
-each with 2 GiB of memory. Requires root.
+		Long: `Create the virtual machines muster-n1 to muster-nN, wait until their site is healthy,
+and write a kubeconfig. Other commands reach the site with --site libvirt. Requires root.
 
-Run the command again to resume after an interruption, start stopped machines or add
-machines. --down deletes the machines, their disks and the network.
+The command generates what --config omits: a token, three masters if there are at
+least three nodes, a virtual IP, and admin access for this machine's key.
+
+Run it again to resume after an interruption, start stopped machines or add workers.
+--down deletes the machines, their network and storage pool, and the generated files.
 
 ` + cmdutil.ReferenceForms,
-		Example: `  muster deploy libvirt ocifile:muster-os.tar --config site.yaml --nodes 4
+		Example: `  muster deploy libvirt ocifile:muster-os.tar --nodes 3
+  muster --site libvirt nodes
   muster deploy libvirt --down`,
 		RunE: func(c *cobra.Command, args []string) error {
-			if down {
-				fmt.Fprintln(c.ErrOrStderr(), "The site's virtual machines, their disks and their network will be deleted.")
-				if proceed, err := confirm.Ask(c); !proceed {
-					return err
-				}
-				return cmdutil.OSError(libvirt.Site{}.Down(c.Context()))
-			}
-			if confirm.DryRun() {
+			switch {
+			case down:
+				return removeLibvirtSite(c, confirm)
+			case confirm.DryRun():
 				return cmdutil.UsageError(errors.New("--dry-run applies only to --down"))
+			case imageArg(args) == "":
+				return cmdutil.UsageError(fmt.Errorf("IMAGE is required; see `%s --help`", c.CommandPath()))
+			case flags.nodes < 1 || flags.nodes > libvirt.MaxMachines:
+				return cmdutil.UsageError(fmt.Errorf("--nodes must be between 1 and %d", libvirt.MaxMachines))
+			case flags.memoryMiB < minMemoryMiB:
+				return cmdutil.UsageError(fmt.Errorf("--memory must be at least %d (MiB)", minMemoryMiB))
+			case flags.timeout <= 0:
+				return cmdutil.UsageError(errors.New("--timeout must be positive"))
 			}
-			reference := imageArg(args)
-			if reference == "" || flags.config == "" {
-				return missingError(c, "IMAGE and --config")
+			err := flags.run(c, args[0])
+			switch {
+			case errors.Is(err, libvirt.ErrSiteMismatch):
+				return cmdutil.RefusedError(fmt.Errorf("%w; run %s to delete them", err, libvirtDown))
+			case errors.Is(err, libvirt.ErrNameTaken):
+				return cmdutil.RefusedError(err)
 			}
-			if nodes < 1 || nodes > maxMachines {
-				return cmdutil.UsageError(fmt.Errorf("--nodes must be between 1 and %d", maxMachines))
-			}
-			emulated, err := flags.upLibvirt(c, reference, nodes)
-			if errors.Is(err, libvirt.ErrSiteMismatch) {
-				return cmdutil.RefusedError(fmt.Errorf("%w; run `muster deploy libvirt --down` to delete them", err))
-			}
-			if err != nil {
-				return cmdutil.OSError(cmdutil.WrapInterrupted(err,
-					"run the same command to resume, or `muster deploy libvirt --down` to clean up"))
-			}
-			if emulated {
-				fmt.Fprintln(c.ErrOrStderr(), "warning: KVM is unavailable for the image's architecture, so the "+
-					"machines are emulated. Booting takes minutes, and Kubernetes may never become ready")
-			}
-			on := libvirt.MachineName(1) + " is running"
-			if nodes > 1 {
-				on = fmt.Sprintf("%s to %s are running", libvirt.MachineName(1), libvirt.MachineName(nodes))
-			}
-			return cmdutil.Printf(c, `%s
-  virsh console %s           open the console (Ctrl-] to exit)
-  virsh net-dhcp-leases %s      list the IP addresses
-`, on, libvirt.MachineName(1), libvirt.NetworkName)
+			return cmdutil.OSError(cmdutil.WrapInterrupted(err, "run the same command to resume, or "+libvirtDown+" to clean up"))
 		},
 	}
-	flags.options = cmdutil.AddSourceFlags(c)
+	flags.image.options = cmdutil.AddSourceFlags(c)
 	cmdutil.AddPlatformFlag(c)
-	c.Flags().StringVar(&flags.config, "config", "", "cloud-config of the site (\"-\" reads standard input)")
-	c.Flags().IntVar(&nodes, "nodes", 4, "number of virtual machines")
-	c.Flags().BoolVar(&down, "down", false, "delete the virtual machines, their disks and their network")
+	f := c.Flags()
+	f.StringVar(&flags.config, "config", "", "cloud-config with further settings (\"-\" reads standard input)")
+	f.IntVar(&flags.nodes, "nodes", 3, "number of virtual machines")
+	f.IntVar(&flags.memoryMiB, "memory", 4096, "memory of each new machine, in MiB")
+	f.BoolVar(&flags.emulate, "emulate", false, "do not use KVM, even if libvirt offers it")
+	f.DurationVar(&flags.timeout, "timeout", 30*time.Minute, "how long to wait for a healthy site")
+	f.BoolVar(&down, "down", false, "delete the site")
 	confirm = cmdutil.AddConfirmFlags(c)
 	return c
 }
 
-// maxMachines is far more than any host has memory for.
-const maxMachines = 100
-
-func (f *deployFlags) upLibvirt(c *cobra.Command, reference string, nodes int) (emulated bool, err error) {
-	o, _, err := f.read(c, reference)
-	if err != nil {
-		return false, err
+func removeLibvirtSite(c *cobra.Command, confirm *cmdutil.Confirmation) error {
+	fmt.Fprintln(c.ErrOrStderr(), "The site's virtual machines, their disks, their network and the generated files will be deleted.")
+	if proceed, err := confirm.Ask(c); !proceed {
+		return err
 	}
-	progress := startImageMeter(c, reference, &o.Options)
-	defer progress.Close()
-	o.Progress = progress.ShowProgress
-	img, err := staging.Open(c.Context(), reference, o.Options)
+	if err := (libvirt.Site{}).Down(c.Context()); err != nil {
+		return cmdutil.OSError(err)
+	}
+	files, err := loadLibvirtFiles()
 	if err != nil {
-		return false, err
+		return err
+	}
+	return files.remove()
+}
+
+func (f libvirtFlags) run(c *cobra.Command, reference string) error {
+	ctx := c.Context()
+	o, _, err := f.image.read(c, reference)
+	if err != nil {
+		return err
+	}
+	files, err := loadLibvirtFiles()
+	if err != nil {
+		return err
+	}
+	if err := cmp.Or(files.checkNoFleet(), files.checkName()); err != nil {
+		return err
+	}
+	text, cfg, err := f.completeConfig(c, files)
+	if err != nil {
+		return err
+	}
+	if err := setConfig(&o, text, cfg); err != nil {
+		return err
+	}
+	meter := startImageMeter(c, reference, &o.Options)
+	defer meter.Close()
+	o.Progress = meter.ShowProgress
+	site, err := f.plan(ctx, &o)
+	if err != nil {
+		return err
+	}
+	site.Step = func(name string) { meter.Report(name, 0, 0) }
+	site.Disk = func(ctx context.Context, path string) error {
+		o.Out = path
+		if _, err := deploy.Disk(ctx, o); err != nil {
+			return err
+		}
+		return files.create(text, cfg)
+	}
+	if err := site.Up(ctx, f.nodes); err != nil {
+		return err
+	}
+	if site.Emulated && !f.emulate {
+		meter.Warn("KVM is unavailable for the image's architecture, so the machines are emulated. " +
+			"Booting takes minutes, and Kubernetes may never become ready")
+	}
+	wait := libvirtWait{site: site, machines: libvirt.Machines(f.nodes), files: files, hasKubernetes: cfg.K3s.Enabled}
+	if err := wait.untilHealthy(ctx, meter, f.timeout); err != nil {
+		return err
+	}
+	meter.Close()
+	return wait.printResult(c.OutOrStdout())
+}
+
+// completeConfig returns the cloud-config of the machines.
+func (f libvirtFlags) completeConfig(c *cobra.Command, files *libvirtFiles) (_ []byte, _ *config.Config, err error) {
+	name, text := "", []byte("#cloud-config\nk3s:\n  enabled: true\n")
+	if f.config != "" {
+		if name, text, err = cmdutil.ReadConfig(c, f.config); err != nil {
+			return nil, nil, err
+		}
+	}
+	cfg, _, err := config.Parse(name, text, cmdutil.CheckToken) // some warnings do not apply to the complete file
+	if err != nil {
+		return nil, nil, cmdutil.WrapInvalid(err)
+	}
+	remedy := "The site was created with more nodes; to start again, run " + libvirtDown
+	if files.Nodes <= f.nodes {
+		remedy = "Change --nodes or the configuration"
+	}
+	if files.Token == "" {
+		if files.Defaults, err = libvirt.NewDefaults(f.nodes); err != nil {
+			return nil, nil, err
+		}
+	}
+	key, err := files.client.Key()
+	if err != nil {
+		return nil, nil, err
+	}
+	if text, err = files.Complete(text, cfg, key.ID().String()); err != nil {
+		return nil, nil, cmdutil.UsageError(err)
+	}
+	if cfg, err = cmdutil.ParseConfig(c, "generated configuration", text); err != nil {
+		return nil, nil, err
+	}
+	if err := libvirt.CheckConfig(cfg, f.nodes); err != nil {
+		return nil, nil, cmdutil.UsageError(fmt.Errorf("the site can never form with --nodes %d: %w. %s", f.nodes, err, remedy))
+	}
+	return text, cfg, nil
+}
+
+// plan returns the site for an image, and adapts the disk's options to its machines.
+func (f libvirtFlags) plan(ctx context.Context, o *deploy.DiskOptions) (libvirt.Site, error) {
+	img, err := staging.Open(ctx, o.Image, o.Options)
+	if err != nil {
+		return libvirt.Site{}, err
 	}
 	id := img.Identity()
-	if err := img.Close(); err != nil {
-		return false, err
-	}
 	if contract.HasBIOS(id.Platform) { // BIOS boots faster
 		o.Firmware = deploy.FirmwareBIOS
 	}
-	return libvirt.Site{
-		Content: []string{id.ID, string(o.Config)}, Platform: id.Platform,
-		Disk: func(ctx context.Context, path string) error {
-			o.Out = path
-			_, err := deploy.Disk(ctx, o)
-			return err
-		},
-		Step: func(name string) { progress.Report(name, 0, 0) },
-	}.Up(c.Context(), nodes)
+	site := libvirt.Site{Platform: id.Platform, CPUs: 2, MemoryMiB: f.memoryMiB}
+	if site.Emulated = f.emulate || !site.HasKVM(ctx); site.Emulated {
+		o.ExtraCmdline = deploy.JoinCmdline(smoketest.EmulatedCmdline, o.ExtraCmdline)
+	}
+	if site.Emulated && runtime.NumCPU() < site.CPUs*f.nodes {
+		site.CPUs = 1 // an emulated CPU spins on a lock while the host has descheduled its holder
+	}
+	site.Content = []string{id.ID, string(o.Config), o.ExtraCmdline}
+	return site, img.Close()
 }

@@ -17,6 +17,7 @@ import (
 )
 
 func TestDeployCommands_ChangeNothingOnInvalidInput(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	dir := t.TempDir()
 	bad, good, out := filepath.Join(dir, "bad.yaml"), filepath.Join(dir, "good.yaml"), filepath.Join(dir, "disk.raw")
 	require.NoError(t, os.WriteFile(bad, []byte("p2p: {}\n"), 0o600))

@@ -18,7 +18,8 @@ import (
 
 // fakeHypervisor implements the parts of libvirt that Site uses. Like libvirt, it rejects repeated operations.
 type fakeHypervisor struct {
-	objects map[string]string // by kind and name: "volume x", "machine x", "running x", "network x", "active x"
+	// objects holds definitions by kind and name, as in "volume x" and "domain x". "active domain x" is a running one.
+	objects map[string]string
 	noKVM   bool
 	calls   int
 	fails   int  // the 1-based number of the call that fails; 0 for none
@@ -28,17 +29,15 @@ type fakeHypervisor struct {
 // newFakeHypervisor returns a hypervisor with unrelated resources whose names resemble Muster's.
 func newFakeHypervisor() *fakeHypervisor {
 	return &fakeHypervisor{objects: map[string]string{
-		"volume debian.qcow2": "", "volume muster-old.qcow2": "", "machine muster-old": "", "running muster-old": "",
-		"network default": "", "active default": "",
+		"domain muster-n7": "<uuid>1</uuid>", "active domain muster-n7": "",
+		"network default": "<uuid>2</uuid>", "active network default": "",
+		"pool default": "<uuid>3</uuid>", "active pool default": "",
 	}}
 }
 
 var errInterrupted = errors.New("cut off")
 
 func (h *fakeHypervisor) virsh(_ context.Context, stdin string, args ...string) (string, error) {
-	if args[0] == "domcapabilities" { // its failure is a valid result, so do not inject one
-		return h.do(stdin, args)
-	}
 	h.calls++
 	if h.calls == h.fails && !h.late {
 		return "", errInterrupted
@@ -50,17 +49,44 @@ func (h *fakeHypervisor) virsh(_ context.Context, stdin string, args ...string) 
 	return out, err
 }
 
-func (h *fakeHypervisor) do(stdin string, args []string) (string, error) {
-	named := regexp.MustCompile(`<name>(.*)</name>`).FindStringSubmatch(stdin)
-	switch command := args[0]; command {
-	case "list", "net-list":
-		kinds := map[string]string{
-			"list --all --name": "machine ", "list --name": "running ",
-			"net-list --all --name": "network ", "net-list --name": "active ",
+func element(name, xml string) string {
+	return regexp.MustCompile(`<` + name + `>(.*)</`).FindStringSubmatch(xml)[1]
+}
+
+// find returns the key of the object with a name or a UUID.
+func (h *fakeHypervisor) find(kind, id string) string {
+	for key, xml := range h.objects {
+		if strings.Contains(xml, "<uuid>"+id+"<") {
+			return key
 		}
-		return h.list(kinds[strings.Join(args, " ")], ""), nil
+	}
+	return kind + id
+}
+
+func (h *fakeHypervisor) do(stdin string, args []string) (string, error) {
+	kind, command := "domain ", args[0]
+	for prefix, name := range map[string]string{"net-": "network ", "pool-": "pool "} {
+		if rest, ok := strings.CutPrefix(command, prefix); ok {
+			kind, command = name, rest
+		}
+	}
+	if _, active := h.objects["active pool muster"]; strings.HasPrefix(command, "vol-") && !active {
+		return "", errors.New("the pool is not active")
+	}
+	switch command {
+	case "list":
+		names := strings.Fields(h.list("active "+kind, ""))
+		if slices.Contains(args, "--all") {
+			names = strings.Fields(h.list(kind, ""))
+		}
+		if slices.Contains(args, "--uuid") {
+			for i, name := range names {
+				names[i] = element("uuid", h.objects[kind+name])
+			}
+		}
+		return strings.Join(names, "\n"), nil
 	case "vol-list":
-		return " Name   Path\n------------\n" + h.list("volume ", "   /images/x"), nil
+		return h.list("volume ", "   /images/x"), nil
 	case "domcapabilities":
 		if h.noKVM {
 			return "", errors.New("KVM is not supported by '/usr/bin/qemu-system-x86_64' on this host")
@@ -78,21 +104,15 @@ func (h *fakeHypervisor) do(stdin string, args []string) (string, error) {
 	case "vol-delete":
 		return "", h.remove("volume " + args[3])
 	case "define":
-		return "", h.add("machine "+named[1], stdin)
-	case "net-define":
-		return "", h.add("network "+named[1], stdin)
+		return "", h.add(kind+element("name", stdin), stdin)
 	case "start":
-		return "", h.add("running "+args[1], "")
-	case "net-start":
-		return "", h.add("active "+args[1], "")
+		return "", h.add("active "+h.find(kind, args[1]), "")
 	case "destroy":
-		return "", h.remove("running " + args[1])
-	case "net-destroy":
-		return "", h.remove("active " + args[1])
+		return "", h.remove("active " + h.find(kind, args[1]))
 	case "undefine":
-		return "", h.remove("machine " + args[1])
-	case "net-undefine":
-		return "", h.remove("network " + args[1])
+		return "", h.remove(h.find(kind, args[1]))
+	case "refresh", "delete":
+		return "", nil
 	default:
 		return "", fmt.Errorf("unknown command: %s", command)
 	}
@@ -126,33 +146,32 @@ func (h *fakeHypervisor) remove(object string) error {
 // site returns a Site on h whose base disk contains content.
 func (h *fakeHypervisor) site(content string) Site {
 	return Site{
-		Content: []string{content}, Virsh: h.virsh,
+		Content: []string{content}, CPUs: 2, Virsh: h.virsh,
 		Disk: func(_ context.Context, path string) error { return os.WriteFile(path, []byte(content), 0o600) },
 	}
 }
 
 func TestLibvirt_CreatesAndRemovesSite(t *testing.T) {
 	h, before := newFakeHypervisor(), newFakeHypervisor()
-	emulated, err := h.site("v1").Up(t.Context(), 2)
+	err := h.site("v1").Up(t.Context(), 2)
 	require.NoError(t, err)
-	require.False(t, emulated)
-	require.Equal(t, " muster-n1\n muster-n2\n muster-old\n", h.list("running ", ""))
-	require.Equal(t, " default\n muster\n", h.list("active ", ""))
-	require.Contains(t, h.objects["machine muster-n2"], "<source file='/images/muster-n2.qcow2'/>")
+	require.Equal(t, " muster-n1\n muster-n2\n muster-n7\n", h.list("active domain ", ""))
+	require.Equal(t, " default\n muster\n", h.list("active network ", ""))
+	require.Contains(t, h.objects["domain muster-n2"], "<source file='/images/muster-n2.qcow2'/>")
 	up := maps.Clone(h.objects)
 
-	_, err = h.site("v1").Up(t.Context(), 2)
+	err = h.site("v1").Up(t.Context(), 2)
 	require.NoError(t, err)
 	require.Equal(t, up, h.objects, "Up is idempotent")
-	_, err = h.site("v2").Up(t.Context(), 2)
+	err = h.site("v2").Up(t.Context(), 2)
 	require.ErrorIs(t, err, ErrSiteMismatch)
 	require.Equal(t, up, h.objects)
 
-	require.NoError(t, h.remove("running muster-n2")) // the user powered it off
-	_, err = h.site("v1").Up(t.Context(), 3)
+	require.NoError(t, h.remove("active domain muster-n2")) // the user powered it off
+	err = h.site("v1").Up(t.Context(), 3)
 	require.NoError(t, err)
-	require.Contains(t, h.objects, "running muster-n2")
-	require.Contains(t, h.objects, "running muster-n3", "a site can grow")
+	require.Contains(t, h.objects, "active domain muster-n2")
+	require.Contains(t, h.objects, "active domain muster-n3", "a site can grow")
 
 	require.NoError(t, h.site("").Down(t.Context()))
 	require.Equal(t, before.objects, h.objects, "unrelated objects are kept")
@@ -161,16 +180,16 @@ func TestLibvirt_CreatesAndRemovesSite(t *testing.T) {
 
 func TestLibvirt_ResumesInterruptedRun(t *testing.T) {
 	whole := newFakeHypervisor()
-	_, err := whole.site("v1").Up(t.Context(), 2)
+	err := whole.site("v1").Up(t.Context(), 2)
 	require.NoError(t, err)
 	for cut := 1; cut <= whole.calls; cut++ {
 		for _, late := range []bool{false, true} {
 			h := newFakeHypervisor()
 			h.fails, h.late = cut, late
-			_, err := h.site("v1").Up(t.Context(), 2)
+			err := h.site("v1").Up(t.Context(), 2)
 			require.ErrorIs(t, err, errInterrupted)
 			half := maps.Clone(h.objects)
-			_, err = h.site("v1").Up(t.Context(), 2)
+			err = h.site("v1").Up(t.Context(), 2)
 			require.NoError(t, err, "after call %d", cut)
 			require.Equal(t, whole.objects, h.objects, "after call %d", cut)
 
@@ -181,13 +200,26 @@ func TestLibvirt_ResumesInterruptedRun(t *testing.T) {
 	}
 }
 
-func TestLibvirt_EmulatesWithoutKVM(t *testing.T) {
+func TestLibvirt_LeavesResourcesOfTheSameNameAlone(t *testing.T) {
+	for _, object := range []string{"domain muster-n2", "network muster", "pool muster"} {
+		h := newFakeHypervisor()
+		h.objects[object] = "<uuid>4</uuid>"
+		h.objects["active "+object] = ""
+		before := maps.Clone(h.objects)
+		require.ErrorIs(t, h.site("v1").Up(t.Context(), 2), ErrNameTaken)
+		require.Equal(t, before, h.objects)
+		require.NoError(t, h.site("").Down(t.Context()))
+		require.Equal(t, before, h.objects)
+	}
+}
+
+func TestLibvirt_KeepsPoolWithOtherVolumes(t *testing.T) {
 	h := newFakeHypervisor()
-	h.noKVM = true
-	emulated, err := h.site("v1").Up(t.Context(), 1)
-	require.NoError(t, err)
-	require.True(t, emulated)
-	require.Contains(t, h.objects["machine muster-n1"], "<domain type='qemu'>")
+	require.NoError(t, h.site("v1").Up(t.Context(), 1))
+	h.objects["volume data.qcow2"] = ""
+	require.NoError(t, h.site("").Down(t.Context()))
+	require.Equal(t, " data.qcow2\n", h.list("volume ", ""))
+	require.Contains(t, h.objects, "active pool muster")
 }
 
 func TestLibvirt_AddsHintsToErrors(t *testing.T) {
@@ -195,15 +227,13 @@ func TestLibvirt_AddsHintsToErrors(t *testing.T) {
 		"Failed to connect socket to '/run/libvirt/libvirt-sock': No such file":      "systemctl start libvirtd",
 		"Failed to connect socket to '/run/libvirt/libvirt-sock': Permission denied": "add your user to the libvirt group",
 		"authentication unavailable: no polkit agent available":                      "run as root",
-		"Storage pool not found: no storage pool with matching name 'default'":       "pool-define-as default",
-		"storage pool 'default' is not active":                                       "virsh pool-start default",
 		"unsupported configuration: No emulator found for arch 'aarch64'":            "qemu-system-arm",
 		"operation failed: Unable to find any firmware to satisfy 'efi'":             "qemu-efi-aarch64",
 	} {
 		site := Site{Virsh: func(context.Context, string, ...string) (string, error) {
 			return "", errors.New(stderr)
 		}}
-		_, err := site.Up(t.Context(), 1)
+		err := site.Up(t.Context(), 1)
 		require.ErrorContains(t, err, want)
 		require.ErrorContains(t, site.Down(t.Context()), want)
 	}
@@ -212,10 +242,14 @@ func TestLibvirt_AddsHintsToErrors(t *testing.T) {
 }
 
 func TestLibvirt_DefinitionsAreValid(t *testing.T) {
-	machine := domain{"kvm", "x86_64", MachineName(1), "/var/lib/libvirt/images/muster-n1.qcow2"}
-	requireValid(t, "network", networkXML)
-	requireValid(t, "domain", machine.xml())
-	require.Contains(t, domain{"kvm", "x86_64", "n", "/a&b"}.xml(), "/a&amp;b")
+	requireValid(t, "network", networkXML())
+	requireValid(t, "storagepool", poolXML())
+	for _, emulated := range []bool{false, true} {
+		d := domain{Machine: Machines(1)[0], Arch: "x86_64", Disk: "/a&b", CPUs: 2, MemoryMiB: 4096, Emulated: emulated}
+		requireValid(t, "domain", d.xml())
+		require.Contains(t, d.xml(), "/a&amp;b")
+		require.Equal(t, emulated, strings.Contains(d.xml(), "<domain type='qemu'"))
+	}
 }
 
 // requireValid checks a definition against libvirt's schema, if libvirt's tools are installed.
@@ -237,9 +271,10 @@ func TestLibvirt_UsesImageArchitecture(t *testing.T) {
 		h.noKVM = noKVM
 		site := h.site("v1")
 		site.Platform = "linux/arm64"
-		_, err := site.Up(t.Context(), 1)
+		site.Emulated = !site.HasKVM(t.Context())
+		err := site.Up(t.Context(), 1)
 		require.NoError(t, err)
-		machine := h.objects["machine muster-n1"]
+		machine := h.objects["domain muster-n1"]
 		require.Contains(t, machine, "<type arch='aarch64' machine='virt'>")
 		require.Contains(t, machine, "<os firmware='efi'>")
 		require.Equal(t, noKVM, strings.Contains(machine, "cortex-a72"))

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -42,9 +43,6 @@ var hints = []struct{ match, text string }{
 	{"sock': Permission denied", "run as root, or add your user to the libvirt group"}, // not QEMU's access to a file
 	{"sock': No such file", "libvirt is not running; start it with `systemctl start libvirtd`"},
 	{"sock': Connection refused", "libvirt is not running; start it with `systemctl start libvirtd`"},
-	{"no storage pool with matching name", "create the pool with `virsh pool-define-as default dir --target " +
-		"/var/lib/libvirt/images`, `virsh pool-build default` and `virsh pool-start default`"},
-	{"storage pool 'default' is not active", "start the pool with `virsh pool-start default`"},
 	{"arch 'aarch64'", "install QEMU for arm64 (qemu-system-arm and qemu-efi-aarch64 on Debian and Ubuntu)"},
 	{"Unable to find any firmware", "install UEFI firmware for arm64 VMs (qemu-efi-aarch64 on Debian and Ubuntu)"},
 	{"emulator", "install QEMU (qemu-system-x86 on Debian and Ubuntu)"},
@@ -84,42 +82,68 @@ func (v Virsh) define(ctx context.Context, command, xml string) error {
 	return err
 }
 
-// inventory lists the names of Muster's existing libvirt resources.
+// inventory lists the host's resources.
 type inventory struct {
-	machines, running []string
-	disks, bases      []string // volumes: per-machine overlays and shared base disks
-	networks, active  []string
+	names           map[string][]string // by kind
+	defined, active []string            // UUIDs
 }
 
-var (
-	machineNameRE = regexp.MustCompile(`^muster-n[0-9]+$`)
-	diskNameRE    = regexp.MustCompile(`^muster-n[0-9]+\.qcow2$`)
-	baseNameRE    = regexp.MustCompile(`^muster-[0-9a-f]{12}\.raw$`)
-	networkNameRE = regexp.MustCompile(`^` + NetworkName + `$`)
-)
+func (inv inventory) has(r resource) bool      { return slices.Contains(inv.defined, r.UUID) }
+func (inv inventory) isActive(r resource) bool { return slices.Contains(inv.active, r.UUID) }
+
+// checkName fails with [ErrNameTaken] if another resource has r's name.
+func (inv inventory) checkName(r resource) error {
+	if !inv.has(r) && slices.Contains(inv.names[r.Kind], r.Name) {
+		return fmt.Errorf("libvirt's %s %s %w; rename or remove it", r.Kind, r.Name, ErrNameTaken)
+	}
+	return nil
+}
 
 func (v Virsh) inventory(ctx context.Context) (inv inventory, err error) {
-	for _, kind := range []struct {
-		names   *[]string
-		name    *regexp.Regexp
-		command []string
-	}{
-		{&inv.machines, machineNameRE, []string{"list", "--all", "--name"}},
-		{&inv.running, machineNameRE, []string{"list", "--name"}},
-		{&inv.disks, diskNameRE, []string{"vol-list", pool}},
-		{&inv.bases, baseNameRE, []string{"vol-list", pool}},
-		{&inv.networks, networkNameRE, []string{"net-list", "--all", "--name"}},
-		{&inv.active, networkNameRE, []string{"net-list", "--name"}},
-	} {
-		out, err := v.run(ctx, "", kind.command...)
+	list := func(args ...string) []string {
 		if err != nil {
-			return inv, err
+			return nil
 		}
-		for line := range strings.Lines(out) { // vol-list prints the path after the name
-			if fields := strings.Fields(line); len(fields) > 0 && kind.name.MatchString(fields[0]) {
-				*kind.names = append(*kind.names, fields[0])
-			}
+		var out string
+		out, err = v.run(ctx, "", args...)
+		return strings.Fields(out)
+	}
+	inv.names = map[string][]string{}
+	for _, kind := range []struct{ name, command string }{{"domain", "list"}, {"network", "net-list"}, {"pool", "pool-list"}} {
+		inv.names[kind.name] = list(kind.command, "--all", "--name")
+		inv.defined = append(inv.defined, list(kind.command, "--all", "--uuid")...)
+		inv.active = append(inv.active, list(kind.command, "--uuid")...)
+	}
+	return inv, err
+}
+
+// volumes lists the pool's contents: the machines' overlays, base disks, and whatever a user has added.
+type volumes struct{ disks, bases, others []string }
+
+var (
+	diskNameRE = regexp.MustCompile(`^muster-n[0-9]+\.qcow2$`)
+	baseNameRE = regexp.MustCompile(`^muster-[0-9a-f]{12}\.raw$`)
+)
+
+// openPool starts the pool if necessary, and lists its volumes. The pool must be defined.
+func (v Virsh) openPool(ctx context.Context, inv inventory) (all volumes, err error) {
+	command := []string{"pool-start", pool.Name, "--build"}
+	if inv.isActive(pool) {
+		command = []string{"pool-refresh", pool.Name}
+	}
+	if _, err := v.run(ctx, "", command...); err != nil {
+		return all, err
+	}
+	out, err := v.run(ctx, "", "vol-list", pool.Name)
+	for line := range strings.Lines(out) {
+		switch name, _, _ := strings.Cut(strings.TrimSpace(line), " "); { // the path follows
+		case diskNameRE.MatchString(name):
+			all.disks = append(all.disks, name)
+		case baseNameRE.MatchString(name):
+			all.bases = append(all.bases, name)
+		default:
+			all.others = append(all.others, name)
 		}
 	}
-	return inv, nil
+	return all, err
 }

@@ -27,7 +27,7 @@ var (
 // firmwareDescriptorDir holds the distribution's QEMU firmware descriptors, one per file.
 const firmwareDescriptorDir = "/usr/share/qemu/firmware"
 
-// The resources that K3s needs to start. `muster deploy libvirt` uses the same values.
+// The resources that K3s needs to start.
 const (
 	memoryMiB = 2048
 	cpus      = 2

@@ -1,0 +1,7 @@
+<pool type='dir'>
+  <name>{{.Name}}</name>
+  <uuid>{{.UUID}}</uuid>
+  <target>
+    <path>/var/lib/libvirt/images/muster</path>
+  </target>
+</pool>
