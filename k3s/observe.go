@@ -25,6 +25,8 @@ type observer struct {
 	root string
 	// timeout limits one request to the API server.
 	timeout time.Duration
+	// statusCost is how long the last query of systemd took.
+	statusCost time.Duration
 	// client is reused between polls.
 	client *kubeapi.Client
 	// apiResponded reports whether an API server responded to the last poll.

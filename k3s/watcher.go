@@ -206,7 +206,7 @@ func (w *watcher) watch(ctx context.Context) {
 		case spec == nil:
 			interval = unmanagedPollInterval
 		case !now.NodeReady, !now.PodsReported:
-			interval = startingPollInterval
+			interval = startingInterval(o.statusCost)
 		}
 		timer := time.NewTimer(interval)
 		select {
@@ -218,6 +218,12 @@ func (w *watcher) watch(ctx context.Context) {
 		}
 		timer.Stop()
 	}
+}
+
+// startingInterval returns the pause between polls of a starting K3s, given how long systemctl took. The agent has a
+// higher CPU weight than K3s, so on a slow machine a fixed pace would take the CPU that K3s needs to start.
+func startingInterval(statusCost time.Duration) time.Duration {
+	return min(max(startingPollInterval, 10*statusCost), readyPollInterval)
 }
 
 // differsOnlyInReason reports whether both states are unready, and are otherwise equal.
@@ -240,7 +246,9 @@ func (w *watcher) observeUnmanaged(ctx context.Context) State {
 }
 
 func (w *watcher) observe(ctx context.Context, o *observer, spec Spec, before crashLoop) (State, crashLoop) {
+	start := time.Now()
 	running, restarts, err := w.units.status(ctx, spec.Role)
+	o.statusCost = time.Since(start)
 	if err != nil {
 		return State{Unready: condition.K3sStatusUnknown.New("error", err)}, before
 	}

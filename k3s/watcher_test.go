@@ -31,3 +31,9 @@ func TestWatcher_DiscardsObservationsAfterRestart(t *testing.T) {
 	require.NotEqual(t, generation, w.generation, "who looks just now has seen the one before")
 	require.Empty(t, w.State())
 }
+
+func TestStartingInterval_GrowsOnSlowMachine(t *testing.T) {
+	require.Equal(t, startingPollInterval, startingInterval(20*time.Millisecond))
+	require.Equal(t, 5*time.Second, startingInterval(500*time.Millisecond))
+	require.Equal(t, readyPollInterval, startingInterval(time.Minute))
+}
