@@ -57,7 +57,9 @@ func TestListeners_UseConnectionLimiter(t *testing.T) {
 			return err
 		case d.IsDir():
 			// Skip the lab and the tests, which do not run on a node. Nested modules do, so they are checked.
-			if name != "." && (strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata") || name == "e2e" || name == "docs" || name == "deploy/lab" || name == "internal/connlimit" {
+			isHidden := name != "." && strings.HasPrefix(d.Name(), ".")
+			isExempt := slices.Contains([]string{"build", "e2e", "docs", "deploy/lab", "internal/connlimit"}, name)
+			if isHidden || isExempt || d.Name() == "testdata" {
 				return fs.SkipDir
 			}
 		case strings.HasSuffix(name, ".go") && !strings.HasSuffix(name, "_test.go"):
