@@ -6,7 +6,7 @@
 // name starts with "record", "file" or "protocol" and the item in e2e/repo/testdata/surface.txt, if that lists it.
 //
 // e2e/baseline/update replaces all fixtures at a release. In between, tests with MUSTER_ADD_FIXTURES=1 add those of new
-// formats, and never change one. Until the first release, hack/update-fixtures accepts any change.
+// formats, and never change one.
 package baselinetest
 
 import (
