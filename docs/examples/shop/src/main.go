@@ -2,7 +2,7 @@
 //
 //	PUT /sales/NUMBER   records a sale, and can be repeated
 //	GET /sales          lists the numbers of all sales, as JSON
-//	GET /               succeeds if the sales can be read; Muster probes it through the Ingress
+//	GET /               succeeds if a sale would; Muster probes it through the Ingress
 //	GET /ready          succeeds even without the database, so that no pod leaves the Service during a failover
 //
 // The header Receipt signs the path with PAYMENT_KEY. libpq's environment variables select the database.
@@ -45,7 +45,8 @@ func main() {
 		t.respond(w, r, `SELECT coalesce(json_agg(number ORDER BY number), '[]') FROM sales`)
 	})
 	http.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) {
-		t.respond(w, r, `SELECT coalesce(max(number), 0) FROM sales`)
+		// Reads still work while commits wait for a replica that hangs. The message makes this a commit, without a row.
+		t.respond(w, r, `SELECT (SELECT coalesce(max(number), 0) FROM sales) FROM pg_logical_emit_message(true, 'probe', '')`)
 	})
 	http.HandleFunc("GET /ready", func(http.ResponseWriter, *http.Request) {})
 	server := http.Server{Addr: ":8080", ReadHeaderTimeout: timeout}
