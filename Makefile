@@ -185,7 +185,8 @@ e2e-ui: ## test the web UI in a browser; screenshots go to build/ui (MUSTER_UI_P
 .PHONY: soak
 soak: build ## inject random faults into a shop of MACHINES (3) for D (10m) with SEED (1), and judge Muster's verdicts; SOAKFLAGS=-h lists more
 	hack/prepare
-	$(GO) run ./e2e/soak/run -machines $(MACHINES) -d $(D) -seed $(SEED) -helm "$${HELM_BIN:-$$(e2e/helm/build)}" \
+	command -v sops || GOBIN=$(CURDIR)/build/tools $(GO) install github.com/getsops/sops/v3/cmd/sops@v3.13.1
+	PATH="$$PATH:$(CURDIR)/build/tools" $(GO) run ./e2e/soak/run -machines $(MACHINES) -d $(D) -seed $(SEED) -helm "$${HELM_BIN:-$$(e2e/helm/build)}" \
 		-k3s "$${K3S_BIN:-$$(e2e/k3slab/build)}" -addons "$$(e2e/addons/build)" $(SOAKFLAGS)
 
 # VM tests use KVM if it works. Otherwise they fall back to emulation and take hours.

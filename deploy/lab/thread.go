@@ -27,20 +27,6 @@ func onThread(fn func() error) error {
 	return <-done
 }
 
-// InMountNS runs fn on a thread in an open mount namespace.
-func InMountNS(namespace *os.File, fn func() error) error {
-	return onThread(func() error {
-		err := unix.Unshare(unix.CLONE_FS)
-		if err == nil {
-			err = unix.Setns(int(namespace.Fd()), unix.CLONE_NEWNS)
-		}
-		if err != nil {
-			return fmt.Errorf("enter the mount namespace %s: %w", namespace.Name(), err)
-		}
-		return fn()
-	})
-}
-
 // InNetNS runs fn on a thread in the network namespace at path. Sockets and processes that fn creates stay in that
 // namespace.
 func InNetNS(path string, fn func() error) error {

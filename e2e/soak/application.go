@@ -2,7 +2,8 @@ package soak
 
 import (
 	"context"
-	"embed"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -10,37 +11,35 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"runtime"
-	"strings"
+	"regexp"
 	"sync"
 
-	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/registry"
-	v1 "github.com/google/go-containerregistry/pkg/v1"
-	"github.com/google/go-containerregistry/pkg/v1/empty"
-	"github.com/google/go-containerregistry/pkg/v1/layout"
-	"github.com/google/go-containerregistry/pkg/v1/mutate"
-	"github.com/google/go-containerregistry/pkg/v1/remote"
-	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
-	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/deploy/lab"
 )
-
-//go:embed chart
-var chart embed.FS
 
 const (
-	shopPackage = "github.com/muster-edge/muster/e2e/soak/shop"
-	shopImage   = "muster.test/shop:1"
-	shopPort    = 80 // on the virtual IP
+	shopNamespace = "shop"
+	tillHost      = "shop.tills.example"
+	tillPort      = 443 // on the virtual IP
 
-	bundleFile = `charts: [{name: shop, namespace: shop, chart: ./chart, values: values.yaml}]
-images: [{name: "` + shopImage + `", from: "ocifile:image.tar"}]
-`
-	siteConfig = `upgrade.release: %s
-applications.values.shop: {paymentKeys: {%s: %s}, tills: %d}
-`
+	// prepareScript is relative to the repository. It creates the directory in which the tutorial's test works.
+	prepareScript = "e2e/shop/prepare"
+	osFile        = "shop/muster-os-amd64.tar"
 )
+
+func (s *soak) prepareExample(ctx context.Context) error {
+	if err := os.Symlink(s.muster, s.path("muster")); err != nil {
+		return err
+	}
+	cmd := exec.CommandContext(ctx, prepareScript, s.path("shop"))
+	cmd.Env = append(os.Environ(), "PATH="+s.dir+":"+os.Getenv("PATH"))
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w: %s", prepareScript, err, out)
+	}
+	return nil
+}
 
 func (s *soak) startRegistry(ctx context.Context) error {
 	listener, err := s.ListenSwitch(ctx, registryAddr)
@@ -57,57 +56,108 @@ func (s *soak) startRegistry(ctx context.Context) error {
 	return nil
 }
 
-// buildImage writes the application's container image, and the other sources that all its bundles share.
-func (s *soak) buildImage(ctx context.Context) error {
-	if err := errors.Join(os.CopyFS(s.dir, chart), s.write("bundle.yaml", bundleFile)); err != nil {
-		return err
-	}
-	build := exec.CommandContext(ctx, "go", "build", "-ldflags=-s", "-o", s.path("shop"), shopPackage)
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		return fmt.Errorf("build the application: %w: %s", err, out)
-	}
-	if err := process.Run(ctx, "tar", "-C", s.dir, "-cf", s.path("layer.tar"), "shop"); err != nil {
-		return err
-	}
-	layer, err := tarball.LayerFromFile(s.path("layer.tar"))
-	if err != nil {
-		return err
-	}
-	image, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{
-		OS: "linux", Architecture: runtime.GOARCH, RootFS: v1.RootFS{Type: "layers"},
-		Config: v1.Config{Entrypoint: []string{"/shop"}},
-	})
-	if err != nil {
-		return err
-	}
-	if image, err = mutate.AppendLayers(image, layer); err != nil {
-		return err
-	}
-	return tarball.WriteToFile(s.path("image.tar"), name.MustParseReference(shopImage), image)
+func (s *soak) startBackupStore(context.Context) error {
+	return s.startServer(exec.Command(s.path("shop/rclone"), "serve", "s3", s.path("shop/store"),
+		"--addr="+storeAddr, "--auth-key=shop,store-key"))
 }
 
-// publish packs and pushes a bundle, and returns its reference.
-func (s *soak) publish(ctx context.Context, version, command string) (name.Reference, error) {
-	if err := s.write("values.yaml", "version: "+version+"\ncommand: "+command+"\n"); err != nil {
-		return nil, err
+// checkBackups fails unless the shop has reached its backup store.
+func (s *soak) checkBackups() error {
+	snapshots, err := os.ReadDir(s.path("shop/store/backups/shop/snapshots"))
+	if len(snapshots) == 0 {
+		return errors.Join(errors.New("the store has no backup"), err)
 	}
-	out, err := s.laptop(ctx, "bundle", "pack", "bundle.yaml", "--version", version, "--out", "layout")
+	s.logf("backups in the store: %d", len(snapshots))
+	return nil
+}
+
+// loadCertificate makes the client trust only the till's certificate.
+func (s *soak) loadCertificate(context.Context) (err error) {
+	if s.certificate, err = os.ReadFile(s.path("shop/till.crt")); err != nil {
+		return err
+	}
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(s.certificate)
+	s.lan.TLSClientConfig = &tls.Config{RootCAs: roots, ServerName: tillHost}
+	s.certificateKey, err = os.ReadFile(s.path("shop/till.key"))
+	return err
+}
+
+// packOS replaces the OS image of the next bundles.
+func (s *soak) packOS(ctx context.Context, version string) error {
+	root := s.path("os-" + version)
+	if err := errors.Join(lab.WriteImage(root, version, nil), os.Remove(s.path(osFile))); err != nil {
+		return err
+	}
+	_, err := s.laptop(ctx, "image", "pack", "--root", root, "--version", version, "--out", osFile)
+	return err
+}
+
+// publish packs, signs and pushes a release of the example, and makes it the fleet's.
+func (s *soak) publish(ctx context.Context, p pair, c pairChange) error {
+	if c.hasNewOS {
+		if err := s.packOS(ctx, p.version); err != nil {
+			return err
+		}
+	}
+	if err := editExample(s.path("shop"), p, c.command); err != nil {
+		return err
+	}
+	_, err := s.laptop(ctx, "bundle", "pack", "shop/bundle.yaml", "--version", p.version,
+		"--push", registryAddr+"/shop", "--insecure", "--sign", s.path(".config/muster/signing.key"), "--release")
+	return err
+}
+
+var (
+	tillCommandRE = regexp.MustCompile(`command: \[[\w"]+\]`) // the other containers have arguments
+	valueNameRE   = regexp.MustCompile(`paymentKey\w*`)
+)
+
+// editExample turns the copy of the example in dir into the source of a release whose tills run command.
+func editExample(dir string, p pair, command string) error {
+	return errors.Join(
+		replaceInFile(dir+"/till/templates/till.yaml", tillCommandRE, fmt.Sprintf("command: [%q]", command)),
+		replaceInFile(dir+"/till/templates/till.yaml", valueNameRE, p.valueName()),
+		replaceInFile(dir+"/placeholders.yaml", valueNameRE, p.valueName()),
+	)
+}
+
+func replaceInFile(path string, old *regexp.Regexp, replacement string) error {
+	text, err := os.ReadFile(path)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	digest, err := v1.NewHash(strings.TrimSpace(string(out)))
-	if err != nil {
-		return nil, err
+	if !old.Match(text) {
+		return fmt.Errorf("nothing in %s matches %s", path, old)
 	}
-	index, err := layout.ImageIndexFromPath(s.path("layout"))
-	if err != nil {
-		return nil, err
+	return os.WriteFile(path, old.ReplaceAllLiteral(text, []byte(replacement)), 0o600)
+}
+
+const siteSecrets = `applications.values.till:
+  %s: %q
+  tls: {certificate: %q, key: %q}
+  backup:
+    env:
+      RESTIC_REPOSITORY: s3:http://` + storeAddr + `/backups/shop
+      RESTIC_PASSWORD: restic-password
+      AWS_ACCESS_KEY_ID: shop
+      AWS_SECRET_ACCESS_KEY: store-key
+`
+
+// writeSecrets replaces the site's encrypted overlay.
+func (s *soak) writeSecrets(ctx context.Context, p pair) error {
+	const file = "fleet/sites/" + siteName + ".sops.yaml"
+	secrets := fmt.Sprintf(siteSecrets, p.valueName(), p.paymentKey, s.certificate, s.certificateKey)
+	if err := s.write("secrets.yaml", secrets); err != nil {
+		return err
 	}
-	bundle, err := index.ImageIndex(digest)
-	if err != nil {
-		return nil, err
-	}
-	ref := name.MustParseReference(registryAddr + "/shop").Context().Digest(digest.String())
-	return ref, remote.WriteIndex(ref, bundle, remote.WithContext(ctx), remote.WithTransport(transportIn(s.laptopNetNS)))
+	_, err := s.runOnLaptop(ctx, "sops", "--config", "fleet/.sops.yaml", "encrypt", "--filename-override", file,
+		"--output", file, "secrets.yaml")
+	return err
+}
+
+// restartTills replaces the pods that read the site's secrets.
+func (s *soak) restartTills(ctx context.Context) error {
+	_, err := s.kubectl(ctx, "delete", "pods", "--selector", "app=till", "--namespace", shopNamespace)
+	return err
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"slices"
 	"strings"
 	"time"
 
@@ -48,28 +47,44 @@ func (s *soak) addWorker(context.Context) ([]fault, error) {
 	}), nil
 }
 
-// onExpendableNodes returns a fault for each master, or each worker, that has no volume.
-func (s *soak) onExpendableNodes(
-	ctx context.Context, isMaster bool, inject func(context.Context, lab.NodeStatus, *undoStack) error,
+// member is a node, with the claims of its volumes as NAMESPACE/NAME.
+type member struct {
+	lab.NodeStatus
+	claims []string
+}
+
+func anyMember(member) bool { return true }
+
+// onEachMember returns a fault that turns a node off, for each one that matches.
+func (s *soak) onEachMember(
+	ctx context.Context, matches func(member) bool, inject func(context.Context, member, *undoStack) error,
 ) (faults []fault, err error) {
-	holders, err := s.kubectl(ctx, "get", "persistentvolumes", "-o", "jsonpath={..nodeAffinity..values[*]}")
+	volumes, err := s.kubectl(ctx, "get", "persistentvolumes", "-o",
+		"jsonpath={range .items[*]}{.spec.nodeAffinity..values[0]}={.spec.claimRef.namespace}/{.spec.claimRef.name} {end}")
 	if err != nil {
 		return nil, err
 	}
+	claims := map[string][]string{}
+	for volume := range strings.FieldsSeq(volumes) {
+		hostname, claim, _ := strings.Cut(volume, "=")
+		claims[hostname] = append(claims[hostname], claim)
+	}
 	rows, err := s.Status(ctx)
 	for _, row := range rows {
-		if row.Role.IsMaster() == isMaster && !slices.Contains(strings.Fields(holders), row.Hostname) {
+		if m := (member{row, claims[row.Hostname]}); matches(m) {
 			faults = append(faults, fault{
-				target: row.Name, blocks: []string{row.Name}, restartsAgent: true,
-				inject: func(ctx context.Context, lift *undoStack) error { return inject(ctx, row, lift) },
+				target: m.Name, blocks: []string{m.Name}, restartsAgent: true,
+				inject: func(ctx context.Context, lift *undoStack) error { return inject(ctx, m, lift) },
 			})
 		}
 	}
 	return faults, err
 }
 
+// replaceMaster promotes a worker in place of a master, which then returns as a worker with its volumes.
 func (s *soak) replaceMaster(ctx context.Context) ([]fault, error) {
-	return s.onExpendableNodes(ctx, true, func(ctx context.Context, node lab.NodeStatus, lift *undoStack) error {
+	isMaster := func(m member) bool { return m.Role.IsMaster() }
+	return s.onEachMember(ctx, isMaster, func(ctx context.Context, node member, lift *undoStack) error {
 		lift.push(s.startAll)
 		if err := s.Kill(ctx, node.Name); err != nil {
 			return err
@@ -78,29 +93,42 @@ func (s *soak) replaceMaster(ctx context.Context) ([]fault, error) {
 	})
 }
 
-func (s *soak) wipeWorker(ctx context.Context) ([]fault, error) {
-	return s.onExpendableNodes(ctx, false, func(ctx context.Context, node lab.NodeStatus, lift *undoStack) error {
+// replaceMachine destroys a machine with its copy of the database. Once the shop sells without it, the admin removes it
+// and sends a spare.
+func (s *soak) replaceMachine(ctx context.Context) ([]fault, error) {
+	return s.onEachMember(ctx, anyMember, func(ctx context.Context, node member, lift *undoStack) error {
+		remove := []string{"node", "remove", node.ID, "--yes"}
+		for _, claim := range node.claims {
+			remove = append(remove, "--lose-volumes", claim)
+		}
+		if err := s.Wipe(ctx, node.Name); err != nil {
+			return err
+		}
+		if err := s.waitForSale(ctx); err != nil {
+			return err
+		}
 		lift.push(func(ctx context.Context) error { return s.reinstall(ctx, node.Name) })
-		lift.push(func(ctx context.Context) error { return s.administer(ctx, "node", "remove", node.ID, "--yes") })
-		return s.Wipe(ctx, node.Name)
+		lift.push(func(ctx context.Context) error { return s.administer(ctx, remove...) })
+		return nil
 	})
 }
 
 func (s *soak) revokeWorker(ctx context.Context) ([]fault, error) {
-	return s.onExpendableNodes(ctx, false, func(ctx context.Context, node lab.NodeStatus, lift *undoStack) error {
+	isExpendable := func(m member) bool { return !m.Role.IsMaster() && len(m.claims) == 0 }
+	return s.onEachMember(ctx, isExpendable, func(ctx context.Context, node member, lift *undoStack) error {
 		lift.push(func(ctx context.Context) error { return s.reinstall(ctx, node.Name) })
 		return s.administer(ctx, "node", "revoke", node.ID, "--reason", "soak", "--yes")
 	})
 }
 
-// reinstall wipes a machine, and has it join as a new node.
+// reinstall erases a machine, and has it join as a new node.
 func (s *soak) reinstall(ctx context.Context, machine string) error {
 	s.identities.Delete(machine)
 	config, err := s.admitSpare(ctx)
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(s.Wipe(ctx, machine), s.Configure(ctx, machine, config)); err != nil {
+	if err := errors.Join(s.Erase(ctx, machine), s.Configure(ctx, machine, config)); err != nil {
 		return err
 	}
 	if err := s.Start(ctx, machine); err != nil {

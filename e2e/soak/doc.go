@@ -1,5 +1,5 @@
 // Package soak injects faults into a shop in the lab, and compares what Muster says with what a customer sees. It needs
-// root and loop devices.
+// root, loop devices and micromamba.
 //
 //	make soak MACHINES=2 D=30m SEED=7
 //	make soak MACHINES=1 SOAKFLAGS='-n 20'
@@ -8,10 +8,11 @@
 //
 // # The shop
 //
-// The site has one master, two with a witness, or three; further machines are workers. A fleet directory gives it a
-// virtual IP and a bundled application (./shop and ./chart), in which each sale needs a LoadBalancer, a Secret, a
-// Service's name and a local volume. A client on the LAN makes a numbered sale every second. A laptop, which reaches
-// only the relay, polls `muster fleet` and calls each machine.
+// The site has one master, two with a witness, or three; further machines are workers. It is set up as in
+// docs/tutorials/fleet.md: `muster fleet init`, a signed bundle with an OS and docs/examples/shop, secrets in SOPS, Pod
+// Security and backups. Its window stays closed, so repairs must not wait for it, and changes use --now. A client on
+// the LAN makes a numbered sale every second, over HTTPS on the virtual IP. A laptop, which reaches only the relay,
+// polls `muster fleet` and calls each machine.
 //
 // # Faults
 //

@@ -6,12 +6,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 )
 
 // unpackTimeout bounds the wait for the application, which need not have a pod on every machine.
-const unpackTimeout = 90 * time.Second
+const unpackTimeout = 3 * time.Minute
 
 // cutAfterUnpack makes a machine unpack its images again, and cuts its power as soon as the application runs there.
 func (s *soak) cutAfterUnpack(context.Context) ([]fault, error) {
@@ -24,7 +23,9 @@ func (s *soak) cutAfterUnpack(context.Context) ([]fault, error) {
 		if err := errors.Join(os.RemoveAll(containerd), s.Start(ctx, machine)); err != nil {
 			return err
 		}
-		isShop := func(p program) bool { return p.machine == machine && strings.HasPrefix(p.name, "shop-") }
+		isShop := func(p program) bool {
+			return p.machine == machine && slices.Contains([]string{"till", "postgres"}, p.name)
+		}
 		err := poll(ctx, unpackTimeout, func(ctx context.Context) error {
 			programs, err := s.programs(ctx)
 			if err == nil && !slices.ContainsFunc(programs, isShop) {

@@ -44,6 +44,9 @@ func (o object) hasController() bool {
 	return slices.ContainsFunc(o.Metadata.OwnerReferences, func(owner struct{ Controller bool }) bool { return owner.Controller })
 }
 
+// isGeneratedSecret reports whether an operator would replace the object late, or with a password that no pod has.
+func (o object) isGeneratedSecret() bool { return o.Kind == "Secret" && o.hasController() }
+
 // args returns the arguments of a kubectl command on the object.
 func (o object) args(command ...string) []string {
 	return append(command, "--namespace", o.Metadata.Namespace, o.Kind+"/"+o.Metadata.Name)
@@ -77,7 +80,7 @@ func (s *soak) deleteObject(ctx context.Context) (faults []fault, err error) {
 	objects, err := s.objects(ctx, deletableKinds)
 	for _, o := range objects {
 		faults = append(faults, fault{target: o.target(), inject: func(ctx context.Context, lift *undoStack) error {
-			if !o.hasController() {
+			if !o.hasController() || o.isGeneratedSecret() {
 				// Helm's next upgrade would conflict with another field manager.
 				manifest, err := s.kubectl(ctx, o.args("get", "--show-managed-fields", "-o", "json")...)
 				if err != nil {
@@ -85,36 +88,46 @@ func (s *soak) deleteObject(ctx context.Context) (faults []fault, err error) {
 				}
 				lift.push(onceAPIResponds(func(ctx context.Context) error { return s.restore(ctx, o, manifest) }))
 			}
-			_, err := s.kubectl(ctx, o.args("delete", "--ignore-not-found")...)
+			_, err := s.kubectl(ctx, o.args("delete", "--ignore-not-found", fmt.Sprint("--wait=", o.Kind != "Pod"))...)
 			return err
 		}})
 	}
 	return faults, err
 }
 
-// restore creates a deleted object again, unless something else has done so.
+// restore creates a deleted object again, unless something else has done so. A generated Secret gets its data back.
 func (s *soak) restore(ctx context.Context, o object, manifest string) error {
 	found, err := s.kubectl(ctx, o.args("get", "--ignore-not-found", "-o", "name")...)
-	if err == nil && found == "" {
+	switch {
+	case err != nil:
+	case found == "":
 		_, err = s.kubectlWithInput(ctx, strings.NewReader(manifest), "create", "--validate=false", "-f", "-")
+	case o.isGeneratedSecret():
+		err = s.patchData(ctx, o, o.Data)
 	}
 	return err
 }
 
-// editObject gives a key of one of the application's Secrets another value, and restarts the pods.
+func (s *soak) patchData(ctx context.Context, o object, data map[string]string) error {
+	patch, _ := json.Marshal(map[string]any{"data": data}) // strings are always encodable
+	_, err := s.kubectl(ctx, o.args("patch", "--patch", string(patch))...)
+	return err
+}
+
+// editObject gives a key of one of the chart's Secrets another value, and restarts the tills.
 func (s *soak) editObject(ctx context.Context) (faults []fault, err error) {
 	objects, err := s.objects(ctx, "secrets")
 	for _, o := range objects {
-		if o.Type != "Opaque" || o.Metadata.Namespace != "shop" {
+		isFromChart := o.Type != "helm.sh/release.v1" && !o.hasController()
+		if !isFromChart || o.Metadata.Namespace != shopNamespace {
 			continue
 		}
 		for key, original := range o.Data {
 			set := func(ctx context.Context, value string) error {
-				_, err := s.kubectl(ctx, o.args("patch", "--patch", fmt.Sprintf(`{"data": {%q: %q}}`, key, value))...)
-				if err == nil {
-					_, err = s.kubectl(ctx, "delete", "pods", "--all", "--namespace", o.Metadata.Namespace)
+				if err := s.patchData(ctx, o, map[string]string{key: value}); err != nil {
+					return err
 				}
-				return err
+				return s.restartTills(ctx)
 			}
 			faults = append(faults, fault{target: o.target() + "/" + key, inject: func(ctx context.Context, lift *undoStack) error {
 				lift.push(onceAPIResponds(func(ctx context.Context) error { return set(ctx, original) }))

@@ -63,7 +63,7 @@ func (s *soak) dropPort(ctx context.Context) (faults []fault, err error) {
 		protocol string
 		number   int
 	}
-	ports := map[port]bool{{"tcp", shopPort}: true} // a NAT rule, without a socket
+	ports := map[port]bool{{"tcp", tillPort}: true} // a NAT rule, without a socket
 	for _, p := range programs {
 		for _, file := range []string{"tcp", "tcp6", "udp", "udp6"} {
 			table, _ := os.ReadFile(p.dirs[0] + "/net/" + file) // the process may have exited
@@ -75,7 +75,7 @@ func (s *soak) dropPort(ctx context.Context) (faults []fault, err error) {
 	rows, err := s.Status(ctx)
 	for _, row := range rows {
 		for p := range ports {
-			match := fmt.Sprintf(" -p %s --dport %d", p.protocol, p.number)
+			match := fmt.Sprintf(" ! -d %s -p %s --dport %d", serverAddr, p.protocol, p.number) // the relay is on 443 too
 			faults = append(faults, fault{
 				target: fmt.Sprintf("%s/%d/%s", row.Name, p.number, p.protocol), blocks: workers(rows),
 				inject: dropPackets(row.NetNS, "PREROUTING"+match, "OUTPUT"+match),
@@ -105,13 +105,13 @@ func (s *soak) dropInterface(ctx context.Context) (faults []fault, err error) {
 	drop := func(owner, namespace, device string) fault {
 		return fault{target: owner + "/" + device, inject: dropPackets(namespace, "PREROUTING -i "+device, "OUTPUT -o "+device)}
 	}
-	isMachine := map[string]bool{} // by network namespace
+	isListed := map[string]bool{} // by network namespace
 	for _, row := range rows {
 		id, err := os.Readlink(row.NetNS)
 		if err != nil {
 			return nil, err
 		}
-		isMachine[id] = true
+		isListed[id] = true
 		addresses, err := s.Exec(ctx, row.Name, "ip", "-4", "-oneline", "address")
 		if err != nil {
 			return nil, err
@@ -129,7 +129,8 @@ func (s *soak) dropInterface(ctx context.Context) (faults []fault, err error) {
 	for _, p := range programs {
 		namespace := p.dirs[0] + "/ns/net"
 		namesOnePod := len(p.dirs) == 1
-		if id, err := os.Readlink(namespace); err == nil && !isMachine[id] && namesOnePod {
+		if id, err := os.Readlink(namespace); err == nil && !isListed[id] && namesOnePod {
+			isListed[id] = true
 			faults = append(faults, drop(p.machine+"/"+p.name, namespace, "eth0"))
 		}
 	}

@@ -15,7 +15,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/internal/process"
 )
 
@@ -59,10 +58,17 @@ func (s *soak) programs(ctx context.Context) ([]program, error) {
 	return all, nil
 }
 
-var subcommandRE = regexp.MustCompile(`^[a-z][a-z-]*$`)
+var (
+	subcommandRE = regexp.MustCompile(`^[a-z][a-z-]*$`)
+	// postgresTitleRE matches the cluster's name and the process's job. Addresses and positions in the log follow those.
+	postgresTitleRE = regexp.MustCompile(`^postgres: \S+: (\w+)`)
+)
 
 // programName returns the executable of a /proc/PID/cmdline, with its subcommand if it has one.
 func programName(cmdline string) string {
+	if title := postgresTitleRE.FindStringSubmatch(cmdline); title != nil {
+		return "postgres-" + title[1]
+	}
 	args := slices.DeleteFunc(strings.Split(cmdline, "\x00"), func(arg string) bool { return arg == process.InternalCommand })
 	if len(args) > 1 && subcommandRE.MatchString(args[1]) {
 		return filepath.Base(args[0]) + "-" + args[1]
@@ -117,31 +123,4 @@ func (s *soak) killAgent(context.Context) ([]fault, error) {
 		lift.push(s.startAll)
 		return s.KillAgent(ctx, machine, unix.SIGKILL)
 	}), nil
-}
-
-// remountVolume makes the store's volume read-only in its container, and nowhere else.
-func (s *soak) remountVolume(ctx context.Context) (faults []fault, err error) {
-	programs, err := s.programs(ctx)
-	for _, p := range programs {
-		if p.name != "shop-store" {
-			continue
-		}
-		faults = append(faults, fault{target: p.name, inject: func(ctx context.Context, lift *undoStack) error {
-			namespace, err := os.Open(p.dirs[0] + "/ns/mnt")
-			if err != nil {
-				return err
-			}
-			lift.push(func(context.Context) error { return errors.Join(remountData(namespace, 0), namespace.Close()) })
-			// A mount is busy while a file is open for writing.
-			return poll(ctx, commandTimeout, func(context.Context) error { return remountData(namespace, unix.MS_RDONLY) })
-		}})
-	}
-	return faults, err
-}
-
-// remountData sets the flags of /data in a mount namespace. MS_BIND leaves its file system unchanged.
-func remountData(namespace *os.File, flags uintptr) error {
-	return lab.InMountNS(namespace, func() error {
-		return unix.Mount("", "/data", "", unix.MS_REMOUNT|unix.MS_BIND|flags, "")
-	})
 }

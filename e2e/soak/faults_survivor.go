@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -20,7 +19,7 @@ func (s *soak) leaveLoneSurvivor(ctx context.Context) ([]fault, error) {
 	if err != nil {
 		return nil, err
 	}
-	faults, err := s.onExpendableNodes(ctx, true, func(ctx context.Context, lost lab.NodeStatus, lift *undoStack) error {
+	faults, err := s.onEachMember(ctx, anyMember, func(ctx context.Context, lost member, lift *undoStack) error {
 		survivor := s.installed[1-slices.Index(s.installed, lost.Name)]
 		lift.push(s.startAll)
 		if err := s.Kill(ctx, lost.Name); err != nil {

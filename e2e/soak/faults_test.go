@@ -36,6 +36,7 @@ func TestTargets_HaveNoGeneratedParts(t *testing.T) {
 	require.Equal(t, agentProgram, programName("muster\x00agent\x00"))
 	require.Equal(t, "muster-vpn-device", programName("muster\x00internal\x00vpn-device\x00muster0\x00"))
 	require.Equal(t, "containerd", programName("/data/3f9a/bin/containerd\x00-c\x00config.toml\x00"))
+	require.Equal(t, "postgres-walreceiver", programName("postgres: db: walreceiver streaming 0/5000060\x00\x00"))
 	pod := object{Kind: "Pod"}
 	pod.Metadata.Namespace = "shop"
 	pod.Metadata.GenerateName = "till-547fcd66dc-"

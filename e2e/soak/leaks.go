@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/internal/repair"
 )
 
 // usage is the resource usage of one agent.
@@ -54,7 +55,8 @@ func (s *soak) collectUsage(ctx context.Context) (map[string]usage, error) {
 			if err != nil || d.IsDir() {
 				return nil // replaced during the walk
 			}
-			if info, err := d.Info(); err == nil {
+			// A repair keeps one damaged copy of each file, which may be a layer of an image.
+			if info, err := d.Info(); err == nil && !strings.HasSuffix(d.Name(), repair.Suffix) {
 				u.State += info.Size()
 				u.StateFiles++
 			}

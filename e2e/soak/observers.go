@@ -92,10 +92,11 @@ func (s *soak) makeSales(ctx context.Context) {
 func (s *soak) callTill(ctx context.Context, method, path string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, saleTimeout)
 	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, method, fmt.Sprintf("http://%s:%d%s", s.virtualIP, shopPort, path), nil)
+	request, err := http.NewRequestWithContext(ctx, method, fmt.Sprintf("https://%s:%d%s", s.virtualIP, tillPort, path), nil)
 	if err != nil {
 		return nil, err
 	}
+	request.Host = tillHost
 	resp, err := s.lan.RoundTrip(request)
 	if err != nil {
 		return nil, err

@@ -2,27 +2,42 @@ package soak
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
+	"os"
 	"time"
 
 	"github.com/muster-edge/muster/e2e/soak/judge"
 )
 
 // pair is a release with the site's secret for it.
-type pair struct{ version, reference, paymentKey string }
+type pair struct {
+	version, paymentKey string
+	// base is the text of baseFile that names the release.
+	base string
+}
+
+const baseFile = "fleet/base.yaml"
+
+// valueName returns the chart's name for the payment key. Each release has another, so that no chart works with the
+// values of another.
+func (p pair) valueName() string { return "paymentKey_" + p.version }
 
 // pairChange is a kind of change to the application. Each has a new payment key.
 type pairChange struct {
 	// command is what the tills of a new release run. Without it, only the values change.
-	command string
+	command  string
+	hasNewOS bool
 	// typo is appended to the payment key.
 	typo  string
 	isBad bool
 }
 
 func (c pairChange) list(s *soak, _ context.Context) ([]fault, error) {
-	return []fault{{inject: func(ctx context.Context, lift *undoStack) error { return s.changePair(ctx, c, lift) }}}, nil
+	f := fault{inject: func(ctx context.Context, lift *undoStack) error { return s.changePair(ctx, c, lift) }}
+	f.restartsAgent = c.hasNewOS
+	return []fault{f}, nil
 }
 
 func (s *soak) nextPair(ctx context.Context, c pairChange) (pair, error) {
@@ -33,33 +48,35 @@ func (s *soak) nextPair(ctx context.Context, c pairChange) (pair, error) {
 		return next, nil
 	}
 	next.version = fmt.Sprintf("v%d", s.pairs)
-	ref, err := s.publish(ctx, next.version, c.command)
-	if err != nil {
+	if err := s.publish(ctx, next, c); err != nil {
 		return next, fmt.Errorf("publish %s: %w", next.version, err)
 	}
-	next.reference = ref.Name()
-	return next, nil
+	s.logf("  published %s", next.version)
+	base, err := os.ReadFile(s.path(baseFile))
+	next.base = string(base)
+	return next, err
 }
 
-// applyPair applies a pair from the fleet directory, and waits for the verdict.
-func (s *soak) applyPair(ctx context.Context, p pair) error {
-	config := fmt.Sprintf(siteConfig, p.reference, p.version, p.paymentKey, min(s.size, 2))
-	if err := s.write("fleet/sites/"+siteName+".yaml", config); err != nil {
+// applyPair commits and applies a pair, and waits for the verdict.
+func (s *soak) applyPair(ctx context.Context, p pair, flags ...string) error {
+	if err := errors.Join(s.write(baseFile, p.base), s.writeSecrets(ctx, p)); err != nil {
 		return err
 	}
-	if out, err := s.laptop(ctx, "fleet", "apply", "--yes"); err != nil {
+	args := append([]string{"fleet", "apply", "--yes", "--commit", "Apply " + p.version}, flags...)
+	if out, err := s.laptop(ctx, args...); err != nil {
 		return fmt.Errorf("%w\n%s", err, out)
 	}
 	s.logf("  the site runs %s with %s", p.version, p.paymentKey)
 	return nil
 }
 
-func (s *soak) installApplication(ctx context.Context) (err error) {
-	if s.goodPair, err = s.nextPair(ctx, pairChange{command: "till"}); err != nil {
+// installApplication needs no --now, because a new site has nothing to interrupt.
+func (s *soak) installApplication(ctx context.Context) error {
+	s.paymentKeys.Store(&[]string{s.goodPair.paymentKey})
+	if err := s.applyPair(ctx, s.goodPair); err != nil {
 		return err
 	}
-	s.paymentKeys.Store(&[]string{s.goodPair.paymentKey})
-	return s.applyPair(ctx, s.goodPair)
+	return s.checkOS(ctx, s.goodPair.version)
 }
 
 // changePair applies a change, and records what Muster's verdict on it was worth.
@@ -69,7 +86,7 @@ func (s *soak) changePair(ctx context.Context, c pairChange, lift *undoStack) er
 		return err
 	}
 	s.paymentKeys.Store(&[]string{s.goodPair.paymentKey, next.paymentKey})
-	failure := s.applyPair(ctx, next)
+	failure := s.applyPair(ctx, next, "--now")
 	result := judge.Change{At: time.Now(), IsBad: c.isBad, IsDone: failure == nil}
 	if !result.IsDone {
 		if !s.hasRolledBack(ctx) {
@@ -80,12 +97,26 @@ func (s *soak) changePair(ctx context.Context, c pairChange, lift *undoStack) er
 	if result.IsDone && !c.isBad {
 		s.goodPair = next
 	} else {
-		lift.push(func(ctx context.Context) error { return s.applyPair(ctx, s.goodPair) })
+		lift.push(func(ctx context.Context) error { return s.applyPair(ctx, s.goodPair, "--now") })
 	}
 	s.paymentKeys.Store(&[]string{s.goodPair.paymentKey})
 	result.Err = s.sellAcrossRestart(ctx)
+	if result.IsDone && c.hasNewOS {
+		result.Err = errors.Join(result.Err, s.checkOS(ctx, next.version))
+	}
 	s.journal.record(func(o *judge.Observations) { o.Changes = append(o.Changes, result) })
 	return nil
+}
+
+// checkOS fails unless every machine has booted a version of the OS.
+func (s *soak) checkOS(ctx context.Context, version string) error {
+	rows, err := s.Status(ctx)
+	for _, row := range rows {
+		if row.ImageVersion != version {
+			return fmt.Errorf("%s runs OS %q instead of %s", row.Name, row.ImageVersion, version)
+		}
+	}
+	return err
 }
 
 func (s *soak) hasRolledBack(ctx context.Context) bool {
@@ -113,8 +144,8 @@ func (s *soak) sellAcrossRestart(ctx context.Context) error {
 	if err := poll(ctx, 3*saleTimeout, sell); err != nil { // a replaced pod may still be stopping
 		return fmt.Errorf("before a restart: %w", err)
 	}
-	if _, err := s.kubectl(ctx, "delete", "pods", "--all", "--namespace", "shop"); err != nil {
-		return fmt.Errorf("restart the pods: %w", err)
+	if err := s.restartTills(ctx); err != nil {
+		return fmt.Errorf("restart the tills: %w", err)
 	}
 	if err := poll(ctx, judge.ReportDeadline, sell); err != nil {
 		return fmt.Errorf("after a restart: %w", err)

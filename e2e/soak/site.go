@@ -3,7 +3,6 @@ package soak
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -12,11 +11,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/muster-edge/muster/deploy/lab"
 )
@@ -24,9 +23,10 @@ import (
 // The lab's switch is the shop's LAN and its router. A second network behind that router stands for the Internet. The
 // laptop has no route to the LAN, so it reaches the site only through the relay.
 const (
-	serverAddr   = "10.255.0.1" // the relay, the witness and the registry
+	serverAddr   = "10.255.0.1" // the relay, the witness, the registry and the backup store
 	laptopAddr   = "10.255.0.2"
 	registryAddr = serverAddr + ":5000"
+	storeAddr    = serverAddr + ":9000"
 	siteName     = "shop"
 )
 
@@ -38,7 +38,8 @@ func (s *soak) openShop(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, setupTimeout)
 	defer cancel()
 	for _, next := range []step{
-		s.startLab, s.connectLaptop, s.startRegistry, s.buildImage, s.describeFleet, s.installSite, s.installApplication,
+		s.prepareExample, s.startLab, s.connectLaptop, s.startRegistry, s.startBackupStore, s.loadCertificate,
+		s.initFleet, s.startRelay, s.addSite, s.installSite, s.installApplication, s.checkPodSecurity,
 	} {
 		if err := next(ctx); err != nil {
 			return fmt.Errorf("set up the shop: %w", err)
@@ -48,10 +49,7 @@ func (s *soak) openShop(ctx context.Context) error {
 }
 
 func (s *soak) startLab(ctx context.Context) (err error) {
-	if err := lab.WriteImage(s.path("os"), "v1", nil); err != nil {
-		return err
-	}
-	opts := lab.Options{Dir: s.path("lab"), Binary: s.muster, K3s: s.k3s, Helm: s.helm, Image: "dir:" + s.path("os")}
+	opts := lab.Options{Dir: s.path("lab"), Binary: s.muster, K3s: s.k3s, Helm: s.helm, Image: "ocifile:" + s.path(osFile)}
 	if s.addons != "" {
 		opts.Env = []string{"K3SLAB_ADDONS=" + s.addons}
 		opts.Binds = map[string]string{s.addons: s.addons}
@@ -86,7 +84,7 @@ func transportIn(namespace string) *http.Transport {
 		})
 		return conn, err
 	}
-	return &http.Transport{DialContext: dial, DisableKeepAlives: true}
+	return &http.Transport{DialContext: dial, DisableKeepAlives: true, TLSHandshakeTimeout: saleTimeout}
 }
 
 // startDaemon starts a command that runs until the end of the soak.
@@ -100,6 +98,15 @@ func (s *soak) startDaemon(cmd *exec.Cmd) error {
 		return nil
 	})
 	return nil
+}
+
+// startServer starts a daemon that can listen on serverAddr.
+func (s *soak) startServer(cmd *exec.Cmd) error {
+	namespace, err := s.SwitchNetNS()
+	if err != nil {
+		return err
+	}
+	return lab.InNetNS(namespace, func() error { return s.startDaemon(cmd) })
 }
 
 func (s *soak) connectLaptop(ctx context.Context) error {
@@ -118,10 +125,14 @@ func (s *soak) connectLaptop(ctx context.Context) error {
 }
 
 // laptop runs muster as the admin, and returns its standard output even if it fails.
-func (s *soak) laptop(ctx context.Context, args ...string) (out []byte, err error) {
+func (s *soak) laptop(ctx context.Context, args ...string) ([]byte, error) {
+	return s.runOnLaptop(ctx, s.muster, args...)
+}
+
+func (s *soak) runOnLaptop(ctx context.Context, program string, args ...string) (out []byte, err error) {
 	var stderr bytes.Buffer
-	cmd := exec.CommandContext(ctx, s.muster, args...)
-	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + s.dir, "MUSTER_SITES=" + s.path("fleet"), "HELM_BIN=" + s.helm}
+	cmd := exec.CommandContext(ctx, program, args...)
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + s.dir, "HELM_BIN=" + s.helm}
 	cmd.Dir = s.dir
 	cmd.Stderr = &stderr
 	err = lab.InNetNS(s.laptopNetNS, func() error {
@@ -129,7 +140,7 @@ func (s *soak) laptop(ctx context.Context, args ...string) (out []byte, err erro
 		return err
 	})
 	if err != nil {
-		return out, fmt.Errorf("muster %s: %w: %s", strings.Join(args, " "), err, bytes.TrimSpace(stderr.Bytes()))
+		return out, fmt.Errorf("%s: %w: %s", cmd, err, bytes.TrimSpace(stderr.Bytes()))
 	}
 	return out, nil
 }
@@ -142,71 +153,70 @@ func (s *soak) administer(ctx context.Context, args ...string) error {
 	})
 }
 
-// relaySettings are the values of p2p.relays and p2p.witness.
-type relaySettings struct{ Relay, Witness string }
-
-func (s *soak) startRelay(ctx context.Context) (settings relaySettings, err error) {
-	namespace, err := s.SwitchNetNS()
-	if err != nil {
-		return settings, err
+// initFleet gives the fleet a window that stays closed, because faults come in trading hours.
+func (s *soak) initFleet(ctx context.Context) error {
+	if err := s.write(".gitconfig", "[user]\nname = Admin\nemail = admin@example.com\n"); err != nil {
+		return err
 	}
-	if _, err := s.laptop(ctx, "relay", "add", "r1", serverAddr); err != nil {
-		return settings, err
-	}
-	installation, err := s.laptop(ctx, "relay", "export", "r1")
-	if err != nil {
-		return settings, err
-	}
-	cmd := exec.Command(s.muster, "relay", "--installation=-", "--state-dir", s.path("relay"), "-o", "json")
-	cmd.Stdin = bytes.NewReader(installation)
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		return settings, err
-	}
-	if err := lab.InNetNS(namespace, func() error { return s.startDaemon(cmd) }); err != nil {
-		return settings, err
-	}
-	err = json.NewDecoder(out).Decode(&settings)
-	return settings, err
+	opens := time.Now().UTC().Add(20 * time.Hour)
+	window := opens.Format("15:04-") + opens.Add(3*time.Hour).Format("15:04 UTC")
+	_, err := s.laptop(ctx, "fleet", "init", "fleet", "--relay", serverAddr, "--window", window, "--encryption", "off",
+		"--offline-keys", "safe")
+	return err
 }
 
-// baseConfig is the fleet's base.yaml. The kubelet's default would keep pods off a node for five minutes after each
-// full disk.
-const baseConfig = `#cloud-config
-k3s.enabled: true
-k3s.args: [--disable=traefik, --disable-helm-controller, --kubelet-arg=eviction-pressure-transition-period=30s]
-upgrade.allow-insecure-registries: true
+func (s *soak) startRelay(ctx context.Context) error {
+	installation, err := s.laptop(ctx, "relay", "export", "r1")
+	if err != nil {
+		return err
+	}
+	cmd := exec.Command(s.muster, "relay", "--installation=-", "--state-dir", s.path("relay"))
+	cmd.Stdin = bytes.NewReader(installation)
+	if err := s.startServer(cmd); err != nil {
+		return err
+	}
+	return poll(ctx, commandTimeout, func(ctx context.Context) error {
+		_, err := s.laptop(ctx, "relay", "sync")
+		return err
+	})
+}
+
+// siteConfig differs from the tutorial's only in shorter timers. The kubelet's default would keep pods off a node for
+// five minutes after each full disk.
+const siteConfig = `upgrade.allow-insecure-registries: true
 upgrade.soak: 10s
+k3s.args: [--kubelet-arg=eviction-pressure-transition-period=30s]
 kubevip.eip: %s
-p2p.minimum_nodes: %d
-p2p.masters: %d
-p2p.relays: [%s]
-p2p.users: [{name: admin, role: admin, key: %s}]
+applications.values:
+  db: {instances: %d}
+  cloudnative-pg: {replicaCount: %d}
+  till:
+    host: ` + tillHost + `
+    backup: {newUntil: "2999-01-01", schedule: "*/5 * * * *"}
 `
 
-func (s *soak) describeFleet(ctx context.Context) error {
-	relay, err := s.startRelay(ctx)
-	if err != nil {
-		return fmt.Errorf("start the relay: %w", err)
-	}
-	if err := os.MkdirAll(s.path("fleet/sites"), 0o700); err != nil {
+// addSite publishes the first release, and describes the site.
+func (s *soak) addSite(ctx context.Context) (err error) {
+	if s.goodPair, err = s.nextPair(ctx, pairChange{command: "till"}); err != nil {
 		return err
 	}
-	login, err := s.laptop(ctx, "login")
-	if err != nil {
+	if _, err := s.laptop(ctx, "fleet", "add", siteName, "ring=0", fmt.Sprint("boxes=", s.size)); err != nil {
 		return err
 	}
-	key := regexp.MustCompile(`12D3Koo\w+`).Find(login)
-	config := fmt.Sprintf(baseConfig, s.virtualIP, s.size, s.masters(), relay.Relay, key)
+	config := fmt.Sprintf(siteConfig, s.virtualIP, s.masters(), min(s.size, 2))
 	if s.masters() == 2 {
-		config += "p2p.replace_after: 90s\n" // for leaveLoneSurvivor
-		config += "p2p.witness: " + relay.Witness + "\n"
+		config += "p2p.replace_after: 60s\n" // for leaveLoneSurvivor
 	}
-	if err := errors.Join(s.write("fleet/base.yaml", config), s.write("fleet/sites.csv", "name\n"+siteName+"\n")); err != nil {
-		return err
+	return errors.Join(s.write("fleet/sites/"+siteName+".yaml", config), s.writeSecrets(ctx, s.goodPair))
+}
+
+// checkPodSecurity fails unless the site refuses a privileged pod.
+func (s *soak) checkPodSecurity(ctx context.Context) error {
+	_, err := s.kubectl(ctx, "run", "privileged", "--privileged", "--image=none", "--namespace", shopNamespace, "--dry-run=server")
+	if err != nil && strings.Contains(err.Error(), "violates PodSecurity") {
+		return nil
 	}
-	_, err = s.laptop(ctx, "fleet", "add")
-	return err
+	return errors.Join(errors.New("the site does not enforce Pod Security"), err)
 }
 
 func (s *soak) write(file, content string) error {

@@ -26,6 +26,7 @@ import (
 // These are deadlines for a busy machine, not expected durations.
 const (
 	setupTimeout   = 20 * time.Minute
+	injectTimeout  = 30 * time.Minute // a new OS reboots every machine
 	changeTimeout  = 10 * time.Minute
 	commandTimeout = time.Minute
 )
@@ -46,6 +47,8 @@ type soak struct {
 	pairs       int
 	goodPair    pair
 	paymentKeys atomic.Pointer[[]string] // those that a till may have now
+
+	certificate, certificateKey []byte // the till's, in PEM format
 
 	journal journal
 	logged  map[finding]bool
@@ -125,7 +128,7 @@ func (s *soak) run(ctx context.Context, turns *schedule) error {
 			return err
 		}
 	}
-	return s.checkLeaks(ctx)
+	return errors.Join(s.checkBackups(), s.checkLeaks(ctx))
 }
 
 // playTurn injects and lifts one fault, and waits until the site has settled.
@@ -188,7 +191,7 @@ func (s *soak) recordFault(f judge.Fault, hold func() error) error {
 func (s *soak) hold(ctx context.Context, f fault, patience time.Duration) (err error) {
 	var lift undoStack
 	defer func() { err = errors.Join(err, lift.run(ctx)) }()
-	injectCtx, cancel := context.WithTimeout(ctx, changeTimeout)
+	injectCtx, cancel := context.WithTimeout(ctx, injectTimeout)
 	defer cancel()
 	if err := f.inject(injectCtx, &lift); err != nil {
 		return err
@@ -303,7 +306,7 @@ func (s *soak) logStatus(ctx context.Context) {
 	}
 }
 
-// saveLogs logs the site's status, and copies the logs of the agents and K3s to a directory that outlasts the lab.
+// saveLogs logs the site's status, and copies the logs of the agents, K3s and the pods to a lasting directory.
 func (s *soak) saveLogs() {
 	if len(s.machines()) == 0 {
 		return
@@ -317,8 +320,8 @@ func (s *soak) saveLogs() {
 	}
 	_ = os.CopyFS(dir, os.DirFS(filepath.Join(s.Dir(), "log"))) // best effort
 	for _, machine := range s.machines() {
-		source := filepath.Join(s.NodeDir(machine), "var-log", "k3s.log")
-		_ = process.Run(ctx, "cp", source, filepath.Join(dir, machine+".k3s.log")) // K3s may not have started
+		source := filepath.Join(s.NodeDir(machine), "var-log")
+		_ = process.Run(ctx, "cp", "-r", source, filepath.Join(dir, machine+"-var-log")) // best effort
 	}
 	s.logStatus(ctx)
 	s.logf("logs are in %s", dir)

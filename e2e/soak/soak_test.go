@@ -3,6 +3,7 @@ package soak
 import (
 	"encoding/json"
 	"errors"
+	"os"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -64,4 +65,11 @@ func TestFindLeaks_ReportsGrowthBeyondSlack(t *testing.T) {
 	require.Empty(t, findLeaks(before, now))
 	now = usage{Goroutines: 1000, Files: 400, Memory: 450e6, State: 1 << 30, StateFiles: 200}
 	require.Len(t, findLeaks(before, now), 5)
+}
+
+func TestEditExample_FindsItsPlaces(t *testing.T) {
+	dir := t.TempDir()
+	require.NoError(t, os.CopyFS(dir, os.DirFS("../../docs/examples/shop")))
+	require.NoError(t, editExample(dir, pair{version: "v2"}, "false"))
+	require.NoError(t, editExample(dir, pair{version: "v3"}, "till"))
 }

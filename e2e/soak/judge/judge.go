@@ -34,7 +34,7 @@ const (
 	SilentOutage Rule = "silent-outage"
 	// NoRecovery means that the site was not healthy, or did not sell, RecoveryDeadline after a fault was lifted.
 	NoRecovery Rule = "no-recovery"
-	// LostSale means that an acknowledged sale is missing. No fault destroys the disk that has the sales.
+	// LostSale means that an acknowledged sale is missing. No fault destroys the only disk that has the sales.
 	LostSale Rule = "lost-sale"
 	// Unreachable means that an admin could not reach a machine, although no fault blocked the path.
 	Unreachable Rule = "unreachable"

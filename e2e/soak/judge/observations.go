@@ -50,7 +50,7 @@ type Change struct {
 	IsBad bool
 	// IsDone means that Muster said "done". Otherwise it said "rolled back".
 	IsDone bool
-	// Err is nil if the tills then sold with the secret that this implies, both before and after a restart of all pods.
+	// Err is nil if the tills then sold with the secret that this implies, both before and after their restart.
 	Err error
 }
 
