@@ -185,9 +185,43 @@ func (s *libvirtSite) upgrade() {
 	_, err := s.try(s.onSite("rollout", "start", image.ref())...)
 	assert.ErrorContains(s.t, err, "signature")
 	image.sign(s.t, s.key)
+	stop := s.powerCycleOnReboot()
 	s.follow(s.onSite("rollout", "start", image.ref(), "--wait")...)
+	stop()
 	s.version = image.version
 	s.requireIntact()
+}
+
+// powerCycleOnReboot gives each machine a new QEMU process at its next reboot, as package vm does. After a reset within
+// one process, an emulated guest stalls for about a minute, which can trip its watchdog.
+func (s *libvirtSite) powerCycleOnReboot() (stop func()) {
+	for _, m := range s.machines {
+		s.virsh("set-lifecycle-action", m.Name, "reboot", "destroy", "--live")
+	}
+	return s.repeat(2*time.Second, func() {
+		stopped, _ := s.try("virsh", "list", "--inactive", "--name") // the next round tries again
+		for name := range strings.FieldsSeq(stopped) {
+			_, _ = s.try("virsh", "start", name)
+		}
+	})
+}
+
+// repeat runs each task in the background, with pauses, until stop is called or the test ends.
+func (s *libvirtSite) repeat(pause time.Duration, tasks ...func()) (stop func()) {
+	var running sync.WaitGroup
+	ctx, cancel := context.WithCancel(s.t.Context())
+	s.t.Cleanup(running.Wait)
+	for _, task := range tasks {
+		running.Go(func() {
+			for process.Sleep(ctx, pause) == nil {
+				task()
+			}
+		})
+	}
+	return func() {
+		cancel()
+		running.Wait()
+	}
 }
 
 func (s *libvirtSite) cutPower() {
@@ -241,20 +275,11 @@ func (s *libvirtSite) startClients() {
 	if s.hasKubernetes {
 		s.writers = append(s.writers, &writer{store: newKubernetesStore(s)})
 	}
-	var running sync.WaitGroup
-	ctx, cancel := context.WithCancel(s.t.Context())
-	s.stopClients = func() {
-		cancel()
-		running.Wait()
-	}
-	s.t.Cleanup(s.stopClients)
+	var clients []func()
 	for _, w := range s.writers {
-		running.Go(func() {
-			for process.Sleep(ctx, 10*time.Second) == nil {
-				_ = w.write() // it may fail during a fault
-			}
-		})
+		clients = append(clients, func() { _ = w.write() }) // it may fail during a fault
 	}
+	s.stopClients = s.repeat(10*time.Second, clients...)
 	s.write()
 }
 
