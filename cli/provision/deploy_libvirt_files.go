@@ -55,7 +55,9 @@ func loadLibvirtFiles() (*libvirtFiles, error) {
 	return f, nil
 }
 
-func (f *libvirtFiles) path(name string) string { return filepath.Join(f.client.Dir, libvirtSite, name) }
+func (f *libvirtFiles) path(name string) string {
+	return filepath.Join(f.client.Dir, libvirtSite, name)
+}
 
 // checkNoFleet fails if the site's file would land in a fleet, where it would stop `muster fleet apply`.
 func (f *libvirtFiles) checkNoFleet() error {
