@@ -49,7 +49,9 @@ func TestFleetAccept_SavesRecoveryKeysForAdmins(t *testing.T) {
 	require.NoError(t, err)
 	f.write("base.yaml", fmt.Sprintf("%s    - {name: bo, role: admin, key: %s}\n%s", f.base, newcomer.ID(), encrypted))
 	for _, m := range machines {
-		m.with(func() { m.users = append(m.users, api.User{ID: newcomer.ID().String(), Name: "bo", Role: roles.LevelAdmin}) })
+		m.with(func() {
+			m.users = append(m.users, api.User{ID: newcomer.ID().String(), Name: "bo", Role: roles.LevelAdmin})
+		})
 	}
 	f.require(api.ExitOK, "", "fleet", "apply", "--yes")
 	var records map[string]secrets.Sealed
