@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/nftables"
 	"github.com/stretchr/testify/require"
 )
 
@@ -90,6 +91,13 @@ func (c *container) inventory() []string {
 		done
 		cat /proc/[0-9]*/comm 2>/dev/null | grep -vE '^(cat|sort|sh|grep|sed)$' | sort -u | sed 's/^/process /' || :`)
 	lines := strings.Split(strings.TrimSpace(text), "\n")
+	require.NoError(c.t, c.inNetwork(func() error { // iptables-save does not show this family
+		tables, err := new(nftables.Conn).ListTablesOfFamily(nftables.TableFamilyINet)
+		for _, table := range tables {
+			lines = append(lines, "nftables "+table.Name)
+		}
+		return err
+	}))
 	slices.Sort(lines)
 	return slices.Compact(lines)
 }
@@ -200,7 +208,8 @@ func TestLongPackage_PurgeRestoresHost(t *testing.T) {
 			require.Error(t, err)
 			require.NotContains(t, out, "wrong", "a token is never repeated")
 			c.run("sh", "-euc", `printf '#cloud-config\np2p: {minimum_nodes: 1, dns: true, network_token: %s}\n' \
-				"$(cat /shared/token)" >/shared/site.yaml`)
+				"$(cat /shared/token)" >/shared/site.yaml
+				echo 'k3s: {pod_security: baseline}' >>/shared/site.yaml`)
 			t.Log(c.run("muster", "deploy", "join", "--config", "/shared/site.yaml", "--k3s", "/shared/k3s-real"))
 			c.waitReady()
 			require.Contains(t, c.run("cat", "/etc/resolv.conf"), "nameserver 10.187.0.1\n")
