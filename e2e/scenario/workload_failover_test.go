@@ -161,7 +161,8 @@ func TestLongWorkloadFailover_OutlastsSwitchReboot(t *testing.T) {
 		why := s.why(name)
 		t.Log(why)
 		require.NotContains(t, why, "site recover")
-		require.NotContains(t, why, "Unreachable")
+		require.NotContains(t, why, "NodeUnreachable")
+		require.NotRegexp(t, `(?m)^\S.*Unreachable`, why, "an unreachable API server is only a consequence")
 	}
 	require.NoError(t, s.Link(t.Context(), master, lab.LinkChange{Down: new(false)}))
 	hold(t, 15*time.Second)
