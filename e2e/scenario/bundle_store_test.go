@@ -203,7 +203,7 @@ func TestLongBundle_PodsStartWithoutRegistry(t *testing.T) {
 	s.waitRollout(master, rollout.PhaseDone)
 
 	t.Log("a bundle that does not fit is refused, and the installed one stays whole")
-	large := layeredBundle(t, key, "v2", "large")
+	large := layeredBundle(t, key, "v2", randomData(6<<20))
 	s.run(master, "sh", "-c", `mkdir "$0" && mount -t tmpfs -o size=4m tmpfs "$0"`, bundleStoreDir+"/"+large.Digest.Hex)
 	require.Contains(t, s.requireExit(1, master, "muster", "rollout", "start", s.copyBundle(master, large)), "MiB free")
 	s.run(master, "rm", "/run/shop.tar")

@@ -143,13 +143,7 @@ func TestLongRollout_FollowsSignedTag(t *testing.T) {
 	p.publish(buildImage(t, "v2", nil), "v2", map[string]string{"seq": "1"})
 	s.setConfig(master, "cosign-key", p.public)
 	s.setConfig(master, "upgrade.follow", "oci:"+p.repository+":stable")
-	s.eventually(readyTimeout, "the site takes v2", func() error {
-		now, err := s.rollout(master)
-		if err == nil && now.Target.Version != "v2" {
-			err = fmt.Errorf("it is %+v", now)
-		}
-		return err
-	})
+	s.waitTarget(master, "v2")
 	_, versions := s.waitRollout(master, rollout.PhaseDone)
 	for _, name := range s.names() {
 		require.Equal(t, "v2", versions[name], name)
@@ -169,7 +163,7 @@ func TestLongRollout_FollowsSignedTag(t *testing.T) {
 	require.Equal(t, "v2", now.Target.Version)
 }
 
-// Changing the Site resource rolls out its image. A later admin command on a master overrides it. Restoring a snapshot
+// Changing the Site resource rolls out its image, and an admin cannot undo that on a master. Restoring a snapshot
 // in which the resource names an older image does not downgrade the site.
 func TestLongRollout_FollowsSiteResource(t *testing.T) {
 	t.Parallel()
@@ -223,13 +217,7 @@ func TestLongRollout_FollowsSiteResource(t *testing.T) {
 	t.Log(s.run(master, "muster", "snapshot", "create"))
 	snapshot := s.snapshots(master)[0]
 	setImage(p.publish(buildImage(t, "v3", nil), "v3", map[string]string{"seq": "2"}))
-	s.eventually(readyTimeout, "the site takes v3", func() error {
-		now, err := s.rollout(master)
-		if err == nil && now.Target.Version != "v3" {
-			err = fmt.Errorf("it is %+v", now)
-		}
-		return err
-	})
+	s.waitTarget(master, "v3")
 	s.waitRollout(master, rollout.PhaseDone)
 	t.Log(s.run(master, "muster", "snapshot", "restore", snapshot.Name, "--yes"))
 	ready("Unconfirmed")

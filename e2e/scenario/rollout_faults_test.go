@@ -215,7 +215,8 @@ func TestLongRollout_FollowsAdminCommands(t *testing.T) {
 	runRollout("undo")
 	s.waitVersion(master, "v1")
 	runRollout("status")
-	runRollout("resume")
+	s.requireExit(api.ExitUsage, master, "muster", "rollout", "resume") // the configuration no longer names v2
+	s.startRollout(master, next)
 	s.waitStep(master, isMaster, rollout.Restarting, rollout.Soaking)
 
 	// One worker is upgraded manually, and the site gets a newer target.
@@ -237,7 +238,11 @@ func TestLongRollout_FollowsAdminCommands(t *testing.T) {
 	runRollout("status")
 	runRollout("resume", s.rows()[workers[1]].Hostname)
 	s.waitVersion(master, "v3")
-	runRollout("stop")
+
+	out, err := s.applyConfig(master, []byte(s.editedConfig(master, map[string]any{"upgrade.release": nil})))
+	require.NoError(t, err, out)
+	s.waitTarget(master, "")
+	s.waitVersion(master, "v3")
 	runRollout("history")
 	stop()
 }
@@ -309,7 +314,9 @@ func TestLongRollout_SurvivesBlackout(t *testing.T) {
 // rollout, and no node stays cordoned.
 func TestLongRollout_SharesRebootLockWithK3sRestarts(t *testing.T) {
 	t.Parallel()
-	s := startFormed(t, threeMastersAndWorker, withImage(buildImage(t, "v1", nil)))
+	config := newConfig(t)
+	config.Extra = map[string]any{"upgrade.drain_timeout": "15s"}
+	s, _ := threeMastersAndWorker.start(t, config, t.TempDir(), withImage(buildImage(t, "v1", nil)))
 	next := buildImage(t, "v2", nil)
 	for _, args := range [][]string{
 		{"create", "deployment", "web", "--image", "web"},

@@ -40,6 +40,18 @@ func (s *testSite) waitRollout(master string, state rollout.Phase) (now api.Roll
 	return now, versions
 }
 
+// waitTarget waits until the site's target has a version, or until there is none if that is "".
+func (s *testSite) waitTarget(master, version string) {
+	s.t.Helper()
+	s.eventually(readyTimeout, fmt.Sprintf("the target is %q", version), func() error {
+		now, err := s.rollout(master)
+		if err == nil && now.Target.Version != version {
+			err = fmt.Errorf("it is %+v", now)
+		}
+		return err
+	})
+}
+
 // startRollout starts a rollout, retrying until the site accepts it.
 func (s *testSite) startRollout(master, image string) {
 	s.t.Helper()
