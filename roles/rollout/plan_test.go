@@ -63,6 +63,18 @@ func TestNext_KeepsWorkersBehindMasterThatCanRollBack(t *testing.T) {
 	require.Equal(t, v1, master.Running)
 }
 
+func TestStepTimers_RunDuringAPauseOnlyForAnUrgentChange(t *testing.T) {
+	v2 := Image{Digest: "v2"}
+	for _, isUrgent := range []bool{false, true} {
+		s := testSite(withMachine("w1", dead))
+		s.State = Apply(s.State, Start{Target: v2}, GrantUpgrade("w1", v2), BeginRestart{"w1", 1},
+			Hold{HoldInfo: HoldInfo{Reason: byUser("open day")}}, SetUrgent{isUrgent})
+		s.Timers.Advance(s, 0)
+		s.Timers.Advance(s, restartTimeout)
+		require.Equal(t, isUrgent, Apply(s.State, Next(s)...).HaltReason.Has(condition.UpgradeStuck))
+	}
+}
+
 func TestWindow_OpensAtLocalTime(t *testing.T) {
 	berlin, err := time.LoadLocation("Europe/Berlin")
 	require.NoError(t, err)

@@ -41,7 +41,7 @@ func (s *Input) activity(m *Machine) activity {
 // Advance adds the time since the last call. While a rollout is paused or halted, its timers stay at zero, so every
 // machine gets its full timeout after a resume.
 func (t StepTimers) Advance(s Input, elapsed time.Duration) {
-	_, paused := s.activeHold("")
+	_, paused := s.pause()
 	stopped := paused || (s.State.IsHalted() && !s.State.Undo)
 	for _, m := range s.Machines {
 		before, now := t[m.ID], stepTimer{activity: s.activity(m), request: m.Request.Subject}
