@@ -92,7 +92,9 @@ func TestLongCrash_MasterWithCAButNoDataWaitsForCluster(t *testing.T) {
 	joiner := s.waitFirst("another master has the CA", func(s *testSite, name string) bool {
 		return name != init && s.hasClusterCA(name)
 	})
+	s.persistClusterCA(joiner)
 	require.NoError(t, s.Kill(t.Context(), s.names()...))
+	require.True(t, s.hasClusterCA(joiner))
 	require.False(t, s.hasEtcdLog(joiner))
 	require.NoError(t, s.Start(t.Context(), s.others(init)...))
 	s.waitCondition(shortTimeout, joiner, condition.APIServerPending)
@@ -107,9 +109,11 @@ func TestLongCrash_LateInitMasterWipesAndRejoins(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 4, fourNodeHAConfig(t))
 	late := s.waitFirst("K3s made its CA", (*testSite).hasClusterCA)
+	s.persistClusterCA(late)
 	s.cutPower(late)
 	s.requireNoCA(late)
 	abandoned := s.clusterCA(late)
+	require.NotEmpty(t, abandoned)
 	s.eventually(readyTimeout, "three masters without it", func() error {
 		if masters := s.masters(); len(masters) != 3 || slices.Contains(masters, late) {
 			return fmt.Errorf("they are %v", masters)
@@ -179,6 +183,13 @@ func (s *testSite) isInitMaster(name string) bool {
 
 // hasClusterCA reports whether a node's K3s has a cluster CA.
 func (s *testSite) hasClusterCA(name string) bool { return s.clusterCA(name) != "" }
+
+// persistClusterCA makes a node's new CA survive a power cut. K3s does not sync it.
+func (s *testSite) persistClusterCA(name string) {
+	s.t.Helper()
+	_, err := s.SyncDisk(s.t.Context(), name)
+	require.NoError(s.t, err)
+}
 
 // hasEtcdLog reports whether a node's etcd has created its write-ahead log.
 func (s *testSite) hasEtcdLog(name string) bool {

@@ -131,7 +131,7 @@ func (s *testSite) hasLogged(name, text string) bool {
 // clusterCA returns the hash of a node's K3s server CA, or "" if it has none.
 func (s *testSite) clusterCA(name string) string {
 	ca, err := os.ReadFile(filepath.Join(s.NodeDir(name), "var-lib-rancher", "k3s", "server", "tls", "server-ca.crt"))
-	if err != nil {
+	if err != nil || len(ca) == 0 {
 		return ""
 	}
 	sum := sha256.Sum256(ca)
