@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
@@ -93,7 +94,11 @@ func isOnLAN(s *site.Snapshot, id roles.NodeID, address netip.Addr) bool {
 	return slices.ContainsFunc(f.LANs, func(lan netip.Prefix) bool { return lan.Contains(address) })
 }
 
-// probePublished returns a condition for each port, which is zero unless it is published and does not answer.
+// requestsPerPort is how many connections one probe makes to a published port. They reach different replicas. With only
+// one, the retries of a probe would soon succeed while a dead replica fails every other client.
+const requestsPerPort = 6
+
+// probePublished returns a condition for each port, which is zero unless it is published and fails a request.
 func probePublished(ctx context.Context, address netip.Addr, ports []netprobe.Port) condition.List {
 	causes := make(condition.List, len(ports))
 	var probes sync.WaitGroup
@@ -102,14 +107,25 @@ func probePublished(ctx context.Context, address netip.Addr, ports []netprobe.Po
 			continue
 		}
 		probes.Go(func() {
-			// Some servers always fail on a request that they do not expect. [Services] notices when one begins to.
-			if err := netprobe.Host.Probe(ctx, address, port); err != nil && !errors.Is(err, netprobe.ErrServerError) {
+			if err := probeReplicas(ctx, address, port); err != nil {
 				causes[i] = condition.VIPNotAnswering.New("service", port, "error", err)
 			}
 		})
 	}
 	probes.Wait()
 	return causes
+}
+
+// probeReplicas returns the first failure of requestsPerPort requests. A slow server gets fewer.
+func probeReplicas(ctx context.Context, address netip.Addr, port netprobe.Port) error {
+	start := time.Now()
+	for sent := 0; sent < requestsPerPort && time.Since(start) < netprobe.Timeout; sent++ {
+		// Some servers always fail on a request that they do not expect. [Services] notices when one begins to.
+		if err := netprobe.Host.Probe(ctx, address, port); err != nil && !errors.Is(err, netprobe.ErrServerError) {
+			return err
+		}
+	}
+	return nil
 }
 
 // Pods probes from the pods on this node; k3s.LocalPods implements it.

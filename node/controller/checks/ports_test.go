@@ -2,7 +2,10 @@ package checks
 
 import (
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"net/netip"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -34,4 +37,19 @@ func TestServices_RequiresOnlyWhatAnsweredInThisRelease(t *testing.T) {
 	}
 	s.RolloutState.Application.Attempt++
 	require.Equal(t, api.CheckPassing, services.Probe(t.Context(), s).State)
+}
+
+func TestProbePublished_FindsOneDeadReplicaOfThree(t *testing.T) {
+	var requests atomic.Int32
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if requests.Add(1)%3 == 0 {
+			w.WriteHeader(http.StatusBadGateway)
+		}
+	}))
+	defer proxy.Close()
+	at := netip.MustParseAddrPort(proxy.Listener.Addr().String())
+	ports := []netprobe.Port{{Name: "till", Number: at.Port(), Scheme: "http"}}
+	for range 3 {
+		require.Equal(t, condition.VIPNotAnswering, probePublished(t.Context(), at.Addr(), ports)[0].Code)
+	}
 }
