@@ -35,7 +35,7 @@ type Interruption struct {
 // deferral is the one rule for the maintenance window and the pause. It returns what an interruption waits for now. Only
 // a pause holds up a repair.
 func (s *Input) deferral(isUrgent, isRepair bool) condition.Condition {
-	_, paused := s.activeHold("")
+	paused := s.State.IsPaused(s.Now)
 	opening, _ := s.Window.next(s.Now)
 	switch {
 	case isUrgent:

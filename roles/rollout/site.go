@@ -151,7 +151,7 @@ func (s *Input) Name(id string) string {
 // activeHold returns a node's hold, or the site's for "", and reports whether it is in effect.
 func (s *Input) activeHold(id string) (HoldInfo, bool) {
 	hold, has := s.State.Holds[id]
-	return hold, has && (hold.Until.IsZero() || s.Now.Before(hold.Until))
+	return hold, has && hold.appliesAt(s.Now)
 }
 
 // isUnavailable reports whether a machine holds a lease, or is unhealthy on the target image. Held machines are

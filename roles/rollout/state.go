@@ -113,6 +113,14 @@ type HoldInfo struct {
 	Until  time.Time      `json:"until,omitzero"`
 }
 
+func (h HoldInfo) appliesAt(now time.Time) bool { return h.Until.IsZero() || now.Before(h.Until) }
+
+// IsPaused reports whether the whole site is held at the given time.
+func (s State) IsPaused(now time.Time) bool {
+	hold, has := s.Holds[""]
+	return has && hold.appliesAt(now)
+}
+
 // QuarantineEntry is an image that failed on a hardware model.
 type QuarantineEntry struct {
 	Digest string              `json:"digest"`

@@ -126,7 +126,7 @@ func (c *Controller) reconcile(ctx context.Context, s *site.Snapshot) (condition
 		return nil, err
 	}
 	desired := s.RolloutState.DesiredApplication()
-	if s.RolloutState.AwaitsLateStart() {
+	if s.RolloutState.AwaitsLateStart() && !s.RolloutState.IsPaused(time.Now()) {
 		desired.Application = s.RolloutState.Application.Failed // it is only observed
 	}
 	if desired.IsZero() {

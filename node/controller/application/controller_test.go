@@ -116,6 +116,17 @@ func TestController_AcceptsAFirstApplicationThatStartsLate(t *testing.T) {
 	})
 }
 
+func TestController_RepeatsNoTrialWhilePaused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, newFakeHelm())
+		r.begin("v1", shop("1", "restore", "1")...)
+		r.decide(rollout.Hold{})
+		r.run(5 * testDeadline)
+		require.Equal(t, rollout.ModeFailed, r.state().Mode)
+		require.EqualValues(t, 1, r.state().Attempt)
+	})
+}
+
 func TestController_RepeatsALateTrialOnlyOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, newFakeHelm())
