@@ -64,10 +64,10 @@ func (s watcher[T]) watch(c *cobra.Command) (current T, err error) {
 // describeOutage describes an error from an agent that responded earlier. Agents restart during rollouts, so the
 // message does not suggest troubleshooting.
 func describeOutage(err error) string {
-	if errors.Is(err, api.ErrNoAgent) {
-		return "Waiting for the agent, which may be restarting."
+	if _, isResponse := errors.AsType[*api.ExitError](err); isResponse && !errors.Is(err, api.ErrNoAgent) {
+		return err.Error()
 	}
-	return err.Error()
+	return "Waiting for the agent, which may be restarting."
 }
 
 // printChange prints msg if it differs from the last one for key, which is a machine ID or "" for the site.
