@@ -6,6 +6,7 @@ import (
 
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/p2p/witness"
+	"github.com/muster-edge/muster/roles"
 )
 
 const (
@@ -13,8 +14,6 @@ const (
 	boxesLabel = "boxes"
 	// maxDefaultMasters tolerate the loss of one. Further machines are workers.
 	maxDefaultMasters = 3
-	// defaultMinimumNodes is the default of p2p.minimum_nodes. Package config defines it, but builds only on Linux.
-	defaultMinimumNodes = 2
 )
 
 func parseBoxes(value string) (int, error) {
@@ -52,7 +51,7 @@ func (s Desired) Machines() int {
 	p2p := s.root.Get("p2p")
 	machines := 1
 	if p2p.Get("minimum_nodes").IsBlank() {
-		machines = defaultMinimumNodes
+		machines = roles.DefaultMinimumNodes
 	}
 	for _, text := range []string{s.Site.Labels[boxesLabel], field(p2p, "minimum_nodes"), field(p2p, "masters")} {
 		n, _ := strconv.Atoi(text) // it may be absent or encrypted

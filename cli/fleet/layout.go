@@ -120,8 +120,7 @@ func (d *Directory) findLayoutError() error {
 	}
 	switch {
 	case !d.HasBase():
-		return fmt.Errorf("there is no %s. Run `muster fleet init`, or set $%s to the fleet's directory",
-			d.Path(baseFile), remote.SitesEnv)
+		return d.missingBaseError()
 	case d.inventory == nil:
 		return fmt.Errorf(`there is no %s. Create it with a header such as "name,ring", and one row for each site`,
 			d.Path(InventoryFile))
@@ -144,4 +143,9 @@ func (d *Directory) findLayoutError() error {
 			slices.Sorted(maps.Keys(unused))[0], InventoryFile)
 	}
 	return nil
+}
+
+func (d *Directory) missingBaseError() error {
+	return fmt.Errorf("there is no %s. Run `muster fleet init`, or set $%s to the fleet's directory",
+		d.Path(baseFile), remote.SitesEnv)
 }

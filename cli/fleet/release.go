@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/config/tree"
 )
 
@@ -14,8 +13,7 @@ import (
 func (d *Directory) plainBase() (*tree.Node, error) {
 	file := d.sources[baseFile]
 	if file == nil {
-		return nil, api.UsageError(fmt.Errorf("there is no %s. Run `muster fleet init`, or set $%s to the fleet's directory",
-			d.Path(baseFile), remote.SitesEnv))
+		return nil, api.UsageError(d.missingBaseError())
 	}
 	root, err := file.stored()
 	if err != nil {
