@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -137,8 +138,12 @@ func (f libvirtFlags) run(c *cobra.Command, reference string) error {
 	site.Step = func(name string) { meter.Report(name, 0, 0) }
 	site.Disk = func(ctx context.Context, path string) error {
 		o.Out = path
-		if _, err := deploy.Disk(ctx, o); err != nil {
+		built, err := deploy.Disk(ctx, o)
+		if err != nil {
 			return err
+		}
+		if !slices.Contains(site.Content, built.Identity.ID) {
+			return fmt.Errorf("%s changed while the disk was built. Repeat the command", reference)
 		}
 		return files.create(text, cfg)
 	}
