@@ -278,6 +278,7 @@ var persistentDirs = []struct{ name, target string }{
 	{"etc-rancher", "/etc/rancher"},
 	{"var-lib-rancher", "/var/lib/rancher"},
 	{"var-lib-kubelet", "/var/lib/kubelet"},
+	{"var-lib-cni", "/var/lib/cni"}, // or pods would get each other's addresses after a reboot
 	{"var-log", "/var/log"},
 }
 

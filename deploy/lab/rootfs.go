@@ -21,7 +21,7 @@ var imageDirs = []string{"usr", "bin", "sbin", "lib", "lib32", "lib64", "libx32"
 // emptyDirs exist in every node and start empty at every boot.
 var emptyDirs = []string{
 	"proc", "sys", "dev", "run/lock", "oem", "etc/muster", "etc/rancher", "home", "media", "mnt", "srv",
-	"var/cache", "var/lib/rancher", "var/lib/kubelet", "var/log", "var/spool",
+	"var/cache", "var/lib/rancher", "var/lib/kubelet", "var/lib/cni", "var/log", "var/spool",
 }
 
 // buildRoot builds the node's root file system and pivots into it. The root is a tmpfs, so anything outside the
