@@ -15,8 +15,6 @@ import (
 	"sync"
 
 	"github.com/google/go-containerregistry/pkg/registry"
-
-	"github.com/muster-edge/muster/deploy/lab"
 )
 
 const (
@@ -86,10 +84,11 @@ func (s *soak) loadCertificate(context.Context) (err error) {
 // packOS replaces the OS image of the next bundles.
 func (s *soak) packOS(ctx context.Context, version string) error {
 	root := s.path("os-" + version)
-	if err := errors.Join(lab.WriteImage(root, version, nil), os.Remove(s.path(osFile))); err != nil {
+	_, err := s.laptop(ctx, "lab", "image", version, root)
+	if err := errors.Join(err, os.Remove(s.path(osFile))); err != nil {
 		return err
 	}
-	_, err := s.laptop(ctx, "image", "pack", "--root", root, "--version", version, "--out", osFile)
+	_, err = s.laptop(ctx, "image", "pack", "--root", root, "--version", version, "--out", osFile)
 	return err
 }
 
