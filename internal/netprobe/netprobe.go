@@ -27,8 +27,9 @@ const Timeout = 4 * time.Second
 // maxResponseSize limits what is read of an HTTP response, in bytes.
 const maxResponseSize = 64 << 10
 
-// ErrServerError is wrapped if an HTTP server responds with the status 500.
-var ErrServerError = errors.New("500 Internal Server Error")
+// ErrAmbiguous is wrapped if an HTTP server responds with 404 or 500. Some servers always answer a probe like that, but
+// so does a proxy that has lost its route, or an application without its database.
+var ErrAmbiguous = errors.New("the error")
 
 // Port is a TCP port of an application.
 type Port struct {
@@ -173,8 +174,8 @@ func (ns Namespace) request(ctx context.Context, to netip.AddrPort, p Port) erro
 	}
 	defer response.Body.Close()
 	switch code := response.StatusCode; code {
-	case http.StatusInternalServerError:
-		return fmt.Errorf("%s responds with %w", to, ErrServerError)
+	case http.StatusNotFound, http.StatusInternalServerError:
+		return fmt.Errorf("%s responds with %w %d %s", to, ErrAmbiguous, code, http.StatusText(code))
 	case http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		return fmt.Errorf("%s responds with %d %s", to, code, http.StatusText(code))
 	}

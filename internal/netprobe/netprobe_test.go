@@ -46,10 +46,10 @@ func TestProbe_FailsOnAServerThatHangs(t *testing.T) {
 	require.NoError(t, probe(t.Context(), l, Port{}), "a handshake cannot tell")
 }
 
-func TestProbe_DistinguishesAServerError(t *testing.T) {
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.WriteHeader(http.StatusInternalServerError)
-	}))
-	defer server.Close()
-	require.ErrorIs(t, probe(t.Context(), server.Listener, Port{Scheme: "http"}), ErrServerError)
+func TestProbe_DistinguishesAmbiguousResponses(t *testing.T) {
+	for _, code := range []int{http.StatusNotFound, http.StatusInternalServerError} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(code) }))
+		t.Cleanup(server.Close)
+		require.ErrorIs(t, probe(t.Context(), server.Listener, Port{Scheme: "http"}), ErrAmbiguous)
+	}
 }

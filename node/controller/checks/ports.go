@@ -116,14 +116,24 @@ func probePublished(ctx context.Context, address netip.Addr, ports []netprobe.Po
 	return causes
 }
 
-// probeReplicas returns the first failure of requestsPerPort requests. A slow server gets fewer.
+// probeReplicas sends requestsPerPort requests, or fewer to a slow server, and returns a failure. An ambiguous response
+// is one only beside a better response. [Services] notices when all responses become ambiguous.
 func probeReplicas(ctx context.Context, address netip.Addr, port netprobe.Port) error {
+	var ambiguous error
+	hasSucceeded := false
 	start := time.Now()
 	for sent := 0; sent < requestsPerPort && time.Since(start) < netprobe.Timeout; sent++ {
-		// Some servers always fail on a request that they do not expect. [Services] notices when one begins to.
-		if err := netprobe.Host.Probe(ctx, address, port); err != nil && !errors.Is(err, netprobe.ErrServerError) {
+		switch err := netprobe.Host.Probe(ctx, address, port); {
+		case err == nil:
+			hasSucceeded = true
+		case errors.Is(err, netprobe.ErrAmbiguous):
+			ambiguous = err
+		default:
 			return err
 		}
+	}
+	if hasSucceeded {
+		return ambiguous
 	}
 	return nil
 }
@@ -147,8 +157,14 @@ type Services struct {
 	Application PortSource
 	Pods        Pods
 
-	release   string                               // to which reachedBy applies
-	reachedBy map[netprobe.Port]netprobe.Namespace // the last pod that reached each port
+	release string // to which history applies
+	history map[netprobe.Port]portHistory
+}
+
+// portHistory is how well a port has answered.
+type portHistory struct {
+	reachedBy    netprobe.Namespace // the last pod that reached it
+	hasSucceeded bool               // with a response that was not ambiguous
 }
 
 // Probe implements [Probe].
@@ -156,7 +172,7 @@ func (p *Services) Probe(ctx context.Context, s *site.Snapshot) health.Result {
 	app := s.RolloutState.Application
 	if release := fmt.Sprint(app.Mode, app.Attempt, s.Configuration.Target, s.Configuration.LastGood); release != p.release {
 		p.release = release
-		p.reachedBy = nil
+		p.history = nil
 	}
 	if volumes := p.Pods.UnwritableVolumes(); len(volumes) > 0 {
 		return health.ResultOf(volumes...)
@@ -166,7 +182,7 @@ func (p *Services) Probe(ctx context.Context, s *site.Snapshot) health.Result {
 		return health.NotApplicable()
 	}
 	pods := p.Pods.Namespaces()
-	reachedBy := make([]netprobe.Namespace, len(ports))
+	history := make([]portHistory, len(ports))
 	causes := make(condition.List, len(ports))
 	var probes sync.WaitGroup
 	for i, port := range ports {
@@ -175,31 +191,35 @@ func (p *Services) Probe(ctx context.Context, s *site.Snapshot) health.Result {
 			address = s.State.Policy.VIP
 		}
 		if address.IsValid() {
-			probes.Go(func() { reachedBy[i], causes[i] = p.probePort(ctx, pods, address, port) })
+			probes.Go(func() { history[i], causes[i] = p.probePort(ctx, pods, address, port) })
 		}
 	}
 	probes.Wait()
-	p.reachedBy = map[netprobe.Port]netprobe.Namespace{}
+	p.history = map[netprobe.Port]portHistory{}
 	for i, port := range ports {
-		p.reachedBy[port] = reachedBy[i]
+		p.history[port] = history[i]
 	}
 	return health.ResultOf(causes...)
 }
 
-// probePort returns the pod that last reached a port, and a condition if that pod still runs and none reaches it now.
+// probePort returns a port's new history. It returns a condition if the port's response has become ambiguous, or if the
+// pod that last reached it still runs and none reaches it now.
 func (p *Services) probePort(
 	ctx context.Context, pods []netprobe.Namespace, address netip.Addr, port netprobe.Port,
-) (netprobe.Namespace, condition.Condition) {
-	last := slices.Index(pods, p.reachedBy[port])
+) (portHistory, condition.Condition) {
+	before := p.history[port]
+	last := slices.Index(pods, before.reachedBy)
 	var err error
 	for i := range min(len(pods), maxProbingPods) {
 		pod := pods[(max(last, 0)+i)%len(pods)]
-		if err = pod.Probe(ctx, address, port); err == nil {
-			return pod, condition.Condition{}
+		err = pod.Probe(ctx, address, port)
+		isUsualError := errors.Is(err, netprobe.ErrAmbiguous) && !before.hasSucceeded
+		if err == nil || isUsualError {
+			return portHistory{reachedBy: pod, hasSucceeded: err == nil}, condition.Condition{}
 		}
 	}
-	if last < 0 {
-		return "", condition.Condition{}
+	if last < 0 && !errors.Is(err, netprobe.ErrAmbiguous) {
+		return portHistory{hasSucceeded: before.hasSucceeded}, condition.Condition{}
 	}
-	return pods[last], condition.ServiceUnreachable.New("service", port, "error", err)
+	return before, condition.ServiceUnreachable.New("service", port, "error", err)
 }

@@ -39,17 +39,38 @@ func TestServices_RequiresOnlyWhatAnsweredInThisRelease(t *testing.T) {
 	require.Equal(t, api.CheckPassing, services.Probe(t.Context(), s).State)
 }
 
-func TestProbePublished_FindsOneDeadReplicaOfThree(t *testing.T) {
+// serveInTurn starts an HTTP server that cycles through the status codes.
+func serveInTurn(t *testing.T, codes ...int) netip.AddrPort {
 	var requests atomic.Int32
-	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		if requests.Add(1)%3 == 0 {
-			w.WriteHeader(http.StatusBadGateway)
-		}
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(codes[int(requests.Add(1)-1)%len(codes)])
 	}))
-	defer proxy.Close()
-	at := netip.MustParseAddrPort(proxy.Listener.Addr().String())
-	ports := []netprobe.Port{{Name: "till", Number: at.Port(), Scheme: "http"}}
-	for range 3 {
-		require.Equal(t, condition.VIPNotAnswering, probePublished(t.Context(), at.Addr(), ports)[0].Code)
+	t.Cleanup(server.Close)
+	return netip.MustParseAddrPort(server.Listener.Addr().String())
+}
+
+func TestProbePublished_FindsOneBadReplica(t *testing.T) {
+	for _, test := range []struct {
+		replicas []int
+		passes   bool
+	}{
+		{[]int{200, 200, 502}, false},
+		{[]int{200, 404}, false},
+		{[]int{500, 200}, false},
+		{[]int{200, 401}, true},
+		{[]int{404, 404}, true},
+	} {
+		at := serveInTurn(t, test.replicas...)
+		ports := []netprobe.Port{{Name: "till", Number: at.Port(), Scheme: "http"}}
+		require.Equal(t, test.passes, probePublished(t.Context(), at.Addr(), ports)[0].IsZero(), test.replicas)
+	}
+}
+
+func TestServices_FailsWhenAPortAnswersWorseThanBefore(t *testing.T) {
+	at := serveInTurn(t, 404, 503, 404, 200, 404, 500, 200)
+	app := localApplication{{Name: "till", ClusterIP: at.Addr(), Number: at.Port(), Scheme: "http"}}
+	services := &Services{Application: app, Pods: app}
+	for i, passes := range []bool{true, false, true, true, false, false, true} {
+		require.Equal(t, passes, services.Probe(t.Context(), &site.Snapshot{}).State.IsOK(), "probe %d", i)
 	}
 }
