@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -16,7 +17,9 @@ import (
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/boot"
 	initramfs "github.com/muster-edge/muster/upgrade/boot"
+	"github.com/muster-edge/muster/upgrade/diskcrypt"
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
@@ -99,6 +102,8 @@ type bootInfo struct {
 	disk  *os.File // the loop device, open while the node is powered on
 	image string   // image ID
 	slot  string
+	// isReset is set if the node has booted the recovery slot for a reset.
+	isReset bool
 }
 
 // isOnTrial reports whether the image has yet to pass its health check.
@@ -131,11 +136,28 @@ func setUpBinaries(task *nodeTask, root string) (err error) {
 	if task.boot, err = bootDisk(ctx, task, root); err != nil {
 		return fmt.Errorf("boot from the disk: %w", err)
 	}
+	if task.boot.isReset && diskcrypt.IsEraseRequested(filepath.Join(task.Dir, "oem")) {
+		return cmp.Or(eraseNodeDir(task.Dir), errErased)
+	}
 	if err := installBinaries(task, root); err != nil {
 		return err
 	}
 	// The mount would keep the slot file busy, and prevent an upgrade from remounting its file system read-only.
 	return unix.Unmount(root+slotMount, unix.MNT_DETACH)
+}
+
+// errErased ends a boot, which leaves the node powered off.
+var errErased = errors.New("the node has erased itself and powered off")
+
+// eraseNodeDir does the recovery system's part of `muster os reset --erase`.
+func eraseNodeDir(dir string) error {
+	for _, d := range persistentDirs {
+		path := filepath.Join(dir, d.name)
+		if err := errors.Join(emptyDir(path), boot.SyncFS(path)); err != nil {
+			return fmt.Errorf("erase %s: %w", d.target, err)
+		}
+	}
+	return makeNodeDir(dir)
 }
 
 // diskBusyTimeout bounds the wait for a disk that is in use.
@@ -203,7 +225,7 @@ func bootDisk(ctx context.Context, task *nodeTask, root string) (_ *bootInfo, er
 	if err == nil {
 		err = os.WriteFile(filepath.Join(root+agentDir, "boot.json"), report, 0o644)
 	}
-	return &bootInfo{disk: disk, image: chosen.ID, slot: chosen.Slot}, err
+	return &bootInfo{disk: disk, image: chosen.ID, slot: chosen.Slot, isReset: chosen.Reset}, err
 }
 
 // attachDisk attaches the disk to a loop device with partition scanning. The kernel detaches it when the node's last

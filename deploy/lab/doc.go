@@ -22,7 +22,7 @@
 // With [Options.Image], each node also has a disk with A/B slots, built as for a real machine (disk.go). On each boot
 // PID 1 does the work of the boot loader and muster-init: it selects a slot, records the boot attempt and writes the
 // boot report. Package upgrade then works as on a real machine. The node uses only the image's metadata and its muster
-// and k3s binaries. There is no recovery console and no reset.
+// and k3s binaries. There is no recovery console, and a reset is only carried out if it erases the node.
 //
 // Such a node can reboot itself (restart.go). If the agent exits while the image is on trial, the node reboots after
 // two seconds.

@@ -84,6 +84,7 @@ func initNode(task *nodeTask) (func() error, error) {
 		return nil, fmt.Errorf("open the agent's log: %w", err)
 	}
 	if err := buildRoot(task); err != nil {
+		fmt.Fprintf(log, "lab: %v\n", err) // after a reboot, no command waits for the error
 		return nil, err
 	}
 	if task.boot != nil {
