@@ -92,6 +92,9 @@ func (s *session) repair(ctx context.Context, chart helm.Chart, o object) error 
 	return err
 }
 
+// managedByLabel is set by Helm on every object, whatever the chart declares.
+const managedByLabel = "app.kubernetes.io/managed-by"
+
 // write applies an object as Helm would.
 func (s *session) write(ctx context.Context, release helm.ID, path string, o, live object) error {
 	const ownerName, ownerNamespace = "meta.helm.sh/release-name", "meta.helm.sh/release-namespace"
@@ -101,7 +104,7 @@ func (s *session) write(ctx context.Context, release helm.ID, path string, o, li
 	notes := mapAt(o.Object, "metadata", "annotations")
 	notes[ownerName] = release.Name
 	notes[ownerNamespace] = release.Namespace
-	mapAt(o.Object, "metadata", "labels")["app.kubernetes.io/managed-by"] = "Helm"
+	mapAt(o.Object, "metadata", "labels")[managedByLabel] = "Helm"
 	if isInput(o) {
 		tag(o, live)
 	}
@@ -154,5 +157,6 @@ func needsRepair(o, live object) bool {
 	declared := o.DeepCopy()
 	declared.SetNamespace("") // its kind may have none
 	delete(declared.Object, "status")
+	unstructured.RemoveNestedField(declared.Object, "metadata", "labels", managedByLabel)
 	return !drift.Includes(live.Object, declared.Object)
 }
