@@ -32,6 +32,10 @@ upgrade.ring_wait, with no check becoming worse. If no earlier ring is to get it
 one site goes first. A first configuration and a return to the last good one do not
 wait. SELECTOR limits which sites change, but not which ones they wait for.
 
+For an urgent secret, edit sites/NAME.sops.yaml with sops, and apply only that site,
+as in the example. A site gets its files as a whole, so read the preview: to hold back
+a release that waits, set upgrade.release in sites/NAME.yaml to the one that it runs.
+
 A user who has left the files is removed first, at every site whose master responds,
 even one in conflict. The other sites keep the user until a later run. The key is
 added to ` + fleet.DenyFile + `, and the sites' tokens are recorded in tokens/. Commit those changes.
@@ -43,8 +47,8 @@ not the changes that have begun.
 Exit codes: 0 all sites match, 1 a change has failed or made a site worse,
 2 invalid file, 3 work remains, 4 declined, or it needs --force or --overwrite.`,
 		Example: `  muster fleet apply --commit 'Release v2'
-  muster fleet apply --skip-wait --now    # an urgent fix
-  muster fleet apply --yes -o json        # from a timer`,
+  muster fleet apply shop-7 --skip-wait --now --commit 'Replace the payment key'
+  muster fleet apply --yes -o json    # from a timer`,
 	}
 	output, confirm := cmdutil.AddOutputFlag(c), cmdutil.AddConfirmFlags(c)
 	plan, opts := &fleet.Plan{}, fleet.ApplyOptions{}

@@ -26,14 +26,18 @@ the site's current token, so pipe it to the command that needs it. It has none o
 masters' secrets. If the site does not respond, the token comes from the directory.
 
 Once the site is accepted, the machine is a spare, which only joins after an approval.
---admit gives that in advance; omit it for a spare that goes on a shelf. With --rebuild,
-the machines bootstrap a new site, which ` + "`muster fleet accept NAME`" + ` then pins.`,
+--admit gives that in advance; omit it for a spare that goes on a shelf.
+First remove the dead machine, with ` + "`muster --site NAME node remove NODE`" + `.
+
+If no machine is left, use --rebuild, and then accept and apply the site again. It is a
+new cluster with empty volumes: the application must restore its own backup, and you
+need a new kubeconfig.`,
 		Example: `  muster fleet cloud-config shop-1 | ` + flashFromPipe + `
   muster fleet cloud-config shop-1 --admit 7d --out spare.yaml    # for a factory`,
 	}
 	var admit dayDuration
 	out := c.Flags().String("out", "-", "`FILE` to create, or - for standard output")
-	rebuild := c.Flags().Bool("rebuild", false, "none of the site's machines is left")
+	rebuild := c.Flags().Bool("rebuild", false, "bootstrap a new cluster, in place of all the site's machines")
 	c.Flags().Var(&admit, "admit", "admit one more machine on the site's LAN for this long, at most 90d")
 	c.MarkFlagsMutuallyExclusive("admit", "rebuild")
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -101,6 +105,10 @@ func installationFile(c *cobra.Command, cfg remote.Config, site api.Site, rebuil
 	isOffline := errors.Is(err, api.ErrNoAgent) && c.Context().Err() == nil
 	if isOffline && !rebuild {
 		warnf(c, "%s does not respond. A spare only joins, so use --rebuild if none of its machines is left.", name)
+	}
+	if rebuild && !isNew && err == nil {
+		warnf(c, "%s is still running, and a rebuild keeps none of its volumes. Back up the application, and power off "+
+			"the old machines before the new ones start.", name)
 	}
 	if isOffline || isNew {
 		own, err = dir.OfflineToken(desired[0], rebuild)

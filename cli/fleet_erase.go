@@ -4,8 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
@@ -23,6 +25,8 @@ type erasure struct {
 	command *cobra.Command
 	site    string
 	nodes   []string // the workers first, because they are reached through the masters
+	// lastBackup is that of the application, or zero if the site reports none.
+	lastBackup time.Time
 }
 
 // planErasure fails unless every node of the site responds, and can be erased. It changes nothing.
@@ -43,7 +47,11 @@ func planErasure(c *cobra.Command, cfg remote.Config, dir *fleet.Directory, name
 			return nil, cmdutil.RefusedError(fmt.Errorf("the machines of %s are those of %s. Nothing was erased", name, s.Name))
 		}
 	}
-	e := &erasure{command: c, site: name}
+	summary, err := api.Call(c.Context(), master, api.GetSummary, nil)
+	if err != nil {
+		return nil, fmt.Errorf("%w. Nothing was erased", err)
+	}
+	e := &erasure{command: c, site: name, lastBackup: summary.Health.LastBackup}
 	for _, m := range live.Members {
 		if m.Master {
 			e.nodes = append(e.nodes, m.Hostname)
@@ -59,6 +67,16 @@ func planErasure(c *cobra.Command, cfg remote.Config, dir *fleet.Directory, name
 		}
 	}
 	return e, nil
+}
+
+// describe says what is lost.
+func (e *erasure) describe() string {
+	backup := "The site reports no backup of its application."
+	if !e.lastBackup.IsZero() {
+		age := duration.HumanDuration(max(0, time.Since(e.lastBackup)))
+		backup = "The application's last backup is " + age + " old, and any newer data is lost."
+	}
+	return "It erases " + fleet.JoinNames(e.nodes) + ", which cannot be undone. " + backup
 }
 
 // run reboots no node before all have recorded the request. Until then it can be repeated, and afterwards no machine
@@ -77,5 +95,6 @@ func (e *erasure) run() error {
 		}
 	}
 	return cmdutil.Println(e.command, "The machines erase themselves, and can no longer report. "+
-		"Each powers off when it has finished, so leave them plugged in until then.")
+		"Each powers off when it has finished, so leave them plugged in until then.\n"+
+		"An SSD may keep overwritten blocks, so also withdraw the site's secrets where they were issued.")
 }

@@ -21,7 +21,8 @@ the witness no longer serve them.
 
 With --erase, every machine first destroys its data and its configuration. All of them
 must be reachable, and run Muster's OS. You must type the site's name, or repeat it
-with --confirm; --yes is not enough.`,
+with --confirm; --yes is not enough. Make a last backup of the application first, and
+keep its password, which may be in one of the deleted overlays.`,
 		Example: `  muster fleet remove shop-0042
   muster fleet remove shop-0042 --erase    # the shop has closed`,
 	}
@@ -48,7 +49,7 @@ with --confirm; --yes is not enough.`,
 			if machines, err = planErasure(c, cfg, dir, name); err != nil {
 				return err
 			}
-			effect = "It erases " + fleet.JoinNames(machines.nodes) + ", which cannot be undone."
+			effect = machines.describe()
 			confirm.RequireWord(name)
 		}
 		fmt.Fprintf(c.ErrOrStderr(), "This deletes %s.\n%s\n", strings.Join(append(files, "the site's row"), ", "), effect)

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
@@ -87,6 +88,11 @@ func TestSitesSpare_FindsSiteInStockAtNewRelay(t *testing.T) {
 	f.startAll(1)
 }
 
+func TestErasure_ShowsAgeOfLastBackup(t *testing.T) {
+	e := erasure{lastBackup: time.Now().Add(-20 * time.Hour)}
+	require.Contains(t, e.describe(), "20h")
+}
+
 func TestSitesRemove_ErasesOnlyOneReachableSiteByConfirmedName(t *testing.T) {
 	f := newSimFleet(t, 2)
 	f.startAll(1)
@@ -112,7 +118,7 @@ func TestSitesRemove_ErasesOnlyOneReachableSiteByConfirmedName(t *testing.T) {
 	erase(api.ExitRefused, "yes\n", "shop-0000")
 	erase(api.ExitUsage, "", "shop-* --yes --confirm shop-*")
 	erase(api.ExitRefused, "shop-0001\n", "shop-0001") // not accepted
-	erase(api.ExitOK, "", "shop-0000 --dry-run")
+	require.Contains(t, f.require(api.ExitOK, "", "fleet", "remove", "--erase", "shop-0000", "--dry-run").Stderr, "no backup")
 	f.write("pins/closed.json", f.read(f.path("pins/shop-0000.json")))
 	erase(api.ExitRefused, "closed\n", "closed")
 	require.NoError(t, os.Remove(f.path("pins/closed.json")))

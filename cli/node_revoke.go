@@ -125,12 +125,13 @@ func (r *revocation) ask() (proceed bool, err error) {
 }
 
 func (r *revocation) howToRebuild() string {
-	if r.fleetSite == "" {
-		return "Install every machine with a new token, and restore the application's data from its own backup."
+	install := "with a new token"
+	if r.fleetSite != "" {
+		install = fmt.Sprintf("from `muster fleet cloud-config %s --rebuild`, run `muster fleet accept %[1]s` and "+
+			"`muster fleet apply %[1]s`", r.fleetSite)
 	}
-	return fmt.Sprintf("Install every machine from `muster fleet cloud-config %s --rebuild`, run "+
-		"`muster fleet accept %[1]s` and `muster fleet apply`, and restore the application's data from its own backup.",
-		r.fleetSite)
+	return "A rebuild loses all volumes, so first back up the application if it still runs. Then install every machine " +
+		install + ", and restore the application's backup. Keep the password that decrypts it until then."
 }
 
 // revokeAtSite goes on after a failure, because a master that cannot be removed must not spare a worker.
@@ -165,6 +166,14 @@ func (r *revocation) revokeNode(n revokedNode) error {
 			"command with --lose-volumes %s.", n.Hostname, strings.Join(n.Volumes, ",")))
 	}
 	return nil
+}
+
+// volumes returns the local volumes of all the nodes.
+func (r *revocation) volumes() (all []string) {
+	for _, n := range r.Nodes {
+		all = append(all, n.Volumes...)
+	}
+	return all
 }
 
 // remove does what `muster node remove` does.
@@ -212,7 +221,7 @@ func writeRevocationPlan(w io.Writer, r *revocation) error {
 
 func (r *revocation) advice() string {
 	var text strings.Builder
-	text.WriteString("\nReplace these secrets, and withdraw the old values where they were issued:\n")
+	text.WriteString("\nReplace the secrets among these, and withdraw the old values where they were issued:\n")
 	for _, s := range r.Secrets {
 		fmt.Fprintf(&text, "  - %s in %s", s.Path, s.File)
 		if s.OtherSites > 0 {

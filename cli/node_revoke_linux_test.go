@@ -160,7 +160,9 @@ func TestNodeRevoke_BlocksSecretsUntilSiteHasFollowed(t *testing.T) {
 	f := newSimFleet(t, 1)
 	genuine := f.startAll(1)[0]
 	stolen := f.join(genuine, 2) // a spare that was never accepted
-	f.atFirstSite(api.ExitTimeout, "node revoke box-2 --yes")
+	refusal := f.require(api.ExitTimeout, "", "--site", "shop-0000", "node", "revoke", "box-2", "--yes").Stderr
+	require.Contains(t, refusal, "--lose-volumes shop/db")
+	require.NotContains(t, refusal, "site recover", "the site has a quorum")
 	f.requireFirstRow(fleet.StateConflict, "node revoke "+stolen.id)
 	f.atFirstSite(api.ExitRefused, "config apply - --dry-run")
 	f.atFirstSite(api.ExitOK, revokeSecond)
@@ -193,6 +195,13 @@ func TestNodeRevoke_GivesNewTokenToSiteThatWasStolenWhole(t *testing.T) {
 	require.Equal(t, file, rebuild())
 	f.accept(api.ExitTimeout, "shop-0000")
 	stolen.with(func() { require.Empty(t, stolen.requests) })
+}
+
+func TestFleetCloudConfig_WarnsBeforeRebuildOfRunningSite(t *testing.T) {
+	f := newSimFleet(t, 1)
+	f.startAll(1)
+	require.NotContains(t, f.require(api.ExitOK, "", "fleet", "cloud-config", "shop-0000").Stderr, "still running")
+	require.Contains(t, f.require(api.ExitOK, "", "fleet", "cloud-config", "shop-0000", "--rebuild").Stderr, "still running")
 }
 
 func TestSitesApply_KeepsFormerRelayUntilSiteHasMoved(t *testing.T) {

@@ -167,8 +167,7 @@ func (r remoteRevocation) run() error {
 		siteErr = r.revokeAtSite()
 	}
 	if siteErr != nil {
-		siteErr = fmt.Errorf("the site has not revoked every node: %w\nIf its quorum is permanently lost, run "+
-			"`muster --site %s --node NAME site recover` and `muster fleet accept %[2]s`", siteErr, name)
+		siteErr = r.explainSiteError(siteErr)
 	}
 	if r.Token != "" {
 		tokenErr = r.recordToken()
@@ -177,14 +176,26 @@ func (r remoteRevocation) run() error {
 		}
 	}
 	if r.fleetSite != "" {
-		r.Notes = append(r.Notes, fmt.Sprintf("Commit and push %s. For a replacement machine, run "+
-			"`muster fleet cloud-config %s`.", r.config.SitesDir(), name))
+		r.Notes = append(r.Notes, fmt.Sprintf("Commit and push %s. Unless you rebuild, install a spare from "+
+			"`muster fleet cloud-config %s --admit 7d`.", r.config.SitesDir(), name))
 	}
 	if err = errors.Join(tokenErr, relayErr, siteErr); err != nil {
 		err = cmdutil.TimeoutError(fmt.Errorf("%w\nTo finish, repeat `muster --site %s node revoke %s`",
 			err, name, strings.Join(r.ids(), " ")))
 	}
 	return r.report(err)
+}
+
+// explainSiteError suggests a recovery, unless the site has named volumes whose loss is not confirmed. Its Kubernetes
+// then has a quorum.
+func (r remoteRevocation) explainSiteError(err error) error {
+	err = fmt.Errorf("the nodes are unpinned, but the site has not revoked them all: %w", err)
+	volumes := r.volumes()
+	if api.CheckVolumeLoss(volumes, r.loseVolumes) != nil && !slices.Contains(volumes, api.UnknownVolumes) {
+		return err
+	}
+	return fmt.Errorf("%w\nIf it has just lost a master, allow a minute for the failover. Only if its quorum is permanently "+
+		"lost, run `muster --site %s --node NAME site recover` and `muster fleet accept %[2]s`", err, r.site.Name)
 }
 
 var errRelaysBehind = errors.New("not every relay has confirmed the revocation")

@@ -132,6 +132,9 @@ func newRelayInstallCommand() *cobra.Command {
 		Long: `Write the output of ` + "`muster relay export`" + ` to ` + relayInstallationFile + `, and start
 ` + relayUnit + `, which is in Muster's package.
 
+If the server is lost, run this on a new one, and give that the same DNS name or IP
+address. The sites keep running meanwhile, and reconnect by themselves.
+
 This replaces the roster, and starts a new incarnation of the witness. It votes for
 a site once both masters have reached it, so avoid this while one of them is down.`,
 		Example: relayInstallExample,

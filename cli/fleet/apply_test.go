@@ -107,6 +107,21 @@ func TestApply_DoesNotCountSiteThatPinsAnotherRelease(t *testing.T) {
 	})
 }
 
+func TestApply_SendsUrgentSecretWithoutWaitingRelease(t *testing.T) {
+	testFleet(t, inRings("0", "1"), func(t *testing.T, f *fakeFleet) {
+		f.write("labels/ring=0.yaml", "upgrade.ring_wait: 12h")
+		f.write("sites/s0.yaml", "applications.values.till: {key: a}")
+		f.release("v2")
+		f.run("3 done waiting", Plan{})
+		require.NotContains(t, f.last.Sites[1].Reason, "own value")
+
+		f.write("sites/s1.yaml", "applications.values.till: {key: b}\nupgrade.release: shop:v1")
+		f.run("3 waiting", Plan{Selected: named("s1"), Now: true})
+		require.Regexp(t, "own value.*--skip-wait", f.last.Sites[0].Reason)
+		f.run("0 done", Plan{Selected: named("s1"), Now: true, SkipWait: true})
+	})
+}
+
 func TestApply_RemembersFailureBetweenRuns(t *testing.T) {
 	testFleet(t, inRings("0", "1"), func(t *testing.T, f *fakeFleet) {
 		f.sites["s0"].effect = during(api.CheckFailing, 5*time.Hour, 5*time.Hour+time.Minute)

@@ -327,7 +327,11 @@ var holdCauses = map[rings.Evidence]string{
 func (p *Plan) explainHold(s *SitePlan) string {
 	hold := s.step.Hold
 	other := p.all[hold.Site]
-	text := fmt.Sprintf("%s: %s %s", hold.Path, other.Name, holdCauses[hold.Evidence])
+	cause := holdCauses[hold.Evidence]
+	if hold.Evidence == rings.Running && other.values[hold.Path] != s.values[hold.Path] {
+		cause = "tries its own value first"
+	}
+	text := fmt.Sprintf("%s: %s %s", hold.Path, other.Name, cause)
 	rest := other.current.Fleet.Trial.Remaining()
 	if other.step.Send {
 		rest = other.ringWait()
@@ -336,7 +340,7 @@ func (p *Plan) explainHold(s *SitePlan) string {
 	case hold.Evidence == rings.Unreached, hold.Evidence == rings.Untried, hold.Evidence == rings.Vanished:
 		return text + ". To go on without it, pass --skip " + other.Name + "."
 	case hold.Evidence == rings.Running && rest > 0 && !p.SkipWait:
-		text += ", for " + duration.HumanDuration(rest)
+		text += ", for " + duration.HumanDuration(rest) + ", unless you pass --skip-wait"
 	}
 	if effects := s.comparison.plan.Effects(); hold.Evidence <= rings.Running && len(effects) > 0 {
 		text += ". Then " + strings.Join(effects, "; ")

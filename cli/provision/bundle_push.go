@@ -86,7 +86,7 @@ func (p *publication) release(c *cobra.Command, reference string) error {
 	}
 	file, err := dir.SetRelease(reference)
 	if err == nil {
-		fmt.Fprintf(c.ErrOrStderr(), "Set upgrade.release in %s. `muster fleet apply` rolls it out.\n", file)
+		fmt.Fprintf(c.ErrOrStderr(), "Updated upgrade.release in %s. `muster fleet apply` rolls it out.\n", file)
 	}
 	return err
 }
