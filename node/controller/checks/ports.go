@@ -94,9 +94,9 @@ func isOnLAN(s *site.Snapshot, id roles.NodeID, address netip.Addr) bool {
 	return slices.ContainsFunc(f.LANs, func(lan netip.Prefix) bool { return lan.Contains(address) })
 }
 
-// requestsPerPort is how many connections one probe makes to a published port. They reach different replicas. With only
+// requestsPerProbe is how many connections one probe makes to a published port. They reach different replicas. With only
 // one, the retries of a probe would soon succeed while a dead replica fails every other client.
-const requestsPerPort = 6
+const requestsPerProbe = 6
 
 // probePublished returns a condition for each port, which is zero unless it is published and fails a request.
 func probePublished(ctx context.Context, address netip.Addr, ports []netprobe.Port) condition.List {
@@ -116,13 +116,13 @@ func probePublished(ctx context.Context, address netip.Addr, ports []netprobe.Po
 	return causes
 }
 
-// probeReplicas sends requestsPerPort requests, or fewer to a slow server, and returns a failure. An ambiguous response
+// probeReplicas sends requestsPerProbe requests, or fewer to a slow server, and returns a failure. An ambiguous response
 // is one only beside a better response. [Services] notices when all responses become ambiguous.
 func probeReplicas(ctx context.Context, address netip.Addr, port netprobe.Port) error {
 	var ambiguous error
 	hasSucceeded := false
 	start := time.Now()
-	for sent := 0; sent < requestsPerPort && time.Since(start) < netprobe.Timeout; sent++ {
+	for sent := 0; sent < requestsPerProbe && time.Since(start) < netprobe.Timeout; sent++ {
 		switch err := netprobe.Host.Probe(ctx, address, port); {
 		case err == nil:
 			hasSucceeded = true
