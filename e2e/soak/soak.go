@@ -215,7 +215,7 @@ func (s *soak) settleOrVisit(ctx context.Context) error {
 	if !errors.Is(err, errTimeout) || !wasJudged {
 		return err
 	}
-	s.logStatus(ctx)
+	s.saveLogs() // the kubelet keeps only those of a container's last two runs
 	visit := judge.Fault{Name: "power cycle by a visitor", Blocks: s.machines()}
 	if err := s.recordFault(visit, func() error { return s.Restart(ctx) }); err != nil {
 		return err
