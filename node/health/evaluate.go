@@ -26,8 +26,8 @@ type Input struct {
 	Names condition.Names
 	// Decided has the site's results that follow from the ledger and gossip. They replace the coordinator's.
 	Decided Results
-	// IsChanging is set during a planned restart, and during the trial or rollback of an application.
-	IsChanging bool
+	// IsRestarting is set during a planned restart. IsChanging is set during the trial or rollback of an application.
+	IsRestarting, IsChanging bool
 }
 
 // Node is a member of the site.
@@ -66,8 +66,9 @@ var precedence = []api.CheckState{
 
 // Evaluator combines the nodes' reports. It has no I/O and no clock. The zero value has seen nothing.
 type Evaluator struct {
-	lastChange time.Time // when Input.IsChanging was last set
-	outages    map[source]outage
+	lastRestart time.Time // when Input.IsRestarting was last set
+	lastChange  time.Time // when that or Input.IsChanging was
+	outages     map[source]outage
 }
 
 // source identifies a result. node is empty for the site's.
@@ -89,7 +90,10 @@ type finding struct {
 
 // Evaluate returns the health of the site.
 func (e *Evaluator) Evaluate(in Input) Evaluation {
-	if in.IsChanging {
+	if in.IsRestarting {
+		e.lastRestart = in.Now
+	}
+	if in.IsRestarting || in.IsChanging {
 		e.lastChange = in.Now
 	}
 	application := in.siteReport(api.CheckApplication).Application
@@ -106,7 +110,7 @@ func (e *Evaluator) Evaluate(in Input) Evaluation {
 				continue
 			}
 			outages[f.source] = e.outageOf(f.source, in.Now)
-			if e.excuses(f, outages[f.source], in.Now) {
+			if e.excuses(f, outages[f.source], in) {
 				findings[i].State = api.CheckInterrupted
 			}
 		}
@@ -126,8 +130,6 @@ func (e Evaluation) count(f finding) {
 	}
 }
 
-func (e *Evaluator) isSettling(now time.Time) bool { return now.Sub(e.lastChange) < settleTime }
-
 func (e *Evaluator) outageOf(s source, now time.Time) outage {
 	if o, isOngoing := e.outages[s]; isOngoing {
 		return o
@@ -137,11 +139,20 @@ func (e *Evaluator) outageOf(s source, now time.Time) outage {
 }
 
 // excuses reports whether a planned change explains an outage. It never explains one that began before it.
-func (e *Evaluator) excuses(f finding, o outage, now time.Time) bool {
+func (e *Evaluator) excuses(f finding, o outage, in Input) bool {
 	if f.State == api.CheckFailing && slices.Contains(unaffectedChecks, f.check) {
 		return false
 	}
-	return o.isPlanned && e.isSettling(now) && now.Sub(o.since) < maxInterruption
+	lastCause := e.lastChange
+	if in.isAbsent(f.node) { // a change of the application takes no node offline
+		lastCause = e.lastRestart
+	}
+	isSettling := in.Now.Sub(lastCause) < settleTime
+	return o.isPlanned && isSettling && in.Now.Sub(o.since) < maxInterruption
+}
+
+func (in Input) isAbsent(id roles.NodeID) bool {
+	return slices.ContainsFunc(in.Nodes, func(n Node) bool { return n.ID == id && !n.Absence.IsZero() })
 }
 
 // findings returns the results of a check. A node that is absent or silent fails only [api.CheckNodes].

@@ -105,6 +105,16 @@ func TestEvaluate_ExcusesOnlyWhatAPlannedChangeInterrupts(t *testing.T) {
 	}
 }
 
+func TestEvaluate_ExcusesAnOfflineNodeOnlyForARestart(t *testing.T) {
+	in := healthySite()
+	in.Nodes[1].Absence = condition.NodeSilent.New()
+	in.IsChanging = true
+	require.Equal(t, api.SiteDegraded, new(Evaluator).Evaluate(in).Health.Verdict())
+	in.IsChanging = false
+	in.IsRestarting = true
+	require.Equal(t, api.SiteUpdating, new(Evaluator).Evaluate(in).Health.Verdict())
+}
+
 // Whatever a worker sends, it cannot hide a failure of the site, blame another node or choose ports.
 func FuzzReport(f *testing.F) {
 	f.Add(`{"site": {"application": {"state": "passing"}}, "application": {"ports": [{"number": 22}]}}`)

@@ -119,7 +119,8 @@ func (m *Monitor) mastersEvaluation(s *site.Snapshot) (health.Evaluation, bool) 
 func (m *Monitor) input(ctx context.Context, s *site.Snapshot) health.Input {
 	now := time.Now()
 	in := health.Input{
-		Now: now, Self: s.Self, Names: m.Names(), Nodes: membersOf(s, now), IsChanging: isChanging(s),
+		Now: now, Self: s.Self, Names: m.Names(), Nodes: membersOf(s, now),
+		IsRestarting: len(s.RolloutState.Leases) > 0, IsChanging: isChanging(s),
 		Decided: health.Results{api.CheckRedundancy: decideRedundancy(s)},
 	}
 	if !s.State.Policy.Kubernetes {

@@ -33,13 +33,10 @@ func membersOf(s *site.Snapshot, now time.Time) (all []health.Node) {
 	return all
 }
 
-// isChanging reports whether Muster is restarting a node, or changing the application.
+// isChanging reports whether Muster is changing the application.
 func isChanging(s *site.Snapshot) bool {
 	mode := s.RolloutState.Application.Mode
-	if mode == rollout.ModeTrial || mode == rollout.ModeRollback {
-		return true
-	}
-	return len(s.RolloutState.Leases) > 0
+	return mode == rollout.ModeTrial || mode == rollout.ModeRollback
 }
 
 // decideApplication returns the result for a site that has no application to observe, or false.
