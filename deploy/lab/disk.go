@@ -17,7 +17,6 @@ import (
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/upgrade"
-	"github.com/muster-edge/muster/upgrade/boot"
 	initramfs "github.com/muster-edge/muster/upgrade/boot"
 	"github.com/muster-edge/muster/upgrade/diskcrypt"
 	"github.com/muster-edge/muster/upgrade/grub"
@@ -153,7 +152,7 @@ var errErased = errors.New("the node has erased itself and powered off")
 func eraseNodeDir(dir string) error {
 	for _, d := range persistentDirs {
 		path := filepath.Join(dir, d.name)
-		if err := errors.Join(emptyDir(path), boot.SyncFS(path)); err != nil {
+		if err := errors.Join(emptyDir(path), initramfs.SyncFS(path)); err != nil {
 			return fmt.Errorf("erase %s: %w", d.target, err)
 		}
 	}
