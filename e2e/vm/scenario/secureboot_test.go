@@ -35,11 +35,11 @@ func requireSecureBoot(t *testing.T, tpm bool) {
 	}
 	m.waitGood()
 	require.Contains(t, m.sh("cat /sys/kernel/security/lockdown"), "[integrity]", "the kernel knows of Secure Boot")
-	require.Empty(t, m.sh("grep -al 'another loader' /dev/vda2 || true"))
+	require.Empty(t, m.sh("grep -l 'another loader' /dev/vda2 || true"))
 
 	v2 := bareSystem.push(t, "v2", "other-loader")
 	m.upgrade(v2)
-	require.NotEmpty(t, m.sh("grep -al 'another loader' /dev/vda2"))
+	require.NotEmpty(t, m.sh("grep -l 'another loader' /dev/vda2"))
 	m.rebootWith("muster node reboot")
 	m.waitReady()
 	m.waitGood()
