@@ -181,13 +181,15 @@ func TestUpgrade_FailureReportsCauseAndKeepsSlots(t *testing.T) {
 
 	blobs, _ := smallImage{content: randomBytes(4 << 20)}.push(t, "blobs")
 	// Fill all space available to root. fallocate fails on the file system's own reserve, which is expected.
-	full := func(dir string) string {
+	full := func(dir string, image pushedImage) string {
 		return "d=" + dir + "; remount() { [ $d = /usr/local ] || mount -o remount,$1 $d; }; remount rw; " +
-			"fallocate -l $(($(stat -fc %f $d) * $(stat -fc %S $d))) $d/full 2>/dev/null; " + upgradeCommand(blobs) +
+			"fallocate -l $(($(stat -fc %f $d) * $(stat -fc %S $d))) $d/full 2>/dev/null; " + upgradeCommand(image) +
 			"; code=$?; " + "remount rw; rm $d/full; remount ro; exit $code"
 	}
-	requireRefused("a full data partition", full("/usr/local"), 1, "no space left")
-	requireRefused("a full state partition", full("/run/initramfs/cos-state"), 1, `not enough space.*MiB are free`)
+	// A small download may use the space that the agent frees on a full disk.
+	beyondReserve, _ := smallImage{content: randomBytes(192 << 20)}.push(t, "beyond-reserve")
+	requireRefused("a full data partition", full("/usr/local", beyondReserve), 1, "no space left")
+	requireRefused("a full state partition", full("/run/initramfs/cos-state", blobs), 1, `not enough space.*MiB are free`)
 
 	// Unplug the cable halfway through the largest layer.
 	var once sync.Once
