@@ -181,6 +181,26 @@ func TestEncryption_SurvivesUpgradeAndReset(t *testing.T) {
 	requireEncrypted(t, m)
 	require.Empty(t, m.bootReport().Problems)
 	require.Equal(t, "gone", m.sh("[ -e /usr/local/mine ] || echo gone"))
+
+	t.Run("erase", func(t *testing.T) { requireErasure(t, m.withT(t)) })
+}
+
+// requireErasure erases an encrypted machine. It must power off, and leave neither keys nor logins on its disk.
+func requireErasure(t *testing.T, m *machine) {
+	boots := m.Boots()
+	m.sh("muster os reset --erase --yes --no-reboot")
+	m.reboot()
+	ctx, cancel := context.WithTimeout(t.Context(), upgradeTimeout)
+	defer cancel()
+	require.NoError(t, m.WaitOff(ctx))
+	require.Equal(t, boots+1, m.Boots())
+
+	loop, detach := attachLoop(t, flatten(t, m.disk))
+	defer detach()
+	for _, text := range []string{`"disk_key":"`, "BEGIN AGE ENCRYPTED FILE", "ssh-ed25519"} {
+		require.False(t, fileContains(t, loop+"p3", text), "COS_OEM contains %s", text)
+	}
+	require.Equal(t, "ext4", runCommand(t, "blkid", "--probe", "--match-tag", "TYPE", "--output", "value", loop+"p6"))
 }
 
 func TestEncryption_UnlockWaitsForPeer(t *testing.T) {
