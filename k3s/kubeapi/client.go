@@ -50,6 +50,13 @@ func Open(kubeconfig string, timeout time.Duration) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
+	// client-go shares one transport among the clients that name the same CA file, and rereads that only every five
+	// minutes. Given the content, it makes a new one as soon as the node has joined another cluster.
+	if config.CAFile != "" {
+		if config.CAData, err = os.ReadFile(config.CAFile); err != nil {
+			return nil, err
+		}
+	}
 	config.Timeout = timeout
 	client, err := rest.HTTPClientFor(config)
 	if err != nil {

@@ -1,6 +1,9 @@
 package kubeapi_test
 
 import (
+	"crypto/ed25519"
+	"crypto/x509"
+	"fmt"
 	"io/fs"
 	"net/http"
 	"net/http/httptest"
@@ -11,6 +14,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"k8s.io/client-go/util/cert"
 
 	"github.com/muster-edge/muster/k3s/kubeapi"
 	"github.com/muster-edge/muster/k3s/kubeapi/kubeapitest"
@@ -27,6 +31,32 @@ func open(t *testing.T, resp http.HandlerFunc) (*kubeapi.Client, string) {
 	require.NoError(t, err)
 	t.Cleanup(c.Close)
 	return c, path
+}
+
+// A worker's kubeconfig names its CA by a path, which stays the same when the node joins another cluster.
+func TestOpen_TrustsTheCurrentCAFile(t *testing.T) {
+	server := httptest.NewTLSServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	t.Cleanup(server.Close)
+	dir := t.TempDir()
+	path := filepath.Join(dir, "kubeconfig")
+	require.NoError(t, os.WriteFile(path, fmt.Appendf(nil, `current-context: c
+contexts: [{name: c, context: {cluster: c}}]
+clusters: [{name: c, cluster: {server: %q, certificate-authority: ca.crt}}]
+`, server.URL), 0o600))
+	getWith := func(ca *x509.Certificate) error {
+		text, err := cert.EncodeCertificates(ca)
+		require.NoError(t, err)
+		require.NoError(t, os.WriteFile(filepath.Join(dir, "ca.crt"), text, 0o600))
+		c, err := kubeapi.Open(path, time.Minute)
+		require.NoError(t, err)
+		t.Cleanup(c.Close) // also keeps its transport in client-go's cache
+		_, err = c.Get(t.Context(), "/")
+		return err
+	}
+	former, err := cert.NewSelfSignedCACert(cert.Config{CommonName: "former"}, ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
+	require.NoError(t, err)
+	require.ErrorAs(t, getWith(former), new(x509.UnknownAuthorityError))
+	require.NoError(t, getWith(server.Certificate()))
 }
 
 func TestStatusError_CarriesHTTPCode(t *testing.T) {
