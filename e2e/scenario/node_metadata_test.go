@@ -20,6 +20,9 @@ func TestLongNodeMetadata_FollowsConfigurationAndPolicy(t *testing.T) {
 	s.waitReady(readyTimeout)
 	s.waitKubeReady(readyTimeout)
 	master, worker := s.byRole()["master"][0], s.byRole()["worker"][0]
+	// Muster removes only the taints that it has recorded, which it does a few seconds after a Node is first Ready.
+	s.waitOutput(shortTimeout, "first:PreferNoSchedule first:PreferNoSchedule", master,
+		"k3s", "kubectl", "get", "nodes", "-o", "jsonpath={.items[*].metadata.annotations.muster/taints}")
 	pids := []int{s.k3sPID(master), s.k3sPID(worker)}
 	_, err := s.kubectl("taint", "nodes", "--all", "manual:PreferNoSchedule")
 	require.NoError(t, err)
