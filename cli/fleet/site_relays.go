@@ -15,8 +15,9 @@ import (
 
 // RecordRelays adds the relays of a cloud-config that a site is about to get to its site file.
 func RecordRelays(cfg remote.Config, site, text string) error {
-	root, err := parseSource("the configuration", []byte(text))
-	if err != nil {
+	var report tree.Report
+	root := expandDots(tree.Read("the configuration", []byte(text), &report), nil, &report) // unlike an overlay, it may have a token
+	if err := report.Err(); err != nil {
 		return err
 	}
 	return recordRelays(cfg, site, root, false)
