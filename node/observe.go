@@ -39,7 +39,8 @@ func (s *siteState) observation(ctx context.Context) assessment.Observation {
 		PeerSeen: gossip != nil && slices.ContainsFunc(gossip.Members(), func(s membership.Member) bool {
 			return s.ID != a.identity.ID()
 		}),
-		Age: time.Since(m.startedAt), K3s: a.distro.State(), BlockedReason: condition.K3sNotStarted.New(),
+		HasQuorum: m.ledger.Status().HasQuorum,
+		Age:       time.Since(m.startedAt), K3s: a.distro.State(), BlockedReason: condition.K3sNotStarted.New(),
 		DNSFailure: a.resolverMonitor.Failure(snapshot), NodeOutdated: m.nodeMetadata.Outdated(),
 	}
 	if attempt := m.k3s.LastAttempt(); attempt != nil {

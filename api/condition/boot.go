@@ -72,9 +72,9 @@ var (
 		Code: "NoNetworkInterface", Type: TypeNetworkDegraded, Severity: Pending,
 		Message: "No network interface works with this image.",
 	})
-	NoPeerSinceBoot = define(Definition{
-		Code: "NoPeerSinceBoot", Type: TypeNetworkDegraded, Severity: Pending,
-		Message: "No other node has been reachable since the machine booted this image.",
+	NoPeerReachable = define(Definition{
+		Code: "NoPeerReachable", Type: TypeNetworkDegraded, Severity: Pending,
+		Message: "No other node is reachable with this image.",
 	})
 	MeshAddressPending = define(Definition{
 		Code: "MeshAddressPending", Type: TypeNodeStarting, Severity: Pending,

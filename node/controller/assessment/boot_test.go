@@ -216,7 +216,7 @@ func TestBootAssessor_RollsBackIsolatedNodeWithoutBlamingImage(t *testing.T) {
 		})
 		f.advance(testDeadline - 10*time.Second)
 		require.Zero(t, f.reboots)
-		require.Contains(t, f.advance(time.Minute).Codes(), condition.NoPeerSinceBoot)
+		require.Contains(t, f.advance(time.Minute).Codes(), condition.NoPeerReachable)
 		require.Equal(t, 1, f.reboots)
 		require.Equal(t, 2, f.slots.excused)
 		require.Empty(t, f.slots.bad)

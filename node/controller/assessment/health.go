@@ -23,7 +23,7 @@ type Observation struct {
 	// NoNIC is set while a node of a multi-node site has no network interface, which suggests that the image lacks the
 	// driver.
 	NoNIC bool
-	// Isolated is set if the node has seen no peer since it rebooted into this image, although another node granted it
+	// Isolated is set if the node is cut off from its site after a reboot into this image, although another node granted it
 	// the restart lease just before.
 	Isolated bool
 	// DNSFailure is set if names resolved on this machine before, and still do on others.
@@ -105,7 +105,7 @@ func (o Observation) nodeHealth() (Health, condition.Condition) {
 	case o.NoNIC:
 		return Unhealthy, condition.NoNetworkInterface.New()
 	case o.Isolated && o.StartError == nil:
-		return Inconclusive, condition.NoPeerSinceBoot.New()
+		return Inconclusive, condition.NoPeerReachable.New()
 	case !o.DNSFailure.IsZero():
 		return Unhealthy, o.DNSFailure
 	case !o.needsK3s():

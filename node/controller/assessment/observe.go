@@ -5,7 +5,10 @@ import (
 	"net"
 	"net/url"
 	"path/filepath"
+	"slices"
 	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
@@ -21,6 +24,8 @@ type HealthInput struct {
 	// Connected is set if the mesh interface has the node's address. PeerSeen is set if a peer was seen since the agent
 	// started.
 	Connected, PeerSeen bool
+	// HasQuorum is set while the ledger can commit, as far as this node knows.
+	HasQuorum bool
 	// DNSFailure is set if name resolution has stopped working on this machine.
 	DNSFailure condition.Condition
 	// Age is how long the agent has been running in the site.
@@ -33,6 +38,13 @@ type HealthInput struct {
 	BlockedReason condition.Condition
 	StartError    error
 	NoBackupSpace bool
+}
+
+// isCutOff reports whether the node has never reached its site, or has lost it again, as it does if the image's firewall
+// starts late or its NIC driver hangs. One of two masters that keeps the quorum has only lost the other.
+func (in HealthInput) isCutOff() bool {
+	hasPeer := slices.ContainsFunc(in.Site.Others, func(id peer.ID) bool { return in.Site.IsOnline(site.NodeID(id)) })
+	return !in.PeerSeen || (!hasPeer && !in.HasQuorum)
 }
 
 // imageImportTimeout is the time allowed for K3s to import images. A longer import may be restarting in a loop.
@@ -54,7 +66,7 @@ func (a *BootAssessor) BuildObservation(ctx context.Context, in HealthInput) Obs
 		}
 	}
 	holdsLease := a.Inventory().IsRunning(s.LeasedImage(s.Self))
-	o.Isolated = o.dependsOnOthers() && !in.PeerSeen && holdsLease
+	o.Isolated = o.dependsOnOthers() && in.isCutOff() && holdsLease
 	if !o.needsK3s() {
 		return o
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/k3s"
@@ -24,4 +25,13 @@ func TestBootAssessor_WaitsWhileK3sMayCompactDatastore(t *testing.T) {
 		got, reason := (*BootAssessor)(nil).BuildObservation(ctx, in).Health()
 		require.Equal(t, want, got, reason)
 	}
+}
+
+func TestHealthInput_IsCutOffAlsoAfterSeeingAPeer(t *testing.T) {
+	in := HealthInput{Site: &site.Snapshot{Self: "n1", Others: []peer.ID{"offline"}}, PeerSeen: true}
+	require.True(t, in.isCutOff())
+	in.HasQuorum = true
+	require.False(t, in.isCutOff(), "it has outlived the other of two masters")
+	in.PeerSeen = false
+	require.True(t, in.isCutOff(), "the tiebreaker may be on its own disk")
 }
