@@ -2,6 +2,7 @@ package health
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
@@ -26,8 +27,10 @@ type Input struct {
 	Names condition.Names
 	// Decided has the site's results that follow from the ledger and gossip. They replace the coordinator's.
 	Decided Results
-	// IsRestarting is set during a planned restart. IsChanging is set during the trial or rollback of an application.
-	IsRestarting, IsChanging bool
+	// Restarting has the nodes that hold a restart lease.
+	Restarting []roles.NodeID
+	// IsChanging is set during the trial or rollback of an application.
+	IsChanging bool
 }
 
 // Node is a member of the site.
@@ -66,9 +69,9 @@ var precedence = []api.CheckState{
 
 // Evaluator combines the nodes' reports. It has no I/O and no clock. The zero value has seen nothing.
 type Evaluator struct {
-	lastRestart time.Time // when Input.IsRestarting was last set
-	lastChange  time.Time // when that or Input.IsChanging was
-	outages     map[source]outage
+	restarts   map[roles.NodeID]time.Time // when a node was last restarting, for settleTime
+	lastChange time.Time                  // when any node was, or Input.IsChanging was set
+	outages    map[source]outage
 }
 
 // source identifies a result. node is empty for the site's.
@@ -90,12 +93,7 @@ type finding struct {
 
 // Evaluate returns the health of the site.
 func (e *Evaluator) Evaluate(in Input) Evaluation {
-	if in.IsRestarting {
-		e.lastRestart = in.Now
-	}
-	if in.IsRestarting || in.IsChanging {
-		e.lastChange = in.Now
-	}
+	e.recordChanges(in)
 	application := in.siteReport(api.CheckApplication).Application
 	out := Evaluation{
 		Health: api.Health{Workloads: application.Workloads, LastBackup: application.LastBackup}, Ports: application.Ports,
@@ -118,6 +116,19 @@ func (e *Evaluator) Evaluate(in Input) Evaluation {
 	}
 	e.outages = outages
 	return out
+}
+
+func (e *Evaluator) recordChanges(in Input) {
+	if e.restarts == nil {
+		e.restarts = map[roles.NodeID]time.Time{}
+	}
+	maps.DeleteFunc(e.restarts, func(_ roles.NodeID, at time.Time) bool { return in.Now.Sub(at) >= settleTime })
+	for _, id := range in.Restarting {
+		e.restarts[id] = in.Now
+	}
+	if len(in.Restarting) > 0 || in.IsChanging {
+		e.lastChange = in.Now
+	}
 }
 
 func (e Evaluation) count(f finding) {
@@ -143,11 +154,12 @@ func (e *Evaluator) excuses(f finding, o outage, in Input) bool {
 	if f.State == api.CheckFailing && slices.Contains(unaffectedChecks, f.check) {
 		return false
 	}
-	lastCause := e.lastChange
-	if in.isAbsent(f.node) { // a change of the application takes no node offline
-		lastCause = e.lastRestart
+	// Only its own restart takes a node offline. This node's restart hides the others until it has found them again.
+	mayBeAbsent := !e.restarts[f.node].IsZero() || !e.restarts[in.Self].IsZero()
+	if in.isAbsent(f.node) && !mayBeAbsent {
+		return false
 	}
-	isSettling := in.Now.Sub(lastCause) < settleTime
+	isSettling := in.Now.Sub(e.lastChange) < settleTime
 	return o.isPlanned && isSettling && in.Now.Sub(o.since) < maxInterruption
 }
 

@@ -111,8 +111,12 @@ func TestEvaluate_ExcusesAnOfflineNodeOnlyForARestart(t *testing.T) {
 	in.IsChanging = true
 	require.Equal(t, api.SiteDegraded, new(Evaluator).Evaluate(in).Health.Verdict())
 	in.IsChanging = false
-	in.IsRestarting = true
-	require.Equal(t, api.SiteUpdating, new(Evaluator).Evaluate(in).Health.Verdict())
+	for restarting, want := range map[roles.NodeID]api.SiteVerdict{
+		in.Self: api.SiteUpdating, in.Nodes[1].ID: api.SiteUpdating, in.Nodes[2].ID: api.SiteDegraded,
+	} {
+		in.Restarting = []roles.NodeID{restarting}
+		require.Equal(t, want, new(Evaluator).Evaluate(in).Health.Verdict(), restarting)
+	}
 }
 
 // Whatever a worker sends, it cannot hide a failure of the site, blame another node or choose ports.

@@ -119,9 +119,11 @@ func (m *Monitor) mastersEvaluation(s *site.Snapshot) (health.Evaluation, bool) 
 func (m *Monitor) input(ctx context.Context, s *site.Snapshot) health.Input {
 	now := time.Now()
 	in := health.Input{
-		Now: now, Self: s.Self, Names: m.Names(), Nodes: membersOf(s, now),
-		IsRestarting: len(s.RolloutState.Leases) > 0, IsChanging: isChanging(s),
+		Now: now, Self: s.Self, Names: m.Names(), Nodes: membersOf(s, now), IsChanging: isChanging(s),
 		Decided: health.Results{api.CheckRedundancy: decideRedundancy(s)},
+	}
+	for id := range s.RolloutState.Leases {
+		in.Restarting = append(in.Restarting, roles.NodeID(id))
 	}
 	if !s.State.Policy.Kubernetes {
 		in.Decided[api.CheckAddons] = health.NotApplicable()
