@@ -35,7 +35,7 @@ type Interruption struct {
 // deferral is the one rule for the maintenance window and the pause. It returns what an interruption waits for now. Only
 // a pause holds up a repair.
 func (s *Input) deferral(isUrgent, isRepair bool) condition.Condition {
-	paused := s.State.IsPaused(s.Now)
+	_, paused := s.activeHold("")
 	opening, _ := s.Window.next(s.Now)
 	switch {
 	case isUrgent:
@@ -119,8 +119,7 @@ func (s *Input) requestDeferral(m *Machine) condition.Condition {
 
 // pause returns the site's hold, and reports whether it stops the rollout.
 func (s *Input) pause() (HoldInfo, bool) {
-	hold, paused := s.activeHold("")
-	return hold, paused && !s.State.Urgent
+	return s.State.Holds[""], s.State.IsPaused(s.Now)
 }
 
 // Preview returns the interruptions that lie between the site and its configuration. The caller sets the machines'

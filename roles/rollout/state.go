@@ -115,10 +115,10 @@ type HoldInfo struct {
 
 func (h HoldInfo) appliesAt(now time.Time) bool { return h.Until.IsZero() || now.Before(h.Until) }
 
-// IsPaused reports whether the whole site is held at the given time.
+// IsPaused reports whether a hold of the whole site stops the rollout at the given time. It stops no urgent one.
 func (s State) IsPaused(now time.Time) bool {
 	hold, has := s.Holds[""]
-	return has && hold.appliesAt(now)
+	return has && hold.appliesAt(now) && !s.Urgent
 }
 
 // QuarantineEntry is an image that failed on a hardware model.
