@@ -38,8 +38,8 @@ func explainAbsence(site api.Site, s survey) (State, string) {
 	}
 	problems := strings.Join(s.RelayProblems(site), " ")
 	if _, relayResponds := s.Machines(site); !relayResponds {
-		return StateUnknown, Shorten("The site may be running, but this machine reaches none of its relays. " + problems +
-			" If a relay's server is lost, see `muster relay install --help`.")
+		return StateUnknown, Shorten("The site may be running, but this machine reaches none of its relays. "+problems) +
+			" If a relay's server is lost, see `muster relay install --help`."
 	}
 	listings := s.Listings(site)
 	if i := slices.IndexFunc(listings, func(l remote.Listing) bool { return l.IsMember && l.Error == "" }); i >= 0 {
