@@ -195,6 +195,21 @@ func TestStagedImage_RetriesRolledBackImage(t *testing.T) {
 	require.Equal(t, OutcomeStarted, s.LastUpgrade.Outcome)
 }
 
+func TestStagedImage_ReplacesActiveAfterLossOfEnvironment(t *testing.T) {
+	_, m := bootFresh(t, Boot{Slot: Passive, Image: imageID("v0")})
+	require.NoError(t, os.Remove(envPath(m.OEM)))
+	require.NoError(t, m.MarkGood(Options{}))
+	m.stage(t, "v1")
+	for range 2 { // an agent that crashes arms it again
+		_, err := m.Arm(t.Context(), imageID("v1"), Options{})
+		require.NoError(t, err)
+	}
+	s, err := m.State(t.Context(), false)
+	require.NoError(t, err)
+	require.Equal(t, OutcomeStarted, s.LastUpgrade.Outcome)
+	require.True(t, s.Slots[Passive].Good)
+}
+
 // An image whose attempts were exhausted by power failures is still in the active slot. Staging it must not make it
 // boot.
 func TestStagedImage_AlreadyActiveArmsNothing(t *testing.T) {
