@@ -606,6 +606,22 @@ func TestFetcher_RateLimitsRetriesOfUnreachableImage(t *testing.T) {
 	})
 }
 
+// idleStager succeeds without staging anything.
+type idleStager struct{ *fixture }
+
+func (s idleStager) Stage(_ context.Context, source string, _ int64, _ func(image.Progress)) (upgrade.Result, error) {
+	return upgrade.Result{Slot: upgrade.Active, ID: s.sources[source], Unchanged: true}, nil
+}
+
+func TestFetcher_ReportsStagingWithoutEffect(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		r.fetch.Stager = idleStager{r}
+		r.decide(target)
+		r.runUntil("a problem", func() bool { return !r.fetch.Problem().IsZero() })
+	})
+}
+
 func TestUpgrade_RollsBackBadImageAndHaltsRollout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)

@@ -146,7 +146,7 @@ func (f *Fetcher) fetchWanted(ctx context.Context, s *site.Snapshot) {
 	if ctx.Err() != nil {
 		return
 	}
-	if !f.Inventory.Has(job.Digest) { // the image may be quarantined now, or be in another slot
+	if !f.Inventory.Has(job.Digest) { // the image may be quarantined now
 		f.Inventory.Refresh(ctx)
 	}
 	if err == nil {
@@ -242,6 +242,11 @@ func (f *Fetcher) fetch(ctx context.Context, job fetchJob) error {
 	}
 	if result.Slot == upgrade.Staged {
 		f.Inventory.RecordStaged(result)
+	} else {
+		f.Inventory.Refresh(ctx)
+	}
+	if !f.Inventory.Has(job.Digest) {
+		return fmt.Errorf("the image is in the %s slot, but cannot be selected; see `muster os status`", result.Slot)
 	}
 	f.staged = job.Digest
 	return nil
