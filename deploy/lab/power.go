@@ -179,12 +179,21 @@ func (l *Lab) Wipe(ctx context.Context, names ...string) error {
 	})
 }
 
-// Erase is like [Lab.Wipe], but also empties /oem.
+// Erase is like [Lab.Wipe], but also empties /oem and reinstalls the image that the lab started with.
 func (l *Lab) Erase(ctx context.Context, name string) error {
 	if err := l.Wipe(ctx, name); err != nil {
 		return err
 	}
-	return emptyDir(filepath.Join(l.NodeDir(name), "oem"))
+	if err := emptyDir(filepath.Join(l.NodeDir(name), "oem")); err != nil {
+		return err
+	}
+	return l.updateNode(ctx, name, func(s *state, n *node) error {
+		// A loop device may still have the old file open.
+		if err := os.RemoveAll(filepath.Join(l.NodeDir(name), diskFile)); err != nil {
+			return err
+		}
+		return l.provisionDisk(ctx, s, n)
+	})
 }
 
 // emptyDir keeps the directory itself, which may be a mount point.
