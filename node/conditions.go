@@ -65,6 +65,7 @@ func (v *statusView) memberConditions(m *siteMember) condition.List {
 	view := siteView{
 		self: s.Self, founded: s.IsFounded(), status: m.ledger.Status(), state: s.State, health: s.Health(time.Now()),
 		etcdFull: s.IsEtcdFull(), waiting: m.coordinator.Waiting(s),
+		isStarting: time.Since(m.startedAt) < reconnectTime,
 	}
 	all := append(view.conditions(), RenameWarning(v.hostname, string(s.Self), roles.AssignedName(s.View, s.Self)))
 	// Any other node's file is about to be replaced.
@@ -80,6 +81,9 @@ func (v *statusView) memberConditions(m *siteMember) condition.List {
 	return append(all, v.localAddrs.RangeConflict(), member.LostMasterSettingsWarning(s, v.config))
 }
 
+// reconnectTime is how long a member gets to find the masters after its start, before it reports their quorum as lost.
+const reconnectTime = 10 * time.Second
+
 // siteView is what a member sees of its site.
 type siteView struct {
 	self     roles.NodeID
@@ -88,6 +92,8 @@ type siteView struct {
 	state    roles.State
 	health   map[roles.NodeID]roles.Health
 	etcdFull bool
+	// isStarting is set for reconnectTime.
+	isStarting bool
 	// waiting is what the role planner is waiting for. It is set only on the coordinator.
 	waiting condition.List
 }
@@ -188,6 +194,9 @@ func (v siteView) lanWithMeshAddress() (netip.Prefix, bool) {
 
 // quorumConditions explains why there is no coordinator.
 func (v siteView) quorumConditions() condition.List {
+	if v.isStarting {
+		return condition.CoordinatorElection.New().List()
+	}
 	var voters []roles.NodeID
 	for _, id := range v.status.Voters {
 		voters = append(voters, site.NodeID(id))

@@ -70,6 +70,10 @@ func TestSiteConditions_DescribeSiteProblems(t *testing.T) {
 			siteView: siteView{self: n(1), founded: true, status: undecided, health: alive(1)},
 			want:     condition.List{condition.QuorumLost.New("required", 2, "total", 3, "missing", 1, "nodes", ids(2, 3)), unreachable(2), unreachable(3)},
 		},
+		"a master that has just started cannot tell whether the quorum is lost": {
+			siteView: siteView{self: n(1), founded: true, status: undecided, health: alive(1), isStarting: true},
+			want:     condition.List{condition.CoordinatorElection.New()},
+		},
 		"a master that has yet to hear who votes names the masters": {
 			siteView: siteView{self: n(1), founded: true, status: ledger.Status{Voter: true}, health: alive(1, 2)},
 			want:     condition.List{condition.CoordinatorElection.New(), unreachable(3)},

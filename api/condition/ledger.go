@@ -45,7 +45,7 @@ var (
 	})
 	CoordinatorElection = define(Definition{
 		Code: "CoordinatorElection", Type: TypeLedgerUnavailable, Severity: Pending, SiteWide: true,
-		Message: "The masters are electing a coordinator.",
+		Message: "Waiting for the masters to name a coordinator.",
 		Causes:  []Code{LinkDown, LedgerVoteMissing},
 	})
 	LedgerVoteMissing = define(Definition{

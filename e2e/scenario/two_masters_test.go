@@ -15,7 +15,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/p2p/relay"
 	"github.com/muster-edge/muster/p2p/relay/relaytest"
@@ -201,14 +200,6 @@ func TestLongTwoMasters_FailOverWithoutWitness(t *testing.T) {
 	s.eventually(shortTimeout, "both have everything again", func() error { return s.checkNoConditions("n1", "n2") })
 
 	require.NoError(t, s.Kill(t.Context(), storeNode))
-	// For a few seconds, its checks may still cite the lack of quorum that they saw during its boot.
-	s.eventually(shortTimeout, other+" has lost quorum", func() error {
-		all, err := s.conditions(other)
-		if err == nil && !all.Has(condition.QuorumLost) {
-			err = fmt.Errorf("it reports %v", all)
-		}
-		return err
-	})
 	s.waitWhy(shortTimeout, other, "`muster site recover`")
 	before = w.count()
 	s.run(other, "muster", "site", "recover", "--yes")
