@@ -13,6 +13,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/repair"
 )
@@ -50,24 +52,27 @@ func (s *soak) collectUsage(ctx context.Context) (map[string]usage, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", row.Name, err)
 		}
-		err = filepath.WalkDir(filepath.Join(s.NodeDir(row.Name), "usr-local",
-			".muster"), func(_ string, d fs.DirEntry, err error) error {
-			if err != nil || d.IsDir() {
-				return nil // replaced during the walk
-			}
-			// A repair keeps one damaged copy of each file, which may be a layer of an image.
-			if info, err := d.Info(); err == nil && !strings.HasSuffix(d.Name(), repair.Suffix) {
-				u.State += info.Size()
-				u.StateFiles++
-			}
-			return nil
-		})
-		if err != nil {
-			return nil, err
-		}
+		u.State, u.StateFiles = measureState(filepath.Join(s.NodeDir(row.Name), "usr-local", ".muster"))
 		all[row.Name] = u
 	}
 	return all, nil
+}
+
+// measureState counts hard links to one file once, as du does. Bundles share their layers in that way.
+func measureState(dir string) (size int64, files int) {
+	inodes := map[uint64]bool{}
+	// The agent replaces files during the walk.
+	_ = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		// A repair keeps one damaged copy of each file, which may be a layer of an image.
+		isState := err == nil && !d.IsDir() && !strings.HasSuffix(path, repair.Suffix)
+		var info unix.Stat_t
+		if isState && unix.Lstat(path, &info) == nil && !inodes[info.Ino] {
+			inodes[info.Ino] = true
+			size += info.Size
+		}
+		return nil
+	})
+	return size, len(inodes)
 }
 
 func readUsage(ctx context.Context, pid int) (usage, error) {
