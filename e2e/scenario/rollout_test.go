@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -146,6 +147,34 @@ func TestLongRollout_RollsBackImageThatFailsAtRuntime(t *testing.T) {
 			require.Len(t, s.bootedSlots(name), before[name]+len(tried[name]), "no other machine restarts")
 		}
 	}
+}
+
+// A machine can return to the old image without a rollback: it loses its boot environment, or is reinstalled.
+func TestLongRollout_UpgradesMachineThatLostItsImage(t *testing.T) {
+	t.Parallel()
+	config := newConfig(t)
+	config.NoK3s, config.MinimumNodes = true, 2
+	s := startSite(t, 2, config, withImage(buildImage(t, "v1", nil)))
+	s.waitReady(readyTimeout)
+	master, worker := s.masters()[0], s.byRole()["worker"][0]
+	s.startRollout(master, buildImage(t, "v2", nil))
+	s.waitRollout(master, rollout.PhaseDone)
+	requireUpgradeFrom := func(slot string) {
+		before := len(s.bootedSlots(worker))
+		require.NoError(t, s.Start(t.Context(), worker))
+		s.waitOutput(readyTimeout, "Running v2", worker, "muster", "os", "status")
+		s.waitOutput(readyTimeout, "Health check passed", worker, "muster", "os", "status")
+		s.waitRollout(master, rollout.PhaseDone)
+		require.Equal(t, []string{slot, "active"}, s.bootedSlots(worker)[before:])
+	}
+
+	require.NoError(t, s.Kill(t.Context(), worker))
+	require.NoError(t, os.Remove(filepath.Join(s.NodeDir(worker), "oem", "grubenv")))
+	requireUpgradeFrom("passive")
+
+	require.NoError(t, s.Erase(t.Context(), worker))
+	require.NoError(t, s.Configure(t.Context(), worker, config.yaml(t)))
+	requireUpgradeFrom("active")
 }
 
 // A machine whose image blocks all ingress considers itself healthy. The site detects it before any other node takes

@@ -23,8 +23,8 @@ type Observation struct {
 	// NoNIC is set while a node of a multi-node site has no network interface, which suggests that the image lacks the
 	// driver.
 	NoNIC bool
-	// Isolated is set if the node is cut off from its site after a reboot into this image, although another node granted it
-	// the restart lease just before.
+	// Isolated is set if the node is cut off from its site after a reboot into this image, although another node granted
+	// it the restart lease just before.
 	Isolated bool
 	// DNSFailure is set if names resolved on this machine before, and still do on others.
 	DNSFailure condition.Condition
