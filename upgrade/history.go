@@ -39,6 +39,11 @@ type LastUpgrade struct {
 	Reason  condition.Condition `json:"reason,omitzero"`
 }
 
+// IsPending reports whether the upgrade has installed the image with this digest, and has no outcome yet. u may be nil.
+func (u *LastUpgrade) IsPending(digest string) bool {
+	return u != nil && u.Outcome == OutcomeStarted && Digest(u.To) == digest
+}
+
 // Outcomes of an upgrade.
 const (
 	OutcomeStarted     = "started"

@@ -59,11 +59,9 @@ func (b *bootState) needsRewrite(id string, o Options, wasStaged bool) bool {
 	switch {
 	case o.Force || o.Recovery:
 		return o.Force
-	case b.history.RolledBack == id:
-		// Rewrite a rolled-back image only for staging, which does not affect the next boot, or when arming an image
-		// that was staged after the rollback, which is a deliberate retry.
-		return o.Stage || wasStaged
-	case b.isUnrecorded(id): // a rollout waits until its image is staged, armed or known to be good
+	case b.history.RolledBack == id, b.isUnrecorded(id):
+		// A rollout waits until its image is staged, armed or known to be good. Rewrite it only for staging, which does
+		// not affect the next boot, or when arming an image that was staged since, which is a deliberate retry.
 		return o.Stage || wasStaged
 	}
 	return b.history.Inconclusive == id && b.env.Active.Tries > 0
@@ -72,8 +70,7 @@ func (b *bootState) needsRewrite(id string, o Options, wasStaged bool) bool {
 // isUnrecorded reports whether the image in the active slot is neither good, tried nor armed. That is so after the loss
 // of the boot environment, without which GRUB boots the passive slot.
 func (b *bootState) isUnrecorded(id string) bool {
-	last := b.history.LastUpgrade
-	isArmed := last != nil && last.To == id && last.Outcome == OutcomeStarted
+	isArmed := b.history.LastUpgrade.IsPending(Digest(id))
 	return !isArmed && !slices.Contains(b.env.Good, id) && b.failedTries(id) == 0
 }
 

@@ -153,8 +153,7 @@ func slotNotes(name string, boot upgrade.Boot, s upgrade.State) (notes []string)
 	if name == runningSlot(boot, s) {
 		notes = append(notes, "running")
 	}
-	u := s.LastUpgrade
-	written := u != nil && u.To == id && u.Outcome == upgrade.OutcomeStarted
+	written := s.LastUpgrade.IsPending(slot.Digest)
 	untried := id != boot.Image && slot.Tries == 0
 	if name == upgrade.Active && written && untried {
 		notes = append(notes, "boots next")

@@ -135,9 +135,7 @@ func (inv *Inventory) Staged() string {
 
 // isUpgrading reports whether the active slot holds the image of an upgrade that has no outcome yet.
 func isUpgrading(state upgrade.State) bool {
-	last := state.LastUpgrade
-	started := last != nil && last.Outcome == upgrade.OutcomeStarted
-	return started && state.Slots[upgrade.Active].Digest == upgrade.Digest(last.To)
+	return state.LastUpgrade.IsPending(state.Slots[upgrade.Active].Digest)
 }
 
 // Has reports whether the machine can reboot into image without fetching it. An image that was rolled back is still in
