@@ -29,7 +29,7 @@ const maxResponseSize = 64 << 10
 
 // ErrAmbiguous is wrapped if an HTTP server responds with 404 or 500. Some servers always answer a probe like that, but
 // so does a proxy that has lost its route, or an application without its database.
-var ErrAmbiguous = errors.New("the error")
+var ErrAmbiguous = errors.New("HTTP error")
 
 // Port is a TCP port of an application.
 type Port struct {
