@@ -150,10 +150,10 @@ func (p *Planner) Plan(ctx context.Context, doc Document, master bool) (plan Pla
 	return plan, p.Preflight(ctx, after, master)
 }
 
-// Predict returns the restart that a planned configuration needs on a node of the site, and a condition for the
-// changes that do not take effect on that node.
-func (p *Planner) Predict(plan Plan, master, hostOS bool) (restart config.Restart, unapplied condition.Condition) {
-	changes := config.Diff(p.Applied(), plan.Config, master, hostOS)
+// Predict returns the restart that a node of the site needs to get from one configuration to another, and a condition
+// for the changes that do not take effect on that node.
+func Predict(from, to *config.Config, master, hostOS bool) (restart config.Restart, unapplied condition.Condition) {
+	changes := config.Diff(from, to, master, hostOS)
 	var ignored []string
 	for _, change := range changes {
 		restart = max(restart, change.Restart)

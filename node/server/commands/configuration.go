@@ -315,6 +315,7 @@ func (c *Commands) planConfiguration(
 	// kind holds the properties of a node that determine how a configuration affects it.
 	type kind struct{ master, hostOS bool }
 	restarts, unapplied := map[kind]config.Restart{}, map[kind]condition.Condition{}
+	var ownRestart config.Restart // if this node is a master; the first full text after a promotion adds to it
 	for _, role := range []roles.Role{roles.Worker, roles.Master} {
 		to, err := c.ConfigReader.Plan(ctx, given, role.IsMaster())
 		if err != nil {
@@ -322,10 +323,11 @@ func (c *Commands) planConfiguration(
 		}
 		result.Diff = unifiedDiff(before, string(to.Text))
 		for _, k := range []kind{{role.IsMaster(), false}, {role.IsMaster(), true}} {
-			restarts[k], unapplied[k] = c.ConfigReader.Predict(to, k.master, k.hostOS)
+			restarts[k], unapplied[k] = trial.Predict(current, to.Config, k.master, k.hostOS)
 		}
 		if role.IsMaster() {
 			result.Warnings = append(result.Warnings, to.Warnings...)
+			ownRestart = to.Restart
 		}
 		for _, ch := range config.Diff(current, to.Config, role.IsMaster(), c.ConfigReader.HostOS) {
 			if ch.SiteWide { // planSettings has compared it with the ledger
@@ -350,6 +352,8 @@ func (c *Commands) planConfiguration(
 		need := restarts[k]
 		if !row.Role.IsMaster() {
 			need = max(need, workersNeed)
+		} else if roles.NodeID(row.ID) == s.Self {
+			need = ownRestart
 		}
 		note := unapplied[k]
 		switch theirs, own := f.Configuration, ownFacts.Configuration; {
@@ -473,7 +477,7 @@ func (c *Commands) configureLocal(ctx context.Context, req api.ConfigurationRequ
 		return result, asUsageError(err)
 	}
 	result.Diff, result.Warnings = unifiedDiff(string(here), string(to.Text)), append(result.Warnings, to.Warnings...)
-	_, unapplied := c.ConfigReader.Predict(to, s.State.Roles[s.Self].IsMaster(), c.ConfigReader.HostOS)
+	_, unapplied := trial.Predict(c.ConfigReader.Applied(), to.Config, s.State.Roles[s.Self].IsMaster(), c.ConfigReader.HostOS)
 	for _, ch := range to.Changes {
 		if ch.SiteWide {
 			result.Warnings = append(result.Warnings, ch.Key+" has no effect in a node's file; apply it without --node")

@@ -2,6 +2,7 @@ package commands
 
 import (
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -18,6 +19,7 @@ import (
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p/facts"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
@@ -101,18 +103,14 @@ func (s *configSite) setRole(n *configNode, role roles.Role) {
 }
 
 func (s *configSite) snapshot(n *configNode) *site.Snapshot {
-	view := s.ledger.View()
-	state, err := roles.ReadState(view)
+	self := n.Secrets.Identity
+	store, err := facts.Open(s.t.TempDir(), self)
 	require.NoError(s.t, err)
-	record, _, err := roles.Read[roles.Configuration](view, roles.KeyConfiguration)
+	cache := site.NewFactCache(self.ID(), store, slog.New(slog.DiscardHandler))
+	snapshot, err := site.NewWatcher(self.ID(), s.ledger, cache, nil, false).Snapshot()
 	require.NoError(s.t, err)
-	settings, _, err := roles.Read[roles.Settings](view, roles.KeySettings)
-	require.NoError(s.t, err)
-	progress, _, err := roles.Read[rollout.State](view, roles.KeyRollout)
-	require.NoError(s.t, err)
-	return &site.Snapshot{
-		Self: n.id, View: view, State: state, Configuration: record.Value, Settings: settings.Value, RolloutState: progress.Value,
-	}
+	snapshot.LeaderSince = time.Time{} // the fake ledger makes every node the coordinator
+	return snapshot
 }
 
 func (s *configSite) apply(on *configNode, text string) api.ConfigurationPlan {
@@ -287,6 +285,10 @@ func TestChangeConfiguration_PromotedMasterListsOnlyRealChanges(t *testing.T) {
 	plan := s.apply(s.worker, siteText("a")+"applications.values: {db: {size: 1}, till: {key: b}}\n")
 	require.Len(t, plan.Changes, 1)
 	require.Equal(t, "till changed; web removed", plan.Changes[0].Text)
+	require.Len(t, plan.Machines, 2)
+	for _, m := range plan.Machines {
+		require.Equal(t, m.ID == string(s.worker.id), m.RestartScope != "", "only the promoted master gains settings")
+	}
 }
 
 func TestChangeConfiguration_DemotedMasterReadsNoLaterSecrets(t *testing.T) {
@@ -347,17 +349,16 @@ func TestConfigurationPlan_NamesKeysWithoutEffectOnPackageInstallation(t *testin
 	plan, err := planner.Plan(t.Context(), trial.Document{Text: []byte(text)}, true)
 	require.NoError(t, err)
 	want := condition.ConfigNeedsOSImage.New("keys", "write_files")
-	restart, unapplied := planner.Predict(plan, true, true)
+	restart, unapplied := trial.Predict(planner.Current, plan.Config, true, true)
 	require.Equal(t, config.RestartNone, restart)
 	require.Equal(t, want, unapplied)
-	restart, unapplied = planner.Predict(plan, true, false)
+	restart, unapplied = trial.Predict(planner.Current, plan.Config, true, false)
 	require.Equal(t, config.RestartK3s, restart)
 	require.Zero(t, unapplied)
 
-	planner.SetApplied(plan.Config)
-	_, unapplied = planner.Predict(plan, true, true)
+	_, unapplied = trial.Predict(plan.Config, plan.Config, true, true)
 	require.Zero(t, unapplied, "the key is unchanged")
-	_, unapplied = planner.Predict(trial.Plan{Config: planner.Current}, true, true)
+	_, unapplied = trial.Predict(plan.Config, planner.Current, true, true)
 	require.Equal(t, want, unapplied, "its removal has no effect either")
 
 	now := rollout.Input{Configuration: "2"}
