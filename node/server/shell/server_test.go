@@ -4,8 +4,10 @@ import (
 	"io"
 	"net"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -69,6 +71,7 @@ func TestServer_AllocatesControllingTerminal(t *testing.T) {
 }
 
 func TestServer_HangsUpWhenConnectionEnds(t *testing.T) {
+	signal.Ignore(syscall.SIGHUP) // as under nohup
 	for _, hasTerminal := range []bool{false, true} {
 		server, client, session := connect(t)
 		if hasTerminal {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"os/signal"
 	"slices"
 	"strings"
 	"sync"
@@ -121,6 +122,10 @@ func (s *session) resize(payload []byte) error {
 // run runs the shell, reports its exit status and closes the channel.
 func (s *session) run(ctx context.Context, args []string) {
 	defer s.channel.Close()
+	if signal.Ignored(unix.SIGHUP) {
+		// The shell would inherit that, as under nohup, and outlive its connection. A handler is not inherited.
+		signal.Notify(make(chan os.Signal, 1), unix.SIGHUP)
+	}
 	cmd := exec.CommandContext(ctx, "/bin/bash", args...) // the image contract requires it
 	cmd.Env = environment()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: s.terminal != nil}
