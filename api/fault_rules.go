@@ -66,7 +66,8 @@ var causalRules = []causalRule{
 	{cause: causesOf{CheckKubernetes}, onNode: stoppedK3s, inSite: lostKubernetes},
 	{cause: causesOf{CheckAddons}, inSite: lostService},
 	{cause: causesOf{CheckPodNetwork}, inSite: lostService},
-	{cause: causesOf{CheckApplication}, inSite: anyOf{codes{condition.ServiceUnreachable, condition.VIPNotAnswering}}},
+	{cause: codes{condition.ServiceUnreachable}, inSite: anyOf{codes{condition.ServiceFailing}}},
+	{cause: causesOf{CheckApplication}, inSite: anyOf{failedRequests, codes{condition.ServiceUnreachable}}},
 	{
 		cause: anyOf{types{condition.TypeSiteForming, condition.TypeNodeStarting}, codes{
 			condition.ImageOnTrial, condition.ConfigOnTrial, condition.ApplicationOnTrial, condition.ApplicationSoaking,
@@ -96,7 +97,8 @@ var (
 
 // Consequences for the site.
 var (
-	lostService = anyOf{causesOf{CheckPodNetwork, CheckApplication, CheckCustom}, codes{condition.VIPNotAnswering}}
+	failedRequests = codes{condition.VIPNotAnswering, condition.ServiceFailing}
+	lostService    = anyOf{causesOf{CheckPodNetwork, CheckApplication, CheckCustom}, failedRequests}
 
 	lostKubernetes = anyOf{lostService, causesOf{CheckAddons}, codes{
 		condition.CheckNotRun, condition.KubernetesWriteFailed, condition.APIServerUnreachable,
@@ -111,7 +113,7 @@ var (
 // diagnosticRemedies only say where to look for a cause, which is of no use once it is known.
 var diagnosticRemedies = codes{
 	condition.ServiceUnreachable, condition.VIPNotAnswering, condition.AddonUnhealthy, condition.ApplicationUnhealthy,
-	condition.NodeSilent,
+	condition.ServiceFailing, condition.NodeSilent,
 }
 
 type (

@@ -117,6 +117,16 @@ func TestFaults_GroupConsequencesByRootCause(t *testing.T) {
 			"",
 			[]string{"ApplicationUnhealthy ServiceUnreachable@a VIPNotAnswering"},
 		},
+		"an unreachable database explains failed requests": {
+			causes{"application": "ServiceFailing@a ServiceUnreachable@a"},
+			"",
+			[]string{"ServiceUnreachable@a ServiceFailing"},
+		},
+		"a pod explains failed requests": {
+			causes{"application": "ApplicationUnhealthy ServiceFailing@a", "virtual-ip": "ServiceFailing@a ServiceFailing@b"},
+			"",
+			[]string{"ApplicationUnhealthy ServiceFailing"},
+		},
 		"a missing result explains no failure": {
 			causes{"kubernetes": "CheckNotRun,check=k", "add-ons": "CheckNotRun,check=a", "virtual-ip": "VIPNotAnswering"},
 			"",

@@ -66,6 +66,11 @@ var (
 		Message: "Pods on the node do not reach {service}: {error}.",
 		Remedy:  "Check `kubectl get endpointslices,networkpolicies -A`, and the node's firewall.",
 	})
+	ServiceFailing = define(Definition{
+		Code: "ServiceFailing", Type: TypeApplicationDegraded, Severity: Error, SiteWide: true,
+		Message: "The application fails requests to {service}: {error}.",
+		Remedy:  "Check its pods with `kubectl logs`, and what they depend on, such as a database.",
+	})
 	VolumeNotWritable = define(Definition{
 		Code: "VolumeNotWritable", Type: TypeApplicationDegraded, Severity: Error,
 		Message: "The pod {pod} cannot write to its volume at {path}: {error}.",

@@ -31,6 +31,9 @@ const maxResponseSize = 64 << 10
 // so does a proxy that has lost its route, or an application without its database.
 var ErrAmbiguous = errors.New("HTTP error")
 
+// ErrUnavailable is wrapped if an HTTP server responds with 503. Unlike 502 and 504, that is no sign of a network fault.
+var ErrUnavailable = errors.New("503 Service Unavailable")
+
 // Port is a TCP port of an application.
 type Port struct {
 	// Name names its object, as in "Service shop/till".
@@ -176,7 +179,9 @@ func (ns Namespace) request(ctx context.Context, to netip.AddrPort, p Port) erro
 	switch code := response.StatusCode; code {
 	case http.StatusNotFound, http.StatusInternalServerError:
 		return fmt.Errorf("%s responds with %w %d %s", to, ErrAmbiguous, code, http.StatusText(code))
-	case http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
+	case http.StatusServiceUnavailable:
+		return fmt.Errorf("%s responds with %w", to, ErrUnavailable)
+	case http.StatusBadGateway, http.StatusGatewayTimeout:
 		return fmt.Errorf("%s responds with %d %s", to, code, http.StatusText(code))
 	}
 	return nil

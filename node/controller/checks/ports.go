@@ -108,12 +108,21 @@ func probePublished(ctx context.Context, address netip.Addr, ports []netprobe.Po
 		}
 		probes.Go(func() {
 			if err := probeReplicas(ctx, address, port); err != nil {
-				causes[i] = condition.VIPNotAnswering.New("service", port, "error", err)
+				causes[i] = portFailure(port, err, condition.VIPNotAnswering)
 			}
 		})
 	}
 	probes.Wait()
 	return causes
+}
+
+// portFailure returns the condition for a failed probe. Its code is unreachable, unless the response shows that the
+// network works.
+func portFailure(port netprobe.Port, err error, unreachable condition.Code) condition.Condition {
+	if errors.Is(err, netprobe.ErrUnavailable) || errors.Is(err, netprobe.ErrAmbiguous) {
+		return condition.ServiceFailing.New("service", port, "error", err)
+	}
+	return unreachable.New("service", port, "error", err)
 }
 
 // probeReplicas sends requestsPerProbe requests, or fewer to a slow server, and returns a failure. An ambiguous response
@@ -221,5 +230,5 @@ func (p *Services) probePort(
 	if last < 0 && !errors.Is(err, netprobe.ErrAmbiguous) {
 		return portHistory{hasSucceeded: before.hasSucceeded}, condition.Condition{}
 	}
-	return before, condition.ServiceUnreachable.New("service", port, "error", err)
+	return before, portFailure(port, err, condition.ServiceUnreachable)
 }

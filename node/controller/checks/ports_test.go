@@ -52,17 +52,18 @@ func serveInTurn(t *testing.T, codes ...int) netip.AddrPort {
 func TestProbePublished_FindsOneBadReplica(t *testing.T) {
 	for _, test := range []struct {
 		replicas []int
-		passes   bool
+		want     condition.Code
 	}{
-		{[]int{200, 200, 502}, false},
-		{[]int{200, 404}, false},
-		{[]int{500, 200}, false},
-		{[]int{200, 401}, true},
-		{[]int{404, 404}, true},
+		{[]int{200, 200, 502}, condition.VIPNotAnswering},
+		{[]int{200, 503}, condition.ServiceFailing},
+		{[]int{200, 404}, condition.ServiceFailing},
+		{[]int{500, 200}, condition.ServiceFailing},
+		{[]int{200, 401}, ""},
+		{[]int{404, 404}, ""},
 	} {
 		at := serveInTurn(t, test.replicas...)
 		ports := []netprobe.Port{{Name: "till", Number: at.Port(), Scheme: "http"}}
-		require.Equal(t, test.passes, probePublished(t.Context(), at.Addr(), ports)[0].IsZero(), test.replicas)
+		require.Equal(t, test.want, probePublished(t.Context(), at.Addr(), ports)[0].Code, test.replicas)
 	}
 }
 
