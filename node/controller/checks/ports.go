@@ -107,8 +107,11 @@ func probePublished(ctx context.Context, address netip.Addr, ports []netprobe.Po
 			continue
 		}
 		probes.Go(func() {
-			if err := probeReplicas(ctx, address, port); err != nil {
-				causes[i] = portFailure(port, err, condition.VIPNotAnswering)
+			switch err := probeReplicas(ctx, address, port); {
+			case isErrorResponse(err):
+				causes[i] = condition.ServiceFailing.New("service", port, "error", err)
+			case err != nil:
+				causes[i] = condition.VIPNotAnswering.New("service", port, "error", err)
 			}
 		})
 	}
@@ -116,13 +119,9 @@ func probePublished(ctx context.Context, address netip.Addr, ports []netprobe.Po
 	return causes
 }
 
-// portFailure returns the condition for a failed probe. Its code is unreachable, unless the response shows that the
-// network works.
-func portFailure(port netprobe.Port, err error, unreachable condition.Code) condition.Condition {
-	if errors.Is(err, netprobe.ErrUnavailable) || errors.Is(err, netprobe.ErrAmbiguous) {
-		return condition.ServiceFailing.New("service", port, "error", err)
-	}
-	return unreachable.New("service", port, "error", err)
+// isErrorResponse reports whether a failed probe got a response, which shows that the network works.
+func isErrorResponse(err error) bool {
+	return errors.Is(err, netprobe.ErrUnavailable) || errors.Is(err, netprobe.ErrAmbiguous)
 }
 
 // probeReplicas sends requestsPerProbe requests, or fewer to a slow server, and returns a failure. An ambiguous response
@@ -230,5 +229,8 @@ func (p *Services) probePort(
 	if last < 0 && !errors.Is(err, netprobe.ErrAmbiguous) {
 		return portHistory{hasSucceeded: before.hasSucceeded}, condition.Condition{}
 	}
-	return before, portFailure(port, err, condition.ServiceUnreachable)
+	if isErrorResponse(err) {
+		return before, condition.ServiceFailing.New("service", port, "error", err)
+	}
+	return before, condition.ServiceUnreachable.New("service", port, "error", err)
 }
