@@ -290,7 +290,7 @@ func TestFlash_LeavesUnusableTargetUnchanged(t *testing.T) {
 	require.NoError(t, unix.Mount(o.Target, mounted, "ext4", unix.MS_RDONLY, ""))
 	_, err = Flash(t.Context(), o)
 	require.ErrorIs(t, err, ErrInUse)
-	require.NoError(t, unix.Unmount(mounted, 0))
+	systemtest.Unmount(t, mounted)
 
 	o.Confirm = func(Device) error { return ErrDeclined }
 	_, err = Flash(t.Context(), o)

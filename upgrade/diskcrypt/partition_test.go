@@ -93,7 +93,7 @@ func (d testDisk) start(t testing.TB) (p *Partition, off func()) {
 	}
 	return p, func() {
 		require.NoError(t, boot.SyncFS(run))
-		require.NoError(t, unix.Unmount(run, 0))
+		systemtest.Unmount(t, run)
 		for _, loop := range []*os.File{oem, device, inside} {
 			if loop != nil {
 				_ = unix.IoctlSetInt(int(loop.Fd()), unix.LOOP_CLR_FD, 0) // autoclear is the fallback
