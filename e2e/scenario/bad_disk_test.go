@@ -35,6 +35,7 @@ func TestLongHungDisk_OtherOfTwoMastersDecides(t *testing.T) {
 	s := startFormed(t, twoMasters(true))
 	w := s.startWriter(s.names()...)
 	hung := s.coordinator()
+	s.moveEtcdLeader(hung)
 	for range 2 { // the second time, it follows
 		s.withHungDisk(hung, func() {
 			before := w.count()

@@ -124,6 +124,13 @@ func (p *Proxy) pendingFor(now time.Time) time.Duration {
 	return now.Sub(p.pendingSince)
 }
 
+// isPeerOverdue reports whether an entry has waited too long because of the other machine. etcd sends an entry before
+// it writes it, and sends nothing more until the write completes. So a leader that has been silent since may have a hung
+// disk. As the solo voter, it would keep the healthy machine from taking over.
+func (p *Proxy) isPeerOverdue(now time.Time) bool {
+	return p.pendingFor(now) > SoloTimeout && p.pendingFor(p.leaderSeenAt) > normalCommitDelay
+}
+
 // AckIndex returns the index that the third voter acknowledges: the last entry that both machines have or, in solo
 // mode, the last entry.
 func (p *Proxy) AckIndex() uint64 {
@@ -180,7 +187,7 @@ func (p *Proxy) Next(now time.Time) (PendingRequest, bool) {
 	switch {
 	case !p.synced:
 		return p.newRequest(now, OpLead), true
-	case !p.solo && waited > SoloTimeout, leavingSolo && p.rejoinIndex == 0:
+	case !p.solo && p.isPeerOverdue(now), leavingSolo && p.rejoinIndex == 0:
 		// Send it even if solo mode is already recorded. It invalidates any OpExitSolo that is still in flight,
 		// possibly from an earlier proxy.
 		return p.newRequest(now, OpEnterSolo), true

@@ -30,6 +30,20 @@ func newLeader() *leader {
 
 func (l *leader) restart() { l.Proxy = NewProxy(1, func() bool { return l.caughtUp }) }
 
+// poll sends the requests that are due.
+func (l *leader) poll() {
+	req, more := l.Next(l.now)
+	for more {
+		l.requests = append(l.requests, req.Op)
+		if !l.reachable {
+			break
+		}
+		var granted bool
+		l.state, granted = l.state.Apply(req.Request, false)
+		req, more = l.HandleResponse(l.now, req, Response{granted, l.state})
+	}
+}
+
 // advance writes for d, and returns the longest period without a commit.
 func (l *leader) advance(t *testing.T, d time.Duration) (stuck time.Duration) {
 	t.Helper()
@@ -42,16 +56,7 @@ func (l *leader) advance(t *testing.T, d time.Duration) (stuck time.Duration) {
 		}
 		require.True(t, l.ObserveLeader(l.now, 5, committed))
 		l.ObserveEntries(l.now, l.last)
-		req, more := l.Next(l.now)
-		for more {
-			l.requests = append(l.requests, req.Op)
-			if !l.reachable {
-				break
-			}
-			var granted bool
-			l.state, granted = l.state.Apply(req.Request, false)
-			req, more = l.HandleResponse(l.now, req, Response{granted, l.state})
-		}
+		l.poll()
 		if still += step; l.AckIndex() > committed {
 			require.True(t, l.ObserveLeader(l.now, 5, l.AckIndex()))
 			still = 0
@@ -84,6 +89,17 @@ func TestWitnessProxy_EntersAndLeavesSoloMode(t *testing.T) {
 	l.advance(t, time.Second)
 	require.False(t, l.IsSolo())
 	require.Zero(t, l.state.SoloVoter)
+}
+
+func TestWitnessProxy_LeavesVoteToOtherMachineIfOwnDiskHangs(t *testing.T) {
+	l := newLeader()
+	l.advance(t, 10*time.Second) // the leader has sent its last entry, and never finishes writing it
+	for range time.Minute / step {
+		l.now = l.now.Add(step)
+		l.poll()
+	}
+	_, isGranted := l.state.Apply(Request{Op: OpVote, From: 2, Term: 6}, false)
+	require.True(t, isGranted, "after %v", l.requests)
 }
 
 func TestWitnessProxy_RestartInvalidatesStaleExitSolo(t *testing.T) {
