@@ -155,9 +155,8 @@ func TestResetCluster_TakesResultFromK3sLog(t *testing.T) {
 	d := m.driver()
 	alone := m.lastServer()
 	expectMessage := func(text string) {
-		script := "#!/bin/sh\n[ \"$1\" = --version ] && echo 'k3s version v1.36.3+k3s1 (abc)' || echo '" + text + "'\n"
-		require.NoError(t, os.WriteFile(filepath.Join(m.bin, "k3s.new"), []byte(script), 0o755))
-		require.NoError(t, os.Rename(filepath.Join(m.bin, "k3s.new"), filepath.Join(m.bin, "k3s")))
+		script := "[ \"$1\" = --version ] && echo 'k3s version v1.36.3+k3s1 (abc)' || echo '" + text + "'\n"
+		m.installScript(script)
 	}
 	log, name := m.path(upstream.EtcdWAL), "0000000000000000-0000000000000000.wal"
 	require.NoError(t, os.RemoveAll(log))

@@ -6,7 +6,6 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"os/exec"
@@ -125,14 +124,9 @@ func installFake(t *testing.T, path string) {
 	if os.Link(self, path) == nil {
 		return
 	}
-	from, err := os.Open(self)
+	binary, err := os.ReadFile(self)
 	require.NoError(t, err)
-	defer from.Close()
-	to, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o755)
-	require.NoError(t, err)
-	_, err = io.Copy(to, from)
-	require.NoError(t, err)
-	require.NoError(t, to.Close())
+	systemtest.WriteExecutable(t, path, binary)
 }
 
 // machine is a machine in a directory, with a fake K3s installed.

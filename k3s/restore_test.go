@@ -16,12 +16,11 @@ import (
 // setVersion replaces the machine's K3s with one of this version.
 func (m *machine) setVersion(version string) {
 	m.t.Helper()
-	script := "#!/bin/sh\nif [ \"$1\" = --version ]; then echo 'k3s version " + version + " (abc)'; exit; fi\n" +
+	script := "if [ \"$1\" = --version ]; then echo 'k3s version " + version + " (abc)'; exit; fi\n" +
 		"echo \"$@\" >>" + filepath.Join(m.bin, "said") + "\n" +
 		"case \"$*\" in *--cluster-reset*) mkdir -p " + m.path(upstream.EtcdDir) + "-old-17; " +
 		"echo 'level=info msg=\"Managed etcd cluster membership has been reset\"'; exit;; esac\nexec sleep 1000\n"
-	require.NoError(m.t, os.WriteFile(filepath.Join(m.bin, "k3s.new"), []byte(script), 0o755))
-	require.NoError(m.t, os.Rename(filepath.Join(m.bin, "k3s.new"), filepath.Join(m.bin, "k3s")))
+	m.installScript(script)
 }
 
 func (m *machine) snapshots() []string {

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/bbolt"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/k3s/release"
 	"github.com/muster-edge/muster/k3s/snapshot"
 	"github.com/muster-edge/muster/k3s/upstream"
@@ -24,7 +25,7 @@ import (
 // installScript replaces the machine's K3s with a shell script.
 func (m *machine) installScript(script string) {
 	m.t.Helper()
-	require.NoError(m.t, os.WriteFile(filepath.Join(m.bin, "k3s.new"), []byte("#!/bin/sh\n"+script), 0o755))
+	systemtest.WriteExecutable(m.t, filepath.Join(m.bin, "k3s.new"), []byte("#!/bin/sh\n"+script))
 	require.NoError(m.t, os.Rename(filepath.Join(m.bin, "k3s.new"), filepath.Join(m.bin, "k3s")))
 }
 
@@ -33,7 +34,7 @@ func TestFinder_AcceptsAVersionLineThatStartsWithTheFileName(t *testing.T) {
 	server := httptest.NewServer(serve(program))
 	defer server.Close()
 	file := filepath.Join(t.TempDir(), "k3s-arm64")
-	require.NoError(t, os.WriteFile(file, []byte(program), 0o755))
+	systemtest.WriteExecutable(t, file, []byte(program))
 	for name, source := range map[string]release.Source{
 		"download": {URL: server.URL + "/k3s", SHA256: sha(program)}, "file": {Path: file},
 	} {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -126,7 +127,7 @@ func nextFakeK3s(t *testing.T) (path string) {
 	binary, err := os.ReadFile(binaries.k3s)
 	require.NoError(t, err)
 	path = filepath.Join(t.TempDir(), "k3s")
-	require.NoError(t, os.WriteFile(path, bytes.ReplaceAll(binary, []byte(version[1]+"1"), []byte(version[1]+"2")), 0o755))
+	systemtest.WriteExecutable(t, path, bytes.ReplaceAll(binary, []byte(version[1]+"1"), []byte(version[1]+"2")))
 	archive, err := exec.CommandContext(t.Context(), path, "lab-images").Output()
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(filepath.Join(filepath.Dir(path), "k3s-airgap-images-fake.tar"), archive, 0o644))

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/e2e/vm"
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // serverAddress is the machine's static IP.
@@ -238,7 +239,7 @@ func newSSHUser(t *testing.T, network *vm.Network) *sshUser {
 	config := fmt.Sprintf("IdentityFile %s\nIdentitiesOnly yes\nUserKnownHostsFile %s\nStrictHostKeyChecking accept-new\n",
 		u.path("key"), u.path("known_hosts"))
 	require.NoError(t, os.WriteFile(u.path("config"), []byte(config), 0o600))
-	require.NoError(t, os.WriteFile(u.path("ssh"), []byte("#!/bin/sh\nexec /usr/bin/ssh -F "+u.path("config")+" \"$@\"\n"), 0o700))
+	systemtest.WriteExecutable(t, u.path("ssh"), []byte("#!/bin/sh\nexec /usr/bin/ssh -F "+u.path("config")+" \"$@\"\n"))
 	return u
 }
 
