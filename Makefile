@@ -153,7 +153,8 @@ test-long-unit: build ## run only the long package tests and simulations, and a 
 test-long-e2e: build ## run only the long scenarios
 	hack/prepare
 	e2e/systemd/prepare
-	$(WITH_HELM) MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -v -count=1 -timeout 300m -run '^TestLong' ./e2e/systemd ./e2e/scenario
+	@# On two cores, the suite takes about four hours, and the TestLongDamage_ matrices several more.
+	$(WITH_HELM) MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -v -count=1 -timeout 12h -run '^TestLong' ./e2e/systemd ./e2e/scenario
 
 .PHONY: e2e-k3s
 e2e-k3s: build ## test Muster on K3S_BIN or a downloaded K3s, and write a report (RUN=regexp selects tests)
