@@ -95,6 +95,7 @@ func RemoveVIP(address netip.Addr) error {
 		if !isVIP(a) || !a.IP.Equal(address.AsSlice()) {
 			continue
 		}
+		forgetHolder(a.LinkIndex, a.IP)
 		link := &netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: a.LinkIndex}}
 		deleteErr := netlink.AddrDel(link, &netlink.Addr{IPNet: a.IPNet})
 		if !errors.Is(deleteErr, unix.EADDRNOTAVAIL) && !errors.Is(deleteErr, unix.ENODEV) {
@@ -105,6 +106,14 @@ func RemoveVIP(address netip.Addr) error {
 		return fmt.Errorf("remove virtual IP %s: %w", address, err)
 	}
 	return nil
+}
+
+// forgetHolder deletes the neighbour entry of a virtual IP, which dates from before this machine had the address.
+//
+// Clients keep sending to this machine until the next holder announces itself. Without an entry, the kernel queues
+// their packets until then, and forwards them. With one, it sends them to an earlier holder, and they are lost.
+func forgetHolder(linkIndex int, ip net.IP) {
+	_ = netlink.NeighDel(&netlink.Neigh{LinkIndex: linkIndex, IP: ip}) // there may be none, and clients retransmit
 }
 
 // PermanentVIP returns the address that [AddVIP] added as [Permanent], or the zero value if there is none.

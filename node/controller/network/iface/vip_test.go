@@ -176,3 +176,23 @@ func TestFindLink_RejectsAddressOutsideLocalNetworks(t *testing.T) {
 		return nil
 	})
 }
+
+func TestRemoveVIP_ForgetsEarlierHolder(t *testing.T) {
+	inNamespace(t, func(lan netlink.Link) error {
+		for _, text := range []string{"192.168.1.100", "2001:db8::100"} {
+			address := netip.MustParseAddr(text)
+			require.NoError(t, netlink.NeighAdd(&netlink.Neigh{
+				LinkIndex: lan.Attrs().Index, IP: address.AsSlice(), HardwareAddr: mac, State: netlink.NUD_STALE,
+			}))
+			require.NoError(t, AddVIP("lan0", address, Permanent))
+			require.NoError(t, RemoveVIP(address))
+
+			neighbours, err := netlink.NeighList(lan.Attrs().Index, family(address))
+			require.NoError(t, err)
+			for _, n := range neighbours {
+				require.NotEqual(t, mac, n.HardwareAddr, text)
+			}
+		}
+		return nil
+	})
+}
