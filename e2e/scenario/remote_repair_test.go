@@ -146,7 +146,7 @@ func TestLongRemoteRepair_NeedsOnlyAnAdminsKey(t *testing.T) {
 	s, ctx := startRemoteShop(t, 3, false), t.Context()
 	rows := s.rows()
 	on := func(name string) string { return "--site shop --node " + rows[name].Hostname + " " }
-	bob, _ := s.addAdmin("bob")
+	bob, bobKey := s.addAdmin("bob")
 	carol, carolKey := s.addAdmin("carol")
 
 	require.Contains(t, s.muster(api.ExitOK, "", on("n1")+"ssh --ssh-option RequestTTY=force echo $(id -u) $(tty)"), "0 /dev/pts")
@@ -154,6 +154,8 @@ func TestLongRemoteRepair_NeedsOnlyAnAdminsKey(t *testing.T) {
 	s.muster(api.ExitOK, "", on("n1")+"os rollback --dry-run")
 	s.muster(api.ExitUsage, "", on("n1")+"os reset") // unconfirmed
 	s.requireLockOut(bob, on("n1")+"ssh", func() { s.run("n2", "muster", "user", "remove", "bob") })
+	// A machine that loses power before it has saved the removal misses it, like one that is off. That is carol's case.
+	s.waitOutput(shortTimeout, `"removed":["`+bobKey, "n1", "cat", "/oem/muster-disk/rescue.json")
 
 	t.Log("n1 loses its identity and the spare")
 	s.run("n1", "sh", "-ec", "cd /usr/local/.muster; rm spare/identity.json@*; : >identity.json; sync -f .")

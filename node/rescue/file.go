@@ -106,7 +106,7 @@ type Writer struct {
 // Info implements [controller.Controller].
 func (*Writer) Info() controller.Info {
 	return controller.Info{
-		Name: "rescue-file", Scope: controller.Member, Period: 5 * time.Minute, MinInterval: controller.ProbeInterval,
+		Name: "rescue-file", Scope: controller.Member, Period: 5 * time.Minute,
 		Description: "Saves the relays, the users and a separate key, with which the machine stays reachable without its agent.",
 	}
 }
