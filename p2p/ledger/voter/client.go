@@ -21,7 +21,7 @@ type client struct {
 
 // doRequest makes a Raft request and waits for its result. Close waits for all requests before it shuts Raft down,
 // because the future of a committed but unapplied entry would never complete afterwards. While Raft runs, every future
-// completes, at the latest when the leader lease expires.
+// completes, at the latest when the leader lease expires. See [verification] for the exception.
 func doRequest[F raft.Future](c *client, request func() F) (F, error) {
 	c.mu.Lock()
 	if c.closed {

@@ -46,7 +46,7 @@ func (v *Voter) ReadIndex() (last uint64, err error) {
 		if last, err = lastCommandIndex(v.store, v.raft.CommitIndex()); err != nil {
 			return errorFuture{err}
 		}
-		return v.raft.VerifyLeader()
+		return v.raft.verifyLeader()
 	})
 	return last, err
 }
