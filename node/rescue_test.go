@@ -57,9 +57,8 @@ func TestRescue_MachineWithoutAgentIsListedAndAuditsItsUsers(t *testing.T) {
 	// The agent keeps running, as if the rescue file were on a stolen copy of the disk.
 	serviceCtx, stop := context.WithCancel(ctx)
 	done := make(chan error, 1)
-	go func() {
-		done <- rescue.Service{OEM: a.opts.OEMDir, Machine: lockedMachine{}, Log: a.log}.Run(serviceCtx)
-	}()
+	service := rescue.Service{OEM: a.opts.OEMDir, RunDir: t.TempDir(), Machine: lockedMachine{}, Log: a.log}
+	go func() { done <- service.Run(serviceCtx) }()
 	defer func() { stop(); require.NoError(t, <-done) }()
 	var found remote.Rescue
 	a.waitUntil("the relay lists the rescue key", func() bool {
