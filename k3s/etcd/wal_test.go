@@ -1,20 +1,19 @@
 package etcd
 
 import (
-	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/bbolt"
 	"go.etcd.io/etcd/server/v3/storage/wal"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // follower is the WAL of a real etcd 3.6.8, one of two members. Its last write was acknowledged but is not marked as
@@ -54,19 +53,7 @@ func TestCommitAll_MatchesEtcdsOwnOutput(t *testing.T) {
 
 // The agent runs commands all the time, and each inherits its open files until exec.
 func TestCommitAll_SucceedsWhileProcessesStart(t *testing.T) {
-	// Before its first command, Go probes for pidfds with a clone that ignores syscall.ForkLock. The agent is past that.
-	require.NoError(t, exec.Command("true").Run())
-	ctx, cancel := context.WithCancel(t.Context())
-	var starting sync.WaitGroup
-	defer starting.Wait()
-	defer cancel()
-	for range 4 {
-		starting.Go(func() {
-			for ctx.Err() == nil {
-				_ = exec.Command("true").Run() // only the fork matters
-			}
-		})
-	}
+	systemtest.KeepForking(t)
 	for range 100 {
 		_, err := CommitAll(writeWAL(t, map[string][]byte{first: read(t, follower)}))
 		require.NoError(t, err)
