@@ -153,7 +153,7 @@ test-long-unit: build ## run only the long package tests and simulations, and a 
 test-long-e2e: build ## run only the long scenarios
 	hack/prepare
 	e2e/systemd/prepare
-	@# On two cores, the suite takes about four hours, and the TestLongDamage_ matrices several more.
+	@# On two cores, the suite takes about five hours.
 	$(WITH_HELM) MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -v -count=1 -timeout 12h -run '^TestLong' ./e2e/systemd ./e2e/scenario
 
 .PHONY: e2e-k3s
