@@ -38,6 +38,17 @@ func TestVIPVoters_FollowLedgerQuorum(t *testing.T) {
 		"before the second votes": {&Tiebreaker{N: 1, Witness: "w"}, ids{"a"}, ids{"a"}},
 		"scaling down from three": {&Tiebreaker{N: 1, StoreNode: "a"}, ids{"a", "b", "c"}, ids{"a", "b", "c"}},
 	} {
-		require.Equal(t, c.want, State{Tiebreaker: c.tiebreaker}.VIPVoters(c.ledger), name)
+		require.Equal(t, c.want, State{Tiebreaker: c.tiebreaker}.VIPVoters(c.ledger, nil), name)
 	}
+}
+
+func TestVIPVoters_KeepSoleVoterUntilWitnessHasStoredVote(t *testing.T) {
+	s := State{Tiebreaker: &Tiebreaker{N: 2, Witness: "w"}}
+	masters := []NodeID{"a", "b"}
+	withWitness := []NodeID{"a", "b", "witness/2"}
+	require.Equal(t, []NodeID{"b"}, s.VIPVoters(masters, []NodeID{"b"}))
+	require.Equal(t, withWitness, s.VIPVoters(masters, []NodeID{"removed"}))
+
+	s.Tiebreaker.Stored = true
+	require.Equal(t, withWitness, s.VIPVoters(masters, []NodeID{"b"}))
 }

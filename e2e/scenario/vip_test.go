@@ -152,14 +152,31 @@ func TestLongVIP_FollowsQuorumOfTwoMasters(t *testing.T) {
 	s.run(other, "ping", "-c", "1", "-w", "10", labVIP)
 	require.NoError(t, s.Start(t.Context(), host))
 	s.waitReady(shortTimeout)
+	for _, name := range s.names() {
+		s.waitFailedChecks(name) // none, or the next waits would match the results of this outage
+	}
 
+	// A witness that is configured while it is unreachable must not make the address depend on both masters.
 	server := openWitness(t, t.TempDir(), config.Token)
-	spec, stopWitness := s.serveWitness(server, 0)
+	spec, stopWitness := s.serveWitness(server, witnessPort)
+	stopWitness()
 	s.setConfig(host, "p2p.witness", spec)
+	s.waitWhy(shortTimeout, host, "cannot enrol")
+	watch.requireExclusive()
+	require.NoError(t, s.Kill(t.Context(), other))
+	s.waitWhy(shortTimeout, host, "NodeUnreachable")
+	require.Contains(t, s.run(host, "ip", "address"), labVIP)
+	require.NoError(t, s.Start(t.Context(), other))
+	s.waitReady(shortTimeout)
+
+	watch = s.watchAddress(labVIP)
+	_, stopWitness = s.serveWitness(server, witnessPort)
 	s.waitVIPVoters(other, 3)
+	s.waitFaultTolerance(other, func(t api.FaultTolerance) bool { return t.Witness != "" })
 	watch.requireExclusive()
 	require.NoError(t, s.Kill(t.Context(), host))
 	s.waitVIPHolder(other, other)
+	s.waitFailedChecks(other, api.CheckNodes, api.CheckRedundancy)
 
 	stopWitness()
 	t.Log(s.waitWhy(shortTimeout, other, labVIP+" is down", "the witness"))

@@ -221,8 +221,8 @@ func (c *Controller) planVoters(s *site.Snapshot, record roles.Record[roles.VIP]
 	if c.change.version != record.Index || mayBeHeldByLostMaster(s, record.Value) {
 		c.change = voterChange{version: record.Index, since: time.Now()}
 	}
-	wanted := s.State.VIPVoters(ledgerVoters)
 	current := record.Value
+	wanted := s.State.VIPVoters(ledgerVoters, current.Voters)
 	isOverdue := slices.Equal(wanted, current.Next) && time.Since(c.change.since) >= changeTimeout
 	if record.Index == 0 || isOverdue || slices.Equal(wanted, current.Voters) {
 		return roles.VIP{Voters: wanted}

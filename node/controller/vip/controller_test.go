@@ -281,9 +281,13 @@ func (r *rig) addSecondMaster() {
 	self, err := site.PeerOf(r.Self)
 	require.NoError(r.t, err)
 	r.voters = []peer.ID{self, controllertest.NewIdentity(r.t).ID()}
-	_, err = site.Commit(r.t.Context(), r.Ledger, roles.KeyTiebreaker,
-		roles.Record[roles.Tiebreaker]{Value: roles.Tiebreaker{N: 1, Witness: "192.0.2.9:4849"}}, site.IfUnchanged(r.Ledger.View()))
-	require.NoError(r.t, err)
+	for _, isStored := range []bool{false, true} { // the ledger accepts only this order
+		record, _, err := roles.Read[roles.Tiebreaker](r.Ledger.View(), roles.KeyTiebreaker)
+		require.NoError(r.t, err)
+		record.Value = roles.Tiebreaker{N: 1, Witness: "192.0.2.9:4849", Stored: isStored}
+		_, err = site.Commit(r.t.Context(), r.Ledger, roles.KeyTiebreaker, record, site.IfUnchanged(r.Ledger.View()))
+		require.NoError(r.t, err)
+	}
 }
 
 func TestController_HoldsAddressOnlyWithMajority(t *testing.T) {
