@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -33,9 +34,15 @@ func mountLoop(file, target string) error {
 // of a disk image. The cost is that the kernel does not use direct I/O on such a backing disk.
 const loopSector = 512
 
+// The kernel offers the same free loop device to all callers until one has finished configuring it. The others wait.
+const (
+	loopAttempts   = 1000
+	loopRetryDelay = 10 * time.Millisecond
+)
+
 // AttachLoop attaches f to a loop device, which detaches itself after its last close and unmount. mode is the device's
 // open mode; info holds further flags and the range of the file. Direct I/O is used only for files on ext4. If another
-// process takes the free device first, AttachLoop tries the next.
+// process takes the free device first, AttachLoop retries for about 10 seconds.
 func AttachLoop(f *os.File, mode int, info unix.LoopInfo64) (*os.File, error) {
 	info.Flags |= unix.LO_FLAGS_AUTOCLEAR
 	// Overlayfs accepts direct I/O even if the underlying file system does not support it, and every read then fails.
@@ -48,7 +55,10 @@ func AttachLoop(f *os.File, mode int, info unix.LoopInfo64) (*os.File, error) {
 		return nil, err
 	}
 	defer control.Close()
-	for range 16 {
+	for attempt := range loopAttempts {
+		if attempt > 0 {
+			time.Sleep(loopRetryDelay)
+		}
 		n, err := unix.IoctlRetInt(int(control.Fd()), unix.LOOP_CTL_GET_FREE)
 		if err != nil {
 			return nil, fmt.Errorf("find a free loop device: %w", err)
