@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/roles"
 )
@@ -161,7 +162,7 @@ func TestLongVIP_FollowsQuorumOfTwoMasters(t *testing.T) {
 	spec, stopWitness := s.serveWitness(server, witnessPort)
 	stopWitness()
 	s.setConfig(host, "p2p.witness", spec)
-	s.waitWhy(shortTimeout, host, "cannot enrol")
+	s.waitCondition(shortTimeout, host, condition.WitnessEnrolmentFailed)
 	watch.requireExclusive()
 	require.NoError(t, s.Kill(t.Context(), other))
 	s.waitWhy(shortTimeout, host, "NodeUnreachable")
