@@ -86,10 +86,6 @@ var (
 		Message: "Too many nodes are on hold.",
 		Remedy:  "Resume or remove some of them, then run `muster rollout resume`.",
 	})
-	LeaseUnused = define(Definition{
-		Code: "LeaseUnused", Type: TypeUpgradeSkipped, Severity: Warning,
-		Message: "The node had the restart lease for {duration} and did not reboot.",
-	})
 	HoldExpires = define(Definition{
 		Code: "HoldExpires", Type: TypeUpgradeSkipped, Severity: Pending,
 		Message: "The hold ends on {time}.",

@@ -74,7 +74,7 @@ func (s *Input) trialBlocker() condition.List {
 		case !s.State.bringsApplication(): // only the values are new
 		case s.awaitsApplication(m):
 			return s.notStaged(m)
-		case step == Waiting, step == Staging && isFetchingOS:
+		case step == Waiting && !s.isOverdueWorker(m.ID), step == Staging && isFetchingOS:
 			return condition.ApplicationAwaitsOS.New("node", m.ID).List()
 		case step == Skipped:
 			_, skipReason := s.desiredImage(m)
@@ -88,12 +88,14 @@ func (s *Input) trialBlocker() condition.List {
 	return s.trialDeferral().List()
 }
 
-// isOverdueWorker reports whether a worker has failed to return from a restart that it requested. It keeps its lease,
-// but delays a trial no more than any other offline node.
+// isOverdueWorker reports whether a worker does not use its leases, or has failed to return from a restart that it
+// requested. It delays a trial no more than an offline node.
 func (s *Input) isOverdueWorker(id string) bool {
 	m := s.machine(id)
-	isRequested := m != nil && s.State.Leases[id].isRequested()
-	return isRequested && !m.Master && s.timeInStep(m) >= requestedRestartTimeout
+	if m == nil || m.Master {
+		return false
+	}
+	return s.Timers[id].idle || (s.State.Leases[id].isRequested() && s.timeInStep(m) >= requestedRestartTimeout)
 }
 
 // isOSNew reports whether at least half of the machines with A/B slots do not run the target's OS image. Fewer are only

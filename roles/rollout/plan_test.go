@@ -140,7 +140,7 @@ func TestUpgradeLease_OutlastsDrainTimeout(t *testing.T) {
 		s.tick()
 		require.True(t, hasLease())
 	}
-	for range 15 {
+	for range 7 {
 		s.tick()
 	}
 	require.False(t, hasLease(), "another one has it")
@@ -221,7 +221,7 @@ func TestPostponement_BlocksOnlyReboots(t *testing.T) {
 	} {
 		m.Request = request
 		s := Input{Machines: []*Machine{m}}
-		require.Equal(t, waits, !s.requestBlocker(m).IsZero(), request)
+		require.Equal(t, waits, !RequestWaitReason(s, m.ID).IsZero(), request)
 	}
 
 	image := Image{Digest: "sha256:8"}

@@ -13,8 +13,6 @@ const (
 	stagingTimeout = time.Hour
 	// preparationTimeout is how long a lease holder may take for everything but its drain, such as the restart hook.
 	preparationTimeout = 6 * time.Minute
-	// idleHoldDuration is how long a machine stays on hold after it has failed to use its lease.
-	idleHoldDuration = time.Hour
 	// restartTimeout is how long a restart may take: two attempts of 10 minutes (upgrade.tries,
 	// upgrade.health_deadline), plus the rollback.
 	restartTimeout = 30 * time.Minute
@@ -37,15 +35,10 @@ func Next(s Input) []Decision {
 	for range maxPasses {
 		before := len(p.decisions)
 		for _, id := range slices.Sorted(maps.Keys(p.State.Leases)) {
-			if lease := p.State.Leases[id]; lease.Kind == KindUpgrade {
-				p.superviseUpgradeLease(id, lease)
-			} else {
-				p.superviseRequestedLease(id, lease)
-			}
+			p.superviseLease(id, p.State.Leases[id])
 		}
-		p.grantRequest()
 		p.planStaging()
-		p.grantUpgradeLeases()
+		p.grantLeases()
 		p.planTrial()
 		p.planUrgency()
 		if len(p.decisions) == before {

@@ -135,12 +135,6 @@ func (s Input) ReleaseStatus() (ReleaseState, condition.List) {
 	if report.Phase == PhaseHalted {
 		return ReleaseHalted, report.Conditions
 	}
-	for _, m := range report.Machines {
-		isUnusable := m.Conditions.Has(condition.TargetQuarantined) || m.Conditions.Has(condition.TargetDowngradesK3s)
-		if isUnusable && report.Phase == PhaseDone {
-			return ReleaseHalted, m.Conditions
-		}
-	}
 	wait := s.trialDeferral()
 	if s.isOSPending() {
 		wait = s.upgradeDeferral()

@@ -92,6 +92,9 @@ func Status(s Input) Report {
 		report.Phase, report.Conditions = PhaseMasters, condition.WaitingForAddons.New().List()
 	case !masters && !workers:
 		report.Phase, report.Conditions = s.applicationPhase()
+		if withheld := report.withheld(); report.Phase == PhaseDone && !s.State.Undo && withheld != nil {
+			report.Phase, report.Conditions = PhaseHalted, withheld
+		}
 	case !s.State.Undo && slices.ContainsFunc(s.Machines, s.needsCanary):
 		report.Phase = PhaseCanary
 	case masters:
@@ -107,6 +110,16 @@ func Status(s Input) Report {
 		report.Conditions = condition.RolloutUndone.New().List()
 	}
 	return report
+}
+
+// withheld explains why Muster itself keeps the target from a machine, and returns nil if it does not.
+func (r Report) withheld() condition.List {
+	for _, m := range r.Machines {
+		if m.Conditions.Has(condition.TargetQuarantined) || m.Conditions.Has(condition.TargetDowngradesK3s) {
+			return m.Conditions
+		}
+	}
+	return nil
 }
 
 // needsCanary reports whether a machine is upgrading to an image that no machine has run successfully yet.
@@ -179,11 +192,8 @@ func (s *Input) hasCompletedRestart(m *Machine, lease Lease) bool {
 func (s *Input) explain(m *Machine, step Step, image Image) condition.List {
 	switch step {
 	case Waiting:
-		if reason := s.upgradeBlocker(m, image); reason != nil {
+		if reason := s.upgradeOf(m, image).waitReason(); reason != nil {
 			return reason
-		}
-		if wait := s.upgradeDeferral(); !wait.IsZero() {
-			return wait.List()
 		}
 		return condition.UpgradeQueued.New().List()
 	case Restarting:

@@ -1,7 +1,6 @@
 package rollout
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 
@@ -74,28 +73,21 @@ func (s *Input) waitingForHolder(id string, lease Lease) condition.Condition {
 	return condition.WaitingForReboot.New("node", id)
 }
 
-// superviseRequestedLease releases the lease once its holder is healthy again. It also releases a lease that has not
-// started if the restart is no longer safe.
-func (p *planner) superviseRequestedLease(id string, lease Lease) {
-	m := p.machine(id)
+// superviseRequest releases a started lease once its holder is healthy again, and records what the restart has shown.
+func (p *planner) superviseRequest(m *Machine, lease Lease) {
 	switch tried := lease.Subject.ID; {
-	case m == nil || m.Leaving:
-	case !lease.Started:
-		if m.Request.Subject == lease.Subject && p.timeInStep(m) < p.beginTimeout() && p.isEligible(m) {
-			return
-		}
 	case m.CompletedFence != lease.Fence && !p.canAbandonLease(m, lease):
 		return
 	case tried != "" && (m.current(lease.Kind) != tried || m.CompletedFence != lease.Fence):
-		p.recordFailure(m, Failure{lease.Subject, id})
+		p.recordFailure(m, Failure{lease.Subject, m.ID})
 	case tried != "":
 		// The node succeeded, so the image or configuration was not at fault. A worker's success clears only a failure
 		// that it reported itself.
-		if f := p.State.Failure(lease.Subject); f.Node != "" && (f.Node == id || m.Master) {
+		if f := p.State.Failure(lease.Subject); f.Node != "" && (f.Node == m.ID || m.Master) {
 			p.decide(ClearFailure{f})
 		}
 	}
-	p.decide(ReleaseLease{id})
+	p.decide(ReleaseLease{m.ID})
 }
 
 // recordFailure keeps other nodes from trying an image or configuration that failed. It never replaces another node's
@@ -132,37 +124,12 @@ func (p *planner) canAbandonLease(m *Machine, lease Lease) bool {
 		return true
 	}
 	return !m.Master && slices.ContainsFunc(p.masters(), func(o *Machine) bool {
-		return o.Request.Kind == KindK3sRestart && p.isEligible(o)
+		return o.Request.Kind == KindK3sRestart && o.isRequesting() && p.requestOf(o).blocker() == nil
 	})
 }
 
-// isEligible reports whether a node requests a restart and can safely restart, regardless of other requests.
-func (s *Input) isEligible(m *Machine) bool {
-	if m.Request.IsZero() || !m.Alive || m.Leaving {
-		return false
-	}
-	return s.requestBlocker(m).IsZero()
-}
-
-// grantRequest grants a lease to the first node that requests one and can safely restart.
-func (p *planner) grantRequest() {
-	if _, _, taken := p.requestedLease(); taken {
-		return
-	}
-	var eligible []*Machine
-	for _, m := range p.Machines {
-		if _, leased := p.State.Leases[m.ID]; !leased && p.isEligible(m) && !p.yieldsToWorkers(m) {
-			eligible = append(eligible, m)
-		}
-	}
-	if len(eligible) == 0 {
-		return
-	}
-	first := slices.MinFunc(eligible, func(a, b *Machine) int {
-		return cmp.Or(p.requestRank(a)-p.requestRank(b), cmp.Compare(a.ID, b.ID))
-	})
-	p.decide(GrantLease{ID: first.ID, Subject: first.Request.Subject})
-}
+// isRequesting reports whether a node requests a restart, and is there to use a lease.
+func (m *Machine) isRequesting() bool { return !m.Request.IsZero() && m.Alive && !m.Leaving }
 
 // requestRank orders requests, lowest first. Masters reboot before workers, because a kubelet must not be newer than
 // the API server (Kubernetes, version skew policy). Workers try a configuration before masters, because the site can
@@ -191,58 +158,20 @@ func (s *Input) requestRank(m *Machine) int {
 	return 2
 }
 
-// requestBlocker returns why a node cannot safely perform the restart that it requests, regardless of other requests.
-func (s *Input) requestBlocker(m *Machine) condition.Condition {
-	// A replacement normally blocks restarts, but a successor with a wrong K3s setting must restart to complete it.
-	completesReplacement := m.Request.Kind == KindK3sRestart && m.Joining
-	switch upgrading := s.upgradingMaster(); {
-	case completesReplacement:
-	case !s.BlockedReason.IsZero():
-		return s.BlockedReason
-	case upgrading != nil:
-		return condition.WaitingForMasterUpgrade.New("node", upgrading.ID)
-	}
-	switch failed := s.State.Failure(m.Request.Subject); {
-	case failed.Node == "" || m.Request.Force || s.hasRecovered(failed):
-	case m.Request.Kind == KindConfiguration:
-		return condition.ConfigFailedOnPeer.New("node", failed.Node)
+// checkRequest holds a request back if its subject has failed elsewhere, or if it waits for the window or a canary.
+func (r restart) checkRequest() condition.List {
+	switch failed := r.State.Failure(r.subject); {
+	case failed.Node == "" || r.m.Request.Force || r.hasRecovered(failed):
+	case r.subject.Kind == KindConfiguration:
+		return condition.ConfigFailedOnPeer.New("node", failed.Node).List()
 	default:
-		return condition.ImageFailedOnPeer.New("node", failed.Node)
+		return condition.ImageFailedOnPeer.New("node", failed.Node).List()
 	}
-	if !m.Postponement.IsZero() && s.requestInterruption(m) == InterruptionReboot {
-		return m.Postponement
+	if deferral := r.requestDeferral(r.m); !deferral.IsZero() {
+		return deferral.List()
 	}
-	if deferral := s.requestDeferral(m); !deferral.IsZero() {
-		return deferral
-	}
-	if canary := s.awaitedCanary(m); canary != nil {
-		return condition.WaitingForConfigTrial.New("node", canary.ID)
-	}
-	for _, o := range s.masters() {
-		if m.Master && o != m && !o.coversFor(m) {
-			return condition.WaitingForUnhealthyMaster.New("node", o.ID)
-		}
-	}
-	return condition.Condition{}
-}
-
-// coversFor reports whether master m keeps the control plane up while another master restarts at its own request.
-func (m *Machine) coversFor(requester *Machine) bool {
-	// An API server may work although a bad setting keeps its Node from being Ready. If every master needs a restart to
-	// fix that setting, requiring healthy peers would deadlock. The same applies to masters that a configuration has
-	// made unhealthy.
-	bothRestartK3s := requester.Request.Kind == KindK3sRestart && m.Request.Kind == KindK3sRestart
-	mayRepair := requester.Request.Kind == KindConfiguration && requester.HealthyFor == 0
-	servingSuffices := m.Serving && (bothRestartK3s || mayRepair)
-	return m.Alive && (m.HealthyFor > 0 || servingSuffices)
-}
-
-// upgradingMaster returns a master that holds an upgrade lease, or nil.
-func (s *Input) upgradingMaster() *Machine {
-	for _, m := range s.masters() {
-		if s.State.Leases[m.ID].Kind == KindUpgrade {
-			return m
-		}
+	if canary := r.awaitedCanary(r.m); canary != nil {
+		return condition.WaitingForConfigTrial.New("node", canary.ID).List()
 	}
 	return nil
 }
@@ -261,8 +190,5 @@ func RequestWaitReason(s Input, id string) condition.Condition {
 	if m == nil {
 		return condition.Condition{}
 	}
-	if holder, lease, has := s.requestedLease(); has && holder != id {
-		return s.waitingForHolder(holder, lease)
-	}
-	return s.requestBlocker(m)
+	return condition.First(s.requestOf(m).waitReason()...)
 }

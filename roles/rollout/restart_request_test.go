@@ -173,10 +173,12 @@ func TestRestartRequest_RanksLastAfterUnusedLease(t *testing.T) {
 
 // Masters are the voters of the ledger and the members of etcd.
 func TestRestartRequest_NeverLosesQuorum(t *testing.T) {
-	for _, fault := range []func(*Machine){dead, unhealthy} {
+	for code, fault := range map[condition.Code]func(*Machine){
+		condition.WaitingForOfflineMaster: dead, condition.WaitingForUnhealthyMaster: unhealthy,
+	} {
 		s := testSite(withMachine("m1", requestsReboot), withMachine("m2", fault), withMachine("m3", requestsReboot))
 		require.Empty(t, describeNext(s))
-		require.Equal(t, waitingFor(condition.WaitingForUnhealthyMaster, "m2"), RequestWaitReason(s, "m1"))
+		require.Equal(t, waitingFor(code, "m2"), RequestWaitReason(s, "m1"))
 		requestsReboot(s.machine("w2"))
 		require.Equal(t, "W2 acquired a lease to reboot", describeNext(s), "it votes on nothing")
 	}
@@ -278,4 +280,22 @@ func TestUpgradeLease_WaitsForRequestedRestart(t *testing.T) {
 	require.False(t, s.State.IsAboutRequest(Next(s)[0]))
 	s = testSite(target, withLease("w1", Lease{Fence: 1, Subject: Reboot(""), Started: true}), withMachine("w1", dead))
 	require.Equal(t, waitingFor(condition.WaitingForOfflineNode, "w1").List(), MachineProgress(s, "w2").Conditions)
+}
+
+func TestGate_HoldsUpOnlyTheGrantOfAPlannedReboot(t *testing.T) {
+	gate := reported("the volume is degraded")
+	closed := func(s *Input) { s.Gate = gate }
+	s := testSite(closed, withMachine("w1", requestsReboot))
+	require.Empty(t, describeNext(s))
+	require.Equal(t, gate, RequestWaitReason(s, "w1"))
+	require.True(t, s.AwaitsReboot())
+
+	s = testSite(closed, withMachine("w1", requestsReboot), withLease("w1", Lease{Fence: 1, Subject: Reboot("")}))
+	require.Empty(t, describeNext(s), "the drain may be what has closed the gate")
+	require.False(t, s.AwaitsReboot())
+	require.Equal(t, "M2 acquired a lease to restart K3s", describeNext(testSite(closed, withMachine("m2", requestsK3sRestart))))
+
+	s = testSite(closed, withMachine("w1", on("v2"), func(m *Machine) { m.Previous = Image{Digest: "v1", Version: "v1"} }))
+	s.State = Apply(s.State, Start{Target: Image{Digest: "v2"}}, Undo{})
+	require.Equal(t, "W1 acquired a lease to reboot into v1", describeNext(s))
 }

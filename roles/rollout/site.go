@@ -16,6 +16,8 @@ type Input struct {
 	Coordinator string
 	// BlockedReason is set while no node may restart, for example because a master is being replaced.
 	BlockedReason condition.Condition
+	// Gate is set while a condition of upgrade.wait_for does not hold. No planned reboot gets a lease then.
+	Gate condition.Condition
 	// Configuration is the ID of the revision that all nodes should apply, or empty.
 	Configuration string
 	// ConfigurationCanary is the ID of the node that the user chose to try it first, or empty.

@@ -39,7 +39,7 @@ type State struct {
 	// try them.
 	Failures []Failure `json:"failures,omitempty"`
 
-	// Holds lists the machines that are pinned to their image by a user or after an unused lease, by node ID. The key
+	// Holds lists the machines that are pinned to their image by a user or after a failed rollback, by node ID. The key
 	// "" pauses the whole rollout.
 	Holds map[string]HoldInfo `json:"holds,omitempty"`
 	// Quarantine lists the images that failed on a hardware model.

@@ -9,7 +9,7 @@ type StepTimers map[string]stepTimer
 type stepTimer struct {
 	activity
 	elapsed time.Duration
-	// idle means that the machine did not use a lease that it requested. It ranks last until it withdraws the request.
+	// idle means that the machine did not use its lease. It ranks last for as long as it needs one.
 	idle bool
 	// request is the node's pending request, and requestAge how long it has been pending.
 	request    Subject
@@ -23,19 +23,19 @@ type stepTimer struct {
 type activity struct {
 	step  Step
 	image string // its digest
-	fence uint64 // of the requested lease
+	fence uint64 // of the lease
 }
 
 func (s *Input) activity(m *Machine) activity {
-	if lease := s.State.Leases[m.ID]; lease.isRequested() {
-		step := Draining
-		if lease.Started {
-			step = Restarting
-		}
-		return activity{step: step, fence: lease.Fence}
+	lease := s.State.Leases[m.ID]
+	switch {
+	case lease.isRequested() && lease.Started:
+		return activity{step: Restarting, fence: lease.Fence}
+	case lease.isRequested():
+		return activity{step: Draining, fence: lease.Fence}
 	}
 	step, image := s.step(m)
-	return activity{step: step, image: image.Digest}
+	return activity{step: step, image: image.Digest, fence: lease.Fence}
 }
 
 // Advance adds the time since the last call. While a rollout is paused or halted, its timers stay at zero, so every
@@ -45,7 +45,7 @@ func (t StepTimers) Advance(s Input, elapsed time.Duration) {
 	stopped := paused || (s.State.IsHalted() && !s.State.Undo)
 	for _, m := range s.Machines {
 		before, now := t[m.ID], stepTimer{activity: s.activity(m), request: m.Request.Subject}
-		if before.activity == now.activity && (!stopped || now.fence > 0) {
+		if before.activity == now.activity && (!stopped || s.State.Leases[m.ID].isRequested()) {
 			now.elapsed = before.elapsed + elapsed
 		}
 		if before.request == now.request {
@@ -57,8 +57,10 @@ func (t StepTimers) Advance(s Input, elapsed time.Duration) {
 				now.applicationAge = before.applicationAge + elapsed
 			}
 		}
-		unused := now.fence > 0 && now.step == Draining && now.elapsed >= s.beginTimeout()
-		now.idle = !m.Request.IsZero() && (before.idle || unused)
+		unused := now.step == Draining && now.elapsed >= s.beginTimeout()
+		needsUpgrade := now.image != "" && (now.step == Waiting || now.step == Draining)
+		needsLease := needsUpgrade || !m.Request.IsZero()
+		now.idle = needsLease && (before.idle || unused)
 		t[m.ID] = now
 	}
 }

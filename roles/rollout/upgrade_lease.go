@@ -3,89 +3,41 @@ package rollout
 import (
 	"cmp"
 	"slices"
-	"time"
 
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// upgradeBlocker explains why a node cannot safely restart for an upgrade now, and returns nil if it can. It is called
-// before the node gets a lease, and again until the node starts its restart.
-func (s *Input) upgradeBlocker(m *Machine, image Image) condition.List {
-	pause, paused := s.pause()
+// checkRollout holds an upgrade back unless the rollout is running.
+func (r restart) checkRollout() condition.List {
+	pause, paused := r.pause()
 	switch {
 	case paused:
 		return append(condition.RolloutPaused.New().List(), pause.conditions()...)
-	case s.State.Undo:
-	case s.IsReleaseDue():
+	case r.State.Undo:
+	case r.IsReleaseDue():
 		return condition.WaitingForRelease.New().List()
-	case s.State.IsHalted():
+	case r.State.IsHalted():
 		return condition.RolloutHalted.New().List()
-	case s.State.isHeldByPublisher():
-		return s.State.Followed.HoldReason.List()
-	case !s.State.Staged:
+	case r.State.isHeldByPublisher():
+		return r.State.Followed.HoldReason.List()
+	case !r.State.Staged:
 		return condition.WaitingForStaging.New().List()
-	case s.AwaitsAddons():
+	case r.AwaitsAddons():
 		return condition.WaitingForAddons.New().List()
-	}
-	if !s.BlockedReason.IsZero() {
-		return s.BlockedReason.List()
-	}
-	if !m.Postponement.IsZero() {
-		return m.Postponement.About(m.ID).List()
-	}
-	if holder, lease, has := s.requestedLease(); has {
-		return s.waitingForHolder(holder, lease).List()
-	}
-	c := leaseCheck{s, m, image}
-	checks := []func() condition.List{c.checkQuorum, c.checkVersionSkew, c.checkCanary, c.checkOrder, c.checkMaxUnavailable}
-	for _, check := range checks {
-		if reason := check(); reason != nil {
-			return reason
-		}
-	}
-	return nil
-}
-
-// leaseCheck checks whether a machine may restart into an image. Each method returns a reason to wait, or nil.
-type leaseCheck struct {
-	*Input
-	m     *Machine
-	image Image
-}
-
-// checkQuorum keeps a master from restarting while another one is missing: masters are the voters of the ledger and
-// the members of etcd.
-func (c leaseCheck) checkQuorum() condition.List {
-	if !c.m.Master {
-		return nil
-	}
-	for _, o := range c.masters() {
-		if o == c.m {
-			continue
-		}
-		if _, leased := c.State.Leases[o.ID]; leased {
-			return condition.WaitingForMasterUpgrade.New("node", o.ID).List()
-		}
-		if !o.Alive {
-			return condition.WaitingForOfflineMaster.New("node", o.ID).List()
-		}
-		if o.HealthyFor == 0 {
-			return condition.List{condition.WaitingForUnhealthyMaster.New("node", o.ID), o.unhealthyCause().About(o.ID)}
-		}
 	}
 	return nil
 }
 
 // checkVersionSkew enforces the skew policy: a master is at most one minor version ahead of the others, and a worker
 // never ahead of any master. Offline masters are included, because they return with their old version.
-func (c leaseCheck) checkVersionSkew() condition.List {
+func (r restart) checkVersionSkew() condition.List {
 	ahead := 0
-	if c.m.Master {
+	if r.m.Master {
 		ahead = 1
 	}
-	for _, o := range c.masters() {
-		if minor := c.guaranteedK3sMinor(o); o != c.m && minor > 0 && c.image.K3sMinor > minor+ahead {
-			required := c.image.K3sMinor - ahead
+	for _, o := range r.masters() {
+		if minor := r.guaranteedK3sMinor(o); o != r.m && minor > 0 && r.image.K3sMinor > minor+ahead {
+			required := r.image.K3sMinor - ahead
 			if o.Running.Digest == "" {
 				return condition.WaitingForHostK3s.New("node", o.ID, "minor", required).List()
 			}
@@ -108,41 +60,41 @@ func (s *Input) guaranteedK3sMinor(m *Machine) int {
 
 // checkCanary lets one machine try an image before all others, and then one of each hardware model before the others of
 // that model. A rollback returns to a known-good image and needs no canary.
-func (c leaseCheck) checkCanary() condition.List {
-	if c.State.Undo || c.isProven(c.image.Digest, c.m.Model) {
+func (r restart) checkCanary() condition.List {
+	if r.State.Undo || r.isProven(r.image.Digest, r.m.Model) {
 		return nil
 	}
-	canary := !c.isProven(c.image.Digest, "")
-	for _, o := range c.Machines {
-		triesForNode := canary || o.Model == c.m.Model
-		if o == c.m || !triesForNode || !c.isUnavailable(o) {
+	canary := !r.isProven(r.image.Digest, "")
+	for _, o := range r.Machines {
+		triesForNode := canary || o.Model == r.m.Model
+		if o == r.m || !triesForNode || !r.isUnavailable(o) {
 			continue
 		}
-		lease, leased := c.State.Leases[o.ID]
+		lease, leased := r.State.Leases[o.ID]
 		tried := o.Running.Digest
 		if leased {
 			tried = lease.Subject.ID
 		}
-		if o.Platform != c.m.Platform && c.isProvenOnPlatform(tried, o.Platform) {
+		if o.Platform != r.m.Platform && r.isProvenOnPlatform(tried, o.Platform) {
 			continue
 		}
-		if leased && lease.Subject.ID != c.image.Digest {
-			return condition.WaitingForEarlierUpgrade.New("node", o.ID, "image", c.image.Version).List()
+		if leased && lease.Subject.ID != r.image.Digest {
+			return condition.WaitingForEarlierUpgrade.New("node", o.ID, "image", r.image.Version).List()
 		}
-		return condition.WaitingForCanary.New("node", o.ID, "image", c.image.Version).List()
+		return condition.WaitingForCanary.New("node", o.ID, "image", r.image.Version).List()
 	}
 	return nil
 }
 
 // checkOrder upgrades masters before workers. Only a canary worker may precede the masters.
-func (c leaseCheck) checkOrder() condition.List {
-	if c.m.Master {
+func (r restart) checkOrder() condition.List {
+	if r.m.Master {
 		return nil
 	}
-	for _, o := range c.masters() {
+	for _, o := range r.masters() {
 		// A master may have postponed its reboot until a replica on a worker is repaired.
-		goesFirst := o.Postponement.IsZero() && c.isUpgrading(o)
-		if goesFirst && (c.State.Undo || c.isProven(c.image.Digest, "")) {
+		goesFirst := o.Postponement.IsZero() && !r.Timers[o.ID].idle && r.isUpgrading(o)
+		if goesFirst && (r.State.Undo || r.isProven(r.image.Digest, "")) {
 			return condition.WaitingForMasterUpgrade.New("node", o.ID).List()
 		}
 	}
@@ -150,20 +102,20 @@ func (c leaseCheck) checkOrder() condition.List {
 }
 
 // checkMaxUnavailable enforces Strategy.MaxUnavailable for workers.
-func (c leaseCheck) checkMaxUnavailable() condition.List {
-	if c.m.Master {
+func (r restart) checkMaxUnavailable() condition.List {
+	if r.m.Master {
 		return nil
 	}
 	workers, unavailable := 0, 0
-	for _, o := range c.Machines {
+	for _, o := range r.Machines {
 		if !o.Master {
 			workers++
-			if o != c.m && c.isUnavailable(o) {
+			if o != r.m && r.isUnavailable(o) {
 				unavailable++
 			}
 		}
 	}
-	if unavailable < c.Strategy.MaxUnavailable.resolve(workers) {
+	if unavailable < r.Strategy.MaxUnavailable.resolve(workers) {
 		return nil
 	}
 	return condition.MaxUnavailableReached.New("unavailable", unavailable, "workers", workers).List()
@@ -182,6 +134,9 @@ func (s *Input) queue() []*Machine {
 		if !canary {
 			rank += 8
 		}
+		if s.Timers[m.ID].idle {
+			rank += 16
+		}
 		if m.ID == s.Coordinator {
 			rank += 2
 		}
@@ -195,49 +150,18 @@ func (s *Input) queue() []*Machine {
 	return queue
 }
 
-// grantUpgradeLeases grants a lease to every machine that can safely restart, in upgrade order.
-func (p *planner) grantUpgradeLeases() {
-	if !p.upgradeDeferral().IsZero() {
-		return
-	}
-	for _, m := range p.queue() {
-		if step, image := p.step(m); step == Waiting && p.upgradeBlocker(m, image) == nil {
-			p.decide(GrantUpgrade(m.ID, image))
-		}
-	}
-}
-
-// superviseUpgradeLease releases a lease once the node has been healthy for the soak time or was removed, and handles
-// rollbacks and timeouts.
-func (p *planner) superviseUpgradeLease(id string, lease Lease) {
-	m := p.machine(id)
-	_, held := p.activeHold(id)
+// superviseUpgrade releases a started lease once the node has been healthy for the soak time, and handles rollbacks and
+// timeouts.
+func (p *planner) superviseUpgrade(m *Machine, lease Lease) {
+	_, held := p.activeHold(m.ID)
 	switch {
-	case m == nil:
-		p.decide(ReleaseLease{id})
-	case !lease.Started:
-		p.supervisePendingLease(m, lease)
 	case p.hasCompletedRestart(m, lease) && m.Running.Digest != lease.Subject.ID:
 		p.handleRollback(m, lease.Image())
 	case p.hasCompletedRestart(m, lease):
 		if m.HealthyFor >= p.Strategy.Soak || p.State.Undo {
-			p.decide(ReleaseLease{id})
+			p.decide(ReleaseLease{m.ID})
 		}
 	case !held && p.timeInStep(m) >= restartTimeout:
-		p.halt(m, condition.UpgradeStuck.New("node", id, "image", lease.Version))
-	}
-}
-
-// supervisePendingLease revokes an unstarted lease if its conditions no longer hold or it has timed out.
-func (p *planner) supervisePendingLease(m *Machine, lease Lease) {
-	image, _ := p.desiredImage(m)
-	switch {
-	case !m.Alive, image.Digest != lease.Subject.ID, m.needsDownload(image), p.upgradeBlocker(m, image) != nil:
-		p.decide(ReleaseLease{m.ID})
-	case p.timeInStep(m) >= p.beginTimeout():
-		unused := condition.LeaseUnused.New("duration", p.timeInStep(m).Truncate(time.Minute))
-		reason := append(unused.List(), m.cause(m.Problem)...)
-		p.decide(ReleaseLease{m.ID})
-		p.hold(m, HoldInfo{Reason: reason, Until: p.Now.Add(idleHoldDuration)})
+		p.halt(m, condition.UpgradeStuck.New("node", m.ID, "image", lease.Version))
 	}
 }
