@@ -10,6 +10,7 @@ import (
 	"github.com/muster-edge/muster/config/steps"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // Restart is what must restart for a change to take effect. Each level includes the lower ones.
@@ -99,7 +100,7 @@ func (f Field) equal(before, after *Config) bool {
 // describeChange describes the change of the field's value, with secrets redacted.
 func (f Field) describeChange(before, after *Config) string {
 	switch was := f.target(before).(type) {
-	case *Args, *[]string, *Relays, *RemoteUsers:
+	case *Args, *[]string, *Relays, *RemoteUsers, *rollout.Gates:
 		return describeListChange(f.redactedValue(before).([]string), f.redactedValue(after).([]string))
 	case *Env:
 		return describeMapChange(*was, *f.target(after).(*Env))

@@ -171,6 +171,7 @@ type Upgrade struct {
 	Release        string        // [oci:]NAME or ocifile:PATH
 	Follow         string        // [oci:]NAME:TAG, or FollowSiteResource
 	Strategy       rollout.Strategy
+	Gates          rollout.Gates
 
 	maxUnavailable, limitRate, onFailure string // as written
 }

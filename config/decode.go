@@ -13,6 +13,7 @@ import (
 	"github.com/muster-edge/muster/config/steps"
 	"github.com/muster-edge/muster/config/template"
 	"github.com/muster-edge/muster/config/tree"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // decoder fills a Config from a tree, driven by the field table.
@@ -185,6 +186,8 @@ func (d *decoder) decodeValue(key string, f *Field, n *tree.Node) {
 		*into = d.decodeList(key, f, n)
 	case *RemoteUsers:
 		*into = d.decodeRemoteUsers(key, n)
+	case *rollout.Gates:
+		*into = d.decodeGates(key, n)
 	case *Relays:
 		*into = d.decodeList(key, f, n)
 		if _, err := into.Specs(); err != nil {

@@ -46,7 +46,7 @@ muster config schema          # JSON Schema for editors
 **Site-wide settings.** The *policy* (~p2p.masters~, ~p2p.auto.*~, ~p2p.minimum_nodes~, ~p2p.join~,
 ~p2p.dynamic_roles~, ~p2p.replace_after~, ~p2p.failover_after~, ~p2p.witness~, ~k3s.enabled~ and ~kubevip.eip~) must
 match on all initial nodes. After bootstrap, only ~muster config apply~ changes it, and also ~p2p.users~, ~cosign-key~,
-~upgrade.window~, ~upgrade.release~, ~upgrade.follow~ and the pace of rollouts.
+~upgrade.window~, ~upgrade.wait_for~, ~upgrade.release~, ~upgrade.follow~ and the pace of rollouts.
 
 **Merge order.** Later sources take precedence:
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/config/template"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // Field describes one configuration key. Decoding, the schema and the documentation derive from the table of fields.
@@ -54,7 +55,7 @@ func (f Field) Type() string {
 		return "duration"
 	case *[]string, *Args, *Relays:
 		return "list of strings"
-	case *RemoteUsers:
+	case *RemoteUsers, *rollout.Gates:
 		return "list of maps"
 	case *Env:
 		return "map of strings"
@@ -482,6 +483,13 @@ var musterFields = []Field{
 			"for pods to leave. A budget is then overridden only if no other node has a replica, and with `off` never.",
 		KairosNote: "Muster only.",
 		impact:     atCommit, target: func(c *Config) any { return &c.Upgrade.drainTimeout },
+	},
+	{
+		Key: "upgrade.wait_for", Unit: "apiVersion, kind, for, and optionally namespace and name or selector",
+		Description: "[Gates](../guides/rollouts.md#gates): conditions on Kubernetes objects, as for `kubectl wait`. No " +
+			"node begins a planned reboot while one fails, cannot be read or matches nothing.",
+		KairosNote: "Muster only.",
+		impact:     atCommit, target: func(c *Config) any { return &c.Upgrade.Gates },
 	},
 	{
 		Key: "upgrade.soak", Default: "1m", Unit: "duration, 1s to 24h", minDuration: time.Second, maxDuration: 24 * time.Hour,

@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // Schema returns a JSON schema (draft 2020-12) for a cloud-config. It allows unknown keys only outside Muster's blocks.
@@ -79,6 +81,9 @@ func (f Field) schema() map[string]any {
 	case *RemoteUsers:
 		s["type"] = []string{"array", "null"}
 		s["items"] = map[string]any{"type": "object", "required": []string{"name", "role", "key"}, "maxProperties": 3}
+	case *rollout.Gates:
+		s["type"], s["maxItems"] = []string{"array", "null"}, maxGates
+		s["items"] = map[string]any{"type": "object", "required": requiredGateKeys}
 	case *Env:
 		s["type"], s["additionalProperties"] = []string{"object", "null"}, map[string]any{"type": scalar}
 	case *ChartValues:

@@ -11,6 +11,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/muster-edge/muster/config/tree"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // Setting is one key of the effective configuration, safe to display.
@@ -71,6 +72,8 @@ func (f Field) redactedValue(c *Config) any {
 	case *Args:
 		return at.Redacted()
 	case *RemoteUsers:
+		return at.Strings()
+	case *rollout.Gates:
 		return at.Strings()
 	case *Relays:
 		return []string(*at)

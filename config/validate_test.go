@@ -268,6 +268,8 @@ func TestParse_DecodesEveryField(t *testing.T) {
 			value = "witness1-" + strings.Repeat("a", 26) + "@192.168.1.9:4849"
 		case f.Key == "applications.values":
 			value = "{till: {store: 117}}"
+		case f.Key == "upgrade.wait_for":
+			value = "[{apiVersion: v1, kind: Node, for: condition=Ready}]"
 		case f.Key == "p2p.users":
 			value = "[{name: anna, role: admin, key: 12D3KooWD3eckifWpRn9wQpMG9R9hX3sD158z7EqHWmweQAJU5SA}]"
 		case f.Key == "install.grub_options.password":

@@ -20,6 +20,8 @@ type Settings struct {
 	// DrainTimeout is upgrade.drain_timeout, in nanoseconds.
 	DrainTimeout rollout.DrainTimeout `json:"drain_timeout,omitempty"`
 	Strategy     rollout.Strategy     `json:"strategy,omitzero"`
+	// Gates is upgrade.wait_for.
+	Gates rollout.Gates `json:"gates,omitempty"`
 	// PendingPolicy holds the fields of the [Policy] whose change waits for the window, in the form of [ChangePolicy].
 	PendingPolicy map[string]any `json:"pending_policy,omitempty"`
 	// Release is upgrade.release, and Follow is upgrade.follow. At most one is set.

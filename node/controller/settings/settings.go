@@ -207,6 +207,7 @@ func (p *Plan) planUpgrade() error {
 	s.Strategy.Soak = cmp.Or(s.Strategy.Soak, next.Strategy.Soak) // no founder has committed the settings
 	update(p, "upgrade.window", &s.Window, next.Window)
 	update(p, "upgrade.drain_timeout", &s.DrainTimeout, next.DrainTimeout)
+	update(p, "upgrade.wait_for", &s.Gates, next.Gates)
 	update(p, "upgrade.soak", &s.Strategy.Soak, next.Strategy.Soak)
 	update(p, "upgrade.max_unavailable", &s.Strategy.MaxUnavailable, next.Strategy.MaxUnavailable)
 	update(p, "upgrade.limit_rate", &s.Strategy.LimitRate, next.Strategy.LimitRate)
