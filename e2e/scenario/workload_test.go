@@ -91,6 +91,10 @@ type requestProbe struct {
 	failures []failedRequest
 	// streak counts the successful requests since the last failure.
 	streak int
+	// lastSuccess is when the latest successful request began. outage is the longest time from one to the next, with a
+	// failure in between.
+	lastSuccess time.Time
+	outage      time.Duration
 }
 
 // failedRequest is a request that failed, timed out or got a status other than 200.
@@ -163,10 +167,22 @@ func (p *requestProbe) record(start time.Time, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.requests++
-	p.streak++
 	if err != nil {
 		p.failures, p.streak = append(p.failures, failedRequest{start, err}), 0
+		return
 	}
+	if p.streak == 0 && !p.lastSuccess.IsZero() {
+		p.outage = max(p.outage, start.Sub(p.lastSuccess))
+	}
+	p.streak++
+	p.lastSuccess = start
+}
+
+// longestOutage returns the longest outage that has ended. It ignores failures before the first success.
+func (p *requestProbe) longestOutage() time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.outage
 }
 
 // results returns the number of requests so far, and the ones that failed.
