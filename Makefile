@@ -190,6 +190,11 @@ soak: build ## inject random faults into a shop of MACHINES (3) for D (10m) with
 	PATH="$$PATH:$(CURDIR)/build/tools" $(GO) run ./e2e/soak/run -machines $(MACHINES) -d $(D) -seed $(SEED) -helm "$${HELM_BIN:-$$(e2e/helm/build)}" \
 		-k3s "$${K3S_BIN:-$$(e2e/k3slab/build)}" -addons "$$(e2e/addons/build)" $(SOAKFLAGS)
 
+.PHONY: soak-kubectl
+soak-kubectl: build ## like soak, but the application comes from kubectl, and the releases are good and bad OS images
+	hack/prepare lab
+	$(GO) run ./e2e/soak/run -kubectl -machines $(MACHINES) -d $(D) -seed $(SEED) -k3s "$${K3S_BIN:-$$(e2e/k3slab/build)}" $(SOAKFLAGS)
+
 # VM tests use KVM if it works. Otherwise they fall back to emulation and take hours.
 VMTEST = MUSTER_VM_LOGS=$${MUSTER_VM_LOGS:-$(CURDIR)/build/vm-logs} MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -v -count=1 -vet=off
 # e2e-libvirt runs these VM scenarios, and e2e-vm all others.

@@ -81,23 +81,10 @@ func (s *soak) loadCertificate(context.Context) (err error) {
 	return err
 }
 
-// packOS replaces the OS image of the next bundles.
-func (s *soak) packOS(ctx context.Context, version string) error {
-	root := s.path("os-" + version)
-	_, err := s.laptop(ctx, "lab", "image", version, root)
-	if err := errors.Join(err, os.Remove(s.path(osFile))); err != nil {
-		return err
-	}
-	_, err = s.laptop(ctx, "image", "pack", "--root", root, "--version", version, "--out", osFile)
-	return err
-}
-
 // publish packs, signs and pushes a release of the example, and makes it the fleet's.
 func (s *soak) publish(ctx context.Context, p pair, c pairChange) error {
-	if c.hasNewOS {
-		if err := s.packOS(ctx, p.version); err != nil {
-			return err
-		}
+	if err := s.packOS(ctx, p.os, osFile); err != nil {
+		return err
 	}
 	if err := editExample(s.path("shop"), p, c.command); err != nil {
 		return err

@@ -5,6 +5,7 @@
 //	make soak MACHINES=1 SOAKFLAGS='-n 20'
 //	make soak MACHINES=1 SOAKFLAGS='-n 2 -faults scale-to-zero=shop/till,stop-process=coredns -muster /tmp/old/muster'
 //	make soak D=30m SOAKFLAGS='-faults idle'
+//	make soak-kubectl MACHINES=2 D=20m
 //
 // # The shop
 //
@@ -14,12 +15,18 @@
 // the LAN makes a numbered sale every second, over HTTPS on the virtual IP. A laptop, which reaches only the relay,
 // polls `muster fleet` and calls each machine.
 //
+// With -kubectl, the site has no bundle. Its application is e2e/till, from `kubectl apply`: two tills behind a NodePort,
+// and a StatefulSet that is pinned to one machine. Its releases are plain, unsigned OS images. Such a site is healthy
+// whatever its workloads do, so the schedule omits the faults that harm only them. The rules are the same. This mode
+// needs neither Helm, SOPS, micromamba nor the add-ons.
+//
 // # Faults
 //
 // One fault is injected at a time. Its target is drawn from the processes, ports, interfaces and objects that the site
 // has at that moment, so it includes what nobody thought of. The fault is lifted once Muster reports a problem, or
 // after 10 to 25 seconds if sales go on, or else when the first rule is violated. The next one follows as soon as the
-// site has settled. A power cut loses unsynced writes.
+// site has settled. A power cut loses unsynced writes. A bad OS image makes the tills crash on every machine that runs
+// it. It is withdrawn only after the machines have rolled back and sales have returned.
 //
 // The seed determines the faults and their targets. The nodes are not deterministic, so the outcome may differ. Replay
 // with -n: with -d, the last third of the run may begin at another fault. To add a kind of fault, extend faultKinds.
@@ -32,7 +39,7 @@
 //  2. The site is not healthy, or does not sell, ten minutes after a fault was lifted. It is then power-cycled.
 //  3. An acknowledged sale is missing.
 //  4. An admin cannot reach a machine for two minutes, although no fault blocks the path.
-//  5. A release or new values get the wrong verdict, or the tills then lack the right secret, before or after a restart.
+//  5. A release, an OS image or new values get the wrong verdict, or the tills then lack the right secret, before or after a restart.
 //
 // The soak also looks inside the site after each fault, and ends the run unless:
 //

@@ -19,6 +19,8 @@ type faultKind struct {
 	minSize int
 	// isPlanned marks a routine change, which is no reason for an alert.
 	isPlanned bool
+	// needsBundle marks a kind that changes the shop's bundle, needs its replicated database, or harms only the application.
+	needsBundle bool
 }
 
 var faultKinds = []faultKind{
@@ -27,9 +29,9 @@ var faultKinds = []faultKind{
 	{name: "kill-agent", list: (*soak).killAgent, weight: 1},
 	{name: "drop-port", list: (*soak).dropPort, weight: 3},
 	{name: "drop-interface", list: (*soak).dropInterface, weight: 2},
-	{name: "filter-clients", list: (*soak).filterClients, weight: 1},
-	{name: "edit-object", list: (*soak).editObject, weight: 1},
-	{name: "read-only-volume", list: (*soak).lockVolume, weight: 1},
+	{name: "filter-clients", list: (*soak).filterClients, weight: 1, needsBundle: true},
+	{name: "edit-object", list: (*soak).editObject, weight: 1, needsBundle: true},
+	{name: "read-only-volume", list: (*soak).lockVolume, weight: 1, needsBundle: true},
 	{name: "delete-object", list: (*soak).deleteObject, weight: 3},
 	{name: "scale-to-zero", list: (*soak).scaleToZero, weight: 2},
 	{name: "fill-disk", list: (*soak).fillDisk, weight: 1},
@@ -40,22 +42,23 @@ var faultKinds = []faultKind{
 	{name: "power-cycle", list: (*soak).cyclePower, weight: 1},
 	{name: "cut-after-unpack", list: (*soak).cutAfterUnpack, weight: 1},
 	{name: "blackout", list: (*soak).blackout, weight: 1, minSize: 2},
-	{name: "lone-survivor", list: (*soak).leaveLoneSurvivor, weight: 1, minSize: 2},
+	{name: "lone-survivor", list: (*soak).leaveLoneSurvivor, weight: 1, minSize: 2, needsBundle: true},
 	{name: "unplug-cable", list: (*soak).unplugCable, weight: 1},
 	{name: "flap-link", list: (*soak).flapLink, weight: 1},
 	{name: "degrade-link", list: (*soak).degradeLink, weight: 1},
 	{name: "cut-uplink", list: (*soak).cutUplink, weight: 1},
 	{name: "partition", list: (*soak).partition, weight: 2, minSize: 2},
 	{name: "add-worker", list: (*soak).addWorker, weight: 1, minSize: maxMasters + 1},
-	{name: "replace-machine", list: (*soak).replaceMachine, weight: 1, minSize: 2},
+	{name: "replace-machine", list: (*soak).replaceMachine, weight: 1, minSize: 2, needsBundle: true},
 	{name: "revoke-worker", list: (*soak).revokeWorker, weight: 1, minSize: maxMasters + 1},
 	{name: "replace-master", list: (*soak).replaceMaster, weight: 1, minSize: maxMasters + 1},
 	{name: "rotate-token", list: (*soak).rotateToken, weight: 1, isPlanned: true},
-	{name: "release", list: pairChange{command: "till"}.list, weight: 1, isPlanned: true},
+	{name: "release", list: pairChange{command: "till"}.list, weight: 1, isPlanned: true, needsBundle: true},
 	{name: "os-release", list: pairChange{command: "till", hasNewOS: true}.list, weight: 1, isPlanned: true},
-	{name: "values", list: pairChange{}.list, weight: 1, isPlanned: true},
-	{name: "bad-release", list: pairChange{command: "false", isBad: true}.list, weight: 1},
-	{name: "bad-values", list: pairChange{typo: " x", isBad: true}.list, weight: 1},
+	{name: "values", list: pairChange{}.list, weight: 1, isPlanned: true, needsBundle: true},
+	{name: "bad-release", list: pairChange{command: "false", isBad: true}.list, weight: 1, needsBundle: true},
+	{name: "bad-values", list: pairChange{typo: " x", isBad: true}.list, weight: 1, needsBundle: true},
+	{name: "bad-os-release", list: pairChange{command: "till", hasNewOS: true, isBad: true}.list, weight: 1},
 	{name: "idle", list: (*soak).idle, isPlanned: true},
 }
 
@@ -66,6 +69,8 @@ type fault struct {
 	// blocks lists the machines that an admin cannot expect to reach while the fault is held.
 	blocks        []string
 	restartsAgent bool
+	// needsBundle marks a fault that harms only the application, and lasts. Without a bundle, the site stays healthy.
+	needsBundle bool
 	// inject applies the fault, and pushes the steps that lift it. They also run if it fails.
 	inject func(ctx context.Context, lift *undoStack) error
 }

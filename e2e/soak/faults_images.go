@@ -23,9 +23,7 @@ func (s *soak) cutAfterUnpack(context.Context) ([]fault, error) {
 		if err := errors.Join(os.RemoveAll(containerd), s.Start(ctx, machine)); err != nil {
 			return err
 		}
-		isShop := func(p program) bool {
-			return p.machine == machine && slices.Contains([]string{"till", "postgres"}, p.name)
-		}
+		isShop := func(p program) bool { return p.machine == machine && p.isApplication() }
 		err := poll(ctx, unpackTimeout, func(ctx context.Context) error {
 			programs, err := s.programs(ctx)
 			if err == nil && !slices.ContainsFunc(programs, isShop) {

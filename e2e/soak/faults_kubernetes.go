@@ -40,6 +40,8 @@ func (o object) target() string {
 	return strings.ToLower(o.Kind) + "/" + o.Metadata.Namespace + "/" + stem
 }
 
+func (o object) isInShop() bool { return o.Metadata.Namespace == shopNamespace }
+
 func (o object) hasController() bool {
 	return slices.ContainsFunc(o.Metadata.OwnerReferences, func(owner struct{ Controller bool }) bool { return owner.Controller })
 }
@@ -79,7 +81,8 @@ func (s *soak) objects(ctx context.Context, kinds string) ([]object, error) {
 func (s *soak) deleteObject(ctx context.Context) (faults []fault, err error) {
 	objects, err := s.objects(ctx, deletableKinds)
 	for _, o := range objects {
-		faults = append(faults, fault{target: o.target(), inject: func(ctx context.Context, lift *undoStack) error {
+		isLasting := o.isInShop() && !o.hasController()
+		faults = append(faults, fault{target: o.target(), needsBundle: isLasting, inject: func(ctx context.Context, lift *undoStack) error {
 			if !o.hasController() || o.isGeneratedSecret() {
 				// Helm's next upgrade would conflict with another field manager.
 				manifest, err := s.kubectl(ctx, o.args("get", "--show-managed-fields", "-o", "json")...)
@@ -119,7 +122,7 @@ func (s *soak) editObject(ctx context.Context) (faults []fault, err error) {
 	objects, err := s.objects(ctx, "secrets")
 	for _, o := range objects {
 		isFromChart := o.Type != "helm.sh/release.v1" && !o.hasController()
-		if !isFromChart || o.Metadata.Namespace != shopNamespace {
+		if !isFromChart || !o.isInShop() {
 			continue
 		}
 		for key, original := range o.Data {
@@ -145,7 +148,7 @@ func (s *soak) scaleToZero(ctx context.Context) (faults []fault, err error) {
 			_, err := s.kubectl(ctx, o.args("scale", "--replicas", strconv.Itoa(replicas))...)
 			return err
 		}
-		faults = append(faults, fault{target: o.target(), inject: func(ctx context.Context, lift *undoStack) error {
+		faults = append(faults, fault{target: o.target(), needsBundle: o.isInShop(), inject: func(ctx context.Context, lift *undoStack) error {
 			lift.push(onceAPIResponds(func(ctx context.Context) error { return scale(ctx, o.Spec.Replicas) }))
 			return scale(ctx, 0)
 		}})

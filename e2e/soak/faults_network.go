@@ -78,7 +78,8 @@ func (s *soak) dropPort(ctx context.Context) (faults []fault, err error) {
 			match := fmt.Sprintf(" ! -d %s -p %s --dport %d", serverAddr, p.protocol, p.number) // the relay is on 443 too
 			faults = append(faults, fault{
 				target: fmt.Sprintf("%s/%d/%s", row.Name, p.number, p.protocol), blocks: workers(rows),
-				inject: dropPackets(row.NetNS, "PREROUTING"+match, "OUTPUT"+match),
+				needsBundle: p.number == frontPort || p.number == storePort,
+				inject:      dropPackets(row.NetNS, "PREROUTING"+match, "OUTPUT"+match),
 			})
 		}
 	}
@@ -131,7 +132,9 @@ func (s *soak) dropInterface(ctx context.Context) (faults []fault, err error) {
 		namesOnePod := len(p.dirs) == 1
 		if id, err := os.Readlink(namespace); err == nil && !isListed[id] && namesOnePod {
 			isListed[id] = true
-			faults = append(faults, drop(p.machine+"/"+p.name, namespace, "eth0"))
+			f := drop(p.machine+"/"+p.name, namespace, "eth0")
+			f.needsBundle = p.isApplication()
+			faults = append(faults, f)
 		}
 	}
 	return faults, err

@@ -76,6 +76,14 @@ func programName(cmdline string) string {
 	return filepath.Base(args[0])
 }
 
+// isTill reports whether the program takes the sales, in the shop's bundle or in e2e/till.
+func (p program) isTill() bool { return p.name == "till" || p.name == "till-front" }
+
+// isApplication reports whether the program is a till or stores its sales.
+func (p program) isApplication() bool {
+	return p.isTill() || p.name == "postgres" || p.name == "till-store"
+}
+
 // send signals the program's processes that still exist.
 func (p program) send(sig unix.Signal) error {
 	for _, dir := range p.dirs {

@@ -92,7 +92,11 @@ func (s *soak) makeSales(ctx context.Context) {
 func (s *soak) callTill(ctx context.Context, method, path string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, saleTimeout)
 	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, method, fmt.Sprintf("https://%s:%d%s", s.virtualIP, tillPort, path), nil)
+	url := fmt.Sprintf("https://%s:%d%s", s.virtualIP, tillPort, path)
+	if s.usesKubectl {
+		url = fmt.Sprintf("http://%s:%d%s", s.virtualIP, tillNodePort, path)
+	}
+	request, err := http.NewRequestWithContext(ctx, method, url, nil)
 	if err != nil {
 		return nil, err
 	}

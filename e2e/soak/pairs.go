@@ -11,9 +11,11 @@ import (
 	"github.com/muster-edge/muster/e2e/soak/judge"
 )
 
-// pair is a release with the site's secret for it.
+// pair is a release with the site's secret for it. With -kubectl, a release is only an OS image, and the secret stays.
 type pair struct {
 	version, paymentKey string
+	// os is the version of the release's OS image.
+	os string
 	// base is the text of baseFile that names the release.
 	base string
 }
@@ -48,7 +50,14 @@ func (s *soak) nextPair(ctx context.Context, c pairChange) (pair, error) {
 		return next, nil
 	}
 	next.version = fmt.Sprintf("v%d", s.pairs)
-	if err := s.publish(ctx, next, c); err != nil {
+	if c.hasNewOS {
+		next.os = next.version
+	}
+	publish := s.publish
+	if s.usesKubectl {
+		next.paymentKey, publish = s.goodPair.paymentKey, s.publishOS
+	}
+	if err := publish(ctx, next, c); err != nil {
 		return next, fmt.Errorf("publish %s: %w", next.version, err)
 	}
 	s.logf("  published %s", next.version)
@@ -59,8 +68,13 @@ func (s *soak) nextPair(ctx context.Context, c pairChange) (pair, error) {
 
 // applyPair commits and applies a pair, and waits for the verdict.
 func (s *soak) applyPair(ctx context.Context, p pair, flags ...string) error {
-	if err := errors.Join(s.write(baseFile, p.base), s.writeSecrets(ctx, p)); err != nil {
+	if err := s.write(baseFile, p.base); err != nil {
 		return err
+	}
+	if !s.usesKubectl {
+		if err := s.writeSecrets(ctx, p); err != nil {
+			return err
+		}
 	}
 	args := append([]string{"fleet", "apply", "--yes", "--commit", "Apply " + p.version}, flags...)
 	if out, err := s.laptop(ctx, args...); err != nil {
@@ -76,7 +90,7 @@ func (s *soak) installApplication(ctx context.Context) error {
 	if err := s.applyPair(ctx, s.goodPair); err != nil {
 		return err
 	}
-	return s.checkOS(ctx, s.goodPair.version)
+	return s.checkOS(ctx, s.goodPair.os)
 }
 
 // changePair applies a change, and records what Muster's verdict on it was worth.
@@ -86,6 +100,14 @@ func (s *soak) changePair(ctx context.Context, c pairChange, lift *undoStack) er
 		return err
 	}
 	s.paymentKeys.Store(&[]string{s.goodPair.paymentKey, next.paymentKey})
+	hasBadOS := c.isBad && c.hasNewOS
+	if hasBadOS {
+		stop, err := s.crashTillsOn(ctx, next.os)
+		if err != nil {
+			return err
+		}
+		lift.push(stop)
+	}
 	failure := s.applyPair(ctx, next, "--now")
 	result := judge.Change{At: time.Now(), IsBad: c.isBad, IsDone: failure == nil}
 	if !result.IsDone {
@@ -100,10 +122,13 @@ func (s *soak) changePair(ctx context.Context, c pairChange, lift *undoStack) er
 		lift.push(func(ctx context.Context) error { return s.applyPair(ctx, s.goodPair, "--now") })
 	}
 	s.paymentKeys.Store(&[]string{s.goodPair.paymentKey})
-	result.Err = s.sellAcrossRestart(ctx)
-	if result.IsDone && c.hasNewOS {
-		result.Err = errors.Join(result.Err, s.checkOS(ctx, next.version))
+	switch {
+	case result.IsDone && c.hasNewOS:
+		result.Err = s.checkOS(ctx, next.os)
+	case hasBadOS:
+		result.Err = s.waitForOSRollback(ctx)
 	}
+	result.Err = errors.Join(result.Err, s.sellAcrossRestart(ctx))
 	s.journal.record(func(o *judge.Observations) { o.Changes = append(o.Changes, result) })
 	return nil
 }
@@ -125,7 +150,8 @@ func (s *soak) hasRolledBack(ctx context.Context) bool {
 		Application struct{ State string }
 	}
 	err := s.query(ctx, &status, "--site", siteName, "rollout", "status")
-	return err == nil && status.State == "halted" && status.Application.State == "installed"
+	hasApplication := s.usesKubectl || status.Application.State == "installed"
+	return err == nil && status.State == "halted" && hasApplication
 }
 
 // salesPerCheck is enough to reach every till.

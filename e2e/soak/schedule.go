@@ -45,11 +45,13 @@ type schedule struct {
 	dealt    int
 }
 
-// newSchedule returns a random schedule for a site of the given size. If named is a list of KIND or KIND=TARGET,
-// separated by commas, the schedule repeats that list instead.
-func newSchedule(seed uint64, size int, named string) (*schedule, error) {
-	s := &schedule{rand: rand.New(rand.NewPCG(seed, uint64(size))), isRandom: named == ""}
-	kinds := slices.DeleteFunc(slices.Clone(faultKinds), func(k faultKind) bool { return size < k.minSize })
+// newSchedule returns a random schedule for the site of a run. If o.named is a list of KIND or KIND=TARGET, separated by
+// commas, the schedule repeats that list instead.
+func newSchedule(o options) (*schedule, error) {
+	s := &schedule{rand: rand.New(rand.NewPCG(o.seed, uint64(o.size))), isRandom: o.named == ""}
+	kinds := slices.DeleteFunc(slices.Clone(faultKinds), func(k faultKind) bool {
+		return o.size < k.minSize || (o.usesKubectl && k.needsBundle)
+	})
 	var names []string
 	for _, kind := range kinds {
 		names = append(names, kind.name)
@@ -60,11 +62,11 @@ func newSchedule(seed uint64, size int, named string) (*schedule, error) {
 		}
 		return s, nil
 	}
-	for entry := range strings.SplitSeq(named, ",") {
+	for entry := range strings.SplitSeq(o.named, ",") {
 		kind, filter, _ := strings.Cut(entry, "=")
 		i := slices.Index(names, kind)
 		if i < 0 {
-			return nil, fmt.Errorf("a site of this size has no fault %q; choose from %s", kind, strings.Join(names, ", "))
+			return nil, fmt.Errorf("this site has no fault %q; choose from %s", kind, strings.Join(names, ", "))
 		}
 		s.deck = append(s.deck, turn{kind: kinds[i], filter: filter})
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 func deal(t *testing.T, seed uint64, size int, named string) (turns []string) {
-	s, err := newSchedule(seed, size, named)
+	s, err := newSchedule(options{seed: seed, size: size, named: named})
 	require.NoError(t, err)
 	for range 100 {
 		next := s.next()
@@ -31,8 +31,19 @@ func TestSchedule_RepeatsNamedFaults(t *testing.T) {
 	for i, want := range []string{"idle", "drop-port 53/udp", "idle"} {
 		require.Contains(t, turns[i], want)
 	}
-	_, err := newSchedule(1, 1, "partition")
+	_, err := newSchedule(options{size: 1, named: "partition"})
 	require.Error(t, err)
+}
+
+func TestSchedule_HasOSImagesButNoReleasesWithKubectl(t *testing.T) {
+	s, err := newSchedule(options{size: 2, usesKubectl: true})
+	require.NoError(t, err)
+	var names []string
+	for range s.deck {
+		names = append(names, s.next().kind.name)
+	}
+	require.Subset(t, names, []string{"os-release", "bad-os-release", "power-cut"})
+	require.NotContains(t, names, "release")
 }
 
 func TestTurn_ChoosesTheSameTargetAmongOthers(t *testing.T) {

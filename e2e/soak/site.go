@@ -37,10 +37,17 @@ func (s *soak) path(file string) string { return filepath.Join(s.dir, file) }
 func (s *soak) openShop(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, setupTimeout)
 	defer cancel()
-	for _, next := range []step{
+	steps := []step{
 		s.prepareExample, s.startLab, s.connectLaptop, s.startRegistry, s.startBackupStore, s.loadCertificate,
 		s.initFleet, s.startRelay, s.addSite, s.installSite, s.installApplication, s.checkPodSecurity,
-	} {
+	}
+	if s.usesKubectl {
+		steps = []step{
+			s.buildTill, s.startLab, s.connectLaptop, s.startRegistry,
+			s.initFleet, s.startRelay, s.addPlainSite, s.installSite, s.deployTill, s.checkPodSecurity,
+		}
+	}
+	for _, next := range steps {
 		if err := next(ctx); err != nil {
 			return fmt.Errorf("set up the shop: %w", err)
 		}
@@ -50,9 +57,13 @@ func (s *soak) openShop(ctx context.Context) error {
 
 func (s *soak) startLab(ctx context.Context) (err error) {
 	opts := lab.Options{Dir: s.path("lab"), Binary: s.muster, K3s: s.k3s, Helm: s.helm, Image: "ocifile:" + s.path(osFile)}
+	opts.Binds = map[string]string{}
 	if s.addons != "" {
 		opts.Env = []string{"K3SLAB_ADDONS=" + s.addons}
-		opts.Binds = map[string]string{s.addons: s.addons}
+		opts.Binds[s.addons] = s.addons
+	}
+	if s.usesKubectl {
+		opts.Binds["/var/lib/rancher/k3s/agent/images/"+tillFile] = s.path(tillFile)
 	}
 	if s.Lab, err = lab.New(opts); err != nil {
 		return err
@@ -187,7 +198,9 @@ const siteConfig = `upgrade.allow-insecure-registries: true
 upgrade.soak: 10s
 k3s.args: [--kubelet-arg=eviction-pressure-transition-period=30s]
 kubevip.eip: %s
-applications.values:
+`
+
+const siteValues = `applications.values:
   db: {instances: %d}
   cloudnative-pg: {replicaCount: %d}
   till:
@@ -197,17 +210,25 @@ applications.values:
 
 // addSite publishes the first release, and describes the site.
 func (s *soak) addSite(ctx context.Context) (err error) {
-	if s.goodPair, err = s.nextPair(ctx, pairChange{command: "till"}); err != nil {
+	if s.goodPair, err = s.nextPair(ctx, pairChange{command: "till", hasNewOS: true}); err != nil {
 		return err
 	}
+	if err := s.describeSite(ctx, fmt.Sprintf(siteValues, s.masters(), min(s.size, 2))); err != nil {
+		return err
+	}
+	return s.writeSecrets(ctx, s.goodPair)
+}
+
+// describeSite adds the site to the fleet, with more settings than those of siteConfig.
+func (s *soak) describeSite(ctx context.Context, more string) error {
 	if _, err := s.laptop(ctx, "fleet", "add", siteName, "ring=0", fmt.Sprint("boxes=", s.size)); err != nil {
 		return err
 	}
-	config := fmt.Sprintf(siteConfig, s.virtualIP, s.masters(), min(s.size, 2))
+	config := fmt.Sprintf(siteConfig, s.virtualIP) + more
 	if s.masters() == 2 {
 		config += "p2p.replace_after: 60s\n" // for leaveLoneSurvivor
 	}
-	return errors.Join(s.write("fleet/sites/"+siteName+".yaml", config), s.writeSecrets(ctx, s.goodPair))
+	return s.write("fleet/sites/"+siteName+".yaml", config)
 }
 
 // checkPodSecurity fails unless the site refuses a privileged pod.

@@ -67,7 +67,7 @@ func Main(args []string, out io.Writer) int {
 	opts, err := parseOptions(args, out)
 	var turns *schedule
 	if err == nil {
-		turns, err = newSchedule(opts.seed, opts.size, opts.named)
+		turns, err = newSchedule(opts)
 	}
 	if err != nil {
 		fmt.Fprintln(out, "soak:", err)
@@ -128,6 +128,9 @@ func (s *soak) run(ctx context.Context, turns *schedule) error {
 			return err
 		}
 	}
+	if s.usesKubectl {
+		return s.checkLeaks(ctx)
+	}
 	return errors.Join(s.checkBackups(), s.checkLeaks(ctx))
 }
 
@@ -143,6 +146,7 @@ func (s *soak) playTurn(ctx context.Context, t turn) error {
 	if err != nil {
 		return fmt.Errorf("list the targets of %s: %w", t.kind.name, err)
 	}
+	faults = slices.DeleteFunc(faults, func(f fault) bool { return s.usesKubectl && f.needsBundle })
 	f, ok := t.choose(faults)
 	isRandom := s.named == ""
 	hidesLeaks := f.restartsAgent && s.lastThirdUsage != nil
