@@ -10,12 +10,16 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// checkIPForwarding returns a condition if IPv4 forwarding is disabled. Pod networking requires it.
+// checkIPForwarding returns a condition if a kernel setting stops the pods' IPv4 packets. Those of the host are neither
+// bridged nor forwarded, so a probe from there does not notice.
 func checkIPForwarding(root string) condition.Condition {
-	if readProcInt(root+"/proc/sys/net/ipv4/ip_forward") != 0 {
-		return condition.Condition{}
+	switch {
+	case readProcInt(root+"/proc/sys/net/ipv4/ip_forward") == 0:
+		return condition.IPForwardingDisabled.New()
+	case readProcInt(root+"/proc/sys/net/bridge/bridge-nf-call-iptables") == 0:
+		return condition.ServiceUnreachable.New("service", "cluster DNS", "error", "net.bridge.bridge-nf-call-iptables is 0")
 	}
-	return condition.IPForwardingDisabled.New()
+	return condition.Condition{}
 }
 
 // limitCheckInterval is the time between two runs of a [limitCheck].

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net/netip"
 	"net/url"
 	"os"
@@ -32,66 +31,21 @@ const (
 	dnsTimeout = time.Second
 	// dnsQueries is how many queries must succeed. Each may go to another replica, and so cross to another node.
 	dnsQueries = 4
-	// maxProbedPods limits the pods from which a probe is tried, and the DNS pods that are probed directly.
+	// maxProbedPods limits the DNS pods that are probed directly.
 	maxProbedPods = 3
 )
 
-// PodNetwork probes the network as this node's pods use it. A Node stays Ready even if its pods have no connectivity,
-// and the host's own packets pass neither the bridge nor the FORWARD chain. The probes borrow the network namespaces of
-// running pods, because a pod of Muster's own would take 10 MB on every node.
+// PodNetwork probes kube-proxy's rules and flannel's routes, because a Node stays Ready even if its pods have no
+// connectivity. It probes from the host: a NetworkPolicy may isolate any user's pod, and a pod of Muster's own would take
+// 10 MB on every node.
 type PodNetwork struct {
-	root string
-	// Only Probe uses these fields.
-	lastGood  netprobe.Namespace
-	clusterIP netip.Addr // of cluster DNS, while it answers the host
+	root      string
+	clusterIP netip.Addr // of cluster DNS, while it answers
 }
 
-// resolver is a client of cluster DNS.
-type resolver struct {
-	from   netprobe.Namespace
-	server netip.AddrPort
-	// domain is the cluster's, or "" on the host, which then accepts any response.
-	domain string
-}
-
-// Namespaces returns the network namespaces of the running pods that use cluster DNS.
-func (p LocalPods) Namespaces() (all []netprobe.Namespace) {
-	for _, r := range podResolvers(p.root) {
-		all = append(all, r.from)
-	}
-	return all
-}
-
-// Probe returns why pods on the node with this name cannot reach a Service by its name. It does not apply in a cluster
-// without DNS, or on a node that has neither pods nor flannel.
-func (p *PodNetwork) Probe(ctx context.Context, role Role, name string) (problem condition.Condition, applies bool) {
-	pods := podResolvers(p.root)
-	if len(pods) == 0 {
-		return p.probeFromHost(ctx, role, name)
-	}
-	if pods[0].server.Addr().Is4() && exists(p.root+upstream.FlannelConfig) {
-		problem = checkIPForwarding(p.root)
-	}
-	if !problem.IsZero() {
-		return problem, true
-	}
-	// One pod is enough, because a NetworkPolicy may isolate the others.
-	rand.Shuffle(len(pods), func(i, j int) { pods[i], pods[j] = pods[j], pods[i] })
-	first := max(0, slices.IndexFunc(pods, func(r resolver) bool { return r.from == p.lastGood }))
-	var err error
-	for i := range min(len(pods), maxProbedPods) {
-		pod := pods[(first+i)%len(pods)]
-		if err = pod.probe(ctx); err == nil {
-			p.lastGood = pod.from
-			return condition.Condition{}, true
-		}
-	}
-	problem, applies = diagnoseDNS(ctx, p.root, role, name, pods[first].server)
-	return condition.First(problem, condition.ServiceUnreachable.New("service", "cluster DNS", "error", err)), applies
-}
-
-// probeFromHost tests kube-proxy and flannel's routes on a node without pods, such as one that was drained.
-func (p *PodNetwork) probeFromHost(ctx context.Context, role Role, name string) (_ condition.Condition, applies bool) {
+// Probe returns why pods on the node with this name cannot reach the Service of cluster DNS. It does not apply in a
+// cluster without DNS or flannel, or if a NetworkPolicy keeps the host from DNS.
+func (p *PodNetwork) Probe(ctx context.Context, role Role, name string) (_ condition.Condition, applies bool) {
 	if !exists(p.root + upstream.FlannelConfig) { // another network may keep the host from pods
 		return condition.Condition{}, false
 	}
@@ -104,13 +58,18 @@ func (p *PodNetwork) probeFromHost(ctx context.Context, role Role, name string) 
 	if !p.clusterIP.IsValid() {
 		return missingDNS(p.root)
 	}
-	server := netip.AddrPortFrom(p.clusterIP, 53)
-	if (resolver{from: netprobe.Host, server: server}).probe(ctx) == nil {
-		return condition.Condition{}, true
+	if problem := checkIPForwarding(p.root); p.clusterIP.Is4() && !problem.IsZero() {
+		return problem, true
 	}
-	p.clusterIP = netip.Addr{}
-	problem, applies := diagnoseDNS(ctx, p.root, role, name, server)
-	return problem, applies && !problem.IsZero()
+	server := netip.AddrPortFrom(p.clusterIP, 53)
+	for range dnsQueries {
+		if queryDNS(ctx, server) != nil {
+			p.clusterIP = netip.Addr{}
+			problem, applies := diagnoseDNS(ctx, p.root, role, name, server)
+			return problem, applies && !problem.IsZero()
+		}
+	}
+	return condition.Condition{}, true
 }
 
 // findClusterDNS returns the address of the Service kube-dns, or the zero value if there is none.
@@ -136,71 +95,41 @@ func missingDNS(root string) (_ condition.Condition, applies bool) {
 	return condition.AddonUnhealthy.New("object", "Service kube-dns", "reason", "it does not exist"), true
 }
 
-// podResolvers returns the running pods that use cluster DNS from a network namespace of their own. That leaves out
-// CoreDNS, whose queries to itself would succeed on a broken network.
-func podResolvers(root string) (all []resolver) {
-	host, _ := os.Readlink(root + string(netprobe.Host))
-	files, _ := filepath.Glob(root + upstream.PodResolvConfs) // fails only for a malformed pattern
+// Namespaces returns the network namespaces of the running pods that use cluster DNS, except for the host's.
+func (p LocalPods) Namespaces() (all []netprobe.Namespace) {
+	host, _ := os.Readlink(p.root + string(netprobe.Host))
+	files, _ := filepath.Glob(p.root + upstream.PodResolvConfs) // fails only for a malformed pattern
 	for _, path := range files {
 		sandbox := filepath.Base(filepath.Dir(path))
-		pid := readProcInt(filepath.Join(root, upstream.ContainerdTaskDir, sandbox, "init.pid"))
-		from := fmt.Sprintf("%s/proc/%d/ns/net", root, pid)
-		if namespace, err := os.Readlink(from); err != nil || namespace == host {
-			continue
-		}
-		if server, domain := readResolvConf(path); server.IsValid() && domain != "" {
-			all = append(all, resolver{netprobe.Namespace(from), netip.AddrPortFrom(server, 53), domain})
+		pid := readProcInt(filepath.Join(p.root, upstream.ContainerdTaskDir, sandbox, "init.pid"))
+		from := fmt.Sprintf("%s/proc/%d/ns/net", p.root, pid)
+		if namespace, err := os.Readlink(from); err == nil && namespace != host && usesClusterDNS(path) {
+			all = append(all, netprobe.Namespace(from))
 		}
 	}
 	return all
 }
 
-// readResolvConf returns a pod's first DNS server, and the cluster domain if it searches that.
-func readResolvConf(path string) (server netip.Addr, domain string) {
-	config, err := dns.ClientConfigFromFile(path)
-	if err != nil || len(config.Servers) == 0 { // the pod may have just exited
-		return netip.Addr{}, ""
-	}
-	server, _ = netip.ParseAddr(config.Servers[0])
-	for _, search := range config.Search {
-		if after, found := strings.CutPrefix(search, "svc."); found {
-			domain = after
-		}
-	}
-	return server, domain
+// usesClusterDNS reports whether a pod's resolv.conf searches the cluster's Services.
+func usesClusterDNS(path string) bool {
+	config, err := dns.ClientConfigFromFile(path) // the pod may have just exited
+	return err == nil && slices.ContainsFunc(config.Search, func(domain string) bool { return strings.HasPrefix(domain, "svc.") })
 }
 
-// probe resolves the name of a Service through the Service of cluster DNS, which takes the path of any call between pods.
-func (r resolver) probe(ctx context.Context) error {
-	for range dnsQueries {
-		if err := r.query(ctx); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (r resolver) query(ctx context.Context) error {
-	conn, err := r.from.Dial(ctx, "udp", r.server)
+// queryDNS accepts any response from a DNS server.
+func queryDNS(ctx context.Context, server netip.AddrPort) error {
+	conn, err := netprobe.Host.Dial(ctx, "udp", server)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
 	// The host does not know the cluster domain, and CoreDNS would forward another name over the uplink.
-	name, _ := dns.ReverseAddr(r.server.Addr().String()) // the address is valid
-	kind := dns.TypePTR
-	if r.domain != "" {
-		name = "kubernetes.default.svc." + dns.Fqdn(r.domain)
-		kind = dns.TypeA
-	}
+	name, _ := dns.ReverseAddr(server.Addr().String()) // the address is valid
 	client := dns.Client{Timeout: dnsTimeout}
-	question := new(dns.Msg).SetQuestion(name, kind)
-	answer, _, err := client.ExchangeWithConnContext(ctx, question, &dns.Conn{Conn: conn})
+	question := new(dns.Msg).SetQuestion(name, dns.TypePTR)
+	_, _, err = client.ExchangeWithConnContext(ctx, question, &dns.Conn{Conn: conn})
 	if os.IsTimeout(err) { // the same socket reaches the same replica
-		answer, _, err = client.ExchangeWithConnContext(ctx, question, &dns.Conn{Conn: conn})
-	}
-	if err == nil && r.domain != "" && answer.Rcode != dns.RcodeSuccess {
-		return fmt.Errorf("%s responds with %s for %s", r.server.Addr(), dns.RcodeToString[answer.Rcode], r.domain)
+		_, _, err = client.ExchangeWithConnContext(ctx, question, &dns.Conn{Conn: conn})
 	}
 	return err
 }
@@ -224,7 +153,7 @@ func diagnoseDNS(
 		return condition.ClusterDNSNotReady.New("service", service), true
 	}
 	for _, pod := range pods[:min(len(pods), maxProbedPods)] {
-		switch err := (resolver{from: netprobe.Host, server: pod.addr}).query(ctx); {
+		switch err := queryDNS(ctx, pod.addr); {
 		case errors.Is(err, unix.ECONNREFUSED):
 			return condition.Condition{}, true // a NetworkPolicy admits only pods
 		case err != nil && pod.node == name:
@@ -233,7 +162,7 @@ func diagnoseDNS(
 			return condition.PodNetworkUnreachable.New("name", pod.node, "unit", shortUnitName(role)), true
 		}
 	}
-	if (resolver{from: netprobe.Host, server: server}).query(ctx) == nil {
+	if queryDNS(ctx, server) == nil {
 		return condition.Condition{}, true
 	}
 	return condition.KubeProxyRulesMissing.New("unit", shortUnitName(role)), true

@@ -40,16 +40,16 @@ func linkNamespace(t *testing.T, m *machine, pid, namespace string) {
 	require.NoError(t, os.Symlink(namespace, m.path("/proc/"+pid+"/ns/net")))
 }
 
-func TestPodResolver_UsesPodWithClusterDNS(t *testing.T) {
+func TestLocalPods_NamespacesAreThoseWithClusterDNS(t *testing.T) {
 	m := newMachine(t)
 	linkNamespace(t, m, "self", "net:[1]")
 	startPod(t, m, "10", "net:[2]", "search lan\nnameserver 192.168.1.1\n") // dnsPolicy: Default
 	startPod(t, m, "11", "net:[1]", podConf)                                // hostNetwork
 	m.write(resolvConfPath("12"), podConf)                                  // from before the boot
-	require.Empty(t, podResolvers(m.root))
+	pods := LocalPods{root: m.root}
+	require.Empty(t, pods.Namespaces())
 	startPod(t, m, "13", "net:[3]", podConf)
-	want := resolver{netprobe.Namespace(m.path("/proc/13/ns/net")), netip.MustParseAddrPort("10.43.0.10:53"), "site.lan"}
-	require.Equal(t, []resolver{want}, podResolvers(m.root))
+	require.Equal(t, []netprobe.Namespace{netprobe.Namespace(m.path("/proc/13/ns/net"))}, pods.Namespaces())
 }
 
 // startDNSServer echoes the first bytes of each query until the test ends. A complete echo is a valid response.
@@ -130,6 +130,7 @@ func TestDiagnoseDNS_IdentifiesCause(t *testing.T) {
 
 func TestPodNetwork_PassesOnlyWithAnAnswer(t *testing.T) {
 	m := newMachine(t)
+	startPod(t, m, "10", "net:[2]", podConf) // it reaches nothing, as under a NetworkPolicy
 	network := PodNetwork{root: m.root}
 	_, applies := network.Probe(t.Context(), Agent, "n1")
 	require.False(t, applies, "another network than flannel may keep machines from pods")
@@ -140,10 +141,15 @@ func TestPodNetwork_PassesOnlyWithAnAnswer(t *testing.T) {
 	}
 	m.write(upstream.FlannelConfig, "{}")
 	require.Equal(t, condition.K3sStatusUnknown, probe())
-	startPod(t, m, "10", "net:[2]", strings.Replace(podConf, "10.43.0.10", "127.0.0.77", 1))
-	require.Equal(t, condition.ClusterDNSUnreachable, probe())
+	probeDNS := func() condition.Code {
+		network.clusterIP = netip.MustParseAddr("127.0.0.77") // unused address
+		return probe()
+	}
+	require.Equal(t, condition.ClusterDNSUnreachable, probeDNS())
+	m.write("/proc/sys/net/bridge/bridge-nf-call-iptables", "0\n")
+	require.Equal(t, condition.ServiceUnreachable, probeDNS())
 	m.write("/proc/sys/net/ipv4/ip_forward", "0\n")
-	require.Equal(t, condition.IPForwardingDisabled, probe())
+	require.Equal(t, condition.IPForwardingDisabled, probeDNS())
 }
 
 func TestMissingDNS_FailsUnlessCoreDNSIsDisabled(t *testing.T) {

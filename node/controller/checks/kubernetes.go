@@ -62,7 +62,7 @@ func (p Addons) Probe(ctx context.Context, s *site.Snapshot) health.Result {
 	return r
 }
 
-// PodNetwork passes if a pod on this node resolves a name through the Service of cluster DNS.
+// PodNetwork passes if this node reaches cluster DNS through its Service, and forwards the packets of pods.
 type PodNetwork struct {
 	K3s     K3s
 	Network *k3s.PodNetwork
