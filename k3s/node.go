@@ -19,6 +19,9 @@ import (
 // CordonAnnotation marks a Node that Muster cordoned for a drain. Muster never removes a cordon without it.
 const CordonAnnotation = "muster/cordoned"
 
+// RolloutCheckAnnotation exempts a workload from a rollout's checks, and from spreading, if its value is "false".
+const RolloutCheckAnnotation = "muster/rollout-check"
+
 // nodeResyncInterval is the time between full reads of the Node. A watch alone misses changes after a snapshot restore,
 // which moves resource versions backwards.
 const nodeResyncInterval = 5 * time.Minute

@@ -41,7 +41,7 @@ var (
 	})
 	DrainTimedOut = define(Definition{
 		Code: "DrainTimedOut", Type: TypeRestartPending, Severity: Pending,
-		Message: "Pod {pod} still may not be evicted: {budget}. The coordinator deletes it if it is the only replica.",
+		Message: "Pod {pod} still may not be evicted: {budget}. The coordinator deletes it if it is an application's only replica.",
 	})
 	RebootPostponed = define(Definition{
 		Code: "RebootPostponed", Type: TypeRestartPending, Severity: Warning,

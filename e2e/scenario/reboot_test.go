@@ -107,11 +107,10 @@ func TestLongReboot_KeepsLastGoodReplica(t *testing.T) {
 		kubectl("rollout", "status", "deployment", app, "--timeout=10s")
 	}
 	primary := protect("db")
-	protect("single")
+	single := protect("single")
 	kubectl("uncordon", master)
 	kubectl("scale", "deployment", "db", "--replicas", "4")
 	kubectl("rollout", "status", "deployment", "db", "--timeout=10s")
-	pods := kubectl(append(onWorker, "get", "pods", "-l", "app", "-o", "name")...)
 
 	s.stubReboot(worker)
 	s.run(worker, "muster", "node", "reboot")
@@ -122,7 +121,8 @@ func TestLongReboot_KeepsLastGoodReplica(t *testing.T) {
 		}
 		return nil
 	})
-	require.Equal(t, pods, kubectl(append(onWorker, "get", "pods", "-l", "app", "-o", "name")...), "nothing was evicted")
+	pods := kubectl(append(onWorker, "get", "pods", "-l", "app", "-o", "name")...)
+	require.ElementsMatch(t, []string{"pod/" + primary, "pod/" + single}, strings.Fields(pods), "only protected pods remain")
 
 	kubectl("label", "pod", primary, "primary-") // a switchover
 	s.waitCondition(readyTimeout, worker, condition.Rebooting)

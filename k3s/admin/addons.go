@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,7 +13,6 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
 	"github.com/muster-edge/muster/k3s"
@@ -33,26 +31,22 @@ const (
 )
 
 // ReplicateCoreDNS gives K3s's CoreDNS two replicas if two Nodes can run them, and otherwise one. It does nothing if a
-// user has scaled, replaced or disabled it. With rebalance, it also evicts one of two pods that share a node.
-func (c *Cluster) ReplicateCoreDNS(ctx context.Context, rebalance bool) error {
+// user has scaled, replaced or disabled it.
+func (c *Cluster) ReplicateCoreDNS(ctx context.Context) error {
 	err := c.withClient(k3s.Server, func(client apiClient) error {
 		d, found, err := client.findAddon(ctx, upstream.CoreDNS)
 		if !found {
 			return err
 		}
-		var suitable []nodeObject
+		var suitable int32
 		if err := forEach(ctx, client, "/api/v1/nodes", "application/json", func(n nodeObject) {
 			if d.fits(n) {
-				suitable = append(suitable, n)
+				suitable++
 			}
 		}); err != nil {
 			return err
 		}
-		replicated, err := client.scaleCoreDNS(ctx, d, int32(max(1, min(len(suitable), addonReplicas))))
-		if err != nil || !replicated || !rebalance {
-			return err
-		}
-		return c.newEvictor(client, client).rebalance(ctx, d, suitable)
+		return client.scaleCoreDNS(ctx, d, max(1, min(suitable, addonReplicas)))
 	})
 	if err != nil {
 		return fmt.Errorf("replicate CoreDNS: %w", err)
@@ -71,54 +65,24 @@ func (c apiClient) findAddon(ctx context.Context, name string) (d deployment, fo
 	return d, err == nil && !autoscaled, ignoreStatus(err, http.StatusNotFound)
 }
 
-// scaleCoreDNS sets the replica count, and reports whether Muster had already set it to two.
-func (c apiClient) scaleCoreDNS(ctx context.Context, d deployment, replicas int32) (replicated bool, err error) {
+// scaleCoreDNS sets the replica count, unless that is a user's.
+func (c apiClient) scaleCoreDNS(ctx context.Context, d deployment, replicas int32) error {
 	isBundled := d.Annotations[upstream.AddonAnnotation] == upstream.CoreDNS
-	if !isBundled || strconv.Itoa(int(d.replicas())) != cmp.Or(d.Annotations[replicasAnnotation], "1") {
-		return false, nil
+	isOurs := strconv.Itoa(int(d.replicas())) == cmp.Or(d.Annotations[replicasAnnotation], "1")
+	if !isBundled || !isOurs || d.replicas() == replicas {
+		return nil
 	}
-	if d.replicas() == replicas {
-		return replicas == addonReplicas, nil
-	}
-	err = c.sendJSON(ctx, http.MethodPatch, systemDeployments+upstream.CoreDNS, map[string]any{
+	err := c.sendJSON(ctx, http.MethodPatch, systemDeployments+upstream.CoreDNS, map[string]any{
 		"metadata": map[string]any{
 			"resourceVersion": d.ResourceVersion,
 			"annotations":     map[string]string{replicasAnnotation: strconv.Itoa(int(replicas))},
 		},
 		"spec": map[string]int32{"replicas": replicas},
 	})
-	return false, ignoreStatus(err, http.StatusConflict)
+	return ignoreStatus(err, http.StatusConflict)
 }
 
-// rebalance evicts one of two ready pods that share a node, if another node can run it now. The Deployment's topology
-// spread constraint keeps the replacement off the first node.
-func (e evictor) rebalance(ctx context.Context, d deployment, suitable []nodeObject) error {
-	if d.Spec.Template.Spec.Affinity != nil { // fits does not evaluate it
-		return nil
-	}
-	var selector []string
-	for key, value := range ptr.Deref(d.Spec.Selector, metav1.LabelSelector{}).MatchLabels {
-		selector = append(selector, key+"="+value)
-	}
-	var list struct{ Items []pod }
-	query := url.Values{"labelSelector": {strings.Join(selector, ",")}, "fieldSelector": {notTerminated}}
-	if err := e.pods.GetJSON(ctx, "/api/v1/namespaces/"+systemNamespace+"/pods?"+query.Encode(), &list); err != nil {
-		return err
-	}
-	pods := list.Items
-	if len(pods) != addonReplicas || pods[0].Spec.NodeName != pods[1].Spec.NodeName {
-		return nil
-	}
-	hasTarget := slices.ContainsFunc(suitable, func(n nodeObject) bool {
-		return n.Name != pods[0].Spec.NodeName && !slices.ContainsFunc(n.Spec.Taints, isTransient)
-	})
-	if !hasTarget || !pods[0].isReady() || !pods[1].isReady() {
-		return nil
-	}
-	return e.evict(ctx, pods[:1])
-}
-
-// deployment is the Deployment of an add-on.
+// deployment adds this package's rules to a Deployment.
 type deployment struct{ appsv1.Deployment }
 
 func (d deployment) replicas() int32 { return ptr.Deref(d.Spec.Replicas, 0) }

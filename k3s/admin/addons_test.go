@@ -48,7 +48,7 @@ func coreDNSDeployment(replicas int, setByMuster, podSpec string) string {
 }
 
 func (a *addonCluster) replicate(t *testing.T) []string {
-	require.NoError(t, a.cluster.ReplicateCoreDNS(t.Context(), true))
+	require.NoError(t, a.cluster.ReplicateCoreDNS(t.Context()))
 	return a.Changes()
 }
 
@@ -102,23 +102,4 @@ func TestReplicateCoreDNS_LeavesUsersChoicesAlone(t *testing.T) {
 	a.Put(t, "nodes/n2", `{}`)
 	a.autoscalers = `{"spec": {"scaleTargetRef": {"name": "coredns"}}}`
 	require.Empty(t, a.replicate(t), "autoscaled")
-}
-
-func TestReplicateCoreDNS_SeparatesPodsOnceAnotherNodeIsAvailable(t *testing.T) {
-	a := newAddonCluster(t)
-	a.Put(t, coreDNSKey, coreDNSDeployment(2, "2", "{}"))
-	a.Put(t, "nodes/n2", `{"spec": {"taints": [{"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}]}}`)
-	a.service.pods = map[string]*fakeReplica{"a": {node: "n1", ready: true}, "b": {node: "n1", ready: true}}
-	a.replicate(t)
-	a.Put(t, "nodes/n2", `{}`)
-	require.NoError(t, a.cluster.ReplicateCoreDNS(t.Context(), false))
-	a.service.pods["b"].ready = false
-	a.replicate(t)
-	require.Empty(t, a.service.log)
-
-	a.service.pods["b"].ready = true
-	a.replicate(t)
-	a.service.pods["c"] = &fakeReplica{node: "n2", ready: true}
-	a.replicate(t)
-	require.Equal(t, []string{"withdraw a", "evict a"}, a.service.log)
 }

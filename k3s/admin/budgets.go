@@ -27,39 +27,47 @@ type ProtectedPod struct {
 	pod pod
 }
 
-// Cordon cordons the local Node and returns its protected pods. It evicts nothing. Operators such as CloudNativePG move
-// their primary off a cordoned node. The node's own credentials suffice. With an error, the list may be incomplete.
-func (c *Cluster) Cordon(ctx context.Context, role k3s.Role, node string) (protected []ProtectedPod, err error) {
-	err = c.withClient(role, func(client apiClient) error {
-		if err := client.cordon(ctx, node, true); err != nil {
-			return err
-		}
-		protected, err = client.protectedPods(ctx, node)
-		return err
-	})
-	if err != nil {
-		return protected, fmt.Errorf("check the PodDisruptionBudgets on Node %s: %w", node, err)
-	}
-	return protected, nil
+// nodePods are the evictable pods of a node, by what their budgets say.
+type nodePods struct {
+	allowed   []pod // including those that terminate
+	protected []ProtectedPod
+	// unhealthy pods are refused although they are not ready. A drain deletes them, because an application that is down
+	// everywhere would otherwise block the reboot that repairs it, and keep its volumes attached.
+	unhealthy []pod
 }
 
-// protectedPods ignores pods that are not ready. Otherwise an application that is down everywhere would block the reboot
-// that repairs it.
-func (c apiClient) protectedPods(ctx context.Context, node string) (protected []ProtectedPod, errs error) {
+// checkBudgets tries the evictions in a dry run. With an error, protected pods may be listed as allowed.
+func (c apiClient) checkBudgets(ctx context.Context, node string) (all nodePods, errs error) {
 	pods, errs := c.listPods(ctx, node)
 	for _, p := range pods {
-		isGoodReplica := p.isReady() || (p.isServingReplica() && p.DeletionTimestamp == nil)
-		if !p.isEvictable() || !isGoodReplica {
+		if !p.isEvictable() {
 			continue
 		}
 		err := c.evict(ctx, p, &metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}})
-		if budget, blocked := blockingBudget(err); blocked {
-			protected = append(protected, ProtectedPod{Name: p.Namespace + "/" + p.Name, Budget: budget, pod: p})
-		} else {
+		switch budget, blocked := blockingBudget(err); {
+		case !blocked:
+			all.allowed = append(all.allowed, p)
 			errs = errors.Join(errs, ignoreStatus(err, http.StatusNotFound))
+		case p.isReady() || p.isServingReplica():
+			all.protected = append(all.protected, ProtectedPod{Name: p.name(), Budget: budget, pod: p})
+		case p.isApplication():
+			all.unhealthy = append(all.unhealthy, p)
 		}
 	}
-	return protected, errs
+	return all, errs
+}
+
+// isApplication reports whether the pod belongs to a Deployment or a StatefulSet, or has a claim. Only then do its
+// namespace's pods and claims show whether it has replicas. Longhorn's engine, for one, has a budget for each node.
+func (p pod) isApplication() bool {
+	hasClaim := slices.ContainsFunc(p.Spec.Volumes, func(v map[string]any) bool { return v["persistentVolumeClaim"] != nil })
+	return hasClaim || p.isControlledBy("ReplicaSet", "StatefulSet")
+}
+
+// deletePod deletes a pod gracefully, whatever its budget says.
+func (c apiClient) deletePod(ctx context.Context, p pod) error {
+	err := c.sendJSON(ctx, http.MethodDelete, p.path(), metav1.NewPreconditionDeleteOptions(string(p.UID)))
+	return ignoreStatus(err, http.StatusNotFound, http.StatusConflict)
 }
 
 // blockingBudget returns the API server's explanation, if err means that budgets forbid an eviction.
@@ -72,12 +80,13 @@ func blockingBudget(err error) (explanation string, blocked bool) {
 	return kubeapi.Cause(err, string(policyv1.DisruptionBudgetCause))
 }
 
-// OverrideBudgets deletes the protected pods of a node and returns their names, unless one of them has a replica on
-// another node. Without one, a budget would hold up the node forever. Only a server may call it, because a kubelet cannot
-// see the pods of other nodes.
+// OverrideBudgets deletes the protected pods of a node's applications and returns their names, unless one of them has a
+// replica on another node. Without one, a budget would hold up the node forever. Only a server may call it, because a
+// kubelet cannot see the pods of other nodes.
 func (c *Cluster) OverrideBudgets(ctx context.Context, node string) (deleted []string, err error) {
 	err = c.withClient(k3s.Server, func(client apiClient) error {
-		protected, err := client.protectedPods(ctx, node)
+		pods, err := client.checkBudgets(ctx, node)
+		protected := slices.DeleteFunc(pods.protected, func(p ProtectedPod) bool { return !p.pod.isApplication() })
 		if err != nil || len(protected) == 0 {
 			return err
 		}
@@ -97,8 +106,7 @@ func (c *Cluster) OverrideBudgets(ctx context.Context, node string) (deleted []s
 			}
 		}
 		for _, p := range protected {
-			err := client.sendJSON(ctx, http.MethodDelete, p.pod.path(), metav1.NewPreconditionDeleteOptions(string(p.pod.UID)))
-			if err := ignoreStatus(err, http.StatusNotFound, http.StatusConflict); err != nil {
+			if err := client.deletePod(ctx, p.pod); err != nil {
 				return err
 			}
 			deleted = append(deleted, p.Name)

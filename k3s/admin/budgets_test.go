@@ -1,15 +1,14 @@
 package admin
 
 import (
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"path"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
-	policyv1 "k8s.io/api/policy/v1"
 
 	"github.com/muster-edge/muster/k3s"
 )
@@ -48,11 +47,8 @@ func (b *budgetSite) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case strings.HasSuffix(r.URL.Path, "/overlap/eviction"):
 		http.Error(w, `{"message": "This pod has more than one PodDisruptionBudget, which …"}`, http.StatusInternalServerError)
 	case name == "eviction":
-		var eviction policyv1.Eviction
-		require.NoError(b.t, json.NewDecoder(r.Body).Decode(&eviction))
-		require.NotEmpty(b.t, eviction.DeleteOptions.DryRun)
-		w.WriteHeader(http.StatusTooManyRequests)
-		fmt.Fprint(w, `{"details": {"causes": [{"reason": "DisruptionBudget", "message": "db-primary needs it"}]}}`)
+		require.True(b.t, isDryRun(b.t, r))
+		refuseEviction(w)
 	default:
 		fmt.Fprint(w, "{}")
 	}
@@ -66,22 +62,51 @@ func replicaJSON(name, owner, role, node, ready string) string {
 		"status": {"conditions": [{"type": "Ready", "status": %[5]q}]}}`, name, owner, role, node, ready)
 }
 
-func TestCordon_ReturnsOnlyReadyPodsThatBudgetProtects(t *testing.T) {
-	c := newTestCluster(t, k3s.Agent, &budgetSite{
-		t: t, local: replicaJSON("db-1", "db", "primary", "a", "True") + "," + replicaJSON("crashing", "x", "", "a", "False"),
-	})
-	protected, err := c.Cordon(t.Context(), k3s.Agent, "a")
-	require.NoError(t, err)
-	require.Len(t, protected, 1)
-	require.Equal(t, "shop/db-1", protected[0].Name)
-	require.Equal(t, "db-primary needs it", protected[0].Budget)
+// engineJSON returns a storage operator's pod, which has no claim.
+func engineJSON(ready string) string {
+	return strings.Replace(replicaJSON("engine", "engine", "", "a", ready), "persistentVolumeClaim", "hostPath", 1)
 }
 
-func TestCordon_ReturnsPodWithOverlappingBudgets(t *testing.T) {
-	c := newTestCluster(t, k3s.Agent, &budgetSite{t: t, local: replicaJSON("overlap", "db", "primary", "a", "True")})
-	protected, err := c.Cordon(t.Context(), k3s.Agent, "a")
-	require.NoError(t, err)
-	require.Len(t, protected, 1)
+func TestDrain_LetsBudgetsProtectOnlyReadyPods(t *testing.T) {
+	justUnready := strings.Replace(replicaJSON("db-1", "db", "", "a", "False"),
+		`"type"`, fmt.Sprintf(`"lastTransitionTime": %q, "type"`, time.Now().Add(time.Minute).Format(time.RFC3339)), 1)
+	for name, c := range map[string]struct {
+		pod                         string
+		protected, leaving, deleted []string
+	}{
+		"ready":               {pod: replicaJSON("db-1", "db", "primary", "a", "True"), protected: []string{"shop/db-1"}},
+		"overlapping budgets": {pod: replicaJSON("overlap", "db", "primary", "a", "True"), protected: []string{"shop/overlap"}},
+		"crashing":            {pod: replicaJSON("db-1", "db", "", "a", "False"), leaving: []string{"db-1"}, deleted: []string{"db-1"}},
+		"only just unready":   {pod: justUnready, leaving: []string{"db-1"}},
+		"unready engine":      {pod: engineJSON("False")},
+	} {
+		t.Run(name, func(t *testing.T) {
+			site, state := &budgetSite{t: t, local: c.pod}, &DrainState{CanEvict: true}
+			leaving, err := newTestCluster(t, k3s.Agent, site).Drain(t.Context(), k3s.Agent, "a", state)
+			require.NoError(t, err)
+			require.Equal(t, c.leaving, leaving)
+			require.Equal(t, c.deleted, site.deleted)
+			var protected []string
+			for _, p := range state.Protected {
+				protected = append(protected, p.Name)
+				require.NotEmpty(t, p.Budget)
+			}
+			require.Equal(t, c.protected, protected)
+		})
+	}
+}
+
+func TestDrain_RemembersProtectedPodsWithoutAPI(t *testing.T) {
+	c := newTestCluster(t, k3s.Agent, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/api/v1/pods" {
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+		fmt.Fprint(w, "{}")
+	}))
+	state := &DrainState{CanEvict: true, Protected: []ProtectedPod{{Name: "shop/db-1"}}}
+	_, err := c.Drain(t.Context(), k3s.Agent, "a", state)
+	require.Error(t, err)
+	require.Len(t, state.Protected, 1)
 }
 
 func TestOverrideBudgets_DeletesOnlySoleReplicas(t *testing.T) {
@@ -92,6 +117,7 @@ func TestOverrideBudgets_DeletesOnlySoleReplicas(t *testing.T) {
 		want []string
 	}{
 		"only replica":           {budgetSite{claim: testClaim{"db-1", "db", "a"}}, []string{"db-1"}},
+		"storage engine":         {budgetSite{local: engineJSON("True") + ","}, []string{"db-1"}},
 		"other application":      {budgetSite{others: replicaJSON("web", "web", "", "b", "True")}, []string{"db-1"}},
 		"replica on same node":   {budgetSite{others: pending, claim: testClaim{"db-2", "", "a"}}, []string{"db-1"}},
 		"replica catches up":     {budgetSite{others: catchingUp}, nil},

@@ -29,6 +29,12 @@ func (all conditions) ready(field string) string {
 	return ""
 }
 
+// readyChangedAt returns the last transition of the Ready condition, or the zero time if that is unknown.
+func (all conditions) readyChangedAt() time.Time {
+	at, _ := time.Parse(time.RFC3339, all.ready("lastTransitionTime"))
+	return at
+}
+
 // withReady returns a copy in which the Ready condition has changed.
 func (all conditions) withReady(status, reason, message string) conditions {
 	changed := slices.Clone(all)

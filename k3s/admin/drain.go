@@ -16,41 +16,65 @@ import (
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
-// soleReplicaDelay is how long a drain keeps a Service's only pod. A second one is not listed until it has an address,
-// which it may still lack after the previous node's restart.
-const soleReplicaDelay = 10 * time.Second
+const (
+	// soleReplicaDelay is how long a drain keeps a Service's only pod. A second one is not listed until it has an
+	// address, which it may still lack after the previous node's restart.
+	soleReplicaDelay = 10 * time.Second
+	// lastReplicaDelay is how long a drain keeps the last of several replicas that have no Service, so that the
+	// coordinator can end the drain if the replacements crash. A kubelet cannot see the pods of other nodes.
+	lastReplicaDelay = 15 * time.Second
+	// unhealthyDelay is how long a pod must have been unready to lose the protection of its budget. A kubelet that
+	// restarts reports good pods as unready until it has probed them.
+	unhealthyDelay = 10 * time.Second
+)
 
 // DrainState is what one drain keeps between its steps.
 type DrainState struct {
 	Start time.Time
-	// Patience is how long after Start the drain protects Services. Then it evicts all remaining pods at once.
+	// Patience is how long after Start the drain protects replicas. Then it evicts all remaining pods at once.
 	Patience time.Duration
+	// CanEvict means that the pods have somewhere to go. Otherwise the drain only cordons the node and checks the budgets.
+	CanEvict bool
+	// Protected are the pods that budgets kept at the last step that could tell.
+	Protected []ProtectedPod
+	// WasBlocked means that Protected has had a pod.
+	WasBlocked bool
 
 	// replicated holds the Services that have had several pods since Start.
 	replicated map[string]bool
+	// thinnedAt is the last eviction of a replica that has no Service and left another one on the node.
+	thinnedAt time.Time
 }
 
-// Drain performs one step of `kubectl drain` on the local Node and returns the pods that remain. It evicts only pods
-// that are recreated elsewhere, so not DaemonSet, static or unmanaged pods. The node's own credentials suffice.
+// Drain performs one step of `kubectl drain` on the local Node: it evicts what may be evicted, because a storage
+// operator opens its budgets only once the pods with volumes are gone. It returns the pods that are on their way out.
+// It evicts only pods that are recreated, so not DaemonSet, static or unmanaged pods. The node's own credentials suffice.
 //
 // The replicas behind a Service leave one at a time, each while another serves. Such a step takes a few seconds.
 func (c *Cluster) Drain(
 	ctx context.Context, role k3s.Role, node string, state *DrainState,
-) (remaining []string, err error) {
+) (leaving []string, err error) {
 	err = c.withClient(role, func(client apiClient) error {
 		if err := client.cordon(ctx, node, true); err != nil {
 			return err
 		}
-		pods, err := client.listPods(ctx, node)
-		if err != nil {
+		pods, err := client.checkBudgets(ctx, node)
+		if err == nil || len(pods.protected) > 0 {
+			state.Protected = pods.protected
+			state.WasBlocked = state.WasBlocked || len(pods.protected) > 0
+		}
+		if !state.CanEvict {
 			return err
 		}
-		var replicas, others []pod
-		for _, p := range pods {
-			if !p.isEvictable() {
-				continue
+		for _, p := range pods.unhealthy {
+			leaving = append(leaving, p.Name)
+			if time.Since(p.Status.Conditions.readyChangedAt()) >= unhealthyDelay {
+				err = errors.Join(err, client.deletePod(ctx, p))
 			}
-			remaining = append(remaining, p.Name)
+		}
+		var replicas, others []pod
+		for _, p := range pods.allowed {
+			leaving = append(leaving, p.Name)
 			switch {
 			case p.DeletionTimestamp != nil:
 			case p.isServingReplica() && time.Since(state.Start) < state.Patience:
@@ -59,12 +83,12 @@ func (c *Cluster) Drain(
 				others = append(others, p)
 			}
 		}
-		return errors.Join(client.evictAll(ctx, others), c.evictReplicas(ctx, role, client, replicas, state))
+		return errors.Join(err, client.evictAll(ctx, others), c.evictReplicas(ctx, role, client, replicas, state))
 	})
 	if err != nil {
-		return remaining, fmt.Errorf("drain Node %s: %w", node, err)
+		return leaving, fmt.Errorf("drain Node %s: %w", node, err)
 	}
-	return remaining, nil
+	return leaving, nil
 }
 
 // evictReplicas evicts the replicas that their Services can spare.
@@ -98,10 +122,15 @@ func (s *DrainState) choose(replicas []pod, services backends) (spare, unprotect
 		s.replicated[service] = s.replicated[service] || len(pods) > 1
 	}
 	var busy []string
-	for _, p := range replicas {
+	for i, p := range replicas {
 		own := services.servicesOf(p)
 		dependents := services.dependents(p)
+		hasSibling := slices.ContainsFunc(replicas[i+1:], func(other pod) bool { return haveSameController(&p, &other) })
 		switch {
+		case len(own) == 0 && hasSibling:
+			s.thinnedAt = time.Now()
+			unprotected = append(unprotected, p)
+		case len(own) == 0 && time.Since(s.thinnedAt) < lastReplicaDelay:
 		case len(own) == 0:
 			unprotected = append(unprotected, p)
 		case slices.ContainsFunc(own, func(service string) bool { return slices.Contains(busy, service) }):
@@ -156,19 +185,19 @@ func (c apiClient) cordon(ctx context.Context, name string, on bool) error {
 		return err
 	}
 	_, ours := node.Annotations[k3s.CordonAnnotation]
-	var mark, unschedulable any // null deletes
+	now := time.Now().UTC().Format(time.RFC3339)
+	annotations := map[string]any{k3s.CordonAnnotation: nil, uncordonAnnotation: now} // null deletes
+	var unschedulable any
 	switch {
 	case on && node.Spec.Unschedulable, !on && !ours:
 		return nil
 	case on:
-		mark = time.Now().UTC().Format(time.RFC3339)
+		annotations = map[string]any{k3s.CordonAnnotation: now}
 		unschedulable = true
 	}
 	return c.sendJSON(ctx, http.MethodPatch, nodePath(name), map[string]any{
-		"metadata": map[string]any{
-			"resourceVersion": node.ResourceVersion, "annotations": map[string]any{k3s.CordonAnnotation: mark},
-		},
-		"spec": map[string]any{"unschedulable": unschedulable},
+		"metadata": map[string]any{"resourceVersion": node.ResourceVersion, "annotations": annotations},
+		"spec":     map[string]any{"unschedulable": unschedulable},
 	})
 }
 

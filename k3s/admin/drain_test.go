@@ -17,6 +17,7 @@ type fakeNode struct {
 	t             *testing.T
 	unschedulable bool
 	mark          any
+	uncordonedAt  any
 	pods          map[string]string
 	disrupted     string // a pod that a PodDisruptionBudget protects
 	evicted       []string
@@ -45,6 +46,7 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		require.NoError(f.t, json.NewDecoder(r.Body).Decode(&patch))
 		require.Equal(f.t, "7", patch.Metadata.ResourceVersion, "only as it was read")
 		f.mark, f.unschedulable = patch.Metadata.Annotations[k3s.CordonAnnotation], patch.Spec.Unschedulable != nil
+		f.uncordonedAt = patch.Metadata.Annotations[uncordonAnnotation]
 		f.respond(w, map[string]any{})
 	case r.URL.Path == "/api/v1/pods":
 		require.Contains(f.t, r.URL.Query().Get("fieldSelector"), "spec.nodeName=kiosk-7", "more a node may not see")
@@ -56,13 +58,17 @@ func (f *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			}
 			items = append(items, map[string]any{
 				"metadata": map[string]any{"name": name, "namespace": "default", "ownerReferences": owners},
+				"status":   map[string]any{"conditions": conditions{{"type": "Ready", "status": statusTrue}}},
 			})
 		}
 		f.respond(w, map[string]any{"items": items})
 	case strings.HasSuffix(r.URL.Path, "/eviction"):
 		name := strings.Split(r.URL.Path, "/")[6]
 		if name == f.disrupted {
-			http.Error(w, "the disruption budget needs it", http.StatusTooManyRequests)
+			refuseEviction(w)
+			return
+		}
+		if isDryRun(f.t, r) {
 			return
 		}
 		f.evicted = append(f.evicted, name)
@@ -79,6 +85,17 @@ func (f *fakeNode) respond(w http.ResponseWriter, v any) {
 	require.NoError(f.t, json.NewEncoder(w).Encode(v))
 }
 
+func refuseEviction(w http.ResponseWriter) {
+	w.WriteHeader(http.StatusTooManyRequests)
+	fmt.Fprint(w, `{"details": {"causes": [{"reason": "DisruptionBudget", "message": "db-primary needs it"}]}}`)
+}
+
+func isDryRun(t *testing.T, r *http.Request) bool {
+	var eviction struct{ DeleteOptions struct{ DryRun []string } }
+	require.NoError(t, json.NewDecoder(r.Body).Decode(&eviction))
+	return eviction.DeleteOptions.DryRun != nil
+}
+
 func TestDrain_EvictsOnlyPodsThatAreRecreated(t *testing.T) {
 	for _, role := range []k3s.Role{k3s.Server, k3s.Agent} {
 		t.Run(fmt.Sprint(role), func(t *testing.T) {
@@ -87,24 +104,31 @@ func TestDrain_EvictsOnlyPodsThatAreRecreated(t *testing.T) {
 			}}
 			c := newTestCluster(t, role, node)
 
-			left, err := c.Drain(t.Context(), role, "kiosk-7", &DrainState{})
-			require.NoError(t, err)
-			require.ElementsMatch(t, []string{"web", "db"}, left, "they are asked")
+			state := &DrainState{}
+			step := func() []string {
+				leaving, err := c.Drain(t.Context(), role, "kiosk-7", state)
+				require.NoError(t, err)
+				return leaving
+			}
+			require.Empty(t, step(), "the pods have nowhere to go")
 			require.True(t, node.unschedulable)
-			left, err = c.Drain(t.Context(), role, "kiosk-7", &DrainState{})
-			require.NoError(t, err)
-			require.Equal(t, []string{"db"}, left)
-			require.Equal(t, []string{"web"}, node.evicted)
+			require.Len(t, state.Protected, 1)
+
+			state.CanEvict = true
+			require.Equal(t, []string{"web"}, step())
+			require.Empty(t, step())
+			require.Equal(t, []string{"web"}, node.evicted, "a closed budget keeps only its own pod")
+			require.Equal(t, "default/db", state.Protected[0].Name)
 			node.disrupted = ""
-			_, err = c.Drain(t.Context(), role, "kiosk-7", &DrainState{})
-			require.NoError(t, err)
-			left, err = c.Drain(t.Context(), role, "kiosk-7", &DrainState{})
-			require.NoError(t, err)
-			require.Empty(t, left)
+			require.Equal(t, []string{"db"}, step())
+			require.Empty(t, step())
+			require.Empty(t, state.Protected)
+			require.True(t, state.WasBlocked)
 
 			require.NoError(t, c.Uncordon(t.Context(), role, "kiosk-7"))
 			require.False(t, node.unschedulable)
 			require.Nil(t, node.mark)
+			require.NotNil(t, node.uncordonedAt)
 		})
 	}
 }
@@ -128,7 +152,7 @@ func TestDNSStarting_IsTrueUntilAPodThatStaysIsReady(t *testing.T) {
 func TestUncordon_KeepsCordonSetByUser(t *testing.T) {
 	node := &fakeNode{t: t, unschedulable: true}
 	c := newTestCluster(t, k3s.Server, node)
-	left, err := c.Drain(t.Context(), k3s.Server, "kiosk-7", &DrainState{})
+	left, err := c.Drain(t.Context(), k3s.Server, "kiosk-7", &DrainState{CanEvict: true})
 	require.NoError(t, err)
 	require.Empty(t, left)
 	require.NoError(t, c.Uncordon(t.Context(), k3s.Server, "kiosk-7"))

@@ -24,6 +24,8 @@ type fakeService struct {
 	pods map[string]*fakeReplica
 	// protected makes a PodDisruptionBudget block evictions. stalled keeps the EndpointSlice from following the pods.
 	protected, stalled bool
+	// unselected leaves the Service without pods.
+	unselected bool
 	// afterWithdrawal runs once, after a pod has been made unready.
 	afterWithdrawal func()
 	// log lists the writes to pods.
@@ -36,6 +38,8 @@ type fakeReplica struct {
 	node   string
 	ready  bool
 	reason string
+	// created is an RFC 3339 time, and volumes are those of the pod's spec.
+	created, volumes any
 }
 
 func (f *fakeService) pod(name string) map[string]any {
@@ -43,10 +47,10 @@ func (f *fakeService) pod(name string) map[string]any {
 	status := map[bool]string{true: statusTrue, false: statusFalse}[p.ready]
 	return map[string]any{
 		"metadata": map[string]any{
-			"name": name, "namespace": systemNamespace, "resourceVersion": status,
+			"name": name, "namespace": systemNamespace, "resourceVersion": status, "creationTimestamp": p.created,
 			"ownerReferences": []any{map[string]any{"kind": "ReplicaSet", "controller": true}},
 		},
-		"spec":   map[string]any{"nodeName": p.node},
+		"spec":   map[string]any{"nodeName": p.node, "volumes": p.volumes},
 		"status": map[string]any{"conditions": conditions{{"type": "Ready", "status": status, "reason": p.reason}}},
 	}
 }
@@ -64,6 +68,8 @@ func (f *fakeService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			}
 		}
 		respond(map[string]any{"items": items})
+	case last == "endpointslices" && f.unselected:
+		respond(map[string]any{"items": items})
 	case last == "endpointslices":
 		for name, p := range f.pods {
 			items = append(items, map[string]any{
@@ -72,6 +78,8 @@ func (f *fakeService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		labels := map[string]any{"endpointslice.kubernetes.io/managed-by": "endpointslice-controller.k8s.io"}
 		respond(map[string]any{"items": []any{map[string]any{"metadata": map[string]any{"labels": labels}, "endpoints": items}}})
+	case parent == "pods" && f.pods[last] == nil:
+		http.NotFound(w, r)
 	case parent == "pods":
 		respond(f.pod(last))
 	case last == "status":
@@ -82,11 +90,9 @@ func (f *fakeService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			after()
 		}
 	case last == "eviction":
-		var eviction struct{ DeleteOptions struct{ DryRun []string } }
-		require.NoError(f.t, json.NewDecoder(r.Body).Decode(&eviction))
 		if f.protected {
-			w.WriteHeader(http.StatusTooManyRequests)
-		} else if eviction.DeleteOptions.DryRun == nil {
+			refuseEviction(w)
+		} else if !isDryRun(f.t, r) {
 			delete(f.pods, parent)
 			f.log = append(f.log, "evict "+parent)
 		}
@@ -98,6 +104,7 @@ func (f *fakeService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // drainer returns a function that performs one step of a worker's drain, and returns its writes.
 func (f *fakeService) drainer(state *DrainState) func() []string {
 	f.other = &fakeNode{t: f.t}
+	state.CanEvict = true
 	c := newTestCluster(f.t, k3s.Agent, f)
 	c.propagationDelay = time.Microsecond
 	require.NoError(f.t, os.MkdirAll(filepath.Dir(c.Root+upstream.KubeProxyKubeconfig), 0o755))
@@ -121,6 +128,18 @@ func TestDrain_EvictsLastReplicaOnlyWhenAnotherServes(t *testing.T) {
 	require.Empty(t, step(), "the replacement is not ready yet")
 	f.pods["c"].ready = true
 	require.Equal(t, []string{"withdraw b", "evict b"}, step())
+}
+
+func TestDrain_KeepsLastReplicaWithoutServiceBriefly(t *testing.T) {
+	f := &fakeService{t: t, unselected: true, pods: map[string]*fakeReplica{
+		"a": {node: "kiosk-7", ready: true}, "b": {node: "kiosk-7", ready: true}, "c": {node: "kiosk-7", ready: true},
+	}}
+	state := &DrainState{Start: time.Now(), Patience: time.Hour}
+	step := f.drainer(state)
+	require.Equal(t, []string{"evict a", "evict b"}, step())
+	require.Empty(t, step())
+	state.thinnedAt = state.thinnedAt.Add(-lastReplicaDelay)
+	require.Equal(t, []string{"evict c"}, step())
 }
 
 func TestDrain_ProtectsServiceWithinLimits(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// DrainTimeout is upgrade.drain_timeout. It limits each of the two waits of a drain: until the PodDisruptionBudgets allow
-// the evictions, and until the pods are gone. The zero value is the default.
+// DrainTimeout is upgrade.drain_timeout. It limits a drain's wait for pods to leave and for PodDisruptionBudgets to allow
+// that. Pods that a budget held up get as long again to terminate. The zero value is the default.
 type DrainTimeout time.Duration
 
 // DrainTimeoutOff waits as long as the default does, but never overrides a budget.

@@ -13,8 +13,8 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// BudgetOverride ends a drain that has timed out on the PodDisruptionBudget of an application's only replica. A node that
-// lies about that gains nothing, because a kubelet may delete its own pods.
+// BudgetOverride resumes a drain that has timed out on the PodDisruptionBudget of an application's only replica. The node
+// reports that once its other pods have left. If it lies, it gains nothing, because a kubelet may delete its own pods.
 type BudgetOverride struct {
 	controller.Env
 

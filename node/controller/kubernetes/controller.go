@@ -17,6 +17,7 @@ import (
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/admin"
 	"github.com/muster-edge/muster/k3s/snapshot"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/bundles"
@@ -48,11 +49,11 @@ type Controller struct {
 	// FilesDigest becomes [k3s.Spec.FilesDigest].
 	FilesDigest string
 
-	startedAt  time.Time // when this agent last started K3s
-	renewedAt  time.Time // when K3s was last restarted for its certificates
-	stopped    bool      // K3s was stopped because this node is giving up its role
-	drainStart time.Time // when the drain before that stop began
-	address    nodeAddress
+	startedAt time.Time        // when this agent last started K3s
+	renewedAt time.Time        // when K3s was last restarted for its certificates
+	stopped   bool             // K3s was stopped because this node is giving up its role
+	drain     admin.DrainState // of the drain before that stop
+	address   nodeAddress
 
 	roleGeneration atomic.Int64            // the newest for which this node has wiped its old data
 	lastAttempt    atomic.Pointer[Attempt] // nil before the first run
@@ -201,7 +202,7 @@ func (c *Controller) run(ctx context.Context, s *site.Snapshot, attempted *bool)
 		return nil, err
 	}
 	if !s.State.Replacement.Stops(s.Self) {
-		c.stopped, c.drainStart = false, time.Time{}
+		c.stopped, c.drain = false, admin.DrainState{}
 	}
 	for {
 		state, spec, err := c.observe(ctx, s)
@@ -227,7 +228,7 @@ func (c *Controller) run(ctx context.Context, s *site.Snapshot, attempted *bool)
 			}
 			return current.Conditions(), err
 		case actionDrainAndStop:
-			if wait := c.Pods.Drain(ctx, s, &c.drainStart); !wait.IsZero() {
+			if wait := c.Pods.Drain(ctx, s, &c.drain); !wait.IsZero() {
 				return append(next.waiting.List(), wait), nil
 			}
 		}

@@ -2,8 +2,6 @@ package kubernetes
 
 import (
 	"context"
-	"errors"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -18,13 +16,16 @@ import (
 // dnsReadyTimeout bounds a master's wait for cluster DNS, from the start of the drain. DNS may be down anyway.
 const dnsReadyTimeout = time.Minute
 
+// budgetCheckTimeout is how long a node that cannot evict tries to learn its budgets. Then it proceeds, because the
+// reboot may be what repairs Kubernetes.
+const budgetCheckTimeout = 30 * time.Second
+
 // maxListedPods is how many pods a condition names.
 const maxListedPods = 5
 
 // Drainer drains and uncordons nodes; *admin.Cluster implements it.
 type Drainer interface {
-	Cordon(ctx context.Context, role k3s.Role, node string) ([]admin.ProtectedPod, error)
-	Drain(ctx context.Context, role k3s.Role, node string, state *admin.DrainState) (left []string, err error)
+	Drain(ctx context.Context, role k3s.Role, node string, state *admin.DrainState) (leaving []string, err error)
 	DNSStarting(ctx context.Context) (bool, error)
 	Uncordon(ctx context.Context, role k3s.Role, node string) error
 	ReplicasStarting(ctx context.Context, node string) (bool, error)
@@ -36,68 +37,43 @@ type NodeDrainer struct {
 	K3s     K3s
 	// uncordoned is false at first, because the previous agent may have left the node cordoned.
 	uncordoned atomic.Bool
-
-	mu    sync.Mutex
-	state admin.DrainState
-}
-
-// Cordon cordons the node, and returns the pods that a PodDisruptionBudget protects. In a site of one node it does
-// nothing, because no wait could open a budget.
-func (d *NodeDrainer) Cordon(ctx context.Context, s *site.Snapshot) ([]admin.ProtectedPod, error) {
-	if !s.State.Policy.Kubernetes || len(s.State.ActiveMembers()) == 1 {
-		return nil, nil
-	}
-	if !d.K3s.State().Running { // its pods may be
-		return nil, errors.New("K3s is not running")
-	}
-	d.uncordoned.Store(false)
-	return d.Cluster.Cordon(ctx, k3sRole(s.State.Roles[s.Self]), s.State.Names[s.Self])
 }
 
 // Drain cordons the node, evicts its pods and returns what it waits for. The drain is over when the pods are gone, have
-// no other node to go to, or the timeout has passed since *startedAt, which the first call sets.
-func (d *NodeDrainer) Drain(ctx context.Context, s *site.Snapshot, startedAt *time.Time) condition.Condition {
-	if !s.State.Policy.Kubernetes || !d.K3s.State().Running {
+// no other node to go to, or have had their time. The caller decides about those that remain in state.Protected. In a
+// site of one node it does nothing, because no wait could open a budget.
+func (d *NodeDrainer) Drain(ctx context.Context, s *site.Snapshot, state *admin.DrainState) condition.Condition {
+	if !s.State.Policy.Kubernetes || len(s.State.ActiveMembers()) == 1 {
 		return condition.Condition{}
-	}
-	if startedAt.IsZero() {
-		if !hasOtherReadyNode(s) {
-			return condition.Condition{}
-		}
-		*startedAt = time.Now()
 	}
 	timeout := s.Settings.DrainTimeout.Limit()
-	if time.Since(*startedAt) >= timeout {
-		return condition.Condition{}
+	if state.Start.IsZero() { // the second half of the timeout is left for the last replicas to terminate
+		*state = admin.DrainState{Start: time.Now(), Patience: timeout / 2}
 	}
+	state.CanEvict = d.K3s.State().Running && (state.CanEvict || hasOtherReadyNode(s))
 	d.uncordoned.Store(false)
-	left, err := d.step(ctx, s, *startedAt, timeout)
+	leaving, err := d.Cluster.Drain(ctx, k3sRole(s.State.Roles[s.Self]), s.State.Names[s.Self], state)
+	elapsed, limit := time.Since(state.Start), timeout
+	if state.WasBlocked { // a pod that is released or overridden at the timeout has yet to terminate
+		limit += timeout
+	}
+	isEvicting := state.CanEvict && elapsed < limit
 	switch {
-	case err != nil:
+	case err != nil && (isEvicting || elapsed < budgetCheckTimeout):
 		return condition.DrainFailed.New("error", sanitize.Line(err.Error()))
-	case len(left) > 0:
-		return condition.Draining.New("count", len(left), "pods", left[:min(len(left), maxListedPods)], "timeout", timeout)
+	case len(leaving) > 0 && isEvicting:
+		return condition.Draining.New("count", len(leaving), "pods", leaving[:min(len(leaving), maxListedPods)], "timeout", limit)
+	case len(state.Protected) > 0 && elapsed < timeout:
+		return condition.DrainAwaitsBudget.New("pod", state.Protected[0].Name, "budget", state.Protected[0].Budget)
 	}
 	// The evicted pod may have been the only CoreDNS pod. Its replacement needs an API server to become ready, and this
 	// master may run the only one, so wait before rebooting.
-	if s.State.Roles[s.Self].IsMaster() && time.Since(*startedAt) < dnsReadyTimeout {
+	if isEvicting && s.State.Roles[s.Self].IsMaster() && elapsed < dnsReadyTimeout {
 		if starting, err := d.Cluster.DNSStarting(ctx); err == nil && starting {
 			return condition.DrainAwaitsDNS.New()
 		}
 	}
 	return condition.Condition{}
-}
-
-// step protects Services for half of the timeout. The other half is left for their last pods to terminate.
-func (d *NodeDrainer) step(
-	ctx context.Context, s *site.Snapshot, start time.Time, timeout time.Duration,
-) (left []string, err error) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if !d.state.Start.Equal(start) {
-		d.state = admin.DrainState{Start: start, Patience: timeout / 2}
-	}
-	return d.Cluster.Drain(ctx, k3sRole(s.State.Roles[s.Self]), s.State.Names[s.Self], &d.state)
 }
 
 func hasOtherReadyNode(s *site.Snapshot) bool {

@@ -2,6 +2,7 @@ package kubernetes
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -16,45 +17,51 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// stuckPods is a node whose pods can never be evicted.
-type stuckPods struct{}
+// fakePods is a node whose pods leave, are protected and become ready elsewhere until the given times after the start.
+type fakePods struct {
+	Drainer
 
-func (stuckPods) Drain(context.Context, k3s.Role, string, *admin.DrainState) ([]string, error) {
-	return []string{"default/db-0"}, nil
+	leaving, protected, dnsStarting time.Duration
+	err                             error
+	start                           time.Time
 }
 
-func (stuckPods) Cordon(context.Context, k3s.Role, string) ([]admin.ProtectedPod, error) {
-	return []admin.ProtectedPod{{Name: "default/db-0"}}, nil
-}
-func (stuckPods) Uncordon(context.Context, k3s.Role, string) error       { return nil }
-func (stuckPods) ReplicasStarting(context.Context, string) (bool, error) { return true, nil }
-func (stuckPods) DNSStarting(context.Context) (bool, error)              { return false, nil }
-
-// rescheduledDNS is a drained node whose CoreDNS pod becomes ready elsewhere at the given time.
-type rescheduledDNS struct {
-	stuckPods
-	ready time.Time
-}
-
-func (rescheduledDNS) Drain(context.Context, k3s.Role, string, *admin.DrainState) ([]string, error) {
-	return nil, nil
+func (p fakePods) Drain(_ context.Context, _ k3s.Role, _ string, state *admin.DrainState) (leaving []string, err error) {
+	state.Protected = nil
+	switch elapsed := time.Since(p.start); {
+	case elapsed < p.protected:
+		state.Protected = []admin.ProtectedPod{{Name: "default/db-0"}}
+		state.WasBlocked = true
+	case elapsed < p.leaving:
+		leaving = []string{"db-0"}
+	}
+	return leaving, p.err
 }
 
-func (d rescheduledDNS) DNSStarting(context.Context) (bool, error) {
-	return time.Now().Before(d.ready), nil
+func (p fakePods) DNSStarting(context.Context) (bool, error) {
+	return time.Since(p.start) < p.dnsStarting, nil
+}
+
+// drainDuration returns how long a master drains, in a site whose other node is offline.
+func drainDuration(t *testing.T, pods fakePods, timeout rollout.DrainTimeout, canEvict bool) (d time.Duration) {
+	synctest.Test(t, func(t *testing.T) {
+		s := *controllertest.NewSingleNodeSite(t).Snapshot()
+		s.State.Members = append(slices.Clone(s.State.Members), roles.Member{ID: "offline"})
+		s.Settings.DrainTimeout = timeout
+		pods.start = time.Now()
+		drainer := &NodeDrainer{Cluster: pods, K3s: &fakeK3s{state: k3s.State{Running: true}}}
+		state := &admin.DrainState{Start: pods.start, CanEvict: canEvict}
+		for !drainer.Drain(t.Context(), &s, state).IsZero() {
+			time.Sleep(time.Second)
+		}
+		d = time.Since(pods.start)
+	})
+	return d
 }
 
 func TestNodeDrainer_MasterWaitsBrieflyForClusterDNS(t *testing.T) {
 	for startup, want := range map[time.Duration]time.Duration{0: 0, 7 * time.Second: 7 * time.Second, time.Hour: dnsReadyTimeout} {
-		synctest.Test(t, func(t *testing.T) {
-			b := controllertest.NewSingleNodeSite(t)
-			start := time.Now()
-			pods := &NodeDrainer{Cluster: rescheduledDNS{ready: start.Add(startup)}, K3s: &fakeK3s{state: k3s.State{Running: true}}}
-			for !pods.Drain(t.Context(), b.Snapshot(), &start).IsZero() {
-				time.Sleep(time.Second)
-			}
-			require.Equal(t, want, time.Since(start))
-		})
+		require.Equal(t, want, drainDuration(t, fakePods{dnsStarting: startup}, 0, true))
 	}
 }
 
@@ -63,29 +70,26 @@ func TestNodeDrainer_EndsAtTimeout(t *testing.T) {
 	for timeout, want := range map[rollout.DrainTimeout]time.Duration{
 		0: 2 * time.Minute, rollout.DrainTimeout(10 * time.Minute): 10 * time.Minute, rollout.DrainTimeoutOff: 2 * time.Minute,
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			s := *controllertest.NewSingleNodeSite(t).Snapshot()
-			s.Settings.DrainTimeout = timeout
-			pods := &NodeDrainer{Cluster: stuckPods{}, K3s: &fakeK3s{state: k3s.State{Running: true}}}
-			start := time.Now()
-			for !pods.Drain(t.Context(), &s, &start).IsZero() {
-				time.Sleep(time.Minute)
-			}
-			require.Equal(t, want, time.Since(start))
-		})
+		require.Equal(t, want, drainDuration(t, fakePods{leaving: time.Hour}, timeout, true))
+		require.Equal(t, want, drainDuration(t, fakePods{protected: time.Hour}, timeout, true))
+		require.Equal(t, want, drainDuration(t, fakePods{protected: time.Hour}, timeout, false), "a replica may be offline")
 	}
 }
 
-func TestNodeDrainer_IgnoresBudgetsInSiteOfOneNode(t *testing.T) {
-	s := *controllertest.NewSingleNodeSite(t).Snapshot()
-	s.State.Policy.Kubernetes = true
-	pods := &NodeDrainer{Cluster: stuckPods{}, K3s: &fakeK3s{state: k3s.State{Running: true}}}
-	protected, err := pods.Cordon(t.Context(), &s)
-	require.NoError(t, err)
-	require.Empty(t, protected)
+func TestNodeDrainer_GivesReleasedPodTimeToTerminate(t *testing.T) {
+	require.Equal(t, 3*time.Minute, drainDuration(t, fakePods{protected: 2 * time.Minute, leaving: 3 * time.Minute}, 0, true))
+	require.Equal(t, 4*time.Minute, drainDuration(t, fakePods{protected: 2 * time.Minute, leaving: time.Hour}, 0, true))
+}
 
-	s.State.Members = append(slices.Clone(s.State.Members), roles.Member{ID: "offline"})
-	protected, err = pods.Cordon(t.Context(), &s)
-	require.NoError(t, err)
-	require.NotEmpty(t, protected, "the other replica may be on the node that is offline")
+func TestNodeDrainer_EndsWithoutKubernetesAPI(t *testing.T) {
+	pods := fakePods{err: errors.New("connection refused")}
+	require.Equal(t, budgetCheckTimeout, drainDuration(t, pods, 0, false), "one failed check proves nothing")
+	require.Equal(t, 2*time.Minute, drainDuration(t, pods, 0, true))
+}
+
+func TestNodeDrainer_IgnoresBudgetsInSiteOfOneNode(t *testing.T) {
+	pods := &NodeDrainer{Cluster: fakePods{protected: time.Hour, start: time.Now()}, K3s: &fakeK3s{state: k3s.State{Running: true}}}
+	var state admin.DrainState
+	require.Zero(t, pods.Drain(t.Context(), controllertest.NewSingleNodeSite(t).Snapshot(), &state))
+	require.Empty(t, state.Protected)
 }

@@ -5,18 +5,15 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/k3s/admin"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
 const (
-	// overrideTimeout is how long the coordinator has to override the budgets after the drain timeout.
-	overrideTimeout = 20 * time.Second
-	// budgetCheckTimeout is how long a node tries to learn its budgets. Then it proceeds, because the reboot may be
-	// what repairs Kubernetes.
-	budgetCheckTimeout = 30 * time.Second
+	// overrideTimeout is how long a drain that only budgets hold up goes on after its timeout. In that time the
+	// coordinator overrides them, or a storage operator detaches the volumes of the last pod that left.
+	overrideTimeout = 30 * time.Second
 	// maxPostponement limits a postponement, in drain timeouts. It starts at two and doubles, so that nodes that are
 	// held up cannot pass the lease among themselves forever.
 	maxPostponement = 32
@@ -28,21 +25,19 @@ const (
 
 // Drainer moves pods off this node; *kubernetes.NodeDrainer implements it.
 type Drainer interface {
-	// Cordon cordons the node, and returns the pods that a PodDisruptionBudget protects.
-	Cordon(ctx context.Context, s *site.Snapshot) ([]admin.ProtectedPod, error)
-	// Drain evicts the node's pods and returns what it waits for. It sets *startedAt on the first call.
-	Drain(ctx context.Context, s *site.Snapshot, startedAt *time.Time) condition.Condition
+	// Drain evicts the node's pods and returns what it waits for. After its timeout, it no longer waits for budgets.
+	Drain(ctx context.Context, s *site.Snapshot, state *admin.DrainState) condition.Condition
 	// Uncordon is cheap if the node is not cordoned.
 	Uncordon(ctx context.Context, s *site.Snapshot) error
 	// ReplicasStarting reports whether the pods of the node's local volumes are not ready yet.
 	ReplicasStarting(ctx context.Context, s *site.Snapshot) bool
 }
 
-// drainProgress is the progress of the drain under one lease. Each time is zero until that has happened.
+// drainProgress is the progress of the drain under one lease.
 type drainProgress struct {
-	cordonedAt, evictionStart, timedOutAt time.Time
-	protected                             []admin.ProtectedPod
-	checked                               bool // protected comes from the API server
+	admin.DrainState
+
+	timedOutAt time.Time // zero unless the drain has timed out, and nothing but budgets holds it up
 }
 
 // postponement is the last time that a budget held up a reboot.
@@ -52,45 +47,19 @@ type postponement struct {
 	duration time.Duration
 }
 
-// drain returns what the drain waits for. It evicts nothing until the budgets allow every eviction, so an attempt that is
-// postponed usually disrupts no application. They can close again as pods leave, so they also have the last word.
+// drain returns what the drain waits for. If budgets outlast it, the node waits for the coordinator's override, and then
+// postpones the reboot. An overridden pod resumes the drain, because other budgets may open once it is gone.
 func (c *Controller) drain(ctx context.Context, s *site.Snapshot) condition.Condition {
 	d := &c.preparation.drain
-	if c.ignoresBudgets() {
-		return c.Pods.Drain(ctx, s, &d.evictionStart)
-	}
-	if d.cordonedAt.IsZero() {
-		d.cordonedAt = time.Now()
-	}
-	switch protected, err := c.Pods.Cordon(ctx, s); {
-	case err == nil || len(protected) > 0:
-		d.protected = protected
-		d.checked = true
-	case !d.checked && time.Since(d.cordonedAt) < budgetCheckTimeout:
-		return condition.DrainFailed.New("error", sanitize.Line(err.Error()))
-	}
-	if len(d.protected) == 0 {
+	wait := c.Pods.Drain(ctx, s, &d.DrainState)
+	if !wait.IsZero() || len(d.Protected) == 0 || c.ignoresBudgets() {
 		d.timedOutAt = time.Time{}
-		return c.Pods.Drain(ctx, s, &d.evictionStart)
-	}
-	if !d.evictionStart.IsZero() {
-		if wait := c.Pods.Drain(ctx, s, &d.evictionStart); !wait.IsZero() {
-			return wait
-		}
-	}
-	return c.awaitBudget(s.Settings.DrainTimeout)
-}
-
-// awaitBudget waits for the timeout, then for the coordinator's override, and then postpones the reboot.
-func (c *Controller) awaitBudget(timeout rollout.DrainTimeout) condition.Condition {
-	d := &c.preparation.drain
-	p := d.protected[0]
-	if time.Since(d.cordonedAt) < timeout.Limit() {
-		return condition.DrainAwaitsBudget.New("pod", p.Name, "budget", p.Budget)
+		return wait
 	}
 	if d.timedOutAt.IsZero() {
 		d.timedOutAt = time.Now()
 	}
+	p, timeout := d.Protected[0], s.Settings.DrainTimeout
 	if timeout != rollout.DrainTimeoutOff && time.Since(d.timedOutAt) < overrideTimeout {
 		return condition.DrainTimedOut.New("pod", p.Name, "budget", p.Budget)
 	}

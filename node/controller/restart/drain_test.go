@@ -1,7 +1,6 @@
 package restart_test
 
 import (
-	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -44,10 +43,8 @@ func TestDrain_PostponesRebootWhileBudgetProtectsPod(t *testing.T) {
 		require.InDelta(t, 4*time.Minute, f.runUntil(condition.DrainAwaitsBudget), float64(2*time.Second))
 		f.runUntil(condition.RebootPostponed)
 		require.InDelta(t, 8*time.Minute, f.runUntil(condition.DrainAwaitsBudget), float64(2*time.Second))
-		require.False(t, f.rig.Evicted, "an attempt disrupts no other application")
 		f.rig.Protected = nil
 		f.runUntil(condition.Rebooting)
-		require.True(t, f.rig.Evicted)
 	})
 }
 
@@ -58,18 +55,26 @@ func TestDrain_PostponesRebootIfBudgetClosesDuringEvictions(t *testing.T) {
 		f.runUntil(condition.Draining)
 		f.rig.Protected = primary
 		f.rig.Run()
-		f.rig.CordonError = errors.New("connection refused")
 		f.runUntil(condition.RebootPostponed)
 		require.Equal(t, restart.ScopeNone, f.rig.Due)
 	})
 }
 
-func TestDrain_RebootsWithoutKubernetesAPI(t *testing.T) {
+func TestDrain_ResumesAfterOverride(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
-		f.rig.CordonError = errors.New("connection refused")
-		f.runUntil(condition.DrainFailed)
-		require.Equal(t, 30*time.Second, f.runUntil(condition.Rebooting), "one failed check proves nothing")
+		f.rig.Protected = primary
+		f.rig.DrainTime = 150 * time.Second
+		f.runUntil(condition.Draining)
+		require.Equal(t, f.rig.DrainTime, f.runUntil(condition.DrainTimedOut), "an override comes last")
+
+		f.rig.Protected = []admin.ProtectedPod{{Name: "longhorn-system/instance-manager"}}
+		f.rig.DrainTime += time.Minute // the overridden pod terminates
+		require.Equal(t, time.Minute, f.runUntil(condition.DrainTimedOut))
+		time.Sleep(20 * time.Second) // its volume detaches
+		require.True(t, f.rig.Run().Has(condition.DrainTimedOut))
+		f.rig.Protected = nil
+		require.Less(t, f.runUntil(condition.Rebooting), 5*time.Second)
 	})
 }
 
@@ -83,7 +88,8 @@ func TestDrain_IgnoreBudgetsEndsPostponement(t *testing.T) {
 
 		_, err := f.rig.RequestReboot(t.Context(), f.rig.Snapshot(), api.RebootRequest{IgnoreBudgets: true})
 		require.NoError(t, err)
-		require.Less(t, f.runUntil(condition.Rebooting), 5*time.Second)
+		require.Less(t, f.runUntil(condition.DrainAwaitsBudget), 5*time.Second)
+		require.Equal(t, 2*time.Minute, f.runUntil(condition.Rebooting), "the budget may still open")
 	})
 }
 

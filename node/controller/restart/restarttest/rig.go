@@ -35,7 +35,6 @@ type Rig struct {
 	HookError, RebootError error
 	DrainTime              time.Duration
 	Protected              []admin.ProtectedPod
-	CordonError            error
 	HasStartingReplicas    bool
 	HoldsVIP               bool
 	ImageOnTrial           bool
@@ -43,7 +42,7 @@ type Rig struct {
 
 	// These fields record what the controller did.
 	HookRuns, EtcdMoves int
-	Cordoned, Evicted   bool
+	Cordoned            bool
 	// Due is the restart that was requested from the fake machine and has not happened yet.
 	Due restart.Scope
 
@@ -150,21 +149,17 @@ func (m machine) MoveLeader(context.Context) error {
 	return nil
 }
 
-func (m machine) Cordon(context.Context, *site.Snapshot) ([]admin.ProtectedPod, error) {
-	if m.CordonError != nil {
-		return nil, m.CordonError
+func (m machine) Drain(_ context.Context, s *site.Snapshot, state *admin.DrainState) condition.Condition {
+	if state.Start.IsZero() {
+		state.Start = time.Now()
 	}
 	m.effect(func() { m.Cordoned = true })
-	return m.Protected, nil
-}
-
-func (m machine) Drain(_ context.Context, _ *site.Snapshot, startedAt *time.Time) condition.Condition {
-	if startedAt.IsZero() {
-		*startedAt = time.Now()
-	}
-	m.effect(func() { m.Cordoned, m.Evicted = true, true })
-	if time.Since(*startedAt) < m.DrainTime {
+	state.Protected = m.Protected
+	switch elapsed := time.Since(state.Start); {
+	case elapsed < m.DrainTime:
 		return condition.Draining.New("count", 1, "pods", "default/db-0", "timeout", m.DrainTime)
+	case len(m.Protected) > 0 && elapsed < s.Settings.DrainTimeout.Limit():
+		return condition.DrainAwaitsBudget.New("pod", m.Protected[0].Name, "budget", m.Protected[0].Budget)
 	}
 	return condition.Condition{}
 }

@@ -14,11 +14,11 @@ spec:
     metadata: {labels: {app: till}}
     spec:
       {{- include "till.pod" . | nindent 6 }}
+      # A machine that is cordoned or down still counts, so its replica waits for it. A shop of one machine runs both.
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: DoNotSchedule
-          nodeTaintsPolicy: Honor
           labelSelector: {matchLabels: {app: till}}
           matchLabelKeys: [pod-template-hash]
       initContainers:
