@@ -1,9 +1,11 @@
 package api
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/k3s/skew"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -13,6 +15,12 @@ type Interruption struct {
 	// Nodes are the names of the nodes that restart. Version is that of the OS image or the application.
 	Nodes   []string `json:"nodes,omitempty"`
 	Version string   `json:"version,omitempty"`
+	// Running is the version that it replaces, if any.
+	Running string `json:"running,omitempty"`
+	// K3s is the version in the OS image, and RunningK3s that of the nodes. The former is unknown until the site has
+	// downloaded the image.
+	K3s        skew.Version `json:"k3s,omitzero"`
+	RunningK3s skew.Version `json:"running_k3s,omitzero"`
 	// Deferral is what it waits for, or would wait for if it were not Released by --now.
 	Deferral condition.Report `json:"deferral,omitzero"`
 	Released bool             `json:"released,omitempty"`
@@ -25,12 +33,14 @@ type Interruptions []Interruption
 func PreviewInterruptions(in rollout.Input, release rollout.Image) (all Interruptions) {
 	for _, next := range in.Preview(release) {
 		i := slices.IndexFunc(all, func(group Interruption) bool {
-			return group.Kind == next.Kind && group.Version == next.Version && group.Deferral.Code == next.Deferral.Code
+			isSameChange := group.Kind == next.Kind && group.Version == next.Version && group.Running == next.Running
+			return isSameChange && group.Deferral.Code == next.Deferral.Code
 		})
 		if i < 0 {
 			i = len(all)
 			all = append(all, Interruption{
 				Kind: next.Kind, Version: next.Version, Deferral: next.Deferral.Report(in.Name),
+				Running: next.Running, K3s: next.K3s, RunningK3s: next.RunningK3s,
 				Released: in.State.Urgent && !next.Deferral.IsZero(),
 			})
 		}
@@ -41,7 +51,7 @@ func PreviewInterruptions(in rollout.Input, release rollout.Image) (all Interrup
 	return all
 }
 
-// String returns a form like "the reboot of n1 and n2 into v9".
+// String returns a form like "the reboot of n1 and n2 from v8 into v9".
 func (i Interruption) String() string {
 	switch nodes := joinNamesTruncated(i.Nodes); i.Kind {
 	case rollout.InterruptionPolicy:
@@ -53,11 +63,26 @@ func (i Interruption) String() string {
 	case rollout.InterruptionReboot:
 		return "the reboot of " + nodes
 	case rollout.InterruptionUpgrade:
-		return "the reboot of " + nodes + " into " + i.Version
+		return "the reboot of " + nodes + imageClause("from", i.Running, i.RunningK3s) + imageClause("into", i.Version, i.K3s)
 	case rollout.InterruptionApplication:
-		return "the trial of application " + i.Version + " with its values, which restarts the pods that change"
+		version := i.Version
+		if i.Running != "" && i.Running != i.Version {
+			version += " (replacing " + i.Running + ")"
+		}
+		return "the trial of application " + version + " with its values, which restarts the pods that change"
 	}
 	return "the release, which is not resolved yet, and may reboot every node and restart the application"
+}
+
+// imageClause returns a form like " into v9 (K3s v1.36.2+k3s1)", without the parts that are unknown.
+func imageClause(preposition, version string, k3s skew.Version) string {
+	switch {
+	case version == "":
+		return ""
+	case k3s.IsZero():
+		return " " + preposition + " " + version
+	}
+	return fmt.Sprintf(" %s %s (K3s %s)", preposition, version, k3s)
 }
 
 // Deferral returns what any of the interruptions waits for, or the zero value.

@@ -33,7 +33,8 @@ is not healthy within upgrade.health_deadline, the previous application is resto
 and the rollout halts. No node reboots for a bundle without a new OS.
 
 The command refuses (exit code 4) on a worker, if the configuration has
-upgrade.follow, or if the image would skip a minor version of K3s.`,
+upgrade.follow, or if the image has an earlier minor version of K3s, or would skip
+a minor version or a required release of etcd.`,
 		Example: `  muster rollout start registry.example/os:v8 --wait
   muster rollout start registry.example/shop:v9 --now
   muster rollout start ocifile:muster-os.tar`,

@@ -14,7 +14,7 @@ import (
 
 	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/k3s/etcd"
-	"github.com/muster-edge/muster/k3s/release"
+	"github.com/muster-edge/muster/k3s/skew"
 	"github.com/muster-edge/muster/k3s/snapshot"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
@@ -101,7 +101,7 @@ func (r rollbackStore) snapshotBeforeUpgrade(ctx context.Context, units systemd,
 	}
 	// A K3s of unknown version that is replaced during its trial was rolled back.
 	rolledBack := before.K3s == unknownVersion && before.OnTrial && version != unknownVersion
-	meta, older := before, rolledBack || release.IsOlder(version, before.K3s)
+	meta, older := before, rolledBack || skew.Parse(version).Before(skew.Parse(before.K3s))
 	meta.Restoring = "" // the restore was cancelled
 	switch {
 	case meta.K3s == version, older && !serving:

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/k3s/flags"
-	"github.com/muster-edge/muster/k3s/release"
+	"github.com/muster-edge/muster/k3s/skew"
 )
 
 // settingsFile, in RunDir, records the settings with which K3s was started. Like the process, it does not survive a
@@ -124,8 +124,8 @@ func (l *lastStart) compare(
 func (l *lastStart) restartReason(wanted startConfig) condition.Condition {
 	versionChanged := l.Version != "" && l.Version != wanted.Version
 	isAgent := wanted.AgentTokenHash == "" // a server has data, which not every version can read
-	isSupportedUpgrade := release.IsOlder(l.Version, wanted.Version) &&
-		release.CheckVersionSkew(l.Version, wanted.Version) == nil
+	from, to := skew.Parse(l.Version), skew.Parse(wanted.Version)
+	isSupportedUpgrade := from.Before(to) && !skew.Skips(from, to)
 	switch {
 	case versionChanged && (isAgent || isSupportedUpgrade):
 		return condition.K3sVersionChanged.New("version", wanted.Version)

@@ -11,27 +11,19 @@ import (
 
 	"github.com/muster-edge/muster/k3s/flags"
 	"github.com/muster-edge/muster/k3s/release"
+	"github.com/muster-edge/muster/k3s/skew"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
-// VersionIn returns the version of the K3s binary in a rootfs.
-func VersionIn(ctx context.Context, root string) (string, error) {
+// VersionIn returns the version of the K3s binary in a rootfs, or the zero value if there is none.
+func VersionIn(ctx context.Context, root string) skew.Version {
 	b := release.NewFinder(release.Source{}, "", root, nil, processEnv(os.Environ(), nil))
 	path, err := b.Find(ctx)
 	if err != nil {
-		return "", err
+		return skew.Version{}
 	}
-	return b.Version(ctx, path)
-}
-
-// MinorIn returns the Kubernetes minor version of the K3s in a rootfs, such as 34 for v1.34.2+k3s1, or 0 if there is
-// none.
-func MinorIn(ctx context.Context, root string) int {
-	version, err := VersionIn(ctx, root)
-	if err != nil {
-		return 0
-	}
-	return release.Minor(version)
+	version, _ := b.Version(ctx, path) // "" after an error
+	return skew.Parse(version)
 }
 
 const (

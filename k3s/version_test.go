@@ -7,17 +7,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
-
-	"github.com/muster-edge/muster/k3s/release"
 )
 
 func TestVersionIn_ReadsVersionFromRootfs(t *testing.T) {
 	m := newMachine(t)
-	version, err := VersionIn(t.Context(), m.root)
-	require.NoError(t, err)
-	require.Equal(t, "v1.36.3+k3s1", version)
-	_, err = VersionIn(t.Context(), t.TempDir())
-	require.ErrorIs(t, err, release.ErrNoBinary)
+	require.Equal(t, "v1.36.3+k3s1", VersionIn(t.Context(), m.root).String())
+	require.Zero(t, VersionIn(t.Context(), t.TempDir()))
 }
 
 func TestCheckArgs_ReportsFlagsThatK3sRejects(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/k3s"
-	"github.com/muster-edge/muster/k3s/release"
+	"github.com/muster-edge/muster/k3s/skew"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
@@ -96,7 +96,7 @@ func (m *siteMember) reportFacts(f *site.Facts) {
 	if m.agent.bootAssessor != nil {
 		m.osUpgrade.ReportFacts(f)
 	} else { // rollouts skip this machine, and no worker may run a newer K3s than a master
-		f.Rollout.K3sMinor = release.Minor(f.Kubernetes.Version)
+		f.Rollout.K3s = skew.Parse(f.Kubernetes.Version)
 	}
 	m.k3s.ReportFacts(f)
 	m.nodeMetadata.ReportFacts(f)

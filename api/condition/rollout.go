@@ -66,8 +66,8 @@ var (
 	})
 	TargetSkipsK3sVersion = define(Definition{
 		Code: "TargetSkipsK3sVersion", Type: TypeRolloutHalted, Severity: Warning,
-		Message: "{image} has K3s 1.{minor}, but the masters run 1.{current}.",
-		Remedy:  "Roll out an image with K3s 1.{next} first.",
+		Message: "{image} has K3s {version}, but the masters run {current}. The upgrade would skip {skipped}.",
+		Remedy:  "Roll out an image with K3s {next} first.",
 	})
 )
 
@@ -218,11 +218,11 @@ var (
 	})
 	WaitingForMasterK3s = define(Definition{
 		Code: "WaitingForMasterK3s", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "Waiting for master {@node} to run K3s 1.{minor}.",
+		Message: "Waiting for master {@node} to run K3s {version}.",
 	})
 	WaitingForHostK3s = define(Definition{
 		Code: "WaitingForHostK3s", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "Waiting for master {@node}, a package install that rollouts do not upgrade, to run K3s 1.{minor}.",
+		Message: "Waiting for master {@node}, a package install that rollouts do not upgrade, to run K3s {version}.",
 		Remedy:  "Run `muster deploy join --k3s VERSION` on {@node}.",
 	})
 	WaitingForOfflineMaster = define(Definition{
@@ -341,9 +341,9 @@ var (
 	})
 	ReleaseTooFarAhead = define(Definition{
 		Code: "ReleaseTooFarAhead", Type: TypeUpdateUnavailable, Severity: Warning,
-		Message: "{image} has K3s 1.{minor}, but this site runs 1.{current}, and Kubernetes cannot skip a minor version.",
-		Remedy: "Set upgrade.release to a release with K3s 1.{next} for this site alone, and apply it. " +
-			"Repeat that for each minor version.",
+		Message: "{image} has K3s {version}, but this site runs {current}. The upgrade would skip {skipped}.",
+		Remedy: "Set upgrade.release to a release with K3s {next} for this site alone, and apply it. " +
+			"Repeat that until the site has caught up.",
 	})
 	ReleaseStartFailed = define(Definition{
 		Code: "ReleaseStartFailed", Type: TypeUpdateUnavailable, Severity: Warning,

@@ -6,6 +6,7 @@ import (
 
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/k3s/release"
+	"github.com/muster-edge/muster/k3s/skew"
 )
 
 // NodeVersion is a node and its K3s version, which is "" while K3s is not running.
@@ -17,19 +18,20 @@ type NodeVersion struct {
 // CheckK3sUpgrade returns why the node must not switch to the given K3s version yet, or "" if it may. others are the
 // site's other masters.
 func (n NodeVersion) CheckK3sUpgrade(version string, others []NodeVersion) string {
+	from, to := skew.Parse(n.K3s), skew.Parse(version)
 	maxSkew := 0
 	if n.Master {
 		maxSkew = 1
-		if release.IsOlder(version, n.K3s) {
+		if to.Before(from) {
 			return fmt.Sprintf("this master runs K3s %s, and downgrading to %s may leave its "+
 				"data unreadable", n.K3s, version)
 		}
-		if err := release.CheckVersionSkew(n.K3s, version); err != nil {
-			return err.Error()
+		if via, skipped := skew.Intermediate(from, to); via != "" {
+			return fmt.Sprintf("K3s %s to %s skips %s: upgrade all masters to K3s %s first", n.K3s, version, skipped, via)
 		}
 	}
 	for _, o := range others {
-		if minor := release.Minor(o.K3s); minor > 0 && release.Minor(version) > minor+maxSkew {
+		if minor := skew.Parse(o.K3s).Minor; minor > 0 && to.Minor > minor+maxSkew {
 			return fmt.Sprintf("master %s runs K3s %s; upgrade K3s there first", o.Name, o.K3s)
 		}
 	}

@@ -21,7 +21,7 @@ type layerRule struct {
 }
 
 // helpers are the leaf packages that every layer may import.
-var helpers = []string{"internal", "api/condition", "k3s/flags", "k3s/upstream"}
+var helpers = []string{"internal", "api/condition", "k3s/flags", "k3s/skew", "k3s/upstream"}
 
 // laptop are the packages that reach a site from a user's computer.
 var laptop = []string{"cli/fleet", "cli/remote", "cli/support", "cli/ui"}
@@ -88,7 +88,7 @@ func TestLayers_ImportsFollowTheRules(t *testing.T) {
 }
 
 // planners are the packages that must be pure: no I/O, clock, goroutines or randomness.
-var planners = []string{"roles", "roles/planner", "roles/rollout", "roles/vip", "api/condition"}
+var planners = []string{"roles", "roles/planner", "roles/rollout", "roles/vip", "api/condition", "k3s/skew"}
 
 // plannerImports are the standard library packages that a planner may import.
 var plannerImports = []string{

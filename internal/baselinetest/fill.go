@@ -12,7 +12,7 @@ import (
 var sampleTexts = []string{
 	"2026-01-02T03:04:05Z", "192.0.2.1", "192.0.2.0/24", "192.0.2.1:4847", "/ip4/192.0.2.1/tcp/4847", "5m0s", "3",
 	"12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN", "Sat 22:00-04:00 Europe/Berlin",
-	strings.Repeat("1", 64), "sha256:" + strings.Repeat("1", 64),
+	strings.Repeat("1", 64), "sha256:" + strings.Repeat("1", 64), "v1.36.2+k3s1",
 }
 
 // fill sets every exported field of v, at every depth, to a value that encoding/json does not omit. outer lists the

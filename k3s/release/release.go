@@ -1,5 +1,5 @@
-// Package release locates and downloads K3s binaries, reads their versions, and checks upgrade paths between versions.
-// It also locates and downloads Helm. Downloads are atomic and verified against a checksum.
+// Package release locates and downloads K3s binaries, and reads their versions. It also locates and downloads Helm.
+// Downloads are atomic and verified against a checksum.
 package release
 
 import (

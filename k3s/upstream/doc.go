@@ -1,5 +1,5 @@
 // Package upstream records what Muster relies on in K3s: paths, output formats, names and behaviours. Package flags
-// lists K3s's flags, and package release its release files and etcd versions.
+// lists K3s's flags, package release its release files, and package skew its etcd versions.
 //
 // K3s is the authority on K3s. When an item here turns out to be wrong, Muster starts K3s anyway and reports what K3s
 // logs. It refuses only where continuing would lose data; docs/explanation/k3s.md lists those cases.

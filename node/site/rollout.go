@@ -153,7 +153,7 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 		},
 		Applications: f.Application.Staged(), ApplicationProblem: f.Application.Problem,
 		Problem: problem, UnhealthyReason: condition.First(problem, f.Condition),
-		Running: rollout.Image{Digest: f.Image, Version: f.ImageVersion, K3sMinor: f.Rollout.K3sMinor},
+		Running: rollout.Image{Digest: f.Image, Version: f.ImageVersion, K3s: f.Rollout.K3s},
 	}
 	if m.Request.Kind == rollout.KindK3sRestart && !m.Master {
 		m.Request = rollout.RestartRequest{} // a worker restarts K3s without a lease, and this kind has the highest priority
@@ -167,8 +167,8 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 		m.Joining = r.Step == roles.StepJoin && r.Successor == id
 	}
 	// If the other slot's K3s version is unknown, it may be unable to read the current version's data.
-	if f.Passive.Good && (f.Passive.K3sMinor > 0 || !s.State.Policy.Kubernetes) {
-		m.Previous = rollout.Image{Digest: f.Passive.Image, Version: f.Passive.Version, K3sMinor: f.Passive.K3sMinor}
+	if f.Passive.Good && (!f.Passive.K3s.IsZero() || !s.State.Policy.Kubernetes) {
+		m.Previous = rollout.Image{Digest: f.Passive.Image, Version: f.Passive.Version, K3s: f.Passive.K3s}
 	}
 	if m.Problem.IsZero() && f.Verdict == api.VerdictUndecided {
 		m.Problem = condition.ImageOnTrial.New("image", cmp.Or(f.ImageVersion, f.Image), "slot", f.Slot)

@@ -97,7 +97,7 @@ func (s Stager) stageBundleTarget(
 		return rollout.Image{}, fmt.Errorf("%s: %w: the bundle changed while it was read", source, image.ErrDigest)
 	}
 	found.OSVersion = system.Version
-	found.K3sMinor = system.K3sMinor
+	found.K3s = system.K3s
 	return found, nil
 }
 

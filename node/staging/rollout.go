@@ -75,9 +75,8 @@ func (s Stager) share(
 func (s Stager) stagePinned(
 	ctx context.Context, source image.Source, running string, imageOptions image.Options, r Reporter,
 ) (found rollout.Image, err error) {
-	minor := 0 // stays 0 for an image without K3s
 	o := upgrade.Options{Source: source.String(), Stage: true, Inspect: func(root string) {
-		minor = k3s.MinorIn(ctx, root)
+		found.K3s = k3s.VersionIn(ctx, root)
 	}}
 	result, err := s.install(ctx, o, imageOptions, r, func(i *image.Image) {
 		found.Digest, found.Platforms = i.Platforms()
@@ -89,12 +88,12 @@ func (s Stager) stagePinned(
 	}
 	switch {
 	case result.Unchanged && result.ID == running:
-		minor = k3s.MinorIn(ctx, "/")
+		found.K3s = k3s.VersionIn(ctx, "/")
 	case result.Unchanged:
 		return found, fmt.Errorf("%w: that image is already set for this node's next boot; "+
 			"run `muster node reboot` first, or start the rollout on another master", upgrade.ErrRefused)
 	}
-	found.Version, found.K3sMinor, found.Source = cmp.Or(result.Version, fmt.Sprintf("%.12s", result.ID)), minor, source.String()
+	found.Version, found.Source = cmp.Or(result.Version, fmt.Sprintf("%.12s", result.ID)), source.String()
 	return found, nil
 }
 

@@ -17,8 +17,6 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/config"
-	"github.com/muster-edge/muster/k3s"
-	"github.com/muster-edge/muster/k3s/release"
 	"github.com/muster-edge/muster/node/bundlestore"
 	"github.com/muster-edge/muster/node/memory"
 	"github.com/muster-edge/muster/upgrade"
@@ -85,12 +83,10 @@ func (s Stager) install(
 		return upgrade.Result{}, err
 	}
 	opened(img)
-	warn := s.checkK3sSkew(ctx, &o, r)
 	result, err := s.Machine.Upgrade(ctx, img, o)
 	if err = errors.Join(err, img.Close()); err != nil {
 		return upgrade.Result{}, err
 	}
-	warn()
 	_, err = os.Stat(s.PeerSocket)
 	agentPrunes := err == nil // it prunes once no peer needs the image
 	if defaultCache && !o.Stage && !agentPrunes {
@@ -118,33 +114,5 @@ func (s Stager) Arm(ctx context.Context, o upgrade.Options, r Reporter) (upgrade
 		return upgrade.Result{}, err
 	}
 	o.Source, o.Progress = "the staged image", r.ShowProgress
-	warn := s.checkK3sSkew(ctx, &o, r)
-	result, err := s.Machine.Arm(ctx, strings.TrimPrefix(staged.Digest, "sha256:"), o)
-	if err == nil {
-		warn()
-	}
-	return result, err
-}
-
-// checkK3sSkew makes the upgrade o compare the image's K3s version with the running one. Afterwards, warn reports
-// a version that has to run in between.
-func (s Stager) checkK3sSkew(ctx context.Context, o *upgrade.Options, r Reporter) (warn func()) {
-	var skew error
-	if boot, err := s.Machine.Booted(); err == nil && boot.Slot != upgrade.Recovery && !o.Recovery {
-		before := o.Inspect
-		o.Inspect = func(root string) {
-			if next, err := k3s.VersionIn(ctx, root); err == nil { // an image may have no K3s
-				running, _ := k3s.VersionIn(ctx, "/") // and so may this machine
-				skew = release.CheckVersionSkew(running, next)
-			}
-			if before != nil {
-				before(root)
-			}
-		}
-	}
-	return func() {
-		if skew != nil {
-			r.Warn(skew.Error() + " (run `muster os upgrade IMAGE` to replace this image)")
-		}
-	}
+	return s.Machine.Arm(ctx, strings.TrimPrefix(staged.Digest, "sha256:"), o)
 }

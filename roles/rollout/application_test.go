@@ -127,8 +127,8 @@ func userStart(image Image) Start {
 }
 
 var (
-	oldOS = Image{Digest: "sha256:os1", Version: "os1", K3sMinor: 33}
-	newOS = Image{Digest: "sha256:os2", Version: "os2", K3sMinor: 33, Source: "oci:registry.example/shop@sha256:1"}
+	oldOS = Image{Digest: "sha256:os1", Version: "os1", K3s: lateK3s(33)}
+	newOS = Image{Digest: "sha256:os2", Version: "os2", K3s: lateK3s(33), Source: "oci:registry.example/shop@sha256:1"}
 )
 
 func TestCheck_LetsOnlyTheCoordinatorAssessAnApplication(t *testing.T) {

@@ -160,7 +160,7 @@ func (d MarkStaged) apply(s *State) { s.Staged, s.ChangesOS = true, s.ChangesOS 
 func (d GrantLease) apply(s *State) {
 	s.Fence++
 	setKey(&s.Leases, d.ID, Lease{
-		Fence: s.Fence, Subject: d.Subject, Version: d.Image.Version, K3sMinor: d.Image.K3sMinor, Source: d.Image.Source,
+		Fence: s.Fence, Subject: d.Subject, Version: d.Image.Version, K3s: d.Image.K3s, Source: d.Image.Source,
 	})
 }
 

@@ -33,9 +33,8 @@ func (s *Input) desiredImage(m *Machine) (image Image, skipReason condition.List
 	if !supported {
 		return m.Running, condition.TargetLacksArchitecture.New("image", image.Version, "platform", m.Platform).List()
 	}
-	if m.Master && image.K3sMinor > 0 && image.K3sMinor < m.Running.K3sMinor {
-		// A downgrade needs an older datastore, which would bring back deleted objects, so it is left to a user.
-		return m.Running, condition.TargetDowngradesK3s.New("current", m.Running.K3sMinor, "minor", image.K3sMinor).List()
+	if downgrade := k3sDowngrade(m.Running.K3s, image.K3s); m.Master && !downgrade.IsZero() {
+		return m.Running, downgrade.List() // even for an undo
 	}
 	for _, bad := range s.State.Quarantine {
 		if bad.Digest == image.Digest && bad.Model == m.Model {

@@ -6,10 +6,12 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/k3s/skew"
 )
 
 func TestRolloutState_JSONRoundTrips(t *testing.T) {
-	image := Image{Digest: "sha256:22", Version: "v2", K3sMinor: 34, Source: "oci:registry.example/box@sha256:22"}
+	image := Image{Digest: "sha256:22", Version: "v2", K3s: skew.Version{Minor: 34}, Source: "oci:registry.example/box@sha256:22"}
 	state := Apply(State{}, Start{
 		Target: image,
 		Origin: "command line", Revision: "1", At: time.Date(2026, 12, 21, 8, 0, 0, 0, time.UTC),
@@ -56,7 +58,7 @@ func FuzzState(f *testing.F) {
 		if json.Unmarshal(text, &s) != nil {
 			return
 		}
-		site := newSimulation(3, 2, Image{Digest: "old", Version: "old", K3sMinor: 34}).Input
+		site := newSimulation(3, 2, Image{Digest: "old", Version: "old", K3s: skew.Version{Minor: 34}}).Input
 		site.State = s
 		Next(site)
 		Status(site)

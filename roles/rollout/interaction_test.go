@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"bytes"
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -16,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/k3s/skew"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden transcripts")
@@ -88,13 +90,14 @@ func (s *script) run(words []string) error {
 		}
 	}
 	number := func(key string) int { n, _ := strconv.Atoi(options[key]); return n }
+	k3s := cmp.Or(skew.Parse(options["k3s"]), skew.Parse("v1."+options["k3s"]+".20+k3s1")) // late enough for any step of etcd
 	one := ""
 	if len(names) > 0 {
 		one = names[0]
 	}
 	switch words[0] {
 	case "image":
-		image := Image{Digest: "sha256:" + one, Version: one, K3sMinor: number("k3s")}
+		image := Image{Digest: "sha256:" + one, Version: one, K3s: k3s}
 		s.images[one] = image.withPlatforms(strings.FieldsFunc(options["for"], func(r rune) bool { return r == ',' }))
 	case "bundle":
 		bundle := s.images[options["os"]].withApplication(one)
@@ -117,8 +120,8 @@ func (s *script) run(words []string) error {
 		if runs, has := options["runs"]; has {
 			node.Running, _ = s.images[runs].ForPlatform(node.Platform)
 		}
-		if minor := number("k3s"); minor > 0 {
-			node.Running = Image{K3sMinor: minor}
+		if !k3s.IsZero() {
+			node.Running = Image{K3s: k3s}
 		}
 		node.silent = options["configuration"] == "ignored"
 		node.full = options["disk"] == "full"

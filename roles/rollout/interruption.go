@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/k3s/skew"
 )
 
 // InterruptionKind is a kind of planned change that can interrupt a working application. Nothing else waits for the
@@ -28,6 +29,10 @@ type Interruption struct {
 	Kind InterruptionKind
 	// Node is the ID of the node that restarts. Version is that of the OS image or the application.
 	Node, Version string
+	// Running is the version that it replaces, if any.
+	Running string
+	// K3s is the version in the OS image, and RunningK3s the node's. They are zero if they are unknown.
+	K3s, RunningK3s skew.Version
 	// Deferral is what it waits for unless the change is urgent, if anything.
 	Deferral condition.Condition
 }
@@ -129,6 +134,7 @@ func (s Input) Preview(release Image) (all []Interruption) {
 	maps.DeleteFunc(s.State.Holds, func(id string, hold HoldInfo) bool { return id != "" && !hold.Until.IsZero() })
 	before := s
 	if s.IsReleaseDue() && (release.Digest != "" || s.hasNoRelease()) {
+		release.K3s = s.k3sIn(release)
 		s.State = Apply(s.State, s.StartRelease(release))
 	}
 	if s.PolicyPending {
@@ -149,14 +155,20 @@ func (s Input) Preview(release Image) (all []Interruption) {
 	for _, m := range s.Machines {
 		for _, outcome := range before.outcomes(m) {
 			if image, _ := s.desiredImage(outcome); isRunning && image.Digest != outcome.Running.Digest {
-				all = append(all, Interruption{InterruptionUpgrade, m.ID, image.Version, s.upgradeDeferral()})
+				all = append(all, Interruption{
+					Kind: InterruptionUpgrade, Node: m.ID, Deferral: s.upgradeDeferral(),
+					Version: image.Version, K3s: image.K3s, Running: outcome.Running.Version, RunningK3s: outcome.Running.K3s,
+				})
 				break
 			}
 		}
 	}
 	mayRetry := before.mayFailFirst() && s.State.bringsApplication()
 	if mayRetry || (s.needsTrial() && !s.isTrialHalted()) {
-		all = append(all, Interruption{InterruptionApplication, "", s.State.WantedApplication().Version, s.trialDeferral()})
+		all = append(all, Interruption{
+			Kind: InterruptionApplication, Deferral: s.trialDeferral(),
+			Version: s.State.WantedApplication().Version, Running: s.State.Application.Version(),
+		})
 	}
 	return all
 }

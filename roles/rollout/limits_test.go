@@ -12,6 +12,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/k3s/skew"
 )
 
 func TestTruncate_LimitsTheEncodedSize(t *testing.T) {
@@ -59,13 +60,13 @@ func TestState_FitsOneRecordWhateverWorkersReport(t *testing.T) {
 		p.decide(BeginTrial{application})
 		p.decide(Start{Origin: "command line", Revision: fmt.Sprint(n), At: time.Now(), Target: Image{
 			Application: application, OSVersion: "v1.2.3",
-			Digest: digest, Version: "v1.2.3", K3sMinor: 34, Source: "oci:registry.example.com/edge/os@" + digest,
+			Digest: digest, Version: "v1.2.3", K3s: skew.Version{Minor: 34}, Source: "oci:registry.example.com/edge/os@" + digest,
 			Platforms: map[string]string{"linux/amd64": digest, "linux/arm64": digest},
 		}})
 	}
 	for n := range maxLeases + 5 { // and five masters
 		// A rollback takes the lease's image from the node's facts.
-		image := Image{Digest: longest(n, MaxDigestLength), Version: longest(n, MaxVersionLength), K3sMinor: 1 << 62}
+		image := Image{Digest: longest(n, MaxDigestLength), Version: longest(n, MaxVersionLength), K3s: skew.Parse("v1.999.999+k3s999")}
 		p.decide(GrantUpgrade(id(n), image))
 		p.decide(BeginRestart{id(n), p.State.Fence})
 	}

@@ -16,9 +16,9 @@ import (
 // This test compares upgrading one machine at a time with upgrading 10% of the workers at once.
 func TestMaxUnavailable_SpeedsUpRolloutOf250Machines(t *testing.T) {
 	hours := func(pace IntOrPercent) float64 {
-		s := newSimulation(3, 247, Image{Digest: "v1", Version: "v1", K3sMinor: 33})
+		s := newSimulation(3, 247, Image{Digest: "v1", Version: "v1", K3s: lateK3s(33)})
 		s.Strategy.MaxUnavailable = pace
-		s.commit(Start{Target: Image{Digest: "v2", Version: "v2", K3sMinor: 33}})
+		s.commit(Start{Target: Image{Digest: "v2", Version: "v2", K3s: lateK3s(33)}})
 		for slices.ContainsFunc(s.Machines, func(m *Machine) bool { return m.Running.Digest != "v2" || m.HealthyFor == 0 }) {
 			s.tick()
 			require.Less(t, s.lapsed, 48*time.Hour)
@@ -46,7 +46,7 @@ func TestNext_WaitsForEarlierUpgradeUntilProvenOnItsPlatform(t *testing.T) {
 
 // A master on hold does not block the workers, but its health check can still fail and take it back to the older K3s.
 func TestNext_KeepsWorkersBehindMasterThatCanRollBack(t *testing.T) {
-	v1, v2 := Image{Digest: "v1", K3sMinor: 33}, Image{Digest: "v2", K3sMinor: 34}
+	v1, v2 := Image{Digest: "v1", K3s: lateK3s(33)}, Image{Digest: "v2", K3s: lateK3s(34)}
 	s := newSimulation(1, 1, v1)
 	master := s.node("m1")
 	master.unhealthy = true
@@ -178,13 +178,13 @@ func TestProgress_ReportsWhetherANodeIsHeld(t *testing.T) {
 // The ledger refuses a record over 64 KiB (decisions.MaxValueSize), which would block every restart decision.
 func TestRolloutState_FitsOneRecordInLargeSite(t *testing.T) {
 	digest := func(n int) string { return fmt.Sprintf("sha256:%064d", n) }
-	s := newSimulation(1, 600, Image{Digest: digest(1), Version: "v1.2.3", K3sMinor: 33})
+	s := newSimulation(1, 600, Image{Digest: digest(1), Version: "v1.2.3", K3s: lateK3s(33)})
 	for i, b := range s.nodes {
 		b.ID = fmt.Sprintf("12D3KooW%044d", i)
 	}
 	s.Coordinator = s.nodes[0].ID
 	s.Strategy.MaxUnavailable.Percent = 100
-	s.commit(Start{Target: Image{Digest: digest(2), Version: "v1.2.4", K3sMinor: 33, Source: "oci:registry.example.com/edge/box:v1.2.4"}})
+	s.commit(Start{Target: Image{Digest: digest(2), Version: "v1.2.4", K3s: lateK3s(33), Source: "oci:registry.example.com/edge/box:v1.2.4"}})
 	most := 0
 	for most < maxLeases {
 		s.tick()

@@ -149,7 +149,7 @@ func (p *planner) planStaging() {
 			p.handleRejection(m, image)
 			return
 		}
-		if conflict := p.k3sConflict(m, step, image); !conflict.IsZero() {
+		if conflict := p.k3sConflict(m, p.State.Target); !conflict.IsZero() {
 			p.halt(m, conflict)
 			return
 		}
@@ -166,37 +166,10 @@ func (p *planner) planStaging() {
 	}
 }
 
-// k3sConflict returns a condition if m is a master whose K3s version makes it impossible to roll out the target's
-// version.
-func (p *planner) k3sConflict(m *Machine, step Step, image Image) condition.Condition {
-	target, current := p.State.Target, m.Running.K3sMinor
-	_, supported := target.ForPlatform(m.Platform)
-	switch {
-	case !m.Master || current <= 0:
-	case !supported && target.K3sMinor > current:
-		return condition.TargetLacksMasterArchitecture.New(
-			"image", target.Version, "node", m.ID, "platform", m.Platform, "minor", current)
-	case step != Skipped && image.K3sMinor > p.newestMasterMinor()+1:
-		return condition.TargetSkipsK3sVersion.New(
-			"image", image.Version, "minor", image.K3sMinor, "current", current, "next", current+1)
-	}
-	return condition.Condition{}
-}
-
 // handleRejection handles a node that found out before its reboot that it cannot boot an image. Other nodes of its
 // model would find the same, so the rollout halts.
 func (p *planner) handleRejection(m *Machine, image Image) {
 	refused := condition.NodeRefusedImage.New("node", m.ID, "image", image.Version)
 	p.quarantine(m, image, refused)
 	p.halt(m, slices.Concat(refused.List(), m.cause(m.Problem), condition.HaltedByFaultyImage.New().List())...)
-}
-
-// newestMasterMinor returns the minor version of the newest K3s on a master.
-func (p *planner) newestMasterMinor() (newest int) {
-	for _, m := range p.Machines {
-		if m.Master {
-			newest = max(newest, m.Running.K3sMinor)
-		}
-	}
-	return newest
 }

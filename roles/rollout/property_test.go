@@ -7,6 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/muster-edge/muster/k3s/skew"
 )
 
 // stateMachine applies random events to a simulation.
@@ -29,7 +31,7 @@ func newStateMachine(t *rapid.T) *stateMachine {
 	masters, workers := rapid.SampledFrom([]int{1, 3, 5}).Draw(t, "masters"), rapid.IntRange(0, 5).Draw(t, "workers")
 	h := &stateMachine{aside: map[string]bool{}, tries: map[string]bool{}, max: IntOrPercent{Count: rapid.IntRange(1, 3).Draw(t, "max")}}
 	for i := range 6 {
-		image := Image{Digest: fmt.Sprintf("d%d", i), Version: fmt.Sprintf("v%d", i), K3sMinor: 33 + i/2}
+		image := Image{Digest: fmt.Sprintf("d%d", i), Version: fmt.Sprintf("v%d", i), K3s: lateK3s(33 + i/2)}
 		served := rapid.IntRange(0, len(platforms)).Draw(t, "served")
 		if i == 0 && served > 0 {
 			served = len(platforms)
@@ -45,6 +47,9 @@ func newStateMachine(t *rapid.T) *stateMachine {
 	h.onCommit = func(d Decision) { h.check(t, d) }
 	return h
 }
+
+// lateK3s returns a patch release from which the next minor version skips no release of etcd.
+func lateK3s(minor int) skew.Version { return skew.Version{Minor: minor, Patch: 20, Build: 1} }
 
 // platforms are the architectures of the site's machines. Some images support only the first.
 var platforms = []string{"amd64", "arm64"}
@@ -155,12 +160,12 @@ func (h *stateMachine) checkVersions(t *rapid.T) {
 			if !a.Master || a.HealthyFor == 0 || node.HealthyFor == 0 {
 				continue
 			}
-			newest := a.Running.K3sMinor
+			newest := a.Running.K3s.Minor
 			if node.Master {
 				newest++
 			}
-			if node.Running.K3sMinor > newest {
-				t.Fatalf("K3s 1.%d on %s is too new for %s", node.Running.K3sMinor, node.ID, a.ID)
+			if node.Running.K3s.Minor > newest {
+				t.Fatalf("K3s 1.%d on %s is too new for %s", node.Running.K3s.Minor, node.ID, a.ID)
 			}
 		}
 	}
@@ -318,7 +323,7 @@ func TestNext_ReachesFixedPointFromAnyState(t *testing.T) {
 func randomSite(t *rapid.T) Input {
 	var images []Image
 	for i := range 3 {
-		image := Image{Digest: fmt.Sprint("d", i), K3sMinor: rapid.IntRange(33, 34).Draw(t, "minor")}
+		image := Image{Digest: fmt.Sprint("d", i), K3s: lateK3s(rapid.IntRange(33, 34).Draw(t, "minor"))}
 		images = append(images, image.withPlatforms(platforms[:2*rapid.IntRange(0, 1).Draw(t, "multi-platform")]))
 	}
 	rarely := func(label string) bool { return rapid.IntRange(0, 3).Draw(t, label) == 3 }
@@ -364,10 +369,10 @@ func (h *stateMachine) settle(t *rapid.T) {
 	h.advance(t, 60) // let all machines return
 	newest := 0
 	for _, node := range h.nodes {
-		newest = max(newest, node.Running.K3sMinor, h.State.Leases[node.ID].K3sMinor) // it may be about to reboot
+		newest = max(newest, node.Running.K3s.Minor, h.State.Leases[node.ID].K3s.Minor) // it may be about to reboot
 		h.commit(Resume{node.ID})
 	}
-	good := Image{Digest: "good", Version: "good", K3sMinor: newest}.withPlatforms(platforms)
+	good := Image{Digest: "good", Version: "good", K3s: lateK3s(newest)}.withPlatforms(platforms)
 	h.Strategy = Strategy{MaxUnavailable: h.max}
 	h.commit(Resume{}, Start{Target: good, Revision: "the last"})
 	for range 4 * len(h.nodes) {

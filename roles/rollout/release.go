@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/k3s/skew"
 )
 
 // ReleaseState is how far a site is with the release that its configuration names.
@@ -157,23 +158,6 @@ func (s *Input) isOSPending() bool {
 	})
 }
 
-// K3sDowngrade returns a condition if a master runs a newer minor version of K3s than image has. If image does not state
-// its version, that of an earlier target or of a machine's other slot with the same digest counts.
-func (s Input) K3sDowngrade(image Image) condition.Condition {
-	minor := max(image.K3sMinor, s.State.findImage(image.Digest).K3sMinor)
-	for _, m := range s.masters() {
-		if m.Previous.Digest != "" && image.Matches(m.Previous.Digest) {
-			minor = max(minor, m.Previous.K3sMinor)
-		}
-	}
-	for _, m := range s.masters() {
-		if hasSlots := m.Running.Digest != ""; hasSlots && minor > 0 && minor < m.Running.K3sMinor {
-			return condition.TargetDowngradesK3s.New("current", m.Running.K3sMinor, "minor", minor)
-		}
-	}
-	return condition.Condition{}
-}
-
 // WasChosenByUser reports whether a recent target came from the Site resource, which the nodes' files do not have.
 func (s State) WasChosenByUser() bool {
 	return slices.ContainsFunc(s.History, func(e HistoryEntry) bool { return e.Origin == OriginSiteResource })
@@ -196,7 +180,7 @@ func (s Input) StartInitialBundle(bundle Image) Start {
 	if len(s.State.History) > 0 {
 		bundle.Platforms = nil
 		bundle.OSVersion = ""
-		bundle.K3sMinor = 0
+		bundle.K3s = skew.Version{}
 	}
 	return s.start(OriginMedia, bundle.Digest, bundle)
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/k3s/skew"
 )
 
 // closedWindow returns a window that opens two hours after now.
@@ -77,15 +78,15 @@ func TestReleaseStatus_FollowsTheRollout(t *testing.T) {
 	runUntil(ReleaseDone, 60)
 }
 
-func TestK3sDowngrade_RecognisesImagesThatTheSiteHasRun(t *testing.T) {
-	s := newSimulation(1, 0, Image{Digest: "sha256:3", K3sMinor: 36})
-	s.State.History = []HistoryEntry{{Image: Image{Digest: "sha256:1", K3sMinor: 35}}}
-	s.Machines[0].Previous = Image{Digest: "sha256:2", K3sMinor: 35}
-	for _, image := range []Image{{Digest: "sha256:1"}, {Digest: "sha256:2"}, {Digest: "sha256:0", K3sMinor: 34}} {
-		require.Equal(t, condition.TargetDowngradesK3s, s.K3sDowngrade(image).Code, image)
+func TestK3sConflict_RecognisesImagesThatTheSiteHasRun(t *testing.T) {
+	s := newSimulation(1, 0, Image{Digest: "sha256:3", K3s: skew.Version{Minor: 36}})
+	s.State.History = []HistoryEntry{{Image: Image{Digest: "sha256:1", K3s: skew.Version{Minor: 35}}}}
+	s.Machines[0].Previous = Image{Digest: "sha256:2", K3s: skew.Version{Minor: 35}}
+	for _, image := range []Image{{Digest: "sha256:1"}, {Digest: "sha256:2"}, {Digest: "sha256:0", K3s: skew.Version{Minor: 34}}} {
+		require.Equal(t, condition.TargetDowngradesK3s, s.K3sConflict(image).Code, image)
 	}
-	require.Zero(t, s.K3sDowngrade(Image{Digest: "sha256:4"}))
-	require.Zero(t, s.K3sDowngrade(Image{Digest: "sha256:4", K3sMinor: 36}))
+	require.Zero(t, s.K3sConflict(Image{Digest: "sha256:4"}))
+	require.Zero(t, s.K3sConflict(Image{Digest: "sha256:4", K3s: skew.Version{Minor: 36}}))
 }
 
 func TestNext_RestartsK3sOutsideWindowOnlyOnBrokenNode(t *testing.T) {

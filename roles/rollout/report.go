@@ -211,7 +211,7 @@ func (s *Input) explain(m *Machine, step Step, image Image) condition.List {
 	case Soaking:
 		return condition.UpgradeSoaking.New("duration", s.Strategy.Soak).List()
 	case CatchingUp:
-		return condition.UpgradeCatchingUp.New("minor", m.Running.K3sMinor).List()
+		return condition.UpgradeCatchingUp.New("minor", m.Running.K3s.Minor).List()
 	case Skipped:
 		_, skipReason := s.desiredImage(m)
 		return skipReason

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/k3s/skew"
 )
 
 // State is a site's committed rollout state and restart leases. It is one ledger record, updated only by
@@ -78,17 +79,17 @@ type Lease struct {
 	// for its own.
 	Fence uint64 `json:"fence"`
 	Subject
-	// Version, K3sMinor and Source describe the image of an upgrade, whose digest is the subject's ID.
-	Version  string `json:"version,omitempty"`
-	K3sMinor int    `json:"k3s_minor,omitempty"`
-	Source   string `json:"source,omitempty"`
+	// Version, K3s and Source describe the image of an upgrade, whose digest is the subject's ID.
+	Version string       `json:"version,omitempty"`
+	K3s     skew.Version `json:"k3s,omitzero"`
+	Source  string       `json:"source,omitempty"`
 	// Started means that the holder has committed to the restart. The lease can no longer be revoked.
 	Started bool `json:"started,omitempty"`
 }
 
 // Image returns the image of an upgrade lease.
 func (l Lease) Image() Image {
-	return Image{Digest: l.Subject.ID, Version: l.Version, K3sMinor: l.K3sMinor, Source: l.Source}
+	return Image{Digest: l.Subject.ID, Version: l.Version, K3s: l.K3s, Source: l.Source}
 }
 
 // Failure is an image or a configuration that a node rolled back from.
@@ -153,17 +154,17 @@ func setKey[M ~map[K]V, K comparable, V any](m *M, key K, value V) {
 // Source returns the source of a current or past target image, or "" if it is unknown.
 func (s State) Source(digest string) string { return s.findImage(digest).Source }
 
-// TargetK3sMinor returns the target's K3s version. A bundle without an OS keeps that of the target before it.
-func (s State) TargetK3sMinor() int {
+// TargetK3s returns the target's K3s version. A bundle without an OS keeps that of the target before it.
+func (s State) TargetK3s() skew.Version {
 	if s.Target.Application.IsZero() || s.Target.HasOS() {
-		return s.Target.K3sMinor
+		return s.Target.K3s
 	}
 	for _, entry := range slices.Backward(s.History) {
-		if entry.K3sMinor > 0 {
-			return entry.K3sMinor
+		if !entry.K3s.IsZero() {
+			return entry.K3s
 		}
 	}
-	return 0
+	return skew.Version{}
 }
 
 // findImage returns the current or past target image that matches digest, or the zero value.

@@ -3,6 +3,8 @@ package rollout
 import (
 	"cmp"
 	"time"
+
+	"github.com/muster-edge/muster/k3s/skew"
 )
 
 // DefaultRingWait is the default of upgrade.ring_wait. A check takes about a minute to fail.
@@ -29,8 +31,8 @@ type Image struct {
 	Platforms map[string]string `json:"platforms,omitempty"`
 	// Version is the human-readable version. For a bundle it is that of the bundle.
 	Version string `json:"version"`
-	// K3sMinor is the minor version of its K3s: 34 for v1.34.2+k3s1. It is 0 where Kubernetes does not run.
-	K3sMinor int `json:"k3s_minor,omitempty"`
+	// K3s is the version of its K3s. It is zero where Kubernetes does not run.
+	K3s skew.Version `json:"k3s,omitzero"`
 	// Source is the location that machines pull it from, or "" if unspecified.
 	Source string `json:"source,omitempty"`
 

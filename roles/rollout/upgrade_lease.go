@@ -2,9 +2,11 @@ package rollout
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/k3s/skew"
 )
 
 // checkRollout holds an upgrade back unless the rollout is running.
@@ -28,34 +30,34 @@ func (r restart) checkRollout() condition.List {
 	return nil
 }
 
-// checkVersionSkew enforces the skew policy: a master is at most one minor version ahead of the others, and a worker
-// never ahead of any master. Offline masters are included, because they return with their old version.
+// checkVersionSkew enforces the skew policy: a master takes a step only once all others could take it too, and a worker
+// is never a minor version ahead of any master. Offline masters are included, because they return with their old version.
 func (r restart) checkVersionSkew() condition.List {
-	ahead := 0
-	if r.m.Master {
-		ahead = 1
-	}
 	for _, o := range r.masters() {
-		if minor := r.guaranteedK3sMinor(o); o != r.m && minor > 0 && r.image.K3sMinor > minor+ahead {
-			required := r.image.K3sMinor - ahead
-			if o.Running.Digest == "" {
-				return condition.WaitingForHostK3s.New("node", o.ID, "minor", required).List()
-			}
-			return condition.WaitingForMasterK3s.New("node", o.ID, "minor", required).List()
+		oldest := r.guaranteedK3s(o)
+		required, _ := skew.Intermediate(oldest, r.image.K3s)
+		if !r.m.Master && !oldest.IsZero() && oldest.Minor < r.image.K3s.Minor {
+			required = fmt.Sprintf("v1.%d", r.image.K3s.Minor)
+		} else if !r.m.Master || o == r.m || required == "" {
+			continue
 		}
+		if o.Running.Digest == "" {
+			return condition.WaitingForHostK3s.New("node", o.ID, "version", required).List()
+		}
+		return condition.WaitingForMasterK3s.New("node", o.ID, "version", required).List()
 	}
 	return nil
 }
 
-// guaranteedK3sMinor returns the oldest K3s minor version that a master may yet run, or 0 if it is unknown. Until its
-// upgrade is complete, the master can roll back to the image in its other slot, even while it is on hold.
-func (s *Input) guaranteedK3sMinor(m *Machine) int {
+// guaranteedK3s returns the oldest K3s that a master may yet run. Until its upgrade is complete, the master can roll
+// back to the image in its other slot, even while it is on hold.
+func (s *Input) guaranteedK3s(m *Machine) skew.Version {
 	lease := s.State.Leases[m.ID]
 	canRollBack := lease.Kind == KindUpgrade && lease.Started && !s.hasCompletedRestart(m, lease)
-	if canRollBack && m.Previous.K3sMinor > 0 {
-		return min(m.Running.K3sMinor, m.Previous.K3sMinor)
+	if canRollBack && m.Previous.K3s.Before(m.Running.K3s) {
+		return m.Previous.K3s
 	}
-	return m.Running.K3sMinor
+	return m.Running.K3s
 }
 
 // checkCanary lets one machine try an image before all others, and then one of each hardware model before the others of

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/k3s/skew"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/member"
@@ -91,7 +92,7 @@ type fakeMember struct {
 }
 
 // runningImage is the image of all machines.
-var runningImage = rollout.Image{Digest: "sha256:22", Version: "v2", K3sMinor: 34}
+var runningImage = rollout.Image{Digest: "sha256:22", Version: "v2", K3s: skew.Version{Minor: 34}}
 
 func newMembers(b *testing.B, members int) []fakeMember {
 	all := make([]fakeMember, members)
@@ -110,7 +111,7 @@ func newMembers(b *testing.B, members int) []fakeMember {
 
 func (s fakeMember) mergeFacts(b *testing.B, other fakeMember, f site.Facts) {
 	b.Helper()
-	f.Image, f.ImageVersion, f.Rollout.K3sMinor = runningImage.Digest, runningImage.Version, runningImage.K3sMinor
+	f.Image, f.ImageVersion, f.Rollout.K3s = runningImage.Digest, runningImage.Version, runningImage.K3s
 	require.NoError(b, other.factCache.Publish(f))
 	fact, ok := other.facts.Get(other.id)
 	require.True(b, ok)

@@ -83,8 +83,8 @@ func (r *ReleaseStarter) Reconcile(ctx context.Context, s *site.Snapshot) (condi
 func startFailure(err error) condition.Condition {
 	if halt, ok := errors.AsType[*rollout.HaltError](err); ok {
 		if skip := condition.First(halt.Reason...); skip.Code == condition.TargetSkipsK3sVersion {
-			return condition.ReleaseTooFarAhead.New(
-				"image", skip.Args["image"], "minor", skip.Args["minor"], "current", skip.Args["current"], "next", skip.Args["next"])
+			return condition.ReleaseTooFarAhead.New("image", skip.Args["image"], "version", skip.Args["version"],
+				"current", skip.Args["current"], "skipped", skip.Args["skipped"], "next", skip.Args["next"])
 		}
 	}
 	return condition.ReleaseStartFailed.New("error", err)

@@ -86,11 +86,11 @@ func TestReleaseStarter_NamesNextStepOfSiteThatIsFarBehind(t *testing.T) {
 		f := &fakeBundleSource{site: controllertest.NewSingleNodeSite(t), image: shopBundle, err: errors.New("no uplink")}
 		f.set(t, roles.KeySettings, roles.Settings{Release: "shop:v9"})
 		f.run(t, "")
-		skip := condition.TargetSkipsK3sVersion.New("image", "v9", "minor", 39, "current", 36, "next", 37)
+		skip := condition.TargetSkipsK3sVersion.New("image", "v9", "version", 39, "current", 36, "skipped", "x", "next", 37)
 		f.err = &rollout.HaltError{Reason: skip.List()}
 		f.run(t, "")
 		_, reason := f.site.Snapshot().Rollout(time.Now()).ReleaseStatus()
-		require.Equal(t, condition.ReleaseTooFarAhead.New("image", "v9", "minor", 39, "current", 36, "next", 37).List(), reason)
+		require.Equal(t, condition.ReleaseTooFarAhead.New("image", "v9", "version", 39, "current", 36, "skipped", "x", "next", 37).List(), reason)
 	})
 }
 

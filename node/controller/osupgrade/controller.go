@@ -17,6 +17,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/skew"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/controller/restart"
@@ -54,8 +55,8 @@ type persistedState struct {
 	// rollback that it has seen. Together they distinguish the controller's upgrades from manual ones.
 	Armed      string `json:"armed,omitempty"`
 	LastChange string `json:"last_change,omitempty"`
-	// K3s holds the minor version of K3s in each image that has run, by digest.
-	K3s map[string]int `json:"k3s,omitempty"`
+	// K3s holds the version of K3s in each image that has run, by digest.
+	K3s map[string]skew.Version `json:"k3s,omitempty"`
 }
 
 const stateFile = "rollout.json"
@@ -216,15 +217,15 @@ const masterDiscoveryDelay = 15 * time.Second
 // K3sBlockedReason returns why K3s must not start yet. After months without power, its version may be incompatible with
 // the masters', so the node upgrades to their image first. It does not wait for an image that it cannot get.
 func (c *Controller) K3sBlockedReason(s *site.Snapshot) condition.Condition {
-	target := s.RolloutState.TargetK3sMinor()
-	if c.Inventory == nil || target == 0 {
+	target := s.RolloutState.TargetK3s()
+	if c.Inventory == nil || target.IsZero() {
 		return condition.Condition{}
 	}
 	c.mu.Lock()
 	own, known := c.state.K3s[c.Inventory.Running()]
 	c.mu.Unlock()
 	switch {
-	case known && (own == 0 || own == target):
+	case known && (own.IsZero() || own.Minor == target.Minor):
 		return condition.Condition{}
 	case time.Since(c.JoinedAt) < masterDiscoveryDelay:
 		return condition.K3sAwaitsMasterVersion.New()
@@ -288,11 +289,11 @@ func (c *Controller) open(ctx context.Context) error {
 		c.Log.Warn("ignoring unreadable upgrade state", "error", err)
 		before = persistedState{}
 	}
-	running, minor := c.Inventory.Running(), k3s.MinorIn(ctx, "/")
+	running, version := c.Inventory.Running(), k3s.VersionIn(ctx, "/")
 	err = c.updateState(func(n *persistedState) {
 		*n = before
-		n.K3s = map[string]int{running: minor}
-		if other, ok := c.Inventory.Other(); ok && other.Digest != running && before.K3s[other.Digest] > 0 {
+		n.K3s = map[string]skew.Version{running: version}
+		if other, ok := c.Inventory.Other(); ok && other.Digest != running && !before.K3s[other.Digest].IsZero() {
 			n.K3s[other.Digest] = before.K3s[other.Digest]
 		}
 	})
@@ -321,5 +322,5 @@ func (c *Controller) ReportFacts(f *site.Facts) {
 		f.Rollout.Staged = ""
 	}
 	f.Rollout.Problem = condition.First(f.Rollout.Problem, c.Fetch.Problem())
-	f.Rollout.K3sMinor, f.Passive.K3sMinor = c.state.K3s[f.Image], c.state.K3s[f.Passive.Image]
+	f.Rollout.K3s, f.Passive.K3s = c.state.K3s[f.Image], c.state.K3s[f.Passive.Image]
 }

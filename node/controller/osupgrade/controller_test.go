@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/skew"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/controller/controllertest"
@@ -708,7 +709,7 @@ func TestUpgrade_ResumedNodeIsNotHeldAgainAfterReboot(t *testing.T) {
 		r.start()
 		r.runUntil("a hold", func() bool { return len(r.state().Holds) > 1 })
 		r.decide(rollout.Resume{ID: r.self.String()})
-		require.NoError(t, r.rollout.updateState(func(n *persistedState) { n.K3s = map[string]int{upgrade.Digest(v1): 36} }))
+		require.NoError(t, r.rollout.updateState(func(n *persistedState) { n.K3s = map[string]skew.Version{upgrade.Digest(v1): {Minor: 36}} }))
 		r.start()
 		s, err := r.watch.Snapshot()
 		require.NoError(t, err)
@@ -718,7 +719,7 @@ func TestUpgrade_ResumedNodeIsNotHeldAgainAfterReboot(t *testing.T) {
 			r.advance()
 		}
 		require.Len(t, r.state().Holds, 1, "the site's own")
-		require.Equal(t, 36, r.rollout.state.K3s[upgrade.Digest(v1)])
+		require.Equal(t, 36, r.rollout.state.K3s[upgrade.Digest(v1)].Minor)
 	})
 }
 
@@ -763,9 +764,9 @@ func TestUpgrade_DelaysK3sUntilMasterVersionIsKnown(t *testing.T) {
 		r := newFixture(t)
 		r.runUntil("a good image", r.assessor.IsSettled)
 		start := target
-		start.Target.K3sMinor = 34
+		start.Target.K3s.Minor = 34
 		r.decide(start)
-		blockedReason := func(own map[string]int) condition.Code {
+		blockedReason := func(own map[string]skew.Version) condition.Code {
 			require.NoError(t, r.rollout.updateState(func(n *persistedState) { n.K3s = own }))
 			s, err := r.watch.Snapshot()
 			require.NoError(t, err)
@@ -773,10 +774,10 @@ func TestUpgrade_DelaysK3sUntilMasterVersionIsKnown(t *testing.T) {
 		}
 		r.rollout.JoinedAt = time.Now()
 		require.Equal(t, condition.K3sAwaitsMasterVersion, blockedReason(nil))
-		require.Empty(t, blockedReason(map[string]int{upgrade.Digest(v1): 34}))
-		require.Equal(t, condition.K3sAwaitsMasterVersion, blockedReason(map[string]int{upgrade.Digest(v1): 36}))
+		require.Empty(t, blockedReason(map[string]skew.Version{upgrade.Digest(v1): {Minor: 34}}))
+		require.Equal(t, condition.K3sAwaitsMasterVersion, blockedReason(map[string]skew.Version{upgrade.Digest(v1): {Minor: 36}}))
 		time.Sleep(masterDiscoveryDelay)
-		require.Empty(t, blockedReason(map[string]int{upgrade.Digest(v1): 36}), "it is the only master")
+		require.Empty(t, blockedReason(map[string]skew.Version{upgrade.Digest(v1): {Minor: 36}}), "it is the only master")
 		require.Empty(t, blockedReason(nil), "a disk that is full keeps no cluster from starting")
 	})
 }

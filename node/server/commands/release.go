@@ -126,14 +126,12 @@ func planOwnersStart(s *site.Snapshot, req api.RolloutRequest) (*releaseChange, 
 	now := s.Rollout(time.Now())
 	image := *req.Target
 	isFollowed := req.Tag != "" && req.Tag == imageref.InRegistry(now.Follow) && now.State.Followed.Image.Digest == image.Digest
-	switch downgrade := now.K3sDowngrade(image); {
+	switch {
 	case req.Resource != "" && now.Follow == config.FollowSiteResource:
 		r.steps = now.StartFollowed(rollout.OriginSiteResource, req.Resource, image)
 	case isFollowed && now.IsTagDue():
 		r.steps = now.StartFollowed(req.Tag, image.Digest, image)
 	case req.Release == "":
-	case req.Release == now.Release && !downgrade.IsZero():
-		return nil, fmt.Errorf("%w: %s", api.ErrRefused, downgrade)
 	case req.Release == now.Release && now.IsReleaseDue():
 		r.steps = append(r.steps, now.StartRelease(image))
 	case !req.IsMedia || !now.IsInitialBundleDue():

@@ -122,8 +122,8 @@ func (p *sitePlan) overwrites(s *site.Snapshot) []roles.Edit {
 // resolveTimeout limits how long a preview waits for a registry.
 const resolveTimeout = 10 * time.Second
 
-// resolveRelease resolves a due release, and refuses one that would downgrade K3s, if the site has run it before. Only the
-// image's content has that version, so any other is refused when its rollout starts. A release that cannot be resolved is
+// resolveRelease resolves a due release, and refuses one whose K3s is known to halt the rollout. Any other is refused
+// when it has been downloaded. A release that cannot be resolved is
 // only a warning, because the same revision may bring the registry's credentials.
 func (c *Commands) resolveRelease(ctx context.Context, p *sitePlan, after *config.Config, result *api.ConfigurationPlan) error {
 	now := p.input()
@@ -138,8 +138,8 @@ func (c *Commands) resolveRelease(ctx context.Context, p *sitePlan, after *confi
 		p.Settings.ReleaseIsBundle = len(after.Applications.Values) > 0
 		return nil
 	}
-	if downgrade := now.K3sDowngrade(image); !downgrade.IsZero() {
-		return fmt.Errorf("%w: upgrade.release: %s", api.ErrRefused, downgrade)
+	if conflict := now.K3sConflict(image); !conflict.IsZero() {
+		return fmt.Errorf("%w: upgrade.release: %s", api.ErrRefused, conflict.Report(now.Name).Text())
 	}
 	p.release = image
 	p.Settings.ReleaseIsBundle = !image.Application.IsZero()

@@ -13,7 +13,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/k3s"
-	"github.com/muster-edge/muster/k3s/release"
+	"github.com/muster-edge/muster/k3s/skew"
 	"github.com/muster-edge/muster/k3s/snapshot"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
@@ -211,7 +211,7 @@ func (c *Commands) checkRestore(s *site.Snapshot, snap snapshot.Snapshot) error 
 			s.State.Restore.Snapshot, c.NodeName(s.State.Restore.Node))
 	case r != nil && r.Old == s.Self:
 		return errors.New("this master is being replaced or removed; run the command on another master")
-	case release.IsOlder(now, snap.K3s):
+	case skew.Parse(now).Before(skew.Parse(snap.K3s)):
 		return fmt.Errorf("the snapshot is from K3s %s, and this node's older K3s %s may be unable to read it", snap.K3s, now)
 	}
 	return nil

@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/config/trial"
+	"github.com/muster-edge/muster/k3s/skew"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/coordinator"
@@ -150,7 +151,7 @@ func (s *shop) actAsNode() {
 		f.CompletedFence, f.Rollout.SoakedFence = lease.Fence, lease.Fence
 		s.started = append(s.started, lease.Version+f.Configuration.RestartScope)
 		if lease.Kind == rollout.KindUpgrade {
-			f.Passive = site.SlotFacts{Image: f.Image, Version: f.Image, Good: true, K3sMinor: 34}
+			f.Passive = site.SlotFacts{Image: f.Image, Version: f.Image, Good: true, K3s: skew.Parse("v1.34.2+k3s1")}
 			f.Image = lease.Subject.ID
 		}
 	}
@@ -192,8 +193,10 @@ func (s *shop) awaitWindow() {
 	time.Sleep(time.Until(time.Now().Truncate(24 * time.Hour).Add(26 * time.Hour)))
 }
 
-func trialOf(version string) string {
-	return api.Interruption{Kind: rollout.InterruptionApplication, Version: version}.String()
+func trialOf(version string) string { return replacementOf("", version) }
+
+func replacementOf(running, version string) string {
+	return api.Interruption{Kind: rollout.InterruptionApplication, Version: version, Running: running}.String()
 }
 
 func TestWindow_DoesNotHoldRebuiltShop(t *testing.T) {
@@ -230,8 +233,9 @@ func TestWindow_LetsUrgentSecretOvertakeWaitingRelease(t *testing.T) {
 			Action: api.ConfigurationApply, Text: shopText + till("v2", "new"), Now: true, DryRun: true,
 		})
 		require.NoError(s.t, err)
-		require.Equal(s.t, []string{"released by --now: the reboot of box into os2", "released by --now: " + trialOf("v2")},
-			preview.Effects())
+		require.Equal(s.t, []string{
+			"released by --now: the reboot of box into os2", "released by --now: " + replacementOf("v1", "v2"),
+		}, preview.Effects())
 
 		// This is the procedure in docs/guides/rollouts.md.
 		require.Equal(s.t, []string{"released by --now: " + trialOf("v1")}, s.apply(true, till("v1", "new")))
@@ -286,7 +290,7 @@ func TestWindow_DoesNotHoldRevertButHoldsWayForward(t *testing.T) {
 	inOpenShop(t, func(s *shop) {
 		s.apply(true, till("v2", "new"))
 		s.requireStarted("os2", "v2 with new")
-		require.Equal(s.t, []string{"not deferred: the reboot of box into os1", "not deferred: " + trialOf("v1")},
+		require.Equal(s.t, []string{"not deferred: the reboot of box into os1 (K3s v1.34.2+k3s1)", "not deferred: " + replacementOf("v2", "v1")},
 			s.apply(false, till("v1", "old")))
 		s.requireStarted("os1", "v1 with old")
 		s.apply(false, till("v2", "new"))

@@ -1,4 +1,4 @@
-package release
+package skew
 
 import (
 	"testing"
@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestCheckVersionSkew_NamesIntermediateVersion(t *testing.T) {
+func TestIntermediate_NamesVersionThatMustRunFirst(t *testing.T) {
 	const minor, etcd = "skips a minor version", "etcd 3.5.26"
 	for _, c := range []struct{ from, to, says string }{
 		{"v1.32.5+k3s1", "v1.34.1+k3s1", "K3s v1.33 first"},
@@ -30,10 +30,18 @@ func TestCheckVersionSkew_NamesIntermediateVersion(t *testing.T) {
 		{"", "v1.36.3+k3s1", ""},
 		{"v1.30.1+k3s1", "dev", ""},
 	} {
-		if c.says == "" {
-			require.NoError(t, CheckVersionSkew(c.from, c.to), "%s to %s", c.from, c.to)
-		} else {
-			require.ErrorContains(t, CheckVersionSkew(c.from, c.to), c.says)
-		}
+		via, skipped := Intermediate(Parse(c.from), Parse(c.to))
+		require.Equal(t, c.says != "", Skips(Parse(c.from), Parse(c.to)), "%s to %s", c.from, c.to)
+		require.Contains(t, "skips "+skipped+": K3s "+via+" first", c.says)
 	}
+}
+
+func FuzzParse(f *testing.F) {
+	f.Add("v1.36.2+k3s1")
+	f.Add("v1.99999999999999999999.0-rc1")
+	f.Fuzz(func(t *testing.T, text string) {
+		v := Parse(text)
+		require.Equal(t, v, Parse(v.String()))
+		require.LessOrEqual(t, len(v.String()), len("v1.999.999+k3s999"), "a worker's version is stored in its lease")
+	})
 }
