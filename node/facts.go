@@ -110,6 +110,9 @@ func (m *siteMember) reportFacts(f *site.Facts) {
 	m.bundleMirror.ReportFacts(f)
 	m.usbWatcher.ReportFacts(f)
 	m.application.ReportFacts(f)
+	if m.ledger.IsLeader() {
+		m.leases.ReportFacts(f)
+	}
 	m.failover.ReportFacts(f)
 	m.clock.ReportFacts(f)
 	f.Ledger.Generation = m.ledger.Site().Generation

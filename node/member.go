@@ -65,6 +65,7 @@ type siteMember struct {
 	osUpgrade     *osupgrade.Controller
 	configuration *configuration.Controller
 	application   *application.Controller
+	leases        *coordinator.LeaseScheduler
 	startupGate   *kubernetes.StartupGate
 	generation    *recovery.Follower
 	conflicts     *merge.ConflictResolver

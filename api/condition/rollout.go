@@ -52,11 +52,21 @@ var (
 		Remedy: "Check the node. If it is lost, run `muster node remove {@node}`. " +
 			"To continue without it, run `muster rollout pause {@node}` and `muster rollout resume`.",
 	})
-	AddonFailed = define(Definition{
-		Code: "AddonFailed", Type: TypeRolloutHalted, Severity: Warning,
-		Message: "An add-on of K3s is not ready after the masters' upgrade: {object} in kube-system: {reason}.",
-		Remedy: "Run `muster rollout start` with a fixed image or bundle, or `muster rollout resume` to continue " +
-			"without the add-on.",
+	WorkloadBroken = define(Definition{
+		Code: "WorkloadBroken", Type: TypeRolloutHalted, Severity: Warning,
+		Message: "{workload} worked before the change, and fails on {@node} since: {reason}.",
+	})
+	HaltedByWorkload = define(Definition{
+		Code: "HaltedByWorkload", Type: TypeRolloutHalted, Severity: Warning,
+		Message: "The image is quarantined, and the upgraded nodes return to their previous image. " +
+			"A master that now has a newer minor version of K3s cannot.",
+		Remedy: "Run `muster rollout start` with a fixed image.",
+	})
+	LastReadyPod = define(Definition{
+		Code: "LastReadyPod", Type: TypeRolloutHalted, Severity: Warning,
+		Message: "{@node} does not reboot, because it runs the last ready pod of {workload}, whose other pods do not work: {reason}.",
+		Remedy: "Repair the workload, or give it the annotation muster/rollout-check=false. " +
+			"If the rollout has halted, then run `muster rollout resume`.",
 	})
 	TargetLacksMasterArchitecture = define(Definition{
 		Code: "TargetLacksMasterArchitecture", Type: TypeRolloutHalted, Severity: Warning,
@@ -190,6 +200,14 @@ var (
 	WaitingForAddons = define(Definition{
 		Code: "WaitingForAddons", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Waiting for K3s's add-ons, such as CoreDNS and Traefik, to become ready.",
+	})
+	WaitingForWorkload = define(Definition{
+		Code: "WaitingForWorkload", Type: TypeRolloutProgressing, Severity: Pending,
+		Message: "Waiting for {workload}: {reason}.",
+	})
+	RestartAwaitsWorkloads = define(Definition{
+		Code: "RestartAwaitsWorkloads", Type: TypeRestartPending, Severity: Pending,
+		Message: "The node is drained, and reboots once the pods that it evicted work on other nodes.",
 	})
 	WaitingForResume = define(Definition{
 		Code: "WaitingForResume", Type: TypeRolloutPaused, Severity: Pending,

@@ -80,8 +80,10 @@ type Pod struct {
 	// LacksImage means that a container waits for an image that cannot be pulled.
 	LacksImage bool
 	Images     []string
-	// IsFlapping marks a pod that has crashed, and has only just become ready again.
+	// IsFlapping marks a pod that has crashed, and has not run for long enough since to count as recovered.
 	IsFlapping bool
+	// IsNew marks a pod that has only just been created, and has not crashed.
+	IsNew bool
 }
 
 const (
@@ -279,11 +281,13 @@ type liveObject struct {
 		ObservedGeneration *int64
 		Conditions         []liveCondition
 
-		AvailableReplicas, DesiredNumberScheduled, NumberAvailable int
-		CurrentRevision, UpdateRevision                            string
-		Active, Ready, Failed                                      int    // pods of a Job
-		LastSuccessfulTime                                         string // of a CronJob
-		LoadBalancer                                               struct{ Ingress []struct{ IP string } }
+		Replicas, UpdatedReplicas, AvailableReplicas                                            int
+		DesiredNumberScheduled, CurrentNumberScheduled, UpdatedNumberScheduled, NumberAvailable int
+
+		CurrentRevision, UpdateRevision string
+		Active, Ready, Failed           int    // pods of a Job
+		LastSuccessfulTime              string // of a CronJob
+		LoadBalancer                    struct{ Ingress []struct{ IP string } }
 
 		Phase                                    string
 		InitContainerStatuses, ContainerStatuses []liveContainer
@@ -315,8 +319,9 @@ type liveContainer struct {
 		Running    *struct{}
 		Waiting    struct{ Reason string }
 		Terminated struct {
-			Reason   string
-			ExitCode int
+			Reason                string
+			ExitCode              int
+			StartedAt, FinishedAt time.Time
 		}
 	}
 }
@@ -360,6 +365,10 @@ func (o liveObject) pod(values string) Pod {
 		isFinishedInit := isInit && exit.ExitCode == 0
 		if exit.Reason != "" && !isLost && !isFinishedInit {
 			p.LastExit = redact(fmt.Sprintf("%s with code %d", exit.Reason, exit.ExitCode), "")
+			// A pod that crashes every few minutes is ready most of the time.
+			recovery := min(max(podStartTime, 2*exit.FinishedAt.Sub(exit.StartedAt)), maxRecoveryTime)
+			isLooping := c.State.Waiting.Reason == "CrashLoopBackOff"
+			p.IsFlapping = p.IsFlapping || isLooping || time.Since(exit.FinishedAt) < recovery
 		}
 		if isInit && c.State.Running != nil && !c.Ready {
 			waiting = cmp.Or(waiting, "it waits for its init container "+c.Name+"; see that container's log")
@@ -372,7 +381,8 @@ func (o liveObject) pod(values string) Pod {
 	for _, c := range slices.Concat(o.Spec.InitContainers, o.Spec.Containers) {
 		p.Images = append(p.Images, c.Image)
 	}
-	p.IsFlapping = p.LastExit != "" && time.Since(o.readinessChanged()) < podStartTime
+	p.IsFlapping = p.IsFlapping || (p.LastExit != "" && time.Since(o.readinessChanged()) < podStartTime)
+	p.IsNew = p.Restarts == 0 && time.Since(o.Metadata.CreationTimestamp.Time) < podStartTime
 	if o.condition("Ready", "True") == "" {
 		reason := cmp.Or(o.condition("PodScheduled", "False"), waiting, o.condition("Ready", "False"), "it is starting")
 		p.NotReady = redact(reason, values)
@@ -382,6 +392,9 @@ func (o liveObject) pod(values string) Pod {
 
 // podStartTime is how long a pod that does not crash may be unready before it counts as stuck.
 const podStartTime = time.Minute
+
+// maxRecoveryTime is how long a container must run until the kubelet forgets its crashes.
+const maxRecoveryTime = 10 * time.Minute
 
 // isBlockedBy reports whether a StatefulSet's rolling update waits for an obsolete pod that does not become ready.
 func (o liveObject) isBlockedBy(live liveObject, p Pod) bool {

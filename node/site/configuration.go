@@ -5,14 +5,15 @@ import (
 )
 
 // IsConfigurationApplied reports whether every live member that follows the site's configuration has applied its target
-// revision, and there is at least one.
+// revision, there is at least one, and the cluster's workloads have accepted it.
 func (s *Snapshot) IsConfigurationApplied() bool {
 	wanted := s.Configuration.TargetRevision()
-	if wanted.Number == 0 {
+	subject, state := rollout.Configuration(wanted.ID()), s.RolloutState
+	if wanted.Number == 0 || state.Trial.Subject == subject || state.Regression.Subject == subject {
 		return false
 	}
 	taken := false
-	failed := s.RolloutState.Failure(rollout.Configuration(wanted.ID())).Node != ""
+	failed := state.Failure(subject).Node != ""
 	for _, m := range s.State.Members {
 		f, alive := s.LiveFacts(m.ID)
 		if m.Removed || !alive || f.Configuration.Local {

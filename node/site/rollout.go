@@ -46,6 +46,7 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 		m.Alive = n.health.Alive && !n.health.Conflict
 		if m.Master && m.Alive {
 			p.ApplicationProgress = condition.First(p.ApplicationProgress, f.Rollout.ApplicationProgress)
+			p.Workloads.Wait = condition.First(p.Workloads.Wait, f.Rollout.WorkloadWait)
 		}
 		settled := seenFor >= FactsSettleDelay
 		if m.Master && m.Alive && settled {
@@ -134,7 +135,7 @@ func (s *Snapshot) CommitRollout(ctx context.Context, l Proposer, plan ...rollou
 // isDisruptive reports whether a decision allows a node, its K3s or the application to restart.
 func isDisruptive(d rollout.Decision) bool {
 	switch d.(type) {
-	case rollout.GrantLease, rollout.BeginRestart, rollout.BeginTrial:
+	case rollout.GrantLease, rollout.ConfirmLease, rollout.BeginRestart, rollout.BeginTrial:
 		return true
 	}
 	return false
@@ -146,7 +147,8 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 	m := &rollout.Machine{
 		ID: string(id), Name: cmp.Or(s.State.Names[id], f.Hostname, string(id)), Master: s.State.Roles[id].IsMaster(),
 		Model: f.Rollout.Model, Platform: f.Rollout.Platform, Request: f.RestartRequest, CompletedFence: f.CompletedFence,
-		Staged: f.Rollout.Staged, Rejected: f.Rollout.Rejected, RollbackReason: f.Rollout.RollbackReason,
+		DrainedFence: f.Rollout.DrainedFence,
+		Staged:       f.Rollout.Staged, Rejected: f.Rollout.Rejected, RollbackReason: f.Rollout.RollbackReason,
 		Configuration: rollout.ConfigurationStatus{
 			Current: f.Configuration.ID, OnTrial: f.Configuration.Pending, Rejected: f.Configuration.Rejected,
 			Local: f.Configuration.Local, RestartScope: f.Configuration.RestartScope, NeedsRepair: f.Configuration.NeedsRepair,

@@ -59,8 +59,6 @@ func (s *Input) trialBlocker() condition.List {
 		return s.State.Followed.HoldReason.List()
 	case !s.BlockedReason.IsZero():
 		return s.BlockedReason.List()
-	case s.AwaitsAddons():
-		return condition.WaitingForAddons.New().List()
 	}
 	for _, id := range slices.Sorted(maps.Keys(s.State.Leases)) {
 		if _, held := s.activeHold(id); !held && !s.isOverdueWorker(id) {

@@ -73,6 +73,8 @@ type (
 		ID      string
 		Subject Subject
 		Image   Image // of an upgrade
+		// Provisional is as in [Lease].
+		Provisional bool
 	}
 	// ReleaseLease deletes a lease.
 	ReleaseLease struct{ ID string }
@@ -113,9 +115,10 @@ func (d Start) apply(s *State) {
 		maps.DeleteFunc(s.OriginRevisions, func(origin, _ string) bool { return !slices.Contains(kept, origin) })
 	}
 	s.ChangesOS = s.ChangesOS && s.Target.Digest == d.Target.Digest
-	if s.Target.Digest != d.Target.Digest { // the new target may be what repairs an add-on
-		s.Addons = AddonCheck{}
+	if s.Trial.Kind == KindUpgrade && s.Trial.ID != d.Target.Digest {
+		s.Trial = Trial{}
 	}
+	s.UndoOnly = ""
 	s.Target, s.Staged, s.HaltReason, s.HaltedBy, s.Undo = d.Target, false, nil, "", false
 	// Only a new target evicts entries from these lists: a worker's report must not displace that of another node.
 	s.Quarantine = s.Quarantine[max(0, len(s.Quarantine)-maxQuarantine/3):]
@@ -135,6 +138,7 @@ func (d Resume) apply(s *State) {
 	delete(s.Holds, d.ID)
 	if d.ID == "" {
 		s.HaltReason, s.HaltedBy, s.Undo = nil, "", s.Withdrawn
+		s.UndoOnly = ""
 	}
 }
 
@@ -143,7 +147,10 @@ func (d Unquarantine) apply(s *State) {
 }
 
 func (Undo) apply(s *State) {
-	s.Undo, s.Addons = true, AddonCheck{}
+	s.Undo, s.UndoOnly = true, ""
+	if s.Trial.Kind == KindUpgrade {
+		s.Trial = Trial{}
+	}
 	s.Application.undo(s.Target.Digest)
 }
 
@@ -161,6 +168,7 @@ func (d GrantLease) apply(s *State) {
 	s.Fence++
 	setKey(&s.Leases, d.ID, Lease{
 		Fence: s.Fence, Subject: d.Subject, Version: d.Image.Version, K3s: d.Image.K3s, Source: d.Image.Source,
+		Provisional: d.Provisional,
 	})
 }
 

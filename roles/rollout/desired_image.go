@@ -19,7 +19,7 @@ func (s *Input) desiredImage(m *Machine) (image Image, skipReason condition.List
 		image, supported = s.matchingImage(s.masters().firstServing(m, isOlder), m)
 	case !target.HasOS():
 		return m.Running, nil
-	case s.State.Undo && (!s.State.undoesOS() || !target.Matches(m.Running.Digest)):
+	case s.State.Undo && (!s.State.undoesOS(m) || !target.Matches(m.Running.Digest)):
 		return m.Running, nil
 	case s.State.Undo && m.Previous.Digest == "":
 		return m.Running, condition.NoRollbackImage.New().List()

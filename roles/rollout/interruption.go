@@ -119,7 +119,7 @@ func (s *Input) requestDeferral(m *Machine) condition.Condition {
 	}
 	isUrgent := m.Request.Now || (s.State.Urgent && s.requestsSiteConfiguration(m))
 	isRepair := kind != InterruptionReboot && m.Configuration.NeedsRepair
-	return s.deferral(isUrgent, isRepair)
+	return s.deferral(isUrgent, isRepair || s.requestOf(m).isRollback())
 }
 
 // pause returns the site's hold, and reports whether it stops the rollout.

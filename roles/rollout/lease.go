@@ -49,11 +49,16 @@ func (r restart) reboots() bool {
 }
 
 // isRollback reports whether the restart takes the machine back from a change that has failed or was withdrawn.
-func (r restart) isRollback() bool { return r.isUpgrade() && r.State.Undo }
+func (r restart) isRollback() bool {
+	if r.subject.Kind == KindConfiguration {
+		return r.subject.ID != r.Configuration && r.State.Regression.Reverts(r.Configuration, r.m.ID)
+	}
+	return r.isUpgrade() && r.State.Undo
+}
 
 // IsRollback reports whether a node holds a lease to roll back. Such a restart waits for no gate.
 func (s Input) IsRollback(id string) bool {
-	return restart{&s, s.machine(id), s.State.Leases[id].Subject, Image{}}.isRollback()
+	return restart{&s, &Machine{ID: id}, s.State.Leases[id].Subject, Image{}}.isRollback()
 }
 
 // AwaitsReboot reports whether a node would get a lease to reboot, unless [Input.Gate] is set.
@@ -76,6 +81,9 @@ func (r restart) waitReason() condition.List {
 	if wait := r.upgradeDeferral(); r.isUpgrade() && !wait.IsZero() {
 		return wait.List()
 	}
+	if !r.trialSubject().IsZero() && !r.Workloads.Wait.IsZero() {
+		return r.Workloads.Wait.List()
+	}
 	if r.isGated() {
 		return r.Gate.List()
 	}
@@ -91,7 +99,7 @@ func (r restart) blocker() condition.List {
 			r.checkRollout, r.checkSite, r.checkQuorum, r.checkVersionSkew, r.checkCanary, r.checkOrder, r.checkMaxUnavailable,
 		}
 	}
-	for _, check := range checks {
+	for _, check := range append(checks, r.checkLastPods) {
 		if reason := check(); reason != nil {
 			return reason
 		}
@@ -142,7 +150,8 @@ func (r restart) mayRepair(other *Machine) bool {
 func (p *planner) grantLeases() {
 	for _, r := range p.restarts() {
 		if !r.hasLease() && r.waitReason() == nil {
-			p.decide(GrantLease{ID: r.m.ID, Subject: r.subject, Image: r.image})
+			isOnTrial := p.recordBaseline(r)
+			p.decide(GrantLease{ID: r.m.ID, Subject: r.subject, Image: r.image, Provisional: isOnTrial && r.reboots()})
 		}
 	}
 }
@@ -171,7 +180,12 @@ func (p *planner) supervisePendingLease(m *Machine, lease Lease) {
 		r, isNeeded = p.upgradeOf(m, image), m.Alive && !m.needsDownload(image)
 	}
 	isUnused := p.timeInStep(m) >= p.beginTimeout()
-	if isObsolete := !isNeeded || r.subject != lease.Subject; isObsolete || isUnused || r.waitReason() != nil {
+	switch isObsolete := !isNeeded || r.subject != lease.Subject; {
+	case isObsolete, isUnused, r.waitReason() != nil:
 		p.decide(ReleaseLease{m.ID})
+	case lease.awaitsConfirmation(m) && p.Workloads.Wait.IsZero():
+		p.decide(ConfirmLease{m.ID})
 	}
 }
+
+func (l Lease) awaitsConfirmation(m *Machine) bool { return l.Provisional && m.DrainedFence == l.Fence }

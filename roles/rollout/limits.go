@@ -20,6 +20,8 @@ const (
 
 	// MaxKeptApplications limits [State.KeptApplications].
 	MaxKeptApplications = 4 + maxRetained
+	// MaxWorkloads limits [Trial.Baseline].
+	MaxWorkloads = 400
 	// MaxBaseline limits [Baseline.Broken].
 	MaxBaseline = 32
 

@@ -83,6 +83,10 @@ func TestState_FitsOneRecordWhateverWorkersReport(t *testing.T) {
 	for range 2 { // the trial, and then the rollback
 		p.decide(FailApplication{Desired: p.State.DesiredApplication(), Reason: reported(longest(0, 2*MaxReasonLength))})
 	}
+	configuration := Trial{Subject: Configuration(longest(0, MaxDigestLength)), Baseline: slices.Repeat([]uint32{1 << 31}, MaxWorkloads)}
+	p.decide(SetTrial{configuration})
+	p.decide(FailTrial{id(0), bounded(reported(longest(0, 2*MaxReasonLength)), MaxReasonLength)})
+	p.decide(SetTrial{configuration})
 	text, err := json.Marshal(p.State)
 	require.NoError(t, err)
 	require.Less(t, len(text), recordSize-unknownFields)

@@ -34,11 +34,13 @@ func Next(s Input) []Decision {
 	// fixed point.
 	for range maxPasses {
 		before := len(p.decisions)
+		p.assessTrial()
 		for _, id := range slices.Sorted(maps.Keys(p.State.Leases)) {
 			p.superviseLease(id, p.State.Leases[id])
 		}
 		p.planStaging()
 		p.grantLeases()
+		p.haltForLastPods()
 		p.planTrial()
 		p.planUrgency()
 		if len(p.decisions) == before {

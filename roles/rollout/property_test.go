@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s/skew"
 )
 
@@ -247,6 +248,23 @@ func (h *stateMachine) configure(t *rapid.T) {
 	h.tries = map[string]bool{}
 }
 
+// assessWorkloads draws what the coordinator concludes from the cluster's workloads.
+func (h *stateMachine) assessWorkloads(t *rapid.T) {
+	h.Workloads = Assessment{Working: []uint32{1}}
+	switch node := h.pick(t, func(*simNode) bool { return true }); rapid.IntRange(0, 3).Draw(t, "verdict") {
+	case 1:
+		h.Workloads.Wait = starting
+	case 2:
+		h.Workloads.LastPods = map[string]condition.Condition{node.ID: condition.LastReadyPod.New()}
+	case 3:
+		if !h.State.Trial.IsZero() && h.HasChange(h.State.Trial, node.Machine) && h.hasQuorum() {
+			h.Workloads.Failure, h.Workloads.FailedOn = broken, node.ID
+			h.commit(Next(h.Input)...)
+			h.Workloads = Assessment{}
+		}
+	}
+}
+
 func (h *stateMachine) cancelRequest(t *rapid.T) {
 	h.pick(t, func(node *simNode) bool { return node.Request.Kind != "" }).Request = RestartRequest{}
 }
@@ -297,7 +315,8 @@ func TestNext_KeepsAvailabilityGuaranteesUnderRandomFaults(t *testing.T) {
 			"start": h.start, "break image": h.breakImage, "become unhealthy": h.becomeUnhealthy, "freeze": h.freeze, "thaw": h.thaw,
 			"lose power": h.losePower, "power on": h.powerOn, "cut off": h.partition, "rejoin": h.rejoin, "burn": h.destroy,
 			"pause": h.pause, "resume": h.resume, "undo": func(*rapid.T) { h.commit(Undo{}) },
-			"ask": h.requestReboot, "reconfigure": h.requestK3sRestart, "configure": h.configure, "change mind": h.cancelRequest,
+			"assess": h.assessWorkloads,
+			"ask":    h.requestReboot, "reconfigure": h.requestK3sRestart, "configure": h.configure, "change mind": h.cancelRequest,
 			"coordinator": func(t *rapid.T) {
 				h.Coordinator, h.Timers = h.pick(t, func(node *simNode) bool { return node.Master }).ID, StepTimers{}
 			},
@@ -365,6 +384,7 @@ func (h *stateMachine) settle(t *rapid.T) {
 		}
 	}
 	clear(h.bad)
+	h.Workloads = Assessment{Working: []uint32{1}}
 	h.Configuration, h.tries = "the last", map[string]bool{}
 	h.advance(t, 60) // let all machines return
 	newest := 0

@@ -131,7 +131,7 @@ func (s Input) ReleaseStatus() (ReleaseState, condition.List) {
 	}
 	report := s.unpausedStatus()
 	mode := s.State.Application.Mode
-	isAssessing := mode == ModeTrial || mode == ModeRollback || s.AwaitsAddons()
+	isAssessing := mode == ModeTrial || mode == ModeRollback
 	isMoving := len(s.State.Leases) > 0 || isAssessing
 	if report.Phase == PhaseHalted {
 		return ReleaseHalted, report.Conditions

@@ -88,8 +88,6 @@ func Status(s Input) Report {
 	case s.State.Target.Digest == "":
 	case !s.State.Staged && !s.State.Undo:
 		report.Phase, report.Conditions = PhaseStaging, s.stagingBlocker()
-	case s.AwaitsAddons():
-		report.Phase, report.Conditions = PhaseMasters, condition.WaitingForAddons.New().List()
 	case !masters && !workers:
 		report.Phase, report.Conditions = s.applicationPhase()
 		if withheld := report.withheld(); report.Phase == PhaseDone && !s.State.Undo && withheld != nil {
@@ -105,7 +103,7 @@ func Status(s Input) Report {
 	switch {
 	case !s.State.Undo, report.Conditions != nil:
 	case rollingBack:
-		report.Conditions = condition.RolloutRollingBack.New().List()
+		report.Conditions = append(condition.RolloutRollingBack.New().List(), s.State.HaltReason...)
 	default:
 		report.Conditions = condition.RolloutUndone.New().List()
 	}
@@ -208,8 +206,10 @@ func (s *Input) explain(m *Machine, step Step, image Image) condition.List {
 			return condition.UpgradeAboutToReboot.New().List()
 		}
 		return condition.List{condition.UpgradeNotHealthy.New(), m.unhealthyCause()}
+	case Draining:
+		return append(m.Problem.List(), s.Workloads.Wait.List()...)
 	case Soaking:
-		return condition.UpgradeSoaking.New("duration", s.Strategy.Soak).List()
+		return condition.First(s.Workloads.Wait, condition.UpgradeSoaking.New("duration", s.Strategy.Soak)).List()
 	case CatchingUp:
 		return condition.UpgradeCatchingUp.New("minor", m.Running.K3s.Minor).List()
 	case Skipped:

@@ -40,6 +40,8 @@ func (s State) IsAboutRequest(d Decision) bool {
 		return s.Leases[d.ID].isRequested()
 	case RecordFailure, ClearFailure:
 		return true
+	case ConfirmLease:
+		return s.Leases[d.ID].isRequested()
 	}
 	return false
 }
@@ -80,6 +82,8 @@ func (p *planner) superviseRequest(m *Machine, lease Lease) {
 		return
 	case tried != "" && (m.current(lease.Kind) != tried || m.CompletedFence != lease.Fence):
 		p.recordFailure(m, Failure{lease.Subject, m.ID})
+	case lease.Subject == p.State.Trial.Subject && !p.Workloads.Wait.IsZero():
+		return
 	case tried != "":
 		// The node succeeded, so the image or configuration was not at fault. A worker's success clears only a failure
 		// that it reported itself.
@@ -180,7 +184,10 @@ func (r restart) checkRequest() condition.List {
 // means that it was only slow.
 func (s *Input) hasRecovered(f Failure) bool {
 	m := s.machine(f.Node)
-	return m != nil && m.isHealthy() && m.current(f.Kind) == f.Subject.ID
+	if m == nil || f == s.State.Regression.Failure {
+		return false
+	}
+	return m.isHealthy() && m.current(f.Kind) == f.Subject.ID
 }
 
 // RequestWaitReason returns what a node that requests a restart waits for. It returns no condition if the node only

@@ -240,6 +240,8 @@ func (s *simulation) tickNode(node *simNode) {
 		node.Staged = image.Digest
 	case step == CatchingUp && node.works >= fetchMinutes:
 		node.restart(image)
+	case step == Draining && lease.Provisional:
+		node.DrainedFence = lease.Fence
 	case step == Draining && node.works >= drainMinutes:
 		s.commit(BeginRestart{node.ID, lease.Fence})
 		node.gone = true
@@ -264,6 +266,8 @@ func (s *simulation) followConfiguration(node *simNode) {
 // tickRequestedLease advances a machine that holds a requested lease by one minute.
 func (s *simulation) tickRequestedLease(node *simNode, lease Lease) {
 	switch {
+	case lease.Provisional:
+		node.DrainedFence = lease.Fence
 	case !lease.Started && node.Request.Subject == lease.Subject && !node.stuck:
 		s.commit(BeginRestart{node.ID, lease.Fence})
 		node.gone = true

@@ -18,6 +18,8 @@ type Input struct {
 	BlockedReason condition.Condition
 	// Gate is set while a condition of upgrade.wait_for does not hold. No planned reboot gets a lease then.
 	Gate condition.Condition
+	// Workloads is the coordinator's assessment. Other nodes know only what it waits for.
+	Workloads Assessment
 	// Configuration is the ID of the revision that all nodes should apply, or empty.
 	Configuration string
 	// ConfigurationCanary is the ID of the node that the user chose to try it first, or empty.
@@ -75,6 +77,8 @@ type Machine struct {
 	// the machine lost power before it tried the new image, the restart is not complete until it has tried the image on
 	// the next boot.
 	CompletedFence uint64
+	// DrainedFence is that of a provisional lease under which the machine has finished its drain.
+	DrainedFence uint64
 
 	// Request is the machine's pending restart request.
 	Request RestartRequest

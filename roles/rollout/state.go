@@ -29,8 +29,10 @@ type State struct {
 	Application ApplicationState `json:"application,omitzero"`
 	// Pair holds the values that the site should use, and the application that was the target when they arrived.
 	Pair Pair `json:"pair,omitzero"`
-	// Addons is the assessment of K3s's add-ons after the upgrade to the target.
-	Addons AddonCheck `json:"addons,omitzero"`
+	// Trial is the assessment of the target's OS image, or of the configuration, by the cluster's workloads.
+	Trial Trial `json:"trial,omitzero"`
+	// Regression is the last configuration that failed it.
+	Regression Regression `json:"regression,omitzero"`
 
 	// Leases holds the restart leases by node ID.
 	Leases map[string]Lease `json:"leases,omitempty"`
@@ -51,6 +53,8 @@ type State struct {
 	HaltedBy string `json:"halted_by,omitempty"`
 	// Undo means that the site returns to what it ran before the target: the previous image and application.
 	Undo bool `json:"undo,omitempty"`
+	// UndoOnly limits Undo to the OS of the node with this ID, see [Trial.IsLate].
+	UndoOnly string `json:"undo_only,omitempty"`
 	// Withdrawn means that the configuration names the result of Undo, which therefore lasts until the next target.
 	Withdrawn bool `json:"withdrawn,omitempty"`
 	// Urgent is --now: what the configuration has yet to do waits for neither the window nor an earlier pause.
@@ -83,6 +87,8 @@ type Lease struct {
 	Version string       `json:"version,omitempty"`
 	K3s     skew.Version `json:"k3s,omitzero"`
 	Source  string       `json:"source,omitempty"`
+	// Provisional means that the holder may drain, but not restart: the pods that it evicts have yet to work elsewhere.
+	Provisional bool `json:"provisional,omitempty"`
 	// Started means that the holder has committed to the restart. The lease can no longer be revoked.
 	Started bool `json:"started,omitempty"`
 }
@@ -100,7 +106,7 @@ type Failure struct {
 
 // Failure returns the recorded failure of a subject, or the zero value if there is none.
 func (s State) Failure(subject Subject) Failure {
-	for _, f := range s.Failures {
+	for _, f := range append([]Failure{s.Regression.Failure}, s.Failures...) {
 		if f.Subject == subject {
 			return f
 		}
@@ -133,8 +139,13 @@ type QuarantineEntry struct {
 // IsHalted reports whether the planner has halted the rollout.
 func (s State) IsHalted() bool { return len(s.HaltReason) > 0 }
 
-// undoesOS reports whether the machines that run the target roll back to their previous image.
-func (s State) undoesOS() bool { return s.Undo && (s.Target.Application.IsZero() || s.ChangesOS) }
+// undoesOS reports whether a machine rolls back to its previous image, if it runs the target.
+func (s State) undoesOS(m *Machine) bool {
+	if s.UndoOnly != "" {
+		return s.UndoOnly == m.ID
+	}
+	return s.Undo && (s.Target.Application.IsZero() || s.ChangesOS)
+}
 
 func (s State) clone() State {
 	s.OriginRevisions, s.Leases = maps.Clone(s.OriginRevisions), maps.Clone(s.Leases)

@@ -45,7 +45,9 @@ func (t StepTimers) Advance(s Input, elapsed time.Duration) {
 	stopped := paused || (s.State.IsHalted() && !s.State.Undo)
 	for _, m := range s.Machines {
 		before, now := t[m.ID], stepTimer{activity: s.activity(m), request: m.Request.Subject}
-		if before.activity == now.activity && (!stopped || s.State.Leases[m.ID].isRequested()) {
+		lease := s.State.Leases[m.ID]
+		isRunning := (!stopped || lease.isRequested()) && !lease.awaitsConfirmation(m)
+		if before.activity == now.activity && isRunning {
 			now.elapsed = before.elapsed + elapsed
 		}
 		if before.request == now.request {

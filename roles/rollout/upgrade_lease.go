@@ -24,8 +24,6 @@ func (r restart) checkRollout() condition.List {
 		return r.State.Followed.HoldReason.List()
 	case !r.State.Staged:
 		return condition.WaitingForStaging.New().List()
-	case r.AwaitsAddons():
-		return condition.WaitingForAddons.New().List()
 	}
 	return nil
 }
@@ -88,8 +86,17 @@ func (r restart) checkCanary() condition.List {
 	return nil
 }
 
-// checkOrder upgrades masters before workers. Only a canary worker may precede the masters.
+// checkOrder upgrades masters before workers. Only a canary worker may precede the masters. After a workload has broken,
+// the nodes roll back one at a time instead, so that its pods have somewhere to go.
 func (r restart) checkOrder() condition.List {
+	if r.State.Undo && r.State.HaltReason.Has(condition.WorkloadBroken) {
+		for _, o := range r.Machines {
+			if o != r.m && r.isUnavailable(o) && r.timeInStep(o) < requestedRestartTimeout {
+				return condition.WaitingForReboot.New("node", o.ID).List()
+			}
+		}
+		return nil
+	}
 	if r.m.Master {
 		return nil
 	}
@@ -136,6 +143,9 @@ func (s *Input) queue() []*Machine {
 		if !canary {
 			rank += 8
 		}
+		if s.State.Undo && m.ID == s.State.HaltedBy { // a workload may be pinned to it
+			rank -= 8
+		}
 		if s.Timers[m.ID].idle {
 			rank += 16
 		}
@@ -160,7 +170,7 @@ func (p *planner) superviseUpgrade(m *Machine, lease Lease) {
 	case p.hasCompletedRestart(m, lease) && m.Running.Digest != lease.Subject.ID:
 		p.handleRollback(m, lease.Image())
 	case p.hasCompletedRestart(m, lease):
-		if m.HealthyFor >= p.Strategy.Soak || p.State.Undo {
+		if hasSoaked := m.HealthyFor >= p.Strategy.Soak && p.Workloads.Wait.IsZero(); hasSoaked || p.State.Undo {
 			p.decide(ReleaseLease{m.ID})
 		}
 	case !held && p.timeInStep(m) >= restartTimeout:

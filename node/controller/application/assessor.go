@@ -22,6 +22,8 @@ type observation struct {
 	charts []chartState
 	// unavailable holds the IDs of the nodes that are offline or restarting, by their names in Kubernetes.
 	unavailable map[string]string
+	// isExplained means that something outside the charts is starting, which their pods may need.
+	isExplained bool
 	// elapsed is the time since the previous observation.
 	elapsed time.Duration
 }
@@ -145,7 +147,7 @@ func (a *assessor) findHopeless(o observation) condition.Condition {
 	if a.crashes == nil {
 		a.crashes = map[string]int{}
 	}
-	isExplained := len(o.unavailable) > 0 || slices.ContainsFunc(o.charts, func(c chartState) bool {
+	isExplained := o.isExplained || len(o.unavailable) > 0 || slices.ContainsFunc(o.charts, func(c chartState) bool {
 		return slices.ContainsFunc(c.objects, a.isStarting)
 	})
 	for _, chart := range o.charts {
@@ -208,7 +210,7 @@ func (o observation) isAssessed(pod helm.Pod) bool {
 // awaitedBy returns the ID of an unavailable node that a pod is on or may be waiting for, or "".
 func (o observation) awaitedBy(pod helm.Pod) string {
 	if pod.Node == "" {
-		return o.anyUnavailable()
+		return first(o.unavailable)
 	}
 	return o.unavailable[pod.Node]
 }
@@ -221,13 +223,14 @@ func (o observation) awaitedByObject(object helm.Object) (id string) {
 	return id
 }
 
-func (o observation) anyUnavailable() (first string) {
-	for _, id := range o.unavailable {
-		if first == "" || id < first {
-			first = id
+// first returns the lowest of the nodes' IDs, or "" if there are none.
+func first(nodes map[string]string) (lowest string) {
+	for _, id := range nodes {
+		if lowest == "" || id < lowest {
+			lowest = id
 		}
 	}
-	return first
+	return lowest
 }
 
 // findProblem returns why the first object is not ready, among those for which no unavailable node is an explanation.

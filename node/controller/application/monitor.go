@@ -173,7 +173,6 @@ const outageTime = 3 * time.Minute
 func (c *Controller) isDown(ctx context.Context, s *site.Snapshot, o observation) bool {
 	var hasWorking, hasStopped bool
 	var published []netprobe.Port
-	isWorking := func(p helm.Pod) bool { return p.NotReady == "" && !p.IsFlapping }
 	for _, chart := range o.charts {
 		for _, object := range chart.objects {
 			if slices.ContainsFunc(object.Pods, isWorking) {

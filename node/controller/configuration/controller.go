@@ -371,6 +371,12 @@ func (c *Controller) nextCandidate(s *site.Snapshot, state trial.State, current 
 	if c.Node.IsFirstK3sStart() {
 		slot = cmp.Or(s.Configuration.LastGood, slot)
 	}
+	if failed := s.Configuration.TargetRevision().ID(); s.RolloutState.Regression.Reverts(failed, string(s.Self)) {
+		slot = s.Configuration.OtherSlot()
+		if current.Revision != failed || s.Configuration.Slots[slot].IsLateFile {
+			return want, false, nil
+		}
+	}
 	revision := s.Configuration.Slots[slot]
 	if revision.Number == 0 || isDone(revision, state, current) {
 		return want, false, nil

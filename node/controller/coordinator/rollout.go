@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
@@ -18,16 +19,18 @@ type LeaseScheduler struct {
 
 	// Application may be nil.
 	Application interface{ HasCheckedTarget(*site.Snapshot) bool }
-	// Addons may be nil. Deadline is how long they may take to become ready after an upgrade.
-	Addons   AddonObserver
-	Deadline time.Duration
+	// Workloads may be nil; *application.WorkloadTrial implements it.
+	Workloads interface {
+		Assess(context.Context, *site.Snapshot, rollout.Input) rollout.Assessment
+	}
+
+	wait atomic.Pointer[condition.Condition] // what the last assessment held up
 
 	// The fields below belong to the term that began at leaderSince.
 	leaderSince time.Time
 	timers      rollout.StepTimers
 	lastTick    time.Time // when the timers were last advanced
 	ingress     ingressCheck
-	addonWait   time.Duration // since the verdict on the add-ons became due
 }
 
 // Info implements [controller.Controller].
@@ -45,7 +48,6 @@ func (r *LeaseScheduler) Reconcile(ctx context.Context, s *site.Snapshot) (condi
 	if r.timers == nil || !r.leaderSince.Equal(s.LeaderSince) {
 		r.leaderSince, r.timers, r.lastTick = s.LeaderSince, rollout.StepTimers{}, now
 		r.ingress = ingressCheck{probe: k3s.IsKubeletReachable, wasReachable: map[string]bool{}}
-		r.addonWait = 0
 	}
 	view := s.Rollout(now)
 	if r.Application != nil && !r.Application.HasCheckedTarget(s) {
@@ -60,11 +62,16 @@ func (r *LeaseScheduler) Reconcile(ctx context.Context, s *site.Snapshot) (condi
 		warnings = r.ingress.verify(ctx, s.State.Addresses, view)
 	}
 	view.Timers = r.timers
-	elapsed := now.Sub(r.lastTick)
-	r.timers.Advance(view, elapsed)
+	r.timers.Advance(view, now.Sub(r.lastTick))
 	r.lastTick = now
+	if r.Workloads != nil {
+		view.Workloads = r.Workloads.Assess(ctx, s, view)
+		wait := view.Workloads.Reason()
+		if before := r.wait.Swap(&wait); before == nil || !before.Equal(wait) {
+			r.Changed()
+		}
+	}
 	decisions := rollout.Next(view)
-	decisions = append(decisions, r.checkAddons(ctx, view, decisions, elapsed)...)
 	if len(decisions) == 0 {
 		return warnings, nil
 	}
@@ -86,4 +93,11 @@ func (r *LeaseScheduler) Reconcile(ctx context.Context, s *site.Snapshot) (condi
 		}
 	}
 	return warnings, nil
+}
+
+// ReportFacts adds what the assessment of the workloads holds up, so that every node can show it.
+func (r *LeaseScheduler) ReportFacts(f *site.Facts) {
+	if wait := r.wait.Load(); wait != nil {
+		f.Rollout.WorkloadWait = *wait
+	}
 }

@@ -80,7 +80,7 @@ type attempts struct {
 
 // status is the controller's part of the node's facts.
 type status struct {
-	completed, soaked uint64 // fences
+	drained, completed, soaked uint64 // fences
 	// upgradeProblem is why the node does not use its lease for an upgrade.
 	upgradeProblem condition.Condition
 	budgetProblem  condition.Condition
@@ -391,6 +391,9 @@ func (c *Controller) updateStatus(
 	ctx context.Context, s *site.Snapshot, current state, wait condition.Condition, err error,
 ) {
 	next := status{budgetProblem: c.budgetProblem(wait)}
+	if wait.Code == condition.RestartAwaitsWorkloads {
+		next.drained = current.Fence
+	}
 	if current.Phase == healthy && current.Pending == ScopeNone && c.observe(s).isHealthy() {
 		if c.healthySince.IsZero() {
 			c.healthySince = time.Now()
@@ -417,7 +420,7 @@ func (c *Controller) updateStatus(
 	before := c.status
 	c.status = next
 	c.mu.Unlock()
-	sameFences := before.completed == next.completed && before.soaked == next.soaked
+	sameFences := before.drained == next.drained && before.completed == next.completed && before.soaked == next.soaked
 	sameProblems := before.upgradeProblem.Equal(next.upgradeProblem) && before.budgetProblem.Equal(next.budgetProblem)
 	if !sameFences || !sameProblems {
 		c.Changed()
@@ -435,6 +438,7 @@ func (c *Controller) currentStatus() status {
 func (c *Controller) ReportFacts(f *site.Facts) {
 	current := c.currentStatus()
 	f.RestartRequest = c.request()
+	f.Rollout.DrainedFence = current.drained
 	if f.Ready || f.RestartRequest.Kind == rollout.KindK3sRestart {
 		f.CompletedFence, f.Rollout.SoakedFence = current.completed, current.soaked
 	}

@@ -47,6 +47,9 @@ func (c *Controller) prepareReboot(ctx context.Context, s *site.Snapshot) condit
 	if wait := c.drain(ctx, s); !wait.IsZero() {
 		return wait
 	}
+	if s.RolloutState.Leases[string(s.Self)].Provisional {
+		return condition.RestartAwaitsWorkloads.New()
+	}
 	if c.Raft.IsLeader() && len(c.Raft.Voters()) > 1 {
 		ctx, cancel := context.WithTimeout(ctx, leadershipTransferTimeout)
 		defer cancel()

@@ -98,6 +98,8 @@ func configurationStep(
 	applied := wanted.ID != "" && own.ID == wanted.ID
 	failedHere := now.State.Failure(wanted).Node == m.ID
 	switch {
+	case failedHere && now.State.Regression.Subject == wanted:
+		return api.ConfigurationRejected, now.State.Regression.Reason.List()
 	case own.Pending != "":
 		return api.ConfigurationTesting, nil
 	case !m.Alive && !applied && !failedHere:

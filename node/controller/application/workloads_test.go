@@ -1,0 +1,214 @@
+package application
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+// trialRig is a site in which the worker "new" runs the image on trial, and the master "old" does not.
+type trialRig struct {
+	WorkloadTrial
+	in       rollout.Input
+	observe  func(since time.Duration) []helm.Workload
+	err      error
+	started  time.Time
+	requests int
+}
+
+func newTrialRig(observe func(time.Duration) []helm.Workload) *trialRig {
+	r := &trialRig{observe: observe, started: time.Now()}
+	r.WorkloadTrial = WorkloadTrial{K3s: r, Cluster: r, Deadline: 10 * time.Minute}
+	r.in.State.Target = rollout.Image{Digest: "v2"}
+	r.in.State.Trial = rollout.Trial{Subject: rollout.Subject{Kind: rollout.KindUpgrade, ID: "v2"}, Baseline: []uint32{1, 2}}
+	r.in.Machines = []*rollout.Machine{
+		{ID: "new", Name: "new", Alive: true, HealthyFor: time.Hour, Running: rollout.Image{Digest: "v2"}},
+		{ID: "old", Name: "old", Alive: true, HealthyFor: time.Hour, Running: rollout.Image{Digest: "v1"}, Master: true},
+	}
+	r.in.State.Leases = map[string]rollout.Lease{"new": {Fence: 1, Started: true}}
+	return r
+}
+
+func (*trialRig) State() k3s.State { return k3s.State{Serving: true} }
+
+func (r *trialRig) ObserveWorkloads(context.Context) ([]helm.Workload, error) {
+	r.requests++
+	return r.observe(time.Since(r.started)), r.err
+}
+
+// run assesses until nothing is waited for, or a workload has failed.
+func (r *trialRig) run(t *testing.T) (rollout.Assessment, time.Duration) {
+	for {
+		a := r.Assess(t.Context(), &site.Snapshot{}, r.in)
+		if a.Wait.IsZero() || !a.Failure.IsZero() {
+			return a, time.Since(r.started)
+		}
+		require.Less(t, time.Since(r.started), time.Hour, a.Wait)
+		time.Sleep(5 * time.Second)
+	}
+}
+
+func deployment(key uint32, pods ...helm.Pod) helm.Workload {
+	for i := range pods {
+		pods[i].Name = "web-" + string(rune('a'+i))
+		pods[i].UID += pods[i].Name
+	}
+	return helm.Workload{Object: helm.Object{
+		Kind: "Deployment", Namespace: "shop", Name: "web", Version: key, IsWorkload: true, Wanted: len(pods), Pods: pods,
+	}}
+}
+
+func readyOn(node string) helm.Pod   { return helm.Pod{Node: node} }
+func unreadyOn(node string) helm.Pod { return helm.Pod{Node: node, NotReady: "its probe fails"} }
+func unpulledOn(node string) helm.Pod {
+	return helm.Pod{Node: node, NotReady: "ImagePullBackOff", LacksImage: true}
+}
+
+// crashingOn returns a pod that the kubelet restarts with its back-off.
+func crashingOn(node string, since time.Duration) helm.Pod {
+	p := helm.Pod{Node: node, NotReady: "CrashLoopBackOff", IsFlapping: true, LastExit: "Error with code 1"}
+	for _, at := range []time.Duration{1, 10, 30, 70, 150, 310, 610} {
+		if since >= at*time.Second {
+			p.Restarts++
+		}
+	}
+	return p
+}
+
+func TestWorkloadTrial_BlamesOnlyWhatTheChangeHasBroken(t *testing.T) {
+	const patience = 2 * time.Minute
+	type all = []helm.Workload
+	type since = time.Duration
+	drainOld := func(r *trialRig) { r.in.State.Leases = map[string]rollout.Lease{"old": {Fence: 2}} }
+	upgradeOld := func(r *trialRig) { r.in.Machines[1].Running.Digest = "v2" }
+	with := func(w helm.Workload, change func(*helm.Workload)) helm.Workload { change(&w); return w }
+	addon := func(w *helm.Workload) { w.IsAddon = true }
+	failedJob := func(w *helm.Workload) { w.IsAddon, w.NotReady = true, "its Job has failed" }
+	for name, tc := range map[string]struct {
+		site      func(*trialRig)
+		workloads func(since) all
+		fails     bool
+		lastPodOn string
+		after     time.Duration
+	}{
+		"ready on a changed node": {workloads: func(since) all { return all{deployment(1, readyOn("new"))} }, after: settleTime},
+		"not on a changed node":   {workloads: func(since) all { return all{deployment(1, readyOn("old"))} }},
+		"crashing": {
+			workloads: func(d since) all { return all{deployment(1, crashingOn("new", d), readyOn("old"))} },
+			fails:     true, lastPodOn: "old", after: 70 * time.Second,
+		},
+		"crashing while the next node drains": {
+			site: drainOld, workloads: func(d since) all { return all{deployment(1, crashingOn("new", d))} },
+			fails: true, after: 70 * time.Second,
+		},
+		"never ready": {
+			workloads: func(since) all { return all{deployment(1, unreadyOn("new"), readyOn("old"))} },
+			fails:     true, lastPodOn: "old", after: 10 * time.Minute,
+		},
+		"its pods cannot be created": {
+			workloads: func(since) all { return all{with(deployment(1), func(w *helm.Workload) { w.Wanted = 1 })} },
+			fails:     true, after: 10 * time.Minute,
+		},
+		"crashing until its database has started": {
+			workloads: func(d since) all {
+				if d < 200*time.Second {
+					return all{deployment(1, crashingOn("new", d)), deployment(2, unreadyOn("new"))}
+				}
+				return all{deployment(1, helm.Pod{Node: "new", Restarts: 5}), deployment(2, readyOn("new"))}
+			},
+			after: 200*time.Second + settleTime,
+		},
+		"crashing while its database waits for the drained node": {
+			site: drainOld, workloads: func(d since) all { return all{deployment(1, crashingOn("new", d)), deployment(2, unreadyOn(""))} },
+		},
+		"crashing on an unchanged node too": {
+			workloads: func(d since) all { return all{deployment(1, crashingOn("new", d), crashingOn("old", d))} }, after: patience,
+		},
+		"broken before, or changed by its owner": {workloads: func(d since) all { return all{deployment(9, crashingOn("new", d))} }},
+		"changed by its owner, with one pod left": {
+			workloads: func(d since) all { return all{deployment(9, crashingOn("new", d), readyOn("old"))} },
+			lastPodOn: "old", after: patience,
+		},
+		"removed": {workloads: func(since) all { return nil }},
+		"opted out": {workloads: func(d since) all {
+			return all{with(deployment(1, crashingOn("new", d), readyOn("old")), func(w *helm.Workload) { w.IsWorkload = false })}
+		}},
+		"no room while a node is drained": {site: drainOld, workloads: func(since) all { return all{deployment(1, unreadyOn(""))} }},
+		"no room at all":                  {workloads: func(since) all { return all{deployment(1, unreadyOn(""))} }, after: patience},
+		"cannot pull": {
+			workloads: func(since) all { return all{deployment(1, unpulledOn("new"), readyOn("old"))} },
+			lastPodOn: "old", after: patience,
+		},
+		"on an offline node": {
+			site:      func(r *trialRig) { r.in.Machines[1].Alive = false },
+			workloads: func(since) all { return all{deployment(1, readyOn("new"), unreadyOn("old"))} }, after: settleTime,
+		},
+		"an add-on before the last master": {workloads: func(since) all { return all{with(deployment(1), failedJob)} }},
+		"an add-on after the last master": {
+			site: upgradeOld, workloads: func(since) all { return all{with(deployment(1), failedJob)} },
+			fails: true, after: 10 * time.Minute,
+		},
+		"an add-on whose new image is missing": {
+			site: upgradeOld, workloads: func(since) all { return all{with(deployment(1, unpulledOn("new")), addon)} },
+			fails: true, after: 10 * time.Minute,
+		},
+		"Kubernetes does not answer": {
+			site: func(r *trialRig) { r.err = errors.New("timeout") }, workloads: func(since) all { return nil }, after: patience,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newTrialRig(tc.workloads)
+				if tc.site != nil {
+					tc.site(r)
+				}
+				a, after := r.run(t)
+				require.Equal(t, tc.after, after)
+				require.Equal(t, tc.fails, a.Failure.Code == condition.WorkloadBroken)
+				if tc.fails {
+					require.Equal(t, "new", a.FailedOn)
+					require.Equal(t, "Deployment shop/web", a.Failure.Args["workload"])
+				}
+				require.Equal(t, tc.lastPodOn, a.LastPods["old"].Args["node"])
+			})
+		})
+	}
+}
+
+func TestWorkloadTrial_BaselineHasWhatWorksWithoutTheChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTrialRig(func(d time.Duration) []helm.Workload {
+			updating := deployment(14, readyOn("old"))
+			updating.IsUpdating = true
+			return []helm.Workload{
+				deployment(1, readyOn("new")),
+				deployment(2, crashingOn("new", d), crashingOn("old", d)), // it would be blamed after the last node
+				deployment(10, readyOn("old")),
+				deployment(11, readyOn("old"), helm.Pod{Node: "old", NotReady: "it is starting", IsNew: true}),
+				deployment(12, readyOn("old"), unreadyOn("old")),
+				deployment(13, readyOn("new")),
+				updating,
+			}
+		})
+		a, _ := r.run(t)
+		require.Equal(t, []uint32{1, 10, 11}, slices.Sorted(slices.Values(a.Working)))
+	})
+}
+
+func TestWorkloadTrial_DoesNotAskKubernetesWithoutAChange(t *testing.T) {
+	r := newTrialRig(nil)
+	r.in.State = rollout.State{}
+	require.Zero(t, r.Assess(t.Context(), &site.Snapshot{}, r.in))
+	require.Zero(t, r.requests)
+}
