@@ -77,8 +77,7 @@ const (
 	MaxWorkloads = 64
 )
 
-// Workload is one of the application's Deployments, StatefulSets and DaemonSets, or a resource for which an operator
-// runs pods.
+// Workload is a Deployment, StatefulSet or DaemonSet, or a resource of the application for which an operator runs pods.
 type Workload struct {
 	Kind      string `json:"kind"`
 	Namespace string `json:"namespace"`
@@ -94,6 +93,9 @@ type Health struct {
 	Checks []Check `json:"checks"`
 	// Workloads is empty without a recent observation of the application.
 	Workloads []Workload `json:"workloads,omitempty"`
+	// Unavailable lists at most [MaxWorkloads] Deployments, StatefulSets and DaemonSets of any namespace that lack
+	// available pods. They do not affect the verdict unless a check covers them.
+	Unavailable []Workload `json:"unavailable_workloads,omitempty"`
 	// LastBackup is when the application's backup last succeeded, by the site's clock. With several backups, it is the
 	// earliest such time. It is zero if one has never succeeded, and without a recent observation.
 	LastBackup time.Time `json:"last_backup,omitzero"`

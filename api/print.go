@@ -181,6 +181,7 @@ func WriteWhy(w io.Writer, s Status) error {
 	} else {
 		b.line("The site is %s.", s.Health.Verdict())
 		b.checks(s.Health.Checks)
+		b.unavailable(s.Health.Unavailable)
 	}
 	for _, f := range s.Faults() {
 		b.fault(f)
@@ -208,6 +209,16 @@ func (p *printer) checks(all []Check) {
 	for _, c := range all {
 		row := fmt.Sprintf("%-13s %-13s %s", c.Name, c.State, strings.Join(c.Subjects, ", "))
 		p.line("  %s", strings.TrimSpace(oneLine.Replace(row)))
+	}
+}
+
+func (p *printer) unavailable(all []Workload) {
+	for i, w := range all {
+		if i == 0 {
+			p.paragraph()
+			p.line("Unavailable workloads:")
+		}
+		p.line("  %s: %d of %d pods are available", oneLine.Replace(w.Kind+" "+w.Namespace+"/"+w.Name), w.Ready, w.Wanted)
 	}
 }
 

@@ -13,12 +13,13 @@ import (
 // healthControllers run the node's checks, and combine them with those of the other nodes.
 func (m *siteMember) healthControllers() []controller.Controller {
 	a := m.agent
-	addons := checks.Addons{K3s: a.distro, Cluster: &helm.Client{Kubeconfig: k3s.KubeconfigPath(k3s.Server)}}
+	cluster := &helm.Client{Kubeconfig: k3s.KubeconfigPath(k3s.Server)}
 	m.health = &checks.Monitor{
 		Env: m.env(), Site: m.watch, Wake: &a.loop.Peers, Generation: m.ledger.Site().Generation,
 		Application: m.application, Configuration: m.commands(),
-		Probers: map[api.CheckName]*checks.Prober{api.CheckDisks: a.diskProber},
-		Addons:  checks.NewProber(api.CheckAddons, addons),
+		Probers:   map[api.CheckName]*checks.Prober{api.CheckDisks: a.diskProber},
+		Addons:    checks.NewProber(api.CheckAddons, checks.Addons{K3s: a.distro, Cluster: cluster}),
+		Workloads: &checks.Workloads{K3s: a.distro, Cluster: cluster},
 	}
 	for name, probe := range m.probes() {
 		m.health.Probers[name] = checks.NewProber(name, probe)
@@ -26,6 +27,7 @@ func (m *siteMember) healthControllers() []controller.Controller {
 	a.host.Handle(checks.Protocol, p2p.AccessMember, m.health.HandleStream)
 	return []controller.Controller{
 		m.health, &checks.Reporter{Monitor: m.health, Mesh: a.host}, &checks.RingTrial{Env: m.env(), Monitor: m.health},
+		m.health.Workloads,
 	}
 }
 

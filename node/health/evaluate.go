@@ -99,6 +99,11 @@ func (e *Evaluator) Evaluate(in Input) Evaluation {
 		Health: api.Health{Workloads: application.Workloads, LastBackup: application.LastBackup}, Ports: application.Ports,
 		Passing: map[api.CheckName]int{}, Failing: map[api.CheckName]int{},
 	}
+	for _, n := range in.Nodes {
+		if n.Report != nil && n.Absence.IsZero() && len(n.Report.Unavailable) > 0 {
+			out.Health.Unavailable = n.Report.Unavailable
+		}
+	}
 	outages := map[source]outage{}
 	for _, name := range api.CheckNames {
 		findings := in.findings(name)

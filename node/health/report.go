@@ -32,7 +32,9 @@ type Report struct {
 	Site Results `json:"site,omitempty"`
 	// Application is the coordinator's last observation of the application.
 	Application Application `json:"application,omitzero"`
-	Ledger      LedgerCopy  `json:"ledger"`
+	// Unavailable is as in [api.Health].
+	Unavailable []api.Workload `json:"unavailable,omitempty"`
+	Ledger      LedgerCopy     `json:"ledger"`
 }
 
 // Results holds a result for each of some checks.
@@ -65,7 +67,7 @@ func (r Report) Fingerprint() string {
 			fmt.Fprint(&b, result.State, result.Subjects, result.Causes.Codes())
 		}
 	}
-	fmt.Fprint(&b, r.Application.Workloads, r.Application.LastBackup)
+	fmt.Fprint(&b, r.Application.Workloads, r.Application.LastBackup, r.Unavailable)
 	for _, p := range r.Application.Ports {
 		fmt.Fprint(&b, p, p.ClusterIP, p.Scheme, p.Host, p.Path)
 	}
@@ -80,6 +82,7 @@ func (r Report) Bounded(isFromMaster bool) Report {
 	if isFromMaster {
 		b.Site = r.Site.bounded(isFromMaster)
 		b.Application.Workloads = head(r.Application.Workloads, api.MaxWorkloads)
+		b.Unavailable = head(r.Unavailable, api.MaxWorkloads)
 		b.Application.Ports = head(r.Application.Ports, maxPorts)
 		b.Application.LastBackup = r.Application.LastBackup
 	}

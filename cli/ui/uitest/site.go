@@ -382,6 +382,7 @@ func MidRollout() *Site {
 		s.Status.Health.Check(api.CheckCustom),
 	).Checks
 	s.Status.Health.Workloads[0].Ready = 1
+	s.Status.Health.Unavailable = []api.Workload{{Kind: "Deployment", Namespace: "monitoring", Name: "grafana", Wanted: 1}}
 	s.Status.FaultTolerance = api.FaultTolerance{Masters: 3, Online: 2}
 	s.Nodes = append(s.Nodes, api.Node{
 		ID: nodeID(9), Hostname: "kiosk-1", Serial: "PF3XK9T2", Phase: api.PhasePending,

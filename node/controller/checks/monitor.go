@@ -38,6 +38,7 @@ type Monitor struct {
 	// Probers run the node's own checks.
 	Probers     map[api.CheckName]*Prober
 	Addons      *Prober
+	Workloads   *Workloads
 	Application interface {
 		Health() (health.Results, health.Application)
 	}
@@ -158,6 +159,7 @@ func (m *Monitor) report(s *site.Snapshot) health.Report {
 	}
 	if addons := m.Addons.Result(); addons.State != api.CheckNotApplicable {
 		r.Site[api.CheckAddons] = addons
+		r.Unavailable = m.Workloads.Unavailable()
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -1,0 +1,65 @@
+package checks
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/health"
+	"github.com/muster-edge/muster/node/site"
+)
+
+// Workloads lists the workloads that lack available pods, whoever installed them. It is not a check: the cluster's
+// owner may well have a broken workload in a healthy site.
+type Workloads struct {
+	K3s     K3s
+	Cluster interface {
+		ListWorkloads(context.Context) ([]helm.Workload, error)
+	}
+
+	unavailable atomic.Pointer[timed[[]api.Workload]]
+}
+
+// Info implements [controller.Controller].
+func (*Workloads) Info() controller.Info {
+	return controller.Info{
+		Name: "workloads", Scope: controller.Coordinator, Period: health.Interval, MinInterval: health.Interval / 2,
+		Description: "Lists the Deployments, StatefulSets and DaemonSets that lack available pods.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (w *Workloads) Reconcile(ctx context.Context, _ *site.Snapshot) (condition.List, error) {
+	if !w.K3s.State().Serving {
+		return nil, nil
+	}
+	all, err := w.Cluster.ListWorkloads(ctx)
+	if err != nil {
+		return nil, nil //nolint:nilerr // the list expires, and the checks report an outage of the API server
+	}
+	found := timed[[]api.Workload]{at: time.Now()}
+	for _, o := range all {
+		if o.Available < o.Wanted {
+			found.value = append(found.value, api.Workload{
+				Kind: o.Kind, Namespace: o.Namespace, Name: o.Name, Ready: o.Available, Wanted: o.Wanted,
+			})
+		}
+	}
+	w.unavailable.Store(&found)
+	return nil, nil
+}
+
+// Unavailable returns the last list, unless it has expired. w may be nil.
+func (w *Workloads) Unavailable() []api.Workload {
+	if w == nil {
+		return nil
+	}
+	if last := w.unavailable.Load(); last != nil && time.Since(last.at) < health.Interval+health.Grace {
+		return last.value
+	}
+	return nil
+}
