@@ -132,7 +132,7 @@ func withAddons(all []Workload, objects []Object) []Workload {
 				addon.NotReady = cmp.Or(addon.NotReady, o.Kind+" "+o.Name+": "+cmp.Or(o.UnreadyPod().NotReady, o.NotReady))
 			}
 		}
-		all = append(all, addon)
+		all = slices.Insert(all, 0, addon) // first, because the baseline of a trial is limited
 	}
 	return all
 }

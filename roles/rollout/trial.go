@@ -15,7 +15,7 @@ type Trial struct {
 	Subject
 	// Baseline holds the keys of at most MaxWorkloads workloads that have worked without the change, in ascending order.
 	Baseline []uint32 `json:"baseline"`
-	// IsLate means that most nodes had the change already, as when a spare catches up. A failure then rolls back only
+	// IsLate means that the site had accepted the change already, as when a spare catches up. A failure then rolls back only
 	// the node on which it occurs.
 	IsLate bool `json:"late,omitempty"`
 }
@@ -83,10 +83,10 @@ func (s Input) TrialToAssess() (trial Trial, isDue bool) {
 }
 
 func (s *Input) newTrial(subject Subject) Trial {
-	trial := Trial{Subject: subject}
-	changed := slices.DeleteFunc(slices.Clone(s.Machines), func(m *Machine) bool { return !s.HasChange(trial, m) })
-	trial.IsLate = 2*len(changed) > len(s.Machines)
-	return trial
+	if subject.Kind == KindConfiguration { // most nodes may have applied it at once, without a restart
+		return Trial{Subject: subject, IsLate: !s.ConfigurationPending}
+	}
+	return Trial{Subject: subject, IsLate: !s.isOSNew()}
 }
 
 // HasChange reports whether a machine runs the image or the configuration that is on trial.
@@ -203,8 +203,6 @@ func (d FailTrial) apply(s *State) {
 	s.Undo = true
 	if trial.IsLate {
 		s.UndoOnly = d.Node
-	} else if !s.Target.Application.IsZero() {
-		s.ChangesOS = true
 	}
 }
 

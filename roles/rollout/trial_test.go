@@ -143,7 +143,7 @@ func TestTrial_FailedConfigurationIsRevertedOutsideTheWindow(t *testing.T) {
 		}
 	}
 	s := testSite(withMachine("w1", wants("c2")), withMachine("w2", wants("c2")))
-	s.Configuration, s.Workloads.Working = "c2", []uint32{1}
+	s.Configuration, s.ConfigurationPending, s.Workloads.Working = "c2", true, []uint32{1}
 	s.State = Apply(s.State, Next(s)...)
 	require.True(t, s.State.Leases["w1"].Provisional)
 	s.State = Apply(s.State, ConfirmLease{"w1"}, BeginRestart{"w1", 1})

@@ -163,7 +163,8 @@ func (c cluster) isDisplaced(w helm.Workload) bool {
 // worksWithoutChange reports whether a workload belongs in the baseline. A pod that an autoscaler has just added is no
 // reason to leave it out.
 func (c cluster) worksWithoutChange(w helm.Workload) bool {
-	isProof := func(p helm.Pod) bool { return isWorking(p) && c.changed[p.Node] == "" }
+	isBeforeChange := c.Baseline == nil && !c.IsLate
+	isProof := func(p helm.Pod) bool { return isWorking(p) && (isBeforeChange || c.changed[p.Node] == "") }
 	isBroken := func(p helm.Pod) bool { return !isWorking(p) && !p.IsNew && !c.awaitsNode(p) }
 	isAbsentAddon := w.IsAddon && w.Wanted == 0 && w.NotReady == ""
 	if w.IsUpdating || slices.ContainsFunc(w.Pods, isBroken) {
