@@ -135,6 +135,9 @@ type RolloutRequest struct {
 	Target *rollout.Image `json:"target,omitempty"`
 	// Now is for start, and is as in [ConfigurationRequest].
 	Now bool `json:"now,omitempty"`
+	// SkipGates is for resume. It lets the current change skip upgrade.wait_for and failing restart hooks, and ends no
+	// pause or halt.
+	SkipGates bool `json:"skip_gates,omitempty"`
 	// Tag is the followed tag, if that triggered the start.
 	Tag string `json:"-"`
 	// Resource is the revision of the Site resource, if that triggered the start.

@@ -42,6 +42,8 @@ If it fails its health check, the previous application is restored.`,
 		Use: "resume [NODE]", Args: cobra.MaximumNArgs(1), ValidArgsFunction: completeNodes,
 		Short: "Resume a paused or halted rollout, or one paused node (on a master)",
 	}, api.RolloutResume)
+	resume.Flags().Bool("skip-gates", false,
+		"end no pause, but let the current change skip upgrade.wait_for and failing restart hooks (admins only)")
 	undo := rolloutChangeCommand(&cobra.Command{
 		Use: "undo", Args: cobra.NoArgs,
 		Short: "Return to the previous release and its values (on a master)",
@@ -62,7 +64,8 @@ only those are undone.`,
 // rolloutChangeCommand makes c request a rollout action and print the resulting status.
 func rolloutChangeCommand(c *cobra.Command, do string) *cobra.Command {
 	return queryCommand(c, func(ctx context.Context, client *api.Client, args []string) (api.Rollout, error) {
-		r, err := api.Call(ctx, client, api.ChangeRollout, api.RolloutRequest{Action: do, Node: optionalArg(args)})
+		skip, _ := c.Flags().GetBool("skip-gates") // only resume has it
+		r, err := api.Call(ctx, client, api.ChangeRollout, api.RolloutRequest{Action: do, Node: optionalArg(args), SkipGates: skip})
 		exit, _ := errors.AsType[*api.ExitError](err)
 		resumesFleet := do == api.RolloutResume && len(args) == 0 && cmdutil.HasSites(c)
 		if resumesFleet && exit != nil && exit.Code == api.ExitUsage { // nothing is paused at this site

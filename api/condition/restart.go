@@ -1,5 +1,7 @@
 package condition
 
+const skipGates = "To reboot without waiting, for this change only, run `muster rollout resume --skip-gates` on a master."
+
 // Conditions of the restart sequence, in its order.
 var (
 	RestartQueued = define(Definition{
@@ -34,6 +36,7 @@ var (
 	RestartHookFailed = define(Definition{
 		Code: "RestartHookFailed", Type: TypeRestartPending, Severity: Pending,
 		Message: "The reboot is waiting for the restart hook, which failed and is retried every minute: {error}.",
+		Remedy:  skipGates,
 	})
 	DrainAwaitsBudget = define(Definition{
 		Code: "DrainAwaitsBudget", Type: TypeRestartPending, Severity: Pending,
@@ -98,6 +101,19 @@ var (
 	WaitingForReplication = define(Definition{
 		Code: "WaitingForReplication", Type: TypeRestartPending, Severity: Pending,
 		Message: "Only {@node} has the latest Kubernetes writes. No node restarts until both masters have them.",
+	})
+	WaitingForGateCheck = define(Definition{
+		Code: "WaitingForGateCheck", Type: TypeRestartPending, Severity: Pending, Causes: ledgerOutage,
+		Message: "Waiting for the coordinator to check upgrade.wait_for.",
+	})
+	WaitingForGate = define(Definition{
+		Code: "WaitingForGate", Type: TypeRestartPending, Severity: Pending,
+		Message: "No node reboots until {object} passes upgrade.wait_for: {reason}.",
+		Remedy:  skipGates,
+	})
+	RebootStalled = define(Definition{
+		Code: "RebootStalled", Type: TypeRestartPending, Severity: Warning, SiteWide: true,
+		Message: "A planned reboot has waited for the same gate or restart hook for more than {duration}.",
 	})
 	WaitingForReboot = define(Definition{
 		Code: "WaitingForReboot", Type: TypeRestartPending, Severity: Pending,

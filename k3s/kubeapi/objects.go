@@ -28,7 +28,8 @@ type Resolver struct {
 	resources map[string][]metav1.APIResource // by API version
 }
 
-// Locate returns an object's path, and whether its kind has a status.
+// Locate returns an object's path, and whether its kind has a status. Without a name, that is the path of the
+// collection, and without a namespace too, of the one across all namespaces.
 func (r *Resolver) Locate(ctx context.Context, o *unstructured.Unstructured) (objectPath string, hasStatus bool, err error) {
 	base := "/apis/" + o.GetAPIVersion()
 	if o.GetAPIVersion() == "v1" {
@@ -51,7 +52,7 @@ func (r *Resolver) Locate(ctx context.Context, o *unstructured.Unstructured) (ob
 		case resource.Kind != o.GetKind():
 		case strings.Contains(resource.Name, "/"):
 			hasStatus = hasStatus || path.Base(resource.Name) == "status"
-		case resource.Namespaced:
+		case resource.Namespaced && o.GetNamespace() != "":
 			objectPath = path.Join(base, "namespaces", url.PathEscape(o.GetNamespace()), resource.Name, url.PathEscape(o.GetName()))
 		default:
 			objectPath = path.Join(base, resource.Name, url.PathEscape(o.GetName()))

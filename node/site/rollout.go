@@ -47,6 +47,7 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 		if m.Master && m.Alive {
 			p.ApplicationProgress = condition.First(p.ApplicationProgress, f.Rollout.ApplicationProgress)
 			p.Workloads.Wait = condition.First(p.Workloads.Wait, f.Rollout.WorkloadWait)
+			p.Gate = condition.First(p.Gate, f.Rollout.Gate)
 		}
 		settled := seenFor >= FactsSettleDelay
 		if m.Master && m.Alive && settled {
@@ -67,6 +68,10 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 			m.UnhealthyReason = condition.NodeJustDiscovered.New()
 		}
 		p.Machines = append(p.Machines, m)
+	}
+	p.Gate = condition.First(p.Gate, condition.WaitingForGateCheck.New()) // only the coordinator opens the gates
+	if len(s.Settings.Gates) == 0 || s.RolloutState.SkipsGates {
+		p.Gate = condition.Condition{}
 	}
 	slices.SortFunc(p.Machines, func(a, b *rollout.Machine) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
@@ -160,7 +165,7 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 	if m.Request.Kind == rollout.KindK3sRestart && !m.Master {
 		m.Request = rollout.RestartRequest{} // a worker restarts K3s without a lease, and this kind has the highest priority
 	}
-	if f.BudgetProblem.Code == condition.RebootPostponed {
+	if code := f.BudgetProblem.Code; code == condition.RebootPostponed || code == condition.RestartHookFailed {
 		m.Postponement = f.BudgetProblem
 	}
 	_, m.Leaving = s.State.Requests[id]

@@ -110,6 +110,7 @@ func (d Start) apply(s *State) {
 	setKey(&s.OriginRevisions, d.Origin, d.Revision)
 	s.Urgent = s.Urgent && d.Origin == OriginCloudConfig // no preview has named any other target
 	s.Withdrawn = false
+	s.SkipsGates = false
 	if d.Origin != OriginMedia { // a source that the site follows again later starts afresh
 		kept := []string{d.Origin, OriginCloudConfig, OriginMedia}
 		maps.DeleteFunc(s.OriginRevisions, func(origin, _ string) bool { return !slices.Contains(kept, origin) })

@@ -3,6 +3,8 @@ package rollout
 import (
 	"cmp"
 	"strings"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // Gate is an entry of upgrade.wait_for: a condition that Kubernetes objects must meet before a planned reboot.
@@ -39,3 +41,32 @@ func (gates Gates) Strings() []string {
 }
 
 func (gates Gates) String() string { return strings.Join(gates.Strings(), "; ") }
+
+// GatedReboots returns the nodes that need a lease for a reboot that is not a rollback. A value is true if nothing but
+// [Input.Gate] holds that node up.
+func (s Input) GatedReboots() map[string]bool {
+	s.Gate = condition.Condition{}
+	isDue := map[string]bool{}
+	for _, r := range s.restarts() {
+		if isHalted := r.isUpgrade() && s.State.IsHalted(); r.isGated() && !isHalted {
+			isDue[r.m.ID] = isDue[r.m.ID] || r.waitReason() == nil
+		}
+	}
+	return isDue
+}
+
+// HasPendingChange reports whether there is a change for which an admin can skip the gates.
+func (s Input) HasPendingChange() bool { return s.isUnderway() || len(s.GatedReboots()) > 0 }
+
+// SkipGates sets [State.SkipsGates].
+type SkipGates struct{ Skip bool }
+
+func (d SkipGates) apply(s *State) { s.SkipsGates = d.Skip }
+
+// Describe implements [Decision].
+func (d SkipGates) Describe(func(string) string) string {
+	if d.Skip {
+		return "the current change waits for neither upgrade.wait_for nor the restart hook"
+	}
+	return "upgrade.wait_for and the restart hook apply again"
+}

@@ -216,10 +216,13 @@ func (d SetUrgent) Describe(func(string) string) string {
 }
 
 // planUrgency ends the effect of --now once the live nodes have finished or failed, so that a node that returns later, or
-// a retry, waits for the window.
+// a retry, waits for the window. It ends --skip-gates likewise, but that lasts while the change waits for the window.
 func (p *planner) planUrgency() {
 	if p.State.Urgent && !p.isUnderway() {
 		p.decide(SetUrgent{})
+	}
+	if p.State.SkipsGates && !p.HasPendingChange() {
+		p.decide(SkipGates{})
 	}
 }
 

@@ -147,6 +147,11 @@ func (s Input) ReleaseStatus() (ReleaseState, condition.List) {
 	case !wait.IsZero() && (s.isOSPending() || s.needsTrial()):
 		return ReleaseDeferred, wait.List()
 	}
+	for _, at := range report.Machines {
+		if at.Conditions.Has(condition.WaitingForGate) || at.Conditions.Has(condition.RestartHookFailed) {
+			return ReleaseProgressing, at.Conditions
+		}
+	}
 	return ReleaseProgressing, report.Conditions
 }
 

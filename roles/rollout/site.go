@@ -16,7 +16,8 @@ type Input struct {
 	Coordinator string
 	// BlockedReason is set while no node may restart, for example because a master is being replaced.
 	BlockedReason condition.Condition
-	// Gate is set while a condition of upgrade.wait_for does not hold. No planned reboot gets a lease then.
+	// Gate is set unless the conditions of upgrade.wait_for have just been seen to hold, or are skipped. No planned reboot
+	// gets a lease then.
 	Gate condition.Condition
 	// Workloads is the coordinator's assessment. Other nodes know only what it waits for.
 	Workloads Assessment
@@ -82,7 +83,8 @@ type Machine struct {
 
 	// Request is the machine's pending restart request.
 	Request RestartRequest
-	// Postponement is set while the machine declines to reboot, because a PodDisruptionBudget protects one of its pods.
+	// Postponement is set while the machine declines to reboot, because a PodDisruptionBudget protects one of its pods
+	// or its restart hook fails.
 	Postponement condition.Condition
 	// Serving means that its API server responds, even if the machine is unhealthy.
 	Serving bool

@@ -87,12 +87,39 @@ func decideRedundancy(s *site.Snapshot) health.Result {
 }
 
 // revisionCheck passes if the site runs its configuration and its release, or has not missed a whole window for them.
+// It also fails if any planned reboot has stalled.
 type revisionCheck struct {
 	// currentAt is when the site was last seen up to date. A spare that joins with an old image has missed no window.
 	currentAt time.Time
+	// awaited is the object of the gate, or the node with the restart hook, that has held up a reboot since awaitedSince.
+	awaited      string
+	awaitedSince time.Time
+}
+
+// stallTimeout is how long a reboot may wait for one object or hook. Rebuilding a large volume takes hours.
+const stallTimeout = 4 * time.Hour
+
+// stalledReboot returns what a planned reboot has waited for too long, or nil.
+func (c *revisionCheck) stalledReboot(in rollout.Input) condition.List {
+	wait, awaited := in.Gate, in.Gate.Args["object"]
+	for _, m := range in.Machines {
+		if awaited == "" && m.Alive && m.Postponement.Code == condition.RestartHookFailed {
+			wait, awaited = m.Postponement.About(m.ID), m.ID
+		}
+	}
+	if awaited == "" || awaited != c.awaited {
+		c.awaited, c.awaitedSince = awaited, in.Now
+	}
+	if in.Now.Sub(c.awaitedSince) < stallTimeout {
+		return nil
+	}
+	return condition.List{condition.RebootStalled.New("duration", stallTimeout), wait}
 }
 
 func (c *revisionCheck) decide(in rollout.Input, configuration api.Configuration) health.Result {
+	if stall := c.stalledReboot(in); stall != nil {
+		return failure(stall)
+	}
 	if configuration.State == api.ConfigurationHalted {
 		return failure(resultOf(configuration.Conditions).Causes)
 	}

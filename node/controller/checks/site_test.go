@@ -53,3 +53,26 @@ func TestDecideApplication_FailsUntilTheReleaseIsInstalled(t *testing.T) {
 	require.Empty(t, after(rollout.BeginTrial{Application: bundle.Application}), "the coordinator observes it")
 	require.Equal(t, api.CheckFailing, after(rollout.FailApplication{Desired: s.RolloutState.DesiredApplication()}))
 }
+
+func TestRevisionCheck_FailsIfARebootStalls(t *testing.T) {
+	gate := func(object string) rollout.Input {
+		return rollout.Input{Gate: condition.WaitingForGate.New("object", object, "reason", "it is degraded")}
+	}
+	hook := rollout.Input{Machines: []*rollout.Machine{
+		{ID: "w1", Alive: true, Postponement: condition.RestartHookFailed.New("error", "exit status 1")},
+	}}
+	var check revisionCheck
+	now := time.Now()
+	after := func(elapsed time.Duration, in rollout.Input) []condition.Code {
+		now = now.Add(elapsed)
+		in.Now = now
+		return check.decide(in, api.Configuration{}).Causes.Codes()
+	}
+	require.Empty(t, after(0, gate("Volume a")))
+	require.Empty(t, after(stallTimeout, gate("Volume b")), "another object is progress")
+	require.Equal(t, []condition.Code{condition.RebootStalled, condition.WaitingForGate}, after(stallTimeout, gate("Volume b")))
+	require.Empty(t, after(0, hook))
+	require.Equal(t, []condition.Code{condition.RebootStalled, condition.RestartHookFailed}, after(stallTimeout, hook))
+	require.Empty(t, after(0, rollout.Input{}))
+	require.Empty(t, after(stallTimeout, rollout.Input{Gate: condition.WaitingForGateCheck.New()}))
+}

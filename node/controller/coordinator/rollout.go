@@ -23,8 +23,12 @@ type LeaseScheduler struct {
 	Workloads interface {
 		Assess(context.Context, *site.Snapshot, rollout.Input) rollout.Assessment
 	}
+	// Kubeconfig is used to evaluate upgrade.wait_for.
+	Kubeconfig string
 
-	wait atomic.Pointer[condition.Condition] // what the last assessment held up
+	wait         atomic.Pointer[condition.Condition] // what the last assessment held up
+	failedGate   atomic.Pointer[condition.Condition] // for display; a grant always needs a new evaluation
+	gateFailedAt time.Time
 
 	// The fields below belong to the term that began at leaderSince.
 	leaderSince time.Time
@@ -71,7 +75,7 @@ func (r *LeaseScheduler) Reconcile(ctx context.Context, s *site.Snapshot) (condi
 			r.Changed()
 		}
 	}
-	decisions := rollout.Next(view)
+	decisions := r.plan(ctx, view, s.Settings.Gates)
 	if len(decisions) == 0 {
 		return warnings, nil
 	}
@@ -95,8 +99,9 @@ func (r *LeaseScheduler) Reconcile(ctx context.Context, s *site.Snapshot) (condi
 	return warnings, nil
 }
 
-// ReportFacts adds what the assessment of the workloads holds up, so that every node can show it.
+// ReportFacts adds the workload and the gate that hold up a change, so that every node can show them.
 func (r *LeaseScheduler) ReportFacts(f *site.Facts) {
+	f.Rollout.Gate = r.gateFailure()
 	if wait := r.wait.Load(); wait != nil {
 		f.Rollout.WorkloadWait = *wait
 	}

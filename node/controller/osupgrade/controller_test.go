@@ -499,9 +499,9 @@ func TestUpgrade_WaitsForRestartHook(t *testing.T) {
 		for range 60 {
 			r.advance()
 		}
-		require.False(t, r.lease().Started)
+		require.Zero(t, r.lease())
 		require.Positive(t, r.rig.HookRuns)
-		require.Equal(t, condition.RestartHookFailed.New("error", r.rig.HookError), r.publish().Rollout.Problem)
+		require.Equal(t, condition.RestartHookFailed.New("error", r.rig.HookError), r.publish().BudgetProblem)
 		r.rig.HookError = nil
 		r.runUntil("the restart", func() bool { return r.boot.Image == v2 })
 	})

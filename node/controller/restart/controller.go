@@ -45,6 +45,8 @@ type Controller struct {
 	abandoned    condition.Condition // why the last reboot request was dropped
 	healthySince time.Time           // zero unless the node is healthy after its restart
 	postponed    postponement
+	hookFailure  condition.Condition // it outlasts the lease
+	hookTriedAt  time.Time
 
 	budgetsIgnoredAt atomic.Pointer[time.Time] // set by `muster node reboot --ignore-budgets`
 	cancelled        atomic.Bool               // `muster node reboot --cancel` has yet to end the postponement
@@ -106,13 +108,20 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	if c.cancelled.Swap(false) {
 		c.postponed = postponement{}
 	}
+	c.retryHook(ctx, s)
 	wait, err := c.advance(ctx, s)
 	current := c.Store.get().state
 	c.updateStatus(ctx, s, current, wait, err)
 	if !current.keepsCordon() {
 		err = errors.Join(err, c.Pods.Uncordon(ctx, s))
 	}
-	return c.conditions(s, current, wait), err
+	conditions := c.conditions(s, current, wait)
+	if len(s.Settings.Gates) > 0 { // every node shows the gate that holds up the site
+		if gate := s.Rollout(time.Now()).Gate; gate.Code == condition.WaitingForGate {
+			conditions = append(conditions, gate)
+		}
+	}
+	return conditions, err
 }
 
 // advance takes steps until none is left, or an action fails or has to wait.
@@ -367,7 +376,7 @@ func (c *Controller) conditions(s *site.Snapshot, current state, wait condition.
 		c.abandoned = condition.Condition{}
 	}
 	list, request := c.abandoned.List(), c.request()
-	switch wait := condition.First(wait, c.postponement()); {
+	switch wait := condition.First(wait, c.hookFailure, c.postponement()); {
 	case !wait.IsZero():
 		return append(list, wait)
 	case current.Phase.isOneOf(granted, prepared):
@@ -390,7 +399,7 @@ func queued(subject rollout.Subject) condition.Condition {
 func (c *Controller) updateStatus(
 	ctx context.Context, s *site.Snapshot, current state, wait condition.Condition, err error,
 ) {
-	next := status{budgetProblem: c.budgetProblem(wait)}
+	next := status{budgetProblem: condition.First(c.hookFailure, c.budgetProblem(wait))}
 	if wait.Code == condition.RestartAwaitsWorkloads {
 		next.drained = current.Fence
 	}

@@ -22,12 +22,10 @@ const (
 
 // preparation is the progress of the preparation under one lease. It is not persisted: a new agent prepares again.
 type preparation struct {
-	fence        uint64
-	start        time.Time
-	hookDone     bool
-	hookFailure  condition.Condition
-	hookFailedAt time.Time
-	drain        drainProgress
+	fence    uint64
+	start    time.Time
+	hookDone bool
+	drain    drainProgress
 }
 
 // prepareReboot runs the restart hook, drains the node and moves leadership away. It returns what the reboot waits for.
@@ -41,7 +39,7 @@ func (c *Controller) prepareReboot(ctx context.Context, s *site.Snapshot) condit
 	if needsTiebreakerHandover(s.State, s.Self) {
 		return condition.RestartAwaitsTiebreaker.New()
 	}
-	if failure := c.runHook(ctx); !failure.IsZero() {
+	if failure := c.runHook(ctx, s); !failure.IsZero() {
 		return failure
 	}
 	if wait := c.drain(ctx, s); !wait.IsZero() {
@@ -74,16 +72,46 @@ func needsTiebreakerHandover(state roles.State, self roles.NodeID) bool {
 	return tiebreaker.StoreNode == self || lacksEtcdMember
 }
 
-// runHook runs the restart hook until it has succeeded once, and returns its last failure until then.
-func (c *Controller) runHook(ctx context.Context) condition.Condition {
-	p := &c.preparation
-	if p.hookDone || time.Since(p.hookFailedAt) < hookRetryInterval {
-		return p.hookFailure
+// runHook runs the restart hook once under each lease, and returns its failure. That is a postponement, so the
+// coordinator takes the lease back. A rollback, or a change that skips the gates, goes ahead regardless.
+func (c *Controller) runHook(ctx context.Context, s *site.Snapshot) condition.Condition {
+	if c.preparation.hookDone || !c.hookFailure.IsZero() {
+		return c.hookFailure
 	}
+	c.tryHook(ctx)
+	mayFail := s.RolloutState.SkipsGates || s.Rollout(time.Now()).IsRollback(string(s.Self))
+	if mayFail && !c.hookFailure.IsZero() {
+		c.Event("reboot", "the restart hook failed, but this reboot does not wait for it", c.hookFailure.Args["error"])
+		c.hookFailure = condition.Condition{}
+	}
+	c.preparation.hookDone = c.hookFailure.IsZero()
+	return c.hookFailure
+}
+
+// retryHook retries a failed hook without a lease, but only when the node could reboot: not outside the window, for
+// example. It forgets the failure once no reboot waits for it.
+func (c *Controller) retryHook(ctx context.Context, s *site.Snapshot) {
+	if _, isLeased := s.RolloutState.Leases[string(s.Self)]; isLeased || c.hookFailure.IsZero() {
+		return
+	}
+	view := s.Rollout(time.Now())
+	for _, m := range view.Machines {
+		if m.ID == string(s.Self) {
+			m.Postponement = c.postponement() // without the hook's failure
+		}
+	}
+	switch isDue, isPending := view.GatedReboots()[string(s.Self)]; {
+	case !isPending, s.RolloutState.SkipsGates:
+		c.hookFailure = condition.Condition{}
+	case isDue && time.Since(c.hookTriedAt) >= hookRetryInterval:
+		c.tryHook(ctx)
+	}
+}
+
+func (c *Controller) tryHook(ctx context.Context) {
+	c.hookFailure = condition.Condition{}
 	if err := c.Host.RunRestartHook(ctx); err != nil {
-		p.hookFailure, p.hookFailedAt = condition.RestartHookFailed.New("error", err), time.Now()
-	} else {
-		p.hookFailure, p.hookDone = condition.Condition{}, true
+		c.hookFailure = condition.RestartHookFailed.New("error", err)
 	}
-	return p.hookFailure
+	c.hookTriedAt = time.Now()
 }

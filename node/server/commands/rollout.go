@@ -133,11 +133,14 @@ func (c *Commands) planRollout(s *site.Snapshot, req api.RolloutRequest) (*relea
 	return &releaseChange{next: *s, steps: []rollout.Decision{d}}, err
 }
 
-// authorizeRollout returns an error if the request is a start or a repair that the caller may not make.
+// authorizeRollout returns an error if the request is a start, a repair or a skip of the gates that the caller may not make.
 func authorizeRollout(ctx context.Context, s *site.Snapshot, req api.RolloutRequest) error {
 	me := api.CallerOf(ctx)
 	if req.Action == api.RolloutRepair && !me.Role.Includes(roles.LevelAdmin) {
 		return fmt.Errorf("%w: a repair requires the role admin, because it reverts an admin's edits", api.ErrRefused)
+	}
+	if req.SkipGates && !me.Role.Includes(roles.LevelAdmin) {
+		return fmt.Errorf("%w: skipping the gates requires the role admin, because an admin has configured them", api.ErrRefused)
 	}
 	if req.Action != api.RolloutStart || req.IsAutomatic() {
 		return nil
@@ -177,6 +180,11 @@ func rolloutDecision(now rollout.Input, req api.RolloutRequest) (_ rollout.Decis
 		reason := condition.PausedByUser.New("reason", cmp.Or(req.Reason, "no reason given")).List()
 		return rollout.Hold{ID: id, HoldInfo: rollout.HoldInfo{Reason: reason, Until: req.Until}}, nil
 	case api.RolloutResume:
+		if req.SkipGates && (id != "" || !now.HasPendingChange()) {
+			return nil, api.UsageError(errors.New("--skip-gates needs a change that waits for a reboot, and takes no node"))
+		} else if req.SkipGates {
+			return rollout.SkipGates{Skip: true}, nil
+		}
 		_, held := now.State.Holds[id]
 		isRollingBack := now.State.Undo && !now.State.Withdrawn
 		siteStopped := id == "" && (now.State.IsHalted() || isRollingBack)

@@ -69,6 +69,7 @@ func (c *Commands) planSettings(
 		return nil, err
 	}
 	p.next.RolloutState.Urgent = isUrgent
+	p.next.RolloutState.SkipsGates = s.RolloutState.SkipsGates && result.Repeats
 	if now := p.input(); p.Interrupts() && !now.Deferral().IsZero() {
 		err = p.DeferPolicy()
 	}
@@ -87,7 +88,7 @@ func (c *Commands) planSettings(
 		p.next.RolloutState = rollout.Apply(p.next.RolloutState, rollout.Resume{})
 		p.next.RolloutState.Holds = s.RolloutState.Holds // a pause stays
 	}
-	if isRetry || isUrgent || s.RolloutState.Urgent {
+	if hadOverride := s.RolloutState.Urgent || s.RolloutState.SkipsGates; isRetry || isUrgent || hadOverride {
 		p.txn, err = withValue(s.View, p.txn, roles.KeyRollout, p.next.RolloutState)
 	}
 	return p, err

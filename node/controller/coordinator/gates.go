@@ -1,0 +1,106 @@
+package coordinator
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/utils/ptr"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/waitfor"
+	"github.com/muster-edge/muster/k3s/kubeapi"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+const (
+	// gateTimeout limits one evaluation of all gates, which delays the other leases.
+	gateTimeout = 10 * time.Second
+	// gateRetryInterval is the pause after a gate has failed.
+	gateRetryInterval = 4 * time.Second
+)
+
+// plan returns the planner's decisions. It evaluates the gates only once everything else is committed, and uses a pass
+// only once, so no grant relies on what the cluster looked like before the previous lease was released.
+func (r *LeaseScheduler) plan(ctx context.Context, view rollout.Input, gates rollout.Gates) []rollout.Decision {
+	decisions := rollout.Next(view) // view.Gate is set whenever there are gates to evaluate
+	failure := r.gateFailure()
+	switch {
+	case view.Gate.IsZero(), len(view.GatedReboots()) == 0:
+		failure = condition.Condition{}
+	case len(decisions) > 0, time.Since(r.gateFailedAt) < gateRetryInterval:
+	case view.AwaitsReboot(), !failure.IsZero(): // a failure that is shown must stay current
+		if failure = checkGates(ctx, r.Kubeconfig, gates); failure.IsZero() {
+			view.Gate = failure
+			decisions = rollout.Next(view)
+		} else {
+			r.gateFailedAt = time.Now()
+		}
+	}
+	if !failure.Equal(r.gateFailure()) {
+		r.failedGate.Store(&failure)
+		r.Changed()
+	}
+	return decisions
+}
+
+func (r *LeaseScheduler) gateFailure() condition.Condition {
+	return ptr.Deref(r.failedGate.Load(), condition.Condition{})
+}
+
+// checkGates returns the first gate that fails, cannot be read or matches nothing.
+func checkGates(ctx context.Context, kubeconfig string, gates rollout.Gates) condition.Condition {
+	ctx, cancel := context.WithTimeout(ctx, gateTimeout)
+	defer cancel()
+	for _, g := range gates {
+		if culprit, err := checkGate(ctx, kubeconfig, g); err != nil {
+			return condition.WaitingForGate.New("object", culprit.Objects(), "reason", err)
+		}
+	}
+	return condition.Condition{}
+}
+
+// checkGate returns why a gate fails, and the gate narrowed to the object that is at fault.
+func checkGate(ctx context.Context, kubeconfig string, g rollout.Gate) (rollout.Gate, error) {
+	wanted, err := waitfor.Parse(g.For)
+	if err != nil {
+		return g, err
+	}
+	objects, err := readObjects(ctx, kubeconfig, g)
+	if kubeapi.IgnoreAbsent(err) != nil {
+		return g, fmt.Errorf("it cannot be read: %w", err)
+	} else if err != nil || len(objects) == 0 {
+		return g, errors.New("there is no such object")
+	}
+	for _, object := range objects {
+		if err := wanted.Check(object); err != nil {
+			var o metav1.PartialObjectMetadata
+			_ = kubeapi.Decode(object, &o) // otherwise the message has no name
+			return rollout.Gate{Kind: g.Kind, Namespace: o.Namespace, Name: o.Name}, err
+		}
+	}
+	return g, nil
+}
+
+func readObjects(ctx context.Context, kubeconfig string, g rollout.Gate) ([]json.RawMessage, error) {
+	client, err := kubeapi.Open(kubeconfig, gateTimeout)
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	path, _, err := (&kubeapi.Resolver{Client: client}).Locate(ctx, &unstructured.Unstructured{Object: map[string]any{
+		"apiVersion": g.APIVersion, "kind": g.Kind, "metadata": map[string]any{"namespace": g.Namespace, "name": g.Name},
+	}})
+	if err != nil {
+		return nil, err
+	}
+	if g.Name == "" {
+		return kubeapi.List[json.RawMessage](ctx, client, path, g.Selector, kubeapi.WholeObjects)
+	}
+	object, err := client.Get(ctx, path)
+	return []json.RawMessage{object}, err
+}
