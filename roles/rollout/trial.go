@@ -71,6 +71,7 @@ func (r restart) trialSubject() Subject {
 // for a change waits only for the [Assessment]. The trial is zero if there is nothing to assess.
 func (s Input) TrialToAssess() (trial Trial, isDue bool) {
 	s.Workloads = Assessment{}
+	s.Gate = condition.Condition{} // the gates are evaluated last, and may open at any time
 	for _, r := range s.restarts() {
 		if subject := r.trialSubject(); !subject.IsZero() && r.waitReason() == nil {
 			if s.State.Trial.IsZero() {

@@ -163,3 +163,13 @@ func TestTrial_FailedConfigurationIsRevertedOutsideTheWindow(t *testing.T) {
 	s.Now, s.Window = time.Date(2027, 1, 1, 12, 0, 0, 0, time.UTC), Window{Length: time.Hour}
 	require.Equal(t, "W1 acquired a lease to apply configuration c1", describeNext(s))
 }
+
+// The grant follows as soon as the gate opens, and needs the baseline.
+func TestTrial_IsAssessedWhileAGateIsClosed(t *testing.T) {
+	s := trialSite(1, 0, v2)
+	s.Gate = reported("a volume is degraded")
+	s.run(10)
+	trial, isDue := s.TrialToAssess()
+	require.True(t, isDue)
+	require.Equal(t, Subject{KindUpgrade, v2.Digest}, trial.Subject)
+}
