@@ -105,6 +105,7 @@ func (m *siteMember) reportFacts(f *site.Facts) {
 	m.tiebreaker.ReportFacts(f)
 	m.vip.ReportFacts(f)
 	m.backups.ReportFacts(f)
+	m.fetcher.ReportFacts(f)
 	m.imageCache.ReportFacts(f)
 	m.imageProxy.ReportFacts(f)
 	m.bundleMirror.ReportFacts(f)

@@ -16,15 +16,6 @@ func (s *siteState) serveImages(w http.ResponseWriter, r *http.Request) {
 	http.Error(w, "this machine has not joined a site", http.StatusNotFound)
 }
 
-// serveBundles is like serveImages, for the application of a bundle.
-func (s *siteState) serveBundles(w http.ResponseWriter, r *http.Request) {
-	if m := s.member.Load(); m != nil {
-		m.bundleProxy.ServeHTTP(w, r)
-		return
-	}
-	http.Error(w, "this machine has not joined a site", http.StatusNotFound)
-}
-
 func (a *Agent) bundleStore() bundlestore.Store {
 	return bundlestore.Store{Dir: a.path(bundlestore.DirName)}
 }

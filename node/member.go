@@ -18,6 +18,7 @@ import (
 	"github.com/muster-edge/muster/node/controller/coordinator"
 	"github.com/muster-edge/muster/node/controller/disk"
 	"github.com/muster-edge/muster/node/controller/failover"
+	"github.com/muster-edge/muster/node/controller/fetcher"
 	"github.com/muster-edge/muster/node/controller/imageshare"
 	"github.com/muster-edge/muster/node/controller/kubernetes"
 	"github.com/muster-edge/muster/node/controller/member"
@@ -72,10 +73,9 @@ type siteMember struct {
 	tiebreaker    *tiebreaker.Controller
 	witness       *tiebreaker.WitnessLocator
 	backups       *kubernetes.DatastoreBackup
-	fetcher       *osupgrade.Fetcher
+	fetcher       *fetcher.Fetcher
 	imageCache    *imageshare.Cache
 	imageProxy    *imageshare.Proxy
-	bundleProxy   *imageshare.Proxy
 	bundleMirror  *bundles.Mirror
 	usbWatcher    *imageshare.USBWatcher
 	health        *checks.Monitor

@@ -31,8 +31,9 @@ type Settings struct {
 	ReleaseSerial uint64 `json:"release_serial,omitempty"`
 	// ReleaseIsBundle is what was known of Release when it was committed.
 	ReleaseIsBundle bool `json:"release_is_bundle,omitempty"`
-	// ReleaseFailure is why the coordinator cannot start Release, after several attempts.
+	// ReleaseFailure is why the coordinator cannot start a release, after several attempts. FailedStart identifies them.
 	ReleaseFailure condition.Condition `json:"release_failure,omitzero"`
+	FailedStart    string              `json:"failed_start,omitempty"`
 	// Values is the ID of applications.values ([SecretValues]), or "" if there are none.
 	Values string `json:"values,omitempty"`
 

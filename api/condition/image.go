@@ -33,6 +33,11 @@ var (
 		Message: "Image {image} was corrupted at its source or in transit: {error}.",
 		Remedy:  "Push the image again, or use another mirror.",
 	})
+	ReleaseCorrupt = define(Definition{
+		Code: "ReleaseCorrupt", Type: TypeUpdateUnavailable, Severity: Warning,
+		Message: "{image} has failed its digest twice at its source, and is not downloaded again: {error}.",
+		Remedy:  "Push it again and run `muster rollout resume`, or roll out another release.",
+	})
 	ImageUnbootable = define(Definition{
 		Code: "ImageUnbootable", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Image {image} cannot run on this machine: {error}.",

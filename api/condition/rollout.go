@@ -366,6 +366,6 @@ var (
 	ReleaseStartFailed = define(Definition{
 		Code: "ReleaseStartFailed", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Cannot start the release: {error}.",
-		Remedy:  "The coordinator retries. To use another release, change upgrade.release.",
+		Remedy:  "The coordinator retries. To use another release, change upgrade.release, the followed tag or the Site resource.",
 	})
 )

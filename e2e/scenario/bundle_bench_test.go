@@ -64,9 +64,9 @@ func (s *testSite) stageWithoutPeers(source string, b bundletest.Bundle) {
 	request := fmt.Sprintf(`{"operation":"stage-application","source":%q,"bundle":%q}`, source, b.Digest)
 	// The worker stops when its input ends.
 	script := strings.Join([]string{
-		"cd /run/muster", "mv bundles.sock hidden.sock", "mkfifo input",
+		"cd /run/muster", "mv images.sock hidden.sock", "mkfifo input",
 		`(echo "$1"; exec sleep 600) >input 2>&- & muster internal staging-worker <input`, "kill $!",
-		"rm input", "mv hidden.sock bundles.sock",
+		"rm input", "mv hidden.sock images.sock",
 	}, "\n")
 	for _, name := range s.names() {
 		require.Contains(s.t, s.run(name, "sh", "-ec", script, "sh", request), `"result"`)

@@ -158,7 +158,7 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 			Current: f.Configuration.ID, OnTrial: f.Configuration.Pending, Rejected: f.Configuration.Rejected,
 			Local: f.Configuration.Local, RestartScope: f.Configuration.RestartScope, NeedsRepair: f.Configuration.NeedsRepair,
 		},
-		Applications: f.Application.Staged(), ApplicationProblem: f.Application.Problem,
+		Applications: f.Application.Staged(), ApplicationProblem: f.Application.Problem, CorruptAttempt: f.Rollout.CorruptAttempt,
 		Problem: problem, UnhealthyReason: condition.First(problem, f.Condition),
 		Running: rollout.Image{Digest: f.Image, Version: f.ImageVersion, K3s: f.Rollout.K3s},
 	}

@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"strings"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
 	"github.com/muster-edge/muster/internal/imageref"
-	"github.com/muster-edge/muster/node/controller/imageshare"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/bundle"
@@ -23,7 +21,7 @@ func (s Stager) findBundle(ctx context.Context, source image.Source, o image.Opt
 	o.Cache = ""
 	if digest, isSite := strings.CutPrefix(source.String(), imageref.Site+":"); isSite { // this node may be its only source
 		o.Cache = s.Cache
-		o.PeerSocket = s.bundleSocket()
+		o.PeerSocket = s.PeerSocket
 		if dir, has := s.Bundles.CacheDir(digest); has {
 			o.Cache = dir
 		}
@@ -36,10 +34,6 @@ func (s Stager) findBundle(ctx context.Context, source image.Source, o image.Opt
 		return nil, err
 	}
 	return b, b.Close()
-}
-
-func (s Stager) bundleSocket() string {
-	return filepath.Join(filepath.Dir(s.PeerSocket), imageshare.BundleSocketName)
 }
 
 // describeBundle returns a bundle as the target of a rollout, without the details of its OS image. Peers pull a bundle
@@ -122,7 +116,7 @@ func (s Stager) stageApplication(ctx context.Context, req request, o image.Optio
 func (s Stager) storeApplication(
 	ctx context.Context, source image.Source, digest v1.Hash, seed bool, o image.Options, r Reporter,
 ) (err error) {
-	o.PeerSocket = s.bundleSocket()
+	o.PeerSocket = s.PeerSocket
 	o.Progress = r.ShowProgress
 	staging, err := s.Bundles.Stage(ctx, source, digest, o)
 	if err != nil {

@@ -21,14 +21,8 @@ import (
 // StageTarget stages the image that ref names, which verifies it, and describes it as the target of a rollout. The image
 // stays in the cache, from which the peers fetch it. If ref names a bundle, its application goes to the bundle store.
 func (s Stager) StageTarget(ctx context.Context, ref string, o image.Options, r Reporter) (rollout.Image, error) {
-	source, err := image.Parse(ref)
+	source, err := s.pin(ctx, ref, &o, o.Key == nil)
 	if err != nil {
-		return rollout.Image{}, invalid(err)
-	}
-	if err := s.applyPolicy(ctx, &o); err != nil {
-		return rollout.Image{}, err
-	}
-	if source, err = source.Pin(ctx, o); err != nil {
 		return rollout.Image{}, err
 	}
 	switch b, err := s.findBundle(ctx, source, o); {
@@ -38,6 +32,20 @@ func (s Stager) StageTarget(ctx context.Context, ref string, o image.Options, r 
 		return s.stageBundleTarget(ctx, source, b, o, r)
 	}
 	return s.stageSystem(ctx, source, o, r)
+}
+
+// pin adds the machine's policy to o, as in [Stager.LoadPolicy], and returns the source that ref names now.
+func (s Stager) pin(ctx context.Context, ref string, o *image.Options, withKey bool) (image.Source, error) {
+	source, err := image.Parse(ref)
+	if err != nil {
+		return source, invalid(err)
+	}
+	policy, err := s.LoadPolicy(ctx, s.Config, withKey)
+	if err != nil {
+		return source, err
+	}
+	policy.Apply(o)
+	return source.Pin(ctx, *o)
 }
 
 // stageSystem shares and stages the OS image of a source that names a digest.
@@ -99,16 +107,8 @@ func (s Stager) stagePinned(
 
 // resolve implements [Client.Resolve].
 func (s Stager) resolve(ctx context.Context, reference string, o image.Options) (rollout.Image, error) {
-	source, err := image.Parse(reference)
+	source, err := s.pin(ctx, reference, &o, false)
 	if err != nil {
-		return rollout.Image{}, invalid(err)
-	}
-	policy, err := s.LoadPolicy(ctx, s.Config, false)
-	if err != nil {
-		return rollout.Image{}, err
-	}
-	policy.Apply(&o)
-	if source, err = source.Pin(ctx, o); err != nil {
 		return rollout.Image{}, err
 	}
 	opened, found, err := openPublished(ctx, source, o)
@@ -120,14 +120,8 @@ func (s Stager) resolve(ctx context.Context, reference string, o image.Options) 
 
 // resolveTag implements [Client.ResolveTag].
 func (s Stager) resolveTag(ctx context.Context, tag string, o image.Options) (published rollout.PublishedTag, err error) {
-	source, err := image.Parse(tag)
+	source, err := s.pin(ctx, tag, &o, true)
 	if err != nil {
-		return published, invalid(err)
-	}
-	if err := s.applyPolicy(ctx, &o); err != nil {
-		return published, err
-	}
-	if source, err = source.Pin(ctx, o); err != nil {
 		return published, err
 	}
 	if o.Key == nil {

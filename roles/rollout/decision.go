@@ -111,6 +111,7 @@ func (d Start) apply(s *State) {
 	s.Urgent = s.Urgent && d.Origin == OriginCloudConfig // no preview has named any other target
 	s.Withdrawn = false
 	s.SkipsGates = false
+	s.Attempt++
 	if d.Origin != OriginMedia { // a source that the site follows again later starts afresh
 		kept := []string{d.Origin, OriginCloudConfig, OriginMedia}
 		maps.DeleteFunc(s.OriginRevisions, func(origin, _ string) bool { return !slices.Contains(kept, origin) })
@@ -140,6 +141,7 @@ func (d Resume) apply(s *State) {
 	if d.ID == "" {
 		s.HaltReason, s.HaltedBy, s.Undo = nil, "", s.Withdrawn
 		s.UndoOnly = ""
+		s.Attempt++
 	}
 }
 

@@ -1,22 +1,48 @@
 package rollout
 
-import "slices"
+import (
+	"slices"
 
-// Fetchers returns the IDs of the machines that have yet to stage their next image. The first one pulls it from the
-// registry for all of them, and the next takes over if it stalls. They are in upgrade order, because the canary needs
-// the image first. Machines whose attempt failed come last.
+	"github.com/muster-edge/muster/api/condition"
+)
+
+// Fetchers returns the IDs of the machines that have yet to stage their next image or an application. The first one
+// pulls it from the registry for all of them, and the next takes over if it stalls. They are in upgrade order, because the
+// canary needs the image first. Machines whose attempt failed come last.
 func Fetchers(s Input) []string {
 	var ids, failed []string
+	kept := s.State.KeptApplications()
 	for _, m := range s.queue() {
-		switch step, _ := s.step(m); {
-		case !m.Alive, step != Staging && step != CatchingUp:
-		case !m.Problem.IsZero():
+		step, _ := s.step(m)
+		lacksImage := step == Staging || step == CatchingUp
+		isMissing := func(a Application) bool { return !slices.Contains(m.Applications, a.Digest) }
+		switch {
+		case !m.Alive, !lacksImage && !slices.ContainsFunc(kept, isMissing):
+		case !m.Problem.IsZero(), !m.ApplicationProblem.IsZero():
 			failed = append(failed, m.ID)
 		default:
 			ids = append(ids, m.ID)
 		}
 	}
 	return slices.Concat(ids, failed)
+}
+
+// corruption returns the node's report that it has given up a download, or the zero condition.
+func (m *Machine) corruption() condition.Condition {
+	for _, problem := range []condition.Condition{m.Problem, m.ApplicationProblem} {
+		if problem.Code == condition.ReleaseCorrupt {
+			return problem
+		}
+	}
+	return condition.Condition{}
+}
+
+// IsStopped reports whether the rollout or a download awaits a [Resume] of the site, although it is not paused.
+func (s Input) IsStopped() bool {
+	isRollingBack := s.State.Undo && !s.State.Withdrawn
+	hasGivenUp := s.ReleaseFailure.Code == condition.ReleaseCorrupt ||
+		slices.ContainsFunc(s.Machines, func(m *Machine) bool { return !m.corruption().IsZero() })
+	return s.State.IsHalted() || isRollingBack || hasGivenUp
 }
 
 // PendingDigests returns the digests of the images that machines, including offline ones, have yet to run. The target

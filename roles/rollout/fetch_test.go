@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 func TestFetchers_FollowUpgradeOrder(t *testing.T) {
@@ -44,4 +46,40 @@ func TestStaging_ProceedsWhileKubernetesIsDown(t *testing.T) {
 		m.Staged = "v2"
 	}
 	require.Contains(t, Next(s.Input), MarkStaged{})
+}
+
+func TestFetchers_IncludeMachinesThatLackAnApplication(t *testing.T) {
+	s := newSimulation(1, 3, Image{Digest: "v1", Version: "v1"})
+	s.commit(Start{Target: Image{}.withApplication("a1")})
+	s.node("m1").Applications = []string{s.State.Target.Application.Digest}
+	s.node("w1").ApplicationProblem = reported("the disk is full")
+	require.Equal(t, []string{"w2", "w3", "w1"}, Fetchers(s.Input))
+}
+
+func TestStaging_HaltsOnCorruptTarget(t *testing.T) {
+	corrupt := condition.ReleaseCorrupt.New("image", "v2", "error", "wrong digest")
+	for name, c := range map[string]struct {
+		then  Decision
+		halts bool
+	}{
+		"it is being staged":           {SetUrgent{}, true},
+		"the report predates a resume": {Resume{}, false},
+		"the report predates a start":  {Start{Target: Image{Digest: "v2"}}, false},
+		"the others have staged it":    {MarkStaged{}, false},
+	} {
+		for _, report := range []func(*Machine){
+			func(m *Machine) { m.Problem = corrupt }, func(m *Machine) { m.ApplicationProblem = corrupt },
+		} {
+			s := newSimulation(1, 2, Image{Digest: "v1", Version: "v1"})
+			s.commit(Start{Target: Image{Digest: "v2", Version: "v2"}})
+			report(s.machine("w1"))
+			s.machine("w1").CorruptAttempt = s.State.Attempt
+			s.commit(c.then)
+			s.commit(Next(s.Input)...)
+			require.Equal(t, c.halts, s.State.HaltReason.Has(condition.ReleaseCorrupt), name)
+			require.True(t, s.IsStopped(), "a resume asks the node for another download")
+			require.Empty(t, s.State.Quarantine)
+			require.False(t, Apply(s.State, ForgetNode{"w1"}).IsHalted(), "the halt goes with a worker that lies")
+		}
+	}
 }

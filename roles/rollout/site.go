@@ -102,6 +102,8 @@ type Machine struct {
 	Applications []string
 	// ApplicationProblem is why the node cannot stage an application.
 	ApplicationProblem condition.Condition
+	// CorruptAttempt is the [State.Attempt] in which the node has found the target corrupt, or 0.
+	CorruptAttempt uint64
 	// Rejected is the digest of an image that the node found faulty.
 	Rejected string
 	// RollbackReason is why the node last rolled back.

@@ -20,6 +20,9 @@ type State struct {
 	Followed TagState `json:"followed,omitzero"`
 	// History lists the recent targets, with the current one last.
 	History []HistoryEntry `json:"history,omitempty"`
+	// Attempt counts how often a rollout was started or resumed. That is how a user asks for another download of content
+	// that has proved corrupt.
+	Attempt uint64 `json:"attempt,omitempty"`
 	// Staged means that the target is staged on every machine that can stage it.
 	// No upgrade restart begins before that.
 	Staged bool `json:"staged,omitempty"`

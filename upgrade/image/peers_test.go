@@ -238,3 +238,23 @@ func TestPull_RetriesAfterBadPeerData(t *testing.T) {
 	require.NoError(t, i.Pull(t.Context()))
 	require.Equal(t, 1, *blamed)
 }
+
+// Otherwise one node could make the others give up a release (staging.Attempts).
+func TestPull_DoesNotBlameContentForBadCopyOfPeer(t *testing.T) {
+	file, err := Parse("ocifile:testdata/cosign/image")
+	require.NoError(t, err)
+	liar := t.TempDir()
+	kept, err := file.Import(t.Context(), Options{Cache: liar})
+	require.NoError(t, err)
+	socket, blamed := fakeAgent(t, liar, nil)
+	i, err := kept.Open(t.Context(), Options{Cache: t.TempDir(), PeerSocket: socket, timing: testTiming})
+	require.NoError(t, err)
+	layer := i.layers[0].blob
+	for _, size := range []int64{layer.Size, layer.Size - 1, layer.Size + 1} {
+		require.NoError(t, os.WriteFile(OpenBlobStore(liar).path(layer.Digest), make([]byte, size), 0o600))
+		err := i.Pull(t.Context())
+		require.ErrorIs(t, err, errBadPeerData)
+		require.False(t, isAny(err, ErrDigest, ErrTruncated), err)
+	}
+	require.Positive(t, *blamed)
+}

@@ -10,6 +10,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/stretchr/testify/require"
@@ -17,6 +19,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/bundlestore"
 	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/node/controller/fetcher"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade/bundle"
@@ -28,6 +31,10 @@ import (
 // node is the controllers of one node, with a stager that reads layouts.
 type node struct {
 	*Mirror
+	fetcher.Stager
+	fetch *fetcher.Fetcher
+	// broken makes every attempt fail.
+	broken   error
 	t        *testing.T
 	site     *controllertest.SingleNodeSite
 	k3s      controllertest.K3s
@@ -38,9 +45,10 @@ type node struct {
 func newNode(t *testing.T) *node {
 	env, store := controllertest.Env(nil), bundlestore.Store{Dir: filepath.Join(t.TempDir(), bundlestore.DirName)}
 	n := &node{t: t, site: controllertest.NewSingleNodeSite(t)}
+	n.fetch = &fetcher.Fetcher{Env: env, Site: n, Store: store, Stager: n}
 	n.Mirror = &Mirror{
 		Env: env, Store: store, K3s: &n.k3s, Address: "127.0.0.1:0",
-		Fetcher:  &Fetcher{Env: env, Site: n, Store: store, Stager: n},
+		Fetcher:  n.fetch,
 		Registry: &Registry{Store: store, RunDir: t.TempDir(), Log: env.Log},
 	}
 	t.Cleanup(func() { require.NoError(t, n.Close()) })
@@ -55,6 +63,9 @@ func (n *node) Snapshot() (*site.Snapshot, error) {
 
 func (n *node) StageApplication(ctx context.Context, a rollout.Application, _ bool, _ int64, _ func(image.Progress)) error {
 	n.attempts++
+	if n.broken != nil {
+		return n.broken
+	}
 	source, err := image.Parse(a.Source)
 	if err != nil {
 		return err
@@ -69,7 +80,7 @@ func (n *node) StageApplication(ctx context.Context, a rollout.Application, _ bo
 // run runs both controllers once.
 func (n *node) run() (condition.List, site.ApplicationFacts) {
 	s, _ := n.Snapshot()
-	_, err := n.Fetcher.Reconcile(n.t.Context(), s)
+	_, err := n.fetch.Reconcile(n.t.Context(), s)
 	require.NoError(n.t, err)
 	conditions, err := n.Reconcile(n.t.Context(), s)
 	require.NoError(n.t, err)
@@ -141,6 +152,30 @@ func TestFetcher_FailingBundleDoesNotBlockOthers(t *testing.T) {
 	n.state.Application.Good = rollout.Application{}
 	_, facts = n.run()
 	require.Zero(t, facts.Problem)
+}
+
+func TestFetcher_DoesNotDownloadCorruptBundleAgainUnasked(t *testing.T) {
+	n := newNode(t)
+	_, a := build(t, "v1")
+	n.state = rollout.Apply(n.state, rollout.Start{Target: rollout.Image{Digest: a.Bundle, Application: a}})
+	n.broken, n.Address = image.ErrDigest, "no listener in virtual time"
+	synctest.Test(t, func(t *testing.T) {
+		n.t = t
+		for range 60 {
+			n.run()
+			time.Sleep(time.Minute)
+		}
+		conditions, _ := n.run()
+		require.True(t, conditions.Has(condition.ReleaseCorrupt))
+		require.Equal(t, 2, n.attempts)
+		var f site.Facts
+		n.fetch.ReportFacts(&f)
+		require.Equal(t, n.state.Attempt, f.Rollout.CorruptAttempt)
+
+		n.state, n.broken = rollout.Apply(n.state, rollout.Resume{}), nil
+		_, facts := n.run()
+		require.Equal(t, []string{a.Digest}, facts.Stored)
+	})
 }
 
 func TestRegistry_ServesOnlyImagesOfKeptApplications(t *testing.T) {

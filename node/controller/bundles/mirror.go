@@ -31,12 +31,17 @@ func MirrorURL(state rollout.State) string {
 	return "http://" + MirrorAddress
 }
 
+// Fetcher reports why an application is not in the store; *fetcher.Fetcher implements it.
+type Fetcher interface {
+	ApplicationStatus(rollout.Application) (problem, activity condition.Condition)
+}
+
 // Mirror runs the [Registry] once the site has an application, and maintains the store.
 type Mirror struct {
 	controller.Env
 
 	Store    bundlestore.Store
-	Fetcher  *Fetcher
+	Fetcher  Fetcher
 	Registry *Registry
 	K3s      interface{ State() k3s.State }
 	// Address is [MirrorAddress] except in tests.
@@ -82,7 +87,7 @@ func (m *Mirror) Reconcile(ctx context.Context, s *site.Snapshot) (conditions co
 			facts.Stored = append(facts.Stored, a.Digest)
 			continue
 		}
-		problem, activity := m.Fetcher.status(a)
+		problem, activity := m.Fetcher.ApplicationStatus(a)
 		facts.Problem = condition.First(facts.Problem, problem)
 		conditions = slices.Concat(conditions, problem.List(), activity.List())
 	}

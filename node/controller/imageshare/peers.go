@@ -49,4 +49,7 @@ func (p Peers) Open(ctx context.Context, id roles.NodeID) (Stream, error) {
 }
 
 // NextImage returns the image that a master on this machine's LAN fetches for the next rollout, or the zero value.
-func (p Peers) NextImage(s *site.Snapshot) site.NextImage { return nextImage(s, p.LAN.IsLocal) }
+func (p Peers) NextImage(s *site.Snapshot) site.NextImage {
+	next, _ := nextImage(s, p.LAN.IsLocal)
+	return next
+}

@@ -15,12 +15,9 @@ import (
 // followed by the bytes as they become available.
 const Protocol protocol.ID = "/muster/image/1"
 
-// SocketName is the socket in the agent's run directory on which [Proxy] serves the process that fetches an image.
+// SocketName is the socket in the agent's run directory on which [Proxy] serves the process that fetches an OS image
+// or an application.
 const SocketName = "images.sock"
-
-// BundleSocketName is like [SocketName], for the process that fetches an application. It has its own [Proxy], because
-// other members may have the application and the OS image.
-const BundleSocketName = "bundles.sock"
 
 type request struct {
 	// Blob is a digest ("sha256:…"), or the tag of an image's signatures ("sha256-….sig").

@@ -15,11 +15,6 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Rollouts starts a rollout in the same way as a user's command on this master: the image is fetched first.
-type Rollouts interface {
-	ChangeRollout(context.Context, api.RolloutRequest) (api.Rollout, error)
-}
-
 // Registry resolves a tag to its current image.
 type Registry interface {
 	ResolveTag(ctx context.Context, tag string) (rollout.PublishedTag, error)
@@ -34,6 +29,7 @@ type TagFollower struct {
 	Registry Registry
 	Rollouts Rollouts
 
+	starter starter
 	// The fields below belong to tag, and to the term that began at leaderSince.
 	tag         string
 	leaderSince time.Time
@@ -74,9 +70,14 @@ func (f *TagFollower) Reconcile(ctx context.Context, s *site.Snapshot) (conditio
 		return f.failure.List(), nil
 	}
 	found, err := f.Registry.ResolveTag(ctx, f.tag)
-	if f.recordResult(err); err != nil {
+	if err != nil {
+		f.Log.Warn("cannot check the image tag for updates", "error", err)
+		f.failure = condition.TagFollowFailed.New("tag", f.tag, "error", err)
+		f.schedulePoll(tagRetryInterval)
 		return f.failure.List(), nil
 	}
+	f.failure = condition.Condition{}
+	f.schedulePoll(tagPollInterval)
 	if found.Unreadable != "" { // the registry may have failed only briefly
 		f.schedulePoll(tagRetryInterval)
 	}
@@ -93,25 +94,14 @@ func (f *TagFollower) Reconcile(ctx context.Context, s *site.Snapshot) (conditio
 		view.State = rollout.Apply(view.State, observed)
 	}
 	if view.IsTagDue() {
-		_, err := f.Rollouts.ChangeRollout(ctx, api.RolloutRequest{
-			Action: api.RolloutStart, Tag: f.tag, Target: &rollout.Image{Source: found.Image.Source},
-		})
-		f.recordResult(err)
+		req := api.RolloutRequest{Tag: f.tag, Target: &rollout.Image{Source: found.Image.Source}}
+		if f.failure, err = f.starter.start(ctx, f.Env, f.Rollouts, s, req); !f.failure.IsZero() {
+			f.schedulePoll(tagRetryInterval)
+		}
 	} else if startAt := observed.State.StartAt; startAt.After(view.Now) && startAt.Before(f.nextPoll) {
 		f.nextPoll = startAt // poll again then, because the publisher may still hold the image
 	}
-	return f.failure.List(), nil
-}
-
-// recordResult records the result of a poll or a start, and schedules the next poll.
-func (f *TagFollower) recordResult(err error) {
-	interval := tagPollInterval
-	f.failure = condition.Condition{}
-	if err != nil {
-		interval, f.failure = tagRetryInterval, condition.TagFollowFailed.New("tag", f.tag, "error", err)
-		f.Log.Warn("cannot check the image tag for updates", "error", err)
-	}
-	f.schedulePoll(interval)
+	return f.failure.List(), err
 }
 
 func (f *TagFollower) schedulePoll(interval time.Duration) {

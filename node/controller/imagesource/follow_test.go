@@ -17,12 +17,14 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
+	"github.com/muster-edge/muster/upgrade/image"
 )
 
 // fakeRegistry publishes one tag, and records the polls and the rollouts that were started.
 type fakeRegistry struct {
 	rollout.PublishedTag
-	unreachable error // returned by ResolveTag
+	unreachable error  // returned by ResolveTag
+	corrupt     string // the digest of an image that fails its download
 	polls       int
 	site        *fixture
 	started     []string
@@ -36,6 +38,9 @@ func (r *fakeRegistry) ResolveTag(context.Context, string) (rollout.PublishedTag
 // ChangeRollout does what `muster rollout start` does.
 func (r *fakeRegistry) ChangeRollout(ctx context.Context, req api.RolloutRequest) (api.Rollout, error) {
 	r.started = append(r.started, r.Image.Digest)
+	if r.Image.Digest == r.corrupt {
+		return api.Rollout{}, image.ErrDigest
+	}
 	s := r.site.snapshot()
 	_, err := s.CommitRollout(ctx, r.site.ledger, s.Rollout(time.Now()).StartFollowed(req.Tag, r.Image.Digest, r.Image)...)
 	return api.Rollout{}, err
@@ -102,6 +107,23 @@ func TestTagFollower_StartsRolloutOfTaggedImage(t *testing.T) {
 		b.ledger.NoQuorum = false
 		b.advance(f, 2*time.Minute)
 		require.Equal(t, []string{"sha256:8", "sha256:9"}, at.started)
+	})
+}
+
+func TestTagFollower_DownloadsCorruptImageOnlyTwice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newFixture(t)
+		at := &fakeRegistry{corrupt: "sha256:8", PublishedTag: rollout.PublishedTag{
+			Image:  rollout.Image{Digest: "sha256:8", Source: "oci:box@sha256:8"},
+			Claims: []map[string]string{{"channel": "stable", "seq": "1"}},
+		}}
+		f := newTagFollower(b, at)
+		require.Equal(t, []condition.Code{condition.ReleaseCorrupt}, b.advance(f, 24*time.Hour).Codes())
+		require.Len(t, at.started, 2)
+
+		at.Image, at.Claims[0]["seq"] = rollout.Image{Digest: "sha256:9", Source: "oci:box@sha256:9"}, "2"
+		require.Empty(t, b.advance(f, time.Hour))
+		require.Equal(t, "sha256:9", b.snapshot().RolloutState.Target.Digest)
 	})
 }
 

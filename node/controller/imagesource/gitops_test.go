@@ -2,7 +2,6 @@ package imagesource
 
 import (
 	"encoding/json"
-	"errors"
 	"os"
 	"strings"
 	"testing"
@@ -82,13 +81,13 @@ func TestSiteResource_StatusWorksWithFluxAndArgoCD(t *testing.T) {
 		name       string
 		is         rollout.Input
 		taken      revision
-		problem    error
+		problem    condition.Condition
 		flux, argo string
 	}{
 		{name: "not seen yet", flux: "InProgress", argo: "Progressing"},
 		{name: "asked for", is: site(func(*rollout.Input) {}), flux: "InProgress", argo: "Progressing"},
 		{
-			name: "no registry", is: site(func(*rollout.Input) {}), problem: errors.New("the registry does not answer"),
+			name: "no registry", is: site(func(*rollout.Input) {}), problem: condition.ReleaseStartFailed.New("error", "the registry does not answer"),
 			flux: "InProgress", argo: "Progressing",
 		},
 		{name: "on its way", is: site(func(*rollout.Input) {}), taken: o.revision(), flux: "InProgress", argo: "Progressing"},

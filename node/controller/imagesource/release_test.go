@@ -17,6 +17,7 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
+	"github.com/muster-edge/muster/upgrade/image"
 )
 
 // fakeBundleSource resolves every reference to one image.
@@ -111,6 +112,28 @@ func TestReleaseStarter_ReportsFailureAndKeepsTrying(t *testing.T) {
 		require.Equal(t, 1, f.fetches)
 		require.Equal(t, rollout.ReleaseProgressing, state())
 	})
+}
+
+// Each run has a new controller, as after a change of coordinator.
+func TestReleaseStarter_DoesNotDownloadCorruptReleaseAgainUnasked(t *testing.T) {
+	for media, settings := range map[string]roles.Settings{"": {Release: "shop:v9"}, "oci:media": {}} {
+		synctest.Test(t, func(t *testing.T) {
+			f := &fakeBundleSource{site: controllertest.NewSingleNodeSite(t), image: shopBundle, err: image.ErrDigest}
+			f.set(t, roles.KeySettings, settings)
+			for range 3 {
+				require.Equal(t, []condition.Code{condition.ReleaseCorrupt}, f.run(t, media).Codes())
+			}
+			require.Equal(t, 2, f.fetches)
+			s := f.site.Snapshot()
+			require.True(t, s.Rollout(time.Now()).IsStopped())
+
+			f.err = nil
+			_, err := s.CommitRollout(t.Context(), f.site.Ledger, rollout.Resume{})
+			require.NoError(t, err)
+			require.Empty(t, f.run(t, media))
+			require.Equal(t, shopBundle, f.site.Snapshot().RolloutState.Target)
+		})
+	}
 }
 
 func TestReleaseStarter_DoesNotWaitForNodesWithOwnConfiguration(t *testing.T) {

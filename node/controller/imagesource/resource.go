@@ -28,24 +28,18 @@ type SiteResource struct {
 	K3s        K3s
 	Rollouts   Rollouts
 
+	starter starter
+	// failure is why the revision attempted could not be started.
+	attempted revision
+	failure   condition.Condition
+
 	// The fields below belong to the term that began at leaderSince.
 	leaderSince time.Time
 	client      siteClient
 	nextPoll    time.Time
-	pending     attempt
 }
 
-// attempt tracks a revision that is being applied, which may need many retries.
-type attempt struct {
-	revision  revision
-	retryAt   time.Time // when to try again
-	lastError error
-}
-
-const (
-	resourcePollInterval  = 15 * time.Second
-	resourceRetryInterval = 5 * time.Minute
-)
+const resourcePollInterval = 15 * time.Second
 
 // Info implements [controller.Controller].
 func (*SiteResource) Info() controller.Info {
@@ -60,7 +54,7 @@ func (*SiteResource) Info() controller.Info {
 func (c *SiteResource) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	if !c.leaderSince.Equal(s.LeaderSince) {
 		c.client.close()
-		c.leaderSince, c.nextPoll, c.pending = s.LeaderSince, time.Time{}, attempt{}
+		c.leaderSince, c.nextPoll = s.LeaderSince, time.Time{}
 	}
 	if s.Settings.Follow != config.FollowSiteResource {
 		return nil, c.endPause(ctx, s)
@@ -96,9 +90,9 @@ func (c *SiteResource) endPause(ctx context.Context, s *site.Snapshot) (err erro
 
 // updateStatus writes the status if it changed.
 func (c *SiteResource) updateStatus(ctx context.Context, o siteObject, s *site.Snapshot, applied revision) error {
-	var problem error
-	if next := o.revision(); next == c.pending.revision && next != applied {
-		problem = c.pending.lastError
+	var problem condition.Condition
+	if next := o.revision(); next == c.attempted && next != applied {
+		problem = c.failure
 	}
 	status := o.buildStatus(s.Rollout(time.Now()), applied, problem)
 	if reflect.DeepEqual(status, o.Status) {
@@ -110,9 +104,6 @@ func (c *SiteResource) updateStatus(ctx context.Context, o siteObject, s *site.S
 // applySpec applies the current spec to the rollout.
 func (c *SiteResource) applySpec(ctx context.Context, s *site.Snapshot, o siteObject, applied revision) error {
 	next := o.revision()
-	if c.pending.revision != next {
-		c.pending = attempt{revision: next}
-	}
 	decisions := pauseDecisions(s.RolloutState, o.Spec.Paused)
 	if next.specHash == applied.specHash {
 		decisions = append(decisions, rollout.ObserveOrigin{Origin: rollout.OriginSiteResource, Revision: next.String()})
@@ -128,19 +119,14 @@ func (c *SiteResource) applySpec(ctx context.Context, s *site.Snapshot, o siteOb
 		}
 		return nil
 	}
-	if time.Now().Before(c.pending.retryAt) {
-		return nil
-	}
-	wanted := rollout.Image{Source: imageref.InRegistry(o.Spec.Image)}
-	_, err := c.Rollouts.ChangeRollout(ctx, api.RolloutRequest{
-		Action: api.RolloutStart, Target: &wanted, Resource: next.String(),
+	failure, err := c.starter.start(ctx, c.Env, c.Rollouts, s, api.RolloutRequest{
+		Resource: next.String(), Target: &rollout.Image{Source: imageref.InRegistry(o.Spec.Image)},
 	})
-	if err != nil {
-		c.Log.Warn("cannot roll out the image in the Site resource", "error", err)
-		c.pending.lastError, c.pending.retryAt = err, time.Now().Add(resourceRetryInterval)
+	if failure.IsZero() || !failure.Equal(c.failure) {
+		c.nextPoll = time.Time{} // update the status immediately
 	}
-	c.nextPoll = time.Time{}
-	return nil
+	c.attempted, c.failure = next, failure
+	return err
 }
 
 // pauseDecisions returns the decisions that apply spec.paused. It never resumes a rollout that a user has paused.

@@ -29,6 +29,7 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
+	"github.com/muster-edge/muster/upgrade/image"
 )
 
 // fixture is a site of one master.
@@ -230,9 +231,27 @@ func TestSiteResource_RetriesUnavailableImage(t *testing.T) {
 	b.unreachable = nil
 	b.settle()
 	require.Empty(t, b.started, "not at once")
-	b.pending.retryAt = time.Time{}
+	b.starter.attempts.RetryAt = time.Time{}
 	b.settle()
 	require.Equal(t, []string{"v8"}, b.started)
+}
+
+func TestSiteResource_StallsOnCorruptImage(t *testing.T) {
+	b := newFakeAPIServer(t)
+	b.unreachable = image.ErrDigest
+	b.apply(func(s *siteSpec) { s.Image = "v8" })
+	for range 3 {
+		b.starter.attempts.RetryAt = time.Time{}
+		require.Equal(t, "False ImageUnavailable", b.settle())
+	}
+	require.Equal(t, 2, b.starter.attempts.Count)
+	stalled := b.site.Status.Conditions[2]
+	require.Equal(t, "Stalled True", stalled.Type+" "+stalled.Status)
+
+	b.unreachable = nil
+	b.apply(func(s *siteSpec) { s.Image = "v9" })
+	b.settle()
+	require.Equal(t, []string{"v9"}, b.started)
 }
 
 func TestSiteResource_UpdatesExistingCRD(t *testing.T) {

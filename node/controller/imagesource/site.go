@@ -101,7 +101,7 @@ const (
 )
 
 // buildStatus returns the status for the site's rollout. problem is why the image could not be applied so far.
-func (o siteObject) buildStatus(site rollout.Input, applied revision, problem error) siteStatus {
+func (o siteObject) buildStatus(site rollout.Input, applied revision, problem condition.Condition) siteStatus {
 	report := rollout.Status(site)
 	status := siteStatus{
 		ObservedGeneration: o.Metadata.Generation, Version: site.State.Target.Version, Nodes: []nodeStatus{},
@@ -117,8 +117,10 @@ func (o siteObject) buildStatus(site rollout.Input, applied revision, problem er
 	switch untrusted := o.untrustedReason(applied); {
 	case !untrusted.IsZero():
 		stalled, reason, message = "True", reasonUnconfirmed, untrusted.String()
-	case problem != nil:
-		reconciling, reason, message = "True", reasonUnavailable, problem.Error()
+	case problem.Code == condition.ReleaseCorrupt:
+		stalled, reason, message = "True", reasonUnavailable, problem.Report(site.Name).Text()
+	case !problem.IsZero():
+		reconciling, reason, message = "True", reasonUnavailable, problem.String()
 	case o.revision() != applied:
 		reconciling, reason, message = "True", "Checking", "the coordinator is fetching and verifying the image"
 	case report.Phase == rollout.PhaseDone:

@@ -20,6 +20,7 @@ import (
 	"github.com/muster-edge/muster/k3s/skew"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/assessment"
+	"github.com/muster-edge/muster/node/controller/fetcher"
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
@@ -36,7 +37,7 @@ type Controller struct {
 	// Inventory is nil on a machine without slots, which takes no part in rollouts.
 	Inventory *assessment.Inventory
 	Slots     assessment.Slots
-	Fetch     *Fetcher
+	Fetch     *fetcher.Fetcher
 	StateDir  string
 	// JoinedAt is when this agent joined the site, or returned to it.
 	JoinedAt time.Time
@@ -318,7 +319,7 @@ func (c *Controller) updateState(change func(*persistedState)) error {
 func (c *Controller) ReportFacts(f *site.Facts) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.Fetch.Preload.isPending(f.Rollout.Staged) {
+	if c.Fetch.Preload.IsPending(f.Rollout.Staged) {
 		f.Rollout.Staged = ""
 	}
 	f.Rollout.Problem = condition.First(f.Rollout.Problem, c.Fetch.Problem())

@@ -19,6 +19,7 @@ import (
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/node/controller/fetcher"
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/controller/restart/restarttest"
 	"github.com/muster-edge/muster/node/site"
@@ -75,7 +76,7 @@ type fixture struct {
 	rebooting bool
 	siteLevel int
 	assessor  *assessment.BootAssessor
-	fetch     *Fetcher
+	fetch     *fetcher.Fetcher
 	rollout   *Controller
 
 	// cut is the number of effects until the power fails. If after is set, the interrupted effect still happens.
@@ -144,9 +145,9 @@ func (r *fixture) startAgent() {
 	require.NoError(r.t, err)
 	inventory := r.assessor.Inventory()
 	env := controllertest.Env(nil)
-	r.fetch = &Fetcher{
+	r.fetch = &fetcher.Fetcher{
 		Env: env, Assessor: r.assessor, Inventory: inventory, Slots: r, Site: r.watch, Stager: r, Peers: r,
-		Preload: &Preloader{Env: env, Inventory: inventory, Slots: r, K3s: &r.k3s, Root: r.dir},
+		Preload: &fetcher.Preloader{Env: env, Inventory: inventory, Slots: r, K3s: &r.k3s, Root: r.dir},
 	}
 	r.rollout = &Controller{
 		Env: controllertest.Env(r), Assessor: r.assessor, Inventory: inventory, Slots: r, StateDir: r.dir, Fetch: r.fetch,
@@ -190,12 +191,20 @@ func (r *fixture) Stage(_ context.Context, source string, _ int64, _ func(image.
 	return upgrade.Result{Slot: upgrade.Staged, ID: id}, r.step(func() { r.slots[upgrade.Staged] = id })
 }
 
+func (r *fixture) StageApplication(context.Context, rollout.Application, bool, int64, func(image.Progress)) error {
+	return errors.ErrUnsupported
+}
+
 // failingStager reports some progress, and fails with the function's error.
 type failingStager func() error
 
 func (s failingStager) Stage(_ context.Context, _ string, _ int64, show func(image.Progress)) (upgrade.Result, error) {
 	show(image.Progress{Step: "pull"})
 	return upgrade.Result{}, s()
+}
+
+func (s failingStager) StageApplication(context.Context, rollout.Application, bool, int64, func(image.Progress)) error {
+	return s()
 }
 
 type nodeState struct{ NodeReady bool }
@@ -322,6 +331,7 @@ func (r *fixture) publish() site.Facts {
 	r.assessor.ReportFacts(&f)
 	r.rig.ReportFacts(&f)
 	r.rollout.ReportFacts(&f)
+	r.fetch.ReportFacts(&f)
 	require.NoError(r.t, r.factCache.Publish(f))
 	return f
 }
@@ -604,6 +614,33 @@ func TestFetcher_RateLimitsRetriesOfUnreachableImage(t *testing.T) {
 		require.NoError(t, err)
 		unreachable := condition.RegistryUnreachable.New("image", "v2", "error", image.ErrUnreachable)
 		require.Equal(t, unreachable.List(), msg)
+	})
+}
+
+func TestFetcher_CorruptImageHaltsRolloutUntilItIsResumed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		r.runUntil("a good image", r.assessor.IsSettled)
+		tries := 0
+		corrupt := failingStager(func() error {
+			tries++
+			return image.ErrDigest
+		})
+		r.fetch.Stager = corrupt
+		r.decide(target)
+		r.runUntil("the halt", func() bool { return r.state().IsHalted() })
+		require.Equal(t, []condition.Code{condition.ReleaseCorrupt}, r.state().HaltReason.Codes())
+		require.Empty(t, r.state().Quarantine, "the image may be pushed again")
+		r.startAgent()
+		r.fetch.Stager = corrupt
+		for range 200 {
+			r.advance()
+		}
+		require.Equal(t, 2, tries, "a restart of the agent does not ask for it")
+
+		r.fetch.Stager = r
+		r.decide(rollout.Resume{})
+		r.runUntil("the target", func() bool { return r.boot.Image == v2 })
 	})
 }
 

@@ -186,9 +186,7 @@ func rolloutDecision(now rollout.Input, req api.RolloutRequest) (_ rollout.Decis
 			return rollout.SkipGates{Skip: true}, nil
 		}
 		_, held := now.State.Holds[id]
-		isRollingBack := now.State.Undo && !now.State.Withdrawn
-		siteStopped := id == "" && (now.State.IsHalted() || isRollingBack)
-		if !held && !siteStopped {
+		if !held && (id != "" || !now.IsStopped()) {
 			return nil, api.UsageError(errors.New("nothing is paused; see `muster rollout status`"))
 		}
 		return rollout.Resume{ID: id}, nil

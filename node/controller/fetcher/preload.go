@@ -1,10 +1,11 @@
-package osupgrade
+package fetcher
 
 import (
 	"context"
 	"errors"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/node/controller"
@@ -27,12 +28,14 @@ type Preloader struct {
 	// Root prefixes the paths of K3s's files. It is empty except in tests.
 	Root string
 
+	isRunning atomic.Bool
+
 	mu   sync.Mutex
 	done string // digest
 }
 
-// isPending reports whether the staged OS image with that digest still has to be preloaded.
-func (p *Preloader) isPending(staged string) bool {
+// IsPending reports whether the staged OS image with that digest still has to be preloaded.
+func (p *Preloader) IsPending(staged string) bool {
 	p.mu.Lock()
 	done := p.done
 	p.mu.Unlock()
@@ -41,6 +44,8 @@ func (p *Preloader) isPending(staged string) bool {
 }
 
 func (p *Preloader) run(ctx context.Context, staged string) {
+	p.isRunning.Store(true)
+	defer p.isRunning.Store(false)
 	err := k3s.PreloadImages(ctx, p.Root, func(read func(string) error) error {
 		return p.Slots.WithImage(strings.TrimPrefix(staged, "sha256:"), read)
 	})
