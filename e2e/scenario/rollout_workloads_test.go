@@ -27,11 +27,6 @@ import (
 // The sites in this file have no bundle. Their workloads come from kubectl, and nothing tells Muster about them.
 
 const (
-	workloadBroken condition.Code = "WorkloadBroken"
-	lastReadyPod   condition.Code = "LastReadyPod"
-)
-
-const (
 	tillImage    = "muster.test/till:1"
 	tillNodePort = 30600
 	k3sImagesDir = "/var/lib/rancher/k3s/agent/images"
@@ -226,7 +221,7 @@ func (s workloadSite) requireImageStopped(w tillWorkload, previous string) {
 	s.startRollout(s.master, image)
 	verdict := s.waitVerdict(version)
 	require.Equal(s.t, rollout.PhaseHalted, verdict.State)
-	s.requireReason(verdict.Conditions, workloadBroken, w)
+	s.requireReason(verdict.Conditions, condition.WorkloadBroken, w)
 	s.waitOS(previous)
 	finish("an image that breaks " + w.String())
 
@@ -234,7 +229,7 @@ func (s workloadSite) requireImageStopped(w tillWorkload, previous string) {
 	s.waitOS(previous)
 	verdict = s.waitVerdict(version)
 	require.Equal(s.t, rollout.PhaseHalted, verdict.State)
-	s.requireReason(verdict.Conditions, workloadBroken, w)
+	s.requireReason(verdict.Conditions, condition.WorkloadBroken, w)
 }
 
 // requireImageAccepted waits until a rollout that has begun is done.
@@ -282,7 +277,7 @@ func (s workloadSite) requireConfigHalted(w tillWorkload) {
 		return nil
 	})
 	require.Equal(s.t, api.ConfigurationHalted, status.State)
-	s.requireReason(status.Conditions, workloadBroken, w)
+	s.requireReason(status.Conditions, condition.WorkloadBroken, w)
 }
 
 // The canary is drained, so it passes its soak without a pod of the Deployment. The defect shows only when the master's
@@ -356,7 +351,7 @@ func TestLongWorkloads_RolloutSparesLastReadyPod(t *testing.T) {
 	s.startRollout(s.master, buildImage(t, "v2", nil))
 	verdict := s.waitVerdict("v2")
 	require.Equal(t, rollout.PhaseHalted, verdict.State)
-	s.requireReason(verdict.Conditions, lastReadyPod, web)
+	s.requireReason(verdict.Conditions, condition.LastReadyPod, web)
 	require.Len(t, s.bootedSlots(s.master), 1)
 	pods, err := s.replicas("default", "app=web")
 	require.NoError(t, err)
