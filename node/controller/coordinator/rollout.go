@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -76,6 +77,10 @@ func (r *LeaseScheduler) Reconcile(ctx context.Context, s *site.Snapshot) (condi
 		}
 	}
 	decisions := r.plan(ctx, view, s.Settings.Gates)
+	// A lease that earlier decisions make due waits for the next run, because the workloads were not assessed for it.
+	if i := slices.IndexFunc(decisions, beginsLease); i > 0 && r.Workloads != nil {
+		decisions = decisions[:i]
+	}
 	if len(decisions) == 0 {
 		return warnings, nil
 	}
@@ -97,6 +102,13 @@ func (r *LeaseScheduler) Reconcile(ctx context.Context, s *site.Snapshot) (condi
 		}
 	}
 	return warnings, nil
+}
+
+// beginsLease reports whether a decision grants a lease, or records the baseline for one.
+func beginsLease(d rollout.Decision) bool {
+	_, isGrant := d.(rollout.GrantLease)
+	set, _ := d.(rollout.SetTrial)
+	return isGrant || !set.Trial.IsZero()
 }
 
 // ReportFacts adds the workload and the gate that hold up a change, so that every node can show them.

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -32,5 +33,32 @@ func TestLeaseScheduler_GrantsNoLeaseDuringRestore(t *testing.T) {
 		_, err = r.Reconcile(t.Context(), b.Snapshot())
 		require.NoError(t, err)
 		require.Empty(t, b.Snapshot().RolloutState.Leases)
+	})
+}
+
+// noWorkloads records how many leases exist at each assessment.
+type noWorkloads struct{ leasesSeen []int }
+
+func (w *noWorkloads) Assess(_ context.Context, _ *site.Snapshot, in rollout.Input) rollout.Assessment {
+	w.leasesSeen = append(w.leasesSeen, len(in.State.Leases))
+	return rollout.Assessment{}
+}
+
+func TestLeaseScheduler_AssessesWorkloadsBetweenALeaseAndItsCause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := controllertest.NewSingleNodeSite(t)
+		time.Sleep(site.FactsSettleDelay)
+		workloads := &noWorkloads{}
+		r := &LeaseScheduler{Env: controllertest.Env(b.Ledger), Workloads: workloads}
+		reconcile := func(subject rollout.Subject) int {
+			b.Publish(func(f *site.Facts) { f.RestartRequest = rollout.RestartRequest{Subject: subject} })
+			_, err := r.Reconcile(t.Context(), b.Snapshot())
+			require.NoError(t, err)
+			return len(b.Snapshot().RolloutState.Leases)
+		}
+		require.Equal(t, 1, reconcile(rollout.Reboot("a")))
+		require.Equal(t, 0, reconcile(rollout.Reboot("b")), "the obsolete lease is released first")
+		require.Equal(t, 1, reconcile(rollout.Reboot("b")))
+		require.Equal(t, []int{0, 1, 0}, workloads.leasesSeen)
 	})
 }
