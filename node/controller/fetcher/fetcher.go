@@ -12,6 +12,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
@@ -55,10 +56,11 @@ type Fetcher struct {
 
 	staged string // digest of the OS image that the Fetcher staged last; only Reconcile uses it
 
-	mu     sync.Mutex
-	jobs   []*job // the most urgent first
-	active *job
-	step   progress.Step
+	active atomic.Pointer[job]
+
+	mu   sync.Mutex
+	jobs []*job // the most urgent first
+	step progress.Step
 }
 
 // job is an OS image or an application that the node lacks.
@@ -103,13 +105,13 @@ func (f *Fetcher) Reconcile(ctx context.Context, s *site.Snapshot) (condition.Li
 // nextJob updates the jobs, and returns the one to run now, or nil. Retries come after first attempts and take turns,
 // so that a failing download starves no other.
 func (f *Fetcher) nextJob(s *site.Snapshot) (next *job) {
-	wanted := f.imageJobs(s)
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	wanted = append(f.applicationJobs(s), wanted...)             // pods may be waiting for an application
+	// Pods may be waiting for an application. This reads the disk, so it must not hold the lock that the facts need.
+	wanted := append(f.applicationJobs(s), f.imageJobs(s)...)
 	if s.RolloutState.HaltReason.Has(condition.ReleaseCorrupt) { // one node has found that out for all
 		wanted = slices.DeleteFunc(wanted, func(j *job) bool { return j.isTarget })
 	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	for i, j := range wanted {
 		j.attempt = s.RolloutState.Attempt
 		if at := slices.IndexFunc(f.jobs, j.isSame); at >= 0 {
@@ -131,10 +133,11 @@ func (j *job) isSame(other *job) bool {
 	return j.NextImage == other.NextImage && j.attempt == other.attempt
 }
 
-// applicationJobs returns the applications that this node lacks. The caller holds f.mu.
+// applicationJobs returns the applications that this node lacks.
 func (f *Fetcher) applicationJobs(s *site.Snapshot) (jobs []*job) {
+	active := f.active.Load()
 	for _, a := range s.RolloutState.KeptApplications() {
-		isActive := f.active != nil && f.active.Digest == a.Bundle // a master goes on to store the other platforms
+		isActive := active != nil && active.Digest == a.Bundle // a master goes on to store the other platforms
 		if isActive || !f.Store.HasBundle(a.Bundle) {
 			jobs = append(jobs, &job{
 				NextImage: site.NextImage{Digest: a.Bundle, Source: a.Source, LimitRate: s.Settings.Strategy.LimitRate},
@@ -147,9 +150,7 @@ func (f *Fetcher) applicationJobs(s *site.Snapshot) (jobs []*job) {
 
 // fetch runs a job. It also returns nil if the job was cancelled. The download then resumes from the cache, if at all.
 func (f *Fetcher) fetch(ctx context.Context, s *site.Snapshot, j *job) (err error) {
-	f.mu.Lock()
-	f.active = j
-	f.mu.Unlock()
+	f.active.Store(j)
 	download, cancel := context.WithCancel(ctx)
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
@@ -193,7 +194,8 @@ func (f *Fetcher) showProgress(p image.Progress) {
 func (f *Fetcher) finish(j *job, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.active, f.step = nil, progress.Step{}
+	f.active.Store(nil)
+	f.step = progress.Step{}
 	before := j.problem()
 	if err == nil {
 		j.failures = staging.Attempts{}
@@ -232,7 +234,7 @@ func (f *Fetcher) state(a rollout.Application) (problem condition.Condition, pro
 	if at < 0 {
 		return problem, ""
 	}
-	if f.active != nil && f.active.Digest == f.jobs[at].Digest && f.step.Name != "" {
+	if active := f.active.Load(); active != nil && active.Digest == f.jobs[at].Digest && f.step.Name != "" {
 		progress = f.step.Describe(time.Now())
 	}
 	return f.jobs[at].problem(), progress
