@@ -517,6 +517,20 @@ func TestUpgrade_WaitsForRestartHook(t *testing.T) {
 	})
 }
 
+func TestUpgrade_RollsBackDespiteFailingRestartHook(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		r.runUntil("a good image", r.assessor.IsSettled)
+		r.decide(target)
+		r.runUntil("the upgrade", func() bool { return r.boot.Image == v2 && r.lease().Fence == 0 })
+		r.rig.HookError = errors.New("stage muster.restart: the backup is not done")
+		r.decide(rollout.Undo{})
+		r.runUntil("the rollback", func() bool { return r.lease().Started })
+		require.Equal(t, upgrade.Digest(v1), r.lease().Subject.ID)
+		require.Equal(t, 2, r.rig.HookRuns)
+	})
+}
+
 // The machine or the network may have been at fault, so a user can make it retry.
 func TestUpgrade_RetriesRolledBackImageAfterResume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
