@@ -84,10 +84,14 @@ func (s *soak) applyPair(ctx context.Context, p pair, flags ...string) error {
 	return nil
 }
 
-// installApplication needs no --now, because a new site has nothing to interrupt.
+// installApplication needs no --now with a bundle, because Muster knows that such a new site has nothing to interrupt.
 func (s *soak) installApplication(ctx context.Context) error {
+	var flags []string
+	if s.usesKubectl {
+		flags = []string{"--now"}
+	}
 	s.paymentKeys.Store(&[]string{s.goodPair.paymentKey})
-	if err := s.applyPair(ctx, s.goodPair); err != nil {
+	if err := s.applyPair(ctx, s.goodPair, flags...); err != nil {
 		return err
 	}
 	return s.checkOS(ctx, s.goodPair.os)
