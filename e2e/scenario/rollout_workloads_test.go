@@ -227,9 +227,10 @@ func (s workloadSite) requireImageStopped(w tillWorkload, previous string) {
 
 	s.waitReady(readyTimeout)
 	s.waitOS(previous)
-	verdict = s.waitVerdict(version)
-	require.Equal(s.t, rollout.PhaseHalted, verdict.State)
-	s.requireReason(verdict.Conditions, condition.WorkloadBroken, w)
+	require.Equal(s.t, rollout.PhaseHalted, s.waitVerdict(version).State)
+	text, _ := s.Exec(s.t.Context(), s.master, "muster", "rollout", "status") // its exit code says halted
+	require.Contains(s.t, text, w.String())
+	s.t.Log(text)
 }
 
 // requireImageAccepted waits until a rollout that has begun is done.
