@@ -148,6 +148,8 @@ func newCluster(in rollout.Input, trial rollout.Trial) cluster {
 
 func isWorking(p helm.Pod) bool { return p.NotReady == "" && !p.IsFlapping }
 
+func isRecovering(p helm.Pod) bool { return p.NotReady == "" && p.IsFlapping }
+
 func isFailing(p helm.Pod) bool { return p.IsFlapping || p.LacksImage }
 
 // awaitsNode reports whether a node that is away explains why a pod does not work.
@@ -262,6 +264,9 @@ func (t *WorkloadTrial) assess(c cluster, workloads []helm.Workload, elapsed tim
 		}
 		if c.isDisplaced(w) && isInBaseline(w) && !c.isRestarting {
 			doubt = "it needs a node that is unreachable"
+		}
+		if c.Baseline == nil && w.IsWorkload && slices.ContainsFunc(w.Pods, isRecovering) {
+			doubt = "a pod has only just restarted" // it may yet belong in the baseline
 		}
 		if node, problem := watch.lastPods(c, w, elapsed); node != "" {
 			if a.LastPods == nil {

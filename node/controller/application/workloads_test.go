@@ -206,6 +206,19 @@ func TestWorkloadTrial_BaselineHasWhatWorksWithoutTheChange(t *testing.T) {
 	})
 }
 
+// Every pod of a sole node has just restarted if a change follows a reboot.
+func TestWorkloadTrial_BaselineWaitsForPodThatHasJustRestarted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTrialRig(func(d time.Duration) []helm.Workload {
+			return []helm.Workload{deployment(1, helm.Pod{Node: "old", IsFlapping: d < 40*time.Second})}
+		})
+		r.in.State.Trial.Baseline = nil
+		a, after := r.run(t)
+		require.Equal(t, []uint32{1}, a.Working)
+		require.Equal(t, 40*time.Second, after)
+	})
+}
+
 func TestWorkloadTrial_DoesNotAskKubernetesWithoutAChange(t *testing.T) {
 	r := newTrialRig(nil)
 	r.in.State = rollout.State{}
