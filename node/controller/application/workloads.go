@@ -238,7 +238,8 @@ func (t *WorkloadTrial) assess(c cluster, workloads []helm.Workload, elapsed tim
 		if isInBaseline(w) {
 			isDisplaced = isDisplaced || c.isDisplaced(w)
 			isStarting = isStarting || slices.ContainsFunc(w.Pods, func(p helm.Pod) bool {
-				return p.NotReady != "" && !isFailing(p) && !c.awaitsNode(p)
+				isLooping := isFailing(p) || watch.crashes[p.UID] >= loopCrashes // also just after a long back-off
+				return p.NotReady != "" && !isLooping && !c.awaitsNode(p)
 			})
 		}
 	}

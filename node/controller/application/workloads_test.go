@@ -112,6 +112,14 @@ func TestWorkloadTrial_BlamesOnlyWhatTheChangeHasBroken(t *testing.T) {
 			site: drainOld, workloads: func(d since) all { return all{deployment(1, crashingOn("new", d))} },
 			fails: true, after: 70 * time.Second,
 		},
+		"crashing, and running for a moment after each back-off": {
+			workloads: func(d since) all {
+				p := crashingOn("new", d)
+				p.IsFlapping = d != 70*time.Second
+				return all{deployment(1, p, readyOn("old"))}
+			},
+			fails: true, lastPodOn: "old", after: 70 * time.Second,
+		},
 		"never ready": {
 			workloads: func(since) all { return all{deployment(1, unreadyOn("new"), readyOn("old"))} },
 			fails:     true, lastPodOn: "old", after: 10 * time.Minute,
