@@ -112,6 +112,8 @@ type candidate struct {
 	text trial.Version
 	name string // for events
 	plan trial.Plan
+	// isRevert marks the previous revision, because the machine's own has broken a workload.
+	isRevert bool
 }
 
 // Info implements [controller.Controller].
@@ -174,6 +176,9 @@ func (c *Controller) evaluate(ctx context.Context, s *site.Snapshot) (*candidate
 	if err != nil || !hasCandidate {
 		return nil, err
 	}
+	if want.isRevert { // a key that the failed revision has removed stays removed
+		c.advanceKeys(ctx, want.text, c.Reader.Applied())
+	}
 	want.plan, err = c.compare(ctx, s, want)
 	switch {
 	case ctx.Err() != nil:
@@ -183,7 +188,9 @@ func (c *Controller) evaluate(ctx context.Context, s *site.Snapshot) (*candidate
 	case want.plan.Restart == config.RestartNone:
 		return nil, c.applyLive(ctx, want)
 	}
-	c.advanceKeys(ctx, want.text, want.plan.Config)
+	if !want.isRevert {
+		c.advanceKeys(ctx, want.text, want.plan.Config)
+	}
 	next.facts.Local = next.facts.Local || want.text.NodeOnly // the site's revisions do not wait for it
 	next.facts.RestartScope = want.plan.Restart.String()
 	next.request.Subject = rollout.Configuration(want.text.ID())
@@ -371,9 +378,10 @@ func (c *Controller) nextCandidate(s *site.Snapshot, state trial.State, current 
 	if c.Node.IsFirstK3sStart() {
 		slot = cmp.Or(s.Configuration.LastGood, slot)
 	}
-	if failed := s.Configuration.TargetRevision().ID(); s.RolloutState.Regression.Reverts(failed, string(s.Self)) {
-		slot = s.Configuration.OtherSlot()
-		if current.Revision != failed || s.Configuration.Slots[slot].IsLateFile {
+	target := s.Configuration.TargetRevision().ID()
+	if slot == s.Configuration.Target && s.RolloutState.Regression.Reverts(target, string(s.Self)) {
+		slot, want.isRevert = s.Configuration.OtherSlot(), true
+		if current.Revision != target || s.Configuration.Slots[slot].IsLateFile {
 			return want, false, nil
 		}
 	}

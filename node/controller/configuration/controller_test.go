@@ -510,3 +510,48 @@ func TestConfiguration_AdvancesSSHKeysUntilARevisionIsApplied(t *testing.T) {
 	b.step()
 	require.Nil(t, files.next)
 }
+
+// failByWorkload marks the target as the cause of a broken workload. The previous revision has oldText.
+func (b *fixture) failByWorkload() (previous roles.Revision) {
+	previous = roles.Revision{Number: 1, Digest: trial.Digest([]byte(oldText))}
+	b.documents["b"] = trial.Document{Text: []byte(oldText)}
+	b.site.Configuration.Slots["b"], b.site.Configuration.LastGood = previous, "b"
+	subject := rollout.Configuration(b.site.Configuration.TargetRevision().ID())
+	b.site.RolloutState.Regression.Failure = rollout.Failure{Subject: subject, Node: "b"}
+	return previous
+}
+
+func TestConfiguration_RevertsRevisionThatBrokeAWorkload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, files := newFixture(t), &fakeFiles{}
+		b.decide(2, newText)
+		b.step()
+		b.runLeases()
+		b.start()
+		b.assess(time.Hour)
+		b.Files = files
+		failed := b.Reader.Applied()
+
+		previous := b.failByWorkload()
+		b.step()
+		require.Equal(t, rollout.Configuration(previous.ID()), b.Request().Subject)
+		require.Same(t, failed, files.next, "its SSH keys stay in effect")
+		b.runLeases()
+		b.start()
+		b.assess(time.Hour)
+		require.Empty(t, b.step())
+		require.Equal(t, previous.ID(), b.facts().ID)
+		require.Zero(t, b.Request(), "it does not try the target again")
+	})
+}
+
+func TestConfiguration_NewNodeGetsLastGoodRevisionAfterAWorkloadBroke(t *testing.T) {
+	b := newFixture(t)
+	b.firstStart = true
+	b.decide(2, newText)
+	previous := b.failByWorkload()
+	b.step()
+	b.step()
+	require.Equal(t, previous.ID(), b.facts().ID)
+	require.Zero(t, b.K3sBlockedReason(b.site))
+}
