@@ -80,7 +80,7 @@ type Pod struct {
 	// LacksImage means that a container waits for an image that cannot be pulled.
 	LacksImage bool
 	Images     []string
-	// IsFlapping marks a pod that has crashed, and has not run for long enough since to count as recovered.
+	// IsFlapping marks a pod that has crashed, and has not been ready for a minute since.
 	IsFlapping bool
 	// IsNew marks a pod that has only just been created, and has not crashed.
 	IsNew bool
@@ -319,9 +319,9 @@ type liveContainer struct {
 		Running    *struct{}
 		Waiting    struct{ Reason string }
 		Terminated struct {
-			Reason                string
-			ExitCode              int
-			StartedAt, FinishedAt time.Time
+			Reason     string
+			ExitCode   int
+			FinishedAt time.Time
 		}
 	}
 }
@@ -365,10 +365,8 @@ func (o liveObject) pod(values string) Pod {
 		isFinishedInit := isInit && exit.ExitCode == 0
 		if exit.Reason != "" && !isLost && !isFinishedInit {
 			p.LastExit = redact(fmt.Sprintf("%s with code %d", exit.Reason, exit.ExitCode), "")
-			// A pod that crashes every few minutes is ready most of the time.
-			recovery := min(max(podStartTime, 2*exit.FinishedAt.Sub(exit.StartedAt)), maxRecoveryTime)
 			isLooping := c.State.Waiting.Reason == "CrashLoopBackOff"
-			p.IsFlapping = p.IsFlapping || isLooping || time.Since(exit.FinishedAt) < recovery
+			p.IsFlapping = p.IsFlapping || isLooping || time.Since(exit.FinishedAt) < podStartTime
 		}
 		if isInit && c.State.Running != nil && !c.Ready {
 			waiting = cmp.Or(waiting, "it waits for its init container "+c.Name+"; see that container's log")
@@ -392,9 +390,6 @@ func (o liveObject) pod(values string) Pod {
 
 // podStartTime is how long a pod that does not crash may be unready before it counts as stuck.
 const podStartTime = time.Minute
-
-// maxRecoveryTime is how long a container must run until the kubelet forgets its crashes.
-const maxRecoveryTime = 10 * time.Minute
 
 // isBlockedBy reports whether a StatefulSet's rolling update waits for an obsolete pod that does not become ready.
 func (o liveObject) isBlockedBy(live liveObject, p Pod) bool {

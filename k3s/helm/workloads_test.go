@@ -46,22 +46,20 @@ func TestWithAddons_GivesAnAddonTheProblemOfItsJobOrRelease(t *testing.T) {
 	}
 }
 
-func TestPod_FlapsUntilItHasOutlivedItsLastRun(t *testing.T) {
+func TestPod_FlapsOnlyShortlyAfterACrash(t *testing.T) {
 	for _, tc := range []struct {
-		ran, since time.Duration
-		reason     string
-		flaps      bool
+		since           time.Duration
+		reason, waiting string
+		flaps           bool
 	}{
-		{time.Second, 30 * time.Second, "Error", true},
-		{time.Second, 2 * time.Minute, "Error", false},
-		{3 * time.Minute, 2 * time.Minute, "OOMKilled", true},
-		{24 * time.Hour, 11 * time.Minute, "Error", false},
-		{time.Hour, time.Second, "Unknown", false}, // its node has rebooted
+		{30 * time.Second, "Error", "", true},
+		{2 * time.Minute, "OOMKilled", "", false},
+		{4 * time.Minute, "Error", "CrashLoopBackOff", true},
+		{time.Second, "Unknown", "", false}, // its node has rebooted
 	} {
-		end := time.Now().Add(-tc.since)
-		live := decodeTestObject(t, fmt.Sprintf(`"status": {"containerStatuses": [{"restartCount": 1, "lastState": {"terminated":
-			{"reason": %q, "exitCode": 1, "startedAt": %q, "finishedAt": %q}}}]}`,
-			tc.reason, end.Add(-tc.ran).Format(time.RFC3339), end.Format(time.RFC3339)))
+		live := decodeTestObject(t, fmt.Sprintf(`"status": {"containerStatuses": [{"state": {"waiting": {"reason": %q}},
+			"lastState": {"terminated": {"reason": %q, "exitCode": 1, "finishedAt": %q}}}]}`,
+			tc.waiting, tc.reason, time.Now().Add(-tc.since).Format(time.RFC3339)))
 		require.Equal(t, tc.flaps, live.pod("").IsFlapping, tc)
 	}
 }

@@ -10,7 +10,7 @@ import (
 func TestCheck_AuthorizesChangesByRole(t *testing.T) {
 	coordinator, master, worker := Author{"c", true, true}, Author{"m", true, false}, Author{"w", false, false}
 	v2 := Image{Digest: "d2", Version: "v2"}
-	before := Apply(State{}, Start{Target: v2, Revision: "1"}, MarkStaged{}, GrantUpgrade("w", v2), GrantUpgrade("m", v2),
+	before := Apply(State{}, Start{Target: v2, Revision: "1"}, MarkStaged{}, grantUpgrade("w", v2), grantUpgrade("m", v2),
 		Hold{"w", HoldInfo{Reason: byUser("a person said so")}})
 	for _, c := range []struct {
 		what    string
@@ -23,7 +23,7 @@ func TestCheck_AuthorizesChangesByRole(t *testing.T) {
 		{"that the other worker does", Hold{"x", HoldInfo{Reason: byUser("by hand")}}, []Author{coordinator, master}},
 		{"that the worker moves again", Resume{"w"}, []Author{coordinator, master}},
 		{"an undo", Undo{}, []Author{coordinator, master}},
-		{"a turn", GrantUpgrade("x", v2), []Author{coordinator}},
+		{"a turn", grantUpgrade("x", v2), []Author{coordinator}},
 		{"the end of one", ReleaseLease{"w"}, []Author{coordinator}},
 		{"that the worker restarts", BeginRestart{"w", 1}, []Author{coordinator, worker}},
 		{"that the master does", BeginRestart{"m", 2}, []Author{coordinator, master}},

@@ -95,11 +95,6 @@ type (
 	}
 )
 
-// GrantUpgrade returns the decision that lets a node reboot into an image.
-func GrantUpgrade(id string, image Image) GrantLease {
-	return GrantLease{ID: id, Subject: Subject{KindUpgrade, image.Digest}, Image: image}
-}
-
 // BeginRestart is the lease holder's commitment to restart. The holder restarts only after it has seen this committed.
 type BeginRestart struct {
 	ID    string

@@ -15,7 +15,7 @@ func TestRolloutState_JSONRoundTrips(t *testing.T) {
 	state := Apply(State{}, Start{
 		Target: image,
 		Origin: "command line", Revision: "1", At: time.Date(2026, 12, 21, 8, 0, 0, 0, time.UTC),
-	}, GrantUpgrade("a", image), BeginRestart{"a", 1}, Hold{"b", HoldInfo{Reason: byUser("spare")}},
+	}, grantUpgrade("a", image), BeginRestart{"a", 1}, Hold{"b", HoldInfo{Reason: byUser("spare")}},
 		Quarantine{QuarantineEntry{"sha256:33", "pi", reported("bad"), "c"}},
 		ObserveTag{TagState{Tag: stable, Image: image, Sequence: 3, StartAt: time.Date(2026, 12, 24, 2, 0, 0, 0, time.UTC)}})
 	text, err := json.Marshal(state)

@@ -61,12 +61,6 @@ func (s Input) IsRollback(id string) bool {
 	return restart{&s, &Machine{ID: id}, s.State.Leases[id].Subject, Image{}}.isRollback()
 }
 
-// AwaitsReboot reports whether a node would get a lease to reboot, unless [Input.Gate] is set.
-func (s Input) AwaitsReboot() bool {
-	s.Gate = condition.Condition{}
-	return slices.ContainsFunc(s.restarts(), func(r restart) bool { return r.isGated() && r.waitReason() == nil })
-}
-
 func (r restart) isGated() bool { return r.reboots() && !r.isRollback() }
 
 // waitReason explains why the restart does not go ahead now, and returns nil if it does.
@@ -93,7 +87,7 @@ func (r restart) waitReason() condition.List {
 // blocker explains why the restart is not safe now, and returns nil if it is. A lease that has not started is revoked
 // for the same reasons.
 func (r restart) blocker() condition.List {
-	checks := []func() condition.List{r.checkSite, r.checkRequest, r.checkQuorum}
+	checks := []func() condition.List{r.checkSite, r.checkRequest, r.checkQuorum, r.checkTrial}
 	if r.isUpgrade() {
 		checks = []func() condition.List{
 			r.checkRollout, r.checkSite, r.checkQuorum, r.checkVersionSkew, r.checkCanary, r.checkOrder, r.checkMaxUnavailable,
@@ -132,7 +126,7 @@ func (r restart) checkQuorum() condition.List {
 		case !r.m.Master:
 		case !o.Alive:
 			return condition.WaitingForOfflineMaster.New("node", o.ID).List()
-		case o.HealthyFor == 0 && !(o.Serving && r.mayRepair(o)):
+		case o.HealthyFor == 0 && (!o.Serving || !r.mayRepair(o)):
 			return condition.List{condition.WaitingForUnhealthyMaster.New("node", o.ID), o.unhealthyCause().About(o.ID)}
 		}
 	}

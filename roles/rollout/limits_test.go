@@ -67,7 +67,7 @@ func TestState_FitsOneRecordWhateverWorkersReport(t *testing.T) {
 	for n := range maxLeases + 5 { // and five masters
 		// A rollback takes the lease's image from the node's facts.
 		image := Image{Digest: longest(n, MaxDigestLength), Version: longest(n, MaxVersionLength), K3s: skew.Parse("v1.999.999+k3s999")}
-		p.decide(GrantUpgrade(id(n), image))
+		p.decide(grantUpgrade(id(n), image))
 		p.decide(BeginRestart{id(n), p.State.Fence})
 	}
 	for n := range 200 {
@@ -111,7 +111,7 @@ func TestCheck_LimitsTheHoldsOfAllWorkersTogether(t *testing.T) {
 	require.NotEmpty(t, state.Holds)
 	require.LessOrEqual(t, state.holdsSize(), maxWorkerHoldsSize)
 
-	state = Apply(state, Hold{"x", HoldInfo{Reason: byUser(strings.Repeat("x", maxWorkerHoldsSize))}}, GrantUpgrade("w", Image{}))
+	state = Apply(state, Hold{"x", HoldInfo{Reason: byUser(strings.Repeat("x", maxWorkerHoldsSize))}}, grantUpgrade("w", Image{}))
 	require.NoError(t, Check(state, Apply(state, BeginRestart{"w", 1}), Author{ID: "w"}), "full holds block nothing else")
 }
 

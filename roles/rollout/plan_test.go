@@ -37,11 +37,11 @@ func TestNext_WaitsForEarlierUpgradeUntilProvenOnItsPlatform(t *testing.T) {
 	s.machine("w1").Platform, s.machine("w1").Staged, s.machine("w2").Platform = "amd64", "v3", "arm64"
 	s.State.Target, s.State.Staged = Image{Digest: "v3"}, true
 	s.Strategy.MaxUnavailable.Count = 2
-	s.State = Apply(s.State, GrantUpgrade("w2", Image{Digest: "v2"}), BeginRestart{"w2", 1})
+	s.State = Apply(s.State, grantUpgrade("w2", Image{Digest: "v2"}), BeginRestart{"w2", 1})
 	require.Empty(t, Next(s))
 
 	s.machine("m1").Platform, s.machine("m1").Running.Digest = "arm64", "v2"
-	require.Equal(t, []Decision{GrantUpgrade("w1", Image{Digest: "v3"})}, Next(s))
+	require.Equal(t, []Decision{grantUpgrade("w1", Image{Digest: "v3"})}, Next(s))
 }
 
 // A master on hold does not block the workers, but its health check can still fail and take it back to the older K3s.
@@ -67,7 +67,7 @@ func TestStepTimers_RunDuringAPauseOnlyForAnUrgentChange(t *testing.T) {
 	v2 := Image{Digest: "v2"}
 	for _, isUrgent := range []bool{false, true} {
 		s := testSite(withMachine("w1", dead))
-		s.State = Apply(s.State, Start{Target: v2}, GrantUpgrade("w1", v2), BeginRestart{"w1", 1},
+		s.State = Apply(s.State, Start{Target: v2}, grantUpgrade("w1", v2), BeginRestart{"w1", 1},
 			Hold{HoldInfo: HoldInfo{Reason: byUser("open day")}}, SetUrgent{isUrgent})
 		s.Timers.Advance(s, 0)
 		s.Timers.Advance(s, restartTimeout)
@@ -121,7 +121,7 @@ func TestIntOrPercent_ResolvesToAtLeastOne(t *testing.T) {
 func TestUpgradeLease_IsRevokedIfStagedImageIsLost(t *testing.T) {
 	v2 := Image{Digest: "v2", Version: "v2"}
 	s := newSimulation(1, 1, Image{Digest: "v1", Version: "v1"}).Input
-	s.State = Apply(s.State, Start{Target: v2}, MarkStaged{}, GrantUpgrade("w1", v2))
+	s.State = Apply(s.State, Start{Target: v2}, MarkStaged{}, grantUpgrade("w1", v2))
 	require.Equal(t, Draining, MachineProgress(s, "w1").Step)
 	s.State = Apply(s.State, Next(s)...)
 	require.Equal(t, Staging, MachineProgress(s, "w1").Step)
@@ -227,7 +227,7 @@ func TestPostponement_BlocksOnlyReboots(t *testing.T) {
 	image := Image{Digest: "sha256:8"}
 	m.Request, m.Running, m.Staged = RestartRequest{}, Image{Digest: "sha256:7"}, image.Digest
 	s := Input{Machines: []*Machine{m}}
-	s.State = Apply(s.State, Start{Target: image}, MarkStaged{}, GrantUpgrade(m.ID, image))
+	s.State = Apply(s.State, Start{Target: image}, MarkStaged{}, grantUpgrade(m.ID, image))
 	require.Equal(t, []Decision{ReleaseLease{m.ID}}, Next(s))
 }
 
@@ -242,5 +242,5 @@ func TestPostponement_LetsWorkersUpgradeBeforeMaster(t *testing.T) {
 		m.Alive, m.HealthyFor, m.Staged = true, time.Hour, image.Digest
 	}
 	s.State = Apply(s.State, Start{Target: image}, MarkStaged{})
-	require.Equal(t, []Decision{GrantUpgrade("w2", image)}, Next(s))
+	require.Equal(t, []Decision{grantUpgrade("w2", image)}, Next(s))
 }

@@ -366,7 +366,7 @@ func randomSite(t *rapid.T) Input {
 			requestsReboot(m)
 		}
 		if rarely("leased") {
-			s.State = Apply(s.State, GrantUpgrade(m.ID, drawImage("lease")))
+			s.State = Apply(s.State, grantUpgrade(m.ID, drawImage("lease")))
 			if rapid.Bool().Draw(t, "started") {
 				s.State = Apply(s.State, BeginRestart{m.ID, s.State.Fence})
 			}

@@ -23,7 +23,7 @@ func TestMachineProgress_DistinguishesRollbackFromPendingReboot(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			in := Input{
-				State: Apply(State{}, Start{Target: image}, GrantUpgrade("w1", image),
+				State: Apply(State{}, Start{Target: image}, grantUpgrade("w1", image),
 					BeginRestart{ID: "w1", Fence: 1}),
 				Machines: []*Machine{{
 					ID: "w1", Alive: true, HealthyFor: time.Second, Running: Image{Digest: "v1"},

@@ -288,14 +288,18 @@ func TestGate_HoldsUpOnlyTheGrantOfAPlannedReboot(t *testing.T) {
 	s := testSite(closed, withMachine("w1", requestsReboot))
 	require.Empty(t, describeNext(s))
 	require.Equal(t, gate, RequestWaitReason(s, "w1"))
-	require.True(t, s.AwaitsReboot())
+	require.True(t, s.GatedReboots()["w1"])
 
 	s = testSite(closed, withMachine("w1", requestsReboot), withLease("w1", Lease{Fence: 1, Subject: Reboot("")}))
 	require.Empty(t, describeNext(s), "the drain may be what has closed the gate")
-	require.False(t, s.AwaitsReboot())
+	require.Empty(t, s.GatedReboots())
 	require.Equal(t, "M2 acquired a lease to restart K3s", describeNext(testSite(closed, withMachine("m2", requestsK3sRestart))))
 
 	s = testSite(closed, withMachine("w1", on("v2"), func(m *Machine) { m.Previous = Image{Digest: "v1", Version: "v1"} }))
 	s.State = Apply(s.State, Start{Target: Image{Digest: "v2"}}, Undo{})
 	require.Equal(t, "W1 acquired a lease to reboot into v1", describeNext(s))
+}
+
+func grantUpgrade(id string, image Image) GrantLease {
+	return GrantLease{ID: id, Subject: Subject{KindUpgrade, image.Digest}, Image: image}
 }

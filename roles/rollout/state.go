@@ -34,7 +34,9 @@ type State struct {
 	Pair Pair `json:"pair,omitzero"`
 	// Trial is the assessment of the target's OS image, or of the configuration, by the cluster's workloads.
 	Trial Trial `json:"trial,omitzero"`
-	// Regression is the last configuration that failed it.
+	// TrialInterrupted means that a configuration's trial has replaced that of the target, which is yet to continue.
+	TrialInterrupted bool `json:"trial_interrupted,omitempty"`
+	// Regression is the last configuration that failed its trial.
 	Regression Regression `json:"regression,omitzero"`
 
 	// Leases holds the restart leases by node ID.

@@ -87,7 +87,7 @@ func (s *Input) newTrial(subject Subject) Trial {
 	if subject.Kind == KindConfiguration { // most nodes may have applied it at once, without a restart
 		return Trial{Subject: subject, IsLate: !s.ConfigurationPending}
 	}
-	return Trial{Subject: subject, IsLate: !s.isOSNew()}
+	return Trial{Subject: subject, IsLate: !s.isOSNew() && !s.State.TrialInterrupted}
 }
 
 // HasChange reports whether a machine runs the image or the configuration that is on trial.
@@ -98,9 +98,9 @@ func (s *Input) HasChange(t Trial, m *Machine) bool {
 	return s.State.Target.Matches(m.Running.Digest)
 }
 
-// AwaitsChange reports whether an online machine has yet to make the change that is on trial, or is making it.
-func (s *Input) AwaitsChange(t Trial, m *Machine) bool {
-	if t.Kind == KindConfiguration {
+// awaitsChange reports whether an online machine has yet to make the change that is on trial, or is making it.
+func (s *Input) awaitsChange(m *Machine) bool {
+	if t := s.State.Trial; t.Kind == KindConfiguration {
 		return s.hasYetToTry(m) || s.State.Leases[m.ID].Subject == t.Subject
 	}
 	return s.isUpgrading(m)
@@ -123,6 +123,25 @@ func (p *planner) recordBaseline(r restart) bool {
 	return true
 }
 
+// checkTrial keeps a configuration from replacing the trial of an image while a node is trying that.
+func (r restart) checkTrial() condition.List {
+	if r.State.Trial.Kind != KindUpgrade || r.trialSubject().Kind != KindConfiguration {
+		return nil
+	}
+	return r.awaitOtherLeases()
+}
+
+// awaitOtherLeases waits for the other nodes that hold a lease, unless they are on hold or overdue.
+func (r restart) awaitOtherLeases() condition.List {
+	for _, o := range r.Machines {
+		hasLease := r.State.Leases[o.ID].Fence != 0 && r.isUnavailable(o)
+		if o != r.m && hasLease && r.timeInStep(o) < requestedRestartTimeout {
+			return condition.WaitingForReboot.New("node", o.ID).List()
+		}
+	}
+	return nil
+}
+
 // checkLastPods keeps a change from taking the last node on which a workload runs.
 func (r restart) checkLastPods() condition.List {
 	if r.trialSubject().IsZero() || !r.reboots() {
@@ -135,14 +154,13 @@ func (r restart) checkLastPods() condition.List {
 func (p *planner) assessTrial() {
 	trial, w := p.State.Trial, p.Workloads
 	isWithdrawn := trial.Kind == KindConfiguration && trial.ID != p.Configuration
-	awaitsChange := func(m *Machine) bool { return p.AwaitsChange(trial, m) }
 	switch m := p.machine(w.FailedOn); {
 	case trial.IsZero():
 	case isWithdrawn:
 		p.decide(SetTrial{})
 	case m != nil:
 		p.failTrial(m, bounded(w.Failure, MaxReasonLength))
-	case w.Wait.IsZero() && !slices.ContainsFunc(p.Machines, awaitsChange):
+	case w.Wait.IsZero() && !slices.ContainsFunc(p.Machines, p.awaitsChange):
 		p.decide(SetTrial{})
 	}
 }
@@ -162,6 +180,9 @@ func (p *planner) haltForLastPods() {
 	}
 	for _, id := range slices.Sorted(maps.Keys(p.Workloads.LastPods)) {
 		m := p.machine(id)
+		if m == nil { // it was removed after the assessment
+			continue
+		}
 		step, image := p.step(m)
 		reason := p.upgradeOf(m, image).waitReason()
 		if step == Waiting && reason.Has(condition.LastReadyPod) {
@@ -183,7 +204,12 @@ type (
 	}
 )
 
-func (d SetTrial) apply(s *State) { s.Trial = d.Trial }
+func (d SetTrial) apply(s *State) {
+	if s.Trial.Kind == KindUpgrade {
+		s.TrialInterrupted = d.Trial.Kind == KindConfiguration && !s.Trial.IsLate
+	}
+	s.Trial = d.Trial
+}
 
 func (d ConfirmLease) apply(s *State) {
 	if lease, has := s.Leases[d.ID]; has {

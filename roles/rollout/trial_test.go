@@ -173,3 +173,23 @@ func TestTrial_IsAssessedWhileAGateIsClosed(t *testing.T) {
 	require.True(t, isDue)
 	require.Equal(t, Subject{KindUpgrade, v2.Digest}, trial.Subject)
 }
+
+func TestTrial_OfAnImageSurvivesAConfiguration(t *testing.T) {
+	s := trialSite(1, 3, v2)
+	s.tickUntil(t, func() bool { return s.State.Leases["w2"].Started })
+	s.Configuration, s.ConfigurationPending = "c2", true
+	s.onCommit = func(d Decision) {
+		if set, ok := d.(SetTrial); ok && set.Trial.Kind == KindConfiguration {
+			require.Empty(t, s.State.Leases, "w2 has yet to be assessed")
+		}
+	}
+	s.tickUntil(t, func() bool { return s.State.Trial.Kind == KindConfiguration })
+	s.tickUntil(t, func() bool { return s.State.Trial.Kind == KindUpgrade })
+	require.False(t, s.State.Trial.IsLate, "a failure still rolls back all nodes")
+}
+
+func TestTrial_IgnoresTheLastPodOfARemovedNode(t *testing.T) {
+	s := testSite()
+	s.Workloads.LastPods = map[string]condition.Condition{"gone": condition.LastReadyPod.New()}
+	require.Empty(t, Next(s))
+}

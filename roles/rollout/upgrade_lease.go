@@ -90,12 +90,7 @@ func (r restart) checkCanary() condition.List {
 // the nodes roll back one at a time instead, so that its pods have somewhere to go.
 func (r restart) checkOrder() condition.List {
 	if r.State.Undo && r.State.HaltReason.Has(condition.WorkloadBroken) {
-		for _, o := range r.Machines {
-			if o != r.m && r.isUnavailable(o) && r.timeInStep(o) < requestedRestartTimeout {
-				return condition.WaitingForReboot.New("node", o.ID).List()
-			}
-		}
-		return nil
+		return r.awaitOtherLeases()
 	}
 	if r.m.Master {
 		return nil

@@ -127,7 +127,8 @@ func newCluster(in rollout.Input, trial rollout.Trial) cluster {
 	for _, m := range in.Machines {
 		c.ids[m.Name] = m.ID
 		hasLease := in.State.Leases[m.ID].Fence != 0
-		hasChange := m.Alive && in.HasChange(trial, m)
+		isAssessed := m.Alive && (hasLease || !trial.IsLate) // the others have proved the change long ago
+		hasChange := isAssessed && in.HasChange(trial, m)
 		isReady := hasChange && m.HealthyFor > 0
 		if hasChange {
 			c.changed[m.Name] = m.ID
@@ -165,8 +166,7 @@ func (c cluster) isDisplaced(w helm.Workload) bool {
 // worksWithoutChange reports whether a workload belongs in the baseline. A pod that an autoscaler has just added is no
 // reason to leave it out.
 func (c cluster) worksWithoutChange(w helm.Workload) bool {
-	isBeforeChange := c.Baseline == nil && !c.IsLate
-	isProof := func(p helm.Pod) bool { return isWorking(p) && (isBeforeChange || c.changed[p.Node] == "") }
+	isProof := func(p helm.Pod) bool { return isWorking(p) && (c.Baseline == nil || c.changed[p.Node] == "") }
 	isBroken := func(p helm.Pod) bool { return !isWorking(p) && !p.IsNew && !c.awaitsNode(p) }
 	isAbsentAddon := w.IsAddon && w.Wanted == 0 && w.NotReady == ""
 	if w.IsUpdating || slices.ContainsFunc(w.Pods, isBroken) {
@@ -179,6 +179,8 @@ func (c cluster) worksWithoutChange(w helm.Workload) bool {
 type evidence struct {
 	// object has the pods that the change may have affected. It is not ready if one of them is not.
 	object helm.Object
+	// isUnready is false if the object is only suspect, because a pod that is ready has crashed just before.
+	isUnready bool
 	// node is the ID of the changed node that its problem points to.
 	node string
 	// doubt is why another of its pods does not work. isShared means that this pod is on a node without the change.
@@ -189,16 +191,20 @@ type evidence struct {
 func (c cluster) evidenceOf(w helm.Workload) (e evidence) {
 	isTouched := w.IsAddon && c.hasNewAddons
 	isComplete := true
+	isDown := len(c.changed) > 0 && !slices.ContainsFunc(w.Pods, isWorking)
 	for _, p := range w.Pods {
+		isReady := p.NotReady == ""
 		if p.IsFlapping {
 			p.NotReady = fmt.Sprintf("it keeps crashing (last exit: %s)", p.LastExit)
 		}
-		isTried := c.changed[p.Node] != "" && !p.LacksImage
+		// If all nodes are there and none can run it, the change may have cost one a device or a label.
+		isTried := (c.changed[p.Node] != "" && !p.LacksImage) || (p.Node == "" && isDown)
 		switch problem := "pod " + p.Name + ": " + p.NotReady; {
 		case c.awaitsNode(p) && c.starting[p.Node] == "":
 			isComplete = false
 		case isTried || isTouched:
 			e.object.Pods = append(e.object.Pods, p)
+			e.isUnready = e.isUnready || !isReady
 			if p.NotReady != "" && (e.node == "" || p.IsFlapping) {
 				e.object.NotReady, e.node = problem, cmp.Or(c.changed[p.Node], first(c.changed))
 			}
@@ -214,9 +220,9 @@ func (c cluster) evidenceOf(w helm.Workload) (e evidence) {
 	switch {
 	case e.node != "" || !isComplete:
 	case isTouched:
-		e.object.NotReady, e.node = w.NotReady, first(c.changed)
+		e.object.NotReady, e.node, e.isUnready = w.NotReady, first(c.changed), w.NotReady != ""
 	case len(w.Pods) == 0 && len(c.changed) > 0: // the change may keep pods from being created
-		e.object.NotReady, e.node = problem, first(c.changed)
+		e.object.NotReady, e.node, e.isUnready = problem, first(c.changed), problem != ""
 	default:
 		e.doubt = cmp.Or(e.doubt, problem)
 	}
@@ -307,7 +313,7 @@ func (w *watch) judge(a *rollout.Assessment, workload helm.Workload, e evidence,
 	switch verdict, _ := w.assess(o); {
 	case verdict == passed: // the trial goes on, and a later problem gets the whole deadline
 		w.assessor = assessor{wasHealthy: true, soaked: w.soak, restarts: w.restarts}
-	case verdict == failed && e.object.NotReady != "":
+	case verdict == failed && e.isUnready:
 		a.Failure = condition.WorkloadBroken.New("workload", workload, "node", e.node, "reason", reason)
 		a.FailedOn = e.node
 	case len(o.unavailable) == 0 && (len(e.object.Pods) > 0 || e.object.NotReady != ""):
@@ -332,9 +338,11 @@ func (w *watch) lastPods(c cluster, workload helm.Workload, elapsed time.Duratio
 	if w.startingFor += elapsed; replacement.Name == "" {
 		w.startingFor = 0
 	}
-	isSlow := w.startingFor >= c.patience/4 && c.changed[replacement.Node] != ""
+	isOnTrial := c.changed[replacement.Node] != "" && slices.Contains(c.Baseline, workload.Version)
+	isSlow := isOnTrial && w.startingFor >= c.patience/4
 	isReplaceable := workload.IsWorkload && workload.Kind != "DaemonSet" && len(c.ids) > 1
-	if !isReplaceable || len(working) != 1 || !(isFailing(replacement) || isSlow) {
+	isAtRisk := isFailing(replacement) || isSlow
+	if !isReplaceable || len(working) != 1 || !isAtRisk {
 		return "", ""
 	}
 	return first(working), "pod " + replacement.Name + ": " + cmp.Or(replacement.NotReady, "it keeps crashing")

@@ -153,7 +153,29 @@ func TestWorkloadTrial_BlamesOnlyWhatTheChangeHasBroken(t *testing.T) {
 			return all{with(deployment(1, crashingOn("new", d), readyOn("old")), func(w *helm.Workload) { w.IsWorkload = false })}
 		}},
 		"no room while a node is drained": {site: drainOld, workloads: func(since) all { return all{deployment(1, unreadyOn(""))} }},
-		"no room at all":                  {workloads: func(since) all { return all{deployment(1, unreadyOn(""))} }, after: patience},
+		"no node can run it any more": {
+			workloads: func(since) all { return all{deployment(1, unreadyOn(""))} }, fails: true, after: 10 * time.Minute,
+		},
+		"no room for another replica": {
+			workloads: func(since) all { return all{deployment(1, readyOn("old"), unreadyOn(""))} }, after: patience,
+		},
+		"one exit, with a short deadline": {
+			site: func(r *trialRig) { r.Deadline = 20 * time.Second },
+			workloads: func(d since) all {
+				return all{deployment(1, helm.Pod{Node: "new", Restarts: 1, IsFlapping: d < time.Minute})}
+			},
+			after: time.Minute + settleTime,
+		},
+		"a standby that is never ready": {
+			workloads: func(d since) all {
+				return all{deployment(9, unreadyOn("new"), readyOn("old")), deployment(1, unreadyOn("old"))}
+			},
+			after: patience,
+		},
+		"crashing on a node that a late one has nothing to do with": {
+			site:      func(r *trialRig) { upgradeOld(r); r.in.State.Trial.IsLate = true },
+			workloads: func(d since) all { return all{deployment(1, crashingOn("old", d))} }, after: patience,
+		},
 		"cannot pull": {
 			workloads: func(since) all { return all{deployment(1, unpulledOn("new"), readyOn("old"))} },
 			lastPodOn: "old", after: patience,

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -28,12 +30,12 @@ const (
 // only once, so no grant relies on what the cluster looked like before the previous lease was released.
 func (r *LeaseScheduler) plan(ctx context.Context, view rollout.Input, gates rollout.Gates) []rollout.Decision {
 	decisions := rollout.Next(view) // view.Gate is set whenever there are gates to evaluate
-	failure := r.gateFailure()
+	failure, isDue := r.gateFailure(), view.GatedReboots()
 	switch {
-	case view.Gate.IsZero(), len(view.GatedReboots()) == 0:
+	case view.Gate.IsZero(), len(isDue) == 0:
 		failure = condition.Condition{}
 	case len(decisions) > 0, time.Since(r.gateFailedAt) < gateRetryInterval:
-	case view.AwaitsReboot(), !failure.IsZero(): // a failure that is shown must stay current
+	case slices.Contains(slices.Collect(maps.Values(isDue)), true), !failure.IsZero(): // a failure that is shown must stay current
 		if failure = checkGates(ctx, r.Kubeconfig, gates); failure.IsZero() {
 			view.Gate = failure
 			decisions = rollout.Next(view)

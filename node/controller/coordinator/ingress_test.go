@@ -17,7 +17,7 @@ func TestIngressCheck_MarksUnreachableNodeUnhealthy(t *testing.T) {
 	at := map[roles.NodeID]netip.Addr{"w1": netip.MustParseAddr("10.1.0.2"), "w2": netip.MustParseAddr("10.1.0.3")}
 	shut := map[netip.Addr]bool{at["w2"]: true}
 	e := ingressCheck{wasReachable: map[string]bool{}, probe: func(_ context.Context, a netip.Addr) bool { return !shut[a] }}
-	e.recordBaseline(t.Context(), at, []rollout.Decision{rollout.MarkStaged{}, rollout.GrantUpgrade("w1", rollout.Image{}), rollout.GrantUpgrade("w2", rollout.Image{})})
+	e.recordBaseline(t.Context(), at, []rollout.Decision{rollout.MarkStaged{}, rollout.GrantLease{ID: "w1"}, rollout.GrantLease{ID: "w2"}})
 	shut[at["w1"]] = true
 	verify := func(completed uint64, undo bool) (healthy map[string]bool, msg condition.List) {
 		lease := rollout.Lease{Fence: 7, Subject: rollout.Subject{Kind: rollout.KindUpgrade}, Started: true}

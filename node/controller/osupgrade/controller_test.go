@@ -441,7 +441,7 @@ func TestUpgrade_RefetchesLostImageUnderLease(t *testing.T) {
 				r.decide(target)
 				r.runUntil("the image", func() bool { return r.slots[upgrade.Staged] != "" })
 				if begun {
-					r.decide(rollout.MarkStaged{}, rollout.GrantUpgrade(r.self.String(), target.Target),
+					r.decide(rollout.MarkStaged{}, grantUpgrade(r.self.String(), target.Target),
 						rollout.BeginRestart{ID: r.self.String(), Fence: 1})
 				}
 				delete(r.slots, upgrade.Staged)
@@ -461,7 +461,7 @@ func TestUpgrade_NewerTargetReleasesStuckLease(t *testing.T) {
 		r.runUntil("a good image", r.assessor.IsSettled)
 		r.decide(target)
 		r.runUntil("the image", func() bool { return r.slots[upgrade.Staged] != "" })
-		r.decide(rollout.MarkStaged{}, rollout.GrantUpgrade(r.self.String(), target.Target),
+		r.decide(rollout.MarkStaged{}, grantUpgrade(r.self.String(), target.Target),
 			rollout.BeginRestart{ID: r.self.String(), Fence: 1})
 		delete(r.slots, upgrade.Staged)
 		delete(r.sources, target.Target.Source)
@@ -831,4 +831,8 @@ func TestUpgrade_DelaysK3sUntilMasterVersionIsKnown(t *testing.T) {
 		require.Empty(t, blockedReason(map[string]skew.Version{upgrade.Digest(v1): {Minor: 36}}), "it is the only master")
 		require.Empty(t, blockedReason(nil), "a disk that is full keeps no cluster from starting")
 	})
+}
+
+func grantUpgrade(id string, image rollout.Image) rollout.GrantLease {
+	return rollout.GrantLease{ID: id, Subject: rollout.Subject{Kind: rollout.KindUpgrade, ID: image.Digest}, Image: image}
 }
