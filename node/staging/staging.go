@@ -17,6 +17,8 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/skew"
 	"github.com/muster-edge/muster/node/bundlestore"
 	"github.com/muster-edge/muster/node/memory"
 	"github.com/muster-edge/muster/upgrade"
@@ -83,10 +85,12 @@ func (s Stager) install(
 		return upgrade.Result{}, err
 	}
 	opened(img)
+	warn := s.checkK3sSkew(ctx, &o, r)
 	result, err := s.Machine.Upgrade(ctx, img, o)
 	if err = errors.Join(err, img.Close()); err != nil {
 		return upgrade.Result{}, err
 	}
+	warn()
 	_, err = os.Stat(s.PeerSocket)
 	agentPrunes := err == nil // it prunes once no peer needs the image
 	if defaultCache && !o.Stage && !agentPrunes {
@@ -114,5 +118,30 @@ func (s Stager) Arm(ctx context.Context, o upgrade.Options, r Reporter) (upgrade
 		return upgrade.Result{}, err
 	}
 	o.Source, o.Progress = "the staged image", r.ShowProgress
-	return s.Machine.Arm(ctx, strings.TrimPrefix(staged.Digest, "sha256:"), o)
+	warn := s.checkK3sSkew(ctx, &o, r)
+	result, err := s.Machine.Arm(ctx, strings.TrimPrefix(staged.Digest, "sha256:"), o)
+	if err == nil {
+		warn()
+	}
+	return result, err
+}
+
+// checkK3sSkew makes the upgrade o compare the image's K3s version with the running one. Afterwards, warn reports
+// a version that has to run in between.
+func (s Stager) checkK3sSkew(ctx context.Context, o *upgrade.Options, r Reporter) (warn func()) {
+	var via, skipped string
+	if boot, err := s.Machine.Booted(); err == nil && boot.Slot != upgrade.Recovery && !o.Recovery {
+		before := o.Inspect
+		o.Inspect = func(root string) {
+			via, skipped = skew.Intermediate(k3s.VersionIn(ctx, "/"), k3s.VersionIn(ctx, root))
+			if before != nil {
+				before(root)
+			}
+		}
+	}
+	return func() {
+		if via != "" {
+			r.Warn("this upgrade skips " + skipped + ". Before you reboot, run `muster os upgrade` with an image that has K3s " + via)
+		}
+	}
 }
