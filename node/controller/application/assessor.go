@@ -156,7 +156,9 @@ func (a *assessor) findHopeless(o observation) condition.Condition {
 				return objectProblem(chart.name, object)
 			}
 			for _, pod := range object.Pods {
-				if before, isKnown := a.restarts[pod.UID]; isKnown && pod.Restarts > before {
+				// The kubelet's first restart is immediate, so it usually precedes the first observation.
+				before, isKnown := a.restarts[pod.UID]
+				if pod.Restarts > before && (isKnown || pod.IsFlapping) {
 					a.crashes[pod.UID]++
 				}
 				if isExplained || chart.timeout != 0 {
