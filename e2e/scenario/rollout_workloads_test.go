@@ -289,6 +289,7 @@ func TestLongWorkloads_TwoNodesTellBadImageFromGood(t *testing.T) {
 	web := tillWorkload{kind: "Deployment", name: "web", replicas: 2}
 	s.deploy(web)
 	s.requireImageStopped(web, "v1")
+	s.run(s.master, "muster", "rollout", "undo") // the site is degraded while it has a release that has failed
 
 	t.Log("a good image, in a cluster that is too full to absorb a node, beside a workload that has never worked")
 	crasher := tillWorkload{kind: "Deployment", name: "crasher", replicas: 1, alwaysCrashes: true}
