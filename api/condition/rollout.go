@@ -54,12 +54,11 @@ var (
 	})
 	WorkloadBroken = define(Definition{
 		Code: "WorkloadBroken", Type: TypeRolloutHalted, Severity: Warning,
-		Message: "{workload} worked before the change, and fails on {@node} since: {reason}.",
+		Message: "{workload} worked before the change, and now fails on {@node}: {reason}.",
 	})
 	HaltedByWorkload = define(Definition{
 		Code: "HaltedByWorkload", Type: TypeRolloutHalted, Severity: Warning,
-		Message: "The image is quarantined, and the upgraded nodes return to their previous image. " +
-			"A master that now has a newer minor version of K3s cannot.",
+		Message: "The image is quarantined. Upgraded nodes roll back, except masters with a newer minor version of K3s.",
 		Remedy: "Run `muster rollout start` with a fixed image.",
 	})
 	LastReadyPod = define(Definition{
