@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/k3s/skew"
 )
 
 // serveReleases serves files in the layout of K3s's releases, and counts the requests.
@@ -106,5 +108,5 @@ func TestFetch_LeavesNoFileForInvalidRelease(t *testing.T) {
 func TestDefaultVersion_HasMinorVersionOfFakeK3s(t *testing.T) {
 	script, err := os.ReadFile("../../e2e/k3slab/build")
 	require.NoError(t, err)
-	require.Contains(t, string(script), fmt.Sprintf("version=${1:-v1.%d.", Minor(DefaultVersion)))
+	require.Contains(t, string(script), fmt.Sprintf("version=${1:-v1.%d.", skew.Parse(DefaultVersion).Minor))
 }

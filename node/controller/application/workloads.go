@@ -198,7 +198,8 @@ func (c cluster) evidenceOf(w helm.Workload) (e evidence) {
 			p.NotReady = fmt.Sprintf("it keeps crashing (last exit: %s)", p.LastExit)
 		}
 		// If all nodes are there and none can run it, the change may have cost one a device or a label.
-		isTried := (c.changed[p.Node] != "" && !p.LacksImage) || (p.Node == "" && isDown)
+		fitsNowhere := p.Node == "" && isDown
+		isTried := fitsNowhere || (c.changed[p.Node] != "" && !p.LacksImage)
 		switch problem := "pod " + p.Name + ": " + p.NotReady; {
 		case c.awaitsNode(p) && c.starting[p.Node] == "":
 			isComplete = false
