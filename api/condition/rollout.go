@@ -59,7 +59,7 @@ var (
 	HaltedByWorkload = define(Definition{
 		Code: "HaltedByWorkload", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "The image is quarantined. Upgraded nodes roll back, except masters with a newer minor version of K3s.",
-		Remedy: "Run `muster rollout start` with a fixed image.",
+		Remedy:  "Run `muster rollout start` with a fixed image.",
 	})
 	LastReadyPod = define(Definition{
 		Code: "LastReadyPod", Type: TypeRolloutHalted, Severity: Warning,

@@ -78,8 +78,8 @@ func unpulledOn(node string) helm.Pod {
 // crashingOn returns a pod that the kubelet restarts with its back-off.
 func crashingOn(node string, since time.Duration) helm.Pod {
 	p := helm.Pod{Node: node, NotReady: "CrashLoopBackOff", IsFlapping: true, LastExit: "Error with code 1"}
-	for _, at := range []time.Duration{0, 10, 30, 70, 150, 310, 610} {
-		if since >= at*time.Second {
+	for _, at := range []int{0, 10, 30, 70, 150, 310, 610} {
+		if since >= time.Duration(at)*time.Second {
 			p.Restarts++
 		}
 	}
