@@ -23,7 +23,7 @@ const (
 	SecretAgentToken  = "agent-token"  // to every member
 	SecretKubeconfig  = "kubeconfig"   // the admin's, to masters
 
-	SecretVoteStateKey = "vote-state-key" // to masters: authorizes votes on the tiebreaker's behalf
+	SecretDiskKeyNames = "disk-key-names" // to masters: names their disk keys on the witness
 	SecretSnapshotKey  = "snapshot-key"   // to masters and admins: decrypts datastore backups
 	SecretNetworkToken = "network-token"  // to every member, after the first rotation
 
@@ -43,7 +43,7 @@ func SecretKey(name string) string { return PrefixSecret + name }
 func checkSecret(c change[Sealed]) error {
 	name, _, _ := strings.Cut(strings.TrimPrefix(c.key, PrefixSecret), "/") // strip the part number
 	mastersOnly := strings.HasPrefix(name, SecretValues) || slices.Contains([]string{
-		SecretServerToken, SecretKubeconfig, SecretVoteStateKey, SecretSnapshotKey,
+		SecretServerToken, SecretKubeconfig, SecretDiskKeyNames, SecretSnapshotKey,
 		SecretMasterConfiguration + ConfigurationSlots[0], SecretMasterConfiguration + ConfigurationSlots[1],
 	}, name)
 	allNodes := slices.Contains([]string{

@@ -37,22 +37,9 @@ func ParseWitnessVoter(id NodeID) (n int, ok bool) {
 	return n, err == nil
 }
 
-// VIPVoters returns the voters that have a majority exactly when the ledger has quorum, given its voting nodes and the
-// current [VIP.Voters].
-func (s State) VIPVoters(ledgerVoters, current []NodeID) []NodeID {
-	voters := slices.Clone(ledgerVoters)
-	hasSoleVoter := len(current) == 1 && slices.Contains(voters, current[0])
-	switch t := s.Tiebreaker; {
-	case len(voters) != 2 || !t.IsAssigned():
-	case t.Witness != "" && !t.Stored && hasSoleVoter:
-		return current // the witness may be unreachable, and the ledger still counts the vote on this master
-	case t.Witness != "":
-		voters = append(voters, WitnessVoter(t.N))
-	case slices.Contains(voters, t.StoreNode):
-		return []NodeID{t.StoreNode} // it has two of the three votes
-	}
-	slices.Sort(voters)
-	return voters
+// HasWitness reports whether the witness of tiebreaker n votes, or is about to.
+func (v VIP) HasWitness(n int) bool {
+	return slices.Contains(v.Voters, WitnessVoter(n)) || slices.Contains(v.Next, WitnessVoter(n))
 }
 
 // checkVIP allows the voters to change only by way of [VIP.Next].

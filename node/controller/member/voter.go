@@ -79,7 +79,7 @@ func lacksCoordinatorSecrets(s *site.Snapshot) bool {
 		return false
 	}
 	lacks := func(name string) bool { return secrets.IsUnreadable(s.View, name, self) }
-	return lacks(roles.SecretVoteStateKey) || (s.State.Policy.Kubernetes && lacks(roles.SecretServerToken))
+	return lacks(roles.SecretDiskKeyNames) || (s.State.Policy.Kubernetes && lacks(roles.SecretServerToken))
 }
 
 // LeaderHandover transfers the leadership to another master while this node cannot write to its disk. Raft's log is

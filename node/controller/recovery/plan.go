@@ -436,7 +436,7 @@ func (in Input) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error) {
 			set(roles.KeyEpoch)(record.Encode())
 		}
 		// If this master was promoted just before the loss, it would wait for these keys forever. It creates new ones.
-		o.Changes = append(o.Changes, deleteIfUnreadable(view, roles.SecretVoteStateKey, in.Self)...)
+		o.Changes = append(o.Changes, deleteIfUnreadable(view, roles.SecretDiskKeyNames, in.Self)...)
 	} else {
 		ownRole := roles.Master
 		if in.State.Policy.HA && (in.Backup == nil || in.Backup.Kind != snapshot.SQLite) { // a SQLite snapshot must first migrate to etcd
@@ -471,7 +471,7 @@ func (in Input) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error) {
 		}
 		// These secrets are sealed to the lost masters.
 		for _, name := range []string{
-			roles.SecretServerToken, roles.SecretKubeconfig, roles.SecretVoteStateKey, roles.SecretSnapshotKey,
+			roles.SecretServerToken, roles.SecretKubeconfig, roles.SecretDiskKeyNames, roles.SecretSnapshotKey,
 		} {
 			text, kept := known[name]
 			for _, e := range view.List(roles.SecretKey(name)) {

@@ -101,9 +101,9 @@ func TestRecovery_DeletesOnlyKeysThatItsMasterCannotRead(t *testing.T) {
 	require.NoError(t, err)
 	value, err := sealed.Encode()
 	require.NoError(t, err)
-	key := roles.SecretKey(roles.SecretVoteStateKey)
+	key := roles.SecretKey(roles.SecretDiskKeyNames)
 	view := decisions.NewView(1).With([]roles.Mutation{{Key: key, Value: value}})
 
-	require.Empty(t, deleteIfUnreadable(view, roles.SecretVoteStateKey, lost))
-	require.Equal(t, []decisions.Op{{Key: key, Delete: true}}, deleteIfUnreadable(view, roles.SecretVoteStateKey, promoted))
+	require.Empty(t, deleteIfUnreadable(view, roles.SecretDiskKeyNames, lost))
+	require.Equal(t, []decisions.Op{{Key: key, Delete: true}}, deleteIfUnreadable(view, roles.SecretDiskKeyNames, promoted))
 }
