@@ -28,7 +28,7 @@ const (
 	kindDisk      claimKind = "disk"
 )
 
-// claim records on whose behalf a standalone witness stores something.
+// claim records on whose behalf a witness stores something.
 type claim struct {
 	Kind  claimKind `json:"kind"`
 	Owner peer.ID   `json:"owner"`

@@ -83,7 +83,7 @@ func (c *Client) WithCredential(credential Credential) *Client {
 	return &with
 }
 
-// Enrol introduces the node to a standalone witness, and names its site's masters, who may then use its vote states.
+// Enrol introduces the node to the witness, and names its site's masters, whom the witness then admits too.
 // Without masters, those that it named last remain. Enrol is idempotent, and does not reveal the token.
 func (c *Client) Enrol(ctx context.Context, own token.Token, masters []peer.ID) (Enrolment, error) {
 	req := enrolRequest{Masters: masters, Tag: own.SiteKey().Tag(), Proof: roster.Prove(own, c.credential.Node)}
@@ -99,7 +99,7 @@ func (c *Client) Enrol(ctx context.Context, own token.Token, masters []peer.ID) 
 
 var validIncarnation = regexp.MustCompile(`^\w{1,64}$`)
 
-// Create creates the vote state on the witness. It is idempotent. At a standalone witness, all masters must have enrolled.
+// Create creates the vote state on the witness. It is idempotent. Both masters must have enrolled.
 func (c *Client) Create(ctx context.Context) error {
 	return c.post(ctx, wireRequest{Create: true}, &Response{})
 }
@@ -127,9 +127,9 @@ func (c *Client) Do(ctx context.Context, req Request) (Response, error) {
 	if err := c.post(ctx, wireRequest{Request: &req}, &resp); err != nil {
 		return Response{}, err
 	}
-	if req.Term > 0 && resp.Term > req.Term+maxTermJump {
+	if term := resp.Votes[req.Log].Term; req.Term > 0 && term > req.Term+maxTermJump {
 		return Response{}, fmt.Errorf("the witness at %s reports term %d, too far ahead of this node's term %d",
-			*c.address.Load(), resp.Term, req.Term)
+			*c.address.Load(), term, req.Term)
 	}
 	return resp, nil
 }

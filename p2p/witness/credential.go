@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"slices"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
@@ -19,17 +20,20 @@ const (
 // Credential lets one master use one vote state or disk key on one witness. It is sent only to a server that has proved
 // the witness's key. A process that holds it does not need the master's key.
 type Credential struct {
-	// Secret is shared by the site's masters and identifies the state. The witness stores only its hash.
-	Secret    []byte  `json:"secret"`
-	Node      peer.ID `json:"node"`
-	Signature []byte  `json:"signature"`
+	// Secret and Masters identify the state. The witness stores only their hash.
+	Secret []byte `json:"secret"`
+	// Masters are the two nodes that may use a vote state. A disk key has none.
+	Masters   []peer.ID `json:"masters,omitempty"`
+	Node      peer.ID   `json:"node"`
+	Signature []byte    `json:"signature"`
 	// Incarnation is that of the witness which has the vote state; see [Enrolment].
 	Incarnation string `json:"incarnation,omitempty"`
 }
 
-// NewCredential returns a node's credential for the state that a 32-byte secret identifies.
-func NewCredential(witness Spec, node *identity.Identity, secret []byte, incarnation string) Credential {
-	c := Credential{Secret: secret, Node: node.ID(), Incarnation: incarnation}
+// NewCredential returns a node's credential for the disk key that a 32-byte secret identifies, or for the vote state that
+// the secret and two masters identify.
+func NewCredential(witness Spec, node *identity.Identity, secret []byte, incarnation string, masters ...peer.ID) Credential {
+	c := Credential{Secret: secret, Masters: masters, Node: node.ID(), Incarnation: incarnation}
 	var err error
 	if c.Signature, err = node.Sign(credentialContext, c.statement(witness)); err != nil {
 		panic(fmt.Sprint("sign credential: ", err)) // only for an invalid context
@@ -47,6 +51,15 @@ func (c Credential) statement(witness Spec) []byte {
 
 // name returns the name under which the witness stores the state.
 func (c Credential) name() string {
-	hash := sha256.Sum256(c.Secret)
-	return hex.EncodeToString(hash[:])
+	hash := sha256.New()
+	hash.Write(c.Secret)
+	for _, master := range c.Masters {
+		hash.Write([]byte(master)) // a peer ID includes its length
+	}
+	return hex.EncodeToString(hash.Sum(nil))
+}
+
+// isOfMaster reports whether the node is one of the two masters of a vote state.
+func (c Credential) isOfMaster() bool {
+	return len(c.Masters) == 2 && slices.Contains(c.Masters, c.Node)
 }

@@ -31,12 +31,17 @@ const (
 	// after it ended. This limits how often a slow machine can rejoin, which pauses writes for SoloTimeout each time.
 	minSoloHold = time.Second
 	maxSoloHold = time.Minute
+
+	// yieldInterval is the minimum time between two transfers of the leadership, which a malicious witness could demand
+	// constantly.
+	yieldInterval = 15 * time.Second
 )
 
 // Proxy acts as the third voter towards the local voter. It is a pure state machine whose inputs are the local voter's
 // messages, the witness's responses and the time. It can rebuild all of its state, so it may be restarted at any time.
 type Proxy struct {
-	self         uint64
+	log          Log
+	self         string
 	peerCaughtUp func() bool
 
 	term         uint64    // highest term seen
@@ -50,7 +55,9 @@ type Proxy struct {
 
 	synced       bool      // an OpLead was granted, and no request has been lost since
 	leaseExpiry  time.Time // no other candidate gets the vote until then
-	soloRecorded bool      // the witness records this machine as the solo voter
+	soloRecorded bool      // the witness records that this machine is solo in this log
+	isPeerSolo   bool      // the witness records that the other machine is
+	nextYield    time.Time // earliest time to transfer the leadership to it
 	solo         bool      // acknowledge entries that only this machine has
 	rejoinIndex  uint64    // while leaving solo mode, the last index acknowledged solo; 0 if unknown
 	holdUntil    time.Time // earliest time to leave solo mode
@@ -62,10 +69,10 @@ type Proxy struct {
 	lastResponse time.Time // time of the witness's last response
 }
 
-// NewProxy returns a proxy for the voter self. peerCaughtUp reports whether the other voter has nearly all entries;
-// only then is leaving solo mode worth the pause in writes. A new vote state needs a new Proxy.
-func NewProxy(self uint64, peerCaughtUp func() bool) *Proxy {
-	return &Proxy{self: self, peerCaughtUp: peerCaughtUp}
+// NewProxy returns the proxy for one log on the master self. peerCaughtUp reports whether the other master has nearly
+// all entries; only then is leaving solo mode worth the pause in writes. A new vote state needs a new Proxy.
+func NewProxy(log Log, self string, peerCaughtUp func() bool) *Proxy {
+	return &Proxy{log: log, self: self, peerCaughtUp: peerCaughtUp}
 }
 
 // PendingRequest is a request that awaits its response.
@@ -81,7 +88,7 @@ func (p *Proxy) Campaign(term uint64, pre bool) PendingRequest {
 	if pre {
 		op = OpPreVote
 	}
-	return PendingRequest{Request: Request{Op: op, From: p.self, Term: term, Revision: p.revision}}
+	return PendingRequest{Request: Request{Op: op, Log: p.log, From: p.self, Term: term, Revision: p.revision}}
 }
 
 // ObserveLeader records that the local voter leads in term with the given commit index. It returns false if a later
@@ -93,7 +100,7 @@ func (p *Proxy) ObserveLeader(now time.Time, term, committed uint64) bool {
 	if term != p.leaderTerm {
 		// Requests and grants of an earlier term no longer apply.
 		*p = Proxy{
-			self: p.self, peerCaughtUp: p.peerCaughtUp,
+			log: p.log, self: p.self, peerCaughtUp: p.peerCaughtUp, nextYield: p.nextYield,
 			leaderTerm: term, seq: p.seq + 1, revision: p.revision, lastResponse: p.lastResponse,
 		}
 	}
@@ -124,13 +131,6 @@ func (p *Proxy) pendingFor(now time.Time) time.Duration {
 	return now.Sub(p.pendingSince)
 }
 
-// isPeerOverdue reports whether an entry has waited too long because of the other machine. etcd sends an entry before
-// it writes it, and sends nothing more until the write completes. So a leader that has been silent since may have a hung
-// disk. As the solo voter, it would keep the healthy machine from taking over.
-func (p *Proxy) isPeerOverdue(now time.Time) bool {
-	return p.pendingFor(now) > SoloTimeout && p.pendingFor(p.leaderSeenAt) > normalCommitDelay
-}
-
 // AckIndex returns the index that the third voter acknowledges: the last entry that both machines have or, in solo
 // mode, the last entry.
 func (p *Proxy) AckIndex() uint64 {
@@ -154,9 +154,20 @@ func (p *Proxy) IsLeader() bool { return p.leaderTerm != 0 && p.leaderTerm == p.
 // Term returns the highest term that the proxy has seen.
 func (p *Proxy) Term() uint64 { return p.term }
 
-// IsSolo reports whether the witness records the local leader as the solo voter. That ends with the first new entry
-// that both machines have.
+// IsSolo reports whether the witness records that the local leader commits this log without the other machine. That
+// ends with the first new entry that both machines have.
 func (p *Proxy) IsSolo() bool { return p.soloRecorded }
+
+// ShouldYield reports whether the caller must now transfer the leadership to the other machine, and then returns false
+// for a while. That machine was solo in this log, and has since voted for this one. Only as the leader can it prove that
+// this one has caught up.
+func (p *Proxy) ShouldYield(now time.Time) bool {
+	if !p.IsLeader() || !p.isPeerSolo || now.Before(p.nextYield) {
+		return false
+	}
+	p.nextYield = now.Add(yieldInterval)
+	return true
+}
 
 // IsRejoining reports whether the proxy needs a new entry to prove that the other machine has caught up. A caller that
 // rarely writes must then append one.
@@ -187,7 +198,7 @@ func (p *Proxy) Next(now time.Time) (PendingRequest, bool) {
 	switch {
 	case !p.synced:
 		return p.newRequest(now, OpLead), true
-	case !p.solo && p.isPeerOverdue(now), leavingSolo && p.rejoinIndex == 0:
+	case !p.solo && waited > SoloTimeout, leavingSolo && p.rejoinIndex == 0:
 		// Send it even if solo mode is already recorded. It invalidates any OpExitSolo that is still in flight,
 		// possibly from an earlier proxy.
 		return p.newRequest(now, OpEnterSolo), true
@@ -204,14 +215,15 @@ func (p *Proxy) Next(now time.Time) (PendingRequest, bool) {
 func (p *Proxy) newRequest(now time.Time, op Op) PendingRequest {
 	p.seq++
 	p.sentAt = now
-	return PendingRequest{Request{Op: op, From: p.self, Term: p.leaderTerm, Revision: p.revision}, p.seq, now}
+	return PendingRequest{Request{Op: op, Log: p.log, From: p.self, Term: p.leaderTerm, Revision: p.revision}, p.seq, now}
 }
 
 // HandleResponse processes the witness's response, and returns a follow-up request to send immediately, if any. It may
 // change [Proxy.AckIndex].
 func (p *Proxy) HandleResponse(now time.Time, req PendingRequest, resp Response) (PendingRequest, bool) {
 	progressed := resp.Granted || resp.Revision > p.revision
-	p.term, p.revision, p.lastResponse = max(p.term, resp.Term), max(p.revision, resp.Revision), now
+	vote := resp.Votes[p.log]
+	p.term, p.revision, p.lastResponse = max(p.term, vote.Term), max(p.revision, resp.Revision), now
 	if req.Op == OpPreVote || req.Op == OpVote {
 		return PendingRequest{}, false
 	}
@@ -220,7 +232,9 @@ func (p *Proxy) HandleResponse(now time.Time, req PendingRequest, resp Response)
 	if !outstanding || req.Term != p.leaderTerm || p.leaderTerm != p.term {
 		return PendingRequest{}, false
 	}
-	p.sentAt, p.soloRecorded = time.Time{}, resp.SoloVoter == p.self
+	p.sentAt = time.Time{}
+	p.soloRecorded = vote.Solo && resp.InSync[0] == p.self
+	p.isPeerSolo = vote.Solo && !p.soloRecorded
 	switch {
 	case !p.soloRecorded:
 		p.solo, p.rejoinIndex = false, 0
@@ -229,6 +243,9 @@ func (p *Proxy) HandleResponse(now time.Time, req PendingRequest, resp Response)
 	}
 	if resp.Granted && req.Op == OpLead {
 		p.synced, p.leaseExpiry = true, req.sentAt.Add(LeaseDuration*9/10) // margin for clock drift
+	}
+	if !resp.IsInSync(p.self) {
+		p.sentAt = now // every request would be refused, so ask again only after requestTimeout
 	}
 	if !progressed {
 		return PendingRequest{}, false // the same request would be refused again

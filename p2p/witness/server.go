@@ -12,7 +12,6 @@ import (
 	"math/big"
 	"net"
 	"net/http"
-	"net/netip"
 	"time"
 
 	"github.com/muster-edge/muster/internal/connlimit"
@@ -38,8 +37,8 @@ func (r wireRequest) isValidAt(witness Spec) bool {
 }
 
 const (
-	// maxConnections bounds the concurrent connections of a standalone witness, including idle ones.
-	maxConnections, maxEmbeddedConnections = 2048, 512
+	// maxConnections bounds the concurrent connections, including idle ones.
+	maxConnections = 2048
 	// staleAfter exceeds a round trip. A master whose idle connection is evicted only has to connect again.
 	staleAfter = time.Second
 )
@@ -55,12 +54,10 @@ type DiskUnlocker interface {
 // Server serves vote states for many sites, over TLS with its own key.
 type Server struct {
 	Store *VoteStore
-	// Allow reports whether a source address may connect; nil allows all.
-	Allow func(netip.Addr) bool
 	Log   *slog.Logger
 
 	key        *identity.Identity
-	standalone *standalone // nil for an embedded witness
+	standalone *standalone
 }
 
 // Close releases the state directory for other processes.
@@ -68,11 +65,7 @@ func (s *Server) Close() error { return s.Store.Close() }
 
 // Listen listens at HOST:PORT, for [Server.Serve].
 func (s *Server) Listen(ctx context.Context, address string) (net.Listener, error) {
-	limit := maxConnections
-	if s.standalone == nil {
-		limit = maxEmbeddedConnections
-	}
-	return connlimit.New(limit, s.Allow).EvictingStale(staleAfter).Listen(ctx, "tcp", address)
+	return connlimit.New(maxConnections, nil).EvictingStale(staleAfter).Listen(ctx, "tcp", address)
 }
 
 // Serve handles requests until ctx is done.
@@ -117,7 +110,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "invalid request; this is a Muster witness, which serves only masters", http.StatusBadRequest)
 		return
 	}
-	resp, err := s.handle(req)
+	resp, err := s.standalone.handle(req)
 	switch {
 	case err == nil:
 		w.Header().Set("Content-Type", "application/json")
@@ -146,33 +139,8 @@ func (e RefusalError) Error() string { return string(e) }
 const (
 	errDenied      RefusalError = "the witness's roster denies this node"
 	errUnlisted    RefusalError = "the witness's roster has neither this node nor the site's current token"
-	errNotMaster   RefusalError = "the witness does not know this node as a master of the site"
+	errNotMaster   RefusalError = "this node is not one of the tiebreaker's two masters"
 	errNotEnrolled RefusalError = "not all masters have enrolled with this installation of the witness"
 )
 
 var errRegisterDisk = errors.New("the witness cannot register this disk")
-
-func (s *Server) handle(req wireRequest) (resp any, err error) {
-	switch {
-	case s.standalone != nil:
-		return s.standalone.handle(req)
-	case req.Node != s.key.ID():
-		return nil, errNotMaster
-	case req.Create:
-		return Response{}, s.Store.Create(req.name())
-	case req.Delete:
-		return Response{}, s.Store.Delete(req.name())
-	}
-	return s.Store.respond(req)
-}
-
-// respond answers an authorized request to an existing vote state.
-func (s *VoteStore) respond(req wireRequest) (resp any, err error) {
-	switch {
-	case req.VIP != nil:
-		return s.LeaseVIP(req.name(), *req.VIP)
-	case req.Request != nil:
-		return s.Apply(req.name(), *req.Request)
-	}
-	return Response{}, nil
-}

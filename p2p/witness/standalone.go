@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// Quota limits the enrolments, vote states and disk keys of one [roster.Account]. Two masters need eight.
+	// Quota limits the enrolments, vote states and disk keys of one [roster.Account]. Two masters need six.
 	Quota = 32
 	// abandonedAfter is how long a claim must be unused before a full account reuses it. A site leaves claims behind if
 	// it is rebuilt, or retires a vote while the witness is unreachable. It uses the others at least every hour.
@@ -30,7 +30,7 @@ const (
 // Enrolment is a witness's response to [Client.Enrol].
 type Enrolment struct {
 	// Incarnation tells this installation of the witness from others with the same key, which may still be running.
-	// Masters agree on one before they create a vote state, so no two servers ever act as the same voter.
+	// A vote state is used only at the incarnation that created it, so no two servers ever act as the same voter.
 	Incarnation string `json:"incarnation"`
 	// Missing are the masters that have not enrolled with it. It creates no vote state until there are none.
 	Missing []peer.ID `json:"missing,omitempty"`
@@ -43,7 +43,7 @@ type enrolRequest struct {
 	Proof   []byte    `json:"proof"`
 }
 
-// Config describes a standalone witness.
+// Config describes a witness.
 type Config struct {
 	// Dir holds the state of one incarnation.
 	Dir         string
@@ -69,7 +69,7 @@ type standalone struct {
 	queues  sync.Map
 }
 
-// Open opens or creates a standalone witness.
+// Open opens or creates a witness.
 func Open(cfg Config) (*Server, error) {
 	repairs := repair.Journal{Dir: cfg.Dir}
 	votes, err := OpenVoteStore(cfg.Dir, time.Now, repairs)
@@ -92,7 +92,7 @@ func Open(cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// SetRoster changes whom a standalone witness serves, even if it then fails to delete the state of removed sites and
+// SetRoster changes whom a witness serves, even if it then fails to delete the state of removed sites and
 // the disk keys of denied nodes.
 func (s *Server) SetRoster(index *roster.Index) (err error) {
 	w := s.standalone
@@ -120,10 +120,7 @@ func (w *standalone) handle(req wireRequest) (any, error) {
 		return nil, err
 	}
 	if isVoting {
-		if err := w.authorize(req, account); err != nil {
-			return nil, err
-		}
-		return w.votes.respond(req)
+		return w.vote(req, account)
 	}
 	queue, _ := w.queues.LoadOrStore(account, new(sync.Mutex))
 	queue.(*sync.Mutex).Lock()
@@ -131,6 +128,18 @@ func (w *standalone) handle(req wireRequest) (any, error) {
 	w.writing.Lock()
 	defer w.writing.Unlock()
 	return w.change(req)
+}
+
+// vote handles a request to an existing vote state.
+func (w *standalone) vote(req wireRequest, account roster.Account) (any, error) {
+	if err := w.authorize(req, account); err != nil {
+		return nil, err
+	}
+	if req.VIP != nil {
+		return w.votes.LeaseVIP(req.name(), req.Node.String(), *req.VIP)
+	}
+	req.Request.From = req.Node.String()
+	return w.votes.Apply(req.name(), *req.Request)
 }
 
 // change handles a request that may change claims. The caller holds w.writing.
@@ -155,7 +164,7 @@ func (w *standalone) change(req wireRequest) (any, error) {
 	case req.Disk != nil:
 		return w.registerDisk(c, req.Disk)
 	case req.Create:
-		return Response{}, w.createVote(c)
+		return Response{}, w.createVote(c, req.Credential)
 	case req.Delete:
 		return Response{}, w.delete(c.name)
 	}
@@ -193,27 +202,18 @@ func (w *standalone) admit(req wireRequest) (roster.Account, error) {
 	return roster.Account{}, errUnlisted
 }
 
-// authorize checks that an admitted node may use the state that its secret names. A thief has the secret and the token,
-// so those are not enough for a vote state. They are for a disk key, which no master may keep from being destroyed.
+// authorize checks that an admitted node may use the state that its credential names. A vote state serves only its two
+// masters. A disk key needs only the secret, because no master may keep it from being destroyed.
 func (w *standalone) authorize(req wireRequest, account roster.Account) error {
 	c, exists := w.claims.use(req.name())
 	if !exists {
 		return ErrNotFound
 	}
-	mayUse := c.Kind == kindDisk || account.IsPinned() || w.isMasterOf(c, req.Node)
+	mayUse := c.Kind == kindDisk || req.isOfMaster()
 	if !mayUse || c.Account.Site != account.Site {
 		return errNotMaster
 	}
 	return nil
-}
-
-// isMasterOf reports whether a node was a master when a vote state was created, or is now named by one of those. A
-// denied master has no enrolment, so those whom a thief has named lose the vote with him.
-func (w *standalone) isMasterOf(vote claim, node peer.ID) bool {
-	return slices.ContainsFunc(vote.Masters, func(master peer.ID) bool {
-		enrolment, _ := w.claims.use(master.String())
-		return master == node || slices.Contains(enrolment.Masters, node)
-	})
 }
 
 func (w *standalone) enrol(own claim, masters []peer.ID) (Enrolment, error) {
@@ -230,28 +230,27 @@ func (w *standalone) enrol(own claim, masters []peer.ID) (Enrolment, error) {
 	return Enrolment{Incarnation: w.incarnation, Missing: w.missing(own)}, nil
 }
 
-// missing returns the masters that an enrolment names, and that have none themselves.
-func (w *standalone) missing(enrolment claim) []peer.ID {
-	return slices.DeleteFunc(slices.Clone(enrolment.Masters), func(master peer.ID) bool {
+// missing returns the masters that a claim names, and that have not enrolled.
+func (w *standalone) missing(c claim) []peer.ID {
+	return slices.DeleteFunc(slices.Clone(c.Masters), func(master peer.ID) bool {
 		other, _ := w.claims.use(master.String())
-		return other.Account.Site == enrolment.Account.Site
+		return other.Account.Site == c.Account.Site
 	})
 }
 
-func (w *standalone) createVote(c claim) error {
-	if old, _ := w.claims.use(c.name); old.Kind == kindVote { // its masters never change
-		return w.votes.Create(c.name)
-	}
-	enrolment, _ := w.claims.use(c.Owner.String())
-	if len(enrolment.Masters) == 0 || len(w.missing(enrolment)) > 0 {
+func (w *standalone) createVote(c claim, credential Credential) error {
+	c.Kind = kindVote
+	c.Masters = credential.Masters
+	switch {
+	case !credential.isOfMaster():
+		return errNotMaster
+	case len(w.missing(c)) > 0:
 		return errNotEnrolled
 	}
-	c.Kind = kindVote
-	c.Masters = enrolment.Masters
 	if err := w.save(c); err != nil {
 		return err
 	}
-	return w.votes.Create(c.name)
+	return w.votes.Create(c.name, [2]string{c.Masters[0].String(), c.Masters[1].String()})
 }
 
 func (w *standalone) registerDisk(c claim, disk []byte) (json.RawMessage, error) {

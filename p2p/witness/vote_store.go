@@ -54,12 +54,17 @@ type VoteStore struct {
 }
 
 type storeEntry struct {
-	mu          sync.Mutex
-	state       VoteState
-	deleted     bool
-	leaseHolder uint64 // until leaseExpiry; not persisted
-	leaseExpiry time.Time
-	vip         vip.Voter // not persisted
+	mu      sync.Mutex
+	state   VoteState
+	deleted bool
+	leases  [2]lease  // indexed by Log; not persisted
+	vip     vip.Voter // not persisted
+}
+
+// lease reserves the vote in one log for its leader.
+type lease struct {
+	holder string
+	expiry time.Time
 }
 
 // OpenVoteStore loads the vote states in dir, which it creates if necessary. now is [time.Now], except in tests.
@@ -126,8 +131,8 @@ func (s *VoteStore) file(name string) repair.Spare {
 	return repair.Spare{File: path, Dir: path + spareSuffix}
 }
 
-// Create creates a vote state unless it exists. name must be alphanumeric.
-func (s *VoteStore) Create(name string) error {
+// Create creates the vote state of two masters unless it exists. name must be alphanumeric.
+func (s *VoteStore) Create(name string, masters [2]string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, exists := s.entries[name]; exists {
@@ -136,10 +141,10 @@ func (s *VoteStore) Create(name string) error {
 	if len(s.entries) >= MaxEntries {
 		return ErrFull
 	}
-	if err := s.file(name).WriteJSON(VoteState{}); err != nil {
+	if err := s.file(name).WriteJSON(NewVoteState(masters)); err != nil {
 		return fmt.Errorf("create vote state: %w", err)
 	}
-	s.entries[name] = &storeEntry{}
+	s.entries[name] = &storeEntry{state: NewVoteState(masters)}
 	return nil
 }
 
@@ -181,7 +186,8 @@ func (s *VoteStore) Apply(name string, req Request) (Response, error) {
 	if entry.deleted {
 		return Response{}, ErrNotFound
 	}
-	leasedToOther := now.Before(entry.leaseExpiry) && entry.leaseHolder != req.From
+	held := &entry.leases[min(req.Log, LogEtcd)] // any other log is granted nothing
+	leasedToOther := now.Before(held.expiry) && held.holder != req.From
 	leased := leasedToOther || now.Sub(s.openedAt) < LeaseDuration
 	next, granted := entry.state.Apply(req, leased)
 	if next != entry.state || checkDue {
@@ -191,13 +197,14 @@ func (s *VoteStore) Apply(name string, req Request) (Response, error) {
 		entry.state = next
 	}
 	if granted && req.Op == OpLead {
-		entry.leaseHolder, entry.leaseExpiry = req.From, now.Add(LeaseDuration)
+		*held = lease{req.From, now.Add(LeaseDuration)}
 	}
 	return Response{Granted: granted, VoteState: next}, nil
 }
 
-// LeaseVIP makes a vote state the third voter for its site's virtual IP. It writes only when the voters have changed.
-func (s *VoteStore) LeaseVIP(name string, m vip.Message) (vip.Message, error) {
+// LeaseVIP makes a vote state the third voter for its site's virtual IP, which it grants only to an in-sync master. It
+// writes only when the voters have changed.
+func (s *VoteStore) LeaseVIP(name, from string, m vip.Message) (vip.Message, error) {
 	s.mu.Lock()
 	entry, ok := s.entries[name]
 	s.mu.Unlock()
@@ -215,6 +222,9 @@ func (s *VoteStore) LeaseVIP(name string, m vip.Message) (vip.Message, error) {
 			return vip.Message{}, fmt.Errorf("save vote state: %w", err)
 		}
 		entry.state = next
+	}
+	if m.Kind != vip.Release && !entry.state.IsInSync(from) {
+		return vip.Message{Kind: vip.Reply, Round: m.Round}, nil
 	}
 	return entry.vip.Handle(s.now(), entry.state.VIPVersion, m), nil
 }
