@@ -174,7 +174,7 @@ type RevokeResult struct {
 	Token string `json:"token"`
 	// HasClusterKeys is set if the node is or ever was a Kubernetes server.
 	HasClusterKeys bool `json:"cluster_keys,omitempty"`
-	// NeedsRemoval is set in a plan if the node is an etcd member, which [ChangeMember] must remove first.
+	// NeedsRemoval is set in a plan if the node is a master that [ChangeMember] must remove first.
 	NeedsRemoval bool `json:"needs_removal,omitempty"`
 	// Notes describe what follows the revocation.
 	Notes []string `json:"notes"`

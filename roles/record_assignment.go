@@ -219,6 +219,10 @@ func (d AssignRole) writes(s State) []recordWrite {
 		return nil
 	}
 	generation := s.RoleGenerations[d.ID]
+	isNewMaster := d.From == None && d.Role.IsMaster()
+	if isNewMaster && s.HasEtcd() && s.Policy.MasterCount() == 2 {
+		generation.N++ // it stays pending while the site awaits its tiebreaker
+	}
 	return []recordWrite{
 		{RoleKey(d.ID), &RoleRecord{Role: d.Role, Reason: d.Reason, RoleGeneration: generation.N, Cleared: generation.Cleared}},
 	}

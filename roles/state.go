@@ -245,9 +245,17 @@ func (s State) Masters() []NodeID {
 	return all
 }
 
+// LeavesVotersFirst reports whether a master must leave the ledger's voters now, before it is removed from the site. A
+// removed node stops voting at once, which would cost the other of two masters its quorum.
+func (s State) LeavesVotersFirst(id NodeID) bool {
+	r, isDue := s.replacementAt(id, StepRemoved)
+	isRemoved := isDue && r.RemoveNode && s.Roles[id].IsMaster()
+	return isRemoved && len(s.Masters()) == 2 && !s.Tiebreaker.IsAssigned()
+}
+
 // Voters returns the desired ledger voters: the masters, and the initial masters that have no role yet.
 func (s State) Voters() []NodeID {
-	all := s.Masters()
+	all := slices.DeleteFunc(s.Masters(), s.LeavesVotersFirst)
 	for _, id := range s.FoundingMasters {
 		if m, _ := s.Member(id); s.Roles[id] == None && !m.Removed && len(all) < s.Policy.MasterCount() {
 			all = append(all, id)

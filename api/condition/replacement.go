@@ -27,9 +27,9 @@ var (
 	})
 	TiebreakerRetiring = define(Definition{
 		Code: "TiebreakerRetiring", Type: TypeRoleChanging, Severity: Pending,
-		Message: "The only master is removing the tiebreaker, and depends on it until then.",
-		Remedy: "If this lasts, bring the witness back online. If the former master is permanently lost, " +
-			"`muster node remove` also ends the wait.",
+		Message: "The change of masters is waiting, because the site still has a tiebreaker. The tiebreaker is removed " +
+			"once one master is left, or a third votes. A third can join only while both others are online.",
+		Remedy: "If this lasts, bring the masters and the witness back online.",
 	})
 	ReplacementManual = define(Definition{
 		Code: "ReplacementManual", Type: TypeControlPlaneDegraded, Severity: Warning,
@@ -64,8 +64,7 @@ var (
 	})
 	DemotionBlocked = define(Definition{
 		Code: "DemotionBlocked", Type: TypeRoleChangeBlocked, Severity: Warning,
-		Message: "The master should become a worker, because the site's master count is {total}, but the demotion is " +
-			"blocked.",
+		Message: "The master should become a worker, because {reason}, but the demotion is blocked.",
 	})
 	RejoinBlocked = define(Definition{
 		Code: "RejoinBlocked", Type: TypeDataCorrupt, Severity: Error,
@@ -122,9 +121,9 @@ var (
 		Code: "NoSuccessor", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "No online worker can replace the master.",
 	})
-	TiebreakerRequired = define(Definition{
-		Code: "TiebreakerRequired", Type: TypeRoleChangeBlocked, Severity: Pending,
-		Message: "The remaining masters need a tiebreaker first.",
+	LastVoter = define(Definition{
+		Code: "LastVoter", Type: TypeRoleChangeBlocked, Severity: Pending,
+		Message: "The other master is not a ledger voter yet.",
 	})
 	EtcdQuorumRequired = define(Definition{
 		Code: "EtcdQuorumRequired", Type: TypeRoleChangeBlocked, Severity: Error,

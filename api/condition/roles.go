@@ -161,19 +161,6 @@ var (
 		Message: "The cluster is being restored from a snapshot on {@master}, which is unreachable.",
 		Remedy:  "Power it on, or run `muster snapshot restore --cancel` on another master.",
 	})
-	TiebreakerKeyExposed = define(Definition{
-		Code: "TiebreakerKeyExposed", Type: TypeTiebreakerDegraded, Severity: Pending,
-		Message: "A former master knows the tiebreaker's key. The tiebreaker will be replaced once both masters are " +
-			"online.",
-	})
-	TiebreakerMovesToWitness = define(Definition{
-		Code: "TiebreakerMovesToWitness", Type: TypeTiebreakerDegraded, Severity: Pending,
-		Message: "The tiebreaker will move to the witness {witness} once both masters are online.",
-	})
-	TiebreakerMovesToMaster = define(Definition{
-		Code: "TiebreakerMovesToMaster", Type: TypeTiebreakerDegraded, Severity: Pending,
-		Message: "The tiebreaker will move to {@master} once both masters are online.",
-	})
 )
 
 // Reasons why a node may not start Kubernetes, or must wipe its data.

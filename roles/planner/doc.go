@@ -29,8 +29,9 @@
 //     grace period. In a formed control plane, a master is replaced only after gossip and etcd on all other live
 //     masters have reported it unreachable for the policy's replace_after. It is never replaced if that would lose
 //     quorum, if it holds a reboot lease, or if it is the only master.
-//   - One of two masters is demoted under the same rules even if it has no successor. The other becomes the only master,
-//     and its tiebreaker is removed before a second master is promoted.
+//   - One of two masters with a tiebreaker is demoted under the same rules even if it has no successor. The other becomes
+//     the only master.
+//   - A tiebreaker never votes with a third master unless both of its own masters vote too (see third_master.go).
 //   - A master slot that could not be filled at once goes to a worker later, provided that leaves an odd number of
 //     masters. Without DynamicRoles it goes to the next node that joins.
 //   - A node with cluster data never changes its role without a wipe (see [roles.MustWipe] and [roles.RoleGeneration]).

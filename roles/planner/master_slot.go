@@ -1,6 +1,7 @@
 package planner
 
 import (
+	"slices"
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
@@ -69,19 +70,16 @@ func (p masterSlot) assessLoss() (*roles.Replacement, condition.List) {
 	}, nil
 }
 
-// canStayOpen reports whether a lost holder is demoted even without a successor. That is so for one of two masters: the
-// other then no longer needs the tiebreaker, and the holder is promoted again when it returns.
+// canStayOpen reports whether a lost holder is demoted even without a successor. That is so for one of two masters if
+// the other has quorum without it. The other then needs no tiebreaker, and the holder can be promoted when it returns.
 func (p masterSlot) canStayOpen() bool {
-	isPair := len(slotHolders(p.State)) == 2 && (p.State.TiebreakerVotes() == 1 || p.awaitsVote())
-	isRefilled := p.State.Policy.DynamicRoles && promotionBatchSize(p.State, 1) == 1
-	return isPair && isRefilled && p.State.IsFormed()
+	isPair := len(slotHolders(p.State)) == 2 && (p.State.Tiebreaker.IsAssigned() || p.lacksVote(p.holder))
+	return isPair && p.State.Policy.DynamicRoles && p.State.IsFormed()
 }
 
-// awaitsVote reports whether the holder was promoted alongside the coordinator, which stays the ledger's only voter
-// until their tiebreaker exists.
-func (p masterSlot) awaitsVote() bool {
-	isPending := len(slotHolders(p.State)) == 2 && p.State.Tiebreaker.IsAssigned() && !p.State.Tiebreaker.Stored
-	return isPending && p.Health[p.Self].Voter && !p.Health[p.holder].Voter
+// lacksVote reports whether a master is known not to be a ledger voter yet. Only the coordinator knows the voters.
+func (p masterSlot) lacksVote(id roles.NodeID) bool {
+	return p.Health[p.Self].Voter && !p.Health[id].Voter
 }
 
 // isInitialising reports whether this master is initialising the cluster and has not committed a CA hash yet.
@@ -93,7 +91,7 @@ func (p masterSlot) isInitialising() bool {
 func (p masterSlot) isReplacementDue() bool {
 	request, requested := p.State.Requests[p.holder]
 	if requested && len(RequestBlockers(p.Input, p.holder, request)) == 0 {
-		return !p.isWaitingForTiebreaker()
+		return true
 	}
 	lost, _ := p.assessLoss()
 	return lost != nil
@@ -139,7 +137,9 @@ func (p masterSlot) ledgerQuorumBlocker() condition.Condition {
 		}
 	}
 	switch {
-	case p.awaitsVote():
+	case p.lacksVote(p.holder):
+	case len(masters) == 2 && slices.ContainsFunc(masters, p.lacksVote):
+		return condition.LastVoter.New()
 	case others < (len(masters)-1+tiebreaker)/2+1:
 		return condition.RemovalLosesQuorum.New("online", others-tiebreaker, "total", len(masters)-1)
 	case all < (len(masters)+tiebreaker)/2+1:
@@ -150,6 +150,9 @@ func (p masterSlot) ledgerQuorumBlocker() condition.Condition {
 
 // removalBlocker returns why the cluster cannot do without the master now, if it cannot.
 func (p masterSlot) removalBlocker(requested bool) condition.Condition {
+	if p.tiebreakerBlocksRemoval() {
+		return condition.TiebreakerRetiring.New()
+	}
 	if blocker := p.ledgerQuorumBlocker(); !blocker.IsZero() {
 		return blocker
 	}
@@ -181,18 +184,21 @@ func (p masterSlot) removalBlocker(requested bool) condition.Condition {
 	return condition.Condition{}
 }
 
-// survivor returns the master that continues alone once this one has been unreachable for the loss timeout, or "".
+// survivor returns the master that continues alone once this one has been unreachable for the loss timeout, or "". A live
+// holder that is asked to leave needs no timeout, provided that K3s runs on the other.
 func (p masterSlot) survivor(requested bool) roles.NodeID {
-	if dead := p.DeadFor(p.holder); dead == 0 || dead < lossTimeout(p.State) {
+	other := p.otherVoter(requested)
+	isLeaving := requested && p.IsAlive(p.holder) && !p.Health[other].Stopped
+	if !isLeaving && p.DeadFor(p.holder) < lossTimeout(p.State) {
 		return ""
 	}
-	return p.otherVoter(requested)
+	return other
 }
 
-// otherVoter returns the other master if it and the unreachable holder are etcd's only two voters. That can happen
-// while the control plane forms, and it blocks all writes and joins. Every acknowledged write is on both disks, and the
-// survivor keeps its whole log (k3s/etcd), so it can continue alone without data loss. Once the control plane has
-// formed, a user must request that. In all other or doubtful cases otherVoter returns "".
+// otherVoter returns the other master if it and the holder are etcd's only two voters. Without the holder, etcd then
+// accepts no writes, not even its removal. Every acknowledged write is on both disks, and the survivor keeps its whole
+// log (k3s/etcd), so it can continue alone without data loss. Once the control plane has formed, a user must request
+// that. In all other or doubtful cases otherVoter returns "".
 func (p masterSlot) otherVoter(requested bool) roles.NodeID {
 	if p.State.IsFormed() && !requested {
 		return ""
@@ -200,6 +206,8 @@ func (p masterSlot) otherVoter(requested bool) roles.NodeID {
 	if !p.State.HasEtcd() || !p.Health[p.holder].IsEtcdVoter() {
 		return ""
 	}
+	// An etcd that serves could gain a voter, unless there is no other master.
+	mayServe := p.IsAlive(p.holder) && len(slotHolders(p.State)) == 2
 	survivor := roles.NodeID("")
 	for _, m := range p.State.ActiveMembers() {
 		h := p.Health[m.ID]
@@ -207,10 +215,12 @@ func (p masterSlot) otherVoter(requested bool) roles.NodeID {
 			continue
 		}
 		switch {
-		case h.NoFacts, h.Conflict, h.EtcdServing:
+		case h.NoFacts, h.Conflict, h.EtcdServing && !mayServe:
 			return ""
 		case !h.IsEtcdVoter():
-		case survivor != "", h.EtcdVoters != 2, min(h.AliveFor, p.ObservedFor) < lossTimeout(p.State):
+		case survivor != "", h.EtcdVoters != 2, h.Corrupt:
+			return ""
+		case !h.EtcdServing && min(h.AliveFor, p.ObservedFor) < lossTimeout(p.State):
 			return "" // a master that has just returned may still find other members
 		default:
 			survivor = m.ID

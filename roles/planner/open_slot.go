@@ -17,17 +17,13 @@ func canFillSlot(s roles.State) bool {
 }
 
 // promotionBatchSize returns how many workers to promote together. With an odd number of masters it is two, because one
-// more would add a point of failure but no fault tolerance. The only master of a formed site gets one peer first,
-// because two masters have a tiebreaker.
+// more would add a point of failure but no fault tolerance. A site that is configured for two has a tiebreaker instead.
 func promotionBatchSize(s roles.State, masters int) int {
-	if s.Policy.MasterCount() == 2 || (masters == 1 && hasFormed(s)) {
+	if s.Policy.MasterCount() == 2 {
 		return 1
 	}
 	return 1 + masters%2
 }
-
-// hasFormed reports whether the Kubernetes control plane has formed. It is false for a site without Kubernetes.
-func hasFormed(s roles.State) bool { return s.Policy.Kubernetes && s.IsFormed() }
 
 // planOpenSlot promotes workers to fill master vacancies. A new master can join etcd only while all members are up.
 func (p *planner) planOpenSlot() {
@@ -38,8 +34,7 @@ func (p *planner) planOpenSlot() {
 	masters, workers := slotHolders(p.State), open.successors()
 	due := promotionBatchSize(p.State, len(masters))
 	switch {
-	case len(masters) == 1 && p.State.Tiebreaker.IsAssigned():
-		// It may have left etcd or Raft already, so a second master could not rely on it.
+	case tiebreakerBlocksGrowth(p.Input):
 		p.wait("", condition.TiebreakerRetiring.New())
 	case len(workers) < due:
 		if blockers := open.workerBlockers(); len(blockers) > 0 {
@@ -62,7 +57,8 @@ func hasJoined(in roles.Input, id roles.NodeID) bool {
 	if !in.IsAlive(id) || h.Conflict || !h.Voter {
 		return false
 	}
-	return !in.State.HasEtcd() || (h.EtcdServing && !h.EtcdLearner)
+	isEtcdVoter := h.EtcdServing && !h.EtcdLearner && !in.State.RoleGenerations[id].IsPending()
+	return isEtcdVoter || !in.State.HasEtcd()
 }
 
 // hasOpenSlot reports whether there are fewer masters than configured. A site without HA always has one master, because

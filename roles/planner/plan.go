@@ -22,8 +22,7 @@ const maxBatchSize = 100
 // FirstBatch returns the prefix of the plan that forms one transaction in state s. The next plan continues from there.
 //
 // Replacements share one record, so a new one cannot open in the transaction that closes the previous one. A member's
-// removal starts a new transaction, because one transaction cannot both assign something to a node and remove it. A
-// tiebreaker assignment closes the transaction, because later decisions may demote its store node or assign it again.
+// removal starts a new transaction, because one transaction cannot both assign something to a node and remove it.
 func (p Plan) FirstBatch(s roles.State) []roles.Decision {
 	ended := false
 	for i, d := range p.Decisions {
@@ -33,8 +32,6 @@ func (p Plan) FirstBatch(s roles.State) []roles.Decision {
 		switch d.(type) {
 		case roles.CloseReplacement, roles.CancelReplacement, roles.TransferRole:
 			ended = s.Replacement != nil
-		case roles.AssignTiebreaker:
-			return p.Decisions[:min(i+1, maxBatchSize)]
 		case roles.OpenReplacement:
 			if ended {
 				return p.Decisions[:min(i, maxBatchSize)]
@@ -87,7 +84,6 @@ func runPass(in roles.Input) *planner {
 	}
 	p.planEpoch(masters)
 	p.planRoles(members, masters)
-	p.planTiebreaker()
 	if p.planRestore() {
 		return p // masters that are stopped for a restore are not lost
 	}

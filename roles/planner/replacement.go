@@ -1,6 +1,7 @@
 package planner
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -58,6 +59,10 @@ func (p *planner) continueReplacement(r roles.Replacement) {
 			p.wait(r.Old, condition.RemovalInProgress.New("reason", r.Reason))
 		}
 	case roles.StepRemoved:
+		if p.State.LeavesVotersFirst(r.Old) && p.Health[r.Old].Voter {
+			p.wait(r.Old, condition.RemovalInProgress.New("reason", r.Reason))
+			return
+		}
 		p.transferRole(r)
 	case roles.StepJoin:
 		p.planRequest(r.Successor)
@@ -85,7 +90,8 @@ func (p *planner) transferRole(r roles.Replacement) {
 	successor := roles.NodeID("")
 	chosen, _ := p.State.Member(r.Successor)
 	holders := slotHolders(p.State)
-	if slices.Contains(holders, r.Old) && p.State.Policy.HA && len(holders) <= p.State.Policy.MasterCount() {
+	isSurplus := len(holders) > p.State.Policy.MasterCount() || (r.Old == thirdMaster(p.State) && isPairIncomplete(p.Input))
+	if slices.Contains(holders, r.Old) && p.State.Policy.HA && !isSurplus {
 		if successor = r.Successor; !canPromote(p.Input, chosen) {
 			successor = p.slot(r.Old).successor()
 		}
@@ -97,10 +103,10 @@ func (p *planner) transferRole(r roles.Replacement) {
 	p.decide(roles.TransferRole{Old: r.Old, Successor: successor, RemoveNode: r.RemoveNode, Reason: r.Reason})
 }
 
-// surplusMaster returns the master to demote if the site has more than configured, or "". It prefers an unreachable
-// master, and otherwise the last to join.
+// surplusMaster returns the master to demote if the site has more than configured, or "". It prefers one that the
+// tiebreaker does not serve, then an unreachable one, and otherwise the last to join.
 func (p *planner) surplusMaster() (last roles.NodeID) {
-	if p.State.Replacement != nil || len(slotHolders(p.State)) <= p.State.Policy.MasterCount() || !p.State.IsFormed() {
+	if len(slotHolders(p.State)) <= p.State.Policy.MasterCount() || !p.State.IsFormed() {
 		return ""
 	}
 	for _, id := range p.State.Masters() {
@@ -109,26 +115,26 @@ func (p *planner) surplusMaster() (last roles.NodeID) {
 			last = id
 		}
 	}
-	return last
+	return cmp.Or(thirdMaster(p.State), last)
 }
 
 func (p *planner) planSurplus() {
 	last, wanted := p.surplusMaster(), p.State.Policy.MasterCount()
+	reason := "the policy now specifies " + pluralize(wanted, "master")
 	if last == "" {
+		last, reason = strandedThird(p.Input), "it cannot join while another master has failed"
+	}
+	if last == "" || p.State.Replacement != nil {
 		return
 	}
-	blocked := condition.DemotionBlocked.New("total", wanted)
-	switch blockers := RequestBlockers(p.Input, last, roles.RequestRemove); {
-	case p.slot(last).isWaitingForTiebreaker():
-		p.wait(last, blocked, condition.TiebreakerRequired.New())
-	case len(blockers) > 0:
-		p.wait(last, append(blocked.List(), blockers...)...)
-	default:
-		p.decide(roles.OpenReplacement{Replacement: roles.Replacement{
-			Old: last, EtcdMember: p.Health[last].EtcdMember, Step: roles.StepRemove,
-			Reason: fmt.Sprintf("the policy now specifies %s", pluralize(wanted, "master")),
-		}})
+	if blockers := RequestBlockers(p.Input, last, roles.RequestRemove); len(blockers) > 0 {
+		p.wait(last, append(condition.DemotionBlocked.New("reason", reason).List(), blockers...)...)
+		return
 	}
+	p.decide(roles.OpenReplacement{Replacement: roles.Replacement{
+		Old: last, EtcdMember: p.Health[last].EtcdMember, Survivor: p.slot(last).survivor(true), Step: roles.StepRemove,
+		Reason: reason,
+	}})
 }
 
 func pluralize(n int, noun string) string {
@@ -171,7 +177,7 @@ func (p *planner) repairMaster(id roles.NodeID) {
 func (p *planner) superviseSuccessor(r roles.Replacement) {
 	switch {
 	case !p.State.IsMember(r.Successor) || !p.State.Roles[r.Successor].IsMaster(), isReadyVoter(p.Input, r.Successor),
-		isJoinBlocked(p.Input, r):
+		isJoinBlocked(p.Input, r), strandedThird(p.Input) != "":
 		p.decide(roles.CloseReplacement{Old: r.Old})
 	case p.DeadFor(r.Successor) > 0:
 		p.superviseMaster(r.Successor)

@@ -18,13 +18,8 @@ func (p *planner) planRequest(id roles.NodeID) {
 		p.decide(roles.DropRequest{ID: id})
 		return
 	}
-	blocked := condition.RequestBlocked.New("request", request)
-	if p.State.Roles[id].IsMaster() && p.slot(id).isWaitingForTiebreaker() {
-		p.wait(id, blocked, condition.TiebreakerRequired.New())
-		return
-	}
 	if blockers := RequestBlockers(p.Input, id, request); len(blockers) > 0 {
-		p.wait(id, append(blocked.List(), blockers...)...)
+		p.wait(id, append(condition.RequestBlocked.New("request", request).List(), blockers...)...)
 		return
 	}
 	if r := p.State.Replacement; r != nil && (r.Step != roles.StepJoin || r.Successor != id) {
@@ -64,9 +59,9 @@ func RequestBlockers(in roles.Input, id roles.NodeID, request roles.Request) con
 		return condition.InitMasterBusy.New().List()
 	case !p.removalBlocker(true).IsZero():
 		return p.removalBlocker(true).List()
-	case !in.IsAlive(id) && p.canStayOpen():
+	case !in.IsAlive(id) && p.canStayOpen(), !in.Health[id].EtcdServing && p.survivor(true) != "":
 		return nil
-	case request == roles.RequestReplace && p.successor() == "" && p.survivor(true) == "":
+	case request == roles.RequestReplace && p.successor() == "":
 		return p.noSuccessorReasons()
 	}
 	return nil

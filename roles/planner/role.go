@@ -78,6 +78,8 @@ func (p *planner) planRole(m roles.Member, masters []roles.NodeID, init roles.No
 	current := p.State.Roles[m.ID]
 	wanted, reason := desiredRole(p.Input, m, masters, init)
 	switch {
+	case current == roles.None && wanted.IsMaster() && tiebreakerBlocksGrowth(p.Input):
+		p.wait(m.ID, condition.TiebreakerRetiring.New())
 	case current == roles.None, current == roles.MasterHA && wanted == roles.MasterInit:
 		p.decide(roles.AssignRole{ID: m.ID, From: current, Role: wanted, Reason: reason})
 	case current == roles.Master && wanted == roles.MasterInit:

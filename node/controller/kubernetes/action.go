@@ -207,7 +207,7 @@ func (s dataState) resetIfRecovered() action {
 }
 
 // resetIfSoleSurvivor makes this node the only member of its etcd, once, after the site has declared the only other
-// member lost. It does nothing unless the local etcd's member list agrees.
+// member lost or leaving. It does nothing until that one has stopped, and unless the local etcd's member list agrees.
 func (s dataState) resetIfSoleSurvivor() action {
 	r := s.state.Replacement
 	switch {
@@ -215,7 +215,7 @@ func (s dataState) resetIfSoleSurvivor() action {
 		return action{}
 	case !s.state.UsesEtcd(), s.state.CAHash() == "":
 		return action{}
-	case s.resetWithout == r.EtcdMember, !IsSoleSurvivor(s.etcd, r.EtcdMember):
+	case s.resetWithout == r.EtcdMember, slices.Contains(s.runningMasters, r.Old), !IsSoleSurvivor(s.etcd, r.EtcdMember):
 		return action{}
 	}
 	after := s.marker

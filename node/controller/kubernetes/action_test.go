@@ -102,6 +102,7 @@ func TestNextAction_MatchesGoldenTranscripts(t *testing.T) {
 			c.state.Roles[self], c.marker, c.k3s.Running = roles.Worker, DataMarker{Epoch: 1}, true
 		})},
 		{"the only other etcd member is lost", all(running, etcd(false), lost(roles.Replacement{Old: "init", Survivor: self, EtcdMember: "b1", Step: roles.StepRemove}))},
+		{"the only other etcd member is leaving, and still runs", all(running, etcd(false), lost(roles.Replacement{Old: "init", Survivor: self, EtcdMember: "b1", Step: roles.StepRemove}), func(c *dataState) { c.runningMasters = []roles.NodeID{"init"} })},
 		{"the only other etcd member is lost, but etcd has a leader", all(running, etcd(true), lost(roles.Replacement{Old: "init", Survivor: self, EtcdMember: "b1", Step: roles.StepRemove}))},
 
 		{"a restore starts on this master while another master still runs", all(running, restore(self, roles.RestoreStarted), func(c *dataState) { c.runningMasters = []roles.NodeID{"init"} })},

@@ -37,7 +37,7 @@ func (c *Commands) Revoke(ctx context.Context, r api.RevokeRequest) (api.RevokeR
 	out := api.RevokeResult{ID: id.String(), Hostname: name, HasClusterKeys: hasClusterKeys(s, id), Notes: []string{}}
 	if slices.Contains(ledger.Masters(view), id) {
 		err := checkRevokeMaster(s, c.Ledger.Status().Voters, id, name)
-		out.NeedsRemoval = errors.Is(err, errEtcdMember) && !r.Confirm
+		out.NeedsRemoval = errors.Is(err, errNeedsRemoval) && !r.Confirm
 		if err != nil && !out.NeedsRemoval {
 			return api.RevokeResult{}, err
 		}
@@ -137,8 +137,9 @@ func wasMaster(view decisions.View, id peer.ID) bool {
 	return err == nil && (removed.Value.Role.IsMaster() || removed.Value.RoleGeneration > 0)
 }
 
-// errEtcdMember exists because no other master can join while a lost etcd member remains.
-var errEtcdMember = errors.New("it must be removed from etcd first")
+// errNeedsRemoval is for a master that cannot simply be cut off. No other master can join while a lost etcd member
+// remains, and the planner must order the change of voters if there are only two, or a tiebreaker.
+var errNeedsRemoval = errors.New("it must be removed from the site first")
 
 // checkRevokeMaster refuses to revoke a master if the site would lose quorum.
 func checkRevokeMaster(s *site.Snapshot, voters []peer.ID, id peer.ID, name string) error {
@@ -160,8 +161,8 @@ func checkRevokeMaster(s *site.Snapshot, voters []peer.ID, id peer.ID, name stri
 		return fmt.Errorf(
 			"%w: %s is the only master. Without it the site has no quorum, and the cluster's data is on its disk",
 			api.ErrRefused, name)
-	case s.State.UsesEtcd():
-		return fmt.Errorf("%w: %s is a master, and %w", api.ErrRefused, name, errEtcdMember)
+	case s.State.UsesEtcd(), len(rest) == 1, s.State.Tiebreaker.IsAssigned():
+		return fmt.Errorf("%w: %s is a master, and %w", api.ErrRefused, name, errNeedsRemoval)
 	case len(up) < needed:
 		return fmt.Errorf("%w: without %s, quorum requires %d of %d masters (online: %d). Start the other masters first",
 			api.ErrRefused, name, needed, len(rest), len(up))

@@ -57,10 +57,11 @@ func TestRevocation_RefusesToRemoveRequiredMaster(t *testing.T) {
 		voters []peer.ID
 		id     peer.ID
 	}{
-		"removed from etcd":                   {roles.Policy{Kubernetes: true, HA: true}, []peer.ID{self, other}, other},
+		"must be removed from the site":       {roles.Policy{Kubernetes: true, HA: true}, []peer.ID{self, other}, other},
 		"cannot revoke itself":                {roles.Policy{}, []peer.ID{self, other}, self},
 		"is the only master":                  {roles.Policy{}, []peer.ID{other}, other},
-		"requires 1 of 1 masters (online: 0)": {roles.Policy{}, []peer.ID{self, other}, other},
+		"removed from the site first":         {roles.Policy{}, []peer.ID{self, other}, other},
+		"requires 2 of 2 masters (online: 0)": {roles.Policy{}, []peer.ID{self, other, "third"}, other},
 	} {
 		s := &site.Snapshot{Self: site.NodeID(self), State: roles.State{Policy: c.policy}}
 		err := checkRevokeMaster(s, c.voters, c.id, "kiosk-2")
