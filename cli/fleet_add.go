@@ -18,7 +18,8 @@ Then create a token for each new row, including those that you have written your
 
 The label "ring" orders the sites for every change. The label "boxes" is the number
 of a site's machines: it forms once all have met, and up to three become masters.
-Two masters use the first relay as their witness. The files can override all that.`,
+Two masters use the first relay as their witness; without a relay, a site of two has
+one master. The files can override all that.`,
 		Example: `  muster fleet add shop-1 ring=0 boxes=2
   muster fleet add    # after you have pasted many rows`,
 		RunE: addSites,

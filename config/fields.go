@@ -169,7 +169,7 @@ var musterFields = []Field{
 	},
 	{
 		Key: "p2p.masters", Default: "1", Unit: "masters", Min: 1, Max: 5,
-		Description: "The number of masters: 1, 2, 3 or 5. Two masters with a `p2p.witness` tolerate the loss of " +
+		Description: "The number of masters: 1, 2, 3 or 5. Two masters require a `p2p.witness`, and tolerate the loss of " +
 			"either. Four are rejected, because they tolerate no more failures than three.",
 		KairosNote: "Muster only. Kairos has `p2p.auto.ha.master_nodes`.",
 		impact:     atCommit, target: func(c *Config) any { return &c.P2P.masters },
@@ -183,7 +183,7 @@ var musterFields = []Field{
 		Key: "p2p.auto.ha.master_nodes", Default: "0", Unit: "additional masters", Min: 0, Max: 4,
 		Description: "Kairos's alternative to `p2p.masters`. It counts one less: 2 means three masters. With " +
 			"`p2p.auto.ha.enable: true`, the default is 2.",
-		KairosNote: "Kairos accepts any even total, and its two masters tolerate no failure.",
+		KairosNote: "Kairos accepts any even total, and two masters without a witness, which tolerate no failure.",
 		impact:     derived, target: func(c *Config) any { return &c.P2P.Auto.HA.MasterNodes },
 	},
 	{

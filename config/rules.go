@@ -167,9 +167,8 @@ func (r rules) applyMasters() {
 	c.P2P.masters = c.P2P.Masters()
 	ha.MasterNodes = c.P2P.masters - 1
 	switch n := c.P2P.masters; {
-	case n == 2 && c.P2P.Witness == "" && !c.P2P.VPN.Create:
-		r.Errorf(c.Origin(key), key, "two masters require p2p.witness when p2p.vpn.create is false, because "+
-			"they cannot host the tiebreaker without the VPN")
+	case n == 2 && c.P2P.Witness == "":
+		r.Errorf(c.Origin(key), key, "two masters require a witness: set p2p.witness, or use 1 or 3 masters")
 	case n == 4 && key == total:
 		r.Errorf(c.Origin(key), key, "4 masters tolerate no more failures than 3; use 3 or 5")
 	case n == 4:

@@ -292,15 +292,16 @@ func TestPolicyDrift_ReportsEachDifference(t *testing.T) {
 }
 
 func TestPolicyDrift_IgnoresDefaultSettings(t *testing.T) {
+	const witness = "witness1-aaaaaaaaaaaaaaaaaaaaaaaaaa@192.0.2.9:4849"
 	for text, want := range map[string]int{
 		"": 0, "minimum_nodes: 5": 0, "replace_after: 15m": 1, "replace_after: 30m": 0, "dynamic_roles: true": 1,
-		"auto: {ha: {master_nodes: 1}}": 0, "auto: {ha: {master_nodes: 2}}": 1,
+		"auto: {ha: {master_nodes: 1}}, witness: " + witness: 0, "auto: {ha: {master_nodes: 2}}": 1,
 	} {
 		c, _, err := config.Parse("c.yaml", []byte("#cloud-config\np2p: {network_token: a, "+text+"}\n"), nil)
 		require.NoError(t, err)
 		site := member.PolicyOf(c)
 		site.MinimumNodes, site.ReplaceAfter, site.DynamicRoles = 2, 30*time.Minute, false
-		site.HA, site.AdditionalMasters, site.Witness = true, 1, "witness1-x@192.0.2.9:4849"
+		site.HA, site.AdditionalMasters, site.Witness = true, 1, witness
 		site.Auto, site.VIP = false, netip.MustParseAddr("192.0.2.10")
 		require.Len(t, policyDrift(desiredPolicy(c, site), site), want, text)
 	}

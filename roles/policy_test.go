@@ -35,7 +35,7 @@ func TestPolicy_RejectsInvalidSettings(t *testing.T) {
 		"one master in HA":          {masters(0), ""},
 		"three masters":             {masters(2), ""},
 		"five masters":              {masters(4), ""},
-		"two masters":               {masters(1), ""},
+		"two masters":               {masters(1), "two masters require a witness: set p2p.witness, or use 1 or 3 masters"},
 		"two masters and a witness": {func(p *Policy) { masters(1)(p); p.Witness = "witness1-x@10.0.0.3:4849" }, ""},
 		"no witness":                {func(p *Policy) { p.Witness = "10.0.0.3:4849" }, "the line that `muster relay add` prints"},
 		"four masters":              {masters(3), "the total would be 4"},
@@ -231,7 +231,8 @@ func TestPolicy_RejectsChangesToImmutableSettings(t *testing.T) {
 		"set `p2p.masters: 1`")
 	require.NoError(t, change(func(p *Policy) { p.AdditionalMasters = 0 }))
 	require.NoError(t, change(func(p *Policy) { p.AdditionalMasters = 4 }))
-	require.NoError(t, change(func(p *Policy) { p.AdditionalMasters = 1 }))
+	require.NoError(t, change(func(p *Policy) { p.AdditionalMasters, p.Witness = 1, "witness1-x@10.0.0.3:4849" }))
+	require.ErrorContains(t, change(func(p *Policy) { p.AdditionalMasters = 1 }), "require a witness")
 	require.ErrorContains(t, change(func(p *Policy) { p.AdditionalMasters = 3 }), "tolerates no more failures")
 	require.ErrorContains(t, change(func(p *Policy) { p.ExternalDB = "db" }), "ha.external_db cannot change")
 	require.ErrorContains(t, change(func(p *Policy) { p.Range = netip.MustParsePrefix("10.9.0.0/16") }),
@@ -239,7 +240,7 @@ func TestPolicy_RejectsChangesToImmutableSettings(t *testing.T) {
 
 	one := policyWith(func(p *Policy) { p.Range = site.Range })
 	two := one
-	two.HA, two.AdditionalMasters = true, 1
+	two.HA, two.AdditionalMasters, two.Witness = true, 1, "witness1-x@10.0.0.3:4849"
 	require.NoError(t, one.CheckChange(two))
 	one.ExternalDB, two.ExternalDB = "db", "db"
 	require.ErrorContains(t, one.CheckChange(two), "ha.enable cannot change in a running site: K3s can migrate only SQLite")

@@ -36,10 +36,14 @@ func setSizeDefaults(p2p *tree.Node, labels map[string]string) {
 		}
 	}
 	setDefault("minimum_nodes", "!!int", strconv.Itoa(boxes))
-	if p2p.Get("auto").Get("ha") == nil { // Kairos's way to set the masters
-		setDefault("masters", "!!int", strconv.Itoa(min(boxes, maxDefaultMasters)))
+	masters, relays := min(boxes, maxDefaultMasters), items(p2p.Get("relays"))
+	if masters == 2 && len(relays) == 0 && p2p.Get("witness").IsBlank() {
+		masters = 1 // two require a witness
 	}
-	if relays := items(p2p.Get("relays")); len(relays) > 0 && field(p2p, "masters") == "2" {
+	if p2p.Get("auto").Get("ha") == nil { // Kairos's way to set the masters
+		setDefault("masters", "!!int", strconv.Itoa(masters))
+	}
+	if len(relays) > 0 && field(p2p, "masters") == "2" {
 		if spec, err := witness.ParseRelaySpec(relays[0].Text); err == nil {
 			setDefault("witness", "!!str", spec.Witness().String())
 		}

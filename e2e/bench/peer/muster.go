@@ -293,6 +293,7 @@ p2p:
 	}
 	if nodes == 2 { // the lab gives a master ten times a worker's CPU weight, which would slow a stream between them
 		b.WriteString("  masters: 2\n")
+		b.WriteString("  witness: witness1-aaaaaaaaaaaaaaaaaaaaaaaaaa@127.0.0.1:4849 # required; no master fails here\n")
 	}
 	b.WriteString("k3s:\n  enabled: false\n")
 	return b.Bytes()

@@ -31,7 +31,7 @@ func NewLANSite(t *testing.T) *LANSite {
 		t: t, nodes: map[string]*identity.Identity{}, stores: map[string]*facts.Store{},
 	}
 	policy := roles.DefaultPolicy()
-	policy.HA, policy.AdditionalMasters = true, 1
+	policy.HA, policy.AdditionalMasters, policy.Witness = true, 1, "witness1-x@192.0.2.9:4849"
 	text, err := json.Marshal(policy)
 	require.NoError(t, err)
 	masters := []string{string(s.ID("m1")), string(s.ID("m2"))}

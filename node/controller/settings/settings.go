@@ -96,12 +96,16 @@ func (p *Plan) DeferPolicy() error {
 			delete(p.Policy, field)
 		}
 	}
+	if p.Policy["witness"] == "" { // two masters keep their witness until their number changes
+		p.Settings.PendingPolicy["witness"] = ""
+		delete(p.Policy, "witness")
+	}
 	return nil
 }
 
 // isPending reports whether an earlier revision has deferred a change of a key.
 func (p *Plan) isPending(key string) bool {
-	_, isPending := p.site.Settings.PendingPolicy[interruptingFields[key]]
+	_, isPending := p.site.Settings.PendingPolicy[cmp.Or(interruptingFields[key], strings.TrimPrefix(key, "p2p."))]
 	return isPending
 }
 

@@ -260,8 +260,25 @@ func TestWindow_HoldsNewValuesAndRestartOfK3s(t *testing.T) {
 	})
 }
 
+const witnessLine = "p2p.witness: witness1-aaaaaaaaaaaaaaaaaaaaaaaaaa@192.0.2.9:4849\n"
+
+// A policy with two masters and no witness is invalid, so the two changes must commit together.
+func TestWindow_KeepsWitnessUntilMastersChange(t *testing.T) {
+	inOpenShop(t, func(s *shop) {
+		s.apply(true, till("v1", "old")+"p2p.masters: 2\n"+witnessLine)
+		s.run()
+		s.apply(false, till("v1", "old")+"p2p.masters: 3\n")
+		s.run()
+		require.NotEmpty(s.t, s.Snapshot().State.Policy.Witness)
+		s.awaitWindow()
+		s.run()
+		require.Equal(s.t, 3, s.Snapshot().State.Policy.MasterCount())
+		require.Empty(s.t, s.Snapshot().State.Policy.Witness)
+	})
+}
+
 func TestWindow_HoldsGrowthToTwoMasters(t *testing.T) {
-	text := till("v1", "old") + "p2p.masters: 2\n"
+	text := till("v1", "old") + "p2p.masters: 2\n" + witnessLine
 	for name, c := range map[string]struct {
 		then    func(*shop)
 		masters int
