@@ -27,7 +27,8 @@ var (
 	})
 	RestartAwaitsTiebreaker = define(Definition{
 		Code: "RestartAwaitsTiebreaker", Type: TypeRestartPending, Severity: Pending,
-		Message: "The reboot is waiting until the tiebreaker has moved to the other master.",
+		Message: "The restart is waiting for the tiebreaker. Without it, writes would stop until this master is back.",
+		Remedy:  skipGates,
 	})
 	RestartAwaitsVIP = define(Definition{
 		Code: "RestartAwaitsVIP", Type: TypeRestartPending, Severity: Pending,

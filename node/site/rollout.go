@@ -28,7 +28,7 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 		Strategy: s.Settings.Strategy, Window: s.Settings.Window, DrainTimeout: s.Settings.DrainTimeout,
 		Release: s.Settings.Release, ReleaseSerial: s.Settings.ReleaseSerial, ReleaseFailure: s.Settings.ReleaseFailure,
 		Values: s.Settings.Values, ConfigurationPending: s.IsConfigurationPending(),
-		WithoutKubernetes: !s.State.Policy.Kubernetes,
+		WithoutKubernetes: !s.State.Policy.Kubernetes, AwaitsTiebreaker: s.State.IsAwaitingTiebreaker(),
 	}
 	if s.IsCoordinator() {
 		p.Coordinator = string(s.Self)

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -42,4 +43,32 @@ func TestGatedReboots_OmitsRollbacksAndHaltedRollouts(t *testing.T) {
 	s.machine("m2").Request = RestartRequest{}
 	require.Empty(t, s.GatedReboots())
 	require.Contains(t, Apply(s.State, Next(s)...).Leases, "w1")
+}
+
+func TestRestart_AwaitsTiebreakerUnlessItCannotWait(t *testing.T) {
+	now := func(m *Machine) { m.Request.Now = true }
+	restartsK3s := func(m *Machine) {
+		m.Request.Subject = Subject{KindConfiguration, "c2"}
+		m.Configuration.RestartScope = "k3s"
+	}
+	for name, c := range map[string]struct {
+		change func(*Input)
+		waits  bool
+	}{
+		"a master's reboot":           {withMachine("m2", requestsReboot), true},
+		"a master's new K3s settings": {withMachine("m2", restartsK3s), true},
+		"a master's certificates":     {withMachine("m2", requestsK3sRestart), false},
+		"an urgent reboot":            {withMachine("m2", requestsReboot, now), false},
+		"a worker's reboot":           {withMachine("w1", requestsReboot), false},
+		"skipped gates":               {func(s *Input) { requestsReboot(s.machine("m2")); s.State.SkipsGates = true }, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := testSite(c.change)
+			s.Machines = slices.DeleteFunc(s.Machines, func(m *Machine) bool { return m.ID == "m3" })
+			require.Len(t, Apply(s.State, Next(s)...).Leases, 1, "two masters without a tiebreaker restart one at a time")
+			s.AwaitsTiebreaker = true
+			require.Equal(t, c.waits, len(Apply(s.State, Next(s)...).Leases) == 0)
+			require.Equal(t, c.waits, RequestWaitReason(s, "m2").Code == condition.RestartAwaitsTiebreaker)
+		})
+	}
 }

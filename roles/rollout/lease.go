@@ -108,10 +108,20 @@ func (r restart) checkSite() condition.List {
 	switch {
 	case !r.BlockedReason.IsZero() && !completesReplacement:
 		return r.BlockedReason.List()
+	case r.AwaitsTiebreaker && r.m.Master && r.canAwaitTiebreaker():
+		return condition.RestartAwaitsTiebreaker.New().List()
 	case r.reboots():
 		return r.m.Postponement.About(r.m.ID).List()
 	}
 	return nil
+}
+
+// canAwaitTiebreaker reports whether the restart is a planned interruption. A [KindK3sRestart] is none, because it
+// renews a certificate or a token.
+func (r restart) canAwaitTiebreaker() bool {
+	interrupts := r.reboots() || r.requestInterruption(r.m) == InterruptionK3s
+	isUrgent := r.isRollback() || r.m.Request.Now || r.State.SkipsGates
+	return interrupts && !isUrgent
 }
 
 // checkQuorum keeps a master from restarting while another one is missing: masters are the voters of the ledger and

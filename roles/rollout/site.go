@@ -16,6 +16,8 @@ type Input struct {
 	Coordinator string
 	// BlockedReason is set while no node may restart, for example because a master is being replaced.
 	BlockedReason condition.Condition
+	// AwaitsTiebreaker means that the site's tiebreaker is not ready, so that a master's restart would stop all writes.
+	AwaitsTiebreaker bool
 	// Gate is set unless the conditions of upgrade.wait_for have just been seen to hold, or are skipped. No planned reboot
 	// gets a lease then.
 	Gate condition.Condition

@@ -64,7 +64,7 @@ type State struct {
 	Withdrawn bool `json:"withdrawn,omitempty"`
 	// Urgent is --now: what the configuration has yet to do waits for neither the window nor an earlier pause.
 	Urgent bool `json:"urgent,omitempty"`
-	// SkipsGates means that the current change waits for neither upgrade.wait_for nor a failing restart hook.
+	// SkipsGates means that the current change does not wait for upgrade.wait_for, a failing restart hook or a tiebreaker.
 	SkipsGates bool `json:"skips_gates,omitempty"`
 }
 

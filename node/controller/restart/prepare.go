@@ -6,7 +6,6 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/site"
-	"github.com/muster-edge/muster/roles"
 )
 
 const (
@@ -36,9 +35,6 @@ func (c *Controller) prepareReboot(ctx context.Context, s *site.Snapshot) condit
 	if time.Since(c.JoinedAt) < peerDiscoveryDelay {
 		return condition.RestartAwaitsPeers.New()
 	}
-	if needsTiebreakerHandover(s.State, s.Self) {
-		return condition.RestartAwaitsTiebreaker.New()
-	}
 	if failure := c.runHook(ctx, s); !failure.IsZero() {
 		return failure
 	}
@@ -59,17 +55,6 @@ func (c *Controller) prepareReboot(ctx context.Context, s *site.Snapshot) condit
 		_ = c.Etcd.MoveLeader(ctx) // if it fails, writes pause for one election
 	}
 	return condition.Condition{}
-}
-
-// needsTiebreakerHandover reports whether rebooting this node would cost a two-master site its quorum, because the node
-// stores the tiebreaker's vote or the tiebreaker is not an etcd member yet.
-func needsTiebreakerHandover(state roles.State, self roles.NodeID) bool {
-	tiebreaker := state.Tiebreaker
-	if tiebreaker == nil || tiebreaker.StoreNode == "" || len(state.Masters()) != 2 {
-		return false
-	}
-	lacksEtcdMember := state.UsesEtcd() && tiebreaker.EtcdMember == ""
-	return tiebreaker.StoreNode == self || lacksEtcdMember
 }
 
 // runHook runs the restart hook once under each lease, and returns its failure. That is a postponement, so the

@@ -182,21 +182,6 @@ func TestReboot_RequestsAnotherLeaseForNewImage(t *testing.T) {
 	})
 }
 
-func TestReboot_WaitsForTiebreakerHandover(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := newFixture(t)
-		f.plan()
-		s := *f.rig.Snapshot()
-		s.State.Roles = map[roles.NodeID]roles.Role{s.Self: roles.MasterInit, "other": roles.MasterHA}
-		s.State.Members = []roles.Member{{ID: s.Self}, {ID: "other"}}
-		s.State.Tiebreaker = &roles.Tiebreaker{StoreNode: s.Self}
-		conditions, err := f.rig.Reconcile(t.Context(), &s)
-		require.NoError(t, err)
-		require.Equal(t, condition.RestartAwaitsTiebreaker.New().List(), conditions)
-		require.Zero(t, f.rig.HookRuns)
-	})
-}
-
 func TestStore_IgnoresDamagedFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
