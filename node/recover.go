@@ -99,7 +99,7 @@ func (m *siteMember) planRecovery(
 		Own: m.ledger.View(), Serving: a.cluster.IsServing(ctx), EtcdVoters: site.CountEtcdVoters(m.k3s.Etcd.Members()),
 		KnownCA: k3s.KnownCAHash(), HasDatastore: k3s.HasDatastore(),
 		DatastoreCorrupt: a.distro.State().Datastore.Corruption != nil, Facts: map[peer.ID]site.Facts{}, Name: a.nameOf,
-		Backup: backup, Behind: m.tiebreaker.IsBehind(), LastInSync: kubernetes.EtcdLastInSync(a.opts.StateDir),
+		Backup: backup, LastInSync: kubernetes.EtcdLastInSync(a.opts.StateDir),
 	}
 	for _, f := range a.facts.All() {
 		if facts, ok := a.factCache.Get(f.ID); ok && f.ID != in.Self {

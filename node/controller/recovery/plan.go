@@ -38,7 +38,6 @@ type Input struct {
 	// HasDatastore reports that this node's disk holds the datastore of a server.
 	HasDatastore     bool
 	DatastoreCorrupt bool      // K3s cannot start with that datastore
-	Behind           bool      // the other of two masters has written without this one's etcd
 	LastInSync       time.Time // when this etcd was last up to date, or zero if unknown
 	LoseNewer        bool
 	Name             func(peer.ID) string
@@ -202,7 +201,6 @@ func (in Input) refusals() condition.List {
 		case s.Site != own:
 			all = append(all, condition.RivalGenerationExists.New(
 				"node", s.Node, "other", generation, "generation", generations.Format(own.Generation)))
-		case s.Coordinator == in.Self.String() && in.isStranded():
 		case s.Coordinator != "":
 			all = append(all, condition.QuorumExists.New("node", s.Node, "coordinator", s.Coordinator))
 		case s.Voter && !s.AwaitsVote && slices.Contains(in.Status.Voters, s.Node):
@@ -261,20 +259,6 @@ func (in Input) refusalsWithoutData() (all condition.List) {
 // reachableMasters returns the other masters that responded to the survey.
 func (in Input) reachableMasters() []peer.ID {
 	return slices.DeleteFunc(in.masters(), func(id peer.ID) bool { return id == in.Self || !in.isReachable(id) })
-}
-
-// isStranded reports whether this master has quorum only through the tiebreaker, while its Kubernetes waits for data
-// that only the other master has. That data is either the writes that the other master accepted alone, or the whole
-// datastore if this master had not joined yet. If the other master's disk is lost, only a recovery ends the wait.
-func (in Input) isStranded() bool {
-	if !in.State.Tiebreaker.IsAssigned() || in.Serving {
-		return false
-	}
-	lacksData := in.Behind || !in.holdsClusterData(in.Self)
-	return lacksData && !slices.ContainsFunc(in.State.Masters(), func(id roles.NodeID) bool {
-		other, err := site.PeerOf(id)
-		return err != nil || (other != in.Self && in.isReachable(other))
-	})
 }
 
 // unreachableNewerCopies returns the unreachable nodes that were last seen with a newer ledger than any that was found.

@@ -66,35 +66,6 @@ func TestRecovery_IsRefusedWhileQuorumExists(t *testing.T) {
 	require.Equal(t, condition.QuorumExists.New("node", other, "coordinator", self), in.refusals()[0])
 }
 
-// The second master's agent has been running, but its K3s has not. Then the first master's disk fails. With the
-// witness, the second master has quorum, but its etcd waits forever.
-func TestRecovery_IsAllowedOnStrandedMaster(t *testing.T) {
-	self, err := site.PeerOf(sitetest.A)
-	require.NoError(t, err)
-	other, err := site.PeerOf(sitetest.B)
-	require.NoError(t, err)
-	in := Input{
-		Self: self, Status: ledger.Status{Voters: []peer.ID{self, other}}, LoseNewer: true, Behind: true,
-		State: roles.State{Roles: map[roles.NodeID]roles.Role{
-			site.NodeID(self): roles.MasterInit, site.NodeID(other): roles.MasterHA,
-		}, Members: []roles.Member{{ID: site.NodeID(self)}, {ID: site.NodeID(other)}}, Tiebreaker: &roles.Tiebreaker{Witness: "w"}},
-		Survey: []ledger.SurveyResult{{Node: self, Voter: true, Coordinator: self.String()}},
-		Name:   func(peer.ID) string { return "kiosk-2" },
-	}
-	require.Empty(t, in.refusals())
-	in.Serving = true
-	require.Equal(t, condition.QuorumExists, in.refusals()[0].Code)
-	in.Serving, in.Behind = false, false
-	require.Equal(t, condition.QuorumExists, in.refusals()[0].Code, "its etcd elects a leader by itself")
-	in.Behind, in.Survey = true, append(in.Survey, ledger.SurveyResult{Node: other, Coordinator: self.String()})
-	require.Equal(t, condition.QuorumExists, in.refusals()[0].Code, "the other master is there")
-
-	in.Behind, in.Survey = false, in.Survey[:1]
-	require.False(t, in.isStranded())
-	in.State.Policy.Kubernetes, in.State.Epoch = true, &roles.Epoch{N: 1, CAHash: "c0ffee"}
-	require.True(t, in.isStranded(), "it was about to join the other one's Kubernetes, and has nothing")
-}
-
 func TestRecovery_DeletesOnlyKeysThatItsMasterCannotRead(t *testing.T) {
 	lost, promoted := controllertest.NewIdentity(t).ID(), controllertest.NewIdentity(t).ID()
 	sealed, err := secrets.Seal([]byte("keys"), []peer.ID{lost})
