@@ -213,7 +213,7 @@ func TestWriteWhy_DescribesFaultToleranceAndDiskProtection(t *testing.T) {
 		{Masters: 2, Online: 1, Lagging: "n2"},
 		{Masters: 2, Online: 2},
 		{Masters: 2, Online: 2, Failures: 1, Witness: "192.0.2.9:4849"},
-		{Masters: 2, Online: 2, Failures: 1, TiebreakerNode: "n1", Expendable: "n2"},
+		{Masters: 2, Online: 2, PlainMajority: true},
 		{Masters: 5, Online: 5, Failures: 2},
 	} {
 		require.NoError(t, WriteWhy(&out, Status{Masters: 2, FaultTolerance: tolerance}))

@@ -20,10 +20,8 @@ type FaultTolerance struct {
 	Lagging string `json:"lagging,omitempty"`
 	// Witness is the address of the witness that breaks the tie between two masters.
 	Witness string `json:"witness,omitempty"`
-	// TiebreakerNode is the master that stores the tiebreaker in a two-master site. Only the other master, Expendable,
-	// may fail.
-	TiebreakerNode string `json:"tiebreaker_node,omitempty"`
-	Expendable     string `json:"expendable,omitempty"`
+	// PlainMajority means that the site has two masters but is configured for more, so it gets no tiebreaker.
+	PlainMajority bool `json:"plain_majority,omitempty"`
 	// BackupNode stores a backup of the only master's datastore, which was taken at BackupTime.
 	BackupNode string    `json:"backup_node,omitempty"`
 	BackupTime time.Time `json:"backup_time,omitzero"`
@@ -38,10 +36,6 @@ func (t FaultTolerance) String() string {
 			t.BackupNode, t.BackupTime.Local().Format(time.DateTime))
 	case t.Masters == 1:
 		return "none. The site has one master."
-	case t.TiebreakerNode != "":
-		return fmt.Sprintf("only %s may fail, because %s stores the tiebreaker. "+
-			"With a witness (`muster relay`) on another machine, either master may fail.",
-			t.Expendable, t.TiebreakerNode)
 	case t.Witness != "":
 		return "either master may fail while the witness at " + t.Witness + " is reachable."
 	case t.Failures > 0:
@@ -52,6 +46,8 @@ func (t FaultTolerance) String() string {
 		return fmt.Sprintf("none. Masters online: %d of %d. Kubernetes serves on %d.", t.Online+t.Unready, t.Masters, t.Online)
 	case t.Online < t.Masters:
 		return fmt.Sprintf("none. Masters online: %d of %d.", t.Online, t.Masters)
+	case t.PlainMajority:
+		return "none. Quorum requires both masters. Add a machine, or set `p2p.masters: 2` with a witness, or `p2p.masters: 1`."
 	}
 	return "none. The tiebreaker is not active yet."
 }

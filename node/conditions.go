@@ -224,7 +224,7 @@ func (v siteView) quorumConditions() condition.List {
 			"nodes", condition.IDs(down), "network", lan, "range", v.state.Policy.Range))
 	}
 	isHalfOfPair := len(voters) == 2 && len(down) == 1
-	if t := v.state.Tiebreaker; isHalfOfPair && t != nil && t.StoreNode == "" {
+	if t := v.state.Tiebreaker; isHalfOfPair && t.IsAssigned() {
 		all = append(all, condition.QuorumLostWithWitness.New("nodes", condition.IDs(down), "witness", t.WitnessAddress()))
 	}
 	// QuorumLost suppresses EtcdQuorumLost, which in turn suppresses the failures of the API servers.

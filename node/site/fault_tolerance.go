@@ -43,27 +43,17 @@ func (s *Snapshot) FaultTolerance(status ledger.Status) api.FaultTolerance {
 	}
 	quorum := (len(masters)+tiebreakers)/2 + 1
 	t.Failures = max(0, t.Online+tiebreakers-quorum)
-	if t.Failures == 0 || tiebreakers == 0 {
-		return t
-	}
-	store := s.State.Tiebreaker.StoreNode
-	if store == "" {
+	if t.Failures > 0 && tiebreakers > 0 {
 		t.Witness = s.State.Tiebreaker.WitnessAddress()
-		return t
 	}
-	t.TiebreakerNode = s.State.DisplayName(store)
-	for _, id := range masters {
-		if id != store {
-			t.Expendable = s.State.DisplayName(id)
-		}
-	}
+	t.PlainMajority = len(masters) == 2 && s.State.Policy.MasterCount() > 2 && tiebreakers == 0
 	return t
 }
 
 // hasActiveTiebreaker reports whether a tiebreaker votes in both etcd and the ledger.
 func (s *Snapshot) hasActiveTiebreaker(status ledger.Status) bool {
 	t := s.State.Tiebreaker
-	if t == nil || !t.Stored || t.Exposed {
+	if !t.IsAssigned() || s.State.HasFormerTiebreaker() {
 		return false
 	}
 	inEtcd := t.EtcdMember != "" || !s.State.UsesEtcd()

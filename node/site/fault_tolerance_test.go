@@ -12,7 +12,9 @@ import (
 )
 
 func TestFaultTolerance_ReportsSurvivableFailures(t *testing.T) {
-	witnessed := &roles.Tiebreaker{N: 1, Witness: "witness1-x@192.0.2.9:4849", Stored: true, EtcdMember: "f"}
+	const witness = "witness1-x@192.0.2.9:4849"
+	pair := [2]roles.NodeID{"a", "b"}
+	witnessed := &roles.Tiebreaker{N: 1, Masters: pair, Witness: witness, EtcdMember: "f"}
 	for name, c := range map[string]struct {
 		masters int
 		serve   int // how many masters serve, from the first
@@ -24,18 +26,12 @@ func TestFaultTolerance_ReportsSurvivableFailures(t *testing.T) {
 		"two masters and a witness": {
 			2, 2, witnessed, api.FaultTolerance{Failures: 1, Masters: 2, Online: 2, Witness: "192.0.2.9:4849"}, nil,
 		},
-		"two masters, one of which keeps the vote": {
-			2, 2, &roles.Tiebreaker{N: 1, StoreNode: "a", Stored: true, EtcdMember: "f"},
-			api.FaultTolerance{Failures: 1, Masters: 2, Online: 2, TiebreakerNode: "a", Expendable: "b"},
-			nil,
-		},
+		"two masters that are left of three": {2, 2, nil, api.FaultTolerance{Masters: 2, Online: 2, PlainMajority: true}, nil},
 		"the third member is not in etcd yet": {
-			2, 2, &roles.Tiebreaker{N: 1, StoreNode: "a", Stored: true},
-			api.FaultTolerance{Masters: 2, Online: 2},
-			nil,
+			2, 2, &roles.Tiebreaker{N: 1, Masters: pair, Witness: witness}, api.FaultTolerance{Masters: 2, Online: 2}, nil,
 		},
-		"a former master knows the key of the vote": {
-			2, 2, &roles.Tiebreaker{N: 1, StoreNode: "a", Stored: true, EtcdMember: "f", Exposed: true},
+		"the tiebreaker is retiring": {
+			2, 2, &roles.Tiebreaker{N: 1, Masters: pair, Witness: witness, EtcdMember: "f", Retiring: true},
 			api.FaultTolerance{Masters: 2, Online: 2},
 			nil,
 		},
@@ -60,7 +56,10 @@ func TestFaultTolerance_ReportsSurvivableFailures(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			policy := roles.DefaultPolicy()
-			policy.HA = true
+			policy.HA, policy.AdditionalMasters = true, 2
+			if c.third != nil {
+				policy.AdditionalMasters = 1
+			}
 			s := &Snapshot{Self: "a", nodes: nodeTable{byID: map[roles.NodeID]*nodeState{}}, State: roles.State{
 				Policy: policy, Tiebreaker: c.third, Roles: map[roles.NodeID]roles.Role{}, Names: map[roles.NodeID]string{},
 			}}
@@ -85,7 +84,7 @@ func TestFaultTolerance_ReportsSurvivableFailures(t *testing.T) {
 func TestFaultTolerance_IsZeroUntilAllVotersAreActive(t *testing.T) {
 	voters := []peer.ID{"a", "b"}
 	s := &Snapshot{nodes: nodeTable{byID: map[roles.NodeID]*nodeState{}}, State: roles.State{
-		Tiebreaker: &roles.Tiebreaker{N: 2, Witness: "witness1-x@192.0.2.9:4849", Stored: true},
+		Tiebreaker: &roles.Tiebreaker{N: 2, Masters: [2]roles.NodeID{NodeID(voters[0]), NodeID(voters[1])}, Witness: "witness1-x@192.0.2.9:4849"},
 		Roles:      map[roles.NodeID]roles.Role{},
 	}}
 	for _, voter := range voters {

@@ -84,7 +84,7 @@ func (p Redundancy) Probe(_ context.Context, s *site.Snapshot) health.Result {
 	switch t := s.FaultTolerance(p.Replica.Status()); {
 	case t.Online < t.Masters:
 		return health.ResultOf(condition.ControlPlaneDegraded.New("ready", t.Online, "total", t.Masters))
-	case t.Masters == 2 && s.State.Policy.Witness != "" && t.Witness == "":
+	case s.State.NeedsTiebreaker() && t.Witness == "":
 		return health.ResultOf(condition.WitnessNotVoting.New())
 	}
 	// The tiebreaker's controller polls the witness. Another request would cross the uplink.

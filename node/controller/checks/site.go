@@ -61,7 +61,7 @@ func MissingVoter(s roles.State) condition.Condition {
 	switch wanted, masters := s.Policy.MasterCount(), len(s.Voters()); {
 	case masters < wanted:
 		return condition.MasterSlotsOpen.New("open", wanted-masters, "total", wanted)
-	case masters == 2 && s.Policy.Witness != "" && !s.Tiebreaker.IsStoredOn(s.Policy.Witness):
+	case s.NeedsTiebreaker() && !s.Tiebreaker.IsStoredOn(s.Policy.Witness):
 		return condition.WitnessNotVoting.New()
 	}
 	return condition.Condition{}
