@@ -95,7 +95,6 @@ func (m *siteMember) run(ctx context.Context) (err error) {
 	controllers := m.controllers()
 	a.member.Store(m)
 	a.markSiteLoaded()
-	defer m.tiebreaker.Close()
 	defer func() { err = errors.Join(err, m.bundleMirror.Close()) }()
 	defer func() { err = errors.Join(err, l.Close()) }()
 	a.setPhase(api.PhaseJoining, condition.Condition{})

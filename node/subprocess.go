@@ -3,6 +3,8 @@ package node
 import (
 	"context"
 
+	"github.com/muster-edge/muster/k3s/upstream"
+	"github.com/muster-edge/muster/node/controller/checks"
 	"github.com/muster-edge/muster/node/controller/tiebreaker"
 	"github.com/muster-edge/muster/vpn"
 )
@@ -18,5 +20,13 @@ func ServeVPNDevice(ctx context.Context, name string) error { return vpn.ServeDe
 
 // ServeTiebreakerProxy runs the proxy that acts as etcd's third member in this process. See [tiebreaker.ServeProxy].
 func ServeTiebreakerProxy(ctx context.Context, file string) error {
-	return tiebreaker.ServeProxy(ctx, "", file)
+	return tiebreaker.ServeProxy(ctx, "", file, diskSyncer(checks.Linux{}, upstream.DataDir))
+}
+
+// diskSyncer returns a function that makes a synced write to a directory's disk.
+func diskSyncer(host checks.Host, dir string) func() error {
+	return func() error {
+		_, err := host.SyncWrite(dir)
+		return err
+	}
 }

@@ -26,6 +26,8 @@ type Tiebreaker struct {
 	Nonce string `json:"nonce,omitempty"`
 	// EtcdMember is the voter's ID in etcd, in hexadecimal; "" while it is not a member.
 	EtcdMember string `json:"etcd_member,omitempty"`
+	// Joined is set once that member is a voter. It begins as a learner beside a sole master.
+	Joined bool `json:"joined,omitempty"`
 	// Retiring means that it is removed wherever the other voters have quorum without it. Until then it still votes.
 	Retiring bool `json:"retiring,omitempty"`
 }
@@ -35,6 +37,7 @@ func checkTiebreaker(c change[Tiebreaker]) error {
 	next, old := c.new, c.old
 	advanced := old
 	advanced.EtcdMember = next.EtcdMember
+	advanced.Joined = old.Joined || next.Joined
 	advanced.Retiring = old.Retiring || next.Retiring
 	switch {
 	case next.EtcdMember != "" && !etcdMemberIDPattern.MatchString(next.EtcdMember):
@@ -66,6 +69,10 @@ func (t *Tiebreaker) IsStoredOn(spec string) bool {
 	return t.IsAssigned() && SameWitness(t.Witness, spec)
 }
 
+// HasLeftEtcd reports whether a retiring tiebreaker may now leave the virtual IP's voters, and then the ledger's. The
+// ledger comes last, because its quorum is what allows the other changes, or a replacement if a master fails meanwhile.
+func (t Tiebreaker) HasLeftEtcd() bool { return t.Retiring && t.EtcdMember == "" }
+
 func (t *Tiebreaker) isAmong(masters []NodeID) bool {
 	return slices.Contains(masters, t.Masters[0]) && slices.Contains(masters, t.Masters[1])
 }
@@ -86,7 +93,7 @@ func (s State) HasFormerTiebreaker() bool {
 // Without one, the loss of either master would block all writes.
 func (s State) IsAwaitingTiebreaker() bool {
 	t := s.Tiebreaker
-	isComplete := t.IsAssigned() && (t.EtcdMember != "" || !s.HasEtcd())
+	isComplete := t.IsAssigned() && (t.Joined || !s.HasEtcd())
 	return s.HasFormerTiebreaker() || (s.NeedsTiebreaker() && !isComplete)
 }
 

@@ -96,17 +96,9 @@ var (
 		Code: "VoterStillRequired", Type: TypeRoleChanging, Severity: Pending,
 		Message: "The node is no longer a master, but its vote is still required for a quorum.",
 	})
-	VoterAwaitsWitness = define(Definition{
-		Code: "VoterAwaitsWitness", Type: TypeRoleChanging, Severity: Pending,
-		Message: "The master will become a ledger voter once the witness responds.",
-	})
-	VoterRemovalAwaitsWitness = define(Definition{
-		Code: "VoterRemovalAwaitsWitness", Type: TypeRoleChanging, Severity: Pending,
-		Message: "The node is no longer a master, but remains a ledger voter until the witness responds.",
-	})
 	VoterAwaitsTiebreaker = define(Definition{
 		Code: "VoterAwaitsTiebreaker", Type: TypeRoleChanging, Severity: Pending,
-		Message: "The master will become a ledger voter once there is a tiebreaker.",
+		Message: "The master will become a ledger voter once the tiebreaker is ready for it.",
 	})
 	VoterAwaitsSecrets = define(Definition{
 		Code: "VoterAwaitsSecrets", Type: TypeRoleChanging, Severity: Pending,

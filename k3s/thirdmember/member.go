@@ -1,7 +1,7 @@
 // Package thirdmember implements an etcd member that votes but stores no data.
 //
 // A two-member cluster loses quorum when either member fails. A regular third member would need a third machine that
-// stores all of the site's data. This member consists of a [witness.Proxy] on each of the two machines, and three
+// stores all of the site's data. This member consists of a [witness.Proxy] on each of the two machines, and a few
 // numbers stored on a witness. Its peer URL is a loopback address, so each etcd reaches the proxy on its own machine:
 //
 //	machine A                      machine B
@@ -56,6 +56,8 @@ const (
 type Member struct {
 	// ID is the third member's etcd ID. Messages for other IDs are ignored.
 	ID uint64
+	// Master is this node's ID, by which the witness knows it.
+	Master string
 	// Address is the listen address; see [Address].
 	Address string
 	// Root is prepended to K3s's paths.
@@ -134,6 +136,9 @@ func (m *Member) tickLoop(ctx context.Context) {
 			if q, wants := proxy.Next(now); wants {
 				m.queryWitness(q)
 			}
+			if proxy.ShouldYield(now) {
+				m.transferLeadership()
+			}
 		}
 		solo := proxy != nil && proxy.IsSolo()
 		due := solo && now.Sub(m.lastCatchUpCheck) >= catchUpCheckInterval && now.Sub(m.soloSince) >= minSoloDuration
@@ -168,12 +173,8 @@ func (m *Member) step(msg raftpb.Message) {
 		m.queryWitness(m.proxy.Campaign(msg.Term, msg.Type == raftpb.MsgPreVote))
 		return
 	case raftpb.MsgTimeoutNow:
-		etcd := m.session
-		m.tasks.Go(func() {
-			if err := m.forwardLeadership(m.ctx, etcd); err != nil {
-				m.Log.Warn("cannot forward etcd leadership from the tiebreaker to the other master", "error", err)
-			}
-		})
+		// An etcd that shuts down transfers leadership to its longest-connected peer, which may be the third member.
+		m.transferLeadership()
 		return
 	case raftpb.MsgHeartbeat, raftpb.MsgApp, raftpb.MsgSnap:
 	default:
@@ -202,6 +203,16 @@ func (m *Member) step(msg raftpb.Message) {
 		// This response omits the context, so it cannot confirm a linearizable read.
 		m.respond(raftpb.Message{Type: raftpb.MsgHeartbeatResp, Term: msg.Term})
 	}
+}
+
+// transferLeadership makes the local etcd transfer its leadership to the other master, in the background.
+func (m *Member) transferLeadership() {
+	etcd := m.session
+	m.tasks.Go(func() {
+		if err := m.requestTransfer(m.ctx, etcd); err != nil {
+			m.Log.Warn("cannot transfer etcd's leadership to the other master", "error", err)
+		}
+	})
 }
 
 func (m *Member) acknowledge() {
@@ -270,7 +281,7 @@ func (m *Member) respondToVote(q witness.PendingRequest, a witness.Response) {
 		msg.Type = raftpb.MsgPreVoteResp
 	}
 	if !a.Granted {
-		msg.Term, msg.Reject = a.Term, true
+		msg.Term, msg.Reject = a.Votes[witness.LogEtcd].Term, true
 	}
 	m.send(msg)
 }

@@ -111,7 +111,7 @@ func (m *Member) openSession(r *http.Request) (*session, context.Context, error)
 		m.session.cancel()
 	}
 	m.session, m.voter, m.peerCaughtUp = s, voter, false
-	m.proxy = witness.NewProxy(voter, func() bool { return m.peerCaughtUp })
+	m.proxy = witness.NewProxy(witness.LogEtcd, m.Master, func() bool { return m.peerCaughtUp })
 	return s, ctx, nil
 }
 
@@ -216,9 +216,8 @@ func (m *Member) receive(ctx context.Context, s *session) error {
 	}
 }
 
-// forwardLeadership redirects a leadership transfer from the third member to the other master. An etcd that shuts down
-// transfers leadership to its longest-connected peer, which may be the third member.
-func (m *Member) forwardLeadership(ctx context.Context, s *session) error {
+// requestTransfer asks the local etcd, in the other master's name, to transfer its leadership there.
+func (m *Member) requestTransfer(ctx context.Context, s *session) error {
 	ctx, cancel := context.WithTimeout(ctx, streamTimeout)
 	defer cancel()
 	config, err := peerTLSConfig(m.Root)

@@ -26,10 +26,10 @@ type raftNode struct {
 	*local
 	// superseded is a newer generation that this node has accepted. The node does not vote while it waits for that
 	// generation's snapshot.
-	superseded  uint64
-	changeMu    sync.Mutex                  // held while starting or stopping the voter
-	voter       atomic.Pointer[voter.Voter] // nil on a follower
-	tiebreakers voter.Tiebreakers
+	superseded uint64
+	changeMu   sync.Mutex                  // held while starting or stopping the voter
+	voter      atomic.Pointer[voter.Voter] // nil on a follower
+	witness    voter.Witness
 }
 
 // IsCoordinator reports whether this node is the Raft leader, has applied all entries of earlier terms and has
@@ -68,20 +68,20 @@ func (n *raftNode) TransferLeadership(ctx context.Context, to peer.ID) error {
 	return nil
 }
 
-// ReconcileVoters makes the masters the voters, as [voter.Voter.Reconcile] does.
-func (n *raftNode) ReconcileVoters(ctx context.Context, masters []peer.ID) (map[peer.ID]condition.Condition, error) {
+// ReconcileVoters makes the masters and a tiebreaker the voters, as [voter.Voter.Reconcile] does.
+func (n *raftNode) ReconcileVoters(ctx context.Context, masters []peer.ID, tiebreaker int) (map[peer.ID]condition.Condition, error) {
 	v := n.currentVoter()
 	if v == nil || len(masters) == 0 {
 		return nil, nil
 	}
-	return v.Reconcile(ctx, masters)
+	return v.Reconcile(ctx, masters, tiebreaker)
 }
 
-// SetTiebreaker configures the virtual third voter of a two-master site. query accesses its vote state on the witness.
-// All masters must use the same number; 0 means none. A moved or empty vote state needs a new number. ReconcileVoters
-// adds the tiebreaker to Raft, and removes it when there are more or fewer than two masters.
+// SetTiebreaker lets this node ask the virtual third voter of a two-master site for its vote. query accesses its vote
+// state on the witness. Both masters must use the same number, and another vote state needs a new one. The tiebreaker
+// votes once ReconcileVoters has added it.
 func (n *raftNode) SetTiebreaker(number int, query func(context.Context, witness.Request) (witness.Response, error)) {
-	n.tiebreakers.Set(number, query)
+	n.witness.Set(number, query)
 }
 
 // SetVoter starts or stops this node's Raft voter after a promotion or demotion. A newly started voter is a new Raft
@@ -164,17 +164,17 @@ func (n *raftNode) open(m meta) error {
 		return err
 	}
 	v, err := voter.Open(voter.Config{
-		Store:       store,
-		Host:        n.cfg.Host,
-		Protocol:    ProtocolRaft(m.Site),
-		Replica:     n.replica,
-		IsMaster:    func(id peer.ID) bool { return slices.Contains(Masters(n.View()), id) },
-		Tiebreakers: &n.tiebreakers,
-		Timing:      n.cfg.Timing.Timing,
-		Log:         n.cfg.Log,
-		Changed:     n.changed.Notify,
-		IsDiskHung:  n.cfg.IsDiskHung,
-		Genesis:     func() ([]byte, error) { return n.genesisCommand(m.Genesis) },
+		Store:      store,
+		Host:       n.cfg.Host,
+		Protocol:   ProtocolRaft(m.Site),
+		Replica:    n.replica,
+		IsMaster:   func(id peer.ID) bool { return slices.Contains(Masters(n.View()), id) },
+		Witness:    &n.witness,
+		Timing:     n.cfg.Timing.Timing,
+		Log:        n.cfg.Log,
+		Changed:    n.changed.Notify,
+		IsDiskHung: n.cfg.IsDiskHung,
+		Genesis:    func() ([]byte, error) { return n.genesisCommand(m.Genesis) },
 	})
 	if err != nil {
 		return err

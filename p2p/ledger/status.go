@@ -18,8 +18,7 @@ type Status struct {
 	// Solo is set if this node is one of two masters and commits without the other. The other master lacks those
 	// entries, so nothing can commit while this node is down.
 	Solo bool
-	// Tiebreakers lists the numbers of the voting tiebreakers known to this master: usually one, and two during a
-	// replacement.
+	// Tiebreakers lists the numbers of the voting tiebreakers known to this master. There is at most one.
 	Tiebreakers []int
 	Index       uint64
 

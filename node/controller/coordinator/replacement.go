@@ -40,8 +40,8 @@ type Replacement struct {
 type Raft interface {
 	site.LedgerReader
 	Leadership
-	// ReconcileVoters makes these nodes the voters, and returns those that it waits for.
-	ReconcileVoters(ctx context.Context, voters []peer.ID) (map[peer.ID]condition.Condition, error)
+	// ReconcileVoters makes these nodes and a tiebreaker (0 for none) the voters, and returns the nodes that it waits for.
+	ReconcileVoters(ctx context.Context, voters []peer.ID, tiebreaker int) (map[peer.ID]condition.Condition, error)
 }
 
 // K3s reports the state of K3s on this node.
@@ -78,7 +78,7 @@ func (r *Replacement) Reconcile(ctx context.Context, s *site.Snapshot) (conditio
 	if err != nil {
 		return nil, err
 	}
-	lagging, err := r.Raft.ReconcileVoters(ctx, voters)
+	lagging, err := r.Raft.ReconcileVoters(ctx, voters, desiredTiebreaker(s))
 	if err != nil {
 		return nil, err
 	}
@@ -98,20 +98,28 @@ func (r *Replacement) Reconcile(ctx context.Context, s *site.Snapshot) (conditio
 	return append(waiting, more...), err
 }
 
-// desiredVoters returns the masters that should vote now. A second master waits until the tiebreaker exists, or its loss
-// would stop the ledger. The coordinator enforces that, because a master that returns may still run its old Raft server.
+// desiredVoters returns the masters that should vote now. The coordinator enforces [roles.State.IsAwaitingTiebreaker],
+// because a master that returns may still run its old Raft server.
 func desiredVoters(s *site.Snapshot) (voters []roles.NodeID, waiting condition.List) {
-	masters, t := s.State.Voters(), s.State.Tiebreaker
-	isPending := len(masters) == 2 && t.IsAssigned() && !t.Stored
-	for _, id := range masters {
+	for _, id := range s.State.Voters() {
 		votes := slices.ContainsFunc(s.Voters, func(voter peer.ID) bool { return site.NodeID(voter) == id })
-		if isPending && len(s.Voters) == 1 && !votes {
+		if !votes && s.State.IsAwaitingTiebreaker() {
 			waiting = append(waiting, condition.VoterAwaitsTiebreaker.New().About(string(id)))
 		} else {
 			voters = append(voters, id)
 		}
 	}
 	return voters, waiting
+}
+
+// desiredTiebreaker returns the number of the tiebreaker that should vote in the ledger, or 0.
+func desiredTiebreaker(s *site.Snapshot) int {
+	t := s.State.Tiebreaker
+	vip, _, _ := roles.Read[roles.VIP](s.View, roles.KeyVIP) // its own controller reports the error
+	if !t.IsAssigned() || (t.HasLeftEtcd() && !vip.Value.HasWitness(t.N)) {
+		return 0
+	}
+	return t.N
 }
 
 // reconcileCluster removes the old node of a replacement from the cluster, and cleans up after nodes that begin a new
@@ -320,7 +328,7 @@ func (r *Replacement) clearAll(ctx context.Context, s *site.Snapshot, clusterExi
 				continue
 			}
 		}
-		if s.State.IsWaitingForTiebreaker(node) {
+		if s.State.Roles[node].IsMaster() && s.State.HasEtcd() && s.State.IsAwaitingTiebreaker() {
 			continue
 		}
 		role, _, err := roles.Read[roles.RoleRecord](s.View, roles.RoleKey(node))

@@ -419,7 +419,7 @@ func (in Input) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error) {
 			record.Value.Formed = false
 			set(roles.KeyEpoch)(record.Encode())
 		}
-		// If this master was promoted just before the loss, it would wait for these keys forever. It creates new ones.
+		// If this master was promoted just before the loss, it would wait for this secret forever. It creates a new one.
 		o.Changes = append(o.Changes, deleteIfUnreadable(view, roles.SecretDiskKeyNames, in.Self)...)
 	} else {
 		ownRole := roles.Master

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/witness"
 	"github.com/muster-edge/muster/roles"
@@ -22,13 +23,13 @@ import (
 // master that has lost its peer needs the witness to change the ledger. So it also tries the addresses that an admin
 // gave to this node. That is safe because the client verifies the witness's key.
 //
-// Once both masters are online, the planner replaces the vote at the policy's address. A copy of the witness that was
+// Once both masters are online, the coordinator replaces the vote at the policy's address. A copy of the witness that was
 // left running at an old address does not have that vote. WitnessLocator is safe for concurrent use.
 type WitnessLocator struct {
 	controller.Env
 
-	Path    string // of the state file
-	Secrets *member.Secrets
+	Path     string // of the state file
+	Identity *identity.Identity
 	// Configured is p2p.witness of this node's configuration.
 	Configured string
 
@@ -62,11 +63,11 @@ func (l *WitnessLocator) Move(ctx context.Context, s *site.Snapshot, line string
 	if err != nil {
 		return err
 	}
-	keys, err := l.Secrets.VoteKeys(s.View)
+	_, credential, err := credentialFor(*vote, l.Identity)
 	if err != nil {
 		return err
 	}
-	client := witness.NewClient(spec, credential(spec, l.Secrets.Identity, keys, *vote, "etcd"))
+	client := witness.NewClient(spec, credential)
 	defer client.Close()
 	if err := probeVote(ctx, client); err != nil {
 		return err
@@ -88,7 +89,7 @@ func probeVote(ctx context.Context, client *witness.Client) error {
 
 // address returns the address to use for a vote.
 func (l *WitnessLocator) address(vote roles.Tiebreaker) string {
-	if state := l.load(); vote.Stored && state.Address != "" && state.Vote == vote.N {
+	if state := l.load(); state.Address != "" && state.Vote == vote.N {
 		return state.Address
 	}
 	return vote.WitnessAddress()

@@ -11,6 +11,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strconv"
 	"sync"
 	"time"
 
@@ -56,8 +57,16 @@ type proxyConfig struct {
 	witness.Credential
 }
 
-// Ensure starts the process for member, unless it is already running with the same configuration.
-func (p *Proxy) Ensure(member uint64, spec witness.Spec, vote witness.Credential) error {
+// Ensure starts the process for the member with a hexadecimal ID, unless it is already running with the same
+// configuration. For "", it stops the process.
+func (p *Proxy) Ensure(hexID string, spec witness.Spec, vote witness.Credential) error {
+	if hexID == "" {
+		return p.Stop()
+	}
+	member, err := strconv.ParseUint(hexID, 16, 64)
+	if err != nil {
+		return fmt.Errorf("start the etcd tiebreaker proxy: %w", err)
+	}
 	p.reap()
 	want, err := json.Marshal(proxyConfig{member, spec.String(), vote})
 	if err != nil {
@@ -123,8 +132,8 @@ func (p *Proxy) reap() {
 }
 
 // ServeProxy acts as the third member of etcd until the file at path is removed or replaced. K3s's files are under
-// root.
-func ServeProxy(ctx context.Context, root, path string) error {
+// root, and syncDisk makes a synced write to their disk.
+func ServeProxy(ctx context.Context, root, path string, syncDisk func() error) error {
 	file := process.InheritedFile(path)
 	defer file.Close() // releases the lock
 	text, err := io.ReadAll(io.LimitReader(file, maxProxyConfigSize))
@@ -150,7 +159,10 @@ func ServeProxy(ctx context.Context, root, path string) error {
 	etcd, vote := &admin.Cluster{Root: root}, witness.NewClient(spec, cfg.Credential)
 	defer etcd.Close()
 	defer vote.Close()
-	m := thirdmember.Member{ID: cfg.Member, Address: thirdmember.Address, Root: root, Witness: vote, Etcd: etcd, Log: log}
+	m := thirdmember.Member{
+		ID: cfg.Member, Master: cfg.Node.String(), Address: thirdmember.Address, Root: root,
+		Witness: &witness.DiskGuard{Witness: vote, Sync: syncDisk}, Etcd: etcd, Log: log,
+	}
 	for ctx.Err() == nil {
 		if err := m.Run(ctx); err != nil {
 			log.Warn("etcd tiebreaker proxy failed", "error", err)

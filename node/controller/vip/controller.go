@@ -214,15 +214,11 @@ func (c *Controller) updateVoters(ctx context.Context, s *site.Snapshot, record 
 
 // planVoters returns the record that the coordinator wants next.
 func (c *Controller) planVoters(s *site.Snapshot, record roles.Record[roles.VIP]) roles.VIP {
-	var ledgerVoters []roles.NodeID
-	for _, id := range s.Voters {
-		ledgerVoters = append(ledgerVoters, site.NodeID(id))
-	}
-	if c.change.version != record.Index || mayBeHeldByLostMaster(s, record.Value) {
+	if c.change.version != record.Index {
 		c.change = voterChange{version: record.Index, since: time.Now()}
 	}
 	current := record.Value
-	wanted := s.State.VIPVoters(ledgerVoters, current.Voters)
+	wanted := wantedVoters(s, c.Replica.Status().Tiebreakers)
 	isOverdue := slices.Equal(wanted, current.Next) && time.Since(c.change.since) >= changeTimeout
 	if record.Index == 0 || isOverdue || slices.Equal(wanted, current.Voters) {
 		return roles.VIP{Voters: wanted}
@@ -230,13 +226,21 @@ func (c *Controller) planVoters(s *site.Snapshot, record roles.Record[roles.VIP]
 	return roles.VIP{Voters: current.Voters, Next: wanted}
 }
 
-// mayBeHeldByLostMaster reports whether a demoted master that is offline could have the address by the witness's vote.
-// The coordinator's quorum does not rule that out, because a master that commits alone no longer asks the witness.
-func mayBeHeldByLostMaster(s *site.Snapshot, record roles.VIP) bool {
-	isLost := func(id roles.NodeID) bool { return s.State.Roles[id] == roles.Worker && !s.IsOnline(id) }
+// wantedVoters returns the voters that have a majority exactly when the ledger has quorum, given the numbers of its
+// voting tiebreakers. So the coordinator may force a change: a master that lacks its quorum has no majority either.
+func wantedVoters(s *site.Snapshot, tiebreakers []int) (voters []roles.NodeID) {
+	areOnline := true
+	for _, id := range s.Voters {
+		voters = append(voters, site.NodeID(id))
+		areOnline = areOnline && s.IsOnline(site.NodeID(id))
+	}
 	t := s.State.Tiebreaker
-	witnessVotes := t.IsAssigned() && slices.Contains(record.Voters, roles.WitnessVoter(t.N))
-	return witnessVotes && slices.ContainsFunc(record.Voters, isLost)
+	breaksTie := len(voters) == 2 && t.IsAssigned() && slices.Contains(tiebreakers, t.N)
+	if breaksTie && (!t.HasLeftEtcd() || !areOnline) {
+		voters = append(voters, roles.WitnessVoter(t.N))
+	}
+	slices.Sort(voters)
+	return voters
 }
 
 // recordMove adds an event if this node has acquired or released the address.

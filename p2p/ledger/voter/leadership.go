@@ -81,13 +81,14 @@ func (v *Voter) TransferLeadership(to peer.ID) error {
 		server, ok = findServer(v.Servers(), to)
 	}
 	switch {
+	case v.IsSolo(): // the other master would return the leadership
+		return errors.New("the other master has not caught up with the ledger")
 	case !ok && to == "":
 		return errors.New("no other master is a voter")
 	case !ok:
 		return fmt.Errorf("%s is not a voter", to)
 	}
-	_, err := doRequest(v.raft, func() raft.Future { return v.raft.LeadershipTransferToServer(server.ID, server.Address) })
-	return err
+	return v.raft.transferLeadership(server)
 }
 
 // leadership tracks whether the leader is ready to commit. It is ready once it has applied the entries of earlier terms

@@ -13,10 +13,13 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// Reconcile changes the Raft configuration, one step at a time, until the masters are the voters. It does nothing
-// except on the coordinator. A new master is added as a non-voter and promoted once it has caught up; only then is a
-// former master removed. Reconcile returns the peers that it waits for, with the reasons.
-func (v *Voter) Reconcile(ctx context.Context, masters []peer.ID) (waiting map[peer.ID]condition.Condition, err error) {
+// Reconcile changes the Raft configuration, one step at a time, until the voters are the masters and the tiebreaker with
+// the given number (0 for none). It does nothing except on the coordinator. A new master is added as a non-voter and
+// promoted once it has caught up; only then is a former master removed. Reconcile returns the peers that it waits for,
+// with the reasons.
+func (v *Voter) Reconcile(
+	ctx context.Context, masters []peer.ID, tiebreaker int,
+) (waiting map[peer.ID]condition.Condition, err error) {
 	waiting = map[peer.ID]condition.Condition{}
 	for range maxChanges {
 		if !v.IsReadyLeader() {
@@ -29,7 +32,7 @@ func (v *Voter) Reconcile(ctx context.Context, masters []peer.ID) (waiting map[p
 		servers := f.Configuration().Servers
 		unreachable := v.contacts.unreachableVoters()
 		candidates, absent := probeCandidates(ctx, v.layer.probe, masters, servers, unreachable, v.raft.LastIndex())
-		step := planVerified(ctx, v.layer.probe, servers, v.self, candidates, unreachable, v.tiebreakerCandidate())
+		step := planVerified(ctx, v.layer.probe, servers, v.self, candidates, unreachable, v.tiebreakerCandidate(tiebreaker))
 		maps.Copy(waiting, step.Waiting)
 		maps.Copy(waiting, absent)
 		if step.Action == NoChange {
@@ -75,11 +78,13 @@ func planVerified(
 	return Plan(servers, self, candidates, verified, tb)
 }
 
-// tiebreakerCandidate returns the desired tiebreaker, if the site has one.
-func (v *Voter) tiebreakerCandidate() Candidate {
-	id := v.transport.witnesses.desiredID()
-	tb, ok := v.transport.tiebreakerFor(id)
-	return Candidate{Server: id, CaughtUp: ok && tb.isReady()}
+// tiebreakerCandidate returns the tiebreaker with a number, or the zero value for 0.
+func (v *Voter) tiebreakerCandidate(number int) Candidate {
+	if number == 0 {
+		return Candidate{}
+	}
+	tb, _ := v.transport.tiebreakerFor(tiebreakerID(number))
+	return Candidate{Server: tb.id, CaughtUp: tb.isReady()}
 }
 
 // maxChanges limits the changes per call: two for each of five masters.

@@ -36,18 +36,22 @@ type Step struct {
 }
 
 // Plan returns the next change towards a configuration in which the candidates are the voters. It is pure, and exported
-// for package e2e/sim. unreachable holds the servers that miss the coordinator's heartbeats. tb is the tiebreaker of a
-// two-master site, which has no peer ID, or the zero Candidate if there is none.
+// for package e2e/sim. unreachable holds the servers that miss the coordinator's heartbeats. tb is the tiebreaker that
+// should vote, which has no peer ID, or the zero Candidate if none should.
 func Plan(
 	servers []raft.Server, self raft.ServerID, candidates []Candidate, unreachable map[raft.ServerID]time.Time, tb Candidate,
 ) Step {
 	masters := slices.DeleteFunc(slices.Clone(servers), isTiebreaker)
 	tiebreakers := slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool { return !isTiebreaker(s) })
-	return planTiebreaker(planMasters(masters, self, candidates, unreachable), masters, tiebreakers, unreachable, tb)
+	tiebreakerVotes := 0
+	if tb.CaughtUp && hasVote(tiebreakers, tb.Server) {
+		tiebreakerVotes = 1
+	}
+	return planTiebreaker(planMasters(masters, self, candidates, unreachable, tiebreakerVotes), masters, tiebreakers, unreachable, tb)
 }
 
 func planMasters(
-	servers []raft.Server, self raft.ServerID, candidates []Candidate, unreachable map[raft.ServerID]time.Time,
+	servers []raft.Server, self raft.ServerID, candidates []Candidate, unreachable map[raft.ServerID]time.Time, tiebreakerVotes int,
 ) Step {
 	step := Step{Waiting: map[peer.ID]condition.Condition{}}
 	wanted := map[raft.ServerID]bool{}
@@ -91,7 +95,7 @@ func planMasters(
 		case !complete:
 			// Its vote may be needed until a replacement is ready.
 		case s.ID == self:
-		case live-1 <= (voters-1)/2:
+		case live+tiebreakerVotes-1 <= (voters+tiebreakerVotes-1)/2:
 			step.Waiting[id] = condition.VoterStillRequired.New()
 		case deferred.Action == NoChange:
 			deferred.Action, deferred.Server = Remove, s.ID

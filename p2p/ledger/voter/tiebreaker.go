@@ -2,8 +2,6 @@ package voter
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"strconv"
@@ -20,47 +18,31 @@ import (
 // WitnessFunc sends a request to a tiebreaker's vote store.
 type WitnessFunc func(context.Context, witness.Request) (witness.Response, error)
 
-// Tiebreakers holds the virtual third voters of a two-master site. A witness stores their vote state (see package
-// witness). The zero value has none.
-type Tiebreakers struct {
-	mu        sync.Mutex
-	number    int
-	witnesses map[int]WitnessFunc
+// Witness connects a voter to the virtual third voter of a two-master site, whose state is on a witness (see package
+// witness). The zero value reaches none.
+type Witness struct {
+	mu     sync.Mutex
+	number int
+	ask    WitnessFunc
 }
 
-// Set selects the tiebreaker with the given number; 0 means none. A moved vote state is a different voter and needs a
-// new number. The previous tiebreaker keeps responding until Raft has removed it.
-func (ts *Tiebreakers) Set(number int, query WitnessFunc) {
-	ts.mu.Lock()
-	defer ts.mu.Unlock()
-	if ts.number = number; number == 0 {
-		return
-	}
-	if ts.witnesses == nil {
-		ts.witnesses = map[int]WitnessFunc{}
-	}
-	ts.witnesses[number] = query
-}
-
-// desiredID returns the server ID of the selected tiebreaker, or "".
-func (ts *Tiebreakers) desiredID() raft.ServerID {
-	ts.mu.Lock()
-	defer ts.mu.Unlock()
-	if ts.number == 0 {
-		return ""
-	}
-	return tiebreakerID(ts.number)
+// Set selects the tiebreaker with the given number. Another vote state is a different voter and needs a new number.
+func (w *Witness) Set(number int, ask WitnessFunc) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.number = number
+	w.ask = ask
 }
 
 // witnessTimeout limits one witness request, which can take most of a second over a mobile network. It is short enough
 // for two requests to fit into one election.
 const witnessTimeout = 1500 * time.Millisecond
 
-func (ts *Tiebreakers) query(ctx context.Context, number int, req witness.Request) (witness.Response, error) {
-	ts.mu.Lock()
-	query := ts.witnesses[number]
-	ts.mu.Unlock()
-	if query == nil {
+func (w *Witness) query(ctx context.Context, number int, req witness.Request) (witness.Response, error) {
+	w.mu.Lock()
+	current, query := w.number, w.ask
+	w.mu.Unlock()
+	if current != number {
 		return witness.Response{}, fmt.Errorf("no witness is configured on this node for tiebreaker %d", number)
 	}
 	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
@@ -86,12 +68,6 @@ func isTiebreaker(s raft.Server) bool {
 	return ok
 }
 
-// candidateID returns a voter's non-zero ID in the witness's vote state.
-func candidateID(id raft.ServerID) uint64 {
-	sum := sha256.Sum256([]byte(id))
-	return max(1, binary.BigEndian.Uint64(sum[:8]))
-}
-
 // tiebreaker responds to the local Raft instance on behalf of the virtual third voter, as directed by a
 // [witness.Proxy]. Raft has at most two requests in flight, a heartbeat and a batch of entries. Each blocks until it
 // can be answered, because an error would make Raft back off.
@@ -108,7 +84,9 @@ type tiebreaker struct {
 }
 
 func newTiebreaker(t *transport, id raft.ServerID, number int) *tiebreaker {
-	return &tiebreaker{id: id, number: number, transport: t, proxy: witness.NewProxy(candidateID(t.self), t.peersCaughtUp)}
+	self, _ := PeerOf(t.self)
+	proxy := witness.NewProxy(witness.LogLedger, self.String(), t.peersCaughtUp)
+	return &tiebreaker{id: id, number: number, transport: t, proxy: proxy}
 }
 
 // run polls the proxy several times per heartbeat, while this node is the leader.
@@ -142,6 +120,9 @@ func (tb *tiebreaker) poll() (isLeader bool) {
 	}
 	if req, ok := tb.proxy.Next(time.Now()); ok {
 		tb.transport.wg.Go(func() { tb.query(req) })
+	}
+	if tb.proxy.ShouldYield(time.Now()) {
+		tb.transport.wg.Go(tb.transport.yield)
 	}
 	if tb.needsEntry() {
 		tb.transport.appendBarrier()
@@ -180,7 +161,7 @@ func (tb *tiebreaker) needsEntry() bool {
 
 func (tb *tiebreaker) query(req witness.PendingRequest) {
 	for more := true; more; {
-		resp, err := tb.transport.witnesses.query(tb.transport.ctx, tb.number, req.Request)
+		resp, err := tb.transport.witness.query(tb.transport.ctx, tb.number, req.Request)
 		if err != nil {
 			tb.transport.log.Debug("witness request failed", "op", string(req.Op), "error", err)
 			return // the proxy retries
@@ -244,18 +225,19 @@ func (tb *tiebreaker) requestVote(term uint64, pre bool) (granted bool, newest u
 	tb.mu.Lock()
 	req := tb.proxy.Campaign(term, pre)
 	tb.mu.Unlock()
-	resp, err := tb.transport.witnesses.query(tb.transport.ctx, tb.number, req.Request)
+	resp, err := tb.transport.witness.query(tb.transport.ctx, tb.number, req.Request)
 	if err != nil { // retry now; Raft would wait for seconds
-		resp, err = tb.transport.witnesses.query(tb.transport.ctx, tb.number, req.Request)
+		resp, err = tb.transport.witness.query(tb.transport.ctx, tb.number, req.Request)
 	}
 	if err != nil {
 		return false, 0, err
 	}
 	tb.handleResponse(req, resp)
-	newest = max(term, resp.Term)
-	if pre && !resp.Granted && resp.Term >= term {
+	known := resp.Votes[witness.LogLedger].Term
+	newest = max(term, known)
+	if pre && !resp.Granted && known >= term {
 		// In a pre-vote, Raft adopts a term only if it is higher than the one that it proposed.
-		newest = resp.Term + 1
+		newest = known + 1
 	}
 	return resp.Granted, newest, nil
 }

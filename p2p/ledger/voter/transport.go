@@ -18,11 +18,11 @@ import (
 // other voters.
 type transport struct {
 	*raft.NetworkTransport
-	self      raft.ServerID
-	witnesses *Tiebreakers
-	timing    Timing
-	log       *slog.Logger
-	notify    func()
+	self    raft.ServerID
+	witness *Witness
+	timing  Timing
+	log     *slog.Logger
+	notify  func()
 
 	raft atomic.Pointer[client] // nil until Raft runs
 	ctx  context.Context
@@ -45,7 +45,7 @@ type progress struct {
 
 func newTransport(inner *raft.NetworkTransport, cfg Config) *transport {
 	t := &transport{
-		NetworkTransport: inner, self: cfg.Store.Extent().Server, witnesses: cfg.Tiebreakers,
+		NetworkTransport: inner, self: cfg.Store.Extent().Server, witness: cfg.Witness,
 		timing: cfg.Timing, log: cfg.Log, notify: cfg.Changed,
 		tiebreakers: map[raft.ServerID]*tiebreaker{}, progress: map[raft.ServerID]progress{},
 	}
@@ -227,6 +227,14 @@ func (t *transport) appendBarrier() {
 		// On failure the proxy still needs an entry, so poll calls this again.
 		_, _ = doRequest(t.raft.Load(), func() raft.Future { return t.raft.Load().Barrier(t.timing.RPCTimeout) })
 	})
+}
+
+// yield transfers the leadership to the other master; see [witness.Proxy.ShouldYield].
+func (t *transport) yield() {
+	if other, ok := t.successor(); ok {
+		err := t.raft.Load().transferLeadership(other)
+		t.log.Info("returning the ledger's leadership to the in-sync master", "error", err)
+	}
 }
 
 // isSolo reports whether this node commits without the other master.

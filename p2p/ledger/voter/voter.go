@@ -60,15 +60,15 @@ func PeerOf(id raft.ServerID) (peer.ID, bool) {
 
 // Config configures a [Voter].
 type Config struct {
-	Store       *storage.Store // names the server; the voter closes it, also if Open fails
-	Host        Host
-	Protocol    protocol.ID        // includes the site and generation
-	Replica     *replica.Replica   // receives committed commands
-	IsMaster    func(peer.ID) bool // admits Raft streams from masters not yet in the configuration
-	Tiebreakers *Tiebreakers       // for two-master sites
-	Timing      Timing
-	Log         *slog.Logger
-	Changed     func() // called when the leader or its contacts change; must not block
+	Store    *storage.Store // names the server; the voter closes it, also if Open fails
+	Host     Host
+	Protocol protocol.ID        // includes the site and generation
+	Replica  *replica.Replica   // receives committed commands
+	IsMaster func(peer.ID) bool // admits Raft streams from masters not yet in the configuration
+	Witness  *Witness           // for two-master sites
+	Timing   Timing
+	Log      *slog.Logger
+	Changed  func() // called when the leader or its contacts change; must not block
 
 	// IsDiskHung makes the voter act as if it were partitioned. It may be nil, and must not block. Raft's heartbeats need
 	// no disk, so the others would never replace it as leader, or let the tiebreaker stand in (hashicorp/raft#503).

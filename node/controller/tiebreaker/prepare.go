@@ -1,0 +1,72 @@
+package tiebreaker
+
+import (
+	"context"
+	"crypto/rand"
+	"slices"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/witness"
+	"github.com/muster-edge/muster/roles"
+)
+
+// The coordinator asks again after these delays, doubling, because the other master enrols at about the same time.
+const minEnrolDelay, maxEnrolDelay = 100 * time.Millisecond, 2 * time.Second
+
+// prepare enrols this master with the policy's witness. On the coordinator, it also creates the state of the next
+// tiebreaker once both masters have reached the same incarnation, and returns that tiebreaker. Otherwise it returns the
+// zero value. Nothing uses the state until the tiebreaker is recorded, so prepare may be repeated.
+func (c *Controller) prepare(ctx context.Context, s *site.Snapshot, n int) (roles.Tiebreaker, error) {
+	if c.nonce == "" {
+		c.nonce = rand.Text()
+	}
+	next := roles.Tiebreaker{N: n, Masters: [2]roles.NodeID(s.State.Masters()), Witness: s.State.Policy.Witness, Nonce: c.nonce}
+	spec, credential, err := credentialFor(next, c.Identity)
+	if err != nil {
+		return roles.Tiebreaker{}, err
+	}
+	client := witness.NewClient(spec, credential)
+	defer client.Close()
+	ctx, cancel := context.WithTimeout(ctx, maxEnrolDelay*2+witnessTimeout)
+	defer cancel()
+	enrolment, err := c.enrol(ctx, client, credential.Masters)
+	for delay := minEnrolDelay; s.IsCoordinator() && len(enrolment.Missing) > 0 && delay < maxEnrolDelay; delay *= 2 {
+		_ = process.Sleep(ctx, delay) // the request then fails too
+		enrolment, err = c.enrol(ctx, client, credential.Masters)
+	}
+	if err != nil || !s.IsCoordinator() || len(enrolment.Missing) > 0 { // WitnessNotVoting reports a missing master
+		return roles.Tiebreaker{}, err
+	}
+	next.Incarnation = enrolment.Incarnation
+	credential.Incarnation = enrolment.Incarnation
+	if err := client.WithCredential(credential).Create(ctx); err != nil {
+		return roles.Tiebreaker{}, err
+	}
+	return next, nil
+}
+
+func (c *Controller) enrol(ctx context.Context, client *witness.Client, masters []peer.ID) (witness.Enrolment, error) {
+	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
+	defer cancel()
+	return client.Enrol(ctx, c.Tokens.Current(), masters)
+}
+
+// needsNext reports whether the site should get a new tiebreaker now. That takes both masters, and the ledger must have
+// no other voter.
+func (c *Controller) needsNext(s *site.Snapshot, vote roles.Tiebreaker) bool {
+	isLeaving := func(id roles.NodeID) bool { return !s.IsOnline(id) || s.State.Replacement.Stops(id) }
+	isFormerMaster := func(id peer.ID) bool { return !s.State.Roles[site.NodeID(id)].IsMaster() }
+	switch {
+	case !s.State.NeedsTiebreaker(), slices.ContainsFunc(s.State.Masters(), isLeaving), slices.ContainsFunc(s.Voters, isFormerMaster):
+		return false
+	case !vote.IsAssigned() || vote.Witness != s.State.Policy.Witness:
+		return true
+	}
+	// A replacement pauses writes, so it is rate-limited in case a witness keeps losing its state, or claims to.
+	isBroken := c.isUnlisted(s, vote.EtcdMember) || c.vote.Load().isLost()
+	return vote.Retiring || (isBroken && time.Since(c.replacedAt) >= minReplaceInterval)
+}
