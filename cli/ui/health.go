@@ -1,7 +1,6 @@
 package ui
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/muster-edge/muster/api"
@@ -33,18 +32,6 @@ func (siteState) CheckBadge(c api.Check) badge {
 	default:
 		return badge{label, toneBad}
 	}
-}
-
-// WorkloadBadge returns a workload's ready and wanted pods.
-func (siteState) WorkloadBadge(w api.Workload) badge {
-	label := fmt.Sprintf("%d of %d", w.Ready, w.Wanted)
-	switch {
-	case w.Ready >= w.Wanted:
-		return badge{label, toneGood}
-	case w.Ready > 0:
-		return badge{label, toneBusy}
-	}
-	return badge{label, toneBad}
 }
 
 // FaultViews prepares the site's faults for the template "conditions".
