@@ -33,7 +33,7 @@ type Workload struct {
 func (w Workload) String() string { return w.Kind + " " + w.Namespace + "/" + w.Name }
 
 // ListWorkloads returns the workloads of all namespaces, without their pods. It may be called while another method runs.
-func (c *Client) ListWorkloads(ctx context.Context) (all []Workload, _ error) {
+func (c *Client) ListWorkloads(ctx context.Context) ([]Workload, error) {
 	s, err := c.open()
 	if err != nil {
 		return nil, err
@@ -59,18 +59,25 @@ func (s *session) listWorkloads(ctx context.Context) (all []Workload, _ error) {
 
 func (o liveObject) workload(kind string) Workload {
 	meta, status := o.Metadata, o.Status
+	// Unlike status.replicas, a StatefulSet's updatedReplicas omits terminating pods, which stay on an unreachable node.
+	hasOneRevision := status.UpdateRevision != "" && status.UpdateRevision == status.CurrentRevision
+	hasOldReplicas := status.UpdatedReplicas < status.Replicas && !hasOneRevision
 	w := Workload{
 		Object: Object{
 			Kind: kind, Namespace: meta.Namespace, Name: meta.Name, Wanted: max(o.Spec.Replicas, status.DesiredNumberScheduled),
 			IsWorkload: meta.Annotations[k3s.RolloutCheckAnnotation] != "false", IsAddon: meta.Annotations[upstream.AddonAnnotation] != "",
 		},
 		Available:  max(status.AvailableReplicas, status.NumberAvailable),
-		IsUpdating: status.UpdatedReplicas < status.Replicas || status.UpdatedNumberScheduled < status.CurrentNumberScheduled,
+		IsUpdating: hasOldReplicas || status.UpdatedNumberScheduled < status.CurrentNumberScheduled,
 		live:       o,
 	}
-	// The controllers' revisions survive an upgrade of Kubernetes. The text of a template may get new defaults.
-	w.Version = keyOf(meta.UID, status.UpdateRevision,
-		meta.Annotations["deployment.kubernetes.io/revision"], meta.Annotations["deprecated.daemonset.template.generation"])
+	// The text of a template may get new defaults in an upgrade of Kubernetes, so use the revision that Kubernetes keeps.
+	// Each kind has one of these, which scaling does not change. The sources are in kubernetes/pkg.
+	w.Version = keyOf(meta.UID,
+		status.UpdateRevision, // controller/statefulset/stateful_set_control.go
+		meta.Annotations["deployment.kubernetes.io/revision"],        // controller/deployment/sync.go
+		meta.Annotations["deprecated.daemonset.template.generation"], // registry/apps/daemonset/strategy.go
+	)
 	if w.IsAddon {
 		w.Version = keyOf(w.String())
 	}

@@ -27,6 +27,18 @@ func TestWorkload_VersionFollowsTheTemplateButNotTheReplicas(t *testing.T) {
 	require.Equal(t, version(first+fromManifest, 1), version(second+fromManifest, 1), "the change itself may replace it")
 }
 
+func TestWorkload_IsUpdatingOnlyWithPodsOfAnEarlierTemplate(t *testing.T) {
+	for status, want := range map[string]bool{
+		`"replicas": 3, "updatedReplicas": 3`:                                                false,
+		`"replicas": 3, "updatedReplicas": 2`:                                                true,
+		`"replicas": 3, "updatedReplicas": 2, "currentRevision": "a", "updateRevision": "b"`: true,
+		`"replicas": 3, "updatedReplicas": 2, "currentRevision": "a", "updateRevision": "a"`: false, // a pod is terminating
+		`"currentNumberScheduled": 3, "updatedNumberScheduled": 2`:                           true,
+	} {
+		require.Equal(t, want, decodeTestObject(t, `"status": {`+status+`}`).workload("Test").IsUpdating, status)
+	}
+}
+
 func TestWithAddons_GivesAnAddonTheProblemOfItsJobOrRelease(t *testing.T) {
 	find := func(all []Workload) Workload {
 		for _, w := range all {
