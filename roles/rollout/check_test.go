@@ -23,7 +23,7 @@ func TestCheck_AuthorizesChangesByRole(t *testing.T) {
 		{"that the other worker does", Hold{"x", HoldInfo{Reason: byUser("by hand")}}, []Author{coordinator, master}},
 		{"that the worker moves again", Resume{"w"}, []Author{coordinator, master}},
 		{"an undo", Undo{}, []Author{coordinator, master}},
-		{"a turn", grantUpgrade("x", v2), []Author{coordinator}},
+		{"a lease", grantUpgrade("x", v2), []Author{coordinator}},
 		{"the end of one", ReleaseLease{"w"}, []Author{coordinator}},
 		{"that the worker restarts", BeginRestart{"w", 1}, []Author{coordinator, worker}},
 		{"that the master does", BeginRestart{"m", 2}, []Author{coordinator, master}},

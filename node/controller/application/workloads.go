@@ -24,7 +24,7 @@ const (
 	observationTimeout = 10 * time.Second
 )
 
-// WorkloadTrial assesses a new OS image or configuration by the cluster's workloads, with the assessor that judges an
+// WorkloadTrial assesses a new OS image or configuration by the cluster's workloads, with the same assessor as for an
 // application. It gives that assessor only the pods that say something about the change: those on changed nodes, of
 // workloads that have worked without it.
 //
@@ -49,8 +49,8 @@ type WorkloadTrial struct {
 // watch holds the timers of one workload.
 type watch struct {
 	assessor
-	// undecidedFor is how long it has been unwell without being evidence, and startingFor how long a pod has been
-	// unready.
+	// undecidedFor is how long it has had a problem that is no evidence against the change, and startingFor how long a
+	// pod has been unready.
 	undecidedFor, startingFor time.Duration
 }
 
@@ -266,7 +266,7 @@ func (t *WorkloadTrial) assess(c cluster, workloads []helm.Workload, elapsed tim
 				doubt = cmp.Or(e.doubt, e.object.NotReady)
 			default:
 				o.isExplained, o.elapsed = isStarting, elapsed
-				watch.judge(&a, w, e, o)
+				watch.addVerdict(&a, w, e, o)
 				doubt = e.doubt
 			}
 		}
@@ -297,7 +297,7 @@ func (t *WorkloadTrial) assess(c cluster, workloads []helm.Workload, elapsed tim
 	return a
 }
 
-// startingUnder returns the starting nodes that the evidence comes from. Their own assessment has the first word.
+// startingUnder returns the starting nodes that the evidence comes from. Their boot assessment takes precedence.
 func (c cluster) startingUnder(e evidence) map[string]string {
 	nodes := map[string]string{}
 	for _, p := range e.object.Pods {
@@ -308,8 +308,8 @@ func (c cluster) startingUnder(e evidence) map[string]string {
 	return nodes
 }
 
-// judge gives the evidence to the assessor, and adds its verdict to the assessment.
-func (w *watch) judge(a *rollout.Assessment, workload helm.Workload, e evidence, o observation) {
+// addVerdict gives the evidence to the assessor, and adds its verdict to the assessment.
+func (w *watch) addVerdict(a *rollout.Assessment, workload helm.Workload, e evidence, o observation) {
 	reason := cmp.Or(e.object.NotReady, "its pods have only just become ready")
 	switch verdict, _ := w.assess(o); {
 	case verdict == passed: // the trial goes on, and a later problem gets the whole deadline

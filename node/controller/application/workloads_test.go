@@ -152,11 +152,11 @@ func TestWorkloadTrial_BlamesOnlyWhatTheChangeHasBroken(t *testing.T) {
 		"opted out": {workloads: func(d since) all {
 			return all{with(deployment(1, crashingOn("new", d), readyOn("old")), func(w *helm.Workload) { w.IsWorkload = false })}
 		}},
-		"no room while a node is drained": {site: drainOld, workloads: func(since) all { return all{deployment(1, unreadyOn(""))} }},
+		"no capacity while a node drains": {site: drainOld, workloads: func(since) all { return all{deployment(1, unreadyOn(""))} }},
 		"no node can run it any more": {
 			workloads: func(since) all { return all{deployment(1, unreadyOn(""))} }, fails: true, after: 10 * time.Minute,
 		},
-		"no room for another replica": {
+		"no capacity for another replica": {
 			workloads: func(since) all { return all{deployment(1, readyOn("old"), unreadyOn(""))} }, after: patience,
 		},
 		"one exit, with a short deadline": {
