@@ -219,13 +219,19 @@ func (d AssignRole) writes(s State) []recordWrite {
 		return nil
 	}
 	generation := s.RoleGenerations[d.ID]
-	isNewMaster := d.From == None && d.Role.IsMaster()
-	if isNewMaster && s.HasEtcd() && s.Policy.MasterCount() == 2 {
-		generation.N++ // it stays pending while the site awaits its tiebreaker
+	if d.From == None && d.Role.IsMaster() && s.delaysEtcdJoin() {
+		generation.N++
 	}
 	return []recordWrite{
 		{RoleKey(d.ID), &RoleRecord{Role: d.Role, Reason: d.Reason, RoleGeneration: generation.N, Cleared: generation.Cleared}},
 	}
+}
+
+// delaysEtcdJoin reports whether a new master needs a pending role generation, so that the coordinator decides when it
+// joins etcd: after the tiebreaker, or after a survivor has reset etcd.
+func (s State) delaysEtcdJoin() bool {
+	hasSurvivor := s.Replacement != nil && s.Replacement.Survivor != ""
+	return s.HasEtcd() && (s.Policy.MasterCount() == 2 || hasSurvivor)
 }
 
 // isPermitted checks the preconditions other than From.

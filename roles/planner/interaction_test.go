@@ -152,8 +152,12 @@ func (s *script) run(w *bytes.Buffer, words []string) error {
 		s.corrupt(names[0])
 	case "clear":
 		s.clear()
-	case "expose-vote":
-		s.state.Tiebreaker.Exposed = true
+	case "tiebreaker":
+		fmt.Fprintln(w, cmp.Or(strings.Join(s.syncTiebreaker(), "\n"), "no change"))
+	case "witness":
+		s.witnessDown = names[0] == "down"
+	case "stop":
+		s.nodes[names[0]].ready = false
 	case "restore":
 		n := int64(1)
 		if last := s.state.Restore; last != nil {

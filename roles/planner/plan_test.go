@@ -300,9 +300,3 @@ func TestSuccessor_SkipsMismatchedOrOutdatedWorker(t *testing.T) {
 	require.Subset(t, Explain(in, "n"),
 		condition.List{condition.MasterSlotUnfilled.New(), condition.PromotionRequiresSettings.New("nodes", "n")})
 }
-
-func TestFirstBatch_StopsAfterTiebreakerAssignment(t *testing.T) {
-	first := roles.AssignTiebreaker{N: 1, StoreNode: "a"}
-	plan := Plan{Decisions: []roles.Decision{first, roles.TransferRole{Old: "a"}, roles.AssignTiebreaker{N: 2, StoreNode: "b"}}}
-	require.Equal(t, []roles.Decision{first}, plan.FirstBatch(smallSite()))
-}

@@ -162,12 +162,21 @@ func (h *stateMachine) checkReplacement(t *rapid.T, state roles.State, r roles.R
 	if state.Roles[r.Old].IsMaster() {
 		require.Greater(t, len(slotHolders(state)), 1, "the only master is replaced")
 	}
+	if r.Survivor != "" {
+		require.ElementsMatch(t, []roles.NodeID{r.Old, r.Survivor}, slices.Sorted(maps.Values(h.etcd)),
+			"etcd is cut down to one of more than two")
+		require.Zero(t, h.tiebreakerVotes(), "etcd is cut down although it has a tiebreaker")
+	}
 	if _, requested := state.Requests[r.Old]; requested &&
 		(open == nil || r.RemoveNode || r.Reason == "replace requested") {
 		return
 	}
 	if state.Policy.MasterCount() < len(slotHolders(state)) {
 		require.Empty(t, r.Successor, "the site has too many masters, and gets another one")
+		return
+	}
+	if r.Successor == "" && r.Old == thirdMaster(state) {
+		require.True(t, h.hasFailedPair(state), "a third master is demoted although it can join")
 		return
 	}
 	require.False(t, m.lease, "the holder of a reboot lease is replaced")
@@ -178,7 +187,8 @@ func (h *stateMachine) checkReplacement(t *rapid.T, state roles.State, r roles.R
 		after = min(after, FormationGracePeriod)
 	}
 	require.GreaterOrEqual(t, h.now-max(h.leaderSince, h.lastSeen[r.Old]), after, "a master is replaced too early")
-	leavesSoleMaster := len(slotHolders(state)) == 2 && state.Tiebreaker.IsAssigned() && state.IsFormed()
+	isSpare := state.Tiebreaker.IsAssigned() || !m.voter
+	leavesSoleMaster := len(slotHolders(state)) == 2 && isSpare && state.IsFormed()
 	hasSuccessor := r.Successor != "" && h.inService(r.Successor)
 	require.True(t, hasSuccessor || r.Survivor != "" || leavesSoleMaster,
 		"replaced, and nobody takes the place")
@@ -187,7 +197,5 @@ func (h *stateMachine) checkReplacement(t *rapid.T, state roles.State, r roles.R
 	}
 	if r.Survivor != "" {
 		require.False(t, h.isEtcdServing() || state.IsFormed(), "etcd is cut down without need")
-		require.ElementsMatch(t, []roles.NodeID{r.Old, r.Survivor}, slices.Sorted(maps.Values(h.etcd)),
-			"etcd is cut down to one of more than two")
 	}
 }

@@ -52,11 +52,7 @@ func TestPlanner_KeepsGuaranteesForLoneSurvivor(t *testing.T) {
 		policy.AdditionalMasters, policy.MinimumNodes = 1, 2
 		h := foundSite(t, policy, 0)
 		h.settle(t)
-		if store := h.state.Tiebreaker.StoreNode; store != "" {
-			h.becomeLeader(store)
-		} else {
-			h.newCoordinator(t)
-		}
+		h.newCoordinator(t)
 		h.loseMaster(t)
 		steps := []func(*rapid.T){h.commitPlan, h.executeNow, h.executeNow, h.commitPlan, func(*rapid.T) { h.clear() }}
 		if !policy.Kubernetes {
@@ -112,6 +108,9 @@ func (h *stateMachine) actions() map[string]func(*rapid.T) {
 		"look":            h.deferExecution,
 		"late executor":   h.executeDeferred,
 		"clear":           func(*rapid.T) { h.clear() },
+		"admit":           func(*rapid.T) { h.admit() },
+		"tiebreaker":      func(*rapid.T) { h.stepTiebreaker() },
+		"toggle witness":  func(*rapid.T) { h.witnessDown = !h.witnessDown },
 		"start":           h.start,
 		"start all":       h.startAll,
 		"commit CA":       h.commit,
@@ -171,7 +170,7 @@ func randomPolicy() *rapid.Generator[roles.Policy] {
 		if p.HA {
 			p.AdditionalMasters = rapid.SampledFrom([]int{0, 1, 2, 2, 4}).Draw(t, "master_nodes")
 		}
-		p.Witness = rapid.SampledFrom([]string{"", "witness1-x@192.0.2.9:4849"}).Draw(t, "witness")
+		p.Witness = "witness1-x@192.0.2.9:4849" // only two masters use it
 		p.VIP = rapid.SampledFrom([]netip.Addr{{}, netip.MustParseAddr("10.1.0.100")}).Draw(t, "vip")
 		p.MinimumNodes = rapid.IntRange(1, 5).Draw(t, "minimum_nodes")
 		p.Auto = rapid.IntRange(0, 4).Draw(t, "auto") > 0
@@ -285,6 +284,7 @@ func (h *stateMachine) next(t *rapid.T) []roles.Decision {
 	for _, d := range plan.Decisions {
 		before := at
 		at = roles.Apply(at, d)
+		h.checkPairRules(t, before, at, d)
 		switch d := d.(type) {
 		case roles.StartEpoch:
 			if d.Supersedes > 0 {
@@ -304,8 +304,6 @@ func (h *stateMachine) next(t *rapid.T) []roles.Decision {
 			require.True(t, h.inService(d.ID) && !h.nodes[d.ID].Conflict && !h.nodes[d.ID].lease,
 				"promoted while it is away")
 			require.True(t, before.Policy.DynamicRoles && before.Policy.HA, "promoted though nobody may be")
-			require.False(t, len(slotHolders(before)) == 1 && before.Tiebreaker.IsAssigned(),
-				"a second master relies on a tiebreaker that is being removed")
 		case roles.TransferRole:
 			if d.Successor != "" && d.Successor != d.Old {
 				require.True(t, h.inService(d.Successor) && !h.nodes[d.Successor].Conflict, "a dead successor")
@@ -539,6 +537,7 @@ func (h *stateMachine) settle(t *rapid.T) {
 		h.setUp(id, true)
 		h.observed[id], h.nodes[id].Conflict, h.nodes[id].lease = true, false, false
 	}
+	h.witnessDown = false
 	h.becomeLeader(h.coordinator)
 	// A replacement takes up to five rounds, and replacements run sequentially.
 	for range 12 + 5*len(h.ids()) {

@@ -22,9 +22,9 @@ type simNode struct {
 	caHash      string
 	data        roles.DataVersion // Epoch is 0 without Kubernetes data
 	lease       bool
-	volumes     bool // pods keep data on its disk
-	corrupt     bool // its Kubernetes data is corrupt
-	voter       bool
+	volumes     bool     // pods keep data on its disk
+	corrupt     bool     // its Kubernetes data is corrupt
+	voter       bool     // of the ledger
 	listed      []string // etcd members, as its own etcd last listed them
 }
 
@@ -42,6 +42,7 @@ type simulation struct {
 	etcd        map[string]roles.NodeID        // members by ID
 	members     int                            // total number of etcd members ever added
 	silent      map[roles.NodeID]time.Duration // since when etcd is down on all other masters
+	witnessDown bool                           // no new tiebreaker can be created
 }
 
 func newSimulation() *simulation {
@@ -138,6 +139,9 @@ func (s *simulation) found(f Founding) {
 			s.enrol(c.ID)
 		}
 	}
+	for _, id := range f.Masters {
+		s.nodes[id].voter = true
+	}
 	s.becomeLeader(f.Masters[0])
 }
 
@@ -217,6 +221,8 @@ func (s *simulation) inService(id roles.NodeID) bool {
 	return s.nodes[id].up && !s.nodes[id].partitioned
 }
 
+func (s *simulation) isOutOfService(id roles.NodeID) bool { return !s.inService(id) }
+
 func (s *simulation) memberOf(id roles.NodeID) string {
 	for member, owner := range s.etcd {
 		if owner == id {
@@ -237,10 +243,8 @@ func (s *simulation) isEtcdServing() bool {
 			serving++
 		}
 	}
-	if serving > 0 && s.tiebreakerVotes() == 1 { // it runs on a serving master, and needs its vote store
-		if storeNode := s.state.Tiebreaker.StoreNode; storeNode == "" || s.inService(storeNode) {
-			serving++
-		}
+	if serving > 0 { // it runs on a serving master
+		serving += s.tiebreakerVotes()
 	}
 	return serving > (len(s.etcd)+s.tiebreakerVotes())/2
 }
@@ -260,24 +264,71 @@ func (s *simulation) allServing(masters []roles.NodeID) bool {
 	})
 }
 
-// syncTiebreaker simulates the coordinator's setup and removal of the tiebreaker.
-func (s *simulation) syncTiebreaker() {
-	if s.state.Tiebreaker == nil {
-		return
-	}
-	next := s.state.Clone()
-	switch masters := next.Masters(); {
-	case !next.NeedsTiebreaker():
-		if s.tiebreakerVotes() == 0 || s.allServing(masters) {
-			next.Tiebreaker = &roles.Tiebreaker{N: next.Tiebreaker.N}
+// hasQuorumWithoutTiebreaker reports whether most of etcd's masters serve, and most of the ledger's are reachable.
+func (s *simulation) hasQuorumWithoutTiebreaker() (etcd, ledger bool) {
+	serving, voters, live := 0, 0, 0
+	for id, m := range s.nodes {
+		if s.memberOf(id) != "" && s.isServing(id) {
+			serving++
 		}
-	case !next.Tiebreaker.IsAssigned():
-	case len(masters) >= 2 && s.allServing(slices.DeleteFunc(masters, next.IsWaitingForTiebreaker)):
-		next.Tiebreaker.Stored, next.Tiebreaker.EtcdMember = true, "f"
+		if m.voter {
+			voters++
+		}
+		if m.voter && s.inService(id) {
+			live++
+		}
+	}
+	return serving > len(s.etcd)/2, live > voters/2
+}
+
+// stepTiebreaker simulates one step of the tiebreaker's controller, and describes it. It returns "" if none is due.
+func (s *simulation) stepTiebreaker() (step string) {
+	next := s.state.Clone()
+	next.Tiebreaker = cmp.Or(next.Tiebreaker, &roles.Tiebreaker{})
+	t, masters := next.Tiebreaker, next.Masters()
+	etcdCanSpare, ledgerCanSpare := s.hasQuorumWithoutTiebreaker()
+	isThirdVoter := func(id roles.NodeID) bool {
+		return !t.Serves(id) && s.nodes[id].voter && (s.memberOf(id) != "" || !next.HasEtcd())
+	}
+	isWaiting := func(id roles.NodeID) bool { return next.RoleGenerations[id].IsPending() }
+	canCreate := next.NeedsTiebreaker() && !s.witnessDown
+	isReplaced := canCreate && t.Witness != next.Policy.Witness && !slices.ContainsFunc(masters, s.isOutOfService)
+	isResetDue := next.Replacement != nil && next.Replacement.Survivor != "" && next.Replacement.Step == roles.StepRemove
+	switch {
+	case !t.IsAssigned() && canCreate:
+		*t = roles.Tiebreaker{N: t.N + 1, Masters: [2]roles.NodeID(masters), Witness: next.Policy.Witness}
+		step = fmt.Sprintf("serves %v from %s", masters, t.WitnessAddress())
+	case t.Retiring && t.EtcdMember != "" && etcdCanSpare:
+		t.EtcdMember, step = "", "left etcd"
+	case t.Retiring && t.EtcdMember == "" && ledgerCanSpare:
+		*t, step = roles.Tiebreaker{N: t.N}, "is gone"
+	case !t.IsAssigned(), t.Retiring:
+		return ""
+	case next.HasFormerTiebreaker(), isReplaced, slices.ContainsFunc(masters, isThirdVoter):
+		t.Retiring, step = true, "retires"
+	case t.EtcdMember != "", !next.HasEtcd(), isResetDue, !s.allServing(slices.DeleteFunc(masters, isWaiting)):
+		return ""
 	default:
-		next.Tiebreaker.Stored = true
+		t.EtcdMember, step = "f", "joined etcd"
 	}
 	s.state = &next
+	return fmt.Sprintf("tiebreaker %d %s", t.N, step)
+}
+
+// syncTiebreaker performs all steps of the tiebreaker's controller that are due, and describes them.
+func (s *simulation) syncTiebreaker() (steps []string) {
+	s.dropVoters()
+	for step := s.stepTiebreaker(); step != ""; step = s.stepTiebreaker() {
+		steps = append(steps, step)
+	}
+	return steps
+}
+
+// dropVoters removes the former masters from the ledger's voters.
+func (s *simulation) dropVoters() {
+	for id, m := range s.nodes {
+		m.voter = m.voter && slices.Contains(s.state.Voters(), id)
+	}
 }
 
 // joinEtcd simulates a master's etcd starting, with or without existing data.
@@ -342,11 +393,19 @@ func (s *simulation) forceNewCluster(r roles.Replacement) bool {
 	return len(listed) == 2 && s.tiebreakerVotes() == 0 && slices.Contains(listed, r.EtcdMember)
 }
 
-// clear simulates a master that deletes the old cluster state of nodes that have wiped their data.
+// clear simulates all of the coordinator's controllers other than the planner and the removal of a node.
 func (s *simulation) clear() {
 	s.syncTiebreaker()
-	for id, m := range s.nodes {
-		m.voter = s.inService(id) && s.state.Roles[id].IsMaster() // the voters follow the masters
+	s.admit()
+}
+
+// admit makes the masters the ledger's voters, and deletes the old cluster state of nodes that have wiped their data.
+func (s *simulation) admit() {
+	s.dropVoters()
+	for _, id := range s.state.Voters() {
+		if m := s.nodes[id]; s.inService(id) && !s.state.IsAwaitingTiebreaker() {
+			m.voter = true
+		}
 	}
 	for id, generation := range s.state.RoleGenerations {
 		m := s.nodes[id]
@@ -358,7 +417,7 @@ func (s *simulation) clear() {
 				}
 				delete(s.etcd, member)
 			}
-			if s.state.IsWaitingForTiebreaker(id) {
+			if s.state.Roles[id].IsMaster() && s.state.IsAwaitingTiebreaker() {
 				continue
 			}
 			next := s.state.Clone()
@@ -374,6 +433,12 @@ func (s *simulation) recover(id roles.NodeID) {
 	next := s.state.Clone()
 	next.Replacement = nil
 	next.Epoch.Formed = false
+	if next.Tiebreaker != nil {
+		next.Tiebreaker = &roles.Tiebreaker{N: next.Tiebreaker.N}
+	}
+	for other, m := range s.nodes {
+		m.voter = other == id
+	}
 	for _, m := range next.ActiveMembers() {
 		if m.ID == id || !next.Roles[m.ID].IsMaster() {
 			continue
