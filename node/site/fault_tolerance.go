@@ -56,7 +56,7 @@ func (s *Snapshot) hasActiveTiebreaker(status ledger.Status) bool {
 	if !t.IsAssigned() || s.State.HasFormerTiebreaker() {
 		return false
 	}
-	inEtcd := t.EtcdMember != "" || !s.State.UsesEtcd()
+	inEtcd := t.Joined || !s.State.UsesEtcd()
 	inLedger := !status.Voter || slices.Contains(status.Tiebreakers, t.N)
 	return inEtcd && inLedger
 }

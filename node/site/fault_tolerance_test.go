@@ -14,7 +14,7 @@ import (
 func TestFaultTolerance_ReportsSurvivableFailures(t *testing.T) {
 	const witness = "witness1-x@192.0.2.9:4849"
 	pair := [2]roles.NodeID{"a", "b"}
-	witnessed := &roles.Tiebreaker{N: 1, Masters: pair, Witness: witness, EtcdMember: "f"}
+	witnessed := &roles.Tiebreaker{N: 1, Masters: pair, Witness: witness, EtcdMember: "f", Joined: true}
 	for name, c := range map[string]struct {
 		masters int
 		serve   int // how many masters serve, from the first
@@ -27,11 +27,11 @@ func TestFaultTolerance_ReportsSurvivableFailures(t *testing.T) {
 			2, 2, witnessed, api.FaultTolerance{Failures: 1, Masters: 2, Online: 2, Witness: "192.0.2.9:4849"}, nil,
 		},
 		"two masters that are left of three": {2, 2, nil, api.FaultTolerance{Masters: 2, Online: 2, PlainMajority: true}, nil},
-		"the third member is not in etcd yet": {
-			2, 2, &roles.Tiebreaker{N: 1, Masters: pair, Witness: witness}, api.FaultTolerance{Masters: 2, Online: 2}, nil,
+		"the third member does not vote in etcd yet": {
+			2, 2, &roles.Tiebreaker{N: 1, Masters: pair, Witness: witness, EtcdMember: "f"}, api.FaultTolerance{Masters: 2, Online: 2}, nil,
 		},
 		"the tiebreaker is retiring": {
-			2, 2, &roles.Tiebreaker{N: 1, Masters: pair, Witness: witness, EtcdMember: "f", Retiring: true},
+			2, 2, &roles.Tiebreaker{N: 1, Masters: pair, Witness: witness, EtcdMember: "f", Joined: true, Retiring: true},
 			api.FaultTolerance{Masters: 2, Online: 2},
 			nil,
 		},
