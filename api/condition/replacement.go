@@ -70,6 +70,7 @@ var (
 		Code: "RejoinBlocked", Type: TypeDataCorrupt, Severity: Error,
 		Message: "The master's datastore is corrupt. It will rejoin once the other masters can run the cluster " +
 			"without it.",
+		Remedy: "If the site has only one other master, run `muster node replace {@node}`.",
 	})
 	RemovalAwaitsStop = define(Definition{
 		Code: "RemovalAwaitsStop", Type: TypeRoleChanging, Severity: Pending,

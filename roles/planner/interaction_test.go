@@ -153,6 +153,10 @@ func (s *script) run(w *bytes.Buffer, words []string) error {
 	case "clear":
 		s.clear()
 	case "tiebreaker":
+		if options["steps"] == "1" {
+			fmt.Fprintln(w, s.stepTiebreaker())
+			break
+		}
 		fmt.Fprintln(w, cmp.Or(strings.Join(s.syncTiebreaker(), "\n"), "no change"))
 	case "witness":
 		s.witnessDown = names[0] == "down"

@@ -168,7 +168,7 @@ func (p *planner) repairMaster(id roles.NodeID) {
 	switch {
 	case len(slotHolders(p.State)) == 1 || generation.IsPending():
 	case !p.slot(id).removalBlocker(false).IsZero():
-		p.wait(id, condition.RejoinBlocked.New(), condition.EtcdQuorumRequired.New())
+		p.wait(id, condition.RejoinBlocked.New("node", id), condition.EtcdQuorumRequired.New())
 	default:
 		p.decide(roles.RejoinMaster{ID: id, Reason: "its datastore is corrupt"})
 	}

@@ -42,7 +42,7 @@ type simulation struct {
 	etcd        map[string]roles.NodeID        // members by ID
 	members     int                            // total number of etcd members ever added
 	silent      map[roles.NodeID]time.Duration // since when etcd is down on all other masters
-	witnessDown bool                           // no new tiebreaker can be created
+	witnessDown bool                           // as the controller sees it; an existing tiebreaker still votes
 }
 
 func newSimulation() *simulation {
@@ -304,12 +304,12 @@ func (s *simulation) stepTiebreaker() (step string) {
 		*t, step = roles.Tiebreaker{N: t.N}, "is gone"
 	case !t.IsAssigned(), t.Retiring:
 		return ""
-	case next.HasFormerTiebreaker(), isReplaced, slices.ContainsFunc(masters, isThirdVoter):
+	case next.HasFormerTiebreaker(), isReplaced, next.Policy.MasterCount() == 1 && s.witnessDown, slices.ContainsFunc(masters, isThirdVoter):
 		t.Retiring, step = true, "retires"
 	case t.EtcdMember != "", !next.HasEtcd(), isResetDue, !s.allServing(slices.DeleteFunc(masters, isWaiting)):
 		return ""
 	default:
-		t.EtcdMember, step = "f", "joined etcd"
+		t.EtcdMember, t.Joined, step = "f", true, "joined etcd"
 	}
 	s.state = &next
 	return fmt.Sprintf("tiebreaker %d %s", t.N, step)

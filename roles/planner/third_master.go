@@ -32,14 +32,16 @@ func tiebreakerBlocksGrowth(in roles.Input) bool {
 }
 
 // tiebreakerBlocksRemoval reports whether the holder is one of the tiebreaker's masters, and a third votes or is about
-// to. A master that was demoted may still vote in the ledger.
+// to. A master that was demoted may still vote in the ledger. A working master also stays while the tiebreaker retires,
+// because the other cannot count on its vote.
 func (p masterSlot) tiebreakerBlocksRemoval() bool {
 	t := p.State.Tiebreaker
 	hasThird := thirdMaster(p.State) != ""
 	for id, h := range p.Health {
 		hasThird = hasThird || (h.Voter && !t.Serves(id))
 	}
-	return hasThird && t.Serves(p.holder)
+	isRetiring := t.IsAssigned() && t.Retiring && hasJoined(p.Input, p.holder)
+	return t.Serves(p.holder) && (hasThird || isRetiring)
 }
 
 // strandedThird returns the third master if it cannot finish joining, because one of the pair is lost or corrupt. It
