@@ -25,7 +25,6 @@ func TestBaseline_FormatsAreCompatible(t *testing.T) {
 	b.JSON("file rescue.json", rescue.File{})
 	b.JSON("file pins.json", []string{})
 	b.JSON("protocol /muster/facts/1 body", site.Facts{})
-	b.JSON("secret "+roles.SecretVoteStateKey, member.VoteKeys{})
 	b.StrictJSON("bundle", bundle.Application{})
 
 	lease := vip.Message{

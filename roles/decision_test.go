@@ -85,11 +85,11 @@ func TestApply_DoesNotModifyInputState(t *testing.T) {
 }
 
 // Otherwise the two masters would be etcd's only voters until the missing tiebreaker member is noticed.
-func TestFinishRestore_ReassignsTiebreaker(t *testing.T) {
+func TestFinishRestore_RetiresTiebreaker(t *testing.T) {
 	s := testState()
 	s.Epoch.CAHash = "c0ffee"
 	s.Roles["c"] = Worker
-	s.Tiebreaker = &Tiebreaker{N: 1, Witness: "witness1-x@192.0.2.9:4849", Stored: true, EtcdMember: "f"}
+	s.Tiebreaker = &Tiebreaker{N: 1, Masters: [2]NodeID{"a", "b"}, Witness: "witness1-x@192.0.2.9:4849", EtcdMember: "f", Joined: true}
 	s.Restore = &Restore{N: 1, Node: "a", Snapshot: "x", Step: RestoreCancelling}
 	called := Apply(s, FinishRestore{N: 1})
 	require.Equal(t, RestoreCancelled, called.Restore.Step)
@@ -98,8 +98,8 @@ func TestFinishRestore_ReassignsTiebreaker(t *testing.T) {
 	s.Restore.Step = RestoreServing
 	next := Apply(s, FinishRestore{N: 1})
 	require.Equal(t, RestoreDone, next.Restore.Step)
-	require.Equal(t, &Tiebreaker{N: 2, Witness: s.Tiebreaker.Witness, PreviousMember: "f"}, next.Tiebreaker)
-	require.True(t, next.IsWaitingForTiebreaker("b"))
+	require.True(t, next.Tiebreaker.HasLeftEtcd())
+	require.True(t, next.IsAwaitingTiebreaker())
 }
 
 // The ledger refuses a request for a non-member, which would fail the whole plan.
@@ -114,13 +114,4 @@ func TestCancelReplacement_DropsRequestForRevokedNode(t *testing.T) {
 		_, request := s.Requests["w"]
 		require.Equal(t, member, request)
 	}
-}
-
-func TestTiebreaker_KeepsIncarnationOfItsWitness(t *testing.T) {
-	assigned := Tiebreaker{N: 1, Witness: "witness1-x@192.0.2.9:4849"}
-	enrolled, other := assigned, assigned
-	enrolled.Incarnation, other.Incarnation = "A", "B"
-	require.NoError(t, checkTiebreaker(change[Tiebreaker]{old: assigned, new: enrolled}))
-	require.Error(t, checkTiebreaker(change[Tiebreaker]{old: enrolled, new: other}))
-	require.Error(t, checkTiebreaker(change[Tiebreaker]{old: enrolled, new: assigned}))
 }

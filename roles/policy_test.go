@@ -273,7 +273,7 @@ func TestChangePolicy_PreservesUnknownFields(t *testing.T) {
 		_, err := ChangePolicy(record, []byte(changes))
 		require.ErrorIs(t, err, want, changes)
 	}
-	grown, err := ChangePolicy(record, []byte(`{"master_nodes":1}`))
+	grown, err := ChangePolicy(record, []byte(`{"master_nodes":2}`))
 	require.NoError(t, err)
 	require.Contains(t, string(grown), `"ha":true`, "more masters than one take it, as in a configuration")
 	_, err = ChangePolicy([]byte(`{`), []byte(`{}`))

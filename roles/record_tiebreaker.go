@@ -48,7 +48,7 @@ func checkTiebreaker(c change[Tiebreaker]) error {
 		return fmt.Errorf("tiebreaker %d must retire before tiebreaker %d is recorded", old.N, old.N+1)
 	case witnessAddress(next.Witness) == "" || len(next.Witness) > maxWitnessSpecSize:
 		return errors.New("the tiebreaker has no witness")
-	case len(Masters(c.After)) != len(next.Masters) || !next.isAmong(Masters(c.After)):
+	case !slices.Equal(slices.Sorted(slices.Values(Masters(c.After))), slices.Sorted(slices.Values(next.Masters[:]))):
 		return errors.New("a new tiebreaker must name the site's two masters")
 	}
 	return nil
@@ -73,10 +73,6 @@ func (t *Tiebreaker) IsStoredOn(spec string) bool {
 // ledger comes last, because its quorum is what allows the other changes, or a replacement if a master fails meanwhile.
 func (t Tiebreaker) HasLeftEtcd() bool { return t.Retiring && t.EtcdMember == "" }
 
-func (t *Tiebreaker) isAmong(masters []NodeID) bool {
-	return slices.Contains(masters, t.Masters[0]) && slices.Contains(masters, t.Masters[1])
-}
-
 // WitnessAddress returns the witness's HOST:PORT.
 func (t Tiebreaker) WitnessAddress() string { return witnessAddress(t.Witness) }
 
@@ -85,7 +81,8 @@ func (t Tiebreaker) WitnessAddress() string { return witnessAddress(t.Witness) }
 // acknowledgements as proof that the former master is in sync, and would let that one lead.
 func (s State) HasFormerTiebreaker() bool {
 	t := s.Tiebreaker
-	return t.IsAssigned() && (t.Retiring || !t.isAmong(s.Masters()))
+	isFormerMaster := func(id NodeID) bool { return !slices.Contains(s.Masters(), id) }
+	return t.IsAssigned() && (t.Retiring || slices.ContainsFunc(t.Masters[:], isFormerMaster))
 }
 
 // IsAwaitingTiebreaker reports whether a new master must wait before it joins the ledger's voters or etcd. That is so

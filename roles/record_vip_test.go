@@ -1,10 +1,6 @@
 package roles
 
-import (
-	"testing"
-
-	"github.com/stretchr/testify/require"
-)
+import "testing"
 
 func TestVIP_ChangesVotersOnlyJointly(t *testing.T) {
 	f := newFixture(t)
@@ -24,31 +20,4 @@ func TestVIP_ChangesVotersOnlyJointly(t *testing.T) {
 	f.requireRefused("not a master", f.w1, KeyVIP, VIP{Voters: three})
 	f.requireAllowed(f.master, KeyVIP, VIP{Voters: three})
 	f.requireAllowed(f.coordinator, KeyVIP, VIP{Voters: one})
-}
-
-func TestVIPVoters_FollowLedgerQuorum(t *testing.T) {
-	type ids = []NodeID
-	for name, c := range map[string]struct {
-		tiebreaker   *Tiebreaker
-		ledger, want ids
-	}{
-		"three masters":           {nil, ids{"c", "a", "b"}, ids{"a", "b", "c"}},
-		"two with a witness":      {&Tiebreaker{N: 4, Witness: "w"}, ids{"b", "a"}, ids{"a", "b", "witness/4"}},
-		"two without":             {&Tiebreaker{N: 4, StoreNode: "b"}, ids{"a", "b"}, ids{"b"}},
-		"before the second votes": {&Tiebreaker{N: 1, Witness: "w"}, ids{"a"}, ids{"a"}},
-		"scaling down from three": {&Tiebreaker{N: 1, StoreNode: "a"}, ids{"a", "b", "c"}, ids{"a", "b", "c"}},
-	} {
-		require.Equal(t, c.want, State{Tiebreaker: c.tiebreaker}.VIPVoters(c.ledger, nil), name)
-	}
-}
-
-func TestVIPVoters_KeepSoleVoterUntilWitnessHasStoredVote(t *testing.T) {
-	s := State{Tiebreaker: &Tiebreaker{N: 2, Witness: "w"}}
-	masters := []NodeID{"a", "b"}
-	withWitness := []NodeID{"a", "b", "witness/2"}
-	require.Equal(t, []NodeID{"b"}, s.VIPVoters(masters, []NodeID{"b"}))
-	require.Equal(t, withWitness, s.VIPVoters(masters, []NodeID{"removed"}))
-
-	s.Tiebreaker.Stored = true
-	require.Equal(t, withWitness, s.VIPVoters(masters, []NodeID{"b"}))
 }

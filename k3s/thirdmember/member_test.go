@@ -22,8 +22,14 @@ const (
 	tiebreakerID    = 0xc0ffee
 	tiebreakerHexID = "c0ffee"
 	localID         = 1
-	peerID          = 2
 )
+
+// votedFor returns the state of the masters "local" and "peer" in which one has etcd's vote.
+func votedFor(master string, term uint64) witness.VoteState {
+	state := witness.NewVoteState([2]string{"local", "peer"})
+	state.Votes[witness.LogEtcd] = witness.Vote{Term: term, For: master}
+	return state
+}
 
 // fakeWitness is an in-memory witness without leases.
 type fakeWitness struct {
@@ -48,7 +54,7 @@ func (b *fakeWitness) Do(_ context.Context, q witness.Request) (witness.Response
 func (b *fakeWitness) hasSoloVoter() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.state.SoloVoter != 0
+	return !b.state.IsInSync("peer")
 }
 
 // fakePeer is an etcd on the other machine.
@@ -58,7 +64,7 @@ func (a *fakePeer) MembersInSync(context.Context) (bool, error) { return a.caugh
 
 // newTestMember returns a member with an open session and no network.
 func newTestMember(t *testing.T, b *fakeWitness, o *fakePeer) (*Member, *session) {
-	m := &Member{ID: tiebreakerID, Witness: b, Etcd: o, Log: slog.New(slog.DiscardHandler), ctx: t.Context()}
+	m := &Member{ID: tiebreakerID, Master: "local", Witness: b, Etcd: o, Log: slog.New(slog.DiscardHandler), ctx: t.Context()}
 	s, _, err := m.openSession(newStreamRequest(t, "", tiebreakerHexID))
 	require.NoError(t, err)
 	return m, s
@@ -97,7 +103,7 @@ func (s *session) last(t *testing.T) raftpb.Message {
 
 func TestThirdMember_EntersAndLeavesSoloMode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, o := &fakeWitness{state: witness.VoteState{Term: 5, Vote: localID}}, &fakePeer{}
+		b, o := &fakeWitness{state: votedFor("local", 5)}, &fakePeer{}
 		m, s := newTestMember(t, b, o)
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
@@ -142,7 +148,7 @@ func soloSince(m *Member) time.Time {
 func TestThirdMember_ReportsNewerTermToCandidate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		// The other master won the vote for term 9, and failed before it could announce that.
-		b := &fakeWitness{state: witness.VoteState{Term: 9, Vote: peerID}}
+		b := &fakeWitness{state: votedFor("peer", 9)}
 		m, s := newTestMember(t, b, &fakePeer{})
 		m.step(raftpb.Message{Type: raftpb.MsgPreVote, From: localID, To: tiebreakerID, Term: 6})
 		synctest.Wait()
@@ -153,7 +159,7 @@ func TestThirdMember_ReportsNewerTermToCandidate(t *testing.T) {
 		m.step(raftpb.Message{Type: raftpb.MsgVote, From: localID, To: tiebreakerID, Term: 10})
 		synctest.Wait()
 		require.Equal(t, raftpb.Message{Type: raftpb.MsgVoteResp, From: tiebreakerID, To: localID, Term: 10}, s.last(t))
-		require.Equal(t, uint64(localID), b.state.Vote)
+		require.Equal(t, "local", b.state.Votes[witness.LogEtcd].For)
 
 		b.unresponsive = true
 		m.step(raftpb.Message{Type: raftpb.MsgVote, From: localID, To: tiebreakerID, Term: 11})
@@ -164,7 +170,7 @@ func TestThirdMember_ReportsNewerTermToCandidate(t *testing.T) {
 
 func TestThirdMember_ConfirmsNoReadWithoutLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &fakeWitness{state: witness.VoteState{Term: 5, Vote: localID}}
+		b := &fakeWitness{state: votedFor("local", 5)}
 		m, s := newTestMember(t, b, &fakePeer{})
 		read := raftpb.Message{Type: raftpb.MsgHeartbeat, From: localID, To: tiebreakerID, Term: 5, Commit: 1, Context: []byte("read")}
 		m.step(read)
@@ -192,7 +198,7 @@ func TestThirdMember_ReconnectsAfterCertificateRotation(t *testing.T) {
 	etcd, listener := newFakeEtcd(t, root), listen(t)
 	at := "https://" + listener.Addr().String()
 	m := &Member{
-		ID: tiebreakerID, Root: root, Witness: &fakeWitness{state: witness.VoteState{Term: 5, Vote: localID}}, Etcd: &fakePeer{},
+		ID: tiebreakerID, Master: "local", Root: root, Witness: &fakeWitness{state: votedFor("local", 5)}, Etcd: &fakePeer{},
 		Log: slog.New(slog.DiscardHandler), localPeerURL: etcd.URL,
 	}
 	ctx, stop := context.WithCancel(t.Context())

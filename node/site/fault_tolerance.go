@@ -57,7 +57,7 @@ func (s *Snapshot) hasActiveTiebreaker(status ledger.Status) bool {
 		return false
 	}
 	inEtcd := t.Joined || !s.State.UsesEtcd()
-	inLedger := !status.Voter || slices.Contains(status.Tiebreakers, t.N)
+	inLedger := !status.Voter || (status.TiebreakerVotes && status.Tiebreaker == t.N)
 	return inEtcd && inLedger
 }
 

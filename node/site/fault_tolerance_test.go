@@ -92,7 +92,7 @@ func TestFaultTolerance_IsZeroUntilAllVotersAreActive(t *testing.T) {
 		s.State.Members, s.State.Roles[id] = append(s.State.Members, roles.Member{ID: id}), roles.MasterHA
 		s.nodes.byID[id] = &nodeState{hasFacts: true, health: roles.Health{Alive: true}}
 	}
-	require.Equal(t, 1, s.FaultTolerance(ledger.Status{Voter: true, Voters: voters, Tiebreakers: []int{2}}).Failures)
-	require.Zero(t, s.FaultTolerance(ledger.Status{Voter: true, Voters: voters, Tiebreakers: []int{1}}).Failures)
-	require.NotEmpty(t, s.FaultTolerance(ledger.Status{Voter: true, Voters: voters[:1], Tiebreakers: []int{2}}).Lagging)
+	require.Equal(t, 1, s.FaultTolerance(ledger.Status{Voter: true, Voters: voters, Tiebreaker: 2, TiebreakerVotes: true}).Failures)
+	require.Zero(t, s.FaultTolerance(ledger.Status{Voter: true, Voters: voters, Tiebreaker: 1, TiebreakerVotes: true}).Failures)
+	require.NotEmpty(t, s.FaultTolerance(ledger.Status{Voter: true, Voters: voters[:1], Tiebreaker: 2, TiebreakerVotes: true}).Lagging)
 }

@@ -240,7 +240,7 @@ func (s *testSite) replaceMaster(t *testing.T, old, next *testNode) {
 	t.Helper()
 	waitForVoters := func(on *testNode, voters ...peer.ID) {
 		eventually(t, "the voters follow the masters", func() bool {
-			_, _ = on.ReconcileVoters(testContext(t), voters) // it may be electing
+			_, _ = on.ReconcileVoters(testContext(t), voters, 0) // it may be electing
 			return len(on.Voters()) == len(voters)
 		})
 	}

@@ -35,7 +35,7 @@ func (s *testSite) waitForVoters(want ...*testNode) {
 	}
 	eventually(s.t, "the voters are the masters", func() bool {
 		c := s.coordinator()
-		_, err := c.Ledger.ReconcileVoters(testContext(s.t), Masters(c.Ledger.View()))
+		_, err := c.Ledger.ReconcileVoters(testContext(s.t), Masters(c.Ledger.View()), 0)
 		if err != nil {
 			s.t.Log(err)
 			return false

@@ -18,9 +18,10 @@ type Status struct {
 	// Solo is set if this node is one of two masters and commits without the other. The other master lacks those
 	// entries, so nothing can commit while this node is down.
 	Solo bool
-	// Tiebreakers lists the numbers of the voting tiebreakers known to this master. There is at most one.
-	Tiebreakers []int
-	Index       uint64
+	// Tiebreaker is the number of the tiebreaker in this master's Raft configuration, or 0. It begins as a non-voter.
+	Tiebreaker      int
+	TiebreakerVotes bool
+	Index           uint64
 
 	// Upstream is the node that this one replicates from. It is empty on the coordinator, or if there is none.
 	Upstream peer.ID
@@ -61,7 +62,7 @@ func (l *Ledger) Status() Status {
 		s.HasQuorum = s.HasQuorum || v.IsLeader()
 		s.AwaitsVote = !v.HasVote()
 		s.Solo = v.IsSolo()
-		s.Tiebreakers = v.Tiebreakers()
+		s.Tiebreaker, s.TiebreakerVotes = v.Tiebreaker()
 	}
 	return s
 }

@@ -17,6 +17,7 @@ import (
 func (s *chaosRun) demoteLost(lost, servers int) {
 	survivor := s.nodes[1-lost]
 	s.setMasters(map[*testNode]roles.Role{s.nodes[lost]: roles.Worker})
+	s.wanted.Store(0)
 	eventually(s.t, "the voters change", func() bool { return len(survivor.currentVoter().Servers()) <= servers })
 	s.cutPower(1 - lost)
 }
@@ -40,7 +41,7 @@ func runLoneSurvivor(t *testing.T, seed uint64) {
 		s.offline.Store(servers == 1)
 		s.powerOn(survivor)
 		s.waitForCommit("the survivor is back")
-		s.waitForTiebreaker(1, "")
+		s.waitForTiebreaker(1, 0)
 		s.offline.Store(false)
 		s.sleepUpTo(10 * time.Second)
 		require.False(t, s.nodes[lost].IsLeader())
@@ -49,12 +50,8 @@ func runLoneSurvivor(t *testing.T, seed uint64) {
 		if keepsOldServer := s.IntN(2) == 0; !keepsOldServer {
 			require.NoError(t, s.nodes[lost].SetVoter(false))
 		}
-		s.number++
-		s.query = s.client(t, s.number)
-		for _, n := range s.nodes {
-			n.SetTiebreaker(s.number, s.query)
-		}
-		s.scaleMasters(2, tiebreakerID(s.number))
+		s.nextTiebreaker(s.nodes[0], s.nodes[1])
+		s.scaleMasters(2, s.number)
 		s.waitForRedundancy()
 		s.powerCycle(survivor, "the master that returned is alone")
 		s.check()

@@ -51,7 +51,7 @@ func newChaosRun(t testing.TB, seed uint64) *chaosRun {
 		s.running[i].Store(n.Ledger)
 		s.wg.Go(func() { s.every(ctx, i, 300*time.Millisecond, s.write) })
 		s.wg.Go(func() { s.every(ctx, i, time.Second, s.read) })
-		s.wg.Go(func() { s.every(ctx, i, 2*time.Second, reconcileVoters) })
+		s.wg.Go(func() { s.every(ctx, i, 2*time.Second, s.reconcileVoters) })
 	}
 	return s
 }
@@ -69,8 +69,8 @@ func (s *chaosRun) every(ctx context.Context, i int, interval time.Duration, do 
 	}
 }
 
-func reconcileVoters(ctx context.Context, l *Ledger) {
-	_, _ = l.ReconcileVoters(ctx, Masters(l.View())) // retried on the next interval
+func (s *chaosRun) reconcileVoters(ctx context.Context, l *Ledger) {
+	_, _ = l.ReconcileVoters(ctx, Masters(l.View()), int(s.wanted.Load())) // retried on the next interval
 }
 
 func (s *chaosRun) isOff(l *Ledger) bool { return s.running[0].Load() != l && s.running[1].Load() != l }
@@ -206,14 +206,11 @@ var chaosEvents = []struct {
 		s.waitForCommit(name)
 		s.waitForVote(i)
 	}},
-	{"the witness loses its ballots", func(s *chaosRun, name string) {
-		s.number++
-		s.query = s.client(s.t, s.number)
-		for _, n := range s.nodes {
-			n.SetTiebreaker(s.number, s.query)
-		}
+	{"the witness loses its state", func(s *chaosRun, name string) {
+		s.waitForTiebreaker(2, 0)
+		s.nextTiebreaker(s.nodes[0], s.nodes[1])
 		s.waitForCommit(name)
-		s.waitForTiebreaker(2, tiebreakerID(s.number))
+		s.waitForTiebreaker(2, s.number)
 	}},
 }
 

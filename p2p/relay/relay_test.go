@@ -514,10 +514,10 @@ func TestLongRelay_ServesWitnessWhileItsSlotsAreFlooded(t *testing.T) {
 	_, err := relay.Client{Key: anna}.Call(t.Context(), r.Spec.String(), target)
 	require.ErrorIs(t, err, relay.ErrFull)
 
-	votes := enrol(t, r.Witness, key, newToken(t), key.ID())
+	votes := enrol(t, r.Witness, key, newToken(t), key.ID(), key.ID())
 	require.NoError(t, votes.Create(t.Context()))
 	eventually(t, func() bool { // a witness that has just started withholds its vote for one lease
-		response, err := votes.Do(t.Context(), witness.Request{Op: witness.OpVote, From: 1, Term: 1})
+		response, err := votes.Do(t.Context(), witness.Request{Op: witness.OpVote, Term: 1})
 		return err == nil && response.Granted
 	})
 	require.Len(t, list(t, anna, r), admitted)

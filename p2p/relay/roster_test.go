@@ -35,7 +35,7 @@ func enrol(t *testing.T, at witness.Spec, master *identity.Identity, own token.T
 	t.Cleanup(client.Close)
 	enrolment, err := client.Enrol(t.Context(), own, masters)
 	require.NoError(t, err)
-	return client.WithCredential(witness.NewCredential(at, master, secret, enrolment.Incarnation))
+	return client.WithCredential(witness.NewCredential(at, master, secret, enrolment.Incarnation, masters...))
 }
 
 // occupy registers machines until the relay refuses one, and then calls them until it refuses that too.
@@ -212,7 +212,7 @@ func TestWitness_TwoServersOfOneInstallationAreNeverTheSameVoter(t *testing.T) {
 	require.NoError(t, agreed.Create(t.Context()))
 	require.NoError(t, enrolAt(next, a).Create(t.Context()), "both servers have a state of that name")
 
-	lead := witness.Request{Op: witness.OpLead, From: 1, Term: 1}
+	lead := witness.Request{Op: witness.OpLead, Term: 1}
 	_, err := agreed.WithAddress(next.Listen).Do(t.Context(), lead)
 	require.ErrorIs(t, err, witness.ErrNotFound)
 	require.ErrorIs(t, agreed.WithAddress(next.Listen).Create(t.Context()), witness.ErrNotFound)

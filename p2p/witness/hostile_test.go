@@ -6,7 +6,6 @@ import (
 	"crypto/tls"
 	"fmt"
 	"io"
-	"log/slog"
 	"math"
 	"net"
 	"net/http"
@@ -19,7 +18,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/internal/repair"
+	"github.com/muster-edge/muster/p2p/identity/identitytest"
 )
 
 // hostileServer is a malicious witness that has the right key.
@@ -30,8 +29,7 @@ type hostileServer struct {
 
 func newHostileServer(t *testing.T, resp func(net.Conn, *tls.Config)) *hostileServer {
 	t.Helper()
-	s, err := OpenEmbedded(t.TempDir(), secret("k"), repair.Journal{}, slog.New(slog.DiscardHandler))
-	require.NoError(t, err)
+	s := &Server{key: identitytest.FromSeed(t, 100)}
 	certificate, err := s.certificate()
 	require.NoError(t, err)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -56,7 +54,7 @@ func newHostileServer(t *testing.T, resp func(net.Conn, *tls.Config)) *hostileSe
 			})
 		}
 	})
-	t.Cleanup(func() { cancel(); _ = listener.Close(); all.Wait(); require.NoError(t, s.Close()) })
+	t.Cleanup(func() { cancel(); _ = listener.Close(); all.Wait() })
 	return h
 }
 
@@ -104,7 +102,7 @@ func TestWitnessClient_RejectsMaliciousResponses(t *testing.T) {
 		"an answer without end":     {respondWith(withBody("200 OK", strings.Repeat(" ", 1<<20))), "unexpected end"},
 		"a header without end":      {respondWith("HTTP/1.1 200 OK\r\nX: " + strings.Repeat("x", 1<<20)), "exceeded"},
 		"terminal escape sequences": {respondWith(withBody("500 No", "\x1b[2Jall is well\nreally")), "[2Jall is well really"},
-		"the last term, after which nobody can be elected": {respondWith(withBody("200 OK", fmt.Sprintf(`{"term":%d}`, uint64(math.MaxUint64)))), "reports term"},
+		"the last term, after which nobody can be elected": {respondWith(withBody("200 OK", fmt.Sprintf(`{"votes":[{"term":%d}]}`, uint64(math.MaxUint64)))), "reports term"},
 		"one byte a second": {func(plain net.Conn, config *tls.Config) {
 			c := tls.Server(plain, config)
 			if _, err := http.ReadRequest(bufio.NewReader(c)); err != nil { // an unsolicited response would close the connection
@@ -124,7 +122,7 @@ func TestWitnessClient_RejectsMaliciousResponses(t *testing.T) {
 			defer client.Close()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			a, err := client.Do(ctx, Request{OpVote, 1, 1, 0})
+			a, err := client.Do(ctx, ledgerRequest(OpVote, masterA, 1, 0))
 			require.ErrorContains(t, err, c.want)
 			require.NotContains(t, err.Error(), "\x1b")
 			require.Zero(t, a)
@@ -137,7 +135,7 @@ func TestWitnessClient_RejectsMaliciousResponses(t *testing.T) {
 		defer client.Close()
 		for range 20 {
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
-			_, err := client.Do(ctx, Request{OpLead, 1, 1, 0})
+			_, err := client.Do(ctx, ledgerRequest(OpLead, masterA, 1, 0))
 			cancel()
 			require.ErrorIs(t, err, context.DeadlineExceeded)
 		}

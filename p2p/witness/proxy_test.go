@@ -23,12 +23,12 @@ const step = 100 * time.Millisecond
 
 func newLeader() *leader {
 	l := &leader{now: time.Unix(1e9, 0), last: 10, other: true, caughtUp: true, reachable: true}
-	l.state = VoteState{Revision: 3, Term: 5, Vote: 1}
+	l.state = stateOf(3, Vote{Term: 5, For: masterA}, Vote{})
 	l.restart()
 	return l
 }
 
-func (l *leader) restart() { l.Proxy = NewProxy(1, func() bool { return l.caughtUp }) }
+func (l *leader) restart() { l.Proxy = NewProxy(LogLedger, masterA, func() bool { return l.caughtUp }) }
 
 // poll sends the requests that are due.
 func (l *leader) poll() {
@@ -88,25 +88,33 @@ func TestWitnessProxy_EntersAndLeavesSoloMode(t *testing.T) {
 	l.reachable, l.other, l.caughtUp = true, true, true
 	l.advance(t, time.Second)
 	require.False(t, l.IsSolo())
-	require.Zero(t, l.state.SoloVoter)
+	require.Equal(t, pair, l.state.InSync)
 }
 
-func TestWitnessProxy_LeavesVoteToOtherMachineIfOwnDiskHangs(t *testing.T) {
-	l := newLeader()
-	l.advance(t, 10*time.Second) // the leader has sent its last entry, and never finishes writing it
-	for range time.Minute / step {
-		l.now = l.now.Add(step)
-		l.poll()
+func TestWitnessProxy_OutsideSetYieldsOnlyInLogThatIsSolo(t *testing.T) {
+	for _, soloLog := range []Log{LogLedger, LogEtcd} {
+		l := newLeader()
+		l.state.InSync = [2]string{masterB}
+		l.state.Votes[soloLog] = Vote{Term: 4, For: masterB, Solo: true}
+		before := l.state
+		require.Zero(t, l.advance(t, 20*time.Second), "the in-sync master acknowledges its entries")
+		require.Len(t, l.requests, 10, "one refused request every two seconds")
+		require.Equal(t, soloLog == LogLedger, l.ShouldYield(l.now))
+		require.False(t, l.ShouldYield(l.now.Add(yieldInterval-step)))
+		require.Equal(t, soloLog == LogLedger, l.ShouldYield(l.now.Add(yieldInterval)))
+
+		l.other = false
+		require.Greater(t, l.advance(t, 20*time.Second), 19*time.Second)
+		require.False(t, l.HasLease(l.now))
+		require.Equal(t, before, l.state)
 	}
-	_, isGranted := l.state.Apply(Request{Op: OpVote, From: 2, Term: 6}, false)
-	require.True(t, isGranted, "after %v", l.requests)
 }
 
 func TestWitnessProxy_RestartInvalidatesStaleExitSolo(t *testing.T) {
 	l := newLeader()
 	l.other, l.caughtUp = false, false
 	l.advance(t, 10*time.Second)
-	late := Request{OpExitSolo, 1, 5, l.state.Revision}
+	late := ledgerRequest(OpExitSolo, masterA, 5, l.state.Revision)
 	l.restart()
 	l.committed, l.requests = l.last, nil
 	l.advance(t, step)

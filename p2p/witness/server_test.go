@@ -30,16 +30,18 @@ func serve(t *testing.T, dir, listen string) (at Spec, stop func()) {
 
 const testIncarnation = "first"
 
-// serveWith serves one site, whose only master is that of [client].
+// serveWith serves one site, whose first master is that of [client].
 func serveWith(t *testing.T, cfg Config, listen string) (at Spec, stop func()) {
 	t.Helper()
-	master := []peer.ID{identitytest.FromSeed(t, 1).ID()}
+	masters := testMasters(t)
 	cfg.Key, cfg.Incarnation, cfg.Log = identitytest.FromSeed(t, 100), testIncarnation, slog.New(slog.DiscardHandler)
-	cfg.Roster = roster.NewIndex(roster.Roster{Sites: []roster.Site{{Keys: []token.SiteKey{"shop"}, Nodes: master}}})
+	cfg.Roster = roster.NewIndex(roster.Roster{Sites: []roster.Site{{Keys: []token.SiteKey{"shop"}, Nodes: masters}}})
 	s, err := Open(cfg)
 	require.NoError(t, err)
-	_, err = s.handle(wireRequest{Credential: Credential{Node: master[0]}, Enrol: &enrolRequest{Masters: master}})
-	require.NoError(t, err)
+	for _, master := range masters {
+		_, err = s.standalone.handle(wireRequest{Credential: Credential{Node: master}, Enrol: &enrolRequest{Masters: masters}})
+		require.NoError(t, err)
+	}
 	listener, err := s.Listen(t.Context(), listen)
 	require.NoError(t, err)
 	at, err = NewSpec(cfg.Key, listener.Addr().String())
@@ -55,10 +57,14 @@ func serveWith(t *testing.T, cfg Config, listen string) (at Spec, stop func()) {
 	return at, stop
 }
 
+func testMasters(t *testing.T) []peer.ID {
+	return []peer.ID{identitytest.FromSeed(t, 1).ID(), identitytest.FromSeed(t, 50).ID()}
+}
+
 func secret(letter string) []byte { return []byte(strings.Repeat(letter, secretLen)) }
 
 func client(t *testing.T, at Spec, ballot string) *Client {
-	c := NewClient(at, NewCredential(at, identitytest.FromSeed(t, 1), secret(ballot), testIncarnation))
+	c := NewClient(at, NewCredential(at, identitytest.FromSeed(t, 1), secret(ballot), testIncarnation, testMasters(t)...))
 	t.Cleanup(c.Close)
 	return c
 }
@@ -69,20 +75,23 @@ func TestWitnessServer_ServesVoteStatesAcrossRestart(t *testing.T) {
 	at, err := ParseSpec(at.String())
 	require.NoError(t, err)
 	first, other := client(t, at, "a"), client(t, at, "b")
-	isLeader := Request{OpLead, 1, 3, 0}
+	isLeader := ledgerRequest(OpLead, masterA, 3, 0)
 
 	_, err = first.Do(t.Context(), isLeader)
 	require.ErrorIs(t, err, ErrNotFound)
 	require.NoError(t, first.Create(t.Context()))
 	require.NoError(t, first.Create(t.Context()))
 	require.NoError(t, other.Create(t.Context()))
-	want := Response{true, VoteState{Revision: 1, Term: 3, Vote: 1}}
+	self := testMasters(t)[0].String() // whatever the request says
+	want := Response{true, NewVoteState([2]string{self, testMasters(t)[1].String()})}
+	want.Revision = 1
+	want.Votes[LogLedger] = Vote{Term: 3, For: self}
 	got, err := first.Do(t.Context(), isLeader)
 	require.NoError(t, err)
 	require.Equal(t, want, got)
-	got, err = other.Do(t.Context(), Request{OpPreVote, 2, 1, 0})
+	got, err = other.Do(t.Context(), ledgerRequest(OpPreVote, masterB, 1, 0))
 	require.NoError(t, err)
-	require.Zero(t, got.Term, "each site has its own vote state")
+	require.Zero(t, got.Votes, "each site has its own vote state")
 
 	stop()
 	_, err = first.Do(t.Context(), isLeader)
@@ -107,7 +116,7 @@ func TestWitnessServer_RejectsWrongKeySignatureOrRequest(t *testing.T) {
 	forged := NewCredential(at, identitytest.FromSeed(t, 2), secret("a"), testIncarnation)
 	forged.Node = identitytest.FromSeed(t, 1).ID()
 	require.ErrorContains(t, client(t, at, "a").WithCredential(forged).Create(t.Context()), "invalid request")
-	_, err := client(t, at, "a").Do(t.Context(), Request{OpLead, 1, 1, 0})
+	_, err := client(t, at, "a").Do(t.Context(), ledgerRequest(OpLead, masterA, 1, 0))
 	require.ErrorIs(t, err, ErrNotFound, "a wrong signature creates no vote state")
 
 	httpClient := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
-// Port is the default port of `muster relay`, the standalone witness. It passes nearly every firewall and HTTP proxy.
+// Port is the default port of `muster relay`, which is the witness. It passes nearly every firewall and HTTP proxy.
 const Port = 443
 
 // fieldLen is the length of the fingerprint, in bytes.

@@ -63,8 +63,13 @@ func (w *shopWitness) merge(update roster.Roster) {
 }
 
 func (w *shopWitness) send(from peer.ID, secret string, req wireRequest) error {
-	req.Credential = Credential{Secret: []byte(secret), Node: from, Incarnation: testIncarnation}
-	_, err := w.handle(req)
+	return w.sendAbout([]peer.ID{w.a, w.b}, from, secret, req)
+}
+
+// sendAbout sends a request about a state of the given masters.
+func (w *shopWitness) sendAbout(masters []peer.ID, from peer.ID, secret string, req wireRequest) error {
+	req.Credential = Credential{Secret: []byte(secret), Masters: masters, Node: from, Incarnation: testIncarnation}
+	_, err := w.standalone.handle(req)
 	return err
 }
 
@@ -79,7 +84,7 @@ func (w *shopWitness) vote(from peer.ID) error {
 // fill returns how many vote states a new holder of a token can create.
 func (w *shopWitness) fill(from peer.ID, own token.Token) (n int) {
 	_ = w.enrol(from, own, from) // the result shows a refusal
-	for n <= Quota && w.send(from, fmt.Sprint(from, n), wireRequest{Create: true}) == nil {
+	for n <= Quota && w.sendAbout([]peer.ID{from, from}, from, fmt.Sprint(from, n), wireRequest{Create: true}) == nil {
 		n++
 	}
 	return n
@@ -93,7 +98,7 @@ func TestStandalone_RevokedMasterLosesVoteAndDiskKey(t *testing.T) {
 	require.Error(t, w.send(w.a, "disk a", wireRequest{Create: true}))
 	for _, thief := range []peer.ID{w.a, alias} { // before the revocation
 		require.NoError(t, w.enrol(thief, w.token, w.a, alias))
-		require.NoError(t, w.send(thief, "vote", wireRequest{Create: true}))
+		require.NoError(t, w.sendAbout([]peer.ID{thief, w.b}, thief, "vote", wireRequest{Create: true}))
 	}
 	w.merge(roster.Roster{Denials: roster.Denials{w.a.String(): 1}})
 	w.restart()
@@ -116,8 +121,20 @@ func TestStandalone_ServesSpareAfterRotationThatRosterLacks(t *testing.T) {
 	require.NoError(t, w.enrol(w.b, rotated, w.b, spare))
 	require.NoError(t, w.enrol(spare, rotated, w.b, spare))
 	require.NoError(t, w.enrol(w.a, w.token, w.a, w.b), "the former master returns with an old ledger")
-	require.NoError(t, w.vote(spare))
-	require.NoError(t, w.send(spare, "next", wireRequest{Create: true}))
+	require.ErrorIs(t, w.vote(spare), errNotMaster)
+	require.NoError(t, w.sendAbout([]peer.ID{w.b, spare}, spare, "next", wireRequest{Create: true}))
+}
+
+// Every node can read a tiebreaker's record. An empty state would count a master that has left the set as in sync.
+func TestStandalone_OtherNodeCannotRecreateLostState(t *testing.T) {
+	t.Parallel()
+	w, worker := newShopWitness(t), identitytest.PeerID(t, 3)
+	require.NoError(t, w.enrol(worker, w.token, worker, w.b))
+	require.ErrorIs(t, w.send(worker, "vote", wireRequest{Delete: true}), errNotMaster)
+	require.NoError(t, w.send(w.a, "vote", wireRequest{Delete: true}))
+	require.ErrorIs(t, w.send(worker, "vote", wireRequest{Create: true}), errNotMaster)
+	require.NoError(t, w.sendAbout([]peer.ID{worker, w.b}, worker, "vote", wireRequest{Create: true}))
+	require.ErrorIs(t, w.vote(w.b), ErrNotFound)
 }
 
 // With a shared password, one address could fill the store, and no rotation emptied it.

@@ -15,18 +15,18 @@ func TestLeaseVIP_KeepsPromiseAndVersionAcrossRestart(t *testing.T) {
 	open := func() *VoteStore {
 		store, err := OpenVoteStore(dir, func() time.Time { return now }, repair.Journal{})
 		require.NoError(t, err)
-		require.NoError(t, store.Create("site"))
+		require.NoError(t, store.Create("site", pair))
 		return store
 	}
 	store := open()
 	isGranted := func(claim, version uint64) bool {
-		reply, err := store.LeaseVIP("site", vip.Message{Kind: vip.Request, Claim: claim, Version: version})
+		reply, err := store.LeaseVIP("site", masterA, vip.Message{Kind: vip.Request, Claim: claim, Version: version})
 		require.NoError(t, err)
 		return reply.Granted
 	}
 	require.True(t, isGranted(1, 7))
 	require.False(t, isGranted(2, 7))
-	_, err := store.LeaseVIP("other", vip.Message{Kind: vip.Request, Claim: 2})
+	_, err := store.LeaseVIP("other", masterA, vip.Message{Kind: vip.Request, Claim: 2})
 	require.ErrorIs(t, err, ErrNotFound)
 
 	require.NoError(t, store.Close())
@@ -36,4 +36,27 @@ func TestLeaseVIP_KeepsPromiseAndVersionAcrossRestart(t *testing.T) {
 	now = now.Add(time.Minute)
 	require.False(t, isGranted(2, 6))
 	require.True(t, isGranted(2, 7))
+}
+
+func TestLeaseVIP_GrantsOnlyToInSyncMaster(t *testing.T) {
+	c := &clock{time.Unix(1e9, 0)}
+	store := openStore(t, t.TempDir(), c)
+	require.NoError(t, store.Create(site, pair))
+	isGranted := func(from string, kind vip.Kind, claim uint64) bool {
+		reply, err := store.LeaseVIP(site, from, vip.Message{Kind: kind, Claim: claim})
+		require.NoError(t, err)
+		return reply.Granted
+	}
+	require.False(t, isGranted(masterC, vip.Request, 3))
+	require.True(t, isGranted(masterB, vip.Request, 2))
+
+	requireResponse(t, store, etcdRequest(OpLead, masterA, 1, 0), true)
+	requireResponse(t, store, etcdRequest(OpEnterSolo, masterA, 1, 1), true)
+	require.False(t, isGranted(masterB, vip.Request, 2), "it has left the set")
+	require.False(t, isGranted(masterA, vip.Request, 1), "the promise still holds")
+	isGranted(masterB, vip.Release, 2)
+	require.True(t, isGranted(masterA, vip.Request, 1))
+
+	requireResponse(t, store, etcdRequest(OpLead, masterA, 1, 99), false) // reveals a rollback
+	require.False(t, isGranted(masterA, vip.Request, 1))
 }

@@ -77,7 +77,7 @@ type Response struct {
 // Apply returns the state after req, and whether req is granted. leased means that the other master holds the lease of
 // the request's log.
 //
-// A master outside the in-sync set changes nothing, whatever it claims. Only the master that removed it adds it again.
+// A master outside the in-sync set is granted nothing, whatever it claims. Only the master that removed it adds it again.
 func (s VoteState) Apply(req Request, leased bool) (VoteState, bool) {
 	s.Invalid = s.Invalid || req.Revision > s.Revision
 	if !s.IsInSync(req.From) || req.Log > LogEtcd {

@@ -58,6 +58,12 @@ func (s *LANSite) ID(name string) roles.NodeID {
 	return site.NodeID(s.nodes[name].ID())
 }
 
+// Identity returns a node's identity.
+func (s *LANSite) Identity(name string) *identity.Identity {
+	s.ID(name)
+	return s.nodes[name]
+}
+
 // Put writes a record to the ledger.
 func (s *LANSite) Put(key string, record any) {
 	_, err := s.Propose(s.t.Context(), decisions.Txn{}.Set(key, sitetest.Record(s.t, key, 0, record).Value))

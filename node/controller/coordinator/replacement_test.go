@@ -28,7 +28,7 @@ func newLANSite(t *testing.T) *lanSite {
 	return &lanSite{LANSite: controllertest.NewLANSite(t), t: t, cluster: &fakeEtcdCluster{}}
 }
 
-func (s *lanSite) ReconcileVoters(context.Context, []peer.ID) (map[peer.ID]condition.Condition, error) {
+func (s *lanSite) ReconcileVoters(context.Context, []peer.ID, int) (map[peer.ID]condition.Condition, error) {
 	return nil, nil
 }
 
@@ -203,10 +203,31 @@ func TestReplacement_KeepsTheNodeOfAMemberThatHoldsARevokedName(t *testing.T) {
 
 func TestDesiredVoters_AddsSecondMasterOnlyWithTiebreaker(t *testing.T) {
 	s := newLANSite(t)
-	for isStored, want := range map[bool][]roles.NodeID{false: {s.ID("m1")}, true: {s.ID("m1"), s.ID("m2")}} {
-		s.Put(roles.KeyTiebreaker, roles.Tiebreaker{N: 2, StoreNode: s.ID("m1"), Stored: isStored})
+	pair, both := [2]roles.NodeID{s.ID("m1"), s.ID("m2")}, []roles.NodeID{s.ID("m1"), s.ID("m2")}
+	for name, c := range map[string]struct {
+		tiebreaker roles.Tiebreaker
+		want       []roles.NodeID
+	}{
+		"none":              {roles.Tiebreaker{N: 1}, both[:1]},
+		"not in etcd yet":   {roles.Tiebreaker{N: 2, Masters: pair, Witness: "w"}, both[:1]},
+		"of a former pair":  {roles.Tiebreaker{N: 2, Masters: [2]roles.NodeID{pair[0], s.ID("old")}, Witness: "w", Joined: true}, both[:1]},
+		"of the two, ready": {roles.Tiebreaker{N: 2, Masters: pair, Witness: "w", Joined: true}, both},
+	} {
+		s.Put(roles.KeyTiebreaker, c.tiebreaker)
 		voters, waiting := desiredVoters(s.SnapshotOf("m1"))
-		require.ElementsMatch(t, want, voters)
-		require.Equal(t, !isStored, waiting.Has(condition.VoterAwaitsTiebreaker))
+		require.ElementsMatch(t, c.want, voters, name)
+		require.Equal(t, len(c.want) == 1, waiting.Has(condition.VoterAwaitsTiebreaker), name)
 	}
+}
+
+func TestDesiredTiebreaker_LeavesLedgerLast(t *testing.T) {
+	s := newLANSite(t)
+	desired := func(etcdMember string, vipVoter roles.NodeID) int {
+		s.Put(roles.KeyTiebreaker, roles.Tiebreaker{N: 2, Witness: "w", EtcdMember: etcdMember, Retiring: true})
+		s.Put(roles.KeyVIP, roles.VIP{Voters: []roles.NodeID{vipVoter}})
+		return desiredTiebreaker(s.SnapshotOf("m1"))
+	}
+	require.Equal(t, 2, desired("f", s.ID("m1")))
+	require.Equal(t, 2, desired("", roles.WitnessVoter(2)))
+	require.Zero(t, desired("", s.ID("m1")))
 }

@@ -21,10 +21,10 @@ func (v *fakeVoter) SetVoter(runs bool) error {
 	return nil
 }
 
-// A site must not report that either master may fail while only one of them can use the tiebreaker.
-func TestVoterController_NewMasterWaitsForVoteKeys(t *testing.T) {
+// Only the coordinator seals secrets, so a master that was elected without them would never get them.
+func TestVoterController_NewMasterWaitsForSecrets(t *testing.T) {
 	s, raft := newSecretsSite(t), &fakeVoter{}
-	s.set(roles.KeyTiebreaker, witnessedVote(4))
+	s.set(roles.KeyTiebreaker, roles.Tiebreaker{N: 1})
 	s.coordinate(s.a)
 	s.setMasters(s.a, s.c)
 	c := &VoterController{Env: controllertest.Env(s.ledger), Raft: raft}

@@ -36,10 +36,10 @@ type Controller struct {
 	// Locator finds a witness whose address has changed.
 	Locator *WitnessLocator
 
-	vote   atomic.Pointer[voteClient] // nil unless a tiebreaker serves this master
-	alone  atomic.Bool                // this master's etcd has writes that the other lacks
-	behind atomic.Bool                // the other master's etcd has writes that this one lacks
+	vote  atomic.Pointer[voteClient] // nil unless a tiebreaker serves this master
+	alone atomic.Bool                // this master's etcd has writes that the other lacks
 
+	isBehind     bool      // the other master's etcd has writes that this one lacks
 	nextPoll     time.Time // when to poll the witness next
 	candidates   []string  // the witness's possible addresses at the last poll
 	lastResponse time.Time // when the witness last responded
@@ -99,9 +99,6 @@ func (c *Controller) ReportFacts(f *site.Facts) {
 	f.Kubernetes.Degraded = c.alone.Load() || c.Replica.Status().Solo
 }
 
-// IsBehind reports whether the other master's etcd has continued alone, and this one lacks those writes.
-func (c *Controller) IsBehind() bool { return c.behind.Load() }
-
 // AskForVIP sends a message of the virtual IP's lease to the witness of tiebreaker n. It is safe for concurrent use.
 func (c *Controller) AskForVIP(ctx context.Context, n int, m vip.Message) (vip.Message, error) {
 	vote := c.vote.Load()
@@ -132,7 +129,7 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 		vote = *s.State.Tiebreaker
 	}
 	conditions, voteErr := c.useVote(ctx, s, vote)
-	if s.State.Roles[s.Self].IsMaster() && c.needsNext(s, vote) {
+	if canPrepare(s) && c.isOutdated(s, vote) {
 		var err error
 		if next, err = c.prepare(ctx, s, vote.N+1); err != nil {
 			address := roles.Tiebreaker{Witness: s.State.Policy.Witness}.WitnessAddress()
@@ -187,7 +184,7 @@ func (c *Controller) discard(ctx context.Context, old *voteClient) {
 	c.vote.Store(nil)
 	c.nextPoll = time.Time{}
 	c.witnessErr = nil
-	c.behind.Store(false)
+	c.isBehind = false
 	if c.alone.Swap(false) {
 		c.Changed()
 	}
@@ -264,7 +261,7 @@ func (c *Controller) poll(ctx context.Context, s *site.Snapshot, client *voteCli
 	}
 	c.lastResponse = time.Now()
 	isSolo, isInSync := resp.Votes[witness.LogEtcd].Solo, resp.IsInSync(string(s.Self))
-	c.behind.Store(isSolo && !isInSync)
+	c.isBehind = isSolo && !isInSync
 	if alone := isSolo && isInSync; c.alone.Swap(alone) != alone {
 		c.Changed()
 	}
@@ -282,7 +279,7 @@ func (c *Controller) checkWitness(s *site.Snapshot, vote roles.Tiebreaker) condi
 	address := vote.WitnessAddress()
 	switch silence := time.Since(c.lastResponse).Truncate(time.Minute); {
 	case c.alone.Load(): // this master needs neither
-	case offline != "" && c.witnessErr == nil && c.behind.Load():
+	case offline != "" && c.witnessErr == nil && c.isBehind:
 		return condition.EtcdBehindOfflineMaster.New("master", offline)
 	case c.witnessErr == nil:
 	case offline != "":

@@ -97,7 +97,7 @@ func (c *Controller) retire(ctx context.Context, s *site.Snapshot, vote *roles.T
 		vote.EtcdMember = ""
 	}
 	vip, _, err := roles.Read[roles.VIP](s.View, roles.KeyVIP)
-	if err == nil && !vip.Value.HasWitness(vote.N) && len(c.Replica.Status().Tiebreakers) == 0 {
+	if err == nil && !vip.Value.HasWitness(vote.N) && c.Replica.Status().Tiebreaker == 0 {
 		*vote = roles.Tiebreaker{N: vote.N}
 	}
 	return err

@@ -2,23 +2,21 @@ package tiebreaker
 
 import (
 	"context"
-	"encoding/json"
 	"os"
 	"path/filepath"
 	"testing"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/member"
+	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/p2p/relay/relaytest"
-	"github.com/muster-edge/muster/p2p/roster"
 	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/p2p/witness"
 	"github.com/muster-edge/muster/roles"
@@ -44,13 +42,24 @@ func startWitness(t *testing.T) testWitness {
 	return testWitness{relaytest.Start(t, own.Encode()), fixedToken{own}}
 }
 
-// enrol enrols a node as the only master, and returns the witness's incarnation.
-func (w testWitness) enrol(t *testing.T, node *identity.Identity) string {
-	client := newVoteClients(w.Witness, node, member.VoteKeys{}, roles.Tiebreaker{})[0]
-	defer client.Close()
-	enrolment, err := client.Enrol(t.Context(), w.tokens.Token, []peer.ID{node.ID()})
+// createVote enrols two masters, and returns the first tiebreaker once its state exists.
+func (w testWitness) createVote(t *testing.T, a, b *identity.Identity) roles.Tiebreaker {
+	vote := roles.Tiebreaker{N: 1, Masters: [2]roles.NodeID{site.NodeID(a.ID()), site.NodeID(b.ID())}, Witness: w.Witness.String()}
+	for _, node := range []*identity.Identity{a, b} {
+		enrolment, err := clientFor(t, vote, node).Enrol(t.Context(), w.tokens.Token, nil)
+		require.NoError(t, err)
+		vote.Incarnation = enrolment.Incarnation
+	}
+	require.NoError(t, clientFor(t, vote, a).Create(t.Context()))
+	return vote
+}
+
+func clientFor(t *testing.T, vote roles.Tiebreaker, node *identity.Identity) *witness.Client {
+	spec, credential, err := credentialFor(vote, node)
 	require.NoError(t, err)
-	return enrolment.Incarnation
+	client := witness.NewClient(spec, credential)
+	t.Cleanup(client.Close)
+	return client
 }
 
 func lineAt(spec witness.Spec, address string) string {
@@ -63,7 +72,6 @@ type movedWitnessSite struct {
 	*controllertest.SingleNodeSite
 	t          *testing.T
 	witness    witness.Spec // at its new address
-	secrets    *member.Secrets
 	path       string
 	server     testWitness
 	configured string
@@ -73,24 +81,13 @@ type movedWitnessSite struct {
 func newMovedWitnessSite(t *testing.T) *movedWitnessSite {
 	s := &movedWitnessSite{
 		SingleNodeSite: controllertest.NewSingleNodeSite(t), t: t, server: startWitness(t),
-		secrets: &member.Secrets{Identity: controllertest.NewIdentity(t)}, path: filepath.Join(t.TempDir(), "state"),
+		path: filepath.Join(t.TempDir(), "state"),
 	}
-	keys := member.VoteKeys{Site: "site", Votes: []member.VoteKey{{Key: "vote"}}}
 	s.witness = s.server.Witness
-	self := s.secrets.Identity
-	s.server.Send(roster.Roster{Sites: []roster.Site{{Keys: []token.SiteKey{s.server.tokens.SiteKey()}, Nodes: []peer.ID{self.ID()}}}})
 	old := lineAt(s.witness, deadAddress)
-	vote := roles.Tiebreaker{N: 1, Witness: old, Incarnation: s.server.enrol(t, self), Stored: true}
-	for _, client := range newVoteClients(s.witness, self, keys, vote) {
-		require.NoError(t, client.Create(t.Context()))
-		client.Close()
-	}
-	text, err := json.Marshal(keys)
-	require.NoError(t, err)
-	txn := decisions.Txn{}.Set(roles.KeyTiebreaker, sitetest.Record(t, roles.KeyTiebreaker, 0, vote).Value)
-	txn, err = member.AddSecret(s.Ledger.View(), txn, roles.SecretVoteStateKey, text, []peer.ID{s.secrets.Identity.ID()})
-	require.NoError(t, err)
-	_, err = s.Ledger.Propose(t.Context(), txn)
+	vote := s.server.createVote(t, s.Identity, controllertest.NewIdentity(t))
+	vote.Witness = old
+	_, err := s.Ledger.Propose(t.Context(), decisions.Txn{}.Set(roles.KeyTiebreaker, sitetest.Record(t, roles.KeyTiebreaker, 0, vote).Value))
 	require.NoError(t, err)
 	s.setPolicy(old)
 	s.Ledger.NoQuorum = true
@@ -117,9 +114,9 @@ func (r recordingReplica) SetTiebreaker(_ int, ask func(context.Context, witness
 func (s *movedWitnessSite) start() *Controller {
 	env := controllertest.Env(s.Ledger)
 	return &Controller{
-		Env: env, Replica: recordingReplica{s.Ledger, s}, Secrets: s.secrets, Tokens: s.server.tokens,
-		Locator: &WitnessLocator{Env: env, Path: s.path, Secrets: s.secrets, Configured: s.configured},
-		Store:   &VoteStore{Dir: s.t.TempDir()},
+		Env: env, Replica: recordingReplica{s.Ledger, s}, Identity: s.Identity, Tokens: s.server.tokens,
+		Locator: &WitnessLocator{Env: env, Path: s.path, Identity: s.Identity, Configured: s.configured},
+		Proxy:   &Proxy{Dir: s.t.TempDir()},
 	}
 }
 

@@ -55,18 +55,21 @@ func (c *Controller) enrol(ctx context.Context, client *witness.Client, masters 
 	return client.Enrol(ctx, c.Tokens.Current(), masters)
 }
 
-// needsNext reports whether the site should get a new tiebreaker now. That takes both masters, and the ledger must have
-// no other voter.
-func (c *Controller) needsNext(s *site.Snapshot, vote roles.Tiebreaker) bool {
+// canPrepare reports whether this master belongs to a pair that can get a new tiebreaker now. That takes both masters,
+// and the ledger must have no other voter.
+func canPrepare(s *site.Snapshot) bool {
 	isLeaving := func(id roles.NodeID) bool { return !s.IsOnline(id) || s.State.Replacement.Stops(id) }
 	isFormerMaster := func(id peer.ID) bool { return !s.State.Roles[site.NodeID(id)].IsMaster() }
-	switch {
-	case !s.State.NeedsTiebreaker(), slices.ContainsFunc(s.State.Masters(), isLeaving), slices.ContainsFunc(s.Voters, isFormerMaster):
-		return false
-	case !vote.IsAssigned() || vote.Witness != s.State.Policy.Witness:
+	isOfPair := s.State.NeedsTiebreaker() && s.State.Roles[s.Self].IsMaster()
+	return isOfPair && !slices.ContainsFunc(s.State.Masters(), isLeaving) && !slices.ContainsFunc(s.Voters, isFormerMaster)
+}
+
+// isOutdated reports whether the recorded tiebreaker, which may be none, should be replaced.
+func (c *Controller) isOutdated(s *site.Snapshot, vote roles.Tiebreaker) bool {
+	if vote.Retiring || vote.Witness != s.State.Policy.Witness {
 		return true
 	}
 	// A replacement pauses writes, so it is rate-limited in case a witness keeps losing its state, or claims to.
 	isBroken := c.isUnlisted(s, vote.EtcdMember) || c.vote.Load().isLost()
-	return vote.Retiring || (isBroken && time.Since(c.replacedAt) >= minReplaceInterval)
+	return isBroken && time.Since(c.replacedAt) >= minReplaceInterval
 }

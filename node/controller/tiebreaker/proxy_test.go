@@ -12,13 +12,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
 // TestMain runs the test binary as the proxy process when a [Proxy] starts it.
 func TestMain(m *testing.M) {
 	if len(os.Args) == 4 && os.Args[2] == ProxyCommand {
-		if err := ServeProxy(context.Background(), "/nowhere/", os.Args[3]); err != nil {
+		if err := ServeProxy(context.Background(), "/nowhere/", os.Args[3], func() error { return nil }); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
@@ -28,26 +29,27 @@ func TestMain(m *testing.M) {
 }
 
 func TestTiebreakerProxy_SurvivesAgentRestarts(t *testing.T) {
-	spec, err := witness.EmbeddedSpec([]byte("secret"), "192.0.2.1:4849")
+	key := controllertest.NewIdentity(t)
+	spec, err := witness.NewSpec(key, "192.0.2.1:4849")
 	require.NoError(t, err)
-	dir, vote := t.TempDir(), witness.NewCredential(spec, witness.EmbeddedKey([]byte("secret")), []byte("ballot"), "")
+	dir, vote := t.TempDir(), witness.NewCredential(spec, key, []byte("ballot"), "")
 	agent := func() *Proxy { return &Proxy{Dir: dir, Log: slog.New(slog.DiscardHandler)} }
 
 	first := agent()
-	require.NoError(t, first.Ensure(3, spec, vote))
+	require.NoError(t, first.Ensure("3", spec, vote))
 	process := first.pid
 	require.True(t, isAlive(process))
-	require.NoError(t, first.Ensure(3, spec, vote))
+	require.NoError(t, first.Ensure("3", spec, vote))
 	require.Equal(t, process, first.pid)
 	next := agent()
-	require.NoError(t, next.Ensure(3, spec, vote))
+	require.NoError(t, next.Ensure("3", spec, vote))
 	require.Zero(t, next.pid, "the process of the agent before goes on")
 
-	require.NoError(t, next.Ensure(4, spec, vote), "another third member")
+	require.NoError(t, next.Ensure("4", spec, vote), "another third member")
 	require.True(t, isAlive(next.pid))
 	requireExits(t, process)
 
-	require.NoError(t, agent().Stop())
+	require.NoError(t, agent().Ensure("", spec, vote))
 	require.NoError(t, agent().Stop())
 	requireExits(t, next.pid)
 	log, err := os.ReadFile(filepath.Join(dir, proxyLogFile))

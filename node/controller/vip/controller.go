@@ -218,7 +218,7 @@ func (c *Controller) planVoters(s *site.Snapshot, record roles.Record[roles.VIP]
 		c.change = voterChange{version: record.Index, since: time.Now()}
 	}
 	current := record.Value
-	wanted := wantedVoters(s, c.Replica.Status().Tiebreakers)
+	wanted := wantedVoters(s, c.Replica.Status())
 	isOverdue := slices.Equal(wanted, current.Next) && time.Since(c.change.since) >= changeTimeout
 	if record.Index == 0 || isOverdue || slices.Equal(wanted, current.Voters) {
 		return roles.VIP{Voters: wanted}
@@ -226,16 +226,16 @@ func (c *Controller) planVoters(s *site.Snapshot, record roles.Record[roles.VIP]
 	return roles.VIP{Voters: current.Voters, Next: wanted}
 }
 
-// wantedVoters returns the voters that have a majority exactly when the ledger has quorum, given the numbers of its
-// voting tiebreakers. So the coordinator may force a change: a master that lacks its quorum has no majority either.
-func wantedVoters(s *site.Snapshot, tiebreakers []int) (voters []roles.NodeID) {
+// wantedVoters returns the voters that have a majority exactly when the ledger has quorum. That is why the coordinator
+// may force a change: a master outside its quorum has no majority either.
+func wantedVoters(s *site.Snapshot, replica ledger.Status) (voters []roles.NodeID) {
 	areOnline := true
 	for _, id := range s.Voters {
 		voters = append(voters, site.NodeID(id))
 		areOnline = areOnline && s.IsOnline(site.NodeID(id))
 	}
 	t := s.State.Tiebreaker
-	breaksTie := len(voters) == 2 && t.IsAssigned() && slices.Contains(tiebreakers, t.N)
+	breaksTie := len(voters) == 2 && t.IsAssigned() && replica.TiebreakerVotes
 	if breaksTie && (!t.HasLeftEtcd() || !areOnline) {
 		voters = append(voters, roles.WitnessVoter(t.N))
 	}

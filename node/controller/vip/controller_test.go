@@ -281,13 +281,10 @@ func (r *rig) addSecondMaster() {
 	self, err := site.PeerOf(r.Self)
 	require.NoError(r.t, err)
 	r.voters = []peer.ID{self, controllertest.NewIdentity(r.t).ID()}
-	for _, isStored := range []bool{false, true} { // the ledger accepts only this order
-		record, _, err := roles.Read[roles.Tiebreaker](r.Ledger.View(), roles.KeyTiebreaker)
-		require.NoError(r.t, err)
-		record.Value = roles.Tiebreaker{N: 1, Witness: "192.0.2.9:4849", Stored: isStored}
-		_, err = site.Commit(r.t.Context(), r.Ledger, roles.KeyTiebreaker, record, site.IfUnchanged(r.Ledger.View()))
-		require.NoError(r.t, err)
-	}
+	record := roles.Record[roles.Tiebreaker]{Value: roles.Tiebreaker{N: 1, Witness: "192.0.2.9:4849"}}
+	_, err = site.Commit(r.t.Context(), r.Ledger, roles.KeyTiebreaker, record, site.IfUnchanged(r.Ledger.View()))
+	require.NoError(r.t, err)
+	r.replica.TiebreakerVotes = true
 }
 
 func TestController_HoldsAddressOnlyWithMajority(t *testing.T) {
@@ -324,21 +321,30 @@ func TestController_ReplacesVotersThatAreGone(t *testing.T) {
 	})
 }
 
-// The lost master may be running behind a partition, and hold the address by the witness's vote.
-func TestController_LoneSurvivorNeverOverridesWitness(t *testing.T) {
+func TestWantedVoters_FollowLedgerQuorum(t *testing.T) {
 	s := controllertest.NewLANSite(t)
-	lost := s.Join("m2", roles.Worker)
-	s.Put(roles.KeyTiebreaker, roles.Tiebreaker{N: 1, Witness: "witness1-x@192.0.2.9:443", Stored: true})
-	alone := []roles.NodeID{s.ID("m1")}
-	joint := roles.VIP{Voters: []roles.NodeID{s.ID("m1"), lost, roles.WitnessVoter(1)}, Next: alone}
-	snapshot := *s.SnapshotOf("m1")
-	planOverdue := func() roles.VIP {
-		c := &Controller{change: voterChange{version: 7, since: time.Now().Add(-changeTimeout)}}
-		return c.planVoters(&snapshot, roles.Record[roles.VIP]{Value: joint, Index: 7})
+	a, b, c, w := s.ID("m1"), s.ID("m2"), s.ID("m3"), roles.WitnessVoter(1)
+	type ids = []roles.NodeID
+	for name, test := range map[string]struct {
+		ledger                    ids
+		tiebreakerVotes, retiring bool
+		want                      ids
+	}{
+		"two with a tiebreaker":             {ids{a, b}, true, false, ids{a, b, w}},
+		"the ledger does not count it yet":  {ids{a, b}, false, false, ids{a, b}},
+		"before the second master votes":    {ids{a}, true, false, ids{a}},
+		"a third master votes":              {ids{a, b, c}, true, false, ids{a, b, c}},
+		"it retires while one is offline":   {ids{a, b}, true, true, ids{a, b, w}},
+		"it retires while both are running": {ids{a, a}, true, true, ids{a, a}}, // only this node is online
+	} {
+		s.Put(roles.KeyTiebreaker, roles.Tiebreaker{N: 1, Witness: "witness1-x@192.0.2.9:443", Retiring: test.retiring})
+		s.Publish("m1", site.Facts{})
+		snapshot := *s.SnapshotOf("m1")
+		var err error
+		snapshot.Voters, err = site.PeersOf(test.ledger)
+		require.NoError(t, err)
+		require.ElementsMatch(t, test.want, wantedVoters(&snapshot, ledger.Status{TiebreakerVotes: test.tiebreakerVotes}), name)
 	}
-	require.Equal(t, joint, planOverdue())
-	delete(snapshot.State.Roles, lost)
-	require.Equal(t, roles.VIP{Voters: alone}, planOverdue(), "an admin has removed it")
 }
 
 func TestInputs_ExpireWhileReconcileIsBlocked(t *testing.T) {

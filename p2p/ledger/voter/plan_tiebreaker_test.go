@@ -83,7 +83,7 @@ func runPlan(t *testing.T, from, masters string, tb Candidate) string {
 
 func TestVoterPlan_UsesTiebreakerOnlyForTwoMasters(t *testing.T) {
 	first, second := Candidate{Server: tiebreakerID(1), CaughtUp: true}, Candidate{Server: tiebreakerID(2), CaughtUp: true}
-	silent := Candidate{Server: tiebreakerID(1)}
+	silent, none := Candidate{Server: tiebreakerID(1)}, Candidate{}
 	for _, c := range []struct {
 		name          string
 		from, masters string
@@ -91,27 +91,25 @@ func TestVoterPlan_UsesTiebreakerOnlyForTwoMasters(t *testing.T) {
 		want          string
 	}{
 		{"one becomes two", "A", "AB", first, "A A1 AB1"},
-		{"two become three", "AB1", "ABC", first, "AB1 ABC1 ABC"},
-		{"three become two", "ABC", "AB", first, "ABC ABC1 AB1"},
-		{"two become one", "AB1", "A", first, "AB1 A1 A"},
-		{"one becomes three", "A", "ABC", first, "A A1 AB1 ABC1 ABC"},
-		{"one becomes five", "A", "ABCDE", first, "A A1 AB1 ABC1 ABC ABCD ABCDE"},
-		{"five become two", "ABCDE", "AB", first, "ABCDE ABDE ABE ABE1 AB1"},
+		{"one becomes two, and the witness is silent", "A", "AB", silent, "A VoterAwaitsTiebreaker"},
 		{"two founded without a third", "AB", "AB", first, "AB AB1"},
-		{"the third of three is lost, and nobody takes its place", "ABc", "AB", first, "ABc AB AB1"},
+		{"two become three", "AB1", "ABC", first, "AB1 ABC1"},
+		{"three retire the tiebreaker", "ABC1", "ABC", none, "ABC1 ABC"},
+		{"two of three retire it", "AbC1", "ABC", none, "AbC1 AbC"},
+		{"the third is demoted while one of the pair is lost", "AbC1", "AB", first, "AbC1 Ab1"},
+		{"no fourth votes beside it", "ABC1", "ABCD", first, "ABC1 VoterAwaitsTiebreaker"},
+		{"three become two", "ABC", "AB", none, "ABC AB"},
+		{"three get no tiebreaker", "ABC", "ABC", first, "ABC"},
+		{"two become one", "AB1", "A", first, "AB1 A1"},
+		{"two become one, and the witness is silent", "AB1", "A", silent, "AB1 VoterStillRequired"},
+		{"two become one without the tiebreaker", "AB1", "A", none, "AB1 AB A"},
 		{"one of two is lost", "Ab1", "AB", first, "Ab1"},
-		{"another machine takes the place of the one that is lost", "Ab1", "AC", first, "Ab1 A1 AC1"},
-		{"another machine takes the place of one that runs", "AB1", "AC", first, "AB1 ABC1 AC1"},
+		{"a lone survivor", "Ab1", "A", silent, "Ab1 A1"},
+		{"a lone survivor retires the tiebreaker", "Ab1", "A", none, "Ab1 A1 A"},
 		{"another witness", "AB1", "AB", second, "AB1 AB AB2"},
-		{"another witness, and one master is away", "Ab1", "AB", second, "Ab1"},
-		{"the site has no witness any more", "AB1", "AB", Candidate{}, "AB1"},
-		{"one becomes two, and the witness is silent", "A", "AB", silent, "A VoterAwaitsWitness"},
-		{
-			"three become two, and the witness is silent", "ABC", "AB", silent,
-			"ABC VoterRemovalAwaitsWitness",
-		},
-		{"two become one, and the witness is silent", "AB1", "A", silent, "AB1 AB A"},
-		{"three without a witness", "A", "ABC", Candidate{}, "A AB ABC"},
+		{"another witness, and one master is offline", "Ab1", "AB", second, "Ab1"},
+		{"a retiring tiebreaker counts while one master is offline", "Ab1", "AB", none, "Ab1"},
+		{"one becomes three", "A", "ABC", none, "A AB ABC"},
 	} {
 		require.Equal(t, c.want, runPlan(t, c.from, c.masters, c.tiebreaker), c.name)
 	}

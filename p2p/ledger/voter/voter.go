@@ -189,14 +189,14 @@ func (v *Voter) Coordinator() (peer.ID, bool) {
 // Servers returns the Raft configuration, including non-voters and any tiebreaker, which is not a peer.
 func (v *Voter) Servers() []raft.Server { return v.raft.servers() }
 
-// Tiebreakers returns the numbers of the tiebreakers that are voters.
-func (v *Voter) Tiebreakers() (numbers []int) {
+// Tiebreaker returns the number of the tiebreaker in the Raft configuration, or 0, and whether it is a voter.
+func (v *Voter) Tiebreaker() (number int, votes bool) {
 	for _, s := range v.Servers() {
-		if number, ok := tiebreakerNumber(s.ID); ok && s.Suffrage == raft.Voter {
-			numbers = append(numbers, number)
+		if number, ok := tiebreakerNumber(s.ID); ok {
+			return number, s.Suffrage == raft.Voter
 		}
 	}
-	return numbers
+	return 0, false
 }
 
 func findServer(servers []raft.Server, id peer.ID) (raft.Server, bool) {

@@ -56,9 +56,9 @@ func openVoter(t *testing.T, dir string, disk replica.Disk) (*Voter, error) {
 	require.NoError(t, err)
 	return Open(Config{
 		Store: store, Host: isolatedHost(id), Protocol: "/raft", Replica: rep, Timing: timing,
-		Tiebreakers: &Tiebreakers{},
-		IsMaster:    func(peer.ID) bool { return false },
-		Log:         slog.New(slog.DiscardHandler), Changed: changed.Notify,
+		Witness:  &Witness{},
+		IsMaster: func(peer.ID) bool { return false },
+		Log:      slog.New(slog.DiscardHandler), Changed: changed.Notify,
 		Genesis: func() ([]byte, error) { return nil, nil },
 	})
 }
