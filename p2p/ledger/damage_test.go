@@ -69,7 +69,8 @@ func (s *damageRun) requireHealed() {
 	s.t.Helper()
 	for start := time.Now(); slices.ContainsFunc(s.nodes, (*testNode).lacksVote); time.Sleep(time.Second) {
 		require.Less(s.t, time.Since(start), 2*time.Minute, "a master has no vote")
-		reconcileVoters(s.t.Context(), s.coordinator().Ledger)
+		c := s.coordinator().Ledger
+		_, _ = c.ReconcileVoters(s.t.Context(), Masters(c.View()), 0) // the loop retries
 	}
 	s.mustWrite(1)
 	c := s.coordinator()
