@@ -2,21 +2,29 @@ package two
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/internal/repair"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/identity/identitytest"
+	"github.com/muster-edge/muster/p2p/relay"
+	"github.com/muster-edge/muster/p2p/relay/relaytest"
+	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
@@ -25,8 +33,9 @@ type site struct {
 	testing.TB
 	machines     [2]*machine
 	binaries     struct{ self, etcd string }
-	witness      string // the witness's spec
-	tiebreakerID string // etcd member ID
+	witness      witness.Spec
+	credentials  [2]witness.Credential // of the machines
+	tiebreakerID string                // etcd member ID
 }
 
 type machine struct {
@@ -114,21 +123,37 @@ func (s *site) addTiebreaker() {
 
 const tlsDir = "var/lib/rancher/k3s/server/tls/etcd"
 
+// startWitness starts a new witness, and creates the vote state of the two machines.
 func (s *site) startWitness() {
-	server, err := witness.OpenEmbedded(s.TempDir(), []byte(witnessSecret), repair.Journal{}, nil)
+	own, err := token.Generate(token.Options{})
 	require.NoError(s, err)
 	listener, err := net.Listen("tcp", bridgeIP+":0")
 	require.NoError(s, err)
-	ctx, cancel := context.WithCancel(context.Background())
-	done := make(chan struct{})
-	go func() { defer close(done); _ = server.Serve(ctx, listener) }()
-	s.Cleanup(func() { cancel(); <-done })
-	addr, err := witness.EmbeddedSpec([]byte(witnessSecret), listener.Addr().String())
+	installation := relaytest.Installation(s, listener.Addr().String(), own.Encode())
+	server, err := relay.Open(relay.Options{Installation: installation, Dir: s.TempDir(), Log: slog.New(slog.DiscardHandler)})
 	require.NoError(s, err)
-	s.witness = addr.String()
-	client := newWitnessClient(addr, witnessSecret)
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan error)
+	go func() { done <- server.Serve(ctx, listener) }()
+	s.Cleanup(func() {
+		cancel()
+		require.NoError(s, errors.Join(<-done, server.Close()))
+	})
+	s.witness, err = installation.Spec()
+	require.NoError(s, err)
+
+	keys := []*identity.Identity{identitytest.FromSeed(s, 1), identitytest.FromSeed(s, 2)}
+	masters := []peer.ID{keys[0].ID(), keys[1].ID()}
+	client := witness.NewClient(s.witness, witness.Credential{})
 	defer client.Close()
-	require.NoError(s, client.Create(ctx))
+	for i, key := range keys {
+		credential := witness.NewCredential(s.witness, key, []byte(witnessSecret), "", masters...)
+		enrolment, err := client.WithCredential(credential).Enrol(ctx, own, masters)
+		require.NoError(s, err)
+		credential.Incarnation = enrolment.Incarnation
+		s.credentials[i] = credential
+	}
+	require.NoError(s, client.WithCredential(s.credentials[0]).Create(ctx))
 }
 
 func newMachine(s *site, name, ip string) *machine {
@@ -205,7 +230,10 @@ func (m *machine) stopEtcd() {
 }
 
 func (m *machine) startProxy() {
-	m.proxy = m.start("speaker", m.site.binaries.self, cmdProxy, m.root, m.site.tiebreakerID, m.site.witness, witnessSecret)
+	s := m.site
+	credential, err := json.Marshal(s.credentials[slices.Index(s.machines[:], m)])
+	require.NoError(m, err)
+	m.proxy = m.start("speaker", s.binaries.self, cmdProxy, m.root, s.tiebreakerID, s.witness.String(), string(credential))
 }
 
 // cutPower kills the machine's processes. It takes the link down first, so that queued packets are not sent.

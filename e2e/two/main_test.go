@@ -4,6 +4,7 @@ package two
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -21,7 +22,7 @@ import (
 
 // The test binary also runs as the machines' helper processes, selected by the first argument.
 const (
-	cmdProxy       = "speak" // ROOT ID WITNESS SECRET
+	cmdProxy       = "speak" // ROOT ID WITNESS CREDENTIAL
 	cmdAdd         = "add"   // ROOT: adds the third member, and prints its ID
 	cmdPromote     = "let"   // ROOT ID: promotes the member to a voter
 	cmdRemove      = "take"  // ROOT ID: removes the member from etcd
@@ -67,7 +68,7 @@ func exit(err error) {
 	os.Exit(0)
 }
 
-func runProxy(root, member, at, secret string) error {
+func runProxy(root, member, at, credentialJSON string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	id, err := strconv.ParseUint(member, 16, 64)
@@ -78,13 +79,14 @@ func runProxy(root, member, at, secret string) error {
 	if err != nil {
 		return err
 	}
+	var credential witness.Credential
+	if err := json.Unmarshal([]byte(credentialJSON), &credential); err != nil {
+		return err
+	}
 	m := &thirdmember.Member{
-		ID: id, Address: thirdmember.Address, Root: root, Witness: newWitnessClient(addr, secret), Etcd: &admin.Cluster{Root: root},
+		ID: id, Master: credential.Node.String(), Address: thirdmember.Address, Root: root,
+		Witness: witness.NewClient(addr, credential), Etcd: &admin.Cluster{Root: root},
 		Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})),
 	}
 	return m.Run(ctx)
-}
-
-func newWitnessClient(at witness.Spec, secret string) *witness.Client {
-	return witness.NewClient(at, witness.NewCredential(at, witness.EmbeddedKey([]byte(secret)), []byte(secret), ""))
 }

@@ -184,9 +184,7 @@ func (s *site) findMachine(leader bool) (*machine, error) {
 // waitForRedundancy waits until both machines respond and are in sync.
 func (s *site) waitForRedundancy() {
 	s.Helper()
-	addr, err := witness.ParseSpec(s.witness)
-	require.NoError(s, err)
-	c := newWitnessClient(addr, witnessSecret)
+	c := witness.NewClient(s.witness, s.credentials[0])
 	defer c.Close()
 	eventually(s.TB, 2*time.Minute, "both masters are in sync", func() error {
 		for _, m := range s.machines {
@@ -194,9 +192,9 @@ func (s *site) waitForRedundancy() {
 				return err
 			}
 		}
-		a, err := c.Do(context.Background(), witness.Request{Op: witness.OpPreVote})
-		if err == nil && a.SoloVoter != 0 {
-			err = fmt.Errorf("%x is alone", a.SoloVoter)
+		a, err := c.Do(context.Background(), witness.Request{Op: witness.OpPreVote, Log: witness.LogEtcd})
+		if err == nil && a.InSync != a.Masters {
+			err = fmt.Errorf("only %s is in sync", a.InSync[0])
 		}
 		return err
 	})
