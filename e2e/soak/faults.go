@@ -53,6 +53,7 @@ var faultKinds = []faultKind{
 	{name: "revoke-worker", list: (*soak).revokeWorker, weight: 1, minSize: maxMasters + 1},
 	{name: "replace-master", list: (*soak).replaceMaster, weight: 1, minSize: maxMasters + 1},
 	{name: "rotate-token", list: (*soak).rotateToken, weight: 1, isPlanned: true},
+	{name: "change-witness", list: (*soak).changeWitness, weight: 1, minSize: 2, isPlanned: true},
 	{name: "release", list: pairChange{command: "till"}.list, weight: 1, isPlanned: true, needsBundle: true},
 	{name: "os-release", list: pairChange{command: "till", hasNewOS: true}.list, weight: 1, isPlanned: true},
 	{name: "values", list: pairChange{}.list, weight: 1, isPlanned: true, needsBundle: true},

@@ -3,6 +3,7 @@ package soak
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -25,7 +26,8 @@ func (s *soak) leaveLoneSurvivor(ctx context.Context) ([]fault, error) {
 		if err := s.Kill(ctx, lost.Name); err != nil {
 			return err
 		}
-		if err := s.waitWithoutTiebreaker(ctx, survivor); err != nil {
+		isGone := func(t *roles.Tiebreaker) bool { return !t.IsAssigned() }
+		if err := s.waitForTiebreaker(ctx, survivor, isGone); err != nil {
 			return err
 		}
 		if err := errors.Join(uplink[0].inject(ctx, lift), s.Restart(ctx, survivor)); err != nil {
@@ -39,14 +41,15 @@ func (s *soak) leaveLoneSurvivor(ctx context.Context) ([]fault, error) {
 	return faults, err
 }
 
-func (s *soak) waitWithoutTiebreaker(ctx context.Context, machine string) error {
+// waitForTiebreaker waits until a machine's record of the tiebreaker matches.
+func (s *soak) waitForTiebreaker(ctx context.Context, machine string, matches func(*roles.Tiebreaker) bool) error {
 	return poll(ctx, changeTimeout, func(ctx context.Context) error {
 		var rows []struct{ Value roles.Tiebreaker }
 		if err := s.runJSON(ctx, machine, &rows, "site", "ledger", roles.KeyTiebreaker, "-o", "json"); err != nil {
 			return err
 		}
-		if len(rows) != 1 || rows[0].Value.IsAssigned() {
-			return errors.New("the survivor still has a tiebreaker")
+		if len(rows) != 1 || !matches(&rows[0].Value) {
+			return fmt.Errorf("the tiebreaker is still %+v", rows)
 		}
 		return nil
 	})

@@ -27,7 +27,9 @@ const (
 	laptopAddr   = "10.255.0.2"
 	registryAddr = serverAddr + ":5000"
 	storeAddr    = serverAddr + ":9000"
+	witnessAddr  = serverAddr + ":4849" // a second witness, for a site of two machines
 	siteName     = "shop"
+	siteFile     = "fleet/sites/" + siteName + ".yaml"
 )
 
 // path returns the path of a file in the run's temporary directory.
@@ -176,12 +178,15 @@ func (s *soak) initFleet(ctx context.Context) error {
 	return err
 }
 
-func (s *soak) startRelay(ctx context.Context) error {
-	installation, err := s.laptop(ctx, "relay", "export", "r1")
+func (s *soak) startRelay(ctx context.Context) error { return s.serveRelay(ctx, "r1") }
+
+// serveRelay runs a relay of the fleet directory, which is also a witness.
+func (s *soak) serveRelay(ctx context.Context, name string, flags ...string) error {
+	installation, err := s.laptop(ctx, "relay", "export", name)
 	if err != nil {
 		return err
 	}
-	cmd := exec.Command(s.muster, "relay", "--installation=-", "--state-dir", s.path("relay"))
+	cmd := exec.Command(s.muster, append([]string{"relay", "--installation=-", "--state-dir", s.path("relay-" + name)}, flags...)...)
 	cmd.Stdin = bytes.NewReader(installation)
 	if err := s.startServer(cmd); err != nil {
 		return err
@@ -228,7 +233,7 @@ func (s *soak) describeSite(ctx context.Context, more string) error {
 	if s.masters() == 2 {
 		config += "p2p.replace_after: 60s\n" // for leaveLoneSurvivor
 	}
-	return s.write("fleet/sites/"+siteName+".yaml", config)
+	return s.write(siteFile, config)
 }
 
 // checkPodSecurity fails unless the site refuses a privileged pod.

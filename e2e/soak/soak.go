@@ -46,6 +46,7 @@ type soak struct {
 	laptopNetNS string
 	pairs       int
 	goodPair    pair
+	witness     string                   // the spec of the second witness, once it runs
 	paymentKeys atomic.Pointer[[]string] // those that a till may have now
 
 	certificate, certificateKey []byte // the till's, in PEM format
