@@ -17,9 +17,9 @@ type test struct{ pkg, name string }
 // plan is what `make e2e-k3s` runs, in order. It must have every test that package upstream names. A test belongs here
 // only if it uses none of the fake's additions (e2e/k3slab/README.md), and no image that a node would have to pull.
 var plan = []test{
-	// A site of three masters gets the experimental tiebreaker without asking for it, so that path comes first.
-	{scenarios, "TestLongThreeMasters_DropToTwoAndBack"},
+	// The tiebreaker depends most on the internals of K3s, so it comes first.
 	{scenarios, "TestLongTwoMasters_SurviveLossOfEither"},
+	{scenarios, "TestLongTwoMasters_ScaleToThreeAndBack"},
 
 	{scenarios, "TestK3sConformance_CommandLine"},
 	{scenarios, "TestLongK3sConformance_Cluster"},
@@ -48,6 +48,7 @@ var plan = []test{
 	{scenarios, "TestWorkloadFailover_MovesPodsOffLostWorker"},
 	{scenarios, "TestBlackout_SiteRecoversUnchanged"},
 	{scenarios, "TestLongReplacement_LostMasterReturnsAsWorker"},
+	{scenarios, "TestLongThreeMasters_DropToTwoAndBack"},
 	{scenarios, "TestLongMasters_ScaleFromOneToThreeAndBack"},
 	{scenarios, "TestLongEtcdMigration_SurvivesPowerCuts"},
 	{scenarios, "TestLongRestore_WorkerRecoversOnlyMasterFromBackup"},

@@ -36,11 +36,6 @@ func TestPlan_NamesExistingTests(t *testing.T) {
 	}
 }
 
-// The support matrix promises this.
-func TestPlan_StartsWithThreeMastersDroppingToTwo(t *testing.T) {
-	require.Equal(t, "TestLongThreeMasters_DropToTwoAndBack", plan[0].name)
-}
-
 var (
 	conformanceCheck = regexp.MustCompile(`(?:c\.check|c\.knownGap|t\.Run)\("(\w+)"`)
 	testList         = regexp.MustCompile(`Test:\s+(\w+(?:,\s+\w+)*)\.`)

@@ -20,15 +20,15 @@ func TestLongAddressChange_PeersAreFoundByKey(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.Masters, config.MinimumNodes = true, 1, 2
+	server := openWitness(t, t.TempDir(), config.Token)
+	config.Witness = server.spec.String()
 	laptop := newConfig(t) // a different token; its agent is killed below
 	laptop.NoK3s, laptop.JoinOnly = true, true
 	s := startSite(t, 3, config, withoutK3sBinary, withNodeConfig(t, "n3", laptop))
+	_, stopWitness := s.serveWitness(server, witnessPort)
 	s.waitReady(formTimeout, "n1", "n2")
 	require.NoError(t, s.KillAgent(t.Context(), "n3", unix.SIGKILL))
 
-	server := openWitness(t, t.TempDir(), config.Token)
-	spec, stopWitness := s.serveWitness(server, witnessPort)
-	s.setConfig("n1", "p2p.witness", spec)
 	waitForWitness := func(spec string) {
 		_, address, _ := strings.Cut(spec, "@")
 		for _, name := range []string{"n1", "n2"} {
@@ -36,7 +36,7 @@ func TestLongAddressChange_PeersAreFoundByKey(t *testing.T) {
 		}
 		s.eventually(shortTimeout, "nothing is pending", func() error { return s.checkNoConditions("n1", "n2") })
 	}
-	waitForWitness(spec)
+	waitForWitness(config.Witness)
 
 	id := regexp.MustCompile(`12D3Koo\w+`).FindString(s.run("n3", "muster", "login"))
 	site, err := api.ParseSite([]byte(s.run("n1", "muster", "user", "add", id, "--name", "anna", "--role", "admin")))
@@ -51,7 +51,7 @@ func TestLongAddressChange_PeersAreFoundByKey(t *testing.T) {
 	}))
 
 	stopWitness()
-	spec, _ = s.serveWitness(server, witnessPort+100)
+	spec, _ := s.serveWitness(server, witnessPort+100)
 	require.NoError(t, s.Kill(t.Context(), "n2"))
 	s.waitOutput(shortTimeout, "WitnessRequired", "n1", "muster", "status", "-o", "json")
 	s.runWithStdin("n3", s.editedConfig("n1", map[string]any{"p2p.witness": spec}), "sh", "-c", "cat >/tmp/site.yaml")

@@ -32,7 +32,7 @@ func TestLongHungDisk_MasterStepsAside(t *testing.T) {
 // A follower that still answered heartbeats would keep the witness from standing in for it.
 func TestLongHungDisk_OtherOfTwoMastersDecides(t *testing.T) {
 	t.Parallel()
-	s := startFormed(t, twoMasters(true))
+	s := startFormed(t, twoMasters)
 	w := s.startWriter(s.names()...)
 	hung := s.coordinator()
 	s.moveEtcdLeader(hung)

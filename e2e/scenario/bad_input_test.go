@@ -41,6 +41,9 @@ func TestCLI_RejectsInvalidConfigWithPosition(t *testing.T) {
 			"#cloud-config\np2p:\n  network_token: TOKEN\n  auto: {ha: {enable: true, master_nodes: 3}}\n",
 			[]string{":4:", "master_nodes"},
 		},
+		"two masters without a witness": {
+			"#cloud-config\np2p:\n  network_token: TOKEN\n  masters: 2\n", []string{":4:", "p2p.witness", "1 or 3"},
+		},
 		"unknown role": {
 			"#cloud-config\np2p:\n  network_token: TOKEN\n  role: boss\n", []string{":4:9:", "role"},
 		},

@@ -30,11 +30,12 @@ const (
 const (
 	ofVIP        = "virtual IP"
 	ofKeepalived = "keepalived"
+	ofWrites     = "API writes"
 	ofService    = "Service by name"
 	ofSingle     = "single replica"
 )
 
-var measured = []string{ofVIP, ofKeepalived, ofService, ofSingle}
+var measured = []string{ofVIP, ofKeepalived, ofWrites, ofService, ofSingle}
 
 // cutSeries is a kind of power cut, and the section of the benchmarks page that reports it.
 type cutSeries struct {
@@ -67,7 +68,7 @@ func BenchmarkFailoverThreeMasters(b *testing.B) {
 
 // BenchmarkFailoverTwoMasters cuts the power of the leader N times. After each cut, the other master is the leader.
 func BenchmarkFailoverTwoMasters(b *testing.B) {
-	s := startFailoverSite(b, siteShape{nodes: 3, masters: 2, hasWitness: true})
+	s := startFailoverSite(b, twoMastersAndWorker)
 	s.measure(b, cutSeries{"FailoverTwoMasters", "Two masters and a witness: the leader is lost", true, leaderTargets})
 }
 
@@ -85,7 +86,7 @@ type failoverSite struct {
 func startFailoverSite(b *testing.B, shape siteShape) *failoverSite {
 	config := newConfig(b)
 	config.KubeVIP = map[string]any{"eip": labVIP}
-	formed, _ := shape.start(b, config, b.TempDir(), withRealPods)
+	formed := shape.start(b, config, b.TempDir(), withRealPods)
 	s := &failoverSite{testSite: formed.testSite, masterNames: formed.masters(), hostnames: map[string]string{}}
 	rows := s.rows()
 	for name, row := range rows {
@@ -251,6 +252,8 @@ func (s *failoverSite) cutAndRestart(victim string, leads bool) map[string]time.
 		samplers[ofVIP] = s.startSampler(ctx, checkAddress(s.lan, labVIP))
 	}
 	isCoordinator := s.coordinator() == victim
+	survivors := s.otherMasters(victim)
+	writes := s.watchMasters(survivors)
 	for what, p := range samplers {
 		s.eventuallyFast(shortTimeout, what+" works before the power cut", p.checkSteady)
 	}
@@ -260,7 +263,6 @@ func (s *failoverSite) cutAndRestart(victim string, leads bool) map[string]time.
 	require.NoError(s.t, s.Link(ctx, victim, lab.LinkChange{Down: new(true)}))
 	s.cutPower(victim)
 	require.NoError(s.t, s.Link(ctx, victim, lab.LinkChange{Down: new(false)}))
-	survivors := s.otherMasters(victim)
 	if leads && len(survivors) > 1 {
 		// The next victim should again have both the address and the leases, which expire much later.
 		policy := fmt.Sprintf(leasePolicy, s.kernelHostname(s.addressHolder(labVIP, survivors)))
@@ -277,10 +279,11 @@ func (s *failoverSite) cutAndRestart(victim string, leads bool) map[string]time.
 		return nil
 	})
 	stop()
+	writes.stop() // they have resumed, because the single replica has moved
 	require.NoError(s.t, s.Start(s.t.Context(), victim))
 
 	cut := outages[ofKeepalived].start // more exact than the time at which the lab was asked
-	downtimes := map[string]time.Duration{}
+	downtimes := map[string]time.Duration{ofWrites: writes.longestGap()}
 	line := fmt.Sprintf("%s %s (leader %t, coordinator %t)", cut.Format(time.TimeOnly), victim, leads, isCoordinator)
 	for _, what := range measured {
 		if o, isMeasured := outages[what]; isMeasured {
@@ -291,6 +294,7 @@ func (s *failoverSite) cutAndRestart(victim string, leads bool) map[string]time.
 			}
 		}
 	}
+	line += fmt.Sprintf("; %s %.2f s", ofWrites, downtimes[ofWrites].Seconds())
 	fmt.Println(line) // the log of a benchmark is truncated, and printed only at its end
 	for _, name := range survivors {
 		for _, e := range s.failoverEventsAfter(name, cut) {

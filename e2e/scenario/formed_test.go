@@ -11,54 +11,58 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// siteShape describes a site with Kubernetes and otherwise default settings.
-type siteShape struct {
-	nodes, masters int
-	hasWitness     bool
-}
+// siteShape describes a site with Kubernetes and otherwise default settings. Two masters have a witness.
+type siteShape struct{ nodes, masters int }
 
 var (
+	twoMasters            = siteShape{nodes: 2, masters: 2}
+	twoMastersAndWorker   = siteShape{nodes: 3, masters: 2}
 	threeMasters          = siteShape{nodes: 3, masters: 3}
 	threeMastersAndWorker = siteShape{nodes: 4, masters: 3}
 )
-
-func twoMasters(hasWitness bool) siteShape {
-	return siteShape{nodes: 2, masters: 2, hasWitness: hasWitness}
-}
 
 // mastersSite is a site with several masters, and the configuration of its nodes.
 type mastersSite struct {
 	*testSite
 	config cloudConfig
+	// witness is nil unless the site began with two masters.
+	witness *servedWitness
+}
+
+// startTwoMasters is like [startSite], for a site of two masters and a witness.
+func startTwoMasters(t testing.TB, nodes int, config cloudConfig, change ...siteOption) *mastersSite {
+	t.Helper()
+	config.Masters = 1
+	return startMasters(t, nodes, config, t.TempDir(), change...)
+}
+
+// startMasters is like [startSite]. Two masters get a witness, which keeps its state in witnessDir.
+func startMasters(t testing.TB, nodes int, config cloudConfig, witnessDir string, change ...siteOption) *mastersSite {
+	t.Helper()
+	if config.Masters != 1 {
+		return &mastersSite{testSite: startSite(t, nodes, config, change...), config: config}
+	}
+	server := openWitness(t, witnessDir, config.Token)
+	config.Witness = server.spec.String()
+	s := startSite(t, nodes, config, change...)
+	return &mastersSite{s, config, s.startWitness(server, witnessPort)}
 }
 
 // formSite forms a new site, and waits until it has converged. Scenarios that do not depend on a first boot or on real
 // pods should use [startFormed].
 func formSite(t testing.TB, shape siteShape, change ...siteOption) *mastersSite {
 	t.Helper()
-	s, _ := shape.start(t, newConfig(t), t.TempDir(), change...)
-	return s
+	return shape.start(t, newConfig(t), t.TempDir(), change...)
 }
 
-// start starts a site and waits until it has converged. Its witness, if any, keeps its state in witnessDir and runs
-// until the test ends or stopWitness is called.
-func (shape siteShape) start(
-	t testing.TB, config cloudConfig, witnessDir string, change ...siteOption,
-) (s *mastersSite, stopWitness func()) {
+// start starts a site and waits until it has converged. Its witness, if any, keeps its state in witnessDir.
+func (shape siteShape) start(t testing.TB, config cloudConfig, witnessDir string, change ...siteOption) *mastersSite {
 	t.Helper()
 	config.Masters, config.MinimumNodes = shape.masters-1, shape.nodes
-	var server testWitness
-	if shape.hasWitness {
-		server = openWitness(t, witnessDir, config.Token)
-		config.Witness = server.spec.String()
-	}
-	s, stopWitness = &mastersSite{startSite(t, shape.nodes, config, change...), config}, func() {}
-	if shape.hasWitness {
-		_, stopWitness = s.serveWitness(server, witnessPort)
-	}
+	s := startMasters(t, shape.nodes, config, witnessDir, change...)
 	if shape.masters == 1 { // it has no etcd
 		s.waitReady(readyTimeout)
-		return s, stopWitness
+		return s
 	}
 	started := time.Now()
 	s.waitConverged(readyTimeout, shape.masters, true)
@@ -67,7 +71,7 @@ func (shape siteShape) start(
 		s.eventually(readyTimeout, "the tiebreaker votes", s.checkTiebreakerActive)
 	}
 	t.Logf("the site converged after %s", time.Since(started).Round(time.Second))
-	return s, stopWitness
+	return s
 }
 
 // savedSite is a powered-off site that scenarios copy.
@@ -90,8 +94,7 @@ func startFormed(t *testing.T, shape siteShape, change ...siteOption) *mastersSi
 	witnessDir := t.TempDir()
 	out, err := exec.CommandContext(t.Context(), "cp", "--archive", "--no-target-directory", saved.witnessDir(), witnessDir).CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	s, _ := shape.start(t, saved.config, witnessDir, append(change, func(o *siteOptions) { o.Saved = saved.dir })...)
-	return s
+	return shape.start(t, saved.config, witnessDir, append(change, func(o *siteOptions) { o.Saved = saved.dir })...)
 }
 
 func (saved *savedSite) witnessDir() string { return filepath.Join(saved.dir, "witness") }
@@ -110,9 +113,11 @@ func (saved *savedSite) ensureFormed(t *testing.T, shape siteShape) {
 	require.NoError(t, err)
 	witnessDir := filepath.Join(dir, "witness")
 	require.NoError(t, os.Mkdir(witnessDir, 0o700))
-	s, stopWitness := shape.start(t, newConfig(t), witnessDir, withPriority) // other scenarios wait for it
+	s := shape.start(t, newConfig(t), witnessDir, withPriority) // other scenarios wait for it
 	require.NoError(t, s.Save(t.Context(), dir))
-	stopWitness()
+	if s.witness != nil {
+		s.witness.stop()
+	}
 	s.releaseCPU()
 	saved.dir, saved.config = dir, s.config
 }

@@ -28,10 +28,11 @@ func TestLongMasters_ScaleFromOneToThreeAndBack(t *testing.T) {
 	require.NoError(t, s.checkSQLite(first))
 	w := s.startWriter(first)
 	s.eventually(shortTimeout, "somebody writes", func() error { return w.checkCountAbove(20) })
+	witness := s.startOtherWitness()
 	w.takeLongestGap()
 	for _, want := range []int{2, 3, 2, 1} {
 		before := w.count()
-		s.setConfig(first, "p2p.masters", want)
+		s.setMasters(first, want, witness)
 		s.waitMasters(first, want)
 		t.Logf("nothing was written for %.1f s at most while the site came to %d masters, and %d writes were acknowledged",
 			w.takeLongestGap().Seconds(), want, w.count()-before)
@@ -46,13 +47,18 @@ func TestLongMasters_ScaleFromOneToThreeAndBack(t *testing.T) {
 func (s *testSite) waitMasters(via string, want int) {
 	s.t.Helper()
 	s.eventually(2*readyTimeout, fmt.Sprintf("there are %d masters", want), func() error {
-		tiebreaker := s.tiebreaker(via)
-		isActive := strings.Contains(tiebreaker, "etcd_member") && !strings.Contains(tiebreaker, "exposed")
-		if now := len(s.masters()); now != want || isActive != (want == 2) {
-			return fmt.Errorf("there are %d, and %s", now, tiebreaker)
-		}
-		return s.checkNoConditions(s.names()...)
+		return errors.Join(s.checkMasters(via, want), s.checkNoConditions(s.names()...))
 	})
+}
+
+func (s *testSite) checkMasters(via string, want int) error {
+	if masters := s.masters(); len(masters) != want {
+		return fmt.Errorf("the masters are %v", masters)
+	}
+	if want == 2 {
+		return s.checkTiebreaker(via)
+	}
+	return s.checkNoTiebreaker(via)
 }
 
 // The ledger's voters follow the number of masters, even without Kubernetes.
@@ -62,15 +68,15 @@ func TestLongMasters_ScaleWithoutKubernetes(t *testing.T) {
 	config.MinimumNodes, config.NoK3s = 3, true
 	s := startSite(t, 3, config)
 	s.waitReady(readyTimeout)
-	first := s.masters()[0]
+	first, witness := s.masters()[0], s.startOtherWitness()
 	for _, want := range []int{2, 3, 2, 1} {
-		s.setConfig(first, "p2p.masters", want)
+		s.setMasters(first, want, witness)
 		s.eventually(readyTimeout, fmt.Sprintf("there are %d masters", want), func() error {
 			status, err := s.status(first)
-			if err == nil && (len(status.Voters) != want || !status.Quorum || len(s.masters()) != want) {
+			if err == nil && (len(status.Voters) != want || !status.Quorum) {
 				err = fmt.Errorf("%+v", status)
 			}
-			return errors.Join(err, s.checkNoConditions(s.names()...))
+			return errors.Join(err, s.checkMasters(first, want), s.checkNoConditions(s.names()...))
 		})
 		s.requireCommit(first, fmt.Sprintf("of-%d-%d", want, time.Now().Unix()))
 	}
@@ -100,7 +106,7 @@ func TestLongEtcdMigration_SurvivesPowerCuts(t *testing.T) {
 	s.waitReady(readyTimeout)
 	require.Equal(t, ca, s.clusterCA("n1"))
 
-	s.setConfig("n1", "p2p.masters", 2)
+	s.setMasters("n1", 2, s.startOtherWitness())
 	for i, cut := range []struct {
 		attempt   int // the count starts again once K3s has restored the CA
 		after     time.Duration

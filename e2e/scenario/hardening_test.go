@@ -70,10 +70,10 @@ images: [{name: "busybox:1.37", from: "ocifile:busybox"}]
 		})
 	}
 	config := newConfig(t)
-	config.Masters, config.MinimumNodes, config.KubeVIP = 1, 2, map[string]any{"eip": labVIP}
+	config.MinimumNodes, config.KubeVIP = 2, map[string]any{"eip": labVIP}
 	config.K3s = map[string]any{"pod_security": "baseline"}
 	config.Extra = map[string]any{"upgrade": map[string]any{"release": pack("v1", storefront)}}
-	s := startSite(t, 2, config, withAddons(t), withHelm(t), withDir(dir))
+	s := startTwoMasters(t, 2, config, withAddons(t), withHelm(t), withDir(dir))
 	s.waitApplication("n1", "v1")
 	s.waitPodConnectivity()
 

@@ -7,7 +7,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 )
 
@@ -24,37 +23,27 @@ func (s *testSite) emptyLedgerFiles(name string, patterns ...string) {
 	}
 }
 
-func (s *testSite) waitBothMastersCurrent() {
-	s.t.Helper()
-	for _, name := range s.names() {
-		s.waitFaultTolerance(name, func(t api.FaultTolerance) bool { return t.Expendable != "" })
-	}
-}
-
-// One of the two also stores the tiebreaker's vote, which it can serve only once it has the ledger again.
 func TestLongLedgerDamage_EitherOfTwoMastersRejoins(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
-	config.Masters, config.NoK3s = 1, true
-	s := startSite(t, 2, config)
+	config.NoK3s = true
+	s := startTwoMasters(t, 2, config)
 	s.waitReady(formTimeout)
-	s.waitBothMastersCurrent()
+	s.waitTiebreaker("n1", "n2")
 	for _, name := range s.names() {
 		require.NoError(t, s.Kill(t.Context(), name))
 		s.emptyLedgerFiles(name, "raft/*.wal", "replica.log", "ledger.json")
 		require.NoError(t, s.Start(t.Context(), name))
 		s.requireCommit(name, "after-"+name)
-		s.waitBothMastersCurrent()
+		s.waitTiebreaker("n1", "n2")
 	}
 }
 
 // etcd still has its quorum, which must not block the remedy.
 func TestLongLedgerDamage_RecoveryKeepsClusterAfterAllLogsAreLost(t *testing.T) {
 	t.Parallel()
-	config := newConfig(t)
-	config.Masters = 1
-	s := startCluster(t, 2, 2, config)
-	s.waitBothMastersCurrent()
+	s := startFormed(t, twoMasters)
+	s.waitTiebreaker("n1", "n2")
 	for _, name := range s.names() {
 		require.NoError(t, s.Kill(t.Context(), name))
 		s.emptyLedgerFiles(name, "raft/*.wal")
@@ -68,6 +57,6 @@ func TestLongLedgerDamage_RecoveryKeepsClusterAfterAllLogsAreLost(t *testing.T) 
 	s.run("n1", "muster", "site", "recover", "--yes")
 	s.requireCommit("n2", "recovered")
 	s.waitReady(readyTimeout)
-	s.waitBothMastersCurrent()
+	s.waitTiebreaker("n1", "n2")
 	s.waitConfigMapExists("without-ledger")
 }

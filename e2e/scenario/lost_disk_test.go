@@ -20,16 +20,14 @@ import (
 func TestTwoMasters_LedgerSurvivesLossOfEitherDisk(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
-	config.Masters, config.NoK3s = 1, true
-	s := startSite(t, 2, config)
+	config.NoK3s = true
+	s := startTwoMasters(t, 2, config)
 	s.waitReady(formTimeout)
-	s.setConfig("n1", "p2p.witness", s.startWitness())
-	s.waitFaultTolerance("n1", eitherMayFail)
+	first := s.waitTiebreaker("n1", "n2")
 	s.eventually(shortTimeout, "n2 has no conditions", func() error { return s.checkNoConditions("n2") })
 	s.waitWhy(shortTimeout, "n2", "Fault tolerance: either master")
 
-	vote := func() string { return s.tiebreaker("n1") }
-	former, formerVote := s.rows()["n2"].Hostname, vote()
+	former := s.rows()["n2"].Hostname
 	require.NoError(t, s.Wipe(t.Context(), "n2"))
 	s.waitFaultTolerance("n1", func(t api.FaultTolerance) bool { return t == api.FaultTolerance{Masters: 2, Online: 1} })
 	s.eventually(shortTimeout, former+" is removed", func() error {
@@ -39,9 +37,7 @@ func TestTwoMasters_LedgerSurvivesLossOfEitherDisk(t *testing.T) {
 	s.waitCondition(shortTimeout, "n1", condition.MasterSlotsOpen)
 	s.waitWhy(shortTimeout, "n1", "site is degraded")
 	require.NoError(t, s.Start(t.Context(), "n2"))
-	s.waitFaultTolerance("n1", eitherMayFail)
-	require.NotEqual(t, formerVote, vote(), "the removed master knows the key of that vote")
-	require.NotContains(t, vote(), "exposed")
+	require.NotEqual(t, first.Masters, s.waitTiebreaker("n1", "n2").Masters)
 
 	require.NoError(t, s.Kill(t.Context(), "n2"))
 	s.eventually(shortTimeout, "n1 decides alone", func() error {
@@ -81,7 +77,7 @@ func (s *testSite) waitFaultTolerance(name string, matches func(api.FaultToleran
 // before continuing with it. The lost master wipes when it returns.
 func TestLongTwoMasters_RecoverFromStaleMaster(t *testing.T) {
 	t.Parallel()
-	s := startFormed(t, twoMasters(true))
+	s := startFormed(t, twoMasters)
 	w := s.startWriter("n1", "n2")
 	s.createConfigMap("both")
 	s.eventually(shortTimeout, "n2 has noted that it has everything", func() error { return s.setLastInSync("n2", time.Now()) })
@@ -115,7 +111,7 @@ func TestLongTwoMasters_RecoverFromStaleMaster(t *testing.T) {
 // stop until it returns; then the new master catches up and either may fail.
 func TestLongTwoMasters_WipedMasterRejoinsSurvivor(t *testing.T) {
 	t.Parallel()
-	s := startFormed(t, twoMasters(true))
+	s := startFormed(t, twoMasters)
 	w := s.startWriter("n1", "n2")
 	former := s.rows()["n2"].Hostname
 	require.NoError(t, s.Wipe(t.Context(), "n2"))

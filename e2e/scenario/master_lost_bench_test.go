@@ -58,7 +58,7 @@ func BenchmarkMasterLost(b *testing.B) {
 	config.Masters = 2
 	three := startSite(b, 3, config, withRealPods)
 	three.waitReady(readyTimeout)
-	two := formSite(b, twoMasters(true), withRealPods)
+	two := formSite(b, twoMasters, withRealPods)
 	ofTwo, ofThree := two.startWriter(two.names()...), three.startWriter(three.names()...)
 	losses := []*masterLoss{
 		{name: "power cut: etcd leader, two masters", writer: ofTwo, leader: true, inject: (*writer).cutPower},

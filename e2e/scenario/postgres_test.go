@@ -52,7 +52,7 @@ func TestLongPostgres_SurvivesFaultsOnThreeMachines(t *testing.T) {
 
 func TestLongPostgres_SurvivesFaultsOnTwoMachines(t *testing.T) {
 	t.Parallel()
-	s := startPostgres(t, twoMasters(true))
+	s := startPostgres(t, twoMasters)
 	s.cutPrimary(operatorIdleTimeout)
 	s.waitHealthy()
 	s.replacePrimary()
@@ -81,7 +81,7 @@ func installPostgres(t testing.TB, shape siteShape) *mastersSite {
 	bundle := packBundle(t, dir, "v1", nil)
 	values := map[string]any{"db": map[string]any{"instances": shape.nodes}}
 	config.Extra = map[string]any{"applications": map[string]any{"values": values}}
-	site, _ := shape.start(t, config, t.TempDir(), withAddons(t), withHelm(t), withDir(dir))
+	site := shape.start(t, config, t.TempDir(), withAddons(t), withHelm(t), withDir(dir))
 	t.Log(site.run("n1", "muster", "rollout", "start", "--wait", bundle))
 	pods, err := site.pods("shop", instanceSelector)
 	require.NoError(t, err)

@@ -32,7 +32,7 @@ func TestLongPowerCuts_LoseNoWriteOnThreeMachines(t *testing.T) {
 
 func TestLongPowerCuts_LoseNoReplicatedWriteOnTwoMachines(t *testing.T) {
 	t.Parallel()
-	s := startPowerCuts(t, twoMasters(true))
+	s := startPowerCuts(t, twoMasters)
 	s.cut("the site", s.names()...)
 	s.cut("the primary", s.waitPrimary())
 	s.cut("the site", s.names()...)

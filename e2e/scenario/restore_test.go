@@ -151,7 +151,7 @@ func TestLongRestore_WorkerRecoversOnlyMasterFromBackup(t *testing.T) {
 	require.Equal(t, before.CAHash, s.requireOneEpoch().CAHash, "the other worker never left the cluster")
 
 	s.run(backupNode, "muster", "node", "remove", names[master].ID, "--yes") // its old identity keeps the site degraded
-	s.setConfig(backupNode, "p2p.masters", 2)
+	s.setMasters(backupNode, 2, s.startOtherWitness())
 	s.waitMasters(backupNode, 2)
 	grown := w.count()
 	s.eventually(shortTimeout, "writes continue on etcd", func() error { return w.checkCountAbove(grown + 10) })

@@ -316,7 +316,7 @@ func TestLongRollout_SharesRebootLockWithK3sRestarts(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.Extra = map[string]any{"upgrade.drain_timeout": "15s"}
-	s, _ := threeMastersAndWorker.start(t, config, t.TempDir(), withImage(buildImage(t, "v1", nil)))
+	s := threeMastersAndWorker.start(t, config, t.TempDir(), withImage(buildImage(t, "v1", nil)))
 	next := buildImage(t, "v2", nil)
 	for _, args := range [][]string{
 		{"create", "deployment", "web", "--image", "web"},

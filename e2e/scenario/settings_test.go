@@ -48,8 +48,14 @@ func (s *testSite) editedConfig(master string, values map[string]any) string {
 // setConfig changes one key of the site's configuration, and returns once that is committed.
 func (s *testSite) setConfig(master, key string, value any) {
 	s.t.Helper()
-	req := api.ConfigurationRequest{Action: api.ConfigurationApply, Text: s.editedConfig(master, map[string]any{key: value})}
-	s.eventually(shortTimeout, "the site accepts "+key, func() error {
+	s.setConfigKeys(master, map[string]any{key: value})
+}
+
+// setConfigKeys is like setConfig for several keys. nil removes a key.
+func (s *testSite) setConfigKeys(master string, values map[string]any) {
+	s.t.Helper()
+	req := api.ConfigurationRequest{Action: api.ConfigurationApply, Text: s.editedConfig(master, values)}
+	s.eventually(shortTimeout, fmt.Sprint("the site accepts ", slices.Sorted(maps.Keys(values))), func() error {
 		_, err := callAgent(s, master, api.ChangeConfig, req)
 		return err
 	})

@@ -20,7 +20,7 @@ func TestLongShop_LoneSurvivorSellsWithoutWitness(t *testing.T) {
 	t.Parallel()
 	ctx, config := t.Context(), newConfig(t)
 	config.ReplaceAfter = 30 * time.Second
-	site, customer := startShop(t, twoMasters(true), config)
+	site, customer := startShop(t, twoMasters, config)
 	s := witnessedShop{site, customer}
 	survivor := s.waitPrimary()
 	lost := s.others(survivor)[0]

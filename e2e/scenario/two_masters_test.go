@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -16,16 +15,13 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/deploy/lab"
-	"github.com/muster-edge/muster/p2p/relay"
-	"github.com/muster-edge/muster/p2p/relay/relaytest"
-	"github.com/muster-edge/muster/p2p/witness"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // A two-master site loses first one master, then the other. Writes to Kubernetes continue.
 func TestLongTwoMasters_SurviveLossOfEither(t *testing.T) {
 	t.Parallel()
-	s := formSite(t, twoMasters(true), withRealPods)
+	s := formSite(t, twoMasters, withRealPods)
 	w := s.startWriter("n1", "n2")
 	for _, lost := range []string{"n2", "n1"} {
 		t.Logf("without %s nothing was written for %.1f s", lost, w.cutPower(lost).Seconds())
@@ -67,20 +63,21 @@ func (w *writer) measurePause(desc string, inject, repair func() error) time.Dur
 // A site grows from two masters to three and back, under continuous writes.
 func TestLongTwoMasters_ScaleToThreeAndBack(t *testing.T) {
 	t.Parallel()
-	s := formSite(t, siteShape{nodes: 3, masters: 2}, withK3sServers(3))
+	s := formSite(t, twoMastersAndWorker, withK3sServers(3))
 	two := s.masters()
 	require.Len(t, two, 2)
 	w := s.startWriter(two...)
 	for _, want := range []int{3, 2} {
-		s.setConfig(two[0], "p2p.masters", want)
+		s.setMasters(two[0], want, s.witness)
 		s.waitMasters(two[0], want)
 		t.Logf("nothing was written for %.1f s at most while the site came to %d masters", w.takeLongestGap().Seconds(), want)
 	}
 	w.requireNoLostWrites(s.masters()...)
 }
 
-// One of three masters dies and is removed before its spare arrives. The other two get a tiebreaker, although nobody
-// configured two masters, and survive the loss of the one that does not store it. The spare then takes its place.
+// One of three masters dies and is removed before its spare arrives. The other two use a plain majority, and say that
+// neither may fail. K3s still restarts on them, as it must to renew its certificates. The spare then joins, and at last
+// the site shrinks to one master.
 func TestLongThreeMasters_DropToTwoAndBack(t *testing.T) {
 	t.Parallel()
 	s := formSite(t, threeMasters)
@@ -93,46 +90,46 @@ func TestLongThreeMasters_DropToTwoAndBack(t *testing.T) {
 		return err
 	})
 
-	var expendable string
-	hasTiebreaker := func(tolerance api.FaultTolerance) bool {
-		expendable = tolerance.Expendable
-		return tolerance.Masters == 2 && expendable != ""
+	s.waitEtcdMembers(shortTimeout, two...)
+	for _, name := range two {
+		s.waitFaultTolerance(name, func(t api.FaultTolerance) bool { return t.Masters == 2 && noneMayFail(t) })
+		require.Empty(t, s.tiebreaker(name))
 	}
-	s.waitFaultTolerance(two[0], hasTiebreaker)
-	if assignments[two[0]].Hostname == expendable {
-		slices.Reverse(two)
-	}
-	storeNode, other := two[0], two[1]
-	s.waitFaultTolerance(storeNode, hasTiebreaker)
-	s.waitEtcdSize(shortTimeout, storeNode, 3)
-	s.cutPower(other)
-	before := w.count()
-	s.eventually(shortTimeout, "writes go on without "+other, func() error { return w.checkCountAbove(before + 10) })
-	require.NoError(t, s.Start(t.Context(), other))
-	s.waitReady(readyTimeout, two...)
-	s.waitFaultTolerance(storeNode, hasTiebreaker)
+	t.Log(s.waitWhy(shortTimeout, two[0], "Fault tolerance: none", "p2p.masters"))
 
+	s.config.K3s = map[string]any{"args": []string{"--tls-san=green.edge.test"}}
+	for _, name := range two {
+		require.NoError(t, s.Configure(t.Context(), name, s.config.yaml(t)))
+		s.restartAgent(name)
+	}
+	s.waitK3sArg("green", two...)
+	s.waitReady(readyTimeout, two...)
+	before := w.count()
+	s.eventually(shortTimeout, "writes go on", func() error { return w.checkCountAbove(before + 10) })
+
+	require.NoError(t, s.Configure(t.Context(), lost, s.config.yaml(t)))
 	require.NoError(t, s.Start(t.Context(), lost))
-	s.waitMasters(storeNode, 3)
+	s.waitMasters(two[0], 3)
 	s.waitEtcdMembers(shortTimeout, s.names()...)
 	w.requireNoLostWrites(s.names()...)
+
+	s.setMasters(two[0], 1, nil)
+	s.waitMasters(two[0], 1)
+	s.waitEtcdMembers(shortTimeout, s.masters()...)
+	require.Empty(t, s.tiebreaker(two[0]), "the site never had a tiebreaker")
+	w.requireNoLostWrites(s.masters()...)
 }
 
 // An owner who does not trust the tiebreaker etcd member can opt out. One command shrinks the site to one master, which
 // needs neither the other machine nor the tiebreaker.
 func TestLongTwoMasters_ScaleToOneRemovesTiebreaker(t *testing.T) {
 	t.Parallel()
-	s := startFormed(t, twoMasters(true))
+	s := startFormed(t, twoMasters)
 	s.waitEtcdSize(shortTimeout, "n1", 3)
 	w := s.startWriter("n1", "n2")
-	s.setConfig("n1", "p2p.masters", 1)
-	s.eventually(readyTimeout, "there is one master, and no third vote", func() error {
-		tiebreaker := s.tiebreaker("n1")
-		if now := len(s.masters()); now != 1 || strings.Contains(tiebreaker, "stored") {
-			return fmt.Errorf("there are %d, and %s", now, tiebreaker)
-		}
-		return s.checkNoConditions("n1", "n2")
-	})
+	s.setMasters("n1", 1, nil)
+	s.waitMasters("n1", 1)
+	s.witness.stop()
 	remaining := s.masters()[0]
 	s.waitEtcdMembers(shortTimeout, remaining)
 	t.Logf("nothing was written for %.1f s at most", w.takeLongestGap().Seconds())
@@ -145,121 +142,34 @@ func TestLongTwoMasters_ScaleToOneRemovesTiebreaker(t *testing.T) {
 // Two masters upgrade one at a time, under continuous writes.
 func TestLongRollout_UpgradesTwoMastersWithoutLostWrites(t *testing.T) {
 	t.Parallel()
-	for _, hasWitness := range []bool{true, false} {
-		t.Run(fmt.Sprintf("witness %v", hasWitness), func(t *testing.T) {
-			t.Parallel()
-			s := startFormed(t, twoMasters(hasWitness), withImage(buildImage(t, "v1", nil)))
-			next := buildImage(t, "v2", nil)
-			w := s.startWriter("n1", "n2")
-			s.startRollout("n1", next)
-			_, versions := s.waitRollout("n1", rollout.PhaseDone)
-			require.Equal(t, map[string]string{"n1": "v2", "n2": "v2"}, versions)
-			t.Logf("nothing was written for %.1f s at most", w.takeLongestGap().Seconds())
-			w.requireNoLostWrites("n1", "n2")
-		})
-	}
+	s := startFormed(t, twoMasters, withImage(buildImage(t, "v1", nil)))
+	next := buildImage(t, "v2", nil)
+	w := s.startWriter("n1", "n2")
+	s.startRollout("n1", next)
+	_, versions := s.waitRollout("n1", rollout.PhaseDone)
+	require.Equal(t, map[string]string{"n1": "v2", "n2": "v2"}, versions)
+	t.Logf("nothing was written for %.1f s at most", w.takeLongestGap().Seconds())
+	w.requireNoLostWrites("n1", "n2")
 }
 
 // Two masters get new K3s arguments simultaneously and apply them one at a time, under continuous writes.
 func TestLongK3sArgs_RestartTwoMastersOneAtATime(t *testing.T) {
 	t.Parallel()
-	for _, hasWitness := range []bool{true, false} {
-		t.Run(fmt.Sprintf("witness %v", hasWitness), func(t *testing.T) {
-			t.Parallel()
-			s := startFormed(t, twoMasters(hasWitness))
-			w, watch := s.startWriter("n1", "n2"), s.watchMasters(s.names())
-			s.applyArgs("--tls-san=green.edge.test")
-			s.waitAllK3sArg("green")
-			s.eventually(shortTimeout, "both have everything again", s.checkTiebreakerActive)
-			before := w.count()
-			s.eventually(shortTimeout, "writes go on", func() error { return w.checkCountAbove(before + 10) })
-			watch.stop()
-			require.Empty(t, watch.concurrentOutages)
-			t.Logf("nothing was written for %.1f s at most", w.takeLongestGap().Seconds())
-			w.requireNoLostWrites("n1", "n2")
-		})
-	}
-}
-
-// Without a witness, one master hosts the tiebreaker, and the site survives the loss of the other. If the host is lost
-// permanently, one command on the other recovers the site.
-func TestLongTwoMasters_FailOverWithoutWitness(t *testing.T) {
-	t.Parallel()
-	s := startFormed(t, twoMasters(false))
-	storeNode, other := "n1", "n2"
-	if out := s.tiebreaker("n1"); !strings.Contains(out, s.assignments()["n1"].ID) {
-		storeNode, other = other, storeNode
-	}
-	w := s.startWriter("n1", "n2")
+	s := startFormed(t, twoMasters)
+	w, watch := s.startWriter("n1", "n2"), s.watchMasters(s.names())
+	s.applyArgs("--tls-san=green.edge.test")
+	s.waitAllK3sArg("green")
+	s.eventually(shortTimeout, "both have everything again", s.checkTiebreakerActive)
 	before := w.count()
-	require.NoError(t, s.Kill(t.Context(), other))
-	s.eventually(shortTimeout, "writes go on without "+other, func() error { return w.checkCountAbove(before + 10) })
-	t.Logf("nothing was written for %.1f s", w.takeLongestGap().Seconds())
-	require.NoError(t, s.Start(t.Context(), other))
-	s.waitReady(readyTimeout)
-	s.eventually(shortTimeout, "both have everything again", func() error { return s.checkNoConditions("n1", "n2") })
-
-	require.NoError(t, s.Kill(t.Context(), storeNode))
-	s.waitWhy(shortTimeout, other, "`muster site recover`")
-	before = w.count()
-	s.run(other, "muster", "site", "recover", "--yes")
-	s.eventually(readyTimeout, "writes go on without "+storeNode, func() error { return w.checkCountAbove(before + 10) })
-	require.NoError(t, s.Wipe(t.Context(), storeNode))
-	require.NoError(t, s.Start(t.Context(), storeNode))
-	w.requireNoLostWrites(other)
-}
-
-// startWitness runs a witness that all nodes can reach, and returns its spec.
-func (s *testSite) startWitness() string {
-	t := s.t
-	t.Helper()
-	server := openWitness(t, t.TempDir(), strings.TrimSpace(s.run("n1", "muster", "token", "show")))
-	spec, _ := s.serveWitness(server, witnessPort)
-	return spec
-}
-
-// testWitness is a witness in the test's process.
-type testWitness struct {
-	*relay.Server
-	// spec names the switch, which has another address in every lab.
-	spec witness.Spec
-}
-
-// openWitness opens a witness for the site of a token. All have the same key, and each directory is an incarnation.
-func openWitness(t testing.TB, dir, token string) testWitness {
-	installation := relaytest.Installation(t, fmt.Sprint("switch.lab:", witnessPort), token)
-	server, err := relay.Open(relay.Options{Installation: installation, Dir: dir, Log: slog.New(slog.DiscardHandler)})
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, server.Close()) })
-	spec, err := installation.Spec()
-	require.NoError(t, err)
-	return testWitness{server, spec}
-}
-
-// serveWitness serves a witness on a port of the switch until stop is called, and returns its spec.
-func (s *testSite) serveWitness(server testWitness, port int) (spec string, stop func()) {
-	t := s.t
-	t.Helper()
-	listener, err := s.ListenSwitch(t.Context(), fmt.Sprintf(":%d", port))
-	require.NoError(t, err)
-	ctx, cancel := context.WithCancel(context.Background())
-	var done sync.WaitGroup
-	done.Go(func() {
-		if err := server.Serve(ctx, listener); err != nil {
-			t.Errorf("the witness: %v", err)
-		}
-	})
-	stop = func() { cancel(); done.Wait() }
-	t.Cleanup(stop)
-	server.spec.Address = listener.Addr().String()
-	return server.spec.String(), stop
+	s.eventually(shortTimeout, "writes go on", func() error { return w.checkCountAbove(before + 10) })
+	watch.stop()
+	require.Empty(t, watch.concurrentOutages)
+	t.Logf("nothing was written for %.1f s at most", w.takeLongestGap().Seconds())
+	w.requireNoLostWrites("n1", "n2")
 }
 
 func (s *testSite) checkTiebreakerActive() error {
-	if out := s.tiebreaker("n1"); !strings.Contains(out, "etcd_member") {
-		return errors.New(out)
-	}
-	return s.checkNoConditions("n1", "n2")
+	return errors.Join(s.checkTiebreaker("n1"), s.checkNoConditions("n1", "n2"))
 }
 
 // writer creates ConfigMaps through the masters' API servers and records the acknowledged writes.

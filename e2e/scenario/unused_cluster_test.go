@@ -21,8 +21,8 @@ import (
 func TestLongSiteMerge_TellsK3sFromUsers(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
-	config.MinimumNodes, config.Masters = 2, 1 // with several servers, K3s's controllers hold leases
-	s := startSite(t, 2, config)
+	config.MinimumNodes = 2
+	s := startTwoMasters(t, 2, config) // with several servers, K3s's controllers hold leases
 	s.waitReady(readyTimeout)
 	s.waitFormed(readyTimeout, "n1")
 	s.eventually(readyTimeout, "Helm has installed Traefik", func() error {

@@ -13,7 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/roles"
 )
@@ -127,59 +126,17 @@ func TestLongVIP_IsSafeOnTheLAN(t *testing.T) {
 	s.watchAddress(labVIP).waitHolder(nodes...)
 }
 
-// With a witness, either of two masters holds the address alone, for as long as it reaches the witness. Without one,
-// the master that hosts the tiebreaker keeps the address even while its agent is down.
+// Either of two masters holds the address alone, for as long as it reaches the witness.
 func TestLongVIP_FollowsQuorumOfTwoMasters(t *testing.T) {
 	t.Parallel()
-	config := haConfig(t, 2)
-	config.Masters, config.NoK3s, config.KubeVIP = 1, true, map[string]any{"eip": labVIP}
-	s := startSite(t, 2, config, withoutK3sBinary)
-	s.waitReady(formTimeout)
-	s.eventually(shortTimeout, "the tiebreaker votes", func() error {
-		status, err := s.status("n1")
-		if err == nil && status.FaultTolerance.Expendable == "" {
-			err = fmt.Errorf("fault tolerance: %s", status.FaultTolerance)
-		}
-		return err
-	})
-	host := "n1"
-	if voters := s.waitVIPVoters("n1", 1); string(voters[0]) != s.rows()[host].ID {
-		host = "n2"
-	}
-	watch, other := s.watchAddress(labVIP), s.others(host)[0]
-	watch.waitHolder(host)
-	require.NoError(t, s.KillAgent(t.Context(), host, unix.SIGKILL))
-	s.waitWhy(shortTimeout, other, "Quorum is lost")
-	s.run(other, "ping", "-c", "1", "-w", "10", labVIP)
-	require.NoError(t, s.Start(t.Context(), host))
-	s.waitReady(shortTimeout)
-	for _, name := range s.names() {
-		s.waitFailedChecks(name) // none, or the next waits would match the results of this outage
-	}
-
-	// A witness that is configured while it is unreachable must not make the address depend on both masters.
-	server := openWitness(t, t.TempDir(), config.Token)
-	spec, stopWitness := s.serveWitness(server, witnessPort)
-	stopWitness()
-	s.setConfig(host, "p2p.witness", spec)
-	s.waitCondition(shortTimeout, host, condition.WitnessEnrolmentFailed)
-	watch.requireExclusive()
-	require.NoError(t, s.Kill(t.Context(), other))
-	s.waitWhy(shortTimeout, host, "NodeUnreachable")
-	require.Contains(t, s.run(host, "ip", "address"), labVIP)
-	require.NoError(t, s.Start(t.Context(), other))
-	s.waitReady(shortTimeout)
-
-	watch = s.watchAddress(labVIP)
-	_, stopWitness = s.serveWitness(server, witnessPort)
-	s.waitVIPVoters(other, 3)
-	s.waitFaultTolerance(other, func(t api.FaultTolerance) bool { return t.Witness != "" })
-	watch.requireExclusive()
-	require.NoError(t, s.Kill(t.Context(), host))
+	s := startLedgerPair(t, 2, 0)
+	holder := s.addressHolder(labVIP, s.names())
+	other := s.others(holder)[0]
+	require.NoError(t, s.Kill(t.Context(), holder))
 	s.waitVIPHolder(other, other)
 	s.waitFailedChecks(other, api.CheckNodes, api.CheckRedundancy)
 
-	stopWitness()
+	s.witness.stop()
 	t.Log(s.waitWhy(shortTimeout, other, labVIP+" is down", "the witness"))
 	require.NotContains(t, s.run(other, "ip", "address"), labVIP)
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -39,13 +40,18 @@ type addressWatch struct {
 // watchAddress fails the test if the address is ever on two nodes.
 func (s *testSite) watchAddress(address string) *addressWatch {
 	s.t.Helper()
+	return s.watchAddressEvery(address, 5*time.Millisecond)
+}
+
+func (s *testSite) watchAddressEvery(address string, interval time.Duration) *addressWatch {
+	s.t.Helper()
 	ctx, cancel := context.WithCancel(s.t.Context())
 	w := &addressWatch{s: s, address: netip.MustParseAddr(address), stop: cancel, nodes: map[string]*netlink.Handle{}}
 	for name, row := range s.rows() {
 		w.add(name, row.PID)
 	}
 	w.done.Go(func() {
-		tick := time.NewTicker(5 * time.Millisecond)
+		tick := time.NewTicker(interval)
 		defer tick.Stop()
 		for {
 			w.poll()
@@ -76,6 +82,9 @@ func (w *addressWatch) add(name string, pid int) {
 	require.NoError(w.s.t, err)
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if previous := w.nodes[name]; previous != nil {
+		previous.Close()
+	}
 	w.nodes[name] = h
 }
 
@@ -84,7 +93,7 @@ func (w *addressWatch) poll() {
 	defer w.mu.Unlock()
 	holders := w.holders()
 	if len(holders) > 1 {
-		// The scan is not atomic, so confirm the overlap with a second one.
+		// The scan is not atomic, so confirm the overlap with a second one in the same order: A, B, and A again.
 		if again := w.holders(); len(again) > 1 {
 			w.err = errors.Join(w.err, fmt.Errorf("at %s the address %s is on %v",
 				time.Now().Format(time.TimeOnly), w.address, again))
@@ -98,8 +107,8 @@ func (w *addressWatch) poll() {
 
 func (w *addressWatch) holders() []string {
 	var holders []string
-	for name, h := range w.nodes {
-		all, err := h.AddrList(nil, netlink.FAMILY_V4)
+	for _, name := range slices.Sorted(maps.Keys(w.nodes)) {
+		all, err := w.nodes[name].AddrList(nil, netlink.FAMILY_V4)
 		if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 			w.err = errors.Join(w.err, fmt.Errorf("addresses of %s: %w", name, err))
 		}
@@ -109,8 +118,17 @@ func (w *addressWatch) holders() []string {
 			}
 		}
 	}
-	slices.Sort(holders)
 	return holders
+}
+
+// checkHeld checks that one node has the address.
+func (w *addressWatch) checkHeld() error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(w.current) != 1 {
+		return fmt.Errorf("%s is on %v", w.address, w.current)
+	}
+	return nil
 }
 
 // waitHolder waits until the address is on one of the nodes named, and returns it.

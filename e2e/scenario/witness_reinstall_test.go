@@ -1,7 +1,6 @@
 package scenario
 
 import (
-	"encoding/json"
 	"fmt"
 	"testing"
 
@@ -19,23 +18,21 @@ func TestLongWitness_NeverMakesTwoWritersWhileOldServerRuns(t *testing.T) {
 	config.Witness = old.spec.String()
 	s := startSite(t, 2, config, withoutK3sBinary)
 	_, stopOld := s.serveWitness(old, witnessPort)
-	s.serveWitness(next, witnessPort+1)
+	s.serveWitness(next, otherWitnessPort)
 	redirect := func(name string) {
 		s.run(name, "sh", "-c", fmt.Sprintf("iptables -t nat -A OUTPUT -p tcp --dport %d -j DNAT --to-destination :%d",
-			witnessPort, witnessPort+1))
+			witnessPort, otherWitnessPort))
 		stopOld() // ends the open connections
 		_, stopOld = s.serveWitness(old, witnessPort)
 	}
 	waitForVote := func(other roles.Tiebreaker) (vote roles.Tiebreaker) {
 		s.eventually(readyTimeout, "another incarnation votes", func() error {
-			var records []struct{ Value json.RawMessage }
-			if err := s.runJSON("n1", &records, "muster", "site", "ledger", roles.KeyTiebreaker, "-o", "json"); err != nil {
+			record, err := s.readTiebreaker("n1")
+			if err != nil {
 				return err
 			}
-			vote = roles.Tiebreaker{}
-			isRead := len(records) == 1 && json.Unmarshal(records[0].Value, &vote) == nil
-			if !isRead || !vote.Stored || vote.Incarnation == other.Incarnation {
-				return fmt.Errorf("%s", records)
+			if vote = *record; !vote.IsAssigned() || vote.Incarnation == other.Incarnation {
+				return fmt.Errorf("%+v", vote)
 			}
 			return s.checkNoConditions("n1", "n2")
 		})

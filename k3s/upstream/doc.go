@@ -29,7 +29,7 @@
 //   - K3s tolerates an etcd member that has no Node and no client URLs, such as Muster's third member (manageLearners,
 //     ClientURLs). A server can join beside it, unless that member's name up to its last hyphen is the server's node
 //     name (join).
-//     Test: TestLongThreeMasters_DropToTwoAndBack, TestLongTwoMasters_SurviveLossOfEither.
+//     Test: TestLongTwoMasters_ScaleToThreeAndBack, TestLongTwoMasters_SurviveLossOfEither.
 //   - The etcd leader tries to promote each learner every 15 seconds, and removes one that has stalled for 5 minutes.
 //     Test: TestLongMasters_ScaleFromOneToThreeAndBack.
 //   - K3s defragments etcd and clears a NOSPACE alarm only at its start (Test). Muster does both while K3s runs.

@@ -21,7 +21,7 @@ const APIPort = "6443"
 // Source: pkg/etcd/etcd.go (listenClientURLs, listenPeerURLs), read for v1.36; pkg/daemons/agent/agent.go
 // (defaultKubeletConfig) and pkg/cli/server/server.go, read for about v1.34.
 //
-// Test: EtcdServesClientsOnLoopback, KubeletServesHealthzOnLoopback, TestLongThreeMasters_DropToTwoAndBack.
+// Test: EtcdServesClientsOnLoopback, KubeletServesHealthzOnLoopback, TestLongTwoMasters_SurviveLossOfEither.
 const (
 	EtcdClientURL     = "https://127.0.0.1:2379"
 	EtcdPeerURL       = "https://127.0.0.1:2380"
@@ -33,7 +33,7 @@ const dialTimeout = 3 * time.Second
 
 // Dial connects to an address. If 127.0.0.1 refuses the connection, it tries the same port on [::1].
 //
-// Test: TestLongThreeMasters_DropToTwoAndBack.
+// Test: TestLongTwoMasters_SurviveLossOfEither.
 func Dial(ctx context.Context, network, address string) (net.Conn, error) {
 	return dial(ctx, network, address, "::1")
 }

@@ -20,15 +20,18 @@ import (
 // other has an Intel NIC and a guest agent.
 func TestHardware_OfflineSite(t *testing.T) {
 	parallel(t)
-	config := strings.NewReplacer(
-		"\np2p:\n", "\np2p:\n  masters: 2\n",
+	config, lan := siteConfig(t, 2, false), newNetwork(t)
+	witnessSpec, stopWitness := startWitness(t, lan, t.TempDir(), config)
+	defer stopWitness()
+	config = strings.NewReplacer(
+		"\np2p:\n", "\np2p:\n  masters: 2\n  witness: "+witnessSpec+"\n",
 		"\nstages:\n  initramfs:\n", `
 stages:
   initramfs:
     - timesyncd: {NTP: 10.77.0.200}
       systemctl: {enable: [systemd-timesyncd]}
-`).Replace(siteConfig(t, 2, false))
-	disk, lan := hardwareSystem.disk(t, testName(t), config), newNetwork(t)
+`).Replace(config)
+	disk := hardwareSystem.disk(t, testName(t), config)
 	socket := filepath.Join(workDir, "qga.sock")
 	pc := startMachine(t, vm.Options{
 		Name: "offline-pc", Disk: newOverlay(t, disk), Network: lan, NIC: "e1000e",
