@@ -15,9 +15,20 @@ type Config struct {
 	Candidates []roles.NodeID
 }
 
-// IsSoleVoter reports whether id needs no other node's grant.
-func (c Config) IsSoleVoter(id roles.NodeID) bool {
-	return len(c.Voters) == 1 && c.Voters[0] == id && len(c.Next) == 0
+// WithLedgerVoters returns c for a node whose ledger has these voting masters.
+//
+// A sole voter is the first to know that the ledger has gained voters, because it has promoted them. They can replace it
+// even if it is cut off before the record names them, so it needs their grants from then on.
+func (c Config) WithLedgerVoters(voters []roles.NodeID) Config {
+	if len(c.Voters) == 1 && len(c.Next) == 0 {
+		c.Next = voters
+	}
+	return c
+}
+
+// isAlone reports whether id is the only voter and the only master.
+func (c Config) isAlone(id roles.NodeID) bool {
+	return slices.Equal(c.Participants(), []roles.NodeID{id})
 }
 
 // Participants returns the voters and the candidates, sorted.

@@ -14,7 +14,8 @@
 //  4. A master that ends its claim removes the address, and then sends a [Release], which ends the promises early. It
 //     does so when the lease expires, and to hand the address over to a master with a better [Fitness].
 //
-// A master that is the only voter needs nobody's promise, so its lease is permanent.
+// A site's only master needs nobody's promise, so its lease is permanent. That ends as soon as there is a second master,
+// which is before that one votes: a permanent address would outlast an agent that the others have replaced.
 //
 // # Changing the voters
 //

@@ -81,9 +81,9 @@ func NewNode(now time.Time, self roles.NodeID, random func() uint64) *Node {
 
 // Resume continues the permanent lease of this node's previous process, which left the address assigned and so has
 // promised nothing to another. It must follow the first [Node.Configure], and does nothing unless the node is still the
-// sole voter.
+// only master.
 func (n *Node) Resume(now time.Time) {
-	if n.config.IsSoleVoter(n.self) && n.isCandidate() {
+	if n.config.isAlone(n.self) && n.isCandidate() {
 		n.voter = Voter{}
 		n.startClaim(now)
 	}
@@ -91,7 +91,7 @@ func (n *Node) Resume(now time.Time) {
 
 // Configure sets the node's inputs.
 func (n *Node) Configure(now time.Time, config Config, fitness Fitness) {
-	if config.Version != n.config.Version {
+	if config.Version != n.config.Version || (n.claim.lease.Permanent && !config.isAlone(n.self)) {
 		if n.claim.lease.Permanent {
 			n.startRound(now, Request) // the last one may be long ago
 		}
@@ -126,9 +126,9 @@ func (n *Node) NextTick() time.Time {
 	switch c := &n.claim; {
 	case c.id == 0 && n.isCandidate():
 		return n.nextQuery()
-	case c.id == 0, c.lease.Permanent && len(n.config.Candidates) == 1:
+	case c.id == 0, c.lease.Permanent:
 		return time.Time{}
-	case !c.lease.Permanent && c.deadline.Before(n.nextSend):
+	case c.deadline.Before(n.nextSend):
 		return c.deadline
 	}
 	return n.nextSend
@@ -288,7 +288,7 @@ func (n *Node) countReply(now time.Time, from roles.NodeID, m Message) {
 	case c.id == 0:
 		n.startClaim(now)
 	default:
-		c.lease = Lease{Claim: c.id, Expiry: later(c.lease.Expiry, expiry), Permanent: n.config.IsSoleVoter(n.self)}
+		c.lease = Lease{Claim: c.id, Expiry: later(c.lease.Expiry, expiry), Permanent: n.config.isAlone(n.self)}
 		c.deadline = c.lease.Expiry
 		n.nextSend = later(n.nextSend, r.sent.Add(renewInterval))
 		c.settled = c.settled || isMajority(r.informed, n.config.Voters)
@@ -308,12 +308,10 @@ func (n *Node) successor(now time.Time) (best roles.NodeID, fitness Fitness) {
 	return best, fitness
 }
 
-// isHandoverDue reports whether a better master has been reachable for long enough. Among equals the address stays,
-// except that a sole voter is better: it holds the address even while its agent restarts, and no other master can.
+// isHandoverDue reports whether a better master has been reachable for long enough. Among equals the address stays.
 func (n *Node) isHandoverDue(now time.Time) bool {
 	id, fitness := n.successor(now)
-	order := cmp.Or(fitness.compare(n.fitness), compareBool(n.config.IsSoleVoter(id), false))
-	if id == "" || order <= 0 || !n.claim.lease.IsHeld() {
+	if id == "" || fitness.compare(n.fitness) <= 0 || !n.claim.lease.IsHeld() {
 		n.claim.betterSince = time.Time{}
 		return false
 	}

@@ -61,7 +61,7 @@ func (s *sim) injectFault(voterSets []ids) {
 		m = holder
 	}
 	restart := func() { s.after(s.upTo(4*time.Second), func() { s.crash(m); s.start(m) }) }
-	switch s.random.IntN(11) {
+	switch s.random.IntN(12) {
 	case 0:
 		s.crash(m)
 		restart()
@@ -92,6 +92,8 @@ func (s *sim) injectFault(voterSets []ids) {
 	case 10:
 		s.ledgerDelay = []time.Duration{100 * time.Millisecond, 20 * time.Second}[s.random.IntN(2)]
 		s.commit(roles.VIP{Voters: s.record.Voters, Next: voterSets[s.random.IntN(len(voterSets))]})
+	case 11: // only a sole master has a permanent lease
+		s.setMasters([]ids{{"a"}, {"b"}, {"a", "b", "c", "d"}}[s.random.IntN(3)])
 	}
 }
 
@@ -114,6 +116,7 @@ func runSchedules(t *testing.T, count uint64) {
 		}
 		// Once the faults end, the address returns and the change of the voters completes.
 		clear(s.blocked)
+		s.setMasters(masters)
 		s.loss, s.maxDelay, s.ledgerDelay = 0, time.Millisecond, time.Millisecond
 		for _, m := range s.machines[:len(masters)] {
 			s.setFitness(m, ready)
@@ -239,21 +242,70 @@ func TestNode_LeavingHolderKeepsAddressIfNoOtherServes(t *testing.T) {
 	})
 }
 
-func TestNode_SoleVoterKeepsAddressWithoutItsAgent(t *testing.T) {
-	for _, masters := range []ids{{"b"}, {"a", "b"}} {
-		s := newSim(t, 1, masters, ids{"b"})
-		s.run(5*time.Second + handoverDelay)
-		sole := s.machine("b")
-		require.Equal(t, sole, s.holder())
-		for _, fault := range []func(*machine){s.stop, s.crash, s.freeze} {
-			fault(sole)
-			s.requireStays(time.Minute)
-			if s.thaw(sole); sole.down {
-				s.start(sole)
-			}
-			s.requireStays(time.Minute)
+// newSoleMaster returns a site in which a holds the address, and b and c are workers.
+func newSoleMaster(t *testing.T, seed uint64) (*sim, *machine) {
+	s := newSim(t, seed, ids{"a", "b", "c"}, ids{"a"})
+	sole := s.machine("a")
+	sole.ledgerVoters = ids{"a"}
+	s.setMasters(ids{"a"})
+	s.run(time.Minute)
+	require.Equal(t, forever, sole.until, s.name)
+	return s, sole
+}
+
+func TestNode_SoleMasterKeepsAddressWithoutItsAgent(t *testing.T) {
+	s, sole := newSoleMaster(t, 1)
+	for _, fault := range []func(*machine){s.stop, s.crash, s.freeze} {
+		fault(sole)
+		s.requireStays(time.Minute)
+		if s.thaw(sole); sole.down {
+			s.start(sole)
 		}
-		require.Equal(t, len(masters) == 1, sole.node.NextTick().IsZero(), "only a sole master sleeps")
+		s.requireStays(time.Minute)
+	}
+	require.Zero(t, sole.node.NextTick())
+}
+
+func TestNode_SoleVoterNeedsNoMasterThatDoesNotVote(t *testing.T) {
+	s, sole := newSoleMaster(t, 1)
+	s.isolate(sole.id)
+	s.setMasters(ids{"a", "b"})
+	s.requireStays(time.Minute)
+}
+
+// The sole voter promotes two masters, and is lost before the record names them. Their coordinator forces the change.
+func TestNode_SoleVoterYieldsToVotersThatItPromoted(t *testing.T) {
+	all := ids{"a", "b", "c"}
+	for name, fault := range map[string]func(*sim, *machine){
+		"partition":     func(s *sim, m *machine) { s.isolate(m.id) },
+		"crashed agent": (*sim).crash,
+		"frozen agent":  (*sim).freeze,
+		"partition and restart": func(s *sim, m *machine) {
+			s.isolate(m.id)
+			s.crash(m)
+			s.start(m)
+		},
+	} {
+		for seed := range uint64(50) {
+			s, sole := newSoleMaster(t, seed)
+			s.name = name + ", " + s.name
+			s.setMasters(all)
+			sole.ledgerVoters = all
+			if seed%2 == 0 { // otherwise the fault comes before the agent has noticed
+				s.setFitness(sole, ready)
+				s.requireStays(s.upTo(5 * time.Second))
+			}
+			fault(s, sole)
+			sole.lacksLedger = true
+			s.setFitness(sole, ready)
+
+			s.commit(roles.VIP{Voters: ids{"a"}, Next: all})
+			s.run(15 * time.Second)
+			s.commit(roles.VIP{Voters: all})
+			s.requireMovesWithin(3*time.Second, sole)
+			s.thaw(sole)
+			s.requireStays(20 * time.Second)
+		}
 	}
 }
 

@@ -45,6 +45,9 @@ type machine struct {
 	rate    float64 // of its clock
 	fitness Fitness
 	stored  Config // its copy of the ledger, which survives a restart
+	// ledgerVoters are those of its Raft configuration, if a test sets them.
+	ledgerVoters []roles.NodeID
+	lacksLedger  bool // it learns no further records
 
 	node   *Node // nil on the witness
 	voter  Voter // of the witness
@@ -57,6 +60,8 @@ type machine struct {
 	assigned bool          // by the running agent
 	until    time.Duration // when the kernel removes the address
 }
+
+func (m *machine) config() Config { return m.stored.WithLedgerVoters(m.ledgerVoters) }
 
 const forever = time.Duration(1 << 62)
 
@@ -135,7 +140,7 @@ func (s *sim) start(m *machine) {
 	}
 	now := s.clock(m)
 	m.node = NewNode(now, m.id, s.random.Uint64)
-	m.node.Configure(now, m.stored, m.fitness)
+	m.node.Configure(now, m.config(), m.fitness)
 	if m.until == forever {
 		m.node.Resume(now)
 		m.lease, m.assigned, m.probedAt = m.node.Lease(), true, now
@@ -176,7 +181,16 @@ func (s *sim) isolate(id roles.NodeID) {
 
 func (s *sim) setFitness(m *machine, f Fitness) {
 	m.fitness = f
-	s.step(m, func(now time.Time) { m.node.Configure(now, m.stored, m.fitness) })
+	s.step(m, func(time.Time) {})
+}
+
+// setMasters changes the masters in every copy of the ledger.
+func (s *sim) setMasters(masters []roles.NodeID) {
+	s.record.Candidates = masters
+	for _, m := range s.machines[:len(s.machines)-1] {
+		m.stored.Candidates = masters
+		s.setFitness(m, m.fitness)
+	}
 }
 
 // commit changes the ledger's record.
@@ -186,8 +200,8 @@ func (s *sim) commit(record roles.VIP) {
 	committed := s.record
 	for _, m := range s.machines[:len(s.machines)-1] {
 		s.after(s.upTo(s.ledgerDelay), func() {
-			if committed.Version > m.stored.Version {
-				m.stored = committed
+			if committed.Version > m.stored.Version && !m.lacksLedger {
+				m.stored.VIP, m.stored.Version = committed.VIP, committed.Version
 				s.setFitness(m, m.fitness)
 			}
 		})
@@ -204,10 +218,12 @@ func (s *sim) step(m *machine, call func(now time.Time)) {
 		return
 	}
 	now := s.clock(m)
-	call(now)
 	if m.node == nil {
+		call(now)
 		return
 	}
+	m.node.Configure(now, m.config(), m.fitness)
+	call(now)
 	s.applyLease(m, now)
 	for _, e := range m.node.TakeMessages() {
 		s.send(m.id, e)

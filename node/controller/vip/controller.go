@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
@@ -32,13 +34,20 @@ type Site interface {
 	Decisions() (decisions.View, roles.State, error)
 }
 
+// Replica is this node's part in the ledger; *ledger.Ledger implements it.
+type Replica interface {
+	Status() ledger.Status
+	// Voters never waits for the disk.
+	Voters() []peer.ID
+}
+
 // Controller keeps the virtual IP on one master. It needs both Reconcile and [Controller.Run] to be called.
 type Controller struct {
 	controller.Env
 
 	Self    roles.NodeID
 	Site    Site
-	Replica interface{ Status() ledger.Status }
+	Replica Replica
 	Mesh    Mesh
 	Witness Witness
 	Kernel  Kernel

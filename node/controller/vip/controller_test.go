@@ -114,9 +114,26 @@ func (w fakeWitness) AskForVIP(_ context.Context, _ int, m lease.Message) (lease
 	return lease.Message{Kind: lease.Reply, Version: m.Version, Round: m.Round, Granted: true}, nil
 }
 
-type fakeReplica ledger.Status
+type fakeReplica struct {
+	Yielded bool
 
-func (r *fakeReplica) Status() ledger.Status { return ledger.Status(*r) }
+	mu     sync.Mutex
+	voters []peer.ID
+}
+
+func (r *fakeReplica) Status() ledger.Status { return ledger.Status{Yielded: r.Yielded} }
+
+func (r *fakeReplica) Voters() []peer.ID {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.voters
+}
+
+func (r *fakeReplica) addVoter(id peer.ID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.voters = append(r.voters, id)
+}
 
 // rig runs the controller of a site's only master, which is its coordinator.
 type rig struct {
@@ -305,6 +322,19 @@ func TestController_HoldsAddressOnlyWithMajority(t *testing.T) {
 		require.Empty(t, r.run(settle))
 		r.stop()
 		require.Zero(t, r.kernel.state().address, "only a sole voter keeps it without an agent")
+	})
+}
+
+func TestController_SoleVoterNeedsLedgersNewVoters(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.replica.addVoter(r.Ledger.Voters()[0])
+		r.run(settle)
+		require.Equal(t, iface.Permanent, r.kernel.state().seconds)
+
+		r.replica.addVoter(controllertest.NewIdentity(t).ID())
+		r.run(lease.LeaseDuration + time.Second)
+		require.Equal(t, roles.VIP{Voters: []roles.NodeID{r.Self}}, r.record())
+		require.Zero(t, r.kernel.state().address)
 	})
 }
 

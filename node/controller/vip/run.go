@@ -10,6 +10,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
 	lease "github.com/muster-edge/muster/roles/vip"
@@ -52,7 +53,7 @@ type runner struct {
 }
 
 // Run takes part in the lease until ctx is cancelled, and then hands the address over. It keeps the address if this
-// node is the only voter.
+// node is the only master.
 func (c *Controller) Run(ctx context.Context) {
 	r := &runner{
 		Controller: c, node: lease.NewNode(time.Now(), c.Self, rand.Uint64),
@@ -121,14 +122,18 @@ func (r *runner) inherit() {
 }
 
 // configure passes the current inputs to the node, and lets it do what is due. The voters come straight from the
-// ledger, because the other masters soon refuse an outdated version.
+// ledger, because the other masters soon refuse an outdated version, and a sole voter must never act on one.
 func (r *runner) configure() {
 	if view, state, _ := r.Site.Decisions(); view.Index() != r.viewIndex { // other controllers report the error
 		r.viewIndex = view.Index()
 		r.config = readConfig(view, state)
 	}
 	in := r.currentInputs()
-	config := r.config
+	var ledgerVoters []roles.NodeID
+	for _, id := range r.Replica.Voters() {
+		ledgerVoters = append(ledgerVoters, site.NodeID(id))
+	}
+	config := r.config.WithLedgerVoters(ledgerVoters)
 	if in.abstains {
 		config.Candidates = nil
 	}
