@@ -42,40 +42,48 @@ type Envelope struct {
 	Message
 }
 
+// Reach is a master's evidence that the LAN reaches it, on the link for the address. Higher is better.
+type Reach uint8
+
+const (
+	ReachNoLink    Reach = iota // it cannot assign the address, or the link has no carrier
+	ReachUnknown                // the link has carrier, but nothing has responded
+	ReachNeighbour              // another host responds, which may be cut off from the LAN too
+	ReachRouter                 // the LAN's router responds
+)
+
 // Service is how much a master can serve at the address. Higher is better.
 type Service uint8
 
 const (
-	ServiceNoLink       Service = iota // it cannot assign the address, or the link has no carrier
-	ServiceNone                        // Kubernetes is down
+	ServiceNone         Service = iota // Kubernetes is down
 	ServiceAPI                         // its API server responds
 	ServiceApplications                // the node is ready
 )
 
 // Fitness is how suitable a master is as the holder.
 type Fitness struct {
+	Reach   Reach
 	Service Service
 	// Leaving means that it is about to restart, or is being replaced.
 	Leaving bool
-	// Flapping means that its link keeps losing carrier.
-	Flapping bool
 }
 
 // compare returns a positive number if f is better than other, and a negative one if it is worse.
 func (f Fitness) compare(other Fitness) int {
 	return cmp.Or(
+		cmp.Compare(f.Reach, other.Reach),
 		cmp.Compare(f.Service, other.Service),
 		compareBool(other.Leaving, f.Leaving),
-		compareBool(other.Flapping, f.Flapping),
 	)
 }
 
 // patience returns how long a holder with this fitness keeps the address after a better master appears.
 func (f Fitness) patience() time.Duration {
 	switch {
-	case f.Leaving || f.Flapping:
+	case f.Leaving:
 		return 0
-	case f.Service == ServiceNoLink:
+	case f.Reach == ReachNoLink:
 		return noLinkHandoverDelay
 	}
 	return handoverDelay

@@ -182,7 +182,7 @@ func (n *Node) IsSettled() bool { return n.claim.settled }
 // HasRelief reports whether this node holds the lease, and another master could serve as much if this one left.
 func (n *Node) HasRelief(now time.Time) bool {
 	id, other := n.successor(now)
-	return id != "" && other.compare(Fitness{Service: n.fitness.Service, Leaving: true}) > 0
+	return id != "" && other.compare(Fitness{Reach: n.fitness.Reach, Service: n.fitness.Service, Leaving: true}) > 0
 }
 
 // Reachable returns the number of other masters that currently grant this node's lease.
@@ -205,7 +205,7 @@ func (n *Node) nextQuery() time.Time {
 	if !n.isSuccessor {
 		delay = candidateDelay + time.Duration(slices.Index(n.config.Candidates, n.self))*candidateStagger
 	}
-	if n.fitness.Service == ServiceNoLink {
+	if n.fitness.Reach == ReachNoLink {
 		delay += noLinkDelay
 	}
 	return later(n.voter.until.Add(delay), n.nextSend)
@@ -300,7 +300,7 @@ func (n *Node) successor(now time.Time) (best roles.NodeID, fitness Fitness) {
 	for _, id := range n.config.Candidates {
 		p := n.claim.peers[id]
 		isUsable := now.Sub(p.grantedAt) < peerTimeout && p.version == n.config.Version
-		if isUsable && p.fitness.Service != ServiceNoLink && p.fitness.compare(fitness) > 0 {
+		if isUsable && p.fitness.Reach != ReachNoLink && p.fitness.compare(fitness) > 0 {
 			best = id
 			fitness = p.fitness
 		}

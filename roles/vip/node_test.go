@@ -87,7 +87,9 @@ func (s *sim) injectFault(voterSets []ids) {
 		s.maxDelay = []time.Duration{time.Millisecond, 200 * time.Millisecond, 3 * time.Second}[s.random.IntN(3)]
 	case 9:
 		if m.id != witness {
-			s.setFitness(m, Fitness{Service: Service(s.random.IntN(4)), Leaving: s.random.IntN(2) == 0})
+			s.setFitness(m, Fitness{
+				Reach: Reach(s.random.IntN(4)), Service: Service(s.random.IntN(3)), Leaving: s.random.IntN(2) == 0,
+			})
 		}
 	case 10:
 		s.ledgerDelay = []time.Duration{100 * time.Millisecond, 20 * time.Second}[s.random.IntN(2)]
@@ -205,10 +207,10 @@ func TestNode_DropsAddressWithoutMajority(t *testing.T) {
 func TestNode_HandsOverToBetterMaster(t *testing.T) {
 	const handover = ProbeDuration + 200*time.Millisecond
 	for fitness, patience := range map[Fitness]time.Duration{
-		{Service: ServiceApplications, Leaving: true}:  0,
-		{Service: ServiceApplications, Flapping: true}: 0,
-		{Service: ServiceNoLink}:                       noLinkHandoverDelay,
-		{Service: ServiceAPI}:                          handoverDelay,
+		{Reach: ReachRouter, Service: ServiceApplications, Leaving: true}: 0,
+		{Reach: ReachNoLink, Service: ServiceApplications}:                noLinkHandoverDelay,
+		{Reach: ReachUnknown, Service: ServiceApplications}:               handoverDelay,
+		{Reach: ReachRouter, Service: ServiceAPI}:                         handoverDelay,
 	} {
 		forEachSite(t, func(s *sim, holder *machine) {
 			s.name = fmt.Sprintf("%+v, %s", fitness, s.name)
@@ -228,15 +230,54 @@ func TestNode_HandsOverToBetterMaster(t *testing.T) {
 	})
 }
 
+// setReach changes the evidence of every master but one, each within skew.
+func (s *sim) setReach(except *machine, reach Reach, skew time.Duration) {
+	for _, m := range s.machines {
+		if m != except && m.id != witness {
+			s.after(s.upTo(skew), func() { s.setFitness(m, Fitness{Reach: reach, Service: m.fitness.Service}) })
+		}
+	}
+}
+
+// The masters notice at different times that the router, or the whole switch, has failed or returned.
+func TestNode_KeepsAddressWhileNoMasterHasBetterEvidence(t *testing.T) {
+	const skew = 12 * time.Second
+	forEachSite(t, func(s *sim, _ *machine) {
+		for _, reach := range []Reach{ReachNeighbour, ReachRouter, ReachUnknown, ReachRouter} {
+			s.setReach(nil, reach, skew)
+			s.requireStays(skew + handoverDelay)
+		}
+	})
+}
+
+func TestNode_MovesOnlyToMasterThatLANReaches(t *testing.T) {
+	for name, levels := range map[string]struct{ cutOff, reached Reach }{
+		"dead ports":       {ReachUnknown, ReachRouter},
+		"cut off together": {ReachNeighbour, ReachRouter},
+		"no router":        {ReachUnknown, ReachNeighbour},
+	} {
+		forEachSite(t, func(s *sim, holder *machine) {
+			s.name = name + ", " + s.name
+			others := slices.DeleteFunc(slices.Clone(s.machines), func(m *machine) bool { return m == holder || m.id == witness })
+			reached := others[s.random.IntN(len(others))]
+			s.setFitness(reached, Fitness{Reach: levels.reached, Service: ServiceAPI})
+			s.setReach(reached, levels.cutOff, 0)
+			s.requireMovesWithin(handoverDelay+2*time.Second, holder)
+			require.Equal(t, reached.id, s.holder().id, s.name)
+			s.requireStays(2 * handoverDelay)
+		})
+	}
+}
+
 func TestNode_LeavingHolderKeepsAddressIfNoOtherServes(t *testing.T) {
 	forEachSite(t, func(s *sim, holder *machine) {
 		for _, m := range s.machines {
 			if m != holder && m.id != witness {
-				s.setFitness(m, Fitness{Service: ServiceNone})
+				s.setFitness(m, Fitness{Reach: ReachRouter, Service: ServiceNone})
 			}
 		}
 		s.run(time.Second)
-		s.setFitness(holder, Fitness{Service: ServiceApplications, Leaving: true})
+		s.setFitness(holder, Fitness{Reach: ReachRouter, Service: ServiceApplications, Leaving: true})
 		s.requireStays(20 * time.Second)
 		require.False(t, holder.node.HasRelief(s.clock(holder)), s.name)
 	})

@@ -13,7 +13,7 @@ import (
 
 var (
 	witness = roles.WitnessVoter(1)
-	ready   = Fitness{Service: ServiceApplications}
+	ready   = Fitness{Reach: ReachRouter, Service: ServiceApplications}
 )
 
 // sim runs masters and a witness in virtual time. It fails the test if two kernels have the address at once.

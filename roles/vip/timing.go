@@ -37,8 +37,8 @@ const (
 	// peerTimeout is how long after its last grant a master counts as reachable. It covers one lost renewal.
 	peerTimeout = 1200 * time.Millisecond
 
-	// noLinkHandoverDelay outlasts a brief loss of carrier. handoverDelay outlasts an etcd election, which the masters
-	// notice at different times.
+	// noLinkHandoverDelay outlasts a brief loss of carrier. handoverDelay outlasts the time between one master's
+	// noticing an etcd election, or the loss or return of the router, and another's.
 	noLinkHandoverDelay = 2 * time.Second
 	handoverDelay       = 15 * time.Second
 )

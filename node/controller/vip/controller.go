@@ -55,7 +55,7 @@ type Controller struct {
 	Label string
 
 	// Only Reconcile uses these fields.
-	link      linkMonitor
+	monitor   linkMonitor
 	assigned  netip.Addr // at the last event
 	downSince time.Time  // zero while a master has the address, or has a reason not to
 	change    voterChange
@@ -99,8 +99,11 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	in := inputs{observedAt: time.Now()}
 	var linkErr error
 	if isCandidate(s) {
-		in.target, linkErr = c.link.observe(c.Kernel, address)
-		in.fitness = fitnessOf(s, linkErr == nil, c.link.isFlapping())
+		in.target, linkErr = c.monitor.observe(c.Kernel, address)
+		in.fitness = fitnessOf(s)
+		if linkErr == nil {
+			in.fitness.Reach = c.monitor.checkReach(ctx, c.Kernel, s)
+		}
 		own, _ := s.Facts(s.Self)
 		replica := c.Replica.Status()
 		in.abstains = own.Conflict || replica.Yielded
@@ -110,16 +113,15 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	}
 	o := c.exchange(in)
 	c.recordMove(o.assigned)
-	c.setFacts(site.VIPFacts{Assigned: o.assigned.IsValid(), Problem: o.problem(address, linkErr)})
+	c.setFacts(site.VIPFacts{Assigned: o.assigned.IsValid(), Reach: in.fitness.Reach, Problem: o.problem(address, linkErr)})
 
 	record, _, err := roles.Read[roles.VIP](s.View, roles.KeyVIP)
 	if err != nil {
 		return nil, err
 	}
 	conditions := c.check(s)
-	if in.fitness.Flapping {
-		conditions = append(conditions, condition.LinkFlapping.New(
-			"link", c.link.name, "count", len(c.link.lostAt), "duration", flapWindow))
+	if isCandidate(s) && c.monitor.worseChecks > maxWorseChecks {
+		conditions = append(conditions, condition.LANUnreachable.New("link", c.monitor.link))
 	}
 	// The holder watches its link closely if another master could do better, and so does a master that lacks one.
 	watchesLink := linkErr != nil || (o.isHolder && len(s.State.Masters()) > 1)
@@ -127,12 +129,10 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	return conditions, c.updateVoters(ctx, s, record, o)
 }
 
-func fitnessOf(s *site.Snapshot, hasLink, isFlapping bool) lease.Fitness {
+func fitnessOf(s *site.Snapshot) lease.Fitness {
 	_, restarts := s.RolloutState.Leases[string(s.Self)]
-	f := lease.Fitness{Service: lease.ServiceNone, Leaving: restarts || s.State.Replacement.Stops(s.Self), Flapping: isFlapping}
+	f := lease.Fitness{Service: lease.ServiceNone, Leaving: restarts || s.State.Replacement.Stops(s.Self)}
 	switch own, _ := s.Facts(s.Self); {
-	case !hasLink:
-		f.Service = lease.ServiceNoLink
 	case own.Ready:
 		f.Service = lease.ServiceApplications
 	case own.Kubernetes.Serving:
@@ -263,8 +263,8 @@ func (c *Controller) recordMove(assigned netip.Addr) {
 	}
 	c.assigned = assigned
 	if assigned.IsValid() {
-		c.Log.Info("acquired the virtual IP", "address", assigned, "interface", c.link.name)
-		c.Event("vip", "this node acquired the virtual IP", fmt.Sprintf("%s on %s", assigned, c.link.name))
+		c.Log.Info("acquired the virtual IP", "address", assigned, "interface", c.monitor.link)
+		c.Event("vip", "this node acquired the virtual IP", fmt.Sprintf("%s on %s", assigned, c.monitor.link))
 	}
 }
 
@@ -277,7 +277,7 @@ func (c *Controller) IsHandingOver(s *site.Snapshot) bool {
 	return c.outcome.hasRelief || (record.Value.Next != nil && s.State.Roles[s.Self].IsMaster())
 }
 
-// ReportFacts adds whether this node has the address.
+// ReportFacts adds whether this node has the address, and whether the LAN reaches it.
 func (c *Controller) ReportFacts(f *site.Facts) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -287,7 +287,7 @@ func (c *Controller) ReportFacts(f *site.Facts) {
 func (c *Controller) setFacts(f site.VIPFacts) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if f.Assigned != c.facts.Assigned || !f.Problem.Equal(c.facts.Problem) {
+	if f.Assigned != c.facts.Assigned || f.Reach != c.facts.Reach || !f.Problem.Equal(c.facts.Problem) {
 		c.facts = f
 		c.Changed()
 	}

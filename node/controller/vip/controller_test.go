@@ -42,10 +42,12 @@ type kernelState struct {
 	unplugged bool
 	losses    uint64
 	rival     net.HardwareAddr
+	reach     lease.Reach
 
 	address       netip.Addr
 	seconds       int
 	probes        int
+	checks        int
 	announcements int
 }
 
@@ -66,6 +68,10 @@ func (k *fakeKernel) FindLink(netip.Addr) (string, error) {
 }
 
 func (k *fakeKernel) Carrier(string) (bool, uint64) { return !k.state().unplugged, k.state().losses }
+
+func (k *fakeKernel) Reach(context.Context, string, []netip.Addr) lease.Reach {
+	return max(lease.ReachUnknown, k.with(func(s *kernelState) { s.checks++ }).reach)
+}
 
 func (k *fakeKernel) Probe(context.Context, string, netip.Addr) (net.HardwareAddr, error) {
 	time.Sleep(lease.ProbeDuration)
@@ -272,24 +278,99 @@ func TestController_SoleMasterYieldsToRecovery(t *testing.T) {
 	})
 }
 
-func TestController_ReportsUnusableAndFlappingLink(t *testing.T) {
+func TestController_ReportsUnusableLink(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
-		r.kernel.with(func(s *kernelState) { s.linkErr, s.losses = iface.ErrOwnAddress, 7 })
+		r.kernel.with(func(s *kernelState) { s.linkErr = iface.ErrOwnAddress })
 		require.Equal(t, []condition.Code{condition.VIPUnusable}, r.run(settle))
 		require.Zero(t, r.kernel.state().address)
 
 		r.kernel.with(func(s *kernelState) { s.linkErr = nil })
-		require.Empty(t, r.run(settle), "losses before the agent started do not count")
-		for range flapCount {
+		require.Empty(t, r.run(settle))
+		for range 3 {
 			before := r.kernel.with(func(s *kernelState) { s.unplugged, s.losses = true, s.losses+1 })
 			require.Contains(t, r.run(3*time.Second), condition.VIPUnusable)
 			r.kernel.with(func(s *kernelState) { s.unplugged = false })
 			r.run(3 * time.Second)
 			require.Greater(t, r.kernel.state().announcements, before.announcements)
 		}
-		require.Equal(t, []condition.Code{condition.LinkFlapping}, r.run(time.Second))
-		require.True(t, r.controller.currentInputs().fitness.Flapping)
-		require.Empty(t, r.run(flapWindow))
+		require.Empty(t, r.run(time.Second))
+	})
+}
+
+// lanRig reconciles the first of two masters, without running its lease.
+type lanRig struct {
+	*controllertest.LANSite
+	t          *testing.T
+	kernel     *fakeKernel
+	controller *Controller
+}
+
+func withLANRig(t *testing.T, test func(t *testing.T, r *lanRig)) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &lanRig{LANSite: controllertest.NewLANSite(t), t: t, kernel: &fakeKernel{}}
+		r.controller = &Controller{Env: controllertest.Env(r), Self: r.ID("m1"), Kernel: r.kernel, Replica: &fakeReplica{}}
+		r.kernel.reach = lease.ReachRouter
+		test(t, r)
+	})
+}
+
+// run reconciles every second, while the best evidence in the masters' facts is best. It returns the last fitness, and
+// whether the controller ever reported that the LAN does not reach it.
+func (r *lanRig) run(duration time.Duration, best lease.Reach) (_ lease.Fitness, isReported bool) {
+	r.Publish("m1", site.Facts{VIP: site.VIPFacts{Reach: best}}) // only this node is online in its snapshot
+	s := *r.SnapshotOf("m1")
+	s.State.Policy.VIP = address
+	for ; duration > 0; duration -= time.Second {
+		conditions, err := r.controller.Reconcile(r.t.Context(), &s)
+		require.NoError(r.t, err)
+		for _, c := range conditions {
+			isReported = isReported || c.Code == condition.LANUnreachable
+		}
+		time.Sleep(time.Second)
+	}
+	return r.controller.currentInputs().fitness, isReported
+}
+
+func TestController_ReportsLANOnlyIfAnotherMasterHasBetterEvidence(t *testing.T) {
+	withLANRig(t, func(t *testing.T, r *lanRig) {
+		fitness, isReported := r.run(time.Minute, lease.ReachRouter)
+		require.Equal(t, lease.ReachRouter, fitness.Reach)
+		require.False(t, isReported)
+		require.LessOrEqual(t, r.kernel.checks, 15, "checks in a minute")
+
+		r.kernel.reach = lease.ReachNeighbour
+		_, isReported = r.run(12*time.Second, lease.ReachRouter)
+		require.False(t, isReported, "the others have not noticed yet that the router is down")
+		fitness, isReported = r.run(time.Minute, lease.ReachNeighbour)
+		require.Equal(t, lease.ReachNeighbour, fitness.Reach)
+		require.False(t, isReported)
+
+		_, isReported = r.run(20*time.Second, lease.ReachRouter)
+		require.True(t, isReported)
+		var facts site.Facts
+		r.controller.ReportFacts(&facts)
+		require.Equal(t, lease.ReachNeighbour, facts.VIP.Reach)
+
+		r.kernel.reach = lease.ReachRouter
+		r.run(checkInterval, lease.ReachRouter)
+		_, isReported = r.run(time.Minute, lease.ReachRouter)
+		require.False(t, isReported)
+	})
+}
+
+func TestController_FlappingLinkHasNoEvidence(t *testing.T) {
+	withLANRig(t, func(t *testing.T, r *lanRig) {
+		r.run(settle, lease.ReachRouter)
+		for range 10 {
+			r.kernel.losses++
+			fitness, _ := r.run(3*time.Second, lease.ReachRouter)
+			require.Equal(t, lease.ReachUnknown, fitness.Reach)
+		}
+		fitness, _ := r.run(checkInterval, lease.ReachRouter)
+		require.Equal(t, lease.ReachRouter, fitness.Reach)
+
+		time.Sleep(maxInputAge)
+		require.Equal(t, lease.ReachUnknown, r.controller.currentInputs().currentFitness(nil).Reach, "evidence expires")
 	})
 }
 

@@ -19,6 +19,8 @@ type Kernel interface {
 	FindLink(address netip.Addr) (string, error)
 	// Carrier reports whether a link has carrier, and how often it has lost it.
 	Carrier(link string) (up bool, losses uint64)
+	// Reach asks the link's IPv4 router and then hosts, until one responds. It waits [lease.ProbeDuration] for each.
+	Reach(ctx context.Context, link string, hosts []netip.Addr) lease.Reach
 	// Probe returns the MAC address of another device that has the address, or nil after [lease.ProbeDuration].
 	Probe(ctx context.Context, link string, address netip.Addr) (net.HardwareAddr, error)
 	// Assign adds or renews the address, for a number of seconds or [iface.Permanent].
@@ -54,6 +56,19 @@ func IsGateway(address netip.Addr) bool {
 // Carrier implements [Kernel].
 func (Linux) Carrier(link string) (up bool, losses uint64) {
 	return iface.HasCarrier(link), iface.CarrierLosses(link)
+}
+
+// Reach implements [Kernel].
+func (Linux) Reach(ctx context.Context, link string, hosts []netip.Addr) lease.Reach {
+	responds := func(host netip.Addr) bool { return iface.Responds(ctx, link, host, lease.ProbeDuration) }
+	routes, _ := vpn.LocalRoutes() // the node's facts report the error
+	switch {
+	case slices.ContainsFunc(routes, func(r vpn.Route) bool { return r.To.Bits() == 0 && responds(r.Via) }):
+		return lease.ReachRouter
+	case slices.ContainsFunc(hosts, responds):
+		return lease.ReachNeighbour
+	}
+	return lease.ReachUnknown
 }
 
 // Probe implements [Kernel].

@@ -1,47 +1,65 @@
 package vip
 
 import (
+	"context"
 	"fmt"
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/muster-edge/muster/node/site"
+	lease "github.com/muster-edge/muster/roles/vip"
 )
 
-// A link flaps if it has lost carrier flapCount times within flapWindow.
 const (
-	flapCount  = 3
-	flapWindow = 5 * time.Minute
+	// checkInterval is the least time between two checks of the LAN. It is just below the controller's period.
+	checkInterval = 4 * time.Second
+	// maxWorseChecks outlasts the time for which the masters disagree after the router has failed or returned.
+	maxWorseChecks = 3
 )
 
 // linkMonitor observes the link for the address.
 type linkMonitor struct {
-	// name is the last link that was found. A network manager may remove its addresses while it has no carrier.
-	name   string
-	losses uint64      // the kernel's count for that link
-	lostAt []time.Time // when the recent losses were noticed
+	target
+	reach     lease.Reach
+	checkedAt time.Time
+	// worseChecks counts the checks in a row at which another master had better evidence.
+	worseChecks int
 }
 
-// observe returns the target for address. The error says why this node cannot serve it now.
+// observe returns the target for address. The error says why this node cannot serve it now. Any change discards the
+// evidence, so a link that keeps losing carrier has none.
 func (m *linkMonitor) observe(kernel Kernel, address netip.Addr) (target, error) {
 	link, err := kernel.FindLink(address)
-	if link != "" && link != m.name {
-		*m = linkMonitor{name: link}
-		_, m.losses = kernel.Carrier(link)
+	carrier, losses := kernel.Carrier(link)
+	if to := (target{address: address, link: link, carrier: carrier, losses: losses}); to != m.target {
+		*m = linkMonitor{target: to, reach: lease.ReachUnknown, checkedAt: time.Now()}
 	}
-	if m.name == "" {
-		return target{address: address}, err
-	}
-	carrier, losses := kernel.Carrier(m.name)
-	now := time.Now()
-	for range min(max(losses, m.losses)-m.losses, flapCount) {
-		m.lostAt = append(m.lostAt, now)
-	}
-	m.losses = losses
-	m.lostAt = slices.DeleteFunc(m.lostAt, func(at time.Time) bool { return now.Sub(at) >= flapWindow })
 	if err == nil && !carrier {
 		err = fmt.Errorf("%s has no carrier", link)
 	}
-	return target{address: address, link: link, carrier: carrier, losses: losses}, err
+	return m.target, err
 }
 
-func (m *linkMonitor) isFlapping() bool { return len(m.lostAt) >= flapCount }
+// checkReach returns the evidence that the LAN reaches a link with carrier, and first renews it if that is due. The
+// neighbours that it asks are the masters that are online, and the servers that they use.
+func (m *linkMonitor) checkReach(ctx context.Context, kernel Kernel, s *site.Snapshot) lease.Reach {
+	if time.Since(m.checkedAt) < checkInterval || len(s.State.Masters()) == 1 {
+		return m.reach
+	}
+	m.checkedAt = time.Now()
+	var hosts []netip.Addr
+	var best lease.Reach
+	for _, id := range s.State.Masters() {
+		f, _ := s.LiveFacts(id)
+		hosts = append(hosts, f.Addresses()...)
+		best = max(best, f.VIP.Reach)
+	}
+	slices.SortFunc(hosts, netip.Addr.Compare)
+	m.reach = kernel.Reach(ctx, m.link, slices.Compact(hosts))
+	m.worseChecks++
+	if m.reach >= best {
+		m.worseChecks = 0
+	}
+	return m.reach
+}

@@ -144,8 +144,9 @@ func (r *runner) configure() {
 func (in inputs) currentFitness(addressErr error) lease.Fitness {
 	switch {
 	case addressErr != nil:
-		in.fitness.Service = lease.ServiceNoLink
+		in.fitness.Reach = lease.ReachNoLink
 	case time.Since(in.observedAt) > maxInputAge:
+		in.fitness.Reach = min(in.fitness.Reach, lease.ReachUnknown)
 		in.fitness.Service = min(in.fitness.Service, lease.ServiceNone)
 	}
 	return in.fitness

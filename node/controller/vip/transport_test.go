@@ -16,10 +16,10 @@ func TestMessage_HasDocumentedEncoding(t *testing.T) {
 	var encoded bytes.Buffer
 	require.NoError(t, binary.Write(&encoded, binary.BigEndian, lease.Message{
 		Kind: lease.Request, Version: 5, Round: 6, Claim: 7, Holding: true, Granted: true,
-		Fitness: lease.Fitness{Service: lease.ServiceApplications, Flapping: true},
+		Fitness: lease.Fitness{Reach: lease.ReachRouter, Service: lease.ServiceApplications, Leaving: true},
 	}))
 	require.Equal(t, []byte{
-		2, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 6, 0, 0, 0, 0, 0, 0, 0, 7, 1, 0, 1, 3, 0, 1,
+		2, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 6, 0, 0, 0, 0, 0, 0, 0, 7, 1, 0, 1, 3, 2, 1,
 	}, encoded.Bytes())
 }
 

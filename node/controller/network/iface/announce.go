@@ -86,12 +86,15 @@ func advertisementFrame(mac net.HardwareAddr, address netip.Addr) []byte {
 	return multicastFrame(mac, address, allNodes, icmp)
 }
 
-// solicitationFrame returns a probe for duplicate address detection.
-func solicitationFrame(mac net.HardwareAddr, address netip.Addr) []byte {
+// solicitationFrame returns a neighbour solicitation. From the unspecified address, it detects a duplicate.
+func solicitationFrame(mac net.HardwareAddr, from, address netip.Addr) []byte {
 	group := solicitedNodes.As16()
 	copy(group[13:], address.AsSlice()[13:])
 	icmp := append([]byte{neighbourSolicitation, 0, 0, 0, 0, 0, 0, 0}, address.AsSlice()...)
-	return multicastFrame(mac, netip.IPv6Unspecified(), netip.AddrFrom16(group), icmp)
+	if !from.IsUnspecified() {
+		icmp = append(append(icmp, 1, 1), mac...) // source link-layer address
+	}
+	return multicastFrame(mac, from, netip.AddrFrom16(group), icmp)
 }
 
 func isAdvertisementOf(frame []byte, address netip.Addr) bool {

@@ -2,6 +2,7 @@ package iface
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/mdlayher/packet"
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
 
@@ -27,15 +29,36 @@ const (
 func FindHolder(
 	ctx context.Context, link string, address netip.Addr, held bool, duration time.Duration,
 ) (net.HardwareAddr, error) {
-	holder, err := probe(ctx, link, address, held, duration)
+	holder, err := probe(ctx, link, netip.Addr{}, address, held, duration)
 	if err != nil {
 		return nil, fmt.Errorf("probe %s for a machine with address %s: %w", link, address, err)
 	}
 	return holder, nil
 }
 
+// Responds reports whether host answers an ARP request or a neighbour solicitation on link within duration. It does
+// not ask a host outside the link's networks.
+//
+// Unlike [FindHolder], it asks from this machine's address. A host that is starting would take a probe for a conflict,
+// and give up its address (RFC 5227 §2.1.1, RFC 4862 §5.4.3).
+func Responds(ctx context.Context, link string, host netip.Addr, duration time.Duration) bool {
+	l, err := netlink.LinkByName(link)
+	if err != nil {
+		return false
+	}
+	own, _ := netlink.AddrList(l, family(host)) // FindLink reports the error
+	for _, a := range own {
+		if from, _ := netip.AddrFromSlice(a.IP); a.Contains(host.AsSlice()) && from.Unmap() != host {
+			sender, _ := probe(ctx, link, from.Unmap(), host, true, duration) // an error is no evidence
+			return sender != nil
+		}
+	}
+	return false
+}
+
+// probe asks who has address. It probes for a duplicate if from is the zero value.
 func probe(
-	ctx context.Context, link string, address netip.Addr, held bool, duration time.Duration,
+	ctx context.Context, link string, from, address netip.Addr, held bool, duration time.Duration,
 ) (net.HardwareAddr, error) {
 	l, err := net.InterfaceByName(link)
 	if err != nil {
@@ -52,10 +75,10 @@ func probe(
 	var request []byte
 	if address.Is6() {
 		protocol = unix.ETH_P_IPV6
-		request = solicitationFrame(l.HardwareAddr, address)
+		request = solicitationFrame(l.HardwareAddr, cmp.Or(from, netip.IPv6Unspecified()), address)
 	} else {
 		protocol = unix.ETH_P_ARP
-		request = arpFrame(l.HardwareAddr, netip.IPv4Unspecified(), address)
+		request = arpFrame(l.HardwareAddr, cmp.Or(from, netip.IPv4Unspecified()), address)
 	}
 	conn, err := packet.Listen(l, packet.Raw, protocol, nil)
 	if err != nil {
@@ -74,7 +97,8 @@ func probe(
 			var n int
 			n, _, err = conn.ReadFrom(frame)
 			sender := claimant(frame[:max(n, 0)], l.HardwareAddr, address, held)
-			if sender != nil && !own[[macSize]byte(sender)] {
+			isUnsolicited := from.IsValid() && frame[0]&1 != 0 // a multicast also arrives on a link that cannot send
+			if sender != nil && !own[[macSize]byte(sender)] && !isUnsolicited {
 				return bytes.Clone(sender), nil
 			}
 		}
