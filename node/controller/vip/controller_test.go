@@ -121,13 +121,15 @@ func (w fakeWitness) AskForVIP(_ context.Context, _ int, m lease.Message) (lease
 }
 
 type fakeReplica struct {
-	Yielded bool
+	Yielded, TiebreakerVotes bool
 
 	mu     sync.Mutex
 	voters []peer.ID
 }
 
-func (r *fakeReplica) Status() ledger.Status { return ledger.Status{Yielded: r.Yielded} }
+func (r *fakeReplica) Status() ledger.Status {
+	return ledger.Status{Yielded: r.Yielded, TiebreakerVotes: r.TiebreakerVotes}
+}
 
 func (r *fakeReplica) Voters() []peer.ID {
 	r.mu.Lock()
