@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/roles"
 )
@@ -102,11 +103,11 @@ func TestLongVIP_IsSafeOnTheLAN(t *testing.T) {
 	}
 
 	// A cable that fails for a moment at a time.
-	for range 3 {
+	before := watch.interruptions()
+	for deadline := time.Now().Add(shortTimeout); watch.interruptions() == before && time.Now().Before(deadline); {
 		s.unplugFor(holder, 300*time.Millisecond)
 		time.Sleep(1500 * time.Millisecond)
 	}
-	t.Log(s.waitWhy(shortTimeout, holder, "has lost carrier"))
 	holder = watch.waitHolder(s.others(holder)...)
 
 	// A stopped agent hands the address over.
@@ -141,6 +142,65 @@ func TestLongVIP_FollowsQuorumOfTwoMasters(t *testing.T) {
 	require.NotContains(t, s.run(other, "ip", "address"), labVIP)
 }
 
+// The masters talk on a second network, so the holder keeps its lease when its port on the LAN stops passing traffic.
+func TestLongVIP_LeavesMasterThatLANDoesNotReach(t *testing.T) {
+	t.Parallel()
+	config := haConfig(t, 3)
+	config.NoK3s, config.KubeVIP, config.LAN = true, map[string]any{"eip": labVIP}, "eth1"
+	s := startSite(t, 3, config, withoutK3sBinary)
+	s.addSecondNetwork(config.LAN)
+	s.waitReady(formTimeout)
+	s.waitVIPVoters("n1", 3)
+	watch, nodes := s.watchAddress(labVIP), s.names()
+
+	requireMoves := func(fault string, change lab.LinkChange) {
+		t.Helper()
+		holder := watch.waitHolder(nodes...)
+		before, start := watch.interruptions(), time.Now()
+		require.NoError(t, s.Link(t.Context(), holder, change))
+		next := watch.waitHolder(s.others(holder)...)
+		t.Logf("%s: the address moved after %.1f s", fault, time.Since(start).Seconds())
+		s.run(s.others(holder, next)[0], "ping", "-c", "1", "-w", "10", labVIP)
+		t.Log(s.waitCondition(shortTimeout, holder, condition.LANUnreachable))
+		require.NoError(t, s.Heal(t.Context()))
+		s.waitNoCondition(shortTimeout, holder, condition.LANUnreachable)
+		require.Equal(t, before+1, watch.interruptions(), "the address moves once")
+	}
+	requireMoves("dead port", lab.LinkChange{Loss: new(100.0)})
+
+	// The whole switch fails, beginning with the holder's port, for longer than a move takes.
+	holder := watch.waitHolder(nodes...)
+	before := watch.interruptions()
+	for _, name := range append([]string{holder}, s.others(holder)...) {
+		require.NoError(t, s.Link(t.Context(), name, lab.LinkChange{Loss: new(100.0)}))
+	}
+	hasMoved := func() bool { return watch.interruptions() != before }
+	require.Never(t, hasMoved, 30*time.Second, pollInterval, "no master has evidence")
+	require.NoError(t, s.checkNoConditions(holder))
+
+	// The switch returns without the router.
+	router, err := s.SwitchAddr()
+	require.NoError(t, err)
+	s.ipOnSwitch("address", "delete", router.String()+"/16", "dev", "lan0")
+	require.NoError(t, s.Heal(t.Context()))
+	require.Never(t, hasMoved, 20*time.Second, pollInterval, "all masters have the same evidence")
+	requireMoves("port that cannot send, without a router", lab.LinkChange{Drop: new(lab.DropOut)})
+	watch.requireExclusive()
+}
+
+// addSecondNetwork gives each node another NIC with this name, on a switch of its own.
+func (s *testSite) addSecondNetwork(nic string) {
+	s.t.Helper()
+	s.ipOnSwitch("link", "add", "second", "up", "type", "bridge", "mcast_snooping", "0")
+	rows := s.rows()
+	for i, name := range s.names() {
+		s.ipOnSwitch("link", "add", "second-"+name, "up", "master", "second",
+			"type", "veth", "peer", "name", nic, "netns", fmt.Sprint(rows[name].PID))
+		s.run(name, "ip", "address", "add", fmt.Sprintf("192.168.77.%d/24", i+1), "dev", nic)
+		s.run(name, "ip", "link", "set", nic, "up")
+	}
+}
+
 // unplugFor unplugs a node's cable, and plugs it in again after duration.
 func (s *testSite) unplugFor(name string, duration time.Duration) {
 	s.t.Helper()
@@ -153,10 +213,15 @@ func (s *testSite) unplugFor(name string, duration time.Duration) {
 // printerAddress adds the VIP to the lab's switch, or deletes it.
 func (s *testSite) printerAddress(verb string) {
 	s.t.Helper()
+	s.ipOnSwitch("address", verb, labVIP+"/32", "dev", "lo")
+}
+
+// ipOnSwitch runs ip(8) in the network namespace of the lab's switch.
+func (s *testSite) ipOnSwitch(args ...string) {
+	s.t.Helper()
 	namespace, err := s.SwitchNetNS()
 	require.NoError(s.t, err)
-	out, err := exec.CommandContext(s.t.Context(), "nsenter", "--net="+namespace,
-		"ip", "address", verb, labVIP+"/32", "dev", "lo").CombinedOutput()
+	out, err := exec.CommandContext(s.t.Context(), "nsenter", append([]string{"--net=" + namespace, "ip"}, args...)...).CombinedOutput()
 	require.NoError(s.t, err, strings.TrimSpace(string(out)))
 }
 
@@ -176,7 +241,7 @@ func BenchmarkVIPOutage(b *testing.B) {
 	require.NoError(b, s.Link(b.Context(), first, lab.LinkChange{Loss: new(0.0)}))
 	duringLoss := watch.interruptions()
 	for i := range rounds {
-		if name := holder(); i >= 2 { // a third loss of carrier would count as flapping
+		if name := holder(); i >= 1 { // a second loss of carrier could move the address
 			require.NoError(b, s.Partition(b.Context(), []string{name}, s.others(name)))
 			time.Sleep(time.Second)
 			require.NoError(b, s.Heal(b.Context()))
