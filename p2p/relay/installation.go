@@ -171,5 +171,5 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 			}
 		})
 	}
-	return s.witness.ServeHandler(ctx, listener, s.handler(s.witness))
+	return s.witness.Serve(ctx, listener, s.handler(s.witness))
 }

@@ -29,13 +29,13 @@ type hostileServer struct {
 
 func newHostileServer(t *testing.T, resp func(net.Conn, *tls.Config)) *hostileServer {
 	t.Helper()
-	s := &Server{key: identitytest.FromSeed(t, 100)}
+	s := &Server{cfg: Config{Key: identitytest.FromSeed(t, 100)}}
 	certificate, err := s.certificate()
 	require.NoError(t, err)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	h := &hostileServer{}
-	h.Spec, err = NewSpec(s.key, listener.Addr().String())
+	h.Spec, err = NewSpec(s.cfg.Key, listener.Addr().String())
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	var all sync.WaitGroup

@@ -12,10 +12,12 @@ import (
 	"math/big"
 	"net"
 	"net/http"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/muster-edge/muster/internal/connlimit"
-	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/roster"
 	"github.com/muster-edge/muster/roles/vip"
 )
 
@@ -53,33 +55,32 @@ type DiskUnlocker interface {
 
 // Server serves vote states for many sites, over TLS with its own key.
 type Server struct {
-	Store *VoteStore
-	Log   *slog.Logger
+	cfg    Config
+	votes  *VoteStore
+	claims *claimStore
+	roster atomic.Pointer[roster.Index]
 
-	key        *identity.Identity
-	standalone *standalone
+	// writing serialises the changes of claims. A request first takes its account's mutex in queues, so that a flood
+	// from one site delays another by one write.
+	writing sync.Mutex
+	queues  sync.Map
 }
 
 // Close releases the state directory for other processes.
-func (s *Server) Close() error { return s.Store.Close() }
+func (s *Server) Close() error { return s.votes.Close() }
 
 // Listen listens at HOST:PORT, for [Server.Serve].
 func (s *Server) Listen(ctx context.Context, address string) (net.Listener, error) {
 	return connlimit.New(maxConnections, nil).EvictingStale(staleAfter).Listen(ctx, "tcp", address)
 }
 
-// Serve handles requests until ctx is done.
-func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
-	return s.ServeHandler(ctx, listener, s)
-}
-
-// ServeHandler is like [Server.Serve], for a handler that adds routes to those of s.
-func (s *Server) ServeHandler(ctx context.Context, listener net.Listener, handler http.Handler) error {
+// Serve handles requests until ctx is done. handler is s, or adds routes to those of s.
+func (s *Server) Serve(ctx context.Context, listener net.Listener, handler http.Handler) error {
 	certificate, err := s.certificate()
 	if err != nil {
 		return fmt.Errorf("create witness certificate: %w", err)
 	}
-	server := connlimit.NewHTTPServer(handler, s.Log)
+	server := connlimit.NewHTTPServer(handler, s.cfg.Log)
 	server.TLSConfig = &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{certificate}}
 	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 	defer stop()
@@ -93,7 +94,7 @@ func (s *Server) ServeHandler(ctx context.Context, listener net.Listener, handle
 // certificate creates a self-signed certificate at each start. Clients check only its key. It is always
 // valid, because a proxy that intercepts TLS may copy its dates.
 func (s *Server) certificate() (tls.Certificate, error) {
-	key := s.key.Ed25519()
+	key := s.cfg.Key.Ed25519()
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), NotBefore: time.Unix(0, 0),
 		NotAfter: time.Date(9999, time.December, 31, 23, 59, 59, 0, time.UTC), // no expiry, RFC 5280 §4.1.2.5
@@ -106,11 +107,11 @@ func (s *Server) certificate() (tls.Certificate, error) {
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var req wireRequest
 	// The body is already buffered and bounded; see package connlimit.
-	if err := json.NewDecoder(r.Body).Decode(&req); err != nil || !req.isValidAt(specOf(s.key)) {
+	if err := json.NewDecoder(r.Body).Decode(&req); err != nil || !req.isValidAt(specOf(s.cfg.Key)) {
 		http.Error(w, "invalid request; this is a Muster witness, which serves only masters", http.StatusBadRequest)
 		return
 	}
-	resp, err := s.standalone.handle(req)
+	resp, err := s.handle(req)
 	switch {
 	case err == nil:
 		w.Header().Set("Content-Type", "application/json")
@@ -126,7 +127,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case errors.Is(err, errRegisterDisk):
 		http.Error(w, err.Error(), http.StatusUnprocessableEntity)
 	default:
-		s.Log.Error("failed to write witness state", "error", err)
+		s.cfg.Log.Error("failed to write witness state", "error", err)
 		http.Error(w, "the witness cannot write to its disk", http.StatusInternalServerError)
 	}
 }

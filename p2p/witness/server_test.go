@@ -39,7 +39,7 @@ func serveWith(t *testing.T, cfg Config, listen string) (at Spec, stop func()) {
 	s, err := Open(cfg)
 	require.NoError(t, err)
 	for _, master := range masters {
-		_, err = s.standalone.handle(wireRequest{Credential: Credential{Node: master}, Enrol: &enrolRequest{Masters: masters}})
+		_, err = s.handle(wireRequest{Credential: Credential{Node: master}, Enrol: &enrolRequest{Masters: masters}})
 		require.NoError(t, err)
 	}
 	listener, err := s.Listen(t.Context(), listen)
@@ -48,7 +48,7 @@ func serveWith(t *testing.T, cfg Config, listen string) (at Spec, stop func()) {
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
-	go func() { ended <- errors.Join(s.Serve(ctx, listener), s.Close()) }()
+	go func() { ended <- errors.Join(s.Serve(ctx, listener, s), s.Close()) }()
 	stop = sync.OnceFunc(func() {
 		cancel()
 		require.NoError(t, <-ended)

@@ -69,7 +69,7 @@ func (w *shopWitness) send(from peer.ID, secret string, req wireRequest) error {
 // sendAbout sends a request about a state of the given masters.
 func (w *shopWitness) sendAbout(masters []peer.ID, from peer.ID, secret string, req wireRequest) error {
 	req.Credential = Credential{Secret: []byte(secret), Masters: masters, Node: from, Incarnation: testIncarnation}
-	_, err := w.standalone.handle(req)
+	_, err := w.handle(req)
 	return err
 }
 
@@ -90,7 +90,7 @@ func (w *shopWitness) fill(from peer.ID, own token.Token) (n int) {
 	return n
 }
 
-func TestStandalone_RevokedMasterLosesVoteAndDiskKey(t *testing.T) {
+func TestWitnessServer_RevokedMasterLosesVoteAndDiskKey(t *testing.T) {
 	t.Parallel()
 	w, alias := newShopWitness(t), identitytest.PeerID(t, 3)
 	require.NoError(t, w.send(w.a, "disk a", wireRequest{Disk: []byte("a")}))
@@ -113,7 +113,7 @@ func TestStandalone_RevokedMasterLosesVoteAndDiskKey(t *testing.T) {
 	require.Equal(t, []string{"b"}, w.cfg.Unlocker.(*fakeUnlocker).machines())
 }
 
-func TestStandalone_ServesSpareAfterRotationThatRosterLacks(t *testing.T) {
+func TestWitnessServer_ServesSpareAfterRotationThatRosterLacks(t *testing.T) {
 	t.Parallel()
 	w, rotated, spare := newShopWitness(t), newToken(t), identitytest.PeerID(t, 3)
 	w.restart()
@@ -126,7 +126,7 @@ func TestStandalone_ServesSpareAfterRotationThatRosterLacks(t *testing.T) {
 }
 
 // Every node can read a tiebreaker's record. An empty state would count a master that has left the set as in sync.
-func TestStandalone_OtherNodeCannotRecreateLostState(t *testing.T) {
+func TestWitnessServer_OtherNodeCannotRecreateLostState(t *testing.T) {
 	t.Parallel()
 	w, worker := newShopWitness(t), identitytest.PeerID(t, 3)
 	require.NoError(t, w.enrol(worker, w.token, worker, w.b))
@@ -138,7 +138,7 @@ func TestStandalone_OtherNodeCannotRecreateLostState(t *testing.T) {
 }
 
 // With a shared password, one address could fill the store, and no rotation emptied it.
-func TestStandalone_LeakedTokenTakesNothingFromPinnedNodesOrOtherSites(t *testing.T) {
+func TestWitnessServer_LeakedTokenTakesNothingFromPinnedNodesOrOtherSites(t *testing.T) {
 	t.Parallel()
 	w, other, rotated, thief := newShopWitness(t), newToken(t), newToken(t), identitytest.PeerID(t, 3)
 	shop := roster.Site{Keys: []token.SiteKey{w.token.SiteKey()}, Nodes: []peer.ID{w.a, w.b}}
@@ -157,10 +157,10 @@ func TestStandalone_LeakedTokenTakesNothingFromPinnedNodesOrOtherSites(t *testin
 
 	w.merge(roster.Roster{Denials: roster.Denials{string(shop.ID()): 1}})
 	require.Zero(t, w.fill(w.a, rotated))
-	require.Empty(t, w.Store.entries)
+	require.Empty(t, w.votes.entries)
 }
 
-func TestStandalone_FullAccountReusesOnlyAbandonedClaims(t *testing.T) {
+func TestWitnessServer_FullAccountReusesOnlyAbandonedClaims(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		w := newShopWitness(t)

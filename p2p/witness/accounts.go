@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -55,20 +54,6 @@ type Config struct {
 	Log      *slog.Logger
 }
 
-// standalone is the part of a witness that keeps the sites of a roster apart.
-type standalone struct {
-	votes       *VoteStore
-	claims      *claimStore
-	unlocker    DiskUnlocker
-	incarnation string
-	roster      atomic.Pointer[roster.Index]
-
-	// writing serialises the changes of claims. A request first takes its account's mutex in queues, so that a flood
-	// from one site delays another by one write.
-	writing sync.Mutex
-	queues  sync.Map
-}
-
 // Open opens or creates a witness.
 func Open(cfg Config) (*Server, error) {
 	repairs := repair.Journal{Dir: cfg.Dir}
@@ -83,9 +68,7 @@ func Open(cfg Config) (*Server, error) {
 	for _, r := range repairs.Recent() {
 		cfg.Log.Warn("a damaged file was restored from its copy; check the disk", "error", r.Cause)
 	}
-	s := &Server{Store: votes, Log: cfg.Log, key: cfg.Key, standalone: &standalone{
-		votes: votes, claims: claims, unlocker: cfg.Unlocker, incarnation: cfg.Incarnation,
-	}}
+	s := &Server{cfg: cfg, votes: votes, claims: claims}
 	if err := s.SetRoster(cfg.Roster); err != nil {
 		cfg.Log.Error("failed to write witness state", "error", err)
 	}
@@ -95,58 +78,57 @@ func Open(cfg Config) (*Server, error) {
 // SetRoster changes whom a witness serves, even if it then fails to delete the state of removed sites and
 // the disk keys of denied nodes.
 func (s *Server) SetRoster(index *roster.Index) (err error) {
-	w := s.standalone
-	w.roster.Store(index)
-	w.writing.Lock()
-	defer w.writing.Unlock()
-	for _, c := range w.claims.filter(func(claim) bool { return true }) {
+	s.roster.Store(index)
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	for _, c := range s.claims.filter(func(claim) bool { return true }) {
 		_, isListed := index.TokenAccount(c.Account.Site)
 		// The other master still needs a vote state that a denied one has created.
 		isRevoked := c.Kind != kindVote && index.IsDenied(c.Owner)
 		if !isListed || isRevoked {
-			err = errors.Join(err, w.delete(c.name))
+			err = errors.Join(err, s.delete(c.name))
 		}
 	}
 	return err
 }
 
-func (w *standalone) handle(req wireRequest) (any, error) {
+func (s *Server) handle(req wireRequest) (any, error) {
 	isVoting := req.Request != nil || req.VIP != nil
-	if (isVoting || req.Create) && req.Incarnation != w.incarnation {
+	if (isVoting || req.Create) && req.Incarnation != s.cfg.Incarnation {
 		return nil, ErrNotFound
 	}
-	account, err := w.admit(req)
+	account, err := s.admit(req)
 	if err != nil {
 		return nil, err
 	}
 	if isVoting {
-		return w.vote(req, account)
+		return s.vote(req, account)
 	}
-	queue, _ := w.queues.LoadOrStore(account, new(sync.Mutex))
+	queue, _ := s.queues.LoadOrStore(account, new(sync.Mutex))
 	queue.(*sync.Mutex).Lock()
 	defer queue.(*sync.Mutex).Unlock()
-	w.writing.Lock()
-	defer w.writing.Unlock()
-	return w.change(req)
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	return s.change(req)
 }
 
 // vote handles a request to an existing vote state.
-func (w *standalone) vote(req wireRequest, account roster.Account) (any, error) {
-	if err := w.authorize(req, account); err != nil {
+func (s *Server) vote(req wireRequest, account roster.Account) (any, error) {
+	if err := s.authorize(req, account); err != nil {
 		return nil, err
 	}
 	if req.VIP != nil {
-		return w.votes.LeaseVIP(req.name(), req.Node.String(), *req.VIP)
+		return s.votes.LeaseVIP(req.name(), req.Node.String(), *req.VIP)
 	}
 	req.Request.From = req.Node.String()
-	return w.votes.Apply(req.name(), *req.Request)
+	return s.votes.Apply(req.name(), *req.Request)
 }
 
-// change handles a request that may change claims. The caller holds w.writing.
-func (w *standalone) change(req wireRequest) (any, error) {
+// change handles a request that may change claims. The caller holds s.writing.
+func (s *Server) change(req wireRequest) (any, error) {
 	// The roster may have changed during the wait. If it changes again, the claim must get the earlier token.
-	index := w.roster.Load()
-	account, err := w.admit(req)
+	index := s.roster.Load()
+	account, err := s.admit(req)
 	if err != nil {
 		return nil, err
 	}
@@ -156,17 +138,17 @@ func (w *standalone) change(req wireRequest) (any, error) {
 	}
 	c := claim{name: req.name(), Owner: req.Node, Account: tokenAccount, usedAt: time.Now()}
 	if req.Enrol != nil {
-		return w.enrol(c, req.Enrol.Masters)
+		return s.enrol(c, req.Enrol.Masters)
 	}
-	switch err := w.authorize(req, account); {
+	switch err := s.authorize(req, account); {
 	case err != nil && !errors.Is(err, ErrNotFound):
 		return nil, err
 	case req.Disk != nil:
-		return w.registerDisk(c, req.Disk)
+		return s.registerDisk(c, req.Disk)
 	case req.Create:
-		return Response{}, w.createVote(c, req.Credential)
+		return Response{}, s.createVote(c, req.Credential)
 	case req.Delete:
-		return Response{}, w.delete(c.name)
+		return Response{}, s.delete(c.name)
 	}
 	return Response{}, nil
 }
@@ -174,12 +156,12 @@ func (w *standalone) change(req wireRequest) (any, error) {
 // admit returns the account of a request's sender. An enrolment lasts until the roster has another token, and extends
 // to the masters that it names. So a witness that no admin can reach still serves its site after a rotation, and its
 // spares.
-func (w *standalone) admit(req wireRequest) (roster.Account, error) {
-	index := w.roster.Load()
+func (s *Server) admit(req wireRequest) (roster.Account, error) {
+	index := s.roster.Load()
 	if index.IsDenied(req.Node) {
 		return roster.Account{}, errDenied
 	}
-	own, isEnrolled := w.claims.use(req.Node.String())
+	own, isEnrolled := s.claims.use(req.Node.String())
 	if account, isPinned := index.Pinned(req.Node); isPinned {
 		return account, nil
 	}
@@ -192,7 +174,7 @@ func (w *standalone) admit(req wireRequest) (roster.Account, error) {
 		return current, nil
 	}
 	namesNode := func(c claim) bool { return c.Kind == kindEnrolment && slices.Contains(c.Masters, req.Node) }
-	for _, c := range w.claims.filter(namesNode) {
+	for _, c := range s.claims.filter(namesNode) {
 		current, isListed := index.TokenAccount(c.Account.Site)
 		isCurrent := c.payer(index).IsPinned() || c.Account == current
 		if isListed && isCurrent && !index.IsDenied(c.Owner) {
@@ -204,8 +186,8 @@ func (w *standalone) admit(req wireRequest) (roster.Account, error) {
 
 // authorize checks that an admitted node may use the state that its credential names. A vote state serves only its two
 // masters. A disk key needs only the secret, because no master may keep it from being destroyed.
-func (w *standalone) authorize(req wireRequest, account roster.Account) error {
-	c, exists := w.claims.use(req.name())
+func (s *Server) authorize(req wireRequest, account roster.Account) error {
+	c, exists := s.claims.use(req.name())
 	if !exists {
 		return ErrNotFound
 	}
@@ -216,52 +198,52 @@ func (w *standalone) authorize(req wireRequest, account roster.Account) error {
 	return nil
 }
 
-func (w *standalone) enrol(own claim, masters []peer.ID) (Enrolment, error) {
+func (s *Server) enrol(own claim, masters []peer.ID) (Enrolment, error) {
 	own.name = own.Owner.String()
 	own.Kind = kindEnrolment
-	old, _ := w.claims.use(own.name)
+	old, _ := s.claims.use(own.name)
 	own.Masters = masters
 	if len(masters) == 0 {
 		own.Masters = old.Masters
 	}
-	if err := w.save(own); err != nil {
+	if err := s.save(own); err != nil {
 		return Enrolment{}, err
 	}
-	return Enrolment{Incarnation: w.incarnation, Missing: w.missing(own)}, nil
+	return Enrolment{Incarnation: s.cfg.Incarnation, Missing: s.missing(own)}, nil
 }
 
 // missing returns the masters that a claim names, and that have not enrolled.
-func (w *standalone) missing(c claim) []peer.ID {
+func (s *Server) missing(c claim) []peer.ID {
 	return slices.DeleteFunc(slices.Clone(c.Masters), func(master peer.ID) bool {
-		other, _ := w.claims.use(master.String())
+		other, _ := s.claims.use(master.String())
 		return other.Account.Site == c.Account.Site
 	})
 }
 
-func (w *standalone) createVote(c claim, credential Credential) error {
+func (s *Server) createVote(c claim, credential Credential) error {
 	c.Kind = kindVote
 	c.Masters = credential.Masters
 	switch {
 	case !credential.isOfMaster():
 		return errNotMaster
-	case len(w.missing(c)) > 0:
+	case len(s.missing(c)) > 0:
 		return errNotEnrolled
 	}
-	if err := w.save(c); err != nil {
+	if err := s.save(c); err != nil {
 		return err
 	}
-	return w.votes.Create(c.name, [2]string{c.Masters[0].String(), c.Masters[1].String()})
+	return s.votes.Create(c.name, [2]string{c.Masters[0].String(), c.Masters[1].String()})
 }
 
-func (w *standalone) registerDisk(c claim, disk []byte) (json.RawMessage, error) {
-	if w.unlocker == nil {
+func (s *Server) registerDisk(c claim, disk []byte) (json.RawMessage, error) {
+	if s.cfg.Unlocker == nil {
 		return nil, ErrUnlockUnsupported
 	}
 	c.Kind = kindDisk
-	if err := w.save(c); err != nil {
+	if err := s.save(c); err != nil {
 		return nil, err
 	}
-	self, err := w.unlocker.Register(c.name, disk)
+	self, err := s.cfg.Unlocker.Register(c.name, disk)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errRegisterDisk, err)
 	}
@@ -269,8 +251,8 @@ func (w *standalone) registerDisk(c claim, disk []byte) (json.RawMessage, error)
 }
 
 // save adds or updates a claim within its account's quota.
-func (w *standalone) save(c claim) error {
-	old, exists := w.claims.use(c.name)
+func (s *Server) save(c claim) error {
+	old, exists := s.claims.use(c.name)
 	if exists && old.Kind != c.Kind { // a disk key could otherwise escape its destruction
 		return errNotMaster
 	}
@@ -278,28 +260,28 @@ func (w *standalone) save(c claim) error {
 	if isUnchanged {
 		return nil
 	}
-	index := w.roster.Load()
+	index := s.roster.Load()
 	payer := c.payer(index)
-	others := w.claims.filter(func(other claim) bool { return other.name != c.name && other.payer(index) == payer })
+	others := s.claims.filter(func(other claim) bool { return other.name != c.name && other.payer(index) == payer })
 	if len(others) >= Quota {
 		if time.Since(others[0].usedAt) < abandonedAfter {
 			return ErrFull
 		}
-		if err := w.delete(others[0].name); err != nil {
+		if err := s.delete(others[0].name); err != nil {
 			return err
 		}
 	}
-	return w.claims.put(c)
+	return s.claims.put(c)
 }
 
 // delete removes a claim last, so that an interruption leaves nothing outside a quota.
-func (w *standalone) delete(name string) error {
-	err := w.votes.Delete(name)
-	if w.unlocker != nil {
-		err = errors.Join(err, w.unlocker.Revoke(name))
+func (s *Server) delete(name string) error {
+	err := s.votes.Delete(name)
+	if s.cfg.Unlocker != nil {
+		err = errors.Join(err, s.cfg.Unlocker.Revoke(name))
 	}
 	if err != nil {
 		return err
 	}
-	return w.claims.delete(name)
+	return s.claims.delete(name)
 }
