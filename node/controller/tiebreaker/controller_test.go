@@ -42,7 +42,9 @@ func (s *pairSite) setPolicy(key string, value any) {
 func (*pairSite) SetTiebreaker(int, func(context.Context, witness.Request) (witness.Response, error)) {
 }
 
-func (s *pairSite) Status() ledger.Status { return ledger.Status{Tiebreaker: s.inRaft} }
+func (s *pairSite) Status() ledger.Status {
+	return ledger.Status{Tiebreaker: s.inRaft, TiebreakerVotes: s.inRaft > 0}
+}
 
 func (s *pairSite) AddMember(context.Context, string) (uint64, error) {
 	s.changes = append(s.changes, "add")
@@ -143,6 +145,8 @@ func TestTiebreaker_VotesInEtcdBeforeSecondMasterJoins(t *testing.T) {
 	s.assign("")
 	s.listEtcd(thirdMember) // the previous coordinator exited right after adding it
 	c := s.controller("m1")
+	require.Empty(t, s.advance(c, roles.Tiebreaker{}).EtcdMember, "it must vote in the ledger first")
+	s.inRaft = 1
 	require.Equal(t, "f", s.advance(c, roles.Tiebreaker{}).EtcdMember)
 	require.True(t, s.SnapshotOf("m1").State.IsAwaitingTiebreaker(), "it is still a learner")
 	s.advance(c, roles.Tiebreaker{})

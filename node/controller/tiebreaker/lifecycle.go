@@ -35,7 +35,7 @@ func (c *Controller) advance(ctx context.Context, s *site.Snapshot, next roles.T
 		if next.Witness == vote.Witness {
 			c.replacedAt = time.Now()
 		}
-	case s.State.HasEtcd():
+	case s.State.HasEtcd() && c.Replica.Status().TiebreakerVotes: // or the ledger could continue on the other side
 		err = c.joinEtcd(ctx, s, vote)
 	}
 	if err != nil || *vote == before {

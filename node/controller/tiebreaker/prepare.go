@@ -55,13 +55,23 @@ func (c *Controller) enrol(ctx context.Context, client *witness.Client, masters 
 	return client.Enrol(ctx, c.Tokens.Current(), masters)
 }
 
-// canPrepare reports whether this master belongs to a pair that can get a new tiebreaker now. That takes both masters,
-// and the ledger must have no other voter.
+// canPrepare reports whether this master belongs to a pair that can get a new tiebreaker now. That takes both masters.
+// No former master may still vote, in the ledger or for the virtual IP: it could form a second majority.
 func canPrepare(s *site.Snapshot) bool {
+	if !s.State.NeedsTiebreaker() || !s.State.Roles[s.Self].IsMaster() {
+		return false
+	}
+	vip, _, _ := roles.Read[roles.VIP](s.View, roles.KeyVIP) // its own controller reports the error
+	voters := slices.Clone(vip.Value.Voters)
+	for _, id := range s.Voters {
+		voters = append(voters, site.NodeID(id))
+	}
+	isFormerMaster := func(id roles.NodeID) bool {
+		_, isWitness := roles.ParseWitnessVoter(id)
+		return !isWitness && !s.State.Roles[id].IsMaster()
+	}
 	isLeaving := func(id roles.NodeID) bool { return !s.IsOnline(id) || s.State.Replacement.Stops(id) }
-	isFormerMaster := func(id peer.ID) bool { return !s.State.Roles[site.NodeID(id)].IsMaster() }
-	isOfPair := s.State.NeedsTiebreaker() && s.State.Roles[s.Self].IsMaster()
-	return isOfPair && !slices.ContainsFunc(s.State.Masters(), isLeaving) && !slices.ContainsFunc(s.Voters, isFormerMaster)
+	return !slices.ContainsFunc(s.State.Masters(), isLeaving) && !slices.ContainsFunc(voters, isFormerMaster)
 }
 
 // isOutdated reports whether the recorded tiebreaker, which may be none, should be replaced.
