@@ -18,7 +18,6 @@ import (
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/controller/restart/restarttest"
 	"github.com/muster-edge/muster/node/site"
-	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
