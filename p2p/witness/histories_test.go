@@ -33,7 +33,7 @@ func TestWitness_PartitionedSideWithWitnessCommits(t *testing.T) {
 		require.True(t, w.canCommit(t), "the witness reaches only one master")
 		w.cut = true
 		require.True(t, w.canCommit(t), "the masters are partitioned")
-		require.Equal(t, 3-blind.id, w.voteState.SoloVoter)
+		require.Equal(t, [2]string{masters[2-blind.id]}, w.voteState.InSync)
 		require.Less(t, blind.applied, w.last())
 	})
 }
@@ -45,7 +45,7 @@ func forEachMachine(t *testing.T, history func(*testing.T, *simulation, *machine
 			_, err := seeded(0, ruleNone, func(w *simulation) error {
 				w.pace = 8
 				require.True(t, w.canCommit(t))
-				require.Zero(t, w.voteState.SoloVoter)
+				require.Equal(t, masters, w.voteState.InSync)
 				m := w.machines[1]
 				if (m.node.Status().RaftState == raft.StateLeader) != isLeader {
 					m = w.machines[2]

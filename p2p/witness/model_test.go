@@ -25,36 +25,28 @@ const tiebreakerID = 3
 // tick is the simulated clocks' step. The election timeout is ten ticks, as in etcd.
 const tick = 100 * time.Millisecond
 
+// masters are the names of machines 1 and 2 at the witness.
+var masters = [2]string{"1", "2"}
+
 // steps is about 8 minutes of simulated time.
 const steps = 20_000
-
-// rule is a safety rule for writes or reads. A test disables each in turn, and the simulation must find a violation.
-type rule string
-
-const (
-	ruleNone              rule = ""
-	ruleAckReplicatedOnly rule = "the third acknowledges only what both machines have"
-	ruleProofBeforeRejoin rule = "a machine is alone until the other one made a new entry count"
-	ruleSoloPersists      rule = "a leader that was alone stays alone when it is elected again"
-	ruleVoteForSoloOnly   rule = "while a machine is alone, nobody else gets the vote"
-	ruleRejectStale       rule = "a question that comes late changes nothing"
-	ruleLeaseForReads     rule = "the third answers heartbeats only with a lease"
-)
 
 func TestWitnessModel_KeepsAcknowledgedWrites(t *testing.T) { histories(t, 0, 30) }
 
 func TestLongWitnessModel_KeepsAcknowledgedWrites(t *testing.T) { histories(t, 1000, 400) }
 
 func histories(t *testing.T, first int64, count int) {
-	commits, alone, together := 0, 0, 0
+	var commits, alone, together, yields int
 	for seed := first; seed < first+int64(count); seed++ {
 		w, err := history(seed, ruleNone)
 		require.NoError(t, err, "history %d", seed)
 		require.NoError(t, w.checkRecovery(), "history %d", seed)
 		commits, alone, together = commits+w.commits, alone+w.alone, together+w.together
+		yields += w.yields
 	}
-	t.Logf("%d histories, %d commits; a master continued alone %d times, and the other rejoined %d times",
-		count, commits, alone, together)
+	t.Logf("%d histories, %d commits; a master continued alone %d times, and the other rejoined %d times and yielded %d times",
+		count, commits, alone, together, yields)
+	require.Positive(t, yields)
 	require.Greater(t, commits, 500*count)
 	require.Greater(t, alone, 2*count)
 	require.Greater(t, together, 2*count)
@@ -63,7 +55,8 @@ func histories(t *testing.T, first int64, count int) {
 func TestWitnessModel_NeedsEverySafetyRule(t *testing.T) {
 	// Start with a seed that is known to fail. If it no longer does, try others.
 	for broken, first := range map[rule]int64{
-		ruleAckReplicatedOnly: 0, ruleProofBeforeRejoin: 0, ruleSoloPersists: 10, ruleVoteForSoloOnly: 1, ruleRejectStale: 135, ruleLeaseForReads: 1,
+		ruleAckReplicatedOnly: 0, ruleProofBeforeRejoin: 0, ruleSoloPersists: 10,
+		ruleVoteForInSyncOnly: 1, ruleRejectStale: 135, ruleLeaseForReads: 23,
 	} {
 		t.Run(string(broken), func(t *testing.T) {
 			for seed := first; seed < first+1000; seed++ {
@@ -77,8 +70,8 @@ func TestWitnessModel_NeedsEverySafetyRule(t *testing.T) {
 	}
 }
 
-// A malicious witness sends arbitrary responses. While both machines are up and connected, it can neither depose the
-// leader nor cause a lost write.
+// A malicious witness sends arbitrary responses. While both machines are up and connected, it can make them
+// exchange the leadership, but cannot cause a lost write.
 func TestWitnessModel_ToleratesMaliciousWitnessWhileConnected(t *testing.T) {
 	responses := func(calm int) (commits int, err error) {
 		for seed := int64(0); seed < 20 && err == nil; seed++ {
@@ -111,7 +104,7 @@ type simulation struct {
 
 	now         int
 	voteState   witness.VoteState
-	leaseHolder uint64
+	leaseHolder string
 	leaseExpiry int
 	machines    map[uint64]*machine
 	net         []func()
@@ -126,7 +119,7 @@ type simulation struct {
 	reads     map[string]uint64 // the commit index when each read was requested
 	changed   bool              // since the last checkInvariants
 
-	commits, alone, together int
+	commits, alone, together, yields int
 }
 
 type machine struct {
@@ -156,6 +149,7 @@ func newSimulation(rng *rand.Rand, broken rule) *simulation {
 	w := &simulation{
 		Rand: rng, broken: broken, machines: map[uint64]*machine{}, blind: map[uint64]bool{},
 		delayed: map[int][]func(){}, committed: make([]raftpb.Entry, 2), reads: map[string]uint64{},
+		voteState: witness.NewVoteState(masters),
 	}
 	w.pace, w.lag = 1+w.Intn(3), 3+w.Intn(30)
 	for id := uint64(1); id <= 2; id++ {
@@ -180,7 +174,7 @@ func (w *simulation) checkRecovery() error {
 	if err := w.runSteps(steps, steps+steps/4); err != nil {
 		return err
 	}
-	if w.commits < before+100 || w.voteState.SoloVoter != 0 {
+	if w.commits < before+100 || w.voteState.Votes[witness.LogEtcd].Solo {
 		return fmt.Errorf("stuck: %d commits, %+v", w.commits-before, w.voteState)
 	}
 	return nil
@@ -241,7 +235,7 @@ func (w *simulation) step(i int) {
 			w.pollProxy(m)
 		}
 	case r < 992: // the vote store restarts, and withholds the vote for a whole lease
-		w.leaseHolder, w.leaseExpiry = 99, w.now+int(witness.LeaseDuration/tick)
+		w.leaseHolder, w.leaseExpiry = "unknown", w.now+int(witness.LeaseDuration/tick)
 	default:
 		w.heal(w.Intn(1000))
 	}
@@ -265,6 +259,10 @@ func (w *simulation) tick() {
 			o.node.Tick()
 			if req, ok := o.proxy.Next(w.clock(o)); ok {
 				w.sendRequest(o, req)
+			}
+			if o.proxy.ShouldYield(w.clock(o)) {
+				w.yields++
+				o.node.TransferLeader(3 - id)
 			}
 		}
 	}
@@ -326,7 +324,7 @@ func (w *simulation) start(m *machine) {
 }
 
 func (w *simulation) pollProxy(m *machine) {
-	m.proxy = witness.NewProxy(m.id, func() bool {
+	m.proxy = witness.NewProxy(witness.LogEtcd, masters[m.id-1], func() bool {
 		o := w.machines[3-m.id]
 		mine, _ := m.disk.LastIndex()
 		other, _ := o.disk.LastIndex()
@@ -414,35 +412,17 @@ func (w *simulation) sendRequest(m *machine, req witness.PendingRequest) {
 
 func (w *simulation) handleRequest(req witness.Request) witness.Response {
 	if w.hostile {
-		return witness.Response{Granted: w.Intn(2) == 0, VoteState: witness.VoteState{
-			Revision: req.Revision + uint64(w.Intn(2)), Term: req.Term + uint64(w.Intn(40)/39), Vote: uint64(w.Intn(3)), SoloVoter: uint64(w.Intn(3)),
-		}}
+		return w.forgeResponse(req)
 	}
 	before := w.voteState
-	if w.broken == ruleRejectStale && req.Revision < before.Revision {
-		req.Revision = before.Revision
-	}
-	if w.broken == ruleVoteForSoloOnly && (req.Op == witness.OpVote || req.Op == witness.OpPreVote) {
-		w.voteState.SoloVoter = 0
-	}
-	next, granted := w.voteState.Apply(req, w.now < w.leaseExpiry && w.leaseHolder != req.From)
-	if req.Op == witness.OpVote || req.Op == witness.OpPreVote {
-		next.SoloVoter = before.SoloVoter
-	}
-	if w.broken == ruleSoloPersists && req.Op == witness.OpLead && next.Term != before.Term {
-		next.SoloVoter = 0
-	}
-	if w.broken == ruleProofBeforeRejoin && req.Op == witness.OpLead && granted && next.SoloVoter == req.From {
-		next.SoloVoter = 0
-		next.Revision++
-	}
+	next, granted := applyWithout(w.broken, before, req, w.now < w.leaseExpiry && w.leaseHolder != req.From)
 	w.voteState, w.changed = next, w.changed || next != before
 	if granted {
 		switch req.Op {
 		case witness.OpLead:
 			w.leaseHolder, w.leaseExpiry = req.From, w.now+int(witness.LeaseDuration/tick)
 		case witness.OpEnterSolo:
-			if before.SoloVoter == 0 {
+			if !before.Votes[req.Log].Solo {
 				w.alone++
 			}
 		case witness.OpExitSolo:
@@ -450,6 +430,13 @@ func (w *simulation) handleRequest(req witness.Request) witness.Response {
 		}
 	}
 	return witness.Response{Granted: granted, VoteState: next}
+}
+
+func (w *simulation) forgeResponse(req witness.Request) witness.Response {
+	anyone := func() string { return [...]string{"", masters[0], masters[1]}[w.Intn(3)] }
+	forged := witness.VoteState{Revision: req.Revision + uint64(w.Intn(2)), Masters: masters, InSync: [2]string{anyone(), anyone()}}
+	forged.Votes[req.Log] = witness.Vote{Term: req.Term + uint64(w.Intn(40)/39), For: anyone(), Solo: w.Intn(3) > 0}
+	return witness.Response{Granted: w.Intn(2) == 0, VoteState: forged}
 }
 
 // ready processes a Raft node's Ready, and checks its reads and commits.
@@ -498,7 +485,7 @@ func (w *simulation) checkInvariants() error {
 	}
 	w.changed = false
 	for id := uint64(1); id <= 2; id++ {
-		if w.voteState.SoloVoter != 0 && w.voteState.SoloVoter != id {
+		if !w.voteState.IsInSync(masters[id-1]) {
 			continue
 		}
 		// Two logs that agree on an entry agree on all earlier ones.
