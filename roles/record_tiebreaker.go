@@ -81,7 +81,7 @@ func (t Tiebreaker) WitnessAddress() string { return witnessAddress(t.Witness) }
 // acknowledgements as proof that the former master is in sync, and would let that one lead.
 func (s State) HasFormerTiebreaker() bool {
 	t := s.Tiebreaker
-	isFormerMaster := func(id NodeID) bool { return !slices.Contains(s.Masters(), id) }
+	isFormerMaster := func(id NodeID) bool { return !slices.Contains(s.Voters(), id) }
 	return t.IsAssigned() && (t.Retiring || slices.ContainsFunc(t.Masters[:], isFormerMaster))
 }
 

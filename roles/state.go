@@ -246,11 +246,11 @@ func (s State) Masters() []NodeID {
 }
 
 // LeavesVotersFirst reports whether a master must leave the ledger's voters now, before it is removed from the site. A
-// removed node stops voting at once, which would cost the other of two masters its quorum.
+// removed node stops voting at once, which would cost the other of two masters its quorum unless the witness responds.
 func (s State) LeavesVotersFirst(id NodeID) bool {
 	r, isDue := s.replacementAt(id, StepRemoved)
 	isRemoved := isDue && r.RemoveNode && s.Roles[id].IsMaster()
-	return isRemoved && len(s.Masters()) == 2 && !s.Tiebreaker.IsAssigned()
+	return isRemoved && len(s.Masters()) == 2
 }
 
 // Voters returns the desired ledger voters: the masters, and the initial masters that have no role yet.

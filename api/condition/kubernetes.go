@@ -118,8 +118,8 @@ const datastoreTooNewMessage = "K3s is not serving. A newer K3s version has modi
 var (
 	TiebreakerStateLost = define(Definition{
 		Code: "TiebreakerStateLost", Type: TypeTiebreakerDegraded, Severity: Warning,
-		Message: "The witness at {address} has lost the tiebreaker's state, so neither master may fail. The tiebreaker " +
-			"will be replaced automatically while both masters are online.",
+		Message: "The witness at {address} has lost the tiebreaker's state, so neither master may fail. With " +
+			"p2p.masters: 2, the tiebreaker is replaced automatically once both masters are online.",
 	})
 	EtcdBehindOfflineMaster = define(Definition{
 		Code: "EtcdBehindOfflineMaster", Type: TypeDatastoreUnavailable, Severity: Error,

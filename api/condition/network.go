@@ -118,6 +118,12 @@ var (
 		Message: "This node was revoked (reason: {reason}). No other node accepts its connections.",
 		Remedy:  "To reuse the machine, wipe its state directory and give it the site's new token.",
 	})
+	LinkFlapping = define(Definition{
+		Code: "LinkFlapping", Type: TypeNetworkDegraded, Severity: Warning,
+		Message: "The NIC {link} has lost carrier {count} times in {duration}, so this node leaves the virtual IP to " +
+			"other masters.",
+		Remedy: "Replace the cable, or use another switch port.",
+	})
 	LANUnreachable = define(Definition{
 		Code: "LANUnreachable", Type: TypeNetworkDegraded, Severity: Warning,
 		Message: "The NIC {link} has carrier, but hosts on its LAN that respond to other masters do not respond to " +

@@ -235,10 +235,12 @@ func (c *etcdClient) promote(ctx context.Context, id uint64) error {
 	if err != nil {
 		return err
 	}
-	for _, m := range members {
-		if m.ID == id && m.Learner {
-			_, err = call(ctx, c, c.local, etcdAPI.MemberPromote, &pb.MemberPromoteRequest{ID: id})
-		}
+	i := slices.IndexFunc(members, func(m EtcdMember) bool { return m.ID == id })
+	if i < 0 {
+		return errors.New("it is not listed")
+	}
+	if members[i].Learner {
+		_, err = call(ctx, c, c.local, etcdAPI.MemberPromote, &pb.MemberPromoteRequest{ID: id})
 	}
 	return err
 }

@@ -57,6 +57,7 @@ func TestRestart_AwaitsTiebreakerUnlessItCannotWait(t *testing.T) {
 	}{
 		"a master's reboot":           {withMachine("m2", requestsReboot), true},
 		"a master's new K3s settings": {withMachine("m2", restartsK3s), true},
+		"the repair of a master":      {withMachine("m2", restartsK3s, func(m *Machine) { m.HealthyFor = 0 }), false},
 		"a master's certificates":     {withMachine("m2", requestsK3sRestart), false},
 		"an urgent reboot":            {withMachine("m2", requestsReboot, now), false},
 		"a worker's reboot":           {withMachine("w1", requestsReboot), false},

@@ -117,11 +117,11 @@ func (r restart) checkSite() condition.List {
 }
 
 // canAwaitTiebreaker reports whether the restart is a planned interruption. A [KindK3sRestart] is none, because it
-// renews a certificate or a token.
+// renews a certificate or a token. Nor is the repair of an unhealthy master, which the tiebreaker may be waiting for.
 func (r restart) canAwaitTiebreaker() bool {
 	interrupts := r.reboots() || r.requestInterruption(r.m) == InterruptionK3s
 	isUrgent := r.isRollback() || r.m.Request.Now || r.State.SkipsGates
-	return interrupts && !isUrgent
+	return interrupts && !isUrgent && r.m.HealthyFor > 0
 }
 
 // checkQuorum keeps a master from restarting while another one is missing: masters are the voters of the ledger and

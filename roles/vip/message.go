@@ -72,9 +72,10 @@ type Fitness struct {
 // compare returns a positive number if f is better than other, and a negative one if it is worse.
 func (f Fitness) compare(other Fitness) int {
 	return cmp.Or(
-		cmp.Compare(f.Reach, other.Reach),
+		cmp.Compare(min(f.Reach, ReachNeighbour), min(other.Reach, ReachNeighbour)),
 		cmp.Compare(f.Service, other.Service),
 		compareBool(other.Leaving, f.Leaving),
+		cmp.Compare(f.Reach, other.Reach), // last, because a master need not have a route through the LAN's router
 	)
 }
 

@@ -201,6 +201,7 @@ func (in Input) refusals() condition.List {
 		case s.Site != own:
 			all = append(all, condition.RivalGenerationExists.New(
 				"node", s.Node, "other", generation, "generation", generations.Format(own.Generation)))
+		case s.Coordinator == in.Self.String() && in.isStranded():
 		case s.Coordinator != "":
 			all = append(all, condition.QuorumExists.New("node", s.Node, "coordinator", s.Coordinator))
 		case s.Voter && !s.AwaitsVote && slices.Contains(in.Status.Voters, s.Node):
@@ -259,6 +260,17 @@ func (in Input) refusalsWithoutData() (all condition.List) {
 // reachableMasters returns the other masters that responded to the survey.
 func (in Input) reachableMasters() []peer.ID {
 	return slices.DeleteFunc(in.masters(), func(id peer.ID) bool { return id == in.Self || !in.isReachable(id) })
+}
+
+// isStranded reports whether this master has quorum only through the tiebreaker, but had not joined etcd when the other
+// founding master was lost. If that one's disk is lost, only a recovery ends the wait.
+func (in Input) isStranded() bool {
+	lacksData := !in.Serving && !in.holdsClusterData(in.Self)
+	isReachable := func(id roles.NodeID) bool {
+		other, err := site.PeerOf(id)
+		return err != nil || (other != in.Self && in.isReachable(other))
+	}
+	return lacksData && in.State.Tiebreaker.IsAssigned() && !slices.ContainsFunc(in.State.Masters(), isReachable)
 }
 
 // unreachableNewerCopies returns the unreachable nodes that were last seen with a newer ledger than any that was found.

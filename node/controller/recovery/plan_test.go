@@ -66,6 +66,29 @@ func TestRecovery_IsRefusedWhileQuorumExists(t *testing.T) {
 	require.Equal(t, condition.QuorumExists.New("node", other, "coordinator", self), in.refusals()[0])
 }
 
+// The second founding master's agent has been running, but its K3s has not joined. Then the first master's disk fails.
+// With the witness, the second master has quorum, but no cluster to join.
+func TestRecovery_IsAllowedOnStrandedMaster(t *testing.T) {
+	self, err := site.PeerOf(sitetest.A)
+	require.NoError(t, err)
+	other, err := site.PeerOf(sitetest.B)
+	require.NoError(t, err)
+	in := Input{
+		Self: self, Status: ledger.Status{Voters: []peer.ID{self, other}}, LoseNewer: true,
+		State: roles.State{Roles: map[roles.NodeID]roles.Role{
+			site.NodeID(self): roles.MasterHA, site.NodeID(other): roles.MasterInit,
+		}, Members: []roles.Member{{ID: site.NodeID(self)}, {ID: site.NodeID(other)}}, Tiebreaker: &roles.Tiebreaker{Witness: "w"}},
+		Survey: []ledger.SurveyResult{{Node: self, Voter: true, Coordinator: self.String()}},
+		Name:   func(peer.ID) string { return "kiosk-2" },
+	}
+	require.Equal(t, condition.QuorumExists, in.refusals()[0].Code, "there is no cluster yet")
+	in.State.Policy.Kubernetes = true
+	in.State.Epoch = &roles.Epoch{N: 1, CAHash: "c0ffee"}
+	require.True(t, in.isStranded())
+	in.Survey = append(in.Survey, ledger.SurveyResult{Node: other, Coordinator: self.String()})
+	require.False(t, in.isStranded(), "the other master is reachable")
+}
+
 func TestRecovery_DeletesOnlyKeysThatItsMasterCannotRead(t *testing.T) {
 	lost, promoted := controllertest.NewIdentity(t).ID(), controllertest.NewIdentity(t).ID()
 	sealed, err := secrets.Seal([]byte("keys"), []peer.ID{lost})

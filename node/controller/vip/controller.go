@@ -120,6 +120,10 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 		return nil, err
 	}
 	conditions := c.check(s)
+	if isCandidate(s) && c.monitor.isFlapping() {
+		conditions = append(conditions, condition.LinkFlapping.New(
+			"link", c.monitor.link, "count", len(c.monitor.lostAt), "duration", flapWindow))
+	}
 	if isCandidate(s) && c.monitor.worseChecks > maxWorseChecks {
 		conditions = append(conditions, condition.LANUnreachable.New("link", c.monitor.link))
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -363,12 +364,14 @@ func TestController_ReportsLANOnlyIfAnotherMasterHasBetterEvidence(t *testing.T)
 func TestController_FlappingLinkHasNoEvidence(t *testing.T) {
 	withLANRig(t, func(t *testing.T, r *lanRig) {
 		r.run(settle, lease.ReachRouter)
-		for range 10 {
+		for i := range flapCount {
 			r.kernel.losses++
-			fitness, _ := r.run(3*time.Second, lease.ReachRouter)
-			require.Equal(t, lease.ReachUnknown, fitness.Reach)
+			fitness, codes := r.run(30*time.Second, lease.ReachRouter)
+			isFlapping := i == flapCount-1
+			require.Equal(t, isFlapping, fitness.Reach == lease.ReachUnknown)
+			require.Equal(t, isFlapping, slices.Contains(codes, condition.LinkFlapping))
 		}
-		fitness, _ := r.run(checkInterval, lease.ReachRouter)
+		fitness, _ := r.run(flapWindow, lease.ReachRouter)
 		require.Equal(t, lease.ReachRouter, fitness.Reach)
 
 		time.Sleep(maxInputAge)
