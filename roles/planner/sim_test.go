@@ -291,7 +291,7 @@ func (s *simulation) stepTiebreaker() (step string) {
 		return !t.Serves(id) && s.nodes[id].voter && (s.memberOf(id) != "" || !next.HasEtcd())
 	}
 	isWaiting := func(id roles.NodeID) bool { return next.RoleGenerations[id].IsPending() }
-	canCreate := next.NeedsTiebreaker() && !s.witnessDown
+	canCreate := next.NeedsTiebreaker() && !s.witnessDown && !slices.ContainsFunc(masters, next.Replacement.Stops)
 	isReplaced := canCreate && t.Witness != next.Policy.Witness && !slices.ContainsFunc(masters, s.isOutOfService)
 	isResetDue := next.Replacement != nil && next.Replacement.Survivor != "" && next.Replacement.Step == roles.StepRemove
 	switch {
