@@ -152,6 +152,8 @@ func (s *script) run(w *bytes.Buffer, words []string) error {
 		s.corrupt(names[0])
 	case "clear":
 		s.clear()
+	case "voters":
+		s.dropVoters()
 	case "tiebreaker":
 		if options["steps"] == "1" {
 			fmt.Fprintln(w, s.stepTiebreaker())
