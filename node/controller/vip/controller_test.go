@@ -5,7 +5,6 @@ import (
 	"errors"
 	"net"
 	"net/netip"
-	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -321,10 +320,9 @@ func withLANRig(t *testing.T, test func(t *testing.T, r *lanRig)) {
 // whether the controller ever reported that the LAN does not reach it.
 func (r *lanRig) run(duration time.Duration, best lease.Reach) (_ lease.Fitness, isReported bool) {
 	r.Publish("m1", site.Facts{VIP: site.VIPFacts{Reach: best}}) // only this node is online in its snapshot
-	s := *r.SnapshotOf("m1")
-	s.State.Policy.VIP = address
+	s := r.snapshot()
 	for ; duration > 0; duration -= time.Second {
-		conditions, err := r.controller.Reconcile(r.t.Context(), &s)
+		conditions, err := r.controller.Reconcile(r.t.Context(), s)
 		require.NoError(r.t, err)
 		for _, c := range conditions {
 			isReported = isReported || c.Code == condition.LANUnreachable
@@ -332,6 +330,12 @@ func (r *lanRig) run(duration time.Duration, best lease.Reach) (_ lease.Fitness,
 		time.Sleep(time.Second)
 	}
 	return r.controller.currentInputs().fitness, isReported
+}
+
+func (r *lanRig) snapshot() *site.Snapshot {
+	s := *r.SnapshotOf("m1")
+	s.State.Policy.VIP = address
+	return &s
 }
 
 func TestController_ReportsLANOnlyIfAnotherMasterHasBetterEvidence(t *testing.T) {
@@ -366,10 +370,12 @@ func TestController_FlappingLinkHasNoEvidence(t *testing.T) {
 		r.run(settle, lease.ReachRouter)
 		for i := range flapCount {
 			r.kernel.losses++
-			fitness, codes := r.run(30*time.Second, lease.ReachRouter)
+			fitness, _ := r.run(30*time.Second, lease.ReachRouter)
 			isFlapping := i == flapCount-1
 			require.Equal(t, isFlapping, fitness.Reach == lease.ReachUnknown)
-			require.Equal(t, isFlapping, slices.Contains(codes, condition.LinkFlapping))
+			conditions, err := r.controller.Reconcile(t.Context(), r.snapshot())
+			require.NoError(t, err)
+			require.Equal(t, isFlapping, conditions.Has(condition.LinkFlapping))
 		}
 		fitness, _ := r.run(flapWindow, lease.ReachRouter)
 		require.Equal(t, lease.ReachRouter, fitness.Reach)
