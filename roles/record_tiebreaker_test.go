@@ -25,7 +25,10 @@ func TestTiebreaker_IsReplacedOnlyAfterItHasRetired(t *testing.T) {
 
 	f.put(KeyTiebreaker, first)
 	for _, refused := range []Tiebreaker{
-		second, {N: 1}, with(func(t *Tiebreaker) { t.Incarnation = "B" }), with(func(t *Tiebreaker) { t.Nonce = "y" }),
+		second,
+		{N: 1},
+		with(func(t *Tiebreaker) { t.Incarnation = "B" }),
+		with(func(t *Tiebreaker) { t.Nonce = "y" }),
 		with(func(t *Tiebreaker) { t.Masters[1] = f.w1 }),
 	} {
 		f.requireRefused("must retire", f.coordinator, KeyTiebreaker, refused)

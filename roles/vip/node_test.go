@@ -251,22 +251,32 @@ func TestNode_KeepsAddressWhileNoMasterHasBetterEvidence(t *testing.T) {
 }
 
 func TestNode_MovesOnlyToMasterThatLANReaches(t *testing.T) {
-	for name, levels := range map[string]struct{ cutOff, reached Reach }{
-		"dead ports":       {ReachUnknown, ReachRouter},
-		"cut off together": {ReachNeighbour, ReachRouter},
-		"no router":        {ReachUnknown, ReachNeighbour},
+	for name, levels := range map[string]struct {
+		cutOff, reached Reach
+		service         Service
+	}{
+		"dead ports":       {ReachUnknown, ReachRouter, ServiceAPI},
+		"cut off together": {ReachNeighbour, ReachRouter, ServiceApplications},
+		"no router":        {ReachUnknown, ReachNeighbour, ServiceAPI},
 	} {
 		forEachSite(t, func(s *sim, holder *machine) {
 			s.name = name + ", " + s.name
 			others := slices.DeleteFunc(slices.Clone(s.machines), func(m *machine) bool { return m == holder || m.id == witness })
 			reached := others[s.random.IntN(len(others))]
-			s.setFitness(reached, Fitness{Reach: levels.reached, Service: ServiceAPI})
+			s.setFitness(reached, Fitness{Reach: levels.reached, Service: levels.service})
 			s.setReach(reached, levels.cutOff, 0)
 			s.requireMovesWithin(handoverDelay+2*time.Second, holder)
 			require.Equal(t, reached.id, s.holder().id, s.name)
 			s.requireStays(2 * handoverDelay)
 		})
 	}
+}
+
+// A master that only its neighbours respond to may simply have its default route on another link.
+func TestFitness_PrefersServiceToRouter(t *testing.T) {
+	serving := Fitness{Reach: ReachNeighbour, Service: ServiceApplications}
+	require.Positive(t, serving.compare(Fitness{Reach: ReachRouter, Service: ServiceAPI}))
+	require.Negative(t, serving.compare(Fitness{Reach: ReachRouter, Service: ServiceApplications}))
 }
 
 func TestNode_LeavingHolderKeepsAddressIfNoOtherServes(t *testing.T) {

@@ -295,7 +295,8 @@ func TestController_ReportsUnusableLink(t *testing.T) {
 			r.run(3 * time.Second)
 			require.Greater(t, r.kernel.state().announcements, before.announcements)
 		}
-		require.Empty(t, r.run(time.Second))
+		require.Equal(t, []condition.Code{condition.LinkFlapping}, r.run(time.Second))
+		require.Empty(t, r.run(flapWindow))
 	})
 }
 
