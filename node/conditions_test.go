@@ -181,7 +181,7 @@ func TestSiteConditions_DegradeTheSiteButNotTheNode(t *testing.T) {
 			[]condition.Code{condition.ReplacementScheduled},
 		},
 		"the witness does not vote": {
-			func(v *siteView) { v.state.Policy.Witness = witness }, []condition.Code{condition.WitnessNotVoting},
+			func(v *siteView) { v.state.Tiebreaker = nil }, []condition.Code{condition.WitnessNotVoting},
 		},
 		"two machines have a worker's key": {
 			func(v *siteView) { v.health["w"] = roles.Health{Alive: true, Conflict: true} },
@@ -198,6 +198,8 @@ func TestSiteConditions_DegradeTheSiteButNotTheNode(t *testing.T) {
 				health: map[roles.NodeID]roles.Health{"a": {Alive: true}, "b": {Alive: true}, "w": {Alive: true}},
 			}
 			v.state.Policy.HA, v.state.Policy.AdditionalMasters = true, 1
+			v.state.Policy.Witness = witness
+			v.state.Tiebreaker = &roles.Tiebreaker{N: 1, Masters: [2]roles.NodeID{"a", "b"}, Witness: witness}
 			c.change(&v)
 			require.Equal(t, c.want, v.conditions().Codes())
 		})

@@ -20,13 +20,17 @@ func ServeVPNDevice(ctx context.Context, name string) error { return vpn.ServeDe
 
 // ServeTiebreakerProxy runs the proxy that acts as etcd's third member in this process. See [tiebreaker.ServeProxy].
 func ServeTiebreakerProxy(ctx context.Context, file string) error {
-	return tiebreaker.ServeProxy(ctx, "", file, diskSyncer(checks.Linux{}, upstream.DataDir))
+	return tiebreaker.ServeProxy(ctx, "", file, dataDisk{checks.Linux{}, upstream.DataDir}.Sync)
 }
 
-// diskSyncer returns a function that makes a synced write to a directory's disk.
-func diskSyncer(host checks.Host, dir string) func() error {
-	return func() error {
-		_, err := host.SyncWrite(dir)
-		return err
-	}
+// dataDisk is the disk that has a directory.
+type dataDisk struct {
+	host checks.Host
+	dir  string
+}
+
+// Sync makes a synced write.
+func (d dataDisk) Sync() error {
+	_, err := d.host.SyncWrite(d.dir)
+	return err
 }

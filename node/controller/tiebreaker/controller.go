@@ -29,8 +29,8 @@ type Controller struct {
 	Replica  Replica
 	Cluster  EtcdCluster
 	Tokens   interface{ Current() token.Token }
-	// SyncDisk makes a synced write to the ledger's disk.
-	SyncDisk func() error
+	// Disk makes a synced write to the ledger's disk.
+	Disk interface{ Sync() error }
 	// Proxy acts as the third member for this node's etcd.
 	Proxy *Proxy
 	// Locator finds a witness whose address has changed.
@@ -160,7 +160,7 @@ func (c *Controller) useVote(ctx context.Context, s *site.Snapshot, vote roles.T
 		client := &voteClient{Client: witness.NewClient(spec, credential), n: vote.N}
 		c.vote.Store(client)
 		c.lastResponse = time.Now()
-		c.Replica.SetTiebreaker(vote.N, (&witness.DiskGuard{Witness: client, Sync: c.SyncDisk}).Do)
+		c.Replica.SetTiebreaker(vote.N, (&witness.DiskGuard{Witness: client, Sync: c.Disk.Sync}).Do)
 	}
 	err = c.Proxy.Ensure(vote.EtcdMember, spec, credential)
 	conditions, monitorErr := c.monitor(ctx, s, vote)

@@ -26,6 +26,10 @@ type pairSite struct {
 	changes []string
 }
 
+type workingDisk struct{}
+
+func (workingDisk) Sync() error { return nil }
+
 func newPairSite(t *testing.T) *pairSite {
 	s := &pairSite{LANSite: controllertest.NewLANSite(t), t: t, witness: startWitness(t)}
 	s.setPolicy("witness", s.witness.Witness.String())
@@ -64,7 +68,7 @@ func (s *pairSite) RemoveMember(context.Context, uint64) error {
 func (s *pairSite) controller(name string) *Controller {
 	env := controllertest.Env(s.LANSite)
 	return &Controller{
-		Env: env, Identity: s.Identity(name), Replica: s, Cluster: s, Tokens: s.witness.tokens,
+		Env: env, Identity: s.Identity(name), Replica: s, Cluster: s, Disk: workingDisk{}, Tokens: s.witness.tokens,
 		Proxy: &Proxy{Dir: s.t.TempDir()}, Locator: &WitnessLocator{Env: env, Identity: s.Identity(name)},
 	}
 }

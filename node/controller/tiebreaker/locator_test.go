@@ -114,7 +114,7 @@ func (r recordingReplica) SetTiebreaker(_ int, ask func(context.Context, witness
 func (s *movedWitnessSite) start() *Controller {
 	env := controllertest.Env(s.Ledger)
 	return &Controller{
-		Env: env, Replica: recordingReplica{s.Ledger, s}, Identity: s.Identity, Tokens: s.server.tokens,
+		Env: env, Replica: recordingReplica{s.Ledger, s}, Identity: s.Identity, Tokens: s.server.tokens, Disk: workingDisk{},
 		Locator: &WitnessLocator{Env: env, Path: s.path, Identity: s.Identity, Configured: s.configured},
 		Proxy:   &Proxy{Dir: s.t.TempDir()},
 	}
