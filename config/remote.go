@@ -14,8 +14,10 @@ import (
 
 	"github.com/muster-edge/muster/config/template"
 	"github.com/muster-edge/muster/config/tree"
+	"github.com/muster-edge/muster/internal/backoff"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/fetch"
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // Fetcher fetches a remote configuration. Its errors must not contain the URL, which may include a password.
@@ -121,9 +123,8 @@ func (l *loader) loadCached(address, name string, origin Origin, cause error) *t
 
 // Limits of HTTPFetcher.
 const (
-	fetchAttempts   = 3                // as in Kairos
-	fetchTimeout    = 10 * time.Second // for one attempt, body included
-	fetchRetryDelay = time.Second      // doubles after each attempt
+	fetchAttempts = 3                // as in Kairos
+	fetchTimeout  = 10 * time.Second // for one attempt, body included
 )
 
 // HTTPFetcher fetches over HTTP. The zero value is ready to use.
@@ -133,7 +134,7 @@ type HTTPFetcher struct {
 
 // Fetch makes up to three attempts of ten seconds each. It fails if the response exceeds MaxSize.
 func (f HTTPFetcher) Fetch(ctx context.Context, address string) ([]byte, error) {
-	delay := fetchRetryDelay
+	retry := backoff.Policy{Min: time.Second, Max: fetchTimeout}
 	for attempt := 1; ; attempt++ {
 		data, err := f.fetchOnce(ctx, address)
 		if err == nil {
@@ -142,14 +143,9 @@ func (f HTTPFetcher) Fetch(ctx context.Context, address string) ([]byte, error) 
 		if attempt == fetchAttempts {
 			return nil, fmt.Errorf("fetch: %w (%d attempts)", err, attempt)
 		}
-		timer := time.NewTimer(delay)
-		select {
-		case <-ctx.Done():
-			timer.Stop()
+		if process.Sleep(ctx, retry.Delay(attempt)) != nil {
 			return nil, fmt.Errorf("fetch: %w", ctx.Err())
-		case <-timer.C:
 		}
-		delay *= 2
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/backoff"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/sanitize"
@@ -31,9 +32,6 @@ import (
 )
 
 const (
-	// The delay after a failed attempt to enrol doubles, and is jittered down to half.
-	minEnrolBackoff = 2 * time.Second
-	maxEnrolBackoff = 8 * time.Second
 	// pendingRetryInterval is the delay while the machine waits for an approval.
 	pendingRetryInterval = 5 * time.Second
 	// pendingFoundingDelay is how long a pending machine waits for its site to return, for example from a reboot, before
@@ -42,6 +40,8 @@ const (
 	// foundingLabel is the gossip label of nodes that have no site yet.
 	foundingLabel = "founding"
 )
+
+var enrolBackoff = backoff.Policy{Min: 2 * time.Second, Max: 8 * time.Second}
 
 // joiner bootstraps (founds) a site with other nodes, or joins an existing one.
 type joiner struct {
@@ -112,7 +112,7 @@ func (a *Agent) noPeers() condition.Condition {
 
 // run founds a site or joins one.
 func (j *joiner) run(ctx context.Context) (*ledger.Ledger, error) {
-	backoff := minEnrolBackoff
+	refusals := 0
 	for {
 		changed := j.agent.changed.Changed()
 		site, ok := j.soleSite()
@@ -125,7 +125,7 @@ func (j *joiner) run(ctx context.Context) (*ledger.Ledger, error) {
 				return nil, ctx.Err()
 			}
 			if busy, ok := errors.AsType[*ledger.BusyError](err); ok {
-				_ = process.Sleep(ctx, busy.RetryAfter+rand.N(busy.RetryAfter))
+				_ = process.Sleep(ctx, backoff.Jitter(2*busy.RetryAfter))
 				continue
 			}
 			if errors.Is(err, ledger.ErrPending) {
@@ -137,8 +137,8 @@ func (j *joiner) run(ctx context.Context) (*ledger.Ledger, error) {
 				continue
 			}
 			j.lastRefusal.Store(condition.EnrolmentRefused.New("error", sanitize.Line(err.Error())))
-			delay := backoff/2 + rand.N(backoff/2)
-			backoff = min(2*backoff, maxEnrolBackoff)
+			refusals++
+			delay := backoff.Jitter(enrolBackoff.Delay(refusals))
 			j.agent.log.Info("not admitted yet", "site", site.ID, "error", err, "retry", delay)
 			_ = process.Sleep(ctx, delay)
 			continue

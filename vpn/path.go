@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/muster-edge/muster/internal/backoff"
 )
 
 // Path describes how packets reach a peer.
@@ -18,6 +20,10 @@ const (
 	PathIdle Path = "idle"
 )
 
+// roundBackoff spaces the rounds in which a peer without a direct path is pinged at all of its candidates, because a
+// missing path rarely appears later. A network change resets it.
+var roundBackoff = backoff.Policy{Min: time.Second, Max: 2 * time.Minute}
+
 const (
 	// directTimeout is how long a direct path to a new peer is sought before its packets are relayed. A LAN responds
 	// within a millisecond; a longer search means that there are routers in between.
@@ -26,11 +32,6 @@ const (
 	// its path. Connecting costs both ends more than waiting, and when many machines boot at once, most respond within
 	// half a minute.
 	unconnectedDirectTimeout = 30 * time.Second
-
-	// A peer without a direct path is pinged at all of its candidates in rounds, with exponential backoff, because a
-	// missing path rarely appears later. A network change resets the backoff.
-	minRoundInterval = time.Second
-	maxRoundInterval = 2 * time.Minute
 
 	// upgradeRounds is the number of rounds after a network change in which a better direct path is sought, such as a
 	// LAN that comes up after the uplink.
@@ -118,7 +119,7 @@ type pathActions struct {
 }
 
 func newPathState(now time.Time) *pathState {
-	return &pathState{path: PathNone, searchStart: now, since: now, lastHandshakeTrigger: now, roundInterval: minRoundInterval}
+	return &pathState{path: PathNone, searchStart: now, since: now, lastHandshakeTrigger: now}
 }
 
 // wake ends PathIdle, and starts the search for a path.
@@ -141,7 +142,7 @@ func (s *pathState) setCandidates(candidates []netip.AddrPort, now time.Time) {
 
 // restartRounds resets the backoff after a network change at either end.
 func (s *pathState) restartRounds(now time.Time) {
-	s.nextRound, s.roundInterval = now, minRoundInterval
+	s.nextRound, s.roundInterval = now, 0
 }
 
 // onNetworkChange marks a direct path as suspect and searches for a better one.
@@ -281,8 +282,8 @@ func (s *pathState) startRoundIfDue(now time.Time) bool {
 	if now.Before(s.nextRound) {
 		return false
 	}
+	s.roundInterval = roundBackoff.Next(s.roundInterval)
 	s.nextRound = now.Add(s.roundInterval)
-	s.roundInterval = min(2*s.roundInterval, maxRoundInterval)
 	return true
 }
 

@@ -91,7 +91,7 @@ func TestPathState_FallsBackToRelay(t *testing.T) {
 	// Later, the NATs let packets through.
 	r.advance(10 * time.Minute)
 	require.Equal(t, PathRelay, r.path)
-	r.advance(maxRoundInterval+time.Second, lanEndpoint)
+	r.advance(roundBackoff.Max+time.Second, lanEndpoint)
 	require.Equal(t, []Path{PathRelay, PathDirect}, r.paths)
 	require.Equal(t, lanEndpoint, r.device.endpoint)
 }

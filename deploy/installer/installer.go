@@ -21,6 +21,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/deploy"
+	"github.com/muster-edge/muster/internal/backoff"
 	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/upgrade/grub"
@@ -262,7 +263,7 @@ func (i *Installer) retry(ctx context.Context, do func() error) error {
 		case errors.As(err, new(permanentError)):
 			return err
 		case errors.As(err, new(writeError)):
-			delay = min(2*delay, maxRetryInterval)
+			delay = backoff.Policy{Min: retryInterval, Max: maxRetryInterval}.Next(delay)
 		default:
 			delay = retryInterval
 		}

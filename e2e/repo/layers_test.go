@@ -90,11 +90,11 @@ func TestLayers_ImportsFollowTheRules(t *testing.T) {
 // planners are the packages that must be pure: no I/O, clock, goroutines or randomness.
 var planners = []string{"roles", "roles/planner", "roles/rollout", "roles/vip", "api/condition", "k3s/skew"}
 
-// plannerImports are the standard library packages that a planner may import.
+// plannerImports are the packages that a planner may import, besides other planners.
 var plannerImports = []string{
 	"bytes", "cmp", "crypto/sha256", "encoding/binary", "encoding/hex", "encoding/json", "errors", "fmt", "iter", "log/slog", "maps",
 	"math", "net/netip", "reflect", "regexp", "slices", "sort", "strconv", "strings", "time", "time/tzdata",
-	"unicode", "unicode/utf8",
+	"unicode", "unicode/utf8", module + "/internal/backoff",
 }
 
 func TestPlanners_ArePure(t *testing.T) {
@@ -115,6 +115,9 @@ func TestPlanners_ArePure(t *testing.T) {
 			case *ast.SelectorExpr:
 				if pkg, ok := n.X.(*ast.Ident); ok && pkg.Name == "time" && slices.Contains(clockFuncs, n.Sel.Name) {
 					t.Errorf("%s: a planner has no clock: time.%s", f.path, n.Sel.Name)
+				}
+				if pkg, ok := n.X.(*ast.Ident); ok && pkg.Name == "backoff" && n.Sel.Name == "Jitter" {
+					t.Errorf("%s: a planner has no randomness: backoff.Jitter", f.path)
 				}
 			}
 			return true

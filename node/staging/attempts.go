@@ -5,15 +5,14 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/backoff"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-const (
-	// minRetryDelay is the delay after the first failure. It doubles up to maxRetryDelay.
-	minRetryDelay, maxRetryDelay = 10 * time.Second, 10 * time.Minute
-	// maxMismatches is how often content is downloaded that fails its digest. Once may be an accident in transit.
-	maxMismatches = 2
-)
+var downloadBackoff = backoff.Policy{Min: 10 * time.Second, Max: 10 * time.Minute}
+
+// maxMismatches is how often content is downloaded that fails its digest. Once may be an accident in transit.
+const maxMismatches = 2
 
 // Attempts are the failed attempts to download one OS image or bundle. Whatever downloads without being asked by a user
 // retries by these rules. The zero value has no failures.
@@ -28,8 +27,8 @@ type Attempts struct {
 // Fail records a failed attempt. Package image never blames the content for a peer's bad copy, so a mismatch comes from
 // the origin: a registry, a mirror or a file.
 func (a *Attempts) Fail(err error) {
-	a.RetryAt = time.Now().Add(min(minRetryDelay<<min(a.Count, 10), maxRetryDelay))
 	a.Count++
+	a.RetryAt = time.Now().Add(downloadBackoff.Delay(a.Count))
 	a.Err = err
 	if errors.Is(err, image.ErrDigest) || errors.Is(err, image.ErrTruncated) {
 		a.mismatches++

@@ -7,6 +7,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/internal/backoff"
 	"github.com/muster-edge/muster/p2p"
 )
 
@@ -208,11 +209,11 @@ func (p *dialPlan) nonMemberMode(t *dialTarget) dialMode {
 func (p *dialPlan) delay(self peer.ID, t *dialTarget) time.Duration {
 	switch {
 	case t.mode == dialMutual && t.id != "" && self > t.id:
-		return dialJitter(tiebreakDelay)
+		return backoff.Jitter(tiebreakDelay)
 	case t.mode == dialSeed:
 		return time.Duration(p.position) * seedDialInterval
 	case t.mode == dialRing:
-		return dialJitter(ringDialDelay)
+		return backoff.Jitter(ringDialDelay)
 	case t.mode == dialBackup:
 		return backupDialDelay
 	}

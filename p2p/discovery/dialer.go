@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -16,16 +15,12 @@ import (
 	"github.com/multiformats/go-multiaddr"
 	"golang.org/x/time/rate"
 
+	"github.com/muster-edge/muster/internal/backoff"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/address"
 )
 
 const (
-	// Redials back off from minRedialBackoff to maxRedialBackoff, with jitter in the upper half, so that the nodes of a
-	// restarting site do not dial in lockstep.
-	minRedialBackoff = 500 * time.Millisecond
-	maxRedialBackoff = 30 * time.Second
-
 	// A peer that has been offline for tcpProbeThreshold is probed over TCP before it is dialled. A TCP probe of a dead
 	// address costs a few hundred bytes; a QUIC dial costs 13 kB. The peer is still dialled once per tcpProbeThreshold,
 	// because a firewall may drop TCP.
@@ -36,10 +31,6 @@ const (
 
 	// rediscoveryDelay is the minimum time since the last attempt before rediscovery triggers a dial.
 	rediscoveryDelay = 5 * time.Second
-
-	// minDirectBackoff and maxDirectBackoff bound the interval between direct dials of a relayed peer.
-	minDirectBackoff = 30 * time.Second
-	maxDirectBackoff = 15 * time.Minute
 
 	// Every second attempt also tries connected peers as relays: all of them among a few nodes, and one in a crowd.
 	relayAttemptPeriod = 2
@@ -54,6 +45,11 @@ const (
 	maxTargets           = 4 * p2p.MaxMembers // bounds a flood of announcements
 	dialTimeout          = p2p.DialTimeout    // per attempt
 	dialerResyncInterval = 5 * time.Second    // between refreshes of the wanted peers
+)
+
+var (
+	redialBackoff     = backoff.Policy{Min: 500 * time.Millisecond, Max: 30 * time.Second}
+	directDialBackoff = backoff.Policy{Min: 30 * time.Second, Max: 15 * time.Minute} // while a peer is relayed
 )
 
 // dialHost is the part of [p2p.Host] and its [p2p.Paths] that a dialer uses.
@@ -397,7 +393,7 @@ func (t *dialTarget) onConnected(relayed bool, now time.Time) {
 	case !relayed:
 		t.directBackoff = 0
 	case t.directBackoff == 0:
-		t.directBackoff, t.nextAttempt = minDirectBackoff, now.Add(dialJitter(minDirectBackoff))
+		t.directBackoff, t.nextAttempt = directDialBackoff.Min, now.Add(backoff.Jitter(directDialBackoff.Min))
 	}
 }
 
@@ -447,7 +443,7 @@ func (d *dialer) dial(ctx context.Context, t *dialTarget, attempt dialTarget) {
 	if probeFirst && (attempt.idMismatch || !d.host.ProbeTCP(ctx, attempt.dialAddrs())) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		t.cancel, t.nextAttempt = nil, time.Now().Add(dialJitter(maxRedialBackoff))
+		t.cancel, t.nextAttempt = nil, time.Now().Add(backoff.Jitter(redialBackoff.Max))
 		d.trigger()
 		return
 	}
@@ -491,14 +487,14 @@ func (d *dialer) dial(ctx context.Context, t *dialTarget, attempt dialTarget) {
 			t.offlineSince = time.Now() // the address responds, even if it refuses this node
 		}
 	}
-	t.nextAttempt = time.Now().Add(dialJitter(min(maxRedialBackoff, minRedialBackoff<<min(t.attempts, 16))))
+	t.nextAttempt = time.Now().Add(backoff.Jitter(redialBackoff.Delay(t.attempts + 1)))
 	if self {
-		t.nextAttempt = time.Now().Add(maxRedialBackoff)
+		t.nextAttempt = time.Now().Add(redialBackoff.Max)
 	}
 	t.attempts++
 	if t.directBackoff > 0 {
-		t.nextAttempt = time.Now().Add(dialJitter(t.directBackoff))
-		t.directBackoff = min(2*t.directBackoff, maxDirectBackoff)
+		t.nextAttempt = time.Now().Add(backoff.Jitter(t.directBackoff))
+		t.directBackoff = directDialBackoff.Next(t.directBackoff)
 	}
 	d.trigger()
 }
@@ -541,9 +537,4 @@ func (t *dialTarget) dialAddrs() []multiaddr.Multiaddr {
 		}
 	}
 	return all
-}
-
-// dialJitter returns a random duration between d/2 and d.
-func dialJitter(d time.Duration) time.Duration {
-	return d/2 + rand.N(d/2+1)
 }

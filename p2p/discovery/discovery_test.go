@@ -335,8 +335,8 @@ func TestDialer_RetriesWantedPeersIndefinitely(t *testing.T) {
 		dials := f.dialled("a")
 		for i, addr := range dials[1:] {
 			wait := addr.Sub(dials[i])
-			require.LessOrEqual(t, wait, maxRedialBackoff)
-			require.GreaterOrEqual(t, wait, min(maxRedialBackoff, minRedialBackoff<<min(i, 16))/2)
+			require.LessOrEqual(t, wait, redialBackoff.Max)
+			require.GreaterOrEqual(t, wait, redialBackoff.Delay(i+1)/2)
 		}
 
 		time.Sleep(24 * time.Hour)
@@ -352,7 +352,7 @@ func TestDialer_ReconnectsLongOfflinePeerPromptly(t *testing.T) {
 		time.Sleep(24 * time.Hour)
 		f.tcpOpen.Store(true)
 		f.set("a", true, false)
-		time.Sleep(maxRedialBackoff)
+		time.Sleep(redialBackoff.Max)
 		require.True(t, f.IsConnected("a"))
 	})
 }
@@ -376,7 +376,7 @@ func TestDialer_RedialsOfflinePeersWhenOneReturns(t *testing.T) {
 		time.Sleep(24 * time.Hour)
 		before := len(f.dialled("z"))
 		f.set("a", true, true)
-		time.Sleep(maxRedialBackoff)
+		time.Sleep(redialBackoff.Max)
 		require.Greater(t, len(f.dialled("z")), before, "a network change triggers a redial")
 	})
 }
@@ -515,7 +515,7 @@ func TestDialer_RetriesBootstrapAddress(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.Greater(t, len(f.dialled("b")), 4)
 		f.set("b", true, false)
-		time.Sleep(maxRedialBackoff)
+		time.Sleep(redialBackoff.Max)
 		require.True(t, f.IsConnected("b"))
 		f.set("b", true, false)
 		time.Sleep(tiebreakDelay)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/internal/backoff"
 	"github.com/muster-edge/muster/p2p/address"
 	"github.com/muster-edge/muster/p2p/multicast"
 	"github.com/muster-edge/muster/p2p/token"
@@ -170,14 +171,12 @@ func (m *mdns) announceLoop(ctx context.Context) {
 // LAN.
 func mdnsInterval(round, peers int) time.Duration {
 	steady := min(mdnsMaxInterval, max(mdnsMinInterval, time.Duration(peers+1)*mdnsIntervalPerPeer))
-	switch {
-	case round >= 10:
-		return steady
-	case round < mdnsInitialQueries:
-		return mdnsInitialInterval << round
+	interval := backoff.Policy{Min: mdnsInitialInterval, Max: steady}.Delay(round + 1)
+	if round < mdnsInitialQueries {
+		return interval
 	}
 	// Scale with the number of peers, so that the LAN's total rate is at most twice that of the steady state.
-	return min(steady, max(mdnsInitialInterval<<round, time.Duration(peers)*mdnsIntervalPerPeer/2))
+	return min(steady, max(interval, time.Duration(peers)*mdnsIntervalPerPeer/2))
 }
 
 // announce sends an announcement from each address, and a query if query is set.

@@ -22,6 +22,7 @@ import (
 	rcmgr "github.com/libp2p/go-libp2p/p2p/host/resource-manager"
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/muster-edge/muster/internal/backoff"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/address"
@@ -114,20 +115,20 @@ func newRendezvous(cfg DHTConfig, servers []peer.AddrInfo, d *Discovery) *rendez
 func (r *rendezvous) run(ctx context.Context) {
 	defer r.closeHost()
 	first := min(minLookupBackoff, 2*r.config.startDelay)
-	backoff := first
+	delay := first
 	var lastLookup time.Time
 	for {
-		if process.Sleep(ctx, dialJitter(2*r.config.startDelay)) != nil {
+		if process.Sleep(ctx, backoff.Jitter(2*r.config.startDelay)) != nil {
 			return
 		}
 		alone := len(r.host.Peers()) == 0
 		search := alone || r.hasMissingMembers()
-		limit := maxLookupBackoff
+		retry := backoff.Policy{Min: first, Max: maxLookupBackoff}
 		if alone {
-			limit = maxLookupBackoffIsolated
+			retry.Max = maxLookupBackoffIsolated
 		}
-		backoff = min(backoff, limit)
-		if due := search || r.isPublishDue(); !due || time.Since(lastLookup) < dialJitter(backoff) {
+		delay = min(delay, retry.Max)
+		if due := search || r.isPublishDue(); !due || time.Since(lastLookup) < backoff.Jitter(delay) {
 			continue
 		}
 		err := r.runRound(ctx, search)
@@ -135,8 +136,8 @@ func (r *rendezvous) run(ctx context.Context) {
 			r.log.Debug("DHT", "error", err)
 		}
 		lastLookup = time.Now()
-		if backoff = min(2*backoff, limit); err == nil && !search {
-			backoff = first
+		if delay = retry.Next(delay); err == nil && !search {
+			delay = first
 		}
 	}
 }

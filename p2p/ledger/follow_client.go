@@ -13,6 +13,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/internal/backoff"
 	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/p2p/identity"
 )
@@ -140,7 +141,7 @@ func (f *followClient) run(ctx context.Context) {
 		retry := f.cfg.Timing.FollowRetryInterval * time.Duration(min(rounds, maxFollowBackoff))
 		select {
 		case <-changed:
-		case <-time.After(retry + rand.N(retry)):
+		case <-time.After(backoff.Jitter(2 * retry)):
 		case <-ctx.Done():
 		}
 	}

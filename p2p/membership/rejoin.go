@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/internal/backoff"
 )
 
 // rejoinState is the retry schedule of one candidate.
@@ -111,8 +113,8 @@ func (m *Membership) startDueRejoins(states map[peer.ID]*rejoinState, results ch
 		}
 		inFlight++
 		s.inFlight = true
-		s.backoff = min(max(2*s.backoff, m.cfg.Timing.RejoinMin), m.cfg.Timing.RejoinMax)
-		s.next = now.Add(s.backoff/2 + rand.N(s.backoff/2+1)) // jitter, because all nodes lose a peer at once
+		s.backoff = backoff.Policy{Min: m.cfg.Timing.RejoinMin, Max: m.cfg.Timing.RejoinMax}.Next(s.backoff)
+		s.next = now.Add(backoff.Jitter(s.backoff)) // all nodes lose a peer at once
 		m.wg.Go(func() {
 			// memberlist logs a failure, and a retry is already scheduled.
 			_, err := m.list.Join([]string{gossipAddress(id)})

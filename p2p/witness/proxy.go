@@ -1,6 +1,10 @@
 package witness
 
-import "time"
+import (
+	"time"
+
+	"github.com/muster-edge/muster/internal/backoff"
+)
 
 const (
 	// LeaseDuration is how long the vote is withheld from other candidates after a leader's request. It exceeds
@@ -257,6 +261,6 @@ func (p *Proxy) enterSolo(now time.Time) {
 	if now.Sub(p.holdUntil) > maxSoloHold {
 		p.hold = 0
 	}
-	p.hold = min(max(2*p.hold, minSoloHold), maxSoloHold)
+	p.hold = backoff.Policy{Min: minSoloHold, Max: maxSoloHold}.Next(p.hold)
 	p.solo, p.rejoinIndex, p.holdUntil = true, 0, now.Add(p.hold)
 }

@@ -8,12 +8,14 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"net/http"
 	"slices"
 	"time"
 
 	"github.com/google/go-containerregistry/pkg/v1/remote/transport"
 
+	"github.com/muster-edge/muster/internal/backoff"
 	"github.com/muster-edge/muster/internal/fetch"
 	"github.com/muster-edge/muster/internal/process"
 )
@@ -24,7 +26,8 @@ var errStalled = errors.New("stalled")
 // limited number of times; significant progress resets that limit. do returns the number of bytes received.
 func (r *registry) tryHosts(ctx context.Context, do func(ctx context.Context, h *host, keepAlive func()) (int64, error)) error {
 	hosts := slices.Clone(r.hosts)
-	wait := r.timing.backoff
+	retry := backoff.Policy{Min: r.timing.backoff, Max: math.MaxInt64} // maxTries is the limit
+	var wait time.Duration
 	var final multiError // permanent failures
 	for failures := 1; ; failures++ {
 		var round multiError
@@ -41,7 +44,7 @@ func (r *registry) tryHosts(ctx context.Context, do func(ctx context.Context, h 
 				return errors.Unwrap(err)
 			}
 			if got >= minProgressBytes {
-				failures, wait = 0, r.timing.backoff
+				failures, wait = 0, 0
 			}
 			switch {
 			case h.isPeers && len(r.hosts) > 1: // report only the registries' errors
@@ -57,21 +60,21 @@ func (r *registry) tryHosts(ctx context.Context, do func(ctx context.Context, h 
 		if hosts = again; len(hosts) == 0 || failures >= maxTries {
 			return append(final, round...)
 		}
+		wait = retry.Next(wait)
 		if process.Sleep(ctx, r.pause(hosts, wait)) != nil {
 			return context.Cause(ctx)
 		}
-		wait *= 2
 	}
 }
 
-// pause returns the time until the next round: the backoff, or the shortest Retry-After if that is longer.
-func (r *registry) pause(hosts []*host, backoff time.Duration) time.Duration {
+// pause returns the time until the next round: wait, or the shortest Retry-After if that is longer.
+func (r *registry) pause(hosts []*host, wait time.Duration) time.Duration {
 	hosts = slices.DeleteFunc(slices.Clone(hosts), func(h *host) bool { return h.retryAt.Before(time.Now()) })
 	if len(hosts) == 0 {
-		return backoff
+		return wait
 	}
 	first := slices.MinFunc(hosts, func(a, b *host) int { return a.retryAt.Compare(b.retryAt) })
-	delay := max(time.Until(first.retryAt), backoff)
+	delay := max(time.Until(first.retryAt), wait)
 	if r.progress != nil {
 		r.progress(Progress{Step: fmt.Sprintf("wait %s, as %s requests", delay.Round(time.Second), first.name())})
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/internal/backoff"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/node/health"
@@ -128,12 +129,12 @@ func (f failure) add(err *helm.ChartError, start time.Time, deadline time.Durati
 	if f.count == 0 {
 		f.since = start
 	}
-	limit := maxRetryDelay
+	retry := backoff.Policy{Min: minRetryDelay, Max: maxRetryDelay}
 	if time.Since(f.since) < deadline {
-		limit = earlyRetryDelay
+		retry.Max = earlyRetryDelay
 	}
-	f.retryAt = time.Now().Add(min(minRetryDelay<<min(f.count, 10), limit))
 	f.count, f.spent = f.count+1, f.spent+time.Since(start)
+	f.retryAt = time.Now().Add(retry.Delay(f.count))
 	return f
 }
 

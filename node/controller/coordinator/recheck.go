@@ -3,6 +3,7 @@ package coordinator
 import (
 	"time"
 
+	"github.com/muster-edge/muster/internal/backoff"
 	"github.com/muster-edge/muster/node/site"
 )
 
@@ -29,7 +30,7 @@ func (r *recheck) isDue(s *site.Snapshot, limit time.Duration) bool {
 		return false
 	}
 	r.next = time.Now().Add(r.interval)
-	r.interval = min(2*r.interval, limit)
+	r.interval = backoff.Policy{Min: minRecheckInterval, Max: limit}.Next(r.interval)
 	return true
 }
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/backoff"
 	"github.com/muster-edge/muster/k3s/admin"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -66,7 +67,7 @@ func (c *Controller) drain(ctx context.Context, s *site.Snapshot) condition.Cond
 	*d = drainProgress{}
 	c.postponed = postponement{
 		reason: condition.RebootPostponed.New("pod", p.Name, "budget", p.Budget), start: time.Now(),
-		duration: min(2*max(c.postponed.duration, timeout.Limit()), maxPostponement*timeout.Limit()),
+		duration: backoff.Policy{Min: 2 * timeout.Limit(), Max: maxPostponement * timeout.Limit()}.Next(c.postponed.duration),
 	}
 	c.Event("reboot", "the reboot was postponed by "+c.postponed.duration.String(), c.postponed.reason.String())
 	return c.postponed.reason

@@ -8,14 +8,15 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/internal/backoff"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/witness"
 	"github.com/muster-edge/muster/roles"
 )
 
-// The coordinator asks again after these delays, doubling, because the other master enrols at about the same time.
-const minEnrolDelay, maxEnrolDelay = 100 * time.Millisecond, 2 * time.Second
+// enrolRetry paces the coordinator while the other master enrols, at about the same time. It gives up at Max.
+var enrolRetry = backoff.Policy{Min: 100 * time.Millisecond, Max: 2 * time.Second}
 
 // prepare enrols this master with the policy's witness. On the coordinator, it also creates the state of the next
 // tiebreaker once both masters have reached the same incarnation, and returns that tiebreaker. Otherwise it returns the
@@ -31,10 +32,10 @@ func (c *Controller) prepare(ctx context.Context, s *site.Snapshot, n int) (role
 	}
 	client := witness.NewClient(spec, credential)
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(ctx, maxEnrolDelay*2+witnessTimeout)
+	ctx, cancel := context.WithTimeout(ctx, enrolRetry.Max*2+witnessTimeout)
 	defer cancel()
 	enrolment, err := c.enrol(ctx, client, credential.Masters)
-	for delay := minEnrolDelay; s.IsCoordinator() && len(enrolment.Missing) > 0 && delay < maxEnrolDelay; delay *= 2 {
+	for delay := enrolRetry.Min; s.IsCoordinator() && len(enrolment.Missing) > 0 && delay < enrolRetry.Max; delay = enrolRetry.Next(delay) {
 		_ = process.Sleep(ctx, delay) // the request then fails too
 		enrolment, err = c.enrol(ctx, client, credential.Masters)
 	}

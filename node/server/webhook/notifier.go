@@ -24,6 +24,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/internal/backoff"
 	"github.com/muster-edge/muster/internal/durable"
 )
 
@@ -31,12 +32,12 @@ const (
 	// maxQueued limits the queue; see [TrimByKind]. A notification takes about 300 bytes, and as much again for each
 	// of its conditions.
 	maxQueued = 100
-	// maxRejections is how often the receiver may reject a notification before it is dropped. At maxBackoff that takes
-	// four days.
+	// maxRejections is how often the receiver may reject a notification before it is dropped. At one attempt per
+	// hour, that takes four days.
 	maxRejections = 100
-	// minBackoff is the delay before the first retry. It doubles up to maxBackoff.
-	minBackoff, maxBackoff = 5 * time.Second, time.Hour
 )
+
+var deliveryBackoff = backoff.Policy{Min: 5 * time.Second, Max: time.Hour}
 
 // siteWideKinds are the event kinds that every node records and only the coordinator sends.
 var siteWideKinds = []string{"conflict", "token"}
@@ -146,7 +147,7 @@ func (n *Notifier) runWebhook(ctx context.Context) {
 	defer n.persistIncoming()
 	retry := time.NewTimer(0)
 	defer retry.Stop()
-	for delay := minBackoff; ; {
+	for failures := 0; ; {
 		select {
 		case <-ctx.Done():
 			return
@@ -158,11 +159,11 @@ func (n *Notifier) runWebhook(ctx context.Context) {
 		case <-retry.C:
 		}
 		if n.deliver(ctx) {
-			delay = minBackoff
+			failures = 0
 			continue
 		}
-		retry.Reset(delay)
-		delay = min(2*delay, maxBackoff)
+		failures++
+		retry.Reset(deliveryBackoff.Delay(failures))
 	}
 }
 

@@ -220,7 +220,7 @@ func TestNotifier_RetriesWithBackoff(t *testing.T) {
 				require.NotContains(t, item.Failure().String()+item.log.String(), "hooks.example")
 
 				item.update(func() { item.down, item.code = false, http.StatusOK })
-				time.Sleep(maxBackoff + requestTimeout) // a request may be hanging
+				time.Sleep(deliveryBackoff.Max + requestTimeout) // a request may be hanging
 				synctest.Wait()
 				_, body := item.takeRequests()
 				require.Len(t, body, 2)
