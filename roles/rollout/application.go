@@ -143,7 +143,7 @@ func (s State) KeptApplications() (kept []Application) {
 func (s State) HasFailedApplication() bool {
 	a := s.Application
 	hasRecovered := a.Mode == ModeInstalled && a.RollbackProblem.IsZero()
-	return !a.Failed.IsZero() && (!hasRecovered || s.isFailedWanted())
+	return !a.Failed.IsZero() && (!hasRecovered || s.wantsFailedPair())
 }
 
 // AwaitsLateStart reports whether the site's first application has failed only because a pod was not ready in time, as
@@ -155,8 +155,8 @@ func (s State) AwaitsLateStart() bool {
 	return isFirstFailure && isStillWanted && a.Reason.Code == condition.PodNotReady
 }
 
-// isFailedWanted reports whether the site has not been given another pair than the one that failed.
-func (s State) isFailedWanted() bool {
+// wantsFailedPair reports whether the pair that failed is still the one that the site should run.
+func (s State) wantsFailedPair() bool {
 	failed := s.Application.Failed.Pair()
 	isTarget := !s.Withdrawn && failed == Pair{s.Target.Application.Digest, s.Pair.Values}
 	return isTarget || failed == s.WantedApplication().Pair()
@@ -259,9 +259,9 @@ func (d BeginTrial) apply(s *State) {
 		IsRepeated:   a.Trial.Pair() == d.Application.Pair(),
 	}
 	switch {
-	case a.Mode == ModeInstalled && isNewBundle && s.ChangesOS: // what its OS has broken is no excuse
+	case a.Mode == ModeInstalled && isNewBundle && s.ChangesOS: // the baseline must not include what its OS has broken
 		s.Application.Baseline = Baseline{IsRecorded: true, Broken: a.Baseline.Broken}
-	case a.Mode != ModeInstalled: // nor is what an unfinished attempt has broken
+	case a.Mode != ModeInstalled: // nor what an unfinished attempt has broken
 		s.Application.Baseline = Baseline{IsRecorded: a.Baseline.IsRecorded || a.Good.IsZero(), Broken: a.Baseline.Broken}
 	}
 }
@@ -300,7 +300,7 @@ func (d FailApplication) apply(s *State) {
 		if a.canRollBack() {
 			a.beginRollback()
 		}
-		if s.isFailedWanted() {
+		if s.wantsFailedPair() {
 			failed := condition.ApplicationRejected.New("version", a.Failed.Version)
 			Halt{Reason: append(failed.List(), reason.List()...)}.apply(s)
 			leavesBundle := a.Mode == ModeRollback && a.Failed.Digest != a.Good.Digest
@@ -320,8 +320,7 @@ func (RepeatTrial) apply(s *State) {
 	if !s.AwaitsLateStart() {
 		return
 	}
-	s.HaltReason = nil
-	s.HaltedBy = ""
+	s.clearHalt()
 	BeginTrial{s.Application.Failed}.apply(s)
 	s.Application.IsRepeated = true
 }

@@ -18,7 +18,7 @@ func (s *Input) needsTrial() bool {
 
 // isTrialHalted reports whether a halt applies to the wanted pair. That of an OS image does not hold up new values.
 func (s *Input) isTrialHalted() bool {
-	hasFailed := !s.State.Application.Failed.IsZero() && s.State.isFailedWanted()
+	hasFailed := !s.State.Application.Failed.IsZero() && s.State.wantsFailedPair()
 	return s.State.IsHalted() && (s.State.bringsApplication() || hasFailed)
 }
 
@@ -34,18 +34,16 @@ func (s *Input) lacksApplication(m *Machine) bool {
 // awaitsApplication reports whether the rollout waits for a machine to stage the application. As for the OS image, it
 // waits for masters indefinitely: any of them may become the coordinator, which needs the charts.
 func (s *Input) awaitsApplication(m *Machine) bool {
-	_, held := s.activeHold(m.ID)
 	// The timers restart with a new coordinator, but a worker that is known to fail is waited for only once.
-	hasHadItsTime := s.State.Staged && !m.ApplicationProblem.IsZero()
-	isExempt := held || hasHadItsTime || s.applicationStagingAge(m) >= stagingTimeout
+	isKnownToFail := s.State.Staged && !m.ApplicationProblem.IsZero()
+	isExempt := s.isHeld(m.ID) || isKnownToFail || s.applicationStagingAge(m) >= stagingTimeout
 	return s.lacksApplication(m) && (m.Master || !isExempt)
 }
 
 // planTrial begins the trial of the wanted pair. It comes last, because it may need the new OS.
 func (p *planner) planTrial() {
-	_, paused := p.pause()
 	isStaged := p.State.Staged || !p.State.bringsApplication()
-	isRunning := isStaged && !paused && !p.isTrialHalted()
+	isRunning := isStaged && !p.State.IsPaused(p.Now) && !p.isTrialHalted()
 	if isDue := p.IsPaired() && p.needsTrial(); isDue && isRunning && p.trialBlocker() == nil {
 		p.decide(BeginTrial{p.State.WantedApplication()})
 	}
@@ -93,23 +91,23 @@ func (s *Input) isOverdueWorker(id string) bool {
 	if m == nil || m.Master {
 		return false
 	}
-	return s.Timers[id].idle || (s.State.Leases[id].isRequested() && s.timeInStep(m) >= requestedRestartTimeout)
+	return s.Timers[id].missedLease || (s.State.Leases[id].isRequested() && s.timeInStep(m) >= requestedRestartTimeout)
 }
 
 // isOSNew reports whether at least half of the machines with A/B slots do not run the target's OS image. Fewer are only
 // catching up with an earlier rollout.
 func (s *Input) isOSNew() bool {
-	balance := 0
+	var upgraded, outdated int
 	for _, m := range s.Machines {
 		switch {
 		case m.Running.Digest == "":
-		case s.State.Target.Matches(m.Running.Digest):
-			balance--
+		case s.runsTarget(m):
+			upgraded++
 		default:
-			balance++
+			outdated++
 		}
 	}
-	return s.State.Target.HasOS() && balance >= 0
+	return s.State.Target.HasOS() && outdated >= upgraded
 }
 
 func (s *Input) notStaged(m *Machine) condition.List {
@@ -140,9 +138,8 @@ func (s *Input) withApplication(m *Machine, p Progress) Progress {
 // applicationPhase returns the phase of a bundle's rollout once no machine has an upgrade pending.
 func (s *Input) applicationPhase() (Phase, condition.List) {
 	a := s.State.Application
-	target := s.State.Target
 	switch {
-	case target.Application.IsZero():
+	case s.State.Target.Application.IsZero():
 	case s.WithoutKubernetes:
 		return PhaseDone, condition.ApplicationNeedsKubernetes.New().List()
 	case s.needsTrial() && s.trialBlocker().Has(condition.ApplicationLacksOS):
@@ -161,7 +158,6 @@ func (s *Input) applicationPhase() (Phase, condition.List) {
 
 // NeedsEarlyBaseline reports whether a bundle's OS image is about to restart the application for the first time.
 func (s Input) NeedsEarlyBaseline() bool {
-	runsTarget := func(m *Machine) bool { return s.State.Target.Matches(m.Running.Digest) }
-	hasBegun := len(s.State.Leases) > 0 || slices.ContainsFunc(s.Machines, runsTarget)
+	hasBegun := len(s.State.Leases) > 0 || slices.ContainsFunc(s.Machines, s.runsTarget)
 	return s.needsTrial() && s.State.Target.HasOS() && !hasBegun
 }

@@ -41,8 +41,8 @@ func (s *Input) hasYetToTry(m *Machine) bool {
 	return !hasResult || status.OnTrial == s.Configuration
 }
 
-// awaitedCanary returns the node that the user chose to try the site's configuration first, if m has to wait for it.
-func (s *Input) awaitedCanary(m *Machine) *Machine {
+// pendingCanary returns the node that the user chose to try the site's configuration first, if m has to wait for it.
+func (s *Input) pendingCanary(m *Machine) *Machine {
 	canary := s.machine(s.ConfigurationCanary)
 	if canary == nil || canary == m {
 		return nil

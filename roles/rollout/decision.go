@@ -116,7 +116,8 @@ func (d Start) apply(s *State) {
 		s.Trial = Trial{}
 	}
 	s.UndoOnly = ""
-	s.Target, s.Staged, s.HaltReason, s.HaltedBy, s.Undo = d.Target, false, nil, "", false
+	s.Target, s.Staged, s.Undo = d.Target, false, false
+	s.clearHalt()
 	// Only a new target evicts entries from these lists: a worker's report must not displace that of another node.
 	s.Quarantine = s.Quarantine[max(0, len(s.Quarantine)-maxQuarantine/3):]
 	s.Failures = slices.DeleteFunc(s.Failures, func(f Failure) bool { return f.Kind == KindReboot })
@@ -134,7 +135,8 @@ func (d Hold) apply(s *State) {
 func (d Resume) apply(s *State) {
 	delete(s.Holds, d.ID)
 	if d.ID == "" {
-		s.HaltReason, s.HaltedBy, s.Undo = nil, "", s.Withdrawn
+		s.clearHalt()
+		s.Undo = s.Withdrawn
 		s.UndoOnly = ""
 		s.Attempt++
 	}
@@ -155,8 +157,8 @@ func (Undo) apply(s *State) {
 func (Withdraw) apply(s *State) {
 	Undo{}.apply(s)
 	s.Withdrawn = true
-	if s.Application.Failed.IsZero() || !s.isFailedWanted() { // otherwise it would be tried again
-		s.HaltReason, s.HaltedBy = nil, ""
+	if s.Application.Failed.IsZero() || !s.wantsFailedPair() { // otherwise it would be tried again
+		s.clearHalt()
 	}
 }
 

@@ -39,7 +39,8 @@ type TagState struct {
 // hold records that the publisher has put an image on hold. A hold on the current target takes precedence over one on
 // the tag's new image, whose rollout does not start anyway.
 func (f *TagState) hold(digest string, reason condition.Condition, target Image) {
-	if f.HeldDigest == "" || f.HeldDigest == digest || f.HeldDigest != target.Digest {
+	isTargetHeld := f.HeldDigest != "" && f.HeldDigest == target.Digest
+	if !isTargetHeld || digest == target.Digest {
 		f.HeldDigest, f.HoldReason = digest, reason
 	}
 }

@@ -92,8 +92,8 @@ func (s *Input) trialDeferral() condition.Condition {
 	wanted := s.State.WantedApplication().Pair()
 	hasFailedRollback := !a.RollbackProblem.IsZero() && !a.IsRepair
 	isBroken := a.Mode == ModeFailed || hasFailedRollback
-	isReturn := wanted == a.Good.Pair() || s.isRevert()
-	return s.deferral(s.State.Urgent, isBroken || isReturn || s.ApplicationDown)
+	restoresKnownPair := wanted == a.Good.Pair() || s.isRevert()
+	return s.deferral(s.State.Urgent, isBroken || restoresKnownPair || s.ApplicationDown)
 }
 
 // requestInterruption returns the interruption that a node requests, or "" if its request causes none.
@@ -163,7 +163,7 @@ func (s Input) Preview(release Image) (all []Interruption) {
 			}
 		}
 	}
-	mayRetry := before.mayFailFirst() && s.State.bringsApplication()
+	mayRetry := before.hasSupersededTrial() && s.State.bringsApplication()
 	if mayRetry || (s.needsTrial() && !s.isTrialHalted()) {
 		all = append(all, Interruption{
 			Kind: InterruptionApplication, Deferral: s.trialDeferral(),
@@ -173,8 +173,10 @@ func (s Input) Preview(release Image) (all []Interruption) {
 	return all
 }
 
-// mayFailFirst reports whether a trial may fail before the configuration's pair replaces it.
-func (s *Input) mayFailFirst() bool { return !s.IsPaired() && s.State.Application.Mode == ModeTrial }
+// hasSupersededTrial reports whether the configuration's pair will replace one on trial, which may fail first.
+func (s *Input) hasSupersededTrial() bool {
+	return !s.IsPaired() && s.State.Application.Mode == ModeTrial
+}
 
 // outcomes returns the states in which the rollout so far may leave a machine.
 func (s Input) outcomes(m *Machine) []*Machine {
@@ -193,7 +195,7 @@ func (s Input) outcomes(m *Machine) []*Machine {
 	default:
 		all = append(all, booted(*m, lease.Image()))
 	}
-	mayBeUndone := s.Strategy.UndoOnFailure && s.mayFailFirst()
+	mayBeUndone := s.Strategy.UndoOnFailure && s.hasSupersededTrial()
 	if s.State.Undo || mayBeUndone {
 		s.State.Undo = true // s is a copy
 		previous, _ := s.desiredImage(all[0])
@@ -227,10 +229,7 @@ func (p *planner) planUrgency() {
 }
 
 func (s *Input) isUnderway() bool {
-	isRestarting := slices.ContainsFunc(s.Machines, func(m *Machine) bool {
-		_, leased := s.State.Leases[m.ID]
-		return leased && m.Alive
-	})
+	isRestarting := slices.ContainsFunc(s.Machines, func(m *Machine) bool { return m.Alive && s.isLeased(m) })
 	switch {
 	case s.PolicyPending, isRestarting, s.ConfigurationPending && !s.isConfigurationHalted():
 		return true

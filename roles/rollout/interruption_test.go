@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// shop is a simulation that users change only through its document. It judges the planner by its own record of the
+// shop is a simulation that users change only through its document. It checks the planner against its own record of the
 // revisions, their previews and the clock.
 type shop struct {
 	*stateMachine
@@ -34,7 +34,7 @@ func newShop(t *rapid.T) *shop {
 	}
 	h.badApplications["v3"] = true
 	h.Strategy.UndoOnFailure = rapid.Bool().Draw(t, "undo on failure")
-	h.onCommit = func(d Decision) { h.judge(t, d) }
+	h.onCommit = func(d Decision) { h.checkDecision(t, d) }
 	h.revise("v1", "a", "", false)
 	if rapid.IntRange(0, 4).Draw(t, "age") < 4 {
 		h.run(t, 60)
@@ -118,31 +118,31 @@ func (h *shop) run(t *rapid.T, minutes int) {
 	}
 }
 
-func (h *shop) judge(t *rapid.T, d Decision) {
+func (h *shop) checkDecision(t *rapid.T, d Decision) {
 	switch d := d.(type) {
 	case PassApplication:
 		h.hasSold = true
 	case BeginTrial:
 		require.Equal(t, Pair{h.releases[h.Release].Application.Digest, h.Values}, d.Application.Pair())
 		if isRepair := d.Application.Pair() == h.State.Application.Good.Pair(); !isRepair {
-			h.judgeStart(t, Interruption{Kind: InterruptionApplication, Version: d.Application.Version})
+			h.checkStart(t, Interruption{Kind: InterruptionApplication, Version: d.Application.Version})
 		}
 	case GrantLease:
 		switch scope := h.node(d.ID).Configuration.RestartScope; {
 		case d.Subject.Kind == KindUpgrade && h.State.Undo:
 		case d.Subject.Kind == KindUpgrade:
-			h.judgeStart(t, Interruption{Kind: InterruptionUpgrade, Node: d.ID, Version: d.Image.Version})
+			h.checkStart(t, Interruption{Kind: InterruptionUpgrade, Node: d.ID, Version: d.Image.Version})
 		case scope == "pods":
-			h.judgeStart(t, Interruption{Kind: InterruptionManifests, Node: d.ID})
+			h.checkStart(t, Interruption{Kind: InterruptionManifests, Node: d.ID})
 		case scope == "k3s":
-			h.judgeStart(t, Interruption{Kind: InterruptionK3s, Node: d.ID})
+			h.checkStart(t, Interruption{Kind: InterruptionK3s, Node: d.ID})
 		case scope == "machine":
-			h.judgeStart(t, Interruption{Kind: InterruptionReboot, Node: d.ID})
+			h.checkStart(t, Interruption{Kind: InterruptionReboot, Node: d.ID})
 		}
 	}
 }
 
-func (h *shop) judgeStart(t *rapid.T, got Interruption) {
+func (h *shop) checkStart(t *rapid.T, got Interruption) {
 	isOfRelease := got.Kind == InterruptionUpgrade || got.Kind == InterruptionApplication
 	require.True(t, slices.ContainsFunc(h.preview, func(i Interruption) bool {
 		isSame := i.Kind == got.Kind && i.Node == got.Node && i.Version == got.Version

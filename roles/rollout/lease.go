@@ -30,7 +30,7 @@ func (s *Input) restarts() (all []restart) {
 		}
 	}
 	slices.SortFunc(all, func(a, b restart) int {
-		return cmp.Or(s.requestRank(a.m)-s.requestRank(b.m), cmp.Compare(a.m.ID, b.m.ID))
+		return cmp.Or(cmp.Compare(s.requestPriority(a.m), s.requestPriority(b.m)), cmp.Compare(a.m.ID, b.m.ID))
 	})
 	for _, m := range s.queue() {
 		if step, image := s.step(m); step == Waiting {
@@ -40,7 +40,7 @@ func (s *Input) restarts() (all []restart) {
 	return slices.DeleteFunc(all, restart.hasLease)
 }
 
-func (r restart) hasLease() bool { return r.State.Leases[r.m.ID].Fence != 0 }
+func (r restart) hasLease() bool { return r.isLeased(r.m) }
 
 func (r restart) isUpgrade() bool { return r.subject.Kind == KindUpgrade }
 

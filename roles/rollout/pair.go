@@ -88,14 +88,13 @@ type (
 	// it, see [Next].
 	SetValues struct{ Values string }
 	// Repair is a user's request to make the cluster match the good pair again, whatever the target is. Unlike a trial,
-	// it excuses nothing that was broken before. It has no effect outside [ModeInstalled].
+	// it has no [Baseline], so every object must work. It has no effect outside [ModeInstalled].
 	Repair struct{}
 )
 
 func (d SetValues) apply(s *State) {
 	if s.IsHaltedByApplication() {
-		s.HaltReason = nil
-		s.HaltedBy = ""
+		s.clearHalt()
 		s.Undo = s.Withdrawn
 	}
 	a := &s.Application

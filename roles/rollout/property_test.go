@@ -100,7 +100,7 @@ func (h *stateMachine) checkConfigurationOrder(t *rapid.T, node *simNode, subjec
 	}
 	for _, o := range h.nodes {
 		_, leased := h.State.Leases[o.ID]
-		ready := !o.Master && o.Alive && o.Request.Subject == subject && !leased && !h.Timers[o.ID].idle
+		ready := !o.Master && o.Alive && o.Request.Subject == subject && !leased && !h.Timers[o.ID].missedLease
 		require.False(t, node.Master && ready, "master %s overtakes worker %s", node.ID, o.ID)
 	}
 }

@@ -132,7 +132,7 @@ func (s Input) ReleaseStatus() (ReleaseState, condition.List) {
 	report := s.unpausedStatus()
 	mode := s.State.Application.Mode
 	isAssessing := mode == ModeTrial || mode == ModeRollback
-	isMoving := len(s.State.Leases) > 0 || isAssessing
+	isInProgress := len(s.State.Leases) > 0 || isAssessing
 	if report.Phase == PhaseHalted {
 		return ReleaseHalted, report.Conditions
 	}
@@ -143,7 +143,7 @@ func (s Input) ReleaseStatus() (ReleaseState, condition.List) {
 	switch {
 	case report.Phase == PhaseDone:
 		return ReleaseDone, nil
-	case isMoving, s.State.IsHalted():
+	case isInProgress, s.State.IsHalted():
 	case !wait.IsZero() && (s.isOSPending() || s.needsTrial()):
 		return ReleaseDeferred, wait.List()
 	}

@@ -61,19 +61,19 @@ type Progress struct {
 // Status returns the rollout's progress.
 func Status(s Input) Report {
 	report := Report{Phase: PhaseDone}
-	moving := []Step{Waiting, Draining, Restarting, Soaking}
-	var masters, workers bool
+	inProgress := []Step{Waiting, Draining, Restarting, Soaking}
+	var mastersPending, anyPending bool
 	for _, m := range s.Machines {
 		progress := s.progress(m)
 		report.Machines = append(report.Machines, s.withApplication(m, progress))
-		_, held := s.activeHold(m.ID)
 		fetching := progress.Step == Staging && m.Problem.IsZero() // a failing download may never finish
-		if !held && (fetching || slices.Contains(moving, progress.Step)) {
-			masters, workers = masters || m.Master, workers || !m.Master
+		if !s.isHeld(m.ID) && (fetching || slices.Contains(inProgress, progress.Step)) {
+			anyPending = true
+			mastersPending = mastersPending || m.Master
 		}
 	}
 	pause, paused := s.pause()
-	rollingBack := s.State.Undo && (masters || workers)
+	rollingBack := s.State.Undo && anyPending
 	application := s.State.Application
 	switch {
 	case s.State.IsHalted() && !rollingBack && s.State.HaltReason.Has(condition.ApplicationRejected):
@@ -88,14 +88,14 @@ func Status(s Input) Report {
 	case s.State.Target.Digest == "":
 	case !s.State.Staged && !s.State.Undo:
 		report.Phase, report.Conditions = PhaseStaging, s.stagingBlocker()
-	case !masters && !workers:
+	case !anyPending:
 		report.Phase, report.Conditions = s.applicationPhase()
 		if withheld := report.withheld(); report.Phase == PhaseDone && !s.State.Undo && withheld != nil {
 			report.Phase, report.Conditions = PhaseHalted, withheld
 		}
 	case !s.State.Undo && slices.ContainsFunc(s.Machines, s.needsCanary):
 		report.Phase = PhaseCanary
-	case masters:
+	case mastersPending:
 		report.Phase = PhaseMasters
 	default:
 		report.Phase = PhaseWorkers
@@ -123,7 +123,7 @@ func (r Report) withheld() condition.List {
 // needsCanary reports whether a machine is upgrading to an image that no machine has run successfully yet.
 func (s *Input) needsCanary(m *Machine) bool {
 	image, supported := s.State.Target.ForPlatform(m.Platform)
-	return supported && s.isUpgrading(m) && !s.isProven(image.Digest, "")
+	return supported && s.isUpgrading(m) && !s.isProven(image.Digest, anyModel)
 }
 
 // stagingBlocker explains which master blocks the rollout because it cannot stage the image.

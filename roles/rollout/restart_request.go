@@ -77,10 +77,11 @@ func (s *Input) waitingForHolder(id string, lease Lease) condition.Condition {
 
 // superviseRequest releases a started lease once its holder is healthy again, and records what the restart has shown.
 func (p *planner) superviseRequest(m *Machine, lease Lease) {
+	hasRestarted := m.CompletedFence == lease.Fence
 	switch tried := lease.Subject.ID; {
-	case m.CompletedFence != lease.Fence && !p.canAbandonLease(m, lease):
+	case !hasRestarted && !p.canAbandonLease(m, lease):
 		return
-	case tried != "" && (m.current(lease.Kind) != tried || m.CompletedFence != lease.Fence):
+	case tried != "" && (m.current(lease.Kind) != tried || !hasRestarted):
 		p.recordFailure(m, Failure{lease.Subject, m.ID})
 	case lease.Subject == p.State.Trial.Subject && !p.Workloads.Wait.IsZero():
 		return
@@ -135,31 +136,45 @@ func (p *planner) canAbandonLease(m *Machine, lease Lease) bool {
 // isRequesting reports whether a node requests a restart, and is there to use a lease.
 func (m *Machine) isRequesting() bool { return !m.Request.IsZero() && m.Alive && !m.Leaving }
 
-// requestRank orders requests, lowest first. Masters reboot before workers, because a kubelet must not be newer than
-// the API server (Kubernetes, version skew policy). Workers try a configuration before masters, because the site can
-// spare them more easily. The coordinator follows the other masters, so that leadership changes only once.
-func (s *Input) requestRank(m *Machine) int {
-	switch {
-	case s.Timers[m.ID].idle: // otherwise all nodes would wait behind a master whose disk is full
-		return 6
-	case m.Request.Kind == KindConfiguration && m.ID == s.Coordinator:
-		return 5
-	case m.Request.Kind == KindConfiguration && m.Master:
-		return 4
-	case m.Request.Kind == KindConfiguration:
-		return 3
-	case m.Request.Kind == KindK3sRestart && m.HealthyFor == 0: // the restart may repair it, and the others wait for that
-		return -3
-	case m.Request.Kind == KindK3sRestart && m.ID != s.Coordinator: // certificates must not wait behind drains
-		return -2
-	case m.Request.Kind == KindK3sRestart:
-		return -1
-	case m.Master && m.ID != s.Coordinator:
-		return 0
-	case m.Master:
-		return 1
+// requestPriority orders restart requests, first to last. Within each kind the coordinator follows the other masters,
+// so that leadership changes only once.
+type requestPriority int
+
+const (
+	restartUnhealthyK3s requestPriority = iota // the restart may repair it, and the other masters wait for that
+	restartK3s                                 // certificates must not wait behind drains
+	restartCoordinatorK3s
+	rebootMaster // before workers: a kubelet must not be newer than the API server
+	rebootCoordinator
+	rebootWorker
+	configureWorker // before masters: the site can spare it more easily
+	configureMaster
+	configureCoordinator
+	retryMissedLease // otherwise all nodes would wait behind a master whose disk is full
+)
+
+func (s *Input) requestPriority(m *Machine) requestPriority {
+	switch kind := m.Request.Kind; {
+	case s.Timers[m.ID].missedLease:
+		return retryMissedLease
+	case kind == KindK3sRestart && m.HealthyFor == 0:
+		return restartUnhealthyK3s
+	case kind == KindK3sRestart && m.ID == s.Coordinator:
+		return restartCoordinatorK3s
+	case kind == KindK3sRestart:
+		return restartK3s
+	case kind == KindConfiguration && m.ID == s.Coordinator:
+		return configureCoordinator
+	case kind == KindConfiguration && m.Master:
+		return configureMaster
+	case kind == KindConfiguration:
+		return configureWorker
+	case !m.Master:
+		return rebootWorker
+	case m.ID == s.Coordinator:
+		return rebootCoordinator
 	}
-	return 2
+	return rebootMaster
 }
 
 // checkRequest holds a request back if its subject has failed elsewhere, or if it waits for the window or a canary.
@@ -174,7 +189,7 @@ func (r restart) checkRequest() condition.List {
 	if deferral := r.requestDeferral(r.m); !deferral.IsZero() {
 		return deferral.List()
 	}
-	if canary := r.awaitedCanary(r.m); canary != nil {
+	if canary := r.pendingCanary(r.m); canary != nil {
 		return condition.WaitingForConfigTrial.New("node", canary.ID).List()
 	}
 	return nil

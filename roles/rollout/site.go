@@ -166,35 +166,39 @@ func (s *Input) activeHold(id string) (HoldInfo, bool) {
 	return hold, has && hold.appliesAt(s.Now)
 }
 
+func (s *Input) isHeld(id string) bool {
+	_, held := s.activeHold(id)
+	return held
+}
+
+func (s *Input) isLeased(m *Machine) bool { return s.State.Leases[m.ID].Fence != 0 }
+
+func (s *Input) runsTarget(m *Machine) bool { return s.State.Target.Matches(m.Running.Digest) }
+
 // isUnavailable reports whether a machine holds a lease, or is unhealthy on the target image. Held machines are
 // excluded. So are those that are unhealthy on an older image, because the target may fix them.
 func (s *Input) isUnavailable(m *Machine) bool {
-	if _, leased := s.State.Leases[m.ID]; !leased {
-		unhealthy := m.Alive && m.HealthyFor == 0 && s.State.Target.Matches(m.Running.Digest)
-		if !unhealthy || s.State.Undo {
-			return false
-		}
-	}
-	_, held := s.activeHold(m.ID)
-	return !held
+	failsOnTarget := m.Alive && m.HealthyFor == 0 && s.runsTarget(m) && !s.State.Undo
+	return (s.isLeased(m) || failsOnTarget) && !s.isHeld(m.ID)
 }
 
-// isProven reports whether a machine runs the image successfully: it is healthy and has no lease. If model is set, the
-// machine must be of that model.
+// anyModel is the model that [Input.isProven] matches with every machine.
+const anyModel = ""
+
+// isProven reports whether a machine of a model runs the image successfully: it is healthy and has no lease.
 func (s *Input) isProven(digest, model string) bool {
 	return slices.ContainsFunc(s.Machines, func(m *Machine) bool {
-		return s.proves(m, digest) && (model == "" || m.Model == model)
+		return s.hasProved(m, digest) && (model == anyModel || m.Model == model)
 	})
 }
 
 // isProvenOnPlatform is like isProven, for the machines of one platform.
 func (s *Input) isProvenOnPlatform(digest, platform string) bool {
-	return slices.ContainsFunc(s.Machines, func(m *Machine) bool { return s.proves(m, digest) && m.Platform == platform })
+	return slices.ContainsFunc(s.Machines, func(m *Machine) bool { return s.hasProved(m, digest) && m.Platform == platform })
 }
 
-func (s *Input) proves(m *Machine, digest string) bool {
-	_, leased := s.State.Leases[m.ID]
-	return m.Running.Digest == digest && m.isHealthy() && !leased
+func (s *Input) hasProved(m *Machine, digest string) bool {
+	return m.Running.Digest == digest && m.isHealthy() && !s.isLeased(m)
 }
 
 // isHealthy reports whether the machine is online and healthy.

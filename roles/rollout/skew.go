@@ -8,8 +8,10 @@ import (
 	"github.com/muster-edge/muster/k3s/skew"
 )
 
-// masterSet holds the masters, against which version skew is checked. Under the Kubernetes version skew policy, API
-// servers differ by at most one minor version, and a kubelet may be up to three minor versions older, but never newer.
+// The Kubernetes version skew policy, in minor versions. A kubelet is never newer than an API server.
+const maxAPIServerSkew, maxKubeletLag = 1, 3
+
+// masterSet holds the masters, against which version skew is checked.
 type masterSet []*Machine
 
 func isOlder(a, b *Machine) bool { return a.Running.K3s.Before(b.Running.K3s) }
@@ -66,14 +68,13 @@ func (s *Input) k3sIn(image Image) skew.Version {
 func (s *Input) k3sConflict(m *Machine, target Image) condition.Condition {
 	current := m.Running.K3s
 	_, supported := target.ForPlatform(m.Platform)
-	_, held := s.activeHold(m.ID)
 	isAhead := func(o *Machine) bool { return o.Running.K3s.Minor > target.K3s.Minor }
 	switch isBehind := !current.IsZero() && current.Minor < target.K3s.Minor; {
 	case m.Master && isBehind && !supported:
 		return condition.TargetLacksMasterArchitecture.New(
 			"image", target.Version, "node", m.ID, "platform", m.Platform, "minor", current.Minor)
 	case m.Running.Digest == "":
-	case held && s.State.Staged: // a manual upgrade does not halt a rollout that has begun
+	case s.isHeld(m.ID) && s.State.Staged: // a manual upgrade does not halt a rollout that has begun
 	case isAhead(m) && slices.ContainsFunc(s.masters(), isAhead): // a worker that is ahead of all masters must go back
 		return k3sDowngrade(current, target.K3s)
 	case m.Master:
@@ -115,11 +116,12 @@ func (s *Input) violatesSkew(m *Machine) bool {
 		return false
 	}
 	oldest, newest := s.masters().firstServing(m, isOlder), s.masters().firstServing(m, isNewer)
+	minor := m.Running.K3s.Minor
 	switch {
 	case oldest == nil, oldest.Running.Digest == "": // a package installation has no image to offer
 		return false
 	case m.Master:
-		return m.Running.K3s.Minor < newest.Running.K3s.Minor-1 || m.Running.K3s.Minor > oldest.Running.K3s.Minor+1
+		return minor < newest.Running.K3s.Minor-maxAPIServerSkew || minor > oldest.Running.K3s.Minor+maxAPIServerSkew
 	}
-	return m.Running.K3s.Minor < newest.Running.K3s.Minor-3 || m.Running.K3s.Minor > oldest.Running.K3s.Minor
+	return minor < newest.Running.K3s.Minor-maxKubeletLag || minor > oldest.Running.K3s.Minor
 }

@@ -146,6 +146,8 @@ type QuarantineEntry struct {
 // IsHalted reports whether the planner has halted the rollout.
 func (s State) IsHalted() bool { return len(s.HaltReason) > 0 }
 
+func (s *State) clearHalt() { s.HaltReason, s.HaltedBy = nil, "" }
+
 // undoesOS reports whether a machine rolls back to its previous image, if it runs the target.
 func (s State) undoesOS(m *Machine) bool {
 	if s.UndoOnly != "" {

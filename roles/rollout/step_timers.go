@@ -9,8 +9,8 @@ type StepTimers map[string]stepTimer
 type stepTimer struct {
 	activity
 	elapsed time.Duration
-	// idle means that the machine did not use its lease. It ranks last for as long as it needs one.
-	idle bool
+	// missedLease means that the machine did not use its lease. It goes last for as long as it needs one.
+	missedLease bool
 	// request is the node's pending request, and requestAge how long it has been pending.
 	request    Subject
 	requestAge time.Duration
@@ -41,8 +41,7 @@ func (s *Input) activity(m *Machine) activity {
 // Advance adds the time since the last call. While a rollout is paused or halted, its timers stay at zero, so every
 // machine gets its full timeout after a resume.
 func (t StepTimers) Advance(s Input, elapsed time.Duration) {
-	_, paused := s.pause()
-	stopped := paused || (s.State.IsHalted() && !s.State.Undo)
+	stopped := s.State.IsPaused(s.Now) || (s.State.IsHalted() && !s.State.Undo)
 	for _, m := range s.Machines {
 		before, now := t[m.ID], stepTimer{activity: s.activity(m), request: m.Request.Subject}
 		lease := s.State.Leases[m.ID]
@@ -62,7 +61,7 @@ func (t StepTimers) Advance(s Input, elapsed time.Duration) {
 		unused := now.step == Draining && now.elapsed >= s.beginTimeout()
 		needsUpgrade := now.image != "" && (now.step == Waiting || now.step == Draining)
 		needsLease := needsUpgrade || !m.Request.IsZero()
-		now.idle = needsLease && (before.idle || unused)
+		now.missedLease = needsLease && (before.missedLease || unused)
 		t[m.ID] = now
 	}
 }

@@ -95,7 +95,7 @@ func (s *Input) HasChange(t Trial, m *Machine) bool {
 	if t.Kind == KindConfiguration {
 		return m.Configuration.Current == t.ID
 	}
-	return s.State.Target.Matches(m.Running.Digest)
+	return s.runsTarget(m)
 }
 
 // awaitsChange reports whether an online machine has yet to make the change that is on trial, or is making it.
@@ -134,7 +134,7 @@ func (r restart) checkTrial() condition.List {
 // awaitOtherLeases waits for the other nodes that hold a lease, unless they are on hold or overdue.
 func (r restart) awaitOtherLeases() condition.List {
 	for _, o := range r.Machines {
-		hasLease := r.State.Leases[o.ID].Fence != 0 && r.isUnavailable(o)
+		hasLease := r.isLeased(o) && !r.isHeld(o.ID)
 		if o != r.m && hasLease && r.timeInStep(o) < requestedRestartTimeout {
 			return condition.WaitingForReboot.New("node", o.ID).List()
 		}

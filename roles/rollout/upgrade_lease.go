@@ -64,10 +64,10 @@ func (r restart) checkCanary() condition.List {
 	if r.State.Undo || r.isProven(r.image.Digest, r.m.Model) {
 		return nil
 	}
-	canary := !r.isProven(r.image.Digest, "")
+	isUnproven := !r.isProven(r.image.Digest, anyModel)
 	for _, o := range r.Machines {
-		triesForNode := canary || o.Model == r.m.Model
-		if o == r.m || !triesForNode || !r.isUnavailable(o) {
+		isCanary := isUnproven || o.Model == r.m.Model
+		if o == r.m || !isCanary || !r.isUnavailable(o) {
 			continue
 		}
 		lease, leased := r.State.Leases[o.ID]
@@ -97,8 +97,8 @@ func (r restart) checkOrder() condition.List {
 	}
 	for _, o := range r.masters() {
 		// A master may have postponed its reboot until a replica on a worker is repaired.
-		goesFirst := o.Postponement.IsZero() && !r.Timers[o.ID].idle && r.isUpgrading(o)
-		if goesFirst && (r.State.Undo || r.isProven(r.image.Digest, "")) {
+		goesFirst := o.Postponement.IsZero() && !r.Timers[o.ID].missedLease && r.isUpgrading(o)
+		if goesFirst && (r.State.Undo || r.isProven(r.image.Digest, anyModel)) {
 			return condition.WaitingForMasterUpgrade.New("node", o.ID).List()
 		}
 	}
@@ -129,38 +129,41 @@ func (r restart) checkMaxUnavailable() condition.List {
 // preferred as canaries, because they do not affect quorum.
 func (s *Input) queue() []*Machine {
 	proven := map[string]bool{}
-	rank := func(m *Machine) (rank int) {
+	mayBeCanary := func(m *Machine) bool {
 		image, _ := s.State.Target.ForPlatform(m.Platform)
 		if _, known := proven[image.Digest]; !known {
-			proven[image.Digest] = s.isProven(image.Digest, "")
+			proven[image.Digest] = s.isProven(image.Digest, anyModel)
 		}
-		canary := !s.State.Undo && !proven[image.Digest]
-		if !canary {
-			rank += 8
-		}
-		if s.State.Undo && m.ID == s.State.HaltedBy { // a workload may be pinned to it
-			rank -= 8
-		}
-		if s.Timers[m.ID].idle {
-			rank += 16
-		}
-		if m.ID == s.Coordinator {
-			rank += 2
-		}
-		if m.Master == canary {
-			rank += 4
-		}
-		return rank
+		return !s.State.Undo && !proven[image.Digest]
 	}
-	queue := slices.Clone(s.Machines)
-	slices.SortFunc(queue, func(a, b *Machine) int { return cmp.Or(rank(a)-rank(b), cmp.Compare(a.Name, b.Name)) })
-	return queue
+	causedRollback := func(m *Machine) bool { return s.State.Undo && m.ID == s.State.HaltedBy }
+	return slices.SortedFunc(slices.Values(s.Machines), func(a, b *Machine) int {
+		canaryA, canaryB := mayBeCanary(a), mayBeCanary(b)
+		return cmp.Or(
+			trueFirst(!s.Timers[a.ID].missedLease, !s.Timers[b.ID].missedLease),
+			trueFirst(causedRollback(a), causedRollback(b)), // a workload may be pinned to it
+			trueFirst(canaryA && !a.Master, canaryB && !b.Master),
+			trueFirst(canaryA, canaryB),
+			trueFirst(a.Master, b.Master),
+			trueFirst(a.ID != s.Coordinator, b.ID != s.Coordinator),
+			cmp.Compare(a.Name, b.Name),
+		)
+	})
+}
+
+func trueFirst(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return -1
+	}
+	return 1
 }
 
 // superviseUpgrade releases a started lease once the node has been healthy for the soak time, and handles rollbacks and
 // timeouts.
 func (p *planner) superviseUpgrade(m *Machine, lease Lease) {
-	_, held := p.activeHold(m.ID)
 	switch {
 	case p.hasCompletedRestart(m, lease) && m.Running.Digest != lease.Subject.ID:
 		p.handleRollback(m, lease.Image())
@@ -168,7 +171,7 @@ func (p *planner) superviseUpgrade(m *Machine, lease Lease) {
 		if hasSoaked := m.HealthyFor >= p.Strategy.Soak && p.Workloads.Wait.IsZero(); hasSoaked || p.State.Undo {
 			p.decide(ReleaseLease{m.ID})
 		}
-	case !held && p.timeInStep(m) >= restartTimeout:
+	case !p.isHeld(m.ID) && p.timeInStep(m) >= restartTimeout:
 		p.halt(m, condition.UpgradeStuck.New("node", m.ID, "image", lease.Version))
 	}
 }
