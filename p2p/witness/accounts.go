@@ -176,7 +176,7 @@ func (s *Server) admit(req wireRequest) (roster.Account, error) {
 	namesNode := func(c claim) bool { return c.Kind == kindEnrolment && slices.Contains(c.Masters, req.Node) }
 	for _, c := range s.claims.filter(namesNode) {
 		current, isListed := index.TokenAccount(c.Account.Site)
-		isCurrent := c.payer(index).IsPinned() || c.Account == current
+		isCurrent := c.quotaAccount(index).IsPinned() || c.Account == current
 		if isListed && isCurrent && !index.IsDenied(c.Owner) {
 			return current, nil
 		}
@@ -191,7 +191,7 @@ func (s *Server) authorize(req wireRequest, account roster.Account) error {
 	if !exists {
 		return ErrNotFound
 	}
-	mayUse := c.Kind == kindDisk || req.isOfMaster()
+	mayUse := c.Kind == kindDisk || req.belongsToMaster()
 	if !mayUse || c.Account.Site != account.Site {
 		return errNotMaster
 	}
@@ -224,7 +224,7 @@ func (s *Server) createVote(c claim, credential Credential) error {
 	c.Kind = kindVote
 	c.Masters = credential.Masters
 	switch {
-	case !credential.isOfMaster():
+	case !credential.belongsToMaster():
 		return errNotMaster
 	case len(s.missing(c)) > 0:
 		return errNotEnrolled
@@ -261,8 +261,8 @@ func (s *Server) save(c claim) error {
 		return nil
 	}
 	index := s.roster.Load()
-	payer := c.payer(index)
-	others := s.claims.filter(func(other claim) bool { return other.name != c.name && other.payer(index) == payer })
+	account := c.quotaAccount(index)
+	others := s.claims.filter(func(other claim) bool { return other.name != c.name && other.quotaAccount(index) == account })
 	if len(others) >= Quota {
 		if time.Since(others[0].usedAt) < abandonedAfter {
 			return ErrFull

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -32,7 +31,7 @@ const (
 type claim struct {
 	Kind  claimKind `json:"kind"`
 	Owner peer.ID   `json:"owner"`
-	// Account is that of the site's token at the time. It pays for the claim unless Owner is pinned.
+	// Account is that of the site's token at the time. Its quota includes the claim unless Owner is pinned.
 	Account roster.Account `json:"account"`
 	// Masters are those that an enrolment names, or for which a vote state was created.
 	Masters []peer.ID `json:"masters,omitempty"`
@@ -41,8 +40,8 @@ type claim struct {
 	usedAt time.Time // not before the witness's start
 }
 
-// payer returns the account whose quota includes the claim.
-func (c claim) payer(index *roster.Index) roster.Account {
+// quotaAccount returns the account whose quota includes the claim.
+func (c claim) quotaAccount(index *roster.Index) roster.Account {
 	if account, isPinned := index.Pinned(c.Owner); isPinned {
 		return account
 	}
@@ -82,10 +81,7 @@ func openClaimStore(dir string, repairs repair.Journal) (*claimStore, error) {
 	return s, nil
 }
 
-func (s *claimStore) file(name string) repair.Spare {
-	path := filepath.Join(s.dir, name+claimSuffix)
-	return repair.Spare{File: path, Dir: path + spareSuffix}
-}
+func (s *claimStore) file(name string) repair.Spare { return fileWithSpare(s.dir, name+claimSuffix) }
 
 // use returns a claim, and records that it is in use.
 func (s *claimStore) use(name string) (claim, bool) {

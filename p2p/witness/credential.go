@@ -35,17 +35,17 @@ type Credential struct {
 func NewCredential(witness Spec, node *identity.Identity, secret []byte, incarnation string, masters ...peer.ID) Credential {
 	c := Credential{Secret: secret, Masters: masters, Node: node.ID(), Incarnation: incarnation}
 	var err error
-	if c.Signature, err = node.Sign(credentialContext, c.statement(witness)); err != nil {
+	if c.Signature, err = node.Sign(credentialContext, c.payload(witness)); err != nil {
 		panic(fmt.Sprint("sign credential: ", err)) // only for an invalid context
 	}
 	return c
 }
 
 func (c Credential) isValidAt(witness Spec) bool {
-	return len(c.Secret) == secretLen && identity.Verify(c.Node, credentialContext, c.statement(witness), c.Signature) == nil
+	return len(c.Secret) == secretLen && identity.Verify(c.Node, credentialContext, c.payload(witness), c.Signature) == nil
 }
 
-func (c Credential) statement(witness Spec) []byte {
+func (c Credential) payload(witness Spec) []byte {
 	return identity.SignedFields(witness.Key(), c.name())
 }
 
@@ -59,7 +59,7 @@ func (c Credential) name() string {
 	return hex.EncodeToString(hash.Sum(nil))
 }
 
-// isOfMaster reports whether the node is one of the two masters of a vote state.
-func (c Credential) isOfMaster() bool {
+// belongsToMaster reports whether the node is one of the two masters of a vote state.
+func (c Credential) belongsToMaster() bool {
 	return len(c.Masters) == 2 && slices.Contains(c.Masters, c.Node)
 }

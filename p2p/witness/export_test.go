@@ -15,7 +15,7 @@ type ProxyState struct {
 func (p *Proxy) State() ProxyState {
 	s := ProxyState{
 		Term: p.term, LeaderTerm: p.leaderTerm, LastIndex: p.lastIndex, Committed: p.committed, RejoinIndex: p.rejoinIndex,
-		IsSynced: p.synced, IsSoloRecorded: p.soloRecorded, IsSolo: p.solo, AwaitsResponse: !p.sentAt.IsZero(),
+		IsSynced: p.leadConfirmed, IsSoloRecorded: p.soloRecorded, IsSolo: p.solo, AwaitsResponse: !p.sentAt.IsZero(),
 	}
 	if p.pendingIndex > p.committed {
 		s.PendingIndex = p.pendingIndex
@@ -28,7 +28,7 @@ func (p *Proxy) State() ProxyState {
 func (p *Proxy) Restore(s ProxyState, revision uint64, now time.Time, isLate bool) {
 	p.term, p.leaderTerm, p.revision = s.Term, s.LeaderTerm, revision
 	p.lastIndex, p.committed, p.pendingIndex, p.rejoinIndex = s.LastIndex, s.Committed, s.PendingIndex, s.RejoinIndex
-	p.synced, p.soloRecorded, p.solo = s.IsSynced, s.IsSoloRecorded, s.IsSolo
+	p.leadConfirmed, p.soloRecorded, p.solo = s.IsSynced, s.IsSoloRecorded, s.IsSolo
 	since := now
 	if isLate {
 		since = now.Add(-keepaliveInterval)

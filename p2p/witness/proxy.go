@@ -57,15 +57,15 @@ type Proxy struct {
 	pendingIndex uint64    // an entry that awaits the other machine, if above committed
 	pendingSince time.Time // when pendingIndex started waiting
 
-	synced       bool      // an OpLead was granted, and no request has been lost since
-	leaseExpiry  time.Time // no other candidate gets the vote until then
-	soloRecorded bool      // the witness records that this machine is solo in this log
-	isPeerSolo   bool      // the witness records that the other machine is
-	nextYield    time.Time // earliest time to transfer the leadership to it
-	solo         bool      // acknowledge entries that only this machine has
-	rejoinIndex  uint64    // while leaving solo mode, the last index acknowledged solo; 0 if unknown
-	holdUntil    time.Time // earliest time to leave solo mode
-	hold         time.Duration
+	leadConfirmed bool      // an OpLead was granted, and no request has been lost since
+	leaseExpiry   time.Time // no other candidate gets the vote until then
+	soloRecorded  bool      // the witness records that this machine is solo in this log
+	isPeerSolo    bool      // the witness records that the other machine is
+	nextYield     time.Time // earliest time to transfer the leadership to it
+	solo          bool      // acknowledge entries that only this machine has
+	rejoinIndex   uint64    // while leaving solo mode, the last index acknowledged solo; 0 if unknown
+	holdUntil     time.Time // earliest time to leave solo mode
+	hold          time.Duration
 
 	revision     uint64    // of the vote state
 	seq          uint64    // of the outstanding request
@@ -176,9 +176,11 @@ func (p *Proxy) ShouldYield(now time.Time) bool {
 // IsRejoining reports whether the proxy needs a new entry to prove that the other machine has caught up. A caller that
 // rarely writes must then append one.
 func (p *Proxy) IsRejoining() bool {
-	leavingSolo := p.soloRecorded && !p.solo
-	return leavingSolo && p.rejoinIndex > 0 && max(p.lastIndex, p.committed) <= p.rejoinIndex
+	return p.isLeavingSolo() && p.rejoinIndex > 0 && max(p.lastIndex, p.committed) <= p.rejoinIndex
 }
+
+// isLeavingSolo reports whether the proxy has stopped acknowledging solo, which the witness has yet to record.
+func (p *Proxy) isLeavingSolo() bool { return p.soloRecorded && !p.solo }
 
 // LastResponse returns the time of the witness's last response.
 func (p *Proxy) LastResponse() time.Time { return p.lastResponse }
@@ -191,22 +193,22 @@ func (p *Proxy) Next(now time.Time) (PendingRequest, bool) {
 		return PendingRequest{}, false
 	}
 	if !p.sentAt.IsZero() { // the request or its response was lost
-		p.synced = false
+		p.leadConfirmed = false
 	}
 	holdExpired := p.solo && !now.Before(p.holdUntil)
 	if holdExpired && p.lastIndex > 0 && p.peerCaughtUp() {
 		p.solo, p.rejoinIndex, p.pendingSince = false, p.lastIndex, now
 	}
-	waited, leavingSolo := p.pendingFor(now), p.soloRecorded && !p.solo
+	waited := p.pendingFor(now)
 	needsLease := !p.solo && waited > normalCommitDelay && p.leaseExpiry.Sub(now) < LeaseDuration/2
 	switch {
-	case !p.synced:
+	case !p.leadConfirmed:
 		return p.newRequest(now, OpLead), true
-	case !p.solo && waited > SoloTimeout, leavingSolo && p.rejoinIndex == 0:
+	case !p.solo && waited > SoloTimeout, p.isLeavingSolo() && p.rejoinIndex == 0:
 		// Send it even if solo mode is already recorded. It invalidates any OpExitSolo that is still in flight,
 		// possibly from an earlier proxy.
 		return p.newRequest(now, OpEnterSolo), true
-	case leavingSolo && p.committed > p.rejoinIndex:
+	case p.isLeavingSolo() && p.committed > p.rejoinIndex:
 		// The third voter did not acknowledge any uncommitted entry above rejoinIndex. If such an entry has been
 		// committed, the other machine must therefore have it on disk.
 		return p.newRequest(now, OpExitSolo), true
@@ -246,7 +248,7 @@ func (p *Proxy) HandleResponse(now time.Time, req PendingRequest, resp Response)
 		p.enterSolo(now)
 	}
 	if resp.Granted && req.Op == OpLead {
-		p.synced, p.leaseExpiry = true, req.sentAt.Add(LeaseDuration*9/10) // margin for clock drift
+		p.leadConfirmed, p.leaseExpiry = true, req.sentAt.Add(LeaseDuration*9/10) // margin for clock drift
 	}
 	if !resp.IsInSync(p.self) {
 		p.sentAt = now // every request would be refused, so ask again only after requestTimeout

@@ -123,7 +123,7 @@ type budget struct {
 	restarts uint8
 	// flaps counts the times that a master seems offline, so that a retiring tiebreaker votes for the virtual IP again.
 	flaps uint8
-	// hungDisks counts leaders whose disk hangs for good, and lostVoteStates the states that a witness loses.
+	// hungDisks counts leaders whose disk hangs permanently, and lostVoteStates the states that a witness loses.
 	hungDisks, lostVoteStates uint8
 }
 

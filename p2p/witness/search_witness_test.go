@@ -18,9 +18,9 @@ type message struct {
 	request  witness.Request
 	response witness.Response
 	isServed bool
-	// isAwaited means that the proxy that sent the request still runs, and isLatest that it has sent none since.
-	isAwaited, isLatest bool
-	isFromHungDisk      bool
+	// isSenderAlive means that the proxy that sent the request still runs, and isLatest that it has sent none since.
+	isSenderAlive, isLatest bool
+	isFromHungDisk          bool
 }
 
 // send sends a request. It arrives at once, or is delayed, or both. A message that is never delivered is lost.
@@ -28,7 +28,7 @@ func (m *model) send(s state, id replicaID, req witness.Request, t timing, told 
 	m.updateDelayed(&s, func(earlier *message) { earlier.isLatest = earlier.isLatest && earlier.from != id })
 	msg := message{
 		from: id, to: s.replica(id).proxy.tiebreaker, request: req,
-		isAwaited: true, isLatest: true, isFromHungDisk: s.hungDisks.has(id.machine),
+		isSenderAlive: true, isLatest: true, isFromHungDisk: s.hungDisks.has(id.machine),
 	}
 	if msg.isFromHungDisk && !m.passesWithHungDisk(req) {
 		m.emit(s, m.tell(told, "; its %q waits for the disk in vain", req.Op))
@@ -41,7 +41,7 @@ func (m *model) send(s state, id replicaID, req witness.Request, t timing, told 
 	}
 	m.emit(m.withDelayed(s, msg), m.tell(told, ", which is delayed"))
 	duplicate := msg
-	duplicate.isAwaited, duplicate.isLatest = false, false
+	duplicate.isSenderAlive, duplicate.isLatest = false, false
 	m.deliver(m.withDelayed(s, duplicate), msg, t, m.tell(told, " twice"))
 }
 
@@ -68,7 +68,7 @@ func (m *model) deliver(s state, msg message, t timing, told story) {
 	msg.response = m.serve(&s, msg)
 	msg.isServed = true
 	told = m.tell(told, " (granted: %v)", msg.response.Granted)
-	if !msg.isAwaited {
+	if !msg.isSenderAlive {
 		m.emit(s, told)
 		return
 	}
@@ -137,7 +137,7 @@ func (m *model) withDelayed(s state, msg message) state {
 func (m *model) disconnect(s *state, id replicaID) {
 	m.updateDelayed(s, func(msg *message) {
 		if msg.from == id {
-			msg.isAwaited, msg.isLatest = false, false
+			msg.isSenderAlive, msg.isLatest = false, false
 		}
 	})
 }
@@ -150,7 +150,7 @@ func (m *model) updateDelayed(s *state, update func(*message)) {
 		next := *msg
 		update(&next)
 		switch {
-		case next.isServed && !next.isAwaited:
+		case next.isServed && !next.isSenderAlive:
 			s.delayed[i] = nil
 		case next != *msg:
 			s.delayed[i] = m.messages.intern(next)

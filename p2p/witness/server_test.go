@@ -148,7 +148,7 @@ type fakeUnlocker struct {
 func (d *fakeUnlocker) Register(name string, machine []byte) ([]byte, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if string(machine) == `"stranger"` {
+	if string(machine) == `"unknown"` {
 		return nil, errors.New("who is that?")
 	}
 	d.enrolled[name] = string(machine)
@@ -183,7 +183,7 @@ func TestWitnessServer_RegistersAndRevokesDisks(t *testing.T) {
 		require.JSONEq(t, `"the witness"`, string(self))
 	}
 	require.Equal(t, []string{`"one"`, `"other"`}, d.machines())
-	_, err := one.RegisterDisk(t.Context(), []byte(`"stranger"`))
+	_, err := one.RegisterDisk(t.Context(), []byte(`"unknown"`))
 	require.ErrorContains(t, err, "who is that?")
 
 	guest := one.WithCredential(NewCredential(at, identitytest.FromSeed(t, 2), secret("a"), ""))

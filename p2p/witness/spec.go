@@ -16,8 +16,7 @@ import (
 // Port is the default port of `muster relay`, which is the witness. It passes nearly every firewall and HTTP proxy.
 const Port = 443
 
-// fieldLen is the length of the fingerprint, in bytes.
-const fieldLen = 16
+const fingerprintLen = 16 // bytes
 
 var specEncoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 
@@ -27,7 +26,7 @@ type Spec struct {
 	// Address is HOST:PORT.
 	Address string
 	isRelay bool
-	key     [fieldLen]byte // truncated SHA-256 of the server's public key
+	key     [fingerprintLen]byte // truncated SHA-256 of the server's public key
 }
 
 // NewSpec returns the spec of the witness with a key at HOST:PORT.
@@ -39,8 +38,8 @@ func NewSpec(key *identity.Identity, address string) (Spec, error) {
 
 // specOf returns a spec without an address.
 func specOf(key *identity.Identity) Spec {
-	head, _ := fingerprint(key.Ed25519().Public()) // fails only for other types of key
-	return Spec{key: head}
+	sum, _ := fingerprint(key.Ed25519().Public()) // fails only for other types of key
+	return Spec{key: sum}
 }
 
 // ParseSpec parses a witness spec.
@@ -81,7 +80,7 @@ func (s Spec) parse(text string) (Spec, error) {
 		return Spec{}, fmt.Errorf("missing @HOST:PORT in the %s address", s.service())
 	}
 	raw, err := specEncoding.DecodeString(key)
-	if err != nil || len(raw) != fieldLen {
+	if err != nil || len(raw) != fingerprintLen {
 		return Spec{}, fmt.Errorf("the key in the %s address is incomplete; copy the address again", s.service())
 	}
 	copy(s.key[:], raw)
@@ -116,9 +115,9 @@ func (s Spec) HasKey(public any) bool {
 	return err == nil && key == s.key
 }
 
-func fingerprint(public any) (head [fieldLen]byte, err error) {
+func fingerprint(public any) (prefix [fingerprintLen]byte, err error) {
 	der, err := x509.MarshalPKIXPublicKey(public)
 	sum := sha256.Sum256(der)
-	copy(head[:], sum[:])
-	return head, err
+	copy(prefix[:], sum[:])
+	return prefix, err
 }

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-var sample = Spec{Address: "192.0.2.7:4849", key: [fieldLen]byte{1, 2, 3}}
+var sample = Spec{Address: "192.0.2.7:4849", key: [fingerprintLen]byte{1, 2, 3}}
 
 func TestWitnessSpec_RoundTrips(t *testing.T) {
 	for _, address := range []string{"192.0.2.7:4849", "[2001:db8::1]:4849", "witness.example:443"} {

@@ -101,33 +101,28 @@ func (s *VoteStore) open(repairs repair.Journal) error {
 			continue
 		}
 		_ = s.file(name).Heal(repairs) // Apply reports a lost state, and a disk that cannot be written
-		entry, err := readVoteState(s.file(name))
-		if errors.Is(err, fs.ErrNotExist) { // Create was interrupted
+		var state VoteState
+		switch err := s.file(name).ReadJSON(&state); {
+		case durable.IsCorrupt(err): // in both copies. Only one site is affected, and it creates a new vote state.
+			state = VoteState{Invalid: true}
+		case errors.Is(err, fs.ErrNotExist): // Create was interrupted
 			continue
-		}
-		if err != nil {
+		case err != nil:
 			return err
 		}
-		s.entries[name] = &storeEntry{state: entry, vip: vip.NewVoter(s.openedAt)}
+		s.entries[name] = &storeEntry{state: state, vip: vip.NewVoter(s.openedAt)}
 	}
 	return nil
-}
-
-// readVoteState returns an invalid state if both copies are corrupt. That affects only one site, which then creates a
-// new vote state.
-func readVoteState(file repair.Spare) (entry VoteState, err error) {
-	if err = file.ReadJSON(&entry); durable.IsCorrupt(err) {
-		return VoteState{Invalid: true}, nil
-	}
-	return entry, err
 }
 
 // Close releases the directory for other processes. The store must not be used afterwards.
 func (s *VoteStore) Close() error { return s.lock.Close() }
 
-// file gives each vote state its own directory of copies, because every write lists that directory.
-func (s *VoteStore) file(name string) repair.Spare {
-	path := filepath.Join(s.dir, name+fileSuffix)
+func (s *VoteStore) file(name string) repair.Spare { return fileWithSpare(s.dir, name+fileSuffix) }
+
+// fileWithSpare gives each file its own directory of copies, because every write lists that directory.
+func fileWithSpare(dir, name string) repair.Spare {
+	path := filepath.Join(dir, name)
 	return repair.Spare{File: path, Dir: path + spareSuffix}
 }
 
