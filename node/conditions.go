@@ -197,10 +197,7 @@ func (v siteView) quorumConditions() condition.List {
 	if v.isStarting {
 		return condition.CoordinatorElection.New().List()
 	}
-	var voters []roles.NodeID
-	for _, id := range v.status.Voters {
-		voters = append(voters, site.NodeID(id))
-	}
+	voters := site.NodeIDs(v.status.Voters)
 	if len(voters) == 0 { // this master is about to become a voter, and does not know the others yet
 		voters = v.state.Masters()
 	}

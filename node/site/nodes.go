@@ -67,6 +67,14 @@ func MembersOf(view decisions.View) []peer.ID {
 	return all
 }
 
+// NodeIDs converts peer IDs to node IDs.
+func NodeIDs(peers []peer.ID) (ids []roles.NodeID) {
+	for _, p := range peers {
+		ids = append(ids, NodeID(p))
+	}
+	return ids
+}
+
 // PeersOf converts node IDs to peer IDs.
 func PeersOf(ids []roles.NodeID) ([]peer.ID, error) {
 	all := make([]peer.ID, len(ids))

@@ -63,10 +63,7 @@ func canPrepare(s *site.Snapshot) bool {
 		return false
 	}
 	vip, _, _ := roles.Read[roles.VIP](s.View, roles.KeyVIP) // its own controller reports the error
-	voters := slices.Clone(vip.Value.Voters)
-	for _, id := range s.Voters {
-		voters = append(voters, site.NodeID(id))
-	}
+	voters := slices.Concat(vip.Value.Voters, site.NodeIDs(s.Voters))
 	isFormerMaster := func(id roles.NodeID) bool {
 		_, isWitness := roles.ParseWitnessVoter(id)
 		return !isWitness && !s.State.Roles[id].IsMaster()

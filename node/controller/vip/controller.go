@@ -241,15 +241,12 @@ func (c *Controller) planVoters(s *site.Snapshot, record roles.Record[roles.VIP]
 
 // wantedVoters returns the voters that have a majority exactly when the ledger has quorum. That is why the coordinator
 // may force a change: a master outside its quorum has no majority either.
-func wantedVoters(s *site.Snapshot, replica ledger.Status) (voters []roles.NodeID) {
-	areOnline := true
-	for _, id := range s.Voters {
-		voters = append(voters, site.NodeID(id))
-		areOnline = areOnline && s.IsOnline(site.NodeID(id))
-	}
+func wantedVoters(s *site.Snapshot, replica ledger.Status) []roles.NodeID {
+	voters := site.NodeIDs(s.Voters)
+	isAnyOffline := slices.ContainsFunc(voters, func(id roles.NodeID) bool { return !s.IsOnline(id) })
 	t := s.State.Tiebreaker
 	breaksTie := len(voters) == 2 && t.IsAssigned() && replica.TiebreakerVotes
-	if breaksTie && (!t.HasLeftEtcd() || !areOnline) {
+	if breaksTie && (!t.HasLeftEtcd() || isAnyOffline) {
 		voters = append(voters, roles.WitnessVoter(t.N))
 	}
 	slices.Sort(voters)

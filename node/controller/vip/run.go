@@ -129,11 +129,7 @@ func (r *runner) configure() {
 		r.config = readConfig(view, state)
 	}
 	in := r.currentInputs()
-	var ledgerVoters []roles.NodeID
-	for _, id := range r.Replica.Voters() {
-		ledgerVoters = append(ledgerVoters, site.NodeID(id))
-	}
-	config := r.config.WithLedgerVoters(ledgerVoters)
+	config := r.config.WithLedgerVoters(site.NodeIDs(r.Replica.Voters()))
 	if in.abstains {
 		config.Candidates = nil
 	}
