@@ -144,7 +144,7 @@ func (h Health) Failed() (failed []Check) {
 	return failed
 }
 
-// Failures returns what a change may be excused for. It omits the revision check, which is about the change itself, and
+// Failures returns the baseline for a ring trial. It omits the revision check, which is about the change itself, and
 // the backup check, which depends on a store outside the site. It also omits interrupted checks, which are
 // expected to pass again.
 func (h Health) Failures() roles.FailedChecks {

@@ -145,7 +145,7 @@ type claimAction string
 
 const (
 	actionAccept  claimAction = "accept"
-	actionUpdate  claimAction = "update"  // a pinned master vouches for the changes
+	actionUpdate  claimAction = "update"  // a pinned master confirms the changes
 	actionReplace claimAction = "replace" // none does
 	actionRefuse  claimAction = "refuse"  // the site is contested
 )
@@ -212,7 +212,7 @@ func writeClaims(w io.Writer, rows []claimRow) error {
 	}
 	for _, r := range rows {
 		if r.Action == actionReplace {
-			fmt.Fprintf(w, "Warning: no pinned master of %s vouches for this. A thief looks the same, so accept only a "+
+			fmt.Fprintf(w, "Warning: no pinned master of %s confirms this. A thief looks the same, so accept only a "+
 				"recovery or an installation of your own.\n", r.Site)
 		}
 		for _, change := range r.Changes {

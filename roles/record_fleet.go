@@ -62,8 +62,8 @@ type RingTrial struct {
 
 // Observation is what the site's checks have shown during a [RingTrial].
 type Observation struct {
-	// Excused has the checks that failed before the change, and have not passed since.
-	Excused FailedChecks `json:"excused,omitempty"`
+	// Baseline has the checks that failed before the change, and have not passed since.
+	Baseline FailedChecks `json:"baseline,omitempty"`
 	// Elapsed is how long the site has run the change without another failure. Time without power does not count.
 	Elapsed time.Duration `json:"elapsed,omitempty"`
 	// Regressions names the checks whose failure ended the trial.

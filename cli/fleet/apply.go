@@ -119,7 +119,7 @@ func (a *applier) round(ctx context.Context) bool {
 		switch {
 		case !s.step.Send:
 			a.watch(ctx, s, 0)
-		case s.step.IsExempt, !hasFailed.Load():
+		case s.step.BypassesRings, !hasFailed.Load():
 			a.change(ctx, s)
 		}
 		if s.Status == StatusFailed || s.Status == StatusWorse {
@@ -129,14 +129,14 @@ func (a *applier) round(ctx context.Context) bool {
 	if len(changing) > 0 {
 		return true
 	}
-	awaited := a.awaitedTrials()
-	ForEach(ctx, awaited, func(s *SitePlan) {
-		s.wasAwaited = true
+	blocking := a.blockingTrials()
+	ForEach(ctx, blocking, func(s *SitePlan) {
+		s.waitsForTrial = true
 		rest := duration.HumanDuration(s.current.Fleet.Trial.Remaining())
 		a.Progress("%s: watching its checks for %s (%s).", s.Name, rest, pathRingWait)
 		a.watch(ctx, s, 0)
 	})
-	return len(awaited) > 0
+	return len(blocking) > 0
 }
 
 func (a *applier) storeRecord(ctx context.Context, client *api.Client, s *SitePlan) error {
@@ -146,8 +146,8 @@ func (a *applier) storeRecord(ctx context.Context, client *api.Client, s *SitePl
 	return s.read(ctx, client)
 }
 
-// awaitedTrials returns the sites of the rings that hold others, if their waits end within the timeout.
-func (a *applier) awaitedTrials() []*SitePlan {
+// blockingTrials returns the sites of the rings that hold others, if their waits end within the timeout.
+func (a *applier) blockingTrials() []*SitePlan {
 	isHolding := map[string]bool{}
 	for _, s := range a.Sites {
 		if hold := s.step.Hold; hold.Evidence == rings.Running {
@@ -157,7 +157,7 @@ func (a *applier) awaitedTrials() []*SitePlan {
 	return filter(a.all, func(s *SitePlan) bool {
 		trial := s.current.Fleet.Trial
 		isOnTrial := s.takesPart() && s.isOnTrial()
-		endsSoon := !a.SkipWait && !s.wasAwaited && trial.Remaining() <= a.Timeout
+		endsSoon := !a.SkipWait && !s.waitsForTrial && trial.Remaining() <= a.Timeout
 		return isHolding[s.Ring] && isOnTrial && endsSoon
 	})
 }
@@ -187,7 +187,7 @@ func (a *applier) send(ctx context.Context, client *api.Client, s *SitePlan) err
 	record := *s.step.Record
 	c := s.comparison
 	record.Ignored = shortenAll(c.plan.Ignored)
-	wouldOnlyRetry := s.state() == rings.Halted && len(c.lacks) == 0
+	wouldOnlyRetry := s.state() == rings.Halted && len(c.changedPaths) == 0
 	if c.plan.IsNoOp(s.current.State, a.Now) || (wouldOnlyRetry && !a.Retry) {
 		if s.current.Revision != nil {
 			record.Revision = s.current.Revision.Number
@@ -216,8 +216,8 @@ func (a *applier) report(s *SitePlan, status Status, reason string) {
 	}
 }
 
-// watch waits until a site has at least the record with this serial number, and has come to rest. An awaited site must
-// also end its trial.
+// watch waits until a site has at least the record with this serial number, and has settled. With waitsForTrial, it
+// also waits for the end of the trial.
 func (a *applier) watch(ctx context.Context, s *SitePlan, serial uint64) {
 	isUntouched := serial > 0 && !s.Changed
 	s.wasWatched = s.wasWatched || !isUntouched
@@ -261,7 +261,7 @@ func (a *applier) watch(ctx context.Context, s *SitePlan, serial uint64) {
 			status = StatusProgressing
 		}
 		a.report(s, status, reason)
-		isOnTrial := s.wasAwaited && s.isOnTrial()
+		isOnTrial := s.waitsForTrial && s.isOnTrial()
 		if isBusy := status == StatusProgressing || isOnTrial; !isBusy || time.Since(began) >= a.Timeout {
 			return
 		}

@@ -39,7 +39,7 @@ func awayFor(d time.Duration) func(*fakeSite) {
 
 func named(name string) []api.Site { return []api.Site{{Name: name}} }
 
-func TestApply_PassesRingOnlyIfOneSiteVouchesAndNoneIsWorse(t *testing.T) {
+func TestApply_PassesRingOnlyIfOneSitePassesAndNoneIsWorse(t *testing.T) {
 	sicken := during(api.CheckFailing, 0, time.Hour)
 	badDisk := func(time.Time) []api.Check { return failing(api.CheckDisks, "a") }
 	for name, c := range map[string]struct {
@@ -145,7 +145,7 @@ func TestApply_RemembersFailureBetweenRuns(t *testing.T) {
 	})
 }
 
-func TestApply_DoesNotLetNextChangeExcuseFailure(t *testing.T) {
+func TestApply_DoesNotLetNextChangeHideFailure(t *testing.T) {
 	testFleet(t, inRings("0", "1"), func(_ *testing.T, f *fakeFleet) {
 		f.sites["s0"].effect = during(api.CheckFailing, 0, 24*time.Hour)
 		f.release("v2")
@@ -262,7 +262,7 @@ func TestApply_DemotesAdminWhileReleaseWaits(t *testing.T) {
 	})
 }
 
-func TestApply_ReportsRingThatFrequentChangesStarve(t *testing.T) {
+func TestApply_ReportsRingThatFrequentChangesKeepWaiting(t *testing.T) {
 	testFleet(t, inRings("0", "1"), func(t *testing.T, f *fakeFleet) {
 		f.users += "upgrade.ring_wait: 20h\n"
 		var states []State

@@ -27,7 +27,7 @@ type Plan struct {
 	Directory *Directory
 	Checkout  Checkout
 	Dialer    Dialer
-	// Selected are the sites to change. The others still vouch for a change or hold it, unless they are Skipped.
+	// Selected are the sites to change. The trials of the others still count, unless they are Skipped.
 	Selected, Skipped []api.Site
 	// Now overrides the sites' windows and pauses. Retry repeats a revision, or its wait, where it has failed.
 	Now, Retry bool
@@ -176,10 +176,10 @@ func (p *Plan) estimateUnreached(ctx context.Context) {
 		commits[s.current.Fleet.Source.Commit] = true
 	}
 	for _, s := range filter(p.all, func(s *SitePlan) bool { return s.absence != nil }) {
-		s.comparison.lacks = map[string]bool{}
+		s.comparison.changedPaths = map[string]bool{}
 		for commit := range commits {
 			if before, isKnown := p.past.storedAt(ctx, commit, s.desired.Site); isKnown {
-				maps.Copy(s.comparison.lacks, changedPaths(before.Values(), s.values))
+				maps.Copy(s.comparison.changedPaths, changedPaths(before.Values(), s.values))
 			}
 		}
 	}
@@ -279,7 +279,7 @@ func (p *Plan) overwrittenEdit(s *SitePlan) string {
 	switch source := s.current.Source(); {
 	case len(s.comparison.plan.Overwrites) > 0:
 		return "the edit of " + s.comparison.plan.Overwrites[0].String()
-	case len(s.comparison.lacks) == 0:
+	case len(s.comparison.changedPaths) == 0:
 	case s.current.IsHandApplied():
 		return api.DescribeRevision(*s.current.Revision)
 	case source.IsUncommitted && !p.Force:
@@ -297,11 +297,11 @@ func (p *Plan) ringSites() (all []rings.Site) {
 		site := rings.Site{
 			Name: s.Name, Ring: ring, Digest: s.desired.Digest, Values: s.values, Wait: s.ringWait(),
 			State: s.state(), Record: s.current.Fleet, Differs: s.differs(), IsSelected: s.isSelected,
-			Failures: s.summary.Health.Failures(), IsWorse: len(s.regressions()) > 0,
+			Failures: s.summary.Health.Failures(), HasRegressed: len(s.regressions()) > 0,
 		}
 		if site.Differs {
-			site.Lacks = s.comparison.lacks
-			site.IsRevocation = s.comparison.revokesKeys && len(site.Lacks) == 1
+			site.ChangedPaths = s.comparison.changedPaths
+			site.IsRevocation = s.comparison.revokesKeys && len(site.ChangedPaths) == 1
 		}
 		switch {
 		case s.isSkipped, s.desired.Site.ID == "", s.Status == StatusBehind:
@@ -319,9 +319,9 @@ func (p *Plan) ringSites() (all []rings.Site) {
 }
 
 var holdCauses = map[rings.Evidence]string{
-	rings.Unreached: "is not reached", rings.Untried: "has not tried it", rings.Postponed: "waits for its window",
+	rings.OfflineBefore: "is not reached", rings.Untried: "has not tried it", rings.Postponed: "waits for its window",
 	rings.Running: "tries it first", rings.Degraded: "is worse with it", rings.Failed: "has failed with it, or undone it",
-	rings.Vanished: "has not responded since its change",
+	rings.OfflineSince: "has not responded since its change",
 }
 
 func (p *Plan) explainHold(s *SitePlan) string {
@@ -337,7 +337,7 @@ func (p *Plan) explainHold(s *SitePlan) string {
 		rest = other.ringWait()
 	}
 	switch {
-	case hold.Evidence == rings.Unreached, hold.Evidence == rings.Untried, hold.Evidence == rings.Vanished:
+	case hold.Evidence == rings.OfflineBefore, hold.Evidence == rings.Untried, hold.Evidence == rings.OfflineSince:
 		return text + ". To go on without it, pass --skip " + other.Name + "."
 	case hold.Evidence == rings.Running && rest > 0 && !p.SkipWait:
 		text += ", for " + duration.HumanDuration(rest) + ", unless you pass --skip-wait"

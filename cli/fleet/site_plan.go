@@ -81,19 +81,19 @@ type SitePlan struct {
 	// comparison is set if the site may need its text. An unreached site has only an estimate of the paths.
 	comparison comparison
 
-	step                            rings.Step
-	wasSent, wasWatched, wasAwaited bool // in this run
-	hasVanished, holdsOthers        bool
+	step                               rings.Step
+	wasSent, wasWatched, waitsForTrial bool // in this run
+	hasVanished, holdsOthers           bool
 	// problem is why this run could not change the site.
 	problem error
 }
 
 // comparison is the difference between one revision of a site and its files.
 type comparison struct {
-	isMade   bool
-	revision string // ID
-	edits    []roles.Edit
-	lacks    map[string]bool
+	isMade       bool
+	revision     string // ID
+	edits        []roles.Edit
+	changedPaths map[string]bool
 	// revokesKeys is set if signing keys leave the list, and none joins it.
 	revokesKeys bool
 	// plan or refusal is the result of a dry run, which only a selected site gets.
@@ -131,8 +131,8 @@ func (s *SitePlan) compare(ctx context.Context, client *api.Client, now bool) er
 	has, _ := parseApplied(text.Text) // if it is malformed, every value is new
 	c := comparison{
 		isMade: true, revision: s.current.ID(), edits: s.current.Edits,
-		lacks:       changedPaths(Desired{root: has}.Values(), s.desired.Values()),
-		revokesKeys: revokesSigningKey(has, s.desired.root) && !revokesSigningKey(s.desired.root, has),
+		changedPaths: changedPaths(Desired{root: has}.Values(), s.desired.Values()),
+		revokesKeys:  revokesSigningKey(has, s.desired.root) && !revokesSigningKey(s.desired.root, has),
 	}
 	if s.isSelected {
 		req := api.ConfigurationRequest{Action: api.ConfigurationApply, Text: s.desired.Text, Now: now, DryRun: true}
@@ -142,7 +142,7 @@ func (s *SitePlan) compare(ctx context.Context, client *api.Client, now bool) er
 			return err
 		}
 		for _, key := range c.plan.IgnoredKeys {
-			delete(c.lacks, key)
+			delete(c.changedPaths, key)
 			c.plan.Ignored = append(c.plan.Ignored, key+" is a setting of one node")
 		}
 	}
@@ -189,7 +189,7 @@ func (s *SitePlan) isOnTrial() bool {
 
 // regressions returns the checks that fail now, and did not before the site's last change.
 func (s *SitePlan) regressions() []string {
-	return s.summary.Health.Regressions(s.current.Fleet.Trial.Observation.Excused)
+	return s.summary.Health.Regressions(s.current.Fleet.Trial.Observation.Baseline)
 }
 
 // ringWait returns upgrade.ring_wait.

@@ -17,7 +17,7 @@ const (
 	// ringOutage is how long a node or a result may be missing. Unlike a failed probe, these show at once, and the
 	// machines of a shop that closes for the night do not stop in the same second.
 	ringOutage = time.Minute
-	// maxRingStep is the most time that one look at the checks vouches for.
+	// maxRingStep is the most time that one observation adds to a trial.
 	maxRingStep = 30 * time.Second
 )
 
@@ -47,7 +47,7 @@ func (o *RingObserver) Observe(
 		o.stored = next.Elapsed
 		o.unsaved = 0
 	}
-	switch regressions := h.Regressions(next.Excused); {
+	switch regressions := h.Regressions(next.Baseline); {
 	case !trial.IsRunning():
 		return next, false
 	case len(o.regressions) > 0:
@@ -64,14 +64,14 @@ func (o *RingObserver) Observe(
 		o.passedAt = now
 		o.worseSince = time.Time{}
 		o.hasSettled = true
-		next.Excused = maps.Clone(next.Excused)
-		maps.DeleteFunc(next.Excused, func(name string, _ []string) bool {
+		next.Baseline = maps.Clone(next.Baseline)
+		maps.DeleteFunc(next.Baseline, func(name string, _ []string) bool {
 			return h.Check(api.CheckName(name)).State == api.CheckPassing
 		})
 	}
 	next.Elapsed = o.stored + o.unsaved
 	next.Regressions = o.regressions
-	hasRecovered := len(next.Excused) < len(trial.Observation.Excused)
+	hasRecovered := len(next.Baseline) < len(trial.Observation.Baseline)
 	isCheckpointDue := o.unsaved >= min(ringCheckpoint, trial.Remaining())
 	return next, len(o.regressions) > 0 || hasRecovered || isCheckpointDue
 }

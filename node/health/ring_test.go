@@ -44,7 +44,7 @@ func TestRingObserver_CountsOnlyTimeWithoutRegression(t *testing.T) {
 		}, "passed"},
 	} {
 		trial := roles.RingTrial{Run: 1, Wait: 8 * hour}
-		trial.Observation.Excused = roles.FailedChecks{string(api.CheckDisks): nil}
+		trial.Observation.Baseline = roles.FailedChecks{string(api.CheckDisks): nil}
 		observer, now, writes := RingObserver{}, time.Unix(0, 0), 0
 		for _, p := range c.periods {
 			h := apitest.Health()

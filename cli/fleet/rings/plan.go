@@ -19,14 +19,14 @@ type Input struct {
 	Source roles.Source
 	// Run is from [NewRun].
 	Run roles.FleetRun
-	// SkipWait lets a site vouch as soon as its change is in effect.
+	// SkipWait lets a site pass as soon as its change is in effect.
 	SkipWait bool
 }
 
 // Step is the decision for one site.
 type Step struct {
-	// Send is set if the site gets its files now. IsExempt is set if it does whatever happens at other sites.
-	Send, IsExempt bool
+	// Send is set if the site gets its files now. BypassesRings is set if no failure elsewhere stops that.
+	Send, BypassesRings bool
 	// Hold is why a site that is due must wait, or zero.
 	Hold Hold
 	// Record is stored with the files, or else on its own. It is nil if it stays as it is. The sites that get no files
@@ -46,7 +46,7 @@ func (h Hold) IsZero() bool { return h.Evidence == None }
 
 func (h Hold) blocks() bool { return !h.IsZero() && h.Evidence != Passed }
 
-func strongest(a, b Hold) Hold {
+func prevailing(a, b Hold) Hold {
 	if b.Evidence > a.Evidence {
 		return b
 	}
@@ -104,34 +104,34 @@ func Plan(in Input) []Step {
 }
 
 func (p *planner) decide(s *Site) Step {
-	hasNothingToTest := len(s.Lacks) == 0 || s.IsRevocation
-	if s.isFirst() || s.isReturn() || hasNothingToTest {
-		return Step{Send: true, IsExempt: true}
+	hasNothingToTest := len(s.ChangedPaths) == 0 || s.IsRevocation
+	if s.isUnconfigured() || s.isRevert() || hasNothingToTest {
+		return Step{Send: true, BypassesRings: true}
 	}
 	var hold Hold
-	for _, name := range slices.Sorted(maps.Keys(s.Lacks)) {
-		hold = strongest(hold, p.holdOf(s, newPath(name)))
+	for _, name := range slices.Sorted(maps.Keys(s.ChangedPaths)) {
+		hold = prevailing(hold, p.holdAt(s, newPath(name)))
 	}
 	if cause := p.steps[hold.Site].Hold; hold.Evidence == Untried && !cause.IsZero() {
-		hold = cause
+		hold = cause // that site is held too, so name the root cause
 	}
 	return Step{Send: hold.IsZero(), Hold: hold}
 }
 
 // tally is the evidence of some sites of one ring.
 type tally struct {
-	Hold           // the strongest
+	Hold           // with the highest evidence
 	hasPassed bool // at one site or more
 }
 
 func (t *tally) add(h Hold) {
-	t.Hold = strongest(t.Hold, h)
+	t.Hold = prevailing(t.Hold, h)
 	t.hasPassed = t.hasPassed || h.Evidence == Passed
 }
 
-// holdOf returns why s must not get its value at a path yet, or zero.
-func (p *planner) holdOf(s *Site, at path) Hold {
-	byValue, byPath, isShared := p.count(s, at)
+// holdAt returns why s must not get its value at a path yet, or zero.
+func (p *planner) holdAt(s *Site, at path) Hold {
+	byValue, byPath, isShared := p.tallyRings(s, at)
 	peers := byPath
 	if isShared {
 		peers = byValue
@@ -145,19 +145,18 @@ func (p *planner) holdOf(s *Site, at path) Hold {
 		isTested = isTested || peers[ring].hasPassed
 	}
 	own := peers[s.Ring]
-	isPilot := s.Ring == 0 && p.lastRing > 0
-	switch {
-	case own.Evidence == Failed:
+	isFirstOfSeveral := s.Ring == 0 && p.lastRing > 0
+	needsCanary := !isTested && !own.hasPassed && !isFirstOfSeveral
+	hasCanary := own.Evidence > Untried // otherwise s becomes the canary
+	if own.Evidence == Failed || (needsCanary && hasCanary) {
 		return own.Hold
-	case isTested, isPilot, own.hasPassed, own.Evidence < Postponed:
-		return Hold{}
 	}
-	return own.Hold
+	return Hold{}
 }
 
-// count returns, for each ring, the evidence of the other sites that are to have the value of s at a path, and of those
+// tallyRings returns the evidence of the other sites that are to have the value of s at a path, and of those
 // that change the path in the same way: by setting it, or by removing it. isShared is false for a value of s alone.
-func (p *planner) count(s *Site, at path) (byValue, byPath []tally, isShared bool) {
+func (p *planner) tallyRings(s *Site, at path) (byValue, byPath []tally, isShared bool) {
 	byValue = make([]tally, p.lastRing+1)
 	byPath = make([]tally, p.lastRing+1)
 	want, isSet := s.Values[at.name]
@@ -173,10 +172,10 @@ func (p *planner) count(s *Site, at path) (byValue, byPath []tally, isShared boo
 			byValue[other.Ring].add(Hold{i, at.name, evidence})
 			isShared = true
 		}
-		// An older change of the path vouches for nothing, but may be the pilot of this one.
+		// An older trial of the path cannot pass for this change, but holds it until that trial has passed.
 		isUnsettled := evidence == Postponed || evidence == Running || evidence == Failed
-		isPilot := other.Ring < s.Ring && slices.Contains(other.Record.Trial.Paths, at.id)
-		if isChanging || (isPilot && isUnsettled) {
+		isEarlierTrial := other.Ring < s.Ring && slices.Contains(other.Record.Trial.Paths, at.id)
+		if isChanging || (isEarlierTrial && isUnsettled) {
 			byPath[other.Ring].add(Hold{i, at.name, evidence})
 		}
 	}
@@ -186,24 +185,24 @@ func (p *planner) count(s *Site, at path) (byValue, byPath []tally, isShared boo
 // evidence returns what a site says about its own value at a path, and whether that has changed after the run since.
 func (p *planner) evidence(site int, at path, since roles.FleetRun) (_ Evidence, isChanging bool) {
 	s := &p.Sites[site]
-	lacks := s.Lacks[at.name]
-	isRecent := s.Record.Trial.Run > since && s.tries(at)
-	isUndone := s.State == Edited && lacks && isRecent
+	isOutdated := s.ChangedPaths[at.name]
+	isRecent := s.Record.Trial.Run > since && s.trialCovers(at)
+	isUndone := s.State == Edited && isOutdated && isRecent
 	switch {
 	case s.State == Offline && p.onTrial[s.Name] > since:
-		return Vanished, true
+		return OfflineSince, true
 	case s.State == Offline:
-		return Unreached, lacks
-	case p.steps[site].Send && (lacks || s.isFirst()):
+		return OfflineBefore, isOutdated
+	case p.steps[site].Send && (isOutdated || s.isUnconfigured()):
 		return Running, true
 	case isUndone:
 		return Failed, true
-	case lacks, s.State == Edited:
-		return Untried, lacks || isRecent
-	case !s.tries(at):
+	case isOutdated, s.State == Edited:
+		return Untried, isOutdated || isRecent
+	case !s.trialCovers(at):
 		return Passed, false
-	case p.SkipWait && s.State == InEffect && s.verdict() == Running:
+	case p.SkipWait && s.State == InEffect && s.trialResult() == Running:
 		return Passed, isRecent
 	}
-	return s.verdict(), isRecent
+	return s.trialResult(), isRecent
 }

@@ -105,11 +105,11 @@ func (f *simFleet) plan(checkout int, skew time.Duration) simRun {
 	for i, s := range f.sites {
 		want := f.commits[checkout][i]
 		site := Site{Name: strconv.Itoa(i), Ring: s.ring, Digest: fmt.Sprint(want), Values: want, Wait: wait, IsSelected: true}
-		if site.Lacks = (map[string]bool{}); !s.isOffline {
+		if site.ChangedPaths = (map[string]bool{}); !s.isOffline {
 			if _, isNewer := Newer(s.record, ancestors); isNewer {
 				return simRun{}
 			}
-			site.Lacks = differences(s.has, want)
+			site.ChangedPaths = differences(s.has, want)
 			site.Record = s.record
 			site.State = map[bool]State{false: InEffect, true: Deferred}[s.isDeferred]
 			site.Differs = s.record.Source.Digest != site.Digest
@@ -120,7 +120,7 @@ func (f *simFleet) plan(checkout int, skew time.Duration) simRun {
 	for i, offline := range in.Sites { // Git tells what changes for them
 		for _, due := range in.Sites {
 			if offline.State == Offline && due.IsDue {
-				maps.Copy(offline.Lacks, differences(f.filesAt(due)[i], offline.Values))
+				maps.Copy(offline.ChangedPaths, differences(f.filesAt(due)[i], offline.Values))
 			}
 		}
 	}
@@ -155,16 +155,16 @@ func (f *simFleet) requireContained(r simRun, site int) {
 		edit, _, isPerSite := strings.Cut(value, "/")
 		for i, other := range r.in.Sites {
 			otherEdit, _, _ := strings.Cut(other.Values[name], "/")
-			// By path, a good value can vouch for a bad one, unless that is seen to have failed.
+			// By path, a good value can pass in place of a bad one, unless that is seen to have failed.
 			hasGoodValue := func(peer Site) bool { return peer.Ring == other.Ring && strings.HasPrefix(peer.Values[name], "good") }
-			hasFailed := other.Record.Trial.HasFailed() && !other.Lacks[name]
+			hasFailed := other.Record.Trial.HasFailed() && !other.ChangedPaths[name]
 			isOutvoted := isPerSite && !hasFailed && slices.ContainsFunc(r.in.Sites, hasGoodValue)
 			// If an offline site was to have its value before this one was to get any, the two are separate changes.
 			isSeparate := isPerSite && other.State == Offline && f.filesAt(r.in.Sites[site])[i][name] == other.Values[name]
 			isExcepted := isOutvoted || isSeparate
 			isUnproven := other.Ring < s.ring && otherEdit == edit && !isExcepted
 			require.False(f.t, isUnproven, "site %d gets %s, unproven by %d", site, value, i)
-			goesTogether := i != site && r.steps[i].Send && other.Lacks[name]
+			goesTogether := i != site && r.steps[i].Send && other.ChangedPaths[name]
 			require.False(f.t, goesTogether && s.ring > 0 && other.Values[name] == value, "%d goes with %d", site, i)
 		}
 	}

@@ -29,7 +29,7 @@ func (p *planner) planRecords() {
 	for i := range p.Sites {
 		s := &p.Sites[i]
 		step := &p.steps[i]
-		if !s.isPresent() && !step.Send {
+		if !s.isParticipating() && !step.Send {
 			continue
 		}
 		next := s.Record
@@ -42,7 +42,7 @@ func (p *planner) planRecords() {
 			next.Pending = p.source(s, next.Pending)
 			next.HeldSince = cmp.Or(next.HeldSince, p.Source.At)
 			next.Deadline = p.deadline(step.Hold, next.Deadline)
-			if p.isStarved(s, step.Hold, next.HeldSince) {
+			if p.isHeldByRestartedTrials(s, step.Hold, next.HeldSince) {
 				next.Deadline = next.HeldSince
 			}
 		case step.Send, !s.Differs:
@@ -78,31 +78,31 @@ func (p *planner) source(s *Site, last roles.Source) roles.Source {
 // beginTrial sets the trial of a site that gets its files. What has not passed yet stays on trial.
 func (p *planner) beginTrial(s *Site, next *roles.Fleet) {
 	last := s.Record.Trial
-	verdict := s.verdict()
-	if isSameSettings := s.Differs && len(s.Lacks) == 0; isSameSettings && verdict != Untried {
+	result := s.trialResult()
+	if isSameSettings := s.Differs && len(s.ChangedPaths) == 0; isSameSettings && result != Untried {
 		if last.IsRunning() {
 			next.Trial.Wait = s.Wait
 		}
 		return
 	}
-	next.Trial = roles.RingTrial{Run: p.Run, Wait: s.Wait, Observation: roles.Observation{Excused: s.Failures}}
-	if verdict == Untried { // nothing is known about any path
+	next.Trial = roles.RingTrial{Run: p.Run, Wait: s.Wait, Observation: roles.Observation{Baseline: s.Failures}}
+	if result == Untried { // nothing is known about any path
 		return
 	}
-	isGood := verdict == Passed || (next.GoodDigest == "" && verdict == Running)
-	if isGood && s.Differs && !s.isReturn() {
+	isGood := result == Passed || (next.GoodDigest == "" && result == Running)
+	if isGood && s.Differs && !s.isRevert() {
 		next.GoodDigest = s.Record.Source.Digest
 	}
 	var paths []string
-	for name := range s.Lacks {
+	for name := range s.ChangedPaths {
 		paths = append(paths, newPath(name).id)
 	}
-	if verdict != Passed {
-		// Another change must not excuse what the last one broke, while other sites have yet to get that one.
+	if result != Passed {
+		// Another change must not add to the baseline what the last one broke, while other sites wait for that one.
 		isRetry := !s.Differs
-		replacesAwaitedTrial := !s.isReturn() && p.isAwaited(s, last.Run)
-		if isRetry || replacesAwaitedTrial {
-			next.Trial.Observation.Excused = last.Observation.Excused
+		replacesNeededTrial := !s.isRevert() && p.hasDependants(s, last.Run)
+		if isRetry || replacesNeededTrial {
+			next.Trial.Observation.Baseline = last.Observation.Baseline
 		}
 		if len(last.Paths) == 0 {
 			return
@@ -116,12 +116,12 @@ func (p *planner) beginTrial(s *Site, next *roles.Fleet) {
 	}
 }
 
-// isAwaited reports whether another site may still depend on the trial that s began in a run.
-func (p *planner) isAwaited(s *Site, run roles.FleetRun) bool {
+// hasDependants reports whether another site may still depend on the trial that s began in a run.
+func (p *planner) hasDependants(s *Site, run roles.FleetRun) bool {
 	for i := range p.Sites {
 		other := &p.Sites[i]
-		isLeft := other.isPresent() && other.Differs && !p.steps[i].Send
-		isWaiting := isLeft && other.Ring >= s.Ring && other.Record.MatchedRun < run
+		staysOutdated := other.isParticipating() && other.Differs && !p.steps[i].Send
+		isWaiting := staysOutdated && other.Ring >= s.Ring && other.Record.MatchedRun < run
 		mayBeWaiting := other.State == Offline && other.Ring > s.Ring
 		if isWaiting || mayBeWaiting {
 			return true
@@ -138,14 +138,14 @@ func (p *planner) nextOnTrial() map[string]roles.FleetRun {
 		s := &p.Sites[i]
 		var run roles.FleetRun
 		switch {
-		case p.steps[i].Send && (len(s.Lacks) > 0 || s.isFirst()):
+		case p.steps[i].Send && (len(s.ChangedPaths) > 0 || s.isUnconfigured()):
 			run = p.Run
 		case s.State == Offline:
 			run = p.onTrial[s.Name]
-		case s.State != Excluded && s.verdict() != Passed:
+		case s.State != Excluded && s.trialResult() != Passed:
 			run = s.Record.Trial.Run
 		}
-		if run > 0 && p.isAwaited(s, run) {
+		if run > 0 && p.hasDependants(s, run) {
 			runs[s.Name] = run
 			rings[s.Name] = s.Ring
 		}
@@ -161,14 +161,14 @@ func (p *planner) nextOnTrial() map[string]roles.FleetRun {
 	return runs
 }
 
-// isStarved reports whether new changes keep restarting the trials that s waits for. Each looks like progress, but the
-// last one began when every ring should long have passed.
-func (p *planner) isStarved(s *Site, hold Hold, heldSince time.Time) bool {
+// isHeldByRestartedTrials reports whether new changes keep restarting the trials that s waits for. Each looks like
+// progress, but the last one began when every ring should long have passed.
+func (p *planner) isHeldByRestartedTrials(s *Site, hold Hold, heldSince time.Time) bool {
 	cause := &p.Sites[hold.Site]
 	began := time.UnixMilli(int64(cause.Record.Trial.Run))
 	// The trials of the rings in between may begin late for a good reason, such as a weekly window.
-	isRestart := s.Record.Pending.At.After(heldSince.Add(StallTimeout))
-	return isRestart && began.Sub(heldSince) > time.Duration(s.Ring+1)*(cause.Wait+StallTimeout)
+	hasNewerChange := s.Record.Pending.At.After(heldSince.Add(StallTimeout))
+	return hasNewerChange && began.Sub(heldSince) > time.Duration(s.Ring+1)*(cause.Wait+StallTimeout)
 }
 
 // deadline returns when a held change has stalled. A site that misses its window or never finishes fails its own

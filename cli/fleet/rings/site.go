@@ -1,14 +1,21 @@
-// Package rings decides which sites of a fleet get their change now. It has no I/O and no clock.
+// Package rings decides which sites of a fleet get their configuration change now. It has no I/O and no clock.
 //
-// A change is judged path by path. A site vouches for a path once it has run it for its wait and been no worse; the site
-// measures that itself ([roles.RingTrial]). For each path that a site lacks:
+// Rings are ordered groups of sites. A site that gets a change begins a trial ([roles.RingTrial]). It passes once it has
+// run the change for upgrade.ring_wait without a new failure of a health check. A site gets all of its change or none,
+// so these rules must hold for each YAML path that changes:
 //
-//   - Every earlier ring that is to have the same value must pass. A ring without that value must pass if it changes the
-//     same path, which covers the values that differ per site.
-//   - A ring passes if one of those sites vouches, and none has failed, has vanished or is still on trial.
-//   - If no earlier ring has tested the change, one site goes first. Only the first of several rings goes together.
+//   - Each earlier ring must have passed. The sites that count are those whose files have the same value. If the ring
+//     has none, as for a key that differs per site, those that change the same path count. Other rings are ignored.
+//   - A ring has passed if one of those sites has, and none is on trial, has failed, or went offline with the change.
+//   - If no earlier ring has tested the change, one site is the canary. But the first of several rings changes at once.
 //
-// A first configuration, a return to the last good one and a revocation wait for nothing.
+// A site's first configuration, a revert to its last good one and the revocation of a key bypass the rings.
+//
+// For example, sites a and b are in ring 0, c is in ring 1, and a commit sets upgrade.release to v2 for all three:
+//
+//  1. Site b is offline. [Plan] sends v2 to a, and gives c a [Hold] that names a as [Running].
+//  2. After its wait, a has [Passed]. That outranks b's [OfflineBefore], so the next Plan sends v2 to c.
+//  3. Had b gone offline after getting v2, that might be the cause. [OfflineSince] outranks Passed, so c would wait.
 package rings
 
 import (
@@ -26,8 +33,8 @@ type State int
 // The states of a site.
 const (
 	Offline  State = iota
-	Excluded       // it neither vouches nor holds: it is skipped, not accepted, or too far behind
-	Edited         // somebody has changed it by hand
+	Excluded       // its trial does not count: it is skipped, not accepted, or too far behind
+	Edited         // a user has changed it outside the fleet directory
 	Partial        // no node runs all of it
 	Deferred       // until its window opens, or its pause ends
 	Applying
@@ -48,13 +55,13 @@ type Site struct {
 	State State
 	// Record is the last one that this run has read.
 	Record roles.Fleet
-	// Failures are the checks that fail now. IsWorse is set if the record does not excuse them.
-	Failures roles.FailedChecks
-	IsWorse  bool
-	// Differs is set unless the site has exactly its files. Lacks has the paths whose values differ. For an offline site,
-	// it is an estimate.
-	Differs bool
-	Lacks   map[string]bool
+	// Failures are the checks that fail now. HasRegressed is set if one is not in the trial's baseline.
+	Failures     roles.FailedChecks
+	HasRegressed bool
+	// Differs is set unless the site has exactly its files. ChangedPaths has the paths whose values differ. For an
+	// offline site, it is an estimate.
+	Differs      bool
+	ChangedPaths map[string]bool
 	// IsRevocation is set if the change only withdraws signing keys.
 	IsRevocation bool
 
@@ -73,34 +80,34 @@ func Newer(record roles.Fleet, ancestors map[string]bool) (roles.Source, bool) {
 	return latest, latest.Commit != "" && !ancestors[latest.Commit]
 }
 
-func (s *Site) isFirst() bool  { return s.Record.Source.Digest == "" }
-func (s *Site) isReturn() bool { return s.Record.GoodDigest == s.Digest }
+func (s *Site) isUnconfigured() bool { return s.Record.Source.Digest == "" }
+func (s *Site) isRevert() bool       { return s.Record.GoodDigest == s.Digest }
 
-func (s *Site) isPresent() bool { return s.State != Offline && s.State != Excluded }
+func (s *Site) isParticipating() bool { return s.State != Offline && s.State != Excluded }
 
-// Evidence is what a site says about a change. A later value takes precedence within a ring.
+// Evidence is the state of a change at one site. That of a ring is the highest among its sites.
 type Evidence int
 
 // The kinds of evidence.
 const (
-	None      Evidence = iota
-	Unreached          // it was offline before the change
-	Untried            // it does not have the change, or has been edited
-	Postponed          // it has the change, but does not run it yet
+	None          Evidence = iota
+	OfflineBefore          // it was offline before the change
+	Untried                // it does not have the change, or has been edited
+	Postponed              // it has the change, but does not run it yet
 	Passed
-	Running  // it is on trial
-	Degraded // it has passed, but is worse now
-	Vanished // it has been offline since it was sent the change
+	Running      // it is on trial
+	Degraded     // it has passed, but is worse now
+	OfflineSince // it has been offline since it was sent the change
 	Failed
 )
 
-// verdict returns the state of the site's own trial.
-func (s *Site) verdict() Evidence {
+// trialResult returns the state of the site's own trial.
+func (s *Site) trialResult() Evidence {
 	trial := s.Record.Trial
 	switch {
-	case !s.isPresent():
-		return Unreached
-	case s.State == Edited, s.State == Partial, s.isFirst():
+	case !s.isParticipating():
+		return OfflineBefore
+	case s.State == Edited, s.State == Partial, s.isUnconfigured():
 		return Untried
 	case s.State == Halted, trial.HasFailed():
 		return Failed
@@ -108,9 +115,9 @@ func (s *Site) verdict() Evidence {
 		return Postponed
 	case s.State == Applying:
 		return Running
-	case s.IsWorse && trial.IsRunning():
+	case s.HasRegressed && trial.IsRunning():
 		return Failed
-	case s.IsWorse:
+	case s.HasRegressed:
 		return Degraded
 	case trial.IsRunning():
 		return Running
@@ -123,8 +130,8 @@ type path struct{ name, id string }
 
 func newPath(name string) path { return path{name, fmt.Sprintf("%.4x", sha256.Sum256([]byte(name)))} }
 
-// tries reports whether the site's last trial covers p. The other paths have passed an earlier one.
-func (s *Site) tries(p path) bool {
+// trialCovers reports whether the site's last trial covers p. The other paths have passed an earlier one.
+func (s *Site) trialCovers(p path) bool {
 	paths := s.Record.Trial.Paths
 	return len(paths) == 0 || slices.Contains(paths, p.id)
 }
