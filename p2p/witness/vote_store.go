@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/gofrs/flock"
@@ -43,14 +44,14 @@ const (
 
 // VoteStore persists vote states, each in a file with a spare. It is safe for concurrent use.
 type VoteStore struct {
-	dir      string
-	lock     *flock.Flock
-	openedAt time.Time
-	now      func() time.Time
+	dir       string
+	lock      *flock.Flock
+	openedAt  time.Time
+	now       func() time.Time
+	lastWrite atomic.Pointer[time.Time] // of the last successful write, or nil
 
-	mu        sync.Mutex
-	entries   map[string]*storeEntry
-	lastWrite time.Time // time of the last successful write
+	mu      sync.Mutex // must not be acquired while holding that of an entry
+	entries map[string]*storeEntry
 }
 
 type storeEntry struct {
@@ -168,28 +169,21 @@ func removeWithSpare(file repair.Spare) error {
 // Apply applies req to a vote state, and persists the result before returning it. Even an unchanged state is written
 // periodically, so that the masters learn of an unwritable disk before they need the vote.
 func (s *VoteStore) Apply(name string, req Request) (Response, error) {
-	s.mu.Lock()
-	entry, ok := s.entries[name]
-	now := s.now()
-	checkDue := now.Sub(s.lastWrite) > writeCheckInterval
-	s.mu.Unlock()
-	if !ok {
-		return Response{}, ErrNotFound
+	now, lastWrite := s.now(), s.lastWrite.Load()
+	checkDue := lastWrite == nil || now.Sub(*lastWrite) > writeCheckInterval
+	entry, err := s.lockEntry(name)
+	if err != nil {
+		return Response{}, err
 	}
-	entry.mu.Lock()
 	defer entry.mu.Unlock()
-	if entry.deleted {
-		return Response{}, ErrNotFound
-	}
 	held := &entry.leases[min(req.Log, LogEtcd)] // any other log is granted nothing
 	leasedToOther := now.Before(held.expiry) && held.holder != req.From
 	leased := leasedToOther || now.Sub(s.openedAt) < LeaseDuration
 	next, granted := entry.state.Apply(req, leased)
 	if next != entry.state || checkDue {
-		if err := s.write(name, next); err != nil {
-			return Response{}, fmt.Errorf("save vote state: %w", err)
+		if err := s.save(name, entry, next); err != nil {
+			return Response{}, err
 		}
-		entry.state = next
 	}
 	if granted && req.Op == OpLead {
 		*held = lease{req.From, now.Add(LeaseDuration)}
@@ -200,23 +194,16 @@ func (s *VoteStore) Apply(name string, req Request) (Response, error) {
 // LeaseVIP makes a vote state the third voter for its site's virtual IP, which it grants only to an in-sync master. It
 // writes only when the voters have changed.
 func (s *VoteStore) LeaseVIP(name, from string, m vip.Message) (vip.Message, error) {
-	s.mu.Lock()
-	entry, ok := s.entries[name]
-	s.mu.Unlock()
-	if !ok {
-		return vip.Message{}, ErrNotFound
+	entry, err := s.lockEntry(name)
+	if err != nil {
+		return vip.Message{}, err
 	}
-	entry.mu.Lock()
 	defer entry.mu.Unlock()
-	if entry.deleted {
-		return vip.Message{}, ErrNotFound
-	}
 	if next := entry.state; m.Version > next.VIPVersion {
 		next.VIPVersion = m.Version
-		if err := s.write(name, next); err != nil {
-			return vip.Message{}, fmt.Errorf("save vote state: %w", err)
+		if err := s.save(name, entry, next); err != nil {
+			return vip.Message{}, err
 		}
-		entry.state = next
 	}
 	if m.Kind != vip.Release && !entry.state.IsInSync(from) {
 		return vip.Message{Kind: vip.Reply, Round: m.Round}, nil
@@ -224,12 +211,27 @@ func (s *VoteStore) LeaseVIP(name, from string, m vip.Message) (vip.Message, err
 	return entry.vip.Handle(s.now(), entry.state.VIPVersion, m), nil
 }
 
-func (s *VoteStore) write(name string, entry VoteState) error {
-	if err := s.file(name).WriteJSON(entry); err != nil {
-		return err
-	}
+// lockEntry returns an entry, which the caller must unlock, or [ErrNotFound].
+func (s *VoteStore) lockEntry(name string) (*storeEntry, error) {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.lastWrite = s.now()
+	entry, exists := s.entries[name]
+	s.mu.Unlock()
+	if !exists {
+		return nil, ErrNotFound
+	}
+	entry.mu.Lock()
+	if entry.deleted {
+		entry.mu.Unlock()
+		return nil, ErrNotFound
+	}
+	return entry, nil
+}
+
+func (s *VoteStore) save(name string, entry *storeEntry, next VoteState) error {
+	if err := s.file(name).WriteJSON(next); err != nil {
+		return fmt.Errorf("save vote state: %w", err)
+	}
+	entry.state = next
+	s.lastWrite.Store(new(s.now()))
 	return nil
 }

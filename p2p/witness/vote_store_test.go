@@ -220,3 +220,24 @@ func TestVoteStore_ForgetsNothingWhenOneFileIsDamaged(t *testing.T) {
 		require.Equal(t, []string{lockFile}, repairtest.Capture(t, dir).Names())
 	})
 }
+
+func TestVoteStore_DeleteDuringWriteDoesNotDeadlock(t *testing.T) {
+	k := openStore(t, t.TempDir(), &clock{time.Unix(1e9, 0)})
+	for range 20 {
+		require.NoError(t, k.Create(site, pair))
+		results := make(chan error, 1)
+		go func() {
+			defer close(results)
+			for term := range uint64(2) {
+				_, err := k.Apply(site, ledgerRequest(OpVote, masterA, term+1, 0))
+				results <- err
+			}
+		}()
+		require.NoError(t, <-results)
+		require.NoError(t, k.Delete(site)) // races with the second vote
+		if err := <-results; err != nil {
+			require.ErrorIs(t, err, ErrNotFound)
+		}
+		require.NoFileExists(t, k.file(site).File)
+	}
+}
