@@ -30,13 +30,14 @@ func (v *statusView) conditions() condition.Reports {
 		}
 		all = append(all, v.sites.Conflicts()...)
 	}
-	all = append(all, v.loop.Conditions()...)
+	reported := v.loop.Conditions()
+	all = append(all, reported...)
 	for _, warning := range v.warnings {
 		all = append(all, condition.ConfigWarning.New("warning", warning))
 	}
 	all = append(all, v.notifier.Failure())
 	if m := v.state.member.Load(); m != nil {
-		all = append(all, v.memberConditions(m)...)
+		all = append(all, v.memberConditions(m, reported)...)
 	}
 	for i := range all {
 		if all[i].Node == v.self.String() {
@@ -56,16 +57,15 @@ func (v *statusView) conditions() condition.Reports {
 // nodeName implements [condition.Names].
 func (v *statusView) nodeName(id string) string { return v.agent.NodeName(roles.NodeID(id)) }
 
-// memberConditions returns the conditions that only a member of a site can have.
-func (v *statusView) memberConditions(m *siteMember) condition.List {
+// memberConditions returns the conditions that only a member of a site can have, beyond those already reported.
+func (v *statusView) memberConditions(m *siteMember, reported condition.List) condition.List {
 	s, err := m.watch.Snapshot()
 	if err != nil {
 		return condition.LedgerRecordUnreadable.New("error", err).List()
 	}
 	view := siteView{
 		self: s.Self, founded: s.IsFounded(), status: m.ledger.Status(), state: s.State, health: s.Health(time.Now()),
-		etcdFull: s.IsEtcdFull(), waiting: m.coordinator.Waiting(s),
-		isStarting: time.Since(m.startedAt) < reconnectTime,
+		etcdFull: s.IsEtcdFull(), reported: reported, isStarting: time.Since(m.startedAt) < reconnectTime,
 	}
 	all := append(view.conditions(), RenameWarning(v.hostname, string(s.Self), roles.AssignedName(s.View, s.Self)))
 	// Any other node's file is about to be replaced.
@@ -73,7 +73,7 @@ func (v *statusView) memberConditions(m *siteMember) condition.List {
 		all = append(all, policyDrift(desiredPolicy(v.configReader.Applied(), s.State.Policy), s.State.Policy)...)
 	}
 	all = append(all, failover.RemoteConditions(s)...)
-	if !s.State.Roles[s.Self].IsMaster() { // a master has a coordinator.VolumeMonitor
+	if !s.IsMaster() { // a master has a coordinator.VolumeMonitor
 		for _, id := range view.unreachable(slices.Sorted(maps.Keys(s.State.Names))) {
 			all = append(all, coordinator.UnknownVolumes(s, id, "this node is not a master").List()...)
 		}
@@ -94,19 +94,18 @@ type siteView struct {
 	etcdFull bool
 	// isStarting is set for reconnectTime.
 	isStarting bool
-	// waiting is what the role planner is waiting for. It is set only on the coordinator.
-	waiting condition.List
+	// reported are the controllers' conditions. On the coordinator, they include what the role planner waits for.
+	reported condition.List
 }
 
 func (v siteView) conditions() condition.List {
-	all := append(v.ledgerConditions(), v.overlapConditions()...)
-	all = slices.Concat(all, v.waiting, v.identityConflicts())
+	all := slices.Concat(v.ledgerConditions(), v.overlapConditions(), v.identityConflicts())
 	if v.founded && !v.status.HasQuorum {
 		return append(all, v.quorumConditions()...)
 	}
 	all = append(all, v.etcdCondition().List()...)
 	all = append(all, v.describeUnreachable(v.unexplainedAbsences())...)
-	isPlanned := v.waiting.Has(condition.MasterSlotsOpen) || v.waiting.Has(condition.MasterSlotsRequireNodes)
+	isPlanned := v.reported.Has(condition.MasterSlotsOpen) || v.reported.Has(condition.MasterSlotsRequireNodes)
 	if v.founded && !isPlanned {
 		all = append(all, checks.MissingVoter(v.state).List()...)
 	}
@@ -137,7 +136,7 @@ func (v siteView) unexplainedAbsences() []roles.NodeID {
 			isAboutLoss := c.Type == condition.TypeControlPlaneDegraded || c.Code == condition.ReplacementBlocked
 			return c.Node == string(m.ID) && isAboutLoss
 		}
-		if !slices.ContainsFunc(v.waiting, explains) {
+		if !slices.ContainsFunc(v.reported, explains) {
 			ids = append(ids, m.ID)
 		}
 	}

@@ -107,7 +107,7 @@ func TestSiteConditions_DescribeSiteProblems(t *testing.T) {
 		"what the planner waits for names whom it is about": {
 			siteView: siteView{
 				self: n(1), founded: true, status: voter, health: alive(1, 2),
-				waiting: planned,
+				reported: planned,
 			},
 			want: append(slices.Clone(planned), unreachable(3)),
 		},
@@ -152,7 +152,7 @@ func TestSiteConditions_DescribeSiteProblems(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			v := c.siteView
 			v.state = state
-			require.Equal(t, c.want, v.conditions())
+			require.Equal(t, c.want, slices.Concat(v.reported, v.conditions()))
 		})
 	}
 }
@@ -168,7 +168,7 @@ func TestSiteConditions_DegradeTheSiteButNotTheNode(t *testing.T) {
 		"one master, as configured":  {func(v *siteView) { remove(v); v.state.Policy = roles.DefaultPolicy() }, nil},
 		"a master was removed":       {remove, []condition.Code{condition.MasterSlotsOpen}},
 		"the planner knows more about the vacancy": {
-			func(v *siteView) { remove(v); v.waiting = condition.MasterSlotsRequireNodes.New().List() },
+			func(v *siteView) { remove(v); v.reported = condition.MasterSlotsRequireNodes.New().List() },
 			[]condition.Code{condition.MasterSlotsRequireNodes},
 		},
 		"a worker is offline": {
@@ -176,7 +176,7 @@ func TestSiteConditions_DegradeTheSiteButNotTheNode(t *testing.T) {
 		},
 		"the planner knows more about an offline master": {
 			func(v *siteView) {
-				v.health["b"], v.waiting = roles.Health{}, condition.ReplacementScheduled.New().About("b").List()
+				v.health["b"], v.reported = roles.Health{}, condition.ReplacementScheduled.New().About("b").List()
 			},
 			[]condition.Code{condition.ReplacementScheduled},
 		},
@@ -201,7 +201,7 @@ func TestSiteConditions_DegradeTheSiteButNotTheNode(t *testing.T) {
 			v.state.Policy.Witness = witness
 			v.state.Tiebreaker = &roles.Tiebreaker{N: 1, Masters: [2]roles.NodeID{"a", "b"}, Witness: witness}
 			c.change(&v)
-			require.Equal(t, c.want, v.conditions().Codes())
+			require.Equal(t, c.want, slices.Concat(v.reported, v.conditions()).Codes())
 		})
 	}
 }

@@ -113,27 +113,32 @@ func elementsOf(v reflect.Value) []reflect.Value {
 	return all
 }
 
-// The loop records what a controller reads from its snapshot. It cannot record what the controller reads through its
-// dependencies, so this test follows them.
-func TestControllers_DeclareAccessToPeers(t *testing.T) {
+// stoppedMember returns an agent that booted from a slot and ran in a site, so that all its controllers can be wired.
+func stoppedMember(t *testing.T) *testAgent {
 	a := newTestAgent(t, "member", loopbackConfig(testToken(t), "", 1))
 	a.opts.Slots = trialSlots{}
 	a.opts.Reboot = func(context.Context) error { return errors.New("never") }
 	a.start()
 	a.waitUntil("running", func() bool { return a.phase().Phase == api.PhaseRunning })
 	a.stop()
+	return a
+}
+
+// The loop records what a controller reads from its snapshot. It cannot record what the controller reads through its
+// dependencies, so this test follows them.
+func TestControllers_DeclareAccessToPeers(t *testing.T) {
+	a := stoppedMember(t)
 	a.resolverMonitor.Probe = network.ProbeResolver // instead of the test's closure
 
 	for _, c := range a.member.Load().controllers() {
-		info := c.Info()
-		if !info.TakesSnapshot() {
+		if c.Input == controller.NoSnapshot {
 			continue // every change wakes it
 		}
-		path, found := peerSearch{visited: map[visit]bool{}}.find(reflect.ValueOf(c))
+		path, found := peerSearch{visited: map[visit]bool{}}.find(reflect.ValueOf(c.Reconciler))
 		if found {
-			assert.True(t, info.WatchesPeers, "%s must set WatchesPeers, because of %T%s", info.Name, c, path)
+			assert.True(t, c.WatchesPeers, "%s must set WatchesPeers, because of %T%s", c.Name, c.Reconciler, path)
 		} else {
-			assert.False(t, info.WatchesPeers, "%s sets WatchesPeers without need", info.Name)
+			assert.False(t, c.WatchesPeers, "%s sets WatchesPeers without need", c.Name)
 		}
 	}
 }

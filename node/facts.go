@@ -28,46 +28,37 @@ type factPublisher struct {
 // fact, so a starting node should not publish each of its steps.
 const largeSiteFactInterval = time.Second
 
-// Info implements [controller.Controller].
-func (*factPublisher) Info() controller.Info {
-	return controller.Info{
-		Name: "facts", Description: "Publishes this node's facts to its peers when they change.",
-		Scope: controller.Machine, Period: time.Minute,
-		MinInterval: controller.Debounce, // the site waits for these facts, especially while the machine is busy
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (p *factPublisher) Reconcile(ctx context.Context, _ *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (p *factPublisher) Reconcile(ctx context.Context, _ *site.Snapshot) (controller.Result, error) {
 	a := p.agent
 	if len(a.members().Topology().Hubs()) > 0 {
 		if err := process.Sleep(ctx, time.Until(p.lastRun.Add(largeSiteFactInterval))); err != nil {
-			return nil, err
+			return controller.Result{}, err
 		}
 	}
 	p.lastRun = time.Now()
 	f := site.Facts{Conflict: a.factCache.InConflict(a.identity.ID())}
 	if err := a.localAddrs.ReportFacts(ctx, &f); err != nil {
-		return nil, fmt.Errorf("observe this node: %w", err)
+		return controller.Result{}, fmt.Errorf("observe this node: %w", err)
 	}
 	a.reportFacts(&f)
+	a.loop.ReportFacts(&f)
 	a.mesh.ReportFacts(&f)
 	a.bootAssessor.ReportFacts(&f)
-	a.resolverMonitor.ReportFacts(&f)
 	if m := a.member.Load(); m != nil {
 		m.reportFacts(&f)
 	}
 	if err := a.factCache.Publish(f.Bounded()); err != nil {
-		return nil, fmt.Errorf("publish facts: %w", err)
+		return controller.Result{}, fmt.Errorf("publish facts: %w", err)
 	}
 	if f.Conflict {
-		return condition.IdentityConflict.New().List(), nil
+		return controller.Result{Conditions: condition.IdentityConflict.New().List()}, nil
 	}
 	lan, err := a.localAddrs.Interfaces().CheckLAN()
 	if err == nil && lan.IsZero() {
 		lan, err = a.localAddrs.Interfaces().CheckFamilies()
 	}
-	return lan.List(), err
+	return controller.Result{Conditions: lan.List()}, err
 }
 
 // reportFacts adds the facts that do not depend on site membership.
@@ -99,23 +90,12 @@ func (m *siteMember) reportFacts(f *site.Facts) {
 		f.Rollout.K3s = skew.Parse(f.Kubernetes.Version)
 	}
 	m.k3s.ReportFacts(f)
-	m.nodeMetadata.ReportFacts(f)
 	m.policies.ReportFacts(f)
 	m.configuration.ReportFacts(f)
 	m.tiebreaker.ReportFacts(f)
 	m.vip.ReportFacts(f)
-	m.backups.ReportFacts(f)
 	m.fetcher.ReportFacts(f)
-	m.imageCache.ReportFacts(f)
 	m.imageProxy.ReportFacts(f)
-	m.bundleMirror.ReportFacts(f)
-	m.usbWatcher.ReportFacts(f)
-	m.application.ReportFacts(f)
-	if m.ledger.IsLeader() {
-		m.leases.ReportFacts(f)
-	}
-	m.failover.ReportFacts(f)
-	m.clock.ReportFacts(f)
 	f.Ledger.Generation = m.ledger.Site().Generation
 	if m.shouldReportIndex() {
 		f.Ledger.Index = m.ledger.Index()

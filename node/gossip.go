@@ -20,29 +20,18 @@ import (
 // leaveTimeout limits the time for leaving a gossip pool.
 const leaveTimeout = 2 * time.Second
 
-// gossipController moves this node from the gossip of unjoined nodes to its site's, once the site exists. Then it
-// reports unreachable nodes to the ledger.
-type gossipController struct{ member *siteMember }
-
-// Info implements [controller.Controller].
-func (gossipController) Info() controller.Info {
-	return controller.Info{
-		Name: "gossip", Scope: controller.Member, Period: time.Minute, Input: controller.NoSnapshot,
-		Description: "Joins the site's gossip, and reports unreachable nodes to the ledger.",
-	}
-}
-
 // label names the site and its generation in protocol IDs, so that the nodes of another one cannot take part.
 func (m *siteMember) label() string {
 	own := m.ledger.Site()
 	return fmt.Sprintf("site-%s-%s", own.ID, generations.Format(own.Generation))
 }
 
-// Reconcile implements [controller.Controller].
-func (c gossipController) Reconcile(ctx context.Context, _ *site.Snapshot) (condition.List, error) {
-	m, a := c.member, c.member.agent
+// joinGossip joins the site's gossip, and reports unreachable nodes to the ledger. Until the site exists, the node stays in
+// the gossip of unjoined nodes.
+func joinGossip(ctx context.Context, m *siteMember, _ *site.Snapshot) (controller.Result, error) {
+	a := m.agent
 	if !m.isFounded() {
-		return m.waitingForFounding(), nil
+		return controller.Result{Conditions: m.waitingForFounding()}, nil
 	}
 	label := m.label()
 	m.AdvertiseSite()
@@ -52,7 +41,7 @@ func (c gossipController) Reconcile(ctx context.Context, _ *site.Snapshot) (cond
 				m.ledger.ReportDead(s.ID, s.Since)
 			}
 		}
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	if a.gossipLabel == label {
 		// The ledger was reopened after a failed recovery. Two pools with one label would receive each other's streams.
@@ -63,7 +52,7 @@ func (c gossipController) Reconcile(ctx context.Context, _ *site.Snapshot) (cond
 		Topology: m.members.Topology, RequestSubstitutes: a.discovery.RequestSubstitutes, Log: a.log,
 	})
 	if err != nil {
-		return nil, err
+		return controller.Result{}, err
 	}
 	previous := a.gossip.Swap(gossip)
 	a.gossipLabel = label
@@ -71,7 +60,7 @@ func (c gossipController) Reconcile(ctx context.Context, _ *site.Snapshot) (cond
 	a.facts.SetMembership(m.members.Status)
 	m.gossip.Store(gossip)
 	m.leaveGossip(ctx, previous)
-	return nil, nil
+	return controller.Result{}, nil
 }
 
 // leaveGossip leaves and closes a gossip pool, which may be nil.

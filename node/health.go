@@ -1,12 +1,15 @@
 package node
 
 import (
+	"time"
+
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/checks"
+	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/p2p"
 )
 
@@ -19,15 +22,30 @@ func (m *siteMember) healthControllers() []controller.Controller {
 		Application: m.application, Configuration: m.commands(),
 		Probers:   map[api.CheckName]*checks.Prober{api.CheckDisks: a.diskProber},
 		Addons:    checks.NewProber(api.CheckAddons, checks.Addons{K3s: a.distro, Cluster: cluster}),
-		Workloads: &checks.Workloads{K3s: a.distro, Cluster: cluster},
+		Workloads: &checks.Workloads{Cluster: cluster},
 	}
 	for name, probe := range m.probes() {
 		m.health.Probers[name] = checks.NewProber(name, probe)
 	}
 	a.host.Handle(checks.Protocol, p2p.AccessMember, m.health.HandleStream)
 	return []controller.Controller{
-		m.health, &checks.Reporter{Monitor: m.health, Mesh: a.host}, &checks.RingTrial{Env: m.env(), Monitor: m.health},
-		m.health.Workloads,
+		{
+			Name: "health", Reconciler: m.health, Input: controller.PartialSnapshot,
+			Period: checks.EvaluationPeriod, MinInterval: time.Second, WatchesPeers: true,
+		},
+		{
+			Name: "health-report", Scope: multiNodeSites, Input: controller.PartialSnapshot,
+			Period: checks.EvaluationPeriod, MinInterval: time.Second, WatchesPeers: true,
+			Reconciler: &checks.Reporter{Monitor: m.health, Mesh: a.host},
+		},
+		{
+			Name: "ring-trial", Scope: controller.Masters, MinInterval: time.Second, WatchesPeers: true,
+			Reconciler: &checks.RingTrial{Env: m.env(), Monitor: m.health},
+		},
+		{
+			Name: "workloads", Scope: a.servingCoordinator(), Period: health.Interval, MinInterval: health.Interval / 2,
+			Reconciler: m.health.Workloads,
+		},
 	}
 }
 

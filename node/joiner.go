@@ -86,9 +86,13 @@ func (a *Agent) foundOrJoinSite(ctx context.Context) (*ledger.Ledger, error) {
 	var waiting sync.WaitGroup
 	defer waiting.Wait()
 	defer cancel()
-	a.loop.Start(ctx, &waiting, nil, j)
+	a.loop.Start(ctx, &waiting, nil, j.controller())
 	waiting.Go(func() { j.collectFacts(ctx) })
 	return j.run(ctx)
+}
+
+func (j *joiner) controller() controller.Controller {
+	return controller.Controller{Name: "join", Reconciler: j, Period: time.Second}
 }
 
 // unjoinedPeers returns the connected peers that have no site.
@@ -380,35 +384,27 @@ func (j *joiner) canJoin() bool {
 	return !founded && !founding.HasPromised()
 }
 
-// Info implements [controller.Controller].
-func (*joiner) Info() controller.Info {
-	return controller.Info{
-		Name: "join", Scope: controller.Machine, Period: time.Second,
-		Description: "Reports why a node has not joined a site yet, and sets its phase.",
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (j *joiner) Reconcile(context.Context, *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (j *joiner) Reconcile(context.Context, *site.Snapshot) (controller.Result, error) {
 	a := j.agent
 	sites := a.sites.Current()
 	if len(sites) > 1 {
 		conflicts := a.sites.Conflicts()
 		a.sites.Report(conflicts)
 		a.setPhase(api.PhaseBlocked, condition.First(conflicts...))
-		return conflicts, nil
+		return controller.Result{Conditions: conflicts}, nil
 	}
 	a.sites.Report(nil)
 	if len(sites) == 1 && j.canJoin() {
 		refusal, _ := j.lastRefusal.Load().(condition.Condition)
-		return condition.First(refusal, condition.EnrolmentPending.New("site", sites[0].ID)).List(), nil
+		return controller.Result{Conditions: condition.First(refusal, condition.EnrolmentPending.New("site", sites[0].ID)).List()}, nil
 	}
 	if j.wasMember {
-		return condition.LedgerLost.New("directory", a.ledgerConfig.Dir).List(), nil
+		return controller.Result{Conditions: condition.LedgerLost.New("directory", a.ledgerConfig.Dir).List()}, nil
 	}
 	if j.isPending() && j.canJoin() {
 		a.setPhase(api.PhaseSearching, condition.Condition{})
-		return condition.PendingSiteUnreachable.New("duration", pendingFoundingDelay).List(), nil
+		return controller.Result{Conditions: condition.PendingSiteUnreachable.New("duration", pendingFoundingDelay).List()}, nil
 	}
 	waiting := a.founding.Load().WaitReasons()
 	if len(waiting) > 0 && len(a.host.Peers()) == 0 {
@@ -419,7 +415,7 @@ func (j *joiner) Reconcile(context.Context, *site.Snapshot) (condition.List, err
 	} else {
 		a.setPhase(api.PhaseFounding, condition.Condition{})
 	}
-	return waiting, nil
+	return controller.Result{Conditions: waiting}, nil
 }
 
 // alivePeers returns the nodes that can take part in the bootstrap protocol: those without a site, and connected

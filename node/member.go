@@ -11,13 +11,10 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/application"
-	"github.com/muster-edge/muster/node/controller/bundles"
 	"github.com/muster-edge/muster/node/controller/checks"
-	"github.com/muster-edge/muster/node/controller/clock"
 	"github.com/muster-edge/muster/node/controller/configuration"
 	"github.com/muster-edge/muster/node/controller/coordinator"
 	"github.com/muster-edge/muster/node/controller/disk"
-	"github.com/muster-edge/muster/node/controller/failover"
 	"github.com/muster-edge/muster/node/controller/fetcher"
 	"github.com/muster-edge/muster/node/controller/imageshare"
 	"github.com/muster-edge/muster/node/controller/kubernetes"
@@ -52,32 +49,24 @@ type siteMember struct {
 	gossip atomic.Pointer[membership.Membership]
 
 	// Controllers that other components call.
-	coordinator   *coordinator.Controller
 	secrets       *member.Secrets
 	restart       *restart.Controller
 	k3s           *kubernetes.Controller
 	nodeMetadata  *kubernetes.NodeMetadata
-	clock         *clock.Controller
 	vip           *vip.Controller
-	failover      *failover.Controller
 	policies      *coordinator.AdmissionPolicies
 	drainer       *kubernetes.NodeDrainer
 	k3sRestarter  *kubernetes.Restarter
 	osUpgrade     *osupgrade.Controller
 	configuration *configuration.Controller
 	application   *application.Controller
-	leases        *coordinator.LeaseScheduler
 	startupGate   *kubernetes.StartupGate
 	generation    *recovery.Follower
 	conflicts     *merge.ConflictResolver
 	tiebreaker    *tiebreaker.Controller
 	witness       *tiebreaker.WitnessLocator
-	backups       *kubernetes.DatastoreBackup
 	fetcher       *fetcher.Fetcher
-	imageCache    *imageshare.Cache
 	imageProxy    *imageshare.Proxy
-	bundleMirror  *bundles.Mirror
-	usbWatcher    *imageshare.USBWatcher
 	health        *checks.Monitor
 	peerUnlock    *disk.PeerUnlock
 
@@ -95,7 +84,6 @@ func (m *siteMember) run(ctx context.Context) (err error) {
 	controllers := m.controllers()
 	a.member.Store(m)
 	a.markSiteLoaded()
-	defer func() { err = errors.Join(err, m.bundleMirror.Close()) }()
 	defer func() { err = errors.Join(err, l.Close()) }()
 	a.setPhase(api.PhaseJoining, condition.Condition{})
 	if err := network.SaveID(a.opts.StateDir, a.opts.Config.P2P.NetworkID); err != nil {
@@ -108,7 +96,6 @@ func (m *siteMember) run(ctx context.Context) (err error) {
 
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
-	defer m.failover.Close()
 	defer running.Wait()
 	defer cancel()
 	a.forward(ctx, l.Changed)
@@ -153,31 +140,19 @@ func (m *siteMember) AdvertiseSite() {
 
 func (m *siteMember) self() roles.NodeID { return site.NodeID(m.agent.identity.ID()) }
 
-// phaseController derives the phase of a member.
-type phaseController struct{ member *siteMember }
-
-// Info implements [controller.Controller].
-func (phaseController) Info() controller.Info {
-	return controller.Info{
-		Name: "phase", Description: "Derives the node's phase from its role, its mesh address and the state of K3s.",
-		Scope: controller.Member, Period: 20 * time.Second,
-		WatchesPeers: true,
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (c phaseController) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, error) {
-	phase, reason := c.phase(s)
-	c.member.agent.setPhase(phase, reason)
+// derivePhase derives the node's phase from its role, its mesh address and the state of K3s.
+func derivePhase(_ context.Context, m *siteMember, s *site.Snapshot) (controller.Result, error) {
+	phase, reason := m.phase(s)
+	m.agent.setPhase(phase, reason)
 	if phase == api.PhaseJoining && s.IsFounded() {
-		return planner.Explain(s.InputSince(c.member.startedAt, time.Now()), s.Self), nil
+		return controller.Result{Conditions: planner.Explain(s.InputSince(m.startedAt, time.Now()), s.Self)}, nil
 	}
-	return nil, nil
+	return controller.Result{}, nil
 }
 
-func (c phaseController) phase(s *site.Snapshot) (api.Phase, condition.Condition) {
+func (m *siteMember) phase(s *site.Snapshot) (api.Phase, condition.Condition) {
 	var none condition.Condition
-	a := c.member.agent
+	a := m.agent
 	address, role, k3s := s.State.Addresses[s.Self], s.State.Roles[s.Self], a.distro.State()
 	switch {
 	case roles.IsRemoved(s.View, s.Self):
@@ -197,7 +172,7 @@ func (c phaseController) phase(s *site.Snapshot) (api.Phase, condition.Condition
 	if s.IsEtcdFull() {
 		reason = condition.EtcdFull.New()
 	}
-	if c.member.k3s.WasReady() {
+	if m.k3s.WasReady() {
 		return api.PhaseUnready, reason
 	}
 	return api.PhaseInstalling, reason

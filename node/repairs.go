@@ -58,16 +58,9 @@ func (a *Agent) repairController() *repairController {
 	}
 }
 
-// Info implements [controller.Controller].
-func (*repairController) Info() controller.Info {
-	return controller.Info{
-		Name: "repairs", Scope: controller.Machine, Period: 5 * time.Minute, MinInterval: time.Second,
-		Description: "Reports the damaged files that the node has replaced, and keeps a spare of its configuration.",
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (r *repairController) Reconcile(ctx context.Context, _ *site.Snapshot) (all condition.List, _ error) {
+// Reconcile implements [controller.Reconciler].
+func (r *repairController) Reconcile(ctx context.Context, _ *site.Snapshot) (controller.Result, error) {
+	var all condition.List
 	for _, record := range r.journal.Recent() {
 		when := record.Time.UTC().Format(time.DateTime)
 		cause := sanitize.Line(record.Cause)
@@ -79,5 +72,5 @@ func (r *repairController) Reconcile(ctx context.Context, _ *site.Snapshot) (all
 			r.Event("state-corrupt", message, cause, c)
 		}
 	}
-	return all, r.guard.Keep(ctx)
+	return controller.Result{Conditions: all}, r.guard.Keep(ctx)
 }

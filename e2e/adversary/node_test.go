@@ -13,7 +13,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/trial"
 	"github.com/muster-edge/muster/internal/host"
@@ -38,11 +37,14 @@ import (
 
 var discardLog = slog.New(slog.DiscardHandler)
 
+type stepFunc = func(context.Context, *site.Snapshot) error
+
 // periodic returns a controller that calls step.
-func periodic(step func(context.Context, *site.Snapshot) error) controller.Controller {
-	return controller.Func(controller.Info{}, func(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-		return nil, step(ctx, s)
-	})
+func periodic(step stepFunc) controller.Controller {
+	reconcile := func(ctx context.Context, step stepFunc, s *site.Snapshot) (controller.Result, error) {
+		return controller.Result{}, step(ctx, s)
+	}
+	return controller.Controller{Reconciler: controller.Func(reconcile, step)}
 }
 
 // node is a machine. Its agent runs from start to stop.
@@ -159,8 +161,8 @@ func (n *node) run(ctx context.Context) error {
 func (a *agent) reconcile(ctx context.Context, c controller.Controller) {
 	for {
 		snap, _ := a.watch.Snapshot()
-		if inScope := c.Info().Scope != controller.Coordinator || snap.IsCoordinator(); inScope && snap.IsFounded() {
-			_, _ = c.Reconcile(ctx, snap) // the agent retries every error, too
+		if inScope := c.Scope.Includes == nil || c.Scope.Includes(snap); inScope && snap.IsFounded() {
+			_, _ = c.Reconciler.Reconcile(ctx, snap) // the agent retries every error, too
 		}
 		select {
 		case <-ctx.Done():
@@ -181,16 +183,16 @@ func (a *agent) Reopen(ctx context.Context, change func(ledger.Config) error) er
 func (n *node) honestControllers(a *agent) []controller.Controller {
 	l, env := a.ledger, controllertest.Env(a.ledger)
 	return []controller.Controller{
-		&recovery.Follower{Env: env, Generations: l, Host: a.host, Member: a},
-		&member.Enrolment{Env: env, Registrar: l, Request: n.request},
-		&coordinator.Controller{Env: env},
-		&member.Secrets{Env: env, Identity: n.identity},
-		&member.VoterController{Env: env, Raft: l},
-		&coordinator.Replacement{Env: env, Raft: l, Site: a.watch, K3s: &controllertest.K3s{}},
-		&coordinator.LeaseScheduler{Env: env},
-		&settings.Controller{Env: env, Config: new(config.Config)},
-		&coordinator.ConfigPromoter{Env: env},
-		&coordinator.FeatureLevel{Env: env},
+		{Reconciler: &recovery.Follower{Env: env, Generations: l, Host: a.host, Member: a}},
+		{Reconciler: &member.Enrolment{Env: env, Registrar: l, Request: n.request}},
+		{Reconciler: controller.PerTerm(coordinator.Controller{Env: env}), Scope: controller.Coordinator},
+		{Reconciler: &member.Secrets{Env: env, Identity: n.identity}},
+		{Reconciler: &member.VoterController{Env: env, Raft: l}},
+		{Reconciler: &coordinator.Replacement{Env: env, Raft: l, Site: a.watch, K3s: &controllertest.K3s{}}, Scope: controller.Coordinator},
+		{Reconciler: controller.PerTerm(coordinator.LeaseScheduler{Env: env}), Scope: controller.Coordinator},
+		{Reconciler: &settings.Controller{Env: env, Config: new(config.Config)}},
+		{Reconciler: controller.Func(coordinator.PromoteConfiguration, env), Scope: controller.Coordinator},
+		{Reconciler: controller.Func(coordinator.RaiseFeatureLevel, env), Scope: controller.Coordinator},
 		periodic(func(ctx context.Context, s *site.Snapshot) error { return n.upgrade(ctx, a, s) }),
 		periodic(func(_ context.Context, s *site.Snapshot) error {
 			n.world.checkInvariants(n, a, s)

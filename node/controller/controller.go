@@ -1,9 +1,8 @@
-// Package controller defines the Controller interface and the loop that runs controllers.
+// Package controller defines the agent's controllers, and the loop that runs them.
 //
-// A controller owns one aspect of the node or the site, and reconciles it with the ledger and the facts. It reads an
-// immutable [site.Snapshot], acts through its [Env] and small interfaces that it declares itself, and returns
-// conditions. The controllers are in the subpackages. Package node wires them together, and docs/reference/controllers.md lists
-// them.
+// A controller owns one aspect of the node or the site. Its [Reconciler] reads an immutable [site.Snapshot], acts through
+// its [Env] and small interfaces that it declares itself, and returns a [Result]. The reconcilers are in the subpackages.
+// Package node lists them as [Controller] values, from which docs/reference/controllers.md is generated.
 package controller
 
 import (
@@ -16,77 +15,77 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Controller reconciles one aspect of the node or the site.
-type Controller interface {
-	Info() Info
-	// Reconcile takes the next steps toward the desired state, and returns what is wrong or pending. It must be
-	// idempotent. The loop never calls it concurrently with itself, and retries after an error.
-	Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error)
+// Reconciler does a controller's work.
+type Reconciler interface {
+	// Reconcile takes the next steps toward the desired state. It must be idempotent. The loop never calls it
+	// concurrently with itself. After an error, the loop stores the result too, reports the error and retries.
+	Reconcile(ctx context.Context, s *site.Snapshot) (Result, error)
 }
 
-// Poller is a [Controller] that at times must run more often than its period, which then costs an idle node nothing.
-type Poller interface {
-	// IsPolling reports whether the next run is due after [PollInterval]. The loop calls it after each run.
-	IsPolling() bool
+// Result is the outcome of one run. The loop keeps it until the next run, or until the node leaves the controller's scope.
+type Result struct {
+	// Conditions are what is wrong or pending.
+	Conditions condition.List
+	// Facts assigns the controller's part of the node's facts. Other goroutines call it, so it must use only values that
+	// no longer change. If it is nil, the facts of the previous run remain.
+	Facts func(*site.Facts)
+	// Next, if set, is the longest time until the next run. A controller sets it while it waits for something.
+	Next time.Duration
 }
 
-// PollInterval is the pause between the runs of a [Poller] while it polls.
-const PollInterval = time.Second
-
-// Idler is a [Controller] that at times has nothing to do until one of its inputs changes, for example on a worker. It
-// then runs every [IdlePeriod], instead of once per period.
-type Idler interface {
-	// IsIdle reports whether the passage of time alone cannot give the controller work. The loop calls it after each
-	// run that returned neither conditions nor an error, with the same snapshot.
-	IsIdle(s *site.Snapshot) bool
+// ReportedFacts returns facts in which only the result's part is set.
+func (r Result) ReportedFacts() *site.Facts {
+	var f site.Facts
+	if r.Facts != nil {
+		r.Facts(&f)
+	}
+	return &f
 }
 
-// IdlePeriod is the period of an idle [Idler], and of a [Coordinator] controller on other nodes.
-const IdlePeriod = time.Minute
-
-// Info is what a controller declares about itself. It is constant.
-type Info struct {
+// Controller tells the loop where and when to run a reconciler. Every controller runs when the ledger, this node's facts
+// or its K3s change.
+type Controller struct {
 	// Name appears in logs and conditions. It is lower case, with hyphens.
-	Name string
-	// Description is one sentence for docs/reference/controllers.md.
-	Description string
-	Scope       Scope
-	// Period is the time between two runs while nothing changes. A change starts a run earlier.
+	Name       string
+	Reconciler Reconciler
+	Scope      Scope
+	Input      Input
+	// Period is the time between two runs while nothing changes. Zero means [DefaultPeriod].
 	Period time.Duration
 	// MinInterval is the minimum time between two runs. If it is zero, the pause is derived from the duration of the
 	// last run.
 	MinInterval time.Duration
-	// PollInterval, if set, replaces [PollInterval] for a [Poller].
-	PollInterval time.Duration
-	Input        Input
-	// WatchesStaging also triggers a run when image staging makes progress. Controllers that do not set it ignore those
-	// updates.
+	// WatchesStaging also starts a run when image staging makes progress.
 	WatchesStaging bool
-	// WatchesPeers must be set if the controller can learn of other nodes' facts, liveness or connections by other
+	// WatchesPeers must be set if the reconciler can learn of other nodes' facts, liveness or connections by other
 	// means than its snapshot. TestControllers_DeclareAccessToPeers checks that. See [Loop.Peers].
 	WatchesPeers bool
+	// Close, if set, is called after the last run.
+	Close func()
 }
 
-// TakesSnapshot reports whether the controller is given a snapshot.
-func (i Info) TakesSnapshot() bool { return i.Scope != Machine && i.Input != NoSnapshot }
-
-// ProbeInterval is the MinInterval of controllers that probe the machine.
-const ProbeInterval = 2 * time.Second
-
-// Scope determines when a controller runs.
-type Scope string
-
 const (
-	// Machine controllers run whether or not the machine has joined a site. Their snapshot is nil.
-	Machine Scope = "machine"
-	// Member controllers run on every node of a site.
-	Member Scope = "member"
-	// Coordinator controllers run only while the node is the coordinator. [site.Snapshot.LeaderSince] changes with
-	// each term.
-	Coordinator Scope = "coordinator"
+	// DefaultPeriod suits a controller that gets work only from a change of its inputs.
+	DefaultPeriod = time.Minute
+	// ProbeInterval is the MinInterval of controllers that probe the machine.
+	ProbeInterval = 2 * time.Second
 )
 
-// Input selects the snapshot that a site's controller needs.
+// Scope determines on which nodes a controller runs. The zero value is every node.
+type Scope struct {
+	// Name describes those nodes in the documentation.
+	Name string
+	// Includes reports whether this node is one of them now.
+	Includes func(*site.Snapshot) bool
+}
+
+// The common scopes.
+var (
+	Masters     = Scope{"masters", (*site.Snapshot).IsMaster}
+	Coordinator = Scope{"coordinator", (*site.Snapshot).IsCoordinator}
+)
+
+// Input selects the snapshot that a controller needs.
 type Input int
 
 const (
@@ -103,7 +102,7 @@ type Env struct {
 	Agent
 
 	Log *slog.Logger
-	// Ledger is nil for [Machine] controllers.
+	// Ledger is nil for the controllers that also run outside a site.
 	Ledger site.Proposer
 }
 
@@ -117,24 +116,49 @@ type Agent interface {
 	// Event adds to the node's event log, and notifies webhooks. The kinds are listed in package config. conditions
 	// are those that the event announces, if any.
 	Event(kind, message, reason string, conditions ...condition.Condition)
-	// Changed makes the loop run all controllers and publish the node's facts again.
+	// Changed makes the loop run all controllers and publish the node's facts again. It announces a change that no
+	// [Result] carries, such as one that an API call made.
 	Changed()
 	// NodeName returns the name by which users know a node.
 	NodeName(id roles.NodeID) string
 }
 
-// Func returns a controller that calls reconcile.
-func Func(info Info, reconcile func(context.Context, *site.Snapshot) (condition.List, error)) Controller {
-	return funcController{info, reconcile}
+// Func returns a reconciler without state, which calls reconcile with its one dependency, such as an [Env].
+func Func[D any](reconcile func(context.Context, D, *site.Snapshot) (Result, error), dependency D) Reconciler {
+	return function[D]{reconcile, dependency}
 }
 
-type funcController struct {
-	info      Info
-	reconcile func(context.Context, *site.Snapshot) (condition.List, error)
+type function[D any] struct {
+	reconcile  func(context.Context, D, *site.Snapshot) (Result, error)
+	dependency D
 }
 
-func (c funcController) Info() Info { return c.info }
-
-func (c funcController) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-	return c.reconcile(ctx, s)
+func (f function[D]) Reconcile(ctx context.Context, s *site.Snapshot) (Result, error) {
+	return f.reconcile(ctx, f.dependency, s)
 }
+
+// PerTerm returns a reconciler that starts again from a copy of initial with each of this node's terms as coordinator,
+// and whenever the node returns to the controller's scope. What it observed before may be outdated by then.
+func PerTerm[T any, P reconcilerPointer[T]](initial T) Reconciler {
+	return &perTerm[T, P]{initial: initial, current: initial}
+}
+
+type reconcilerPointer[T any] interface {
+	*T
+	Reconciler
+}
+
+type perTerm[T any, P reconcilerPointer[T]] struct {
+	initial, current T
+	leaderSince      time.Time
+}
+
+func (p *perTerm[T, P]) Reconcile(ctx context.Context, s *site.Snapshot) (Result, error) {
+	if !s.LeaderSince.Equal(p.leaderSince) {
+		p.leaderSince = s.LeaderSince
+		p.reset()
+	}
+	return P(&p.current).Reconcile(ctx, s)
+}
+
+func (p *perTerm[T, P]) reset() { p.current = p.initial }

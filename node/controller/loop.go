@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/backoff"
 	"github.com/muster-edge/muster/internal/notify"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/node/site"
@@ -24,23 +26,25 @@ const (
 	Debounce       = 50 * time.Millisecond
 	debounceFactor = 10
 	maxDebounce    = time.Second
-	// minRetry and maxRetry bound the exponential backoff after an error.
-	minRetry = time.Second
-	maxRetry = 30 * time.Second
+	// minAlignedPause keeps the short pauses of a failover or a probe exact.
+	minAlignedPause = 5 * time.Second
 )
+
+// retryPolicy is the backoff after an error.
+var retryPolicy = backoff.Policy{Min: time.Second, Max: 30 * time.Second}
 
 // SnapshotSource supplies snapshots; *site.Watcher implements it. With an error, the snapshot has the records that could be decoded.
 type SnapshotSource interface {
 	Snapshot() (*site.Snapshot, error)
 }
 
-// Loop runs controllers, each in a goroutine, and keeps their latest conditions.
+// Loop runs controllers, each in a goroutine, and keeps their latest results.
 type Loop struct {
-	// Staging wakes the controllers that set [Info.WatchesStaging].
+	// Staging wakes the controllers that set [Controller.WatchesStaging].
 	Staging notify.Notifier
 	// Peers signals a change of other nodes' facts, liveness or connections. Those are the changes whose number grows
 	// with the site, so they wake only the controllers that may depend on them: those that read them from the snapshot
-	// in their last run, have no snapshot, set [Info.WatchesPeers] or are waiting for something.
+	// in their last run, have no snapshot, set [Controller.WatchesPeers] or are waiting for something.
 	Peers notify.Notifier
 
 	runs    atomic.Uint64
@@ -55,22 +59,12 @@ type Loop struct {
 
 // runner is the state of one running controller.
 type runner struct {
-	controller Controller
-	info       Info
-	site       SnapshotSource
-	conditions condition.List // guarded by Loop.mu
-	backoff    time.Duration
-	lastError  string
-}
+	Controller
 
-// result is the outcome of one run.
-type result struct {
-	conditions condition.List
-	err        error
-	// period is the time until the next run if nothing changes, and err is nil.
-	period time.Duration
-	// needsPeers means that a notification of [Loop.Peers] starts the next run.
-	needsPeers bool
+	site      SnapshotSource
+	result    Result // written under Loop.mu
+	failures  int
+	lastError string
 }
 
 // NewLoop returns a loop that runs its controllers after each notification of changed.
@@ -78,12 +72,16 @@ func NewLoop(changed *notify.Notifier, log *slog.Logger) *Loop {
 	return &Loop{changed: changed, log: log, started: time.Now()}
 }
 
-// Start runs the controllers until ctx is cancelled, and adds them to group. s may be nil for [Machine] controllers.
+// Start runs the controllers until ctx is cancelled, and adds them to group. If s is nil, they get no snapshot.
 func (l *Loop) Start(ctx context.Context, group *sync.WaitGroup, s SnapshotSource, controllers ...Controller) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, c := range controllers {
-		r := &runner{controller: c, info: c.Info(), site: s}
+		c.Period = cmp.Or(c.Period, DefaultPeriod)
+		if s == nil {
+			c.Input = NoSnapshot
+		}
+		r := &runner{Controller: c, site: s}
 		l.running = append(l.running, r)
 		group.Go(func() {
 			defer l.remove(r)
@@ -93,97 +91,99 @@ func (l *Loop) Start(ctx context.Context, group *sync.WaitGroup, s SnapshotSourc
 }
 
 func (l *Loop) run(ctx context.Context, r *runner) {
+	if r.Close != nil {
+		defer r.Close()
+	}
 	for {
 		// Subscribe before the run, so that a change during it is not missed.
 		changed, peers := l.changed.Changed(), l.Peers.Changed()
 		var staging <-chan struct{}
-		if r.info.WatchesStaging {
+		if r.WatchesStaging {
 			staging = l.Staging.Changed()
 		}
 		start := time.Now()
-		res := l.reconcile(ctx, r)
-		if ctx.Err() != nil {
-			return
-		}
+		pause, needsPeers := l.reconcile(ctx, r)
 		debounce := min(max(Debounce, debounceFactor*time.Since(start)), maxDebounce)
-		earliest := time.Now().Add(cmp.Or(r.info.MinInterval, debounce))
-		l.record(r, res.conditions, res.err)
-		if !res.needsPeers {
+		earliest := time.Now().Add(cmp.Or(r.MinInterval, debounce))
+		if !needsPeers {
 			peers = nil
 		}
 		select {
 		case <-ctx.Done():
-			return
 		case <-changed:
 		case <-peers:
 		case <-staging:
-		case <-time.After(l.nextRun(ctx, r, res)):
+		case <-time.After(pause):
 		}
-		if process.Sleep(ctx, time.Until(earliest)) != nil {
+		if ctx.Err() != nil || process.Sleep(ctx, time.Until(earliest)) != nil {
 			return
 		}
 	}
 }
 
-// reconcile runs the controller once, if it is in scope and has its input.
-func (l *Loop) reconcile(ctx context.Context, r *runner) result {
+// reconcile runs the controller once, if the node is in its scope and has its input. It returns the time until the next
+// run if nothing changes, and whether a notification of [Loop.Peers] must end that time.
+func (l *Loop) reconcile(ctx context.Context, r *runner) (pause time.Duration, needsPeers bool) {
 	var (
 		s         *site.Snapshot
 		readPeers atomic.Bool
 	)
-	if r.info.TakesSnapshot() {
+	if r.Input != NoSnapshot {
 		current, err := r.site.Snapshot()
-		if err != nil && r.info.Input == CompleteSnapshot {
-			return result{conditions: condition.LedgerRecordUnreadable.New("error", err).List(), period: r.info.Period}
-		}
-		if r.info.Scope == Coordinator && !current.IsCoordinator() {
-			return result{period: IdlePeriod}
+		if err != nil && r.Input == CompleteSnapshot {
+			l.store(r, Result{Conditions: condition.LedgerRecordUnreadable.New("error", err).List()})
+			return l.align(r.Period), false
 		}
 		s = current.Track(&readPeers)
 	}
+	if r.Scope.Includes != nil && !r.Scope.Includes(s) {
+		l.reset(r)
+		return l.align(DefaultPeriod), readPeers.Load()
+	}
 	l.runs.Add(1)
-	res := result{period: r.info.Period}
-	res.conditions, res.err = r.controller.Reconcile(ctx, s)
+	result, err := r.Reconciler.Reconcile(ctx, s)
+	pause = cmp.Or(result.Next, l.align(r.Period))
+	if result.Next >= minAlignedPause {
+		pause -= time.Since(l.started) % pause // like align, but never late
+	}
+	switch {
+	case ctx.Err() != nil:
+		return 0, false
+	case err != nil:
+		result.Conditions = append(slices.Clip(result.Conditions), failure(r.Name, err))
+		pause = min(l.countFailure(ctx, r, err), cmp.Or(result.Next, r.Period))
+	default:
+		r.failures = 0
+	}
+	l.store(r, result)
 
 	// What a controller waits for may depend on a peer indirectly, like a request that needs a connection.
-	isWaiting := res.err != nil || len(res.conditions) > 0 || r.isPolling()
-	if idler, ok := r.controller.(Idler); ok && !isWaiting {
-		if isWaiting = !idler.IsIdle(s); !isWaiting {
-			res.period = max(res.period, IdlePeriod)
-		}
-	}
-	mayReadPeers := s == nil || r.info.WatchesPeers || readPeers.Load()
-	res.needsPeers = mayReadPeers || isWaiting
-	return res
+	isWaiting := len(result.Conditions) > 0 || result.Next > 0
+	mayReadPeers := s == nil || r.WatchesPeers || readPeers.Load()
+	return pause, isWaiting || mayReadPeers
 }
 
-func (r *runner) isPolling() bool {
-	p, ok := r.controller.(Poller)
-	return ok && p.IsPolling()
+// align returns a pause of about one period. Controllers with the same period run together, so that an idle machine
+// wakes up less often.
+func (l *Loop) align(period time.Duration) time.Duration {
+	pause := period - time.Since(l.started)%period
+	if pause < period/2 {
+		pause += period
+	}
+	return pause
 }
 
-// nextRun returns the time until the next run if nothing changes. It logs an error, as a warning only the first time.
-func (l *Loop) nextRun(ctx context.Context, r *runner, res result) time.Duration {
-	period, err := res.period, res.err
-	if err == nil {
-		r.backoff, r.lastError = 0, ""
-		if r.isPolling() {
-			return cmp.Or(r.info.PollInterval, PollInterval)
-		}
-		// Controllers with the same period run together, so that an idle machine wakes up less often.
-		pause := period - time.Since(l.started)%period
-		if pause < period/2 {
-			pause += period
-		}
-		return pause
+// countFailure logs an error, as a warning only the first time, and returns the backoff.
+func (l *Loop) countFailure(ctx context.Context, r *runner, err error) time.Duration {
+	level := slog.LevelWarn
+	if r.failures > 0 && err.Error() == r.lastError {
+		level = slog.LevelDebug
 	}
-	r.backoff = min(max(minRetry, 2*r.backoff), maxRetry)
-	level := slog.LevelDebug
-	if text := err.Error(); text != r.lastError {
-		level, r.lastError = slog.LevelWarn, text
-	}
-	l.log.Log(ctx, level, "reconcile failed", "controller", r.info.Name, "error", err, "retry", r.backoff)
-	return min(r.backoff, period)
+	r.failures++
+	r.lastError = err.Error()
+	delay := retryPolicy.Delay(r.failures)
+	l.log.Log(ctx, level, "reconcile failed", "controller", r.Name, "error", err, "retry", delay)
+	return delay
 }
 
 // failure returns the condition for a failed reconciliation. Errors that hit many controllers at once get dedicated
@@ -198,30 +198,36 @@ func failure(name string, err error) condition.Condition {
 	return condition.ControllerFailed.New("controller", name, "error", err)
 }
 
-func (l *Loop) record(r *runner, conditions condition.List, err error) {
-	if err != nil {
-		conditions = append(slices.Clip(conditions), failure(r.info.Name, err))
-	}
+// store replaces a controller's result, and has the node's facts published if it changes them.
+func (l *Loop) store(r *runner, result Result) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	r.conditions = conditions
+	if result.Facts == nil {
+		result.Facts = r.result.Facts
+	} else if !reflect.DeepEqual(result.ReportedFacts(), r.result.ReportedFacts()) {
+		l.changed.Notify()
+	}
+	r.result = result
+}
+
+// reset discards the result and the state of a controller whose scope excludes this node.
+func (l *Loop) reset(r *runner) {
+	if state, ok := r.Reconciler.(interface{ reset() }); ok {
+		state.reset()
+	}
+	r.failures = 0
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if r.result.Facts != nil {
+		l.changed.Notify()
+	}
+	r.result = Result{}
 }
 
 func (l *Loop) remove(r *runner) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.running = slices.DeleteFunc(l.running, func(other *runner) bool { return other == r })
-}
-
-// Running returns what the running controllers declare about themselves, in the order of their start.
-func (l *Loop) Running() []Info {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	var all []Info
-	for _, r := range l.running {
-		all = append(all, r.info)
-	}
-	return all
 }
 
 // Runs returns how often controllers have run.
@@ -242,7 +248,18 @@ func (l *Loop) Conditions() condition.List {
 	defer l.mu.Unlock()
 	all := slices.Clone(l.sticky)
 	for _, r := range l.running {
-		all = append(all, r.conditions...)
+		all = append(all, r.result.Conditions...)
 	}
 	return all
+}
+
+// ReportFacts adds the facts that the running controllers have returned.
+func (l *Loop) ReportFacts(f *site.Facts) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, r := range l.running {
+		if r.result.Facts != nil {
+			r.result.Facts(f)
+		}
+	}
 }

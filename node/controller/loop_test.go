@@ -45,17 +45,48 @@ func (b *fixture) stop() {
 	b.group.Wait()
 }
 
-// machine returns a controller that needs no site.
-func machine(info Info, run func(context.Context) (condition.List, error)) Controller {
-	info.Scope = Machine
-	return Func(info, func(ctx context.Context, _ *site.Snapshot) (condition.List, error) { return run(ctx) })
+type reconcilerFunc func(context.Context, *site.Snapshot) (Result, error)
+
+func (f reconcilerFunc) Reconcile(ctx context.Context, s *site.Snapshot) (Result, error) {
+	return f(ctx, s)
+}
+
+// with returns c with a reconciler that returns only conditions.
+func with(c Controller, run func(context.Context, *site.Snapshot) (condition.List, error)) Controller {
+	c.Reconciler = reconcilerFunc(func(ctx context.Context, s *site.Snapshot) (Result, error) {
+		conditions, err := run(ctx, s)
+		return Result{Conditions: conditions}, err
+	})
+	return c
+}
+
+// machine is like with, for a controller that needs no site.
+func machine(c Controller, run func(context.Context) (condition.List, error)) Controller {
+	return with(c, func(ctx context.Context, _ *site.Snapshot) (condition.List, error) { return run(ctx) })
+}
+
+// returning returns a reconciler whose result is the current value of *r.
+func returning(r *Result) Reconciler {
+	return Func(func(_ context.Context, r *Result, _ *site.Snapshot) (Result, error) { return *r, nil }, r)
+}
+
+// change notifies the loop, and waits until it has run.
+func (b *fixture) change() {
+	b.changed.Notify()
+	time.Sleep(time.Second)
+	synctest.Wait()
+}
+
+func (b *fixture) facts() (f site.Facts) {
+	b.loop.ReportFacts(&f)
+	return f
 }
 
 func TestLoop_RunsImmediatelyAndThenPeriodically(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var runs []time.Duration
 		begun := time.Now()
-		b := startLoop(t, nil, machine(Info{Name: "r", Period: 10 * time.Second}, func(context.Context) (condition.List, error) {
+		b := startLoop(t, nil, machine(Controller{Name: "r", Period: 10 * time.Second}, func(context.Context) (condition.List, error) {
 			runs = append(runs, time.Since(begun))
 			return nil, nil
 		}))
@@ -65,32 +96,26 @@ func TestLoop_RunsImmediatelyAndThenPeriodically(t *testing.T) {
 	})
 }
 
-// poller polls until it has run three times.
-type poller struct {
-	Controller
-	runs []time.Duration
-}
-
-func (p *poller) IsPolling() bool { return len(p.runs) < 3 }
-
-func TestLoop_RunsPollerMoreOftenOnlyWhileItPolls(t *testing.T) {
+func TestLoop_RunsEarlierOnlyWhileResultAsks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, begun := &poller{}, time.Now()
-		p.Controller = machine(Info{Name: "r", Period: time.Minute}, func(context.Context) (condition.List, error) {
-			p.runs = append(p.runs, time.Since(begun))
-			return nil, nil
-		})
-		b := startLoop(t, nil, p)
+		var runs []time.Duration
+		begun := time.Now()
+		b := startLoop(t, nil, Controller{Reconciler: reconcilerFunc(func(context.Context, *site.Snapshot) (Result, error) {
+			if runs = append(runs, time.Since(begun)); len(runs) < 3 {
+				return Result{Next: time.Second}, nil
+			}
+			return Result{}, nil
+		})})
 		time.Sleep(90 * time.Second)
 		b.stop()
-		require.Equal(t, []time.Duration{0, PollInterval, 2 * PollInterval, time.Minute}, p.runs)
+		require.Equal(t, []time.Duration{0, time.Second, 2 * time.Second, DefaultPeriod}, runs)
 	})
 }
 
 func TestLoop_RunsAfterChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var runs atomic.Int32
-		b := startLoop(t, nil, machine(Info{Name: "r", Period: time.Hour}, func(context.Context) (condition.List, error) {
+		b := startLoop(t, nil, machine(Controller{Name: "r", Period: time.Hour}, func(context.Context) (condition.List, error) {
 			runs.Add(1)
 			return nil, nil
 		}))
@@ -107,7 +132,7 @@ func TestLoop_DoesNotMissChangeDuringRun(t *testing.T) {
 		var b *fixture
 		ready := make(chan struct{})
 		var runs atomic.Int32
-		b = startLoop(t, nil, machine(Info{Name: "r", Period: time.Hour}, func(context.Context) (condition.List, error) {
+		b = startLoop(t, nil, machine(Controller{Name: "r", Period: time.Hour}, func(context.Context) (condition.List, error) {
 			<-ready
 			if runs.Add(1) == 1 {
 				b.changed.Notify() // after the run has read its input, before it returns
@@ -124,7 +149,7 @@ func TestLoop_DoesNotMissChangeDuringRun(t *testing.T) {
 func TestLoop_DebouncesChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var runs atomic.Int32
-		b := startLoop(t, nil, machine(Info{Name: "r", Period: time.Hour}, func(context.Context) (condition.List, error) {
+		b := startLoop(t, nil, machine(Controller{Name: "r", Period: time.Hour}, func(context.Context) (condition.List, error) {
 			runs.Add(1)
 			return nil, nil
 		}))
@@ -142,7 +167,7 @@ func TestLoop_KeepsMinIntervalWithoutMissingChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var runs []time.Duration
 		begun := time.Now()
-		b := startLoop(t, nil, machine(Info{Name: "r", Period: time.Hour, MinInterval: 2 * time.Second}, func(context.Context) (condition.List, error) {
+		b := startLoop(t, nil, machine(Controller{Name: "r", Period: time.Hour, MinInterval: 2 * time.Second}, func(context.Context) (condition.List, error) {
 			runs = append(runs, time.Since(begun))
 			return nil, nil
 		}))
@@ -173,7 +198,7 @@ func TestLoop_RetriesWithBackoff(t *testing.T) {
 			defer mu.Unlock()
 			broken = b
 		}
-		b := startLoop(t, nil, machine(Info{Name: "r", Period: time.Hour}, func(context.Context) (condition.List, error) {
+		b := startLoop(t, nil, machine(Controller{Name: "r", Period: time.Hour}, func(context.Context) (condition.List, error) {
 			mu.Lock()
 			defer mu.Unlock()
 			runs = append(runs, time.Now())
@@ -185,20 +210,20 @@ func TestLoop_RetriesWithBackoff(t *testing.T) {
 		time.Sleep(3 * time.Minute)
 		require.Equal(t, condition.ControllerFailed.New("controller", "r", "error", "no space left on device").List(), b.loop.Conditions())
 		failed := seen()
-		want := minRetry
+		want := retryPolicy.Min
 		for i := 1; i < len(failed); i++ {
 			require.Equal(t, want, failed[i].Sub(failed[i-1]))
-			want = min(2*want, maxRetry)
+			want = min(2*want, retryPolicy.Max)
 		}
 		require.Greater(t, len(failed), 6)
 
 		set(false)
-		time.Sleep(maxRetry + time.Second)
+		time.Sleep(retryPolicy.Max + time.Second)
 		require.Empty(t, b.loop.Conditions())
 		set(true)
 		n := len(seen())
 		b.changed.Notify()
-		time.Sleep(minRetry + time.Second)
+		time.Sleep(retryPolicy.Min + time.Second)
 		require.Len(t, seen(), n+2, "the backoff starts again")
 		b.stop()
 	})
@@ -206,12 +231,12 @@ func TestLoop_RetriesWithBackoff(t *testing.T) {
 
 func TestLoop_DropsConditionsOfStoppedController(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := startLoop(t, nil, machine(Info{Name: "first", Period: time.Hour}, func(context.Context) (condition.List, error) {
+		b := startLoop(t, nil, machine(Controller{Name: "first", Period: time.Hour}, func(context.Context) (condition.List, error) {
 			return condition.List{{Code: "A"}}, nil
 		}))
 		ctx, cancel := context.WithCancel(t.Context())
 		var group sync.WaitGroup
-		b.loop.Start(ctx, &group, nil, machine(Info{Name: "second", Period: time.Hour}, func(context.Context) (condition.List, error) {
+		b.loop.Start(ctx, &group, nil, machine(Controller{Name: "second", Period: time.Hour}, func(context.Context) (condition.List, error) {
 			return condition.List{{Code: "B"}}, nil
 		}))
 		synctest.Wait()
@@ -227,7 +252,7 @@ func TestLoop_DropsConditionsOfStoppedController(t *testing.T) {
 
 func TestLoop_CancellationIsNoFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := startLoop(t, nil, machine(Info{Name: "r", Period: time.Hour}, func(ctx context.Context) (condition.List, error) {
+		b := startLoop(t, nil, machine(Controller{Name: "r", Period: time.Hour}, func(ctx context.Context) (condition.List, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}))
@@ -242,7 +267,7 @@ func TestLoop_StagingWakesOnlyItsWatchers(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var runs atomic.Int32
 			count := func(context.Context) (condition.List, error) { runs.Add(1); return nil, nil }
-			b := startLoop(t, nil, machine(Info{Name: "r", Period: time.Hour, WatchesStaging: staging}, count))
+			b := startLoop(t, nil, machine(Controller{Name: "r", Period: time.Hour, WatchesStaging: staging}, count))
 			synctest.Wait()
 			b.loop.Staging.Notify()
 			time.Sleep(time.Minute)
@@ -263,7 +288,7 @@ func TestLoop_LogsRepeatedErrorOnce(t *testing.T) {
 			errors.New("one"), errors.New("one"), errors.New("two"), errors.New("two"), nil, errors.New("two"),
 		}
 		looks := 0
-		l.Start(ctx, &group, nil, machine(Info{Name: "r", Period: time.Second}, func(context.Context) (condition.List, error) {
+		l.Start(ctx, &group, nil, machine(Controller{Name: "r", Period: time.Second}, func(context.Context) (condition.List, error) {
 			err := failing[min(looks, len(failing)-1)]
 			looks++
 			return nil, err
@@ -293,16 +318,16 @@ func TestLoop_RunsControllerOnlyInScopeAndWithItsInput(t *testing.T) {
 		site  *fixedSite
 		want  []condition.Code
 	}{
-		"member":                  {Member, CompleteSnapshot, follower, []condition.Code{ran}},
+		"member":                  {Scope{}, CompleteSnapshot, follower, []condition.Code{ran}},
 		"not the coordinator":     {Coordinator, CompleteSnapshot, follower, nil},
 		"coordinator":             {Coordinator, CompleteSnapshot, coordinator, []condition.Code{ran}},
-		"unreadable record":       {Member, CompleteSnapshot, unreadable, []condition.Code{condition.LedgerRecordUnreadable}},
-		"partial snapshot enough": {Member, PartialSnapshot, unreadable, []condition.Code{ran}},
-		"no snapshot is taken":    {Member, NoSnapshot, nil, []condition.Code{ran}},
+		"unreadable record":       {Scope{}, CompleteSnapshot, unreadable, []condition.Code{condition.LedgerRecordUnreadable}},
+		"partial snapshot enough": {Scope{}, PartialSnapshot, unreadable, []condition.Code{ran}},
+		"no snapshot is taken":    {Scope{}, NoSnapshot, nil, []condition.Code{ran}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			info := Info{Scope: c.scope, Input: c.input, Period: time.Hour}
-			b := startLoop(t, c.site, Func(info, func(context.Context, *site.Snapshot) (condition.List, error) {
+			info := Controller{Scope: c.scope, Input: c.input, Period: time.Hour}
+			b := startLoop(t, c.site, with(info, func(context.Context, *site.Snapshot) (condition.List, error) {
 				return ran.New().List(), nil
 			}))
 			defer b.stop()
@@ -312,14 +337,6 @@ func TestLoop_RunsControllerOnlyInScopeAndWithItsInput(t *testing.T) {
 	}
 }
 
-// idler makes a controller an [Idler].
-type idler struct {
-	Controller
-	isIdle bool
-}
-
-func (i idler) IsIdle(*site.Snapshot) bool { return i.isIdle }
-
 func doNothing(context.Context, *site.Snapshot) (condition.List, error) { return nil, nil }
 
 func stayPending(context.Context, *site.Snapshot) (condition.List, error) {
@@ -327,9 +344,9 @@ func stayPending(context.Context, *site.Snapshot) (condition.List, error) {
 }
 
 func TestLoop_PeersWakeOnlyControllersThatMayDependOnThem(t *testing.T) {
-	info := Info{Scope: Member, Period: time.Hour}
+	info := Controller{Period: time.Hour}
 	reading := func(read func(*site.Snapshot)) Controller {
-		return Func(info, func(_ context.Context, s *site.Snapshot) (condition.List, error) {
+		return with(info, func(_ context.Context, s *site.Snapshot) (condition.List, error) {
 			read(s)
 			return nil, nil
 		})
@@ -343,12 +360,11 @@ func TestLoop_PeersWakeOnlyControllersThatMayDependOnThem(t *testing.T) {
 		"reads facts":      {reading(func(s *site.Snapshot) { s.Facts("a") }), true},
 		"reads liveness":   {reading(func(s *site.Snapshot) { s.IsOnline("a") }), true},
 		"reads etcd":       {reading(func(s *site.Snapshot) { s.IsEtcdFull() }), true},
-		"declares them":    {Func(Info{Scope: Member, Period: time.Hour, WatchesPeers: true}, doNothing), true},
-		"has no snapshot":  {Func(Info{Scope: Machine, Period: time.Hour}, doNothing), true},
-		"has a condition":  {Func(info, stayPending), true},
-		"has failed":       {Func(info, fail), true},
-		"is idle":          {idler{Func(info, doNothing), true}, false},
-		"is not idle":      {idler{Func(info, doNothing), false}, true},
+		"declares them":    {with(Controller{Period: time.Hour, WatchesPeers: true}, doNothing), true},
+		"has no snapshot":  {with(Controller{Input: NoSnapshot, Period: time.Hour}, doNothing), true},
+		"has a condition":  {with(info, stayPending), true},
+		"has failed":       {with(info, fail), true},
+		"is waiting":       {Controller{Reconciler: returning(&Result{Next: time.Minute})}, true},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			b := startLoop(t, &fixedSite{}, c.controller)
@@ -364,8 +380,8 @@ func TestLoop_PeersWakeOnlyControllersThatMayDependOnThem(t *testing.T) {
 func TestLoop_DoesNotMissChangeOfPeersDuringRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		resume := make(chan struct{})
-		info := Info{Scope: Member, Period: time.Hour}
-		c := Func(info, func(_ context.Context, s *site.Snapshot) (condition.List, error) {
+		info := Controller{Period: time.Hour}
+		c := with(info, func(_ context.Context, s *site.Snapshot) (condition.List, error) {
 			<-resume
 			s.IsOnline("a")
 			return nil, nil
@@ -380,23 +396,87 @@ func TestLoop_DoesNotMissChangeOfPeersDuringRun(t *testing.T) {
 	})
 }
 
-func TestLoop_SlowsDownIdlerOnlyWhileItIsIdle(t *testing.T) {
-	info := Info{Scope: Member, Period: 10 * time.Second}
-	for name, c := range map[string]struct {
-		idler idler
-		runs  uint64
-	}{
-		"idle":            {idler{Func(info, doNothing), true}, 2},
-		"not idle":        {idler{Func(info, doNothing), false}, 7},
-		"has a condition": {idler{Func(info, stayPending), true}, 7},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			b := startLoop(t, &fixedSite{}, c.idler)
-			defer b.stop()
-			time.Sleep(IdlePeriod + time.Second)
-			require.Equal(t, c.runs, b.loop.Runs(), name)
-		})
+func TestLoop_StoresFactsAndAnnouncesOnlyTheirChanges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stratum := func(n int) Result { return Result{Facts: func(f *site.Facts) { f.ClockStratum = n }} }
+		var result Result
+		source := &fixedSite{}
+		b := startLoop(t, source, Controller{Reconciler: returning(&result)})
+		b.change()
+		// An announcement runs every controller once more.
+		isAnnounced := func(r Result) bool {
+			result = r
+			before := b.loop.Runs()
+			b.change()
+			return b.loop.Runs() == before+2
+		}
+		require.True(t, isAnnounced(stratum(1)))
+		require.False(t, isAnnounced(stratum(1)))
+		require.True(t, isAnnounced(stratum(2)))
+		require.False(t, isAnnounced(Result{}))
+		require.Equal(t, 2, b.facts().ClockStratum, "a result without facts keeps them")
+
+		source.err = errors.New("unknown field")
+		b.change()
+		require.Equal(t, 2, b.facts().ClockStratum, "so does a paused controller")
+		b.stop()
+		require.Zero(t, b.facts())
+	})
+}
+
+// firstRun reports the time of its first run as a fact.
+type firstRun struct{ at time.Time }
+
+func (c *firstRun) Reconcile(_ context.Context, _ *site.Snapshot) (Result, error) {
+	if c.at.IsZero() {
+		c.at = time.Now()
 	}
+	first := c.at.String()
+	return Result{Conditions: condition.List{{Code: "A"}}, Facts: func(f *site.Facts) { f.Version = first }}, nil
+}
+
+func TestLoop_DiscardsResultAndStateWithScopeOrTerm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		source := &fixedSite{snapshot: site.Snapshot{LeaderSince: time.Unix(1, 0)}}
+		isIncluded := true
+		scope := Scope{Includes: func(*site.Snapshot) bool { return isIncluded }}
+		b := startLoop(t, source, Controller{Reconciler: PerTerm(firstRun{}), Scope: scope})
+		defer b.stop()
+		b.change()
+		first := b.facts()
+		b.change()
+		require.Equal(t, first, b.facts(), "the state lasts for the term")
+
+		source.snapshot.LeaderSince = time.Unix(2, 0)
+		b.change()
+		second := b.facts()
+		require.NotEqual(t, first, second)
+
+		isIncluded = false
+		runs := b.loop.Runs()
+		b.change()
+		require.Zero(t, b.facts())
+		require.Empty(t, b.loop.Conditions())
+		require.Equal(t, runs, b.loop.Runs())
+
+		isIncluded = true
+		b.change()
+		require.NotZero(t, b.facts())
+		require.NotEqual(t, second, b.facts())
+	})
+}
+
+func TestLoop_ClosesControllerAfterItsLastRun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var calls []string
+		c := Controller{Close: func() { calls = append(calls, "close") }}
+		startLoop(t, nil, machine(c, func(ctx context.Context) (condition.List, error) {
+			<-ctx.Done()
+			calls = append(calls, "run")
+			return nil, nil
+		})).stop()
+		require.Equal(t, []string{"run", "close"}, calls)
+	})
 }
 
 func TestFailure_ClassifiesCommonCauses(t *testing.T) {

@@ -17,7 +17,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"time"
 
 	"golang.org/x/net/http/httpproxy"
 
@@ -93,7 +92,7 @@ func (f File) proxy(r *http.Request) (*url.URL, error) {
 	return config.ProxyFunc()(r.URL)
 }
 
-// Writer keeps the rescue file up to date.
+// Writer saves the relays, the users and a separate key, with which the machine stays reachable without its agent.
 type Writer struct {
 	// OEM is the mount point of COS_OEM. It is empty on a machine that has no recovery system.
 	OEM      string
@@ -103,23 +102,15 @@ type Writer struct {
 	Config   interface{ OnTrial() bool }
 }
 
-// Info implements [controller.Controller].
-func (*Writer) Info() controller.Info {
-	return controller.Info{
-		Name: "rescue-file", Scope: controller.Member, Period: 5 * time.Minute,
-		Description: "Saves the relays, the users and a separate key, with which the machine stays reachable without its agent.",
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (w *Writer) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (w *Writer) Reconcile(_ context.Context, s *site.Snapshot) (controller.Result, error) {
 	if w.OEM == "" || !s.IsFounded() { // a copy of the ledger that is being repaired is empty
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	if err := w.update(s); err != nil {
-		return condition.RescueFileStale.New("error", err.Error()).List(), nil
+		return controller.Result{Conditions: condition.RescueFileStale.New("error", err.Error()).List()}, nil
 	}
-	return nil, nil
+	return controller.Result{}, nil
 }
 
 func (w *Writer) update(s *site.Snapshot) error {

@@ -48,9 +48,9 @@ func write(t *testing.T, w *Writer, admin string) File {
 	t.Helper()
 	user := roles.User{Name: admin, Level: roles.LevelAdmin}
 	view := decisions.NewView(1, genesis(t), sitetest.Record(t, roles.UserKey(roles.NodeID(admin)), 1, user))
-	conditions, err := w.Reconcile(t.Context(), &site.Snapshot{View: view})
+	result, err := w.Reconcile(t.Context(), &site.Snapshot{View: view})
 	require.NoError(t, err)
-	require.Empty(t, conditions)
+	require.Empty(t, result.Conditions)
 	f, _ := Read(w.OEM)
 	return f
 }
@@ -132,9 +132,9 @@ func TestWriter_OmitsProxyLoginOnEncryptedDisk(t *testing.T) {
 func TestWriter_ReportsUnwritableFile(t *testing.T) {
 	w := newWriter(t)
 	require.NoError(t, os.WriteFile(filepath.Dir(Path(w.OEM)), nil, 0o600))
-	conditions, err := w.Reconcile(t.Context(), &site.Snapshot{View: decisions.NewView(1, genesis(t))})
+	result, err := w.Reconcile(t.Context(), &site.Snapshot{View: decisions.NewView(1, genesis(t))})
 	require.NoError(t, err)
-	require.Equal(t, condition.RescueFileStale, conditions[0].Code)
+	require.Equal(t, condition.RescueFileStale, result.Conditions[0].Code)
 }
 
 // flakyMachine has an agent that responds to the probes at which pattern, repeated, has a plus.

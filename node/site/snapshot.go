@@ -127,6 +127,9 @@ func (s *Snapshot) Health(now time.Time) map[roles.NodeID]roles.Health {
 	return all
 }
 
+// IsMaster reports whether this node has a master's role.
+func (s *Snapshot) IsMaster() bool { return s.State.Roles[s.Self].IsMaster() }
+
 // IsCoordinator reports whether this node is the coordinator.
 func (s *Snapshot) IsCoordinator() bool { return !s.LeaderSince.IsZero() }
 

@@ -20,7 +20,14 @@ import (
 	"github.com/muster-edge/muster/upgrade/bundle"
 )
 
-// Controller keeps the site's application installed, and commits the verdict on a new one.
+// Name is the name of the [Controller].
+const Name = "application"
+
+// coordinatorPeriod is the time between two runs on the coordinator.
+const coordinatorPeriod = 5 * time.Second
+
+// Controller applies the site's application with Helm on the coordinator, assesses it and rolls it back. It runs on every
+// node, because a former coordinator must invalidate the release that it was changing.
 type Controller struct {
 	controller.Env
 
@@ -45,7 +52,7 @@ type Controller struct {
 	interrupted helm.ID
 
 	mu         sync.Mutex
-	report     report
+	checked    rollout.Pair // the last pair whose charts were rendered
 	observed   health.Application
 	backups    health.Result
 	observedAt time.Time
@@ -73,41 +80,28 @@ type Bundles interface {
 	ChartPath(digest string, chart bundle.Chart) (string, error)
 }
 
-// report is what the controller tells others.
-type report struct {
-	progress condition.Condition
-	isDown   bool
-	// checked is the last pair whose charts were rendered.
-	checked rollout.Pair
-}
-
-// Info implements [controller.Controller].
-func (*Controller) Info() controller.Info {
-	return controller.Info{
-		Name: "application", Scope: controller.Member, Period: 5 * time.Second,
-		Description:  "On the coordinator, applies the site's application with Helm, assesses it and rolls it back.",
-		WatchesPeers: true,
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	conditions, err := c.reconcile(ctx, s)
 	if errors.Is(err, member.ErrValuesPending) {
 		conditions, err = condition.ApplicationAwaitsValues.New().List(), nil
 	}
 	progress := condition.First(conditions...)
 	if err != nil {
-		progress = condition.ControllerFailed.New("controller", c.Info().Name, "error", err)
+		progress = condition.ControllerFailed.New("controller", Name, "error", err)
 	}
 	if err != nil || progress.Code == condition.ValuesLost {
 		c.record(health.ResultOf(progress.About(string(s.Self))))
 	}
-	c.update(func(r *report) {
-		r.progress = progress
-		r.isDown = err == nil && c.attempt.downFor >= outageTime
-	})
-	return conditions, err
+	isDown := err == nil && c.attempt.downFor >= outageTime
+	result := controller.Result{Conditions: conditions, Facts: func(f *site.Facts) {
+		f.Rollout.ApplicationProgress = progress
+		f.Rollout.ApplicationDown = isDown
+	}}
+	if s.IsCoordinator() || c.interrupted != (helm.ID{}) {
+		result.Next = coordinatorPeriod
+	}
+	return result, err
 }
 
 func (c *Controller) reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
@@ -241,7 +235,9 @@ func (c *Controller) awaitsAddons(ctx context.Context, s *site.Snapshot) bool {
 func (c *Controller) HasCheckedTarget(s *site.Snapshot) bool {
 	state := s.RolloutState
 	isNew := !state.Target.Application.IsZero() && state.Target.Application.Digest != state.DesiredApplication().Digest
-	return !isNew || c.currentReport().checked == state.WantedApplication().Pair()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return !isNew || c.checked == state.WantedApplication().Pair()
 }
 
 // checkTarget renders the target's charts as soon as they are staged, and halts the rollout before any node restarts if
@@ -271,7 +267,10 @@ func (c *Controller) checkTarget(ctx context.Context, s *site.Snapshot) error {
 	if err != nil {
 		c.Log.Warn("cannot check the charts before the rollout", "error", err)
 	}
-	c.update(func(r *report) { r.checked = state.WantedApplication().Pair() })
+	c.mu.Lock()
+	c.checked = state.WantedApplication().Pair()
+	c.mu.Unlock()
+	c.Changed() // the rollout waits for HasCheckedTarget
 	return nil
 }
 
@@ -281,28 +280,4 @@ func (c *Controller) commit(ctx context.Context, s *site.Snapshot, d rollout.Dec
 		site.LogDecisions(c.Log, c.Event, "rollout", d.Describe(c.Names()))
 	}
 	return err
-}
-
-func (c *Controller) update(change func(*report)) {
-	c.mu.Lock()
-	before := c.report
-	change(&c.report)
-	after := c.report
-	c.mu.Unlock()
-	if before.checked != after.checked || before.isDown != after.isDown || !before.progress.Equal(after.progress) {
-		c.Changed()
-	}
-}
-
-func (c *Controller) currentReport() report {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.report
-}
-
-// ReportFacts adds what the controller is doing or waiting for.
-func (c *Controller) ReportFacts(f *site.Facts) {
-	r := c.currentReport()
-	f.Rollout.ApplicationProgress = r.progress
-	f.Rollout.ApplicationDown = r.isDown
 }

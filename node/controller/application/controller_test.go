@@ -12,7 +12,6 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s/helm"
-	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade/bundle"
 )
@@ -42,9 +41,7 @@ func TestController_AppliesChangedChartsInOrder(t *testing.T) {
 		r.begin("v9", shop("9", "8", "9")...)
 		r.run(9 * time.Second)
 		require.Equal(t, []string{"db 9"}, cluster.takeApplied(), "till waits until db is ready")
-		var facts site.Facts
-		r.controller.ReportFacts(&facts)
-		require.Equal(t, condition.PodNotReady, facts.Rollout.ApplicationProgress.Code)
+		require.Equal(t, condition.PodNotReady, r.facts.Rollout.ApplicationProgress.Code)
 		r.run(testSoak)
 		require.Equal(t, rollout.ModeTrial, r.state().Mode, "it has not soaked yet")
 		r.requireInstalled("v9")

@@ -169,9 +169,7 @@ func TestMonitor_ReportsAnOutageOnlyIfNothingServes(t *testing.T) {
 	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
 		isDownAfter := func(d time.Duration) bool {
 			r.run(d)
-			var f site.Facts
-			r.controller.ReportFacts(&f)
-			return f.Rollout.ApplicationDown
+			return r.facts.Rollout.ApplicationDown
 		}
 		cluster.stuck["mqtt"] = true
 		require.False(t, isDownAfter(2*outageTime), "the till answers")

@@ -43,6 +43,7 @@ type rig struct {
 	k3s        controllertest.K3s
 	controller *Controller
 	conditions condition.List
+	facts      *site.Facts
 	soak       time.Duration
 
 	applications map[string]*bundle.Application
@@ -135,8 +136,10 @@ func (r *rig) tryValues(chart, text string) {
 
 func (r *rig) state() rollout.ApplicationState { return r.Snapshot().RolloutState.Application }
 
-func (r *rig) step(ctx context.Context) (err error) {
-	r.conditions, err = r.controller.Reconcile(ctx, r.Snapshot())
+func (r *rig) step(ctx context.Context) error {
+	result, err := r.controller.Reconcile(ctx, r.Snapshot())
+	r.conditions = result.Conditions
+	r.facts = result.ReportedFacts()
 	return err
 }
 

@@ -47,8 +47,8 @@ type Rebooter interface {
 	Reboot(context.Context) error
 }
 
-// BootAssessor marks the running image as good, or reboots the machine so that GRUB falls back. A machine that did not
-// boot from a slot has a nil *BootAssessor.
+// BootAssessor marks the running image as good once the node is healthy with it, or reboots the machine so that GRUB
+// falls back. A machine that did not boot from a slot has a nil *BootAssessor.
 type BootAssessor struct {
 	BootConfig
 	inventory *Inventory
@@ -87,17 +87,6 @@ func NewBootAssessor(cfg BootConfig) (*BootAssessor, error) {
 	return &BootAssessor{BootConfig: cfg, inventory: inventory, startedAt: time.Now()}, nil
 }
 
-// Info implements [controller.Controller].
-func (*BootAssessor) Info() controller.Info {
-	return controller.Info{
-		Name: "boot-assessment", Scope: controller.Machine, Period: assessmentPeriod,
-		Description: "Marks the running image as good once the node is healthy with it, or rolls it back.",
-	}
-}
-
-// IsIdle implements [controller.Idler].
-func (a *BootAssessor) IsIdle(*site.Snapshot) bool { return a.IsSettled() }
-
 // Inventory returns the slot inventory, which the BootAssessor refreshes at startup and after the image has passed. It
 // returns nil if the machine did not boot from a slot.
 func (a *BootAssessor) Inventory() *Inventory {
@@ -109,15 +98,15 @@ func (a *BootAssessor) Inventory() *Inventory {
 
 // Reconcile assesses the running image. An image that is already marked good is not assessed again, only confirmed. If
 // the machine fell back to it from a new image, that confirmation quarantines the new image.
-func (a *BootAssessor) Reconcile(ctx context.Context, _ *site.Snapshot) (condition.List, error) {
+func (a *BootAssessor) Reconcile(ctx context.Context, _ *site.Snapshot) (controller.Result, error) {
 	if !a.bootRecorded {
 		a.recordBoot(ctx)
 	}
 	if a.IsSettled() {
-		return a.bootProblems, nil
+		return controller.Result{Conditions: a.bootProblems}, nil
 	}
 	conditions, err := a.assess(ctx)
-	return slices.Concat(a.bootProblems, conditions), err
+	return controller.Result{Conditions: slices.Concat(a.bootProblems, conditions), Next: assessmentPeriod}, err
 }
 
 func (a *BootAssessor) assess(ctx context.Context) (condition.List, error) {
@@ -316,7 +305,8 @@ func (a *BootAssessor) imageName() string {
 	return fmt.Sprintf("image %s in the %s slot", a.version(), a.inventory.boot.Slot)
 }
 
-// ReportFacts adds the contents of the slots and the verdict to the node's facts.
+// ReportFacts adds the contents of the slots and the verdict to the node's facts. A result cannot carry them: other
+// controllers change the slots, and a bad verdict must be published before the same run reboots the machine.
 func (a *BootAssessor) ReportFacts(f *site.Facts) {
 	if a == nil {
 		return

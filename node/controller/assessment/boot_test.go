@@ -147,9 +147,11 @@ func (f *assessorFixture) events() (messages []string) {
 // advance runs the assessor for d, and returns its last conditions.
 func (f *assessorFixture) advance(d time.Duration) (last condition.List) {
 	for end := time.Now().Add(d); !time.Now().After(end); time.Sleep(assessmentPeriod) {
-		var err error
-		last, err = f.Reconcile(f.t.Context(), nil)
+		wasSettled := f.IsSettled()
+		result, err := f.Reconcile(f.t.Context(), nil)
 		require.NoError(f.t, err)
+		require.Equal(f.t, wasSettled, result.Next == 0)
+		last = result.Conditions
 	}
 	return last
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/muster-edge/muster/node/site"
 )
 
-// ConfigAssessor commits or rolls back a configuration on trial. It also runs while the node cannot reach its site,
-// because the configuration may be the cause.
+// ConfigAssessor commits a new configuration once the node is healthy with it, or rolls it back. It also runs while the
+// node cannot reach its site, because the configuration may be the cause.
 type ConfigAssessor struct {
 	controller.Env
 
@@ -50,22 +50,16 @@ type ConfigHost interface {
 	ReconcileStage(context.Context) error
 }
 
-// Info implements [controller.Controller].
-func (*ConfigAssessor) Info() controller.Info {
-	return controller.Info{
-		Name: "config-assessment", Scope: controller.Machine, Period: assessmentPeriod,
-		Description: "Commits a new configuration once the node is healthy with it, or rolls it back.",
+// Reconcile assesses the configuration on trial, if there is one.
+func (a *ConfigAssessor) Reconcile(ctx context.Context, _ *site.Snapshot) (controller.Result, error) {
+	if a.settled {
+		return controller.Result{}, nil
 	}
+	conditions, err := a.assess(ctx)
+	return controller.Result{Conditions: conditions, Next: assessmentPeriod}, err
 }
 
-// IsIdle implements [controller.Idler].
-func (a *ConfigAssessor) IsIdle(*site.Snapshot) bool { return a.settled }
-
-// Reconcile assesses the configuration on trial, if there is one.
-func (a *ConfigAssessor) Reconcile(ctx context.Context, _ *site.Snapshot) (condition.List, error) {
-	if a.settled {
-		return nil, nil
-	}
+func (a *ConfigAssessor) assess(ctx context.Context) (condition.List, error) {
 	state, err := a.Store.Read()
 	if err != nil {
 		return nil, err

@@ -51,7 +51,7 @@ func newNode(t *testing.T) *node {
 		Fetcher:  n.fetch,
 		Registry: &Registry{Store: store, RunDir: t.TempDir(), Log: env.Log},
 	}
-	t.Cleanup(func() { require.NoError(t, n.Close()) })
+	t.Cleanup(n.Close)
 	return n
 }
 
@@ -82,11 +82,9 @@ func (n *node) run() (condition.List, site.ApplicationFacts) {
 	s, _ := n.Snapshot()
 	_, err := n.fetch.Reconcile(n.t.Context(), s)
 	require.NoError(n.t, err)
-	conditions, err := n.Reconcile(n.t.Context(), s)
+	result, err := n.Reconcile(n.t.Context(), s)
 	require.NoError(n.t, err)
-	var f site.Facts
-	n.ReportFacts(&f)
-	return conditions, f.Application
+	return result.Conditions, result.ReportedFacts().Application
 }
 
 func (n *node) request(method, path string, header ...string) *httptest.ResponseRecorder {

@@ -3,9 +3,7 @@ package bundles
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
-	"reflect"
 	"slices"
 	"sync"
 	"time"
@@ -36,7 +34,8 @@ type Fetcher interface {
 	ApplicationStatus(rollout.Application) (problem, activity condition.Condition)
 }
 
-// Mirror runs the [Registry] once the site has an application, and maintains the store.
+// Mirror serves the applications' container images to containerd, and prunes the bundle store. It starts the [Registry]
+// once the site has an application.
 type Mirror struct {
 	controller.Env
 
@@ -47,14 +46,10 @@ type Mirror struct {
 	// Address is [MirrorAddress] except in tests.
 	Address string
 
-	// Only Reconcile and Close use these.
 	server   *http.Server
 	serving  sync.WaitGroup
 	pinned   []string
 	prunedAt time.Time
-
-	mu    sync.Mutex
-	facts site.ApplicationFacts
 }
 
 const (
@@ -62,25 +57,22 @@ const (
 	// rollout start` stages a bundle before it becomes the target.
 	retention     = time.Hour
 	pruneInterval = 10 * time.Minute
+	// storeCheckInterval is how often the store is checked while the site has an application.
+	storeCheckInterval = 15 * time.Second
 	// maxConnections is far above what containerd needs, which is three per pull.
 	maxConnections = 256
 )
 
-// Info implements [controller.Controller].
-func (*Mirror) Info() controller.Info {
-	return controller.Info{
-		Name: "bundle-mirror", Scope: controller.Member, Period: 15 * time.Second,
-		Description:  "Serves the applications' container images to containerd, and prunes the bundle store.",
-		WatchesPeers: true,
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (m *Mirror) Reconcile(ctx context.Context, s *site.Snapshot) (conditions condition.List, err error) {
+// Reconcile implements [controller.Reconciler].
+func (m *Mirror) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	if !s.IsFounded() { // the copy of the ledger is being fetched again, so nothing may be pruned
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	kept := s.RolloutState.KeptApplications()
+	var result controller.Result
+	if len(kept) > 0 {
+		result.Next = storeCheckInterval
+	}
 	var facts site.ApplicationFacts
 	for _, a := range kept {
 		if m.Store.Has(a.Digest) {
@@ -89,25 +81,19 @@ func (m *Mirror) Reconcile(ctx context.Context, s *site.Snapshot) (conditions co
 		}
 		problem, activity := m.Fetcher.ApplicationStatus(a)
 		facts.Problem = condition.First(facts.Problem, problem)
-		conditions = slices.Concat(conditions, problem.List(), activity.List())
+		result.Conditions = slices.Concat(result.Conditions, problem.List(), activity.List())
 	}
 	m.Registry.serve(kept)
 	if len(kept) > 0 && s.State.Policy.Kubernetes {
 		if err := m.listen(ctx); err != nil {
 			facts.Problem = condition.BundleMirrorFailed.New("address", m.Address, "error", err)
-			conditions = append(conditions, facts.Problem)
+			result.Conditions = append(result.Conditions, facts.Problem)
 		}
 		state := m.K3s.State()
 		facts.MirrorPending = m.server == nil || (state.Running && !state.UsesMirror)
 	}
-	m.mu.Lock()
-	changed := !reflect.DeepEqual(facts, m.facts)
-	m.facts = facts
-	m.mu.Unlock()
-	if changed {
-		m.Changed()
-	}
-	return conditions, m.prune(s, kept)
+	result.Facts = func(f *site.Facts) { f.Application = facts }
+	return result, m.prune(s, kept)
 }
 
 func (m *Mirror) listen(ctx context.Context) error {
@@ -156,21 +142,13 @@ func (m *Mirror) prune(s *site.Snapshot, kept []rollout.Application) error {
 	return m.Store.Prune(retention)
 }
 
-// ReportFacts adds the node's applications.
-func (m *Mirror) ReportFacts(f *site.Facts) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	f.Application = m.facts
-}
-
 // Close stops the registry. Reconcile must have returned.
-func (m *Mirror) Close() error {
+func (m *Mirror) Close() {
 	if m.server == nil {
-		return nil
+		return
 	}
-	defer m.serving.Wait()
 	if err := m.server.Close(); err != nil {
-		return fmt.Errorf("stop the bundle mirror: %w", err)
+		m.Log.Warn("cannot stop the bundle mirror", "error", err)
 	}
-	return nil
+	m.serving.Wait()
 }

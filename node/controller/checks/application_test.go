@@ -11,13 +11,13 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-func TestApplication_ReportsFailedPodUntilTargetChanges(t *testing.T) {
+func TestReportApplication_ReportsFailedPodUntilTargetChanges(t *testing.T) {
 	s := &site.Snapshot{}
 	after := func(decisions ...rollout.Decision) condition.List {
 		s.RolloutState = rollout.Apply(s.RolloutState, decisions...)
-		found, err := Application{Env: controllertest.Env(nil)}.Reconcile(t.Context(), s)
+		result, err := ReportApplication(t.Context(), controllertest.Env(nil), s)
 		require.NoError(t, err)
-		return found
+		return result.Conditions
 	}
 	try := func(version string) condition.List {
 		bundle := rollout.Image{Digest: version, Application: rollout.Application{Digest: version, Version: version}}

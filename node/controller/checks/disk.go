@@ -224,7 +224,7 @@ func (d *Disk) checkLatency(s *site.Snapshot) condition.Condition {
 }
 
 func isKubernetesMaster(s *site.Snapshot) bool {
-	return s.State.Policy.Kubernetes && s.State.Roles[s.Self].IsMaster()
+	return s.State.Policy.Kubernetes && s.IsMaster()
 }
 
 // WriteFailure returns the condition for the result of a write to the node's disk.

@@ -2,7 +2,6 @@ package checks
 
 import (
 	"context"
-	"time"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/host"
@@ -23,26 +22,15 @@ type Drivers struct {
 	warnings condition.List
 }
 
-// Info implements [controller.Controller].
-func (*Drivers) Info() controller.Info {
-	return controller.Info{
-		Name: "drivers", Scope: controller.Machine, Period: time.Minute, MinInterval: controller.ProbeInterval,
-		Description: "Reports network and storage controllers that have no driver.",
-	}
-}
-
 // Reconcile lists the controllers. It keeps the last result while udev is busy.
-func (d *Drivers) Reconcile(context.Context, *site.Snapshot) (condition.List, error) {
-	found, known := d.Host.DriverlessControllers()
-	if !known {
-		return d.warnings, nil
+func (d *Drivers) Reconcile(context.Context, *site.Snapshot) (controller.Result, error) {
+	if found, known := d.Host.DriverlessControllers(); known {
+		d.warnings = nil
+		for _, c := range found {
+			d.warnings = append(d.warnings, condition.DriverMissing.New("kind", c.Kind, "id", c.ID, "address", c.Address))
+		}
 	}
-	var warnings condition.List
-	for _, c := range found {
-		warnings = append(warnings, condition.DriverMissing.New("kind", c.Kind, "id", c.ID, "address", c.Address))
-	}
-	d.warnings = warnings
-	return warnings, nil
+	return controller.Result{Conditions: d.warnings}, nil
 }
 
 // DriverlessControllers implements [DriverHost].

@@ -47,9 +47,9 @@ func (h *fakeHost) Memory() (total, free uint64)          { return 906 << 20, h.
 func (h *fakeHost) KernelLog() ([]byte, error)            { return []byte(h.log), h.err }
 func (h *fakeHost) Uptime() (time.Duration, error)        { return time.Since(h.booted), nil }
 
-func reconcile(t *testing.T, c controller.Controller, s *site.Snapshot) condition.List {
+func reconcile(t *testing.T, c controller.Reconciler, s *site.Snapshot) condition.List {
 	t.Helper()
-	conditions, err := c.Reconcile(t.Context(), s)
+	result, err := c.Reconcile(t.Context(), s)
 	require.NoError(t, err)
-	return conditions
+	return result.Conditions
 }

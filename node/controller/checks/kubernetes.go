@@ -74,7 +74,7 @@ func (p PodNetwork) Probe(ctx context.Context, s *site.Snapshot) health.Result {
 		return health.NotApplicable()
 	}
 	role := k3s.Agent
-	if s.State.Roles[s.Self].IsMaster() {
+	if s.IsMaster() {
 		role = k3s.Server
 	}
 	isReady := p.K3s.State().NodeReady

@@ -17,17 +17,17 @@ import (
 )
 
 const (
-	// evaluationPeriod is the time between two evaluations while nothing changes.
-	evaluationPeriod = 10 * time.Second
+	// EvaluationPeriod is the time between two evaluations while nothing changes.
+	EvaluationPeriod = 10 * time.Second
 	// evaluationLifetime is how long one counts. Without the next, no check is known to pass.
-	evaluationLifetime = 3 * evaluationPeriod
+	evaluationLifetime = 3 * EvaluationPeriod
 	// eventDelay is how long a site must be degraded before the coordinator announces it. A new coordinator starts
 	// without evidence.
 	eventDelay = 2 * time.Minute
 )
 
-// Monitor keeps the health of the site. A master evaluates the nodes' reports, and a worker shows a master's evaluation
-// while it has one. It needs both Reconcile and [Monitor.Run] to be called.
+// Monitor combines the results of the nodes' checks into the health of the site. A master evaluates the nodes' reports,
+// and a worker shows a master's evaluation while it has one. It needs both Reconcile and [Monitor.Run] to be called.
 type Monitor struct {
 	controller.Env
 
@@ -68,15 +68,6 @@ type timed[T any] struct {
 	at    time.Time
 }
 
-// Info implements [controller.Controller].
-func (*Monitor) Info() controller.Info {
-	return controller.Info{
-		Name: "health", Scope: controller.Member, Period: evaluationPeriod, Input: controller.PartialSnapshot,
-		MinInterval: time.Second, WatchesPeers: true,
-		Description: "Combines the results of the nodes' checks into the health of the site.",
-	}
-}
-
 // Run runs the probes until ctx is cancelled.
 func (m *Monitor) Run(ctx context.Context) {
 	var running sync.WaitGroup
@@ -89,10 +80,10 @@ func (m *Monitor) Run(ctx context.Context) {
 	running.Wait()
 }
 
-// Reconcile implements [controller.Controller].
-func (m *Monitor) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (m *Monitor) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	if !s.IsFounded() {
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	evaluation, isAnswered := m.mastersEvaluation(s)
 	if !isAnswered {
@@ -107,14 +98,14 @@ func (m *Monitor) Reconcile(ctx context.Context, s *site.Snapshot) (condition.Li
 	m.mu.Unlock()
 	m.triggerProbes(s)
 	m.announce(s, evaluation.Health)
-	return nil, nil
+	return controller.Result{}, nil
 }
 
 func (m *Monitor) mastersEvaluation(s *site.Snapshot) (health.Evaluation, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	isCurrent := time.Since(m.answer.at) < health.ReportLifetime && s.IsOnline(m.answeredBy)
-	return m.answer.value, isCurrent && !s.State.Roles[s.Self].IsMaster()
+	return m.answer.value, isCurrent && !s.IsMaster()
 }
 
 func (m *Monitor) input(ctx context.Context, s *site.Snapshot) health.Input {
@@ -167,7 +158,7 @@ func (m *Monitor) report(s *site.Snapshot) health.Report {
 		m.ledger = health.LedgerCopy{Generation: m.Generation, Index: s.View.Index(), Digest: s.View.Digest()}
 	}
 	r.Ledger = m.ledger
-	return r.Bounded(s.State.Roles[s.Self].IsMaster())
+	return r.Bounded(s.IsMaster())
 }
 
 // receive stores a node's report, and reports whether it has changed.

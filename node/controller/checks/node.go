@@ -78,7 +78,7 @@ type Redundancy struct {
 
 // Probe implements [Probe].
 func (p Redundancy) Probe(_ context.Context, s *site.Snapshot) health.Result {
-	if !s.State.Roles[s.Self].IsMaster() || s.State.Policy.MasterCount() == 1 {
+	if !s.IsMaster() || s.State.Policy.MasterCount() == 1 {
 		return health.NotApplicable()
 	}
 	switch t := s.FaultTolerance(p.Replica.Status()); {

@@ -73,7 +73,7 @@ func pingVIP(ctx context.Context, address netip.Addr) error {
 }
 
 func probesVIP(s *site.Snapshot) bool {
-	return s.State.Roles[s.Self].IsMaster() || s.Self == probingWorker(s)
+	return s.IsMaster() || s.Self == probingWorker(s)
 }
 
 // probingWorker returns the worker that probes the address of a sole master, or "".

@@ -14,7 +14,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/health"
@@ -38,13 +37,12 @@ type Mesh interface {
 	Open(ctx context.Context, p peer.ID, proto protocol.ID) (network.Stream, error)
 }
 
-// Reporter sends this node's evidence to the masters, over the connections that it keeps anyway.
+// Reporter sends the results of the node's checks to the masters. It uses the connections that the node keeps anyway.
 type Reporter struct {
 	Monitor *Monitor
 	Mesh    Mesh
 
-	attempts  map[roles.NodeID]*attempt
-	isPolling bool
+	attempts map[roles.NodeID]*attempt
 }
 
 // attempt is the last exchange with a master.
@@ -55,26 +53,11 @@ type attempt struct {
 	err error
 }
 
-// Info implements [controller.Controller].
-func (*Reporter) Info() controller.Info {
-	return controller.Info{
-		Name: "health-report", Scope: controller.Member, Period: evaluationPeriod, Input: controller.PartialSnapshot,
-		MinInterval: time.Second, PollInterval: health.RetryInterval, WatchesPeers: true,
-		Description: "Sends the results of the node's checks to the masters.",
-	}
-}
-
-// IsPolling implements [controller.Poller].
-func (r *Reporter) IsPolling() bool { return r.isPolling }
-
-// Reconcile implements [controller.Controller]. It returns no error, because the masters report a silent node.
-func (r *Reporter) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-	if s.IsSingleNode() {
-		return nil, nil
-	}
+// Reconcile implements [controller.Reconciler]. It returns no error, because the masters report a silent node.
+func (r *Reporter) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	report := r.Monitor.report(s)
 	isEager := len(s.State.Members) <= maxEagerMembers
-	r.isPolling = isEager && r.Monitor.Health().Verdict() != api.SiteHealthy
+	isPolling := isEager && r.Monitor.Health().Verdict() != api.SiteHealthy
 	attempts := map[roles.NodeID]*attempt{}
 	var exchanges sync.WaitGroup
 	for _, id := range s.State.Masters() {
@@ -86,7 +69,7 @@ func (r *Reporter) Reconcile(ctx context.Context, s *site.Snapshot) (condition.L
 		if isEager { // a master whose phase changes may have restarted, and lost the last report
 			next.key = fmt.Sprint(report.Fingerprint(), f.Phase, countOnline(s))
 		}
-		if last := r.attempts[id]; last != nil && last.key == next.key && !r.isDue(last) {
+		if last := r.attempts[id]; last != nil && last.key == next.key && !last.isDue(isPolling) {
 			attempts[id] = last
 			continue
 		}
@@ -95,15 +78,18 @@ func (r *Reporter) Reconcile(ctx context.Context, s *site.Snapshot) (condition.L
 	}
 	exchanges.Wait()
 	r.attempts = attempts
-	return nil, nil
+	if isPolling {
+		return controller.Result{Next: health.RetryInterval}, nil
+	}
+	return controller.Result{}, nil
 }
 
-func (r *Reporter) isDue(last *attempt) bool {
+func (a *attempt) isDue(isPolling bool) bool {
 	const slack = time.Second // the loop's timer may fire just before the interval has passed
-	if r.isPolling || last.err != nil {
-		return time.Since(last.at) >= health.RetryInterval-slack
+	if isPolling || a.err != nil {
+		return time.Since(a.at) >= health.RetryInterval-slack
 	}
-	return time.Since(last.at) >= health.ReportInterval-slack
+	return time.Since(a.at) >= health.ReportInterval-slack
 }
 
 func countOnline(s *site.Snapshot) (online int) {

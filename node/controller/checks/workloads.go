@@ -6,17 +6,15 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 )
 
-// Workloads lists the workloads that lack available pods, whoever installed them. It is not a check: the cluster's
-// owner may well have a broken workload in a healthy site.
+// Workloads lists the Deployments, StatefulSets and DaemonSets that lack available pods, whoever installed them. It is
+// not a check: the cluster's owner may well have a broken workload in a healthy site.
 type Workloads struct {
-	K3s     K3s
 	Cluster interface {
 		ListWorkloads(context.Context) ([]helm.Workload, error)
 	}
@@ -24,22 +22,11 @@ type Workloads struct {
 	unavailable atomic.Pointer[timed[[]api.Workload]]
 }
 
-// Info implements [controller.Controller].
-func (*Workloads) Info() controller.Info {
-	return controller.Info{
-		Name: "workloads", Scope: controller.Coordinator, Period: health.Interval, MinInterval: health.Interval / 2,
-		Description: "Lists the Deployments, StatefulSets and DaemonSets that lack available pods.",
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (w *Workloads) Reconcile(ctx context.Context, _ *site.Snapshot) (condition.List, error) {
-	if !w.K3s.State().Serving {
-		return nil, nil
-	}
+// Reconcile implements [controller.Reconciler].
+func (w *Workloads) Reconcile(ctx context.Context, _ *site.Snapshot) (controller.Result, error) {
 	all, err := w.Cluster.ListWorkloads(ctx)
 	if err != nil {
-		return nil, nil //nolint:nilerr // the list expires, and the checks report an outage of the API server
+		return controller.Result{}, nil //nolint:nilerr // the list expires, and the checks report an outage of the API server
 	}
 	found := timed[[]api.Workload]{at: time.Now()}
 	for _, o := range all {
@@ -50,7 +37,7 @@ func (w *Workloads) Reconcile(ctx context.Context, _ *site.Snapshot) (condition.
 		}
 	}
 	w.unavailable.Store(&found)
-	return nil, nil
+	return controller.Result{}, nil
 }
 
 // Unavailable returns the last list, unless it has expired. w may be nil.

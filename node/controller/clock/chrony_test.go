@@ -53,9 +53,9 @@ func TestLongChrony_LANDoesNotOwnTheClock(t *testing.T) {
 	c := &Controller{Env: controllertest.Env(nil), Host: host, HasMesh: true}
 	after := func(d time.Duration) []condition.Code {
 		host.skipped += d
-		conditions, err := c.Reconcile(t.Context(), m.site)
+		result, err := c.Reconcile(t.Context(), m.site)
 		require.NoError(t, err)
-		return conditions.Codes()
+		return result.Conditions.Codes()
 	}
 	waitForText(t, networkStateFile, "NTP=192.0.2.1")
 	waitForText(t, "/run/dnsmasq.log", "DHCPINFORMATION-REQUEST")

@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
@@ -48,7 +47,8 @@ type Host interface {
 	Step(ctx context.Context, offset time.Duration) error
 }
 
-// Controller ranks the node's clock, and configures chrony with that rank and the site's masters.
+// Controller makes the masters the site's time servers, and keeps a wrong clock from spreading. It ranks the node's
+// clock, and configures chrony with that rank and the site's masters.
 type Controller struct {
 	controller.Env
 
@@ -56,7 +56,6 @@ type Controller struct {
 	HasMesh bool   // p2p.vpn.create
 	Root    string // prefix of all paths, for tests
 
-	ranked   atomic.Int32  // the current rank, for the facts
 	applied  *string       // the configuration that chronyd was last restarted with; nil before that
 	nextSave time.Duration // an uptime
 
@@ -68,37 +67,27 @@ type Controller struct {
 	waitingSince time.Duration
 }
 
-// Info implements [controller.Controller].
-func (*Controller) Info() controller.Info {
-	return controller.Info{
-		// The period must be shorter than the three polls after which other nodes would follow a clock that has jumped.
-		Name: "clock", Scope: controller.Member, Period: 10 * time.Second,
-		Input: controller.PartialSnapshot, MinInterval: 5 * time.Second,
-		Description: "Makes the masters the site's time servers, and keeps a wrong clock from spreading.",
-	}
+// Scope returns the machines whose chronyd reads Muster's configuration. The controller must run on no others.
+func (c *Controller) Scope() controller.Scope {
+	return controller.Scope{Name: "machines with the Muster OS image", Includes: func(*site.Snapshot) bool {
+		_, err := os.Stat(c.Root + runDir)
+		return err == nil
+	}}
 }
 
-// IsIdle implements [controller.Idler].
-func (c *Controller) IsIdle(*site.Snapshot) bool { return !c.isManaged() }
-
-func (c *Controller) isManaged() bool {
-	_, err := os.Stat(c.Root + runDir)
-	return err == nil
-}
-
-// Reconcile implements [controller.Controller].
-func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-	if !c.isManaged() || !s.IsFounded() {
-		return nil, nil
+// Reconcile implements [controller.Reconciler].
+func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
+	if !s.IsFounded() {
+		return controller.Result{}, nil
 	}
 	before, err := c.readState()
 	if err != nil {
-		return nil, err
+		return controller.Result{}, err
 	}
 	// Until its first restart, the chronyd of a new node may still follow a server from DHCP.
 	reading, err := c.Host.Read(ctx, c.applied != nil && before.Rank != confirmed)
 	if err != nil {
-		return nil, err
+		return controller.Result{}, err
 	}
 	current := before
 	if current.Rank == 0 {
@@ -126,13 +115,11 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	if current != before {
 		c.Log.Info("ranked the clock", "stratum", int(current.Rank))
 		if err := durable.WriteJSON(c.Root+stateFile, current); err != nil {
-			return nil, err
+			return controller.Result{}, err
 		}
 	}
-	if c.ranked.Swap(int32(current.Rank)) != int32(current.Rank) {
-		c.Changed()
-	}
-	return c.rejected, errors.Join(dhcpErr, c.configure(ctx, s, current.Rank, reading.Uptime), c.saveTime(reading, current.Rank))
+	err = errors.Join(dhcpErr, c.configure(ctx, s, current.Rank, reading.Uptime), c.saveTime(reading, current.Rank))
+	return controller.Result{Conditions: c.rejected, Facts: func(f *site.Facts) { f.ClockStratum = int(current.Rank) }}, err
 }
 
 // isMasterInMajority reports whether this node is a master, and a majority of the masters is online.
@@ -144,11 +131,8 @@ func isMasterInMajority(s *site.Snapshot) bool {
 			online++
 		}
 	}
-	return s.State.Roles[s.Self].IsMaster() && 2*online > len(masters)
+	return s.IsMaster() && 2*online > len(masters)
 }
-
-// ReportFacts adds the rank of the node's clock.
-func (c *Controller) ReportFacts(f *site.Facts) { f.ClockStratum = int(c.ranked.Load()) }
 
 // readState returns the zero state at the first run after a boot.
 func (c *Controller) readState() (s state, _ error) {
@@ -196,7 +180,7 @@ func chronyConfig(s *site.Snapshot, r rank) string {
 		}
 	}
 	switch own := s.State.Addresses[s.Self]; {
-	case s.State.Roles[s.Self].IsMaster() && own.IsValid():
+	case s.IsMaster() && own.IsValid():
 		fmt.Fprintf(&b, "local stratum %d orphan\nbindaddress %s\nallow %s\n", r, own, s.State.Policy.Range)
 		fmt.Fprintf(&b, "port %d\n", ntpPort)
 	case r != suspect:

@@ -32,6 +32,7 @@ type machine struct {
 	restartErr  error
 	serverAhead time.Duration // the offset of DHCP's server
 	conditions  condition.List
+	facts       *site.Facts
 }
 
 func (m *machine) Read(_ context.Context, withChrony bool) (Reading, error) {
@@ -89,9 +90,10 @@ func (m *machine) gainMajority() {
 func (m *machine) after(d time.Duration) string {
 	m.t.Helper()
 	m.Now, m.Uptime, m.rtc = m.Now.Add(d), m.Uptime+d, m.rtc.Add(d)
-	conditions, err := m.controller.Reconcile(m.t.Context(), m.site)
+	result, err := m.controller.Reconcile(m.t.Context(), m.site)
 	require.NoError(m.t, err)
-	m.conditions = conditions
+	m.conditions = result.Conditions
+	m.facts = result.ReportedFacts()
 	text, err := os.ReadFile(m.controller.Root + configFile)
 	require.NoError(m.t, err)
 	return string(text)
@@ -121,9 +123,7 @@ func TestController_DropsMasterWithWorseClock(t *testing.T) {
 	require.Contains(t, m.after(0), "server 10.1.0.2 ")
 	m.Stratum, m.Following = 3, true
 	require.NotContains(t, m.after(0), "server")
-	var facts site.Facts
-	m.controller.ReportFacts(&facts)
-	require.Equal(t, int(confirmed), facts.ClockStratum)
+	require.Equal(t, int(confirmed), m.facts.ClockStratum)
 }
 
 func TestController_RanksClockAtBoot(t *testing.T) {
@@ -233,10 +233,8 @@ func TestController_RestartsChronyOncePerChange(t *testing.T) {
 
 func TestController_LeavesOtherSystemsAlone(t *testing.T) {
 	root := t.TempDir()
-	c := &Controller{Root: root, HasMesh: true} // any use of the host would panic
-	_, err := c.Reconcile(t.Context(), newMachine(t, "m1").site)
-	require.NoError(t, err)
-	require.True(t, c.IsIdle(nil))
+	require.False(t, (&Controller{Root: root}).Scope().Includes(nil))
+	require.True(t, newMachine(t, "m1").controller.Scope().Includes(nil))
 	require.NoError(t, os.Remove(root), "the directory is still empty")
 }
 

@@ -25,9 +25,9 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Controller compares the machine's configuration with the one that it should have, so a machine that was off catches
-// up by itself. It applies a change that needs no restart, and is the [restart.Handler] for all others. After the restart,
-// [assessment.ConfigAssessor] assesses the change.
+// Controller applies a new configuration, or requests the restart that it needs. It compares the machine's configuration
+// with the one that it should have, so a machine that was off catches up by itself. It is the [restart.Handler] for
+// configurations. After the restart, [assessment.ConfigAssessor] assesses the change.
 type Controller struct {
 	controller.Env
 
@@ -116,27 +116,19 @@ type candidate struct {
 	isRevert bool
 }
 
-// Info implements [controller.Controller].
-func (*Controller) Info() controller.Info {
-	return controller.Info{
-		Name: "configuration", Scope: controller.Member, Period: 10 * time.Second,
-		Description:  "Applies a new configuration, or requests the restart that it needs.",
-		WatchesPeers: true,
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	c.busy.Lock()
 	defer c.busy.Unlock()
 	want, err := c.evaluate(ctx, s)
 	if want == nil {
 		if found := c.currentStatus().facts.Unapplied; found.Code == condition.ConfigFilesOutdated {
-			return found.List(), err
+			return controller.Result{Conditions: found.List()}, err
 		}
-		return nil, err
+		return controller.Result{}, err
 	}
-	return condition.ConfigPending.New("id", want.text.ID(), "scope", want.plan.Restart).List(), nil
+	pending := condition.ConfigPending.New("id", want.text.ID(), "scope", want.plan.Restart)
+	return controller.Result{Conditions: pending.List()}, nil
 }
 
 // evaluate updates the status, and returns the configuration that waits for a restart, if there is one. It applies or
@@ -341,7 +333,7 @@ func (c *Controller) K3sBlockedReason(s *site.Snapshot) condition.Condition {
 // awaitsMasterSettings reports whether a joining node waits without a time limit. A K3s server must not start without
 // the masters' settings, which are sealed to a node only after it has become a master.
 func (c *Controller) awaitsMasterSettings(s *site.Snapshot) bool {
-	if !s.State.Roles[s.Self].IsMaster() {
+	if !s.IsMaster() {
 		return false
 	}
 	_, _, err := c.Reader.SiteConfig() // without a file to replace, it cannot apply a configuration
@@ -389,7 +381,7 @@ func (c *Controller) nextCandidate(s *site.Snapshot, state trial.State, current 
 	if revision.Number == 0 || isDone(revision, state, current) {
 		return want, false, nil
 	}
-	doc, err := c.Secrets.Configuration(s.View, slot, s.State.Roles[s.Self].IsMaster())
+	doc, err := c.Secrets.Configuration(s.View, slot, s.IsMaster())
 	if err != nil {
 		return want, false, err
 	}
@@ -529,7 +521,8 @@ func (c *Controller) currentStatus() status {
 	return c.status
 }
 
-// ReportFacts adds which configuration the node has.
+// ReportFacts adds which configuration the node has. A result cannot carry that: it changes together with the request
+// for a restart, also in Prepare and Apply.
 func (c *Controller) ReportFacts(f *site.Facts) { f.Configuration = c.currentStatus().facts }
 
 // Minimum deadlines for a machine to become healthy with a new configuration. An agent starts in seconds, and

@@ -131,9 +131,9 @@ func (b *fixture) decide(number uint64, text string) {
 }
 
 func (b *fixture) step() condition.List {
-	conditions, err := b.Reconcile(b.t.Context(), b.site)
+	result, err := b.Reconcile(b.t.Context(), b.site)
 	require.NoError(b.t, err)
-	return conditions
+	return result.Conditions
 }
 
 // runLeases does what the restart controller does under the lease that the node requests.

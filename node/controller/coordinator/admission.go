@@ -43,22 +43,8 @@ type AdmissionPolicies struct {
 	settled  atomic.Bool
 }
 
-// Info implements [controller.Controller].
-func (*AdmissionPolicies) Info() controller.Info {
-	return controller.Info{
-		Name: "admission-policies", Scope: controller.Member, Period: 10 * time.Second,
-		Description: "On the coordinator, maintains the admission policies that limit a compromised worker.",
-	}
-}
-
-// IsIdle implements [controller.Idler].
-func (*AdmissionPolicies) IsIdle(s *site.Snapshot) bool { return !s.State.Roles[s.Self].IsMaster() }
-
-// Reconcile implements [controller.Controller].
-func (a *AdmissionPolicies) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-	if !s.State.Policy.Kubernetes || !s.State.Roles[s.Self].IsMaster() {
-		return nil, nil
-	}
+// Reconcile implements [controller.Reconciler].
+func (a *AdmissionPolicies) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	if isOff := a.isOff(); isOff != a.wasOff {
 		a.wasOff = isOff
 		a.checks = recheck{}
@@ -66,7 +52,7 @@ func (a *AdmissionPolicies) Reconcile(ctx context.Context, s *site.Snapshot) (co
 	}
 	if off := a.offConditions(s); len(off) > 0 {
 		a.settle()
-		return off, a.remove(ctx, s)
+		return controller.Result{Conditions: off}, a.remove(ctx, s)
 	}
 	initialises := s.State.Epoch != nil && s.State.Epoch.Init == s.Self && s.State.CAHash() == ""
 	if isResponsible := initialises || s.IsCoordinator(); !isResponsible || !a.K3s.State().Serving {
@@ -74,10 +60,10 @@ func (a *AdmissionPolicies) Reconcile(ctx context.Context, s *site.Snapshot) (co
 		a.rejected = nil
 		a.failures = 0
 		a.settled.Store(false)
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	if !a.checks.isDue(s, maxPolicyInterval) {
-		return a.rejected, nil
+		return controller.Result{Conditions: a.rejected}, nil
 	}
 	var masters []string
 	for _, id := range s.State.Masters() {
@@ -91,7 +77,7 @@ func (a *AdmissionPolicies) Reconcile(ctx context.Context, s *site.Snapshot) (co
 	if err == nil || a.failures >= maxPolicyAttempts {
 		a.settle()
 	}
-	return a.rejected, err
+	return controller.Result{Conditions: a.rejected}, err
 }
 
 func (a *AdmissionPolicies) isOff() bool {
@@ -135,5 +121,6 @@ func (a *AdmissionPolicies) settle() {
 // IsSettled reports whether the policies are in the cluster that this node initialises, or will not be soon.
 func (a *AdmissionPolicies) IsSettled() bool { return a.settled.Load() }
 
-// ReportFacts adds whether this node has turned the policies off.
+// ReportFacts adds whether this node has turned the policies off. The fact must be right before the first run, or the
+// coordinator would apply the policies whenever this agent restarts.
 func (a *AdmissionPolicies) ReportFacts(f *site.Facts) { f.Kubernetes.PoliciesOff = a.isOff() }

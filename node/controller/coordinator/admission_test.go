@@ -55,9 +55,9 @@ func TestAdmissionPolicies_DelayNewClusterOnlyBriefly(t *testing.T) {
 		snapshot.LeaderSince = time.Time{}
 		for range c.runs {
 			require.False(t, a.IsSettled(), name)
-			conditions, err := a.Reconcile(t.Context(), snapshot)
+			result, err := a.Reconcile(t.Context(), snapshot)
 			require.Equal(t, c.cluster.err, err, name)
-			require.Equal(t, c.cluster.rejected, conditions, name)
+			require.Equal(t, c.cluster.rejected, result.Conditions, name)
 		}
 		require.True(t, a.IsSettled(), name)
 	}
@@ -72,7 +72,7 @@ func TestAdmissionPolicies_AreTurnedOffByAnyMasterButNoWorker(t *testing.T) {
 		"w":  newAdmissionPolicies(t, cluster, false),
 	}
 	// run runs a node and then the coordinator, and returns the coordinator's conditions.
-	run := func(name string) (conditions condition.List) {
+	run := func(name string) condition.List {
 		var f site.Facts
 		nodes[name].ReportFacts(&f)
 		s.Publish(name, f)
@@ -80,9 +80,9 @@ func TestAdmissionPolicies_AreTurnedOffByAnyMasterButNoWorker(t *testing.T) {
 		require.NoError(t, err)
 		snapshot := s.SnapshotOf("m1")
 		snapshot.LeaderSince = time.Unix(1, 0)
-		conditions, err = nodes["m1"].Reconcile(t.Context(), snapshot)
+		result, err := nodes["m1"].Reconcile(t.Context(), snapshot)
 		require.NoError(t, err)
-		return conditions
+		return result.Conditions
 	}
 	require.NoError(t, os.WriteFile(nodes["w"].OffFile, nil, 0o600))
 	require.Empty(t, run("w"))

@@ -13,32 +13,24 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// BudgetOverride resumes a drain that has timed out on the PodDisruptionBudget of an application's only replica. The node
-// reports that once its other pods have left. If it lies, it gains nothing, because a kubelet may delete its own pods.
+// BudgetOverride deletes the pods that hold up a drain after its timeout, if no other node has a replica of them. The
+// node reports the timeout once its other pods have left. If it lies, it gains nothing, because a kubelet may delete its
+// own pods despite their PodDisruptionBudget.
 type BudgetOverride struct {
 	controller.Env
 
-	K3s     K3s
 	Cluster interface {
 		OverrideBudgets(ctx context.Context, node string) (deleted []string, err error)
 	}
 }
 
-// Info implements [controller.Controller].
-func (*BudgetOverride) Info() controller.Info {
-	return controller.Info{
-		Name: "budget-override", Scope: controller.Coordinator, Period: 5 * time.Second, MinInterval: 2 * time.Second,
-		Description: "Deletes the pods that hold up a drain after its timeout, if no other node has a replica of them.",
-	}
-}
+// budgetInterval is the time between two attempts while a node holds a lease.
+const budgetInterval = 5 * time.Second
 
-// IsIdle implements [controller.Idler].
-func (*BudgetOverride) IsIdle(s *site.Snapshot) bool { return len(s.RolloutState.Leases) == 0 }
-
-// Reconcile implements [controller.Controller].
-func (b *BudgetOverride) Reconcile(ctx context.Context, s *site.Snapshot) (_ condition.List, errs error) {
-	if s.Settings.DrainTimeout == rollout.DrainTimeoutOff || !b.K3s.State().Serving {
-		return nil, nil
+// Reconcile implements [controller.Reconciler].
+func (b *BudgetOverride) Reconcile(ctx context.Context, s *site.Snapshot) (_ controller.Result, errs error) {
+	if s.Settings.DrainTimeout == rollout.DrainTimeoutOff || len(s.RolloutState.Leases) == 0 {
+		return controller.Result{}, nil
 	}
 	for holder, lease := range s.RolloutState.Leases {
 		id := roles.NodeID(holder)
@@ -52,5 +44,5 @@ func (b *BudgetOverride) Reconcile(ctx context.Context, s *site.Snapshot) (_ con
 		}
 		errs = errors.Join(errs, err)
 	}
-	return nil, errs
+	return controller.Result{Next: budgetInterval}, errs
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestConfigPromoter_WaitsForLiveNodes(t *testing.T) {
+func TestPromoteConfiguration_WaitsForLiveNodes(t *testing.T) {
 	s := controllertest.NewSingleNodeSite(t)
 	put := func(key string, record any) {
 		_, err := s.Ledger.Propose(t.Context(), decisions.Txn{}.Set(key, sitetest.Record(t, key, 0, record).Value))
@@ -21,7 +21,7 @@ func TestConfigPromoter_WaitsForLiveNodes(t *testing.T) {
 	revision := roles.Revision{Number: 2, Digest: "ab"}
 	put(roles.KeyConfiguration, roles.Configuration{Slots: map[string]roles.Revision{"a": revision}, Target: "a"})
 	reconcile := func() roles.Configuration {
-		_, err := (&ConfigPromoter{Env: controllertest.Env(s.Ledger)}).Reconcile(t.Context(), s.Snapshot())
+		_, err := PromoteConfiguration(t.Context(), controllertest.Env(s.Ledger), s.Snapshot())
 		require.NoError(t, err)
 		return s.Snapshot().Configuration
 	}

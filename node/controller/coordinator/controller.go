@@ -5,61 +5,37 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"sync/atomic"
 	"time"
 
-	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/roles/planner"
 )
 
-// Controller runs the role planner and commits its decisions.
+// Controller assigns addresses, names and roles, and replaces lost masters. It commits the decisions of the role planner,
+// and reports what that waits for. Its state lasts for one term; see [controller.PerTerm].
 type Controller struct {
 	controller.Env
 
-	last atomic.Pointer[planResult]
+	announced bool
 }
 
-// planResult holds the conditions that a plan is waiting for, and the start of the leadership term in which it was
-// made.
-type planResult struct {
-	term    time.Time
-	waiting condition.List
-}
-
-// Waiting returns what the latest plan of the current term waits for, or nothing if this node is not the coordinator.
-// The status merges it with the node's own observations, so Reconcile does not return it.
-func (c *Controller) Waiting(s *site.Snapshot) condition.List {
-	if last := c.last.Load(); last != nil && last.term.Equal(s.LeaderSince) {
-		return last.waiting
-	}
-	return nil
-}
-
-// Info implements [controller.Controller].
-func (*Controller) Info() controller.Info {
-	return controller.Info{
-		Name: "role-planner", Scope: controller.Coordinator, Period: 5 * time.Second,
-		Description: "Assigns addresses, names and roles, and replaces lost masters.",
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-	if last := c.last.Load(); last == nil || !last.term.Equal(s.LeaderSince) {
+// Reconcile implements [controller.Reconciler].
+func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
+	if !c.announced {
+		c.announced = true
 		c.Event("coordinator", "this node became the coordinator", "it was elected the ledger's Raft leader")
 	}
 	plan := planner.Next(s.Input(time.Now()))
-	c.last.Store(&planResult{term: s.LeaderSince, waiting: plan.Waiting})
+	result := controller.Result{Conditions: plan.Waiting}
 	decisions := plan.FirstBatch(s.State)
 	if len(decisions) == 0 {
-		return nil, nil
+		return result, nil
 	}
 	txn, err := site.Transaction(s.View, decisions)
 	if err != nil {
-		return nil, err
+		return result, err
 	}
 	descriptions := make([]string, len(decisions))
 	for i, d := range decisions {
@@ -68,11 +44,11 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	_, err = c.Ledger.Propose(ctx, txn)
 	if errors.Is(err, ledger.ErrConflict) {
 		// A concurrent proposal won. Its change triggers another run.
-		return nil, nil
+		return result, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("commit %s: %w", strings.Join(descriptions, "; "), err)
+		return result, fmt.Errorf("commit %s: %w", strings.Join(descriptions, "; "), err)
 	}
 	site.LogDecisions(c.Log, c.Event, "decision", descriptions...)
-	return nil, nil
+	return result, nil
 }

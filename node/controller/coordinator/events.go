@@ -19,11 +19,10 @@ import (
 const offlineEventDelay = 5 * time.Minute
 
 // EventEmitter records an event when a node goes offline, is blocked or returns, and when the rollout changes its
-// phase. It runs only on the coordinator, so that each change is reported once.
+// phase. It runs only on the coordinator, so that each change is reported once. Its state lasts for one term.
 type EventEmitter struct {
 	controller.Env
 
-	term    time.Time
 	nodes   map[roles.NodeID]nodeState // as last reported
 	rollout rolloutState
 }
@@ -42,24 +41,16 @@ type rolloutState struct {
 	phase  rollout.Phase
 }
 
-// Info implements [controller.Controller].
-func (*EventEmitter) Info() controller.Info {
-	return controller.Info{
-		Name: "site-events", Scope: controller.Coordinator, Period: time.Minute,
-		Description: "Records events when nodes go offline or return, and when the rollout changes its phase.",
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (e *EventEmitter) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (e *EventEmitter) Reconcile(_ context.Context, s *site.Snapshot) (controller.Result, error) {
 	// Do not report the state that is found at the start of a term: the previous coordinator has already done so.
-	newTerm := !s.LeaderSince.Equal(e.term)
+	newTerm := e.nodes == nil
 	if newTerm {
-		e.term, e.nodes = s.LeaderSince, map[roles.NodeID]nodeState{}
+		e.nodes = map[roles.NodeID]nodeState{}
 	}
 	e.observeNodes(s, newTerm)
 	e.observeRollout(s, newTerm)
-	return nil, nil
+	return controller.Result{}, nil
 }
 
 func (e *EventEmitter) observeNodes(s *site.Snapshot, silent bool) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
@@ -28,7 +29,7 @@ func TestEventEmitter_ReportsEachChangeOnce(t *testing.T) {
 		agent := &controllertest.Agent{
 			Names: func(id roles.NodeID) string { return map[bool]string{true: "b", false: "box"}[id == other] },
 		}
-		emitter := &EventEmitter{Env: agent.Env(nil)}
+		emitter := controller.PerTerm(EventEmitter{Env: agent.Env(nil)})
 		newEvents := func() (messages []string) {
 			before := len(agent.Events())
 			for range 2 { // the second run must add nothing

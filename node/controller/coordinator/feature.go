@@ -13,30 +13,17 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// FeatureLevel raises the site's feature level to the highest that every member supports. Until then, no node writes
-// records that a member could not read. The level is never lowered, because records written since remain.
+// RaiseFeatureLevel raises the site's feature level to the highest that every member supports. Until then, no node
+// writes records that a member could not read. The level is never lowered, because records written since remain.
 //
 // A member that lies can only delay the level, or harm itself: the level is the lowest of all, this node's included.
-type FeatureLevel struct {
-	controller.Env
-}
-
-// Info implements [controller.Controller].
-func (*FeatureLevel) Info() controller.Info {
-	return controller.Info{
-		Name: "feature-level", Scope: controller.Coordinator, Period: time.Minute,
-		Description: "Raises the site's feature level to the highest one that all members support.",
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (f *FeatureLevel) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+func RaiseFeatureLevel(ctx context.Context, env controller.Env, s *site.Snapshot) (controller.Result, error) {
 	if len(s.State.Members) == 0 {
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	record, _, err := roles.Read[roles.Feature](s.View, roles.KeyFeature)
 	if err != nil {
-		return nil, err
+		return controller.Result{}, err
 	}
 	members := slices.Clone(s.State.Members)
 	for _, id := range s.State.FoundingMasters { // a founder that has not enrolled yet may also run an older version
@@ -46,17 +33,17 @@ func (f *FeatureLevel) Reconcile(ctx context.Context, s *site.Snapshot) (conditi
 	}
 	level, known := commonLevel(members, s.Facts)
 	if !known || level <= record.Value.Level {
-		return offlineBlockers(s, members, record.Value.Level), nil
+		return controller.Result{Conditions: offlineBlockers(s, members, record.Value.Level)}, nil
 	}
 	record.Value.Level = level
-	committed, err := site.Commit(ctx, f.Ledger, roles.KeyFeature, record, decisions.Txn{})
+	committed, err := site.Commit(ctx, env.Ledger, roles.KeyFeature, record, decisions.Txn{})
 	if err != nil {
-		return nil, fmt.Errorf("raise the feature level to %d: %w", level, err)
+		return controller.Result{}, fmt.Errorf("raise the feature level to %d: %w", level, err)
 	}
 	if committed {
-		f.Event("feature", fmt.Sprintf("the site's feature level was raised to %d", level), "all nodes support it")
+		env.Event("feature", fmt.Sprintf("the site's feature level was raised to %d", level), "all nodes support it")
 	}
-	return nil, nil
+	return controller.Result{}, nil
 }
 
 // offlineBlockerAge is how long a member must be offline before it is reported as blocking the feature level.

@@ -47,7 +47,7 @@ func TestCommonLevel_IsLowestLevelOfAllMembers(t *testing.T) {
 	}
 }
 
-func TestFeatureLevel_IsRaisedOnceAllNodesSupportIt(t *testing.T) {
+func TestRaiseFeatureLevel_IsRaisedOnceAllNodesSupportIt(t *testing.T) {
 	b := controllertest.NewSingleNodeSite(t)
 	knows := func(masters ...string) bool {
 		genesis, _ := b.Snapshot().View.Genesis()
@@ -55,7 +55,7 @@ func TestFeatureLevel_IsRaisedOnceAllNodesSupportIt(t *testing.T) {
 		_, err := b.Ledger.Propose(t.Context(),
 			decisions.Txn{}.Set(roles.KeyGenesis, sitetest.Record(t, roles.KeyGenesis, 0, genesis).Value))
 		require.NoError(t, err)
-		_, err = (&FeatureLevel{Env: controllertest.Env(b.Ledger)}).Reconcile(t.Context(), b.Snapshot())
+		_, err = RaiseFeatureLevel(t.Context(), controllertest.Env(b.Ledger), b.Snapshot())
 		require.NoError(t, err)
 		return roles.AllSupport(b.Ledger.View(), 2)
 	}

@@ -11,7 +11,6 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/utils/ptr"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/waitfor"
@@ -30,28 +29,20 @@ const (
 // only once, so no grant relies on what the cluster looked like before the previous lease was released.
 func (r *LeaseScheduler) plan(ctx context.Context, view rollout.Input, gates rollout.Gates) []rollout.Decision {
 	decisions := rollout.Next(view) // view.Gate is set whenever there are gates to evaluate
-	failure, isDue := r.gateFailure(), view.GatedReboots()
+	isDue := view.GatedReboots()
 	switch {
 	case view.Gate.IsZero(), len(isDue) == 0:
-		failure = condition.Condition{}
+		r.failedGate = condition.Condition{}
 	case len(decisions) > 0, time.Since(r.gateFailedAt) < gateRetryInterval:
-	case slices.Contains(slices.Collect(maps.Values(isDue)), true), !failure.IsZero(): // a failure that is shown must stay current
-		if failure = checkGates(ctx, r.Kubeconfig, gates); failure.IsZero() {
-			view.Gate = failure
+	case slices.Contains(slices.Collect(maps.Values(isDue)), true), !r.failedGate.IsZero(): // keep a shown failure current
+		if r.failedGate = checkGates(ctx, r.Kubeconfig, gates); r.failedGate.IsZero() {
+			view.Gate = condition.Condition{}
 			decisions = rollout.Next(view)
 		} else {
 			r.gateFailedAt = time.Now()
 		}
 	}
-	if !failure.Equal(r.gateFailure()) {
-		r.failedGate.Store(&failure)
-		r.Changed()
-	}
 	return decisions
-}
-
-func (r *LeaseScheduler) gateFailure() condition.Condition {
-	return ptr.Deref(r.failedGate.Load(), condition.Condition{})
 }
 
 // checkGates returns the first gate that fails, cannot be read or matches nothing.

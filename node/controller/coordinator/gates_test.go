@@ -15,7 +15,6 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s/kubeapi/kubeapitest"
 	"github.com/muster-edge/muster/node/controller/controllertest"
-	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -112,9 +111,7 @@ func newGatedSite(t *testing.T) *gatedSite {
 func (s *gatedSite) run() string {
 	s.gateFailedAt = time.Time{}
 	s.view.State = rollout.Apply(s.view.State, s.plan(s.t.Context(), s.view, rollout.Gates{volumeGate})...)
-	var f site.Facts
-	s.ReportFacts(&f)
-	return f.Rollout.Gate.Args["object"]
+	return s.failedGate.Args["object"]
 }
 
 func TestLeaseScheduler_ChecksGatesBeforeEachGrant(t *testing.T) {

@@ -18,9 +18,8 @@ const (
 	maxReportedNodes = 5
 )
 
-// NodeMonitor reports Nodes that are not members of the site. K3s lets any agent register further names.
+// NodeMonitor reports Kubernetes Nodes that are not members of the site. K3s lets any agent register further names.
 type NodeMonitor struct {
-	K3s     K3s
 	Cluster interface {
 		NodeNames(context.Context) ([]string, error)
 	}
@@ -29,28 +28,20 @@ type NodeMonitor struct {
 	nonMembers condition.List
 }
 
-// Info implements [controller.Controller].
-func (*NodeMonitor) Info() controller.Info {
-	return controller.Info{
-		Name: "node-monitor", Scope: controller.Coordinator, Period: 10 * time.Second,
-		Description: "Reports Kubernetes Nodes that are not members of the site.",
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (m *NodeMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (m *NodeMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	// A restore brings back former Nodes, and deletes them before it ends.
-	if !s.State.Policy.Kubernetes || !m.K3s.State().Serving || s.State.Restore.InProgress() {
+	if s.State.Restore.InProgress() {
 		m.checks = recheck{}
 		m.nonMembers = nil
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	if !m.checks.isDue(s, maxNodeCheckInterval) {
-		return m.nonMembers, nil
+		return controller.Result{Conditions: m.nonMembers}, nil
 	}
 	names, err := m.Cluster.NodeNames(ctx)
 	if err != nil {
-		return m.nonMembers, err
+		return controller.Result{Conditions: m.nonMembers}, err
 	}
 	known := slices.AppendSeq(slices.Clone(s.State.RevokedNames), maps.Values(s.State.Names))
 	m.nonMembers = nil
@@ -59,5 +50,5 @@ func (m *NodeMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (conditio
 			m.nonMembers = append(m.nonMembers, condition.KubeNodeNotMember.New("name", name))
 		}
 	}
-	return m.nonMembers, nil
+	return controller.Result{Conditions: m.nonMembers}, nil
 }

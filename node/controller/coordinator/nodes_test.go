@@ -19,10 +19,10 @@ func (n nodeNames) NodeNames(context.Context) ([]string, error) { return n, nil 
 func TestNodeMonitor_ReportsNodesThatAreNotMembers(t *testing.T) {
 	s := controllertest.NewLANSite(t)
 	check := func(names ...string) condition.List {
-		m := &NodeMonitor{K3s: &controllertest.K3s{Serving: true}, Cluster: nodeNames(names)}
-		conditions, err := m.Reconcile(t.Context(), s.SnapshotOf("m1"))
+		m := &NodeMonitor{Cluster: nodeNames(names)}
+		result, err := m.Reconcile(t.Context(), s.SnapshotOf("m1"))
 		require.NoError(t, err)
-		return conditions
+		return result.Conditions
 	}
 	s.Put(roles.RevokedKey(s.ID("stolen")), roles.Revoked{Hostname: "stolen"})
 	require.Empty(t, check("m1", "m2", "stolen"), "its Node is about to be deleted")

@@ -10,8 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/node/controller/controllertest"
-	"github.com/muster-edge/muster/roles"
 )
 
 var pendingCause = condition.Condition{Code: "PodsDoNotStart", Node: "b"}
@@ -31,21 +29,16 @@ func (p *fakePendingPods) DiagnosePendingPods(context.Context) (condition.List, 
 
 func TestPendingPodMonitor_PollsOncePerMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := controllertest.NewSingleNodeSite(t)
-		pods, k3s := &fakePendingPods{}, &controllertest.K3s{}
-		stuck := &PendingPodMonitor{Cluster: pods, K3s: k3s}
+		pods := &fakePendingPods{}
+		stuck := &PendingPodMonitor{Cluster: pods}
 		var fails error
 		run := func(calls int, want ...condition.Condition) {
 			t.Helper()
-			now := b.Snapshot()
-			now.State.Policy = roles.Policy{Kubernetes: true}
-			all, err := stuck.Reconcile(t.Context(), now)
+			result, err := stuck.Reconcile(t.Context(), nil)
 			require.ErrorIs(t, err, fails)
-			require.Equal(t, condition.List(want), all)
+			require.Equal(t, condition.List(want), result.Conditions)
 			require.Equal(t, calls, pods.calls)
 		}
-		run(0)
-		k3s.Serving = true
 		run(1, pendingCause)
 		run(1, pendingCause)
 		time.Sleep(pendingPodsInterval)

@@ -14,9 +14,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// RBACSync keeps the Kubernetes permissions of the site's users in sync with their access levels. It runs on the
-// coordinator. A user's certificate carries only an identity, so revoking or changing a level also takes effect in
-// Kubernetes.
+// RBACSync keeps the Kubernetes role bindings of the site's users in sync with their roles. A user's certificate carries
+// only an identity, so revoking or changing a role also takes effect in Kubernetes. Its state lasts for one term.
 type RBACSync struct {
 	controller.Env
 
@@ -24,7 +23,6 @@ type RBACSync struct {
 	K3s        K3s
 	Cluster    RBACCluster
 
-	term      time.Time
 	applied   map[string][]admin.User // the bindings that this coordinator last applied
 	nextSync  time.Time               // when to check them for drift
 	changedAt time.Time               // when they last had to be changed
@@ -47,22 +45,11 @@ const (
 	maxReportedAdmins = 20
 )
 
-// Info implements [controller.Controller].
-func (*RBACSync) Info() controller.Info {
-	return controller.Info{
-		Name: "rbac", Scope: controller.Coordinator, Period: 5 * time.Second,
-		Description: "Keeps the Kubernetes role bindings of the site's users in sync with their roles.",
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (r *RBACSync) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-	hasCluster := s.State.Policy.Kubernetes && s.State.CAHash() != ""
-	if !hasCluster || !s.LeaderSince.Equal(r.term) {
-		r.term, r.applied, r.nextSync = s.LeaderSince, nil, time.Time{}
-	}
-	if !hasCluster {
-		return nil, nil
+// Reconcile implements [controller.Reconciler].
+func (r *RBACSync) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
+	if !s.State.Policy.Kubernetes || s.State.CAHash() == "" {
+		r.applied, r.nextSync = nil, time.Time{}
+		return controller.Result{}, nil
 	}
 	if last := s.State.Restore; last != nil && last.Step == roles.RestoreServing {
 		r.applied = nil // one master already serves, with the snapshot's outdated bindings
@@ -74,12 +61,13 @@ func (r *RBACSync) Reconcile(ctx context.Context, s *site.Snapshot) (condition.L
 	if !r.K3s.State().Serving || s.State.RoleGenerations[s.Self].IsPending() {
 		r.nextSync = time.Time{}
 		if same || (len(bindings) == 0 && r.applied == nil) { // a site without users keeps its coordinator
-			return nil, nil
+			return controller.Result{}, nil
 		}
-		return transferToServingMaster(ctx, s, r.Leadership, condition.RBACAwaitsAPIServer.New()), nil
+		waiting := transferToServingMaster(ctx, s, r.Leadership, condition.RBACAwaitsAPIServer.New())
+		return controller.Result{Conditions: waiting}, nil
 	}
 	if same && time.Now().Before(r.nextSync) {
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	changed, former, err := r.Cluster.SyncRBAC(ctx, bindings)
 	if len(changed) > 0 {
@@ -87,22 +75,22 @@ func (r *RBACSync) Reconcile(ctx context.Context, s *site.Snapshot) (condition.L
 		r.Log.Info("updated Kubernetes RBAC for the site's users", "reason", "changed "+strings.Join(changed, ", "))
 	}
 	if err != nil {
-		return nil, err
+		return controller.Result{}, err
 	}
 	r.applied, r.nextSync = bindings, time.Now().Add(rbacResyncInterval)
 	propagated := r.changedAt.Add(rbacPropagationDelay)
 	if len(changed) > 0 || (len(former) > 0 && time.Now().Before(propagated)) {
 		r.nextSync = propagated
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	if len(former) == 0 {
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	if err := r.reportFormerAdmins(ctx, former); err != nil {
 		r.nextSync = time.Time{}
-		return nil, err
+		return controller.Result{}, err
 	}
-	return nil, nil
+	return controller.Result{}, nil
 }
 
 // desiredBindings returns the users that hold each access level, according to the ledger.

@@ -13,7 +13,6 @@ import (
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/admin"
 	"github.com/muster-edge/muster/k3s/kubeapi/kubeapitest"
-	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
@@ -75,7 +74,7 @@ func (f *rbacFixture) removeUser(name string) {
 // settle runs the controller until it is idle, skipping its delays.
 func (f *rbacFixture) settle() {
 	f.t.Helper()
-	if f.Info().Scope == controller.Coordinator && !f.Snapshot().IsCoordinator() {
+	if !f.Snapshot().IsCoordinator() {
 		return // as the loop does
 	}
 	for range 3 {
@@ -163,9 +162,9 @@ func TestRBACSync_KeepsBindingsInSyncWithLedger(t *testing.T) {
 func TestRBACSync_ReportsUnappliedChanges(t *testing.T) {
 	f := newRBACFixture(t)
 	f.apiDown = true
-	waiting, err := f.Reconcile(t.Context(), f.Snapshot())
+	result, err := f.Reconcile(t.Context(), f.Snapshot())
 	require.NoError(t, err)
-	require.Empty(t, waiting, "a site without operators")
+	require.Empty(t, result.Conditions, "a site without operators")
 	f.apiDown = false
 	f.addUser("anna", roles.LevelAdmin)
 	f.settle()
@@ -173,10 +172,10 @@ func TestRBACSync_ReportsUnappliedChanges(t *testing.T) {
 	f.apiDown = true
 	f.settle()
 	f.removeUser("anna")
-	waiting, err = f.Reconcile(t.Context(), f.Snapshot())
+	result, err = f.Reconcile(t.Context(), f.Snapshot())
 	require.NoError(t, err)
-	require.Len(t, waiting, 1)
-	require.Equal(t, condition.RBACAwaitsAPIServer, waiting[0].Code)
+	require.Len(t, result.Conditions, 1)
+	require.Equal(t, condition.RBACAwaitsAPIServer, result.Conditions[0].Code)
 
 	f.apiDown = false
 	f.kubernetes.FailWrites(http.StatusForbidden) // as by an admission policy that she created

@@ -70,9 +70,9 @@ func newReconcileFunc(b *testing.B, all []fakeMember) (wake func()) {
 	l := sitetest.NewLedger(self.id, newSiteWith(b, all))
 	watch := site.NewWatcher(self.id, l, self.factCache, nil, true)
 	env := controllertest.Env(l)
-	controllers := []controller.Controller{
-		&Controller{Env: env}, &member.VoterController{Env: env, Raft: soleVoterLedger{l}}, &FeatureLevel{Env: env},
-		&LeaseScheduler{Env: env},
+	controllers := []controller.Reconciler{
+		&Controller{Env: env}, &member.VoterController{Env: env, Raft: soleVoterLedger{l}},
+		controller.Func(RaiseFeatureLevel, env), &LeaseScheduler{Env: env},
 	}
 	return func() {
 		s, err := watch.Snapshot()

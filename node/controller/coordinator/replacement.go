@@ -21,8 +21,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Replacement carries out membership changes on the coordinator: it makes the masters the Raft voters, and removes
-// former nodes from etcd and Kubernetes.
+// Replacement keeps the ledger's Raft voters in sync with the masters, and removes former nodes from etcd and Kubernetes.
 //
 // Every operation names its target by an ID that is never reused, and is committed by compare-and-set, so a coordinator
 // that resumes after being frozen does no harm.
@@ -61,41 +60,31 @@ type EtcdCluster interface {
 	MarkVolumesLost(ctx context.Context, name, id string, precondition func(context.Context) error) error
 }
 
-// Info implements [controller.Controller].
-func (*Replacement) Info() controller.Info {
-	return controller.Info{
-		Name: "replacement", Scope: controller.Coordinator, Period: 3 * time.Second,
-		Description: "Keeps the ledger's Raft voters in sync with the masters, and removes former nodes from etcd " +
-			"and Kubernetes.",
-		WatchesPeers: true,
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (r *Replacement) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (r *Replacement) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	wanted, waiting := desiredVoters(s)
 	voters, err := site.PeersOf(wanted)
 	if err != nil {
-		return nil, err
+		return controller.Result{}, err
 	}
 	lagging, err := r.Raft.ReconcileVoters(ctx, voters, desiredTiebreaker(s))
 	if err != nil {
-		return nil, err
+		return controller.Result{}, err
 	}
 	for _, id := range slices.Sorted(maps.Keys(lagging)) {
 		waiting = append(waiting, lagging[id].About(id.String()))
 	}
 	if s, err = r.Site.Snapshot(); err != nil || !s.IsCoordinator() {
-		return waiting, err
+		return controller.Result{Conditions: waiting}, err
 	}
 	if s.State.Replacement.Stops(s.Self) {
 		if err := r.Raft.TransferLeadership(ctx, ""); err != nil {
-			return append(waiting, condition.LeadershipTransferFailed.New("error", err)), nil
+			return controller.Result{Conditions: append(waiting, condition.LeadershipTransferFailed.New("error", err))}, nil
 		}
-		return waiting, nil
+		return controller.Result{Conditions: waiting}, nil
 	}
 	more, err := r.reconcileCluster(ctx, s)
-	return append(waiting, more...), err
+	return controller.Result{Conditions: append(waiting, more...)}, err
 }
 
 // desiredVoters returns the masters that should vote now. The coordinator enforces [roles.State.IsAwaitingTiebreaker],

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -18,7 +17,6 @@ const maxReplicasInterval = 10 * time.Minute
 // Replicas keeps cluster DNS on two nodes, and spreads the replicas that a drain or a failover has left on one. It does
 // not scale Traefik: each replica can read all Secrets, and each change to its chart runs a job with cluster-admin rights.
 type Replicas struct {
-	K3s     K3s
 	Cluster interface {
 		ReplicateCoreDNS(ctx context.Context) error
 		Spread(ctx context.Context, onlyDNS bool) (evicted bool, err error)
@@ -27,32 +25,20 @@ type Replicas struct {
 	checks recheck
 }
 
-// Info implements [controller.Controller].
-func (*Replicas) Info() controller.Info {
-	return controller.Info{
-		Name: "replicas", Scope: controller.Coordinator, Period: 5 * time.Second,
-		Description: "Runs CoreDNS on two nodes, and spreads the replicas that restarts have left on one node.",
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (r *Replicas) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-	if !s.State.Policy.Kubernetes || !r.K3s.State().Serving {
-		r.checks = recheck{}
-		return nil, nil
-	}
+// Reconcile implements [controller.Reconciler].
+func (r *Replicas) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	if !r.checks.isDue(s, maxReplicasInterval) {
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	err := r.Cluster.ReplicateCoreDNS(ctx)
 	if r.checks.shape.restarting {
-		return nil, err
+		return controller.Result{}, err
 	}
 	evicted, spreadErr := r.Cluster.Spread(ctx, !maySpread(s.Rollout(time.Now())))
 	if evicted {
 		r.checks = recheck{}
 	}
-	return nil, errors.Join(err, spreadErr)
+	return controller.Result{}, errors.Join(err, spreadErr)
 }
 
 // maySpread reports whether the window is open, and no restart or trial is about to move the users' pods again.

@@ -48,10 +48,10 @@ func TestMaySpread_WaitsForRestartsTrialsAndPause(t *testing.T) {
 func TestReplicas_ChecksOftenOnlyAfterChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, cluster := controllertest.NewSingleNodeSite(t), &fakeReplicas{}
-		a := &Replicas{K3s: &controllertest.K3s{Serving: true}, Cluster: cluster}
+		a := &Replicas{Cluster: cluster}
 		checksDuring := func(d time.Duration) int {
 			cluster.checks = 0
-			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(a.Info().Period) {
+			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(5 * time.Second) {
 				_, err := a.Reconcile(t.Context(), s.Snapshot())
 				require.NoError(t, err)
 			}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
@@ -14,7 +13,8 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// LeaseScheduler runs the rollout planner, and commits its decisions about restart leases.
+// LeaseScheduler grants and releases restart leases for upgrades, reboots, configurations and K3s. It commits the
+// decisions of the rollout planner. Its state lasts for one term.
 type LeaseScheduler struct {
 	controller.Env
 
@@ -27,31 +27,18 @@ type LeaseScheduler struct {
 	// Kubeconfig is used to evaluate upgrade.wait_for.
 	Kubeconfig string
 
-	wait         atomic.Pointer[condition.Condition] // what the last assessment held up
-	failedGate   atomic.Pointer[condition.Condition] // for display; a grant always needs a new evaluation
+	failedGate   condition.Condition // for display; a grant always needs a new evaluation
 	gateFailedAt time.Time
-
-	// The fields below belong to the term that began at leaderSince.
-	leaderSince time.Time
-	timers      rollout.StepTimers
-	lastTick    time.Time // when the timers were last advanced
-	ingress     ingressCheck
+	timers       rollout.StepTimers
+	lastTick     time.Time // when the timers were last advanced
+	ingress      ingressCheck
 }
 
-// Info implements [controller.Controller].
-func (*LeaseScheduler) Info() controller.Info {
-	return controller.Info{
-		Name: "rollout", Scope: controller.Coordinator, Period: 5 * time.Second, WatchesStaging: true,
-		Description:  "Grants and releases restart leases for upgrades, reboots, configurations and K3s.",
-		WatchesPeers: true,
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (r *LeaseScheduler) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (r *LeaseScheduler) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	now := time.Now()
-	if r.timers == nil || !r.leaderSince.Equal(s.LeaderSince) {
-		r.leaderSince, r.timers, r.lastTick = s.LeaderSince, rollout.StepTimers{}, now
+	if r.timers == nil {
+		r.timers, r.lastTick = rollout.StepTimers{}, now
 		r.ingress = ingressCheck{probe: k3s.IsKubeletReachable, wasReachable: map[string]bool{}}
 	}
 	view := s.Rollout(now)
@@ -69,27 +56,31 @@ func (r *LeaseScheduler) Reconcile(ctx context.Context, s *site.Snapshot) (condi
 	view.Timers = r.timers
 	r.timers.Advance(view, now.Sub(r.lastTick))
 	r.lastTick = now
+	var wait condition.Condition
 	if r.Workloads != nil {
 		view.Workloads = r.Workloads.Assess(ctx, s, view)
-		wait := view.Workloads.Reason()
-		if before := r.wait.Swap(&wait); before == nil || !before.Equal(wait) {
-			r.Changed()
-		}
+		wait = view.Workloads.Reason()
 	}
 	decisions := r.plan(ctx, view, s.Settings.Gates)
+	// Publish what holds up a change, so that every node can show it.
+	gate := r.failedGate
+	result := controller.Result{Conditions: warnings, Facts: func(f *site.Facts) {
+		f.Rollout.Gate = gate
+		f.Rollout.WorkloadWait = wait
+	}}
 	// A lease that earlier decisions make due waits for the next run, because the workloads were not assessed for it.
 	if i := slices.IndexFunc(decisions, beginsLease); i > 0 && r.Workloads != nil {
 		decisions = decisions[:i]
 	}
 	if len(decisions) == 0 {
-		return warnings, nil
+		return result, nil
 	}
 	if s.State.Policy.Kubernetes {
 		r.ingress.recordBaseline(ctx, s.State.Addresses, decisions)
 	}
 	committed, err := s.CommitRollout(ctx, r.Ledger, decisions...)
 	if err != nil {
-		return nil, fmt.Errorf("rollout: %w", err)
+		return result, fmt.Errorf("rollout: %w", err)
 	}
 	if committed {
 		for _, d := range decisions {
@@ -101,7 +92,7 @@ func (r *LeaseScheduler) Reconcile(ctx context.Context, s *site.Snapshot) (condi
 			view.State = rollout.Apply(view.State, d)
 		}
 	}
-	return warnings, nil
+	return result, nil
 }
 
 // beginsLease reports whether a decision grants a lease, or records the baseline for one.
@@ -109,12 +100,4 @@ func beginsLease(d rollout.Decision) bool {
 	_, isGrant := d.(rollout.GrantLease)
 	set, _ := d.(rollout.SetTrial)
 	return isGrant || !set.Trial.IsZero()
-}
-
-// ReportFacts adds the workload and the gate that hold up a change, so that every node can show them.
-func (r *LeaseScheduler) ReportFacts(f *site.Facts) {
-	f.Rollout.Gate = r.gateFailure()
-	if wait := r.wait.Load(); wait != nil {
-		f.Rollout.WorkloadWait = *wait
-	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
@@ -33,6 +34,19 @@ func TestLeaseScheduler_GrantsNoLeaseDuringRestore(t *testing.T) {
 		_, err = r.Reconcile(t.Context(), b.Snapshot())
 		require.NoError(t, err)
 		require.Empty(t, b.Snapshot().RolloutState.Leases)
+	})
+}
+
+func TestLeaseScheduler_PublishesFailedGate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := controllertest.NewSingleNodeSite(t)
+		time.Sleep(site.FactsSettleDelay)
+		b.Publish(func(f *site.Facts) { f.RestartRequest = rollout.RestartRequest{Subject: rollout.Reboot("")} })
+		s := b.Snapshot()
+		s.Settings.Gates = rollout.Gates{volumeGate} // unreadable without a kubeconfig
+		result, err := (&LeaseScheduler{Env: controllertest.Env(b.Ledger)}).Reconcile(t.Context(), s)
+		require.NoError(t, err)
+		require.Equal(t, condition.WaitingForGate, result.ReportedFacts().Rollout.Gate.Code)
 	})
 }
 

@@ -11,7 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/trial"
 	"github.com/muster-edge/muster/k3s/admin"
@@ -27,11 +26,10 @@ import (
 // can cause.
 const taintSyncInterval = 5 * time.Second
 
-// TaintSync changes the taints of the nodes that request it, within the limits of [admin.TaintRequest].
+// TaintSync changes the taints of Nodes whose configuration has changed. [admin.TaintRequest] limits what they may request.
 type TaintSync struct {
 	controller.Env
 
-	K3s     K3s
 	Cluster interface {
 		SyncTaints(ctx context.Context, name string, r admin.TaintRequest) (owned []flags.Taint, err error)
 	}
@@ -45,18 +43,10 @@ type TaintSync struct {
 	syncedAt map[roles.NodeID]time.Time
 }
 
-// Info implements [controller.Controller].
-func (*TaintSync) Info() controller.Info {
-	return controller.Info{
-		Name: "taints", Scope: controller.Coordinator, Period: 10 * time.Second,
-		Description: "Changes the taints of Nodes whose configuration has changed.",
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (t *TaintSync) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-	if !t.K3s.State().Serving || s.State.RoleGenerations[s.Self].IsPending() {
-		return nil, nil
+// Reconcile implements [controller.Reconciler].
+func (t *TaintSync) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
+	if s.State.RoleGenerations[s.Self].IsPending() {
+		return controller.Result{}, nil
 	}
 	if t.syncedAt == nil {
 		t.syncedAt = map[roles.NodeID]time.Time{}
@@ -81,12 +71,12 @@ func (t *TaintSync) Reconcile(ctx context.Context, s *site.Snapshot) (condition.
 		t.syncedAt[id] = time.Now()
 		request, err := siteTaints()
 		if err != nil {
-			return nil, err
+			return controller.Result{}, err
 		}
 		request.Taints, request.Trusted = flags.ParseTaints(f.Kubernetes.TaintRequest.Taints), role.IsMaster()
 		all = errors.Join(all, t.sync(ctx, s, id, request))
 	}
-	return nil, all
+	return controller.Result{}, all
 }
 
 // sync changes the Node first, and then the ledger. In the other order, a worker could make the first step fail, and so

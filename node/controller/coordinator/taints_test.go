@@ -60,7 +60,7 @@ func TestTaintSync_KeepsOwnershipInLedger(t *testing.T) {
 		s.Publish("w", site.Facts{
 			Hostname: "w", Kubernetes: site.KubernetesFacts{TaintRequest: &site.TaintRequest{Taints: taints}},
 		})
-		sync := &TaintSync{Env: controllertest.Env(s), K3s: &controllertest.K3s{Serving: true}, Cluster: cluster}
+		sync := &TaintSync{Env: controllertest.Env(s), Cluster: cluster}
 		_, err = sync.Reconcile(t.Context(), s.SnapshotOf("w"))
 		record, exists, _ := roles.Read[roles.Taints](s.View(), roles.TaintsKey(id))
 		require.Equal(t, record.Value.Owned != "", exists)

@@ -20,6 +20,8 @@ import (
 const (
 	// maxVolumeCheckInterval is the time between two listings of the volumes in a site that does not change.
 	maxVolumeCheckInterval = time.Minute
+	// volumeMonitorInterval and volumeCleanerInterval are the times between two runs while there is work.
+	volumeMonitorInterval, volumeCleanerInterval = 10 * time.Second, 5 * time.Second
 	// VolumeListTimeout leaves a command the time to respond while the API server hangs.
 	VolumeListTimeout = 3 * time.Second
 	// maxListedClaims is how many claims a condition names.
@@ -72,8 +74,8 @@ func ownsCluster(s *site.Snapshot) bool {
 	return !s.State.Restore.InProgress() && !s.State.RoleGenerations[s.Self].IsPending()
 }
 
-// VolumeMonitor reports the local volumes of nodes that are offline or have left the site. It follows volumes instead
-// of pods, so a condition lasts until the node returns or the volumes are deleted.
+// VolumeMonitor reports, on masters, the local volumes of nodes that are offline or have left the site. It follows
+// volumes instead of pods, so a condition lasts until the node returns or the volumes are deleted.
 type VolumeMonitor struct {
 	Cluster VolumeLister
 
@@ -83,23 +85,9 @@ type VolumeMonitor struct {
 	err    error
 }
 
-// Info implements [controller.Controller].
-func (*VolumeMonitor) Info() controller.Info {
-	return controller.Info{
-		Name: "volume-monitor", Scope: controller.Member, Period: 10 * time.Second,
-		Description: "On masters, reports the local volumes of nodes that are offline or have left the site.",
-	}
-}
-
-// IsIdle implements [controller.Idler].
-func (m *VolumeMonitor) IsIdle(s *site.Snapshot) bool {
-	isOffline := func(id roles.NodeID) bool { return !roles.HasLeft(s.View, id) }
-	return m.err == nil && !slices.ContainsFunc(monitoredNodes(s), isOffline)
-}
-
 // monitoredNodes returns, on a master, the other nodes that are offline or have left the site.
 func monitoredNodes(s *site.Snapshot) []roles.NodeID {
-	if !s.State.Roles[s.Self].IsMaster() {
+	if !s.IsMaster() {
 		return nil
 	}
 	all := slices.DeleteFunc(slices.Collect(maps.Keys(s.State.Names)), s.IsOnline)
@@ -110,12 +98,12 @@ func monitoredNodes(s *site.Snapshot) []roles.NodeID {
 	return slices.DeleteFunc(slices.Compact(all), func(id roles.NodeID) bool { return id == s.Self })
 }
 
-// Reconcile implements [controller.Controller].
-func (m *VolumeMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (all condition.List, _ error) {
+// Reconcile implements [controller.Reconciler].
+func (m *VolumeMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (result controller.Result, _ error) {
 	absent := monitoredNodes(s)
 	if len(absent) == 0 {
 		*m = VolumeMonitor{Cluster: m.Cluster}
-		return nil, nil
+		return result, nil
 	}
 	if m.checks.isDue(s, maxVolumeCheckInterval) {
 		claims, err := ClaimsByNode(ctx, s, m.Cluster)
@@ -128,7 +116,8 @@ func (m *VolumeMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (all co
 		listed := names[:min(len(names), maxListedClaims)]
 		count := len(names)
 		var c condition.Condition
-		switch hasLeft := roles.HasLeft(s.View, id); {
+		hasLeft := roles.HasLeft(s.View, id)
+		switch {
 		case hasLeft && s.View.IndexOf(roles.VolumesKey(id)) > 0:
 			c, m.checks = condition.VolumesDeleting.New(), recheck{} // the listing is about to be outdated
 		case hasLeft && count > 0:
@@ -138,9 +127,12 @@ func (m *VolumeMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (all co
 		case !hasLeft && m.err != nil:
 			c = UnknownVolumes(s, id, sanitize.Line(m.err.Error()))
 		}
-		all = append(all, c.About(string(id)).List()...)
+		result.Conditions = append(result.Conditions, c.About(string(id)).List()...)
+		if !hasLeft || !c.IsZero() || m.err != nil {
+			result.Next = volumeMonitorInterval
+		}
 	}
-	return all, nil
+	return result, nil
 }
 
 // UnknownVolumes returns the condition of an offline node whose volumes cannot be listed, if it has reported any.
@@ -151,8 +143,8 @@ func UnknownVolumes(s *site.Snapshot, id roles.NodeID, cause string) condition.C
 	return condition.VolumesUnknown.New("error", cause).About(string(id))
 }
 
-// VolumeCleaner deletes the claims that an admin has given up ([roles.LostVolumes]), once their node has left the site.
-// It names each claim by its UID, so a coordinator that resumes after being frozen does no harm.
+// VolumeCleaner deletes the claims and pods of the volumes that an admin has given up with a removed node.
+// [roles.LostVolumes] names each claim by its UID, so a coordinator that resumes after being frozen does no harm.
 type VolumeCleaner struct {
 	controller.Env
 
@@ -163,22 +155,10 @@ type VolumeCleaner struct {
 	}
 }
 
-// Info implements [controller.Controller].
-func (*VolumeCleaner) Info() controller.Info {
-	return controller.Info{
-		Name: "volume-cleaner", Scope: controller.Coordinator, Period: 5 * time.Second,
-		Description: "Deletes the claims and pods of the volumes that an admin has given up with a removed node.",
-	}
-}
-
-// IsIdle implements [controller.Idler].
-func (*VolumeCleaner) IsIdle(s *site.Snapshot) bool {
-	return len(s.View.List(roles.PrefixVolumes)) == 0
-}
-
-// Reconcile implements [controller.Controller].
-func (c *VolumeCleaner) Reconcile(ctx context.Context, s *site.Snapshot) (_ condition.List, errs error) {
+// Reconcile implements [controller.Reconciler].
+func (c *VolumeCleaner) Reconcile(ctx context.Context, s *site.Snapshot) (result controller.Result, errs error) {
 	for id, lost := range roles.All[roles.LostVolumes](s.View, roles.PrefixVolumes) {
+		result.Next = volumeCleanerInterval
 		switch {
 		case !roles.HasLeft(s.View, id):
 			if !isBeingRemoved(s.State, id) {
@@ -186,12 +166,13 @@ func (c *VolumeCleaner) Reconcile(ctx context.Context, s *site.Snapshot) (_ cond
 			}
 		case !ownsCluster(s):
 		case !c.K3s.State().Serving:
-			return transferToServingMaster(ctx, s, c.Leadership, condition.CleanupAwaitsAPIServer.New()), errs
+			result.Conditions = transferToServingMaster(ctx, s, c.Leadership, condition.CleanupAwaitsAPIServer.New())
+			return result, errs
 		default:
 			errs = errors.Join(errs, c.deleteVolumes(ctx, s, id, lost.Claims))
 		}
 	}
-	return nil, errs
+	return result, errs
 }
 
 func isBeingRemoved(s roles.State, id roles.NodeID) bool {

@@ -49,9 +49,9 @@ func TestVolumeMonitor_ReportsVolumesUntilTheyAreDeleted(t *testing.T) {
 	m := &VolumeMonitor{Cluster: cluster}
 	check := func(want condition.Condition) {
 		t.Helper()
-		got, err := m.Reconcile(t.Context(), s.SnapshotOf("m1"))
+		result, err := m.Reconcile(t.Context(), s.SnapshotOf("m1"))
 		require.NoError(t, err)
-		require.Equal(t, want.About(string(id)).List(), got)
+		require.Equal(t, want.About(string(id)).List(), result.Conditions)
 	}
 	check(condition.VolumesUnknown.New("error", "no quorum"))
 

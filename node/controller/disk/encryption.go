@@ -2,7 +2,6 @@ package disk
 
 import (
 	"context"
-	"time"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
@@ -17,22 +16,14 @@ type EncryptionMonitor struct {
 	Lock      interface{ Method() *api.DiskUnlock }
 }
 
-// Info implements [controller.Controller].
-func (EncryptionMonitor) Info() controller.Info {
-	return controller.Info{
-		Name: "disk-encryption", Scope: controller.Member, Period: time.Minute,
-		Description: "Reports a disk that is readable although the configuration requests encryption.",
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (m EncryptionMonitor) Reconcile(context.Context, *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (m EncryptionMonitor) Reconcile(context.Context, *site.Snapshot) (controller.Result, error) {
 	switch lock := m.Lock.Method(); {
 	case !m.Requested:
 	case m.Partition.IsUnencrypted():
-		return condition.DiskNotEncrypted.New().List(), nil
+		return controller.Result{Conditions: condition.DiskNotEncrypted.New().List()}, nil
 	case lock != nil && !lock.TPM && len(lock.Peers) == 0:
-		return condition.DiskKeyUnprotected.New().List(), nil
+		return controller.Result{Conditions: condition.DiskKeyUnprotected.New().List()}, nil
 	}
-	return nil, nil
+	return controller.Result{}, nil
 }

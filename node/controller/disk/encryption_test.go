@@ -28,8 +28,8 @@ func TestEncryptionMonitor_ReportsReadableDisk(t *testing.T) {
 		{true, &api.DiskUnlock{Peers: []string{"a", "b"}}, nil},
 	} {
 		disk := lockedBy{test.lock}
-		got, err := EncryptionMonitor{test.requested, disk, disk}.Reconcile(t.Context(), nil)
+		result, err := EncryptionMonitor{test.requested, disk, disk}.Reconcile(t.Context(), nil)
 		require.NoError(t, err)
-		require.Equal(t, test.want, got)
+		require.Equal(t, test.want, result.Conditions)
 	}
 }

@@ -52,36 +52,29 @@ type Host interface {
 	Uptime() (time.Duration, error)
 }
 
-// Info implements [controller.Controller].
-func (*ErrorMonitor) Info() controller.Info {
-	return controller.Info{
-		Name: "disk-errors", Scope: controller.Machine, Period: 30 * time.Second,
-		Description: "Reboots the machine if a disk hangs, or a file system has become read-only after an error.",
-	}
-}
-
 // Reconcile acts on the probe's last write. After an error, ext4 rejects writes and otherwise looks normal;
 // muster-init repairs it at boot (package upgrade/boot). The reboot takes no lease: without its disk, the node cannot
 // request one.
-func (m *ErrorMonitor) Reconcile(ctx context.Context, _ *site.Snapshot) (condition.List, error) {
+func (m *ErrorMonitor) Reconcile(ctx context.Context, _ *site.Snapshot) (controller.Result, error) {
 	if m.Probe.StalledFor() >= hangTimeout {
-		return nil, m.rebootHung()
+		return controller.Result{}, m.rebootHung()
 	}
 	err := m.Probe.Err()
 	if !errors.Is(err, unix.EROFS) && !errors.Is(err, unix.EIO) { // a full disk is not a failed one
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	marker := filepath.Join(m.OEMDir, "muster", "disk-restart") // on another file system
 	if last, err := os.Stat(marker); err == nil {
 		if ago := time.Since(last.ModTime()); ago >= 0 && ago < minRebootInterval {
-			return condition.FilesystemFailedAgain.New("path", m.StateDir, "ago", ago.Truncate(time.Minute)).List(), nil
+			again := condition.FilesystemFailedAgain.New("path", m.StateDir, "ago", ago.Truncate(time.Minute))
+			return controller.Result{Conditions: again.List()}, nil
 		}
 	}
 	markErr := cmp.Or(os.MkdirAll(filepath.Dir(marker), 0o700), durable.WriteFile(marker, nil, 0o600))
 	if markErr != nil {
 		// The whole disk may have disappeared, which a reboot often fixes.
 		if up, err := m.Host.Uptime(); err != nil || up < minRebootInterval {
-			return condition.DiskFailed.New("path", m.StateDir).List(), nil
+			return controller.Result{Conditions: condition.DiskFailed.New("path", m.StateDir).List()}, nil
 		}
 	}
 	m.Log.Error("rebooting to check the file system after an error", "path", m.StateDir, "error", err)
@@ -91,9 +84,9 @@ func (m *ErrorMonitor) Reconcile(ctx context.Context, _ *site.Snapshot) (conditi
 		err = m.Host.ForceReboot()
 	}
 	if err != nil {
-		return nil, errors.Join(err, os.Remove(marker))
+		return controller.Result{}, errors.Join(err, os.Remove(marker))
 	}
-	return condition.FilesystemFailed.New("path", m.StateDir).List(), nil
+	return controller.Result{Conditions: condition.FilesystemFailed.New("path", m.StateDir).List()}, nil
 }
 
 // rebootHung neither logs nor shuts down, because both may wait for the disk. It leaves an image on trial alone, whose

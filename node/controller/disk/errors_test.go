@@ -49,9 +49,9 @@ func TestErrorMonitor_RebootsOncePerDayForReadOnlyDisk(t *testing.T) {
 	d := &ErrorMonitor{Env: controllertest.Env(nil), StateDir: t.TempDir(), OEMDir: t.TempDir(), Host: host, Probe: host}
 	check := func() []condition.Code {
 		t.Helper()
-		conditions, err := d.Reconcile(t.Context(), nil)
+		result, err := d.Reconcile(t.Context(), nil)
 		require.NoError(t, err)
-		return conditions.Codes()
+		return result.Conditions.Codes()
 	}
 	require.Empty(t, check())
 	host.writeErr = unix.ENOSPC

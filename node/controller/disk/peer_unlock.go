@@ -21,8 +21,8 @@ import (
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
-// PeerUnlock binds this machine's encrypted disk to peers on the same network link, so that the disk can be unlocked
-// only with their cooperation. It also answers those peers' unlock requests. No peer answers a revoked machine.
+// PeerUnlock selects the peers that unlock the encrypted disk at boot, and the peers whose disks this machine helps to
+// unlock. They are on the same link, and the disk cannot be unlocked without them. No peer answers a revoked machine.
 type PeerUnlock struct {
 	controller.Env
 
@@ -92,32 +92,23 @@ const (
 	rekeyTimeout = 20 * time.Second
 )
 
-// Info implements [controller.Controller].
-func (*PeerUnlock) Info() controller.Info {
-	return controller.Info{
-		Name: "disk-unlock", Scope: controller.Member, Period: time.Minute,
-		Description: "Selects the peers that unlock the encrypted disk at boot, and the peers whose disks this " +
-			"machine helps to unlock.",
-	}
-}
-
 // Reconcile selects the unlock peers among the members on the same link.
-func (u *PeerUnlock) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+func (u *PeerUnlock) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	err := u.open()
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("open the disk lock: %w", err)
+		return controller.Result{}, fmt.Errorf("open the disk lock: %w", err)
 	}
 	revoked := revokedLocks(s.View)
 	members, names := u.membersWithLocks(s, revoked)
 	witness, err := u.Witness.Peer()
 	if err != nil {
-		return nil, err
+		return controller.Result{}, err
 	}
 	if err := u.loadWitnessMarker(witness.Spec); err != nil {
-		return nil, err
+		return controller.Result{}, err
 	}
 	// A witness that impersonates a member would be counted twice.
 	if _, member := names[witness.Identity.ID()]; member {
@@ -157,7 +148,7 @@ func (u *PeerUnlock) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 		u.Log.Info("no peer responded; the disk's unlock peers are unchanged", "error", err)
 		err = nil
 	}
-	return u.warnings, err
+	return controller.Result{Conditions: u.warnings}, err
 }
 
 // open loads the lock once, because a TPM is slow, and again if the lock has been replaced.

@@ -121,9 +121,9 @@ func TestPeerUnlock_IgnoresUnencryptedDisk(t *testing.T) {
 	}
 	now := siteWithDisks(t)
 	run := func() {
-		waiting, err := n.Reconcile(t.Context(), now)
+		result, err := n.Reconcile(t.Context(), now)
 		require.NoError(t, err)
-		require.Empty(t, waiting)
+		require.Empty(t, result.Conditions)
 	}
 	run()
 	require.Zero(t, n.Identity())

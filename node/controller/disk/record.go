@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"reflect"
-	"time"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
@@ -17,8 +16,8 @@ import (
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
-// KeyRecorder stores the disk's public keys and recovery key in the ledger. The record tells other machines which disks
-// they may help to unlock, and lets the owner get the recovery key from any of them if this machine does not boot.
+// KeyRecorder stores the disk's public keys and its encrypted recovery key in the ledger. The record tells other machines
+// which disks they may help to unlock, and lets the owner get the recovery key from any of them if this one does not boot.
 type KeyRecorder struct {
 	controller.Env
 
@@ -35,40 +34,32 @@ type LocalDisk interface {
 	Identity() unlock.Identity
 }
 
-// Info implements [controller.Controller].
-func (*KeyRecorder) Info() controller.Info {
-	return controller.Info{
-		Name: "disk-keys", Scope: controller.Member, Period: time.Minute,
-		Description: "Records the disk's public keys and its encrypted recovery key in the ledger.",
-	}
-}
-
 // Reconcile writes the record once, and again when the disk gets a new lock. Values that it cannot read are kept.
-func (r *KeyRecorder) Reconcile(ctx context.Context, s *site.Snapshot) (warnings condition.List, err error) {
+func (r *KeyRecorder) Reconcile(ctx context.Context, s *site.Snapshot) (result controller.Result, err error) {
 	record, _, err := roles.Read[roles.Disk](s.View, roles.DiskKey(s.Self))
 	if err != nil {
-		return nil, err
+		return result, err
 	}
 	before := record.Value
 	switch text, err := os.ReadFile(r.RecoveryKey); {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
-		return nil, err
+		return result, err
 	case before.RecoveryKey == string(text):
 	case before.RecoveryKey == "" && len(text) <= roles.MaxRecoveryKeySize:
 		record.Value.RecoveryKey = string(text)
 	default:
-		warnings = condition.RecoveryKeyNotStored.New("path", r.RecoveryKey).List()
+		result.Conditions = condition.RecoveryKeyNotStored.New("path", r.RecoveryKey).List()
 	}
 	// Signatures are randomised, so only the keys are compared.
 	if own := r.Disk.Claim(); own.SigningKey != nil && !identityOf(own).Equal(identityOf(before)) {
 		record.Value.SigningKey, record.Value.SealingKey, record.Value.Proof = own.SigningKey, own.SealingKey, own.Proof
 	}
 	if reflect.DeepEqual(record.Value, before) {
-		return warnings, nil
+		return result, nil
 	}
 	_, err = site.Commit(ctx, r.Ledger, roles.DiskKey(s.Self), record, decisions.Txn{})
-	return warnings, err
+	return result, err
 }
 
 // lockOf returns the identity of a node's disk lock. It fails Validate if the node has none.

@@ -48,8 +48,9 @@ func TestKeyRecorder_StoresRecoveryKeyAndLock(t *testing.T) {
 	var waiting condition.List
 	stored := func() string {
 		t.Helper()
-		waiting, err = k.Reconcile(t.Context(), now())
+		result, err := k.Reconcile(t.Context(), now())
 		require.NoError(t, err)
+		waiting = result.Conditions
 		record, _, err := roles.Read[roles.Disk](made.View(), roles.DiskKey(sitetest.A))
 		require.NoError(t, err)
 		return record.Value.RecoveryKey

@@ -25,9 +25,9 @@ import (
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
-// WitnessUnlock registers this master's disk with the site's witness, so that the witness can be an unlock peer. In a
-// two-master site, each master has only one peer and needs a second. [PeerUnlock] determines whether the witness is on
-// the same link.
+// WitnessUnlock registers a master's disk with the witness, and deletes the keys of nodes that have left. The witness can
+// then be an unlock peer: in a two-master site, each master has only one peer and needs a second. [PeerUnlock] determines
+// whether the witness is on the same link.
 //
 // The witness holds one key for each master. A master requests only its own key, and every master asks the witness to
 // destroy the keys of departed nodes. The order of messages is therefore irrelevant, and a revoked machine never
@@ -82,23 +82,15 @@ const (
 	witnessTimeout = 5 * time.Second
 )
 
-// Info implements [controller.Controller].
-func (*WitnessUnlock) Info() controller.Info {
-	return controller.Info{
-		Name: "disk-witness", Scope: controller.Member, Period: time.Minute,
-		Description: "Registers a master's disk with the witness, and deletes the keys of nodes that have left.",
-	}
-}
-
 // Reconcile sends changes to the witness.
-func (w *WitnessUnlock) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+func (w *WitnessUnlock) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	role := s.State.Roles[s.Self]
 	if s.State.Policy.Witness == "" || (role != roles.None && !role.IsMaster()) {
-		return nil, w.save(witnessState{})
+		return controller.Result{}, w.save(witnessState{})
 	}
 	secret, err := w.Secrets.DiskSecret(s)
 	if err != nil || secret == "" {
-		return nil, err
+		return controller.Result{}, err
 	}
 	update := witnessUpdate{spec: s.State.Policy.Witness, secret: secret, disk: w.Disk.Identity(), departed: departedNodes(s)}
 	// A change is sent even after a failure, because the witness unlocks a revoked machine until it has been told.
@@ -117,11 +109,11 @@ func (w *WitnessUnlock) Reconcile(ctx context.Context, s *site.Snapshot) (condit
 	if update.disk.Validate() != nil { // the lock may not be loaded yet
 		state, err := w.load()
 		if err != nil || !roles.SameWitness(state.Witness, update.spec) {
-			return nil, err
+			return controller.Result{}, err
 		}
 		self = state.Self
 	}
-	return nil, w.save(witnessState{Witness: update.spec, Departed: update.departed, Self: self})
+	return controller.Result{}, w.save(witnessState{Witness: update.spec, Departed: update.departed, Self: self})
 }
 
 // departedNodes returns all removed and revoked nodes. Some may have been masters.
@@ -192,15 +184,15 @@ func (w *WitnessUnlock) sync(ctx context.Context, update witnessUpdate, own role
 }
 
 // warnings returns a condition if the witness could not be notified of departed nodes.
-func (w *WitnessUnlock) warnings(update witnessUpdate) (condition.List, error) {
+func (w *WitnessUnlock) warnings(update witnessUpdate) (controller.Result, error) {
 	state, err := w.load()
 	if err != nil || w.lastErr == nil {
-		return nil, err
+		return controller.Result{}, err
 	}
 	// There is nothing to report if this disk is unencrypted, because then all of the site's disks are, or if the
 	// witness has changed, because the new one never held those keys.
 	if update.disk.Validate() != nil || !roles.SameWitness(state.Witness, update.spec) {
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	var pending []string
 	for _, id := range update.departed {
@@ -209,9 +201,10 @@ func (w *WitnessUnlock) warnings(update witnessUpdate) (condition.List, error) {
 		}
 	}
 	if pending == nil {
-		return nil, nil
+		return controller.Result{}, nil
 	}
-	return condition.WitnessKeyRevocationPending.New("nodes", pending, "error", w.lastErr).List(), nil
+	warning := condition.WitnessKeyRevocationPending.New("nodes", pending, "error", w.lastErr)
+	return controller.Result{Conditions: warning.List()}, nil
 }
 
 // WitnessPeer is the site's witness as an unlock peer of this machine's disk.

@@ -69,11 +69,11 @@ func twoMasters(self roles.NodeID, line string, left ...roles.NodeID) *site.Snap
 func (w *WitnessUnlock) runOnce(t *testing.T, s *site.Snapshot) (self unlock.Identity, waiting condition.List) {
 	t.Helper()
 	w.nextSync = time.Time{}
-	waiting, err := w.Reconcile(t.Context(), s)
+	result, err := w.Reconcile(t.Context(), s)
 	require.NoError(t, err)
 	helper, err := w.Peer()
 	require.NoError(t, err)
-	return helper.Identity, waiting
+	return helper.Identity, result.Conditions
 }
 
 func TestWitnessUnlock_DeletesKeyOfDepartedMaster(t *testing.T) {

@@ -73,7 +73,8 @@ type gossip interface {
 	LiveFacts(roles.NodeID) (site.Facts, bool)
 }
 
-// Controller fails over the workloads of lost nodes. It sends nothing while gossip suspects no node.
+// Controller probes the kubelets of suspected nodes on masters, and fails over the workloads of lost nodes on the
+// coordinator. It sends nothing while gossip suspects no node.
 type Controller struct {
 	controller.Env
 
@@ -98,19 +99,6 @@ type Controller struct {
 	report    report
 }
 
-// Info implements [controller.Controller].
-func (*Controller) Info() controller.Info {
-	return controller.Info{
-		Name: "failover", Scope: controller.Member, Period: time.Minute,
-		MinInterval: controller.Debounce, PollInterval: probeInterval, WatchesPeers: true,
-		Description: "On masters, probes the kubelets of suspected nodes. On the coordinator, fails over the " +
-			"workloads of lost nodes, and returns nodes to service.",
-	}
-}
-
-// IsPolling implements [controller.Poller].
-func (c *Controller) IsPolling() bool { return len(c.suspects) > 0 || c.returns.isArmed() }
-
 // Close stops all probes. It must not be called during a run.
 func (c *Controller) Close() {
 	for id := range c.suspects {
@@ -118,27 +106,22 @@ func (c *Controller) Close() {
 	}
 }
 
-// Reconcile implements [controller.Controller]. It returns no errors, because an API server that is unavailable after
+// Reconcile implements [controller.Reconciler]. It returns no errors, because an API server that is unavailable after
 // the loss of a master is no fault of this node.
-func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-	all := c.reconcile(ctx, s, s)
-	c.publish(s, all)
-	return all, nil
+func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
+	return c.result(s, c.reconcile(ctx, s, s)), nil
 }
 
-func (c *Controller) publish(s *site.Snapshot, all condition.List) {
-	if c.report.update(all, c.answering(s)) {
-		c.Changed()
+func (c *Controller) result(s *site.Snapshot, all condition.List) controller.Result {
+	result := controller.Result{Conditions: all, Facts: c.report.update(all, c.answering(s))}
+	if len(c.suspects) > 0 || c.returns.isArmed() {
+		result.Next = probeInterval
 	}
-}
-
-// isMaster reports whether this node is a master of a site with Kubernetes.
-func isMaster(s *site.Snapshot) bool {
-	return s.State.Policy.Kubernetes && s.State.Roles[s.Self].IsMaster()
+	return result
 }
 
 func (c *Controller) reconcile(ctx context.Context, s *site.Snapshot, g gossip) condition.List {
-	if !isMaster(s) {
+	if !s.State.Policy.Kubernetes || !s.IsMaster() { // not a scope, because a former master must stop its probes
 		c.Close()
 		c.wasOnline = nil
 		return nil

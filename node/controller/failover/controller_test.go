@@ -252,7 +252,7 @@ func TestController_ReturnsNodeToServiceAndBecomesIdle(t *testing.T) {
 		r.requests = 0
 		r.run(time.Hour)
 		require.Zero(t, r.requests)
-		require.False(t, r.controller.IsPolling())
+		require.Zero(t, r.next)
 	})
 }
 

@@ -5,13 +5,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 )
 
-// LeaseWatcher follows the nodes' Leases on a master. When a node falls silent, the master then already knows how long
+// LeaseWatcher watches the Leases that the kubelets renew. When a node falls silent, a master then already knows how long
 // ago its kubelet last renewed, without trusting the node's clock.
 type LeaseWatcher struct {
 	controller.Env
@@ -20,8 +19,6 @@ type LeaseWatcher struct {
 	Cluster interface {
 		WatchLeases(ctx context.Context, observe func(node string, renewedAt time.Time)) error
 	}
-
-	isEnabled bool
 
 	mu     sync.Mutex
 	leases map[string]lease
@@ -34,27 +31,18 @@ type lease struct {
 	isRenewal bool      // it had seen another renewTime before
 }
 
-// Info implements [controller.Controller].
-func (*LeaseWatcher) Info() controller.Info {
-	return controller.Info{
-		Name: "node-leases", Scope: controller.Member, Period: time.Minute,
-		Description: "On masters, watches the Leases that the kubelets renew.",
-	}
-}
-
-// IsPolling implements [controller.Poller].
-func (w *LeaseWatcher) IsPolling() bool { return w.isEnabled }
-
-// Reconcile implements [controller.Controller]. Each run lasts as long as one watch. A failure only delays evictions,
+// Reconcile implements [controller.Reconciler]. Each run lasts as long as one watch. A failure only delays evictions,
 // because the [Controller] also reads the Lease of a silent node.
-func (w *LeaseWatcher) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-	w.isEnabled = isMaster(s) && s.State.Policy.FailoverAfter > 0 && !s.IsSingleNode()
-	if w.isEnabled && w.K3s.State().Running {
+func (w *LeaseWatcher) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
+	if s.State.Policy.FailoverAfter <= 0 || s.IsSingleNode() {
+		return controller.Result{}, nil
+	}
+	if w.K3s.State().Running {
 		if err := w.Cluster.WatchLeases(ctx, w.observe); err != nil {
 			w.Log.Debug("cannot watch the Leases", "error", err)
 		}
 	}
-	return nil, nil
+	return controller.Result{Next: time.Second}, nil
 }
 
 // observe records the renewal time that a node's Lease has now.

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
@@ -34,27 +33,15 @@ type Reconnector struct {
 	nextCheck map[netip.Addr]time.Time
 }
 
-// Info implements [controller.Controller].
-func (*Reconnector) Info() controller.Info {
-	return controller.Info{
-		Name: "api-reconnect", Scope: controller.Member, Period: time.Minute, WatchesPeers: true,
-		Description: "On workers, aborts connections to the API server of a lost master.",
-	}
-}
-
-// IsPolling implements [controller.Poller].
-func (r *Reconnector) IsPolling() bool { return len(r.nextCheck) > 0 }
-
-// Reconcile implements [controller.Controller].
-func (r *Reconnector) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-	r.check(ctx, suspectedMasters(s, s))
-	return nil, nil
+// Reconcile implements [controller.Reconciler].
+func (r *Reconnector) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
+	return r.check(ctx, suspectedMasters(s, s)), nil
 }
 
 // suspectedMasters returns the addresses of the masters that this node should leave. There are none unless it is a
 // worker and has another master to go to.
 func suspectedMasters(s *site.Snapshot, g gossip) (addresses []netip.Addr) {
-	isEnabled := s.State.Policy.Kubernetes && s.State.Policy.FailoverAfter > 0
+	isEnabled := s.State.Policy.FailoverAfter > 0
 	masters := s.State.Masters()
 	isHealthy := func(id roles.NodeID) bool { return !g.IsSuspect(id) }
 	if !isEnabled || s.State.Roles[s.Self] != roles.Worker || !slices.ContainsFunc(masters, isHealthy) {
@@ -67,10 +54,11 @@ func suspectedMasters(s *site.Snapshot, g gossip) (addresses []netip.Addr) {
 }
 
 // check disconnects from the suspected masters that are due.
-func (r *Reconnector) check(ctx context.Context, suspected []netip.Addr) {
+func (r *Reconnector) check(ctx context.Context, suspected []netip.Addr) (result controller.Result) {
 	previous := r.nextCheck
 	r.nextCheck = map[netip.Addr]time.Time{}
 	for _, address := range suspected {
+		result.Next = time.Second
 		r.nextCheck[address] = previous[address]
 		if time.Now().Before(previous[address]) {
 			continue
@@ -81,6 +69,7 @@ func (r *Reconnector) check(ctx context.Context, suspected []netip.Addr) {
 			r.nextCheck[address] = time.Now().Add(time.Hour)
 		}
 	}
+	return result
 }
 
 // disconnect aborts the connections to a suspected master, unless the machine still answers.

@@ -32,7 +32,7 @@ func TestReconnector_AbortsConnectionsOnlyToSilentMaster(t *testing.T) {
 			Env: controllertest.Env(nil), Connections: connections,
 			Probe: func(context.Context, netip.Addr) bool { probes++; return answers },
 		}
-		check := func() { r.check(t.Context(), []netip.Addr{lost}) }
+		check := func() time.Duration { return r.check(t.Context(), []netip.Addr{lost}).Next }
 
 		check()
 		check()
@@ -47,12 +47,10 @@ func TestReconnector_AbortsConnectionsOnlyToSilentMaster(t *testing.T) {
 		require.Equal(t, 2, probes, "no probe without a connection")
 
 		connections[lost] = 1 // the load balancer tries the master again
-		require.True(t, r.IsPolling())
-		check()
+		require.Positive(t, check())
 		require.Zero(t, connections[lost])
 
-		r.check(t.Context(), nil)
-		require.False(t, r.IsPolling())
+		require.Zero(t, r.check(t.Context(), nil).Next)
 	})
 }
 

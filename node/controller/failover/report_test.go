@@ -14,27 +14,22 @@ import (
 
 func TestController_PublishesConditionsOnlyAsCoordinator(t *testing.T) {
 	runRig(t, func(t *testing.T, r *rig) {
-		var f site.Facts
 		r.nodes["w1"].stateful = []string{"default/db-0"}
 		r.cutPower("w1")
 		r.run(time.Minute)
-		r.controller.ReportFacts(&f)
-		require.Equal(t, []condition.Code{condition.StatefulPodsStranded, condition.WorkloadsFailedOver}, f.Failover.Codes())
+		require.Equal(t, []condition.Code{condition.StatefulPodsStranded, condition.WorkloadsFailedOver}, r.facts.Failover.Codes())
 
 		r.snapshot.LeaderSince = time.Time{}
 		r.run(time.Second)
-		r.controller.ReportFacts(&f)
-		require.Empty(t, f.Failover)
+		require.Empty(t, r.facts.Failover)
 	})
 }
 
 func TestController_TellsCoordinatorWhichSuspectsAnswer(t *testing.T) {
 	runRig(t, func(t *testing.T, r *rig) {
 		answering := func(after time.Duration) []roles.NodeID {
-			var f site.Facts
 			r.run(after)
-			r.controller.ReportFacts(&f)
-			return f.Answering
+			return r.facts.Answering
 		}
 		r.snapshot.LeaderSince, r.nodes["w1"].isAccused = time.Time{}, true
 		require.Empty(t, answering(transientSuspicion))
@@ -44,15 +39,18 @@ func TestController_TellsCoordinatorWhichSuspectsAnswer(t *testing.T) {
 	})
 }
 
-func TestReport_PutsActionsFirstAndIgnoresChangedArguments(t *testing.T) {
+func TestReport_PutsActionsFirstAndDelaysChangedArguments(t *testing.T) {
 	var r report
 	failedWith := func(err string) condition.List {
 		return condition.List{condition.WorkloadsFailedOver.New(), condition.FailoverFailed.New("error", err)}
 	}
-	require.True(t, r.update(failedWith("refused"), nil))
-	require.False(t, r.update(failedWith("timeout"), nil))
-	require.Equal(t, condition.FailoverFailed.New("error", "timeout"), r.conditions[0])
-	require.True(t, r.update(nil, nil))
+	require.NotNil(t, r.update(failedWith("refused"), nil))
+	require.Nil(t, r.update(failedWith("timeout"), nil))
+	r.at = r.at.Add(-settledInterval)
+	var f site.Facts
+	r.update(failedWith("timeout"), nil)(&f)
+	require.Equal(t, condition.FailoverFailed.New("error", "timeout"), f.Failover[0])
+	require.NotNil(t, r.update(nil, nil))
 }
 
 func TestRemoteConditions_ComeOnlyFromLiveMasters(t *testing.T) {

@@ -124,6 +124,8 @@ type rig struct {
 	controller *Controller
 	snapshot   site.Snapshot
 	ids        map[string]roles.NodeID
+	facts      site.Facts    // as published by m1
+	next       time.Duration // of the last result
 
 	linkDown bool // on m1
 	path     api.Path
@@ -274,9 +276,13 @@ func (r *rig) run(d time.Duration) []condition.Code {
 	for end := time.Now().Add(d); time.Now().Before(end); {
 		r.simulate()
 		last = r.controller.reconcile(r.t.Context(), &r.snapshot, r)
-		r.controller.publish(&r.snapshot, last)
+		result := r.controller.result(&r.snapshot, last)
+		if result.Facts != nil {
+			result.Facts(&r.facts)
+		}
+		r.next = result.Next
 		synctest.Wait()
-		time.Sleep(r.controller.Info().PollInterval)
+		time.Sleep(probeInterval)
 		synctest.Wait()
 	}
 	return last.Codes()

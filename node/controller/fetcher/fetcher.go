@@ -40,7 +40,8 @@ type Peers interface {
 	NextImage(*site.Snapshot) site.NextImage
 }
 
-// Fetcher runs one download at a time, the most urgent first.
+// Fetcher stages the OS image of a rollout and the site's applications. It runs one download at a time, the most urgent
+// first.
 type Fetcher struct {
 	controller.Env
 
@@ -81,25 +82,16 @@ type job struct {
 // obsoleteCheckInterval is how often a running download checks that it is still the most urgent one.
 const obsoleteCheckInterval = 5 * time.Second
 
-// Info implements [controller.Controller].
-func (*Fetcher) Info() controller.Info {
-	return controller.Info{
-		Name: "fetcher", Description: "Stages the OS image of a rollout and the site's applications.",
-		Scope: controller.Member, Period: 30 * time.Second, WatchesStaging: true,
-		WatchesPeers: true,
-	}
-}
-
 // Reconcile runs one download, and preloads the staged OS image. It blocks while it does, so other controllers report
 // its conditions, from [Fetcher.Status] and [Fetcher.ApplicationStatus].
-func (f *Fetcher) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+func (f *Fetcher) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	if next := f.nextJob(s); next != nil {
 		f.finish(next, f.fetch(ctx, s, next))
 	}
 	if f.Inventory != nil && f.Preload.IsPending(f.Inventory.Staged()) {
 		f.Preload.run(ctx, f.Inventory.Staged())
 	}
-	return nil, nil
+	return controller.Result{}, nil
 }
 
 // nextJob updates the jobs, and returns the one to run now, or nil. Retries come after first attempts and take turns,
@@ -165,7 +157,7 @@ func (f *Fetcher) fetch(ctx context.Context, s *site.Snapshot, j *job) (err erro
 			f.Inventory.Refresh(ctx)
 		}
 	} else {
-		err = f.Stager.StageApplication(download, j.application, s.State.Roles[s.Self].IsMaster(), j.LimitRate, f.showProgress)
+		err = f.Stager.StageApplication(download, j.application, s.IsMaster(), j.LimitRate, f.showProgress)
 	}
 	if download.Err() != nil {
 		return nil
@@ -268,7 +260,8 @@ func (f *Fetcher) ApplicationStatus(a rollout.Application) (problem, activity co
 	return problem, activity
 }
 
-// ReportFacts adds whether the node has found the rollout's target corrupt.
+// ReportFacts adds whether the node has found the rollout's target corrupt. That can change during a run, which may
+// take hours.
 func (f *Fetcher) ReportFacts(facts *site.Facts) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -60,7 +60,7 @@ func (p *Proxy) handleAnnounce(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// ReportFacts adds the image of the site's next rollout to this node's facts.
+// ReportFacts adds the image of the site's next rollout to this node's facts. A request sets it, not a controller.
 func (p *Proxy) ReportFacts(f *site.Facts) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

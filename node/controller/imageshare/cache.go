@@ -6,10 +6,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
-	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/flock"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
@@ -17,10 +15,8 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// Cache publishes which image this node can serve to its peers, and prunes the image cache when no node needs it.
+// Cache publishes which OS image this node can serve to its peers, and prunes the image cache when no node needs it.
 type Cache struct {
-	controller.Env
-
 	Dir   string // the cache
 	Store interface {
 		// HasImage reports whether the cache holds part of an image, and whether it holds all of it.
@@ -30,31 +26,14 @@ type Cache struct {
 	}
 	// MinFree is the free disk space in bytes below which the node stops keeping blobs for others.
 	MinFree int64
-
-	mu     sync.Mutex
-	cached cachedImage
-}
-
-type cachedImage struct {
-	digest  string
-	partial bool
 }
 
 // cacheRetention is how long blobs are kept while no rollout is in progress. They may still be needed: `muster rollout
 // start` fetches the image before the rollout exists, and an offline machine may return.
 const cacheRetention = time.Hour
 
-// Info implements [controller.Controller].
-func (c *Cache) Info() controller.Info {
-	return controller.Info{
-		Name: "image-cache", Description: "Publishes which OS image the node can share, and prunes the image cache.",
-		Scope: controller.Member, Period: time.Minute, WatchesStaging: true,
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (c *Cache) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, error) {
-	var next cachedImage
+// Reconcile implements [controller.Reconciler].
+func (c *Cache) Reconcile(_ context.Context, s *site.Snapshot) (controller.Result, error) {
 	// Keep the images of which this node may have the only copy: an image from a local USB drive, the next image while
 	// it is downloading, and an image that is in no registry but is needed by machines that join later.
 	var pinned []string
@@ -70,26 +49,20 @@ func (c *Cache) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, 
 		pinned = append(append(pinned, target.Digest), slices.Sorted(maps.Values(target.Platforms))...)
 	}
 	wanted := append(rollout.PendingDigests(s.Rollout(time.Now())), pinned...)
+	result := controller.Result{Facts: func(*site.Facts) {}} // withdraws the previous image
 	for _, digest := range wanted {
 		if some, whole := c.Store.HasImage(digest); some {
-			next = cachedImage{digest: digest, partial: !whole}
+			result.Facts = func(f *site.Facts) { f.Rollout.Cached, f.Rollout.Partial = digest, !whole }
 			break
 		}
 	}
-	c.mu.Lock()
-	changed := next != c.cached
-	c.cached = next
-	c.mu.Unlock()
-	if changed {
-		c.Changed()
-	}
 	if len(pinned) > 0 || !c.isPrunable(s, len(wanted) > 0) {
-		return nil, nil
+		return result, nil
 	}
 	if err := image.Prune(c.Dir); err != nil && !errors.Is(err, flock.ErrHeld) {
-		return nil, fmt.Errorf("prune the image cache: %w", err)
+		return result, fmt.Errorf("prune the image cache: %w", err)
 	}
-	return nil, nil
+	return result, nil
 }
 
 // isPrunable reports whether the cache has blobs that should be removed. wanted means that a node still needs an image.
@@ -110,11 +83,4 @@ func (c *Cache) needsSpace(s *site.Snapshot) bool {
 	fetching := step == rollout.Staging || step == rollout.CatchingUp
 	free, err := image.FreeBytes(c.Dir)
 	return !fetching && err == nil && free < c.MinFree
-}
-
-// ReportFacts adds the image that this node can serve to its facts.
-func (c *Cache) ReportFacts(f *site.Facts) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	f.Rollout.Cached, f.Rollout.Partial = c.cached.digest, c.cached.partial
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/facts"
@@ -107,8 +106,7 @@ func TestImageCache_KeepsBlobsWhileNeeded(t *testing.T) {
 			if c.fresh {
 				held.newest = time.Now()
 			}
-			var agent controllertest.Agent
-			i := &Cache{Env: agent.Env(nil), Dir: t.TempDir(), Store: held}
+			i := &Cache{Dir: t.TempDir(), Store: held}
 			if c.full {
 				i.MinFree = math.MaxInt64
 			}
@@ -116,18 +114,17 @@ func TestImageCache_KeepsBlobsWhileNeeded(t *testing.T) {
 			require.NoError(t, os.MkdirAll(filepath.Dir(blob), 0o700))
 			require.NoError(t, os.WriteFile(blob, nil, 0o600))
 			now := twoNodeSite(t, c.target, c.own, c.other)
-			_, err := i.Reconcile(t.Context(), now)
+			result, err := i.Reconcile(t.Context(), now)
 			require.NoError(t, err)
 			_, err = os.Stat(blob)
 			require.Equal(t, c.kept, err == nil, "the blob is kept")
 
-			var want, msg site.Facts
+			var want site.Facts
 			if c.announced {
 				want.Rollout.Cached, want.Rollout.Partial = v2, c.part
 			}
-			i.ReportFacts(&msg)
-			require.Equal(t, want, msg)
-			require.Equal(t, c.announced, agent.Changes() > 0)
+			require.NotNil(t, result.Facts, "the previous image must not remain")
+			require.Equal(t, &want, result.ReportedFacts())
 		})
 	}
 }

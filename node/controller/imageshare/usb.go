@@ -2,7 +2,6 @@ package imageshare
 
 import (
 	"context"
-	"sync"
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
@@ -19,8 +18,11 @@ type USBDrives interface {
 	ImportUSB(context.Context) (rollout.Image, error)
 }
 
-// USBWatcher offers the image on a USB drive to the site. Only an admin can start its rollout: a valid signature is not
-// enough, because outdated images are signed too.
+// usbPollInterval is the time between two searches for USB drives.
+const usbPollInterval = 10 * time.Second
+
+// USBWatcher imports the OS image on a USB drive and offers it to the site. Only an admin can start its rollout: a valid
+// signature is not enough, because outdated images are signed too.
 type USBWatcher struct {
 	controller.Env
 
@@ -28,32 +30,22 @@ type USBWatcher struct {
 	// HostOS marks a package installation, whose drives belong to the machine's owner and are ignored.
 	HostOS bool
 
-	// Only Reconcile uses these.
 	fingerprint string // of the drives that were imported last
 	rejected    condition.Condition
-
-	mu      sync.Mutex
-	offered site.OfferedImage
-}
-
-// Info implements [controller.Controller].
-func (w *USBWatcher) Info() controller.Info {
-	return controller.Info{
-		Name: "usb-image", Description: "Imports the OS image on a USB drive and offers it to the site.",
-		Scope: controller.Member, Period: 10 * time.Second, MinInterval: controller.ProbeInterval,
-	}
+	offered     site.OfferedImage
 }
 
 // Reconcile imports from drives that are new. It reports an offer on the node that has the drive, and on masters.
-func (w *USBWatcher) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+func (w *USBWatcher) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
+	var next time.Duration
 	if !w.HostOS {
 		w.importIfChanged(ctx)
+		next = usbPollInterval
 	}
 	conditions := w.rejected.List()
-	isMaster := s.State.Roles[s.Self].IsMaster()
 	for _, offer := range s.Offers() {
 		switch {
-		case offer.Node != s.Self && !isMaster:
+		case offer.Node != s.Self && !s.IsMaster():
 		case offer.Source == "":
 			conditions = append(conditions, condition.USBImageUnverified.New("node", offer.Node, "image", offer.Version))
 		default:
@@ -61,7 +53,9 @@ func (w *USBWatcher) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 				condition.USBImageAvailable.New("node", offer.Node, "image", offer.Version, "source", offer.Source))
 		}
 	}
-	return conditions, nil
+	offered := w.offered
+	facts := func(f *site.Facts) { f.Rollout.Offered = offered }
+	return controller.Result{Conditions: conditions, Facts: facts, Next: next}, nil
 }
 
 // importIfChanged reads each set of drives only once, even if that fails, because it is expensive.
@@ -71,24 +65,13 @@ func (w *USBWatcher) importIfChanged(ctx context.Context) {
 		return
 	}
 	w.fingerprint, w.rejected = fingerprint, condition.Condition{}
-	var offered site.OfferedImage
+	w.offered = site.OfferedImage{}
 	if fingerprint != "" {
 		if found, err := w.Drives.ImportUSB(ctx); err != nil {
 			w.Log.Warn("cannot import the image on the USB drive", "error", err)
 			w.rejected = condition.USBImageRejected.New("error", err)
 		} else {
-			offered = site.OfferedImage{Digest: found.Digest, Version: found.Version, Source: found.Source}
+			w.offered = site.OfferedImage{Digest: found.Digest, Version: found.Version, Source: found.Source}
 		}
 	}
-	w.mu.Lock()
-	w.offered = offered
-	w.mu.Unlock()
-	w.Changed()
-}
-
-// ReportFacts adds the image on this node's USB drive to its facts.
-func (w *USBWatcher) ReportFacts(f *site.Facts) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	f.Rollout.Offered = w.offered
 }

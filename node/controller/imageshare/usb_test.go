@@ -27,19 +27,17 @@ func (d *fakeDrives) ImportUSB(context.Context) (rollout.Image, error) {
 }
 
 func TestUSBWatcher_ImportsEachDriveOnce(t *testing.T) {
-	var agent controllertest.Agent
 	drives := &fakeDrives{err: errors.New("image is not signed")}
 	rejected := condition.USBImageRejected.New("error", drives.err).List()
-	w := &USBWatcher{Env: agent.Env(nil), Drives: drives}
-	reported := func() site.OfferedImage {
-		var f site.Facts
-		w.ReportFacts(&f)
-		return f.Rollout.Offered
-	}
+	w := &USBWatcher{Env: controllertest.Env(nil), Drives: drives}
+	var reported site.OfferedImage
 	run := func() condition.List {
-		conditions, err := w.Reconcile(t.Context(), &site.Snapshot{})
+		result, err := w.Reconcile(t.Context(), &site.Snapshot{})
 		require.NoError(t, err)
-		return conditions
+		require.Equal(t, w.HostOS, result.Next == 0)
+		require.NotNil(t, result.Facts)
+		reported = result.ReportedFacts().Rollout.Offered
+		return result.Conditions
 	}
 	require.Empty(t, run())
 	require.Zero(t, drives.imports)
@@ -48,22 +46,21 @@ func TestUSBWatcher_ImportsEachDriveOnce(t *testing.T) {
 	require.Equal(t, rejected, run())
 	require.Equal(t, rejected, run(), "the condition lasts while the drive is plugged in")
 	require.Equal(t, 1, drives.imports)
-	require.Empty(t, reported())
+	require.Empty(t, reported)
 
 	drives.err, drives.fingerprint = nil, "/dev/sdb1 18"
 	require.Empty(t, run())
 	require.Empty(t, run())
 	require.Equal(t, 2, drives.imports)
-	require.Equal(t, site.OfferedImage{Digest: "sha256:1", Version: "v2", Source: "site:sha256:1"}, reported())
+	require.Equal(t, site.OfferedImage{Digest: "sha256:1", Version: "v2", Source: "site:sha256:1"}, reported)
 
 	drives.err, drives.fingerprint = errors.New("image is not signed"), "/dev/sdb1 19"
 	require.Equal(t, rejected, run())
-	require.Empty(t, reported(), "the previous drive is gone")
+	require.Empty(t, reported, "the previous drive is gone")
 
 	drives.fingerprint = ""
 	require.Empty(t, run())
-	require.Empty(t, reported())
-	require.Equal(t, 4, agent.Changes())
+	require.Empty(t, reported)
 
 	w.HostOS, drives.fingerprint = true, "/dev/sdb1 20"
 	require.Empty(t, run())

@@ -44,37 +44,28 @@ const (
 	tagRetryInterval = 10 * time.Minute
 )
 
-// Info implements [controller.Controller].
-func (*TagFollower) Info() controller.Info {
-	return controller.Info{
-		Name: "tag-follower", Scope: controller.Coordinator, Period: time.Minute,
-		Description:  "Polls the site's image tag, and starts a rollout when it points to a new image.",
-		WatchesPeers: true,
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (f *TagFollower) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (f *TagFollower) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	if follow := s.Settings.Follow; follow == "" || follow == config.FollowSiteResource {
 		f.tag = ""
 		if s.RolloutState.Followed.Tag == "" {
-			return nil, nil
+			return controller.Result{}, nil
 		}
 		_, err := s.CommitRollout(ctx, f.Ledger, rollout.ObserveTag{})
-		return nil, err
+		return controller.Result{}, err
 	}
 	if tag := imageref.InRegistry(s.Settings.Follow); tag != f.tag || !f.leaderSince.Equal(s.LeaderSince) {
 		f.tag, f.leaderSince, f.nextPoll = tag, s.LeaderSince, time.Time{}
 	}
 	if time.Now().Before(f.nextPoll) {
-		return f.failure.List(), nil
+		return controller.Result{Conditions: f.failure.List()}, nil
 	}
 	found, err := f.Registry.ResolveTag(ctx, f.tag)
 	if err != nil {
 		f.Log.Warn("cannot check the image tag for updates", "error", err)
 		f.failure = condition.TagFollowFailed.New("tag", f.tag, "error", err)
 		f.schedulePoll(tagRetryInterval)
-		return f.failure.List(), nil
+		return controller.Result{Conditions: f.failure.List()}, nil
 	}
 	f.failure = condition.Condition{}
 	f.schedulePoll(tagPollInterval)
@@ -87,7 +78,7 @@ func (f *TagFollower) Reconcile(ctx context.Context, s *site.Snapshot) (conditio
 		committed, err := s.CommitRollout(ctx, f.Ledger, observed)
 		if err != nil || !committed {
 			f.nextPoll = time.Time{}
-			return nil, err
+			return controller.Result{}, err
 		}
 		f.Log.Info("tracked image tag changed", "reason", observed.Describe(view.Name))
 		f.Event("rollout", observed.Describe(view.Name), "")
@@ -101,7 +92,7 @@ func (f *TagFollower) Reconcile(ctx context.Context, s *site.Snapshot) (conditio
 	} else if startAt := observed.State.StartAt; startAt.After(view.Now) && startAt.Before(f.nextPoll) {
 		f.nextPoll = startAt // poll again then, because the publisher may still hold the image
 	}
-	return f.failure.List(), err
+	return controller.Result{Conditions: f.failure.List()}, err
 }
 
 func (f *TagFollower) schedulePoll(interval time.Duration) {

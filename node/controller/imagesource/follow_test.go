@@ -11,7 +11,6 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
@@ -64,12 +63,12 @@ func (b *fixture) advance(f *TagFollower, d time.Duration) (waiting condition.Li
 	b.t.Helper()
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(time.Minute) {
 		s := b.snapshot()
-		if f.Info().Scope == controller.Coordinator && !s.IsCoordinator() {
+		if !s.IsCoordinator() {
 			continue
 		}
-		var err error
-		waiting, err = f.Reconcile(b.t.Context(), s)
+		result, err := f.Reconcile(b.t.Context(), s)
 		require.NoError(b.t, err)
+		waiting = result.Conditions
 	}
 	return waiting
 }

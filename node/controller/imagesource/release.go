@@ -5,15 +5,13 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// ReleaseStarter starts the release that the site's configuration names or, if there is none, the bundle of a new site's
-// installation media.
+// ReleaseStarter starts the rollout of `upgrade.release` or, without one, of the bundle on a new site's installation media.
 type ReleaseStarter struct {
 	controller.Env
 
@@ -23,25 +21,16 @@ type ReleaseStarter struct {
 	starter starter
 }
 
-// Info implements [controller.Controller].
-func (*ReleaseStarter) Info() controller.Info {
-	return controller.Info{
-		Name: "release-starter", Scope: controller.Coordinator, Period: 10 * time.Second,
-		Description:  "Starts the rollout of `upgrade.release`, or of the bundle on a new site's installation media.",
-		WatchesPeers: true,
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (r *ReleaseStarter) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (r *ReleaseStarter) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	reference := r.dueReference(s)
 	if reference == "" {
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	failure, err := r.starter.start(ctx, r.Env, r.Rollouts, s, api.RolloutRequest{
 		Release: reference, IsMedia: s.Settings.Release == "", Target: &rollout.Image{Source: reference},
 	})
-	return failure.List(), err
+	return controller.Result{Conditions: failure.List()}, err
 }
 
 // dueReference returns what to start now, or "". A release waits until the nodes have applied the rest of its revision,

@@ -51,9 +51,9 @@ func (f *fakeBundleSource) set(t *testing.T, key string, record any) {
 func (f *fakeBundleSource) run(t *testing.T, media string) (found condition.List) {
 	b := &ReleaseStarter{Env: controllertest.Env(f.site.Ledger), Media: media, Rollouts: f}
 	for range 60 {
-		var err error
-		found, err = b.Reconcile(t.Context(), f.site.Snapshot())
+		result, err := b.Reconcile(t.Context(), f.site.Snapshot())
 		require.NoError(t, err)
+		found = result.Conditions
 		time.Sleep(time.Minute)
 	}
 	return found

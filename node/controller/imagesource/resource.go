@@ -41,43 +41,39 @@ type SiteResource struct {
 
 const resourcePollInterval = 15 * time.Second
 
-// Info implements [controller.Controller].
-func (*SiteResource) Info() controller.Info {
-	return controller.Info{
-		Name: "site-resource", Scope: controller.Coordinator, Period: resourcePollInterval, WatchesStaging: true,
-		Description:  "Starts the rollout that the Site resource in Kubernetes specifies, and updates its status.",
-		WatchesPeers: true,
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (c *SiteResource) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (c *SiteResource) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	if !c.leaderSince.Equal(s.LeaderSince) {
 		c.client.close()
 		c.leaderSince, c.nextPoll = s.LeaderSince, time.Time{}
 	}
 	if s.Settings.Follow != config.FollowSiteResource {
-		return nil, c.endPause(ctx, s)
+		return controller.Result{}, c.endPause(ctx, s)
 	}
+	return controller.Result{Next: resourcePollInterval}, c.poll(ctx, s)
+}
+
+// poll reads the resource if that is due, updates its status and applies its spec.
+func (c *SiteResource) poll(ctx context.Context, s *site.Snapshot) error {
 	if !s.State.Policy.Kubernetes || !c.K3s.State().Serving || time.Now().Before(c.nextPoll) {
-		return nil, nil
+		return nil
 	}
 	c.nextPoll = time.Now().Add(resourcePollInterval)
 	o, exists, err := c.client.get(ctx, c.Kubeconfig)
 	if err != nil || !exists {
-		return nil, err
+		return err
 	}
 	applied := parseRevision(s.RolloutState.OriginRevisions[rollout.OriginSiteResource])
 	if s.Rollout(time.Now()).IsReleaseDue() { // the configuration has only just delegated its release
 		applied = revision{}
 	}
 	if err := c.updateStatus(ctx, o, s, applied); err != nil {
-		return nil, err
+		return err
 	}
 	if o.revision() == applied || !o.untrustedReason(applied).IsZero() {
-		return nil, nil
+		return nil
 	}
-	return nil, c.applySpec(ctx, s, o, applied)
+	return c.applySpec(ctx, s, o, applied)
 }
 
 // endPause ends a pause that the resource has set, once the site no longer follows it.

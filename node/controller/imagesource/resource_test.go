@@ -20,7 +20,6 @@ import (
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/kubeapi/kubeapitest"
-	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
@@ -260,8 +259,4 @@ func TestSiteResource_UpdatesExistingCRD(t *testing.T) {
 	b.settle()
 	require.Equal(t, []string{"POST", "POST", "PATCH"}, b.defined)
 	require.True(t, json.Valid(siteCRD))
-}
-
-func TestSiteResource_RunsOnlyOnCoordinator(t *testing.T) {
-	require.Equal(t, controller.Coordinator, new(SiteResource).Info().Scope)
 }

@@ -9,7 +9,6 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
@@ -28,8 +27,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// DatastoreBackup protects the datastore of a site's only master against disk loss. Every few minutes, the master
-// encrypts a backup and sends it to another machine on its LAN. Both keep the last few, and one a day.
+// DatastoreBackup backs up the datastore of a site's only master to another node on its LAN. The master encrypts and
+// sends a backup every few minutes. Both keep the last few, and one a day.
 type DatastoreBackup struct {
 	controller.Env
 
@@ -60,8 +59,9 @@ type DatastoreBackup struct {
 	lastAttempt time.Time
 	// corruption is the damage that the last backup found, although K3s serves.
 	corruption error
+	// stored locates the newest replicated backup, which distinguishes that node from those with older backups.
+	stored site.BackupFacts
 
-	facts     atomic.Pointer[site.BackupFacts]
 	receiving sync.Mutex // one transfer at a time
 }
 
@@ -86,35 +86,26 @@ const (
 	maxBackupMessageSize = 4 << 10 // bytes
 )
 
-// Info implements [controller.Controller].
-func (*DatastoreBackup) Info() controller.Info {
-	return controller.Info{
-		Name: "datastore-backup", Scope: controller.Member, Period: time.Minute,
-		Description:  "Backs up the datastore of a site's only master to another node on its LAN.",
-		WatchesPeers: true,
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (b *DatastoreBackup) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (b *DatastoreBackup) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	now := b.K3s.State()
-	isOnlyMaster := site.NeedsDatastoreBackup(s.State, s.Health(time.Now())) && s.State.Roles[s.Self].IsMaster()
+	isOnlyMaster := s.IsMaster() && site.NeedsDatastoreBackup(s.State, s.Health(time.Now()))
 	servesSiteCluster := now.Serving && now.CAHash != "" && now.CAHash == s.State.CAHash()
 	if !isOnlyMaster || !servesSiteCluster || s.State.Restore.InProgress() {
 		b.corruption = nil
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	if time.Since(b.lastCheck) >= backupInterval {
 		key, err := b.Secrets.SnapshotKey(s.View)
 		if err != nil || key == "" {
-			return nil, err // the coordinator will create or replace it soon
+			return controller.Result{}, err // the coordinator will create or replace it soon
 		}
 		b.corruption = nil
 		switch err := b.create(ctx, s, now, key); {
 		case errors.Is(err, sqlite.ErrMalformed):
 			b.corruption = sqlite.ErrMalformed
 		case err != nil:
-			return nil, fmt.Errorf("back up the datastore: %w", err)
+			return controller.Result{}, fmt.Errorf("back up the datastore: %w", err)
 		}
 		b.lastCheck = time.Now()
 	}
@@ -127,21 +118,22 @@ func (b *DatastoreBackup) Reconcile(ctx context.Context, s *site.Snapshot) (cond
 		b.replicate(ctx, to)
 		b.lastAttempt = time.Now()
 	}
+	stored := b.stored
+	result := controller.Result{Conditions: b.warnings(s), Facts: func(f *site.Facts) { f.Kubernetes.Backup = stored }}
 	if b.corruption != nil {
-		return corruptionCondition(s, b.corruption).List(), nil
+		result.Conditions = corruptionCondition(s, b.corruption).List()
 	}
-	return b.warnings(s), nil
+	return result, nil
 }
 
 // warnings returns a condition if the node that stores the backups has only an old one and does not accept newer ones.
 func (b *DatastoreBackup) warnings(s *site.Snapshot) condition.List {
 	_, alive := s.LiveFacts(b.storeNode)
-	facts := b.facts.Load()
-	stale := facts != nil && b.newest.Taken.Sub(facts.CreatedAt) >= backupStaleAfter
+	stale := !b.stored.CreatedAt.IsZero() && b.newest.Taken.Sub(b.stored.CreatedAt) >= backupStaleAfter
 	if b.replicated || !alive || !stale {
 		return nil
 	}
-	return condition.BackupStale.New("store", b.storeNode, "time", facts.CreatedAt.Local().Format(time.DateTime)).List()
+	return condition.BackupStale.New("store", b.storeNode, "time", b.stored.CreatedAt.Local().Format(time.DateTime)).List()
 }
 
 // create takes a backup, unless the only changes since the last one are components' own status updates.
@@ -178,8 +170,7 @@ func (b *DatastoreBackup) replicate(ctx context.Context, candidates []roles.Node
 			b.Event("snapshot", b.NodeName(id)+" stores backups of this master's datastore", "it is on the same LAN")
 		}
 		b.replicated, b.storeNode = true, id
-		b.facts.Store(&site.BackupFacts{CreatedAt: b.newest.Taken, Node: id})
-		b.Changed()
+		b.stored = site.BackupFacts{CreatedAt: b.newest.Taken, Node: id}
 		return
 	}
 }
@@ -270,12 +261,4 @@ func (b *DatastoreBackup) receive(from roles.NodeID, r *bufio.Reader) error {
 	defer b.receiving.Unlock()
 	_, err = b.Snapshots.Receive(snap, r)
 	return err
-}
-
-// ReportFacts adds the location of the newest backup to this node's facts, which distinguishes that node from those
-// with older backups.
-func (b *DatastoreBackup) ReportFacts(f *site.Facts) {
-	if facts := b.facts.Load(); facts != nil {
-		f.Kubernetes.Backup = *facts
-	}
 }

@@ -144,10 +144,10 @@ func TestDatastoreBackup_IsUnreadableForFormerAdmin(t *testing.T) {
 				now.View = l.View()
 			}
 			reconcileSecrets := func() []condition.Code {
-				conditions, err := c.Secrets.Reconcile(t.Context(), now)
+				result, err := c.Secrets.Reconcile(t.Context(), now)
 				require.NoError(t, err)
 				now.View = l.View()
-				return conditions.Codes()
+				return result.Conditions.Codes()
 			}
 			backUp := func() string {
 				c.lastCheck, cluster.writes = time.Time{}, cluster.writes+1
@@ -197,9 +197,9 @@ func TestDatastoreBackup_WarnsAboutStaleReplica(t *testing.T) {
 		storeNode: now.Self, newest: snapshot.Snapshot{Taken: taken},
 	}
 	require.Empty(t, c.warnings(now), "nobody has had one")
-	c.facts.Store(&site.BackupFacts{CreatedAt: taken.Add(-backupInterval)})
+	c.stored = site.BackupFacts{CreatedAt: taken.Add(-backupInterval)}
 	require.Empty(t, c.warnings(now))
-	c.facts.Store(&site.BackupFacts{CreatedAt: taken.Add(-backupStaleAfter)})
+	c.stored = site.BackupFacts{CreatedAt: taken.Add(-backupStaleAfter)}
 	require.Equal(t, []condition.Code{condition.BackupStale}, c.warnings(now).Codes())
 	c.replicated = true
 	require.Empty(t, c.warnings(now))

@@ -27,7 +27,10 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Controller keeps K3s running on this node in its assigned role.
+// checkInterval is the time between two checks of K3s and its datastore.
+const checkInterval = 10 * time.Second
+
+// Controller runs K3s in this node's role, and wipes, resets or restores its data when the site requires it.
 type Controller struct {
 	controller.Env
 
@@ -122,7 +125,8 @@ func (c *Controller) LastAttempt() *Attempt { return c.lastAttempt.Load() }
 // AppliedSpec implements [SpecSource].
 func (c *Controller) AppliedSpec() *k3s.Spec { return c.appliedSpec.Load() }
 
-// ReportFacts adds the role generation of this node's data, and the members of its etcd, to its facts.
+// ReportFacts adds the role generation of this node's data, and the members of its etcd, to its facts. Both change
+// during runs that may go on for minutes, to start K3s or to defragment etcd.
 func (c *Controller) ReportFacts(f *site.Facts) {
 	f.Kubernetes.RoleGeneration, f.Kubernetes.Etcd = int(c.roleGeneration.Load()), c.Etcd.Members()
 }
@@ -133,17 +137,8 @@ func (c *Controller) WasReady() bool {
 	return err == nil && marker.Address.IsValid()
 }
 
-// Info implements [controller.Controller].
-func (*Controller) Info() controller.Info {
-	return controller.Info{
-		Name: "k3s", Scope: controller.Member, Period: 10 * time.Second,
-		Description:  "Runs K3s in this node's role, and wipes, resets or restores its data when the site requires it.",
-		WatchesPeers: true,
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	attempted := false
 	conditions, err := c.run(ctx, s, &attempted)
 	attempt := &Attempt{}
@@ -162,7 +157,11 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 		attempt.BlockedReason = condition.First(condition.First(conditions...), condition.K3sNotStarted.New())
 	}
 	c.lastAttempt.Store(attempt)
-	return conditions, err
+	result := controller.Result{Conditions: conditions}
+	if s.State.Policy.Kubernetes || err != nil {
+		result.Next = checkInterval
+	}
+	return result, err
 }
 
 // corruptionCondition returns the condition for a master with a corrupt datastore. The code depends on how that master
@@ -359,7 +358,7 @@ func (c *Controller) spec(ctx context.Context, s *site.Snapshot) (k3s.Spec, cond
 		return k3s.Spec{}, condition.Condition{}, err
 	}
 	// A worker never holds the server token: it could make itself a master.
-	if s.State.Roles[s.Self].IsMaster() {
+	if s.IsMaster() {
 		if in.serverToken, err = c.Secrets.Open(s.View, roles.SecretServerToken); err != nil {
 			return k3s.Spec{}, condition.Condition{}, err
 		}

@@ -68,7 +68,7 @@ func (d *NodeDrainer) Drain(ctx context.Context, s *site.Snapshot, state *admin.
 	}
 	// The evicted pod may have been the only CoreDNS pod. Its replacement needs an API server to become ready, and this
 	// master may run the only one, so wait before rebooting.
-	if isEvicting && s.State.Roles[s.Self].IsMaster() && elapsed < dnsReadyTimeout {
+	if isEvicting && s.IsMaster() && elapsed < dnsReadyTimeout {
 		if starting, err := d.Cluster.DNSStarting(ctx); err == nil && starting {
 			return condition.DrainAwaitsDNS.New()
 		}
@@ -105,7 +105,7 @@ func (d *NodeDrainer) Uncordon(ctx context.Context, s *site.Snapshot) error {
 // ReplicasStarting reports whether the pods of this node's local volumes are not known to be ready yet. It is false on
 // a worker, which may not read volumes, and in a site of one node, where no other restart follows.
 func (d *NodeDrainer) ReplicasStarting(ctx context.Context, s *site.Snapshot) bool {
-	isMaster := s.State.Policy.Kubernetes && s.State.Roles[s.Self].IsMaster()
+	isMaster := s.State.Policy.Kubernetes && s.IsMaster()
 	if !isMaster || len(s.State.ActiveMembers()) == 1 {
 		return false
 	}

@@ -12,7 +12,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/admin"
@@ -30,7 +29,7 @@ const (
 	defragEventInterval = 6 * time.Hour
 )
 
-// EtcdMonitor polls the member list of this master's etcd for its facts, and frees space when etcd is full.
+// EtcdMonitor polls the members of this master's etcd, and compacts and defragments it when it is full.
 type EtcdMonitor struct {
 	controller.Env
 
@@ -51,46 +50,25 @@ func (e *EtcdMonitor) Members() []site.EtcdFacts {
 	return members
 }
 
-// Info implements [controller.Controller].
-func (*EtcdMonitor) Info() controller.Info {
-	return controller.Info{
-		Name: "etcd", Scope: controller.Member, Period: 10 * time.Second,
-		Description: "Polls the members of this master's etcd, and compacts and defragments it when it is full.",
+// Reconcile implements [controller.Reconciler].
+func (e *EtcdMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
+	if !s.IsMaster() || !s.State.Policy.UsesEtcd() {
+		e.setMembers(nil)
+		return controller.Result{}, nil
 	}
-}
-
-// IsIdle implements [controller.Idler].
-func (*EtcdMonitor) IsIdle(s *site.Snapshot) bool {
-	return !s.State.Roles[s.Self].IsMaster() || !s.State.Policy.UsesEtcd()
-}
-
-// Reconcile implements [controller.Controller].
-func (e *EtcdMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (_ condition.List, err error) {
-	var members []site.EtcdFacts
-	if s.State.Roles[s.Self].IsMaster() && s.State.Policy.UsesEtcd() {
-		if time.Since(e.lastPoll) < etcdPollInterval {
-			return nil, nil
-		}
-		e.lastPoll = time.Now()
-		// Etcd also responds while K3s is migrating from SQLite, but no node may join it yet.
-		migrating := false
-		if s.State.IsMigratingToEtcd() {
-			migrating, err = k3s.UsesSQLite()
-		}
-		if !migrating && err == nil {
-			members, err = e.poll(ctx, s)
-		}
-		if err != nil {
-			return nil, err
-		}
+	result := controller.Result{Next: checkInterval}
+	if time.Since(e.lastPoll) < etcdPollInterval {
+		return result, nil
 	}
-	changed := !slices.Equal(e.Members(), members)
-	if e.members.Store(members); changed {
-		e.Changed()
+	e.lastPoll = time.Now()
+	members, err := e.poll(ctx, s)
+	if err != nil {
+		return result, err
 	}
+	e.setMembers(members)
 	full := slices.ContainsFunc(members, func(m site.EtcdFacts) bool { return m.Full && m.Reachable })
 	if !full || time.Since(e.lastDefrag) < defragInterval {
-		return nil, nil
+		return result, nil
 	}
 	again := time.Since(e.lastDefrag) < 2*defragInterval
 	if time.Since(e.lastEvent) >= defragEventInterval {
@@ -99,12 +77,25 @@ func (e *EtcdMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (_ condit
 	}
 	err = e.Cluster.CompactAndDefragment(ctx, again)
 	e.lastDefrag = time.Now() // a slow disk needs minutes
-	return nil, err
+	return result, err
+}
+
+func (e *EtcdMonitor) setMembers(members []site.EtcdFacts) {
+	if !slices.Equal(e.Members(), members) {
+		e.members.Store(members)
+		e.Changed()
+	}
 }
 
 // poll returns the member list of this master's etcd, or else the last one from disk. After a restart without quorum,
 // etcd does not even list its members, which is exactly when the site needs them.
 func (e *EtcdMonitor) poll(ctx context.Context, s *site.Snapshot) ([]site.EtcdFacts, error) {
+	// Etcd also responds while K3s is migrating from SQLite, but no node may join it yet.
+	if s.State.IsMigratingToEtcd() {
+		if migrating, err := k3s.UsesSQLite(); migrating || err != nil {
+			return nil, err
+		}
+	}
 	marker, err := ReadDataMarker(filepath.Join(e.StateDir, DataMarkerFile))
 	if err != nil || marker.Epoch == 0 {
 		return nil, err

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"reflect"
 	"slices"
 	"sync"
 	"time"
@@ -20,12 +19,10 @@ import (
 // metadataResyncInterval is the time between two reads of a Node that was up to date. A snapshot restore can revert it.
 const metadataResyncInterval = 5 * time.Minute
 
-// NodeMetadata keeps the labels and taints of this node's Node as configured. K3s never removes a label, and sets
-// taints only when the Node registers. A kubelet may not change its taints, so the node requests that from the
-// coordinator in its facts, for as long as they differ.
+// NodeMetadata keeps the Node's labels and taints as configured, and reports conflicting K3s settings. K3s never removes
+// a label, and sets taints only when the Node registers. A kubelet may not change its taints, so the node requests that
+// from the coordinator in its facts, for as long as they differ.
 type NodeMetadata struct {
-	controller.Env
-
 	K3s     K3s
 	Runner  SpecSource
 	Cluster LabelCluster
@@ -36,10 +33,9 @@ type NodeMetadata struct {
 	taints   []flags.Taint
 	syncedAt time.Time // zero unless the Node was up to date
 
-	mu      sync.Mutex
-	synced  bool
-	reason  condition.Condition // why the Node is not up to date
-	request *site.TaintRequest
+	mu     sync.Mutex
+	synced bool
+	reason condition.Condition // why the Node is not up to date
 }
 
 // SpecSource provides the spec with which K3s runs; *Controller implements it.
@@ -53,21 +49,13 @@ type LabelCluster interface {
 	SyncLabels(ctx context.Context, name string, labels map[string]string) (admin.TaintStatus, error)
 }
 
-// Info implements [controller.Controller].
-func (*NodeMetadata) Info() controller.Info {
-	return controller.Info{
-		Name: "node-metadata", Scope: controller.Member, Period: 10 * time.Second,
-		MinInterval: controller.ProbeInterval, Input: controller.NoSnapshot,
-		Description: "Keeps the Node's labels and taints as configured, and reports conflicting K3s settings.",
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (m *NodeMetadata) Reconcile(ctx context.Context, _ *site.Snapshot) (conditions condition.List, _ error) {
+// Reconcile implements [controller.Reconciler].
+func (m *NodeMetadata) Reconcile(ctx context.Context, _ *site.Snapshot) (controller.Result, error) {
 	spec := m.Runner.AppliedSpec()
 	if spec == nil {
-		return nil, nil
+		return controller.Result{}, nil
 	}
+	var conditions condition.List
 	all, conflicts, err := spec.UserFlags(m.Root)
 	for _, c := range conflicts {
 		conditions = append(conditions, condition.K3sSettingConflict.New("flag", c.Flag, "first", c.First, "second", c.Second))
@@ -87,13 +75,10 @@ func (m *NodeMetadata) Reconcile(ctx context.Context, _ *site.Snapshot) (conditi
 		m.syncedAt = time.Time{}
 	}
 	m.mu.Lock()
-	changed := !reflect.DeepEqual(m.request, request)
-	m.synced, m.reason, m.request = synced, reason, request
+	m.synced, m.reason = synced, reason
 	m.mu.Unlock()
-	if changed {
-		m.Changed()
-	}
-	return append(conditions, reason.List()...), nil
+	facts := func(f *site.Facts) { f.Kubernetes.TaintRequest = request }
+	return controller.Result{Conditions: append(conditions, reason.List()...), Facts: facts}, nil
 }
 
 // sync sets the labels. It returns why the Node is not up to date, and what the coordinator must do about that.
@@ -133,11 +118,4 @@ func (m *NodeMetadata) Outdated() condition.Condition {
 		return condition.Condition{}
 	}
 	return condition.First(m.reason, condition.ComponentNotReady.New())
-}
-
-// ReportFacts adds the node's request for its taints.
-func (m *NodeMetadata) ReportFacts(f *site.Facts) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	f.Kubernetes.TaintRequest = m.request
 }

@@ -34,18 +34,16 @@ func (n *fakeNode) SyncLabels(_ context.Context, _ string, labels map[string]str
 func TestNodeMetadata_RequestsTaintsUntilTheNodeHasThem(t *testing.T) {
 	node := &fakeNode{spec: k3s.Spec{NodeName: "n1", Args: []string{"--node-label=zone=kitchen"}}}
 	m := &NodeMetadata{
-		Env: controllertest.Env(nil), K3s: &controllertest.K3s{NodeReady: true}, Runner: node, Cluster: node, Root: t.TempDir(),
+		K3s: &controllertest.K3s{NodeReady: true}, Runner: node, Cluster: node, Root: t.TempDir(),
 	}
 	require.NoError(t, os.MkdirAll(m.Root+upstream.ConfigDir, 0o755))
 	run := func(dropIn string, outdated condition.Code, request *site.TaintRequest) {
 		t.Helper()
 		require.NoError(t, os.WriteFile(m.Root+upstream.ConfigDir+"/a.yaml", []byte(dropIn), 0o600))
-		_, err := m.Reconcile(t.Context(), nil)
+		result, err := m.Reconcile(t.Context(), nil)
 		require.NoError(t, err)
-		var f site.Facts
-		m.ReportFacts(&f)
 		require.Equal(t, outdated, m.Outdated().Code)
-		require.Equal(t, request, f.Kubernetes.TaintRequest)
+		require.Equal(t, request, result.ReportedFacts().Kubernetes.TaintRequest)
 	}
 	require.NotEmpty(t, m.Outdated(), "nothing was checked yet")
 
@@ -67,7 +65,7 @@ func TestNodeMetadata_RequestsTaintsUntilTheNodeHasThem(t *testing.T) {
 
 	node.spec.Env = map[string]string{"K3S_DEBUG": "true"}
 	run("debug: false", "", nil)
-	conditions, err := m.Reconcile(t.Context(), nil)
+	result, err := m.Reconcile(t.Context(), nil)
 	require.NoError(t, err)
-	require.True(t, conditions.Has(condition.K3sSettingConflict))
+	require.True(t, result.Conditions.Has(condition.K3sSettingConflict))
 }

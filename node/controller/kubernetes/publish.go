@@ -17,7 +17,7 @@ func (c *Controller) publishCluster(ctx context.Context, s *site.Snapshot, state
 	epoch := s.State.Epoch
 	isInit := epoch.Init == s.Self
 	switch {
-	case state.CAHash == "" || !state.Serving || !s.State.Roles[s.Self].IsMaster():
+	case state.CAHash == "" || !state.Serving || !s.IsMaster():
 		return nil
 	case epoch.CAHash == "" && isInit:
 		if !c.Policies.IsSettled() {

@@ -80,9 +80,9 @@ func TestRestarter_StopsServingK3sOnlyUnderLease(t *testing.T) {
 		// A master replacement takes precedence, unless it needs this restart to complete.
 		replacing := *f.Snapshot()
 		replacing.State.Replacement = &roles.Replacement{Old: "a", Successor: "b", Step: roles.StepJoin}
-		conditions, err := f.rig.Reconcile(t.Context(), &replacing)
+		result, err := f.rig.Reconcile(t.Context(), &replacing)
 		require.NoError(t, err)
-		require.Equal(t, condition.RestartAwaitsReplacement.New().List(), conditions)
+		require.Equal(t, condition.RestartAwaitsReplacement.New().List(), result.Conditions)
 		replacing.State.Replacement.Successor = f.Self
 		require.True(t, replacing.Rollout(time.Now()).Machines[0].Joining)
 		_, err = f.rig.Reconcile(t.Context(), &replacing)

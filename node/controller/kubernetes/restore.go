@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Restore performs the steps before and after the cluster is restored from a snapshot on this master. [DataManager]
+// Restore completes a snapshot's restore, and starts one if K3s cannot read its data after a rollback. [DataManager]
 // replaces the datastore itself.
 type Restore struct {
 	controller.Env
@@ -48,46 +48,38 @@ const (
 	notServingTimeout = 10 * time.Minute
 )
 
-// Info implements [controller.Controller].
-func (*Restore) Info() controller.Info {
-	return controller.Info{
-		Name: "datastore-restore", Scope: controller.Member, Period: 10 * time.Second,
-		Description:  "Completes a snapshot's restore, and starts one if K3s cannot read its data after a rollback.",
-		WatchesPeers: true,
+// Reconcile implements [controller.Reconciler].
+func (r *Restore) Reconcile(ctx context.Context, s *site.Snapshot) (result controller.Result, err error) {
+	if s.IsMaster() {
+		result.Next = checkInterval
 	}
-}
-
-// IsIdle implements [controller.Idler].
-func (*Restore) IsIdle(s *site.Snapshot) bool { return !s.State.Roles[s.Self].IsMaster() }
-
-// Reconcile implements [controller.Controller].
-func (r *Restore) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	last := s.State.Restore
 	if !last.InProgress() {
-		return r.restoreAfterRollback(ctx, s)
+		result.Conditions, err = r.restoreAfterRollback(ctx, s)
+		return result, err
 	}
 	r.downgradedSince = time.Time{}
 	marker, err := ReadDataMarker(filepath.Join(r.StateDir, DataMarkerFile))
 	if err != nil {
-		return nil, err
+		return result, err
 	}
 	restoredHere := last.Node == s.Self && last.Step == roles.RestoreStarted && marker.Restored == last.N
 	if !restoredHere || !r.Distro.State().Serving {
-		return nil, nil
+		return result, nil
 	}
 	if err := r.deleteStaleNodes(ctx, s); err != nil {
-		return nil, err
+		return result, err
 	}
 	record, _, err := roles.Read[roles.Restore](s.View, roles.KeyRestore)
 	if err != nil {
-		return nil, err
+		return result, err
 	}
 	record.Value.Step = roles.RestoreServing
 	if committed, err := site.Commit(ctx, r.Ledger, roles.KeyRestore, record, decisions.Txn{}); err != nil || !committed {
-		return nil, err
+		return result, err
 	}
 	site.LogDecisions(r.Log, r.Event, "restore", "the cluster was restored from snapshot "+last.Snapshot)
-	return nil, nil
+	return result, nil
 }
 
 // deleteStaleNodes deletes the Nodes that have left the site since the snapshot was taken, or that may have been
@@ -133,7 +125,7 @@ func (r *Restore) restoreAfterRollback(ctx context.Context, s *site.Snapshot) (c
 	if upgraded && now.Serving && r.Image.HasPassed() {
 		return nil, r.Distro.CommitUpgrade()
 	}
-	if !now.Datastore.Downgraded || now.Serving || !s.State.Roles[s.Self].IsMaster() {
+	if !now.Datastore.Downgraded || now.Serving || !s.IsMaster() {
 		r.downgradedSince = time.Time{}
 		return nil, nil
 	}

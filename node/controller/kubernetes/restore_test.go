@@ -57,9 +57,9 @@ func TestRestore_RestoresSnapshotAfterK3sDowngrade(t *testing.T) {
 	b, r, d, cluster := newRestoreFixture(t)
 	run := func() condition.List {
 		t.Helper()
-		waiting, err := r.Reconcile(t.Context(), b.Snapshot())
+		result, err := r.Reconcile(t.Context(), b.Snapshot())
 		require.NoError(t, err)
-		return waiting
+		return result.Conditions
 	}
 	b.k3s.state = k3s.State{Datastore: k3s.DatastoreStatus{Downgraded: true, OnTrial: true, RollbackSnapshot: "20261221-130000"}}
 	require.Empty(t, run())

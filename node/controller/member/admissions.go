@@ -38,28 +38,15 @@ type Admissions struct {
 	hadPending  bool
 }
 
-// Info implements [controller.Controller].
-func (*Admissions) Info() controller.Info {
-	return controller.Info{
-		Name: "admissions", Scope: controller.Member, Period: 10 * time.Second,
-		Description:  "Reports pending machines and unused approvals, and announces machines that join late.",
-		WatchesPeers: true,
-	}
-}
-
-// IsIdle implements [controller.Idler].
-func (a *Admissions) IsIdle(s *site.Snapshot) bool {
-	return !s.State.Roles[s.Self].IsMaster() && len(a.Machines.PendingMachines()) == 0
-}
-
-// Reconcile implements [controller.Controller].
-func (a *Admissions) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (a *Admissions) Reconcile(_ context.Context, s *site.Snapshot) (controller.Result, error) {
 	if !s.IsFounded() {
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	a.announceMembers(s)
 	var all condition.List
-	for _, m := range a.Machines.PendingMachines() {
+	pending := a.Machines.PendingMachines()
+	for _, m := range pending {
 		if time.Since(m.FirstSeen) >= pendingReportDelay && len(all) < maxPendingReports {
 			all = append(all, PendingCondition(m))
 		}
@@ -73,7 +60,10 @@ func (a *Admissions) Reconcile(_ context.Context, s *site.Snapshot) (condition.L
 	if lan, open, _ := roles.Read[roles.Approval](s.View, roles.KeyLANApproval); open { // checked when it was proposed
 		all = append(all, condition.LANApprovalUnused.New("count", lan.Value.Machines, "admin", lan.Value.By))
 	}
-	return all, nil
+	if s.IsMaster() || len(pending) > 0 {
+		return controller.Result{Conditions: all, Next: pollInterval}, nil
+	}
+	return controller.Result{Conditions: all}, nil
 }
 
 // admissionReasons describes why a late machine was admitted.

@@ -45,9 +45,9 @@ func TestAdmissions_LimitsReportsOfPendingMachines(t *testing.T) {
 		a := &Admissions{Env: agent.Env(nil), Machines: pending}
 		s := &site.Snapshot{View: sitetest.Site(t), LeaderSince: time.Now()}
 		reported := func() int {
-			all, err := a.Reconcile(t.Context(), s)
+			result, err := a.Reconcile(t.Context(), s)
 			require.NoError(t, err)
-			return len(all)
+			return len(result.Conditions)
 		}
 		for range 3 {
 			for i := range 10 {

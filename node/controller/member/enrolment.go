@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Enrolment creates and updates this node's member record.
+// Enrolment keeps the node's member record in sync with its hostname and static role.
 type Enrolment struct {
 	controller.Env
 
@@ -21,43 +21,27 @@ type Enrolment struct {
 	Request ledger.EnrolmentRequest
 }
 
-// Info implements [controller.Controller].
-func (*Enrolment) Info() controller.Info {
-	return controller.Info{
-		Name: "enrolment", Scope: controller.Member, Period: 10 * time.Second, Input: controller.PartialSnapshot,
-		Description: "Keeps the node's member record in sync with its hostname and static role.",
-	}
-}
+// pollInterval is the time between two runs of this package's controllers while they wait for something.
+const pollInterval = 10 * time.Second
 
-// IsIdle implements [controller.Idler].
-func (e *Enrolment) IsIdle(s *site.Snapshot) bool {
-	own, enrolled, err := roles.Read[roles.MemberRecord](s.View, roles.MemberKey(s.Self))
-	return err == nil && enrolled && e.matches(own.Value)
-}
-
-// Reconcile implements [controller.Controller].
-func (e *Enrolment) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (e *Enrolment) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	if !s.IsFounded() || roles.IsRemoved(s.View, s.Self) {
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	own, enrolled, err := roles.Read[roles.MemberRecord](s.View, roles.MemberKey(s.Self))
 	if err != nil {
-		return nil, err
+		return controller.Result{}, err
 	}
-	if enrolled && e.matches(own.Value) {
-		return nil, nil
+	if enrolled && own.Value.Hostname == e.Request.Hostname && string(own.Value.StaticRole) == e.Request.StaticRole {
+		return controller.Result{}, nil
 	}
 	switch err := e.Registrar.Enrol(ctx, e.Request); {
 	case err == nil:
 	case enrolled: // an existing member keeps working with its old record
 		e.Log.Debug("cannot update this node's member record", "error", err)
 	default:
-		return condition.EnrolmentRefused.New("error", err).List(), nil
+		return controller.Result{Conditions: condition.EnrolmentRefused.New("error", err).List(), Next: pollInterval}, nil
 	}
-	return nil, nil
-}
-
-// matches reports whether a member record is the one that this node requests.
-func (e *Enrolment) matches(record roles.MemberRecord) bool {
-	return record.Hostname == e.Request.Hostname && string(record.StaticRole) == e.Request.StaticRole
+	return controller.Result{Next: pollInterval}, nil
 }

@@ -68,7 +68,7 @@ func (m *MasterSettings) Complete(
 func masterSettingsSlot(c roles.Configuration) string { return cmp.Or(c.LastGood, c.Target) }
 
 func lacksMasterSettings(s *site.Snapshot, own *config.Config) bool {
-	return s.State.Roles[s.Self].IsMaster() && own.K3s.FromSite
+	return s.IsMaster() && own.K3s.FromSite
 }
 
 // LostMasterSettingsWarning returns a condition if this node is a master that runs without the masters' settings
@@ -151,7 +151,7 @@ func AddConfiguration(view decisions.View, txn decisions.Txn, slot string, full 
 // read a text does this, not only the coordinator: after a recovery on a worker, the coordinator cannot read them, but
 // a lost master that can may return and be promoted again.
 func (k *Secrets) sealMasterConfigurations(ctx context.Context, s *site.Snapshot) error {
-	if !s.State.Roles[s.Self].IsMaster() && !s.IsCoordinator() {
+	if !s.IsMaster() && !s.IsCoordinator() {
 		return nil
 	}
 	var all error

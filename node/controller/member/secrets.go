@@ -7,11 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/identity"
@@ -24,28 +22,20 @@ import (
 // secretBytes is the length of generated Kubernetes tokens, before hex encoding.
 const secretBytes = 32
 
-// Secrets encrypts (seals) the site's secrets for exactly the nodes that need them: the server token for the masters,
-// and the separate agent token for every node. The coordinator generates them in advance, so that nothing has to be
-// read from a node that may be dead.
+// Secrets creates the site's secrets, and encrypts (seals) them for exactly the nodes that need them. The masters get the
+// server token, and every node the separate agent token. The coordinator generates them in advance, so that nothing has
+// to be read from a node that may be dead.
 type Secrets struct {
 	controller.Env
 
 	Identity *identity.Identity
 }
 
-// Info implements [controller.Controller].
-func (*Secrets) Info() controller.Info {
-	return controller.Info{
-		Name: "secrets", Scope: controller.Member, Period: time.Minute,
-		Description: "Creates the site's secrets, and encrypts them for the nodes that need them.",
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (k *Secrets) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (k *Secrets) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	err := k.sealMasterConfigurations(ctx, s)
 	if err != nil || !s.IsCoordinator() {
-		return nil, err
+		return controller.Result{}, err
 	}
 	for _, name := range []string{
 		roles.SecretNetworkToken, roles.SecretConfiguration + roles.ConfigurationSlots[0],
@@ -53,21 +43,21 @@ func (k *Secrets) Reconcile(ctx context.Context, s *site.Snapshot) (condition.Li
 	} {
 		if s.View.IndexOf(roles.SecretKey(name)) > 0 { // a user creates these, so only keep them sealed
 			if err := k.ensureSealed(ctx, s.View, name, TokenRecipients(s.View)); err != nil {
-				return nil, err
+				return controller.Result{}, err
 			}
 		}
 	}
 	masters, allNodes, err := recipients(s.State, s.Voters)
 	if err != nil || len(masters) == 0 {
-		return nil, err
+		return controller.Result{}, err
 	}
 	if s.State.Tiebreaker != nil {
 		if err := k.ensureSealed(ctx, s.View, roles.SecretDiskKeyNames, masters); err != nil {
-			return nil, err
+			return controller.Result{}, err
 		}
 	}
 	if !s.State.Policy.Kubernetes {
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	err = errors.Join(
 		k.deleteUnusedValues(ctx, s),
@@ -75,7 +65,7 @@ func (k *Secrets) Reconcile(ctx context.Context, s *site.Snapshot) (condition.Li
 		k.ensureSealed(ctx, s.View, roles.SecretAgentToken, allNodes),
 	)
 	warnings, keyErr := k.reconcileSnapshotKey(ctx, s, masters)
-	return warnings, errors.Join(err, keyErr)
+	return controller.Result{Conditions: warnings}, errors.Join(err, keyErr)
 }
 
 // recipients returns the readers of the server token and of the agent token. Masters come first, so that they are

@@ -32,57 +32,44 @@ type VoterLedger interface {
 	SetVoter(bool) error
 }
 
-// Info implements [controller.Controller].
-func (*VoterController) Info() controller.Info {
-	return controller.Info{
-		Name: "voter", Scope: controller.Member, Period: 10 * time.Second,
-		Description: "Runs a Raft voter on the node while it is a master.",
-	}
-}
-
-// IsIdle implements [controller.Idler].
-func (c *VoterController) IsIdle(s *site.Snapshot) bool {
-	return slices.Contains(s.State.Voters(), s.Self) == c.Raft.Status().Voter
-}
-
-// Reconcile implements [controller.Controller].
-func (c *VoterController) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (c *VoterController) Reconcile(_ context.Context, s *site.Snapshot) (controller.Result, error) {
 	if !s.IsFounded() {
-		return nil, nil // the founding masters vote before there is a role
+		return controller.Result{}, nil // the founding masters vote before there is a role
 	}
 	wanted := slices.Contains(s.State.Voters(), s.Self)
 	if wanted == c.Raft.Status().Voter {
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	if !wanted && !roles.IsRemoved(s.View, s.Self) && c.Raft.InRaftConfig() {
-		return nil, nil
+		return controller.Result{Next: pollInterval}, nil
 	}
 	if wanted && lacksCoordinatorSecrets(s) {
-		return condition.VoterAwaitsSecrets.New().List(), nil
+		return controller.Result{Conditions: condition.VoterAwaitsSecrets.New().List(), Next: pollInterval}, nil
 	}
 	if err := c.Raft.SetVoter(wanted); err != nil {
-		return nil, err
+		return controller.Result{Next: pollInterval}, err
 	}
 	what := "this node became a ledger voter"
 	if !wanted {
 		what = "this node is no longer a ledger voter"
 	}
 	c.Event("ledger", what, "")
-	return nil, nil
+	return controller.Result{}, nil
 }
 
 // lacksCoordinatorSecrets reports whether the masters have a secret that is not sealed to this new master yet. Only the
 // coordinator seals these, so a node that was elected without them would never get them.
 func lacksCoordinatorSecrets(s *site.Snapshot) bool {
 	self, err := site.PeerOf(s.Self)
-	if err != nil || !s.State.Roles[s.Self].IsMaster() {
+	if err != nil || !s.IsMaster() {
 		return false
 	}
 	lacks := func(name string) bool { return secrets.IsUnreadable(s.View, name, self) }
 	return lacks(roles.SecretDiskKeyNames) || (s.State.Policy.Kubernetes && lacks(roles.SecretServerToken))
 }
 
-// LeaderHandover transfers the leadership to another master while this node cannot write to its disk. Raft's log is
+// LeaderHandover retries failed ledger writes, and transfers the leadership while the node cannot write. Raft's log is
 // preallocated, so a leader with a full disk would keep leading without being able to act on its decisions.
 type LeaderHandover struct {
 	controller.Env
@@ -100,29 +87,23 @@ type HandoverLedger interface {
 	TransferLeadership(ctx context.Context, to peer.ID) error
 }
 
-// handoverTimeout limits one attempt.
-const handoverTimeout = 10 * time.Second
+const (
+	// handoverTimeout limits one attempt.
+	handoverTimeout = 10 * time.Second
+	// handoverInterval is the time between two checks on a voter, or after a failed write.
+	handoverInterval = 5 * time.Second
+)
 
-// Info implements [controller.Controller].
-func (*LeaderHandover) Info() controller.Info {
-	return controller.Info{
-		Name: "leader-handover", Scope: controller.Member, Period: 5 * time.Second, Input: controller.PartialSnapshot,
-		Description: "Retries failed ledger writes, and transfers the leadership while the node cannot write.",
-	}
-}
-
-// IsIdle implements [controller.Idler].
-func (h *LeaderHandover) IsIdle(*site.Snapshot) bool {
-	status := h.Raft.Status()
-	return !status.Voter && status.WriteErr == nil
-}
-
-// Reconcile implements [controller.Controller].
-func (h *LeaderHandover) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (h *LeaderHandover) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	h.Raft.RetryWrite()
 	status := h.Raft.Status()
+	var result controller.Result
+	if status.Voter || status.WriteErr != nil {
+		result.Next = handoverInterval
+	}
 	if status.WriteErr == nil || !h.Raft.IsLeader() || len(status.Voters) < 2 {
-		return nil, nil
+		return result, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
 	defer cancel()
@@ -130,9 +111,9 @@ func (h *LeaderHandover) Reconcile(ctx context.Context, s *site.Snapshot) (condi
 	others := slices.DeleteFunc(slices.Clone(status.Voters), func(id peer.ID) bool { return site.NodeID(id) == s.Self })
 	h.attempts++
 	if err := h.Raft.TransferLeadership(ctx, others[h.attempts%len(others)]); err != nil {
-		return nil, fmt.Errorf("this node cannot write to its ledger (%w), and the leadership transfer failed: %w",
+		return result, fmt.Errorf("this node cannot write to its ledger (%w), and the leadership transfer failed: %w",
 			status.WriteErr, err)
 	}
 	h.Event("coordinator", "this node transferred the ledger leadership", status.WriteErr.Error())
-	return nil, nil
+	return result, nil
 }

@@ -29,9 +29,9 @@ func TestVoterController_NewMasterWaitsForSecrets(t *testing.T) {
 	s.setMasters(s.a, s.c)
 	c := &VoterController{Env: controllertest.Env(s.ledger), Raft: raft}
 
-	waiting, err := c.Reconcile(t.Context(), s.snapshot(s.c))
+	result, err := c.Reconcile(t.Context(), s.snapshot(s.c))
 	require.NoError(t, err)
-	require.True(t, waiting.Has(condition.VoterAwaitsSecrets))
+	require.True(t, result.Conditions.Has(condition.VoterAwaitsSecrets))
 	require.False(t, raft.runs)
 
 	s.coordinate(s.a)

@@ -21,9 +21,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Detector discovers the sites that use this node's token. It reports a conflict if two sites share the token, or if
-// one site has two ledger generations (started by recoveries) and neither supersedes the other. It does not resolve
-// conflicts; see [ConflictResolver].
+// Detector reports other sites that have the same token. It also reports a conflict if one site has two ledger generations
+// (started by recoveries) and neither supersedes the other. It does not resolve conflicts; see [ConflictResolver].
 type Detector struct {
 	controller.Env
 
@@ -157,20 +156,11 @@ func (s *Detector) CheckJoin() error {
 	return nil
 }
 
-// Info implements [controller.Controller].
-func (*Detector) Info() controller.Info {
-	return controller.Info{
-		Name: "site-conflict", Scope: controller.Member, Period: time.Minute, Input: controller.PartialSnapshot,
-		Description:  "Reports other sites that have the same token.",
-		WatchesPeers: true,
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (s *Detector) Reconcile(context.Context, *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (s *Detector) Reconcile(context.Context, *site.Snapshot) (controller.Result, error) {
 	conflicts := s.Conflicts()
 	s.Report(conflicts)
-	return conflicts, nil
+	return controller.Result{Conditions: conflicts}, nil
 }
 
 // conflictReportInterval is the least time between two reports.

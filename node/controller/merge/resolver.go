@@ -21,10 +21,11 @@ const (
 	// Intervals between queries to a conflicting site: one for the coordinator during the grace period, and one for all
 	// other cases.
 	coordinatorPollInterval, memberPollInterval = 2 * time.Second, 30 * time.Second
+	// resolveInterval is the longest time between two runs on the coordinator, and during a conflict or merge.
+	resolveInterval = 10 * time.Second
 )
 
-// ConflictResolver resolves a conflict between sites with one token: a new, unused site is merged, and its machines
-// join the other.
+// ConflictResolver merges a new, unused site into another one with the same token, and moves the node there.
 type ConflictResolver struct {
 	controller.Env
 
@@ -72,27 +73,23 @@ func (r *ConflictResolver) Merged() (roles.Merge, bool) {
 	return r.Merges.Merged()
 }
 
-// Info implements [controller.Controller].
-func (*ConflictResolver) Info() controller.Info {
-	return controller.Info{
-		Name: "site-merge", Scope: controller.Member, Period: 10 * time.Second, Input: controller.PartialSnapshot,
-		Description:  "Merges a new, unused site into another one with the same token, and moves the node there.",
-		WatchesPeers: true,
+// Reconcile implements [controller.Reconciler].
+func (r *ConflictResolver) Reconcile(ctx context.Context, s *site.Snapshot) (result controller.Result, err error) {
+	others := r.Sites.Conflicting()
+	result.Conditions, err = r.resolve(ctx, s, others)
+	if _, merged := r.Merged(); merged || s.IsCoordinator() || len(others) > 0 {
+		result.Next = resolveInterval
 	}
+	if len(others) > 0 && s.IsCoordinator() && roles.MayMergeAutomatically(s.View) {
+		result.Next = coordinatorPollInterval - time.Since(r.lastPoll)%coordinatorPollInterval
+	}
+	return result, err
 }
 
-// IsIdle implements [controller.Idler].
-func (r *ConflictResolver) IsIdle(s *site.Snapshot) bool {
-	_, merged := r.Merged()
-	return !merged && !s.IsCoordinator() && len(r.Sites.Conflicting()) == 0
-}
-
-// Reconcile implements [controller.Controller].
-func (r *ConflictResolver) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+func (r *ConflictResolver) resolve(ctx context.Context, s *site.Snapshot, others []ConflictingSite) (condition.List, error) {
 	if roles.IsRemoved(s.View, s.Self) {
 		return nil, nil
 	}
-	others := r.Sites.Conflicting()
 	if end, merged := r.Merged(); merged {
 		return r.joinTarget(ctx, s.Self, end, others)
 	}
@@ -129,9 +126,6 @@ func (r *ConflictResolver) Reconcile(ctx context.Context, s *site.Snapshot) (con
 		return r.waiting, nil
 	}
 	r.lastPoll, r.waiting = time.Now(), nil
-	if inGrace {
-		time.AfterFunc(interval, r.Changed)
-	}
 	return r.pollSites(ctx, s, others, inGrace)
 }
 

@@ -71,14 +71,15 @@ func TestConflictResolver_StopsWaitingWhenOtherSiteDisappears(t *testing.T) {
 		m := l.resolver(&otherPeers)
 		s := &site.Snapshot{Self: site.NodeID(self), View: l.View(), LeaderSince: time.Now()}
 		time.Sleep(time.Minute)
-		waiting, err := m.Reconcile(t.Context(), s)
+		result, err := m.Reconcile(t.Context(), s)
 		require.NoError(t, err)
-		require.Equal(t, []condition.Code{condition.MergePending, condition.MergeAwaitsConsent}, waiting.Codes())
+		require.Equal(t, []condition.Code{condition.MergePending, condition.MergeAwaitsConsent}, result.Conditions.Codes())
+		require.Equal(t, coordinatorPollInterval, result.Next)
 
 		otherPeers = nil
-		waiting, err = m.Reconcile(t.Context(), s)
+		result, err = m.Reconcile(t.Context(), s)
 		require.NoError(t, err)
-		require.Empty(t, waiting)
+		require.Empty(t, result.Conditions)
 	})
 }
 
@@ -94,12 +95,12 @@ func TestConflictResolver_MergesOnlyIfMajorityCanSign(t *testing.T) {
 		m := l.resolver(&[]p2p.Peer{{ID: "stranger", Info: p2p.PeerInfo{Site: "other"}}})
 		s := &site.Snapshot{Self: site.NodeID(self), View: l.View(), LeaderSince: time.Now()}
 		time.Sleep(time.Minute)
-		waiting, err := m.Reconcile(t.Context(), s)
+		result, err := m.Reconcile(t.Context(), s)
 		require.NoError(t, err)
 		require.Zero(t, l.View().IndexOf(roles.KeyMerge))
 		require.Equal(t, condition.List{
 			condition.MergePending.New("site", "other"),
 			condition.MergeLacksSigners.New("online", 1, "total", 2, "master", sitetest.B),
-		}, waiting)
+		}, result.Conditions)
 	})
 }

@@ -30,8 +30,9 @@ const (
 	duplicateProbeInterval = 10 * time.Minute
 )
 
-// DHCPFallback restores a link's last address when DHCP assigns none and no peer is reachable. After a power cut, the
-// router may stay down or boot later than the site. The restored address is released as soon as the link gets another.
+// DHCPFallback restores a link's previous address while DHCP fails, and detects duplicate addresses. After a power cut,
+// the router may stay down or boot later than the site. An address is restored only if no peer is reachable, and is
+// released as soon as the link gets another.
 type DHCPFallback struct {
 	controller.Env
 
@@ -48,25 +49,15 @@ type DHCPFallback struct {
 	duplicates         condition.List  // found by that probe
 }
 
-// Info implements [controller.Controller].
-func (*DHCPFallback) Info() controller.Info {
-	return controller.Info{
-		Name: "dhcp-fallback", Scope: controller.Member, Period: 10 * time.Second,
-		Input: controller.PartialSnapshot, MinInterval: controller.ProbeInterval,
-		Description:  "Restores a link's previous address while DHCP fails, and detects duplicate addresses.",
-		WatchesPeers: true,
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (f *DHCPFallback) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (f *DHCPFallback) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	current, err := iface.Addresses()
 	if err != nil {
-		return nil, err
+		return controller.Result{}, err
 	}
 	own, err := f.Addresses.Interfaces().All()
 	if err != nil {
-		return nil, err
+		return controller.Result{}, err
 	}
 	// Skip single-IP prefixes, which are floating addresses that move between machines.
 	current = slices.DeleteFunc(current, func(x iface.Address) bool {
@@ -78,7 +69,7 @@ func (f *DHCPFallback) Reconcile(ctx context.Context, s *site.Snapshot) (conditi
 	}
 	assigned := slices.DeleteFunc(slices.Clone(current), func(x iface.Address) bool { return x.Restored })
 	if err := saveLastAddresses(f.Path, previous, assigned); err != nil {
-		return nil, err
+		return controller.Result{}, err
 	}
 	conditions, err := f.releaseRestored(ctx, current, assigned)
 	if err == nil {
@@ -97,7 +88,7 @@ func (f *DHCPFallback) Reconcile(ctx context.Context, s *site.Snapshot) (conditi
 	}
 	if len(unaddressed) == 0 || (s.OnMesh && f.seesPeer()) {
 		f.unaddressedSince = time.Time{}
-		return conditions, err
+		return controller.Result{Conditions: conditions}, err
 	}
 	if f.unaddressedSince.IsZero() {
 		f.unaddressedSince = time.Now()
@@ -112,7 +103,7 @@ func (f *DHCPFallback) Reconcile(ctx context.Context, s *site.Snapshot) (conditi
 		taken, restoreErr := f.restore(ctx, x)
 		conditions, err = append(conditions, taken...), errors.Join(err, restoreErr)
 	}
-	return conditions, err
+	return controller.Result{Conditions: conditions}, err
 }
 
 func (f *DHCPFallback) seesPeer() bool {

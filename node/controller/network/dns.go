@@ -5,10 +5,8 @@ import (
 	"fmt"
 	"net/netip"
 	"strings"
-	"time"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
@@ -18,7 +16,7 @@ import (
 
 const dnsPort = 53
 
-// DNSController serves the site's names on this node's mesh address, and optionally is the machine's resolver.
+// DNSController serves the site's DNS names on this node's mesh address, and optionally is the machine's resolver.
 type DNSController struct {
 	controller.Env
 
@@ -30,46 +28,37 @@ type DNSController struct {
 	listenAddr netip.Addr
 }
 
-// Info implements [controller.Controller].
-func (*DNSController) Info() controller.Info {
-	return controller.Info{
-		Name: "dns", Scope: controller.Member, Period: time.Minute,
-		Description:  "Serves the site's DNS names on the mesh address.",
-		WatchesPeers: true,
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (c *DNSController) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (c *DNSController) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	address := s.State.Addresses[s.Self]
 	if !address.IsValid() || c.Mesh.Address() != address {
-		return nil, c.stop(ctx)
+		return controller.Result{}, c.stop(ctx)
 	}
 	zone, err := c.zone(s)
 	if err != nil {
-		return nil, err
+		return controller.Result{}, err
 	}
 	if c.server != nil && c.listenAddr != address { // a recovery may have changed this node's address
 		if err := c.Close(); err != nil {
-			return nil, err
+			return controller.Result{}, err
 		}
 	}
 	if c.server == nil {
 		if c.server, err = vpn.ServeDNS([]netip.AddrPort{netip.AddrPortFrom(address, dnsPort)}, c.Log); err != nil {
-			return nil, err
+			return controller.Result{}, err
 		}
 		c.listenAddr = address
 	}
 	c.server.SetZone(zone)
 	if !c.UseAsResolver {
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	upstreams, err := vpn.Resolver{}.Use(ctx, address, c.NetworkID+"."+vpn.Suffix)
 	if err != nil {
-		return nil, err
+		return controller.Result{}, err
 	}
 	c.server.SetUpstreams(upstreams)
-	return nil, nil
+	return controller.Result{}, nil
 }
 
 // stop restores the machine's resolver and stops the server once the mesh address is gone, as after the node has left

@@ -20,7 +20,8 @@ type FirewallTable interface {
 	Remove() error
 }
 
-// Firewall maintains the firewall of a node whose Kubernetes uses the mesh. Elsewhere the cluster needs the LAN.
+// Firewall keeps the LAN out of the pod, Service and mesh ranges, and restores rules that were changed. It does so only
+// on a node whose Kubernetes uses the mesh. Elsewhere the cluster needs the LAN.
 //
 // A failure degrades the site but does not hold K3s back, because that would turn a risk into an outage.
 type Firewall struct {
@@ -36,30 +37,24 @@ type Firewall struct {
 // firewallRepairMemory is how long a repair is reported.
 const firewallRepairMemory = 10 * time.Minute
 
-// Info implements [controller.Controller].
-func (*Firewall) Info() controller.Info {
-	return controller.Info{
-		Name: "firewall", Scope: controller.Member, Input: controller.PartialSnapshot,
-		Period: 10 * time.Second, MinInterval: controller.ProbeInterval,
-		Description: "Keeps the LAN out of the pod, Service and mesh ranges, and restores rules that were changed.",
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (f *Firewall) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (f *Firewall) Reconcile(_ context.Context, s *site.Snapshot) (controller.Result, error) {
 	policy := s.State.Policy
 	if !policy.Range.IsValid() {
-		return nil, nil // the rules stay as they are while the policy is unknown
+		return controller.Result{}, nil // the rules stay as they are while the policy is unknown
 	}
 	networks := policy.KubernetesNetworks()
 	config := firewall.Config{Pods: networks[0], Services: networks[1], Mesh: policy.Range, Trusted: f.Trusted}
 	if !s.OnMesh || !policy.Kubernetes || config.TrustsAll() {
-		return nil, f.remove()
+		if err := f.remove(); err != nil {
+			return controller.Result{}, err
+		}
+		return controller.Result{Next: controller.DefaultPeriod}, nil // there are no rules to watch
 	}
 	f.isRemoved = false
 	local, err := vpn.ExternalAddrs()
 	if err != nil {
-		return nil, fmt.Errorf("read local addresses: %w", err)
+		return controller.Result{}, fmt.Errorf("read local addresses: %w", err)
 	}
 	config.Local = append(local, policy.VIP) // so that it works as soon as it moves here
 	for _, id := range s.State.Masters() {
@@ -70,16 +65,16 @@ func (f *Firewall) Reconcile(_ context.Context, s *site.Snapshot) (condition.Lis
 	repaired, err := f.Table.Apply(config)
 	if err != nil {
 		first, _, _ := strings.Cut(err.Error(), "\n") // there is a line for each refused rule
-		return condition.FirewallFailed.New("error", first).List(), nil
+		return controller.Result{Conditions: condition.FirewallFailed.New("error", first).List()}, nil
 	}
 	if repaired {
 		f.Log.Warn("restored the firewall, which another program had changed")
 		f.repairedAt = time.Now()
 	}
 	if time.Since(f.repairedAt) < firewallRepairMemory {
-		return condition.FirewallRestored.New().List(), nil
+		return controller.Result{Conditions: condition.FirewallRestored.New().List()}, nil
 	}
-	return nil, nil
+	return controller.Result{}, nil
 }
 
 func (f *Firewall) remove() (err error) {

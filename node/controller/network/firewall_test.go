@@ -56,9 +56,9 @@ func TestFirewall_AppliesOnlyWhereKubernetesUsesMesh(t *testing.T) {
 			c.change(s)
 		}
 		f := Firewall{Table: table, Trusted: controllertest.Prefixes(c.trusted...)}
-		conditions, err := f.Reconcile(t.Context(), s)
+		result, err := f.Reconcile(t.Context(), s)
 		require.NoError(t, err, name)
-		require.Empty(t, conditions, name)
+		require.Empty(t, result.Conditions, name)
 		require.Equal(t, c.isApplied, table.config != nil, name)
 		require.Equal(t, c.isRemoved, table.isRemoved, name)
 	}
@@ -70,9 +70,9 @@ func TestFirewall_ReportsFailureAndRepair(t *testing.T) {
 		f := Firewall{Env: controllertest.Env(nil), Table: table}
 		reconcile := func(state fakeFirewallTable) condition.Code {
 			*table = state
-			conditions, err := f.Reconcile(t.Context(), s)
+			result, err := f.Reconcile(t.Context(), s)
 			require.NoError(t, err)
-			return condition.First(conditions...).Code
+			return condition.First(result.Conditions...).Code
 		}
 		require.Equal(t, condition.FirewallFailed, reconcile(fakeFirewallTable{err: errors.ErrUnsupported}))
 		require.Empty(t, reconcile(fakeFirewallTable{}))

@@ -15,8 +15,8 @@ import (
 	"github.com/muster-edge/muster/vpn"
 )
 
-// MeshController configures the [Mesh] from facts (keys, endpoints) and the ledger (addresses). A peer is added when
-// its facts arrive.
+// MeshController configures the WireGuard device and its peers. Keys and endpoints come from facts, and addresses from
+// the ledger. A peer is added when its facts arrive.
 type MeshController struct {
 	Mesh      *Mesh
 	Addresses *LocalAddresses
@@ -54,37 +54,28 @@ func (r recentAddresses) update(now time.Time, members, needed []netip.Addr) (fo
 	return former
 }
 
-// Info implements [controller.Controller].
-func (*MeshController) Info() controller.Info {
-	return controller.Info{
-		Name: "mesh", Scope: controller.Member, Period: time.Minute,
-		Description:  "Configures the WireGuard device and its peers.",
-		WatchesPeers: true,
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (c *MeshController) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (c *MeshController) Reconcile(_ context.Context, s *site.Snapshot) (controller.Result, error) {
 	m := c.Mesh
 	if !m.Create || roles.HasLeft(s.View, s.Self) {
 		if c.K3s.State().Running {
-			return nil, nil // flannel would make K3s exit if its interface disappeared
+			return controller.Result{}, nil // flannel would make K3s exit if its interface disappeared
 		}
-		return nil, m.remove()
+		return controller.Result{}, m.remove()
 	}
 	address, assigned := s.State.Addresses[s.Self]
 	if !assigned {
-		return nil, nil // the planner reports why
+		return controller.Result{}, nil // the planner reports why
 	}
 	if reason := c.Gate.BlockedReason(s); !reason.IsZero() {
-		return reason.List(), nil
+		return controller.Result{Conditions: reason.List()}, nil
 	}
 	if err := m.open(); err != nil {
-		return nil, err
+		return controller.Result{}, err
 	}
 	local, err := c.Addresses.Interfaces().All()
 	if err != nil {
-		return nil, fmt.Errorf("read local addresses: %w", err)
+		return controller.Result{}, fmt.Errorf("read local addresses: %w", err)
 	}
 	config := vpn.Config{
 		PrivateKey: m.Key, Port: m.Port, Address: netip.PrefixFrom(address, s.State.Policy.Range.Bits()),
@@ -108,7 +99,8 @@ func (c *MeshController) Reconcile(_ context.Context, s *site.Snapshot) (conditi
 	}
 	needed := append(c.Addresses.Facts.Own().Addresses(), address)
 	config.Pending = append(config.Pending, c.routed.update(time.Now(), members, needed)...)
-	return m.apply(s.Self, config)
+	conditions, err := m.apply(s.Self, config)
+	return controller.Result{Conditions: conditions}, err
 }
 
 func (c *MeshController) peer(s *site.Snapshot, id roles.NodeID, local []netip.Prefix) (vpn.Peer, bool) {

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"time"
 
-	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 )
@@ -22,8 +21,9 @@ type NICs interface {
 	Reset(name string) error
 }
 
-// NICWatchdog resets a NIC that has a carrier but reaches no other machine. A hung NIC does not trigger the hardware
-// watchdog, and cannot be repaired remotely. The fault may also be in the network, so there is one reset per outage.
+// NICWatchdog resets a NIC that has a carrier but has reached no other machine for three minutes. A hung NIC does not
+// trigger the hardware watchdog, and cannot be repaired remotely. The fault may also be in the network, so there is one
+// reset per outage.
 type NICWatchdog struct {
 	controller.Env
 
@@ -39,20 +39,11 @@ type outage struct {
 	reset     bool
 }
 
-// Info implements [controller.Controller].
-func (*NICWatchdog) Info() controller.Info {
-	return controller.Info{
-		// The kernel considers a neighbour reachable for at least 15 seconds.
-		Name: "nic-watchdog", Scope: controller.Machine, Period: 10 * time.Second, MinInterval: 5 * time.Second,
-		Description: "Resets a NIC that has a carrier but has reached no other machine for three minutes.",
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (w *NICWatchdog) Reconcile(context.Context, *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (w *NICWatchdog) Reconcile(context.Context, *site.Snapshot) (controller.Result, error) {
 	responds, err := w.NICs.Probe()
 	if err != nil {
-		return nil, err
+		return controller.Result{}, err
 	}
 	if w.outages == nil {
 		w.outages = map[string]*outage{}
@@ -71,7 +62,7 @@ func (w *NICWatchdog) Reconcile(context.Context, *site.Snapshot) (condition.List
 			err = errors.Join(err, w.reset(name, o))
 		}
 	}
-	return nil, err
+	return controller.Result{}, err
 }
 
 func (w *NICWatchdog) reset(name string, o *outage) error {

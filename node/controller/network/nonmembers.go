@@ -8,7 +8,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"golang.org/x/time/rate"
 
-	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/memory"
 	"github.com/muster-edge/muster/node/site"
@@ -16,9 +15,9 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
-// NonMemberLimiter reserves memory for members. A token holder can connect under any number of identities, and each
-// connection costs about 0.3 MB. An honest node becomes a member within a second. Relays are exempt: they never join,
-// and members behind NAT depend on them.
+// NonMemberLimiter disconnects peers that are not members when the agent is low on memory. A token holder can connect
+// under any number of identities, and each connection costs about 0.3 MB. An honest node becomes a member within a
+// second. Relays are exempt: they never join, and members behind NAT depend on them.
 type NonMemberLimiter struct {
 	controller.Env
 
@@ -34,22 +33,8 @@ type NonMemberLimiter struct {
 // capacityCheckInterval is the least time between two checks. Disconnected nodes can reconnect and join meanwhile.
 const capacityCheckInterval = 5 * time.Second
 
-// Info implements [controller.Controller].
-func (*NonMemberLimiter) Info() controller.Info {
-	return controller.Info{
-		Name: "non-member-limit", Scope: controller.Member, Period: 10 * time.Second, Input: controller.PartialSnapshot,
-		Description:  "Disconnects peers that are not members when the agent is low on memory.",
-		WatchesPeers: true,
-	}
-}
-
-// IsIdle implements [controller.Idler].
-func (l *NonMemberLimiter) IsIdle(*site.Snapshot) bool {
-	return !slices.ContainsFunc(l.Mesh.Peers(), isNonMember)
-}
-
-// Reconcile implements [controller.Controller].
-func (l *NonMemberLimiter) Reconcile(context.Context, *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (l *NonMemberLimiter) Reconcile(context.Context, *site.Snapshot) (controller.Result, error) {
 	l.throttle.Interval = capacityCheckInterval
 	l.throttle.Do(func() {
 		if !l.Mesh.HasMemoryPressure() && !memory.IsLow() {
@@ -66,7 +51,10 @@ func (l *NonMemberLimiter) Reconcile(context.Context, *site.Snapshot) (condition
 			l.Log.Warn("low on memory, disconnected peers that are not members", "peers", disconnected)
 		}
 	})
-	return nil, nil
+	if slices.ContainsFunc(l.Mesh.Peers(), isNonMember) {
+		return controller.Result{Next: 2 * capacityCheckInterval}, nil
+	}
+	return controller.Result{}, nil
 }
 
 func isNonMember(p p2p.Peer) bool { return p.Status != identity.StatusMember && !p.IsBootstrap }

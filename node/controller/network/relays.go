@@ -23,8 +23,8 @@ const masterSilence = time.Minute
 // but not an outage, during which configuration changes on the LAN must still succeed.
 const relayMemory = 5 * time.Minute
 
-// RelayRegistrar registers the node with the relays in p2p.relays. Masters always register. Users reach other nodes
-// through a master, so these register only while they see none, which includes nodes without a site.
+// RelayRegistrar registers a master, or a node that sees no master, with the relays in `p2p.relays`. That includes
+// nodes without a site. Users reach the other nodes through a master.
 type RelayRegistrar struct {
 	Listener RelayListener
 	Node     RelayNode
@@ -50,22 +50,8 @@ type RelayNode interface {
 	RelayRegistration(context.Context) relay.Registration
 }
 
-// Info implements [controller.Controller].
-func (*RelayRegistrar) Info() controller.Info {
-	return controller.Info{
-		Name: "relays", Scope: controller.Machine, Period: 10 * time.Second,
-		Description: "Registers a master, or a node that sees no master, with the relays in `p2p.relays`.",
-	}
-}
-
-// IsIdle implements [controller.Idler].
-func (r *RelayRegistrar) IsIdle(*site.Snapshot) bool { return len(r.Listener.Status()) == 0 }
-
-// Reconcile implements [controller.Controller].
-func (r *RelayRegistrar) Reconcile(ctx context.Context, _ *site.Snapshot) (all condition.List, _ error) {
-	if len(r.Listener.Status()) == 0 {
-		return nil, nil
-	}
+// Reconcile implements [controller.Reconciler].
+func (r *RelayRegistrar) Reconcile(ctx context.Context, _ *site.Snapshot) (controller.Result, error) {
 	isMaster, seesMaster := r.Node.MasterPresence()
 	if seesMaster || r.masterSeenAt.IsZero() {
 		r.masterSeenAt = time.Now()
@@ -73,10 +59,11 @@ func (r *RelayRegistrar) Reconcile(ctx context.Context, _ *site.Snapshot) (all c
 	standby := !isMaster && time.Since(r.masterSeenAt) < masterSilence
 	if r.standby.Store(standby && seesMaster); standby {
 		r.Listener.Unregister()
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	r.Listener.Register(r.Node.RelayRegistration(ctx))
 	r.recordConnections()
+	var all condition.List
 	for _, s := range r.Listener.Status() {
 		if s.Err != nil {
 			all = append(all, condition.RelayUnreachable.New("relay", s.Relay.Address, "error", sanitize.Line(s.Err.Error())))
@@ -85,7 +72,7 @@ func (r *RelayRegistrar) Reconcile(ctx context.Context, _ *site.Snapshot) (all c
 	if r.State() == api.RelayUnreachable {
 		all = append(condition.NoRelayConnected.New().List(), all...)
 	}
-	return all, nil
+	return controller.Result{Conditions: all}, nil
 }
 
 // State returns the state of the node's relays.

@@ -83,10 +83,10 @@ func TestRelayRegistrar_ReportsLossOfAllRelays(t *testing.T) {
 		{[]relay.Status{{}, down}, []condition.Code{condition.NoRelayConnected, condition.RelayUnreachable}},
 	} {
 		node := &fixedRelays{fakeRelayNode{isMaster: true, seesMaster: true}, c.status}
-		all, err := (&RelayRegistrar{Listener: node, Node: node}).Reconcile(t.Context(), nil)
+		result, err := (&RelayRegistrar{Listener: node, Node: node}).Reconcile(t.Context(), nil)
 		require.NoError(t, err)
 		var codes []condition.Code
-		for _, reported := range all {
+		for _, reported := range result.Conditions {
 			codes = append(codes, reported.Code)
 		}
 		require.Equal(t, c.want, codes)

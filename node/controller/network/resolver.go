@@ -10,7 +10,7 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/muster-edge/muster/api"
@@ -29,51 +29,31 @@ const (
 	dnsProbeTimeout  = 10 * time.Second
 )
 
-// ResolverMonitor checks whether this machine's resolver still works as it did before the running image.
+// ResolverMonitor probes the machine's DNS resolver, and reports when it stops working. It remembers whether the
+// resolver worked before the running image.
 type ResolverMonitor struct {
-	controller.Env
-
 	// Path is a marker file that exists if the last probe succeeded. It is not removed while an image is on trial.
 	Path string
 	// Probe reports whether the machine's resolver responds.
 	Probe func(context.Context) bool
 
 	lastProbe time.Time
-
-	mu       sync.Mutex
-	resolves bool // the last probe succeeded
-	lost     bool // an earlier probe succeeded, but the last one failed
+	resolves  bool        // the last probe succeeded
+	lost      atomic.Bool // an earlier probe succeeded, but the last one failed
 }
 
-// ReportFacts adds the result of the last probe to this node's facts.
-func (r *ResolverMonitor) ReportFacts(f *site.Facts) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	f.ResolverUp = r.resolves
-}
-
-// Info implements [controller.Controller].
-func (*ResolverMonitor) Info() controller.Info {
-	return controller.Info{
-		Name: "resolver", Scope: controller.Member, Period: time.Minute,
-		Description: "Probes the machine's DNS resolver, and reports when it stops working.",
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (r *ResolverMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (r *ResolverMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	own, _ := s.Facts(s.Self)
 	err := r.probeIfDue(ctx, own.Slot != "" && own.Verdict != api.VerdictGood)
-	return r.Failure(s).List(), err
+	resolves := r.resolves
+	return controller.Result{Conditions: r.Failure(s).List(), Facts: func(f *site.Facts) { f.ResolverUp = resolves }}, err
 }
 
 // probeIfDue probes the resolver if the interval has passed.
 func (r *ResolverMonitor) probeIfDue(ctx context.Context, onTrial bool) error {
-	r.mu.Lock()
-	was, lost := r.resolves, r.lost
-	r.mu.Unlock()
 	interval := dnsProbeInterval
-	if lost {
+	if r.lost.Load() {
 		interval = dnsRetryInterval
 	}
 	if !r.lastProbe.IsZero() && time.Since(r.lastProbe) < interval {
@@ -82,13 +62,9 @@ func (r *ResolverMonitor) probeIfDue(ctx context.Context, onTrial bool) error {
 	r.lastProbe = time.Now()
 	_, err := os.Stat(r.Path)
 	resolves, recorded := r.Probe(ctx), err == nil
-	hasResolved := lost || was || recorded
-	r.mu.Lock()
-	r.resolves, r.lost = resolves, hasResolved && !resolves
-	r.mu.Unlock()
-	if resolves != was {
-		r.Changed()
-	}
+	hasResolved := r.lost.Load() || r.resolves || recorded
+	r.resolves = resolves
+	r.lost.Store(hasResolved && !resolves)
 	switch {
 	case resolves && !recorded:
 		err = durable.WriteFile(r.Path, nil, 0o600)
@@ -107,9 +83,7 @@ func (r *ResolverMonitor) probeIfDue(ctx context.Context, onTrial bool) error {
 // none of them resolves names, the LAN is offline, which is no fault of this node. Nodes on other LANs are ignored.
 func (r *ResolverMonitor) Failure(s *site.Snapshot) condition.Condition {
 	own, _ := s.Facts(s.Self)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if !r.lost {
+	if !r.lost.Load() {
 		return condition.Condition{}
 	}
 	var masters, workers []peerResolver

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 )
@@ -19,17 +20,24 @@ func TestResolverMonitor_DetectsResolverLostAfterUpgrade(t *testing.T) {
 		path, resolves, probes := filepath.Join(t.TempDir(), "resolver-up"), false, 0
 		restarts := func() *ResolverMonitor {
 			return &ResolverMonitor{
-				Env: controllertest.Env(nil), Path: path,
+				Path:  path,
 				Probe: func(context.Context) bool { probes++; return resolves },
 			}
 		}
+		node := controllertest.NewSingleNodeSite(t)
 		r := restarts()
 		probe := func(onTrial bool) bool {
-			require.NoError(t, r.probeIfDue(t.Context(), onTrial))
-			var reported site.Facts
-			r.ReportFacts(&reported)
-			require.Equal(t, resolves, reported.ResolverUp)
-			return r.lost
+			node.Publish(func(f *site.Facts) {
+				f.Slot = "active"
+				f.Verdict = api.VerdictGood
+				if onTrial {
+					f.Verdict = api.VerdictUndecided
+				}
+			})
+			result, err := r.Reconcile(t.Context(), node.Snapshot())
+			require.NoError(t, err)
+			require.Equal(t, resolves, result.ReportedFacts().ResolverUp)
+			return r.lost.Load()
 		}
 		require.False(t, probe(false), "it never had one: its site has no Internet")
 

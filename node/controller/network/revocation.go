@@ -3,7 +3,6 @@ package network
 import (
 	"cmp"
 	"context"
-	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
@@ -22,17 +21,8 @@ type RevocationEnforcer struct {
 	Facts interface{ Delete(peer.ID) }
 }
 
-// Info implements [controller.Controller].
-func (*RevocationEnforcer) Info() controller.Info {
-	return controller.Info{
-		Name: "revocation", Scope: controller.Member, Period: time.Minute, Input: controller.PartialSnapshot,
-		Description:  "Disconnects revoked nodes and removed users.",
-		WatchesPeers: true,
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (e *RevocationEnforcer) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (e *RevocationEnforcer) Reconcile(_ context.Context, s *site.Snapshot) (controller.Result, error) {
 	for _, id := range e.Mesh.RevokedUsers() {
 		e.Mesh.Disconnect(id)
 	}
@@ -43,7 +33,7 @@ func (e *RevocationEnforcer) Reconcile(_ context.Context, s *site.Snapshot) (con
 		e.Mesh.Disconnect(revoked.ID)
 		e.Facts.Delete(revoked.ID)
 	}
-	return OwnRevocation(s).List(), nil
+	return controller.Result{Conditions: OwnRevocation(s).List()}, nil
 }
 
 // OwnRevocation returns a condition if this node was revoked.

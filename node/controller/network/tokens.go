@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
@@ -214,8 +213,7 @@ func (s *TokenStore) Save(t Tokens) error {
 	return nil
 }
 
-// TokenRotation applies the site's current token. Admission and the discovery names change with it, but connections to
-// members stay open.
+// TokenRotation applies the site's current network token to admission and discovery. Connections to members stay open.
 type TokenRotation struct {
 	controller.Env
 
@@ -236,38 +234,29 @@ type Secrets interface {
 	Open(view decisions.View, name string) (string, error)
 }
 
-// Info implements [controller.Controller].
-func (*TokenRotation) Info() controller.Info {
-	return controller.Info{
-		Name: "token", Scope: controller.Member, Period: time.Minute, Input: controller.PartialSnapshot,
-		Description:  "Applies the site's current network token to admission and discovery.",
-		WatchesPeers: true,
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (r *TokenRotation) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (r *TokenRotation) Reconcile(_ context.Context, s *site.Snapshot) (controller.Result, error) {
 	decided, ok, err := ReadTokens(r.Secrets, s.View)
 	if err != nil {
-		return nil, err
+		return controller.Result{}, err
 	}
 	if !ok {
 		// The token was rotated in this machine's previous site, before a reset. For the current site it is the first
 		// token, so reset its epoch.
 		if n := r.Mesh.Networks(); s.IsFounded() && roles.EnrolmentEpoch(s.View) == 0 && n.Epoch != 0 {
 			n.Epoch = 0
-			return nil, r.Mesh.SetNetworks(n)
+			return controller.Result{}, r.Mesh.SetNetworks(n)
 		}
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	now := r.Tokens.Tokens()
 	if now.Epoch == decided.Epoch && now.Current == decided.Current && r.saved {
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	stored := r.Tokens.Save(decided)
 	n := r.Tokens.Networks()
 	if err := r.Mesh.SetNetworks(n); err != nil {
-		return nil, err
+		return controller.Result{}, err
 	}
 	r.Discovery.SetNetworks(n)
 	if now.Current != decided.Current {
@@ -275,7 +264,7 @@ func (r *TokenRotation) Reconcile(_ context.Context, s *site.Snapshot) (conditio
 		r.Event("token", "this node switched to the rotated network token", fmt.Sprintf("enrolment epoch %d", decided.Epoch))
 	}
 	r.saved = stored == nil
-	return nil, stored
+	return controller.Result{}, stored
 }
 
 // ReadTokens returns the site's tokens from the ledger. ok is false if the token was never rotated, or the secret is

@@ -28,8 +28,9 @@ import (
 	"github.com/muster-edge/muster/upgrade"
 )
 
-// Controller compares the machine's image with the site's target, so a machine that was offline catches up
-// automatically. It is the [restart.Handler] for upgrades.
+// Controller tracks the node's progress in a rollout, and puts the node on hold after a manual image change. It compares
+// the machine's image with the site's target, so a machine that was offline catches up automatically.
+// It is the [restart.Handler] for upgrades.
 type Controller struct {
 	controller.Env
 
@@ -62,48 +63,36 @@ type persistedState struct {
 
 const stateFile = "rollout.json"
 
-// Info implements [controller.Controller].
-func (*Controller) Info() controller.Info {
-	return controller.Info{
-		Name: "os-upgrade", Scope: controller.Member, Period: 5 * time.Second, WatchesStaging: true,
-		Description:  "Tracks the node's progress in a rollout, and puts the node on hold after a manual image change.",
-		WatchesPeers: true,
-	}
-}
-
-// IsIdle implements [controller.Idler].
-func (c *Controller) IsIdle(*site.Snapshot) bool { return c.Inventory == nil }
-
-// Reconcile implements [controller.Controller].
-func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-	if c.Inventory == nil || !c.Inventory.Loaded() {
-		return nil, nil
+// Reconcile implements [controller.Reconciler].
+func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
+	if !c.Inventory.Loaded() {
+		return controller.Result{}, nil
 	}
 	c.busy.Lock()
 	defer c.busy.Unlock()
 	var request restart.Request
 	defer func() { c.setRequest(request) }()
 	if err := c.open(ctx); err != nil {
-		return nil, err
+		return controller.Result{}, err
 	}
 	if changed, err := c.Inventory.SetSiteLevel(roles.FeatureLevel(s.View)); err != nil {
-		return nil, err
+		return controller.Result{}, err
 	} else if changed {
 		c.Changed()
 	}
 	if s.OwnLease(rollout.KindUpgrade).Fence == 0 { // under a lease, the change is the rollout's own
 		if !s.RolloutState.Target.HasOS() {
-			return nil, c.recordChange(c.Inventory.LastChange())
+			return controller.Result{}, c.recordChange(c.Inventory.LastChange())
 		}
 		if held, err := c.holdIfChanged(ctx, s); held || err != nil {
-			return nil, err
+			return controller.Result{}, err
 		}
 	}
 	at := rollout.MachineProgress(s.Rollout(time.Now()), string(s.Self))
 	if c.canCatchUp(at) {
 		request.Kind, request.Unleased = rollout.KindUpgrade, true
 	}
-	return c.conditions(at), nil
+	return controller.Result{Conditions: c.conditions(at)}, nil
 }
 
 // canCatchUp reports whether the node has the image that it needs before it may start K3s.
@@ -315,7 +304,8 @@ func (c *Controller) updateState(change func(*persistedState)) error {
 	return nil
 }
 
-// ReportFacts adds the node's progress in a rollout. The restart controller's problem takes precedence.
+// ReportFacts adds the node's progress in a rollout. The restart controller's problem takes precedence. A result
+// cannot carry these facts, because they amend those of the slots, and must change together with them.
 func (c *Controller) ReportFacts(f *site.Facts) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -364,7 +364,7 @@ func (s upgradeScenario) Start(booted bool) {
 }
 
 func (s upgradeScenario) Reconcile() {
-	for _, c := range []controller.Controller{s.assessor, s.fetch, s.rollout} {
+	for _, c := range []controller.Reconciler{s.assessor, s.fetch, s.rollout} {
 		_, err := c.Reconcile(s.t.Context(), s.rig.Snapshot())
 		require.NoError(s.t, err)
 	}
@@ -624,10 +624,10 @@ func TestFetcher_RateLimitsRetriesOfUnreachableImage(t *testing.T) {
 		}
 		require.Equal(t, 3, tries)
 		require.Equal(t, 1, agent.Changes())
-		msg, err := r.rollout.Reconcile(t.Context(), s)
+		result, err := r.rollout.Reconcile(t.Context(), s)
 		require.NoError(t, err)
 		unreachable := condition.RegistryUnreachable.New("image", "v2", "error", image.ErrUnreachable)
-		require.Equal(t, unreachable.List(), msg)
+		require.Equal(t, unreachable.List(), result.Conditions)
 	})
 }
 
@@ -742,9 +742,9 @@ func TestUpgrade_ManualUpgradeHoldsNode(t *testing.T) {
 		require.Equal(t, condition.ManualUpgrade.New().List(), r.state().Holds[r.self.String()].Reason)
 		s, err := r.watch.Snapshot()
 		require.NoError(t, err)
-		msg, err := r.rollout.Reconcile(t.Context(), s)
+		result, err := r.rollout.Reconcile(t.Context(), s)
 		require.NoError(t, err)
-		require.Equal(t, []condition.Code{condition.NodeHeld, condition.ManualUpgrade}, msg.Codes())
+		require.Equal(t, []condition.Code{condition.NodeHeld, condition.ManualUpgrade}, result.Conditions.Codes())
 	})
 }
 

@@ -34,40 +34,31 @@ type Refresher struct {
 	problems  condition.List
 }
 
-// Info implements [controller.Controller].
-func (*Refresher) Info() controller.Info {
-	return controller.Info{
-		Name: "boot-refresh", Scope: controller.Member, Period: time.Minute, MinInterval: controller.ProbeInterval,
-		Description:  "Updates GRUB's script and the recovery system from the running image, after its rollout.",
-		WatchesPeers: true,
-	}
-}
-
-// Reconcile implements [controller.Controller]. It blocks while it copies the image.
-func (r *Refresher) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-	if r.Assessor == nil || time.Since(r.triedAt) < refreshRetryInterval {
-		return r.problems, nil
+// Reconcile implements [controller.Reconciler]. It blocks while it copies the image.
+func (r *Refresher) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
+	if time.Since(r.triedAt) < refreshRetryInterval {
+		return controller.Result{Conditions: r.problems}, nil
 	}
 	if !r.Assessor.IsSettled() || !isRolloutDone(s) {
 		r.calmSince = time.Time{}
-		return r.problems, nil
+		return controller.Result{Conditions: r.problems}, nil
 	}
 	if r.calmSince.IsZero() {
 		r.calmSince = time.Now()
 	}
 	if time.Since(r.calmSince) < cmp.Or(r.After, defaultRefreshAfter) {
-		return r.problems, nil
+		return controller.Result{Conditions: r.problems}, nil
 	}
 	err := r.Slots.Refresh(ctx, upgrade.Options{})
 	if errors.Is(err, upgrade.ErrBusy) || errors.Is(err, upgrade.ErrRefused) || ctx.Err() != nil {
-		return r.problems, nil // a user is changing the image
+		return controller.Result{Conditions: r.problems}, nil // a user is changing the image
 	}
 	r.triedAt = time.Now()
 	r.problems = nil
 	if err != nil {
 		r.problems = condition.BootRefreshFailed.New("error", sanitize.Line(err.Error())).List()
 	}
-	return r.problems, nil
+	return controller.Result{Conditions: r.problems}, nil
 }
 
 // isRolloutDone reports whether the site has finished its rollout, if it has had one, and no node is restarting.

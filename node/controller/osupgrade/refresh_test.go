@@ -28,9 +28,9 @@ func TestRefresher_WaitsForHealthyImageAndFinishedRollout(t *testing.T) {
 			_, err := refresher.Reconcile(t.Context(), r.rig.Snapshot())
 			require.NoError(t, err)
 			time.Sleep(d)
-			problems, err := refresher.Reconcile(t.Context(), r.rig.Snapshot())
+			result, err := refresher.Reconcile(t.Context(), r.rig.Snapshot())
 			require.NoError(t, err)
-			return problems
+			return result.Conditions
 		}
 		after(time.Hour)
 		require.Empty(t, r.refreshed, "the node has not been healthy in this boot")

@@ -51,42 +51,30 @@ type Ledger interface {
 	Successors(ctx context.Context, peers []peer.ID, confirmed peer.ID) []ledger.Successor
 }
 
-// Info implements [controller.Controller].
-func (*Follower) Info() controller.Info {
-	return controller.Info{
-		Name: "recovery", Scope: controller.Member, Period: probeInterval, Input: controller.PartialSnapshot,
-		Description:  "Switches the node to the new ledger after a ledger recovery.",
-		WatchesPeers: true,
+// Reconcile implements [controller.Reconciler].
+func (f *Follower) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
+	ahead, behind := f.peers()
+	if len(ahead) == 0 && len(behind) == 0 {
+		return controller.Result{}, nil
 	}
-}
-
-// IsIdle implements [controller.Idler].
-func (f *Follower) IsIdle(*site.Snapshot) bool {
-	ahead, behind := f.peers()
-	return len(ahead) == 0 && len(behind) == 0
-}
-
-// Reconcile implements [controller.Controller].
-func (f *Follower) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-	ahead, behind := f.peers()
 	if len(ahead) == 0 {
-		return f.pendingConfirmations(s, behind), nil
+		return controller.Result{Conditions: f.pendingConfirmations(s, behind), Next: probeInterval}, nil
 	}
 	if slices.Equal(ahead, f.probed) && time.Since(f.probedAt) < probeInterval {
-		return f.waiting, nil
+		return controller.Result{Conditions: f.waiting, Next: probeInterval}, nil
 	}
 	f.probed, f.probedAt, f.waiting = ahead, time.Now(), nil
 	switch all := f.Generations.Successors(ctx, ahead, ""); {
 	case len(all) == 0:
 	case all[0].Valid:
-		return nil, f.follow(ctx, all[0])
+		return controller.Result{Next: probeInterval}, f.follow(ctx, all[0])
 	default:
 		// An attacker may have started the generation, so the remedy deliberately omits the command that would confirm
 		// it.
 		f.waiting = condition.RecoveryUnconfirmed.New(
 			"node", all[0].By, "generation", generations.Format(all[0].Generation)).List()
 	}
-	return f.waiting, nil
+	return controller.Result{Conditions: f.waiting, Next: probeInterval}, nil
 }
 
 // Confirm switches only this node to the ledger generation that another node has started, and returns that generation.

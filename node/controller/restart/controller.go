@@ -18,7 +18,8 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Controller runs the restart sequence. It observes, calls step, and performs the action that step returns.
+// Controller drains and restarts the node under a lease, for upgrades, reboots, configurations and K3s. It observes,
+// calls step, and performs the action that step returns.
 type Controller struct {
 	controller.Env
 
@@ -88,22 +89,16 @@ type status struct {
 	budgetProblem  condition.Condition
 }
 
+// pollInterval is the time between two runs while the sequence waits for something.
+const pollInterval = 5 * time.Second
+
 // errOutdated aborts a reconciliation whose snapshot was outdated. The next snapshot shows what has happened.
 var errOutdated = errors.New("the rollout record has changed")
 
-// Info implements [controller.Controller].
-func (*Controller) Info() controller.Info {
-	return controller.Info{
-		Name: "restart", Scope: controller.Member, Period: 5 * time.Second,
-		Description:  "Drains and restarts the node under a lease, for upgrades, reboots, configurations and K3s.",
-		WatchesPeers: true,
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	if !s.IsFounded() { // the copy of the ledger is still empty, which does not mean that the lease is gone
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	if c.cancelled.Swap(false) {
 		c.postponed = postponement{}
@@ -115,13 +110,23 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	if !current.keepsCordon() {
 		err = errors.Join(err, c.Pods.Uncordon(ctx, s))
 	}
-	conditions := c.conditions(s, current, wait)
+	result := controller.Result{Conditions: c.conditions(s, current, wait)}
+	if err != nil || c.isWaiting(s, current) {
+		result.Next = pollInterval
+	}
 	if len(s.Settings.Gates) > 0 { // every node shows the gate that holds up the site
 		if gate := s.Rollout(time.Now()).Gate; gate.Code == condition.WaitingForGate {
-			conditions = append(conditions, gate)
+			result.Conditions = append(result.Conditions, gate)
 		}
 	}
-	return conditions, err
+	return result, err
+}
+
+// isWaiting reports whether time alone can give the controller work. A new request or lease wakes the loop.
+func (c *Controller) isWaiting(s *site.Snapshot, current state) bool {
+	inProgress := current != state{} || c.observe(s).unleased != ""
+	isPostponed := !c.currentStatus().budgetProblem.IsZero()
+	return inProgress || isPostponed || len(s.Settings.Gates) > 0
 }
 
 // advance takes steps until none is left, or an action fails or has to wait.
@@ -208,7 +213,7 @@ func (c *Controller) request() rollout.RestartRequest {
 
 func (c *Controller) observe(s *site.Snapshot) observation {
 	own, _ := s.Facts(s.Self)
-	runsK3sServer := s.State.Policy.Kubernetes && s.State.Roles[s.Self].IsMaster()
+	runsK3sServer := s.State.Policy.Kubernetes && s.IsMaster()
 	o := observation{
 		lease: s.RolloutState.Leases[string(s.Self)], ready: own.Ready,
 		k3sStable: !runsK3sServer || c.K3s.Settled(), onTrial: !c.Reboot.Settled(),
@@ -443,7 +448,8 @@ func (c *Controller) currentStatus() status {
 }
 
 // ReportFacts adds the node's restart request, and the fencing token of the last lease that it completed. f.Ready must
-// already be set.
+// already be set. A result cannot carry them: the handlers change their requests between runs, and a lease must never
+// be published as completed with an outdated request or readiness.
 func (c *Controller) ReportFacts(f *site.Facts) {
 	current := c.currentStatus()
 	f.RestartRequest = c.request()

@@ -51,7 +51,7 @@ func (c *Controller) prepareReboot(ctx context.Context, s *site.Snapshot) condit
 			return condition.RestartAwaitsLeader.New("error", err)
 		}
 	}
-	if s.State.Roles[s.Self].IsMaster() && s.State.UsesEtcd() {
+	if s.IsMaster() && s.State.UsesEtcd() {
 		_ = c.Etcd.MoveLeader(ctx) // if it fails, writes pause for one election
 	}
 	return condition.Condition{}

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/controller"
@@ -37,30 +36,22 @@ type Controller struct {
 	savedIndex uint64 // of the record whose keys are in KeysFile
 }
 
-// Info implements [controller.Controller].
-func (*Controller) Info() controller.Info {
-	return controller.Info{
-		Name: "settings", Scope: controller.Member, Period: time.Minute,
-		Description: "Commits a new site's settings and a deferred policy, and saves the site's signing keys on the node.",
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	index := s.View.IndexOf(roles.KeySettings)
 	if index == 0 && s.IsCoordinator() && slices.Contains(s.State.FoundingMasters, s.Self) {
-		return nil, c.initialize(ctx, s)
+		return controller.Result{}, c.initialize(ctx, s)
 	}
 	if index != c.savedIndex {
 		if err := c.saveKeys(s.Settings.TrustedKeys()); err != nil {
-			return nil, fmt.Errorf("save the site's signing keys: %w", err)
+			return controller.Result{}, fmt.Errorf("save the site's signing keys: %w", err)
 		}
 		c.savedIndex = index
 	}
 	if s.IsCoordinator() && len(s.Settings.PendingPolicy) > 0 {
-		return nil, c.commitPendingPolicy(ctx, s)
+		return controller.Result{}, c.commitPendingPolicy(ctx, s)
 	}
-	return nil, nil
+	return controller.Result{}, nil
 }
 
 func (c *Controller) commitPendingPolicy(ctx context.Context, s *site.Snapshot) error {

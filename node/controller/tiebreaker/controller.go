@@ -20,8 +20,8 @@ import (
 	"github.com/muster-edge/muster/roles/vip"
 )
 
-// Controller gives two masters a third vote, in the ledger and in etcd. It decides which master continues when they
-// lose contact.
+// Controller maintains the tiebreaker, in the ledger and in etcd, that lets one of two masters continue alone. That
+// third vote decides which master continues when they lose contact.
 type Controller struct {
 	controller.Env
 
@@ -94,7 +94,8 @@ const (
 	witnessWarningDelay = 2 * time.Minute
 )
 
-// ReportFacts adds whether this node's etcd or ledger is running without the other master.
+// ReportFacts adds whether this node's etcd or ledger is running without the other master. This fact is not part of
+// the result, because the ledger goes solo on its own, even while a run waits for the witness or for etcd.
 func (c *Controller) ReportFacts(f *site.Facts) {
 	f.Kubernetes.Degraded = c.alone.Load() || c.Replica.Status().Solo
 }
@@ -108,22 +109,8 @@ func (c *Controller) AskForVIP(ctx context.Context, n int, m vip.Message) (vip.M
 	return vote.LeaseVIP(ctx, m)
 }
 
-// Info implements [controller.Controller].
-func (*Controller) Info() controller.Info {
-	return controller.Info{
-		Name: "tiebreaker", Scope: controller.Member, Period: 10 * time.Second,
-		Description: "Maintains the tiebreaker, in the ledger and in etcd, " +
-			"that lets one of two masters continue alone.",
-	}
-}
-
-// IsIdle implements [controller.Idler].
-func (*Controller) IsIdle(s *site.Snapshot) bool {
-	return !s.State.Roles[s.Self].IsMaster() || (!s.State.Tiebreaker.IsAssigned() && !s.State.NeedsTiebreaker())
-}
-
-// Reconcile implements [controller.Controller].
-func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	var vote, next roles.Tiebreaker
 	if s.State.Tiebreaker != nil {
 		vote = *s.State.Tiebreaker
@@ -140,7 +127,13 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	if s.IsCoordinator() {
 		advanceErr = c.advance(ctx, s, next)
 	}
-	return conditions, errors.Join(voteErr, advanceErr, c.Locator.commitRequest(ctx, s, c.Replica.Status().HasQuorum))
+	err := errors.Join(voteErr, advanceErr, c.Locator.commitRequest(ctx, s, c.Replica.Status().HasQuorum))
+	result := controller.Result{Conditions: conditions}
+	usesTiebreaker := s.IsMaster() && (s.State.Tiebreaker.IsAssigned() || s.State.NeedsTiebreaker())
+	if usesTiebreaker || len(conditions) > 0 || err != nil {
+		result.Next = witnessFastPollInterval
+	}
+	return result, err
 }
 
 // useVote connects this master's ledger and etcd to the recorded tiebreaker, if that serves it.

@@ -132,7 +132,7 @@ func (l *WitnessLocator) commitRequest(ctx context.Context, s *site.Snapshot, ha
 	if request.Requested == "" {
 		return nil
 	}
-	if request.Replaces == s.State.Policy.Witness && s.State.Roles[s.Self].IsMaster() {
+	if request.Replaces == s.State.Policy.Witness && s.IsMaster() {
 		if !hasQuorum {
 			return nil
 		}

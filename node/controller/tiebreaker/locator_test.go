@@ -124,9 +124,10 @@ func (s *movedWitnessSite) start() *Controller {
 func (s *movedWitnessSite) reconcile(c *Controller) []condition.Code {
 	snapshot := *s.Snapshot()
 	snapshot.LeaderSince = time.Time{}
-	conditions, err := c.Reconcile(s.t.Context(), &snapshot)
+	result, err := c.Reconcile(s.t.Context(), &snapshot)
 	require.NoError(s.t, err)
-	return conditions.Codes()
+	require.Equal(s.t, witnessFastPollInterval, result.Next)
+	return result.Conditions.Codes()
 }
 
 // canVote reports whether the ledger reaches the witness.

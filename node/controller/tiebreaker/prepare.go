@@ -59,7 +59,7 @@ func (c *Controller) enrol(ctx context.Context, client *witness.Client, masters 
 // canPrepare reports whether this master belongs to a pair that can get a new tiebreaker now. That takes both masters.
 // No former master may still vote, in the ledger or for the virtual IP: it could form a second majority.
 func canPrepare(s *site.Snapshot) bool {
-	if !s.State.NeedsTiebreaker() || !s.State.Roles[s.Self].IsMaster() {
+	if !s.State.NeedsTiebreaker() || !s.IsMaster() {
 		return false
 	}
 	vip, _, _ := roles.Read[roles.VIP](s.View, roles.KeyVIP) // its own controller reports the error

@@ -20,6 +20,10 @@ import (
 )
 
 const (
+	// observeInterval is the time between two runs on a master that may hold the address. It must be well below
+	// maxInputAge. pollInterval replaces it while a failover may be needed or in progress.
+	observeInterval = 5 * time.Second
+	pollInterval    = time.Second
 	// downReportDelay is how long no master may have the address before that is reported. It outlasts a failover, and
 	// the gossip that tells the other nodes of it.
 	downReportDelay = 10 * time.Second
@@ -41,7 +45,8 @@ type Replica interface {
 	Voters() []peer.ID
 }
 
-// Controller keeps the virtual IP on one master. It needs both Reconcile and [Controller.Run] to be called.
+// Controller keeps the site's virtual IP on one master, which leases it from a majority of the masters. It needs both
+// Reconcile and [Controller.Run] to be called, on every node: a former master must release the address and may still vote.
 type Controller struct {
 	controller.Env
 
@@ -59,7 +64,6 @@ type Controller struct {
 	assigned  netip.Addr // at the last event
 	downSince time.Time  // zero while a master has the address, or has a reason not to
 	change    voterChange
-	isPolling bool
 
 	mu            sync.Mutex
 	inputs        inputs
@@ -74,27 +78,12 @@ type voterChange struct {
 	since   time.Time
 }
 
-// Info implements [controller.Controller].
-func (*Controller) Info() controller.Info {
-	return controller.Info{
-		Name: "vip", Scope: controller.Member, Period: 5 * time.Second, Input: controller.PartialSnapshot,
-		WatchesPeers: true,
-		Description:  "Keeps the site's virtual IP on one master, which leases it from a majority of the masters.",
-	}
-}
-
-// IsPolling implements [controller.Poller].
-func (c *Controller) IsPolling() bool { return c.isPolling }
-
-// IsIdle implements [controller.Idler].
-func (*Controller) IsIdle(s *site.Snapshot) bool { return !isCandidate(s) }
-
 func isCandidate(s *site.Snapshot) bool {
-	return s.State.Policy.VIP.IsValid() && s.State.Roles[s.Self].IsMaster()
+	return s.State.Policy.VIP.IsValid() && s.IsMaster()
 }
 
-// Reconcile implements [controller.Controller].
-func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	address := s.State.Policy.VIP
 	in := inputs{observedAt: time.Now()}
 	var linkErr error
@@ -117,7 +106,7 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 
 	record, _, err := roles.Read[roles.VIP](s.View, roles.KeyVIP)
 	if err != nil {
-		return nil, err
+		return controller.Result{Next: observeInterval}, err
 	}
 	conditions := c.check(s)
 	if isCandidate(s) && c.monitor.isFlapping() {
@@ -129,8 +118,17 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	}
 	// The holder watches its link closely if another master could do better, and so does a master that lacks one.
 	watchesLink := linkErr != nil || (o.isHolder && len(s.State.Masters()) > 1)
-	c.isPolling = watchesLink || !c.downSince.IsZero()
-	return conditions, c.updateVoters(ctx, s, record, o)
+	result := controller.Result{Conditions: conditions}
+	err = c.updateVoters(ctx, s, record, o)
+	switch {
+	case err != nil:
+		result.Next = observeInterval // limits the backoff
+	case watchesLink || !c.downSince.IsZero():
+		result.Next = pollInterval
+	case isCandidate(s) || len(conditions) > 0:
+		result.Next = observeInterval
+	}
+	return result, err
 }
 
 func fitnessOf(s *site.Snapshot) lease.Fitness {
@@ -275,10 +273,11 @@ func (c *Controller) IsHandingOver(s *site.Snapshot) bool {
 	record, _, _ := roles.Read[roles.VIP](s.View, roles.KeyVIP) // Reconcile reports the error
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.outcome.hasRelief || (record.Value.Next != nil && s.State.Roles[s.Self].IsMaster())
+	return c.outcome.hasRelief || (record.Value.Next != nil && s.IsMaster())
 }
 
-// ReportFacts adds whether this node has the address, and whether the LAN reaches it.
+// ReportFacts adds whether this node has the address, and whether the LAN reaches it. These facts are not part of the
+// result, because they must not wait for a change of the voters, which can block on the ledger during a failover.
 func (c *Controller) ReportFacts(f *site.Facts) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

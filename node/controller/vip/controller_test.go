@@ -191,11 +191,11 @@ func (r *rig) run(duration time.Duration) (codes []condition.Code) {
 		if r.voters != nil {
 			s.Voters = r.voters
 		}
-		conditions, err := r.controller.Reconcile(r.t.Context(), &s)
+		result, err := r.controller.Reconcile(r.t.Context(), &s)
 		require.NoError(r.t, err)
 		r.Publish(r.controller.ReportFacts)
 		codes = nil
-		for _, c := range conditions {
+		for _, c := range result.Conditions {
 			codes = append(codes, c.Code)
 		}
 		time.Sleep(time.Second)
@@ -323,9 +323,11 @@ func (r *lanRig) run(duration time.Duration, best lease.Reach) (_ lease.Fitness,
 	r.Publish("m1", site.Facts{VIP: site.VIPFacts{Reach: best}}) // only this node is online in its snapshot
 	s := r.snapshot()
 	for ; duration > 0; duration -= time.Second {
-		conditions, err := r.controller.Reconcile(r.t.Context(), s)
+		result, err := r.controller.Reconcile(r.t.Context(), s)
 		require.NoError(r.t, err)
-		for _, c := range conditions {
+		require.Positive(r.t, result.Next)
+		require.Less(r.t, result.Next, maxInputAge, "the inputs of a candidate must not become stale")
+		for _, c := range result.Conditions {
 			isReported = isReported || c.Code == condition.LANUnreachable
 		}
 		time.Sleep(time.Second)
@@ -374,9 +376,9 @@ func TestController_FlappingLinkHasNoEvidence(t *testing.T) {
 			fitness, _ := r.run(30*time.Second, lease.ReachRouter)
 			isFlapping := i == flapCount-1
 			require.Equal(t, isFlapping, fitness.Reach == lease.ReachUnknown)
-			conditions, err := r.controller.Reconcile(t.Context(), r.snapshot())
+			result, err := r.controller.Reconcile(t.Context(), r.snapshot())
 			require.NoError(t, err)
-			require.Equal(t, isFlapping, conditions.Has(condition.LinkFlapping))
+			require.Equal(t, isFlapping, result.Conditions.Has(condition.LinkFlapping))
 		}
 		fitness, _ := r.run(flapWindow, lease.ReachRouter)
 		require.Equal(t, lease.ReachRouter, fitness.Reach)

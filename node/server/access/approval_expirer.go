@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
@@ -15,47 +14,34 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// ApprovalExpirer counts down the TTL of each unused approval on the coordinator, and removes expired ones.
+// ApprovalExpirer counts down the TTL of unused approvals, and removes expired ones. Its state lasts for one term.
 type ApprovalExpirer struct {
 	controller.Env
 
-	leaderSince time.Time     // start of this node's leadership
-	counted     time.Duration // time since then that was already deducted
-}
-
-// Info implements [controller.Controller].
-func (*ApprovalExpirer) Info() controller.Info {
-	return controller.Info{
-		Name: "approval-expiry", Scope: controller.Coordinator, Period: time.Minute,
-		Description: "Counts down the TTL of unused approvals, and removes expired ones.",
-	}
+	counted time.Duration // the part of the term that was already deducted
 }
 
 // Reconcile updates all approvals in one transaction, once for each [roles.ApprovalTTLStep].
-func (x *ApprovalExpirer) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
-	if !x.leaderSince.Equal(s.LeaderSince) {
-		x.leaderSince = s.LeaderSince
-		x.counted = 0
-	}
+func (x *ApprovalExpirer) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	steps := int((time.Since(s.LeaderSince) - x.counted) / roles.ApprovalTTLStep)
 	if steps < 1 {
-		return nil, x.withdrawApprovals(ctx, s.View)
+		return controller.Result{}, x.withdrawApprovals(ctx, s.View)
 	}
 	txn, err := expireApprovals(s.View, steps)
 	if err != nil {
-		return nil, err
+		return controller.Result{}, err
 	}
 	if len(txn.Ops) > 0 {
 		_, err := x.Ledger.Propose(ctx, txn)
 		if errors.Is(err, ledger.ErrConflict) {
-			return nil, nil // an approval was added or used, which triggers another run
+			return controller.Result{}, nil // an approval was added or used, which triggers another run
 		}
 		if err != nil {
-			return nil, fmt.Errorf("count down the approvals: %w", err)
+			return controller.Result{}, fmt.Errorf("count down the approvals: %w", err)
 		}
 	}
 	x.counted += time.Duration(steps) * roles.ApprovalTTLStep
-	return nil, nil
+	return controller.Result{}, nil
 }
 
 // expireApprovals returns the countdown of all approvals.

@@ -7,7 +7,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
@@ -55,7 +54,6 @@ func TestApprovalExpirer_RemovesExpiredApprovals(t *testing.T) {
 		require.Equal(t, before+1, l.View().Index(), "one ledger entry per hour")
 
 		// A follower deducts nothing, and the next coordinator continues the countdown.
-		require.Equal(t, controller.Coordinator, first.Info().Scope)
 		time.Sleep(10 * time.Hour)
 		second, leaderSince := leader(), time.Now()
 		lead(second, leaderSince, 22*60)

@@ -13,7 +13,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
@@ -35,7 +34,8 @@ type Host interface {
 	RemoveHandler(protocol.ID)
 }
 
-// Server serves the API and the tunnels to Kubernetes and SSH to remote users.
+// Server serves the API and the tunnels to Kubernetes and SSH to remote users, and closes those tunnels after a user's
+// role is removed or reduced.
 type Server struct {
 	host       Host
 	listener   *streamListener
@@ -70,22 +70,10 @@ func Serve(host Host, authorizer *Authorizer, ssh SSHServer, log *slog.Logger) *
 // new permissions.
 const interruptDelay = 15 * time.Second
 
-// Info implements [controller.Controller].
-func (*Server) Info() controller.Info {
-	return controller.Info{
-		Name: "user-sessions", Scope: controller.Member, Period: 5 * time.Second,
-		Description:  "Closes tunnels to Kubernetes and SSH after a user's role is removed or reduced.",
-		WatchesPeers: true,
-	}
-}
-
-// IsIdle implements [controller.Idler].
-func (s *Server) IsIdle(*site.Snapshot) bool { return s.downgradedAt.IsZero() }
-
 // Reconcile closes all tunnels to Kubernetes after a user's role was removed or reduced. Kubernetes authorizes a
 // request only when it starts, so a shell in a pod would stay open for hours. The affected tunnel cannot be singled
 // out: the session may run through another user's laptop. SSH tunnels are closed at once, and only those of that user.
-func (s *Server) Reconcile(_ context.Context, now *site.Snapshot) (condition.List, error) {
+func (s *Server) Reconcile(_ context.Context, now *site.Snapshot) (controller.Result, error) {
 	s.CloseUnauthorizedSSH()
 	levels := map[roles.NodeID]roles.AccessLevel{}
 	for id, user := range roles.All[roles.User](now.View, roles.PrefixUser) {
@@ -96,11 +84,16 @@ func (s *Server) Reconcile(_ context.Context, now *site.Snapshot) (condition.Lis
 			s.downgradedAt = time.Now()
 		}
 	}
-	if s.levels = levels; !s.downgradedAt.IsZero() && time.Since(s.downgradedAt) >= interruptDelay {
-		s.downgradedAt = time.Time{}
-		s.tunnel.interrupt()
+	s.levels = levels
+	if s.downgradedAt.IsZero() {
+		return controller.Result{}, nil
 	}
-	return nil, nil
+	if left := interruptDelay - time.Since(s.downgradedAt); left > 0 {
+		return controller.Result{Next: left}, nil
+	}
+	s.downgradedAt = time.Time{}
+	s.tunnel.interrupt()
+	return controller.Result{}, nil
 }
 
 // Close cancels in-flight requests and tunnels, and waits for them.

@@ -474,12 +474,12 @@ func (c *Commands) configureLocal(ctx context.Context, req api.ConfigurationRequ
 	if err != nil {
 		return result, err
 	}
-	to, err := c.ConfigReader.Plan(ctx, given, s.State.Roles[s.Self].IsMaster())
+	to, err := c.ConfigReader.Plan(ctx, given, s.IsMaster())
 	if err != nil {
 		return result, asUsageError(err)
 	}
 	result.Diff, result.Warnings = unifiedDiff(string(here), string(to.Text)), append(result.Warnings, to.Warnings...)
-	_, unapplied := trial.Predict(c.ConfigReader.Applied(), to.Config, s.State.Roles[s.Self].IsMaster(), c.ConfigReader.HostOS)
+	_, unapplied := trial.Predict(c.ConfigReader.Applied(), to.Config, s.IsMaster(), c.ConfigReader.HostOS)
 	for _, ch := range to.Changes {
 		if ch.SiteWide {
 			result.Warnings = append(result.Warnings, ch.Key+" has no effect in a node's file; apply it without --node")

@@ -83,7 +83,7 @@ func (c *Commands) documentText(s *site.Snapshot) (string, error) {
 		_, here, err := c.ConfigReader.SiteConfig()
 		return string(here), err
 	}
-	return c.sharedText(s, s.Configuration.DocumentSlot(), s.State.Roles[s.Self].IsMaster())
+	return c.sharedText(s, s.Configuration.DocumentSlot(), s.IsMaster())
 }
 
 // initialSlots returns the slots of a site whose only revision is this node's file, which has this text.

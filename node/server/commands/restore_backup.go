@@ -60,7 +60,7 @@ func (c *Commands) findHeldBackup(req api.RestoreRequest) (*heldBackup, error) {
 	if err != nil {
 		return nil, err
 	}
-	if req.Cancel || !s.IsFounded() || s.State.Roles[s.Self].IsMaster() {
+	if req.Cancel || !s.IsFounded() || s.IsMaster() {
 		return nil, nil
 	}
 	snap, err := snapshotStore.Find(req.Snapshot)

@@ -206,7 +206,7 @@ func (c *Commands) checkRestore(s *site.Snapshot, snap snapshot.Snapshot) error 
 		return errors.New("the snapshot was taken from a corrupt datastore, so K3s cannot start with it")
 	case snap.Cluster != "" && snap.Cluster != s.State.CAHash():
 		return errors.New("the snapshot belongs to another cluster, whose keys are no longer available")
-	case s.State.Restore.InProgress() && s.State.Roles[s.Self].IsMaster(): // on a worker, the restoring master is lost
+	case s.State.Restore.InProgress() && s.IsMaster(): // on a worker, the restoring master is lost
 		return fmt.Errorf("snapshot %s on %s is already being restored; cancel that with `muster snapshot restore --cancel`",
 			s.State.Restore.Snapshot, c.NodeName(s.State.Restore.Node))
 	case r != nil && r.Old == s.Self:

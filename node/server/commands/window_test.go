@@ -34,7 +34,7 @@ type shop struct {
 	*controllertest.SingleNodeSite
 
 	t           *testing.T
-	controllers []controller.Controller
+	controllers []controller.Reconciler
 	images      registry
 	facts       site.Facts
 	// started lists the interruptions since the last call of requireStarted.
@@ -76,9 +76,9 @@ func inNewShop(t *testing.T, test func(*shop)) {
 		epoch := sitetest.Record(t, roles.KeyEpoch, 0, roles.Epoch{N: 1, Init: box.Self, CAHash: "ca", Formed: true})
 		_, err = box.Ledger.Propose(t.Context(), decisions.Txn{}.Set(epoch.Key, epoch.Value))
 		require.NoError(t, err)
-		s.controllers = []controller.Controller{
+		s.controllers = []controller.Reconciler{
 			&settings.Controller{Env: env, Config: s.ConfigReader.Current, KeysFile: filepath.Join(dir, "keys")},
-			&imagesource.ReleaseStarter{Env: env, Rollouts: s}, &coordinator.ConfigPromoter{Env: env},
+			&imagesource.ReleaseStarter{Env: env, Rollouts: s}, controller.Func(coordinator.PromoteConfiguration, env),
 		}
 		s.facts = site.Facts{Hostname: "box", Ready: true, Image: "os1", Slot: "active", Verdict: api.VerdictGood}
 		s.run()

@@ -7,9 +7,7 @@ import (
 	"net/http"
 	"net/netip"
 	"sync"
-	"time"
 
-	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/connlimit"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
@@ -37,29 +35,21 @@ type MeshServer struct {
 	done   sync.WaitGroup
 }
 
-// Info implements [controller.Controller].
-func (*MeshServer) Info() controller.Info {
-	return controller.Info{
-		Name: "metrics", Scope: controller.Member, Period: time.Minute, Input: controller.NoSnapshot,
-		Description: "Serves Prometheus metrics on the mesh address.",
-	}
-}
-
-// Reconcile implements [controller.Controller].
-func (s *MeshServer) Reconcile(ctx context.Context, _ *site.Snapshot) (condition.List, error) {
+// Reconcile implements [controller.Reconciler].
+func (s *MeshServer) Reconcile(ctx context.Context, _ *site.Snapshot) (controller.Result, error) {
 	addr := s.Mesh.Address()
 	if addr == s.addr {
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	if err := s.Close(); err != nil {
-		return nil, err
+		return controller.Result{}, err
 	}
 	if !addr.IsValid() {
-		return nil, nil
+		return controller.Result{}, nil
 	}
 	listener, err := connlimit.New(maxConnections, s.Allow).Listen(ctx, "tcp", netip.AddrPortFrom(addr, Port).String())
 	if err != nil {
-		return nil, fmt.Errorf("serve metrics on the mesh: %w", err)
+		return controller.Result{}, fmt.Errorf("serve metrics on the mesh: %w", err)
 	}
 	routes := http.NewServeMux()
 	routes.Handle("GET /metrics", s.Metrics)
@@ -70,7 +60,7 @@ func (s *MeshServer) Reconcile(ctx context.Context, _ *site.Snapshot) (condition
 			s.Log.Error("metrics server stopped", "error", err)
 		}
 	})
-	return nil, nil
+	return controller.Result{}, nil
 }
 
 // Close stops the server.

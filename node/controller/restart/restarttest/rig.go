@@ -105,9 +105,12 @@ func (r *Rig) Lease() rollout.Lease {
 // Run reconciles once, and fails the test on an error.
 func (r *Rig) Run() condition.List {
 	r.t.Helper()
-	conditions, err := r.Reconcile(r.t.Context(), r.Snapshot())
+	result, err := r.Reconcile(r.t.Context(), r.Snapshot())
 	require.NoError(r.t, err)
-	return conditions
+	if r.Lease().Started || result.Conditions.Has(condition.RebootPostponed) {
+		require.Positive(r.t, result.Next, "the controller must poll while it waits")
+	}
+	return result.Conditions
 }
 
 // Plan commits the planner's next decisions, and returns the node's lease.
