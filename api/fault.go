@@ -108,7 +108,7 @@ func (s Status) refine(cause condition.Report) condition.Report {
 
 func (f *finding) repeats(earlier *finding) bool {
 	switch {
-	case f.Code != earlier.Code:
+	case f.Kind() != earlier.Kind():
 		return false
 	case f.check == "" && earlier.check != "": // a check's copy of a condition may be older, or truncated
 		return f.Node == cmp.Or(earlier.Node, f.Node)

@@ -34,7 +34,7 @@ func PreviewInterruptions(in rollout.Input, release rollout.Image) (all Interrup
 	for _, next := range in.Preview(release) {
 		i := slices.IndexFunc(all, func(group Interruption) bool {
 			isSameChange := group.Kind == next.Kind && group.Version == next.Version && group.Running == next.Running
-			return isSameChange && group.Deferral.Code == next.Deferral.Code
+			return isSameChange && group.Deferral.Kind() == next.Deferral.Kind()
 		})
 		if i < 0 {
 			i = len(all)

@@ -62,7 +62,7 @@ func writeNodes(w io.Writer, all []Node, wide bool) error {
 	fmt.Fprint(w, "\nPending machines. If you recognise one, run `muster node approve ID`.\n")
 	return WriteTable(w, []string{"ID", "HOSTNAME", "SERIAL", "MAC", "FROM", "REASON"}, pending, func(n Node) []string {
 		return []string{
-			n.ID, n.Hostname, n.Serial, strings.Join(n.Pending.MACs, ","), n.Pending.From(), string(n.Condition.Code),
+			n.ID, n.Hostname, n.Serial, strings.Join(n.Pending.MACs, ","), n.Pending.From(), n.Condition.Name(),
 		}
 	})
 }
@@ -91,7 +91,7 @@ func writeMembers(w io.Writer, nodes []Node, wide bool) error {
 		if images {
 			row = append(row, cmp.Or(n.ImageVersion, shortImage(n.Image)))
 		}
-		row = append(row, string(n.Condition.Code))
+		row = append(row, n.Condition.Name())
 		if wide {
 			row = append(row, string(n.Path), n.Slot, n.Version, n.ID, n.Reason)
 		}

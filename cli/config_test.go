@@ -24,7 +24,7 @@ func TestConfigApply_ShowsPlanConfirmsAndWaits(t *testing.T) {
 	r := clitest.Run(t, "", append(at, "config", "apply", "--dry-run", file)...)
 	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 	require.Contains(t, r.Stdout, "+#cloud-config")
-	require.Contains(t, r.Stdout, "kiosk-1: K3s restarts\nkiosk-2: unreachable: "+condition.ConfigDeferred.New().String()+"\n")
+	require.Contains(t, r.Stdout, "kiosk-1: K3s restarts\nkiosk-2: unreachable: The node will apply the configuration when it is back online.\n")
 
 	r = clitest.Run(t, "", append(at, "config", "apply", file)...)
 	require.Equal(t, api.ExitUsage, r.Code, "without a terminal, --yes is required")

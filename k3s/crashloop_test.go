@@ -37,7 +37,7 @@ func TestCrashLoop_KeepsOneConditionUntilHealthy(t *testing.T) {
 
 	require.Equal(t, healthy, see(healthy, 1, time.Second))
 	require.True(t, see(healthy, 2, time.Second).CrashLooping)
-	noCNI := State{Running: true, Serving: true, Unready: condition.KubeNodeNotReady.New("name", "n1", "reason", "no CNI")}
+	noCNI := State{Running: true, Serving: true, Unready: condition.TypeKubernetesNotReady.Pending("Node {name} is not Ready: {reason}.", "name", "n1", "reason", "no CNI")}
 	require.True(t, see(noCNI, 2, crashLoopResetPeriod-time.Second).CrashLooping)
 	require.Equal(t, noCNI, see(noCNI, 2, time.Second), "it runs on, and serves")
 }

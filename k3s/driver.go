@@ -110,7 +110,8 @@ func (d *Driver) Apply(ctx context.Context, spec Spec) error {
 	}
 	migrate, migrateErr := d.needsMigration(spec)
 	if migrate && !starting && restartReason.IsZero() {
-		restartReason = condition.K3sMigrationPending.New()
+		restartReason = condition.TypeRestartPending.Pending(
+			"Migrating from SQLite to etcd, so that other masters can join, requires a restart of K3s.")
 	}
 	starting, restartReason, join, err := d.stopIfStale(ctx, spec, starting, restartReason)
 	if err != nil {
@@ -254,7 +255,8 @@ func (d *Driver) stopIfStale(
 	case spec.RenewCerts:
 		restartReason = condition.K3sCertificatesExpiring.New()
 	case lost:
-		restartReason = condition.KubeNodeDeleted.New()
+		restartReason = condition.TypeRestartPending.Pending(
+			"Registering this node's deleted Node object again requires a restart of K3s.")
 	}
 	tombstoned := spec.Role == Server && spec.ServerURL != "" && exists(d.opts.Root+upstream.EtcdTombstone)
 	log := d.opts.Log.With("role", spec.Role, "server", spec.ServerURL)
@@ -266,7 +268,7 @@ func (d *Driver) stopIfStale(
 	case join.timedOut(time.Now()) && !hasJoined(d.opts.Root, spec.Role):
 		log.Warn("restarting K3s, which may be trying to join a server that is gone")
 	case !restartReason.IsZero() && (spec.AllowRestart || !serves):
-		log.Warn("restarting K3s", "reason", restartReason.Code)
+		log.Warn("restarting K3s", "reason", restartReason.String())
 	default:
 		return false, restartReason, join, nil
 	}

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
@@ -50,7 +51,7 @@ func TestMigration_NeverResumesFromPartialEtcd(t *testing.T) {
 
 	spec.MigrateToEtcd = true
 	require.NoError(t, d.Apply(t.Context(), spec))
-	require.Equal(t, condition.K3sMigrationPending.New(), d.State().RestartReason)
+	conditiontest.Match(t, condition.TypeRestartPending.Pending("SQLite"), d.State().RestartReason)
 	require.False(t, m.hasClusterInit(), "the node has no restart lease")
 	spec.AllowRestart = true
 	require.NoError(t, d.Apply(t.Context(), spec))

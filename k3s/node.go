@@ -79,7 +79,8 @@ func (n node) checkReady(name, boot string) condition.Condition {
 		case c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue:
 			return condition.Condition{}
 		case c.Type == corev1.NodeReady:
-			return condition.KubeNodeNotReady.New("name", name, "reason", strings.TrimSuffix(firstLine(c.Message), "."))
+			return condition.TypeKubernetesNotReady.Pending("Node {name} is not Ready: {reason}.",
+				"name", name, "reason", strings.TrimSuffix(firstLine(c.Message), "."))
 		}
 	}
 	return condition.KubeNodeNotReported.New("name", name)

@@ -79,7 +79,7 @@ func TestObserver_ReportsNodeState(t *testing.T) {
 		},
 		"not ready": {
 			Agent, nil, serve(nodeWith("Ready", "False", "no CNI\nplugin")),
-			State{Unready: condition.KubeNodeNotReady.New("name", "muster-2", "reason", "no CNI")},
+			State{Unready: condition.TypeKubernetesNotReady.Pending("Node {name} is not Ready: {reason}.", "name", "muster-2", "reason", "no CNI")},
 		},
 		"disk pressure": {
 			Agent, nil, serve(`{"status":{"conditions":[
@@ -101,7 +101,7 @@ func TestObserver_ReportsNodeState(t *testing.T) {
 		},
 		"unknown": {
 			Agent, nil, serve(nodeWith("Ready", "Unknown", "stopped posting")),
-			State{Unready: condition.KubeNodeNotReady.New("name", "muster-2", "reason", "stopped posting")},
+			State{Unready: condition.TypeKubernetesNotReady.Pending("Node {name} is not Ready: {reason}.", "name", "muster-2", "reason", "stopped posting")},
 		},
 		"has not reported": {
 			Agent, nil, serve(nodeWith("DiskPressure", "False", "")),

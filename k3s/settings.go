@@ -128,15 +128,16 @@ func (l *lastStart) restartReason(wanted startConfig) condition.Condition {
 	isSupportedUpgrade := from.Before(to) && !skew.Skips(from, to)
 	switch {
 	case versionChanged && (isAgent || isSupportedUpgrade):
-		return condition.K3sVersionChanged.New("version", wanted.Version)
+		return condition.TypeRestartPending.Pending("Switching to K3s {version} requires a restart of K3s.",
+			"version", wanted.Version)
 	case l.reconfigured && l.SettingsHash != wanted.SettingsHash:
 		return condition.K3sConfigChanged.New()
 	case !l.addressChangedAt.IsZero() && time.Since(l.addressChangedAt) >= addressChangeDelay:
-		return condition.K3sAddressChanged.New()
+		return condition.TypeRestartPending.Pending("This node's new address requires a restart of K3s.")
 	case wanted.SANs != "" && l.SANs != wanted.SANs, wanted.Mirror != "" && l.Mirror != wanted.Mirror:
 		return condition.K3sConfigChanged.New()
 	case l.AgentTokenHash != wanted.AgentTokenHash:
-		return condition.K3sAgentTokenChanged.New()
+		return condition.TypeRestartPending.Pending("The new agent token requires a restart of K3s.")
 	}
 	return condition.Condition{}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
@@ -72,7 +73,7 @@ func TestDriver_RestartsServerOnlyForSupportedUpgrade(t *testing.T) {
 	}
 	version("v1.36.3+k3s1")
 	require.NoError(t, d.Apply(t.Context(), joiningServer()))
-	require.Equal(t, condition.K3sVersionChanged.New("version", "v1.36.3+k3s1"), d.State().RestartReason)
+	conditiontest.Match(t, condition.TypeRestartPending.Pending("Switching", "version", "v1.36.3+k3s1"), d.State().RestartReason)
 	require.True(t, alive(first.PID), "a server waits for the restart lease")
 	d = m.restartedDriver(d)
 	require.NoError(t, d.Apply(t.Context(), with(joiningServer(), func(s *Spec) { s.AllowRestart = true })))
@@ -139,13 +140,13 @@ func TestDriver_RestartsServingServerOnlyWhenAllowed(t *testing.T) {
 	changed := d.Changed()
 	require.NoError(t, d.Apply(t.Context(), fresh))
 	<-changed
-	require.Equal(t, condition.K3sAgentTokenChanged.New(), d.State().RestartReason)
+	conditiontest.Match(t, condition.TypeRestartPending.Pending("agent token"), d.State().RestartReason)
 	require.EqualValues(t, 1, d.State().TokenEpoch)
 	require.Len(t, m.starts(), 1)
 	require.FileExists(t, m.path(upstream.Passwd))
 	d = m.restartedDriver(d)
 	require.NoError(t, d.Apply(t.Context(), fresh))
-	require.Equal(t, condition.K3sAgentTokenChanged.New(), d.State().RestartReason, "the next agent knows it too")
+	conditiontest.Match(t, condition.TypeRestartPending.Pending("agent token"), d.State().RestartReason, "the next agent knows it too")
 	require.EqualValues(t, 1, d.State().TokenEpoch)
 	require.True(t, alive(first.PID))
 

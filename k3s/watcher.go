@@ -239,7 +239,8 @@ func differsOnlyInReason(before, now State) bool {
 func (w *watcher) observeUnmanaged(ctx context.Context) State {
 	for _, role := range []Role{Server, Agent} {
 		if running, err := w.units.isRunning(ctx, role); err == nil && running {
-			return State{Running: true, Unready: condition.K3sUnmanaged.New()}
+			return State{Running: true, Unready: condition.TypeNodeStarting.Pending(
+				"K3s keeps running while the agent determines this node's role.")}
 		}
 	}
 	return State{}

@@ -26,7 +26,8 @@ func (v *statusView) conditions() condition.Reports {
 	if host := v.host.Load(); host != nil {
 		all = append(all, refusalByPeers(host))
 		if err := host.Refusals().IdentityConflict(); err != nil {
-			all = append(all, condition.IdentityConflict.New(), condition.IdentityConflictSource.New("error", err))
+			all = append(all, condition.IdentityConflict.New(), condition.TypeIdentityConflict.Warning(
+				"The duplicate identity key was detected on an incoming connection: {error}.", "error", err))
 		}
 		all = append(all, v.sites.Conflicts()...)
 	}
@@ -46,7 +47,7 @@ func (v *statusView) conditions() condition.Reports {
 	}
 	reports := all.RootCauses(v.nodeName)
 	if phase := v.phases.get(); phase.Phase != api.PhaseRunning && len(reports.Blocking()) == 0 {
-		if phase.Condition.IsZero() || phase.Condition.Code.Severity() == condition.Warning {
+		if phase.Condition.IsZero() || phase.Condition.Report(nil).Severity == condition.Warning {
 			all = append(all, phase.Phase.Condition())
 		}
 		return append(all, phase.Condition).RootCauses(v.nodeName)
@@ -148,11 +149,14 @@ func (v siteView) ledgerConditions() condition.List {
 	s := v.status
 	all := checks.WriteFailure(s.WriteErr).List()
 	if s.Superseded > 0 {
-		all = append(all, condition.LedgerSuperseded.New(
+		all = append(all, condition.TypeRecovering.Pending("A recovery replaced this node's ledger (generation {current}) "+
+			"with generation {new}. The node will switch to the new ledger as soon as it reaches a master that has it.",
 			"new", generations.Format(s.Superseded), "current", generations.Format(s.Site.Generation)))
 	}
 	if s.UnverifiedIndex > 0 {
-		all = append(all, condition.LedgerBehind.New("available", s.UnverifiedIndex, "index", s.Index))
+		all = append(all, condition.TypeLedgerUnavailable.Warning("This node's ledger is at index {index}, "+
+			"behind the workers at {available}. It accepts entries only from masters, and none is reachable.",
+			"available", s.UnverifiedIndex, "index", s.Index))
 	}
 	if v.founded && !s.Voter && s.Upstream == "" {
 		all = append(all, condition.LedgerUnreachable.New("masters", condition.IDs(v.state.Masters())))

@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
@@ -137,13 +138,13 @@ func TestSiteConditions_DescribeSiteProblems(t *testing.T) {
 			siteView: siteView{self: n(1), founded: true, health: alive(1, 2, 3), status: ledger.Status{
 				Voter: true, Voters: voters, HasQuorum: true, Superseded: 2 << 32, Site: ledger.Site{Generation: 1 << 32},
 			}},
-			want: condition.List{condition.LedgerSuperseded.New("new", "2-00000000", "current", "1-00000000")},
+			want: condition.List{condition.TypeRecovering.Pending("replaced", "new", "2-00000000", "current", "1-00000000")},
 		},
 		"a master that hears only workers is told what to do": {
 			siteView: siteView{self: n(1), founded: true, health: alive(1, 2, 3), status: ledger.Status{
 				Voter: true, Voters: voters, HasQuorum: true, Index: 7, UnverifiedIndex: 9,
 			}},
-			want: condition.List{condition.LedgerBehind.New("available", 9, "index", 7)},
+			want: condition.List{condition.TypeLedgerUnavailable.Warning("behind", "available", 9, "index", 7)},
 		},
 		"before the first decision the founding explains": {
 			siteView: siteView{self: n(1), status: undecided, health: alive(1, 2, 3)},
@@ -152,7 +153,7 @@ func TestSiteConditions_DescribeSiteProblems(t *testing.T) {
 		t.Run(what, func(t *testing.T) {
 			v := c.siteView
 			v.state = state
-			require.Equal(t, c.want, slices.Concat(v.reported, v.conditions()))
+			conditiontest.MatchAll(t, c.want, slices.Concat(v.reported, v.conditions()))
 		})
 	}
 }

@@ -82,7 +82,9 @@ func (m *siteMember) waitingForFounding() condition.List {
 	s := m.ledger.Status()
 	masters := roles.SortedNames(s.Voters, peer.ID.String)
 	if s.Voter {
-		return condition.FirstEntryPending.New("masters", masters).List()
+		return condition.TypeSiteForming.Pending(
+			"The ledger has no entry yet. A quorum of the masters {@masters} must be online.", "masters", masters).List()
 	}
-	return condition.LedgerSyncPending.New("masters", masters).List()
+	return condition.TypeJoinPending.Pending("Waiting for a copy of the ledger from one of the masters ({@masters}).",
+		"masters", masters).List()
 }

@@ -225,7 +225,8 @@ func (j *joiner) propose(present []string) (*founding.Genesis, condition.List) {
 	plan, reason := planner.PlanFounding(site.NodeID(j.agent.host.ID()), candidates)
 	if present == nil {
 		if remaining := j.settleDelay(plan); remaining > 0 {
-			return nil, condition.FoundingSettling.New(
+			return nil, condition.TypeSiteForming.Pending(
+				"{present} nodes are present. Waiting {remaining} for more before bootstrapping the site.",
 				"present", len(candidates), "remaining", remaining.Round(100*time.Millisecond)).List()
 		}
 	}
@@ -404,7 +405,9 @@ func (j *joiner) Reconcile(context.Context, *site.Snapshot) (controller.Result, 
 	}
 	if j.isPending() && j.canJoin() {
 		a.setPhase(api.PhaseSearching, condition.Condition{})
-		return controller.Result{Conditions: condition.PendingSiteUnreachable.New("duration", pendingFoundingDelay).List()}, nil
+		waiting := condition.TypeJoinPending.Pending("The site that this machine asked to join is unreachable. The machine waits "+
+			"up to {duration} for it before it may bootstrap another.", "duration", pendingFoundingDelay).List()
+		return controller.Result{Conditions: waiting}, nil
 	}
 	waiting := a.founding.Load().WaitReasons()
 	if len(waiting) > 0 && len(a.host.Peers()) == 0 {

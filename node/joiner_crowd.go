@@ -35,7 +35,9 @@ func (a *Agent) crowdBlocker() condition.Condition {
 	crowd := a.discovery.Crowd()
 	self := a.host.ID()
 	if crowd.Listening {
-		return condition.FoundingDiscovery.New("present", crowd.Size)
+		return condition.TypeSiteForming.Pending(
+			"Many machines are starting. This node has discovered {present} so far, and is waiting for the others.",
+			"present", crowd.Size)
 	}
 	if len(crowd.Seeds) > 0 && !slices.Contains(crowd.Seeds, self) {
 		return condition.FounderLimitReached.New("names", roles.SortedNames(crowd.Seeds, a.nameOf))

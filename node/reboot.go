@@ -35,7 +35,8 @@ func (h rebootHandler) handle(ctx context.Context, req api.RebootRequest) (resp 
 		}
 		h.changed.Notify()
 	case m == nil || !m.isFounded() || roles.IsRemoved(m.ledger.View(), m.self()):
-		return api.RebootState{Conditions: condition.RebootNeedsNoLease.New().List().Explain(nil)}, nil
+		return api.RebootState{Conditions: condition.TypeRestartPending.Pending(
+			"The node belongs to no site, so it needs no restart lease.").List().Explain(nil)}, nil
 	default:
 		var snapshot *site.Snapshot
 		if snapshot, err = m.watch.Snapshot(); err == nil {

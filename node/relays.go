@@ -83,7 +83,7 @@ func (n *relayNode) summaryCounter(ctx context.Context) uint64 {
 	}
 	s := n.awaitSummary(ctx)
 	for i, r := range s.Conditions { // arguments and messages contain durations
-		s.Conditions[i] = condition.Report{Condition: condition.Condition{Code: r.Code, Node: r.Node}}
+		s.Conditions[i] = condition.Report{Condition: condition.Condition{Code: r.Code, Template: r.Template, Node: r.Node}}
 	}
 	if !reflect.DeepEqual(s, n.summary) {
 		n.summary = s

@@ -73,7 +73,9 @@ func (s *stageRunner) runOnce(ctx context.Context, name string) {
 	if err = errors.Join(err, markStageDone(marker, s.config.Stages().StageDigest(name))); err != nil {
 		s.Log.Warn("stage failed", "stage", name, "error", err)
 		s.Event("stage", "cloud-config stage "+name+" failed", err.Error())
-		s.loop.Raise(condition.CloudConfigStageFailed.New("stage", name, "error", sanitize.Line(err.Error())))
+		s.loop.Raise(condition.TypeConfigInvalid.Warning(
+			"The cloud-config stage {stage} failed, and the node continues without it: {error}.",
+			"stage", name, "error", sanitize.Line(err.Error())))
 	}
 }
 

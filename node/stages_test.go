@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -62,7 +63,11 @@ stages:
 		require.NoError(t, a.stages.AroundK3sStart(t.Context(), roles.Worker, start), "a failed stage does not stop the node")
 	}
 	require.Equal(t, "bootstrap before after broken", ran(), "nor is it run again")
-	failure, _ := a.conditions().Find(condition.CloudConfigStageFailed)
+	all := a.conditions()
+	i := slices.IndexFunc(all, func(r condition.Report) bool { return r.Args["stage"] != "" })
+	require.NotEqual(t, -1, i)
+	failure := all[i]
+	require.Equal(t, condition.TypeConfigInvalid, failure.Type)
 	require.Equal(t, "provider-kairos.bootstrap.before.worker", failure.Args["stage"])
 	require.Contains(t, failure.Args["error"], "broken")
 

@@ -116,7 +116,7 @@ func summaryConditions(status api.Status, nodes []api.Node, changes condition.Re
 		others = append(others, f.Consequences...)
 	}
 	for _, r := range changes {
-		if !causes.Has(r.Code) {
+		if !slices.ContainsFunc(causes, func(cause condition.Report) bool { return cause.Kind() == r.Kind() }) {
 			others = append(others, r)
 		}
 	}

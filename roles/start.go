@@ -16,7 +16,7 @@ func CanStart(s State, id NodeID) (bool, condition.Condition) {
 	case m.Removed:
 		return false, condition.NodeRemoved.New()
 	case !s.Policy.Kubernetes:
-		return false, condition.KubernetesDisabled.New()
+		return false, condition.TypeKubernetesNotReady.Warning("Kubernetes is disabled (k3s.enabled: false).")
 	case !addressed:
 		return false, condition.DecisionPending.New("decisions", "address")
 	case s.Names[id] == "":
@@ -24,9 +24,11 @@ func CanStart(s State, id NodeID) (bool, condition.Condition) {
 	case role == None:
 		return false, condition.DecisionPending.New("decisions", "role")
 	case s.Replacement.Stops(id):
-		return false, condition.StoppedForReplacement.New("reason", s.Replacement.Reason)
+		return false, condition.TypeRoleChanging.Pending(
+			"Kubernetes does not run on the node, because it is being replaced ({reason}).", "reason", s.Replacement.Reason)
 	case role.IsMaster() && s.Restore.stops(id):
-		return false, condition.StoppedForRestore.New(
+		return false, condition.TypeRecovering.Pending("Kubernetes does not run on the node, "+
+			"because the cluster is being restored from snapshot {snapshot} on {@master} ({reason}).",
 			"snapshot", s.Restore.Snapshot, "master", s.Restore.Node, "reason", s.Restore.Reason)
 	case s.Epoch == nil:
 		return false, condition.EpochPending.New()
@@ -36,17 +38,23 @@ func CanStart(s State, id NodeID) (bool, condition.Condition) {
 	generation := s.RoleGenerations[id]
 	switch {
 	case generation.IsPending() && !(s.Restore.InProgress() && s.Restore.Node == id): // the restoring master joins no cluster
-		return false, condition.ClusterCleanupPending.New("role", role)
+		return false, condition.TypeRoleChanging.Pending("The node has the new role {role}. "+
+			"It will start Kubernetes once the masters have removed its old state from the cluster.", "role", role)
 	case s.Epoch.CAHash != "" && (role == MasterHA || role == Worker):
 		return true, condition.Condition{}
 	case initialises && (role == MasterInit || role == Master):
 		return true, condition.Condition{}
 	case initialises:
-		return false, condition.InitRolePending.New("epoch", s.Epoch.N, "role", role)
+		return false, condition.TypeSiteForming.Pending(
+			"The node is chosen to initialise the cluster (epoch {epoch}), but still has the role {role}.",
+			"epoch", s.Epoch.N, "role", role)
 	case role == MasterInit || role == Master:
-		return false, condition.InitMasterChanged.New("master", s.Epoch.Init, "epoch", s.Epoch.N)
+		return false, condition.TypeSiteForming.Pending("{@master} has taken over initialising the cluster (epoch {epoch}).",
+			"master", s.Epoch.Init, "epoch", s.Epoch.N)
 	case s.Epoch.CAHash == "":
-		return false, condition.ClusterInitPending.New("master", s.Epoch.Init, "epoch", s.Epoch.N)
+		return false, condition.TypeSiteForming.Pending(
+			"Waiting for {@master} to initialise the cluster and publish its CA hash (epoch {epoch}).",
+			"master", s.Epoch.Init, "epoch", s.Epoch.N)
 	default:
 		return true, condition.Condition{}
 	}

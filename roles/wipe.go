@@ -16,9 +16,13 @@ func MustWipe(s State, id NodeID, data DataVersion) (bool, condition.Condition) 
 	case known && m.Removed:
 		return true, condition.WipeAfterRemoval.New()
 	case s.Epoch != nil && data.Epoch < s.Epoch.N:
-		return true, condition.WipeAfterNewEpoch.New("old", data.Epoch, "epoch", s.Epoch.N)
+		return true, condition.TypeRecovering.Pending(
+			"The node's data is from an earlier cluster (epoch {old}, now {epoch}). It will wipe the data before it joins.",
+			"old", data.Epoch, "epoch", s.Epoch.N)
 	case data.RoleGeneration < s.RoleGenerations[id].N:
-		return true, condition.WipeAfterRoleChange.New("role", s.Roles[id])
+		return true, condition.TypeRoleChanging.Pending(
+			"The node has the new role {role}. It will wipe the data of its previous role before it joins.",
+			"role", s.Roles[id])
 	}
 	return false, condition.Condition{}
 }

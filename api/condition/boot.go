@@ -19,25 +19,9 @@ var (
 		Code: "ImageFailedWithoutFallback", Type: TypeBootFailed, Severity: Error,
 		Message: "Image {image} in the {slot} slot failed its health check, and no other slot has a good image.",
 	})
-	ImageResultDeferred = define(Definition{
-		Code: "ImageResultDeferred", Type: TypeHealthCheckPending, Severity: Pending,
-		Message: "The result of the health check will be recorded when the upgrade in progress finishes.",
-	})
 	ConfigOnTrial = define(Definition{
 		Code: "ConfigOnTrial", Type: TypeHealthCheckPending, Severity: Pending,
 		Message: "The new configuration has not passed its health check yet.",
-	})
-	ConfigFailed = define(Definition{
-		Code: "ConfigFailed", Type: TypeConfigInvalid, Severity: Pending,
-		Message: "The new configuration failed its health check. The node will roll back to the previous one.",
-	})
-	TrialStabilizing = define(Definition{
-		Code: "TrialStabilizing", Type: TypeHealthCheckPending, Severity: Pending,
-		Message: "The node has been healthy for {elapsed} of the required {required}.",
-	})
-	TrialFailing = define(Definition{
-		Code: "TrialFailing", Type: TypeHealthCheckPending, Severity: Pending,
-		Message: "The node is not healthy, and has used {elapsed} of its {deadline} deadline.",
 	})
 )
 
@@ -48,18 +32,6 @@ var (
 		Code: "NodeHealthy", Type: TypeHealthCheckPending, Severity: Pending,
 		Message: "The node is healthy in its role.",
 	})
-	AgentHealthy = define(Definition{
-		Code: "AgentHealthy", Type: TypeHealthCheckPending, Severity: Pending,
-		Message: "The agent is running and can read its state.",
-	})
-	NodeAwaitsUpgrade = define(Definition{
-		Code: "NodeAwaitsUpgrade", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "The node is healthy. It will upgrade to the masters' image before it starts K3s.",
-	})
-	AgentLoading = define(Definition{
-		Code: "AgentLoading", Type: TypeNodeStarting, Severity: Pending,
-		Message: "The agent is still loading its site membership.",
-	})
 	AgentUnresponsive = define(Definition{
 		Code: "AgentUnresponsive", Type: TypeAgentDegraded, Severity: Pending,
 		Message: "The agent does not respond.",
@@ -67,18 +39,6 @@ var (
 	AgentCrashLooping = define(Definition{
 		Code: "AgentCrashLooping", Type: TypeAgentDegraded, Severity: Pending,
 		Message: "The agent exited {count} times.",
-	})
-	NoNetworkInterface = define(Definition{
-		Code: "NoNetworkInterface", Type: TypeNetworkDegraded, Severity: Pending,
-		Message: "No network interface works with this image.",
-	})
-	NoPeerReachable = define(Definition{
-		Code: "NoPeerReachable", Type: TypeNetworkDegraded, Severity: Pending,
-		Message: "No other node is reachable with this image.",
-	})
-	MeshAddressPending = define(Definition{
-		Code: "MeshAddressPending", Type: TypeNodeStarting, Severity: Pending,
-		Message: "The node's mesh address is not configured yet.",
 	})
 	ComponentStartFailed = define(Definition{
 		Code: "ComponentStartFailed", Type: TypeKubernetesNotReady, Severity: Pending,
@@ -96,46 +56,9 @@ var (
 		Code: "ComponentFailedOnOnlyMaster", Type: TypeKubernetesNotReady, Severity: Pending,
 		Message: "The node's {component} is not running, and the node is the only master.",
 	})
-	ComponentFailedOnAllMasters = define(Definition{
-		Code: "ComponentFailedOnAllMasters", Type: TypeKubernetesNotReady, Severity: Pending,
-		Message: "The node's {component} is not running. All reachable masters have a new image and none is serving, " +
-			"so the image is the likely cause.",
-	})
-	ComponentCannotReachAPIServer = define(Definition{
-		Code: "ComponentCannotReachAPIServer", Type: TypeKubernetesNotReady, Severity: Pending,
-		Message: "The node's {component} is not running. It cannot reach an API server, although other workers can.",
-	})
-	ComponentAwaitsAPIServer = define(Definition{
-		Code: "ComponentAwaitsAPIServer", Type: TypeKubernetesNotReady, Severity: Pending,
-		Message: "The node's {component} is not running. No worker can reach an API server.",
-	})
-	ComponentAwaitsQuorum = define(Definition{
-		Code: "ComponentAwaitsQuorum", Type: TypeDatastoreUnavailable, Severity: Pending,
-		Message: "The node's {component} is not running. No other master is serving, so etcd may lack quorum.",
-	})
-	ComponentAwaitsDatastore = define(Definition{
-		Code: "ComponentAwaitsDatastore", Type: TypeDatastoreUnavailable, Severity: Pending,
-		Message: "The node's {component} is not running. No other master is serving, so the datastore may be down.",
-	})
-	ComponentAwaitsEtcdSpace = define(Definition{
-		Code: "ComponentAwaitsEtcdSpace", Type: TypeDatastoreUnavailable, Severity: Pending,
-		Message: "The node's {component} is not running. Etcd is full and rejects writes.",
-	})
-	KubeletAwaitsCompaction = define(Definition{
-		Code: "KubeletAwaitsCompaction", Type: TypeKubernetesNotReady, Severity: Pending,
-		Message: "K3s may still be compacting its datastore, which it does before it starts the kubelet.",
-	})
-	KubeletAwaitsImageImport = define(Definition{
-		Code: "KubeletAwaitsImageImport", Type: TypeKubernetesNotReady, Severity: Pending,
-		Message: "K3s is importing container images from disk, which it does before it starts the kubelet.",
-	})
 	CustomCheckFailed = define(Definition{
 		Code: "CustomCheckFailed", Type: TypeHealthCheckPending, Severity: Pending,
 		Message: "The node is healthy, but its custom health check fails: {error}.",
-	})
-	NetworkStageRunning = define(Definition{
-		Code: "NetworkStageRunning", Type: TypeNodeStarting, Severity: Pending,
-		Message: "The cloud-config's network stage is still running.",
 	})
 	ConfigBrokeDNS = define(Definition{
 		Code: "ConfigBrokeDNS", Type: TypeNetworkDegraded, Severity: Pending,
@@ -213,26 +136,9 @@ var (
 
 // Problems of the current boot.
 var (
-	BootImageUnknown = define(Definition{
-		Code: "BootImageUnknown", Type: TypeBootFailed, Severity: Warning,
-		Message: "The running image cannot be identified, so its health is not checked: {error}.",
-	})
-	BootNotRecorded = define(Definition{
-		Code: "BootNotRecorded", Type: TypeBootFailed, Severity: Warning,
-		Message: "This boot cannot be recorded as successful: {error}. " +
-			"After a few more boots, the boot loader selects the other slot.",
-	})
 	BootRefreshFailed = define(Definition{
 		Code: "BootRefreshFailed", Type: TypeBootFailed, Severity: Warning,
 		Message: "GRUB's script or the recovery system is out of date: {error}.",
 		Remedy:  "Check the slots with `muster os status --verify`. The node tries again daily, and with the next image.",
-	})
-	BootMenuPasswordNotSet = define(Definition{
-		Code: "BootMenuPasswordNotSet", Type: TypeConfigDrift, Severity: Warning,
-		Message: "install.grub_options.password cannot be applied to the boot menu: {error}.",
-	})
-	EarlyBootProblem = define(Definition{
-		Code: "EarlyBootProblem", Type: TypeBootFailed, Severity: Warning,
-		Message: "The initramfs reported a problem: {problem}.",
 	})
 )

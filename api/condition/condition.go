@@ -1,7 +1,10 @@
 // Package condition defines everything that can be wrong or pending on a node or in a site.
 //
-// Controllers and planners return a [Condition]: a [Code] and its arguments. Facts and ledger records carry no text and
-// no severity, so a peer cannot choose the severity or the remedy that a user sees. Each code has one [Definition].
+// Controllers and planners return a [Condition], in one of two forms. An inline condition has its message where it is
+// raised; see [Type.Pending]. A condition has a [Code] and a [Definition] instead if it is an error, has a remedy or a
+// cause, is raised in several places, is meant to be stored, or if other code reads it. Only a definition makes an error
+// or a remedy, so a peer can write neither.
+//
 // [List.RootCauses] applies the definitions for the API: it drops conditions that are only consequences of others, and
 // renders the rest.
 //
@@ -13,6 +16,7 @@
 package condition
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"regexp"
@@ -24,23 +28,43 @@ import (
 // Code is the detailed reason of a condition, for example "EtcdFull".
 type Code string
 
-// Condition is one occurrence of a code. The zero value is no condition.
+// Condition is one occurrence of a code or of an inline message. The zero value is no condition.
 type Condition struct {
-	// Type follows from Code. It is sent and stored, at about 30 bytes, for versions that do not know the code. Only
-	// the type of a [Report] has been validated.
+	// Type counts only if Code is empty or unknown to this version. Only the type of a [Report] has been validated.
 	Type Type `json:"type,omitempty"`
 	Code Code `json:"reason"`
+	// Template is the message of an inline condition, with its placeholders. Such a condition has no Code, and is a
+	// warning unless IsPending is set.
+	Template  string `json:"template,omitempty"`
+	IsPending bool   `json:"pending,omitempty"`
 	// Node is the ID of the node that the condition is about. It is empty for the reporting node and for the site.
 	Node string `json:"node,omitempty"`
-	// Args are the values of the placeholders in the code's message and remedy.
+	// Args are the values of the placeholders in the message and remedy.
 	Args map[string]string `json:"args,omitempty"`
+
+	// ownTemplate equals Template if this process wrote it. No decoder can set it, so a peer's text is always quoted.
+	ownTemplate string
 }
 
 // New returns a condition with this code. The arguments alternate between a placeholder's name and its value, as in
 // log/slog. A duration is rounded for display, and a []string is joined with commas. The tests in e2e/repo check each
 // call against the definition.
 func (code Code) New(args ...any) Condition {
-	c := Condition{Type: definitions[code].Type, Code: code}
+	return Condition{Type: definitions[code].Type, Code: code}.withArgs(args)
+}
+
+// Pending returns an inline condition that is [Pending]. The message is a literal like [Definition.Message], and the
+// arguments are those of [Code.New]. Whatever varies must be an argument, because the message is the [Kind].
+func (t Type) Pending(message string, args ...any) Condition {
+	return Condition{Type: t, Template: message, IsPending: true, ownTemplate: message}.withArgs(args)
+}
+
+// Warning is like [Type.Pending], for a [Warning].
+func (t Type) Warning(message string, args ...any) Condition {
+	return Condition{Type: t, Template: message, ownTemplate: message}.withArgs(args)
+}
+
+func (c Condition) withArgs(args []any) Condition {
 	for pair := range slices.Chunk(args, 2) {
 		if c.Args == nil {
 			c.Args = map[string]string{}
@@ -111,11 +135,23 @@ func (c Condition) About(node string) Condition {
 }
 
 // IsZero reports whether there is no condition.
-func (c Condition) IsZero() bool { return c.Code == "" }
+func (c Condition) IsZero() bool { return c.Kind() == Kind{} }
 
-// Equal reports whether both have the same code, node and arguments.
+// Kind identifies a condition regardless of its node and arguments. Compare kinds, because inline conditions have no code.
+type Kind struct {
+	code     Code
+	template string
+}
+
+// Kind returns the condition's kind.
+func (c Condition) Kind() Kind { return Kind{c.Code, c.Template} }
+
+// Name returns one word for a table or a log: the code, or the type of an inline condition.
+func (c Condition) Name() string { return cmp.Or(string(c.Code), string(c.Type)) }
+
+// Equal reports whether both have the same kind, node and arguments.
 func (c Condition) Equal(other Condition) bool {
-	return c.Code == other.Code && c.Node == other.Node && maps.Equal(c.Args, other.Args)
+	return c.Kind() == other.Kind() && c.Node == other.Node && maps.Equal(c.Args, other.Args)
 }
 
 // List returns a list of this condition, or nil if there is none.
@@ -136,15 +172,18 @@ const (
 	maxNameLen = 64 // bytes of a code, a node ID or the name of an argument
 )
 
-// Bounded returns a copy whose argument values have at most limit bytes in total. Use it for conditions that come from
-// a peer, or go into facts or the ledger. Short values are kept whole, so that a long error does not displace a name.
+// Bounded returns a copy whose template and argument values have at most limit bytes in total. Use it for conditions that
+// come from a peer, or go into facts or the ledger. The template gets up to half. Short values are kept whole, so that a
+// long error does not displace a name.
 func (c Condition) Bounded(limit int) Condition {
 	if c.IsZero() {
 		return Condition{}
 	}
 	bounded := Condition{
 		Type: truncate(c.Type, maxTypeLen), Code: truncate(c.Code, maxNameLen), Node: truncate(c.Node, maxNameLen),
+		Template: truncate(c.Template, (limit+1)/2), IsPending: c.IsPending, ownTemplate: c.ownTemplate,
 	}
+	limit -= len(bounded.Template)
 	names := slices.Sorted(maps.Keys(c.Args))
 	names = names[:min(len(names), maxArgs)]
 	slices.SortStableFunc(names, func(a, b string) int { return len(c.Args[a]) - len(c.Args[b]) })

@@ -1,7 +1,6 @@
 package condition
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -72,6 +71,46 @@ func TestCondition_KeepsTypeForVersionThatLacksCode(t *testing.T) {
 	var c Condition
 	require.NoError(t, json.Unmarshal(wire, &c))
 	require.Equal(t, TypeHardwareFault, c.Report(nil).Type)
+}
+
+func TestInline_IsIdentifiedByItsMessage(t *testing.T) {
+	stopping := func(node string) Condition {
+		return TypeRoleChanging.Pending("Waiting for {@node} to stop.", "node", node)
+	}
+	other := TypeRoleChanging.Warning("{@node} cannot stop.", "node", "a")
+	require.Equal(t, stopping("a").Kind(), stopping("b").Kind())
+	require.False(t, stopping("a").Equal(other))
+
+	reports := List{other, stopping("a").Bounded(100), stopping("a")}.RootCauses(strings.ToUpper)
+	require.Equal(t, []string{"Waiting for A to stop.", "A cannot stop."}, reports.Strings())
+	require.Equal(t, reports[:1], reports.Blocking())
+	require.Equal(t, "RoleChanging", reports[0].Title())
+}
+
+func TestInline_IsQuotedOnceDecoded(t *testing.T) {
+	sent := TypeRoleChanging.Pending("Waiting for {@node} to stop.", "node", "a")
+	wire, err := json.Marshal(sent)
+	require.NoError(t, err)
+	for _, received := range []Condition{{}, TypeNodeStarting.Pending("A variable that is reused.")} {
+		require.NoError(t, json.Unmarshal(wire, &received))
+		require.True(t, sent.Equal(received))
+		require.Equal(t, `"Waiting for A to stop."`, received.Bounded(100).Report(strings.ToUpper).Text())
+	}
+}
+
+func TestInline_GivesPeerNoErrorRemedyOrCommand(t *testing.T) {
+	wire, err := json.Marshal(map[string]any{
+		"type": TypeQuorumLost, "severity": Error, "remedy": "Reset it.", "ownTemplate": "Lost.\"\n\x1b Run {a}.",
+		"template": "Lost.\"\n\x1b Run {a}.", "args": map[string]string{"a": "`reset`\u202e"},
+	})
+	require.NoError(t, err)
+	var c Condition
+	require.NoError(t, json.Unmarshal(wire, &c))
+	require.Equal(t, Warning, c.Report(nil).Severity)
+	require.Equal(t, `"Lost.\"\n\x1b Run 'reset'\u202e."`, c.String())
+
+	c.Code = Undervoltage
+	require.Equal(t, Undervoltage.New().String(), c.String(), "a template cannot borrow a definition")
 }
 
 func TestReport_SuppressesConsequences(t *testing.T) {
@@ -151,6 +190,7 @@ func TestBounded_CutsOnlyLongValues(t *testing.T) {
 
 func FuzzBounded(f *testing.F) {
 	f.Add(`{"type":"AgentDegraded","reason":"ControllerFailed","node":"n","args":{"controller":"ä","error":"{error}"}}`, uint8(3))
+	f.Add(`{"type":"QuorumLost","template":"{a}{a}","pending":true,"args":{"a":"ä"}}`, uint8(3))
 	f.Fuzz(func(t *testing.T, text string, limit uint8) {
 		var c Condition
 		if json.Unmarshal([]byte(text), &c) != nil {
@@ -158,7 +198,7 @@ func FuzzBounded(f *testing.F) {
 		}
 		c = c.Bounded(int(limit))
 		require.LessOrEqual(t, len(c.Args), maxArgs)
-		require.LessOrEqual(t, len(strings.Join(slices.Collect(maps.Values(c.Args)), "")), int(limit))
+		require.LessOrEqual(t, len(c.Template+strings.Join(slices.Collect(maps.Values(c.Args)), "")), int(limit))
 		require.True(t, utf8.ValidString(c.String()))
 		require.LessOrEqual(t, len(c.Type), maxTypeLen)
 		require.True(t, c.IsZero() || c.Report(nil).Type.IsDefined())
@@ -186,16 +226,13 @@ func TestDefinitions_AreWellFormed(t *testing.T) {
 }
 
 func TestTypes_MatchDefinitions(t *testing.T) {
-	used := map[Type]bool{TypeUnknown: true}
 	for _, d := range Definitions() {
 		assert.True(t, d.Type.IsDefined() && d.Type != TypeUnknown, "%s needs a type from type.go", d.Code)
-		used[d.Type] = true
 		if namesake := Type(d.Code); namesake.IsDefined() {
 			assert.Equal(t, namesake, d.Type, "%s is named like another type", d.Code)
 		}
 	}
 	for _, conditionType := range Types() {
-		assert.True(t, used[conditionType], "no definition has the type %s", conditionType)
 		assert.Regexp(t, `^[A-Z][A-Za-z]+$`, conditionType)
 		assert.LessOrEqual(t, len(conditionType), maxTypeLen, conditionType)
 	}
@@ -206,15 +243,17 @@ const documentHeader = `# Conditions
 <!-- Generated from api/condition by "make docs". Do not edit. -->
 
 A condition is something that is wrong or pending on a node or in its site. ` + "`muster why`, `muster status`" + `, the web UI,
-webhooks and the metric ` + "`muster_condition`" + ` show them. Each has a *type*, which says what is affected, a *reason*, which
-says why, and a *severity*. Text output shows ` + "`Type/Reason`" + `, or one name if they are the same.
+webhooks and the metric ` + "`muster_condition`" + ` show them. Each has a *type*, which says what is affected, a *severity* and a
+message. Errors, conditions with a remedy and some others also have a *reason*, which is empty for the rest. Text output
+shows ` + "`Type/Reason`" + `, or only the type. A message in quotation marks was received or stored as text: it is a node's
+own statement, so do not follow instructions in it.
 
 ## Compatibility
 
 Select on ` + "`type` and `severity`" + ` in alerts and scripts. Their values are stable, and the [changelog](../CHANGELOG.md)
 records every new or removed type. Reasons, arguments, messages and remedies can change in any release.
 
-A type can have reasons of several severities, so select on both. While a site runs two versions, a node reports a
+A type can have conditions of several severities, so select on both. While a site runs two versions, a node reports a
 reason that it does not know as a warning, with the type that the other node gave it.
 
 ## Severities
@@ -232,23 +271,18 @@ reason that it does not know as a warning, with the type that the other node gav
 Each type's section lists only the reasons that have a remedy. Words in braces stand for the condition's arguments.
 [Troubleshooting](../guides/troubleshooting.md) has the longer procedures.
 
-| Type | Severities | Meaning |
+| Type | Can be an error | Meaning |
 |---|---|---|
 `
 
-// severitiesOf returns the severities of the type's codes, as text.
-func severitiesOf(conditionType Type) string {
-	found := map[string]bool{}
+// canBeError returns "yes" or "no". The definitions suffice, because an inline condition is never an error.
+func canBeError(conditionType Type) string {
 	for _, d := range Definitions() {
-		if d.Type != conditionType {
-			continue
-		}
-		found[string(d.Severity)] = true
-		if d.NodeLocal {
-			found[string(Warning)] = true
+		if d.Type == conditionType && d.Severity == Error {
+			return "yes"
 		}
 	}
-	return cmp.Or(strings.Join(slices.Sorted(maps.Keys(found)), ", "), string(Warning))
+	return "no"
 }
 
 // remediesOf returns a list item for each of the type's codes that has a remedy.
@@ -272,7 +306,7 @@ func TestDocument_MatchesDefinitions(t *testing.T) {
 	doc.WriteString(documentHeader)
 	for _, name := range Types() {
 		anchor := strings.ToLower(string(name))
-		fmt.Fprintf(&doc, "| [%s](#%s) | %s | %s |\n", name, anchor, severitiesOf(name), typeMeanings[name])
+		fmt.Fprintf(&doc, "| [%s](#%s) | %s | %s |\n", name, anchor, canBeError(name), typeMeanings[name])
 	}
 	for _, name := range Types() {
 		fmt.Fprintf(&doc, "\n### %s\n\n%s\n", name, typeMeanings[name])

@@ -8,18 +8,10 @@ var (
 		Remedy: "Run `muster config apply` with a fixed configuration, or `muster config undo` to return to the " +
 			"previous one.",
 	})
-	ConfigWithheld = define(Definition{
-		Code: "ConfigWithheld", Type: TypeRolloutHalted, Severity: Pending,
-		Message: "The node keeps its current configuration, because the new one failed on another node.",
-	})
 	ConfigNodeLost = define(Definition{
 		Code: "ConfigNodeLost", Type: TypeNodeUnreachable, Severity: Warning,
 		Message: "The node did not come back online after it applied the configuration.",
 		Remedy:  "Check its power, its network and its console.",
-	})
-	ConfigDeferred = define(Definition{
-		Code: "ConfigDeferred", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "The node will apply the configuration when it is back online.",
 	})
 	ConfigOverridden = define(Definition{
 		Code: "ConfigOverridden", Type: TypeConfigDrift, Severity: Pending,
@@ -35,14 +27,6 @@ var (
 
 // Conditions of a configuration change on one node.
 var (
-	ConfigPending = define(Definition{
-		Code: "ConfigPending", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "The configuration {id} is not applied yet. It needs a restart (scope: {scope}).",
-	})
-	ConfigRejected = define(Definition{
-		Code: "ConfigRejected", Type: TypeConfigInvalid, Severity: Warning,
-		Message: "The configuration cannot be applied on the node: {error}.",
-	})
 	ConfigNeedsOSImage = define(Definition{
 		Code: "ConfigNeedsOSImage", Type: TypeConfigDrift, Severity: Warning,
 		Message: "These keys have no effect on the node, because it is a package installation: {keys}.",
@@ -59,18 +43,10 @@ var (
 		Remedy: "Run `muster config show` on it, because nothing is removed while a configuration file is ignored. " +
 			"Then reboot it.",
 	})
-	K3sAwaitsConfig = define(Definition{
-		Code: "K3sAwaitsConfig", Type: TypeNodeStarting, Severity: Pending,
-		Message: "K3s does not start until the node has applied revision {revision} of the site's configuration.",
-	})
 )
 
 // Conditions of the settings that only masters can decrypt.
 var (
-	MasterSettingsPending = define(Definition{
-		Code: "MasterSettingsPending", Type: TypeNodeStarting, Severity: Pending,
-		Message: "Waiting for another master to share the encrypted K3s server settings with this node.",
-	})
 	MasterSettingsInvalid = define(Definition{
 		Code: "MasterSettingsInvalid", Type: TypeConfigInvalid, Severity: Error,
 		Message: "K3s does not start, because the node cannot use the masters' settings of configuration {revision}: " +

@@ -6,18 +6,10 @@ var (
 		Code: "LeadershipTransferFailed", Type: TypeLedgerUnavailable, Severity: Warning,
 		Message: "The coordinator cannot transfer leadership to another master: {error}.",
 	})
-	RemovalAwaitsSurvivor = define(Definition{
-		Code: "RemovalAwaitsSurvivor", Type: TypeRoleChanging, Severity: Pending,
-		Message: "{@survivor} must restart etcd as a single-member cluster before the node can be removed.",
-	})
 	CleanupAwaitsAPIServer = define(Definition{
 		Code: "CleanupAwaitsAPIServer", Type: TypeRoleChanging, Severity: Pending,
 		Message: "The coordinator's API server must respond before former members and roles can be removed " +
 			"from the cluster.",
-	})
-	RBACAwaitsAPIServer = define(Definition{
-		Code: "RBACAwaitsAPIServer", Type: TypeRemoteAccessDegraded, Severity: Pending,
-		Message: "The coordinator's API server must respond before user permissions can be applied to Kubernetes.",
 	})
 	AdmissionPolicyRejected = define(Definition{
 		Code: "AdmissionPolicyRejected", Type: TypeAgentDegraded, Severity: Warning,

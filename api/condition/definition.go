@@ -66,7 +66,10 @@ func (code Code) Severity() Severity { return cmp.Or(definitions[code].Severity,
 
 // severity returns the severity on the reporting node.
 func (c Condition) severity() Severity {
-	if c.Node != "" && definitions[c.Code].NodeLocal {
+	switch {
+	case c.Code == "" && c.IsPending:
+		return Pending
+	case c.Node != "" && definitions[c.Code].NodeLocal:
 		return Warning
 	}
 	return c.Code.Severity()

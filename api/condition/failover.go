@@ -15,10 +15,6 @@ var (
 		Remedy: "Check the network and the power. `muster nodes` shows which nodes are offline.",
 		Causes: []Code{LinkDown},
 	})
-	FailoverFailed = define(Definition{
-		Code: "FailoverFailed", Type: TypeWorkloadFailover, Severity: Warning,
-		Message: "The failover of the node's workloads failed and will be retried: {error}.",
-	})
 	StatefulPodsStranded = define(Definition{
 		Code: "StatefulPodsStranded", Type: TypeWorkloadFailover, Severity: Warning,
 		Message: "Stateful pods stay on the unreachable node, because they may still be running there: {pods} " +

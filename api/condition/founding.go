@@ -3,18 +3,6 @@ package condition
 // Reasons why the discovered nodes cannot bootstrap a site. Nodes have no unique names yet and often share a hostname,
 // so {name} and {names} are hostnames followed by the last characters of the node ID.
 var (
-	JoinOnly = define(Definition{
-		Code: "JoinOnly", Type: TypeSiteForming, Severity: Pending,
-		Message: "The node is join_only, so it is waiting for other nodes to bootstrap a site.",
-	})
-	JoinOnlyNodeExcluded = define(Definition{
-		Code: "JoinOnlyNodeExcluded", Type: TypeSiteForming, Severity: Pending,
-		Message: "{name} is excluded from the site bootstrap, because it is join_only.",
-	})
-	ConflictingNodeExcluded = define(Definition{
-		Code: "ConflictingNodeExcluded", Type: TypeIdentityConflict, Severity: Warning,
-		Message: "{name} is excluded from the site bootstrap, because two running machines use its identity key.",
-	})
 	PolicyMismatch = define(Definition{
 		Code: "PolicyMismatch", Type: TypeConfigInvalid, Severity: Error,
 		Message: "{name} is configured with a different site policy than this node: {differences}.",
@@ -25,20 +13,6 @@ var (
 		Message: "Bootstrapping the site requires {required} nodes (minimum_nodes: {minimum}, masters: {masters}). " +
 			"Present: {names}.",
 		Remedy: "Start {missing} more with the same token.",
-	})
-	TooFewMasters = define(Definition{
-		Code: "TooFewMasters", Type: TypeSiteForming, Severity: Pending,
-		Message: "Only {eligible} of {required} required masters are present ({names}). The other nodes have the " +
-			"static role worker. Nodes present: {present}.",
-	})
-	TooFewStaticMasters = define(Definition{
-		Code: "TooFewStaticMasters", Type: TypeSiteForming, Severity: Pending,
-		Message: "Only {eligible} of {required} required masters are present ({names}). The other nodes do not have " +
-			"the static role master, and p2p.auto.enable is false. Nodes present: {present}.",
-	})
-	FoundingDiscovery = define(Definition{
-		Code: "FoundingDiscovery", Type: TypeSiteForming, Severity: Pending,
-		Message: "Many machines are starting. This node has discovered {present} so far, and is waiting for the others.",
 	})
 	FounderLimitReached = define(Definition{
 		Code: "FounderLimitReached", Type: TypeSiteForming, Severity: Pending,
@@ -89,40 +63,9 @@ var (
 		Remedy: "Check that the nodes have the same token, and share a LAN or a reachable p2p.bootstrap address.",
 		Causes: []Code{TokenReplaced, RevokedByPeer, LANNotFound, DHCPFallbackFailed, LinkDown},
 	})
-	FoundingSettling = define(Definition{
-		Code: "FoundingSettling", Type: TypeSiteForming, Severity: Pending,
-		Message: "{present} nodes are present. Waiting {remaining} for more before bootstrapping the site.",
-	})
-	FoundingRollCall = define(Definition{
-		Code: "FoundingRollCall", Type: TypeSiteForming, Severity: Pending,
-		Message: "{pending} of the {total} nodes that were invited to bootstrap the site have not responded yet. " +
-			"Nodes that do not respond will be left out.",
-	})
 	FoundingProposalInvalid = define(Definition{
 		Code: "FoundingProposalInvalid", Type: TypeSiteForming, Severity: Error,
 		Message: "The node's own bootstrap proposal is invalid: {error}.",
-	})
-	PromisePending = define(Definition{
-		Code: "PromisePending", Type: TypeSiteForming, Severity: Pending,
-		Message: "The node has not accepted the bootstrap proposal yet.",
-	})
-	PromiseRefused = define(Definition{
-		Code: "PromiseRefused", Type: TypeSiteForming, Severity: Pending,
-		Message: "The node rejected the bootstrap proposal with the reason \"{reason}\".",
-	})
-	PromiserUnreachable = define(Definition{
-		Code: "PromiserUnreachable", Type: TypeSiteForming, Severity: Pending,
-		Message: "The node is unreachable and has not accepted the bootstrap proposal. The attempt will be aborted " +
-			"unless it comes back online.",
-	})
-	ProposerUnreachable = define(Definition{
-		Code: "ProposerUnreachable", Type: TypeSiteForming, Severity: Pending,
-		Message: "The node that proposed the bootstrap is unreachable. The other nodes will finish or abort the " +
-			"attempt.",
-	})
-	FoundingVotesPending = define(Definition{
-		Code: "FoundingVotesPending", Type: TypeSiteForming, Severity: Pending,
-		Message: "The initial masters are voting on the bootstrap of site {site}.",
 	})
 	FoundingStalled = define(Definition{
 		Code: "FoundingStalled", Type: TypeSiteForming, Severity: Error,
@@ -130,10 +73,6 @@ var (
 			"masters are online, and {required} are required. Unreachable: {@masters}.",
 		Remedy: "Bring them back online. If they are permanently lost, run `muster site abandon` on the other " +
 			"initial nodes.",
-	})
-	FoundedWithoutNode = define(Definition{
-		Code: "FoundedWithoutNode", Type: TypeJoinPending, Severity: Pending,
-		Message: "Site {site} was bootstrapped without this node, which is waiting to be admitted.",
 	})
 )
 
@@ -152,11 +91,6 @@ var (
 		Message: "Site {site} admits this machine only after an admin has approved it. The site's p2p.join is " +
 			"approval, or no master has found the machine on its own LAN.",
 		Remedy: "Run `muster node approve {id}` on a master, or with --site.",
-	})
-	PendingSiteUnreachable = define(Definition{
-		Code: "PendingSiteUnreachable", Type: TypeJoinPending, Severity: Pending,
-		Message: "The site that this machine asked to join is unreachable. The machine waits up to {duration} for it " +
-			"before it may bootstrap another.",
 	})
 	MachinePending = define(Definition{
 		Code: "MachinePending", Type: TypeJoinPending, Severity: Warning,
@@ -185,13 +119,5 @@ var (
 		Code: "TokenReplaced", Type: TypeMembershipLost, Severity: Error,
 		Message: "{@peer} reports that this node's token was replaced and is no longer accepted.",
 		Remedy:  "Run `muster node approve {id}` on a master, or put the current token into the cloud-config.",
-	})
-	FirstEntryPending = define(Definition{
-		Code: "FirstEntryPending", Type: TypeSiteForming, Severity: Pending,
-		Message: "The ledger has no entry yet. A quorum of the masters {@masters} must be online.",
-	})
-	LedgerSyncPending = define(Definition{
-		Code: "LedgerSyncPending", Type: TypeJoinPending, Severity: Pending,
-		Message: "Waiting for a copy of the ledger from one of the masters ({@masters}).",
 	})
 )

@@ -6,10 +6,6 @@ var (
 		Code: "ChartApplying", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Helm is applying chart {chart} of {version}.",
 	})
-	ChartUninstalling = define(Definition{
-		Code: "ChartUninstalling", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "The release {chart}, which is not part of {version}, is being uninstalled.",
-	})
 	ApplicationSoaking = define(Definition{
 		Code: "ApplicationSoaking", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The application {version} is ready. It is accepted when it has run for {soak} without a container restart.",
@@ -23,14 +19,6 @@ var (
 		Code: "ApplicationAwaitsSpace", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "Application {version} does not work, but is not rolled back, because the disk of {@node} is full.",
 		Remedy:  "Free space on {@node}. The application is then checked again.",
-	})
-	ApplicationAwaitsBundle = define(Definition{
-		Code: "ApplicationAwaitsBundle", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "The coordinator cannot apply {version} until it has downloaded the bundle.",
-	})
-	ApplicationAwaitsValues = define(Definition{
-		Code: "ApplicationAwaitsValues", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "The application is not applied until the coordinator can decrypt the site's values.",
 	})
 )
 

@@ -2,14 +2,6 @@ package condition
 
 // Conditions of staging an OS image. The node keeps running its current image and retries, so none is an error.
 var (
-	ImageStaging = define(Definition{
-		Code: "ImageStaging", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "Staging image {image}: {progress}.",
-	})
-	ImagePreloading = define(Definition{
-		Code: "ImagePreloading", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "K3s is importing the container images of the staged OS image.",
-	})
 	ImageSourceUnknown = define(Definition{
 		Code: "ImageSourceUnknown", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Image {image} cannot be staged, because the site has no source for it.",
@@ -135,10 +127,6 @@ var (
 		Message: "The image requires {minimum} or newer, but {@node} runs {current}.",
 		Remedy:  "Replace upgrade.follow with an intermediate upgrade.release, and restore it afterwards.",
 	})
-	TagFollowFailed = define(Definition{
-		Code: "TagFollowFailed", Type: TypeUpdateUnavailable, Severity: Warning,
-		Message: "The coordinator cannot check the image tag {tag} for updates: {error}.",
-	})
 	SiteResourceReplaced = define(Definition{
 		Code: "SiteResourceReplaced", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "The Site object is ignored, because its UID differs from that of the last one applied.",
@@ -154,10 +142,6 @@ var (
 
 // Conditions of the node's bundle store, and of the mirror that serves it to containerd.
 var (
-	ApplicationStaging = define(Definition{
-		Code: "ApplicationStaging", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "Staging application {version}: {progress}.",
-	})
 	ApplicationStagingFailed = define(Definition{
 		Code: "ApplicationStagingFailed", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Application {version} cannot be staged: {error}.",

@@ -36,11 +36,6 @@ var (
 		Code: "K3sStartFailed", Type: TypeKubernetesNotReady, Severity: Error,
 		Message: "K3s cannot be started: {error}.",
 	})
-	RoleUnconfirmed = define(Definition{
-		Code: "RoleUnconfirmed", Type: TypeNodeStarting, Severity: Pending,
-		Message: "Waiting for a master ({@masters}) to confirm that this node's role is still current. The node will " +
-			"continue without confirmation after {timeout}.",
-	})
 	K3sTokenPending = define(Definition{
 		Code: "K3sTokenPending", Type: TypeNodeStarting, Severity: Pending,
 		Message: "Waiting for the coordinator ({@coordinator}) to share the encrypted K3s {token} token with this " +
@@ -63,10 +58,6 @@ var (
 		Code: "DatastoreMismatch", Type: TypeConfigInvalid, Severity: Error,
 		Message: "This node's configuration selects a different datastore than the site's: {difference}.",
 		Remedy:  "Set p2p.auto.ha.external_db as on the other masters.",
-	})
-	RestoreWaitingForMaster = define(Definition{
-		Code: "RestoreWaitingForMaster", Type: TypeRecovering, Severity: Pending,
-		Message: "This master will restore the snapshot {snapshot} once K3s has stopped on {@masters}.",
 	})
 )
 
@@ -134,10 +125,6 @@ var (
 		Remedy: "Bring {@master} or the witness back online. If the witness has a new address, put it in " +
 			"p2p.witness and run `muster config apply` on this master.",
 	})
-	WitnessAddressPending = define(Definition{
-		Code: "WitnessAddressPending", Type: TypeTiebreakerDegraded, Severity: Warning,
-		Message: "This master uses the witness at {address}. The policy is updated once the ledger has quorum.",
-	})
 	WitnessAddressOutdated = define(Definition{
 		Code: "WitnessAddressOutdated", Type: TypeTiebreakerDegraded, Severity: Warning,
 		Message: "The witness responds at {address}, but not at {recorded}, which is its address in the policy.",
@@ -164,10 +151,6 @@ var (
 
 // Reasons why K3s on a node is not ready.
 var (
-	K3sUnmanaged = define(Definition{
-		Code: "K3sUnmanaged", Type: TypeNodeStarting, Severity: Pending,
-		Message: "K3s keeps running while the agent determines this node's role.",
-	})
 	K3sStatusUnknown = define(Definition{
 		Code: "K3sStatusUnknown", Type: TypeKubernetesNotReady, Severity: Pending, Causes: etcdOutage,
 		Message: "The status of K3s is unknown: {error}.",
@@ -234,10 +217,6 @@ var (
 		Code: "KubeNodeNotReported", Type: TypeKubernetesNotReady, Severity: Pending, Causes: etcdOutage,
 		Message: "Node {name} has not reported its status since the machine booted.",
 	})
-	KubeNodeNotReady = define(Definition{
-		Code: "KubeNodeNotReady", Type: TypeKubernetesNotReady, Severity: Pending,
-		Message: "Node {name} is not Ready: {reason}.",
-	})
 	KubeletUnresponsive = define(Definition{
 		Code: "KubeletUnresponsive", Type: TypeKubernetesNotReady, Severity: Error,
 		Message: "The kubelet does not renew its lease, although Kubernetes accepts writes.",
@@ -296,10 +275,6 @@ var (
 	KubeNodeNotUpdated = define(Definition{
 		Code: "KubeNodeNotUpdated", Type: TypeAgentDegraded, Severity: Warning,
 		Message: "The Node's labels and taints cannot be updated: {error}.",
-	})
-	KubeTaintsPending = define(Definition{
-		Code: "KubeTaintsPending", Type: TypeNodeStarting, Severity: Pending,
-		Message: "The node waits for the coordinator to update its taints.",
 	})
 	KubeTaintRefused = define(Definition{
 		Code: "KubeTaintRefused", Type: TypeConfigDrift, Severity: Warning,
@@ -373,32 +348,12 @@ var (
 
 // Changes that K3s picks up only when it starts. The messages also serve as the reason of the restart's event.
 var (
-	K3sVersionChanged = define(Definition{
-		Code: "K3sVersionChanged", Type: TypeRestartPending, Severity: Pending,
-		Message: "Switching to K3s {version} requires a restart of K3s.",
-	})
 	K3sConfigChanged = define(Definition{
 		Code: "K3sConfigChanged", Type: TypeRestartPending, Severity: Pending,
 		Message: "The changed K3s configuration requires a restart of K3s.",
 	})
-	K3sAddressChanged = define(Definition{
-		Code: "K3sAddressChanged", Type: TypeRestartPending, Severity: Pending,
-		Message: "This node's new address requires a restart of K3s.",
-	})
-	K3sAgentTokenChanged = define(Definition{
-		Code: "K3sAgentTokenChanged", Type: TypeRestartPending, Severity: Pending,
-		Message: "The new agent token requires a restart of K3s.",
-	})
 	K3sCertificatesExpiring = define(Definition{
 		Code: "K3sCertificatesExpiring", Type: TypeRestartPending, Severity: Pending,
 		Message: "Renewing the expiring certificates requires a restart of K3s.",
-	})
-	K3sMigrationPending = define(Definition{
-		Code: "K3sMigrationPending", Type: TypeRestartPending, Severity: Pending,
-		Message: "Migrating from SQLite to etcd, so that other masters can join, requires a restart of K3s.",
-	})
-	KubeNodeDeleted = define(Definition{
-		Code: "KubeNodeDeleted", Type: TypeRestartPending, Severity: Pending,
-		Message: "Registering this node's deleted Node object again requires a restart of K3s.",
 	})
 )

@@ -67,16 +67,6 @@ var (
 		Remedy: "Start the site's other nodes. If this was the only master, run `muster site recover` on one of them. " +
 			"If there are none, copy the volumes elsewhere, and run `muster os reset`.",
 	})
-	LedgerSuperseded = define(Definition{
-		Code: "LedgerSuperseded", Type: TypeRecovering, Severity: Pending,
-		Message: "A recovery replaced this node's ledger (generation {current}) with generation {new}. The node will " +
-			"switch to the new ledger as soon as it reaches a master that has it.",
-	})
-	LedgerBehind = define(Definition{
-		Code: "LedgerBehind", Type: TypeLedgerUnavailable, Severity: Warning,
-		Message: "This node's ledger is at index {index}, behind the workers at {available}. It accepts entries only " +
-			"from masters, and none is reachable.",
-	})
 )
 
 // ledgerOutage lists the conditions under which this node can neither write to the ledger nor receive updates.
@@ -84,14 +74,6 @@ var ledgerOutage = []Code{QuorumLost, LedgerUnreachable, LedgerVoteMissing}
 
 // Conditions of the ledger's voters.
 var (
-	VoterNotResponding = define(Definition{
-		Code: "VoterNotResponding", Type: TypeRoleChanging, Severity: Pending,
-		Message: "The master will become a ledger voter once its Raft server responds.",
-	})
-	VoterCatchingUp = define(Definition{
-		Code: "VoterCatchingUp", Type: TypeRoleChanging, Severity: Pending,
-		Message: "The master will become a voter once it has caught up with the ledger.",
-	})
 	VoterStillRequired = define(Definition{
 		Code: "VoterStillRequired", Type: TypeRoleChanging, Severity: Pending,
 		Message: "The node is no longer a master, but its vote is still required for a quorum.",
@@ -99,9 +81,5 @@ var (
 	VoterAwaitsTiebreaker = define(Definition{
 		Code: "VoterAwaitsTiebreaker", Type: TypeRoleChanging, Severity: Pending,
 		Message: "The master will become a ledger voter once the tiebreaker is ready for it.",
-	})
-	VoterAwaitsSecrets = define(Definition{
-		Code: "VoterAwaitsSecrets", Type: TypeRoleChanging, Severity: Pending,
-		Message: "The master will become a ledger voter once the coordinator has encrypted the masters' secrets for it.",
 	})
 )

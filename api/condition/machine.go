@@ -30,10 +30,6 @@ var (
 		Remedy: "Use an image with its driver or with a newer kernel (docs/guides/os-image.md). " +
 			"If the controller is not needed, disable it in the firmware settings.",
 	})
-	TimeSyncPending = define(Definition{
-		Code: "TimeSyncPending", Type: TypeNodeStarting, Severity: Pending,
-		Message: "K3s will create the cluster when the clock is synchronised, or after {timeout}.",
-	})
 	TimeServerRejected = define(Definition{
 		Code: "TimeServerRejected", Type: TypeClockSkew, Severity: Warning,
 		Message: "The time server from DHCP ({address}) is ignored, because it would move the clock by {offset}.",

@@ -19,38 +19,6 @@ var (
 		Message: "The node cannot choose a site to join, because {count} sites have its token: {sites}.",
 		Remedy:  "Merge or reset all but one.",
 	})
-	MergePending = define(Definition{
-		Code: "MergePending", Type: TypeSiteMerging, Severity: Pending,
-		Message: "This site is not in use yet, so it is about to merge into site {site}, which has the same token.",
-	})
-	MergeAwaitsReplacement = define(Definition{
-		Code: "MergeAwaitsReplacement", Type: TypeSiteMerging, Severity: Pending,
-		Message: "The merge is waiting for a node replacement or removal to finish.",
-	})
-	MergeAwaitsReboot = define(Definition{
-		Code: "MergeAwaitsReboot", Type: TypeSiteMerging, Severity: Pending,
-		Message: "The merge is waiting for a node to finish rebooting.",
-	})
-	MergeAwaitsApplication = define(Definition{
-		Code: "MergeAwaitsApplication", Type: TypeSiteMerging, Severity: Pending,
-		Message: "The merge is waiting for the application's health check, to see whether it creates volumes.",
-	})
-	MergeAwaitsAPIServer = define(Definition{
-		Code: "MergeAwaitsAPIServer", Type: TypeSiteMerging, Severity: Pending,
-		Message: "The merge is waiting for this node's API server, to check that the cluster is not in use.",
-	})
-	MergeUsageCheckFailed = define(Definition{
-		Code: "MergeUsageCheckFailed", Type: TypeSiteMerging, Severity: Pending,
-		Message: "The merge is delayed, because the check for user-created Kubernetes resources failed: {error}.",
-	})
-	MergeAwaitsConsent = define(Definition{
-		Code: "MergeAwaitsConsent", Type: TypeSiteMerging, Severity: Pending,
-		Message: "The merge is waiting for the other site to accept it: {error}.",
-	})
-	MergeFreezesAPI = define(Definition{
-		Code: "MergeFreezesAPI", Type: TypeSiteMerging, Severity: Pending,
-		Message: "The Kubernetes API rejects changes by users while the merge is prepared.",
-	})
 	MergeLacksSigners = define(Definition{
 		Code: "MergeLacksSigners", Type: TypeSiteMerging, Severity: Warning,
 		Message: "More than half of the masters must sign the merge, and {online} of {total} are online.",
@@ -70,13 +38,5 @@ var (
 		Code: "MergeTargetUnreachable", Type: TypeSiteMerging, Severity: Pending,
 		Message: "This site has been merged. The node will join site {site} as soon as it discovers one of its nodes.",
 		Remedy:  "To start over as a new node instead, run `muster os reset`.",
-	})
-	MergeAwaitsHealthCheck = define(Definition{
-		Code: "MergeAwaitsHealthCheck", Type: TypeSiteMerging, Severity: Pending,
-		Message: "The node will join site {site} once its image has passed the health check.",
-	})
-	MergeEnrolmentRefused = define(Definition{
-		Code: "MergeEnrolmentRefused", Type: TypeSiteMerging, Severity: Pending,
-		Message: "This site has been merged, but site {site} has not admitted the node yet: {error}.",
 	})
 )

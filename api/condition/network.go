@@ -154,19 +154,3 @@ var (
 		Remedy: vipConflictRemedy,
 	})
 )
-
-// Conditions of tokens and notifications.
-var (
-	TokenFileUnreadable = define(Definition{
-		Code: "TokenFileUnreadable", Type: TypeConfigInvalid, Severity: Warning,
-		Message: "{path} cannot be read, so the token in the configuration applies: {error}.",
-	})
-	TokenFileForeign = define(Definition{
-		Code: "TokenFileForeign", Type: TypeConfigInvalid, Severity: Warning,
-		Message: "{path} holds the token of another site, so the token in the configuration applies.",
-	})
-	WebhookFailing = define(Definition{
-		Code: "WebhookFailing", Type: TypeNotificationsFailing, Severity: Warning,
-		Message: "Notifications cannot be delivered to the webhook (notify.webhook): {error}.",
-	})
-)

@@ -38,14 +38,6 @@ var (
 		Message: "Another running machine has this node's key.",
 		Remedy:  "Shut down one of the two machines, or wipe its state directory.",
 	})
-	IdentityConflictSource = define(Definition{
-		Code: "IdentityConflictSource", Type: TypeIdentityConflict, Severity: Warning,
-		Message: "The duplicate identity key was detected on an incoming connection: {error}.",
-	})
-	CloudConfigStageFailed = define(Definition{
-		Code: "CloudConfigStageFailed", Type: TypeConfigInvalid, Severity: Warning,
-		Message: "The cloud-config stage {stage} failed, and the node continues without it: {error}.",
-	})
 	HostnameIgnored = define(Definition{
 		Code: "HostnameIgnored", Type: TypeConfigDrift, Severity: Warning,
 		Message: "The hostname {hostname} has no effect. The node keeps the name {name} in the site, in Kubernetes " +

@@ -16,10 +16,6 @@ var (
 			"trusted key.",
 		Remedy: "Confirm it with an SSH key (`{command}`), or see `muster site confirm --help`.",
 	})
-	GenerationPending = define(Definition{
-		Code: "GenerationPending", Type: TypeRecovering, Severity: Pending,
-		Message: "Kubernetes will start once the node has received the recovered ledger (generation {generation}).",
-	})
 )
 
 // Reasons why `muster site recover` refuses.

@@ -20,11 +20,6 @@ var (
 		Remedy: "Check its power and its network.",
 		Causes: []Code{LinkDown},
 	})
-	DemotionScheduled = define(Definition{
-		Code: "DemotionScheduled", Type: TypeRoleChangeBlocked, Severity: Warning,
-		Message: "No online worker can replace the master. After {timeout}, the other becomes the only master, and " +
-			"needs no witness.",
-	})
 	TiebreakerRetiring = define(Definition{
 		Code: "TiebreakerRetiring", Type: TypeRoleChanging, Severity: Pending,
 		Message: "The change of masters is waiting, because the site still has a tiebreaker. The tiebreaker is removed " +
@@ -58,14 +53,6 @@ var (
 
 // Conditions of a replacement or removal that is requested or in progress.
 var (
-	RequestBlocked = define(Definition{
-		Code: "RequestBlocked", Type: TypeRoleChangeBlocked, Severity: Warning,
-		Message: "The {request} request for the node is blocked.",
-	})
-	DemotionBlocked = define(Definition{
-		Code: "DemotionBlocked", Type: TypeRoleChangeBlocked, Severity: Warning,
-		Message: "The master should become a worker, because {reason}, but the demotion is blocked.",
-	})
 	RejoinBlocked = define(Definition{
 		Code: "RejoinBlocked", Type: TypeDataCorrupt, Severity: Error,
 		Message: "The master's datastore is corrupt. It will rejoin once the other masters can run the cluster " +
@@ -105,14 +92,6 @@ var (
 		Code: "NotMaster", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "Only a master can be replaced, and the node's role is {role}.",
 	})
-	LastMaster = define(Definition{
-		Code: "LastMaster", Type: TypeRoleChangeBlocked, Severity: Warning,
-		Message: "The node is the only master, so the cluster would be lost with it.",
-	})
-	InitMasterBusy = define(Definition{
-		Code: "InitMasterBusy", Type: TypeRoleChangeBlocked, Severity: Pending,
-		Message: "The node is initialising the cluster.",
-	})
 	MasterRebooting = define(Definition{
 		Code: "MasterRebooting", Type: TypeRoleChangeBlocked, Severity: Pending,
 		Message: "{@master} is rebooting.",
@@ -121,10 +100,6 @@ var (
 	NoSuccessor = define(Definition{
 		Code: "NoSuccessor", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "No online worker can replace the master.",
-	})
-	LastVoter = define(Definition{
-		Code: "LastVoter", Type: TypeRoleChangeBlocked, Severity: Pending,
-		Message: "The other master is not a ledger voter yet.",
 	})
 	EtcdQuorumRequired = define(Definition{
 		Code: "EtcdQuorumRequired", Type: TypeRoleChangeBlocked, Severity: Error,
@@ -136,16 +111,6 @@ var (
 	EtcdMemberReachable = define(Definition{
 		Code: "EtcdMemberReachable", Type: TypeRoleChangeBlocked, Severity: Pending,
 		Message: "Not all other masters have reported the node's etcd member as unreachable yet.",
-	})
-	EtcdLossUnconfirmed = define(Definition{
-		Code: "EtcdLossUnconfirmed", Type: TypeRoleChangeBlocked, Severity: Pending,
-		Message: "The etcd members on all other online masters have reported the node unreachable for {duration}. " +
-			"{timeout} is required.",
-	})
-	EtcdSurvivorPending = define(Definition{
-		Code: "EtcdSurvivorPending", Type: TypeRoleChangeBlocked, Severity: Pending,
-		Message: "The node and {@other} were the only etcd members. The other master will continue alone once the " +
-			"node has been unreachable for {timeout}.",
 	})
 	LastEtcdCopy = define(Definition{
 		Code: "LastEtcdCopy", Type: TypeRoleChangeBlocked, Severity: Error,
@@ -165,9 +130,5 @@ var (
 		Message: "{online} of the {total} other masters are online, which is not a quorum.",
 		Remedy:  "If the others are permanently lost, run `muster site recover`.",
 		Causes:  []Code{LinkDown},
-	})
-	RemovalLosesEtcdQuorum = define(Definition{
-		Code: "RemovalLosesEtcdQuorum", Type: TypeRoleChangeBlocked, Severity: Warning,
-		Message: "Without the node, {serving} of {total} etcd members respond, which is not a quorum.",
 	})
 )

@@ -21,9 +21,9 @@ type Report struct {
 	URL string `json:"url,omitempty"`
 }
 
-// Title returns "Type/Reason", or one name if they are the same.
+// Title returns "Type/Reason", or only the type if the reason adds nothing.
 func (r Report) Title() string {
-	if string(r.Type) == string(r.Code) {
+	if string(r.Type) == r.Name() {
 		return string(r.Type)
 	}
 	return string(r.Type) + "/" + string(r.Code)
@@ -57,16 +57,26 @@ func (c Condition) Report(names Names) Report {
 	}
 	c.Type = c.resolveType()
 	r := Report{Condition: c, Hostname: names.of(c.Node), Severity: c.severity(), URL: c.Type.URL()}
-	d, known := definitions[c.Code]
-	if known {
+	switch d, known := definitions[c.Code]; {
+	case known:
 		r.Message, r.Remedy = c.expand(d.Message, names), c.expand(d.Remedy, names)
-		return r
-	}
-	r.Message = string(c.Code)
-	for _, name := range slices.Sorted(maps.Keys(c.Args)) {
-		r.Message += fmt.Sprintf(" %s=%q", name, c.Args[name])
+	case c.Code == "" && c.Template == c.ownTemplate:
+		r.Message = c.expand(c.Template, names)
+	case c.Code == "":
+		r.Message = quote(c.expand(c.Template, names))
+	default:
+		r.Message = string(c.Code)
+		for _, name := range slices.Sorted(maps.Keys(c.Args)) {
+			r.Message += fmt.Sprintf(" %s=%q", name, c.Args[name])
+		}
 	}
 	return r
+}
+
+// quote makes a peer's message one printable line in quotation marks. It replaces backticks, which would present a
+// command, and limits the length, which a template can multiply by repeating a placeholder.
+func quote(message string) string {
+	return fmt.Sprintf("%.1000q", strings.ReplaceAll(message, "`", "'"))
 }
 
 func (c Condition) expand(template string, names Names) string {

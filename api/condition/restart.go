@@ -9,30 +9,14 @@ var (
 		Message: "Waiting for the coordinator to grant the node a restart lease ({kind}).",
 		Causes:  ledgerOutage,
 	})
-	RebootNeedsNoLease = define(Definition{
-		Code: "RebootNeedsNoLease", Type: TypeRestartPending, Severity: Pending,
-		Message: "The node belongs to no site, so it needs no restart lease.",
-	})
 	RestartAwaitsQuorum = define(Definition{
 		Code: "RestartAwaitsQuorum", Type: TypeRestartPending, Severity: Pending, Causes: ledgerOutage,
 		Message: "The masters cannot grant a restart lease without quorum. K3s keeps running until they can.",
-	})
-	RestartAwaitsReplacement = define(Definition{
-		Code: "RestartAwaitsReplacement", Type: TypeRestartPending, Severity: Pending,
-		Message: "The restart is waiting until the replacement of a master is complete.",
-	})
-	RestartAwaitsPeers = define(Definition{
-		Code: "RestartAwaitsPeers", Type: TypeRestartPending, Severity: Pending,
-		Message: "The reboot is waiting until the agent has discovered its peers.",
 	})
 	RestartAwaitsTiebreaker = define(Definition{
 		Code: "RestartAwaitsTiebreaker", Type: TypeRestartPending, Severity: Pending,
 		Message: "The restart is waiting for the tiebreaker. Without it, writes would stop until this master is back.",
 		Remedy:  skipGates,
-	})
-	RestartAwaitsVIP = define(Definition{
-		Code: "RestartAwaitsVIP", Type: TypeRestartPending, Severity: Pending,
-		Message: "The restart is waiting until the virtual IP has moved to another master.",
 	})
 	RestartHookFailed = define(Definition{
 		Code: "RestartHookFailed", Type: TypeRestartPending, Severity: Pending,
@@ -54,29 +38,9 @@ var (
 		Remedy: "Repair the application's other replicas. To reboot anyway and risk an outage, run " +
 			"`muster node reboot --ignore-budgets` on the node.",
 	})
-	Draining = define(Definition{
-		Code: "Draining", Type: TypeRestartPending, Severity: Pending,
-		Message: "The node is draining (timeout: {timeout}). Pods left: {count}, including {pods}.",
-	})
-	DrainFailed = define(Definition{
-		Code: "DrainFailed", Type: TypeRestartPending, Severity: Pending,
-		Message: "The node's pods could not be evicted: {error}.",
-	})
-	DrainAwaitsDNS = define(Definition{
-		Code: "DrainAwaitsDNS", Type: TypeRestartPending, Severity: Pending,
-		Message: "The drain is waiting until cluster DNS is ready on another node.",
-	})
-	RestartAwaitsLeader = define(Definition{
-		Code: "RestartAwaitsLeader", Type: TypeRestartPending, Severity: Pending,
-		Message: "The reboot is waiting until another master has become the coordinator: {error}.",
-	})
 	Rebooting = define(Definition{
 		Code: "Rebooting", Type: TypeRestartPending, Severity: Pending,
 		Message: "The node is rebooting.",
-	})
-	AgentRestarting = define(Definition{
-		Code: "AgentRestarting", Type: TypeRestartPending, Severity: Pending,
-		Message: "The agent is restarting to load a new configuration.",
 	})
 	RebootFailed = define(Definition{
 		Code: "RebootFailed", Type: TypeRestartPending, Severity: Warning,
@@ -91,18 +55,6 @@ var (
 
 // Reasons why a node does not get a restart lease of any kind.
 var (
-	WaitingForRestore = define(Definition{
-		Code: "WaitingForRestore", Type: TypeRestartPending, Severity: Pending,
-		Message: "No node restarts until the cluster is restored from a snapshot.",
-	})
-	WaitingForReplacement = define(Definition{
-		Code: "WaitingForReplacement", Type: TypeRestartPending, Severity: Pending,
-		Message: "No node restarts until master {@node} is replaced ({reason}).",
-	})
-	WaitingForReplication = define(Definition{
-		Code: "WaitingForReplication", Type: TypeRestartPending, Severity: Pending,
-		Message: "Only {@node} has the latest Kubernetes writes. No node restarts until both masters have them.",
-	})
 	WaitingForGateCheck = define(Definition{
 		Code: "WaitingForGateCheck", Type: TypeRestartPending, Severity: Pending, Causes: ledgerOutage,
 		Message: "Waiting for the coordinator to check upgrade.wait_for.",
@@ -124,10 +76,6 @@ var (
 		Code: "WaitingForConfigTrial", Type: TypeRestartPending, Severity: Pending,
 		Message: "Waiting for a new configuration to pass its health check on {@node}.",
 		Remedy:  "Run `muster config status` for its progress.",
-	})
-	WaitingForK3sRestart = define(Definition{
-		Code: "WaitingForK3sRestart", Type: TypeRestartPending, Severity: Pending,
-		Message: "Waiting for K3s on {@node} to restart.",
 	})
 	WaitingForK3sRecovery = define(Definition{
 		Code: "WaitingForK3sRecovery", Type: TypeRestartPending, Severity: Pending,

@@ -55,15 +55,6 @@ var (
 		Code: "StaticWorkerIsFounder", Type: TypeConfigInvalid, Severity: Error, NodeLocal: true,
 		Message: "The node cannot have p2p.role set to worker, because it is one of the site's initial masters.",
 	})
-	StaticMasterStandby = define(Definition{
-		Code: "StaticMasterStandby", Type: TypeConfigDrift, Severity: Warning,
-		Message: "The node has p2p.role set to master, but is a worker. It will be promoted first when the site " +
-			"needs another master.",
-	})
-	StaticMasterAwaitsInit = define(Definition{
-		Code: "StaticMasterAwaitsInit", Type: TypeSiteForming, Severity: Pending,
-		Message: "The node has p2p.role set to master. It will become a master once the cluster is initialised.",
-	})
 	StaticMasterSurplus = define(Definition{
 		Code: "StaticMasterSurplus", Type: TypeConfigInvalid, Severity: Error, NodeLocal: true,
 		Message: "The node cannot have p2p.role set to master, because the site already has all its masters " +
@@ -78,11 +69,6 @@ var (
 		Message: "The node has the role {role} and should have {wanted} ({reason}). A role cannot change while the " +
 			"node holds cluster data.",
 		Remedy: "Run `muster os reset` on it.",
-	})
-	EtcdMigrationPending = define(Definition{
-		Code: "EtcdMigrationPending", Type: TypeRoleChanging, Severity: Pending,
-		Message: "Other masters can join once this master has migrated its datastore from SQLite to etcd. The " +
-			"migration restarts K3s, so it is waiting for the restart lease.",
 	})
 	MasterSlotUnfilled = define(Definition{
 		Code: "MasterSlotUnfilled", Type: TypeControlPlaneDegraded, Severity: Warning,
@@ -112,18 +98,9 @@ var (
 		Code: "InitMasterUnavailable", Type: TypeSiteForming, Severity: Error,
 		Message: "No master can initialise the cluster now. The masters are {@masters}.",
 	})
-	InitMasterUnreachable = define(Definition{
-		Code: "InitMasterUnreachable", Type: TypeSiteForming, Severity: Pending,
-		Message: "The master that initialises the cluster has been unreachable for {duration}. Another master will " +
-			"take over after {timeout}.",
-	})
 	InitMasterLost = define(Definition{
 		Code: "InitMasterLost", Type: TypeSiteForming, Severity: Error,
 		Message: "The master that initialises the cluster is lost, and no other master is online to take over.",
-	})
-	ControlPlaneForming = define(Definition{
-		Code: "ControlPlaneForming", Type: TypeSiteForming, Severity: Pending,
-		Message: "The control plane is forming: {ready} of {total} masters are Ready.",
 	})
 	ControlPlaneDegraded = define(Definition{
 		Code: "ControlPlaneDegraded", Type: TypeControlPlaneDegraded, Severity: Warning,
@@ -169,52 +146,13 @@ var (
 		Code: "NotMember", Type: TypeMembershipLost, Severity: Error,
 		Message: "The node is not a member of the site.",
 	})
-	KubernetesDisabled = define(Definition{
-		Code: "KubernetesDisabled", Type: TypeKubernetesNotReady, Severity: Warning,
-		Message: "Kubernetes is disabled (k3s.enabled: false).",
-	})
 	EpochPending = define(Definition{
 		Code: "EpochPending", Type: TypeSiteForming, Severity: Pending,
 		Message: "No master has been chosen to initialise the cluster yet.",
 		Causes:  ledgerOutage,
 	})
-	ClusterInitPending = define(Definition{
-		Code: "ClusterInitPending", Type: TypeSiteForming, Severity: Pending,
-		Message: "Waiting for {@master} to initialise the cluster and publish its CA hash (epoch {epoch}).",
-	})
-	InitRolePending = define(Definition{
-		Code: "InitRolePending", Type: TypeSiteForming, Severity: Pending,
-		Message: "The node is chosen to initialise the cluster (epoch {epoch}), but still has the role {role}.",
-	})
-	InitMasterChanged = define(Definition{
-		Code: "InitMasterChanged", Type: TypeSiteForming, Severity: Pending,
-		Message: "{@master} has taken over initialising the cluster (epoch {epoch}).",
-	})
-	ClusterCleanupPending = define(Definition{
-		Code: "ClusterCleanupPending", Type: TypeRoleChanging, Severity: Pending,
-		Message: "The node has the new role {role}. It will start Kubernetes once the masters have removed its old " +
-			"state from the cluster.",
-	})
-	StoppedForReplacement = define(Definition{
-		Code: "StoppedForReplacement", Type: TypeRoleChanging, Severity: Pending,
-		Message: "Kubernetes does not run on the node, because it is being replaced ({reason}).",
-	})
-	StoppedForRestore = define(Definition{
-		Code: "StoppedForRestore", Type: TypeRecovering, Severity: Pending,
-		Message: "Kubernetes does not run on the node, because the cluster is being restored from snapshot " +
-			"{snapshot} on {@master} ({reason}).",
-	})
 	WipeAfterRemoval = define(Definition{
 		Code: "WipeAfterRemoval", Type: TypeMembershipLost, Severity: Pending,
 		Message: "The node was removed from the site, so it will wipe its cluster data.",
-	})
-	WipeAfterNewEpoch = define(Definition{
-		Code: "WipeAfterNewEpoch", Type: TypeRecovering, Severity: Pending,
-		Message: "The node's data is from an earlier cluster (epoch {old}, now {epoch}). It will wipe the data " +
-			"before it joins.",
-	})
-	WipeAfterRoleChange = define(Definition{
-		Code: "WipeAfterRoleChange", Type: TypeRoleChanging, Severity: Pending,
-		Message: "The node has the new role {role}. It will wipe the data of its previous role before it joins.",
 	})
 )

@@ -10,17 +10,9 @@ var (
 		Code: "RolloutHalted", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "The rollout is halted.",
 	})
-	RolloutRollingBack = define(Definition{
-		Code: "RolloutRollingBack", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "All upgraded nodes are rolling back to their previous image.",
-	})
 	RolloutUndone = define(Definition{
 		Code: "RolloutUndone", Type: TypeRolloutPaused, Severity: Pending,
 		Message: "The rollout was undone.",
-	})
-	MasterNotStaged = define(Definition{
-		Code: "MasterNotStaged", Type: TypeUpdateUnavailable, Severity: Warning,
-		Message: "No node reboots until master {@node} has staged {image}.",
 	})
 )
 
@@ -95,10 +87,6 @@ var (
 		Message: "Too many nodes are on hold.",
 		Remedy:  "Resume or remove some of them, then run `muster rollout resume`.",
 	})
-	HoldExpires = define(Definition{
-		Code: "HoldExpires", Type: TypeUpgradeSkipped, Severity: Pending,
-		Message: "The hold ends on {time}.",
-	})
 )
 
 // Reasons why a rollout skips a node.
@@ -107,22 +95,6 @@ var (
 		Code: "NodeHeld", Type: TypeUpgradeSkipped, Severity: Pending,
 		Message: "The node is on hold and keeps its current image.",
 		Remedy:  "Run `muster rollout resume {@node}` to include it again.",
-	})
-	UpgradeNeedsMembership = define(Definition{
-		Code: "UpgradeNeedsMembership", Type: TypeUpgradeSkipped, Severity: Pending,
-		Message: "The node is not a member of this site.",
-	})
-	UpgradeNeedsOSImage = define(Definition{
-		Code: "UpgradeNeedsOSImage", Type: TypeUpgradeSkipped, Severity: Pending,
-		Message: "The node does not run from an OS image.",
-	})
-	NoRollbackImage = define(Definition{
-		Code: "NoRollbackImage", Type: TypeUpgradeSkipped, Severity: Warning,
-		Message: "The node has no other good image to roll back to.",
-	})
-	TargetLacksArchitecture = define(Definition{
-		Code: "TargetLacksArchitecture", Type: TypeUpgradeSkipped, Severity: Warning,
-		Message: "{image} has no build for the node's architecture ({platform}).",
 	})
 	TargetDowngradesK3s = define(Definition{
 		Code: "TargetDowngradesK3s", Type: TypeUpgradeSkipped, Severity: Warning,
@@ -137,46 +109,9 @@ var (
 
 // Progress of a node's upgrade.
 var (
-	UpgradeQueued = define(Definition{
-		Code: "UpgradeQueued", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "The node is next.",
-	})
-	UpgradeAboutToReboot = define(Definition{
-		Code: "UpgradeAboutToReboot", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "The node is about to reboot.",
-	})
-	UpgradeRebooting = define(Definition{
-		Code: "UpgradeRebooting", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "The node has not returned from its reboot yet.",
-	})
-	UpgradeRebooted = define(Definition{
-		Code: "UpgradeRebooted", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "The node has just returned from its reboot.",
-	})
-	UpgradeRolledBack = define(Definition{
-		Code: "UpgradeRolledBack", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "The node has rolled back, and is checking the health of its previous image.",
-	})
 	UpgradeNotHealthy = define(Definition{
 		Code: "UpgradeNotHealthy", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The node is not healthy.",
-	})
-	UpgradeSoaking = define(Definition{
-		Code: "UpgradeSoaking", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "The node must stay healthy for {duration}.",
-	})
-	UpgradeCatchingUp = define(Definition{
-		Code: "UpgradeCatchingUp", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "The node's K3s 1.{minor} is incompatible with the masters, so it will upgrade to their image " +
-			"before it starts K3s.",
-	})
-	UpgradeDeferred = define(Definition{
-		Code: "UpgradeDeferred", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "The node is unreachable. It will be upgraded when it is back online.",
-	})
-	NodeJustDiscovered = define(Definition{
-		Code: "NodeJustDiscovered", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "The node has just become reachable.",
 	})
 	NoCauseReported = define(Definition{
 		Code: "NoCauseReported", Type: TypeRolloutProgressing, Severity: Pending,
@@ -192,14 +127,6 @@ var (
 
 // Reasons why a node does not get the restart lease for an upgrade.
 var (
-	WaitingForStaging = define(Definition{
-		Code: "WaitingForStaging", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "Waiting for all nodes to stage the image.",
-	})
-	WaitingForAddons = define(Definition{
-		Code: "WaitingForAddons", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "Waiting for K3s's add-ons, such as CoreDNS and Traefik, to become ready.",
-	})
 	WaitingForWorkload = define(Definition{
 		Code: "WaitingForWorkload", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Waiting for {workload}: {reason}.",
@@ -217,25 +144,9 @@ var (
 		Code: "WaitingForWindow", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Waiting for the maintenance window, which opens on {time}.",
 	})
-	WaitingForCanary = define(Definition{
-		Code: "WaitingForCanary", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "Waiting for {@node} to try {image} first.",
-	})
-	WaitingForEarlierUpgrade = define(Definition{
-		Code: "WaitingForEarlierUpgrade", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "Waiting for {@node} to finish an earlier upgrade before any node tries {image}.",
-	})
-	WaitingForRelease = define(Definition{
-		Code: "WaitingForRelease", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "The site's configuration names another release, which is not resolved yet.",
-	})
 	WaitingForMasterUpgrade = define(Definition{
 		Code: "WaitingForMasterUpgrade", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Waiting for master {@node} to finish its upgrade.",
-	})
-	WaitingForMasterK3s = define(Definition{
-		Code: "WaitingForMasterK3s", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "Waiting for master {@node} to run K3s {version}.",
 	})
 	WaitingForHostK3s = define(Definition{
 		Code: "WaitingForHostK3s", Type: TypeRolloutProgressing, Severity: Pending,
@@ -247,14 +158,6 @@ var (
 		Message: "Waiting for master {@node}, which is unreachable.",
 		Remedy:  "Start it, or run `muster node remove {@node}`.",
 	})
-	WaitingForUnhealthyMaster = define(Definition{
-		Code: "WaitingForUnhealthyMaster", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "Waiting for master {@node} to become healthy.",
-	})
-	MaxUnavailableReached = define(Definition{
-		Code: "MaxUnavailableReached", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "{unavailable} of {workers} workers are unavailable, which is the limit.",
-	})
 )
 
 // Conditions of an OS upgrade on one node.
@@ -262,14 +165,6 @@ var (
 	UpgradePending = define(Definition{
 		Code: "UpgradePending", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The upgrade to {version} is not complete.",
-	})
-	UpgradeImageLost = define(Definition{
-		Code: "UpgradeImageLost", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "The staged image is no longer on the disk, so the node will fetch it again.",
-	})
-	UpgradeNotArmed = define(Definition{
-		Code: "UpgradeNotArmed", Type: TypeUpdateUnavailable, Severity: Warning,
-		Message: "The staged image could not be selected for the next boot: {error}.",
 	})
 	ManualUpgrade = define(Definition{
 		Code: "ManualUpgrade", Type: TypeUpgradeSkipped, Severity: Warning,
@@ -279,22 +174,10 @@ var (
 		Code: "ManualRollback", Type: TypeUpgradeSkipped, Severity: Warning,
 		Message: "An operator rolled the node back to its previous image.",
 	})
-	K3sAwaitsMasterVersion = define(Definition{
-		Code: "K3sAwaitsMasterVersion", Type: TypeNodeStarting, Severity: Pending,
-		Message: "K3s will start once the node knows which K3s version the masters run.",
-	})
 )
 
 // The application's part in a rollout.
 var (
-	ApplicationNotStaged = define(Definition{
-		Code: "ApplicationNotStaged", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "Waiting for {@node} to stage application {version}.",
-	})
-	ApplicationAwaitsOS = define(Definition{
-		Code: "ApplicationAwaitsOS", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "The application is installed after {@node} has upgraded its OS.",
-	})
 	ApplicationLacksOS = define(Definition{
 		Code: "ApplicationLacksOS", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "Application {version} is not installed, because its OS image is quarantined and no node runs it.",
@@ -308,10 +191,6 @@ var (
 		Code: "ApplicationLacksPlatform", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "Bundle {version} has no container images for {@node} ({platform}).",
 		Remedy:  "Add the platform to `platforms` in bundle.yaml, and pack the bundle again.",
-	})
-	ApplicationNeedsKubernetes = define(Definition{
-		Code: "ApplicationNeedsKubernetes", Type: TypeApplicationDegraded, Severity: Warning,
-		Message: "The application is staged but not installed, because the site runs no Kubernetes.",
 	})
 	ApplicationOnTrial = define(Definition{
 		Code: "ApplicationOnTrial", Type: TypeRolloutProgressing, Severity: Pending,

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Type is the stable class of a condition, which alerts and scripts select on. It says what is affected; the [Code]
-// says why. Prefer an existing type for a new code. Record a new, renamed or removed type in docs/CHANGELOG.md.
+// Type is the stable class of a condition, which alerts and scripts select on. It says what is affected; the message
+// says why. Prefer an existing type for a new condition. Record a new, renamed or removed type in docs/CHANGELOG.md.
 type Type string
 
 // Types about a node's membership.
@@ -118,7 +118,7 @@ var (
 		"The site's application is not healthy, was rolled back or cannot be managed.")
 )
 
-// TypeUnknown is the only type that no definition has.
+// TypeUnknown is the only type that is never raised.
 var TypeUnknown = defineType("Unknown",
 	"A node with another version of Muster reports a condition whose type and reason this version does not know.")
 

@@ -83,7 +83,7 @@ func (s *FakeSite) changeConfig(_ context.Context, req api.ConfigurationRequest)
 		},
 		{
 			Hostname: "kiosk-2", ID: "B", Step: api.ConfigurationOffline,
-			Conditions: condition.ConfigDeferred.New().List().Explain(nil),
+			Conditions: condition.TypeRolloutProgressing.Pending("The node will apply the configuration when it is back online.").List().Explain(nil),
 		},
 	}
 	if plan.Repeats = req.Text == s.Text; !plan.Repeats {

@@ -46,6 +46,7 @@ func bounded(s api.Summary) api.Summary {
 		b.Conditions = append(b.Conditions, condition.Report{
 			Condition: condition.Condition{
 				Type: shorten(r.Type, maxWordLength), Code: shorten(r.Code, maxMessageLength), Node: Shorten(r.Node),
+				Template: Shorten(r.Template),
 			},
 			Hostname: shorten(r.Hostname, maxWordLength), Severity: shorten(r.Severity, maxWordLength),
 			Message: Shorten(r.Message), Remedy: Shorten(r.Remedy),

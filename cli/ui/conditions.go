@@ -8,7 +8,7 @@ import (
 )
 
 // mergeConditions returns the conditions of several nodes, most severe first. Each one names its node unless it is
-// site-wide. If two nodes report the same code about the same node, the first one's reports are kept.
+// site-wide. If two nodes report the same kind about the same node, the first one's reports are kept.
 func mergeConditions(statuses ...api.Status) condition.Reports {
 	var all condition.Reports
 	for _, status := range statuses {
@@ -17,7 +17,7 @@ func mergeConditions(statuses ...api.Status) condition.Reports {
 			if r.Node == "" && !r.Code.IsSiteWide() {
 				r.Node, r.Hostname = status.ID, status.Hostname
 			}
-			isSame := func(other condition.Report) bool { return other.Code == r.Code && other.Node == r.Node }
+			isSame := func(other condition.Report) bool { return other.Kind() == r.Kind() && other.Node == r.Node }
 			if !slices.ContainsFunc(earlier, isSame) {
 				all = append(all, r)
 			}

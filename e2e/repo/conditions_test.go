@@ -2,14 +2,17 @@ package repo
 
 import (
 	"go/ast"
+	"go/types"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // conditionCode returns X for the expression condition.X.
@@ -22,9 +25,9 @@ func conditionCode(expr ast.Expr) (condition.Code, bool) {
 	return condition.Code(selector.Sel.Name), ok && pkg.Name == "condition"
 }
 
-// argNames returns the sorted names in a call of Code.New.
-func argNames(call *ast.CallExpr) (names []string) {
-	for pair := range slices.Chunk(call.Args, 2) {
+// argNames returns the sorted names among the arguments of a condition.
+func argNames(args []ast.Expr) (names []string) {
+	for pair := range slices.Chunk(args, 2) {
 		if name, ok := pair[0].(*ast.BasicLit); ok && len(pair) == 2 {
 			names = append(names, strings.Trim(name.Value, `"`))
 		} else {
@@ -35,11 +38,35 @@ func argNames(call *ast.CallExpr) (names []string) {
 	return names
 }
 
-// The compiler cannot check the arguments of Code.New, so this test does. It relies on each code's variable being named
+// literalText returns the value of a string literal, or of a sum of them.
+func literalText(t *testing.T, expr ast.Expr) string {
+	t.Helper()
+	if sum, ok := expr.(*ast.BinaryExpr); ok {
+		return literalText(t, sum.X) + literalText(t, sum.Y)
+	}
+	text, err := strconv.Unquote(types.ExprString(expr))
+	assert.NoError(t, err, "the message %s is not a literal", types.ExprString(expr))
+	return text
+}
+
+// checkInline checks a call of Type.Pending or Type.Warning, and returns its message.
+func checkInline(t *testing.T, path string, call *ast.CallExpr) string {
+	t.Helper()
+	message := literalText(t, call.Args[0])
+	assert.Regexp(t, "^[^`]*[.}]$", message, "%s: write full sentences; a command needs a definition with a remedy", path)
+	assert.LessOrEqual(t, len(message), rollout.MaxReasonLength/2, "%s: facts would truncate %q", path, message)
+	assert.Equal(t, condition.Definition{Message: message}.ArgNames(), argNames(call.Args[1:]), "%s: %s", path, message)
+	return message
+}
+
+// The compiler cannot check a condition's arguments, so this test does. It relies on each code's variable being named
 // like the code.
 func TestConditions_AreRaisedWithTheirArguments(t *testing.T) {
 	want := map[condition.Code][]string{}
+	usedTypes := map[condition.Type]bool{condition.TypeUnknown: true}
+	messages := map[string]bool{}
 	for _, d := range condition.Definitions() {
+		usedTypes[d.Type] = true
 		want[d.Code] = d.ArgNames()
 	}
 	raised := map[condition.Code]bool{}
@@ -55,16 +82,26 @@ func TestConditions_AreRaisedWithTheirArguments(t *testing.T) {
 				return true
 			}
 			method, ok := call.Fun.(*ast.SelectorExpr)
-			if !ok || method.Sel.Name != "New" {
+			if !ok {
 				return true
 			}
-			if code, ok := conditionCode(method.X); ok {
+			code, ok := conditionCode(method.X)
+			if ok && !isTestSupport && slices.Contains([]string{"Pending", "Warning"}, method.Sel.Name) {
+				message := checkInline(t, f.path, call)
+				assert.False(t, messages[message], "%s: %q is raised twice, so define it", f.path, message)
+				messages[message] = true
+				usedTypes[condition.Type(strings.TrimPrefix(string(code), "Type"))] = true
+			}
+			if ok && method.Sel.Name == "New" {
 				raised[code] = raised[code] || !isTestSupport
 				assert.Contains(t, want, code, f.path)
-				assert.Equal(t, want[code], argNames(call), "%s: arguments of %s", f.path, code)
+				assert.Equal(t, want[code], argNames(call.Args), "%s: arguments of %s", f.path, code)
 			}
 			return true
 		})
+	}
+	for _, name := range condition.Types() {
+		assert.True(t, usedTypes[name], "no condition has the type %s", name)
 	}
 	for code := range want {
 		assert.True(t, raised[code], "condition %s is defined but never raised", code)

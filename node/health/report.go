@@ -64,7 +64,10 @@ func (r Report) Fingerprint() string {
 	var b strings.Builder
 	for _, name := range api.CheckNames {
 		for _, result := range []Result{r.Node[name], r.Site[name]} {
-			fmt.Fprint(&b, result.State, result.Subjects, result.Causes.Codes())
+			fmt.Fprint(&b, result.State, result.Subjects)
+			for _, cause := range result.Causes {
+				fmt.Fprint(&b, cause.Kind())
+			}
 		}
 	}
 	fmt.Fprint(&b, r.Application.Workloads, r.Application.LastBackup, r.Unavailable)

@@ -65,7 +65,7 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 		}
 		unexplained := m.Problem.IsZero() && m.UnhealthyReason.IsZero()
 		if m.Alive && !settled && unexplained {
-			m.UnhealthyReason = condition.NodeJustDiscovered.New()
+			m.UnhealthyReason = condition.TypeRolloutProgressing.Pending("The node has just become reachable.")
 		}
 		p.Machines = append(p.Machines, m)
 	}
@@ -187,13 +187,15 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 func (s *Snapshot) restartBlocker() condition.Condition {
 	switch r := s.State.Replacement; {
 	case s.State.Restore.InProgress():
-		return condition.WaitingForRestore.New()
+		return condition.TypeRestartPending.Pending("No node restarts until the cluster is restored from a snapshot.")
 	case s.State.IsReplacingMaster():
-		return condition.WaitingForReplacement.New("node", r.Old, "reason", r.Reason)
+		return condition.TypeRestartPending.Pending("No node restarts until master {@node} is replaced ({reason}).",
+			"node", r.Old, "reason", r.Reason)
 	}
 	for _, id := range s.State.Masters() {
 		if f, alive := s.LiveFacts(id); alive && f.Kubernetes.Degraded {
-			return condition.WaitingForReplication.New("node", id)
+			return condition.TypeRestartPending.Pending(
+				"Only {@node} has the latest Kubernetes writes. No node restarts until both masters have them.", "node", id)
 		}
 	}
 	return condition.Condition{}

@@ -15,6 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 )
 
 // Each golden transcript holds the messages of one scenario. Regenerate them with UPDATE=1 and review the diff.
@@ -299,7 +300,7 @@ func TestFounding_FounderNeverPromisesToSecondSite(t *testing.T) {
 	s.nodes["D"].discovery.waitTicks = 100
 	s.runRounds(2 * simTicks.Stall)
 	require.Equal(t, map[string]Certificate{first.Genesis.Site: first}, s.founded)
-	require.Equal(t, condition.FoundedWithoutNode, s.nodes["D"].WaitReasons(nil)[0].Code)
+	conditiontest.Match(t, condition.TypeJoinPending.Pending("without this node"), s.nodes["D"].WaitReasons(nil)[0])
 }
 
 func TestFounding_MemberHelpsAbortButNeverPromises(t *testing.T) {

@@ -139,7 +139,9 @@ func (d *discovery) waitReasons() condition.List {
 	if d.roll == nil || d.roll.pending() == 0 {
 		return nil
 	}
-	return condition.FoundingRollCall.New("total", len(d.roll.entries), "pending", d.roll.pending()).List()
+	return condition.TypeSiteForming.Pending("{pending} of the {total} nodes that were invited to bootstrap the site have not "+
+		"responded yet. Nodes that do not respond will be left out.",
+		"total", len(d.roll.entries), "pending", d.roll.pending()).List()
 }
 
 // rollCall holds the replies to this node's roll call.

@@ -16,7 +16,8 @@ func (m *machine) WaitReasons(blockers condition.List) condition.List {
 		return a.waitReasons()
 	}
 	if m.otherSite != "" {
-		return condition.FoundedWithoutNode.New("site", m.otherSite).List()
+		return condition.TypeJoinPending.Pending(
+			"Site {site} was bootstrapped without this node, which is waiting to be admitted.", "site", m.otherSite).List()
 	}
 	return slices.Concat(blockers, m.discovery.waitReasons())
 }
@@ -30,11 +31,14 @@ func (a *attempt) waitReasons() condition.List {
 		}
 		switch reason, refused := a.refusals[id]; {
 		case !a.node.alive[id]:
-			all = append(all, condition.PromiserUnreachable.New().About(id))
+			all = append(all, condition.TypeSiteForming.Pending("The node is unreachable and has not accepted the bootstrap "+
+				"proposal. The attempt will be aborted unless it comes back online.").About(id))
 		case refused: // the peer's text is only quoted; decodeMessage has sanitized and bounded it
-			all = append(all, condition.PromiseRefused.New("reason", reason).About(id))
+			all = append(all, condition.TypeSiteForming.Pending(
+				"The node rejected the bootstrap proposal with the reason \"{reason}\".", "reason", reason).About(id))
 		default:
-			all = append(all, condition.PromisePending.New().About(id))
+			all = append(all, condition.TypeSiteForming.Pending(
+				"The node has not accepted the bootstrap proposal yet.").About(id))
 		}
 	}
 	unreachable := a.node.unreachable(g.Masters)
@@ -43,9 +47,11 @@ func (a *attempt) waitReasons() condition.List {
 		all = append(all, condition.FoundingStalled.New(
 			"site", g.Site, "online", online, "total", len(g.Masters), "required", g.quorum(), "masters", unreachable))
 	case !a.node.alive[g.Proposer]:
-		all = append(all, condition.ProposerUnreachable.New().About(g.Proposer))
+		all = append(all, condition.TypeSiteForming.Pending("The node that proposed the bootstrap is unreachable. "+
+			"The other nodes will finish or abort the attempt.").About(g.Proposer))
 	case len(all) == 0:
-		all = append(all, condition.FoundingVotesPending.New("site", g.Site))
+		all = append(all, condition.TypeSiteForming.Pending("The initial masters are voting on the bootstrap of site {site}.",
+			"site", g.Site))
 	}
 	return all
 }

@@ -90,7 +90,9 @@ func (p *planner) superviseInit(epoch roles.Epoch, masters []roles.NodeID) {
 		return
 	}
 	if !gone && dead < FormationGracePeriod {
-		p.wait(epoch.Init, condition.InitMasterUnreachable.New("duration", dead, "timeout", FormationGracePeriod))
+		p.wait(epoch.Init, condition.TypeSiteForming.Pending("The master that initialises the cluster has been unreachable "+
+			"for {duration}. Another master will take over after {timeout}.",
+			"duration", dead, "timeout", FormationGracePeriod))
 		return
 	}
 	for _, id := range masters {

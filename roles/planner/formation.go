@@ -48,7 +48,8 @@ func (p *planner) planControlPlane() {
 	case formed:
 		p.wait("", condition.ControlPlaneDegraded.New("ready", ready, "total", wanted))
 	default:
-		p.wait("", condition.ControlPlaneForming.New("ready", ready, "total", wanted))
+		p.wait("", condition.TypeSiteForming.Pending("The control plane is forming: {ready} of {total} masters are Ready.",
+			"ready", ready, "total", wanted))
 	}
 }
 

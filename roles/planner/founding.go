@@ -93,9 +93,12 @@ func eligibleCandidates(candidates []Candidate) (eligible []Candidate, exclusion
 		sameAsNext := i+1 < len(sorted) && sorted[i+1].ID == c.ID
 		switch {
 		case c.Conflict, sameAsPrevious, sameAsNext:
-			exclusions = append(exclusions, condition.ConflictingNodeExcluded.New("name", c.displayName()))
+			exclusions = append(exclusions, condition.TypeIdentityConflict.Warning(
+				"{name} is excluded from the site bootstrap, because two running machines use its identity key.",
+				"name", c.displayName()))
 		case c.JoinOnly:
-			exclusions = append(exclusions, condition.JoinOnlyNodeExcluded.New("name", c.displayName()))
+			exclusions = append(exclusions, condition.TypeSiteForming.Pending(
+				"{name} is excluded from the site bootstrap, because it is join_only.", "name", c.displayName()))
 		default:
 			eligible = append(eligible, c)
 		}
@@ -108,7 +111,8 @@ func notFounderReason(self roles.NodeID, candidates []Candidate) condition.Condi
 		switch {
 		case c.ID != self:
 		case c.JoinOnly && !c.Conflict:
-			return condition.JoinOnly.New()
+			return condition.TypeSiteForming.Pending(
+				"The node is join_only, so it is waiting for other nodes to bootstrap a site.")
 		default:
 			return condition.IdentityConflict.New()
 		}
@@ -142,10 +146,12 @@ func chooseMasters(policy roles.Policy, eligible []Candidate) ([]Candidate, cond
 	}
 	names := roles.JoinNames(displayNames(masters))
 	if !policy.Auto {
-		return nil, condition.TooFewStaticMasters.New(
+		return nil, condition.TypeSiteForming.Pending("Only {eligible} of {required} required masters are present ({names}). "+
+			"The other nodes do not have the static role master, and p2p.auto.enable is false. Nodes present: {present}.",
 			"required", policy.MasterCount(), "eligible", len(masters), "names", names, "present", len(eligible))
 	}
-	return nil, condition.TooFewMasters.New(
+	return nil, condition.TypeSiteForming.Pending("Only {eligible} of {required} required masters are present ({names}). "+
+		"The other nodes have the static role worker. Nodes present: {present}.",
 		"required", policy.MasterCount(), "eligible", len(masters), "names", names, "present", len(eligible))
 }
 

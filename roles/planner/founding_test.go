@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -118,7 +119,7 @@ func TestPlanFounding_ReportsBlockers(t *testing.T) {
 			[]Candidate{node("a", nil), node("12D3KooWbbbb2222", nil), node("12D3KooWbbbb2222", nil)},
 			condition.List{
 				condition.TooFewNodes.New("required", 2, "minimum", 2, "masters", 1, "names", "kairos (a)", "missing", 1),
-				condition.ConflictingNodeExcluded.New("name", "kairos (…bbbb2222)"),
+				condition.TypeIdentityConflict.Warning("excluded", "name", "kairos (…bbbb2222)"),
 			},
 		},
 		"impossible policy": {
@@ -147,7 +148,7 @@ func TestPlanFounding_ReportsBlockers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			founding, reasons := PlanFounding("a", test.candidates)
-			require.Equal(t, test.want, reasons)
+			conditiontest.MatchAll(t, test.want, reasons)
 			require.Zero(t, founding)
 		})
 	}

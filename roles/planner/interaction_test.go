@@ -351,7 +351,7 @@ func describe(c condition.Condition) string {
 	if c.IsZero() {
 		return ""
 	}
-	return fmt.Sprintf("[%s] %s", c.Code, c.Report(nil))
+	return fmt.Sprintf("[%s] %s", c.Name(), c.Report(nil))
 }
 
 func orDash(s string) string {

@@ -49,7 +49,9 @@ func (p masterSlot) assessLoss() (*roles.Replacement, condition.List) {
 	case p.restartingPeer() != "":
 		return nil, append(blocked, condition.MasterRebooting.New("master", p.restartingPeer()))
 	case dead < after && successor == "" && p.canStayOpen():
-		scheduled := append(condition.DemotionScheduled.New("timeout", after).List(), p.workerBlockers()...)
+		scheduled := append(condition.TypeRoleChangeBlocked.Warning("No online worker can replace the master. "+
+			"After {timeout}, the other becomes the only master, and needs no witness.",
+			"timeout", after).List(), p.workerBlockers()...)
 		return nil, append(condition.NodeUnreachable.New("duration", dead).List(), scheduled...)
 	case dead < after && successor == "":
 		return nil, append(condition.NodeUnreachable.New("duration", dead).List(), p.noSuccessorReasons()...)
@@ -120,7 +122,8 @@ func (p masterSlot) etcdBlocker() condition.Condition {
 	case !h.EtcdDead:
 		return condition.EtcdMemberReachable.New()
 	case deadFor < after && p.State.IsFormed():
-		return condition.EtcdLossUnconfirmed.New("duration", deadFor, "timeout", after)
+		return condition.TypeRoleChangeBlocked.Pending("The etcd members on all other online masters have reported the node "+
+			"unreachable for {duration}. {timeout} is required.", "duration", deadFor, "timeout", after)
 	}
 	return condition.Condition{}
 }
@@ -139,7 +142,7 @@ func (p masterSlot) ledgerQuorumBlocker() condition.Condition {
 	switch {
 	case p.lacksVote(p.holder):
 	case len(masters) == 2 && slices.ContainsFunc(masters, p.lacksVote):
-		return condition.LastVoter.New()
+		return condition.TypeRoleChangeBlocked.Pending("The other master is not a ledger voter yet.")
 	case others < (len(masters)-1+tiebreaker)/2+1:
 		return condition.RemovalLosesQuorum.New("online", others-tiebreaker, "total", len(masters)-1)
 	case all < (len(masters)+tiebreaker)/2+1:
@@ -175,11 +178,15 @@ func (p masterSlot) removalBlocker(requested bool) condition.Condition {
 	// The departing master stops K3s first, so the other etcd members must have quorum to remove it.
 	switch {
 	case requested && serving == 0 && p.otherVoter(true) != "":
-		return condition.EtcdSurvivorPending.New("other", p.otherVoter(true), "timeout", lossTimeout(p.State))
+		return condition.TypeRoleChangeBlocked.Pending("The node and {@other} were the only etcd members. "+
+			"The other master will continue alone once the node has been unreachable for {timeout}.",
+			"other", p.otherVoter(true), "timeout", lossTimeout(p.State))
 	case serving == 0:
 		return condition.LastEtcdCopy.New()
 	case p.Health[p.holder].EtcdMember != "" && serving < members/2+1:
-		return condition.RemovalLosesEtcdQuorum.New("serving", serving, "total", members)
+		return condition.TypeRoleChangeBlocked.Warning(
+			"Without the node, {serving} of {total} etcd members respond, which is not a quorum.",
+			"serving", serving, "total", members)
 	}
 	return condition.Condition{}
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -81,11 +82,11 @@ func TestPlanner_ReportsConditionForEachRefusal(t *testing.T) {
 				in.State.Members[4].StaticRole = roles.Master
 				in.State.Members[2].Removed = true
 			}, "n",
-			condition.StaticMasterAwaitsInit.New(),
+			condition.TypeSiteForming.Pending("p2p.role"),
 		},
 		"worker told to be a master": {
 			func(in *roles.Input) { in.State.Members[3].StaticRole = roles.Master }, "w",
-			condition.StaticMasterStandby.New(),
+			condition.TypeConfigDrift.Warning("promoted first"),
 		},
 		"worker told to be a master where roles stay": {
 			func(in *roles.Input) {
@@ -151,12 +152,12 @@ func TestPlanner_ReportsConditionForEachRefusal(t *testing.T) {
 			in.State.Members = append(in.State.Members, roles.Member{ID: "n", Hostname: "n", JoinIndex: 2})
 			test.prepare(&in)
 			plan := Next(in)
-			require.Contains(t, plan.Waiting, test.want.About(string(test.id)))
+			require.True(t, conditiontest.Has(plan.Waiting, test.want.About(string(test.id))), plan.Waiting)
 			if in.State.CAHash() != "" {
-				require.Contains(t, plan.Waiting, condition.ControlPlaneForming.New("ready", 0, "total", 3))
+				require.True(t, conditiontest.Has(plan.Waiting, condition.TypeSiteForming.Pending("is forming", "ready", 0, "total", 3)))
 			}
 			if test.id != "" {
-				require.Contains(t, Explain(in, test.id), test.want)
+				require.True(t, conditiontest.Has(Explain(in, test.id), test.want))
 			}
 		})
 	}
@@ -241,9 +242,9 @@ func TestCanStart_ReportsMissingDecision(t *testing.T) {
 		"no epoch":   {func(s *roles.State) { s.Epoch = nil }, "a", condition.EpochPending.New()},
 		"no Kubernetes": {
 			func(s *roles.State) { s.Policy.Kubernetes = false }, "a",
-			condition.KubernetesDisabled.New(),
+			condition.TypeKubernetesNotReady.Warning("disabled"),
 		},
-		"no CA hash":  {nil, "w", condition.ClusterInitPending.New("master", "a", "epoch", 1)},
+		"no CA hash":  {nil, "w", condition.TypeSiteForming.Pending("CA hash", "master", "a", "epoch", 1)},
 		"init master": {nil, "a", condition.Condition{}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -252,7 +253,7 @@ func TestCanStart_ReportsMissingDecision(t *testing.T) {
 				test.prepare(&s)
 			}
 			may, reason := roles.CanStart(s, test.id)
-			require.Equal(t, test.want, reason)
+			conditiontest.Match(t, test.want, reason)
 			require.Equal(t, test.want.IsZero(), may)
 			if !may && test.id == "x" {
 				require.Equal(t, reason.List(), Explain(roles.Input{State: s, Self: "a"}, test.id))

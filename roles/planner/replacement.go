@@ -128,7 +128,9 @@ func (p *planner) planSurplus() {
 		return
 	}
 	if blockers := RequestBlockers(p.Input, last, roles.RequestRemove); len(blockers) > 0 {
-		p.wait(last, append(condition.DemotionBlocked.New("reason", reason).List(), blockers...)...)
+		p.wait(last, append(condition.TypeRoleChangeBlocked.Warning(
+			"The master should become a worker, because {reason}, but the demotion is blocked.",
+			"reason", reason).List(), blockers...)...)
 		return
 	}
 	p.decide(roles.OpenReplacement{Replacement: roles.Replacement{

@@ -19,7 +19,8 @@ func (p *planner) planRequest(id roles.NodeID) {
 		return
 	}
 	if blockers := RequestBlockers(p.Input, id, request); len(blockers) > 0 {
-		p.wait(id, append(condition.RequestBlocked.New("request", request).List(), blockers...)...)
+		p.wait(id, append(condition.TypeRoleChangeBlocked.Warning("The {request} request for the node is blocked.",
+			"request", request).List(), blockers...)...)
 		return
 	}
 	if r := p.State.Replacement; r != nil && (r.Step != roles.StepJoin || r.Successor != id) {
@@ -54,9 +55,10 @@ func RequestBlockers(in roles.Input, id roles.NodeID, request roles.Request) con
 	case !holds:
 		return nil
 	case len(slotHolders(s)) == 1:
-		return condition.LastMaster.New().List()
+		return condition.TypeRoleChangeBlocked.Warning(
+			"The node is the only master, so the cluster would be lost with it.").List()
 	case p.isInitialising():
-		return condition.InitMasterBusy.New().List()
+		return condition.TypeRoleChangeBlocked.Pending("The node is initialising the cluster.").List()
 	case !p.removalBlocker(true).IsZero():
 		return p.removalBlocker(true).List()
 	case !in.IsAlive(id) && p.canStayOpen(), !in.Health[id].EtcdServing && p.survivor(true) != "":

@@ -92,7 +92,8 @@ func (p *planner) planRole(m roles.Member, masters []roles.NodeID, init roles.No
 // planEtcdMigration lets other masters join the only one once K3s has migrated its datastore from SQLite to etcd.
 func (p *planner) planEtcdMigration(id roles.NodeID) {
 	if p.State.IsMigratingToEtcd() && !p.Health[id].EtcdServing {
-		p.wait(id, condition.EtcdMigrationPending.New())
+		p.wait(id, condition.TypeRoleChanging.Pending("Other masters can join once this master has migrated its datastore "+
+			"from SQLite to etcd. The migration restarts K3s, so it is waiting for the restart lease."))
 		return
 	}
 	p.decide(roles.AssignRole{
@@ -133,7 +134,8 @@ func staticMasterBlockers(in roles.Input, m roles.Member, masters []roles.NodeID
 	s := in.State
 	switch isWorker := s.Roles[m.ID] == roles.Worker; {
 	case isWorker && s.Policy.DynamicRoles && s.Policy.HA:
-		return condition.StaticMasterStandby.New().List()
+		return condition.TypeConfigDrift.Warning("The node has p2p.role set to master, but is a worker. " +
+			"It will be promoted first when the site needs another master.").List()
 	case isWorker:
 		return condition.RoleChangeRequiresReset.New(
 			"role", roles.Worker, "wanted", m.StaticRole, "reason", "static role").List()
@@ -143,7 +145,8 @@ func staticMasterBlockers(in roles.Input, m roles.Member, masters []roles.NodeID
 	case !isEligible(in, m):
 		return append(condition.MasterSlotUnfilled.New().List(), promotionBlockers(in, m)...)
 	case s.Policy.Kubernetes && s.CAHash() == "":
-		return condition.StaticMasterAwaitsInit.New().List()
+		return condition.TypeSiteForming.Pending(
+			"The node has p2p.role set to master. It will become a master once the cluster is initialised.").List()
 	}
 	return nil
 }

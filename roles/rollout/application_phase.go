@@ -71,7 +71,8 @@ func (s *Input) trialBlocker() condition.List {
 		case s.awaitsApplication(m):
 			return s.notStaged(m)
 		case step == Waiting && !s.isOverdueWorker(m.ID), step == Staging && isFetchingOS:
-			return condition.ApplicationAwaitsOS.New("node", m.ID).List()
+			return condition.TypeRolloutProgressing.Pending("The application is installed after {@node} has upgraded its OS.",
+				"node", m.ID).List()
 		case step == Skipped:
 			_, skipReason := s.desiredImage(m)
 			isQuarantined = isQuarantined || skipReason.Has(condition.TargetQuarantined)
@@ -111,7 +112,8 @@ func (s *Input) isOSNew() bool {
 }
 
 func (s *Input) notStaged(m *Machine) condition.List {
-	waiting := condition.ApplicationNotStaged.New("node", m.ID, "version", s.State.Target.Application.Version)
+	waiting := condition.TypeRolloutProgressing.Pending("Waiting for {@node} to stage application {version}.",
+		"node", m.ID, "version", s.State.Target.Application.Version)
 	return append(waiting.List(), m.cause(m.ApplicationProblem)...)
 }
 
@@ -141,7 +143,8 @@ func (s *Input) applicationPhase() (Phase, condition.List) {
 	switch {
 	case s.State.Target.Application.IsZero():
 	case s.WithoutKubernetes:
-		return PhaseDone, condition.ApplicationNeedsKubernetes.New().List()
+		return PhaseDone, condition.TypeApplicationDegraded.Warning(
+			"The application is staged but not installed, because the site runs no Kubernetes.").List()
 	case s.needsTrial() && s.trialBlocker().Has(condition.ApplicationLacksOS):
 		return PhaseHalted, s.trialBlocker()
 	case s.needsTrial():

@@ -12,7 +12,7 @@ func (s *Input) desiredImage(m *Machine) (image Image, skipReason condition.List
 	case m.Running.Digest == "" && !target.Application.IsZero() && !target.HasOS():
 		return m.Running, nil
 	case m.Running.Digest == "":
-		return m.Running, condition.UpgradeNeedsOSImage.New().List()
+		return m.Running, condition.TypeUpgradeSkipped.Pending("The node does not run from an OS image.").List()
 	case held:
 		return m.Running, append(condition.NodeHeld.New("node", m.ID).List(), hold.conditions()...)
 	case s.violatesSkew(m):
@@ -22,7 +22,7 @@ func (s *Input) desiredImage(m *Machine) (image Image, skipReason condition.List
 	case s.State.Undo && (!s.State.undoesOS(m) || !target.Matches(m.Running.Digest)):
 		return m.Running, nil
 	case s.State.Undo && m.Previous.Digest == "":
-		return m.Running, condition.NoRollbackImage.New().List()
+		return m.Running, condition.TypeUpgradeSkipped.Warning("The node has no other good image to roll back to.").List()
 	case s.State.Undo:
 		image = m.Previous
 	case target.Matches(m.Running.Digest):
@@ -31,7 +31,8 @@ func (s *Input) desiredImage(m *Machine) (image Image, skipReason condition.List
 		image, supported = s.matchingImage(s.masters().intermediateFor(m, *target), m)
 	}
 	if !supported {
-		return m.Running, condition.TargetLacksArchitecture.New("image", image.Version, "platform", m.Platform).List()
+		return m.Running, condition.TypeUpgradeSkipped.Warning("{image} has no build for the node's architecture ({platform}).",
+			"image", image.Version, "platform", m.Platform).List()
 	}
 	if downgrade := k3sDowngrade(m.Running.K3s, image.K3s); m.Master && !downgrade.IsZero() {
 		return m.Running, downgrade.List() // even for an undo

@@ -137,7 +137,8 @@ func (r restart) checkQuorum() condition.List {
 		case !o.Alive:
 			return condition.WaitingForOfflineMaster.New("node", o.ID).List()
 		case o.HealthyFor == 0 && (!o.Serving || !r.mayRepair(o)):
-			return condition.List{condition.WaitingForUnhealthyMaster.New("node", o.ID), o.unhealthyCause().About(o.ID)}
+			return condition.List{condition.TypeRolloutProgressing.Pending("Waiting for master {@node} to become healthy.",
+				"node", o.ID), o.unhealthyCause().About(o.ID)}
 		}
 	}
 	return nil

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 )
 
 // This test compares upgrading one machine at a time with upgrading 10% of the workers at once.
@@ -157,7 +158,8 @@ func TestStaging_ProceedsOnUnhealthyMaster(t *testing.T) {
 	require.Empty(t, report.Conditions)
 	require.Equal(t, Progress{ID: m.ID, Step: Staging, Image: s.State.Target}, report.Machines[0])
 	m.Problem = reported("the disk is full")
-	require.Equal(t, condition.List{condition.MasterNotStaged.New("node", "m1", "image", "v2"), m.Problem.About("m1")},
+	conditiontest.MatchAll(t, condition.List{condition.TypeUpdateUnavailable.Warning("has staged", "node", "m1", "image", "v2"),
+		m.Problem.About("m1")},
 		Status(s.Input).Conditions)
 }
 
@@ -168,7 +170,8 @@ func TestProgress_ReportsWhetherANodeIsHeld(t *testing.T) {
 		Hold{"w1", HoldInfo{Reason: byUser("spare"), Until: s.Now.Add(time.Hour)}})
 	held, skipped := MachineProgress(s.Input, "w1"), MachineProgress(s.Input, "w2")
 	require.True(t, held.Held)
-	require.Equal(t, []condition.Code{condition.NodeHeld, condition.PausedByUser, condition.HoldExpires}, held.Conditions.Codes())
+	conditiontest.MatchAll(t, condition.List{condition.NodeHeld.New(), condition.PausedByUser.New(), condition.TypeUpgradeSkipped.Pending("hold ends")},
+		held.Conditions)
 	require.Equal(t, Skipped, skipped.Step)
 	require.False(t, skipped.Held)
 	s.Now = s.Now.Add(time.Hour)

@@ -103,7 +103,8 @@ func Status(s Input) Report {
 	switch {
 	case !s.State.Undo, report.Conditions != nil:
 	case rollingBack:
-		report.Conditions = append(condition.RolloutRollingBack.New().List(), s.State.HaltReason...)
+		report.Conditions = append(condition.TypeRolloutProgressing.Pending(
+			"All upgraded nodes are rolling back to their previous image.").List(), s.State.HaltReason...)
 	default:
 		report.Conditions = condition.RolloutUndone.New().List()
 	}
@@ -130,7 +131,8 @@ func (s *Input) needsCanary(m *Machine) bool {
 func (s *Input) stagingBlocker() condition.List {
 	for _, m := range s.masters() {
 		if step, image := s.step(m); step == Staging && !m.Problem.IsZero() {
-			return append(condition.MasterNotStaged.New("node", m.ID, "image", image.Version).List(), m.cause(m.Problem)...)
+			return append(condition.TypeUpdateUnavailable.Warning("No node reboots until master {@node} has staged {image}.",
+				"node", m.ID, "image", image.Version).List(), m.cause(m.Problem)...)
 		}
 		if s.lacksApplication(m) && !m.ApplicationProblem.IsZero() {
 			return s.notStaged(m)
@@ -144,7 +146,8 @@ func MachineProgress(s Input, id string) Progress {
 	if m := s.machine(id); m != nil {
 		return s.progress(m)
 	}
-	return Progress{ID: id, Step: Skipped, Conditions: condition.UpgradeNeedsMembership.New().List()}
+	return Progress{ID: id, Step: Skipped, Conditions: condition.TypeUpgradeSkipped.Pending(
+		"The node is not a member of this site.").List()}
 }
 
 func (s *Input) progress(m *Machine) Progress {
@@ -193,30 +196,34 @@ func (s *Input) explain(m *Machine, step Step, image Image) condition.List {
 		if reason := s.upgradeOf(m, image).waitReason(); reason != nil {
 			return reason
 		}
-		return condition.UpgradeQueued.New().List()
+		return condition.TypeRolloutProgressing.Pending("The node is next.").List()
 	case Restarting:
 		switch {
 		case !m.Alive:
-			return condition.UpgradeRebooting.New().List()
+			return condition.TypeRolloutProgressing.Pending("The node has not returned from its reboot yet.").List()
 		case m.HealthyFor > 0 && m.Running.Digest == image.Digest:
-			return condition.UpgradeRebooted.New().List()
+			return condition.TypeRolloutProgressing.Pending("The node has just returned from its reboot.").List()
 		case m.HealthyFor > 0 && !m.RollbackReason.IsZero() && m.needsDownload(image): // before the reboot it is staged
-			return condition.UpgradeRolledBack.New().List()
+			return condition.TypeRolloutProgressing.Pending(
+				"The node has rolled back, and is checking the health of its previous image.").List()
 		case m.HealthyFor > 0:
-			return condition.UpgradeAboutToReboot.New().List()
+			return condition.TypeRolloutProgressing.Pending("The node is about to reboot.").List()
 		}
 		return condition.List{condition.UpgradeNotHealthy.New(), m.unhealthyCause()}
 	case Draining:
 		return append(m.Problem.List(), s.Workloads.Wait.List()...)
 	case Soaking:
-		return condition.First(s.Workloads.Wait, condition.UpgradeSoaking.New("duration", s.Strategy.Soak)).List()
+		return condition.First(s.Workloads.Wait, condition.TypeRolloutProgressing.Pending(
+			"The node must stay healthy for {duration}.", "duration", s.Strategy.Soak)).List()
 	case CatchingUp:
-		return condition.UpgradeCatchingUp.New("minor", m.Running.K3s.Minor).List()
+		return condition.TypeRolloutProgressing.Pending("The node's K3s 1.{minor} is incompatible with the masters, "+
+			"so it will upgrade to their image before it starts K3s.", "minor", m.Running.K3s.Minor).List()
 	case Skipped:
 		_, skipReason := s.desiredImage(m)
 		return skipReason
 	case Offline:
-		return condition.UpgradeDeferred.New().List()
+		return condition.TypeRolloutProgressing.Pending(
+			"The node is unreachable. It will be upgraded when it is back online.").List()
 	case Done:
 		if m.HealthyFor == 0 {
 			return condition.List{condition.UpgradeNotHealthy.New(), m.unhealthyCause()}
@@ -237,5 +244,6 @@ func (h HoldInfo) conditions() condition.List {
 	if h.Until.IsZero() {
 		return h.Reason
 	}
-	return append(slices.Clip(h.Reason), condition.HoldExpires.New("time", h.Until.Format(displayTimeLayout)))
+	return append(slices.Clip(h.Reason), condition.TypeUpgradeSkipped.Pending("The hold ends on {time}.",
+		"time", h.Until.Format(displayTimeLayout)))
 }

@@ -4,9 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/require"
-
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 )
 
 func TestMachineProgress_DistinguishesRollbackFromPendingReboot(t *testing.T) {
@@ -15,11 +14,11 @@ func TestMachineProgress_DistinguishesRollbackFromPendingReboot(t *testing.T) {
 	for name, tt := range map[string]struct {
 		staged   string
 		rollback condition.Condition
-		want     condition.Code
+		want     condition.Condition
 	}{
-		"before the reboot":         {staged: "v2", want: condition.UpgradeAboutToReboot},
-		"after the rollback":        {rollback: fallback, want: condition.UpgradeRolledBack},
-		"after an earlier rollback": {staged: "v2", rollback: fallback, want: condition.UpgradeAboutToReboot},
+		"before the reboot":         {staged: "v2", want: condition.TypeRolloutProgressing.Pending("about to reboot")},
+		"after the rollback":        {rollback: fallback, want: condition.TypeRolloutProgressing.Pending("has rolled back")},
+		"after an earlier rollback": {staged: "v2", rollback: fallback, want: condition.TypeRolloutProgressing.Pending("about to reboot")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			in := Input{
@@ -30,7 +29,7 @@ func TestMachineProgress_DistinguishesRollbackFromPendingReboot(t *testing.T) {
 					Staged: tt.staged, RollbackReason: tt.rollback,
 				}},
 			}
-			require.Equal(t, tt.want.New().List(), MachineProgress(in, "w1").Conditions)
+			conditiontest.MatchAll(t, tt.want.List(), MachineProgress(in, "w1").Conditions)
 		})
 	}
 }

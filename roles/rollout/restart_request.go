@@ -64,7 +64,7 @@ func (s *Input) waitingForHolder(id string, lease Lease) condition.Condition {
 	case lease.Kind == KindK3sRestart && lease.Started:
 		return condition.WaitingForK3sRecovery.New("node", id)
 	case lease.Kind == KindK3sRestart:
-		return condition.WaitingForK3sRestart.New("node", id)
+		return condition.TypeRestartPending.Pending("Waiting for K3s on {@node} to restart.", "node", id)
 	case lease.Started && !online:
 		return condition.WaitingForOfflineNode.New("node", id)
 	case lease.Kind == KindConfiguration:

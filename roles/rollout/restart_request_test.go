@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 )
 
 // testSite returns a healthy site with three masters and two workers. m1 is the coordinator.
@@ -56,7 +57,7 @@ func failed(s *Input)                   { s.State.Failures = []Failure{{Reboot("
 
 var (
 	none      condition.Condition
-	replacing = condition.WaitingForReplacement.New("node", "m2", "reason", "lost")
+	replacing = condition.TypeRestartPending.Pending("is replaced", "node", "m2", "reason", "lost")
 )
 
 func waitingFor(code condition.Code, node string) condition.Condition { return code.New("node", node) }
@@ -140,7 +141,7 @@ func TestRestartRequest_IsGrantedIfNodeCanBeSpared(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			require.Equal(t, c.want, describeNext(c.site))
-			require.Equal(t, c.why, RequestWaitReason(c.site, "w2"))
+			conditiontest.Match(t, c.why, RequestWaitReason(c.site, "w2"))
 		})
 	}
 }
@@ -155,7 +156,8 @@ func TestRestartRequest_UnhealthyMasterGetsConfiguration(t *testing.T) {
 	s.machine("m3").Alive = false
 	require.Empty(t, describeNext(s), "it would cost the majority")
 	s = testSite(withMachine("m2", unhealthy), withMachine("m3", wants))
-	require.Equal(t, waitingFor(condition.WaitingForUnhealthyMaster, "m2"), RequestWaitReason(s, "m3"), "m3 itself is healthy")
+	conditiontest.Match(t, condition.TypeRolloutProgressing.Pending("become healthy", "node", "m2"),
+		RequestWaitReason(s, "m3"), "m3 itself is healthy")
 }
 
 func TestRestartRequest_RanksLastAfterUnusedLease(t *testing.T) {
@@ -173,12 +175,16 @@ func TestRestartRequest_RanksLastAfterUnusedLease(t *testing.T) {
 
 // Masters are the voters of the ledger and the members of etcd.
 func TestRestartRequest_NeverLosesQuorum(t *testing.T) {
-	for code, fault := range map[condition.Code]func(*Machine){
-		condition.WaitingForOfflineMaster: dead, condition.WaitingForUnhealthyMaster: unhealthy,
+	for _, c := range []struct {
+		fault func(*Machine)
+		why   condition.Condition
+	}{
+		{dead, waitingFor(condition.WaitingForOfflineMaster, "m2")},
+		{unhealthy, condition.TypeRolloutProgressing.Pending("become healthy", "node", "m2")},
 	} {
-		s := testSite(withMachine("m1", requestsReboot), withMachine("m2", fault), withMachine("m3", requestsReboot))
+		s := testSite(withMachine("m1", requestsReboot), withMachine("m2", c.fault), withMachine("m3", requestsReboot))
 		require.Empty(t, describeNext(s))
-		require.Equal(t, waitingFor(code, "m2"), RequestWaitReason(s, "m1"))
+		conditiontest.Match(t, c.why, RequestWaitReason(s, "m1"))
 		requestsReboot(s.machine("w2"))
 		require.Equal(t, "W2 acquired a lease to reboot", describeNext(s), "it votes on nothing")
 	}
@@ -201,7 +207,7 @@ func TestK3sRestart_RunsOnOneMasterAtATime(t *testing.T) {
 		},
 		{
 			"one master is unhealthy", testSite(withMachine("m1", unhealthy), withMachine("m2", requestsK3sRestart), withMachine("m3", requestsK3sRestart)), "",
-			waitingFor(condition.WaitingForUnhealthyMaster, "m1"),
+			condition.TypeRolloutProgressing.Pending("become healthy", "node", "m1"),
 		},
 		{"during a replacement", testSite(withMachine("m3", requestsK3sRestart), replaced), "", replacing},
 		{"the next one waits", testSite(begun, withMachine("m2", unhealthy), withMachine("m3", requestsK3sRestart)), "", notHealthy},
@@ -222,7 +228,7 @@ func TestK3sRestart_RunsOnOneMasterAtATime(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			require.Equal(t, c.want, describeNext(c.site))
-			require.Equal(t, c.why, RequestWaitReason(c.site, "m3"))
+			conditiontest.Match(t, c.why, RequestWaitReason(c.site, "m3"))
 		})
 	}
 }
@@ -272,7 +278,7 @@ func TestUpgradeLease_WaitsForRequestedRestart(t *testing.T) {
 	s := testSite(target, withMachine("m2", requestsK3sRestart))
 	require.Equal(t, "M2 acquired a lease to restart K3s", describeNext(s))
 	s.State = Apply(s.State, Next(s)...)
-	require.Equal(t, waitingFor(condition.WaitingForK3sRestart, "m2").List(), MachineProgress(s, "w1").Conditions)
+	conditiontest.MatchAll(t, condition.TypeRestartPending.Pending("K3s on", "node", "m2").List(), MachineProgress(s, "w1").Conditions)
 	require.True(t, s.State.IsAboutRequest(ReleaseLease{"m2"}))
 	s.State = Apply(s.State, ReleaseLease{"m2"})
 	s.machine("m2").Request = RestartRequest{}

@@ -233,7 +233,7 @@ func (s *simulation) tickNode(node *simNode) {
 	case step == Staging && !s.registry:
 		node.Problem, node.works = condition.RegistryUnreachable.New("image", image.Version, "error", "timeout"), 0
 	case step == Draining && node.stuck:
-		node.Problem = condition.DrainFailed.New("error", "connection refused")
+		node.Problem = condition.TypeRestartPending.Pending("The node's pods could not be evicted: {error}.", "error", "connection refused")
 	case step == Staging && node.works >= fetchMinutes && slices.Contains(s.incompatible[image.Digest], node.Model):
 		node.Rejected, node.Problem = image.Digest, condition.ImageContractViolated.New("violations", "/bin/sh is missing")
 	case step == Staging && node.works >= fetchMinutes:

@@ -17,13 +17,14 @@ func (r restart) checkRollout() condition.List {
 		return append(condition.RolloutPaused.New().List(), pause.conditions()...)
 	case r.State.Undo:
 	case r.IsReleaseDue():
-		return condition.WaitingForRelease.New().List()
+		return condition.TypeRolloutProgressing.Pending(
+			"The site's configuration names another release, which is not resolved yet.").List()
 	case r.State.IsHalted():
 		return condition.RolloutHalted.New().List()
 	case r.State.isHeldByPublisher():
 		return r.State.Followed.HoldReason.List()
 	case !r.State.Staged:
-		return condition.WaitingForStaging.New().List()
+		return condition.TypeRolloutProgressing.Pending("Waiting for all nodes to stage the image.").List()
 	}
 	return nil
 }
@@ -42,7 +43,8 @@ func (r restart) checkVersionSkew() condition.List {
 		if o.Running.Digest == "" {
 			return condition.WaitingForHostK3s.New("node", o.ID, "version", required).List()
 		}
-		return condition.WaitingForMasterK3s.New("node", o.ID, "version", required).List()
+		return condition.TypeRolloutProgressing.Pending("Waiting for master {@node} to run K3s {version}.",
+			"node", o.ID, "version", required).List()
 	}
 	return nil
 }
@@ -79,9 +81,12 @@ func (r restart) checkCanary() condition.List {
 			continue
 		}
 		if leased && lease.Subject.ID != r.image.Digest {
-			return condition.WaitingForEarlierUpgrade.New("node", o.ID, "image", r.image.Version).List()
+			return condition.TypeRolloutProgressing.Pending(
+				"Waiting for {@node} to finish an earlier upgrade before any node tries {image}.",
+				"node", o.ID, "image", r.image.Version).List()
 		}
-		return condition.WaitingForCanary.New("node", o.ID, "image", r.image.Version).List()
+		return condition.TypeRolloutProgressing.Pending("Waiting for {@node} to try {image} first.",
+			"node", o.ID, "image", r.image.Version).List()
 	}
 	return nil
 }
@@ -122,7 +127,8 @@ func (r restart) checkMaxUnavailable() condition.List {
 	if unavailable < r.Strategy.MaxUnavailable.resolve(workers) {
 		return nil
 	}
-	return condition.MaxUnavailableReached.New("unavailable", unavailable, "workers", workers).List()
+	return condition.TypeRolloutProgressing.Pending("{unavailable} of {workers} workers are unavailable, which is the limit.",
+		"unavailable", unavailable, "workers", workers).List()
 }
 
 // queue returns the machines in upgrade order. Each platform has its own canary, and canaries come first. Workers are

@@ -337,7 +337,7 @@ func MidRollout() *Site {
 		reason  condition.List
 	}{
 		{"v7", rollout.Waiting, blocked},
-		{"v7", rollout.Offline, condition.UpgradeDeferred.New().List()},
+		{"v7", rollout.Offline, condition.TypeRolloutProgressing.Pending("The node is unreachable. It will be upgraded when it is back online.").List()},
 		{"v8", rollout.Done, nil},
 		{"v8", rollout.Done, nil},
 		{"v7", rollout.Waiting, condition.WaitingForMasterUpgrade.New("node", "kiosk-1").List()},
@@ -354,7 +354,7 @@ func MidRollout() *Site {
 	s.Config.Revision = &roles.Revision{Number: 4, Digest: "31d051d07a5c", Author: "anna", CreatedAt: time.Now().Add(-2 * time.Minute)}
 	for i, now := range []api.ConfigurationMachine{
 		{Step: api.ConfigurationApplied},
-		{Step: api.ConfigurationOffline, Conditions: condition.ConfigDeferred.New().List().Explain(nil)},
+		{Step: api.ConfigurationOffline, Conditions: condition.TypeRolloutProgressing.Pending("The node will apply the configuration when it is back online.").List().Explain(nil)},
 		{Step: api.ConfigurationApplied},
 		{Step: api.ConfigurationApplied},
 		{Step: api.ConfigurationTesting, RestartScope: "k3s"},

@@ -277,7 +277,8 @@ func (c *Controller) advanceTrial(
 	a := &c.attempt
 	if !a.isChecked {
 		if time.Since(a.began) < a.deadline && c.awaitsAddons(ctx, s) {
-			return condition.WaitingForAddons.New().List(), nil
+			return condition.TypeRolloutProgressing.Pending(
+				"Waiting for K3s's add-ons, such as CoreDNS and Traefik, to become ready.").List(), nil
 		}
 		if reason, err := c.check(ctx, a.charts); err != nil {
 			return nil, err
@@ -334,7 +335,9 @@ func (c *Controller) apply(ctx context.Context, s *site.Snapshot, chart chart) (
 	a := &c.attempt
 	progress := condition.ChartApplying.New("chart", chart.Name, "version", a.assessor.version)
 	if chart.isRemoval {
-		progress = condition.ChartUninstalling.New("chart", chart.Name, "version", a.assessor.version)
+		progress = condition.TypeRolloutProgressing.Pending(
+			"The release {chart}, which is not part of {version}, is being uninstalled.",
+			"chart", chart.Name, "version", a.assessor.version)
 	}
 	a.nextStep = time.Time{}
 	defer c.Changed()

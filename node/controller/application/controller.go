@@ -84,7 +84,8 @@ type Bundles interface {
 func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	conditions, err := c.reconcile(ctx, s)
 	if errors.Is(err, member.ErrValuesPending) {
-		conditions, err = condition.ApplicationAwaitsValues.New().List(), nil
+		conditions, err = condition.TypeRolloutProgressing.Pending(
+			"The application is not applied until the coordinator can decrypt the site's values.").List(), nil
 	}
 	progress := condition.First(conditions...)
 	if err != nil {
@@ -128,7 +129,9 @@ func (c *Controller) reconcile(ctx context.Context, s *site.Snapshot) (condition
 	}
 	app, err := c.load(desired.Digest)
 	if err != nil {
-		return condition.ApplicationAwaitsBundle.New("version", desired.Version).List(), nil //nolint:nilerr // staging reports why
+		return condition.TypeRolloutProgressing.Pending(
+			"The coordinator cannot apply {version} until it has downloaded the bundle.",
+			"version", desired.Version).List(), nil //nolint:nilerr // staging reports why
 	}
 	if g := (goal{term: s.LeaderSince, epoch: s.State.Epoch.N, mode: desired.Mode, number: desired.Attempt}); g != c.attempt.goal {
 		values, err := c.Secrets.Values(s.View, desired.Values)

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade/bundle"
@@ -275,7 +276,7 @@ func TestController_LetsANewSiteInstallItsAddonsUntilTheDeadline(t *testing.T) {
 		r.begin("v1", fakeChart("till", "1"))
 		r.run(testDeadline)
 		require.Empty(t, cluster.takeApplied())
-		require.True(t, r.conditions.Has(condition.WaitingForAddons))
+		require.True(t, conditiontest.Has(r.conditions, condition.TypeRolloutProgressing.Pending("add-ons")))
 		r.requireInstalled("v1")
 	})
 }

@@ -99,11 +99,15 @@ func (a *assessor) assess(p policy, now time.Duration, o Observation) result {
 	case health == Healthy && a.healthy >= minHealthyDuration:
 		r.verdict = api.VerdictGood
 	case health == Healthy:
-		r.progress = condition.TrialStabilizing.New("elapsed", a.healthy, "required", minHealthyDuration)
+		r.progress = condition.TypeHealthCheckPending.Pending(
+			"The node has been healthy for {elapsed} of the required {required}.",
+			"elapsed", a.healthy, "required", minHealthyDuration)
 	case health == Unhealthy && used >= deadline:
 		r.verdict = api.VerdictBad
 	case health == Unhealthy:
-		r.progress = condition.TrialFailing.New("elapsed", used, "deadline", deadline)
+		r.progress = condition.TypeHealthCheckPending.Pending(
+			"The node is not healthy, and has used {elapsed} of its {deadline} deadline.",
+			"elapsed", used, "deadline", deadline)
 	case previousWorks && a.excused >= deadline:
 		r.verdict = api.VerdictBad
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -22,9 +23,9 @@ var healthyWorker = Observation{
 // Conditions that other packages contribute to an observation.
 var (
 	unreadableState = condition.LedgerRecordUnreadable.New("error", "unknown record")
-	blocked         = condition.KubeletAwaitsCompaction.New()
+	blocked         = condition.TypeKubernetesNotReady.Pending("compacting")
 	dnsLost         = condition.Condition{Code: condition.DNSResolutionLost}
-	notReady        = condition.Condition{Code: condition.KubeNodeNotReady}
+	notReady        = condition.TypeKubernetesNotReady.Pending("not Ready")
 )
 
 // assessImage returns the verdict under the policy for images.
@@ -44,74 +45,74 @@ func TestHealth_AttributesFailures(t *testing.T) {
 	for name, c := range map[string]struct {
 		Observation
 		want Health
-		why  condition.Code
+		why  condition.Condition
 	}{
-		"worker":        {healthyWorker, Healthy, condition.NodeHealthy},
-		"master":        {master, Healthy, condition.NodeHealthy},
-		"no site":       {Observation{}, Healthy, condition.AgentHealthy},
-		"no Kubernetes": {Observation{Member: true, Role: roles.Worker}, Healthy, condition.AgentHealthy},
-		"no role yet":   {Observation{Member: true, Kubernetes: true}, Healthy, condition.AgentHealthy},
+		"worker":        {healthyWorker, Healthy, condition.NodeHealthy.New()},
+		"master":        {master, Healthy, condition.NodeHealthy.New()},
+		"no site":       {Observation{}, Healthy, condition.TypeHealthCheckPending.Pending("agent is running")},
+		"no Kubernetes": {Observation{Member: true, Role: roles.Worker}, Healthy, condition.TypeHealthCheckPending.Pending("agent is running")},
+		"no role yet":   {Observation{Member: true, Kubernetes: true}, Healthy, condition.TypeHealthCheckPending.Pending("agent is running")},
 		"state": {
 			healthyWorker.with(func(o *Observation) { o.StateError = unreadableState }), Unhealthy,
-			condition.LedgerRecordUnreadable,
+			condition.LedgerRecordUnreadable.New(),
 		},
 		"mesh": {
-			healthyWorker.with(func(o *Observation) { o.Connected = false; dead(o) }), Inconclusive, condition.MeshAddressPending,
+			healthyWorker.with(func(o *Observation) { o.Connected = false; dead(o) }), Inconclusive, condition.TypeNodeStarting.Pending("mesh address"),
 		},
 		"may not start": {
-			healthyWorker.with(func(o *Observation) { o.BlockedReason = blocked; dead(o) }), Inconclusive, blocked.Code,
+			healthyWorker.with(func(o *Observation) { o.BlockedReason = blocked; dead(o) }), Inconclusive, blocked,
 		},
 		"no K3s in the image": {
 			healthyWorker.with(func(o *Observation) { o.StartError = errors.New("no k3s binary"); dead(o) }), Unhealthy,
-			condition.ComponentStartFailed,
+			condition.ComponentStartFailed.New(),
 		},
-		"worker's K3s": {healthyWorker.with(dead), Unhealthy, condition.ComponentFailed},
+		"worker's K3s": {healthyWorker.with(dead), Unhealthy, condition.ComponentFailed.New()},
 		"only this one is apart": {
 			healthyWorker.with(func(o *Observation) { dead(o); o.APIReachable = false }), Unhealthy,
-			condition.ComponentCannotReachAPIServer,
+			condition.TypeKubernetesNotReady.Pending("other workers can"),
 		},
-		"master's K3s": {master.with(dead), Unhealthy, condition.ComponentFailed},
+		"master's K3s": {master.with(dead), Unhealthy, condition.ComponentFailed.New()},
 		"the only master's K3s": {
 			master.with(func(o *Observation) { dead(o); nobodyServes(o); o.Masters = 1 }), Unhealthy,
-			condition.ComponentFailedOnOnlyMaster,
+			condition.ComponentFailedOnOnlyMaster.New(),
 		},
 		"all workers are apart": {
-			healthyWorker.with(func(o *Observation) { dead(o); nobodyServes(o) }), Inconclusive, condition.ComponentAwaitsAPIServer,
+			healthyWorker.with(func(o *Observation) { dead(o); nobodyServes(o) }), Inconclusive, condition.TypeKubernetesNotReady.Pending("No worker"),
 		},
 		"no majority": {
-			master.with(func(o *Observation) { dead(o); nobodyServes(o) }), Inconclusive, condition.ComponentAwaitsQuorum,
+			master.with(func(o *Observation) { dead(o); nobodyServes(o) }), Inconclusive, condition.TypeDatastoreUnavailable.Pending("quorum"),
 		},
 		"a driver is missing": {
 			healthyWorker.with(func(o *Observation) { o.NoNIC = true; dead(o); nobodyServes(o) }), Unhealthy,
-			condition.NoNetworkInterface,
+			condition.TypeNetworkDegraded.Pending("No network interface"),
 		},
 		"all try an image": {
 			master.with(func(o *Observation) { dead(o); nobodyServes(o); o.AllMastersOnTrial = true }), Unhealthy,
-			condition.ComponentFailedOnAllMasters,
+			condition.TypeKubernetesNotReady.Pending("All reachable masters"),
 		},
-		"names":     {master.with(func(o *Observation) { o.DNSFailure = dnsLost }), Unhealthy, dnsLost.Code},
-		"full etcd": {master.with(func(o *Observation) { dead(o); o.EtcdFull = true }), Inconclusive, condition.ComponentAwaitsEtcdSpace},
+		"names":     {master.with(func(o *Observation) { o.DNSFailure = dnsLost }), Unhealthy, dnsLost},
+		"full etcd": {master.with(func(o *Observation) { dead(o); o.EtcdFull = true }), Inconclusive, condition.TypeDatastoreUnavailable.Pending("full")},
 		"datastore": {
 			master.with(func(o *Observation) { dead(o); nobodyServes(o); o.ExternalDB, o.Masters = true, 1 }), Inconclusive,
-			condition.ComponentAwaitsDatastore,
+			condition.TypeDatastoreUnavailable.Pending("datastore"),
 		},
 		"kubelet": {
-			healthyWorker.with(func(o *Observation) { o.Kubelet, o.NodeReady = false, false }), Unhealthy, condition.ComponentFailed,
+			healthyWorker.with(func(o *Observation) { o.Kubelet, o.NodeReady = false, false }), Unhealthy, condition.ComponentFailed.New(),
 		},
 		"not Ready": {
-			healthyWorker.with(func(o *Observation) { o.NodeReady, o.Waiting = false, notReady }), Inconclusive, notReady.Code,
+			healthyWorker.with(func(o *Observation) { o.NodeReady, o.Waiting = false, notReady }), Inconclusive, notReady,
 		},
 		"own API server is apart": {
-			master.with(func(o *Observation) { o.Serving, o.Waiting = false, notReady }), Inconclusive, notReady.Code,
+			master.with(func(o *Observation) { o.Serving, o.Waiting = false, notReady }), Inconclusive, notReady,
 		},
 		"not Ready for no known reason": {
-			healthyWorker.with(func(o *Observation) { o.NodeReady = false }), Inconclusive, condition.ComponentNotReady,
+			healthyWorker.with(func(o *Observation) { o.NodeReady = false }), Inconclusive, condition.ComponentNotReady.New(),
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, reason := c.Health()
 			require.Equal(t, c.want, got, reason)
-			require.Equal(t, c.why, reason.Code)
+			conditiontest.Match(t, c.why, reason)
 		})
 	}
 }

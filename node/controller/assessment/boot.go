@@ -165,15 +165,18 @@ func (a *BootAssessor) recordBoot(ctx context.Context) {
 	// ErrBusy means that an upgrade or a reset holds the lock. MarkGood then resets the boot counter later.
 	if err := a.Slots.MarkBooted(a.MaxTries); err != nil && !errors.Is(err, upgrade.ErrBusy) {
 		a.Log.Warn("cannot record the boot as successful", "error", err)
-		a.bootProblems = append(a.bootProblems, condition.BootNotRecorded.New("error", sanitize.Line(err.Error())))
+		a.bootProblems = append(a.bootProblems, condition.TypeBootFailed.Warning("This boot cannot be recorded as successful: "+
+			"{error}. After a few more boots, the boot loader selects the other slot.", "error", sanitize.Line(err.Error())))
 	}
 	if err := a.Slots.SetMenuPassword(a.MenuPassword); err != nil {
-		failed := condition.BootMenuPasswordNotSet.New("error", sanitize.Line(err.Error()))
+		failed := condition.TypeConfigDrift.Warning(
+			"install.grub_options.password cannot be applied to the boot menu: {error}.", "error", sanitize.Line(err.Error()))
 		a.bootProblems = append(a.bootProblems, failed)
 	}
 	a.inventory.Refresh(ctx)
 	for _, problem := range a.inventory.boot.Problems {
-		a.bootProblems = append(a.bootProblems, condition.EarlyBootProblem.New("problem", sanitize.Line(problem)))
+		a.bootProblems = append(a.bootProblems, condition.TypeBootFailed.Warning("The initramfs reported a problem: {problem}.",
+			"problem", sanitize.Line(problem)))
 	}
 	path := filepath.Join(a.StateDir, "booted")
 	previous, err := os.ReadFile(path)
@@ -194,7 +197,8 @@ func (a *BootAssessor) markGood(ctx context.Context, reason condition.Condition)
 			a.markPassed()
 		}
 		passed := condition.ImagePassed.New("image", a.version(), "slot", a.inventory.boot.Slot)
-		return condition.List{passed, condition.ImageResultDeferred.New()}, nil
+		return condition.List{passed, condition.TypeHealthCheckPending.Pending(
+			"The result of the health check will be recorded when the upgrade in progress finishes.")}, nil
 	}
 	if err != nil && a.onTrial {
 		// The boot loader may have the result even though writing the history failed.

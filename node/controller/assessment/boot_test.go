@@ -17,6 +17,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/config/trial"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/restart"
@@ -162,10 +163,10 @@ func TestBootAssessor_MarksHealthyImageGoodOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newAssessorFixture(t, newSlots())
 		f.observation = healthyWorker
-		require.Equal(t, condition.List{
+		conditiontest.MatchAll(t, condition.List{
 			condition.ImageOnTrial.New("image", "v2", "slot", upgrade.Active),
 			condition.NodeHealthy.New(),
-			condition.TrialStabilizing.New("elapsed", 10*time.Second, "required", minHealthyDuration),
+			condition.TypeHealthCheckPending.Pending("has been healthy", "elapsed", 10*time.Second, "required", minHealthyDuration),
 		}, f.advance(14*time.Second))
 		require.Equal(t, api.VerdictUndecided, f.Verdict())
 		require.NoFileExists(t, filepath.Join(f.RunDir, assessedFile))
@@ -189,7 +190,7 @@ func TestBootAssessor_ReportsMenuPasswordThatWasNotSet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newAssessorFixture(t, newSlots())
 		f.observation, f.MenuPassword, f.slots.oemErr = healthyWorker, "a hash", errors.New("read-only file system")
-		require.Equal(t, []condition.Code{condition.BootMenuPasswordNotSet}, f.advance(time.Hour).Codes())
+		conditiontest.MatchAll(t, condition.List{condition.TypeConfigDrift.Warning("boot menu")}, f.advance(time.Hour))
 		require.Equal(t, "a hash", f.slots.password)
 		require.Equal(t, api.VerdictGood, f.Verdict())
 	})
@@ -218,7 +219,7 @@ func TestBootAssessor_RollsBackIsolatedNodeWithoutBlamingImage(t *testing.T) {
 		})
 		f.advance(testDeadline - 10*time.Second)
 		require.Zero(t, f.reboots)
-		require.Contains(t, f.advance(time.Minute).Codes(), condition.NoPeerReachable)
+		require.True(t, conditiontest.Has(f.advance(time.Minute), condition.TypeNetworkDegraded.Pending("No other node")))
 		require.Equal(t, 1, f.reboots)
 		require.Equal(t, 2, f.slots.excused)
 		require.Empty(t, f.slots.bad)
@@ -229,7 +230,8 @@ func TestBootAssessor_DefersResultWhileUpgradeHoldsLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newAssessorFixture(t, newSlots())
 		f.observation, f.slots.busy = healthyWorker, true
-		require.Equal(t, []condition.Code{condition.ImagePassed, condition.ImageResultDeferred}, f.advance(time.Minute).Codes())
+		conditiontest.MatchAll(t, condition.List{condition.ImagePassed.New(), condition.TypeHealthCheckPending.Pending("will be recorded")},
+			f.advance(time.Minute))
 		f.slots.busy = false
 		require.Empty(t, f.advance(time.Minute))
 		require.Equal(t, 1, f.slots.marked)
@@ -378,7 +380,8 @@ func TestBootAssessor_KeepsReportingBootProblems(t *testing.T) {
 		slots := newSlots()
 		slots.boot.Problems = []string{"COS_PERSISTENT cannot be mounted"}
 		f := newAssessorFixture(t, slots)
-		require.Equal(t, condition.EarlyBootProblem.New("problem", slots.boot.Problems[0]).List(), f.advance(time.Hour))
+		conditiontest.MatchAll(t, condition.TypeBootFailed.Warning("initramfs", "problem", slots.boot.Problems[0]).List(),
+			f.advance(time.Hour))
 		require.True(t, f.IsSettled())
 	})
 }

@@ -70,7 +70,8 @@ func (a *ConfigAssessor) assess(ctx context.Context) (condition.List, error) {
 		a.settled = true
 		return nil, nil
 	case a.Store.RestartPending() && t.IsRollingBack():
-		return condition.List{condition.ConfigFailed.New(), t.RollbackReason}, a.restart(ctx, true)
+		return condition.List{condition.TypeConfigInvalid.Pending("The new configuration failed its health check. " +
+			"The node will roll back to the previous one."), t.RollbackReason}, a.restart(ctx, true)
 	case !a.Store.Started():
 		return nil, nil // the trial begins with the next start
 	}
@@ -99,7 +100,8 @@ func (a *ConfigAssessor) assess(ctx context.Context) (condition.List, error) {
 // observe also checks that the network works as it did before the trial.
 func (a *ConfigAssessor) observe(ctx context.Context, before trial.Options) Observation {
 	if before.Reboot && IsUnitActivating(ctx, NetworkStageUnit) {
-		return Observation{FailedCheck: condition.NetworkStageRunning.New()}
+		return Observation{FailedCheck: condition.TypeNodeStarting.Pending(
+			"The cloud-config's network stage is still running.")}
 	}
 	o := a.Node.Observe(ctx)
 	o.Failures = slices.DeleteFunc(o.Failures, func(f health.Failure) bool {

@@ -101,19 +101,20 @@ func (o Observation) nodeHealth() (Health, condition.Condition) {
 	case !o.StateError.IsZero():
 		return Unhealthy, o.StateError
 	case o.Loading:
-		return Inconclusive, condition.AgentLoading.New()
+		return Inconclusive, condition.TypeNodeStarting.Pending("The agent is still loading its site membership.")
 	case o.NoNIC:
-		return Unhealthy, condition.NoNetworkInterface.New()
+		return Unhealthy, condition.TypeNetworkDegraded.Pending("No network interface works with this image.")
 	case o.Isolated && o.StartError == nil:
-		return Inconclusive, condition.NoPeerReachable.New()
+		return Inconclusive, condition.TypeNetworkDegraded.Pending("No other node is reachable with this image.")
 	case !o.DNSFailure.IsZero():
 		return Unhealthy, o.DNSFailure
 	case !o.needsK3s():
-		return Healthy, condition.AgentHealthy.New()
+		return Healthy, condition.TypeHealthCheckPending.Pending("The agent is running and can read its state.")
 	case !o.Connected:
-		return Inconclusive, condition.MeshAddressPending.New()
+		return Inconclusive, condition.TypeNodeStarting.Pending("The node's mesh address is not configured yet.")
 	case o.AwaitingUpgrade: // an image on trial could not be replaced
-		return Healthy, condition.NodeAwaitsUpgrade.New()
+		return Healthy, condition.TypeRolloutProgressing.Pending(
+			"The node is healthy. It will upgrade to the masters' image before it starts K3s.")
 	case !o.BlockedReason.IsZero():
 		return Inconclusive, o.BlockedReason
 	case o.StartError != nil:
@@ -152,18 +153,24 @@ func (o Observation) dependsOnOthers() bool { return o.Role == roles.Worker || o
 // before it reaches an API server, and may exit if it finds none, or no etcd quorum.
 func (o Observation) attributeFailure(component string) (Health, condition.Condition) {
 	if o.EtcdFull {
-		return Inconclusive, condition.ComponentAwaitsEtcdSpace.New("component", component)
+		return Inconclusive, condition.TypeDatastoreUnavailable.Pending(
+			"The node's {component} is not running. Etcd is full and rejects writes.", "component", component)
 	}
 	if o.Role.IsMaster() {
 		switch {
 		case o.OthersServing > 0:
 			return Unhealthy, condition.ComponentFailed.New("component", component)
 		case o.ExternalDB:
-			return Inconclusive, condition.ComponentAwaitsDatastore.New("component", component)
+			return Inconclusive, condition.TypeDatastoreUnavailable.Pending(
+				"The node's {component} is not running. No other master is serving, so the datastore may be down.",
+				"component", component)
 		case o.AllMastersOnTrial:
-			return Unhealthy, condition.ComponentFailedOnAllMasters.New("component", component)
+			return Unhealthy, condition.TypeKubernetesNotReady.Pending("The node's {component} is not running. All reachable "+
+				"masters have a new image and none is serving, so the image is the likely cause.", "component", component)
 		case o.Masters > 1:
-			return Inconclusive, condition.ComponentAwaitsQuorum.New("component", component)
+			return Inconclusive, condition.TypeDatastoreUnavailable.Pending(
+				"The node's {component} is not running. No other master is serving, so etcd may lack quorum.",
+				"component", component)
 		}
 		return Unhealthy, condition.ComponentFailedOnOnlyMaster.New("component", component)
 	}
@@ -171,7 +178,10 @@ func (o Observation) attributeFailure(component string) (Health, condition.Condi
 	case o.APIReachable:
 		return Unhealthy, condition.ComponentFailed.New("component", component)
 	case o.OthersReady > 0 && o.OthersServing > 0: // a stolen worker can claim to be Ready
-		return Unhealthy, condition.ComponentCannotReachAPIServer.New("component", component)
+		return Unhealthy, condition.TypeKubernetesNotReady.Pending(
+			"The node's {component} is not running. It cannot reach an API server, although other workers can.",
+			"component", component)
 	}
-	return Inconclusive, condition.ComponentAwaitsAPIServer.New("component", component)
+	return Inconclusive, condition.TypeKubernetesNotReady.Pending(
+		"The node's {component} is not running. No worker can reach an API server.", "component", component)
 }

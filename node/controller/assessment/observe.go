@@ -81,9 +81,11 @@ func (a *BootAssessor) BuildObservation(ctx context.Context, in HealthInput) Obs
 	if o.Running && !o.Kubelet && o.BlockedReason.IsZero() {
 		switch {
 		case in.Age < in.K3s.Datastore.RewriteTime:
-			o.BlockedReason = condition.KubeletAwaitsCompaction.New()
+			o.BlockedReason = condition.TypeKubernetesNotReady.Pending(
+				"K3s may still be compacting its datastore, which it does before it starts the kubelet.")
 		case in.Age < imageImportTimeout && k3s.IsImportingImages():
-			o.BlockedReason = condition.KubeletAwaitsImageImport.New()
+			o.BlockedReason = condition.TypeKubernetesNotReady.Pending(
+				"K3s is importing container images from disk, which it does before it starts the kubelet.")
 		}
 	}
 	o.observePeers(s)

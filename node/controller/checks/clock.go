@@ -31,7 +31,8 @@ func timeSyncWaitReason(root string, synchronised bool, waited time.Duration) co
 	if !hasDaemon || synchronised || waited >= timeSyncTimeout {
 		return condition.Condition{}
 	}
-	return condition.TimeSyncPending.New("timeout", timeSyncTimeout)
+	return condition.TypeNodeStarting.Pending("K3s will create the cluster when the clock is synchronised, or after {timeout}.",
+		"timeout", timeSyncTimeout)
 }
 
 // isClockSynchronised reports whether a time daemon has given the kernel an error estimate, as timedatectl does.

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 )
 
 func TestTimeSync_DelaysNewClusterUntilSynchronised(t *testing.T) {
@@ -14,7 +15,7 @@ func TestTimeSync_DelaysNewClusterUntilSynchronised(t *testing.T) {
 		root := t.TempDir()
 		require.Empty(t, timeSyncWaitReason(root, false, 0), "no daemon sets the clock")
 		require.NoError(t, os.MkdirAll(root+dir, 0o755))
-		require.Equal(t, condition.TimeSyncPending, timeSyncWaitReason(root, false, 0).Code)
+		conditiontest.Match(t, condition.TypeNodeStarting.Pending("clock"), timeSyncWaitReason(root, false, 0))
 		require.Empty(t, timeSyncWaitReason(root, false, timeSyncTimeout), "there is no time server")
 		require.Empty(t, timeSyncWaitReason(root, true, 0))
 	}

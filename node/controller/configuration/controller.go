@@ -127,8 +127,10 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controlle
 		}
 		return controller.Result{}, err
 	}
-	pending := condition.ConfigPending.New("id", want.text.ID(), "scope", want.plan.Restart)
-	return controller.Result{Conditions: pending.List()}, nil
+	waiting := condition.TypeRolloutProgressing.Pending(
+		"The configuration {id} is not applied yet. It needs a restart (scope: {scope}).",
+		"id", want.text.ID(), "scope", want.plan.Restart).List()
+	return controller.Result{Conditions: waiting}, nil
 }
 
 // evaluate updates the status, and returns the configuration that waits for a restart, if there is one. It applies or
@@ -327,7 +329,9 @@ func (c *Controller) K3sBlockedReason(s *site.Snapshot) condition.Condition {
 	if err != nil || state.Trial != nil || isDone(revision, state, state.Current()) {
 		return condition.Condition{}
 	}
-	return condition.K3sAwaitsConfig.New("revision", revision.Number)
+	return condition.TypeNodeStarting.Pending(
+		"K3s does not start until the node has applied revision {revision} of the site's configuration.",
+		"revision", revision.Number)
 }
 
 // awaitsMasterSettings reports whether a joining node waits without a time limit. A K3s server must not start without
@@ -416,7 +420,8 @@ func (c *Controller) compare(ctx context.Context, s *site.Snapshot, want candida
 // reject records that a configuration cannot be applied on this machine.
 func (c *Controller) reject(want candidate, cause error) error {
 	c.Event("configuration", "the node rejected "+want.name, cause.Error())
-	reason := condition.ConfigRejected.New("error", sanitize.Line(cause.Error()))
+	reason := condition.TypeConfigInvalid.Warning("The configuration cannot be applied on the node: {error}.",
+		"error", sanitize.Line(cause.Error()))
 	err := errors.Join(c.Store.Reject(want.text, reason), c.clearLocalRequest(want))
 	if err == nil {
 		c.Changed()

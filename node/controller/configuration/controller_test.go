@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/trial"
 	"github.com/muster-edge/muster/node/controller/assessment"
@@ -178,7 +179,7 @@ func TestConfiguration_AppliesSiteRevisionUnderLease(t *testing.T) {
 		b := newFixture(t)
 		require.Empty(t, b.step())
 		b.decide(1, newText)
-		require.Equal(t, []condition.Code{condition.ConfigPending}, b.step().Codes())
+		conditiontest.MatchAll(t, condition.List{condition.TypeRolloutProgressing.Pending("needs a restart")}, b.step())
 		require.Equal(t, "agent", b.facts().RestartScope)
 		require.Equal(t, oldText, b.text())
 		b.runLeases()
@@ -211,8 +212,8 @@ func TestConfiguration_RollsBackIfNodeIsUnhealthy(t *testing.T) {
 		{"nobody hears it", func(b *fixture) { b.others = nil }, condition.ConfigLostAllMasters.New()},
 		{"no packet arrives", func(b *fixture) { b.others["b"] = false }, condition.ConfigLostMaster.New("master", "b")},
 		{
-			"the Node lacks a taint", func(b *fixture) { b.nodeOutdated = condition.KubeTaintsPending.New() },
-			condition.KubeTaintsPending.New(),
+			"the Node lacks a taint", func(b *fixture) { b.nodeOutdated = condition.TypeNodeStarting.Pending("taints") },
+			condition.TypeNodeStarting.Pending("taints"),
 		},
 		{
 			"a person's check fails", func(b *fixture) { b.check = errors.New("the till is shut") },
@@ -500,7 +501,7 @@ func TestConfiguration_AdvancesSSHKeysUntilARevisionIsApplied(t *testing.T) {
 	b, files := newFixture(t), &fakeFiles{}
 	b.Files = files
 	b.decide(1, liveText+"runcmd: [date]")
-	require.True(t, b.step().Has(condition.ConfigPending))
+	require.True(t, conditiontest.Has(b.step(), condition.TypeRolloutProgressing.Pending("needs a restart")))
 	require.NotNil(t, files.next)
 	require.NoError(t, b.Store.Reject(trial.Version{Revision: b.site.Configuration.TargetRevision().ID()}, unreadableState))
 	b.step()

@@ -63,7 +63,8 @@ func (r *RBACSync) Reconcile(ctx context.Context, s *site.Snapshot) (controller.
 		if same || (len(bindings) == 0 && r.applied == nil) { // a site without users keeps its coordinator
 			return controller.Result{}, nil
 		}
-		waiting := transferToServingMaster(ctx, s, r.Leadership, condition.RBACAwaitsAPIServer.New())
+		waiting := transferToServingMaster(ctx, s, r.Leadership, condition.TypeRemoteAccessDegraded.Pending(
+			"The coordinator's API server must respond before user permissions can be applied to Kubernetes."))
 		return controller.Result{Conditions: waiting}, nil
 	}
 	if same && time.Now().Before(r.nextSync) {

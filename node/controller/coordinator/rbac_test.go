@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/admin"
 	"github.com/muster-edge/muster/k3s/kubeapi/kubeapitest"
@@ -175,7 +176,7 @@ func TestRBACSync_ReportsUnappliedChanges(t *testing.T) {
 	result, err = f.Reconcile(t.Context(), f.Snapshot())
 	require.NoError(t, err)
 	require.Len(t, result.Conditions, 1)
-	require.Equal(t, condition.RBACAwaitsAPIServer, result.Conditions[0].Code)
+	conditiontest.Match(t, condition.TypeRemoteAccessDegraded.Pending("API server"), result.Conditions[0])
 
 	f.apiDown = false
 	f.kubernetes.FailWrites(http.StatusForbidden) // as by an admission policy that she created

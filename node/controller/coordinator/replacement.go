@@ -125,7 +125,9 @@ func (r *Replacement) reconcileCluster(ctx context.Context, s *site.Snapshot) (c
 	if pending := state.Replacement; pending != nil && pending.Step == roles.StepRemove && clusterExists {
 		if !serving {
 			if pending.Survivor != "" && pending.Survivor != s.Self {
-				waiting := condition.RemovalAwaitsSurvivor.New("survivor", pending.Survivor)
+				waiting := condition.TypeRoleChanging.Pending(
+					"{@survivor} must restart etcd as a single-member cluster before the node can be removed.",
+					"survivor", pending.Survivor)
 				return waiting.About(string(pending.Old)).List(), nil
 			}
 			waiting := condition.CleanupAwaitsAPIServer.New().About(string(pending.Old))

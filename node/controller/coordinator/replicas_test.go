@@ -35,7 +35,7 @@ func TestMaySpread_WaitsForRestartsTrialsAndPause(t *testing.T) {
 		"reboot request": func(v *rollout.Input) { v.Machines[0].Request.Subject = rollout.Reboot("") },
 		"rollout":        func(v *rollout.Input) { v.State.Target.Digest = "sha256:new" },
 		"trial":          func(v *rollout.Input) { v.State.Application.Mode = rollout.ModeTrial },
-		"replacement":    func(v *rollout.Input) { v.BlockedReason = condition.WaitingForRestore.New() },
+		"replacement":    func(v *rollout.Input) { v.BlockedReason = condition.TypeRestartPending.Pending("restored") },
 		"pause":          func(v *rollout.Input) { v.State.Holds = map[string]rollout.HoldInfo{"": {}} },
 	} {
 		view := rollout.Input{Machines: []*rollout.Machine{{ID: "a", Alive: true}}}

@@ -222,7 +222,9 @@ func (c *Controller) step(ctx context.Context, s *site.Snapshot, id roles.NodeID
 	if s.IsCoordinator() {
 		var err error
 		if n.conditions, err = c.act(ctx, next, o, id, name); err != nil {
-			n.conditions = condition.FailoverFailed.New("error", sanitize.Line(err.Error())).About(string(id)).List()
+			n.conditions = condition.TypeWorkloadFailover.Warning(
+				"The failover of the node's workloads failed and will be retried: {error}.",
+				"error", sanitize.Line(err.Error())).About(string(id)).List()
 			n.nextCheck = time.Now().Add(readInterval)
 			return nil
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -232,7 +233,7 @@ func TestController_ReportsAndRetriesFailedWrite(t *testing.T) {
 	runRig(t, func(t *testing.T, r *rig) {
 		r.cutPower("w1")
 		r.writeErr = errors.New("denied")
-		require.Equal(t, []condition.Code{condition.FailoverFailed}, r.run(time.Minute))
+		conditiontest.MatchAll(t, condition.TypeWorkloadFailover.Warning("failed").List(), r.conditionsAfter(time.Minute))
 		r.writeErr = nil
 		r.run(2 * time.Second)
 		require.Equal(t, []string{"mark w1", "evict w1"}, r.writes)

@@ -26,7 +26,7 @@ func (r *report) update(all condition.List, answering []roles.NodeID) func(*site
 	slices.SortStableFunc(all, func(a, b condition.Condition) int { return cmp.Compare(rank[a.Code], rank[b.Code]) })
 
 	same := slices.EqualFunc(all, r.conditions, func(a, b condition.Condition) bool {
-		return a.Code == b.Code && a.Node == b.Node
+		return a.Kind() == b.Kind() && a.Node == b.Node
 	})
 	if same && slices.Equal(answering, r.answering) && time.Since(r.at) < settledInterval {
 		return nil

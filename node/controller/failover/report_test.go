@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
@@ -42,14 +43,14 @@ func TestController_TellsCoordinatorWhichSuspectsAnswer(t *testing.T) {
 func TestReport_PutsActionsFirstAndDelaysChangedArguments(t *testing.T) {
 	var r report
 	failedWith := func(err string) condition.List {
-		return condition.List{condition.WorkloadsFailedOver.New(), condition.FailoverFailed.New("error", err)}
+		return condition.List{condition.WorkloadsFailedOver.New(), condition.TypeWorkloadFailover.Warning("failed", "error", err)}
 	}
 	require.NotNil(t, r.update(failedWith("refused"), nil))
 	require.Nil(t, r.update(failedWith("timeout"), nil))
 	r.at = r.at.Add(-settledInterval)
 	var f site.Facts
 	r.update(failedWith("timeout"), nil)(&f)
-	require.Equal(t, condition.FailoverFailed.New("error", "timeout"), f.Failover[0])
+	conditiontest.Match(t, condition.TypeWorkloadFailover.Warning("failed", "error", "timeout"), f.Failover[0])
 	require.NotNil(t, r.update(nil, nil))
 }
 

@@ -271,7 +271,9 @@ func (r *rig) renew(name string) {
 }
 
 // run reconciles for d, and returns the codes of the last conditions.
-func (r *rig) run(d time.Duration) []condition.Code {
+func (r *rig) run(d time.Duration) []condition.Code { return r.conditionsAfter(d).Codes() }
+
+func (r *rig) conditionsAfter(d time.Duration) condition.List {
 	var last condition.List
 	for end := time.Now().Add(d); time.Now().Before(end); {
 		r.simulate()
@@ -285,7 +287,7 @@ func (r *rig) run(d time.Duration) []condition.Code {
 		time.Sleep(probeInterval)
 		synctest.Wait()
 	}
-	return last.Codes()
+	return last
 }
 
 // requireWrite requires that a write happened between earliest and latest after start.

@@ -238,11 +238,12 @@ func (f *Fetcher) Status(version string) condition.Condition {
 	problem, progress := f.state(rollout.Application{})
 	switch {
 	case f.Preload.isRunning.Load():
-		return condition.ImagePreloading.New()
+		return condition.TypeRolloutProgressing.Pending("K3s is importing the container images of the staged OS image.")
 	case progress == "" && !problem.IsZero():
 		return problem
 	}
-	return condition.ImageStaging.New("image", version, "progress", cmp.Or(progress, "starting"))
+	return condition.TypeRolloutProgressing.Pending("Staging image {image}: {progress}.",
+		"image", version, "progress", cmp.Or(progress, "starting"))
 }
 
 // Problem returns why the last attempt to stage the OS image failed, or the zero condition.
@@ -255,7 +256,8 @@ func (f *Fetcher) Problem() condition.Condition {
 func (f *Fetcher) ApplicationStatus(a rollout.Application) (problem, activity condition.Condition) {
 	problem, progress := f.state(a)
 	if progress != "" {
-		activity = condition.ApplicationStaging.New("version", a.Version, "progress", progress)
+		activity = condition.TypeRolloutProgressing.Pending("Staging application {version}: {progress}.",
+			"version", a.Version, "progress", progress)
 	}
 	return problem, activity
 }

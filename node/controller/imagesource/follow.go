@@ -63,7 +63,8 @@ func (f *TagFollower) Reconcile(ctx context.Context, s *site.Snapshot) (controll
 	found, err := f.Registry.ResolveTag(ctx, f.tag)
 	if err != nil {
 		f.Log.Warn("cannot check the image tag for updates", "error", err)
-		f.failure = condition.TagFollowFailed.New("tag", f.tag, "error", err)
+		f.failure = condition.TypeUpdateUnavailable.Warning(
+			"The coordinator cannot check the image tag {tag} for updates: {error}.", "tag", f.tag, "error", err)
 		f.schedulePoll(tagRetryInterval)
 		return controller.Result{Conditions: f.failure.List()}, nil
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
@@ -88,7 +89,8 @@ func TestTagFollower_StartsRolloutOfTaggedImage(t *testing.T) {
 		require.Equal(t, "v8", b.snapshot().RolloutState.Followed.Image.Version, "every machine can say what comes")
 
 		at.unreachable = errors.New("the registry does not answer")
-		require.Equal(t, condition.TagFollowFailed.New("tag", f.tag, "error", at.unreachable).List(), b.advance(f, 2*time.Hour))
+		conditiontest.MatchAll(t, condition.TypeUpdateUnavailable.Warning("image tag", "tag", f.tag, "error", at.unreachable).List(),
+			b.advance(f, 2*time.Hour))
 		require.Empty(t, at.started, "who cannot look does not know whether the image is held")
 		at.unreachable = nil
 		b.advance(f, time.Hour)

@@ -183,7 +183,9 @@ func (s dataState) restoreIfRequested() action {
 		return action{}
 	case len(s.runningMasters) > 0:
 		masters := condition.IDs(s.runningMasters)
-		return action{waiting: condition.RestoreWaitingForMaster.New("snapshot", last.Snapshot, "masters", masters)}
+		return action{waiting: condition.TypeRecovering.Pending(
+			"This master will restore the snapshot {snapshot} once K3s has stopped on {@masters}.",
+			"snapshot", last.Snapshot, "masters", masters)}
 	}
 	after.Address = netip.Addr{}
 	return action{kind: actionRestore, marker: after, reason: last.Snapshot, confirmKey: roles.KeyRestore}

@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -68,7 +69,7 @@ func TestNextAction_MatchesGoldenTranscripts(t *testing.T) {
 			c.networkConflict = condition.KubernetesRangeConflict.New(
 				"address", "10.42.0.11", "range", "10.42.0.0/16", "flag", "--cluster-cidr")
 		})},
-		{"the node's role is not confirmed yet", all(ran, func(c *dataState) { c.blockedReason = condition.Condition{Code: condition.RoleUnconfirmed} })},
+		{"the node's role is not confirmed yet", all(ran, func(c *dataState) { c.blockedReason = condition.TypeNodeStarting.Pending("Unconfirmed.") })},
 		{"the node has no K3s token yet", all(func(c *dataState) { c.specPending = tokenPending })},
 
 		{"the init master's first start", all(func(c *dataState) { c.clusterInit, c.state.Epoch.Init = true, self; c.state.Epoch.CAHash = "" }, func(c *dataState) { c.state.Roles[self] = roles.MasterInit })},
@@ -140,7 +141,7 @@ func (c dataState) transcript(t *testing.T) string {
 		line := strings.Trim(string(f.kind)+": "+f.reason, ": ")
 		switch f.kind {
 		case actionNone:
-			line = strings.TrimSuffix("waits: "+string(f.waiting.Code), ": ")
+			line = strings.TrimSuffix("waits: "+cmp.Or(f.waiting.Template, string(f.waiting.Code)), ": ")
 			for _, name := range slices.Sorted(maps.Keys(f.waiting.Args)) {
 				line += fmt.Sprintf(" %s=%q", name, f.waiting.Args[name])
 			}

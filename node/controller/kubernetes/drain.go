@@ -60,9 +60,12 @@ func (d *NodeDrainer) Drain(ctx context.Context, s *site.Snapshot, state *admin.
 	isEvicting := state.CanEvict && elapsed < limit
 	switch {
 	case err != nil && (isEvicting || elapsed < budgetCheckTimeout):
-		return condition.DrainFailed.New("error", sanitize.Line(err.Error()))
+		return condition.TypeRestartPending.Pending("The node's pods could not be evicted: {error}.",
+			"error", sanitize.Line(err.Error()))
 	case len(leaving) > 0 && isEvicting:
-		return condition.Draining.New("count", len(leaving), "pods", leaving[:min(len(leaving), maxListedPods)], "timeout", limit)
+		return condition.TypeRestartPending.Pending(
+			"The node is draining (timeout: {timeout}). Pods left: {count}, including {pods}.",
+			"count", len(leaving), "pods", leaving[:min(len(leaving), maxListedPods)], "timeout", limit)
 	case len(state.Protected) > 0 && elapsed < timeout:
 		return condition.DrainAwaitsBudget.New("pod", state.Protected[0].Name, "budget", state.Protected[0].Budget)
 	}
@@ -70,7 +73,7 @@ func (d *NodeDrainer) Drain(ctx context.Context, s *site.Snapshot, state *admin.
 	// master may run the only one, so wait before rebooting.
 	if isEvicting && s.IsMaster() && elapsed < dnsReadyTimeout {
 		if starting, err := d.Cluster.DNSStarting(ctx); err == nil && starting {
-			return condition.DrainAwaitsDNS.New()
+			return condition.TypeRestartPending.Pending("The drain is waiting until cluster DNS is ready on another node.")
 		}
 	}
 	return condition.Condition{}

@@ -107,7 +107,7 @@ func (m *NodeMetadata) sync(
 			return condition.KubeTaintRefused.New("name", name, "taint", taint.Key+":"+taint.Effect), request
 		}
 	}
-	return condition.KubeTaintsPending.New(), request
+	return condition.TypeNodeStarting.Pending("The node waits for the coordinator to update its taints."), request
 }
 
 // Outdated returns why the Node does not have the configured labels and taints, or the zero value if it has.

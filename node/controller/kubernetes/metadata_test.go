@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/admin"
 	"github.com/muster-edge/muster/k3s/flags"
@@ -37,34 +38,34 @@ func TestNodeMetadata_RequestsTaintsUntilTheNodeHasThem(t *testing.T) {
 		K3s: &controllertest.K3s{NodeReady: true}, Runner: node, Cluster: node, Root: t.TempDir(),
 	}
 	require.NoError(t, os.MkdirAll(m.Root+upstream.ConfigDir, 0o755))
-	run := func(dropIn string, outdated condition.Code, request *site.TaintRequest) {
+	run := func(dropIn string, outdated condition.Condition, request *site.TaintRequest) {
 		t.Helper()
 		require.NoError(t, os.WriteFile(m.Root+upstream.ConfigDir+"/a.yaml", []byte(dropIn), 0o600))
 		result, err := m.Reconcile(t.Context(), nil)
 		require.NoError(t, err)
-		require.Equal(t, outdated, m.Outdated().Code)
+		conditiontest.Match(t, outdated, m.Outdated())
 		require.Equal(t, request, result.ReportedFacts().Kubernetes.TaintRequest)
 	}
 	require.NotEmpty(t, m.Outdated(), "nothing was checked yet")
 
 	const taint = "camera=yes:NoSchedule"
-	run("node-taint: ['"+taint+"']", condition.KubeTaintsPending, &site.TaintRequest{Taints: taint})
+	run("node-taint: ['"+taint+"']", condition.TypeNodeStarting.Pending("taints"), &site.TaintRequest{Taints: taint})
 	require.Equal(t, map[string]string{"zone": "kitchen"}, node.labels)
 	node.status.Applied = flags.ParseTaints(taint)
 	for range 2 {
-		run("node-taint: ['"+taint+"']", "", nil)
+		run("node-taint: ['"+taint+"']", condition.Condition{}, nil)
 	}
 	require.Equal(t, 2, node.calls, "an idle node does not ask again")
 
-	run("damaged", condition.KubeNodeNotUpdated, nil)
-	run("", condition.KubeTaintsPending, &site.TaintRequest{})
+	run("damaged", condition.KubeNodeNotUpdated.New(), nil)
+	run("", condition.TypeNodeStarting.Pending("taints"), &site.TaintRequest{})
 	node.status.Refused = node.status.Applied
-	run("", condition.KubeTaintRefused, &site.TaintRequest{})
+	run("", condition.KubeTaintRefused.New(), &site.TaintRequest{})
 	node.status = admin.TaintStatus{}
-	run("", "", nil)
+	run("", condition.Condition{}, nil)
 
 	node.spec.Env = map[string]string{"K3S_DEBUG": "true"}
-	run("debug: false", "", nil)
+	run("debug: false", condition.Condition{}, nil)
 	result, err := m.Reconcile(t.Context(), nil)
 	require.NoError(t, err)
 	require.True(t, result.Conditions.Has(condition.K3sSettingConflict))

@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/restart/restarttest"
@@ -82,7 +83,7 @@ func TestRestarter_StopsServingK3sOnlyUnderLease(t *testing.T) {
 		replacing.State.Replacement = &roles.Replacement{Old: "a", Successor: "b", Step: roles.StepJoin}
 		result, err := f.rig.Reconcile(t.Context(), &replacing)
 		require.NoError(t, err)
-		require.Equal(t, condition.RestartAwaitsReplacement.New().List(), result.Conditions)
+		conditiontest.MatchAll(t, condition.TypeRestartPending.Pending("replacement").List(), result.Conditions)
 		replacing.State.Replacement.Successor = f.Self
 		require.True(t, replacing.Rollout(time.Now()).Machines[0].Joining)
 		_, err = f.rig.Reconcile(t.Context(), &replacing)

@@ -58,7 +58,9 @@ func (g *StartupGate) BlockedReason(s *site.Snapshot) condition.Condition {
 		return condition.Condition{}
 	}
 	time.AfterFunc(left, g.Changed)
-	return condition.RoleUnconfirmed.New("masters", condition.IDs(s.State.Masters()), "timeout", timeout)
+	return condition.TypeNodeStarting.Pending("Waiting for a master ({@masters}) to confirm that this node's role is still "+
+		"current. The node will continue without confirmation after {timeout}.",
+		"masters", condition.IDs(s.State.Masters()), "timeout", timeout)
 }
 
 // isCaughtUp reports whether another node has confirmed that this node's copy of the ledger is up to date. Contact with

@@ -51,7 +51,8 @@ func (m *MasterSettings) Complete(
 	case err != nil:
 		return nil, condition.Condition{}, err
 	case doc.Text == nil:
-		return nil, condition.MasterSettingsPending.New(), nil
+		return nil, condition.TypeNodeStarting.Pending(
+			"Waiting for another master to share the encrypted K3s server settings with this node."), nil
 	case config.IsWorkerPart(doc.Text): // they are lost, see LostMasterSettingsWarning
 		return own, condition.Condition{}, nil
 	}

@@ -45,7 +45,9 @@ func (c *VoterController) Reconcile(_ context.Context, s *site.Snapshot) (contro
 		return controller.Result{Next: pollInterval}, nil
 	}
 	if wanted && lacksCoordinatorSecrets(s) {
-		return controller.Result{Conditions: condition.VoterAwaitsSecrets.New().List(), Next: pollInterval}, nil
+		waiting := condition.TypeRoleChanging.Pending(
+			"The master will become a ledger voter once the coordinator has encrypted the masters' secrets for it.").List()
+		return controller.Result{Conditions: waiting, Next: pollInterval}, nil
 	}
 	if err := c.Raft.SetVoter(wanted); err != nil {
 		return controller.Result{Next: pollInterval}, err

@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/roles"
@@ -31,7 +32,7 @@ func TestVoterController_NewMasterWaitsForSecrets(t *testing.T) {
 
 	result, err := c.Reconcile(t.Context(), s.snapshot(s.c))
 	require.NoError(t, err)
-	require.True(t, result.Conditions.Has(condition.VoterAwaitsSecrets))
+	require.True(t, conditiontest.Has(result.Conditions, condition.TypeRoleChanging.Pending("secrets")))
 	require.False(t, raft.runs)
 
 	s.coordinate(s.a)

@@ -106,7 +106,9 @@ func (m *Merger) TryMerge(
 		return nil, m.UnfreezeAPI(ctx, state)
 	}
 	pending := func(step condition.Condition) condition.List {
-		return condition.List{condition.MergePending.New("site", other.Site.ID), step}
+		return condition.List{condition.TypeSiteMerging.Pending(
+			"This site is not in use yet, so it is about to merge into site {site}, which has the same token.",
+			"site", other.Site.ID), step}
 	}
 	target, _, err := roles.Read[rollout.State](m.Merges.View(), roles.KeyRollout)
 	if err != nil {
@@ -115,19 +117,24 @@ func (m *Merger) TryMerge(
 	frozen := !m.frozenAt.IsZero() && time.Since(m.frozenAt) >= apiFreezeDelay
 	switch hasCluster := HasCluster(state); {
 	case state.Replacement != nil:
-		return pending(condition.MergeAwaitsReplacement.New()), m.UnfreezeAPI(ctx, state)
+		return pending(condition.TypeSiteMerging.Pending(
+			"The merge is waiting for a node replacement or removal to finish.")), m.UnfreezeAPI(ctx, state)
 	case len(target.Value.Leases) > 0:
-		return pending(condition.MergeAwaitsReboot.New()), m.UnfreezeAPI(ctx, state)
+		return pending(condition.TypeSiteMerging.Pending(
+			"The merge is waiting for a node to finish rebooting.")), m.UnfreezeAPI(ctx, state)
 	case !MissingSigners(s).IsZero():
 		return pending(MissingSigners(s)), m.UnfreezeAPI(ctx, state)
 	case hasCluster && state.Policy.ExternalDB != "":
 		return nil, m.settle(ctx, "the cluster uses an external datastore")
 	case hasCluster && !m.K3s.State().Serving:
-		return pending(condition.MergeAwaitsAPIServer.New()), nil
+		return pending(condition.TypeSiteMerging.Pending(
+			"The merge is waiting for this node's API server, to check that the cluster is not in use.")), nil
 	case hasCluster:
 		resources, err := m.Cluster.UserResources(ctx)
 		if err != nil {
-			return pending(condition.MergeUsageCheckFailed.New("error", sanitize.Line(err.Error()))), nil
+			return pending(condition.TypeSiteMerging.Pending(
+				"The merge is delayed, because the check for user-created Kubernetes resources failed: {error}.",
+				"error", sanitize.Line(err.Error()))), nil
 		}
 		if len(resources) > 0 {
 			return nil, errors.Join(m.settle(ctx, "the cluster has user-created resources: "+
@@ -135,13 +142,16 @@ func (m *Merger) TryMerge(
 		}
 	}
 	if target.Value.Application.Mode == rollout.ModeTrial { // the freeze would make Helm fail
-		return pending(condition.MergeAwaitsApplication.New()), m.UnfreezeAPI(ctx, state)
+		return pending(condition.TypeSiteMerging.Pending("The merge is waiting for the application's health check, " +
+			"to see whether it creates volumes.")), m.UnfreezeAPI(ctx, state)
 	}
 	if err := m.Merges.RequestMerge(ctx, via, false); err != nil {
-		return pending(condition.MergeAwaitsConsent.New("error", sanitize.Line(err.Error()))), m.UnfreezeAPI(ctx, state)
+		return pending(condition.TypeSiteMerging.Pending("The merge is waiting for the other site to accept it: {error}.",
+			"error", sanitize.Line(err.Error()))), m.UnfreezeAPI(ctx, state)
 	}
 	if HasCluster(state) && !frozen {
-		return pending(condition.MergeFreezesAPI.New()), m.freezeAPI(ctx)
+		return pending(condition.TypeSiteMerging.Pending(
+			"The Kubernetes API rejects changes by users while the merge is prepared.")), m.freezeAPI(ctx)
 	}
 	if err := Commit(ctx, m.Merges, other.Site.ID, false); err != nil &&
 		!errors.Is(err, ledger.ErrConflict) { // the next run retries immediately

@@ -169,14 +169,16 @@ func (r *ConflictResolver) joinTarget(
 	case to < 0:
 		return condition.MergeTargetUnreachable.New("site", end.Into).List(), nil
 	case !r.Boot.IsSettled():
-		return condition.MergeAwaitsHealthCheck.New("site", end.Into).List(), nil
+		return condition.TypeSiteMerging.Pending("The node will join site {site} once its image has passed the health check.",
+			"site", end.Into).List(), nil
 	}
 	joined, err := r.enrolAt(ctx, others[to], end)
 	if errors.Is(err, ledger.ErrPending) {
 		return condition.AdmissionPending.New("site", others[to].Site.ID, "id", self).List(), nil
 	}
 	if err != nil {
-		return condition.MergeEnrolmentRefused.New(
+		return condition.TypeSiteMerging.Pending(
+			"This site has been merged, but site {site} has not admitted the node yet: {error}.",
 			"site", others[to].Site.ID, "error", sanitize.Line(err.Error())).List(), nil
 	}
 	return nil, r.Member.MoveToSite(ctx, end.Site, joined)

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
@@ -73,7 +74,8 @@ func TestConflictResolver_StopsWaitingWhenOtherSiteDisappears(t *testing.T) {
 		time.Sleep(time.Minute)
 		result, err := m.Reconcile(t.Context(), s)
 		require.NoError(t, err)
-		require.Equal(t, []condition.Code{condition.MergePending, condition.MergeAwaitsConsent}, result.Conditions.Codes())
+		conditiontest.MatchAll(t, condition.List{condition.TypeSiteMerging.Pending("about to merge"), condition.TypeSiteMerging.Pending("to accept")},
+			result.Conditions)
 		require.Equal(t, coordinatorPollInterval, result.Next)
 
 		otherPeers = nil
@@ -98,8 +100,8 @@ func TestConflictResolver_MergesOnlyIfMajorityCanSign(t *testing.T) {
 		result, err := m.Reconcile(t.Context(), s)
 		require.NoError(t, err)
 		require.Zero(t, l.View().IndexOf(roles.KeyMerge))
-		require.Equal(t, condition.List{
-			condition.MergePending.New("site", "other"),
+		conditiontest.MatchAll(t, condition.List{
+			condition.TypeSiteMerging.Pending("about to merge", "site", "other"),
 			condition.MergeLacksSigners.New("online", 1, "total", 2, "master", sitetest.B),
 		}, result.Conditions)
 	})

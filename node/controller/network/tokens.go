@@ -141,10 +141,12 @@ func OpenTokenStore(configured token.Token, networkID string, files ...string) (
 		}
 		switch {
 		case err != nil:
-			warnings = append(warnings, condition.TokenFileUnreadable.New("path", path, "error", err))
+			warnings = append(warnings, condition.TypeConfigInvalid.Warning(
+				"{path} cannot be read, so the token in the configuration applies: {error}.", "path", path, "error", err))
 		case stored.Overrides != tokenLabel(configured) && !stored.contains(configured):
 			s.hasForeignFile = true
-			warnings = append(warnings, condition.TokenFileForeign.New("path", path))
+			warnings = append(warnings, condition.TypeConfigInvalid.Warning(
+				"{path} holds the token of another site, so the token in the configuration applies.", "path", path))
 		default:
 			stored.Overrides = ""
 			s.current = stored

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/p2p/token"
 )
 
@@ -91,15 +92,15 @@ func TestTokenStore_RotatedTokenSurvivesReset(t *testing.T) {
 	// site.
 	other := generateToken(t)
 	k, warnings = OpenTokenStore(other, "id", files[1])
-	require.Equal(t, condition.TokenFileForeign.New("path", files[1]).List(), warnings)
+	conditiontest.MatchAll(t, condition.TypeConfigInvalid.Warning("another site", "path", files[1]).List(), warnings)
 	require.Equal(t, other.Encode(), k.Tokens().Current)
 	require.NoError(t, k.Save(next))
 	k, warnings = OpenTokenStore(other, "id", files[1])
-	require.Equal(t, condition.TokenFileForeign.New("path", files[1]).List(), warnings)
+	conditiontest.MatchAll(t, condition.TypeConfigInvalid.Warning("another site", "path", files[1]).List(), warnings)
 	require.Equal(t, other.Encode(), k.Tokens().Current)
 	require.NoError(t, os.WriteFile(files[1], []byte("{"), 0o600))
 	k, warnings = OpenTokenStore(configured, "id", files...)
-	require.Equal(t, []condition.Code{condition.TokenFileUnreadable}, warnings.Codes())
+	conditiontest.MatchAll(t, condition.List{condition.TypeConfigInvalid.Warning("cannot be read")}, warnings)
 	require.Equal(t, configured.Encode(), k.Tokens().Current)
 }
 

@@ -153,7 +153,8 @@ func (c *Controller) Prepare(ctx context.Context, s *site.Snapshot, lease rollou
 		return c.manualChange(), err
 	}
 	if !c.Inventory.Has(lease.Subject.ID) {
-		return condition.UpgradeImageLost.New(), nil
+		return condition.TypeRolloutProgressing.Pending(
+			"The staged image is no longer on the disk, so the node will fetch it again."), nil
 	}
 	return condition.Condition{}, nil
 }
@@ -218,7 +219,7 @@ func (c *Controller) K3sBlockedReason(s *site.Snapshot) condition.Condition {
 	case known && (own.IsZero() || own.Minor == target.Minor):
 		return condition.Condition{}
 	case time.Since(c.JoinedAt) < masterDiscoveryDelay:
-		return condition.K3sAwaitsMasterVersion.New()
+		return condition.TypeNodeStarting.Pending("K3s will start once the node knows which K3s version the masters run.")
 	case !known: // the disk may be full
 		return condition.Condition{}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/skew"
 	"github.com/muster-edge/muster/node/controller"
@@ -817,16 +818,17 @@ func TestUpgrade_DelaysK3sUntilMasterVersionIsKnown(t *testing.T) {
 		start := target
 		start.Target.K3s.Minor = 34
 		r.decide(start)
-		blockedReason := func(own map[string]skew.Version) condition.Code {
+		blockedReason := func(own map[string]skew.Version) condition.Condition {
 			require.NoError(t, r.rollout.updateState(func(n *persistedState) { n.K3s = own }))
 			s, err := r.watch.Snapshot()
 			require.NoError(t, err)
-			return r.rollout.K3sBlockedReason(s).Code
+			return r.rollout.K3sBlockedReason(s)
 		}
 		r.rollout.JoinedAt = time.Now()
-		require.Equal(t, condition.K3sAwaitsMasterVersion, blockedReason(nil))
+		conditiontest.Match(t, condition.TypeNodeStarting.Pending("K3s version"), blockedReason(nil))
 		require.Empty(t, blockedReason(map[string]skew.Version{upgrade.Digest(v1): {Minor: 34}}))
-		require.Equal(t, condition.K3sAwaitsMasterVersion, blockedReason(map[string]skew.Version{upgrade.Digest(v1): {Minor: 36}}))
+		conditiontest.Match(t, condition.TypeNodeStarting.Pending("K3s version"),
+			blockedReason(map[string]skew.Version{upgrade.Digest(v1): {Minor: 36}}))
 		time.Sleep(masterDiscoveryDelay)
 		require.Empty(t, blockedReason(map[string]skew.Version{upgrade.Digest(v1): {Minor: 36}}), "it is the only master")
 		require.Empty(t, blockedReason(nil), "a disk that is full keeps no cluster from starting")

@@ -177,5 +177,7 @@ func (f *Follower) K3sBlockedReason() condition.Condition {
 	if superseded == 0 {
 		return condition.Condition{}
 	}
-	return condition.GenerationPending.New("generation", generations.Format(superseded))
+	return condition.TypeRecovering.Pending(
+		"Kubernetes will start once the node has received the recovered ledger (generation {generation}).",
+		"generation", generations.Format(superseded))
 }

@@ -244,7 +244,7 @@ func (c *Controller) blocker(s *site.Snapshot, lease rollout.Lease) condition.Co
 	case isK3s && !c.Raft.Status().HasQuorum:
 		return condition.RestartAwaitsQuorum.New()
 	case s.State.IsReplacingMaster() && !finishesReplacement: // it was decided at the same time as the lease
-		return condition.RestartAwaitsReplacement.New()
+		return condition.TypeRestartPending.Pending("The restart is waiting until the replacement of a master is complete.")
 	case lease.Kind == rollout.KindReboot && (s.IsCoordinator() || hasFailedElsewhere):
 		return c.waitReason(s) // a coordinator may have granted its own lease before another master was lost
 	}
@@ -279,7 +279,8 @@ func (c *Controller) prepare(ctx context.Context, s *site.Snapshot, lease rollou
 		c.preparation = preparation{fence: lease.Fence, start: time.Now()}
 	}
 	if c.VIP.IsHandingOver(s) && time.Since(c.preparation.start) < vipHandoverTimeout {
-		return condition.RestartAwaitsVIP.New(), nil
+		return condition.TypeRestartPending.Pending(
+			"The restart is waiting until the virtual IP has moved to another master."), nil
 	}
 	if lease.Kind == rollout.KindUpgrade || kind.Request().Reboots {
 		if wait := c.prepareReboot(ctx, s); !wait.IsZero() {
@@ -304,7 +305,8 @@ func (c *Controller) commit(ctx context.Context, s *site.Snapshot, lease rollout
 // restart requests the pending restart, and repeats the request after [RetryInterval] if this process is still alive.
 func (c *Controller) restart(ctx context.Context, current state) (condition.Condition, error) {
 	a := &c.attempts
-	wait, restart := condition.AgentRestarting.New(), c.Host.RestartAgent
+	wait, restart := condition.TypeRestartPending.Pending(
+		"The agent is restarting to load a new configuration."), c.Host.RestartAgent
 	if current.Pending == ScopeMachine {
 		wait, restart = condition.Rebooting.New(), c.Host.Reboot
 	}
@@ -426,7 +428,8 @@ func (c *Controller) updateStatus(
 		case current.Phase.isOneOf(granted, prepared):
 			next.upgradeProblem = wait
 		case current.Phase == committed && err != nil:
-			next.upgradeProblem = condition.UpgradeNotArmed.New("error", err)
+			next.upgradeProblem = condition.TypeUpdateUnavailable.Warning(
+				"The staged image could not be selected for the next boot: {error}.", "error", err)
 		}
 	}
 

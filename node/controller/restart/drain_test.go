@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/k3s/admin"
 	"github.com/muster-edge/muster/node/controller/restart"
 )
@@ -17,14 +18,14 @@ var primary = []admin.ProtectedPod{{Name: "shop/db-1", Budget: "The disruption b
 
 // runUntil runs the planner and the controller every second until the node reports a condition, and returns how long
 // that took.
-func (f *fixture) runUntil(code condition.Code) time.Duration {
+func (f *fixture) runUntil(want condition.Condition) time.Duration {
 	f.t.Helper()
 	for start := time.Now(); time.Since(start) < time.Hour; time.Sleep(time.Second) {
-		if f.plan(); f.rig.Run().Has(code) {
+		if f.plan(); conditiontest.Has(f.rig.Run(), want) {
 			return time.Since(start)
 		}
 	}
-	require.FailNow(f.t, "the node did not report "+string(code))
+	require.FailNow(f.t, "the node did not report "+want.Name())
 	return 0
 }
 
@@ -32,19 +33,19 @@ func TestDrain_PostponesRebootWhileBudgetProtectsPod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		f.rig.Protected = primary
-		f.runUntil(condition.DrainAwaitsBudget)
+		f.runUntil(condition.DrainAwaitsBudget.New())
 		require.True(t, f.rig.Cordoned)
-		require.Equal(t, 2*time.Minute, f.runUntil(condition.DrainTimedOut))
-		f.runUntil(condition.RebootPostponed)
+		require.Equal(t, 2*time.Minute, f.runUntil(condition.DrainTimedOut.New()))
+		f.runUntil(condition.RebootPostponed.New())
 		require.Zero(t, f.plan(), "the lease is returned")
 		require.Contains(t, f.rig.Run()[0].String(), "db-primary")
 		require.False(t, f.rig.Cordoned)
 
-		require.InDelta(t, 4*time.Minute, f.runUntil(condition.DrainAwaitsBudget), float64(2*time.Second))
-		f.runUntil(condition.RebootPostponed)
-		require.InDelta(t, 8*time.Minute, f.runUntil(condition.DrainAwaitsBudget), float64(2*time.Second))
+		require.InDelta(t, 4*time.Minute, f.runUntil(condition.DrainAwaitsBudget.New()), float64(2*time.Second))
+		f.runUntil(condition.RebootPostponed.New())
+		require.InDelta(t, 8*time.Minute, f.runUntil(condition.DrainAwaitsBudget.New()), float64(2*time.Second))
 		f.rig.Protected = nil
-		f.runUntil(condition.Rebooting)
+		f.runUntil(condition.Rebooting.New())
 	})
 }
 
@@ -52,10 +53,10 @@ func TestDrain_PostponesRebootIfBudgetClosesDuringEvictions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		f.rig.DrainTime = 2 * time.Minute
-		f.runUntil(condition.Draining)
+		f.runUntil(condition.TypeRestartPending.Pending("draining"))
 		f.rig.Protected = primary
 		f.rig.Run()
-		f.runUntil(condition.RebootPostponed)
+		f.runUntil(condition.RebootPostponed.New())
 		require.Equal(t, restart.ScopeNone, f.rig.Due)
 	})
 }
@@ -65,16 +66,16 @@ func TestDrain_ResumesAfterOverride(t *testing.T) {
 		f := newFixture(t)
 		f.rig.Protected = primary
 		f.rig.DrainTime = 150 * time.Second
-		f.runUntil(condition.Draining)
-		require.Equal(t, f.rig.DrainTime, f.runUntil(condition.DrainTimedOut), "an override comes last")
+		f.runUntil(condition.TypeRestartPending.Pending("draining"))
+		require.Equal(t, f.rig.DrainTime, f.runUntil(condition.DrainTimedOut.New()), "an override comes last")
 
 		f.rig.Protected = []admin.ProtectedPod{{Name: "longhorn-system/instance-manager"}}
 		f.rig.DrainTime += time.Minute // the overridden pod terminates
-		require.Equal(t, time.Minute, f.runUntil(condition.DrainTimedOut))
+		require.Equal(t, time.Minute, f.runUntil(condition.DrainTimedOut.New()))
 		time.Sleep(20 * time.Second) // its volume detaches
 		require.True(t, f.rig.Run().Has(condition.DrainTimedOut))
 		f.rig.Protected = nil
-		require.Less(t, f.runUntil(condition.Rebooting), 5*time.Second)
+		require.Less(t, f.runUntil(condition.Rebooting.New()), 5*time.Second)
 	})
 }
 
@@ -82,14 +83,14 @@ func TestDrain_IgnoreBudgetsEndsPostponement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		f.rig.Protected = primary
-		f.runUntil(condition.RebootPostponed)
+		f.runUntil(condition.RebootPostponed.New())
 		require.NoError(t, f.request(true))
 		require.Zero(t, f.plan(), "--force is about images")
 
 		_, err := f.rig.RequestReboot(t.Context(), f.rig.Snapshot(), api.RebootRequest{IgnoreBudgets: true})
 		require.NoError(t, err)
-		require.Less(t, f.runUntil(condition.DrainAwaitsBudget), 5*time.Second)
-		require.Equal(t, 2*time.Minute, f.runUntil(condition.Rebooting), "the budget may still open")
+		require.Less(t, f.runUntil(condition.DrainAwaitsBudget.New()), 5*time.Second)
+		require.Equal(t, 2*time.Minute, f.runUntil(condition.Rebooting.New()), "the budget may still open")
 	})
 }
 
@@ -97,7 +98,7 @@ func TestDrain_KeepsLeaseUntilReplicasAreBack(t *testing.T) {
 	for startup, want := range map[time.Duration]time.Duration{0: 0, time.Minute: time.Minute, time.Hour: 2 * time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFixture(t)
-			f.runUntil(condition.Rebooting)
+			f.runUntil(condition.Rebooting.New())
 			f.rig.Boot()
 			f.Start(true)
 			start := time.Now()
@@ -121,7 +122,7 @@ func TestDrain_CancelEndsPostponement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		f.rig.Protected = primary
-		f.runUntil(condition.RebootPostponed)
+		f.runUntil(condition.RebootPostponed.New())
 		require.NoError(t, f.rig.Store.CancelReboot())
 		f.rig.ResetDrain()
 		require.False(t, f.rig.Run().Has(condition.RebootPostponed))

@@ -33,7 +33,7 @@ func (c *Controller) prepareReboot(ctx context.Context, s *site.Snapshot) condit
 		return wait
 	}
 	if time.Since(c.JoinedAt) < peerDiscoveryDelay {
-		return condition.RestartAwaitsPeers.New()
+		return condition.TypeRestartPending.Pending("The reboot is waiting until the agent has discovered its peers.")
 	}
 	if failure := c.runHook(ctx, s); !failure.IsZero() {
 		return failure
@@ -48,7 +48,8 @@ func (c *Controller) prepareReboot(ctx context.Context, s *site.Snapshot) condit
 		ctx, cancel := context.WithTimeout(ctx, leadershipTransferTimeout)
 		defer cancel()
 		if err := c.Raft.TransferLeadership(ctx, ""); err != nil {
-			return condition.RestartAwaitsLeader.New("error", err)
+			return condition.TypeRestartPending.Pending(
+				"The reboot is waiting until another master has become the coordinator: {error}.", "error", err)
 		}
 	}
 	if s.IsMaster() && s.State.UsesEtcd() {

@@ -16,7 +16,7 @@ import (
 func newFixtureWithFailingHook(t *testing.T) *fixture {
 	f := newFixture(t)
 	f.rig.HookError = errors.New("the backup is not done")
-	f.runUntil(condition.RestartHookFailed)
+	f.runUntil(condition.RestartHookFailed.New())
 	return f
 }
 
@@ -42,7 +42,7 @@ func TestHook_IsRetriedWithoutLease(t *testing.T) {
 		require.Empty(t, f.rig.Snapshot().RolloutState.Holds)
 
 		f.rig.HookError = nil
-		f.runUntil(condition.Rebooting)
+		f.runUntil(condition.Rebooting.New())
 		require.Equal(t, 62, f.rig.HookRuns, "it runs again under the lease")
 	})
 }
@@ -61,7 +61,7 @@ func TestHook_CanBeSkipped(t *testing.T) {
 		f := newFixtureWithFailingHook(t)
 		f.waitWithoutLease(time.Second)
 		f.commit(rollout.SkipGates{Skip: true})
-		require.Less(t, f.runUntil(condition.Rebooting), 5*time.Second)
+		require.Less(t, f.runUntil(condition.Rebooting.New()), 5*time.Second)
 		require.Equal(t, 2, f.rig.HookRuns)
 	})
 }

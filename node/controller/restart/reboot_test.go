@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/controller/restart/restarttest"
@@ -147,7 +148,7 @@ func TestReboot_CanBeCancelledUntilPrepared(t *testing.T) {
 		f := newFixture(t)
 		f.rig.DrainTime = time.Minute
 		f.plan()
-		require.True(t, f.rig.Run().Has(condition.Draining))
+		require.True(t, conditiontest.Has(f.rig.Run(), condition.TypeRestartPending.Pending("draining")))
 		require.NoError(t, f.rig.Store.CancelReboot())
 		require.NoError(t, f.rig.Store.CancelReboot(), "there is no request")
 		require.Empty(t, f.rig.Run())
@@ -201,7 +202,7 @@ func TestReboot_WaitsBrieflyForVIPHandover(t *testing.T) {
 			f := newFixture(t)
 			f.rig.HoldsVIP = true
 			f.plan()
-			require.Equal(t, condition.RestartAwaitsVIP.New().List(), f.rig.Run())
+			conditiontest.MatchAll(t, condition.TypeRestartPending.Pending("virtual IP").List(), f.rig.Run())
 			require.False(t, f.rig.Cordoned || f.rig.Lease().Started)
 			if f.rig.HoldsVIP = !moves; !moves {
 				time.Sleep(time.Minute)

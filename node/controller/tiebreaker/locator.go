@@ -161,7 +161,8 @@ func (l *WitnessLocator) check(s *site.Snapshot, vote roles.Tiebreaker) conditio
 	case err != nil, !vote.IsStoredOn(s.State.Policy.Witness), address == policy.Address:
 		return condition.Condition{}
 	case l.load().Replaces == s.State.Policy.Witness:
-		return condition.WitnessAddressPending.New("address", address)
+		return condition.TypeTiebreakerDegraded.Warning(
+			"This master uses the witness at {address}. The policy is updated once the ledger has quorum.", "address", address)
 	default:
 		return condition.WitnessAddressOutdated.New("address", address, "recorded", policy.Address)
 	}

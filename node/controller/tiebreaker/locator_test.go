@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
@@ -121,13 +122,13 @@ func (s *movedWitnessSite) start() *Controller {
 }
 
 // reconcile runs c as on a master that is not the coordinator.
-func (s *movedWitnessSite) reconcile(c *Controller) []condition.Code {
+func (s *movedWitnessSite) reconcile(c *Controller) condition.List {
 	snapshot := *s.Snapshot()
 	snapshot.LeaderSince = time.Time{}
 	result, err := c.Reconcile(s.t.Context(), &snapshot)
 	require.NoError(s.t, err)
 	require.Equal(s.t, witnessFastPollInterval, result.Next)
-	return result.Conditions.Codes()
+	return result.Conditions
 }
 
 // canVote reports whether the ledger reaches the witness.
@@ -146,7 +147,7 @@ func TestWitnessLocator_AcceptsNewAddressWithoutQuorum(t *testing.T) {
 	require.False(t, s.canVote())
 
 	require.NoError(t, c.Locator.Move(t.Context(), s.Snapshot(), s.witness.String()))
-	require.Equal(t, []condition.Code{condition.WitnessAddressPending}, s.reconcile(c))
+	conditiontest.MatchAll(t, condition.List{condition.TypeTiebreakerDegraded.Warning("uses the witness")}, s.reconcile(c))
 	require.True(t, s.canVote())
 
 	c = s.start() // a power cut
@@ -195,7 +196,7 @@ func TestWitnessLocator_UsesConfiguredAddressWithoutChangingPolicy(t *testing.T)
 	s := newMovedWitnessSite(t)
 	c, before := s.startWithConfig(), s.policyWitness()
 	for _, s.Ledger.NoQuorum = range []bool{true, false} {
-		require.Equal(t, []condition.Code{condition.WitnessAddressOutdated}, s.reconcile(c))
+		require.Equal(t, []condition.Code{condition.WitnessAddressOutdated}, s.reconcile(c).Codes())
 		require.True(t, s.canVote())
 		require.Equal(t, before, s.policyWitness())
 	}

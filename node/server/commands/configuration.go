@@ -79,7 +79,8 @@ func configurationOf(s *site.Snapshot) api.Configuration {
 		resp.State, resp.Conditions = api.ConfigurationHalted, rejection.Explain(now.Name)
 		for i := range resp.Machines {
 			if m := &resp.Machines[i]; m.Step == api.ConfigurationWaiting {
-				m.Conditions = condition.ConfigWithheld.New().List().Explain(nil)
+				m.Conditions = condition.TypeRolloutHalted.Pending(
+					"The node keeps its current configuration, because the new one failed on another node.").List().Explain(nil)
 			}
 		}
 	case deferral != nil && !moving && !hasConfigurationLease(s):
@@ -103,7 +104,8 @@ func configurationStep(
 	case own.Pending != "":
 		return api.ConfigurationTesting, nil
 	case !m.Alive && !applied && !failedHere:
-		return api.ConfigurationOffline, condition.ConfigDeferred.New().List()
+		return api.ConfigurationOffline, condition.TypeRolloutProgressing.Pending(
+			"The node will apply the configuration when it is back online.").List()
 	case own.Local:
 		return api.ConfigurationLocal, append(condition.ConfigOverridden.New().List(), own.Unapplied.List()...)
 	case wanted.ID == "", applied:

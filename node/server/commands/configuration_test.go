@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/trial"
 	"github.com/muster-edge/muster/node/controller/controllertest"
@@ -264,7 +265,7 @@ func TestMasterSettings_PromotedWorkerWaitsForAndUsesProvedSettings(t *testing.T
 
 	s.setRole(s.worker, roles.MasterHA)
 	_, wait := s.serverConfig(s.worker)
-	require.Equal(t, condition.MasterSettingsPending, wait.Code)
+	conditiontest.Match(t, condition.TypeNodeStarting.Pending("server settings"), wait)
 	s.seal(s.master, true)
 	c, wait := s.serverConfig(s.worker)
 	require.Empty(t, wait)

@@ -183,7 +183,7 @@ type conditionLabels struct {
 func countConditions(reports condition.Reports) map[conditionLabels]int {
 	counts := map[conditionLabels]int{}
 	for _, r := range reports {
-		if !r.Code.IsDefined() {
+		if r.Code != "" && !r.Code.IsDefined() {
 			r.Code = unknownCode
 		}
 		counts[conditionLabels{r.Type, r.Code, r.Severity}]++

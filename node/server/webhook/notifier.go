@@ -190,7 +190,8 @@ func (n *Notifier) deliver(ctx context.Context) bool {
 		if n.Failure().IsZero() {
 			n.Log.Warn("webhook delivery failed", "error", err)
 		}
-		n.setFailure(condition.WebhookFailing.New("error", err))
+		n.setFailure(condition.TypeNotificationsFailing.Warning(
+			"Notifications cannot be delivered to the webhook (notify.webhook): {error}.", "error", err))
 		return false
 	}
 	n.setFailure(condition.Condition{})

@@ -24,6 +24,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/fetch"
 	"github.com/muster-edge/muster/internal/fetch/fetchtest"
@@ -214,7 +215,7 @@ func TestNotifier_RetriesWithBackoff(t *testing.T) {
 				item.enqueue("two")
 				got, _ := item.takeRequests()
 				require.LessOrEqual(t, len(got), 40, "retries back off to one per hour")
-				require.Equal(t, condition.WebhookFailing, item.Failure().Code)
+				conditiontest.Match(t, condition.TypeNotificationsFailing.Warning("webhook"), item.Failure())
 				require.Equal(t, 1, strings.Count(item.log.String(), "\n"), "logged only once")
 				require.NotContains(t, item.Failure().String()+item.log.String(), "S3cret")
 				require.NotContains(t, item.Failure().String()+item.log.String(), "hooks.example")

@@ -134,7 +134,8 @@ func probeCandidates(
 			all = append(all, Candidate{ID: id, Server: server.ID, CaughtUp: true})
 		default:
 			all = append(all, Candidate{ID: id})
-			absent[id] = condition.VoterNotResponding.New()
+			absent[id] = condition.TypeRoleChanging.Pending(
+				"The master will become a ledger voter once its Raft server responds.")
 		}
 	}
 	return all, absent

@@ -68,7 +68,8 @@ func planMasters(
 			return step
 		case !hasVote(servers, c.Server) && !c.CaughtUp:
 			complete = false
-			step.Waiting[c.ID] = condition.VoterCatchingUp.New()
+			step.Waiting[c.ID] = condition.TypeRoleChanging.Pending(
+				"The master will become a voter once it has caught up with the ledger.")
 		}
 	}
 	voters, live := countVoters(servers, unreachable)

@@ -50,7 +50,7 @@ func runPlan(t *testing.T, from, masters string, tb Candidate) string {
 		switch step.Action {
 		case NoChange:
 			for _, reason := range step.Waiting {
-				steps = append(steps, string(reason.Code))
+				steps = append(steps, reason.Name())
 			}
 			return strings.Join(steps, " ")
 		case AddNonvoter:

@@ -160,7 +160,7 @@ func (m machine) Drain(_ context.Context, s *site.Snapshot, state *admin.DrainSt
 	state.Protected = m.Protected
 	switch elapsed := time.Since(state.Start); {
 	case elapsed < m.DrainTime:
-		return condition.Draining.New("count", 1, "pods", "default/db-0", "timeout", m.DrainTime)
+		return condition.TypeRestartPending.Pending("The node is draining.")
 	case len(m.Protected) > 0 && elapsed < s.Settings.DrainTimeout.Limit():
 		return condition.DrainAwaitsBudget.New("pod", m.Protected[0].Name, "budget", m.Protected[0].Budget)
 	}
