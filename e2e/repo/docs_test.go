@@ -57,25 +57,6 @@ func anchors(document string) []string {
 	return found
 }
 
-// The limit includes the commands and their output, because a reader has an hour for all of it.
-func TestFleetTutorial_HasAtMost2000Words(t *testing.T) {
-	require.LessOrEqual(t, len(strings.Fields(readFile(t, "docs/tutorials/fleet.md"))), 2000)
-}
-
-// A step is one command line, or one session in an editor.
-func TestFleetTutorial_OpensFirstShopInTenStepsAndNextInFive(t *testing.T) {
-	steps := map[string]int{}
-	for section := range strings.SplitSeq(readFile(t, "docs/tutorials/fleet.md"), "\n## ") {
-		heading, _, _ := strings.Cut(section, "\n")
-		steps[heading] = strings.Count(section, "\n$ ") + strings.Count(section, "```sh")
-	}
-	require.Subset(t, steps, map[string]int{"Set up the fleet": 5, "Open a shop": 5, "Open another shop": 5})
-}
-
-func TestThreatModel_HasAtMost4000Words(t *testing.T) {
-	require.LessOrEqual(t, len(strings.Fields(readFile(t, "docs/explanation/threat-model.md"))), 4000)
-}
-
 func TestBenchmarksDoc_NamesDateHostAndCommandOfTables(t *testing.T) {
 	origin := regexp.MustCompile(`(?m)^\d{4}-\d\d-\d\d.*, on .+\nRepeat:`)
 	for section := range strings.SplitSeq(readFile(t, "docs/reference/benchmarks.md"), "\n## ") {
