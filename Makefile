@@ -120,7 +120,7 @@ test-e2e: require-root build ## run the lab and systemd scenarios, or those that
 	hack/prepare
 	e2e/systemd/prepare
 	$(WITH_HELM) MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -v -vet=off -count=$(or $(N),1) -timeout 300m \
-		$(if $(value RUN),-run '$(value RUN)',-skip '^TestLong') ./e2e/scenario ./e2e/systemd
+		$(if $(value RUN),-run '$(value RUN)',-skip '^TestLong') ./e2e/site ./e2e/systemd
 
 .PHONY: test-long
 test-long: test-system test-long-e2e test-long-unit ## run the merge gate and the tests that are too slow for every merge
@@ -138,7 +138,7 @@ test-long-unit: build ## run only the long package tests and simulations, and a 
 	hack/prepare
 	cd e2e/k3slab && $(GO) test -count=1 -vet=off ./... && ./smoke_test.sh
 	e2e/ui/prepare
-	e2e/vm/prepare
+	e2e/os/prepare
 	packages=$$(hack/packages sequential) && $(RACETEST) $(TESTFLAGS) -vet=off -skip '^TestLong' $$packages
 	$(MAKE) test-edgevpn
 	e2e/bench/prepare
@@ -147,14 +147,14 @@ test-long-unit: build ## run only the long package tests and simulations, and a 
 	$(GO) test $(TESTFLAGS) -vet=off -run '^TestSlots_StayBootableAfterPowerCut' ./upgrade
 	$(MAKE) test-long-properties
 	packages=$$(hack/packages unsimulated) && $(WITH_HELM) $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestLong' $$packages
-	$(VMTEST) -timeout 45m -run '^Test(Outsider_|ClockSkew_|BIOS_Boots|Netboot_InstallsEmptyMachine|Upgrade_ChangesVersion)' ./e2e/vm/scenario
+	$(VMTEST) -timeout 45m -run '^Test(Outsider_|ClockSkew_|BIOS_Boots|Netboot_InstallsEmptyMachine|Upgrade_ChangesVersion)' ./e2e/os
 
 .PHONY: test-long-e2e
 test-long-e2e: build ## run only the long scenarios
 	hack/prepare
 	e2e/systemd/prepare
 	@# On two cores, the suite takes about five hours.
-	$(WITH_HELM) MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -v -count=1 -timeout 12h -run '^TestLong' ./e2e/systemd ./e2e/scenario
+	$(WITH_HELM) MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -v -count=1 -timeout 12h -run '^TestLong' ./e2e/systemd ./e2e/site
 
 .PHONY: e2e-k3s
 e2e-k3s: build ## test Muster on K3S_BIN or a downloaded K3s, and write a report (RUN=regexp selects tests)
@@ -164,7 +164,7 @@ e2e-k3s: build ## test Muster on K3S_BIN or a downloaded K3s, and write a report
 	@# Six machines for the site merge: the default of twenty fits into memory only with the fake's hollow nodes.
 	set -e; if [ "$${K3S_BIN:-download}" = download ]; then K3S_BIN=$$(hack/download-k3s); fi; \
 	$(WITH_HELM) MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$$(realpath -s "$$K3S_BIN") MUSTER_SWITCHED=$${MUSTER_SWITCHED:-6} \
-		$(GO) run ./e2e/k3sreport -run '$(value RUN)'
+		$(GO) run ./e2e/realk3s -run '$(value RUN)'
 
 .PHONY: test-edgevpn
 test-edgevpn: ## build muster-edgevpn and test it against the real EdgeVPN (needs root)
@@ -174,9 +174,9 @@ test-edgevpn: ## build muster-edgevpn and test it against the real EdgeVPN (need
 .PHONY: e2e-rollout
 e2e-rollout: build ## run the rollout and snapshot restore scenarios in the lab, then in VMs
 	hack/prepare
-	MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test $(TESTFLAGS) -vet=off -timeout 90m -run '^Test(Long)?(Rollout|Restore_(Reverts|RollbackReverts))' ./e2e/scenario
-	e2e/vm/prepare
-	$(VMTEST) -timeout 60m -run '^Test(Rollout|DiskImage_TwoMachines)' ./e2e/vm/scenario
+	MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test $(TESTFLAGS) -vet=off -timeout 90m -run '^Test(Long)?(Rollout|Restore_(Reverts|RollbackReverts))' ./e2e/site
+	e2e/os/prepare
+	$(VMTEST) -timeout 60m -run '^Test(Rollout|DiskImage_TwoMachines)' ./e2e/os
 
 .PHONY: e2e-ui
 e2e-ui: ## test the web UI in a browser; screenshots go to build/ui (MUSTER_UI_PICTURES)
@@ -202,19 +202,19 @@ PROVISIONING = ^Test(ZeroTouch|Libvirt|ConfigDrive|PeerInstall|ISO|Netboot)_
 
 .PHONY: e2e-vm
 e2e-vm: build ## run the VM scenarios (QEMU) that e2e-libvirt does not, including five power cuts; console logs go to build/vm-logs (MUSTER_VM_LOGS)
-	e2e/vm/prepare
+	e2e/os/prepare
 	@# The budget is two hours; the longer timeout lets a slow host finish. VMs mostly wait, so run three in parallel.
-	$(VMTEST) -timeout 240m -parallel 3 -skip '$(PROVISIONING)' ./e2e/vm/scenario
+	$(VMTEST) -timeout 240m -parallel 3 -skip '$(PROVISIONING)' ./e2e/os
 
 .PHONY: e2e-libvirt
 e2e-libvirt: build ## run the zero-touch provisioning scenarios: PXE, ISO, config drive and libvirt
-	e2e/vm/prepare libvirt
-	$(VMTEST) -timeout 240m -parallel 3 -run '$(PROVISIONING)' ./e2e/vm/scenario
+	e2e/os/prepare libvirt
+	$(VMTEST) -timeout 240m -parallel 3 -run '$(PROVISIONING)' ./e2e/os
 
 .PHONY: e2e-powercut
 e2e-powercut: build ## cut the power N times (50) at random points (SEED) during upgrades
-	e2e/vm/prepare
-	MUSTER_POWERCUTS=$(or $(N),50) MUSTER_SEED=$(SEED) $(VMTEST) -timeout 0 -run '^TestPowerCut_IntactSlot' ./e2e/vm/scenario
+	e2e/os/prepare
+	MUSTER_POWERCUTS=$(or $(N),50) MUSTER_SEED=$(SEED) $(VMTEST) -timeout 0 -run '^TestPowerCut_IntactSlot' ./e2e/os
 
 .PHONY: lint
 lint: ## run ShellCheck and golangci-lint; LINTFLAGS=--fix also formats

@@ -79,17 +79,17 @@ func mayMentionUnknownCommands(file string) bool {
 
 // notCommands lists, by file, the words that follow a "muster" that only looks like the program.
 var notCommands = map[string][]string{
-	"deploy/lab/rootfs.go":              {"kubernetes"},
-	"e2e/bench/report/report_test.go":   {"fails", "not"},
-	"e2e/bench/suite/sites.go":          {"edgevpn"},
-	"e2e/bench/suite/suite_test.go":     {"abc1234"},
-	"e2e/scenario/harness_test.go":      {"and"},
-	"e2e/systemd/agent_test.go":         {"k3s"},
-	"e2e/systemd/package_test.go":       {"amd64", "deb", "rpm"},
-	"e2e/ui/page_test.go":               {"ui"},
-	"e2e/vm/scenario/artifacts_test.go": {"muster-init"},
-	"e2e/vm/scenario/takeover_test.go":  {"v1"},
-	"vpn/endpoints.go":                  {"flannel"},
+	"deploy/lab/rootfs.go":            {"kubernetes"},
+	"e2e/bench/report/report_test.go": {"fails", "not"},
+	"e2e/bench/suite/sites.go":        {"edgevpn"},
+	"e2e/bench/suite/suite_test.go":   {"abc1234"},
+	"e2e/site/harness_test.go":        {"and"},
+	"e2e/systemd/agent_test.go":       {"k3s"},
+	"e2e/systemd/package_test.go":     {"amd64", "deb", "rpm"},
+	"e2e/ui/page_test.go":             {"ui"},
+	"e2e/os/artifacts_test.go":        {"muster-init"},
+	"e2e/os/takeover_test.go":         {"v1"},
+	"vpn/endpoints.go":                {"flannel"},
 }
 
 // unknownWord stands for a Go expression that is not a literal.

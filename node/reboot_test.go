@@ -54,7 +54,7 @@ func TestReboot_UnderLeaseKeepsMasterRole(t *testing.T) {
 	for range all {
 		a := <-restarts
 		require.NotContains(t, order, a)
-		require.False(t, a.member.Load().ledger.IsLeader(), "S22: a coordinator hands over before it restarts")
+		require.False(t, a.member.Load().ledger.IsLeader(), "a coordinator hands over before it restarts")
 		order = append(order, a)
 		a.stop()
 		if len(order) == 1 {

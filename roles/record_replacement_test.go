@@ -36,10 +36,10 @@ func TestReplacement_AllowsOnlyValidTransitions(t *testing.T) {
 	require.ErrorContains(t, f.proposeReplacement(r), "out of sequence", "never two at a time, and no step twice")
 	someone := r
 	someone.Old, someone.Step = other, StepRemoved
-	require.ErrorContains(t, f.proposeReplacement(someone), "out of sequence", "S14: another node's replacement is not moved on")
+	require.ErrorContains(t, f.proposeReplacement(someone), "out of sequence", "another node's replacement is not moved on")
 	another := r
 	another.EtcdMember, another.Step = "1", StepRemoved
-	require.ErrorContains(t, f.proposeReplacement(another), "out of sequence", "S14: nor another member's")
+	require.ErrorContains(t, f.proposeReplacement(another), "out of sequence", "nor another member's")
 
 	another.Step = StepRemove
 	require.NoError(t, f.proposeReplacement(another), "it joined etcd after all")

@@ -1,4 +1,4 @@
-// Package osimage_test checks the files in deploy/os without building an image. e2e/vm boots one.
+// Package osimage_test checks the files in deploy/os without building an image. e2e/os boots one.
 package osimage_test
 
 import (

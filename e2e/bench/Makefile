@@ -17,7 +17,7 @@ export MUSTER_VM_LOGS ?= $(ROOT)/build/vm-logs
 bench = $(GO) test -C $(ROOT) -v -vet=off -timeout 4h -run '^$$' -bench '$(2)' -benchtime $(3)x ./$(1)
 WITH_K3S = K3S_BIN=$${K3S_BIN:-$$($(ROOT)/e2e/k3slab/build)}
 # $(call scenario,REGEXP,ROUNDS) runs benchmarks in the lab, on K3S_BIN or the fake K3s.
-scenario = $(WITH_K3S) $(call bench,e2e/scenario,$(1),$(2))
+scenario = $(WITH_K3S) $(call bench,e2e/site,$(1),$(2))
 CHARTS = $(MAKE) -C $(ROOT) charts
 
 .PHONY: help
@@ -56,11 +56,11 @@ wear: lab ## bytes that an idle site with PostgreSQL writes per day, over N (1) 
 
 .PHONY: vip
 vip: lab ## moves of the virtual IP during N (30) seconds of 10 % loss, and N outages of one second (2 minutes)
-	$(call bench,e2e/scenario,^BenchmarkVIPOutage$$,$(or $(N),30))
+	$(call bench,e2e/site,^BenchmarkVIPOutage$$,$(or $(N),30))
 
 .PHONY: scale
 scale: lab ## first boot and power cut of 10, 30 and 60 nodes, N times each (3; 15 minutes; BENCH=30 selects a size)
-	$(call bench,e2e/scenario,^BenchmarkScale$$/$(BENCH),$(or $(N),3))
+	$(call bench,e2e/site,^BenchmarkScale$$/$(BENCH),$(or $(N),3))
 
 .PHONY: workers
 workers: lab ## the cost of an idle worker among 10, 30 and 60 nodes, N times each (5; 50 minutes)
@@ -87,7 +87,7 @@ masters: lab ## the loss of one of two or three masters under write load, N time
 
 .PHONY: etcd
 etcd: ## two-node etcd failover under write load, with N power cuts and N link failures (100; 50 minutes)
-	$(call bench,e2e/two,.,$(or $(N),100))
+	$(call bench,e2e/tiebreaker,.,$(or $(N),100))
 
 .PHONY: disk
 disk: ## disk unlock time, and encrypted throughput with and without AES instructions (10 minutes; needs Debian's user-mode-linux)
@@ -100,5 +100,5 @@ sim: ## convergence time and traffic of simulated sites of 3 to 1000 nodes
 
 .PHONY: vm
 vm: build ## boot phases, and an upgrade against dd
-	$(ROOT)/e2e/vm/prepare
-	$(WITH_K3S) $(call bench,e2e/vm/scenario,.,1)
+	$(ROOT)/e2e/os/prepare
+	$(WITH_K3S) $(call bench,e2e/os,.,1)

@@ -58,7 +58,7 @@ func TestInstall_NamesWhatItCannotInstall(t *testing.T) {
 }
 
 func TestPrepare_RequestsNoX86PackageOnARM64(t *testing.T) {
-	for _, script := range []string{"hack/prepare", "e2e/vm/prepare"} {
+	for _, script := range []string{"hack/prepare", "e2e/os/prepare"} {
 		text, err := os.ReadFile("../../" + script)
 		require.NoError(t, err)
 		dir := t.TempDir()

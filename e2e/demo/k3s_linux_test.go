@@ -83,12 +83,12 @@ func newCheckout(t *testing.T) string {
 	dir := t.TempDir()
 	require.NoError(t, os.CopyFS(dir+"/hack", os.DirFS("../../hack")))
 	writeFiles(t, dir, map[string]string{
-		"e2e/k3slab/prepare": "#!/bin/sh\n",
-		"e2e/k3slab/build":   "#!/bin/sh\necho build >>events\necho bin/fake\n",
-		"e2e/pod-image":      "#!/bin/sh\n",
-		"bin/fake":           fakeK3s,
-		"bin/broken":         brokenK3s,
-		"events":             "",
+		"e2e/k3slab/prepare":     "#!/bin/sh\n",
+		"e2e/k3slab/build":       "#!/bin/sh\necho build >>events\necho bin/fake\n",
+		"e2e/fixtures/pod-image": "#!/bin/sh\n",
+		"bin/fake":               fakeK3s,
+		"bin/broken":             brokenK3s,
+		"events":                 "",
 	})
 	self, err := os.Executable()
 	require.NoError(t, err)

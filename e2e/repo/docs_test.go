@@ -1,6 +1,7 @@
 package repo
 
 import (
+	"go/ast"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -158,6 +159,40 @@ func TestThreatModel_CitesTestForEveryGuarantee(t *testing.T) {
 		}
 	}
 	require.Equal(t, held, used, "footnotes that are used, and those that there are")
+}
+
+// requireTests checks that every test named in text, a document in dir, exists in the file or directory that the next
+// link points to.
+func requireTests(t *testing.T, dir, text string) {
+	t.Helper()
+	tests := map[string][]string{} // by file and by directory
+	for _, f := range sourceFiles(t) {
+		if f.isTest {
+			for _, d := range f.parse(t).Decls {
+				if fn, ok := d.(*ast.FuncDecl); ok {
+					for _, location := range []string{f.path, filepath.Dir(f.path)} {
+						tests[location] = append(tests[location], fn.Name.Name)
+					}
+				}
+			}
+		}
+	}
+	mention := regexp.MustCompile("`((?:Test|Benchmark|Fuzz)\\w+)`|\\]\\(([^)#]+)\\)")
+	var names []string
+	for _, found := range mention.FindAllStringSubmatch(text, -1) {
+		if found[1] != "" {
+			names = append(names, found[1])
+			continue
+		}
+		location := resolveLink(dir, found[2])
+		_, err := os.Stat(location)
+		require.NoError(t, err)
+		if filepath.Ext(location) != ".md" {
+			require.Subset(t, tests[location], names, location)
+			names = nil
+		}
+	}
+	require.Empty(t, names, "no link says where they are")
 }
 
 func documents(t *testing.T) []string {

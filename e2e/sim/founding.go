@@ -232,7 +232,7 @@ func (n *node) visibleSites() []*site {
 	return all
 }
 
-// seekSite enrols the node if exactly one site is visible. With two it joins neither (S28 in e2e/HISTORIES.md).
+// seekSite enrols the node if exactly one site is visible. With two it joins neither.
 func (n *node) seekSite() bool {
 	if n.disk.site != nil {
 		return false

@@ -31,7 +31,7 @@ type foundingOnDisk struct {
 }
 
 // checkFounding checks the invariants after each write of a node's bootstrap state. A promise is kept until its attempt
-// commits or aborts, no attempt does both, and no node bootstraps two sites (S1 in e2e/HISTORIES.md).
+// commits or aborts, no attempt does both, and no node bootstraps two sites.
 func (w *world) checkFounding(n *node, raw []byte) {
 	var state foundingOnDisk
 	if err := json.Unmarshal(raw, &state); err != nil {
@@ -181,7 +181,7 @@ func (s *site) checkInit(n *node, epoch roles.Epoch) {
 }
 
 // checkDecision checks that a coordinator supersedes an init master only after observing it for the whole grace period
-// during its own leadership (S10 in e2e/HISTORIES.md).
+// during its own leadership.
 func (s *site) checkDecision(c *node, in roles.Input, d roles.Decision) {
 	if e, starts := d.(roles.StartEpoch); starts && e.Supersedes > 0 {
 		if in.ObservedFor < planner.FormationGracePeriod {

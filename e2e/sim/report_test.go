@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/e2e/section"
+	"github.com/muster-edge/muster/e2e/internal/benchdoc"
 )
 
 // BenchmarkConvergence generates the table of virtual time and traffic by site size in docs/reference/benchmarks.md.
@@ -42,8 +42,8 @@ func BenchmarkConvergence(b *testing.B) {
 				}).Replicated)
 			}
 			fmt.Fprintf(&table, "| %d | %d | %s | %s | %s | %s | %s | %.0f kB | %.2f kB/s |\n", nodes, rounds,
-				section.FormatMedianP95(founded), section.FormatMedianP95(placed), section.FormatMedianP95(held), section.FormatMedianP95(lossy),
-				section.FormatMedianP95(lost), sent/1e3, idle/1e3)
+				benchdoc.FormatMedianP95(founded), benchdoc.FormatMedianP95(placed), benchdoc.FormatMedianP95(held), benchdoc.FormatMedianP95(lossy),
+				benchdoc.FormatMedianP95(lost), sent/1e3, idle/1e3)
 			if nodes == limitNodes {
 				verdict = fmt.Sprintf("\nTarget: a write reaches %d nodes within %s: the slowest of %d took %.2f s: ",
 					nodes, limit, rounds, slices.Max(held).Seconds())
@@ -59,7 +59,7 @@ func BenchmarkConvergence(b *testing.B) {
 	table.WriteString(verdict)
 	b.Logf("\n%s", table.String())
 	if path := os.Getenv("MUSTER_BENCH_OUT"); path != "" {
-		require.NoError(b, section.Write(path, "simulation", reportHeader+"\n"+table.String(), "make -C e2e/bench sim"))
+		require.NoError(b, benchdoc.Write(path, "simulation", reportHeader+"\n"+table.String(), "make -C e2e/bench sim"))
 	}
 }
 

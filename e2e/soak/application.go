@@ -23,7 +23,7 @@ const (
 	tillPort      = 443 // on the virtual IP
 
 	// prepareScript is relative to the repository. It creates the directory in which the tutorial's test works.
-	prepareScript = "e2e/shop/prepare"
+	prepareScript = "e2e/fixtures/shop/prepare"
 	osFile        = "shop/muster-os-amd64.tar"
 )
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"os"
 
-	"github.com/muster-edge/muster/e2e/damage"
+	"github.com/muster-edge/muster/e2e/internal/nodefiles"
 	"github.com/muster-edge/muster/internal/repair/repairtest"
 )
 
@@ -13,8 +13,8 @@ import (
 func (s *soak) damageFile(context.Context) (faults []fault, _ error) {
 	kinds := []repairtest.Fault{repairtest.Emptied, repairtest.Truncated, repairtest.Corrupted, repairtest.Deleted}
 	for _, machine := range s.machines() {
-		for _, file := range damage.StateFiles(s.NodeDir(machine)) {
-			if info, err := os.Stat(damage.Find(s.NodeDir(machine), file)); err != nil || info.Size() == 0 {
+		for _, file := range nodefiles.StateFiles(s.NodeDir(machine)) {
+			if info, err := os.Stat(nodefiles.Find(s.NodeDir(machine), file)); err != nil || info.Size() == 0 {
 				continue // a lock file has nothing to lose
 			}
 			for _, kind := range kinds {
@@ -30,7 +30,7 @@ func (s *soak) damageFile(context.Context) (faults []fault, _ error) {
 
 func (s *soak) bootDamaged(ctx context.Context, machine, file string, kind repairtest.Fault) error {
 	err := s.Kill(ctx, machine)
-	if path := damage.Find(s.NodeDir(machine), file); err == nil && path != "" { // the power cut may have lost it
+	if path := nodefiles.Find(s.NodeDir(machine), file); err == nil && path != "" { // the power cut may have lost it
 		err = kind.Damage(path, 0.5, nil)
 	}
 	return errors.Join(err, s.Start(ctx, machine))

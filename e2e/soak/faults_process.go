@@ -76,7 +76,7 @@ func programName(cmdline string) string {
 	return filepath.Base(args[0])
 }
 
-// isTill reports whether the program takes the sales, in the shop's bundle or in e2e/till.
+// isTill reports whether the program takes the sales, in the shop's bundle or in e2e/fixtures/minishop.
 func (p program) isTill() bool { return p.name == "till" || p.name == "till-front" }
 
 // isApplication reports whether the program is a till or stores its sales.

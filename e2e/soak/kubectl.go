@@ -16,9 +16,9 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// The application of -kubectl is e2e/till.
+// The application of -kubectl is e2e/fixtures/minishop.
 const (
-	tillScript   = "e2e/till/build" // relative to the repository
+	tillScript   = "e2e/fixtures/minishop/build" // relative to the repository
 	tillFile     = "till.tar"
 	frontPort    = 8600
 	storePort    = 8601

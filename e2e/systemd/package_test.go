@@ -147,7 +147,7 @@ func bootHosts(t *testing.T, count int, system ...string) (machines []*container
 		copyFile(t, older, filepath.Join(c.shared, "muster.deb"))
 		copyFile(t, newer, filepath.Join(c.shared, "newer.deb"))
 		require.NoError(t, os.WriteFile(filepath.Join(c.shared, "token"), token, 0o600))
-		copyFile(t, "../demo.pods.yaml", filepath.Join(c.shared, "pods.yaml"))
+		copyFile(t, "../fixtures/demo.pods.yaml", filepath.Join(c.shared, "pods.yaml"))
 	}
 	return machines
 }

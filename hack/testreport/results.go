@@ -63,7 +63,7 @@ var (
 	// packageResult matches the line that ends a package's output.
 	packageResult = regexp.MustCompile(`^(ok  |FAIL)\t`)
 	deferral      = regexp.MustCompile(regexp.QuoteMeta(systemtest.Marker) + `(.*)`)
-	// queueTime matches a scenario's wait for the scheduler (e2e/scenario/scheduler_test.go).
+	// queueTime matches a scenario's wait for the scheduler (e2e/site/scheduler_test.go).
 	queueTime = regexp.MustCompile(` was queued for (\d+) s\n`)
 )
 

@@ -5,7 +5,7 @@
 // testdata/baseline.txt, one per line: a name, a tab, and JSON or a quoted Go string. They hold only sample values. A
 // name starts with "record", "file" or "protocol" and the item in e2e/repo/testdata/surface.txt, if that lists it.
 //
-// e2e/baseline/update replaces all fixtures at a release. In between, tests with MUSTER_ADD_FIXTURES=1 add those of new
+// e2e/fixtures/baseline/update replaces all fixtures at a release. In between, tests with MUSTER_ADD_FIXTURES=1 add those of new
 // formats, and never change one.
 package baselinetest
 

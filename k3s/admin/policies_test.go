@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/k3s"
 )
 
-// policyServer is an API server with the tainted master m1. Only e2e/scenario evaluates the policies.
+// policyServer is an API server with the tainted master m1. Only e2e/site evaluates the policies.
 type policyServer struct {
 	// mutatingStatus, unless zero, is the response to writes of mutating policies.
 	mutatingStatus int

@@ -19,8 +19,8 @@
 //
 // # Tests
 //
-// Each item names, after "Test:", the conformance checks (e2e/scenario/k3s_test.go) and scenarios that exercise it.
-// `make e2e-k3s` runs them on a real K3s, and a test of e2e/k3sreport fails if an item names none that it runs.
+// Each item names, after "Test:", the conformance checks (e2e/site/k3s_test.go) and scenarios that exercise it.
+// `make e2e-k3s` runs them on a real K3s, and a test of e2e/realk3s fails if an item names none that it runs.
 //
 // # Behaviours
 //

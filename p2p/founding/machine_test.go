@@ -25,7 +25,7 @@ func TestFounding_MatchesGoldenTranscripts(t *testing.T) {
 			s.runRounds(1)
 			s.requireOneSite(t, "ABC")
 		},
-		"S1 overlapping views": func(t *testing.T, s *sim) {
+		"overlapping views": func(t *testing.T, s *sim) {
 			s.masters = 1
 			s.views["A"], s.views["B"], s.views["C"] = []string{"A", "B"}, []string{"B", "C"}, []string{"B", "C"}
 			s.propose("A")
@@ -35,7 +35,7 @@ func TestFounding_MatchesGoldenTranscripts(t *testing.T) {
 			s.runRounds(8)
 			require.Len(t, s.founded, 1)
 		},
-		"S2 proposer dies before it tells": func(t *testing.T, s *sim) {
+		"proposer dies before it tells": func(t *testing.T, s *sim) {
 			s.propose("A")
 			s.deliver(0, false, -1) // request to B
 			s.deliver(0, false, -1) // request to C
@@ -45,7 +45,7 @@ func TestFounding_MatchesGoldenTranscripts(t *testing.T) {
 			s.runRounds(1)
 			s.requireOneSite(t, "ABC")
 		},
-		"S2 founder dies before it promises": func(t *testing.T, s *sim) {
+		"founder dies before it promises": func(t *testing.T, s *sim) {
 			s.propose("A")
 			s.kill("C")
 			s.runRounds(simTicks.Abort + 2)
@@ -54,7 +54,7 @@ func TestFounding_MatchesGoldenTranscripts(t *testing.T) {
 			s.runRounds(6)
 			s.requireOneSite(t, "ABC")
 		},
-		"S2 proposer and its disk are gone": func(t *testing.T, s *sim) {
+		"proposer and its disk are gone": func(t *testing.T, s *sim) {
 			s.propose("A")
 			s.deliver(0, false, -1) // request to B; the one to C is lost
 			s.inFlight = nil
@@ -63,7 +63,7 @@ func TestFounding_MatchesGoldenTranscripts(t *testing.T) {
 			require.Len(t, s.aborted, 1, "%v", s.nodes["B"].WaitReasons(nil))
 			require.Nil(t, s.nodes["B"].attempts.promised())
 		},
-		"S2 one master of three decides nothing alone": func(t *testing.T, s *sim) {
+		"one master of three decides nothing alone": func(t *testing.T, s *sim) {
 			s.propose("A")
 			for len(s.inFlight) > 0 && !strings.Contains(string(s.inFlight[0].raw), `"accept"`) {
 				s.deliver(0, false, -1)
@@ -82,7 +82,7 @@ func TestFounding_MatchesGoldenTranscripts(t *testing.T) {
 			s.runRounds(3)
 			s.requireOneSite(t, "ABC")
 		},
-		"S2 what a majority voted for is repeated": func(t *testing.T, s *sim) {
+		"what a majority voted for is repeated": func(t *testing.T, s *sim) {
 			s.start("D")
 			for _, n := range "ABCD" {
 				s.views[string(n)] = []string{"A", "B", "C", "D"}
@@ -106,7 +106,7 @@ func TestFounding_MatchesGoldenTranscripts(t *testing.T) {
 			s.runRounds(2)
 			s.requireOneSite(t, "ABCD")
 		},
-		"S2 proposer returns with a commit that was aborted": func(t *testing.T, s *sim) {
+		"proposer returns with a commit that was aborted": func(t *testing.T, s *sim) {
 			s.start("D")
 			for _, n := range "ABCD" {
 				s.views[string(n)] = []string{"A", "B", "C", "D"}

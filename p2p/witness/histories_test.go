@@ -9,7 +9,7 @@ import (
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
-// These simulation histories are scripted rather than random. e2e/HISTORIES.md lists them.
+// These simulation histories are scripted rather than random.
 
 func TestWitness_DoubleFailureStopsWritesUntilOneReturns(t *testing.T) {
 	forEachMachine(t, func(t *testing.T, w *simulation, lost *machine) {

@@ -81,7 +81,7 @@ func (d testDisk) start(t testing.TB) (p *Partition, off func()) {
 		opens := slices.Contains(args, "open") && !slices.Contains(args, "--test-passphrase")
 		switch {
 		case call.name == "modprobe", slices.Contains(args, "plain"), slices.Contains(args, "close"):
-			return nil // device-mapper is covered by e2e/vm
+			return nil // device-mapper is covered by e2e/os
 		case opens:
 			call.args = append(args[:len(args)-1], "--test-passphrase")
 		}

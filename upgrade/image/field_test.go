@@ -21,7 +21,7 @@ import (
 	"github.com/muster-edge/muster/internal/systemtest"
 )
 
-// These tests cover images as real tools produce them. See e2e/COMPLAINTS.md, "Images".
+// These tests cover images as real tools produce them.
 
 func TestUnpack_ResolvesAbsolutePathsInImage(t *testing.T) {
 	systemtest.Needs(t, "root")

@@ -88,7 +88,7 @@ func TestRestore_RestoresSnapshotAfterK3sDowngrade(t *testing.T) {
 	require.Empty(t, cluster.deleted, "K3s does not serve yet")
 	b.k3s.state = k3s.State{Running: true, Serving: true}
 	require.Empty(t, run())
-	require.Equal(t, []string{"thief"}, cluster.deleted, "who left since is in the snapshot (history S37)")
+	require.Equal(t, []string{"thief"}, cluster.deleted, "who left since is in the snapshot")
 	require.Equal(t, []string{"box"}, cluster.passwords)
 	require.Equal(t, roles.RestoreServing, b.Snapshot().State.Restore.Step)
 }

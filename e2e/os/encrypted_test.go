@@ -1,0 +1,463 @@
+package os_test
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/rand"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/e2e/internal/vm"
+	"github.com/muster-edge/muster/p2p/relay/relaytest"
+	"github.com/muster-edge/muster/upgrade/grub"
+)
+
+const persistentDevice = "/dev/mapper/persistent"
+
+// encryptedConfig returns a site configuration with disk encryption, and the owner's key file.
+func encryptedConfig(t testing.TB, machines int) (config, owner string) {
+	t.Helper()
+	return withOwnerKey(t, withEncryption(t, siteConfig(t, machines, false)))
+}
+
+// withEncryption turns disk encryption on in a configuration from siteConfig.
+func withEncryption(t testing.TB, config string) string {
+	t.Helper()
+	const install = "\ninstall:\n"
+	require.Contains(t, config, install)
+	return strings.Replace(config, install, install+"  encrypted_partitions: [COS_PERSISTENT]\n", 1)
+}
+
+// withOwnerKey adds an SSH key that can decrypt the recovery key, and returns the private key's path.
+func withOwnerKey(t testing.TB, config string) (changed, owner string) {
+	t.Helper()
+	owner = filepath.Join(t.TempDir(), "id_ed25519")
+	runCommand(t, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", owner)
+	public, err := os.ReadFile(owner + ".pub")
+	require.NoError(t, err)
+	return strings.Replace(config, "ssh-ed25519 AAAA owner", strings.TrimSpace(string(public)), 1), owner
+}
+
+// startEncrypted starts a new machine that encrypts its disk.
+func startEncrypted(t *testing.T) (m *machine, owner string) {
+	t.Helper()
+	config, owner := encryptedConfig(t, 1)
+	disk := newOverlay(t, bareSystem.disk(t, testName(t), config))
+	runCommand(t, "qemu-img", "resize", "-q", disk, "11G") // the partition grows before it is encrypted
+	m = startMachine(t, vm.Options{Disk: disk, TPM: true})
+	m.waitReady()
+	require.Empty(t, m.bootReport().Problems)
+	requireEncrypted(t, m)
+	return m, owner
+}
+
+func TestEncryption_IsOffByDefault(t *testing.T) {
+	parallel(t)
+	config, _ := withOwnerKey(t, siteConfig(t, 1, false))
+	m := startMachine(t, vm.Options{Disk: newOverlay(t, bareSystem.disk(t, testName(t), config)), TPM: true})
+	m.waitReady()
+	require.Empty(t, m.bootReport().Problems)
+	require.NotEqual(t, persistentDevice, m.sh("findmnt -no SOURCE /usr/local"))
+	require.Contains(t, m.sh("muster status"), "The disk is not encrypted")
+}
+
+func TestEncryption_UnlocksWithTPMOrRecoveryKey(t *testing.T) {
+	parallel(t)
+	m, owner := startEncrypted(t)
+	secret := rand.Text()
+	m.sh("yes " + secret + " | head -c 1M >/usr/local/secret")
+	sealed := m.sh("su owner -c 'cat /oem/muster-disk/recovery.age'")
+	token := m.sh("sed -n 's/.*network_token: //p' /oem/90_custom.yaml")
+	require.NotEmpty(t, token)
+	m.powerOff()
+
+	// Inspect the raw disk with standard tools, as a thief or the owner could on any Debian machine.
+	raw := filepath.Join(filepath.Dir(m.disk), "disk.raw")
+	require.NoError(t, vm.Flatten(t.Context(), m.disk, raw))
+	public, err := os.ReadFile(owner + ".pub")
+	require.NoError(t, err)
+	require.True(t, fileContains(t, raw, strings.TrimSpace(string(public))), "who may log in is found")
+	for _, hidden := range []string{secret, token, token[:len(token)/2], token[len(token)/2:]} {
+		require.False(t, fileContains(t, raw, hidden))
+	}
+	age := exec.Command("age", "-d", "-i", owner)
+	age.Stdin = strings.NewReader(sealed)
+	key, err := age.Output()
+	require.NoError(t, err)
+	begin, err := strconv.Atoi(runCommand(t, "partx", "--output", "START", "--noheadings", "--nr", "6", raw))
+	require.NoError(t, err)
+	partition := runCommand(t, "losetup", "--find", "--show", "--read-only", "--offset", strconv.Itoa(begin*512), raw)
+	t.Cleanup(func() { runCommand(t, "losetup", "-d", partition) })
+	try := exec.Command("cryptsetup", "open", "--test-passphrase", "--key-file", "-", partition)
+	try.Stdin = bytes.NewReader(key)
+	output, err := try.CombinedOutput()
+	require.NoError(t, err, "%s", output)
+
+	requireLocked(t, m.disk, string(key), secret)
+}
+
+func TestEncryption_LeavesNoPodDataInPlaintext(t *testing.T) {
+	t.Parallel()
+	acquireCapacity(t, 2)
+	config, _ := withOwnerKey(t, withEncryption(t, siteConfig(t, 1, true)))
+	m := startMachine(t, vm.Options{Disk: newOverlay(t, fullSystem.disk(t, testName(t), config)), TPM: true, CPUs: 2})
+	m.waitReady()
+	requireEncrypted(t, m)
+	secret := rand.Text()
+	m.eventually(readyTimeout, "a pod to have the file", func() bool {
+		_, err := m.try("k3s kubectl apply -f - <<'E'\n" + strings.ReplaceAll(podWithFile, "SECRET", secret) + "E\n" +
+			"k3s kubectl wait --for condition=Ready pod/shop")
+		return err == nil
+	})
+	m.sh("grep -rq " + secret + " /var/lib/kubelet/pods")
+	m.powerOff()
+	raw := filepath.Join(filepath.Dir(m.disk), "disk.raw")
+	require.NoError(t, vm.Flatten(t.Context(), m.disk, raw))
+	require.False(t, fileContains(t, raw, secret))
+}
+
+// podWithFile has SECRET in a volume and in its environment, and therefore in the datastore and containerd's state.
+const podWithFile = `apiVersion: v1
+kind: ConfigMap
+metadata: {name: shop}
+data: {prices: "SECRET"}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: shop}
+spec:
+  volumes: [{name: files, configMap: {name: shop}}]
+  containers:
+  - name: shop
+    image: muster.test/pod:1
+    args: [serve]
+    env: [{name: PRICES, value: "SECRET"}]
+    volumeMounts: [{name: files, mountPath: /files}]
+`
+
+func TestEncryption_SurvivesUpgradeAndReset(t *testing.T) {
+	parallel(t)
+	m, _ := startEncrypted(t)
+	m.waitGood()
+	m.sh("echo mine >/usr/local/mine")
+	v2 := bareSystem.push(t, "v2")
+	m.upgrade(v2)
+	m.rebootWith("muster node reboot")
+	m.waitReady()
+	m.waitGood()
+	require.Equal(t, "v2", m.version())
+	requireEncrypted(t, m)
+	require.Equal(t, "mine", m.sh("cat /usr/local/mine"))
+
+	// The recovery system, selected as from the boot menu, has the machine's configuration.
+	m.setNextBoot(grub.SlotRecovery)
+	m.reboot()
+	m.waitBooted(grub.SlotRecovery, bootTimeout)
+	require.Empty(t, m.bootReport().Problems)
+	m.sh("grep network_token /oem/90_custom.yaml")
+	m.waitOutput(bootTimeout, "cat ~owner/.ssh/authorized_keys", "ssh-ed25519") // the boot stage may still run
+
+	before := m.sh("cryptsetup luksUUID /dev/vda6")
+	m.rebootWith("muster os reset --yes")
+	m.eventually(readyTimeout, "the machine to be reset", func() bool {
+		out, err := m.try("cryptsetup luksUUID /dev/vda6")
+		return err == nil && strings.TrimSpace(out) != before && m.bootReport().Slot == "active"
+	})
+	m.waitReady() // the token survived the reset
+	requireEncrypted(t, m)
+	require.Empty(t, m.bootReport().Problems)
+	require.Equal(t, "gone", m.sh("[ -e /usr/local/mine ] || echo gone"))
+
+	t.Run("erase", func(t *testing.T) { requireErasure(t, m.withT(t)) })
+}
+
+// requireErasure erases an encrypted machine. It must power off, and leave neither keys nor logins on its disk.
+func requireErasure(t *testing.T, m *machine) {
+	boots := m.Boots()
+	m.sh("muster os reset --erase --yes --no-reboot")
+	m.reboot()
+	ctx, cancel := context.WithTimeout(t.Context(), upgradeTimeout)
+	defer cancel()
+	require.NoError(t, m.WaitOff(ctx))
+	require.Equal(t, boots+1, m.Boots())
+
+	loop, detach := attachLoop(t, flatten(t, m.disk))
+	defer detach()
+	for _, text := range []string{`"disk_key":"`, "BEGIN AGE ENCRYPTED FILE", "ssh-ed25519"} {
+		require.False(t, fileContains(t, loop+"p3", text), "COS_OEM contains %s", text)
+	}
+	require.Equal(t, "ext4", runCommand(t, "blkid", "--probe", "--match-tag", "TYPE", "--output", "value", loop+"p6"))
+}
+
+func TestEncryption_UnlockWaitsForPeer(t *testing.T) {
+	parallel(t)
+	requireUnlockWaitsForPeer(t, bareSystem, vm.Options{})
+}
+
+// requireUnlockWaitsForPeer boots an encrypted machine twice. The neighbour is a process on the machine's link, so the
+// test controls when it is reachable.
+func requireUnlockWaitsForPeer(t *testing.T, s system, opts vm.Options) *machine {
+	t.Helper()
+	peer, dir := filepath.Join(t.TempDir(), "neighbour"), t.TempDir()
+	build := exec.Command("go", "build", "-ldflags", "-s -w", "-o", peer, repoRoot+"/e2e/os/neighbour")
+	build.Env = append(os.Environ(), "CGO_ENABLED=0")
+	out, err := build.CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	runCommand(t, "cp", peer, peer+".raw") // a binary that QEMU has open for writing cannot be executed
+
+	config, _ := encryptedConfig(t, 1)
+	opts.Disk, opts.TPM, opts.ExtraDisks = newOverlay(t, s.disk(t, testName(t), config)), true, []string{peer + ".raw"}
+	m := startMachine(t, opts)
+	m.waitReady()
+	interfaces := m.sh("ls /sys/class/net")
+	m.sh("systemctl stop muster") // the agent would pick peers among the site's members
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "asker.json"), []byte(m.sh("cat /oem/muster-disk/unlock.json")), 0o600))
+	startPeer := func() (peerID string, stop func()) {
+		ctx, kill := context.WithCancel(t.Context())
+		c := m.net.Command(ctx, peer, "answer", dir)
+		c.Stderr = os.Stderr
+		output, err := c.StdoutPipe()
+		require.NoError(t, err)
+		require.NoError(t, c.Start())
+		peerID, err = bufio.NewReader(output).ReadString('\n')
+		require.NoError(t, err)
+		return strings.TrimSpace(peerID), func() {
+			kill()
+			_ = c.Wait() // it was killed
+		}
+	}
+	peerID, stop := startPeer()
+	m.sh("for disk in /dev/vd?; do [ -e ${disk}1 ] || cat $disk; done >/run/neighbour && chmod +x /run/neighbour && " +
+		"echo '" + peerID + "' | timeout 60 /run/neighbour need /oem/muster-disk/unlock.json && sync")
+	stop()
+	m.PowerCut()
+
+	m.powerOn()
+	m.waitConsole(bootTimeout, "no peer responded")
+	_, stop = startPeer()
+	defer stop()
+	m.waitReady()
+	require.Empty(t, m.bootReport().Problems)
+	require.Equal(t, 2, m.Boots())
+	requireEncrypted(t, m)
+	require.Equal(t, interfaces, m.sh("ls /sys/class/net"), "udev could give them their names")
+	return m
+}
+
+// A five-node site loses power three times. A machine that boots alone, like a stolen one, stays locked. Once the
+// others boot, they unlock each other.
+func TestEncryption_PeersUnlockEachOther(t *testing.T) {
+	t.Parallel()
+	acquireCapacity(t, 3)
+	config, _ := encryptedConfig(t, 5)
+	disk, net := bareSystem.disk(t, testName(t), config), newNetwork(t)
+	var site []*machine
+	for i := range 5 {
+		site = append(site, startMachine(t, vm.Options{
+			Name: fmt.Sprintf("%s-%d", testName(t), i+1), Disk: newOverlay(t, disk), Network: net, TPM: true,
+		}))
+	}
+	for _, m := range site {
+		m.waitReady()
+		requireEncrypted(t, m)
+	}
+	name, sealed := site[0].sh("hostname"), site[0].sh("cat /oem/muster-disk/recovery.age")
+	site[1].eventually(readyTimeout, "it to have the recovery key of another machine", func() bool {
+		key, err := site[1].try("muster node recovery-key " + name)
+		return err == nil && strings.TrimSpace(key) == sealed
+	})
+	for _, m := range site {
+		m.eventually(readyTimeout, "its disk to open beside all others", func() bool {
+			out, err := m.try(whyCommand)
+			return err == nil && strings.Contains(out, "TPM and one of 4 machines on the same link")
+		})
+		const locks = `dd if=/dev/disk/by-label/COS_OEM bs=1M iflag=direct status=none | grep -ao '"disk_key":"' | wc -l`
+		require.Equal(t, "1", m.sh(locks), "a thief finds no lock from before the neighbours came")
+	}
+	for cut := range 3 {
+		for _, m := range site {
+			m.PowerCut()
+		}
+		site[0].powerOn()
+		if cut == 0 {
+			site[0].waitConsole(bootTimeout, "no peer responded")
+		}
+		for _, m := range site[1:] {
+			m.powerOn()
+		}
+		for _, m := range site {
+			m.waitReady()
+			require.Empty(t, m.bootReport().Problems)
+			require.Equal(t, cut+2, m.Boots())
+			requireEncrypted(t, m)
+		}
+	}
+}
+
+// One of two masters is stolen and revoked. The other still boots unattended; the stolen one stays locked, even with
+// the witness on its link.
+func TestEncryption_WitnessUnlocksMasterUntilRevoked(t *testing.T) {
+	t.Parallel()
+	acquireCapacity(t, 2)
+	net, dir := newNetwork(t), t.TempDir()
+	config, _ := encryptedConfig(t, 2)
+	witnessSpec, stop := startWitness(t, net, dir, config)
+	config = strings.Replace(config, "\np2p:\n", "\np2p:\n  witness: "+witnessSpec+"\n  auto: {ha: {enable: true, master_nodes: 1}}\n", 1)
+	disk := bareSystem.disk(t, testName(t), config)
+	var site []*machine
+	for i := range 2 {
+		site = append(site, startMachine(t, vm.Options{
+			Name: fmt.Sprintf("%s-%d", testName(t), i+1), Disk: newOverlay(t, disk), Network: net, TPM: true,
+		}))
+	}
+	for _, m := range site {
+		m.waitReady()
+		m.eventually(readyTimeout, "its disk to open beside the other master or the witness", func() bool {
+			out, err := m.try("muster status")
+			return err == nil && regexp.MustCompile(`disk unlock +TPM and \S+ or the witness on the same link`).MatchString(out)
+		})
+	}
+	stolen, survivor := site[0], site[1]
+	name := stolen.sh("hostname")
+	stolen.PowerCut()
+	survivor.PowerCut()
+	stop()
+	survivor.powerOn()
+	survivor.waitConsole(bootTimeout, "no peer responded")
+	_, stop = startWitness(t, net, dir, config)
+	defer stop()
+	survivor.eventually(readyTimeout, "the site to go on without the other master", func() bool {
+		_, err := survivor.try("muster node revoke " + name + " --yes")
+		return err == nil
+	})
+	require.Equal(t, 2, survivor.Boots())
+	requireEncrypted(t, survivor)
+	survivor.eventually(readyTimeout, "its disk to need no machine that is gone", func() bool {
+		out, err := survivor.try("muster status")
+		return err == nil && strings.Contains(out, "TPM only")
+	})
+
+	stolen.powerOn()
+	stolen.waitConsole(bootTimeout, "no peer responded")
+	stolen.waitConsole(bootTimeout, "no peer responded") // a minute later
+	survivor.PowerCut()
+	stop()
+	survivor.powerOn()
+	survivor.waitBooted(grub.SlotActive, bootTimeout)
+	requireEncrypted(t, survivor)
+}
+
+// startWitness runs a witness for the site of a cloud-config until stop is called.
+func startWitness(t *testing.T, net *vm.Network, dir, config string) (witnessSpec string, stop func()) {
+	t.Helper()
+	muster, err := musterBinary()
+	require.NoError(t, err)
+	ctx, kill := context.WithCancel(t.Context())
+	c := net.Command(ctx, muster, "relay", "--state-dir", dir, "--listen", ":4849", "--installation=-", "-o", "json")
+	installation := relaytest.Installation(t, vm.Host.String()+":4849", regexp.MustCompile(`muster1-\w+`).FindString(config))
+	c.Stdin = strings.NewReader(relaytest.Export(t, installation))
+	c.Stderr = os.Stderr
+	out, err := c.StdoutPipe()
+	require.NoError(t, err)
+	require.NoError(t, c.Start())
+	var output struct{ Witness string }
+	require.NoError(t, json.NewDecoder(out).Decode(&output))
+	return output.Witness, sync.OnceFunc(func() {
+		kill()
+		_ = c.Wait() // it was killed
+	})
+}
+
+func requireEncrypted(t *testing.T, m *machine) {
+	t.Helper()
+	require.Equal(t, persistentDevice, m.sh("findmnt -no SOURCE /usr/local"))
+	require.Regexp(t, `Encrypted: +COS_OEM, COS_PERSISTENT`, m.sh("muster os status"))
+	m.sh("[ $(df --output=size -B1 /usr/local | tail -n 1) -gt $(($(blockdev --getsize64 /dev/disk/by-partlabel/persistent) / 10 * 9)) ]") // fills the partition
+}
+
+// requireLocked boots a disk in a machine with a different TPM.
+func requireLocked(t *testing.T, disk, key, secret string) {
+	t.Helper()
+	other := startMachine(t, vm.Options{Name: testName(t) + "-other", Disk: disk, TPM: true})
+	other.waitConsole(bootTimeout, "LOCKED: this machine's TPM cannot unseal the disk key")
+	other.waitConsole(bootTimeout, "LOCKED") // a minute later, beyond the watchdog timeout
+	require.Equal(t, 1, other.Boots(), "a restart would be counted against the image")
+	require.NoError(t, other.Type("ABCD"))
+	other.waitConsole(bootTimeout, "wrong recovery key")
+	require.NoError(t, other.Type(key))
+	other.waitConsole(bootTimeout, "will unlock automatically from now on")
+	other.waitReady()
+	require.Equal(t, secret, other.sh("head -n 1 /usr/local/secret"))
+
+	// Lock the disk again, this time without console input.
+	other.sh("rm /oem/muster-disk/unlock.json")
+	other.setNextBoot(grub.SlotRecovery)
+	other.reboot()
+	other.waitBooted(grub.SlotRecovery, 2*bootTimeout) // it boots without its configuration
+	require.Contains(t, strings.Join(other.bootReport().Problems, "\n"), "/oem is locked")
+	other.waitOutput(bootTimeout, "cat ~owner/.ssh/authorized_keys", "ssh-ed25519")
+	require.Equal(t, secret, other.sh("printf "+key+" | cryptsetup open --key-file - /dev/disk/by-partlabel/persistent box && "+
+		"mount -o ro /dev/mapper/box /mnt && head -n 1 /mnt/secret && umount /mnt && cryptsetup close box"), "by Debian's tools alone")
+	output, err := other.try("echo ABCD | muster os recover-disk")
+	require.Error(t, err)
+	require.Contains(t, output, "wrong recovery key")
+	other.sh("echo " + key + " | muster os recover-disk")
+	require.Equal(t, secret, other.sh("muster internal disk open /dev/disk/by-partlabel/persistent data >/dev/null && "+
+		"mount /dev/mapper/data /mnt && head -n 1 /mnt/secret"))
+	other.reboot()
+	other.waitReady()
+	require.Empty(t, other.bootReport().Problems)
+	requireEncrypted(t, other)
+}
+
+// setNextBoot selects a slot for the next boot only, like the boot menu.
+func (m *machine) setNextBoot(slot string) {
+	m.t.Helper()
+	m.editBootEnv(func(env *grub.Env) { env.NextEntry = slot })
+}
+
+func (m *machine) editBootEnv(edit func(*grub.Env)) {
+	m.t.Helper()
+	block, err := base64.StdEncoding.DecodeString(m.sh("base64 -w 0 /oem/grubenv"))
+	require.NoError(m.t, err)
+	env, err := grub.DecodeEnv(block)
+	require.NoError(m.t, err)
+	edit(&env)
+	block, err = env.Encode()
+	require.NoError(m.t, err)
+	m.sh("echo " + base64.StdEncoding.EncodeToString(block) + " | base64 -d | dd of=/oem/grubenv conv=notrunc,fsync status=none")
+}
+
+// fileContains reports whether the file contains text.
+func fileContains(t *testing.T, path, text string) bool {
+	t.Helper()
+	f, err := os.Open(path)
+	require.NoError(t, err)
+	defer f.Close()
+	buf, kept := make([]byte, 4<<20), 0
+	for {
+		n, err := io.ReadFull(f, buf[kept:])
+		if bytes.Contains(buf[:kept+n], []byte(text)) {
+			return true
+		}
+		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+			return false
+		}
+		require.NoError(t, err)
+		kept = copy(buf, buf[len(buf)-len(text):])
+	}
+}
