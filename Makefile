@@ -116,45 +116,31 @@ require-root:
 RACETEST = CGO_ENABLED=1 $(GO) test -race -cpu 1
 
 .PHONY: test-e2e
-test-e2e: require-root build ## run the lab and systemd scenarios, or those that match RUN, N times (needs root)
-	hack/prepare
-	e2e/systemd/prepare
-	$(WITH_HELM) MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -v -vet=off -count=$(or $(N),1) -timeout 300m \
-		$(if $(value RUN),-run '$(value RUN)',-skip '^TestLong') ./e2e/site ./e2e/systemd
+test-e2e: require-root build ## run the lab and systemd scenarios, or those that RUN, SHARD or SUITE selects (needs root; e2e/README.md)
+	@RUN='$(value RUN)' SKIP='$(value SKIP)' hack/test-e2e
 
-.PHONY: test-long
-test-long: test-system test-long-e2e test-long-unit ## run the merge gate and the tests that are too slow for every merge
-
-.PHONY: test-long-properties
-test-long-properties: ## run only the long property tests and simulations, which need no root
+.PHONY: test-properties
+test-properties: ## run the long property tests and simulations, which need no root
 	$(GO) test $(TESTFLAGS) -timeout 60m -run KeepsGuarantees ./roles/planner -rapid.checks=20000
 	$(GO) test $(TESTFLAGS) -timeout 30m -run 'Guarantees|FixedPoint' ./roles/rollout -rapid.checks=10000
 	MUSTER_SIM_SEEDS=$${MUSTER_SIM_SEEDS:-200} $(GO) test $(TESTFLAGS) -timeout 60m -run 'UnderFaults|OverlappingViews|ClockSkew|Deterministic' -skip '^TestLong' ./e2e/sim
 	MUSTER_SIM_SEEDS=20 $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestSim_SimultaneousBoot' ./e2e/sim
 	packages=$$(hack/packages simulated) && $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestLong' $$packages
 
-.PHONY: test-long-unit
-test-long-unit: build ## run only the long package tests and simulations, and a few VM scenarios
+.PHONY: test-long
+test-long: require-root build ## run the long package tests, the tests of the other modules, and a few VM scenarios (needs root)
 	hack/prepare
 	cd e2e/k3slab && $(GO) test -count=1 -vet=off ./... && ./smoke_test.sh
 	e2e/ui/prepare
 	e2e/os/prepare
 	packages=$$(hack/packages sequential) && $(RACETEST) $(TESTFLAGS) -vet=off -skip '^TestLong' $$packages
-	$(MAKE) test-edgevpn
+	cd vpn/edgevpn && $(GO) vet ./... && $(GO) test $(TESTFLAGS) -vet=off ./...
 	e2e/bench/prepare
 	$(GO) test -C e2e/bench $(TESTFLAGS) -vet=off ./...
 	@# test-system runs one round of power cuts under the race detector; this runs all thousand.
 	$(GO) test $(TESTFLAGS) -vet=off -run '^TestSlots_StayBootableAfterPowerCut' ./upgrade
-	$(MAKE) test-long-properties
 	packages=$$(hack/packages unsimulated) && $(WITH_HELM) $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestLong' $$packages
-	$(VMTEST) -timeout 45m -run '^Test(Outsider_|ClockSkew_|BIOS_Boots|Netboot_InstallsEmptyMachine|Upgrade_ChangesVersion)' ./e2e/os
-
-.PHONY: test-long-e2e
-test-long-e2e: build ## run only the long scenarios
-	hack/prepare
-	e2e/systemd/prepare
-	@# On two cores, the suite takes about five hours.
-	$(WITH_HELM) MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -v -count=1 -timeout 12h -run '^TestLong' ./e2e/systemd ./e2e/site
+	SUITE=os TIMEOUT=45m RUN='^Test(Outsider_|ClockSkew_|BIOS_Boots|Netboot_InstallsEmptyMachine|Upgrade_ChangesVersion)' hack/test-e2e
 
 .PHONY: e2e-k3s
 e2e-k3s: build ## test Muster on K3S_BIN or a downloaded K3s, and write a report (RUN=regexp selects tests)
@@ -165,23 +151,6 @@ e2e-k3s: build ## test Muster on K3S_BIN or a downloaded K3s, and write a report
 	set -e; if [ "$${K3S_BIN:-download}" = download ]; then K3S_BIN=$$(hack/download-k3s); fi; \
 	$(WITH_HELM) MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$$(realpath -s "$$K3S_BIN") MUSTER_SWITCHED=$${MUSTER_SWITCHED:-6} \
 		$(GO) run ./e2e/realk3s -run '$(value RUN)'
-
-.PHONY: test-edgevpn
-test-edgevpn: ## build muster-edgevpn and test it against the real EdgeVPN (needs root)
-	hack/prepare
-	cd vpn/edgevpn && $(GO) vet ./... && $(GO) test $(TESTFLAGS) -vet=off ./...
-
-.PHONY: e2e-rollout
-e2e-rollout: build ## run the rollout and snapshot restore scenarios in the lab, then in VMs
-	hack/prepare
-	MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test $(TESTFLAGS) -vet=off -timeout 90m -run '^Test(Long)?(Rollout|Restore_(Reverts|RollbackReverts))' ./e2e/site
-	e2e/os/prepare
-	$(VMTEST) -timeout 60m -run '^Test(Rollout|DiskImage_TwoMachines)' ./e2e/os
-
-.PHONY: e2e-ui
-e2e-ui: ## test the web UI in a browser; screenshots go to build/ui (MUSTER_UI_PICTURES)
-	e2e/ui/prepare
-	MUSTER_UI_PICTURES=$${MUSTER_UI_PICTURES:-$(CURDIR)/build/ui} $(GO) test $(TESTFLAGS) -vet=off ./cli/ui ./e2e/ui
 
 .PHONY: soak
 soak: build ## inject random faults into a shop of MACHINES (3) for D (10m) with SEED (1), and judge Muster's verdicts; SOAKFLAGS=-h lists more
@@ -194,27 +163,6 @@ soak: build ## inject random faults into a shop of MACHINES (3) for D (10m) with
 soak-kubectl: build ## like soak, but the application comes from kubectl, and the releases are good and bad OS images
 	hack/prepare lab
 	$(GO) run ./e2e/soak/run -kubectl -machines $(MACHINES) -d $(D) -seed $(SEED) -k3s "$${K3S_BIN:-$$(e2e/k3slab/build)}" $(SOAKFLAGS)
-
-# VM tests use KVM if it works. Otherwise they fall back to emulation and take hours.
-VMTEST = MUSTER_VM_LOGS=$${MUSTER_VM_LOGS:-$(CURDIR)/build/vm-logs} MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -v -count=1 -vet=off
-# e2e-libvirt runs these VM scenarios, and e2e-vm all others.
-PROVISIONING = ^Test(ZeroTouch|Libvirt|ConfigDrive|PeerInstall|ISO|Netboot)_
-
-.PHONY: e2e-vm
-e2e-vm: build ## run the VM scenarios (QEMU) that e2e-libvirt does not, including five power cuts; console logs go to build/vm-logs (MUSTER_VM_LOGS)
-	e2e/os/prepare
-	@# The budget is two hours; the longer timeout lets a slow host finish. VMs mostly wait, so run three in parallel.
-	$(VMTEST) -timeout 240m -parallel 3 -skip '$(PROVISIONING)' ./e2e/os
-
-.PHONY: e2e-libvirt
-e2e-libvirt: build ## run the zero-touch provisioning scenarios: PXE, ISO, config drive and libvirt
-	e2e/os/prepare libvirt
-	$(VMTEST) -timeout 240m -parallel 3 -run '$(PROVISIONING)' ./e2e/os
-
-.PHONY: e2e-powercut
-e2e-powercut: build ## cut the power N times (50) at random points (SEED) during upgrades
-	e2e/os/prepare
-	MUSTER_POWERCUTS=$(or $(N),50) MUSTER_SEED=$(SEED) $(VMTEST) -timeout 0 -run '^TestPowerCut_IntactSlot' ./e2e/os
 
 .PHONY: lint
 lint: ## run ShellCheck and golangci-lint; LINTFLAGS=--fix also formats

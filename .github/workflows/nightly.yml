@@ -19,12 +19,26 @@ env:
   GO_VERSION: 1.26.x
 
 jobs:
-  # One job per suite, because a hosted runner stops a job after six hours. Each name but `rotation` is a make target.
+  # Lists three make targets, the day's suite of the rotation, and the shards of e2e/shards.txt.
+  plan:
+    runs-on: ubuntu-latest
+    timeout-minutes: 5
+    outputs:
+      suites: ${{ steps.list.outputs.suites }}
+    steps:
+      - uses: actions/checkout@v7
+      - id: list
+        run: |
+          shards=$(hack/test-e2e shards)
+          suites=$(jq -cnR '["test-properties", "fuzz", "e2e-k3s", "rotation", "shard-" + inputs]' <<<"$shards")
+          echo "suites=$suites" >>"$GITHUB_OUTPUT"
+
   long:
+    needs: plan
     strategy:
       fail-fast: false
       matrix:
-        suite: [test-long-properties, fuzz, test-long-e2e, e2e-k3s, rotation]
+        suite: ${{ fromJSON(needs.plan.outputs.suites) }}
     runs-on: ubuntu-latest
     timeout-minutes: 360
     container:
@@ -45,6 +59,17 @@ jobs:
         with:
           go-version: ${{ env.GO_VERSION }}
           check-latest: true
+          cache: ${{ !startsWith(matrix.suite, 'shard-') }} # the next step also restores Go's directories
+      - name: Reuse the merge gate's builds, so that no shard compiles the fake K3s
+        if: startsWith(matrix.suite, 'shard-')
+        uses: actions/cache@v6
+        with:
+          path: |
+            ~/.cache/go-build
+            ~/.cache/muster
+            ~/go/pkg/mod
+          key: test-${{ hashFiles('**/go.sum', 'e2e/k3slab/**', 'deploy/os/**') }}
+          restore-keys: test-
       # The checkout is owned by the runner's user, and Git refuses to read a repository that another
       # user owns.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
@@ -56,7 +81,7 @@ jobs:
           key: fuzz-${{ github.run_id }} # a cache is immutable, so each run saves a new one
           restore-keys: fuzz-
       - name: Install micromamba, for the add-ons of the fake K3s
-        if: matrix.suite == 'test-long-e2e' || matrix.suite == 'rotation'
+        if: startsWith(matrix.suite, 'shard-') || matrix.suite == 'rotation'
         uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
@@ -65,17 +90,19 @@ jobs:
       - name: Run the suite
         timeout-minutes: 345 # leaves time to upload the logs
         env:
-          SUITE: ${{ matrix.suite }}
+          JOB: ${{ matrix.suite }}
           DAY: ${{ inputs.day || 'today' }}
           FUZZTIME: 10s
+          PROVISIONING: ^Test(ZeroTouch|Libvirt|ConfigDrive|PeerInstall|ISO|Netboot)_
         run: |
           [ "$DAY" != today ] || DAY=$(date -u +%a)
-          case $SUITE/$DAY in
-          rotation/Mon) make test-system test-long-unit ;;
-          rotation/Wed) make e2e-vm ;;
-          rotation/Thu) make e2e-libvirt ;;
+          case $JOB/$DAY in
+          shard-*) make test-e2e SHARD="${JOB#shard-}" TIMEOUT=2h ;;
+          rotation/Mon) make test-system test-long ;;
+          rotation/Wed) make test-e2e SUITE=os RUN=. SKIP="$PROVISIONING" ;;
+          rotation/Thu) e2e/os/prepare libvirt; make test-e2e SUITE=os RUN="$PROVISIONING" ;;
           rotation/*) make soak D=30m MACHINES=$((GITHUB_RUN_NUMBER % 4 + 1)) SEED="$GITHUB_RUN_NUMBER" ;;
-          *) make "$SUITE" ;;
+          *) make "$JOB" ;;
           esac
       - if: failure()
         uses: actions/upload-artifact@v7

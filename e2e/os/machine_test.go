@@ -49,7 +49,7 @@ type machine struct {
 	net  *vm.Network
 }
 
-// capacity limits parallel tests to three, like `make e2e-vm`. A test that needs a responsive API server takes two
+// capacity limits parallel tests to three, like hack/test-e2e. A test that needs a responsive API server takes two
 // units.
 var capacity = semaphore.NewWeighted(3)
 

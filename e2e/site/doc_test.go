@@ -4,8 +4,8 @@
 //	make test-e2e
 //	make test-e2e RUN=TestSingleNode_FormsSiteWithMinimumOfOne
 //
-// Tests named TestLong… are too slow for every merge; `make test-long` runs them. `make -C e2e/bench faults` runs the
-// benchmarks.
+// Tests named TestLong… are too slow for every merge; they run nightly, in the shards of e2e/shards.txt.
+// `make -C e2e/bench faults` runs the benchmarks.
 //
 // A scheduler starts sites while the host's CPU pressure is low (scheduler_test.go). A scenario that needs an idle host
 // does not call t.Parallel. The fake K3s simulates pods unless a site is started withRealPods. startFormed saves the
