@@ -41,16 +41,7 @@ func TestLongHA_FormsFromFourSimultaneousNodes(t *testing.T) {
 	s.waitJoinServer(first)
 }
 
-func TestLongHA_FormsFromSixSequentialNodes(t *testing.T) {
-	t.Parallel()
-	s := startSite(t, 6, haConfig(t, 3), withSequentialStart)
-	s.waitReady(readyTimeout)
-	s.waitKubeReady(readyTimeout)
-	s.requireHA(6)
-	s.requireOneCluster()
-}
-
-// Role assignment does not depend on Kubernetes, so this test and the next cover more boot orders without K3s.
+// Role assignment does not depend on Kubernetes, so this test runs without K3s. e2e/sim covers more boot orders.
 func TestHA_AssignsRolesToFourSequentialNodes(t *testing.T) {
 	t.Parallel()
 	config := haConfig(t, 3)
@@ -58,15 +49,6 @@ func TestHA_AssignsRolesToFourSequentialNodes(t *testing.T) {
 	s := startSite(t, 4, config, withSequentialStart)
 	s.waitReady(formTimeout)
 	s.requireHA(4)
-}
-
-func TestHA_AssignsRolesToSixSimultaneousNodes(t *testing.T) {
-	t.Parallel()
-	config := haConfig(t, 6)
-	config.NoK3s = true
-	s := startSite(t, 6, config)
-	s.waitReady(formTimeout)
-	s.requireHA(6)
 }
 
 // Two machines cannot provide three masters. No site forms, and each reports what is missing until a third appears.

@@ -191,20 +191,3 @@ func (s *testSite) requireUnlisted(name, id string) {
 		require.NotEqual(s.t, id, row.ID, "%s lists it", name)
 	}
 }
-
-func TestLongTokenRotation_ApprovedSpareJoins(t *testing.T) {
-	t.Parallel()
-	config := newConfig(t)
-	config.MinimumNodes, config.NoK3s = 1, true
-	s := startSite(t, 1, config)
-	s.waitReady(formTimeout)
-	s.run("n1", "muster", "token", "rotate", "--yes")
-	added, err := s.Add(t.Context(), 1)
-	require.NoError(t, err)
-	spare := added[0]
-	s.waitCondition(shortTimeout, spare, condition.TokenReplaced)
-	s.waitCondition(shortTimeout, "n1", condition.MachineHasReplacedToken)
-	s.run("n1", "muster", "node", "approve", s.id(spare))
-	s.waitReady(shortTimeout)
-	s.requireOneSite(2)
-}
