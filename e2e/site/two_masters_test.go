@@ -80,7 +80,7 @@ func TestLongTwoMasters_ScaleToThreeAndBack(t *testing.T) {
 // the site shrinks to one master.
 func TestLongThreeMasters_DropToTwoAndBack(t *testing.T) {
 	t.Parallel()
-	s := formSite(t, threeMasters)
+	s := startFormed(t, threeMasters)
 	lost, assignments := s.byRole()["master/ha"][0], s.assignments()
 	two := s.others(lost)
 	w := s.startWriter(two...)
