@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 func TestSingleNode_FormsSiteWithMinimumOfOne(t *testing.T) {
@@ -28,7 +30,7 @@ func TestSingleNode_FormsSiteWithMinimumOfOne(t *testing.T) {
 func TestSingleNode_WaitsForPeerByDefault(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 1, newConfig(t))
-	t.Log(s.waitWhy(shortTimeout, "n1", "2"))
+	t.Log(s.waitCondition(shortTimeout, "n1", condition.TooFewNodes, "Start 1 more"))
 	status, err := s.status("n1")
 	require.NoError(t, err)
 	require.Empty(t, status.Site)
