@@ -62,7 +62,7 @@ jobs:
           cache: ${{ !startsWith(matrix.suite, 'shard-') }} # the next step also restores Go's directories
       - name: Reuse the merge gate's builds, so that no shard compiles the fake K3s
         if: startsWith(matrix.suite, 'shard-')
-        uses: actions/cache@v6
+        uses: actions/cache/restore@v6
         with:
           path: |
             ~/.cache/go-build
