@@ -45,10 +45,10 @@ func (f *Fault) addConsequence(effect *finding) {
 	if r.IsCausedBy(effect.cause.Condition) {
 		return
 	}
-	hasSameRemedy := func(other condition.Report) bool { return other.Remedy == r.Remedy }
+	hasSameRemedy := func(other condition.Report) bool { return other.Remedy.Text == r.Remedy.Text }
 	isRepeated := hasSameRemedy(f.Report) || slices.ContainsFunc(f.Consequences, hasSameRemedy)
 	if isRepeated || diagnosticRemedies.matches(effect) {
-		r.Remedy = ""
+		r.Remedy = condition.Remedy{}
 	}
 	f.Consequences = append(f.Consequences, r)
 }

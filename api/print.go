@@ -231,7 +231,7 @@ func (p *printer) fault(f Fault) {
 	p.paragraph()
 	indented("", string(f.Severity)+": "+heading(f.Report))
 	indented("  ", f.Message)
-	indented("  ", f.Remedy)
+	indented("  ", f.Remedy.Text)
 	if f.Severity != condition.Pending {
 		indented("  See ", f.Type.URL())
 	}
@@ -240,7 +240,7 @@ func (p *printer) fault(f Fault) {
 	}
 	for _, c := range f.Consequences {
 		indented("  - ", heading(c)+": "+c.Message)
-		indented("    ", c.Remedy)
+		indented("    ", c.Remedy.Text)
 	}
 }
 

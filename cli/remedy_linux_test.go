@@ -1,7 +1,7 @@
 package cli
 
 import (
-	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -12,16 +12,23 @@ import (
 	"github.com/muster-edge/muster/cli/cmdutil"
 )
 
-func TestRemedies_UseOnlyTargetFlagsThatTheirCommandsSupport(t *testing.T) {
-	remoteCommand := regexp.MustCompile("`muster (--site \\S+(?: --node \\S+)?) ([^`]+)`")
+func TestRemedies_UseOnlyCommandsAndFlagsThatExist(t *testing.T) {
 	checked := 0
 	for _, d := range condition.Definitions() {
-		remedy := condition.Reader{Site: "shop"}.Remedy(d.Remedy, "box")
-		for _, match := range remoteCommand.FindAllStringSubmatch(remedy, -1) {
-			c, _, err := NewRootCommand().Find(strings.Fields(match[2]))
-			require.NoError(t, err, remedy)
-			require.NoError(t, c.ParseFlags(strings.Fields(match[1])), remedy)
-			assert.NoError(t, cmdutil.CheckTargetFlags(c, nil), remedy)
+		remote := condition.Reader{Site: "shop"}.Remedy(d.Remedy, "box")
+		for _, command := range slices.Concat(d.Remedy.Commands, remote.Commands) {
+			line, _, _ := strings.Cut(command.Line, " -t sudo ") // the rest is for SSH, and is checked in its local form
+			words := strings.Fields(line)
+			if words[0] != "muster" {
+				assert.Contains(t, []condition.Place{condition.Anywhere, condition.InShell}, command.On, line)
+				continue
+			}
+			c, args, err := NewRootCommand().Find(words[1:])
+			require.NoError(t, err, line)
+			assert.False(t, cmdutil.IsGroup(c), line)
+			c.InitDefaultHelpFlag()
+			assert.NoError(t, c.ParseFlags(args), line)
+			assert.NoError(t, cmdutil.CheckTargetFlags(c, nil), line)
 			checked++
 		}
 	}

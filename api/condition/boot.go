@@ -67,8 +67,8 @@ var (
 	ConfigLostRelays = define(Definition{
 		Code: "ConfigLostRelays", Type: TypeRemoteAccessDegraded, Severity: Pending,
 		Message: "The node is no longer connected to any of the relays that it reached before.",
-		Remedy: "Check the proxy settings and p2p.relays. To replace all relays, add a new one first. To use none, " +
-			"set `relays: []`.",
+		Remedy: Advise("Check the proxy settings and p2p.relays. To replace all relays, add a new one first. To use none, " +
+			"set `relays: []`."),
 	})
 	ConfigLostAllPeers = define(Definition{
 		Code: "ConfigLostAllPeers", Type: TypeNetworkDegraded, Severity: Pending,
@@ -98,7 +98,7 @@ var (
 		Code: "GoodImageNotBooting", Type: TypeBootFailed, Severity: Warning,
 		Message: "The image in the active slot passed its health check earlier, but has failed to boot {count} times " +
 			"in a row. The slot may be damaged.",
-		Remedy: "Run `muster os upgrade` to write it again.",
+		Remedy: Advise("Run %s to write it again.", InShell.Run("muster os upgrade")),
 	})
 	SlotHashMismatch = define(Definition{
 		Code: "SlotHashMismatch", Type: TypeBootFailed, Severity: Warning,
@@ -139,6 +139,7 @@ var (
 	BootRefreshFailed = define(Definition{
 		Code: "BootRefreshFailed", Type: TypeBootFailed, Severity: Warning,
 		Message: "GRUB's script or the recovery system is out of date: {error}.",
-		Remedy:  "Check the slots with `muster os status --verify`. The node tries again daily, and with the next image.",
+		Remedy: Advise("Check the slots with %s. The node tries again daily, and with the next image.",
+			OnNode.Run("muster os status --verify")),
 	})
 )

@@ -166,7 +166,7 @@ func TestLinkDown_HidesAdviceToRecover(t *testing.T) {
 	for _, d := range Definitions() {
 		// RecoveryBlocked is about a recovery that a user has started, and DataCorrupt about this node's own disk.
 		isAboutLoss := d.Type != TypeRecoveryBlocked && d.Type != TypeDataCorrupt
-		if isAboutLoss && strings.Contains(d.Remedy, "muster site recover") {
+		if isAboutLoss && strings.Contains(d.Remedy.Text, "muster site recover") {
 			assert.Contains(t, d.Causes, LinkDown, d.Code)
 		}
 	}
@@ -256,6 +256,16 @@ records every new or removed type. Reasons, arguments, messages and remedies can
 A type can have conditions of several severities, so select on both. While a site runs two versions, a node reports a
 reason that it does not know as a warning, with the type that the other node gave it.
 
+## Remedies
+
+In JSON, *remedy* is the text, and *commands* lists the commands in it. Each has a *line*, and *on* says where it runs:
+
+| On | Run the line |
+|---|---|
+| anywhere | As it is. With ` + "`--site`" + `, the CLI rewrites every command into this form. |
+| site, master | On a master. |
+| node, shell | As root on the command's *node*, or else on the node that the condition is about. If it is NODE, you choose. |
+
 ## Severities
 
 | Severity | Meaning |
@@ -289,14 +299,14 @@ func canBeError(conditionType Type) string {
 func remediesOf(conditionType Type) string {
 	var list strings.Builder
 	for _, d := range Definitions() {
-		if d.Type != conditionType || d.Remedy == "" {
+		if d.Type != conditionType || d.Remedy.Text == "" {
 			continue
 		}
 		severity := string(d.Severity)
 		if d.NodeLocal {
 			severity += "; a warning on other nodes"
 		}
-		fmt.Fprintf(&list, "- **%s** (%s): %s\n  *Remedy:* %s\n", d.Code, severity, d.Message, d.Remedy)
+		fmt.Fprintf(&list, "- **%s** (%s): %s\n  *Remedy:* %s\n", d.Code, severity, d.Message, d.Remedy.Text)
 	}
 	return strings.ReplaceAll(list.String(), "{@", "{")
 }

@@ -14,22 +14,23 @@ var (
 	AdmissionPolicyRejected = define(Definition{
 		Code: "AdmissionPolicyRejected", Type: TypeAgentDegraded, Severity: Warning,
 		Message: "Kubernetes rejects the admission policy {policy}, which limits a compromised worker: {error}.",
-		Remedy:  "If K3s is older than v1.36, upgrade it.",
+		Remedy:  Advise("If K3s is older than v1.36, upgrade it."),
 	})
 	AdmissionPoliciesOff = define(Definition{
 		Code: "AdmissionPoliciesOff", Type: TypeConfigDrift, Severity: Warning,
 		Message: "The node has turned off the site's admission policies, so a compromised worker can take over the cluster.",
-		Remedy:  "Delete {file} on it.",
+		Remedy:  Advise("Delete {file} on it."),
 	})
 	KubeNodeNotMember = define(Definition{
 		Code: "KubeNodeNotMember", Type: TypeConfigDrift, Severity: Warning,
 		Message: "Kubernetes has a Node {name} that is not a member of the site. A compromised or revoked node may " +
 			"have registered it.",
-		Remedy: "Run `kubectl delete node {name}`, replace the Secrets of its pods, and block port 6443 on the LAN.",
+		Remedy: Advise("Run %s, replace the Secrets of its pods, and block port 6443 on the LAN.",
+			Anywhere.Run("kubectl delete node {name}")),
 	})
 	FeatureLevelBlocked = define(Definition{
 		Code: "FeatureLevelBlocked", Type: TypeNodeUnreachable, Severity: Warning,
 		Message: "New features of this version of Muster are disabled until the node, which is offline, is upgraded.",
-		Remedy:  "If it is permanently lost, run `muster node remove {@node}`.",
+		Remedy:  Advise("If it is permanently lost, run %s.", removeNode),
 	})
 )

@@ -30,9 +30,7 @@ type Definition struct {
 	Severity Severity
 	Message  string
 	// Remedy is the next step for the user. It is empty if none is needed, or if the code does not establish the cause.
-	// Write each command in backticks, as root would run it on the node that the condition is about. If it runs
-	// elsewhere, say so directly after it: "on {@node}", "on a master". [Reader.Remedy] adapts it for other readers.
-	Remedy string
+	Remedy Remedy
 	// SiteWide marks a condition of the site. As a cause, it explains conditions about any node.
 	SiteWide bool
 	// NodeLocal marks an error that affects only the node that it is about. Other nodes report it as a warning, so that
@@ -45,6 +43,17 @@ type Definition struct {
 var (
 	definitions = map[Code]Definition{}
 	placeholder = regexp.MustCompile(`\{(@?)([a-z_0-9]+)\}`)
+)
+
+// Commands of many remedies.
+var (
+	recoverSite   = OnNode.Run("muster site recover").at(chosenNode)
+	removeNode    = OnSite.Run("muster node remove {@node}")
+	resumeRollout = OnSite.Run("muster rollout resume")
+	startRollout  = OnSite.Run("muster rollout start")
+	undoRollout   = OnSite.Run("muster rollout undo")
+	applyConfig   = OnSite.Run("muster config apply")
+	showUnitLog   = InShell.Run("journalctl -u {unit}")
 )
 
 // define registers a code. It is only called to initialise package variables.
@@ -87,7 +96,7 @@ func (code Code) IsSiteWide() bool { return definitions[code].SiteWide }
 // ArgNames returns the sorted names of the placeholders in the message and the remedy.
 func (d Definition) ArgNames() []string {
 	var names []string
-	for _, match := range placeholder.FindAllStringSubmatch(d.Message+d.Remedy, -1) {
+	for _, match := range placeholder.FindAllStringSubmatch(d.Message+d.Remedy.Text, -1) {
 		names = append(names, match[2])
 	}
 	slices.Sort(names)

@@ -6,35 +6,35 @@ var (
 	PolicyMismatch = define(Definition{
 		Code: "PolicyMismatch", Type: TypeConfigInvalid, Severity: Error,
 		Message: "{name} is configured with a different site policy than this node: {differences}.",
-		Remedy:  "Correct one of the two configurations.",
+		Remedy:  Advise("Correct one of the two configurations."),
 	})
 	TooFewNodes = define(Definition{
 		Code: "TooFewNodes", Type: TypeSiteForming, Severity: Pending,
 		Message: "Bootstrapping the site requires {required} nodes (minimum_nodes: {minimum}, masters: {masters}). " +
 			"Present: {names}.",
-		Remedy: "Start {missing} more with the same token.",
+		Remedy: Advise("Start {missing} more with the same token."),
 	})
 	FounderLimitReached = define(Definition{
 		Code: "FounderLimitReached", Type: TypeSiteForming, Severity: Pending,
 		Message: "Other nodes are bootstrapping the site: {names}. This node will join afterwards.",
-		Remedy:  "If this persists, run `muster why` on one of them.",
+		Remedy:  Advise("If this persists, run %s on one of them.", OnNode.Run("muster why").at(chosenNode)),
 	})
 	FounderNetworkConflict = define(Definition{
 		Code: "FounderNetworkConflict", Type: TypeAddressConflict, Severity: Error,
 		Message: "The site cannot be bootstrapped, because the K3s network {network} contains {address}, which " +
 			"{name} uses or must reach.",
-		Remedy: "Set k3s.args: [{flag}={free}] on all machines. Any unused network will do.",
+		Remedy: Advise("Set k3s.args: [{flag}={free}] on all machines. Any unused network will do."),
 	})
 	MeshRangeRejected = define(Definition{
 		Code: "MeshRangeRejected", Type: TypeAddressConflict, Severity: Error,
 		Message: "The configured mesh range {range} cannot be used.",
-		Remedy:  "Change p2p.vpn.range on all machines, or remove it.",
+		Remedy:  Advise("Change p2p.vpn.range on all machines, or remove it."),
 	})
 	NoMeshRange = define(Definition{
 		Code: "NoMeshRange", Type: TypeAddressConflict, Severity: Error,
 		Message: "All default mesh ranges conflict with the networks of the initial nodes. The last one tried was " +
 			"{range}.",
-		Remedy: "Set p2p.vpn.range to an unused network on all machines.",
+		Remedy: Advise("Set p2p.vpn.range to an unused network on all machines."),
 	})
 	RangeOverlapsCluster = define(Definition{
 		Code: "RangeOverlapsCluster", Type: TypeAddressConflict, Severity: Error,
@@ -60,7 +60,7 @@ var (
 		Code: "NoPeers", Type: TypeSiteForming, Severity: Pending,
 		Message: "No other node with this token and network_id \"{network_id}\" responds (mDNS: {mdns}, DHT: {dht}, " +
 			"bootstrap addresses: {bootstrap}).",
-		Remedy: "Check that the nodes have the same token, and share a LAN or a reachable p2p.bootstrap address.",
+		Remedy: Advise("Check that the nodes have the same token, and share a LAN or a reachable p2p.bootstrap address."),
 		Causes: []Code{TokenReplaced, RevokedByPeer, LANNotFound, DHCPFallbackFailed, LinkDown},
 	})
 	FoundingProposalInvalid = define(Definition{
@@ -71,8 +71,8 @@ var (
 		Code: "FoundingStalled", Type: TypeSiteForming, Severity: Error,
 		Message: "The bootstrap of site {site} can be neither finished nor aborted: {online} of {total} initial " +
 			"masters are online, and {required} are required. Unreachable: {@masters}.",
-		Remedy: "Bring them back online. If they are permanently lost, run `muster site abandon` on the other " +
-			"initial nodes.",
+		Remedy: Advise("Bring them back online. If they are permanently lost, run %s on the other initial nodes.",
+			InShell.Run("muster site abandon").at(chosenNode)),
 	})
 )
 
@@ -90,34 +90,34 @@ var (
 		Code: "AdmissionPending", Type: TypeJoinPending, Severity: Pending,
 		Message: "Site {site} admits this machine only after an admin has approved it. The site's p2p.join is " +
 			"approval, or no master has found the machine on its own LAN.",
-		Remedy: "Run `muster node approve {id}` on a master, or with --site.",
+		Remedy: Advise("Run %s, or with --site.", OnMaster.Run("muster node approve {id}")),
 	})
 	MachinePending = define(Definition{
 		Code: "MachinePending", Type: TypeJoinPending, Severity: Warning,
 		Message: "A machine asks to join from {source}: ID {id}, serial number {serial}, MAC address {macs}.",
-		Remedy: "If you recognise it, run `muster node approve {id}`. If not, the token has leaked: run " +
-			"`muster token rotate`.",
+		Remedy: Advise("If you recognise it, run %s. If not, the token has leaked: run %s.",
+			OnSite.Run("muster node approve {id}"), OnSite.Run("muster token rotate")),
 	})
 	MachineHasReplacedToken = define(Definition{
 		Code: "MachineHasReplacedToken", Type: TypeJoinPending, Severity: Warning,
 		Message: "A machine with a replaced token tries to join from {source}: ID {id}.",
-		Remedy:  "If it is yours, run `muster node approve {id}`.",
+		Remedy:  Advise("If it is yours, run %s.", OnSite.Run("muster node approve {id}")),
 	})
 	LANApprovalUnused = define(Definition{
 		Code: "LANApprovalUnused", Type: TypeJoinPending, Severity: Warning,
 		Message: "{admin} has approved machines on the LAN in advance (remaining: {count}).",
-		Remedy:  "Connect the machines, or withdraw the approval with `muster node approve --lan 0`.",
+		Remedy:  Advise("Connect the machines, or withdraw the approval with %s.", OnSite.Run("muster node approve --lan 0")),
 	})
 	RevokedByPeer = define(Definition{
 		Code: "RevokedByPeer", Type: TypeMembershipLost, Severity: Error,
 		Message: "{@peer} reports that this node was revoked.",
-		Remedy: "Run `muster site ledger revoked/` on a master to see why. To use the machine again, wipe its state " +
-			"directory and give it the site's new token.",
+		Remedy: Advise("Run %s to see why. To use the machine again, wipe its state directory and give it the site's new "+
+			"token.", OnMaster.Run("muster site ledger revoked/")),
 		Causes: []Code{NodeRevoked},
 	})
 	TokenReplaced = define(Definition{
 		Code: "TokenReplaced", Type: TypeMembershipLost, Severity: Error,
 		Message: "{@peer} reports that this node's token was replaced and is no longer accepted.",
-		Remedy:  "Run `muster node approve {id}` on a master, or put the current token into the cloud-config.",
+		Remedy:  Advise("Run %s, or put the current token into the cloud-config.", OnMaster.Run("muster node approve {id}")),
 	})
 )

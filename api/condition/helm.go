@@ -13,12 +13,12 @@ var (
 	ApplicationAwaitsNode = define(Definition{
 		Code: "ApplicationAwaitsNode", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The assessment of {version} waits for {@node}, which is offline or restarting.",
-		Remedy:  "If the node is lost, run `muster node remove {@node}`.",
+		Remedy:  Advise("If the node is lost, run %s.", removeNode),
 	})
 	ApplicationAwaitsSpace = define(Definition{
 		Code: "ApplicationAwaitsSpace", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "Application {version} does not work, but is not rolled back, because the disk of {@node} is full.",
-		Remedy:  "Free space on {@node}. The application is then checked again.",
+		Remedy:  Advise("Free space on {@node}. The application is then checked again."),
 	})
 )
 
@@ -27,7 +27,7 @@ var (
 	ChartInvalid = define(Definition{
 		Code: "ChartInvalid", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "Chart {chart} does not render with the site's values: {error}.",
-		Remedy:  "Correct the chart, or `applications.values.{chart}` in the site's configuration.",
+		Remedy:  Advise("Correct the chart, or `applications.values.{chart}` in the site's configuration."),
 	})
 	ChartFailed = define(Definition{
 		Code: "ChartFailed", Type: TypeApplicationDegraded, Severity: Warning,
@@ -36,7 +36,7 @@ var (
 	ChartNeedsSetting = define(Definition{
 		Code: "ChartNeedsSetting", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "Helm could not apply chart {chart} without `{setting}: true`: {error}.",
-		Remedy:  "If the change is intended, set `{setting}: true` for the chart in bundle.yaml.",
+		Remedy:  Advise("If the change is intended, set `{setting}: true` for the chart in bundle.yaml."),
 	})
 	ChartNotReady = define(Definition{
 		Code: "ChartNotReady", Type: TypeApplicationDegraded, Severity: Pending,
@@ -57,24 +57,24 @@ var (
 	ValuesRejected = define(Definition{
 		Code: "ValuesRejected", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "Application {version} uses its previous values, not those of the configuration.",
-		Remedy: "Run `muster config apply` with a fixed configuration, or `muster config undo` to return to the " +
-			"previous one.",
+		Remedy: Advise("Run %s with a fixed configuration, or %s to return to the previous one.",
+			applyConfig, OnSite.Run("muster config undo")),
 	})
 	ValuesLost = define(Definition{
 		Code: "ValuesLost", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "The application is not installed, updated or repaired, because the coordinator does not have the " +
 			"site's values.",
-		Remedy: "Run `muster fleet apply` in a fleet, or else `muster config apply` with your copy of the site's " +
-			"configuration file.",
+		Remedy: Advise("Run %s in a fleet, or else %s with your copy of the site's configuration file.",
+			Anywhere.Run("muster fleet apply"), applyConfig),
 	})
 	ValuesUnused = define(Definition{
 		Code: "ValuesUnused", Type: TypeConfigInvalid, Severity: Warning,
 		Message: "The values for {names} have no effect, because {version} has no such chart (it has: {charts}).",
-		Remedy:  "Correct the names under `applications.values`, unless they are for a later bundle.",
+		Remedy:  Advise("Correct the names under `applications.values`, unless they are for a later bundle."),
 	})
 	ReleasesOrphaned = define(Definition{
 		Code: "ReleasesOrphaned", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "These Helm releases are still installed, but are not part of {version}: {releases}.",
-		Remedy:  "In the next bundle.yaml, list each under `charts` or `uninstall`.",
+		Remedy:  Advise("In the next bundle.yaml, list each under `charts` or `uninstall`."),
 	})
 )

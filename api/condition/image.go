@@ -5,7 +5,7 @@ var (
 	ImageSourceUnknown = define(Definition{
 		Code: "ImageSourceUnknown", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Image {image} cannot be staged, because the site has no source for it.",
-		Remedy:  "Install it with `muster os upgrade IMAGE`.",
+		Remedy:  Advise("Install it with %s.", InShell.Run("muster os upgrade IMAGE")),
 	})
 	ImagePolicyInvalid = define(Definition{
 		Code: "ImagePolicyInvalid", Type: TypeUpdateUnavailable, Severity: Warning,
@@ -14,7 +14,7 @@ var (
 	ImageSignatureRejected = define(Definition{
 		Code: "ImageSignatureRejected", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Image {image} failed signature verification: {error}.",
-		Remedy:  "Use an image that is signed for the `cosign-key` of the nodes.",
+		Remedy:  Advise("Use an image that is signed for the `cosign-key` of the nodes."),
 	})
 	ImageNotFound = define(Definition{
 		Code: "ImageNotFound", Type: TypeUpdateUnavailable, Severity: Warning,
@@ -23,27 +23,28 @@ var (
 	ImageCorrupt = define(Definition{
 		Code: "ImageCorrupt", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Image {image} was corrupted at its source or in transit: {error}.",
-		Remedy:  "Push the image again, or use another mirror.",
+		Remedy:  Advise("Push the image again, or use another mirror."),
 	})
 	ReleaseCorrupt = define(Definition{
 		Code: "ReleaseCorrupt", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "{image} has failed its digest twice at its source, and is not downloaded again: {error}.",
-		Remedy:  "Push it again and run `muster rollout resume`, or roll out another release.",
+		Remedy:  Advise("Push it again and run %s, or roll out another release.", resumeRollout),
 	})
 	ImageUnbootable = define(Definition{
 		Code: "ImageUnbootable", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Image {image} cannot run on this machine: {error}.",
-		Remedy:  "Check the image with `muster image check IMAGE`, and build it for this machine's architecture.",
+		Remedy: Advise("Check the image with %s, and build it for this machine's architecture.",
+			Anywhere.Run("muster image check IMAGE")),
 	})
 	ImageTooLarge = define(Definition{
 		Code: "ImageTooLarge", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Image {image} does not fit on the slot partition: {error}.",
-		Remedy:  "Use a smaller image, or reinstall on a larger disk with `muster os install`.",
+		Remedy:  Advise("Use a smaller image, or reinstall on a larger disk with %s.", Anywhere.Run("muster os install")),
 	})
 	ImageCacheFull = define(Definition{
 		Code: "ImageCacheFull", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "There is not enough disk space for image {image}: {error}.",
-		Remedy:  "Free disk space on that file system.",
+		Remedy:  Advise("Free disk space on that file system."),
 	})
 	// The registry conditions have no remedy, because their error argument already says what was tried and what to do
 	// next.
@@ -66,7 +67,7 @@ var (
 	StagingWorkerKilled = define(Definition{
 		Code: "StagingWorkerKilled", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Staging image {image} was interrupted: {error}.",
-		Remedy:  "Check `journalctl -k` for an out-of-memory kill.",
+		Remedy:  Advise("Check %s for an out-of-memory kill.", InShell.Run("journalctl -k")),
 	})
 	StagingFailed = define(Definition{
 		Code: "StagingFailed", Type: TypeUpdateUnavailable, Severity: Warning,
@@ -79,17 +80,17 @@ var (
 	USBImageAvailable = define(Definition{
 		Code: "USBImageAvailable", Type: TypeRolloutPaused, Severity: Pending,
 		Message: "A USB drive in {@node} has image {image}. It is not installed automatically.",
-		Remedy:  "To install it, run `muster rollout start {source}` on a master.",
+		Remedy:  Advise("To install it, run %s.", OnMaster.Run("muster rollout start {source}")),
 	})
 	USBImageUnverified = define(Definition{
 		Code: "USBImageUnverified", Type: TypeUpdateUnavailable, Severity: Pending,
 		Message: "{@node} reports image {image} on a USB drive, but images on a worker's drive cannot be verified.",
-		Remedy:  "To install the image, plug the drive into a master.",
+		Remedy:  Advise("To install the image, plug the drive into a master."),
 	})
 	USBImageRejected = define(Definition{
 		Code: "USBImageRejected", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "The image on the USB drive cannot be imported: {error}.",
-		Remedy:  "To retry, plug the drive in again.",
+		Remedy:  Advise("To retry, plug the drive in again."),
 	})
 )
 
@@ -98,17 +99,18 @@ var (
 	ReleasePolicyInvalid = define(Definition{
 		Code: "ReleasePolicyInvalid", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "The signed release policy is invalid: {error}.",
-		Remedy:  "Sign the image again with a higher `seq`. If `seq` itself is invalid, delete that signature.",
+		Remedy:  Advise("Sign the image again with a higher `seq`. If `seq` itself is invalid, delete that signature."),
 	})
 	ReleaseSignatureUnreadable = define(Definition{
 		Code: "ReleaseSignatureUnreadable", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "The image is held, because a signature that may hold it is unreadable: {error}.",
-		Remedy:  "The site retries every ten minutes. If the signature is damaged, delete it and sign the image again.",
+		Remedy: Advise("The site retries every ten minutes. If the signature is damaged, delete it and sign the image " +
+			"again."),
 	})
 	ReleasePolicyMissing = define(Definition{
 		Code: "ReleasePolicyMissing", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "The image is not signed for the channel {channel}.",
-		Remedy:  "Run `cosign sign -a channel={channel} -a seq=1`.",
+		Remedy:  Advise("Run %s.", Anywhere.Run("cosign sign -a channel={channel} -a seq=1")),
 	})
 	ReleasePolicyOutdated = define(Definition{
 		Code: "ReleasePolicyOutdated", Type: TypeUpdateUnavailable, Severity: Warning,
@@ -125,18 +127,18 @@ var (
 	ReleaseNeedsNewerImage = define(Definition{
 		Code: "ReleaseNeedsNewerImage", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "The image requires {minimum} or newer, but {@node} runs {current}.",
-		Remedy:  "Replace upgrade.follow with an intermediate upgrade.release, and restore it afterwards.",
+		Remedy:  Advise("Replace upgrade.follow with an intermediate upgrade.release, and restore it afterwards."),
 	})
 	SiteResourceReplaced = define(Definition{
 		Code: "SiteResourceReplaced", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "The Site object is ignored, because its UID differs from that of the last one applied.",
-		Remedy:  "To apply it, run `kubectl annotate site site --overwrite {annotation}`.",
+		Remedy:  Advise("To apply it, run %s.", Anywhere.Run("kubectl annotate site site --overwrite {annotation}")),
 	})
 	SiteResourceRestored = define(Definition{
 		Code: "SiteResourceRestored", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "The Site object is ignored, because it is older than generation {generation}, which was already " +
 			"applied. The datastore was probably restored from a snapshot.",
-		Remedy: "To apply it, run `kubectl annotate site site --overwrite {annotation}`.",
+		Remedy: Advise("To apply it, run %s.", Anywhere.Run("kubectl annotate site site --overwrite {annotation}")),
 	})
 )
 
@@ -149,11 +151,11 @@ var (
 	BundleMirrorFailed = define(Definition{
 		Code: "BundleMirrorFailed", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "The node cannot serve the application's container images on {address}: {error}.",
-		Remedy:  "Stop the program that uses this port. `ss -ltnp` shows it.",
+		Remedy:  Advise("Stop the program that uses this port. %s shows it.", InShell.Run("ss -ltnp")),
 	})
 	ImagesNotInBundle = define(Definition{
 		Code: "ImagesNotInBundle", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "Pods use images that bundle {version} does not contain: {images}.",
-		Remedy:  "Add them to `images` in bundle.yaml, or else these pods need their registry to start.",
+		Remedy:  Advise("Add them to `images` in bundle.yaml, or else these pods need their registry to start."),
 	})
 )

@@ -6,15 +6,15 @@ var (
 		Code: "EtcdFull", Type: TypeDatastoreUnavailable, Severity: Error, SiteWide: true,
 		Message: "Kubernetes accepts no writes because etcd has reached its size limit. " +
 			"The masters compact and defragment it every two minutes.",
-		Remedy: "If it fills up again, delete unused objects, " +
-			"or add `--etcd-arg=quota-backend-bytes=8589934592` to k3s.args on all masters.",
+		Remedy: Advise("If it fills up again, delete unused objects, or add `--etcd-arg=quota-backend-bytes=8589934592` to " +
+			"k3s.args on all masters."),
 	})
 	EtcdQuorumLost = define(Definition{
 		Code: "EtcdQuorumLost", Type: TypeDatastoreUnavailable, Severity: Error, SiteWide: true,
 		Causes: []Code{QuorumLost, EtcdFull, LinkDown},
 		Message: "Kubernetes accepts no writes because etcd has lost quorum. " +
 			"It needs {needed} of its {total} members, and K3s is not running on {@nodes}.",
-		Remedy: "Run `muster why` on {@nodes}.",
+		Remedy: Advise("Run %s on {@nodes}.", OnNode.Run("muster why").at("{@nodes}")),
 	})
 )
 
@@ -26,7 +26,7 @@ var (
 	NodeRemoved = define(Definition{
 		Code: "NodeRemoved", Type: TypeMembershipLost, Severity: Error,
 		Message: "The node was removed from the site and runs none of its services.",
-		Remedy:  "Run `muster os reset` on it to rejoin as a new node.",
+		Remedy:  Advise("Run %s on it to rejoin as a new node.", OnNode.Run("muster os reset").at(subjectNode)),
 	})
 	K3sNotStarted = define(Definition{
 		Code: "K3sNotStarted", Type: TypeNodeStarting, Severity: Pending,
@@ -51,13 +51,13 @@ var (
 		Code: "MasterAddressChanged", Type: TypeControlPlaneDegraded, Severity: Error,
 		Message: "This master joined etcd with the address {previous} and now has {current}. " +
 			"The other masters still use the previous address.",
-		Remedy: "Give it the previous address with a DHCP reservation or the previous p2p.vpn.use, " +
-			"or run `muster node replace {name}` on another master.",
+		Remedy: Advise("Give it the previous address with a DHCP reservation or the previous p2p.vpn.use, or run %s on "+
+			"another master.", OnNode.Run("muster node replace {name}").at(chosenNode)),
 	})
 	DatastoreMismatch = define(Definition{
 		Code: "DatastoreMismatch", Type: TypeConfigInvalid, Severity: Error,
 		Message: "This node's configuration selects a different datastore than the site's: {difference}.",
-		Remedy:  "Set p2p.auto.ha.external_db as on the other masters.",
+		Remedy:  Advise("Set p2p.auto.ha.external_db as on the other masters."),
 	})
 )
 
@@ -70,36 +70,40 @@ var (
 	DatastoreCorruptRestorable = define(Definition{
 		Code: "DatastoreCorruptRestorable", Type: TypeDataCorrupt, Severity: Error,
 		Message: "Kubernetes has lost data: {error}. No other master is serving.",
-		Remedy:  "Run `muster snapshot restore {snapshot}` to restore the newest snapshot, taken at {time}. Volumes are kept.",
+		Remedy: Advise("Run %s to restore the newest snapshot, taken at {time}. Volumes are kept.",
+			OnNode.Run("muster snapshot restore {snapshot}")),
 	})
 	DatastoreCorruptNoSnapshot = define(Definition{
 		Code: "DatastoreCorruptNoSnapshot", Type: TypeDataCorrupt, Severity: Error,
 		Message: "Kubernetes has lost data: {error}. No other master is serving, and this master has no snapshot.",
-		Remedy: "Look for a snapshot on the other masters, " +
-			"or run `muster snapshot restore FILE` with one that you keep elsewhere.",
+		Remedy: Advise("Look for a snapshot on the other masters, or run %s with one that you keep elsewhere.",
+			OnNode.Run("muster snapshot restore FILE")),
 	})
 	DatastoreTooNew = define(Definition{
 		Code: "DatastoreTooNew", Type: TypeDatastoreUnavailable, Severity: Error,
 		Message: datastoreTooNewMessage,
-		Remedy:  "Run `muster os rollback` or `muster os upgrade` to boot an image with the newer K3s version.",
+		Remedy: Advise("Run %s or %s to boot an image with the newer K3s version.",
+			OnNode.Run("muster os rollback"), InShell.Run("muster os upgrade")),
 	})
 	DatastoreTooNewRestorable = define(Definition{
 		Code: "DatastoreTooNewRestorable", Type: TypeDatastoreUnavailable, Severity: Error,
 		Message: datastoreTooNewMessage,
-		Remedy: "Boot an image with the newer K3s version, or run `muster snapshot restore {snapshot}` to return the " +
-			"whole cluster to its state before the upgrade.",
+		Remedy: Advise("Boot an image with the newer K3s version, or run %s to return the whole cluster to its state before "+
+			"the upgrade.", OnNode.Run("muster snapshot restore {snapshot}")),
 	})
 	BackupStale = define(Definition{
 		Code: "BackupStale", Type: TypeBackupUnavailable, Severity: Warning,
 		Message: "The backup of this master's datastore on {@store} dates from {time}, and that node does not accept " +
 			"newer ones.",
-		Remedy: "Run `muster why` and `muster logs` on {@store}.",
+		Remedy: Advise("Run %s and %s on {@store}.",
+			OnNode.Run("muster why").at("{@store}"), OnNode.Run("muster logs").at("{@store}")),
 	})
 	SnapshotKeyUnsaved = define(Definition{
 		Code: "SnapshotKeyUnsaved", Type: TypeBackupUnavailable, Severity: Warning,
 		Message: "The snapshot key was replaced after a user lost the admin role, or after a recovery. A key that " +
 			"was saved earlier cannot decrypt new backups.",
-		Remedy: "Run `muster snapshot key` on the master or on an admin's laptop, and save its output.",
+		Remedy: Advise("Run %s on the master or on an admin's laptop, and save its output.",
+			OnNode.Run("muster snapshot key").at(chosenNode)),
 	})
 )
 
@@ -115,37 +119,37 @@ var (
 	EtcdBehindOfflineMaster = define(Definition{
 		Code: "EtcdBehindOfflineMaster", Type: TypeDatastoreUnavailable, Severity: Error,
 		Message: "{@master} accepted Kubernetes writes that were not replicated to this master.",
-		Remedy: "Power on {@master}. If it is permanently lost, run `muster site recover` to see what can be " +
-			"recovered.",
-		Causes: []Code{QuorumLostInOverlap, LinkDown},
+		Remedy:  Advise("Power on {@master}. If it is permanently lost, run %s to see what can be recovered.", recoverSite),
+		Causes:  []Code{QuorumLostInOverlap, LinkDown},
 	})
 	WitnessRequired = define(Definition{
 		Code: "WitnessRequired", Type: TypeTiebreakerDegraded, Severity: Error,
 		Message: "Without {@master}, this master needs the witness at {address}, which does not respond: {error}.",
-		Remedy: "Bring {@master} or the witness back online. If the witness has a new address, put it in " +
-			"p2p.witness and run `muster config apply` on this master.",
+		Remedy: Advise("Bring {@master} or the witness back online. If the witness has a new address, put it in p2p.witness "+
+			"and run %s on this master.", OnNode.Run("muster config apply").at(subjectNode)),
 	})
 	WitnessAddressOutdated = define(Definition{
 		Code: "WitnessAddressOutdated", Type: TypeTiebreakerDegraded, Severity: Warning,
 		Message: "The witness responds at {address}, but not at {recorded}, which is its address in the policy.",
-		Remedy:  "If it has moved, put the new address in p2p.witness and run `muster config apply`.",
+		Remedy:  Advise("If it has moved, put the new address in p2p.witness and run %s.", applyConfig),
 	})
 	WitnessEnrolmentFailed = define(Definition{
 		Code: "WitnessEnrolmentFailed", Type: TypeTiebreakerDegraded, Severity: Error,
 		Message: "This master cannot enrol with the witness at {address}: {error}.",
-		Remedy:  "Check that the witness is running. If its roster lacks the site, run `muster relay sync` on an admin's laptop.",
+		Remedy: Advise("Check that the witness is running. If its roster lacks the site, run %s on an admin's laptop.",
+			Anywhere.Run("muster relay sync")),
 	})
 	WitnessNotVoting = define(Definition{
 		Code: "WitnessNotVoting", Type: TypeTiebreakerDegraded, Severity: Warning, SiteWide: true,
 		Message: "The site's witness does not vote yet, so the site may not survive the loss of a master.",
-		Remedy: "If this lasts, check that both masters are online and can reach the witness. If it was installed " +
-			"again, switch off the old server.",
+		Remedy: Advise("If this lasts, check that both masters are online and can reach the witness. If it was installed " +
+			"again, switch off the old server."),
 	})
 	WitnessUnreachable = define(Definition{
 		Code: "WitnessUnreachable", Type: TypeTiebreakerDegraded, Severity: Warning,
 		Message: "The witness at {address} has not responded for {duration}: {error}. " +
 			"If a master fails now, writes stop until the master or the witness is back.",
-		Remedy: "Check the witness, or put its new address or another witness in p2p.witness.",
+		Remedy: Advise("Check the witness, or put its new address or another witness in p2p.witness."),
 	})
 )
 
@@ -158,7 +162,7 @@ var (
 	K3sNotRunning = define(Definition{
 		Code: "K3sNotRunning", Type: TypeKubernetesNotReady, Severity: Pending,
 		Message: "K3s is not running and will be started again shortly.",
-		Remedy:  "Run `journalctl -u {unit}` to see why it exited.",
+		Remedy:  Advise("Run %s to see why it exited.", showUnitLog),
 	})
 	K3sStarting = define(Definition{
 		Code: "K3sStarting", Type: TypeKubernetesNotReady, Severity: Pending,
@@ -167,18 +171,19 @@ var (
 	K3sExited = define(Definition{
 		Code: "K3sExited", Type: TypeKubernetesNotReady, Severity: Pending,
 		Message: "K3s exited and is starting again. Last error: {error}.",
-		Remedy:  "Run `journalctl -u {unit}` for the full log.",
+		Remedy:  Advise("Run %s for the full log.", showUnitLog),
 	})
 	K3sCrashLooping = define(Definition{
 		Code: "K3sCrashLooping", Type: TypeKubernetesNotReady, Severity: Error,
 		Message: "K3s exited {count} times in a row. Last error: {error}.",
-		Remedy: "Run `journalctl -u {unit}` for the full log. A lost leader lease points to an overloaded CPU or a " +
-			"slow disk. If the error names a setting, correct it in {args_key} or in the file that sets it.",
+		Remedy: Advise("Run %s for the full log. A lost leader lease points to an overloaded CPU or a slow disk. If the "+
+			"error names a setting, correct it in {args_key} or in the file that sets it.", showUnitLog),
 	})
 	K3sCertificateRejected = define(Definition{
 		Code: "K3sCertificateRejected", Type: TypeClockSkew, Severity: Error,
 		Message: "K3s exits because a certificate is not valid according to this node's clock. Last error: {error}.",
-		Remedy:  setClockRemedy + " Run `journalctl -u {unit}` for the full log.",
+		Remedy: Advise("If %s is wrong on this node, configure a time server or set the clock with %s. Run %s for the full "+
+			"log.", InShell.Run("date"), InShell.Run("date -s"), showUnitLog),
 	})
 	K3sUnresponsive = define(Definition{
 		Code: "K3sUnresponsive", Type: TypeKubernetesNotReady, Severity: Error,
@@ -188,7 +193,7 @@ var (
 	K3sClusterMismatch = define(Definition{
 		Code: "K3sClusterMismatch", Type: TypeDataCorrupt, Severity: Error,
 		Message: "K3s runs a cluster with the CA {actual}, but the site's cluster has the CA {expected}.",
-		Remedy:  "Restore a snapshot of the site's cluster. Run `muster snapshot list` to list them.",
+		Remedy:  Advise("Restore a snapshot of the site's cluster. Run %s to list them.", OnSite.Run("muster snapshot list")),
 	})
 	APIServerNotReady = define(Definition{
 		Code: "APIServerNotReady", Type: TypeKubernetesNotReady, Severity: Pending, Causes: etcdOutage,
@@ -202,12 +207,14 @@ var (
 	APIServerCertificateExpired = define(Definition{
 		Code: "APIServerCertificateExpired", Type: TypeClockSkew, Severity: Error,
 		Message: "This node's clock is past {time}, when the API server's certificate expires.",
-		Remedy:  setClockRemedy + " Otherwise the server needs a new certificate.",
+		Remedy: Advise("If %s is wrong on this node, configure a time server or set the clock with %s. Otherwise the "+
+			"server needs a new certificate.", InShell.Run("date"), InShell.Run("date -s")),
 	})
 	APIServerCertificateNotYetValid = define(Definition{
 		Code: "APIServerCertificateNotYetValid", Type: TypeClockSkew, Severity: Error,
 		Message: "This node's clock is before {time}, when the API server's certificate becomes valid.",
-		Remedy:  setClockRemedy,
+		Remedy: Advise("If %s is wrong on this node, configure a time server or set the clock with %s.",
+			InShell.Run("date"), InShell.Run("date -s")),
 	})
 	KubeNodeNotRegistered = define(Definition{
 		Code: "KubeNodeNotRegistered", Type: TypeKubernetesNotReady, Severity: Pending, Causes: etcdOutage,
@@ -238,11 +245,10 @@ var (
 	})
 )
 
-const (
-	webhookRemedy = "Start the webhook's server, or delete the webhook. " +
-		"Run `kubectl get validatingwebhookconfigurations,mutatingwebhookconfigurations` to list them."
-	restartK3sRemedy = "Run `systemctl restart {unit}`. Pods keep running."
-	setClockRemedy   = "If `date` is wrong on this node, configure a time server or set the clock with `date -s`."
+var (
+	webhookRemedy = Advise("Start the webhook's server, or delete the webhook. Run %s to list them.",
+		Anywhere.Run("kubectl get validatingwebhookconfigurations,mutatingwebhookconfigurations"))
+	restartK3sRemedy = Advise("Run %s. Pods keep running.", InShell.Run("systemctl restart {unit}"))
 )
 
 // Problems of a node that is Ready.
@@ -250,7 +256,7 @@ var (
 	ClockSkew = define(Definition{
 		Code: "ClockSkew", Type: TypeClockSkew, Severity: Warning,
 		Message: "This node's clock differs from a master's clock by {offset} (negative if it is behind).",
-		Remedy:  "Configure a time server for both.",
+		Remedy:  Advise("Configure a time server for both."),
 	})
 	KubeNodePressure = define(Definition{
 		Code: "KubeNodePressure", Type: TypeResourcePressure, Severity: Error,
@@ -259,18 +265,18 @@ var (
 	KubeNodeCordoned = define(Definition{
 		Code: "KubeNodeCordoned", Type: TypePodsNotStarting, Severity: Warning,
 		Message: "Node {name} gets no new pods because it was cordoned.",
-		Remedy:  "Run `kubectl uncordon {name}`.",
+		Remedy:  Advise("Run %s.", Anywhere.Run("kubectl uncordon {name}")),
 	})
 	KubeNodeUninitialized = define(Definition{
 		Code: "KubeNodeUninitialized", Type: TypePodsNotStarting, Severity: Error,
 		Message: "Node {name} gets no pods because no cloud controller has initialised it.",
-		Remedy: "Install your cloud's controller, or remove disable-cloud-controller from k3s.args " +
-			"and run `kubectl taint node {name} {taint}-`.",
+		Remedy: Advise("Install your cloud's controller, or remove disable-cloud-controller from k3s.args and run %s.",
+			Anywhere.Run("kubectl taint node {name} {taint}-")),
 	})
 	KubeNodeTainted = define(Definition{
 		Code: "KubeNodeTainted", Type: TypePodsNotStarting, Severity: Warning,
 		Message: "Node {name} gets no new pods because it has the taint {taint}.",
-		Remedy:  "Run `kubectl describe node {name}` to see why.",
+		Remedy:  Advise("Run %s to see why.", Anywhere.Run("kubectl describe node {name}")),
 	})
 	KubeNodeNotUpdated = define(Definition{
 		Code: "KubeNodeNotUpdated", Type: TypeAgentDegraded, Severity: Warning,
@@ -280,28 +286,30 @@ var (
 		Code: "KubeTaintRefused", Type: TypeConfigDrift, Severity: Warning,
 		Message: "A worker may not change or remove its taint {taint}, because the site's configuration requires it " +
 			"or Muster did not add it.",
-		Remedy: "Run `kubectl taint node {name} {taint}-`.",
+		Remedy: Advise("Run %s.", Anywhere.Run("kubectl taint node {name} {taint}-")),
 	})
 	K3sSettingConflict = define(Definition{
 		Code: "K3sSettingConflict", Type: TypeConfigInvalid, Severity: Warning,
 		Message: "The K3s setting {flag} is set in {first} and in {second}, and K3s does not merge the values.",
-		Remedy:  "Remove one of them, or add + to the key of a list in the later file.",
+		Remedy:  Advise("Remove one of them, or add + to the key of a list in the later file."),
 	})
 	IPForwardingDisabled = define(Definition{
 		Code: "IPForwardingDisabled", Type: TypePodNetworkUnavailable, Severity: Error,
 		Message: "Pods on this node have no connectivity because IP forwarding is disabled.",
-		Remedy:  "Run `sysctl -w net.ipv4.ip_forward=1`, and remove the setting that disabled it from /etc/sysctl.d.",
+		Remedy: Advise("Run %s, and remove the setting that disabled it from /etc/sysctl.d.",
+			InShell.Run("sysctl -w net.ipv4.ip_forward=1")),
 	})
 	ConntrackTableFull = define(Definition{
 		Code: "ConntrackTableFull", Type: TypeResourcePressure, Severity: Error,
 		Message: "This node drops new connections because its conntrack table is limited to {limit} entries.",
-		Remedy: "Run `sysctl -w net.netfilter.nf_conntrack_max={recommended}`, which lasts until K3s restarts. " +
-			"To keep the limit, add `--kube-proxy-arg=conntrack-min={recommended}` to {args_key}.",
+		Remedy: Advise("Run %s, which lasts until K3s restarts. To keep the limit, add "+
+			"`--kube-proxy-arg=conntrack-min={recommended}` to {args_key}.",
+			InShell.Run("sysctl -w net.netfilter.nf_conntrack_max={recommended}")),
 	})
 	InotifyLimitReached = define(Definition{
 		Code: "InotifyLimitReached", Type: TypeResourcePressure, Severity: Error,
 		Message: "Pods may fail to start on this node because it has reached an inotify limit.",
-		Remedy:  "Run `sysctl -w {sysctl}={recommended}`, and add the setting to /etc/sysctl.d.",
+		Remedy:  Advise("Run %s, and add the setting to /etc/sysctl.d.", InShell.Run("sysctl -w {sysctl}={recommended}")),
 	})
 	ClusterDNSUnreachable = define(Definition{
 		Code: "ClusterDNSUnreachable", Type: TypePodNetworkUnavailable, Severity: Error,
@@ -311,7 +319,7 @@ var (
 	ClusterDNSNotReady = define(Definition{
 		Code: "ClusterDNSNotReady", Type: TypePodNetworkUnavailable, Severity: Error,
 		Message: "Pods cannot resolve names because no pod of the Service {service} is ready.",
-		Remedy:  "Run `kubectl get pods -A -o wide` to see why.",
+		Remedy:  Advise("Run %s to see why.", Anywhere.Run("kubectl get pods -A -o wide")),
 	})
 	ClusterDNSUnresponsive = define(Definition{
 		Code: "ClusterDNSUnresponsive", Type: TypePodNetworkUnavailable, Severity: Error,
@@ -321,14 +329,14 @@ var (
 	PodNetworkUnreachable = define(Definition{
 		Code: "PodNetworkUnreachable", Type: TypePodNetworkUnavailable, Severity: Error,
 		Message: "Pods on this node cannot reach pods on {name}.",
-		Remedy: "Run `systemctl restart {unit}` to restore flannel's routes. " +
-			"If that does not help, allow flannel's packets (UDP port 8472) in the firewall.",
+		Remedy: Advise("Run %s to restore flannel's routes. If that does not help, allow flannel's packets (UDP port 8472) "+
+			"in the firewall.", InShell.Run("systemctl restart {unit}")),
 	})
 	KubeProxyRulesMissing = define(Definition{
 		Code: "KubeProxyRulesMissing", Type: TypePodNetworkUnavailable, Severity: Error,
 		Message: "Pods on this node reach other pods but no Services. " +
 			"The firewall rules of kube-proxy are missing, for example after `iptables -F`.",
-		Remedy: "Run `systemctl restart {unit}` to restore them.",
+		Remedy: Advise("Run %s to restore them.", InShell.Run("systemctl restart {unit}")),
 	})
 	PodSandboxFailed = define(Definition{
 		Code: "PodSandboxFailed", Type: TypePodsNotStarting, Severity: Error,
@@ -337,7 +345,7 @@ var (
 	PodAddressesExhausted = define(Definition{
 		Code: "PodAddressesExhausted", Type: TypePodsNotStarting, Severity: Error,
 		Message: "Pods do not start on {name} because deleted pods still hold its pod IP addresses: {error}.",
-		Remedy:  "Run `muster node reboot` on {name} to release them.",
+		Remedy:  Advise("Run %s on {name} to release them.", OnNode.Run("muster node reboot").at("{name}")),
 	})
 	PodAdmissionFailed = define(Definition{
 		Code: "PodAdmissionFailed", Type: TypePodsNotStarting, Severity: Error,

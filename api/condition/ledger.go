@@ -6,9 +6,9 @@ var (
 		Code: "QuorumLost", Type: TypeQuorumLost, Severity: Error, SiteWide: true,
 		Message: "Quorum is lost: {required} of {total} masters are required. Unreachable: {@nodes}. " +
 			"Pods keep running, but none is rescheduled, and no master may hold a virtual IP.",
-		Remedy: "Check that these masters are powered on and reachable from this node; quorum needs {missing} more. " +
-			"If you are certain that they are permanently lost, run `muster site recover` on a remaining master, " +
-			"or on any node if no master remains.",
+		Remedy: Advise("Check that these masters are powered on and reachable from this node; quorum needs {missing} more. "+
+			"If you are certain that they are permanently lost, run %s on a remaining master, or on any node if no master "+
+			"remains.", recoverSite),
 		Causes: []Code{QuorumLostInOverlap, QuorumLostWithWitness, LinkDown},
 	})
 	QuorumLostWithWitness = define(Definition{
@@ -16,31 +16,31 @@ var (
 		Message: "Quorum is lost: a master needs the vote of the other master or of the witness. Unreachable: {@nodes}. " +
 			"The witness at {witness} is unreachable too, or votes with that master. Pods keep running, but none is " +
 			"rescheduled.",
-		Remedy: "Check the power and the network of {@nodes}, and the uplink. Run `muster site recover` only if you are " +
-			"certain that {@nodes} is permanently lost, and the witness does not help.",
+		Remedy: Advise("Check the power and the network of {@nodes}, and the uplink. Run %s only if you are certain that "+
+			"{@nodes} is permanently lost, and the witness does not help.", recoverSite),
 		Causes: []Code{QuorumLostInOverlap, LinkDown},
 	})
 	QuorumLostInOverlap = define(Definition{
 		Code: "QuorumLostInOverlap", Type: TypeQuorumLost, Severity: Error, SiteWide: true,
 		Message: "Quorum is lost. Unreachable: {@nodes}. This node's network {network} overlaps the mesh range " +
 			"{range}, and nodes cannot connect if the LAN address of one is the mesh address of another.",
-		Remedy: "Check that the masters are running, and give every node a LAN address that is not among the mesh " +
-			"addresses that `muster nodes` lists.",
+		Remedy: Advise("Check that the masters are running, and give every node a LAN address that is not among the mesh "+
+			"addresses that %s lists.", OnSite.Run("muster nodes")),
 		Causes: []Code{LinkDown},
 	})
 	LedgerUnreachable = define(Definition{
 		Code: "LedgerUnreachable", Type: TypeLedgerUnavailable, Severity: Error,
 		Message: "No master is reachable, so this node receives no ledger updates. Running workloads are not affected.",
-		Remedy:  "Check this node's network, and the power and the network of {@masters}.",
+		Remedy:  Advise("Check this node's network, and the power and the network of {@masters}."),
 		Causes:  []Code{QuorumLost, LANNotFound, NodeRevoked, LinkDown},
 	})
 	DatastoreUnreachable = define(Definition{
 		Code: "DatastoreUnreachable", Type: TypeDatastoreUnavailable, Severity: Error, SiteWide: true,
 		Message: "The Kubernetes datastore exists only on unreachable masters.",
-		Remedy: "Only if you have confirmed that they are permanently lost, restore a backup: " +
-			"run `muster snapshot list` and " +
-			"`muster snapshot restore` on the node that stores it. Run `muster site recover` only if there is no " +
-			"backup, because it starts an empty cluster.",
+		Remedy: Advise("Only if you have confirmed that they are permanently lost, restore a backup: run %s and %s on the "+
+			"node that stores it. Run %s only if there is no backup, because it starts an empty cluster.",
+			OnNode.Run("muster snapshot list").at(chosenNode), OnNode.Run("muster snapshot restore").at(chosenNode),
+			recoverSite),
 		Causes: []Code{QuorumLostInOverlap, LinkDown},
 	})
 	CoordinatorElection = define(Definition{
@@ -52,20 +52,20 @@ var (
 		Code: "LedgerVoteMissing", Type: TypeQuorumLost, Severity: Error,
 		Message: "This master has no vote, because its Raft log was damaged or is new, and there is no quorum without it. " +
 			"Running workloads are not affected.",
-		Remedy: "Start the other masters and the witness, if there are any. If they are running or permanently lost, " +
-			"run `muster site recover` on this master.",
+		Remedy: Advise("Start the other masters and the witness, if there are any. If they are running or permanently lost, "+
+			"run %s on this master.", OnNode.Run("muster site recover").at(subjectNode)),
 		Causes: []Code{LinkDown},
 	})
 	LedgerRebuilding = define(Definition{
 		Code: "LedgerRebuilding", Type: TypeDataCorrupt, Severity: Error,
 		Message: "This node's copy of the ledger was damaged. It does not start K3s until a master has sent it a new one.",
-		Remedy:  "Check that the other masters are running, and reachable from this node.",
+		Remedy:  Advise("Check that the other masters are running, and reachable from this node."),
 	})
 	LedgerLost = define(Definition{
 		Code: "LedgerLost", Type: TypeDataCorrupt, Severity: Error,
 		Message: "This node belonged to a site, but {directory} is empty. It waits for that site, and does not start a new one.",
-		Remedy: "Start the site's other nodes. If this was the only master, run `muster site recover` on one of them. " +
-			"If there are none, copy the volumes elsewhere, and run `muster os reset`.",
+		Remedy: Advise("Start the site's other nodes. If this was the only master, run %s on one of them. If there are "+
+			"none, copy the volumes elsewhere, and run %s.", recoverSite, OnNode.Run("muster os reset")),
 	})
 )
 

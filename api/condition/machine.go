@@ -6,35 +6,35 @@ var (
 		Code: "DiskTooSlow", Type: TypeHardwareFault, Severity: Warning,
 		Message: "The disk is too slow for a master: a small write takes {latency}, and etcd needs 10ms. " +
 			"That causes leader elections and K3s restarts.",
-		Remedy: "Use an SSD, or move the master role to another machine.",
+		Remedy: Advise("Use an SSD, or move the master role to another machine."),
 	})
 	MemoryLow = define(Definition{
 		Code: "MemoryLow", Type: TypeResourcePressure, Severity: Warning,
 		Message: "Memory is low: {free_mib} of {total_mib} MiB are available. Processes may hang or be killed.",
-		Remedy:  "Run fewer pods on this node.",
+		Remedy:  Advise("Run fewer pods on this node."),
 	})
 	MasterMemoryLow = define(Definition{
 		Code: "MasterMemoryLow", Type: TypeResourcePressure, Severity: Warning,
 		Message: "Memory is low for a master: {free_mib} of {total_mib} MiB are available. Processes may hang or be killed.",
-		Remedy:  "Move the master role to a machine with at least 2 GiB.",
+		Remedy:  Advise("Move the master role to a machine with at least 2 GiB."),
 	})
 	Undervoltage = define(Definition{
 		Code: "Undervoltage", Type: TypeHardwareFault, Severity: Warning,
 		Message: "The power supply is too weak: the voltage dropped {count} times, most recently {ago} ago. " +
 			"That can disconnect disks and hang the machine.",
-		Remedy: "Use the board manufacturer's power supply, and a powered hub for disks.",
+		Remedy: Advise("Use the board manufacturer's power supply, and a powered hub for disks."),
 	})
 	DriverMissing = define(Definition{
 		Code: "DriverMissing", Type: TypeHardwareFault, Severity: Warning,
 		Message: "The {kind} controller {id} at {address} has no driver.",
-		Remedy: "Use an image with its driver or with a newer kernel (docs/guides/os-image.md). " +
-			"If the controller is not needed, disable it in the firmware settings.",
+		Remedy: Advise("Use an image with its driver or with a newer kernel (docs/guides/os-image.md). If the controller is " +
+			"not needed, disable it in the firmware settings."),
 	})
 	TimeServerRejected = define(Definition{
 		Code: "TimeServerRejected", Type: TypeClockSkew, Severity: Warning,
 		Message: "The time server from DHCP ({address}) is ignored, because it would move the clock by {offset}.",
-		Remedy: "If `date` is wrong on this node, name a time server in a `timesyncd` step. Otherwise check the router, " +
-			"and look for another DHCP server on the LAN.",
+		Remedy: Advise("If %s is wrong on this node, name a time server in a `timesyncd` step. Otherwise check the router, "+
+			"and look for another DHCP server on the LAN.", InShell.Run("date")),
 	})
 	FilesystemFailed = define(Definition{
 		Code: "FilesystemFailed", Type: TypeHardwareFault, Severity: Error,
@@ -43,13 +43,13 @@ var (
 	FilesystemFailedAgain = define(Definition{
 		Code: "FilesystemFailedAgain", Type: TypeHardwareFault, Severity: Error,
 		Message: "The file system of {path} had an error and cannot be written. A reboot {ago} ago did not fix it.",
-		Remedy:  "Check `dmesg`. Replace the disk, or try `systemctl reboot` again.",
+		Remedy:  Advise("Check %s. Replace the disk, or try %s again.", InShell.Run("dmesg"), InShell.Run("systemctl reboot")),
 	})
 	DiskFailed = define(Definition{
 		Code: "DiskFailed", Type: TypeHardwareFault, Severity: Error,
 		Message: "Neither {path} nor /oem can be written after a disk error. The machine will reboot one day after " +
 			"its last boot.",
-		Remedy: "Check `dmesg`. Run `systemctl reboot` to reboot sooner.",
+		Remedy: Advise("Check %s. Run %s to reboot sooner.", InShell.Run("dmesg"), InShell.Run("systemctl reboot")),
 	})
 )
 
@@ -58,35 +58,37 @@ var (
 	DiskNotEncrypted = define(Definition{
 		Code: "DiskNotEncrypted", Type: TypeConfigDrift, Severity: Warning,
 		Message: "The configuration requests disk encryption, but the disk already had data, which remains in plaintext.",
-		Remedy:  "Make sure that the node's data exists elsewhere. Then `muster os reset` erases and encrypts the disk.",
+		Remedy: Advise("Make sure that the node's data exists elsewhere. Then %s erases and encrypts the disk.",
+			OnNode.Run("muster os reset")),
 	})
 	DiskKeyUnprotected = define(Definition{
 		Code: "DiskKeyUnprotected", Type: TypeDiskUnlockAtRisk, Severity: Warning,
 		Message: "The disk is encrypted, but its key is stored next to the data, because the machine had no TPM.",
-		Remedy:  "Enable the TPM in the firmware and reinstall the machine, or add unlock peers (docs/guides/encryption.md).",
+		Remedy: Advise("Enable the TPM in the firmware and reinstall the machine, or add unlock peers " +
+			"(docs/guides/encryption.md)."),
 	})
 	RecoveryKeyNotStored = define(Definition{
 		Code: "RecoveryKeyNotStored", Type: TypeDiskUnlockAtRisk, Severity: Warning,
 		Message: "The site does not have this disk's recovery key. " +
 			"The file is too large, or differs from the one that the node registered.",
-		Remedy: "Keep a copy of {path} elsewhere.",
+		Remedy: Advise("Keep a copy of {path} elsewhere."),
 	})
 	UnlockPeersUnreachable = define(Definition{
 		Code: "UnlockPeersUnreachable", Type: TypeDiskUnlockAtRisk, Severity: Warning,
 		Message: "No unlock peer responds on the local link, so the disk will stay locked at the next boot.",
-		Remedy: "Connect the machines without VLAN tags and allow UDP port 4850, " +
-			"or keep the recovery key at hand (docs/guides/encryption.md).",
+		Remedy: Advise("Connect the machines without VLAN tags and allow UDP port 4850, or keep the recovery key at hand " +
+			"(docs/guides/encryption.md)."),
 	})
 	UnlockWitnessUnreachable = define(Definition{
 		Code: "UnlockWitnessUnreachable", Type: TypeDiskUnlockAtRisk, Severity: Warning,
 		Message: "The witness does not respond on the local link. If the other master is lost, the disk will stay " +
 			"locked at the next boot.",
-		Remedy: "Start the witness on this link, and allow UDP port 4850.",
+		Remedy: Advise("Start the witness on this link, and allow UDP port 4850."),
 	})
 	WitnessKeyRevocationPending = define(Definition{
 		Code: "WitnessKeyRevocationPending", Type: TypeDiskUnlockAtRisk, Severity: Warning,
 		Message: "The witness can still unlock the disk of {@nodes}, which left the site. The witness is " +
 			"unreachable, so the key cannot be revoked: {error}.",
-		Remedy: "Start the witness, or delete its directory.",
+		Remedy: Advise("Start the witness, or delete its directory."),
 	})
 )

@@ -5,24 +5,25 @@ var (
 	SiteConflict = define(Definition{
 		Code: "SiteConflict", Type: TypeSiteConflict, Severity: Error,
 		Message: "Site {other} ({@nodes}) has the same token as this node's site {site}. New nodes join neither.",
-		Remedy: "A new site that is not in use merges automatically within a minute, unless its p2p.join is " +
-			"approval. Otherwise run `muster site merge --into SITE` on a master of the site that you want to discard.",
+		Remedy: Advise("A new site that is not in use merges automatically within a minute, unless its p2p.join is "+
+			"approval. Otherwise run %s on a master of the site that you want to discard.",
+			Anywhere.Run("muster site merge --into SITE")),
 	})
 	SiteConflictAfterRecovery = define(Definition{
 		Code: "SiteConflictAfterRecovery", Type: TypeSiteConflict, Severity: Error,
 		Message: "The site was recovered twice. This node has ledger generation {generation}, but generation " +
 			"{other} also exists ({@nodes}).",
-		Remedy: "Reset the nodes of the generation that you want to discard.",
+		Remedy: Advise("Reset the nodes of the generation that you want to discard."),
 	})
 	SiteConflictBlocksJoin = define(Definition{
 		Code: "SiteConflictBlocksJoin", Type: TypeSiteConflict, Severity: Error,
 		Message: "The node cannot choose a site to join, because {count} sites have its token: {sites}.",
-		Remedy:  "Merge or reset all but one.",
+		Remedy:  Advise("Merge or reset all but one."),
 	})
 	MergeLacksSigners = define(Definition{
 		Code: "MergeLacksSigners", Type: TypeSiteMerging, Severity: Warning,
 		Message: "More than half of the masters must sign the merge, and {online} of {total} are online.",
-		Remedy:  "Power {@master} on, or run `muster node remove {@master}`.",
+		Remedy:  Advise("Power {@master} on, or run %s.", OnSite.Run("muster node remove {@master}")),
 	})
 	MergeAwaitsSignatures = define(Definition{
 		Code: "MergeAwaitsSignatures", Type: TypeSiteMerging, Severity: Pending,
@@ -32,11 +33,11 @@ var (
 		Code: "MergeUnverified", Type: TypeMembershipLost, Severity: Error,
 		Message: "Site {site} reports that this site was merged into it. This node cannot verify that, because too " +
 			"few masters that it knows have signed the merge record.",
-		Remedy: "Run `muster os reset` to rejoin as a new node.",
+		Remedy: Advise("Run %s to rejoin as a new node.", OnNode.Run("muster os reset")),
 	})
 	MergeTargetUnreachable = define(Definition{
 		Code: "MergeTargetUnreachable", Type: TypeSiteMerging, Severity: Pending,
 		Message: "This site has been merged. The node will join site {site} as soon as it discovers one of its nodes.",
-		Remedy:  "To start over as a new node instead, run `muster os reset`.",
+		Remedy:  Advise("To start over as a new node instead, run %s.", OnNode.Run("muster os reset")),
 	})
 )

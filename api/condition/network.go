@@ -6,19 +6,20 @@ var (
 	LinkDown = define(Definition{
 		Code: "LinkDown", Type: TypeNetworkDegraded, Severity: Error, SiteWide: true,
 		Message: "This node has no link on {interfaces}, so it cannot reach the other nodes. They may be healthy.",
-		Remedy:  "Check the cable and the switch. The node reconnects by itself when the link returns.",
+		Remedy:  Advise("Check the cable and the switch. The node reconnects by itself when the link returns."),
 	})
 	LANNotFound = define(Definition{
 		Code: "LANNotFound", Type: TypeNetworkDegraded, Severity: Error,
 		Message: "p2p.lan is {lan}, but this machine has no address there, so no other node can reach it. " +
 			"Its addresses are: {addresses}.",
-		Remedy: "Correct p2p.lan, or connect that network.",
+		Remedy: Advise("Correct p2p.lan, or connect that network."),
 		Causes: []Code{LinkDown},
 	})
 	KubernetesRangeConflict = define(Definition{
 		Code: "KubernetesRangeConflict", Type: TypeAddressConflict, Severity: Warning,
 		Message: "The K3s network {range} ({flag}) contains {address}, which this node uses or must reach.",
-		Remedy:  "Change the conflicting address. {flag} in k3s.args cannot be changed after the site is bootstrapped.",
+		Remedy: Advise("Change the conflicting address. {flag} in k3s.args cannot be changed after the site is " +
+			"bootstrapped."),
 	})
 	KubernetesRangeBlocksK3s = define(Definition{
 		Code: "KubernetesRangeBlocksK3s", Type: TypeAddressConflict, Severity: Error,
@@ -27,31 +28,32 @@ var (
 	RelayUnreachable = define(Definition{
 		Code: "RelayUnreachable", Type: TypeRemoteAccessDegraded, Severity: Warning,
 		Message: "Users cannot reach the node through the relay {relay}: {error}.",
-		Remedy: "Check that the relay is running and that p2p.relays has the line that it prints. If the network " +
-			"requires a proxy, set HTTPS_PROXY for muster.service.",
+		Remedy: Advise("Check that the relay is running and that p2p.relays has the line that it prints. If the network " +
+			"requires a proxy, set HTTPS_PROXY for muster.service."),
 	})
 	NoRelayConnected = define(Definition{
 		Code: "NoRelayConnected", Type: TypeRemoteAccessDegraded, Severity: Warning,
 		Message: "The node is connected to none of its relays, so users can reach it only on the site's own network.",
-		Remedy:  "Check the site's uplink and HTTP proxy, and the error that is reported for each relay.",
+		Remedy:  Advise("Check the site's uplink and HTTP proxy, and the error that is reported for each relay."),
 	})
 	RescueFileStale = define(Definition{
 		Code: "RescueFileStale", Type: TypeRemoteAccessDegraded, Severity: Warning,
 		Message: "The rescue file cannot be updated: {error}. In rescue mode, the machine may be unreachable or accept " +
 			"former users.",
-		Remedy: "Check that /oem is writable and has free space.",
+		Remedy: Advise("Check that /oem is writable and has free space."),
 	})
 	LinkLocalOnly = define(Definition{
 		Code: "LinkLocalOnly", Type: TypeNetworkDegraded, Severity: Warning,
 		Message: "This machine has only link-local addresses (on {interfaces}), which Muster does not use, so it " +
 			"cannot reach other nodes.",
-		Remedy: "Provide DHCP, or router advertisements with a global or unique local IPv6 prefix, or set a static address.",
+		Remedy: Advise("Provide DHCP, or router advertisements with a global or unique local IPv6 prefix, or set a static " +
+			"address."),
 	})
 	PodEgressUnavailable = define(Definition{
 		Code: "PodEgressUnavailable", Type: TypePodNetworkUnavailable, Severity: Warning,
 		Message: "This machine has only IPv6 addresses, and pods have only IPv4 addresses ({range}). Its pods cannot " +
 			"reach the LAN, the Internet or upstream DNS servers.",
-		Remedy: "Give the LAN IPv4, or run such pods with hostNetwork: true and dnsPolicy: Default.",
+		Remedy: Advise("Give the LAN IPv4, or run such pods with hostNetwork: true and dnsPolicy: Default."),
 	})
 	DHCPPending = define(Definition{
 		Code: "DHCPPending", Type: TypeNetworkDegraded, Severity: Pending,
@@ -66,23 +68,23 @@ var (
 		Code: "DHCPFallbackFailed", Type: TypeNetworkDegraded, Severity: Error,
 		Message: "{interface} did not get a DHCP lease, and another machine now uses its previous address " +
 			"{address}.",
-		Remedy: "Check the DHCP server.",
+		Remedy: Advise("Check the DHCP server."),
 	})
 	DuplicateAddress = define(Definition{
 		Code: "DuplicateAddress", Type: TypeAddressConflict, Severity: Warning,
 		Message: "Another machine on {interface} ({mac}) also uses the address {address}, so each receives packets " +
 			"that are meant for the other.",
-		Remedy: "Give one of them another address.",
+		Remedy: Advise("Give one of them another address."),
 	})
 	DNSResolutionLost = define(Definition{
 		Code: "DNSResolutionLost", Type: TypeNetworkDegraded, Severity: Warning,
 		Message: "DNS names no longer resolve on this machine, but they do on {@peer}.",
-		Remedy:  "Check /etc/resolv.conf and the DNS servers in it.",
+		Remedy:  Advise("Check /etc/resolv.conf and the DNS servers in it."),
 	})
 )
 
-const vipConflictRemedy = "Give that device another address, or change kubevip.eip. Keep the virtual IP outside the " +
-	"range of the DHCP server."
+var vipConflictRemedy = Advise("Give that device another address, or change kubevip.eip. Keep the virtual IP outside the " +
+	"range of the DHCP server.")
 
 // Conditions of the mesh and the VIP.
 var (
@@ -90,57 +92,58 @@ var (
 		Code: "PathMTUTooLow", Type: TypeNetworkDegraded, Severity: Warning,
 		Message: "The path to {@peers} drops packets of {mtu} bytes. The mesh uses smaller packets, which reduces " +
 			"throughput.",
-		Remedy: "Set an MTU of at least {mtu} on every NIC, VLAN, VPN and uplink along the path.",
+		Remedy: Advise("Set an MTU of at least {mtu} on every NIC, VLAN, VPN and uplink along the path."),
 	})
 	PathPacketLoss = define(Definition{
 		Code: "PathPacketLoss", Type: TypeNetworkDegraded, Severity: Warning,
 		Message: "The path to {@peers} loses some large packets, which slows down every transfer.",
-		Remedy:  "Replace the cable, switch port or NIC of the machine for which all other nodes report this.",
+		Remedy:  Advise("Replace the cable, switch port or NIC of the machine for which all other nodes report this."),
 	})
 	FirewallFailed = define(Definition{
 		Code: "FirewallFailed", Type: TypeNetworkDegraded, Severity: Error,
 		Message: "The firewall cannot be applied, so hosts on the LAN may reach every pod and Service: {error}.",
-		Remedy: "Use a kernel with the modules nf_tables, nft_ct and nft_reject_inet. To run without the firewall, " +
-			"add 0.0.0.0/0 and ::/0 to p2p.trusted_networks.",
+		Remedy: Advise("Use a kernel with the modules nf_tables, nft_ct and nft_reject_inet. To run without the firewall, " +
+			"add 0.0.0.0/0 and ::/0 to p2p.trusted_networks."),
 	})
 	FirewallRestored = define(Definition{
 		Code: "FirewallRestored", Type: TypeNetworkDegraded, Severity: Warning,
 		Message: "Another program recently changed or removed the nftables table `inet muster`. The node has restored it.",
-		Remedy:  "Remove `flush ruleset` from your own rules. To let a network reach the pods, add it to p2p.trusted_networks.",
+		Remedy: Advise("Remove `flush ruleset` from your own rules. To let a network reach the pods, add it to " +
+			"p2p.trusted_networks."),
 	})
 	WireGuardKeyConflict = define(Definition{
 		Code: "WireGuardKeyConflict", Type: TypeIdentityConflict, Severity: Warning,
 		Message: "{@claimant} claims the WireGuard key of {@owner}, and is excluded from the mesh.",
-		Remedy:  "Wipe the state directory of {@claimant}.",
+		Remedy:  Advise("Wipe the state directory of {@claimant}."),
 	})
 	NodeRevoked = define(Definition{
 		Code: "NodeRevoked", Type: TypeMembershipLost, Severity: Error,
 		Message: "This node was revoked (reason: {reason}). No other node accepts its connections.",
-		Remedy:  "To reuse the machine, wipe its state directory and give it the site's new token.",
+		Remedy:  Advise("To reuse the machine, wipe its state directory and give it the site's new token."),
 	})
 	LinkFlapping = define(Definition{
 		Code: "LinkFlapping", Type: TypeNetworkDegraded, Severity: Warning,
 		Message: "The NIC {link} has lost carrier {count} times in {duration}, so this node leaves the virtual IP to " +
 			"other masters.",
-		Remedy: "Replace the cable, or use another switch port.",
+		Remedy: Advise("Replace the cable, or use another switch port."),
 	})
 	LANUnreachable = define(Definition{
 		Code: "LANUnreachable", Type: TypeNetworkDegraded, Severity: Warning,
 		Message: "The NIC {link} has carrier, but hosts on its LAN that respond to other masters do not respond to " +
 			"this one. It leaves the virtual IP to those masters.",
-		Remedy: "Check the switch, and the VLAN and isolation settings of this machine's port.",
+		Remedy: Advise("Check the switch, and the VLAN and isolation settings of this machine's port."),
 	})
 	VIPWithoutMajority = define(Definition{
 		Code: "VIPWithoutMajority", Type: TypeVIPUnavailable, Severity: Warning, SiteWide: true,
 		Message: "The virtual IP {address} is down, as far as this node can see. A master holds it only while it " +
 			"reaches a majority of: {voters}.",
-		Remedy: "Check their power and their network. Applications still respond on the nodes' own addresses.",
+		Remedy: Advise("Check their power and their network. Applications still respond on the nodes' own addresses."),
 		Causes: []Code{LedgerUnreachable, LinkDown},
 	})
 	VIPUnusable = define(Definition{
 		Code: "VIPUnusable", Type: TypeVIPUnavailable, Severity: Warning,
 		Message: "The virtual IP {address} is down, because the master with its lease cannot serve it: {error}.",
-		Remedy:  "Check the masters' cables, and that kubevip.eip and kubevip.interface match their network.",
+		Remedy:  Advise("Check the masters' cables, and that kubevip.eip and kubevip.interface match their network."),
 	})
 	VIPInUse = define(Definition{
 		Code: "VIPInUse", Type: TypeVIPUnavailable, Severity: Warning,

@@ -21,7 +21,7 @@ var (
 	DiskFull = define(Definition{
 		Code: "DiskFull", Type: TypeResourcePressure, Severity: Error,
 		Message: "The disk is full: {error}.",
-		Remedy:  "Free some disk space.",
+		Remedy:  Advise("Free some disk space."),
 	})
 	StateWriteFailed = define(Definition{
 		Code: "StateWriteFailed", Type: TypeAgentDegraded, Severity: Error,
@@ -31,18 +31,18 @@ var (
 	StateRepaired = define(Definition{
 		Code: "StateRepaired", Type: TypeDataCorrupt, Severity: Warning,
 		Message: "The node repaired {subject} at {time} UTC: {cause}.",
-		Remedy:  "If this recurs, replace the disk. What was damaged is kept with the suffix .damaged.",
+		Remedy:  Advise("If this recurs, replace the disk. What was damaged is kept with the suffix .damaged."),
 	})
 	IdentityConflict = define(Definition{
 		Code: "IdentityConflict", Type: TypeIdentityConflict, Severity: Error, NodeLocal: true,
 		Message: "Another running machine has this node's key.",
-		Remedy:  "Shut down one of the two machines, or wipe its state directory.",
+		Remedy:  Advise("Shut down one of the two machines, or wipe its state directory."),
 	})
 	HostnameIgnored = define(Definition{
 		Code: "HostnameIgnored", Type: TypeConfigDrift, Severity: Warning,
 		Message: "The hostname {hostname} has no effect. The node keeps the name {name} in the site, in Kubernetes " +
 			"and in DNS.",
-		Remedy: "To join under the new name, run `muster os reset`, which deletes the node's data.",
+		Remedy: Advise("To join under the new name, run %s, which deletes the node's data.", OnNode.Run("muster os reset")),
 	})
 	ConfigWarning = define(Definition{
 		Code: "ConfigWarning", Type: TypeConfigInvalid, Severity: Warning,
@@ -51,7 +51,7 @@ var (
 	PolicyDrift = define(Definition{
 		Code: "PolicyDrift", Type: TypeConfigDrift, Severity: Warning,
 		Message: "The node's configuration differs from the site's policy, which takes precedence: {difference}.",
-		Remedy:  "To change the policy, run `muster config apply`.",
+		Remedy:  Advise("To change the policy, run %s.", applyConfig),
 	})
 )
 
@@ -88,19 +88,19 @@ var (
 	NodeUnreachable = define(Definition{
 		Code: "NodeUnreachable", Type: TypeNodeUnreachable, Severity: Warning,
 		Message: "The node has been unreachable for {duration}.",
-		Remedy:  "Check its power and its network.",
+		Remedy:  Advise("Check its power and its network."),
 		Causes:  []Code{LinkDown},
 	})
 	NodeNotSeen = define(Definition{
 		Code: "NodeNotSeen", Type: TypeNodeUnreachable, Severity: Warning,
 		Message: "The node has been unreachable since this agent started.",
-		Remedy:  "Check its power and its network.",
+		Remedy:  Advise("Check its power and its network."),
 		Causes:  []Code{LinkDown},
 	})
 	FounderUnreachable = define(Definition{
 		Code: "FounderUnreachable", Type: TypeNodeUnreachable, Severity: Warning,
 		Message: "This initial master has not started in its role yet, and has been unreachable for {duration}.",
-		Remedy:  "Check its power and its network.",
+		Remedy:  Advise("Check its power and its network."),
 		Causes:  []Code{LinkDown},
 	})
 )

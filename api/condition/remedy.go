@@ -1,10 +1,84 @@
 package condition
 
 import (
+	"cmp"
 	"regexp"
-	"slices"
 	"strings"
 )
+
+// Remedy is the next step for the user.
+type Remedy struct {
+	// Text is full sentences. It contains each of Commands, in backticks.
+	Text     string    `json:"remedy,omitempty"`
+	Commands []Command `json:"commands,omitempty"`
+}
+
+// Command is a command line, and where to run it.
+type Command struct {
+	Line string `json:"line"`
+	On   Place  `json:"on"`
+	// Node is a hostname, for OnNode and InShell. It is empty for the node that the condition is about.
+	Node string `json:"node,omitempty"`
+	// TextSaysWhere means that the remedy's text needs no addition for a user on another node.
+	TextSaysWhere bool `json:"text_says_where,omitempty"`
+}
+
+// Place says where a command runs.
+type Place string
+
+// The places of commands.
+const (
+	Anywhere Place = "anywhere" // it takes no --site, or must not be directed at the reader's site
+	OnSite   Place = "site"     // through the site's API
+	OnMaster Place = "master"   // like OnSite, but a user without --site is told to run it on a master
+	OnNode   Place = "node"     // through the API of one node
+	InShell  Place = "shell"    // as root on one node
+)
+
+// Values of [Command.Node].
+const (
+	subjectNode = ""
+	chosenNode  = "NODE" // the user must choose it
+)
+
+// Run returns a command that runs in this place. Write the line as root would on a node.
+func (p Place) Run(line string) Command { return Command{Line: line, On: p} }
+
+// at returns the command for the node that the remedy's text names or describes.
+func (c Command) at(node string) Command {
+	c.Node = node
+	c.TextSaysWhere = true
+	return c
+}
+
+// String returns the command as it appears in a remedy's text.
+func (c Command) String() string {
+	if c.On == OnMaster {
+		return "`" + c.Line + "` on a master"
+	}
+	return "`" + c.Line + "`"
+}
+
+// Advise returns a remedy. Each "%s" in text stands for the next command.
+func Advise(text string, commands ...Command) Remedy {
+	for _, c := range commands {
+		text = strings.Replace(text, "%s", c.String(), 1)
+	}
+	return Remedy{text, commands}
+}
+
+func (c Condition) expandRemedy(template Remedy, names Names) Remedy {
+	remedy := Remedy{Text: c.expand(template.Text, names)}
+	for _, command := range template.Commands {
+		command.Line = c.expand(command.Line, names)
+		if command.Node != subjectNode {
+			first, _, _ := strings.Cut(c.expand(command.Node, names), listSeparator)
+			command.Node = cmp.Or(first, chosenNode)
+		}
+		remedy.Commands = append(remedy.Commands, command)
+	}
+	return remedy
+}
 
 // Reader says where the user who reads a remedy is. The zero value changes no remedy.
 type Reader struct {
@@ -14,126 +88,41 @@ type Reader struct {
 	Node string
 }
 
-// scope says where a command runs.
-type scope int
-
-const (
-	scopeAnywhere scope = iota // it needs no target, or is no command
-	scopeSite                  // through the API of any master
-	scopeNode                  // on the node that --node names
-	scopeShell                 // as root on one node
-	scopeSurvivor              // on a node that only the user can choose
-)
-
-// scopes lists commands by their first words. The first match counts. A test in cli compares it with the commands' flags.
-var scopes = []struct {
-	scope    scope
-	commands []string
-}{
-	// `muster site merge` discards the site that it runs in, which need not be the reader's.
-	{scopeAnywhere, []string{
-		"muster fleet", "muster image", "muster os install", "muster os unquarantine", "muster relay", "muster site merge",
-	}},
-	{scopeSite, []string{"muster logs events"}}, // the masters record what happens to other nodes
-	{scopeSurvivor, []string{"muster site recover"}},
-	{scopeShell, []string{
-		"muster deploy join", "muster site abandon", "muster os upgrade",
-		"date", "dmesg", "journalctl", "ss", "sysctl", "systemctl",
-	}},
-	{scopeNode, []string{
-		"muster logs", "muster node reboot", "muster os reset", "muster os rollback", "muster os status",
-		"muster snapshot restore", "muster ssh", "muster why",
-	}},
-	{scopeSite, []string{"muster"}},
-}
-
-func scopeOf(command string) scope {
-	startsWith := func(words string) bool { return strings.HasPrefix(command+" ", words+" ") }
-	for _, s := range scopes {
-		if slices.ContainsFunc(s.commands, startsWith) {
-			return s.scope
-		}
-	}
-	return scopeAnywhere
-}
-
-// unknownNode stands for a node that the user must choose.
-const unknownNode = "NODE"
-
-// The forms in which a remedy says where to run a command; see [Definition.Remedy].
-var (
-	quotedCommand = regexp.MustCompile("`[^`]+`")
-	placeClause   = regexp.MustCompile("^(?: (?:and|or) `[^`]+`)? (there|on .*)")
-	onSubject     = regexp.MustCompile(`^on (?:it\b[^-]|that node|this node|the node\.)`)
-	onAnyMaster   = regexp.MustCompile(`^ on a master(?:[.,]| to )`)
-	onDescribed   = regexp.MustCompile(`^there|^on (?:a|another|any|both|each|one|the) `)
-	shellSafeName = regexp.MustCompile(`^\w[\w.-]*$`)
-)
-
 // Remedy returns the remedy of a condition about the node subject, with commands that work for the reader.
-func (r Reader) Remedy(remedy, subject string) string {
-	var b strings.Builder
-	end := 0
-	for _, at := range quotedCommand.FindAllStringIndex(remedy, -1) {
-		b.WriteString(remedy[end:at[0]])
-		end = at[1]
-		command := remedy[at[0]+1 : end-1]
-		place := ""
-		if match := placeClause.FindStringSubmatch(remedy[end:]); match != nil {
-			place = match[1]
-		}
-		if r.Site != "" {
-			b.WriteString("`" + r.remoteCommand(command, place, subject) + "`")
-			if scopeOf(command) == scopeSite && onAnyMaster.MatchString(remedy[end:]) {
-				end += len(" on a master") // --site finds one
-			}
-			continue
-		}
-		b.WriteString("`" + command + "`")
-		if place == "" && r.isOnWrongNode(command, subject) {
-			b.WriteString(" on " + subject)
-		}
-	}
-	return b.String() + remedy[end:]
-}
-
-func (r Reader) isOnWrongNode(command, subject string) bool {
+func (r Reader) Remedy(remedy Remedy, subject string) Remedy {
+	var commands []Command
+	var replacements []string
 	isElsewhere := r.Node != "" && r.Node != subject
-	return isElsewhere && slices.Contains([]scope{scopeNode, scopeShell}, scopeOf(command))
-}
-
-func (r Reader) remoteCommand(command, place, subject string) string {
-	site := "muster --site " + r.Site
-	args := strings.TrimPrefix(command, "muster")
-	switch scopeOf(command) {
-	case scopeSite:
-		if place == "" || strings.HasPrefix(place, "on a master") {
-			return site + args
+	for _, c := range remedy.Commands {
+		written := c.String()
+		needsNode := c.On == OnNode || c.On == InShell
+		if r.Site != "" {
+			c = Anywhere.Run(c.remoteLine(r.Site, subject))
+			replacements = append(replacements, written, c.String())
+		} else if isElsewhere && needsNode && !c.TextSaysWhere {
+			replacements = append(replacements, written, written+" on "+subject)
 		}
-		fallthrough
-	case scopeNode:
-		return site + " --node " + nodeAt(place, subject) + args
-	case scopeSurvivor:
-		return site + " --node " + nodeAt(place, unknownNode) + args
-	case scopeShell:
-		return site + " --node " + nodeAt(place, subject) + " ssh -t sudo " + command
-	default:
-		return command
+		commands = append(commands, c)
 	}
+	return Remedy{strings.NewReplacer(replacements...).Replace(remedy.Text), commands}
 }
 
-// nodeAt returns the node that a place clause names.
-func nodeAt(place, subject string) string {
-	var node string
-	switch {
-	case place == "" || onSubject.MatchString(place):
-		node = subject
-	case !onDescribed.MatchString(place):
-		node, _, _ = strings.Cut(strings.TrimPrefix(place, "on "), " ")
-		node = strings.TrimRight(node, ".,")
-	}
+var shellSafeName = regexp.MustCompile(`^\w[\w.-]{0,252}$`)
+
+func (c Command) remoteLine(site, subject string) string {
+	node := cmp.Or(c.Node, subject)
 	if !shellSafeName.MatchString(node) { // a node chooses its own name, and the user pastes the command
-		return unknownNode
+		node = chosenNode
 	}
-	return node
+	args := strings.TrimPrefix(c.Line, "muster")
+	switch c.On {
+	case OnSite, OnMaster:
+		return "muster --site " + site + args
+	case OnNode:
+		return "muster --site " + site + " --node " + node + args
+	case InShell:
+		return "muster --site " + site + " --node " + node + " ssh -t sudo " + c.Line
+	default:
+		return c.Line
+	}
 }

@@ -1,26 +1,48 @@
 package condition
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 )
 
 func TestReader_AdaptsCommandsForRemoteUser(t *testing.T) {
-	for remedy, want := range map[string]string{
-		"`muster node remove b` on a master.":   "`muster --site s node remove b`.",
-		"`muster node reboot` on it.":           "`muster --site s --node b node reboot` on it.",
-		"`muster node reboot` on it-2.":         "`muster --site s --node it-2 node reboot` on it-2.",
-		"`muster why` and `muster logs` on c.":  "`muster --site s --node c why` and `muster --site s --node c logs` on c.",
-		"`muster why` on c;reboot.":             "`muster --site s --node NODE why` on c;reboot.",
-		"`muster site ledger` on both nodes.":   "`muster --site s --node NODE site ledger` on both nodes.",
-		"`systemctl restart k3s`.":              "`muster --site s --node b ssh -t sudo systemctl restart k3s`.",
-		"`systemctl stop muster` on the rest.":  "`muster --site s --node NODE ssh -t sudo systemctl stop muster` on the rest.",
-		"`muster site recover`.":                "`muster --site s --node NODE site recover`.",
-		"`muster snapshot restore x`.":          "`muster --site s --node b snapshot restore x`.",
-		"`muster fleet apply`, `seq`, `kubectl": "`muster fleet apply`, `seq`, `kubectl",
+	why := OnNode.Run("muster why")
+	for command, want := range map[Command]string{
+		OnSite.Run("muster nodes"):           "muster --site s nodes",
+		OnMaster.Run("muster node remove b"): "muster --site s node remove b",
+		why:                                  "muster --site s --node b why",
+		why.at(subjectNode):                  "muster --site s --node b why",
+		why.at(chosenNode):                   "muster --site s --node NODE why",
+		why.at("{@nodes}"):                   "muster --site s --node it why",
+		why.at("{unsafe}"):                   "muster --site s --node NODE why",
+		why.at("{missing}"):                  "muster --site s --node NODE why",
+		InShell.Run("dmesg"):                 "muster --site s --node b ssh -t sudo dmesg",
+		Anywhere.Run("muster fleet apply"):   "muster fleet apply",
 	} {
-		assert.Equal(t, want, Reader{Site: "s"}.Remedy(remedy, "b"))
+		c := Code("X").New("nodes", []string{"it", "d"}, "unsafe", "c;reboot")
+		remedy := c.expandRemedy(Advise("Run %s.", command), nil)
+		assert.Equal(t, Advise("Run %s.", Anywhere.Run(want)), Reader{Site: "s"}.Remedy(remedy, "b"))
 		assert.Equal(t, remedy, Reader{Node: "b"}.Remedy(remedy, "b"))
+	}
+}
+
+func TestReader_NamesNodeForUserOnAnother(t *testing.T) {
+	remedy := Advise("%s, %s on it, %s.", InShell.Run("date"), InShell.Run("dmesg").at(subjectNode), OnMaster.Run("muster nodes"))
+	assert.Equal(t, "`date` on b, `dmesg` on it, `muster nodes` on a master.", Reader{Node: "a"}.Remedy(remedy, "b").Text)
+}
+
+func TestRemedies_DeclareEachCommand(t *testing.T) {
+	for _, d := range Definitions() {
+		prose := d.Remedy.Text
+		for _, c := range d.Remedy.Commands {
+			assert.Equal(t, 1, strings.Count(prose, c.String()), "%s must mention %s once", d.Code, c)
+			prose = strings.Replace(prose, c.String(), "", 1)
+			if c.Node != subjectNode && c.Node != chosenNode {
+				assert.Contains(t, prose, "on "+c.Node, d.Code)
+			}
+		}
+		assert.NotRegexp(t, "%s|`(muster|[a-z]+ctl) ", prose, d.Code)
 	}
 }

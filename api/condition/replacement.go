@@ -5,32 +5,33 @@ var (
 	OnlyMasterLost = define(Definition{
 		Code: "OnlyMasterLost", Type: TypeQuorumLost, Severity: Error,
 		Message: "The only master is lost, and is not replaced automatically.",
-		Remedy:  "Power it on. If it is permanently lost, run `muster snapshot restore` on the node that stores its backups.",
-		Causes:  []Code{LinkDown},
+		Remedy: Advise("Power it on. If it is permanently lost, run %s on the node that stores its backups.",
+			OnNode.Run("muster snapshot restore").at(chosenNode)),
+		Causes: []Code{LinkDown},
 	})
 	RebootedMasterMissing = define(Definition{
 		Code: "RebootedMasterMissing", Type: TypeControlPlaneDegraded, Severity: Pending,
 		Message: "The master has rebooted and is not back yet.",
-		Remedy:  "If it is permanently lost, run `muster node replace {@node}`.",
+		Remedy:  Advise("If it is permanently lost, run %s.", OnSite.Run("muster node replace {@node}")),
 	})
 	ReplacementScheduled = define(Definition{
 		Code: "ReplacementScheduled", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "The master has been unreachable for {duration}. After {timeout} another node is promoted to " +
 			"replace it.",
-		Remedy: "Check its power and its network.",
+		Remedy: Advise("Check its power and its network."),
 		Causes: []Code{LinkDown},
 	})
 	TiebreakerRetiring = define(Definition{
 		Code: "TiebreakerRetiring", Type: TypeRoleChanging, Severity: Pending,
 		Message: "The change of masters is waiting, because the site still has a tiebreaker. The tiebreaker is removed " +
 			"once one master is left, or a third votes. A third can join only while both others are online.",
-		Remedy: "If this lasts, bring the masters and the witness back online.",
+		Remedy: Advise("If this lasts, bring the masters and the witness back online."),
 	})
 	ReplacementManual = define(Definition{
 		Code: "ReplacementManual", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "The master is unreachable. {@successor} would replace it after {timeout}, but p2p.dynamic_roles is " +
 			"false.",
-		Remedy: "Run `muster node replace {@node}`.",
+		Remedy: Advise("Run %s.", OnSite.Run("muster node replace {@node}")),
 		Causes: []Code{LinkDown},
 	})
 	ReplacementDisabled = define(Definition{
@@ -46,7 +47,7 @@ var (
 	EtcdPairBroken = define(Definition{
 		Code: "EtcdPairBroken", Type: TypeDatastoreUnavailable, Severity: Error,
 		Message: "The master is unreachable. It and {@other} were the only etcd members, so etcd accepts no writes.",
-		Remedy:  "Power it on, or run `muster node remove {@node}` to continue with the other master alone.",
+		Remedy:  Advise("Power it on, or run %s to continue with the other master alone.", removeNode),
 		Causes:  []Code{LinkDown},
 	})
 )
@@ -57,7 +58,7 @@ var (
 		Code: "RejoinBlocked", Type: TypeDataCorrupt, Severity: Error,
 		Message: "The master's datastore is corrupt. It will rejoin once the other masters can run the cluster " +
 			"without it.",
-		Remedy: "If the site has only one other master, run `muster node replace {@node}`.",
+		Remedy: Advise("If the site has only one other master, run %s.", OnSite.Run("muster node replace {@node}")),
 	})
 	RemovalAwaitsStop = define(Definition{
 		Code: "RemovalAwaitsStop", Type: TypeRoleChanging, Severity: Pending,
@@ -71,18 +72,18 @@ var (
 		Code: "SurvivorUnreachable", Type: TypeRoleChangeBlocked, Severity: Error,
 		Message: "The node is leaving its role ({reason}), but {@survivor} has the only copy of etcd's data and is " +
 			"unreachable.",
-		Remedy: "Power {@survivor} on.",
+		Remedy: Advise("Power {@survivor} on."),
 		Causes: []Code{LinkDown},
 	})
 	SuccessorJoining = define(Definition{
 		Code: "SuccessorJoining", Type: TypeRoleChanging, Severity: Pending,
 		Message: "The node is replacing {@old}, and is not a Ready master yet.",
-		Remedy:  "To promote another node instead, run `muster node replace {@node}`.",
+		Remedy:  Advise("To promote another node instead, run %s.", OnSite.Run("muster node replace {@node}")),
 	})
 	SuccessorBlocked = define(Definition{
 		Code: "SuccessorBlocked", Type: TypeRoleChangeBlocked, Severity: Error,
 		Message: "{@successor} cannot join etcd while this master is unreachable.",
-		Remedy:  "Power it on, or run `muster node remove {@node}`.",
+		Remedy:  Advise("Power it on, or run %s.", removeNode),
 	})
 )
 
@@ -95,7 +96,7 @@ var (
 	MasterRebooting = define(Definition{
 		Code: "MasterRebooting", Type: TypeRoleChangeBlocked, Severity: Pending,
 		Message: "{@master} is rebooting.",
-		Remedy:  "Wait until it is back.",
+		Remedy:  Advise("Wait until it is back."),
 	})
 	NoSuccessor = define(Definition{
 		Code: "NoSuccessor", Type: TypeRoleChangeBlocked, Severity: Warning,
@@ -104,9 +105,8 @@ var (
 	EtcdQuorumRequired = define(Definition{
 		Code: "EtcdQuorumRequired", Type: TypeRoleChangeBlocked, Severity: Error,
 		Message: "The etcd cluster has no quorum.",
-		Remedy: "Bring another master back. If none will return, run `muster site recover` on a master with " +
-			"intact data.",
-		Causes: []Code{LinkDown},
+		Remedy:  Advise("Bring another master back. If none will return, run %s on a master with intact data.", recoverSite),
+		Causes:  []Code{LinkDown},
 	})
 	EtcdMemberReachable = define(Definition{
 		Code: "EtcdMemberReachable", Type: TypeRoleChangeBlocked, Severity: Pending,
@@ -115,20 +115,19 @@ var (
 	LastEtcdCopy = define(Definition{
 		Code: "LastEtcdCopy", Type: TypeRoleChangeBlocked, Severity: Error,
 		Message: "No other master's etcd responds, so the node may have the only copy of the data.",
-		Remedy: "Power it on. If its disk is lost, run `muster site recover` on another master to see what can be " +
-			"recovered.",
-		Causes: []Code{LinkDown},
+		Remedy:  Advise("Power it on. If its disk is lost, run %s on another master to see what can be recovered.", recoverSite),
+		Causes:  []Code{LinkDown},
 	})
 	RemovalRequiresQuorum = define(Definition{
 		Code: "RemovalRequiresQuorum", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "{online} of {total} masters are online, which is not a quorum.",
-		Remedy:  "If the others are permanently lost, run `muster site recover`.",
+		Remedy:  Advise("If the others are permanently lost, run %s.", recoverSite),
 		Causes:  []Code{LinkDown},
 	})
 	RemovalLosesQuorum = define(Definition{
 		Code: "RemovalLosesQuorum", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "{online} of the {total} other masters are online, which is not a quorum.",
-		Remedy:  "If the others are permanently lost, run `muster site recover`.",
+		Remedy:  Advise("If the others are permanently lost, run %s.", recoverSite),
 		Causes:  []Code{LinkDown},
 	})
 )

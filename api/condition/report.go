@@ -10,12 +10,12 @@ import (
 // Report is a condition as the API shows it.
 type Report struct {
 	Condition
+	Remedy
 
 	// Hostname is the name of the node in Node.
 	Hostname string   `json:"hostname,omitempty"`
 	Severity Severity `json:"severity"`
 	Message  string   `json:"message"`
-	Remedy   string   `json:"remedy,omitempty"`
 	// URL is [Type.URL], for scripts. A client that displays a link computes it from the type instead, so that a node
 	// cannot choose its target.
 	URL string `json:"url,omitempty"`
@@ -30,7 +30,7 @@ func (r Report) Title() string {
 }
 
 // Text returns the message and the remedy.
-func (r Report) Text() string { return strings.TrimSpace(r.Message + " " + r.Remedy) }
+func (r Report) Text() string { return strings.TrimSpace(r.Message + " " + r.Remedy.Text) }
 
 // String returns the text, after the name of the node if the condition is about another one.
 func (r Report) String() string {
@@ -59,7 +59,7 @@ func (c Condition) Report(names Names) Report {
 	r := Report{Condition: c, Hostname: names.of(c.Node), Severity: c.severity(), URL: c.Type.URL()}
 	switch d, known := definitions[c.Code]; {
 	case known:
-		r.Message, r.Remedy = c.expand(d.Message, names), c.expand(d.Remedy, names)
+		r.Message, r.Remedy = c.expand(d.Message, names), c.expandRemedy(d.Remedy, names)
 	case c.Code == "" && c.Template == c.ownTemplate:
 		r.Message = c.expand(c.Template, names)
 	case c.Code == "":
@@ -129,10 +129,10 @@ func (l List) Explain(names Names) Reports {
 func (rs Reports) Paragraph() string {
 	var messages, remedies []string
 	for _, r := range rs {
-		if r.Remedy != "" {
-			remedies = append(remedies, r.Remedy)
+		if r.Remedy.Text != "" {
+			remedies = append(remedies, r.Remedy.Text)
 		}
-		r.Remedy = ""
+		r.Remedy = Remedy{}
 		messages = append(messages, r.String())
 	}
 	return strings.Join(append(messages, remedies...), " ")

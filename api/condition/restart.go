@@ -1,6 +1,7 @@
 package condition
 
-const skipGates = "To reboot without waiting, for this change only, run `muster rollout resume --skip-gates` on a master."
+var skipGates = Advise("To reboot without waiting, for this change only, run %s.",
+	OnMaster.Run("muster rollout resume --skip-gates"))
 
 // Conditions of the restart sequence, in its order.
 var (
@@ -35,8 +36,8 @@ var (
 		Code: "RebootPostponed", Type: TypeRestartPending, Severity: Warning,
 		Message: "The reboot is postponed, because pod {pod} may not be evicted: {budget}. The node is uncordoned, and " +
 			"tries again later.",
-		Remedy: "Repair the application's other replicas. To reboot anyway and risk an outage, run " +
-			"`muster node reboot --ignore-budgets` on the node.",
+		Remedy: Advise("Repair the application's other replicas. To reboot anyway and risk an outage, run %s on the node.",
+			OnNode.Run("muster node reboot --ignore-budgets").at(subjectNode)),
 	})
 	Rebooting = define(Definition{
 		Code: "Rebooting", Type: TypeRestartPending, Severity: Pending,
@@ -45,7 +46,7 @@ var (
 	RebootFailed = define(Definition{
 		Code: "RebootFailed", Type: TypeRestartPending, Severity: Warning,
 		Message: "The reboot failed and was abandoned: {error}.",
-		Remedy:  "Run `muster node reboot` to request it again.",
+		Remedy:  Advise("Run %s to request it again.", OnNode.Run("muster node reboot")),
 	})
 	RestartRecovering = define(Definition{
 		Code: "RestartRecovering", Type: TypeRestartPending, Severity: Pending,
@@ -75,32 +76,33 @@ var (
 	WaitingForConfigTrial = define(Definition{
 		Code: "WaitingForConfigTrial", Type: TypeRestartPending, Severity: Pending,
 		Message: "Waiting for a new configuration to pass its health check on {@node}.",
-		Remedy:  "Run `muster config status` for its progress.",
+		Remedy:  Advise("Run %s for its progress.", OnSite.Run("muster config status")),
 	})
 	WaitingForK3sRecovery = define(Definition{
 		Code: "WaitingForK3sRecovery", Type: TypeRestartPending, Severity: Pending,
 		Message: "Waiting for K3s on {@node} to become healthy after its restart.",
-		Remedy:  "Run `muster why` on {@node}.",
+		Remedy:  Advise("Run %s on {@node}.", OnNode.Run("muster why").at("{@node}")),
 	})
 	WaitingForUnhealthyNode = define(Definition{
 		Code: "WaitingForUnhealthyNode", Type: TypeRestartPending, Severity: Pending,
 		Message: "Waiting for {@node} to become healthy after its restart.",
-		Remedy:  "Run `muster why` on {@node}. To continue without it, run `muster node remove {@node}`.",
+		Remedy: Advise("Run %s on {@node}. To continue without it, run %s.",
+			OnNode.Run("muster why").at("{@node}"), removeNode),
 	})
 	WaitingForOfflineNode = define(Definition{
 		Code: "WaitingForOfflineNode", Type: TypeRestartPending, Severity: Pending,
 		Message: "Waiting for {@node} to return from its restart.",
-		Remedy:  "If it is lost, run `muster node remove {@node}`.",
+		Remedy:  Advise("If it is lost, run %s.", removeNode),
 	})
 	ImageFailedOnPeer = define(Definition{
 		Code: "ImageFailedOnPeer", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "{@node} did not become healthy with the same image.",
-		Remedy: "Run `muster os status` on {@node} for the cause, or `muster node reboot --force` to try the image on this " +
-			"node.",
+		Remedy: Advise("Run %s on {@node} for the cause, or %s to try the image on this node.",
+			OnNode.Run("muster os status").at("{@node}"), OnNode.Run("muster node reboot --force")),
 	})
 	ConfigFailedOnPeer = define(Definition{
 		Code: "ConfigFailedOnPeer", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "{@node} did not become healthy with the same configuration.",
-		Remedy:  "Run `muster config status` for the cause.",
+		Remedy:  Advise("Run %s for the cause.", OnSite.Run("muster config status")),
 	})
 )

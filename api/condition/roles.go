@@ -14,20 +14,21 @@ var (
 		Code: "MeshRangeOverlap", Type: TypeAddressConflict, Severity: Warning,
 		Message: "The node's network {network} overlaps the mesh range {range}. That is harmless as long as no host " +
 			"there has the mesh address of a node.",
-		Remedy: "Keep the mesh addresses that `muster nodes` lists, and the next ones, unused on that network.",
+		Remedy: Advise("Keep the mesh addresses that %s lists, and the next ones, unused on that network.",
+			OnSite.Run("muster nodes")),
 	})
 	MeshAddressConflict = define(Definition{
 		Code: "MeshAddressConflict", Type: TypeAddressConflict, Severity: Error, NodeLocal: true,
 		Message: "The node has or must reach the address {address} outside the mesh, but that is also the mesh " +
 			"address of {@owner}: the network overlaps the mesh range {range}.",
-		Remedy: "Give that host another address. Or remove {@owner} from the site and reset it, so that it joins " +
-			"with a new mesh address.",
+		Remedy: Advise("Give that host another address. Or remove {@owner} from the site and reset it, so that it joins " +
+			"with a new mesh address."),
 	})
 	AddressBlockedByOverlap = define(Definition{
 		Code: "AddressBlockedByOverlap", Type: TypeAddressConflict, Severity: Error, NodeLocal: true,
 		Message: "The node gets no address, because its network overlaps the mesh range {range}: it has or must " +
 			"reach {address}, which the mesh needs too.",
-		Remedy: "Give that host another address, or move the node to another network.",
+		Remedy: Advise("Give that host another address, or move the node to another network."),
 	})
 	AddressUnavailable = define(Definition{
 		Code: "AddressUnavailable", Type: TypeAddressConflict, Severity: Error, NodeLocal: true,
@@ -45,7 +46,7 @@ var (
 	StaticRoleUnknown = define(Definition{
 		Code: "StaticRoleUnknown", Type: TypeConfigInvalid, Severity: Error, NodeLocal: true,
 		Message: "The static role \"{role}\" is unknown.",
-		Remedy:  "Use master or worker.",
+		Remedy:  Advise("Use master or worker."),
 	})
 	StaticRoleRequired = define(Definition{
 		Code: "StaticRoleRequired", Type: TypeConfigInvalid, Severity: Error, NodeLocal: true,
@@ -68,7 +69,7 @@ var (
 		Code: "RoleChangeRequiresReset", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "The node has the role {role} and should have {wanted} ({reason}). A role cannot change while the " +
 			"node holds cluster data.",
-		Remedy: "Run `muster os reset` on it.",
+		Remedy: Advise("Run %s on it.", OnNode.Run("muster os reset").at(subjectNode)),
 	})
 	MasterSlotUnfilled = define(Definition{
 		Code: "MasterSlotUnfilled", Type: TypeControlPlaneDegraded, Severity: Warning,
@@ -78,17 +79,17 @@ var (
 		Code: "PromotionRequiresSettings", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "Promotion of {@nodes} requires the same K3s server settings and the same datastore as on the " +
 			"masters.",
-		Remedy: "See docs/guides/operations.md.",
+		Remedy: Advise("See docs/guides/operations.md."),
 	})
 	PromotionRequiresUpgrade = define(Definition{
 		Code: "PromotionRequiresUpgrade", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "Promotion of {@nodes} requires a newer version of Muster.",
-		Remedy:  "Run `muster rollout start` with the OS image of the other nodes, or upgrade the package.",
+		Remedy:  Advise("Run %s with the OS image of the other nodes, or upgrade the package.", startRollout),
 	})
 	PromotionDisabled = define(Definition{
 		Code: "PromotionDisabled", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "{@worker} could be promoted to fill a master vacancy, but p2p.dynamic_roles is false.",
-		Remedy:  "Run `muster os reset` on that node to promote it.",
+		Remedy:  Advise("Run %s on that node to promote it.", OnNode.Run("muster os reset").at(subjectNode)),
 	})
 )
 
@@ -110,12 +111,12 @@ var (
 	MasterSlotsOpen = define(Definition{
 		Code: "MasterSlotsOpen", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "{open} of {total} master roles are unassigned.",
-		Remedy:  "Add a node, unless the site has a worker that can be promoted.",
+		Remedy:  Advise("Add a node, unless the site has a worker that can be promoted."),
 	})
 	MasterSlotsRequireNodes = define(Definition{
 		Code: "MasterSlotsRequireNodes", Type: TypeControlPlaneDegraded, Severity: Warning, SiteWide: true,
 		Message: "{open} of {total} master roles are unassigned, and too few workers can be promoted.",
-		Remedy:  "Add nodes to the site: {missing} more.",
+		Remedy:  Advise("Add nodes to the site: {missing} more."),
 	})
 	ReadinessPending = define(Definition{
 		Code: "ReadinessPending", Type: TypeKubernetesNotReady, Severity: Pending,
@@ -125,18 +126,19 @@ var (
 	ClusterCAMismatch = define(Definition{
 		Code: "ClusterCAMismatch", Type: TypeDataCorrupt, Severity: Error, NodeLocal: true,
 		Message: "The node runs a Kubernetes cluster whose CA is not the site's.",
-		Remedy:  "Run `muster os reset` on it.",
+		Remedy:  Advise("Run %s on it.", OnNode.Run("muster os reset").at(subjectNode)),
 		Causes:  []Code{K3sClusterMismatch},
 	})
 	ClusterRestoring = define(Definition{
 		Code: "ClusterRestoring", Type: TypeRecovering, Severity: Pending,
 		Message: "The cluster is being restored from snapshot {snapshot} on {@master}.",
-		Remedy:  "To stop that, run `muster snapshot restore --cancel`.",
+		Remedy:  Advise("To stop that, run %s.", OnNode.Run("muster snapshot restore --cancel")),
 	})
 	RestoreSourceUnreachable = define(Definition{
 		Code: "RestoreSourceUnreachable", Type: TypeRecoveryBlocked, Severity: Error,
 		Message: "The cluster is being restored from a snapshot on {@master}, which is unreachable.",
-		Remedy:  "Power it on, or run `muster snapshot restore --cancel` on another master.",
+		Remedy: Advise("Power it on, or run %s on another master.",
+			OnNode.Run("muster snapshot restore --cancel").at(chosenNode)),
 	})
 )
 

@@ -29,20 +29,20 @@ var (
 	HaltedByRollback = define(Definition{
 		Code: "HaltedByRollback", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "The node could not determine that the image caused the failure.",
-		Remedy: "Run `muster os status` on {@node} for details. " +
-			"Run `muster rollout resume` to continue, or `muster rollout undo` to roll back the upgraded nodes.",
+		Remedy: Advise("Run %s on {@node} for details. Run %s to continue, or %s to roll back the upgraded nodes.",
+			OnNode.Run("muster os status").at("{@node}"), resumeRollout, undoRollout),
 	})
 	HaltedByFaultyImage = define(Definition{
 		Code: "HaltedByFaultyImage", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "The image is faulty on that hardware model.",
-		Remedy: "Run `muster rollout start` with a fixed image, `muster rollout resume` to continue on other models, " +
-			"or `muster rollout undo` to roll back the upgraded nodes.",
+		Remedy: Advise("Run %s with a fixed image, %s to continue on other models, or %s to roll back the upgraded nodes.",
+			startRollout, resumeRollout, undoRollout),
 	})
 	UpgradeStuck = define(Definition{
 		Code: "UpgradeStuck", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "{@node} has not been healthy since it rebooted into {image}.",
-		Remedy: "Check the node. If it is lost, run `muster node remove {@node}`. " +
-			"To continue without it, run `muster rollout pause {@node}` and `muster rollout resume`.",
+		Remedy: Advise("Check the node. If it is lost, run %s. To continue without it, run %s and %s.",
+			removeNode, OnSite.Run("muster rollout pause {@node}"), resumeRollout),
 	})
 	WorkloadBroken = define(Definition{
 		Code: "WorkloadBroken", Type: TypeRolloutHalted, Severity: Warning,
@@ -51,24 +51,24 @@ var (
 	HaltedByWorkload = define(Definition{
 		Code: "HaltedByWorkload", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "The image is quarantined. Upgraded nodes roll back, except masters with a newer minor version of K3s.",
-		Remedy:  "Run `muster rollout start` with a fixed image.",
+		Remedy:  Advise("Run %s with a fixed image.", startRollout),
 	})
 	LastReadyPod = define(Definition{
 		Code: "LastReadyPod", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "{@node} does not reboot, because it runs the last ready pod of {workload}, whose other pods do not work: {reason}.",
-		Remedy: "Repair the workload, or give it the annotation muster/rollout-check=false. " +
-			"If the rollout has halted, then run `muster rollout resume`.",
+		Remedy: Advise("Repair the workload, or give it the annotation muster/rollout-check=false. If the rollout has "+
+			"halted, then run %s.", resumeRollout),
 	})
 	TargetLacksMasterArchitecture = define(Definition{
 		Code: "TargetLacksMasterArchitecture", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "{image} has no build for master {@node} ({platform}). That master would stay on K3s 1.{minor}, and " +
 			"workers must not run a newer version.",
-		Remedy: "Run `muster rollout start` with an image for both architectures.",
+		Remedy: Advise("Run %s with an image for both architectures.", startRollout),
 	})
 	TargetSkipsK3sVersion = define(Definition{
 		Code: "TargetSkipsK3sVersion", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "{image} has K3s {version}, but the masters run {current}. The upgrade would skip {skipped}.",
-		Remedy:  "Roll out an image with K3s {next} first.",
+		Remedy:  Advise("Roll out an image with K3s {next} first."),
 	})
 )
 
@@ -85,7 +85,7 @@ var (
 	TooManyHolds = define(Definition{
 		Code: "TooManyHolds", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "Too many nodes are on hold.",
-		Remedy:  "Resume or remove some of them, then run `muster rollout resume`.",
+		Remedy:  Advise("Resume or remove some of them, then run %s.", resumeRollout),
 	})
 )
 
@@ -94,12 +94,12 @@ var (
 	NodeHeld = define(Definition{
 		Code: "NodeHeld", Type: TypeUpgradeSkipped, Severity: Pending,
 		Message: "The node is on hold and keeps its current image.",
-		Remedy:  "Run `muster rollout resume {@node}` to include it again.",
+		Remedy:  Advise("Run %s to include it again.", OnSite.Run("muster rollout resume {@node}")),
 	})
 	TargetDowngradesK3s = define(Definition{
 		Code: "TargetDowngradesK3s", Type: TypeUpgradeSkipped, Severity: Warning,
 		Message: "K3s 1.{current} has migrated the datastore, and 1.{minor} cannot read it.",
-		Remedy:  "Roll out an image with K3s 1.{current}.",
+		Remedy:  Advise("Roll out an image with K3s 1.{current}."),
 	})
 	TargetQuarantined = define(Definition{
 		Code: "TargetQuarantined", Type: TypeUpgradeSkipped, Severity: Warning,
@@ -116,12 +116,12 @@ var (
 	NoCauseReported = define(Definition{
 		Code: "NoCauseReported", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The node reports no cause.",
-		Remedy:  "Run `muster why` on {@node}.",
+		Remedy:  Advise("Run %s on {@node}.", OnNode.Run("muster why").at("{@node}")),
 	})
 	NodeBlocksIngress = define(Definition{
 		Code: "NodeBlocksIngress", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "A firewall on {@node} has dropped inbound traffic on muster0 since the node rebooted into {image}.",
-		Remedy:  "Run `muster rollout undo` to roll back the image.",
+		Remedy:  Advise("Run %s to roll back the image.", undoRollout),
 	})
 )
 
@@ -138,7 +138,7 @@ var (
 	WaitingForResume = define(Definition{
 		Code: "WaitingForResume", Type: TypeRolloutPaused, Severity: Pending,
 		Message: "The site is paused, so nothing that can interrupt its application begins.",
-		Remedy:  "Run `muster rollout resume`.",
+		Remedy:  Advise("Run %s.", resumeRollout),
 	})
 	WaitingForWindow = define(Definition{
 		Code: "WaitingForWindow", Type: TypeRolloutProgressing, Severity: Pending,
@@ -151,12 +151,12 @@ var (
 	WaitingForHostK3s = define(Definition{
 		Code: "WaitingForHostK3s", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Waiting for master {@node}, a package install that rollouts do not upgrade, to run K3s {version}.",
-		Remedy:  "Run `muster deploy join --k3s VERSION` on {@node}.",
+		Remedy:  Advise("Run %s on {@node}.", InShell.Run("muster deploy join --k3s VERSION").at("{@node}")),
 	})
 	WaitingForOfflineMaster = define(Definition{
 		Code: "WaitingForOfflineMaster", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Waiting for master {@node}, which is unreachable.",
-		Remedy:  "Start it, or run `muster node remove {@node}`.",
+		Remedy:  Advise("Start it, or run %s.", removeNode),
 	})
 )
 
@@ -181,7 +181,7 @@ var (
 	ApplicationLacksOS = define(Definition{
 		Code: "ApplicationLacksOS", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "Application {version} is not installed, because its OS image is quarantined and no node runs it.",
-		Remedy:  "Run `muster rollout start` with a fixed bundle.",
+		Remedy:  Advise("Run %s with a fixed bundle.", startRollout),
 	})
 	ApplicationRejected = define(Definition{
 		Code: "ApplicationRejected", Type: TypeApplicationDegraded, Severity: Warning,
@@ -190,7 +190,7 @@ var (
 	ApplicationLacksPlatform = define(Definition{
 		Code: "ApplicationLacksPlatform", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "Bundle {version} has no container images for {@node} ({platform}).",
-		Remedy:  "Add the platform to `platforms` in bundle.yaml, and pack the bundle again.",
+		Remedy:  Advise("Add the platform to `platforms` in bundle.yaml, and pack the bundle again."),
 	})
 	ApplicationOnTrial = define(Definition{
 		Code: "ApplicationOnTrial", Type: TypeRolloutProgressing, Severity: Pending,
@@ -203,7 +203,8 @@ var (
 	ApplicationUnhealthy = define(Definition{
 		Code: "ApplicationUnhealthy", Type: TypeApplicationDegraded, Severity: Warning, SiteWide: true,
 		Message: "Application {version} is not healthy. {reason}",
-		Remedy:  "Inspect it with kubectl. To restore objects that were edited or deleted, run `muster rollout repair`.",
+		Remedy: Advise("Inspect it with kubectl. To restore objects that were edited or deleted, run %s.",
+			OnSite.Run("muster rollout repair")),
 	})
 	ApplicationRepairing = define(Definition{
 		Code: "ApplicationRepairing", Type: TypeRolloutProgressing, Severity: Pending,
@@ -212,7 +213,7 @@ var (
 	ApplicationRepairFailed = define(Definition{
 		Code: "ApplicationRepairFailed", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "Application {version} is still not healthy after its repair.",
-		Remedy:  "Inspect it with kubectl. This ends when it recovers, or with the next bundle or values.",
+		Remedy:  Advise("Inspect it with kubectl. This ends when it recovers, or with the next bundle or values."),
 	})
 	ApplicationRollingBack = define(Definition{
 		Code: "ApplicationRollingBack", Type: TypeRolloutProgressing, Severity: Pending,
@@ -221,29 +222,30 @@ var (
 	ApplicationRolledBack = define(Definition{
 		Code: "ApplicationRolledBack", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "The site runs application {version} again.",
-		Remedy: "Run `muster rollout start` with a fixed bundle, `muster rollout resume` to try again, " +
-			"or `muster rollout undo` to keep {version}.",
+		Remedy: Advise("Run %s with a fixed bundle, %s to try again, or %s to keep {version}.",
+			startRollout, resumeRollout, undoRollout),
 	})
 	ApplicationRollbackFailed = define(Definition{
 		Code: "ApplicationRollbackFailed", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "The rollback has not restored application {version}.",
-		Remedy:  "Run `muster rollout start` with a fixed bundle, or inspect the application's pods with kubectl.",
+		Remedy:  Advise("Run %s with a fixed bundle, or inspect the application's pods with kubectl.", startRollout),
 	})
 	ApplicationCannotRollBack = define(Definition{
 		Code: "ApplicationCannotRollBack", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "Application {version} is not rolled back: the site has no earlier one to return to, " +
 			"or a bundle sets `rollback: false`. Any of its charts that Helm has applied stay in place.",
-		Remedy: "Run `muster rollout start` with another bundle, or correct the site's values.",
+		Remedy: Advise("Run %s with another bundle, or correct the site's values.", startRollout),
 	})
 	ReleaseTooFarAhead = define(Definition{
 		Code: "ReleaseTooFarAhead", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "{image} has K3s {version}, but this site runs {current}. The upgrade would skip {skipped}.",
-		Remedy: "Set upgrade.release to a release with K3s {next} for this site alone, and apply it. " +
-			"Repeat that until the site has caught up.",
+		Remedy: Advise("Set upgrade.release to a release with K3s {next} for this site alone, and apply it. Repeat that " +
+			"until the site has caught up."),
 	})
 	ReleaseStartFailed = define(Definition{
 		Code: "ReleaseStartFailed", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Cannot start the release: {error}.",
-		Remedy:  "The coordinator retries. To use another release, change upgrade.release, the followed tag or the Site resource.",
+		Remedy: Advise("The coordinator retries. To use another release, change upgrade.release, the followed tag or the " +
+			"Site resource."),
 	})
 )

@@ -49,7 +49,7 @@ func bounded(s api.Summary) api.Summary {
 				Template: Shorten(r.Template),
 			},
 			Hostname: shorten(r.Hostname, maxWordLength), Severity: shorten(r.Severity, maxWordLength),
-			Message: Shorten(r.Message), Remedy: Shorten(r.Remedy),
+			Message: Shorten(r.Message), Remedy: condition.Remedy{Text: Shorten(r.Remedy.Text)},
 		})
 	}
 	return b

@@ -59,10 +59,12 @@ func (t *Table) withRescues(ctx context.Context, row Row, site api.Site, listed 
 
 // rescueRemedy is written by the laptop, because a stolen disk must not choose the commands that an admin pastes.
 func rescueRemedy(site api.Site, r RescueRow) string {
-	remedy := "Log in with `muster ssh --rescue`."
+	login := condition.OnNode.Run("muster ssh --rescue")
+	remedy := condition.Advise("Log in with %s.", login)
 	hasOtherMaster := slices.ContainsFunc(site.Members, func(m api.SiteMember) bool { return m.Master && m.ID != r.ID })
 	if r.State == api.RescueAgentDown && hasOtherMaster {
-		remedy += " If other nodes have its data, `muster os reset` erases it and adds it again."
+		remedy = condition.Advise("Log in with %s. If other nodes have its data, %s erases it and adds it again.",
+			login, condition.OnNode.Run("muster os reset"))
 	}
-	return condition.Reader{Site: site.Name}.Remedy(remedy, r.Hostname)
+	return condition.Reader{Site: site.Name}.Remedy(remedy, r.Hostname).Text
 }

@@ -278,7 +278,7 @@ func notInEffect(c api.Configuration, desired Desired, users []api.User) string 
 func withoutRemedies(reports condition.Reports) string {
 	reports = slices.Clone(reports)
 	for i := range reports {
-		reports[i].Remedy = ""
+		reports[i].Remedy = condition.Remedy{}
 	}
 	return reports.Paragraph()
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/process"
@@ -194,7 +195,7 @@ func (t *Table) check(ctx context.Context, site api.Site, s survey, last Row) Ro
 	row.Reason = ""
 	if len(summary.Conditions) > 0 {
 		first := summary.Conditions[0]
-		first.Remedy = ""
+		first.Remedy = condition.Remedy{}
 		row.Reason = string(first.Type) + ": " + first.String()
 	}
 	switch exit, _ := errors.AsType[*api.ExitError](err); {

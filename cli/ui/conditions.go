@@ -72,7 +72,7 @@ func (s siteState) ConditionViews(reports condition.Reports) []conditionView {
 	for _, r := range reports {
 		all = append(all, conditionView{
 			Report: r, Badge: badge{string(r.Severity), severityTones[r.Severity]},
-			Subject: s.Spans(r.Hostname), MessageSpans: s.Spans(r.Message), RemedySpans: s.Spans(r.Remedy),
+			Subject: s.Spans(r.Hostname), MessageSpans: s.Spans(r.Message), RemedySpans: s.Spans(r.Remedy.Text),
 		})
 	}
 	return all

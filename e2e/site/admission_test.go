@@ -44,7 +44,7 @@ func (s *testSite) waitPending(name string) api.Node {
 	report := s.waitCondition(formTimeout, name, condition.AdmissionPending)
 	status, err := s.status(name)
 	require.NoError(s.t, err)
-	require.Contains(s.t, report.Remedy, status.ID)
+	require.Contains(s.t, report.Remedy.Text, status.ID)
 	require.Equal(s.t, api.PhasePending, status.Phase)
 	require.Empty(s.t, status.Site+status.Address+status.VPN)
 	require.NotContains(s.t, s.run("n1", "muster", "site", "ledger", "-o", "json"), status.ID)

@@ -173,7 +173,7 @@ func (s *agedShop) heal(t *testing.T) error {
 		deadline = time.Now().Add(2 * shortTimeout)
 	}
 	needsAdmin := func(r condition.Report) bool {
-		return r.Type == condition.TypeDataCorrupt && printedCommand.MatchString(r.Remedy)
+		return r.Type == condition.TypeDataCorrupt && printedCommand.MatchString(r.Remedy.Text)
 	}
 	for {
 		err := s.checkHealed(ctx)

@@ -113,7 +113,7 @@ func newWorkerError(err error) *workerError {
 
 // Error returns the message, and the remedy if there is one.
 func (e *workerError) Error() string {
-	remedy := Condition("", e).Report(nil).Remedy
+	remedy := Condition("", e).Report(nil).Remedy.Text
 	if remedy == "" {
 		return e.Message
 	}
