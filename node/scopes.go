@@ -18,10 +18,6 @@ var (
 		Name:     "nodes of a site with several nodes",
 		Includes: func(s *site.Snapshot) bool { return !s.IsSingleNode() },
 	}
-	etcdMasters = controller.Scope{
-		Name:     "masters with etcd",
-		Includes: func(s *site.Snapshot) bool { return s.State.Policy.UsesEtcd() && s.IsMaster() },
-	}
 )
 
 func (a *Agent) servingCoordinator() controller.Scope {

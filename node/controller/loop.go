@@ -127,18 +127,19 @@ func (l *Loop) reconcile(ctx context.Context, r *runner) (pause time.Duration, n
 	var (
 		s         *site.Snapshot
 		readPeers atomic.Bool
+		err       error
 	)
 	if r.Input != NoSnapshot {
-		current, err := r.site.Snapshot()
-		if err != nil && r.Input == CompleteSnapshot {
-			l.store(r, Result{Conditions: condition.LedgerRecordUnreadable.New("error", err).List()})
-			return l.align(r.Period), false
-		}
-		s = current.Track(&readPeers)
+		s, err = r.site.Snapshot()
+		s = s.Track(&readPeers)
 	}
 	if r.Scope.Includes != nil && !r.Scope.Includes(s) {
 		l.reset(r)
 		return l.align(DefaultPeriod), readPeers.Load()
+	}
+	if err != nil && r.Input == CompleteSnapshot {
+		l.store(r, Result{Conditions: condition.LedgerRecordUnreadable.New("error", err).List()})
+		return l.align(r.Period), false
 	}
 	l.runs.Add(1)
 	result, err := r.Reconciler.Reconcile(ctx, s)

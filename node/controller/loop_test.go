@@ -318,12 +318,13 @@ func TestLoop_RunsControllerOnlyInScopeAndWithItsInput(t *testing.T) {
 		site  *fixedSite
 		want  []condition.Code
 	}{
-		"member":                  {Scope{}, CompleteSnapshot, follower, []condition.Code{ran}},
-		"not the coordinator":     {Coordinator, CompleteSnapshot, follower, nil},
-		"coordinator":             {Coordinator, CompleteSnapshot, coordinator, []condition.Code{ran}},
-		"unreadable record":       {Scope{}, CompleteSnapshot, unreadable, []condition.Code{condition.LedgerRecordUnreadable}},
-		"partial snapshot enough": {Scope{}, PartialSnapshot, unreadable, []condition.Code{ran}},
-		"no snapshot is taken":    {Scope{}, NoSnapshot, nil, []condition.Code{ran}},
+		"member":                   {Scope{}, CompleteSnapshot, follower, []condition.Code{ran}},
+		"not the coordinator":      {Coordinator, CompleteSnapshot, follower, nil},
+		"coordinator":              {Coordinator, CompleteSnapshot, coordinator, []condition.Code{ran}},
+		"unreadable record":        {Scope{}, CompleteSnapshot, unreadable, []condition.Code{condition.LedgerRecordUnreadable}},
+		"unreadable, out of scope": {Coordinator, CompleteSnapshot, unreadable, nil},
+		"partial snapshot enough":  {Scope{}, PartialSnapshot, unreadable, []condition.Code{ran}},
+		"no snapshot is taken":     {Scope{}, NoSnapshot, nil, []condition.Code{ran}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			info := Controller{Scope: c.scope, Input: c.input, Period: time.Hour}
