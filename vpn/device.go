@@ -21,7 +21,7 @@ const (
 	ModeAuto Mode = "auto"
 	// ModeKernel requires the kernel's implementation.
 	ModeKernel Mode = "kernel"
-	// ModeUser runs WireGuard in a separate process; see [ServeDevice].
+	// ModeUser runs WireGuard in a separate process; see [userspace].
 	ModeUser Mode = "user"
 )
 

@@ -1,7 +1,6 @@
 package vpn
 
 import (
-	"context"
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
@@ -23,18 +22,12 @@ import (
 // agentCommand makes the test binary run as a minimal agent with one device, for tests to kill.
 const agentCommand = "agent"
 
-// TestMain lets the test binary act as a device process or as an agent.
+// TestMain lets the test binary act as an agent.
 func TestMain(m *testing.M) {
-	var err error
-	switch {
-	case len(os.Args) == 4 && os.Args[2] == DeviceCommand:
-		err = ServeDevice(context.Background(), os.Args[3])
-	case len(os.Args) == 3 && os.Args[1] == agentCommand:
-		err = runAgent(os.Args[2])
-	default:
+	if len(os.Args) != 3 || os.Args[1] != agentCommand {
 		os.Exit(m.Run())
 	}
-	if err != nil {
+	if err := runAgent(os.Args[2]); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}

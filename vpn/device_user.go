@@ -14,6 +14,7 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/vpn/userspace"
 )
 
 const (
@@ -23,7 +24,7 @@ const (
 	controlTimeout = 10 * time.Second
 )
 
-// userLink is an interface served by a separate process ([ServeDevice]), so that an agent's restart, crash or upgrade
+// userLink is an interface served by a separate process ([userspace]), so that an agent's restart, crash or upgrade
 // does not interrupt traffic. The process keeps running its original binary until the machine reboots.
 type userLink struct {
 	name    string
@@ -45,7 +46,7 @@ func (l *userLink) recreate() error {
 	defer reply.Close()
 	_ = reply.SetReadDeadline(time.Now().Add(deviceStartTimeout)) // pipes support deadlines
 	answer, err := io.ReadAll(reply)
-	if string(answer) == replyUp {
+	if string(answer) == userspace.ReplyUp {
 		l.log.Info("started user-space WireGuard", "interface", l.name, "pid", l.child.Pid)
 		return nil
 	}
@@ -63,7 +64,7 @@ func (l *userLink) start() (reply *os.File, err error) {
 		return nil, err
 	}
 	defer childEnd.Close()
-	if l.child, err = process.StartDetached(l.logFile, childEnd, DeviceCommand, l.name); err != nil {
+	if l.child, err = process.StartDetached(l.logFile, childEnd, userspace.Command, l.name); err != nil {
 		return nil, errors.Join(err, reply.Close())
 	}
 	return reply, nil

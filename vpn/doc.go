@@ -1,7 +1,7 @@
 // Package vpn is the data plane: one WireGuard device per node, its peers, and the mesh's DNS.
 //
 // The device is the kernel's if the kernel supports WireGuard, and otherwise golang.zx2c4.com/wireguard in a separate
-// process ([ServeDevice]). Both are configured identically through wgctrl, and both carry traffic while the agent is
+// process ([userspace]). Both are configured identically through wgctrl, and both carry traffic while the agent is
 // down, so callers need not distinguish them.
 //
 // [PathManager] maintains the best path to each peer. It verifies an endpoint with probes from WireGuard's port before

@@ -51,7 +51,7 @@ type control interface {
 }
 
 // Open creates the device, or adopts an existing one with its peers. [VPN.Apply] sets its address and peers. In
-// user-space mode, Open runs this binary with [DeviceCommand].
+// user-space mode, Open runs this binary with [userspace.Command].
 func Open(opts Options) (*VPN, error) {
 	opts.Interface = cmp.Or(opts.Interface, InterfaceName)
 	opts.Mode = cmp.Or(opts.Mode, ModeAuto)

@@ -128,6 +128,7 @@ SIGTERM stops the agent and leaves K3s running.`,
 			if err := identity.WaitForNICs(c.Context(), opts.StateDir, log); err != nil {
 				return err
 			}
+			c.Root().ResetCommands() // frees the other commands and their flags, 0.5 MB
 			memory.SetLimit()
 			agent, err := node.New(opts)
 			if err != nil {
@@ -170,15 +171,6 @@ func runAgent(ctx context.Context, agent *node.Agent) error {
 	defer cancel()
 	releasing.Go(func() { memory.ReleasePeriodically(ctx) })
 	return agent.Run(ctx)
-}
-
-// newVPNDeviceCommand returns the hidden command that runs a userspace VPN device.
-func newVPNDeviceCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: node.VPNDeviceCommand + " INTERFACE", Args: cobra.ExactArgs(1),
-		Short: "Run a user-space WireGuard device (run by the agent)",
-		RunE:  func(c *cobra.Command, args []string) error { return node.ServeVPNDevice(c.Context(), args[0]) },
-	}
 }
 
 // newTiebreakerCommand returns the hidden command that runs the proxy for etcd's third member.

@@ -1,4 +1,5 @@
-package vpn
+// Package userspace is the process that runs WireGuard if the kernel cannot. Importing it adds [Command] to a binary.
+package userspace
 
 import (
 	"context"
@@ -8,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"os/signal"
 	"runtime/debug"
 
 	"golang.org/x/sys/unix"
@@ -19,13 +21,12 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// DeviceCommand is the hidden subcommand that runs a user-space device. A binary that opens a [VPN] must implement it
-// by passing the next argument to [ServeDevice].
-const DeviceCommand = "vpn-device"
+// Command is the hidden subcommand that runs a user-space device. Its argument is the interface.
+const Command = "vpn-device"
 
 const (
-	// replyUp is the process's reply to its parent on success. Any other reply is an error message.
-	replyUp = "up"
+	// ReplyUp is the process's reply to its parent on success. Any other reply is an error message.
+	ReplyUp = "up"
 
 	// deviceGCPercent is the process's GOGC. Of its 27 MB heap, 25 MB are packet batch buffers, which are mostly not
 	// resident on an idle device. With the default of 100, up to another 27 MB of garbage would become resident. At 1
@@ -33,19 +34,35 @@ const (
 	deviceGCPercent = 10
 )
 
-// ServeDevice runs WireGuard for one interface until ctx is done, or the interface or its control socket is removed. It
+// init takes over a process that was started as a device, as runc does for `runc init`. By the time main runs, the
+// binary's other packages have filled 3 MB that the device would never use or free. Keep this package's imports few, so
+// that Go initialises it early. Only the saving depends on that order.
+func init() {
+	if len(os.Args) != 4 || os.Args[1] != process.InternalCommand || os.Args[2] != Command {
+		return
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGINT, unix.SIGTERM)
+	context.AfterFunc(ctx, stop) // a second signal kills the process
+	if err := serveDevice(ctx, os.Args[3]); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+	os.Exit(0)
+}
+
+// serveDevice runs WireGuard for one interface until ctx is done, or the interface or its control socket is removed. It
 // has no configuration of its own. Like a kernel device, it is configured with wgctrl or wg(8), through its control
 // socket.
-func ServeDevice(ctx context.Context, name string) error {
+func serveDevice(ctx context.Context, name string) error {
 	reply := process.InheritedFile("reply")
 	if info, err := reply.Stat(); err != nil || info.Mode()&os.ModeNamedPipe == 0 {
-		return fmt.Errorf("%s is an internal command that only the agent runs", DeviceCommand)
+		return fmt.Errorf("%s is an internal command that only the agent runs", Command)
 	}
 	log := process.InitDetached()
 	debug.SetGCPercent(deviceGCPercent)
 	debug.FreeOSMemory() // packet buffers that reused the garbage of the program's start would stay resident
 	d, err := openDevice(name, log)
-	answer := replyUp
+	answer := ReplyUp
 	if err != nil {
 		answer = err.Error()
 	}
