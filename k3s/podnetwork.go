@@ -1,12 +1,10 @@
 package k3s
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/netip"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,9 +14,6 @@ import (
 
 	"github.com/miekg/dns"
 	"golang.org/x/sys/unix"
-	corev1 "k8s.io/api/core/v1"
-	discoveryv1 "k8s.io/api/discovery/v1"
-	"k8s.io/utils/ptr"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/netprobe"
@@ -79,12 +74,9 @@ func findClusterDNS(ctx context.Context, root string) (netip.Addr, error) {
 		return netip.Addr{}, err
 	}
 	defer client.Close()
-	var services corev1.ServiceList // kube-proxy may only list them
-	err = client.GetJSON(ctx, "/api/v1/namespaces/kube-system/services?fieldSelector=metadata.name%3Dkube-dns", &services)
-	if err != nil || len(services.Items) == 0 {
-		return netip.Addr{}, err
-	}
-	return netip.ParseAddr(services.Items[0].Spec.ClusterIP)
+	service, err := findService(ctx, client, "kube-system", "kube-dns")
+	address, _ := netip.ParseAddr(service.Spec.ClusterIP)
+	return address, err
 }
 
 // missingDNS returns the result for a cluster without a DNS Service. Only a server knows whether there should be one.
@@ -138,73 +130,29 @@ func queryDNS(ctx context.Context, server netip.AddrPort) error {
 func diagnoseDNS(
 	ctx context.Context, root string, role Role, name string, server netip.AddrPort,
 ) (_ condition.Condition, applies bool) {
-	client, err := kubeapi.Open(root+upstream.KubeProxyKubeconfig, observeTimeout)
-	if err != nil {
-		return condition.ClusterDNSUnreachable.New("server", server.Addr(), "error", err), true
-	}
-	defer client.Close()
-	service, pods, err := serviceBackends(ctx, client, server.Addr())
+	pods, err := LocalPods{root: root}.Endpoints(ctx, netprobe.Backend{Namespace: "kube-system", Service: "kube-dns", Port: "53"})
 	switch {
+	case errors.Is(err, errNoService):
+		return missingDNS(root)
 	case err != nil:
 		return condition.ClusterDNSUnreachable.New("server", server.Addr(), "error", firstLine(err.Error())), true
-	case service == "":
-		return missingDNS(root)
 	case len(pods) == 0:
-		return condition.ClusterDNSNotReady.New("service", service), true
+		return condition.ClusterDNSNotReady.New("service", "kube-system/kube-dns"), true
 	}
 	for _, pod := range pods[:min(len(pods), maxProbedPods)] {
-		switch err := queryDNS(ctx, pod.addr); {
+		switch err := queryDNS(ctx, pod.Address); {
 		case errors.Is(err, unix.ECONNREFUSED):
 			return condition.Condition{}, true // a NetworkPolicy admits only pods
-		case err != nil && pod.node == name:
+		case err != nil && pod.Node == name:
 			return condition.ClusterDNSUnresponsive.New("server", server.Addr()), true
 		case err != nil:
-			return condition.PodNetworkUnreachable.New("name", pod.node, "unit", shortUnitName(role)), true
+			return condition.PodNetworkUnreachable.New("name", pod.Node, "unit", shortUnitName(role)), true
 		}
 	}
 	if queryDNS(ctx, server) == nil {
 		return condition.Condition{}, true
 	}
 	return condition.KubeProxyRulesMissing.New("unit", shortUnitName(role)), true
-}
-
-// backend is a pod endpoint of a Service.
-type backend struct {
-	addr netip.AddrPort
-	node string
-}
-
-// serviceBackends returns the Service with this cluster IP ("" if there is none) and its ready endpoints.
-func serviceBackends(ctx context.Context, c *kubeapi.Client, address netip.Addr) (service string, pods []backend, err error) {
-	var services corev1.ServiceList
-	by := url.Values{"fieldSelector": {"spec.clusterIP=" + address.String()}}
-	if err := c.GetJSON(ctx, "/api/v1/services?"+by.Encode(), &services); err != nil || len(services.Items) == 0 {
-		return "", nil, err
-	}
-	found := services.Items[0]
-	var endpoints discoveryv1.EndpointSliceList
-	by = url.Values{"labelSelector": {discoveryv1.LabelServiceName + "=" + found.Name}}
-	path := "/apis/discovery.k8s.io/v1/namespaces/" + url.PathEscape(found.Namespace) + "/endpointslices?" + by.Encode()
-	if err := c.GetJSON(ctx, path, &endpoints); err != nil {
-		return "", nil, err
-	}
-	for _, slice := range endpoints.Items {
-		port := uint16(53)
-		for _, p := range slice.Ports {
-			if ptr.Deref(p.Protocol, "") == corev1.ProtocolUDP {
-				port = uint16(ptr.Deref(p.Port, 0))
-			}
-		}
-		for _, e := range slice.Endpoints {
-			nodeName := firstLine(ptr.Deref(e.NodeName, ""))
-			for _, text := range e.Addresses {
-				if at, err := netip.ParseAddr(text); err == nil && ptr.Deref(e.Conditions.Ready, true) {
-					pods = append(pods, backend{netip.AddrPortFrom(at, port), cmp.Or(nodeName, at.String())})
-				}
-			}
-		}
-	}
-	return found.Namespace + "/" + found.Name, pods, nil
 }
 
 // readProcInt returns the integer in a /proc file, or -1 if it cannot be read.

@@ -76,9 +76,9 @@ func startDNSServer(t *testing.T, bytes int) netip.AddrPort {
 }
 
 func TestDiagnoseDNS_IdentifiesCause(t *testing.T) {
-	service := `{"items": [{"metadata": {"name": "kube-dns", "namespace": "kube-system"}}]}`
+	service := `{"items": [{"spec": {"ports": [{"name": "dns", "port": 53}]}}]}`
 	slice := func(at netip.AddrPort, ready bool) string {
-		return fmt.Sprintf(`{"items": [{"ports": [{"port": 1, "protocol": "TCP"}, {"port": %d, "protocol": "UDP"}], "endpoints": [
+		return fmt.Sprintf(`{"items": [{"ports": [{"port": 1, "protocol": "TCP"}, {"port": %d, "name": "dns"}], "endpoints": [
 			{"addresses": [%q], "nodeName": "kiosk-2", "conditions": {"ready": %t}}]}]}`, at.Port(), at.Addr(), ready)
 	}
 	answers, silent := startDNSServer(t, 512), startDNSServer(t, 1)
@@ -104,13 +104,13 @@ func TestDiagnoseDNS_IdentifiesCause(t *testing.T) {
 		"only pods may connect":  {service: service, slices: slice(refuses, true)},
 		"nonsense": {
 			"[", "", condition.ClusterDNSUnreachable.New("server", server, "error",
-				"read /api/v1/services?fieldSelector=spec.clusterIP%3D127.0.0.77: unexpected end of JSON input"),
+				"read /api/v1/namespaces/kube-system/services?fieldSelector=metadata.name%3Dkube-dns: unexpected end of JSON input"),
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			mux := http.NewServeMux()
-			mux.HandleFunc("/api/v1/services", func(w http.ResponseWriter, r *http.Request) {
-				require.Equal(t, "spec.clusterIP=127.0.0.77", r.URL.Query().Get("fieldSelector"))
+			mux.HandleFunc("/api/v1/namespaces/kube-system/services", func(w http.ResponseWriter, r *http.Request) {
+				require.Equal(t, "metadata.name=kube-dns", r.URL.Query().Get("fieldSelector"))
 				serve(c.service)(w, r)
 			})
 			mux.HandleFunc("/apis/discovery.k8s.io/v1/namespaces/kube-system/endpointslices", serve(c.slices))

@@ -13,13 +13,16 @@ import (
 	"github.com/muster-edge/muster/p2p"
 )
 
+// requester sends the application's requests, for its check and for every trial.
+var requester = checks.Requester{Cluster: k3s.LocalPods{}}
+
 // healthControllers run the node's checks, and combine them with those of the other nodes.
 func (m *siteMember) healthControllers() []controller.Controller {
 	a := m.agent
 	cluster := &helm.Client{Kubeconfig: k3s.KubeconfigPath(k3s.Server)}
 	m.health = &checks.Monitor{
 		Env: m.env(), Site: m.watch, Wake: &a.loop.Peers, Generation: m.ledger.Site().Generation,
-		Application: m.application, Configuration: m.commands(),
+		K3s: a.distro, Cluster: cluster, Application: m.application, Configuration: m.commands(),
 		Probers:   map[api.CheckName]*checks.Prober{api.CheckDisks: a.diskProber},
 		Addons:    checks.NewProber(api.CheckAddons, checks.Addons{K3s: a.distro, Cluster: cluster}),
 		Workloads: &checks.Workloads{Cluster: cluster},
@@ -63,7 +66,7 @@ func (m *siteMember) probes() map[api.CheckName]checks.Probe {
 		api.CheckLedger:      checks.Ledger{Replica: m.ledger},
 		api.CheckKubernetes:  checks.Kubernetes{K3s: a.distro},
 		api.CheckPodNetwork:  checks.PodNetwork{K3s: a.distro, Network: &k3s.PodNetwork{}},
-		api.CheckApplication: &checks.Services{Application: m.health, Pods: k3s.LocalPods{}},
+		api.CheckApplication: &checks.Services{Application: m.health, Requester: requester, Pods: k3s.LocalPods{}},
 		api.CheckVIP:         &checks.VIP{Application: m.health, Interface: a.opts.Config.KubeVIP.Interface},
 		api.CheckRedundancy:  checks.Redundancy{Replica: m.ledger, Status: status},
 		api.CheckCustom:      custom,

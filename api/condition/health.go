@@ -70,8 +70,40 @@ var (
 	})
 	ServiceFailing = define(Definition{
 		Code: "ServiceFailing", Type: TypeApplicationDegraded, Severity: Error, SiteWide: true,
-		Message: "The application fails requests to {service}: {error}.",
-		Remedy:  Advise("Check its pods with %s, and what they depend on, such as a database.", Anywhere.Run("kubectl logs")),
+		Message: "Requests to {service} fail: {error}.",
+		Remedy:  Advise("Check its routes with %s, and read the logs of its pods.", Anywhere.Run("kubectl get ingresses,services -A")),
+	})
+	PodsFailRequests = define(Definition{
+		Code: "PodsFailRequests", Type: TypeApplicationDegraded, Severity: Error, SiteWide: true,
+		Message: "Requests to {service} fail at {failing} of {total} ready pods. Pod {pod}: {error}.",
+		Remedy: Advise("Run %s, and check what the pod depends on, such as a database. If the other pods work, replace it with %s.",
+			Anywhere.Run("kubectl logs -n {namespace} {pod}"), Anywhere.Run("kubectl delete pod -n {namespace} {pod}")),
+	})
+	ServiceWithoutPods = define(Definition{
+		Code: "ServiceWithoutPods", Type: TypeApplicationDegraded, Severity: Error, SiteWide: true,
+		Message: "No ready pod is behind {service}.",
+		Remedy: Advise("Run %s. Check that the pods are ready, and match the selector and the target port of the Service {name}.",
+			Anywhere.Run("kubectl get services,pods -n {namespace} -o wide --show-labels")),
+	})
+	ServiceNotForwarded = define(Definition{
+		Code: "ServiceNotForwarded", Type: TypeApplicationDegraded, Severity: Error, SiteWide: true,
+		Message: "Requests to {service} do not reach its pods, which answer when they are asked directly: {error}.",
+		Remedy:  Advise("Check the load balancer, the Ingress controller and the nodes' firewalls. A reboot rebuilds a node's rules."),
+	})
+	ServiceCertificateInvalid = define(Definition{
+		Code: "ServiceCertificateInvalid", Type: TypeApplicationDegraded, Severity: Error, SiteWide: true,
+		Message: "Clients cannot trust {service}: {error}.",
+		Remedy:  Advise("Give it a valid certificate. If the dates are right, check the nodes' clocks."),
+	})
+	ServiceCertificateExpiring = define(Definition{
+		Code: "ServiceCertificateExpiring", Type: TypeCertificateExpiring, Severity: Warning, SiteWide: true,
+		Message: "The certificate of {service} expires at {time}.",
+		Remedy:  Advise("Renew it."),
+	})
+	ProbeRefused = define(Definition{
+		Code: "ProbeRefused", Type: TypeApplicationDegraded, Severity: Error, SiteWide: true,
+		Message: "The request in the annotation muster/probe of {object} is refused: {reason}.",
+		Remedy:  Advise("Correct or remove the annotation."),
 	})
 	VolumeNotWritable = define(Definition{
 		Code: "VolumeNotWritable", Type: TypeApplicationDegraded, Severity: Error,

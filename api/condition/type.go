@@ -70,7 +70,8 @@ var (
 		"A node is short of disk space, memory or a kernel resource.")
 	TypeHardwareFault = defineType("HardwareFault",
 		"A disk, a file system or the power supply is failing or inadequate, or a controller has no driver.")
-	TypeClockSkew = defineType("ClockSkew",
+	TypeCertificateExpiring = defineType("CertificateExpiring", "A certificate that an application serves expires soon.")
+	TypeClockSkew           = defineType("ClockSkew",
 		"A node's clock differs from a master's or a time server's, or is outside the validity of a certificate.")
 	TypeDiskUnlockAtRisk = defineType("DiskUnlockAtRisk",
 		"An encrypted disk may stay locked at the next boot, or its keys need attention.")

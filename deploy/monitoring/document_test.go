@@ -1,6 +1,7 @@
 package monitoring
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"regexp"
@@ -56,7 +57,7 @@ func TestDocument_MatchesMetricsAndAlerts(t *testing.T) {
 		summary := strings.ReplaceAll(r.Annotations["summary"], "{{ or $labels.node $labels.instance }}", "*NODE*")
 		runbook := strings.NewReplacer(docsURL+"reference/", "", docsURL, "../").Replace(r.Annotations["runbook_url"])
 		fmt.Fprintf(&doc, "\n### %s\n\n%s\n\nSeverity: %s. Fires after %s. [Runbook](%s).\n\n```promql\n%s\n```\n",
-			r.Alert, summary, r.Labels["severity"], r.For, runbook, r.Expr)
+			r.Alert, summary, r.Labels["severity"], cmp.Or(r.For, "0m"), runbook, r.Expr)
 	}
 	const path = "../../docs/reference/metrics.md"
 	if *update {

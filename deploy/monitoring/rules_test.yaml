@@ -12,8 +12,8 @@ tests:
       - {series: 'muster_check{node="m1",check="application",state="unknown"}', values: "_x10 1x20"}
       - {series: 'muster_check{node="m1",check="disks",state="passing"}', values: "1x30"}
     alert_rule_test:
-      - {eval_time: 12m, alertname: MusterSiteDegraded}
-      - eval_time: 16m
+      - {eval_time: 9m, alertname: MusterSiteDegraded}
+      - eval_time: 10m
         alertname: MusterSiteDegraded
         exp_alerts:
           - exp_labels: {severity: critical, job: muster}
@@ -27,7 +27,7 @@ tests:
     input_series:
       - {series: 'muster_health{site="a",verdict="degraded"}', values: "1x10"}
       - {series: 'muster_check{site="a",check="backup",state="failing"}', values: "1x10"}
-      - {series: 'muster_health{site="b",verdict="degraded"}', values: "0x8 1x1"}
+      - {series: 'muster_health{site="b",verdict="degraded"}', values: "0x10"}
       - {series: 'muster_check{site="b",check="nodes",state="failing"}', values: "_x9 1x1"}
     alert_rule_test:
       - eval_time: 10m
@@ -46,6 +46,7 @@ tests:
       - {series: 'muster_ready{job="muster",instance="10.1.0.1:4848"}', values: "1x10 _x5 0x5 1x60"}
       - {series: 'muster_image_good{job="muster",instance="10.1.0.1:4848"}', values: "1x10 _x5 0x10 1x60"}
       - {series: 'muster_health{job="muster",instance="10.1.0.1:4848",verdict="degraded"}', values: "0x10 _x5 1x1 0x60"}
+      - {series: 'process_start_time_seconds{job="muster",instance="10.1.0.1:4848"}', values: "0x10 _x5 950x60"}
       - {series: 'muster_health{job="muster",instance="10.1.0.2:4848",verdict="updating"}', values: "0x10 1x30"}
       - {series: 'muster_rollout{job="muster",instance="10.1.0.1:4848",state="masters"}', values: "1x70"}
       - {series: 'muster_condition{job="muster",instance="10.1.0.1:4848",type="HealthCheckPending",reason="ImageOnTrial",severity="pending"}', values: "_x15 1x10"}

@@ -141,6 +141,20 @@ func (s *soak) editObject(ctx context.Context) (faults []fault, err error) {
 	return faults, err
 }
 
+// misrouteService points the till's Service at a port on which nothing listens. All pods stay ready.
+func (s *soak) misrouteService(ctx context.Context) ([]fault, error) {
+	original, err := s.kubectl(ctx, "get", "--namespace", shopNamespace, "service/till", "-o", "jsonpath={.spec.ports}")
+	patch := func(ctx context.Context, path, value string) error {
+		change := fmt.Sprintf(`[{"op": "replace", "path": %q, "value": %s}]`, path, value)
+		_, err := s.kubectl(ctx, "patch", "--namespace", shopNamespace, "service/till", "--type=json", "--patch", change)
+		return err
+	}
+	return []fault{{target: "service/shop/till", inject: func(ctx context.Context, lift *undoStack) error {
+		lift.push(onceAPIResponds(func(ctx context.Context) error { return patch(ctx, "/spec/ports", original) }))
+		return patch(ctx, "/spec/ports/0/targetPort", "1")
+	}}}, err
+}
+
 func (s *soak) scaleToZero(ctx context.Context) (faults []fault, err error) {
 	objects, err := s.objects(ctx, "deployments,statefulsets")
 	for _, o := range objects {

@@ -137,11 +137,11 @@ spec:
 ---
 apiVersion: v1
 kind: Service
-metadata: {name: till, namespace: shop}
+metadata: {name: till, namespace: shop, annotations: {muster/probe: /sales}}
 spec: {type: NodePort, selector: {app: till}, ports: [{port: 8600, nodePort: 30600}]}
 `
 
-// deployTill gives the site its configuration, and then the application, of which Muster is told nothing.
+// deployTill gives the site its configuration, and then the application, of which Muster knows only its declared request.
 func (s *soak) deployTill(ctx context.Context) error {
 	if err := s.installApplication(ctx); err != nil {
 		return err

@@ -2,15 +2,11 @@
 package netprobe
 
 import (
-	"bufio"
-	"cmp"
 	"context"
-	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
-	"io"
 	"net"
-	"net/http"
 	"net/netip"
 	"runtime"
 	"sync"
@@ -24,27 +20,41 @@ import (
 // Timeout limits one probe. It allows for two retransmissions.
 const Timeout = 4 * time.Second
 
-// maxResponseSize limits what is read of an HTTP response, in bytes.
-const maxResponseSize = 64 << 10
+// Annotation, on a Service or an Ingress, declares the path of a GET request that must return 2xx or 3xx.
+const Annotation = "muster/probe"
 
-// ErrAmbiguous is wrapped if an HTTP server responds with 404 or 500. Some servers always answer a probe like that, but
-// so does a proxy that has lost its route, or an application without its database.
-var ErrAmbiguous = errors.New("HTTP error")
-
-// ErrUnavailable is wrapped if an HTTP server responds with 503. Unlike 502 and 504, that is no sign of a network fault.
-var ErrUnavailable = errors.New("503 Service Unavailable")
-
-// Port is a TCP port of an application.
+// Port is a TCP port of an application, and what to ask of it.
 type Port struct {
 	// Name names its object, as in "Service shop/till".
 	Name string `json:"name"`
-	// ClusterIP is the address for pods. It is zero for a port that is published on the nodes' addresses.
+	// ClusterIP is the address for pods. It is zero for a published port.
 	ClusterIP netip.Addr `json:"cluster_ip,omitzero"`
-	Number    uint16     `json:"number"`
-	// Scheme is "http" or "https" if the port is declared to serve that. Host and Path are those of an Ingress.
+	// Addresses are those in the status of a LoadBalancer or an Ingress. A host name is the zero address.
+	Addresses  []netip.Addr `json:"addresses,omitempty"`
+	Number     uint16       `json:"number"`
+	IsNodePort bool         `json:"node_port,omitempty"`
+	// Scheme is "http" or "https" if the port serves that. Host is that of an Ingress.
 	Scheme string `json:"scheme,omitempty"`
 	Host   string `json:"host,omitempty"`
-	Path   string `json:"path,omitempty"`
+	// Path may have a query.
+	Path string `json:"path,omitempty"`
+	// IsDeclared means that Path comes from [Annotation]. Invalid is why that request cannot be sent, or "".
+	IsDeclared bool   `json:"declared,omitempty"`
+	Invalid    string `json:"invalid,omitempty"`
+	// VerifiesHost means that the certificate must be valid for Host.
+	VerifiesHost bool `json:"verifies_host,omitempty"`
+	// Backend is zero unless the port leads to a Service.
+	Backend Backend `json:"backend,omitzero"`
+}
+
+// Backend is a port of a Service.
+type Backend struct {
+	Namespace string `json:"namespace"`
+	Service   string `json:"service"`
+	// Port is its name or its number.
+	Port string `json:"port"`
+	// Scheme is what its pods are expected to serve.
+	Scheme string `json:"scheme,omitempty"`
 }
 
 // IsPublished reports whether the port is for clients outside the cluster.
@@ -116,9 +126,12 @@ func (ns Namespace) run(do func() error) error {
 	return err
 }
 
-// Probe returns nil if a server answers on the port at address within [Timeout]. It sends data only to an HTTP port,
-// because another protocol may act on any input, as a receipt printer does.
-func (ns Namespace) Probe(ctx context.Context, address netip.Addr, p Port) error {
+// Probe returns no error if a server answers on the port at address within [Timeout]. It sends data only to an HTTP port,
+// because another protocol may act on any input, as a receipt printer does. certificate is the server's, or nil.
+//
+// The error wraps [ErrStatus] or [ErrCertificate] if the server was reached and failed in that way. It never quotes the
+// server's response.
+func (ns Namespace) Probe(ctx context.Context, address netip.Addr, p Port) (certificate *x509.Certificate, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
 	to := netip.AddrPortFrom(address, p.Number)
@@ -127,9 +140,9 @@ func (ns Namespace) Probe(ctx context.Context, address netip.Addr, p Port) error
 	}
 	c, err := ns.dial(ctx, net.Dialer{Control: omitFinalACK}, "tcp", to)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return c.Close()
+	return nil, c.Close()
 }
 
 // omitFinalACK makes a socket that is closed at once end its handshake with a reset, as HAProxy's checks do. The server
@@ -142,47 +155,4 @@ func omitFinalACK(_, _ string, c syscall.RawConn) error {
 			unix.SetsockoptLinger(int(fd), unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}))
 	})
 	return errors.Join(err, setErr)
-}
-
-// request sends a HEAD request. The kernel accepts connections for a server that hangs, and a proxy does for one that
-// is gone.
-func (ns Namespace) request(ctx context.Context, to netip.AddrPort, p Port) error {
-	raw, err := ns.Dial(ctx, "tcp", to)
-	if err != nil {
-		return err
-	}
-	defer raw.Close()
-	defer context.AfterFunc(ctx, func() { _ = raw.SetDeadline(time.Now()) })()
-	c := raw
-	if p.Scheme == "https" { // nothing secret is sent, and only the clients know which CA to trust
-		c = tls.Client(raw, &tls.Config{ServerName: p.Host, InsecureSkipVerify: true})
-	}
-	request, err := http.NewRequestWithContext(ctx, http.MethodHead, "/", nil)
-	if err != nil {
-		return err
-	}
-	request.Host = cmp.Or(p.Host, to.String())
-	request.URL.Path = p.Path
-	request.Close = true
-	request.Header.Set("User-Agent", "muster-probe")
-	var response *http.Response
-	if err = request.Write(c); err == nil {
-		response, err = http.ReadResponse(bufio.NewReader(io.LimitReader(c, maxResponseSize)), request)
-	}
-	if ctx.Err() != nil {
-		return fmt.Errorf("%s accepts connections, but does not respond", to)
-	}
-	if err != nil {
-		return nil //nolint:nilerr // the server has reacted: it may want a client certificate, or another protocol
-	}
-	defer response.Body.Close()
-	switch code := response.StatusCode; code {
-	case http.StatusNotFound, http.StatusInternalServerError:
-		return fmt.Errorf("%s responds with %w %d %s", to, ErrAmbiguous, code, http.StatusText(code))
-	case http.StatusServiceUnavailable:
-		return fmt.Errorf("%s responds with %w", to, ErrUnavailable)
-	case http.StatusBadGateway, http.StatusGatewayTimeout:
-		return fmt.Errorf("%s responds with %d %s", to, code, http.StatusText(code))
-	}
-	return nil
 }

@@ -61,17 +61,18 @@ func tillObject(kind, spec string) []byte {
 
 func TestPorts_ListsWhatAnObjectServes(t *testing.T) {
 	const ports = `"ports": [{"port": 9100, "nodePort": 30100, "protocol": "TCP"}, {"port": 53, "protocol": "UDP"}]`
-	internal := netprobe.Port{ClusterIP: netip.MustParseAddr("10.43.0.7"), Number: 9100}
+	backend := netprobe.Backend{Namespace: "shop", Service: "till", Port: "9100"}
+	internal := netprobe.Port{Backend: backend, ClusterIP: netip.MustParseAddr("10.43.0.7"), Number: 9100}
 	for _, c := range []struct {
 		kind, spec string
 		want       []netprobe.Port
 	}{
 		{"Service", `"clusterIP": "None", ` + ports, nil},
-		{"Service", `"clusterIP": "10.43.0.7", "type": "NodePort", ` + ports, []netprobe.Port{internal, {Number: 30100}}},
-		{"Service", `"clusterIP": "10.43.0.7", "type": "LoadBalancer", ` + ports, []netprobe.Port{internal, {Number: 9100}}},
+		{"Service", `"clusterIP": "10.43.0.7", "type": "NodePort", ` + ports, []netprobe.Port{{Number: 30100, IsNodePort: true, Backend: backend}, internal}},
+		{"Service", `"clusterIP": "10.43.0.7", "type": "LoadBalancer", ` + ports, []netprobe.Port{{Number: 9100, Backend: backend}, internal}},
 		{
 			"Ingress", `"tls": [{"hosts": ["a"]}], "rules": [{"host": "a"}, {"http": {"paths": [{"path": "/b"}]}}]`,
-			[]netprobe.Port{{Number: 443, Scheme: "https", Host: "a"}, {Number: 80, Scheme: "http", Path: "/b"}},
+			[]netprobe.Port{{Number: 80, Scheme: "http", Path: "/b"}, {Number: 443, Scheme: "https", Host: "a", VerifiesHost: true}},
 		},
 		{
 			"DaemonSet", `"template": {"spec": {"containers": [{"ports": [{"name": "http-ui", "hostPort": 81, "protocol": "TCP"}]}]}}`,
@@ -83,7 +84,9 @@ func TestPorts_ListsWhatAnObjectServes(t *testing.T) {
 		for i := range c.want {
 			c.want[i].Name = c.kind + " shop/till"
 		}
-		require.Equal(t, c.want, live.ports())
+		var state Object
+		live.describePorts(&state)
+		require.Equal(t, c.want, state.Ports)
 	}
 }
 

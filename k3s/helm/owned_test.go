@@ -21,6 +21,9 @@ func clientWith(t *testing.T, objects map[string]string) *Client {
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		_, rest, isNamespaced := strings.Cut(r.URL.Path, "/namespaces/")
 		_, key, _ := strings.Cut(rest, "/")
+		if last := path.Base(r.URL.Path); !isNamespaced && last != "apis" && strings.HasSuffix(last, "s") { // of all namespaces
+			key, isNamespaced = last, true
+		}
 		var items []string
 		switch {
 		case !isNamespaced:

@@ -1,13 +1,16 @@
 package helm
 
 import (
+	"cmp"
+	"fmt"
+	"maps"
 	"net/netip"
+	"net/url"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/utils/ptr"
@@ -23,14 +26,21 @@ func as[T any](o object) (typed T) {
 	return typed
 }
 
-// ports returns the TCP ports of a Service or an Ingress, or the host ports of a workload.
-func (o liveObject) ports() (all []netprobe.Port) {
+// describePorts fills in the TCP ports of a Service or an Ingress, or the host ports of a workload.
+func (o liveObject) describePorts(state *Object) {
+	var all []netprobe.Port
+	path, isDeclared := o.Metadata.Annotations[netprobe.Annotation]
 	switch {
 	case o.whole.groupKind() == kindService:
-		all = servicePorts(as[corev1.Service](o.whole).Spec)
+		service := as[corev1.Service](o.whole)
+		state.selector = service.Spec.Selector
+		if all = servicePorts(service); isDeclared {
+			all = withRequest(all, path)
+		}
 	case o.whole.groupKind() == kindIngress:
-		all = ingressPorts(as[networkingv1.Ingress](o.whole).Spec)
+		all = ingressPorts(as[networkingv1.Ingress](o.whole))
 	case o.whole.isWorkload():
+		state.podLabels = o.Spec.Template.Metadata.Labels
 		for _, container := range o.Spec.Template.Spec.Containers {
 			for _, p := range container.Ports {
 				if p.HostPort != 0 && p.HostIP == "" && p.Protocol == corev1.ProtocolTCP {
@@ -39,13 +49,23 @@ func (o liveObject) ports() (all []netprobe.Port) {
 			}
 		}
 	}
-	for i := range all {
-		all[i].Name = o.whole.GetKind() + " " + o.Metadata.Namespace + "/" + o.Metadata.Name
+	for _, p := range all {
+		p.Name = o.whole.GetKind() + " " + o.Metadata.Namespace + "/" + o.Metadata.Name
+		if _, err := url.ParseRequestURI(path); p.IsDeclared && (err != nil || path[0] != '/') {
+			p.Invalid = "its value is not a path that begins with a slash"
+		}
+		for _, ingress := range o.Status.LoadBalancer.Ingress {
+			if address, _ := netip.ParseAddr(ingress.IP); p.IsPublished() {
+				p.Addresses = append(p.Addresses, address)
+			}
+		}
+		state.Ports = append(state.Ports, p)
 	}
-	return all
 }
 
-func servicePorts(spec corev1.ServiceSpec) (all []netprobe.Port) {
+// servicePorts returns the published form of each port before its internal one.
+func servicePorts(service corev1.Service) (all []netprobe.Port) {
+	spec := service.Spec
 	clusterIP, err := netip.ParseAddr(spec.ClusterIP)
 	if err != nil { // it is headless, or an external name
 		return nil
@@ -55,15 +75,32 @@ func servicePorts(spec corev1.ServiceSpec) (all []netprobe.Port) {
 			continue
 		}
 		scheme := schemeOf(ptr.Deref(p.AppProtocol, p.Name), p.Port)
-		all = append(all, netprobe.Port{ClusterIP: clusterIP, Number: uint16(p.Port), Scheme: scheme})
+		backend := netprobe.Backend{Namespace: service.Namespace, Service: service.Name, Port: fmt.Sprint(p.Port), Scheme: scheme}
 		switch {
 		case spec.Type == corev1.ServiceTypeNodePort:
-			all = append(all, netprobe.Port{Number: uint16(p.NodePort), Scheme: scheme})
+			all = append(all, netprobe.Port{Number: uint16(p.NodePort), IsNodePort: true, Scheme: scheme, Backend: backend})
 		case spec.Type == corev1.ServiceTypeLoadBalancer && len(spec.LoadBalancerSourceRanges) == 0:
-			all = append(all, netprobe.Port{Number: uint16(p.Port), Scheme: scheme})
+			all = append(all, netprobe.Port{Number: uint16(p.Port), Scheme: scheme, Backend: backend})
 		}
+		all = append(all, netprobe.Port{ClusterIP: clusterIP, Number: uint16(p.Port), Scheme: scheme, Backend: backend})
 	}
 	return all
+}
+
+// withRequest gives a Service's declared request to its first HTTP port, or else to its first port. The others must then
+// only accept a connection.
+func withRequest(ports []netprobe.Port, path string) []netprobe.Port {
+	if len(ports) == 0 {
+		return []netprobe.Port{{IsDeclared: true, Invalid: "the Service is headless, is an ExternalName or has no TCP port"}}
+	}
+	chosen := &ports[max(0, slices.IndexFunc(ports, func(p netprobe.Port) bool { return p.Scheme != "" }))]
+	for i := range ports {
+		ports[i].Scheme = ""
+	}
+	chosen.Scheme = cmp.Or(chosen.Backend.Scheme, "http")
+	chosen.Path = path
+	chosen.IsDeclared = true
+	return ports
 }
 
 // schemeOf returns "http" or "https" if a port's name or number declares it, as in "http" and "http-web".
@@ -79,48 +116,77 @@ func schemeOf(name string, number int32) string {
 	return ""
 }
 
-// ingressPorts returns a request for the first path of each host.
-func ingressPorts(spec networkingv1.IngressSpec) (all []netprobe.Port) {
-	rules := spec.Rules
-	if len(rules) == 0 { // it has a default backend
-		rules = []networkingv1.IngressRule{{}}
+// ingressPorts returns a request for each host: the declared one, or else one for its first path.
+func ingressPorts(ingress networkingv1.Ingress) (all []netprobe.Port) {
+	paths := map[string][]networkingv1.HTTPIngressPath{}
+	for _, rule := range ingress.Spec.Rules {
+		paths[rule.Host] = append(paths[rule.Host], ptr.Deref(rule.HTTP, networkingv1.HTTPIngressRuleValue{}).Paths...)
 	}
-	for _, rule := range rules {
-		p := netprobe.Port{Number: 80, Scheme: "http"}
-		coversHost := func(t networkingv1.IngressTLS) bool { return len(t.Hosts) == 0 || slices.Contains(t.Hosts, rule.Host) }
-		if slices.ContainsFunc(spec.TLS, coversHost) {
-			p = netprobe.Port{Number: 443, Scheme: "https"}
+	if len(paths) == 0 { // it has a default backend
+		paths[""] = nil
+	}
+	for _, host := range slices.Sorted(maps.Keys(paths)) {
+		p := netprobe.Port{Number: 80, Scheme: "http", Host: strings.Replace(host, "*", "muster-probe", 1)}
+		_, domain, _ := strings.Cut(host, ".")
+		for _, t := range ingress.Spec.TLS {
+			p.VerifiesHost = p.VerifiesHost || slices.Contains(t.Hosts, host) || slices.Contains(t.Hosts, "*."+domain)
+			if p.VerifiesHost || len(t.Hosts) == 0 {
+				p.Number = 443
+				p.Scheme = "https"
+			}
 		}
-		p.Host = strings.Replace(rule.Host, "*", "muster-probe", 1)
-		if rule.HTTP != nil && len(rule.HTTP.Paths) > 0 {
-			p.Path = rule.HTTP.Paths[0].Path
+		if p.Path, p.IsDeclared = ingress.Annotations[netprobe.Annotation]; !p.IsDeclared && len(paths[host]) > 0 {
+			p.Path = paths[host][0].Path
+		}
+		if to := route(paths[host], p.Path, ingress.Spec.DefaultBackend); to != nil && to.Service != nil {
+			port := to.Service.Port
+			p.Backend = netprobe.Backend{
+				Namespace: ingress.Namespace, Service: to.Service.Name,
+				Port: cmp.Or(port.Name, fmt.Sprint(port.Number)), Scheme: schemeOf(port.Name, port.Number),
+			}
 		}
 		all = append(all, p)
 	}
 	return all
 }
 
-// markIdle sets [Object.IsIdle]. An Ingress is idle with any workload of its chart, whichever it leads to.
-func markIdle(declared []object, states []Object) {
-	manifestOf := func(state Object) object {
-		return declared[slices.IndexFunc(declared, func(o object) bool {
-			return o.GetKind() == state.Kind && o.GetNamespace() == state.Namespace && o.GetName() == state.Name
-		})]
+// route returns the backend with the longest prefix of path, or else fallback.
+func route(paths []networkingv1.HTTPIngressPath, path string, fallback *networkingv1.IngressBackend) *networkingv1.IngressBackend {
+	backend, longest := fallback, -1
+	for _, p := range paths {
+		if strings.HasPrefix(path, p.Path) && len(p.Path) > longest {
+			backend, longest = &p.Backend, len(p.Path)
+		}
 	}
-	for i, workload := range states {
-		if !workload.IsWorkload || workload.Wanted > 0 {
-			continue
+	return backend
+}
+
+// workloadsBehind returns the workloads among the objects that a port leads to.
+func workloadsBehind(p netprobe.Port, objects []Object) (found []Object) {
+	i := slices.IndexFunc(objects, func(o Object) bool {
+		return o.selector != nil && o.Namespace == p.Backend.Namespace && o.Name == p.Backend.Service
+	})
+	if i < 0 {
+		return nil
+	}
+	selector := labels.SelectorFromValidatedSet(objects[i].selector)
+	for _, o := range objects {
+		if o.Namespace == p.Backend.Namespace && selector.Matches(labels.Set(o.podLabels)) {
+			found = append(found, o)
 		}
-		states[i].IsIdle = true
-		podLabels, _, _ := unstructured.NestedStringMap(manifestOf(workload).Object, "spec", "template", "metadata", "labels")
-		for j, state := range states {
-			switch o := manifestOf(state); o.groupKind() {
-			case kindIngress:
-				states[j].IsIdle = true
-			case kindService:
-				selector := labels.SelectorFromValidatedSet(as[corev1.Service](o).Spec.Selector)
-				states[j].IsIdle = state.IsIdle || selector.Matches(labels.Set(podLabels))
+	}
+	return found
+}
+
+// dropIdlePorts removes the ports that lead only to workloads which should have no pods.
+func dropIdlePorts(objects []Object) {
+	for i, o := range objects {
+		objects[i].Ports = slices.DeleteFunc(o.Ports, func(p netprobe.Port) bool {
+			behind := workloadsBehind(p, objects)
+			if o.IsWorkload {
+				behind = []Object{o}
 			}
-		}
+			return len(behind) > 0 && !slices.ContainsFunc(behind, func(w Object) bool { return w.Wanted > 0 })
+		})
 	}
 }

@@ -6,8 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"hash/crc32"
-	"net/netip"
 	"net/url"
 	"slices"
 	"strings"
@@ -43,15 +41,16 @@ type Object struct {
 	// IsWorkload marks the kinds that keep pods running. Wanted is how many they, or an operator's resource, should have.
 	IsWorkload bool
 	Wanted     int
-	// Ports are those on which it serves, and Addresses those that a load balancer has given it.
-	Ports     []netprobe.Port
-	Addresses []netip.Addr
-	// IsIdle means that it should have no pods, or leads to a workload that should have none.
-	IsIdle bool
+	// IsUpdating means that some pods of a [Workload] have an earlier template.
+	IsUpdating bool
+	// Ports are those on which it should answer.
+	Ports []netprobe.Port
 	// Backup is nil unless the object is a CronJob that is marked as a backup.
 	Backup *Backup
 
 	owner types.UID
+	// selector is that of a Service, and podLabels are those of a workload's pods.
+	selector, podLabels map[string]string
 }
 
 // UnreadyPod returns the first pod that is not ready, or the zero value.
@@ -82,6 +81,8 @@ type Pod struct {
 	Images     []string
 	// IsFlapping marks a pod that has crashed, and has not been ready for a minute since.
 	IsFlapping bool
+	// KeepsCrashing marks a pod that has crashed more than once, the last time after it had served for a short while.
+	KeepsCrashing bool
 	// IsNew marks a pod that has only just been created, and has not crashed.
 	IsNew bool
 }
@@ -154,7 +155,7 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 		}
 		all = append(all, state)
 	}
-	markIdle(base.objects, all)
+	dropIdlePorts(all)
 	owned, pods, err := s.observeOwned(ctx, owners, chart.secrets())
 	if err != nil {
 		return nil, err
@@ -189,12 +190,8 @@ func (s *session) observe(ctx context.Context, o object, values string, state *O
 		state.NotReady = redact(reason, values)
 		state.HasFailed = live.hasFailed()
 	}
-	state.Version = crc32.ChecksumIEEE(fmt.Append(nil, live.Metadata.UID, live.whole.Object["spec"]))
-	state.Ports = live.ports()
-	for _, ingress := range live.Status.LoadBalancer.Ingress {
-		address, _ := netip.ParseAddr(ingress.IP) // a host name is no node's address either
-		state.Addresses = append(state.Addresses, address)
-	}
+	state.Version = live.version()
+	live.describePorts(state)
 	state.IsWorkload = o.isWorkload()
 	if state.IsWorkload {
 		state.Wanted = max(live.Spec.Replicas, live.Status.DesiredNumberScheduled)
@@ -267,7 +264,8 @@ type liveObject struct {
 		NodeName, Type             string
 		Containers, InitContainers []struct{ Image string }
 		Template                   struct {
-			Spec struct {
+			Metadata struct{ Labels map[string]string }
+			Spec     struct {
 				NodeSelector map[string]string
 				Containers   []struct{ Ports []corev1.ContainerPort }
 			}
@@ -319,9 +317,9 @@ type liveContainer struct {
 		Running    *struct{}
 		Waiting    struct{ Reason string }
 		Terminated struct {
-			Reason     string
-			ExitCode   int
-			FinishedAt time.Time
+			Reason                string
+			ExitCode              int
+			StartedAt, FinishedAt time.Time
 		}
 	}
 }
@@ -334,6 +332,10 @@ func (o liveObject) condition(conditionType, status string) string {
 		}
 	}
 	return ""
+}
+
+func (o liveObject) version() uint32 {
+	return keyOf(o.Metadata.UID, o.whole.Object["spec"], o.Metadata.Annotations[netprobe.Annotation])
 }
 
 func (o liveObject) hasEnded() bool {
@@ -367,6 +369,9 @@ func (o liveObject) pod(values string) Pod {
 			p.LastExit = redact(fmt.Sprintf("%s with code %d", exit.Reason, exit.ExitCode), "")
 			isLooping := c.State.Waiting.Reason == "CrashLoopBackOff"
 			p.IsFlapping = p.IsFlapping || isLooping || time.Since(exit.FinishedAt) < podStartTime
+			if ranFor := exit.FinishedAt.Sub(exit.StartedAt); ranFor > minServingTime && ranFor < crashBackoffReset {
+				p.KeepsCrashing = p.KeepsCrashing || c.RestartCount > 1
+			}
 		}
 		if isInit && c.State.Running != nil && !c.Ready {
 			waiting = cmp.Or(waiting, "it waits for its init container "+c.Name+"; see that container's log")
@@ -390,6 +395,13 @@ func (o liveObject) pod(values string) Pod {
 
 // podStartTime is how long a pod that does not crash may be unready before it counts as stuck.
 const podStartTime = time.Minute
+
+const (
+	// minServingTime tells a crash from a failed start, which is common while a pod's database starts.
+	minServingTime = 10 * time.Second
+	// crashBackoffReset is how long a container must run before the kubelet forgets its crashes.
+	crashBackoffReset = 10 * time.Minute
+)
 
 // isBlockedBy reports whether a StatefulSet's rolling update waits for an obsolete pod that does not become ready.
 func (o liveObject) isBlockedBy(live liveObject, p Pod) bool {

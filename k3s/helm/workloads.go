@@ -23,8 +23,6 @@ type Workload struct {
 
 	// Available is its number of available pods.
 	Available int
-	// IsUpdating means that some of its pods have an earlier template.
-	IsUpdating bool
 
 	live liveObject
 }
@@ -66,10 +64,11 @@ func (o liveObject) workload(kind string) Workload {
 		Object: Object{
 			Kind: kind, Namespace: meta.Namespace, Name: meta.Name, Wanted: max(o.Spec.Replicas, status.DesiredNumberScheduled),
 			IsWorkload: meta.Annotations[k3s.RolloutCheckAnnotation] != "false", IsAddon: meta.Annotations[upstream.AddonAnnotation] != "",
+			IsUpdating: hasOldReplicas || status.UpdatedNumberScheduled < status.CurrentNumberScheduled,
+			podLabels:  o.Spec.Template.Metadata.Labels,
 		},
-		Available:  max(status.AvailableReplicas, status.NumberAvailable),
-		IsUpdating: hasOldReplicas || status.UpdatedNumberScheduled < status.CurrentNumberScheduled,
-		live:       o,
+		Available: max(status.AvailableReplicas, status.NumberAvailable),
+		live:      o,
 	}
 	// The text of a template may get new defaults in an upgrade of Kubernetes, so use the revision that Kubernetes keeps.
 	// Each kind has one of these, which scaling does not change. The sources are in kubernetes/pkg.

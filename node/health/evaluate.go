@@ -49,6 +49,8 @@ type Evaluation struct {
 	Passing map[api.CheckName]int `json:"passing,omitempty"`
 	Failing map[api.CheckName]int `json:"failing,omitempty"`
 	Ports   []netprobe.Port       `json:"ports,omitempty"`
+	// Requests are the declared ones, which a worker may not list itself.
+	Requests []netprobe.Port `json:"requests,omitempty"`
 }
 
 // siteChecks have one result for the site. All checks but siteOnlyChecks have one from each node.
@@ -180,7 +182,8 @@ func (in Input) findings(name api.CheckName) (all []finding) {
 			r = in.siteReport(name).Site.get(name)
 		}
 		all = append(all, finding{source{check: name}, r})
-		if slices.Contains(siteOnlyChecks, name) || r.State == api.CheckNotApplicable {
+		isAbsent := r.State == api.CheckNotApplicable && name != api.CheckApplication // declared requests need no bundle
+		if isAbsent || slices.Contains(siteOnlyChecks, name) {
 			return all
 		}
 	}

@@ -10,6 +10,7 @@
 package health
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -20,10 +21,16 @@ import (
 const (
 	// Interval is the usual time between two successful probes.
 	Interval = 30 * time.Second
-	// RetryInterval is the time until the next probe after a failure, and after the first success that follows one.
+	// RetryInterval is the time until the next probe while the last failure is recent.
 	RetryInterval = 5 * time.Second
 	// Grace is how long a success usually counts after the next probe has become due.
 	Grace = 30 * time.Second
+
+	// A check fails after maxFailures within failureWindow. That is just under a third of its probes.
+	maxFailures   = 7
+	failureWindow = 2 * time.Minute
+	// recoveryTime is how long a failure is recent.
+	recoveryTime = time.Minute
 )
 
 // Result is the outcome of a probe, or the state of a check on one node. The zero value is unknown.
@@ -64,17 +71,28 @@ type Failure struct {
 	IsLocal bool
 }
 
+// Response is the outcome of the requests to one of an application's ports. The zero value is a success.
+type Response struct {
+	Problem, Warning condition.Condition
+	// FailingOn names the node of each pod that failed when it was asked directly.
+	FailingOn []string
+}
+
 // Evidence holds the recent results of one probe. It is safe for concurrent use.
 //
-// A success counts for a limited time, whatever fails meanwhile, so a missed probe changes nothing. After a failure,
-// only the second success in a row counts, so a crash loop does not pass.
+// It is the only place that debounces a check. A success counts for a limited time, so a missed probe changes nothing,
+// but it does not count while the rate of failures is too high. One outage ends with the second success in a row. A fault
+// that comes and goes ends after recoveryTime without a failure.
 type Evidence struct {
 	interval, lifetime time.Duration
 
 	mu               sync.Mutex
 	success, failure timedResult
 	latest           timedResult
-	isUnconfirmed    bool // latest does not count as a success
+	// failures has the times of the last ones, at most one per probe period. Those before the first success do not count.
+	failures []time.Time
+	// isIntermittent means that there were successes between them, and isFailing that there were too many.
+	isIntermittent, isFailing bool
 }
 
 type timedResult struct {
@@ -91,20 +109,39 @@ func NewEvidence(interval, grace time.Duration) *Evidence {
 func (e *Evidence) Record(r Result) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	isRecovering := e.latest.State == api.CheckFailing && e.success.State == api.CheckPassing
+	previous := e.latest.State
 	e.latest = timedResult{r, time.Now()}
-	e.isUnconfirmed = !r.State.IsOK() || isRecovering
-	if !e.isUnconfirmed {
-		e.success = e.latest
-		e.failure = timedResult{}
-		return
-	}
-	if e.success.State == api.CheckNotApplicable { // it applies now, and has never passed
+	if !r.State.IsOK() && e.success.State == api.CheckNotApplicable { // it applies now, and has never passed
 		e.success = timedResult{}
 	}
-	if r.State == api.CheckFailing {
+	hasPassed := e.success.State == api.CheckPassing
+	switch {
+	case r.State == api.CheckFailing:
 		e.failure = e.latest
+		if hasPassed {
+			e.countFailure(previous)
+		}
+	case !r.State.IsOK():
+	case hasPassed && previous == api.CheckFailing: // a crash loop has single successes
+	case e.isFailing && e.isIntermittent && e.hasRecentFailure():
+	default:
+		e.success = e.latest
+		e.isFailing = false
 	}
+}
+
+func (e *Evidence) countFailure(previous api.CheckState) {
+	e.failures = slices.DeleteFunc(e.failures, func(at time.Time) bool { return time.Since(at) >= failureWindow })
+	n := len(e.failures)
+	e.isIntermittent = n > 0 && (e.isIntermittent || previous.IsOK())
+	if n == 0 || time.Since(e.failures[n-1]) >= RetryInterval-time.Second {
+		e.failures = append(e.failures, time.Now())
+	}
+	e.isFailing = e.isFailing || len(e.failures) >= maxFailures
+}
+
+func (e *Evidence) hasRecentFailure() bool {
+	return len(e.failures) > 0 && time.Since(e.failure.at) < recoveryTime
 }
 
 // Discard forgets all results, because what they were about has changed.
@@ -114,13 +151,15 @@ func (e *Evidence) Discard() {
 	e.success = timedResult{}
 	e.failure = timedResult{}
 	e.latest = timedResult{}
+	e.failures = nil
+	e.isFailing = false
 }
 
 // Pause returns the time between the last probe and the next.
 func (e *Evidence) Pause() time.Duration {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.isUnconfirmed {
+	if !e.latest.State.IsOK() || e.hasRecentFailure() {
 		return RetryInterval
 	}
 	return e.interval
@@ -130,6 +169,12 @@ func (e *Evidence) Pause() time.Duration {
 func (e *Evidence) Result() Result {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	if e.isFailing && e.firstCurrent(e.latest).State.IsOK() {
+		return e.failure.Result // it is recovering
+	}
+	if e.isFailing {
+		return e.firstCurrent(e.failure)
+	}
 	return e.firstCurrent(e.success, e.failure)
 }
 

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -69,4 +70,26 @@ func TestEvidence_PassesOnlyAfterARecentSuccess(t *testing.T) {
 		})
 		require.Less(rt, oldest, Interval+Grace)
 	})
+}
+
+func TestEvidence_FailsLastinglyByTheRateOfFailures(t *testing.T) {
+	for pattern, fails := range map[string]bool{"fpp": true, "fp": true, "ffffpppppp": true, "fppppppp": false} {
+		synctest.Test(t, func(t *testing.T) {
+			e := NewEvidence(Interval, Grace)
+			e.Record(ResultOf())
+			start := time.Now()
+			for _, probe := range strings.Repeat(pattern, 50) {
+				e.Record(map[rune]Result{'p': ResultOf(), 'f': failed}[probe])
+				time.Sleep(e.Pause())
+				if time.Since(start) > 90*time.Second {
+					require.Equal(t, fails, e.Result().State == api.CheckFailing, pattern)
+				}
+			}
+			for range recoveryTime / RetryInterval {
+				e.Record(ResultOf())
+				time.Sleep(e.Pause())
+			}
+			require.Equal(t, api.CheckPassing, e.Result().State, pattern)
+		})
+	}
 }

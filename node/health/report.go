@@ -72,7 +72,7 @@ func (r Report) Fingerprint() string {
 	}
 	fmt.Fprint(&b, r.Application.Workloads, r.Application.LastBackup, r.Unavailable)
 	for _, p := range r.Application.Ports {
-		fmt.Fprint(&b, p, p.ClusterIP, p.Scheme, p.Host, p.Path)
+		fmt.Fprint(&b, p, p.ClusterIP, p.Addresses, p.Scheme, p.Host, p.Path)
 	}
 	return b.String()
 }

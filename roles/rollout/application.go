@@ -90,11 +90,13 @@ type ApplicationState struct {
 	Baseline Baseline `json:"baseline,omitzero"`
 }
 
-// Baseline holds what did not work before a trial.
+// Baseline holds what worked and what did not before a trial.
 type Baseline struct {
 	IsRecorded bool `json:"recorded,omitempty"`
 	// Broken are the reconciler's keys for at most MaxBaseline objects.
 	Broken []uint32 `json:"broken,omitempty"`
+	// Answering are its keys for as many objects whose requests succeeded.
+	Answering []uint32 `json:"answering,omitempty"`
 }
 
 // DesiredApplication is the application reconciler's work.
@@ -240,8 +242,8 @@ type (
 	RepeatTrial struct{}
 	// RecordBaseline records the [Baseline] of a trial.
 	RecordBaseline struct {
-		Desired DesiredApplication
-		Broken  []uint32
+		Desired           DesiredApplication
+		Broken, Answering []uint32
 	}
 )
 
@@ -260,9 +262,11 @@ func (d BeginTrial) apply(s *State) {
 	}
 	switch {
 	case a.Mode == ModeInstalled && isNewBundle && s.ChangesOS: // the baseline must not include what its OS has broken
-		s.Application.Baseline = Baseline{IsRecorded: true, Broken: a.Baseline.Broken}
+		s.Application.Baseline = a.Baseline
+		s.Application.Baseline.IsRecorded = true
 	case a.Mode != ModeInstalled: // nor what an unfinished attempt has broken
-		s.Application.Baseline = Baseline{IsRecorded: a.Baseline.IsRecorded || a.Good.IsZero(), Broken: a.Baseline.Broken}
+		s.Application.Baseline = a.Baseline
+		s.Application.Baseline.IsRecorded = a.Baseline.IsRecorded || a.Good.IsZero()
 	}
 }
 
@@ -327,7 +331,7 @@ func (RepeatTrial) apply(s *State) {
 
 func (d RecordBaseline) apply(s *State) {
 	if a := &s.Application; a.Attempt == d.Desired.Attempt {
-		a.Baseline = Baseline{IsRecorded: true, Broken: d.Broken}
+		a.Baseline = Baseline{IsRecorded: true, Broken: d.Broken, Answering: d.Answering}
 	}
 }
 

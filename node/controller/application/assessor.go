@@ -24,6 +24,8 @@ type observation struct {
 	unavailable map[string]string
 	// isExplained means that something outside the charts is starting, which their pods may need.
 	isExplained bool
+	// regression is a request that worked before the change, and fails although all pods are ready.
+	regression condition.Condition
 	// elapsed is the time since the previous observation.
 	elapsed time.Duration
 }
@@ -70,6 +72,7 @@ type assessor struct {
 	crashes map[string]int
 	// suspectFor is how much longer the last restart keeps the deadline running while a node is unavailable.
 	suspectFor time.Duration
+	regressed  failureTimer
 }
 
 // assess returns the verdict after another observation, and the reason unless it is passed.
@@ -77,6 +80,9 @@ func (a *assessor) assess(o observation) (verdict, condition.Condition) {
 	a.suspectFor -= o.elapsed
 	if hopeless := a.findHopeless(o); a.failsFast && !hopeless.IsZero() {
 		return failed, hopeless
+	}
+	if a.regressed.advance(!o.regression.IsZero(), o.elapsed) && a.failsFast {
+		return failed, o.regression
 	}
 	restarted := a.findRestart(o)
 	if !restarted.IsZero() {
@@ -269,6 +275,10 @@ func (o observation) findUnconfirmed() condition.Condition {
 		}
 	}
 	return condition.Condition{}
+}
+
+func (o observation) isReady() bool {
+	return !slices.ContainsFunc(o.charts, func(c chartState) bool { return !c.isReady() })
 }
 
 // isReady reports whether all objects are ready.

@@ -257,7 +257,7 @@ func (c *Controller) assess(ctx context.Context, s *site.Snapshot, releases map[
 	}
 	a.leftOver = a.others(releases)
 	notes := slices.Concat(a.orphans().List(), a.unusedValues.List(), missingImages(a.app, o).List())
-	c.recordHealth(s, o)
+	c.recordHealth(o)
 	if a.goal.isMonitoring() {
 		return notes, errors.Join(c.recordEarlyBaseline(ctx, s, o), c.monitor(ctx, s, o))
 	}
@@ -294,7 +294,7 @@ func (c *Controller) advanceTrial(
 		return nil, err
 	}
 	o = c.withoutBaseline(s, o, releases)
-	if slices.ContainsFunc(o.charts, func(chart chartState) bool { return !chart.isReady() }) {
+	if !o.isReady() {
 		a.readyFor = 0
 		result, reason := a.assessor.assess(o)
 		return c.conclude(ctx, s, result, reason)

@@ -5,20 +5,29 @@ import (
 	"fmt"
 	"hash/crc32"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/netprobe"
 	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade/bundle"
 )
 
-// PortProber probes the application from outside; checks.PublishedPorts implements it.
-type PortProber interface {
-	// Unanswered returns why one of the ports does not answer on the virtual IP.
-	Unanswered(context.Context, *site.Snapshot, []netprobe.Port) condition.Condition
+// Requester probes the application as a client; checks.Requester implements it.
+type Requester interface {
+	Send(context.Context, *site.Snapshot, []netprobe.Port) []health.Response
+}
+
+// unanswered returns why one of the ports fails.
+func (c *Controller) unanswered(ctx context.Context, s *site.Snapshot, ports ...netprobe.Port) (problem condition.Condition) {
+	for _, r := range c.Requester.Send(ctx, s, ports) {
+		problem = condition.First(problem, r.Problem)
+	}
+	return problem
 }
 
 // A verdict requires every object, except those that did not work before the trial and that it has not changed. They are
@@ -41,15 +50,25 @@ func isBroken(o helm.Object) bool {
 	return o.NotReady != "" || slices.ContainsFunc(o.Pods, func(p helm.Pod) bool { return p.IsFlapping })
 }
 
-func (c *Controller) findBroken(ctx context.Context, s *site.Snapshot, o observation, app *bundle.Application) (keys []uint32) {
+// nameKeyOf identifies an object in every release.
+func nameKeyOf(o helm.Object) uint32 {
+	return crc32.ChecksumIEEE(fmt.Appendln(nil, o.Kind, o.Namespace, o.Name))
+}
+
+func (c *Controller) baselineOf(ctx context.Context, s *site.Snapshot, o observation, app *bundle.Application) rollout.RecordBaseline {
+	d := rollout.RecordBaseline{Desired: s.RolloutState.DesiredApplication()}
 	for _, chart := range o.charts {
 		for _, object := range chart.objects {
-			if isBroken(object) || !c.Ports.Unanswered(ctx, s, portsOf(s, object)).IsZero() {
-				keys = append(keys, keyOf(object, app))
+			if isBroken(object) || !c.unanswered(ctx, s, object.Ports...).IsZero() {
+				d.Broken = append(d.Broken, keyOf(object, app))
+			} else if len(object.Ports) > 0 {
+				d.Answering = append(d.Answering, nameKeyOf(object))
 			}
 		}
 	}
-	return keys[:min(len(keys), rollout.MaxBaseline)]
+	d.Broken = d.Broken[:min(len(d.Broken), rollout.MaxBaseline)]
+	d.Answering = d.Answering[:min(len(d.Answering), rollout.MaxBaseline)]
+	return d
 }
 
 // recordEarlyBaseline keeps the baseline current until the first node reboots into a bundle's OS.
@@ -57,17 +76,16 @@ func (c *Controller) recordEarlyBaseline(ctx context.Context, s *site.Snapshot, 
 	if !s.Rollout(time.Now()).NeedsEarlyBaseline() {
 		return nil
 	}
-	broken := c.findBroken(ctx, s, o, c.attempt.app)
-	if slices.Equal(broken, s.RolloutState.Application.Baseline.Broken) {
+	d, recorded := c.baselineOf(ctx, s, o, c.attempt.app), s.RolloutState.Application.Baseline
+	if slices.Equal(d.Broken, recorded.Broken) && slices.Equal(d.Answering, recorded.Answering) {
 		return nil
 	}
-	return c.commit(ctx, s, rollout.RecordBaseline{Desired: s.RolloutState.DesiredApplication(), Broken: broken})
+	return c.commit(ctx, s, d)
 }
 
 // recordBaseline observes the accepted application, and commits the result.
 func (c *Controller) recordBaseline(ctx context.Context, s *site.Snapshot) error {
 	a := &c.attempt
-	d := rollout.RecordBaseline{Desired: s.RolloutState.DesiredApplication()}
 	good, err := c.Bundles.Load(s.RolloutState.Application.Good.Digest)
 	if err != nil { // this node may never get it
 		good = a.app
@@ -76,7 +94,7 @@ func (c *Controller) recordBaseline(ctx context.Context, s *site.Snapshot) error
 	if err != nil {
 		return err
 	}
-	d.Broken = c.findBroken(ctx, s, o, good)
+	d := c.baselineOf(ctx, s, o, good)
 	a.brokenFor += o.elapsed
 	if len(d.Broken) > 0 && a.brokenFor < baselineTime {
 		return nil
@@ -107,18 +125,28 @@ func (c *Controller) withoutBaseline(s *site.Snapshot, o observation, releases m
 	return o
 }
 
-// probePorts marks the objects as not ready whose published ports do not answer. Until its chart's pods are ready, they
-// are the better explanation.
+// probePorts marks the objects as not ready whose requests fail. Until its chart's pods are ready, they are the better
+// explanation.
 func (c *Controller) probePorts(ctx context.Context, s *site.Snapshot, o observation) observation {
+	// A pod that is starting, or a node that is away, may be what a request needs.
+	isComplete := len(o.unavailable) == 0 && o.isReady()
 	for _, chart := range o.charts {
 		if !chart.isReady() {
 			continue
 		}
 		for i, object := range chart.objects {
-			if problem := c.Ports.Unanswered(ctx, s, portsOf(s, object)); !problem.IsZero() {
-				chart.objects[i].NotReady = "it does not answer on the virtual IP: " + problem.Args["error"]
+			problem := c.unanswered(ctx, s, object.Ports...)
+			if problem.IsZero() {
+				continue
+			}
+			chart.objects[i].NotReady = reasonOf(problem)
+			if isComplete && chart.timeout == 0 && slices.Contains(s.RolloutState.Application.Baseline.Answering, nameKeyOf(object)) {
+				o.regression = objectProblem(chart.name, chart.objects[i])
 			}
 		}
 	}
 	return o
 }
+
+// reasonOf returns a condition's message for use in another.
+func reasonOf(c condition.Condition) string { return strings.TrimSuffix(c.Report(nil).Message, ".") }

@@ -40,8 +40,8 @@ type Controller struct {
 	Site   controller.SnapshotSource
 	Quorum interface{ Sync(context.Context) error }
 	// Deadline is how long a chart may take to become ready, unless the bundle sets its timeout.
-	Deadline time.Duration
-	Ports    PortProber
+	Deadline  time.Duration
+	Requester Requester
 	// Evidence receives every observation of the whole application.
 	Evidence *health.Evidence
 

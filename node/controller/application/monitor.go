@@ -2,7 +2,6 @@ package application
 
 import (
 	"context"
-	"net/netip"
 	"slices"
 	"time"
 
@@ -28,7 +27,7 @@ func (c *Controller) Health() (health.Results, health.Application) {
 
 // recordHealth adds an observation of all charts to the evidence. A trial does not blame the application for a lost
 // node, but the site needs its pods whatever the cause.
-func (c *Controller) recordHealth(s *site.Snapshot, o observation) {
+func (c *Controller) recordHealth(o observation) {
 	r := health.ResultOf()
 	var app health.Application
 	for _, chart := range o.charts {
@@ -36,8 +35,13 @@ func (c *Controller) recordHealth(s *site.Snapshot, o observation) {
 			if w, isWorkload := workloadOf(object); isWorkload {
 				app.Workloads = append(app.Workloads, w)
 			}
-			app.Ports = append(app.Ports, portsOf(s, object)...)
-			if object.NotReady != "" {
+			app.Ports = append(app.Ports, object.Ports...)
+			crashing := slices.IndexFunc(object.Pods, func(p helm.Pod) bool { return p.KeepsCrashing && p.IsFlapping })
+			switch {
+			case crashing >= 0: // it is ready between its crashes
+				r.Fail(object.Namespace+"/"+object.Name, c.unhealthy(podProblem(chart.name, object.Pods[crashing])))
+			case c.attempt.isSettled && isReplacingPods(object):
+			case object.NotReady != "":
 				r.Fail(object.Namespace+"/"+object.Name, c.unhealthy(explainObject(chart.name, object)))
 			}
 		}
@@ -88,25 +92,13 @@ func workloadOf(object helm.Object) (api.Workload, bool) {
 	return w, object.IsWorkload || len(pods) > 0
 }
 
-// portsOf returns those of an object's ports that should answer now.
-func portsOf(s *site.Snapshot, object helm.Object) []netprobe.Port {
-	if object.IsIdle {
-		return nil
-	}
-	isOfSite := func(address netip.Addr) bool { return isSiteAddress(s, address) }
-	if len(object.Addresses) == 0 || slices.ContainsFunc(object.Addresses, isOfSite) {
-		return object.Ports
-	}
-	return slices.DeleteFunc(slices.Clone(object.Ports), netprobe.Port.IsPublished) // as with MetalLB
-}
-
-func isSiteAddress(s *site.Snapshot, address netip.Addr) bool {
-	for id, meshAddress := range s.State.Addresses {
-		if f, _ := s.Facts(id); address == meshAddress || slices.Contains(f.LANAddresses(), address) {
-			return true
-		}
-	}
-	return address == s.State.Policy.VIP
+// isReplacingPods reports whether a workload serves, and lacks only pods that a rolling update or an autoscaler has just
+// started or stopped.
+func isReplacingPods(object helm.Object) bool {
+	isChanging := func(p helm.Pod) bool { return (p.IsNew && p.NotReady != "") || (p.Terminating && p.NotReady == "") }
+	others := slices.DeleteFunc(slices.Clone(object.Pods), isChanging)
+	isUnready := func(p helm.Pod) bool { return p.NotReady != "" }
+	return len(others) > 0 && len(others) < len(object.Pods) && !slices.ContainsFunc(others, isUnready)
 }
 
 // distrustStalePods marks the pods as not ready whose status may be from before their node's boot.
@@ -142,7 +134,7 @@ func (c *Controller) monitor(ctx context.Context, s *site.Snapshot, o observatio
 	if a.readyCount < recoveryThreshold || s.RolloutState.Application.RollbackProblem.IsZero() {
 		return nil
 	}
-	if slices.ContainsFunc(c.probePorts(ctx, s, o).charts, func(chart chartState) bool { return !chart.isReady() }) {
+	if !c.probePorts(ctx, s, o).isReady() {
 		return nil
 	}
 	return c.commit(ctx, s, rollout.RecoverApplication{Desired: s.RolloutState.DesiredApplication()})
@@ -159,7 +151,7 @@ func (c *Controller) awaitLateStart(ctx context.Context, s *site.Snapshot, relea
 	a.isSettled = true // no pod of a failed application is deleted
 	isMissing := func(chart chart) bool { return !releases[chart.ID].Matches(chart.Chart) }
 	o, err := c.observe(ctx, s, slices.DeleteFunc(slices.Clone(a.charts), isMissing))
-	if err != nil || slices.ContainsFunc(o.charts, func(chart chartState) bool { return !chart.isReady() }) {
+	if err != nil || !o.isReady() {
 		return err
 	}
 	return c.commit(ctx, s, rollout.RepeatTrial{})
@@ -180,7 +172,7 @@ func (c *Controller) isDown(ctx context.Context, s *site.Snapshot, o observation
 			} else if isBroken(object) {
 				hasStopped = true
 			}
-			published = append(published, portsOf(s, object)...)
+			published = append(published, object.Ports...)
 		}
 	}
 	if !hasStopped || len(o.unavailable) > 0 {
@@ -190,6 +182,6 @@ func (c *Controller) isDown(ctx context.Context, s *site.Snapshot, o observation
 		return true
 	}
 	published = slices.DeleteFunc(published, func(p netprobe.Port) bool { return !p.IsPublished() })
-	mayAnswer := func(p netprobe.Port) bool { return c.Ports.Unanswered(ctx, s, []netprobe.Port{p}).IsZero() }
+	mayAnswer := func(p netprobe.Port) bool { return c.unanswered(ctx, s, p).IsZero() }
 	return len(published) > 0 && !slices.ContainsFunc(published, mayAnswer)
 }

@@ -180,3 +180,41 @@ func TestMonitor_ReportsAnOutageOnlyIfNothingServes(t *testing.T) {
 		require.False(t, isDownAfter(2*health.RetryInterval), "only the probe fails")
 	})
 }
+
+func TestTrial_EndsAfterAMinuteOnlyIfTheRequestWorkedBefore(t *testing.T) {
+	for _, workedBefore := range []bool{true, false} {
+		withV8(t, func(t *testing.T, r *rig, _ *fakeHelm) {
+			r.controller.Deadline = time.Hour
+			r.begin("v9", shop("8", "8", "9")...)
+			if workedBefore {
+				r.run(5 * time.Second)
+			}
+			r.portProblem = condition.ServiceFailing.New("service", "till", "error", "500")
+			r.run(requestDeadline - 5*time.Second)
+			require.Zero(t, r.state().Reason)
+			r.run(time.Minute)
+			require.Equal(t, workedBefore, !r.state().Reason.IsZero())
+		})
+	}
+}
+
+func TestRecordHealth_TellsACrashLoopFromARollingUpdate(t *testing.T) {
+	starting := helm.Pod{NotReady: "it is starting", IsNew: true}
+	for name, c := range map[string]struct {
+		pods []helm.Pod
+		want api.CheckState
+	}{
+		"a rolling update":     {[]helm.Pod{{}, starting}, api.CheckPassing},
+		"no pod serves":        {[]helm.Pod{starting}, api.CheckFailing},
+		"a stuck pod":          {[]helm.Pod{{}, starting, {NotReady: "its probe fails"}}, api.CheckFailing},
+		"one crash":            {[]helm.Pod{{IsFlapping: true}}, api.CheckPassing},
+		"between two crashes":  {[]helm.Pod{{IsFlapping: true, KeepsCrashing: true}}, api.CheckFailing},
+		"the crashes are over": {[]helm.Pod{{KeepsCrashing: true}}, api.CheckPassing},
+	} {
+		withV8(t, func(t *testing.T, r *rig, _ *fakeHelm) {
+			r.run(time.Minute)
+			r.controller.recordHealth(observation{charts: []chartState{{objects: []helm.Object{workload(c.pods...)}}}})
+			require.Equal(t, c.want, r.controller.Evidence.Latest().State, name)
+		})
+	}
+}

@@ -68,12 +68,12 @@ func (r *rig) restart() {
 	r.controller = &Controller{
 		Env: controllertest.Env(r.Ledger), Helm: r.helm, Bundles: r, Secrets: r, Nodes: r, K3s: &r.k3s,
 		Site: r.Watch, Quorum: r.Ledger, Deadline: testDeadline,
-		Ports: r, Evidence: health.NewEvidence(health.Interval, health.Grace),
+		Requester: r, Evidence: health.NewEvidence(health.Interval, health.Grace),
 	}
 }
 
-func (r *rig) Unanswered(context.Context, *site.Snapshot, []netprobe.Port) condition.Condition {
-	return r.portProblem
+func (r *rig) Send(context.Context, *site.Snapshot, []netprobe.Port) []health.Response {
+	return []health.Response{{Problem: r.portProblem}}
 }
 
 func (r *rig) Load(digest string) (*bundle.Application, error) {

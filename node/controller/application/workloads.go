@@ -33,7 +33,9 @@ type WorkloadTrial struct {
 	K3s     interface{ State() k3s.State }
 	Cluster interface {
 		ObserveWorkloads(context.Context) ([]helm.Workload, error)
+		ListRequests(context.Context) ([]helm.Request, error)
 	}
+	Requester Requester
 	// Deadline is how long a pod may take to become ready on a changed node.
 	Deadline time.Duration
 
@@ -46,7 +48,7 @@ type WorkloadTrial struct {
 	last       rollout.Assessment
 }
 
-// watch holds the timers of one workload.
+// watch holds the timers of one workload or request.
 type watch struct {
 	assessor
 	// undecidedFor is how long it has had a problem that is no evidence against the change, and startingFor how long a
@@ -58,8 +60,10 @@ type watch struct {
 func (t *WorkloadTrial) Assess(ctx context.Context, s *site.Snapshot, in rollout.Input) rollout.Assessment {
 	trial, isDue := in.TrialToAssess()
 	if trial.Subject != t.subject || !t.term.Equal(s.LeaderSince) {
-		*t = WorkloadTrial{K3s: t.K3s, Cluster: t.Cluster, Deadline: t.Deadline, term: s.LeaderSince, subject: trial.Subject}
-		t.observedAt = time.Now()
+		*t = WorkloadTrial{
+			K3s: t.K3s, Cluster: t.Cluster, Requester: t.Requester, Deadline: t.Deadline,
+			term: s.LeaderSince, subject: trial.Subject, observedAt: time.Now(),
+		}
 	}
 	// Without an API server no workload is known to work, and the change may be what repairs Kubernetes.
 	if trial.IsZero() || (trial.Baseline == nil && !t.K3s.State().Serving) {
@@ -73,9 +77,7 @@ func (t *WorkloadTrial) Assess(ctx context.Context, s *site.Snapshot, in rollout
 		return t.last
 	}
 	t.observedAt, t.progress, elapsed = time.Now(), progress, min(elapsed, quietInterval)
-	ctx, cancel := context.WithTimeout(ctx, observationTimeout)
-	defer cancel()
-	workloads, err := t.Cluster.ObserveWorkloads(ctx)
+	workloads, requests, err := t.observe(ctx, s)
 	if err != nil {
 		t.last = rollout.Assessment{Working: trial.Baseline, LastPods: t.last.LastPods}
 		if t.unreadable += elapsed; t.unreadable < in.DrainTimeout.Limit() {
@@ -87,7 +89,7 @@ func (t *WorkloadTrial) Assess(ctx context.Context, s *site.Snapshot, in rollout
 		distrustStalePods(s, []helm.Object{w.Object})
 	}
 	t.unreadable = 0
-	t.last = t.assess(newCluster(in, trial), workloads, elapsed)
+	t.last = t.assess(newCluster(in, trial), workloads, elapsed, requests...)
 	return t.last
 }
 
@@ -231,7 +233,7 @@ func (c cluster) evidenceOf(w helm.Workload) (e evidence) {
 }
 
 // assess adds an observation. It has no I/O and no clock.
-func (t *WorkloadTrial) assess(c cluster, workloads []helm.Workload, elapsed time.Duration) (a rollout.Assessment) {
+func (t *WorkloadTrial) assess(c cluster, workloads []helm.Workload, elapsed time.Duration, requests ...request) (a rollout.Assessment) {
 	before := t.watches
 	t.watches = map[uint32]*watch{}
 	isInBaseline := func(w helm.Workload) bool { return slices.Contains(c.Baseline, w.Version) }
@@ -293,6 +295,10 @@ func (t *WorkloadTrial) assess(c cluster, workloads []helm.Workload, elapsed tim
 		if (isInBaseline(w) && !isGivenUp) || c.worksWithoutChange(w) {
 			a.Working = append(a.Working, w.Version)
 		}
+	}
+	for _, r := range requests {
+		t.watches[r.Version] = cmp.Or(before[r.Version], &watch{})
+		t.watches[r.Version].assessRequest(&a, c, r, isDisplaced || isStarting, elapsed)
 	}
 	return a
 }

@@ -11,8 +11,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/netprobe"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -25,11 +27,13 @@ type trialRig struct {
 	err      error
 	started  time.Time
 	requests int
+	// respond, if set, answers a declared request with the key 2.
+	respond func(since time.Duration) health.Response
 }
 
 func newTrialRig(observe func(time.Duration) []helm.Workload) *trialRig {
 	r := &trialRig{observe: observe, started: time.Now()}
-	r.WorkloadTrial = WorkloadTrial{K3s: r, Cluster: r, Deadline: 10 * time.Minute}
+	r.WorkloadTrial = WorkloadTrial{K3s: r, Cluster: r, Requester: r, Deadline: 10 * time.Minute}
 	r.in.State.Target = rollout.Image{Digest: "v2"}
 	r.in.State.Trial = rollout.Trial{Subject: rollout.Subject{Kind: rollout.KindUpgrade, ID: "v2"}, Baseline: []uint32{1, 2}}
 	r.in.Machines = []*rollout.Machine{
@@ -45,6 +49,20 @@ func (*trialRig) State() k3s.State { return k3s.State{Serving: true} }
 func (r *trialRig) ObserveWorkloads(context.Context) ([]helm.Workload, error) {
 	r.requests++
 	return r.observe(time.Since(r.started)), r.err
+}
+
+func (r *trialRig) ListRequests(context.Context) ([]helm.Request, error) {
+	if r.respond == nil {
+		return nil, nil
+	}
+	return []helm.Request{{Port: netprobe.Port{Name: "Service shop/web"}, Version: 2}}, nil
+}
+
+func (r *trialRig) Send(_ context.Context, _ *site.Snapshot, ports []netprobe.Port) (all []health.Response) {
+	for range ports {
+		all = append(all, r.respond(time.Since(r.started)))
+	}
+	return all
 }
 
 // run assesses until nothing is waited for, or a workload has failed.
@@ -254,4 +272,46 @@ func TestWorkloadTrial_DoesNotAskKubernetesWithoutAChange(t *testing.T) {
 	r.in.State = rollout.State{}
 	require.Zero(t, r.Assess(t.Context(), &site.Snapshot{}, r.in))
 	require.Zero(t, r.requests)
+}
+
+func TestWorkloadTrial_BlamesARequestLikeAWorkload(t *testing.T) {
+	const patience = 2 * time.Minute
+	failing := condition.ServiceFailing.New("service", "web", "error", "500")
+	expired := condition.ServiceCertificateInvalid.New("service", "web", "error", "expired")
+	drainOld := func(r *trialRig) { r.in.State.Leases = map[string]rollout.Lease{"old": {Fence: 2}} }
+	for name, tc := range map[string]struct {
+		site    func(*trialRig)
+		problem condition.Condition
+		on      []string
+		until   time.Duration // when the request succeeds again; zero is never
+		fails   bool
+		after   time.Duration
+	}{
+		"it succeeds":                        {},
+		"a pod on the changed node fails it": {problem: failing, on: []string{"new"}, fails: true, after: requestDeadline},
+		"no pod fails it":                    {problem: failing, fails: true, after: requestDeadline},
+		"it fails after a drain":             {site: drainOld, problem: failing, on: []string{"new"}, fails: true, after: requestDeadline},
+		"a restarting node explains it":      {site: drainOld, problem: failing},
+		"an unchanged node shares it":        {problem: failing, on: []string{"new", "old"}, after: patience},
+		"its certificate has expired":        {problem: expired, after: patience},
+		"it recovers":                        {problem: failing, until: 25 * time.Second, after: 40 * time.Second},
+		"it failed before, or was edited":    {site: func(r *trialRig) { r.in.State.Trial.Baseline = []uint32{1} }, problem: failing},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newTrialRig(func(time.Duration) []helm.Workload { return nil })
+			r.in.DrainTimeout = rollout.DrainTimeout(patience)
+			r.respond = func(since time.Duration) health.Response {
+				if tc.until > 0 && since >= tc.until {
+					return health.Response{}
+				}
+				return health.Response{Problem: tc.problem, FailingOn: tc.on}
+			}
+			if tc.site != nil {
+				tc.site(r)
+			}
+			a, after := r.run(t)
+			require.Equal(t, tc.fails, a.FailedOn == "new", name)
+			require.Equal(t, tc.after, after, name)
+		})
+	}
 }

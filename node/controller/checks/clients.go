@@ -47,7 +47,8 @@ func (m *clientMonitor) check(s *site.Snapshot, wantedLink string, ports []netpr
 		}
 	}
 	seen = slices.DeleteFunc(seen, func(h iface.Handshake) bool { return isNode[h.Client.Addr()] })
-	return m.assess(seen, ports, time.Now())
+	isElsewhere := func(p netprobe.Port) bool { return addressOf(s, p) != m.address }
+	return m.assess(seen, slices.DeleteFunc(slices.Clone(ports), isElsewhere), time.Now())
 }
 
 func (m *clientMonitor) drain(wantedLink string, address netip.Addr) ([]iface.Handshake, error) {

@@ -4,12 +4,14 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/netprobe"
+	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
@@ -21,9 +23,12 @@ const (
 	EvaluationPeriod = 10 * time.Second
 	// evaluationLifetime is how long one counts. Without the next, no check is known to pass.
 	evaluationLifetime = 3 * EvaluationPeriod
-	// eventDelay is how long a site must be degraded before the coordinator announces it. A new coordinator starts
-	// without evidence.
-	eventDelay = 2 * time.Minute
+	// startTime is how long a node that has started, or a new coordinator, needs to gather its first evidence.
+	startTime = 90 * time.Second
+	// resolveTime is how long a site must be healthy before its alert ends. deploy/monitoring/rules.yaml has the same.
+	resolveTime = 2 * time.Minute
+	// maxDeclared limits the declared requests that the checks send.
+	maxDeclared = 64
 )
 
 // Monitor combines the results of the nodes' checks into the health of the site. A master evaluates the nodes' reports,
@@ -36,9 +41,13 @@ type Monitor struct {
 	Wake       Notifier
 	Generation uint64 // of the ledger
 	// Probers run the node's own checks.
-	Probers     map[api.CheckName]*Prober
-	Addons      *Prober
-	Workloads   *Workloads
+	Probers   map[api.CheckName]*Prober
+	Addons    *Prober
+	Workloads *Workloads
+	K3s       K3s
+	Cluster   interface {
+		ListRequests(context.Context) ([]helm.Request, error)
+	}
 	Application interface {
 		Health() (health.Results, health.Application)
 	}
@@ -47,11 +56,12 @@ type Monitor struct {
 	}
 
 	// Only Reconcile uses these fields.
-	evaluator     health.Evaluator
-	revision      revisionCheck
-	triggers      map[*Prober]string
-	degradedSince time.Time
-	isAnnounced   bool
+	evaluator health.Evaluator
+	revision  revisionCheck
+	triggers  map[*Prober]string
+	// degradedAt is when the site was last degraded. It is zero unless this node has announced that.
+	degradedAt time.Time
+	warnings   condition.List // those that it has announced
 
 	mu         sync.Mutex
 	reports    map[roles.NodeID]timed[health.Report]
@@ -59,6 +69,7 @@ type Monitor struct {
 	answer     timed[health.Evaluation] // from a master
 	answeredBy roles.NodeID
 	ports      []netprobe.Port
+	requests   []netprobe.Port
 	ledger     health.LedgerCopy
 }
 
@@ -90,6 +101,10 @@ func (m *Monitor) Reconcile(ctx context.Context, s *site.Snapshot) (controller.R
 		evaluation = m.evaluator.Evaluate(m.input(ctx, s))
 	}
 	m.mu.Lock()
+	if isAnswered {
+		m.requests = evaluation.Requests
+	}
+	evaluation.Requests = m.requests
 	m.evaluation = timed[health.Evaluation]{evaluation, time.Now()}
 	// The application still has its ports while no master can observe it.
 	if len(evaluation.Health.Workloads) > 0 || evaluation.Health.Check(api.CheckApplication).State.IsOK() {
@@ -98,7 +113,7 @@ func (m *Monitor) Reconcile(ctx context.Context, s *site.Snapshot) (controller.R
 	m.mu.Unlock()
 	m.triggerProbes(s)
 	m.announce(s, evaluation.Health)
-	return controller.Result{}, nil
+	return controller.Result{Conditions: m.announceWarnings(s)}, nil
 }
 
 func (m *Monitor) mastersEvaluation(s *site.Snapshot) (health.Evaluation, bool) {
@@ -184,7 +199,7 @@ func (m *Monitor) triggerProbes(s *site.Snapshot) {
 		m.triggerOn(m.Probers[name], own.Ready, role)
 	}
 	app := s.RolloutState.Application
-	m.triggerOn(m.Probers[api.CheckApplication], m.Ports(), app.Mode, app.Attempt)
+	m.triggerOn(m.Probers[api.CheckApplication], m.Ports(), app.Mode, app.Attempt, own.Ready)
 	m.triggerOn(m.Probers[api.CheckVIP], m.Ports(), s.State.Policy.VIP, role)
 }
 
@@ -198,33 +213,50 @@ func (m *Monitor) triggerOn(p *Prober, inputs ...any) {
 	}
 }
 
-// announce adds an event on the coordinator when the site has become degraded, or healthy again. Offline nodes and
-// halted rollouts have events of their own.
+// announce adds an event on the coordinator as soon as the site is degraded, and when it has recovered. A halted
+// rollout has an event of its own.
 func (m *Monitor) announce(s *site.Snapshot, h api.Health) {
-	verdict := h.Verdict()
-	if verdict == api.SiteHealthy && m.isAnnounced {
-		m.isAnnounced = false
-		m.Event("site", "the site is healthy again", "")
-	}
-	if verdict != api.SiteDegraded || !s.IsCoordinator() {
-		m.degradedSince = time.Time{}
-		return
-	}
-	if m.degradedSince.IsZero() {
-		m.degradedSince = time.Now()
-	}
-	isOffline := h.Check(api.CheckNodes).Causes.Has(condition.NodeUnreachable)
-	if m.isAnnounced || isOffline || time.Since(m.degradedSince) < eventDelay {
-		return
-	}
-	for _, c := range h.Checks {
-		isHalted := c.Name == api.CheckRevision && s.RolloutState.IsHalted()
-		if !c.State.IsOK() && !isHalted {
-			m.isAnnounced = true
-			m.Event("site", fmt.Sprintf("the site is degraded: its %s check is %s", c.Name, c.State), c.Causes.Paragraph())
-			return
+	failed := slices.DeleteFunc(h.Failed(), func(c api.Check) bool {
+		return c.Name == api.CheckRevision && s.RolloutState.IsHalted()
+	})
+	switch isAnnounced := !m.degradedAt.IsZero(); {
+	case isAnnounced && len(failed) > 0:
+		m.degradedAt = time.Now()
+	case isAnnounced && time.Since(m.degradedAt) >= resolveTime:
+		m.degradedAt = time.Time{}
+		m.Event("site", "the site has recovered", "")
+	case len(failed) > 0 && s.IsCoordinator() && !isStarting(s):
+		m.degradedAt = time.Now()
+		check, reason := failed[0], ""
+		if faults := (api.Status{Health: api.Health{Checks: failed}}).Faults(); len(faults) > 0 {
+			check, reason = h.Check(faults[0].Check), condition.Reports{faults[0].Report}.Paragraph()
 		}
+		m.Event("site", fmt.Sprintf("the site is degraded: its %s check is %s", check.Name, check.State), reason)
 	}
+}
+
+// isStarting reports whether checks may fail only because the coordinator or a node is new. A node that is offline ends
+// that allowance, so one that keeps restarting cannot silence the site.
+func isStarting(s *site.Snapshot) bool {
+	var hasNewNode, hasOfflineNode bool
+	for id, h := range s.Health(time.Now()) {
+		hasNewNode = hasNewNode || (h.Alive && h.AliveFor < startTime)
+		hasOfflineNode = hasOfflineNode || (!h.Alive && !roles.HasLeft(s.View, id))
+	}
+	return time.Since(s.LeaderSince) < startTime || (hasNewNode && !hasOfflineNode)
+}
+
+// announceWarnings returns the warnings of the application's probe, and adds an event on the coordinator for a new one.
+func (m *Monitor) announceWarnings(s *site.Snapshot) condition.List {
+	if r := m.Probers[api.CheckApplication].Result(); r.State.IsOK() {
+		for _, c := range r.Causes {
+			if s.IsCoordinator() && !slices.ContainsFunc(m.warnings, c.Equal) {
+				m.Event("site", "a certificate of the application expires soon", c.String(), c)
+			}
+		}
+		m.warnings = r.Causes
+	}
+	return m.warnings
 }
 
 func (m *Monitor) currentEvaluation() health.Evaluation {
@@ -243,9 +275,46 @@ func (m *Monitor) currentEvaluation() health.Evaluation {
 // Health returns the health of the site. It never blocks, even on a hung disk.
 func (m *Monitor) Health() api.Health { return m.currentEvaluation().Health }
 
-// Ports implements [PortSource].
+// Ports returns the ports of the site's bundle.
 func (m *Monitor) Ports() []netprobe.Port {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.ports
+}
+
+// Requests returns the cluster's declared requests. A master lists them, and a worker has them from a master. Both keep
+// the last ones while Kubernetes is down.
+func (m *Monitor) Requests(ctx context.Context, s *site.Snapshot) ([]netprobe.Port, error) {
+	var listed []helm.Request
+	var err error
+	canList := s.IsMaster() && m.K3s.State().Serving
+	if canList {
+		listed, err = m.Cluster.ListRequests(ctx)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if canList && err == nil {
+		m.requests = []netprobe.Port{}
+		for i, r := range listed[:min(len(listed), maxDeclared+1)] {
+			if i == maxDeclared {
+				r.Invalid = fmt.Sprintf("the cluster declares more than %d requests", maxDeclared)
+			}
+			m.requests = append(m.requests, r.Port)
+		}
+	}
+	if m.requests != nil {
+		return m.requests, nil
+	}
+	return nil, err
+}
+
+// WorkingPorts returns the application's ports, or none while its probe fails. Clients that went unanswered during a known
+// outage must not prolong it.
+func (m *Monitor) WorkingPorts() []netprobe.Port {
+	if !m.Probers[api.CheckApplication].Latest().State.IsOK() {
+		return nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Concat(m.ports, m.requests)
 }

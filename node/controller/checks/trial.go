@@ -1,11 +1,8 @@
 package checks
 
 import (
-	"context"
-
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/internal/netprobe"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 )
@@ -42,21 +39,4 @@ func (m *Monitor) PassingChecks() (names []string) {
 		}
 	}
 	return names
-}
-
-// PublishedPorts probes an application's ports for its trial, as [VIP] does.
-type PublishedPorts struct{}
-
-// Unanswered returns why one of the ports does not answer on the virtual IP. It returns no condition while the address
-// itself is down, which no application causes.
-func (PublishedPorts) Unanswered(ctx context.Context, s *site.Snapshot, ports []netprobe.Port) condition.Condition {
-	address := s.State.Policy.VIP
-	if !address.IsValid() {
-		return condition.Condition{}
-	}
-	problem := condition.First(probePublished(ctx, address, ports)...)
-	if !problem.IsZero() && pingVIP(ctx, address) != nil {
-		return condition.Condition{}
-	}
-	return problem
 }

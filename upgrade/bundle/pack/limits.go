@@ -35,7 +35,27 @@ func (p *Plan) checkCharts() error {
 		}
 		maps.Copy(apis, definedAPIs(c.first))
 	}
+	p.suggestProbe()
 	return nil
+}
+
+// suggestProbe warns if the charts publish something, and declare no request.
+func (p *Plan) suggestProbe() {
+	var published string
+	for _, c := range p.charts {
+		for _, o := range c.installed {
+			if stringAt(o.fields, "metadata", "annotations", "muster/probe") != "" {
+				return
+			}
+			if t := stringAt(o.fields, "spec", "type"); o.kind() == "Ingress" || t == "NodePort" || t == "LoadBalancer" {
+				published = o.String()
+			}
+		}
+	}
+	if published != "" {
+		p.warnf("no Service or Ingress declares a request, so a release that answers 404 to its clients would pass its trial. "+
+			"If %s serves HTTP, annotate it with `muster/probe: /PATH`.", published)
+	}
 }
 
 // checkKinds checks that the kinds of a chart's objects exist when it is installed. A kind that nothing defines gets

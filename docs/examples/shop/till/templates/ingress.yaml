@@ -10,7 +10,9 @@ apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   name: till
-  annotations: {traefik.ingress.kubernetes.io/router.entrypoints: websecure} # no plain HTTP
+  annotations:
+    muster/probe: / # succeeds only if a sale would
+    traefik.ingress.kubernetes.io/router.entrypoints: websecure # no plain HTTP
 spec:
   tls: [{hosts: [{{ quote .Values.host }}], secretName: till-tls}]
   rules:

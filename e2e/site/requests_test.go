@@ -1,0 +1,88 @@
+package site
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+// startDeclaredSite returns a site of one node without a bundle, whose two replicas answer a declared request.
+func startDeclaredSite(t *testing.T) workloadSite {
+	s := startWorkloadSite(t, 1)
+	require.NoError(t, s.apply(fmt.Sprintf(`{apiVersion: v1, kind: Service, metadata: {name: web, annotations: {muster/probe: /works}},
+  spec: {type: NodePort, selector: {app: web}, ports: [{port: 8600, nodePort: %d}]}}`, tillNodePort)))
+	s.deploy(tillWorkload{kind: "Deployment", name: "web", replicas: 2})
+	s.waitRequestsPass()
+	return s
+}
+
+func (s workloadSite) waitRequestsPass() {
+	s.t.Helper()
+	s.eventually(readyTimeout, "the declared request passes", func() error {
+		status, err := s.status(s.master)
+		if check := status.Health.Check(api.CheckApplication); err == nil && check.State != api.CheckPassing {
+			err = fmt.Errorf("the check is %+v", check)
+		}
+		return err
+	})
+}
+
+// followRemedy waits until the first root cause has this code, and runs each command of its remedy.
+func (s workloadSite) followRemedy(code condition.Code) {
+	s.t.Helper()
+	var faults []api.Fault
+	s.eventually(readyTimeout, "the first cause is "+string(code), func() error {
+		status, err := s.status(s.master)
+		if faults = status.Faults(); err == nil && (len(faults) == 0 || faults[0].Code != code) {
+			err = fmt.Errorf("the faults are %+v", faults)
+		}
+		return err
+	})
+	s.t.Log(s.why(s.master))
+	require.NotEmpty(s.t, faults[0].Commands)
+	for _, command := range faults[0].Commands {
+		if args := strings.Fields(command.Line); args[0] == "kubectl" {
+			kubectlStep(args[1:]...)(s.testSite)
+		} else {
+			s.run(s.master, "sh", "-c", command.Line)
+		}
+	}
+}
+
+func TestLongRequests_FaultsAreNamedAndTheirRemediesWork(t *testing.T) {
+	t.Parallel()
+	s := startDeclaredSite(t)
+	s.run(s.master, "curl", "--fail", fmt.Sprintf("http://%s:%d/break", labVIP, tillNodePort))
+	s.followRemedy(condition.PodsFailRequests)
+	s.waitFailedChecks(s.master)
+	require.Equal(t, 1, strings.Count(s.run(s.master, "muster", "logs", "events"), "the site is degraded"))
+
+	s.run(s.master, "sysctl", "-w", "net.ipv4.ip_forward=0")
+	s.followRemedy(condition.IPForwardingDisabled)
+	s.waitFailedChecks(s.master)
+
+	s.run(s.master, "iptables", "-w", "-t", "nat", "-F")
+	s.followRemedy(condition.KubeProxyRulesMissing)
+	s.waitFailedChecks(s.master)
+
+	kubectlStep("set", "selector", "service/web", "app=other")(s.testSite)
+	s.followRemedy(condition.ServiceWithoutPods)
+}
+
+// The pods stay ready, so only the request shows the defect.
+func TestLongRequests_ImageThatFailsThemIsRolledBack(t *testing.T) {
+	t.Parallel()
+	s := startDeclaredSite(t)
+	s.startRollout(s.master, buildImage(t, "fails-requests", nil))
+	verdict := s.waitVerdict("fails-requests")
+	require.Equal(t, rollout.PhaseHalted, verdict.State)
+	s.requireReason(verdict.Conditions, condition.WorkloadBroken, tillWorkload{kind: "Service", name: "web"})
+	s.waitOS("v1")
+	s.waitRequestsPass()
+}

@@ -1,0 +1,78 @@
+package helm
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"github.com/muster-edge/muster/internal/netprobe"
+	"github.com/muster-edge/muster/k3s/kubeapi"
+)
+
+// Request is a request that [netprobe.Annotation] declares, whoever installed its object.
+type Request struct {
+	netprobe.Port
+
+	// Version changes when the owner edits the request, its object or a workload behind it.
+	Version uint32
+	// IsUpdating means that such a workload still has pods of an earlier template.
+	IsUpdating bool
+}
+
+// ListRequests returns the declared requests of all namespaces. It omits those that lead only to workloads without
+// replicas, and those of an object that has only just been created. It may be called while another method runs.
+func (c *Client) ListRequests(ctx context.Context) (all []Request, _ error) {
+	s, err := c.open()
+	if err != nil {
+		return nil, err
+	}
+	defer s.api.Close()
+	services, err := s.listDeclaring(ctx, "/api/v1/services", "v1", "Service")
+	if err != nil {
+		return nil, err
+	}
+	ingresses, err := s.listDeclaring(ctx, "/apis/networking.k8s.io/v1/ingresses", "networking.k8s.io/v1", "Ingress")
+	objects := append(ingresses, services...)
+	if err != nil || !slices.ContainsFunc(objects, func(o Object) bool { return len(o.Ports) > 0 }) {
+		return nil, err
+	}
+	workloads, err := s.listWorkloads(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, w := range workloads {
+		objects = append(objects, w.Object)
+	}
+	dropIdlePorts(objects)
+	for _, o := range objects {
+		for _, p := range o.Ports {
+			r := Request{Port: p, Version: keyOf(o.Version, p.Host)}
+			for _, w := range workloadsBehind(p, objects) {
+				r.Version = keyOf(r.Version, w.Version)
+				r.IsUpdating = r.IsUpdating || w.IsUpdating
+			}
+			all = append(all, r)
+		}
+	}
+	return all, nil
+}
+
+// listDeclaring returns all objects of a kind, each with only the ports that have a declared request.
+func (s *session) listDeclaring(ctx context.Context, path, apiVersion, kind string) (all []Object, _ error) {
+	items, err := kubeapi.List[map[string]any](ctx, s.api, path, "", kubeapi.WholeObjects)
+	for _, item := range items {
+		item["apiVersion"], item["kind"] = apiVersion, kind // the items of a list have neither
+		text, _ := json.Marshal(item)                       // it came from JSON
+		live, err := decodeLive(text)
+		if err != nil {
+			return nil, err
+		}
+		o := Object{Namespace: live.Metadata.Namespace, Name: live.Metadata.Name, Version: live.version()}
+		live.describePorts(&o)
+		isNew := time.Since(live.Metadata.CreationTimestamp.Time).Abs() < podStartTime
+		o.Ports = slices.DeleteFunc(o.Ports, func(p netprobe.Port) bool { return isNew || !p.IsDeclared })
+		all = append(all, o)
+	}
+	return all, err
+}
