@@ -45,9 +45,12 @@ func (p LocalPods) Endpoints(ctx context.Context, of netprobe.Backend) (all []En
 	found, err := kubeapi.List[discoveryv1.EndpointSlice](ctx, client, path, discoveryv1.LabelServiceName+"="+of.Service, kubeapi.WholeObjects)
 	for _, slice := range found {
 		j := slices.IndexFunc(slice.Ports, func(p discoveryv1.EndpointPort) bool { return ptr.Deref(p.Name, "") == ports[i].Name })
+		if j < 0 || slice.AddressType == discoveryv1.AddressTypeFQDN { // Kubernetes refuses loopback only in the other types
+			continue
+		}
 		for _, e := range slice.Endpoints {
 			text := cmp.Or(e.Addresses...) // only the first has a meaning
-			if at, err := netip.ParseAddr(text); err == nil && j >= 0 && ptr.Deref(e.Conditions.Ready, true) {
+			if at, err := netip.ParseAddr(text); err == nil && ptr.Deref(e.Conditions.Ready, true) {
 				all = append(all, Endpoint{
 					Address: netip.AddrPortFrom(at, uint16(ptr.Deref(slice.Ports[j].Port, 0))),
 					Pod:     firstLine(ptr.Deref(e.TargetRef, corev1.ObjectReference{Name: text}).Name),

@@ -16,8 +16,8 @@
 // polls `muster fleet` and calls each machine.
 //
 // With -kubectl, the site has no bundle. Its application is e2e/fixtures/minishop, from `kubectl apply`: two tills
-// behind a NodePort, and a StatefulSet that is pinned to one machine. Its releases are plain, unsigned OS images. Such
-// a site is healthy whatever its workloads do, so the schedule omits the faults that harm only them. The rules are the
+// behind a NodePort, and a StatefulSet that is pinned to one machine. Its releases are plain, unsigned OS images.
+// Muster knows only the declared request, so the schedule omits what an owner may do on purpose. The rules are the
 // same. This mode needs neither Helm, SOPS, micromamba nor the add-ons.
 //
 // # Faults

@@ -49,18 +49,25 @@ func (o liveObject) describePorts(state *Object) {
 			}
 		}
 	}
+	status := o.Status.LoadBalancer.Ingress
 	for _, p := range all {
 		p.Name = o.whole.GetKind() + " " + o.Metadata.Namespace + "/" + o.Metadata.Name
-		if _, err := url.ParseRequestURI(path); p.IsDeclared && (err != nil || path[0] != '/') {
-			p.Invalid = "its value is not a path that begins with a slash"
+		if p.IsDeclared && !isPath(path) {
+			p.Path = ""
+			p.Invalid = fmt.Sprintf("its value is not a path that begins with a slash, and has at most %d bytes", maxPathLength)
 		}
-		for _, ingress := range o.Status.LoadBalancer.Ingress {
+		for _, ingress := range status[:min(len(status), maxAddresses)] {
 			if address, _ := netip.ParseAddr(ingress.IP); p.IsPublished() {
 				p.Addresses = append(p.Addresses, address)
 			}
 		}
 		state.Ports = append(state.Ports, p)
 	}
+}
+
+func isPath(text string) bool {
+	_, err := url.ParseRequestURI(text)
+	return err == nil && text[0] == '/' && len(text) <= maxPathLength
 }
 
 // servicePorts returns the published form of each port before its internal one.
@@ -87,13 +94,18 @@ func servicePorts(service corev1.Service) (all []netprobe.Port) {
 	return all
 }
 
-// withRequest gives a Service's declared request to its first HTTP port, or else to its first port. The others must then
+// withRequest gives a Service's declared request to its first HTTPS port, HTTP port or port. The others must then
 // only accept a connection.
 func withRequest(ports []netprobe.Port, path string) []netprobe.Port {
 	if len(ports) == 0 {
 		return []netprobe.Port{{IsDeclared: true, Invalid: "the Service is headless, is an ExternalName or has no TCP port"}}
 	}
-	chosen := &ports[max(0, slices.IndexFunc(ports, func(p netprobe.Port) bool { return p.Scheme != "" }))]
+	chosen := &ports[0]
+	for _, scheme := range []string{"http", "https"} {
+		if i := slices.IndexFunc(ports, func(p netprobe.Port) bool { return p.Scheme == scheme }); i >= 0 {
+			chosen = &ports[i]
+		}
+	}
 	for i := range ports {
 		ports[i].Scheme = ""
 	}

@@ -3,11 +3,19 @@ package helm
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/muster-edge/muster/internal/netprobe"
 	"github.com/muster-edge/muster/k3s/kubeapi"
+)
+
+// Limits on what any namespace's owner can make the nodes send, and pass to each other.
+const (
+	maxRequests   = 64
+	maxPathLength = 256 // bytes
+	maxAddresses  = 32
 )
 
 // Request is a request that [netprobe.Annotation] declares, whoever installed its object.
@@ -54,6 +62,10 @@ func (c *Client) ListRequests(ctx context.Context) (all []Request, _ error) {
 			}
 			all = append(all, r)
 		}
+	}
+	if len(all) > maxRequests {
+		all = all[:maxRequests+1]
+		all[maxRequests].Invalid = fmt.Sprintf("the cluster declares more than %d requests", maxRequests)
 	}
 	return all, nil
 }

@@ -24,6 +24,8 @@ type observation struct {
 	unavailable map[string]string
 	// isExplained means that something outside the charts is starting, which their pods may need.
 	isExplained bool
+	// declared has the declared requests of the whole cluster, before and during a trial.
+	declared []helm.Request
 	// regression is a request that worked before the change, and fails although all pods are ready.
 	regression condition.Condition
 	// elapsed is the time since the previous observation.
@@ -89,7 +91,7 @@ func (a *assessor) assess(o observation) (verdict, condition.Condition) {
 		a.suspectFor = a.soak
 	}
 	problem, awaitedNode := o.findProblem()
-	problem = condition.First(restarted, problem)
+	problem = condition.First(restarted, problem, o.regression)
 	isHealthy := problem.IsZero() && awaitedNode == ""
 	a.soaked += o.elapsed
 	if !isHealthy || !a.wasHealthy {

@@ -449,6 +449,12 @@ func (c *Controller) observe(ctx context.Context, s *site.Snapshot, charts []cha
 			name: chart.Name, id: chart.ID, objects: objects, timeout: chart.timeout,
 		})
 	}
+	if c.attempt.goal.isTrial() || s.Rollout(time.Now()).NeedsEarlyBaseline() {
+		var err error
+		if o.declared, err = c.Helm.ListRequests(ctx); err != nil {
+			return o, fmt.Errorf("list the declared requests: %w", err)
+		}
+	}
 	if last := c.attempt.lastObserved; !last.IsZero() {
 		o.elapsed = min(time.Since(last), maxObservationGap)
 	}

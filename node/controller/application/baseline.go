@@ -66,6 +66,11 @@ func (c *Controller) baselineOf(ctx context.Context, s *site.Snapshot, o observa
 			}
 		}
 	}
+	for _, r := range c.otherRequests(ctx, s, o) {
+		if r.Problem.IsZero() && !r.IsUpdating {
+			d.Answering = append(d.Answering, r.Version)
+		}
+	}
 	d.Broken = d.Broken[:min(len(d.Broken), rollout.MaxBaseline)]
 	d.Answering = d.Answering[:min(len(d.Answering), rollout.MaxBaseline)]
 	return d
@@ -130,6 +135,12 @@ func (c *Controller) withoutBaseline(s *site.Snapshot, o observation, releases m
 func (c *Controller) probePorts(ctx context.Context, s *site.Snapshot, o observation) observation {
 	// A pod that is starting, or a node that is away, may be what a request needs.
 	isComplete := len(o.unavailable) == 0 && o.isReady()
+	answered := s.RolloutState.Application.Baseline.Answering
+	for _, r := range c.otherRequests(ctx, s, o) {
+		if isComplete && slices.Contains(answered, r.Version) && !r.hasOwnCause() {
+			o.regression = condition.First(o.regression, r.Problem)
+		}
+	}
 	for _, chart := range o.charts {
 		if !chart.isReady() {
 			continue
@@ -140,7 +151,7 @@ func (c *Controller) probePorts(ctx context.Context, s *site.Snapshot, o observa
 				continue
 			}
 			chart.objects[i].NotReady = reasonOf(problem)
-			if isComplete && chart.timeout == 0 && slices.Contains(s.RolloutState.Application.Baseline.Answering, nameKeyOf(object)) {
+			if isComplete && chart.timeout == 0 && slices.Contains(answered, nameKeyOf(object)) {
 				o.regression = objectProblem(chart.name, chart.objects[i])
 			}
 		}

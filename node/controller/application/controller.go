@@ -68,6 +68,7 @@ type Helm interface {
 	Uninstall(context.Context, helm.Chart) error
 	Invalidate(context.Context, helm.ID) error
 	Observe(context.Context, helm.Chart) ([]helm.Object, error)
+	ListRequests(context.Context) ([]helm.Request, error)
 	OutdatedPods(ctx context.Context, namespace string) (uids []string, _ error)
 	IsInstallingAddonCRDs(context.Context) (bool, error)
 	DeletePod(context.Context, helm.Pod) error

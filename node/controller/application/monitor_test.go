@@ -218,3 +218,14 @@ func TestRecordHealth_TellsACrashLoopFromARollingUpdate(t *testing.T) {
 		})
 	}
 }
+
+func TestTrial_MustNotBreakARequestOutsideItsCharts(t *testing.T) {
+	withV8(t, func(_ *testing.T, r *rig, _ *fakeHelm) {
+		r.begin("v9", shop("8", "8", "9")...)
+		r.run(5 * time.Second)
+		r.otherProblem = condition.ServiceFailing.New("service", otherService, "error", "404")
+		r.requireInstalled("v8")
+		r.begin("v10", shop("8", "8", "10")...) // this time it failed before
+		r.requireInstalled("v10")
+	})
+}

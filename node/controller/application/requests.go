@@ -35,8 +35,15 @@ type request struct {
 	health.Response
 }
 
+// hasOwnCause reports whether a request fails by its certificate or its annotation, or for lack of pods. The rules for
+// workloads decide who is to blame for the last.
+func (r request) hasOwnCause() bool {
+	own := []condition.Code{condition.ServiceCertificateInvalid, condition.ProbeRefused, condition.ServiceWithoutPods}
+	return slices.Contains(own, r.Problem.Code)
+}
+
 // observe returns the cluster's workloads, and sends its declared requests.
-func (t *WorkloadTrial) observe(ctx context.Context, s *site.Snapshot) (_ []helm.Workload, requests []request, _ error) {
+func (t *WorkloadTrial) observe(ctx context.Context, s *site.Snapshot) ([]helm.Workload, []request, error) {
 	listing, cancel := context.WithTimeout(ctx, observationTimeout)
 	defer cancel()
 	workloads, err := t.Cluster.ObserveWorkloads(listing)
@@ -44,18 +51,36 @@ func (t *WorkloadTrial) observe(ctx context.Context, s *site.Snapshot) (_ []helm
 		return nil, nil, err
 	}
 	declared, err := t.Cluster.ListRequests(listing)
+	return workloads, send(ctx, s, t.Requester, declared), err
+}
+
+func send(ctx context.Context, s *site.Snapshot, with Requester, declared []helm.Request) (requests []request) {
 	var ports []netprobe.Port
 	for _, r := range declared {
 		ports = append(ports, r.Port)
 	}
-	for i, response := range t.Requester.Send(ctx, s, ports) {
+	for i, response := range with.Send(ctx, s, ports) {
 		requests = append(requests, request{declared[i], response})
 	}
-	return workloads, requests, err
+	return requests
+}
+
+// otherRequests sends the declared requests of the objects outside the charts. A chart can break them, for example with
+// its settings for the Ingress controller.
+func (c *Controller) otherRequests(ctx context.Context, s *site.Snapshot, o observation) []request {
+	declared := slices.Clone(o.declared)
+	for _, chart := range o.charts {
+		for _, object := range chart.objects {
+			declared = slices.DeleteFunc(declared, func(r helm.Request) bool {
+				return len(object.Ports) > 0 && object.Ports[0].Name == r.Name
+			})
+		}
+	}
+	return send(ctx, s, c.Requester, declared)
 }
 
 // assessRequest adds a request to the assessment, with the rules of blame for a workload. isExplained means that a
-// workload which it may need is starting, or waits for a node.
+// workload which it may need is starting, waits for a node, or fails on an unchanged one.
 func (w *watch) assessRequest(a *rollout.Assessment, c cluster, r request, isExplained bool, elapsed time.Duration) {
 	hasFailed := !r.Problem.IsZero()
 	if !slices.Contains(c.Baseline, r.Version) {
@@ -98,7 +123,7 @@ func (c cluster) blame(r request) string {
 		return ""
 	case len(r.FailingOn) > 0:
 		return c.changed[r.FailingOn[0]]
-	case len(c.away) > 0, r.Problem.Code == condition.ServiceCertificateInvalid:
+	case len(c.away) > 0, r.hasOwnCause():
 		return ""
 	}
 	return first(c.changed) // the change may have broken the way to the pods

@@ -51,6 +51,7 @@ type rig struct {
 	values       map[string]config.ChartValues // by ID
 	fullNodes    []string
 	portProblem  condition.Condition
+	otherProblem condition.Condition // of otherService
 }
 
 func newRig(t *testing.T, h Helm) *rig {
@@ -72,8 +73,22 @@ func (r *rig) restart() {
 	}
 }
 
-func (r *rig) Send(context.Context, *site.Snapshot, []netprobe.Port) []health.Response {
-	return []health.Response{{Problem: r.portProblem}}
+// otherService is outside the charts, and has a declared request.
+const otherService = "Service wiki/web"
+
+func (*fakeHelm) ListRequests(context.Context) ([]helm.Request, error) {
+	return []helm.Request{{Port: netprobe.Port{Name: otherService}, Version: 1}}, nil
+}
+
+func (r *rig) Send(_ context.Context, _ *site.Snapshot, ports []netprobe.Port) (all []health.Response) {
+	for _, p := range ports {
+		response := health.Response{Problem: r.portProblem}
+		if p.Name == otherService {
+			response.Problem = r.otherProblem
+		}
+		all = append(all, response)
+	}
+	return all
 }
 
 func (r *rig) Load(digest string) (*bundle.Application, error) {

@@ -237,7 +237,7 @@ func (t *WorkloadTrial) assess(c cluster, workloads []helm.Workload, elapsed tim
 	before := t.watches
 	t.watches = map[uint32]*watch{}
 	isInBaseline := func(w helm.Workload) bool { return slices.Contains(c.Baseline, w.Version) }
-	var isDisplaced, isStarting bool
+	var isDisplaced, isStarting, isShared bool
 	for i, w := range workloads {
 		w.Pods = slices.DeleteFunc(w.Pods, func(p helm.Pod) bool { return p.Terminating })
 		workloads[i] = w
@@ -257,6 +257,7 @@ func (t *WorkloadTrial) assess(c cluster, workloads []helm.Workload, elapsed tim
 		var doubt string
 		if isInBaseline(w) && w.IsWorkload {
 			e := c.evidenceOf(w)
+			isShared = isShared || e.isShared
 			o := observation{
 				charts: []chartState{{objects: []helm.Object{e.object}}}, unavailable: c.startingUnder(e), isExplained: true,
 			}
@@ -298,7 +299,7 @@ func (t *WorkloadTrial) assess(c cluster, workloads []helm.Workload, elapsed tim
 	}
 	for _, r := range requests {
 		t.watches[r.Version] = cmp.Or(before[r.Version], &watch{})
-		t.watches[r.Version].assessRequest(&a, c, r, isDisplaced || isStarting, elapsed)
+		t.watches[r.Version].assessRequest(&a, c, r, isDisplaced || isStarting || isShared, elapsed)
 	}
 	return a
 }

@@ -294,6 +294,7 @@ func TestWorkloadTrial_BlamesARequestLikeAWorkload(t *testing.T) {
 		"a restarting node explains it":      {site: drainOld, problem: failing},
 		"an unchanged node shares it":        {problem: failing, on: []string{"new", "old"}, after: patience},
 		"its certificate has expired":        {problem: expired, after: patience},
+		"it has no pods":                     {problem: condition.Condition{Code: condition.ServiceWithoutPods}, after: patience},
 		"it recovers":                        {problem: failing, until: 25 * time.Second, after: 40 * time.Second},
 		"it failed before, or was edited":    {site: func(r *trialRig) { r.in.State.Trial.Baseline = []uint32{1} }, problem: failing},
 	} {

@@ -27,8 +27,6 @@ const (
 	startTime = 90 * time.Second
 	// resolveTime is how long a site must be healthy before its alert ends. deploy/monitoring/rules.yaml has the same.
 	resolveTime = 2 * time.Minute
-	// maxDeclared limits the declared requests that the checks send.
-	maxDeclared = 64
 )
 
 // Monitor combines the results of the nodes' checks into the health of the site. A master evaluates the nodes' reports,
@@ -227,11 +225,13 @@ func (m *Monitor) announce(s *site.Snapshot, h api.Health) {
 		m.Event("site", "the site has recovered", "")
 	case len(failed) > 0 && s.IsCoordinator() && !isStarting(s):
 		m.degradedAt = time.Now()
-		check, reason := failed[0], ""
+		check := failed[0]
+		var cause condition.Report
 		if faults := (api.Status{Health: api.Health{Checks: failed}}).Faults(); len(faults) > 0 {
-			check, reason = h.Check(faults[0].Check), condition.Reports{faults[0].Report}.Paragraph()
+			check = h.Check(faults[0].Check)
+			cause = faults[0].Report
 		}
-		m.Event("site", fmt.Sprintf("the site is degraded: its %s check is %s", check.Name, check.State), reason)
+		m.Event("site", fmt.Sprintf("the site is degraded: its %s check is %s", check.Name, check.State), cause.String(), cause.List()...)
 	}
 }
 
@@ -295,10 +295,7 @@ func (m *Monitor) Requests(ctx context.Context, s *site.Snapshot) ([]netprobe.Po
 	defer m.mu.Unlock()
 	if canList && err == nil {
 		m.requests = []netprobe.Port{}
-		for i, r := range listed[:min(len(listed), maxDeclared+1)] {
-			if i == maxDeclared {
-				r.Invalid = fmt.Sprintf("the cluster declares more than %d requests", maxDeclared)
-			}
+		for _, r := range listed {
 			m.requests = append(m.requests, r.Port)
 		}
 	}

@@ -137,7 +137,13 @@ func (r Requester) diagnose(ctx context.Context, p netprobe.Port, failure error)
 		return err
 	})
 	var failing []string
+	// A NetworkPolicy may keep this node from pods that work, so a pod's own error response is the better evidence.
+	isResponse := func(err error) bool { return errors.Is(err, netprobe.ErrStatus) }
+	hasResponse := slices.ContainsFunc(errs, isResponse)
 	for i, pod := range pods {
+		if hasResponse && !isResponse(errs[i]) {
+			errs[i] = nil
+		}
 		if errs[i] != nil {
 			failing = append(failing, pod.Pod)
 			response.FailingOn = append(response.FailingOn, pod.Node)

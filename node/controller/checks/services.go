@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
@@ -41,6 +42,7 @@ type Services struct {
 	Requester Requester
 	Pods      Pods
 
+	emptyAt   time.Time                     // when there was last nothing to probe
 	release   string                        // to which reachedBy applies
 	reachedBy map[string]netprobe.Namespace // the last pod that reached a port
 }
@@ -69,6 +71,9 @@ func (p *Services) Probe(ctx context.Context, s *site.Snapshot) health.Result {
 		}
 	}
 	if len(ports) == 0 {
+		if own, _ := s.Facts(s.Self); own.Ready {
+			p.emptyAt = time.Now()
+		}
 		return health.NotApplicable()
 	}
 	var fromPods, problems, warnings condition.List
@@ -81,10 +86,15 @@ func (p *Services) Probe(ctx context.Context, s *site.Snapshot) health.Result {
 		}
 	}
 	probing.Wait()
-	if r := health.ResultOf(append(problems, fromPods...)...); !r.State.IsOK() {
+	switch r := health.ResultOf(append(problems, fromPods...)...); {
+	case r.State.IsOK():
+		p.emptyAt = time.Time{}
+		return health.Result{State: api.CheckPassing, Causes: warnings}
+	case len(ofBundle) == 0 && time.Since(p.emptyAt) < health.Interval+health.Grace:
+		return health.NotApplicable() // its pods may be starting, and there is no earlier success to cover that
+	default:
 		return r
 	}
-	return health.Result{State: api.CheckPassing, Causes: warnings}
 }
 
 func keyOf(p netprobe.Port) string { return fmt.Sprint(p, p.ClusterIP, p.Host) }
