@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/muster-edge/muster/api/condition"
 )
@@ -13,107 +14,121 @@ type Fault struct {
 	condition.Report
 	// Check is the first check that does not pass because of the fault, or "" if there is none.
 	Check CheckName
-	// Consequences have a remedy only if it adds to that of the root cause.
+	// Consequences have no remedy.
 	Consequences condition.Reports
 }
 
-// Faults groups the causes of the checks and the node's conditions by root cause. Those that fail a check come first,
-// in the order of the checks. A report about the responding node names it.
-//
-// The grouping is inferred from what occurs together, so it drops only duplicates, and what [condition.List.RootCauses]
-// would. A node whose own link is down cannot tell whether another is unreachable.
-func (s Status) Faults() []Fault {
+// Faults groups the causes of the checks and the node's conditions by root cause; see [condition.Condition.Explains].
+// Those that fail a check come first, then those that interrupt one, then the rest. Within each group, the order is that
+// of the checks, but a remedy that can destroy data comes last. A report about the responding node names it.
+func (s Status) Faults() (faults []Fault) {
 	all := s.findings()
-	linkCauses(all)
-	var faults []Fault
-	index := map[*finding]int{}
+	var roots []*finding
 	for _, f := range all {
-		root := f.root()
-		if _, exists := index[root]; !exists {
-			index[root] = len(faults)
-			faults = append(faults, Fault{Report: root.Report, Check: f.check})
+		cause := f.rootAmong(all)
+		root := merge(&roots, finding{Report: cause.Report, check: f.check, urgency: f.urgency})
+		isHidden := slices.ContainsFunc(all, func(other *finding) bool { return f.IsHiddenBy(other.Condition) })
+		if f != cause && !isHidden {
+			merge(&root.consequences, *f).Remedy = condition.Remedy{}
 		}
-		if f != root {
-			faults[index[root]].addConsequence(f)
+	}
+	slices.SortStableFunc(roots, func(a, b *finding) int { return cmp.Or(cmp.Compare(a.urgency, b.urgency), a.risk()-b.risk()) })
+	for _, root := range roots {
+		fault := Fault{Report: root.render(root.urgency), Check: root.check}
+		for _, f := range root.consequences {
+			fault.Consequences = append(fault.Consequences, f.render(root.urgency))
 		}
+		faults = append(faults, fault)
 	}
 	return faults
 }
 
-func (f *Fault) addConsequence(effect *finding) {
-	r := effect.Report
-	if r.IsCausedBy(effect.cause.Condition) {
-		return
-	}
-	hasSameRemedy := func(other condition.Report) bool { return other.Remedy.Text == r.Remedy.Text }
-	isRepeated := hasSameRemedy(f.Report) || slices.ContainsFunc(f.Consequences, hasSameRemedy)
-	if isRepeated || diagnosticRemedies.matches(effect) {
-		r.Remedy = condition.Remedy{}
-	}
-	f.Consequences = append(f.Consequences, r)
-}
+type urgency int
 
-// finding is a report in a forest of causes.
+const (
+	failsCheck      urgency = iota
+	interruptsCheck         // a planned change explains it
+	affectsNoCheck
+)
+
+// finding is a report that is being grouped.
 type finding struct {
 	condition.Report
-	check CheckName // "" for a condition that no check cites
-	cause *finding  // nil for a root cause
+	check        CheckName
+	urgency      urgency
+	alsoOn       []string // hostnames
+	consequences []*finding
 }
 
-func (f *finding) root() *finding {
-	for f.cause != nil {
-		f = f.cause
-	}
-	return f
-}
-
-// findings returns the causes of failed checks, those of interrupted checks and the conditions, without duplicates.
+// findings returns the causes of the checks and the conditions, by urgency.
 func (s Status) findings() (all []*finding) {
-	add := func(r condition.Report, check CheckName) {
-		switch {
-		case r.Code.IsSiteWide():
+	add := func(r condition.Report, check CheckName, u urgency) {
+		if r.Code.IsSiteWide() {
 			r.Node = ""
 			r.Hostname = ""
-		case check == "" && r.Node == "":
+		}
+		all = append(all, &finding{Report: r, check: check, urgency: u})
+	}
+	for _, c := range s.Health.Checks {
+		u := failsCheck
+		if c.State == CheckInterrupted {
+			u = interruptsCheck
+		}
+		for _, r := range c.Causes {
+			add(r, c.Name, u)
+		}
+	}
+	cited := all
+	for _, r := range s.Conditions {
+		if r.Node == "" {
 			r.Node = s.ID
 			r.Hostname = s.Hostname
 		}
-		if f := (&finding{Report: r, check: check}); !slices.ContainsFunc(all, f.repeats) {
-			all = append(all, f)
+		// A check's copy of a condition may have older or truncated arguments.
+		isCopy := func(f *finding) bool { return f.Kind() == r.Kind() && r.Node == cmp.Or(f.Node, r.Node) }
+		if !slices.ContainsFunc(cited, isCopy) {
+			add(r, "", affectsNoCheck)
 		}
 	}
-	for _, isInterrupted := range []bool{false, true} {
-		for _, c := range s.Health.Checks {
-			if (c.State == CheckInterrupted) != isInterrupted {
-				continue
-			}
-			for _, r := range c.Causes {
-				add(s.refine(r), c.Name)
-			}
-		}
-	}
-	for _, r := range s.Conditions {
-		add(r, "")
-	}
+	slices.SortStableFunc(all, func(a, b *finding) int { return cmp.Compare(a.urgency, b.urgency) })
 	return all
 }
 
-// refine replaces a check's cause with the coordinator's more precise report of the same fault.
-func (s Status) refine(cause condition.Report) condition.Report {
-	if precise, found := s.Conditions.Find(condition.MasterSlotsRequireNodes); found && cause.Code == condition.MasterSlotsOpen {
-		return precise
+// rootAmong follows the lowest cause of f. A planned change does not explain a failure that the checks do not excuse.
+func (f *finding) rootAmong(all []*finding) *finding {
+	causes := slices.DeleteFunc(slices.Clone(all), func(c *finding) bool {
+		isUnrelated := c.urgency == interruptsCheck && f.urgency == failsCheck
+		return !f.IsHiddenBy(c.Condition) && (isUnrelated || !c.Explains(f.Condition))
+	})
+	if len(causes) == 0 {
+		return f
 	}
-	return cause
+	return slices.MinFunc(causes, func(a, b *finding) int { return condition.ByLayer(a.Condition, b.Condition) }).rootAmong(all)
 }
 
-func (f *finding) repeats(earlier *finding) bool {
-	switch {
-	case f.Kind() != earlier.Kind():
-		return false
-	case f.check == "" && earlier.check != "": // a check's copy of a condition may be older, or truncated
-		return f.Node == cmp.Or(earlier.Node, f.Node)
+// merge adds f to a list unless it repeats an entry, and returns its entry.
+func merge(list *[]*finding, f finding) *finding {
+	i := slices.IndexFunc(*list, f.repeats)
+	if i < 0 {
+		*list = append(*list, &f)
+		return &f
 	}
-	return f.Node == earlier.Node && maps.Equal(f.identifyingArgs(), earlier.identifyingArgs())
+	first := (*list)[i]
+	if f.Hostname != "" && f.Node != first.Node && !slices.Contains(first.alsoOn, f.Hostname) {
+		first.alsoOn = append(first.alsoOn, f.Hostname)
+	}
+	return first
+}
+
+func (f *finding) repeats(other *finding) bool {
+	isOfMachine := f.Type == condition.TypeNodeUnreachable || f.Type == condition.TypeHardwareFault || f.CanDestroyData()
+	switch {
+	case f.Kind() != other.Kind(), isOfMachine && f.Node != other.Node:
+		return false
+	case f.Type == condition.TypePodNetworkUnavailable, f.Code == condition.CheckNotRun: // each probe sees another part
+		return true
+	}
+	return maps.Equal(f.identifyingArgs(), other.identifyingArgs())
 }
 
 // identifyingArgs omits the arguments that differ between two observers of one fault.
@@ -124,23 +139,21 @@ func (f *finding) identifyingArgs() map[string]string {
 	return args
 }
 
-// linkCauses gives each finding the first cause that its definition or one of [causalRules] names.
-func linkCauses(all []*finding) {
-	link := func(explains func(cause, effect *finding) bool) {
-		for _, cause := range all {
-			for _, effect := range all {
-				isFree := effect.cause == nil && effect != cause.root()
-				if isFree && explains(cause, effect) {
-					effect.cause = cause
-				}
-			}
-		}
+func (f *finding) risk() int {
+	if f.CanDestroyData() {
+		return 1
 	}
-	link(func(cause, effect *finding) bool { return effect.IsCausedBy(cause.Condition) })
-	for _, rule := range causalRules { // first, so that each of two dead nodes keeps its own consequences
-		link(rule.explainsOnNode)
+	return 0
+}
+
+func (f *finding) render(ofFault urgency) condition.Report {
+	r := f.Report
+	if len(f.alsoOn) > 0 {
+		r.Message += " Also affected: " + strings.Join(f.alsoOn, ", ") + "."
 	}
-	for _, rule := range causalRules {
-		link(rule.explainsInSite)
+	if ofFault == interruptsCheck {
+		r.Severity = condition.Pending
+		r.Remedy = condition.Remedy{}
 	}
+	return r
 }

@@ -56,9 +56,8 @@ func TestFaults_GroupConsequencesByRootCause(t *testing.T) {
 			},
 			"NodeUnreachable@b,duration=2m QuorumLost VolumesUnavailable@b ReplacementBlocked@b ClockSkew",
 			[]string{
-				"NodeUnreachable@b CheckNotRun@a ApplicationUnhealthy VIPNotAnswering QuorumLost VolumesUnavailable@b " +
-					"ReplacementBlocked@b",
-				"DiskFailing@c", "VIPInUse@a", "ClockSkew@a",
+				"NodeUnreachable@b CheckNotRun@a ApplicationUnhealthy VIPNotAnswering",
+				"DiskFailing@c", "VIPInUse@a", "ReplacementBlocked@b", "ClockSkew@a", "QuorumLost", "VolumesUnavailable@b",
 			},
 		},
 		"two dead nodes": {
@@ -105,9 +104,9 @@ func TestFaults_GroupConsequencesByRootCause(t *testing.T) {
 			[]string{"AddonUnhealthy ServiceUnreachable@b"},
 		},
 		"the pod network is down": {
-			causes{"pod-network": "ServiceUnreachable@a ServiceUnreachable@b", "application": "ApplicationUnhealthy"},
+			causes{"pod-network": "KubeProxyRulesMissing@a KubeProxyRulesMissing@b", "application": "ApplicationUnhealthy"},
 			"",
-			[]string{"ServiceUnreachable@a ServiceUnreachable@b ApplicationUnhealthy"},
+			[]string{"KubeProxyRulesMissing@a ApplicationUnhealthy"},
 		},
 		"the application is down": {
 			causes{
@@ -130,17 +129,17 @@ func TestFaults_GroupConsequencesByRootCause(t *testing.T) {
 		"a missing result explains no failure": {
 			causes{"kubernetes": "CheckNotRun,check=k", "add-ons": "CheckNotRun,check=a", "virtual-ip": "VIPNotAnswering"},
 			"",
-			[]string{"CheckNotRun CheckNotRun", "VIPNotAnswering"},
+			[]string{"CheckNotRun", "VIPNotAnswering"},
 		},
 		"a trial explains a missing result": {
 			causes{"application": "CheckNotRun,check=a", "pod-network": "CheckNotRun@a,check=p"},
 			"ImageOnTrial",
-			[]string{"ImageOnTrial@a CheckNotRun@a CheckNotRun"},
+			[]string{"ImageOnTrial@a CheckNotRun@a"},
 		},
 		"a missing master is one fault": {
 			causes{"redundancy": "MasterSlotsOpen"},
 			"ControlPlaneDegraded MasterSlotsRequireNodes MasterSlotUnfilled",
-			[]string{"MasterSlotsRequireNodes ControlPlaneDegraded@a MasterSlotUnfilled@a"},
+			[]string{"MasterSlotsRequireNodes MasterSlotsOpen ControlPlaneDegraded@a MasterSlotUnfilled@a"},
 		},
 		"only duplicates are dropped": {
 			causes{"redundancy": "MasterSlotsOpen"},
@@ -162,12 +161,12 @@ func TestFaults_GroupConsequencesByRootCause(t *testing.T) {
 	}
 }
 
-func TestFaults_KeepOnlyRemediesThatAddSomething(t *testing.T) {
+func TestFaults_GiveConsequencesNoRemedy(t *testing.T) {
 	s := statusOf(t, causes{"nodes": "NodeUnreachable@b"}, "WorkloadsFailedOver@b VIPNotAnswering VolumesUnavailable@b")
 	consequences := s.Faults()[0].Consequences
 	require.Empty(t, consequences[0].Remedy)
 	require.Empty(t, consequences[1].Remedy)
-	require.NotEmpty(t, consequences[2].Remedy)
+	require.True(t, s.Faults()[1].CanDestroyData(), "only an admin can give up volumes")
 
 	s = statusOf(t, causes{"ledger": "QuorumLost"}, "LinkDown")
 	require.Empty(t, s.Faults()[0].Consequences, "an unplugged node must not advise a recovery")
@@ -177,6 +176,8 @@ func TestFaults_PutFailedChecksBeforeInterruptedOnes(t *testing.T) {
 	s := statusOf(t, causes{"nodes": "NodeUnreachable@b", "hardware": "DiskFailing@a"}, "")
 	s.Health.Checks[0].State = api.CheckInterrupted
 	require.Equal(t, api.CheckHardware, s.Faults()[0].Check)
+	require.Equal(t, condition.Pending, s.Faults()[1].Severity)
+	require.Empty(t, s.Faults()[1].Remedy)
 }
 
 func TestFaults_ShowEachCauseOnce(t *testing.T) {
@@ -197,12 +198,92 @@ func TestFaults_ShowEachCauseOnce(t *testing.T) {
 		for _, f := range s.Faults() {
 			for _, r := range append(f.Consequences, f.Report) {
 				shown[r.Args["n"]]++
+				if r.Type == condition.TypePodNetworkUnavailable || r.Code == condition.CheckNotRun {
+					shown[string(r.Code)]++ // stands for all with its code
+				}
 			}
 		}
 		for _, c := range all {
 			count := shown[c.Args["n"]]
-			isReplacedByCause := count == 0 && slices.ContainsFunc(all, c.IsCausedBy)
+			isReplacedByCause := count == 0 && (slices.ContainsFunc(all, c.IsHiddenBy) || shown[string(c.Code)] > 0)
 			require.True(t, count == 1 || isReplacedByCause, "%s is shown %d times", c.Code, count)
 		}
 	})
+}
+
+func TestFaults_FindOneTrueCause(t *testing.T) {
+	for name, c := range map[string]struct {
+		failed     causes
+		conditions string
+		want       condition.Code
+	}{
+		"the nat table is flushed": {
+			causes{"application": "ServiceNotForwarded ServiceUnreachable@a", "pod-network": "KubeProxyRulesMissing@a"},
+			"", condition.KubeProxyRulesMissing,
+		},
+		"forwarding is off": {
+			causes{"application": "PodsFailRequests ServiceUnreachable@a", "pod-network": "PodNetworkUnreachable@a IPForwardingDisabled@b"},
+			"", condition.IPForwardingDisabled,
+		},
+		"large packets are lost": {
+			causes{"application": "ServiceNotForwarded PodsFailRequests", "virtual-ip": "VIPNotAnswering"},
+			"PathMTUTooLow", condition.PathMTUTooLow,
+		},
+		"the virtual IP is shared": {
+			causes{"application": "ServiceNotForwarded", "virtual-ip": "VIPShared@a VIPShared@b"},
+			"", condition.VIPShared,
+		},
+		"the virtual IP is taken": {
+			causes{"application": "ServiceFailing", "virtual-ip": "VIPNotAnswering VIPInUse@a"},
+			"", condition.VIPInUse,
+		},
+		"a certificate has expired": {
+			causes{"application": "ServiceCertificateInvalid@a ServiceCertificateInvalid@b"},
+			"", condition.ServiceCertificateInvalid,
+		},
+		"a webhook is dead": {
+			causes{"application": "ApplicationUnhealthy PodsFailRequests ServiceUnreachable@a"},
+			"PodAdmissionFailed", condition.PodAdmissionFailed,
+		},
+		"a pod crashes": {
+			causes{"application": "PodsFailRequests ServiceUnreachable@a ServiceWithoutPods ApplicationUnhealthy"},
+			"", condition.ApplicationUnhealthy,
+		},
+		"etcd is full": {
+			causes{"application": "CheckNotRun", "nodes": "KubernetesWriteFailed@a EtcdFull@a EtcdFull@b"},
+			"EtcdFull", condition.EtcdFull,
+		},
+		"one replica is bad": {
+			causes{"application": "ServiceFailing PodsFailRequests@a PodsFailRequests@b"},
+			"", condition.PodsFailRequests,
+		},
+		"DNS is silent": {
+			causes{"application": "PodsFailRequests", "pod-network": "ClusterDNSUnresponsive@a ClusterDNSUnresponsive@b"},
+			"", condition.ClusterDNSUnresponsive,
+		},
+		"VXLAN is dropped": {
+			causes{
+				"application": "PodsFailRequests ServiceUnreachable@a",
+				"pod-network": "PodNetworkUnreachable@a,name=b PodNetworkUnreachable@b,name=a",
+			},
+			"", condition.PodNetworkUnreachable,
+		},
+		"a NetworkPolicy denies all": {
+			causes{"application": "PodsFailRequests ServiceUnreachable@a ServiceUnreachable@b", "virtual-ip": "ClientsDropped@a"},
+			"", condition.ServiceUnreachable,
+		},
+		"a volume fills the disk": {
+			causes{"application": "PodsFailRequests", "disks": "DiskFilling@a"},
+			"KubeNodePressure", condition.DiskFilling,
+		},
+		"a firewall drops clients": {
+			causes{"application": "ServiceNotForwarded", "virtual-ip": "ClientsDropped@a"},
+			"", condition.ClientsDropped,
+		},
+	} {
+		faults := statusOf(t, c.failed, c.conditions).Faults()
+		require.Len(t, faults, 1, name)
+		require.Equal(t, c.want, faults[0].Code, name)
+		require.NotEmpty(t, faults[0].Remedy.Text, name)
+	}
 }

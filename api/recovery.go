@@ -1,7 +1,5 @@
 package api
 
-import "fmt"
-
 // Recovery identifies a generation of a site's ledger and the node that started it.
 type Recovery struct {
 	Site string `json:"site"`
@@ -25,9 +23,3 @@ type FollowRequest struct {
 }
 
 func (r FollowRequest) auditTarget() string { return r.Node }
-
-// SSHConfirmCommand returns the shell command that confirms the recovery on a node. statement is the text to sign.
-func SSHConfirmCommand(statement, hostname string) string {
-	return fmt.Sprintf("echo '%s' | ssh-keygen -Y sign -n muster-recovery -f ~/.ssh/id_ed25519 | "+
-		"ssh %s sudo muster site confirm --signature -", statement, hostname)
-}

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/miekg/dns"
@@ -139,20 +140,59 @@ func diagnoseDNS(
 	case len(pods) == 0:
 		return condition.ClusterDNSNotReady.New("service", "kube-system/kube-dns"), true
 	}
-	for _, pod := range pods[:min(len(pods), maxProbedPods)] {
-		switch err := queryDNS(ctx, pod.Address); {
-		case errors.Is(err, unix.ECONNREFUSED):
+	var silent, answering, unreachable []string
+	isDNSAtFault := false
+	pods = pods[:min(len(pods), maxProbedPods)]
+	for i, probe := range probeReplicas(ctx, pods) {
+		switch pod := pods[i]; {
+		case errors.Is(probe.query, unix.ECONNREFUSED):
 			return condition.Condition{}, true // a NetworkPolicy admits only pods
-		case err != nil && pod.Node == name:
-			return condition.ClusterDNSUnresponsive.New("server", server.Addr()), true
-		case err != nil:
-			return condition.PodNetworkUnreachable.New("name", pod.Node, "unit", shortUnitName(role)), true
+		case probe.query == nil:
+			answering = append(answering, pod.Pod)
+		default:
+			silent = append(silent, pod.Pod)
+			unreachable = append(unreachable, pod.Node)
+			isDNSAtFault = isDNSAtFault || pod.Node == name || probe.acceptsTCP // flannel is not involved, or works
 		}
 	}
-	if queryDNS(ctx, server) == nil {
+	if len(answering) == 0 {
+		answering = []string{"none"}
+	}
+	switch {
+	case isDNSAtFault:
+		return condition.ClusterDNSUnresponsive.New("silent", silent, "answering", answering), true
+	case len(silent) > 0:
+		return condition.PodNetworkUnreachable.New(
+			"name", unreachable[0], "unit", shortUnitName(role), "silent", silent, "answering", answering), true
+	case queryDNS(ctx, server) == nil:
 		return condition.Condition{}, true
 	}
-	return condition.KubeProxyRulesMissing.New("unit", shortUnitName(role)), true
+	return condition.KubeProxyRulesMissing.New(), true
+}
+
+// replicaProbe is how a DNS pod responded.
+type replicaProbe struct {
+	query      error
+	acceptsTCP bool
+}
+
+// probeReplicas asks all pods at once, so that silent ones do not add up to the check's timeout.
+func probeReplicas(ctx context.Context, pods []Endpoint) []replicaProbe {
+	probes := make([]replicaProbe, len(pods))
+	dialCtx, cancel := context.WithTimeout(ctx, 2*dnsTimeout)
+	defer cancel()
+	var probing sync.WaitGroup
+	for i, pod := range pods {
+		probing.Go(func() { probes[i].query = queryDNS(ctx, pod.Address) })
+		probing.Go(func() {
+			if conn, err := netprobe.Host.Dial(dialCtx, "tcp", pod.Address); err == nil {
+				probes[i].acceptsTCP = true
+				_ = conn.Close() // nothing was sent
+			}
+		})
+	}
+	probing.Wait()
+	return probes
 }
 
 // readProcInt returns the integer in a /proc file, or -1 if it cannot be read.

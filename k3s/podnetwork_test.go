@@ -87,6 +87,11 @@ func TestDiagnoseDNS_IdentifiesCause(t *testing.T) {
 	refuses := netip.MustParseAddrPort(closed.LocalAddr().String())
 	require.NoError(t, closed.Close())
 	server := netip.MustParseAddr("127.0.0.77") // unused address
+	hung := startDNSServer(t, 1)
+	listener, err := net.Listen("tcp", hung.String())
+	require.NoError(t, err)
+	defer listener.Close()
+	unresponsive := condition.ClusterDNSUnresponsive.New("silent", "127.0.0.1", "answering", "none")
 	local := strings.Replace(slice(silent, true), "kiosk-2", "kiosk-1", 1)
 	for name, c := range map[string]struct {
 		service, slices string
@@ -96,12 +101,14 @@ func TestDiagnoseDNS_IdentifiesCause(t *testing.T) {
 		"CoreDNS does not run": {
 			service, slice(answers, false), condition.ClusterDNSNotReady.New("service", "kube-system/kube-dns"),
 		},
-		"Services lead nowhere": {service, slice(answers, true), condition.KubeProxyRulesMissing.New("unit", "k3s-agent")},
+		"Services lead nowhere": {service, slice(answers, true), condition.KubeProxyRulesMissing.New()},
 		"other pods are not there": {
-			service, slice(silent, true), condition.PodNetworkUnreachable.New("name", "kiosk-2", "unit", "k3s-agent"),
+			service, slice(silent, true),
+			condition.PodNetworkUnreachable.New("name", "kiosk-2", "unit", "k3s-agent", "silent", "127.0.0.1", "answering", "none"),
 		},
-		"the pod here is silent": {service, local, condition.ClusterDNSUnresponsive.New("server", server)},
-		"only pods may connect":  {service: service, slices: slice(refuses, true)},
+		"the pod here is silent":   {service, local, unresponsive},
+		"a silent pod accepts TCP": {service, slice(hung, true), unresponsive},
+		"only pods may connect":    {service: service, slices: slice(refuses, true)},
 		"nonsense": {
 			"[", "", condition.ClusterDNSUnreachable.New("server", server, "error",
 				"read /api/v1/namespaces/kube-system/services?fieldSelector=metadata.name%3Dkube-dns: unexpected end of JSON input"),

@@ -217,20 +217,18 @@ func (v siteView) quorumConditions() condition.List {
 	if !overlaps && v.isCutOff(voters) { // the masters may be fine, so do not suggest a recovery
 		return condition.LedgerUnreachable.New("masters", condition.IDs(v.state.Masters())).List()
 	}
-	all := condition.QuorumLost.New(
-		"required", required, "total", len(voters), "missing", missing, "nodes", condition.IDs(down)).List()
-	if overlaps { // the masters may be intact, so recovery is not advised
-		all = append(all, condition.QuorumLostInOverlap.New(
-			"nodes", condition.IDs(down), "network", lan, "range", v.state.Policy.Range))
-	}
+	lost := condition.QuorumLost.New("required", required, "total", len(voters), "missing", missing, "nodes", condition.IDs(down))
 	isHalfOfPair := len(voters) == 2 && len(down) == 1
-	if t := v.state.Tiebreaker; isHalfOfPair && t.IsAssigned() {
-		all = append(all, condition.QuorumLostWithWitness.New("nodes", condition.IDs(down), "witness", t.WitnessAddress()))
+	switch t := v.state.Tiebreaker; {
+	case overlaps: // the masters may be intact, so recovery is not advised
+		lost = condition.QuorumLostInOverlap.New("nodes", condition.IDs(down), "network", lan, "range", v.state.Policy.Range)
+	case isHalfOfPair && t.IsAssigned():
+		lost = condition.QuorumLostWithWitness.New("nodes", condition.IDs(down), "witness", t.WitnessAddress())
 	}
 	// QuorumLost suppresses EtcdQuorumLost, which in turn suppresses the failures of the API servers.
-	all = append(all, v.etcdCondition().List()...)
+	all := append(lost.List(), v.etcdCondition().List()...)
 	hadDatastore := site.NeedsDatastoreBackup(v.state, v.health) && v.state.CAHash() != ""
-	if len(down) == len(voters) && hadDatastore {
+	if len(down) == len(voters) && hadDatastore && !overlaps {
 		all = append(all, condition.DatastoreUnreachable.New())
 	}
 	return append(all, v.describeUnreachable(down)...)

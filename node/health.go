@@ -22,7 +22,7 @@ func (m *siteMember) healthControllers() []controller.Controller {
 	cluster := &helm.Client{Kubeconfig: k3s.KubeconfigPath(k3s.Server)}
 	m.health = &checks.Monitor{
 		Env: m.env(), Site: m.watch, Wake: &a.loop.Peers, Generation: m.ledger.Site().Generation,
-		K3s: a.distro, Cluster: cluster, Application: m.application, Configuration: m.commands(),
+		K3s: a.distro, Cluster: cluster, Application: m.application, Configuration: m.commands(), Controllers: a.loop,
 		Probers:   map[api.CheckName]*checks.Prober{api.CheckDisks: a.diskProber},
 		Addons:    checks.NewProber(api.CheckAddons, checks.Addons{K3s: a.distro, Cluster: cluster}),
 		Workloads: &checks.Workloads{Cluster: cluster},

@@ -5,7 +5,7 @@
 // cause, is raised in several places, is meant to be stored, or if other code reads it. Only a definition makes an error
 // or a remedy, so a peer can write neither.
 //
-// [List.RootCauses] applies the definitions for the API: it drops conditions that are only consequences of others, and
+// [List.RootCauses] applies the definitions for the API: it drops conditions that only repeat others, and
 // renders the rest.
 //
 // As in Kubernetes, users see a type and a reason. The [Type] is one of a short, stable list. The reason is the code,

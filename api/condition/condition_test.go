@@ -32,7 +32,7 @@ func withDefinitions(t *testing.T, all ...Definition) {
 func TestReport_RendersArgumentsAndHostnames(t *testing.T) {
 	withDefinitions(t, Definition{
 		Code: "Down", Type: TypeNodeUnreachable, Severity: Error,
-		Message: "Down for {time}: {error}.", Remedy: "Start {@peers}.",
+		Message: "Down for {time}: {error}.", Remedy: Advise("Start {@peers}."),
 	})
 	c := Code("Down").New("time", 15*time.Minute, "error", errors.New("{time}"), "peers", []string{"a", "b"}).About("c")
 	r := c.Report(strings.ToUpper)
@@ -114,12 +114,7 @@ func TestInline_GivesPeerNoErrorRemedyOrCommand(t *testing.T) {
 }
 
 func TestReport_SuppressesConsequences(t *testing.T) {
-	withDefinitions(t,
-		Definition{Code: "Site", Severity: Error, SiteWide: true},
-		Definition{Code: "Local", Severity: Error},
-		Definition{Code: "Effect", Severity: Pending, Causes: []Code{"Site", "Local"}},
-	)
-	siteWide, local, effect := Condition{Code: "Site"}, Condition{Code: "Local"}, Condition{Code: "Effect"}
+	siteWide, local, effect := Condition{Code: QuorumLost}, Condition{Code: LedgerVoteMissing}, Condition{Code: DecisionPending}
 	for name, c := range map[string]struct{ in, want List }{
 		"no cause":               {List{effect}, List{effect}},
 		"cause on the same node": {List{effect, local}, List{local}},
@@ -167,7 +162,7 @@ func TestLinkDown_HidesAdviceToRecover(t *testing.T) {
 		// RecoveryBlocked is about a recovery that a user has started, and DataCorrupt about this node's own disk.
 		isAboutLoss := d.Type != TypeRecoveryBlocked && d.Type != TypeDataCorrupt
 		if isAboutLoss && strings.Contains(d.Remedy.Text, "muster site recover") {
-			assert.Contains(t, d.Causes, LinkDown, d.Code)
+			assert.True(t, d.NeedsLink, d.Code)
 		}
 	}
 	all := List{QuorumLost.New(), NodeUnreachable.New().About("m2"), ControllerLacksQuorum.New(), LinkDown.New()}
@@ -205,11 +200,24 @@ func FuzzBounded(f *testing.F) {
 	})
 }
 
-// reaches reports whether target is among the direct or indirect causes of code.
-func reaches(code, target Code, depth int) bool {
-	return depth > len(definitions) || slices.ContainsFunc(definitions[code].Causes, func(cause Code) bool {
-		return cause == target || reaches(cause, target, depth+1)
-	})
+func TestLayers_HaveNoCycles(t *testing.T) {
+	var order []Code
+	for _, l := range layers {
+		order = append(order, l.faults...)
+	}
+	for i, code := range order {
+		for _, earlier := range order[:i+1] {
+			assert.False(t, code.New().Explains(earlier.New()) || earlier.New().IsHiddenBy(code.New()), "%s, %s", code, earlier)
+		}
+	}
+}
+
+func TestLayers_LeaveDecisionsAboutDataToTheAdmin(t *testing.T) {
+	for _, l := range layers {
+		for _, code := range slices.Concat(l.onNode, l.inSite) {
+			assert.False(t, definitions[code].Remedy.CanDestroyData(), "%s would lose its remedy", code)
+		}
+	}
 }
 
 func TestDefinitions_AreWellFormed(t *testing.T) {
@@ -218,10 +226,6 @@ func TestDefinitions_AreWellFormed(t *testing.T) {
 		assert.Contains(t, []Severity{Error, Warning, Pending}, d.Severity, d.Code)
 		assert.Regexp(t, `^[A-Z{`+"`"+`a-z].*[.}]$`, d.Message, d.Code)
 		assert.LessOrEqual(t, len(d.ArgNames()), maxArgs, d.Code)
-		assert.False(t, reaches(d.Code, d.Code, 0), "%s is in a cycle of causes, which would hide all of them", d.Code)
-		for _, cause := range d.Causes {
-			assert.Equal(t, Error, cause.Severity(), "%s hides %s, so the node would look healthy", cause, d.Code)
-		}
 	}
 }
 

@@ -31,6 +31,6 @@ var (
 	FeatureLevelBlocked = define(Definition{
 		Code: "FeatureLevelBlocked", Type: TypeNodeUnreachable, Severity: Warning,
 		Message: "New features of this version of Muster are disabled until the node, which is offline, is upgraded.",
-		Remedy:  Advise("If it is permanently lost, run %s.", removeNode),
+		Remedy:  Advise("Bring the node back. If it is permanently lost, run %s.", removeNode),
 	})
 )

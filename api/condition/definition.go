@@ -36,8 +36,8 @@ type Definition struct {
 	// NodeLocal marks an error that affects only the node that it is about. Other nodes report it as a warning, so that
 	// a worker cannot make the coordinator unhealthy with its configuration or its facts.
 	NodeLocal bool
-	// Causes are the codes of which this one is only a consequence. It is suppressed while one of them is present.
-	Causes []Code
+	// NeedsLink marks a conclusion from the silence of the network. A node whose own link is down does not report it.
+	NeedsLink bool
 }
 
 var (

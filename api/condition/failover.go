@@ -9,20 +9,18 @@ var (
 		Remedy: Advise("Check its power and its network."),
 	})
 	FailoverSuspended = define(Definition{
-		Code: "FailoverSuspended", Type: TypeWorkloadFailover, Severity: Warning, SiteWide: true,
+		Code: "FailoverSuspended", Type: TypeWorkloadFailover, Severity: Warning, SiteWide: true, NeedsLink: true,
 		Message: "{count} nodes became unreachable at about the same time, and {remaining} remain. The network may " +
 			"be at fault, so their pods are left to Kubernetes's own timeouts.",
 		Remedy: Advise("Check the network and the power. %s shows which nodes are offline.", OnSite.Run("muster nodes")),
-		Causes: []Code{LinkDown},
 	})
 	StatefulPodsStranded = define(Definition{
-		Code: "StatefulPodsStranded", Type: TypeWorkloadFailover, Severity: Warning,
+		Code: "StatefulPodsStranded", Type: TypeWorkloadFailover, Severity: Warning, NeedsLink: true,
 		Message: "Stateful pods stay on the unreachable node, because they may still be running there: {pods} " +
 			"({count} in total).",
 		Remedy: Advise("Bring the node back. A pod with a local volume, which is K3s's default, can run nowhere else. To "+
 			"move pods with replicated or network volumes, power the node off and run %s.",
 			OnMaster.Run("muster node out-of-service {name}")),
-		Causes: []Code{LinkDown},
 	})
 	NodeOutOfService = define(Definition{
 		Code: "NodeOutOfService", Type: TypeWorkloadFailover, Severity: Warning,
@@ -30,18 +28,16 @@ var (
 		Remedy:  Advise("Power it on. If it will not return, run %s.", OnMaster.Run("muster node remove {name}")),
 	})
 	VolumesUnavailable = define(Definition{
-		Code: "VolumesUnavailable", Type: TypeWorkloadFailover, Severity: Warning,
+		Code: "VolumesUnavailable", Type: TypeWorkloadFailover, Severity: Warning, NeedsLink: true,
 		Message: "The node is offline, and no other node can use its local volumes: {claims} ({count} in total).",
 		Remedy: Advise("Bring the node back. If it is permanently lost, run %s, which gives up their data.",
 			OnMaster.Run("muster node remove {@node}")),
-		Causes: []Code{LinkDown},
 	})
 	VolumesUnknown = define(Definition{
-		Code: "VolumesUnknown", Type: TypeWorkloadFailover, Severity: Warning,
+		Code: "VolumesUnknown", Type: TypeWorkloadFailover, Severity: Warning, NeedsLink: true,
 		Message: "The node is offline and has local volumes, but Kubernetes cannot be asked which: {error}.",
 		Remedy: Advise("Bring the node back, or run %s on a master whose API server is ready.",
 			OnNode.Run("muster why").at(chosenNode)),
-		Causes: []Code{LinkDown},
 	})
 	VolumesLost = define(Definition{
 		Code: "VolumesLost", Type: TypeWorkloadFailover, Severity: Warning,

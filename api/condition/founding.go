@@ -57,11 +57,10 @@ var (
 // Conditions of a site bootstrap in progress.
 var (
 	NoPeers = define(Definition{
-		Code: "NoPeers", Type: TypeSiteForming, Severity: Pending,
+		Code: "NoPeers", Type: TypeSiteForming, Severity: Pending, NeedsLink: true,
 		Message: "No other node with this token and network_id \"{network_id}\" responds (mDNS: {mdns}, DHT: {dht}, " +
 			"bootstrap addresses: {bootstrap}).",
 		Remedy: Advise("Check that the nodes have the same token, and share a LAN or a reachable p2p.bootstrap address."),
-		Causes: []Code{TokenReplaced, RevokedByPeer, LANNotFound, DHCPFallbackFailed, LinkDown},
 	})
 	FoundingProposalInvalid = define(Definition{
 		Code: "FoundingProposalInvalid", Type: TypeSiteForming, Severity: Error,
@@ -113,7 +112,6 @@ var (
 		Message: "{@peer} reports that this node was revoked.",
 		Remedy: Advise("Run %s to see why. To use the machine again, wipe its state directory and give it the site's new "+
 			"token.", OnMaster.Run("muster site ledger revoked/")),
-		Causes: []Code{NodeRevoked},
 	})
 	TokenReplaced = define(Definition{
 		Code: "TokenReplaced", Type: TypeMembershipLost, Severity: Error,

@@ -24,7 +24,7 @@ var (
 		Code: "DiskFilling", Type: TypeResourcePressure, Severity: Warning,
 		Message: "The disk of {path} has {percent}% of its {resource} left, and pods are evicted at 5%. " +
 			"Its largest volume: {volume}.",
-		Remedy: Advise("Delete data that the application no longer needs, or use a larger disk."),
+		Remedy: Advise("Move data off the disk, or use a larger one. Otherwise delete data that the application no longer needs."),
 	})
 	DiskFailing = define(Definition{
 		Code: "DiskFailing", Type: TypeHardwareFault, Severity: Warning,
@@ -32,7 +32,7 @@ var (
 		Remedy:  Advise("Check the site's backups, and replace the disk or the machine."),
 	})
 	LedgerNotConfirmed = define(Definition{
-		Code: "LedgerNotConfirmed", Type: TypeLedgerUnavailable, Severity: Error, Causes: ledgerOutage,
+		Code: "LedgerNotConfirmed", Type: TypeLedgerUnavailable, Severity: Error,
 		Message: "No quorum confirms the node's copy of the ledger: {error}.",
 	})
 	LedgerDiverged = define(Definition{
@@ -66,7 +66,8 @@ var (
 	ServiceUnreachable = define(Definition{
 		Code: "ServiceUnreachable", Type: TypePodNetworkUnavailable, Severity: Error,
 		Message: "Pods on the node do not reach {service}: {error}.",
-		Remedy:  Advise("Check %s, and the node's firewall.", Anywhere.Run("kubectl get endpointslices,networkpolicies -A")),
+		Remedy: Advise("The likely cause is a NetworkPolicy: run %s. If none applies, check the node's firewall.",
+			Anywhere.Run("kubectl get networkpolicies -A")),
 	})
 	ServiceFailing = define(Definition{
 		Code: "ServiceFailing", Type: TypeApplicationDegraded, Severity: Error, SiteWide: true,
@@ -115,6 +116,13 @@ var (
 		Message: "The virtual IP does not serve {service}: {error}.",
 		Remedy: Advise("Check %s, and the firewall and routes of the address's master.",
 			Anywhere.Run("kubectl get services,endpointslices -A")),
+	})
+	ClientsDropped = define(Definition{
+		Code: "ClientsDropped", Type: TypeVIPUnavailable, Severity: Error,
+		Message: "The node holds the virtual IP, and its firewall or routes drop the clients of {service}: " +
+			"requests from {client} reach the node, but no answer leaves it.",
+		Remedy: Advise("Look for a rule that drops them with %s, and check the way back with %s.",
+			InShell.Run("iptables-save"), InShell.Run("ip route get {client}")),
 	})
 	ApplicationNotInstalled = define(Definition{
 		Code: "ApplicationNotInstalled", Type: TypeApplicationDegraded, Severity: Error, SiteWide: true,

@@ -13,7 +13,7 @@ var (
 	ApplicationAwaitsNode = define(Definition{
 		Code: "ApplicationAwaitsNode", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The assessment of {version} waits for {@node}, which is offline or restarting.",
-		Remedy:  Advise("If the node is lost, run %s.", removeNode),
+		Remedy:  Advise("Bring the node back. If it is lost, run %s.", removeNode),
 	})
 	ApplicationAwaitsSpace = define(Definition{
 		Code: "ApplicationAwaitsSpace", Type: TypeApplicationDegraded, Severity: Warning,

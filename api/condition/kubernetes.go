@@ -6,27 +6,24 @@ var (
 		Code: "EtcdFull", Type: TypeDatastoreUnavailable, Severity: Error, SiteWide: true,
 		Message: "Kubernetes accepts no writes because etcd has reached its size limit. " +
 			"The masters compact and defragment it every two minutes.",
-		Remedy: Advise("If it fills up again, delete unused objects, or add `--etcd-arg=quota-backend-bytes=8589934592` to " +
-			"k3s.args on all masters."),
+		Remedy: Advise("If it fills up again, add `--etcd-arg=quota-backend-bytes=8589934592` to k3s.args on all masters, " +
+			"or delete unused objects."),
 	})
 	EtcdQuorumLost = define(Definition{
-		Code: "EtcdQuorumLost", Type: TypeDatastoreUnavailable, Severity: Error, SiteWide: true,
-		Causes: []Code{QuorumLost, EtcdFull, LinkDown},
+		Code: "EtcdQuorumLost", Type: TypeDatastoreUnavailable, Severity: Error, SiteWide: true, NeedsLink: true,
 		Message: "Kubernetes accepts no writes because etcd has lost quorum. " +
 			"It needs {needed} of its {total} members, and K3s is not running on {@nodes}.",
 		Remedy: Advise("Run %s on {@nodes}.", OnNode.Run("muster why").at("{@nodes}")),
 	})
 )
 
-// etcdOutage lists the conditions that make API servers fail on every node.
-var etcdOutage = []Code{EtcdFull, EtcdQuorumLost}
-
 // Reasons why the agent does not start K3s.
 var (
 	NodeRemoved = define(Definition{
 		Code: "NodeRemoved", Type: TypeMembershipLost, Severity: Error,
 		Message: "The node was removed from the site and runs none of its services.",
-		Remedy:  Advise("Run %s on it to rejoin as a new node.", OnNode.Run("muster os reset").at(subjectNode)),
+		Remedy: Advise("Copy the volumes that you need. Then run %s on it, which erases them, to rejoin as a new node.",
+			OnNode.Run("muster os reset").at(subjectNode)),
 	})
 	K3sNotStarted = define(Definition{
 		Code: "K3sNotStarted", Type: TypeNodeStarting, Severity: Pending,
@@ -40,12 +37,10 @@ var (
 		Code: "K3sTokenPending", Type: TypeNodeStarting, Severity: Pending,
 		Message: "Waiting for the coordinator ({@coordinator}) to share the encrypted K3s {token} token with this " +
 			"node.",
-		Causes: ledgerOutage,
 	})
 	APIServerPending = define(Definition{
-		Code: "APIServerPending", Type: TypeNodeStarting, Severity: Pending,
+		Code: "APIServerPending", Type: TypeNodeStarting, Severity: Pending, NeedsLink: true,
 		Message: "Waiting for the API server of a master ({@masters}), so that this node can join the cluster.",
-		Causes:  []Code{LinkDown},
 	})
 	MasterAddressChanged = define(Definition{
 		Code: "MasterAddressChanged", Type: TypeControlPlaneDegraded, Severity: Error,
@@ -117,10 +112,9 @@ var (
 			"p2p.masters: 2, the tiebreaker is replaced automatically once both masters are online.",
 	})
 	EtcdBehindOfflineMaster = define(Definition{
-		Code: "EtcdBehindOfflineMaster", Type: TypeDatastoreUnavailable, Severity: Error,
+		Code: "EtcdBehindOfflineMaster", Type: TypeDatastoreUnavailable, Severity: Error, NeedsLink: true,
 		Message: "{@master} accepted Kubernetes writes that were not replicated to this master.",
 		Remedy:  Advise("Power on {@master}. If it is permanently lost, run %s to see what can be recovered.", recoverSite),
-		Causes:  []Code{QuorumLostInOverlap, LinkDown},
 	})
 	WitnessRequired = define(Definition{
 		Code: "WitnessRequired", Type: TypeTiebreakerDegraded, Severity: Error,
@@ -156,7 +150,7 @@ var (
 // Reasons why K3s on a node is not ready.
 var (
 	K3sStatusUnknown = define(Definition{
-		Code: "K3sStatusUnknown", Type: TypeKubernetesNotReady, Severity: Pending, Causes: etcdOutage,
+		Code: "K3sStatusUnknown", Type: TypeKubernetesNotReady, Severity: Pending,
 		Message: "The status of K3s is unknown: {error}.",
 	})
 	K3sNotRunning = define(Definition{
@@ -196,12 +190,11 @@ var (
 		Remedy:  Advise("Restore a snapshot of the site's cluster. Run %s to list them.", OnSite.Run("muster snapshot list")),
 	})
 	APIServerNotReady = define(Definition{
-		Code: "APIServerNotReady", Type: TypeKubernetesNotReady, Severity: Pending, Causes: etcdOutage,
+		Code: "APIServerNotReady", Type: TypeKubernetesNotReady, Severity: Pending,
 		Message: "This node's API server is not ready: {error}.",
 	})
 	APIServerUnreachable = define(Definition{
 		Code: "APIServerUnreachable", Type: TypeKubernetesNotReady, Severity: Pending,
-		Causes:  append([]Code{QuorumLost}, etcdOutage...),
 		Message: "No API server responds to this node: {error}.",
 	})
 	APIServerCertificateExpired = define(Definition{
@@ -217,11 +210,11 @@ var (
 			InShell.Run("date"), InShell.Run("date -s")),
 	})
 	KubeNodeNotRegistered = define(Definition{
-		Code: "KubeNodeNotRegistered", Type: TypeKubernetesNotReady, Severity: Pending, Causes: etcdOutage,
+		Code: "KubeNodeNotRegistered", Type: TypeKubernetesNotReady, Severity: Pending,
 		Message: "Node {name} has not registered with Kubernetes yet.",
 	})
 	KubeNodeNotReported = define(Definition{
-		Code: "KubeNodeNotReported", Type: TypeKubernetesNotReady, Severity: Pending, Causes: etcdOutage,
+		Code: "KubeNodeNotReported", Type: TypeKubernetesNotReady, Severity: Pending,
 		Message: "Node {name} has not reported its status since the machine booted.",
 	})
 	KubeletUnresponsive = define(Definition{
@@ -230,7 +223,7 @@ var (
 		Remedy:  restartK3sRemedy,
 	})
 	KubernetesWriteFailed = define(Definition{
-		Code: "KubernetesWriteFailed", Type: TypeDatastoreUnavailable, Severity: Error, Causes: etcdOutage,
+		Code: "KubernetesWriteFailed", Type: TypeDatastoreUnavailable, Severity: Error,
 		Message: "Kubernetes accepts no writes: {error}.",
 	})
 	AdmissionWebhookFailed = define(Definition{
@@ -240,7 +233,6 @@ var (
 	})
 	DatastoreCorrupt = define(Definition{
 		Code: "DatastoreCorrupt", Type: TypeDataCorrupt, Severity: Error,
-		Causes:  []Code{DatastoreCorruptRejoining, DatastoreCorruptRestorable, DatastoreCorruptNoSnapshot},
 		Message: "K3s cannot start: {error}. Last error from K3s: {exit_error}.",
 	})
 )
@@ -323,12 +315,13 @@ var (
 	})
 	ClusterDNSUnresponsive = define(Definition{
 		Code: "ClusterDNSUnresponsive", Type: TypePodNetworkUnavailable, Severity: Error,
-		Message: "Pods on this node cannot resolve names because {server} does not respond, " +
-			"although its pod runs here. Either a firewall on this node drops its packets, or the pod hangs.",
+		Message: "Pods on this node cannot resolve names reliably. DNS pods that do not answer: {silent}. Those that do: {answering}.",
+		Remedy: Advise("Replace the pods with %s. If that does not help, allow UDP port 53 in the nodes' firewalls.",
+			Anywhere.Run("kubectl delete pods -n kube-system -l k8s-app=kube-dns")),
 	})
 	PodNetworkUnreachable = define(Definition{
 		Code: "PodNetworkUnreachable", Type: TypePodNetworkUnavailable, Severity: Error,
-		Message: "Pods on this node cannot reach pods on {name}.",
+		Message: "Pods on this node cannot reach pods on {name}. DNS pods that do not answer: {silent}. Those that do: {answering}.",
 		Remedy: Advise("Run %s to restore flannel's routes. If that does not help, allow flannel's packets (UDP port 8472) "+
 			"in the firewall.", InShell.Run("systemctl restart {unit}")),
 	})
@@ -336,7 +329,8 @@ var (
 		Code: "KubeProxyRulesMissing", Type: TypePodNetworkUnavailable, Severity: Error,
 		Message: "Pods on this node reach other pods but no Services. " +
 			"The firewall rules of kube-proxy are missing, for example after `iptables -F`.",
-		Remedy: Advise("Run %s to restore them.", InShell.Run("systemctl restart {unit}")),
+		Remedy: Advise("Run %s. A restart of K3s would restore these rules, but not the host ports of pods.",
+			OnNode.Run("muster node reboot --now")),
 	})
 	PodSandboxFailed = define(Definition{
 		Code: "PodSandboxFailed", Type: TypePodsNotStarting, Severity: Error,

@@ -33,11 +33,13 @@ var (
 		Code: "MergeUnverified", Type: TypeMembershipLost, Severity: Error,
 		Message: "Site {site} reports that this site was merged into it. This node cannot verify that, because too " +
 			"few masters that it knows have signed the merge record.",
-		Remedy: Advise("Run %s to rejoin as a new node.", OnNode.Run("muster os reset")),
+		Remedy: Advise("Copy the volumes that you need. Then run %s, which erases them, to rejoin as a new node.",
+			OnNode.Run("muster os reset")),
 	})
 	MergeTargetUnreachable = define(Definition{
 		Code: "MergeTargetUnreachable", Type: TypeSiteMerging, Severity: Pending,
 		Message: "This site has been merged. The node will join site {site} as soon as it discovers one of its nodes.",
-		Remedy:  Advise("To start over as a new node instead, run %s.", OnNode.Run("muster os reset")),
+		Remedy: Advise("Connect it to that site. To start over as a new node instead, run %s, which erases its data.",
+			OnNode.Run("muster os reset")),
 	})
 )

@@ -9,11 +9,10 @@ var (
 		Remedy:  Advise("Check the cable and the switch. The node reconnects by itself when the link returns."),
 	})
 	LANNotFound = define(Definition{
-		Code: "LANNotFound", Type: TypeNetworkDegraded, Severity: Error,
+		Code: "LANNotFound", Type: TypeNetworkDegraded, Severity: Error, NeedsLink: true,
 		Message: "p2p.lan is {lan}, but this machine has no address there, so no other node can reach it. " +
 			"Its addresses are: {addresses}.",
 		Remedy: Advise("Correct p2p.lan, or connect that network."),
-		Causes: []Code{LinkDown},
 	})
 	KubernetesRangeConflict = define(Definition{
 		Code: "KubernetesRangeConflict", Type: TypeAddressConflict, Severity: Warning,
@@ -90,8 +89,8 @@ var vipConflictRemedy = Advise("Give that device another address, or change kube
 var (
 	PathMTUTooLow = define(Definition{
 		Code: "PathMTUTooLow", Type: TypeNetworkDegraded, Severity: Warning,
-		Message: "The path to {@peers} drops packets of {mtu} bytes. The mesh uses smaller packets, which reduces " +
-			"throughput.",
+		Message: "Large packets are lost: the path to {@peers} drops those of {mtu} bytes. The mesh uses smaller ones, " +
+			"but other connections can open and then hang.",
 		Remedy: Advise("Set an MTU of at least {mtu} on every NIC, VLAN, VPN and uplink along the path."),
 	})
 	PathPacketLoss = define(Definition{
@@ -114,7 +113,7 @@ var (
 	WireGuardKeyConflict = define(Definition{
 		Code: "WireGuardKeyConflict", Type: TypeIdentityConflict, Severity: Warning,
 		Message: "{@claimant} claims the WireGuard key of {@owner}, and is excluded from the mesh.",
-		Remedy:  Advise("Wipe the state directory of {@claimant}."),
+		Remedy:  Advise("Shut {@claimant} down. To use it again, wipe its state directory."),
 	})
 	NodeRevoked = define(Definition{
 		Code: "NodeRevoked", Type: TypeMembershipLost, Severity: Error,
@@ -134,11 +133,10 @@ var (
 		Remedy: Advise("Check the switch, and the VLAN and isolation settings of this machine's port."),
 	})
 	VIPWithoutMajority = define(Definition{
-		Code: "VIPWithoutMajority", Type: TypeVIPUnavailable, Severity: Warning, SiteWide: true,
+		Code: "VIPWithoutMajority", Type: TypeVIPUnavailable, Severity: Warning, SiteWide: true, NeedsLink: true,
 		Message: "The virtual IP {address} is down, as far as this node can see. A master holds it only while it " +
 			"reaches a majority of: {voters}.",
 		Remedy: Advise("Check their power and their network. Applications still respond on the nodes' own addresses."),
-		Causes: []Code{LedgerUnreachable, LinkDown},
 	})
 	VIPUnusable = define(Definition{
 		Code: "VIPUnusable", Type: TypeVIPUnavailable, Severity: Warning,

@@ -7,11 +7,11 @@ var (
 		Message: "The {controller} controller failed and will retry: {error}.",
 	})
 	ControllerLacksQuorum = define(Definition{
-		Code: "ControllerLacksQuorum", Type: TypeLedgerUnavailable, Severity: Error, Causes: ledgerOutage,
+		Code: "ControllerLacksQuorum", Type: TypeLedgerUnavailable, Severity: Error,
 		Message: "The {controller} controller cannot write to the ledger and will retry: {error}.",
 	})
 	ControllerLacksSpace = define(Definition{
-		Code: "ControllerLacksSpace", Type: TypeResourcePressure, Severity: Error, Causes: []Code{DiskFull},
+		Code: "ControllerLacksSpace", Type: TypeResourcePressure, Severity: Error,
 		Message: "The {controller} controller ran out of space and will retry: {error}.",
 	})
 	LedgerRecordUnreadable = define(Definition{
@@ -26,7 +26,6 @@ var (
 	StateWriteFailed = define(Definition{
 		Code: "StateWriteFailed", Type: TypeAgentDegraded, Severity: Error,
 		Message: "The state directory cannot be written: {error}.",
-		Causes:  []Code{FilesystemFailed, FilesystemFailedAgain, DiskFailed},
 	})
 	StateRepaired = define(Definition{
 		Code: "StateRepaired", Type: TypeDataCorrupt, Severity: Warning,
@@ -42,7 +41,8 @@ var (
 		Code: "HostnameIgnored", Type: TypeConfigDrift, Severity: Warning,
 		Message: "The hostname {hostname} has no effect. The node keeps the name {name} in the site, in Kubernetes " +
 			"and in DNS.",
-		Remedy: Advise("To join under the new name, run %s, which deletes the node's data.", OnNode.Run("muster os reset")),
+		Remedy: Advise("Set the hostname back. To join under the new name instead, run %s, which deletes the node's data.",
+			OnNode.Run("muster os reset")),
 	})
 	ConfigWarning = define(Definition{
 		Code: "ConfigWarning", Type: TypeConfigInvalid, Severity: Warning,
@@ -86,21 +86,18 @@ func definePhase(code Code, t Type, message string) Code {
 // Conditions of other nodes.
 var (
 	NodeUnreachable = define(Definition{
-		Code: "NodeUnreachable", Type: TypeNodeUnreachable, Severity: Warning,
+		Code: "NodeUnreachable", Type: TypeNodeUnreachable, Severity: Warning, NeedsLink: true,
 		Message: "The node has been unreachable for {duration}.",
 		Remedy:  Advise("Check its power and its network."),
-		Causes:  []Code{LinkDown},
 	})
 	NodeNotSeen = define(Definition{
-		Code: "NodeNotSeen", Type: TypeNodeUnreachable, Severity: Warning,
+		Code: "NodeNotSeen", Type: TypeNodeUnreachable, Severity: Warning, NeedsLink: true,
 		Message: "The node has been unreachable since this agent started.",
 		Remedy:  Advise("Check its power and its network."),
-		Causes:  []Code{LinkDown},
 	})
 	FounderUnreachable = define(Definition{
-		Code: "FounderUnreachable", Type: TypeNodeUnreachable, Severity: Warning,
+		Code: "FounderUnreachable", Type: TypeNodeUnreachable, Severity: Warning, NeedsLink: true,
 		Message: "This initial master has not started in its role yet, and has been unreachable for {duration}.",
 		Remedy:  Advise("Check its power and its network."),
-		Causes:  []Code{LinkDown},
 	})
 )

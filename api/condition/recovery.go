@@ -15,7 +15,9 @@ var (
 		Message: "The recovery on this node is not accepted by {@nodes}, because it has not been confirmed with a " +
 			"trusted key.",
 		Remedy: Advise("Confirm it with an SSH key (%s), or see %s.",
-			Anywhere.Run("{command}"), OnSite.Run("muster site confirm --help")),
+			Anywhere.Run("echo '{statement}' | ssh-keygen -Y sign -n muster-recovery -f ~/.ssh/id_ed25519 | "+
+				"ssh {@node} sudo muster site confirm --signature -"),
+			OnSite.Run("muster site confirm --help")),
 	})
 )
 

@@ -3,6 +3,7 @@ package condition
 import (
 	"cmp"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -67,16 +68,50 @@ func Advise(text string, commands ...Command) Remedy {
 	return Remedy{text, commands}
 }
 
+var destructiveCommand = regexp.MustCompile(
+	`^muster (os (reset|install)|node (remove|revoke)|site (recover|merge)|snapshot restore)\b`)
+
+func (c Command) canDestroyData() bool {
+	return destructiveCommand.MatchString(targetFlags.ReplaceAllString(c.Line, "")) && !strings.HasSuffix(c.Line, "--cancel")
+}
+
+// CanDestroyData reports whether one of the commands can.
+func (r Remedy) CanDestroyData() bool { return slices.ContainsFunc(r.Commands, Command.canDestroyData) }
+
+var (
+	targetFlags  = regexp.MustCompile(` --(site|node) \S+`)
+	shellWord    = regexp.MustCompile(`^[\w/][\w/.:@=+,-]*$`)
+	quotableText = regexp.MustCompile(`^[\w/.:@=+, -]+$`)
+)
+
+// expandLine expands a command that the user will paste. The arguments may come from a peer, so one that a shell would
+// interpret, or that is a flag, is replaced by its name in capitals. Quoting it would not survive ssh.
+func (c Condition) expandLine(line string, names Names) string {
+	return placeholder.ReplaceAllStringFunc(line, func(name string) string {
+		safe := shellWord
+		if strings.Contains(line, "'"+name+"'") {
+			safe = quotableText
+		}
+		if value := c.expand(name, names); safe.MatchString(value) {
+			return value
+		}
+		return strings.ToUpper(strings.Trim(name, "{@}"))
+	})
+}
+
 func (c Condition) expandRemedy(template Remedy, names Names) Remedy {
-	remedy := Remedy{Text: c.expand(template.Text, names)}
+	remedy := Remedy{Text: template.Text}
 	for _, command := range template.Commands {
-		command.Line = c.expand(command.Line, names)
+		written := command.String()
+		command.Line = c.expandLine(command.Line, names)
+		remedy.Text = strings.Replace(remedy.Text, written, command.String(), 1)
 		if command.Node != subjectNode {
 			first, _, _ := strings.Cut(c.expand(command.Node, names), listSeparator)
 			command.Node = cmp.Or(first, chosenNode)
 		}
 		remedy.Commands = append(remedy.Commands, command)
 	}
+	remedy.Text = c.expand(remedy.Text, names)
 	return remedy
 }
 

@@ -1,6 +1,8 @@
 package condition
 
 import (
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -45,4 +47,40 @@ func TestRemedies_DeclareEachCommand(t *testing.T) {
 		}
 		assert.NotRegexp(t, "%s|`(muster|[a-z]+ctl) ", prose, d.Code)
 	}
+}
+
+func TestRemedies_StartWithStepThatKeepsData(t *testing.T) {
+	noAlternative := []Code{
+		DatastoreCorruptRestorable, VolumesLost, // the data is already lost
+		IntactDatastoreElsewhere, DatastoreElsewhere, RecoveryUnconfirmed, // a user has started a recovery
+		NodeRevoked, K3sClusterMismatch, SiteConflictAfterRecovery, RivalGenerationExists, SiteConflictBlocksJoin,
+	}
+	endOfStep := regexp.MustCompile(`\. |, or `)
+	for _, d := range Definitions() {
+		if slices.Contains(noAlternative, d.Code) {
+			continue
+		}
+		first := endOfStep.Split(d.Remedy.Text, 2)
+		for _, c := range d.Remedy.Commands {
+			assert.False(t, c.canDestroyData() && strings.Contains(first[0], c.Line), d.Code)
+		}
+		assert.NotRegexp(t, `(?i)\b(wipe|reset|erase|discard|restore a|delete (data|unused))\b`, first[0], d.Code)
+	}
+}
+
+func TestRemedies_KeepShellTextOutOfCommands(t *testing.T) {
+	for _, value := range []string{"a;evil", "$(evil)", "`evil`", "a\nevil", "a' evil '", "a|evil", "a>evil"} {
+		for _, d := range Definitions() {
+			c := Condition{Code: d.Code, Args: map[string]string{}}
+			for _, name := range d.ArgNames() {
+				c.Args[name] = value
+			}
+			remedy := c.Report(nil).Remedy
+			for _, command := range remedy.Commands {
+				assert.NotContains(t, command.Line, "evil", d.Code)
+				assert.Contains(t, remedy.Text, command.Line, d.Code)
+			}
+		}
+	}
+	assert.Equal(t, "muster node remove NODE", Code("X").New("node", "--yes").expandLine(removeNode.Line, nil))
 }

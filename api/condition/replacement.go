@@ -3,11 +3,10 @@ package condition
 // Conditions of a master that is unreachable.
 var (
 	OnlyMasterLost = define(Definition{
-		Code: "OnlyMasterLost", Type: TypeQuorumLost, Severity: Error,
+		Code: "OnlyMasterLost", Type: TypeQuorumLost, Severity: Error, NeedsLink: true,
 		Message: "The only master is lost, and is not replaced automatically.",
 		Remedy: Advise("Power it on. If it is permanently lost, run %s on the node that stores its backups.",
 			OnNode.Run("muster snapshot restore").at(chosenNode)),
-		Causes: []Code{LinkDown},
 	})
 	RebootedMasterMissing = define(Definition{
 		Code: "RebootedMasterMissing", Type: TypeControlPlaneDegraded, Severity: Pending,
@@ -15,11 +14,10 @@ var (
 		Remedy:  Advise("If it is permanently lost, run %s.", OnSite.Run("muster node replace {@node}")),
 	})
 	ReplacementScheduled = define(Definition{
-		Code: "ReplacementScheduled", Type: TypeControlPlaneDegraded, Severity: Warning,
+		Code: "ReplacementScheduled", Type: TypeControlPlaneDegraded, Severity: Warning, NeedsLink: true,
 		Message: "The master has been unreachable for {duration}. After {timeout} another node is promoted to " +
 			"replace it.",
 		Remedy: Advise("Check its power and its network."),
-		Causes: []Code{LinkDown},
 	})
 	TiebreakerRetiring = define(Definition{
 		Code: "TiebreakerRetiring", Type: TypeRoleChanging, Severity: Pending,
@@ -28,27 +26,23 @@ var (
 		Remedy: Advise("If this lasts, bring the masters and the witness back online."),
 	})
 	ReplacementManual = define(Definition{
-		Code: "ReplacementManual", Type: TypeControlPlaneDegraded, Severity: Warning,
+		Code: "ReplacementManual", Type: TypeControlPlaneDegraded, Severity: Warning, NeedsLink: true,
 		Message: "The master is unreachable. {@successor} would replace it after {timeout}, but p2p.dynamic_roles is " +
 			"false.",
 		Remedy: Advise("Run %s.", OnSite.Run("muster node replace {@node}")),
-		Causes: []Code{LinkDown},
 	})
 	ReplacementDisabled = define(Definition{
-		Code: "ReplacementDisabled", Type: TypeControlPlaneDegraded, Severity: Warning,
+		Code: "ReplacementDisabled", Type: TypeControlPlaneDegraded, Severity: Warning, NeedsLink: true,
 		Message: "The master is unreachable. It would be replaced after {timeout}, but p2p.dynamic_roles is false.",
-		Causes:  []Code{LinkDown},
 	})
 	ReplacementBlocked = define(Definition{
-		Code: "ReplacementBlocked", Type: TypeRoleChangeBlocked, Severity: Warning,
+		Code: "ReplacementBlocked", Type: TypeRoleChangeBlocked, Severity: Warning, NeedsLink: true,
 		Message: "The master is unreachable and cannot be replaced now.",
-		Causes:  []Code{LinkDown},
 	})
 	EtcdPairBroken = define(Definition{
-		Code: "EtcdPairBroken", Type: TypeDatastoreUnavailable, Severity: Error,
+		Code: "EtcdPairBroken", Type: TypeDatastoreUnavailable, Severity: Error, NeedsLink: true,
 		Message: "The master is unreachable. It and {@other} were the only etcd members, so etcd accepts no writes.",
 		Remedy:  Advise("Power it on, or run %s to continue with the other master alone.", removeNode),
-		Causes:  []Code{LinkDown},
 	})
 )
 
@@ -69,11 +63,10 @@ var (
 		Message: "The node is leaving its role ({reason}). A master is removing it from the cluster.",
 	})
 	SurvivorUnreachable = define(Definition{
-		Code: "SurvivorUnreachable", Type: TypeRoleChangeBlocked, Severity: Error,
+		Code: "SurvivorUnreachable", Type: TypeRoleChangeBlocked, Severity: Error, NeedsLink: true,
 		Message: "The node is leaving its role ({reason}), but {@survivor} has the only copy of etcd's data and is " +
 			"unreachable.",
 		Remedy: Advise("Power {@survivor} on."),
-		Causes: []Code{LinkDown},
 	})
 	SuccessorJoining = define(Definition{
 		Code: "SuccessorJoining", Type: TypeRoleChanging, Severity: Pending,
@@ -103,31 +96,27 @@ var (
 		Message: "No online worker can replace the master.",
 	})
 	EtcdQuorumRequired = define(Definition{
-		Code: "EtcdQuorumRequired", Type: TypeRoleChangeBlocked, Severity: Error,
+		Code: "EtcdQuorumRequired", Type: TypeRoleChangeBlocked, Severity: Error, NeedsLink: true,
 		Message: "The etcd cluster has no quorum.",
 		Remedy:  Advise("Bring another master back. If none will return, run %s on a master with intact data.", recoverSite),
-		Causes:  []Code{LinkDown},
 	})
 	EtcdMemberReachable = define(Definition{
 		Code: "EtcdMemberReachable", Type: TypeRoleChangeBlocked, Severity: Pending,
 		Message: "Not all other masters have reported the node's etcd member as unreachable yet.",
 	})
 	LastEtcdCopy = define(Definition{
-		Code: "LastEtcdCopy", Type: TypeRoleChangeBlocked, Severity: Error,
+		Code: "LastEtcdCopy", Type: TypeRoleChangeBlocked, Severity: Error, NeedsLink: true,
 		Message: "No other master's etcd responds, so the node may have the only copy of the data.",
 		Remedy:  Advise("Power it on. If its disk is lost, run %s on another master to see what can be recovered.", recoverSite),
-		Causes:  []Code{LinkDown},
 	})
 	RemovalRequiresQuorum = define(Definition{
-		Code: "RemovalRequiresQuorum", Type: TypeRoleChangeBlocked, Severity: Warning,
+		Code: "RemovalRequiresQuorum", Type: TypeRoleChangeBlocked, Severity: Warning, NeedsLink: true,
 		Message: "{online} of {total} masters are online, which is not a quorum.",
-		Remedy:  Advise("If the others are permanently lost, run %s.", recoverSite),
-		Causes:  []Code{LinkDown},
+		Remedy:  Advise("Bring the other masters back. If they are permanently lost, run %s.", recoverSite),
 	})
 	RemovalLosesQuorum = define(Definition{
-		Code: "RemovalLosesQuorum", Type: TypeRoleChangeBlocked, Severity: Warning,
+		Code: "RemovalLosesQuorum", Type: TypeRoleChangeBlocked, Severity: Warning, NeedsLink: true,
 		Message: "{online} of the {total} other masters are online, which is not a quorum.",
-		Remedy:  Advise("If the others are permanently lost, run %s.", recoverSite),
-		Causes:  []Code{LinkDown},
+		Remedy:  Advise("Bring the other masters back. If they are permanently lost, run %s.", recoverSite),
 	})
 )

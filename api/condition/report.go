@@ -97,7 +97,7 @@ func (c Condition) expand(template string, names Names) string {
 // Reports are rendered conditions.
 type Reports []Report
 
-// RootCauses renders the conditions without duplicates and without those that are only consequences of others. Errors come
+// RootCauses renders the conditions without duplicates and without those that another one hides. Errors come
 // first, then pending conditions, then warnings. The result is never nil, so that it encodes as a JSON array.
 func (l List) RootCauses(names Names) Reports {
 	reports := Reports{}
@@ -107,7 +107,7 @@ func (l List) RootCauses(names Names) Reports {
 				continue
 			}
 			duplicate := slices.ContainsFunc(l[:i], c.Equal)
-			if !duplicate && !slices.ContainsFunc(l, c.IsCausedBy) {
+			if !duplicate && !slices.ContainsFunc(l, c.IsHiddenBy) {
 				reports = append(reports, c.Report(names))
 			}
 		}
@@ -136,12 +136,6 @@ func (rs Reports) Paragraph() string {
 		messages = append(messages, r.String())
 	}
 	return strings.Join(append(messages, remedies...), " ")
-}
-
-// IsCausedBy reports whether the condition is only a consequence of cause; see [Definition.Causes].
-func (c Condition) IsCausedBy(cause Condition) bool {
-	applies := cause.Node == c.Node || definitions[cause.Code].SiteWide
-	return applies && slices.Contains(definitions[c.Code].Causes, cause.Code)
 }
 
 // Find returns the first report with this code.

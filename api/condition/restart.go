@@ -8,10 +8,9 @@ var (
 	RestartQueued = define(Definition{
 		Code: "RestartQueued", Type: TypeRestartPending, Severity: Pending,
 		Message: "Waiting for the coordinator to grant the node a restart lease ({kind}).",
-		Causes:  ledgerOutage,
 	})
 	RestartAwaitsQuorum = define(Definition{
-		Code: "RestartAwaitsQuorum", Type: TypeRestartPending, Severity: Pending, Causes: ledgerOutage,
+		Code: "RestartAwaitsQuorum", Type: TypeRestartPending, Severity: Pending,
 		Message: "The masters cannot grant a restart lease without quorum. K3s keeps running until they can.",
 	})
 	RestartAwaitsTiebreaker = define(Definition{
@@ -57,7 +56,7 @@ var (
 // Reasons why a node does not get a restart lease of any kind.
 var (
 	WaitingForGateCheck = define(Definition{
-		Code: "WaitingForGateCheck", Type: TypeRestartPending, Severity: Pending, Causes: ledgerOutage,
+		Code: "WaitingForGateCheck", Type: TypeRestartPending, Severity: Pending,
 		Message: "Waiting for the coordinator to check upgrade.wait_for.",
 	})
 	WaitingForGate = define(Definition{
@@ -92,7 +91,7 @@ var (
 	WaitingForOfflineNode = define(Definition{
 		Code: "WaitingForOfflineNode", Type: TypeRestartPending, Severity: Pending,
 		Message: "Waiting for {@node} to return from its restart.",
-		Remedy:  Advise("If it is lost, run %s.", removeNode),
+		Remedy:  Advise("Bring the node back. If it is lost, run %s.", removeNode),
 	})
 	ImageFailedOnPeer = define(Definition{
 		Code: "ImageFailedOnPeer", Type: TypeRolloutHalted, Severity: Warning,

@@ -37,7 +37,6 @@ var (
 	DecisionPending = define(Definition{
 		Code: "DecisionPending", Type: TypeNodeStarting, Severity: Pending,
 		Message: "The coordinator has not yet committed a decision about the node: {decisions}.",
-		Causes:  ledgerOutage,
 	})
 )
 
@@ -69,7 +68,8 @@ var (
 		Code: "RoleChangeRequiresReset", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "The node has the role {role} and should have {wanted} ({reason}). A role cannot change while the " +
 			"node holds cluster data.",
-		Remedy: Advise("Run %s on it.", OnNode.Run("muster os reset").at(subjectNode)),
+		Remedy: Advise("Keep the present role, or run %s on it, which erases its data.",
+			OnNode.Run("muster os reset").at(subjectNode)),
 	})
 	MasterSlotUnfilled = define(Definition{
 		Code: "MasterSlotUnfilled", Type: TypeControlPlaneDegraded, Severity: Warning,
@@ -89,7 +89,8 @@ var (
 	PromotionDisabled = define(Definition{
 		Code: "PromotionDisabled", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "{@worker} could be promoted to fill a master vacancy, but p2p.dynamic_roles is false.",
-		Remedy:  Advise("Run %s on that node to promote it.", OnNode.Run("muster os reset").at(subjectNode)),
+		Remedy: Advise("Set p2p.dynamic_roles to true, or run %s on that node, which erases its data.",
+			OnNode.Run("muster os reset").at(subjectNode)),
 	})
 )
 
@@ -104,9 +105,8 @@ var (
 		Message: "The master that initialises the cluster is lost, and no other master is online to take over.",
 	})
 	ControlPlaneDegraded = define(Definition{
-		Code: "ControlPlaneDegraded", Type: TypeControlPlaneDegraded, Severity: Warning,
+		Code: "ControlPlaneDegraded", Type: TypeControlPlaneDegraded, Severity: Warning, NeedsLink: true,
 		Message: "The control plane is degraded: {ready} of {total} masters are Ready.",
-		Causes:  []Code{QuorumLost, LinkDown},
 	})
 	MasterSlotsOpen = define(Definition{
 		Code: "MasterSlotsOpen", Type: TypeControlPlaneDegraded, Severity: Warning,
@@ -121,13 +121,12 @@ var (
 	ReadinessPending = define(Definition{
 		Code: "ReadinessPending", Type: TypeKubernetesNotReady, Severity: Pending,
 		Message: "The node is not Ready in Kubernetes yet.",
-		Causes:  []Code{K3sCrashLooping, K3sStartFailed, EtcdFull, EtcdQuorumLost},
 	})
 	ClusterCAMismatch = define(Definition{
 		Code: "ClusterCAMismatch", Type: TypeDataCorrupt, Severity: Error, NodeLocal: true,
 		Message: "The node runs a Kubernetes cluster whose CA is not the site's.",
-		Remedy:  Advise("Run %s on it.", OnNode.Run("muster os reset").at(subjectNode)),
-		Causes:  []Code{K3sClusterMismatch},
+		Remedy: Advise("Copy the volumes that you need. Then run %s on it, which erases them.",
+			OnNode.Run("muster os reset").at(subjectNode)),
 	})
 	ClusterRestoring = define(Definition{
 		Code: "ClusterRestoring", Type: TypeRecovering, Severity: Pending,
@@ -151,7 +150,6 @@ var (
 	EpochPending = define(Definition{
 		Code: "EpochPending", Type: TypeSiteForming, Severity: Pending,
 		Message: "No master has been chosen to initialise the cluster yet.",
-		Causes:  ledgerOutage,
 	})
 	WipeAfterRemoval = define(Definition{
 		Code: "WipeAfterRemoval", Type: TypeMembershipLost, Severity: Pending,

@@ -80,7 +80,7 @@ func TestLongSilentFaults_AreReportedAndClearAfterRepair(t *testing.T) {
 		{
 			"the firewall was flushed", runStep(one, "iptables", "-t", "nat", "-F"),
 			runStep(one, "systemctl", "restart", "k3s-agent"), one,
-			condition.KubeProxyRulesMissing, "k3s-agent",
+			condition.KubeProxyRulesMissing, "",
 		},
 		{
 			"the kernel forwards nothing", runStep(two, "sysctl", "-w", "net.ipv4.ip_forward=0"),

@@ -2,7 +2,6 @@ package checks
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -90,8 +89,7 @@ func (m *clientMonitor) assess(seen []iface.Handshake, ports []netprobe.Port, no
 			}
 		}
 		if requests.areFailing(now) {
-			reason := fmt.Sprintf("requests from %s reach the node, but no answer leaves it", requests.lastClient())
-			causes = append(causes, condition.VIPNotAnswering.New("service", services[number], "error", reason))
+			causes = append(causes, condition.ClientsDropped.New("service", services[number], "client", requests.lastClient()))
 		}
 	}
 	return causes

@@ -49,6 +49,8 @@ type Monitor struct {
 	Application interface {
 		Health() (health.Results, health.Application)
 	}
+	// Controllers supplies the conditions that may explain a failed check.
+	Controllers   interface{ Conditions() condition.List }
 	Configuration interface {
 		Configuration(context.Context, api.Empty) (api.Configuration, error)
 	}
@@ -227,7 +229,11 @@ func (m *Monitor) announce(s *site.Snapshot, h api.Health) {
 		m.degradedAt = time.Now()
 		check := failed[0]
 		var cause condition.Report
-		if faults := (api.Status{Health: api.Health{Checks: failed}}).Faults(); len(faults) > 0 {
+		status := api.Status{
+			ID: string(s.Self), Hostname: m.NodeName(s.Self),
+			Health: api.Health{Checks: failed}, Conditions: m.Controllers.Conditions().RootCauses(m.Names()),
+		}
+		if faults := status.Faults(); len(faults) > 0 && faults[0].Check != "" {
 			check = h.Check(faults[0].Check)
 			cause = faults[0].Report
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
@@ -17,7 +18,7 @@ import (
 func TestMonitor_AnnouncesARecurringFaultAtOnceAndOnlyOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var agent controllertest.Agent
-		m, s := &Monitor{Env: agent.Env(nil)}, &site.Snapshot{LeaderSince: time.Now()}
+		m, s := &Monitor{Env: agent.Env(nil), Controllers: &controller.Loop{}}, &site.Snapshot{LeaderSince: time.Now()}
 		eventsAfter := func(pause time.Duration, state api.CheckState) int {
 			time.Sleep(pause)
 			var h api.Health

@@ -86,7 +86,10 @@ func (p *Services) Probe(ctx context.Context, s *site.Snapshot) health.Result {
 		}
 	}
 	probing.Wait()
-	switch r := health.ResultOf(append(problems, fromPods...)...); {
+	// A report has room for only the first few causes, and the root cause must be among them.
+	problems = append(problems, fromPods...)
+	slices.SortStableFunc(problems, condition.ByLayer)
+	switch r := health.ResultOf(problems...); {
 	case r.State.IsOK():
 		p.emptyAt = time.Time{}
 		return health.Result{State: api.CheckPassing, Causes: warnings}

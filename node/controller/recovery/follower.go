@@ -165,9 +165,8 @@ func (f *Follower) pendingConfirmations(s *site.Snapshot, behind []peer.ID) cond
 	if !recovery.ByWorker || recovery.By != string(s.Self) {
 		return nil
 	}
-	command := api.SSHConfirmCommand(recovery.Statement().String(), f.NodeName(s.Self))
 	return condition.RecoveryNotFollowed.New(
-		"nodes", roles.SortedNames(behind, peer.ID.String), "command", command).List()
+		"nodes", roles.SortedNames(behind, peer.ID.String), "statement", recovery.Statement(), "node", s.Self).List()
 }
 
 // K3sBlockedReason returns a condition if this node must switch to another ledger generation before it may start
