@@ -36,7 +36,7 @@ func serveChanges(t *testing.T) (runDir string, changes *atomic.Int32) {
 			return api.RevokeResult{ID: "A", Done: apply(req.Confirm)}, nil
 		}),
 		api.Handle(api.RecoverLedger, func(_ context.Context, req api.RecoveryRequest) (api.RecoveryPlan, error) {
-			return api.RecoveryPlan{Done: apply(req.Confirm)}, nil
+			return api.RecoveryPlan{LostData: []string{"the last sale"}, Done: apply(req.Confirm)}, nil
 		}),
 		api.Handle(api.AbandonSite, func(_ context.Context, req api.AbandonRequest) (api.AbandonPlan, error) {
 			return api.AbandonPlan{Done: apply(req.Confirm)}, nil
@@ -92,7 +92,12 @@ func TestDestructiveCommands_RequireConfirmation(t *testing.T) {
 			unattended := run(api.ExitUsage, 0, "yes\n")
 			require.Contains(t, unattended.Stderr, preview)
 			require.Empty(t, unattended.Stdout)
-			run(api.ExitOK, 1, "", "-y")
+			confirmed := run(api.ExitOK, 1, "", "-y")
+			if command == "site recover" { // planning takes up to a minute, so it is done once, and the result has the plan
+				require.Contains(t, confirmed.Stdout, "the last sale")
+			} else {
+				require.Contains(t, confirmed.Stderr, preview)
+			}
 
 			clitest.FakeTerminal(t)
 			run(api.ExitRefused, 0, "n\n")

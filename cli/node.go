@@ -105,15 +105,16 @@ func changeCommand(c *cobra.Command, do roles.Request) *cobra.Command {
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
 		req := api.ChangeRequest{Action: do, Node: optionalArg(args), Cancel: *cancel, LoseVolumes: loseVolumes}
-		if !confirm.Confirmed() && !req.Cancel {
+		if !req.Cancel {
 			plan, err := cmdutil.RunChange(c, req, *timeout)
 			if err != nil {
 				return err
 			}
-			if plan.State != api.ChangePlanned { // it was requested earlier
+			if plan.State != api.ChangePlanned && !confirm.Confirmed() { // it was requested earlier; --yes waits for it
 				return cmdutil.Print(c, *output, plan, api.WriteChange)
 			}
-			if req.LoseVolumes = plan.Volumes; len(plan.Volumes) > 0 {
+			if len(plan.Volumes) > 0 && !confirm.Confirmed() { // --yes alone gives up no volume
+				req.LoseVolumes = plan.Volumes
 				confirm.RequireWord(plan.Hostname)
 			}
 			if proceed, err := confirmPlan(c, confirm, *output, plan, api.WriteChange); !proceed {

@@ -31,16 +31,14 @@ still answers.`,
 	confirm := cmdutil.AddConfirmFlags(c)
 	c.RunE = func(c *cobra.Command, args []string) error {
 		req := api.OutOfServiceRequest{Node: args[0]}
-		if !confirm.Confirmed() {
-			plan, err := cmdutil.Call(c, api.SetOutOfService, req)
-			if err != nil {
-				return err
-			}
-			if proceed, err := confirmPlan(c, confirm, *output, plan, writeOutOfService); !proceed {
-				return err
-			}
-			req.Node = plan.ID // the name may refer to another node by now
+		plan, err := cmdutil.Call(c, api.SetOutOfService, req)
+		if err != nil {
+			return err
 		}
+		if proceed, err := confirmPlan(c, confirm, *output, plan, writeOutOfService); !proceed {
+			return err
+		}
+		req.Node = plan.ID // the name may refer to another node by now
 		req.Confirm = true
 		done, err := cmdutil.Call(c, api.SetOutOfService, req)
 		if err != nil {

@@ -113,11 +113,9 @@ func (r *revocation) ask() (proceed bool, err error) {
 			"cluster-admin from any network that reaches port 6443, such as the site's LAN. Unless you can rule that " +
 			"out, rebuild the cluster before it gets new secrets. " + r.howToRebuild()
 	}
-	if r.confirm.Confirmed() {
-		return true, nil
-	}
 	for _, n := range r.Nodes {
-		if r.loseVolumes = append(r.loseVolumes, n.Volumes...); len(n.Volumes) > 0 {
+		if len(n.Volumes) > 0 && !r.confirm.Confirmed() { // --yes alone gives up no volume
+			r.loseVolumes = append(r.loseVolumes, n.Volumes...)
 			r.confirm.RequireWord(n.Hostname)
 		}
 	}

@@ -49,9 +49,6 @@ func confirmPlan[T any](
 
 // confirmAction is confirmPlan for a command whose effect is described by a fixed text.
 func confirmAction(c *cobra.Command, confirm *cmdutil.Confirmation, effect string) (proceed bool, err error) {
-	if confirm.Confirmed() {
-		return true, nil
-	}
 	return confirmPlan(c, confirm, cmdutil.FormatText, effect, func(w io.Writer, effect string) error {
 		_, err := fmt.Fprintln(w, effect)
 		return err

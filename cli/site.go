@@ -34,16 +34,14 @@ the initial masters is reachable.`,
 	confirm := cmdutil.AddConfirmFlags(c)
 	c.Flags().StringVar(&req.Site, "id", "", "abort the bootstrap only if its site has this `ID`")
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		if !confirm.Confirmed() {
-			plan, err := cmdutil.Call(c, api.AbandonSite, req)
-			if err != nil {
-				return err
-			}
-			if proceed, err := confirmPlan(c, confirm, *output, plan, api.WriteAbandon); !proceed {
-				return err
-			}
-			req.Site = plan.Site // abandon only the bootstrap that was shown
+		plan, err := cmdutil.Call(c, api.AbandonSite, req)
+		if err != nil {
+			return err
 		}
+		if proceed, err := confirmPlan(c, confirm, *output, plan, api.WriteAbandon); !proceed {
+			return err
+		}
+		req.Site = plan.Site // abandon only the bootstrap that was shown
 		req.Confirm = true
 		done, err := cmdutil.Call(c, api.AbandonSite, req)
 		if err != nil {
@@ -73,14 +71,12 @@ cannot be undone.`,
 	confirm := cmdutil.AddConfirmFlags(c)
 	c.Flags().StringVar(&req.Into, "into", "", "`ID` of the site to keep")
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		if !confirm.Confirmed() {
-			plan, err := cmdutil.Call(c, api.MergeSite, req)
-			if err != nil {
-				return err
-			}
-			if proceed, err := confirmPlan(c, confirm, *output, plan, api.WriteMerge); !proceed {
-				return err
-			}
+		plan, err := cmdutil.Call(c, api.MergeSite, req)
+		if err != nil {
+			return err
+		}
+		if proceed, err := confirmPlan(c, confirm, *output, plan, api.WriteMerge); !proceed {
+			return err
 		}
 		req.Confirm = true
 		done, err := cmdutil.Call(c, api.MergeSite, req)

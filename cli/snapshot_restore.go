@@ -76,7 +76,7 @@ That worker becomes the master, and the other nodes follow it after confirmation
 			}
 			req.Snapshot = path
 		}
-		if !confirm.Confirmed() && !req.Cancel {
+		if !req.Cancel {
 			plan, err := cmdutil.Call(c, api.RestoreSnapshot, req)
 			if err != nil {
 				return err

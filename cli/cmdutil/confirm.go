@@ -44,8 +44,8 @@ var (
 		"nothing was changed. Run the command again with --yes"))
 )
 
-// Confirmation holds the --yes and --dry-run flags of a destructive command. The command prints what it will do, and
-// then calls Ask or AskTyped:
+// Confirmation holds the --yes and --dry-run flags of a destructive command. The command prints what it will do, also
+// under --yes, and then calls Ask or AskTyped:
 //
 //	if proceed, err := confirm.Ask(c); !proceed {
 //		return err

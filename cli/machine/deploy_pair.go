@@ -48,6 +48,9 @@ start again.`,
 			if !proceed {
 				return err
 			}
+			if erase != "" {
+				fmt.Fprintf(c.ErrOrStderr(), "All data on the disk %s of the new machine will be lost.\n", erase)
+			}
 			fmt.Fprintln(c.ErrOrStderr(), "searching for the machine with this pairing code…")
 			delivery := pairing.Delivery{Code: words, Config: configData, Erase: erase, Address: at}
 			machine, err := pairing.Deliver(c.Context(), delivery)

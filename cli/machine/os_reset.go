@@ -133,11 +133,9 @@ func requestErase(c *cobra.Command, confirm *cmdutil.Confirmation, noReboot bool
 	if err != nil {
 		return fmt.Errorf("only a machine with Muster's OS can erase itself: %w", err)
 	}
-	if !confirm.Confirmed() {
-		volumes := cmp.Or(strings.Join(ownVolumes(c, m.Root), ", "), "none")
-		fmt.Fprintf(c.ErrOrStderr(), "All data, keys and configuration of this machine will be lost. Local volumes: %s.\n",
-			volumes)
-	}
+	volumes := cmp.Or(strings.Join(ownVolumes(c, m.Root), ", "), "none")
+	fmt.Fprintf(c.ErrOrStderr(), "All data, keys and configuration of this machine will be lost. Local volumes: %s.\n",
+		volumes)
 	if confirm.DryRun() { // without saying so, because `muster fleet remove` shows this above its real prompt
 		return nil
 	}
@@ -166,7 +164,6 @@ func confirmReset(
 		if err := api.CheckVolumeLoss(volumes, confirmed); err != nil {
 			return false, cmdutil.RefusedError(err)
 		}
-		return true, nil
 	}
 	if len(volumes) > 0 {
 		lost += "\nThe cluster loses these local volumes: " + strings.Join(volumes, ", ") +

@@ -597,7 +597,11 @@ func TestResetCommand_RequiresVolumesByName(t *testing.T) {
 	require.Contains(t, clitest.Run(t, "", "os", "reset", "--dry-run").Stderr, "shop/db")
 	require.Equal(t, api.ExitRefused, clitest.Run(t, "", "os", "reset", "--yes").Code)
 	require.Zero(t, fx.restarts)
-	require.Equal(t, api.ExitOK, clitest.Run(t, "", "os", "reset", "--yes", "--lose-volumes", "shop/db").Code)
+	for _, flag := range []string{"--lose-volumes=shop/db", "--erase"} {
+		r := clitest.Run(t, "", "os", "reset", "--yes", flag)
+		require.Equal(t, api.ExitOK, r.Code, r.Stderr)
+		require.Contains(t, r.Stderr, "shop/db", flag)
+	}
 }
 
 func TestDriftCommand_ListsChangesOrNone(t *testing.T) {
