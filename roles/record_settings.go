@@ -24,6 +24,8 @@ type Settings struct {
 	Gates rollout.Gates `json:"gates,omitempty"`
 	// PendingPolicy holds the fields of the [Policy] whose change waits for the window, in the form of [ChangePolicy].
 	PendingPolicy map[string]any `json:"pending_policy,omitempty"`
+	// VIPUnverified is set by a change of the virtual IP, until the Kubernetes API has answered there once.
+	VIPUnverified bool `json:"vip_unverified,omitempty"`
 	// Release is upgrade.release, and Follow is upgrade.follow. At most one is set.
 	Release string `json:"release,omitempty"`
 	Follow  string `json:"follow,omitempty"`

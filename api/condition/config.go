@@ -28,6 +28,15 @@ var (
 
 // Conditions of a configuration change on one node.
 var (
+	ConfigAwaitsVIP = define(Definition{
+		Code: "ConfigAwaitsVIP", Type: TypeRolloutProgressing, Severity: Pending,
+		Message: "Waiting for the Kubernetes API to answer at {address} with a valid certificate. K3s restarts on one " +
+			"master at a time to add the address.",
+	})
+	VIPNotVerified = define(Definition{
+		Code: "VIPNotVerified", Type: TypeRolloutProgressing, Severity: Pending,
+		Message: "The Kubernetes API does not work at the new virtual IP yet: {error}.",
+	})
 	ConfigNeedsOSImage = define(Definition{
 		Code: "ConfigNeedsOSImage", Type: TypeConfigDrift, Severity: Warning,
 		Message: "These keys have no effect on the node, because it is a package installation: {keys}.",

@@ -44,10 +44,9 @@ func TestLongNodeMetadata_FollowsConfigurationAndPolicy(t *testing.T) {
 	requireNodes("hall", "manual", "first")
 	require.Equal(t, pids, []int{s.k3sPID(master), s.k3sPID(worker)}, "K3s kept running")
 
-	s.setConfig(master, "kubevip.eip", labVIP)
-	s.eventually(readyTimeout, "K3s restarts with the virtual IP in its certificate", func() error {
-		_, err := s.Exec(t.Context(), worker, "curl", "-s", "--max-time", "3", "--cacert",
-			"/var/lib/rancher/k3s/agent/server-ca.crt", "https://"+labVIP+":6443/readyz")
-		return err
-	})
+	// The command returns only when K3s has restarted with the virtual IP in its certificate.
+	out, err = s.applyConfig(master, []byte(s.editedConfig(master, map[string]any{"kubevip.eip": labVIP})))
+	require.NoError(t, err, out)
+	s.run(worker, "curl", "-sS", "--max-time", "10", "--cacert", "/var/lib/rancher/k3s/agent/server-ca.crt",
+		"https://"+labVIP+":6443/readyz")
 }

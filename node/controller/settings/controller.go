@@ -21,8 +21,8 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// Controller commits a new site's settings and a policy that has waited for the window, and gives
-// each node the site's signing keys.
+// Controller commits a new site's settings and a policy that has waited for the window, verifies a new virtual IP,
+// and gives each node the site's signing keys.
 type Controller struct {
 	controller.Env
 
@@ -32,6 +32,7 @@ type Controller struct {
 	FormerUsers []roles.NodeID
 	// KeysFile is the path of [staging.SiteKeysFile].
 	KeysFile string
+	Cluster  APIProber
 
 	savedIndex uint64 // of the record whose keys are in KeysFile
 }
@@ -51,7 +52,7 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controlle
 	if s.IsCoordinator() && len(s.Settings.PendingPolicy) > 0 {
 		return controller.Result{}, c.commitPendingPolicy(ctx, s)
 	}
-	return controller.Result{}, nil
+	return c.verifyVIP(ctx, s)
 }
 
 func (c *Controller) commitPendingPolicy(ctx context.Context, s *site.Snapshot) error {

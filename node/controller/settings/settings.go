@@ -183,6 +183,7 @@ func (p *Plan) planPolicy() error {
 		}
 	}
 	if _, changes := p.Policy["vip"]; changes && next.VIP.IsValid() {
+		p.Settings.VIPUnverified = true
 		return p.checkVIP(next.VIP)
 	}
 	return nil

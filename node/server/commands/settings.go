@@ -13,6 +13,7 @@ import (
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/trial"
 	"github.com/muster-edge/muster/node/controller/settings"
+	"github.com/muster-edge/muster/node/controller/vip"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
@@ -205,6 +206,10 @@ func withRelease(s *site.Snapshot, c api.Configuration) api.Configuration {
 		if len(conditions) == 0 {
 			state = rollout.ReleaseProgressing
 		}
+	}
+	if settings.AwaitsVIP(s) && state == rollout.ReleaseDone {
+		state = rollout.ReleaseProgressing
+		conditions = append(condition.ConfigAwaitsVIP.New("address", s.State.Policy.VIP).List(), vip.Problem(s).List()...)
 	}
 	isApplied := c.State == api.ConfigurationDone || c.State == api.ConfigurationNone
 	if next, isUnfinished := releaseStates[state]; isUnfinished && isApplied {
