@@ -181,9 +181,13 @@ func (c Condition) Bounded(limit int) Condition {
 	}
 	bounded := Condition{
 		Type: truncate(c.Type, maxTypeLen), Code: truncate(c.Code, maxNameLen), Node: truncate(c.Node, maxNameLen),
-		Template: truncate(c.Template, (limit+1)/2), IsPending: c.IsPending, ownTemplate: c.ownTemplate,
 	}
-	limit -= len(bounded.Template)
+	if c.Code == "" {
+		bounded.Template = truncate(c.Template, (limit+1)/2)
+		bounded.IsPending = c.IsPending
+		bounded.ownTemplate = c.ownTemplate
+		limit -= len(bounded.Template)
+	}
 	names := slices.Sorted(maps.Keys(c.Args))
 	names = names[:min(len(names), maxArgs)]
 	slices.SortStableFunc(names, func(a, b string) int { return len(c.Args[a]) - len(c.Args[b]) })

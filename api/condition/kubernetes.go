@@ -120,7 +120,7 @@ var (
 		Code: "WitnessRequired", Type: TypeTiebreakerDegraded, Severity: Error,
 		Message: "Without {@master}, this master needs the witness at {address}, which does not respond: {error}.",
 		Remedy: Advise("Bring {@master} or the witness back online. If the witness has a new address, put it in p2p.witness "+
-			"and run %s on this master.", OnNode.Run("muster config apply").at(subjectNode)),
+			"and run %s on this master.", applyConfig),
 	})
 	WitnessAddressOutdated = define(Definition{
 		Code: "WitnessAddressOutdated", Type: TypeTiebreakerDegraded, Severity: Warning,

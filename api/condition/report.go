@@ -10,12 +10,12 @@ import (
 // Report is a condition as the API shows it.
 type Report struct {
 	Condition
-	Remedy
 
 	// Hostname is the name of the node in Node.
 	Hostname string   `json:"hostname,omitempty"`
 	Severity Severity `json:"severity"`
 	Message  string   `json:"message"`
+	Remedy
 	// URL is [Type.URL], for scripts. A client that displays a link computes it from the type instead, so that a node
 	// cannot choose its target.
 	URL string `json:"url,omitempty"`

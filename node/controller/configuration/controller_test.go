@@ -236,7 +236,7 @@ func TestConfiguration_RollsBackIfNodeIsUnhealthy(t *testing.T) {
 				require.True(t, b.Settled())
 				msg := b.facts()
 				require.Equal(t, b.site.Configuration.TargetRevision().ID(), msg.Rejected)
-				require.Equal(t, c.why, msg.RejectReason)
+				conditiontest.Match(t, c.why, msg.RejectReason)
 				require.Empty(t, b.Request(), "it does not try the same again")
 				b.decide(2, newText)
 				b.step()

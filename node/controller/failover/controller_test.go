@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -233,7 +232,10 @@ func TestController_ReportsAndRetriesFailedWrite(t *testing.T) {
 	runRig(t, func(t *testing.T, r *rig) {
 		r.cutPower("w1")
 		r.writeErr = errors.New("denied")
-		conditiontest.MatchAll(t, condition.TypeWorkloadFailover.Warning("failed").List(), r.conditionsAfter(time.Minute))
+		all := r.conditionsAfter(time.Minute)
+		require.Len(t, all, 1)
+		require.Equal(t, condition.TypeWorkloadFailover, all[0].Type)
+		require.Equal(t, map[string]string{"error": "denied"}, all[0].Args)
 		r.writeErr = nil
 		r.run(2 * time.Second)
 		require.Equal(t, []string{"mark w1", "evict w1"}, r.writes)

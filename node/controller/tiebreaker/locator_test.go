@@ -181,7 +181,7 @@ func TestWitnessLocator_RequestDoesNotOverwriteLaterPolicy(t *testing.T) {
 	later := lineAt(s.witness, "127.0.0.2:9")
 	s.setPolicy(later)
 
-	require.Equal(t, []condition.Code{condition.WitnessAddressOutdated}, s.reconcile(s.startWithConfig()))
+	require.Equal(t, []condition.Code{condition.WitnessAddressOutdated}, s.reconcile(s.startWithConfig()).Codes())
 	require.Equal(t, later, s.policyWitness())
 	require.Empty(t, s.start().Locator.load().Requested)
 }
