@@ -29,10 +29,13 @@ spec:
   groups:
     - name: muster
       rules:
-        # A site that is updating raises no alert. The delay covers a node that has just booted and has no results yet.
+        # The checks are already debounced, and a site that is updating raises no alert. An agent that has just started has
+        # no results yet. A fault that returns within two minutes continues the same alert.
         - alert: MusterSiteDegraded
-          expr: max without (instance, node, verdict) (muster_health{verdict="degraded"}) == 1
-          for: 5m
+          expr: >-
+            max without (instance, node, verdict) (muster_health{verdict="degraded"}
+            unless ignoring (verdict) time() - process_start_time_seconds < 90) == 1
+          keep_firing_for: 2m
           labels:
             severity: critical
           annotations:
@@ -45,7 +48,6 @@ spec:
 
         - alert: MusterSiteConflict
           expr: max without (instance, node, reason, severity) (muster_condition{type="SiteConflict"}) > 0
-          for: 5m
           labels:
             severity: critical
           annotations:
@@ -55,7 +57,6 @@ spec:
 
         - alert: MusterRolloutHalted
           expr: max without (instance, node) (muster_rollout{state="halted"}) == 1
-          for: 5m
           labels:
             severity: warning
           annotations:
@@ -65,13 +66,21 @@ spec:
 
         - alert: MusterApplicationFailed
           expr: max without (instance, node) (muster_application_failed) == 1
-          for: 1m
           labels:
             severity: warning
           annotations:
             summary: "Application {{ $labels.version }} failed its health check (ApplicationDegraded)."
             description: "{{ $labels.reason }} Run `muster rollout status` to see whether the site has rolled back."
             runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#applicationdegraded
+
+        - alert: MusterCertificateExpiring
+          expr: max without (instance, node, reason, severity) (muster_condition{type="CertificateExpiring"}) > 0
+          labels:
+            severity: warning
+          annotations:
+            summary: A certificate expires soon (CertificateExpiring).
+            description: Run `muster why` to see which.
+            runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#certificateexpiring
 
         - alert: MusterImageOnTrial
           expr: muster_image_good == 0
