@@ -102,7 +102,7 @@ var (
 	}
 )
 
-// scan adds what a function reads and writes. A record counts as written if a function that writes names its key.
+// scan adds what a function reads and writes. A record counts as written if a function with a transaction names it.
 func (a area) scan(f *ast.FuncDecl) {
 	parameterTypes := map[string]string{}
 	recordArrow := readsRecords
@@ -124,7 +124,7 @@ func (a area) scan(f *ast.FuncDecl) {
 			switch {
 			case recordKey.MatchString(text):
 				records = append(records, recordKey.ReplaceAllString(text, "$1$2$3"))
-			case text == "site.Commit" || n.Sel.Name == "Propose":
+			case text == "decisions.Txn", text == "site.Commit", n.Sel.Name == "Propose":
 				recordArrow = writesRecords
 			case text == "site.Transaction":
 				a.add(writesRecords, "the role planner's")
