@@ -127,6 +127,8 @@ func (f *finding) repeats(other *finding) bool {
 		return false
 	case f.Type == condition.TypePodNetworkUnavailable, f.Code == condition.CheckNotRun: // each probe sees another part
 		return true
+	case f.Code == condition.PodsFailRequests: // several Services may lead to one pod
+		return f.Args["pod"] == other.Args["pod"] && f.Args["namespace"] == other.Args["namespace"]
 	}
 	return maps.Equal(f.identifyingArgs(), other.identifyingArgs())
 }

@@ -25,6 +25,8 @@ const (
 	evaluationLifetime = 3 * EvaluationPeriod
 	// startTime is how long a node that has started, or a new coordinator, needs to gather its first evidence.
 	startTime = 90 * time.Second
+	// installTime is how long a node may take for its first start of K3s, before that.
+	installTime = 5 * time.Minute
 	// resolveTime is how long a site must be healthy before its alert ends. deploy/monitoring/rules.yaml has the same.
 	resolveTime = 2 * time.Minute
 )
@@ -56,9 +58,10 @@ type Monitor struct {
 	}
 
 	// Only Reconcile uses these fields.
-	evaluator health.Evaluator
-	revision  revisionCheck
-	triggers  map[*Prober]string
+	evaluator    health.Evaluator
+	revision     revisionCheck
+	triggers     map[*Prober]string
+	installingAt time.Time // when a new node was last seen to install K3s
 	// degradedAt is when the site was last degraded. It is zero unless this node has announced that.
 	degradedAt time.Time
 	warnings   condition.List // those that it has announced
@@ -163,6 +166,12 @@ func (m *Monitor) report(s *site.Snapshot) health.Report {
 	for name, p := range m.Probers {
 		r.Node[name] = p.Result()
 	}
+	// The pod network may have been probed a few seconds later than the application, and is the better explanation.
+	if r.Node[api.CheckApplication].State == api.CheckFailing {
+		if network := m.Probers[api.CheckPodNetwork].Latest(); network.State == api.CheckFailing {
+			r.Node[api.CheckPodNetwork] = network
+		}
+	}
 	if addons := m.Addons.Result(); addons.State != api.CheckNotApplicable {
 		r.Site[api.CheckAddons] = addons
 		r.Unavailable = m.Workloads.Unavailable()
@@ -225,7 +234,7 @@ func (m *Monitor) announce(s *site.Snapshot, h api.Health) {
 	case isAnnounced && time.Since(m.degradedAt) >= resolveTime:
 		m.degradedAt = time.Time{}
 		m.Event("site", "the site has recovered", "")
-	case len(failed) > 0 && s.IsCoordinator() && !isStarting(s):
+	case len(failed) > 0 && s.IsCoordinator() && !m.isStarting(s):
 		m.degradedAt = time.Now()
 		check := failed[0]
 		var cause condition.Report
@@ -243,10 +252,13 @@ func (m *Monitor) announce(s *site.Snapshot, h api.Health) {
 
 // isStarting reports whether checks may fail only because the coordinator or a node is new. A node that is offline ends
 // that allowance, so one that keeps restarting cannot silence the site.
-func isStarting(s *site.Snapshot) bool {
+func (m *Monitor) isStarting(s *site.Snapshot) bool {
 	var hasNewNode, hasOfflineNode bool
 	for id, h := range s.Health(time.Now()) {
-		hasNewNode = hasNewNode || (h.Alive && h.AliveFor < startTime)
+		if f, _ := s.LiveFacts(id); f.Phase == api.PhaseInstalling && h.AliveFor < installTime {
+			m.installingAt = time.Now()
+		}
+		hasNewNode = hasNewNode || (h.Alive && min(h.AliveFor, time.Since(m.installingAt)) < startTime)
 		hasOfflineNode = hasOfflineNode || (!h.Alive && !roles.HasLeft(s.View, id))
 	}
 	return time.Since(s.LeaderSince) < startTime || (hasNewNode && !hasOfflineNode)

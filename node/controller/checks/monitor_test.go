@@ -49,3 +49,15 @@ func TestMonitor_AnnouncesAnExpiringCertificateOnce(t *testing.T) {
 		require.Len(t, agent.Events(), 1)
 	}
 }
+
+func TestMonitor_GivesANewNodeLimitedTimeToInstall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		box, m := controllertest.NewSingleNodeSite(t), &Monitor{}
+		box.Publish(func(f *site.Facts) { f.Phase = api.PhaseInstalling })
+		s := box.Snapshot()
+		time.Sleep(installTime - time.Second)
+		require.True(t, m.isStarting(s))
+		time.Sleep(startTime)
+		require.False(t, m.isStarting(s))
+	})
+}
