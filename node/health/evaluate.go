@@ -15,7 +15,7 @@ import (
 const (
 	// settleTime is how long pods and probes get to recover after a planned change has ended.
 	settleTime = 2 * time.Minute
-	// maxInterruption is the longest time for which planned changes excuse one failure.
+	// maxInterruption is the longest time for which planned changes explain one failure.
 	maxInterruption = 15 * time.Minute
 )
 
@@ -115,7 +115,7 @@ func (e *Evaluator) Evaluate(in Input) Evaluation {
 				continue
 			}
 			outages[f.source] = e.outageOf(f.source, in.Now)
-			if e.excuses(f, outages[f.source], in) {
+			if e.isExplainedByChange(f, outages[f.source], in) {
 				findings[i].State = api.CheckInterrupted
 			}
 		}
@@ -156,8 +156,8 @@ func (e *Evaluator) outageOf(s source, now time.Time) outage {
 	return outage{since: now, isPlanned: now.Sub(e.lastChange) < Interval+Grace}
 }
 
-// excuses reports whether a planned change explains an outage. It never explains one that began before it.
-func (e *Evaluator) excuses(f finding, o outage, in Input) bool {
+// isExplainedByChange reports whether a planned change explains an outage. It never explains one that began before it.
+func (e *Evaluator) isExplainedByChange(f finding, o outage, in Input) bool {
 	if f.State == api.CheckFailing && slices.Contains(unaffectedChecks, f.check) {
 		return false
 	}

@@ -51,7 +51,7 @@ func TestEvaluate_NeedsEvidenceFromEveryNode(t *testing.T) {
 		"a probe has not run": {
 			func(_, b *Node) { delete(b.Report.Node, api.CheckDisks) }, "disks unknown [b] CheckNotRun",
 		},
-		"a node excuses itself": {
+		"a node claims that its failure is planned": {
 			func(_, b *Node) { b.Report.Node[api.CheckDisks] = Result{State: api.CheckInterrupted} },
 			"disks unknown [b] CheckNotRun",
 		},
@@ -77,7 +77,7 @@ func TestEvaluate_NeedsEvidenceFromEveryNode(t *testing.T) {
 	}
 }
 
-func TestEvaluate_ExcusesOnlyWhatAPlannedChangeInterrupts(t *testing.T) {
+func TestEvaluate_ToleratesOnlyWhatAPlannedChangeInterrupts(t *testing.T) {
 	type step struct {
 		after      time.Duration
 		isChanging bool
@@ -105,7 +105,7 @@ func TestEvaluate_ExcusesOnlyWhatAPlannedChangeInterrupts(t *testing.T) {
 	}
 }
 
-func TestEvaluate_ExcusesAnOfflineNodeOnlyForARestart(t *testing.T) {
+func TestEvaluate_ToleratesAnOfflineNodeOnlyForARestart(t *testing.T) {
 	in := healthySite()
 	in.Nodes[1].Absence = condition.NodeSilent.New()
 	in.IsChanging = true

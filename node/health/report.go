@@ -78,7 +78,7 @@ func (r Report) Fingerprint() string {
 }
 
 // Bounded returns the report within its limits, and without the checks that this version does not know. Only a master
-// speaks for the site, so a worker cannot vouch for the application, blame another node or choose the ports to probe.
+// speaks for the site, so a worker cannot report on the application, blame another node or choose the ports to probe.
 func (r Report) Bounded(isFromMaster bool) Report {
 	b := Report{Node: r.Node.bounded(isFromMaster), Ledger: r.Ledger}
 	b.Ledger.Digest = rollout.Truncate(r.Ledger.Digest, maxNameLength)

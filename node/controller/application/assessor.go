@@ -90,9 +90,9 @@ func (a *assessor) assess(o observation) (verdict, condition.Condition) {
 	if !restarted.IsZero() {
 		a.suspectFor = a.soak
 	}
-	problem, awaitedNode := o.findProblem()
+	problem, blockingNode := o.findProblem()
 	problem = condition.First(restarted, problem, o.regression)
-	isHealthy := problem.IsZero() && awaitedNode == ""
+	isHealthy := problem.IsZero() && blockingNode == ""
 	a.soaked += o.elapsed
 	if !isHealthy || !a.wasHealthy {
 		a.soaked = 0
@@ -111,7 +111,7 @@ func (a *assessor) assess(o observation) (verdict, condition.Condition) {
 	case isHealthy: // the soak may outlast the deadline
 		return undecided, condition.ApplicationSoaking.New("version", a.version, "soak", a.soak)
 	case problem.IsZero() && a.mustEnd:
-		problem = condition.ApplicationAwaitsNode.New("version", a.version, "node", awaitedNode)
+		problem = condition.ApplicationAwaitsNode.New("version", a.version, "node", blockingNode)
 	case problem.IsZero():
 		if a.suspectFor <= 0 {
 			// The node's pods get the whole time when it returns.
@@ -119,7 +119,7 @@ func (a *assessor) assess(o observation) (verdict, condition.Condition) {
 			a.unhealthy = 0
 			a.relapses = 0
 		}
-		return undecided, condition.ApplicationAwaitsNode.New("version", a.version, "node", awaitedNode)
+		return undecided, condition.ApplicationAwaitsNode.New("version", a.version, "node", blockingNode)
 	}
 	if a.isOverdue(problem, o.deadline(a.deadline)) {
 		return failed, problem
@@ -214,21 +214,21 @@ func (a *assessor) findRestart(o observation) (found condition.Condition) {
 
 // isAssessed reports whether a pod's state says something about the application.
 func (o observation) isAssessed(pod helm.Pod) bool {
-	return !pod.Terminating && o.awaitedBy(pod) == ""
+	return !pod.Terminating && o.nodeBlockingPod(pod) == ""
 }
 
-// awaitedBy returns the ID of an unavailable node that a pod is on or may be waiting for, or "".
-func (o observation) awaitedBy(pod helm.Pod) string {
+// nodeBlockingPod returns the ID of an unavailable node that a pod is on or may be waiting for, or "".
+func (o observation) nodeBlockingPod(pod helm.Pod) string {
 	if pod.Node == "" {
 		return first(o.unavailable)
 	}
 	return o.unavailable[pod.Node]
 }
 
-// awaitedByObject is [observation.awaitedBy] for an object's pods, and for those that an operator runs for it.
-func (o observation) awaitedByObject(object helm.Object) (id string) {
+// nodeBlockingObject is [observation.nodeBlockingPod] for an object's pods, and for those that an operator runs for it.
+func (o observation) nodeBlockingObject(object helm.Object) (id string) {
 	for _, pod := range slices.Concat(object.Pods, object.OwnedPods) {
-		id = cmp.Or(id, o.awaitedBy(pod))
+		id = cmp.Or(id, o.nodeBlockingPod(pod))
 	}
 	return id
 }
@@ -244,8 +244,8 @@ func first(nodes map[string]string) (lowest string) {
 }
 
 // findProblem returns why the first object is not ready, among those for which no unavailable node is an explanation.
-// awaitedNode is the ID of a node that explains another.
-func (o observation) findProblem() (problem condition.Condition, awaitedNode string) {
+// blockingNode is the ID of a node that explains another.
+func (o observation) findProblem() (problem condition.Condition, blockingNode string) {
 	for _, chart := range o.charts {
 		for _, object := range chart.objects {
 			if object.NotReady == "" {
@@ -253,17 +253,17 @@ func (o observation) findProblem() (problem condition.Condition, awaitedNode str
 			}
 			isFailing := func(pod helm.Pod) bool { return pod.NotReady != "" && o.isAssessed(pod) }
 			if i := slices.IndexFunc(object.Pods, isFailing); i >= 0 {
-				return podProblem(chart.name, object.Pods[i]), awaitedNode
+				return podProblem(chart.name, object.Pods[i]), blockingNode
 			}
-			if id := o.awaitedByObject(object); id != "" {
-				awaitedNode = id
+			if id := o.nodeBlockingObject(object); id != "" {
+				blockingNode = id
 				continue
 			}
 			// A failing pod of a later object is the better explanation.
 			problem = condition.First(problem, objectProblem(chart.name, object))
 		}
 	}
-	return problem, awaitedNode
+	return problem, blockingNode
 }
 
 // findUnconfirmed returns a condition if an object may count as ready only because its operator has not seen it yet.

@@ -119,7 +119,7 @@ func TestAssessor_Verdicts(t *testing.T) {
 		"offline node has no pod": {
 			object: constant(workload(ready)), offlineUntil: never, soak: time.Minute, want: passed, at: time.Minute,
 		},
-		"offline node does not excuse a workload without pods": {
+		"offline node does not explain a workload without pods": {
 			object: constant(helm.Object{NotReady: "quota exceeded"}), offlineUntil: never,
 			want: failed, at: deadline, reason: condition.ChartNotReady,
 		},

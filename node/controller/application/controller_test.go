@@ -447,7 +447,7 @@ func TestTrial_ReportsImagesThatTheBundleLacks(t *testing.T) {
 	})
 }
 
-func TestTrial_IsNotExcusedByEveryFullDisk(t *testing.T) {
+func TestTrial_FailureIsNotExplainedByEveryFullDisk(t *testing.T) {
 	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
 		full := []string{r.Snapshot().State.Names[r.Self]}
 		t.Log("the node has none of the pods")

@@ -117,7 +117,7 @@ func TestTrial_RequiresABrokenWorkloadWhoseImageItChanges(t *testing.T) {
 	})
 }
 
-func TestTrial_IsNotExcusedByTheTrialThatItReplaces(t *testing.T) {
+func TestTrial_FailureIsNotExplainedByTheTrialThatItReplaces(t *testing.T) {
 	withV8(t, func(_ *testing.T, r *rig, _ *fakeHelm) {
 		r.begin("v9", shop("8", "8", "crash")...)
 		r.run(20 * time.Second)
@@ -126,7 +126,7 @@ func TestTrial_IsNotExcusedByTheTrialThatItReplaces(t *testing.T) {
 	})
 }
 
-func TestTrial_IsNotExcusedByItsOwnOS(t *testing.T) {
+func TestTrial_FailureIsNotExplainedByItsOwnOS(t *testing.T) {
 	for before, want := range map[string]string{"8": "v8", "crash": "v9"} {
 		withV8(t, func(_ *testing.T, r *rig, cluster *fakeHelm) {
 			app := r.stage("v9", shop("8", "8", "9")...)
@@ -146,7 +146,7 @@ func TestTrial_IsNotExcusedByItsOwnOS(t *testing.T) {
 	}
 }
 
-func TestRepair_ExcusesNothingThatWasBroken(t *testing.T) {
+func TestRepair_ToleratesNothingThatWasBroken(t *testing.T) {
 	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
 		cluster.running["mqtt"] = "crash"
 		r.begin("v9", shop("8", "8", "crash")...) // leaves a baseline

@@ -52,9 +52,9 @@ type assessor struct {
 	health             Health        // at the last observation
 	observedAt         time.Duration // the time of the last observation
 	healthy, unhealthy time.Duration
-	// excused is the time that the node has waited for a site that is down, or for disk space, since it was last
+	// blocked is the time that the node has waited for a site that is down, or for disk space, since it was last
 	// unhealthy.
-	excused time.Duration
+	blocked time.Duration
 	// paused is the time for which the disk has kept the node from being healthy.
 	paused time.Duration
 }
@@ -78,7 +78,7 @@ func (a *assessor) assess(p policy, now time.Duration, o Observation) result {
 	if health == Inconclusive && p.inconclusiveFails {
 		health = Unhealthy
 	}
-	if health == Unhealthy && o.isExcusedByDisk() {
+	if health == Unhealthy && o.isExplainedByDisk() {
 		health, reason = Inconclusive, o.DiskBlockage
 		a.paused += now - a.observedAt
 	}
@@ -108,7 +108,7 @@ func (a *assessor) assess(p policy, now time.Duration, o Observation) result {
 		r.progress = condition.TypeHealthCheckPending.Pending(
 			"The node is not healthy, and has used {elapsed} of its {deadline} deadline.",
 			"elapsed", used, "deadline", deadline)
-	case previousWorks && a.excused >= deadline:
+	case previousWorks && a.blocked >= deadline:
 		r.verdict = api.VerdictBad
 	}
 	return r
@@ -125,11 +125,11 @@ func (a *assessor) advance(now time.Duration, health Health, o Observation) {
 	case Healthy:
 		a.healthy, a.unhealthy = a.healthy+elapsed, 0
 	case Unhealthy:
-		a.healthy, a.unhealthy, a.excused = 0, a.unhealthy+elapsed, 0
+		a.healthy, a.unhealthy, a.blocked = 0, a.unhealthy+elapsed, 0
 	case Inconclusive:
 		a.healthy, a.unhealthy = 0, max(0, a.unhealthy-elapsed)
 		if o.isSiteDown() || o.NoBackupSpace {
-			a.excused += elapsed
+			a.blocked += elapsed
 		}
 	}
 }

@@ -150,7 +150,7 @@ func (a *BootAssessor) recordProgress(ctx context.Context, reason condition.Cond
 		a.lastReason = reason
 		logImage(ctx, a.Log, slog.LevelInfo, condition.ImageOnTrial, a.inventory.boot, reason)
 	}
-	if a.assessor.excused >= a.Deadline && !a.markedInconclusive {
+	if a.assessor.blocked >= a.Deadline && !a.markedInconclusive {
 		err := a.Slots.MarkInconclusive(upgrade.Options{})
 		a.markedInconclusive = !errors.Is(err, upgrade.ErrBusy)
 		if err != nil && a.markedInconclusive {
@@ -267,7 +267,7 @@ func (a *BootAssessor) rollBack(ctx context.Context, r result) (condition.List, 
 		return noFallback, nil // a search mounts all slots
 	}
 	fault := r.reason
-	if a.assessor.excused > 0 {
+	if a.assessor.blocked > 0 {
 		fault = condition.Condition{}
 	}
 	err := rejectImage(ctx, a.Slots, boot, fault, a.Log)

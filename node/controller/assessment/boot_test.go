@@ -32,22 +32,22 @@ var (
 
 // fakeSlots is a machine that booted imageTwo from the active slot, with imageOne in the passive slot.
 type fakeSlots struct {
-	boot       upgrade.Boot
-	bootErr    error
-	onTrial    bool
-	otherGood  bool
-	busy       bool
-	marked     int
-	excused    int
-	bad        condition.List
-	up         bool
-	tries      int
-	password   string
-	oemErr     error
-	otherLevel int
-	last       *upgrade.LastUpgrade
-	armed      []string // ids
-	encrypted  []string // labels
+	boot         upgrade.Boot
+	bootErr      error
+	onTrial      bool
+	otherGood    bool
+	busy         bool
+	marked       int
+	inconclusive int
+	bad          condition.List
+	up           bool
+	tries        int
+	password     string
+	oemErr       error
+	otherLevel   int
+	last         *upgrade.LastUpgrade
+	armed        []string // ids
+	encrypted    []string // labels
 }
 
 func newSlots() *fakeSlots {
@@ -56,7 +56,7 @@ func newSlots() *fakeSlots {
 
 func (f *fakeSlots) Booted() (upgrade.Boot, error)          { return f.boot, f.bootErr }
 func (f *fakeSlots) IsOnTrial() (bool, error)               { return f.onTrial, f.bootErr }
-func (f *fakeSlots) MarkInconclusive(upgrade.Options) error { f.excused++; return nil }
+func (f *fakeSlots) MarkInconclusive(upgrade.Options) error { f.inconclusive++; return nil }
 
 func (f *fakeSlots) Arm(_ context.Context, id string, _ upgrade.Options) (upgrade.Result, error) {
 	f.armed = append(f.armed, id)
@@ -201,12 +201,12 @@ func TestBootAssessor_MarksImageInconclusiveWhileSiteIsDown(t *testing.T) {
 		f := newAssessorFixture(t, newSlots())
 		f.observation = healthyWorker.with(func(o *Observation) { o.NodeReady = false })
 		f.advance(time.Hour)
-		require.Zero(t, f.slots.excused, "the other nodes are healthy")
+		require.Zero(t, f.slots.inconclusive, "the other nodes are healthy")
 		f.observation = f.observation.with(func(o *Observation) { o.OthersServing, o.OthersReady, o.APIReachable = 0, 0, false })
 		f.advance(testDeadline - 10*time.Second)
-		require.Zero(t, f.slots.excused)
+		require.Zero(t, f.slots.inconclusive)
 		f.advance(time.Hour)
-		require.Equal(t, 1, f.slots.excused)
+		require.Equal(t, 1, f.slots.inconclusive)
 		require.Zero(t, f.reboots)
 	})
 }
@@ -221,7 +221,7 @@ func TestBootAssessor_RollsBackIsolatedNodeWithoutBlamingImage(t *testing.T) {
 		require.Zero(t, f.reboots)
 		require.True(t, conditiontest.Has(f.advance(time.Minute), condition.TypeNetworkDegraded.Pending("No other node")))
 		require.Equal(t, 1, f.reboots)
-		require.Equal(t, 2, f.slots.excused)
+		require.Equal(t, 2, f.slots.inconclusive)
 		require.Empty(t, f.slots.bad)
 	})
 }

@@ -115,7 +115,7 @@ func (a *ConfigAssessor) observe(ctx context.Context, before trial.Options) Obse
 	if o.HasDiskPressure {
 		o.DiskBlockage = condition.First(o.DiskBlockage, o.PendingCheck)
 	}
-	if health, _ := o.Health(); health != Healthy && !o.isExcusedByDisk() {
+	if health, _ := o.Health(); health != Healthy && !o.isExplainedByDisk() {
 		return o
 	}
 	if lost := a.checkNetwork(ctx, before); !lost.IsZero() {

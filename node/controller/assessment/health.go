@@ -131,9 +131,9 @@ func (o Observation) nodeHealth() (Health, condition.Condition) {
 	return Inconclusive, condition.ComponentNotReady.New()
 }
 
-// isExcusedByDisk reports whether the disk can explain a failure. It cannot explain one of the network, after which
+// isExplainedByDisk reports whether the disk can explain a failure. It cannot explain one of the network, after which
 // nobody could reach the node to free the disk.
-func (o Observation) isExcusedByDisk() bool {
+func (o Observation) isExplainedByDisk() bool {
 	hasLostNetwork := o.NoNIC || o.Isolated || !o.DNSFailure.IsZero()
 	return !o.DiskBlockage.IsZero() && !hasLostNetwork
 }

@@ -91,9 +91,9 @@ func decideRedundancy(s *site.Snapshot) health.Result {
 type revisionCheck struct {
 	// currentAt is when the site was last seen up to date. A spare that joins with an old image has missed no window.
 	currentAt time.Time
-	// awaited is the object of the gate, or the node with the restart hook, that has held up a reboot since awaitedSince.
-	awaited      string
-	awaitedSince time.Time
+	// blocker is the object of the gate, or the node with the restart hook, that has held up a reboot since blockedSince.
+	blocker      string
+	blockedSince time.Time
 }
 
 // stallTimeout is how long a reboot may wait for one object or hook. Rebuilding a large volume takes hours.
@@ -101,16 +101,16 @@ const stallTimeout = 4 * time.Hour
 
 // stalledReboot returns what a planned reboot has waited for too long, or nil.
 func (c *revisionCheck) stalledReboot(in rollout.Input) condition.List {
-	wait, awaited := in.Gate, in.Gate.Args["object"]
+	wait, blocker := in.Gate, in.Gate.Args["object"]
 	for _, m := range in.Machines {
-		if awaited == "" && m.Alive && m.Postponement.Code == condition.RestartHookFailed {
-			wait, awaited = m.Postponement.About(m.ID), m.ID
+		if blocker == "" && m.Alive && m.Postponement.Code == condition.RestartHookFailed {
+			wait, blocker = m.Postponement.About(m.ID), m.ID
 		}
 	}
-	if awaited == "" || awaited != c.awaited {
-		c.awaited, c.awaitedSince = awaited, in.Now
+	if blocker == "" || blocker != c.blocker {
+		c.blocker, c.blockedSince = blocker, in.Now
 	}
-	if in.Now.Sub(c.awaitedSince) < stallTimeout {
+	if in.Now.Sub(c.blockedSince) < stallTimeout {
 		return nil
 	}
 	return condition.List{condition.RebootStalled.New("duration", stallTimeout), wait}

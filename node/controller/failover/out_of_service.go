@@ -17,7 +17,7 @@ import (
 var ErrNodeAlive = errors.New("the node may be running")
 
 // Fencer declares nodes out of service, on any master. It can prove that a node is running, but not that it is off: a
-// partitioned node looks the same. The user vouches for that.
+// partitioned node looks the same. The user must confirm that.
 type Fencer struct {
 	Cluster Cluster
 	Probe   Probe

@@ -52,9 +52,9 @@ type fixture struct {
 	good  map[string]bool
 	last  *upgrade.LastUpgrade
 	bad   []upgrade.QuarantineEntry
-	// broken images never become healthy. If excused is set, they are not quarantined.
-	broken  map[string]bool
-	excused bool
+	// broken images never become healthy. If inconclusive is set, they are not quarantined.
+	broken       map[string]bool
+	inconclusive bool
 	// down is set if K3s does not run with any image.
 	down bool
 
@@ -240,7 +240,7 @@ func (r *fixture) RecordBad(condition.Condition, upgrade.Options) error { return
 func (r *fixture) MarkGood(upgrade.Options) error {
 	return r.step(func() {
 		r.good[r.boot.Image] = true
-		if r.boot.Slot == upgrade.Passive && !r.excused {
+		if r.boot.Slot == upgrade.Passive && !r.inconclusive {
 			r.bad = []upgrade.QuarantineEntry{{ID: r.slots[upgrade.Active]}}
 		}
 	})
@@ -536,7 +536,7 @@ func TestUpgrade_RollsBackDespiteFailingRestartHook(t *testing.T) {
 func TestUpgrade_RetriesRolledBackImageAfterResume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
-		r.broken[v2], r.excused = true, true
+		r.broken[v2], r.inconclusive = true, true
 		r.runUntil("a good image", r.assessor.IsSettled)
 		r.decide(target)
 		r.runUntil("the halt", func() bool { return r.state().IsHalted() })

@@ -76,7 +76,7 @@ func (a *assigner) sync(ctx context.Context, to target, l lease.Lease) error {
 	}
 	isSame := l.Claim == a.claim && to.address == a.address && to.link == a.link
 	isReconnected := to.carrier && to != a.target
-	// No voter vouches for a permanent lease. While the link was down, a recovery may have given the address away.
+	// No voter confirms a permanent lease. While the link was down, a recovery may have given the address away.
 	if !isSame || (isReconnected && l.Permanent) {
 		err := a.remove()
 		a.isStuck = err != nil
