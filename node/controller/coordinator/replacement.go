@@ -121,7 +121,7 @@ func (r *Replacement) reconcileCluster(ctx context.Context, s *site.Snapshot) (c
 	if !state.Policy.Kubernetes {
 		return nil, r.clearAll(ctx, s, false)
 	}
-	clusterExists := state.Epoch != nil && state.Epoch.CAHash != ""
+	clusterExists := state.CAHash() != ""
 	if pending := state.Replacement; pending != nil && pending.Step == roles.StepRemove && clusterExists {
 		if !serving {
 			if pending.Survivor != "" && pending.Survivor != s.Self {

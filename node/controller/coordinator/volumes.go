@@ -35,7 +35,7 @@ type VolumeLister interface {
 
 // ClaimsByNode returns the claims of the local volumes of each current or former node. It needs a master.
 func ClaimsByNode(ctx context.Context, s *site.Snapshot, cluster VolumeLister) (map[roles.NodeID][]roles.Claim, error) {
-	if !s.State.Policy.Kubernetes || s.State.Epoch == nil || s.State.Epoch.CAHash == "" {
+	if !s.State.Policy.Kubernetes || s.State.CAHash() == "" {
 		return nil, nil
 	}
 	if !ownsCluster(s) {

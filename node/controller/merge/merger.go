@@ -218,5 +218,5 @@ func (m *Merger) UnfreezeAPI(ctx context.Context, state roles.State) error {
 
 // HasCluster reports whether the site's Kubernetes cluster has been initialised, and so may have been used.
 func HasCluster(state roles.State) bool {
-	return state.Policy.Kubernetes && state.Epoch != nil && state.Epoch.CAHash != ""
+	return state.Policy.Kubernetes && state.CAHash() != ""
 }
