@@ -25,7 +25,7 @@ func (s Status) Faults() (faults []Fault) {
 	all := s.findings()
 	var roots []*finding
 	for _, f := range all {
-		cause := f.rootAmong(all)
+		cause := f.rootAmong(all, f.urgency)
 		root := merge(&roots, finding{Report: cause.Report, check: f.check, urgency: f.urgency})
 		isHidden := slices.ContainsFunc(all, func(other *finding) bool { return f.IsHiddenBy(other.Condition) })
 		if f != cause && !isHidden {
@@ -94,16 +94,17 @@ func (s Status) findings() (all []*finding) {
 	return all
 }
 
-// rootAmong follows the lowest cause of f. A planned change does not explain a failure that the checks do not excuse.
-func (f *finding) rootAmong(all []*finding) *finding {
+// rootAmong follows the lowest cause of f. A planned restart does not explain a failed check. The pod network does even
+// while it counts as interrupted, which it may only because it broke just after a change.
+func (f *finding) rootAmong(all []*finding, ofEffect urgency) *finding {
 	causes := slices.DeleteFunc(slices.Clone(all), func(c *finding) bool {
-		isUnrelated := c.urgency == interruptsCheck && f.urgency == failsCheck
+		isUnrelated := c.urgency == interruptsCheck && ofEffect == failsCheck && c.check != CheckPodNetwork
 		return !f.IsHiddenBy(c.Condition) && (isUnrelated || !c.Explains(f.Condition))
 	})
 	if len(causes) == 0 {
 		return f
 	}
-	return slices.MinFunc(causes, func(a, b *finding) int { return condition.ByLayer(a.Condition, b.Condition) }).rootAmong(all)
+	return slices.MinFunc(causes, func(a, b *finding) int { return condition.ByLayer(a.Condition, b.Condition) }).rootAmong(all, ofEffect)
 }
 
 // merge adds f to a list unless it repeats an entry, and returns its entry.

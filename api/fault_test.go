@@ -287,3 +287,10 @@ func TestFaults_FindOneTrueCause(t *testing.T) {
 		require.NotEmpty(t, faults[0].Remedy.Text, name)
 	}
 }
+
+func TestFaults_FindAPodNetworkThatBrokeJustAfterAChange(t *testing.T) {
+	s := statusOf(t, causes{"pod-network": "KubeProxyRulesMissing@a", "application": "ServiceUnreachable@a"}, "")
+	s.Health.Checks[slices.Index(api.CheckNames, api.CheckPodNetwork)].State = api.CheckInterrupted
+	require.Equal(t, condition.KubeProxyRulesMissing, s.Faults()[0].Code)
+	require.NotEmpty(t, s.Faults()[0].Commands)
+}

@@ -240,11 +240,14 @@ func (m *Monitor) announce(s *site.Snapshot, h api.Health) {
 		var cause condition.Report
 		status := api.Status{
 			ID: string(s.Self), Hostname: m.NodeName(s.Self),
-			Health: api.Health{Checks: failed}, Conditions: m.Controllers.Conditions().RootCauses(m.Names()),
+			Health: h, Conditions: m.Controllers.Conditions().RootCauses(m.Names()),
 		}
-		if faults := status.Faults(); len(faults) > 0 && faults[0].Check != "" {
-			check = h.Check(faults[0].Check)
-			cause = faults[0].Report
+		for _, fault := range status.Faults() {
+			if i := slices.IndexFunc(failed, func(c api.Check) bool { return c.Name == fault.Check }); i >= 0 {
+				check = failed[i]
+				cause = fault.Report
+				break
+			}
 		}
 		m.Event("site", fmt.Sprintf("the site is degraded: its %s check is %s", check.Name, check.State), cause.String(), cause.List()...)
 	}
