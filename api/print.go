@@ -354,7 +354,7 @@ func (p *printer) confirmationSteps(hostname, id, statement string) {
 	p.line("%s is now the master. It was a worker, so the other nodes accept it only after you confirm the", hostname)
 	p.line("recovery. Run one of these:\n")
 	p.line("  On an admin's laptop:\n    muster --site SITE site confirm %s", id)
-	confirm := condition.RecoveryNotFollowed.New("statement", statement, "node", hostname).Report(nil)
+	confirm := condition.RecoveryNotFollowed.New("statement", statement, "node", hostname, "nodes", "").Report(nil)
 	p.line("  With an SSH key of the cloud-config:\n    %s", confirm.Commands[0].Line)
 	p.line("  As root on each of the other nodes:\n    muster site confirm %s", id)
 }

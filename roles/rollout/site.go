@@ -178,7 +178,8 @@ func (s *Input) runsTarget(m *Machine) bool { return s.State.Target.Matches(m.Ru
 // isUnavailable reports whether a machine holds a lease, or is unhealthy on the target image. Held machines are
 // excluded. So are those that are unhealthy on an older image, because the target may fix them.
 func (s *Input) isUnavailable(m *Machine) bool {
-	failsOnTarget := m.Alive && m.HealthyFor == 0 && s.runsTarget(m) && !s.State.Undo
+	isUnhealthy := m.Alive && m.HealthyFor == 0
+	failsOnTarget := isUnhealthy && s.runsTarget(m) && !s.State.Undo
 	return (s.isLeased(m) || failsOnTarget) && !s.isHeld(m.ID)
 }
 

@@ -95,7 +95,12 @@ func workloadOf(object helm.Object) (api.Workload, bool) {
 // isReplacingPods reports whether a workload serves, and lacks only pods that a rolling update or an autoscaler has just
 // started or stopped.
 func isReplacingPods(object helm.Object) bool {
-	isChanging := func(p helm.Pod) bool { return (p.IsNew && p.NotReady != "") || (p.Terminating && p.NotReady == "") }
+	isChanging := func(p helm.Pod) bool {
+		if p.NotReady == "" {
+			return p.Terminating
+		}
+		return p.IsNew
+	}
 	others := slices.DeleteFunc(slices.Clone(object.Pods), isChanging)
 	isUnready := func(p helm.Pod) bool { return p.NotReady != "" }
 	return len(others) > 0 && len(others) < len(object.Pods) && !slices.ContainsFunc(others, isUnready)

@@ -24,7 +24,8 @@ type APIProber interface {
 func AwaitsVIP(s *site.Snapshot) bool {
 	policy := s.State.Policy
 	isDeferred := len(s.Settings.PendingPolicy) > 0 // the policy may still have the previous address
-	return s.Settings.VIPUnverified && !isDeferred && policy.Kubernetes && policy.VIP.IsValid()
+	servesAPI := policy.Kubernetes && policy.VIP.IsValid()
+	return s.Settings.VIPUnverified && !isDeferred && servesAPI
 }
 
 // verifyVIP completes a change of the virtual IP. The holder probes it, because other masters may be on another LAN.
