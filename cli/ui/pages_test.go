@@ -56,7 +56,7 @@ func TestUIPages_ShowOfflineMasterDuringRollout(t *testing.T) {
 	require.Contains(t, home.texts("li"), site.Status.Conditions[0].Text(),
 		"a site-wide condition names no node")
 	require.Subset(t, home.texts("td"), []string{"unreachable", "1 of 2"})
-	require.Len(t, home.texts("strong"), 1, "one fault is one message")
+	require.Len(t, home.texts("strong"), 2, "the node and its volumes each have a remedy, and the rest are consequences")
 	require.Contains(t, home.texts("code"), "muster --site berlin node remove kiosk-2")
 	require.Contains(t, b.get("nodes").text(), "4 min ago")
 	image := b.get("image")
