@@ -158,8 +158,10 @@ func TestStaging_ProceedsOnUnhealthyMaster(t *testing.T) {
 	require.Empty(t, report.Conditions)
 	require.Equal(t, Progress{ID: m.ID, Step: Staging, Image: s.State.Target}, report.Machines[0])
 	m.Problem = reported("the disk is full")
-	conditiontest.MatchAll(t, condition.List{condition.TypeUpdateUnavailable.Warning("has staged", "node", "m1", "image", "v2"),
-		m.Problem.About("m1")},
+	conditiontest.MatchAll(t, condition.List{
+		condition.TypeUpdateUnavailable.Warning("has staged", "node", "m1", "image", "v2"),
+		m.Problem.About("m1"),
+	},
 		Status(s.Input).Conditions)
 }
 
