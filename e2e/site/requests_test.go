@@ -45,8 +45,13 @@ func (s workloadSite) followRemedy(code condition.Code) {
 		return err
 	})
 	s.t.Log(s.why(s.master))
-	require.NotEmpty(s.t, faults[0].Commands)
-	for _, command := range faults[0].Commands {
+	s.runRemedy(faults[0].Remedy)
+}
+
+func (s workloadSite) runRemedy(remedy condition.Remedy) {
+	s.t.Helper()
+	require.NotEmpty(s.t, remedy.Commands)
+	for _, command := range remedy.Commands {
 		if args := strings.Fields(command.Line); args[0] == "kubectl" {
 			kubectlStep(args[1:]...)(s.testSite)
 		} else {
@@ -73,6 +78,18 @@ func TestLongRequests_FaultsAreNamedAndTheirRemediesWork(t *testing.T) {
 
 	kubectlStep("set", "selector", "service/web", "app=other")(s.testSite)
 	s.followRemedy(condition.ServiceWithoutPods)
+}
+
+// These faults take minutes to inject and to lift, so this only shows that their commands run as they are printed.
+func TestLongRequests_CommandsOfOtherRemediesRun(t *testing.T) {
+	t.Parallel()
+	s := startWorkloadSite(t, 1)
+	for _, code := range []condition.Code{
+		condition.PodAdmissionFailed, condition.ServiceUnreachable, condition.ServiceFailing, condition.ClientsDropped,
+		condition.ClusterDNSUnresponsive, condition.PodNetworkUnreachable,
+	} {
+		s.runRemedy(code.New("client", labVIP, "unit", "k3s").Report(nil).Remedy)
+	}
 }
 
 // The pods stay ready, so only the request shows the defect.
