@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-edge/muster/config/steps"
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -191,14 +191,14 @@ func diffForeign(before, after *Config) (all []Change) {
 		restart := stageRestart(before.Stages(), after.Stages(), stage, atBoot)
 		compare("stages."+tree.SafeKey(stage), oldValues.Get(stage), newValues.Get(stage), restart)
 	}
-	for _, key := range steps.CloudInitKeys {
+	for _, key := range stagespec.CloudInitKeys {
 		compare(key, before.cloudInit(key), after.cloudInit(key), atBoot)
 	}
 	for _, key := range unionKeys(before.root, after.root) {
 		was, is := before.root.Get(key), after.root.Get(key)
 		block := keyTree.children[key]
 		switch {
-		case key == "stages" || slices.Contains(steps.CloudInitKeys, key):
+		case key == "stages" || slices.Contains(stagespec.CloudInitKeys, key):
 		case key == "cosign" || key == "cosign-key":
 			if !tree.Equal(was, is) {
 				all = append(all, Change{Key: key, Text: "changed", SiteWide: true})

@@ -17,6 +17,7 @@ import (
 	"github.com/twpayne/go-vfs/v5"
 	"pgregory.net/rapid"
 
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/steps"
 	"github.com/muster-edge/muster/config/template"
 	"github.com/muster-edge/muster/internal/systemtest"
@@ -254,7 +255,7 @@ func TestForeignKeys_AreUniqueAndHaveEffectOrHint(t *testing.T) {
 			seen[o.path(key)] = true
 		}
 	}
-	for _, kind := range steps.Kinds {
+	for _, kind := range stagespec.Kinds {
 		require.NotEqual(t, kind.When == "", kind.Hint == "", "%v", kind.Names)
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/muster-edge/muster/config/steps"
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -31,7 +31,7 @@ type Config struct {
 	Applications Applications
 
 	root    *tree.Node        // merged, foreign blocks included
-	stages  steps.Stages      // without Root, which Stages fills in
+	stages  stagespec.Stages  // without Root, which Stages fills in
 	origins map[string]Origin // of every key that is set; map keys as "k3s.env.NAME"
 
 	incomplete bool
@@ -39,7 +39,7 @@ type Config struct {
 }
 
 // Stages returns the stages that yip runs on this machine.
-func (c *Config) Stages() steps.Stages {
+func (c *Config) Stages() stagespec.Stages {
 	stages := c.stages
 	stages.Root = c.root
 	return stages

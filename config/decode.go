@@ -10,7 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/muster-edge/muster/config/steps"
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/template"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -27,7 +27,7 @@ type decoder struct {
 // decode walks the whole tree. It continues after an error, so that all errors are reported together.
 func (d *decoder) decode(root *tree.Node) {
 	d.config.root = root
-	steps.CheckExpansion(&d.Report, root)
+	stagespec.CheckExpansion(&d.Report, root)
 	for _, e := range root.Entries {
 		b := keyTree.children[e.Key]
 		switch {

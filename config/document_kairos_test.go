@@ -7,7 +7,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/muster-edge/muster/config/steps"
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/template"
 )
 
@@ -110,7 +110,7 @@ func DocumentKairos(w io.Writer) error {
 		all.write(&out, "`"+block+"`", "")
 	}
 	var stages items
-	for _, kind := range steps.Kinds {
+	for _, kind := range stagespec.Kinds {
 		stages.add(describe(kind.When, kind.Hint), kind.Names...)
 	}
 	stages.write(&out, "Stages",
@@ -118,7 +118,7 @@ func DocumentKairos(w io.Writer) error {
 	out.WriteString("\n## Step fields\n\n")
 	out.WriteString("As in Kairos, yip evaluates a step's conditions and then applies its fields in this order.\n\n")
 	out.WriteString("| Field | Description |\n|---|---|\n")
-	for _, field := range steps.FieldDocs {
+	for _, field := range stagespec.FieldDocs {
 		fmt.Fprintf(&out, "| `%s` | %s |\n", field[0], linkGuides(field[1]))
 	}
 	out.WriteString(kairosTemplates)

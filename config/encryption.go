@@ -10,7 +10,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"golang.org/x/crypto/ssh"
 
-	"github.com/muster-edge/muster/config/steps"
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/tree"
 )
 
@@ -34,8 +34,8 @@ func LoadEncryption(src Sources) (encrypt bool, recipients []string, _ error) {
 }
 
 // recoveryRecipients returns the keys of everyone who is root on the machine: the admins in p2p.users, and the SSH keys
-// of [steps.Stages.AdminKeys]. It omits ECDSA keys and keys on hardware tokens, which can only sign.
-func recoveryRecipients(stages steps.Stages) (lines []string) {
+// of [stagespec.Stages.AdminKeys]. It omits ECDSA keys and keys on hardware tokens, which can only sign.
+func recoveryRecipients(stages stagespec.Stages) (lines []string) {
 	keys := stages.AdminKeys()
 	if list := stages.Root.Get("p2p").Get("users"); list.Is(tree.List) {
 		for _, user := range new(decoder).decodeRemoteUsers("p2p.users", list) {

@@ -14,7 +14,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/muster-edge/muster/config/steps"
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/template"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/internal/registrykeys"
@@ -185,8 +185,8 @@ func stringAt(n *tree.Node, key string) string {
 }
 
 const (
-	k3sDir       = "/etc/rancher/k3s/" // K3s's configuration files
-	manifestsDir = steps.ManifestsDir  // manifests that K3s deploys automatically
+	k3sDir       = "/etc/rancher/k3s/"    // K3s's configuration files
+	manifestsDir = stagespec.ManifestsDir // manifests that K3s deploys automatically
 )
 
 // checkK3sFiles validates the K3s files that the configuration writes under n, the value of key.

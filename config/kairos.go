@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-edge/muster/config/steps"
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/tree"
 )
 
@@ -45,7 +45,7 @@ var kairosKeys = []foreignKeys{
 	},
 	{Keys: []string{"growpart"}, Effect: "The disk is always grown at boot."},
 	{Keys: []string{"name"}, Effect: "Informational."},
-	{Keys: []string{"bundles", "fail_on_bundles_errors", "extensions"}, Hint: steps.BuildIntoImageHint},
+	{Keys: []string{"bundles", "fail_on_bundles_errors", "extensions"}, Hint: stagespec.BuildIntoImageHint},
 	{
 		Keys: []string{"cloud-init-paths"},
 		Hint: "Muster always reads /oem, /usr/local/cloud-config and /etc/muster",
@@ -112,7 +112,7 @@ var kairosKeys = []foreignKeys{
 		Keys:  []string{"oem_files"},
 		Hint:  "add the files' content to this configuration or to a separate file in /oem",
 	},
-	{Block: "install", Keys: []string{"bundles", "selinux", "extensions"}, Hint: steps.BuildIntoImageHint},
+	{Block: "install", Keys: []string{"bundles", "selinux", "extensions"}, Hint: stagespec.BuildIntoImageHint},
 	{Block: "install", Keys: []string{"grub-entry-name"}, Hint: "boot menu entries have fixed names"},
 	{Block: "install", Keys: []string{"skip_copy_kcrypt_plugin"}, Hint: hintEncryption},
 	{Block: "install", Keys: []string{"skip-entries"}, Hint: hintNoUKI},
@@ -130,7 +130,7 @@ var cloudInitOnlyKeys = []foreignKeys{
 			"packages", "package_update", "package_upgrade", "package_reboot_if_required", "apt", "snap", "yum_repos",
 			"zypper",
 		},
-		Hint: steps.BuildIntoImageHint,
+		Hint: stagespec.BuildIntoImageHint,
 	},
 	{Keys: []string{"bootcmd"}, Hint: "use commands in the boot.before stage"},
 	{Keys: []string{"ntp"}, Hint: "set NTP servers with a step's `timesyncd`"},
@@ -179,10 +179,10 @@ var foreignBlocks = func() (names []string) {
 func (d *decoder) checkForeignKey(e tree.Entry) {
 	switch {
 	case e.Key == "stages":
-		steps.Check(&d.Report, e)
+		stagespec.Check(&d.Report, e)
 		return
-	case slices.Contains(steps.CloudInitKeys, e.Key):
-		steps.CheckCloudInit(&d.Report, e)
+	case slices.Contains(stagespec.CloudInitKeys, e.Key):
+		stagespec.CheckCloudInit(&d.Report, e)
 		return
 	case slices.Contains(foreignBlocks, e.Key):
 		d.checkForeignBlock(e)
@@ -204,7 +204,7 @@ func (d *decoder) checkForeignKey(e tree.Entry) {
 		d.Warnf(e.Origin, name, "has no effect; did you mean %s?", at)
 	} else if suggestion, ok := tree.Nearest(e.Key, slices.Concat(keyTree.names(), supportedForeignKeys())); ok {
 		d.Warnf(e.Origin, name, "has no effect; did you mean %s?", suggestion)
-	} else if slices.Contains(steps.FieldNames(), e.Key) {
+	} else if slices.Contains(stagespec.FieldNames(), e.Key) {
 		d.Warnf(e.Origin, name, "has no effect here: it belongs in a step, such as stages.boot[0].%s", e.Key)
 	} else if !e.Value.Anchored {
 		d.Warnf(e.Origin, name, "has no effect: unknown key")

@@ -19,7 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"github.com/muster-edge/muster/config/steps"
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/tree"
 )
 
@@ -222,7 +222,7 @@ func TestLoad_SkipsNonConfigurationFiles(t *testing.T) {
 	require.Equal(t, "deep", c.Hostname)
 	stages, err := c.Stages().List()
 	require.NoError(t, err)
-	require.Equal(t, []steps.StageSummary{{Stage: "boot", Steps: []string{"mine"}}}, stages,
+	require.Equal(t, []stagespec.StageSummary{{Stage: "boot", Steps: []string{"mine"}}}, stages,
 		"yip's own files need no header, and have stages only")
 	require.Equal(t, []string{
 		dir + "/a.yaml: file ignored: the first line must be #cloud-config",

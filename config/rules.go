@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-edge/muster/config/steps"
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/template"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/internal/bandwidth"
@@ -56,10 +56,10 @@ func (d *decoder) applyRules() {
 	r.applyUpgrade()
 	r.checkInstall()
 	r.checkLogins()
-	steps.WarnUnauthenticated(r.Report, "config_url", d.config.root.Get("config_url"))
+	stagespec.WarnUnauthenticated(r.Report, "config_url", d.config.root.Get("config_url"))
 	p := d.config.P2P
 	likelyShared := p.NetworkToken != "" && p.MinimumNodes > 1 && d.config.Hostname == ""
-	steps.Lint(r.Report, d.config.Stages(), d.siteWide || likelyShared)
+	stagespec.Lint(r.Report, d.config.Stages(), d.siteWide || likelyShared)
 	if d.config.IsStandalone() {
 		d.config.makeStandalone()
 	}
@@ -284,7 +284,7 @@ func (r rules) checkInstall() {
 		r.WarnSeveref(r.config.Origin(encrypted), encrypted, "nobody could decrypt the recovery key; add an admin to "+
 			"p2p.users, or a user in the group admin with an ssh-ed25519 or ssh-rsa key")
 	}
-	steps.CheckBindMounts(r.Report, r.config.Stages())
+	stagespec.CheckBindMounts(r.Report, r.config.Stages())
 	cmdline := "install.grub_options.extra_cmdline"
 	for word := range strings.FieldsSeq(r.config.Install.ExtraCmdline) {
 		if name, _, _ := strings.Cut(word, "="); strings.HasPrefix(name, "rd.") {

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/muster-edge/muster/config/steps"
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/template"
 	"github.com/muster-edge/muster/config/tree"
 )
@@ -99,14 +99,14 @@ func Load(ctx context.Context, src Sources) (*Config, []Warning, error) {
 // LoadStages loads only the stages, ignoring other errors: a typo under p2p must not lock out the users who can fix it.
 // It skips files that are not valid YAML, and all stages of a file with an invalid stage. Remote configurations come
 // from the cache. If a directory is unreadable, it loads only the first one, which belongs to the image.
-func LoadStages(src Sources) (*steps.Stages, error) {
+func LoadStages(src Sources) (*stagespec.Stages, error) {
 	src.Fetcher = nil
 	l := loader{src: src, stagesOnly: true}
 	merged, err := l.mergeLocal()
 	if err == nil {
 		merged, _ = l.mergeRemote(context.Background(), merged)
 	}
-	stages := &steps.Stages{
+	stages := &stagespec.Stages{
 		Root: merged, CloudInit: l.cloudInit, Machine: src.machine(),
 		Unreadable: l.unreadable, Incomplete: l.skipped || l.incomplete,
 	}
@@ -167,13 +167,13 @@ type loader struct {
 // merge merges a file over the earlier ones, and records its cloud-init keys separately.
 func (l *loader) merge(merged, file *tree.Node) *tree.Node {
 	if l.stagesOnly && file != nil {
-		if _, err := (steps.Stages{Root: file}).Steps(); err != nil {
+		if _, err := (stagespec.Stages{Root: file}).Steps(); err != nil {
 			file.Set("stages", file.Origin, &tree.Node{Kind: tree.Null, Origin: file.Origin})
 			l.skipped = true
 		}
 	}
 	if file != nil {
-		if cloudInit := steps.ExtractCloudInit(file); cloudInit != nil {
+		if cloudInit := stagespec.ExtractCloudInit(file); cloudInit != nil {
 			l.cloudInit = append(l.cloudInit, cloudInit)
 		}
 	}
@@ -257,7 +257,7 @@ func parseStagesOnly(name string, data []byte) (_ *tree.Node, more bool) {
 		return nil, false
 	}
 	more = slices.ContainsFunc(root.Entries, func(e tree.Entry) bool {
-		return keyTree.children[e.Key] != nil || slices.Contains(steps.CloudInitKeys, e.Key)
+		return keyTree.children[e.Key] != nil || slices.Contains(stagespec.CloudInitKeys, e.Key)
 	})
 	stagesOnly := &tree.Node{Kind: tree.Map, Origin: root.Origin}
 	stagesOnly.Set("stages", stages.Origin, stages)

@@ -5,13 +5,13 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-edge/muster/config/steps"
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 // bootStageRestart returns what a change to a cloud-init key or to a boot stage must restart.
-func bootStageRestart(before, after steps.Stages) Restart {
+func bootStageRestart(before, after stagespec.Stages) Restart {
 	switch {
 	case !before.CanSyncTo(after):
 		return RestartMachine
@@ -24,8 +24,8 @@ func bootStageRestart(before, after steps.Stages) Restart {
 }
 
 // stageRestart returns what a change to a stage must restart. atBoot is the result of [bootStageRestart].
-func stageRestart(before, after steps.Stages, stage string, atBoot Restart) Restart {
-	switch kind, _ := steps.KindOf(stage); {
+func stageRestart(before, after stagespec.Stages, stage string, atBoot Restart) Restart {
+	switch kind, _ := stagespec.KindOf(stage); {
 	case kind.When == "": // the stage never runs automatically
 		return RestartNone
 	case kind.AtBoot:
@@ -51,7 +51,7 @@ func RemovedManifestWarnings(before, after *Config) (warnings []string) {
 // OSImageKeys returns the keys of c that have no effect on a package installation, because only a Muster OS image runs
 // their stages.
 func (c *Config) OSImageKeys() (keys []string) {
-	for _, key := range steps.CloudInitKeys {
+	for _, key := range stagespec.CloudInitKeys {
 		if len(c.cloudInit(key).Items) > 0 {
 			keys = append(keys, key)
 		}
@@ -77,9 +77,9 @@ func needsOSImage(key string) bool {
 	block, name, nested := strings.Cut(key, ".")
 	switch {
 	case !nested:
-		return slices.Contains(steps.CloudInitKeys, key) || restartFor("", key) == RestartMachine
+		return slices.Contains(stagespec.CloudInitKeys, key) || restartFor("", key) == RestartMachine
 	case block == "stages":
-		kind, _ := steps.KindOf(name)
+		kind, _ := stagespec.KindOf(name)
 		return kind.When != "" && !kind.ByAgent
 	}
 	return restartFor(block, name) == RestartMachine
@@ -88,7 +88,7 @@ func needsOSImage(key string) bool {
 // adaptToHostOS returns the effect of a change on a package installation. Muster never reboots such a machine to apply
 // a change.
 func (c Change) adaptToHostOS() Change {
-	kind, _ := steps.KindOf(strings.TrimPrefix(c.Key, "stages."))
+	kind, _ := stagespec.KindOf(strings.TrimPrefix(c.Key, "stages."))
 	switch {
 	case needsOSImage(c.Key):
 		c.Restart, c.NeedsOSImage = RestartNone, true

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-edge/muster/config/steps"
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/template"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/internal/sanitize"
@@ -20,20 +20,10 @@ type SummaryLine struct{ What, Text string }
 // Summary describes the machine that the configuration would produce. It exposes problems in valid files, such as
 // having no user who can log in. It contains no secrets.
 func (c *Config) Summary() []SummaryLine {
-	result, err := c.Stages().DryRun()
-	for i, file := range result.NetworkFiles {
-		if !strings.HasPrefix(file, "/etc/systemd/") {
-			result.NetworkFiles[i] += " (ignored by Muster's image)"
-		}
-	}
-	users, addresses := describeLogins(result.Users), cmp.Or(strings.Join(result.NetworkFiles, ", "), "DHCP")
-	if err != nil {
-		users, addresses = err.Error(), "unknown"
-	}
 	all := []SummaryLine{
-		{"login", users},
+		{"login", describeLogins(c.Stages().Logins())},
 		{"name", c.describeHostname()},
-		{"addresses", addresses},
+		{"addresses", c.describeAddresses()},
 		{"site", c.describeSite()},
 		{"Kubernetes", c.describeKubernetes()},
 		{"disk", c.describeDisk()},
@@ -41,19 +31,8 @@ func (c *Config) Summary() []SummaryLine {
 	if c.P2P.NetworkToken != "" {
 		all = slices.Insert(all, 4, SummaryLine{"joining", joinDescriptions[c.P2P.Join]})
 	}
-	const maxListed = 5
-	for _, reason := range result.Failures[:min(len(result.Failures), maxListed)] {
-		all = append(all, SummaryLine{"error", reason})
-	}
-	if more := len(result.Failures) - maxListed; more > 0 {
-		all = append(all, SummaryLine{"error", fmt.Sprintf("%d more", more)})
-	}
-	skipped := c.Stages().SkippedByDryRun()
 	if c.ConfigURL != "" {
-		skipped = append(skipped, "the remote configuration at config_url")
-	}
-	if len(skipped) > 0 {
-		all = append(all, SummaryLine{"unchecked", strings.Join(skipped, ", ")})
+		all = append(all, SummaryLine{"unchecked", "the remote configuration at config_url"})
 	}
 	for i := range all { // they contain text from the configuration
 		all[i].Text = sanitize.Line(all[i].Text)
@@ -79,22 +58,24 @@ func (c *Config) describeDisk() string {
 	return "data and configuration are encrypted on first boot"
 }
 
-func describeLogins(users []steps.User) string {
+func describeLogins(users []stagespec.Login) string {
 	var all []string
 	root := false
 	for _, p := range users {
 		root = root || p.Admin
 		var by []string
-		if p.SSHKey {
+		if len(p.Keys) > 0 {
 			by = append(by, "SSH key")
 		}
 		if p.SSHPassword {
 			by = append(by, "password")
-		} else if p.ConsolePassword {
+		} else if p.Password {
 			by = append(by, "password (console only)")
 		}
 		text := p.Name + " with " + strings.Join(by, " or ")
-		if !slices.Contains([]string{"sh", "bash"}, path.Base(p.Shell)) {
+		if p.NotCreated {
+			text += ", if the image has this user"
+		} else if p.Shell != "" && !slices.Contains([]string{"sh", "bash"}, path.Base(p.Shell)) {
 			text += ", if the image has " + p.Shell
 		}
 		if p.Admin && p.Name != "root" {
@@ -106,6 +87,23 @@ func describeLogins(users []steps.User) string {
 		all = append(all, "no user has root access (add one to the admin group)")
 	}
 	return cmp.Or(strings.Join(all, "; "), "none: no user has a password or a usable SSH key")
+}
+
+// describeAddresses lists the network configuration files that steps write.
+func (c *Config) describeAddresses() string {
+	var names []string
+	for _, step := range c.Stages().AutomaticSteps() {
+		for _, file := range step.Files {
+			switch path.Dir(file.Path) + "/*" + path.Ext(file.Path) {
+			case "/etc/systemd/network/*.network":
+				names = append(names, file.Path)
+			case "/etc/NetworkManager/system-connections/*.nmconnection", "/etc/netplan/*.yaml":
+				names = append(names, file.Path+" (ignored by Muster's image)")
+			}
+		}
+	}
+	slices.Sort(names)
+	return cmp.Or(strings.Join(slices.Compact(names), ", "), "DHCP")
 }
 
 func (c *Config) describeHostname() string {

@@ -1,7 +1,7 @@
 package config
 
 import (
-	"github.com/muster-edge/muster/config/steps"
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/tree"
 )
 
@@ -14,7 +14,7 @@ func Parse(name string, data []byte, check TokenChecker) (*Config, []Warning, er
 	d := decoder{config: defaults(), checkToken: check}
 	if root := parse(name, data, &d.Report); root != nil {
 		tree.RejectCiphertext(root, &d.Report)
-		if cloudInit := steps.ExtractCloudInit(root); cloudInit != nil {
+		if cloudInit := stagespec.ExtractCloudInit(root); cloudInit != nil {
 			d.config.stages.CloudInit = []*tree.Node{cloudInit}
 		}
 		d.decode(root)
@@ -61,7 +61,7 @@ func parseSite(name string, data []byte, oneNode bool) (*Config, []Warning, erro
 		}
 		tree.RejectCiphertext(root, &d.Report)
 		root, _, _ = splitTree(root, isLocalKey)
-		if cloudInit := steps.ExtractCloudInit(root); cloudInit != nil {
+		if cloudInit := stagespec.ExtractCloudInit(root); cloudInit != nil {
 			d.config.stages.CloudInit = []*tree.Node{cloudInit}
 		}
 		d.decode(root)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/steps"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/sanitize"
@@ -85,7 +86,7 @@ func (s *stageRunner) markerPath(name string) string {
 
 // Superseded implements [configuration.Stages].
 func (s *stageRunner) Superseded(c *config.Config) (names []string) {
-	for _, kind := range steps.Kinds {
+	for _, kind := range stagespec.Kinds {
 		for _, name := range kind.Names {
 			ran, err := os.ReadFile(s.markerPath(name))
 			if err == nil && string(ran) != c.Stages().StageDigest(name) {

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/bootstage"
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/steps"
 	"github.com/muster-edge/muster/config/trial"
 	"github.com/muster-edge/muster/deploy/hostos"
@@ -50,13 +51,13 @@ file is invalid. To inspect a file without running it, use ` + "`muster config s
 		RunE: func(c *cobra.Command, args []string) error {
 			name := args[0]
 			src := stageSources(files)
-			if slices.Contains(steps.PreNetworkStages, name) {
+			if slices.Contains(stagespec.PreNetworkStages, name) {
 				src.Fetcher = nil // use the cached copy of config_url
 			}
 			if len(files) == 0 {
 				m := bootstage.Machine{Sources: src, Store: newConfigStore(c), RunDir: node.DefaultRunDir}
 				var restoreErr error
-				if slices.Contains(steps.PreNetworkStages, name) { // they set up the network that a repair would need
+				if slices.Contains(stagespec.PreNetworkStages, name) { // they set up the network that a repair would need
 					restoreErr = newConfigGuard(m.Store, node.DefaultStateDir, nil).Restore(c.Context())
 				}
 				return errors.Join(restoreErr, runStage(c.Context(), m, name))

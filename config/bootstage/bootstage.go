@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/steps"
 	"github.com/muster-edge/muster/config/trial"
 	"github.com/muster-edge/muster/internal/sanitize"
@@ -59,14 +60,14 @@ func (m Machine) Run(ctx context.Context, name string) (Restart, error) {
 	}
 	var startErr error
 	switch name {
-	case steps.PreNetworkStages[0]:
+	case stagespec.PreNetworkStages[0]:
 		startErr = m.Store.RecordStart(trial.StartedByStages)
-	case steps.PreNetworkStages[1]:
+	case stagespec.PreNetworkStages[1]:
 		startErr = m.restore()
 	}
 	state, err := m.Store.Read()
 	startErr = errors.Join(startErr, err)
-	kind, _ := steps.KindOf(name)
+	kind, _ := stagespec.KindOf(name)
 	onTrial := state.Trial != nil && m.Store.Started()
 	assessed := kind.AtBoot || name == "reconcile"
 	if !onTrial || !assessed {
@@ -79,7 +80,7 @@ func (m Machine) Run(ctx context.Context, name string) (Restart, error) {
 	if err = errors.Join(startErr, err, err2); err != nil || now.StageEqual(*before, name) {
 		return NoRestart, errors.Join(err, m.run(ctx, name, m.runner()))
 	}
-	inInitramfs, limit := slices.Contains(steps.PreNetworkStages[:2], name), t.Deadline/2
+	inInitramfs, limit := slices.Contains(stagespec.PreNetworkStages[:2], name), t.Deadline/2
 	if inInitramfs {
 		limit = min(limit, initramfsTimeout)
 	}
@@ -133,8 +134,8 @@ func (m Machine) run(ctx context.Context, name string, runner steps.Runner) erro
 
 // runSteps runs a stage's steps. For stage rootfs, it tells muster-init that they have succeeded. The exit code cannot,
 // because it also covers errors that need the machine's data for their repair, such as a damaged file in /oem.
-func (m Machine) runSteps(ctx context.Context, name string, runner steps.Runner, stages steps.Stages) error {
-	if err := runner.RunStage(ctx, name, stages); err != nil || name != steps.PreNetworkStages[0] {
+func (m Machine) runSteps(ctx context.Context, name string, runner steps.Runner, stages stagespec.Stages) error {
+	if err := runner.RunStage(ctx, name, stages); err != nil || name != stagespec.PreNetworkStages[0] {
 		return err
 	}
 	if err := ctx.Err(); err != nil {

@@ -16,11 +16,11 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/config/steps"
+	"github.com/muster-edge/muster/config/stagespec"
 )
 
 const (
-	manifest   = steps.ManifestsDir + "/shop.yaml"
+	manifest   = stagespec.ManifestsDir + "/shop.yaml"
 	registries = "/etc/rancher/k3s/registries.yaml"
 )
 
@@ -166,7 +166,7 @@ func TestMachine_RestartsOnlyK3sForItsFiles(t *testing.T) {
 // K3s would delete the resources of a truncated manifest.
 func TestMachine_KeepsManifestIfDiskIsFull(t *testing.T) {
 	n := newNode(t, t.TempDir(), writeFile(manifest, "v: 1"))
-	n.fullDir = steps.ManifestsDir
+	n.fullDir = stagespec.ManifestsDir
 	n.apply(writeFile(manifest, "v: 2"), true)
 	require.Equal(t, "v: 1", n.read(manifest))
 	state, err := n.machine.Store.Read()
@@ -248,9 +248,9 @@ func TestMachine_RebuildsCABundleAfterRemoval(t *testing.T) {
 
 func TestMachine_KeepsManifestIfDiskIsFullAtBoot(t *testing.T) {
 	n := newNode(t, t.TempDir(), writeFile(manifest, "v: 1"))
-	n.fullDir = steps.ManifestsDir
+	n.fullDir = stagespec.ManifestsDir
 	var failed error
-	for _, stage := range steps.PreNetworkStages {
+	for _, stage := range stagespec.PreNetworkStages {
 		_, err := n.machine.Run(t.Context(), stage)
 		failed = errors.Join(failed, err)
 	}

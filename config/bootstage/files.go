@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/steps"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/sanitize"
@@ -49,7 +50,7 @@ func (m Machine) AdvanceKeys(ctx context.Context, next *config.Config) error {
 	return errors.Join(m.Runner.SetEarlyKeys(*current, next.Stages()), m.sync(ctx))
 }
 
-func (m Machine) loadStages(sources config.Sources) (*steps.Stages, error) {
+func (m Machine) loadStages(sources config.Sources) (*stagespec.Stages, error) {
 	stages, err := config.LoadStages(sources)
 	if err == nil {
 		*stages = m.Runner.WithEarlyKeys(*stages)
@@ -58,7 +59,7 @@ func (m Machine) loadStages(sources config.Sources) (*steps.Stages, error) {
 }
 
 // updateRecoveryConfig keeps a removed key from logging in to the recovery system of an encrypted machine.
-func (m Machine) updateRecoveryConfig(s steps.Stages) error {
+func (m Machine) updateRecoveryConfig(s stagespec.Stages) error {
 	isPartial := s.Unreadable || s.Incomplete
 	if isPartial || !exists(m.RecoveryConfig) {
 		return nil

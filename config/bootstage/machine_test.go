@@ -19,6 +19,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/steps"
 	"github.com/muster-edge/muster/config/trial"
 )
@@ -155,7 +156,7 @@ func (n *node) boot() {
 		Sources: config.Sources{Dirs: []string{n.root + "/oem"}}, Store: store, RunDir: n.root + "/run",
 		Runner: steps.Runner{FS: n, Shell: n}, RecoveryConfig: n.root + recoveryConfig,
 	}
-	for _, stage := range steps.PreNetworkStages {
+	for _, stage := range stagespec.PreNetworkStages {
 		n.runStage(stage)
 	}
 	n.k3sDigest = "not running"

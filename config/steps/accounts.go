@@ -8,7 +8,6 @@ import (
 	"maps"
 	"os"
 	"path"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -21,6 +20,8 @@ import (
 	"github.com/tredoe/osutil/user/crypt/sha512_crypt"
 	"github.com/twpayne/go-vfs/v5"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/config/stagespec"
 )
 
 // yip looks up users in the running system, even when it operates on another root file system. It also takes a new
@@ -126,7 +127,7 @@ func ensureUsers(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.
 	var fixedUID, free []string // users with a known UID go first, so that it is not allocated to another
 	for _, name := range slices.Sorted(maps.Keys(step.Users)) {
 		user := step.Users[name]
-		if uid, _ := fileOwner(files, homeDir(name, user.Homedir)); uid != 0 || user.UID != "" {
+		if uid, _ := fileOwner(files, stagespec.HomeDir(name, user.Homedir)); uid != 0 || user.UID != "" {
 			fixedUID = append(fixedUID, name)
 		} else {
 			free = append(free, name)
@@ -158,7 +159,7 @@ func ensureUsers(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.
 
 // ensureUser adds or updates a user in the account files. It returns the passwd entry if the user is new.
 func ensureUser(files vfs.FS, name string, user schema.User) (created []string, err error) {
-	if !userNamePattern.MatchString(name) {
+	if !stagespec.UserNamePattern.MatchString(name) {
 		return nil, errors.New("the name may contain only letters, digits, dots, hyphens and underscores")
 	}
 	lock, err := lockAccountDBs(files)
@@ -246,17 +247,13 @@ func restoreAccount(files vfs.FS, name string, original originalAccount) error {
 	return errors.Join(passwd.write(files, passwdFile), groups.write(files, groupFile), shadow.write(files, shadowFile))
 }
 
-// cryptHashPattern matches a crypt(5) hash. A colon or newline would corrupt the shadow entry, and PAM would then
-// reject the user's SSH key too.
-var cryptHashPattern = regexp.MustCompile(`^\$[^$:\s]+\$[^:\s]+$`)
-
 // hashPassword returns the password field of the user's shadow entry.
 func hashPassword(user schema.User) (string, error) {
 	password := strings.TrimRight(user.PasswordHash, "\r\n") // YAML block scalars end with a newline
 	switch {
 	case user.LockPasswd || password == "":
 		return "!", nil
-	case cryptHashPattern.MatchString(password) || strings.Trim(password, "!*") == "":
+	case stagespec.CryptHashPattern.MatchString(password) || strings.Trim(password, "!*") == "":
 		return password, nil
 	case password[0] == '!':
 		return "!", nil
@@ -269,7 +266,7 @@ func hashPassword(user schema.User) (string, error) {
 // /etc is reset on every boot while home directories persist, so the user gets the UID that owns its home. A user
 // without a home gets a UID that owns no other home, and so cannot inherit a removed user's files (kairos#2949).
 func newPasswdEntry(files vfs.FS, name string, user schema.User, passwd accountDB, groups *accountDB) ([]string, error) {
-	home := homeDir(name, user.Homedir)
+	home := stagespec.HomeDir(name, user.Homedir)
 	taken := map[string]bool{}
 	for _, row := range slices.Concat(passwd, *groups) {
 		if len(row) > 2 {

@@ -38,9 +38,10 @@ func TestEnsureUsers_AllowsLoginWithReadOnlyHome(t *testing.T) {
 	c := parseStages(t, `  {initramfs: [{users: {a: {passwd: x}}}]}`)
 	machine := Runner{FS: readOnlyFS{files}, Shell: &recordingShell{}}
 	require.ErrorContains(t, machine.RunStage(t.Context(), "initramfs", c), "read-only")
-	var found DryRunResult
-	require.NoError(t, found.inspectLogins(files))
-	require.Equal(t, []User{{Name: "a", SSHPassword: true, ConsolePassword: true, Shell: "/bin/sh"}}, found.Users)
+	passwd, _, shadow, err := readAccountDBs(files)
+	require.NoError(t, err)
+	require.Equal(t, "/bin/sh", passwd.lookup("a")[6])
+	require.Regexp(t, `^\$6\$`, shadow.lookup("a")[1])
 }
 
 func TestEnsureUsers_ReservesUIDOfCustomHome(t *testing.T) {

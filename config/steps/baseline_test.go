@@ -4,6 +4,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/internal/baselinetest"
 )
 
@@ -11,6 +12,6 @@ func TestBaseline_FormatsAreCompatible(t *testing.T) {
 	b := baselinetest.Open(t)
 	b.JSON("file "+filepath.Base(journalFile), records{})
 	b.JSON("file "+filepath.Base(grantsFile), []grant{})
-	b.JSON("file "+filepath.Base(earlyKeysFile), earlyKeys{})
+	b.JSON("file "+filepath.Base(earlyKeysFile), stagespec.EarlyKeys{})
 	b.JSON("file "+filepath.Base(loginsFile), loginRecords{})
 }

@@ -7,30 +7,27 @@ import (
 	"path"
 	"slices"
 
-	"github.com/mudler/yip/pkg/schema"
 	"github.com/twpayne/go-vfs/v5"
 
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/internal/durable"
 )
 
 // A configuration may wait for the maintenance window, and then be rolled back. The removal of an SSH key must do neither.
 // So the existing users get their keys from the next configuration at once, and keep them until one has been applied.
 
-// earlyKeysFile holds the [earlyKeys].
+// earlyKeysFile holds the [stagespec.EarlyKeys].
 const earlyKeysFile = "/usr/local/.muster/ssh-keys-next.json"
-
-// earlyKeys holds the keys and key sources of each user that the next configuration has. It is nil without one.
-type earlyKeys map[string][]string
 
 // SetEarlyKeys records the keys of next for [Runner.WithEarlyKeys]. It does nothing if only a new
 // account or a new source of keys could log in afterwards, because next may never be applied.
-func (r Runner) SetEarlyKeys(current, next Stages) (err error) {
-	before := findLoginSteps(current.automaticSteps()).keys
-	after := findLoginSteps(next.automaticSteps()).keys
+func (r Runner) SetEarlyKeys(current, next stagespec.Stages) (err error) {
+	before := stagespec.FindLoginSteps(current.AutomaticSteps()).Keys
+	after := stagespec.FindLoginSteps(next.AutomaticSteps()).Keys
 	var needsAccess, keepsAccess bool
 	for name, lines := range after {
 		known, exists := before[name]
-		works := func(line string) bool { return !isKeySource(line) || slices.Contains(known, line) }
+		works := func(line string) bool { return !stagespec.IsKeySource(line) || slices.Contains(known, line) }
 		needsAccess = needsAccess || !exists || len(lines) > 0
 		keepsAccess = keepsAccess || (exists && slices.ContainsFunc(lines, works))
 	}
@@ -62,36 +59,10 @@ func (r Runner) ClearEarlyKeys() error {
 }
 
 // WithEarlyKeys returns s with the keys of the next configuration, if there is one.
-func (r Runner) WithEarlyKeys(s Stages) Stages {
-	var keys earlyKeys
+func (r Runner) WithEarlyKeys(s stagespec.Stages) stagespec.Stages {
+	var keys stagespec.EarlyKeys
 	if text, err := r.files().ReadFile(earlyKeysFile); err == nil && json.Unmarshal(text, &keys) == nil {
-		s.earlyKeys = keys
+		s.EarlyKeys = keys
 	}
 	return s
-}
-
-// replaceIn edits the steps that run on every boot. A removed user keeps a locked account, which other steps may need.
-func (keys earlyKeys) replaceIn(stages map[string][]schema.Stage) {
-	if keys == nil {
-		return
-	}
-	for stage, steps := range stages {
-		for _, step := range steps {
-			if (placedStep{stage, step}).runsOnEveryBoot() {
-				keys.replaceInStep(step)
-			}
-		}
-	}
-}
-
-func (keys earlyKeys) replaceInStep(step schema.Stage) {
-	for name := range step.SSHKeys {
-		step.SSHKeys[name] = keys[name]
-	}
-	for name, user := range step.Users {
-		lines, stays := keys[name]
-		user.SSHAuthorizedKeys = lines
-		user.LockPasswd = user.LockPasswd || !stays
-		step.Users[name] = user
-	}
 }

@@ -18,10 +18,10 @@ import (
 	"github.com/mudler/yip/pkg/logger"
 	"github.com/mudler/yip/pkg/plugins"
 	"github.com/mudler/yip/pkg/schema"
-	"github.com/mudler/yip/pkg/utils"
 	"github.com/twpayne/go-vfs/v5"
 	"golang.org/x/crypto/ssh"
 
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/internal/fetch"
 	"github.com/muster-edge/muster/internal/process"
 )
@@ -36,25 +36,12 @@ const (
 	maxKeyBytes      = 256 << 10
 )
 
-// isKeySource reports whether a line names keys to fetch, such as github:NAME. It is the test that yip applies.
-func isKeySource(line string) bool { return utils.IsUrl(line) }
-
-// keyLines splits entries, each of which may have several lines, and drops blank lines.
-func keyLines(entries []string) (lines []string) {
-	for line := range strings.Lines(strings.Join(entries, "\n")) {
-		if line = strings.TrimSpace(line); line != "" {
-			lines = append(lines, line)
-		}
-	}
-	return lines
-}
-
 // keySources returns the sources of keys in a step, by user.
 func keySources(step schema.Stage) map[string][]string {
 	sources := map[string][]string{}
 	add := func(user string, entries []string) {
-		for _, line := range keyLines(entries) {
-			if isKeySource(line) {
+		for _, line := range stagespec.KeyLines(entries) {
+			if stagespec.IsKeySource(line) {
 				sources[user] = append(sources[user], line)
 			}
 		}
@@ -161,7 +148,7 @@ func getKeys(ctx context.Context, client *http.Client, u *url.URL) (body string,
 
 // parseKeys returns the lines that are keys. A response with other text and no key, such as a web page, is an error.
 func parseKeys(body string) ([]string, error) {
-	lines := slices.DeleteFunc(keyLines([]string{body}), func(line string) bool { return line[0] == '#' })
+	lines := slices.DeleteFunc(stagespec.KeyLines([]string{body}), func(line string) bool { return line[0] == '#' })
 	keys := slices.DeleteFunc(slices.Clone(lines), func(line string) bool {
 		_, _, _, _, err := ssh.ParseAuthorizedKey([]byte(line))
 		return err != nil

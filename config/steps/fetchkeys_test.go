@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/internal/systemtest"
 )
 
@@ -58,7 +59,7 @@ func (m keyMachine) boot(entries ...string) error {
 
 func (m keyMachine) keys() []string {
 	text, _ := m.files.ReadFile("/var/ann/.ssh/authorized_keys") // there may be none
-	return keyLines([]string{string(text)})
+	return stagespec.KeyLines([]string{string(text)})
 }
 
 func TestFetchedKeys_RequireAnAuthenticatedServer(t *testing.T) {

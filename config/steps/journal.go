@@ -19,6 +19,7 @@ import (
 	"github.com/twpayne/go-vfs/v5"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/internal/durable"
 )
 
@@ -39,7 +40,7 @@ const (
 
 // record describes a resource that steps have changed.
 type record struct {
-	resource
+	stagespec.Resource
 	// Path is the path of a file or directory with symlinks resolved.
 	Path string `json:"path,omitempty"`
 	// Declarations are the IDs of the declarations that have taken effect. A directory without any was created only as
@@ -60,12 +61,12 @@ type attributes struct {
 }
 
 // originalCopy returns where the journal keeps the content that a file had before it was overwritten.
-func originalCopy(name string) string { return path.Join(journalDir, digest(name)) }
+func originalCopy(name string) string { return path.Join(journalDir, stagespec.Digest(name)) }
 
 type records []*record
 
-func (all records) find(r resource) *record {
-	if i := slices.IndexFunc(all, func(rec *record) bool { return rec.resource == r }); i >= 0 {
+func (all records) find(r stagespec.Resource) *record {
+	if i := slices.IndexFunc(all, func(rec *record) bool { return rec.Resource == r }); i >= 0 {
 		return all[i]
 	}
 	return nil
@@ -75,29 +76,29 @@ func (all records) find(r resource) *record {
 type journal struct {
 	files    vfs.FS
 	shell    Shell
-	steps    []placedStep
-	declared map[resource][]string // declaration IDs
+	steps    []stagespec.PlacedStep
+	declared map[stagespec.Resource][]string // declaration IDs
 	homes    []string
 	// partial is true if a part of the configuration is unreadable. Nothing is restored then, or a typo would remove
 	// the machine's network configuration.
 	partial bool
 }
 
-func (r Runner) openJournal(s Stages) (*journal, error) {
+func (r Runner) openJournal(s stagespec.Stages) (*journal, error) {
 	stages, err := s.Steps()
 	if err != nil {
 		return nil, err
 	}
 	j := &journal{
-		files: r.files(), shell: r.shell(), steps: automaticSteps(stages), declared: map[resource][]string{},
+		files: r.files(), shell: r.shell(), steps: stagespec.AutomaticSteps(stages), declared: map[stagespec.Resource][]string{},
 		partial: s.Unreadable || s.Incomplete,
 	}
 	for _, step := range j.steps {
-		for _, d := range step.declarations() {
-			j.declared[d.resource] = append(j.declared[d.resource], d.id)
+		for _, d := range step.Declarations() {
+			j.declared[d.Resource] = append(j.declared[d.Resource], d.ID)
 		}
 		for name, user := range step.Users {
-			j.homes = append(j.homes, homeDir(name, user.Homedir))
+			j.homes = append(j.homes, stagespec.HomeDir(name, user.Homedir))
 		}
 	}
 	return j, nil
@@ -209,21 +210,21 @@ func (j *journal) removeUnusedCopies(all records) {
 
 // claim records the state of resources that are about to change. It ignores declarations that are not part of the
 // configuration.
-func (j *journal) claim(declarations []declaration) error {
-	declarations = slices.DeleteFunc(declarations, func(d declaration) bool {
-		return !slices.Contains(j.declared[d.resource], d.id) || !j.isPersistent(j.locate(d.resource))
+func (j *journal) claim(declarations []stagespec.Declaration) error {
+	declarations = slices.DeleteFunc(declarations, func(d stagespec.Declaration) bool {
+		return !slices.Contains(j.declared[d.Resource], d.ID) || !j.isPersistent(j.locate(d.Resource))
 	})
 	if len(declarations) == 0 {
 		return nil
 	}
 	return j.update(func(all *records) error {
 		for _, d := range declarations {
-			if d.onlyCreates && all.find(d.resource) == nil {
+			if d.OnlyCreates && all.find(d.Resource) == nil {
 				if _, err := os.Stat(j.path(d.Name)); err == nil {
 					continue // the step changes nothing, so a later change of its owner or mode must stay
 				}
 			}
-			rec, err := j.ensureRecord(all, d.resource)
+			rec, err := j.ensureRecord(all, d.Resource)
 			if err != nil {
 				return fmt.Errorf("save the original state of %s: %w", d.Name, err)
 			}
@@ -233,8 +234,8 @@ func (j *journal) claim(declarations []declaration) error {
 			if j.isWithdrawn(rec) && !j.partial { // it was absent when the others were restored
 				rec.Declarations = nil
 			}
-			if rec.Content = d.content; !slices.Contains(rec.Declarations, d.id) {
-				rec.Declarations = append(rec.Declarations, d.id)
+			if rec.Content = d.Content; !slices.Contains(rec.Declarations, d.ID) {
+				rec.Declarations = append(rec.Declarations, d.ID)
 			}
 		}
 		return nil
@@ -242,21 +243,21 @@ func (j *journal) claim(declarations []declaration) error {
 }
 
 // locate returns the path at which a resource is stored.
-func (j *journal) locate(r resource) string {
-	if r.Kind == kindUnit {
-		return unitDir
+func (j *journal) locate(r stagespec.Resource) string {
+	if r.Kind == stagespec.KindUnit {
+		return stagespec.UnitDir
 	}
 	return j.resolve(r.Name)
 }
 
 // ensureRecord returns the record of a resource. It adds a missing one, and those of missing parent directories. It
 // returns nil for a home directory, and if the path is of another type, such as a device.
-func (j *journal) ensureRecord(all *records, r resource) (rec *record, err error) {
+func (j *journal) ensureRecord(all *records, r stagespec.Resource) (rec *record, err error) {
 	if rec = all.find(r); rec != nil {
 		return rec, nil
 	}
-	rec = &record{resource: r}
-	if r.Kind == kindUnit {
+	rec = &record{Resource: r}
+	if r.Kind == stagespec.KindUnit {
 		if rec.Links, err = j.unitLinks(r.Name); err == nil {
 			*all = append(*all, rec)
 		}
@@ -267,30 +268,30 @@ func (j *journal) ensureRecord(all *records, r resource) (rec *record, err error
 	switch {
 	case isAbsent(err):
 		err = nil
-		parent := resource{kindDirectory, path.Dir(r.Name)}
+		parent := stagespec.Resource{Kind: stagespec.KindDirectory, Name: path.Dir(r.Name)}
 		if _, missing := os.Lstat(j.path(parent.Name)); missing != nil {
 			_, err = j.ensureRecord(all, parent)
 		}
 	case err != nil:
-	case !r.Kind.matches(info):
+	case !isOfKind(r.Kind, info):
 		return nil, nil
 	default:
 		owner := info.Sys().(*syscall.Stat_t)
 		rec.Original = &attributes{info.Mode() &^ fs.ModeType, int(owner.Uid), int(owner.Gid)}
-		if r.Kind == kindFile {
+		if r.Kind == stagespec.KindFile {
 			err = copyFile(j.path(rec.Path), j.path(originalCopy(r.Name)), nil)
 		}
 	}
 	isHome := path.Dir(r.Name) == homeRoot || slices.Contains(j.homes, r.Name)
-	if err != nil || (isHome && r.Kind == kindDirectory) {
+	if err != nil || (isHome && r.Kind == stagespec.KindDirectory) {
 		return nil, err
 	}
 	*all = append(*all, rec)
 	return rec, nil
 }
 
-func (k resourceKind) matches(info fs.FileInfo) bool {
-	if k == kindDirectory {
+func isOfKind(k stagespec.ResourceKind, info fs.FileInfo) bool {
+	if k == stagespec.KindDirectory {
 		return info.IsDir()
 	}
 	return info.Mode().IsRegular()
@@ -330,16 +331,16 @@ func (a attributes) apply(name string) error {
 	return durable.Sync(name)
 }
 
-// unitLinks returns the symlinks in unitDir that have a unit's name or point to it, and their targets.
+// unitLinks returns the symlinks in UnitDir that have a unit's name or point to it, and their targets.
 func (j *journal) unitLinks(unit string) (map[string]string, error) {
-	links, dir := map[string]string{}, j.path(unitDir)
+	links, dir := map[string]string{}, j.path(stagespec.UnitDir)
 	err := filepath.WalkDir(dir, func(name string, e fs.DirEntry, err error) error {
 		if err != nil || e.Type() != fs.ModeSymlink {
 			return err
 		}
 		target, err := os.Readlink(name)
 		if e.Name() == unit || path.Base(target) == unit {
-			links[unitDir+strings.TrimPrefix(name, dir)] = target
+			links[stagespec.UnitDir+strings.TrimPrefix(name, dir)] = target
 		}
 		return err
 	})
@@ -353,14 +354,14 @@ func (j *journal) unitLinks(unit string) (map[string]string, error) {
 // then restored even if other declarations of it remain. Those take effect again, as they would on a new machine.
 func (j *journal) isWithdrawn(rec *record) bool {
 	return slices.ContainsFunc(rec.Declarations, func(id string) bool {
-		return !slices.Contains(j.declared[rec.resource], id)
+		return !slices.Contains(j.declared[rec.Resource], id)
 	})
 }
 
 // isPresent reports whether a record's path exists. A missing path may be on a volume that is not mounted yet.
 func (j *journal) isPresent(rec *record) bool {
-	_, err := os.Lstat(j.path(j.locate(rec.resource)))
-	return err == nil && j.isPersistent(j.locate(rec.resource))
+	_, err := os.Lstat(j.path(j.locate(rec.Resource)))
+	return err == nil && j.isPersistent(j.locate(rec.Resource))
 }
 
 // isRedirected reports whether a symlink has appeared in a record's path. Root must not follow it, because the owner of
@@ -387,7 +388,7 @@ func (j *journal) release(ctx context.Context, selected func(*record) bool) erro
 			holdsOthers := slices.ContainsFunc(*all, func(other *record) bool {
 				return strings.HasPrefix(other.Name, rec.Name+"/")
 			})
-			if holdsOthers && rec.Kind == kindDirectory && rec.Original == nil {
+			if holdsOthers && rec.Kind == stagespec.KindDirectory && rec.Original == nil {
 				rec.Declarations = nil
 			} else if err := j.restore(ctx, rec); err != nil {
 				errs = append(errs, fmt.Errorf("remove %s, which is no longer in the configuration: %w", rec.Name, err))
@@ -404,13 +405,13 @@ const localCADir = "/usr/local/share/ca-certificates"
 
 // restore returns a resource to its original state.
 func (j *journal) restore(ctx context.Context, rec *record) error {
-	if rec.Kind == kindUnit {
+	if rec.Kind == stagespec.KindUnit {
 		return j.restoreLinks(rec)
 	}
 	if err := j.restorePath(rec); err != nil && !isAbsent(err) {
 		return err
 	}
-	if rec.Kind == kindFile && isWithin(rec.Name, localCADir) {
+	if rec.Kind == stagespec.KindFile && stagespec.IsWithin(rec.Name, localCADir) {
 		_, err := j.shell.Run(ctx, "! command -v update-ca-certificates || update-ca-certificates")
 		return err
 	}
@@ -420,7 +421,7 @@ func (j *journal) restore(ctx context.Context, rec *record) error {
 func (j *journal) restorePath(rec *record) error {
 	name := j.path(rec.Path)
 	info, err := os.Lstat(name)
-	wasReplaced := j.isRedirected(rec) || (err == nil && !rec.Kind.matches(info))
+	wasReplaced := j.isRedirected(rec) || (err == nil && !isOfKind(rec.Kind, info))
 	if wasReplaced || !j.isPersistent(rec.Path) {
 		return nil
 	}
@@ -428,7 +429,7 @@ func (j *journal) restorePath(rec *record) error {
 	switch {
 	case rec.Original == nil:
 		return removeUnlessUsed(name)
-	case rec.Kind == kindDirectory:
+	case rec.Kind == stagespec.KindDirectory:
 		return rec.Original.apply(name)
 	}
 	return copyFile(j.path(originalCopy(rec.Name)), name, rec.Original)
@@ -466,16 +467,16 @@ func (j *journal) restoreLinks(rec *record) error {
 
 // ClaimUnder records the current state of the configuration's resources under dirs as their original state, unless they
 // have a record. Call it before dirs are restored from a backup that contains those resources.
-func (r Runner) ClaimUnder(dirs []string, s Stages) error {
+func (r Runner) ClaimUnder(dirs []string, s stagespec.Stages) error {
 	j, err := r.openJournal(s)
 	if err != nil {
 		return err
 	}
-	var all []declaration
+	var all []stagespec.Declaration
 	for _, step := range j.steps {
-		for _, d := range step.declarations() {
-			if slices.ContainsFunc(dirs, func(dir string) bool { return isWithin(j.path(j.locate(d.resource)), dir) }) {
-				d.content = ""
+		for _, d := range step.Declarations() {
+			if slices.ContainsFunc(dirs, func(dir string) bool { return stagespec.IsWithin(j.path(j.locate(d.Resource)), dir) }) {
+				d.Content = ""
 				all = append(all, d)
 			}
 		}
@@ -485,7 +486,7 @@ func (r Runner) ClaimUnder(dirs []string, s Stages) error {
 
 // Outdated returns the sorted names of the files, directories and units that were removed from the configuration but
 // still exist on the machine, and of the K3s files and users that [Runner.Sync] has not applied yet.
-func (r Runner) Outdated(s Stages) (names []string, err error) {
+func (r Runner) Outdated(s stagespec.Stages) (names []string, err error) {
 	j, err := r.openJournal(s)
 	if err != nil {
 		return nil, err
@@ -506,7 +507,7 @@ func (r Runner) Outdated(s Stages) (names []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range logins.changed(findLoginSteps(j.steps).logins()) {
+	for _, name := range logins.changed(wantedLogins(stagespec.FindLoginSteps(j.steps))) {
 		names = append(names, "user "+name)
 	}
 	slices.Sort(names)

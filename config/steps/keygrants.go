@@ -20,6 +20,7 @@ import (
 	"github.com/mudler/yip/pkg/schema"
 	"github.com/twpayne/go-vfs/v5"
 
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/internal/durable"
 )
 
@@ -43,15 +44,15 @@ type grant struct {
 func collectGrants(stages map[string][]schema.Stage, before []grant) []grant {
 	var all []grant
 	homes := map[string]string{} // the step that creates a user determines the home directory
-	for _, step := range slices.Backward(automaticSteps(stages)) {
+	for _, step := range slices.Backward(stagespec.AutomaticSteps(stages)) {
 		for name, user := range step.Users {
 			homes[name] = user.Homedir
 		}
 	}
 	add := func(user string, entries []string) {
-		keys := slices.DeleteFunc(keyLines(entries), isKeySource)
+		keys := slices.DeleteFunc(stagespec.KeyLines(entries), stagespec.IsKeySource)
 		if len(keys) > 0 {
-			file := path.Join(homeDir(user, homes[user]), ".ssh/authorized_keys")
+			file := path.Join(stagespec.HomeDir(user, homes[user]), ".ssh/authorized_keys")
 			all = append(all, grant{File: file, User: user, Keys: keys})
 		}
 	}
@@ -77,17 +78,6 @@ func collectGrants(stages map[string][]schema.Stage, before []grant) []grant {
 	return all
 }
 
-// homeDir returns the configured home directory of a user, or the default.
-func homeDir(name, configured string) string {
-	switch {
-	case configured != "":
-		return path.Join("/", configured)
-	case name == "root":
-		return "/root"
-	}
-	return path.Join(homeRoot, name)
-}
-
 // authorizeKeys adds SSH keys to authorized_keys. It rejects symlinks to files that the user does not own, because yip
 // would chown their targets: a link from ~/.ssh to /etc would make the user own /etc. Sources such as github:NAME are
 // left to [fetchKeysAction].
@@ -96,7 +86,7 @@ func authorizeKeys(l logger.Interface, step schema.Stage, files vfs.FS, c plugin
 	errs := []error{err}
 	step.SSHKeys = maps.Clone(step.SSHKeys)
 	for name, entries := range step.SSHKeys {
-		step.SSHKeys[name] = slices.DeleteFunc(keyLines(entries), isKeySource)
+		step.SSHKeys[name] = slices.DeleteFunc(stagespec.KeyLines(entries), stagespec.IsKeySource)
 		row := passwd.lookup(name)
 		if len(row) < 6 {
 			continue // yip reports the missing user

@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"maps"
 	"path"
-	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/mudler/yip/pkg/schema"
 	"github.com/twpayne/go-vfs/v5"
+
+	"github.com/muster-edge/muster/config/stagespec"
 )
 
 // A boot starts with the image's account files, so the stages only ever add users. To change a user on a running
@@ -85,83 +85,30 @@ func (all loginRecords) changed(wanted map[string]login) []string {
 	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return all[name].equal(wanted[name]) })
 }
 
-// loginSteps holds the users and SSH keys of the steps that run on every boot.
-type loginSteps struct {
-	// accounts holds the users of each step without their keys, in execution order.
-	accounts []map[string]schema.User
-	// keys holds the keys and key sources by user.
-	keys map[string][]string
-}
-
-func findLoginSteps(steps []placedStep) loginSteps {
-	found := loginSteps{keys: map[string][]string{}}
-	for _, step := range steps {
-		if !step.runsOnEveryBoot() {
-			continue
-		}
-		users := map[string]schema.User{}
-		for name, user := range step.Users {
-			found.keys[name] = append(found.keys[name], keyLines(user.SSHAuthorizedKeys)...)
-			user.SSHAuthorizedKeys = nil
-			users[name] = user
-		}
-		for name, entries := range step.SSHKeys {
-			found.keys[name] = append(found.keys[name], keyLines(entries)...)
-		}
-		found.accounts = append(found.accounts, users)
-	}
-	return found
-}
-
-func (s loginSteps) definitions(name string) (all []schema.User) {
-	for _, users := range s.accounts {
-		if user, defined := users[name]; defined {
-			all = append(all, user)
-		}
-	}
-	return all
-}
-
 // keyID identifies a key or a key source of a user. It covers the home directory, so that the key follows a move.
-func (s loginSteps) keyID(name, line string) string {
+func keyID(s stagespec.LoginSteps, name, line string) string {
 	home := ""
-	if all := s.definitions(name); len(all) > 0 {
-		home = homeDir(name, all[0].Homedir)
+	if all := s.Definitions(name); len(all) > 0 {
+		home = stagespec.HomeDir(name, all[0].Homedir)
 	}
-	return digest(home, line)
+	return stagespec.Digest(home, line)
 }
 
-// logins returns the logins by user name.
-func (s loginSteps) logins() map[string]login {
+// wantedLogins returns the logins by user name.
+func wantedLogins(s stagespec.LoginSteps) map[string]login {
 	all := map[string]login{}
-	for name, lines := range s.keys {
+	for name, lines := range s.Keys {
 		var l login
-		if definitions := s.definitions(name); len(definitions) > 0 {
-			l.Account = digest(definitions)
+		if definitions := s.Definitions(name); len(definitions) > 0 {
+			l.Account = stagespec.Digest(definitions)
 		}
 		for _, line := range lines {
-			l.Keys = append(l.Keys, s.keyID(name, line))
+			l.Keys = append(l.Keys, keyID(s, name, line))
 		}
 		slices.Sort(l.Keys)
 		all[name] = l
 	}
 	return all
-}
-
-// accountToolPattern matches a command that may edit an account.
-var accountToolPattern = regexp.MustCompile(`\b(useradd|usermod|adduser|gpasswd|chpasswd|passwd|chage|chsh)\b`)
-
-// editsAccount reports whether a step may change a user's account in a way that only a boot can repeat.
-func (s placedStep) editsAccount(name string) bool {
-	_, defines := s.Users[name]
-	byDefinition := defines && !s.runsOnEveryBoot()
-	byCommand := slices.ContainsFunc(s.Commands, func(command string) bool {
-		return accountToolPattern.MatchString(command) && strings.Contains(command, name)
-	})
-	byEntity := slices.ContainsFunc(slices.Concat(s.EnsureEntities, s.DeleteEntities), func(e schema.YipEntity) bool {
-		return strings.Contains(e.Entity, name)
-	})
-	return byDefinition || byCommand || byEntity
 }
 
 // recordLogins records the logins that this boot's stages are about to create.
@@ -171,7 +118,7 @@ func (j *journal) recordLogins() error {
 		return err
 	}
 	known := len(records)
-	for name, wanted := range findLoginSteps(j.steps).logins() {
+	for name, wanted := range wantedLogins(stagespec.FindLoginSteps(j.steps)) {
 		if _, recorded := records[name]; recorded { // the stage runs again for config_url
 			continue
 		}
@@ -193,13 +140,13 @@ var errPartialConfig = errors.New("no user or SSH key is removed while a configu
 
 // syncLogins applies the logins that differ from their records. As in a boot, a login that fails is not tried again
 // until it changes, so it does not hold up later configurations.
-func (r Runner) syncLogins(ctx context.Context, j *journal, s Stages) error {
+func (r Runner) syncLogins(ctx context.Context, j *journal, s stagespec.Stages) error {
 	records, err := loadLoginRecords(j.files)
 	if err != nil {
 		return err
 	}
-	steps := findLoginSteps(j.steps)
-	wanted := steps.logins()
+	steps := stagespec.FindLoginSteps(j.steps)
+	wanted := wantedLogins(steps)
 	change := loginChange{steps: steps, before: maps.Clone(records), keys: map[string][]string{}}
 	names := records.changed(wanted)
 	if len(names) == 0 {
@@ -229,7 +176,7 @@ func (r Runner) syncLogins(ctx context.Context, j *journal, s Stages) error {
 	}
 	remaining := change.remainingSteps()
 	if len(change.accounts) > 0 { // the users with a password may have changed
-		remaining = append(remaining, s.sshdStep(stages))
+		remaining = append(remaining, s.SSHDStep(stages))
 	}
 	failed := r.run(ctx, "users", remaining, nil)
 	if ctx.Err() != nil {
@@ -243,7 +190,7 @@ func (r Runner) syncLogins(ctx context.Context, j *journal, s Stages) error {
 
 // loginChange collects the work of one sync.
 type loginChange struct {
-	steps  loginSteps
+	steps  stagespec.LoginSteps
 	before loginRecords
 
 	accounts  []string            // the users whose accounts are created, replaced or removed
@@ -269,10 +216,10 @@ func (c *loginChange) add(j *journal, name string, wanted login) (pending loginR
 	}
 	pending = before
 	pending.Keys = []string{interrupted}
-	for _, line := range c.steps.keys[name] {
+	for _, line := range c.steps.Keys[name] {
 		// A known source is not fetched again, so that another key can be removed while its server is unreachable.
-		id := c.steps.keyID(name, line)
-		if isKnown := entry != nil && slices.Contains(before.Keys, id); isKnown && isKeySource(line) {
+		id := keyID(c.steps, name, line)
+		if isKnown := entry != nil && slices.Contains(before.Keys, id); isKnown && stagespec.IsKeySource(line) {
 			pending.Keys = append(pending.Keys, id)
 		} else {
 			c.keys[name] = append(c.keys[name], line)
@@ -290,7 +237,7 @@ func (c *loginChange) add(j *journal, name string, wanted login) (pending loginR
 
 // remainingSteps returns the steps that complete the change, once the old keys and accounts are gone.
 func (c *loginChange) remainingSteps() (all []schema.Stage) {
-	for _, users := range c.steps.accounts {
+	for _, users := range c.steps.Accounts {
 		users = maps.Clone(users)
 		maps.DeleteFunc(users, func(name string, _ schema.User) bool { return !slices.Contains(c.accounts, name) })
 		if len(users) > 0 {

@@ -1,3 +1,4 @@
+// Package steps runs the steps of package stagespec on a Linux machine, with yip.
 package steps
 
 import (
@@ -13,7 +14,6 @@ import (
 	"os/exec"
 	"reflect"
 	"slices"
-	"strings"
 	"syscall"
 
 	"github.com/mudler/yip/pkg/executor"
@@ -23,6 +23,7 @@ import (
 	"github.com/twpayne/go-vfs/v5"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/internal/fetch"
 )
 
@@ -35,30 +36,26 @@ type Shell interface {
 
 // Runner runs the stages of a configuration through yip, in this process.
 type Runner struct {
-	Log       *slog.Logger // nil: slog.Default()
-	Shell     Shell        // nil: the system's sh
-	FS        vfs.FS       // nil: the system's
-	HTTP      *http.Client // fetches SSH keys; nil: http.DefaultClient
-	Completed *Stages      // steps that have already run; may be nil
+	Log       *slog.Logger      // nil: slog.Default()
+	Shell     Shell             // nil: the system's sh
+	FS        vfs.FS            // nil: the system's
+	HTTP      *http.Client      // fetches SSH keys; nil: http.DefaultClient
+	Completed *stagespec.Stages // steps that have already run; may be nil
 	// Previous holds the stages before a configuration change. OnNewStepError is called with the errors of steps that
 	// are not in Previous.
-	Previous       *Stages
+	Previous       *stagespec.Stages
 	OnNewStepError func(error)
 	// Managed is true if the stages are the configuration of a machine that runs a Muster OS image. The runner then
 	// records what steps create, and the boot stages delete whatever is no longer in the configuration (see
 	// journal.go).
 	Managed bool
 
-	dryRun  *DryRunResult // see Stages.DryRun
-	journal *journal      // nil: nothing is recorded
+	journal *journal // nil: nothing is recorded
 }
-
-// stageSuffixes are the three phases of a stage, as in Kairos.
-var stageSuffixes = []string{".before", "", ".after"}
 
 // RunStage runs NAME.before, NAME and NAME.after, continuing after a step fails. The error joins the errors of all
 // steps, each with its stage and step name. Steps whose conditions do not hold are skipped.
-func (r Runner) RunStage(ctx context.Context, name string, s Stages) error {
+func (r Runner) RunStage(ctx context.Context, name string, s stagespec.Stages) error {
 	stages, err := s.Steps()
 	if err != nil {
 		return fmt.Errorf("run stage %q: %w", name, err)
@@ -75,7 +72,7 @@ func (r Runner) RunStage(ctx context.Context, name string, s Stages) error {
 		if previous, err = r.Previous.Steps(); err != nil {
 			return fmt.Errorf("run stage %q: %w", name, err)
 		}
-		previous["initramfs.after"] = append(previous["initramfs.after"], r.Previous.sshdStep(previous))
+		previous["initramfs.after"] = append(previous["initramfs.after"], r.Previous.SSHDStep(previous))
 	}
 	if name == "initramfs" && !s.Unreadable && !s.Incomplete { // otherwise a typo could lock users out
 		errs = append(errs, revokeStaleKeys(r.files(), stages))
@@ -87,12 +84,12 @@ func (r Runner) RunStage(ctx context.Context, name string, s Stages) error {
 		errs = append(errs, r.prepareStage(ctx, name, stages))
 	}
 	if last := name + ".after"; name == "initramfs" {
-		stages[last] = append(stages[last], s.sshdStep(stages))
+		stages[last] = append(stages[last], s.SSHDStep(stages))
 		if r.Completed != nil {
-			done[last] = append(done[last], r.Completed.sshdStep(done))
+			done[last] = append(done[last], r.Completed.SSHDStep(done))
 		}
 	}
-	for _, part := range stageSuffixes {
+	for _, part := range stagespec.StageSuffixes {
 		steps := slices.DeleteFunc(stages[name+part], func(step schema.Stage) bool {
 			return slices.ContainsFunc(done[name+part], func(d schema.Stage) bool { return reflect.DeepEqual(d, step) })
 		})
@@ -113,37 +110,10 @@ func (r Runner) prepareStage(ctx context.Context, name string, stages map[string
 	case "boot":
 		return r.journal.release(ctx, func(*record) bool { return true })
 	}
-	if kind, _ := KindOf(name); kind.When != "" && !kind.AtBoot { // it may have changed since the boot
+	if kind, _ := stagespec.KindOf(name); kind.When != "" && !kind.AtBoot { // it may have changed since the boot
 		return recordKeys(r.files(), stages)
 	}
 	return nil
-}
-
-// sortSteps orders each step after those that its "after" field names, as STEP or FILE.STEP. It ignores cycles and
-// unknown names; yip would exit the process on an unknown name.
-func sortSteps(steps []schema.Stage) []schema.Stage {
-	ordered, placed := make([]schema.Stage, 0, len(steps)), make([]bool, len(steps))
-	var place func(int)
-	place = func(i int) {
-		if placed[i] {
-			return
-		}
-		placed[i] = true
-		for _, before := range steps[i].After {
-			for j, s := range steps {
-				if s.Name != "" && (before.Name == s.Name || strings.HasSuffix(before.Name, "."+s.Name)) {
-					place(j)
-				}
-			}
-		}
-		step := steps[i]
-		step.After = nil
-		ordered = append(ordered, step)
-	}
-	for i := range steps {
-		place(i)
-	}
-	return ordered
 }
 
 // run runs one stage with yip.
@@ -153,20 +123,13 @@ func (r Runner) run(ctx context.Context, stage string, steps, previous []schema.
 	}
 	log := cmp.Or(r.Log, slog.Default())
 	yip := executor.NewExecutor(executor.WithLogger(nopLogger{}))
-	if r.dryRun != nil {
-		steps = prepareDryRun(steps)
-	}
-	steps, previous = normalizeSteps(sortSteps(steps)), normalizeSteps(sortSteps(previous))
+	steps, previous = stagespec.NormalizeSteps(stagespec.SortSteps(steps)), stagespec.NormalizeSteps(stagespec.SortSteps(previous))
 	blame := func(step schema.Stage, err error) {
 		if r.OnNewStepError != nil && !slices.ContainsFunc(previous, func(f schema.Stage) bool { return reflect.DeepEqual(f, step) }) {
 			r.OnNewStepError(err)
 		}
 	}
 	yip.Plugins(wrapActions(ctx, log, stage, r.actions(ctx, stage), blame))
-	if r.dryRun != nil {
-		yip.Plugins(r.dryRun.actions(stage))
-		yip.Conditionals(nil)
-	}
 	// Pass the steps as structs. As YAML they would be parsed again, and one string with a leading space would fail the
 	// stage for all files (see quoteStrings).
 	yipConfig := schema.YipConfig{Stages: map[string][]schema.Stage{stage: steps}}
@@ -191,10 +154,10 @@ func (r Runner) shell() Shell {
 func (r Runner) actions(ctx context.Context, stage string) []executor.Plugin {
 	// recorded wraps an action so that it is skipped if its changes cannot be recorded, because they could never be
 	// undone.
-	recorded := func(action executor.Plugin, declarer func(placedStep) []declaration) executor.Plugin {
+	recorded := func(action executor.Plugin, declarer func(stagespec.PlacedStep) []stagespec.Declaration) executor.Plugin {
 		return func(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
 			if r.journal != nil {
-				if err := r.journal.claim(declarer(placedStep{stage, step})); err != nil {
+				if err := r.journal.claim(declarer(stagespec.PlacedStep{Phase: stage, Stage: step})); err != nil {
 					return err
 				}
 			}
@@ -202,12 +165,12 @@ func (r Runner) actions(ctx context.Context, stage string) []executor.Plugin {
 		}
 	}
 	return []executor.Plugin{
-		recorded(plugins.DNS, placedStep.dns), recorded(downloadFiles, placedStep.downloads), plugins.Git,
-		plugins.Entities, recorded(ensureDirs, placedStep.directories), recorded(r.writeStepFiles, placedStep.files),
-		recorded(plugins.Commands, placedStep.commands), plugins.DeleteEntities, plugins.Hostname, plugins.Sysctl,
+		recorded(plugins.DNS, stagespec.PlacedStep.DeclaredDNS), recorded(downloadFiles, stagespec.PlacedStep.DeclaredDownloads), plugins.Git,
+		plugins.Entities, recorded(ensureDirs, stagespec.PlacedStep.DeclaredDirectories), recorded(r.writeStepFiles, stagespec.PlacedStep.DeclaredFiles),
+		recorded(plugins.Commands, stagespec.PlacedStep.DeclaredCommands), plugins.DeleteEntities, plugins.Hostname, plugins.Sysctl,
 		ensureUsers, authorizeKeys, fetchKeysAction(ctx, r.HTTP), plugins.LoadModules,
-		recorded(plugins.Timesyncd, placedStep.timesyncd), recorded(plugins.Systemctl, placedStep.systemctl),
-		recorded(plugins.Environment, placedStep.environment), plugins.SystemdFirstboot, plugins.DataSources,
+		recorded(plugins.Timesyncd, stagespec.PlacedStep.DeclaredTimesyncd), recorded(plugins.Systemctl, stagespec.PlacedStep.DeclaredSystemctl),
+		recorded(plugins.Environment, stagespec.PlacedStep.DeclaredEnvironment), plugins.SystemdFirstboot, plugins.DataSources,
 		applyLayout, plugins.PackagePins, plugins.Packages, plugins.UnpackImage,
 	}
 }
@@ -216,16 +179,10 @@ func (r Runner) actions(ctx context.Context, stage string) []executor.Plugin {
 // the installer must confirm first. It also skips Muster's partitions: Kairos images create theirs this way, and
 // duplicate labels break a machine.
 func applyLayout(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
-	if _, err := files.Stat("/run/cos/live_mode"); err == nil || isMusterLayout(step.Layout) {
+	if _, err := files.Stat("/run/cos/live_mode"); err == nil || stagespec.IsMusterLayout(step.Layout) {
 		return nil
 	}
 	return plugins.Layout(l, step, files, c)
-}
-
-func isMusterLayout(l schema.Layout) bool {
-	const ours = "COS_"
-	return (l.Device != nil && strings.HasPrefix(l.Device.Label, ours)) ||
-		slices.ContainsFunc(l.Parts, func(p schema.Partition) bool { return strings.HasPrefix(p.FSLabel, ours) })
 }
 
 // ensureDirs creates directories, with mode 0755 by default. It leaves an existing directory unchanged if only its path

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/twpayne/go-vfs/v5"
 
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/internal/systemtest"
 )
@@ -36,12 +37,12 @@ func (r *recordingShell) Run(_ context.Context, line string) (string, error) {
 }
 
 // parseStages returns a configuration with only these stages.
-func parseStages(t *testing.T, stages string) Stages {
+func parseStages(t *testing.T, stages string) stagespec.Stages {
 	t.Helper()
 	var r tree.Report
 	root := tree.Read("c.yaml", []byte("stages:\n"+stages), &r)
 	require.NoError(t, r.Err())
-	return Stages{Root: root}
+	return stagespec.Stages{Root: root}
 }
 
 func TestRunStage_RunsBeforeAndAfterPhases(t *testing.T) {
@@ -55,7 +56,7 @@ func TestRunStage_RunsBeforeAndAfterPhases(t *testing.T) {
 	require.NoError(t, Runner{Shell: shell, Log: slog.New(slog.DiscardHandler)}.RunStage(t.Context(), "boot", c))
 	require.Equal(t, []string{"one", "two", "three", "four"}, shell.lines)
 	require.NoError(t, Runner{Shell: shell}.RunStage(t.Context(), "absent", c))
-	require.NoError(t, Runner{Shell: shell}.RunStage(t.Context(), "boot", Stages{}))
+	require.NoError(t, Runner{Shell: shell}.RunStage(t.Context(), "boot", stagespec.Stages{}))
 }
 
 func TestEnsureDirs_KeepsExistingMode(t *testing.T) {

@@ -1,4 +1,4 @@
-package steps
+package stagespec
 
 import (
 	"slices"
@@ -28,7 +28,7 @@ func (s Stages) AdminKeys() []ssh.PublicKey {
 	}
 	var keys []ssh.PublicKey
 	for name := range lines {
-		for _, line := range keyLines(lines[name]) {
+		for _, line := range KeyLines(lines[name]) {
 			key, _, options, _, err := ssh.ParseAuthorizedKey([]byte(line))
 			if err == nil && admins[name] && len(options) == 0 {
 				keys = append(keys, key)

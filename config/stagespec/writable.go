@@ -1,4 +1,4 @@
-package steps
+package stagespec
 
 import (
 	"path"
@@ -59,10 +59,10 @@ func allCommands(stages map[string][]schema.Stage) string {
 // isReadOnly reports whether name is in the read-only image.
 func (p writableDirs) isReadOnly(name string) bool {
 	name = path.Clean("/" + name)
-	return !slices.ContainsFunc(p, func(dir string) bool { return isWithin(name, dir) || isWithin(dir, name) })
+	return !slices.ContainsFunc(p, func(dir string) bool { return IsWithin(name, dir) || IsWithin(dir, name) })
 }
 
-// isWithin reports whether name is dir or is under it.
-func isWithin(name, dir string) bool {
+// IsWithin reports whether name is dir or is under it.
+func IsWithin(name, dir string) bool {
 	return strings.HasPrefix(name+"/", strings.TrimSuffix(dir, "/")+"/")
 }

@@ -1,4 +1,4 @@
-package steps
+package stagespec
 
 import (
 	"maps"
@@ -47,7 +47,7 @@ func TestSSHDStep_AllowsPasswordsUnlessHardened(t *testing.T) {
 			}
 			stages, err := s.Steps()
 			require.NoError(t, err)
-			step := s.sshdStep(stages)
+			step := s.SSHDStep(stages)
 			require.Equal(t, sshdLoginsFile, step.Files[0].Path)
 			_, rules, _ := strings.Cut(step.Files[0].Content, "\n")
 			require.Equal(t, c.want, rules)

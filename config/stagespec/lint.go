@@ -1,4 +1,4 @@
-package steps
+package stagespec
 
 import (
 	"cmp"
@@ -159,7 +159,7 @@ func (l linter) checkUsers(keyPath string, users *tree.Node) {
 		if listed := e.Value.Get("name"); users.Kind == tree.List && listed != nil {
 			name, at = listed.Text, listed.Origin
 		}
-		if slices.Contains(strings.Fields(systemUsers), name) {
+		if slices.Contains(systemUsers, name) {
 			l.Warnf(at, keyPath, "cannot log in: the name belongs to a system account without a shell; choose "+
 				"another name")
 		}
@@ -193,7 +193,7 @@ func (l linter) checkLayout(keyPath string, n *tree.Node, conditional bool) {
 	if n == nil || n.YAML().Decode(&layout) != nil {
 		return
 	}
-	if isMusterLayout(layout) {
+	if IsMusterLayout(layout) {
 		l.Warnf(n.Origin, keyPath, "has no effect: Muster manages its own partitions and grows them automatically")
 	} else if layout.Device != nil && layout.Device.InitDisk && !conditional {
 		l.Warnf(n.Origin, keyPath, "erases the disk on every boot%s", runOnceHint)
@@ -320,3 +320,10 @@ func checkNetworkUnit(text string, shared bool) string {
 
 // wildcardNICPattern matches name globs that select the NICs of any machine.
 var wildcardNICPattern = regexp.MustCompile(`^(\*|e[nt]?[a-z]*\*)$`)
+
+// IsMusterLayout reports whether a layout refers to the partitions of the system disk.
+func IsMusterLayout(l schema.Layout) bool {
+	const ours = "COS_"
+	return (l.Device != nil && strings.HasPrefix(l.Device.Label, ours)) ||
+		slices.ContainsFunc(l.Parts, func(p schema.Partition) bool { return strings.HasPrefix(p.FSLabel, ours) })
+}

@@ -1,4 +1,4 @@
-package steps
+package stagespec
 
 import (
 	"bytes"
@@ -46,9 +46,9 @@ func toFileMode(unix uint32) uint32 {
 	return uint32(mode)
 }
 
-// normalizeSteps escapes foreign templates, converts modes, and locks the accounts without a password, for which yip
+// NormalizeSteps escapes foreign templates, converts modes, and locks the accounts without a password, for which yip
 // would set an empty one.
-func normalizeSteps(steps []schema.Stage) []schema.Stage {
+func NormalizeSteps(steps []schema.Stage) []schema.Stage {
 	for i := range steps {
 		step := &steps[i]
 		step.Users = maps.Clone(step.Users)

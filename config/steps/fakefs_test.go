@@ -3,24 +3,21 @@ package steps
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
-	"strings"
 	"syscall"
 
 	"github.com/twpayne/go-vfs/v5"
 )
 
-// scratchFS is a file system confined to one directory. It records owners and modes instead of applying them, so a dry
-// run needs no root privileges and can read files of any mode.
+// scratchFS is a file system confined to one directory. It records owners and modes instead of applying them, so a
+// test needs no root privileges and can read files of any mode.
 type scratchFS struct {
-	vfs.EmptyFS // rejects the operations that a dry run does not need
+	vfs.EmptyFS // rejects the operations that the tests do not need
 	root        *os.Root
 	attrs       map[string]fileAttrs
-	writable    writableDirs // nil: everything is writable
 }
 
 // fileAttrs holds the simulated mode and owner of a file.
@@ -29,24 +26,7 @@ type fileAttrs struct {
 	syscall.Stat_t
 }
 
-// Debian's system accounts (base-passwd). Their groups come first and in the same order, so that each user's GID is
-// that of its group.
-const (
-	systemUsers = "daemon bin sys sync games man lp mail news uucp proxy www-data backup list irc nobody _apt " +
-		"systemd-network systemd-resolve _chrony messagebus sshd"
-	systemGroups = "daemon bin sys adm games man lp mail news uucp proxy www-data backup list irc nogroup _apt " +
-		"systemd-network systemd-resolve _chrony messagebus input " +
-		"tty disk kmem dialout cdrom sudo audio shadow utmp video plugdev staff users systemd-journal kvm render"
-)
-
-// formatAccounts formats one line per name, with IDs from 1.
-func formatAccounts(form, names string) string {
-	var text strings.Builder
-	for i, name := range strings.Fields(names) {
-		fmt.Fprintf(&text, form, name, i+1)
-	}
-	return text.String()
-}
+const testKey = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJdD7y3aLq454yWBdwLWbieU1ebz9/cu7/QEXn9OIeZJ x"
 
 // baseFiles are the initial account files and directories. An entry without content is a directory.
 var baseFiles = [][2]string{
@@ -55,9 +35,9 @@ var baseFiles = [][2]string{
 	{"root", ""},
 	{"var", ""},
 	{"etc/ssh", ""},
-	{path.Dir(sshdLoginsFile), ""},
-	{passwdFile, "root:x:0:0:root:/root:/bin/bash\n" + formatAccounts("%s:x:%[2]d:%[2]d::/var:/usr/sbin/nologin\n", systemUsers)},
-	{groupFile, "root:x:0:\nadmin:x:900:\n" + formatAccounts("%s:x:%d:\n", systemGroups)},
+	{"etc/ssh/sshd_config.d", ""},
+	{passwdFile, "root:x:0:0:root:/root:/bin/bash\n"},
+	{groupFile, "root:x:0:\nadmin:x:900:\n"},
 	{shadowFile, "root:*:20000::::::\n"},
 }
 
@@ -118,26 +98,12 @@ func (s *scratchFS) Chown(name string, uid, gid int) error {
 	return err
 }
 
-// checkWritable returns EROFS for paths in the read-only image.
-func (s *scratchFS) checkWritable(name string) error {
-	if s.writable != nil && s.writable.isReadOnly(name) {
-		return &fs.PathError{Op: "write", Path: name, Err: syscall.EROFS}
-	}
-	return nil
-}
-
 func (s *scratchFS) Create(name string) (*os.File, error) {
-	if err := s.checkWritable(name); err != nil {
-		return nil, err
-	}
 	return s.root.Create(relPath(name))
 }
 
 func (s *scratchFS) Mkdir(name string, perm fs.FileMode) error {
-	err := s.checkWritable(name)
-	if err == nil {
-		err = s.root.Mkdir(relPath(name), 0o700)
-	}
+	err := s.root.Mkdir(relPath(name), 0o700)
 	if err == nil {
 		s.attrs[relPath(name)] = fileAttrs{mode: perm &^ 0o022}
 	}
@@ -150,9 +116,6 @@ func (s *scratchFS) ReadDir(name string) ([]fs.DirEntry, error) {
 func (s *scratchFS) ReadFile(name string) ([]byte, error) { return s.root.ReadFile(relPath(name)) }
 
 func (s *scratchFS) WriteFile(name string, data []byte, perm fs.FileMode) error {
-	if err := s.checkWritable(name); err != nil {
-		return err
-	}
 	_, err := s.root.Stat(relPath(name))
 	if errors.Is(err, fs.ErrNotExist) {
 		s.attrs[relPath(name)] = fileAttrs{mode: perm &^ 0o022}

@@ -1,6 +1,7 @@
-package steps
+package stagespec
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 
@@ -15,7 +16,7 @@ func (s Stages) PlainTextPasswords() []string {
 		for _, step := range steps {
 			for name, user := range step.Users {
 				password := strings.TrimLeft(strings.TrimRight(user.PasswordHash, "\r\n"), "!*")
-				if password != "" && !cryptHashPattern.MatchString(password) {
+				if password != "" && !CryptHashPattern.MatchString(password) {
 					names = append(names, tree.SafeKey(name))
 				}
 			}
@@ -24,3 +25,7 @@ func (s Stages) PlainTextPasswords() []string {
 	slices.Sort(names)
 	return slices.Compact(names)
 }
+
+// CryptHashPattern matches a crypt(5) hash. A colon or newline would corrupt the shadow entry, and PAM would then
+// reject the user's SSH key too.
+var CryptHashPattern = regexp.MustCompile(`^\$[^$:\s]+\$[^:\s]+$`)

@@ -1,7 +1,8 @@
-package steps
+package stagespec
 
 import (
 	"fmt"
+	"net/url"
 	"regexp"
 	"strings"
 
@@ -81,4 +82,20 @@ func explainInvalidKey(line string) string {
 		return "is a file path; " + whole
 	}
 	return "is malformed or truncated; " + whole
+}
+
+// IsKeySource reports whether a line names keys to fetch, such as github:NAME. It is the test that yip applies.
+func IsKeySource(line string) bool {
+	u, err := url.Parse(line)
+	return err == nil && u.Scheme != ""
+}
+
+// KeyLines splits entries, each of which may have several lines, and drops blank lines.
+func KeyLines(entries []string) (lines []string) {
+	for line := range strings.Lines(strings.Join(entries, "\n")) {
+		if line = strings.TrimSpace(line); line != "" {
+			lines = append(lines, line)
+		}
+	}
+	return lines
 }

@@ -1,10 +1,14 @@
-// Package steps converts a cloud-config to steps and runs them with yip. The steps come from the stages block, from
-// cloud-init keys, and from the settings that Kairos's installer would apply once. The package also validates steps
-// before they reach a machine.
-package steps
+// Package stagespec converts a cloud-config to yip's steps, validates them and compares them. The steps come from the
+// stages block, from cloud-init keys, and from the settings that Kairos's installer would apply once.
+//
+// It runs nothing, and builds on every operating system. Package steps runs the result on a machine.
+package stagespec
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -28,7 +32,7 @@ type Stages struct {
 	Unreadable bool                    // not all files could be read
 	Incomplete bool                    // a file was skipped or a server was unreachable
 
-	earlyKeys earlyKeys
+	EarlyKeys EarlyKeys
 }
 
 // StageSummary lists the names of a stage's steps.
@@ -55,20 +59,20 @@ func (s Stages) List() ([]StageSummary, error) {
 func (s Stages) StageEqual(other Stages, name string) bool {
 	a, err := s.Steps()
 	b, err2 := other.Steps()
-	return err == nil && err2 == nil && !slices.ContainsFunc(stageSuffixes, func(part string) bool {
+	return err == nil && err2 == nil && !slices.ContainsFunc(StageSuffixes, func(part string) bool {
 		return len(a[name+part])+len(b[name+part]) > 0 && !reflect.DeepEqual(a[name+part], b[name+part])
 	})
 }
 
 // StageDigest identifies the steps of a stage, including its .before and .after phases.
-func (s Stages) StageDigest(name string) string { return digest(s.stepsOf(name)) }
+func (s Stages) StageDigest(name string) string { return Digest(s.stepsOf(name)) }
 
 // HasStage reports whether a stage, or its .before or .after phase, has steps.
 func (s Stages) HasStage(name string) bool { return len(s.stepsOf(name)) > 0 }
 
 func (s Stages) stepsOf(name string) (all []schema.Stage) {
 	stages, _ := s.Steps() // Check reports invalid stages
-	for _, part := range stageSuffixes {
+	for _, part := range StageSuffixes {
 		all = append(all, stages[name+part]...)
 	}
 	return all
@@ -90,7 +94,7 @@ func (s Stages) Steps() (map[string][]schema.Stage, error) {
 		}
 		stages[name] = append(stages[name], steps...)
 	}
-	s.earlyKeys.replaceIn(stages)
+	s.EarlyKeys.replaceIn(stages)
 	for _, name := range slices.Sorted(maps.Keys(stages)) {
 		if part, _, _ := strings.Cut(name, "."); slices.Contains(PreNetworkStages, part) {
 			for i := range stages[name] {
@@ -111,8 +115,8 @@ var PreNetworkStages = []string{"rootfs", "initramfs", "fs", "boot"}
 func deferKeyFetch(step *schema.Stage) (later schema.Stage, found bool) {
 	fetched := map[string][]string{}
 	others := func(name string, keys []string) (rest []string) {
-		for _, key := range keyLines(keys) {
-			if isKeySource(key) {
+		for _, key := range KeyLines(keys) {
+			if IsKeySource(key) {
 				fetched[name] = append(fetched[name], key)
 			} else {
 				rest = append(rest, key)
@@ -193,3 +197,76 @@ func (s Stages) LoginConfig() ([]byte, error) {
 
 // errInvalidStep is returned for stages that [Check] rejects.
 var errInvalidStep = errors.New("invalid step definition")
+
+// StageSuffixes are the three phases of a stage, as in Kairos.
+var StageSuffixes = []string{".before", "", ".after"}
+
+// SortSteps orders each step after those that its "after" field names, as STEP or FILE.STEP. It ignores cycles and
+// unknown names; yip would exit the process on an unknown name.
+func SortSteps(steps []schema.Stage) []schema.Stage {
+	ordered, placed := make([]schema.Stage, 0, len(steps)), make([]bool, len(steps))
+	var place func(int)
+	place = func(i int) {
+		if placed[i] {
+			return
+		}
+		placed[i] = true
+		for _, before := range steps[i].After {
+			for j, s := range steps {
+				if s.Name != "" && (before.Name == s.Name || strings.HasSuffix(before.Name, "."+s.Name)) {
+					place(j)
+				}
+			}
+		}
+		step := steps[i]
+		step.After = nil
+		ordered = append(ordered, step)
+	}
+	for i := range steps {
+		place(i)
+	}
+	return ordered
+}
+
+// Digest returns a hash of values, which must be encodable as JSON.
+func Digest(values ...any) string {
+	text, _ := json.Marshal(values) // yip's schema has only strings, numbers, lists and maps
+	sum := sha256.Sum256(text)
+	return hex.EncodeToString(sum[:])
+}
+
+// conditionsOf returns the set conditions of a step. It is empty for a step that always runs.
+func conditionsOf(step schema.Stage) map[string]string {
+	all := map[string]string{
+		"if": step.If, "node": step.Node, "os": step.OnlyIfOs, "version": step.OnlyIfOsVersion,
+		"arch": step.OnlyIfArch, "manager": step.OnlyIfServiceManager,
+	}
+	if len(step.IfFiles) > 0 {
+		all["files"] = Digest(step.IfFiles)
+	}
+	maps.DeleteFunc(all, func(_, value string) bool { return value == "" })
+	return all
+}
+
+// PlacedStep is a normalized step with the stage that it runs in, including .before or .after.
+type PlacedStep struct {
+	Phase string
+	schema.Stage
+}
+
+// AutomaticSteps returns the steps that a machine runs by itself, in execution order.
+func AutomaticSteps(stages map[string][]schema.Stage) (all []PlacedStep) {
+	for _, kind := range Kinds {
+		if kind.When == "" {
+			continue
+		}
+		for _, name := range kind.Names {
+			for _, suffix := range StageSuffixes {
+				for _, step := range NormalizeSteps(SortSteps(stages[name+suffix])) {
+					all = append(all, PlacedStep{name + suffix, step})
+				}
+			}
+		}
+	}
+	return all
+}
