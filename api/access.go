@@ -111,12 +111,7 @@ func (r ChangeRequest) auditTarget() string {
 	return joinNonEmpty(string(r.Action), r.Node, strings.Join(r.LoseVolumes, ","))
 }
 
-func (r ConfigurationRequest) auditTarget() string {
-	if r.Local {
-		return joinNonEmpty(r.Action, "local")
-	}
-	return r.Action
-}
+func (r ConfigurationRequest) auditTarget() string { return r.Action }
 
 func (r RolloutRequest) auditTarget() string {
 	if r.Target != nil {

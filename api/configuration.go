@@ -23,7 +23,6 @@ const (
 	ConfigurationWaiting  ConfigurationStep = "waiting"     // for its restart lease, or for the canary
 	ConfigurationTesting  ConfigurationStep = "testing"     // applied, health check pending
 	ConfigurationRejected ConfigurationStep = "rejected"    // rolled back, or refused
-	ConfigurationLocal    ConfigurationStep = "local"       // overridden on the node until a user resumes it
 	ConfigurationOffline  ConfigurationStep = "unreachable" // applies it when the node returns
 )
 
@@ -95,7 +94,7 @@ type ConfigurationText struct {
 	Text string `json:"text"`
 	// ID is the revision's ID. It is empty if the site has no configuration; Text is then the responding node's file.
 	ID string `json:"id,omitempty"`
-	// Local is the configuration that the responding node uses instead. It may include the node's name and role.
+	// Local is the responding node's file, without per-node settings.
 	Local string `json:"local,omitempty"`
 	// LastGood is the last configuration that all nodes applied successfully, without the master-only settings. New
 	// machines receive it. It is empty until a configuration has been fully rolled out.
@@ -104,19 +103,16 @@ type ConfigurationText struct {
 	Automatic map[string]string `json:"automatic,omitempty"`
 }
 
-// Actions on the configuration of a site or a node.
+// Actions on the configuration of a site.
 const (
-	ConfigurationApply  = "apply"
-	ConfigurationUndo   = "undo"
-	ConfigurationResume = "resume" // the node follows the site's configuration again
+	ConfigurationApply = "apply"
+	ConfigurationUndo  = "undo"
 )
 
 // ConfigurationRequest requests a configuration change.
 type ConfigurationRequest struct {
 	Action string `json:"action"`
-	// Local limits the change to the node that receives the request.
-	Local bool   `json:"local,omitempty"`
-	Text  string `json:"text,omitempty"`
+	Text   string `json:"text,omitempty"`
 	// Canary is the name or ID of the node that applies the configuration first.
 	Canary string `json:"canary,omitempty"`
 	// Now releases every [Interruption] that waits for the maintenance window or the end of a pause.
@@ -258,20 +254,12 @@ func (m ConfigurationMachine) DescribeRestart() string { return restartDescripti
 
 // IsExcluded reports whether the current change proceeds without the node.
 func (m ConfigurationMachine) IsExcluded() bool {
-	return m.Step == ConfigurationLocal || m.Step == ConfigurationOffline || m.Step == ConfigurationRejected
-}
-
-// Label returns the step's display name.
-func (s ConfigurationStep) Label() string {
-	if s == ConfigurationLocal {
-		return "local override"
-	}
-	return string(s)
+	return m.Step == ConfigurationOffline || m.Step == ConfigurationRejected
 }
 
 // Describe returns the node's name, step and conditions.
 func (m ConfigurationMachine) Describe() string {
-	text := cmp.Or(m.Hostname, m.ID) + ": " + m.Step.Label()
+	text := cmp.Or(m.Hostname, m.ID) + ": " + string(m.Step)
 	return WithConditions(text, m.Conditions)
 }
 

@@ -77,8 +77,8 @@ var testConfiguration = Configuration{
 		},
 		{Hostname: "n2", ID: "12D3KooWB", Role: roles.MasterInit, Step: ConfigurationWaiting, RestartScope: "k3s"},
 		{
-			Hostname: "n3", ID: "12D3KooWC", Role: roles.Worker, Step: ConfigurationLocal,
-			Conditions: condition.ConfigOverridden.New().List().Explain(nil),
+			Hostname: "n3", ID: "12D3KooWC", Role: roles.Worker, Step: ConfigurationPartial,
+			Conditions: condition.ConfigEdited.New().List().Explain(nil),
 		},
 		{Hostname: "n4", ID: "12D3KooWD", Role: roles.Worker, Step: ConfigurationOffline},
 	},

@@ -32,7 +32,7 @@ func newConfigCommand() *cobra.Command {
 		Long: `Create and validate cloud-configs, and change the configuration of a running site.
 
 apply, status and undo act on the whole site; run them on a master or with
---site. Add --node to act on a single node.`,
+--site.`,
 		Example: `  muster config init --out site.yaml
   muster --site berlin config show > site.yaml
   muster --site berlin config apply site.yaml`,
@@ -46,38 +46,11 @@ apply, status and undo act on the whole site; run them on a master or with
 			Use: "undo", Args: cobra.NoArgs,
 			Short: "Roll back to the previous configuration",
 			Long: `Roll the site back to its previous configuration. As with apply, a canary node
-tests it before the other nodes apply it. With --node, only that node rolls back.`,
+tests it before the other nodes apply it.`,
 		}, func(*cobra.Command, []string) (api.ConfigurationRequest, error) {
 			return api.ConfigurationRequest{Action: api.ConfigurationUndo}, nil
-		}),
-		newConfigResumeCommand())
+		}))
 	return parent
-}
-
-func newConfigResumeCommand() *cobra.Command {
-	return cmdutil.AllowRemote(&cobra.Command{
-		Use: "resume", Args: cobra.NoArgs,
-		Short: "Resume site-wide configuration updates on a node",
-		Long: `A node whose configuration was edited locally, or applied with --node, ignores
-site-wide changes until you run this command on it, or with --site and --node.`,
-		Example: "  muster --site berlin --node kiosk-4 config resume",
-		RunE: func(c *cobra.Command, _ []string) error {
-			if site, node := cmdutil.Target(c); site != "" && node == "" {
-				return cmdutil.UsageError(errors.New("--node is required with --site"))
-			}
-			local, err := cmdutil.Call(c, api.GetStatus, nil)
-			if err != nil {
-				return err
-			}
-			req := api.ConfigurationRequest{Action: api.ConfigurationResume, Local: true}
-			if _, err := cmdutil.Call(c, api.ChangeConfig, req); err != nil {
-				return err
-			}
-			return cmdutil.Printf(c,
-				"%s is queued to apply the site's configuration. Run `muster config status` to see its progress.\n",
-				local.Hostname)
-		},
-	})
 }
 
 func newConfigShowCommand() *cobra.Command {
@@ -136,7 +109,7 @@ first shows the diff and what each node must restart.
 
 One node, the canary, applies the configuration first. If it fails its health
 check, it rolls back and the other nodes are not changed. Otherwise they apply it
-one at a time. Offline nodes catch up later; locally edited nodes are skipped.
+one at a time. Offline nodes catch up later, and edits on a node are replaced.
 Ctrl-C stops the command, not the rollout.
 
 p2p.users, cosign-key and upgrade.window take effect at once. A new upgrade.release
@@ -145,15 +118,14 @@ upgrade.window and for the end of a pause, unless you pass --now; the preview li
 it. Applying the same file again retries it after a failure.
 
 Each node keeps its token and its own settings, such as hostname, role and disk.
-Workers do not receive the settings that only masters need. With --node, that
-node receives the whole file, which may set its hostname and role.
+Workers do not receive the settings that only masters need. A file with the
+token of another site is refused.
 
 Exit codes: 0 every node applied it or reported why not, 1 a node or the release
 rolled back or a change has no effect on a package installation, 2 invalid file,
 3 deferred, interrupted or site unreachable, 4 refused or declined.`,
 		Example: `  muster --site berlin config apply site.yaml --dry-run
-  muster --site berlin config apply site.yaml --first kiosk-7 --yes
-  muster --site berlin --node kiosk-7 config apply kiosk-7.yaml`,
+  muster --site berlin config apply site.yaml --first kiosk-7 --yes`,
 	}, applyRequest)
 	c.Flags().String("first", "", "`NODE` to use as the canary (default: a worker)")
 	cmdutil.Complete(c, "first", func(c *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
@@ -166,9 +138,6 @@ rolled back or a change has no effect on a package installation, 2 invalid file,
 func applyRequest(c *cobra.Command, args []string) (req api.ConfigurationRequest, err error) {
 	flag := func(name string) string { return c.Flag(name).Value.String() }
 	req.Action, req.Canary = api.ConfigurationApply, flag("first")
-	if _, node := cmdutil.Target(c); node != "" && req.Canary != "" {
-		return req, cmdutil.UsageError(errors.New("--first and --node cannot be used together"))
-	}
 	req.Text, err = readSiteConfig(c, args[0])
 	return req, err
 }
@@ -199,7 +168,7 @@ const nowUsage = "release everything that waits for the maintenance window or th
 func configChangeCommand(
 	c *cobra.Command, buildRequest func(*cobra.Command, []string) (api.ConfigurationRequest, error),
 ) *cobra.Command {
-	output := cmdutil.AddOutputFlag(cmdutil.AllowRemote(c))
+	output := cmdutil.AddOutputFlag(cmdutil.AllowFlags(c, cmdutil.SiteFlag, cmdutil.RunDirFlag))
 	confirm := cmdutil.AddConfirmFlags(c)
 	now := c.Flags().Bool("now", false, nowUsage)
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -207,8 +176,7 @@ func configChangeCommand(
 		if err != nil {
 			return err
 		}
-		_, node := cmdutil.Target(c)
-		req.Local, req.Now = node != "", *now
+		req.Now = *now
 		cmdutil.RequireMaster(c)
 		current, err := cmdutil.Call(c, api.GetConfig, nil)
 		if err != nil {
@@ -226,7 +194,7 @@ func configChangeCommand(
 			for _, warning := range plan.Warnings {
 				fmt.Fprintln(c.ErrOrStderr(), "warning:", warning)
 			}
-			return reportUnchanged(c, current, req.Local, *output)
+			return reportUnchanged(c, current, *output)
 		}
 		if err := api.WriteConfigurationPlan(c.ErrOrStderr(), plan); err != nil {
 			return err
@@ -239,16 +207,11 @@ func configChangeCommand(
 		}
 		req.DryRun = false
 		req.Overwrite = len(plan.Overwrites) > 0
-		if !req.Local {
-			req.ExpectedID = new(current.ID())
-		}
+		req.ExpectedID = new(current.ID())
 		if plan, err = cmdutil.Call(c, api.ChangeConfig, req); err != nil {
 			return err
 		}
-		if deferral := plan.Interruptions.Deferral(); req.Local && !deferral.IsZero() {
-			return deferredError(condition.Reports{deferral})
-		}
-		return cmp.Or(watchConfig(c, plan.ID, req.Local, *output), plan.CheckEffect())
+		return cmp.Or(watchConfig(c, plan.ID, *output), plan.CheckEffect())
 	}
 	return c
 }
@@ -268,19 +231,18 @@ func recordTargetRelays(c *cobra.Command, text string) error {
 
 // reportUnchanged finishes a command that has nothing to change. It waits for a rollout that is still in progress, so
 // that a rerun of a pipeline has the same outcome as the first run.
-func reportUnchanged(c *cobra.Command, current api.Configuration, local bool, output cmdutil.Format) error {
+func reportUnchanged(c *cobra.Command, current api.Configuration, output cmdutil.Format) error {
 	switch {
-	case (current.State == api.ConfigurationProgressing || current.State == api.ConfigurationDeferred) && !local:
-		return watchConfig(c, current.ID(), false, output)
+	case current.State == api.ConfigurationProgressing, current.State == api.ConfigurationDeferred:
+		return watchConfig(c, current.ID(), output)
 	case output.IsStructured():
 		return output.Encode(c.OutOrStdout(), current)
 	}
 	return cmdutil.Println(c, "The configuration is unchanged.")
 }
 
-// watchConfig shows the rollout of a revision until every machine has applied it or reported why not. With local, it
-// watches only the target machine.
-func watchConfig(c *cobra.Command, id string, local bool, output cmdutil.Format) error {
+// watchConfig shows the rollout of a revision until every machine has applied it or reported why not.
+func watchConfig(c *cobra.Command, id string, output cmdutil.Format) error {
 	w := watcher[api.Configuration]{
 		subject: "the configuration change", hint: "Run `muster config status` to see its progress",
 		endpoint: api.GetConfig, print: printConfigProgress,
@@ -288,13 +250,6 @@ func watchConfig(c *cobra.Command, id string, local bool, output cmdutil.Format)
 			isOver := current.IsFinished() || current.State == api.ConfigurationNone
 			return (current.ID() == id && isOver) || isSuperseded(current, id)
 		},
-	}
-	if local {
-		status, err := cmdutil.Call(c, api.GetStatus, nil)
-		if err != nil {
-			return err
-		}
-		return watchMachine(c, w, status.ID, id, output)
 	}
 	current, err := w.watch(c)
 	if err == nil && (output.IsStructured() || current.State != api.ConfigurationHalted) { // otherwise the error has all the details
@@ -325,42 +280,6 @@ func isSuperseded(current api.Configuration, id string) bool {
 	before, _, _ := strings.Cut(id, "-")
 	number, err := strconv.ParseUint(before, 10, 64)
 	return err == nil && current.Revision != nil && current.Revision.Number > number
-}
-
-// watchMachine is watchConfig for a single machine.
-func watchMachine(c *cobra.Command, w watcher[api.Configuration], machine, id string, output cmdutil.Format) error {
-	machineStatus := func(current api.Configuration) (m api.ConfigurationMachine) {
-		if i := slices.IndexFunc(current.Machines, func(m api.ConfigurationMachine) bool { return m.ID == machine }); i >= 0 {
-			m = current.Machines[i]
-		}
-		if m.Step != api.ConfigurationTesting && m.Current != id && m.Rejected != id { // the status still refers to the previous configuration
-			m.Step, m.Conditions = api.ConfigurationWaiting, nil
-		}
-		return m
-	}
-	w.print = func(out io.Writer, current api.Configuration, printed map[string]string) error {
-		return printChange(out, printed, machine, machineStatus(current).Describe())
-	}
-	w.isDone = func(current api.Configuration) bool {
-		m := machineStatus(current)
-		return m.Step != api.ConfigurationTesting && m.Step != api.ConfigurationWaiting
-	}
-	current, err := w.watch(c)
-	m := machineStatus(current)
-	switch {
-	case err != nil:
-		return err
-	case m.Current != id:
-		return fmt.Errorf("%s rolled back to its previous configuration: %s", m.Hostname, m.Conditions.Paragraph())
-	case output.IsStructured():
-		return output.Encode(c.OutOrStdout(), m)
-	}
-	applied := "the configuration"
-	if slices.ContainsFunc(m.Conditions, func(r condition.Report) bool { return r.Code != condition.ConfigOverridden }) {
-		applied = "only a part of the configuration"
-	}
-	return cmdutil.Printf(c,
-		"%s applied %s. It ignores site-wide changes until you run `muster config resume`.\n", m.Hostname, applied)
 }
 
 func printConfigProgress(w io.Writer, current api.Configuration, printed map[string]string) (err error) {

@@ -111,16 +111,15 @@ func TestConfigApply_RejectsInvalidConfigLocally(t *testing.T) {
 	require.Empty(t, s.Requests)
 }
 
-func TestConfigCommands_ShowStatusAndResume(t *testing.T) {
+func TestConfigCommands_ActOnWholeSite(t *testing.T) {
 	s := &clitest.FakeSite{Text: otherConfig}
 	at := clitest.ServeFakeSite(t, s)
 	require.Equal(t, otherConfig, clitest.Run(t, "", append(at, "config", "show", "--raw")...).Stdout)
 	require.Contains(t, clitest.Run(t, "", append(at, "config", "show", "--config", clitest.WriteConfig(t, otherConfig))...).Stdout, "enabled: true # ")
 	require.Contains(t, clitest.Run(t, "", append(at, "config", "status")...).Stdout, "No site-wide configuration is set")
-	r := clitest.Run(t, "", append(at, "config", "resume")...)
-	require.Contains(t, r.Stdout, "kiosk-1 is queued to apply the site's configuration")
-	require.Equal(t, []api.ConfigurationRequest{{Action: api.ConfigurationResume, Local: true}}, s.Requests)
-	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "config", "resume").Stderr, "--node is required")
+	r := clitest.Run(t, otherConfig, "--site", "berlin", "--node", "kiosk-1", "config", "apply", "--yes", "-")
+	require.Equal(t, api.ExitUsage, r.Code)
+	require.Contains(t, r.Stderr, "--node", "a file that is meant for one node must not reach the site")
 }
 
 func TestConfigInit_WritesValidConfigWithNewToken(t *testing.T) {

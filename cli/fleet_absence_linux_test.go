@@ -118,7 +118,7 @@ func TestSites_ReportsTwoMachinesWithOneIdentity(t *testing.T) {
 		f.requireFirstRow(fleet.StateConflict, "two machines")
 		f.accept(api.ExitRefused, simName(0))
 		f.require(api.ExitRefused, f.base, "--site", simName(0), "config", "apply", "-", "--yes")
-		f.require(api.ExitRefused, f.base, "--site", simName(0), "--node", "box", "config", "apply", "-", "--yes")
+		f.require(api.ExitRefused, f.base, "--site", simName(0), "--node", "box", "node", "reboot")
 		m.with(func() { require.NotContains(t, m.requests, api.ChangeConfig.Route) })
 		clone.Unregister()
 		waitForState(otherwise)

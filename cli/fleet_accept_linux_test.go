@@ -31,7 +31,7 @@ func TestSites_SendsOnlyStatusRequestsToUnconfirmedSite(t *testing.T) {
 	f.require(api.ExitUsage, "", "fleet", "accept", "all")
 	for _, args := range []string{
 		"config apply - --dry-run", "kubeconfig", "support --out -", "site confirm " + impostor.id,
-		"--node box config apply - --yes", "--node box login", "--node box ssh --stdio", "--node box ssh --rescue",
+		"--node box node reboot", "--node box login", "--node box ssh --stdio", "--node box ssh --rescue",
 	} {
 		r := f.require(api.ExitRefused, file, strings.Fields("--site shop-0001 "+args)...)
 		require.Contains(t, r.Stderr, "muster fleet accept shop-0001", args)

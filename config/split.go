@@ -39,24 +39,12 @@ func isLocalKey(key string, value *tree.Node) bool {
 	return isMachineKey(key, value) || slices.Contains(joinKeys, key)
 }
 
-// overridableKeys are the machineKeys that a user may set for one machine over the mesh.
-var overridableKeys = []string{"hostname", "p2p.role"}
-
 // SplitLocal splits a cloud-config. site is the text without the local keys, with comments and layout preserved where
 // possible. local is a cloud-config with only those keys, or nil if there are none, and removed lists their names. The
 // error is an *InvalidError if the text is not a cloud-config.
 func SplitLocal(name string, text []byte) (site, local []byte, removed []string, err error) {
 	site, local, removed, err = splitText(name, text, isLocalKey)
 	return redactCommentTokens(name, site), local, removed, err
-}
-
-// ForNode prepares a configuration for a single machine by removing the keys that must not change over the mesh.
-// removed lists their names.
-func ForNode(name string, text []byte) (kept []byte, removed []string, err error) {
-	kept, _, removed, err = splitText(name, text, func(key string, value *tree.Node) bool {
-		return isLocalKey(key, value) && !slices.Contains(overridableKeys, key)
-	})
-	return redactCommentTokens(name, kept), removed, err
 }
 
 // WithoutHostnameTemplate removes a hostname template from text, so that it cannot override a machine's fixed name.

@@ -107,12 +107,8 @@ p2p:
 	require.ErrorContains(t, err, "#cloud-config")
 }
 
-func TestForNode_KeepsHostnameAndRole(t *testing.T) {
-	text := "#cloud-config\n# muster1-aex7y2wf\nhostname: till\np2p:\n  role: master\n  network_token: x\n  network_id: shop\n"
-	kept, left, err := ForNode("site.yaml", []byte(text))
-	require.NoError(t, err)
-	require.Equal(t, "#cloud-config\n# redacted\nhostname: till\np2p:\n  role: master\n", string(kept))
-	require.Equal(t, []string{"p2p.network_token", "p2p.network_id"}, left)
+func TestMerge_PrefersLaterFile(t *testing.T) {
+	kept := []byte("#cloud-config\nhostname: till\np2p:\n  role: master\n")
 	both, err := Merge([]byte("#cloud-config\nhostname: till-1\np2p: {network_token: x}\n"), kept)
 	require.NoError(t, err)
 	require.Equal(t, "#cloud-config\nhostname: till\np2p:\n  network_token: x\n  role: master\n", string(both))

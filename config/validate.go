@@ -35,7 +35,7 @@ func ParseSite(name string, data []byte) (*Config, []Warning, error) {
 	return parseSite(name, data, false)
 }
 
-// ParseNode is like [ParseSite] for a node-specific configuration, which may be a [WorkerPart].
+// ParseNode is like [ParseSite] for a node's copy of the site's configuration, which may be a [WorkerPart].
 func ParseNode(name string, data []byte) (*Config, []Warning, error) {
 	return parseSite(name, data, true)
 }

@@ -70,7 +70,7 @@ func (v *statusView) memberConditions(m *siteMember, reported condition.List) co
 	}
 	all := append(view.conditions(), RenameWarning(v.hostname, string(s.Self), roles.AssignedName(s.View, s.Self)))
 	// Any other node's file is about to be replaced.
-	if own, _ := s.Facts(s.Self); len(s.State.Members) > 0 && (s.Configuration.Target == "" || own.Configuration.Local) {
+	if len(s.State.Members) > 0 && s.Configuration.Target == "" {
 		all = append(all, policyDrift(desiredPolicy(v.configReader.Applied(), s.State.Policy), s.State.Policy)...)
 	}
 	all = append(all, failover.RemoteConditions(s)...)

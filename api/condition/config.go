@@ -13,16 +13,21 @@ var (
 		Message: "The node did not come back online after it applied the configuration.",
 		Remedy:  Advise("Check its power, its network and its console."),
 	})
-	ConfigOverridden = define(Definition{
-		Code: "ConfigOverridden", Type: TypeConfigDrift, Severity: Pending,
-		Message: "A user changed the configuration on the node.",
-		Remedy: Advise("Run %s on it to use the site's configuration again.",
-			OnNode.Run("muster config resume").at(subjectNode)),
+	ConfigEdited = define(Definition{
+		Code: "ConfigEdited", Type: TypeConfigDrift, Severity: Warning,
+		Message: "The configuration file was edited on the node. The site's next revision replaces it.",
+		Remedy:  Advise("Add the changes that you want to keep to the site's file, and run %s.", applyConfig),
+	})
+	ConfigKeysDropped = define(Definition{
+		Code: "ConfigKeysDropped", Type: TypeConfigDrift, Severity: Warning,
+		Message: "The site's configuration replaced the node's own file, and lacks that file's values for {keys}.",
+		Remedy: Advise("Add those that you need to the site's file, with labels and taints under `nodes`, and run %s. "+
+			"The next revision ends this warning.", applyConfig),
 	})
 	ConfigFileDiffers = define(Definition{
 		Code: "ConfigFileDiffers", Type: TypeConfigDrift, Severity: Pending,
 		Message: "The node's file differs from the one in this preview and is replaced too, which may need a reboot.",
-		Remedy:  Advise("To keep its own settings, first run %s with --node and its file.", applyConfig),
+		Remedy:  Advise("To keep its own settings, add them to the site's file."),
 	})
 )
 

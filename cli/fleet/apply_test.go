@@ -396,7 +396,7 @@ func TestApply_IsDoneOnlyIfEverythingIsInEffect(t *testing.T) {
 	testFleet(t, inRings("0", "0", "0"), func(_ *testing.T, f *fakeFleet) {
 		f.sites["s0"].removed = []string{f.sites["s0"].users()[0].ID}
 		f.sites["s1"].current.Fleet.Ignored = []string{"cosign-key: the key was revoked"}
-		f.sites["s2"].current.Machines = []api.ConfigurationMachine{{Step: api.ConfigurationLocal}}
+		f.sites["s2"].current.Machines = []api.ConfigurationMachine{{Step: api.ConfigurationPartial}}
 		f.run("3 partial partial partial", Plan{})
 	})
 }

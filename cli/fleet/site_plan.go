@@ -208,10 +208,7 @@ func (s *SitePlan) ringWait() time.Duration {
 // state returns what a site that responds is doing with the configuration that it has.
 func (s *SitePlan) state() rings.State {
 	c := s.current
-	// A node that has its own configuration tests nothing.
-	runsAllOfIt := func(m api.ConfigurationMachine) bool {
-		return m.Step != api.ConfigurationLocal && m.Step != api.ConfigurationPartial
-	}
+	runsAllOfIt := func(m api.ConfigurationMachine) bool { return m.Step != api.ConfigurationPartial }
 	switch {
 	case s.isEdited():
 		return rings.Edited

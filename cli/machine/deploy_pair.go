@@ -112,7 +112,7 @@ func confirmedConfig(c *cobra.Command, store *trial.Store) (map[string][]byte, e
 	if err != nil || state.File == "" { // none applied here yet; the joining node gets it from the site
 		return nil, err
 	}
-	overrides, _, err := trial.Overlay(state.File, []byte(resp.LastGood), false)
+	overrides, _, err := trial.Overlay(state.File, []byte(resp.LastGood))
 	return overrides, err
 }
 

@@ -32,7 +32,6 @@ var actions = map[string]action{
 	"resume":      {nil, changeRollout(api.RolloutResume), "image"},
 	"configure":   {previewApplyConfig, applyConfig, "configuration"},
 	"revert":      {previewUndoConfig, undoConfig, "configuration"},
-	"follow":      {nil, resumeConfig, "configuration"},
 	"rotate":      {previewRotateToken, rotateToken, "token"},
 	"remove-user": {previewRemoveUser, removeUser, "access"},
 }

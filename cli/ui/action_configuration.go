@@ -2,7 +2,6 @@ package ui
 
 import (
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/muster-edge/muster/api"
@@ -74,18 +73,4 @@ func submitConfig(ctx context.Context, s *Server, a actionRequest, req api.Confi
 	req.Overwrite = true // the preview has named the edits
 	_, err := callMaster(ctx, s, a.siteState, api.ChangeConfig, req)
 	return "configuration rollout started, beginning with a canary node", err
-}
-
-// resumeConfig returns a machine to the site-wide configuration. The request must go to that machine.
-func resumeConfig(ctx context.Context, s *Server, a actionRequest) (string, error) {
-	if a.Machine.ID == "" {
-		return "", errUnknownMachine
-	}
-	client, err := s.nodeClient(ctx, a.Machine.ID)
-	if err != nil {
-		return "", fmt.Errorf("connect to %s: %w", a.Machine.Name(), err)
-	}
-	defer client.Close()
-	_, err = api.Call(ctx, client, api.ChangeConfig, api.ConfigurationRequest{Action: api.ConfigurationResume, Local: true})
-	return a.Machine.Name() + " has resumed site-wide configuration updates", err
 }

@@ -40,15 +40,11 @@ func TestUIActions_AreSentToResponsibleNode(t *testing.T) {
 			"revert?expected=3-51d0", "configuration", `kiosk-3 /v1/configuration {"action":"undo","overwrite":true,"expected_id":"3-51d0"}`,
 			"Configuration rollout started",
 		},
-		{
-			"follow?node=kiosk-5", "configuration", `kiosk-5 /v1/configuration {"action":"resume","local":true}`,
-			"kiosk-5 has resumed site-wide configuration updates",
-		},
 		{"rotate", "token", `kiosk-3 /v1/token `, uitest.Token},
 		{"remove-user?user=" + wall, "access", "kiosk-3 /v1/users/" + wall, "Removed user wall-display"},
 	} {
 		before := len(site.Requests())
-		if word, _, _ := strings.Cut(c.path, "?"); !slices.Contains([]string{"pause", "resume", "follow"}, word) {
+		if word, _, _ := strings.Cut(c.path, "?"); !slices.Contains([]string{"pause", "resume"}, word) {
 			require.NotEmpty(t, b.get("do/"+c.path).texts("li"), "%s: the preview lists the effects", c.path)
 			require.Len(t, site.Requests(), before, "%s: the plan changes nothing", c.path)
 		}

@@ -155,7 +155,7 @@ func TestUIPages_ShowSeverityAndLinkOfConditions(t *testing.T) {
 	b := open(t, uitest.MidRollout().Start(t))
 	for path, code := range map[string]condition.Code{
 		"": condition.NodeUnreachable, "nodes": condition.NodeUnreachable, "nodes/kiosk-2": condition.NodeUnreachable,
-		"image": condition.NodeRolledBack, "configuration": condition.ConfigOverridden,
+		"image": condition.NodeRolledBack, "configuration": condition.ConfigEdited,
 	} {
 		page := b.get(path)
 		report := condition.Condition{Code: code}.Report(nil)

@@ -8,7 +8,7 @@ import (
 
 func TestBaseline_FormatsAreCompatible(t *testing.T) {
 	b := baselinetest.Open(t)
-	b.JSON("file "+requestFile, Document{}) // also the content of the configuration's secrets
+	b.JSON("secret configuration", Document{})
 	b.JSON("file "+stateFile, State{})
 	b.JSON("file "+startFile, startRecord{})
 }

@@ -55,7 +55,7 @@ func (g Guard) Keep(ctx context.Context) (err error) {
 // Restore replaces the damaged files. Call it before the configuration is loaded.
 func (g Guard) Restore(ctx context.Context) error {
 	journal := repair.Journal{Dir: g.StateDir}
-	// With a damaged state, the file would count as edited, and the node would ignore the site's revisions.
+	// With a damaged state, the file would count as edited.
 	err := repair.SpareOf(g.Store.path(stateFile)).Restore(journal)
 	for _, spare := range g.spares() {
 		switch {
@@ -115,11 +115,7 @@ func (g Guard) isRecorded(text []byte) bool {
 	if s.Trial != nil {
 		versions = []Version{s.Trial.Version, s.Trial.PreviousVersion}
 	}
-	// The store also records a file that it finds changed, as a node-specific version without a name.
-	return slices.ContainsFunc(versions, func(v Version) bool {
-		isEdit := v.NodeOnly && v.Name == ""
-		return v.Digest == Digest(text) && !isEdit
-	})
+	return slices.ContainsFunc(versions, func(v Version) bool { return v.Digest == Digest(text) && !v.IsEdited })
 }
 
 // isTruncated reports whether text is empty, or the start of whole up to the middle of a line.

@@ -75,15 +75,7 @@ var siteFileNames = []string{"95_userdata.yaml", "90_custom.yaml", "site.yaml"}
 
 // SiteConfig returns the file that site configurations replace, and its content without machine-specific keys. It
 // returns an error if there is no such file.
-func (p *Planner) SiteConfig() (file string, text []byte, err error) { return p.readCurrent(false) }
-
-// NodeConfig is like SiteConfig for a node-specific configuration.
-func (p *Planner) NodeConfig() (text []byte, err error) {
-	_, text, err = p.readCurrent(true)
-	return text, err
-}
-
-func (p *Planner) readCurrent(nodeOnly bool) (file string, text []byte, err error) {
+func (p *Planner) SiteConfig() (file string, text []byte, err error) {
 	state, err := p.Store.Read()
 	if err != nil {
 		return "", nil, err
@@ -106,8 +98,8 @@ func (p *Planner) readCurrent(nodeOnly bool) (file string, text []byte, err erro
 		return "", nil, fmt.Errorf("read node configuration: %w", err)
 	}
 	last := p.last.Load()
-	if last == nil || last.source.NodeOnly != nodeOnly || !bytes.Equal(last.source.Text, text) {
-		last = &cachedDocument{source: Document{Text: text, NodeOnly: nodeOnly}}
+	if last == nil || !bytes.Equal(last.source.Text, text) {
+		last = &cachedDocument{source: Document{Text: text}}
 		if last.effective, _, err = last.source.Effective(); err != nil {
 			return file, nil, err
 		}
@@ -118,13 +110,13 @@ func (p *Planner) readCurrent(nodeOnly bool) (file string, text []byte, err erro
 
 // Plan returns the effect of doc, or an error if this machine cannot apply it.
 func (p *Planner) Plan(ctx context.Context, doc Document, master bool) (plan Plan, err error) {
-	if plan.File, _, err = p.readCurrent(doc.NodeOnly); err != nil {
+	if plan.File, _, err = p.SiteConfig(); err != nil {
 		return plan, err
 	}
 	if plan.Text, _, err = doc.Effective(); err != nil {
 		return plan, err
 	}
-	overlay, local, err := Overlay(plan.File, plan.Text, doc.NodeOnly)
+	overlay, local, err := Overlay(plan.File, plan.Text)
 	if err != nil {
 		return plan, err
 	}
@@ -192,7 +184,7 @@ func (p *Planner) LoadWith(ctx context.Context, doc Document) (*config.Config, e
 	if err != nil {
 		return nil, err
 	}
-	overlay, _, err := Overlay(file, text, false)
+	overlay, _, err := Overlay(file, text)
 	if err != nil {
 		return nil, err
 	}
@@ -204,11 +196,11 @@ func (p *Planner) LoadWith(ctx context.Context, doc Document) (*config.Config, e
 //
 // The first replacement moves all machine-specific keys from the current file to MachineFile. Each later site
 // configuration moves the machine-specific keys that a user has added to the file since.
-func Overlay(file string, text []byte, nodeOnly bool) (files map[string][]byte, local []byte, err error) {
+func Overlay(file string, text []byte) (files map[string][]byte, local []byte, err error) {
 	kept := filepath.Join(filepath.Dir(file), MachineFile)
 	files = map[string][]byte{file: text}
 	has, err := os.ReadFile(kept)
-	if first := errors.Is(err, fs.ErrNotExist); first || (err == nil && !nodeOnly) {
+	if err == nil || errors.Is(err, fs.ErrNotExist) {
 		var current []byte
 		if current, err = os.ReadFile(file); err == nil {
 			_, local, _, err = config.SplitLocal(file, current)

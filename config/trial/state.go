@@ -22,9 +22,7 @@ type State struct {
 	File string `json:"file,omitempty"`
 	// Version identifies the file's content, unless it was edited by hand.
 	Version Version `json:"version,omitzero"`
-	// Previous is the previous content, for a manual rollback.
-	Previous []byte `json:"previous,omitempty"`
-	Trial    *Trial `json:"trial,omitempty"`
+	Trial   *Trial  `json:"trial,omitempty"`
 	// Rejected is the last configuration that was rejected or rolled back.
 	Rejected *Rejection `json:"rejected,omitempty"`
 }
@@ -34,12 +32,12 @@ type Version struct {
 	Digest string `json:"digest"`
 	// Revision is the ID of the site-wide revision, or "" if the text did not come from one.
 	Revision string `json:"revision,omitempty"`
-	// NodeOnly marks a node-specific configuration, which the site's revisions do not replace.
-	NodeOnly bool `json:"node_only,omitempty"`
-	// Name identifies a text that is not a site-wide revision. It is a random string for a node-specific configuration,
-	// and the [PublicDigest] for the file that the machine was installed with. It is empty for a file that was edited
-	// by hand.
+	// IsEdited means that root has changed the file since. The edit lasts until the next revision.
+	IsEdited bool `json:"edited,omitempty"`
+	// Name is the [PublicDigest] of the file that the machine was installed with, and empty for any other text.
 	Name string `json:"name,omitempty"`
+	// Dropped lists the keys, separated by commas, whose values were lost when this text replaced the machine's own file.
+	Dropped string `json:"dropped,omitempty"`
 }
 
 // ID identifies the text within the site. It is published, so it never contains Digest.
@@ -48,8 +46,6 @@ func (v Version) ID() string {
 	switch {
 	case v.Revision != "":
 		return v.Revision
-	case v.NodeOnly:
-		return fmt.Sprintf("alone-%.12s", name)
 	case v.Digest != "":
 		return fmt.Sprintf("first-%.12s", name)
 	}
@@ -107,13 +103,13 @@ func Digest(text []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// Current returns the version of the file's current content. A hand-edited file is treated as node-specific.
+// Current returns the version of the file's current content. A hand-edited file keeps its revision.
 func (s State) Current() Version {
 	text, err := os.ReadFile(s.File)
 	if s.File == "" || (err == nil && Digest(text) == s.Version.Digest) {
 		return s.Version
 	}
-	return Version{Digest: Digest(text), NodeOnly: true}
+	return Version{Digest: Digest(text), Revision: s.Version.Revision, IsEdited: true}
 }
 
 // Read returns the state, which is zero before the first replacement. A corrupt state file is renamed: the machine

@@ -171,7 +171,10 @@ func (st *Store) RecordStart(by Starter) error {
 		s.Trial, s.Version = nil, t.PreviousVersion
 		return errors.Join(st.write(s, "dropped"), st.removeBackups())
 	default: // the file was edited by hand, and the edit wins
-		s.Trial, s.Version = nil, Version{Digest: now, NodeOnly: true}
+		// Its health says nothing about the revision, and another trial would undo the edit.
+		s.Rejected = &Rejection{Version: t.Version, Reason: condition.ConfigEdited.New()}
+		s.Version = Version{Digest: now, Revision: t.PreviousVersion.Revision, IsEdited: true}
+		s.Trial = nil
 		return errors.Join(st.write(s, "dropped"), st.removeBackups())
 	}
 	isNew, err := st.isNewStart(by)
@@ -231,7 +234,7 @@ func (st *Store) Commit() error {
 	if err != nil || s.Trial == nil || s.Trial.IsRollingBack() {
 		return err
 	}
-	s.Version, s.Previous = s.Trial.Version, s.Trial.Previous
+	s.Version = s.Trial.Version
 	s.Trial = nil
 	return errors.Join(st.write(s, "good"), st.removeBackups(), st.removeMarker(startFile))
 }
@@ -300,18 +303,8 @@ func (st *Store) Restore() error {
 	return errors.Join(failed, st.write(s, "refused"), st.removeBackups(), st.removeMarker(startFile))
 }
 
-// Reject records a configuration that was rejected without a trial.
+// Reject records a configuration that was rejected without a trial. It does nothing during a trial.
 func (st *Store) Reject(version Version, reason condition.Condition) error {
-	return st.update(func(s *State) { s.Rejected = &Rejection{Version: version, Reason: reason} })
-}
-
-// FollowSite makes the machine apply the site-wide revisions again, even if it has a node-specific configuration.
-func (st *Store) FollowSite() error {
-	return st.update(func(s *State) { s.Version, s.Rejected = Version{Digest: s.Current().Digest}, nil })
-}
-
-// update modifies the state. It does nothing during a trial.
-func (st *Store) update(do func(*State)) error {
 	s, err := st.Read()
 	if err != nil || s.Trial != nil {
 		return err
@@ -319,7 +312,7 @@ func (st *Store) update(do func(*State)) error {
 	if err := os.MkdirAll(st.dir, 0o700); err != nil {
 		return fmt.Errorf("create configuration state directory: %w", err)
 	}
-	do(&s)
+	s.Rejected = &Rejection{Version: version, Reason: reason}
 	return st.write(s, "change")
 }
 

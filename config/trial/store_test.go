@@ -229,18 +229,17 @@ func TestConfigTrial_RebootsToRollBackReconcileStage(t *testing.T) {
 	require.NotNil(t, f.state().Rejected)
 }
 
-func TestConfigTrial_TreatsManualEditAsNodeSpecific(t *testing.T) {
+func TestConfigTrial_EditDuringTrialRejectsRevision(t *testing.T) {
 	f := newFixture(t, t.TempDir())
-	require.False(t, f.state().Current().NodeOnly, "the site has no configuration yet")
+	require.False(t, f.state().Current().IsEdited, "the site has no configuration yet")
 	require.NoError(t, f.begin("good", false))
 	require.NoError(t, f.store.RecordStart(StartedByAgent))
 	f.edit("by hand")
 	require.False(t, f.boot())
 	require.Equal(t, "by hand", f.text())
-	require.True(t, f.state().Current().NodeOnly)
-	require.NoError(t, f.store.FollowSite())
-	require.False(t, f.state().Current().NodeOnly)
+	require.True(t, f.state().Current().IsEdited)
 	require.Empty(t, f.state().Current().Revision)
+	require.Equal(t, "good", f.state().Rejected.Version.Revision)
 }
 
 // After any sequence of events, the machine settles on a configuration that was committed or edited by hand.
@@ -304,7 +303,7 @@ func TestConfigTrial_AlwaysSettlesOnGoodConfiguration(t *testing.T) {
 		require.Nil(t, s.Trial)
 		require.True(t, slices.Contains(good, f.text()), "unexpected text %q", f.text())
 		require.Equal(t, f.text(), f.network(), "stages ran after the directories were restored")
-		if s.Rejected != nil {
+		if s.Rejected != nil && s.Rejected.Reason.Code != condition.ConfigEdited {
 			require.True(t, started[s.Rejected.Version.Revision], "%q never started", s.Rejected.Version.Revision)
 		}
 		require.NoDirExists(t, f.store.path(backupDir))

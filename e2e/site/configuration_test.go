@@ -2,7 +2,6 @@ package site
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -138,7 +137,7 @@ func TestConfigApply_ChangesUsersWithoutReboot(t *testing.T) {
 	requireKeys("user ssh-ed25519 AAAA")
 }
 
-// A local override stays on its machine and does not block the rollout. An offline node catches up, and a node that
+// An edit on a node lasts until the next revision, and its loss is reported. An offline node catches up, and a node that
 // joins with an outdated file converges automatically.
 func TestLongConfigApply_AllMachinesConverge(t *testing.T) {
 	t.Parallel()
@@ -147,42 +146,26 @@ func TestLongConfigApply_AllMachinesConverge(t *testing.T) {
 	s := startSite(t, 3, config, withoutK3sBinary)
 	s.waitReady(formTimeout)
 	master, render := s.masters()[0], configFactory(t, config)
-	overridden, offline := s.byRole()["worker"][0], s.byRole()["worker"][1]
+	edited, offline := s.byRole()["worker"][0], s.byRole()["worker"][1]
 	out, err := s.applyConfig(master, render("debug"))
 	require.NoError(t, err, out)
-	require.Equal(t, repeat("debug", 3), s.configValues("loglevel", master, overridden, offline), out)
+	require.Equal(t, repeat("debug", 3), s.configValues("loglevel", master, edited, offline), out)
 
-	require.NoError(t, s.Configure(t.Context(), overridden, render("error")))
-	s.restartAgent(overridden)
+	require.NoError(t, s.Configure(t.Context(), edited, render("error")))
+	s.restartAgent(edited)
+	s.waitCondition(formTimeout, edited, condition.ConfigEdited)
 	require.NoError(t, s.Kill(t.Context(), offline))
 	out, err = s.applyConfig(master, render("warn"))
 	require.NoError(t, err, out)
-	require.Equal(t, []string{"warn", "error"}, s.configValues("loglevel", master, overridden), out)
+	require.Equal(t, repeat("warn", 2), s.configValues("loglevel", master, edited), out)
+	s.waitCondition(formTimeout, edited, condition.ConfigKeysDropped)
 	require.NoError(t, s.Start(t.Context(), offline))
 	added, err := s.Add(t.Context(), 1) // with the original configuration
 	require.NoError(t, err)
 	s.waitConfigApplied(master, offline, added[0])
 	require.Equal(t, repeat("warn", 2), s.configValues("loglevel", offline, added[0]))
-	require.Equal(t, api.ConfigurationLocal, s.configSteps(master)[overridden])
-	s.run(overridden, "muster", "config", "resume")
-	s.waitConfigApplied(master, overridden)
-	require.Equal(t, []string{"warn"}, s.configValues("loglevel", overridden))
 	s.run(master, "muster", "config", "undo", "--yes")
 	require.Equal(t, repeat("debug", 4), s.configValues("loglevel", s.names()...))
-
-	// A remote admin sets one machine's role, and the machine then resumes following the site's configuration.
-	id := regexp.MustCompile(`12D3Koo\w+`).FindString(s.run(master, "muster", "login"))
-	s.runWithStdin(master, s.run(master, "muster", "user", "add", id, "--name", "anna", "--role", "admin"),
-		"muster", "login", "-", "--name", "berlin")
-	one := []string{"muster", "--site", "berlin", "--node", s.assignments()[offline].Hostname, "config"}
-	text := s.run(master, append(one, "show")...)
-	require.NotContains(t, text, config.Token)
-	s.runWithStdin(master, strings.Replace(text, "p2p:\n", "p2p:\n    role: worker\n", 1), append(one, "apply", "--yes", "-")...)
-	require.Equal(t, repeat("worker", 1), s.configValues("role", offline))
-	require.Equal(t, api.ConfigurationLocal, s.configSteps(master)[offline])
-	s.run(master, append(one, "resume")...)
-	s.waitConfigApplied(master, offline)
-	require.Equal(t, repeat("worker", 1), s.configValues("role", offline))
 }
 
 // A worker never sees the masters' K3s secrets, and starts its server with them once it is promoted.

@@ -156,7 +156,7 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 		Staged:       f.Rollout.Staged, Rejected: f.Rollout.Rejected, RollbackReason: f.Rollout.RollbackReason,
 		Configuration: rollout.ConfigurationStatus{
 			Current: f.Configuration.ID, OnTrial: f.Configuration.Pending, Rejected: f.Configuration.Rejected,
-			Local: f.Configuration.Local, RestartScope: f.Configuration.RestartScope, NeedsRepair: f.Configuration.NeedsRepair,
+			RestartScope: f.Configuration.RestartScope, NeedsRepair: f.Configuration.NeedsRepair,
 		},
 		Applications: f.Application.Staged(), ApplicationProblem: f.Application.Problem, CorruptAttempt: f.Rollout.CorruptAttempt,
 		Problem: problem, UnhealthyReason: condition.First(problem, f.Condition),

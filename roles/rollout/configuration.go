@@ -20,12 +20,10 @@ type ConfigurationStatus struct {
 	RestartScope string
 	// NeedsRepair means that the node has not been ready for minutes.
 	NeedsRepair bool
-	// Local means that the node uses its own configuration instead of the site's.
-	Local bool
 }
 
-// requestsSiteConfiguration reports whether a node requests a restart for the site's configuration, not for a local
-// one.
+// requestsSiteConfiguration reports whether a node requests a restart for the site's configuration, not for an
+// earlier revision.
 func (s *Input) requestsSiteConfiguration(m *Machine) bool {
 	return m.Request.Subject == Configuration(s.Configuration)
 }
@@ -34,7 +32,7 @@ func (s *Input) requestsSiteConfiguration(m *Machine) bool {
 // needs no restart for it applies it without a lease, so only its status shows the result.
 func (s *Input) hasYetToTry(m *Machine) bool {
 	status := m.Configuration
-	if !m.Alive || status.Local {
+	if !m.Alive {
 		return false
 	}
 	hasResult := status.Current == s.Configuration || status.Rejected == s.Configuration

@@ -36,7 +36,6 @@ func TestNext_ConfigurationWaitsForTheCanary(t *testing.T) {
 		"rejected an older one":  {withStatus(ConfigurationStatus{Rejected: "c1"}), nil},
 		"has applied it":         {withStatus(ConfigurationStatus{Current: "c2"}), grantC2("w1")},
 		"has refused it":         {withStatus(ConfigurationStatus{Rejected: "c2"}), grantC2("w1")},
-		"has a local one":        {withStatus(ConfigurationStatus{Local: true}), grantC2("w1")},
 		"is offline":             {dead, grantC2("w1")},
 		"is not a member at all": {func(m *Machine) { m.ID = "other" }, grantC2("w1")},
 	} {
@@ -82,7 +81,6 @@ func TestNext_WorkersCannotProlongTheMastersWait(t *testing.T) {
 				worker.Alive = rapid.Bool().Draw(t, "alive")
 				worker.Configuration = ConfigurationStatus{
 					Current: id.Draw(t, "current"), OnTrial: id.Draw(t, "on trial"), Rejected: id.Draw(t, "rejected"),
-					Local: rapid.Bool().Draw(t, "local"),
 				}
 			}
 			s.Timers.Advance(s, time.Second)

@@ -358,7 +358,7 @@ func MidRollout() *Site {
 		{Step: api.ConfigurationApplied},
 		{Step: api.ConfigurationApplied},
 		{Step: api.ConfigurationTesting, RestartScope: "k3s"},
-		{Step: api.ConfigurationLocal, Conditions: condition.ConfigOverridden.New().List().Explain(nil)},
+		{Step: api.ConfigurationPartial, Conditions: condition.ConfigEdited.New().List().Explain(nil)},
 	} {
 		m := &s.Config.Machines[i]
 		m.Step, m.Conditions, m.RestartScope = now.Step, now.Conditions, now.RestartScope

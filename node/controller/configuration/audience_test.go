@@ -31,10 +31,9 @@ func TestConfiguration_FactsDoNotDependOnMasterSecrets(t *testing.T) {
 			func() error {
 				text := []byte(withSecret(secret))
 				return errors.Join(b.Store.Prepare(false),
-					b.Store.Begin(b.file, text, nil, trial.Version{NodeOnly: true}, trial.Options{}), b.Store.Commit())
+					b.Store.Begin(b.file, text, nil, trial.Version{Revision: "2"}, trial.Options{}), b.Store.Commit())
 			},
 			func() error { return os.WriteFile(b.file, []byte(withSecret(secret+"-edited")), 0o600) },
-			b.Store.FollowSite,
 		} {
 			require.NoError(t, change())
 			b.step()
@@ -48,7 +47,6 @@ func TestConfiguration_ReplacesInstalledFileThatDiffers(t *testing.T) {
 	b := installedWith(t, roles.Master, "own")
 	b.decide(2, newText)
 	b.step()
-	require.False(t, b.facts().Local)
 	require.NotZero(t, b.Request())
 }
 

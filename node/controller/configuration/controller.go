@@ -3,7 +3,6 @@ package configuration
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"reflect"
 	"slices"
@@ -42,9 +41,10 @@ type Controller struct {
 	JoinedAt time.Time
 
 	busy     sync.Mutex // serialises Reconcile, Prepare and Apply, and guards the fields up to mu
-	planKey  string     // identifies the input of plan and planErr
+	planKey  string     // identifies the input of plan, planErr and dropped
 	plan     trial.Plan
 	planErr  error
+	dropped  string // see [trial.Version.Dropped]
 	prepared string // the ID of the candidate for which the store holds backups
 	keysOf   string // identifies the last successful call of advanceKeys
 	// installed caches the version of the file on a machine that never applied a configuration, because computing its
@@ -122,10 +122,12 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controlle
 	defer c.busy.Unlock()
 	want, err := c.evaluate(ctx, s)
 	if want == nil {
-		if found := c.currentStatus().facts.Unapplied; found.Code == condition.ConfigFilesOutdated {
-			return controller.Result{Conditions: found.List()}, err
+		own := c.currentStatus().facts
+		result := controller.Result{Conditions: own.Dropped.List()}
+		if code := own.Unapplied.Code; code == condition.ConfigFilesOutdated || code == condition.ConfigEdited {
+			result.Conditions = append(result.Conditions, own.Unapplied)
 		}
-		return controller.Result{}, err
+		return result, err
 	}
 	waiting := condition.TypeRolloutProgressing.Pending(
 		"The configuration {id} is not applied yet. It needs a restart (scope: {scope}).",
@@ -151,13 +153,19 @@ func (c *Controller) evaluate(ctx context.Context, s *site.Snapshot) (*candidate
 			return nil, err
 		}
 	}
-	next := status{settled: true, facts: site.ConfigurationFacts{ID: current.ID(), Local: current.NodeOnly}}
+	next := status{settled: true, facts: site.ConfigurationFacts{ID: current.ID()}}
 	want, hasCandidate, err := c.nextCandidate(s, state, current)
-	isCurrent := current.NodeOnly || current.Revision == s.Configuration.TargetRevision().ID()
+	isCurrent := current.Revision == s.Configuration.TargetRevision().ID()
 	if err == nil && isCurrent && !hasCandidate {
 		c.advanceKeys(ctx, current, nil)
 	}
 	next.facts.Unapplied = c.findUnapplied()
+	if current.IsEdited {
+		next.facts.Unapplied = condition.ConfigEdited.New()
+	}
+	if current.Dropped != "" {
+		next.facts.Dropped = condition.ConfigKeysDropped.New("keys", current.Dropped)
+	}
 	if own, _ := s.Facts(s.Self); own.Ready || c.readyAt.IsZero() {
 		c.readyAt = time.Now()
 	}
@@ -173,7 +181,8 @@ func (c *Controller) evaluate(ctx context.Context, s *site.Snapshot) (*candidate
 	if want.isRevert { // a key that the failed revision has removed stays removed
 		c.advanceKeys(ctx, want.text, c.Reader.Applied())
 	}
-	want.plan, err = c.compare(ctx, s, want)
+	want.plan, err = c.compare(ctx, s, want, current)
+	want.text.Dropped = c.dropped
 	switch {
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
@@ -185,12 +194,11 @@ func (c *Controller) evaluate(ctx context.Context, s *site.Snapshot) (*candidate
 	if !want.isRevert {
 		c.advanceKeys(ctx, want.text, want.plan.Config)
 	}
-	next.facts.Local = next.facts.Local || want.text.NodeOnly // the site's revisions do not wait for it
 	next.facts.RestartScope = want.plan.Restart.String()
 	next.request.Subject = rollout.Configuration(want.text.ID())
-	next.request.Reboots, next.request.Now = want.plan.Restart == config.RestartMachine, want.Now
+	next.request.Reboots = want.plan.Restart == config.RestartMachine
 	// A brief outage during the day must not release what waits for the window.
-	awaitsWindow := s.Settings.Window.Length > 0 && !s.RolloutState.Urgent && !want.Now
+	awaitsWindow := s.Settings.Window.Length > 0 && !s.RolloutState.Urgent
 	isDown := c.Node.IsK3sDown() && (next.facts.NeedsRepair || !awaitsWindow)
 	mayCorrectK3s := want.plan.Restart <= config.RestartK3s && isDown
 	next.request.Unleased = c.Node.IsFirstK3sStart() || mayCorrectK3s
@@ -309,7 +317,7 @@ func (c *Controller) Apply(ctx context.Context, s *site.Snapshot, lease rollout.
 		return restart.ScopeNone, err
 	}
 	c.setStatus(c.trialStatus(want.text))
-	return c.pendingRestart(), c.clearLocalRequest(*want)
+	return c.pendingRestart(), nil
 }
 
 // initialConfigTimeout is how long a new node waits for the site's configuration to be encrypted for its key.
@@ -362,14 +370,6 @@ func (c *Controller) initialText() (trial.Version, error) {
 
 // nextCandidate returns the configuration to apply next, or false if there is none.
 func (c *Controller) nextCandidate(s *site.Snapshot, state trial.State, current trial.Version) (want candidate, ok bool, err error) {
-	local, has, err := c.Store.Pending()
-	if err != nil {
-		return want, false, err
-	}
-	if has {
-		text := trial.Version{Digest: trial.Digest(local.Text), NodeOnly: true, Name: local.Name}
-		return candidate{Document: local, text: text, name: "its node-only configuration"}, true, nil
-	}
 	slot := s.Configuration.Target
 	if c.Node.IsFirstK3sStart() {
 		slot = cmp.Or(s.Configuration.LastGood, slot)
@@ -397,24 +397,42 @@ func (c *Controller) nextCandidate(s *site.Snapshot, state trial.State, current 
 	return want, true, nil
 }
 
-// isDone reports whether a machine can skip a site revision: it has applied or rejected it, or has a node-only
-// configuration.
+// isDone reports whether a machine can skip a site revision: it has applied or rejected it.
 func isDone(revision roles.Revision, state trial.State, current trial.Version) bool {
 	refused := state.Rejected != nil && state.Rejected.Version.Revision == revision.ID()
-	return refused || current.NodeOnly || current.Revision == revision.ID()
+	return refused || current.Revision == revision.ID()
 }
 
 // compare plans the change to a candidate. That loads the whole configuration, so the result is cached.
-func (c *Controller) compare(ctx context.Context, s *site.Snapshot, want candidate) (trial.Plan, error) {
+func (c *Controller) compare(ctx context.Context, s *site.Snapshot, want candidate, current trial.Version) (trial.Plan, error) {
 	role := s.State.Roles[s.Self]
-	if key := want.text.ID() + want.text.Digest + string(role); key != c.planKey {
+	if key := want.text.ID() + current.Digest + string(role); key != c.planKey {
 		plan, err := c.Reader.Plan(ctx, want.Document, role.IsMaster())
 		if ctx.Err() != nil {
 			return plan, ctx.Err()
 		}
 		c.planKey, c.plan, c.planErr = key, plan, err
+		c.dropped = c.droppedKeys(s, current)
 	}
 	return c.plan, c.planErr
+}
+
+// droppedKeys lists the keys whose values are only in the machine's own file: the one that it was installed with, or that
+// root has edited. What the site's previous revision has does not count, because an admin has seen its removal in a diff.
+func (c *Controller) droppedKeys(s *site.Snapshot, current trial.Version) string {
+	if current.Revision != "" && !current.IsEdited {
+		return ""
+	}
+	_, own, _ := c.Reader.SiteConfig() // the plan has the error
+	if !s.IsMaster() {
+		own, _, _ = config.WorkerPart("", own)
+	}
+	var revisions [][]byte
+	for slot := range s.Configuration.Slots {
+		doc, _ := c.Secrets.Configuration(s.View, slot, s.IsMaster()) // without it, the list is only longer
+		revisions = append(revisions, doc.Text)
+	}
+	return sanitize.Line(strings.Join(config.MissingKeys(own, revisions...), ", "))
 }
 
 // reject records that a configuration cannot be applied on this machine.
@@ -422,7 +440,7 @@ func (c *Controller) reject(want candidate, cause error) error {
 	c.Event("configuration", "the node rejected "+want.name, cause.Error())
 	reason := condition.TypeConfigInvalid.Warning("The configuration cannot be applied on the node: {error}.",
 		"error", sanitize.Line(cause.Error()))
-	err := errors.Join(c.Store.Reject(want.text, reason), c.clearLocalRequest(want))
+	err := c.Store.Reject(want.text, reason)
 	if err == nil {
 		c.Changed()
 	}
@@ -442,7 +460,7 @@ func (c *Controller) applyLive(ctx context.Context, want candidate) error {
 		if rolledBack, err = c.Files.Sync(ctx); rolledBack {
 			c.Event("configuration", "the node rejected "+want.name, err.Error())
 			c.Changed()
-			return c.clearLocalRequest(want)
+			return nil
 		}
 	}
 	if err == nil {
@@ -455,7 +473,7 @@ func (c *Controller) applyLive(ctx context.Context, want candidate) error {
 	c.planKey = "" // it was compared with the former configuration
 	c.Event("configuration", "the node applied "+want.name, "no restart was needed")
 	c.Changed()
-	return c.clearLocalRequest(want)
+	return nil
 }
 
 // beginTrial puts a configuration on trial.
@@ -489,13 +507,6 @@ func (c *Controller) beginTrial(ctx context.Context, s *site.Snapshot, want cand
 	}
 	c.Event("configuration", "the node is testing "+want.name, "")
 	return nil
-}
-
-func (c *Controller) clearLocalRequest(want candidate) error {
-	if !want.text.NodeOnly {
-		return nil
-	}
-	return c.Store.ClearPending()
 }
 
 // recordStartupTime records how long this machine takes from boot until it is healthy.

@@ -129,6 +129,8 @@ func (b *fixture) decide(number uint64, text string) {
 	b.site.Configuration = roles.Configuration{
 		Target: "a", Slots: map[string]roles.Revision{"a": {Number: number, Digest: trial.Digest([]byte(text))}},
 	}
+	b.documents["b"] = trial.Document{Text: []byte(liveText)}
+	b.site.Configuration.Slots["b"] = roles.Revision{}
 }
 
 func (b *fixture) step() condition.List {
@@ -335,53 +337,49 @@ func TestConfiguration_RejectsInvalidRevisionBeforeLease(t *testing.T) {
 	require.Equal(t, oldText, b.text())
 }
 
-// A user makes one machine a master without shell access, and then makes it follow the site again.
-func TestConfiguration_KeepsLocalRoleWhenFollowingSiteAgain(t *testing.T) {
+// apply takes the node through the trial of a new revision, whatever its outcome.
+func (b *fixture) apply(number uint64, text string) {
+	b.decide(number, text)
+	b.step()
+	b.runLeases()
+	b.start()
+	b.assess(time.Hour)
+	b.start()
+}
+
+func TestConfiguration_KeepsEditUntilNextRevisionPasses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newFixture(t)
-		apply := func() {
-			b.step()
-			b.runLeases()
-			b.start()
-			b.assess(time.Hour)
-			b.step()
-		}
-		b.decide(1, newText)
-		apply()
-		require.NoError(t, b.Store.SetPending(trial.Document{Text: []byte(newText + "  role: master\n"), NodeOnly: true}))
-		apply()
-		require.Equal(t, "master", b.Reader.Current.P2P.Role)
-		require.Equal(t, "box", b.Reader.Current.Hostname)
-		require.True(t, b.facts().Local)
-
-		restarted := b.restarted
-		require.NoError(t, b.Store.FollowSite())
-		b.step()
-		b.step()
-		require.Equal(t, newText, b.text())
-		require.Equal(t, b.site.Configuration.TargetRevision().ID(), b.facts().ID)
-		require.Equal(t, restarted, b.restarted)
+		b.apply(1, newText)
+		repaired := newText + "  role: master\n  lan: eth1\n"
+		require.NoError(t, os.WriteFile(b.file, []byte(repaired), 0o600))
 		b.start()
+		require.Equal(t, condition.ConfigEdited.New().List(), b.step())
+		require.Zero(t, b.Request())
+
+		b.others["b"] = false // the node is cut off without the repair
+		b.apply(2, newText)
+		require.Equal(t, condition.ConfigEdited.New().List(), b.step())
+		require.Equal(t, repaired, b.text())
+
+		b.others["b"] = true
+		b.apply(3, newText)
+		require.Equal(t, condition.ConfigKeysDropped.New("keys", "p2p.lan").List(), b.step())
+		require.Equal(t, newText, b.text())
 		require.Equal(t, "master", b.Reader.Current.P2P.Role)
 	})
 }
 
-func TestConfiguration_KeepsNodeOnlyConfiguration(t *testing.T) {
+func TestConfiguration_ReportsWhatOnlyInstalledFileHad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newFixture(t)
-		require.NoError(t, b.Store.SetPending(trial.Document{Text: []byte(newText)}))
-		b.step()
-		require.True(t, b.facts().Local, "while it waits for a lease")
-		b.runLeases()
+		own := withSecret("for-masters") + "k3s-agent: {args: [--node-label=gpu=true]}\n"
+		require.NoError(t, os.WriteFile(b.file, []byte(own), 0o600))
 		b.start()
-		b.assess(time.Hour)
-		b.decide(1, "#cloud-config\np2p:\n  loglevel: warn\n")
+		b.apply(1, newText)
+		require.Equal(t, condition.ConfigKeysDropped.New("keys", "k3s-agent.args").List(), b.step())
+		b.apply(2, liveText)
 		require.Empty(t, b.step())
-		require.True(t, b.facts().Local)
-		require.Empty(t, b.Request())
-		require.NoError(t, b.Store.FollowSite())
-		b.step()
-		require.NotEmpty(t, b.Request())
 	})
 }
 

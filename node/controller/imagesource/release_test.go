@@ -136,17 +136,6 @@ func TestReleaseStarter_DoesNotDownloadCorruptReleaseAgainUnasked(t *testing.T) 
 	}
 }
 
-func TestReleaseStarter_DoesNotWaitForNodesWithOwnConfiguration(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := &fakeBundleSource{site: controllertest.NewSingleNodeSite(t), image: shopBundle}
-		f.set(t, roles.KeySettings, roles.Settings{Release: "shop:v9"})
-		f.set(t, roles.KeyConfiguration, roles.Configuration{Target: "a", Slots: map[string]roles.Revision{"a": {Number: 2}}})
-		f.site.Publish(func(own *site.Facts) { own.Configuration.Local = true })
-		f.run(t, "")
-		require.Equal(t, 1, f.fetches)
-	})
-}
-
 func TestReleaseStarter_WaitsForRestOfRevision(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fakeBundleSource{site: controllertest.NewSingleNodeSite(t), image: shopBundle}

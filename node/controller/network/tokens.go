@@ -171,6 +171,13 @@ func (s *TokenStore) Current() token.Token {
 	return current
 }
 
+// Knows reports whether line is the current token, one of the last [token.MaxPreviousNetworks], or the one that this
+// node was installed with.
+func (s *TokenStore) Knows(line string) bool {
+	t, err := token.Parse(line)
+	return err == nil && (s.Tokens().contains(t) || tokenLabel(t) == tokenLabel(s.configured))
+}
+
 // Name returns the network's display name: the name in its token, or else its network_id, which most networks share.
 func (s *TokenStore) Name() string { return cmp.Or(s.configured.Name(), s.networkID) }
 

@@ -62,8 +62,7 @@ type Commands struct {
 	}
 	// EmbeddedRegistry is k3s.embedded_registry, which all masters share.
 	EmbeddedRegistry bool
-	// ConfigStore has this machine's configuration. ConfigReader plans a change to it.
-	ConfigStore  *trial.Store
+	// ConfigReader plans a change to this machine's configuration.
 	ConfigReader *trial.Planner
 	// Generation moves this node to a recovered ledger.
 	Generation *recovery.Follower

@@ -2,7 +2,6 @@ package commands
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"maps"
@@ -106,13 +105,11 @@ func configurationStep(
 	case !m.Alive && !applied && !failedHere:
 		return api.ConfigurationOffline, condition.TypeRolloutProgressing.Pending(
 			"The node will apply the configuration when it is back online.").List()
-	case own.Local:
-		return api.ConfigurationLocal, append(condition.ConfigOverridden.New().List(), own.Unapplied.List()...)
 	case wanted.ID == "", applied:
 		if !own.Unapplied.IsZero() {
 			return api.ConfigurationPartial, own.Unapplied.List()
 		}
-		return api.ConfigurationApplied, nil
+		return api.ConfigurationApplied, own.Dropped.List()
 	case own.Rejected == wanted.ID:
 		return api.ConfigurationRejected, own.RejectReason.List()
 	case failedHere:
@@ -139,7 +136,7 @@ func (c *Commands) ConfigurationText(context.Context, api.Empty) (resp api.Confi
 	if err != nil {
 		return resp, err
 	}
-	here, err := c.ConfigReader.NodeConfig()
+	_, here, err := c.ConfigReader.SiteConfig()
 	if err != nil {
 		return resp, err
 	}
@@ -170,11 +167,8 @@ func (c *Commands) openSlot(s *site.Snapshot, slot string, full bool) (trial.Doc
 	return given, err
 }
 
-// ChangeConfiguration changes the configuration of the site or of this node, or plans the change in a dry run.
+// ChangeConfiguration changes the configuration of the site, or plans the change in a dry run.
 func (c *Commands) ChangeConfiguration(ctx context.Context, req api.ConfigurationRequest) (plan api.ConfigurationPlan, err error) {
-	if req.Local {
-		return c.configureLocal(ctx, req)
-	}
 	err = c.onMaster(ctx, "change the site's configuration", func(s *site.Snapshot) error {
 		plan, err = c.configureSite(ctx, s, req)
 		return err
@@ -256,6 +250,10 @@ func (c *Commands) nextRevision(
 		if given, plan, err = parseConfigurationRequest(req); err != nil {
 			return next, given, plan, err
 		}
+		if line := config.TokenIn([]byte(req.Text)); line != "" && !c.Tokens.Knows(line) {
+			return next, given, plan, fmt.Errorf("%w: the file's p2p.network_token is not one of this site's, so the file may "+
+				"be meant for another site. If it is meant for this one, remove that key", api.ErrRefused)
+		}
 		if now.Target != "" && now.LastGood != now.Target { // overwrite an unconfirmed revision, which is no rollback target
 			next.Target = now.Target
 		}
@@ -284,10 +282,6 @@ func (c *Commands) nextRevision(
 			return next, given, plan, err
 		}
 		next.Canary = roles.NodeID(id)
-		if f, _ := s.Facts(next.Canary); f.Configuration.Local {
-			return next, given, plan, fmt.Errorf("%w: %s has a local configuration and cannot be the canary",
-				api.ErrRefused, req.Canary)
-		}
 	}
 	digest, err := trial.PublicDigest(given.Text)
 	if err != nil {
@@ -361,6 +355,8 @@ func (c *Commands) planConfiguration(
 		}
 		note := unapplied[k]
 		switch theirs, own := f.Configuration, ownFacts.Configuration; {
+		case theirs.Unapplied.Code == condition.ConfigEdited:
+			note = condition.First(note, condition.ConfigFileDiffers.New())
 		case theirs.ID == own.ID:
 		case s.Configuration.Target == "":
 			note = condition.First(note, condition.ConfigFileDiffers.New())
@@ -369,7 +365,7 @@ func (c *Commands) planConfiguration(
 		default: // one of the two nodes has yet to apply the previous change
 			need = max(need, config.ParseRestart(theirs.RestartScope), config.ParseRestart(own.RestartScope))
 		}
-		if row.RestartScope = need.String(); row.Step != api.ConfigurationLocal && row.Step != api.ConfigurationOffline {
+		if row.RestartScope = need.String(); row.Step != api.ConfigurationOffline {
 			row.Step, row.Conditions = api.ConfigurationWaiting, note.List().Explain(nil)
 		}
 		result.Machines = append(result.Machines, row)
@@ -440,89 +436,11 @@ func (c *Commands) commitConfiguration(
 	return c.propose(ctx, txn)
 }
 
-// configureLocal changes only this node's configuration, or returns the node to the site-wide configuration.
-func (c *Commands) configureLocal(ctx context.Context, req api.ConfigurationRequest) (result api.ConfigurationPlan, err error) {
-	s, err := c.Watch.Snapshot()
-	if err != nil {
-		return result, err
-	}
-	state, err := c.ConfigStore.Read()
-	if err != nil {
-		return result, err
-	}
-	var given trial.Document
-	switch req.Action {
-	case api.ConfigurationResume:
-		if req.DryRun {
-			return result, nil
-		}
-		defer c.Changed()
-		c.Event("configuration", "this node uses the site's configuration again", requestedBy(ctx))
-		return result, errors.Join(c.ConfigStore.ClearPending(), c.ConfigStore.FollowSite())
-	case api.ConfigurationUndo:
-		if state.Previous == nil {
-			return result, fmt.Errorf("%w: this node has no previous configuration", api.ErrRefused)
-		}
-		given.Text = state.Previous
-	case api.ConfigurationApply:
-		if given, result, err = parseConfigurationRequest(req); err != nil {
-			return result, err
-		}
-	default:
-		return result, api.UsageError(fmt.Errorf("unknown action %q for a node's configuration", req.Action))
-	}
-	given.NodeOnly, given.Name, given.Now = true, rand.Text(), req.Now
-	here, err := c.ConfigReader.NodeConfig()
-	if err != nil {
-		return result, err
-	}
-	to, err := c.ConfigReader.Plan(ctx, given, s.IsMaster())
-	if err != nil {
-		return result, asUsageError(err)
-	}
-	result.Diff, result.Warnings = unifiedDiff(string(here), string(to.Text)), append(result.Warnings, to.Warnings...)
-	_, unapplied := trial.Predict(c.ConfigReader.Applied(), to.Config, s.IsMaster(), c.ConfigReader.HostOS)
-	for _, ch := range to.Changes {
-		if ch.SiteWide {
-			result.Warnings = append(result.Warnings, ch.Key+" has no effect in a node's file; apply it without --node")
-			continue
-		}
-		result.Changes = append(result.Changes, api.ConfigurationChange{Key: ch.Key, Text: ch.Text, RestartScope: ch.Restart.String()})
-	}
-	for _, row := range configurationOf(s).Machines {
-		if row.ID == string(s.Self) {
-			row.Step, row.RestartScope = api.ConfigurationWaiting, to.Restart.String()
-			row.Conditions = unapplied.List().Explain(nil)
-			result.Machines = []api.ConfigurationMachine{row}
-		}
-	}
-	_, replacesPending, err := c.ConfigStore.Pending()
-	if err != nil {
-		return result, err
-	}
-	result.Repeats = result.Diff == "" && !replacesPending
-	now := withRequests(s.Rollout(time.Now()), result)
-	now.State.Urgent = req.Now
-	result.Interruptions = slices.DeleteFunc(api.PreviewInterruptions(now, rollout.Image{}), func(i api.Interruption) bool {
-		return len(i.Nodes) == 0 || i.Kind == rollout.InterruptionUpgrade // those are the site's
-	})
-	if req.DryRun || result.Repeats {
-		return result, nil
-	}
-	result.ID = trial.Version{Name: given.Name, NodeOnly: true}.ID()
-	defer c.Changed()
-	return result, c.ConfigStore.SetPending(given)
-}
-
 // parseConfigurationRequest returns a request's document and a plan with its warnings. It drops per-node keys, because
 // a token must not enter the ledger.
 func parseConfigurationRequest(req api.ConfigurationRequest) (given trial.Document, plan api.ConfigurationPlan, err error) {
-	given = trial.Document{Text: []byte(req.Text), NodeOnly: req.Local}
-	parse := config.ParseSite
-	if req.Local {
-		parse = config.ParseNode
-	}
-	_, warnings, err := parse("the configuration", given.Text)
+	given = trial.Document{Text: []byte(req.Text)}
+	_, warnings, err := config.ParseSite("the configuration", given.Text)
 	if err != nil {
 		return given, plan, asUsageError(err)
 	}

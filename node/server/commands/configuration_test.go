@@ -18,11 +18,13 @@ import (
 	"github.com/muster-edge/muster/config/trial"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/member"
+	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/facts"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -80,8 +82,8 @@ func (s *configSite) newNode(installedSecret string) *configNode {
 		func() (time.Duration, error) { return time.Second, nil })
 	n.Commands = &Commands{
 		Ledger: fakeLedger{proposed: s.ledger}, Secrets: &member.Secrets{Env: controllertest.Env(s.ledger), Identity: key},
-		Watch: siteFunc(func() (*site.Snapshot, error) { return s.snapshot(n), nil }),
-		Agent: new(controllertest.Agent), ConfigStore: store,
+		Watch:        siteFunc(func() (*site.Snapshot, error) { return s.snapshot(n), nil }),
+		Agent:        new(controllertest.Agent),
 		ConfigReader: &trial.Planner{Node: controllertest.ConfigDir(dir), Store: store},
 	}
 	s.restartAgent(n)
@@ -132,10 +134,10 @@ func (s *configSite) complete(nodes ...*configNode) {
 		require.NoError(s.t, err)
 		to, err := n.ConfigReader.Plan(s.t.Context(), given, master)
 		require.NoError(s.t, err)
-		require.NoError(s.t, n.ConfigStore.Prepare(false))
+		require.NoError(s.t, n.ConfigReader.Store.Prepare(false))
 		of := trial.Version{Revision: record.TargetRevision().ID()}
-		require.NoError(s.t, n.ConfigStore.Begin(to.File, to.Text, to.Local, of, trial.Options{}))
-		require.NoError(s.t, n.ConfigStore.Commit())
+		require.NoError(s.t, n.ConfigReader.Store.Begin(to.File, to.Text, to.Local, of, trial.Options{}))
+		require.NoError(s.t, n.ConfigReader.Store.Commit())
 		s.restartAgent(n)
 	}
 	record.LastGood = record.Target
@@ -240,19 +242,30 @@ func TestChangeConfiguration_RefusesWorkerPartForSite(t *testing.T) {
 	request := api.ConfigurationRequest{Action: api.ConfigurationApply, Text: s.displayedText(s.worker).Text}
 	_, err := s.master.ChangeConfiguration(t.Context(), request)
 	require.ErrorContains(t, err, "k3s.from_site")
-	request.Local = true
-	_, err = s.worker.ChangeConfiguration(t.Context(), request)
-	require.NoError(t, err)
 }
 
-func TestChangeConfiguration_IDOfNodeTextIsNoDigest(t *testing.T) {
-	s := newConfigSite(t, "installed")
-	request := api.ConfigurationRequest{Action: api.ConfigurationApply, Text: siteText("S3cret"), Local: true}
-	first, err := s.master.ChangeConfiguration(t.Context(), request)
+func TestChangeConfiguration_RefusesTokenOfAnotherSite(t *testing.T) {
+	s := newConfigSite(t, "a")
+	first, err := token.Generate(token.Options{})
 	require.NoError(t, err)
-	second, err := s.master.ChangeConfiguration(t.Context(), request)
+	foreign, err := token.Generate(token.Options{})
 	require.NoError(t, err)
-	require.NotEqual(t, first.ID, second.ID)
+	s.master.Tokens, _ = network.OpenTokenStore(first, "")
+	for range token.MaxPreviousNetworks + 1 {
+		next, err := s.master.Tokens.Tokens().Next()
+		require.NoError(t, err)
+		require.NoError(t, s.master.Tokens.Save(next))
+	}
+	now := s.master.Tokens.Tokens()
+	for line, want := range map[string]error{
+		first.Encode(): nil, now.Current: nil, now.Previous[0]: nil, foreign.Encode(): api.ErrRefused, "typo": api.ErrRefused,
+	} {
+		_, err := s.master.ChangeConfiguration(t.Context(), api.ConfigurationRequest{
+			Action: api.ConfigurationApply, Text: siteText("b") + "p2p.network_token: " + line, DryRun: true,
+		})
+		require.ErrorIs(t, err, want)
+		require.NotContains(t, fmt.Sprint(err), line)
+	}
 }
 
 func TestMasterSettings_PromotedWorkerWaitsForAndUsesProvedSettings(t *testing.T) {

@@ -153,7 +153,7 @@ func withRequests(now rollout.Input, plan api.ConfigurationPlan) rollout.Input {
 	now.Configuration = "planned"
 	for _, m := range now.Machines {
 		i := slices.IndexFunc(plan.Machines, func(row api.ConfigurationMachine) bool { return row.ID == m.ID })
-		if i >= 0 && plan.Machines[i].Step != api.ConfigurationLocal {
+		if i >= 0 {
 			m.Request = rollout.RestartRequest{Subject: rollout.Configuration(now.Configuration)}
 			m.Configuration.RestartScope = plan.Machines[i].RestartScope
 		}
@@ -178,7 +178,7 @@ func (c *Commands) moveWitness(ctx context.Context, s *site.Snapshot, plan *sett
 // withRelease adds the release and the drift to the progress of a configuration.
 func withRelease(s *site.Snapshot, c api.Configuration) api.Configuration {
 	for _, m := range c.Machines {
-		if m.Step == api.ConfigurationLocal || m.Step == api.ConfigurationPartial {
+		if m.Step == api.ConfigurationPartial {
 			c.Drift = append(c.Drift, m.Describe())
 		}
 	}

@@ -182,17 +182,3 @@ func TestChangeConfiguration_NeverUndoesToFileOfLateMachine(t *testing.T) {
 	_, err := s.change()
 	require.ErrorContains(t, err, "joined later")
 }
-
-func TestChangeConfiguration_ReplacesPendingChangeOfNode(t *testing.T) {
-	s := newConfigSite(t, "a")
-	for _, text := range []string{siteText("a") + "p2p.dns: true\n", siteText("a")} {
-		plan, err := s.master.ChangeConfiguration(t.Context(), api.ConfigurationRequest{
-			Action: api.ConfigurationApply, Text: text, Local: true,
-		})
-		require.NoError(t, err)
-		require.False(t, plan.Repeats)
-	}
-	pending, _, err := s.master.ConfigStore.Pending()
-	require.NoError(t, err)
-	require.NotContains(t, string(pending.Text), "dns")
-}

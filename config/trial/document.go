@@ -4,36 +4,20 @@ import (
 	"bytes"
 	"compress/gzip"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"os"
 
 	"github.com/muster-edge/muster/config"
-	"github.com/muster-edge/muster/internal/durable"
 )
-
-// requestFile holds a node-specific configuration until its trial begins.
-const requestFile = "request.json"
 
 // Document is a configuration as the user submitted it.
 type Document struct {
 	Text []byte `json:"text"`
-	// Name becomes [Version.Name] of a node-specific configuration.
-	Name string `json:"name,omitempty"`
-	// NodeOnly marks a node-specific configuration, which may set the host name and role.
-	NodeOnly bool `json:"node_only,omitempty"`
-	// Now lets a node-specific configuration reboot the node outside the maintenance window.
-	Now bool `json:"now,omitempty"`
 }
 
 // Effective returns the part of the text that applies. removed lists the keys for which each machine keeps its own
 // value.
 func (doc Document) Effective() (text []byte, removed []string, err error) {
-	if doc.NodeOnly {
-		return config.ForNode(documentName, doc.Text)
-	}
 	text, _, removed, err = config.SplitLocal(documentName, doc.Text)
 	return text, removed, err
 }
@@ -90,38 +74,4 @@ func Unpack(packed []byte) (doc Document, err error) {
 		return Document{}, fmt.Errorf("read site configuration: %w", err)
 	}
 	return doc, nil
-}
-
-// SetPending stores a node-specific configuration to apply.
-func (st *Store) SetPending(doc Document) error {
-	if err := os.MkdirAll(st.dir, 0o700); err != nil {
-		return fmt.Errorf("save pending configuration: %w", err)
-	}
-	if err := durable.WriteJSON(st.path(requestFile), doc); err != nil {
-		return fmt.Errorf("save pending configuration: %w", err)
-	}
-	return nil
-}
-
-// Pending returns the pending node-specific configuration. ok is false if there is none.
-func (st *Store) Pending() (doc Document, ok bool, err error) {
-	text, err := os.ReadFile(st.path(requestFile))
-	if errors.Is(err, fs.ErrNotExist) {
-		return doc, false, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(text, &doc)
-	}
-	if err != nil {
-		return doc, false, fmt.Errorf("read pending configuration: %w", err)
-	}
-	return doc, true, nil
-}
-
-// ClearPending removes the pending configuration, once it is on trial or rejected.
-func (st *Store) ClearPending() error {
-	if err := os.Remove(st.path(requestFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("remove pending configuration: %w", err)
-	}
-	return nil
 }
