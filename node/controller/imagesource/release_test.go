@@ -149,3 +149,19 @@ func TestReleaseStarter_WaitsForRestOfRevision(t *testing.T) {
 		require.Equal(t, 1, f.fetches)
 	})
 }
+
+// The registry has lost a layer (rauc-hawkbit-updater#158).
+func TestReleaseStarter_RetriesMissingImageSlowlyUntilItIsWithdrawn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeBundleSource{site: controllertest.NewSingleNodeSite(t), err: image.ErrNotFound}
+		f.set(t, roles.KeySettings, roles.Settings{Release: "os:v2"})
+		require.Contains(t, f.run(t, "").Explain(nil).Paragraph(), image.ErrNotFound.Error())
+		require.Greater(t, f.fetches, 2)
+		require.Less(t, f.fetches, 20, "in an hour")
+
+		f.fetches = 0
+		f.set(t, roles.KeySettings, roles.Settings{})
+		require.Empty(t, f.run(t, ""))
+		require.Zero(t, f.fetches)
+	})
+}
