@@ -48,18 +48,18 @@ func (c *copiedImage) Unpack(ctx context.Context, dir string, progress func(imag
 		[]byte("UUID=ABCD-1234 /boot/efi vfat umask=0077 0 1\n"), 0o644)
 }
 
-func TestWriteSlot_RemovesMountsOfOtherMachine(t *testing.T) {
+func TestWriteSlot_WritesImageUnmodified(t *testing.T) {
 	systemtest.Needs(t, "root")
+	img, tree := &copiedImage{fakeImage{version: "v1"}}, t.TempDir()
+	require.NoError(t, img.Unpack(t.Context(), tree, func(image.Progress) {}))
+	want, err := hashTree(t.Context(), tree, nil)
+	require.NoError(t, err)
+
 	slot := filepath.Join(tempDir(t), "slot.img")
-	var output []string
-	o := SlotOptions{Size: testSlotSize, Progress: func(p image.Progress) { output = append(output, p.Step) }}
-	require.NoError(t, WriteSlot(t.Context(), &copiedImage{fakeImage{version: "v1"}}, slot, o))
-	require.Contains(t, output,
-		"/etc/fstab: was written for another machine; Muster will adjust it: remove UUID=ABCD-1234 on /boot/efi")
-	require.NoError(t, VerifySlot(t.Context(), slot), "the hashes match the slot's contents")
+	require.NoError(t, WriteSlot(t.Context(), img, slot, SlotOptions{Size: testSlotSize}))
 	require.NoError(t, WithSlot(slot, false, func(dir string) error {
-		data, err := os.ReadFile(filepath.Join(dir, "etc/fstab"))
-		require.Equal(t, "# UUID=ABCD-1234 /boot/efi vfat umask=0077 0 1\n", string(data))
+		got, err := hashTree(t.Context(), dir, nil)
+		require.Equal(t, want, got)
 		return err
 	}))
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/upgrade/boot"
 	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -64,8 +65,8 @@ func (o *SlotOptions) progress(p image.Progress) {
 	}
 }
 
-// WriteSlot writes an image to a new slot file at path, syncs it and verifies it against its hashes. Machine-specific
-// files are cleaned up (contract.Tidy). The parent directory is not synced. On failure, nothing is left at path.
+// WriteSlot writes an image to a new slot file at path, syncs it and verifies it against its hashes. It adds ImageDir,
+// and changes none of the image's files. The parent directory is not synced. On failure, nothing is left at path.
 //
 // Errors are ErrNoSpace, ErrContract, ErrDamaged, and those of package image.
 func WriteSlot(ctx context.Context, img Image, path string, o SlotOptions) (err error) {
@@ -102,11 +103,7 @@ func WriteSlot(ctx context.Context, img Image, path string, o SlotOptions) (err 
 		if err != nil {
 			return err
 		}
-		notes, err := contract.Tidy(dir, img.Sums())
-		if err != nil {
-			return err
-		}
-		for _, n := range notes {
+		for _, n := range contract.Notes(dir, boot.BootedLayout()) {
 			o.progress(image.Progress{Step: n.String()})
 		}
 		if o.Check != nil {
@@ -264,10 +261,10 @@ func writeMetadata(ctx context.Context, tree string, id image.Identity, cached i
 	if err != nil {
 		return err
 	}
-	boot := slices.DeleteFunc(slices.Clone(all), func(line string) bool {
+	bootFiles := slices.DeleteFunc(slices.Clone(all), func(line string) bool {
 		return hashLinePath(line) != fileKernel && hashLinePath(line) != fileInitrd
 	})
-	if len(boot) != 2 {
+	if len(bootFiles) != 2 {
 		return contractError(fmt.Sprintf("%s or %s is missing", fileKernel, fileInitrd))
 	}
 	// Drop characters that could terminate the string or the line in a GRUB script.
@@ -293,7 +290,7 @@ func writeMetadata(ctx context.Context, tree string, id image.Identity, cached i
 	for name, content := range map[string]string{
 		fileGRUB:   script,
 		fileImage:  string(description) + "\n",
-		fileBoot:   joinLines(boot),
+		fileBoot:   joinLines(bootFiles),
 		fileHashes: joinLines(all),
 	} {
 		if err := root.WriteFile(filepath.Join(ImageDir, name), []byte(content), 0o644); err != nil {

@@ -51,5 +51,5 @@ func TestHandleError_StripsControlCharacters(t *testing.T) {
 	var resp strings.Builder
 	require.Equal(t, api.ExitFailed, HandleError(errors.New("unpack usr/\x1b[2Jx\nrun it again"), &resp))
 	require.Equal(t, "muster: unpack usr/[2Jx\nrun it again\n", resp.String())
-	require.Equal(t, "home/[2Jx: it is hidden", contract.Note{Path: "home/\x1b[2Jx", Text: "it is hidden"}.String())
+	require.Equal(t, "home/[2Jx: it is hidden", contract.Note{Path: "home/\x1b[2Jx", Reason: "it is hidden"}.String())
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/progress"
 	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/upgrade/bundle"
@@ -34,15 +35,29 @@ func newImageCheckCommand() *cobra.Command {
 		Use: "check IMAGE", Args: cobra.ExactArgs(1),
 		Short: "Check that an image meets the requirements for booting",
 		Long: `Check that an image has everything Muster needs to boot it: kernel, initrd, modules,
-init, agent, os-release and boot loader. Each problem is printed on one line, and the
-exit code is 1. Notes do not prevent booting.
+init, agent, os-release and boot loader. It must not contain an identity, such as SSH host
+keys. Each problem is printed on one line, and the exit code is 1.
+
+Notes do not fail the check. They name shared passwords, and the files that a persistent
+path would hide. --config adds the paths of install.bind_mounts and of layout files.
 
 The check only reads files; to boot the image, use ` + "`muster image try`" + `. Images other
 than dir: are unpacked in TMPDIR, which requires root.`,
-		Example: `  muster image check dir:build/root
+		Example: `  muster image check dir:build/root --config site.yaml
   muster image check registry.example/os:v8 --key cosign.pub`,
 	}
+	configFile := c.Flags().String("config", "", "cloud-config with further persistent paths, or - for standard input")
 	withImage(c, func(img openedImage) error {
+		var cfg *config.Config
+		if *configFile != "" {
+			name, data, err := cmdutil.ReadConfig(c, *configFile)
+			if err != nil {
+				return err
+			}
+			if cfg, err = cmdutil.ParseConfig(c, name, data); err != nil {
+				return err
+			}
+		}
 		root, isDir := strings.CutPrefix(img.ref, "dir:")
 		if !isDir {
 			tmp, err := os.MkdirTemp(image.TempDir(), "muster-check-")
@@ -54,6 +69,9 @@ than dir: are unpacked in TMPDIR, which requires root.`,
 			if err = img.Pull(c.Context()); err == nil {
 				err = image.CheckSpace(tmp, img.Bytes(), "set TMPDIR to another directory")
 			}
+			if err == nil { // as in a slot, whatever the umask
+				err = errors.Join(os.Mkdir(root, 0o755), os.Chmod(root, 0o755))
+			}
 			if err == nil {
 				err = img.Unpack(c.Context(), root, img.progress.ShowProgress)
 			}
@@ -61,10 +79,7 @@ than dir: are unpacked in TMPDIR, which requires root.`,
 				return cmdutil.OSError(cmdutil.WrapInterrupted(err, "nothing was written"))
 			}
 		}
-		notes, err := contract.Notes(root)
-		if err != nil {
-			return cmdutil.OSError(err)
-		}
+		notes := contract.Notes(root, staging.Layout(cfg))
 		missing := contract.Check(root, img.options.Platform)
 		img.progress.Close()
 		return reportCheck(c, img, missing, notes)
@@ -136,7 +151,7 @@ func reportCheck(c *cobra.Command, img openedImage, missing []contract.Violation
 			all = append(all, finding{Violation: m})
 		}
 		for _, n := range notes {
-			all = append(all, finding{contract.Violation{Path: n.Path, Reason: n.Text}, true})
+			all = append(all, finding{n, true})
 		}
 		if err := img.output.Encode(c.OutOrStdout(), all); err != nil {
 			return err
@@ -150,7 +165,7 @@ func reportCheck(c *cobra.Command, img openedImage, missing []contract.Violation
 		}
 	}
 	if len(missing) > 0 {
-		return fmt.Errorf("%s cannot be booted by Muster; problems found: %d", img.ref, len(missing))
+		return fmt.Errorf("nodes would refuse %s; problems found: %d", img.ref, len(missing))
 	}
 	if !img.output.IsStructured() {
 		fmt.Fprintf(c.OutOrStdout(), "%s: passed\n", img.ref)

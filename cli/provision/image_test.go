@@ -10,6 +10,8 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/clitest"
+	"github.com/muster-edge/muster/internal/systemtest"
+	"github.com/muster-edge/muster/upgrade/image/imagetest"
 )
 
 func TestImageCommands_PackInspectAndCheck(t *testing.T) {
@@ -46,24 +48,43 @@ func TestImageCommands_PackInspectAndCheck(t *testing.T) {
 	require.Equal(t, "/boot/vmlinuz", missing[0]["path"])
 }
 
-func TestImageCheck_NotesFilesChangedInSlot(t *testing.T) {
-	root := t.TempDir()
-	for name, text := range map[string]string{
-		"etc/os-release": "IMAGE_ID=box\nIMAGE_VERSION=v7\n", "etc/hostname": "buildkitsandbox\n",
-		"etc/hosts": "127.0.0.1 localhost\n", "etc/resolv.conf": "nameserver 192.0.2.1\n",
-	} {
-		require.NoError(t, os.MkdirAll(filepath.Join(root, "etc"), 0o755))
-		require.NoError(t, os.WriteFile(filepath.Join(root, name), []byte(text), 0o644))
+// The image has the shape of a published Kairos Dockerfile: a root password, a vendor's agent, and settings in /etc.
+func TestImageCheck_NotesSharedPasswordAndHiddenFiles(t *testing.T) {
+	systemtest.Needs(t, "root")
+	root := imagetest.Tree(t, "v3")
+	files := []string{
+		"/opt/vendor/agent", "/etc/modprobe.d/nic.conf", "/etc/ssh/sshd_config.d/hardening.conf",
+		"/etc/systemd/network/10-lan.network",
 	}
-	r := clitest.Run(t, "", "image", "check", "dir:"+root)
-	require.Equal(t, api.ExitFailed, r.Code)
-	require.Contains(t, r.Stdout, "\nnote: /etc/hostname: will not be installed: all machines would share a hostname")
-	r = clitest.Run(t, "", "image", "check", "dir:"+root, "-o", "json")
+	for _, name := range files {
+		require.NoError(t, os.MkdirAll(filepath.Dir(root+name), 0o755))
+		require.NoError(t, os.WriteFile(root+name, []byte("v3"), 0o644))
+	}
+	require.NoError(t, os.WriteFile(root+"/etc/shadow", []byte("bin:*:1::\nroot:$y$j9T$secret:1::\nops:!$y$x:1::\n"), 0o600))
+
+	r := clitest.Run(t, "", "image", "check", "dir:"+root, "-o", "json")
+	require.Equal(t, api.ExitOK, r.Code, r.Stdout)
 	var found []map[string]any
 	require.NoError(t, json.Unmarshal([]byte(r.Stdout), &found))
-	require.Equal(t, "/etc/hostname", found[len(found)-1]["path"])
-	require.Equal(t, true, found[len(found)-1]["note"])
-	require.NotContains(t, found[0], "note")
+	require.Len(t, found, 1, "by default, all four files come from the image")
+	require.Equal(t, "/etc/shadow", found[0]["path"])
+	require.Equal(t, true, found[0]["note"])
+	require.Contains(t, found[0]["reason"], "for root")
+	require.NotContains(t, r.Stdout, "secret")
+
+	r = clitest.Run(t, `#cloud-config
+install: {bind_mounts: [/etc/modprobe.d]}
+stages:
+  rootfs:
+    - environment_file: /run/cos/extra-layout.env
+      environment: {PERSISTENT_STATE_PATHS: /etc/ssh, VOLUMES: "LABEL=vendor:/opt/vendor"}
+  rootfs.after:
+    - files: [{path: /run/cos/cos-layout.env, permissions: 0644, content: 'PERSISTENT_STATE_PATHS="/etc/systemd"'}]
+`, "image", "check", "dir:"+root, "--config", "-")
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
+	for _, name := range files {
+		require.Regexp(t, "(?m)^note: .* "+name, r.Stdout)
+	}
 }
 
 func TestImageCommands_ReportInvalidInput(t *testing.T) {

@@ -55,7 +55,7 @@ func WriteImage(dir, version string, files map[string]string) error {
 			return fmt.Errorf("write image %s: %w", version, err)
 		}
 	}
-	return nil
+	return os.Chmod(dir, 0o755) // mktemp may have created it
 }
 
 // isStub reports whether a binary in an image is a stub. No real binary is that small.

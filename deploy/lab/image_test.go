@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/internal/systemtest"
+	"github.com/muster-edge/muster/upgrade/boot"
 	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -15,11 +16,10 @@ import (
 func TestWriteImage_SatisfiesImageContract(t *testing.T) {
 	systemtest.Needs(t, "root")
 	dir := t.TempDir()
+	require.NoError(t, os.Chmod(dir, 0o700))
 	require.NoError(t, WriteImage(dir, "v7", map[string]string{"usr/share/x": "x"}))
 	require.Empty(t, contract.Check(dir, image.DefaultPlatform()))
-	notes, err := contract.Notes(dir)
-	require.NoError(t, err)
-	require.Empty(t, notes)
+	require.Empty(t, contract.Notes(dir, boot.NewLayout(nil)))
 	source, err := image.Parse("dir:" + dir)
 	require.NoError(t, err)
 	opened, err := source.Open(t.Context(), image.Options{})

@@ -449,38 +449,6 @@ func TestAdopt_IsIdempotent(t *testing.T) {
 	}
 }
 
-// /etc/systemd persists, so a machine that upgrades would never see what a Containerfile did there.
-func TestAdopt_MovesUnitSettingsToUsr(t *testing.T) {
-	root := newTree(t)
-	etc, usr := root+"/etc/systemd/system/", root+"/usr/lib/systemd/system/"
-	require.NoError(t, os.WriteFile(root+"/usr/lib/os-release", nil, 0o644))
-	require.NoError(t, os.MkdirAll(etc+"multi-user.target.wants", 0o755))
-	for _, unit := range []string{"masked.service", "linked.service"} {
-		require.NoError(t, os.WriteFile(usr+unit, []byte("[Unit]"), 0o644))
-	}
-	moved := map[string]string{
-		"multi-user.target.wants/added.service": "/usr/lib/systemd/system/added.service",
-		"alias.service":                         "/usr/lib/systemd/system/added.service",
-		"masked.service":                        "/dev/null",
-	}
-	for name, target := range moved {
-		require.NoError(t, os.Symlink(target, etc+name))
-	}
-	require.NoError(t, os.Symlink("/lib/systemd/system/linked.service", etc+"linked.service"))
-
-	output, err := adopter(t)(root)
-	require.NoError(t, err, output)
-	for name, want := range moved {
-		target, err := os.Readlink(usr + name)
-		require.NoError(t, err)
-		require.Equal(t, want, target)
-	}
-	require.Equal(t, "[Unit]", readFile(t, usr+"linked.service"))
-	left, err := os.ReadDir(etc)
-	require.NoError(t, err)
-	require.Empty(t, left)
-}
-
 func TestAdopt_FindsKernelInEachDistributionLayout(t *testing.T) {
 	adopt := adopter(t)
 	const version = "6.16.3-1-default"

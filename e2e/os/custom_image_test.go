@@ -14,6 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/e2e/internal/vm"
+	"github.com/muster-edge/muster/upgrade/boot"
+	"github.com/muster-edge/muster/upgrade/contract"
 )
 
 // iscsiLoopback exports a RAM disk with the kernel's iSCSI target, and logs in to it with open-iscsi.
@@ -68,7 +70,7 @@ LABEL org.opencontainers.image.version=$VERSION
 RUN /usr/lib/muster/adopt / $VERSION
 `)
 
-	// An upgrade is the harder case, because the machine already has a persistent /etc/systemd.
+	// An upgrade is the harder case, because the machine already has the state of another image.
 	m := startFormed(t, vm.Options{})
 	_, err := m.try("modinfo iscsi_target_mod")
 	require.Error(t, err, "only Debian's whole kernel has the module")
@@ -104,6 +106,7 @@ RUN --mount=type=bind,from=muster,target=/mnt /mnt/usr/lib/muster/adopt / $VERSI
 
 func TestOSImage_MatchesPackageDatabase(t *testing.T) {
 	root := bareSystem.image(t).root
+	assert.Empty(t, contract.Notes(root, boot.NewLayout(nil)))
 	sources := checkPackageDatabase(t, root)
 	// Scanners look up advisories by source package.
 	assert.Subset(t, slices.Collect(maps.Values(sources)), []string{"linux", "grub2", "shim"})

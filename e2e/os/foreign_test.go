@@ -55,6 +55,8 @@ func TestLongAdopt_ThirdPartyRootfsBecomesNode(t *testing.T) {
 			requireMeshSurvivesNetworkRestart(m, first, system.manager)
 			require.Regexp(subtest, "\nInitiatorName=iqn.2016-04.com.open-iscsi:[0-9a-f]{12}$", m.sh("cat /"+initiatorName),
 				"all machines would be one to a NAS")
+			m.sh("systemctl start ssh && ssh-keyscan -T 60 localhost | grep ssh-ed25519")
+			require.Empty(subtest, m.sh("cat /etc/hostname"), "the image has the name of the build host")
 		})
 		if !joined && first == nil {
 			return
@@ -112,19 +114,18 @@ func (s foreignSystem) disk(t *testing.T, config string) string {
 	stderr, err := exec.CommandContext(t.Context(), muster, "image", "check", "dir:"+rootfs).CombinedOutput()
 	require.Error(t, err)
 	require.Contains(t, string(stderr), "/usr/lib/muster/adopt")
-	run(bareSystem.image(t).root+"/usr/lib/muster/adopt", rootfs, "v1")
+	require.Contains(t, string(stderr), "/etc/ssh/ssh_host_ed25519_key: is an identity")
+	warnings, err := exec.CommandContext(t.Context(), bareSystem.image(t).root+"/usr/lib/muster/adopt", rootfs, "v1").CombinedOutput()
+	require.NoError(t, err, "%s", warnings)
 	run(repoRoot+"/deploy/os/variants/test", rootfs)
-	found, cmdline := run(muster, "image", "check", "dir:"+rootfs), emulatedCmdline
 	if s.manager == "ifupdown" { // its configuration names eth0
-		require.Contains(t, found, "install with --cmdline net.ifnames=0")
-		cmdline += " net.ifnames=0"
+		require.Contains(t, string(warnings), "add net.ifnames=0 to /usr/lib/muster/cmdline")
+		run("sh", "-c", "echo net.ifnames=0 >>"+rootfs+"/usr/lib/muster/cmdline")
 	}
-	for line := range strings.Lines(found) {
-		require.Regexp(t, "will not be installed|matches only eth0|: passed$", strings.TrimSuffix(line, "\n"))
-	}
+	require.Equal(t, "dir:"+rootfs+": passed\n", run(muster, "image", "check", "dir:"+rootfs))
 	path := rootfs + ".raw"
 	t.Cleanup(func() { _ = os.Remove(path) })
-	run(muster, "deploy", "disk", "dir:"+rootfs, "--config", "-", "--size", "12G", "--cmdline", cmdline,
+	run(muster, "deploy", "disk", "dir:"+rootfs, "--config", "-", "--size", "12G", "--cmdline", emulatedCmdline,
 		"--out", path)
 	return path
 }

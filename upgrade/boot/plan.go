@@ -185,6 +185,8 @@ func Plan(in Input) ([]Step, error) {
 			Op: OpMachineID, Source: sysroot + pathPersistent + "/etc/machine-id", Target: sysroot + "/etc/machine-id",
 			Paths: []string{sysroot + "/oem/muster/machine-id"}, Optional: true,
 		},
+		// All machines would share the image's hostname. A container build cannot remove it, because it mounts the file.
+		Step{Op: OpWrite, Target: sysroot + "/etc/hostname", Optional: true},
 		Step{Op: OpStage, Target: "initramfs", Optional: true},
 		Step{Op: OpWriteUtab, Source: sysroot, Target: "/run/mount/utab", Optional: true},
 		Step{Op: OpReport, Target: "/run/muster/boot.json", Optional: true},

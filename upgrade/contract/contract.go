@@ -2,8 +2,8 @@
 // for a machine to boot it, assess it and roll it back.
 //
 // [Check] reports each [Violation]. It only reads files, and runs none of the image's programs.
-// [Notes] lists problems that do not prevent a boot, such as a machine identity left by the build, and [Tidy] fixes
-// those that have only one correct fix. [MissingModules] and [Firewalls] also apply to a running host.
+// [Notes] lists problems for which a node does not refuse an image. Nothing here repairs an image: deploy/os/adopt does
+// that when the image is built. [MissingModules] and [Firewalls] also apply to a running host.
 package contract
 
 import (
@@ -42,6 +42,7 @@ var (
 	// requiredUnits run the health check. Without them, an image would be neither marked good nor rolled back.
 	requiredUnits  = []string{"muster.service", "muster-health.timer"}
 	forbiddenPaths = []struct{ path, reason string }{
+		{".dockerenv", "makes systemd take the machine for a container; " + runAdopt},
 		{"usr/lib/muster/image", "must not exist: Muster creates it when it writes a slot"},
 		{"usr/local/bin/muster", "must not exist: the /usr/local mount hides it"},
 		{"usr/local/sbin/muster", "must not exist: the /usr/local mount hides it"},
@@ -77,11 +78,8 @@ func Check(root, platform string) []Violation {
 		c.failf("usr/bin/muster", "%s", describeError(err))
 	}
 	c.checkK3s()
-	c.checkPrograms()
+	c.checkSystemd()
 	c.checkRelease()
-	if r.hasSystemd() { // other init systems do not use units
-		c.checkUnits()
-	}
 	c.checkLoaders()
 	if _, err := Cmdline(root); err != nil {
 		c.failf(cmdlineFile, "%s", err)
@@ -93,6 +91,10 @@ func Check(root, platform string) []Violation {
 		c.checkPersistentDir(name)
 	}
 	c.checkFstab()
+	c.checkIdentities()
+	if st, err := r.Stat(""); err == nil && st.Mode&0o055 != 0o055 { // mktemp has created it
+		c.failf("", "has mode %#o, which prevents services from starting; %s", st.Mode&0o7777, runAdopt)
+	}
 	if st, err := r.Stat("usr/bin"); err == nil && st.Uid != 0 {
 		c.failf("usr/bin", "is owned by UID %d instead of root; pack the rootfs as root or under fakeroot", st.Uid)
 	}
@@ -176,9 +178,9 @@ func (c *checker) checkPlatform(platform string) error {
 	return nil
 }
 
-// isUnitEnabled reports whether a *.wants directory in one of dirs enables the unit.
-func isUnitEnabled(r *rootDir, unit string, dirs ...string) bool {
-	return slices.ContainsFunc(dirs, func(dir string) bool {
+// isUnitEnabled reports whether a *.wants directory enables the unit.
+func isUnitEnabled(r *rootDir, unit string) bool {
+	return slices.ContainsFunc([]string{unitDir, "etc/systemd/system"}, func(dir string) bool {
 		return slices.ContainsFunc(r.list(dir), func(wants string) bool {
 			return strings.HasSuffix(wants, ".wants") && r.checkFile(path.Join(dir, wants, unit)) == nil
 		})

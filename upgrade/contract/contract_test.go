@@ -272,7 +272,7 @@ func TestContractCheck_ReportsEachViolation(t *testing.T) {
 		},
 		"agent disabled": {
 			gone("usr/lib/systemd/system/multi-user.target.wants"),
-			Violation{"/usr/lib/systemd/system/muster.service", "is missing or not enabled; link it from a *.wants directory in /usr/lib/systemd/system (upgrades do not update /etc/systemd)"},
+			Violation{"/usr/lib/systemd/system/muster.service", "is missing or not enabled; " + runAdopt},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

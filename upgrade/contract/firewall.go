@@ -50,7 +50,7 @@ func Firewalls(root string) ([]Firewall, error) {
 func blockingFirewalls(r *rootDir) []Firewall {
 	return slices.DeleteFunc(slices.Clone(firewalls), func(f Firewall) bool {
 		text := string(r.readAll(f.configPath))
-		return !isUnitEnabled(r, f.unit, unitDir, "etc/systemd/system") || !strings.Contains(text, f.denyMarker) ||
+		return !isUnitEnabled(r, f.unit) || !strings.Contains(text, f.denyMarker) ||
 			strings.Contains(text, "4847")
 	})
 }

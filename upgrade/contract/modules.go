@@ -151,7 +151,7 @@ func policyModuleNotes(r *rootDir) (notes []Note) {
 	required.checkModules(requiredModules)
 	for _, m := range optional.violations {
 		if !slices.Contains(required.violations, m) { // Check reports a cause that affects all modules
-			notes = append(notes, Note{Path: m.Path, Text: m.Reason})
+			notes = append(notes, m)
 		}
 	}
 	return notes

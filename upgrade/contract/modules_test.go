@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/internal/systemtest"
+	"github.com/muster-edge/muster/upgrade/boot"
 )
 
 // testModules are enough for a node with K3s and network policies.
@@ -110,8 +111,7 @@ func TestNotes_WarnsOfMissingNetworkPolicyModule(t *testing.T) {
 	const dep = "usr/lib/modules/6.1.0-56/modules.dep"
 	writeFile(t, root, dep, strings.Replace(string(mustRead(t, root, dep)), "kernel/ip_set.ko:\n", "", 1))
 	require.Empty(t, Check(root, "linux/amd64"), "the machine still boots and runs pods")
-	notes, err := Notes(root)
-	require.NoError(t, err)
+	notes := Notes(root, boot.NewLayout(nil))
 	require.Len(t, notes, len(before)+1)
-	require.Contains(t, notes[len(before)].Text, "ip_set")
+	require.Contains(t, notes[len(before)].Reason, "ip_set")
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"iter"
 	"path"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -65,7 +66,7 @@ func (r *rootDir) checkDir(name string) error {
 	return err
 }
 
-// list returns the names in a directory, or nil if it cannot be read.
+// list returns the sorted names in a directory, or nil if it cannot be read.
 func (r *rootDir) list(dir string) []string {
 	f, err := r.Open(dir)
 	if err != nil {
@@ -73,6 +74,7 @@ func (r *rootDir) list(dir string) []string {
 	}
 	defer f.Close()
 	names, _ := f.Readdirnames(-1) // use whatever was read
+	slices.Sort(names)
 	return names
 }
 

@@ -21,38 +21,6 @@ import (
 	"github.com/muster-edge/muster/upgrade/rootfs"
 )
 
-// Change is one modification of an unpacked tree.
-type Change struct {
-	Header  tar.Header // the file, directory or symbolic link to write; Name is clean and relative to the root
-	Content string     // of a regular file
-	Remove  bool       // remove Header.Name instead of writing it
-}
-
-// Patch applies changes to the tree at dir, in order. Unless sums is nil, it records the hashes of the files that it
-// writes there. Otherwise a stale hash could match, because a new file may have the same inode, size and mtime as the
-// file that it replaces.
-func Patch(dir string, sums Sums, changes ...Change) error {
-	a, err := newApplier(dir, func(int) {})
-	if err != nil {
-		return err
-	}
-	defer a.close()
-	for _, c := range changes {
-		if name := c.Header.Name; c.Remove {
-			err = a.remove(name)
-		} else {
-			err = a.write(name, &entry{Header: &c.Header, name: name, content: strings.NewReader(c.Content)})
-		}
-		if err != nil {
-			return err
-		}
-	}
-	if sums != nil {
-		maps.Copy(sums, a.sums)
-	}
-	return nil
-}
-
 // applier is the target of a treeModel that writes layers to a directory.
 type applier struct {
 	root    *rootfs.Dir

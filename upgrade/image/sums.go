@@ -10,8 +10,8 @@ import (
 // tree. Hashing the files on the disk instead would hide corruption by a faulty disk. A nil Sums is empty.
 type Sums map[fileState][sha256.Size]byte
 
-// fileState identifies a version of a file, independently of its name. Unpack and Patch set the mtime of each file that
-// they record, and any later write changes it.
+// fileState identifies a version of a file, independently of its name. Unpack sets the mtime of each file that
+// it records, and any later write changes it.
 type fileState struct {
 	inode    uint64
 	size     int64
