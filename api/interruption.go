@@ -21,6 +21,8 @@ type Interruption struct {
 	// downloaded the image.
 	K3s        skew.Version `json:"k3s,omitzero"`
 	RunningK3s skew.Version `json:"running_k3s,omitzero"`
+	// Notes are those of `muster image check` about the OS image, once the site has downloaded it.
+	Notes []string `json:"notes,omitempty"`
 	// Deferral is what it waits for, or would wait for if it were not Released by --now.
 	Deferral condition.Report `json:"deferral,omitzero"`
 	Released bool             `json:"released,omitempty"`
@@ -40,7 +42,7 @@ func PreviewInterruptions(in rollout.Input, release rollout.Image) (all Interrup
 			i = len(all)
 			all = append(all, Interruption{
 				Kind: next.Kind, Version: next.Version, Deferral: next.Deferral.Report(in.Name),
-				Running: next.Running, K3s: next.K3s, RunningK3s: next.RunningK3s,
+				Running: next.Running, K3s: next.K3s, RunningK3s: next.RunningK3s, Notes: next.Notes,
 				Released: in.State.Urgent && !next.Deferral.IsZero(),
 			})
 		}
@@ -95,7 +97,7 @@ func (all Interruptions) Deferral() condition.Report {
 	return condition.Report{}
 }
 
-// Describe returns a line for each interruption, which says when it begins.
+// Describe returns a line for each interruption, which says when it begins, followed by its notes.
 func (all Interruptions) Describe() (lines []string) {
 	for _, i := range all {
 		when := "deferred"
@@ -105,6 +107,9 @@ func (all Interruptions) Describe() (lines []string) {
 			when = "not deferred"
 		}
 		lines = append(lines, when+": "+i.String())
+		for _, note := range i.Notes {
+			lines = append(lines, "note: "+note)
+		}
 	}
 	if deferral := all.Deferral(); !deferral.IsZero() {
 		lines = append(lines, deferral.Text()+" --now releases everything that is deferred.")

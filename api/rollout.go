@@ -18,6 +18,8 @@ type Rollout struct {
 	// Conditions explain why the rollout is paused, halted, blocked or rolling back.
 	Conditions condition.Reports `json:"conditions"`
 	Machines   []RolloutMachine  `json:"machines"`
+	// Notes are those of `muster image check` about the target, such as the files that a persistent path hides.
+	Notes []string `json:"notes,omitempty"`
 	// Application is set once the site has tried an application.
 	Application *RolloutApplication `json:"application,omitempty"`
 	// History lists the targets so far, with the current one last.
@@ -195,6 +197,9 @@ func WriteRollout(w io.Writer, r Rollout) error {
 		return []string{m.Hostname, string(m.Role), m.ImageVersion, string(m.Step), m.Conditions.Paragraph()}
 	}); err != nil {
 		return err
+	}
+	for _, note := range r.Notes {
+		b.line("note: %s", note)
 	}
 	for _, m := range r.Machines {
 		if m.Snapshot != "" {

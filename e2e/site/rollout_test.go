@@ -62,23 +62,23 @@ func (s *testSite) startRollout(master, image string) {
 	})
 }
 
-// An image that lacks its dynamic linker is rejected up front. One whose agent crashes is tried by one machine, which
-// rolls back automatically. A fixed image reaches all machines.
+// An image with an SSH host key is rejected up front. One whose agent crashes is tried by one machine, which
+// rolls back automatically. A fixed image reaches all machines, and the preview names its hidden files.
 func TestRollout_BadImageStopsAtFirstMachine(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes = true, 2
+	config.Extra = map[string]any{"install": map[string]any{"bind_mounts": []string{"/srv/till"}}}
 	s := startSite(t, 2, config, withImage(buildImage(t, "v1", nil)))
-	withoutLinker, err := os.ReadFile("/bin/false")
-	require.NoError(t, err)
-	dead := buildImage(t, "v1.5", map[string]string{"usr/bin/muster": string(withoutLinker)})
-	bad, fixed := buildImage(t, "v2", map[string]string{"usr/bin/muster": crashingAgent(t)}), buildImage(t, "v3", nil)
+	shared := buildImage(t, "v1.5", map[string]string{"etc/ssh/ssh_host_ed25519_key": "secret"})
+	bad := buildImage(t, "v2", map[string]string{"usr/bin/muster": crashingAgent(t)})
+	fixed := buildImage(t, "v3", map[string]string{"home/till/agent": "v3", "srv/till/prices": "v3"})
 	s.waitReady(readyTimeout)
 	master := s.masters()[0]
 
-	s.eventually(shortTimeout, "the master refuses what does not start", func() error {
-		_, err := s.Exec(t.Context(), master, "muster", "rollout", "start", dead)
-		if err == nil || !strings.Contains(err.Error(), "/usr/bin/muster: needs /lib") {
+	s.eventually(shortTimeout, "the master refuses a shared identity", func() error {
+		_, err := s.Exec(t.Context(), master, "muster", "rollout", "start", shared)
+		if err == nil || !strings.Contains(err.Error(), "/usr/lib/muster/adopt") {
 			return fmt.Errorf("it says: %w", err)
 		}
 		return nil
@@ -92,8 +92,14 @@ func TestRollout_BadImageStopsAtFirstMachine(t *testing.T) {
 	for _, name := range s.names() {
 		require.Equal(t, "v1", versions[name], name)
 	}
-	s.startRollout(master, fixed)
-	_, versions = s.waitRollout(master, rollout.PhaseDone)
+	var preview string
+	s.eventually(shortTimeout, "the rollout to begin", func() (err error) {
+		preview, err = s.Exec(t.Context(), master, "sh", "-c", "muster rollout start "+fixed+" 2>&1")
+		return err
+	})
+	require.Regexp(t, "into v3.*\nnote: .* /home/till/agent;.*\nnote: .* /srv/till/prices;", preview)
+	done, versions := s.waitRollout(master, rollout.PhaseDone)
+	require.Len(t, done.Notes, 2)
 	for _, name := range s.names() {
 		require.Equal(t, "v3", versions[name], name)
 	}

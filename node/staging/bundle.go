@@ -92,6 +92,7 @@ func (s Stager) stageBundleTarget(
 	}
 	found.OSVersion = system.Version
 	found.K3s = system.K3s
+	found.Notes = system.Notes
 	return found, nil
 }
 

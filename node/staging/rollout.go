@@ -9,12 +9,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/node/controller/imageshare"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/bundle"
+	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
@@ -79,12 +81,20 @@ func (s Stager) share(
 	return source, o, nil
 }
 
+// maxNotes keeps a target well below the size limit of a ledger record. A note has at most about 2 KiB.
+const maxNotes = 10
+
 // stagePinned stages a source that names a digest. running is the ID of the booted image.
 func (s Stager) stagePinned(
 	ctx context.Context, source image.Source, running string, imageOptions image.Options, r Reporter,
 ) (found rollout.Image, err error) {
 	o := upgrade.Options{Source: source.String(), Stage: true, Inspect: func(root string) {
 		found.K3s = k3s.VersionIn(ctx, root)
+		cfg, _, _ := config.Load(ctx, s.Config) // a broken configuration must not block an upgrade
+		notes := contract.Notes(root, Layout(cfg))
+		for _, note := range notes[:min(len(notes), maxNotes)] {
+			found.Notes = append(found.Notes, note.String())
+		}
 	}}
 	result, err := s.install(ctx, o, imageOptions, r, func(i *image.Image) {
 		found.Digest, found.Platforms = i.Platforms()

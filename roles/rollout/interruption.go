@@ -33,6 +33,8 @@ type Interruption struct {
 	Running string
 	// K3s is the version in the OS image, and RunningK3s the node's. They are zero if they are unknown.
 	K3s, RunningK3s skew.Version
+	// Notes are those of the OS image.
+	Notes []string
 	// Deferral is what it waits for unless the change is urgent, if anything.
 	Deferral condition.Condition
 }
@@ -135,6 +137,7 @@ func (s Input) Preview(release Image) (all []Interruption) {
 	before := s
 	if s.IsReleaseDue() && (release.Digest != "" || s.hasNoRelease()) {
 		release.K3s = s.k3sIn(release)
+		release.Notes = s.State.findImage(release.Digest).Notes
 		s.State = Apply(s.State, s.StartRelease(release))
 	}
 	if s.PolicyPending {
@@ -156,7 +159,7 @@ func (s Input) Preview(release Image) (all []Interruption) {
 		for _, outcome := range before.outcomes(m) {
 			if image, _ := s.desiredImage(outcome); isRunning && image.Digest != outcome.Running.Digest {
 				all = append(all, Interruption{
-					Kind: InterruptionUpgrade, Node: m.ID, Deferral: s.upgradeDeferral(),
+					Kind: InterruptionUpgrade, Node: m.ID, Deferral: s.upgradeDeferral(), Notes: image.Notes,
 					Version: image.Version, K3s: image.K3s, Running: outcome.Running.Version, RunningK3s: outcome.Running.K3s,
 				})
 				break

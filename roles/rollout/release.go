@@ -186,6 +186,7 @@ func (s Input) StartInitialBundle(bundle Image) Start {
 		bundle.Platforms = nil
 		bundle.OSVersion = ""
 		bundle.K3s = skew.Version{}
+		bundle.Notes = nil
 	}
 	return s.start(OriginMedia, bundle.Digest, bundle)
 }

@@ -81,6 +81,7 @@ type HistoryEntry struct {
 func newHistoryEntry(image Image, origin string, at time.Time) HistoryEntry {
 	entry := HistoryEntry{Image: image, Origin: origin, At: at, ApplicationDigest: image.Application.Digest}
 	entry.Application = Application{}
+	entry.Notes = nil
 	return entry
 }
 

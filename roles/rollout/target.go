@@ -33,6 +33,9 @@ type Image struct {
 	Version string `json:"version"`
 	// K3s is the version of its K3s. It is zero where Kubernetes does not run.
 	K3s skew.Version `json:"k3s,omitzero"`
+	// Notes are those of `muster image check` about its OS, such as the files that a persistent path hides. They are
+	// only for display, and unknown until a master has staged the image.
+	Notes []string `json:"notes,omitempty"`
 	// Source is the location that machines pull it from, or "" if unspecified.
 	Source string `json:"source,omitempty"`
 

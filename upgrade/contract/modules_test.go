@@ -106,8 +106,7 @@ func TestContractCheck_AcceptsBuiltInModules(t *testing.T) {
 func TestNotes_WarnsOfMissingNetworkPolicyModule(t *testing.T) {
 	systemtest.Needs(t, "root")
 	root := modularTree(t)
-	before, err := Notes(root)
-	require.NoError(t, err)
+	before := Notes(root, boot.NewLayout(nil))
 	const dep = "usr/lib/modules/6.1.0-56/modules.dep"
 	writeFile(t, root, dep, strings.Replace(string(mustRead(t, root, dep)), "kernel/ip_set.ko:\n", "", 1))
 	require.Empty(t, Check(root, "linux/amd64"), "the machine still boots and runs pods")

@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -52,5 +53,28 @@ func TestPreview_ShowsRunningVersionsBesideNewOnes(t *testing.T) {
 			"deferred: the reboot of box from os1 (K3s v1.36.1+k3s1) into os3 (K3s v1.36.2+k3s1)",
 			"deferred: the trial of application next (replacing v1) with its values, which restarts the pods that change",
 		}, s.apply(false, till("next", "old")))
+	})
+}
+
+func TestPreview_ShowsNotesOfStagedImage(t *testing.T) {
+	inOpenShop(t, func(s *shop) {
+		bundle := s.runsK3s("v1.36.2+k3s1")
+		bundle.Notes = []string{"/home: hides /home/till/agent"}
+		want := "note: " + bundle.Notes[0]
+		started, err := s.ChangeRollout(s.t.Context(), api.RolloutRequest{Action: api.RolloutStart, Target: &bundle})
+		require.NoError(s.t, err)
+		require.Contains(s.t, started.Interruptions.Describe(), want)
+
+		plan, err := s.ChangeConfiguration(s.t.Context(), api.ConfigurationRequest{
+			Action: api.ConfigurationApply, Text: shopText + till("next", "new"), DryRun: true,
+		})
+		require.NoError(s.t, err)
+		require.Contains(s.t, plan.Interruptions.Describe(), want)
+
+		status, err := s.Rollout(s.t.Context(), nil)
+		require.NoError(s.t, err)
+		var text strings.Builder
+		require.NoError(s.t, api.WriteRollout(&text, status))
+		require.Contains(s.t, text.String(), want)
 	})
 }

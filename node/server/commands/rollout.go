@@ -35,7 +35,7 @@ func toAPIRollout(now rollout.Input, s *site.Snapshot) api.Rollout {
 			Version: target.Version, Digest: target.Digest, Source: target.Source, IsBundle: !target.Application.IsZero(),
 		},
 		State: report.Phase, Conditions: report.Conditions.Explain(now.Name), Machines: []api.RolloutMachine{},
-		History: append([]rollout.HistoryEntry{}, now.State.History...), LimitRate: now.Strategy.LimitRate,
+		History: append([]rollout.HistoryEntry{}, now.State.History...), LimitRate: now.Strategy.LimitRate, Notes: target.Notes,
 	}
 	if a := now.State.Application; a.Mode != rollout.ModeNone {
 		resp.Application = &api.RolloutApplication{
