@@ -40,6 +40,7 @@ var auditActions = map[string]string{
 	TakeSnapshot.Route:     "take snapshot",
 	SetOutOfService.Route:  "mark node out of service",
 	ChangeRollout.Route:    "change rollout",
+	UploadImage.Route:      "upload image",
 	GetConfigText.Route:    "read configuration",
 	ChangeConfig.Route:     "change configuration",
 	SetFleet.Route:         "record fleet state",

@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/muster-edge/muster/internal/sanitize"
 )
@@ -52,7 +53,8 @@ func NewRemoteClient(dial func(context.Context) (net.Conn, error), name string) 
 func newClient(c *Client, dial func(context.Context) (net.Conn, error)) *Client {
 	c.http = &http.Client{
 		Transport: &http.Transport{
-			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
+			DialContext:           func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
+			ExpectContinueTimeout: time.Minute,
 		},
 		// Agents never redirect.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
@@ -94,9 +96,20 @@ func Call[Req, Resp any](
 			return resp, err
 		}
 	}
+	request, err := http.NewRequestWithContext(ctx, method, "http://muster"+path, bytes.NewReader(text))
+	if err != nil {
+		return resp, err
+	}
+	upload, isUpload := any(req).(Upload)
+	if isUpload {
+		request.Body = io.NopCloser(upload)
+		request.GetBody = nil
+		request.ContentLength = upload.Size
+		request.Header.Set("Expect", "100-continue") // a refusal arrives before the file is sent
+	}
 	p, ok := any(req).(dryRunner)
 	dryRun := ok && p.isDryRun()
-	text, err = c.do(ctx, method, path, text, method == http.MethodGet || dryRun)
+	text, err = c.do(ctx, request, method == http.MethodGet || dryRun || isUpload)
 	if err != nil {
 		return resp, err
 	}
@@ -112,11 +125,7 @@ func Call[Req, Resp any](
 
 // do returns the raw response body. If a request that is not readOnly is interrupted, the error warns that it may still
 // take effect.
-func (c *Client) do(ctx context.Context, method, path string, body []byte, readOnly bool) ([]byte, error) {
-	request, err := http.NewRequestWithContext(ctx, method, "http://muster"+path, bytes.NewReader(body))
-	if err != nil {
-		return nil, err
-	}
+func (c *Client) do(ctx context.Context, request *http.Request, readOnly bool) ([]byte, error) {
 	response, err := c.http.Do(request)
 	switch {
 	case err != nil && ctx.Err() != nil && readOnly:

@@ -1,9 +1,11 @@
 package api
 
 import (
+	"io"
 	"net/http"
 
 	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // Endpoint is an API operation. It is declared once, in this file: the agent serves it with [Handle], and a [Client]
@@ -17,6 +19,12 @@ type Endpoint[Req, Resp any] struct {
 
 // Empty is a request without parameters (pass nil), or a response without a result.
 type Empty = *struct{}
+
+// Upload is a request whose body is a file of Size bytes instead of JSON. [MaxRequestSize] does not apply to it.
+type Upload struct {
+	io.Reader
+	Size int64
+}
 
 // Endpoints for viewers. They change nothing.
 var (
@@ -62,6 +70,9 @@ var (
 	GetConfigText = readOnlyEndpoint[Empty, ConfigurationText]("GET /v1/configuration/text", roles.LevelAdmin)
 	ChangeConfig  = auditedEndpoint[ConfigurationRequest, ConfigurationPlan]("POST /v1/configuration", roles.LevelAdmin)
 	SetFleet      = auditedEndpoint[roles.Fleet, Empty]("PUT /v1/fleet", roles.LevelAdmin)
+
+	// UploadImage verifies and stages an OCI archive. The result is a target for [ChangeRollout].
+	UploadImage = auditedEndpoint[Upload, rollout.Image]("POST /v1/images", roles.LevelAdmin)
 
 	GetToken        = auditedEndpoint[Empty, string]("GET /v1/token", roles.LevelAdmin)
 	RotateToken     = auditedEndpoint[Empty, string]("POST /v1/token", roles.LevelAdmin)
@@ -120,7 +131,7 @@ func newEndpoint[Req, Resp any](route string, r Route) Endpoint[Req, Resp] {
 // one, otherwise the "prefix" query parameter. body points to the value for the body. An absent part is nil.
 func requestParts(req any) (name *string, body any) {
 	switch req := req.(type) {
-	case *Empty:
+	case *Empty, *Upload:
 		return nil, nil
 	case *string:
 		return req, nil

@@ -64,6 +64,9 @@ func NewMux(handlers []Handler) *http.ServeMux {
 func readRequest[Req, Resp any](
 	w http.ResponseWriter, r *http.Request, e Endpoint[Req, Resp],
 ) (req Req, err error) {
+	if upload, isUpload := any(&req).(*Upload); isUpload {
+		*upload = Upload{r.Body, r.ContentLength}
+	}
 	name, body := requestParts(&req)
 	if name != nil {
 		*name = r.URL.Query().Get("prefix")

@@ -2,12 +2,17 @@ package cli
 
 import (
 	"fmt"
+	"io"
+	"io/fs"
+	"os"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/internal/imageref"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -17,12 +22,15 @@ var localStager func(*cobra.Command) cmdutil.StageFunc
 func newRolloutStartCommand() *cobra.Command {
 	var now, wait bool
 	c := cmdutil.AllowRemote(&cobra.Command{
-		Use: "start IMAGE|BUNDLE", Args: cobra.ExactArgs(1),
-		Short: "Start rolling out an OS image or a bundle (on a master)",
+		Use: "start FILE|IMAGE|BUNDLE", Args: cobra.ExactArgs(1),
+		Short: "Start rolling out an OS image or a bundle",
 		Long: `Set upgrade.release in the site's configuration to an OS image or a bundle, and
 start its rollout. The other keys of upgrade set its window, pace and soak time.
 
 ` + cmdutil.ReferenceForms + `
+
+FILE is short for ocifile:FILE. Paths are on the machine that runs this command.
+From a laptop, an archive is uploaded; a directory must be packed first.
 
 This master (with --site, any master) first stages the image and checks its
 signature, contents and size. The other nodes then fetch it from that master. A
@@ -37,7 +45,7 @@ upgrade.follow, or if the image has an earlier minor version of K3s, or would sk
 a minor version or a required release of etcd.`,
 		Example: `  muster rollout start registry.example/os:v8 --wait
   muster rollout start registry.example/shop:v9 --now
-  muster rollout start ocifile:muster-os.tar`,
+  muster rollout start muster-os-amd64.tar`,
 	})
 	c.Flags().BoolVar(&now, "now", false, nowUsage)
 	c.Flags().BoolVar(&wait, "wait", false, "follow the rollout until it finishes, like muster rollout status --watch")
@@ -53,10 +61,13 @@ a minor version or a required release of etcd.`,
 		if err != nil {
 			return err
 		}
-		target := rollout.Image{Source: args[0]}
+		var target rollout.Image
 		if site, _ := cmdutil.Target(c); site != "" {
-			fmt.Fprintln(c.ErrOrStderr(), "A master is fetching and verifying the image. This may take a few minutes.")
-		} else if target, err = stage(args[0], current.LimitRate); err != nil {
+			target, err = remoteTarget(c, withFileScheme(args[0]))
+		} else {
+			target, err = stage(withFileScheme(args[0]), current.LimitRate)
+		}
+		if err != nil {
 			return err
 		}
 		resp, err := cmdutil.Call(c, api.ChangeRollout, api.RolloutRequest{Action: api.RolloutStart, Target: &target, Now: now})
@@ -76,4 +87,56 @@ a minor version or a required release of etcd.`,
 			cmdutil.ImageName(resp.Target.Version, resp.Target.Digest))
 	}
 	return c
+}
+
+// withFileScheme returns ref as an ocifile: reference if it has no scheme, and names a file or looks like an archive.
+func withFileScheme(ref string) string {
+	_, _, hasScheme := imageref.Split(ref)
+	if _, err := os.Stat(ref); !hasScheme && (err == nil || strings.HasSuffix(ref, ".tar")) {
+		return imageref.Layout + ":" + ref
+	}
+	return ref
+}
+
+// remoteTarget returns the target with which a remote site starts the rollout of ref. It uploads a local archive.
+func remoteTarget(c *cobra.Command, ref string) (rollout.Image, error) {
+	scheme, path, _ := imageref.Split(ref)
+	if scheme == imageref.Registry || scheme == imageref.Site {
+		fmt.Fprintln(c.ErrOrStderr(), "A master is fetching and verifying the image. This may take a few minutes.")
+		return rollout.Image{Source: ref}, nil
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return rollout.Image{}, cmdutil.UsageError(fmt.Errorf("read the image on this machine: %w", err))
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil || scheme != imageref.Layout || !info.Mode().IsRegular() {
+		return rollout.Image{}, cmdutil.UsageError(fmt.Errorf("cannot upload %s, which is not an OCI archive. "+
+			"Create one with `muster image pack`, or from an OCI layout with tar", path))
+	}
+	meter := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
+	defer meter.Close()
+	sent := &uploadProgress{meter: meter, file: info}
+	target, err := cmdutil.Call(c, api.UploadImage, api.Upload{Reader: io.TeeReader(f, sent), Size: info.Size()})
+	if err != nil {
+		err = fmt.Errorf("upload %s: %w", path, err)
+	}
+	return target, cmdutil.WrapInterrupted(err, "no rollout was started")
+}
+
+// uploadProgress shows how much of a file has been written to it.
+type uploadProgress struct {
+	meter *cmdutil.Meter
+	file  fs.FileInfo
+	done  int64
+}
+
+func (u *uploadProgress) Write(p []byte) (int, error) {
+	u.done += int64(len(p))
+	u.meter.Report("upload "+u.file.Name(), u.done, u.file.Size())
+	if u.done == u.file.Size() {
+		u.meter.Report("verify the image on a master", 0, 0)
+	}
+	return len(p), nil
 }

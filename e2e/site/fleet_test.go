@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"os/exec"
 	"regexp"
 	"runtime"
 	"strings"
@@ -260,7 +261,10 @@ func TestLongFleet_IsOperatedThroughEitherRelay(t *testing.T) {
 			f.onLaptop(site, "sh", "-c", `kubectl get nodes -l "round=$0" | grep -w Ready`, version)
 		}
 
-		image := buildImage(t, version, nil)
+		root := strings.TrimPrefix(buildImage(t, version, nil), "dir:")
+		image := root + ".tar"
+		packed, err := exec.CommandContext(t.Context(), binaries.muster, "image", "pack", "--root", root, "--out", image).CombinedOutput()
+		require.NoError(t, err, "%s", packed)
 		for _, site := range sites[1:] {
 			f.muster(api.ExitOK, "", "--site", site, "rollout", "start", image)
 		}

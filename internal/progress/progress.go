@@ -13,6 +13,12 @@ const (
 	stallTimeout = 15 * time.Second
 )
 
+// Report is what an operation tells its caller about a step. Done and Total are bytes; Total is 0 while unknown.
+type Report struct {
+	Step        string
+	Done, Total int64
+}
+
 // Step is the progress of the current step of an operation. The zero value has no step.
 type Step struct {
 	Name        string

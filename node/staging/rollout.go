@@ -63,15 +63,16 @@ func (s Stager) stageSystem(ctx context.Context, source image.Source, o image.Op
 }
 
 // share copies an image into the cache, and returns the source and options to stage it with. If the cache has no space,
-// it only warns, and every machine must then fetch from the original source. If that source is a directory it fails
-// instead, because no other machine could build the same image from it.
+// it only warns, and every machine must then fetch from the original source. If that source is a directory or an
+// upload it fails instead, because no other machine could get the same image from it.
 func (s Stager) share(
 	ctx context.Context, source image.Source, o image.Options, r Reporter,
 ) (image.Source, image.Options, error) {
 	cached := o
 	cached.Cache, cached.MinFree = s.Cache, minFreeBytes
+	isOnlyHere := source.IsRootFS() || strings.HasPrefix(source.String(), uploadPrefix)
 	switch shared, err := source.Import(ctx, cached); {
-	case errors.Is(err, unix.ENOSPC) && !strings.HasPrefix(source.String(), "dir:"):
+	case errors.Is(err, unix.ENOSPC) && !isOnlyHere:
 		r.Warn(fmt.Sprintf("cannot share the image with other nodes, so they need access to %s: %v", source, err))
 	case err != nil:
 		return source, o, err

@@ -16,6 +16,7 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
+	"github.com/muster-edge/muster/internal/progress"
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
@@ -32,12 +33,8 @@ type Identity struct {
 	FeatureLevel int `json:"feature_level,omitempty"`
 }
 
-// Progress reports the progress of a step. Done and Total are bytes; Total is 0 while unknown. A warning about the
-// image is reported as a step without bytes.
-type Progress struct {
-	Step        string
-	Done, Total int64
-}
+// Progress reports the progress of a step. A warning about the image is reported as a step without bytes.
+type Progress = progress.Report
 
 // Image is an opened image. Its methods must not be called concurrently.
 type Image struct {

@@ -8,12 +8,12 @@ import (
 	"os"
 	"os/signal"
 	"sync"
+	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"golang.org/x/term"
 
 	"github.com/muster-edge/muster/internal/progress"
-	"github.com/muster-edge/muster/upgrade/image"
 )
 
 const (
@@ -48,13 +48,13 @@ type Meter struct {
 // A ProgressForwarder is a writer that sends progress to another process for display. A [Meter] passes it values
 // instead of formatted text.
 type ProgressForwarder interface {
-	ForwardProgress(image.Progress)
+	ForwardProgress(progress.Report)
 }
 
 // StartMeter displays progress on w until Close. When ctx is done, it prints that the command is cleaning up. Whoever
 // reads w may have exited by then, so SIGPIPE is prevented from terminating the process.
 func StartMeter(ctx context.Context, w io.Writer) *Meter {
-	signal.Notify(make(chan os.Signal, 1), unix.SIGPIPE)
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 	m := NewMeter(w, func() int { return TerminalWidth(w) }, time.Now)
 	m.stop, m.stopped = make(chan struct{}), make(chan struct{})
 	go m.run(ctx)
@@ -94,7 +94,7 @@ var deploySteps = map[string]string{
 }
 
 // ShowProgress is a progress callback for packages image, upgrade and deploy.
-func (m *Meter) ShowProgress(p image.Progress) {
+func (m *Meter) ShowProgress(p progress.Report) {
 	m.Report(cmp.Or(deploySteps[p.Step], p.Step), p.Done, p.Total)
 }
 
@@ -190,7 +190,7 @@ func (m *Meter) finishLine() {
 func (m *Meter) draw(now time.Time) {
 	m.lastDraw, m.drawn = now, m.step.Done
 	if r, forwarded := m.w.(ProgressForwarder); forwarded {
-		r.ForwardProgress(image.Progress{Step: m.step.Name, Done: m.step.Done, Total: m.step.Total})
+		r.ForwardProgress(progress.Report{Step: m.step.Name, Done: m.step.Done, Total: m.step.Total})
 		return
 	}
 	text := fmt.Sprintf("%6s  %s", progress.FormatDuration(now.Sub(m.Started)), m.step.Describe(now))
@@ -213,12 +213,12 @@ func TerminalWidth(w any) int {
 	if !ok {
 		return 0
 	}
-	size, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
+	width, _, err := term.GetSize(int(f.Fd()))
 	switch {
 	case err != nil:
 		return 0
-	case size.Col == 0: // serial consoles report no size
+	case width == 0: // serial consoles report no size
 		return 80
 	}
-	return int(size.Col)
+	return width
 }
