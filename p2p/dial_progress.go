@@ -22,6 +22,7 @@ type pendingDials struct {
 // dialProgress is shared by the dials of one peer's addresses.
 type dialProgress struct {
 	responded atomic.Bool
+	refused   atomic.Bool   // the peer has proved its identity, and then closed the connection
 	admitting chan struct{} // a lock, held during admission over QUIC and after its success
 	failed    chan struct{} // closed once an admission over QUIC has failed
 	failOnce  sync.Once

@@ -1,6 +1,7 @@
 package p2p
 
 import (
+	"context"
 	"io"
 	"strings"
 	"testing"
@@ -14,6 +15,9 @@ import (
 	"github.com/libp2p/go-libp2p/p2p/protocol/circuitv2/proto"
 	"github.com/libp2p/go-libp2p/p2p/protocol/circuitv2/util"
 	"github.com/stretchr/testify/require"
+
+	"github.com/multiformats/go-multiaddr"
+	manet "github.com/multiformats/go-multiaddr/net"
 
 	"github.com/muster-edge/muster/p2p/address"
 	"github.com/muster-edge/muster/p2p/identity"
@@ -157,4 +161,25 @@ func TestUserHost_CannotActAsRelay(t *testing.T) {
 	})
 	var msg pb.StopMessage
 	require.ErrorIs(t, util.NewDelimitedReader(s, 1<<10).ReadMsg(&msg), network.ErrReset)
+}
+
+func TestUserHost_ReportsRefusalAlthoughAnotherAddressHangs(t *testing.T) {
+	m := newTestHost(t, testToken(t).Network("a"))
+	o := newUserHost(t, m)
+	m.ledger.set(o.ID(), identity.StatusUnknown)
+	silent, err := manet.Listen(multiaddr.StringCast("/ip4/127.0.0.1/tcp/0"))
+	require.NoError(t, err)
+	defer silent.Close()
+	info := m.info()
+	info.Addrs = append(info.Addrs, silent.Multiaddr())
+
+	progress, end := o.gate.dials.begin(m.ID())
+	defer end()
+	ctx, giveUp := context.WithCancel(testContext(t))
+	defer giveUp()
+	result := make(chan error, 1)
+	go func() { result <- o.Connect(ctx, info) }()
+	require.Eventually(t, progress.refused.Load, time.Minute, time.Millisecond)
+	giveUp()
+	require.ErrorIs(t, <-result, ErrClosedByPeer)
 }

@@ -384,8 +384,8 @@ func (c *Connection) dialFirst(
 }
 
 func (c *Connection) notAuthorizedError() error {
-	return fmt.Errorf("this machine's key is not authorized, or was removed. If it should have access, ask an admin "+
-		"to run `muster user add %s`", c.host.ID())
+	return fmt.Errorf("this machine's key is not authorized: it was never enrolled, or was removed. An admin, or root on "+
+		"a master, can enrol it with `muster user add %s --name NAME --role ROLE`", c.host.ID())
 }
 
 // node is a member of the site with its dial addresses.
