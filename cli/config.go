@@ -17,6 +17,7 @@ import (
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/roles"
 )
 
 // localConfig holds the configuration operations that run locally. They are nil on platforms that cannot run a node.
@@ -171,6 +172,7 @@ func configChangeCommand(
 	output := cmdutil.AddOutputFlag(cmdutil.AllowFlags(c, cmdutil.SiteFlag, cmdutil.RunDirFlag))
 	confirm := cmdutil.AddConfirmFlags(c)
 	now := c.Flags().Bool("now", false, nowUsage)
+	overwrite := c.Flags().Bool("overwrite", false, "revert what commands such as rollout start and user add have changed")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		req, err := buildRequest(c, args)
 		if err != nil {
@@ -199,6 +201,9 @@ func configChangeCommand(
 		if err := api.WriteConfigurationPlan(c.ErrOrStderr(), plan); err != nil {
 			return err
 		}
+		if len(plan.Overwrites) > 0 && !*overwrite {
+			return overwriteError(c, plan.Overwrites[0])
+		}
 		if proceed, err := confirm.Ask(c); !proceed {
 			return err
 		}
@@ -206,7 +211,7 @@ func configChangeCommand(
 			return err
 		}
 		req.DryRun = false
-		req.Overwrite = len(plan.Overwrites) > 0
+		req.Overwrite = *overwrite
 		req.ExpectedID = new(current.ID())
 		if plan, err = cmdutil.Call(c, api.ChangeConfig, req); err != nil {
 			return err
@@ -214,6 +219,16 @@ func configChangeCommand(
 		return cmp.Or(watchConfig(c, plan.ID, *output), plan.CheckEffect())
 	}
 	return c
+}
+
+// overwriteError refuses to revert an edit. It suggests a new file, because the site's document lacks the token.
+func overwriteError(c *cobra.Command, edit roles.Edit) error {
+	show := "muster config show --raw"
+	if site, _ := cmdutil.Target(c); site != "" {
+		show = "muster --site " + site + " config show"
+	}
+	return cmdutil.RefusedError(fmt.Errorf("this would revert the edit of %s. Get the current configuration with "+
+		"`%s > current.yaml` and make your change there, or pass --overwrite", edit, show))
 }
 
 // recordTargetRelays keeps the site that --site selects reachable if text moves it to other relays.

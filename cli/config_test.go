@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/cli/clitest"
+	"github.com/muster-edge/muster/roles"
 )
 
 const otherConfig = "#cloud-config\nk3s:\n  enabled: true\n"
@@ -142,4 +144,27 @@ func TestConfigInit_WritesValidConfigWithNewToken(t *testing.T) {
 	after, err := os.ReadFile(file)
 	require.NoError(t, err)
 	require.Equal(t, written, after)
+}
+
+func TestConfigApply_RevertsEditOnlyWithOverwrite(t *testing.T) {
+	site := &clitest.FakeSite{
+		Text:  "#cloud-config\nupgrade.release: registry.example/os:v2\n",
+		Edits: []roles.Edit{{Key: "upgrade.release", Text: "v2", Author: "anna"}},
+		Steps: []api.ConfigurationStep{api.ConfigurationApplied},
+	}
+	flags := clitest.ServeFakeSite(t, site)
+	run := func(command string) clitest.Result {
+		return clitest.Run(t, "#cloud-config\np2p.dns: true\n", append(strings.Fields(command), flags...)...)
+	}
+	require.Equal(t, api.ExitRefused, run("config undo --yes").Code)
+	refused := run("config apply - --yes")
+	require.Equal(t, api.ExitRefused, refused.Code, refused.Stderr)
+	require.Empty(t, site.Requests)
+
+	remedy := regexp.MustCompile("`muster (.*) > current.yaml`").FindStringSubmatch(refused.Stderr)
+	require.NotNil(t, remedy, refused.Stderr)
+	require.Equal(t, site.Text, run(remedy[1]).Stdout)
+
+	require.Equal(t, api.ExitOK, run("config apply - --yes --overwrite").Code)
+	require.True(t, site.Requests[0].Overwrite)
 }

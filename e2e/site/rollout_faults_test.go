@@ -239,7 +239,7 @@ func TestLongRollout_FollowsAdminCommands(t *testing.T) {
 	runRollout("resume", s.rows()[workers[1]].Hostname)
 	s.waitVersion(master, "v3")
 
-	out, err := s.applyConfig(master, []byte(s.editedConfig(master, map[string]any{"upgrade.release": nil})))
+	out, err := s.applyConfig(master, []byte(s.editedConfig(master, map[string]any{"upgrade.release": nil})), "--overwrite")
 	require.NoError(t, err, out)
 	s.waitTarget(master, "")
 	s.waitVersion(master, "v3")

@@ -256,7 +256,7 @@ func TestLongWorkloads_OneNodeRollsBackImageAndConfig(t *testing.T) {
 		map[string]any{"commands": []string{"echo " + db.defect()}},
 	}}}
 	finish := s.watchClient(db)
-	out, err := s.applyConfig(s.master, bad.yaml(t))
+	out, err := s.applyConfig(s.master, bad.yaml(t), "--overwrite") // the file names no release
 	require.Error(t, err, "the reboot ends the command: %s", out)
 	s.waitOnEveryNode("grep -q " + db.defect() + " /oem/*.yaml")
 	s.requireConfigHalted(db)
