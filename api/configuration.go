@@ -309,7 +309,7 @@ func WriteConfiguration(w io.Writer, c Configuration) error {
 	b.line("")
 	header := []string{"NODE", "ROLE", "STEP", "RESTARTS", "REASON"}
 	if err := WriteTable(&b, header, c.Machines, func(m ConfigurationMachine) []string {
-		return []string{cmp.Or(m.Hostname, m.ID), string(m.Role), string(m.Step), m.RestartScope, m.Conditions.Paragraph()}
+		return []string{cmp.Or(m.Hostname, m.ID), m.Role.Label(), string(m.Step), m.RestartScope, m.Conditions.Paragraph()}
 	}); err != nil {
 		return err
 	}

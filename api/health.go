@@ -144,6 +144,11 @@ func (h Health) Failed() (failed []Check) {
 	return failed
 }
 
+// Applicable returns the checks of what the site has. Text output omits the others.
+func (h Health) Applicable() []Check {
+	return slices.DeleteFunc(slices.Clone(h.Checks), func(c Check) bool { return c.State == CheckNotApplicable })
+}
+
 // Failures returns the baseline for a ring trial. It omits the revision check, which is about the change itself, and
 // the backup check, which depends on a store outside the site. It also omits interrupted checks, which are
 // expected to pass again.

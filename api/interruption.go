@@ -73,7 +73,7 @@ func (i Interruption) String() string {
 		}
 		return "the trial of application " + version + " with its values, which restarts the pods that change"
 	}
-	return "the release, which is not resolved yet, and may reboot every node and restart the application"
+	return "the release, which is not resolved yet, and may reboot every node"
 }
 
 // imageClause returns a form like " into v9 (K3s v1.36.2+k3s1)", without the parts that are unknown.
@@ -104,7 +104,7 @@ func (all Interruptions) Describe() (lines []string) {
 		if i.Released {
 			when = "released by --now"
 		} else if i.Deferral.IsZero() {
-			when = "not deferred"
+			when = "starts now"
 		}
 		lines = append(lines, when+": "+i.String())
 		for _, note := range i.Notes {

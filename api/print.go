@@ -85,7 +85,7 @@ func writeMembers(w io.Writer, nodes []Node, wide bool) error {
 			}
 		}
 		row := []string{
-			cmp.Or(n.Hostname, n.ID), string(n.Role), n.Address, strings.Join(lan, ","), string(n.Phase),
+			cmp.Or(n.Hostname, n.ID), n.Role.Label(), n.Address, strings.Join(lan, ","), string(n.Phase),
 			YesNo(n.Ready), n.K3sVersion,
 		}
 		if images {
@@ -112,7 +112,7 @@ func WriteStatus(w io.Writer, s Status) error {
 		{"id", s.ID},
 		{"site", cmp.Or(s.Site, "none yet")},
 		{"phase", string(s.Phase)},
-		{"role", string(s.Role)},
+		{"role", s.Role.Label()},
 		{"address", s.Address},
 		{"vpn", s.VPN},
 		{"members", fmt.Sprint(s.Members)},
@@ -180,7 +180,7 @@ func WriteWhy(w io.Writer, s Status) error {
 		b.line(noSite)
 	} else {
 		b.line("The site is %s.", s.Health.Verdict())
-		b.checks(s.Health.Checks)
+		b.checks(s.Health.Applicable())
 		b.unavailable(s.Health.Unavailable)
 	}
 	for _, f := range s.Faults() {
@@ -323,7 +323,7 @@ func WriteChange(w io.Writer, c Change) error {
 	case ChangeRunning, ChangeRequested:
 		b.line("%s: %s %s. Run `muster why` to see its progress.", c.Hostname, c.Action, c.State)
 	default:
-		b.line("Effects of `muster node %s` on %s (%s, %s):", c.Action, c.Hostname, c.ID, cmp.Or(string(c.Role), "no role"))
+		b.line("Effects of `muster node %s` on %s (%s, %s):", c.Action, c.Hostname, c.ID, cmp.Or(c.Role.Label(), "no role"))
 		b.list(c.Effects)
 	}
 	return b.flush(w)

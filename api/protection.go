@@ -122,7 +122,7 @@ const (
 func (l RecoveryKeyLocation) describe(hostname string) string {
 	switch l {
 	case RecoveryKeyOnNode:
-		return "on no other node. Without a fleet directory, keep a copy of /oem/muster-disk/recovery.age."
+		return "on no other node. Make sure that you have a copy of /oem/muster-disk/recovery.age."
 	case RecoveryKeyInSite:
 		return "on every node of the site: muster node recovery-key " + hostname
 	}

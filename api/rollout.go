@@ -194,7 +194,7 @@ func WriteRollout(w io.Writer, r Rollout) error {
 	}
 	header := []string{"NODE", "ROLE", "IMAGE", "STEP", "REASON"}
 	if err := WriteTable(&b, header, r.Machines, func(m RolloutMachine) []string {
-		return []string{m.Hostname, string(m.Role), m.ImageVersion, string(m.Step), m.Conditions.Paragraph()}
+		return []string{m.Hostname, m.Role.Label(), m.ImageVersion, string(m.Step), m.Conditions.Paragraph()}
 	}); err != nil {
 		return err
 	}

@@ -128,7 +128,7 @@ func runOnNode(c *cobra.Command, siteName, node string, args ...string) error {
 	}
 	err = session.run(c, []string{rootCommandLine(args)})
 	if exit, ok := errors.AsType[*api.ExitError](err); ok && exit.Code == sshFailed {
-		return fmt.Errorf("the session on %s ended without a result. The machine may be rebooting; see `muster fleet`", node)
+		return fmt.Errorf("the session on %s ended without a result. The machine may be rebooting", node)
 	}
 	return err
 }

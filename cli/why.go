@@ -22,7 +22,7 @@ remedy and its consequences, and this node's other conditions.
 
 JSON and YAML list the conditions, each root cause before its consequences. Match
 the type and the severity: reasons and messages can change in any release.
-` + "`muster status -o json`" + ` has the verdict and the checks.
+` + "`muster status -o json`" + ` has the verdict and all checks, also those that do not apply.
 
 The exit code is 0 if the site is healthy or updating, and 1 if it is degraded or
 the machine has no site.`,

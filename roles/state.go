@@ -26,6 +26,14 @@ const (
 // IsMaster reports whether r is one of the master roles.
 func (r Role) IsMaster() bool { return r == MasterInit || r == MasterHA || r == Master }
 
+// Label returns the role as tables show it: "master", "worker", or "" for none.
+func (r Role) Label() string {
+	if r.IsMaster() {
+		return string(Master)
+	}
+	return string(r)
+}
+
 // Health is an observer's view of one member: its own observations and the member's latest facts.
 type Health struct {
 	// Alive is the liveness according to gossip. AliveFor or DeadFor is how long the observer has seen that state, on

@@ -132,7 +132,7 @@ var (
 	RevisionOverdue = define(Definition{
 		Code: "RevisionOverdue", Type: TypeConfigDrift, Severity: Warning, SiteWide: true,
 		Message: "The site does not run its configured revision, which was due by {time}.",
-		Remedy: Advise("Run %s and %s to see what it waits for. The machines must be on during the maintenance window.",
+		Remedy: Advise("Run %s and %s to see what it waits for. The machines must be on when the change is due.",
 			OnSite.Run("muster config status"), OnSite.Run("muster rollout status")),
 	})
 )

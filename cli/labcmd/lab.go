@@ -256,7 +256,7 @@ func printLabTable(w io.Writer, rows []lab.NodeStatus) error {
 			pid = fmt.Sprint(r.PID)
 		}
 		return []string{
-			r.Name, r.Hostname, string(r.Role), r.Address, string(r.Path), string(r.Phase), api.YesNo(r.Ready),
+			r.Name, r.Hostname, r.Role.Label(), r.Address, string(r.Path), string(r.Phase), api.YesNo(r.Ready),
 			r.K3sVersion, pid, r.Reason,
 		}
 	})

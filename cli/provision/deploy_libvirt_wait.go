@@ -167,7 +167,7 @@ func (w *libvirtWait) printResult(out io.Writer) error {
 	fmt.Fprintln(table, "MACHINE\tADDRESS\tNODE\tROLE")
 	for _, m := range w.machines {
 		n := w.nodeOn(m)
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", m.Name, m.Address, n.Hostname, n.Role)
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", m.Name, m.Address, n.Hostname, n.Role.Label())
 	}
 	fmt.Fprintf(table, "\nThe site is healthy. Its configuration is in %s.\n", w.files.path(libvirtConfigFile))
 	fmt.Fprintf(table, "  muster --site %s status\n", libvirtSite)

@@ -44,9 +44,11 @@ func previewStartRollout(_ context.Context, _ *Server, a actionRequest) (preview
 			"every node downloads the image first, while its workloads keep running",
 			"a canary node upgrades first, then the masters one at a time, then the workers",
 			"a node that fails its health check rolls back automatically, and the rollout halts",
-			"a bundle's application is installed last, and is rolled back if it fails its health check",
 		},
 		ConfirmLabel: "Start rollout",
+	}
+	if a.Rollout.Application != nil {
+		p.Effects = append(p.Effects, "a bundle's application is installed last, and is rolled back if it fails its health check")
 	}
 	if image.Digest == "" {
 		p.Effects = slices.Insert(p.Effects, 0,

@@ -244,7 +244,7 @@ func describe(rows []api.Node, live int) string {
 		return "waiting for the agent to list its own node"
 	}
 	parts := []string{string(self.Phase), fmt.Sprintf("%d of %d nodes reachable", countReachable(rows), live)}
-	for _, part := range []string{self.Hostname, string(self.Role), self.Address} {
+	for _, part := range []string{self.Hostname, self.Role.Label(), self.Address} {
 		if part != "" {
 			parts = append(parts, part)
 		}

@@ -202,7 +202,7 @@ func replacementOf(running, version string) string {
 func TestWindow_DoesNotHoldRebuiltShop(t *testing.T) {
 	inNewShop(t, func(s *shop) {
 		require.Equal(s.t, []string{
-			"not deferred: the reboot of box", "not deferred: the reboot of box into os2", "not deferred: " + trialOf("v2"),
+			"starts now: the reboot of box", "starts now: the reboot of box into os2", "starts now: " + trialOf("v2"),
 		}, s.apply(false, till("v2", "old")+"runcmd: [date]\n"))
 		s.requireStarted("machine", "os2", "v2 with old")
 		s.requireState(api.ConfigurationDone)
@@ -307,7 +307,7 @@ func TestWindow_DoesNotHoldRevertButHoldsWayForward(t *testing.T) {
 	inOpenShop(t, func(s *shop) {
 		s.apply(true, till("v2", "new"))
 		s.requireStarted("os2", "v2 with new")
-		require.Equal(s.t, []string{"not deferred: the reboot of box into os1 (K3s v1.34.2+k3s1)", "not deferred: " + replacementOf("v2", "v1")},
+		require.Equal(s.t, []string{"starts now: the reboot of box into os1 (K3s v1.34.2+k3s1)", "starts now: " + replacementOf("v2", "v1")},
 			s.apply(false, till("v1", "old")))
 		s.requireStarted("os1", "v1 with old")
 		s.apply(false, till("v2", "new"))
@@ -319,7 +319,7 @@ func TestWindow_DoesNotHoldFixWhileApplicationIsDown(t *testing.T) {
 	inOpenShop(t, func(s *shop) {
 		s.facts.Rollout.ApplicationDown = true
 		s.run()
-		require.Equal(s.t, []string{"not deferred: " + trialOf("v1")}, s.apply(false, till("v1", "corrected")))
+		require.Equal(s.t, []string{"starts now: " + trialOf("v1")}, s.apply(false, till("v1", "corrected")))
 		s.requireStarted("v1 with corrected")
 	})
 }
