@@ -23,6 +23,13 @@ type Capacity struct {
 	Free  uint64 `json:"free"`
 }
 
+// Usage is how much of a node's resources is in use, in percent.
+type Usage struct {
+	CPU    uint8 `json:"cpu"`    // the average of all cores over about 30 seconds
+	Memory uint8 `json:"memory"` // without caches that the kernel can reclaim
+	Disk   uint8 `json:"disk"`   // of the fullest file system that has Muster's or K3s's data
+}
+
 // Metrics is text in the Prometheus exposition format.
 type Metrics string
 

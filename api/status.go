@@ -39,6 +39,8 @@ type Status struct {
 
 	// Health is that of the whole site.
 	Health Health `json:"health"`
+	// Workloads are the cluster's Deployments, StatefulSets and DaemonSets. Only the coordinator has them.
+	Workloads []Workload `json:"workloads,omitempty"`
 	// Conditions is what is wrong or pending on the node and, as far as it can see, in its site.
 	Conditions condition.Reports `json:"conditions"`
 

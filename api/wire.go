@@ -89,6 +89,8 @@ type Node struct {
 	Pending *Pending `json:"pending,omitempty"`
 	// Serial is the machine's serial number, as it reports it.
 	Serial string `json:"serial,omitempty"`
+	// Usage is nil without a recent report from the node. Only masters get those.
+	Usage *Usage `json:"usage,omitempty"`
 }
 
 // Path identifies how packets reach a node.

@@ -26,6 +26,7 @@ func (m *siteMember) healthControllers() []controller.Controller {
 		Probers:   map[api.CheckName]*checks.Prober{api.CheckDisks: a.diskProber},
 		Addons:    checks.NewProber(api.CheckAddons, checks.Addons{K3s: a.distro, Cluster: cluster}),
 		Workloads: &checks.Workloads{Cluster: cluster},
+		Hardware:  &checks.Hardware{Host: a.opts.Hardware, Disk: a.disk},
 	}
 	for name, probe := range m.probes() {
 		m.health.Probers[name] = checks.NewProber(name, probe)
@@ -62,7 +63,7 @@ func (m *siteMember) probes() map[api.CheckName]checks.Probe {
 	}
 	return map[api.CheckName]checks.Probe{
 		api.CheckNodes:       checks.Node{Status: status},
-		api.CheckHardware:    &checks.Hardware{Host: a.opts.Hardware, Disk: a.disk},
+		api.CheckHardware:    m.health.Hardware,
 		api.CheckLedger:      checks.Ledger{Replica: m.ledger},
 		api.CheckKubernetes:  checks.Kubernetes{K3s: a.distro},
 		api.CheckPodNetwork:  checks.PodNetwork{K3s: a.distro, Network: &k3s.PodNetwork{}},

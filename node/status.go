@@ -72,6 +72,7 @@ func (v *statusView) status() api.Status {
 		return s
 	}
 	s.Health = m.health.Health()
+	s.Workloads = m.health.Workloads.All()
 	l := m.ledger
 	s.Site, s.Generation, s.Index = l.Site().ID, generations.Number(l.Site().Generation), l.Index()
 	ls := l.Status()
@@ -169,6 +170,9 @@ func (v *statusView) nodes() []api.Node {
 					reported = condition.NodeUnreachable.New("duration", time.Since(s.Since))
 				}
 			}
+		}
+		if m != nil && r.Phase != api.PhaseUnreachable {
+			r.Usage = m.health.Usage(node)
 		}
 		r.Condition = reported.Report(v.nodeName)
 		r.Reason = r.Condition.Text()

@@ -20,20 +20,6 @@ func (s siteState) Summary() badge {
 	return badge{"The site is " + string(verdict), verdictTones[verdict]}
 }
 
-// CheckBadge returns the state of a check.
-func (siteState) CheckBadge(c api.Check) badge {
-	switch label := string(c.State); c.State {
-	case api.CheckPassing:
-		return badge{label, toneGood}
-	case api.CheckNotApplicable:
-		return badge{label, toneNone}
-	case api.CheckInterrupted:
-		return badge{label, toneBusy}
-	default:
-		return badge{label, toneBad}
-	}
-}
-
 // FaultViews prepares the site's faults for the template "conditions".
 func (s siteState) FaultViews() (all []conditionView) {
 	for _, f := range s.Status.Faults() {
@@ -45,12 +31,29 @@ func (s siteState) FaultViews() (all []conditionView) {
 }
 
 // maxOverviewMachines is the size above which a site's overview omits the machines that are ready.
-const maxOverviewMachines = 10
+const maxOverviewMachines = 50
 
-// OverviewMachines returns the machines that the overview lists.
+// OverviewMachines returns the machines that the overview lists, beginning with those that are not ready.
 func (s siteState) OverviewMachines() []machine {
-	if len(s.Machines) <= maxOverviewMachines {
-		return s.Machines
+	var unready, ready []machine
+	for _, m := range s.Machines {
+		if m.State().Tone != toneGood {
+			unready = append(unready, m)
+		} else if len(s.Machines) <= maxOverviewMachines {
+			ready = append(ready, m)
+		}
 	}
-	return slices.DeleteFunc(slices.Clone(s.Machines), func(m machine) bool { return m.Ready && !m.IsOffline() })
+	return append(unready, ready...)
+}
+
+// Workloads returns each known workload once: the unavailable ones, the application's, and then the cluster's others.
+func (s siteState) Workloads() []api.Workload {
+	seen := map[[3]string]bool{}
+	all := slices.Concat(s.Status.Health.Unavailable, s.Status.Health.Workloads, s.Status.Workloads)
+	return slices.DeleteFunc(all, func(w api.Workload) bool {
+		key := [3]string{w.Kind, w.Namespace, w.Name}
+		isRepeat := seen[key]
+		seen[key] = true
+		return isRepeat
+	})
 }

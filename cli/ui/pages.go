@@ -98,7 +98,9 @@ func (s *Server) view(r *http.Request, title string) view {
 	v := view{siteState: site.Value, UpdatedAt: site.UpdatedAt, Err: site.Err, Title: title, Root: s.root}
 	v.SiteName, v.FleetRoot = s.siteName, s.fleetRoot
 	v.Path, v.URL = strings.TrimPrefix(r.URL.Path, "/"), strings.TrimPrefix(r.URL.RequestURI(), "/")
-	v.Status.Conditions = mergeConditions(v.Status, s.coordinatorStatus(r.Context(), v.Status))
+	coordinator := s.coordinatorStatus(r.Context(), v.Status)
+	v.Status.Conditions = mergeConditions(v.Status, coordinator)
+	v.Status.Workloads = slices.Concat(coordinator.Workloads, v.Status.Workloads)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if result, err := strconv.Atoi(r.FormValue("notice")); err == nil && result >= 0 && result < len(s.notices) {

@@ -26,11 +26,13 @@ var pagePaths = []string{
 func TestUIPages_ShowHealthySite(t *testing.T) {
 	b := open(t, uitest.Healthy().Start(t))
 	home := b.get("")
-	require.Equal(t, []string{"The site is healthy"}, home.texts("h1"))
-	require.Contains(t, home.text(), "6 of 6 ready")
-	require.Subset(t, home.texts("dt"), []string{"nodes", "pod-network", "custom"})
-	require.Subset(t, home.texts("dd"), []string{"passing", "n/a", "192.168.7.10 on kiosk-1"})
-	require.Subset(t, home.texts("td"), []string{"3 of 3", "PF4A7310"})
+	require.Equal(t, []string{"berlin"}, home.texts("h1"))
+	require.Regexp(t, "berlin.*The site is healthy.*6 of 6 nodes ready.*kiosk-6.*Workloads.*Checks", home.text())
+	require.Subset(t, home.texts("li"), []string{"nodes", "pod-network", "Virtual IP 192.168.7.10 on kiosk-1"})
+	require.NotContains(t, home.text(), "custom", "the check does not apply")
+	require.Empty(t, home.texts("dt"), "only a check that does not pass has a tile")
+	require.Subset(t, home.texts("td"), []string{"master", "worker", "v8", "4%", "38%", "21%", "3 of 3", "kube-system"})
+	require.Equal(t, 1, strings.Count(home.text(), "till"))
 	require.Equal(t, []string{"Target image v8"}, b.get("image").texts("h1"))
 	require.Contains(t, b.get("image").text(), "6 of 6 nodes are up to date")
 	events := b.get("nodes/kiosk-1").texts("tr")
@@ -51,7 +53,9 @@ func TestUIPages_ShowOfflineMasterDuringRollout(t *testing.T) {
 	site.Status.Conditions = condition.CoordinatorElection.New().List().RootCauses(nil)
 	b := open(t, site.Start(t))
 	home := b.get("")
-	require.Equal(t, []string{"The site is degraded"}, home.texts("h1"))
+	require.Contains(t, home.texts("p"), "The site is degraded")
+	require.Equal(t, []string{"nodes", "application", "redundancy"}, home.texts("dt"))
+	require.Contains(t, home.texts("tr")[1], "kiosk-2", "the unreachable node comes first")
 	require.Contains(t, home.texts("small"), "warning NodeUnreachable on kiosk-2")
 	require.Contains(t, home.texts("li"), site.Status.Conditions[0].Text(),
 		"a site-wide condition names no node")
@@ -88,7 +92,7 @@ func TestOverviewPage_ShowsVerdictOfChecks(t *testing.T) {
 	} {
 		site := uitest.Healthy()
 		site.Update(change)
-		require.Equal(t, []string{word}, open(t, site.Start(t)).get("").texts("h1"))
+		require.Contains(t, open(t, site.Start(t)).get("").texts("p"), word)
 	}
 }
 
@@ -229,4 +233,11 @@ func TestSelectedImage_FetchesBundleOfHistoryAgain(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, image.Digest, "without its application, the entry would be rolled out as an OS image")
 	require.NotEmpty(t, image.Source)
+}
+
+func TestUIPages_MentionNothingThatOneSiteLacks(t *testing.T) {
+	b := open(t, uitest.Healthy().Start(t))
+	for _, path := range append(pagePaths, "do/reboot?node=kiosk-1", "do/undo", "do/start?source=os:v9") {
+		require.NotRegexp(t, `(?i)\b(fleet|ring|window|bundle)|master/|n/a`, b.get(path).text(), path)
+	}
 }

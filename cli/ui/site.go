@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -17,6 +16,8 @@ import (
 
 // siteState is the state of a site as reported by the queried node.
 type siteState struct {
+	// Name is what this machine calls the site, or else what the site calls itself. It may be empty.
+	Name     string
 	Status   api.Status
 	Machines []machine
 	Pending  []api.Node
@@ -56,6 +57,7 @@ func fetchSiteState(ctx context.Context, member *api.Client) (now siteState, err
 	if now.Status, err = api.Call(ctx, member, api.GetStatus, nil); err != nil {
 		return now, err
 	}
+	now.Name = cmp.Or(member.Site, now.Status.SiteName)
 	var rows []api.Node
 	var wg errgroup.Group
 	wg.Go(func() (err error) { rows, err = api.Call(ctx, member, api.GetNodes, nil); return err })
@@ -262,18 +264,6 @@ func (s siteState) ReadyCount() (n int) {
 		}
 	}
 	return n
-}
-
-// ImageVersions lists the OS image versions in use.
-func (s siteState) ImageVersions() string {
-	var all []string
-	for _, m := range s.Machines {
-		if m.ImageVersion != "" {
-			all = append(all, m.ImageVersion)
-		}
-	}
-	slices.Sort(all)
-	return strings.Join(slices.Compact(all), ", ")
 }
 
 // HasKubernetes reports whether any machine has K3s.

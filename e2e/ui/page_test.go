@@ -53,6 +53,8 @@ func TestBrowser_EveryPageIsAccessible(t *testing.T) {
 	chromium := startBrowser(t)
 	for site, of := range map[string]func() *uitest.Site{
 		"healthy": uitest.Healthy, "halfway": uitest.MidRollout, "application": uitest.FailedApplication,
+		"three":  func() *uitest.Site { return uitest.HealthyOf(3) },
+		"thirty": func() *uitest.Site { return uitest.HealthyOf(30) },
 	} {
 		t.Run(site, func(t *testing.T) {
 			tab := chromium.tab(t)
@@ -68,7 +70,8 @@ func TestBrowser_EveryPageIsAccessible(t *testing.T) {
 				})
 				tab.do(chromedp.EmulateViewport(window.width, 480))
 				for _, screen := range pages {
-					if site == "application" && screen.path != "/" && screen.path != "/image" {
+					hasAllPages := site == "healthy" || site == "halfway"
+					if !hasAllPages && screen.path != "/" && screen.path != "/image" {
 						continue // it equals the healthy site's
 					}
 					name := fmt.Sprintf("%s-%s-%s-%d", site, screen.name, window.scheme, window.width)

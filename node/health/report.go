@@ -35,6 +35,8 @@ type Report struct {
 	// Unavailable is as in [api.Health].
 	Unavailable []api.Workload `json:"unavailable,omitempty"`
 	Ledger      LedgerCopy     `json:"ledger"`
+	// Usage is not part of the [Report.Fingerprint], so it never causes a message of its own.
+	Usage *api.Usage `json:"usage,omitempty"`
 }
 
 // Results holds a result for each of some checks.
@@ -80,7 +82,7 @@ func (r Report) Fingerprint() string {
 // Bounded returns the report within its limits, and without the checks that this version does not know. Only a master
 // speaks for the site, so a worker cannot report on the application, blame another node or choose the ports to probe.
 func (r Report) Bounded(isFromMaster bool) Report {
-	b := Report{Node: r.Node.bounded(isFromMaster), Ledger: r.Ledger}
+	b := Report{Node: r.Node.bounded(isFromMaster), Ledger: r.Ledger, Usage: r.Usage}
 	b.Ledger.Digest = rollout.Truncate(r.Ledger.Digest, maxNameLength)
 	if isFromMaster {
 		b.Site = r.Site.bounded(isFromMaster)

@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -213,19 +214,22 @@ func nodeID(n int) string {
 }
 
 // Healthy returns a healthy site.
-func Healthy() *Site {
+func Healthy() *Site { return HealthyOf(6) }
+
+// HealthyOf returns a healthy site with at least three nodes.
+func HealthyOf(nodes int) *Site {
 	now := time.Now().UTC()
 	s := &Site{Me: api.Me{Name: "anna", Role: roles.LevelAdmin}}
-	nodeRoles := []roles.Role{
-		roles.MasterInit, roles.MasterHA, roles.MasterHA, roles.Worker, roles.Worker, roles.Worker,
-	}
+	nodeRoles := slices.Repeat([]roles.Role{roles.Worker}, nodes)
+	copy(nodeRoles, []roles.Role{roles.MasterInit, roles.MasterHA, roles.MasterHA})
 	for i, role := range nodeRoles {
-		name := "kiosk-" + string(rune('1'+i))
+		name := "kiosk-" + strconv.Itoa(1+i)
 		s.Nodes = append(s.Nodes, api.Node{
-			ID: nodeID(i), Hostname: name, Role: role, Address: "10.1.0." + string(rune('1'+i)), Phase: api.PhaseRunning,
+			ID: nodeID(i), Hostname: name, Role: role, Address: "10.1.0." + strconv.Itoa(1+i), Phase: api.PhaseRunning,
 			Ready: true, Path: api.PathDirect, Version: "v1.4.0", K3sVersion: "v1.36.3+k3s1", Slot: "active",
 			Image: "sha256:7a5c", ImageVersion: "v8", LastSeen: now, Serial: fmt.Sprintf("PF4A%d", 7310+17*i),
 			LANAddresses: []netip.Addr{netip.AddrFrom4([4]byte{192, 168, 7, byte(21 + i)})},
+			Usage:        &api.Usage{CPU: uint8(4 + i*23%61), Memory: uint8(38 + i*17%55), Disk: uint8(21 + i*7%30)},
 		})
 		s.Rollout.Machines = append(s.Rollout.Machines, api.RolloutMachine{
 			Hostname: name, ID: nodeID(i), Role: role, Step: rollout.Done, ImageVersion: "v8",
@@ -234,7 +238,7 @@ func Healthy() *Site {
 			Hostname: name, ID: nodeID(i), Role: role, Step: api.ConfigurationApplied,
 		})
 	}
-	s.Nodes[0].Path, s.Nodes[4].Path = api.PathSelf, api.PathRelay
+	s.Nodes[0].Path, s.Nodes[nodes-2].Path = api.PathSelf, api.PathRelay
 	s.Status = api.Status{
 		ID: nodeID(0), Hostname: "kiosk-1", Site: "da4ceba41999a572", Phase: api.PhaseRunning, Role: roles.MasterInit,
 		Coordinator: nodeID(0), CoordinatorHostname: "kiosk-1", Voters: []string{nodeID(0), nodeID(1), nodeID(2)}, Quorum: true,
@@ -247,6 +251,9 @@ func Healthy() *Site {
 	s.Status.Health.Workloads = []api.Workload{
 		{Kind: "StatefulSet", Namespace: "shop", Name: "db", Ready: 2, Wanted: 2},
 		{Kind: "Deployment", Namespace: "shop", Name: "till", Ready: 3, Wanted: 3},
+	}
+	s.Status.Workloads = []api.Workload{
+		{Kind: "Deployment", Namespace: "kube-system", Name: "coredns", Ready: 2, Wanted: 2}, s.Status.Health.Workloads[1],
 	}
 	ago := func(d time.Duration) time.Time { return now.Add(-d) }
 	historyEntry := func(version, digest string, at time.Duration) rollout.HistoryEntry {
@@ -364,6 +371,7 @@ func MidRollout() *Site {
 		m.Step, m.Conditions, m.RestartScope = now.Step, now.Conditions, now.RestartScope
 	}
 	dead := &s.Nodes[1]
+	dead.Usage = nil
 	unreachable := condition.NodeUnreachable.New("duration", 250*time.Second).About(dead.ID)
 	dead.Condition = unreachable.Report(func(string) string { return dead.Hostname })
 	dead.Ready, dead.Path, dead.Reason = false, api.PathNone, dead.Condition.Text()

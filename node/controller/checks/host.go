@@ -42,6 +42,8 @@ type Host interface {
 	FailingDisks(ctx context.Context) []string
 	// Memory returns the total and the available memory in bytes, or zeros if they are unknown.
 	Memory() (total, free uint64)
+	// CPUTime is as in package host.
+	CPUTime() (total, idle uint64)
 	// KernelLog returns the kernel's ring buffer.
 	KernelLog() ([]byte, error)
 	Uptime() (time.Duration, error)
@@ -52,6 +54,9 @@ type Linux struct{}
 
 // Memory implements [Host].
 func (Linux) Memory() (total, free uint64) { return host.Memory("/") }
+
+// CPUTime implements [Host].
+func (Linux) CPUTime() (total, idle uint64) { return host.CPUTime() }
 
 // Uptime implements [Host].
 func (Linux) Uptime() (time.Duration, error) { return host.Uptime() }

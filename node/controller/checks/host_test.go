@@ -15,13 +15,14 @@ import (
 
 // fakeHost is a machine with 906 MiB of memory.
 type fakeHost struct {
-	latency time.Duration
-	usage   Usage
-	failing []string
-	free    uint64
-	log     string
-	booted  time.Time
-	err     error
+	cpuTime, idleTime uint64
+	latency           time.Duration
+	usage             Usage
+	failing           []string
+	free              uint64
+	log               string
+	booted            time.Time
+	err               error
 
 	written  atomic.Uint64
 	reserved int64
@@ -43,6 +44,7 @@ func (h *fakeHost) BytesWritten(uint64) (uint64, error)   { return h.written.Loa
 func (h *fakeHost) Usage(string) (Usage, error)           { return h.usage, nil }
 func (h *fakeHost) LargestVolume(context.Context) string  { return "shop/db" }
 func (h *fakeHost) FailingDisks(context.Context) []string { return h.failing }
+func (h *fakeHost) CPUTime() (total, idle uint64)         { return h.cpuTime, h.idleTime }
 func (h *fakeHost) Memory() (total, free uint64)          { return 906 << 20, h.free }
 func (h *fakeHost) KernelLog() ([]byte, error)            { return []byte(h.log), h.err }
 func (h *fakeHost) Uptime() (time.Duration, error)        { return time.Since(h.booted), nil }

@@ -44,6 +44,7 @@ type Monitor struct {
 	Probers   map[api.CheckName]*Prober
 	Addons    *Prober
 	Workloads *Workloads
+	Hardware  *Hardware // may be nil
 	K3s       K3s
 	Cluster   interface {
 		ListRequests(context.Context) ([]helm.Request, error)
@@ -162,6 +163,9 @@ func (m *Monitor) input(ctx context.Context, s *site.Snapshot) health.Input {
 // report returns this node's evidence.
 func (m *Monitor) report(s *site.Snapshot) health.Report {
 	r := health.Report{Node: health.Results{}}
+	if m.Hardware != nil {
+		r.Usage = m.Hardware.usage.Load()
+	}
 	r.Site, r.Application = m.Application.Health()
 	for name, p := range m.Probers {
 		r.Node[name] = p.Result()
@@ -295,6 +299,16 @@ func (m *Monitor) currentEvaluation() health.Evaluation {
 
 // Health returns the health of the site. It never blocks, even on a hung disk.
 func (m *Monitor) Health() api.Health { return m.currentEvaluation().Health }
+
+// Usage returns the use of resources that a node has recently reported, or nil.
+func (m *Monitor) Usage(id roles.NodeID) *api.Usage {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if r := m.reports[id]; time.Since(r.at) < health.ReportLifetime {
+		return r.value.Usage
+	}
+	return nil
+}
 
 // Ports returns the ports of the site's bundle.
 func (m *Monitor) Ports() []netprobe.Port {

@@ -2,6 +2,7 @@ package checks
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -12,14 +13,14 @@ import (
 	"github.com/muster-edge/muster/node/site"
 )
 
-// Workloads lists the Deployments, StatefulSets and DaemonSets that lack available pods, whoever installed them. It is
+// Workloads lists the Deployments, StatefulSets and DaemonSets, whoever installed them. It is
 // not a check: the cluster's owner may well have a broken workload in a healthy site.
 type Workloads struct {
 	Cluster interface {
 		ListWorkloads(context.Context) ([]helm.Workload, error)
 	}
 
-	unavailable atomic.Pointer[timed[[]api.Workload]]
+	last atomic.Pointer[timed[[]api.Workload]]
 }
 
 // Reconcile implements [controller.Reconciler].
@@ -30,22 +31,25 @@ func (w *Workloads) Reconcile(ctx context.Context, _ *site.Snapshot) (controller
 	}
 	found := timed[[]api.Workload]{at: time.Now()}
 	for _, o := range all {
-		if o.Available < o.Wanted {
-			found.value = append(found.value, api.Workload{
-				Kind: o.Kind, Namespace: o.Namespace, Name: o.Name, Ready: o.Available, Wanted: o.Wanted,
-			})
-		}
+		found.value = append(found.value, api.Workload{
+			Kind: o.Kind, Namespace: o.Namespace, Name: o.Name, Ready: o.Available, Wanted: o.Wanted,
+		})
 	}
-	w.unavailable.Store(&found)
+	w.last.Store(&found)
 	return controller.Result{}, nil
 }
 
-// Unavailable returns the last list, unless it has expired. w may be nil.
+// Unavailable returns those of [Workloads.All] that lack available pods.
 func (w *Workloads) Unavailable() []api.Workload {
+	return slices.DeleteFunc(slices.Clone(w.All()), func(o api.Workload) bool { return o.Ready >= o.Wanted })
+}
+
+// All returns the last list, unless it has expired. w may be nil.
+func (w *Workloads) All() []api.Workload {
 	if w == nil {
 		return nil
 	}
-	if last := w.unavailable.Load(); last != nil && time.Since(last.at) < health.Interval+health.Grace {
+	if last := w.last.Load(); last != nil && time.Since(last.at) < health.Interval+health.Grace {
 		return last.value
 	}
 	return nil
