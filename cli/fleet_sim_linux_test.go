@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net/http"
 	"net/netip"
@@ -34,6 +35,7 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/p2p/witness"
 	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // simFleet is a laptop with site files and a real relay. Its machines have real hosts, and fake API handlers.
@@ -171,6 +173,7 @@ type simMachine struct {
 	name       string       // for the site file
 	rotated    *token.Token // replaces the factory's token
 	config     string
+	uploads    []string
 	users      []api.User
 	approvals  []api.ApprovalRequest
 	revision   uint64
@@ -283,6 +286,11 @@ func (m *simMachine) handlers(secret token.Token) []api.Handler {
 			return nil, err
 		}),
 		api.Handle(api.Revoke, m.revoke), api.Handle(api.ChangeMember, m.removePeer),
+		api.Handle(api.UploadImage, func(_ context.Context, archive api.Upload) (rollout.Image, error) {
+			content, err := io.ReadAll(archive)
+			m.uploads = append(m.uploads, string(content))
+			return rollout.Image{Digest: "sha256:1"}, err
+		}),
 		api.Handle(api.GetUsers, func(context.Context, api.Empty) ([]api.User, error) { return m.users, nil }),
 		api.Handle(api.RemoveUser, func(_ context.Context, id string) (api.Empty, error) {
 			m.users = slices.DeleteFunc(m.users, func(u api.User) bool { return u.ID == id })

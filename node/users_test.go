@@ -54,6 +54,9 @@ func TestRemoteUser_IsAddedAuthorizedAndRemoved(t *testing.T) {
 	// Permissions are checked for each request.
 	let(roles.LevelOperator)
 	a.waitUntil("the role counts", func() bool { return setDNS(c, "x.example", []string{"192.0.2.1"}) == nil })
+	archive := strings.NewReader("image")
+	requireExit(t, api.ExitRefused, do(c, api.UploadImage, api.Upload{Reader: archive, Size: archive.Size()}))
+	require.EqualValues(t, archive.Size(), archive.Len(), "the refusal precedes the upload")
 	let(roles.LevelAdmin)
 	a.waitUntil("the role counts", func() bool { _, err = api.Call(ctx, c, api.GetToken, nil); return err == nil })
 	_, err = api.Call(ctx, c, api.GetKubeconfig, nil)

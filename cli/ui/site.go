@@ -253,7 +253,6 @@ const (
 	toneGood tone = "good"
 	toneBusy tone = "busy"
 	toneBad  tone = "bad"
-	toneNone tone = "none"
 )
 
 // ReadyCount returns the number of machines that are online and ready.

@@ -211,7 +211,7 @@ func (i *Image) unpack(ctx context.Context, dir string, progress func(Progress))
 	a, err := newApplier(dir, func(n int) {
 		if done += int64(n); done-report >= 1<<20 {
 			report = done
-			progress(Progress{"unpack", min(done, i.bytes), i.bytes})
+			progress(Progress{Step: "unpack", Done: min(done, i.bytes), Total: i.bytes})
 		}
 	})
 	if err != nil {
@@ -228,7 +228,7 @@ func (i *Image) unpack(ctx context.Context, dir string, progress func(Progress))
 		return err
 	}
 	i.sums = a.sums
-	progress(Progress{"unpack", i.bytes, i.bytes})
+	progress(Progress{Step: "unpack", Done: i.bytes, Total: i.bytes})
 	for _, name := range slices.Sorted(maps.Keys(a.skippedXattrs)) {
 		const text = "skipped unsupported attribute %s on %d files"
 		progress(Progress{Step: fmt.Sprintf(text, sanitize.Truncate(name), a.skippedXattrs[name])})

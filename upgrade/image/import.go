@@ -116,7 +116,8 @@ func (cl cachingLayout) pull(ctx context.Context, all []layer, _ []Tree, progres
 		return err
 	}
 	for _, d := range blobs {
-		if err := cl.copy(ctx, d, func(n int64) { progress(Progress{"copy", done + n, total}) }); err != nil {
+		report := func(n int64) { progress(Progress{Step: "copy", Done: done + n, Total: total}) }
+		if err := cl.copy(ctx, d, report); err != nil {
 			return err
 		}
 		done += d.Size

@@ -275,7 +275,7 @@ func (l *layout) pull(ctx context.Context, all []layer, _ []Tree, progress func(
 			return err
 		}
 		done += d.Size
-		progress(Progress{"verify", done, total})
+		progress(Progress{Step: "verify", Done: done, Total: total})
 	}
 	return nil
 }

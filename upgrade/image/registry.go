@@ -287,7 +287,7 @@ func (r *registry) pull(ctx context.Context, all []layer, trees []Tree, progress
 		received := done
 		err := r.fetch(ctx, l, func(n int64) {
 			received = done + n
-			progress(Progress{"pull", received, total})
+			progress(Progress{Step: "pull", Done: received, Total: total})
 		})
 		switch {
 		case err == nil:
@@ -299,7 +299,7 @@ func (r *registry) pull(ctx context.Context, all []layer, trees []Tree, progress
 			return fmt.Errorf("pull: %w; downloaded data is kept in %s for the next attempt", err, r.cache.dir)
 		}
 		done += l.blob.Size
-		progress(Progress{"pull", done, total})
+		progress(Progress{Step: "pull", Done: done, Total: total})
 	}
 	return nil
 }
