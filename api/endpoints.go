@@ -40,7 +40,7 @@ var (
 	GetRollout   = readOnlyEndpoint[Empty, Rollout]("GET /v1/rollout", roles.LevelViewer)
 	GetSnapshots = readOnlyEndpoint[Empty, []Snapshot]("GET /v1/snapshots", roles.LevelViewer) // on this node, newest first
 	GetRestore   = readOnlyEndpoint[Empty, Restore]("GET /v1/restore", roles.LevelViewer)
-	GetUsers     = readOnlyEndpoint[Empty, []User]("GET /v1/users", roles.LevelViewer)
+	GetUsers     = readOnlyEndpoint[Empty, Access]("GET /v1/users", roles.LevelViewer)
 	GetConfig    = readOnlyEndpoint[Empty, Configuration]("GET /v1/configuration", roles.LevelViewer)
 	GetStats     = readOnlyEndpoint[Empty, NodeStats]("GET /v1/stats", roles.LevelViewer)
 	GetRecovery  = readOnlyEndpoint[Empty, Recovery]("GET /v1/ledger/recovery", roles.LevelViewer)

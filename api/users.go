@@ -25,6 +25,25 @@ type User struct {
 	AddedBy string `json:"added_by"`
 }
 
+// Access lists the ways into a site that Muster knows of.
+type Access struct {
+	Users []User `json:"users"`
+	// Logins are those of the configuration that is in effect on the responding node, whose name is Node.
+	Logins []Login `json:"logins"`
+	Node   string  `json:"node"`
+	// TokenSince is when the token was last rotated, or else when the site was created, by the clock of a master.
+	TokenSince time.Time `json:"token_since,omitzero"`
+}
+
+// Login is an account for SSH or the console.
+type Login struct {
+	Name string `json:"name"`
+	Root bool   `json:"root"` // it is root, or has sudo
+	// Credential is "password", the fingerprint and the comment of an SSH key, or a source of keys such as github:NAME.
+	// An account has one Login for each of its credentials.
+	Credential string `json:"credential"`
+}
+
 // UserRequest adds a user, or changes a user's role.
 type UserRequest struct {
 	ID   string            `json:"id"`
@@ -130,11 +149,25 @@ type AuditEntry struct {
 	Outcome string `json:"outcome"`
 }
 
-// WriteUsers writes the site's users as a table.
-func WriteUsers(w io.Writer, all []User) error {
-	return WriteTable(w, []string{"NAME", "ROLE", "ADDED-BY", "ID"}, all, func(o User) []string {
-		return []string{o.Name, string(o.Role), cmp.Or(o.AddedBy, "p2p.users"), o.ID}
+// WriteAccess writes the output of `muster user list`.
+func WriteAccess(w io.Writer, a Access) error {
+	var b printer // cannot fail
+	_ = WriteTable(&b, []string{"USER", "ROLE", "ADDED-BY", "ID"}, a.Users, func(u User) []string {
+		return []string{u.Name, string(u.Role), cmp.Or(u.AddedBy, "p2p.users"), u.ID}
 	})
+	if len(a.Logins) == 0 {
+		b.line("\nThe configuration of %s has no SSH logins.", a.Node)
+	} else {
+		b.line("\nSSH and console logins, as configured on %s:", a.Node)
+		_ = WriteTable(&b, []string{"LOGIN", "ROOT", "CREDENTIAL"}, a.Logins, func(l Login) []string {
+			return []string{l.Name, YesNo(l.Root), l.Credential}
+		})
+	}
+	if !a.TokenSince.IsZero() {
+		b.line("\nThe token lets a machine ask to join. Its age is %dd (in use since %s).",
+			max(0, time.Since(a.TokenSince)/(24*time.Hour)), a.TokenSince.Local().Format(time.DateTime))
+	}
+	return b.flush(w)
 }
 
 // WriteAudit writes the audit log as a table.

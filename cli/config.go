@@ -223,12 +223,9 @@ func configChangeCommand(
 
 // overwriteError refuses to revert an edit. It suggests a new file, because the site's document lacks the token.
 func overwriteError(c *cobra.Command, edit roles.Edit) error {
-	show := "muster config show --raw"
-	if site, _ := cmdutil.Target(c); site != "" {
-		show = "muster --site " + site + " config show"
-	}
 	return cmdutil.RefusedError(fmt.Errorf("this would revert the edit of %s. Get the current configuration with "+
-		"`%s > current.yaml` and make your change there, or pass --overwrite", edit, show))
+		"`%s config show --raw > current.yaml` and make your change there, or pass --overwrite", edit,
+		cmdutil.CommandPrefix(c)))
 }
 
 // recordTargetRelays keeps the site that --site selects reachable if text moves it to other relays.

@@ -291,7 +291,7 @@ func (m *simMachine) handlers(secret token.Token) []api.Handler {
 			m.uploads = append(m.uploads, string(content))
 			return rollout.Image{Digest: "sha256:1"}, err
 		}),
-		api.Handle(api.GetUsers, func(context.Context, api.Empty) ([]api.User, error) { return m.users, nil }),
+		api.Handle(api.GetUsers, func(context.Context, api.Empty) (api.Access, error) { return api.Access{Users: m.users}, nil }),
 		api.Handle(api.RemoveUser, func(_ context.Context, id string) (api.Empty, error) {
 			m.users = slices.DeleteFunc(m.users, func(u api.User) bool { return u.ID == id })
 			return nil, nil

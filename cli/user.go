@@ -26,8 +26,8 @@ edit p2p.users in the site's configuration, and take effect at once.
 	}
 	list := queryCommand(&cobra.Command{
 		Use: "list", Args: cobra.NoArgs,
-		Short: "List the site's users",
-	}, queryEndpoint(api.GetUsers), api.WriteUsers)
+		Short: "List the site's users, its SSH logins and the token's age",
+	}, queryEndpoint(api.GetUsers), api.WriteAccess)
 	parent.AddCommand(
 		cmdutil.AllowRemote(newUserAddCommand()), cmdutil.AllowRemote(newUserRemoveCommand()), fanOutQuery(list),
 	)
@@ -83,16 +83,18 @@ func newUserRemoveCommand() *cobra.Command {
 		Short: "Remove a user by name, or a single key by ID (on a master)",
 		Long: `Remove a user by name, or a single key by ID. The key stays removed even if
 a later file lists it, until you run ` + "`muster user add`" + `. You cannot remove your own key.
+The command then prints the ways in that remain, and how to close them.
 
 With --sites all, the key is also added to deny.txt, and the relays deny it.`,
 		Example:           "  muster user remove anna",
 		ValidArgsFunction: completeOne(api.GetUsers, func(u api.User) string { return u.Name }),
 		RunE: func(c *cobra.Command, args []string) error {
 			cmdutil.RequireMaster(c)
-			all, err := cmdutil.Call(c, api.GetUsers, nil)
+			access, err := cmdutil.Call(c, api.GetUsers, nil)
 			if err != nil {
 				return err
 			}
+			all := slices.Clone(access.Users)
 			// A key is removed even if it is not a user, because an older configuration may list it.
 			isListed := slices.ContainsFunc(all, func(u api.User) bool { return u.ID == args[0] })
 			if _, isKey := identity.Parse(args[0]); isKey && !isListed {
@@ -113,22 +115,30 @@ With --sites all, the key is also added to deny.txt, and the relays deny it.`,
 					continue
 				}
 				fmt.Fprintf(c.OutOrStdout(), "Removed %s (%s).\n", u.Name, u.ID)
-				warnOfUsersAddedBy(c, u.Name, all)
+				access.Users = slices.DeleteFunc(access.Users, func(other api.User) bool { return other.ID == u.ID })
 			}
 			if !found {
 				return cmdutil.UsageError(fmt.Errorf("%w: %.64q; run `muster user list`", errUserNotFound, args[0]))
 			}
-			return failures
+			return errors.Join(failures, printRemainingAccess(c, access))
 		},
 	}
 	return fanOutChange(c, fleetChange{record: removed.deny, coversOfflineSites: true})
 }
 
-// warnOfUsersAddedBy names the keys with which a removed admin might return.
-func warnOfUsersAddedBy(c *cobra.Command, name string, all []api.User) {
-	for _, u := range all {
-		if u.AddedBy == name && u.Name != name {
-			fmt.Fprintf(c.ErrOrStderr(), "warning: %s added %s (%s), who keeps the role %s\n", name, u.Name, u.ID, u.Role)
-		}
-	}
+// printRemainingAccess shows how a removed user might return.
+func printRemainingAccess(c *cobra.Command, access api.Access) error {
+	w := c.ErrOrStderr()
+	fmt.Fprint(w, "\nThese ways in remain:\n\n")
+	err := api.WriteAccess(w, access)
+	fmt.Fprintf(w, `
+To close those that the user had:
+  another key   %[1]s user remove ID
+  a login       %[1]s config show --raw > current.yaml, delete it there, and
+                %[1]s config apply current.yaml
+  the token     %[1]s token rotate
+  a kubeconfig  One that uses the removed key has stopped working. One that root exported
+                on a master cannot be revoked; only reinstalling the site replaces its CA.
+`, cmdutil.CommandPrefix(c))
+	return err
 }

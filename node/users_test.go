@@ -25,8 +25,9 @@ func TestRemoteUser_IsAddedAuthorizedAndRemoved(t *testing.T) {
 	let(roles.LevelViewer)
 	all, err := api.Call(ctx, root, api.GetUsers, nil)
 	require.NoError(t, err)
-	require.Len(t, all, 1)
-	require.Equal(t, "root", all[0].AddedBy)
+	require.Len(t, all.Users, 1)
+	require.Equal(t, "root", all.Users[0].AddedBy)
+	require.NotZero(t, all.TokenSince)
 
 	site, err := api.Call(ctx, root, api.GetSite, nil)
 	require.NoError(t, err)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 	"unicode"
 	"unicode/utf8"
 )
@@ -178,7 +179,8 @@ func loadRevoked(s *State, e Entry, r *Revoked) {
 type Enrolment struct {
 	Epoch uint64 `json:"epoch"`
 	// Rotation is the name that a user gave to the last named rotation, so that a repeated request has no effect.
-	Rotation string `json:"rotation,omitempty"`
+	Rotation  string    `json:"rotation,omitempty"`
+	RotatedAt time.Time `json:"rotated_at,omitzero"` // wall-clock time, for display only
 }
 
 // checkEnrolment requires that the epoch increases by one, together with a new token.

@@ -3,6 +3,7 @@ package roles
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -15,6 +16,8 @@ const KeySettings = "settings"
 // committed. A founder writes the record once. After that it changes only together with the [Configuration], so no
 // node's own files affect it.
 type Settings struct {
+	// CreatedAt is the wall-clock time at which the founder wrote the record, for display only.
+	CreatedAt time.Time `json:"created_at,omitzero"`
 	// Window is upgrade.window.
 	Window rollout.Window `json:"window"`
 	// DrainTimeout is upgrade.drain_timeout, in nanoseconds.

@@ -105,6 +105,14 @@ func Target(c *cobra.Command) (site, node string) {
 	return cmp.Or(flagValue(c, SiteFlag), os.Getenv(SiteEnv)), flagValue(c, NodeFlag)
 }
 
+// CommandPrefix returns how a command for the same site begins: "muster" or "muster --site NAME".
+func CommandPrefix(c *cobra.Command) string {
+	if site, _ := Target(c); site != "" {
+		return "muster --site " + site
+	}
+	return "muster"
+}
+
 // RunDir returns the value of --run-dir.
 func RunDir(c *cobra.Command) string { return cmp.Or(flagValue(c, RunDirFlag), api.DefaultRunDir) }
 

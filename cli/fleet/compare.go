@@ -34,7 +34,9 @@ func (d *Directory) CompareDigests(ctx context.Context, sites Dialer, desired []
 		client, hangUp := sites.Dial(a.Site.Name)
 		defer hangUp()
 		if a.current, a.err = call(ctx, client, api.GetConfig, nil); a.err == nil {
-			a.users, a.err = call(ctx, client, api.GetUsers, nil)
+			var access api.Access
+			access, a.err = call(ctx, client, api.GetUsers, nil)
+			a.users = access.Users
 		}
 	})
 	var all []SiteDiff

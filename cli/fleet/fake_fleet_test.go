@@ -79,7 +79,7 @@ func (s *fakeSite) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return api.ConfigurationText{Text: s.text}, nil
 		}),
 		api.Handle(api.AddUser, s.demoteUser),
-		api.Handle(api.GetUsers, func(context.Context, api.Empty) ([]api.User, error) { return s.users(), nil }),
+		api.Handle(api.GetUsers, func(context.Context, api.Empty) (api.Access, error) { return api.Access{Users: s.users()}, nil }),
 		api.Handle(api.GetToken, func(context.Context, api.Empty) (string, error) { return s.token.Encode(), nil }),
 	}).ServeHTTP(w, r)
 }

@@ -107,12 +107,12 @@ func (s *SitePlan) read(ctx context.Context, client *api.Client) error {
 	if err != nil {
 		return err
 	}
-	users, err := call(ctx, client, api.GetUsers, nil)
+	access, err := call(ctx, client, api.GetUsers, nil)
 	if err != nil {
 		return err
 	}
 	s.current = current
-	s.users = users[:min(len(users), relay.MaxCallers)]
+	s.users = access.Users[:min(len(access.Users), relay.MaxCallers)]
 	s.Drift = shortenAll(current.Drift)
 	summary, err := call(ctx, client, api.GetSummary, nil)
 	s.summary = bounded(summary)

@@ -40,6 +40,7 @@ func previewRemoveUser(_ context.Context, _ *Server, a actionRequest) (preview, 
 		Effects: []string{
 			"each node rejects the user's key as soon as it receives the change",
 			"the user's open web UI sessions lose access within seconds",
+			"SSH logins, the token and exported kubeconfigs stay valid; see `muster user list`",
 		},
 		ConfirmLabel: "Remove user",
 	}, err

@@ -64,7 +64,8 @@ func fetchSiteState(ctx context.Context, member *api.Client) (now siteState, err
 	wg.Go(func() (err error) { now.Me, err = api.Call(ctx, member, api.GetMe, nil); return err })
 	wg.Go(func() error {
 		// These calls fail on a machine without a site, and its status explains that.
-		now.Users, _ = api.Call(ctx, member, api.GetUsers, nil)
+		access, _ := api.Call(ctx, member, api.GetUsers, nil)
+		now.Users = access.Users
 		now.Rollout, _ = api.Call(ctx, member, api.GetRollout, nil)
 		now.Config, _ = api.Call(ctx, member, api.GetConfig, nil)
 		return nil

@@ -118,7 +118,9 @@ func (s *Site) routes(node api.Node, first bool) http.Handler {
 	mux := api.NewMux([]api.Handler{
 		api.Handle(api.GetStatus, status),
 		staticHandler(api.GetMe, &s.Me),
-		staticHandler(api.GetUsers, &s.Users),
+		api.Handle(api.GetUsers, func(context.Context, api.Empty) (api.Access, error) {
+			return api.Access{Users: s.Users}, nil
+		}),
 		staticHandler(api.RemoveUser, new(api.Empty)),
 		staticHandler(api.GetAudit, &s.Audit),
 		staticHandler(api.GetNodes, &s.Nodes),

@@ -102,6 +102,7 @@ func (c *Controller) initialize(ctx context.Context, s *site.Snapshot) error {
 	_, err = site.Commit(ctx, c.Ledger, roles.KeySettings, roles.Record[roles.Settings]{Value: roles.Settings{
 		Window: upgrade.Window, Release: upgrade.Release, Follow: upgrade.Follow, DrainTimeout: upgrade.DrainTimeout,
 		Strategy: upgrade.Strategy, Gates: upgrade.Gates, SigningKeys: keys, Unverified: off, Values: values,
+		CreatedAt: time.Now().UTC().Truncate(time.Second),
 	}}, txn)
 	return errors.Join(keysErr, valuesErr, err)
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
@@ -97,6 +98,7 @@ func (c *Commands) addTokenRotation(
 		return txn, "", err
 	}
 	record.Value.Epoch, record.Value.Rotation = next.Epoch, cmp.Or(name, record.Value.Rotation)
+	record.Value.RotatedAt = time.Now().UTC().Truncate(time.Second)
 	value, err := record.Encode()
 	if err != nil {
 		return txn, "", err

@@ -6,8 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
+
+	"golang.org/x/crypto/ssh"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/node/controller/settings"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/identity"
@@ -16,19 +20,44 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Users lists the site's remote users.
-func (c *Commands) Users(context.Context, api.Empty) ([]api.User, error) {
-	view := c.Ledger.View()
-	all := []api.User{}
-	record, _, err := roles.Read[roles.Configuration](view, roles.KeyConfiguration)
+// Users lists the site's remote users, and the other ways in.
+func (c *Commands) Users(context.Context, api.Empty) (api.Access, error) {
+	s, err := c.Watch.Snapshot()
+	if err != nil {
+		return api.Access{}, err
+	}
+	enrolment, _, err := roles.Read[roles.Enrolment](s.View, roles.KeyEnrolment)
+	access := api.Access{
+		Users: []api.User{}, Logins: loginsOf(c.ConfigReader.Applied()), Node: c.NodeName(s.Self),
+		TokenSince: cmp.Or(enrolment.Value.RotatedAt, s.Settings.CreatedAt),
+	}
 	authors := map[roles.NodeID]string{}
-	for _, e := range record.Value.Edits {
+	for _, e := range s.Configuration.Edits {
 		authors[e.User] = e.Author
 	}
-	for id, user := range roles.All[roles.User](view, roles.PrefixUser) {
-		all = append(all, api.User{ID: string(id), Name: user.Name, Role: user.Level, AddedBy: authors[id]})
+	for id, user := range roles.All[roles.User](s.View, roles.PrefixUser) {
+		access.Users = append(access.Users, api.User{ID: string(id), Name: user.Name, Role: user.Level, AddedBy: authors[id]})
 	}
-	return all, err
+	return access, err
+}
+
+// loginsOf describes a configuration's logins without secrets, which a key's options and a URL may contain.
+func loginsOf(cfg *config.Config) []api.Login {
+	all := []api.Login{}
+	for _, l := range cfg.Stages().Logins() {
+		if l.Password {
+			all = append(all, api.Login{Name: l.Name, Root: l.Admin, Credential: "password"})
+		}
+		for _, line := range l.Keys {
+			if key, comment, _, _, err := ssh.ParseAuthorizedKey([]byte(line)); err == nil {
+				line = strings.TrimSpace(ssh.FingerprintSHA256(key) + " " + comment)
+			} else if strings.Contains(line, "://") {
+				line = "keys from a URL"
+			}
+			all = append(all, api.Login{Name: l.Name, Root: l.Admin, Credential: line})
+		}
+	}
+	return all
 }
 
 // errLockout refuses a change by which a remote admin would lose that role. Another admin can make the change, and
