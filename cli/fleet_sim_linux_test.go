@@ -286,6 +286,7 @@ func (m *simMachine) handlers(secret token.Token) []api.Handler {
 			return nil, err
 		}),
 		api.Handle(api.Revoke, m.revoke), api.Handle(api.ChangeMember, m.removePeer),
+		api.Handle(api.ChangeRollout, func(context.Context, api.RolloutRequest) (api.Rollout, error) { return api.Rollout{}, nil }),
 		api.Handle(api.UploadImage, func(_ context.Context, archive api.Upload) (rollout.Image, error) {
 			content, err := io.ReadAll(archive)
 			m.uploads = append(m.uploads, string(content))

@@ -145,13 +145,18 @@ const completionTimeout = 2 * time.Second
 
 // completeOne completes a command's only argument from an agent endpoint.
 func completeOne[T any](known api.Endpoint[api.Empty, []T], name func(T) string) cobra.CompletionFunc {
+	return completeFrom(queryEndpoint(known), name)
+}
+
+// completeFrom is like completeOne for any query.
+func completeFrom[T any](query func(context.Context, *api.Client, []string) ([]T, error), name func(T) string) cobra.CompletionFunc {
 	return func(c *cobra.Command, args []string, _ string) (names []string, _ cobra.ShellCompDirective) {
 		if len(args) > 0 {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
 		ctx, cancel := context.WithTimeout(c.Context(), completionTimeout)
 		defer cancel()
-		all, err := api.Call(ctx, cmdutil.Client(c), known, nil)
+		all, err := query(ctx, cmdutil.Client(c), nil)
 		if err != nil {
 			return nil, cobra.ShellCompDirectiveError
 		}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -87,7 +88,7 @@ The command then prints the ways in that remain, and how to close them.
 
 With --sites all, the key is also added to deny.txt, and the relays deny it.`,
 		Example:           "  muster user remove anna",
-		ValidArgsFunction: completeOne(api.GetUsers, func(u api.User) string { return u.Name }),
+		ValidArgsFunction: completeFrom(queryUsers, func(u api.User) string { return u.Name }),
 		RunE: func(c *cobra.Command, args []string) error {
 			cmdutil.RequireMaster(c)
 			access, err := cmdutil.Call(c, api.GetUsers, nil)
@@ -124,6 +125,11 @@ With --sites all, the key is also added to deny.txt, and the relays deny it.`,
 		},
 	}
 	return fanOutChange(c, fleetChange{record: removed.deny, coversOfflineSites: true})
+}
+
+func queryUsers(ctx context.Context, c *api.Client, _ []string) ([]api.User, error) {
+	access, err := api.Call(ctx, c, api.GetUsers, nil)
+	return access.Users, err
 }
 
 // printRemainingAccess shows how a removed user might return.

@@ -69,12 +69,12 @@ func TestStageUpload_RejectsIncompleteOrInvalidArchive(t *testing.T) {
 }
 
 func TestStageUpload_FailsOnFullDisk(t *testing.T) {
-	systemtest.Needs(t, systemtest.Root)
+	systemtest.Needs(t, "root")
 	useMachine(t, "")
 	cache := os.Getenv(machineEnv) + "/images"
 	require.NoError(t, os.Mkdir(cache, 0o700))
 	require.NoError(t, unix.Mount("tmpfs", cache, "tmpfs", 0, "size=4k"))
-	t.Cleanup(func() { require.NoError(t, unix.Unmount(cache, unix.MNT_DETACH)) })
+	t.Cleanup(func() { systemtest.Unmount(t, cache) })
 
 	archive := signedArchive(t)
 	require.ErrorIs(t, upload(t, cache, archive, archive.Size()), unix.ENOSPC)
