@@ -66,6 +66,7 @@ nav:
           - guides/storage.md
       - Operate:
           - guides/remote-access.md
+          - guides/access.md
           - guides/fleet.md
           - guides/operations.md
           - guides/backup.md

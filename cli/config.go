@@ -35,8 +35,8 @@ func newConfigCommand() *cobra.Command {
 apply, status and undo act on the whole site; run them on a master or with
 --site.`,
 		Example: `  muster config init --out site.yaml
-  muster --site berlin config show > site.yaml
-  muster --site berlin config apply site.yaml`,
+  muster --site berlin config show > current.yaml
+  muster --site berlin config apply current.yaml`,
 	}
 	parent.AddCommand(newConfigInitCommand(), newConfigApplyCommand(), newConfigShowCommand(),
 		fanOutQuery(queryCommand(&cobra.Command{
@@ -68,7 +68,7 @@ edit and reapply it. It contains the site's secrets, except the token. Add
 --node for that node's file. Workers omit the settings that only masters need. What
 the site chose for omitted keys goes to standard error.`,
 		Example: `  muster config show
-  muster --site berlin config show > site.yaml`,
+  muster --site berlin config show > current.yaml`,
 	})
 	c.Flags().StringArrayVar(&files, "config", nil,
 		"read `FILE` instead of this machine's configuration, and do not fetch config_url; may be repeated")
