@@ -22,8 +22,8 @@ func TestLongHandover_ClosesEveryWayInAndNeedsOnlyLaptop(t *testing.T) {
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes = true, 3
 	config.Extra = map[string]any{
-		"p2p.masters": 3, "upgrade.soak": "1s",
-		"users": []any{map[string]any{"name": "ben", "groups": []string{"admin"}, "ssh_authorized_keys": []string{bensKey}}},
+		"p2p.masters": 3,
+		"users":       []any{map[string]any{"name": "ben", "groups": []string{"admin"}, "ssh_authorized_keys": []string{bensKey}}},
 	}
 	laptop := newConfig(t) // a different token; its agent is killed below
 	laptop.NoK3s, laptop.JoinOnly = true, true
