@@ -156,7 +156,7 @@ func TestJoinerConfig_UsesSitesLastGoodConfig(t *testing.T) {
 	own := "#cloud-config\nhostname: first\np2p:\n  network_token: " + secret + "\n"
 	require.NoError(t, os.WriteFile(file, []byte(own+"  loglevel: info\n"), 0o600))
 	store := trial.New(t.TempDir(), t.TempDir(), host.Uptime)
-	require.NoError(t, store.Prepare(false))
+	require.NoError(t, store.Prepare())
 	tried := []byte("#cloud-config\np2p: {loglevel: debug}\n")
 	require.NoError(t, store.Begin(file, tried, []byte(own), trial.Version{Revision: "2-b"}, trial.Options{}))
 

@@ -59,11 +59,8 @@ func (m Machine) Run(ctx context.Context, name string) (Restart, error) {
 		return NoRestart, m.run(ctx, name, m.Runner)
 	}
 	var startErr error
-	switch name {
-	case stagespec.PreNetworkStages[0]:
+	if name == stagespec.PreNetworkStages[0] {
 		startErr = m.Store.RecordStart(trial.StartedByStages)
-	case stagespec.PreNetworkStages[1]:
-		startErr = m.restore()
 	}
 	state, err := m.Store.Read()
 	startErr = errors.Join(startErr, err)

@@ -147,8 +147,8 @@ func TestMachine_RemovesEmptyParentsOfManifestWithoutRestart(t *testing.T) {
 }
 
 func TestMachine_RemovesTempFileAfterPowerCut(t *testing.T) {
-	const temp = "/etc/rancher/k3s/.registries.yaml.muster-new"
-	n := newNode(t, t.TempDir(), writeFile(registries, "#old"))
+	const temp = stagespec.ManifestsDir + "/.shop.yaml.muster-new"
+	n := newNode(t, t.TempDir(), writeFile(manifest, "#old"))
 	n.write(temp, "#new")
 	n.boot()
 	require.NoFileExists(t, n.root+temp)
@@ -174,7 +174,7 @@ func TestMachine_KeepsManifestIfDiskIsFull(t *testing.T) {
 	require.Equal(t, condition.ConfigStepFailed, state.Rejected.Reason.Code)
 }
 
-func TestMachine_DoesNotMistakeRestoredBackupForOriginal(t *testing.T) {
+func TestMachine_RestoresRemovedUnitOnRollback(t *testing.T) {
 	const unit = unitDir + "/app.service"
 	n := newNode(t, t.TempDir(), writeFile(unit, "a")+"runcmd: [systemctl enable app]")
 	n.apply("", false)
@@ -199,13 +199,12 @@ func TestMachine_RevokesOnlyItsOwnKeys(t *testing.T) {
 		return users + "stages: {boot.after: [{authorized_keys: {ann: [" + key + "]}}]}\n"
 	}
 	n := newNode(t, t.TempDir(), grant("ssh-ed25519 A"))
-	n.write(file, n.read(file)+"ssh-ed25519 OWN\n")
+	n.write(file, "ssh-ed25519 OWN\n")
 	n.apply(grant("ssh-ed25519 B"), true)
-	require.Equal(t, "ssh-ed25519 OWN\nssh-ed25519 B\n", n.read(file))
-	n.apply(grant("ssh-ed25519 B")+writeFile(file, ""), true)
-	n.apply(users+writeFile(file, ""), true)
+	require.Equal(t, "ssh-ed25519 B\n", n.read("/run/muster-keys/ann"))
 	n.apply(users, true)
-	require.Equal(t, "ssh-ed25519 OWN\n", n.read(file), "the overwritten file returns without the revoked key")
+	require.Empty(t, n.read("/run/muster-keys/ann"))
+	require.Equal(t, "ssh-ed25519 OWN\n", n.read(file))
 }
 
 func TestMachine_KeepsHomesAndData(t *testing.T) {
@@ -240,10 +239,21 @@ func TestMachine_RemovesNothingWhileFileIsIgnored(t *testing.T) {
 	require.Equal(t, []string{"/opt/app"}, outdated)
 }
 
-func TestMachine_RebuildsCABundleAfterRemoval(t *testing.T) {
-	n := newNode(t, t.TempDir(), writeFile("/usr/local/share/ca-certificates/own.crt", "a"))
-	n.apply("", true)
-	require.Contains(t, strings.Join(n.commands, "\n"), "update-ca-certificates")
+func TestMachine_RestoresFileOfImage(t *testing.T) {
+	for name, boots := range map[string]int{"/etc/rancher/k3s/config.yaml": 1, "/root/.profile": 2} {
+		n := newNode(t, t.TempDir(), writeFile(name, "#a"))
+		n.apply("", true)
+		require.Equal(t, imageFiles[name], n.read(name))
+		require.Equal(t, boots, n.boots)
+	}
+}
+
+// K3s starts without waiting for the network stage.
+func TestMachine_WritesK3sFileOfLateStageInEveryBoot(t *testing.T) {
+	const name = "/etc/rancher/k3s/config.yaml"
+	n := newNode(t, t.TempDir(), "stages: {network: [{files: [{path: "+name+", content: '#a', permissions: 0600}]}]}")
+	n.boot()
+	require.Equal(t, "#a", n.read(name))
 }
 
 func TestMachine_KeepsManifestIfDiskIsFullAtBoot(t *testing.T) {
@@ -258,15 +268,15 @@ func TestMachine_KeepsManifestIfDiskIsFullAtBoot(t *testing.T) {
 	require.Equal(t, "v: 1", n.read(manifest))
 }
 
-// A step does not run if its record cannot be saved, as on a full disk.
-func TestMachine_UnchangedBootDoesNotWriteJournal(t *testing.T) {
-	const journal = "/usr/local/.state/managed/journal.json"
+// The disk may be full.
+func TestMachine_UnchangedBootDoesNotWriteFileList(t *testing.T) {
+	const list = "/usr/local/.state/files.json"
 	n := newNode(t, t.TempDir(), writeFile("/opt/app", "a")+
 		"stages: {boot.after: [{files: [{path: /opt/app, permissions: 0644}]}]}")
 	past := time.Unix(1e9, 0)
-	require.NoError(t, os.Chtimes(n.root+journal, past, past))
+	require.NoError(t, os.Chtimes(n.root+list, past, past))
 	n.boot()
-	info, err := os.Stat(n.root + journal)
+	info, err := os.Stat(n.root + list)
 	require.NoError(t, err)
 	require.Equal(t, past.Unix(), info.ModTime().Unix())
 }

@@ -74,27 +74,13 @@ func (m Machine) updateRecoveryConfig(s stagespec.Stages) error {
 	return nil
 }
 
-// Outdated returns the files, directories, units and users that should have been removed or changed, but were not.
+// Outdated returns the files and users that should have been removed or changed, but were not.
 func (m Machine) Outdated() ([]string, error) {
 	stages, err := m.loadStages(m.Sources)
 	if err != nil {
 		return nil, err
 	}
 	return m.runner().Outdated(*stages)
-}
-
-// restore completes a rollback. The backups bring back files that the failed configuration has removed, and these must
-// not be mistaken for files that the machine had before any configuration.
-func (m Machine) restore() error {
-	state, err := m.Store.Read()
-	if err != nil || state.Trial == nil || !state.Trial.IsRollingBack() {
-		return err
-	}
-	stages, err := m.loadStages(m.Sources)
-	if err == nil {
-		err = m.runner().ClaimUnder(state.Trial.BackedUpDirs, *stages)
-	}
-	return errors.Join(err, m.Store.Restore())
 }
 
 func (m Machine) runner() steps.Runner {

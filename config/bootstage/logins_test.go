@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	opsKeys        = "/home/ops/.ssh/authorized_keys"
+	opsKeys        = "/run/muster-keys/ops"
 	annKey, bobKey = "ssh-ed25519 AAAA ann", "ssh-ed25519 BBBB bob"
 )
 
@@ -111,7 +111,7 @@ func TestMachine_RemovesKeyWhileKeyServerIsDown(t *testing.T) {
 	n.apply(opsWith(annKey, server.URL), true)
 	server.Close()
 	n.apply(opsWith(server.URL), true)
-	require.Equal(t, fetched+"\n", n.read(opsKeys))
+	require.Regexp(t, "^"+fetched+` \S+\n$`, n.read(opsKeys))
 	n.apply(opsWith(bobKey), true)
 	require.Equal(t, bobKey+"\n", n.read(opsKeys))
 }
@@ -127,8 +127,7 @@ func TestMachine_RejectsKeyRemovalWhileFileIsIgnored(t *testing.T) {
 
 func TestMachine_RemovesUserWhoReplacedAuthorizedKeys(t *testing.T) {
 	n := newNode(t, t.TempDir(), opsWith(annKey))
-	require.NoError(t, os.Remove(n.root+opsKeys))
-	require.NoError(t, os.Mkdir(n.root+opsKeys, 0o700))
+	require.NoError(t, os.MkdirAll(n.root+"/home/ops/.ssh/authorized_keys", 0o700))
 	n.apply("", true)
 	require.NotContains(t, n.read("/etc/passwd"), "ops")
 }

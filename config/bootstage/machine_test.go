@@ -37,13 +37,14 @@ var (
 		"/etc/shadow": "root:*:1::::::\n",
 	}
 	imageFiles = map[string]string{
-		"/etc/ssh/sshd_config": "from the image", "/etc/ssh/sshd_config.d/50-image.conf": "", "/opt/image.env": "A=\"a\"\n",
+		"/etc/ssh/sshd_config": "Include sshd_config.d/*", "/etc/ssh/sshd_config.d/50-image.conf": "", "/opt/image.env": "A=\"a\"\n",
 		"/etc/rancher/k3s/config.yaml": "from the image", "/root/.profile": "", "/home/.keep": "",
 		"/var/lib/rancher/.keep": "", "/usr/local/.keep": "",
 	}
 )
 
 // node simulates a machine with a Muster OS image in a directory. It behaves like the configuration controller.
+// Everything but /etc and /run persists, as if install.bind_mounts listed /opt.
 type node struct {
 	vfs.FS
 	t       require.TestingT
@@ -66,7 +67,6 @@ func newNode(t require.TestingT, root, text string) *node {
 	for name, content := range imageFiles {
 		n.write(name, content)
 	}
-	require.NoError(t, n.link("multi-user.target.wants/image.service", "/usr/lib/systemd/system/image.service"))
 	n.write("/oem/"+trial.MachineFile, header+"p2p: {network_token: abc}")
 	n.write("/oem/90_custom.yaml", header+text)
 	n.boot()
@@ -96,7 +96,7 @@ func (n *node) countOp() {
 	}
 }
 
-// RawPath precedes every operation of the journal.
+// RawPath precedes every operation on a listed file.
 func (n *node) RawPath(name string) (string, error) {
 	n.countOp()
 	return n.FS.RawPath(name)
@@ -145,13 +145,18 @@ func (n *node) Preflight(context.Context, *config.Config, bool) error { return n
 func (n *node) boot() {
 	n.boots++
 	require.NoError(n.t, os.RemoveAll(n.root+"/run"))
+	require.NoError(n.t, os.RemoveAll(n.root+"/etc"))
+	for name, content := range imageFiles {
+		n.write("/run/initramfs/image"+name, content)
+		if strings.HasPrefix(name, "/etc/") {
+			n.write(name, content)
+		}
+	}
+	require.NoError(n.t, n.link("multi-user.target.wants/image.service", "/usr/lib/systemd/system/image.service"))
 	for name, content := range accountFiles {
 		n.write(name, content)
 	}
 	store := trial.New(n.root+"/oem/muster", n.root+"/run", func() (time.Duration, error) { return time.Second, nil })
-	store.PersistentDirs = func() ([]string, error) {
-		return []string{n.root + "/etc/rancher", n.root + "/etc/systemd", n.root + "/etc/ssh"}, nil
-	}
 	n.machine = Machine{
 		Sources: config.Sources{Dirs: []string{n.root + "/oem"}}, Store: store, RunDir: n.root + "/run",
 		Runner: steps.Runner{FS: n, Shell: n}, RecoveryConfig: n.root + recoveryConfig,
@@ -194,7 +199,7 @@ func (n *node) apply(text string, healthy bool) {
 	store := n.machine.Store
 	plan, err := n.planner.Plan(context.Background(), trial.Document{Text: []byte(header + cmp.Or(text, "runcmd: []"))}, true)
 	require.NoError(n.t, err)
-	require.NoError(n.t, store.Prepare(plan.RunsStages()))
+	require.NoError(n.t, store.Prepare())
 	opts := trial.Options{Reboot: plan.Restart == config.RestartMachine, Reconciles: plan.Reconciles, Deadline: time.Hour}
 	require.NoError(n.t, store.Begin(plan.File, plan.Text, plan.Local, trial.Version{}, opts))
 	switch plan.Restart {
@@ -254,12 +259,13 @@ func (n *node) state() map[string]string {
 		}
 		info, err := e.Info()
 		switch inHome := strings.HasPrefix(name, "/home") || strings.HasPrefix(name, "/root"); {
-		case slices.Contains([]string{"/oem", "/run", "/usr/local/.state", "/usr/local/.muster"}, name):
+		case slices.Contains([]string{"/oem", "/run/muster", "/run/initramfs", "/usr/local/.state", "/usr/local/.muster"}, name):
 			return fs.SkipDir
-		case e.Name() == "authorized_keys":
+		case path.Dir(name) == "/run/muster-keys":
 			for line := range strings.Lines(n.read(name)) {
 				all[name+" "+line] = ""
 			}
+		case path.Dir(name) == "/run":
 		case accountFiles[name] != "":
 			for line := range strings.Lines(n.read(name)) {
 				fields := strings.Split(line, ":")

@@ -18,8 +18,8 @@ const ManifestsDir = "/var/lib/rancher/k3s/server/manifests"
 var (
 	// K3sDirs hold the files that only K3s reads.
 	K3sDirs = []string{"/etc/rancher/k3s", "/var/lib/rancher/k3s/server", "/var/lib/rancher/k3s/agent"}
-	// WatchedK3sDirs are reread by a running K3s: manifests, the charts that it serves, and static pods.
-	WatchedK3sDirs = []string{
+	// watchedK3sDirs are reread by a running K3s: manifests, the charts that it serves, and static pods.
+	watchedK3sDirs = []string{
 		ManifestsDir, "/var/lib/rancher/k3s/server/static", "/var/lib/rancher/k3s/agent/pod-manifests",
 	}
 )
@@ -67,7 +67,7 @@ func (s Stages) K3sWatchedDigest() string { return s.k3sDigest(true) }
 func (s Stages) k3sDigest(isWatched bool) string {
 	contents := map[string]string{}
 	for name, f := range K3sFiles(s.AutomaticSteps()) {
-		if IsBelowAny(name, WatchedK3sDirs) == isWatched {
+		if IsBelowAny(name, watchedK3sDirs) == isWatched {
 			contents[name] = f.Content
 		}
 	}
@@ -80,8 +80,8 @@ func (s Stages) k3sDigest(isWatched bool) string {
 // Manifests returns the sorted paths of the files that steps write to [ManifestsDir].
 func (s Stages) Manifests() (names []string) {
 	for _, step := range s.AutomaticSteps() {
-		for _, d := range slices.Concat(step.DeclaredFiles(), step.DeclaredDownloads()) {
-			if IsBelowAny(d.Name, []string{ManifestsDir}) {
+		for _, d := range step.Declarations() {
+			if !d.IsDir && IsBelowAny(d.Name, []string{ManifestsDir}) {
 				names = append(names, d.Name)
 			}
 		}

@@ -171,7 +171,7 @@ func (l linter) checkWritable(keyPath string, n *tree.Node, key string) {
 	forEachEntry(keyPath, n, func(keyPath string, e tree.Entry) {
 		if target := e.Value.Get(key); target != nil && l.writable.isReadOnly(target.Text) {
 			l.Warnf(target.Origin, keyPath+"."+key, "is on the read-only root file system; use /usr/local/bin for "+
-				"binaries, /usr/local or /opt for data, and /oem for configuration")
+				"binaries, /usr/local or install.bind_mounts for data, and /oem for configuration")
 		}
 	})
 }

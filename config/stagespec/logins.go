@@ -28,7 +28,7 @@ var systemUsers = strings.Fields("daemon bin sys sync games man lp mail news uuc
 // Logins returns the accounts that can log in, sorted by name. It assumes that the conditions of all steps hold. It
 // knows nothing of what commands do, or of the image's own passwords and keys.
 func (s Stages) Logins() (all []Login) {
-	users, keys := collectUsers(s.AutomaticSteps())
+	users, keys := CollectUsers(s.AutomaticSteps())
 	for _, name := range slices.Sorted(maps.Keys(keys)) {
 		user, isCreated := users[name]
 		isRoot := name == "root"
@@ -50,9 +50,9 @@ func (s Stages) Logins() (all []Login) {
 	return all
 }
 
-// collectUsers returns the users and their keys by name. As on a machine, the first definition creates a user, and later
+// CollectUsers returns the users and their keys by name. As on a machine, the first definition creates a user, and later
 // ones only change the password and add keys.
-func collectUsers(steps []PlacedStep) (users map[string]schema.User, keys map[string][]string) {
+func CollectUsers(steps []PlacedStep) (users map[string]schema.User, keys map[string][]string) {
 	users = map[string]schema.User{}
 	keys = map[string][]string{}
 	for _, step := range steps {

@@ -14,8 +14,8 @@ type writableDirs []string
 
 // defaultWritableDirs are writable on every machine. Package upgrade/boot mounts them.
 var defaultWritableDirs = writableDirs{
-	"/dev", "/etc", "/home", "/oem", "/opt", "/proc", "/root", "/run", "/srv", "/sys", "/tmp", "/usr/libexec/kubernetes",
-	"/usr/local", "/var",
+	"/dev", "/etc", "/home", "/oem", "/proc", "/root", "/run", "/srv", "/sys", "/tmp", "/usr/libexec/kubernetes",
+	"/usr/local", "/var", "/opt/cni", "/opt/containerd", "/opt/local-path-provisioner",
 }
 
 // absPathPattern finds absolute paths in commands, in files and in lists of mounts.

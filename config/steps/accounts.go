@@ -33,6 +33,8 @@ const (
 	groupFile  = "/etc/group"  // name, x, GID, members
 	shadowFile = "/etc/shadow" // name, password, day of last change, six ageing fields
 
+	accountsLock = "/etc/.pwd.lock" // as in useradd (lckpwdf)
+
 	homeRoot = "/home"
 	minUID   = 1000 // of the first regular user (systemd's UIDS-GIDS)
 )
@@ -105,10 +107,13 @@ func (r accountDB) write(files vfs.FS, file string) error {
 	return err
 }
 
-// lockAccountDBs locks the account files until the returned file is closed. It takes the same lock as useradd
-// (lckpwdf). That is an fcntl(2) lock, which the flock(2) lock of gofrs/flock would not exclude.
-func lockAccountDBs(files vfs.FS) (*os.File, error) {
-	name, err := files.RawPath("/etc/.pwd.lock")
+// lockFile creates and locks a file until the result is closed. Like useradd, it takes an fcntl(2) lock, which the
+// flock(2) lock of gofrs/flock would not exclude.
+func lockFile(files vfs.FS, name string) (*os.File, error) {
+	name, err := files.RawPath(name)
+	if err == nil {
+		err = os.MkdirAll(path.Dir(name), 0o755)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -162,7 +167,7 @@ func ensureUser(files vfs.FS, name string, user schema.User) (created []string, 
 	if !stagespec.UserNamePattern.MatchString(name) {
 		return nil, errors.New("the name may contain only letters, digits, dots, hyphens and underscores")
 	}
-	lock, err := lockAccountDBs(files)
+	lock, err := lockFile(files, accountsLock)
 	if err != nil {
 		return nil, err
 	}
@@ -216,7 +221,7 @@ func readOriginalAccount(files vfs.FS, name string) (originalAccount, error) {
 // restoreAccount undoes [ensureUser]. A user of the image gets its password back, and any other user is deleted. The
 // home directory stays.
 func restoreAccount(files vfs.FS, name string, original originalAccount) error {
-	lock, err := lockAccountDBs(files)
+	lock, err := lockFile(files, accountsLock)
 	if err != nil {
 		return err
 	}
@@ -267,21 +272,7 @@ func hashPassword(user schema.User) (string, error) {
 // without a home gets a UID that owns no other home, and so cannot inherit a removed user's files (kairos#2949).
 func newPasswdEntry(files vfs.FS, name string, user schema.User, passwd accountDB, groups *accountDB) ([]string, error) {
 	home := stagespec.HomeDir(name, user.Homedir)
-	taken := map[string]bool{}
-	for _, row := range slices.Concat(passwd, *groups) {
-		if len(row) > 2 {
-			taken[row[2]] = true
-		}
-	}
-	others, _ := files.ReadDir(homeRoot) // a missing directory or damaged disk must not prevent logins
-	for _, other := range others {
-		uid, gid := fileOwner(files, path.Join(homeRoot, other.Name()))
-		taken[strconv.Itoa(uid)], taken[strconv.Itoa(gid)] = true, true
-	}
-	free := minUID
-	for taken[strconv.Itoa(free)] {
-		free++
-	}
+	free := freeID(files, slices.Concat(passwd, *groups))
 	// A home owned by root is unclaimed: the power failed during its creation, or an earlier step wrote a file there.
 	uid, gid := fileOwner(files, home)
 	var err error
@@ -311,6 +302,55 @@ func newPasswdEntry(files vfs.FS, name string, user schema.User, passwd accountD
 		return nil, errors.New("the home directory, shell or comment contains a colon or a newline")
 	}
 	return row, nil
+}
+
+// freeID returns the lowest ID for a regular user that is not in accounts, is not reserved and owns no home directory.
+func freeID(files vfs.FS, accounts accountDB, reserved ...string) int {
+	taken := slices.Clone(reserved)
+	for _, row := range accounts {
+		if len(row) > 2 {
+			taken = append(taken, row[2])
+		}
+	}
+	homes, _ := files.ReadDir(homeRoot) // a missing directory or damaged disk must not prevent logins
+	for _, home := range homes {
+		uid, gid := fileOwner(files, path.Join(homeRoot, home.Name()))
+		taken = append(taken, strconv.Itoa(uid), strconv.Itoa(gid))
+	}
+	free := minUID
+	for slices.Contains(taken, strconv.Itoa(free)) {
+		free++
+	}
+	return free
+}
+
+// reserveUIDs adapts the image's accounts to the configured users who already own a home, before any service runs. An
+// account with such a user's name gets that UID and home. Any other account with that UID gets a new one, or it would
+// have the user's files, and sudo would mistake the user for it.
+func (m *machine) reserveUIDs() error {
+	users, _ := stagespec.CollectUsers(m.steps)
+	uids := map[string]string{}
+	for name, user := range users {
+		if uid, _ := fileOwner(m.files, stagespec.HomeDir(name, user.Homedir)); uid >= minUID {
+			uids[name] = strconv.Itoa(uid)
+		}
+	}
+	passwd, err := readAccountDB(m.files, passwdFile)
+	if err != nil || len(uids) == 0 {
+		return err
+	}
+	reserved := slices.Collect(maps.Values(uids))
+	for _, row := range passwd {
+		switch name := row[0]; {
+		case len(row) < 6, row[2] == "0":
+		case uids[name] != "":
+			row[2] = uids[name]
+			row[5] = stagespec.HomeDir(name, users[name].Homedir)
+		case slices.Contains(reserved, row[2]):
+			row[2] = strconv.Itoa(freeID(m.files, passwd, reserved...))
+		}
+	}
+	return passwd.write(m.files, passwdFile)
 }
 
 // makeHome creates the home directory of a passwd entry, or changes its owner. It runs after the account is created, so

@@ -58,6 +58,31 @@ func TestEnsureUsers_ReservesUIDOfCustomHome(t *testing.T) {
 	require.Equal(t, "1001", passwd.lookup("adam")[2])
 }
 
+func TestUsers_KeepUIDAndHomeWithAnyImage(t *testing.T) {
+	for name, accounts := range map[string]string{
+		"it takes the UID":  "vendor:x:1000:1000::/var/vendor:/bin/sh\n",
+		"it takes the name": "vendor:x:1001:1001::/var/vendor:/bin/sh\nann:x:1002:1002::/var/ann:/bin/sh\n",
+	} {
+		t.Run(name, func(t *testing.T) {
+			files, err := newScratchFS()
+			require.NoError(t, err)
+			defer files.remove()
+			require.NoError(t, files.Mkdir("/home/ann", 0o755))
+			require.NoError(t, files.Chown("/home/ann", minUID, minUID))
+			require.NoError(t, files.WriteFile(passwdFile, []byte(accounts), 0o644))
+			r := Runner{FS: files, Shell: &recordingShell{}, Managed: true}
+			for _, stage := range []string{"initramfs", "boot"} {
+				require.NoError(t, r.RunStage(t.Context(), stage, parseStages(t, "  boot: [{users: {ann: {}}}]")))
+			}
+			passwd, err := readAccountDB(files, passwdFile)
+			require.NoError(t, err)
+			require.Equal(t, "1000", passwd.lookup("ann")[2])
+			require.Equal(t, "/home/ann", passwd.lookup("ann")[5])
+			require.Equal(t, "1001", passwd.lookup("vendor")[2])
+		})
+	}
+}
+
 func TestHashPassword_ReturnsSingleShadowField(t *testing.T) {
 	for text, kept := range map[string]bool{
 		"$6$salt$hash": true, "$6$salt$hash\n": true, "$y$j9T$salt$hash": true, "$2b$10$hash": true, "!": true, "*": true,
@@ -71,8 +96,8 @@ func TestHashPassword_ReturnsSingleShadowField(t *testing.T) {
 	}
 }
 
-// An unprivileged user creates the symlink, and the next boot would make that user the owner of its target.
-func TestAuthorizeKeys_RejectsSymlinkToSystemPath(t *testing.T) {
+// An unprivileged user creates the symlink, and yip would make that user the owner of its target.
+func TestAuthorizeKeys_IgnoresSymlinkInHome(t *testing.T) {
 	systemtest.Needs(t, "root")
 	for _, link := range []string{"home/a/.ssh", "home/a/.ssh/authorized_keys"} {
 		root := t.TempDir()
@@ -92,7 +117,7 @@ func TestAuthorizeKeys_RejectsSymlinkToSystemPath(t *testing.T) {
 		require.NoError(t, os.Symlink(target, filepath.Join(root, link)))
 		files := vfs.NewPathFS(vfs.OSFS, root)
 		c := parseStages(t, `  {boot: [{users: {a: {ssh_authorized_keys: ["`+testKey+`"]}}}]}`)
-		require.ErrorContains(t, Runner{FS: files}.RunStage(t.Context(), "boot", c), "is a symlink to a file that a does not own")
+		require.NoError(t, Runner{FS: files, Shell: &recordingShell{}}.RunStage(t.Context(), "boot", c))
 		uid, _ := fileOwner(files, "/etc/ssh")
 		require.Zero(t, uid)
 		require.NoFileExists(t, filepath.Join(root, "etc/ssh/new"))

@@ -10,8 +10,7 @@ import (
 
 func TestBaseline_FormatsAreCompatible(t *testing.T) {
 	b := baselinetest.Open(t)
-	b.JSON("file "+filepath.Base(journalFile), records{})
-	b.JSON("file "+filepath.Base(grantsFile), []grant{})
+	b.JSON("file "+filepath.Base(fileListPath), []listedFile{})
 	b.JSON("file "+filepath.Base(earlyKeysFile), stagespec.EarlyKeys{})
 	b.JSON("file "+filepath.Base(loginsFile), loginRecords{})
 }

@@ -7,8 +7,6 @@ import (
 	"path"
 	"slices"
 
-	"github.com/twpayne/go-vfs/v5"
-
 	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/internal/durable"
 )
@@ -21,7 +19,7 @@ const earlyKeysFile = "/usr/local/.muster/ssh-keys-next.json"
 
 // SetEarlyKeys records the keys of next for [Runner.WithEarlyKeys]. It does nothing if only a new
 // account or a new source of keys could log in afterwards, because next may never be applied.
-func (r Runner) SetEarlyKeys(current, next stagespec.Stages) (err error) {
+func (r Runner) SetEarlyKeys(current, next stagespec.Stages) error {
 	before := stagespec.FindLoginSteps(current.AutomaticSteps()).Keys
 	after := stagespec.FindLoginSteps(next.AutomaticSteps()).Keys
 	var needsAccess, keepsAccess bool
@@ -34,11 +32,7 @@ func (r Runner) SetEarlyKeys(current, next stagespec.Stages) (err error) {
 	if isPartial := next.Unreadable || next.Incomplete; isPartial || (needsAccess && !keepsAccess) {
 		return nil
 	}
-	text, _ := json.Marshal(after) // strings are always encodable
-	if err = vfs.MkdirAll(r.files(), path.Dir(earlyKeysFile), 0o700); err == nil {
-		err = replaceFile(r.files(), earlyKeysFile, text, 0o600, nil)
-	}
-	if err != nil {
+	if err := saveJSON(r.files(), earlyKeysFile, after); err != nil {
 		return fmt.Errorf("save the SSH keys of the next configuration: %w", err)
 	}
 	return nil

@@ -26,7 +26,7 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// yip fetches SSH keys without verifying the server's certificate. So they are fetched here, and yip gets only text.
+// yip fetches SSH keys without verifying the server's certificate. So they are fetched here.
 
 // Limits for one source of keys.
 const (
@@ -70,34 +70,32 @@ func keyURL(source string) (*url.URL, error) {
 // fetchKeysAction returns the action that fetches and authorizes the SSH keys from a step's sources. The fetched keys
 // replace those that the same source returned earlier. If a source fails, its earlier keys are kept.
 func fetchKeysAction(ctx context.Context, client *http.Client) executor.Plugin {
-	return func(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
+	return func(_ logger.Interface, step schema.Stage, files vfs.FS, _ plugins.Console) error {
 		var errs []error
 		sources := keySources(step)
 		for _, user := range slices.Sorted(maps.Keys(sources)) {
-			passwd, err := readAccountDB(files, passwdFile)
-			if err != nil {
-				return err
-			}
-			row := passwd.lookup(user)
-			if len(row) < 6 {
-				errs = append(errs, fmt.Errorf("fetch SSH keys for %s: no such user", user))
-				continue
-			}
 			for _, source := range sources[user] {
 				keys, err := fetchKeys(ctx, client, source)
 				if err != nil {
 					errs = append(errs, fmt.Errorf("fetch SSH keys for %s: %w", user, err))
 					continue
 				}
-				// Record the keys before authorizing them, so that a power failure cannot leave an authorized key that
-				// no later boot would remove.
-				file := path.Join("/", row[5], ".ssh/authorized_keys")
-				errs = append(errs, recordFetched(files, grant{File: file, User: user, Source: source, Keys: keys}))
-				errs = append(errs, authorizeKeys(l, schema.Stage{SSHKeys: map[string][]string{user: keys}}, files, c))
+				errs = append(errs, replaceFetchedKeys(files, user, source, keys))
 			}
 		}
 		return errors.Join(errs...)
 	}
+}
+
+// replaceFetchedKeys authorizes and caches keys in place of those that their source returned before.
+func replaceFetchedKeys(files vfs.FS, user, source string, keys []string) error {
+	for i := range keys {
+		keys[i] += " " + sourceID(source)
+	}
+	return errors.Join(
+		updateKeys(files, user, func(line string) bool { return comesFrom(line, source) }, keys...),
+		vfs.MkdirAll(files, keyCacheDir, 0o700),
+		replaceFile(files, path.Join(keyCacheDir, sourceID(source)), strings.Join(keys, "\n"), 0o600))
 }
 
 // fetchKeys returns the keys of a source as lines of authorized_keys. An empty response has none.

@@ -12,7 +12,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/internal/systemtest"
 )
 
@@ -49,17 +48,21 @@ func (m keyMachine) run(stage string, entries ...string) error {
 		fmt.Fprintf(&list, "%q,", entry)
 	}
 	c := parseStages(m.t, "  initramfs: [{users: {ann: {homedir: /var/ann, ssh_authorized_keys: ["+list.String()+"]}}}]")
-	return Runner{FS: m.files, Shell: &recordingShell{}, HTTP: m.client}.RunStage(m.t.Context(), stage, c)
+	return Runner{FS: m.files, Shell: &recordingShell{}, HTTP: m.client, Managed: true}.RunStage(m.t.Context(), stage, c)
 }
 
 func (m keyMachine) boot(entries ...string) error {
+	require.NoError(m.t, m.files.root.RemoveAll("run"))
 	require.NoError(m.t, m.run("initramfs", entries...))
 	return m.run("network", entries...)
 }
 
-func (m keyMachine) keys() []string {
-	text, _ := m.files.ReadFile("/var/ann/.ssh/authorized_keys") // there may be none
-	return stagespec.KeyLines([]string{string(text)})
+func (m keyMachine) keys() (keys []string) {
+	for _, line := range readKeys(m.files, keysDir+"/ann") {
+		key, _, _ := strings.Cut(line, " source-")
+		keys = append(keys, key)
+	}
+	return keys
 }
 
 func TestFetchedKeys_RequireAnAuthenticatedServer(t *testing.T) {
@@ -107,6 +110,10 @@ func TestFetchedKeys_AreRemoved(t *testing.T) {
 	require.NoError(t, m.boot(server.URL))
 	require.Equal(t, []string{testKey, otherKey}, m.keys())
 
+	require.NoError(t, m.files.root.RemoveAll("run"))
+	require.NoError(t, m.run("initramfs", server.URL))
+	require.Equal(t, []string{testKey, otherKey}, m.keys(), "they work before the network is up")
+
 	response.Store("<html>Log in to this network</html>")
 	require.ErrorContains(t, m.boot(server.URL), "no SSH key")
 	require.Equal(t, []string{testKey, otherKey}, m.keys(), "a failed fetch keeps the keys")
@@ -117,6 +124,8 @@ func TestFetchedKeys_AreRemoved(t *testing.T) {
 
 	require.NoError(t, m.run("initramfs"))
 	require.Empty(t, m.keys(), "the configuration no longer names the source")
+	require.NoError(t, m.run("initramfs", server.URL))
+	require.Empty(t, m.keys(), "its cache is gone too")
 
 	require.NoError(t, m.boot(server.URL, otherKey))
 	response.Store("")

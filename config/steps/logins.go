@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"path"
 	"slices"
 
 	"github.com/mudler/yip/pkg/schema"
@@ -26,7 +25,7 @@ const loginsFile = "/run/muster/logins.json"
 type login struct {
 	// Account is a digest of the user's definitions, without their keys. It is empty if the steps only authorize keys.
 	Account string `json:"account,omitempty"`
-	// Keys are the sorted digests of the user's keys and key sources; see [keyID].
+	// Keys are the sorted digests of the user's keys and key sources.
 	Keys []string `json:"keys,omitempty"`
 }
 
@@ -66,32 +65,11 @@ func loadLoginRecords(files vfs.FS) (loginRecords, error) {
 	return all, nil
 }
 
-func (all loginRecords) save(files vfs.FS) error {
-	text, _ := json.Marshal(all) // records are always encodable
-	err := vfs.MkdirAll(files, path.Dir(loginsFile), 0o755)
-	if err == nil {
-		err = replaceFile(files, loginsFile, text, 0o600, nil)
-	}
-	if err != nil {
-		return fmt.Errorf("save the list of managed users: %w", err)
-	}
-	return nil
-}
-
 // changed returns the sorted names of the users whose records differ from wanted.
 func (all loginRecords) changed(wanted map[string]login) []string {
 	names := slices.AppendSeq(slices.Collect(maps.Keys(all)), maps.Keys(wanted))
 	slices.Sort(names)
 	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return all[name].equal(wanted[name]) })
-}
-
-// keyID identifies a key or a key source of a user. It covers the home directory, so that the key follows a move.
-func keyID(s stagespec.LoginSteps, name, line string) string {
-	home := ""
-	if all := s.Definitions(name); len(all) > 0 {
-		home = stagespec.HomeDir(name, all[0].Homedir)
-	}
-	return stagespec.Digest(home, line)
 }
 
 // wantedLogins returns the logins by user name.
@@ -103,7 +81,7 @@ func wantedLogins(s stagespec.LoginSteps) map[string]login {
 			l.Account = stagespec.Digest(definitions)
 		}
 		for _, line := range lines {
-			l.Keys = append(l.Keys, keyID(s, name, line))
+			l.Keys = append(l.Keys, stagespec.Digest(line))
 		}
 		slices.Sort(l.Keys)
 		all[name] = l
@@ -111,18 +89,28 @@ func wantedLogins(s stagespec.LoginSteps) map[string]login {
 	return all
 }
 
+// prepareLogins runs before the first step of a boot that can create a user. It authorizes the keys at once, so that
+// cached ones work without waiting for the network stage.
+func (m *machine) prepareLogins() error {
+	errs := []error{m.reserveUIDs(), m.recordLogins(), m.revokeStaleKeys()}
+	for user, entries := range stagespec.FindLoginSteps(m.steps).Keys {
+		errs = append(errs, addKeys(m.files, user, entries))
+	}
+	return errors.Join(errs...)
+}
+
 // recordLogins records the logins that this boot's stages are about to create.
-func (j *journal) recordLogins() error {
-	records, err := loadLoginRecords(j.files)
+func (m *machine) recordLogins() error {
+	records, err := loadLoginRecords(m.files)
 	if err != nil {
 		return err
 	}
 	known := len(records)
-	for name, wanted := range wantedLogins(stagespec.FindLoginSteps(j.steps)) {
+	for name, wanted := range wantedLogins(stagespec.FindLoginSteps(m.steps)) {
 		if _, recorded := records[name]; recorded { // the stage runs again for config_url
 			continue
 		}
-		original, err := readOriginalAccount(j.files, name)
+		original, err := readOriginalAccount(m.files, name)
 		if err != nil {
 			return err
 		}
@@ -131,7 +119,7 @@ func (j *journal) recordLogins() error {
 	if len(records) == known {
 		return nil
 	}
-	return records.save(j.files)
+	return saveJSON(m.files, loginsFile, records)
 }
 
 // errPartialConfig prevents a typo from locking users out.
@@ -140,12 +128,12 @@ var errPartialConfig = errors.New("no user or SSH key is removed while a configu
 
 // syncLogins applies the logins that differ from their records. As in a boot, a login that fails is not tried again
 // until it changes, so it does not hold up later configurations.
-func (r Runner) syncLogins(ctx context.Context, j *journal, s stagespec.Stages) error {
-	records, err := loadLoginRecords(j.files)
+func (r Runner) syncLogins(ctx context.Context, m *machine, s stagespec.Stages) error {
+	records, err := loadLoginRecords(m.files)
 	if err != nil {
 		return err
 	}
-	steps := stagespec.FindLoginSteps(j.steps)
+	steps := stagespec.FindLoginSteps(m.steps)
 	wanted := wantedLogins(steps)
 	change := loginChange{steps: steps, before: maps.Clone(records), keys: map[string][]string{}}
 	names := records.changed(wanted)
@@ -153,39 +141,35 @@ func (r Runner) syncLogins(ctx context.Context, j *journal, s stagespec.Stages) 
 		return nil
 	}
 	for _, name := range names {
-		if records[name], err = change.add(j, name, wanted[name]); err != nil {
+		if records[name], err = change.add(m, name, wanted[name]); err != nil {
 			return err
 		}
 	}
-	if err := records.save(j.files); err != nil {
+	if err := saveJSON(m.files, loginsFile, records); err != nil {
 		return err
 	}
 
-	stages, _ := s.Steps() // openJournal has checked them
-	updateKeys := revokeStaleKeys
-	if j.partial {
-		updateKeys = recordKeys
-	}
-	if err := updateKeys(j.files, stages); err != nil {
+	if err := m.revokeStaleKeys(); err != nil {
 		return err
 	}
 	for _, name := range change.accounts {
-		if err := restoreAccount(j.files, name, records[name].Original); err != nil {
+		if err := restoreAccount(m.files, name, records[name].Original); err != nil {
 			return fmt.Errorf("remove user %s: %w", name, err)
 		}
 	}
 	remaining := change.remainingSteps()
 	if len(change.accounts) > 0 { // the users with a password may have changed
+		stages, _ := s.Steps() // Check reports invalid stages
 		remaining = append(remaining, s.SSHDStep(stages))
 	}
-	failed := r.run(ctx, "users", remaining, nil)
+	failed := errors.Join(r.run(ctx, "users", remaining, nil), r.configureSSHD(ctx))
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	for _, name := range names {
 		records[name] = loginRecord{wanted[name], records[name].Original}
 	}
-	return errors.Join(failed, records.save(j.files))
+	return errors.Join(failed, saveJSON(m.files, loginsFile, records))
 }
 
 // loginChange collects the work of one sync.
@@ -199,15 +183,15 @@ type loginChange struct {
 }
 
 // add plans the change of one user, and returns the record that applies until the change is complete.
-func (c *loginChange) add(j *journal, name string, wanted login) (pending loginRecord, err error) {
-	passwd, err := readAccountDB(j.files, passwdFile)
+func (c *loginChange) add(m *machine, name string, wanted login) (pending loginRecord, err error) {
+	passwd, err := readAccountDB(m.files, passwdFile)
 	if err != nil {
 		return pending, err
 	}
 	before := c.before[name]
 	entry := passwd.lookup(name)
 	if before.exceeds(wanted) {
-		if j.partial {
+		if m.partial {
 			return pending, fmt.Errorf("change user %s: %w", name, errPartialConfig)
 		}
 		if entry != nil {
@@ -218,7 +202,7 @@ func (c *loginChange) add(j *journal, name string, wanted login) (pending loginR
 	pending.Keys = []string{interrupted}
 	for _, line := range c.steps.Keys[name] {
 		// A known source is not fetched again, so that another key can be removed while its server is unreachable.
-		id := keyID(c.steps, name, line)
+		id := stagespec.Digest(line)
 		if isKnown := entry != nil && slices.Contains(before.Keys, id); isKnown && stagespec.IsKeySource(line) {
 			pending.Keys = append(pending.Keys, id)
 		} else {
@@ -230,7 +214,7 @@ func (c *loginChange) add(j *journal, name string, wanted login) (pending loginR
 		pending.Account = interrupted
 	}
 	if before.Account == "" {
-		pending.Original, err = readOriginalAccount(j.files, name)
+		pending.Original, err = readOriginalAccount(m.files, name)
 	}
 	return pending, err
 }

@@ -46,11 +46,10 @@ type Runner struct {
 	Previous       *stagespec.Stages
 	OnNewStepError func(error)
 	// Managed is true if the stages are the configuration of a machine that runs a Muster OS image. The runner then
-	// records what steps create, and the boot stages delete whatever is no longer in the configuration (see
-	// journal.go).
+	// lists the persistent files that steps write, and removes those that have left the configuration (see filelist.go).
 	Managed bool
 
-	journal *journal // nil: nothing is recorded
+	machine *machine // nil: no files are listed
 }
 
 // RunStage runs NAME.before, NAME and NAME.after, continuing after a step fails. The error joins the errors of all
@@ -74,16 +73,12 @@ func (r Runner) RunStage(ctx context.Context, name string, s stagespec.Stages) e
 		}
 		previous["initramfs.after"] = append(previous["initramfs.after"], r.Previous.SSHDStep(previous))
 	}
-	if name == "initramfs" && !s.Unreadable && !s.Incomplete { // otherwise a typo could lock users out
-		errs = append(errs, revokeStaleKeys(r.files(), stages))
-	}
 	if r.Managed && name != "rootfs" { // the persistent partition is not mounted yet
-		if r.journal, err = r.openJournal(s); err != nil {
-			return fmt.Errorf("run stage %q: %w", name, err)
-		}
-		errs = append(errs, r.prepareStage(ctx, name, stages))
+		r.machine = newMachine(r.files(), s)
+		errs = append(errs, r.machine.prepareStage(name))
 	}
 	if last := name + ".after"; name == "initramfs" {
+		errs = append(errs, vfs.MkdirAll(r.files(), keysDir, 0o755)) // so that sshd is configured before it starts
 		stages[last] = append(stages[last], s.SSHDStep(stages))
 		if r.Completed != nil {
 			done[last] = append(done[last], r.Completed.SSHDStep(done))
@@ -97,21 +92,17 @@ func (r Runner) RunStage(ctx context.Context, name string, s stagespec.Stages) e
 			errs = append(errs, r.run(ctx, name+part, steps, previous[name+part]))
 		}
 	}
-	return errors.Join(errs...)
+	return errors.Join(append(errs, r.configureSSHD(ctx))...)
 }
 
-// prepareStage deletes resources that are no longer in the configuration. Each is deleted in the first boot stage in
-// which its file system is mounted.
-func (r Runner) prepareStage(ctx context.Context, name string, stages map[string][]schema.Stage) error {
+// prepareStage removes the files that have left the configuration, each in the first boot stage in which its file system
+// is mounted.
+func (m *machine) prepareStage(name string) error {
 	switch name {
 	case "initramfs":
-		r.journal.removeTempFiles() // nothing else writes them this early
-		return errors.Join(r.journal.recordLogins(), r.journal.release(ctx, r.journal.isPresent))
+		return errors.Join(m.prepareLogins(), m.removeUndeclared(m.exists))
 	case "boot":
-		return r.journal.release(ctx, func(*record) bool { return true })
-	}
-	if kind, _ := stagespec.KindOf(name); kind.When != "" && !kind.AtBoot { // it may have changed since the boot
-		return recordKeys(r.files(), stages)
+		return m.removeUndeclared(func(listedFile) bool { return true })
 	}
 	return nil
 }
@@ -152,25 +143,17 @@ func (r Runner) shell() Shell {
 
 // actions returns yip's plugins or their replacements, in the order of yip's executor.NewExecutor.
 func (r Runner) actions(ctx context.Context, stage string) []executor.Plugin {
-	// recorded wraps an action so that it is skipped if its changes cannot be recorded, because they could never be
-	// undone.
-	recorded := func(action executor.Plugin, declarer func(stagespec.PlacedStep) []stagespec.Declaration) executor.Plugin {
-		return func(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
-			if r.journal != nil {
-				if err := r.journal.claim(declarer(stagespec.PlacedStep{Phase: stage, Stage: step})); err != nil {
-					return err
-				}
-			}
-			return action(l, step, files, c)
+	listFiles := func(_ logger.Interface, step schema.Stage, _ vfs.FS, _ plugins.Console) error {
+		if r.machine == nil {
+			return nil
 		}
+		return r.machine.addToList(stagespec.PlacedStep{Phase: stage, Stage: step}.Declarations()...)
 	}
 	return []executor.Plugin{
-		recorded(plugins.DNS, stagespec.PlacedStep.DeclaredDNS), recorded(downloadFiles, stagespec.PlacedStep.DeclaredDownloads), plugins.Git,
-		plugins.Entities, recorded(ensureDirs, stagespec.PlacedStep.DeclaredDirectories), recorded(r.writeStepFiles, stagespec.PlacedStep.DeclaredFiles),
-		recorded(plugins.Commands, stagespec.PlacedStep.DeclaredCommands), plugins.DeleteEntities, plugins.Hostname, plugins.Sysctl,
+		listFiles, plugins.DNS, downloadFiles, plugins.Git, plugins.Entities, ensureDirs, r.writeStepFiles,
+		plugins.Commands, plugins.DeleteEntities, plugins.Hostname, plugins.Sysctl,
 		ensureUsers, authorizeKeys, fetchKeysAction(ctx, r.HTTP), plugins.LoadModules,
-		recorded(plugins.Timesyncd, stagespec.PlacedStep.DeclaredTimesyncd), recorded(plugins.Systemctl, stagespec.PlacedStep.DeclaredSystemctl),
-		recorded(plugins.Environment, stagespec.PlacedStep.DeclaredEnvironment), plugins.SystemdFirstboot, plugins.DataSources,
+		plugins.Timesyncd, plugins.Systemctl, plugins.Environment, plugins.SystemdFirstboot, plugins.DataSources,
 		applyLayout, plugins.PackagePins, plugins.Packages, plugins.UnpackImage,
 	}
 }

@@ -12,6 +12,5 @@
 // Each step is one atomic rename, and the next start completes a sequence that a power cut interrupted. A file that a
 // user has edited in the meantime is never overwritten.
 //
-// Stages write to persistent directories under /etc. [Store.Prepare] backs these up, and [Store.Restore] restores them
-// during boot, before the stages that read them.
+// The rollback of a trial that has run stages ends with a reboot, which resets /etc.
 package trial

@@ -31,9 +31,6 @@ type Plan struct {
 	Warnings []string
 }
 
-// RunsStages reports whether applying the configuration runs stages on this machine.
-func (o Plan) RunsStages() bool { return o.Restart == config.RestartMachine || o.Reconciles }
-
 // Planner computes the effect of a new configuration on this machine, taking all its other sources into account.
 type Planner struct {
 	Node

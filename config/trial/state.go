@@ -59,9 +59,7 @@ type Trial struct {
 	// Previous is the text to roll back to.
 	Previous        []byte  `json:"previous"`
 	PreviousVersion Version `json:"previous_version"`
-	// BackedUpDirs lists the directories that have a backup.
-	BackedUpDirs []string `json:"backed_up_dirs,omitempty"`
-	Starts       int      `json:"starts,omitempty"`
+	Starts          int     `json:"starts,omitempty"`
 	// RollbackReason is set once the machine has decided to roll back.
 	RollbackReason condition.Condition `json:"rollback_reason,omitzero"`
 }

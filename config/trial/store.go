@@ -41,28 +41,23 @@ const maxStarts = 2
 // Store manages this machine's configuration file. Only one process modifies it at a time, because the boot stages
 // finish before the agent starts.
 type Store struct {
-	// PersistentDirs returns the directories under /etc that survive a reboot.
-	PersistentDirs func() ([]string, error)
-
 	dir, runDir string
 	uptime      func() (time.Duration, error)
 	startUptime time.Duration     // uptime when this process started
 	onStep      func(name string) // test hook, called after each durable step
 
-	backedUp []string              // set by Prepare
-	last     atomic.Pointer[State] // last state read or written
+	last atomic.Pointer[State] // last state read or written
 }
 
-// New returns a Store that keeps its state and backups in dir. run is a directory that is cleared on reboot, and uptime
+// New returns a Store that keeps its state in dir. run is a directory that is cleared on reboot, and uptime
 // returns the machine's uptime.
 func New(dir, run string, uptime func() (time.Duration, error)) *Store {
 	began, _ := uptime() // MarkReady reports the error
-	return &Store{dir: dir, runDir: run, uptime: uptime, startUptime: began, PersistentDirs: persistentDirs}
+	return &Store{dir: dir, runDir: run, uptime: uptime, startUptime: began}
 }
 
-// Prepare does the work that needs disk space, so that it fails before the machine is taken out of service. If stages
-// is true, it backs up the persistent directories.
-func (st *Store) Prepare(stages bool) (err error) {
+// Prepare checks for disk space, so that a full disk is found before the machine is taken out of service.
+func (st *Store) Prepare() error {
 	if err := os.MkdirAll(st.dir, 0o700); err != nil {
 		return fmt.Errorf("create configuration state directory: %w", err)
 	}
@@ -70,11 +65,7 @@ func (st *Store) Prepare(stages bool) (err error) {
 	if err := errors.Join(durable.WriteFile(probe, make([]byte, minFreeSpace), 0o600), os.Remove(probe)); err != nil {
 		return fmt.Errorf("check disk space for the configuration: %w", err)
 	}
-	if st.backedUp = nil; stages {
-		st.backedUp, err = st.backupDirs()
-		st.stepDone("folders")
-	}
-	return err
+	return nil
 }
 
 // minFreeSpace is an upper bound for the size of the configurations and the state, in bytes.
@@ -95,7 +86,7 @@ func (st *Store) Begin(file string, text, local []byte, version Version, opts Op
 		return errTrialInProgress
 	}
 	version.Digest = Digest(text)
-	t := &Trial{Options: opts, Version: version, Previous: before, PreviousVersion: s.Current(), BackedUpDirs: st.backedUp}
+	t := &Trial{Options: opts, Version: version, Previous: before, PreviousVersion: s.Current()}
 	t.PreviousVersion.Digest = Digest(before)
 	if err := st.writeMachineFile(filepath.Join(filepath.Dir(file), MachineFile), local); err != nil {
 		return err
@@ -152,11 +143,8 @@ type startRecord struct {
 // a power cut interrupted. Call it before the configuration is loaded.
 func (st *Store) RecordStart(by Starter) error {
 	s, err := st.Read()
-	switch {
-	case err != nil || st.RestartPending():
+	if err != nil || s.Trial == nil || st.RestartPending() {
 		return err
-	case s.Trial == nil:
-		return st.removeBackups() // the power may have failed before the trial began
 	}
 	t := s.Trial
 	text, err := os.ReadFile(s.File)
@@ -165,17 +153,17 @@ func (st *Store) RecordStart(by Starter) error {
 	}
 	switch now := Digest(text); {
 	case t.IsRollingBack():
-		return st.finishRollback(s, by)
+		return st.finishRollback(s)
 	case now == t.Version.Digest:
 	case now == t.PreviousVersion.Digest && t.Starts == 0: // the power failed before the file was replaced
 		s.Trial, s.Version = nil, t.PreviousVersion
-		return errors.Join(st.write(s, "dropped"), st.removeBackups())
+		return st.write(s, "dropped")
 	default: // the file was edited by hand, and the edit wins
 		// Its health says nothing about the revision, and another trial would undo the edit.
 		s.Rejected = &Rejection{Version: t.Version, Reason: condition.ConfigEdited.New()}
 		s.Version = Version{Digest: now, Revision: t.PreviousVersion.Revision, IsEdited: true}
 		s.Trial = nil
-		return errors.Join(st.write(s, "dropped"), st.removeBackups())
+		return st.write(s, "dropped")
 	}
 	isNew, err := st.isNewStart(by)
 	if err != nil || !isNew {
@@ -189,7 +177,7 @@ func (st *Store) RecordStart(by Starter) error {
 		if t.RunsStages() && by == StartedByAgent {
 			return errors.Join(st.revertFile(s), st.writeMarker(restartFile, nil))
 		}
-		return st.finishRollback(s, by)
+		return st.finishRollback(s)
 	}
 	t.Starts++
 	return st.write(s, "start")
@@ -236,7 +224,7 @@ func (st *Store) Commit() error {
 	}
 	s.Version = s.Trial.Version
 	s.Trial = nil
-	return errors.Join(st.write(s, "good"), st.removeBackups(), st.removeMarker(startFile))
+	return errors.Join(st.write(s, "good"), st.removeMarker(startFile))
 }
 
 // Rollback reverts to the previous configuration. It returns the failed trial, or nil if there is none. The caller must
@@ -254,21 +242,20 @@ func (st *Store) Rollback(reason condition.Condition) (*Trial, error) {
 		}
 	}
 	if !t.RunsStages() {
-		return t, st.finishRollback(s, StartedByAgent)
+		return t, st.finishRollback(s)
 	}
 	return t, errors.Join(st.revertFile(s), st.writeMarker(restartFile, nil))
 }
 
-// finishRollback reverts the file and restores the persistent directories. During boot, it leaves the directories to
-// the initramfs stage, which calls [Store.Restore] before anything reads them.
-func (st *Store) finishRollback(s State, by Starter) error {
+// finishRollback reverts the file and records the rejection.
+func (st *Store) finishRollback(s State) error {
 	if err := st.revertFile(s); err != nil {
 		return err
 	}
-	if s.Trial.RunsStages() && by == StartedByStages {
-		return nil
-	}
-	return st.Restore()
+	s.Rejected = &Rejection{Version: s.Trial.Version, Reason: s.Trial.RollbackReason}
+	s.Version = s.Trial.PreviousVersion
+	s.Trial = nil
+	return errors.Join(st.write(s, "refused"), st.removeMarker(startFile))
 }
 
 // revertFile restores the previous text, unless the file has been edited by hand.
@@ -285,22 +272,6 @@ func (st *Store) revertFile(s State) error {
 	}
 	st.stepDone("back")
 	return nil
-}
-
-// Restore completes a rollback: it restores the persistent directories that the trial's stages may have changed, and
-// records the rejection. It does so even if restoring a directory fails, and returns that error.
-func (st *Store) Restore() error {
-	s, err := st.Read()
-	if err != nil || s.Trial == nil || !s.Trial.IsRollingBack() {
-		return err
-	}
-	t := s.Trial
-	failed := st.restoreDirs(t.BackedUpDirs)
-	st.stepDone("restored")
-	s.Rejected = &Rejection{Version: t.Version, Reason: t.RollbackReason}
-	s.Version = t.PreviousVersion
-	s.Trial = nil
-	return errors.Join(failed, st.write(s, "refused"), st.removeBackups(), st.removeMarker(startFile))
 }
 
 // Reject records a configuration that was rejected without a trial. It does nothing during a trial.

@@ -34,7 +34,7 @@ func newFixture(t rapid.TB, dir string) *fixture {
 		require.NoError(t, os.MkdirAll(filepath.Join(dir, sub), 0o755))
 	}
 	f.edit("first")
-	f.persist("first")
+	f.runStage("first")
 	f.powerOn()
 	return f
 }
@@ -52,8 +52,8 @@ func (f *fixture) edit(text string) {
 	require.NoError(f.t, os.WriteFile(f.file(), []byte(text), 0o600))
 }
 
-// persist simulates a stage that writes to a persistent directory.
-func (f *fixture) persist(text string) {
+// runStage simulates a stage that writes a file.
+func (f *fixture) runStage(text string) {
 	require.NoError(f.t, os.WriteFile(filepath.Join(f.dir, "etc", "network"), []byte(text), 0o644))
 }
 
@@ -69,7 +69,6 @@ func (f *fixture) powerOn() {
 	require.NoError(f.t, os.RemoveAll(run))
 	f.up = time.Second
 	f.store = New(filepath.Join(f.dir, "oem", "muster"), run, func() (time.Duration, error) { return f.up, nil })
-	f.store.PersistentDirs = func() ([]string, error) { return []string{filepath.Join(f.dir, "etc")}, nil }
 	f.store.onStep = func(string) {
 		if f.steps--; f.steps == -1 {
 			panic(powerLoss{})
@@ -99,10 +98,7 @@ func (f *fixture) boot() (interrupted bool) {
 		if err := f.store.RecordStart(StartedByStages); err != nil {
 			return err
 		}
-		if err := f.store.Restore(); err != nil {
-			return err
-		}
-		f.persist(f.text())
+		f.runStage(f.text())
 		return f.store.RecordStart(StartedByAgent)
 	})
 }
@@ -115,7 +111,7 @@ func (f *fixture) state() State {
 
 func (f *fixture) begin(text string, machine bool) error {
 	next := Options{Reboot: machine, Reconciles: f.reconciles}
-	if err := f.store.Prepare(next.RunsStages()); err != nil {
+	if err := f.store.Prepare(); err != nil {
 		return err
 	}
 	return f.store.Begin(f.file(), []byte(text), []byte("own"), Version{Revision: text}, next)
@@ -139,7 +135,6 @@ func TestConfigTrial_RollsBackIfNeverCommitted(t *testing.T) {
 			require.Nil(t, s.Trial)
 			require.Equal(t, "bad", s.Rejected.Version.Revision)
 			require.Equal(t, condition.ConfigStartsExhausted.New("count", 2), s.Rejected.Reason)
-			require.NoDirExists(t, f.store.path(backupDir))
 		})
 	}
 }
@@ -218,14 +213,13 @@ func TestConfigTrial_RebootsToRollBackReconcileStage(t *testing.T) {
 	require.NoError(t, f.begin("bad", false))
 	require.False(t, f.store.RestartPending(), "no boot applied it")
 	require.NoError(t, f.store.RecordStart(StartedByAgent))
-	f.persist("bad")
+	f.runStage("bad")
 	_, err := f.store.Rollback(condition.ConfigLostAllPeers.New())
 	require.NoError(t, err)
 	require.True(t, f.store.RestartPending())
 	f.powerOn()
 	require.NoError(t, f.store.RecordStart(StartedByStages))
-	require.NoError(t, f.store.Restore())
-	require.Equal(t, []string{"first", "first"}, []string{f.text(), f.network()})
+	require.Equal(t, "first", f.text())
 	require.NotNil(t, f.state().Rejected)
 }
 
@@ -302,11 +296,10 @@ func TestConfigTrial_AlwaysSettlesOnGoodConfiguration(t *testing.T) {
 		s := f.state()
 		require.Nil(t, s.Trial)
 		require.True(t, slices.Contains(good, f.text()), "unexpected text %q", f.text())
-		require.Equal(t, f.text(), f.network(), "stages ran after the directories were restored")
+		require.Equal(t, f.text(), f.network(), "the stages ran with the final text")
 		if s.Rejected != nil && s.Rejected.Reason.Code != condition.ConfigEdited {
 			require.True(t, started[s.Rejected.Version.Revision], "%q never started", s.Rejected.Version.Revision)
 		}
-		require.NoDirExists(t, f.store.path(backupDir))
 	})
 }
 

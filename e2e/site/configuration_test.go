@@ -119,7 +119,7 @@ func TestConfigApply_ChangesUsersWithoutReboot(t *testing.T) {
 	requireKeys := func(want string) {
 		for _, node := range s.names() {
 			keys := s.run(node, "sh", "-e", "-c", "test -e /run/up; ! id shop-ops >/dev/null 2>&1 || "+
-				"{ echo user; cat ~shop-ops/.ssh/authorized_keys; }")
+				"{ echo user; cat /run/muster-keys/shop-ops; }")
 			require.Equal(t, want, strings.Join(strings.Fields(keys), " "), node)
 		}
 	}

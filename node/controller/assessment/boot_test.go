@@ -434,7 +434,7 @@ func TestAgentCheck_RollsBackAnOverdueConfiguration(t *testing.T) {
 		file := filepath.Join(dir, "90_custom.yaml")
 		require.NoError(t, os.WriteFile(file, []byte("old"), 0o600))
 		store := trial.New(filepath.Join(dir, "store"), dir, host.Uptime)
-		require.NoError(t, store.Prepare(false))
+		require.NoError(t, store.Prepare())
 		require.NoError(t, store.Begin(file, []byte("new"), nil, trial.Version{}, trial.Options{Deadline: time.Minute}))
 		check := AgentCheck{Host: host, RunDir: dir, Log: slog.New(slog.DiscardHandler)}
 		rebootsAfter := func(d time.Duration) int {

@@ -30,7 +30,7 @@ func TestConfiguration_FactsDoNotDependOnMasterSecrets(t *testing.T) {
 			func() error { return nil },
 			func() error {
 				text := []byte(withSecret(secret))
-				return errors.Join(b.Store.Prepare(false),
+				return errors.Join(b.Store.Prepare(),
 					b.Store.Begin(b.file, text, nil, trial.Version{Revision: "2"}, trial.Options{}), b.Store.Commit())
 			},
 			func() error { return os.WriteFile(b.file, []byte(withSecret(secret+"-edited")), 0o600) },

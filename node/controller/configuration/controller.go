@@ -40,13 +40,12 @@ type Controller struct {
 	// JoinedAt is when this agent joined the site, or returned to it.
 	JoinedAt time.Time
 
-	busy     sync.Mutex // serialises Reconcile, Prepare and Apply, and guards the fields up to mu
-	planKey  string     // identifies the input of plan, planErr and dropped
-	plan     trial.Plan
-	planErr  error
-	dropped  string // see [trial.Version.Dropped]
-	prepared string // the ID of the candidate for which the store holds backups
-	keysOf   string // identifies the last successful call of advanceKeys
+	busy    sync.Mutex // serialises Reconcile, Prepare and Apply, and guards the fields up to mu
+	planKey string     // identifies the input of plan, planErr and dropped
+	plan    trial.Plan
+	planErr error
+	dropped string // see [trial.Version.Dropped]
+	keysOf  string // identifies the last successful call of advanceKeys
 	// installed caches the version of the file on a machine that never applied a configuration, because computing its
 	// Name requires a YAML parse.
 	installed trial.Version
@@ -274,7 +273,7 @@ func (c *Controller) Request() restart.Request { return c.currentStatus().reques
 // Settled implements [restart.Handler].
 func (c *Controller) Settled() bool { return c.currentStatus().settled }
 
-// Prepare implements [restart.Handler]. It does what needs disk space, so that other nodes do not wait for a full disk.
+// Prepare implements [restart.Handler]. It checks for disk space, so that other nodes do not wait for a full disk.
 func (c *Controller) Prepare(ctx context.Context, s *site.Snapshot, _ rollout.Lease) (condition.Condition, error) {
 	c.busy.Lock()
 	defer c.busy.Unlock()
@@ -282,17 +281,7 @@ func (c *Controller) Prepare(ctx context.Context, s *site.Snapshot, _ rollout.Le
 	if want == nil { // the request is gone, so the lease will not be started
 		return condition.Condition{}, err
 	}
-	return condition.Condition{}, c.prepare(want)
-}
-
-// prepare makes the backups for a trial.
-func (c *Controller) prepare(want *candidate) error {
-	c.prepared = ""
-	if err := c.Store.Prepare(want.plan.RunsStages()); err != nil {
-		return err
-	}
-	c.prepared = want.text.ID()
-	return nil
+	return condition.Condition{}, c.Store.Prepare()
 }
 
 // Apply implements [restart.Handler]. It begins the trial, unless the configuration has been superseded.
@@ -307,12 +296,9 @@ func (c *Controller) Apply(ctx context.Context, s *site.Snapshot, lease rollout.
 	if !request.Unleased && request.Subject != lease.Subject {
 		return restart.ScopeNone, nil
 	}
-	if lease.Fence == 0 || c.prepared != want.text.ID() { // Prepare has not run in this process
-		if err := c.prepare(want); err != nil {
-			return restart.ScopeNone, err
-		}
+	if err := c.Store.Prepare(); err != nil {
+		return restart.ScopeNone, err
 	}
-	c.prepared = ""
 	if err := c.beginTrial(ctx, s, *want); err != nil {
 		return restart.ScopeNone, err
 	}
@@ -450,8 +436,8 @@ func (c *Controller) reject(want candidate, cause error) error {
 // applyLive applies a configuration that needs no restart.
 func (c *Controller) applyLive(ctx context.Context, want candidate) error {
 	plan := want.plan
-	c.prepared, c.unapplied = "", nil
-	err := c.Store.Prepare(false)
+	c.unapplied = nil
+	err := c.Store.Prepare()
 	if err == nil {
 		err = c.Store.Begin(plan.File, plan.Text, plan.Local, want.text, trial.Options{Deadline: agentDeadline})
 	}

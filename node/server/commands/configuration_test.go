@@ -134,7 +134,7 @@ func (s *configSite) complete(nodes ...*configNode) {
 		require.NoError(s.t, err)
 		to, err := n.ConfigReader.Plan(s.t.Context(), given, master)
 		require.NoError(s.t, err)
-		require.NoError(s.t, n.ConfigReader.Store.Prepare(false))
+		require.NoError(s.t, n.ConfigReader.Store.Prepare())
 		of := trial.Version{Revision: record.TargetRevision().ID()}
 		require.NoError(s.t, n.ConfigReader.Store.Begin(to.File, to.Text, to.Local, of, trial.Options{}))
 		require.NoError(s.t, n.ConfigReader.Store.Commit())
