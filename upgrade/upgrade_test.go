@@ -424,12 +424,7 @@ func TestDrift_ListsUnexpectedFiles(t *testing.T) {
 	}
 	found, err := m.Drift(t.Context())
 	require.NoError(t, err)
-	require.Equal(t, []Drift{
-		{"/etc/mine", "added"},
-		{"/etc/os-release", "removed"},
-		{"/oem/note.txt", "added"},
-		{"/usr/local/bin/tool", "added"},
-	}, found)
+	require.Equal(t, []string{"/oem/note.txt", "/usr/local/bin/tool"}, found)
 }
 
 func TestHistory_PreservesUnknownFields(t *testing.T) {

@@ -4,22 +4,22 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/upgrade"
 )
 
 func newDriftCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "drift", Args: cobra.NoArgs,
-		Short: "List files that differ from the OS image",
-		Long: `List the files in /etc that differ from the running image, and unexpected files in /oem
-and /usr/local. Files that the cloud-config writes to /etc are listed too; other changes
-to /etc are lost at reboot. The exit code is 0 even if there is drift.`,
+		Short: "List unexpected files that survive a reboot",
+		Long: `List the files in /oem and /usr/local that are neither Muster's state nor a cloud-config.
+Files that the cloud-config writes there are listed too. /etc is not checked, because every
+boot resets it. The exit code is 0 even if there is drift.`,
 		Example: `  muster os drift
-  muster os drift -o json | jq -r '.[].path'`,
+  muster os drift -o json`,
 	}
 	output := cmdutil.AddOutputFlag(c)
 	c.RunE = func(c *cobra.Command, _ []string) error {
@@ -31,13 +31,8 @@ to /etc are lost at reboot. The exit code is 0 even if there is drift.`,
 		if err != nil {
 			return cmdutil.OSError(cmdutil.WrapInterrupted(err, "nothing was changed"))
 		}
-		return cmdutil.Print(c, *output, append([]upgrade.Drift{}, found...), func(w io.Writer, found []upgrade.Drift) error {
-			text := ""
-			for _, d := range found {
-				text += fmt.Sprintf("%-8s %s\n", d.Change, d.Path)
-			}
-			_, err := io.WriteString(w, cmp.Or(text,
-				"no drift in /etc, /oem or /usr/local\n"))
+		return cmdutil.Print(c, *output, append([]string{}, found...), func(w io.Writer, found []string) error {
+			_, err := fmt.Fprintln(w, cmp.Or(strings.Join(found, "\n"), "no drift in /oem or /usr/local"))
 			return err
 		})
 	}

@@ -612,6 +612,6 @@ func TestDriftCommand_ListsChangesOrNone(t *testing.T) {
 	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 	require.Contains(t, r.Stdout, "no drift")
 	require.JSONEq(t, `[]`, clitest.Run(t, "", "os", "drift", "-o", "json").Stdout)
-	require.NoError(t, os.WriteFile(filepath.Join(fx.Root, "etc/mine"), nil, 0o600))
-	require.Equal(t, "added    /etc/mine\n", clitest.Run(t, "", "os", "drift").Stdout)
+	require.NoError(t, os.WriteFile(filepath.Join(fx.OEM, "mine"), nil, 0o600))
+	require.Equal(t, "/oem/mine\n", clitest.Run(t, "", "os", "drift").Stdout)
 }

@@ -201,21 +201,26 @@ if [ "$1" = -y ]; then grep -q '^whole' "$last"; exit; fi
 [ ! -e "$last" ] || exit 1
 echo "whole $$" > "$last"; echo public > "$last.pub"
 `), 0o755))
-	testcache.DependOn(t, "files/usr/lib/muster/ssh-host-key")
-	key := filepath.Join(t.TempDir(), "key")
-	run := func() string {
-		cmd := exec.Command("files/usr/lib/muster/ssh-host-key", key)
+	testcache.DependOn(t, "adopted/usr/lib/muster/ssh-host-keys")
+	const name = "ssh_host_ed25519_key"
+	key := filepath.Join(t.TempDir(), "ssh", name)
+	run := func(etc string) string {
+		cmd := exec.Command("adopted/usr/lib/muster/ssh-host-keys", filepath.Dir(key), etc, "ed25519")
 		cmd.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"))
 		out, err := cmd.CombinedOutput()
 		require.NoError(t, err, "%s", out)
 		require.FileExists(t, key+".pub")
-		return readFile(t, key)
+		return readFile(t, filepath.Join(etc, name))
 	}
-	first := run()
-	require.Equal(t, first, run())
+	first := run(t.TempDir())
+	require.Equal(t, first, run(t.TempDir()))
 	require.NoError(t, os.WriteFile(key, nil, 0o600))
 	require.NoError(t, os.WriteFile(key+".new", []byte("ha"), 0o600))
-	require.Contains(t, run(), "whole")
+	require.Contains(t, run(t.TempDir()), "whole")
+
+	etc := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(etc, name), []byte("whole, from a takeover"), 0o600))
+	require.Equal(t, "whole, from a takeover", run(etc))
 }
 
 // Each build recreates the rootfs from the packages, so that leftovers from one build cannot make the next one match.

@@ -2,6 +2,7 @@ package boot
 
 import (
 	"encoding/json"
+	"errors"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -140,6 +141,41 @@ func TestBoot_AssemblesRoot(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, "/usr/lib/systemd/systemd", name)
 	})
+}
+
+func TestBoot_PersistsOnlyState(t *testing.T) {
+	const persistent, ephemeral, readOnly = "persistent", "ephemeral", "read-only"
+	for layout, want := range map[string]map[string]string{
+		"": {
+			"/etc/ssh": ephemeral, "/etc/rancher": ephemeral, "/etc/rancher/node": persistent, "/opt": readOnly,
+			"/opt/cni": persistent, "/opt/containerd": persistent, "/opt/local-path-provisioner": persistent,
+		},
+		"CUSTOM_BIND_MOUNTS=/opt/app,/etc/ssh": {"/opt": readOnly, "/opt/app": persistent, "/etc/ssh": persistent},
+		"CUSTOM_BIND_MOUNTS=/opt":              {"/opt": persistent, "/opt/cni": persistent},
+		"CUSTOM_EPHEMERAL_MOUNTS=/opt":         {"/opt": ephemeral, "/opt/cni": persistent},
+		"CUSTOM_EPHEMERAL_MOUNTS=/opt/app":     {"/opt": readOnly, "/opt/app": ephemeral},
+	} {
+		inNamespace(t, func() {
+			i := newInitramfs(t)
+			require.NoError(t, i.boot(SlotActive, []byte(layout)))
+			require.Empty(t, i.report().Problems)
+			found := map[string]string{}
+			for dir := range want {
+				file := i.path(sysroot + dir + "/x")
+				switch err := os.WriteFile(file, nil, 0o644); {
+				case errors.Is(err, unix.EROFS):
+					found[dir] = readOnly
+				case isSameFile(file, i.path(sysroot+pathState+"/"+bindName(dir)+"/x")):
+					found[dir] = persistent
+				case err == nil:
+					found[dir] = ephemeral
+				}
+			}
+			require.Equal(t, want, found, layout)
+			require.NoError(t, os.Remove(i.path("/sysroot/etc/ssh/sshd_config")))
+			require.Equal(t, "of the image", i.read(imageMount+"/etc/ssh/sshd_config"))
+		})
+	}
 }
 
 func TestBoot_ContinuesAfterFailedMount(t *testing.T) {

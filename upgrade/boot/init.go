@@ -23,7 +23,7 @@ const (
 	// partitionTimeout is how long to wait for Muster's other partitions. They either appear together with the slot's
 	// disk, or are on a disk that has failed.
 	partitionTimeout = 5 * time.Second
-	// seedTimeout limits copying the image's persistent paths, which may be gigabytes in /opt on a slow SD card.
+	// seedTimeout limits copying the image's persistent paths, which may be gigabytes on a slow SD card.
 	seedTimeout = 10 * time.Minute
 	// fatalDelay gives a user time to read or photograph a fatal error.
 	fatalDelay = 10 * time.Second

@@ -14,14 +14,18 @@ var LayoutFiles = []string{"cos-layout.env", "extra-layout.env", "custom-layout.
 // ephemeralPaths is Kairos's RW_PATHS.
 var ephemeralPaths = []string{"/etc", "/srv", "/var"}
 
-// persistentPaths is Kairos's PERSISTENT_STATE_PATHS, with two changes. Only Kubernetes's part of /usr/libexec
-// persists, because copies of the image's binaries would outlive the image. The identity files of third-party agents
-// are added (package contract), or every boot would create a new identity, and so is chrony's drift file.
+// persistentPaths hold a machine's state. Unlike Kairos's PERSISTENT_STATE_PATHS, they include no directory in which an
+// image has settings or programs, because the persistent copy would hide those of the next image.
 var persistentPaths = []string{
-	"/etc/cni", "/etc/init.d", "/etc/iscsi", "/etc/k0s", "/etc/kubernetes", "/etc/modprobe.d", "/etc/netbird", "/etc/pwx",
-	"/etc/rancher", "/etc/runlevels", "/etc/salt/pki", "/etc/ssh", "/etc/ssl/certs", "/etc/sysconfig", "/etc/systemd",
-	"/etc/zfs",
-	"/home", "/opt", "/root", "/usr/libexec/kubernetes",
+	// Identities of third-party agents. ssh-host-keys.service keeps the SSH host keys in /usr/local, and the names for
+	// iSCSI and NVMe are derived from the machine ID.
+	"/etc/netbird", "/etc/salt/pki",
+	// Add-ons install CNI, runtime and volume plugins here. A CNI's files must exist before its installer runs again,
+	// for containerd to release the addresses of the last boot's pods.
+	"/etc/cni", "/opt/cni", "/opt/containerd", "/usr/libexec/kubernetes",
+	// The volumes of upstream's local-path provisioner. K3s's copy uses /var/lib/rancher.
+	"/opt/local-path-provisioner",
+	"/home", "/root",
 	"/var/cores", "/var/lib/ca-certificates", "/var/lib/calico", "/var/lib/chrony", "/var/lib/cni",
 	"/var/lib/confexts", "/var/lib/containerd", "/var/lib/dbus", "/var/lib/etcd", "/var/lib/extensions", "/var/lib/k0s",
 	"/var/lib/kairos",
@@ -31,7 +35,7 @@ var persistentPaths = []string{
 }
 
 // requiredPaths persist regardless of the layout. Without them, a node loses its identity on reboot.
-var requiredPaths = []string{"/etc/rancher", "/etc/ssh", "/var/lib/kubelet", "/var/lib/rancher"}
+var requiredPaths = []string{"/etc/rancher/node", "/var/lib/kubelet", "/var/lib/rancher"}
 
 // requiredEphemeral paths are writable regardless of the layout, because systemd needs them.
 var requiredEphemeral = []string{"/etc", "/var"}
@@ -54,6 +58,7 @@ const (
 	labelOEM        = "COS_OEM"
 	labelPersistent = "COS_PERSISTENT"
 	pathPersistent  = "/usr/local"
+	pathOpt         = "/opt"
 	pathState       = "/usr/local/.state"
 )
 
@@ -127,6 +132,11 @@ func (l *Layout) addProblem(format string, args ...any) {
 
 func (l *Layout) isVolume(p string) bool {
 	return slices.ContainsFunc(l.Volumes, func(v Volume) bool { return v.Path == p })
+}
+
+// isWritable reports whether the layout has a mount on p itself.
+func (l *Layout) isWritable(p string) bool {
+	return slices.Contains(l.Ephemeral, p) || slices.Contains(l.Persistent, p) || l.isVolume(p)
 }
 
 // setOverlay accepts Kairos's syntax (tmpfs:25%) or a bare size.

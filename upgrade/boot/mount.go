@@ -88,15 +88,19 @@ func bind(source, target string) error {
 	return nil
 }
 
-// makeReadOnly mounts a directory read-only on itself.
+// makeReadOnly makes a directory read-only, except for the mounts below it.
 func makeReadOnly(target string) error {
 	if err := ensureMountpoint(target); errors.Is(err, errNotInImage) {
 		return nil // nobody else can create it either
 	}
+	const readOnly = unix.MS_REMOUNT | unix.MS_BIND | unix.MS_RDONLY
+	if unix.Mount("", target, "", readOnly, "") == nil {
+		return nil // it is already a mount point
+	}
 	if err := unix.Mount(target, target, "", unix.MS_BIND|unix.MS_REC, ""); err != nil {
 		return fmt.Errorf("bind %s: %w", target, err)
 	}
-	if err := unix.Mount("", target, "", unix.MS_REMOUNT|unix.MS_BIND|unix.MS_RDONLY, ""); err != nil {
+	if err := unix.Mount("", target, "", readOnly, ""); err != nil {
 		return fmt.Errorf("remount %s: %w", target, err)
 	}
 	return nil

@@ -97,6 +97,8 @@ const (
 	stateMount  = "/run/initramfs/cos-state"
 	overlayBase = "/run/overlay"
 	tmpfsMode   = "mode=0755,"
+	// imageMount shows the image without the mounts on it. Package config/steps restores files from there.
+	imageMount = "/run/initramfs/image"
 	// noPersistentMarker exists if the machine runs without its persistent data. The agent would otherwise create a new
 	// identity. The file holds the reason.
 	noPersistentMarker = "/run/muster/no-persistent"
@@ -166,6 +168,12 @@ func Plan(in Input) ([]Step, error) {
 			Optional: true,
 		})
 	}
+	steps = append(steps, Step{Op: OpBind, Source: sysroot, Target: imageMount, Optional: true})
+	if !l.isWritable(pathOpt) { // only so that the mount points in it can be created
+		overlay := overlayStep(pathOpt)
+		overlay.Quiet = true
+		steps = append(steps, overlay)
+	}
 	for _, p := range l.Ephemeral {
 		if !slices.Contains(l.Persistent, p) {
 			steps = append(steps, overlayStep(p))
@@ -176,6 +184,9 @@ func Plan(in Input) ([]Step, error) {
 		steps = append(steps, Step{Op: OpCopy, Source: liveLocalDir, Target: sysroot + pathPersistent, Optional: true})
 	}
 	steps = append(steps, bindSteps(sysroot, l)...)
+	if !l.isWritable(pathOpt) {
+		steps = append(steps, readOnlyStep(sysroot+pathOpt))
+	}
 	return append(steps,
 		Step{
 			Op: OpMount, Source: "tmpfs", Target: sysroot + "/tmp", Type: "tmpfs",
@@ -287,7 +298,7 @@ func flattenPath(p string) string { return strings.ReplaceAll(strings.Trim(p, "/
 // noData puts the machine into rescue mode.
 var noData = Step{Op: OpNoData, Target: noPersistentMarker}
 
-// readOnlyStep is the fallback of a mount that would have made target persistent. An application had better fail than
+// readOnlyStep protects a path that should be persistent, or looks as if it were. An application had better fail than
 // lose its data at the next reboot.
 func readOnlyStep(target string) Step { return Step{Op: OpReadOnly, Target: target, Optional: true} }
 

@@ -99,7 +99,7 @@ func TestBootPlan_NeverMountsOverReservedPaths(t *testing.T) {
 		var mounted []string
 		for _, s := range steps[stage+1:] {
 			if s.Op != OpBind && s.Op != OpOverlay && s.Op != OpMount || s.Target == overlayBase ||
-				s.Target == sysroot+"/tmp" {
+				s.Target == sysroot+"/tmp" || s.Target == imageMount {
 				continue
 			}
 			require.True(t, strings.HasPrefix(s.Target, sysroot+"/"), s.String())

@@ -53,7 +53,7 @@ func seed(root, state string, paths []string) error {
 }
 
 // needsSeed reports whether the persistent copy of source is missing, or is empty while source is not. The latter
-// happens when an upgrade adds a package, such as open-iscsi, whose directory was persistent before it had any files.
+// happens when an upgrade adds a package, such as chrony, whose directory was persistent before it had any files.
 func needsSeed(source, persistent string) bool {
 	if _, err := os.Lstat(persistent); err != nil {
 		return true
