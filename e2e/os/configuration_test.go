@@ -91,5 +91,5 @@ func requireConfigRollback(t *testing.T, master, worker *machine, text, reason s
 		worker.Boots()-boots, out)
 	require.Equal(t, others, master.Boots(), "the other machine stays")
 	_, err := worker.try("test ! -e /etc/systemd/network/05-lan.network")
-	require.NoError(t, err, "what a stage wrote to a folder that persists is gone, too")
+	require.NoError(t, err, "what a stage wrote is gone, too")
 }

@@ -169,7 +169,7 @@ func TestEncryption_SurvivesUpgradeAndReset(t *testing.T) {
 	m.waitBooted(grub.SlotRecovery, bootTimeout)
 	require.Empty(t, m.bootReport().Problems)
 	m.sh("grep network_token /oem/90_custom.yaml")
-	m.waitOutput(bootTimeout, "cat ~owner/.ssh/authorized_keys", "ssh-ed25519") // the boot stage may still run
+	m.waitOutput(bootTimeout, "id owner && cat /run/muster-keys/owner", "ssh-ed25519") // the boot stage may still run
 
 	before := m.sh("cryptsetup luksUUID /dev/vda6")
 	m.rebootWith("muster os reset --yes")
@@ -409,7 +409,7 @@ func requireLocked(t *testing.T, disk, key, secret string) {
 	other.reboot()
 	other.waitBooted(grub.SlotRecovery, 2*bootTimeout) // it boots without its configuration
 	require.Contains(t, strings.Join(other.bootReport().Problems, "\n"), "/oem is locked")
-	other.waitOutput(bootTimeout, "cat ~owner/.ssh/authorized_keys", "ssh-ed25519")
+	other.waitOutput(bootTimeout, "id owner && cat /run/muster-keys/owner", "ssh-ed25519")
 	require.Equal(t, secret, other.sh("printf "+key+" | cryptsetup open --key-file - /dev/disk/by-partlabel/persistent box && "+
 		"mount -o ro /dev/mapper/box /mnt && head -n 1 /mnt/secret && umount /mnt && cryptsetup close box"), "by Debian's tools alone")
 	output, err := other.try("echo ABCD | muster os recover-disk")

@@ -27,12 +27,12 @@ func requireLayoutAndVersion(t *testing.T, m *machine, version string) {
 	require.Equal(t, "COS_PERSISTENT", m.sh("findmnt -no LABEL /var/lib/owner"), "the configuration's own")
 	require.Equal(t, "COS_OEM", m.sh("findmnt -no LABEL /oem"))
 	require.Equal(t, "active", m.sh("ls /run/cos | sed -n 's/_mode$//p'"))
-	require.NotContains(t, m.sh("systemctl show -P Conflicts usr-local.mount etc-ssh.mount"), "umount.target",
+	require.NotContains(t, m.sh("systemctl show -P Conflicts usr-local.mount etc-rancher-node.mount"), "umount.target",
 		"systemd-shutdown unmounts them")
 	require.Empty(t, m.bootReport().Problems)
 	require.Equal(t, "done", m.sh("cat /etc/stage-initramfs"), "the configuration's stages run")
 	require.Equal(t, "owner ssh-ed25519 AAAA owner",
-		m.sh("id -un owner | tr '\\n' ' '; grep -h . ~owner/.ssh/authorized_keys"),
+		m.sh("id -un owner | tr '\\n' ' '; grep -h . /run/muster-keys/owner"),
 		"and what cloud-init has in short")
 	require.Equal(t, "yes no", m.sh("for u in owner root; do /usr/sbin/sshd -T -C user=$u,host=h,addr=192.0.2.1 | sed -n 's/^passwordauthentication //p'; done | xargs"),
 		"SSH takes the password of who has one")

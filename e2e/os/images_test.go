@@ -59,7 +59,8 @@ type blobKey struct {
 
 // pushedImage is an image in the registry.
 type pushedImage struct {
-	repository string // with the tag
+	content    v1.Image // set by [system.push]
+	repository string   // with the tag
 	version    string
 	id         string // digest in hex, as in muster's own files
 }
@@ -96,7 +97,7 @@ func serveRegistry(t testing.TB, n *vm.Network) {
 	})
 }
 
-// push pushes v1 with an extra layer that sets the version and applies variants from deploy/os.
+// push pushes v1 with an extra layer that sets the version and applies variants from testdata or deploy/os.
 func (s system) push(t testing.TB, version string, variants ...string) pushedImage {
 	t.Helper()
 	testRegistry.Lock()
@@ -125,6 +126,7 @@ func (s system) push(t testing.TB, version string, variants ...string) pushedIma
 	img, err = mutate.ConfigFile(img, config)
 	require.NoError(t, err)
 	p := pushImage(t, img, tag, version)
+	p.content = img
 	testRegistry.pushed[tag] = p
 	return p
 }
@@ -197,7 +199,11 @@ func variantLayer(t testing.TB, root, version string, variants []string) []byte 
 	require.NoError(t, os.WriteFile(release,
 		[]byte(strings.Replace(string(text), "IMAGE_VERSION=v1\n", "IMAGE_VERSION="+version+"\n", 1)), 0o644))
 	for _, v := range variants {
-		out, err := exec.Command(repoRoot+"/deploy/os/variants/"+v, pathTo("root")).CombinedOutput()
+		script := "testdata/" + v
+		if _, err := os.Stat(script); err != nil {
+			script = repoRoot + "/deploy/os/variants/" + v
+		}
+		out, err := exec.Command(script, pathTo("root")).CombinedOutput()
 		require.NoError(t, err, "variant %s: %s", v, out)
 	}
 	require.NoError(t, unix.Unmount(pathTo("root"), 0))
