@@ -4,9 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path"
 	"slices"
 	"strings"
+
+	"github.com/muster-edge/muster/upgrade"
 )
 
 // ErrInstalled means that a disk of this machine already holds a complete installation. Choose returns that disk along
@@ -182,25 +183,9 @@ func (d disk) problem(minSize int64) string {
 	return ""
 }
 
-// matches reports whether any of the disk's names matches pattern.
-func (d disk) matches(pattern string) bool {
-	return slices.ContainsFunc(append([]string{d.Path}, d.Aliases...), func(name string) bool {
-		matched, _ := path.Match(pattern, name) // a malformed pattern matches nothing
-		return matched || name == pattern
-	})
-}
+func (d disk) matches(pattern string) bool { return upgrade.DiskMatches(pattern, d.Path, d.Aliases) }
 
-// stableName returns a name that does not change when other disks are attached, or the device path if there is none.
-func (d disk) stableName() string {
-	for _, kind := range []string{"/dev/disk/by-id/", "/dev/disk/by-path/"} {
-		for _, name := range d.Aliases {
-			if strings.HasPrefix(name, kind) {
-				return name
-			}
-		}
-	}
-	return d.Path
-}
+func (d disk) stableName() string { return upgrade.StableDiskName(d.Path, d.Aliases) }
 
 func (d disk) String() string {
 	if d.Model == "" {

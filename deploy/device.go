@@ -54,7 +54,7 @@ func listDisks() (found []disk, err error) {
 		return nil, fmt.Errorf("list disks: %w", err)
 	}
 	for _, d := range all {
-		if !isWritableDisk(d.Name()) {
+		if !upgrade.IsWritableDisk("/sys/block/" + d.Name()) {
 			continue
 		}
 		device, err := inspect("/dev/" + d.Name())
@@ -67,20 +67,6 @@ func listDisks() (found []disk, err error) {
 		found = append(found, disk{device, err})
 	}
 	return found, nil
-}
-
-// isWritableDisk reports whether the block device in /sys/block is a physical disk that can be written.
-func isWritableDisk(name string) bool {
-	if strings.HasPrefix(name, "sr") || strings.HasPrefix(name, "fd") { // optical and floppy drives
-		return false
-	}
-	sys := filepath.Join("/sys/block", name)
-	if _, err := os.Stat(filepath.Join(sys, "device")); err != nil { // RAM disks, loop and stacked devices
-		return false
-	}
-	return upgrade.SysfsAttribute(sys, "size") != "0" && // an empty SD card reader
-		upgrade.SysfsAttribute(sys, "ro") != "1" && // the boot areas of an eMMC
-		upgrade.SysfsAttribute(sys, "hidden") != "1" // one of several paths to an NVMe disk
 }
 
 // inspect examines a disk without modifying it. It returns ErrNotADisk or ErrInUse if the disk cannot be used.
@@ -106,7 +92,7 @@ func inspect(path string) (Device, error) {
 	d.Model = cmp.Or(upgrade.SysfsAttribute(sys, "device/model"), upgrade.SysfsAttribute(sys, "device/name"))
 	d.ID = diskID(sys)
 	d.Removable = upgrade.IsRemovable(sys)
-	d.Aliases = udevLinks(resolved)
+	d.Aliases = upgrade.UdevLinks(resolved)
 	f, err := os.Open(resolved)
 	if err != nil {
 		return d, fmt.Errorf("open disk: %w", err)
@@ -141,17 +127,6 @@ func sectorSizeOf(f *os.File) int64 {
 		return sectorSize
 	}
 	return int64(sector)
-}
-
-// udevLinks returns the udev symlinks of a device.
-func udevLinks(path string) (names []string) {
-	links, _ := filepath.Glob("/dev/disk/by-*/*") // the pattern is a constant
-	for _, link := range links {
-		if to, err := filepath.EvalSymlinks(link); err == nil && to == path {
-			names = append(names, link)
-		}
-	}
-	return names
 }
 
 // probeContents describes the contents of a disk from its partition table, and reports whether they are a complete
