@@ -43,6 +43,7 @@ var layers = []layer{
 		onNode: stoppedK3s,
 		echoes: []Code{DatastoreCorrupt, ClusterCAMismatch},
 	},
+	{faults: []Code{DataDiskMissing, DataDiskFailed, DataDiskAmbiguous, DataDiskNotEmpty}, onNode: stoppedK3s},
 	{faults: []Code{EtcdPairBroken, OnlyMasterLost, DatastoreCorrupt}},
 	{faults: stoppedK3s, inSite: []Code{EtcdQuorumLost}, echoes: []Code{ReadinessPending}},
 	{

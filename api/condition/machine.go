@@ -53,6 +53,53 @@ var (
 	})
 )
 
+var (
+	chooseDataDisk = InShell.Run("muster os data-disk DISK")
+	useDataDisk    = InShell.Run("muster os data-disk {disk}")
+	useNoDataDisk  = InShell.Run("muster os data-disk none")
+)
+
+// Conditions of the data disk. K3s does not start during those that are errors.
+var (
+	DataDiskMissing = define(Definition{
+		Code: "DataDiskMissing", Type: TypeHardwareFault, Severity: Error, NodeLocal: true,
+		Message: "The data disk of {path} is missing or cannot be identified. K3s does not start without it.",
+		Remedy: Advise("Reconnect the disk. Otherwise name it or its replacement with %s, or do without its data with %s.",
+			chooseDataDisk, useNoDataDisk),
+	})
+	DataDiskFailed = define(Definition{
+		Code: "DataDiskFailed", Type: TypeHardwareFault, Severity: Error, NodeLocal: true,
+		Message: "The data disk cannot be used, and K3s does not start without it: {error}.",
+		Remedy:  Advise("Correct that (docs/guides/data-disk.md), or choose a disk with %s.", chooseDataDisk),
+	})
+	DataDiskAmbiguous = define(Definition{
+		Code: "DataDiskAmbiguous", Type: TypeConfigInvalid, Severity: Error, NodeLocal: true,
+		Message: "Several disks could be the data disk: {disks}.",
+		Remedy:  Advise("Narrow data_disk.device, or choose one with %s. If one is a clone, disconnect it.", chooseDataDisk),
+	})
+	DataDiskNotEmpty = define(Definition{
+		Code: "DataDiskNotEmpty", Type: TypeConfigInvalid, Severity: Error, NodeLocal: true,
+		Message: "The disk that data_disk selects, {disk}, is not empty.",
+		Remedy: Advise("Mount it with %s, or leave it alone with %s. To destroy its data, run %s.",
+			useDataDisk, useNoDataDisk, InShell.Run("muster os data-disk {disk} --erase")),
+	})
+	DataDiskUnused = define(Definition{
+		Code: "DataDiskUnused", Type: TypeConfigDrift, Severity: Warning,
+		Message: "{path} is still on the system disk, because it was already in use when the node found {disk}.",
+		Remedy:  Advise("Move its files with %s, or leave them with %s.", useDataDisk, useNoDataDisk),
+	})
+	DataDiskNotConfigured = define(Definition{
+		Code: "DataDiskNotConfigured", Type: TypeConfigDrift, Severity: Warning,
+		Message: "The data disk is still mounted on {path}, which data_disk.path no longer names.",
+		Remedy:  Advise("Confirm the new path with %s, or stop using the disk with %s.", chooseDataDisk, useNoDataDisk),
+	})
+	DataDiskAwaitsReboot = define(Definition{
+		Code: "DataDiskAwaitsReboot", Type: TypeConfigDrift, Severity: Warning,
+		Message: "A change of the data disk takes effect at the next boot.",
+		Remedy:  Advise("Run %s.", OnNode.Run("muster node reboot")),
+	})
+)
+
 // Conditions of disk encryption.
 var (
 	DiskNotEncrypted = define(Definition{

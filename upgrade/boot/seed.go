@@ -58,7 +58,8 @@ func needsSeed(source, persistent string) bool {
 	if _, err := os.Lstat(persistent); err != nil {
 		return true
 	}
-	return peekDir(source) == nil && errors.Is(peekDir(persistent), io.EOF)
+	isImmutable := errors.Is(unix.Faccessat2(unix.AT_FDCWD, persistent, unix.W_OK, 0), unix.EPERM) // a data disk has its files
+	return !isImmutable && peekDir(source) == nil && errors.Is(peekDir(persistent), io.EOF)
 }
 
 // peekDir reads one entry of dir, which may be huge. It returns io.EOF if dir is empty.

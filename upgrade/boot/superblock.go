@@ -130,6 +130,14 @@ func ProbeContent(device string) Content {
 	return Unknown
 }
 
+// ExtUUID returns the UUID of the ext4 file system on a device, or "" if it has none or is unreadable.
+func ExtUUID(device string) string {
+	if s := readDevice(device); s.blockSize != 0 {
+		return s.uuid
+	}
+	return ""
+}
+
 // SupportsFscrypt reports whether the ext4 file system on a device supports encrypted directories.
 func SupportsFscrypt(device string) bool { return readDevice(device).fscrypt }
 

@@ -1,0 +1,74 @@
+package datadisk
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/host"
+	"github.com/muster-edge/muster/upgrade/boot"
+)
+
+// deviceOf returns the number of the device that holds dir, or 0 if dir cannot be examined.
+func deviceOf(dir string) uint64 {
+	var stat unix.Stat_t
+	_ = unix.Stat(dir, &stat)
+	return stat.Dev
+}
+
+// uuidAt returns the UUID of the file system that holds dir, or "" if its disk is gone.
+func uuidAt(dir string) string {
+	sys, err := os.Readlink(host.BlockDevice(deviceOf(dir)))
+	if err != nil {
+		return ""
+	}
+	return boot.ExtUUID("/dev/" + filepath.Base(sys))
+}
+
+// unmount also removes dir, which unmounts it in the mount namespaces that were created meanwhile.
+func unmount(dir string) error { return cmp.Or(unix.Unmount(dir, 0), os.Remove(dir)) }
+
+// hasFiles reports whether dir has any entry, or is unreadable. Even an empty directory may be a volume.
+func hasFiles(dir string) bool {
+	entries, err := os.ReadDir(dir)
+	return len(entries) > 0 || (err != nil && !errors.Is(err, os.ErrNotExist))
+}
+
+func removeFiles(dir string) error {
+	entries, err := os.ReadDir(dir)
+	for _, entry := range entries {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(dir, entry.Name())))
+	}
+	return err
+}
+
+func isImmutable(dir string) bool {
+	var stat unix.Statx_t
+	return unix.Statx(unix.AT_FDCWD, dir, 0, 0, &stat) == nil && stat.Attributes&unix.STATX_ATTR_IMMUTABLE != 0
+}
+
+// setImmutable is chattr(1) with +i or -i. Not even root can create a file in an immutable directory. Unlike a read-only
+// mount, that holds from the first moment of every boot, and without the agent.
+func setImmutable(dir string, immutable bool) error {
+	if isImmutable(dir) == immutable {
+		return nil
+	}
+	f, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	defer f.Close()            // read-only
+	const immutableFlag = 0x10 // FS_IMMUTABLE_FL
+	flags, err := unix.IoctlGetUint32(int(f.Fd()), unix.FS_IOC_GETFLAGS)
+	if err == nil {
+		err = unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, int(flags^immutableFlag))
+	}
+	if err != nil {
+		return fmt.Errorf("change the immutable attribute of %s: %w", dir, err)
+	}
+	return f.Sync()
+}
