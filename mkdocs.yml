@@ -64,6 +64,7 @@ nav:
           - guides/applications.md
           - guides/helm-and-flux.md
           - guides/storage.md
+          - guides/data-disk.md
       - Operate:
           - guides/remote-access.md
           - guides/access.md

@@ -27,6 +27,7 @@ type Config struct {
 	Upgrade   Upgrade
 	Notify    Notify
 	Install   Install
+	DataDisk  DataDisk
 
 	Applications Applications
 

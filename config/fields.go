@@ -77,6 +77,7 @@ var blocks = []Block{
 	{"applications", "The charts of the site's bundle."},
 	{"notify", "Notifications. Use the same values on all nodes; each event is sent once. See " +
 		"[Monitoring](../guides/monitoring.md)."},
+	{"data_disk", "A second disk for the data of workloads. See [Add a data disk](../guides/data-disk.md)."},
 	{"install", "Unattended [installation](../guides/install.md). `partitions` and `grub_options` also apply to " +
 		"`muster deploy disk` and `muster os install`. After installation, only `encrypted_partitions` has an effect."},
 }
@@ -575,6 +576,18 @@ var musterFields = []Field{
 		impact: restartsAgent, target: func(c *Config) any { return &c.Notify.Heartbeat },
 	},
 
+	{
+		Key: "data_disk.path", KairosNote: "Muster only.",
+		Description: "Where the disk is mounted: `/var/lib/rancher/k3s/storage`, `/var/lib/longhorn`, or a path in " +
+			"`install.bind_mounts`. A machine without such a disk keeps the path on its system disk.",
+		check: checkDataPath, impact: dataDiskImpact, target: func(c *Config) any { return &c.DataDisk.Path },
+	},
+	{
+		Key: "data_disk.device", Default: "auto", Unit: "`auto` or a path in `/dev/disk`", KairosNote: "Muster only.",
+		Description: "The disk to format, once, if it is empty. `auto` selects the only local disk that is not in use. " +
+			"A path may contain wildcards.",
+		check: checkDataDevice, impact: dataDiskImpact, target: func(c *Config) any { return &c.DataDisk.Device },
+	},
 	{
 		Key: "install.auto", Default: "true",
 		Description: "Install without confirmation. If false, the installer waits for `muster os install --device DISK`.",

@@ -22,7 +22,7 @@ type foreignKeys struct {
 const (
 	hintInstall    = "the installer always installs its own image (see docs/guides/install.md)"
 	hintCmdline    = "use install.grub_options.extra_cmdline, or --cmdline with `muster deploy disk` or `muster os install`"
-	hintVolumes    = "create a labelled file system and mount it with VOLUMES (see docs/guides/install.md)"
+	hintVolumes    = "use data_disk to format and mount a second disk (see docs/guides/data-disk.md)"
 	hintReset      = "use the flags of `muster os reset`"
 	hintEncryption = "use install.encrypted_partitions, which needs no key server (see docs/guides/encryption.md)"
 	hintNoUKI      = "Muster boots with GRUB and does not support UKI or measured boot"

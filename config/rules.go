@@ -36,9 +36,10 @@ func defaults() *Config {
 			HealthDeadline: 10 * time.Minute, Tries: 2, drainTimeout: 2 * time.Minute, RingWait: rollout.DefaultRingWait,
 			Strategy: rollout.Strategy{Soak: time.Minute}, maxUnavailable: "1", limitRate: "0", onFailure: "halt",
 		},
-		Notify:  Notify{Events: defaultEvents},
-		Install: Install{Auto: true, Device: "auto", Reboot: true},
-		origins: make(map[string]Origin),
+		Notify:   Notify{Events: defaultEvents},
+		Install:  Install{Auto: true, Device: "auto", Reboot: true},
+		DataDisk: DataDisk{Device: "auto"},
+		origins:  make(map[string]Origin),
 	}
 }
 
@@ -55,6 +56,7 @@ func (d *decoder) applyRules() {
 	r.checkMeshRange()
 	r.applyUpgrade()
 	r.checkInstall()
+	r.checkDataDisk()
 	r.checkLogins()
 	stagespec.WarnUnauthenticated(r.Report, "config_url", d.config.root.Get("config_url"))
 	p := d.config.P2P

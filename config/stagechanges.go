@@ -56,7 +56,7 @@ func (c *Config) OSImageKeys() (keys []string) {
 			keys = append(keys, key)
 		}
 	}
-	for _, block := range []string{"", "install", "stages"} {
+	for _, block := range []string{"", "data_disk", "install", "stages"} {
 		values := c.root
 		if block != "" {
 			values = c.root.Get(block)
@@ -72,7 +72,7 @@ func (c *Config) OSImageKeys() (keys []string) {
 	return keys
 }
 
-// needsOSImage reports whether a key takes effect in a stage that the agent does not run.
+// needsOSImage reports whether a key takes effect in a stage that the agent does not run, or on the machine's disks.
 func needsOSImage(key string) bool {
 	block, name, nested := strings.Cut(key, ".")
 	switch {
@@ -82,7 +82,7 @@ func needsOSImage(key string) bool {
 		kind, _ := stagespec.KindOf(name)
 		return kind.When != "" && !kind.ByAgent
 	}
-	return restartFor(block, name) == RestartMachine
+	return block == "data_disk" || restartFor(block, name) == RestartMachine
 }
 
 // adaptToHostOS returns the effect of a change on a package installation. Muster never reboots such a machine to apply

@@ -19,6 +19,9 @@ func (m *siteMember) K3sBlockedReason(s *site.Snapshot) condition.Condition {
 	if wait := m.startupGate.BlockedReason(s); !wait.IsZero() || m.agent.distro.State().Running {
 		return wait
 	}
+	if wait := m.agent.dataMounter.K3sBlockedReason(); !wait.IsZero() {
+		return wait
+	}
 	if epoch := s.State.Epoch; epoch != nil && epoch.Init == s.Self && s.State.CAHash() == "" {
 		return checks.TimeSyncWaitReason(time.Since(m.startedAt))
 	}

@@ -48,6 +48,7 @@ func (s *siteState) observation(ctx context.Context) assessment.Observation {
 		input.StartError = attempt.Err
 	}
 	o := a.bootAssessor.BuildObservation(ctx, input)
+	o.DataDisk = a.dataMounter.K3sBlockedReason()
 	o.DiskBlockage = a.disk.Blockage()
 	o.HasDiskPressure = o.HasDiskPressure && a.disk.HasLackedSpace() // otherwise the kubelet's thresholds are wrong
 	o.Failures = m.health.Failures(snapshot)

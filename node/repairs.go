@@ -18,10 +18,11 @@ import (
 	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/upgrade/datadisk"
 )
 
 // sparedFiles are the files in the state directory that neither the ledger nor a peer can replace.
-var sparedFiles = []string{identity.File, network.IDFile, standaloneTokenFile, kubernetes.DataMarkerFile}
+var sparedFiles = []string{identity.File, network.IDFile, standaloneTokenFile, kubernetes.DataMarkerFile, datadisk.RecordFile}
 
 // RestoreState replaces the damaged files of a state directory with their spares. Call it before [New].
 func RestoreState(dir string) (err error) {

@@ -29,6 +29,7 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/boot"
+	"github.com/muster-edge/muster/upgrade/datadisk"
 	"github.com/muster-edge/muster/upgrade/diskcrypt"
 )
 
@@ -75,7 +76,11 @@ SIGTERM stops the agent and leaves K3s running.`,
 				return errors.Join(err, node.RestoreHostResolver())
 			}
 			opts.Warnings = warnings
-			opts.Slots = upgrade.Local()
+			local := upgrade.Local()
+			opts.Slots = local
+			if manager := datadisk.New(local, cmp.Or(opts.StateDir, node.DefaultStateDir)); manager != nil {
+				opts.DataDisk = manager
+			}
 			if cfg.P2P.NetworkToken == "" && cfg.Incomplete() {
 				return errors.New(
 					"config_url could not be fetched, and the local configuration has no p2p.network_token")

@@ -16,7 +16,7 @@ func AddCommands(root *cobra.Command) {
 	cmdutil.AddToGroup(root, "deploy", local(newJoinCommand()), local(newPairCommand()))
 	cmdutil.AddToGroup(root, "os",
 		newOSStatusCommand(), local(newUpgradeCommand()), local(newRollbackCommand()), local(newResetCommand()),
-		newDriftCommand(), newRecoverDiskCommand(),
+		newDriftCommand(), newRecoverDiskCommand(), newDataDiskCommand(),
 	)
 	cmdutil.AddToGroup(root, "relay", newMeshRelayCommand())
 	cmdutil.AddToGroup(root, "site", local(newSiteOpenCommand()), local(newSiteCloseCommand()))

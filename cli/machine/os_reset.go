@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -14,9 +16,11 @@ import (
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/deploy/hostos"
 	"github.com/muster-edge/muster/k3s/admin"
+	"github.com/muster-edge/muster/node"
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/datadisk"
 )
 
 // leaveTimeout is how long the site has to release a node that is being reset.
@@ -35,7 +39,7 @@ func newResetCommand() *cobra.Command {
 		Long: `Erase this machine's data (COS_PERSISTENT: workloads, Kubernetes state and the node's
 identity) and rejoin the site as a new node. The configuration in /oem is kept. The
 machine reboots into the recovery system to erase the data, and resumes after a power
-failure.
+failure. A data disk is never erased.
 
 The node first leaves its site. If the site refuses or does not respond within two
 minutes, the reset continues; remove the old node with ` + "`muster node remove`" + `.
@@ -85,6 +89,10 @@ told, and --yes gives up all volumes.`,
 			if m.IsEncrypted() {
 				lost += " The disk is encrypted, and the recovery key cannot restore the data."
 			}
+			if mayHaveDataDisk(m, boot) {
+				lost += "\nA data disk is not erased. The new node starts K3s once you have kept or erased that disk's " +
+					"files with `muster os data-disk`."
+			}
 			volumes := ownVolumes(c, m.Root)
 			if proceed, err := confirmReset(c, confirm, lost, volumes, loseVolumes); !proceed {
 				return err
@@ -129,13 +137,16 @@ func finishReset(c *cobra.Command, m *upgrade.Machine) error {
 }
 
 func requestErase(c *cobra.Command, confirm *cmdutil.Confirmation, noReboot bool) error {
-	m, _, err := bootedMachine()
+	m, boot, err := bootedMachine()
 	if err != nil {
 		return fmt.Errorf("only a machine with Muster's OS can erase itself: %w", err)
 	}
 	volumes := cmp.Or(strings.Join(ownVolumes(c, m.Root), ", "), "none")
 	fmt.Fprintf(c.ErrOrStderr(), "All data, keys and configuration of this machine will be lost. Local volumes: %s.\n",
 		volumes)
+	if mayHaveDataDisk(m, boot) {
+		fmt.Fprintln(c.ErrOrStderr(), "Warning: a data disk is not erased. Remove it, or erase it yourself (docs/guides/data-disk.md).")
+	}
 	if confirm.DryRun() { // without saying so, because `muster fleet remove` shows this above its real prompt
 		return nil
 	}
@@ -146,6 +157,12 @@ func requestErase(c *cobra.Command, confirm *cmdutil.Confirmation, noReboot bool
 		return cmdutil.OSError(err)
 	}
 	return restartMachine(c.Context())
+}
+
+// mayHaveDataDisk is always true in the recovery system, which does not mount the node's state.
+func mayHaveDataDisk(m *upgrade.Machine, boot upgrade.Boot) bool {
+	_, err := os.Stat(filepath.Join(m.Root, node.DefaultStateDir, datadisk.RecordFile))
+	return err == nil || boot.Slot == upgrade.Recovery
 }
 
 // ownVolumes names this machine's local volumes. It needs neither the agent nor K3s, but finds fewer without them.

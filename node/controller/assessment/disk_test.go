@@ -62,3 +62,15 @@ func TestTrials_AreNotFailedByTheDisk(t *testing.T) {
 	a.assess(configPolicy(time.Minute), time.Hour, full)
 	require.Equal(t, api.VerdictUndecided, a.assess(configPolicy(time.Minute), time.Hour+time.Second, down).verdict)
 }
+
+func TestAssessor_BlamesImageOnlyForKnownDataDisk(t *testing.T) {
+	verdict := func(p policy, problem condition.Condition) api.Verdict {
+		var a assessor
+		a.assess(p, 0, Observation{DataDisk: problem})
+		return a.assess(p, time.Hour, Observation{DataDisk: problem}).verdict
+	}
+	foreign := condition.DataDiskNotEmpty.New("disk", "/dev/sdb")
+	require.Equal(t, api.VerdictBad, verdict(imagePolicy(time.Minute), condition.DataDiskMissing.New("path", "/var/data")))
+	require.Equal(t, api.VerdictUndecided, verdict(imagePolicy(time.Minute), foreign))
+	require.Equal(t, api.VerdictBad, verdict(configPolicy(time.Minute), foreign))
+}

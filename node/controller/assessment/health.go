@@ -28,6 +28,8 @@ type Observation struct {
 	Isolated bool
 	// DNSFailure is set if names resolved on this machine before, and still do on others.
 	DNSFailure condition.Condition
+	// DataDisk is set while the node waits for its data disk.
+	DataDisk condition.Condition
 	// BlockedReason is what K3s waits for before it can start.
 	BlockedReason condition.Condition
 	// NoBackupSpace is set if K3s is waiting for disk space for a datastore backup, which the previous image does not
@@ -108,6 +110,10 @@ func (o Observation) nodeHealth() (Health, condition.Condition) {
 		return Inconclusive, condition.TypeNetworkDegraded.Pending("No other node is reachable with this image.")
 	case !o.DNSFailure.IsZero():
 		return Unhealthy, o.DNSFailure
+	case o.DataDisk.Code == condition.DataDiskMissing, o.DataDisk.Code == condition.DataDiskFailed:
+		return Unhealthy, o.DataDisk // the image may lack a driver, or have an e2fsck that is too old
+	case !o.DataDisk.IsZero():
+		return Inconclusive, o.DataDisk
 	case !o.needsK3s():
 		return Healthy, condition.TypeHealthCheckPending.Pending("The agent is running and can read its state.")
 	case !o.Connected:
