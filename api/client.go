@@ -192,6 +192,9 @@ var Version = "dev"
 // DefaultRunDir is the directory of the agent's socket.
 const DefaultRunDir = "/run/muster"
 
+// DefaultStateDir is the directory of the agent's identity and state.
+const DefaultStateDir = "/usr/local/.muster"
+
 // SocketName is the status API's socket in the run directory.
 const SocketName = "muster.sock"
 

@@ -1,102 +1,198 @@
 package cli
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
+	"net"
 	"os"
+	"strconv"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/login"
 	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/p2p/address"
+	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/roles"
 )
 
 func newLoginCommand() *cobra.Command {
-	var name string
-	var replace bool
 	c := cmdutil.AllowFlags(&cobra.Command{
 		Use: "login [FILE]", Args: cobra.MaximumNArgs(1),
-		Short: "Set up remote access to a site",
-		Long: `Set up remote access to a site from this machine, typically a laptop.
+		Short: "Connect this computer and kubectl to a site",
+		Long: `Find the site whose cloud-config is FILE (- for standard input), and wait until it
+has formed. Once you confirm its machines, they are pinned: only they get secrets
+from this computer. Then add a context to your kubeconfig, and make it current.
 
-Without FILE, print this machine's public key, and how an admin enrols it in a
-fleet or in one site. For one site, ` + "`muster user add`" + ` prints a site file without
-secrets. Pass it as FILE (- for standard input). Other commands then accept
---site.
+Repeat the command to pin machines that have joined since. With --site, that needs
+no FILE. If masters contradict each other, add --node to believe a pinned one.
 
-With --site and --node, pin the nodes and the generation that this pinned master
-reports, whatever other machines say. They then get the site's secrets.`,
-		Example: `  muster login
-  muster login berlin.json
-  muster --site berlin nodes
-  muster --site berlin --node kiosk-2 login    # kiosk-2 has replaced the lost master`,
-		ValidArgsFunction: cobra.FixedCompletions([]string{"json"}, cobra.ShellCompDirectiveFilterFileExt),
+Without FILE or --site, print this computer's key, and how an admin enrols it.
+FILE can also be the output of ` + "`muster user add`" + `, which has no secrets.`,
+		Example: `  muster login site.yaml
+  muster login site.yaml --address 192.168.1.55    # from another subnet
+  muster login site.yaml --replace                 # after a reinstallation or a recovery
+  muster --site home login`,
+		ValidArgsFunction: cobra.FixedCompletions([]string{"yaml", "yml", "json"}, cobra.ShellCompDirectiveFilterFileExt),
 	}, cmdutil.SiteFlag, cmdutil.NodeFlag)
-	c.Flags().StringVar(&name, "name", "", "local `NAME` for the site (default: the name in FILE)")
-	c.Flags().BoolVar(&replace, "replace", false, "replace the file of another site that has the same name")
-	c.RunE = func(c *cobra.Command, args []string) error {
-		clientConfig, err := remote.DefaultConfig()
-		if err != nil {
+	l := &login.Login{Command: c, Confirm: cmdutil.AddConfirmFlags(c)}
+	name := c.Flags().String("name", "", "local `NAME` for the site (default: the name in FILE)")
+	c.Flags().BoolVar(&l.Replace, "replace", false, "accept a reinstalled or recovered site, or another with the same name")
+	c.Flags().StringSliceVar(&l.Addresses, "address", nil, "`HOST[:PORT]` of any of the machines, instead of mDNS")
+	c.Flags().DurationVar(&l.Timeout, "timeout", 30*time.Minute, "how long to wait for each step")
+	c.RunE = func(c *cobra.Command, args []string) (err error) {
+		if l.Config, err = remote.DefaultConfig(); err != nil {
 			return err
 		}
-		if site, node := cmdutil.Target(c); node != "" || c.Flags().Changed("site") {
-			if node == "" || len(args) > 0 || name != "" {
-				return cmdutil.UsageError(errors.New("login with --site requires --node, and accepts neither FILE nor --name"))
-			}
-			if err := clientConfig.RefreshSite(c.Context(), site, node); err != nil {
+		site, node := cmdutil.Target(c)
+		hasTarget := node != "" || c.Flags().Changed(cmdutil.SiteFlag)
+		switch {
+		case hasTarget && (len(args) > 0 || *name != ""):
+			return cmdutil.UsageError(errors.New("login with --site accepts neither FILE nor --name"))
+		case len(args) > 0:
+			return loginWithFile(l, args[0], *name)
+		case node != "" && l.Confirm.DryRun():
+			return errNoLoginPreview
+		case node != "":
+			if err := l.Config.RefreshSite(c.Context(), site, node); err != nil {
 				return err
 			}
 			return confirmLogin(c, site)
+		case c.Flags().NFlag() == 0:
+			return printUserKey(c, l.Config)
+		case site == "":
+			return cmdutil.UsageError(errors.New("give the site's FILE, or --site"))
 		}
-		key, err := clientConfig.Key()
-		if err != nil {
-			return err
-		}
-		if len(args) == 0 {
-			return cmdutil.Printf(c, `The key of this machine is %s.
-
-For a fleet, ask an admin to add this to p2p.users, and to apply the change:
-
-  - {name: %s, role: viewer, key: %[1]s}
-
-Then set $%[3]s to your copy of the fleet's directory, and run muster fleet.
-
-For a single site, ask an admin to run this, with --site or as root on a master:
-
-  muster user add %[1]s --name %[2]s --role viewer > site.json
-
-Then copy site.json to this machine, and choose a name for the site:
-
-  muster login site.json --name berlin
-`, key.ID(), localUserName(), remote.SitesEnv)
-		}
-		site, err := readSite(c, args[0])
-		if err != nil {
+		if l.Site, err = l.Config.Site(site); err != nil {
 			return cmdutil.UsageError(err)
 		}
-		if site.Name = cmp.Or(name, site.Name); !roles.IsLabel(site.Name) {
-			return cmdutil.UsageError(fmt.Errorf("invalid site name %.64q; use --name with lower-case letters, digits and inner hyphens", site.Name))
-		}
-		err = clientConfig.ImportSite(site, replace)
-		if errors.Is(err, remote.ErrNameTaken) {
-			return cmdutil.UsageError(fmt.Errorf("%w; choose another with --name, or add --replace if you have "+
-				"rebuilt the site", err))
-		}
-		if err != nil {
-			return err
-		}
-		sendSites(c, clientConfig, site.Name)
-		return confirmLogin(c, site.Name)
+		return runLogin(l)
 	}
 	return c
 }
 
+var errNoLoginPreview = cmdutil.UsageError(errors.New("--dry-run applies neither to --node nor to the output of `muster user add`"))
+
+func printUserKey(c *cobra.Command, clientConfig remote.Config) error {
+	key, err := clientConfig.Key()
+	if err != nil {
+		return err
+	}
+	return cmdutil.Printf(c, `The key of this machine is %s.
+
+If you created the site's file here, run:
+
+  muster login site.yaml
+
+Otherwise an admin, or root on a master, enrols the key as admin, operator or viewer:
+
+  muster user add %[1]s --name %[2]s --role admin > site.json
+
+Then copy site.json to this machine, and run muster login site.json.
+The same user as an entry of p2p.users, with the least access:
+
+  - {name: %[2]s, role: viewer, key: %[1]s}
+`, key.ID(), localUserName())
+}
+
+// loginWithFile takes a cloud-config or a site file. name may be "".
+func loginWithFile(l *login.Login, file, name string) error {
+	text, err := cmdutil.ReadInput(l.Command, file, api.MaxSiteFileSize)
+	if err != nil {
+		return cmdutil.UsageError(err)
+	}
+	site, err := api.ParseSite(text)
+	isConfig := err != nil && (bytes.Contains(text, []byte("#cloud-config")) || bytes.Contains(text, []byte("network_token")))
+	if isConfig {
+		site, err = siteOfConfig(file, text)
+	}
+	if err != nil {
+		return cmdutil.UsageError(err)
+	}
+	site.Name = cmp.Or(name, site.Name)
+	if err := checkSiteName(site.Name); err != nil {
+		return err
+	}
+	switch {
+	case isConfig:
+		l.Site, err = l.Config.WithPins(site, l.Replace)
+	case l.Confirm.DryRun():
+		return errNoLoginPreview
+	default:
+		err = l.Config.ImportSite(site, l.Replace)
+	}
+	switch {
+	case errors.Is(err, remote.ErrNameTaken):
+		return cmdutil.UsageError(fmt.Errorf("%w; choose another with --name, or add --replace if you have "+
+			"rebuilt the site", err))
+	case err != nil:
+		return err
+	case isConfig:
+		return runLogin(l)
+	}
+	sendSites(l.Command, l.Config, site.Name)
+	return confirmLogin(l.Command, site.Name)
+}
+
+// siteOfConfig returns what finds the site of a cloud-config. None of it is secret.
+func siteOfConfig(file string, text []byte) (api.Site, error) {
+	cfg, _, err := config.Parse(file, text, nil)
+	if err != nil {
+		return api.Site{}, err
+	}
+	t, err := token.Parse(cfg.P2P.NetworkToken.Reveal())
+	if err != nil {
+		return api.Site{}, fmt.Errorf("%s: %w", file, err)
+	}
+	return api.Site{
+		Version: api.SiteVersion, Name: roles.ToLabel(cmp.Or(t.Name(), cfg.P2P.NetworkID)), Key: string(t.SiteKey()),
+		MDNSLabel: t.Network(cfg.P2P.NetworkID).MDNSLabel(), Relays: cfg.P2P.Relays,
+	}, nil
+}
+
+func runLogin(l *login.Login) error {
+	if l.Config.IsFleet() {
+		return cmdutil.RefusedError(fmt.Errorf("%s is a fleet's directory. Use `muster fleet accept` for its sites, or "+
+			"set $%s to another directory", l.Config.SitesDir(), remote.SitesEnv))
+	}
+	for i, host := range l.Addresses {
+		if _, _, err := net.SplitHostPort(host); err != nil {
+			l.Addresses[i] = net.JoinHostPort(host, strconv.Itoa(address.DefaultPort))
+		}
+		if _, err := address.ParseBootstrap(l.Addresses[i]); err != nil {
+			return cmdutil.UsageError(fmt.Errorf("--address %.64q %w", host, err))
+		}
+	}
+	if isPinned, err := l.Pin(); !isPinned {
+		return cmdutil.WrapInterrupted(err, "nothing was changed")
+	}
+	sendSites(l.Command, l.Config, l.Site.Name)
+	if err := l.Connect(); err != nil {
+		return cmdutil.WrapInterrupted(err, "you are logged in, and `muster why` shows what the site is waiting for")
+	}
+	return confirmLogin(l.Command, l.Site.Name)
+}
+
+func checkSiteName(name string) error {
+	if !roles.IsLabel(name) {
+		return cmdutil.UsageError(fmt.Errorf("invalid site name %.64q; use --name with lower-case letters, digits and inner hyphens", name))
+	}
+	return nil
+}
+
 // localUserName suggests a name for this machine's key.
 func localUserName() string {
-	return cmp.Or(roles.ToLabel(os.Getenv("USER")), roles.ToLabel(os.Getenv("USERNAME")), "admin")
+	name := roles.ToLabel(cmp.Or(os.Getenv("USER"), os.Getenv("USERNAME")))
+	if name == "" || name == api.Root.Name {
+		return "admin"
+	}
+	return name
 }
 
 // confirmLogin prints the name and role under which a site knows this machine.
@@ -105,14 +201,5 @@ func confirmLogin(c *cobra.Command, site string) error {
 	if err != nil {
 		return fmt.Errorf("saved the site file, but cannot connect to the site yet: %w", err)
 	}
-	return cmdutil.Printf(c, "Logged in to site %s as %s (role: %s). Try `muster --site %[1]s nodes`.\n",
-		site, me.Name, me.Role)
-}
-
-func readSite(c *cobra.Command, name string) (api.Site, error) {
-	text, err := cmdutil.ReadInput(c, name, api.MaxSiteFileSize)
-	if err != nil {
-		return api.Site{}, err
-	}
-	return api.ParseSite(text)
+	return cmdutil.Printf(c, "Logged in to site %s as %s (role: %s).\n", site, me.Name, me.Role)
 }

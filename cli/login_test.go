@@ -114,6 +114,51 @@ func TestChanges_DoNotReadStatusFromWorker(t *testing.T) {
 	}
 
 	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "--node", "kiosk-2", "login").Stderr, "cannot reach the agent on kiosk-2")
-	require.Equal(t, api.ExitUsage, clitest.Run(t, "", "--site", "berlin", "login").Code)
+	require.Equal(t, api.ExitTimeout, clitest.Run(t, "", "--site", "berlin", "login", "--timeout", "1ms").Code)
 	require.Equal(t, api.ExitUsage, clitest.Run(t, site, "--site", "berlin", "--node", "kiosk-2", "login", "-").Code)
+}
+
+func TestLogin_SavesNothingWithoutMachines(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	cfg, err := remote.DefaultConfig()
+	require.NoError(t, err)
+	file := clitest.Run(t, "", "config", "init").Stdout
+	login := func(text, address string) int {
+		return clitest.Run(t, text, "login", "-", "--yes", "--timeout", "1ms", "--address", address).Code
+	}
+	require.Equal(t, api.ExitUsage, login("#cloud-config\nk3s.enabled: true\n", "127.0.0.1"))
+	require.Equal(t, api.ExitUsage, login(file, "127.0.0.1:0"))
+	require.Equal(t, api.ExitTimeout, login(file, "127.0.0.1:1"))
+	require.NoError(t, cfg.WriteFile(remote.InventoryFile, []byte("name\n"), 0o600))
+	require.Equal(t, api.ExitRefused, login(file, "127.0.0.1:1"))
+	require.Empty(t, cfg.Sites())
+}
+
+func TestTarget_DefaultsToOnlySite(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	cfg, err := remote.DefaultConfig()
+	require.NoError(t, err)
+	target := func(line string) string {
+		c, flags, err := NewRootCommand().Find(strings.Fields(line))
+		require.NoError(t, err)
+		require.NoError(t, c.ParseFlags(flags))
+		site, _ := cmdutil.Target(c)
+		return site
+	}
+	require.NoError(t, cfg.SaveSite(api.Site{Version: api.SiteVersion, Name: "home", Key: "aa"}))
+	require.Empty(t, target("status"), "on a node")
+
+	old := cmdutil.IsNode
+	cmdutil.IsNode = func() bool { return false }
+	t.Cleanup(func() { cmdutil.IsNode = old })
+	require.Equal(t, "home", target("status"))
+	for _, line := range []string{"os status", "os reset", "status --run-dir /run/other", "ui --sites all", "version"} {
+		require.Empty(t, target(line), line)
+	}
+
+	require.NoError(t, cfg.SaveSite(api.Site{Version: api.SiteVersion, Name: "work", Key: "bb"}))
+	require.Empty(t, target("status"), "with two sites")
+	require.NoError(t, cfg.Forget("work"))
+	require.NoError(t, cfg.WriteFile(remote.InventoryFile, []byte("name\n"), 0o600))
+	require.Empty(t, target("status"), "in a fleet")
 }

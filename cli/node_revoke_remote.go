@@ -143,7 +143,7 @@ func (r remoteRevocation) addAdvice(rest api.Site) {
 	if !slices.ContainsFunc(rest.Members, func(m api.SiteMember) bool { return m.Master }) {
 		r.confirm.RequireWord(rest.Name)
 		r.Rebuild = fmt.Sprintf("No pinned master is left, so the cluster must be rebuilt. %s If the site does have "+
-			"another master, run `muster fleet accept %s` instead, and repeat this command.", r.howToRebuild(), rest.Name)
+			"another master, run `%s` instead, and repeat this command.", r.howToRebuild(), r.config.ReplaceCommand(rest.Name))
 	}
 	for _, name := range r.dir.LocalWitnesses(rest) {
 		r.Notes = append(r.Notes, fmt.Sprintf("The local witness %s is not told. Run `muster relay sync %[1]s` on its LAN.", name))
@@ -195,7 +195,7 @@ func (r remoteRevocation) explainSiteError(err error) error {
 		return err
 	}
 	return fmt.Errorf("%w\nIf it has just lost a master, allow a minute for the failover. Only if its quorum is permanently "+
-		"lost, run `muster --site %s --node NAME site recover` and `muster fleet accept %[2]s`", err, r.site.Name)
+		"lost, run `muster --site %s --node NAME site recover` and `%s`", err, r.site.Name, r.config.ReplaceCommand(r.site.Name))
 }
 
 var errRelaysBehind = errors.New("not every relay has confirmed the revocation")

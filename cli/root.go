@@ -26,15 +26,16 @@ func NewRootCommand() *cobra.Command {
 the same cloud-config: they discover each other, assign roles and addresses, set
 up an encrypted mesh and start K3s.
 
-On a node, a command acts on that node and its site. From a laptop, add --site NAME;
-that also covers the commands marked "(on a master)". Many sites make a fleet.
+On a node, a command acts on that node and its site. On a laptop, it acts on the site
+that you have logged in to, also if it is marked "(on a master)". If there are
+several, add --site NAME.
 
 Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 timeout,
 4 refused by policy.`,
 		Example: `  muster config init --out site.yaml            # configure a new site
   muster lab up --nodes 3 --config site.yaml    # try it on this machine
-  muster why                                    # on a node: show what is wrong
-  muster --site berlin nodes                    # from a laptop, after muster login`,
+  muster login site.yaml                        # connect to the machines that have it
+  muster why                                    # show what is wrong`,
 		PersistentPreRunE: cmdutil.CheckTargetFlags,
 		Version:           api.Version,
 		SilenceErrors:     true,

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/cli/support"
@@ -41,6 +42,11 @@ node names, addresses and IDs, so review it before you publish it.`,
 			}
 			pool := clientConfig.ClientPool(site)
 			defer pool.Close()
+			if !clientConfig.IsFleet() { // members that are not pinned are reachable too
+				if live, err := api.Call(c.Context(), pool.Client("").Masters, api.GetSite, nil); err == nil {
+					known = live
+				}
+			}
 			var machines []support.Machine
 			for _, m := range known.Members {
 				machines = append(machines, support.Machine{Name: m.Hostname, Client: pool.Client(m.ID)})

@@ -21,6 +21,9 @@ import (
 // set this variable in an external test file.
 var NewRoot func() *cobra.Command
 
+// A test's command must never default to the developer's own site.
+func init() { cmdutil.IsNode = func() bool { return true } }
+
 // Result is the exit code and the output of a command.
 type Result struct {
 	Code           int

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"slices"
 	"strings"
@@ -54,8 +55,8 @@ func allowsFlag(c *cobra.Command, flag string) bool {
 // help lists only those that it supports. The others are hidden, and [CheckTargetFlags] rejects them.
 func AddTargetFlags(c *cobra.Command) {
 	f := c.Flags()
-	f.String(SiteFlag, "", "`NAME` of a remote site, as set up by muster login (default $"+SiteEnv+")")
-	f.String(NodeFlag, "", "hostname or ID of the `NODE` to connect to; requires --site")
+	f.String(SiteFlag, "", "`NAME` of a remote site, as set up by muster login (default $"+SiteEnv+", or the only one)")
+	f.String(NodeFlag, "", "hostname or ID of the `NODE` to connect to")
 	f.String(RunDirFlag, api.DefaultRunDir, "`DIR` that contains the local agent's socket")
 	for _, name := range TargetFlags {
 		f.Lookup(name).Hidden = !allowsFlag(c, name)
@@ -100,9 +101,34 @@ func CheckTargetFlags(c *cobra.Command, _ []string) error {
 	return nil
 }
 
-// Target returns the site and the node that --site, MUSTER_SITE and --node select.
+// Target returns the site and the node that --site, MUSTER_SITE and --node select, or else the default site. site is ""
+// for the local agent.
 func Target(c *cobra.Command) (site, node string) {
-	return cmp.Or(flagValue(c, SiteFlag), os.Getenv(SiteEnv)), flagValue(c, NodeFlag)
+	if site = cmp.Or(flagValue(c, SiteFlag), os.Getenv(SiteEnv)); site == "" {
+		site = defaultSite(c)
+	}
+	return site, flagValue(c, NodeFlag)
+}
+
+// IsNode reports whether an agent has run on this machine. It need not be running: a command for a broken node must not
+// go to another site.
+var IsNode = func() bool {
+	_, err := os.Stat(api.DefaultStateDir)
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// defaultSite returns the only known site outside a fleet, unless the command may be meant for this machine.
+func defaultSite(c *cobra.Command) string {
+	isOSCommand := c.HasParent() && c.Parent().Name() == "os"
+	isLocal := isOSCommand || c.Flags().Changed(RunDirFlag) || IsNode()
+	if isLocal || !allowsFlag(c, SiteFlag) || HasSites(c) {
+		return ""
+	}
+	clientConfig, err := remote.DefaultConfig()
+	if sites := clientConfig.Sites(); err == nil && len(sites) == 1 && !clientConfig.IsFleet() {
+		return sites[0]
+	}
+	return ""
 }
 
 // CommandPrefix returns how a command for the same site begins: "muster" or "muster --site NAME".

@@ -13,7 +13,7 @@ import (
 // The hand-edited files of a fleet directory. Each cloud-config has one of the suffixes.
 const (
 	// InventoryFile has the name and the labels of each site.
-	InventoryFile = "sites.csv"
+	InventoryFile = remote.InventoryFile
 	baseName      = "base"
 	baseFile      = baseName + plainSuffix
 	labelsDir     = "labels" // KEY=VALUE

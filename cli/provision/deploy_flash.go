@@ -30,7 +30,7 @@ so one image can serve many sites.
 To confirm overwriting a device, you type its name. A device that is in use is refused
 (exit code 4). The data is read back and verified, and the device becomes bootable only
 at the end. Writing a file does not require root.`,
-		Example: `  muster deploy flash disk.raw.xz --to /dev/sdX --config site.yaml
+		Example: `  muster deploy flash muster-os-amd64.raw.zst --config site.yaml --to /dev/sdX
   muster fleet cloud-config shop-1 | sudo muster deploy flash disk.raw.xz --to /dev/sdX --config -
   muster deploy flash disk.raw --out berlin.raw --config berlin.yaml`,
 		ValidArgsFunction: cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault),

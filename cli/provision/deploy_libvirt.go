@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"runtime"
 	"slices"
 	"time"
@@ -12,11 +13,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/login"
+	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/deploy/libvirt"
 	"github.com/muster-edge/muster/deploy/smoketest"
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/node/staging"
+	"github.com/muster-edge/muster/p2p/address"
 	"github.com/muster-edge/muster/upgrade/contract"
 )
 
@@ -24,6 +29,8 @@ const (
 	libvirtDown = "`muster deploy libvirt --down`"
 	// minMemoryMiB is what a worker needs (docs/requirements.md).
 	minMemoryMiB = 1024
+	// kvmBootTimeout is how long a boot with KVM may take. With some nested virtualisation, it hangs.
+	kvmBootTimeout = 3 * time.Minute
 )
 
 // libvirtFlags holds the flags of `muster deploy libvirt`.
@@ -43,7 +50,7 @@ func newDeployLibvirtCommand() *cobra.Command {
 		Use: "libvirt IMAGE [--nodes N]", Args: cobra.MaximumNArgs(1), ValidArgsFunction: cmdutil.CompleteOneReference,
 		Short: "Create a site of virtual machines with libvirt",
 		Long: `Create the virtual machines muster-n1 to muster-nN, wait until their site is healthy,
-and write a kubeconfig. Other commands reach the site with --site libvirt. Requires root.
+and log in to it, which adds a context to your kubeconfig. Its name is libvirt. Requires root.
 
 The command generates what --config omits: a token, three masters if there are at
 least three nodes, a virtual IP, and admin access for this machine's key.
@@ -87,7 +94,7 @@ Run it again to resume after an interruption, start stopped machines or add work
 	f.IntVar(&flags.nodes, "nodes", 3, "number of virtual machines")
 	f.IntVar(&flags.memoryMiB, "memory", 4096, "memory of each new machine, in MiB")
 	f.BoolVar(&flags.emulate, "emulate", false, "do not use KVM, even if libvirt offers it")
-	f.DurationVar(&flags.timeout, "timeout", 30*time.Minute, "how long to wait for a healthy site")
+	f.DurationVar(&flags.timeout, "timeout", 30*time.Minute, "how long to wait for each step")
 	f.BoolVar(&down, "down", false, "delete the site")
 	confirm = cmdutil.AddConfirmFlags(c)
 	return c
@@ -105,7 +112,10 @@ func removeLibvirtSite(c *cobra.Command, confirm *cmdutil.Confirmation) error {
 	if err != nil {
 		return err
 	}
-	return files.remove()
+	if files.checkName() == nil {
+		err = login.RemoveContext(libvirtSite)
+	}
+	return errors.Join(err, files.remove())
 }
 
 func (f libvirtFlags) run(c *cobra.Command, reference string) error {
@@ -154,12 +164,49 @@ func (f libvirtFlags) run(c *cobra.Command, reference string) error {
 		meter.Warn("KVM is unavailable for the image's architecture, so the machines are emulated. " +
 			"Booting takes minutes, and Kubernetes may never become ready")
 	}
-	wait := libvirtWait{site: site, machines: libvirt.Machines(f.nodes), files: files, hasKubernetes: cfg.K3s.Enabled}
-	if err := wait.untilHealthy(ctx, meter, f.timeout); err != nil {
+	meter.Report("wait for the machines to boot", 0, 0)
+	if err := f.waitForBoot(ctx, site); err != nil {
 		return err
 	}
 	meter.Close()
-	return wait.printResult(c.OutOrStdout())
+	if err := f.logIn(c, files.client); err != nil {
+		return fmt.Errorf("%w. The first machine's console is in %s", err, libvirt.Machines(1)[0].ConsoleLog())
+	}
+	return cmdutil.Printf(c, "The site is healthy. Its configuration is in %s.\n", files.path(libvirtConfigFile))
+}
+
+// waitForBoot returns once a machine has obtained an address.
+func (f libvirtFlags) waitForBoot(ctx context.Context, site libvirt.Site) error {
+	for start := time.Now(); ; {
+		switch hasBooted, err := site.HasBooted(ctx); {
+		case hasBooted || err != nil:
+			return err
+		case !site.Emulated && time.Since(start) > kvmBootTimeout:
+			return cmdutil.TimeoutError(fmt.Errorf("no machine has booted. If this host is itself a VM, its KVM may be "+
+				"broken: run %s, and try again with --emulate", libvirtDown))
+		case time.Since(start) > f.timeout:
+			return cmdutil.TimeoutError(fmt.Errorf("no machine has booted; see %s", libvirt.Machines(1)[0].ConsoleLog()))
+		}
+		if err := process.Sleep(ctx, 5*time.Second); err != nil {
+			return err
+		}
+	}
+}
+
+// logIn is `muster login --yes --replace`, because only the site's own machines are on their network.
+func (f libvirtFlags) logIn(c *cobra.Command, client remote.Config) error {
+	site, err := client.Site(libvirtSite)
+	if err != nil {
+		return err
+	}
+	l := login.Login{Command: c, Config: client, Site: site, Replace: true, Machines: f.nodes, Timeout: f.timeout}
+	for _, m := range libvirt.Machines(f.nodes) {
+		l.Addresses = append(l.Addresses, netip.AddrPortFrom(m.Address, address.DefaultPort).String())
+	}
+	if _, err := l.Pin(); err != nil {
+		return err
+	}
+	return l.Connect()
 }
 
 // completeConfig returns the cloud-config of the machines.

@@ -11,7 +11,6 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/deploy/libvirt"
@@ -25,7 +24,6 @@ const libvirtSite = "libvirt"
 const (
 	libvirtStateFile  = "state.json"
 	libvirtConfigFile = "site.yaml" // only for the user, who may edit and apply it
-	libvirtKubeconfig = "kubeconfig"
 )
 
 // libvirtFiles is what `muster deploy libvirt` keeps in the user's configuration directory. The exported fields are
@@ -61,7 +59,7 @@ func (f *libvirtFiles) path(name string) string {
 
 // checkNoFleet fails if the site's file would land in a fleet, where it would stop `muster fleet apply`.
 func (f *libvirtFiles) checkNoFleet() error {
-	if _, err := f.client.ReadFile(fleet.InventoryFile); errors.Is(err, fs.ErrNotExist) {
+	if !f.client.IsFleet() {
 		return nil
 	}
 	return cmdutil.RefusedError(fmt.Errorf("%s is a fleet's directory; set $%s to another one for this site",
@@ -108,7 +106,7 @@ func (f *libvirtFiles) remove() error {
 			return err
 		}
 	}
-	for _, name := range []string{libvirtKubeconfig, libvirtConfigFile, libvirtStateFile} {
+	for _, name := range []string{libvirtConfigFile, libvirtStateFile} {
 		if err := os.Remove(f.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}

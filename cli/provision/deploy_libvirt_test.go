@@ -1,7 +1,6 @@
 package provision
 
 import (
-	"net/netip"
 	"testing"
 
 	"github.com/spf13/cobra"
@@ -11,7 +10,6 @@ import (
 	"github.com/muster-edge/muster/cli/clitest"
 	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/cli/remote"
-	"github.com/muster-edge/muster/deploy/libvirt"
 )
 
 // newLibvirtUser returns the files of a user who has no sites and no virsh.
@@ -62,16 +60,4 @@ func TestDeployLibvirt_LeavesSiteOfTheSameNameAlone(t *testing.T) {
 func TestDeployLibvirt_RefusesFleetDirectory(t *testing.T) {
 	require.NoError(t, newLibvirtUser(t).client.WriteFile(fleet.InventoryFile, []byte("name\n"), 0o600))
 	require.Equal(t, api.ExitRefused, clitest.Run(t, "", "deploy", "libvirt", "dir:"+t.TempDir()).Code)
-}
-
-func TestLibvirtWait_NeedsEveryMachineAndCheck(t *testing.T) {
-	w := libvirtWait{machines: libvirt.Machines(1)}
-	for _, name := range api.CheckNames {
-		w.status.Health.Checks = append(w.status.Health.Checks, api.Check{Name: name, State: api.CheckPassing})
-	}
-	require.Equal(t, "muster-n1", w.missing())
-	w.nodes = []api.Node{{Ready: true, LANAddresses: []netip.Addr{w.machines[0].Address}}}
-	require.Empty(t, w.missing())
-	w.status.Health.Checks[0].State = api.CheckInterrupted
-	require.NotEmpty(t, w.missing())
 }

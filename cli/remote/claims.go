@@ -26,6 +26,22 @@ type Claim struct {
 	// zero unless the machine is a master.
 	File    api.Site
 	Serials []string
+
+	nodes []api.Node // all that the machine knows
+}
+
+// Members describes every machine that [Config.Pin] would pin, including any that the master omits from its nodes.
+func (c Claim) Members() (all []api.Node) {
+	for _, m := range c.File.Members {
+		member := api.Node{ID: m.ID}
+		if i := slices.IndexFunc(c.nodes, func(n api.Node) bool { return n.ID == m.ID }); i >= 0 {
+			member = c.nodes[i]
+		}
+		member.Hostname = m.Hostname
+		all = append(all, member)
+	}
+	slices.SortFunc(all, func(a, b api.Node) int { return cmp.Compare(a.Hostname, b.Hostname) })
+	return all
 }
 
 // IsFromMaster reports whether the machine is a master of the site that it reports.
@@ -82,6 +98,7 @@ func (cfg Config) claim(ctx context.Context, site api.Site, machine relay.Machin
 	}
 	claim := Claim{Machine: machine, Summary: summary}
 	nodes, err := api.Call(ctx, client, api.GetNodes, nil)
+	claim.nodes = nodes
 	if i := slices.IndexFunc(nodes, func(n api.Node) bool { return n.ID == id }); i >= 0 {
 		claim.Node = nodes[i]
 	}
@@ -121,8 +138,11 @@ type Contact struct {
 	Claims []Claim
 	// RelayProblems say why claims may be missing.
 	RelayProblems []string
+	// HasUnproved is set if [Config.Discover] has found a machine that made no claim.
+	HasUnproved bool
 
-	site api.Site
+	config Config
+	site   api.Site
 	// listed counts the machines that the relays list, and proved those of them that have made a claim.
 	listed, proved int
 }
@@ -131,7 +151,9 @@ type Contact struct {
 func (cfg Config) Contact(ctx context.Context, site api.Site, presence Presence) Contact {
 	machines, _ := presence.Machines(site)
 	claims := cfg.claims(ctx, site, machines)
-	contact := Contact{RelayProblems: presence.RelayProblems(site), site: site, listed: len(machines), proved: len(claims)}
+	contact := Contact{
+		RelayProblems: presence.RelayProblems(site), config: cfg, site: site, listed: len(machines), proved: len(claims),
+	}
 	if !slices.ContainsFunc(claims, contact.isAuthoritative) {
 		var unlisted []relay.Machine
 		for _, n := range nodesOf(site) {
@@ -141,13 +163,19 @@ func (cfg Config) Contact(ctx context.Context, site api.Site, presence Presence)
 		}
 		claims = append(claims, cfg.claims(ctx, site, unlisted)...)
 	}
-	contact.Claims = slices.DeleteFunc(claims, func(c Claim) bool { // its generation is superseded
+	contact.Claims = rankClaims(site, claims)
+	return contact
+}
+
+// rankClaims puts the claims of the pinned masters first.
+func rankClaims(site api.Site, claims []Claim) []Claim {
+	claims = slices.DeleteFunc(claims, func(c Claim) bool { // its generation is superseded
 		return c.IsFromMaster() && c.answer().standing(site) == standingNone
 	})
-	slices.SortStableFunc(contact.Claims, func(a, b Claim) int {
+	slices.SortStableFunc(claims, func(a, b Claim) int {
 		return cmp.Compare(b.answer().standing(site), a.answer().standing(site))
 	})
-	return contact
+	return claims
 }
 
 func (c Contact) isAuthoritative(claim Claim) bool {
@@ -164,8 +192,12 @@ func (c Contact) Master() (Claim, error) {
 	case cloned >= 0:
 		return Claim{}, duplicateError(c.site, c.Claims[cloned].Machine, c.Claims[cloned].Duplicate.String())
 	case !agree(c.Claims):
+		hint := "With --address, `muster login` does not search for other machines"
+		if c.config.IsFleet() {
+			hint = "`muster fleet accept " + c.site.Name + " --dry-run` lists them"
+		}
 		return Claim{}, refusedError("%w: its machines contradict each other. Revoke any that was stolen, or switch "+
-			"off the copy. `muster fleet accept %s --dry-run` lists them", ErrConflict, c.site.Name)
+			"off the copy. %s", ErrConflict, hint)
 	case i < 0:
 		return Claim{}, fmt.Errorf("%w: no master of the site has responded yet", api.ErrNoAgent)
 	case c.proved < c.listed:
@@ -219,13 +251,16 @@ func (cfg Config) Pin(contact Contact) error {
 	if err != nil {
 		return err
 	}
-	site, err := cfg.Site(contact.site.Name) // a node may have been revoked during the prompt
+	site, err := cfg.Site(contact.site.Name)     // a node may have been revoked during the prompt
+	if contact.site.ID == "" && !cfg.IsFleet() { // the first login, or one that replaces another site
+		site, err = Without(contact.site, site.Revoked...), nil
+	}
 	if err != nil {
 		return err
 	}
 	file := master.File
 	for _, other := range cfg.sitesMentioning([]string{file.ID}) {
-		if other.ID == file.ID && site.ID != file.ID {
+		if other.ID == file.ID && site.ID != file.ID && other.Name != site.Name {
 			return refusedError("%w: it reports the same ID as site %s. Check the machines of both",
 				ErrConflict, other.Name)
 		}
@@ -242,7 +277,7 @@ func (cfg Config) PinnedSite(name string) (api.Site, error) {
 		return site, api.UsageError(err)
 	case site.ID == "":
 		return site, refusedError("the site has not been accepted yet. Once it is running, run "+
-			"`muster fleet accept %s`", name)
+			"`%s`", cfg.AcceptCommand(name))
 	}
 	return site, nil
 }

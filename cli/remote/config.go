@@ -84,8 +84,12 @@ func (cfg Config) Site(name string) (api.Site, error) {
 	}
 	text, err := cfg.ReadFile(SiteFile(name))
 	if errors.Is(err, fs.ErrNotExist) {
+		add := "muster login FILE"
+		if cfg.IsFleet() {
+			add = "muster fleet add"
+		}
 		return api.Site{}, fmt.Errorf("%w: there is no %s in %s. Check the name and $%s, or add the site with "+
-			"`muster fleet add` or `muster login FILE`", ErrNoSite, SiteFile(name), cfg.SitesDir(), SitesEnv)
+			"`%s`", ErrNoSite, SiteFile(name), cfg.SitesDir(), SitesEnv, add)
 	}
 	if err != nil {
 		return api.Site{}, err
@@ -145,6 +149,9 @@ func (cfg Config) RefreshSite(ctx context.Context, site, node string) error {
 	old, err := cfg.Site(site)
 	if err != nil {
 		return err
+	}
+	if !isMember(old, connection.current.String()) {
+		return cfg.unpinnedError(site)
 	}
 	sameSite := latest.Version == api.SiteVersion && latest.ID == old.ID
 	if !isMaster(latest, connection.current.String()) || !sameSite {

@@ -86,8 +86,9 @@ func TestWithRelays_AddsAddressesThroughOtherNodes(t *testing.T) {
 
 func TestConnection_ReportsUnknownSiteOrNode(t *testing.T) {
 	cfg := Config{Dir: t.TempDir()}
+	makeFleet(t, cfg) // otherwise a master would be asked
 	for _, c := range []struct{ site, node, why string }{
-		{"hamburg", "", "`muster login FILE`"},
+		{"hamburg", "", "`muster fleet add`"},
 		{"berlin", "kiosk-9", "unknown node \"kiosk-9\"; the site has kiosk-1 (192.0.2.1:4847) and kiosk-2"},
 	} {
 		require.NoError(t, cfg.SaveSite(testSite()))

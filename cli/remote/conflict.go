@@ -93,8 +93,8 @@ func (c *Connection) inspect(ctx context.Context, site api.Site, presence Presen
 	calls.Wait()
 
 	found := Inspection{Summary: own.summary, conflict: cmp.Or(
-		findRevoked(site, answers, denied), findForeign(site, answers), findClone(site, answers, listed),
-		findSplit(site, answers), findRival(site, claims),
+		findRevoked(site, answers, denied), c.config.findForeign(site, answers), findClone(site, answers, listed),
+		findSplit(site, answers), c.config.findRival(site, claims),
 	)}
 	found.Summary.IsMaster = own.Master
 	if own.file.ID != "" && own.standing(site) == standingWithQuorum {
@@ -203,23 +203,24 @@ func findSplit(site api.Site, answers []answer) error {
 	return nil
 }
 
-func findForeign(site api.Site, answers []answer) error {
+func (cfg Config) findForeign(site api.Site, answers []answer) error {
 	if i := slices.IndexFunc(answers, func(a answer) bool { return a.standing(site) == standingForeign }); i >= 0 {
-		return foreignError(site, answers[i])
+		return cfg.foreignError(site, answers[i])
 	}
 	return nil
 }
 
-func foreignError(site api.Site, a answer) error {
-	return refusedError("%w: %s. If that is your work, run `muster fleet accept %s`. If a machine was stolen, run "+
-		"`muster --site %[3]s node revoke NODE`", ErrConflict, describeForeign(site, a), site.Name)
+func (cfg Config) foreignError(site api.Site, a answer) error {
+	return refusedError("%w: %s. If that is your work, run `%s`. If a machine was stolen, run "+
+		"`muster --site %s node revoke NODE`", ErrConflict, describeForeign(site, a), cfg.ReplaceCommand(site.Name), site.Name)
 }
 
-func findRival(site api.Site, claims []Claim) error {
+func (cfg Config) findRival(site api.Site, claims []Claim) error {
 	for _, claim := range claims {
 		if a := claim.answer(); claim.IsFromMaster() && a.standing(site) == standingForeign {
-			return refusedError("%w: %s, and has the token. If you reinstalled the site, run `muster fleet accept %s`. "+
-				"Otherwise revoke the stolen node, or rotate the token", errRival, describeForeign(site, a), site.Name)
+			return refusedError("%w: %s, and has the token. If you reinstalled the site, run `%s`. "+
+				"Otherwise revoke the stolen node, or rotate the token",
+				errRival, describeForeign(site, a), cfg.ReplaceCommand(site.Name))
 		}
 	}
 	return nil
@@ -277,6 +278,8 @@ func (c *Connection) beforeChange(ctx context.Context, name string, route api.Ro
 	switch {
 	case errors.Is(err, errRival) && replacesToken:
 		return nil
+	case errors.Is(err, errUnpinned) && route.Level != roles.LevelAdmin: // only admins have secrets to send
+		return nil
 	case err == nil && route.Level == roles.LevelAdmin:
 		c.config.record(c.site, c.answer, replaceSnapshotKey)
 	}
@@ -296,16 +299,19 @@ func (c *Connection) clear(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if !isMember(site, c.current.String()) { // another command has unpinned it
+	if !isMember(site, c.current.String()) && c.current != c.reported { // another command has unpinned it
 		c.disconnect()
 	}
 	if err := c.ensureConnected(ctx); err != nil {
 		return err
 	}
+	if !isMember(site, c.current.String()) && c.current == c.reported {
+		return c.config.unpinnedError(c.site)
+	}
 	if c.answer.ledger().ID == "" || time.Since(c.answer.at) >= inspectionTTL {
 		c.answer = c.ask(ctx, c.answer.node, masterDialTimeout)
 	}
-	if err := c.answer.checkSpeaksFor(site); err != nil && c.mastersOnly {
+	if err := c.config.checkSpeaksFor(site, c.answer); err != nil && c.mastersOnly {
 		c.disconnect()
 		return err
 	}

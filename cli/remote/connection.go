@@ -60,6 +60,7 @@ type Connection struct {
 	relays     *relayDialer
 	current    peer.ID
 	answer     answer  // the last one of current
+	reported   peer.ID // the node that connectReported found, which need not be pinned
 	lastFailed peer.ID // the node that last failed to respond
 	// inspection is the last one before a change. hasCleared is set once one has let a change pass.
 	inspection  Inspection
@@ -168,6 +169,22 @@ func (c *Connection) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	err = c.connectTo(ctx, site)
+	isUnknown := errors.Is(err, ErrUnknownNode)
+	isMissing := c.node != "" && (isUnknown || errors.Is(err, api.ErrNoAgent))
+	// A request that was cleared for a pinned node must not reach another with the same name.
+	mayAskMaster := c.candidate == nil && !c.hasCleared && !c.config.IsFleet()
+	switch {
+	case isMissing && mayAskMaster:
+		return c.connectReported(ctx, site, err)
+	case isUnknown:
+		return fmt.Errorf("%w. If it is new, run `%s`", err, c.config.AcceptCommand(c.site))
+	}
+	return err
+}
+
+// connectTo connects to one of the members that site lists.
+func (c *Connection) connectTo(ctx context.Context, site api.Site) error {
 	nodes := nodesOf(site)
 	pinned := map[peer.ID]bool{}
 	for _, n := range nodes {
@@ -208,7 +225,7 @@ func (c *Connection) connect(ctx context.Context) error {
 	hasWorker := slices.ContainsFunc(nodes, func(n node) bool { return !n.Master })
 	if c.mastersOnly && hasWorker && errors.Is(err, api.ErrNoAgent) {
 		return fmt.Errorf("%w. This request needs a master. If another node is the master now, run "+
-			"`muster fleet accept %s`", err, c.site)
+			"`%s`", err, c.config.ReplaceCommand(c.site))
 	}
 	if err != nil {
 		return err
@@ -219,7 +236,7 @@ func (c *Connection) connect(ctx context.Context) error {
 	}
 	// The connection may break between the inspection and the request that it has cleared.
 	if c.hasCleared && c.mastersOnly {
-		if err := chosen.checkSpeaksFor(site); err != nil {
+		if err := c.config.checkSpeaksFor(site, chosen); err != nil {
 			c.host.Disconnect(chosen.id)
 			return err
 		}
@@ -302,8 +319,8 @@ func FindNode(site api.Site, name string) (api.SiteMember, error) {
 	matches := slices.DeleteFunc(nodesOf(site), func(n node) bool { return n.ID != name && (isID || n.Hostname != name) })
 	switch len(matches) {
 	case 0:
-		return api.SiteMember{}, api.UsageError(fmt.Errorf("%w %.64q; the site has %s. If it is new, run "+
-			"`muster fleet accept %s`", ErrUnknownNode, name, cmp.Or(describeNodes(nodesOf(site)), "none"), site.Name))
+		return api.SiteMember{}, api.UsageError(fmt.Errorf("%w %.64q; the site has %s",
+			ErrUnknownNode, name, cmp.Or(describeNodes(nodesOf(site)), "none")))
 	case 1:
 		return matches[0].SiteMember, nil
 	}

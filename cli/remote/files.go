@@ -16,12 +16,36 @@ import (
 const (
 	// PinsDir is where the fleet directory has the site files.
 	PinsDir = "pins"
+	// InventoryFile lists a fleet's sites.
+	InventoryFile = "sites.csv"
 	// MaxFileSize limits each file of the fleet directory, in bytes.
 	MaxFileSize = api.MaxSiteFileSize
 )
 
 // SiteFile returns the name of a site's file in the fleet directory.
 func SiteFile(site string) string { return PinsDir + "/" + site + ".json" }
+
+// IsFleet reports whether the site files are those of a fleet. If in doubt it does, because a fleet's rules are stricter.
+func (cfg Config) IsFleet() bool {
+	_, err := os.Lstat(filepath.Join(cfg.SitesDir(), InventoryFile))
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// AcceptCommand returns the command that updates a site's pins.
+func (cfg Config) AcceptCommand(site string) string {
+	if cfg.IsFleet() {
+		return "muster fleet accept " + site
+	}
+	return "muster --site " + site + " login"
+}
+
+// ReplaceCommand is like [Config.AcceptCommand], for a change that no pinned master confirms.
+func (cfg Config) ReplaceCommand(site string) string {
+	if cfg.IsFleet() {
+		return cfg.AcceptCommand(site)
+	}
+	return cfg.AcceptCommand(site) + " --replace"
+}
 
 // ErrLink means that a name in the fleet directory is neither a regular file nor a directory.
 var ErrLink = errors.New("symbolic links and special files are not allowed in a fleet directory. Replace it with a copy")

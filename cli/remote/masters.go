@@ -81,17 +81,17 @@ func (a answer) standing(site api.Site) standing {
 }
 
 // checkSpeaksFor returns an error unless the node is a master of the pinned site and generation.
-func (a answer) checkSpeaksFor(site api.Site) error {
+func (cfg Config) checkSpeaksFor(site api.Site, a answer) error {
 	switch standing := a.standing(site); {
 	case standing >= standingNoQuorum:
 		return nil
 	case standing == standingForeign:
-		return foreignError(site, a)
+		return cfg.foreignError(site, a)
 	case a.err != nil:
 		return fmt.Errorf("%w on %s: %w", api.ErrNoAgent, a.Hostname, a.err)
 	}
-	return fmt.Errorf("%w on a master: %s is no longer one. If the masters have changed, run `muster fleet accept %s`",
-		api.ErrNoAgent, a.Hostname, site.Name)
+	return fmt.Errorf("%w on a master: %s is no longer one. If the masters have changed, run `%s`",
+		api.ErrNoAgent, a.Hostname, cfg.ReplaceCommand(site.Name))
 }
 
 // bestMaster tries the pinned masters, beginning with the connected one, until one has quorum. It returns the best.

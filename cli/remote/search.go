@@ -43,6 +43,8 @@ type search struct {
 	nodes  []node
 	label  string // for mDNS; "" if the site file has none
 	browse browseFunc
+	// findsAll includes the machines that are not among nodes.
+	findsAll bool
 
 	started atomic.Bool
 
@@ -80,6 +82,9 @@ func (s *search) start(ctx context.Context) <-chan searchResult {
 		var sources sync.WaitGroup
 		defer sources.Wait()
 		listed, ports := s.listedAddresses()
+		if len(ports) == 0 {
+			ports = []uint16{address.DefaultPort}
+		}
 		sources.Go(func() { s.probeAll(ctx, listed, found) })
 		if s.label != "" {
 			responders := make(chan string, maxResponders)
@@ -152,7 +157,8 @@ func (s *search) probe(ctx context.Context, hostPort string) (searchResult, bool
 	}
 	addr, _ = peer.SplitAddr(addr) // Probe would believe an ID in the address
 	info, err := s.paths.Probe(ctx, addr)
-	if err != nil || !slices.ContainsFunc(s.nodes, func(n node) bool { return n.id == info.ID }) {
+	isWanted := s.findsAll || slices.ContainsFunc(s.nodes, func(n node) bool { return n.id == info.ID })
+	if err != nil || !isWanted {
 		return searchResult{}, false
 	}
 	s.mu.Lock()

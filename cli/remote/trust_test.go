@@ -55,7 +55,7 @@ func TestConnection_SendsOnlyStatusRequestsToUnnamedWorker(t *testing.T) {
 	require.NoError(t, err)
 	for _, err := range sensitive(pool.Client("")) {
 		require.ErrorIs(t, err, api.ErrNoAgent)
-		require.ErrorContains(t, err, "`muster fleet accept berlin`")
+		require.ErrorContains(t, err, "`muster --site berlin login --replace`")
 	}
 	mu.Lock()
 	require.Equal(t, []string{"GET /v1/status"}, received)

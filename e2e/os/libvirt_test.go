@@ -164,9 +164,9 @@ func (s *libvirtSite) requireMasters() (nodes []api.Node) {
 	return nodes
 }
 
-// kubectl uses the generated kubeconfig, and returns the words of the output.
+// kubectl uses the user's current context, and returns the words of the output.
 func (s *libvirtSite) kubectl(args ...string) []string {
-	command := []string{fullSystem.image(s.t).root + "/usr/bin/kubectl", "--kubeconfig", s.dir + "/muster/libvirt/kubeconfig"}
+	command := []string{fullSystem.image(s.t).root + "/usr/bin/kubectl"}
 	return strings.Fields(s.retry(append(command, args...)...))
 }
 

@@ -13,6 +13,9 @@ import (
 	"github.com/multiformats/go-multiaddr"
 )
 
+// DefaultPort is the UDP and TCP port of the mesh's control plane.
+const DefaultPort = 4847
+
 // ParseBootstrap parses a bootstrap address: a multiaddr with an optional trailing /p2p/ID, or host:port, which means
 // both QUIC and TCP on that port. Without an ID, the dialer probes the address to learn it. The ID is optional because
 // identities are created on first boot, after the image is built, and admission authenticates the peer anyway.

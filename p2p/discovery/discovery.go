@@ -253,7 +253,7 @@ func (d *Discovery) KnownAddrs() map[peer.ID][]string {
 }
 
 // MDNSLabel returns the label of the current token; see [multicast.NetworkName].
-func (d *Discovery) MDNSLabel() string { return mdnsLabel(d.host.Networks().Current) }
+func (d *Discovery) MDNSLabel() string { return d.host.Networks().Current.MDNSLabel() }
 
 // RequestConn requests a connection to an indirect member, without waiting for it. The connection is kept while it is
 // in use, and for at least connRequestTTL. Requests share a budget, so the dial may be delayed.

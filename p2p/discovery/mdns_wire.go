@@ -39,10 +39,8 @@ type announcement struct {
 	crowded bool
 }
 
-func mdnsLabel(n token.Network) string { return n.Label("mdns") }
-
 func newMDNSCodec(n token.Network) *mdnsCodec {
-	name := multicast.NetworkName(mdnsLabel(n))
+	name := multicast.NetworkName(n.MDNSLabel())
 	return &mdnsCodec{name: name, cipher: n.Cipher("mdns"), query: multicast.TXTQuestion(name)}
 }
 

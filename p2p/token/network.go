@@ -73,3 +73,6 @@ func (n Network) expand(kind, label string, size int) []byte {
 	}
 	return out
 }
+
+// MDNSLabel returns the label under which the network's nodes announce themselves on their LAN.
+func (n Network) MDNSLabel() string { return n.Label("mdns") }

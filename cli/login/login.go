@@ -1,0 +1,237 @@
+// Package login gives a user's computer access to a site that is not part of a fleet. It is shared by `muster login` and
+// `muster deploy libvirt`.
+//
+// [Login.Pin] finds the machines and has the user confirm them. [Login.Connect] then waits for Kubernetes. In that
+// order, `muster why` already works if Kubernetes never starts.
+package login
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/internal/progress"
+	"github.com/muster-edge/muster/roles"
+)
+
+const (
+	pollInterval = 2 * time.Second
+	// attemptTimeout ends the requests to a machine that has lost power.
+	attemptTimeout = time.Minute
+	// settleAttempts is how often the search is repeated while machines contradict a master, or have yet to join it.
+	// Both are normal for a moment while a site forms.
+	settleAttempts = 3
+)
+
+// Login is one login to a site.
+type Login struct {
+	Command *cobra.Command
+	Config  remote.Config
+	// Site has the name, the key of the token that the machines must have, and the pins of any earlier login.
+	Site api.Site
+	// Addresses replace mDNS. Each is HOST:PORT.
+	Addresses []string
+	// Replace accepts a site that no pinned master confirms.
+	Replace bool
+	// Confirm is nil if the caller has created the machines itself.
+	Confirm *cmdutil.Confirmation
+	// Machines, if set, is how many must be ready. The site must then also be healthy.
+	Machines int
+	// Timeout limits each wait.
+	Timeout time.Duration
+
+	started time.Time
+}
+
+// Pin waits for the site to form, shows its machines, and pins them once the user agrees. Otherwise it saves nothing and
+// returns false, with an error unless this is a dry run.
+func (l *Login) Pin() (bool, error) {
+	l.started = time.Now()
+	var contact remote.Contact
+	unsettled := 0
+	err := l.poll(func(ctx context.Context) (err error) {
+		if contact, err = l.Config.Discover(ctx, l.Site, l.Addresses); err != nil {
+			return err
+		}
+		master, err := l.master(contact)
+		joined := countJoined(contact, master)
+		if errors.Is(err, api.ErrNoAgent) || (err == nil && joined < l.Machines) {
+			return notFormedError(contact)
+		}
+		if unsettled++; unsettled <= settleAttempts && (err != nil || joined < len(contact.Claims)) {
+			return notFormedError(contact)
+		}
+		return nil
+	})
+	if err != nil {
+		return false, err
+	}
+	master, err := l.master(contact)
+	if err != nil {
+		var claimants []api.Node
+		for _, claim := range contact.Claims {
+			claimants = append(claimants, claim.Node)
+		}
+		return false, errors.Join(err, l.printMachines(claimants))
+	}
+	if err := l.printMachines(master.Members()); err != nil {
+		return false, err
+	}
+	if l.Confirm != nil {
+		fmt.Fprintln(l.Command.ErrOrStderr(), "These machines will get the site's secrets. Check that all of them are yours.")
+		if proceed, err := l.Confirm.Ask(l.Command); !proceed {
+			return false, err
+		}
+	}
+	err = l.Config.Pin(contact)
+	return err == nil, err
+}
+
+// master is like [remote.Contact.Master], but also refuses one that would replace the pinned site.
+func (l *Login) master(contact remote.Contact) (remote.Claim, error) {
+	master, err := contact.Master()
+	isExpected := l.Site.ID == "" || l.Replace || contact.IsPinned(master)
+	if err != nil || isExpected {
+		return master, err
+	}
+	return master, cmdutil.RefusedError(fmt.Errorf("%w: no master from your last login confirms these machines. If you "+
+		"have reinstalled or recovered the site, run `muster login` with its file and --replace. Otherwise somebody "+
+		"else has its token", remote.ErrConflict))
+}
+
+// countJoined counts the responding machines to which master has given a role.
+func countJoined(contact remote.Contact, master remote.Claim) (count int) {
+	for _, n := range master.Members() {
+		if n.Role != "" && slices.ContainsFunc(contact.Claims, func(c remote.Claim) bool { return c.Node.ID == n.ID }) {
+			count++
+		}
+	}
+	return count
+}
+
+func notFormedError(contact remote.Contact) error {
+	switch {
+	case len(contact.Claims) > 0:
+		return fmt.Errorf("waiting for the site to form (machines found: %d)", len(contact.Claims))
+	case contact.HasUnproved:
+		return errors.New("a machine responds, but it is still starting, has another token, or does not know this " +
+			"computer's key (see `muster login`)")
+	}
+	return errors.New("searching for the machines")
+}
+
+func (l *Login) printMachines(nodes []api.Node) error {
+	header := []string{"NODE", "LAN-IP", "SERIAL", "NEW"}
+	return api.WriteTable(l.Command.OutOrStdout(), header, nodes, func(n api.Node) []string {
+		address := ""
+		if len(n.LANAddresses) > 0 {
+			address = n.LANAddresses[0].String()
+		}
+		isPinned := slices.ContainsFunc(l.Site.Members, func(m api.SiteMember) bool { return m.ID == n.ID })
+		return []string{n.Hostname, address, n.Serial, api.YesNo(!isPinned)}
+	})
+}
+
+// Connect adds the site to the user's kubeconfig as soon as Kubernetes responds, and then waits for the other nodes
+// that are online.
+func (l *Login) Connect() error {
+	var kubeconfig string
+	err := l.poll(func(ctx context.Context) error {
+		policy, nodes, err := ask(ctx, l, api.GetPolicy)
+		if err != nil || !policy.Kubernetes {
+			return err
+		}
+		if !slices.ContainsFunc(nodes, func(n api.Node) bool { return n.Ready }) {
+			return errKubernetesStarting
+		}
+		if kubeconfig, err = workingKubeconfig(ctx, l.Site.Name); err != nil {
+			return fmt.Errorf("%w: %w", errKubernetesStarting, err)
+		}
+		return nil
+	})
+	if err == nil && kubeconfig != "" {
+		if err := addContext(l.Command.OutOrStdout(), l.Site.Name, kubeconfig); err != nil {
+			return err
+		}
+	}
+	if err == nil {
+		err = l.poll(l.checkReady)
+	}
+	if err != nil {
+		return fmt.Errorf("%w. You are logged in, and `muster --site %s why` shows the cause", err, l.Site.Name)
+	}
+	return nil
+}
+
+// ask returns a master's response to e, and the site's members. It uses a new connection, which records the nodes that
+// have become masters since they were pinned.
+func ask[T any](ctx context.Context, l *Login, e api.Endpoint[api.Empty, T]) (T, []api.Node, error) {
+	pool := l.Config.ClientPool(l.Site.Name)
+	defer pool.Close()
+	master := pool.Client("").Masters
+	response, err := api.Call(ctx, master, e, nil)
+	if err != nil {
+		return response, nil, err
+	}
+	nodes, err := api.Call(ctx, master, api.GetNodes, nil)
+	members, _ := api.SplitPending(nodes)
+	return response, members, err
+}
+
+func (l *Login) checkReady(ctx context.Context) error {
+	summary, nodes, err := ask(ctx, l, api.GetSummary)
+	var unready []string
+	for _, n := range nodes {
+		if !n.Ready && (n.Phase != api.PhaseUnreachable || l.Machines > 0) {
+			unready = append(unready, n.Hostname)
+		}
+	}
+	switch {
+	case err != nil:
+		return err
+	case len(unready) > 0:
+		return fmt.Errorf("waiting for %s to be ready", roles.JoinNames(unready))
+	case l.Machines > 0 && summary.Health.Verdict() != api.SiteHealthy:
+		return errors.New("waiting for the site to be healthy")
+	}
+	return nil
+}
+
+// errKubernetesStarting wraps errors that are expected, and worth showing only after a timeout.
+var errKubernetesStarting = errors.New("waiting for Kubernetes to start")
+
+// poll repeats attempt until it succeeds, and prints its errors as progress.
+func (l *Login) poll(attempt func(context.Context) error) error {
+	deadline := time.Now().Add(l.Timeout)
+	shown := ""
+	for {
+		ctx, cancel := context.WithTimeout(l.Command.Context(), attemptTimeout)
+		err := attempt(ctx)
+		cancel()
+		switch {
+		case err == nil || l.Command.Context().Err() != nil:
+			return l.Command.Context().Err()
+		case errors.Is(err, remote.ErrConflict):
+			return err
+		case time.Now().After(deadline):
+			return cmdutil.TimeoutError(fmt.Errorf("timed out after %s: %w", l.Timeout, err))
+		case errors.Is(err, errKubernetesStarting):
+			err = errKubernetesStarting
+		}
+		if text := err.Error(); text != shown {
+			shown = text
+			fmt.Fprintf(l.Command.ErrOrStderr(), "%6s  %s\n", progress.FormatDuration(time.Since(l.started)), text)
+		}
+		if err := process.Sleep(l.Command.Context(), pollInterval); err != nil {
+			return err
+		}
+	}
+}

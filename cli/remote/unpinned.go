@@ -1,0 +1,44 @@
+package remote
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/muster-edge/muster/api"
+)
+
+var errUnpinned = errors.New("the node has joined since your last login, so it gets no secrets from this computer")
+
+func (cfg Config) unpinnedError(site string) error {
+	return refusedError("%w. Run `%s` to confirm it", errUnpinned, cfg.AcceptCommand(site))
+}
+
+// connectReported connects to the member that a pinned master knows as c.node: one that has joined, or has taken that
+// name, since the last login. It pins nothing. It returns notFound if no master knows better than the pins.
+func (c *Connection) connectReported(ctx context.Context, site api.Site, notFound error) error {
+	master := c.config.MasterConnection(c.site)
+	defer master.Close()
+	if err := master.CheckConflict(ctx); errors.Is(err, ErrConflict) {
+		return err
+	} else if err != nil {
+		return notFound
+	}
+	member, err := FindNode(Without(master.answer.file, site.Revoked...), c.node)
+	if pinned, _ := FindNode(site, c.node); err != nil || pinned.ID == member.ID {
+		return notFound
+	}
+	isOutdated := func(m api.SiteMember) bool { return m.ID == member.ID || m.Hostname == member.Hostname }
+	site.Members = append(slices.DeleteFunc(site.Members, isOutdated), member)
+	if err := c.connectTo(ctx, site); err != nil {
+		return err
+	}
+	c.reported = c.current
+	// The user's key may open other sites, to whose nodes a compromised master could direct a reset.
+	if c.ask(ctx, c.answer.node, masterDialTimeout).ledger().ID != site.ID {
+		c.disconnect()
+		return fmt.Errorf("%w on %.64s: it does not confirm that it is a member of this site", api.ErrNoAgent, c.node)
+	}
+	return nil
+}

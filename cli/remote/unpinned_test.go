@@ -1,0 +1,71 @@
+package remote
+
+import (
+	"errors"
+	"net/http"
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+)
+
+func TestConnection_ReachesUnpinnedMemberWithoutSecrets(t *testing.T) {
+	for name, c := range map[string]struct{ inFleet, isRevoked, isOfOtherSite, hasNamesake, isReachable bool }{
+		"a new member":             {isReachable: true},
+		"with a lost node's name":  {hasNamesake: true, isReachable: true},
+		"in a fleet":               {inFleet: true},
+		"revoked":                  {isRevoked: true},
+		"a member of another site": {isOfOtherSite: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			var changes atomic.Int32
+			var self atomic.Pointer[api.SiteMember]
+			joined := serve(t, func(r *http.Request) any {
+				if r.Method != http.MethodGet {
+					changes.Add(1)
+				}
+				file := testSite()
+				file.Members = []api.SiteMember{*self.Load()}
+				if c.isOfOtherSite {
+					file.ID = "0ther"
+				}
+				return statusOf(r, masterSummary(0, true), file)
+			})
+			joined.Hostname = "new"
+			joined.Master = true
+			self.Store(&joined)
+			site := testSite()
+			site.Members = []api.SiteMember{joined}
+			site.Members = []api.SiteMember{startMaster(t, masterSummary(0, true), site)}
+			if c.isRevoked {
+				site.Revoked = []string{joined.ID}
+			}
+			if c.hasNamesake {
+				site.Members = append(site.Members, api.SiteMember{ID: kiosk2, Hostname: "new"})
+			}
+			cfg := Config{Dir: t.TempDir()}
+			require.NoError(t, cfg.SaveSite(site))
+			if c.inFleet {
+				makeFleet(t, cfg)
+			}
+			pool := cfg.ClientPool("berlin")
+			defer pool.Close()
+
+			_, err := api.Call(t.Context(), pool.Client("new"), api.ChangeConfig, api.ConfigurationRequest{Text: "secret"})
+			require.Equal(t, c.isReachable, errors.Is(err, errUnpinned), err)
+			require.Zero(t, changes.Load())
+			_, err = api.Call(t.Context(), pool.Client("new"), api.Reboot, api.RebootRequest{})
+			require.Equal(t, c.isReachable, err == nil, err)
+			require.Error(t, cfg.RefreshSite(t.Context(), "berlin", "new"))
+			require.Equal(t, site.Members, savedMembers(t, cfg))
+		})
+	}
+}
+
+func makeFleet(t *testing.T, cfg Config) {
+	t.Helper()
+	require.NoError(t, cfg.WriteFile(InventoryFile, []byte("name\nberlin\n"), 0o600))
+}
