@@ -1,37 +1,64 @@
 #cloud-config
-# Configuration of a Muster site. Give the same file to every machine.
+# Configuration of the Muster site {{.Name}}. Give the same file to every machine, and keep it secret.
 # Check it with `muster config validate FILE`. `muster config schema` lists all keys.
+# The settings marked FINAL cannot change once the machines have booted.
 
 p2p:
   # The site's shared secret. It lets a machine ask to join.
-  network_token: @TOKEN@
+  network_token: {{.Token}}
+
+  # Control plane nodes. Three tolerate the loss of one. Further machines become workers.
+  masters: {{.Masters}}
+
+  # How many machines must discover each other before the site is created.
+  # More can join at any time.
+  minimum_nodes: {{.Masters}}
+
+  # Look for the other machines only on the LAN, and not through the public DHT.
+  disable_dht: true
 
   # By default, machines on the site's LAN join without a person. If you do not
   # trust that LAN, make them wait for `muster node approve`.
   # join: approval
 
-  # How many machines must discover each other before the site is created.
-  # More can join at any time.
-  minimum_nodes: 3
+  # Who can use muster and kubectl. `muster login` prints a computer's key.
+  users:
+    - {name: "{{.Admin}}", role: admin, key: {{.AdminKey}}}
 
-  # Control plane nodes: 1, 2, 3 or 5. Three tolerate the loss of one.
-  masters: 3
+  # FINAL: the range of the nodes' WireGuard addresses.
+  # vpn: {range: 10.187.0.0/16}
 
 k3s:
   enabled: true
   # Refuse privileged pods, host ports and host paths outside kube-system. A Namespace
   # opts out with the label pod-security.kubernetes.io/enforce: privileged.
   pod_security: baseline
-  # Extra flags for `k3s server`.
-  # args: [--disable=traefik]
+  # Extra flags for `k3s server`. These are FINAL:
+  # args:
+  #   - --flannel-backend=none         # to install another CNI, such as Cilium
+  #   - --disable-network-policy       # if that CNI enforces NetworkPolicies
+  #   - --cluster-cidr=10.42.0.0/16    # the pods' range, which your network must not use
+  #   - --service-cidr=10.43.0.0/16    # the Services' range, likewise
+  #   - --disable=servicelb            # to install another load balancer, such as MetalLB
+  #   - --secrets-encryption           # to encrypt Secrets in the datastore
+
+# FINAL: disk encryption, which needs a TPM.
+# install: {encrypted_partitions: [COS_PERSISTENT]}
 
 # A virtual IP for the Kubernetes API: an unused address on the site's LAN.
-# kubevip:
-#   eip: 192.168.1.200
+{{if .VIP}}kubevip: {eip: "{{.VIP}}"}{{else}}# kubevip: {eip: 192.168.1.200}{{end}}
 
-# Without a user, you cannot log in to the nodes. Uncomment this and add your SSH public key.
+# An SSH login with sudo. It is the way in if the admin's key above is lost.
+{{- if .SSHKey}}
+users:
+  - name: ops
+    groups: [admin]
+    ssh_authorized_keys:
+      - {{.SSHKey}}
+{{- else}}
 # users:
 #   - name: ops
 #     groups: [admin]
 #     ssh_authorized_keys:
 #       - ssh-ed25519 AAAA... ops@laptop
+{{- end}}

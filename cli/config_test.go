@@ -125,6 +125,7 @@ func TestConfigCommands_ActOnWholeSite(t *testing.T) {
 }
 
 func TestConfigInit_WritesValidConfigWithNewToken(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	file := filepath.Join(t.TempDir(), "site.yaml")
 	require.Equal(t, api.ExitOK, clitest.Run(t, "", "config", "init", "--out", file).Code)
 	written, err := os.ReadFile(file)
