@@ -60,6 +60,8 @@ type tutorialReader struct {
 	*testSite
 	t    *testing.T
 	home string
+	// workDir is where commands run, relative to home.
+	workDir string
 	// settings is the page's file for shop-1.
 	settings string
 	// differences and names have pairs of a text on the page and its replacement. The page lists the former.
@@ -69,7 +71,7 @@ type tutorialReader struct {
 }
 
 func startTutorial(t *testing.T) *tutorialReader {
-	r := &tutorialReader{t: t, home: t.TempDir(), boxes: map[string]string{"shop-1": "n1", "shop-2": "n2"}}
+	r := &tutorialReader{t: t, home: t.TempDir(), workDir: "shops", boxes: map[string]string{"shop-1": "n1", "shop-2": "n2"}}
 	require.NoError(t, os.Mkdir(r.home+"/bin", 0o700))
 	for name, target := range map[string]string{
 		"muster": binaries.muster, "helm": helmBinary(t), "kubectl": binaries.k3s,
@@ -132,13 +134,13 @@ func (r *tutorialReader) inLab(text string) string {
 	return strings.NewReplacer(append([]string{"SHOP", shop, "BOX", r.boxes[shop]}, r.names...)...).Replace(text)
 }
 
-// shell runs a command in ~/shops, with the variables of the earlier ones, and returns its combined
+// shell runs a command in workDir, with the variables of the earlier ones, and returns its combined
 // output. A command with input gets a terminal.
 func (r *tutorialReader) shell(command, input string) (string, error) {
 	const timeout = 3 * readyTimeout // an apply installs PostgreSQL
 	ctx, cancel := context.WithTimeout(r.t.Context(), timeout)
 	defer cancel()
-	script := shellPrelude + "cd ~/shops\n" + r.inLab(command)
+	script := shellPrelude + "cd ~/" + r.workDir + "\n" + r.inLab(command)
 	var out bytes.Buffer
 	c := lab.Command{Args: []string{"bash", "-c", script}, Stdout: &out, Stderr: &out, Env: []string{
 		"HOME=" + r.home, r.path(), "SHELL=/bin/bash", "SOPS_EDITOR=cp " + r.home + "/typed",
