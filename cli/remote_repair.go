@@ -25,6 +25,7 @@ type repairCommand struct {
 
 var repairCommands = []repairCommand{
 	{path: "os status"}, {path: "os rollback"}, {path: "os reset", losesData: true}, {path: "site recover", losesData: true},
+	{path: "os data-disk", losesData: true},
 }
 
 // addRemoteRepair adds --site to the repair commands, and defines those that this platform lacks.
@@ -42,7 +43,7 @@ func addRemoteRepair(root *cobra.Command) {
 		runLocally := cmdutil.AllowRemote(c).RunE
 		c.RunE = func(c *cobra.Command, args []string) error {
 			if site, _ := cmdutil.Target(c); site != "" {
-				return r.run(c, givenFlags(c))
+				return r.run(c, append(givenFlags(c), args...))
 			}
 			return runLocally(c, args)
 		}

@@ -54,9 +54,9 @@ var (
 )
 
 var (
-	chooseDataDisk = InShell.Run("muster os data-disk DISK")
-	useDataDisk    = InShell.Run("muster os data-disk {disk}")
-	useNoDataDisk  = InShell.Run("muster os data-disk none")
+	chooseDataDisk = OnNode.Run("muster os data-disk DISK")
+	useDataDisk    = OnNode.Run("muster os data-disk {disk}")
+	useNoDataDisk  = OnNode.Run("muster os data-disk none")
 )
 
 // Conditions of the data disk. K3s does not start during those that are errors.
@@ -81,7 +81,7 @@ var (
 		Code: "DataDiskNotEmpty", Type: TypeConfigInvalid, Severity: Error, NodeLocal: true,
 		Message: "The disk that data_disk selects, {disk}, is not empty.",
 		Remedy: Advise("Mount it with %s, or leave it alone with %s. To destroy its data, run %s.",
-			useDataDisk, useNoDataDisk, InShell.Run("muster os data-disk {disk} --erase")),
+			useDataDisk, useNoDataDisk, OnNode.Run("muster os data-disk {disk} --wipe")),
 	})
 	DataDiskUnused = define(Definition{
 		Code: "DataDiskUnused", Type: TypeConfigDrift, Severity: Warning,

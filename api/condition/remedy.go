@@ -69,7 +69,7 @@ func Advise(text string, commands ...Command) Remedy {
 }
 
 var destructiveCommand = regexp.MustCompile(
-	`^muster (os (reset|install|data-disk \S+ --erase)|node (remove|revoke)|site (recover|merge)|snapshot restore)\b`)
+	`^muster (os (reset|install|data-disk \S+ --wipe)|node (remove|revoke)|site (recover|merge)|snapshot restore)\b`)
 
 func (c Command) canDestroyData() bool {
 	return destructiveCommand.MatchString(targetFlags.ReplaceAllString(c.Line, "")) && !strings.HasSuffix(c.Line, "--cancel")

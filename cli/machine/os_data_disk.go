@@ -22,20 +22,20 @@ A disk with one ext4 file system keeps its files. An empty disk is formatted, an
 files that the system disk has in that path move to it. If DISK is "none", the machine
 stores new data on its system disk.`,
 		Example: `  muster os data-disk /dev/sdb
-  muster os data-disk /dev/sdb --erase
+  muster os data-disk /dev/sdb --wipe
   muster os data-disk none`,
 	}
 	confirm := cmdutil.AddConfirmFlags(c)
-	erase := c.Flags().Bool("erase", false, "format the disk even if it has data")
+	wipe := c.Flags().Bool("wipe", false, "format the disk even if it has data")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		if *erase && args[0] == datadisk.None {
-			return cmdutil.UsageError(errors.New("--erase requires a disk"))
+		if *wipe && args[0] == datadisk.None {
+			return cmdutil.UsageError(errors.New("--wipe requires a disk"))
 		}
 		manager := datadisk.New(localMachine(), node.DefaultStateDir)
 		if manager == nil {
 			return errors.New("a data disk requires Muster's OS, booted from the active or the passive slot")
 		}
-		chosen, err := manager.Choose(args[0], *erase, func(plan string) (bool, error) {
+		chosen, err := manager.Choose(args[0], *wipe, func(plan string) (bool, error) {
 			fmt.Fprintln(c.ErrOrStderr(), plan)
 			return confirm.AskTyped(c, args[0])
 		})

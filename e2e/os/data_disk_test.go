@@ -71,7 +71,7 @@ func TestDataDisk_SurvivesRebootAndUpgrade(t *testing.T) {
 	}
 	choose(device)
 	requireSales()
-	choose(device + " --erase")
+	choose(device + " --wipe")
 	waitMounted()
 	m.sh("test ! -e /var/lib/owner/till.db")
 	choose("none")

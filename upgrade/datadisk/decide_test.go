@@ -93,3 +93,8 @@ func TestNew_ManagesOnlyMachineThatBootedFromItsDisk(t *testing.T) {
 		require.Equal(t, isManaged, New(m, "") != nil, report)
 	}
 }
+
+func TestDecide_LeavesChoiceAmongUnusedDisksToAdmin(t *testing.T) {
+	_, problem := decide(observation{device: "auto", hasFiles: true, disks: []disk{{path: "/dev/sdb"}, {path: "/dev/sdc"}}})
+	require.Equal(t, "muster os data-disk DISK", problem.Report(nil).Remedy.Commands[0].Line)
+}

@@ -197,9 +197,9 @@ func (m *Manager) mount(ctx context.Context, d disk, r record, path string) erro
 	return d.mount(path)
 }
 
-// Choose records an admin's choice of a disk, or of [None], for [Manager.Ensure] to apply. Without erase, the disk must be
+// Choose records an admin's choice of a disk, or of [None], for [Manager.Ensure] to apply. Without wipe, the disk must be
 // empty or hold one ext4 file system. Nothing changes unless confirm accepts the plan, which is full sentences.
-func (m *Manager) Choose(name string, erase bool, confirm func(plan string) (bool, error)) (chosen bool, err error) {
+func (m *Manager) Choose(name string, wipe bool, confirm func(plan string) (bool, error)) (chosen bool, err error) {
 	unlock, err := flock.LockBrief(m.runPath("lock"))
 	if err != nil {
 		return false, err
@@ -211,7 +211,7 @@ func (m *Manager) Choose(name string, erase bool, confirm func(plan string) (boo
 	plan := "This machine will use no data disk, and store new data on its system disk."
 	var d disk
 	if name != None {
-		if d, next.MovesFiles, err = m.examine(name, erase); err != nil {
+		if d, next.MovesFiles, err = m.examine(name, wipe); err != nil {
 			return false, fmt.Errorf("%w: %w", upgrade.ErrRefused, err)
 		}
 		next.UUID = d.uuid
@@ -237,7 +237,7 @@ func (m *Manager) Choose(name string, erase bool, confirm func(plan string) (boo
 }
 
 // examine returns the disk that an admin has named, and whether it is to be formatted.
-func (m *Manager) examine(name string, erase bool) (d disk, formats bool, err error) {
+func (m *Manager) examine(name string, wipe bool) (d disk, formats bool, err error) {
 	devices, err := m.list("/sys/block")
 	device, linkErr := filepath.EvalSymlinks(name)
 	if err := cmp.Or(err, linkErr); err != nil {
@@ -248,14 +248,14 @@ func (m *Manager) examine(name string, erase bool) (d disk, formats bool, err er
 	}
 	d = inspect(device)
 	switch {
-	case !erase && d.uuid != "" && d.unfinished == "":
+	case !wipe && d.uuid != "" && d.unfinished == "":
 		return d, false, nil
-	case erase || d.err != nil:
+	case wipe || d.err != nil:
 		return d, true, d.err
 	}
 	isEmpty, err := d.isEmpty()
 	if err == nil && !isEmpty {
-		err = fmt.Errorf("%s is neither empty nor one ext4 file system; to destroy its data, add --erase", name)
+		err = fmt.Errorf("%s is neither empty nor one ext4 file system; to destroy its data, add --wipe", name)
 	}
 	return d, true, err
 }

@@ -96,8 +96,8 @@ func (m *machine) boot(want condition.Code) {
 	m.requireState(want)
 }
 
-func (m *machine) choose(name string, erase bool) error {
-	_, err := m.Choose(name, erase, func(string) (bool, error) { return true, nil })
+func (m *machine) choose(name string, wipe bool) error {
+	_, err := m.Choose(name, wipe, func(string) (bool, error) { return true, nil })
 	return err
 }
 
