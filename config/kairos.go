@@ -27,7 +27,7 @@ const (
 	hintEncryption = "use install.encrypted_partitions, which needs no key server (see docs/guides/encryption.md)"
 	hintNoUKI      = "Muster boots with GRUB and does not support UKI or measured boot"
 	hintK3s        = "Muster supports only K3s; use the k3s and k3s-agent blocks"
-	hintRuncmd     = "use a command in runcmd"
+	hintRuncmd     = "use a command in runcmd that is safe to repeat, because it runs on every boot"
 	hintPlatform   = "Muster always pulls the image for the machine's platform"
 	hintSquashfs   = "slots are ext4 images"
 )
@@ -148,7 +148,8 @@ var cloudInitOnlyKeys = []foreignKeys{
 		Hint: "add `ln -sf /usr/share/zoneinfo/NAME /etc/localtime` to runcmd",
 	},
 	{Keys: []string{"ca-certs"}, Hint: "cloud-init renamed this key to ca_certs"},
-	{Keys: []string{"locale", "keyboard", "resolv_conf", "power_state", "swap"}, Hint: hintRuncmd},
+	{Keys: []string{"locale", "keyboard", "resolv_conf", "swap"}, Hint: hintRuncmd},
+	{Keys: []string{"power_state"}, Hint: "install.reboot and install.poweroff decide what follows the installation"},
 }
 
 func (o foreignKeys) path(key string) string {

@@ -59,9 +59,7 @@ func (d *decoder) applyRules() {
 	r.checkDataDisk()
 	r.checkLogins()
 	stagespec.WarnUnauthenticated(r.Report, "config_url", d.config.root.Get("config_url"))
-	p := d.config.P2P
-	likelyShared := p.NetworkToken != "" && p.MinimumNodes > 1 && d.config.Hostname == ""
-	stagespec.Lint(r.Report, d.config.Stages(), d.siteWide || likelyShared)
+	stagespec.Lint(r.Report, d.config.Stages())
 	if d.config.IsStandalone() {
 		d.config.makeStandalone()
 	}

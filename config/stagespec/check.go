@@ -21,28 +21,47 @@ import (
 // Check rejects stages that yip cannot decode, so that the error appears during validation rather than at the next
 // boot.
 func Check(r *tree.Report, e tree.Entry) {
-	var stages map[string][]schema.Stage
-	err := e.Value.YAML().Decode(&stages)
-	if err == nil {
-		for _, stage := range e.Value.Entries {
-			checkStageName(r, stage)
-			warnIgnoredKeys(r, "stages."+tree.SafeKey(stage.Key), stage.Value, reflect.TypeFor[[]schema.Stage]())
+	if e.Value.Kind != tree.Map {
+		checkType[map[string][]schema.Stage](r, e.Key, e.Value)
+	}
+	for _, stage := range e.Value.Entries {
+		path := e.Key + "." + tree.SafeKey(stage.Key)
+		if stage.Value.Kind != tree.List {
+			checkType[[]schema.Stage](r, path, stage.Value)
+			continue
 		}
-		return
+		checkStageName(r, stage)
+		kind, isKnown := KindOf(stage.Key)
+		isIgnored := isKnown && kind.When == ""
+		for i, step := range stage.Value.Items { // one by one, because they may come from different files
+			path := fmt.Sprintf("%s[%d]", path, i)
+			if checkType[schema.Stage](r, path, step) && !isIgnored {
+				warnIgnoredKeys(r, path, step, stepType)
+			}
+		}
+	}
+}
+
+// checkType reports whether n can be decoded as a T, and records an error if not.
+func checkType[T any](r *tree.Report, path string, n *tree.Node) bool {
+	err := n.YAML().Decode(new(T))
+	if err == nil {
+		return true
 	}
 	line, text := 0, ""
 	if typed, ok := errors.AsType[*yaml.TypeError](err); ok && len(typed.Errors) > 0 {
 		line, text = explainTypeError(typed.Errors[0])
 	}
-	place := e.Origin
+	place := n.Origin
 	if line > 0 {
 		place.Line, place.Column = line, 0
 	}
-	path := cmp.Or(pathAt(e.Key, e.Value, line), e.Key)
+	path = cmp.Or(pathAt(path, n, line), path)
 	if strings.HasSuffix(path, ".permissions") {
 		text = ": " + invalidModeMessage
 	}
 	r.Errorf(place, path, "invalid value in step%s", text)
+	return false
 }
 
 // pathAt returns the key path of the innermost value that starts on the given line.
@@ -259,7 +278,7 @@ var (
 
 // ignoredKeyHints has hints for the fields of cloud-init's users and files that yip lacks.
 var ignoredKeyHints = map[string]string{
-	"append":            "files are always overwritten; to append, use a command in runcmd",
+	"append":            "files are overwritten on every boot; write the whole file, or a drop-in",
 	"group":             "use owner: USER:GROUP",
 	"hashed_passwd":     "use passwd, which accepts a hash",
 	"plain_text_passwd": "use passwd, which also accepts plain text",

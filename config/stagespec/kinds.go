@@ -17,9 +17,14 @@ type Kind struct {
 // BuildIntoImageHint is the advice for configurations that try to install software.
 const BuildIntoImageHint = "build software into the OS image (see docs/guides/os-image.md)"
 
+// Kairos runs the stages of an installation, an upgrade or a reset once. All of Muster's stages repeat, so the hints
+// never suggest another stage.
 const (
-	installStagesHint = "use the initramfs or boot stage, which run on every boot, or " + BuildIntoImageHint
-	upgradeStagesHint = "no stages run during an upgrade or reset; use the boot stage, which also runs on a new image"
+	dataDiskHint      = "to format and mount a disk once, use data_disk (see docs/guides/data-disk.md)"
+	imageFilesHint    = "build files and programs into the OS image (see docs/guides/os-image.md)"
+	installStagesHint = "no stage runs during installation, and the other stages repeat on every boot; " + dataDiskHint +
+		"; " + imageFilesHint
+	upgradeStagesHint = "no stage runs during an upgrade or reset, and the other stages repeat on every boot; " + imageFilesHint
 )
 
 // Kinds lists the stages in execution order.
