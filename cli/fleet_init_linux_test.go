@@ -157,7 +157,7 @@ func TestBundlePack_ReleasesOnlyWhatTheFleetTrusts(t *testing.T) {
 
 	for before, after := range map[string]string{
 		"upgrade: {release: 'os:1', soak: 1m} # why\n": "upgrade: {release: '" + strings.TrimSpace(second) + "', soak: 1m} # why\n",
-		"upgrade:\n  soak: 1m":                         "upgrade:\n  soak: 1m\nupgrade.release: " + second,
+		"upgrade:\n  soak: 1m":                         "upgrade:\n  soak: 1m\n  release: " + second,
 	} {
 		f.write("base.yaml", before)
 		pack(api.ExitOK, "--version=v2+1")

@@ -12,31 +12,12 @@ import "go.yaml.in/yaml/v3"
 func (c *Config) ForJoiner(token string) ([]byte, error) {
 	shared, _, _ := splitTree(c.root, isMachineKey)
 	root := shared.YAML()
-	joins := c.root.Get("config_url") == nil
-	if !joins && token == "" {
-		return encode(root)
-	}
-	mesh := ensureMap(root, "p2p")
-	set := func(name, value string) {
-		mesh.Content = append(mesh.Content,
-			&yaml.Node{Kind: yaml.ScalarNode, Value: name}, &yaml.Node{Kind: yaml.ScalarNode, Value: value})
-	}
-	if joins {
-		deleteKey(mesh, "join_only")
-		deleteKey(mesh, "minimum_nodes")
-		set("join_only", "true")
+	if c.root.Get("config_url") == nil {
+		setKey(root, "p2p.minimum_nodes", nil)
+		setKey(root, "p2p.join_only", &yaml.Node{Kind: yaml.ScalarNode, Value: "true"})
 	}
 	if token != "" {
-		set("network_token", token)
+		setKey(root, "p2p.network_token", &yaml.Node{Kind: yaml.ScalarNode, Value: token})
 	}
 	return encode(root)
-}
-
-func deleteKey(m *yaml.Node, key string) {
-	for i := 0; i+1 < len(m.Content); i += 2 {
-		if m.Content[i].Value == key {
-			m.Content = append(m.Content[:i:i], m.Content[i+2:]...)
-			return
-		}
-	}
 }

@@ -136,10 +136,8 @@ func (c *Config) Redacted() []byte {
 }
 
 func ensureMap(in *yaml.Node, name string) *yaml.Node {
-	for i := 0; i+1 < len(in.Content); i += 2 {
-		if in.Content[i].Value == name {
-			return in.Content[i+1]
-		}
+	if i := indexOfKey(in, name); i >= 0 {
+		return in.Content[i+1]
 	}
 	below := &yaml.Node{Kind: yaml.MappingNode}
 	in.Content = append(in.Content, &yaml.Node{Kind: yaml.ScalarNode, Value: name}, below)

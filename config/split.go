@@ -94,25 +94,19 @@ func splitText(
 	if err := r.Err(); err != nil {
 		return nil, nil, nil, err
 	}
-	shared, localTree, removed := splitTree(parseRaw(name, text), isLocal)
+	_, localTree, removed := splitTree(parseRaw(name, text), isLocal)
 	if len(removed) == 0 {
 		return text, nil, nil, nil
 	}
 	if local, err = encode(localTree.YAML()); err != nil {
 		return nil, nil, nil, err
 	}
-	want, err := encode(shared.YAML())
-	if err != nil {
-		return nil, nil, nil, err
-	}
-	site = removeKeys(text, removed)
-	if rest := parseRaw(name, site); rest != nil { // otherwise the layout does not allow removing lines
-		again, _, more := splitTree(rest, isLocal)
-		if got, err := encode(again.YAML()); err == nil && len(more) == 0 && bytes.Equal(got, want) {
-			return site, local, removed, nil
+	for _, key := range removed {
+		if text, err = SetKey(text, key, nil); err != nil {
+			return nil, nil, nil, err
 		}
 	}
-	return want, local, removed, nil
+	return text, local, removed, nil
 }
 
 // parseRaw parses a file and expands dotted keys, without other normalization. It returns nil on error.
@@ -177,83 +171,4 @@ func encode(root *yaml.Node) ([]byte, error) {
 		return nil, fmt.Errorf("encode configuration: %w", err)
 	}
 	return out.Bytes(), nil
-}
-
-// removeKeys removes keys from the text by deleting their lines, or by rewriting a flow-style block.
-func removeKeys(text []byte, keys []string) []byte {
-	var document yaml.Node
-	if yaml.Unmarshal(text, &document) != nil || len(document.Content) != 1 {
-		return nil
-	}
-	root, lines := document.Content[0], bytes.SplitAfter(text, []byte("\n"))
-	if root.Style&yaml.FlowStyle != 0 {
-		return nil
-	}
-	for i := len(root.Content) - 2; i >= 0; i -= 2 { // backwards, so that line numbers stay valid
-		key, block := root.Content[i], root.Content[i+1]
-		end := len(lines) + 1
-		if i+2 < len(root.Content) {
-			end = root.Content[i+2].Line
-		}
-		if slices.Contains(keys, key.Value) {
-			lines = removeKeyLines(lines, key, end)
-			continue
-		}
-		var below []int
-		for j := len(block.Content) - 2; block.Kind == yaml.MappingNode && j >= 0; j -= 2 {
-			if slices.Contains(keys, key.Value+"."+block.Content[j].Value) {
-				below = append(below, j)
-			}
-		}
-		if len(below) > 0 && block.Style&yaml.FlowStyle != 0 {
-			lines = rewriteFlowMap(lines, key, block, below, end)
-			continue
-		}
-		for _, j := range below {
-			last := end
-			if j+2 < len(block.Content) {
-				last = block.Content[j+2].Line
-			}
-			lines = removeKeyLines(lines, block.Content[j], last)
-		}
-	}
-	site := bytes.Join(lines, nil)
-	if tree.IsEmpty(site) { // an empty file is invalid
-		site = append(bytes.TrimRight(site, "\n"), "\np2p:\n"...)
-	}
-	return site
-}
-
-// removeKeyLines removes a key and its value. end is the line of the next key. Comments in between belong to the next
-// key, unless they are indented like the value.
-func removeKeyLines(lines [][]byte, key *yaml.Node, end int) [][]byte {
-	return slices.Delete(lines, key.Line-1, lastLine(lines, key, end))
-}
-
-// lastLine returns the last line of a key's value.
-func lastLine(lines [][]byte, key *yaml.Node, end int) int {
-	last := end - 1
-	for last > key.Line {
-		line := lines[last-1]
-		text := bytes.TrimLeft(line, " ")
-		if blank := len(bytes.TrimSpace(line)) == 0; !blank && (text[0] != '#' || len(line)-len(text) >= key.Column) {
-			break
-		}
-		last--
-	}
-	return last
-}
-
-// rewriteFlowMap re-encodes a flow-style block without some of its keys.
-func rewriteFlowMap(lines [][]byte, key, block *yaml.Node, without []int, end int) [][]byte {
-	last := lastLine(lines, key, end)
-	for _, i := range without { // in descending order
-		block.Content = slices.Delete(block.Content, i, i+2)
-	}
-	key.HeadComment, key.FootComment = "", "" // these are on separate lines, which remain
-	text, err := yaml.Marshal(&yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{key, block}})
-	if err != nil {
-		return nil
-	}
-	return slices.Replace(lines, key.Line-1, last, text)
 }

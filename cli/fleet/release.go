@@ -2,10 +2,10 @@ package fleet
 
 import (
 	"fmt"
-	"maps"
 	"strings"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/tree"
 )
 
@@ -40,22 +40,11 @@ func (d *Directory) SigningKeys() (keys []string, _ error) {
 
 // SetRelease sets upgrade.release in base.yaml, and leaves the rest as it was written. It returns the file's path.
 func (d *Directory) SetRelease(reference string) (path string, _ error) {
-	base, err := d.plainBase()
-	if err != nil {
+	if _, err := d.plainBase(); err != nil {
 		return "", err
 	}
-	lines := strings.Split(strings.TrimSuffix(string(d.files[baseFile]), "\n"), "\n")
-	if old := base.Get("upgrade").Get("release"); old == nil {
-		lines = append(lines, pathRelease+": "+reference)
-	} else if i := old.Origin.Line - 1; i >= 0 && i < len(lines) {
-		lines[i] = strings.Replace(lines[i], old.Text, reference, 1)
-	}
-	text := []byte(strings.Join(lines, "\n") + "\n")
-
-	// YAML has many styles, and anchors. Check that the edit has had this effect and no other.
-	want := Desired{root: base}.Values()
-	want[pathRelease] = format(scalar("!!str", reference))
-	if edited, err := parseSource(baseFile, text); err != nil || !maps.Equal(want, Desired{root: edited}.Values()) {
+	text, isInPlace, err := config.Edit(d.files[baseFile], pathRelease, reference)
+	if err != nil || !isInPlace {
 		return "", fmt.Errorf("cannot edit %s. Set %s to %s by hand", d.Path(baseFile), pathRelease, reference)
 	}
 	return d.Path(baseFile), d.config.WriteFile(baseFile, text, 0o644)
