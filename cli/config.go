@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,14 +18,9 @@ import (
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/roles"
 )
-
-// localConfig holds the configuration operations that run locally. They are nil on platforms that cannot run a node.
-var localConfig struct {
-	show  func(c *cobra.Command, files []string) error
-	check func(name string, text []byte) error
-}
 
 func newConfigCommand() *cobra.Command {
 	parent := &cobra.Command{
@@ -39,6 +35,7 @@ apply, status and undo act on the whole site; run them on a master or with
   muster --site berlin config apply current.yaml`,
 	}
 	parent.AddCommand(newConfigInitCommand(), newConfigApplyCommand(), newConfigShowCommand(),
+		newConfigValidateCommand(), newConfigSchemaCommand(),
 		fanOutQuery(queryCommand(&cobra.Command{
 			Use: "status", Args: cobra.NoArgs,
 			Short: "Show the site's configuration revision and each node's progress",
@@ -93,10 +90,10 @@ the site chose for omitted keys goes to standard error.`,
 				fmt.Fprintf(c.ErrOrStderr(), "# chosen automatically: %s: %s\n", key, printed.Automatic[key])
 			}
 			return err
-		case localConfig.show == nil:
-			return cmdutil.UsageError(errors.New("--site is required on this operating system"))
+		case files == nil && runtime.GOOS != "linux":
+			return cmdutil.UsageError(errors.New("--site or --config is required on this operating system"))
 		}
-		return localConfig.show(c, files)
+		return printMergedConfig(c, files)
 	}
 	return c
 }
@@ -143,7 +140,7 @@ func applyRequest(c *cobra.Command, args []string) (req api.ConfigurationRequest
 	return req, err
 }
 
-// readSiteConfig reads a site configuration, and validates it if this platform can. The site validates it too.
+// readSiteConfig reads and validates a site's configuration. The site validates it too, but does not know the file name.
 func readSiteConfig(c *cobra.Command, name string) (string, error) {
 	text, err := cmdutil.ReadInput(c, name, api.MaxRequestSize)
 	if name == "-" {
@@ -156,10 +153,8 @@ func readSiteConfig(c *cobra.Command, name string) (string, error) {
 		return "", cmdutil.UsageError(fmt.Errorf(
 			"%s is larger than %d KB; put large files into the image, or download them in a stage",
 			name, api.MaxRequestSize>>10))
-	case localConfig.check != nil:
-		err = localConfig.check(name, text)
 	}
-	return string(text), err
+	return string(text), cmdutil.WrapInvalid(config.CheckSite(name, text))
 }
 
 const nowUsage = "release everything that waits for the maintenance window or the end of a pause"

@@ -84,7 +84,7 @@ func listSitesCommand(c *cobra.Command) *cobra.Command {
 			}
 			fmt.Fprint(c.ErrOrStderr(), table.StrayWarning())
 		}
-		if dir, err := openDirectory(cfg); err == nil && !*cached { // the table does not depend on the other files
+		if dir, err := fleet.OpenDirectory(cfg); err == nil && !*cached { // the table does not depend on the other files
 			warnAboutRelays(c, dir.CompareRoster(c.Context()))
 		}
 		rows := fleet.Search(table.Rows(sites), *search)

@@ -59,7 +59,7 @@ site. A revoked node is never pinned again.`,
 		if proceed, err := confirmAcceptance(c, confirm, *output, plan); !proceed {
 			return err
 		}
-		dir, err := openDirectory(cfg)
+		dir, err := fleet.OpenDirectory(cfg)
 		if err != nil {
 			return err
 		}

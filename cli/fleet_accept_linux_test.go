@@ -132,7 +132,7 @@ func TestFleetAccept_ReplacesFactoryTokenOnceAllMachinesArePinned(t *testing.T) 
 	})
 	f.accept(api.ExitOK, "shop-0000")
 
-	dir, err := openDirectory(f.laptop)
+	dir, err := fleet.OpenDirectory(f.laptop)
 	require.NoError(t, err)
 	recorded, err := dir.OfflineToken(fleet.Desired{Site: dir.Sites()[0]}, false)
 	require.NoError(t, err)

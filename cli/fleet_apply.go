@@ -15,7 +15,6 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
 )
 
 func newFleetApplyCommand() *cobra.Command {
@@ -124,11 +123,6 @@ func updateRelays(c *cobra.Command, plan *fleet.Plan) bool {
 	}
 	updateRelayAdmins(c, dir)
 	return warnAboutRelays(c, dir.SendRoster(c.Context()))
-}
-
-// openDirectory opens the fleet directory. Where this platform cannot validate a configuration, only the sites do.
-func openDirectory(cfg remote.Config) (*fleet.Directory, error) {
-	return fleet.OpenDirectory(cfg, localConfig.check)
 }
 
 // compareSites fills in plan for the sites that the optional argument selects.

@@ -174,7 +174,7 @@ func BenchmarkSitesApply(b *testing.B) {
 	measure("offline-diff", api.ExitOK, "fleet", "diff", "--from", "HEAD")
 
 	commit := commitAll(b, f.laptop.SitesDir())
-	dir, err := fleet.OpenDirectory(f.laptop, nil)
+	dir, err := fleet.OpenDirectory(f.laptop)
 	require.NoError(b, err)
 	began := time.Now()
 	desired, err := dir.Render(b.Context(), dir.Sites()...)

@@ -92,7 +92,7 @@ need a new kubeconfig.`,
 // installationFile prefers the token that the site reports, because somebody may have rotated it without the directory.
 func installationFile(c *cobra.Command, cfg remote.Config, site api.Site, rebuild bool) ([]byte, error) {
 	name := site.Name
-	dir, err := openDirectory(cfg)
+	dir, err := fleet.OpenDirectory(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -163,7 +163,7 @@ func fetchTokens(c *cobra.Command, names []string) error {
 		return err
 	}
 	defer sendSites(c, cfg, names...)
-	dir, err := openDirectory(cfg)
+	dir, err := fleet.OpenDirectory(cfg)
 	if err != nil || len(names) == 0 {
 		return err
 	}

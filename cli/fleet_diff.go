@@ -82,7 +82,7 @@ func openDefaultDirectory() (remote.Config, *fleet.Directory, error) {
 	if err != nil {
 		return cfg, nil, err
 	}
-	dir, err := openDirectory(cfg)
+	dir, err := fleet.OpenDirectory(cfg)
 	return cfg, dir, err
 }
 

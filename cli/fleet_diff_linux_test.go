@@ -158,7 +158,7 @@ func TestSitesDiff_ShowsChangesSinceCommitOfSite(t *testing.T) {
 	forbidSOPS(t)
 	m := f.startAll(1)[0]
 	f.write("sites/shop-0000.sops.yaml", encryptedFile)
-	dir, err := openDirectory(f.laptop)
+	dir, err := fleet.OpenDirectory(f.laptop)
 	require.NoError(t, err)
 	stored, err := dir.Stored(dir.Sites()...)
 	require.NoError(t, err)

@@ -70,7 +70,7 @@ func initFleet(c *cobra.Command, path string, opts fleet.InitOptions) error {
 			return cmdutil.UsageError(fmt.Errorf("%s gets private keys, so it must be outside %s", secret, cfg.SharedDir))
 		}
 	}
-	dir, err := openDirectory(cfg)
+	dir, err := fleet.OpenDirectory(cfg)
 	if err != nil {
 		return err
 	}

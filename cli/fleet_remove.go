@@ -64,7 +64,7 @@ keep its password, which may be in one of the deleted overlays.`,
 		if err := dir.Remove(name); err != nil {
 			return err
 		}
-		if rest, err := openDirectory(cfg); err == nil && rest.HasBase() {
+		if rest, err := fleet.OpenDirectory(cfg); err == nil && rest.HasBase() {
 			if _, err := rest.Stored(); err != nil { // it may have been the last site with a label
 				warnf(c, "%v.", err)
 			}

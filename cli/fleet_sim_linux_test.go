@@ -73,7 +73,7 @@ func newSimFleet(t testing.TB, sites int) *simFleet {
 // addSites adds the new rows, and remembers the tokens of the sites that are not accepted.
 func (f *simFleet) addSites() {
 	f.require(api.ExitOK, "", "fleet", "add")
-	dir, err := openDirectory(f.laptop)
+	dir, err := fleet.OpenDirectory(f.laptop)
 	require.NoError(f.t, err)
 	for _, site := range dir.Sites() {
 		if site.ID == "" {

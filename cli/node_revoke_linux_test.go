@@ -55,7 +55,7 @@ func (m *simMachine) removePeer(_ context.Context, req api.ChangeRequest) (api.C
 // join starts a second master for shop-0000, named box-2. listed is the number of machines afterwards.
 func (f *simFleet) join(first *simMachine, listed int) *simMachine {
 	// It is a later addition, so accepting it rotates no token. Simulated masters would not share the new one.
-	dir, err := openDirectory(f.laptop)
+	dir, err := fleet.OpenDirectory(f.laptop)
 	require.NoError(f.t, err)
 	require.NoError(f.t, dir.MarkFactoryToken(simName(0), ""))
 

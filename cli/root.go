@@ -18,7 +18,9 @@ import (
 func Main(args []string) int { return cmdutil.Run(NewRootCommand(), args) }
 
 // NewRootCommand returns the muster command with all of its subcommands.
-func NewRootCommand() *cobra.Command {
+func NewRootCommand() *cobra.Command { return newRootCommand(addLinuxCommands) }
+
+func newRootCommand(addPlatformCommands func(root *cobra.Command)) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "muster",
 		Short: "Turn identical machines into a K3s cluster",
@@ -53,7 +55,7 @@ Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 timeout,
 		newNodeCommand(), newOSCommand(), newSnapshotCommand(), newTokenCommand(), newUserCommand(), newRelayCommand(),
 		newVersionCommand(), newInternalCommand(),
 	)
-	addLinuxCommands(root)
+	addPlatformCommands(root)
 	addRemoteRepair(root)
 	addGroups(root)
 	root.InitDefaultHelpCmd() // cobra would add it too late for WrapArgs

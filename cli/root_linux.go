@@ -14,7 +14,6 @@ import (
 func init() {
 	localStager, rebootLocal = machine.Stager, machine.Reboot
 	localQuarantine = machine.Quarantine{}
-	localConfig.show, localConfig.check = machine.PrintMergedConfig, machine.CheckSiteConfig
 	diskHelper = func(dir string) (witness.DiskUnlocker, error) { return unlock.OpenHelper(dir) }
 }
 

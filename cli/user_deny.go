@@ -40,7 +40,7 @@ func sendDenials(c *cobra.Command, dir *fleet.Directory) bool {
 
 // sendSites reports whether all relays have the named sites as their files are now, and warns about the others.
 func sendSites(c *cobra.Command, cfg remote.Config, names ...string) bool {
-	dir, err := openDirectory(cfg)
+	dir, err := fleet.OpenDirectory(cfg)
 	if err != nil {
 		warnf(c, "cannot send the roster to the relays: %v.", err)
 		return false
@@ -84,7 +84,7 @@ func (r *removedUsers) deny(f *fanOut) error {
 		warnf(c, "the key is not added to %s, because not all sites are selected.", fleet.DenyFile)
 		return notFound
 	}
-	dir, err := openDirectory(f.config)
+	dir, err := fleet.OpenDirectory(f.config)
 	if err != nil {
 		return err
 	}

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"net/url"
-	"path/filepath"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -120,7 +120,7 @@ func checkDHTServer(text string) string {
 }
 
 func checkPath(text string) string {
-	if !filepath.IsAbs(text) || strings.ContainsRune(text, 0) {
+	if !path.IsAbs(text) || strings.ContainsRune(text, 0) {
 		return "must be an absolute path"
 	}
 	return ""

@@ -210,6 +210,20 @@ func (c *Config) Block(name string, into any) (bool, error) {
 	return true, nil
 }
 
+// KairosUpgrade holds Kairos's keys of the upgrade block, which only an upgrade of the OS reads.
+type KairosUpgrade struct {
+	System   struct{ Source, URI string }
+	Recovery struct{ Source, URI string } `yaml:"recovery-system"`
+	Insecure Bool                         `yaml:"allow-insecure-registries"`
+	Reboot   Bool
+}
+
+// KairosUpgrade decodes those keys.
+func (c *Config) KairosUpgrade() (keys KairosUpgrade, err error) {
+	_, err = c.Block("upgrade", &keys)
+	return keys, err
+}
+
 // ForeignBlocks returns the names of the blocks that Muster decodes partly or not at all, in order of first appearance.
 func (c *Config) ForeignBlocks() []string {
 	var names []string

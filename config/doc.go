@@ -7,7 +7,8 @@
 //
 // One field table drives decoding, suggestions for misspelled keys, the JSON schema ([Schema]), the effective
 // configuration with its origins ([Config.Redacted]) and docs/reference/configuration.md. The subpackages do not depend on it: tree
-// parses YAML, template renders templates, and steps runs stages with yip.
+// parses YAML, template renders templates, and stagespec converts stages to steps. All of these build on macOS and
+// Windows too. Package steps, which runs the steps, needs Linux.
 //
 // # Guarantees
 //

@@ -85,7 +85,11 @@ func parseBody(name string, data []byte, r *tree.Report) *tree.Node {
 		r.Errorf(root.Origin, "", `the file must be a map of blocks such as "p2p:", got %s`, root.TypeName())
 		return nil
 	}
-	root = expandDots(root, r)
+	return normalize(expandDots(root, r))
+}
+
+// normalize converts the alternative forms of users and files to those that yip decodes. It modifies root.
+func normalize(root *tree.Node) *tree.Node {
 	normalizeUserKeys(root.Get("users"))
 	normalizeStepUsers(root)
 	normalizeFiles(root)
@@ -237,12 +241,14 @@ func expandDots(root *tree.Node, r *tree.Report) *tree.Node {
 		branch := keyTree.children[first]
 		inForeignBlock := dotted && slices.Contains(foreignBlocks, first)
 		switch {
-		case branch == nil && inForeignBlock && strings.Count(e.Key, ".") < tree.MaxDepth:
-			if taken := out.Insert(strings.Split(e.Key, "."), e.Origin, e.Value); taken != nil {
-				r.Errorf(e.Origin, tree.SafeKey(e.Key), "duplicate key; first defined on line %d", taken.Line)
-			}
 		case branch == nil:
-			if taken := out.Insert([]string{e.Key}, e.Origin, e.Value); taken != nil { // set by an earlier dotted key
+			path := []string{e.Key}
+			if inForeignBlock && strings.Count(e.Key, ".") < tree.MaxDepth {
+				path = strings.Split(e.Key, ".")
+			} else if dotted && first == "stages" { // the name of a stage may have dots
+				path = []string{first, rest}
+			}
+			if taken := out.Insert(path, e.Origin, e.Value); taken != nil {
 				r.Errorf(e.Origin, tree.SafeKey(e.Key), "duplicate key; first defined on line %d", taken.Line)
 			}
 		case dotted:

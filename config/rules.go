@@ -55,6 +55,9 @@ func (d *decoder) applyRules() {
 	r.applyKubeVIP()
 	r.checkMeshRange()
 	r.applyUpgrade()
+	if _, err := d.config.KairosUpgrade(); err != nil { // no image could be installed
+		r.WarnSeveref(d.config.root.Get("upgrade").Origin, "", "%v", err)
+	}
 	r.checkInstall()
 	r.checkDataDisk()
 	r.checkLogins()

@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/template"
@@ -234,18 +233,6 @@ func (l *loader) mergeLocal() (*tree.Node, error) {
 		merged = l.merge(merged, l.validate(parseCmdline(l.src.Cmdline, string(data), &l.Report)))
 	}
 	return merged, nil
-}
-
-// isMountPoint reports whether dir is a mount point. If /oem is not, the configuration partition is missing.
-func isMountPoint(dir string) bool {
-	here, err := os.Stat(dir)
-	above, err2 := os.Stat(filepath.Dir(dir))
-	if err != nil || err2 != nil {
-		return false
-	}
-	a, ok := here.Sys().(*syscall.Stat_t)
-	b, ok2 := above.Sys().(*syscall.Stat_t)
-	return ok && ok2 && a.Dev != b.Dev
 }
 
 // parseStagesOnly returns the stages of a file without a header, which yip also runs, or nil if there are none. more

@@ -109,21 +109,12 @@ func splitText(
 	return text, local, removed, nil
 }
 
-// parseRaw parses a file and expands dotted keys, without other normalization. It returns nil on error.
+// parseRaw is like [ParseOverlay], but returns nil on error.
 func parseRaw(name string, text []byte) *tree.Node {
-	var r tree.Report
-	root := tree.Read(name, text, &r)
-	if root.Is(tree.Null) {
-		root = &tree.Node{Kind: tree.Map}
+	if root, err := ParseOverlay(name, text); err == nil {
+		return root
 	}
-	if !root.Is(tree.Map) {
-		return nil
-	}
-	root = expandDots(root, &r)
-	if r.Err() != nil {
-		return nil
-	}
-	return root
+	return nil
 }
 
 // splitTree moves the keys that isLocal selects into a separate tree. Neither result has an empty p2p or install block.

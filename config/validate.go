@@ -1,6 +1,8 @@
 package config
 
 import (
+	"cmp"
+
 	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/tree"
 )
@@ -12,17 +14,7 @@ type TokenChecker func(token string) error
 // is an *InvalidError. No machine has the file yet, so severe warnings are errors. Parse writes and fetches nothing.
 func Parse(name string, data []byte, check TokenChecker) (*Config, []Warning, error) {
 	d := decoder{config: defaults(), checkToken: check}
-	if root := parse(name, data, &d.Report); root != nil {
-		tree.RejectCiphertext(root, &d.Report)
-		if cloudInit := stagespec.ExtractCloudInit(root); cloudInit != nil {
-			d.config.stages.CloudInit = []*tree.Node{cloudInit}
-		}
-		d.decode(root)
-		if len(d.Problems) == 0 {
-			d.applyRules()
-		}
-	}
-	d.PromoteSevere()
+	d.validate(parse(name, data, &d.Report))
 	if err := d.Err(); err != nil {
 		return nil, d.Warnings(), err
 	}
@@ -40,36 +32,63 @@ func ParseNode(name string, data []byte) (*Config, []Warning, error) {
 	return parseSite(name, data, true)
 }
 
-// CheckNode is [ParseNode] without the result.
-func CheckNode(name string, data []byte) ([]Warning, error) {
-	_, warnings, err := ParseNode(name, data)
-	return warnings, err
-}
-
 func parseSite(name string, data []byte, oneNode bool) (*Config, []Warning, error) {
 	d := decoder{config: defaults(), siteWide: true}
-	if root := parse(name, data, &d.Report); root != nil {
-		if token := root.Get("p2p").Get("network_token"); token != nil && token.Text == redacted {
-			d.Errorf(token.Origin, "p2p.network_token", "this file is redacted output of `muster config show`; use "+
-				"`muster config show --raw` to get the site's configuration file")
-			return nil, d.Warnings(), d.Err()
-		}
-		if key, mark := findMark(root, keyFromSite, keyValuesOmitted); !oneNode && key != "" {
-			d.Errorf(mark.Origin, key, "this file is a worker's copy and lacks "+
-				"the masters' settings. Run `muster config show --raw` on a master, or add those settings and remove this key")
-			return nil, d.Warnings(), d.Err()
-		}
-		tree.RejectCiphertext(root, &d.Report)
+	d.validateSite(parse(name, data, &d.Report), oneNode)
+	return d.config, d.Warnings(), d.Err()
+}
+
+// CheckSite validates a site's configuration like [ParseSite], and its local keys like [Parse].
+func CheckSite(name string, data []byte) error {
+	if _, _, err := ParseSite(name, data); err != nil {
+		return err
+	}
+	_, _, err := Parse(name, data, nil)
+	return err
+}
+
+// CheckMerged is like [CheckSite] for the result of [MergeOverlays]. Its errors point into the overlays.
+func CheckMerged(root *tree.Node) error {
+	root = normalize(root.Sorted())
+	site := decoder{config: defaults(), siteWide: true}
+	site.validateSite(root, false)
+	machine := decoder{config: defaults()}
+	machine.validate(root)
+	return cmp.Or(site.Err(), machine.Err())
+}
+
+// validateSite is like validate, and also rejects the texts that only look like a site's configuration.
+func (d *decoder) validateSite(root *tree.Node, oneNode bool) {
+	if token := root.Get("p2p").Get("network_token"); token != nil && token.Text == redacted {
+		d.Errorf(token.Origin, "p2p.network_token", "this file is redacted output of `muster config show`; use "+
+			"`muster config show --raw` to get the site's configuration file")
+		return
+	}
+	if key, mark := findMark(root, keyFromSite, keyValuesOmitted); !oneNode && key != "" {
+		d.Errorf(mark.Origin, key, "this file is a worker's copy and lacks "+
+			"the masters' settings. Run `muster config show --raw` on a master, or add those settings and remove this key")
+		return
+	}
+	d.validate(root)
+}
+
+// validate decodes a configuration that no machine has yet. root is nil if it could not be parsed.
+func (d *decoder) validate(root *tree.Node) {
+	if root == nil {
+		return
+	}
+	tree.RejectCiphertext(root, &d.Report)
+	if d.siteWide {
 		root, _, _ = splitTree(root, isLocalKey)
-		if cloudInit := stagespec.ExtractCloudInit(root); cloudInit != nil {
-			d.config.stages.CloudInit = []*tree.Node{cloudInit}
-		}
-		d.decode(root)
-		if token := "p2p.network_token"; len(d.Problems) == 0 {
-			d.config.P2P.NetworkToken, d.config.origins[token] = redacted, root.Origin
-			d.applyRules()
-		}
+		d.config.P2P.NetworkToken = redacted
+		d.config.origins["p2p.network_token"] = root.Origin
+	}
+	if cloudInit := stagespec.ExtractCloudInit(root); cloudInit != nil {
+		d.config.stages.CloudInit = []*tree.Node{cloudInit}
+	}
+	d.decode(root)
+	if len(d.Problems) == 0 {
+		d.applyRules()
 	}
 	d.PromoteSevere()
-	return d.config, d.Warnings(), d.Err()
 }

@@ -35,7 +35,7 @@ func TestWorkerPart_RemovesMasterSecretsInEverySpelling(t *testing.T) {
 			require.Equal(t, part, other, "its digest must not confirm a guess")
 			require.True(t, IsWorkerPart([]byte(part)))
 
-			_, err := CheckNode("worker.yaml", []byte(part))
+			_, _, err := ParseNode("worker.yaml", []byte(part))
 			require.NoError(t, err)
 			_, _, err = ParseSite("worker.yaml", []byte(part))
 			require.ErrorContains(t, err, keyFromSite, "applying it would delete the masters' settings")

@@ -159,7 +159,7 @@ func TestApply_ComparesValuesThatDifferPerSiteByPath(t *testing.T) {
 	testFleet(t, inRings("0", "1", "1"), func(_ *testing.T, f *fakeFleet) {
 		setKeys := func(key string, sites ...string) {
 			for _, site := range sites {
-				f.write("sites/"+site+".yaml", "upgrade.ring_wait: 1h\napplications.values.till.key: "+key+site)
+				f.write("sites/"+site+".yaml", "upgrade.ring_wait: 1h\napplications.values.till: {key: "+key+site+"}")
 			}
 			f.commit()
 		}

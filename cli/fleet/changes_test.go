@@ -11,9 +11,9 @@ import (
 func diffFiles(t *testing.T, before, after string) string {
 	stored := func(text string) Desired {
 		dir := openTestDirectory(t, newLaptop(t), map[string]string{InventoryFile: "name\na", "base.yaml": "sops: {}\n" + text})
-		desired, err := dir.Stored(dir.Sites()...)
+		desired, err := dir.stored(dir.Sites()[0])
 		require.NoError(t, err)
-		return desired[0]
+		return desired
 	}
 	var lines []string
 	for _, c := range Diff(stored(before), stored(after)) {

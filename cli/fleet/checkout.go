@@ -48,7 +48,7 @@ func (d *Directory) Checkout(ctx context.Context) (Checkout, error) {
 	c := Checkout{hasGit: true, ancestors: map[string]bool{}}
 	commits := strings.Fields(run("rev-list", "--ignore-missing", "HEAD", "--"))
 	if len(commits) == 0 { // as after `git init`
-		c.Uncommitted = d.EditedSince(newDirectory(d.config, nil))
+		c.Uncommitted = d.EditedSince(newDirectory(d.config))
 		return c, err
 	}
 	for _, commit := range commits {

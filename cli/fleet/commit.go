@@ -34,7 +34,7 @@ func (d *Directory) CommitRecords(ctx context.Context, message string) (bool, er
 
 func (d *Directory) uncommittedFiles(ctx context.Context) ([]string, error) {
 	commit, err := git(ctx, d.Path(""), nil, "rev-list", "--ignore-missing", "--max-count=1", "HEAD", "--")
-	head := newDirectory(d.config, nil) // as after `git init`
+	head := newDirectory(d.config) // as after `git init`
 	if len(commit) > 0 {
 		head, err = d.At(ctx, "HEAD")
 	}

@@ -20,15 +20,11 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Checker validates a site's cloud-config. name is for its messages.
-type Checker func(name string, text []byte) error
-
 // Directory is the desired state of a fleet, as it was when it was opened. It is untrusted input: only
 // [Directory.Render] and [Directory.Enrol] decrypt anything. Its methods are safe for concurrent use, except for
 // those that change the rows, the denials or the relays.
 type Directory struct {
 	config remote.Config
-	check  Checker
 	// files has the content of each file that Muster reads, and others the names of those nearby. Names are
 	// slash-separated.
 	files  map[string][]byte
@@ -43,24 +39,24 @@ type Directory struct {
 	checkLayout func() error
 }
 
-func newDirectory(cfg remote.Config, check Checker) *Directory {
+func newDirectory(cfg remote.Config) *Directory {
 	d := &Directory{
-		config: cfg, check: check,
-		files: map[string][]byte{}, sites: map[string]api.Site{}, sources: map[string]*sourceFile{},
+		config: cfg,
+		files:  map[string][]byte{}, sites: map[string]api.Site{}, sources: map[string]*sourceFile{},
 		denials: roster.Denials{}, deniedNames: map[string]string{},
 	}
 	d.checkLayout = sync.OnceValue(d.findLayoutError)
 	return d
 }
 
-// OpenDirectory reads cfg's fleet directory. check may be nil.
-func OpenDirectory(cfg remote.Config, check Checker) (*Directory, error) {
-	return open(cfg, check, isNearLayout)
+// OpenDirectory reads cfg's fleet directory.
+func OpenDirectory(cfg remote.Config) (*Directory, error) {
+	return open(cfg, isNearLayout)
 }
 
 // open reads the files and directories that visits selects.
-func open(cfg remote.Config, check Checker, visits func(name string) bool) (*Directory, error) {
-	d := newDirectory(cfg, check)
+func open(cfg remote.Config, visits func(name string) bool) (*Directory, error) {
+	d := newDirectory(cfg)
 	err := fs.WalkDir(os.DirFS(cfg.SitesDir()), ".", func(name string, entry fs.DirEntry, err error) error {
 		switch {
 		case name == "." && errors.Is(err, fs.ErrNotExist): // before the first login

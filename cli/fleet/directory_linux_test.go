@@ -32,7 +32,7 @@ func TestRender_DecryptsEachFileOnce(t *testing.T) {
 	calls := useFakeSOPS(t)
 	dir := openTestDirectory(t, newLaptop(t), map[string]string{
 		InventoryFile:    "name\na\nb\nc",
-		"base.sops.yaml": "sops: {}\np2p.witness: " + sealed("shared"),
+		"base.sops.yaml": "sops: {}\nk3s.env.A: " + sealed("shared"),
 		// The suffix does not matter (flux2#797).
 		"sites/a.yaml":      "sops: {}\nruncmd:\n- ENC[AES256_GCM,data:x,type:comment]\n- " + sealed("own"),
 		"sites/c.sops.yaml": "sops: {}\na: " + sealed("locked"),
@@ -43,7 +43,7 @@ func TestRender_DecryptsEachFileOnce(t *testing.T) {
 	for range 2 {
 		desired, err := dir.Render(t.Context(), api.Site{Name: "a"}, api.Site{Name: "b"})
 		require.NoError(t, err)
-		require.YAMLEq(t, "{p2p: {witness: plain-shared}, runcmd: [plain-own]}", desired[0].Text)
+		require.YAMLEq(t, "{k3s: {env: {A: plain-shared}}, runcmd: [plain-own]}", desired[0].Text)
 		require.Equal(t, stored[0].Digest, desired[0].Digest)
 	}
 	require.Equal(t, 2, calls())
@@ -53,17 +53,6 @@ func TestRender_DecryptsEachFileOnce(t *testing.T) {
 	t.Setenv("PATH", "")
 	_, err = openTestDirectory(t, dir.config, nil).Render(t.Context(), api.Site{Name: "b"})
 	require.ErrorContains(t, err, "not in PATH")
-}
-
-// A dotted key that stayed unexpanded would neither merge, nor be removed from an installation file.
-func TestSplitsDots_CoversEveryDottedKeyOfMuster(t *testing.T) {
-	reference, err := os.ReadFile("../../config/fields.go")
-	require.NoError(t, err)
-	keys := regexp.MustCompile(`Key: +"([\w-]+)\.`).FindAllStringSubmatch(string(reference), -1)
-	require.NotEmpty(t, keys)
-	for _, key := range keys {
-		require.True(t, splitsDots(key[1:]), key[1])
-	}
 }
 
 func TestDirectory_FollowsNoLink(t *testing.T) {
@@ -78,7 +67,7 @@ func TestDirectory_FollowsNoLink(t *testing.T) {
 		}
 		require.NoError(t, os.MkdirAll(filepath.Dir(link), 0o700))
 		require.NoError(t, os.Symlink(target, link))
-		_, err := OpenDirectory(laptop, nil)
+		_, err := OpenDirectory(laptop)
 		require.ErrorIs(t, err, remote.ErrLink, name)
 		require.ErrorIs(t, laptop.WriteFile(written, []byte("x"), 0o600), remote.ErrLink, name)
 		require.NoError(t, os.Remove(outside), "it is still empty")

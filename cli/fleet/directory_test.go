@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 )
@@ -28,7 +29,7 @@ func writeFiles(t *testing.T, laptop remote.Config, files map[string]string) {
 
 func openTestDirectory(t *testing.T, laptop remote.Config, files map[string]string) *Directory {
 	writeFiles(t, laptop, files)
-	dir, err := OpenDirectory(laptop, nil)
+	dir, err := OpenDirectory(laptop)
 	require.NoError(t, err)
 	return dir
 }
@@ -59,7 +60,7 @@ func TestRender_FollowsMergeRules(t *testing.T) {
 		"null restores a default":       {base: "{a: [1], b: 1}", site: "{a: null, b: ~}", want: "{a: null, b: null}"},
 		"ciphertext":                    {site: "applications.values.c:\n  x: " + sealed("x"), err: "sites/shop.yaml:2:6: this value is SOPS"},
 		"encrypted users":               {site: "sops: {}\np2p.users:\n- key: " + sealed("x"), err: "must not be encrypted"},
-		"endless key":                   {site: "p2p" + strings.Repeat(".a", 100) + ": 1", err: "nested deeper"},
+		"endless key":                   {site: "p2p" + strings.Repeat(".a", 100) + ": 1", err: "unknown key"},
 		"no value is not null":          {base: "a: {x: 1}", site: "a:\n#  x: 2\n", want: "a: {x: 1}"},
 		"Helm's rules": { // rancher/fleet#264
 			base: "applications.values.c: {cpu: 2, limits: {a: 1}, args: [-a], on: 1}",
@@ -87,12 +88,19 @@ func TestRender_FollowsMergeRules(t *testing.T) {
 			base: "p2p.relays: [r]", site: "p2p: {dht_enabled: true, join: lan}\nk3s: {pod_security: privileged}",
 			want: "p2p: {relays: [r], dht_enabled: true, join: lan}\nk3s: {pod_security: privileged}",
 		},
-		"denied key": {base: "p2p.users: [{key: " + denied + "}, {key: k}]", want: "p2p: {users: [{key: k}]}"},
-		"duplicate":  {base: "p2p.dns: true\np2p: {dns: false}", err: "base.yaml:2:1: p2p: duplicate key"},
-		"token":      {site: "p2p.network_token: x", err: "sites/shop.yaml:1:20: p2p.network_token: remove"},
-		"not YAML":   {ring: "a: [", err: "labels/ring=0.yaml:1: not valid YAML"},
-		"not a map":  {site: "- a", err: "must be a map"},
-		"too large":  {site: "a: " + strings.Repeat("x", api.MaxRequestSize), err: "larger than"},
+		"denied key":  {base: "p2p.users: [{key: " + denied + "}, {key: k}]", want: "p2p: {users: [{key: k}]}"},
+		"duplicate":   {base: "p2p.dns: true\np2p: {dns: false}", err: "base.yaml:2:7: p2p.dns: duplicate key"},
+		"token":       {site: "p2p.network_token: x", err: "sites/shop.yaml:1:20: p2p.network_token: remove"},
+		"not YAML":    {ring: "a: [", err: "labels/ring=0.yaml:1: not valid YAML"},
+		"invalid key": {base: "p2p.dns: true", ring: "\np2p.mastrs: three", err: "labels/ring=0.yaml:2:1: p2p.mastrs: unknown key"},
+		"invalid step": {
+			base: "\nstages.boot: [{commands: x}]", site: "\nstages.boot: [{name: a}]",
+			err: "base.yaml:2: stages.boot[0].commands: invalid value",
+		},
+		"invalid local key":    {site: "p2p.role: boss", err: "sites/shop.yaml:1:11: p2p.role"},
+		"invalid image policy": {site: "upgrade.reboot: [1]", err: "decode block upgrade"},
+		"not a map":            {site: "- a", err: "must be a map"},
+		"too large":            {site: "a: " + strings.Repeat("x", api.MaxRequestSize), err: "larger than"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := openTestDirectory(t, newLaptop(t), map[string]string{
@@ -101,14 +109,18 @@ func TestRender_FollowsMergeRules(t *testing.T) {
 				InventoryFile: "name,ring,example.com/region\nshop,0,de\nother,1,\n",
 			})
 			site := api.Site{Name: "shop"}
-			desired, err := dir.Render(t.Context(), site, site)
 			if c.err != "" {
+				_, err := dir.Render(t.Context(), site)
 				require.ErrorContains(t, err, c.err)
 				return
 			}
-			require.NoError(t, err)
-			require.YAMLEq(t, c.want, desired[0].Text)
-			require.Equal(t, desired[0].Text, desired[1].Text)
+			for range 2 { // merging must not change the files
+				desired, err := dir.stored(site) // the values are placeholders, which Render would reject
+				require.NoError(t, err)
+				text, err := encode(desired.root)
+				require.NoError(t, err)
+				require.YAMLEq(t, c.want, string(text))
+			}
 		})
 	}
 }
@@ -120,7 +132,7 @@ func TestRender_DoesNotDependOnWhichFileSetsKey(t *testing.T) {
 		require.NoError(t, err)
 		return desired[0].Text + desired[0].Digest
 	}
-	require.Equal(t, render("p2p: {b: 1}", "p2p: {a: 2}"), render("# comment\np2p:\n  a: 2\n", "p2p.b: 1"))
+	require.Equal(t, render("p2p: {masters: 1}", "p2p: {dns: true}"), render("# comment\np2p:\n  dns: true\n", "p2p.masters: 1"))
 }
 
 // sealed returns ciphertext that the fake sops decrypts to "plain-" and the name.
@@ -142,7 +154,7 @@ func TestDirectory_RejectsFilesThatWouldBeMisread(t *testing.T) {
 		writeFiles(t, laptop, map[string]string{InventoryFile: "name,ring\nshop,0", "base.yaml": "", name: "a: secret"})
 		sites, err := Select(laptop, All)
 		require.NoError(t, err, "%s must not stop an urgent command", name)
-		dir, err := OpenDirectory(laptop, nil)
+		dir, err := OpenDirectory(laptop)
 		if err == nil {
 			_, err = dir.Render(t.Context(), sites...)
 		}
@@ -161,7 +173,7 @@ func TestOfflineToken_IsCurrentOrNewForRebuild(t *testing.T) {
 	require.NoError(t, err)
 	dir := openTestDirectory(t, laptop, map[string]string{
 		InventoryFile: "name\na",
-		"base.yaml":   "p2p.users: [{role: admin, key: " + key.ID().String() + "}]",
+		"base.yaml":   "p2p.users: [{name: anna, role: admin, key: " + key.ID().String() + "}]",
 	})
 	desired, err := dir.Render(t.Context(), api.Site{Version: api.SiteVersion, Name: "a"})
 	require.NoError(t, err)
@@ -192,7 +204,7 @@ func FuzzParseSource(f *testing.F) {
 		if errA != nil || errB != nil {
 			return
 		}
-		merged := mergeLevels([][]*tree.Node{{a, b}}, new(tree.Report))
+		merged := config.MergeOverlays([][]*tree.Node{{a, b}}, new(tree.Report))
 		require.Equal(t, tree.Map, merged.Kind)
 		for _, change := range Diff(Desired{root: a}, Desired{root: merged}) {
 			require.NotRegexp(t, `[[:cntrl:]]`, change.String())

@@ -89,7 +89,7 @@ func (d *Directory) At(ctx context.Context, revision string) (*Directory, error)
 	if err != nil {
 		return nil, err
 	}
-	old := newDirectory(d.config, nil)
+	old := newDirectory(d.config)
 	for _, f := range files {
 		content, found := bytes.CutPrefix(out, fmt.Appendf(nil, "%s blob %d\n", f.object, f.size))
 		if !found || len(content) <= f.size {

@@ -14,6 +14,7 @@ import (
 	"text/template"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/p2p/relay"
 )
@@ -65,7 +66,7 @@ func (d *Directory) Init(ctx context.Context, opts InitOptions) error {
 		return api.UsageError(fmt.Errorf("%s is a fleet directory already", d.Path("")))
 	}
 	s := starter{InitOptions: opts}
-	if err := d.checkChoices(opts); err != nil {
+	if err := checkChoices(opts); err != nil {
 		return api.UsageError(err)
 	}
 	if err := s.addKeys(d.config); err != nil {
@@ -95,7 +96,7 @@ func (d *Directory) Init(ctx context.Context, opts InitOptions) error {
 }
 
 // checkChoices finds the mistakes in the options before anything is written.
-func (d *Directory) checkChoices(opts InitOptions) error {
+func checkChoices(opts InitOptions) error {
 	if _, err := exec.LookPath("git"); err != nil {
 		return errors.New("a fleet needs Git, which is not in PATH")
 	}
@@ -107,10 +108,7 @@ func (d *Directory) checkChoices(opts InitOptions) error {
 			return fmt.Errorf("the relay %s is listed twice", address)
 		}
 	}
-	if d.check == nil {
-		return nil
-	}
-	err := d.check(baseFile, fmt.Appendf(nil, "#cloud-config\nupgrade.window: %q\n", opts.Window))
+	err := config.CheckSite(baseFile, fmt.Appendf(nil, "#cloud-config\nupgrade.window: %q\n", opts.Window))
 	if invalid, ok := errors.AsType[*tree.InvalidError](err); ok { // its line is in no file yet
 		return fmt.Errorf("invalid window: %s", invalid.Problems[0].Text)
 	}

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/config/workerpart"
 	"github.com/muster-edge/muster/p2p/token"
@@ -60,7 +61,7 @@ func (d *Directory) Stored(sites ...api.Site) ([]Desired, error) {
 		if err != nil {
 			return desired, err
 		}
-		return desired, d.validateStored(desired.root)
+		return desired, validateStored(desired.root)
 	})
 }
 
@@ -119,7 +120,21 @@ func (d *Directory) render(ctx context.Context, site api.Site) (Desired, error) 
 	}
 	desired.Text = string(text)
 	desired.Digest = stored.Digest
-	return desired, d.validate(text, desired.root)
+	return desired, validate(text, desired.root)
+}
+
+// validate checks a site's merged files, and the size of their text.
+func validate(text []byte, root *tree.Node) error {
+	if len(text) > api.MaxRequestSize {
+		return fmt.Errorf("the merged configuration is larger than %d KB; put large files into the image", api.MaxRequestSize>>10)
+	}
+	err := config.CheckMerged(root)
+	if invalid, ok := errors.AsType[*tree.InvalidError](err); ok {
+		for i, problem := range invalid.Problems {
+			invalid.Problems[i].Text = withoutSecrets(problem.Text, root)
+		}
+	}
+	return err
 }
 
 // merge merges a site's files in the form that read returns.
@@ -139,7 +154,7 @@ func (d *Directory) merge(site api.Site, read func(*sourceFile) (*tree.Node, err
 		levels = append(levels, level)
 	}
 	var r tree.Report
-	root := mergeLevels(levels, &r)
+	root := config.MergeOverlays(levels, &r)
 	p2p := root.Get("p2p")
 	desired.Users = d.allowedUsers(p2p.Get("users"))
 	setSizeDefaults(p2p, site.Labels)
@@ -237,7 +252,7 @@ func encode(root *tree.Node) ([]byte, error) {
 	encoder := yaml.NewEncoder(text)
 	encoder.SetIndent(2)
 	if err := errors.Join(encoder.Encode(root.YAML()), encoder.Close()); err != nil {
-		return nil, fmt.Errorf("encode %s: %w", renderedName, err)
+		return nil, fmt.Errorf("encode the merged configuration: %w", err)
 	}
 	return text.Bytes(), nil
 }

@@ -68,7 +68,7 @@ func namePatterns(text string) []string {
 // name is unknown or any site file is invalid, because that site would silently miss a change, and if a label is unknown.
 // It does not depend on the cloud-configs, so that no mistake in those stops an urgent command.
 func Select(cfg remote.Config, text string) ([]api.Site, error) {
-	d, err := open(cfg, nil, describesSites)
+	d, err := open(cfg, describesSites)
 	if err != nil {
 		return nil, err
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/p2p/witness"
 )
@@ -15,9 +16,8 @@ import (
 
 // RecordRelays adds the relays of a cloud-config that a site is about to get to its site file.
 func RecordRelays(cfg remote.Config, site, text string) error {
-	var report tree.Report
-	root := expandDots(tree.Read("the configuration", []byte(text), &report), nil, &report) // unlike an overlay, it may have a token
-	if err := report.Err(); err != nil {
+	root, err := config.ParseOverlay("the configuration", []byte(text))
+	if err != nil {
 		return err
 	}
 	return recordRelays(cfg, site, root, false)

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/tree"
 )
 
@@ -141,17 +142,11 @@ func fillIn(stored, plain *tree.Node) {
 
 // parseSource parses a base file or an overlay. It needs no header, because SOPS encrypts comments.
 func parseSource(name string, text []byte) (*tree.Node, error) {
-	var r tree.Report
-	root := expandDots(tree.Read(name, text, &r), nil, &r)
-	switch token := root.Get("p2p").Get("network_token"); {
-	case root.IsNull():
-		root = &tree.Node{Kind: tree.Map}
-	case root.Kind != tree.Map:
-		r.Errorf(root.Origin, "", `the file must be a map of blocks such as "p2p:", got %s`, root.TypeName())
-	case token != nil:
-		r.Errorf(token.Origin, "p2p.network_token", "remove this key, because each site gets its own token")
+	root, err := config.ParseOverlay(name, text)
+	if token := root.Get("p2p").Get("network_token"); token != nil {
+		return nil, fmt.Errorf("%s: p2p.network_token: remove this key, because each site gets its own token", token.Origin)
 	}
-	return root, r.Err()
+	return root, err
 }
 
 // decrypt runs the user's sops, which knows the user's keys. It gets a copy of the ciphertext, because the file may have
@@ -178,4 +173,59 @@ func decrypt(ctx context.Context, ciphertext []byte) ([]byte, error) {
 		return nil, cmp.Or(ctx.Err(), fmt.Errorf("sops: %w: %s", err, message))
 	}
 	return text, nil
+}
+
+// standInSpec is the valid end of a relay's or a witness's line.
+var standInSpec = strings.Repeat("a", 26) + "@relay.example:443"
+
+// standIns are valid values for the keys that may well be encrypted. The rules between keys are checked only if every
+// value is valid.
+var standIns = map[string]string{
+	"p2p.relays": "relay1-" + standInSpec, "p2p.witness": "witness1-" + standInSpec,
+	"notify.webhook": "https://hooks.example/", "notify.heartbeat": "https://hooks.example/",
+}
+
+// validateStored validates a configuration as far as that is possible without its encrypted values.
+func validateStored(stored *tree.Node) error {
+	root := stored.Sorted()
+	isUnknown := map[tree.Origin]bool{}
+	for path, leaf := range leaves(root) {
+		if !holdsEncrypted(leaf.Node) {
+			continue
+		}
+		isUnknown[leaf.Origin] = true
+		if standIns[path] != "" {
+			leaf.Items = leaf.Items[:min(len(leaf.Items), 1)] // a relay must not be listed twice
+		}
+		for _, item := range items(leaf.Node) {
+			if holdsEncrypted(item) {
+				replaceCiphertext(item, cmp.Or(standIns[path], "an-encrypted-value"), isUnknown)
+			}
+		}
+	}
+	text, err := encode(root)
+	if err != nil {
+		return err
+	}
+	err = validate(text, root)
+	if invalid, ok := errors.AsType[*tree.InvalidError](err); ok {
+		invalid.Problems = slices.DeleteFunc(invalid.Problems, func(p tree.Problem) bool { return isUnknown[p.Origin] })
+		if len(invalid.Problems) == 0 {
+			return nil
+		}
+	}
+	return err
+}
+
+// replaceCiphertext replaces the encrypted values in root, and adds every place in root to places.
+func replaceCiphertext(root *tree.Node, standIn string, places map[tree.Origin]bool) {
+	for n := range root.All() {
+		places[n.Origin] = true
+		places[tree.Origin{File: n.Origin.File, Line: n.Origin.Line}] = true // errors in steps have no column
+		if n.Encrypted && strings.HasSuffix(n.Text, ",type:bool]") {
+			n.Text = "true"
+		} else if n.Encrypted {
+			n.Text = standIn
+		}
+	}
 }

@@ -12,7 +12,7 @@ import (
 func AddCommands(root *cobra.Command) {
 	local := cmdutil.AllowRunDir
 	root.AddCommand(local(newAgentCommand()))
-	cmdutil.AddToGroup(root, "config", local(newConfigValidateCommand()), newConfigSchemaCommand(), newStagesCommand())
+	cmdutil.AddToGroup(root, "config", newStagesCommand())
 	cmdutil.AddToGroup(root, "deploy", local(newJoinCommand()), local(newPairCommand()))
 	cmdutil.AddToGroup(root, "os",
 		newOSStatusCommand(), local(newUpgradeCommand()), local(newRollbackCommand()), local(newResetCommand()),

@@ -89,11 +89,11 @@ image.`,
 		}
 		policy, err := newStager(m).LoadPolicy(c.Context(), cmdutil.ConfigSources(files), imageOptions.Key == nil && !arm)
 		if err != nil {
-			return cmdutil.WrapInvalid(err)
+			return cmdutil.OSError(err)
 		}
 		if o.Source == "" && !arm {
 			if o.Source, err = policy.Source(o.Recovery); err != nil {
-				return cmdutil.WrapInvalid(err)
+				return cmdutil.OSError(err)
 			}
 		}
 		policy.Apply(&imageOptions)

@@ -68,7 +68,7 @@ func openFleet() (*fleet.Directory, error) {
 	if err != nil {
 		return nil, err
 	}
-	return fleet.OpenDirectory(cfg, nil)
+	return fleet.OpenDirectory(cfg)
 }
 
 // release names a pushed bundle in the fleet directory, unless the sites would refuse its signature.

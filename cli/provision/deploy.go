@@ -94,7 +94,7 @@ func (f *deployFlags) read(
 func setConfig(o *deploy.DiskOptions, text []byte, cfg *config.Config) error {
 	policy, err := staging.PolicyFromConfig(cfg, o.Options.Key == nil)
 	if err != nil {
-		return cmdutil.WrapInvalid(err)
+		return cmdutil.OSError(err)
 	}
 	policy.Apply(&o.Options)
 	o.Config, o.Sizes = text, installer.PartitionSizes(cfg.Install.Partitions)

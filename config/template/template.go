@@ -5,20 +5,17 @@ package template
 import (
 	"crypto/hmac"
 	"crypto/sha256"
+	_ "embed"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"maps"
 	"net/url"
-	"os"
-	"reflect"
 	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"text/template"
-
-	"github.com/zcalusic/sysinfo"
 
 	"github.com/muster-edge/muster/config/tree"
 )
@@ -32,47 +29,17 @@ type Machine struct {
 	Values map[string]any // what Kairos calls .Values: product, board, network …
 }
 
-// LocalMachine returns the data of the local system. Unavailable values are omitted.
-func LocalMachine() Machine {
-	var system sysinfo.SysInfo
-	system.GetSysInfo()
-	id, _ := os.ReadFile("/etc/machine-id") // without it, hostname templates stay unresolved
-	return newMachine(strings.TrimSpace(string(id)), system)
-}
+// sampleValues is a sysinfo.SysInfo with every field set. That package does not build on Windows.
+//
+//go:embed sample.json
+var sampleValues []byte
 
-func newMachine(id string, system sysinfo.SysInfo) Machine {
-	m := Machine{ID: id, Values: make(map[string]any)}
-	if raw, err := json.Marshal(system); err == nil {
-		_ = json.Unmarshal(raw, &m.Values) // just marshalled, so it is valid
-	}
-	return m
-}
-
-// sampleMachine has every field set. It is used to validate a template before the target machine exists.
+// sampleMachine is used to validate a template before the target machine exists.
 var sampleMachine = sync.OnceValue(func() Machine {
-	var system sysinfo.SysInfo
-	fillSample(reflect.ValueOf(&system).Elem())
-	return newMachine("0123456789abcdef0123456789abcdef", system)
+	m := Machine{ID: "0123456789abcdef0123456789abcdef"}
+	_ = json.Unmarshal(sampleValues, &m.Values) // a test checks the file
+	return m
 })
-
-func fillSample(v reflect.Value) {
-	switch {
-	case !v.CanSet():
-	case v.Kind() == reflect.Struct:
-		for i := range v.NumField() {
-			fillSample(v.Field(i))
-		}
-	case v.Kind() == reflect.Slice:
-		v.Set(reflect.MakeSlice(v.Type(), 8, 8))
-		for i := range v.Len() {
-			fillSample(v.Index(i))
-		}
-	case v.Kind() == reflect.String:
-		v.SetString("01234567-89ab-4cde-8f01-23456789abcd")
-	case v.Kind() == reflect.Uint:
-		v.SetUint(1)
-	}
-}
 
 // ErrUnresolved indicates a template that cannot be rendered with this machine's data.
 var ErrUnresolved = errors.New("cannot be rendered on this machine")

@@ -31,13 +31,8 @@ func (p Policy) Apply(o *image.Options) {
 
 // PolicyFromConfig returns the image policy of cfg. It reads the signature key only if withKey is set.
 func PolicyFromConfig(cfg *config.Config, withKey bool) (p Policy, err error) {
-	var block struct {
-		System   struct{ Source, URI string }
-		Recovery struct{ Source, URI string } `yaml:"recovery-system"`
-		Insecure config.Bool                  `yaml:"allow-insecure-registries"`
-		Reboot   config.Bool
-	}
-	if _, err := cfg.Block("upgrade", &block); err != nil {
+	block, err := cfg.KairosUpgrade()
+	if err != nil {
 		return p, invalid(err)
 	}
 	p = Policy{

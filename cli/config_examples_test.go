@@ -1,4 +1,4 @@
-package machine
+package cli
 
 import (
 	"crypto/ed25519"
@@ -15,10 +15,11 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/clitest"
+	"github.com/muster-edge/muster/config"
 )
 
 const (
-	examplesDir      = "../../docs/examples"
+	examplesDir      = "../docs/examples"
 	tokenPlaceholder = "REPLACE_WITH_TOKEN"
 )
 
@@ -47,7 +48,7 @@ func TestConfigValidate_AcceptsDocumentedExamples(t *testing.T) {
 			r = clitest.Run(t, text, "config", "validate", "-")
 			require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 			require.Empty(t, r.Stderr, "an example must not cause warnings")
-			require.NoError(t, CheckSiteConfig(name, []byte(text)))
+			require.NoError(t, config.CheckSite(name, []byte(text)))
 		})
 	}
 }

@@ -1,15 +1,12 @@
-package machine
+package cli
 
 import (
 	"fmt"
 
 	"github.com/spf13/cobra"
 
-	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/config"
-	"github.com/muster-edge/muster/node"
-	"github.com/muster-edge/muster/node/staging"
 )
 
 func newConfigValidateCommand() *cobra.Command {
@@ -21,7 +18,7 @@ line and column, and the exit code is 2. For a valid file, a summary of the resu
 machine is printed: logins, hostname, addresses, role and Kubernetes settings.
 
 Validation is safe for untrusted files: it runs no commands, fetches nothing and does
-not change this machine.`,
+not change this machine. It does not predict whether the steps of a stage succeed.`,
 		Example:           "  muster config validate site.yaml",
 		ValidArgsFunction: cmdutil.CompleteCloudConfigs,
 		RunE: func(c *cobra.Command, args []string) error {
@@ -45,8 +42,8 @@ func newConfigSchemaCommand() *cobra.Command {
 	}
 }
 
-// PrintMergedConfig prints this machine's configuration, or that of files, as the agent reads it.
-func PrintMergedConfig(c *cobra.Command, files []string) error {
+// printMergedConfig prints this machine's configuration, or that of files, as the agent reads it.
+func printMergedConfig(c *cobra.Command, files []string) error {
 	src := cmdutil.ConfigSources(files)
 	if len(files) > 0 {
 		src.Fetcher = nil // the files may be untrusted, and config_url can carry this machine's serial numbers
@@ -60,19 +57,6 @@ func PrintMergedConfig(c *cobra.Command, files []string) error {
 	}
 	_, err = c.OutOrStdout().Write(cfg.Redacted())
 	return err
-}
-
-// CheckSiteConfig validates a site-wide configuration. The site validates it too, but does not know the file name for
-// its messages.
-func CheckSiteConfig(name string, text []byte) error {
-	if _, err := config.CheckNode(name, text); err != nil {
-		return cmdutil.WrapInvalid(err)
-	}
-	cfg, _, err := config.Parse(name, text, nil)
-	if err == nil {
-		_, err = staging.PolicyFromConfig(cfg, false) // with an invalid policy, no image could be installed
-	}
-	return cmdutil.WrapInvalid(err)
 }
 
 // parseFile treats a file that has users or relays but no token as the base file of a fleet, whose tokens come later.
@@ -91,7 +75,7 @@ func parseFile(c *cobra.Command, name string, data []byte) (*config.Config, erro
 	for _, w := range warnings {
 		fmt.Fprintln(c.ErrOrStderr(), "warning:", w)
 	}
-	return cfg, CheckSiteConfig(name, data)
+	return cfg, cmdutil.WrapInvalid(config.CheckSite(name, data))
 }
 
 func validateFile(c *cobra.Command, name string) error {
@@ -105,11 +89,6 @@ func validateFile(c *cobra.Command, name string) error {
 	}
 	for _, warning := range cfg.PasswordWarnings() {
 		fmt.Fprintf(c.ErrOrStderr(), "warning: %s: %s\n", name, warning)
-	}
-	if here, err := cmdutil.Call(c, api.GetStatus, nil); err == nil && here.Site != "" { // otherwise this machine is not in a site
-		if warning := node.RenameWarning(cfg.Hostname, here.ID, here.Hostname); !warning.IsZero() {
-			fmt.Fprintln(c.ErrOrStderr(), "warning: on this machine:", warning)
-		}
 	}
 	if inSite := cfg.P2P.NetworkToken != ""; inSite && cfg.K3s.Enabled && !cfg.UsesMesh() {
 		fmt.Fprintf(c.ErrOrStderr(), "warning: %s: %s\n", name, offMeshWarning)

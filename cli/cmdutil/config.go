@@ -9,9 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/config"
-	"github.com/muster-edge/muster/node"
-	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/p2p/token"
 )
 
@@ -25,7 +24,7 @@ func CheckToken(line string) error {
 func ConfigSources(files []string) config.Sources {
 	s := config.Sources{
 		Dirs: config.DefaultDirs, Cmdline: config.CmdlineFile,
-		Fetcher: config.HTTPFetcher{}, Cache: config.DirCache(node.DefaultStateDir + "/config"),
+		Fetcher: config.HTTPFetcher{}, Cache: config.DirCache(api.DefaultStateDir + "/config"),
 		CheckToken: CheckToken,
 	}
 	if len(files) > 0 {
@@ -44,7 +43,7 @@ func WrapInvalid(err error) error {
 
 // IsInvalid reports whether err is about an invalid configuration or a missing file.
 func IsInvalid(err error) bool {
-	return errors.As(err, new(*config.InvalidError)) || errors.Is(err, staging.ErrInvalid) || errors.Is(err, os.ErrNotExist)
+	return errors.As(err, new(*config.InvalidError)) || errors.Is(err, os.ErrNotExist)
 }
 
 // ReadConfig reads a cloud-config from a file, or from standard input for "-", and returns its display name and
@@ -86,9 +85,6 @@ func PrintOutcomes(w io.Writer, title string, cfg *config.Config) error {
 func ParseConfig(c *cobra.Command, name string, data []byte) (*config.Config, error) {
 	cfg, warnings, err := config.Parse(name, data, CheckToken)
 	if err != nil {
-		return nil, WrapInvalid(err)
-	}
-	if _, err := staging.PolicyFromConfig(cfg, false); err != nil { // with an invalid policy, no image could be installed
 		return nil, WrapInvalid(err)
 	}
 	for _, w := range warnings {

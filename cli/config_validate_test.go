@@ -1,4 +1,4 @@
-package machine
+package cli
 
 import (
 	"encoding/json"
