@@ -61,6 +61,7 @@ var auditActions = map[string]string{
 	GetRescue.Route:        "show rescue status",
 	GetSSHHostKeys.Route:   "read SSH host keys",
 	GetJournal.Route:       "read journal",
+	GetStepOutput.Route:    "read step output",
 	GetKubeconfig.Route:    "read kubeconfig",
 	RecoverLedger.Route:    "recover ledger",
 	FollowRecovery.Route:   "follow ledger recovery",

@@ -16,6 +16,7 @@ func TestBaseline_FormatsAreCompatible(t *testing.T) {
 		SetDNS, RemoveDNS, ChangeMember, Reboot, TakeSnapshot, SetOutOfService, ChangeRollout, GetConfigText,
 		ChangeConfig, GetToken, RotateToken, Revoke, ApproveNode, ConfirmRecovery, MergeSite, RestoreSnapshot,
 		GetSnapshotKey, RemoveSnapshot, GetRecoveryKey, AddUser, RemoveUser, GetAudit, RotateTokenOnce, GetRescue,
+		GetStepOutput,
 		GetSSHHostKeys, GetJournal, GetKubeconfig, RecoverLedger, FollowRecovery, AbandonSite, SetFleet, GetTPMEventLog,
 		UploadImage,
 	}

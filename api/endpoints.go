@@ -96,6 +96,7 @@ var (
 var (
 	GetRescue      = readOnlyEndpoint[Empty, Rescue]("GET /v1/rescue", roles.LevelViewer)
 	GetSSHHostKeys = readOnlyEndpoint[Empty, []string]("GET /v1/ssh/host-keys", roles.LevelAdmin)
+	GetStepOutput  = readOnlyEndpoint[Empty, []string]("GET /v1/steps/output", roles.LevelAdmin)
 	// Any log but the agent's requires an admin; the handler checks that.
 	GetJournal = readOnlyEndpoint[JournalRequest, JournalPage]("GET /v1/journal", roles.LevelOperator)
 )

@@ -17,7 +17,7 @@ func newLogsCommand() *cobra.Command {
 		Use:   "logs",
 		Short: "Print a node's logs, events or audit log",
 		Long: `Print one of a node's logs, oldest line first. The default is the agent's log.
-The logs of K3s and the kernel may contain secrets, and require the role admin.
+Those of K3s, the kernel and steps may contain secrets, and require the role admin.
 
 With --follow, the command continues after the agent or the machine has restarted.`,
 		Example: `  muster --site berlin --node kiosk-7 logs | grep -i level=error
@@ -35,11 +35,17 @@ With --follow, the command continues after the agent or the machine has restarte
 keeps its own log for 30 days. Repeated reads are recorded once an hour. Requests
 from the local root user are recorded only if they change something.`,
 	}, queryEndpoint(api.GetAudit), api.WriteAudit)
+	steps := queryCommand(&cobra.Command{
+		Use: "steps", Args: cobra.NoArgs,
+		Short: "Print the output of failed cloud-config steps (admins only)",
+		Long: `Print the output of the last 20 commands that failed in this node's cloud-config
+stages, up to the last 8 KiB of each. It survives a reboot and a rollback.`,
+	}, queryEndpoint(api.GetStepOutput), api.WriteLog)
 	parent.AddCommand(
 		journalCommand(api.LogAgent, &cobra.Command{Use: "agent", Short: "Print the log of Muster's agent"}),
 		journalCommand(api.LogK3s, &cobra.Command{Use: "k3s", Short: "Print the log of K3s (admins only)"}),
 		journalCommand(api.LogKernel, &cobra.Command{Use: "kernel", Short: "Print the kernel's log (admins only)"}),
-		fanOutQuery(events), fanOutQuery(audit),
+		steps, fanOutQuery(events), fanOutQuery(audit),
 	)
 	return parent
 }

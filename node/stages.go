@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/stagespec"
@@ -51,7 +52,8 @@ type stageRunner struct {
 	dir    string // the run directory, which a reboot clears
 	loop   *controller.Loop
 	// managed is false on a package installation, where no boot stage would remove what a step creates.
-	managed bool
+	managed    bool
+	outputFile string // see [steps.Runner.OutputFile]
 
 	// mu lets one stage run at a time, because yip has global state.
 	mu sync.Mutex
@@ -67,7 +69,7 @@ func (s *stageRunner) runOnce(ctx context.Context, name string) {
 	defer s.mu.Unlock()
 	limited, cancel := context.WithTimeout(ctx, stageTimeout)
 	defer cancel()
-	err := steps.Runner{Log: s.Log, Managed: s.managed}.RunStage(limited, name, s.config.Stages())
+	err := steps.Runner{Log: s.Log, Managed: s.managed, OutputFile: s.outputFile}.RunStage(limited, name, s.config.Stages())
 	if ctx.Err() != nil {
 		return // interrupted; the stage runs again at the next start
 	}
@@ -97,6 +99,11 @@ func (s *stageRunner) Superseded(c *config.Config) (names []string) {
 	return names
 }
 
+// output serves [api.GetStepOutput], also for the stages that ran before the agent.
+func (s *stageRunner) output(context.Context, api.Empty) ([]string, error) {
+	return steps.ReadOutput(s.outputFile)
+}
+
 // beforeRestart runs stageRestart. An error prevents the restart.
 func (s *stageRunner) beforeRestart(ctx context.Context) error {
 	return s.runWithTimeout(ctx, stageRestart, restartStageTimeout, s.Log)
@@ -113,7 +120,7 @@ func (s *stageRunner) runWithTimeout(ctx context.Context, name string, timeout t
 	defer s.mu.Unlock()
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	err := steps.Runner{Log: log, Managed: s.managed}.RunStage(limited, name, s.config.Stages())
+	err := steps.Runner{Log: log, Managed: s.managed, OutputFile: s.outputFile}.RunStage(limited, name, s.config.Stages())
 	switch {
 	case errors.Is(limited.Err(), context.DeadlineExceeded):
 		return fmt.Errorf("stage %s timed out after %s", name, condition.FormatDuration(timeout))

@@ -28,7 +28,7 @@ stages:
   - commands: ["echo after >> `+file+`"]
   provider-kairos.bootstrap.before.worker:
   - name: broken
-    commands: ["echo broken >> `+file+`; exit 3"]
+    commands: ["echo broken >> `+file+`; echo S3cret; exit 3"]
   muster.restart:
   - commands: ["test -e `+dir+`/backup"]
   muster.check:
@@ -70,6 +70,12 @@ stages:
 	require.Equal(t, condition.TypeConfigInvalid, failure.Type)
 	require.Equal(t, "provider-kairos.bootstrap.before.worker", failure.Args["stage"])
 	require.Contains(t, failure.Args["error"], "broken")
+	require.NotContains(t, failure.Args["error"], "S3cret")
+	client := a.client()
+	defer client.Close()
+	output, err := api.Call(t.Context(), client, api.GetStepOutput, nil)
+	require.NoError(t, err)
+	require.Contains(t, output, "  S3cret")
 
 	require.ErrorContains(t, a.stages.beforeRestart(t.Context()), `run stage "muster.restart": command failed`)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "backup"), nil, 0o600))

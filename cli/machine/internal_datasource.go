@@ -38,7 +38,8 @@ site.`,
 			if device == "" {
 				return nil
 			}
-			return importDatasource(c.Context(), c.OutOrStdout(), device, datasource.Dir, src, steps.Runner{Managed: true})
+			runner := steps.Runner{Managed: true, OutputFile: newConfigStore(c).StepOutputFile()}
+			return importDatasource(c.Context(), c.OutOrStdout(), device, datasource.Dir, src, runner)
 		},
 	}
 }

@@ -86,5 +86,6 @@ func (m Machine) Outdated() ([]string, error) {
 func (m Machine) runner() steps.Runner {
 	runner := m.Runner
 	runner.Managed = true
+	runner.OutputFile = m.Store.StepOutputFile()
 	return runner
 }

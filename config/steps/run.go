@@ -41,6 +41,8 @@ type Runner struct {
 	FS        vfs.FS            // nil: the system's
 	HTTP      *http.Client      // fetches SSH keys; nil: http.DefaultClient
 	Completed *stagespec.Stages // steps that have already run; may be nil
+	// OutputFile keeps the output of failed commands for [ReadOutput]. If it is empty, the output is discarded.
+	OutputFile string
 	// Previous holds the stages before a configuration change. OnNewStepError is called with the errors of steps that
 	// are not in Previous.
 	Previous       *stagespec.Stages
@@ -120,11 +122,11 @@ func (r Runner) run(ctx context.Context, stage string, steps, previous []schema.
 			r.OnNewStepError(err)
 		}
 	}
-	yip.Plugins(wrapActions(ctx, log, stage, r.actions(ctx, stage), blame))
+	yip.Plugins(r.wrapActions(ctx, log, stage, r.actions(ctx, stage), blame))
 	// Pass the steps as structs. As YAML they would be parsed again, and one string with a leading space would fail the
 	// stage for all files (see quoteStrings).
 	yipConfig := schema.YipConfig{Stages: map[string][]schema.Stage{stage: steps}}
-	return flattenErrors(yip.Apply(stage, yipConfig, r.files(), console{ctx, r.shell()}))
+	return flattenErrors(yip.Apply(stage, yipConfig, r.files(), console{ctx: ctx, shell: r.shell()}))
 }
 
 func (r Runner) files() vfs.FS {
@@ -192,18 +194,18 @@ func ensureDirs(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.C
 }
 
 // wrapActions adds the step's name to errors and checks ctx before each action. yip does neither.
-func wrapActions(
+func (r Runner) wrapActions(
 	ctx context.Context, log *slog.Logger, stage string, actions []executor.Plugin, blame func(schema.Stage, error),
 ) []executor.Plugin {
 	out := make([]executor.Plugin, len(actions))
 	for i, action := range actions {
-		out[i] = func(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
+		out[i] = func(l logger.Interface, step schema.Stage, files vfs.FS, _ plugins.Console) error {
 			if i == 0 {
 				log.Debug("step", "stage", stage, "step", step.Name)
 			}
 			err := ctx.Err()
 			if err == nil {
-				err = action(l, step, files, c)
+				err = action(l, step, files, console{ctx, r.shell(), r.OutputFile, fmt.Sprintf("stage %q, step %q", stage, step.Name)})
 			}
 			if err = fetch.CleanError(flattenErrors(err)); err == nil {
 				return nil
@@ -253,26 +255,31 @@ func (systemShell) Run(ctx context.Context, line string) (string, error) {
 	if _, e := unix.FcntlInt(output.Fd(), unix.F_ADD_SEALS, unix.F_SEAL_GROW); e != nil {
 		err = errors.Join(err, fmt.Errorf("seal command output: %w", e))
 	}
-	text, failed := io.ReadAll(io.NewSectionReader(output, 0, maxOutput))
+	size, _ := output.Seek(0, io.SeekEnd) // cannot fail for a file in memory
+	text, failed := io.ReadAll(io.NewSectionReader(output, max(0, size-maxOutput), maxOutput))
 	return string(text), errors.Join(err, failed)
 }
 
-// maxOutput limits the captured output of a command, in bytes.
+// maxOutput limits the captured output of a command, in bytes from its end.
 const maxOutput = 1 << 20
 
 // console runs the commands of yip's actions.
 type console struct {
 	ctx   context.Context // yip's interface takes no context
 	shell Shell
+	// outputFile and step are empty for conditions, which are expected to fail.
+	outputFile, step string
 }
 
 func (c console) Run(line string, _ ...func(*exec.Cmd)) (string, error) {
 	out, err := c.shell.Run(c.ctx, line)
-	if err != nil {
-		// Drop the output, which yip would log along with any secrets.
-		return "", fmt.Errorf("command failed: %w", err)
+	if err == nil {
+		return out, nil
 	}
-	return out, nil
+	if out != "" && c.outputFile != "" && saveFailure(c.outputFile, c.step, line, out, err) == nil {
+		err = fmt.Errorf("%w (`muster logs steps` shows its output)", err)
+	}
+	return "", fmt.Errorf("command failed: %w", err) // yip would add the output to its error
 }
 
 // Start runs a command that yip built, and waits for it as yip expects.

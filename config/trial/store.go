@@ -350,3 +350,7 @@ func (st *Store) stepDone(step string) {
 		st.onStep(step)
 	}
 }
+
+// StepOutputFile returns the file for the output of failed steps. It is next to the configuration, whose secrets it may
+// contain, and survives a rollback.
+func (s *Store) StepOutputFile() string { return filepath.Join(s.dir, "step-output.json") }
