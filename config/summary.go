@@ -98,6 +98,9 @@ func (c *Config) describeAddresses() string {
 		for _, file := range step.Files {
 			switch path.Dir(file.Path) + "/*" + path.Ext(file.Path) {
 			case "/etc/systemd/network/*.network":
+				if ownedByRoot := file.OwnerString == "" && file.Owner+file.Group == 0; ownedByRoot && file.Permissions&0o004 == 0 {
+					file.Path += " (ignored: systemd-networkd cannot read it; set permissions: 0644)" // systemd#13516
+				}
 				names = append(names, file.Path)
 			case "/etc/NetworkManager/system-connections/*.nmconnection", "/etc/netplan/*.yaml":
 				names = append(names, file.Path+" (ignored by Muster's image)")

@@ -123,3 +123,31 @@ func TestAuthorizeKeys_IgnoresSymlinkInHome(t *testing.T) {
 		require.NoFileExists(t, filepath.Join(root, "etc/ssh/new"))
 	}
 }
+
+func TestRunStage_RejectsInvalidUsersAndOwners(t *testing.T) {
+	for step, want := range map[string]string{
+		`users: {a: {passwd: x, primary_group: docker}}`:            "group docker does not exist",
+		`users: {"a:x:0:0::/:/bin/sh\nb": {passwd: x}}`:             "the name may contain only",
+		`users: {c: {passwd: x, homedir: "/:/bin/sh\nd:x:0:0::/"}}`: "contains a colon or a newline",
+		`files: [{path: /etc/b, ownerstring: anna}]`:                "anna does not exist",
+	} {
+		files, err := newScratchFS()
+		require.NoError(t, err)
+		defer files.remove()
+		require.ErrorContains(t, Runner{FS: files}.RunStage(t.Context(), "boot", parseStages(t, "  boot: [{"+step+"}]")), want)
+		passwd, err := readAccountDB(files, passwdFile)
+		require.NoError(t, err)
+		require.Len(t, passwd, 1)
+	}
+}
+
+func TestEnsureUsers_NeverTakesUIDOfRootFromHome(t *testing.T) {
+	files, err := newScratchFS()
+	require.NoError(t, err)
+	defer files.remove()
+	c := parseStages(t, `  boot: [{files: [{path: /home/a/.profile, permissions: 0600}], users: {a: {passwd: x}}}]`)
+	require.NoError(t, Runner{FS: files}.RunStage(t.Context(), "boot", c))
+	passwd, err := readAccountDB(files, passwdFile)
+	require.NoError(t, err)
+	require.NotEqual(t, "0", passwd.lookup("a")[2])
+}

@@ -38,6 +38,10 @@ var badConfigs = []struct{ name, stages, reason string }{
   initramfs.after:
     - commands: ["until ping -c1 nas.example; do sleep 5; done"]
 `, "timed out after"},
+	{"a command that fails before systemd starts", `
+  initramfs.after:
+    - commands: ["ls /dev/data-disk"]
+`, "muster logs steps"},
 	{"a restart with each start", `
   boot:
     - commands: ["systemctl start reboot.target"]
@@ -63,6 +67,9 @@ func TestConfig_RollsBackWhenItBreaksMachine(t *testing.T) {
 		if !t.Run(tc.name, func(t *testing.T) {
 			text := strings.Replace(original, "\nstages:", "\nstages:"+strings.TrimRight(tc.stages, "\n"), 1)
 			requireConfigRollback(t, master.withT(t), worker.withT(t), text, tc.reason)
+			if tc.reason == "muster logs steps" {
+				require.Contains(t, worker.withT(t).sh(tc.reason), "/dev/data-disk", "the output survives the rollback")
+			}
 		}) {
 			return
 		}

@@ -63,7 +63,7 @@ func configFactory(t *testing.T, base cloudConfig) func(level string, failingSta
 	return func(level string, failingStages ...string) []byte {
 		base.Extra = map[string]any{}
 		for _, stage := range failingStages {
-			base.Extra["stages"] = map[string]any{stage: []any{map[string]any{"commands": []string{"test -e /run/till"}}}}
+			base.Extra["stages"] = map[string]any{stage: []any{map[string]any{"commands": []string{"ls /run/till"}}}}
 		}
 		return []byte(strings.Replace(string(base.yaml(t)), "p2p:\n", "p2p:\n    loglevel: "+level+"\n", 1))
 	}
@@ -82,6 +82,8 @@ func TestConfigApply_BadConfigStopsAtOneMachine(t *testing.T) {
 		require.Contains(t, out, stage)
 		require.NotContains(t, out, config.Token)
 		s.waitReady(formTimeout) // a reboot reverts the stage's effects
+		require.NotContains(t, out, "No such file")
+		require.Regexp(t, stage+`.*\n  ls: .*No such file`, s.run(worker, "muster", "logs", "steps"))
 		require.Equal(t, repeat("info", 2), s.configValues("loglevel", master, worker), "one was never asked, the other one went back")
 	}
 	status := s.configStatus(master)
