@@ -70,6 +70,7 @@ nav:
           - guides/access.md
           - guides/fleet.md
           - guides/operations.md
+          - guides/shutdown.md
           - guides/backup.md
           - guides/rollouts.md
           - guides/upgrade.md

@@ -97,6 +97,7 @@ func (r ChangeRequest) isDryRun() bool        { return !r.Confirm }
 func (r MergeRequest) isDryRun() bool         { return !r.Confirm }
 func (r RecoveryRequest) isDryRun() bool      { return !r.Confirm }
 func (r RestoreRequest) isDryRun() bool       { return !r.Confirm && !r.Cancel }
+func (r ShutdownRequest) isDryRun() bool      { return !r.Confirm }
 func (r RevokeRequest) isDryRun() bool        { return !r.Confirm }
 func (r ConfigurationRequest) isDryRun() bool { return r.DryRun }
 
@@ -112,6 +113,13 @@ func (r ChangeRequest) auditTarget() string {
 }
 
 func (r ConfigurationRequest) auditTarget() string { return r.Action }
+
+func (r ShutdownRequest) auditTarget() string {
+	if r.Site {
+		return "site"
+	}
+	return "node"
+}
 
 func (r RolloutRequest) auditTarget() string {
 	if r.Target != nil {

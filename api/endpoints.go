@@ -79,6 +79,7 @@ var (
 	Revoke          = auditedEndpoint[RevokeRequest, RevokeResult]("POST /v1/revoke", roles.LevelAdmin)
 	ApproveNode     = auditedEndpoint[ApprovalRequest, Approval]("POST /v1/approvals", roles.LevelAdmin)
 	ConfirmRecovery = auditedEndpoint[Confirmation, Empty]("POST /v1/ledger/confirmation", roles.LevelAdmin)
+	ShutDown        = auditedEndpoint[ShutdownRequest, Shutdown]("POST /v1/shutdown", roles.LevelAdmin)
 	MergeSite       = auditedEndpoint[MergeRequest, MergePlan]("POST /v1/site/merge", roles.LevelAdmin)
 	RestoreSnapshot = auditedEndpoint[RestoreRequest, Restore]("POST /v1/restore", roles.LevelAdmin)
 	GetSnapshotKey  = auditedEndpoint[Empty, SnapshotKey]("GET /v1/snapshots/key", roles.LevelAdmin)

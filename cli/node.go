@@ -66,7 +66,7 @@ For a machine that will not return, use ` + "`muster node remove`.",
 		newNodeApproveCommand(),
 		cmdutil.AllowRemote(newNodeRevokeCommand()),
 		newRecoveryKeyCommand(),
-		newRebootCommand(),
+		newRebootCommand(), newNodeShutdownCommand(),
 	)
 	return parent
 }

@@ -8,10 +8,10 @@ import (
 )
 
 func newSiteCommand() *cobra.Command {
-	parent := &cobra.Command{Use: "site", Short: "Manage one site's DNS records, PXE enrolment and disaster recovery"}
+	parent := &cobra.Command{Use: "site", Short: "Manage one site's shutdown, DNS records, PXE enrolment and recovery"}
 	parent.AddCommand(
 		newDNSCommand(), newAbandonCommand(), newMergeCommand(), newLedgerCommand(), newSiteRecoverCommand(),
-		newSiteConfirmCommand(),
+		newSiteConfirmCommand(), newSiteShutdownCommand(),
 	)
 	return parent
 }

@@ -278,7 +278,7 @@ func (v siteView) unreachable(ids []roles.NodeID) []roles.NodeID {
 func (v siteView) describeUnreachable(ids []roles.NodeID) condition.List {
 	var all condition.List
 	for _, id := range ids {
-		all = append(all, condition.NodeUnreachable.New("duration", v.health[id].DeadFor).About(string(id)))
+		all = append(all, v.health[id].Absence(id).About(string(id)))
 	}
 	return all
 }

@@ -83,6 +83,7 @@ func staticRole(c *config.Config) roles.Role { return roles.Role(c.P2P.Role) }
 
 // reportFacts adds the facts of a site member.
 func (m *siteMember) reportFacts(f *site.Facts) {
+	m.shutdown.ReportFacts(f)
 	m.restart.ReportFacts(f)
 	if m.agent.bootAssessor != nil {
 		m.osUpgrade.ReportFacts(f)

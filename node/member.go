@@ -24,6 +24,7 @@ import (
 	"github.com/muster-edge/muster/node/controller/osupgrade"
 	"github.com/muster-edge/muster/node/controller/recovery"
 	"github.com/muster-edge/muster/node/controller/restart"
+	"github.com/muster-edge/muster/node/controller/shutdown"
 	"github.com/muster-edge/muster/node/controller/tiebreaker"
 	"github.com/muster-edge/muster/node/controller/vip"
 	"github.com/muster-edge/muster/node/site"
@@ -51,6 +52,7 @@ type siteMember struct {
 	// Controllers that other components call.
 	secrets       *member.Secrets
 	restart       *restart.Controller
+	shutdown      *shutdown.Controller
 	k3s           *kubernetes.Controller
 	nodeMetadata  *kubernetes.NodeMetadata
 	vip           *vip.Controller

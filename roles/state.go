@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // NodeID is a node's libp2p peer ID, opaque here.
@@ -60,6 +62,8 @@ type Health struct {
 	EtcdPeersDownFor      time.Duration
 	// HoldsLease means that the member holds a restart lease, and so is expected to return.
 	HoldsLease bool
+	// ShutDown means that a user has shut the member down, and that it has not started since.
+	ShutDown bool
 	// Voter means that the member is a ledger voter. Only the coordinator knows this.
 	Voter bool
 	// Stopped means that the member reports K3s as stopped.
@@ -152,6 +156,14 @@ type Input struct {
 	ObservedFor time.Duration
 	// Self is the observer, which is always considered alive.
 	Self NodeID
+}
+
+// Absence returns the condition for the member with this ID and health, which is not alive.
+func (h Health) Absence(id NodeID) condition.Condition {
+	if h.ShutDown {
+		return condition.NodeShutDown.New("node", id)
+	}
+	return condition.NodeUnreachable.New("duration", h.DeadFor)
 }
 
 // DeadFor returns how long the observer has seen a member as unreachable, or 0 if it is alive or was never observed.

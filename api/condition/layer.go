@@ -27,7 +27,7 @@ var layers = []layer{
 	},
 	{faults: []Code{DiskFilling}, onNode: []Code{KubeNodePressure}, isLeaf: true},
 	{
-		faults: []Code{NodeUnreachable, NodeNotSeen, FounderUnreachable, NodeSilent},
+		faults: []Code{NodeUnreachable, NodeShutDown, NodeNotSeen, FounderUnreachable, NodeSilent},
 		onNode: []Code{WorkloadsFailedOver, ReplacementScheduled, ControllerFailed},
 		inSite: []Code{FailoverSuspended, UnlockPeersUnreachable, LedgerUnreachable, MasterSlotsOpen},
 	},

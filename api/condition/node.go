@@ -90,6 +90,11 @@ var (
 		Message: "The node has been unreachable for {duration}.",
 		Remedy:  Advise("Check its power and its network."),
 	})
+	NodeShutDown = define(Definition{
+		Code: "NodeShutDown", Type: TypeNodeUnreachable, Severity: Warning, NeedsLink: true,
+		Message: "The node was shut down, and is not replaced automatically.",
+		Remedy:  Advise("Power it on. If it is a master that will not return, run %s.", OnSite.Run("muster node replace {@node}")),
+	})
 	NodeNotSeen = define(Definition{
 		Code: "NodeNotSeen", Type: TypeNodeUnreachable, Severity: Warning, NeedsLink: true,
 		Message: "The node has been unreachable since this agent started.",

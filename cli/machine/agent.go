@@ -116,6 +116,7 @@ SIGTERM stops the agent and leaves K3s running.`,
 				opts.Warnings = append(opts.Warnings, boot.Persist(cfg.Stages().BindMounts())...)
 			}
 			opts.Config, opts.Log, opts.ConfigStore = cfg, log, store
+			opts.Power = power{}
 			opts.Load = guard.Load
 			opts.RefreshAfter, _ = time.ParseDuration(parameters["muster.refresh_after"]) // zero is the default
 			if len(flags.files) == 0 {

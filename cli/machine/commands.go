@@ -23,6 +23,6 @@ func AddCommands(root *cobra.Command) {
 	cmdutil.AddToGroup(root, "internal",
 		local(newAssessCommand()), newBackgroundCommand(), newDatasourceCommand(), newDiskCommand(), newFeaturesCommand(),
 		newRescueCommand(), local(newRetryCommand()), newScreenCommand(), newStagingWorkerCommand(),
-		newTiebreakerCommand(), local(newWithdrawCommand()),
+		newStopPodsCommand(), newTiebreakerCommand(), local(newWithdrawCommand()),
 	)
 }

@@ -165,7 +165,7 @@ func (s *supervisor) serve(control net.Listener) error {
 	if restart {
 		return errors.Join(err, s.restart())
 	}
-	return err
+	return errors.Join(err, s.killAll())
 }
 
 // startIfWanted starts the agent if *wanted is set and none is running, and then clears *wanted.

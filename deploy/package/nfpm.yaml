@@ -17,6 +17,11 @@ contents:
   - {src: deploy/systemd/muster.service, dst: /usr/lib/systemd/system/muster.service, file_info: {mode: 0644}}
   - {src: deploy/systemd/muster-mesh-relay.service, dst: /usr/lib/systemd/system/muster-mesh-relay.service, file_info: {mode: 0644}}
   - {src: deploy/systemd/muster-relay.service, dst: /usr/lib/systemd/system/muster-relay.service, file_info: {mode: 0644}}
+  - {src: deploy/systemd/muster-pods.service, dst: /usr/lib/systemd/system/muster-pods.service, file_info: {mode: 0644}}
+  - {dst: /usr/lib/systemd/system/cri-containerd-.scope.d, type: dir, packager: rpm}
+  - src: deploy/os/adopted/usr/lib/systemd/system/cri-containerd-.scope.d/10-muster.conf
+    dst: /usr/lib/systemd/system/cri-containerd-.scope.d/10-muster.conf
+    file_info: {mode: 0644}
   - src: deploy/os/adopted/usr/lib/systemd/network/05-muster-links.network
     dst: /usr/lib/systemd/network/05-muster-links.network
     file_info: {mode: 0644}

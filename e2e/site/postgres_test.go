@@ -71,7 +71,7 @@ func useLocalPostgres(t testing.TB, dir string) {
 }
 
 // installPostgres installs only the operator and the database.
-func installPostgres(t testing.TB, shape siteShape) *mastersSite {
+func installPostgres(t testing.TB, shape siteShape, witnessDir string) *mastersSite {
 	t.Helper()
 	dir, config := t.TempDir(), newConfig(t)
 	require.NoError(t, os.CopyFS(dir, os.DirFS(shopExample)))
@@ -81,7 +81,7 @@ func installPostgres(t testing.TB, shape siteShape) *mastersSite {
 	bundle := packBundle(t, dir, "v1", nil)
 	values := map[string]any{"db": map[string]any{"instances": shape.nodes}}
 	config.Extra = map[string]any{"applications": map[string]any{"values": values}}
-	site := shape.start(t, config, t.TempDir(), withAddons(t), withHelm(t), withDir(dir))
+	site := shape.start(t, config, witnessDir, withAddons(t), withHelm(t), withDir(dir))
 	t.Log(site.run("n1", "muster", "rollout", "start", "--wait", bundle))
 	pods, err := site.pods("shop", instanceSelector)
 	require.NoError(t, err)
@@ -92,7 +92,7 @@ func installPostgres(t testing.TB, shape siteShape) *mastersSite {
 
 func startPostgres(t *testing.T, shape siteShape) *postgresSite {
 	t.Helper()
-	site := installPostgres(t, shape)
+	site := installPostgres(t, shape, t.TempDir())
 	s := &postgresSite{site, site.startPostgresClient()}
 	s.waitRecovered()
 	return s

@@ -192,7 +192,7 @@ func BenchmarkIdleWrites(b *testing.B) {
 	)
 	for _, shape := range []siteShape{{nodes: 1, masters: 1}, threeMasters} {
 		b.Run(fmt.Sprintf("machines=%d", shape.nodes), func(b *testing.B) {
-			s := installPostgres(b, shape)
+			s := installPostgres(b, shape, b.TempDir())
 			writtenPerMachine := func() (mean float64) {
 				for _, name := range s.names() {
 					bytes, err := s.SyncDisk(b.Context(), name)

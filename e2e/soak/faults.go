@@ -4,8 +4,12 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // faultKind is a way to disturb a site.
@@ -43,6 +47,7 @@ var faultKinds = []faultKind{
 	{name: "power-cycle", list: (*soak).cyclePower, weight: 1},
 	{name: "cut-after-unpack", list: (*soak).cutAfterUnpack, weight: 1},
 	{name: "blackout", list: (*soak).blackout, weight: 1, minSize: 2},
+	{name: "shutdown", list: (*soak).shutDown, weight: 1},
 	{name: "lone-survivor", list: (*soak).leaveLoneSurvivor, weight: 1, minSize: 2, needsBundle: true},
 	{name: "unplug-cable", list: (*soak).unplugCable, weight: 1},
 	{name: "flap-link", list: (*soak).flapLink, weight: 1},
@@ -138,6 +143,35 @@ func (s *soak) blackout(context.Context) ([]fault, error) {
 		lift.push(s.startAll)
 		return s.Kill(ctx)
 	}}}, nil
+}
+
+// shutDown powers off one machine or the whole site, in an orderly way.
+func (s *soak) shutDown(context.Context) ([]fault, error) {
+	faults := s.onEachMachine(turnsOff, func(ctx context.Context, machine string, lift *undoStack) error {
+		lift.push(s.startAll)
+		_, err := s.Exec(ctx, machine, "muster", "node", "shutdown", "--yes")
+		return s.waitPoweredOff(ctx, err, machine)
+	})
+	site := fault{target: "site", blocks: s.machines(), restartsAgent: true}
+	site.inject = func(ctx context.Context, lift *undoStack) error {
+		lift.push(s.startAll)
+		_, err := s.laptop(ctx, "--site", siteName, "site", "shutdown", "--yes")
+		return s.waitPoweredOff(ctx, err, s.machines()...)
+	}
+	return append(faults, site), nil
+}
+
+// waitPoweredOff waits even if the command has failed, as it does for a killed pod, so that the machines can be started.
+func (s *soak) waitPoweredOff(ctx context.Context, commandErr error, machines ...string) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	isOn := func(n lab.NodeStatus) bool { return n.PID != 0 && slices.Contains(machines, n.Name) }
+	for process.Sleep(ctx, time.Second) == nil {
+		if nodes, err := s.Status(ctx); err == nil && !slices.ContainsFunc(nodes, isOn) {
+			return commandErr
+		}
+	}
+	return errors.Join(commandErr, errors.New("a machine has not powered off"))
 }
 
 func (s *soak) freezeMachine(context.Context) ([]fault, error) {

@@ -136,17 +136,21 @@ const killTimeout = 30 * time.Second
 
 // kill sends SIGKILL to a process and waits for it to exit.
 func kill(ctx context.Context, pid int) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, killTimeout, errors.New("the process did not exit after SIGKILL "+
+		"and may be blocked on a lost disk or network share; reboot the machine"))
+	defer cancel()
+	return signalAndWait(ctx, pid, unix.SIGKILL)
+}
+
+func signalAndWait(ctx context.Context, pid int, signal unix.Signal) error {
 	fd, err := unix.PidfdOpen(pid, 0)
 	if err != nil {
 		return nil // already exited
 	}
 	defer unix.Close(fd)
-	if err := unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0); err != nil && !errors.Is(err, unix.ESRCH) {
-		return fmt.Errorf("kill process %d: %w", pid, err)
+	if err := unix.PidfdSendSignal(fd, signal, nil, 0); err != nil && !errors.Is(err, unix.ESRCH) {
+		return fmt.Errorf("signal process %d: %w", pid, err)
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, killTimeout, errors.New("the process did not exit after SIGKILL "+
-		"and may be blocked on a lost disk or network share; reboot the machine"))
-	defer cancel()
 	fds := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}
 	for ctx.Err() == nil {
 		n, err := unix.Poll(fds, int((100 * time.Millisecond).Milliseconds()))

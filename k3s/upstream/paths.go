@@ -171,6 +171,8 @@ const (
 	// container, with the ID of its first process in init.pid.
 	ContainerdStateDir = RunDir + "/containerd"
 	ContainerdTaskDir  = ContainerdStateDir + "/io.containerd.runtime.v2.task/k8s.io"
+	// ContainerOutputs matches the FIFOs from which containerd reads the containers' standard output and error.
+	ContainerOutputs = ContainerdStateDir + "/io.containerd.grpc.v1.cri/containers/*/io/*/*-std[oe]*"
 	// NodeDir holds NodePassword.
 	NodeDir = "/etc/rancher/node"
 	// NodePassword proves to the cluster that the node owns its name. The cluster keeps the first one that it sees

@@ -60,6 +60,9 @@ type Controller struct {
 	// WatchesPeers must be set if the reconciler can learn of other nodes' facts, liveness or connections by other
 	// means than its snapshot. TestControllers_DeclareAccessToPeers checks that. See [Loop.Peers].
 	WatchesPeers bool
+	// Disruptive marks a controller that restarts, evicts or rolls back. It would take a shutdown for a failure, so
+	// [Loop.StopDisruptive] ends it.
+	Disruptive bool
 	// Close, if set, is called after the last run.
 	Close func()
 }

@@ -62,6 +62,7 @@ type runner struct {
 	Controller
 
 	site      SnapshotSource
+	stop      context.CancelFunc
 	result    Result // written under Loop.mu
 	failures  int
 	lastError string
@@ -81,12 +82,24 @@ func (l *Loop) Start(ctx context.Context, group *sync.WaitGroup, s SnapshotSourc
 		if s == nil {
 			c.Input = NoSnapshot
 		}
-		r := &runner{Controller: c, site: s}
+		ctx, stop := context.WithCancel(ctx)
+		r := &runner{Controller: c, site: s, stop: stop}
 		l.running = append(l.running, r)
 		group.Go(func() {
 			defer l.remove(r)
 			l.run(ctx, r)
 		})
+	}
+}
+
+// StopDisruptive cancels the [Controller.Disruptive] controllers, for good. It does not wait for them.
+func (l *Loop) StopDisruptive() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, r := range l.running {
+		if r.Disruptive {
+			r.stop()
+		}
 	}
 }
 

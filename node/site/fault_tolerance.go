@@ -16,7 +16,7 @@ func (s *Snapshot) FaultTolerance(status ledger.Status) api.FaultTolerance {
 	t := api.FaultTolerance{Masters: len(masters)}
 	for _, id := range masters {
 		f, live := s.LiveFacts(id)
-		if !live {
+		if !live || f.ShutDown {
 			continue
 		}
 		if s.State.Policy.Kubernetes && !f.Kubernetes.Serving {

@@ -38,6 +38,8 @@ func (p masterSlot) assessLoss() (*roles.Replacement, condition.List) {
 		return nil, nil // planAddress reports it
 	case p.State.Policy.MasterCount() == 1 || !p.State.Policy.HA:
 		return nil, condition.OnlyMasterLost.New().List()
+	case h.ShutDown:
+		return nil, h.Absence(p.holder).List()
 	case h.HoldsLease:
 		return nil, condition.RebootedMasterMissing.New("node", p.holder).List()
 	case p.isInitialising():

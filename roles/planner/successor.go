@@ -69,7 +69,7 @@ func canPromote(in roles.Input, m roles.Member) bool {
 		return false
 	case m.StaticRole == roles.Worker, !s.Policy.Auto && m.StaticRole != roles.Master:
 		return false
-	case !in.IsAlive(m.ID), h.Conflict, h.HoldsLease, h.NoFacts:
+	case !in.IsAlive(m.ID), h.Conflict, h.HoldsLease, h.ShutDown, h.NoFacts:
 		return false
 	}
 	return isEligible(in, m)

@@ -22,7 +22,7 @@ func membersOf(s *site.Snapshot, now time.Time) (all []health.Node) {
 		case roles.HasLeft(s.View, id) && id != s.Self:
 			continue
 		case !state.Alive:
-			n.Absence = condition.NodeUnreachable.New("duration", state.DeadFor)
+			n.Absence = state.Absence(id)
 		case state.Conflict:
 			n.Absence = condition.IdentityConflict.New()
 		case isWorker(s.Self) && isWorker(id) && id != s.Self:

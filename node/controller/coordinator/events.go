@@ -66,7 +66,7 @@ func (e *EventEmitter) observeNodes(s *site.Snapshot, silent bool) {
 		switch {
 		case !h.Alive:
 			state, what = nodeOffline, "has been unreachable for "+condition.FormatDuration(offlineEventDelay)
-			cause = condition.NodeUnreachable.New("duration", h.DeadFor)
+			cause = h.Absence(m.ID)
 		case f.Phase == api.PhaseBlocked:
 			state, what, reason = nodeBlocked, "is blocked", f.Condition.Report(e.Names()).Text()
 			// Not the node's own condition: receivers match on type and severity, which a worker must not choose.

@@ -60,7 +60,7 @@ func TestAuthorizer_EnforcesLevelOfEveryRoute(t *testing.T) {
 		"olaf": `GET /v1/journal, GET /v1/log, GET /v1/tpm/event-log,
 			PUT /v1/dns/{name}, DELETE /v1/dns/{name}, POST /v1/change, POST /v1/reboot, POST /v1/rollout,
 			POST /v1/snapshots, POST /v1/out-of-service`,
-		"anna": `GET /v1/token, POST /v1/token, POST /v1/token/rotations/{name}, POST /v1/revoke, POST /v1/site/merge,
+		"anna": `GET /v1/token, POST /v1/token, POST /v1/token/rotations/{name}, POST /v1/revoke, POST /v1/site/merge, POST /v1/shutdown,
 			POST /v1/restore, GET /v1/snapshots/key, GET /v1/recovery-key/{node}, DELETE /v1/snapshots/{name}, POST /v1/users, DELETE /v1/users/{id}, GET /v1/audit,
 			PUT /v1/fleet, GET /v1/configuration/text, POST /v1/configuration, POST /v1/approvals, POST /v1/ledger/confirmation,
 			GET /v1/ssh/host-keys, POST /v1/images, GET /v1/steps/output`,
