@@ -22,6 +22,7 @@ func Lint(r *tree.Report, s Stages) {
 		allowsPasswords: len(usersWithPassword(steps)) > 0 && !s.SSHHardened(),
 	}
 	l.checkCommands("runcmd", s.Root.Get("runcmd"), false)
+	l.checkEnabled("runcmd", s.Root.Get("runcmd"), "")
 	l.checkConfigFiles("write_files", s.Root.Get("write_files"))
 	l.checkFiles("write_files", s.Root.Get("write_files"), "boot")
 	l.checkWritable("users", s.Root.Get("users"), "homedir")
@@ -77,6 +78,10 @@ func (l linter) checkStep(keyPath, stage string, step *tree.Node) {
 				l.WarnSeveref(unit.Origin, keyPath+"systemctl."+verb, disablesMusterMessage)
 			}
 		}
+	}
+	if runsUnderSystemd(stage) {
+		l.checkEnabled(keyPath+"commands", step.Get("commands"), "")
+		l.checkEnabled(keyPath+"systemctl.enable", step.Get("systemctl").Get("enable"), "systemctl enable ")
 	}
 	l.checkDNS(keyPath+"dns", step.Get("dns"))
 	l.checkFiles(keyPath+"files", step.Get("files"), stage)
@@ -143,14 +148,13 @@ var noPasswordsPattern = regexp.MustCompile(`(?im)^PasswordAuthentication\s+no`)
 
 func (l linter) checkFiles(keyPath string, list *tree.Node, stage string) {
 	l.checkWritable(keyPath, list, "path")
-	isLate := !strings.HasPrefix(stage, "rootfs") && !strings.HasPrefix(stage, "initramfs")
 	forEachEntry(keyPath, list, func(keyPath string, e tree.Entry) {
 		name, content := e.Value.Get("path"), e.Value.Get("content")
 		if name == nil || content == nil {
 			return
 		}
 		reloader := cmp.Or(earlyBootFiles[path.Clean(name.Text)], earlyBootFiles[path.Dir(name.Text)])
-		if isLate && reloader != "" && !strings.Contains(l.commands, reloader) {
+		if runsUnderSystemd(stage) && reloader != "" && !strings.Contains(l.commands, reloader) {
 			l.Warnf(name.Origin, keyPath+".path", "has no effect: systemd reads this file before the stage runs, and the "+
 				"file does not survive a reboot; write it in the initramfs stage")
 		}
@@ -158,6 +162,26 @@ func (l linter) checkFiles(keyPath string, list *tree.Node, stage string) {
 		if isSSHDConfig && l.allowsPasswords && noPasswordsPattern.MatchString(content.Text) {
 			l.Warnf(content.Origin, keyPath+".content", "does not disable SSH password login, because Muster enables it "+
 				"for users with a password; set ssh_pwauth: false at the top level")
+		}
+	})
+}
+
+func runsUnderSystemd(stage string) bool {
+	return !strings.HasPrefix(stage, "rootfs") && !strings.HasPrefix(stage, "initramfs")
+}
+
+var enablePattern = regexp.MustCompile(`systemctl enable (\w[\w@-]*)`)
+
+// checkEnabled warns about a unit that a late stage enables and nothing starts. prefix makes each entry a command.
+func (l linter) checkEnabled(keyPath string, list *tree.Node, prefix string) {
+	forEachEntry(keyPath, list, func(keyPath string, e tree.Entry) {
+		match := enablePattern.FindStringSubmatch(prefix + e.Value.Text)
+		if match == nil || strings.Contains(e.Value.Text, "--now") {
+			return
+		}
+		if !regexp.MustCompile(`(?m)(^|start .*)` + match[1]).MatchString(l.commands) {
+			l.Warnf(e.Value.Origin, keyPath, "does not start the unit: systemd has already chosen this boot's units, and "+
+				"the next boot resets /etc; use systemctl enable --now, or the initramfs stage")
 		}
 	})
 }
