@@ -291,3 +291,10 @@ func TestMachine_KeepsModeOfDirectoryThatItDidNotChange(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, os.FileMode(0o700), info.Mode().Perm())
 }
+
+func TestMachine_RemovesFileDespiteDamagedList(t *testing.T) {
+	n := newNode(t, t.TempDir(), writeFile("/opt/app", "a"))
+	n.write("/usr/local/.state/files.json", "[")
+	n.apply("", true)
+	require.NoFileExists(t, n.root+"/opt/app")
+}

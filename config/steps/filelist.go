@@ -18,6 +18,7 @@ import (
 
 	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/repair"
 )
 
 // Most of what steps write is gone after a reboot. The file list names the rest, so that it can be removed once it has
@@ -121,14 +122,17 @@ func (m *machine) exists(f listedFile) bool {
 	return err == nil
 }
 
-// loadList returns the file list. A corrupt list is empty, so the files that it named are kept.
+// loadList returns the file list, from its spare if it is damaged.
 func (m *machine) loadList() (list []listedFile, err error) {
 	text, err := m.files.ReadFile(fileListPath)
-	if err != nil && !isAbsent(err) {
-		return nil, fmt.Errorf("read the list of managed files: %w", err)
+	if damage := repair.SpareOf(m.path(fileListPath)).Compare(); damage != nil {
+		text, err = damage.Copy, nil
 	}
-	if json.Unmarshal(text, &list) != nil {
-		return nil, nil
+	if err == nil {
+		err = json.Unmarshal(text, &list)
+	}
+	if err != nil && !isAbsent(err) {
+		return nil, fmt.Errorf("read %s: %w; delete it to start a new list of managed files", fileListPath, err)
 	}
 	return list, nil
 }
@@ -144,10 +148,13 @@ func (m *machine) updateList(change func([]listedFile) []listedFile) error {
 	if err != nil {
 		return err
 	}
-	if after := change(slices.Clone(before)); !slices.Equal(before, after) {
-		return saveJSON(m.files, fileListPath, after)
+	after := change(slices.Clone(before))
+	if slices.Equal(before, after) {
+		return nil
 	}
-	return nil
+	text, _ := json.Marshal(after) // strings are always encodable
+	name := m.path(fileListPath)
+	return errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), repair.SpareOf(name).Write(text))
 }
 
 // addToList lists files that are about to be written, if the configuration declares them and no reboot removes them.
