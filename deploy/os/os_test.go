@@ -209,18 +209,20 @@ echo "whole $$" > "$last"; echo public > "$last.pub"
 		cmd.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"))
 		out, err := cmd.CombinedOutput()
 		require.NoError(t, err, "%s", out)
-		require.FileExists(t, key+".pub")
+		require.FileExists(t, filepath.Join(etc, name+".pub"))
 		return readFile(t, filepath.Join(etc, name))
 	}
 	first := run(t.TempDir())
 	require.Equal(t, first, run(t.TempDir()))
 	require.NoError(t, os.WriteFile(key, nil, 0o600))
-	require.NoError(t, os.WriteFile(key+".new", []byte("ha"), 0o600))
 	require.Contains(t, run(t.TempDir()), "whole")
 
 	etc := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(etc, name), []byte("whole, from a takeover"), 0o600))
 	require.Equal(t, "whole, from a takeover", run(etc))
+
+	key = filepath.Join(os.DevNull, name)
+	require.Contains(t, run(t.TempDir()), "whole", "the key cannot be saved")
 }
 
 // Each build recreates the rootfs from the packages, so that leftovers from one build cannot make the next one match.
