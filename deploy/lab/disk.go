@@ -138,6 +138,9 @@ func setUpBinaries(task *nodeTask, root string) (err error) {
 	if task.boot.isReset && diskcrypt.IsEraseRequested(filepath.Join(task.Dir, "oem")) {
 		return cmp.Or(eraseNodeDir(task.Dir), errErased)
 	}
+	if err := os.RemoveAll(root + filepath.Dir(adminKubeconfig)); err != nil { // it does not persist with an OS image
+		return err
+	}
 	if err := installBinaries(task, root); err != nil {
 		return err
 	}

@@ -259,7 +259,8 @@ func TestLongPackage_RPMInstallsUpgradesAndErases(t *testing.T) {
 
 	t.Log(c.run("rpm", "--erase", "muster"))
 	c.run("sh", "-euc", `rm -rf /etc/muster /usr/local/.muster /etc/systemd/system/multi-user.target.wants/muster.service \
-		/etc/rancher /var/lib/rancher /var/lib/kubelet /var/lib/cni /var/log/pods /var/log/containers /usr/libexec/kubernetes
+		/etc/rancher /var/lib/rancher /var/lib/kubelet /var/lib/cni /var/log/pods /var/log/containers /usr/libexec/kubernetes \
+		/etc/ssh/sshd_config.d/00-muster-keys.conf /run/muster-keys
 		systemctl daemon-reload`)
 	diff := diffInventory(before, c.inventory())
 	require.Empty(t, diff, strings.Join(diff, "\n"))
