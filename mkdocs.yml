@@ -71,6 +71,7 @@ nav:
           - guides/fleet.md
           - guides/operations.md
           - guides/shutdown.md
+          - guides/nodes.md
           - guides/backup.md
           - guides/rollouts.md
           - guides/upgrade.md

@@ -62,6 +62,8 @@ func (i Interruption) String() string {
 		return "the restart of K3s on " + nodes
 	case rollout.InterruptionManifests:
 		return "the change of K3s's manifests on " + nodes + ", which may restart pods"
+	case rollout.InterruptionRejoin:
+		return "the change of the name or role of " + nodes + ", for which each is drained and rejoins the cluster"
 	case rollout.InterruptionReboot:
 		return "the reboot of " + nodes
 	case rollout.InterruptionUpgrade:

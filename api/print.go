@@ -75,7 +75,7 @@ func writeMembers(w io.Writer, nodes []Node, wide bool) error {
 	}
 	header = append(header, "REASON")
 	if wide {
-		header = append(header, "PATH", "SLOT", "MUSTER", "ID", "MESSAGE")
+		header = append(header, "PATH", "SLOT", "MUSTER", "ID", "SERIAL", "MAC", "MESSAGE")
 	}
 	return WriteTable(w, header, nodes, func(n Node) []string {
 		var lan []string
@@ -93,7 +93,7 @@ func writeMembers(w io.Writer, nodes []Node, wide bool) error {
 		}
 		row = append(row, n.Condition.Name())
 		if wide {
-			row = append(row, string(n.Path), n.Slot, n.Version, n.ID, n.Reason)
+			row = append(row, string(n.Path), n.Slot, n.Version, n.ID, n.Serial, strings.Join(n.MACs, ","), n.Reason)
 		}
 		return row
 	})

@@ -91,6 +91,8 @@ type Node struct {
 	Serial string `json:"serial,omitempty"`
 	// Usage is nil without a recent report from the node. Only masters get those.
 	Usage *Usage `json:"usage,omitempty"`
+	// MACs are the MAC addresses that a member reported when it joined.
+	MACs []string `json:"macs,omitempty"`
 }
 
 // Path identifies how packets reach a node.

@@ -10,6 +10,7 @@ import (
 	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -100,8 +101,8 @@ func (f Field) equal(before, after *Config) bool {
 // describeChange describes the change of the field's value, with secrets redacted.
 func (f Field) describeChange(before, after *Config) string {
 	switch was := f.target(before).(type) {
-	case *Args, *[]string, *Relays, *RemoteUsers, *rollout.Gates:
-		return describeListChange(f.redactedValue(before).([]string), f.redactedValue(after).([]string))
+	case *Args, *[]string, *Relays, *RemoteUsers, *rollout.Gates, *roles.NodeTable:
+		return DescribeListChange(f.redactedValue(before).([]string), f.redactedValue(after).([]string))
 	case *Env:
 		return describeMapChange(*was, *f.target(after).(*Env))
 	case *ChartValues:
@@ -141,9 +142,9 @@ func describeMapChange[V comparable](before, after map[string]V) string {
 	return joinChanges(names)
 }
 
-// describeListChange describes the difference between two redacted lists. Redacted secrets compare equal, and
+// DescribeListChange describes the difference between two redacted lists. Redacted secrets compare equal, and
 // multi-line items such as certificates are only counted.
-func describeListChange(before, after []string) string {
+func DescribeListChange(before, after []string) string {
 	var found []string
 	add := func(from, in []string, suffix string) {
 		hidden := 0

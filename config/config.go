@@ -11,13 +11,15 @@ import (
 
 	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/tree"
+	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // Config is the effective configuration of a node, with defaults applied. The keys are documented in musterFields and
 // docs/reference/configuration.md.
 type Config struct {
-	Hostname  string // empty: the system's, or muster-xxxxxxxx
+	Hostname  string // empty: the system's, or muster-N
+	Nodes     roles.NodeTable
 	ConfigURL string
 	CACerts   []string // PEM; CAs to trust in addition to the system's
 	P2P       P2P

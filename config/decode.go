@@ -13,6 +13,7 @@ import (
 	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/template"
 	"github.com/muster-edge/muster/config/tree"
+	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -186,6 +187,8 @@ func (d *decoder) decodeValue(key string, f *Field, n *tree.Node) {
 		*into = d.decodeList(key, f, n)
 	case *RemoteUsers:
 		*into = d.decodeRemoteUsers(key, n)
+	case *roles.NodeTable:
+		*into = d.decodeNodes(key, n)
 	case *rollout.Gates:
 		*into = d.decodeGates(key, n)
 	case *Relays:

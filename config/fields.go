@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/config/template"
+	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -59,7 +60,7 @@ func (f Field) Type() string {
 		return "list of maps"
 	case *Env:
 		return "map of strings"
-	case *ChartValues:
+	case *ChartValues, *roles.NodeTable:
 		return "map of maps"
 	}
 	return "string"
@@ -97,14 +98,20 @@ const (
 // musterFields are the keys that Muster decodes.
 var musterFields = []Field{
 	{
-		Key: "hostname", Default: "the system's hostname, or `muster-xxxxxxxx` from the node ID",
-		Description: "Node name in Kubernetes and the mesh DNS. A duplicate name gets a suffix derived from the node ID. " +
-			"A node keeps the name it joined with until you [rename it](../guides/operations.md).",
+		Key: "hostname", Default: "the system's hostname, or a numbered name such as `muster-1`",
+		Description: "The name that this node prefers in Kubernetes and the mesh DNS. A duplicate gets a number. " +
+			"A row of `nodes` takes precedence.",
 		KairosNote: "Templates such as `node-{{ trunc 4 .MachineID }}` have [fewer functions](#templates). The " +
 			"variables are `.MachineID`, `.ProtectedID`, `.UUID` and `.Random`; Kairos changes the last two on " +
 			"every boot, Muster does not. Names are lower-cased.",
 		check: checkHostname, tryTemplate: template.TryHostname,
-		impact: hostnameImpact, target: func(c *Config) any { return &c.Hostname },
+		impact: restartsAgent, target: func(c *Config) any { return &c.Hostname },
+	},
+	{
+		Key: "nodes",
+		Description: "The [table of nodes](../guides/nodes.md), by name. A row selects a machine by `mac`, `serial` or " +
+			"`id`, or else by that name. It may set a `role` (`master` or `worker`), a map of `labels` and a list of `taints`.",
+		KairosNote: "Muster only.", impact: atCommit, target: func(c *Config) any { return &c.Nodes },
 	},
 	{
 		Key: "config_url", Unit: "http or https URL",
@@ -148,7 +155,8 @@ var musterFields = []Field{
 	},
 	{
 		Key: "p2p.role", Default: "auto", Choices: []string{"auto", "none", "", "master", "control-plane", "server", "worker"},
-		Description: "Pins this node's role. `control-plane` and `server` are aliases of `master`. " +
+		Description: "The role that this node prefers, unless its row of `nodes` has one. " +
+			"`control-plane` and `server` are aliases of `master`. " +
 			"With `auto`, `none` or an empty value, the site assigns the role.",
 		impact: restartsAgent, target: func(c *Config) any { return &c.P2P.Role },
 	},
@@ -165,7 +173,7 @@ var musterFields = []Field{
 	{
 		Key: "p2p.auto.enable", Default: "true",
 		Description: "Assign roles automatically. If false on all initial nodes, only nodes with " +
-			"`p2p.role` get a role.",
+			"`p2p.role` or a role in `nodes` get one.",
 		impact: atCommit, target: func(c *Config) any { return &c.P2P.Auto.Enable },
 	},
 	{

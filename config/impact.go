@@ -25,9 +25,7 @@ var (
 	restartsNothing = changeImpact{restart: always(RestartNone)}
 	atCommit        = changeImpact{restart: always(RestartNone), siteWide: true}
 	restartsAgent   = changeImpact{restart: always(RestartAgent)}
-	hostnameImpact  = changeImpact{restart: always(RestartAgent), note: "the node keeps its current name in " +
-		"Kubernetes and the site until you run `muster os reset` on it"}
-	dataDiskImpact = changeImpact{restart: always(RestartMachine), note: "existing data stays where it is until you run " +
+	dataDiskImpact  = changeImpact{restart: always(RestartMachine), note: "existing data stays where it is until you run " +
 		"`muster os data-disk` on the node"}
 	restartsK3s     = changeImpact{restart: always(RestartK3s)}
 	restartsServers = changeImpact{restart: onMasters(RestartK3s), reject: rejectSharedFlagChange}

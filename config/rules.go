@@ -52,6 +52,7 @@ func (d *decoder) applyRules() {
 	r.applyHostname()
 	r.applyMesh()
 	r.applyK3s()
+	r.checkRowTaints()
 	r.applyKubeVIP()
 	r.checkMeshRange()
 	r.applyUpgrade()
@@ -133,7 +134,8 @@ func (r rules) applyMesh() {
 			"bootstrapping a site requires two machines by default; for a single-node cluster, add "+
 				"p2p.minimum_nodes: 1")
 	}
-	if !c.P2P.Auto.Enable && c.P2P.Role == "" && r.isSet("p2p.network_token") {
+	mayHaveRole := c.P2P.Auto.Enable || c.P2P.Role != "" || len(c.Nodes) > 0
+	if !mayHaveRole && r.isSet("p2p.network_token") {
 		r.Warnf(c.Origin("p2p.auto.enable"), "p2p.auto.enable", "this node gets no role unless p2p.role is set")
 	}
 	if vpn := &c.P2P.VPN; !vpn.Create {

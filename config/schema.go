@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -86,7 +87,7 @@ func (f Field) schema() map[string]any {
 		s["items"] = map[string]any{"type": "object", "required": requiredGateKeys}
 	case *Env:
 		s["type"], s["additionalProperties"] = []string{"object", "null"}, map[string]any{"type": scalar}
-	case *ChartValues:
+	case *ChartValues, *roles.NodeTable:
 		s["type"] = []string{"object", "null"}
 		s["additionalProperties"] = map[string]any{"type": s["type"]}
 	case *netip.Addr:

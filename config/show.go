@@ -11,6 +11,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/muster-edge/muster/config/tree"
+	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -72,6 +73,8 @@ func (f Field) redactedValue(c *Config) any {
 	case *Args:
 		return at.Redacted()
 	case *RemoteUsers:
+		return at.Strings()
+	case *roles.NodeTable:
 		return at.Strings()
 	case *rollout.Gates:
 		return at.Strings()

@@ -117,12 +117,14 @@ func (c *Config) describeHostname() string {
 		name = written.Text
 	}
 	switch {
+	case len(c.Nodes) > 0:
+		return "from the table of nodes, if a row selects the machine"
 	case template.IsTemplate(name):
 		return name + " (rendered on each machine)"
 	case name != "":
 		return strings.ToLower(name) + " (fixed, so use this file for one machine only)"
 	}
-	return "the system's hostname if set, otherwise muster-xxxxxxxx from the node ID"
+	return "the system's hostname if set, otherwise muster-1, muster-2 and so on"
 }
 
 func (c *Config) describeSite() string {

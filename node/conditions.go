@@ -68,7 +68,7 @@ func (v *statusView) memberConditions(m *siteMember, reported condition.List) co
 		self: s.Self, founded: s.IsFounded(), status: m.ledger.Status(), state: s.State, health: s.Health(time.Now()),
 		etcdFull: s.IsEtcdFull(), reported: reported, isStarting: time.Since(m.startedAt) < reconnectTime,
 	}
-	all := append(view.conditions(), RenameWarning(v.hostname, string(s.Self), roles.AssignedName(s.View, s.Self)))
+	all := append(view.conditions(), s.State.Reassignments.Blocked...)
 	// Any other node's file is about to be replaced.
 	if len(s.State.Members) > 0 && s.Configuration.Target == "" {
 		all = append(all, policyDrift(desiredPolicy(v.configReader.Applied(), s.State.Policy), s.State.Policy)...)
@@ -106,6 +106,12 @@ func (v siteView) conditions() condition.List {
 	}
 	all = append(all, v.etcdCondition().List()...)
 	all = append(all, v.describeUnreachable(v.unexplainedAbsences())...)
+	in := roles.Input{State: v.state, Health: v.health, Self: v.self}
+	for _, id := range v.unreachable(slices.Sorted(maps.Keys(v.state.Names))) {
+		if m, found := in.Reinstalled(id); found {
+			all = append(all, condition.NodeReinstalled.New("new", m.ID, "id", id).About(string(id)))
+		}
+	}
 	isPlanned := v.reported.Has(condition.MasterSlotsOpen) || v.reported.Has(condition.MasterSlotsRequireNodes)
 	if v.founded && !isPlanned {
 		all = append(all, checks.MissingVoter(v.state).List()...)
@@ -137,7 +143,7 @@ func (v siteView) unexplainedAbsences() []roles.NodeID {
 			isAboutLoss := c.Type == condition.TypeControlPlaneDegraded || c.Code == condition.ReplacementBlocked
 			return c.Node == string(m.ID) && isAboutLoss
 		}
-		if !slices.ContainsFunc(v.reported, explains) {
+		if !slices.ContainsFunc(v.reported, explains) && !v.state.HasJustJoined(m.ID, v.health[m.ID]) {
 			ids = append(ids, m.ID)
 		}
 	}

@@ -67,6 +67,9 @@ func (a *Agent) reportFacts(f *site.Facts) {
 	f.Hostname, f.StaticRole, f.Version, f.FeatureLevel = a.enrolRequest.Hostname, staticRole(c), api.Version, FeatureLevel
 	f.JoinOnly, f.Policy = c.P2P.JoinOnly || isTokenReplaced(a.sharedHost.Load()), a.localAddrs.LocalPolicy
 	f.Phase, f.Ready, f.Condition = phase.Phase, phase.Phase == api.PhaseRunning, phase.Condition
+	if a.member.Load() == nil {
+		f.Row, f.RowRole = a.ownRow()
+	}
 	kubernetes := a.distro.State()
 	f.Kubernetes = site.KubernetesFacts{
 		Version: kubernetes.Version, Serving: kubernetes.Serving, NodeReady: kubernetes.NodeReady,
@@ -80,6 +83,18 @@ func (a *Agent) reportFacts(f *site.Facts) {
 }
 
 func staticRole(c *config.Config) roles.Role { return roles.Role(c.P2P.Role) }
+
+// ownRow returns the name and role of the row that selects this machine in its own configuration, if any. It counts only
+// for the bootstrap of a site.
+func (a *Agent) ownRow() (string, roles.Role) {
+	table, self := a.opts.Config.Nodes, a.enrolRequest.Member(site.NodeID(a.identity.ID()))
+	for _, name := range table.Names() {
+		if table.Selects(name, self, "") {
+			return name, table[name].Role
+		}
+	}
+	return "", roles.None
+}
 
 // reportFacts adds the facts of a site member.
 func (m *siteMember) reportFacts(f *site.Facts) {

@@ -57,8 +57,10 @@ func (a *Agent) openHost() error {
 }
 
 // joinerRank returns the rank of this node while it has no site.
-func joinerRank(c *config.Config) discovery.Rank {
-	switch role := staticRole(c); {
+func (a *Agent) joinerRank() discovery.Rank {
+	c := a.opts.Config
+	_, ofRow := a.ownRow()
+	switch role := cmp.Or(ofRow, staticRole(c)); {
 	case c.P2P.JoinOnly:
 		return discovery.RankJoinOnly
 	case role == roles.Master:

@@ -2,17 +2,22 @@ package node
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"os"
+	"path/filepath"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/roles/planner"
 )
+
+// originalHostnameFile, in the run directory, holds the kernel's hostname from before [followName] changed it.
+const originalHostnameFile = "hostname"
 
 // chooseHostname selects and sets the hostname before anything depends on it. It prefers the configured name, then the
 // current hostname, then a name derived from the identity.
@@ -24,12 +29,18 @@ func chooseHostname(opts Options, id peer.ID) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("read hostname: %w", err)
 	}
+	// The name that the site gave the kernel is not the machine's own preference.
+	original, err := os.ReadFile(filepath.Join(opts.RunDir, originalHostnameFile))
+	isNamedBySite := err == nil
+	if isNamedBySite {
+		current = string(original)
+	}
 	name := opts.Config.Hostname
 	if name == "" && !isPlaceholderHostname(current) {
 		return current, nil
 	}
-	name = cmp.Or(name, identity.DefaultHostname(id))
-	if name == current || opts.KeepHostname {
+	name = cmp.Or(name, roles.DefaultHostname(site.NodeID(id)))
+	if name == current || opts.KeepHostname || isNamedBySite {
 		return name, nil
 	}
 	// The immutable OS loses the name on reboot, and the agent then sets it again.
@@ -42,19 +53,26 @@ func chooseHostname(opts Options, id peer.ID) (string, error) {
 // sanitizeHostname converts a hostname to a single DNS label, as a member record requires. A machine named
 // "Server1.example.com" must still be able to join.
 func sanitizeHostname(hostname string, id peer.ID) string {
-	return cmp.Or(roles.ToLabel(hostname), identity.DefaultHostname(id))
+	return cmp.Or(roles.ToLabel(hostname), roles.DefaultHostname(site.NodeID(id)))
 }
 
-// RenameWarning returns a condition if hostname differs from the name that the site gave the node with this ID. The name
-// cannot change, because it identifies the etcd member, the Kubernetes Node and the local volumes.
-func RenameWarning(hostname, id, name string) condition.Condition {
-	if hostname == "" || name == "" || planner.IsDerivedName(name, hostname, roles.NodeID(id)) {
-		return condition.Condition{}
+// followName sets the kernel's hostname to the node's name in the site.
+func followName(_ context.Context, a *Agent, s *site.Snapshot) (controller.Result, error) {
+	name := s.State.Names[s.Self]
+	if name == "" || a.opts.KeepHostname || a.opts.Hostname != "" {
+		return controller.Result{}, nil
 	}
-	if self, err := peer.Decode(id); err == nil && hostname == identity.DefaultHostname(self) {
-		return condition.Condition{} // the user did not choose it: the configuration no longer sets a hostname
+	current, err := os.Hostname()
+	if err != nil || roles.ToLabel(current) == name {
+		return controller.Result{}, err
 	}
-	return condition.HostnameIgnored.New("hostname", hostname, "name", name)
+	path := filepath.Join(a.opts.RunDir, originalHostnameFile)
+	if _, err := os.Stat(path); err != nil {
+		if err := durable.WriteFile(path, []byte(current), 0o644); err != nil {
+			return controller.Result{}, err
+		}
+	}
+	return controller.Result{}, os.NewSyscallError("sethostname", unix.Sethostname([]byte(name)))
 }
 
 // isPlaceholderHostname reports whether hostname is a default of the kernel or of an OS image.

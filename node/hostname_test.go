@@ -6,14 +6,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/roles"
 )
 
 func TestSanitizeHostname_ReturnsValidLabel(t *testing.T) {
 	id, _, err := identity.Open(t.TempDir(), identity.Hardware{ID: "env:n1"})
 	require.NoError(t, err)
-	unnamed := identity.DefaultHostname(id.ID())
+	unnamed := roles.DefaultHostname(roles.NodeID(id.ID().String()))
 	for hostname, want := range map[string]string{
 		"n1":                    "n1",
 		"Server1.example.com":   "server1",
@@ -26,16 +26,4 @@ func TestSanitizeHostname_ReturnsValidLabel(t *testing.T) {
 	} {
 		require.Equal(t, want, sanitizeHostname(hostname, id.ID()))
 	}
-}
-
-func TestRenameWarning_ReportsIgnoredHostname(t *testing.T) {
-	id, _, err := identity.Open(t.TempDir(), identity.Hardware{ID: "env:n1"})
-	require.NoError(t, err)
-	self := id.ID().String()
-	for _, same := range []string{"", "n1", "N1.example.com"} {
-		require.Empty(t, RenameWarning(same, self, "n1"), same)
-	}
-	require.Empty(t, RenameWarning("till", self, ""), "it has no name yet")
-	require.Empty(t, RenameWarning(identity.DefaultHostname(id.ID()), self, "n1"), "nobody gave it another name")
-	require.Equal(t, condition.HostnameIgnored.New("hostname", "till", "name", "n1"), RenameWarning("till", self, "n1"))
 }

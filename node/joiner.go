@@ -288,7 +288,7 @@ func (j *joiner) listCandidates() (known []planner.Candidate, unknown condition.
 		}
 		known = append(known, planner.Candidate{
 			ID: roles.NodeID(id.String()), Hostname: f.Hostname, StaticRole: f.StaticRole, JoinOnly: f.JoinOnly,
-			LANs: f.LANs, Addresses: f.Addresses(), Routes: f.Routes, Policy: f.Policy,
+			LANs: f.LANs, Addresses: f.Addresses(), Routes: f.Routes, Policy: f.Policy, Row: f.Row, RowRole: f.RowRole,
 			Conflict: f.Conflict || j.agent.factCache.InConflict(id),
 		})
 	}

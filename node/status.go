@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -141,7 +142,7 @@ func (v *statusView) nodes() []api.Node {
 		}
 		reported := f.Condition
 		if record, enrolled := state.Member(node); enrolled {
-			r.Serial = record.Serial
+			r.Serial, r.MACs = record.Serial, strings.Fields(record.MACs)
 		}
 		if address, ok := state.Addresses[node]; ok {
 			r.Address = address.String()

@@ -31,11 +31,18 @@ func ToLabel(hostname string) string {
 	return strings.Trim(clean[:min(len(clean), MaxLabelLength)], "-")
 }
 
-// IsNameTaken reports whether a name is in use. A removed member's name is free again. A revoked node's name stays
-// taken until its Node object is deleted, so that the object never belongs to two identities.
+// DefaultHostname returns the hostname of a machine that has none, until its site names it.
+func DefaultHostname(id NodeID) string {
+	return "muster-" + strings.ToLower(string(id[max(0, len(id)-shortIDLength):]))
+}
+
+// IsNameTaken reports whether a name is in use. A removed member's name is free again. That of a revoked or renamed
+// node stays taken until its Node object is deleted, so that the object never belongs to two identities.
 func (s State) IsNameTaken(name string) bool {
 	if s.Policy.Kubernetes && slices.Contains(s.RevokedNames, name) {
 		return true
 	}
-	return slices.ContainsFunc(s.Members, func(m Member) bool { return !m.Removed && s.Names[m.ID] == name })
+	return slices.ContainsFunc(s.Members, func(m Member) bool {
+		return !m.Removed && (s.Names[m.ID] == name || s.RoleGenerations[m.ID].FormerName == name)
+	})
 }

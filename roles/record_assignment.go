@@ -110,6 +110,8 @@ func (d AssignAddress) writes(s State) []recordWrite {
 // Name is a node's host name, unique in the site.
 type Name struct {
 	Name string `json:"name"`
+	// Row is the name of the node's row in the [NodeTable], or "". It differs from Name until the node is renamed.
+	Row string `json:"row,omitempty"`
 }
 
 func checkName(c change[Name]) error {
@@ -126,26 +128,37 @@ func checkName(c change[Name]) error {
 }
 
 func loadName(s *State, e Entry, r *Name) {
+	delete(s.Rows, e.Node())
 	if r == nil {
 		delete(s.Names, e.Node())
 		return
 	}
 	s.Names[e.Node()] = r.Name
+	if r.Row != "" {
+		s.Rows[e.Node()] = r.Row
+	}
 }
 
-// AssignName gives a member its permanent name. Requires: the member has none, and the name is not taken.
+// AssignName gives a member its first name, and records its row. Requires: the member has that name already, or has
+// none and the name is not taken.
 type AssignName struct {
-	ID   NodeID
-	Name string
+	ID        NodeID
+	Name, Row string
 }
 
-func (d AssignName) Describe(State) (NodeID, string) { return d.ID, "assigned name " + d.Name }
+func (d AssignName) Describe(State) (NodeID, string) {
+	if d.Row != "" {
+		return d.ID, fmt.Sprintf("assigned name %s and row nodes.%s", d.Name, d.Row)
+	}
+	return d.ID, "assigned name " + d.Name
+}
 
 func (d AssignName) writes(s State) []recordWrite {
-	if _, has := s.Names[d.ID]; !s.IsMember(d.ID) || has || s.IsNameTaken(d.Name) {
+	isFirst := s.Names[d.ID] == "" && !s.IsNameTaken(d.Name)
+	if !s.IsMember(d.ID) || (!isFirst && s.Names[d.ID] != d.Name) {
 		return nil
 	}
-	return []recordWrite{{NameKey(d.ID), &Name{Name: d.Name}}}
+	return []recordWrite{{NameKey(d.ID), &Name{Name: d.Name, Row: d.Row}}}
 }
 
 // AssignedName returns the name that the site assigned to a current or removed node, or "". It may differ from the
@@ -160,16 +173,38 @@ func AssignedName(v View, id NodeID) string {
 
 // RoleRecord holds a node's role, the reason for it, and its RoleGeneration.
 type RoleRecord struct {
+	RoleHistory
+
 	Role           Role   `json:"role"`
 	Reason         string `json:"reason,omitempty"`
 	RoleGeneration int    `json:"role_generation,omitempty"`
 	Cleared        int    `json:"cleared,omitempty"`
 }
 
-// RoleGeneration counts a node's role changes. N increases whenever the node is promoted, demoted or made to rejoin,
+// RoleGeneration counts a node's role changes. N increases whenever the node is promoted, demoted or rejoins,
 // and must wipe its Kubernetes data. Cleared is the last generation for which the masters have deleted its old Node
 // object, node password and etcd member, so that it can join in its new role.
-type RoleGeneration struct{ N, Cleared int }
+type RoleGeneration struct {
+	RoleHistory
+
+	N, Cleared int
+}
+
+// RoleHistory is what a node carries from one role generation into the next.
+type RoleHistory struct {
+	// FormerName is the name of a renamed node's old Node object, until the generation is cleared.
+	FormerName string `json:"former_name,omitempty"`
+	// Renames counts the generations that only renamed the node. A worker with any other has been a master.
+	Renames int `json:"renames,omitempty"`
+	// Failures counts how often the node has failed to take or keep a master's role for which it was preferred.
+	Failures int `json:"failures,omitempty"`
+}
+
+// write returns a node's role record in this generation.
+func (g RoleGeneration) write(id NodeID, role Role, reason string) recordWrite {
+	record := RoleRecord{Role: role, Reason: reason, RoleGeneration: g.N, Cleared: g.Cleared, RoleHistory: g.RoleHistory}
+	return recordWrite{RoleKey(id), &record}
+}
 
 // IsPending reports whether the current generation has not been cleared yet.
 func (g RoleGeneration) IsPending() bool { return g.Cleared < g.N }
@@ -189,8 +224,8 @@ func loadRole(s *State, e Entry, r *RoleRecord) {
 		return
 	}
 	s.Roles[id] = r.Role
-	if r.RoleGeneration > 0 {
-		s.RoleGenerations[id] = RoleGeneration{N: r.RoleGeneration, Cleared: r.Cleared}
+	if r.RoleGeneration > 0 || r.Failures > 0 {
+		s.RoleGenerations[id] = RoleGeneration{N: r.RoleGeneration, Cleared: r.Cleared, RoleHistory: r.RoleHistory}
 	}
 }
 
@@ -222,9 +257,7 @@ func (d AssignRole) writes(s State) []recordWrite {
 	if d.From == None && d.Role.IsMaster() && s.delaysEtcdJoin() {
 		generation.N++
 	}
-	return []recordWrite{
-		{RoleKey(d.ID), &RoleRecord{Role: d.Role, Reason: d.Reason, RoleGeneration: generation.N, Cleared: generation.Cleared}},
-	}
+	return []recordWrite{generation.write(d.ID, d.Role, d.Reason)}
 }
 
 // delaysEtcdJoin reports whether a new master needs a pending role generation, so that the coordinator decides when it

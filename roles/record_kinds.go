@@ -14,7 +14,7 @@ import (
 var recordKinds = []recordKind{
 	{KeyGenesis, byNobody, permanent, handler[Genesis]{}}, // readSite reads it, and the policy
 	{KeyPolicy, byMaster, permanent, handler[Policy]{validate: checkPolicy}},
-	{KeySettings, byCoordinatorOrMaster, permanent, handler[Settings]{validate: checkSettings}},
+	{KeySettings, byCoordinatorOrMaster, permanent, handler[Settings]{checkSettings, loadSettings}},
 	{KeyFeature, byCoordinator, permanent, handler[Feature]{validate: checkFeature}},
 	{KeyMergeGracePeriod, byCoordinator, deletable, handler[MergeGracePeriod]{validate: checkMergeGracePeriod}},
 	{KeyMerge, byMaster, permanent, handler[Merge]{validate: checkMerge}},
@@ -38,6 +38,7 @@ var recordKinds = []recordKind{
 
 	{KeyEpoch, byInitNode, permanent, handler[Epoch]{checkEpoch, loadEpoch}},
 	{KeyReplacement, byCoordinator, deletable, handler[Replacement]{checkReplacement, loadReplacement}},
+	{KeyReassignments, byCoordinator, deletable, handler[Reassignments]{checkReassignments, loadReassignments}},
 	{KeyTiebreaker, byCoordinator, deletable, handler[Tiebreaker]{checkTiebreaker, loadTiebreaker}},
 	{KeyRestore, byMaster, permanent, handler[Restore]{checkRestore, loadRestore}},
 	{PrefixRequest, byRequester, deletable, handler[RequestRecord]{checkRequest, loadRequest}},

@@ -36,12 +36,24 @@ type Member struct {
 	StaticRole Role `json:"static_role,omitempty"`
 	// Serial is the machine's serial number, as it reports it, or "".
 	Serial string `json:"serial,omitempty"`
+	// MACs are the permanent addresses of its first NICs, as it reports them, separated by spaces.
+	MACs string `json:"macs,omitempty"`
+	// Amended means that the node has changed its Hostname or StaticRole since it joined.
+	Amended bool `json:"amended,omitempty"`
 	// Admission is why the node was admitted. The coordinator sets it, and it never changes.
 	Admission Admission `json:"admission,omitempty"`
 	// JoinIndex is the ledger index of the enrolment. All initial nodes have the same index.
 	JoinIndex uint64 `json:"-"`
 	// Removed members stay listed, so that their addresses are not reused. The planner ignores them.
 	Removed bool `json:"-"`
+}
+
+// Amend returns the member after it has sent another request. It keeps the hardware that it joined with, so that a
+// stolen worker cannot pose as the machine of another row.
+func (m Member) Amend(request Member) Member {
+	m.Amended = m.Amended || m.Hostname != request.Hostname || m.StaticRole != request.StaticRole
+	m.Hostname, m.StaticRole = request.Hostname, request.StaticRole
+	return m
 }
 
 // MemberRecord is the stored form of a Member. Request is the node's signed enrolment request; the other fields repeat
@@ -77,6 +89,9 @@ func checkMember(c change[MemberRecord]) error {
 	if err != nil {
 		return fmt.Errorf("the join request of %s: %w", c.node, err)
 	}
+	if !c.created {
+		request.Member = c.old.Amend(request.Member)
+	}
 	request.Admission = c.new.Admission
 	if c.new.Member != request.Member || c.new.Hardware != request.Hardware {
 		return fmt.Errorf("the member record of %s does not match its join request", c.node)
@@ -93,8 +108,8 @@ func loadMember(s *State, e Entry, r *MemberRecord) {
 // Removed marks a former member. The record and the node's address are kept permanently.
 type Removed struct {
 	Reason string `json:"reason"`
-	// Role and RoleGeneration are the node's last values. They identify former masters, which still know the masters'
-	// secrets.
+	// Role and RoleGeneration are the node's last values, without its renames. They identify former masters, which
+	// still know the masters' secrets.
 	Role           Role `json:"role,omitempty"`
 	RoleGeneration int  `json:"role_generation,omitempty"`
 	// Name is the node's former name, which another node may have by now.
@@ -111,8 +126,11 @@ func checkRemoved(c change[Removed]) error {
 	return nil
 }
 
-func loadRemoved(s *State, e Entry, _ *Removed) {
+func loadRemoved(s *State, e Entry, r *Removed) {
 	id := e.Node()
+	if r != nil && r.Name != "" {
+		s.RemovedNames[id] = r.Name
+	}
 	if i := slices.IndexFunc(s.Members, func(m Member) bool { return m.ID == id }); i >= 0 {
 		s.Members[i].Removed = true
 	}

@@ -18,6 +18,8 @@ const KeySettings = "settings"
 type Settings struct {
 	// CreatedAt is the wall-clock time at which the founder wrote the record, for display only.
 	CreatedAt time.Time `json:"created_at,omitzero"`
+	// Nodes is the table of nodes.
+	Nodes NodeTable `json:"nodes,omitempty"`
 	// Window is upgrade.window.
 	Window rollout.Window `json:"window"`
 	// DrainTimeout is upgrade.drain_timeout, in nanoseconds.
@@ -74,3 +76,5 @@ func checkSettings(c change[Settings]) error {
 	}
 	return nil
 }
+
+func loadSettings(s *State, _ Entry, r *Settings) { s.Table = r.Nodes }

@@ -145,7 +145,8 @@ func (d TransferRole) writes(s State) []recordWrite {
 	var records []recordWrite
 	switch {
 	case d.RemoveNode:
-		removed := Removed{Reason: d.Reason, Role: role, RoleGeneration: s.RoleGenerations[d.Old].N, Name: s.Names[d.Old]}
+		generation := s.RoleGenerations[d.Old]
+		removed := Removed{Reason: d.Reason, Role: role, RoleGeneration: generation.N - generation.Renames, Name: s.Names[d.Old]}
 		records = []recordWrite{{RoleKey(d.Old), nil}, {NameKey(d.Old), nil}, {RemovedKey(d.Old), &removed}}
 	case role != Worker && (s.IsMember(d.Old) || slices.Contains(s.FoundingMasters, d.Old)): // it may have been revoked meanwhile
 		records = []recordWrite{s.roleChange(d.Old, Worker, d.Reason)}
@@ -155,7 +156,7 @@ func (d TransferRole) writes(s State) []recordWrite {
 	}
 	joins := Replacement{
 		Old: d.Old, EtcdMember: r.EtcdMember, Survivor: r.Survivor, Successor: d.Successor,
-		Step: StepJoin, RemoveNode: d.RemoveNode, Reason: d.Reason,
+		Step: StepJoin, RemoveNode: d.RemoveNode, Planned: r.Planned, Reason: d.Reason,
 	}
 	// Recreate the record. Fields that a newer version added describe the old master, not the successor.
 	return append(records, s.roleChange(d.Successor, MasterHA, d.Reason), recordWrite{KeyReplacement, nil},
@@ -240,8 +241,7 @@ func (s State) replacementAt(old NodeID, at ReplacementStep) (Replacement, bool)
 
 // roleChange returns the role record that starts a node's next role generation.
 func (s State) roleChange(id NodeID, role Role, reason string) recordWrite {
-	generation := s.nextRoleGeneration(id)
-	return recordWrite{RoleKey(id), &RoleRecord{Role: role, Reason: reason, RoleGeneration: generation.N, Cleared: generation.Cleared}}
+	return s.nextRoleGeneration(id).write(id, role, reason)
 }
 
 // countMastersExcept returns the number of masters other than id, which may be empty.

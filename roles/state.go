@@ -46,6 +46,9 @@ type Health struct {
 	// K8sReady is the member's report that Kubernetes is Ready in its role. CAHash identifies the cluster that it runs.
 	K8sReady bool
 	CAHash   string
+	// ReadyFor is how long the observer has seen the member alive and, in a site with Kubernetes, Ready. UnreadyFor is
+	// how long it has not.
+	ReadyFor, UnreadyFor time.Duration
 
 	// The member's state in etcd:
 	//   - EtcdMember is its member ID, or "" if no live master lists it. If no etcd responds, the last listing applies.
@@ -64,6 +67,8 @@ type Health struct {
 	HoldsLease bool
 	// ShutDown means that a user has shut the member down, and that it has not started since.
 	ShutDown bool
+	// Drained means that the member has started its lease for a [Reassignment].
+	Drained bool
 	// Voter means that the member is a ledger voter. Only the coordinator knows this.
 	Voter bool
 	// Stopped means that the member reports K3s as stopped.
@@ -108,6 +113,13 @@ type State struct {
 	Roles           map[NodeID]Role
 	Addresses       map[NodeID]netip.Addr
 	Names           map[NodeID]string
+	// Table is the table of nodes, which must not be modified. Rows holds the name of each member's row, if it has one.
+	Table NodeTable
+	Rows  map[NodeID]string
+	// Reassignments are the outstanding changes of names and roles.
+	Reassignments Reassignments
+	// RemovedNames holds the last names of the removed members.
+	RemovedNames map[NodeID]string
 	// RevokedNames are the names of revoked nodes whose Node objects have not been deleted yet.
 	RevokedNames []string
 	// NextAddress is the number of the next address to assign; see AddressAt. It only increases. Both 0 and 1 mean that
@@ -156,6 +168,10 @@ type Input struct {
 	ObservedFor time.Duration
 	// Self is the observer, which is always considered alive.
 	Self NodeID
+	// Bindings describes, by node name, a local volume or CSI driver that depends on that name. It is nil if unknown.
+	Bindings map[string]string
+	// MasterTaints are the taints that every master has, as KEY[=VALUE]:EFFECT.
+	MasterTaints []string
 }
 
 // Absence returns the condition for the member with this ID and health, which is not alive.
@@ -185,6 +201,8 @@ func (s State) Clone() State {
 	s.Roles = cloneMap(s.Roles)
 	s.Addresses = cloneMap(s.Addresses)
 	s.Names = cloneMap(s.Names)
+	s.Rows = cloneMap(s.Rows)
+	s.RemovedNames = cloneMap(s.RemovedNames)
 	s.RevokedNames = slices.Clone(s.RevokedNames)
 	s.RoleGenerations = cloneMap(s.RoleGenerations)
 	s.Requests = cloneMap(s.Requests)
@@ -228,6 +246,12 @@ func (s State) IsReplacingMaster() bool {
 func (s State) CountsAsWorker(id NodeID) bool {
 	role := s.Roles[id]
 	return role == Worker || (role == None && !slices.Contains(s.FoundingMasters, id))
+}
+
+// HasJustJoined reports whether a member has enrolled so recently that gossip may not know it yet.
+func (s State) HasJustJoined(id NodeID, h Health) bool {
+	isNew := s.Roles[id] == None && s.CountsAsWorker(id)
+	return isNew && h.NoFacts && h.DeadFor < time.Minute
 }
 
 // Member returns a current or removed member.

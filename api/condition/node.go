@@ -37,13 +37,6 @@ var (
 		Message: "Another running machine has this node's key.",
 		Remedy:  Advise("Shut down one of the two machines, or wipe its state directory."),
 	})
-	HostnameIgnored = define(Definition{
-		Code: "HostnameIgnored", Type: TypeConfigDrift, Severity: Warning,
-		Message: "The hostname {hostname} has no effect. The node keeps the name {name} in the site, in Kubernetes " +
-			"and in DNS.",
-		Remedy: Advise("Set the hostname back. To join under the new name instead, run %s, which deletes the node's data.",
-			OnNode.Run("muster os reset")),
-	})
 	ConfigWarning = define(Definition{
 		Code: "ConfigWarning", Type: TypeConfigInvalid, Severity: Warning,
 		Message: "Configuration: {warning}",

@@ -42,34 +42,10 @@ var (
 
 // Conditions of the assignment of roles.
 var (
-	StaticRoleUnknown = define(Definition{
-		Code: "StaticRoleUnknown", Type: TypeConfigInvalid, Severity: Error, NodeLocal: true,
-		Message: "The static role \"{role}\" is unknown.",
-		Remedy:  Advise("Use master or worker."),
-	})
 	StaticRoleRequired = define(Definition{
 		Code: "StaticRoleRequired", Type: TypeConfigInvalid, Severity: Error, NodeLocal: true,
 		Message: "The node gets no role, because p2p.auto.enable is false and it has no static role.",
-	})
-	StaticWorkerIsFounder = define(Definition{
-		Code: "StaticWorkerIsFounder", Type: TypeConfigInvalid, Severity: Error, NodeLocal: true,
-		Message: "The node cannot have p2p.role set to worker, because it is one of the site's initial masters.",
-	})
-	StaticMasterSurplus = define(Definition{
-		Code: "StaticMasterSurplus", Type: TypeConfigInvalid, Severity: Error, NodeLocal: true,
-		Message: "The node cannot have p2p.role set to master, because the site already has all its masters " +
-			"({total}): {@masters}.",
-	})
-	FoundingMasterSurplus = define(Definition{
-		Code: "FoundingMasterSurplus", Type: TypeConfigInvalid, Severity: Error, NodeLocal: true,
-		Message: "The node is one of the initial masters, but the site already has all its masters ({total}).",
-	})
-	RoleChangeRequiresReset = define(Definition{
-		Code: "RoleChangeRequiresReset", Type: TypeRoleChangeBlocked, Severity: Warning,
-		Message: "The node has the role {role} and should have {wanted} ({reason}). A role cannot change while the " +
-			"node holds cluster data.",
-		Remedy: Advise("Keep the present role, or run %s on it, which erases its data.",
-			OnNode.Run("muster os reset").at(subjectNode)),
+		Remedy:  Advise("Give it a role in the table of nodes."),
 	})
 	MasterSlotUnfilled = define(Definition{
 		Code: "MasterSlotUnfilled", Type: TypeControlPlaneDegraded, Severity: Warning,
@@ -89,8 +65,7 @@ var (
 	PromotionDisabled = define(Definition{
 		Code: "PromotionDisabled", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "{@worker} could be promoted to fill a master vacancy, but p2p.dynamic_roles is false.",
-		Remedy: Advise("Set p2p.dynamic_roles to true, or run %s on that node, which erases its data.",
-			OnNode.Run("muster os reset").at(subjectNode)),
+		Remedy:  Advise("Set p2p.dynamic_roles to true."),
 	})
 )
 

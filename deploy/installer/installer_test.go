@@ -77,7 +77,7 @@ Starting the Muster installer.
 
 Configuration summary:
 login: none: no user has a password or a usable SSH key
-name: the system's hostname if set, otherwise muster-xxxxxxxx from the node ID
+name: the system's hostname if set, otherwise muster-1, muster-2 and so on
 addresses: DHCP
 site: joins the site with this token, or bootstraps it once 2 machines are
   online; 1 master in total

@@ -83,7 +83,7 @@ func CheckConfig(cfg *config.Config, nodes int) error {
 		return errors.New("p2p.role makes every machine a worker")
 	case p.Role == "master" && nodes > p.Masters():
 		return fmt.Errorf("p2p.role makes every machine a master, but p2p.masters is %d", p.Masters())
-	case p.Role == "" && !p.Auto.Enable:
+	case p.Role == "" && !p.Auto.Enable && len(cfg.Nodes) == 0:
 		return errors.New("with p2p.auto.enable: false, no machine gets a role")
 	case vip.IsValid() && (vip.Less(firstVIP) || lastVIP.Less(vip)):
 		return fmt.Errorf("kubevip.eip is not between %s and %s", firstVIP, lastVIP)

@@ -36,7 +36,7 @@ var layerRules = []layerRule{
 	{name: "the planners, the data plane and the OS code stand alone", from: []string{"roles", "vpn", "upgrade"}, only: helpers},
 	{name: "the mesh and the API know only the ledger's records", from: []string{"p2p", "api"}, only: with(helpers, "roles")},
 	{name: "the K3s driver does not know the site", from: []string{"k3s"}, only: with(helpers, "p2p/witness")},
-	{name: "cloud-config does not know the agent", from: []string{"config"}, only: with(helpers, "p2p/address", "p2p/witness", "roles/rollout")},
+	{name: "cloud-config does not know the agent", from: []string{"config"}, only: with(helpers, "p2p/address", "p2p/witness", "roles!", "roles/rollout")},
 	{name: "the laptop client builds on every OS", from: laptop, only: with(helpers, slices.Concat(laptop, portable)...)},
 	{name: "the snapshot is below the controllers", from: []string{"node/site"}, only: with(helpers, "api", "roles", "p2p")},
 	{name: "controllers are below the agent and its servers", from: []string{"node/controller"}, never: []string{"node!", "node/server"}},

@@ -83,10 +83,11 @@ func (n *node) input(state roles.State) roles.Input {
 			since = n.clock() - v.since
 		}
 		if h.Alive {
-			h.AliveFor = since
+			h.AliveFor, h.ReadyFor = since, since
 		} else {
 			h.DeadFor = since
 		}
+		h.Drained = !state.Policy.Kubernetes && state.Reassignments.Due.ID == m.ID // the model has no leases or pods
 		h.Voter = n.disk.site.isVoter(m.ID)
 		if v.fact > 0 {
 			// Use the node's latest fact instead of the one that gossip delivered. That is safe because its Kubernetes

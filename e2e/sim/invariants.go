@@ -122,7 +122,7 @@ func (s *site) checkEntry(description string) {
 			if other, taken := names[name]; taken {
 				fail("n%d and n%d are both named %s", w.byID[string(other)]+1, w.byID[string(m.ID)]+1, name)
 			}
-			if had := s.invariants.name[m.ID]; had != "" && had != name {
+			if had := s.invariants.name[m.ID]; had != "" && had != name && state.Rows[m.ID] != name {
 				fail("the name of n%d changed from %s to %s", w.byID[string(m.ID)]+1, had, name)
 			}
 			names[name], s.invariants.name[m.ID] = m.ID, name
@@ -130,9 +130,6 @@ func (s *site) checkEntry(description string) {
 		role := state.Roles[m.ID]
 		if role.IsMaster() {
 			masters++
-			if m.StaticRole == roles.Worker {
-				fail("n%d is configured as a worker but has role %s", w.byID[string(m.ID)]+1, role)
-			}
 		}
 		if role == roles.MasterInit || role == roles.Master {
 			inits++
@@ -183,6 +180,13 @@ func (s *site) checkInit(n *node, epoch roles.Epoch) {
 // checkDecision checks that a coordinator supersedes an init master only after observing it for the whole grace period
 // during its own leadership.
 func (s *site) checkDecision(c *node, in roles.Input, d roles.Decision) {
+	if r, opens := d.(roles.OpenReplacement); opens && r.Planned {
+		s.w.moves++
+		masters := in.State.Masters()
+		if len(masters) < 3 || slices.ContainsFunc(masters, func(id roles.NodeID) bool { return !in.IsAlive(id) }) {
+			s.w.violate("%s moved a master's role without three healthy masters", c)
+		}
+	}
 	if e, starts := d.(roles.StartEpoch); starts && e.Supersedes > 0 {
 		if in.ObservedFor < planner.FormationGracePeriod {
 			s.w.violate("%s superseded epoch %d after only %v as coordinator", c, e.Supersedes, in.ObservedFor)
@@ -207,11 +211,17 @@ func (w *world) checkFinalState() {
 		in := c.input(*state)
 		in.ObservedFor = c.clock() - s.leaderSince
 		plan := planner.Next(in)
+		if pending := state.Reassignments.Pending; len(pending) > 0 {
+			w.violate("final state: site %s has not settled: %v", s.id, plan.Waiting)
+		}
 		for _, m := range state.Members {
 			i := w.byID[string(m.ID)]
 			explained := false
 			for _, waiting := range plan.Waiting {
 				explained = explained || waiting.Node == string(m.ID)
+			}
+			if row := state.Rows[m.ID]; row != "" && row != state.Names[m.ID] && !explained {
+				w.violate("final state: n%d does not have the name %s, and no condition explains it", i+1, row)
 			}
 			if state.Roles[m.ID] == roles.None && !explained {
 				w.violate("final state: n%d has no role, and no condition explains it", i+1)

@@ -77,7 +77,7 @@ func (w *world) site(cert founding.Certificate) *site {
 		w.violate("site %s has an invalid policy: %v", id, err)
 	}
 	policy.Range = netip.MustParsePrefix(cert.Genesis.Range)
-	state := &roles.State{Policy: policy}
+	state := &roles.State{Policy: policy, Table: w.cfg.Table}
 	s := &site{w: w, id: id, cert: cert, coordinator: -1, electAt: w.now}
 	for _, m := range cert.Genesis.Masters {
 		state.FoundingMasters = append(state.FoundingMasters, roles.NodeID(m))

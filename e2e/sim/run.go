@@ -23,6 +23,8 @@ type Config struct {
 	Policy roles.Policy // zero: three masters, no Kubernetes
 	// Static holds the roles that nodes set in their own configuration, by index.
 	Static map[int]roles.Role
+	// Table is the table of nodes. The bootstrap ignores it, as if it were applied just afterwards.
+	Table roles.NodeTable
 	// Delay and Loss apply to every packet. Default: 1 ms, no loss.
 	Delay time.Duration
 	Loss  float64
@@ -64,6 +66,7 @@ type Result struct {
 	Violations []string
 	Sites      int // sites that elected a coordinator
 	Replaced   int // masters that were replaced
+	Moves      int // roles that were planned to move to a preferred node
 	// Founded is when the first site formed, Assigned is when every node's replica had its role and address, and
 	// Replicated is how long the decision took to reach every node. 0 means never.
 	Founded, Assigned, Replicated time.Duration
@@ -106,6 +109,7 @@ type world struct {
 	replicaCount  map[string]int
 	replicatedAt  map[string]time.Duration
 	planCount     int
+	moves         int
 
 	failures       map[int]*failure
 	detectionTimes []time.Duration
@@ -152,6 +156,7 @@ func Run(cfg Config) Result {
 	}
 	w.run(w.now+5*time.Second, never) // deliver messages in flight
 	w.checkFinalState()
+	r.Moves = w.moves
 	r.Violations, r.Founded, r.Assigned = w.violations, w.foundedAt, w.allAssignedAt
 	r.DetectionTimes, r.FalseDeaths, r.Events, r.Plans = w.detectionTimes, w.falseDeaths, w.seq, w.planCount
 	for _, s := range w.siteOrder {

@@ -198,3 +198,20 @@ func TestLongSim_InvariantsHoldForThousandNodesUnderFaults(t *testing.T) {
 		require.NotZero(t, r.Sites, "MUSTER_SIM_SEED=%d", seed)
 	}
 }
+
+func TestSim_RolesFollowTableUnderFaults(t *testing.T) {
+	table := roles.NodeTable{}
+	for i := 3; i < 6; i++ {
+		table["big"+strconv.Itoa(i)] = roles.Row{ID: roles.NodeID(newNodeID(i)), Role: roles.Master}
+	}
+	moves := 0
+	for _, seed := range seeds(t, 8) {
+		cfg := Config{
+			Seed: seed, Nodes: 6, Policy: haPolicy(3, 4, false), Table: table, Skew: true, SlowDisks: 0.2,
+			PowerOnSpread: time.Minute, FaultDuration: 6 * time.Minute, SettleTimeout: 6 * time.Minute,
+		}
+		cfg.Policy.ReplaceAfter = 30 * time.Second
+		moves += check(t, cfg).Moves
+	}
+	require.NotZero(t, moves)
+}

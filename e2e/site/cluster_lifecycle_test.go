@@ -22,7 +22,7 @@ func (s *testSite) waitEtcdMembers(timeout time.Duration, names ...string) {
 	s.t.Helper()
 	var want []string
 	for _, name := range names {
-		want = append(want, generatedName(s.id(name)))
+		want = append(want, s.siteName(name))
 	}
 	slices.Sort(want)
 	s.eventually(timeout, fmt.Sprintf("the members of etcd are %v", names), func() error {

@@ -39,7 +39,7 @@ func (s *testSite) checkConfigChange(config cloudConfig) {
 	s.waitCondition(shortTimeout, master, condition.PolicyDrift, "ha.master_nodes is 2 instead of 0")
 	require.Equal(t, []string{master}, s.masters(), "the policy stays the site's")
 
-	// A worker reboots with a new hostname. The site and Kubernetes keep the old one.
+	// A worker reboots with a new hostname. The site and Kubernetes follow it.
 	config.Masters, config.K3s, config.Hostname = 0, nil, "renamed"
 	text := string(config.yaml(t)) + "k3s-agent:\n  args: [\"--node-label=edge.test/color=red\"]\n"
 	require.NoError(t, s.Configure(t.Context(), worker, []byte(text)))
@@ -48,7 +48,7 @@ func (s *testSite) checkConfigChange(config cloudConfig) {
 	s.eventually(readyTimeout, "the worker's K3s runs with its arguments", func() error {
 		return s.checkNodeArg(s.rows()[worker].Hostname, "red")
 	})
-	s.waitCondition(shortTimeout, worker, condition.HostnameIgnored, "renamed")
+	s.eventually(readyTimeout, "the worker is renamed", func() error { return s.checkNodeArg("renamed", "red") })
 
 	// Validation rejects a reserved argument before K3s could start with it.
 	refused := strings.Replace(text, "--node-label=edge.test/color=red", "--server=https://10.9.9.9:6443", 1)

@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -166,7 +165,7 @@ func TestLongCrash_AfterReadyChangesNothing(t *testing.T) {
 	})
 }
 
-// isInitMaster reports whether a node has started as the init master, based on logs only. Which of the initial masters
+// isInitMaster reports whether a node has started as the init master, based on logs. Which of the initial masters
 // gets that role depends on the order in which they enrolled.
 func (s *testSite) isInitMaster(name string) bool {
 	if !s.hasLogged(name, "phase=installing") {
@@ -176,7 +175,7 @@ func (s *testSite) isInitMaster(name string) bool {
 	id := s.id(name)
 	short := id[len(id)-8:]
 	return slices.ContainsFunc(s.names(), func(coordinator string) bool { // by hostname, or by ID before it has one
-		return s.hasLogged(coordinator, "muster-"+strings.ToLower(short)+decided) ||
+		return s.hasLogged(coordinator, s.rows()[name].Hostname+decided) ||
 			s.hasLogged(coordinator, short+")"+decided)
 	})
 }

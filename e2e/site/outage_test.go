@@ -110,8 +110,12 @@ func (s *testSite) nodeWith(id string) string {
 	return s.names()[i]
 }
 
-// generatedName returns a node's default hostname.
-func generatedName(id string) string { return "muster-" + strings.ToLower(id[len(id)-8:]) }
+// siteName waits until a running node has its name in the site, and returns it.
+func (s *testSite) siteName(name string) string {
+	s.t.Helper()
+	s.waitRows(formTimeout, "named", func(row lab.NodeStatus) bool { return row.Role != "" }, name)
+	return s.rows()[name].Hostname
+}
 
 // stateFile returns the host path of a file in a node's state directory.
 func (s *testSite) stateFile(name string, parts ...string) string {
@@ -141,9 +145,15 @@ func (s *testSite) clusterCA(name string) string {
 // waitReportedDown waits until `muster why` on every other living node names a node.
 func (s *testSite) waitReportedDown(dead string, except ...string) {
 	s.t.Helper()
-	hostname := generatedName(s.id(dead))
 	for _, name := range s.others(append(except, dead)...) {
-		s.waitWhy(shortTimeout, name, hostname)
+		s.eventually(shortTimeout, "why in "+name+" names "+dead, func() error {
+			status, err := s.status(name)
+			text, _ := json.Marshal(status.Faults()) // it has just been decoded
+			if err == nil && !bytes.Contains(text, []byte(s.id(dead))) {
+				err = fmt.Errorf("its faults are %s", text)
+			}
+			return err
+		})
 	}
 }
 

@@ -242,7 +242,7 @@ func (r *tutorialReader) sellAndCutPrimary() error {
 	if _, scanErr := fmt.Sscan(out, &pod, &node, &box); err != nil || scanErr != nil {
 		return fmt.Errorf("find the primary: %w: %s", errors.Join(err, scanErr), out)
 	}
-	r.names = append(r.names, "muster-qxndgjye", node, "shop/db-1", "shop/"+pod)
+	r.names = append(r.names, "muster-2", node, "shop/db-1", "shop/"+pod)
 	if box == r.boxes["shop-2"] {
 		r.boxes["shop-2"] = "n3"
 	}

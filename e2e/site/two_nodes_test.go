@@ -47,7 +47,7 @@ func (s *testSite) checkBasics(config cloudConfig) {
 	kube := s.waitKubeReady(readyTimeout)
 	for name, node := range before {
 		require.Equal(t, node.Address, kube[node.Hostname].InternalIP, "Kubernetes's address of %s", name)
-		require.Regexp(t, `^muster-[a-z0-9]{8}$`, node.Hostname)
+		require.Regexp(t, `^muster-[12]$`, node.Hostname)
 	}
 	s.eventually(shortTimeout, "K3s labels the master, a moment after it is Ready", func() (err error) {
 		if kube, err = s.kubeNodes(); err == nil && kube[before[master].Hostname].Labels[masterLabel] == "" {

@@ -5,9 +5,12 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"os"
 	"strings"
 	"time"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/internal/process"
 )
@@ -90,6 +93,35 @@ func (s *soak) replaceMaster(ctx context.Context) ([]fault, error) {
 			return err
 		}
 		return s.administer(ctx, "node", "replace", node.ID, "--yes")
+	})
+}
+
+// moveRole makes a master prefer to be a worker, with a row in the site's overlay.
+func (s *soak) moveRole(ctx context.Context) ([]fault, error) {
+	apply := func(ctx context.Context, overlay string) error {
+		if err := s.write(siteFile, overlay); err != nil {
+			return err
+		}
+		if out, err := s.laptop(ctx, "fleet", "apply", "--yes", "--now", "--commit", "Change the nodes"); err != nil {
+			return fmt.Errorf("%w\n%s", err, out)
+		}
+		return nil
+	}
+	isMaster := func(m member) bool { return m.Role.IsMaster() }
+	return s.onEachMember(ctx, isMaster, func(ctx context.Context, node member, lift *undoStack) error {
+		overlay, err := os.ReadFile(s.path(siteFile))
+		if err != nil {
+			return err
+		}
+		lift.push(func(ctx context.Context) error { return apply(ctx, string(overlay)) })
+		if err := apply(ctx, fmt.Sprintf("%snodes: {%s: {role: worker}}\n", overlay, node.Hostname)); err != nil {
+			return err
+		}
+		status, err := lab.Call(ctx, s.Lab, node.Name, api.GetStatus, nil)
+		if err == nil && status.Role.IsMaster() {
+			return fmt.Errorf("the change is done, but %s is still a master", node.Name)
+		}
+		return err
 	})
 }
 

@@ -57,6 +57,7 @@ var faultKinds = []faultKind{
 	{name: "add-worker", list: (*soak).addWorker, weight: 1, minSize: maxMasters + 1},
 	{name: "replace-machine", list: (*soak).replaceMachine, weight: 1, minSize: 2, needsBundle: true},
 	{name: "revoke-worker", list: (*soak).revokeWorker, weight: 1, minSize: maxMasters + 1},
+	{name: "move-role", list: (*soak).moveRole, weight: 1, minSize: maxMasters + 1},
 	{name: "replace-master", list: (*soak).replaceMaster, weight: 1, minSize: maxMasters + 1},
 	{name: "rotate-token", list: (*soak).rotateToken, weight: 1, isPlanned: true},
 	{name: "change-witness", list: (*soak).changeWitness, weight: 1, minSize: 2, isPlanned: true},

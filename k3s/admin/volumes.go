@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -65,6 +66,33 @@ func (c *Cluster) LocalVolumes(ctx context.Context) (all []LocalVolume, err erro
 	return all, nil
 }
 
+// Bindings describes, by node name, one thing that a rename would break: a local volume other than those of the ignored
+// claims, or a CSI driver, which knows the node by its name. The map is nil only with an error.
+func (c *Cluster) Bindings(ctx context.Context, ignored []Claim) (map[string]string, error) {
+	type csiNode struct {
+		metav1.ObjectMeta `json:"metadata"`
+
+		Spec struct{ Drivers []struct{ Name string } }
+	}
+	bound := map[string]string{}
+	err := c.withClient(k3s.Server, func(client apiClient) error {
+		csiErr := forEach(ctx, client, "/apis/storage.k8s.io/v1/csinodes", "application/json", func(n csiNode) {
+			for _, driver := range n.Spec.Drivers {
+				bound[n.Name] = "the CSI driver " + driver.Name
+			}
+		})
+		return errors.Join(csiErr, forEach(ctx, client, volumesPath, "application/json", func(v persistentVolume) {
+			if node := onlyNode(v.Spec.NodeAffinity.Required); node != "" && !slices.Contains(ignored, v.Spec.ClaimRef) {
+				bound[node] = "the local volume " + v.Name
+			}
+		}))
+	})
+	if err != nil {
+		return nil, fmt.Errorf("list the storage of the nodes: %w", err)
+	}
+	return bound, nil
+}
+
 func (v LocalVolume) isServedBy(p pod) bool {
 	isReady := p.Status.Conditions.ready("status") == statusTrue
 	return isReady && p.Namespace == v.Claim.Namespace && p.usesClaim(v.Claim.Name)
@@ -83,15 +111,16 @@ func (c *Cluster) OwnVolumes(ctx context.Context, node string) []string {
 	return slices.Compact(slices.Sorted(maps.Values(names)))
 }
 
-func (c apiClient) localVolumes(ctx context.Context) (all []LocalVolume, err error) {
-	type persistentVolume struct {
-		metav1.ObjectMeta `json:"metadata"`
+type persistentVolume struct {
+	metav1.ObjectMeta `json:"metadata"`
 
-		Spec struct {
-			ClaimRef     Claim
-			NodeAffinity struct{ Required corev1.NodeSelector }
-		}
+	Spec struct {
+		ClaimRef     Claim
+		NodeAffinity struct{ Required corev1.NodeSelector }
 	}
+}
+
+func (c apiClient) localVolumes(ctx context.Context) (all []LocalVolume, err error) {
 	err = forEach(ctx, c, volumesPath, "application/json", func(v persistentVolume) {
 		claim := v.Spec.ClaimRef
 		node := onlyNode(v.Spec.NodeAffinity.Required)

@@ -38,7 +38,8 @@ func inDomain(key, domain string) bool {
 	return prefixed && (prefix == domain || strings.HasSuffix(prefix, "."+domain))
 }
 
-func isManagedLabel(label string) bool {
+// IsManagedLabel reports whether Muster can keep KEY[=VALUE] up to date on a running node.
+func IsManagedLabel(label string) bool {
 	key, _, _ := strings.Cut(label, "=")
 	return IsValidLabel(label) && KubeletMaySet(key) && !slices.Contains(kubeletOwnLabels, key)
 }
@@ -105,7 +106,7 @@ func Labels(all []Flag) []string {
 func ManagedLabels(all []Flag) map[string]string {
 	labels := map[string]string{}
 	for _, label := range Labels(all) {
-		if key, value, _ := strings.Cut(label, "="); isManagedLabel(label) {
+		if key, value, _ := strings.Cut(label, "="); IsManagedLabel(label) {
 			labels[key] = value
 		}
 	}
@@ -142,5 +143,5 @@ func (f Flag) isManaged() bool {
 		_, ok := parseTaint(f.Value)
 		return ok
 	}
-	return f.Name == "node-label" && isManagedLabel(f.Value)
+	return f.Name == "node-label" && IsManagedLabel(f.Value)
 }

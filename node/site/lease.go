@@ -29,7 +29,7 @@ func (s *Snapshot) holdsActiveLease(id roles.NodeID, n *nodeState) bool {
 		return false
 	case lease.Kind == rollout.KindReboot:
 		return !n.health.Alive || !n.facts.RestartRequest.IsZero()
-	case lease.Kind == rollout.KindK3sRestart:
+	case lease.Kind == rollout.KindK3sRestart, lease.Kind == rollout.KindReassignment:
 		return true
 	default:
 		return n.facts.CompletedFence != lease.Fence

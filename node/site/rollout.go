@@ -67,6 +67,10 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 		if m.Alive && !settled && unexplained {
 			m.UnhealthyReason = condition.TypeRolloutProgressing.Pending("The node has just become reachable.")
 		}
+		isRejoining := n.health.Drained || s.State.Replacement.PlannedSuccessor() == id
+		if isRejoining || slices.Contains(s.State.Reassignments.Pending, id) {
+			p.Reassigning = append(p.Reassigning, m.ID)
+		}
 		p.Machines = append(p.Machines, m)
 	}
 	p.Gate = condition.First(p.Gate, condition.WaitingForGateCheck.New()) // only the coordinator opens the gates
@@ -165,12 +169,15 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 	if m.Request.Kind == rollout.KindK3sRestart && !m.Master {
 		m.Request = rollout.RestartRequest{} // a worker restarts K3s without a lease, and this kind has the highest priority
 	}
+	if m.Request.Kind == rollout.KindReassignment && s.State.Reassignments.Due.ID != id {
+		m.Request = rollout.RestartRequest{}
+	}
 	if code := f.BudgetProblem.Code; code == condition.RebootPostponed || code == condition.RestartHookFailed {
 		m.Postponement = f.BudgetProblem
 	}
 	_, m.Leaving = s.State.Requests[id]
 	if r := s.State.Replacement; r != nil {
-		m.Leaving = m.Leaving || r.Old == id
+		m.Leaving = m.Leaving || (r.Old == id && !r.Planned)
 		m.Joining = r.Step == roles.StepJoin && r.Successor == id
 	}
 	// If the other slot's K3s version is unknown, it may be unable to read the current version's data.

@@ -6,6 +6,7 @@
 package site
 
 import (
+	"cmp"
 	"errors"
 	"net/netip"
 	"slices"
@@ -52,6 +53,8 @@ type nodeState struct {
 	hasFacts bool
 	health   roles.Health // without the durations
 	since    time.Time    // when the node last went online or offline
+	// One of readySince and unreadySince is set; see [roles.Health.ReadyFor].
+	readySince, unreadySince time.Time
 	// suspected is [membership.Member.Suspected].
 	suspected bool
 	// When etcd began to report the node dead, and when all other etcd members stopped serving. Zero if that is not the
@@ -122,6 +125,7 @@ func (s *Snapshot) Health(now time.Time) map[roles.NodeID]roles.Health {
 			h.DeadFor = now.Sub(n.since)
 		}
 		h.EtcdDeadFor, h.EtcdPeersDownFor = elapsed(n.etcdDeadSince), elapsed(n.etcdPeersDownSince)
+		h.ReadyFor, h.UnreadyFor = elapsed(n.readySince), elapsed(n.unreadySince)
 		all[id] = h
 	}
 	return all
@@ -309,7 +313,8 @@ func (w *Watcher) buildSnapshot(d *decodedView, inputs snapshotInputs, now time.
 	level := roles.FeatureLevel(s.View)
 	serving := map[string]bool{} // SharedSettings of the serving masters
 	for node, id := range d.peers {
-		n := &nodeState{since: w.startedAt}
+		before := w.previous(node, now)
+		n := &nodeState{since: before.since}
 		if m, ok := seen[id]; ok {
 			n.since, n.health.Alive, n.suspected = m.Since, m.Status == membership.Alive, m.Suspected
 		}
@@ -324,6 +329,13 @@ func (w *Watcher) buildSnapshot(d *decodedView, inputs snapshotInputs, now time.
 				serving[k.SharedSettings] = true
 			}
 		}
+		lease := s.RolloutState.Leases[string(node)]
+		n.health.Drained = lease.Kind == rollout.KindReassignment && lease.Started
+		if n.health.Alive && (n.health.K8sReady || !s.State.Policy.Kubernetes) {
+			n.readySince = cmp.Or(before.readySince, now)
+		} else {
+			n.unreadySince = cmp.Or(before.unreadySince, now)
+		}
 		s.nodes.byID[node] = n
 	}
 	for _, n := range s.nodes.all() {
@@ -333,6 +345,14 @@ func (w *Watcher) buildSnapshot(d *decodedView, inputs snapshotInputs, now time.
 		w.observeEtcd(s, now)
 	}
 	return s
+}
+
+// previous returns a node's state in the last snapshot. A node that has just joined has not been offline before.
+func (w *Watcher) previous(id roles.NodeID, now time.Time) *nodeState {
+	if w.last == nil {
+		return &nodeState{since: w.startedAt}
+	}
+	return cmp.Or(w.last.nodes.byID[id], &nodeState{since: now})
 }
 
 // applyFacts updates the node's health from its facts.

@@ -238,9 +238,6 @@ func PublicKey(id peer.ID) (ed25519.PublicKey, error) {
 	return ed25519.PublicKey(key), nil
 }
 
-// DefaultHostname returns the hostname of a machine that has none configured.
-func DefaultHostname(id peer.ID) string { return "muster-" + strings.ToLower(ShortID(id)) }
-
 // ShortID returns the last eight characters of a peer ID, for display. All Ed25519 peer IDs have the same prefix.
 func ShortID(id peer.ID) string {
 	s := id.String()

@@ -314,10 +314,6 @@ func TestSignature_BindsPeerContextAndMessage(t *testing.T) {
 	require.Error(t, Verify("", "use", nil, nil))
 }
 
-func TestDefaultHostname_IsValid(t *testing.T) {
-	require.Regexp(t, `^muster-[a-z0-9]{8}$`, DefaultHostname(newTestIdentity(t).ID()))
-}
-
 func TestIdentity_RedactsKey(t *testing.T) {
 	id := newTestIdentity(t)
 	var log strings.Builder

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -38,7 +39,7 @@ type EnrolmentRequest struct {
 	Hardware   string `json:"hardware"`           // hash of the hardware identity
 	Muster     string `json:"muster,omitempty"`   // Muster version
 	Features   int    `json:"features,omitempty"` // highest supported feature level
-	// Serial and MACs help an admin to recognise the machine.
+	// Serial and MACs help an admin to recognise the machine, and select its row in the table of nodes.
 	Serial string   `json:"serial,omitempty"`
 	MACs   []string `json:"macs,omitempty"` // at most MaxRequestMACs
 }
@@ -149,12 +150,16 @@ func signEnrolment(self *identity.Identity, r EnrolmentRequest) (signedRequest, 
 	return signedRequest{Request: b, Signature: sig}, err
 }
 
+// Member returns the member that r describes.
+func (r EnrolmentRequest) Member(id roles.NodeID) roles.Member {
+	return roles.Member{
+		ID: id, Hostname: r.Hostname, StaticRole: roles.Role(r.StaticRole), Serial: r.Serial, MACs: strings.Join(r.MACs, " "),
+	}
+}
+
 // memberRecord returns the member record that r requests.
 func (r EnrolmentRequest) memberRecord(id roles.NodeID) roles.MemberRecord {
-	return roles.MemberRecord{
-		Member:   roles.Member{ID: id, Hostname: r.Hostname, StaticRole: roles.Role(r.StaticRole), Serial: r.Serial},
-		Hardware: r.Hardware,
-	}
+	return roles.MemberRecord{Member: r.Member(id), Hardware: r.Hardware}
 }
 
 // verifyEnrolment decodes a request and verifies that node id signed it.

@@ -233,10 +233,10 @@ func (e *enroller) admit(ctx context.Context, id peer.ID, r EnrolmentRequest, m 
 		next := old
 		next.Value = r.memberRecord(nodeID(id))
 		next.Value.EnrolmentEpoch, next.Value.Request = epoch, request
-		if next.Value.Admission = old.Value.Admission; old.Index == 0 {
-			if next.Value.Admission = roles.Admit(v, nodeID(id), m.OnLink); next.Value.Admission == roles.NotAdmitted {
-				return enrolResponse{Version: 1, Pending: true}
-			}
+		if old.Index > 0 {
+			next.Value.Member = old.Value.Amend(next.Value.Member)
+		} else if next.Value.Admission = roles.Admit(v, nodeID(id), m.OnLink); next.Value.Admission == roles.NotAdmitted {
+			return enrolResponse{Version: 1, Pending: true}
 		}
 		if old.Index > 0 && sameMember(old.Value, next.Value) {
 			return enrolResponse{Version: 1, Site: e.site, Index: old.Index}

@@ -20,8 +20,11 @@
 //   - A Kubernetes cluster is initialised once per cluster epoch {n, init node, CA hash}. No other node starts before
 //     the CA hash is committed, and the planner never supersedes an epoch that has one.
 //   - Addresses come from a counter and are never reused. An identity keeps its address.
-//   - Names are unique among members. An identity keeps its name; a removed member's name is free again.
-//   - There are never more masters than configured. A static role is either honoured or refused with a reason.
+//   - Names are unique among members. A removed member's name is free again, but a number is not reused. A node is
+//     renamed only while no storage is bound to its name.
+//   - There are never more masters than configured. A preferred role or name is reached, or the [Plan] explains why not.
+//   - A working master gives up its role or name only after it has drained under a lease, and among three or more
+//     healthy masters. These changes end, even if a preferred machine keeps failing (see reassignment.go).
 //   - Every member has a role, or the [Plan] explains why not.
 //   - Wall clocks are never compared. A node is considered lost only after the current coordinator has observed it as
 //     unreachable for long enough; see [roles.Input].

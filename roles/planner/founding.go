@@ -15,6 +15,9 @@ type Candidate struct {
 	Hostname string
 	// StaticRole is None, Master or Worker.
 	StaticRole roles.Role
+	// Row names the row that selects the node in its own copy of the table, if any. RowRole is that row's role.
+	Row     string
+	RowRole roles.Role
 	// JoinOnly nodes never bootstrap a site, and are not counted towards the minimum.
 	JoinOnly bool
 	// LANs are the networks of the node's own interfaces.
@@ -40,8 +43,10 @@ type Founding struct {
 // depends only on the set of candidates, so nodes that see each other propose the same record.
 //
 // Only a few candidates become founders (see founderLimit), and the others enrol afterwards. The networks and policies
-// of all of them count. Masters are chosen first from nodes with that static role and then by lowest ID, which is
-// random; static workers are never chosen. No site is founded while policies differ, because proceeding with the nodes
+// of all of them count. Masters are chosen first from nodes that prefer that role and then by lowest ID, which is
+// random; nodes that prefer to be workers are never chosen.
+//
+// No site is founded while policies differ, because proceeding with the nodes
 // that agree would split the site in two.
 func PlanFounding(self roles.NodeID, candidates []Candidate) (Founding, condition.List) {
 	eligible, exclusions := eligibleCandidates(candidates)
@@ -132,16 +137,23 @@ func policyMismatches(own Candidate, eligible []Candidate) (mismatches condition
 
 // chooseMasters returns exactly policy.MasterCount() candidates, or the reason why it cannot.
 func chooseMasters(policy roles.Policy, eligible []Candidate) ([]Candidate, condition.Condition) {
-	var masters, others []Candidate
+	var listed, masters, others []Candidate
+	matches := map[string]int{}
 	for _, c := range eligible {
-		switch {
+		matches[c.Row]++
+	}
+	for _, c := range eligible {
+		switch hasRow := matches[c.Row] == 1; {
+		case hasRow && c.RowRole == roles.Master:
+			listed = append(listed, c)
+		case hasRow && c.RowRole == roles.Worker:
 		case c.StaticRole == roles.Master:
 			masters = append(masters, c)
 		case c.StaticRole == roles.None && policy.Auto:
 			others = append(others, c)
 		}
 	}
-	if masters = append(masters, others...); len(masters) >= policy.MasterCount() {
+	if masters = slices.Concat(listed, masters, others); len(masters) >= policy.MasterCount() {
 		return masters[:policy.MasterCount()], condition.Condition{}
 	}
 	names := roles.JoinNames(displayNames(masters))

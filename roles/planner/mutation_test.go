@@ -112,6 +112,7 @@ func viewOf(t require.TestingT, s roles.State) fakeView {
 	}
 	put(roles.KeyGenesis, 1, genesis)
 	put(roles.KeyPolicy, 1, s.Policy)
+	put(roles.KeyReassignments, 1, s.Reassignments)
 	put(roles.KeyCounter, 1, roles.Counter{Next: s.NextAddress})
 	for _, m := range s.Members {
 		put(roles.MemberKey(m.ID), m.JoinIndex, m)
@@ -120,13 +121,14 @@ func viewOf(t require.TestingT, s roles.State) fakeView {
 		}
 	}
 	for id, role := range s.Roles {
-		put(roles.RoleKey(id), 1, roles.RoleRecord{Role: role, RoleGeneration: s.RoleGenerations[id].N, Cleared: s.RoleGenerations[id].Cleared})
+		g := s.RoleGenerations[id]
+		put(roles.RoleKey(id), 1, roles.RoleRecord{Role: role, RoleGeneration: g.N, Cleared: g.Cleared, RoleHistory: g.RoleHistory})
 	}
 	for id, addr := range s.Addresses {
 		put(roles.AddressKey(id), 1, roles.Address{Addr: addr})
 	}
 	for id, name := range s.Names {
-		put(roles.NameKey(id), 1, roles.Name{Name: name})
+		put(roles.NameKey(id), 1, roles.Name{Name: name, Row: s.Rows[id]})
 	}
 	for id, request := range s.Requests {
 		put(roles.RequestKey(id), 1, roles.RequestRecord{Action: request})

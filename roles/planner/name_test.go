@@ -1,6 +1,8 @@
 package planner
 
 import (
+	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -10,62 +12,46 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestUniqueName_DerivesFromHostname(t *testing.T) {
+// nameOfNewMember returns the name of a machine that joins a site, and the site afterwards.
+func nameOfNewMember(s roles.State, m roles.Member) (string, roles.State) {
+	s.Members = append(slices.Clone(s.Members), m)
+	s = roles.Apply(s, Next(roles.Input{State: s, Health: alive(m.ID), Self: "a"}).Decisions...)
+	return s.Names[m.ID], s
+}
+
+func TestFirstName_IsHostnameOrNumbered(t *testing.T) {
 	const id = "12D3KooWQx7Kp2RtUvAbC1"
-	for hostname, name := range map[string]string{
-		"box":                   "box",
-		"Box":                   "box",
-		"box.example.com":       "box",
+	for hostname, want := range map[string]string{
+		"Box.example.com":       "box",
 		"my_box 1":              "my-box-1",
 		"-box-":                 "box",
 		"bøx":                   "b-x",
-		"":                      "muster-rtuvabc1",
-		"localhost":             "muster-rtuvabc1",
-		"localhost.localdomain": "muster-rtuvabc1",
-		"...":                   "muster-rtuvabc1",
-		"_":                     "muster-rtuvabc1",
+		"w":                     "w-5",
+		"":                      "muster-5",
+		"muster-rtuvabc1":       "muster-5",
+		"localhost.localdomain": "muster-5",
+		"_":                     "muster-5",
 		strings.Repeat("x", 70): strings.Repeat("x", 63),
 	} {
-		require.Equal(t, name, uniqueName(hostname, id, func(string) bool { return false }), "hostname %q", hostname)
+		name, _ := nameOfNewMember(smallSite(), roles.Member{ID: id, Hostname: hostname})
+		require.Equal(t, want, name, "hostname %q", hostname)
 	}
 }
 
-func TestUniqueName_AppendsIDOnCollision(t *testing.T) {
-	taken := map[string]bool{"kairos": true}
-	name := func(id roles.NodeID) string {
-		n := uniqueName("kairos", id, func(s string) bool { return taken[s] })
-		taken[n] = true
-		return n
-	}
-	require.Equal(t, "kairos-vabc1", name("12D3KooWQx7Kp2RtUvAbC1"))
-	require.Equal(t, "kairos-p2rxvabc1", name("12D3KooWQx7P2RxvABC1"),
-		"more of the ID where five characters are not enough")
-	require.Equal(t, "kairos-x", name("x"))
-	require.Equal(t, "kairos-2", name("X"))
-	require.Equal(t, "kairos-3", name("/"))
-}
-
-func TestIsDerivedName_MatchesOnlyDerivedNames(t *testing.T) {
-	const id = "12D3KooWQx7Kp2RtUvAbC1"
-	for _, name := range []string{"till", "till-vabc1", "till-2rtuvabc1", "till-2"} {
-		require.True(t, IsDerivedName(name, "Till.example.com", id), name)
-	}
-	for _, name := range []string{"till-1", "till-abc", "tills", "muster-rtuvabc1"} {
-		require.False(t, IsDerivedName(name, "till", id), name)
-	}
-}
-
-func TestUniqueName_ReturnsUniqueDNSLabels(t *testing.T) {
+func TestFirstName_NeverReusesNumber(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		taken := map[string]bool{}
-		ids := rapid.SliceOfNDistinct(rapid.StringN(1, 70, -1), 1, 20, rapid.ID).Draw(t, "ids")
-		for _, id := range ids {
-			hostname := rapid.OneOf(rapid.Just("kairos"), rapid.Just(strings.Repeat("x", 64)), rapid.String()).
-				Draw(t, "hostname")
-			name := uniqueName(hostname, roles.NodeID(id), func(s string) bool { return taken[s] })
-			require.Regexp(t, `^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`, name)
-			require.False(t, taken[name])
-			taken[name] = true
+		s, used := smallSite(), map[string]bool{}
+		hostnames := rapid.SampledFrom([]string{"", "", "muster-7", "muster-7-2", strings.Repeat("x", 64)})
+		for i, hostname := range rapid.SliceOfN(hostnames, 1, 12).Draw(t, "hostnames") {
+			m := roles.Member{ID: roles.NodeID(fmt.Sprint("n", i)), Hostname: hostname, Serial: "shared", MACs: fmt.Sprintf("%02d", i)}
+			var name string
+			name, s = nameOfNewMember(s, m)
+			require.True(t, roles.IsLabel(name), name)
+			require.False(t, used[name] && name != roles.ToLabel(hostname), name)
+			if used[name] = true; rapid.Bool().Draw(t, "removed") {
+				s.Replacement = &roles.Replacement{Old: m.ID, Step: roles.StepRemoved, RemoveNode: true}
+				s = roles.Apply(s, roles.TransferRole{Old: m.ID, RemoveNode: true})
+			}
 		}
 	})
 }

@@ -60,9 +60,3 @@ func hasJoined(in roles.Input, id roles.NodeID) bool {
 	isEtcdVoter := h.EtcdServing && !h.EtcdLearner && !in.State.RoleGenerations[id].IsPending()
 	return isEtcdVoter || !in.State.HasEtcd()
 }
-
-// hasOpenSlot reports whether there are fewer masters than configured. A site without HA always has one master, because
-// no other can join its datastore.
-func hasOpenSlot(s roles.State) bool {
-	return s.Policy.HA && !s.IsMigratingToEtcd() && len(desiredMasters(s)) < s.Policy.MasterCount()
-}

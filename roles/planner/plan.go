@@ -13,6 +13,8 @@ type Plan struct {
 	// Waiting holds the conditions that block decisions. A condition about a member has Node set; a site-wide one does
 	// not.
 	Waiting condition.List
+	// NeedsBindings means that the plan depends on [roles.Input.Bindings], which was nil. It is safe nonetheless.
+	NeedsBindings bool
 }
 
 // maxBatchSize limits the decisions per transaction. The ledger allows 256 changes per transaction, and few decisions
@@ -48,13 +50,15 @@ func (p Plan) FirstBatch(s roles.State) []roles.Decision {
 // for the choice of the init master (epoch.go) and for when the control plane is formed.
 func Next(in roles.Input) Plan {
 	var decisions []roles.Decision
+	needsBindings := false
 	for {
 		pass := runPass(in)
 		decisions = append(decisions, pass.Decisions...)
+		needsBindings = needsBindings || pass.NeedsBindings
 		// Report the conditions of the last pass. Each pass makes progress, so the loop terminates; maxDecisions is a
 		// safeguard.
 		if len(pass.Decisions) == 0 || len(decisions) > maxDecisions {
-			return Plan{Decisions: decisions, Waiting: pass.Waiting}
+			return Plan{Decisions: decisions, Waiting: pass.Waiting, NeedsBindings: needsBindings}
 		}
 		in.State = pass.State
 	}
@@ -77,9 +81,10 @@ func runPass(in roles.Input) *planner {
 	}
 	masters := desiredMasters(p.State)
 	members := membersByPriority(p.Input, masters)
+	rows := p.matchRows()
 	for _, m := range members {
 		if p.planAddress(m, masters) {
-			p.planName(m)
+			p.planName(m, rows[m.ID])
 		}
 	}
 	p.planEpoch(masters)
@@ -89,6 +94,9 @@ func runPass(in roles.Input) *planner {
 	}
 	p.planControlPlane()
 	p.planReplacement()
+	if len(p.Decisions) == 0 { // everything else takes precedence, and a removal may have freed a row
+		p.planReassignments()
+	}
 	return p
 }
 
@@ -101,6 +109,8 @@ func invalidPolicy(err error) condition.Condition {
 type planner struct {
 	roles.Input
 	Plan
+
+	blocked condition.List // see [roles.Reassignments]
 }
 
 func (p *planner) decide(d roles.Decision) {

@@ -69,48 +69,6 @@ func TestPlanner_ReportsConditionForEachRefusal(t *testing.T) {
 			func(in *roles.Input) { in.Health["n"] = roles.Health{Alive: true, Addresses: addrs("10.1.0.1")} }, "n",
 			condition.AddressBlockedByOverlap.New("address", "10.1.0.1", "range", "10.1.0.0/16"),
 		},
-		"unknown static role": {
-			func(in *roles.Input) { in.State.Members[4].StaticRole = "boss" },
-			"n", condition.StaticRoleUnknown.New("role", "boss"),
-		},
-		"master too many": {
-			func(in *roles.Input) { in.State.Members[4].StaticRole = roles.Master }, "n",
-			condition.StaticMasterSurplus.New("total", 3, "masters", "a, b, c"),
-		},
-		"master before the cluster": {
-			func(in *roles.Input) {
-				in.State.Members[4].StaticRole = roles.Master
-				in.State.Members[2].Removed = true
-			}, "n",
-			condition.TypeSiteForming.Pending("p2p.role"),
-		},
-		"worker told to be a master": {
-			func(in *roles.Input) { in.State.Members[3].StaticRole = roles.Master }, "w",
-			condition.TypeConfigDrift.Warning("promoted first"),
-		},
-		"worker told to be a master where roles stay": {
-			func(in *roles.Input) {
-				in.State.Members[3].StaticRole = roles.Master
-				in.State.Policy.DynamicRoles = false
-			}, "w",
-			condition.RoleChangeRequiresReset.New("role", roles.Worker, "wanted", roles.Master, "reason", "static role"),
-		},
-		"master told to be a worker": {
-			func(in *roles.Input) { in.State.Members[1].StaticRole = roles.Worker }, "b",
-			condition.RoleChangeRequiresReset.New("role", roles.MasterHA, "wanted", roles.Worker, "reason", "static role"),
-		},
-		"founding master enrolled as a worker": {
-			func(in *roles.Input) { in.State.Members[1].StaticRole = roles.Worker; delete(in.State.Roles, "b") }, "b",
-			condition.StaticWorkerIsFounder.New(),
-		},
-		"fewer masters asked than founded": {
-			func(in *roles.Input) { in.State.Policy.AdditionalMasters = 0; delete(in.State.Roles, "b") }, "b",
-			condition.FoundingMasterSurplus.New("total", 1),
-		},
-		"HA switched off afterwards": {
-			func(in *roles.Input) { in.State.Policy.HA, in.State.Policy.AdditionalMasters = false, 0 }, "b",
-			condition.RoleChangeRequiresReset.New("role", roles.MasterHA, "wanted", roles.Master, "reason", "the only master"),
-		},
 		"another cluster": {
 			func(in *roles.Input) {
 				in.State.Epoch.CAHash = "c0ffee"
@@ -220,12 +178,13 @@ func TestEpoch_IsTakenOverOnlyByLiveMaster(t *testing.T) {
 	require.Equal(t, roles.StartEpoch{N: 2, Init: "c", Supersedes: 1}, Next(in).Decisions[0])
 }
 
-func TestEpoch_IsNeverInitialisedByStaticWorker(t *testing.T) {
+// It votes in the ledger already, so its preference has to wait.
+func TestFoundingMaster_GetsItsRoleAlthoughItPrefersWorker(t *testing.T) {
 	s := smallSite()
 	s.Epoch, s.Roles = nil, nil
 	s.Members[0].StaticRole = roles.Worker
 	plan := Next(roles.Input{State: s, Health: alive("a", "b", "c", "w"), Self: "a"})
-	require.Equal(t, roles.StartEpoch{N: 1, Init: "b"}, plan.Decisions[0])
+	require.Equal(t, roles.MasterInit, roles.Apply(s, plan.Decisions...).Roles["a"])
 }
 
 func TestCanStart_ReportsMissingDecision(t *testing.T) {
@@ -285,13 +244,13 @@ func TestSuccessor_SkipsMismatchedOrOutdatedWorker(t *testing.T) {
 		}
 	}
 	in.Health["b"] = roles.Health{DeadFor: time.Hour}
-	require.Equal(t, roles.NodeID("w"), Successor(in, "b"))
+	require.Equal(t, roles.NodeID("w"), Successor(in, "b", roles.RequestReplace))
 	in.Health["w"] = roles.Health{Alive: true, SettingsMismatch: true}
-	require.Empty(t, Successor(in, "b"))
+	require.Empty(t, Successor(in, "b", roles.RequestReplace))
 	blocked := condition.List{condition.ReplacementBlocked.New(), condition.NoSuccessor.New()}
 	require.Subset(t, Explain(in, "b"), append(blocked, condition.PromotionRequiresSettings.New("nodes", "w")))
 	in.Health["w"] = roles.Health{Alive: true, Outdated: true}
-	require.Empty(t, Successor(in, "b"))
+	require.Empty(t, Successor(in, "b", roles.RequestReplace))
 	require.Subset(t, Explain(in, "b"), append(blocked, condition.PromotionRequiresUpgrade.New("nodes", "w")))
 
 	in.State.Members = append(in.State.Members,

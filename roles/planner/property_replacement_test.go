@@ -154,6 +154,10 @@ func (h *stateMachine) checkCancellation(t *rapid.T, state roles.State) {
 
 // checkReplacement checks the replacement rules against the simulation's ground truth.
 func (h *stateMachine) checkReplacement(t *rapid.T, state roles.State, r roles.Replacement) {
+	if r.Planned {
+		h.checkReassignment(t, state, r.Old, r.Successor)
+		return
+	}
 	open := state.Replacement
 	require.True(t, open == nil || open.Step == roles.StepJoin, "two replacements at a time")
 	m := h.nodes[r.Old]

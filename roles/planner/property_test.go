@@ -101,6 +101,9 @@ func (h *stateMachine) actions() map[string]func(*rapid.T) {
 		"lose init":       h.loseInit,
 		"recover":         h.recoverLedger,
 		"lease":           h.toggleLease,
+		"edit table":      h.editTable,
+		"drain":           func(*rapid.T) { h.stepLease() },
+		"volume":          func(t *rapid.T) { h.nodes[rapid.SampledFrom(h.ids()).Draw(t, "machine")].volumes = true },
 		"lose master":     h.loseMaster,
 		"strand etcd":     h.strandSurvivor,
 		"ask":             h.requestChange,
@@ -298,6 +301,12 @@ func (h *stateMachine) next(t *rapid.T) []roles.Decision {
 			require.False(t, h.nodes[d.ID].Conflict && d.Role != roles.MasterHA, "planned with an identity conflict")
 		case roles.OpenReplacement:
 			h.checkReplacement(t, before, d.Replacement)
+		case roles.Rename:
+			hasNode := before.CAHash() != "" && h.state.Names[d.ID] != ""
+			require.False(t, hasNode && h.nodes[d.ID].volumes, "renamed with a local volume")
+			if !before.RoleGenerations[d.ID].IsPending() {
+				h.checkReassignment(t, before, d.ID, "")
+			}
 		case roles.CancelReplacement:
 			h.checkCancellation(t, before)
 		case roles.Promote:
@@ -484,7 +493,8 @@ func (h *stateMachine) check(t *rapid.T) {
 		if name, has := s.Names[m.ID]; has {
 			require.Equal(t, roles.ToLabel(name), name, "a name that DNS does not allow")
 			require.NotContains(t, names, name, "two members have one name")
-			require.True(t, h.name[m.ID] == "" || h.name[m.ID] == name, "a name changes")
+			rejoins := s.RoleGenerations[m.ID].N > h.generation[m.ID]
+			require.True(t, h.name[m.ID] == "" || h.name[m.ID] == name || rejoins, "a name changes without a wipe")
 			names[name], h.name[m.ID] = m.ID, name
 		}
 		role, old := s.Roles[m.ID], h.role[m.ID]
@@ -496,7 +506,6 @@ func (h *stateMachine) check(t *rapid.T) {
 		h.role[m.ID] = role
 		if role.IsMaster() {
 			masters++
-			require.NotEqual(t, roles.Worker, m.StaticRole, "a static worker is a master")
 		}
 		if role == roles.MasterInit || role == roles.Master {
 			inits++
@@ -540,31 +549,46 @@ func (h *stateMachine) settle(t *rapid.T) {
 	h.witnessDown = false
 	h.becomeLeader(h.coordinator)
 	// A replacement takes up to five rounds, and replacements run sequentially.
-	for range 12 + 5*len(h.ids()) {
-		h.clear()
-		if h.state.Replacement != nil {
-			h.execute(*h.state.Replacement)
+	for i := range 12 + 5*(len(h.ids())+len(h.state.Table)) {
+		if h.round(t); i < 12 {
+			h.now += stableTime(4) // so that no delayed promotion begins in the last rounds
 		}
-		h.commitPlan(t)
-		h.check(t)
-		for _, id := range h.ids() {
-			h.startKubernetes(t, id)
-			h.commitOwn(id)
-		}
-		h.now += FormationGracePeriod
 	}
 	plan := Next(h.input())
 	require.Empty(t, plan.Decisions)
+	require.Zero(t, h.state.Reassignments.Due, "the reassignments do not end")
 	h.checkRoleOrReason(t, plan)
 	h.checkClusterAvailable(t)
 }
 
+// round lets each controller of the coordinator and of the running nodes take a step.
+func (h *stateMachine) round(t *rapid.T) {
+	h.clear()
+	if h.state.Replacement != nil {
+		h.execute(*h.state.Replacement)
+	}
+	h.commitPlan(t)
+	h.check(t)
+	for _, id := range h.upIDs() {
+		h.startKubernetes(t, id)
+		h.commitOwn(id)
+	}
+	h.stepLease()
+	h.now += FormationGracePeriod
+}
+
 func (h *stateMachine) checkRoleOrReason(t *rapid.T, plan Plan) {
+	moves := (&planner{Input: h.input()}).roleMoves()
 	for _, m := range h.state.ActiveMembers() {
 		role := h.state.Roles[m.ID]
-		obeyed := role != roles.None && (m.StaticRole != roles.Master || role.IsMaster()) &&
-			(m.StaticRole != roles.Worker || role == roles.Worker)
-		excused := slices.ContainsFunc(plan.Waiting, func(c condition.Condition) bool { return c.Node == string(m.ID) && !c.IsZero() })
+		preferred, row := preferredRole(*h.state, m), h.state.Rows[m.ID]
+		hasRole := role != roles.None && (preferred == roles.None || preferred.IsMaster() == role.IsMaster())
+		obeyed := hasRole && (row == "" || row == h.state.Names[m.ID])
+		excused := slices.ContainsFunc(plan.Waiting, func(c condition.Condition) bool { return c.Node == string(m.ID) })
+		if i := slices.IndexFunc(moves, func(r roles.Reassignment) bool { return r.Successor == m.ID }); i >= 0 {
+			require.NotEmpty(t, plan.waitingOf(moves[i].ID), "the master does not say why it keeps its role")
+			continue
+		}
 		require.True(t, obeyed || excused, "%s (static %q) has role %q for no reason", m.ID, m.StaticRole, role)
 		if !obeyed {
 			require.NotEmpty(t, Explain(h.input(), m.ID))

@@ -100,11 +100,21 @@ func (p *planner) transferRole(r roles.Replacement) {
 			successor = r.Old // there is no other candidate, and it has lost only its data
 		}
 	}
+	// Without a record of the failure, the role would move straight back to the node.
+	old, _ := p.State.Member(r.Old)
+	next, _ := p.State.Member(successor)
+	isDemoted := successor != "" && !r.RemoveNode && !r.Planned
+	isOutranked := func(m roles.Member) bool { return rankOf(p.State, m) < rankOf(p.State, old) }
+	if r.Planned && successor != r.Successor {
+		p.recordFailure(r.Successor)
+	} else if isDemoted && slices.ContainsFunc(append(mastersByRank(p.State), next), isOutranked) {
+		p.recordFailure(r.Old)
+	}
 	p.decide(roles.TransferRole{Old: r.Old, Successor: successor, RemoveNode: r.RemoveNode, Reason: r.Reason})
 }
 
 // surplusMaster returns the master to demote if the site has more than configured, or "". It prefers one that the
-// tiebreaker does not serve, then an unreachable one, and otherwise the last to join.
+// tiebreaker does not serve, then an unreachable one, then one of a lower rank, and otherwise the last to join.
 func (p *planner) surplusMaster() (last roles.NodeID) {
 	if len(slotHolders(p.State)) <= p.State.Policy.MasterCount() || !p.State.IsFormed() {
 		return ""
@@ -114,6 +124,10 @@ func (p *planner) surplusMaster() (last roles.NodeID) {
 		if last == "" || (p.DeadFor(last) == 0 && !isInit) {
 			last = id
 		}
+	}
+	chosen, _ := p.State.Member(last)
+	if lowest := mastersByRank(p.State)[0]; p.DeadFor(last) == 0 && rankOf(p.State, lowest) < rankOf(p.State, chosen) {
+		last = lowest.ID
 	}
 	return cmp.Or(thirdMaster(p.State), last)
 }
@@ -177,12 +191,19 @@ func (p *planner) repairMaster(id roles.NodeID) {
 }
 
 func (p *planner) superviseSuccessor(r roles.Replacement) {
+	// Nobody may be watching a planned change, so it must not leave the site a master short.
+	isOverdue := r.Planned && p.Health[r.Successor].UnreadyFor >= readyTimeout
 	switch {
 	case !p.State.IsMember(r.Successor) || !p.State.Roles[r.Successor].IsMaster(), isReadyVoter(p.Input, r.Successor),
 		isJoinBlocked(p.Input, r), strandedThird(p.Input) != "":
 		p.decide(roles.CloseReplacement{Old: r.Old})
 	case p.DeadFor(r.Successor) > 0:
 		p.superviseMaster(r.Successor)
+	case isOverdue && len(RequestBlockers(p.Input, r.Successor, roles.RequestReplace)) == 0:
+		p.decide(roles.OpenReplacement{Replacement: roles.Replacement{
+			Old: r.Successor, EtcdMember: p.Health[r.Successor].EtcdMember, Successor: p.slot(r.Successor).successor(),
+			Step: roles.StepRemove, Reason: "it did not become a Ready master",
+		}})
 	default:
 		p.wait(r.Successor, condition.SuccessorJoining.New("old", r.Old, "node", r.Successor))
 	}
@@ -241,12 +262,12 @@ func isJoinBlocked(in roles.Input, r roles.Replacement) bool {
 	})
 }
 
-// slotHolders returns the masters, plus the initial masters that have no role yet and are not static workers.
+// slotHolders returns the masters, plus the initial masters that have no role yet.
 func slotHolders(s roles.State) []roles.NodeID {
 	all := s.Masters()
 	for _, id := range slices.Sorted(slices.Values(s.FoundingMasters)) {
 		m, _ := s.Member(id) // it may never have enrolled
-		pending := s.Roles[id] == roles.None && !m.Removed && m.StaticRole != roles.Worker
+		pending := s.Roles[id] == roles.None && !m.Removed
 		if pending && len(all) < s.Policy.MasterCount() {
 			all = append(all, id)
 		}

@@ -34,7 +34,7 @@ func (p *planner) planRequest(id roles.NodeID) {
 		r.Request = roles.RequestRemove // the site now owns the node's own request
 	}
 	if slices.Contains(slotHolders(p.State), id) {
-		r.Successor = p.slot(id).successor()
+		r.Successor = Successor(p.Input, id, request)
 	}
 	p.decide(roles.OpenReplacement{Replacement: r})
 }

@@ -8,15 +8,14 @@ import (
 )
 
 // desiredMasters returns the members with a master role, followed by the initial masters that have no role yet, up to
-// the configured count. All other members become workers, unless they fill a master vacancy (see hasOpenSlot).
+// the configured count. All other members become workers, unless they fill a master vacancy (see canFillSlot).
 func desiredMasters(s roles.State) []roles.NodeID {
 	var holders, due []roles.NodeID
 	for _, m := range s.ActiveMembers() {
-		founding := slices.Contains(s.FoundingMasters, m.ID) && m.StaticRole != roles.Worker
 		switch {
 		case s.Roles[m.ID].IsMaster():
 			holders = append(holders, m.ID)
-		case s.Roles[m.ID] == roles.None && founding:
+		case s.Roles[m.ID] == roles.None && slices.Contains(s.FoundingMasters, m.ID):
 			due = append(due, m.ID)
 		}
 	}
@@ -71,21 +70,17 @@ func (p *planner) planRoles(members []roles.Member, masters []roles.NodeID) {
 }
 
 func (p *planner) planRole(m roles.Member, masters []roles.NodeID, init roles.NodeID) {
-	if blockers := roleBlockers(p.Input, m, masters); len(blockers) > 0 {
-		p.wait(m.ID, blockers...)
-		return
-	}
 	current := p.State.Roles[m.ID]
 	wanted, reason := desiredRole(p.Input, m, masters, init)
 	switch {
+	case current == roles.None && wanted == roles.None:
+		p.wait(m.ID, condition.StaticRoleRequired.New())
 	case current == roles.None && wanted.IsMaster() && tiebreakerBlocksGrowth(p.Input):
 		p.wait(m.ID, condition.TiebreakerRetiring.New())
 	case current == roles.None, current == roles.MasterHA && wanted == roles.MasterInit:
 		p.decide(roles.AssignRole{ID: m.ID, From: current, Role: wanted, Reason: reason})
 	case current == roles.Master && wanted == roles.MasterInit:
 		p.planEtcdMigration(m.ID)
-	case current != wanted:
-		p.wait(m.ID, condition.RoleChangeRequiresReset.New("role", current, "wanted", wanted, "reason", reason))
 	}
 }
 
@@ -101,81 +96,30 @@ func (p *planner) planEtcdMigration(id roles.NodeID) {
 	})
 }
 
-// roleBlockers returns why a member cannot get a role, or cannot get its static role. A master remains a master for as
-// long as it is a member, even if its configuration changes.
-func roleBlockers(in roles.Input, m roles.Member, masters []roles.NodeID) condition.List {
-	s := in.State
-	current, holds := s.Roles[m.ID], slices.Contains(masters, m.ID)
-	unassignedFounder := current == roles.None && slices.Contains(s.FoundingMasters, m.ID)
-	switch {
-	case m.StaticRole == roles.Worker && current.IsMaster():
-		return condition.RoleChangeRequiresReset.New(
-			"role", current, "wanted", m.StaticRole, "reason", "static role").List()
-	case m.StaticRole == roles.Worker && unassignedFounder:
-		return condition.StaticWorkerIsFounder.New().List()
-	case !slices.Contains([]roles.Role{roles.None, roles.Worker, roles.Master}, m.StaticRole):
-		return condition.StaticRoleUnknown.New("role", m.StaticRole).List()
-	case holds:
-		return nil
-	case m.StaticRole == roles.Master:
-		return staticMasterBlockers(in, m, masters)
-	case !s.Policy.Auto && m.StaticRole == roles.None && current == roles.None:
-		return condition.StaticRoleRequired.New().List()
-	case isLastChance(s, m) && isEligible(in, m):
-		return nil
-	case unassignedFounder:
-		return condition.FoundingMasterSurplus.New("total", s.Policy.MasterCount()).List()
-	}
-	return nil
-}
-
-// staticMasterBlockers returns why a member with the static role master cannot become a master now.
-func staticMasterBlockers(in roles.Input, m roles.Member, masters []roles.NodeID) condition.List {
-	s := in.State
-	switch isWorker := s.Roles[m.ID] == roles.Worker; {
-	case isWorker && s.Policy.DynamicRoles && s.Policy.HA:
-		return condition.TypeConfigDrift.Warning("The node has p2p.role set to master, but is a worker. " +
-			"It will be promoted first when the site needs another master.").List()
-	case isWorker:
-		return condition.RoleChangeRequiresReset.New(
-			"role", roles.Worker, "wanted", m.StaticRole, "reason", "static role").List()
-	case !hasOpenSlot(s):
-		return condition.StaticMasterSurplus.New(
-			"total", s.Policy.MasterCount(), "masters", condition.IDs(masters)).List()
-	case !isEligible(in, m):
-		return append(condition.MasterSlotUnfilled.New().List(), promotionBlockers(in, m)...)
-	case s.Policy.Kubernetes && s.CAHash() == "":
-		return condition.TypeSiteForming.Pending(
-			"The node has p2p.role set to master. It will become a master once the cluster is initialised.").List()
-	}
-	return nil
-}
-
-// isLastChance reports whether this is a new member's only chance to fill a master vacancy: without dynamic roles, a
-// worker is not promoted later.
-func isLastChance(s roles.State, m roles.Member) bool {
-	undecided := s.Roles[m.ID] == roles.None && m.StaticRole == roles.None
-	return undecided && !s.Policy.DynamicRoles && canFillSlot(s)
-}
-
-// desiredRole returns the role of a member that has no [roleBlockers], and the reason to record with it.
+// desiredRole returns the role that a member starts in, and the reason to record with it. If it prefers another,
+// planReassignments takes it from there.
 func desiredRole(in roles.Input, m roles.Member, masters []roles.NodeID, init roles.NodeID) (roles.Role, string) {
+	s, preferred := in.State, preferredRole(in.State, m)
+	holds := slices.Contains(masters, m.ID)
 	reasonOr := func(automatic string) string {
-		if m.StaticRole != roles.None {
+		if preferred != roles.None && preferred.IsMaster() == holds {
 			return "static role"
 		}
 		return automatic
 	}
-	switch holds := slices.Contains(masters, m.ID); {
-	case holds && !in.State.Policy.HA:
+	switch {
+	case holds && !s.Policy.HA:
 		return roles.Master, reasonOr("the only master")
 	case holds && m.ID == init:
 		return roles.MasterInit, reasonOr("initialises the cluster")
 	case holds:
 		return roles.MasterHA, reasonOr("initial master")
-	case m.StaticRole == roles.Master:
+	case preferred == roles.None && !s.Policy.Auto:
+		return roles.None, ""
+	case s.Roles[m.ID] != roles.None, !isEligible(in, m):
+	case preferred == roles.Master && canFillSlot(s):
 		return roles.MasterHA, "static role, fills a master vacancy"
-	case isLastChance(in.State, m) && isEligible(in, m):
+	case preferred == roles.None && !s.Policy.DynamicRoles && canFillSlot(s): // it would not be promoted later
 		return roles.MasterHA, "fills a master vacancy"
 	}
 	return roles.Worker, reasonOr("no master vacancy")

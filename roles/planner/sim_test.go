@@ -31,18 +31,20 @@ type simNode struct {
 // simulation is a site in virtual time: machines, the ledger's state, and one coordinator with its own observations.
 // The transcripts and the property tests both drive it.
 type simulation struct {
-	now         time.Duration
-	nodes       map[roles.NodeID]*simNode
-	state       *roles.State // nil: not founded
-	coordinator roles.NodeID
-	leaderSince time.Duration                  // when the coordinator became leader
-	observed    map[roles.NodeID]bool          // nodes whose facts the coordinator has
-	lastSeen    map[roles.NodeID]time.Duration // when the coordinator saw the machine change
-	joined      uint64
-	etcd        map[string]roles.NodeID        // members by ID
-	members     int                            // total number of etcd members ever added
-	silent      map[roles.NodeID]time.Duration // since when etcd is down on all other masters
-	witnessDown bool                           // as the controller sees it; an existing tiebreaker still votes
+	now          time.Duration
+	nodes        map[roles.NodeID]*simNode
+	state        *roles.State // nil: not founded
+	coordinator  roles.NodeID
+	leaderSince  time.Duration                  // when the coordinator became leader
+	observed     map[roles.NodeID]bool          // nodes whose facts the coordinator has
+	lastSeen     map[roles.NodeID]time.Duration // when the coordinator saw the machine change
+	joined       uint64
+	etcd         map[string]roles.NodeID        // members by ID
+	members      int                            // total number of etcd members ever added
+	silent       map[roles.NodeID]time.Duration // since when etcd is down on all other masters
+	drained      roles.NodeID                   // the node that has started a lease for a reassignment
+	windowClosed bool
+	witnessDown  bool // as the controller sees it; an existing tiebreaker still votes
 }
 
 func newSimulation() *simulation {
@@ -156,6 +158,7 @@ func (s *simulation) input() roles.Input {
 	in := roles.Input{
 		State: s.state.Clone(), Health: map[roles.NodeID]roles.Health{}, ObservedFor: s.now - s.leaderSince, Self: s.coordinator,
 	}
+	in.Bindings = map[string]string{}
 	for id, m := range s.nodes {
 		h := roles.Health{Alive: m.up && !m.partitioned, NoFacts: !s.observed[id]}
 		if s.observed[id] {
@@ -163,6 +166,14 @@ func (s *simulation) input() roles.Input {
 			h.Stopped, h.Addresses = !m.ready, m.Addresses
 		}
 		h.HoldsLease, h.Voter, h.HasVolumes, h.Corrupt = m.lease, m.voter, m.volumes, m.corrupt
+		h.Drained = id == s.drained
+		h.HoldsLease = h.HoldsLease || h.Drained
+		if m.volumes {
+			in.Bindings[s.state.KubernetesName(id)] = "a local volume"
+		}
+		if h.Alive && (m.ready || !s.state.Policy.Kubernetes) {
+			h.ReadyFor = s.now - s.lastSeen[id]
+		}
 		member := s.memberOf(id)
 		switch {
 		case member == "":
@@ -421,7 +432,8 @@ func (s *simulation) admit() {
 				continue
 			}
 			next := s.state.Clone()
-			next.RoleGenerations[id] = roles.RoleGeneration{N: generation.N, Cleared: generation.N}
+			generation.Cleared, generation.FormerName = generation.N, ""
+			next.RoleGenerations[id] = generation
 			s.state = &next
 		}
 	}
@@ -507,6 +519,7 @@ func (s *simulation) revoke(id roles.NodeID) {
 	next.Members = slices.DeleteFunc(next.Members, func(m roles.Member) bool { return m.ID == id })
 	delete(next.Roles, id)
 	delete(next.Names, id)
+	delete(next.Rows, id)
 	delete(next.RoleGenerations, id)
 	s.state = &next
 }

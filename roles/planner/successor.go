@@ -8,8 +8,16 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Successor returns the worker that would replace master id now, or "".
-func Successor(in roles.Input, id roles.NodeID) roles.NodeID { return masterSlot{in, id}.successor() }
+// Successor returns the worker that would replace master id on this request, or "". A reinstalled machine is about to
+// get the row of its removed entry, so it goes first if that row is a master's.
+func Successor(in roles.Input, id roles.NodeID, request roles.Request) roles.NodeID {
+	slot := masterSlot{in, id}
+	m, _ := in.Reinstalled(id)
+	if request == roles.RequestRemove && in.State.Row(id).Role == roles.Master && slices.Contains(slot.successors(), m.ID) {
+		return m.ID
+	}
+	return slot.successor()
+}
 
 // successor returns the best of the successors, or "".
 func (p masterSlot) successor() roles.NodeID {
@@ -19,41 +27,44 @@ func (p masterSlot) successor() roles.NodeID {
 	return ""
 }
 
-// successors returns the live workers that can be promoted to this master position, best first. Among those of the
-// site's first hour it prefers static masters, then nodes without pod volumes (which are unavailable while the node
-// wipes and rejoins), then Ready nodes, then the earliest to join. Late machines follow by seniority alone: all other
-// criteria are a node's own claims, with which an intruder could put itself first.
-func (p masterSlot) successors() []roles.NodeID {
+// successors returns the live workers that can be promoted to this master position, best first. One that prefers to be
+// a worker replaces only a master that has failed.
+func (p masterSlot) successors() (ids []roles.NodeID) {
 	if len(slotHolders(p.State)) > p.State.Policy.MasterCount() {
 		return nil // the site is scaling down
 	}
-	var candidates []roles.Member
-	for _, m := range p.State.ActiveMembers() {
-		if m.ID != p.holder && canPromote(p.Input, m) {
-			candidates = append(candidates, m)
+	hasFailed := p.DeadFor(p.holder) > 0 || p.Health[p.holder].UnreadyFor >= readyTimeout
+	for _, m := range workersByRank(p.Input) {
+		isWilling := hasFailed || rankOf(p.State, m) > prefersWorker
+		if m.ID != p.holder && isWilling && canPromote(p.Input, m) {
+			ids = append(ids, m.ID)
 		}
-	}
-	slices.SortStableFunc(candidates, func(a, b roles.Member) int {
-		rank := func(no bool) int {
-			if no {
-				return 1
-			}
-			return 0
-		}
-		if lateA, lateB := a.Admission.IsLate(), b.Admission.IsLate(); lateA || lateB {
-			return rank(lateA) - rank(lateB)
-		}
-		x, y := p.Health[a.ID], p.Health[b.ID]
-		return cmp.Or(
-			rank(a.StaticRole != roles.Master)-rank(b.StaticRole != roles.Master),
-			rank(x.HasVolumes)-rank(y.HasVolumes), rank(!x.K8sReady)-rank(!y.K8sReady),
-		)
-	})
-	ids := make([]roles.NodeID, len(candidates))
-	for i, m := range candidates {
-		ids[i] = m.ID
 	}
 	return ids
+}
+
+// workersByRank returns the workers in the order in which they are promoted. Within a rank, those of the site's first
+// hour come first: nodes without pod volumes (which are unavailable while the node wipes and rejoins), then Ready nodes,
+// then the earliest to join. Late machines follow by seniority alone: the other criteria are a node's own claims, with
+// which an intruder could put itself first.
+func workersByRank(in roles.Input) []roles.Member {
+	s := in.State
+	last := func(is bool) int {
+		if is {
+			return 1
+		}
+		return 0
+	}
+	workers := slices.DeleteFunc(s.ActiveMembers(), func(m roles.Member) bool { return s.Roles[m.ID] != roles.Worker })
+	slices.SortStableFunc(workers, func(a, b roles.Member) int {
+		byRank := cmp.Compare(rankOf(s, b), rankOf(s, a))
+		if lateA, lateB := a.Admission.IsLate(), b.Admission.IsLate(); lateA || lateB {
+			return cmp.Or(byRank, last(lateA)-last(lateB))
+		}
+		x, y := in.Health[a.ID], in.Health[b.ID]
+		return cmp.Or(byRank, last(x.HasVolumes)-last(y.HasVolumes), last(!x.K8sReady)-last(!y.K8sReady))
+	})
+	return workers
 }
 
 // canPromote reports whether a member is a live worker that may be promoted now.
@@ -66,8 +77,6 @@ func canPromote(in roles.Input, m roles.Member) bool {
 	case m.Removed, s.Roles[m.ID] != roles.Worker, requested:
 		return false
 	case !addressed, s.Names[m.ID] == "", addressConflict:
-		return false
-	case m.StaticRole == roles.Worker, !s.Policy.Auto && m.StaticRole != roles.Master:
 		return false
 	case !in.IsAlive(m.ID), h.Conflict, h.HoldsLease, h.ShutDown, h.NoFacts:
 		return false

@@ -275,6 +275,8 @@ func (d GrantLease) Describe(name func(string) string) string {
 	switch d.Subject.Kind {
 	case KindK3sRestart:
 		return fmt.Sprintf("%s acquired a lease to restart K3s", name(d.ID))
+	case KindReassignment:
+		return name(d.ID) + " acquired a lease to change its name or role"
 	case KindReboot:
 		return name(d.ID) + " acquired a lease to reboot"
 	case KindConfiguration:

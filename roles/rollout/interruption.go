@@ -19,6 +19,7 @@ const (
 	InterruptionK3s         InterruptionKind = "k3s"         // a node restarts K3s for a configuration
 	InterruptionManifests   InterruptionKind = "manifests"   // a node gives K3s other manifests
 	InterruptionReboot      InterruptionKind = "reboot"      // a node reboots for a configuration
+	InterruptionRejoin      InterruptionKind = "rejoin"      // a node rejoins the cluster with another name or role
 	InterruptionUpgrade     InterruptionKind = "upgrade"     // a node reboots into another OS image
 	InterruptionApplication InterruptionKind = "application" // another bundle or other values replace pods
 	InterruptionRelease     InterruptionKind = "release"     // an unresolved release, which may cause the previous two
@@ -101,7 +102,7 @@ func (s *Input) trialDeferral() condition.Condition {
 // requestInterruption returns the interruption that a node requests, or "" if its request causes none.
 func (s *Input) requestInterruption(m *Machine) InterruptionKind {
 	switch scope := m.Configuration.RestartScope; {
-	case m.Request.Kind == KindReboot:
+	case m.Request.Kind == KindReboot, m.Request.Kind == KindReassignment: // both stop all of the node's pods
 		return InterruptionReboot
 	case m.Request.Kind != KindConfiguration:
 	case scope == "machine":
@@ -119,7 +120,8 @@ func (s *Input) requestDeferral(m *Machine) condition.Condition {
 	if kind == "" {
 		return condition.Condition{}
 	}
-	isUrgent := m.Request.Now || (s.State.Urgent && s.requestsSiteConfiguration(m))
+	followsSite := s.requestsSiteConfiguration(m) || m.Request.Kind == KindReassignment
+	isUrgent := m.Request.Now || (s.State.Urgent && followsSite)
 	isRepair := kind != InterruptionReboot && m.Configuration.NeedsRepair
 	return s.deferral(isUrgent, isRepair || s.requestOf(m).isRollback())
 }
@@ -139,6 +141,9 @@ func (s Input) Preview(release Image) (all []Interruption) {
 		release.K3s = s.k3sIn(release)
 		release.Notes = s.State.findImage(release.Digest).Notes
 		s.State = Apply(s.State, s.StartRelease(release))
+	}
+	for _, id := range s.Reassigning {
+		all = append(all, Interruption{Kind: InterruptionRejoin, Node: id, Deferral: s.Deferral()})
 	}
 	if s.PolicyPending {
 		all = append(all, Interruption{Kind: InterruptionPolicy, Deferral: s.Deferral()})
@@ -234,7 +239,7 @@ func (p *planner) planUrgency() {
 func (s *Input) isUnderway() bool {
 	isRestarting := slices.ContainsFunc(s.Machines, func(m *Machine) bool { return m.Alive && s.isLeased(m) })
 	switch {
-	case s.PolicyPending, isRestarting, s.ConfigurationPending && !s.isConfigurationHalted():
+	case s.PolicyPending, len(s.Reassigning) > 0, isRestarting, s.ConfigurationPending && !s.isConfigurationHalted():
 		return true
 	case s.ConfigurationPending && !s.IsPaired(), s.IsReleaseDue() && s.Follow != "":
 		return false

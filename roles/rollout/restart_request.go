@@ -25,8 +25,8 @@ func (r RestartRequest) Validated() RestartRequest {
 	case KindReboot, KindConfiguration:
 		r.ID = Truncate(r.ID, MaxDigestLength)
 		return r
-	case KindK3sRestart:
-		return RestartRequest{Subject: K3sRestart()}
+	case KindK3sRestart, KindReassignment:
+		return RestartRequest{Subject: Subject{Kind: r.Kind}}
 	}
 	return RestartRequest{}
 }
@@ -67,6 +67,8 @@ func (s *Input) waitingForHolder(id string, lease Lease) condition.Condition {
 		return condition.TypeRestartPending.Pending("Waiting for K3s on {@node} to restart.", "node", id)
 	case lease.Started && !online:
 		return condition.WaitingForOfflineNode.New("node", id)
+	case lease.Kind == KindReassignment:
+		return condition.TypeRestartPending.Pending("Waiting for {@node} to change its name or role.", "node", id)
 	case lease.Kind == KindConfiguration:
 		return condition.WaitingForConfigTrial.New("node", id)
 	case lease.Started && holder.Request.IsZero(): // a request lasts until the reboot
@@ -125,7 +127,7 @@ func (p *planner) canAbandonLease(m *Machine, lease Lease) bool {
 	if p.timeInStep(m) < requestedRestartTimeout {
 		return false
 	}
-	if lease.Kind == KindK3sRestart || lease.Kind == KindConfiguration {
+	if lease.Kind == KindK3sRestart || lease.Kind == KindConfiguration || lease.Kind == KindReassignment {
 		return true
 	}
 	return !m.Master && slices.ContainsFunc(p.masters(), func(o *Machine) bool {

@@ -29,6 +29,8 @@ type Input struct {
 	ConfigurationCanary string
 	// PolicyPending means that a change of the masters or of the virtual IP awaits the end of [Input.Deferral].
 	PolicyPending bool
+	// Reassigning holds the IDs of the nodes that are about to get another name or role, or are getting it.
+	Reassigning []string
 	// IsForming means that Kubernetes has yet to be initialised.
 	IsForming bool
 	Strategy  Strategy

@@ -12,6 +12,8 @@ const (
 	KindConfiguration Kind = "configuration"
 	// KindK3sRestart restarts K3s on a master, without a reboot.
 	KindK3sRestart Kind = "k3s"
+	// KindReassignment takes a node out of the cluster, so that it rejoins with another name or role.
+	KindReassignment Kind = "reassignment"
 )
 
 // Subject is what a restart is for. The zero value is no restart.

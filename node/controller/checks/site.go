@@ -19,7 +19,7 @@ func membersOf(s *site.Snapshot, now time.Time) (all []health.Node) {
 	for _, id := range site.WatchedNodes(s.State) {
 		n := health.Node{ID: id}
 		switch state := states[id]; {
-		case roles.HasLeft(s.View, id) && id != s.Self:
+		case roles.HasLeft(s.View, id) && id != s.Self, !state.Alive && s.State.HasJustJoined(id, state):
 			continue
 		case !state.Alive:
 			n.Absence = state.Absence(id)

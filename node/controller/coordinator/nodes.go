@@ -44,6 +44,9 @@ func (m *NodeMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (controll
 		return controller.Result{Conditions: m.nonMembers}, err
 	}
 	known := slices.AppendSeq(slices.Clone(s.State.RevokedNames), maps.Values(s.State.Names))
+	for _, generation := range s.State.RoleGenerations {
+		known = append(known, generation.FormerName)
+	}
 	m.nonMembers = nil
 	for _, name := range names {
 		if !slices.Contains(known, name) && len(m.nonMembers) < maxReportedNodes {

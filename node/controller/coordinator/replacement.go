@@ -258,7 +258,7 @@ func (r *Replacement) removeOldMaster(ctx context.Context, s *site.Snapshot, pen
 			return r.commit(ctx, s.View, roles.SetEtcdMember{Old: pending.Old, EtcdMember: left[0].HexID()})
 		}
 	}
-	if name := s.State.Names[pending.Old]; name != "" {
+	if name := s.State.KubernetesName(pending.Old); name != "" {
 		var err error
 		if unchanged := site.UnchangedCheck(r.Raft, s.View, roles.KeyReplacement); pending.RemoveNode {
 			err = r.deleteFormerNode(ctx, name, pending.Old, unchanged)
@@ -327,6 +327,7 @@ func (r *Replacement) clearAll(ctx context.Context, s *site.Snapshot, clusterExi
 			return err
 		}
 		role.Value.Cleared = s.State.RoleGenerations[node].N
+		role.Value.FormerName = ""
 		_, err = site.Commit(ctx, r.Ledger, roles.RoleKey(node), role, decisions.Txn{})
 		all = errors.Join(all, err)
 	}
@@ -351,5 +352,5 @@ func (r *Replacement) clearCluster(ctx context.Context, s *site.Snapshot, node r
 			}
 		}
 	}
-	return r.Cluster.DeleteNode(ctx, s.State.Names[node], unchanged)
+	return r.Cluster.DeleteNode(ctx, s.State.KubernetesName(node), unchanged)
 }

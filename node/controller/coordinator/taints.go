@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -74,6 +75,8 @@ func (t *TaintSync) Reconcile(ctx context.Context, s *site.Snapshot) (controller
 			return controller.Result{}, err
 		}
 		request.Taints, request.Trusted = flags.ParseTaints(f.Kubernetes.TaintRequest.Taints), role.IsMaster()
+		ofRow := flags.ParseTaints(strings.Join(s.State.Row(id).Taints, ","))
+		request.Known, request.Required = slices.Concat(request.Known, ofRow), slices.Concat(request.Required, ofRow)
 		all = errors.Join(all, t.sync(ctx, s, id, request))
 	}
 	return controller.Result{}, all

@@ -144,9 +144,16 @@ func (c *Controller) observe(s *site.Snapshot, id roles.NodeID) observation {
 		case !s.HasKubernetesNode(other):
 		case m == nil || m.silentFor() < surveyTimeout:
 			o.remaining++
+		case isJoining(s, other):
 		case m.silentSince().Sub(n.silentSince()).Abs() <= simultaneous && !s.IsRestarting(other):
 			o.lostTogether++
 		}
 	}
 	return o
+}
+
+// isJoining reports whether a node has yet to start its kubelet, so that its silence says nothing about the network.
+func isJoining(s *site.Snapshot, id roles.NodeID) bool {
+	f, _ := s.Facts(id)
+	return slices.Contains([]api.Phase{api.PhaseEnrolling, api.PhaseJoining, api.PhaseConnecting, api.PhaseInstalling}, f.Phase)
 }

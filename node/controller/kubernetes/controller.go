@@ -55,7 +55,7 @@ type Controller struct {
 	startedAt time.Time        // when this agent last started K3s
 	renewedAt time.Time        // when K3s was last restarted for its certificates
 	stopped   bool             // K3s was stopped because this node is giving up its role
-	drain     admin.DrainState // of the drain before that stop
+	drain     admin.DrainState // of the drain before that stop, or before a wipe
 	address   nodeAddress
 
 	roleGeneration atomic.Int64            // the newest for which this node has wiped its old data
@@ -201,7 +201,10 @@ func (c *Controller) run(ctx context.Context, s *site.Snapshot, attempted *bool)
 		return nil, err
 	}
 	if !s.State.Replacement.Stops(s.Self) {
-		c.stopped, c.drain = false, admin.DrainState{}
+		c.stopped = false
+	}
+	if canStart, _ := roles.CanStart(s.State, s.Self); canStart {
+		c.drain = admin.DrainState{}
 	}
 	for {
 		state, spec, err := c.observe(ctx, s)
@@ -226,6 +229,10 @@ func (c *Controller) run(ctx context.Context, s *site.Snapshot, attempted *bool)
 				return append(current.Conditions(), current.RestartReason), err
 			}
 			return current.Conditions(), err
+		case actionWipe:
+			if wait := c.drainBeforeWipe(ctx, s, state); !wait.IsZero() {
+				return wait.List(), nil
+			}
 		case actionDrainAndStop:
 			if wait := c.Pods.Drain(ctx, s, &c.drain); !wait.IsZero() {
 				return append(next.waiting.List(), wait), nil
@@ -239,6 +246,21 @@ func (c *Controller) run(ctx context.Context, s *site.Snapshot, attempted *bool)
 			return next.waiting.List(), nil
 		}
 	}
+}
+
+// drainBeforeWipe drains a working worker that gets another role or name without a lease of its own, and returns what
+// it waits for. The site may be a master short meanwhile, so budgets hold it up only until the drain's timeout.
+func (c *Controller) drainBeforeWipe(ctx context.Context, s *site.Snapshot, state dataState) condition.Condition {
+	r := s.State.Replacement
+	isSuccessor := r.PlannedSuccessor() == s.Self
+	isRenamed := s.State.RoleGenerations[s.Self].FormerName != ""
+	switch {
+	case state.marker.Server, !state.k3s.NodeReady, s.IsRestarting(s.Self), !isSuccessor && !isRenamed:
+		return condition.Condition{}
+	case isSuccessor && s.IsOnline(r.Old) && s.IsRestarting(r.Old):
+		return condition.TypeRoleChanging.Pending("The node becomes a master once {@old} can run pods again.", "old", r.Old)
+	}
+	return c.Pods.Drain(ctx, s, &c.drain)
 }
 
 // observe collects the input of [nextAction] and, if K3s may start, its spec.

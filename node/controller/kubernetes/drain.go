@@ -52,7 +52,11 @@ func (d *NodeDrainer) Drain(ctx context.Context, s *site.Snapshot, state *admin.
 	}
 	state.CanEvict = d.K3s.State().Running && (state.CanEvict || hasOtherReadyNode(s))
 	d.uncordoned.Store(false)
-	leaving, err := d.Cluster.Drain(ctx, k3sRole(s.State.Roles[s.Self]), s.State.Names[s.Self], state)
+	role := k3sRole(s.State.Roles[s.Self])
+	if s.State.RoleGenerations[s.Self].IsPending() {
+		role = k3s.Agent // a promoted worker has no server's credentials yet
+	}
+	leaving, err := d.Cluster.Drain(ctx, role, s.State.KubernetesName(s.Self), state)
 	elapsed, limit := time.Since(state.Start), timeout
 	if state.WasBlocked { // a pod that is released or overridden at the timeout has yet to terminate
 		limit += timeout
@@ -88,10 +92,10 @@ func hasOtherReadyNode(s *site.Snapshot) bool {
 	return false
 }
 
-// Uncordon undoes a drain, including one from a previous agent process or boot. A master that is being replaced stays
-// cordoned.
+// Uncordon undoes a drain, including one from a previous agent process or boot. A node that is leaving the cluster
+// stays cordoned.
 func (d *NodeDrainer) Uncordon(ctx context.Context, s *site.Snapshot) error {
-	if s.State.Replacement.Stops(s.Self) {
+	if s.State.Replacement.Stops(s.Self) || s.State.RoleGenerations[s.Self].IsPending() {
 		return nil
 	}
 	if d.uncordoned.Load() || !s.State.Policy.Kubernetes || !d.K3s.State().NodeReady {

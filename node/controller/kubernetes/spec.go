@@ -48,9 +48,15 @@ func (s specInput) spec() (k3s.Spec, condition.Condition) {
 	}
 	spec := k3s.Spec{
 		Role: k3s.Server, NodeName: s.state.Names[s.self], NodeIP: s.nodeIP,
-		AgentToken: s.agentToken, Args: settings.Args, Env: settings.Env,
+		AgentToken: s.agentToken, Args: slices.Clone(settings.Args), Env: settings.Env,
 		ReplaceArgs: settings.ReplaceArgs, NoProxy: s.noProxy(), CABundleHash: strings.Join(s.config.CACerts, "\n"),
 		FilesDigest: s.filesDigest, PodSecurity: s.config.K3s.HasPodSecurity(),
+	}
+	for _, label := range s.state.Row(s.self).Labels {
+		spec.Args = append(spec.Args, "--node-label="+label)
+	}
+	for _, taint := range s.state.Row(s.self).Taints {
+		spec.Args = append(spec.Args, "--node-taint="+taint)
 	}
 	if s.state.Epoch != nil {
 		spec.CAHash = s.state.Epoch.CAHash

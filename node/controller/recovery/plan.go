@@ -387,6 +387,7 @@ func (in Input) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error) {
 		next := roles.RoleRecord{Role: role, Reason: reason}
 		if old, ok, err := roles.Read[roles.RoleRecord](in.From.View(), key); ok && err == nil {
 			next.RoleGeneration, next.Cleared = old.Value.RoleGeneration, old.Value.Cleared
+			next.RoleHistory = old.Value.RoleHistory
 		}
 		if id != in.Self || in.Backup != nil {
 			next.RoleGeneration++

@@ -24,7 +24,7 @@ type Controller struct {
 	controller.Env
 
 	Store *Store
-	// The four kinds of restart.
+	// The kinds of restart that other components implement.
 	Upgrade, Configuration, K3s Handler
 	Reboot                      *Reboot
 
@@ -39,6 +39,8 @@ type Controller struct {
 	}
 	// JoinedAt is when this agent joined the site, or returned to it.
 	JoinedAt time.Time
+
+	reassignment reassignment
 
 	// Only Reconcile uses these fields.
 	preparation  preparation
@@ -102,6 +104,9 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controlle
 	}
 	if c.cancelled.Swap(false) {
 		c.postponed = postponement{}
+	}
+	if isDue := s.State.Reassignments.Due.ID == s.Self; c.reassignment.isDue.Swap(isDue) != isDue {
+		c.Changed()
 	}
 	c.retryHook(ctx, s)
 	wait, err := c.advance(ctx, s)
@@ -191,6 +196,8 @@ func (c *Controller) handler(kind rollout.Kind) Handler {
 		return c.Configuration
 	case rollout.KindK3sRestart:
 		return c.K3s
+	case rollout.KindReassignment:
+		return &c.reassignment
 	}
 	return c.Reboot
 }
@@ -203,7 +210,7 @@ func (c *Controller) request() rollout.RestartRequest {
 	if !c.Configuration.Request().Reboots && !c.Reboot.Request().Now {
 		order = []Handler{c.K3s, c.Configuration, c.Reboot}
 	}
-	for _, kind := range order {
+	for _, kind := range append(order, &c.reassignment) {
 		if r := kind.Request(); !r.IsZero() && !r.Unleased {
 			return r.RestartRequest
 		}

@@ -1,13 +1,13 @@
-// Package restart carries out every planned disruption of a node: an OS upgrade, a reboot, a configuration change and
-// a restart of K3s on a master.
+// Package restart carries out every planned disruption of a node: an OS upgrade, a reboot, a configuration change, a
+// restart of K3s on a master, and a change of the node's name or role.
 //
-// All four follow one sequence, which [Controller] owns. Package roles/rollout is the coordinator's side of it.
+// All follow one sequence, which [Controller] owns. Package roles/rollout is the coordinator's side of it.
 //
 //	requested ─► granted ─► prepared ─► committed ─► restarting ─► restarted ─► healthy
 //	    ▲           │           │
 //	    └───────────┴───────────┘ the lease is withdrawn
 //
-// The decisions are in the pure function step. What differs between the four is behind the interface [Handler].
+// The decisions are in the pure function step. What differs between them is behind the interface [Handler].
 //
 // # Guarantees
 //

@@ -103,6 +103,7 @@ func (c *Controller) initialize(ctx context.Context, s *site.Snapshot) error {
 		Window: upgrade.Window, Release: upgrade.Release, Follow: upgrade.Follow, DrainTimeout: upgrade.DrainTimeout,
 		Strategy: upgrade.Strategy, Gates: upgrade.Gates, SigningKeys: keys, Unverified: off, Values: values,
 		CreatedAt: time.Now().UTC().Truncate(time.Second),
+		Nodes:     c.Config.Nodes,
 	}}, txn)
 	return errors.Join(keysErr, valuesErr, err)
 }

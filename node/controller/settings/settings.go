@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -48,6 +49,7 @@ func NewPlan(s *site.Snapshot, before, after *config.Config) (*Plan, error) {
 	p.Settings.ReleaseFailure = condition.Condition{} // the new revision tries again
 	p.Settings.PendingPolicy = nil
 	p.planUsers()
+	p.planNodes()
 	err := errors.Join(p.planPolicy(), p.planSigningKeys(), p.planUpgrade())
 	return p, err
 }
@@ -235,6 +237,14 @@ func (p *Plan) planUpgrade() error {
 		return errors.New("upgrade.follow: requires cosign-key, because automatic upgrades must be signed")
 	}
 	return nil
+}
+
+func (p *Plan) planNodes() {
+	current, next := p.Settings.Nodes.Strings(), p.after.Nodes.Strings()
+	if p.owns("nodes") && !reflect.DeepEqual(p.Settings.Nodes, p.after.Nodes) && len(current)+len(next) > 0 {
+		p.describe("nodes", config.DescribeListChange(current, next))
+		p.Settings.Nodes = p.after.Nodes
+	}
 }
 
 // planUsers leaves the users alone if p2p.users is omitted, because that is a likely mistake, and would lock everyone out.

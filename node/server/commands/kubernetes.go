@@ -20,6 +20,7 @@ import (
 type Cluster interface {
 	merge.Cluster
 	coordinator.VolumeLister
+	coordinator.StorageLister
 	// OwnVolumes names the local volumes of this node.
 	OwnVolumes(ctx context.Context, node string) []string
 	// SaveEtcd writes an online snapshot of the local etcd.

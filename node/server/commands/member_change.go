@@ -40,7 +40,7 @@ func (c *Commands) planChange(s *site.Snapshot, req api.ChangeRequest) (api.Chan
 		return change, fmt.Errorf("%w to %s %s: %s", api.ErrRefused, req.Action, change.Hostname, reasons)
 	}
 	if change.Role.IsMaster() {
-		if successor := planner.Successor(in, id); successor != "" {
+		if successor := planner.Successor(in, id, req.Action); successor != "" {
 			change.Successor = c.NodeName(successor)
 		}
 	}

@@ -131,7 +131,7 @@ func wasMaster(view decisions.View, id peer.ID) bool {
 		return true
 	}
 	if role, exists, err := roles.Read[roles.RoleRecord](view, roles.RoleKey(site.NodeID(id))); err == nil && exists {
-		return role.Value.RoleGeneration > 0
+		return role.Value.RoleGeneration > role.Value.Renames
 	}
 	removed, _, err := roles.Read[roles.Removed](view, roles.RemovedKey(site.NodeID(id)))
 	return err == nil && (removed.Value.Role.IsMaster() || removed.Value.RoleGeneration > 0)

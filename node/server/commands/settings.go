@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/trial"
+	"github.com/muster-edge/muster/node/controller/coordinator"
 	"github.com/muster-edge/muster/node/controller/settings"
 	"github.com/muster-edge/muster/node/controller/vip"
 	"github.com/muster-edge/muster/node/site"
@@ -69,6 +71,7 @@ func (c *Commands) planSettings(
 	if err := c.resolveRelease(ctx, p, after, result); err != nil {
 		return nil, err
 	}
+	result.Warnings = append(result.Warnings, c.previewTable(ctx, p)...)
 	p.next.RolloutState.Urgent = isUrgent
 	p.next.RolloutState.SkipsGates = s.RolloutState.SkipsGates && result.Repeats
 	if now := p.input(); p.Interrupts() && !now.Deferral().IsZero() {
@@ -93,6 +96,20 @@ func (c *Commands) planSettings(
 		p.txn, err = withValue(s.View, p.txn, roles.KeyRollout, p.next.RolloutState)
 	}
 	return p, err
+}
+
+// previewTable adds the reassignments that the table of nodes causes to p.next, and returns what will have no effect.
+func (c *Commands) previewTable(ctx context.Context, p *sitePlan) []string {
+	in := p.next.InputSince(c.StartedAt, time.Now())
+	in.State.Table = p.Settings.Nodes
+	after := roles.Apply(in.State, coordinator.Plan(ctx, &p.next, in, c.Cluster).Decisions...)
+	p.next.State.Reassignments = after.Reassignments
+	warnings := c.report(after.Reassignments.Blocked).Strings()
+	applied := slices.Collect(maps.Values(after.Rows))
+	if free := slices.DeleteFunc(after.Table.Names(), func(row string) bool { return slices.Contains(applied, row) }); len(free) > 0 {
+		warnings = append(warnings, "nodes: these rows apply to no member yet: "+strings.Join(free, ", "))
+	}
+	return warnings
 }
 
 // input returns what the rollout planner would get after the change.
@@ -200,13 +217,18 @@ func withRelease(s *site.Snapshot, c api.Configuration) api.Configuration {
 			conditions = ofRelease
 		}
 	}
-	if now.PolicyPending && state == rollout.ReleaseDone {
+	if (now.PolicyPending || len(now.Reassigning) > 0) && state == rollout.ReleaseDone {
 		state = rollout.ReleaseDeferred
 		conditions = now.Deferral().List()
 		if len(conditions) == 0 {
 			state = rollout.ReleaseProgressing
 		}
+		if len(now.Reassigning) > 0 {
+			conditions = append(conditions, condition.TypeRoleChanging.Pending("The name or role of {@nodes} has yet to change.",
+				"nodes", now.Reassigning))
+		}
 	}
+	c.Drift = append(c.Drift, s.State.Reassignments.Blocked.Explain(now.Name).Strings()...)
 	if settings.AwaitsVIP(s) && state == rollout.ReleaseDone {
 		state = rollout.ReleaseProgressing
 		conditions = append(condition.ConfigAwaitsVIP.New("address", s.State.Policy.VIP).List(), vip.Problem(s).List()...)

@@ -1,0 +1,87 @@
+package roles
+
+import (
+	"maps"
+	"slices"
+	"strings"
+)
+
+// NodeTable is the key "nodes" of the site's cloud-config. It holds each row under the name that it gives to a node.
+type NodeTable map[string]Row
+
+// Row describes one machine. At most one of MAC, Serial and ID is set. A row without any selects by its name.
+type Row struct {
+	MAC    string `json:"mac,omitempty"` // in lower case, with colons
+	Serial string `json:"serial,omitempty"`
+	ID     NodeID `json:"id,omitempty"`
+
+	Role   Role     `json:"role,omitempty"`   // None, Master or Worker
+	Labels []string `json:"labels,omitempty"` // KEY=VALUE, sorted
+	Taints []string `json:"taints,omitempty"` // KEY[=VALUE]:EFFECT
+}
+
+// Names returns the sorted names of the rows.
+func (t NodeTable) Names() []string { return slices.Sorted(maps.Keys(t)) }
+
+// Has reports whether there is a row with this name.
+func (t NodeTable) Has(name string) bool {
+	_, has := t[name]
+	return has
+}
+
+// Selects reports whether a row matches a machine, whose name in the site is current, or "" if it has none yet.
+func (t NodeTable) Selects(name string, m Member, current string) bool {
+	switch row, has := t[name]; {
+	case !has:
+		return false
+	case row.MAC != "":
+		return slices.Contains(strings.Fields(m.MACs), row.MAC)
+	case row.Serial != "":
+		return row.Serial == m.Serial
+	case row.ID != "":
+		return row.ID == m.ID
+	}
+	return name == current || (name == m.Hostname && !m.Amended)
+}
+
+// Strings describes each row completely, as in "gpu1 J8K2M93 worker gpu=true".
+func (t NodeTable) Strings() []string {
+	all := []string{}
+	for _, name := range t.Names() {
+		row := t[name]
+		words := slices.Concat([]string{name, row.MAC, row.Serial, string(row.ID), string(row.Role)}, row.Labels, row.Taints)
+		all = append(all, strings.Join(slices.DeleteFunc(words, func(word string) bool { return word == "" }), " "))
+	}
+	return all
+}
+
+// Row returns the row that applies to a member, or the zero value.
+func (s State) Row(id NodeID) Row { return s.Table[s.Rows[id]] }
+
+// Resembles reports whether two members describe the same hardware. Cheap boards share serial numbers, so one counts
+// alone only between machines without MAC addresses. Any machine can lie, so this must never remove a member.
+func (m Member) Resembles(other Member) bool {
+	switch {
+	case m.Serial != other.Serial:
+		return false
+	case m.MACs == "" && other.MACs == "":
+		return m.Serial != ""
+	}
+	return slices.ContainsFunc(strings.Fields(m.MACs), func(mac string) bool { return strings.Contains(other.MACs, mac) })
+}
+
+// Reinstalled returns the member that an unreachable one seems to have become: the only live member that resembles it,
+// provided that it joined later.
+func (in Input) Reinstalled(id NodeID) (Member, bool) {
+	old, _ := in.State.Member(id)
+	var found []Member
+	for _, m := range in.State.Members {
+		if !m.Removed && m.Resembles(old) && in.IsAlive(m.ID) {
+			found = append(found, m)
+		}
+	}
+	if len(found) != 1 || !in.State.Addresses[id].Less(in.State.Addresses[found[0].ID]) {
+		return Member{}, false
+	}
+	return found[0], true
+}
