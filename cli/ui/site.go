@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -264,6 +265,18 @@ func (s siteState) ReadyCount() (n int) {
 		}
 	}
 	return n
+}
+
+// ImageVersions lists the OS image versions in use.
+func (s siteState) ImageVersions() string {
+	var all []string
+	for _, m := range s.Machines {
+		if m.ImageVersion != "" {
+			all = append(all, m.ImageVersion)
+		}
+	}
+	slices.Sort(all)
+	return strings.Join(slices.Compact(all), ", ")
 }
 
 // HasKubernetes reports whether any machine has K3s.
