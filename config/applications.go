@@ -62,7 +62,8 @@ func (d *decoder) decodeChartValues(key string, n *tree.Node) ChartValues {
 }
 
 // Canonical returns a form of a valid cloud-config that does not depend on comments, indentation or the order of keys.
-// It is only for comparisons. Unless withValues is set, it does not depend on applications.values either.
+// It is only for comparisons. Unless withValues is set, it does not depend on what is usually each site's own
+// either: applications.values and the table of nodes.
 func Canonical(text []byte, withValues bool) []byte {
 	root := parseRaw("", text)
 	if root == nil {
@@ -76,6 +77,7 @@ func Canonical(text []byte, withValues bool) []byte {
 			})
 		}
 		root.Set("applications", root.Origin, rest)
+		root.Set("nodes", root.Origin, &tree.Node{Kind: tree.Map})
 	}
 	canonical, err := encode(root.Sorted().YAML())
 	if err != nil {

@@ -88,7 +88,7 @@ func TestConfigDiff_ReportsRequiredRestart(t *testing.T) {
 		{"", "p2p.lan: eth1", "p2p.lan: eth1 added [agent]", ""},
 		{"p2p.vpn.use: false", "p2p: {vpn: {use: false}, lan: eth1}", "p2p.lan: eth1 added [k3s]", ""},
 		{"", "p2p.minimum_nodes: 3", "p2p.minimum_nodes: 3 instead of 2 (takes effect only at site bootstrap) []", ""},
-		{"hostname: a", "hostname: b", "hostname: b instead of a (the node keeps its current name in Kubernetes and the site until you run `muster os reset` on it) [agent]", ""},
+		{"hostname: a", "hostname: b", "hostname: b instead of a [agent]", ""},
 
 		{
 			"users: [{name: ops, passwd: a}]", "users: [{name: ops, passwd: b}, {name: eve}]",

@@ -266,6 +266,8 @@ func TestParse_DecodesEveryField(t *testing.T) {
 			value = "postgres://u:p@h/db"
 		case f.Key == "p2p.witness":
 			value = "witness1-" + strings.Repeat("a", 26) + "@192.168.1.9:4849"
+		case f.Key == "nodes":
+			value = "{till: {role: worker}}"
 		case f.Key == "applications.values":
 			value = "{till: {store: 117}}"
 		case f.Key == "upgrade.wait_for":

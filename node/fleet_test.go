@@ -119,9 +119,9 @@ func TestFleet_EnrolsSiteAndKeepsStolenAdminKeyOut(t *testing.T) {
 	require.Empty(t, change(api.ConfigurationApply, original).Diff, "the site's configuration is exactly the base")
 
 	digest := row(anna).Summary.Config
-	change(api.ConfigurationApply, original+"applications.values: {till: {store: 117}}\n")
+	change(api.ConfigurationApply, original+"applications.values: {till: {store: 117}}\nnodes: {box: {role: master}}\n")
 	require.Len(t, digest, 8)
-	require.Equal(t, digest, row(anna).Summary.Config, "every site may have its own values")
+	require.Equal(t, digest, row(anna).Summary.Config, "every site may have its own values and nodes")
 
 	for name, err := range map[string]error{
 		"removal":  do(client, api.RemoveUser, annaKey),

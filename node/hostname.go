@@ -16,7 +16,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// originalHostnameFile, in the run directory, holds the kernel's hostname from before [followName] changed it.
+// originalHostnameFile, in the run directory, holds the kernel's hostname from before [hostnameSetter] changed it.
 const originalHostnameFile = "hostname"
 
 // chooseHostname selects and sets the hostname before anything depends on it. It prefers the configured name, then the
@@ -56,17 +56,23 @@ func sanitizeHostname(hostname string, id peer.ID) string {
 	return cmp.Or(roles.ToLabel(hostname), roles.DefaultHostname(site.NodeID(id)))
 }
 
-// followName sets the kernel's hostname to the node's name in the site.
-func followName(_ context.Context, a *Agent, s *site.Snapshot) (controller.Result, error) {
+// hostnameSetter sets the kernel's hostname to the node's name in the site.
+type hostnameSetter struct {
+	runDir string
+	isOff  bool
+}
+
+// Reconcile implements [controller.Reconciler].
+func (h hostnameSetter) Reconcile(_ context.Context, s *site.Snapshot) (controller.Result, error) {
 	name := s.State.Names[s.Self]
-	if name == "" || a.opts.KeepHostname || a.opts.Hostname != "" {
+	if name == "" || h.isOff {
 		return controller.Result{}, nil
 	}
 	current, err := os.Hostname()
 	if err != nil || roles.ToLabel(current) == name {
 		return controller.Result{}, err
 	}
-	path := filepath.Join(a.opts.RunDir, originalHostnameFile)
+	path := filepath.Join(h.runDir, originalHostnameFile)
 	if _, err := os.Stat(path); err != nil {
 		if err := durable.WriteFile(path, []byte(current), 0o644); err != nil {
 			return controller.Result{}, err

@@ -188,7 +188,11 @@ func checkRevoked(c change[Revoked]) error {
 
 func loadRevoked(s *State, e Entry, r *Revoked) {
 	removeFoundingMaster(s, e.Node())
-	if r != nil && r.Hostname != "" && !r.Cleared {
+	if r == nil || r.Hostname == "" {
+		return
+	}
+	s.RemovedNames[e.Node()] = r.Hostname
+	if !r.Cleared {
 		s.RevokedNames = append(s.RevokedNames, r.Hostname)
 	}
 }

@@ -118,7 +118,7 @@ type State struct {
 	Rows  map[NodeID]string
 	// Reassignments are the outstanding changes of names and roles.
 	Reassignments Reassignments
-	// RemovedNames holds the last names of the removed members.
+	// RemovedNames holds the last names of the removed and the revoked members.
 	RemovedNames map[NodeID]string
 	// RevokedNames are the names of revoked nodes whose Node objects have not been deleted yet.
 	RevokedNames []string

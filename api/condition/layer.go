@@ -26,7 +26,7 @@ var layers = []layer{
 		echoes: []Code{ControllerLacksSpace, StateWriteFailed},
 	},
 	{faults: []Code{DiskFilling}, onNode: []Code{KubeNodePressure}, isLeaf: true},
-	{faults: []Code{NodeReinstalled}, onNode: []Code{NodeUnreachable, NodeShutDown, VolumesUnavailable}, isLeaf: true},
+	{faults: []Code{NodeReinstalled}, onNode: []Code{NodeUnreachable}, isLeaf: true},
 	{
 		faults: []Code{NodeUnreachable, NodeShutDown, NodeNotSeen, FounderUnreachable, NodeSilent},
 		onNode: []Code{WorkloadsFailedOver, ReplacementScheduled, ControllerFailed},

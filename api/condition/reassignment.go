@@ -67,7 +67,7 @@ var (
 		Code: "NodeReinstalled", Type: TypeNodeUnreachable, Severity: Warning, NeedsLink: true,
 		Message: "The node is unreachable, and seems to have been reinstalled: {@new} has joined since, and reports " +
 			"the same hardware.",
-		Remedy: Advise("If you reinstalled it, run %s. The machine then takes over this node's row, and its name "+
+		Remedy: Advise("Make sure that it is the same machine. Then run %s. The machine takes over the row, and the name "+
 			"unless storage is already bound to the new one.",
 			OnMaster.Run("muster node remove {id}")),
 	})

@@ -149,6 +149,9 @@ func cautionFor(c Change, before, after Desired) string {
 	if block, _, _ := strings.Cut(c.Path, "."); slices.Contains(privilegedBlocks, block) {
 		return "acts as root on the nodes"
 	}
+	if strings.HasPrefix(c.Path, "nodes.") {
+		return "can drain a node, or make a machine a master"
+	}
 	switch c.Path {
 	case pathUsers:
 		isRemoved := func(u api.User) bool { return !after.HasUser(u.ID) && strings.Contains(c.Old, u.ID) }

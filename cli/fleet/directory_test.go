@@ -41,6 +41,10 @@ func TestRender_FollowsMergeRules(t *testing.T) {
 			base: "a: {x: 1}", region: "a: {y: 2}", site: "a: {z: 3}",
 			want: "a: {x: 1, y: 2, z: 3}",
 		},
+		"table of nodes": {
+			base: "nodes: {till: {role: worker, labels: {example.com/a: b}}}", site: "nodes: {till: {serial: J8K}, nuc: {role: master}}",
+			want: "nodes: {nuc: {role: master}, till: {role: worker, serial: J8K, labels: {example.com/a: b}}}",
+		},
 		"lists and scalars": {
 			base: "{a: [1, 2], b: 1}", ring: "{a: [3], b: 2}", site: "b: 3",
 			want: "{a: [1, 2, 3], b: 3}",

@@ -49,7 +49,7 @@ func setMark(root *tree.Node, key string) {
 // cluster: the coordinator compares them before it promotes a worker, and a worker that recovers the site needs them.
 func isPublicFlag(name string) bool {
 	_, shared := flags.SharedDefaults[name]
-	return shared || name == "disable"
+	return shared || name == "disable" || name == "node-taint"
 }
 
 // removePrivateArgs reduces k3s.args to its public flags, and reports whether there was anything else.

@@ -177,3 +177,14 @@ func TestDeleteVolumes_KeepsReplacementOfSameName(t *testing.T) {
 	require.True(t, done)
 	require.Empty(t, f.writes)
 }
+
+func TestBindings_NamesVolumesAndCSIDrivers(t *testing.T) {
+	f, c := newFakeStorage(t)
+	f.putVolume("db", "", hostnameKey, "n1")
+	f.putVolume("given-up", "", hostnameKey, "n2")
+	f.put("/apis/storage.k8s.io/v1/csinodes/n2", "a", "", `"drivers": null`)
+	f.put("/apis/storage.k8s.io/v1/csinodes/n3", "b", "", `"drivers": [{"name": "driver.longhorn.io"}]`)
+	bound, err := c.Bindings(t.Context(), []Claim{shopClaim("given-up")})
+	require.NoError(t, err)
+	require.Equal(t, map[string]string{"n1": "the local volume pv-db", "n3": "the CSI driver driver.longhorn.io"}, bound)
+}

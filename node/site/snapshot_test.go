@@ -171,3 +171,17 @@ func BenchmarkSnapshot(b *testing.B) {
 		})
 	}
 }
+
+func TestWatcher_CountsAbsenceOfNewMemberFromItsEnrolment(t *testing.T) {
+	self, other := newTestNode(t, "a"), newTestNode(t, "b")
+	site := &fakeLedger{view: siteOf(t, 1, self.id.ID())}
+	w := NewWatcher(self.id.ID(), site, NewFactCache(self.id.ID(), self.facts, slog.New(slog.DiscardHandler)), nil, true)
+	w.startedAt = w.startedAt.Add(-time.Hour)
+	_, err := w.Snapshot()
+	require.NoError(t, err)
+	site.view = siteOf(t, 2, self.id.ID(), other.id.ID())
+	s, err := w.Snapshot()
+	require.NoError(t, err)
+	require.Contains(t, s.Health(time.Now()), NodeID(other.id.ID()))
+	require.Less(t, s.Health(time.Now())[NodeID(other.id.ID())].DeadFor, time.Hour)
+}

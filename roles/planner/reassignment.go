@@ -81,7 +81,7 @@ func (p *planner) planReassignments() {
 			continue
 		case !reason.IsZero():
 			p.wait(r.ID, reason)
-		case r == due, next.Due.ID == "":
+		case next.Due.ID == "", r == due && p.Health[r.ID].HoldsLease:
 			next.Due = r
 		}
 		next.Pending = append(next.Pending, r.ID, cmp.Or(r.Successor, r.ID))

@@ -8,8 +8,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -282,5 +284,16 @@ func TestFencer_RefusesNodeWithSignOfLife(t *testing.T) {
 		_, err = fencer.Fence(t.Context(), &r.snapshot, r.ids["w1"])
 		require.NoError(t, err)
 		require.Equal(t, []string{"taint w1"}, r.writes)
+	})
+}
+
+func TestController_DoesNotCountJoiningNodeAsLost(t *testing.T) {
+	runRig(t, func(t *testing.T, r *rig) {
+		r.nodes["w1"].answers, r.nodes["w1"].renews = false, false
+		r.cutPower("m2")
+		require.NotContains(t, r.run(time.Minute), condition.FailoverSuspended)
+		require.Contains(t, r.writes, "evict m2")
+	}, func(lan *controllertest.LANSite) {
+		lan.Publish("w1", site.Facts{Hostname: "w1", Phase: api.PhaseInstalling, VPN: controllertest.Underlay("192.0.2.3")})
 	})
 }
