@@ -159,6 +159,8 @@ func TestBoot_PersistsOnlyState(t *testing.T) {
 			i := newInitramfs(t)
 			require.NoError(t, i.boot(SlotActive, []byte(layout)))
 			require.Empty(t, i.report().Problems)
+			require.NoError(t, i.machine.persist(sysroot, []string{"/opt/late"}))
+			want["/opt/late"] = persistent
 			found := map[string]string{}
 			for dir := range want {
 				file := i.path(sysroot + dir + "/x")

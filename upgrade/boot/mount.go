@@ -18,7 +18,7 @@ var errNotInImage = errors.New("not in the image")
 var mountFlags = map[string]uintptr{
 	"ro": unix.MS_RDONLY, "rw": 0, "noatime": unix.MS_NOATIME, "nodev": unix.MS_NODEV, "nosuid": unix.MS_NOSUID,
 	"noexec":  unix.MS_NOEXEC,
-	"remount": unix.MS_REMOUNT,
+	"remount": unix.MS_REMOUNT, "bind": unix.MS_BIND,
 }
 
 func mount(source, target, fstype, options string) error {

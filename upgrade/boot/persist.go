@@ -38,7 +38,13 @@ func (m *machine) persist(root string, paths []string) error {
 	if len(late.Persistent) == 0 {
 		return nil
 	}
-	for _, s := range bindSteps(root, late) {
+	steps := bindSteps(root, late)
+	needsOpt := slices.ContainsFunc(late.Persistent, func(p string) bool { return isWithin(p, pathOpt) })
+	if needsOpt && !late.isWritable(pathOpt) && !booted.isWritable(pathOpt) {
+		writable := Step{Op: OpMount, Target: root + pathOpt, Options: "remount,bind,rw", Optional: true}
+		steps = slices.Concat([]Step{writable}, steps, []Step{readOnlyStep(writable.Target)})
+	}
+	for _, s := range steps {
 		if err := m.runStep(s); err != nil {
 			return err
 		}
