@@ -219,6 +219,7 @@ echo "whole $$" > "$last"; echo public > "$last.pub"
 
 	etc := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(etc, name), []byte("whole, from a takeover"), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(etc, name+".pub"), nil, 0o600))
 	require.Equal(t, "whole, from a takeover", run(etc))
 
 	key = filepath.Join(os.DevNull, name)

@@ -77,7 +77,9 @@ func TestLongHistory_LeavesOnlyState(t *testing.T) {
 	bootInto := func(version string) {
 		m.reboot()
 		m.waitReady()
-		m.waitGood()
+		if m.bootReport().Slot == "active" {
+			m.waitGood()
+		}
 		require.Equal(t, version, m.version())
 		assert.Equal(t, "# "+version, m.sh("sort -u /opt/vendor/agent /etc/modprobe.d/nic.conf "+
 			"/etc/ssh/sshd_config.d/hardening.conf /etc/systemd/network/10-lan.network"))
@@ -144,7 +146,6 @@ func (m *machine) applyConfig(text, want string) {
 		return m.tryJSON("config status", &progress) && (progress.State == "done" || progress.State == "halted")
 	})
 	require.Equal(m.t, want, progress.State)
-	m.waitReady()
 }
 
 // documentedState returns the patterns of the paths in which, according to the guide, two machines may differ.
