@@ -16,7 +16,7 @@ import (
 )
 
 func TestRemoteRepair_LosesDataOnlyOnOneNamedMachine(t *testing.T) {
-	for _, command := range []string{"os reset", "site recover"} {
+	for _, command := range []string{"os reset", "site recover", "os data-disk none"} {
 		for target, want := range map[string]string{"--site=shop": "--node", "--sites=all": "--sites works only"} {
 			r := clitest.Run(t, "", append(strings.Fields(command), target, "--yes")...)
 			require.Equal(t, api.ExitUsage, r.Code)
