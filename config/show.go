@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -101,7 +102,8 @@ func (c *Config) Redacted() []byte {
 	root := &yaml.Node{Kind: yaml.MappingNode}
 	for _, s := range c.Settings() {
 		// Hide defaults that would be noise: the install keys no longer matter, and the default list of events is long.
-		hideDefault := s.isEmpty() || strings.HasPrefix(s.Key, "install.") || s.Key == "notify.events"
+		// data_disk.device is invalid without a path.
+		hideDefault := s.isEmpty() || strings.HasPrefix(s.Key, "install.") || slices.Contains([]string{"notify.events", "data_disk.device"}, s.Key)
 		if s.Origin.IsDefault() && hideDefault {
 			continue
 		}

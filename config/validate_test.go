@@ -278,6 +278,10 @@ func TestParse_DecodesEveryField(t *testing.T) {
 			value = "grub.pbkdf2.sha512.10000.AB12." + strings.Repeat("C", 128)
 		case f.Key == "install.device":
 			value = "/dev/sda"
+		case f.Key == "data_disk.path":
+			value = "/var/lib/longhorn"
+		case f.Key == "data_disk.device":
+			value = "auto\ndata_disk.path: /var/lib/longhorn"
 		case f.Key == "k3s.binary":
 			value = "/k3s"
 		case f.Key == "k3s.sha256":
