@@ -63,7 +63,9 @@ func (d *decoder) applyRules() {
 	r.checkDataDisk()
 	r.checkLogins()
 	stagespec.WarnUnauthenticated(r.Report, "config_url", d.config.root.Get("config_url"))
-	stagespec.Lint(r.Report, d.config.Stages())
+	p := d.config.P2P
+	likelyShared := p.NetworkToken != "" && p.MinimumNodes > 1 && d.config.Hostname == ""
+	stagespec.Lint(r.Report, d.config.Stages(), d.siteWide || likelyShared)
 	if d.config.IsStandalone() {
 		d.config.makeStandalone()
 	}

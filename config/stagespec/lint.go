@@ -14,11 +14,12 @@ import (
 )
 
 // Lint warns about valid steps that would make the machine lose its site or its data, or that silently have no effect.
-// It does not predict whether a step succeeds: the canary finds that out.
-func Lint(r *tree.Report, s Stages) {
+// It does not predict whether a step succeeds: the canary finds that out. isShared indicates that several machines use
+// the configuration.
+func Lint(r *tree.Report, s Stages, isShared bool) {
 	steps, _ := s.Steps() // Check reports invalid stages
 	l := linter{
-		Report: r, writable: findWritableDirs(steps), commands: allCommands(steps),
+		Report: r, isShared: isShared, writable: findWritableDirs(steps), commands: allCommands(steps),
 		allowsPasswords: len(usersWithPassword(steps)) > 0 && !s.SSHHardened(),
 	}
 	l.checkCommands("runcmd", s.Root.Get("runcmd"), false)
@@ -35,6 +36,7 @@ func Lint(r *tree.Report, s Stages) {
 
 type linter struct {
 	*tree.Report
+	isShared        bool // several machines run the step
 	writable        writableDirs
 	commands        string // see allCommands
 	allowsPasswords bool   // over SSH, for at least one user
@@ -83,6 +85,7 @@ func (l linter) checkStep(keyPath, stage string, step *tree.Node) {
 		l.checkEnabled(keyPath+"commands", step.Get("commands"), "")
 		l.checkEnabled(keyPath+"systemctl.enable", step.Get("systemctl").Get("enable"), "systemctl enable ")
 	}
+	l.isShared = l.isShared && !isConditional && step.Get("node") == nil // l is a copy
 	l.checkDNS(keyPath+"dns", step.Get("dns"))
 	l.checkFiles(keyPath+"files", step.Get("files"), stage)
 	l.checkWritable(keyPath+"directories", step.Get("directories"), "path")
@@ -158,6 +161,9 @@ func (l linter) checkFiles(keyPath string, list *tree.Node, stage string) {
 			l.Warnf(name.Origin, keyPath+".path", "has no effect: systemd reads this file before the stage runs, and the "+
 				"file does not survive a reboot; write it in the initramfs stage")
 		}
+		if path.Ext(name.Text) == ".network" {
+			l.checkNetworkFile(keyPath, name, content)
+		}
 		isSSHDConfig := strings.HasPrefix(name.Text, "/etc/ssh/sshd_config")
 		if isSSHDConfig && l.allowsPasswords && noPasswordsPattern.MatchString(content.Text) {
 			l.Warnf(content.Origin, keyPath+".content", "does not disable SSH password login, because Muster enables it "+
@@ -184,6 +190,26 @@ func (l linter) checkEnabled(keyPath string, list *tree.Node, prefix string) {
 				"the next boot resets /etc; use systemctl enable --now, or the initramfs stage")
 		}
 	})
+}
+
+var (
+	// lanPattern matches a systemd.network(5) file for the interfaces on which the image enables DHCP.
+	lanPattern = regexp.MustCompile(`(?m)^(Name=(en|eth|wl)|MACAddress=|Type=wlan)`)
+	// staticLANPattern matches a file with a static address and a gateway.
+	staticLANPattern = regexp.MustCompile(`(?ms)^Address *=.*^Gateway *=`)
+)
+
+// checkNetworkFile warns about the mistakes with which a canary stays healthy.
+func (l linter) checkNetworkFile(keyPath string, name, content *tree.Node) {
+	base := path.Base(name.Text)
+	if base > "80-muster-" && !strings.HasPrefix(base, "80-muster-") && lanPattern.MatchString(content.Text) {
+		l.Warnf(name.Origin, keyPath+".path", "has no effect: the image's 80-muster-*.network takes precedence; start the "+
+			"file name with a lower number")
+	}
+	if l.isShared && staticLANPattern.MatchString(content.Text) && !strings.Contains(content.Text, "MACAddress") {
+		l.Warnf(content.Origin, keyPath+".content", "assigns the same address to every machine with this configuration; "+
+			"add `node: HOSTNAME` to the step, or MACAddress= under [Match]")
+	}
 }
 
 // checkDNS warns about a step that writes resolv.conf. In Muster's image that is a symlink to a systemd-resolved file,
