@@ -63,6 +63,8 @@ RUN apt-get update && apt-get install -y cron && apt-get dist-clean
 RUN apt-get update && apt-get purge -y 'linux-image-*' && \
     INITRD=No apt-get install -y `+cloudKernel+` && apt-get dist-clean
 COPY till.conf /etc/
+COPY till.conf /opt/vendor/
+RUN echo MaxAuthTries 4 >/etc/ssh/sshd_config.d/hardening.conf && ssh-keygen -A
 RUN echo pcie_aspm=off >>/usr/lib/muster/cmdline
 RUN echo nbd >>/usr/lib/muster/initrd-modules
 ARG VERSION
@@ -74,6 +76,8 @@ RUN /usr/lib/muster/adopt / $VERSION
 	m := startFormed(t, vm.Options{})
 	_, err := m.try("modinfo iscsi_target_mod")
 	require.Error(t, err, "only Debian's whole kernel has the module")
+	const listHostKeys = "systemctl start ssh-host-keys && sha256sum /etc/ssh/ssh_host_*_key"
+	hostKeys := m.sh(listHostKeys)
 	m.upgrade(v2)
 	m.rebootWith("muster node reboot")
 	m.waitReady()
@@ -82,6 +86,10 @@ RUN /usr/lib/muster/adopt / $VERSION
 	require.Equal(t, "v2", m.state().Slots["active"].Version)
 	require.Equal(t, "active", m.sh("systemctl is-active cron"))
 	require.Equal(t, "added", m.sh("cat /etc/till.conf"))
+	require.Equal(t, "added", m.sh("cat /opt/vendor/till.conf"))
+	require.Equal(t, "maxauthtries 4", m.sh("sshd -G | grep maxauthtries"))
+	require.Equal(t, hostKeys, m.sh(listHostKeys), "adopt must remove the keys of the build")
+	m.sh("grep -w localhost /etc/hosts && grep ^nameserver /etc/resolv.conf")
 	require.Contains(t, m.sh("cat /proc/cmdline"), "pcie_aspm=off")
 	m.sh("test -d /sys/module/nbd")
 	t.Log(m.sh(iscsiLoopback))
