@@ -219,7 +219,7 @@ func (c *checker) checkLinks() {
 
 func (c *checker) checkKernel() {
 	if err := c.root.checkNonLink("boot/vmlinuz"); err != nil {
-		c.failf("boot/vmlinuz", "%s%s", describeError(err), kernelLocationHint(c.root))
+		c.failf("boot/vmlinuz", "%s; %s", describeError(err), runAdopt)
 	}
 	version := ""
 	if f, err := c.root.Open("boot/vmlinuz"); err == nil { // a failure was reported above
@@ -234,12 +234,12 @@ func (c *checker) checkKernel() {
 	}
 	isDirectory := func(name string) bool { return c.root.checkDir(path.Join(modulesDir, name)) == nil }
 	if name := path.Join(modulesDir, version); version != "" && c.root.checkDir(name) != nil {
-		c.failf(name, "%s%s", describeError(c.root.checkDir(name)), moduleMismatchHint(c.root.list(modulesDir)))
+		c.failf(name, "is missing, so /boot/vmlinuz has no modules; install one kernel, and %s", runAdopt)
 	} else if version == "" && !slices.ContainsFunc(c.root.list(modulesDir), isDirectory) {
 		c.failf(modulesDir, "contains no kernel module directory")
 	}
 	if err := c.root.checkNonLink("boot/initrd"); err != nil {
-		c.failf("boot/initrd", "%s", describeError(err))
+		c.failf("boot/initrd", "%s; %s", describeError(err), runAdopt)
 		return
 	}
 	if err := c.checkInitrd("boot/initrd"); err != nil {

@@ -153,7 +153,10 @@ func completeTree(t testing.TB, exe []byte) string {
 	return root
 }
 
-const kernelHint = "; found a kernel at /usr/lib/modules/6.1.0-56/vmlinuz, run `/usr/lib/muster/adopt ROOTFS VERSION` to move it into place"
+const (
+	kernelHint = "; " + runAdopt
+	noModules  = "is missing, so /boot/vmlinuz has no modules; install one kernel, and " + runAdopt
+)
 
 func TestContractCheck_ReportsEachViolation(t *testing.T) {
 	systemtest.Needs(t, "root")
@@ -174,11 +177,11 @@ func TestContractCheck_ReportsEachViolation(t *testing.T) {
 		spoil func(*testing.T, string)
 		want  Violation
 	}{
-		"kernel": {gone("boot/vmlinuz"), Violation{"/boot/vmlinuz", "is missing"}},
+		"kernel": {gone("boot/vmlinuz"), Violation{"/boot/vmlinuz", "is missing" + kernelHint}},
 		"kernel as a link": {func(t *testing.T, root string) {
 			require.NoError(t, os.Rename(root+"/boot/vmlinuz", root+"/boot/k"))
 			require.NoError(t, os.Symlink("k", root+"/boot/vmlinuz"))
-		}, Violation{"/boot/vmlinuz", "must be a regular file, not a symlink"}},
+		}, Violation{"/boot/vmlinuz", "must be a regular file, not a symlink" + kernelHint}},
 		"empty kernel": {write("boot/vmlinuz", nil), Violation{"/boot/vmlinuz", "is empty"}},
 		"damaged kernel": {
 			write("boot/vmlinuz", packedKernel(t, "6.1.0-56", strings.Repeat("nonsense", 1000))),
@@ -190,7 +193,7 @@ func TestContractCheck_ReportsEachViolation(t *testing.T) {
 		},
 		"another kernel": {write("boot/vmlinuz", fakeKernel("6.9.9")), Violation{
 			"/usr/lib/modules/6.9.9",
-			"is missing: /boot/vmlinuz does not match the modules for 6.1.0-56; run `/usr/lib/muster/adopt` again after changing the kernel",
+			noModules,
 		}},
 		"Rocky's kernel": {func(t *testing.T, root string) {
 			require.NoError(t, os.Rename(root+"/boot/vmlinuz", root+"/usr/lib/modules/6.1.0-56/vmlinuz"))
@@ -207,8 +210,8 @@ func TestContractCheck_ReportsEachViolation(t *testing.T) {
 			"/lib64", "is a directory instead of a symlink to usr/lib64, so /lib64/ld-linux-x86-64.so.2 is missing; " +
 				"in the rootfs, run `cp -a lib64/. usr/lib64/ && rm -r lib64 && ln -s usr/lib64 lib64`",
 		}},
-		"modules":    {gone("usr/lib/modules"), Violation{"/usr/lib/modules/6.1.0-56", "is missing"}},
-		"initrd":     {gone("boot/initrd"), Violation{"/boot/initrd", "is missing"}},
+		"modules":    {gone("usr/lib/modules"), Violation{"/usr/lib/modules/6.1.0-56", noModules}},
+		"initrd":     {gone("boot/initrd"), Violation{"/boot/initrd", "is missing" + kernelHint}},
 		"no archive": {write("boot/initrd", []byte("hello")), Violation{"/boot/initrd", "is not a cpio archive"}},
 		"no /init":   {write("boot/initrd", cpio(file{name: "x"})), Violation{"/boot/initrd", "contains no /init"}},
 		"script as /init": {

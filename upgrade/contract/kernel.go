@@ -8,48 +8,13 @@ import (
 	"errors"
 	"io"
 	"math"
-	"path"
 	"regexp"
-	"slices"
 	"strings"
 
 	"github.com/pierrec/lz4/v4"
 
-	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/upgrade/image"
 )
-
-// kernelLocationHint returns a hint that names any kernels outside boot/vmlinuz, or "".
-func kernelLocationHint(r *rootDir) string {
-	var found []string
-	for _, name := range r.list("boot") {
-		if strings.HasPrefix(name, "vmlinuz-") && r.checkNonLink(path.Join("boot", name)) == nil {
-			found = append(found, path.Join("/boot", name))
-		}
-	}
-	for _, version := range r.list(modulesDir) { // Fedora, Rocky, openSUSE
-		if name := path.Join(modulesDir, version, "vmlinuz"); r.checkNonLink(name) == nil {
-			found = append(found, "/"+name)
-		}
-	}
-	if found == nil {
-		return ""
-	}
-	slices.Sort(found)
-	return "; found a kernel at " +
-		sanitize.Truncate(strings.Join(found, ", ")) +
-		", run `/usr/lib/muster/adopt ROOTFS VERSION` to move it into place"
-}
-
-// moduleMismatchHint returns a hint for an image whose modules belong to other kernel versions, or "".
-func moduleMismatchHint(versions []string) string {
-	if len(versions) == 0 {
-		return ""
-	}
-	slices.Sort(versions)
-	return ": /boot/vmlinuz does not match the modules for " + sanitize.Truncate(strings.Join(versions, ", ")) +
-		"; run `/usr/lib/muster/adopt` again after changing the kernel"
-}
 
 // setupHeader returns the header of an x86 kernel (Linux, Documentation/arch/x86/boot.rst), or nil for any other file.
 func setupHeader(kernel io.ReaderAt) []byte {

@@ -7,27 +7,20 @@ import (
 )
 
 // Sums holds the SHA-256 hashes of a tree's regular files, computed while they were written or taken from their source
-// tree. Hashing the files on the disk instead would hide corruption by a faulty disk. A nil Sums is empty.
-type Sums map[fileState][sha256.Size]byte
-
-// fileState identifies a version of a file, independently of its name. Unpack sets the mtime of each file that
-// it records, and any later write changes it.
-type fileState struct {
-	inode    uint64
-	size     int64
-	modified unix.Timespec
-}
+// tree. Hashing the files on the disk instead would hide corruption by a faulty disk. The keys are inode numbers,
+// so the hashes are valid only for the unmodified tree. A nil Sums is empty.
+type Sums map[uint64][sha256.Size]byte
 
 // Sums returns the hashes of the files that the last Unpack wrote.
 func (i *Image) Sums() Sums { return i.sums }
 
-// Lookup returns the hash of the file at path, or nil if the file is unknown or has changed.
+// Lookup returns the hash of the file at path, or nil if the file is unknown.
 func (s Sums) Lookup(path string) []byte {
 	var st unix.Stat_t
 	if len(s) == 0 || unix.Lstat(path, &st) != nil {
 		return nil // the caller gets the error when it reads the file
 	}
-	sum, known := s[newFileState(&st)]
+	sum, known := s[st.Ino]
 	if !known {
 		return nil
 	}
@@ -40,11 +33,9 @@ func (s Sums) record(parent int, base string, sum []byte) error {
 	if err := unix.Fstatat(parent, base, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		return err
 	}
-	delete(s, newFileState(&st)) // a file that was removed may have had the same inode, size and time
+	delete(s, st.Ino) // a file that was removed may have had the same inode
 	if st.Mode&unix.S_IFMT == unix.S_IFREG && sum != nil {
-		s[newFileState(&st)] = [sha256.Size]byte(sum)
+		s[st.Ino] = [sha256.Size]byte(sum)
 	}
 	return nil
 }
-
-func newFileState(st *unix.Stat_t) fileState { return fileState{st.Ino, st.Size, st.Mtim} }

@@ -450,11 +450,10 @@ func FuzzLayer(f *testing.F) {
 	})
 }
 
-func TestSums_AreValidUntilFileChanges(t *testing.T) {
+func TestSums_CoverUnpackedFiles(t *testing.T) {
 	systemtest.Needs(t, "root")
 	layout, _ := layoutOf(t, "linux/amd64",
 		tarOf(t, file{name: "kept", body: "one"}, file{name: "replaced", body: "old"}),
-		tarOf(t, file{name: "edited", body: "abc"}),
 		tarOf(t, file{name: "replaced", body: "new"}, hardlink("linked", "kept"), file{name: "empty"}),
 		tarOf(t, symlink("link", "kept")))
 	i, to := open(t, "ocifile:"+layout, Options{}), t.TempDir()
@@ -463,10 +462,7 @@ func TestSums_AreValidUntilFileChanges(t *testing.T) {
 		sum := i.Sums().Lookup(filepath.Join(to, name))
 		require.Equal(t, digestOf([]byte(body)), hex.EncodeToString(sum), name)
 	}
-	for _, name := range []string{"edited", "added"} {
-		require.NoError(t, os.WriteFile(filepath.Join(to, name), []byte("xyz"), 0o644))
-	}
-	for _, name := range []string{"edited", "added", "link", "missing"} {
+	for _, name := range []string{"link", "missing"} {
 		require.Nil(t, i.Sums().Lookup(filepath.Join(to, name)), name)
 	}
 }
