@@ -182,7 +182,7 @@ func TestContractCheck_ReportsEachViolation(t *testing.T) {
 			require.NoError(t, os.Rename(root+"/boot/vmlinuz", root+"/boot/k"))
 			require.NoError(t, os.Symlink("k", root+"/boot/vmlinuz"))
 		}, Violation{"/boot/vmlinuz", "must be a regular file, not a symlink" + kernelHint}},
-		"empty kernel": {write("boot/vmlinuz", nil), Violation{"/boot/vmlinuz", "is empty"}},
+		"empty kernel": {write("boot/vmlinuz", nil), Violation{"/boot/vmlinuz", "is empty" + kernelHint}},
 		"damaged kernel": {
 			write("boot/vmlinuz", packedKernel(t, "6.1.0-56", strings.Repeat("nonsense", 1000))),
 			Violation{"/boot/vmlinuz", "is damaged: its payload cannot be decompressed"},
