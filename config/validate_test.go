@@ -290,6 +290,10 @@ func TestParse_DecodesEveryField(t *testing.T) {
 			value = "oci:registry.example/box:stable\ncosign-key: /cosign.pub"
 		case f.allowInteger:
 			value = "2"
+		case f.Key == "upgrade.reboot", f.Key == "upgrade.allow-insecure-registries":
+			value = "true"
+		case f.Key == "upgrade.system", f.Key == "upgrade.recovery-system":
+			value = "{source: x}"
 		case f.Key == "upgrade.window":
 			value = "02:00-04:00"
 		case f.Key == "upgrade.release":
