@@ -9,11 +9,10 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/muster-edge/muster/config/tree"
-	"github.com/muster-edge/muster/config/workerpart"
 )
 
 // keyValuesOmitted marks a cloud-config from which [WorkerPart] has removed the charts' values.
-const keyValuesOmitted = workerpart.KeyValuesOmitted
+const keyValuesOmitted = "applications.values_omitted"
 
 // Applications configures the charts of the site's bundle.
 type Applications struct {

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-edge/muster/config/workerpart"
 	"github.com/muster-edge/muster/k3s/flags"
 )
 
@@ -88,7 +87,7 @@ func immutable(reason string) changeImpact {
 
 // externalDatastore returns the external datastore's endpoint without credentials and options.
 func externalDatastore(c *Config) string {
-	return workerpart.DatastoreLocation(c.P2P.Auto.HA.ExternalDB.Reveal())
+	return endpointLocation(c.P2P.Auto.HA.ExternalDB.Reveal())
 }
 
 // changesOnlyNodeMetadata reports whether the field holds K3s's arguments, and these differ only in labels and taints,

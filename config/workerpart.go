@@ -1,16 +1,17 @@
 package config
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/muster-edge/muster/config/tree"
-	"github.com/muster-edge/muster/config/workerpart"
+	"github.com/muster-edge/muster/k3s/flags"
 )
 
 // keyFromSite marks a cloud-config from which [WorkerPart] has removed settings of K3s.
-const keyFromSite = workerpart.KeyFromSite
+const keyFromSite = "k3s.from_site"
 
-// WorkerPart returns a site's cloud-config without the settings that only masters need; see [workerpart.Reduce].
+// WorkerPart returns a site's cloud-config without the settings that only masters need; see [RemoveMasterSettings].
 //
 // If the text has no such settings, WorkerPart returns it unchanged and removed is false. Otherwise the result has
 // k3s.from_site or applications.values_omitted set as needed, and no comments, which may hold old secrets. It does not depend on
@@ -23,7 +24,7 @@ func WorkerPart(name string, text []byte) (part []byte, removed bool, err error)
 		return nil, false, err
 	}
 	root := parseRaw(name, text)
-	if !workerpart.Reduce(root) {
+	if !RemoveMasterSettings(root) {
 		return text, false, nil
 	}
 	part, err = encode(root.YAML())
@@ -62,4 +63,109 @@ func (c *Config) WithMasterSettings(full *Config) *Config {
 	merged.K3s.Env = full.K3s.Env
 	merged.P2P.Auto.HA.ExternalDB = full.P2P.Auto.HA.ExternalDB
 	return &merged
+}
+
+// RemoveMasterSettings removes the settings that only masters need, and reports whether there were any:
+// applications.values, k3s.env, the credentials and options of p2p.auto.ha.external_db, and all of k3s.args except the
+// flags that define the cluster. root must have no dotted keys.
+func RemoveMasterSettings(root *tree.Node) (removed bool) {
+	k3s := root.Get("k3s")
+	removedArgs := removePrivateArgs(k3s.Get("args"))
+	removedEnv := clearMap(k3s.Get("env"))
+	removedCredentials := removeCredentials(root.Get("p2p").Get("auto").Get("ha").Get("external_db"))
+	removedK3s := removedArgs || removedEnv || removedCredentials
+	removedValues := clearMap(root.Get("applications").Get("values"))
+	if !removedK3s && !removedValues {
+		return false
+	}
+	// The marks are separate because the agent restarts when k3s.from_site changes, and values must restart nothing.
+	if removedK3s {
+		setMark(root, keyFromSite)
+	}
+	if removedValues {
+		setMark(root, keyValuesOmitted)
+	}
+	return true
+}
+
+// setMark sets a key of the form BLOCK.NAME to true.
+func setMark(root *tree.Node, key string) {
+	block, name, _ := strings.Cut(key, ".")
+	if !root.Get(block).Is(tree.Map) {
+		root.Set(block, root.Origin, &tree.Node{Kind: tree.Map})
+	}
+	root.Get(block).Set(name, root.Origin, &tree.Node{Kind: tree.Scalar, Tag: "!!bool", Text: "true"})
+}
+
+// isPublicFlag reports whether workers may read a flag of `k3s server`. These flags hold no secrets and define the
+// cluster: the coordinator compares them before it promotes a worker, and a worker that recovers the site needs them.
+func isPublicFlag(name string) bool {
+	_, shared := flags.SharedDefaults[name]
+	return shared || name == "disable" || name == "node-taint"
+}
+
+// removePrivateArgs reduces k3s.args to its public flags, and reports whether there was anything else.
+func removePrivateArgs(args *tree.Node) bool {
+	if args == nil || args.IsZero() {
+		return false
+	}
+	items := args.Items
+	if args.Kind == tree.Scalar {
+		items = []*tree.Node{args}
+	}
+	var texts []string
+	for _, item := range items {
+		texts = append(texts, item.Text)
+	}
+	words, err := flags.SplitArgs(texts)
+	parsedFlags, stray := flags.Parse(words)
+	public := slices.DeleteFunc(slices.Clone(parsedFlags), func(f flags.Flag) bool { return !isPublicFlag(f.Name) })
+	understood := args.Kind == tree.List && err == nil && !stray
+	if understood && len(public) == len(parsedFlags) {
+		return false
+	}
+	*args = tree.Node{Kind: tree.List}
+	for _, flag := range public {
+		arg := flags.WithDashes(flag.Name) + "=" + quoteWord(flag.Value)
+		args.Items = append(args.Items, &tree.Node{Kind: tree.Scalar, Tag: "!!str", Text: arg})
+	}
+	return true
+}
+
+// quoteWord quotes a value so that [flags.Split] returns it as one word.
+func quoteWord(value string) string {
+	if !strings.ContainsAny(value, " \t\"'") {
+		return value
+	}
+	return "'" + strings.ReplaceAll(value, "'", `'"'"'`) + "'"
+}
+
+// clearMap empties a map, and reports whether it held anything.
+func clearMap(n *tree.Node) bool {
+	if n == nil || n.IsZero() {
+		return false
+	}
+	*n = tree.Node{Kind: tree.Map}
+	return true
+}
+
+// removeCredentials reduces a datastore endpoint to its location, and reports whether there was anything else.
+func removeCredentials(endpoint *tree.Node) bool {
+	if endpoint == nil || endpoint.IsZero() {
+		return false
+	}
+	location := endpointLocation(endpoint.Text)
+	if location == endpoint.Text {
+		return false
+	}
+	*endpoint = tree.Node{Kind: tree.Scalar, Tag: "!!str", Text: location}
+	return true
+}
+
+// endpointLocation returns an endpoint without user, password and query, as the site's policy has it. K3s endpoints
+// are not all URLs ("mysql://user:pass@tcp(host:3306)/db"), and such a password may contain "?" and "@".
+func endpointLocation(endpoint string) string {
+	scheme, rest, _ := strings.Cut(endpoint, "://")
+	location, _, _ := strings.Cut(rest[strings.LastIndexByte(rest, '@')+1:], "?")
+	return scheme + "://" + location
 }

@@ -1,5 +1,5 @@
 // Package cmdutil holds what the commands share: flags, prompts, output, progress, exit codes and the client of the
-// agent. Its helpers for images and cloud-configs exist only on Linux.
+// agent. Its helpers for images exist only on Linux.
 package cmdutil
 
 import (

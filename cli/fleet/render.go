@@ -15,7 +15,6 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/tree"
-	"github.com/muster-edge/muster/config/workerpart"
 	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/roles"
 )
@@ -215,7 +214,7 @@ func parseUsers(list *tree.Node) (users []api.User) {
 // joins.
 func (s Desired) InstallationFile(own token.Token, mayFound bool) ([]byte, error) {
 	root := s.root.Sorted()
-	workerpart.Reduce(root)
+	config.RemoveMasterSettings(root)
 	p2p := tree.Merge(&tree.Node{Kind: tree.Map}, root.Get("p2p"))
 	if !mayFound {
 		p2p = p2p.Without("minimum_nodes")

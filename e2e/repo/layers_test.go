@@ -27,7 +27,7 @@ var helpers = []string{"internal", "api/condition", "k3s/flags", "k3s/skew", "k3
 var laptop = []string{"cli/fleet", "cli/remote", "cli/support", "cli/ui"}
 
 // portable are the other packages that they may import.
-var portable = []string{"api", "roles", "p2p", "config!", "config/stagespec", "config/tree", "config/workerpart"}
+var portable = []string{"api", "roles", "p2p", "config!", "config/stagespec", "config/tree"}
 
 // layerRules are the import directions of docs/explanation/architecture.md.
 var layerRules = []layerRule{
