@@ -64,10 +64,10 @@ func (l *Login) Pin() (bool, error) {
 		master, err := l.master(contact)
 		joined := countJoined(contact, master)
 		if errors.Is(err, api.ErrNoAgent) || (err == nil && joined < l.Machines) {
-			return notFormedError(contact)
+			return l.notFormedError(contact)
 		}
 		if unsettled++; unsettled <= settleAttempts && (err != nil || joined < len(contact.Claims)) {
-			return notFormedError(contact)
+			return l.notFormedError(contact)
 		}
 		return nil
 	})
@@ -117,15 +117,17 @@ func countJoined(contact remote.Contact, master remote.Claim) (count int) {
 	return count
 }
 
-func notFormedError(contact remote.Contact) error {
+func (l *Login) notFormedError(contact remote.Contact) error {
 	switch {
 	case len(contact.Claims) > 0:
 		return fmt.Errorf("waiting for the site to form (machines found: %d)", len(contact.Claims))
 	case contact.HasUnproved:
 		return errors.New("a machine responds, but it is still starting, has another token, or does not know this " +
 			"computer's key (see `muster login`)")
+	case len(l.Addresses) == 0:
+		return errors.New("searching this network for the machines (on another, use --address)")
 	}
-	return errors.New("searching for the machines")
+	return errors.New("waiting for a machine to respond")
 }
 
 func (l *Login) printMachines(nodes []api.Node) error {

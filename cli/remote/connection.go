@@ -170,14 +170,17 @@ func (c *Connection) connect(ctx context.Context) error {
 		return err
 	}
 	err = c.connectTo(ctx, site)
-	isUnknown := errors.Is(err, ErrUnknownNode)
-	isMissing := c.node != "" && (isUnknown || errors.Is(err, api.ErrNoAgent))
 	// A request that was cleared for a pinned node must not reach another with the same name.
 	mayAskMaster := c.candidate == nil && !c.hasCleared && !c.config.IsFleet()
 	switch {
-	case isMissing && mayAskMaster:
-		return c.connectReported(ctx, site, err)
-	case isUnknown:
+	case c.node != "" && mayAskMaster:
+		if err == nil {
+			err = c.checkName(ctx)
+		}
+		if errors.Is(err, ErrUnknownNode) || errors.Is(err, api.ErrNoAgent) {
+			return c.connectReported(ctx, site, err)
+		}
+	case errors.Is(err, ErrUnknownNode):
 		return fmt.Errorf("%w. If it is new, run `%s`", err, c.config.AcceptCommand(c.site))
 	}
 	return err

@@ -15,6 +15,19 @@ func (cfg Config) unpinnedError(site string) error {
 	return refusedError("%w. Run `%s` to confirm it", errUnpinned, cfg.AcceptCommand(site))
 }
 
+// checkName disconnects from a node that was selected by a name that it no longer has. Another may have it now.
+func (c *Connection) checkName(ctx context.Context) error {
+	if c.node == c.answer.ID {
+		return nil
+	}
+	name := memberOf(c.ask(ctx, c.answer.node, answerTimeout).file, c.answer.ID).Hostname
+	if name == "" || name == c.node {
+		return nil
+	}
+	c.disconnect()
+	return api.UsageError(fmt.Errorf("%w %.64q; it is now named %.64s", ErrUnknownNode, c.node, name))
+}
+
 // connectReported connects to the member that a pinned master knows as c.node: one that has joined, or has taken that
 // name, since the last login. It pins nothing. It returns notFound if no master knows better than the pins.
 func (c *Connection) connectReported(ctx context.Context, site api.Site, notFound error) error {

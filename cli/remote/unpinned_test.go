@@ -65,6 +65,31 @@ func TestConnection_ReachesUnpinnedMemberWithoutSecrets(t *testing.T) {
 	}
 }
 
+func TestConnection_FollowsRenamedNodes(t *testing.T) {
+	var live atomic.Pointer[api.Site]
+	site := testSite()
+	site.Members = nil
+	for _, name := range []string{"a", "b"} {
+		m := serve(t, func(r *http.Request) any { return statusOf(r, masterSummary(0, true), *live.Load()) })
+		m.Hostname = name
+		m.Master = true
+		site.Members = append(site.Members, m)
+	}
+	cfg := Config{Dir: t.TempDir()}
+	require.NoError(t, cfg.SaveSite(site))
+	site.Members[0].Hostname = "b"
+	site.Members[1].Hostname = "c"
+	live.Store(&site)
+
+	for name, id := range map[string]string{"a": "", "b": site.Members[0].ID, "c": site.Members[1].ID} {
+		c := cfg.Connection("berlin", name)
+		err := c.CheckConflict(t.Context())
+		require.Equal(t, id != "", err == nil, err)
+		require.Equal(t, id, c.current.String())
+		require.NoError(t, c.Close())
+	}
+}
+
 func makeFleet(t *testing.T, cfg Config) {
 	t.Helper()
 	require.NoError(t, cfg.WriteFile(InventoryFile, []byte("name\nberlin\n"), 0o600))
