@@ -274,11 +274,12 @@ func (c *Connection) beforeChange(ctx context.Context, name string, route api.Ro
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	err := c.clear(ctx)
+	mayCarrySecret := route.Level == roles.LevelAdmin && name != api.ShutDown.Route
 	replacesToken := slices.Contains([]string{api.RotateToken.Route, api.RotateTokenOnce.Route, api.GetToken.Route}, name)
 	switch {
 	case errors.Is(err, errRival) && replacesToken:
 		return nil
-	case errors.Is(err, errUnpinned) && route.Level != roles.LevelAdmin: // only admins have secrets to send
+	case errors.Is(err, errUnpinned) && !mayCarrySecret:
 		return nil
 	case err == nil && route.Level == roles.LevelAdmin:
 		c.config.record(c.site, c.answer, replaceSnapshotKey)
