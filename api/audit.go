@@ -37,6 +37,7 @@ var auditActions = map[string]string{
 	RemoveDNS.Route:        "remove DNS record",
 	ChangeMember.Route:     "change node",
 	Reboot.Route:           "reboot node",
+	ShutDown.Route:         "shut down",
 	TakeSnapshot.Route:     "take snapshot",
 	SetOutOfService.Route:  "mark node out of service",
 	ChangeRollout.Route:    "change rollout",

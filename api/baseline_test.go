@@ -18,7 +18,7 @@ func TestBaseline_FormatsAreCompatible(t *testing.T) {
 		GetSnapshotKey, RemoveSnapshot, GetRecoveryKey, AddUser, RemoveUser, GetAudit, RotateTokenOnce, GetRescue,
 		GetStepOutput,
 		GetSSHHostKeys, GetJournal, GetKubeconfig, RecoverLedger, FollowRecovery, AbandonSite, SetFleet, GetTPMEventLog,
-		UploadImage,
+		UploadImage, ShutDown,
 	}
 	require.Len(t, endpoints, len(routes), "list every endpoint")
 	for _, e := range endpoints {

@@ -117,6 +117,7 @@ func TestOSImage_EnablesEveryUnit(t *testing.T) {
 			require.Contains(t, unit, "[Install]")
 		case strings.Contains(unit, "[Install]"):
 			require.Contains(t, build, filepath.Base(path))
+		case strings.Contains(readFile(t, "../systemd/muster.service"), "\nWants="+filepath.Base(path)):
 		default:
 			require.FileExists(t, strings.TrimSuffix(path, "service")+"timer", "no unit starts %s", path)
 		}

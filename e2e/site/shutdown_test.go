@@ -61,8 +61,19 @@ func TestLongShutdown_SuspendsReplacementUntilNextBoot(t *testing.T) {
 	s.run(other, "muster", "node", "replace", hostname, "--yes")
 	s.waitRows(replaceTimeout, "the command overrides the shutdown", isMaster, master)
 
-	// One master and one worker are left, without quorum.
+	// The others remember the shutdown of a master that is powered on late, although they have restarted.
 	require.NoError(t, s.Start(t.Context(), spare))
+	waitRedundant()
+	s.run(other, "muster", "site", "shutdown", "--yes")
+	s.waitPoweredOff()
+	require.NoError(t, s.Start(t.Context(), s.others(master)...))
+	s.waitReady(formTimeout, s.others(master)...)
+	s.waitCondition(shortTimeout, other, condition.NodeShutDown)
+	hold(t, 3*config.ReplaceAfter)
+	require.False(t, isMaster(s.rows()[spare]))
+
+	// One master and one worker are left, without quorum.
+	require.NoError(t, s.Start(t.Context(), master))
 	waitRedundant()
 	require.NoError(t, s.Kill(t.Context(), s.others(other, spare)...))
 	t.Log(s.requireExit(api.ExitFailed, other, "muster", "site", "shutdown", "--yes", "--timeout", "10s"))
