@@ -213,8 +213,7 @@ func (c *Connection) connectTo(ctx context.Context, site api.Site) error {
 		c.config.rememberAddresses(site, search.results())
 	}
 	if errors.Is(err, api.ErrNoAgent) && c.candidate == nil && c.relays.reportsAbsence() {
-		return fmt.Errorf("%w: no master is connected to a relay. Check the site's power and uplink, or see "+
-			"`muster fleet`", api.ErrNoAgent)
+		return fmt.Errorf("%w: no master is connected to a relay. Check the site's power and uplink", api.ErrNoAgent)
 	}
 	if tried := search.describe(); tried != "" && errors.Is(err, api.ErrNoAgent) {
 		err = fmt.Errorf("%w. %s", err, tried)

@@ -61,6 +61,7 @@ func TestLongHandover_ClosesEveryWayInAndNeedsOnlyLaptop(t *testing.T) {
 	s.run("n4", shell("anna", "muster login home.json --name home")...)
 	require.Contains(t, as("ben", api.ExitRefused, "config apply old.yaml --yes"), "muster --site home config show --raw")
 
+	as("anna", api.ExitOK, "login --yes")
 	as("anna", api.ExitOK, "user list")
 	before := access()
 	require.Contains(t, as("anna", api.ExitOK, "user remove ben"), "ben@laptop")
