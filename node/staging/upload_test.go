@@ -57,7 +57,7 @@ func TestStageUpload_SharesOnlyWhatTheSitesKeyHasSigned(t *testing.T) {
 }
 
 func TestStageUpload_RejectsIncompleteOrInvalidArchive(t *testing.T) {
-	useMachine(t, "")
+	useMachine(t, "cosign: false\n")
 	dir := t.TempDir()
 	cut := io.MultiReader(strings.NewReader("half"), iotest.ErrReader(unix.ECONNRESET))
 	require.ErrorIs(t, upload(t, dir, cut, 8), unix.ECONNRESET)
@@ -70,7 +70,7 @@ func TestStageUpload_RejectsIncompleteOrInvalidArchive(t *testing.T) {
 
 func TestStageUpload_FailsOnFullDisk(t *testing.T) {
 	systemtest.Needs(t, "root")
-	useMachine(t, "")
+	useMachine(t, "cosign: false\n")
 	cache := os.Getenv(machineEnv) + "/images"
 	require.NoError(t, os.Mkdir(cache, 0o700))
 	require.NoError(t, unix.Mount("tmpfs", cache, "tmpfs", 0, "size=4k"))
