@@ -1,6 +1,7 @@
 package site
 
 import (
+	"crypto/rand"
 	"fmt"
 	"os/exec"
 	"regexp"
@@ -76,7 +77,9 @@ func TestLongHandover_ClosesEveryWayInAndNeedsOnlyLaptop(t *testing.T) {
 	require.Empty(t, after.Logins)
 	require.True(t, after.TokenSince.After(before.TokenSince))
 
-	root := strings.TrimPrefix(buildImage(t, "v2", nil), "dir:")
+	filler := make([]byte, 32<<20) // more than any stream's window
+	_, _ = rand.Read(filler)
+	root := strings.TrimPrefix(buildImage(t, "v2", map[string]string{"usr/lib/filler": string(filler)}), "dir:")
 	packed, err := exec.CommandContext(t.Context(), binaries.muster, "image", "pack", "--root", root, "--out", root+".tar").CombinedOutput()
 	require.NoError(t, err, "%s", packed)
 	s.run("n4", "cp", root+".tar", "/tmp/os.tar")
