@@ -131,7 +131,7 @@ func MaskSecrets(difference string) string {
 }
 
 // imageDigest is as long as a secret, but is public.
-var imageDigest = regexp.MustCompile(`@sha256:[0-9a-f]{64}`)
+var imageDigest = regexp.MustCompile(`(@|site:)sha256:[0-9a-f]{64}`)
 
 // closingBrackets returns the brackets that close the flow collections that are open at the end of shown, as far as
 // hidden, the rest of the line, closes them.

@@ -44,6 +44,8 @@ func TestMaskSecrets_RedactsDiff(t *testing.T) {
 }
 
 func TestMaskSecrets_ShowsImageDigest(t *testing.T) {
-	line := "+  release: oci:registry.example/shop@sha256:" + strings.Repeat("ab", 32) + "\n"
-	require.Equal(t, line, MaskSecrets(line))
+	for _, source := range []string{"oci:registry.example/shop@", "site:"} {
+		line := "+  release: " + source + "sha256:" + strings.Repeat("ab", 32) + "\n"
+		require.Equal(t, line, MaskSecrets(line))
+	}
 }
