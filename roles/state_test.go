@@ -13,10 +13,11 @@ func TestReadState_LoadsAllRecordKinds(t *testing.T) {
 	a, b := c.coordinator, c.w1
 	c.put(MemberKey(a), `{"id":"node-c","hostname":"n1","static_role":"master"}`)
 	c.put(MemberKey(b), Member{ID: b, Hostname: "n2"})
-	c.put(RemovedKey(b), Removed{Reason: "asked"})
+	c.put(RemovedKey(b), Removed{Reason: "asked", Name: "n2"})
 	c.put(AddressKey(a), `{"addr":"10.1.0.1"}`)
 	c.put(RoleKey(a), `{"role":"master/ha","role_generation":2,"cleared":1}`)
-	c.put(NameKey(a), Name{Name: "n1"})
+	c.put(NameKey(a), Name{Name: "n1", Row: "nuc"})
+	c.put(KeySettings, Settings{Nodes: NodeTable{"nuc": {ID: a}}})
 	c.put(RequestKey(a), `{"action":"replace"}`)
 	c.put(KeyCounter, `{"next":2}`)
 	c.put(KeyEpoch, `{"n":1,"init":"node-c","ca_hash":"abc","formed":true}`)
@@ -35,6 +36,7 @@ func TestReadState_LoadsAllRecordKinds(t *testing.T) {
 		Roles: map[NodeID]Role{a: MasterHA}, RoleGenerations: map[NodeID]RoleGeneration{a: {N: 2, Cleared: 1}},
 		Addresses: map[NodeID]netip.Addr{a: netip.MustParseAddr("10.1.0.1")}, NextAddress: 2,
 		Names: map[NodeID]string{a: "n1"}, Requests: map[NodeID]Request{a: RequestReplace},
+		Table: NodeTable{"nuc": {ID: a}}, Rows: map[NodeID]string{a: "nuc"}, RemovedNames: map[NodeID]string{b: "n2"},
 		Epoch:       &Epoch{N: 1, Init: a, CAHash: "abc", Formed: true},
 		Replacement: &Replacement{Old: c.master, Step: StepRemove, Reason: "dead"},
 	}, s)

@@ -78,8 +78,8 @@ func TestLongNodeTable_DescribesSixMachines(t *testing.T) {
 	opens := time.Now().UTC().Add(6 * time.Hour)
 	config.Extra["upgrade.window"] = opens.Format("15:04-") + opens.Add(time.Hour).Format("15:04") + " UTC"
 	out, err := s.applyConfig("n4", config.yaml(t))
-	require.NoError(t, err, out)
-	t.Log(out)
+	require.Error(t, err, out)
+	require.Contains(t, out, "deferred: the change of the name or role")
 	require.Equal(t, api.ConfigurationDeferred, s.configStatus("n4").State)
 	hold(t, 10*time.Second)
 	require.Equal(t, before, s.assignments())

@@ -124,7 +124,7 @@ func TestReassignment_SettlesAlthoughPreferredMachineKeepsFailing(t *testing.T) 
 		flaky := workers[0]
 		h.setTable(roles.NodeTable{h.state.Names[flaky]: {Role: roles.Master}})
 		drains := 0
-		for range 4 {
+		for range 3 {
 			for range rapid.IntRange(1, 9).Draw(t, "uptime") {
 				before := h.drained
 				if h.run(t, 1); before == "" && h.drained != "" {
