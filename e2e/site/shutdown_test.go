@@ -3,6 +3,7 @@ package site
 import (
 	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -110,8 +111,9 @@ func TestLongShutdown_PostgresReturnsOnAnotherSubnet(t *testing.T) {
 	}
 	require.ElementsMatch(t, []byte{1, 2}, states, "DB_SHUTDOWNED and DB_SHUTDOWNED_IN_RECOVERY")
 
+	require.NoError(t, exec.Command("cp", "--archive", witnessDir, saved+"/witness").Run()) // the original stays locked
 	moved := func(o *siteOptions) { o.Saved = saved }
-	after := &postgresSite{mastersSite: twoMasters.start(t, before.config, witnessDir, withAddons(t), withHelm(t), moved)}
+	after := &postgresSite{mastersSite: twoMasters.start(t, before.config, saved+"/witness", withAddons(t), withHelm(t), moved)}
 	require.NotEqual(t, address, after.rows()["n1"].Underlay)
 	for _, name := range after.names() {
 		var log string
