@@ -171,12 +171,12 @@ func (c *Connection) connect(ctx context.Context) error {
 	}
 	err = c.connectTo(ctx, site)
 	// A request that was cleared for a pinned node must not reach another with the same name.
-	mayAskMaster := c.candidate == nil && !c.hasCleared && !c.config.IsFleet()
+	resolvesName := c.node != "" && c.candidate == nil && !c.hasCleared
+	if resolvesName && err == nil {
+		err = c.checkName(ctx)
+	}
 	switch {
-	case c.node != "" && mayAskMaster:
-		if err == nil {
-			err = c.checkName(ctx)
-		}
+	case resolvesName && !c.config.IsFleet():
 		if errors.Is(err, ErrUnknownNode) || errors.Is(err, api.ErrNoAgent) {
 			return c.connectReported(ctx, site, err)
 		}

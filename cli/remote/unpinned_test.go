@@ -90,6 +90,12 @@ func TestConnection_FollowsRenamedNodes(t *testing.T) {
 		require.Equal(t, id, c.current.String())
 		require.NoError(t, c.Close())
 	}
+
+	makeFleet(t, cfg) // its pins decide, but a reset must not reach the machine that used to have the name
+	c := cfg.Connection("berlin", "b")
+	defer c.Close()
+	require.ErrorContains(t, c.CheckConflict(t.Context()), "muster fleet accept berlin")
+	require.Empty(t, c.current)
 }
 
 func makeFleet(t *testing.T, cfg Config) {
