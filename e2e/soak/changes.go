@@ -172,12 +172,15 @@ func (s *soak) reinstall(ctx context.Context, machine string) error {
 // acceptSpare fails unless the machine has joined, and the laptop pins it.
 func (s *soak) acceptSpare(ctx context.Context, machine string) error {
 	out, err := s.Exec(ctx, machine, "muster", "status", "-o", "json")
-	var status struct{ ID string }
+	var status struct{ ID, Role string }
 	if parseErr := json.Unmarshal([]byte(out), &status); parseErr != nil {
 		return cmp.Or(err, parseErr)
 	}
 	if _, err := s.laptop(ctx, "fleet", "accept", siteName, "--yes"); err != nil {
 		return err
+	}
+	if status.Role == "" {
+		return fmt.Errorf("%s may have been pinned before the site named it", machine)
 	}
 	return s.query(ctx, &status, "--site", siteName, "--node", status.ID, "status")
 }
