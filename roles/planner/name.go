@@ -79,8 +79,9 @@ func (p *planner) preferredName(m roles.Member) string {
 	anyOther := func(is func(roles.Member) bool) bool {
 		return slices.ContainsFunc(s.Members, func(o roles.Member) bool { return !o.Removed && o.ID != m.ID && is(o) })
 	}
-	// A hostname never gives a member the name of a row, which would let it choose its row.
-	wantsOwn := own != "" && own != current && !s.Table.Has(own)
+	// A member must not choose its row by its hostname, or attract the pods that are pinned to a removed node.
+	isReserved := s.Table.Has(own) || (m.Amended && p.wasUsed(own))
+	wantsOwn := own != "" && own != current && !isReserved
 	switch {
 	case s.Rows[m.ID] != "":
 		return s.Rows[m.ID]

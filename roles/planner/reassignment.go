@@ -169,7 +169,7 @@ func (p *planner) renames() (all []roles.Reassignment) {
 		if role == roles.None || current == "" || r.Name == current {
 			continue
 		}
-		isNewcomer := role == roles.Worker && current == numberedName(p.State, m)
+		isNewcomer := (role == roles.Worker || !p.State.Policy.Kubernetes) && current == numberedName(p.State, m)
 		takesOver := isNewcomer && slices.Contains(earlierNames(p.State, m), r.Name)
 		needsNoLease := (takesOver || p.State.RoleGenerations[m.ID].IsPending()) && !p.State.Replacement.Stops(m.ID)
 		if needsNoLease && p.nameBlocker(r).IsZero() {

@@ -303,3 +303,23 @@ func TestPlanFounding_FollowsUnambiguousRows(t *testing.T) {
 		require.Equal(t, []roles.NodeID{master}, founding.Masters)
 	}
 }
+
+func TestReinstalledMaster_NeedsNoLeaseWithoutKubernetes(t *testing.T) {
+	in := healthySite()
+	in.State.Policy.Kubernetes, in.State.Epoch = false, nil
+	in.State.Table = roles.NodeTable{"c": {Serial: "c", Role: roles.Master}}
+	commit(in)
+	lose(in, "c", time.Minute)
+	join(in, roles.Member{ID: "n", Serial: "c"})
+	in.State.Requests["c"] = roles.RequestRemove
+	commit(in)
+	require.Equal(t, roles.MasterHA, in.State.Roles["n"])
+	require.Equal(t, "c", in.State.Names["n"])
+}
+
+func TestAmendedHostname_DoesNotTakeRemovedName(t *testing.T) {
+	in := healthySite()
+	in.State.RemovedNames["gone"] = "db"
+	in.State.Members[3] = in.State.Members[3].Amend(roles.Member{Hostname: "db"})
+	require.Empty(t, Next(*in).Decisions)
+}

@@ -9,11 +9,12 @@ import (
 )
 
 // Successor returns the worker that would replace master id on this request, or "". A reinstalled machine is about to
-// get the row of its removed entry, so it goes first if that row is a master's.
+// get the row of its removed entry, so it goes first if that row is a master's and it is Ready.
 func Successor(in roles.Input, id roles.NodeID, request roles.Request) roles.NodeID {
 	slot := masterSlot{in, id}
 	m, _ := in.Reinstalled(id)
-	if request == roles.RequestRemove && in.State.Row(id).Role == roles.Master && slices.Contains(slot.successors(), m.ID) {
+	inheritsRole := request == roles.RequestRemove && in.State.Row(id).Role == roles.Master
+	if inheritsRole && in.Health[m.ID].ReadyFor > 0 && slices.Contains(slot.successors(), m.ID) {
 		return m.ID
 	}
 	return slot.successor()
