@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -191,7 +192,9 @@ func (s *soak) checkInvariants(rows []decision) error {
 			if other := holder[value.Name]; other != "" {
 				return newInvariantError("%s and %s are both named %s", other, id, value.Name)
 			}
-			if previous := s.history.name[id]; previous != "" && previous != value.Name {
+			// A reinstalled machine may take over the name of a former member.
+			wasUsed := slices.Contains(slices.Collect(maps.Values(s.history.name)), value.Name)
+			if previous := s.history.name[id]; previous != "" && !wasUsed {
 				return newInvariantError("the name of %s changed from %s to %s", id, previous, value.Name)
 			}
 			holder[value.Name], s.history.name[id] = id, value.Name
