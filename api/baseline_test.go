@@ -16,9 +16,8 @@ func TestBaseline_FormatsAreCompatible(t *testing.T) {
 		SetDNS, RemoveDNS, ChangeMember, Reboot, TakeSnapshot, SetOutOfService, ChangeRollout, GetConfigText,
 		ChangeConfig, GetToken, RotateToken, Revoke, ApproveNode, ConfirmRecovery, MergeSite, RestoreSnapshot,
 		GetSnapshotKey, RemoveSnapshot, GetRecoveryKey, AddUser, RemoveUser, GetAudit, RotateTokenOnce, GetRescue,
-		GetStepOutput,
 		GetSSHHostKeys, GetJournal, GetKubeconfig, RecoverLedger, FollowRecovery, AbandonSite, SetFleet, GetTPMEventLog,
-		UploadImage, ShutDown,
+		GetStepOutput, UploadImage, ShutDown,
 	}
 	require.Len(t, endpoints, len(routes), "list every endpoint")
 	for _, e := range endpoints {

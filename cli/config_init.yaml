@@ -48,6 +48,12 @@ k3s:
 # A virtual IP for the Kubernetes API: an unused address on the site's LAN.
 {{if .VIP}}kubevip: {eip: "{{.VIP}}"}{{else}}# kubevip: {eip: 192.168.1.200}{{end}}
 
+# Names, roles, labels and taints of particular machines. The others are muster-1, muster-2 and so on.
+# nodes: {nuc1: {mac: "52:54:00:12:34:56", role: master}}
+
+# Format an empty second disk once, and mount it. This excludes disk encryption.
+# data_disk: {path: /var/lib/longhorn}
+
 # An SSH login with sudo. It is the way in if the admin's key above is lost.
 {{- if .SSHKey}}
 users:

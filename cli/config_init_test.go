@@ -44,7 +44,7 @@ func TestConfigInit_GivesOwnerTwoWaysIn(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, "attic", site.Name)
 
-	uncommented := regexp.MustCompile(`# (join:|vpn:|args:|install:|  - --)`).ReplaceAllString(r.Stdout, "$1")
+	uncommented := regexp.MustCompile(`# (join:|vpn:|args:|install:|nodes:|  - --)`).ReplaceAllString(r.Stdout, "$1")
 	cfg, _, err = config.Parse("site.yaml", []byte(uncommented), nil)
 	require.NoError(t, err)
 	require.Len(t, cfg.K3s.Args, 6)
