@@ -107,7 +107,7 @@ var withoutOwnFormat = []string{
 	// Markers, and plain values.
 	"agent-error", "default-fleet", "rescue-relay",
 	"application", "configuration-ready", "configuration-restarts", "damaged", "deny.txt", "encrypting", "feature-level",
-	"erase", "image-assessed", "incarnation", "lock", "network_id", "rolled-back", "standalone.token", "token",
+	"erase", "hostname", "image-assessed", "incarnation", "lock", "network_id", "rolled-back", "standalone.token", "token",
 }
 
 // Each package checks its own fixtures (internal/baselinetest). This test finds the formats that none of them lists.
