@@ -9,6 +9,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/k3s/flags"
@@ -122,6 +123,23 @@ func (r rules) checkRowTaints() {
 					taint.Key, taint.Effect)
 			}
 			taken = append(taken, taint)
+		}
+	}
+}
+
+// checkRowSteps warns about a step whose condition is the name that a row gives to a machine. The agent sets that
+// hostname, after the boot stages have run.
+func (r rules) checkRowSteps() {
+	c := r.config
+	if len(c.Nodes) == 0 {
+		return
+	}
+	for _, step := range c.Stages().AutomaticSteps() {
+		row := c.Nodes[step.Node]
+		hasSelector := cmp.Or(row.MAC, row.Serial, string(row.ID)) != ""
+		if kind, _ := stagespec.KindOf(step.Phase); hasSelector && !kind.ByAgent {
+			r.Warnf(c.Origin("nodes"), "nodes."+step.Node, "is not yet the hostname in stage %s, so a step with `node: %s` "+
+				"may never run; select the machine with `if`, for example by its MAC address", step.Phase, step.Node)
 		}
 	}
 }

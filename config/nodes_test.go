@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -45,5 +46,14 @@ func TestNodes_RejectsInvalidRows(t *testing.T) {
 	} {
 		_, _, err := ParseSite("c.yaml", []byte("#cloud-config\nnodes: "+table+"\n"))
 		require.ErrorContains(t, err, want)
+	}
+}
+
+func TestNodes_WarnsOfBootStepForNameOfRow(t *testing.T) {
+	for row, warns := range map[string]bool{"{serial: J8K2M93}": true, "{role: master}": false} {
+		_, warnings, err := ParseSite("c.yaml", []byte("#cloud-config\nnodes: {nuc1: "+row+"}\n"+
+			"stages: {initramfs: [{node: nuc1, commands: [date]}]}\n"))
+		require.NoError(t, err)
+		require.Equal(t, warns, strings.Contains(fmt.Sprint(warnings), "nodes.nuc1"), row)
 	}
 }

@@ -53,6 +53,7 @@ func (d *decoder) applyRules() {
 	r.applyMesh()
 	r.applyK3s()
 	r.checkRowTaints()
+	r.checkRowSteps()
 	r.applyKubeVIP()
 	r.checkMeshRange()
 	r.applyUpgrade()
