@@ -24,7 +24,10 @@ type repairCommand struct {
 }
 
 var repairCommands = []repairCommand{
-	{path: "os status"}, {path: "os rollback"}, {path: "os reset", losesData: true}, {path: "site recover", losesData: true},
+	{path: "os status"},
+	{path: "os rollback"},
+	{path: "os reset", losesData: true},
+	{path: "site recover", losesData: true},
 	{path: "os data-disk", losesData: true},
 }
 
