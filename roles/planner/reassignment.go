@@ -44,7 +44,7 @@ const (
 	masterByTable
 )
 
-// rankOf counts a node's own wish to be a master only if it joined with that wish, in the site's first hour. Otherwise
+// rankOf counts a node's own preference to be a master only if it joined with it, in the site's first hour. Otherwise
 // a stolen worker or token would be enough to become a master.
 func rankOf(s roles.State, m roles.Member) masterRank {
 	switch role := preferredRole(s, m); {
