@@ -20,6 +20,8 @@ var persistentPaths = []string{
 	// Identities of third-party agents. ssh-host-keys.service keeps the SSH host keys in /usr/local, and the names for
 	// iSCSI and NVMe are derived from the machine ID.
 	"/etc/netbird", "/etc/salt/pki",
+	// Portworx's node identity, and ZFS's list of the pools to import. Without them, volumes are missing after a reboot.
+	"/etc/pwx", "/etc/zfs",
 	// Add-ons install CNI, runtime and volume plugins here. A CNI's files must exist before its installer runs again,
 	// for containerd to release the addresses of the last boot's pods.
 	"/etc/cni", "/opt/cni", "/opt/containerd", "/usr/libexec/kubernetes",
