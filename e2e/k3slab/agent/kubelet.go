@@ -41,7 +41,7 @@ func (n *Node) startKubelet(ctx context.Context, config *rest.Config, client *ku
 		RegisterWithTaints: taints,
 	})
 	flags.NodeIP = strings.Join(n.Host.IPs, ",")
-	flags.CloudProvider = "external"
+	flags.CloudProvider = n.cloudProvider()
 	configuration.ProviderID = ""
 	configuration.HealthzPort = kubeletHealthz
 	// The kubelet applies this with setrlimit, which also affects the API server and etcd in this process. kubemark's

@@ -36,6 +36,8 @@ type Node struct {
 	Supervisor *supervisor.Client
 	// EtcdName is the name of this server's etcd member, "" on an agent.
 	EtcdName string
+
+	cluster supervisor.Config // set by Run
 }
 
 // Run registers the node and runs it until ctx is done. It keeps retrying while the servers reject it, for example
@@ -53,6 +55,15 @@ func (n *Node) Run(ctx context.Context) error {
 	}
 	if err := mirrors.WriteHosts(n.path(hostsDir), n.Options.Is("disable-default-registry-endpoint")); err != nil {
 		return fmt.Errorf("failed to start container runtime: %w", err)
+	}
+	for {
+		if n.cluster, err = n.Supervisor.Config(ctx); err == nil {
+			break
+		}
+		slog.Warn("waiting to retrieve agent configuration", "error", err)
+		if err := host.Pause(ctx, joinRetry); err != nil {
+			return endOf(ctx, err)
+		}
 	}
 	config, err := n.clientConfig()
 	if err != nil {
@@ -75,6 +86,15 @@ func (n *Node) Run(ctx context.Context) error {
 	})
 	group.Go(func() error { return endOf(ctx, n.annotate(ctx, client)) })
 	return group.Wait()
+}
+
+// cloudProvider returns the kubelet's --cloud-provider (pkg/daemons/agent/agent_linux.go). With "external", the kubelet
+// taints its Node until a cloud controller has initialised it.
+func (n *Node) cloudProvider() string {
+	if n.cluster.DisableCCM {
+		return ""
+	}
+	return "external"
 }
 
 // endOf returns err, or nil if ctx is done.
@@ -138,14 +158,14 @@ func (n *Node) annotate(ctx context.Context, client kubernetes.Interface) error 
 	if err != nil {
 		return fmt.Errorf("encode the node's arguments: %w", err)
 	}
-	annotations := map[string]string{
-		"k3s.io/hostname":                      n.Host.Name,
-		"k3s.io/internal-ip":                   strings.Join(n.Host.IPs, ","),
-		"k3s.io/node-args":                     string(args),
-		"alpha.kubernetes.io/provided-node-ip": n.Host.IP(),
-	}
-	if len(n.Host.ExternalIPs) > 0 {
-		annotations["k3s.io/external-ip"] = strings.Join(n.Host.ExternalIPs, ",")
+	annotations := map[string]string{"k3s.io/node-args": string(args)}
+	if !n.cluster.DisableCCM {
+		annotations["k3s.io/hostname"] = n.Host.Name
+		annotations["k3s.io/internal-ip"] = strings.Join(n.Host.IPs, ",")
+		annotations["alpha.kubernetes.io/provided-node-ip"] = n.Host.IP()
+		if len(n.Host.ExternalIPs) > 0 {
+			annotations["k3s.io/external-ip"] = strings.Join(n.Host.ExternalIPs, ",")
+		}
 	}
 	if n.EtcdName != "" {
 		annotations["etcd.k3s.cattle.io/node-name"] = n.EtcdName

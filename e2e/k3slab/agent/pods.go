@@ -19,10 +19,6 @@ func AddonsDir() string { return os.Getenv("K3SLAB_ADDONS") }
 
 // runPods runs a real kubelet, container runtime and pod network until ctx is done.
 func (n *Node) runPods(ctx context.Context, mirrors *registries.Config) error {
-	cluster, err := n.Supervisor.Config(ctx)
-	if err != nil {
-		return endOf(ctx, err)
-	}
 	taints, err := parseTaints(n.Options.List("node-taint"))
 	if err != nil {
 		return err
@@ -39,7 +35,8 @@ func (n *Node) runPods(ctx context.Context, mirrors *registries.Config) error {
 	}
 	node := pods.Node{
 		Name: n.Host.Name, IPs: n.Host.IPs, DataDir: n.Host.DataDir, Interface: n.Options.Get("flannel-iface", ""),
-		ClusterCIDR: cluster.ClusterIPRange, ClusterDNS: cluster.ClusterDNS,
+		ClusterCIDR: n.cluster.ClusterIPRange, ClusterDNS: n.cluster.ClusterDNS,
+		NoFlannel: n.cluster.FlannelBackend == "none", CloudProvider: n.cloudProvider(),
 		Labels: parseLabels(n.Options.List("node-label")), Taints: taints,
 		ClientCA: n.path("client-ca.crt"), Kubelet: n.path("kubelet.kubeconfig"),
 		KubeletArgs: n.Options.List("kubelet-arg"),

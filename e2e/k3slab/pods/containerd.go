@@ -90,6 +90,10 @@ func connect(ctx context.Context) (*client.Client, error) {
 
 func (n Node) configureContainerd(bin string) error {
 	dropIns := n.path("etc", "containerd", "config-v3.toml.d", "*.toml") // k3s#13680
+	cniBinDir, cniConfDir := bin, n.path("etc", "cni", "net.d")
+	if n.NoFlannel { // K3s leaves containerd's defaults (pkg/agent/config/config.go)
+		cniBinDir, cniConfDir = "/opt/cni/bin", "/etc/cni/net.d"
+	}
 	text := fmt.Sprintf(`version = 3
 imports = [%q]
 root = %q
@@ -119,10 +123,10 @@ disabled_plugins = [
     [plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.runc.options]
       BinaryName = %q
       SystemdCgroup = %t
-`, dropIns, n.path("containerd"), containerdDir, containerdSocket, snapshotter, PauseImage, !mayLowerOOMScore(), bin,
-		n.path("etc", "cni", "net.d"), filepath.Join(bin, "runc"), usesSystemdCgroups())
+`, dropIns, n.path("containerd"), containerdDir, containerdSocket, snapshotter, PauseImage, !mayLowerOOMScore(),
+		cniBinDir, cniConfDir, filepath.Join(bin, "runc"), usesSystemdCgroups())
 	for _, dir := range []string{
-		n.path("containerd"), n.path("etc", "containerd"), n.path("etc", "cni", "net.d"), containerdDir,
+		n.path("containerd"), n.path("etc", "containerd"), cniConfDir, containerdDir,
 	} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return err

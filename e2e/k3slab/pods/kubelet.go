@@ -48,7 +48,7 @@ func (n Node) kubelet() (*options.KubeletServer, error) {
 	flags.KubeConfig = n.Kubelet
 	flags.HostnameOverride = n.Name
 	flags.NodeIP = strings.Join(n.IPs, ",")
-	flags.CloudProvider = "external"
+	flags.CloudProvider = n.CloudProvider
 	flags.NodeLabels = n.Labels
 	config.RegisterWithTaints = n.Taints
 	config.ContainerRuntimeEndpoint = "unix://" + containerdSocket

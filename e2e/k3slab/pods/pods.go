@@ -24,6 +24,10 @@ type Node struct {
 	ClusterDNS  string
 	Labels      map[string]string
 	Taints      []corev1.Taint
+	// NoFlannel is --flannel-backend=none. The Node is then not Ready until the user installs a CNI.
+	NoFlannel bool
+	// CloudProvider is the kubelet's --cloud-provider.
+	CloudProvider string
 
 	// ClientCA is the CA file for the kubelet's clients. ServingCert and ServingKey are its serving certificate.
 	ClientCA, ServingCert, ServingKey string
@@ -56,7 +60,9 @@ func (n Node) Run(ctx context.Context) error {
 	}
 	defer images.client.Close()
 	group.Go(func() error { images.watch(ctx); return nil })
-	group.Go(func() error { return n.runNetwork(ctx) })
+	if !n.NoFlannel {
+		group.Go(func() error { return n.runNetwork(ctx) })
+	}
 	group.Go(func() error { return n.runProxy(ctx) })
 	group.Go(func() error { return n.runKubelet(ctx) })
 	return group.Wait()

@@ -38,6 +38,12 @@ const (
 	uninitialized = "node.cloudprovider.kubernetes.io/uninitialized"
 )
 
+// hasCloudController reports whether the cloud controller manager runs. ServiceLB is a part of it, so
+// --disable-cloud-controller alone turns off only its node controllers (pkg/daemons/control/server.go).
+func (s *server) hasCloudController() bool {
+	return !s.options.Is("disable-cloud-controller") || !slices.Contains(s.options.Split("disable"), "servicelb")
+}
+
 // runCloudController initializes Nodes and runs ServiceLB, as K3s's cloud controller manager does. If there can be
 // other servers it needs a lease, and the process exits if it loses the lease.
 func (s *server) runCloudController(ctx context.Context) error {
@@ -65,7 +71,9 @@ func (s *server) runCloudController(ctx context.Context) error {
 	}
 	lead := func(ctx context.Context) {
 		var controllers sync.WaitGroup
-		controllers.Go(func() { initializeNodes(ctx, nodes) })
+		if !s.options.Is("disable-cloud-controller") {
+			controllers.Go(func() { initializeNodes(ctx, nodes) })
+		}
 		controllers.Go(func() { s.runServiceLB(ctx, client) })
 		controllers.Wait()
 	}
@@ -183,9 +191,6 @@ func nodeAddresses(node *corev1.Node) []corev1.NodeAddress {
 // nodePatch returns the patch that initializes the node, or nil if none is needed.
 func nodePatch(node *corev1.Node) map[string]any {
 	want := map[string]string{"node.kubernetes.io/instance-type": "k3s"}
-	if node.Annotations[etcdNameAnnotation] != "" {
-		want["node-role.kubernetes.io/etcd"] = "true"
-	}
 	missing := map[string]string{}
 	for name, v := range want {
 		if node.Labels[name] != v {

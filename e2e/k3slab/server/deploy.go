@@ -15,8 +15,7 @@ import (
 // deploy writes the bundled manifests and runs the deploy controller (pkg/server/server.go, stageFiles).
 func (s *server) deploy(ctx context.Context) error {
 	disable := s.options.Split("disable")
-	// ServiceLB is a part of the cloud controller (pkg/cli/server/server.go).
-	if s.options.Is("disable-cloud-controller") && slices.Contains(disable, "servicelb") {
+	if !s.hasCloudController() {
 		disable = append(disable, "ccm")
 	}
 	skip := slices.Clone(disable)

@@ -41,6 +41,7 @@ func (s *server) serveEarly(listener *front.Listener) (*earlyServer, error) {
 			ClusterDNS:     s.options.Get("cluster-dns", dns),
 			ClusterDomain:  s.options.Get("cluster-domain", "cluster.local"),
 			FlannelBackend: s.options.Get("flannel-backend", "vxlan"),
+			DisableCCM:     s.options.Is("disable-cloud-controller"),
 		},
 	}
 	if dir := agent.AddonsDir(); dir != "" {

@@ -22,6 +22,7 @@ const (
 
 	etcdNameAnnotation = "etcd.k3s.cattle.io/node-name"
 	controlPlaneLabel  = "node-role.kubernetes.io/control-plane"
+	etcdLabel          = "node-role.kubernetes.io/etcd"
 )
 
 // runNodeController cleans up after deleted Nodes, as K3s's supervisor does: it removes their passwords, and the etcd
@@ -45,12 +46,17 @@ func (s *server) reconcileNodes(ctx context.Context, members map[string]string) 
 	for i := range list.Items {
 		node := &list.Items[i]
 		present[node.Name] = true
+		roles := []string{controlPlaneLabel}
 		if member := node.Annotations[etcdNameAnnotation]; member != "" {
 			members[node.Name] = member
+			roles = append(roles, etcdLabel)
 		}
-		if node.Name == s.host.Name && node.Labels[controlPlaneLabel] != "true" {
-			if err := s.labelControlPlane(ctx); err != nil {
-				slog.Warn("setting the control-plane role label", "error", err)
+		for _, label := range roles {
+			if node.Name != s.host.Name || node.Labels[label] == "true" {
+				continue
+			}
+			if err := s.setRoleLabel(ctx, label); err != nil {
+				slog.Warn("setting a role label", "label", label, "error", err)
 			}
 		}
 	}
@@ -67,10 +73,10 @@ func (s *server) reconcileNodes(ctx context.Context, members map[string]string) 
 	return s.forgetPasswords(ctx, present)
 }
 
-// labelControlPlane labels this server's Node, whatever its datastore (pkg/server/server.go,
-// setNodeLabelsAndAnnotations).
-func (s *server) labelControlPlane(ctx context.Context) error {
-	patch := fmt.Appendf(nil, `{"metadata": {"labels": {%q: "true"}}}`, controlPlaneLabel)
+// setRoleLabel labels this server's Node (setNodeLabelsAndAnnotations in pkg/server/server.go, and
+// pkg/etcd/metadata_controller.go).
+func (s *server) setRoleLabel(ctx context.Context, label string) error {
+	patch := fmt.Appendf(nil, `{"metadata": {"labels": {%q: "true"}}}`, label)
 	_, err := s.api.CoreV1().Nodes().Patch(ctx, s.host.Name, types.MergePatchType, patch,
 		metav1.PatchOptions{FieldManager: "k3s-supervisor@" + s.host.Name})
 	return err

@@ -24,7 +24,7 @@ func TestCloudController_InitializesServerNode(t *testing.T) {
 
 	patch := nodePatch(node)
 	labels := patch["metadata"].(map[string]any)["labels"].(map[string]string)
-	require.Equal(t, "true", labels["node-role.kubernetes.io/etcd"])
+	require.Equal(t, "k3s", labels["node.kubernetes.io/instance-type"])
 	require.Equal(t, []corev1.Taint{{Key: "kept"}}, patch["spec"].(map[string]any)["taints"])
 
 	node.Labels, node.Spec.Taints = labels, []corev1.Taint{{Key: "kept"}}

@@ -182,7 +182,7 @@ func (s *server) runAboveAPI(ctx context.Context, group *errgroup.Group) error {
 	if !s.options.Is("disable-scheduler") {
 		go s.runUpstream(ctx, "scheduler", group, s.runScheduler)
 	}
-	if !s.options.Is("disable-cloud-controller") {
+	if s.hasCloudController() {
 		group.Go(func() error { return endOf(ctx, s.runCloudController(ctx)) })
 	}
 	group.Go(func() error { return s.runNodeController(ctx) })

@@ -56,6 +56,7 @@ type Config struct {
 	ClusterDNS     string
 	ClusterDomain  string
 	FlannelBackend string
+	DisableCCM     bool
 }
 
 var (
