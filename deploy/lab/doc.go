@@ -6,8 +6,8 @@
 //
 // A node's PID 1 is the muster binary itself (the hidden command "muster internal lab-init"). It sets up a read-only /usr, a
 // fresh /etc on every boot, empty /run and /tmp, and the directories that survive a power cut: /oem, /usr/local,
-// /etc/rancher, /var/lib/rancher, /var/lib/kubelet, /var/lib/cni and /var/log, stored under DIR/nodes/NAME. It then
-// runs the agent, reaps orphans, and keeps running if the agent exits.
+// /etc/rancher, /var/lib/rancher, /var/lib/kubelet, /var/log and the CNI's directories, stored under DIR/nodes/NAME. It
+// then runs the agent, reaps orphans, and keeps running if the agent exits.
 //
 // A node has no systemd. A systemctl script runs K3s instead, and writes its log to /var/log.
 //

@@ -281,6 +281,8 @@ var persistentDirs = []struct{ name, target string }{
 	{"var-lib-kubelet", "/var/lib/kubelet"},
 	{"var-lib-cni", "/var/lib/cni"}, // or pods would get each other's addresses after a reboot
 	{"var-log", "/var/log"},
+	{"etc-cni", "/etc/cni"},
+	{"opt-cni", "/opt/cni"},
 }
 
 // makeNodeDir creates a node's persistent directories, keeping any existing contents.

@@ -16,12 +16,12 @@ import (
 )
 
 // imageDirs are the host directories that serve as the read-only image. On a merged-/usr system most are symlinks.
-var imageDirs = []string{"usr", "bin", "sbin", "lib", "lib32", "lib64", "libx32", "opt"}
+var imageDirs = []string{"usr", "bin", "sbin", "lib", "lib32", "lib64", "libx32"}
 
 // emptyDirs exist in every node and start empty at every boot.
 var emptyDirs = []string{
 	"proc", "sys", "dev", "run/lock", "oem", "etc/muster", "etc/rancher", "home", "media", "mnt", "srv",
-	"var/cache", "var/lib/rancher", "var/lib/kubelet", "var/lib/cni", "var/log", "var/spool",
+	"var/cache", "var/lib/rancher", "var/lib/kubelet", "var/lib/cni", "var/log", "var/spool", "etc/cni", "opt/cni",
 }
 
 // buildRoot builds the node's root file system and pivots into it. The root is a tmpfs, so anything outside the
