@@ -81,6 +81,12 @@ func (r rules) checkFlagValues(at Origin, key string, parsedFlags []flags.Flag) 
 			"--flannel-backend=host-gw does not work over the mesh, which routes only node addresses; pods cannot "+
 				"reach pods on other nodes")
 	}
+	replacesKubeProxy := last(flags.Values(parsedFlags, "disable-kube-proxy")) == "true"
+	if replacesKubeProxy && onMesh && len(c.P2P.trustedNetworks) == 0 {
+		r.Warnf(at, key, "with --disable-kube-proxy, the firewall drops traffic to NodePorts and LoadBalancers unless the "+
+			"clients' network is in p2p.trusted_networks, which opens every pod and Service, VXLAN and the kubelet to "+
+			"that network; keep kube-proxy to avoid that")
+	}
 	for _, flag := range slices.Sorted(maps.Keys(networkFlags)) {
 		value := last(flags.Values(parsedFlags, flag))
 		network, err := netip.ParsePrefix(value)
