@@ -28,7 +28,7 @@ const (
 	// healthyPeriod is longer than a failing K3s runs after its API server first responds.
 	healthyPeriod = 20 * time.Second
 	// crashLoopResetPeriod is how long K3s must run before earlier exits are forgotten. The node may be NotReady for
-	// another reason, such as a missing CNI.
+	// another reason.
 	crashLoopResetPeriod = 5 * time.Minute
 )
 
@@ -41,12 +41,13 @@ func (c crashLoop) observe(state State, role Role, restarts int, now time.Time, 
 	}
 	c.initialized, c.restarts = true, restarts
 	c.count += exits
+	isFailing := !state.Unready.IsZero() && !state.LacksOnlyCNI()
 	switch {
 	case exits > 0:
 		c.exitReason, c.lastExit, c.healthySince = exitReason(), now, time.Time{}
 	case state.Running && now.Sub(c.lastExit) >= crashLoopResetPeriod:
 		c.count = 0
-	case !state.Unready.IsZero():
+	case isFailing:
 		c.healthySince = time.Time{}
 	case c.healthySince.IsZero():
 		c.healthySince = now
@@ -56,7 +57,7 @@ func (c crashLoop) observe(state State, role Role, restarts int, now time.Time, 
 	if c.count >= crashLoopThreshold {
 		state.CrashLooping, state.Serving, state.NodeReady = true, false, false
 	}
-	if c.count > 0 && (state.CrashLooping || !state.Unready.IsZero()) {
+	if c.count > 0 && (state.CrashLooping || isFailing) {
 		state.Unready = c.condition(role)
 	}
 	return state, c

@@ -73,3 +73,11 @@ func TestSystemd_ReportsRestartsAndExitReason(t *testing.T) {
 	require.Equal(t, 3, restarts)
 	require.Equal(t, "k3s-agent.service", s.exitReason(t.Context(), Agent))
 }
+
+func TestCrashLoop_OneExitDoesNotHideMissingCNI(t *testing.T) {
+	waiting := State{Running: true, Serving: true, Unready: condition.CNIMissing.New()}
+	for exits, want := range map[int]bool{1: true, 2: false} {
+		state, _ := crashLoop{initialized: true}.observe(waiting, Server, exits, time.Now(), func() string { return "" })
+		require.Equal(t, want, state.LacksOnlyCNI(), "%d exits", exits)
+	}
+}

@@ -201,6 +201,12 @@ type State struct {
 	HasDiskPressure bool
 }
 
+// LacksOnlyCNI reports whether K3s works, but the Node is not Ready because nothing has replaced flannel.
+func (s State) LacksOnlyCNI() bool { return s.Unready.Code == condition.CNIMissing }
+
+// KubeletWorks reports whether the Node is Ready, or would be with a CNI.
+func (s State) KubeletWorks() bool { return s.NodeReady || s.LacksOnlyCNI() }
+
 // Conditions returns Unready and Degraded, if they are set.
 func (s State) Conditions() condition.List { return append(s.Unready.List(), s.Degraded.List()...) }
 

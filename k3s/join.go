@@ -73,7 +73,7 @@ type registration struct {
 
 func (r registration) observe(now State, at time.Time) registration {
 	switch {
-	case now.NodeReady:
+	case now.KubeletWorks():
 		return registration{registered: true}
 	case r.registered && now.NodeMissing && r.missingSince.IsZero():
 		r.missingSince = at

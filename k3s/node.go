@@ -86,6 +86,17 @@ func (n node) checkReady(name, boot string) condition.Condition {
 	return condition.KubeNodeNotReported.New("name", name)
 }
 
+// networkNotReady begins the message of the Ready condition if the kubelet has no other complaint. Several are listed in
+// brackets (ReadyCondition in Kubernetes's pkg/kubelet/nodestatus). The condition's reason is the same for all of them.
+const networkNotReady = "container runtime network not ready"
+
+// lacksOnlyCNI reports whether the kubelet has said during this boot that only a CNI keeps the Node from being Ready.
+func (n node) lacksOnlyCNI(boot string) bool {
+	return n.Status.NodeInfo.BootID == boot && slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
+		return c.Type == corev1.NodeReady && strings.HasPrefix(c.Message, networkNotReady)
+	})
+}
+
 // checkPressure detects a Node that lacks memory, disk space or process IDs for pods.
 func (n node) checkPressure(name string) condition.Condition {
 	for _, c := range n.Status.Conditions {

@@ -115,6 +115,10 @@ func (o *observer) checkReady(
 		return condition.Condition{}, err
 	}
 	o.node = now
+	if now.lacksOnlyCNI(boot) && !exists(o.root+upstream.FlannelNetConfig) {
+		stale, err := o.lease.check(ctx, c, role, name)
+		return condition.First(stale, condition.CNIMissing.New()), err
+	}
 	if unready := now.checkReady(name, boot); !unready.IsZero() {
 		return unready, nil
 	}

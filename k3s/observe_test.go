@@ -331,3 +331,26 @@ func FuzzNode(f *testing.F) {
 		}
 	})
 }
+
+func TestObserver_ReportsMissingCNIOnlyIfNothingElseIsWrong(t *testing.T) {
+	const noCNI = "container runtime network not ready: NetworkReady=false reason:NetworkPluginNotReady " +
+		"message:Network plugin returns error: cni plugin not initialized"
+	boot, err := bootID()
+	require.NoError(t, err)
+	m, api := newMachine(t), newFakeAPI(t)
+	api.install(m, upstream.KubeletKubeconfig)
+	o := &observer{root: m.root, timeout: observeTimeout}
+	defer o.close()
+	lacksOnlyCNI := func(boot, message string) bool {
+		api.setResponses(&api.node, serve(fmt.Sprintf(
+			`{"status":{"nodeInfo":{"bootID":%q},"conditions":[{"type":"Ready","status":"False","message":%q}]}}`, boot, message)))
+		state := o.observe(t.Context(), Agent, "muster-2")
+		require.False(t, state.NodeReady)
+		return state.LacksOnlyCNI()
+	}
+	require.True(t, lacksOnlyCNI(boot, noCNI))
+	require.False(t, lacksOnlyCNI("earlier", noCNI))
+	require.False(t, lacksOnlyCNI(boot, "["+noCNI+", CSINode is not yet initialized]"))
+	m.write(upstream.FlannelNetConfig, "{}")
+	require.False(t, lacksOnlyCNI(boot, noCNI), "flannel is starting")
+}

@@ -226,9 +226,10 @@ func startingInterval(statusCost time.Duration) time.Duration {
 	return min(max(startingPollInterval, 10*statusCost), readyPollInterval)
 }
 
-// differsOnlyInReason reports whether both states are unready, and are otherwise equal.
+// differsOnlyInReason reports whether both states are unready, and are otherwise equal. A missing CNI is
+// more than a reason, because restarts depend on it.
 func differsOnlyInReason(before, now State) bool {
-	if before.Unready.IsZero() || now.Unready.IsZero() {
+	if before.Unready.IsZero() || now.Unready.IsZero() || before.LacksOnlyCNI() != now.LacksOnlyCNI() {
 		return false
 	}
 	before.Unready = now.Unready

@@ -146,10 +146,12 @@ func (m *siteMember) self() roles.NodeID { return site.NodeID(m.agent.identity.I
 func derivePhase(_ context.Context, m *siteMember, s *site.Snapshot) (controller.Result, error) {
 	phase, reason := m.phase(s)
 	m.agent.setPhase(phase, reason)
+	awaitsCNI := phase == api.PhaseInstalling && reason.Code == condition.CNIMissing && !s.HasHadCNI()
+	result := controller.Result{Facts: func(f *site.Facts) { f.Kubernetes.AwaitsFirstCNI = awaitsCNI }}
 	if phase == api.PhaseJoining && s.IsFounded() {
-		return controller.Result{Conditions: planner.Explain(s.InputSince(m.startedAt, time.Now()), s.Self)}, nil
+		result.Conditions = planner.Explain(s.InputSince(m.startedAt, time.Now()), s.Self)
 	}
-	return controller.Result{}, nil
+	return result, nil
 }
 
 func (m *siteMember) phase(s *site.Snapshot) (api.Phase, condition.Condition) {

@@ -43,7 +43,8 @@ type Health struct {
 	Alive             bool
 	AliveFor, DeadFor time.Duration
 
-	// K8sReady is the member's report that Kubernetes is Ready in its role. CAHash identifies the cluster that it runs.
+	// K8sReady is the member's report that Kubernetes is Ready in its role. A site's first CNI may still be missing.
+	// CAHash identifies the cluster that it runs.
 	K8sReady bool
 	CAHash   string
 	// ReadyFor is how long the observer has seen the member alive and, in a site with Kubernetes, Ready. UnreadyFor is

@@ -217,6 +217,12 @@ var (
 		Code: "KubeNodeNotReported", Type: TypeKubernetesNotReady, Severity: Pending,
 		Message: "Node {name} has not reported its status since the machine booted.",
 	})
+	CNIMissing = define(Definition{
+		Code: "CNIMissing", Type: TypeKubernetesNotReady, Severity: Pending,
+		Message: "The node is waiting for a CNI plugin, because flannel is disabled.",
+		Remedy: Advise("Install one with kubectl, a manifest in the configuration, or a bundle (docs/guides/networking.md). "+
+			"If you have, check its pods with %s.", Anywhere.Run("kubectl get pods --all-namespaces")),
+	})
 	KubeletUnresponsive = define(Definition{
 		Code: "KubeletUnresponsive", Type: TypeKubernetesNotReady, Severity: Error,
 		Message: "The kubelet does not renew its lease, although Kubernetes accepts writes.",

@@ -58,6 +58,7 @@ var layers = []layer{
 		onNode: []Code{PodSandboxFailed, KubeProxyRulesMissing},
 		inSite: []Code{CheckNotRun, ControlPlaneDegraded, ClusterDNSUnreachable},
 	},
+	{faults: []Code{CNIMissing}, onNode: []Code{ReadinessPending}, inSite: []Code{CheckNotRun}, isLeaf: true},
 	{faults: []Code{IPForwardingDisabled, ConntrackTableFull}, inSite: []Code{PodNetworkUnreachable, ClusterDNSUnresponsive}},
 	{
 		faults: []Code{

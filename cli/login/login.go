@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/internal/process"
@@ -151,7 +152,7 @@ func (l *Login) Connect() error {
 		if err != nil || !policy.Kubernetes {
 			return err
 		}
-		if !slices.ContainsFunc(nodes, func(n api.Node) bool { return n.Ready }) {
+		if !slices.ContainsFunc(nodes, func(n api.Node) bool { return n.Ready || lacksCNI(n) }) {
 			return errKubernetesStarting
 		}
 		if kubeconfig, err = workingKubeconfig(ctx, l.Site.Name); err != nil {
@@ -199,6 +200,8 @@ func (l *Login) checkReady(ctx context.Context) error {
 	switch {
 	case err != nil:
 		return err
+	case l.Machines == 0 && slices.ContainsFunc(nodes, lacksCNI): // the user may be logging in to install it
+		fmt.Fprintln(l.Command.OutOrStdout(), "Flannel is disabled. The nodes will be ready once they have a CNI plugin.")
 	case len(unready) > 0:
 		return fmt.Errorf("waiting for %s to be ready", roles.JoinNames(unready))
 	case l.Machines > 0 && summary.Health.Verdict() != api.SiteHealthy:
@@ -206,6 +209,8 @@ func (l *Login) checkReady(ctx context.Context) error {
 	}
 	return nil
 }
+
+func lacksCNI(n api.Node) bool { return n.Condition.Code == condition.CNIMissing }
 
 // errKubernetesStarting wraps errors that are expected, and worth showing only after a timeout.
 var errKubernetesStarting = errors.New("waiting for Kubernetes to start")

@@ -351,7 +351,7 @@ func (c *conformance) checkPaths() {
 	c.check("AgentFilesAreWhereMusterExpectsThem", "pkg/agent/config/config.go, pkg/agent/flannel/setup.go", func(c *conformance) {
 		c.waitFor(shortTimeout, "Running", "{.status.phase}", "pod", "open")
 		c.requirePaths(agentNode, upstream.KubeletKubeconfig, upstream.KubeletCertificate, upstream.KubeProxyKubeconfig,
-			upstream.FlannelConfig, upstream.PodResolvConfs, upstream.NodePassword, upstream.RunDir,
+			upstream.FlannelConfig, upstream.FlannelNetConfig, upstream.PodResolvConfs, upstream.NodePassword, upstream.RunDir,
 			upstream.PodNamespaces, upstream.FlannelDir+"/subnet.env", "/sys/class/net/"+upstream.PodBridge,
 			"/var/lib/cni/networks/"+upstream.PodNetwork, upstream.ContainerdTaskDir+"/*/init.pid")
 		interfaces := c.run(agentNode, "/bin/sh", "-c", "ls /sys/class/net | grep -E '^(cni|flannel|kube)'")

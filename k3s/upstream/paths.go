@@ -165,6 +165,8 @@ const (
 	ImagesDir = AgentDir + "/images/"
 	// FlannelConfig exists where flannel connects the pods.
 	FlannelConfig = AgentDir + "/etc/cni/net.d/10-flannel.conflist"
+	// FlannelNetConfig is written before the kubelet starts, unless flannel is disabled or the user supplies the file.
+	FlannelNetConfig = AgentDir + "/etc/flannel/net-conf.json"
 	// PodResolvConfs matches the resolv.conf of each pod, as containerd's CRI plugin stores it.
 	PodResolvConfs = AgentDir + "/containerd/io.containerd.grpc.v1.cri/sandboxes/*/resolv.conf"
 	// ContainerdStateDir is cleared by a reboot. ContainerdTaskDir has a directory for each running sandbox and

@@ -56,7 +56,7 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 		m.Serving = f.Kubernetes.Serving && settled
 		// A node that does not boot from a slot has no image to assess.
 		imageIsGood := f.Verdict == api.VerdictGood || (f.Verdict == "" && f.Slot == "")
-		ready := settled && f.Ready && imageIsGood
+		ready := settled && f.IsAvailable() && imageIsGood
 		if m.Alive && ready {
 			m.HealthyFor = time.Second
 			if lease := s.RolloutState.Leases[m.ID]; lease.Started && f.Rollout.SoakedFence == lease.Fence {
@@ -81,6 +81,15 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
 	})
 	return p
+}
+
+// HasHadCNI reports whether a master is Ready, or has been with its current data. Workers do not
+// count, because a stolen one could keep the site from getting its CNI.
+func (s *Snapshot) HasHadCNI() bool {
+	return slices.ContainsFunc(s.State.Masters(), func(id roles.NodeID) bool {
+		f, _ := s.Facts(id)
+		return f.Kubernetes.NodeReady || f.Phase == api.PhaseUnready
+	})
 }
 
 // NextImage returns the image that a master is fetching for the next rollout, and that master, or zero values. It

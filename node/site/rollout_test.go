@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -76,4 +77,28 @@ func TestOffers_OmitTheSourceThatAWorkerNames(t *testing.T) {
 		sources[offer.Node] = offer.Source
 	}
 	require.Equal(t, map[roles.NodeID]string{"master": source, "worker": ""}, sources)
+}
+
+func TestSnapshot_HasHadCNIOnceAMasterWasReady(t *testing.T) {
+	ready := Facts{Phase: api.PhaseRunning, Kubernetes: KubernetesFacts{NodeReady: true}}
+	master := &nodeState{facts: Facts{Phase: api.PhaseInstalling}, hasFacts: true}
+	s := &Snapshot{
+		State: roles.State{
+			Members: []roles.Member{{ID: "master"}, {ID: "worker"}},
+			Roles:   map[roles.NodeID]roles.Role{"master": roles.Master, "worker": roles.Worker},
+		},
+		nodes: nodeTable{byID: map[roles.NodeID]*nodeState{"master": master, "worker": {facts: ready, hasFacts: true}}},
+	}
+	require.False(t, s.HasHadCNI(), "a worker may lie")
+	master.facts = ready
+	require.True(t, s.HasHadCNI())
+	master.facts = Facts{Phase: api.PhaseUnready}
+	require.True(t, s.HasHadCNI(), "losing the CNI is a fault")
+}
+
+func TestFacts_NodeWithoutCNIIsAvailableUntilItShutsDown(t *testing.T) {
+	f := Facts{Kubernetes: KubernetesFacts{AwaitsFirstCNI: true}}
+	require.True(t, f.IsAvailable())
+	f.ShutDown = true
+	require.False(t, f.IsAvailable())
 }

@@ -359,7 +359,7 @@ func (w *Watcher) previous(id roles.NodeID, now time.Time) *nodeState {
 func (n *nodeState) applyFacts(state roles.State, level int) {
 	h, f := &n.health, n.facts
 	h.Conflict = h.Conflict || (h.Alive && f.Conflict) // an offline node has no conflict
-	h.K8sReady, h.CAHash = f.Kubernetes.NodeReady, f.Kubernetes.CAHash
+	h.K8sReady, h.CAHash = f.Kubernetes.HasJoined(), f.Kubernetes.CAHash
 	h.Stopped, h.HasVolumes, h.Corrupt = f.Kubernetes.Stopped, f.Kubernetes.HasVolumes, f.Kubernetes.Corrupt
 	h.LANs = f.LANs
 	h.ShutDown = f.ShutDown

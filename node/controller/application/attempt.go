@@ -275,7 +275,8 @@ func (c *Controller) advanceTrial(
 	ctx context.Context, s *site.Snapshot, releases map[helm.ID]helm.Release, next int,
 ) (condition.List, error) {
 	a := &c.attempt
-	if !a.isChecked {
+	// The add-ons cannot start before a chart has brought the CNI. The charts after that one wait for them.
+	if own, _ := s.Facts(s.Self); !a.isChecked && !own.Kubernetes.AwaitsFirstCNI {
 		if time.Since(a.began) < a.deadline && c.awaitsAddons(ctx, s) {
 			return condition.TypeRolloutProgressing.Pending(
 				"Waiting for K3s's add-ons, such as CoreDNS and Traefik, to become ready.").List(), nil

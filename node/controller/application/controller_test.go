@@ -13,6 +13,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade/bundle"
 )
@@ -265,6 +266,18 @@ func TestController_RemovesWhatAFailedFirstApplicationLeft(t *testing.T) {
 		r.run(2 * testDeadline)
 		r.begin("v2", fakeChart("till", "2"))
 		r.requireInstalled("v2")
+	})
+}
+
+func TestController_AwaitsNoAddonsBeforeTheFirstCNI(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newFakeHelm()
+		cluster.isInstallingAddons = true
+		r := newRig(t, cluster)
+		r.Publish(func(f *site.Facts) { f.Kubernetes.AwaitsFirstCNI = true })
+		r.begin("v1", fakeChart("cni", "1"))
+		r.run(testDeadline / 2)
+		require.Len(t, cluster.takeApplied(), 1)
 	})
 }
 

@@ -122,7 +122,7 @@ func (a *ConfigAssessor) observe(ctx context.Context, before trial.Options) Obse
 		o.FailedCheck = lost
 		o.DiskBlockage = condition.Condition{}
 	}
-	if o.NodeReady {
+	if o.NodeReady || o.AwaitsFirstCNI {
 		o.FailedCheck = condition.First(o.FailedCheck, o.NodeOutdated)
 	}
 	return o

@@ -43,6 +43,8 @@ type Observation struct {
 	// Running is set while the K3s process is alive, Kubelet while the kubelet responds, and Serving while the node's
 	// API server does. NodeReady is the Ready condition of the Node object.
 	Running, Kubelet, Serving, NodeReady bool
+	// AwaitsFirstCNI is as in [site.KubernetesFacts].
+	AwaitsFirstCNI bool
 	// NodeOutdated is set while the Node lacks the configured labels and taints. It can fail a configuration, but not
 	// an image.
 	NodeOutdated condition.Condition
@@ -131,6 +133,8 @@ func (o Observation) nodeHealth() (Health, condition.Condition) {
 		return o.attributeFailure("kubelet")
 	case o.isReady():
 		return Healthy, condition.NodeHealthy.New()
+	case o.AwaitsFirstCNI:
+		return Healthy, o.Waiting
 	case !o.Waiting.IsZero():
 		return Inconclusive, o.Waiting
 	}

@@ -42,7 +42,7 @@ func (c *HealthCheck) Apply(ctx context.Context, o Observation) Observation {
 			o.PendingCheck = condition.First(o.PendingCheck, f.Cause)
 		}
 	}
-	if len(o.Failures) == 0 {
+	if len(o.Failures) == 0 && !o.AwaitsFirstCNI { // the user's check may need pods
 		o.FailedCheck = c.Run(ctx)
 	}
 	if o.HasDiskPressure {

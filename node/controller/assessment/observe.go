@@ -74,6 +74,8 @@ func (a *BootAssessor) BuildObservation(ctx context.Context, in HealthInput) Obs
 	o.AwaitingUpgrade = !o.BlockedReason.IsZero() && !in.K3s.Running &&
 		rollout.MachineProgress(s.Rollout(time.Now()), string(s.Self)).Step == rollout.CatchingUp
 	o.Serving, o.NodeReady, o.Waiting = in.K3s.Serving, in.K3s.NodeReady, in.K3s.Unready
+	own, _ := s.Facts(s.Self)
+	o.AwaitsFirstCNI = own.Kubernetes.AwaitsFirstCNI && in.K3s.LacksOnlyCNI()
 	o.NodeOutdated = in.NodeOutdated
 	o.HasDiskPressure = in.K3s.HasDiskPressure
 	o.Running = in.K3s.Running && !in.K3s.CrashLooping // it will crash again within seconds

@@ -8,6 +8,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
@@ -34,4 +35,16 @@ func TestHealthInput_IsCutOffAlsoAfterSeeingAPeer(t *testing.T) {
 	require.False(t, in.isCutOff(), "it has outlived the other of two masters")
 	in.PeerSeen = false
 	require.True(t, in.isCutOff(), "the tiebreaker may be on its own disk")
+}
+
+func TestObservation_MissingCNIPassesOnlyBeforeTheFirst(t *testing.T) {
+	o := Observation{
+		Member: true, Kubernetes: true, Role: roles.Master, Connected: true, Running: true, Kubelet: true, Serving: true,
+		Waiting: condition.CNIMissing.New(),
+	}
+	for isFirst, want := range map[bool]Health{true: Healthy, false: Inconclusive} {
+		o.AwaitsFirstCNI = isFirst
+		got, _ := new(HealthCheck).Apply(t.Context(), o).Health() // running the user's check would panic
+		require.Equal(t, want, got)
+	}
 }

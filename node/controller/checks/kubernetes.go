@@ -77,11 +77,11 @@ func (p PodNetwork) Probe(ctx context.Context, s *site.Snapshot) health.Result {
 	if s.IsMaster() {
 		role = k3s.Server
 	}
-	isReady := p.K3s.State().NodeReady
+	hasStarted := p.K3s.State().KubeletWorks()
 	switch problem, applies := p.Network.Probe(ctx, role, s.State.Names[s.Self]); {
 	case applies:
 		return health.ResultOf(problem)
-	case isReady:
+	case hasStarted:
 		return health.NotApplicable()
 	}
 	return health.Result{}

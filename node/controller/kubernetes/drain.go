@@ -98,7 +98,7 @@ func (d *NodeDrainer) Uncordon(ctx context.Context, s *site.Snapshot) error {
 	if s.State.Replacement.Stops(s.Self) || s.State.RoleGenerations[s.Self].IsPending() {
 		return nil
 	}
-	if d.uncordoned.Load() || !s.State.Policy.Kubernetes || !d.K3s.State().NodeReady {
+	if d.uncordoned.Load() || !s.State.Policy.Kubernetes || !d.K3s.State().KubeletWorks() {
 		return nil
 	}
 	d.uncordoned.Store(true) // first, because another controller may drain at the same time

@@ -62,7 +62,7 @@ func (m *NodeMetadata) Reconcile(ctx context.Context, _ *site.Snapshot) (control
 	}
 	var reason condition.Condition
 	var request *site.TaintRequest
-	ready := m.K3s.State().NodeReady
+	ready := m.K3s.State().KubeletWorks()
 	switch {
 	case !ready:
 	case err != nil: // the missing source may have labels and taints that must stay

@@ -98,7 +98,7 @@ func (r *Restarter) observe(needed bool, state k3s.State) {
 	wasNeeded, wasStable := r.needed, r.stable
 	r.needed, r.permitted = needed, r.permitted && needed
 	// Do not require a Ready Node while another K3s restart is pending: that restart may be what fixes the node.
-	isUp := state.Serving && (state.NodeReady || !state.RestartReason.IsZero())
+	isUp := state.Serving && (state.KubeletWorks() || !state.RestartReason.IsZero())
 	switch {
 	case !isUp || r.permitted:
 		r.stable, r.servingSince = false, time.Time{}

@@ -222,7 +222,7 @@ func (c *Controller) observe(s *site.Snapshot) observation {
 	own, _ := s.Facts(s.Self)
 	runsK3sServer := s.State.Policy.Kubernetes && s.IsMaster()
 	o := observation{
-		lease: s.RolloutState.Leases[string(s.Self)], ready: own.Ready,
+		lease: s.RolloutState.Leases[string(s.Self)], ready: own.IsAvailable(),
 		k3sStable: !runsK3sServer || c.K3s.Settled(), onTrial: !c.Reboot.Settled(),
 	}
 	// Settled is read before the requests, so that a handler that has just settled is seen with its new request.
@@ -464,7 +464,7 @@ func (c *Controller) ReportFacts(f *site.Facts) {
 	current := c.currentStatus()
 	f.RestartRequest = c.request()
 	f.Rollout.DrainedFence = current.drained
-	if f.Ready || f.RestartRequest.Kind == rollout.KindK3sRestart {
+	if f.IsAvailable() || f.RestartRequest.Kind == rollout.KindK3sRestart {
 		f.CompletedFence, f.Rollout.SoakedFence = current.completed, current.soaked
 	}
 	f.Rollout.Problem, f.BudgetProblem = current.upgradeProblem, current.budgetProblem

@@ -32,7 +32,7 @@ func (*reassignment) Prepare(context.Context, *site.Snapshot, rollout.Lease) (co
 func (r *reassignment) Apply(_ context.Context, s *site.Snapshot, _ rollout.Lease) (Scope, error) {
 	own, _ := s.Facts(s.Self)
 	isChanging := r.isDue.Load() || s.State.Replacement.Stops(s.Self) || s.State.RoleGenerations[s.Self].IsPending()
-	if isChanging || (s.State.Policy.Kubernetes && !own.Kubernetes.NodeReady) {
+	if isChanging || (s.State.Policy.Kubernetes && !own.Kubernetes.HasJoined()) {
 		return ScopeNone, errOutdated
 	}
 	return ScopeNone, nil
