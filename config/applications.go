@@ -61,23 +61,21 @@ func (d *decoder) decodeChartValues(key string, n *tree.Node) ChartValues {
 }
 
 // Canonical returns a form of a valid cloud-config that does not depend on comments, indentation or the order of keys.
-// It is only for comparisons. Unless withValues is set, it does not depend on what is usually each site's own
-// either: applications.values and the table of nodes.
-func Canonical(text []byte, withValues bool) []byte {
+// It is only for comparisons. It does not depend on what is usually each site's own either:
+// applications.values and the table of nodes.
+func Canonical(text []byte) []byte {
 	root := parseRaw("", text)
 	if root == nil {
 		return text
 	}
-	if !withValues {
-		rest := &tree.Node{Kind: tree.Map}
-		if block := root.Get("applications"); block != nil {
-			rest.Entries = slices.DeleteFunc(block.Entries, func(e tree.Entry) bool {
-				return e.Key == "values" || "applications."+e.Key == keyValuesOmitted
-			})
-		}
-		root.Set("applications", root.Origin, rest)
-		root.Set("nodes", root.Origin, &tree.Node{Kind: tree.Map})
+	rest := &tree.Node{Kind: tree.Map}
+	if block := root.Get("applications"); block != nil {
+		rest.Entries = slices.DeleteFunc(block.Entries, func(e tree.Entry) bool {
+			return e.Key == "values" || "applications."+e.Key == keyValuesOmitted
+		})
 	}
+	root.Set("applications", root.Origin, rest)
+	root.Set("nodes", root.Origin, &tree.Node{Kind: tree.Map})
 	canonical, err := encode(root.Sorted().YAML())
 	if err != nil {
 		return text

@@ -337,3 +337,10 @@ func TestStages_HostnameTemplateIsStable(t *testing.T) {
 	require.Regexp(t, "^till-[0-9a-f]{4}$", c.Stages().Hostname())
 	require.Equal(t, c.Stages().Hostname(), c.Stages().Hostname())
 }
+
+func (o foreignKeys) path(key string) string {
+	if o.Block == "" {
+		return key
+	}
+	return o.Block + "." + key
+}

@@ -138,9 +138,6 @@ func (d *decoder) decodeLeaf(key string, f *Field, n *tree.Node) {
 	if f.IgnoredReason != "" {
 		d.Warnf(n.Origin, key, "has no effect: %s", f.IgnoredReason)
 	}
-	if f.UnimplementedReason != "" {
-		d.Warnf(n.Origin, key, "has no effect yet: %s", f.UnimplementedReason)
-	}
 }
 
 func (d *decoder) decodeValue(key string, f *Field, n *tree.Node) {

@@ -113,9 +113,6 @@ func writeKey(out *strings.Builder, f Field) {
 	if f.IgnoredReason != "" {
 		meaning += " **Ignored:** " + f.IgnoredReason + "."
 	}
-	if f.UnimplementedReason != "" {
-		meaning += " **Not implemented:** " + f.UnimplementedReason + "."
-	}
 	out.WriteString("\n")
 	writeText(out, "", meaning)
 }

@@ -13,16 +13,15 @@ import (
 
 // Field describes one configuration key. Decoding, the schema and the documentation derive from the table of fields.
 type Field struct {
-	Key                 string // dotted path, as in a cloud-config
-	Default             string // as a user would write it; prose if it depends on other keys
-	Unit                string
-	Description         string
-	KairosNote          string   // differences from Kairos; empty: none
-	Choices             []string // allowed values; the first is canonical
-	Min, Max            int      // range of an integer
-	Secret              bool     // the value is never shown
-	IgnoredReason       string   // why the key is accepted but has no effect
-	UnimplementedReason string   // what is not implemented yet
+	Key           string // dotted path, as in a cloud-config
+	Default       string // as a user would write it; prose if it depends on other keys
+	Unit          string
+	Description   string
+	KairosNote    string   // differences from Kairos; empty: none
+	Choices       []string // allowed values; the first is canonical
+	Min, Max      int      // range of an integer
+	Secret        bool     // the value is never shown
+	IgnoredReason string   // why the key is accepted but has no effect
 
 	minDuration, maxDuration time.Duration                      // range of a duration
 	allowOff                 bool                               // a duration may be "off", which is stored as zero

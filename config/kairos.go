@@ -152,13 +152,6 @@ var cloudInitOnlyKeys = []foreignKeys{
 	{Keys: []string{"power_state"}, Hint: "install.reboot and install.poweroff decide what follows the installation"},
 }
 
-func (o foreignKeys) path(key string) string {
-	if o.Block == "" {
-		return key
-	}
-	return o.Block + "." + key
-}
-
 // foreignKeysIn returns the table rows for a block.
 func foreignKeysIn(block string) []foreignKeys {
 	return slices.DeleteFunc(slices.Concat(kairosKeys, cloudInitOnlyKeys), func(o foreignKeys) bool {

@@ -317,9 +317,6 @@ func TestParse_DecodesEveryField(t *testing.T) {
 		if f.IgnoredReason != "" {
 			require.Contains(t, fmt.Sprint(warnings), f.Key+": has no effect: "+f.IgnoredReason)
 		}
-		if f.UnimplementedReason != "" {
-			require.Contains(t, fmt.Sprint(warnings), f.Key+": has no effect yet: "+f.UnimplementedReason)
-		}
 	}
 }
 

@@ -38,7 +38,7 @@ func makeFilesystem(ctx context.Context, disk string, p Partition, fill func(dir
 		if err := process.Run(ctx, "mkfs.ext4", append(append(args, options...), device)...); err != nil || fill == nil {
 			return err
 		}
-		return upgrade.WithMount(device, true, fill)
+		return upgrade.WithMount(device, fill)
 	})
 	if err != nil {
 		return fmt.Errorf("create file system %s: %w", p.Label, err)

@@ -48,7 +48,7 @@ func (a *Agent) configDigest(ctx context.Context, revision string) string {
 	if err != nil {
 		return ""
 	}
-	digest := trial.Digest(config.Canonical(text, false))[:8]
+	digest := trial.Digest(config.Canonical(text))[:8]
 	a.lastConfigDigest.Store(&cachedDigest{source, digest})
 	return digest
 }

@@ -176,9 +176,9 @@ func WithLoop(path string, writable bool, info unix.LoopInfo64, fn func(device s
 	return fn(loop.Name())
 }
 
-// WithMount mounts an ext4 file system while fn runs. It returns ErrDamaged if the file system cannot be mounted.
-func WithMount(device string, writable bool, fn func(dir string) error) error {
-	return withMount(device, writable, func(v volume) error { return fn(v.dir()) })
+// WithMount mounts an ext4 file system read-write while fn runs. It returns ErrDamaged if it cannot be mounted.
+func WithMount(device string, fn func(dir string) error) error {
+	return withMount(device, true, func(v volume) error { return fn(v.dir()) })
 }
 
 func withMount(device string, writable bool, fn func(volume) error, options ...string) (err error) {

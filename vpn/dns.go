@@ -108,17 +108,6 @@ func (d *DNS) listen(address netip.AddrPort) error {
 	return nil
 }
 
-// Addresses returns where the server listens on UDP.
-func (d *DNS) Addresses() []netip.AddrPort {
-	var all []netip.AddrPort
-	for _, s := range d.servers {
-		if s.PacketConn != nil {
-			all = append(all, s.PacketConn.LocalAddr().(*net.UDPAddr).AddrPort())
-		}
-	}
-	return all
-}
-
 // SetZone replaces the server's authoritative records.
 func (d *DNS) SetZone(z Zone) {
 	d.mu.Lock()

@@ -259,3 +259,14 @@ func TestResolver_UsesDropInForSystemdResolved(t *testing.T) {
 	require.NoFileExists(t, filepath.Join(root, resolvedDropIn))
 	require.Equal(t, 2, reloads)
 }
+
+// Addresses returns where the server listens on UDP.
+func (d *DNS) Addresses() []netip.AddrPort {
+	var all []netip.AddrPort
+	for _, s := range d.servers {
+		if s.PacketConn != nil {
+			all = append(all, s.PacketConn.LocalAddr().(*net.UDPAddr).AddrPort())
+		}
+	}
+	return all
+}

@@ -55,10 +55,9 @@ type PublishedTag struct {
 }
 
 // ReleasePolicy is signed together with an image, and controls which sites roll it out and when. It is read from the
-// signature's annotations (`cosign sign -a NAME=VALUE`).
+// signature's annotations (`cosign sign -a NAME=VALUE`). It applies only to the tag in "channel", so that moving a tag
+// cannot promote a test image to stable.
 type ReleasePolicy struct {
-	// Channel is the tag that the policy applies to, so that moving a tag cannot promote a test image to stable.
-	Channel string
 	// Sequence ("seq") orders the policies of a channel. The highest one applies.
 	Sequence uint64
 	// Start is when the first sites begin, and Spread ("hours") the time until the last ones do.
@@ -74,7 +73,7 @@ type ReleasePolicy struct {
 
 // ParseReleasePolicy reads the annotations of one signature.
 func ParseReleasePolicy(annotations map[string]string) (ReleasePolicy, error) {
-	p := ReleasePolicy{Channel: annotations["channel"], MinVersion: annotations["from"], HoldReason: annotations["hold"]}
+	p := ReleasePolicy{MinVersion: annotations["from"], HoldReason: annotations["hold"]}
 	var err error
 	if p.Sequence, err = strconv.ParseUint(annotations["seq"], 10, 64); err != nil || p.Sequence == 0 {
 		return p, fmt.Errorf("seq=%q is not a positive integer", annotations["seq"])

@@ -317,7 +317,7 @@ func (r *Replica) persist(batch []Command) error {
 	if len(batch) == 0 {
 		return nil
 	}
-	frame := appendFrame(nil, batch)
+	frame := encodeFrame(batch)
 	if err := r.disk.Append(r.log, frame); err != nil {
 		r.stale = true
 		// Remove a partial frame, which would hide later frames. If that fails too, the stale flag makes the next write
@@ -441,15 +441,13 @@ const (
 	maxLogSize      = compactThreshold + maxFrameSize + frameHeaderSize
 )
 
-// appendFrame encodes a batch as one frame with one checksum. A batch becomes visible atomically, so it must be
+// encodeFrame encodes a batch as one frame with one checksum. A batch becomes visible atomically, so it must be
 // persisted atomically.
-func appendFrame(b []byte, batch []Command) []byte {
-	start := len(b)
-	b = append(b, make([]byte, frameHeaderSize)...)
-	b = AppendCommands(b, batch...)
-	payload := b[start+frameHeaderSize:]
-	binary.BigEndian.PutUint32(b[start:], uint32(len(payload)))
-	binary.BigEndian.PutUint32(b[start+4:], crc32.Checksum(payload, castagnoli))
+func encodeFrame(batch []Command) []byte {
+	b := AppendCommands(make([]byte, frameHeaderSize), batch...)
+	payload := b[frameHeaderSize:]
+	binary.BigEndian.PutUint32(b, uint32(len(payload)))
+	binary.BigEndian.PutUint32(b[4:], crc32.Checksum(payload, castagnoli))
 	return b
 }
 

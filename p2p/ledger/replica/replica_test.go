@@ -87,7 +87,7 @@ func TestReplica_NeverRegressesUnderDiskFaults(t *testing.T) {
 				if rapid.Bool().Draw(t, "torn") {
 					f, err := os.OpenFile(filepath.Join(dir, logFile), os.O_APPEND|os.O_WRONLY, 0)
 					require.NoError(t, err)
-					junk := appendFrame(nil, []Command{testCommand(t, index, index+9)})
+					junk := encodeFrame([]Command{testCommand(t, index, index+9)})
 					_, err = f.Write(junk[:rapid.IntRange(1, len(junk)-1).Draw(t, "length")])
 					require.NoError(t, err)
 					require.NoError(t, f.Close())
@@ -249,12 +249,12 @@ func TestReplica_ReportsCorruptFile(t *testing.T) {
 }
 
 func FuzzDecodeFrame(f *testing.F) {
-	f.Add(appendFrame(nil, []Command{testCommand(f, 0, 1), testCommand(f, 1, 5)}))
+	f.Add(encodeFrame([]Command{testCommand(f, 0, 1), testCommand(f, 1, 5)}))
 	f.Add(binary.BigEndian.AppendUint32(nil, 9))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		batch, size, err := decodeFrame(b)
 		if err == nil {
-			require.Equal(t, b[:size], appendFrame(nil, batch))
+			require.Equal(t, b[:size], encodeFrame(batch))
 		}
 	})
 }
