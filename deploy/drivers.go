@@ -1,15 +1,14 @@
 package deploy
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/upgrade/boot"
 )
 
@@ -17,13 +16,10 @@ import (
 // A live system loads further drivers from its image, and could install that image on a disk from which it cannot boot.
 // The check passes on a system that muster-init did not boot.
 func checkInitrdFinds(root, disk string) error {
-	data, err := os.ReadFile(filepath.Join(root, "run/muster/boot.json"))
+	var report boot.Report
+	err := durable.ReadJSON(filepath.Join(root, "run/muster/boot.json"), &report)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
-	}
-	var report boot.Report
-	if err == nil {
-		err = json.Unmarshal(data, &report)
 	}
 	if err != nil {
 		return fmt.Errorf("read the modules of the initrd: %w", err)

@@ -1,10 +1,7 @@
 package k3s
 
 import (
-	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/k3s/upstream"
@@ -35,7 +32,7 @@ func syncCgroupDropIn(root string) error {
 		}
 		return nil
 	}
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := durable.RemoveIfExists(path); err != nil {
 		return fmt.Errorf("remove the kubelet's cgroup v1 setting: %w", err)
 	}
 	return nil

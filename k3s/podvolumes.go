@@ -1,7 +1,6 @@
 package k3s
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -12,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
@@ -46,8 +46,7 @@ func (p LocalPods) UnwritableVolumes() (problems condition.List) {
 	tasks, _ := filepath.Glob(p.root + upstream.ContainerdTaskDir + "/*") // fails only for a malformed pattern
 	for _, task := range tasks {
 		var spec containerSpec
-		text, err := os.ReadFile(task + "/config.json")
-		if err != nil || json.Unmarshal(text, &spec) != nil { // the container is starting, or has just exited
+		if durable.ReadJSON(task+"/config.json", &spec) != nil { // the container is starting, or has just exited
 			continue
 		}
 		for _, mount := range spec.Mounts {

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/k3s/etcd"
 	"github.com/muster-edge/muster/k3s/skew"
@@ -48,14 +49,7 @@ const metaFile = upstream.DatabaseDir + "/muster.json"
 var ErrNoRollbackSnapshot = errors.New("a datastore snapshot is required before a newer K3s starts")
 
 func (r rollbackStore) readMeta() (meta datastoreMeta, err error) {
-	text, err := os.ReadFile(r.snapshots.Root + metaFile)
-	if errors.Is(err, fs.ErrNotExist) {
-		return datastoreMeta{}, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(text, &meta)
-	}
-	if err != nil {
+	if err := durable.ReadJSON(r.snapshots.Root+metaFile, &meta); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return datastoreMeta{}, fmt.Errorf("read the datastore's K3s version: %w", err)
 	}
 	return meta, nil

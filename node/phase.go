@@ -1,10 +1,8 @@
 package node
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"sync"
 	"time"
@@ -69,9 +67,7 @@ const (
 func openPhaseTracker(path string) (*phaseTracker, api.Phase, error) {
 	p := &phaseTracker{path: path, current: phaseRecord{Phase: api.PhaseStarting, Since: time.Now()}}
 	var last phaseRecord
-	if data, err := os.ReadFile(path); err == nil {
-		_ = json.Unmarshal(data, &last)
-	}
+	_ = durable.ReadJSON(path, &last)
 	return p, last.Phase, p.write()
 }
 

@@ -1,13 +1,13 @@
 package upgrade
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/upgrade/boot"
 	"github.com/muster-edge/muster/upgrade/contract"
 )
@@ -75,12 +75,9 @@ const rolledBackFile = "rolled-back"
 
 // Booted describes the current boot. It returns ErrNotBooted if the machine was not booted by Muster's boot loader.
 func (m *Machine) Booted() (b Boot, err error) {
-	data, err := os.ReadFile(filepath.Join(m.Run, "boot.json"))
+	err = durable.ReadJSON(filepath.Join(m.Run, "boot.json"), &b)
 	if errors.Is(err, os.ErrNotExist) {
 		return Boot{}, ErrNotBooted
-	}
-	if err == nil {
-		err = json.Unmarshal(data, &b)
 	}
 	if err != nil {
 		return Boot{}, fmt.Errorf("read the boot report: %w", err)

@@ -167,7 +167,7 @@ func (r refresh) replaceRecovery(ctx context.Context) error {
 			return err
 		}
 		if err := t.copy(ctx, source); err != nil {
-			return errors.Join(err, removeIfExists(t.path(transitionSlot)))
+			return errors.Join(err, durable.RemoveIfExists(t.path(transitionSlot)))
 		}
 		_, err := os.Stat(t.path(Recovery))
 		return t.promote(ctx, Recovery, err == nil)

@@ -91,7 +91,7 @@ func (r repair) copyRecovery(ctx context.Context, v volume, env grub.Env) error 
 		t := transition{volume: v, o: r.o}
 		return v.writable(ctx, func() error {
 			if err := t.copy(ctx, source); err != nil {
-				return errors.Join(err, removeIfExists(v.path(transitionSlot)))
+				return errors.Join(err, durable.RemoveIfExists(v.path(transitionSlot)))
 			}
 			after := env
 			if after.Active.ID == to.ID {

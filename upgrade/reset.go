@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/upgrade/diskcrypt"
 	"github.com/muster-edge/muster/upgrade/grub"
 )
@@ -104,7 +105,7 @@ func (r repair) wipe(ctx context.Context) error {
 		return err
 	}
 	// Also remove the copy of the machine-id that recovery uses. After a reset, the DHCP server must see a new machine.
-	if err := removeIfExists(filepath.Join(r.store.oem, "muster", "machine-id")); err != nil {
+	if err := durable.RemoveIfExists(filepath.Join(r.store.oem, "muster", "machine-id")); err != nil {
 		return fmt.Errorf("remove the machine-id: %w", err)
 	}
 	return nil

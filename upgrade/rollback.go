@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
@@ -51,7 +52,7 @@ func (m *Machine) Rollback(o Options) error {
 			}
 			defer func() {
 				if err != nil {
-					err = errors.Join(err, removeIfExists(marker))
+					err = errors.Join(err, durable.RemoveIfExists(marker))
 				}
 			}()
 			hist.RolledBack = active.ID

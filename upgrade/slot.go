@@ -210,10 +210,7 @@ func ReadSlot(path string) (id image.Identity, err error) {
 }
 
 func readIdentity(tree string) (id image.Identity, err error) {
-	data, err := os.ReadFile(filepath.Join(tree, ImageDir, fileImage))
-	if err == nil {
-		err = json.Unmarshal(data, &id)
-	}
+	err = durable.ReadJSON(filepath.Join(tree, ImageDir, fileImage), &id)
 	if err == nil && id.ID == "" {
 		err = errors.New("no image ID")
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/upgrade/grub"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -122,7 +123,7 @@ func (m *Machine) upgrade(ctx context.Context, img Image, boot Boot, store metad
 				err = errors.Join(err, store.writeHistory(hist))
 			}
 			if err != nil {
-				return errors.Join(err, removeIfExists(v.path(transitionSlot)))
+				return errors.Join(err, durable.RemoveIfExists(v.path(transitionSlot)))
 			}
 			res.Version = to.Version // some images reveal it only when unpacked
 			if o.Stage {
@@ -135,7 +136,7 @@ func (m *Machine) upgrade(ctx context.Context, img Image, boot Boot, store metad
 			// Last chance to cancel. From here on, the upgrade is recorded and must be completed.
 			if err := ctx.Err(); err != nil {
 				if o.Recovery { // staging is not supported on COS_RECOVERY
-					err = errors.Join(err, removeIfExists(v.path(transitionSlot)))
+					err = errors.Join(err, durable.RemoveIfExists(v.path(transitionSlot)))
 				}
 				return err
 			}

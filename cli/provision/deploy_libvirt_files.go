@@ -107,7 +107,7 @@ func (f *libvirtFiles) remove() error {
 		}
 	}
 	for _, name := range []string{libvirtConfigFile, libvirtStateFile} {
-		if err := os.Remove(f.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := durable.RemoveIfExists(f.path(name)); err != nil {
 			return err
 		}
 	}

@@ -1,7 +1,6 @@
 package steps
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -32,12 +31,9 @@ type failure struct {
 }
 
 func readFailures(file string) (all []failure, _ error) {
-	text, err := os.ReadFile(file)
+	err := durable.ReadJSON(file, &all)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(text, &all)
 	}
 	return all, err
 }
@@ -57,11 +53,10 @@ func saveFailure(file, step, command, output string, cause error) error {
 		all = slices.Delete(all, i, i+1)
 	}
 	all = append(all, next)
-	text, err := json.Marshal(all[max(0, len(all)-maxFailures):])
-	if err = errors.Join(err, os.MkdirAll(filepath.Dir(file), 0o700)); err != nil {
+	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return err
 	}
-	return durable.WriteFile(file, text, 0o600)
+	return durable.WriteJSON(file, all[max(0, len(all)-maxFailures):])
 }
 
 // ReadOutput returns the failed commands in a [Runner.OutputFile] as lines of text, oldest first.

@@ -1,7 +1,6 @@
 package trial
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -199,8 +198,8 @@ func (st *Store) isNewStart(by Starter) (bool, error) {
 }
 
 func (st *Store) lastStart() (last startRecord, counted bool) {
-	text, err := os.ReadFile(filepath.Join(st.runDir, startFile))
-	return last, err == nil && json.Unmarshal(text, &last) == nil
+	err := durable.ReadJSON(filepath.Join(st.runDir, startFile), &last)
+	return last, err == nil
 }
 
 // Started reports whether the configuration on trial has been loaded since it was written.
@@ -315,10 +314,7 @@ func (st *Store) MarkReady() error {
 
 // TimeToReady returns the duration that MarkReady recorded in this boot, or an error if there is none.
 func (st *Store) TimeToReady() (took time.Duration, err error) {
-	text, err := os.ReadFile(filepath.Join(st.runDir, readyFile))
-	if err == nil {
-		err = json.Unmarshal(text, &took)
-	}
+	err = durable.ReadJSON(filepath.Join(st.runDir, readyFile), &took)
 	return took, err
 }
 
@@ -339,7 +335,7 @@ func (st *Store) writeMarker(name string, value any) error {
 }
 
 func (st *Store) removeMarker(name string) error {
-	if err := os.Remove(filepath.Join(st.runDir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := durable.RemoveIfExists(filepath.Join(st.runDir, name)); err != nil {
 		return fmt.Errorf("record configuration progress: %w", err)
 	}
 	return nil

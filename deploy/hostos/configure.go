@@ -88,9 +88,7 @@ func (h Host) Configure(ctx context.Context, c Config, probe func(context.Contex
 func (h Host) Unconfigure(ctx context.Context) error {
 	var errs error
 	for _, path := range []string{SiteFile, localOverridesFile} {
-		if err := os.Remove(h.Root + path); !errors.Is(err, fs.ErrNotExist) {
-			errs = errors.Join(errs, err)
-		}
+		errs = errors.Join(errs, durable.RemoveIfExists(h.Root+path))
 	}
 	return errors.Join(errs, disableAgent(ctx))
 }

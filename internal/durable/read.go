@@ -1,6 +1,7 @@
 package durable
 
 import (
+	"encoding/json"
 	"fmt"
 	"io"
 	"os"
@@ -19,4 +20,14 @@ func ReadFileLimit(path string, limit int64) ([]byte, error) {
 		return nil, &CorruptError{File: path, Reason: fmt.Sprintf("larger than %d bytes", limit)}
 	}
 	return b, err
+}
+
+// ReadJSON decodes a file into value. If the file is missing, it leaves value unchanged and returns an error that
+// wraps [os.ErrNotExist].
+func ReadJSON(path string, value any) error {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(text, value)
 }

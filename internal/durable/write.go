@@ -86,6 +86,15 @@ func Rename(from, to string) error {
 	return err
 }
 
+// RemoveIfExists is like [os.Remove], but a missing file is no error. The removal is durable only after a [Sync] of the
+// directory.
+func RemoveIfExists(path string) error {
+	if err := os.Remove(path); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
 // Sync flushes a file's content or a directory's entries to disk. It does nothing on Windows, which cannot sync a
 // directory and runs only the client, never a node.
 func Sync(path string) error {

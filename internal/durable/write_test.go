@@ -91,3 +91,28 @@ func requireOnlyFile(t *testing.T, path string) {
 	require.Len(t, entries, 1)
 	require.Equal(t, filepath.Base(path), entries[0].Name())
 }
+
+func TestReadJSON_TellsMissingFromDamaged(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "file")
+	value := 1
+	require.ErrorIs(t, ReadJSON(path, &value), os.ErrNotExist)
+	require.Equal(t, 1, value)
+
+	require.NoError(t, WriteJSON(path, 2))
+	require.NoError(t, ReadJSON(path, &value))
+	require.Equal(t, 2, value)
+
+	require.NoError(t, WriteFile(path, nil, 0o600))
+	err := ReadJSON(path, &value)
+	require.Error(t, err)
+	require.NotErrorIs(t, err, os.ErrNotExist)
+}
+
+func TestRemoveIfExists_IgnoresOnlyAMissingFile(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "file")
+	require.NoError(t, WriteFile(path, nil, 0o600))
+	require.Error(t, RemoveIfExists(filepath.Dir(path)))
+	require.NoError(t, RemoveIfExists(path))
+	require.NoFileExists(t, path)
+	require.NoError(t, RemoveIfExists(path))
+}

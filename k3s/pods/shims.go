@@ -2,12 +2,13 @@ package pods
 
 import (
 	"errors"
-	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/internal/durable"
 )
 
 // containerd's shims store their state here regardless of the configuration, and leave it behind when they are killed.
@@ -28,9 +29,7 @@ func removeShimState(root string) error {
 			_ = conn.Close() // only a liveness probe
 		}
 		if errors.Is(err, unix.ECONNREFUSED) {
-			if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
-				all = errors.Join(all, err)
-			}
+			all = errors.Join(all, durable.RemoveIfExists(path))
 		}
 	}
 	for _, dir := range []string{"/run/containerd/runc", "/run/containerd/s", "/run/containerd", "/run/netns"} {

@@ -1,7 +1,6 @@
 package pods
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -65,13 +64,10 @@ func (m Machine) RestoreSysctls() error {
 }
 
 func (m Machine) restoreSysctls(others bool) error {
-	text, err := os.ReadFile(m.SysctlBackup)
+	var before map[string]string
+	err := durable.ReadJSON(m.SysctlBackup, &before)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
-	}
-	var before map[string]string
-	if err == nil {
-		err = json.Unmarshal(text, &before)
 	}
 	if err != nil {
 		return fmt.Errorf("restore sysctls: %w", err)

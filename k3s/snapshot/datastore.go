@@ -288,7 +288,7 @@ func (s Store) RestoreSQLite(snap Snapshot) error {
 		return fail(err)
 	}
 	for _, name := range []string{"state.db-shm", "state.db-wal"} { // they belong to the old database
-		if err := os.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := durable.RemoveIfExists(filepath.Join(dir, name)); err != nil {
 			return fail(err)
 		}
 	}

@@ -1,7 +1,6 @@
 package bundlestore
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -37,12 +36,9 @@ func (s Store) Pin(digests []string) error {
 }
 
 func (s Store) pins() (digests []string, err error) {
-	text, err := os.ReadFile(filepath.Join(s.Dir, pinsFile))
+	err = durable.ReadJSON(filepath.Join(s.Dir, pinsFile), &digests)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(text, &digests)
 	}
 	return digests, err
 }

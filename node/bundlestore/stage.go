@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -91,7 +90,7 @@ func (t *Staging) Commit() error {
 			return err
 		}
 	}
-	if err := os.Remove(filepath.Join(t.entry.dir, damagedFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := durable.RemoveIfExists(filepath.Join(t.entry.dir, damagedFile)); err != nil {
 		return err
 	}
 	return durable.WriteFile(filepath.Join(t.entry.dir, markerFile), []byte(t.Application.Digest.String()), 0o600)

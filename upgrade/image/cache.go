@@ -113,7 +113,7 @@ func (c *cache) ensureSpace(blobs []v1.Descriptor) error {
 			if err == nil && info.Size() > maxMetadataSize &&
 				!wanted[f.Name()] { // keep manifests, which are small and may be this image's
 				path := filepath.Join(dir, f.Name())
-				err = errors.Join(removeIfExists(path+rangesSuffix), os.Remove(path))
+				err = errors.Join(durable.RemoveIfExists(path+rangesSuffix), os.Remove(path))
 			}
 			if err != nil {
 				return err
@@ -195,17 +195,10 @@ func (c *cache) openPartial(d v1.Descriptor) (*partialBlob, error) {
 func (p *partialBlob) reset() error {
 	p.sum.Reset()
 	p.hashed, p.received = 0, nil
-	if err := removeIfExists(p.f.Name() + rangesSuffix); err != nil {
+	if err := durable.RemoveIfExists(p.f.Name() + rangesSuffix); err != nil {
 		return err
 	}
 	return p.f.Truncate(0)
-}
-
-func removeIfExists(path string) error {
-	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return err
-	}
-	return nil
 }
 
 // discard drops a range, and resets the blob if nothing remains.
@@ -285,7 +278,7 @@ func (p *partialBlob) finish() error {
 		return err
 	}
 	p.cache.verified[p.d.Digest] = true
-	return removeIfExists(p.f.Name() + rangesSuffix)
+	return durable.RemoveIfExists(p.f.Name() + rangesSuffix)
 }
 
 // close keeps what was received for the next attempt.

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/flock"
 )
 
@@ -29,7 +30,7 @@ func Prune(dir string) error {
 			return fmt.Errorf("prune image cache: %w", err)
 		}
 		for _, b := range blobs {
-			if err := removeIfExists(filepath.Join(dir, sub, b.Name())); err != nil {
+			if err := durable.RemoveIfExists(filepath.Join(dir, sub, b.Name())); err != nil {
 				return fmt.Errorf("prune image cache: %w", err)
 			}
 		}

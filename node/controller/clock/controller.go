@@ -2,7 +2,6 @@ package clock
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -136,10 +135,7 @@ func isMasterInMajority(s *site.Snapshot) bool {
 
 // readState returns the zero state at the first run after a boot.
 func (c *Controller) readState() (s state, _ error) {
-	text, err := os.ReadFile(c.Root + stateFile)
-	if err == nil {
-		err = json.Unmarshal(text, &s)
-	}
+	err := durable.ReadJSON(c.Root+stateFile, &s)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return s, fmt.Errorf("read the clock's rank: %w", err)
 	}

@@ -2,12 +2,11 @@ package kubernetes
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/netip"
-	"os"
 	"path/filepath"
 
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/snapshot"
@@ -103,7 +102,7 @@ func (d *DataManager) resetEtcd(ctx context.Context, act action, spec k3s.Spec) 
 	if err != nil {
 		return err
 	}
-	if err := os.Remove(filepath.Join(d.StateDir, EtcdFile)); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := durable.RemoveIfExists(filepath.Join(d.StateDir, EtcdFile)); err != nil {
 		return fmt.Errorf("remove the saved etcd member list: %w", err)
 	}
 	return nil

@@ -3,10 +3,8 @@ package kubernetes
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync/atomic"
@@ -166,8 +164,7 @@ func writeEtcdRecord(path string, record etcdRecord) error {
 
 // readEtcdRecord returns the record for the data that marker describes, or the zero value if there is no readable one.
 func readEtcdRecord(path string, marker DataMarker) (record etcdRecord) {
-	text, err := os.ReadFile(path)
-	if err != nil || json.Unmarshal(text, &record) != nil || !record.Marker.SameData(marker) {
+	if durable.ReadJSON(path, &record) != nil || !record.Marker.SameData(marker) {
 		return etcdRecord{}
 	}
 	record.Members = record.Members[:min(len(record.Members), site.MaxEtcdFacts)]

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"io/fs"
 	"net/netip"
-	"os"
 
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/roles"
 )
@@ -50,15 +50,8 @@ func (m DataMarker) SameData(o DataMarker) bool {
 // ReadDataMarker reads the marker at path. Its epoch is 0 if K3s was never started here. An unreadable marker is an
 // error, because treating it as absent could start K3s on another cluster's data.
 func ReadDataMarker(path string) (DataMarker, error) {
-	text, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return DataMarker{}, nil
-	}
 	var marker DataMarker
-	if err == nil {
-		err = json.Unmarshal(text, &marker)
-	}
-	if err != nil {
+	if err := durable.ReadJSON(path, &marker); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return DataMarker{}, fmt.Errorf("read the Kubernetes data marker: %w", err)
 	}
 	return marker, nil

@@ -3,11 +3,9 @@ package osupgrade
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -272,10 +270,7 @@ func (c *Controller) open(ctx context.Context) error {
 		c.Inventory.Refresh(ctx)
 	}
 	var before persistedState
-	text, err := os.ReadFile(filepath.Join(c.StateDir, stateFile))
-	if err == nil {
-		err = json.Unmarshal(text, &before)
-	}
+	err := durable.ReadJSON(filepath.Join(c.StateDir, stateFile), &before)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		c.Log.Warn("ignoring unreadable upgrade state", "error", err)
 		before = persistedState{}

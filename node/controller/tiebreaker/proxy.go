@@ -4,10 +4,8 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -89,7 +87,7 @@ func (p *Proxy) Ensure(hexID string, spec witness.Spec, vote witness.Credential)
 // Stop makes the process exit by removing its configuration file.
 func (p *Proxy) Stop() error {
 	p.reap()
-	if err := os.Remove(filepath.Join(p.Dir, proxyConfigFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := durable.RemoveIfExists(filepath.Join(p.Dir, proxyConfigFile)); err != nil {
 		return fmt.Errorf("stop the etcd tiebreaker proxy: %w", err)
 	}
 	return nil

@@ -16,7 +16,6 @@ import (
 	"io/fs"
 	"log/slog"
 	"net/http"
-	"os"
 	"slices"
 	"sync"
 	"time"
@@ -229,10 +228,7 @@ func (n *Notifier) save() {
 }
 
 func (n *Notifier) load() {
-	text, err := os.ReadFile(n.Path)
-	if err == nil {
-		err = json.Unmarshal(text, &n.queue)
-	}
+	err := durable.ReadJSON(n.Path, &n.queue)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		n.Log.Warn("failed to load webhook queue", "error", err)
 	}
