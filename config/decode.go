@@ -10,6 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/template"
 	"github.com/muster-edge/muster/config/tree"
@@ -255,7 +256,7 @@ func (d *decoder) decodeDuration(key string, f *Field, n *tree.Node, into *time.
 		d.Errorf(n.Origin, key, "must be a duration such as 90s, 15m or 2h%s", tree.ValueSuffix(n.Text))
 	case value < f.minDuration || value > f.maxDuration:
 		d.Errorf(n.Origin, key, "must be a duration from %s to %s%s",
-			formatDuration(f.minDuration), formatDuration(f.maxDuration), tree.ValueSuffix(n.Text))
+			condition.FormatExactDuration(f.minDuration), condition.FormatExactDuration(f.maxDuration), tree.ValueSuffix(n.Text))
 	default:
 		*into = value
 	}
@@ -407,16 +408,4 @@ func (d *decoder) decodeEnv(key string, f *Field, n *tree.Node) Env {
 		}
 	}
 	return env
-}
-
-// formatDuration formats a duration without trailing zero units: 15m, not 15m0s.
-func formatDuration(d time.Duration) string {
-	text := d.String()
-	if strings.HasSuffix(text, "m0s") {
-		text = strings.TrimSuffix(text, "0s")
-	}
-	if strings.HasSuffix(text, "h0m") {
-		text = strings.TrimSuffix(text, "0m")
-	}
-	return text
 }

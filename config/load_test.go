@@ -19,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/tree"
 )
@@ -67,7 +68,7 @@ func TestDocumentedDefaults_MatchLoadedValues(t *testing.T) {
 		case *int:
 			require.Equal(t, f.Default, fmt.Sprint(*at), f.Key)
 		case *time.Duration:
-			require.Equal(t, f.Default, formatDuration(*at), f.Key)
+			require.Equal(t, f.Default, condition.FormatExactDuration(*at), f.Key)
 		case *string:
 			if f.Key != "p2p.role" && *at != "" {
 				require.Equal(t, f.Default, *at, f.Key)

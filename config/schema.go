@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -73,7 +74,7 @@ func (f Field) schema() map[string]any {
 		if f.allowOff {
 			pattern += "|^" + durationOff + "$"
 		}
-		s["type"], s["pattern"], s["default"] = []string{"string", "null"}, pattern, formatDuration(*at)
+		s["type"], s["pattern"], s["default"] = []string{"string", "null"}, pattern, condition.FormatExactDuration(*at)
 	case *Args, *[]string, *Relays:
 		s["type"], s["items"] = []string{"array", "null"}, map[string]any{"type": scalar}
 		if f.allowScalar {

@@ -11,6 +11,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -58,7 +59,7 @@ func (f Field) redactedValue(c *Config) any {
 		if f.allowOff && *at == 0 {
 			return durationOff
 		}
-		return formatDuration(*at)
+		return condition.FormatExactDuration(*at)
 	case *netip.Addr:
 		if at.IsValid() {
 			return at.String()

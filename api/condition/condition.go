@@ -100,7 +100,12 @@ func FormatDuration(d time.Duration) string {
 	if d.Abs() < time.Second {
 		return d.Truncate(time.Millisecond).String()
 	}
-	text := d.Truncate(time.Second).String()
+	return FormatExactDuration(d.Truncate(time.Second))
+}
+
+// FormatExactDuration formats a duration without trailing zero units: "2.5s", or "15m" instead of "15m0s".
+func FormatExactDuration(d time.Duration) string {
+	text := d.String()
 	if strings.HasSuffix(text, "m0s") {
 		text = strings.TrimSuffix(text, "0s")
 	}

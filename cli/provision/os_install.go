@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -20,6 +19,7 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/progress"
 	"github.com/muster-edge/muster/node/controller/restart"
+	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/boot"
 )
 
@@ -231,8 +231,7 @@ func completeDisk(*cobra.Command, []string, string) ([]string, cobra.ShellCompDi
 	found, _ := os.ReadDir("/sys/block") // on error, offer no completions
 	var disks []string
 	for _, d := range found {
-		_, err := os.Stat(filepath.Join("/sys/block", d.Name(), "device"))
-		if err == nil && !strings.HasPrefix(d.Name(), "sr") {
+		if upgrade.IsWritableDisk(filepath.Join("/sys/block", d.Name())) {
 			disks = append(disks, "/dev/"+d.Name())
 		}
 	}

@@ -153,12 +153,9 @@ const systemNamespace = "kube-system"
 // writtenByUser reports whether a user wrote any field of the object. An unknown field manager is treated as a user,
 // unless it wrote only the status, as Traefik does for each Ingress.
 func (o object) writtenByUser() bool {
-	for _, field := range o.ManagedFields {
-		if field.Subresource != "status" && !o.writtenBySystem(field.Manager) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(o.ManagedFields, func(field metav1.ManagedFieldsEntry) bool {
+		return field.Subresource != "status" && !o.writtenBySystem(field.Manager)
+	})
 }
 
 func (o object) writtenBySystem(manager string) bool {

@@ -11,6 +11,8 @@ import (
 
 	"golang.org/x/crypto/argon2"
 	"rsc.io/qr"
+
+	"github.com/muster-edge/muster/internal/typo"
 )
 
 //go:embed english.txt
@@ -73,34 +75,11 @@ func unknownWordError(i int, word string) error {
 
 // typoScore returns the edit distance weighted for typos, which rarely affect the first letter.
 func typoScore(input, word string) int {
-	d := 2 * editDistance(input, word)
+	d := 2 * typo.Distance(input, word)
 	if input[0] != word[0] {
 		d++
 	}
 	return d
-}
-
-// editDistance returns the optimal string alignment distance: the number of insertions, deletions, substitutions and
-// adjacent transpositions.
-func editDistance(a, b string) int {
-	d := make([][]int, len(a)+1)
-	for i := range d {
-		d[i] = make([]int, len(b)+1)
-		for j := range d[i] {
-			switch {
-			case i == 0 || j == 0:
-				d[i][j] = i + j
-			case a[i-1] == b[j-1]:
-				d[i][j] = d[i-1][j-1]
-			default:
-				d[i][j] = 1 + min(d[i-1][j-1], d[i-1][j], d[i][j-1])
-				if min(i, j) > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
-					d[i][j] = min(d[i][j], 1+d[i-2][j-2])
-				}
-			}
-		}
-	}
-	return d[len(a)][len(b)]
 }
 
 func (w Code) String() string { return strings.Join(w, " ") }

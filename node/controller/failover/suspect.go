@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"slices"
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
@@ -71,11 +72,4 @@ func (n *suspect) silentFor() time.Duration {
 	return min(unanswered, time.Since(n.silentSince()))
 }
 
-func latest(times ...time.Time) (last time.Time) {
-	for _, t := range times {
-		if t.After(last) {
-			last = t
-		}
-	}
-	return last
-}
+func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
