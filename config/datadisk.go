@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
@@ -22,7 +23,7 @@ var storagePaths = []string{upstream.StorageDir, "/var/lib/longhorn"}
 var systemPaths = []string{"/etc", "/home", "/root", "/usr", "/var/lib/kubelet", "/var/lib/rancher", "/var/log"}
 
 func checkDataPath(text string) string {
-	overlaps := func(dir string) bool { return strings.HasPrefix(text+"/", dir+"/") || strings.HasPrefix(dir, text+"/") }
+	overlaps := func(dir string) bool { return stagespec.Overlap(text, dir) }
 	switch {
 	case !path.IsAbs(text) || path.Clean(text) != text || text == "/":
 		return "must be an absolute path without a trailing slash, such as /var/lib/longhorn"

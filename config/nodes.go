@@ -1,7 +1,6 @@
 package config
 
 import (
-	"cmp"
 	"encoding/json"
 	"net"
 	"slices"
@@ -49,10 +48,10 @@ func (d *decoder) decodeNodes(key string, n *tree.Node) roles.NodeTable {
 	for _, e := range d.mapEntries(key, n) {
 		path := key + "." + tree.SafeKey(e.Key)
 		row := d.decodeRow(path, e.Value)
-		switch selector := row.MAC + row.Serial + string(row.ID); {
+		switch selector := row.Selector(); {
 		case !roles.IsLabel(e.Key) || e.Key == "localhost":
 			d.Errorf(e.Origin, path, "must be at most 63 lower-case letters, digits and inner hyphens, and not localhost")
-		case selector != cmp.Or(row.MAC, row.Serial, string(row.ID)):
+		case selector != row.MAC+row.Serial+string(row.ID):
 			d.Errorf(e.Origin, path, "must have only one of mac, serial and id")
 		case selectors[selector] != "":
 			d.Errorf(e.Origin, path, "selects the same machine as %s", selectors[selector])
@@ -135,8 +134,7 @@ func (r rules) checkRowSteps() {
 		return
 	}
 	for _, step := range c.Stages().AutomaticSteps() {
-		row := c.Nodes[step.Node]
-		hasSelector := cmp.Or(row.MAC, row.Serial, string(row.ID)) != ""
+		hasSelector := c.Nodes[step.Node].Selector() != ""
 		if kind, _ := stagespec.KindOf(step.Phase); hasSelector && !kind.ByAgent {
 			r.Warnf(c.Origin("nodes"), "nodes."+step.Node, "is not yet the hostname in stage %s, so a step with `node: %s` "+
 				"may never run; select the machine with `if`, for example by its MAC address", step.Phase, step.Node)

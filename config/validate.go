@@ -40,21 +40,22 @@ func parseSite(name string, data []byte, oneNode bool) (*Config, []Warning, erro
 
 // CheckSite validates a site's configuration like [ParseSite], and its local keys like [Parse].
 func CheckSite(name string, data []byte) error {
-	if _, _, err := ParseSite(name, data); err != nil {
-		return err
-	}
-	_, _, err := Parse(name, data, nil)
-	return err
+	d := decoder{config: defaults(), siteWide: true}
+	return d.checkSite(parse(name, data, &d.Report))
 }
 
 // CheckMerged is like [CheckSite] for the result of [MergeOverlays]. Its errors point into the overlays.
 func CheckMerged(root *tree.Node) error {
-	root = normalize(root.Sorted())
-	site := decoder{config: defaults(), siteWide: true}
-	site.validateSite(root, false)
+	d := decoder{config: defaults(), siteWide: true}
+	return d.checkSite(normalize(root.Sorted()))
+}
+
+// checkSite validates root as a site's configuration, and then as a machine's.
+func (d *decoder) checkSite(root *tree.Node) error {
+	d.validateSite(root, false)
 	machine := decoder{config: defaults()}
 	machine.validate(root)
-	return cmp.Or(site.Err(), machine.Err())
+	return cmp.Or(d.Err(), machine.Err())
 }
 
 // validateSite is like validate, and also rejects the texts that only look like a site's configuration.

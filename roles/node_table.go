@@ -1,6 +1,7 @@
 package roles
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -19,6 +20,9 @@ type Row struct {
 	Labels []string `json:"labels,omitempty"` // KEY=VALUE, sorted
 	Taints []string `json:"taints,omitempty"` // KEY[=VALUE]:EFFECT
 }
+
+// Selector returns the row's MAC address, serial number or ID, or "" if it selects by its name.
+func (r Row) Selector() string { return cmp.Or(r.MAC, r.Serial, string(r.ID)) }
 
 // Names returns the sorted names of the rows.
 func (t NodeTable) Names() []string { return slices.Sorted(maps.Keys(t)) }
@@ -49,7 +53,7 @@ func (t NodeTable) Strings() []string {
 	all := []string{}
 	for _, name := range t.Names() {
 		row := t[name]
-		words := slices.Concat([]string{name, row.MAC, row.Serial, string(row.ID), string(row.Role)}, row.Labels, row.Taints)
+		words := slices.Concat([]string{name, row.Selector(), string(row.Role)}, row.Labels, row.Taints)
 		all = append(all, strings.Join(slices.DeleteFunc(words, func(word string) bool { return word == "" }), " "))
 	}
 	return all

@@ -59,10 +59,13 @@ func allCommands(stages map[string][]schema.Stage) string {
 // isReadOnly reports whether name is in the read-only image.
 func (p writableDirs) isReadOnly(name string) bool {
 	name = path.Clean("/" + name)
-	return !slices.ContainsFunc(p, func(dir string) bool { return IsWithin(name, dir) || IsWithin(dir, name) })
+	return !slices.ContainsFunc(p, func(dir string) bool { return Overlap(name, dir) })
 }
 
-// IsWithin reports whether name is dir or is under it.
-func IsWithin(name, dir string) bool {
+// Overlap reports whether two clean paths are the same, or one is under the other.
+func Overlap(a, b string) bool { return isWithin(a, b) || isWithin(b, a) }
+
+// isWithin reports whether name is dir or is under it.
+func isWithin(name, dir string) bool {
 	return strings.HasPrefix(name+"/", strings.TrimSuffix(dir, "/")+"/")
 }

@@ -22,7 +22,7 @@ func (m *machine) syncK3sFiles() error {
 	errs := []error{m.removeUndeclared(func(f listedFile) bool {
 		isNamed := slices.ContainsFunc(m.declared, func(d stagespec.Declaration) bool { return d.Name == f.Name })
 		return !isNamed && slices.ContainsFunc(stagespec.K3sDirs, func(dir string) bool {
-			return stagespec.IsWithin(f.Name, dir) || stagespec.IsWithin(dir, f.Name)
+			return stagespec.Overlap(f.Name, dir)
 		})
 	})}
 	files := stagespec.K3sFiles(m.steps)

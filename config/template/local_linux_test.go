@@ -14,7 +14,9 @@ func TestSampleValues_HaveEveryFieldOfMachine(t *testing.T) {
 	fillSample(reflect.ValueOf(&system).Elem())
 	want, err := json.Marshal(system)
 	require.NoError(t, err)
-	require.JSONEq(t, string(want), string(sampleValues))
+	got, err := json.Marshal(sampleMachine().Values)
+	require.NoError(t, err)
+	require.JSONEq(t, string(want), string(got))
 }
 
 func fillSample(v reflect.Value) {
@@ -25,7 +27,7 @@ func fillSample(v reflect.Value) {
 			fillSample(v.Field(i))
 		}
 	case v.Kind() == reflect.Slice:
-		v.Set(reflect.MakeSlice(v.Type(), 8, 8))
+		v.Set(reflect.MakeSlice(v.Type(), sampleDevices, sampleDevices))
 		for i := range v.Len() {
 			fillSample(v.Index(i))
 		}

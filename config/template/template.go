@@ -34,10 +34,18 @@ type Machine struct {
 //go:embed sample.json
 var sampleValues []byte
 
+// sampleDevices is the number of disks, and of NICs, that a template may index.
+const sampleDevices = 8
+
 // sampleMachine is used to validate a template before the target machine exists.
 var sampleMachine = sync.OnceValue(func() Machine {
 	m := Machine{ID: "0123456789abcdef0123456789abcdef"}
 	_ = json.Unmarshal(sampleValues, &m.Values) // a test checks the file
+	for key, value := range m.Values {
+		if devices, isList := value.([]any); isList {
+			m.Values[key] = slices.Repeat(devices, sampleDevices)
+		}
+	}
 	return m
 })
 
