@@ -72,14 +72,15 @@ func (c *Client) ListRequests(ctx context.Context) (all []Request, _ error) {
 
 // listDeclaring returns all objects of a kind, each with only the ports that have a declared request.
 func (s *session) listDeclaring(ctx context.Context, path, apiVersion, kind string) (all []Object, _ error) {
-	items, err := kubeapi.List[map[string]any](ctx, s.api, path, "", kubeapi.WholeObjects)
+	items, err := kubeapi.List[json.RawMessage](ctx, s.api, path, "", kubeapi.WholeObjects)
 	for _, item := range items {
-		item["apiVersion"], item["kind"] = apiVersion, kind // the items of a list have neither
-		text, _ := json.Marshal(item)                       // it came from JSON
-		live, err := decodeLive(text)
+		live, err := decodeLive(item)
 		if err != nil {
 			return nil, err
 		}
+		// The items of a list have neither.
+		live.whole.SetAPIVersion(apiVersion)
+		live.whole.SetKind(kind)
 		o := Object{Namespace: live.Metadata.Namespace, Name: live.Metadata.Name, Version: live.version()}
 		live.describePorts(&o)
 		isNew := time.Since(live.Metadata.CreationTimestamp.Time).Abs() < podStartTime

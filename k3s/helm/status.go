@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+	kubejson "k8s.io/apimachinery/pkg/util/json"
 
 	"github.com/muster-edge/muster/internal/netprobe"
 	"github.com/muster-edge/muster/k3s/drift"
@@ -301,7 +302,8 @@ func decodeLive(text []byte) (live liveObject, err error) {
 			return live, err
 		}
 	}
-	return live, live.whole.UnmarshalJSON(text)
+	err = kubejson.Unmarshal(text, &live.whole.Object) // unlike encoding/json, it keeps integers
+	return live, err
 }
 
 type liveCondition struct {
