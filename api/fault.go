@@ -154,7 +154,7 @@ func (f *finding) render(ofFault urgency) condition.Report {
 	if len(f.alsoOn) > 0 {
 		r.Message += " Also affected: " + strings.Join(f.alsoOn, ", ") + "."
 	}
-	if ofFault == interruptsCheck && r.Code != condition.NodeReinstalled { // that node will not return from its restart
+	if ofFault == interruptsCheck && !r.Code.IsPermanent() {
 		r.Severity = condition.Pending
 		r.Remedy = condition.Remedy{}
 	}

@@ -38,6 +38,8 @@ type Definition struct {
 	NodeLocal bool
 	// NeedsLink marks a conclusion from the silence of the network. A node whose own link is down does not report it.
 	NeedsLink bool
+	// Permanent marks a fault that waiting does not end. It keeps its severity and remedy during a planned change.
+	Permanent bool
 }
 
 var (
@@ -89,6 +91,9 @@ func (code Code) IsDefined() bool {
 	_, defined := definitions[code]
 	return defined
 }
+
+// IsPermanent reports whether the code is [Definition.Permanent].
+func (code Code) IsPermanent() bool { return definitions[code].Permanent }
 
 // IsSiteWide reports whether the code is about the site, and not about one node.
 func (code Code) IsSiteWide() bool { return definitions[code].SiteWide }

@@ -64,7 +64,7 @@ var (
 		Remedy: Advise("Add or repair a worker, or remove --node-taint from k3s.args."),
 	})
 	NodeReinstalled = define(Definition{
-		Code: "NodeReinstalled", Type: TypeNodeUnreachable, Severity: Warning, NeedsLink: true,
+		Code: "NodeReinstalled", Type: TypeNodeUnreachable, Severity: Warning, NeedsLink: true, Permanent: true,
 		Message: "The node is unreachable, and seems to have been reinstalled: {@new} has joined since, and reports " +
 			"the same hardware.",
 		Remedy: Advise("Make sure that it is the same machine. Then run %s. The machine takes over the row, and the name "+
