@@ -111,7 +111,7 @@ var (
 var (
 	UpgradeNotHealthy = define(Definition{
 		Code: "UpgradeNotHealthy", Type: TypeRolloutProgressing, Severity: Pending,
-		Message: "The node is not healthy.",
+		Message: "Waiting for the node to become healthy.",
 	})
 	NoCauseReported = define(Definition{
 		Code: "NoCauseReported", Type: TypeRolloutProgressing, Severity: Pending,
