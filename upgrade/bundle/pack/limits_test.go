@@ -44,6 +44,12 @@ func TestNewPlan_ChecksWhatASiteEnforces(t *testing.T) {
 		"shared Namespace":    {first: object("v1", "Namespace", "", ""), second: object("v1", "Namespace", "", "")},
 		"numeric label":       {first: object("v1", "Service", "labels: {v: 1.0}", ""), failure: "must be strings"},
 		"invalid label":       {first: object("v1", "Service", "labels: {v: 1+2}", ""), failure: "metadata.labels"},
+		"NodePort, no probe":  {first: object("v1", "Service", "", "spec: {type: NodePort}"), warning: "If Service/x serves"},
+		"Ingress, no probe":   {first: object("networking.k8s.io/v1", "Ingress", "", ""), warning: "If Ingress/x serves"},
+		"probe elsewhere": {
+			first:  object("networking.k8s.io/v1", "Ingress", "", ""),
+			second: object("v1", "Service", "annotations: {muster/probe: /healthz}", ""),
+		},
 		"large annotation": {
 			first: object("v1", "Service", "annotations: {a: "+noise(200<<10)+"}", ""), failure: "metadata.annotations",
 		},
