@@ -15,7 +15,7 @@ import (
 )
 
 // SetKey returns a cloud-config in which a key of the form NAME or BLOCK.NAME has another value. A nil value removes the
-// key. Only the key's lines change. If anchors, merge keys or the layout prevent that, the whole text is written anew,
+// key. Only the key's lines change. If anchors, merge keys or the layout prevent that, the whole text is rewritten,
 // without its comments.
 func SetKey(text []byte, key string, value any) ([]byte, error) {
 	edited, _, err := Edit(text, key, value)

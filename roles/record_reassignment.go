@@ -18,7 +18,7 @@ type Reassignment struct {
 	Successor NodeID `json:"successor,omitempty"`
 }
 
-// Reassignments is what lies between the members and their preferred names and roles. The planner derives it anew in
+// Reassignments is what lies between the members and their preferred names and roles. The planner derives it again in
 // every plan. It is committed because only the coordinator knows the voters and the volumes. As a [Decision], it
 // replaces the record.
 type Reassignments struct {

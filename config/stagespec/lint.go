@@ -129,7 +129,7 @@ func (l linter) checkLayout(keyPath string, n *tree.Node, isConditional bool) {
 var configFilePattern = regexp.MustCompile(`^/(oem|usr/local/cloud-config)/.*\.ya?ml$`)
 
 // checkConfigFiles warns about steps that write a cloud-config, as install stages often do in Kairos. In a boot stage,
-// nothing would validate that file, and its templates would be rendered anew on every boot.
+// nothing would validate that file, and its templates would be rendered again on every boot.
 func (l linter) checkConfigFiles(keyPath string, list *tree.Node) {
 	forEachEntry(keyPath, list, func(keyPath string, e tree.Entry) {
 		if name := e.Value.Get("path"); name != nil && configFilePattern.MatchString(path.Clean(name.Text)) {

@@ -92,7 +92,7 @@ func (l *Loop) Start(ctx context.Context, group *sync.WaitGroup, s SnapshotSourc
 	}
 }
 
-// StopDisruptive cancels the [Controller.Disruptive] controllers, for good. It does not wait for them.
+// StopDisruptive permanently cancels the [Controller.Disruptive] controllers. It does not wait for them.
 func (l *Loop) StopDisruptive() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -57,8 +57,8 @@ func (n *raftNode) createOrOpen(m meta) (*storage.Store, error) {
 
 // replaceServer retires the Raft server whose storage is lost, and returns the metadata of its successor.
 //
-// To the other voters the old server has failed for good, which Raft tolerates. The new one is in no configuration, so
-// it neither votes nor leads until a quorum without it has added it, and it has caught up. A sole voter has no such
+// To the other voters the old server has failed permanently, which Raft tolerates. The new one is in no configuration,
+// so it neither votes nor leads until a quorum without it has added it, and it has caught up. A sole voter has no such
 // quorum, and continues from its replica if that loses nothing.
 func (n *raftNode) replaceServer(m meta, lost *storage.LostError) (meta, error) {
 	isSoleMaster := slices.Equal(n.saved.Masters, []peer.ID{n.self()})
