@@ -19,8 +19,8 @@ func TestLongOSImage_MeetsRequirementsOfAddons(t *testing.T) {
 			"/usr/libexec/kubernetes/kubelet-plugins/volume/exec/nodeagent~uds /opt/local-path-provisioner/pvc-1"
 		ephemeral = "/var/run/cilium /var/run/calico /var/run/nodeagent /etc/sysctl.d"
 	)
-	m := startMachine(t, vm.Options{Disk: newOverlay(t, bareSystem.disk(t, "addons", "#cloud-config\n")), MaxResets: 1})
-	m.waitGood()
+	m := startMachine(t, vm.Options{Disk: newOverlay(t, bareSystem.disk(t, testName(t), siteConfig(t, 1, false)))})
+	m.waitReady()
 	check := func(script string) {
 		t.Helper()
 		out, err := m.try(script)
