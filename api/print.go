@@ -349,11 +349,13 @@ func WriteMerge(w io.Writer, p MergePlan) error {
 	return b.flush(w)
 }
 
+const acceptRecovery = "`muster --site SITE login --replace`, or in a fleet `muster fleet accept SITE`"
+
 // confirmationSteps lists the ways to confirm a recovery on a former worker.
 func (p *printer) confirmationSteps(hostname, id, statement string) {
 	p.line("%s is now the master. It was a worker, so the other nodes accept it only after you confirm the", hostname)
 	p.line("recovery. Run one of these:\n")
-	p.line("  On an admin's laptop:\n    muster --site SITE site confirm %s", id)
+	p.line("  On an admin's laptop:\n    %s", acceptRecovery)
 	confirm := condition.RecoveryNotFollowed.New("statement", statement, "node", hostname, "nodes", "").Report(nil)
 	p.line("  With an SSH key of the cloud-config:\n    %s", confirm.Commands[0].Line)
 	p.line("  As root on each of the other nodes:\n    muster site confirm %s", id)
@@ -388,6 +390,7 @@ func WriteRecovery(w io.Writer, p RecoveryPlan) error {
 		b.confirmationSteps(p.Node, p.NodeID, p.Statement)
 	case p.Done:
 		b.line("The ledger is recovered. Run `muster why` to see what is still pending.")
+		b.line("A laptop refuses changes until you run %s.", acceptRecovery)
 	case len(p.Blockers) > 0:
 		b.line("The recovery was refused, and nothing was changed:")
 		b.list(p.Blockers.Strings())

@@ -17,8 +17,8 @@ type Status struct {
 	Voters      []string   `json:"voters"`
 	Quorum      bool       `json:"quorum"`
 	Members     int        `json:"members"`
-	Masters     int        `json:"masters"` // including offline masters
-	Generation  uint64     `json:"generation"`
+	Masters     int        `json:"masters"`    // including offline masters
+	Generation  int        `json:"generation"` // the number of recoveries
 	Index       uint64     `json:"index"`
 	Version     string     `json:"version"`
 	VPN         string     `json:"vpn"`

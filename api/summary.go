@@ -17,7 +17,7 @@ type Summary struct {
 	// Proof shows that the node has the token; see token.Token.ProveSite.
 	Proof    []byte `json:"proof,omitempty"`
 	IsMaster bool   `json:"master"`
-	// Generation is that of the node's ledger.
+	// Generation is that of the node's ledger, in the same form as [Site.Generation] and [Recovery.Generation].
 	Generation uint64 `json:"generation,omitempty"`
 
 	// Health has no causes and no workloads. They change often, and each change of a summary crosses the uplink.

@@ -92,12 +92,7 @@ func TestDestructiveCommands_RequireConfirmation(t *testing.T) {
 			unattended := run(api.ExitUsage, 0, "yes\n")
 			require.Contains(t, unattended.Stderr, preview)
 			require.Empty(t, unattended.Stdout)
-			confirmed := run(api.ExitOK, 1, "", "-y")
-			if command == "site recover" { // planning takes up to a minute, so it is done once, and the result has the plan
-				require.Contains(t, confirmed.Stdout, "the last sale")
-			} else {
-				require.Contains(t, confirmed.Stderr, preview)
-			}
+			require.Contains(t, run(api.ExitOK, 1, "", "-y").Stderr, preview)
 
 			clitest.FakeTerminal(t)
 			run(api.ExitRefused, 0, "n\n")

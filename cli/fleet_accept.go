@@ -35,7 +35,8 @@ so that no copy of its cloud-config admits a machine. Commit the directory.
 
 If SELECTOR is the name of one accepted site, update its pins. Use this after a
 machine has joined or left, after a recovery, and after you have reinstalled the
-site. A revoked node is never pinned again.`,
+site. A revoked node is never pinned again. Accepting a recovery also confirms it
+for the site's other nodes.`,
 		Example: `  muster fleet accept region=de
   muster fleet accept all --dry-run -o json
   muster fleet accept shop-0007,shop-0042 --yes`,
@@ -65,7 +66,7 @@ site. A revoked node is never pinned again.`,
 		}
 		accepted, userKeys := []claimRow{}, dir.UserKeys()
 		for _, candidate := range candidates {
-			if candidate.err = candidate.pin(cfg, dir, userKeys); candidate.err == nil {
+			if candidate.err = candidate.pin(c.Context(), cfg, dir, userKeys); candidate.err == nil {
 				accepted = append(accepted, candidate.rows()...)
 			}
 		}
@@ -104,7 +105,7 @@ type siteCandidate struct {
 	err     error // from [remote.Config.Pin]
 }
 
-func (c *siteCandidate) pin(cfg remote.Config, dir *fleet.Directory, userKeys []string) error {
+func (c *siteCandidate) pin(ctx context.Context, cfg remote.Config, dir *fleet.Directory, userKeys []string) error {
 	master, err := c.contact.Master()
 	if err != nil {
 		return err
@@ -121,7 +122,7 @@ func (c *siteCandidate) pin(cfg remote.Config, dir *fleet.Directory, userKeys []
 			return err
 		}
 	}
-	return cfg.Pin(c.contact)
+	return cfg.Pin(ctx, c.contact)
 }
 
 // findCandidates calls the sites. It omits those that match their pins.

@@ -11,7 +11,6 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
-	"github.com/muster-edge/muster/p2p/ledger/generations"
 )
 
 // shop-0001 is not installed yet. The attacker has its cloud-config, and registers with the relay from anywhere.
@@ -30,8 +29,8 @@ func TestSites_SendsOnlyStatusRequestsToUnconfirmedSite(t *testing.T) {
 	f.require(api.ExitOK, "", "fleet", "accept", "all", "--dry-run")
 	f.require(api.ExitUsage, "", "fleet", "accept", "all")
 	for _, args := range []string{
-		"config apply - --dry-run", "kubeconfig", "support --out -", "site confirm " + impostor.id,
-		"--node box node reboot", "--node box login", "--node box ssh --stdio", "--node box ssh --rescue",
+		"config apply - --dry-run", "kubeconfig", "support --out -",
+		"--node box node reboot", "--node box ssh --stdio", "--node box ssh --rescue",
 	} {
 		r := f.require(api.ExitRefused, file, strings.Fields("--site shop-0001 "+args)...)
 		require.Contains(t, r.Stderr, "muster fleet accept shop-0001", args)
@@ -97,14 +96,13 @@ func TestSites_MasterCannotObtainConfirmationForAnotherSite(t *testing.T) {
 	f := newSimFleet(t, 2)
 	machines := f.startAll(2)
 	hostile, victim := machines[0], machines[1]
-	hostile.with(func() { hostile.site = victim.site })
+	hostile.with(func() {
+		hostile.site = victim.site
+		hostile.generation = 1 << 32
+	})
 	require.Equal(t, []fleet.State{fleet.StateConflict, fleet.StateHealthy}, f.states())
 	f.accept(api.ExitRefused, "shop-0000")
-
-	sign, err := userKeySigner("shop-0000") // as in `muster --site shop-0000 site confirm ID`
-	require.NoError(t, err)
-	_, err = sign(generations.Statement{Site: generations.Site{ID: victim.site, Generation: 1 << 32}, Node: hostile.id})
-	require.Error(t, err)
+	hostile.with(func() { require.NotContains(t, hostile.requests, api.ConfirmRecovery.Route) })
 
 	hostile.with(func() { hostile.site = "merged" })
 	f.accept(api.ExitOK, "shop-0000")

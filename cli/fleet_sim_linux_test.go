@@ -285,6 +285,9 @@ func (m *simMachine) handlers(secret token.Token) []api.Handler {
 			m.fleet, err = m.fleet.Update(next, "anna")
 			return nil, err
 		}),
+		api.Handle(api.GetMe, func(context.Context, api.Empty) (api.Me, error) { return api.Me{Role: roles.LevelAdmin}, nil }),
+		api.Handle(api.GetRecovery, func(context.Context, api.Empty) (api.Recovery, error) { return api.Recovery{Node: m.id}, nil }),
+		api.Handle(api.ConfirmRecovery, func(context.Context, api.Confirmation) (api.Empty, error) { return nil, nil }),
 		api.Handle(api.Revoke, m.revoke), api.Handle(api.ChangeMember, m.removePeer),
 		api.Handle(api.ChangeRollout, func(context.Context, api.RolloutRequest) (api.Rollout, error) { return api.Rollout{}, nil }),
 		api.Handle(api.UploadImage, func(_ context.Context, archive api.Upload) (rollout.Image, error) {

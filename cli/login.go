@@ -31,7 +31,8 @@ has formed. Once you confirm its machines, they are pinned: only they get secret
 from this computer. Then add a context to your kubeconfig, and make it current.
 
 Repeat the command to pin machines that have joined since. With --site, that needs
-no FILE. If masters contradict each other, add --node to believe a pinned one.
+no FILE. After a recovery, add --replace, which also confirms the recovery for the
+site's other nodes.
 
 Without FILE or --site, print this computer's key, and how an admin enrols it.
 FILE can also be the output of ` + "`muster user add`" + `, which has no secrets.`,
@@ -40,7 +41,7 @@ FILE can also be the output of ` + "`muster user add`" + `, which has no secrets
   muster login site.yaml --replace                 # after a reinstallation or a recovery
   muster --site home login`,
 		ValidArgsFunction: cobra.FixedCompletions([]string{"yaml", "yml", "json"}, cobra.ShellCompDirectiveFilterFileExt),
-	}, cmdutil.SiteFlag, cmdutil.NodeFlag)
+	}, cmdutil.SiteFlag)
 	l := &login.Login{Command: c, Confirm: cmdutil.AddConfirmFlags(c)}
 	name := c.Flags().String("name", "", "local `NAME` for the site (default: the name in FILE)")
 	c.Flags().BoolVar(&l.Replace, "replace", false, "accept a reinstalled or recovered site, or another with the same name")
@@ -50,20 +51,12 @@ FILE can also be the output of ` + "`muster user add`" + `, which has no secrets
 		if l.Config, err = remote.DefaultConfig(); err != nil {
 			return err
 		}
-		site, node := cmdutil.Target(c)
-		hasTarget := node != "" || c.Flags().Changed(cmdutil.SiteFlag)
+		site, _ := cmdutil.Target(c)
 		switch {
-		case hasTarget && (len(args) > 0 || *name != ""):
+		case c.Flags().Changed(cmdutil.SiteFlag) && (len(args) > 0 || *name != ""):
 			return cmdutil.UsageError(errors.New("login with --site accepts neither FILE nor --name"))
 		case len(args) > 0:
 			return loginWithFile(l, args[0], *name)
-		case node != "" && l.Confirm.DryRun():
-			return errNoLoginPreview
-		case node != "":
-			if err := l.Config.RefreshSite(c.Context(), site, node); err != nil {
-				return err
-			}
-			return confirmLogin(c, site)
 		case c.Flags().NFlag() == 0:
 			return printUserKey(c, l.Config)
 		case site == "":
@@ -76,8 +69,6 @@ FILE can also be the output of ` + "`muster user add`" + `, which has no secrets
 	}
 	return c
 }
-
-var errNoLoginPreview = cmdutil.UsageError(errors.New("--dry-run applies neither to --node nor to the output of `muster user add`"))
 
 func printUserKey(c *cobra.Command, clientConfig remote.Config) error {
 	key, err := clientConfig.Key()
@@ -123,7 +114,7 @@ func loginWithFile(l *login.Login, file, name string) error {
 	case isConfig:
 		l.Site, err = l.Config.WithPins(site, l.Replace)
 	case l.Confirm.DryRun():
-		return errNoLoginPreview
+		return cmdutil.UsageError(errors.New("--dry-run does not apply to the output of `muster user add`"))
 	default:
 		err = l.Config.ImportSite(site, l.Replace)
 	}

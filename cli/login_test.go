@@ -56,6 +56,8 @@ func TestLogin_ReplacesAnotherSiteOnlyOnRequest(t *testing.T) {
 		require.Equal(t, step.wantID, saved.ID)
 		require.Equal(t, step.file == other && step.wantID != "second", r.Code == api.ExitUsage, r.Stderr)
 	}
+	recovered := strings.Replace(other, "{", `{"generation":4294967297,`, 1)
+	require.Equal(t, api.ExitRefused, clitest.Run(t, recovered, "login", "-", "--name", "shop").Code)
 }
 
 // A local command must reject --site rather than act on this machine.
@@ -113,9 +115,9 @@ func TestChanges_DoNotReadStatusFromWorker(t *testing.T) {
 		require.NotContains(t, r.Stderr, "kiosk-2", args)
 	}
 
-	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "--node", "kiosk-2", "login").Stderr, "cannot reach the agent on kiosk-2")
+	require.Equal(t, api.ExitUsage, clitest.Run(t, "", "--site", "berlin", "--node", "kiosk-2", "login").Code)
 	require.Equal(t, api.ExitTimeout, clitest.Run(t, "", "--site", "berlin", "login", "--timeout", "1ms").Code)
-	require.Equal(t, api.ExitUsage, clitest.Run(t, site, "--site", "berlin", "--node", "kiosk-2", "login", "-").Code)
+	require.Equal(t, api.ExitUsage, clitest.Run(t, site, "--site", "berlin", "login", "-").Code)
 }
 
 func TestLogin_SavesNothingWithoutMachines(t *testing.T) {

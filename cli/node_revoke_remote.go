@@ -195,7 +195,8 @@ func (r remoteRevocation) explainSiteError(err error) error {
 		return err
 	}
 	return fmt.Errorf("%w\nIf it has just lost a master, allow a minute for the failover. Only if its quorum is permanently "+
-		"lost, run `muster --site %s --node NAME site recover` and `%s`", err, r.site.Name, r.config.ReplaceCommand(r.site.Name))
+		"lost, run `muster --site %s --node NAME site recover`, repeat the revocation, and then run `%s`",
+		err, r.site.Name, r.config.ReplaceCommand(r.site.Name))
 }
 
 var errRelaysBehind = errors.New("not every relay has confirmed the revocation")

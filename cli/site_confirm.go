@@ -10,7 +10,6 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
 )
@@ -18,45 +17,42 @@ import (
 func newSiteConfirmCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "confirm [PEER-ID]", Args: cobra.MaximumNArgs(1),
-		Short: "Confirm a recovery that was run on a worker",
+		Short: "Confirm a recovery that was run on a worker, without a laptop",
 		Long: `Confirm that you ran ` + "`muster site recover`" + ` or ` + "`muster snapshot restore`" + ` on a
 worker. A stolen worker can also start a recovery, so other nodes wait for
 confirmation. The confirmed node controls the whole site: never confirm a recovery
 that you did not start.
 
-One signature confirms it for all nodes, including offline ones. Sign with:
-  - an admin's key: run this on the admin's laptop, with --site and PEER-ID
-  - the SSH key of root or of an admin user in the cloud-config: run this on the
-    worker with --signature; ` + "`muster why`" + ` there prints the ssh-keygen command
+On an admin's laptop, ` + "`muster login --replace` or `muster fleet accept NAME`" + `
+confirms it for all nodes, including offline ones. This command is for a site
+without such a laptop.
+
+The SSH key of root or of an admin user in the cloud-config has the same effect.
+Run this on the worker with --signature; ` + "`muster why`" + ` there prints the
+ssh-keygen command.
 
 Without a key, run this with PEER-ID as root on each of the other nodes.
 
 ` + "`muster status`" + ` on the worker prints PEER-ID. A hostname is not accepted, because
 nodes choose their own.`,
-		Example: `  muster --site berlin site confirm 12D3KooW…    # on an admin's laptop
-  muster site confirm 12D3KooW…                  # on another node, for that node only`,
+		Example: `  muster site confirm --signature recovery.sig    # on the worker, for all nodes
+  muster site confirm 12D3KooW…                   # on another node, for that node only`,
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	output := cmdutil.AddOutputFlag(c)
 	signatureFile := c.Flags().String("signature", "", "`FILE` with the output of ssh-keygen -Y sign, or - for standard input")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		site, _ := cmdutil.Target(c)
 		node := optionalArg(args)
-		onTheWorker := site == "" && *signatureFile != ""
-		optional := onTheWorker && node == ""
-		if _, valid := identity.Parse(node); !valid && !optional {
+		isOptional := *signatureFile != "" && node == ""
+		if _, valid := identity.Parse(node); !valid && !isOptional {
 			return cmdutil.UsageError(errors.New("a valid peer ID is required; `muster status` on the worker prints it"))
 		}
 		var sign signer
 		var err error
-		switch {
-		case *signatureFile != "":
-			sign, err = fileSigner(c, *signatureFile)
-		case site != "":
-			sign, err = userKeySigner(site)
-		}
-		if err != nil {
-			return cmdutil.UsageError(err)
+		if *signatureFile != "" {
+			if sign, err = fileSigner(c, *signatureFile); err != nil {
+				return cmdutil.UsageError(err)
+			}
 		}
 		var recovery api.Recovery
 		outcome := "is confirmed. Nodes that trust the key switch to it within seconds; `muster nodes` shows them."
@@ -64,7 +60,7 @@ nodes choose their own.`,
 			recovery, err = cmdutil.Call(c, api.FollowRecovery, api.FollowRequest{Node: node})
 			outcome = "is confirmed for this node, which switches to it now."
 		} else {
-			recovery, err = confirmSiteWide(c, site, node, sign)
+			recovery, err = confirmSiteWide(c, node, sign)
 		}
 		if err != nil {
 			return err
@@ -75,7 +71,7 @@ nodes choose their own.`,
 			return err
 		})
 	}
-	return cmdutil.AllowFlags(c, cmdutil.SiteFlag, cmdutil.RunDirFlag)
+	return cmdutil.AllowRunDir(c)
 }
 
 // signer returns a signature of the statement in the binary SSHSIG format.
@@ -83,11 +79,8 @@ type signer func(generations.Statement) ([]byte, error)
 
 // confirmSiteWide signs the recovery that node has run, and stores the signature in the recovered ledger. node is a
 // peer ID, or empty for the local node.
-func confirmSiteWide(c *cobra.Command, site, node string, sign signer) (api.Recovery, error) {
+func confirmSiteWide(c *cobra.Command, node string, sign signer) (api.Recovery, error) {
 	agent := cmdutil.Client(c)
-	if site != "" {
-		agent = cmdutil.SiteClient(c, site, node)
-	}
 	recovery, err := api.Call(c.Context(), agent, api.GetRecovery, nil)
 	if err != nil {
 		return recovery, err
@@ -101,40 +94,7 @@ func confirmSiteWide(c *cobra.Command, site, node string, sign signer) (api.Reco
 	if err == nil {
 		_, err = api.Call(c.Context(), agent, api.ConfirmRecovery, api.Confirmation{Signature: signature})
 	}
-	if err != nil || site == "" {
-		return recovery, err
-	}
-	clientConfig, err := remote.DefaultConfig()
-	if err == nil {
-		err = clientConfig.RefreshSite(c.Context(), site, node) // its site file still lists the lost masters
-	}
-	if err != nil {
-		return recovery, fmt.Errorf("the recovery is confirmed, but the site file was not updated: %w", err)
-	}
-	return recovery, nil
-}
-
-// userKeySigner signs with the user's key, and only for the site that the site file names. The node is not trusted yet:
-// it could request a signature for a different site that the same admin manages.
-func userKeySigner(site string) (signer, error) {
-	clientConfig, err := remote.DefaultConfig()
-	if err != nil {
-		return nil, err
-	}
-	known, err := clientConfig.Site(site)
-	if err != nil {
-		return nil, err
-	}
-	key, err := clientConfig.Key()
-	if err != nil {
-		return nil, err
-	}
-	return func(s generations.Statement) ([]byte, error) {
-		if s.Site.ID != known.ID {
-			return nil, cmdutil.RefusedError(fmt.Errorf("node %s requested a confirmation for a different site; treat it as compromised", s.Node))
-		}
-		return s.Sign(key.Ed25519())
-	}, nil
+	return recovery, err
 }
 
 func fileSigner(c *cobra.Command, file string) (signer, error) {

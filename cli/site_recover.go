@@ -24,9 +24,11 @@ are not affected. If the missing masters can be started, start them instead.
 Otherwise, run this on a surviving master, or on any node if no master is left.
 It starts a new generation of the ledger from the newest reachable copy, with
 this node as the only voter. If this node is a master, the other nodes switch to
-the new ledger automatically; if it is a worker, they wait for
-` + "`muster site confirm`" + `. A lost master that returns also switches, and wipes its
-Kubernetes data.
+the new ledger automatically; if it is a worker, they wait for a confirmation. A
+lost master that returns also switches, and wipes its Kubernetes data.
+
+Then accept the recovery with ` + "`muster login --replace`" + `, or in a fleet with
+` + "`muster fleet accept NAME`" + `. Without a laptop, see ` + "`muster site confirm`" + `.
 
 If no master is left, Kubernetes starts empty. For a site with one master, use
 ` + "`muster snapshot restore`" + ` on the node that stores its backups instead.
@@ -40,12 +42,11 @@ of the ledger is known to exist. It is safe against power failure.`,
 	confirm := cmdutil.AddConfirmFlags(c)
 	c.Flags().BoolVar(&req.LoseNewer, "lose-newer", false, loseNewerUsage)
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		req.Confirm = confirm.Confirmed()
 		plan, err := recoverLedger(c, req)
 		if err != nil {
 			return err
 		}
-		if !req.Confirm && len(plan.Blockers) == 0 {
+		if len(plan.Blockers) == 0 {
 			if proceed, err := confirmPlan(c, confirm, *output, plan, api.WriteRecovery); !proceed {
 				return err
 			}

@@ -37,7 +37,8 @@ revoked since the snapshot do not return.
 If the site's only master is lost, restore on the worker that stores its backups.
 That worker becomes the master, and the other nodes follow it after confirmation:
   - On an admin's laptop, select the worker with --site and --node. The admin's
-    key decrypts the backup and confirms the restore.
+    key decrypts the backup. Then run ` + "`muster login --replace`" + `, or in a fleet
+    ` + "`muster fleet accept NAME`" + `.
   - As root on the worker, pass the output of ` + "`muster snapshot key`" + ` on
     standard input. A key of the cloud-config in your SSH agent confirms the
     restore. Without one, the command prints the other ways to confirm it.`,
@@ -95,7 +96,7 @@ That worker becomes the master, and the other nodes follow it after confirmation
 		if err != nil {
 			return err
 		}
-		if r.Statement != "" {
+		if r.Statement != "" && site == "" {
 			if err := confirmRestore(c, r.NodeID); err != nil { // the restore continues, and the result says what to do
 				fmt.Fprintf(c.ErrOrStderr(), "The restore is not confirmed for the other nodes yet: %v\n", err)
 			} else {
@@ -140,24 +141,14 @@ func restoreKey(c *cobra.Command) (string, error) {
 	return strings.Join(lines, "\n"), nil
 }
 
-// confirmRestore makes the other nodes follow the worker that has replaced the lost master. node is its peer ID. A
-// laptop signs with the admin's key, and a node with the keys in the user's SSH agent.
+// confirmRestore makes the other nodes follow the worker that has replaced the lost master. node is its peer ID. It
+// signs with the keys in the user's SSH agent.
 func confirmRestore(c *cobra.Command, node string) error {
-	var signers []signer
-	site, _ := cmdutil.Target(c)
-	if site != "" {
-		sign, err := userKeySigner(site)
-		if err != nil {
-			return err
-		}
-		signers = append(signers, sign)
-	} else {
-		ctx, closeAgent := context.WithCancel(c.Context())
-		defer closeAgent()
-		var err error
-		if signers, err = sshAgentSigners(ctx); err != nil {
-			return err
-		}
+	agentCtx, closeAgent := context.WithCancel(c.Context())
+	defer closeAgent()
+	signers, err := sshAgentSigners(agentCtx)
+	if err != nil {
+		return err
 	}
 	ctx, cancel := context.WithTimeout(c.Context(), promotionTimeout)
 	defer cancel()
@@ -166,7 +157,7 @@ func confirmRestore(c *cobra.Command, node string) error {
 	}
 	var failures error
 	for _, sign := range signers {
-		_, err := confirmSiteWide(c, site, node, sign)
+		_, err := confirmSiteWide(c, node, sign)
 		if err == nil {
 			return nil
 		}

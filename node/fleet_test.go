@@ -92,7 +92,7 @@ func TestFleet_EnrolsSiteAndKeepsStolenAdminKeyOut(t *testing.T) {
 	require.NoError(t, err)
 	presence, err := anna.Presence(ctx, shop)
 	require.NoError(t, err)
-	require.NoError(t, anna.Pin(anna.Contact(ctx, shop, presence)))
+	require.NoError(t, anna.Pin(ctx, anna.Contact(ctx, shop, presence)))
 	a.waitUntil("the site is healthy", func() bool { return row(anna).State == fleet.StateHealthy })
 	require.Empty(t, roles.ManualChange(a.member.Load().ledger.View()), "a young site can still merge")
 	pool := anna.ClientPool("shop")

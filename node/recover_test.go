@@ -182,6 +182,11 @@ func TestRecovery_RestoresQuorumFromSurvivingMaster(t *testing.T) {
 		require.Equal(t, before.address, summarizeNodes(t, survivor)[id].address, "everybody keeps its address")
 	}
 	require.NoError(t, setDNS(survivor.client(), "after", []string{"192.0.2.1"}))
+	summary, err := api.Call(t.Context(), survivor.client(), api.GetSummary, nil)
+	require.NoError(t, err)
+	file, err := api.Call(t.Context(), survivor.client(), api.GetSite, nil)
+	require.NoError(t, err)
+	require.Equal(t, file.Generation, summary.Generation, "laptops compare the two")
 
 	// Both lost masters return at once, and form a majority of the old generation.
 	for _, a := range lost {

@@ -75,7 +75,7 @@ func (v *statusView) status() api.Status {
 	s.Health = m.health.Health()
 	s.Workloads = m.health.Workloads.All()
 	l := m.ledger
-	s.Site, s.Generation, s.Index = l.Site().ID, generations.Number(l.Site().Generation), l.Index()
+	s.Site, s.Generation, s.Index = l.Site().ID, int(generations.Number(l.Site().Generation)), l.Index()
 	ls := l.Status()
 	if snapshot, err := m.watch.Snapshot(); err == nil {
 		s.FaultTolerance, s.Masters = snapshot.FaultTolerance(ls), len(snapshot.State.Masters())

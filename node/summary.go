@@ -22,6 +22,9 @@ func (a *Agent) summary(ctx context.Context, _ api.Empty) (api.Summary, error) {
 	}
 	status := a.view.status()
 	s := summarize(status, a.view.nodes(), progress, configuration)
+	if m, err := a.asMember(); err == nil {
+		s.Generation = m.ledger.Site().Generation
+	}
 	s.Pending = len(a.view.PendingMachines())
 	s.Proof = a.tokens.Current().ProveSite(status.ID, status.Site)
 	s.Config = a.configDigest(ctx, configuration.ID())
@@ -68,8 +71,7 @@ func (a *Agent) revisionText(ctx context.Context, revision string) ([]byte, erro
 func summarize(status api.Status, nodes []api.Node, progress api.Rollout, configuration api.Configuration) api.Summary {
 	s := api.Summary{
 		Site: status.Site, IsMaster: status.Role.IsMaster(), Quorum: status.Quorum, Nodes: len(nodes),
-		Versions: map[string]int{}, ConfigState: configuration.State,
-		Generation: status.Generation, RingDeadline: configuration.Fleet.Deadline,
+		Versions: map[string]int{}, ConfigState: configuration.State, RingDeadline: configuration.Fleet.Deadline,
 	}
 	if progress.Target.Digest != "" {
 		s.Target = progress.Target.Version

@@ -7,7 +7,7 @@ var (
 		Message: "{@node} has recovered the ledger (generation {generation}). It is not a master, so this node does " +
 			"not accept the recovery without confirmation.",
 		Remedy: Advise("If you ran %s or %s there, see %s. Otherwise treat that node as compromised, and run %s.", recoverSite,
-			OnNode.Run("muster snapshot restore").at(chosenNode), OnSite.Run("muster site confirm --help"),
+			OnNode.Run("muster snapshot restore").at(chosenNode), Anywhere.Run("muster site confirm --help"),
 			OnMaster.Run("muster node revoke {@node}")),
 	})
 	RecoveryNotFollowed = define(Definition{
@@ -17,7 +17,7 @@ var (
 		Remedy: Advise("Confirm it with an SSH key (%s), or see %s.",
 			Anywhere.Run("echo '{statement}' | ssh-keygen -Y sign -n muster-recovery -f ~/.ssh/id_ed25519 | "+
 				"ssh {@node} sudo muster site confirm --signature -"),
-			OnSite.Run("muster site confirm --help")),
+			Anywhere.Run("muster site confirm --help")),
 	})
 )
 

@@ -92,7 +92,7 @@ func (l *Login) Pin() (bool, error) {
 			return false, err
 		}
 	}
-	err = l.Config.Pin(contact)
+	err = l.Config.Pin(l.Command.Context(), contact)
 	return err == nil, err
 }
 

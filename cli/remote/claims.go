@@ -9,8 +9,10 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/p2p"
+	"github.com/muster-edge/muster/p2p/ledger/generations"
 	"github.com/muster-edge/muster/p2p/relay"
 	"github.com/muster-edge/muster/p2p/token"
+	"github.com/muster-edge/muster/roles"
 )
 
 // maxClaimants limits the machines that are called for one site, because a relay can invent any number.
@@ -63,8 +65,8 @@ func (cfg Config) claims(ctx context.Context, site api.Site, machines []relay.Ma
 	return slices.DeleteFunc(claims, func(c Claim) bool { return c.ID == "" })
 }
 
-// statusClient returns a client for a machine that is pinned, or is at a site's relays. Send it only status
-// requests.
+// statusClient returns a client for a machine that is pinned, or is at a site's relays. Until a user has
+// accepted the machine, send it only status requests.
 func (cfg Config) statusClient(site api.Site, machine relay.Machine) (_ *api.Client, closeClient func()) {
 	id := machine.ID.String()
 	candidate := site
@@ -154,16 +156,13 @@ func (cfg Config) Contact(ctx context.Context, site api.Site, presence Presence)
 	contact := Contact{
 		RelayProblems: presence.RelayProblems(site), config: cfg, site: site, listed: len(machines), proved: len(claims),
 	}
-	if !slices.ContainsFunc(claims, contact.isAuthoritative) {
-		var unlisted []relay.Machine
-		for _, n := range nodesOf(site) {
-			if !slices.ContainsFunc(machines, func(m relay.Machine) bool { return m.ID == n.id }) {
-				unlisted = append(unlisted, relay.Machine{ID: n.id})
-			}
+	var unlisted []relay.Machine // a real master must be heard even if only a stolen one reaches the relays
+	for _, n := range nodesOf(site) {
+		if listingOf(machines, n.id).ID == "" {
+			unlisted = append(unlisted, relay.Machine{ID: n.id})
 		}
-		claims = append(claims, cfg.claims(ctx, site, unlisted)...)
 	}
-	contact.Claims = rankClaims(site, claims)
+	contact.Claims = rankClaims(site, append(claims, cfg.claims(ctx, site, unlisted)...))
 	return contact
 }
 
@@ -176,10 +175,6 @@ func rankClaims(site api.Site, claims []Claim) []Claim {
 		return cmp.Compare(b.answer().standing(site), a.answer().standing(site))
 	})
 	return claims
-}
-
-func (c Contact) isAuthoritative(claim Claim) bool {
-	return claim.answer().standing(c.site) == standingWithQuorum
 }
 
 // Master returns the claim of a master. It fails with [api.ErrNoAgent] if there is none, and with [ErrConflict] if the
@@ -243,10 +238,11 @@ func agree(claims []Claim) bool {
 }
 
 // Pin saves the ID and the members that [Contact.Master] reports. From then on those machines receive the site's
-// secrets, so call it only after a user has accepted them.
+// secrets, so call it only after a user has accepted them. If the pinned site was recovered, Pin first confirms that
+// for its other nodes, so that a failure leaves the command to be repeated.
 //
 // It refuses the ID of another site file, because a signature for one of the sites would be valid for both.
-func (cfg Config) Pin(contact Contact) error {
+func (cfg Config) Pin(ctx context.Context, contact Contact) error {
 	master, err := contact.Master()
 	if err != nil {
 		return err
@@ -265,7 +261,37 @@ func (cfg Config) Pin(contact Contact) error {
 				ErrConflict, other.Name)
 		}
 	}
+	if file.ID == site.ID && file.Generation != site.Generation {
+		if err := cfg.confirmRecovery(ctx, mergeSite(site, file), master.Machine); err != nil {
+			return fmt.Errorf("confirm the recovery: %w", err)
+		}
+	}
 	return cfg.pin(site, file, master.ID.String())
+}
+
+// confirmRecovery gives master the signature for which the other nodes wait after a recovery on a worker. It does
+// nothing unless the user is an admin. It signs only the ID and the generation of site, which the user has accepted:
+// the master could otherwise obtain a signature for another site that trusts the same key.
+func (cfg Config) confirmRecovery(ctx context.Context, site api.Site, master relay.Machine) error {
+	client, closeClient := cfg.statusClient(site, master)
+	defer closeClient()
+	if me, err := api.Call(ctx, client, api.GetMe, nil); err != nil || me.Role != roles.LevelAdmin {
+		return err
+	}
+	recovery, err := api.Call(ctx, client, api.GetRecovery, nil)
+	if err != nil {
+		return err
+	}
+	key, err := cfg.Key()
+	if err != nil {
+		return err
+	}
+	statement := generations.Statement{Site: generations.Site{ID: site.ID, Generation: site.Generation}, Node: recovery.Node}
+	signature, err := statement.Sign(key.Ed25519())
+	if err == nil {
+		_, err = api.Call(ctx, client, api.ConfirmRecovery, api.Confirmation{Signature: signature})
+	}
+	return err
 }
 
 // PinnedSite is like [Config.Site], but refuses a site that no user has accepted. Every [Connection] gets its peers

@@ -135,32 +135,6 @@ func (cfg Config) SnapshotKey(ctx context.Context, site, node string) (string, e
 	return key, nil
 }
 
-// RefreshSite pins the generation and the members that a pinned node reports. The user must have named that node, which
-// settles a conflict in its favour. RefreshSite fails with [api.ExitRefused], and changes nothing, if the node does not
-// report itself as a master of the same site.
-func (cfg Config) RefreshSite(ctx context.Context, site, node string) error {
-	connection := cfg.Connection(site, node)
-	client := connection.Client()
-	latest, err := api.Call(ctx, client, api.GetSite, nil)
-	client.Close()
-	if err = errors.Join(err, connection.Close()); err != nil {
-		return err
-	}
-	old, err := cfg.Site(site)
-	if err != nil {
-		return err
-	}
-	if !isMember(old, connection.current.String()) {
-		return cfg.unpinnedError(site)
-	}
-	sameSite := latest.Version == api.SiteVersion && latest.ID == old.ID
-	if !isMaster(latest, connection.current.String()) || !sameSite {
-		return refusedError("%s is not a master of site %s. "+
-			"Use --node to select the node on which you recovered the site", node, site)
-	}
-	return cfg.pin(old, latest, connection.current.String())
-}
-
 func refusedError(format string, args ...any) error {
 	return &api.ExitError{Code: api.ExitRefused, Err: fmt.Errorf(format, args...)}
 }

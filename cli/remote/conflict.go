@@ -189,18 +189,30 @@ func findRevoked(site api.Site, answers []answer, denied []string) error {
 	return nil
 }
 
-// findSplit looks for two masters that both claim quorum, although one does not count the other as a master.
+// findSplit looks for two pinned masters that each go on without the other.
 func findSplit(site api.Site, answers []answer) error {
-	masters := slices.DeleteFunc(slices.Clone(answers), func(a answer) bool { return a.standing(site) < standingWithQuorum })
-	for _, a := range masters {
-		for _, b := range masters {
-			if isMaster(a.file, a.ID) && !isMaster(a.file, b.ID) {
-				return refusedError("%w: %.64s and %.64s each claim quorum without the other. Find out which machine "+
-					"was stolen, and revoke it", ErrConflict, a.Hostname, b.Hostname)
+	for _, a := range answers {
+		for _, b := range answers {
+			if a.excludes(site, b) {
+				return refusedError("%w: %.64s says that %.64s is no longer a master, but that node responds and disagrees. "+
+					"Find out which machine was stolen or replaced, and run `muster --site %s node revoke NODE`",
+					ErrConflict, a.Hostname, b.Hostname, site.Name)
 			}
 		}
 	}
 	return nil
+}
+
+// excludes reports whether a is a master that denies the pinned master b what b claims: membership, or a part in the
+// quorum. b needs no quorum for the former, because a thief can win the witness's vote while the real master is off.
+//
+// Two cases are harmless. A master with a worse standing than b may have missed that b joined. A node that knows of
+// its own removal follows the same ledger as a.
+func (a answer) excludes(site api.Site, b answer) bool {
+	isCredible := isMaster(a.file, a.ID) && a.standing(site) >= max(standingNoQuorum, b.standing(site))
+	deniesMembership := b.Master && isMember(b.file, b.ID) && !isMember(a.file, b.ID)
+	deniesQuorum := b.standing(site) == standingWithQuorum && !isMaster(a.file, b.ID)
+	return isCredible && (deniesMembership || deniesQuorum)
 }
 
 func (cfg Config) findForeign(site api.Site, answers []answer) error {
@@ -265,10 +277,9 @@ func duplicateError(site api.Site, m relay.Machine, otherPlace string) error {
 		"Reset the copy, or if it is not yours, revoke the node", ErrConflict, name, m.Source, otherPlace)
 }
 
-// beforeChange refuses a request during a conflict, unless it withdraws a key or resolves the conflict. None of those
-// carries a secret.
+// beforeChange refuses a request during a conflict, unless it withdraws a key, which needs no secret.
 func (c *Connection) beforeChange(ctx context.Context, name string, route api.Route) error {
-	if slices.Contains([]string{api.RemoveUser.Route, api.Revoke.Route, api.ConfirmRecovery.Route}, name) {
+	if name == api.RemoveUser.Route || name == api.Revoke.Route {
 		return nil
 	}
 	c.mu.Lock()

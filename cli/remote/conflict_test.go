@@ -31,6 +31,31 @@ func TestFindClone_FindsCopyOfWorkerThatDoesNotRegister(t *testing.T) {
 	require.NoError(t, check("192.0.2.2", 2), "the worker is rejoining")
 }
 
+func TestFindSplit_ReportsMasterThatDisputesItsRemoval(t *testing.T) {
+	a, b := api.SiteMember{ID: kiosk1, Master: true}, api.SiteMember{ID: kiosk2, Master: true}
+	demoted := api.SiteMember{ID: b.ID}
+	site := testSite()
+	site.Members = []api.SiteMember{a, b}
+	says := func(self api.SiteMember, hasQuorum bool, members ...api.SiteMember) answer {
+		file := api.Site{ID: site.ID, Members: members}
+		return answer{node: node{SiteMember: self}, summary: api.Summary{Quorum: hasQuorum}, file: file}
+	}
+	for name, c := range map[string]struct {
+		first, second answer
+		isConflict    bool
+	}{
+		"a thief has the witness's vote": {says(a, true, a), says(b, false, a, b), true},
+		"neither has quorum":             {says(a, false, a), says(b, false, a, b), true},
+		"two quorums":                    {says(a, true, a, demoted), says(b, true, a, b), true},
+		"cut off":                        {says(a, true, a, b), says(b, false, a, b), false},
+		"cut off and demoted":            {says(a, true, a, demoted), says(b, false, a, b), false},
+		"knows of its removal":           {says(a, true, a), says(b, false, a), false},
+		"has missed a join":              {says(a, false, a), says(b, true, a, b), false},
+	} {
+		require.Equal(t, c.isConflict, errors.Is(findSplit(site, []answer{c.first, c.second}), ErrConflict), name)
+	}
+}
+
 func TestConnection_RefusesChangesOnlyInConflict(t *testing.T) {
 	const pinned, sibling, newer = 1 << 32, 1<<32 | 1, 2 << 32
 	for name, c := range map[string]struct {
@@ -108,7 +133,7 @@ func TestContact_FindsNewMemberOfSiteWithoutRelays(t *testing.T) {
 	grown := testSite()
 	grown.Members[1] = master
 	reported.Store(&grown)
-	require.NoError(t, cfg.Pin(cfg.Contact(t.Context(), site, nil)))
+	require.NoError(t, cfg.Pin(t.Context(), cfg.Contact(t.Context(), site, nil)))
 	require.Equal(t, grown.Members, savedMembers(t, cfg))
 }
 

@@ -41,17 +41,17 @@ func TestDiscover_NeedsProofOfTokenAndNoRival(t *testing.T) {
 		return contact
 	}
 
-	require.ErrorIs(t, cfg.Pin(discover(stranger.Addresses)), api.ErrNoAgent)
-	require.ErrorIs(t, cfg.Pin(discover(master.Addresses, impostor.Addresses)), ErrConflict)
+	require.ErrorIs(t, cfg.Pin(t.Context(), discover(stranger.Addresses)), api.ErrNoAgent)
+	require.ErrorIs(t, cfg.Pin(t.Context(), discover(master.Addresses, impostor.Addresses)), ErrConflict)
 	require.Empty(t, cfg.Sites())
 
 	contact := discover(master.Addresses, stranger.Addresses)
 	require.Len(t, contact.Claims[0].Members(), 1, "a master cannot hide a member by omitting it from its nodes")
-	require.NoError(t, cfg.Pin(contact))
+	require.NoError(t, cfg.Pin(t.Context(), contact))
 	site, err = cfg.WithPins(site, false)
 	require.NoError(t, err)
 	require.Equal(t, []api.SiteMember{master}, site.Members)
-	require.ErrorIs(t, cfg.Pin(discover(impostor.Addresses)), ErrConflict, "the pinned master is always asked")
+	require.ErrorIs(t, cfg.Pin(t.Context(), discover(impostor.Addresses)), ErrConflict, "the pinned master is always asked")
 
 	_, err = cfg.WithPins(api.Site{Name: "home", Key: string(other.SiteKey())}, false)
 	require.ErrorIs(t, err, ErrNameTaken)

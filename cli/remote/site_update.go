@@ -153,6 +153,8 @@ func (cfg Config) ImportSite(site api.Site, replace bool) error {
 		isSame = old.Key == site.Key
 	}
 	switch {
+	case old.ID == site.ID && old.Generation != site.Generation && !replace:
+		return refusedError("the file is from before or after a recovery. To accept one, run `%s`", cfg.ReplaceCommand(site.Name))
 	case err == nil && isSame:
 		site.Key = cmp.Or(site.Key, old.Key)
 		site.FormerKeys = formerKeys(old, site.Key)

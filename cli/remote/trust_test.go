@@ -1,15 +1,18 @@
 package remote
 
 import (
+	"encoding/json"
 	"net/http"
 	"sync"
 	"sync/atomic"
 	"testing"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/p2p/ledger/generations"
 	"github.com/muster-edge/muster/p2p/ledger/secrets"
 	"github.com/muster-edge/muster/roles"
 )
@@ -145,35 +148,45 @@ func TestSnapshotKey_LearnsHashFromMaster(t *testing.T) {
 	require.Equal(t, kept.SnapshotKeyHash, mergeSite(kept, testSite()).SnapshotKeyHash, "a response without a hash keeps the old one")
 }
 
-func TestRefreshSite_TrustsNamedNodeAsNewMaster(t *testing.T) {
-	var reported atomic.Pointer[api.Site]
-	successor := serve(t, func(r *http.Request) any {
-		if r.URL.Path == "/v1/site" {
-			return reported.Load()
+func TestPin_ConfirmsOnlyTheAcceptedRecovery(t *testing.T) {
+	for _, role := range []roles.AccessLevel{roles.LevelAdmin, roles.LevelViewer} {
+		var reported atomic.Pointer[api.Site]
+		confirmations := make(chan api.Confirmation, 1)
+		successor := serve(t, func(r *http.Request) any {
+			file := *reported.Load()
+			switch r.Method + " " + r.URL.Path {
+			case api.GetMe.Route:
+				return api.Me{Role: role}
+			case api.GetRecovery.Route: // it asks for control of another site
+				return api.Recovery{Site: "0ther", Generation: 9 << 32, Node: file.Members[0].ID}
+			case api.ConfirmRecovery.Route:
+				var c api.Confirmation
+				assert.NoError(t, json.NewDecoder(r.Body).Decode(&c))
+				confirmations <- c
+			}
+			return statusOf(r, masterSummary(file.Generation, true), file)
+		})
+		before := withLostMaster(successor)
+		cfg := Config{Dir: t.TempDir()}
+		require.NoError(t, cfg.SaveSite(before))
+		successor.Master = true
+		recovered := testSite()
+		recovered.Generation = 1<<32 | 7
+		recovered.Members = []api.SiteMember{successor}
+		reported.Store(&recovered)
+
+		require.NoError(t, cfg.Pin(t.Context(), cfg.Contact(t.Context(), before, nil)))
+		require.Equal(t, recovered.Members, savedMembers(t, cfg))
+		if role != roles.LevelAdmin {
+			require.Empty(t, confirmations)
+			continue
 		}
-		return "token"
-	})
-	before := withLostMaster(successor)
-	cfg := Config{Dir: t.TempDir()}
-	require.NoError(t, cfg.SaveSite(before))
-
-	successor.Master = true
-	recovered := testSite()
-	recovered.Members = []api.SiteMember{successor}
-	otherSite := recovered
-	otherSite.ID = "0ther"
-	for _, site := range []api.Site{before, otherSite} {
-		reported.Store(&site)
-		requireExit(t, api.ExitRefused, cfg.RefreshSite(t.Context(), "berlin", successor.Hostname))
-		kept, err := cfg.Site("berlin")
+		key, err := cfg.Key()
 		require.NoError(t, err)
-		require.Equal(t, before, kept)
+		accepted := generations.Site{ID: before.ID, Generation: recovered.Generation}
+		want, err := generations.Statement{Site: accepted, Node: successor.ID}.Sign(key.Ed25519())
+		require.NoError(t, err)
+		require.Len(t, confirmations, 1)
+		require.Equal(t, want, (<-confirmations).Signature)
 	}
-
-	reported.Store(&recovered)
-	require.NoError(t, cfg.RefreshSite(t.Context(), "berlin", successor.Hostname))
-	pool := cfg.ClientPool("berlin")
-	defer pool.Close()
-	_, err := api.Call(t.Context(), pool.Client(""), api.GetToken, nil)
-	require.NoError(t, err)
 }

@@ -61,7 +61,6 @@ func TestConnection_ReachesUnpinnedMemberWithoutSecrets(t *testing.T) {
 			require.Equal(t, c.isReachable, err == nil, err)
 			_, err = api.Call(t.Context(), pool.Client("new"), api.ShutDown, api.ShutdownRequest{})
 			require.Equal(t, c.isReachable, err == nil, err)
-			require.Error(t, cfg.RefreshSite(t.Context(), "berlin", "new"))
 			require.Equal(t, site.Members, savedMembers(t, cfg))
 		})
 	}

@@ -27,7 +27,6 @@ func TestLongRecovery_OnAWorkerIsFollowedOnceConfirmed(t *testing.T) {
 	require.NoError(t, s.KillAgent(t.Context(), "n4", unix.SIGKILL))
 	first, workers := s.masters()[0], s.byRole()["worker"]
 	second, third := workers[0], workers[1]
-	names := s.assignments()
 	admin := regexp.MustCompile(`12D3Koo\w+`).FindString(s.run("n4", "muster", "login"))
 	s.runWithStdin("n4", s.run(first, "muster", "user", "add", admin, "--name", "ada", "--role", "admin"),
 		"muster", "login", "-", "--name", "berlin")
@@ -43,11 +42,10 @@ func TestLongRecovery_OnAWorkerIsFollowedOnceConfirmed(t *testing.T) {
 	s.waitGeneration(third, 1)
 
 	require.NoError(t, s.Kill(t.Context(), second))
-	plan := s.recoverOn(third)
+	s.recoverOn(third)
 	s.waitCondition(shortTimeout, first, condition.RecoveryUnconfirmed)
-	s.requireExit(api.ExitUsage, "n4", "muster", "--site", "berlin", "site", "confirm", plan.Node)
-	s.requireExit(api.ExitRefused, "n4", "muster", "--site", "berlin", "site", "confirm", names[first].ID)
-	t.Log(s.run("n4", "muster", "--site", "berlin", "site", "confirm", plan.NodeID))
+	s.requireExit(api.ExitRefused, "n4", "muster", "--site", "berlin", "login", "--yes")
+	t.Log(s.run("n4", "muster", "--site", "berlin", "login", "--replace", "--yes"))
 	s.waitGeneration(first, 2)
 	s.run("n4", "muster", "--site", "berlin", "site", "dns", "set", "after", "192.0.2.1")
 }
@@ -107,7 +105,7 @@ func (s *testSite) recoverOn(node string) (plan api.RecoveryPlan) {
 }
 
 // waitGeneration waits until a node has quorum in the given ledger generation, that is, after that many recoveries.
-func (s *testSite) waitGeneration(node string, number uint64) {
+func (s *testSite) waitGeneration(node string, number int) {
 	s.t.Helper()
 	s.eventually(shortTimeout, fmt.Sprint(node, " follows generation ", number), func() error {
 		status, err := s.status(node)

@@ -180,7 +180,7 @@ func (s *testSite) backUp(master string, workers []string, since time.Time) (nod
 }
 
 // An admin is removed, and then the only master is lost. The key that the removed admin knew does not open the backup.
-// Another admin restores it with one command on a laptop, which has not contacted the site since the removal.
+// Another admin restores it from a laptop, which has not contacted the site since the removal.
 func TestLongRestore_FromLaptopAfterAnAdminWasRemoved(t *testing.T) {
 	t.Parallel()
 	config, laptop := newConfig(t), newConfig(t)
@@ -212,6 +212,7 @@ func TestLongRestore_FromLaptopAfterAnAdminWasRemoved(t *testing.T) {
 	s.requireExit(api.ExitRefused, backupNode, "sh", "-c", "echo "+oldKey+" | "+restore+" --yes")
 
 	t.Log(s.run("n4", strings.Fields(restore+" --yes --site berlin --node "+names[backupNode].Hostname)...))
+	s.run("n4", "muster", "--site", "berlin", "login", "--replace", "--yes")
 	for _, worker := range workers {
 		s.waitGeneration(worker, 1)
 	}
