@@ -41,7 +41,7 @@ var plan = []test{
 	{scenarios, "TestPods_ReachEachOtherThroughRelay"},
 	{scenarios, "TestLongNodeMetadata_FollowsConfigurationAndPolicy"},
 	{scenarios, "TestLongRevoke_InvalidatesK3sAgentToken"},
-	{scenarios, "TestLongTheft_CostsOneSiteFiveSteps"},
+	{scenarios, "TestLongIncident_TheftCostsOneSite"},
 	{scenarios, "TestClonedDisk_BecomesNewNode"},
 
 	// Failures and the datastore.

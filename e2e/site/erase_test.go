@@ -8,16 +8,15 @@ import (
 	"testing"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 // The lab stands in for the recovery system, whose erasure the tests of package upgrade cover.
-func TestLongSitesRemove_BootsEveryMachineToEraseIt(t *testing.T) {
+func TestLongIncident_ClosedShopIsErased(t *testing.T) {
 	t.Parallel()
-	systemtest.Needs(t, "ssh")
-	s := startRemoteShop(t, 3, false)
-	s.muster(api.ExitOK, "", "fleet remove shop --erase --yes --confirm shop")
-	for _, name := range s.names() {
+	s := startIncident(t, 3, withoutK3sBinary)
+	s.openShop("k3s.enabled: false\np2p.masters: 1\n")
+	s.guide("fleet", "Close a shop").finish()
+	for _, name := range s.machines {
 		s.eventually(shortTimeout, name+" is erased and powered off", func() error {
 			for _, dir := range []string{"oem", "etc-rancher", "var-lib-rancher"} {
 				if left, err := os.ReadDir(filepath.Join(s.NodeDir(name), dir)); err != nil || len(left) > 0 {
@@ -30,5 +29,5 @@ func TestLongSitesRemove_BootsEveryMachineToEraseIt(t *testing.T) {
 			return nil
 		})
 	}
-	s.muster(api.ExitUsage, "", "--site shop status")
+	s.muster(api.ExitUsage, "", "--site", incidentSite, "status")
 }

@@ -19,8 +19,9 @@ import (
 //     are output. What follows "[y/N] " in the output is input too.
 //
 // A comment such as <!-- test: as anna, fails --> on the line before a block sets options: "skip" omits the block,
-// "as anna" selects the second laptop, and "fails" means that the block's last command must fail. In the tutorial,
-// "until it succeeds" repeats the block's first command, and so does "until TEXT" while its output lacks TEXT.
+// "as anna" selects the second laptop, and "fails" means that the block's last command must fail. In the tutorial and
+// the incident guides, "until it succeeds" repeats the block's first command, and so does "until TEXT" while its output
+// lacks TEXT.
 type guideStep struct {
 	heading       string // of the enclosing section
 	asAnna, fails bool
@@ -37,7 +38,7 @@ var (
 )
 
 // readPage returns the steps of a page in docs, except those with the option "skip".
-func readPage(t *testing.T, page string) (steps []guideStep) {
+func readPage(t testing.TB, page string) (steps []guideStep) {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join("..", "..", "docs", page+".md"))
 	require.NoError(t, err)

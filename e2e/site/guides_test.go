@@ -162,7 +162,11 @@ func (g *guideSite) follow(page string) {
 			g.writeFile(step)
 			continue
 		}
-		out, err := g.runStep(step)
+		laptop := adminLaptop
+		if step.asAnna {
+			laptop = annaLaptop
+		}
+		out, err := g.runStep(laptop, step)
 		g.t.Logf("%s: $ %s%s", page, step.command, out)
 		if step.fails {
 			assert.Error(g.t, err, "%s: %s", page, step.command)
@@ -188,13 +192,9 @@ set -ae -o pipefail
 `
 
 // runStep returns the combined output of a step's command.
-func (g *guideSite) runStep(step guideStep) (string, error) {
-	ctx, cancel := context.WithTimeout(g.t.Context(), readyTimeout)
+func (s *testSite) runStep(laptop string, step guideStep) (string, error) {
+	ctx, cancel := context.WithTimeout(s.t.Context(), readyTimeout)
 	defer cancel()
-	laptop := adminLaptop
-	if step.asAnna {
-		laptop = annaLaptop
-	}
 	var out bytes.Buffer
 	command := lab.Command{Args: []string{"bash", "-c", shellPrelude + step.command}, Stdout: &out, Stderr: &out}
 	command.Env = []string{"COSIGN_PASSWORD=", "SHELL=/bin/bash"}
@@ -202,7 +202,7 @@ func (g *guideSite) runStep(step guideStep) (string, error) {
 		command.Args = []string{"script", "--quiet", "--return", "--command", shellPrelude + step.command, "/dev/null"}
 		command.Stdin = strings.NewReader(step.input)
 	}
-	err := g.Run(ctx, laptop, command)
+	err := s.Run(ctx, laptop, command)
 	return out.String(), err
 }
 
