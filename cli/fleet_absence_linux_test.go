@@ -74,7 +74,7 @@ func TestSites_ShowsMachineWhoseTokenNoSiteFileKnows(t *testing.T) {
 	require.Zero(t, row.SeenAt, "the columns of the former site are gone")
 
 	old.with(func() { old.name = simName(0) })
-	f.requireFirstRow(fleet.StateConflict, "reports the site's name")
+	f.requireFirstRow(fleet.StateNew, "") // any other site's machine could report that name
 	f.accept(api.ExitTimeout, simName(0))
 	f.requireOnlyStatusRequests(old)
 }

@@ -2,46 +2,31 @@ package fleet
 
 import (
 	"cmp"
-	"context"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/p2p/relay"
 )
 
-const (
-	// Stray machines may belong to another fleet or be powered off, so few are called, and briefly.
-	maxStrayCalls    = 16
-	strayCallTimeout = 5 * time.Second
-)
-
-// survey is what the relays reported for one [Table.Refresh].
-type survey struct {
-	remote.Presence
-	// strays returns the stray machines by the name of the site that they report. It calls them on first use.
-	strays func() map[string]remote.Stray
-}
-
 // explainAbsence returns the state of a site that does not respond, with the cause and the next step.
-func explainAbsence(site api.Site, s survey) (State, string) {
+func explainAbsence(site api.Site, presence remote.Presence) (State, string) {
 	if !hasSiteFile(site) {
 		return StateNew, reasonNotAdded
 	}
 	if len(site.Relays) == 0 {
 		return StateOffline, "No node responds, and the site has no relay. Check its power and the route to it."
 	}
-	problems := strings.Join(s.RelayProblems(site), " ")
-	if _, relayResponds := s.Machines(site); !relayResponds {
+	problems := strings.Join(presence.RelayProblems(site), " ")
+	if _, relayResponds := presence.Machines(site); !relayResponds {
 		return StateUnknown, Shorten("The site may be running, but this machine reaches none of its relays. "+problems) +
 			" If a relay's server is lost, see `muster relay install --help`."
 	}
-	listings := s.Listings(site)
+	listings := presence.Listings(site)
 	if i := slices.IndexFunc(listings, func(l remote.Listing) bool { return l.IsMember && l.Error == "" }); i >= 0 {
 		return StateOffline, fmt.Sprintf("Relay %s lists the site, but it does not respond. It has probably lost its "+
 			"power or uplink in the last two minutes.", listings[i].Relay)
@@ -57,11 +42,6 @@ func explainAbsence(site api.Site, s survey) (State, string) {
 	if len(listings) > 0 {
 		return state, fmt.Sprintf("Only a machine at %s that is not one of the site's nodes is connected. Power on the "+
 			"site's other machines, or run `muster why` on that one.", listings[0].Source)
-	}
-	if stray, found := s.strays()[site.Name]; found {
-		return StateConflict, fmt.Sprintf("A machine at %s reports the site's name, but has a token that the site file "+
-			"does not know. Update the site file (`git pull` or `muster login`), or reinstall the machine with the "+
-			"site's current cloud-config.", stray.Source)
 	}
 	return state, Shorten(strings.TrimSpace(reason))
 }
@@ -129,48 +109,16 @@ func withOutdated(row Row, listings []remote.Listing) Row {
 	return row
 }
 
-// nameStrays returns the stray machines by the name of the site that they report. It asks each machine only once.
-func (t *Table) nameStrays(ctx context.Context, presence remote.Presence) map[string]remote.Stray {
-	ctx, cancel := context.WithTimeout(ctx, strayCallTimeout)
-	defer cancel()
-	strays, started := t.config.Strays(presence), 0
-	var calls sync.WaitGroup
-	for _, stray := range strays {
-		_, isNamed := t.strayNames.Load(stray.ID)
-		if isNamed || stray.Error != "" || started == maxStrayCalls {
-			continue
-		}
-		started++
-		calls.Go(func() {
-			if name, err := t.config.SiteName(ctx, stray); err == nil {
-				t.strayNames.Store(stray.ID, Shorten(name))
-			}
-		})
-	}
-	calls.Wait()
-	byName := map[string]remote.Stray{}
-	for _, stray := range strays {
-		if name, isNamed := t.strayNames.Load(stray.ID); isNamed {
-			byName[name.(string)] = stray
-		}
-	}
-	return byName
-}
-
 // StrayWarning describes the machines that matched no site file in the last [Table.Refresh], or returns "".
 func (t *Table) StrayWarning() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	var sources []string
 	strays := t.config.Strays(t.presence)
-	for _, stray := range strays {
-		sources = append(sources, stray.Source.String())
-	}
 	if len(strays) == 0 {
 		return ""
 	}
-	slices.Sort(sources)
+	sources := slices.Sorted(maps.Values(strays))
 	return fmt.Sprintf("Warning: the relays list machines that match no site file (%d), at %s. Their site was removed, "+
-		"is in another fleet, or has another token now.\n",
+		"is in another fleet, or has another token now. Run `git pull`.\n",
 		len(strays), Shorten(strings.Join(slices.Compact(sources), ", ")))
 }

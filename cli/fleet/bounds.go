@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
@@ -36,7 +37,7 @@ func bounded(s api.Summary) api.Summary {
 		Application: shorten(s.Application, maxWordLength), ApplicationState: shorten(s.ApplicationState, maxWordLength),
 		Config: shorten(s.Config, maxWordLength), ConfigState: shorten(s.ConfigState, maxWordLength),
 		Versions: map[string]int{}, Conditions: condition.Reports{},
-		Generation: s.Generation, RingDeadline: s.RingDeadline,
+		Generation: s.Generation, RingDeadline: boundedTime(s.RingDeadline),
 	}
 	versions := slices.Sorted(maps.Keys(s.Versions))
 	for _, version := range versions[:min(len(versions), api.MaxSummaryVersions)] {
@@ -60,9 +61,7 @@ func bounded(s api.Summary) api.Summary {
 const maxChecks, maxSubjectLength = 24, 150
 
 func boundedHealth(h api.Health) (b api.Health) {
-	if _, err := h.LastBackup.MarshalJSON(); err == nil { // not every time that decodes can be encoded again
-		b.LastBackup = h.LastBackup
-	}
+	b.LastBackup = boundedTime(h.LastBackup)
 	for _, c := range h.Checks[:min(len(h.Checks), maxChecks)] {
 		check := api.Check{Name: shorten(c.Name, maxWordLength), State: api.CheckUnknown}
 		if slices.Contains(api.CheckStates, c.State) {
@@ -74,4 +73,12 @@ func boundedHealth(h api.Health) (b api.Health) {
 		b.Checks = append(b.Checks, check)
 	}
 	return b
+}
+
+// boundedTime returns zero for a time that decodes, but cannot be encoded again, such as one with the offset +24:00.
+func boundedTime(t time.Time) time.Time {
+	if _, err := t.MarshalJSON(); err != nil {
+		return time.Time{}
+	}
+	return t
 }

@@ -1,7 +1,9 @@
 package fleet
 
 import (
+	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -108,7 +110,10 @@ func TestBounded_LimitsWhatSiteCanShow(t *testing.T) {
 			Message:   long,
 		})
 	}
+	require.NoError(t, json.Unmarshal([]byte(`{"ring_deadline": "2030-01-01T00:00:00+24:00"}`), &lie))
+	lie.Health.LastBackup = lie.RingDeadline
 	rows := []Row{{Name: "liar", Summary: bounded(lie), SeenAt: time.Now()}}
+	require.NoError(t, api.WriteJSON(io.Discard, rows))
 	require.Equal(t, "1/1", rows[0].Cells().Ready)
 	var table strings.Builder
 	require.NoError(t, WriteRows(&table, rows, true))

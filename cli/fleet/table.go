@@ -41,8 +41,6 @@ type Table struct {
 	mu       sync.Mutex
 	entries  map[string]entry // by name
 	presence remote.Presence  // of the last Refresh
-
-	strayNames sync.Map // the site name that a stray machine has reported, by its peer.ID
 }
 
 // entry is a row with what the relays reported when it was checked.
@@ -121,7 +119,6 @@ func (t *Table) Refresh(ctx context.Context, sites []api.Site, opts RefreshOptio
 		return err
 	}
 	t.readCache()
-	s := survey{presence, sync.OnceValue(func() map[string]remote.Stray { return t.nameStrays(ctx, presence) })}
 	done, changed := 0, false
 	forEach(ctx, maxParallelChecks, sites, func(site api.Site) {
 		e := t.entry(site)
@@ -132,7 +129,7 @@ func (t *Table) Refresh(ctx context.Context, sites []api.Site, opts RefreshOptio
 		}
 		due := e.isDue(present, opts)
 		if due {
-			e = entry{t.withRescues(ctx, t.check(ctx, site, s, e.Row), site, rescues), present, site.Key}
+			e = entry{t.withRescues(ctx, t.check(ctx, site, presence, e.Row), site, rescues), present, site.Key}
 		}
 		t.mu.Lock()
 		defer t.mu.Unlock()
@@ -176,8 +173,8 @@ func (e entry) isDue(present string, opts RefreshOptions) bool {
 }
 
 // check returns the row that follows last.
-func (t *Table) check(ctx context.Context, site api.Site, s survey, last Row) Row {
-	row, presence := last, s.Presence
+func (t *Table) check(ctx context.Context, site api.Site, presence remote.Presence, last Row) Row {
+	row := last
 	row.CheckedAt = time.Now().UTC()
 	machines, _ := presence.Machines(site)
 	timeout := dialTimeout
@@ -222,7 +219,7 @@ func (t *Table) check(ctx context.Context, site api.Site, s survey, last Row) Ro
 	case len(site.Members) == 0 && len(site.Revoked) > 0:
 		row.State, row.Reason = StateOffline, "All its nodes are revoked. Run `muster fleet cloud-config "+site.Name+" --rebuild`."
 	default:
-		row.State, row.Reason = explainAbsence(site, s)
+		row.State, row.Reason = explainAbsence(site, presence)
 	}
 	return withOutdated(withUnjoined(withPinChanges(row, found), found.NonMembers), presence.Listings(site))
 }

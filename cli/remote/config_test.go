@@ -179,3 +179,11 @@ func TestAddHints_ChangesNoPin(t *testing.T) {
 	want.Members[1].Addresses = append(want.Members[1].Addresses, "198.51.100.1:1")
 	require.Equal(t, want, site)
 }
+
+func TestWriteFile_RefusesWhatCouldNotBeRead(t *testing.T) {
+	cfg := Config{Dir: t.TempDir()}
+	require.NoError(t, cfg.WriteFile("a", make([]byte, MaxFileSize), 0o600))
+	require.Error(t, cfg.WriteFile("a", make([]byte, MaxFileSize+1), 0o600))
+	_, err := cfg.ReadFile("a")
+	require.NoError(t, err)
+}

@@ -82,8 +82,12 @@ func (cfg Config) ReadFile(name string) ([]byte, error) {
 	return durable.ReadFileLimit(path, MaxFileSize)
 }
 
-// WriteFile atomically replaces a file of the fleet directory, unless it has this text; see [Config.Path].
+// WriteFile atomically replaces a file of the fleet directory, unless it has this text; see [Config.Path]. It refuses
+// a text that [Config.ReadFile] would, because one unreadable file stops the commands for all sites.
 func (cfg Config) WriteFile(name string, text []byte, perm fs.FileMode) error {
+	if len(text) > MaxFileSize {
+		return fmt.Errorf("%s would be larger than %d KB", name, MaxFileSize>>10)
+	}
 	path, err := cfg.Path(name)
 	if err != nil {
 		return err

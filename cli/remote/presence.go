@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/p2p/relay"
@@ -156,14 +158,8 @@ func (p Presence) Machines(site api.Site) (all []relay.Machine, known bool) {
 	return all, len(site.Relays) > 0 && !p.lacks(site)
 }
 
-// Stray is a machine that names the user's key at a relay, but matches no site file.
-type Stray struct {
-	relay.Machine
-	relay string // spec
-}
-
-// Strays returns the machines that match none of the site files, sorted by ID.
-func (cfg Config) Strays(presence Presence) (all []Stray) {
+// Strays returns the machines that name the user's key at a relay but match no site file: their public addresses, by ID.
+func (cfg Config) Strays(presence Presence) map[peer.ID]string {
 	isKnown := map[string]bool{} // by tag and by ID
 	for _, name := range cfg.Sites() {
 		site, _ := cfg.Site(name) // an invalid file matches nothing
@@ -174,27 +170,13 @@ func (cfg Config) Strays(presence Presence) (all []Stray) {
 			isKnown[m.ID] = true
 		}
 	}
-	found := map[string]Stray{}
-	for spec, report := range presence {
+	found := map[peer.ID]string{}
+	for _, report := range presence {
 		for _, m := range report.machines {
-			if isKnown[m.Tag] || m.IsRescue() {
-				continue
-			}
-			if id := m.ID.String(); !isKnown[id] && (m.Error == "" || found[id].ID == "") {
-				found[id] = Stray{m, spec}
+			if !isKnown[m.Tag] && !m.IsRescue() && !isKnown[m.ID.String()] {
+				found[m.ID] = m.Source.String()
 			}
 		}
 	}
-	for _, id := range slices.Sorted(maps.Keys(found)) {
-		all = append(all, found[id])
-	}
-	return all
-}
-
-// SiteName asks a stray machine for the name of its site, which is that in its token. The answer proves nothing.
-func (cfg Config) SiteName(ctx context.Context, stray Stray) (string, error) {
-	client, closeClient := cfg.statusClient(api.Site{Relays: []string{stray.relay}}, stray.Machine)
-	defer closeClient()
-	file, err := api.Call(ctx, client, api.GetSite, nil)
-	return file.Name, err
+	return found
 }
