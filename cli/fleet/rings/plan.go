@@ -72,23 +72,21 @@ type planner struct {
 	Input
 	steps    []Step
 	lastRing int
-	onTrial  map[string]roles.FleetRun // according to any site
+	onTrial  []map[string]roles.FleetRun // by ring; see reportedTrials
 }
 
 // Plan returns a step for each site, in the same order. Call it again once the sites have finished those steps.
 func Plan(in Input) []Step {
-	p := &planner{Input: in, steps: make([]Step, len(in.Sites)), onTrial: map[string]roles.FleetRun{}}
+	p := &planner{Input: in, steps: make([]Step, len(in.Sites))}
 	var due []int
 	for i, s := range in.Sites {
 		p.lastRing = max(p.lastRing, s.Ring)
-		if s.State != Excluded {
-			for name, run := range s.Record.OnTrial {
-				p.onTrial[name] = max(p.onTrial[name], min(run, in.Run))
-			}
-		}
 		if s.IsDue {
 			due = append(due, i)
 		}
+	}
+	for ring := range p.lastRing + 1 {
+		p.onTrial = append(p.onTrial, p.reportedTrials(ring))
 	}
 	// The healthiest site goes first, because it has the most checks that can fail.
 	slices.SortStableFunc(due, func(i, j int) int {
@@ -101,6 +99,19 @@ func Plan(in Input) []Step {
 	}
 	p.planRecords()
 	return p.steps
+}
+
+// reportedTrials merges [roles.Fleet.OnTrial] of the sites up to a ring. Those behind it must not be able to hold it.
+func (p *planner) reportedTrials(ring int) map[string]roles.FleetRun {
+	runs := map[string]roles.FleetRun{}
+	for _, s := range p.Sites {
+		if s.State != Excluded && s.Ring <= ring {
+			for name, run := range s.Record.OnTrial {
+				runs[name] = max(runs[name], min(run, p.Run))
+			}
+		}
+	}
+	return runs
 }
 
 func (p *planner) decide(s *Site) Step {
@@ -167,7 +178,7 @@ func (p *planner) tallyRings(s *Site, at path) (byValue, byPath []tally, isShare
 		if other == s || other.State == Excluded || hasValue != isSet {
 			continue
 		}
-		evidence, isChanging := p.evidence(i, at, s.Record.MatchedRun)
+		evidence, isChanging := p.evidence(i, at, s)
 		if isSet && value == want {
 			byValue[other.Ring].add(Hold{i, at.name, evidence})
 			isShared = true
@@ -182,14 +193,16 @@ func (p *planner) tallyRings(s *Site, at path) (byValue, byPath []tally, isShare
 	return byValue, byPath, isShared
 }
 
-// evidence returns what a site says about its own value at a path, and whether that has changed after the run since.
-func (p *planner) evidence(site int, at path, since roles.FleetRun) (_ Evidence, isChanging bool) {
+// evidence returns what a site says about its own value at a path, and whether that has changed since the waiting site
+// last matched its files.
+func (p *planner) evidence(site int, at path, waiting *Site) (_ Evidence, isChanging bool) {
+	since := waiting.Record.MatchedRun
 	s := &p.Sites[site]
 	isOutdated := s.ChangedPaths[at.name]
 	isRecent := s.Record.Trial.Run > since && s.trialCovers(at)
 	isUndone := s.State == Edited && isOutdated && isRecent
 	switch {
-	case s.State == Offline && p.onTrial[s.Name] > since:
+	case s.State == Offline && p.onTrial[waiting.Ring][s.Name] > since:
 		return OfflineSince, true
 	case s.State == Offline:
 		return OfflineBefore, isOutdated
@@ -198,7 +211,7 @@ func (p *planner) evidence(site int, at path, since roles.FleetRun) (_ Evidence,
 	case isUndone:
 		return Failed, true
 	case isOutdated, s.State == Edited:
-		return Untried, isOutdated || isRecent
+		return Untried, isOutdated || isRecent || s.IsNewer
 	case !s.trialCovers(at):
 		return Passed, false
 	case p.SkipWait && s.State == InEffect && s.trialResult() == Running:

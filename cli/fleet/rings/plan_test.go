@@ -106,14 +106,14 @@ func (f *simFleet) plan(checkout int, skew time.Duration) simRun {
 		want := f.commits[checkout][i]
 		site := Site{Name: strconv.Itoa(i), Ring: s.ring, Digest: fmt.Sprint(want), Values: want, Wait: wait, IsSelected: true}
 		if site.ChangedPaths = (map[string]bool{}); !s.isOffline {
-			if _, isNewer := Newer(s.record, ancestors); isNewer {
-				return simRun{}
-			}
 			site.ChangedPaths = differences(s.has, want)
 			site.Record = s.record
 			site.State = map[bool]State{false: InEffect, true: Deferred}[s.isDeferred]
 			site.Differs = s.record.Source.Digest != site.Digest
 			site.IsDue = site.Differs
+			if _, site.IsNewer = Newer(s.record, ancestors); site.IsNewer {
+				site.State, site.IsDue, site.ChangedPaths = Edited, false, nil
+			}
 		}
 		in.Sites = append(in.Sites, site)
 	}

@@ -25,7 +25,10 @@ func (p *planner) planRecords() {
 			lastTrial = p.Run
 		}
 	}
-	onTrial := p.nextOnTrial()
+	onTrial := make([]map[string]roles.FleetRun, p.lastRing+1)
+	for ring := range onTrial {
+		onTrial[ring] = p.nextOnTrial(ring)
+	}
 	for i := range p.Sites {
 		s := &p.Sites[i]
 		step := &p.steps[i]
@@ -33,11 +36,14 @@ func (p *planner) planRecords() {
 			continue
 		}
 		next := s.Record
-		next.OnTrial = onTrial
+		next.OnTrial = onTrial[s.Ring]
 		if step.Send {
 			p.beginTrial(s, &next)
 		}
 		switch {
+		case s.IsNewer: // no later run from this history will change it, so it has stalled
+			next = s.Record
+			next.Deadline = p.deadline(Hold{Site: i, Evidence: Failed}, next.Deadline)
 		case !step.Hold.IsZero():
 			next.Pending = p.source(s, next.Pending)
 			next.HeldSince = cmp.Or(next.HeldSince, p.Source.At)
@@ -130,8 +136,8 @@ func (p *planner) hasDependants(s *Site, run roles.FleetRun) bool {
 	return false
 }
 
-// nextOnTrial returns [roles.Fleet.OnTrial]. If there are too many, it omits the latest rings.
-func (p *planner) nextOnTrial() map[string]roles.FleetRun {
+// nextOnTrial returns [roles.Fleet.OnTrial] for the sites of a ring. If there are too many, it omits the latest rings.
+func (p *planner) nextOnTrial(ring int) map[string]roles.FleetRun {
 	runs := map[string]roles.FleetRun{}
 	rings := map[string]int{}
 	for i := range p.Sites {
@@ -141,7 +147,7 @@ func (p *planner) nextOnTrial() map[string]roles.FleetRun {
 		case p.steps[i].Send && (len(s.ChangedPaths) > 0 || s.isUnconfigured()):
 			run = p.Run
 		case s.State == Offline:
-			run = p.onTrial[s.Name]
+			run = p.onTrial[ring][s.Name]
 		case s.State != Excluded && s.trialResult() != Passed:
 			run = s.Record.Trial.Run
 		}

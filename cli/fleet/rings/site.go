@@ -64,6 +64,8 @@ type Site struct {
 	ChangedPaths map[string]bool
 	// IsRevocation is set if the change only withdraws signing keys.
 	IsRevocation bool
+	// IsNewer is set if the site is refused because of [Newer]. Its values are unknown, so its state must be [Edited].
+	IsNewer bool
 
 	// IsSelected is set if the run is for this site, and IsDue if the site is to get its files as soon as the rings allow.
 	// A site that is due and does not differ repeats its change.
