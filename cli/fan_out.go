@@ -41,8 +41,8 @@ func sitesUnsupportedError(root *cobra.Command) error {
 type fleetChange struct {
 	// record updates the directory after the command has run on the sites.
 	record func(*fanOut) error
-	// coversOfflineSites means that record has an effect even if no site can be reached.
-	coversOfflineSites bool
+	// preview announces or refuses an effect of record that needs no site. It runs before the confirmation.
+	preview func(*fanOut) error
 }
 
 // fanOutQuery adds --sites to a command that only reads. Its RunE must be safe for concurrent use.
@@ -157,7 +157,11 @@ func (f *fanOut) execute(selector string) error {
 		return f.report()
 	}
 	f.printGroups(outcomeSkipped, outcomeUnreached, outcomeFailed)
-	if len(pending) == 0 && !f.change.coversOfflineSites {
+	if f.change.preview != nil {
+		if err := f.change.preview(f); err != nil {
+			return err
+		}
+	} else if len(pending) == 0 {
 		return f.report()
 	}
 	fmt.Fprintf(c.ErrOrStderr(), "`%s` will run on these sites (%d), all at once: %s\n",

@@ -15,6 +15,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/cli/remote"
 )
 
 func newFleetApplyCommand() *cobra.Command {
@@ -23,7 +24,8 @@ func newFleetApplyCommand() *cobra.Command {
 		Short: "Roll out the fleet directory, ring by ring",
 		Long: `Give each site the configuration and the release that the fleet directory has for
 it; see ` + "`muster fleet diff --help`" + `. No site gets them if a file is invalid or
-not committed, or if a site has seen a commit that this checkout lacks.
+not committed, or if the checkout is behind its Git upstream, which is fetched first.
+A site that refuses its files, or names an unknown commit, is left out alone.
 
 The label "ring" orders the sites: numbers first, and sites without the label
 last. A site gets a change once the earlier rings have run it for their
@@ -36,7 +38,8 @@ as in the example. A site gets its files as a whole, so read the preview: to hol
 a release that waits, set upgrade.release in sites/NAME.yaml to the one that it runs.
 
 A user who has left the files is removed first, at every site whose master responds,
-even one in conflict. The other sites keep the user until a later run. The key is
+even one in conflict. The other sites keep the user until a later run. If Git's
+history has the key, you confirm the user's name, and the key is permanently
 added to ` + fleet.DenyFile + `, and the sites' tokens are recorded in tokens/. Commit those changes.
 The relays get the roster; see ` + "`muster relay sync --help`" + `.
 
@@ -44,7 +47,7 @@ Repeat the command, from any checkout, until it exits with 0. Ctrl-C stops it, b
 not the changes that have begun.
 
 Exit codes: 0 all sites match, 1 a change has failed or made a site worse,
-2 invalid file, 3 work remains, 4 declined, or it needs --force or --overwrite.`,
+2 invalid file, 3 work remains, 4 declined, or it needs a pull, --force or --overwrite.`,
 		Example: `  muster fleet apply --commit 'Release v2'
   muster fleet apply shop-7 --skip-wait --now --commit 'Replace the payment key'
   muster fleet apply --yes -o json    # from a timer`,
@@ -53,7 +56,7 @@ Exit codes: 0 all sites match, 1 a change has failed or made a site worse,
 	plan, opts := &fleet.Plan{}, fleet.ApplyOptions{}
 	c.Flags().BoolVar(&plan.Now, "now", false, nowUsage)
 	c.Flags().BoolVar(&plan.Retry, "retry", false, "try a revision, or its wait, again at the sites where it has failed")
-	c.Flags().BoolVar(&plan.Force, "force", false, "apply a checkout that is either old or has uncommitted edits")
+	c.Flags().BoolVar(&plan.Force, "force", false, "apply uncommitted edits, or else discard a site's unknown commit")
 	c.Flags().BoolVar(&plan.Overwrite, "overwrite", false, "reverse the changes that were made at a site by hand")
 	c.Flags().BoolVar(&plan.SkipWait, "skip-wait", false, "begin each ring as soon as the one before has the change")
 	message := c.Flags().String(commitFlag, "", "commit the fleet's files with this `MESSAGE`, and then what the run records")
@@ -72,10 +75,13 @@ Exit codes: 0 all sites match, 1 a change has failed or made a site worse,
 		if warning := plan.ForcedWarning(); warning != "" {
 			warnf(c, "%s", warning)
 		}
-		if refusal := plan.Refusal(); refusal != nil && (confirm.DryRun() || !plan.HasChanges()) {
+		refusal := plan.Refusal()
+		hasNothingToDo := confirm.DryRun() || (plan.IsBehind && !plan.HasChanges())
+		if refusal != nil && hasNothingToDo {
 			return cmp.Or(printPlan(c, *output, plan), refusal)
 		}
-		if confirm.DryRun() || plan.HasChanges() {
+		confirm.RequireWord(userNames(plan.Leavers))
+		if confirm.DryRun() || plan.HasChanges() || refusal != nil {
 			preview := func(w io.Writer, _ []*fleet.SitePlan) error { return writePlan(w, plan) }
 			if proceed, err := confirmPlan(c, confirm, *output, plan.Sites, preview); !proceed {
 				return err
@@ -100,7 +106,7 @@ func applyPlan(c *cobra.Command, output cmdutil.Format, plan *fleet.Plan, opts f
 	if err := cmdutil.Print(c, output, plan.Sites, statuses); err != nil {
 		return err
 	}
-	if len(plan.UnrecordedTokens()) < unrecorded || plan.Directory.HasNewPins() || plan.SavedRecoveryKeys() {
+	if len(plan.UnrecordedTokens()) < unrecorded || plan.SavedRecoveryKeys() {
 		remindToCommit(c, "Updated %s.", plan.Directory.Path(""))
 	}
 	explainDenial(c, plan.Directory, leavers)
@@ -114,11 +120,11 @@ func applyPlan(c *cobra.Command, output cmdutil.Format, plan *fleet.Plan, opts f
 	return plan.Result()
 }
 
-// updateRelays reports whether all relays are up to date. A checkout that is refused, or was edited during the run,
+// updateRelays reports whether all relays are up to date. A checkout that is behind, or was edited during the run,
 // sends only its denials.
 func updateRelays(c *cobra.Command, plan *fleet.Plan) bool {
 	_, dir, err := openDefaultDirectory() // the run may have recorded new tokens
-	if err != nil || plan.Refusal() != nil || len(dir.EditedSince(plan.Directory)) > 0 {
+	if err != nil || plan.IsBehind || len(dir.EditedSince(plan.Directory)) > 0 {
 		return sendDenials(c, plan.Directory)
 	}
 	updateRelayAdmins(c, dir)
@@ -147,8 +153,7 @@ func compareSites(c *cobra.Command, plan *fleet.Plan, args, skip []string, isDry
 		}
 		plan.Skipped = append(plan.Skipped, sites...)
 	}
-	sites := dir.Sites()
-	stored, err := dir.Stored(sites...)
+	stored, err := dir.Stored(dir.Sites()...)
 	if err != nil {
 		return err
 	}
@@ -157,6 +162,14 @@ func compareSites(c *cobra.Command, plan *fleet.Plan, args, skip []string, isDry
 	if err := readCheckout(c, plan, isDryRun); err != nil {
 		return err
 	}
+	if !isDryRun && !plan.IsBehind {
+		if changed, err := dir.PinRelays(c.Context(), stored); err != nil {
+			return fmt.Errorf("update the relays in the site files: %w", err)
+		} else if changed {
+			remindToCommit(c, "Updated the relays in %s.", dir.Path(remote.PinsDir))
+		}
+	}
+	sites := dir.Sites()
 	table, opts := fleet.OpenTable(cfg), fleet.RefreshOptions{OnlyChanged: true, Progress: siteProgress(c)}
 	if err := table.Refresh(c.Context(), sites, opts); err != nil {
 		return err
@@ -169,9 +182,13 @@ func readCheckout(c *cobra.Command, plan *fleet.Plan, isDryRun bool) (err error)
 	if plan.Checkout, err = plan.Directory.Checkout(c.Context()); err != nil {
 		return fmt.Errorf("read the history of the fleet directory: %w", err)
 	}
+	if plan.IsBehind, err = plan.Directory.IsBehind(c.Context()); err != nil {
+		warnf(c, "cannot fetch Git's upstream, so this checkout may be old: %v.", err)
+	}
 	switch edited := fleet.JoinNames(plan.Checkout.Uncommitted); {
 	case !plan.Checkout.HasGit():
-		warnf(c, "the fleet directory is not in Git, so nothing keeps an old copy of it from undoing changes.")
+		warnf(c, "the fleet directory is not in Git, so nothing keeps an old copy of it from undoing changes, "+
+			"and only `muster --sites all user remove` denies a key.")
 	case edited == "", c.Flags().Changed(commitFlag):
 	case plan.Force, isDryRun:
 		warnf(c, "these files are not committed: %s.", edited)

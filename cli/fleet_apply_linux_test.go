@@ -14,8 +14,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/clitest"
 	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
+	"github.com/muster-edge/muster/p2p/relay"
 	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/roles"
 )
@@ -54,6 +56,7 @@ func TestSitesApply_OnlyRemovesFormerUserFromSiteInConflict(t *testing.T) {
 	f := newSimFleet(t, 1)
 	genuine, impostor := f.startAll(1)[0], f.start(0, 0)
 	carol := identitytest.PeerID(t, 1).String()
+	f.listAndDelete(adminLine("carol", carol))
 	genuine.with(func() { genuine.users = []api.User{{ID: carol, Name: "carol", Role: roles.LevelAdmin}} })
 	f.waitForMachines(2)
 	require.Equal(t, []fleet.State{fleet.StateConflict}, f.states())
@@ -65,6 +68,57 @@ func TestSitesApply_OnlyRemovesFormerUserFromSiteInConflict(t *testing.T) {
 	})
 	require.Contains(t, f.read(f.laptop.SitesDir(), fleet.DenyFile), carol)
 	f.requireOnlyStatusRequests(impostor)
+}
+
+// listAndDelete commits a line of p2p.users, and then its deletion.
+func (f *simFleet) listAndDelete(line string) {
+	for _, base := range []string{f.base + line, f.base} {
+		f.write("base.yaml", base)
+		commitAll(f.t, f.laptop.SitesDir())
+	}
+}
+
+func TestSitesApply_DeniesNoUserThatOnlySiteNames(t *testing.T) {
+	f, carol := newSimFleet(t, 2), identitytest.FromSeed(t, 1)
+	machines := f.startAll(2)
+	honest, liar := machines[0], machines[1]
+	commitAll(t, f.laptop.SitesDir())
+	byHand := api.User{ID: carol.ID().String(), Name: "carol", Role: roles.LevelViewer, AddedBy: "anna"}
+	honest.with(func() { honest.users = append(honest.users, byHand) })
+	liar.with(func() {
+		for _, key := range []string{byHand.ID, identitytest.PeerID(t, 2).String()} {
+			liar.users = append(liar.users, api.User{ID: key, Name: "carol", Role: roles.LevelViewer})
+		}
+	})
+	f.require(api.ExitOK, "", "fleet", "apply", "--yes")
+	require.NoFileExists(t, f.path(fleet.DenyFile))
+	require.NoError(t, f.relayError(carol))
+	honest.with(func() { require.Contains(t, honest.users, byHand) })
+}
+
+func TestSitesApply_ConfirmsDenialByName(t *testing.T) {
+	f, carol := newSimFleet(t, 1), identitytest.FromSeed(t, 1)
+	f.startAll(1)
+	f.listAndDelete(adminLine("carol", carol.ID().String()))
+	clitest.FakeTerminal(t)
+	require.Contains(t, f.require(api.ExitRefused, "yes\n", "fleet", "apply").Stderr, carol.ID().String())
+	require.NoFileExists(t, f.path(fleet.DenyFile))
+	f.require(api.ExitOK, "carol\n", "fleet", "apply")
+	require.ErrorIs(t, f.relayError(carol), relay.ErrDenied)
+}
+
+func TestDenial_IsRefusedIfNoAdminWouldRemain(t *testing.T) {
+	f := newSimFleet(t, 1)
+	f.startAll(1)
+	require.Contains(t, f.require(api.ExitRefused, "", "--sites", "all", "user", "remove", "anna", "--yes").Stderr, "no admin")
+	f.base = strings.Replace(f.base, "admin", "viewer", 1)
+	f.listAndDelete(adminLine("carol", identitytest.PeerID(t, 1).String()))
+	require.Contains(t, f.require(api.ExitRefused, "", "fleet", "apply", "--yes").Stderr, "no admin")
+	require.NoFileExists(t, f.path(fleet.DenyFile))
+
+	f.write(fleet.DenyFile, f.key.ID().String())
+	require.Contains(t, f.require(api.ExitTimeout, "", "relay", "sync").Stderr, "your own key")
+	require.NoError(t, f.relayError(f.key))
 }
 
 func TestSitesSpare_HasCurrentTokenAndNoMastersSecret(t *testing.T) {
@@ -114,9 +168,9 @@ func TestUserRemove_DeniesKeyAndReportsRelayUntilItHasConfirmed(t *testing.T) {
 	f := newSimFleet(t, 2)
 	machines := f.startAll(2)
 	carol, bob := identitytest.PeerID(t, 1), identitytest.PeerID(t, 2).String()
-	f.write("base.yaml", f.base+adminLine("bob", bob))
-	machines[0].with(func() { // it lies about a colleague's key and another site's node
-		for _, key := range []string{carol.String(), bob, machines[1].id} {
+	f.write("base.yaml", f.base+adminLine("bob", bob)+adminLine("carol", carol.String()))
+	machines[0].with(func() { // it lies about a colleague's key, another site's node, and a key that no file lists
+		for _, key := range []string{carol.String(), bob, machines[1].id, identitytest.PeerID(t, 3).String()} {
 			machines[0].users = append(machines[0].users, api.User{ID: key, Name: "carol", Role: roles.LevelAdmin})
 		}
 	})

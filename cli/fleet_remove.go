@@ -17,7 +17,7 @@ func newFleetRemoveCommand() *cobra.Command {
 		Short: "Remove a site from the fleet directory, and optionally erase its machines",
 		Long: `Delete a site's row in ` + fleet.InventoryFile + `, its overlays, and what Muster has recorded about it.
 Its machines keep running, with their data, secrets and users, but the relays and
-the witness no longer serve them.
+the witness no longer serve them. That is permanent: a site returns with a new token.
 
 With --erase, every machine first destroys its data and its configuration. All of them
 must be reachable, and run Muster's OS. You must type the site's name, or repeat it
@@ -44,7 +44,7 @@ keep its password, which may be in one of the deleted overlays.`,
 		}
 		var machines *erasure
 		effect := "The site's machines keep running, with their data, secrets and users.\n" +
-			"They lose the relays and the witness."
+			"They lose the relays and the witness, which deny the site's token permanently."
 		if *erase {
 			if machines, err = planErasure(c, cfg, dir, name); err != nil {
 				return err

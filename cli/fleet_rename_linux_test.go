@@ -73,6 +73,8 @@ func TestUserRemove_NeedsNoSOPSKeyAndNoTidyDirectory(t *testing.T) {
 	for _, name := range []string{"renovate.json", "sites/shop-0000.sops.yaml", "sites/typo.yml"} {
 		f.write(name, encryptedFile)
 	}
+	f.write("base.yaml", f.base+adminLine("carol", carol))
+	f.write("sites/shop-0000.yaml", "not YAML: [")
 	f.require(api.ExitOK, "", "--sites", "all", "user", "remove", "carol", "--yes")
 	m.with(func() { require.Empty(t, m.users) })
 	require.Contains(t, f.read(f.path(fleet.DenyFile)), carol)

@@ -135,8 +135,9 @@ func newRelayInstallCommand() *cobra.Command {
 If the server is lost, run this on a new one, and give that the same DNS name or IP
 address. The sites keep running meanwhile, and reconnect by themselves.
 
-This replaces the roster, and starts a new incarnation of the witness. It votes for
-a site once both masters have reached it, so avoid this while one of them is down.`,
+This replaces the roster, so only the directory's denials remain. It also starts a
+new incarnation of the witness, which votes for a site once both masters have
+reached it, so avoid this while one of them is down.`,
 		Example: relayInstallExample,
 		RunE: func(c *cobra.Command, _ []string) error {
 			installation, err := readInstallation(c, "-")

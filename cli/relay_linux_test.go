@@ -2,11 +2,13 @@ package cli
 
 import (
 	"encoding/base64"
+	"math"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
@@ -15,6 +17,7 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 	"github.com/muster-edge/muster/p2p/relay"
+	"github.com/muster-edge/muster/p2p/roster"
 	"github.com/muster-edge/muster/p2p/token"
 )
 
@@ -53,21 +56,65 @@ func TestRelaySync_OldCloneUndoesNothing(t *testing.T) {
 	f.requireFirstRow(fleet.StateRefused, "a token that the site has replaced")
 }
 
-func TestRelaySync_RestoresKeyOnlyExplicitly(t *testing.T) {
+func TestRelaySync_NeverEndsDenial(t *testing.T) {
 	f, ben := newSimFleet(t, 1), identitytest.FromSeed(t, 1)
-	line := ben.ID().String() + " # ben\n"
-	send := func(denials string) error {
+	send := func(code int, denials string) {
 		f.write(fleet.DenyFile, denials)
-		f.require(api.ExitOK, "", "relay", "sync")
-		return f.relayError(ben)
+		f.require(code, "", "relay", "sync")
+		require.ErrorIs(t, f.relayError(ben), relay.ErrDenied)
 	}
-	require.ErrorIs(t, send(line), relay.ErrDenied)
-	sync := f.oldClone()
-	require.ErrorIs(t, send(""), relay.ErrDenied)
-	require.NoError(t, send(line+"restore "+line))
-	require.Contains(t, sync(api.ExitTimeout), "refuses these entries: ben")
-	require.NoError(t, f.relayError(ben))
-	require.ErrorIs(t, send(line+"restore "+line+line), relay.ErrDenied)
+	send(api.ExitOK, ben.ID().String()+" # ben\n")
+	send(api.ExitOK, "")
+	send(api.ExitUsage, "restore "+ben.ID().String())
+}
+
+func TestRelayExport_UndoesTakeoverByLeavingAdmin(t *testing.T) {
+	f, bob := newSimFleet(t, 1), identitytest.FromSeed(t, 1)
+	f.startAll(1)
+	f.write("base.yaml", f.base+adminLine("bob", bob.ID().String()))
+	f.require(api.ExitOK, "", "relay", "sync")
+	f.relay.Admin = bob
+	f.relay.Send(roster.Roster{
+		Admins: roster.Admins{Serial: math.MaxUint64, Keys: []peer.ID{bob.ID()}}, Denials: []string{f.key.ID().String()},
+	})
+	f.require(api.ExitTimeout, "", "--sites", "all", "user", "remove", "bob", "--yes")
+
+	f.relay.Stop()
+	f.relay.Installation = f.exportRelay("r1")
+	f.relay.Start() // on the same disk
+	require.NoError(t, f.relayError(f.key))
+	require.ErrorIs(t, f.relayError(bob), relay.ErrDenied)
+	f.require(api.ExitOK, "", "relay", "sync")
+}
+
+func TestSitesApply_DropsRelayThatLies(t *testing.T) {
+	f := newSimFleet(t, 1)
+	m, liar := f.startAll(1)[0], f.addRelay("r2")
+	f.write("base.yaml", strings.Replace(f.base, "relays: [", "relays: ["+liar.Spec.String()+", ", 1))
+	f.require(api.ExitOK, "", "fleet", "apply", "--yes")
+	liar.Deny(m.key.ID())
+	f.requireFirstRow(fleet.StateConflict, liar.Spec.Address)
+
+	f.write("base.yaml", f.base)
+	require.NoError(t, os.Remove(f.path("relays/r2.json")))
+	f.require(api.ExitOK, "", "fleet", "apply", "--dry-run")
+	require.Contains(t, f.pins(0), liar.Spec.String())
+	f.require(api.ExitOK, "", "fleet", "apply", "--yes")
+	f.requireFirstRow(fleet.StateHealthy, "")
+	m.with(func() { require.NotContains(t, m.config, liar.Spec.String()) })
+}
+
+func TestSitesRemove_LetsSiteReturnOnlyWithNewToken(t *testing.T) {
+	f := newSimFleet(t, 1)
+	m, inventory := f.startAll(1)[0], f.read(f.path(fleet.InventoryFile))
+	f.require(api.ExitOK, "", "--sites", "all", "token", "rotate", "--once", "x", "--yes")
+	m.listener.Unregister()
+	f.waitForMachines(0)
+	f.require(api.ExitOK, "", "fleet", "remove", simName(0), "--yes")
+	f.write(fleet.InventoryFile, inventory)
+	f.addSites()
+	f.startAll(1)
+	m.with(func() { f.require(api.ExitUsage, m.rotated.Encode(), "relay", "allow", simName(0)) })
 }
 
 func TestRelayExport_ReplacesServerWithRosterAndDenials(t *testing.T) {
@@ -118,7 +165,6 @@ func TestSitesAdd_SendsNothingElseOfUnreviewedBranch(t *testing.T) {
 	f.relay.Deny(author.ID())
 	record := strings.Replace(f.read(f.path("relays/r1.json")), f.key.ID().String(), author.ID().String(), 1)
 	f.write("relays/r1.json", record)
-	f.write(fleet.DenyFile, "restore "+author.ID().String())
 	f.write(fleet.InventoryFile, "name,ring\nshop-0000,0\nshop-0001,0\n")
 	f.addSites()
 	f.startAll(2)

@@ -78,7 +78,7 @@ to ` + "`muster login FILE`" + ` on that laptop.`,
 var errUserNotFound = errors.New("user not found")
 
 func newUserRemoveCommand() *cobra.Command {
-	var removed removedUsers
+	var denial userDenial
 	c := &cobra.Command{
 		Use: "remove USER", Args: cobra.ExactArgs(1),
 		Short: "Remove a user by name, or a single key by ID (on a master)",
@@ -86,7 +86,9 @@ func newUserRemoveCommand() *cobra.Command {
 a later file lists it, until you run ` + "`muster user add`" + `. You cannot remove your own key.
 The command then prints the ways in that remain, and how to close them.
 
-With --sites all, the key is also added to deny.txt, and the relays deny it.`,
+With --sites all, the key is also added to deny.txt, and the relays deny it
+permanently. A name stands for the keys that the fleet's files list, or have listed,
+under it. To deny a user who was added by hand, give the ID.`,
 		Example:           "  muster user remove anna",
 		ValidArgsFunction: completeFrom(queryUsers, func(u api.User) string { return u.Name }),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -104,13 +106,10 @@ With --sites all, the key is also added to deny.txt, and the relays deny it.`,
 			found := false
 			var failures error // the caller's own key is refused, which must not spare the user's other keys
 			for _, u := range all {
-				if u.Name != args[0] && u.ID != args[0] {
+				if u.Name != args[0] && u.ID != args[0] && !denial.includes(u.ID) {
 					continue
 				}
 				found = true
-				if u.Role != "" { // otherwise the site does not know the key
-					removed.add(u)
-				}
 				if _, err := cmdutil.Call(c, api.RemoveUser, u.ID); err != nil {
 					failures = errors.Join(failures, err)
 					continue
@@ -124,7 +123,7 @@ With --sites all, the key is also added to deny.txt, and the relays deny it.`,
 			return errors.Join(failures, printRemainingAccess(c, access))
 		},
 	}
-	return fanOutChange(c, fleetChange{record: removed.deny, coversOfflineSites: true})
+	return fanOutChange(c, fleetChange{preview: denial.preview, record: denial.record})
 }
 
 func queryUsers(ctx context.Context, c *api.Client, _ []string) ([]api.User, error) {

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -56,53 +56,71 @@ func warnAboutRelays(c *cobra.Command, warnings []string) bool {
 	return len(warnings) == 0
 }
 
-// removedUsers collects the users that `--sites SELECTOR user remove` finds at the sites.
-type removedUsers struct {
-	mu    sync.Mutex
-	users []api.User
+// userNames returns the distinct names of users, sorted and separated by commas.
+func userNames(users []api.User) string {
+	var names []string
+	for _, u := range users {
+		names = append(names, cmp.Or(u.Name, u.ID))
+	}
+	slices.Sort(names)
+	return strings.Join(slices.Compact(names), ",")
 }
 
-func (r *removedUsers) add(u api.User) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.users = append(r.users, u)
+// userDenial is what `--sites SELECTOR user remove` adds to the deny list. No site has a say in that.
+type userDenial struct {
+	// named has the keys that the argument stands for, and added those that the deny list is to get.
+	named, added []api.User
 }
 
-// deny follows `--sites SELECTOR user remove`. The deny list applies to the whole fleet, so a key is added only if all
-// sites were selected.
-func (r *removedUsers) deny(f *fanOut) error {
+func (d *userDenial) includes(key string) bool {
+	return slices.ContainsFunc(d.named, func(u api.User) bool { return u.ID == key })
+}
+
+// preview finds the keys. The deny list applies to the whole fleet, so there are none unless all sites are selected.
+func (d *userDenial) preview(f *fanOut) error {
 	c := f.command
 	user := f.args[0]
-	var notFound error
-	if len(f.with(outcomeUnchanged)) == len(f.results) {
-		notFound = cmdutil.UsageError(fmt.Errorf("no selected site has the user %.64q", user))
-	}
 	isOmitted := func(name string) bool {
 		return !slices.ContainsFunc(f.sites, func(s api.Site) bool { return s.Name == name })
 	}
 	if slices.ContainsFunc(f.config.Sites(), isOmitted) {
 		warnf(c, "the key is not added to %s, because not all sites are selected.", fleet.DenyFile)
-		return notFound
+		return nil
 	}
 	dir, err := fleet.OpenDirectory(f.config)
+	if err != nil { // the sites can still remove the user, and record then fails
+		warnf(c, "the key is not added to %s: %v.", fleet.DenyFile, err)
+		return nil
+	}
+	former, err := dir.FormerUsers(c.Context())
 	if err != nil {
+		warnf(c, "%v.", err)
+	}
+	isOther := func(u api.User) bool { return u.Name != user && u.ID != user }
+	d.named = slices.DeleteFunc(slices.Concat(dir.Users(), former), isOther)
+	if id, isKey := identity.Parse(user); isKey {
+		d.named = append(d.named, api.User{ID: id.String()})
+	} else if len(d.named) == 0 {
+		warnf(c, "no key is added to %s, because no file lists %.64q. To deny a key, give its ID.", fleet.DenyFile, user)
+	}
+	d.added, err = dir.Deniable(d.named)
+	fleet.WriteDenials(c.ErrOrStderr(), d.added)
+	return err
+}
+
+func (d *userDenial) record(f *fanOut) error {
+	if len(d.named) == 0 && len(f.with(outcomeUnchanged)) == len(f.results) {
+		return cmdutil.UsageError(fmt.Errorf("no selected site has the user %.64q", f.args[0]))
+	}
+	dir, err := fleet.OpenDirectory(f.config)
+	if err != nil || len(d.named) == 0 {
 		return err
 	}
-	if _, isKey := identity.Parse(user); isKey {
-		r.add(api.User{ID: user})
-	}
-	users, err := dir.Deniable(r.users, user)
-	if err == nil {
-		err = dir.Deny(users)
-	}
-	if err != nil {
+	if err := dir.Deny(d.added); err != nil {
 		return fmt.Errorf("add the user's key to %s: %w", dir.Path(fleet.DenyFile), err)
 	}
-	explainDenial(c, dir, users)
-	if notFound != nil && !dir.IsDeniedName(user) { // for a denied user, the command is being repeated
-		return notFound
-	}
-	if !sendDenials(c, dir) {
+	explainDenial(f.command, dir, d.added)
+	if !sendDenials(f.command, dir) {
 		return cmdutil.TimeoutError(errors.New("not every relay denies the key yet. Run `muster relay sync` later"))
 	}
 	return nil

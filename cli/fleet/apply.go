@@ -34,8 +34,8 @@ type ApplyOptions struct {
 	Progress func(format string, args ...any)
 }
 
-// Apply removes the former users, and then changes the sites as far as the rings allow, unless there is a
-// [Plan.Refusal]. It fails only if it cannot write the deny list. If ctx ends, the sites finish the changes that have
+// Apply removes the former users, and then changes the sites as far as the rings allow, unless
+// [Plan.IsBehind] is set. It fails only if it cannot write the deny list. If ctx ends, the sites finish the changes that have
 // begun.
 func (p *Plan) Apply(ctx context.Context, opts ApplyOptions) error {
 	if err := p.Directory.Deny(p.Leavers); err != nil {
@@ -45,21 +45,19 @@ func (p *Plan) Apply(ctx context.Context, opts ApplyOptions) error {
 		p.Directory.SendDenials(ctx)
 	}
 	a := &applier{Plan: p, ApplyOptions: opts}
-	a.removeFormerUsers(ctx)
+	a.withdrawAccess(ctx)
 	p.Leavers = nil
-	if p.Refusal() != nil {
+	if p.IsBehind {
 		return nil
 	}
 	ForEach(ctx, p.UnrecordedTokens(), func(s *SitePlan) { a.recordToken(ctx, s) })
 	ForEach(ctx, p.Sites, func(s *SitePlan) { a.saveRecoveryKeys(ctx, s) })
-	a.recordRelays()
-	defer a.recordRelays()
 	for {
 		if p.HasChanges() { // the evidence is from before a prompt, or before the last round
 			p.read(ctx, filter(p.all, (*SitePlan).takesPart))
 		}
 		p.decide()
-		if ctx.Err() != nil || p.Refusal() != nil {
+		if ctx.Err() != nil {
 			return nil
 		}
 		if hasProgressed := a.round(ctx); !hasProgressed {
@@ -89,7 +87,7 @@ func (a *applier) recordToken(ctx context.Context, s *SitePlan) {
 
 func (a *applier) saveRecoveryKeys(ctx context.Context, s *SitePlan) {
 	var sites Dialer
-	if s.takesPart() {
+	if s.takesPart() && !a.isNewer(s) {
 		sites = a.Dialer
 	}
 	changed, err := a.Directory.SaveRecoveryKeys(ctx, sites, s.desired)

@@ -287,7 +287,7 @@ func TestApply_RemovesLeaverWithoutGitAlthoughSiteClaimsCommit(t *testing.T) {
 		f.sites["s0"].current.Fleet.Source.Commit = "invented"
 		remove()
 		f.release("v1")
-		f.run("4 newer differs", Plan{})
+		f.run("4 newer done", Plan{})
 		require.Len(t, f.sites["s1"].removed, 1)
 	})
 }
@@ -316,13 +316,43 @@ func TestApply_StartsNoLaterRingAfterInterruption(t *testing.T) {
 	})
 }
 
-func TestApply_StopsForRefusalUnlessSiteIsBehind(t *testing.T) {
-	testFleet(t, inRings("0", "0", "1"), func(_ *testing.T, f *fakeFleet) {
+func TestApply_RefusedSiteHoldsOnlyRingsBehindIt(t *testing.T) {
+	claimCommit := func(s *fakeSite) { s.current.Fleet.Source.Commit = strings.Repeat("1", 40) }
+	refuse := func(s *fakeSite) { s.isInvalid = true }
+	for want, c := range map[string]struct {
+		site  string
+		lie   func(*fakeSite)
+		state State
+	}{
+		"4 done done done newer":            {"s3", claimCommit, StateStalled},
+		"4 done newer done done":            {"s1", claimCommit, StateStalled},
+		"4 newer waiting waiting waiting":   {"s0", claimCommit, StateStalled},
+		"2 done done done invalid":          {"s3", refuse, StateHealthy},
+		"2 invalid waiting waiting waiting": {"s0", refuse, StateHealthy},
+	} {
+		testFleet(t, inRings("0", "1", "1", "2"), func(t *testing.T, f *fakeFleet) {
+			liar := f.sites[c.site]
+			c.lie(liar)
+			f.release("v2")
+			f.commit()
+			f.run(want, Plan{})
+			require.Zero(t, liar.changes)
+			require.Equal(t, c.state, f.state(c.site))
+
+			liar.isInvalid = false
+			f.run("0 done done done done", Plan{Force: true})
+			require.Equal(t, StateHealthy, f.state(c.site))
+		})
+	}
+}
+
+func TestApply_IgnoresLaterRingsClaimAboutOfflinePilot(t *testing.T) {
+	testFleet(t, inRings("0", "0", "1", "2"), func(_ *testing.T, f *fakeFleet) {
+		f.run("0 done done done done", Plan{})
+		f.sites["s0"].offlineUntil = forever
+		f.sites["s3"].current.Fleet.OnTrial = map[string]roles.FleetRun{"s0": roles.FleetRun(forever.UnixMilli())}
 		f.release("v2")
-		f.sites["s0"].isInvalid = true
-		f.run("2 invalid differs differs", Plan{})
-		f.sites["s0"].version = "old"
-		f.run("3 behind done done", Plan{})
+		f.run("3 unreached done done waiting", Plan{})
 	})
 }
 
@@ -349,8 +379,8 @@ func (f *fakeFleet) addCarol() (key string, remove func()) {
 func TestApply_RemovesLeaverAtOnceAndChangesNothingElse(t *testing.T) {
 	for want, obstacle := range map[string]func(*fakeSite){
 		"3 unreached waiting": awayFor(time.Hour),
-		"2 invalid differs":   func(s *fakeSite) { s.isInvalid = true },
-		"4 newer differs":     func(s *fakeSite) { s.current.Fleet.Source.Commit = "--invented" },
+		"2 invalid waiting":   func(s *fakeSite) { s.isInvalid = true },
+		"4 newer waiting":     func(s *fakeSite) { s.current.Fleet.Source.Commit = "--invented" },
 	} {
 		testFleet(t, inRings("0", "1"), func(t *testing.T, f *fakeFleet) {
 			carol, remove := f.addCarol()
@@ -406,13 +436,14 @@ func TestApply_ChangesNothingFromOldCheckout(t *testing.T) {
 		anna.commit()
 		ben, withoutGit := anna.clone(), anna.clone()
 		require.NoError(t, os.RemoveAll(filepath.Join(withoutGit.laptop.SharedDir, ".git")))
+		ben.git("switch", "--detach") // so it has no upstream
 		anna.addCarol()
 		anna.release("v1")
 		anna.commit()
 		anna.run("0 done done", Plan{})
 		for _, old := range []*fakeFleet{ben, withoutGit} {
 			old.run("4 newer newer", Plan{Overwrite: true})
-			require.ErrorContains(t, old.last.Result(), "applied by anna, ")
+			require.Contains(t, old.last.Sites[0].Reason, "applied by anna, ")
 			require.NoFileExists(t, old.last.Directory.Path(DenyFile))
 			require.Empty(t, anna.sites["s0"].removed)
 		}
@@ -421,7 +452,7 @@ func TestApply_ChangesNothingFromOldCheckout(t *testing.T) {
 		ben.run("4 newer newer", Plan{Force: true}) // only the edit is forced
 		ben.git("restore", ".")
 
-		ben.git("pull")
+		ben.git("pull", "origin", "HEAD")
 		anna.commit() // only the tokens, which Muster has written
 		anna.run("0 done done", Plan{})
 		ben.run("0 done done", Plan{})
@@ -430,7 +461,7 @@ func TestApply_ChangesNothingFromOldCheckout(t *testing.T) {
 		anna.commit()
 		shallow := anna.clone("--depth=1")
 		shallow.run("4 newer newer", Plan{})
-		require.ErrorContains(t, shallow.last.Result(), "git pull --unshallow")
+		require.Contains(t, shallow.last.Sites[0].Reason, "git pull --unshallow")
 		shallow.git("pull", "--unshallow")
 		shallow.run("0 done done", Plan{})
 
@@ -438,24 +469,66 @@ func TestApply_ChangesNothingFromOldCheckout(t *testing.T) {
 		anna.run("0 done done", Plan{})
 		shallow.run("4 newer newer", Plan{})
 		require.Contains(t, anna.sites["s1"].text, "shop:v1")
+		shallow.git("switch", "--detach")
 		shallow.run("0 done done", Plan{Force: true})
 	})
 }
 
-func TestApply_OldDenyListDoesNotRemoveRestoredUser(t *testing.T) {
-	testFleet(t, inRings("0"), func(t *testing.T, f *fakeFleet) {
-		carol, _ := f.addCarol()
-		f.release("v1")
-		f.write(DenyFile, carol+"\n")
-		f.commit()
-		old := f.clone()
-		f.write(DenyFile, carol+"\nrestore "+carol+"\n")
-		f.commit()
+func TestApply_OnlyRemovesUsersWhileBehindUpstream(t *testing.T) {
+	testFleet(t, inRings("0"), func(t *testing.T, origin *fakeFleet) {
+		carol, remove := origin.addCarol()
+		origin.release("v1")
+		origin.commit()
+		origin.run("0 done", Plan{})
+		remove()
+		origin.release("v2")
+		origin.commit()
+		f := origin.clone()
+		origin.release("v3") // which no site has seen, and the clone has not fetched
+		origin.commit()
+
+		f.run("4 differs", Plan{Force: true})
+		require.Equal(t, []string{carol}, f.sites["s0"].removed)
+		require.True(t, f.last.Directory.IsDenied(carol))
+		f.git("remote", "set-url", "origin", t.TempDir()) // the server is down
+		f.run("4 differs", Plan{})
+		require.Contains(t, f.sites["s0"].text, "shop:v1")
+		f.git("merge")
 		f.run("0 done", Plan{})
-		require.Contains(t, f.sites["s0"].text, carol)
-		old.run("4 newer", Plan{})
-		require.Empty(t, f.sites["s0"].removed)
 	})
+}
+
+func TestFormerUsers_AreThoseThatBranchHasListed(t *testing.T) {
+	f := &fakeFleet{t: t, laptop: newLaptop(t)}
+	list := func(file string, user int) {
+		f.write(file, fmt.Sprintf("p2p.users: [{name: u%d, key: %s}]", user, identitytest.PeerID(t, user)))
+	}
+	former := func() (names []string) {
+		users, err := openTestDirectory(t, f.laptop, nil).FormerUsers(t.Context())
+		require.NoError(t, err)
+		for _, u := range users {
+			names = append(names, u.Name)
+		}
+		return names
+	}
+	list("base.yaml", 1)
+	list("sites/a.yaml", 2)
+	list("sites/.hidden.yaml", 9)
+	f.git("init", "--initial-branch=main")
+	require.Empty(t, former())
+	f.commit()
+	f.git("switch", "--create", "proposal")
+	for _, user := range []int{3, 4} { // the reviewer sees only the last
+		list("sites/a.yaml", user)
+		f.commit()
+	}
+	f.git("switch", "main")
+	f.git("merge", "--no-ff", "--no-edit", "proposal")
+	require.Equal(t, []string{"u2"}, former())
+
+	f.write("base.yaml", "")
+	list("sites/a.yaml", 1)
+	require.Equal(t, []string{"u4", "u2"}, former(), "u1 has only moved")
 }
 
 func TestApply_DoesNotUndoForcedEditFromCleanCheckout(t *testing.T) {

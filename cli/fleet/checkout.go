@@ -1,10 +1,12 @@
 package fleet
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/roles"
@@ -71,9 +73,27 @@ func (d *Directory) Checkout(ctx context.Context) (Checkout, error) {
 	return c, err
 }
 
+// fetchTimeout limits how long a Git server that hangs can delay a run.
+const fetchTimeout = 20 * time.Second
+
+// IsBehind fetches the current branch's upstream, if it has one, and reports whether that has changes to the directory
+// which HEAD lacks. If the fetch fails, it returns the error together with the answer as of the last fetch.
+func (d *Directory) IsBehind(ctx context.Context) (bool, error) {
+	dir := d.config.SitesDir()
+	if upstream, _ := git(ctx, dir, nil, "rev-parse", "--verify", "@{upstream}"); len(upstream) == 0 {
+		return false, nil
+	}
+	fetchCtx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	defer cancel()
+	_, fetchErr := git(fetchCtx, dir, nil, "fetch", "--quiet", "--no-recurse-submodules")
+	_, prefix, _ := findRepository(dir) // git reports its error
+	missing, err := git(ctx, dir, nil, "rev-list", "--max-count=1", "HEAD..@{upstream}", "--", cmp.Or(prefix, "."))
+	return len(missing) > 0, cmp.Or(fetchErr, err)
+}
+
 // explainNewer says why the checkout is too old for a site that has seen source.
 func (c Checkout) explainNewer(source roles.Source) string {
-	cause := "which is not an ancestor of HEAD. Run `git pull`"
+	cause := "which is not an ancestor of HEAD. Have it pushed, and run `git pull`"
 	if !c.hasGit {
 		cause = "but this directory is not in Git. Use a clone"
 	} else if c.isShallow {

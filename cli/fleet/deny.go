@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"slices"
 	"strings"
@@ -14,45 +15,29 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-const (
-	// restorePrefix begins a line of the deny list that ends a denial. Deleting a line would look like an old checkout.
-	restorePrefix  = "restore "
-	denyFileHeader = `# Former users, revoked nodes and removed sites. Delete no line; to undo one, append "restore KEY".`
-)
+const denyFileHeader = "# Former users, revoked nodes and removed sites. A denial is permanent, so delete no line."
 
-// parseDenyFile replays the lines of the deny list in their order. Errors quote nothing.
+// parseDenyFile reads lines of the form "KEY # NAME". Errors quote nothing.
 func (d *Directory) parseDenyFile() error {
 	for i, line := range strings.Split(strings.TrimPrefix(string(d.files[DenyFile]), "\ufeff"), "\n") {
 		line, name, _ := strings.Cut(line, "#")
-		switch key, isRestored := strings.CutPrefix(strings.TrimSpace(line), restorePrefix); {
-		case key == "":
-		case !roster.IsKey(key):
-			return fmt.Errorf(`%s:%d: expected KEY, "restore KEY" or a # comment`, DenyFile, i+1)
-		case isRestored:
-			d.denials.Restore(key)
-		default:
-			d.denials.Deny(key)
-			d.deniedNames[key] = strings.TrimSpace(name)
+		if key := strings.TrimSpace(line); roster.IsKey(key) {
+			d.denials[key] = strings.TrimSpace(name)
+		} else if key != "" {
+			return fmt.Errorf("%s:%d: expected a key or a # comment", DenyFile, i+1)
 		}
 	}
 	return nil
 }
 
-// IsDenied reports whether the deny list denies a key.
-func (d *Directory) IsDenied(key string) bool { return d.denials.Has(key) }
+// IsDenied reports whether the deny list has a key.
+func (d *Directory) IsDenied(key string) bool {
+	_, isDenied := d.denials[key]
+	return isDenied
+}
 
 // HasDenials reports whether the deny list has any entry.
 func (d *Directory) HasDenials() bool { return len(d.denials) > 0 }
-
-// IsDeniedName reports whether the deny list denies a key of the user with this name.
-func (d *Directory) IsDeniedName(name string) bool {
-	for key, other := range d.deniedNames {
-		if other == name && d.IsDenied(key) {
-			return true
-		}
-	}
-	return false
-}
 
 // Deny appends the keys of users, nodes or sites to the deny list, unless it denies them. See [Directory.SendDenials].
 func (d *Directory) Deny(users []api.User) error {
@@ -69,8 +54,7 @@ func (d *Directory) Deny(users []api.User) error {
 		if !d.IsDenied(u.ID) {
 			name := roles.ToLabel(u.Name) // it may be from a site
 			fmt.Fprintln(&added, strings.TrimSuffix(u.ID+" # "+name, " # "))
-			d.denials.Deny(u.ID)
-			d.deniedNames[u.ID] = name
+			d.denials[u.ID] = name
 		}
 	}
 	if added.Len() == 0 {
@@ -79,41 +63,38 @@ func (d *Directory) Deny(users []api.User) error {
 	return d.config.WriteFile(DenyFile, []byte(strings.TrimRight(string(old), "\n")+"\n"+added.String()), 0o644)
 }
 
-// Deniable returns those of the candidates whose keys may be added to the deny list, each once. Sites name the
-// candidates, and a stolen master must not get a colleague or another site's node locked out. So it omits the keys of
-// nodes, this machine's key, and the keys that any site's files list, except under the name or key removed. With
-// removed, it adds the keys that the files list under that name. It decrypts nothing.
-func (d *Directory) Deniable(candidates []api.User, removed string) ([]api.User, error) {
-	own, keyErr := d.config.Key()
-	sites, err := Select(d.config, All)
-	if err := cmp.Or(keyErr, err); err != nil {
+// Deniable returns those of the users whose keys are to be added to the deny list, each once. Never pass it a site's
+// answer. It omits this machine's key and those of pinned nodes, and fails with [api.ExitRefused] if a site's files would
+// be left without an admin.
+func (d *Directory) Deniable(users []api.User) (deniable []api.User, _ error) {
+	own, err := d.config.Key()
+	if err != nil {
 		return nil, err
 	}
+	losesAdmin := slices.ContainsFunc(users, func(u api.User) bool { return u.Role == roles.LevelAdmin && !d.IsDenied(u.ID) })
+	stays := func(key string) bool { return !hasUser(users, key) }
 	skip := map[string]bool{own.ID().String(): true}
-	for _, site := range sites {
+	for _, site := range d.Sites() {
 		for _, m := range site.Members {
 			skip[m.ID] = true
 		}
-	}
-	var listed, deniable []api.User
-	for _, site := range sites {
-		s, err := d.merge(site, (*sourceFile).stored)
-		if err != nil {
-			return nil, api.UsageError(err)
-		}
-		for _, u := range s.Users {
-			if removed != "" && (u.Name == removed || u.ID == removed) {
-				listed = append(listed, u)
-			} else {
-				skip[u.ID] = true
-			}
+		s, err := d.merge(site, (*sourceFile).stored) // a mistake in an overlay must not delay a removal
+		if err == nil && losesAdmin && !slices.ContainsFunc(s.Admins(), stays) {
+			return nil, exit(api.ExitRefused, site.Name+" would have no admin left. Add one to p2p.users first")
 		}
 	}
-	for _, u := range slices.Concat(listed, candidates) {
-		if id, isKey := identity.Parse(u.ID); isKey && id.String() == u.ID && !skip[u.ID] {
+	for _, u := range users {
+		if _, isKey := identity.Parse(u.ID); isKey && !skip[u.ID] && !d.IsDenied(u.ID) {
 			skip[u.ID] = true
-			deniable = append(deniable, api.User{ID: u.ID, Name: roles.ToLabel(u.Name)})
+			deniable = append(deniable, api.User{ID: u.ID, Name: roles.ToLabel(u.Name), Role: u.Role})
 		}
 	}
-	return slices.DeleteFunc(deniable, func(u api.User) bool { return d.IsDenied(u.ID) }), nil
+	return deniable, nil
+}
+
+// WriteDenials announces new denials, ahead of their confirmation.
+func WriteDenials(w io.Writer, users []api.User) {
+	for _, u := range users {
+		fmt.Fprintf(w, "The key %s of %s goes into %s. This cannot be undone.\n", u.ID, cmp.Or(u.Name, "a user"), DenyFile)
+	}
 }

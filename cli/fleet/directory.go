@@ -16,7 +16,6 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/remote"
-	"github.com/muster-edge/muster/p2p/roster"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -34,8 +33,7 @@ type Directory struct {
 	hasNewRow   bool                // which is not written yet
 	sites       map[string]api.Site // those with a row or a site file
 	sources     map[string]*sourceFile
-	denials     roster.Denials
-	deniedNames map[string]string // by key
+	denials     map[string]string // the name, which may be empty, by key
 	checkLayout func() error
 }
 
@@ -43,7 +41,7 @@ func newDirectory(cfg remote.Config) *Directory {
 	d := &Directory{
 		config: cfg,
 		files:  map[string][]byte{}, sites: map[string]api.Site{}, sources: map[string]*sourceFile{},
-		denials: roster.Denials{}, deniedNames: map[string]string{},
+		denials: map[string]string{},
 	}
 	d.checkLayout = sync.OnceValue(d.findLayoutError)
 	return d

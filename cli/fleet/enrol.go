@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/p2p/witness"
 )
 
 // Enrol gives a new token to each listed site that has no site file, and returns those sites. It can be repeated after
@@ -37,7 +36,7 @@ func (d *Directory) Enrol(ctx context.Context) (added []Desired, _ error) {
 }
 
 // publicRelays returns the relays for a new site's file. It fails if no admin would be able to reach the site.
-func (s Desired) publicRelays() (public []string, _ error) {
+func (s Desired) publicRelays() ([]string, error) {
 	relays := items(s.root.Get("p2p").Get("relays"))
 	switch {
 	case len(relays) == 0:
@@ -47,12 +46,5 @@ func (s Desired) publicRelays() (public []string, _ error) {
 		return nil, errors.New("p2p.users has no admin, so nobody could manage the site. " +
 			"Add `users: [{name: NAME, role: admin, key: KEY}]`, with the key that `muster login` prints")
 	}
-	for _, line := range relays {
-		spec, err := witness.ParseRelaySpec(line.Text)
-		if err != nil {
-			return nil, fmt.Errorf("p2p.relays: %w", err)
-		}
-		public = append(public, spec.String())
-	}
-	return public, nil
+	return parseRelays(s.root)
 }

@@ -41,7 +41,6 @@ type fakeSite struct {
 	mu           sync.Mutex
 	offlineUntil time.Time
 	isInvalid    bool
-	version      string
 	token        token.Token
 	text         string
 	removed      []string          // keys
@@ -125,7 +124,7 @@ func (s *fakeSite) configuration(context.Context, api.Empty) (api.Configuration,
 }
 
 func (s *fakeSite) summary(context.Context, api.Empty) (api.Summary, error) {
-	return api.Summary{Health: s.health(time.Now()), Quorum: true, Versions: map[string]int{s.version: 1}}, nil
+	return api.Summary{Health: s.health(time.Now()), Quorum: true}, nil
 }
 
 func (s *fakeSite) setFleet(_ context.Context, next roles.Fleet) (_ api.Empty, err error) {
@@ -278,6 +277,7 @@ func (f *fakeFleet) compare(p Plan) {
 	require.NoError(f.t, err)
 	p.Checkout, err = p.Directory.Checkout(f.t.Context())
 	require.NoError(f.t, err)
+	p.IsBehind, _ = p.Directory.IsBehind(f.t.Context()) // the command only warns
 	var rows []Row
 	for _, site := range sites {
 		rows = append(rows, Row{Name: site.Name, Labels: site.Labels, Summary: api.Summary{Site: site.ID}})

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/remote"
@@ -21,7 +22,7 @@ var errNoRepository = errors.New("the fleet directory is not in a Git repository
 
 // git runs Git for the repository that holds dir, and returns its output. It fails with errNoRepository if there is none.
 //
-// Except for [Directory.Commit], use only commands that read the object database. Those that look at the working tree,
+// Except for [Directory.Commit], use only commands that work on the object database. Those that look at the working tree,
 // such as status and diff, run the filters that a branch selects in .gitattributes. Paths are relative to the top of the
 // repository.
 func git(ctx context.Context, dir string, stdin io.Reader, args ...string) ([]byte, error) {
@@ -33,8 +34,13 @@ func git(ctx context.Context, dir string, stdin io.Reader, args ...string) ([]by
 	options := []string{"--git-dir=.git", "--no-replace-objects", "--literal-pathspecs", "-c", "core.fsmonitor=false"}
 	cmd := exec.CommandContext(ctx, "git", append(options, args...)...)
 	cmd.Dir = top
-	// A partial clone would fetch the objects that it lacks.
-	cmd.Env = append(cmd.Environ(), "GIT_NO_LAZY_FETCH=1", "GIT_ALLOW_PROTOCOL=")
+	if args[0] == "fetch" {
+		cmd.Args = slices.Insert(cmd.Args, 1, "-c", "core.hooksPath="+os.DevNull) // hooks may be files of the branch
+		cmd.Env = append(cmd.Environ(), "GIT_TERMINAL_PROMPT=0")
+		cmd.WaitDelay = time.Second // ssh outlives a Git that is killed
+	} else { // a partial clone would fetch the objects that it lacks
+		cmd.Env = append(cmd.Environ(), "GIT_NO_LAZY_FETCH=1", "GIT_ALLOW_PROTOCOL=")
+	}
 	var stderr bytes.Buffer
 	cmd.Stdin = stdin
 	cmd.Stderr = &stderr

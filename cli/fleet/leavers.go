@@ -2,105 +2,105 @@ package fleet
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
 	"slices"
 
 	"github.com/muster-edge/muster/api"
 )
 
-// findLeavers looks for the users who have left the files among those of the sites, and among the recipients of the
-// tokens, which covers the admins of offline sites.
-//
-// An old checkout lacks the users who were added since. But a site's claim to be newer counts only for that site, or a
-// stolen master could keep a user's access everywhere.
-func (p *Plan) findLeavers(ctx context.Context) (err error) {
-	mayBeOld := slices.ContainsFunc(p.all, p.isAhead)
-	var named, recipients []api.User
-	for _, s := range p.Sites {
-		if len(s.desired.Users) == 0 || p.isAhead(s) { // a site keeps its users if p2p.users is omitted
-			continue
-		}
-		for _, u := range s.users {
-			isByHand := s.current.IsHandApplied() || u.AddedBy != ""
-			if lower, isLower := demotionOf(u, s.desired); isLower && !isByHand {
-				s.demoted = append(s.demoted, lower)
-			}
-			if !s.desired.HasUser(u.ID) && p.isFromFiles(ctx, s, u, mayBeOld) {
-				s.unlisted = append(s.unlisted, u.ID)
-				named = append(named, u)
-			}
-		}
-		record, _ := p.Directory.readToken(s.Name) // Apply replaces a record that cannot be read
-		for _, key := range record.To {
-			if !mayBeOld && !s.desired.HasUser(key) {
-				recipients = append(recipients, api.User{ID: key})
-			}
-		}
-	}
-	if candidates := slices.Concat(named, recipients); len(candidates) > 0 {
-		p.Leavers, err = p.Directory.Deniable(candidates, "")
-	}
-	return err
+// users returns the file's p2p.users, as far as it can be parsed.
+func (f *sourceFile) users() []api.User {
+	root, _ := f.stored()
+	return parseUsers(root.Get("p2p").Get("users"))
 }
 
-// demotionOf returns a user's entry in the files, if it has a lower role and there is no other.
-func demotionOf(u api.User, desired Desired) (api.User, bool) {
-	entries := slices.DeleteFunc(slices.Clone(desired.Users), func(listed api.User) bool { return listed.ID != u.ID })
-	if len(entries) != 1 {
-		return api.User{}, false
+// Users returns the entries of p2p.users in all files, including those with a denied key.
+func (d *Directory) Users() (all []api.User) {
+	for _, name := range slices.Sorted(maps.Keys(d.sources)) {
+		all = append(all, d.sources[name].users()...)
 	}
-	return entries[0], !entries[0].Role.Includes(u.Role)
+	return all
 }
 
-// losesAccess reports whether a site has users to remove or to demote.
-func (p *Plan) losesAccess(s *SitePlan) bool { return len(p.formerUsers(s))+len(s.demoted) > 0 }
-
-// isFromFiles reports whether a site got a user from an earlier state of this checkout: not by hand, and not from a
-// newer one. In doubt, Git decides.
-func (p *Plan) isFromFiles(ctx context.Context, s *SitePlan, u api.User, mayBeOld bool) bool {
-	source := s.current.Fleet.Source
-	isByHand := s.current.IsHandApplied() || u.AddedBy != "" || source.IsUncommitted
-	if isByHand || (mayBeOld && p.Checkout.hasGit) {
-		before, _ := p.past.storedAt(ctx, source.Commit, s.desired.Site)
-		return before.HasUser(u.ID)
+// FormerUsers returns the entries that p2p.users had in any commit of the current branch, and whose keys no file lists
+// now, the latest first. Without Git there are none.
+func (d *Directory) FormerUsers(ctx context.Context) (all []api.User, _ error) {
+	dir := d.config.SitesDir()
+	_, prefix, err := findRepository(dir)
+	if errors.Is(err, errNoRepository) || !d.HasBase() {
+		return nil, nil
 	}
-	return !mayBeOld || source.Digest != "" // an installation file may be of any age
-}
-
-// formerUsers returns the site's users who have left its files, or whose keys are denied or are about to be. A site that
-// is ahead loses the new leavers too, because an admin who is leaving can make it so. It keeps a user who was restored,
-// by hand or by a later deny list. If it lies, the relays still deny the key.
-func (p *Plan) formerUsers(s *SitePlan) []api.User {
-	return slices.DeleteFunc(slices.Clone(s.users), func(u api.User) bool {
-		if p.isNewer(s) && u.AddedBy != "" {
-			return true
+	// The commits inside a merged branch do not count, because its reviewer may have seen only their sum. -G selects the
+	// versions of a file that add or remove a line with a key. Each is ":MODE MODE OLD NEW STATUS\0PATH\0".
+	out, err := git(ctx, dir, nil, "log", "--first-parent", "-m", "--root", "-G12D3Koo", "--diff-filter=AM", "--raw", "-z",
+		"--format=", "--no-abbrev", "--no-renames", "--no-textconv", "--no-show-signature", "--text", "--ignore-missing",
+		"HEAD", "--", prefix+baseFile, prefix+baseName+sopsSuffix, prefix+labelsDir, prefix+sitesDir)
+	if err != nil {
+		return nil, fmt.Errorf("find the former users: %w", err)
+	}
+	for _, match := range changedSource.FindAllStringSubmatch(string(out), -1) {
+		text, err := git(ctx, dir, nil, "cat-file", "blob", match[1])
+		if err != nil {
+			return nil, fmt.Errorf("find the former users: %w", err)
 		}
-		isLeaver := slices.ContainsFunc(p.Leavers, func(l api.User) bool { return l.ID == u.ID })
-		isUnlisted := slices.Contains(s.unlisted, u.ID) && s.comparison.refusal == nil
-		isDenied := p.Directory.IsDenied(u.ID) && !p.isNewer(s)
-		return !isLeaver && !isUnlisted && !isDenied
-	})
+		all = append(all, (&sourceFile{text: text}).users()...)
+	}
+	listed := d.Users()
+	return slices.DeleteFunc(all, func(u api.User) bool { return hasUser(listed, u.ID) }), nil
 }
 
-// removeFormerUsers also demotes users. It changes nothing else, so it waits for no ring and no window.
-func (a *applier) removeFormerUsers(ctx context.Context) {
-	sites := filter(a.Sites, a.losesAccess)
-	a.ask(ctx, sites, func(ctx context.Context, client *api.Client, s *SitePlan) error {
-		for _, u := range a.formerUsers(s) {
-			if _, err := call(ctx, client, api.RemoveUser, u.ID); err != nil {
-				a.Progress("%s: cannot remove %s: %s", s.Name, Shorten(u.Name), Shorten(err.Error()))
+// changedSource captures the new object of a regular YAML file that is not hidden, in the output of `git log --raw -z`.
+var changedSource = regexp.MustCompile(`:\d+ 100\d+ \w+ (\w+) \w\x00(?:[^\x00]*/)?[^./\x00][^/\x00]*\.yaml\x00`)
+
+// withdrawals returns the site's users who lose access, each with the role that remains, or with none. It depends on the
+// site's answers, so it must affect no other site.
+func (p *Plan) withdrawals(s *SitePlan) (all []api.User) {
+	hasOtherSource := p.isAhead(s) || s.current.IsHandApplied() || s.current.Fleet.Source.IsUncommitted
+	// A site keeps its users if p2p.users is omitted.
+	followsFiles := !hasOtherSource && len(s.desired.Users) > 0
+	for _, u := range s.users {
+		entries := slices.DeleteFunc(slices.Clone(s.desired.Users), func(listed api.User) bool { return listed.ID != u.ID })
+		isFromFiles := followsFiles && u.AddedBy == ""
+		isUnlisted := isFromFiles && len(entries) == 0 && s.comparison.refusal == nil
+		switch {
+		case p.Directory.IsDenied(u.ID), hasUser(p.Leavers, u.ID), isUnlisted:
+			all = append(all, api.User{ID: u.ID, Name: shorten(u.Name, maxWordLength)})
+		case isFromFiles && len(entries) == 1 && !entries[0].Role.Includes(u.Role):
+			all = append(all, entries[0])
+		}
+	}
+	return all
+}
+
+func (p *Plan) losesAccess(s *SitePlan) bool { return len(p.withdrawals(s)) > 0 }
+
+func describeWithdrawal(u api.User) string {
+	if u.Role == "" {
+		return u.Name + " is removed"
+	}
+	return u.Name + " is demoted to " + string(u.Role)
+}
+
+// withdrawAccess removes and demotes users. It changes nothing else, so it waits for no ring and no window.
+func (a *applier) withdrawAccess(ctx context.Context) {
+	a.ask(ctx, filter(a.Sites, a.losesAccess), func(ctx context.Context, client *api.Client, s *SitePlan) (err error) {
+		ctx, cancel := context.WithTimeout(ctx, 2*callTimeout) // the site chooses the number of calls
+		defer cancel()
+		for _, u := range a.withdrawals(s) {
+			if u.Role == "" {
+				_, err = call(ctx, client, api.RemoveUser, u.ID)
 			} else {
-				a.Progress("%s: removed %s.", s.Name, Shorten(u.Name))
+				_, err = call(ctx, client, api.AddUser, api.UserRequest{ID: u.ID, Name: u.Name, Role: u.Role, IsDemotion: true})
 			}
-		}
-		for _, u := range s.demoted {
-			req := api.UserRequest{ID: u.ID, Name: u.Name, Role: u.Role, IsDemotion: true}
-			if _, err := call(ctx, client, api.AddUser, req); err != nil {
-				a.Progress("%s: cannot demote %s: %s", s.Name, u.Name, Shorten(err.Error()))
+			if err != nil {
+				a.Progress("%s: %s still has access: %s", s.Name, u.Name, Shorten(err.Error()))
 			} else {
-				a.Progress("%s: %s now has the role %s.", s.Name, u.Name, u.Role)
+				a.Progress("%s: %s.", s.Name, describeWithdrawal(u))
 			}
 		}
-		s.demoted = nil // after a failure, the site still differs from its files
 		if err := s.read(ctx, client); err != nil || !s.isCompared() {
 			return err
 		}

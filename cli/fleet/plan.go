@@ -27,25 +27,25 @@ type Plan struct {
 	Directory *Directory
 	Checkout  Checkout
 	Dialer    Dialer
+	// IsBehind is the result of [Directory.IsBehind]. Such a run only withdraws access.
+	IsBehind bool
 	// Selected are the sites to change. The trials of the others still count, unless they are Skipped.
 	Selected, Skipped []api.Site
 	// Now overrides the sites' windows and pauses. Retry repeats a revision, or its wait, where it has failed.
 	Now, Retry bool
-	// Force applies a checkout that is old or has uncommitted edits. Overwrite reverses changes that were made by hand.
+	// Force applies uncommitted edits, or a checkout that lacks a site's commit. Overwrite reverses changes by hand.
 	Force, Overwrite bool
 	// SkipWait is [rings.Input.SkipWait].
 	SkipWait bool
 
 	// Sites are the selected sites, in the order of their rings.
 	Sites []*SitePlan
-	// Leavers are the users that no site's files list any more, and that the deny list lacks.
+	// Leavers are the [Directory.FormerUsers] that the deny list lacks.
 	Leavers []api.User
 
 	all  []*SitePlan // in the order of their rings
 	past history
 	run  roles.FleetRun
-	// blockers are the sites that keep every site from being changed.
-	blockers []*SitePlan
 }
 
 // Compare asks each site for its state, and changes nothing. stored is [Directory.Stored] for the whole fleet, and rows
@@ -80,7 +80,11 @@ func (p *Plan) Compare(ctx context.Context, stored []Desired, rows []Row) error 
 	}
 	p.estimateUnreached(ctx)
 	p.decide()
-	return cmp.Or(ctx.Err(), p.findLeavers(ctx))
+	former, err := p.Directory.FormerUsers(ctx)
+	if err == nil {
+		p.Leavers, err = p.Directory.Deniable(former)
+	}
+	return cmp.Or(ctx.Err(), err)
 }
 
 func filter(sites []*SitePlan, keep func(*SitePlan) bool) []*SitePlan {
@@ -191,11 +195,7 @@ func (p *Plan) decide() {
 		s.holdsOthers = false
 		s.setStatus(p.statusOf(s))
 	}
-	p.blockers = with(p.all, StatusInvalid, StatusNewer)
-	if len(p.blockers) > 0 {
-		for _, s := range p.all {
-			s.step = rings.Step{}
-		}
+	if p.IsBehind {
 		return
 	}
 	now := time.Now().UTC()
@@ -240,8 +240,6 @@ func (p *Plan) statusOf(s *SitePlan) (_ Status, reason string) {
 	case p.isNewer(s):
 		source, _ := rings.Newer(s.current.Fleet, p.Checkout.ancestors)
 		return StatusNewer, p.Checkout.explainNewer(source)
-	case refusal != nil && p.runsOtherVersion(s):
-		return StatusBehind, "Its version refuses the files. Upgrade it first, with a release in its overlay: " + refusal.Error()
 	case refusal != nil:
 		return StatusInvalid, refusal.Error()
 	case !s.differs():
@@ -260,18 +258,6 @@ func (p *Plan) statusOf(s *SitePlan) (_ Status, reason string) {
 	default:
 		return StatusEdited, "It has " + edit + ". Put that into the files, or pass --overwrite."
 	}
-}
-
-// runsOtherVersion reports whether some sites accept their files, and none of them runs a version that s does. A refusal
-// then says more about s than about the files.
-func (p *Plan) runsOtherVersion(s *SitePlan) bool {
-	accepting := filter(p.all, func(other *SitePlan) bool { return other.takesPart() && other.comparison.refusal == nil })
-	return len(accepting) > 0 && !slices.ContainsFunc(accepting, func(other *SitePlan) bool {
-		own := s.summary.Versions
-		others := other.summary.Versions
-		sharesVersion := len(keysOf(own, others)) < len(own)+len(others)
-		return sharesVersion
-	})
 }
 
 // overwrittenEdit describes the change by hand that the site's files would reverse, with its author, or returns "".
@@ -308,10 +294,13 @@ func (p *Plan) ringSites() (all []rings.Site) {
 			site.State = rings.Excluded
 		case s.absence != nil:
 			site.State = rings.Offline
+		case s.Status == StatusNewer:
+			site.State = rings.Edited
+			site.IsNewer = true
 		case site.Differs && !s.isCompared(): // it has changed during this run, so its values are unknown
 			site.State = rings.Edited
 		case s.isSelected && s.isCompared() && !s.wasSent:
-			site.IsDue = s.Status != StatusEdited && p.needsText(s)
+			site.IsDue = s.Status != StatusEdited && s.Status != StatusInvalid && p.needsText(s)
 		}
 		all = append(all, site)
 	}
@@ -358,7 +347,7 @@ func (p *Plan) HasChanges() bool {
 // UnrecordedTokens returns the sites whose current token the directory lacks, or has encrypted to other admins.
 func (p *Plan) UnrecordedTokens() []*SitePlan {
 	return filter(p.Sites, func(s *SitePlan) bool {
-		isRecordable := hasSiteFile(s.desired.Site) && len(s.desired.Admins()) > 0
+		isRecordable := hasSiteFile(s.desired.Site) && len(s.desired.Admins()) > 0 && !p.isNewer(s)
 		return isRecordable && (s.hasNewToken || !p.Directory.hasToken(s.desired))
 	})
 }
@@ -370,33 +359,40 @@ func with(sites []*SitePlan, statuses ...Status) []*SitePlan {
 	return filter(sites, func(s *SitePlan) bool { return slices.Contains(statuses, s.Status) })
 }
 
-// Refusal returns why no site gets its files, as an [api.ExitError], or nil.
+// Refusal returns why some or all of the selected sites cannot get their files, as an [api.ExitError], or nil.
 func (p *Plan) Refusal() error {
-	if newer := with(p.blockers, StatusNewer); len(newer) > 0 {
-		return &api.ExitError{Code: api.ExitRefused, Err: fmt.Errorf("this checkout is older than %s, so no site gets its "+
-			"files. %s\nIf nobody knows that commit, pass --skip %[1]s. If it was squashed or never pushed, pass --force from "+
-			"a clean checkout. `muster --sites all user remove` works in any case", newer[0].Name, newer[0].Reason)}
-	}
-	if len(p.blockers) > 0 {
-		return api.UsageError(errors.New("a site refuses its files, so no site gets them. Correct them, or use --skip"))
+	switch {
+	case p.IsBehind:
+		return exit(api.ExitRefused, "this checkout is behind its upstream, so no site gets its files. Run `git pull`")
+	case len(p.With(StatusInvalid)) > 0:
+		return exit(api.ExitUsage, "these sites refuse their files: "+Names(p.With(StatusInvalid))+
+			". Correct the files. If a site's version is too old for them, upgrade it first")
+	case len(p.With(StatusNewer)) > 0:
+		return exit(api.ExitRefused, "these sites name a commit that this checkout lacks: "+Names(p.With(StatusNewer))+
+			". If it was squashed, pass --force from a clean checkout. If nobody knows it, the site may be compromised")
 	}
 	return nil
+}
+
+func exit(code int, message string) error {
+	return &api.ExitError{Code: code, Err: errors.New(message)}
 }
 
 // Result returns nil if the selected sites match the directory, and otherwise an [api.ExitError]. A site that has become
 // worse since an earlier run is a failure only if it holds others, because the cause may be any fault in the months since.
 func (p *Plan) Result() error {
-	exit := func(code int, message string) error { return &api.ExitError{Code: code, Err: errors.New(message)} }
 	isBlamed := func(s *SitePlan) bool { return s.wasWatched || s.holdsOthers }
 	isUnfinished := func(s *SitePlan) bool {
 		return s.problem != nil || !slices.Contains([]Status{StatusDone, StatusWorse, StatusSkipped}, s.Status)
 	}
 	switch {
-	case len(p.blockers) > 0:
+	case p.IsBehind:
 		return p.Refusal()
 	case len(p.With(StatusFailed)) > 0, slices.ContainsFunc(with(p.all, StatusFailed, StatusWorse), isBlamed):
 		return exit(api.ExitFailed, "a change has failed, and later rings do not get it. Revert or correct the files. "+
 			"If they are not the cause, use --retry or --skip")
+	case p.Refusal() != nil:
+		return p.Refusal()
 	case len(p.With(StatusEdited)) > 0:
 		return exit(api.ExitRefused, "these sites keep their changes by hand: "+Names(p.With(StatusEdited)))
 	case p.HasChanges(), slices.ContainsFunc(p.Sites, isUnfinished):

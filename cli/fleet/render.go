@@ -37,8 +37,10 @@ type Desired struct {
 }
 
 // HasUser reports whether the site's users have a key.
-func (s Desired) HasUser(key string) bool {
-	return slices.ContainsFunc(s.Users, func(u api.User) bool { return u.ID == key })
+func (s Desired) HasUser(key string) bool { return hasUser(s.Users, key) }
+
+func hasUser(users []api.User, key string) bool {
+	return slices.ContainsFunc(users, func(u api.User) bool { return u.ID == key })
 }
 
 // Admins returns the keys of the site's admins, sorted.

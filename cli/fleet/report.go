@@ -29,7 +29,7 @@ func Names(sites []*SitePlan) string {
 	return JoinNames(names)
 }
 
-// WriteDiffs writes each distinct change once, under the names of its sites, and then the users that are removed.
+// WriteDiffs writes each distinct change once, under the names of its sites, and then the keys that are denied.
 func (p *Plan) WriteDiffs(w io.Writer) error {
 	var changes preview
 	for _, s := range p.Sites {
@@ -37,16 +37,13 @@ func (p *Plan) WriteDiffs(w io.Writer) error {
 		for _, note := range s.Notes {
 			changes.add(s.Name, "    "+note)
 		}
+		for _, u := range p.withdrawals(s) {
+			changes.add(s.Name, "    "+describeWithdrawal(u)+" at once, without rings")
+		}
 	}
 	var out strings.Builder
 	out.WriteString(changes.String())
-	for _, u := range p.Leavers {
-		user := strings.TrimSpace(u.Name + " " + u.ID)
-		fmt.Fprintf(&out, "The files no longer list %s. The key goes into %s.\n", user, DenyFile)
-	}
-	if sites := filter(p.Sites, p.losesAccess); len(sites) > 0 {
-		fmt.Fprintf(&out, "Users are removed or demoted at once, without rings, at: %s\n\n", Names(sites))
-	}
+	WriteDenials(&out, p.Leavers)
 	_, err := io.WriteString(w, out.String())
 	return err
 }

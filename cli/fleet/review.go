@@ -132,11 +132,7 @@ func (d *Directory) tokenState(site api.Site) string {
 
 func (d *Directory) deniedLines() (lines []string) {
 	for _, key := range slices.Sorted(maps.Keys(d.denials)) {
-		line := key + " " + d.deniedNames[key]
-		if !d.IsDenied(key) {
-			line = restorePrefix + line
-		}
-		lines = append(lines, line)
+		lines = append(lines, key+" "+d.denials[key])
 	}
 	return lines
 }

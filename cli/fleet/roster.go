@@ -23,7 +23,7 @@ const compareTimeout = 5 * time.Second
 
 // roster returns the directory's roster for a relay that serves the sites.
 func (d *Directory) roster(admins roster.Admins, sites []api.Site) roster.Roster {
-	return roster.Roster{Admins: admins, Sites: rosterEntries(sites), Denials: d.denials}
+	return roster.Roster{Admins: admins, Sites: rosterEntries(sites), Denials: slices.Sorted(maps.Keys(d.denials))}
 }
 
 func rosterEntries(sites []api.Site) (all []roster.Site) {
@@ -90,7 +90,8 @@ func (d *Directory) otherSiteWith(name string, keys ...token.SiteKey) (string, b
 	return "", false
 }
 
-// denySite adds a site to the deny list, unless it stays under another name, or this machine has only logged in to it.
+// denySite denies the first and the current token of a site, unless it stays under another name, or
+// this machine has only logged in to it.
 func (d *Directory) denySite(name string) error {
 	entry, hasKey := rosterEntry(d.sites[name])
 	_, stays := d.otherSiteWith(name, entry.Keys...)
@@ -98,7 +99,7 @@ func (d *Directory) denySite(name string) error {
 	if !hasKey || stays || !isManaged {
 		return nil
 	}
-	return d.Deny([]api.User{{ID: string(entry.ID()), Name: name}})
+	return d.Deny([]api.User{{ID: string(entry.ID()), Name: name}, {ID: string(entry.Key()), Name: name}})
 }
 
 // delivery is a relay, with the admins and the sites that it is to know.
@@ -178,15 +179,13 @@ func (d *Directory) SendSites(ctx context.Context, names ...string) (warnings []
 	})
 }
 
-// SendDenials is like [Directory.SendRoster], but only denies keys, and restores none.
+// SendDenials is like [Directory.SendRoster], but only denies keys.
 func (d *Directory) SendDenials(ctx context.Context) (warnings []string) {
-	denials := maps.Clone(d.denials)
-	maps.DeleteFunc(denials, func(key string, _ uint32) bool { return !d.IsDenied(key) })
-	if len(denials) == 0 {
+	if !d.HasDenials() {
 		return nil
 	}
 	return d.forRelays(nil, d.Sites(), func(client relay.Client, to delivery) string {
-		return d.send(ctx, client, to.relay, roster.Roster{Denials: denials})
+		return d.send(ctx, client, to.relay, d.roster(roster.Admins{}, nil))
 	})
 }
 
@@ -229,6 +228,9 @@ func (d *Directory) forRelays(names []string, sites []api.Site, ask func(relay.C
 }
 
 func (d *Directory) send(ctx context.Context, client relay.Client, to witness.Spec, r roster.Roster) (problem string) {
+	if slices.Contains(r.Denials, client.Key.ID().String()) { // the sender is an admin, so one always remains
+		return "was sent nothing, because " + DenyFile + " has your own key. Only another admin can deny it."
+	}
 	switch outcome, err := client.SendRoster(ctx, to.String(), r); {
 	case errors.Is(err, relay.ErrNotAdmin):
 		return "lacks a part of the roster, and this key is not one of its admins. One of them must run `muster relay sync`."
@@ -251,8 +253,9 @@ func (d *Directory) describeOld(old []string) string {
 	}
 	var names []string
 	for _, key := range old {
-		names = append(names, cmp.Or(siteNames[key], d.deniedNames[key], key))
+		names = append(names, cmp.Or(siteNames[key], key))
 	}
 	slices.Sort(names)
-	return fmt.Sprintf("has a newer roster, and refuses these entries: %s. Run `git pull`.", Shorten(JoinNames(names)))
+	return fmt.Sprintf("has a newer roster, and refuses these entries: %s. Run `git pull`. If the directory is right, "+
+		"reinstall the relay.", Shorten(JoinNames(names)))
 }

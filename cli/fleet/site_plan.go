@@ -23,8 +23,8 @@ type Status string
 
 // The statuses of a site.
 const (
-	StatusInvalid     Status = "invalid"     // it refuses its configuration, so no site is changed
-	StatusNewer       Status = "newer"       // it has seen a commit that the checkout lacks, so no site is changed
+	StatusInvalid     Status = "invalid"     // it refuses its configuration
+	StatusNewer       Status = "newer"       // it has seen a commit that the checkout lacks
 	StatusFailed      Status = "failed"      // it has rolled back, or has vanished during its change
 	StatusWorse       Status = "worse"       // a check has failed since its last change, and did not before
 	StatusEdited      Status = "edited"      // its files would overwrite a change that was made by hand
@@ -74,10 +74,6 @@ type SitePlan struct {
 	current api.Configuration
 	summary api.Summary
 	users   []api.User
-	// unlisted has the keys of its users who have left its files.
-	unlisted []string
-	// demoted has its users to whom its files give a lower role, with that role.
-	demoted []api.User
 	// comparison is set if the site may need its text. An unreached site has only an estimate of the paths.
 	comparison comparison
 
@@ -260,7 +256,7 @@ func notInEffect(c api.Configuration, desired Desired, users []api.User) string 
 		}
 	}
 	for _, u := range desired.Users {
-		if !slices.ContainsFunc(users, func(has api.User) bool { return has.ID == u.ID }) {
+		if !hasUser(users, u.ID) {
 			all = append(all, u.Name+" was removed there; delete the line, or run `muster user add`")
 		}
 	}

@@ -48,11 +48,8 @@ func (d *Directory) UserKeys() (keys []string) {
 	if own, err := d.config.Key(); err == nil {
 		keys = append(keys, own.ID().String())
 	}
-	for _, f := range d.sources {
-		root, _ := f.stored()
-		for _, u := range parseUsers(root.Get("p2p").Get("users")) {
-			keys = append(keys, u.ID)
-		}
+	for _, u := range d.Users() {
+		keys = append(keys, u.ID)
 	}
 	for _, name := range d.relayNames() {
 		r, _ := d.readRelay(name)

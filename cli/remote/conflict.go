@@ -89,7 +89,7 @@ func (c *Connection) inspect(ctx context.Context, site api.Site, presence Presen
 		c.answer = answers[0]
 	}
 	own := c.answer
-	denied := c.config.deniedNodes(ctx, site, presence, answers)
+	denied := c.deniedNodes(ctx, site, presence, answers)
 	calls.Wait()
 
 	found := Inspection{Summary: own.summary, conflict: cmp.Or(
@@ -144,21 +144,23 @@ func listingOf(listed []relay.Machine, id peer.ID) relay.Machine {
 	return relay.Machine{}
 }
 
-// deniedNodes returns the IDs of the nodes that have answered although a relay denies them. An old checkout still pins
-// a revoked node, which may have given it a direct address.
-func (cfg Config) deniedNodes(ctx context.Context, site api.Site, presence Presence, answers []answer) (denied []string) {
+// deniedNodes returns the nodes that have answered although a relay denies them, each with that relay's HOST:PORT. An
+// old checkout still pins a revoked node, which may have given it a direct address.
+func (c *Connection) deniedNodes(ctx context.Context, site api.Site, presence Presence, answers []answer) map[peer.ID]string {
+	denied := map[peer.ID]string{}
 	for _, spec := range usedRelays(site) {
-		var unlisted []string
+		var unlisted []peer.ID
 		for _, a := range answers {
 			if m := listingOf(presence[spec].machines, a.id); m.ID == "" || m.Error != "" {
-				unlisted = append(unlisted, a.ID)
+				unlisted = append(unlisted, a.id)
 			}
 		}
 		if len(unlisted) == 0 || presence[spec].err != nil {
 			continue
 		}
-		if undenied, err := cfg.UndeniedKeys(ctx, spec, unlisted); err == nil {
-			denied = append(denied, slices.DeleteFunc(unlisted, func(id string) bool { return slices.Contains(undenied, id) })...)
+		ids, _ := c.relays.client.Denied(ctx, spec, unlisted) // a site must be manageable without its relays
+		for _, id := range ids {
+			denied[id] = relayAddress(spec)
 		}
 	}
 	return denied
@@ -166,18 +168,19 @@ func (cfg Config) deniedNodes(ctx context.Context, site api.Site, presence Prese
 
 // findRevoked looks for a revocation that either the pins or the site lack. A master or a relay that lies about one can
 // block changes, but cannot direct them to another machine.
-func findRevoked(site api.Site, answers []answer, denied []string) error {
+func findRevoked(site api.Site, answers []answer, denied map[peer.ID]string) error {
 	for _, a := range answers {
-		accuser := "a relay"
+		accuser := "relay " + denied[a.id]
 		i := slices.IndexFunc(answers, func(b answer) bool {
 			return b.standing(site) >= standingNoQuorum && slices.Contains(b.file.Revoked, a.ID)
 		})
 		if i >= 0 {
 			accuser = answers[i].Hostname
 		}
-		if i >= 0 || slices.Contains(denied, a.ID) {
+		if i >= 0 || denied[a.id] != "" {
 			return refusedError("%w: %.64s says that %.64s is revoked, but that node is pinned and responds. Run "+
-				"`git pull`, or find out which machine was stolen and revoke it", ErrConflict, accuser, a.Hostname)
+				"`git pull`, or find out which machine was stolen and revoke it. If a relay lies, drop it from p2p.relays",
+				ErrConflict, accuser, a.Hostname)
 		}
 	}
 	for _, id := range site.Revoked { // the site would encrypt new secrets to it. Other masters may only lag.

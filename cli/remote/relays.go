@@ -26,33 +26,6 @@ const maxSiteRelays = 8
 // usedRelays returns the first maxSiteRelays relays of a site.
 func usedRelays(site api.Site) []string { return site.Relays[:min(len(site.Relays), maxSiteRelays)] }
 
-// UndeniedKeys returns those of keys that a relay does not deny, in their order. relay is a line of [api.Site.Relays].
-// Without keys, the relay is not asked.
-func (cfg Config) UndeniedKeys(ctx context.Context, relay string, keys []string) ([]string, error) {
-	ids := make([]peer.ID, len(keys))
-	for i, key := range keys {
-		var ok bool
-		if ids[i], ok = identity.Parse(key); !ok {
-			return nil, fmt.Errorf("invalid key %.64q", key)
-		}
-	}
-	client, err := cfg.RelayClient()
-	if err != nil {
-		return nil, err
-	}
-	denied, err := client.Denied(ctx, relay, ids)
-	if err != nil {
-		return nil, fmt.Errorf("query relay %s: %w", relayAddress(relay), err)
-	}
-	var undenied []string
-	for i, id := range ids {
-		if !slices.Contains(denied, id) {
-			undenied = append(undenied, keys[i])
-		}
-	}
-	return undenied, nil
-}
-
 // RelayClient returns a client with the user's key.
 func (cfg Config) RelayClient() (relay.Client, error) {
 	key, err := cfg.Key()

@@ -9,12 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/p2p/identity/identitytest"
 	"github.com/muster-edge/muster/p2p/relay"
-	"github.com/muster-edge/muster/p2p/relay/relaytest"
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
@@ -48,26 +45,4 @@ func TestRelayDialer_GivesUpEarlyOnlyIfRefusedAndNoCallCanSucceed(t *testing.T) 
 			require.Equal(t, c.givesUp, ctx.Err() != nil, name)
 		})
 	}
-}
-
-func TestUndeniedKeys_ReturnsKeysThatRelayStillServes(t *testing.T) {
-	r, cfg := relaytest.Start(t), Config{Dir: t.TempDir()}
-	var keys []string
-	var denied []peer.ID
-	for i := range relay.MaxCallers + 2 { // more than fit into one request
-		id := identitytest.PeerID(t, i)
-		if keys = append(keys, id.String()); i != 1 {
-			denied = append(denied, id)
-		}
-	}
-	r.Deny(denied...)
-	undenied, err := cfg.UndeniedKeys(t.Context(), r.Spec.String(), keys)
-	require.NoError(t, err)
-	require.Equal(t, keys[1:2], undenied)
-
-	_, err = cfg.UndeniedKeys(t.Context(), r.Spec.String(), []string{"carol"})
-	require.ErrorContains(t, err, "carol")
-	r.Stop()
-	_, err = cfg.UndeniedKeys(t.Context(), r.Spec.String(), keys)
-	require.ErrorContains(t, err, r.Spec.Address)
 }

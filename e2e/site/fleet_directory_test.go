@@ -176,6 +176,7 @@ func TestLongFleetDirectory_ConvergesThreeShopsByRings(t *testing.T) {
 	t.Log("The checkout from before the revert changes nothing.")
 	f.git("switch", "--force", "--detach", "HEAD~")
 	f.apply(api.ExitRefused, fleet.StatusNewer, fleet.StatusNewer, unreached)
+	f.waitSites("shop-a", "the refusal raises the alert", func(r fleet.Row) bool { return r.State == fleet.StateStalled })
 	f.git("switch", "--force", "main")
 
 	t.Log("A new signing key replaces the old one.")

@@ -42,9 +42,8 @@ func (c Client) sendParts(ctx context.Context, spec string, op operation, r rost
 			}
 			return err
 		})
-		// A site may depend on its key having been restored, and the sender on still being an admin.
-		isLastOrBeforeAdmins := i >= len(parts)-2
-		if len(part.Denials) > 0 || isLastOrBeforeAdmins {
+		// The last part goes alone, because the sender may not be an admin afterwards.
+		if i >= len(parts)-2 {
 			if err := group.Wait(); err != nil {
 				return all, err
 			}
@@ -119,13 +118,14 @@ func (s *Server) dropUnlisted() {
 	}
 }
 
-// readmit closes a machine's session unless the roster still admits it. The caller holds s.mu.
+// readmit closes a machine's session unless the roster still admits it, with its tag. The caller holds s.mu.
 func (s *Server) readmit(id peer.ID, m *machine) {
 	index := s.roster.Load()
 	current, _ := index.TokenAccount(m.account.Site)
 	_, isPinned := index.Pinned(id)
 	// The machine has proved this token, and may have a newer one that the roster lacks.
-	if current == m.account && !isPinned && !index.IsDenied(id) {
+	hasProvedToken := current == m.account && !isPinned && !index.IsDenied(id)
+	if hasProvedToken && !index.IsForgedTag(m.account, id, m.registration.Tag, m.registration.Proof) {
 		return
 	}
 	if account, _, isAdmitted := admitMachine(index, id, m.registration); isAdmitted {
@@ -145,7 +145,7 @@ func admitMachine(index *roster.Index, id peer.ID, r Registration) (_ roster.Acc
 		}
 	}
 	account, ok := index.Admit(id, r.Tag, r.Proof)
-	return account, id, ok
+	return account, id, ok && !index.IsForgedTag(account, id, r.Tag, r.Proof)
 }
 
 // admit records whose connection c is until release is called. It fails if the key is denied.

@@ -104,12 +104,57 @@ func TestRelay_LeakedTokenTakesNothingFromPinnedNodesOrOtherSites(t *testing.T) 
 	require.Zero(t, attack(factory))
 	requireCallable(t, r, anna, box.ID(), other.ID())
 
-	r.Send(roster.Roster{Denials: roster.Denials{string(shop.ID()): 1}})
+	r.Send(roster.Roster{Denials: []string{string(shop.ID())}})
 	shop = siteOf(rotated)
 	require.Zero(t, attack(rotated))
 	_, err := relay.Client{Key: anna}.Call(t.Context(), r.Spec.String(), box.ID())
 	require.Error(t, err)
 	requireCallable(t, r, anna, other.ID())
+}
+
+// A machine with another site's tag would keep that site from being accepted.
+func TestRelay_DisconnectsMachineWithAnotherSitesTag(t *testing.T) {
+	for name, c := range map[string]struct{ isPinned, isAddedLater bool }{
+		"token holder": {}, "pinned node": {isPinned: true}, "before the roster has the site": {isAddedLater: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r, anna, thief := relaytest.Start(t), newKey(t), newKey(t)
+			own, victim := newToken(t), newToken(t)
+			r.Allow(own)
+			if c.isPinned {
+				r.Send(roster.Roster{Sites: []roster.Site{siteOf(own, thief.ID())}})
+			}
+			l := relay.NewListener(relay.Client{Key: thief}, []witness.Spec{r.Spec}, nil)
+			defer l.Close()
+			l.SetBackoff(50 * time.Millisecond)
+			claim := func(site token.Token, want relay.Error) {
+				tag := site.SiteKey().Tag()
+				l.Register(relay.Registration{Callers: []peer.ID{anna.ID()}, Tag: tag, Proof: roster.Prove(own, thief.ID())})
+				eventually(t, func() bool {
+					listed := list(t, anna, r)
+					return len(listed) == 1 && listed[0].Tag == tag && listed[0].Error == want
+				})
+			}
+			claim(own, "")
+			if c.isAddedLater {
+				claim(victim, "") // it looks like a rotation
+			}
+			r.Allow(victim)
+			claim(victim, relay.ErrUnlisted)
+		})
+	}
+}
+
+func TestDenied_ReturnsMoreKeysThanFitIntoOneRequest(t *testing.T) {
+	r := relaytest.Start(t)
+	var keys []peer.ID
+	for range relay.MaxCallers + 2 {
+		keys = append(keys, identitytest.PeerID(t, len(keys)))
+	}
+	r.Deny(keys[1:]...)
+	denied, err := relay.Client{Key: newKey(t)}.Denied(t.Context(), r.Spec.String(), keys)
+	require.NoError(t, err)
+	require.Equal(t, keys[1:], denied)
 }
 
 func TestRelay_RescueKeysShareQuotaAndDenialOfTheirNode(t *testing.T) {
@@ -138,12 +183,12 @@ func TestRelay_RescueKeysShareQuotaAndDenialOfTheirNode(t *testing.T) {
 func TestRelay_StoresRosterOfThousandSitesWhileItsAdminIsReplaced(t *testing.T) {
 	t.Parallel()
 	r, anna, last := relaytest.Start(t), newKey(t), newKey(t)
-	fleet := roster.Roster{Admins: roster.Admins{Serial: 1, Keys: []peer.ID{anna.ID()}}, Denials: roster.Denials{}}
+	fleet := roster.Roster{Admins: roster.Admins{Serial: 1, Keys: []peer.ID{anna.ID()}}}
 	for i := range 1000 {
 		site := siteOf(newToken(t), identitytest.PeerID(t, 3*i), identitytest.PeerID(t, 3*i+1), identitytest.PeerID(t, 3*i+2))
 		site.Keys = append(site.Keys, newToken(t).SiteKey())
 		if fleet.Sites = append(fleet.Sites, site); i%4 == 0 {
-			fleet.Denials.Deny(string(newToken(t).SiteKey()))
+			fleet.Denials = append(fleet.Denials, string(newToken(t).SiteKey()))
 		}
 	}
 	fleet.Sites[999].Nodes[2] = last.ID()
@@ -160,7 +205,7 @@ func TestRelay_StoresRosterOfThousandSitesWhileItsAdminIsReplaced(t *testing.T) 
 	register(t, relay.Client{Key: last}, anna.ID(), r.Spec)
 	waitListed(t, anna, r, 1)
 	requireCallable(t, r, anna, last.ID())
-	_, err = relay.Client{Key: r.Admin}.SendRoster(t.Context(), r.Spec.String(), roster.Roster{Denials: roster.Denials{"x": 1}})
+	_, err = relay.Client{Key: r.Admin}.SendRoster(t.Context(), r.Spec.String(), roster.Roster{Denials: []string{"x"}})
 	require.ErrorIs(t, err, relay.ErrNotAdmin)
 }
 
@@ -173,7 +218,7 @@ func TestRelay_NeverForgetsDenialSilently(t *testing.T) {
 	dir := filepath.Join(r.Dir, "installation-"+r.Installation.ID)
 	require.NoError(t, os.Rename(dir, dir+".away"))
 	for range 2 {
-		update := roster.Roster{Denials: roster.Denials{ben.ID().String(): 1}}
+		update := roster.Roster{Denials: []string{ben.ID().String()}}
 		_, err := relay.Client{Key: r.Admin}.SendRoster(t.Context(), r.Spec.String(), update)
 		require.ErrorIs(t, err, relay.ErrStorage)
 		requireDenied()

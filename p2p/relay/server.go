@@ -212,12 +212,12 @@ func (s *Server) serveMachine(c *conn, h hello) error {
 		if err != nil {
 			return err
 		}
-		s.update(m, stream)
+		s.update(h.ID, m, stream)
 	}
 }
 
 // update reads a machine's new registration from stream.
-func (s *Server) update(m *machine, stream *yamux.Stream) {
+func (s *Server) update(id peer.ID, m *machine, stream *yamux.Stream) {
 	defer stream.Close()
 	_ = stream.SetDeadline(time.Now().Add(handshakeTimeout)) // never fails
 	var registration Registration
@@ -227,6 +227,7 @@ func (s *Server) update(m *machine, stream *yamux.Stream) {
 	} else {
 		s.mu.Lock()
 		m.registration = registration
+		s.readmit(id, m)
 		s.mu.Unlock()
 	}
 	_ = json.NewEncoder(stream).Encode(r) // without a reply, the machine reconnects

@@ -61,7 +61,7 @@ func NewIndex(r Roster) *Index {
 }
 
 // IsDenied reports whether the key of a user or a node is denied.
-func (x *Index) IsDenied(key peer.ID) bool { return x.roster.Denials.Has(key.String()) }
+func (x *Index) IsDenied(key peer.ID) bool { return x.roster.denies(key.String()) }
 
 // IsAdmin reports whether a user may change the roster.
 func (x *Index) IsAdmin(user peer.ID) bool {
@@ -94,4 +94,11 @@ func (x *Index) Admit(machine peer.ID, tag string, proof []byte) (Account, bool)
 	}
 	account, isListed := x.byTag[tag]
 	return account, isListed && !x.IsDenied(machine) && account.Token.Verify(machine.String(), proofPurpose, proof)
+}
+
+// IsForgedTag reports whether a machine that counts against account uses another site's tag, without proof of that
+// site's token. A tag that the roster lacks is not forged: a site rotates its token before an admin can send the new key.
+func (x *Index) IsForgedTag(account Account, machine peer.ID, tag string, proof []byte) bool {
+	owner, isListed := x.byTag[tag]
+	return isListed && owner.Site != account.Site && !owner.Token.Verify(machine.String(), proofPurpose, proof)
 }

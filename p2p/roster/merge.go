@@ -14,8 +14,7 @@ const OldAdmins = "admins"
 type Outcome struct {
 	// HasNews is set if the update has something that the roster lacked.
 	HasNews bool `json:"news,omitempty"`
-	// Old lists the entries that are refused, because the roster has newer ones: [OldAdmins], the [Site.ID] of a site,
-	// or the key of a denial.
+	// Old lists the entries that are refused, because the roster has newer ones: [OldAdmins], or a [Site.ID].
 	Old []string `json:"old,omitempty"`
 }
 
@@ -23,16 +22,16 @@ type Outcome struct {
 // checkout can still deny a stolen key.
 func (x *Index) Merge(update Roster) (Roster, Outcome) {
 	m := merger{
-		Roster: Roster{Admins: x.roster.Admins, Sites: slices.Clone(x.roster.Sites), Denials: Denials{}},
+		Roster: Roster{Admins: x.roster.Admins, Sites: slices.Clone(x.roster.Sites)},
 		byKey:  maps.Clone(x.byKey),
 	}
-	maps.Copy(m.Denials, x.roster.Denials)
-	m.mergeDenials(update.Denials)
+	m.Denials = slices.Compact(slices.Sorted(slices.Values(slices.Concat(x.roster.Denials, update.Denials))))
+	m.HasNews = len(m.Denials) > len(x.roster.Denials)
 	for _, s := range update.Sites {
 		m.mergeSite(s)
 	}
 	m.mergeAdmins(update.Admins)
-	m.Sites = slices.DeleteFunc(m.Sites, m.Denials.hasSite)
+	m.Sites = slices.DeleteFunc(m.Sites, m.deniesSite)
 	return m.Roster, m.Outcome
 }
 
@@ -40,17 +39,6 @@ type merger struct {
 	Roster
 	Outcome
 	byKey map[token.SiteKey]int
-}
-
-func (m *merger) mergeDenials(update Denials) {
-	for key, count := range update {
-		if count > m.Denials[key] {
-			m.Denials[key] = count
-			m.HasNews = true
-		} else if update.Has(key) != m.Denials.Has(key) {
-			m.Old = append(m.Old, key)
-		}
-	}
 }
 
 // mergeAdmins accepts other keys under the same serial, as from a timer that does not commit what it writes.
@@ -75,7 +63,7 @@ func (m *merger) mergeSite(update Site) {
 	}
 	isOld := len(matches) == 1 && update.isOlderThan(m.Sites[matches[0]])
 	// With several matches, the entry claims the key of another site.
-	if isOld || len(matches) > 1 || m.Denials.hasSite(update) {
+	if isOld || len(matches) > 1 || m.deniesSite(update) {
 		m.Old = append(m.Old, string(update.ID()))
 		return
 	}

@@ -9,7 +9,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"regexp"
 	"slices"
 
@@ -28,9 +27,10 @@ const (
 
 // Roster is all or a part of what a relay is to know.
 type Roster struct {
-	Admins  Admins  `json:"admins,omitzero"`
-	Sites   []Site  `json:"sites,omitempty"`
-	Denials Denials `json:"denials,omitempty"`
+	Admins Admins `json:"admins,omitzero"`
+	Sites  []Site `json:"sites,omitempty"`
+	// Denials are keys of users, nodes and sites. A denial is permanent, so no copy of a roster can outrank one.
+	Denials []string `json:"denials,omitempty"`
 }
 
 // Admins are the users who may change a relay's roster.
@@ -54,25 +54,14 @@ func (s Site) ID() token.SiteKey { return s.Keys[0] }
 // Key returns the key of the site's current token.
 func (s Site) Key() token.SiteKey { return s.Keys[len(s.Keys)-1] }
 
-// Denials counts how often the key of a user, a node or a site was denied or restored. An odd count denies it. The
-// higher of two counts is the newer (Yu and Rostad, "A low-cost set CRDT based on causal lengths", 2020).
-type Denials map[string]uint32
-
-// Has reports whether a key is denied.
-func (d Denials) Has(key string) bool { return d[key]%2 == 1 }
-
-// Deny denies a key. It is idempotent.
-func (d Denials) Deny(key string) {
-	if !d.Has(key) {
-		d[key]++
-	}
+// denies requires sorted denials, as [Index.Merge] returns them.
+func (r Roster) denies(key string) bool {
+	_, found := slices.BinarySearch(r.Denials, key)
+	return found
 }
 
-// Restore ends the denial of a key. If d has none, it ends the first, which only a relay may still know.
-func (d Denials) Restore(key string) { d[key] = max(2, d[key]+d[key]%2) }
-
-func (d Denials) hasSite(s Site) bool {
-	return slices.ContainsFunc(s.Keys, func(key token.SiteKey) bool { return d.Has(string(key)) })
+func (r Roster) deniesSite(s Site) bool {
+	return slices.ContainsFunc(s.Keys, func(key token.SiteKey) bool { return r.denies(string(key)) })
 }
 
 // IsSiteKey reports whether text has the form of a [token.SiteKey].
@@ -106,18 +95,19 @@ func (r *Roster) UnmarshalJSON(text []byte) error {
 // Split returns at least one part. None has more than size keys, unless a single entry does. The admins are in the last,
 // because they may no longer include the sender.
 func (r Roster) Split(size int) []Roster {
-	parts := []Roster{{Denials: Denials{}}}
+	parts := []Roster{{}}
 	used := 0
 	reserve := func(keys int) *Roster {
 		used += keys
 		if used > size {
-			parts = append(parts, Roster{Denials: Denials{}})
+			parts = append(parts, Roster{})
 			used = keys
 		}
 		return &parts[len(parts)-1]
 	}
-	for _, key := range slices.Sorted(maps.Keys(r.Denials)) {
-		reserve(1).Denials[key] = r.Denials[key]
+	for _, key := range r.Denials {
+		part := reserve(1)
+		part.Denials = append(part.Denials, key)
 	}
 	for _, s := range r.Sites {
 		part := reserve(len(s.Keys) + len(s.Nodes))

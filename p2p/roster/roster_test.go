@@ -3,7 +3,6 @@ package roster
 import (
 	"encoding/json"
 	"fmt"
-	"maps"
 	"slices"
 	"testing"
 
@@ -17,12 +16,12 @@ import (
 
 // history returns the successive rosters of a fleet directory.
 func history(t *rapid.T, ids []peer.ID) (all []Roster) {
-	r := Roster{Admins: Admins{Keys: ids[:1]}, Denials: Denials{}}
+	r := Roster{Admins: Admins{Keys: ids[:1]}}
 	for step := range rapid.IntRange(1, len(ids)-1).Draw(t, "steps") {
-		r.Sites, r.Denials = slices.Clone(r.Sites), maps.Clone(r.Denials)
+		r.Sites, r.Denials = slices.Clone(r.Sites), slices.Clone(r.Denials)
 		key := []token.SiteKey{token.SiteKey(fmt.Sprint("key", step))}
 		i := rapid.IntRange(0, max(0, len(r.Sites)-1)).Draw(t, "site")
-		change := rapid.SampledFrom([]string{"add", "rotate", "pin", "remove", "deny", "restore", "admins"}).Draw(t, "change")
+		change := rapid.SampledFrom([]string{"add", "rotate", "pin", "remove", "deny", "admins"}).Draw(t, "change")
 		switch {
 		case change == "add" || len(r.Sites) == 0:
 			r.Sites = append(r.Sites, Site{Keys: key})
@@ -31,12 +30,10 @@ func history(t *rapid.T, ids []peer.ID) (all []Roster) {
 		case change == "pin":
 			r.Sites[i].Nodes = slices.Concat(r.Sites[i].Nodes, ids[step:step+1])
 		case change == "remove":
-			r.Denials.Deny(string(r.Sites[i].ID()))
+			r.Denials = append(r.Denials, string(r.Sites[i].ID()))
 			r.Sites = slices.Delete(r.Sites, i, i+1)
 		case change == "deny":
-			r.Denials.Deny(ids[i].String())
-		case change == "restore":
-			r.Denials.Restore(ids[i].String())
+			r.Denials = append(r.Denials, ids[i].String())
 		case change == "admins":
 			r.Admins = Admins{Serial: r.Admins.Serial + 1, Keys: ids[step+1 : step+2]}
 		}
@@ -62,7 +59,7 @@ func TestMerge_EndsWithNewestRosterInAnyOrder(t *testing.T) {
 			got, _ = NewIndex(got).Merge(part)
 		}
 		require.Equal(t, newest.Admins, got.Admins)
-		require.Equal(t, newest.Denials, got.Denials)
+		require.Equal(t, slices.Compact(slices.Sorted(slices.Values(newest.Denials))), got.Denials)
 		require.ElementsMatch(t, newest.Sites, got.Sites)
 		for _, r := range checkouts {
 			_, outcome := NewIndex(got).Merge(r)
@@ -93,7 +90,7 @@ func TestMerge_DecidesByHistoryOfKeys(t *testing.T) {
 }
 
 func FuzzRoster(f *testing.F) {
-	f.Add([]byte(`{"sites":[{"keys":["a","b"]},{"keys":["b"],"nodes":[null]}],"denials":{"c":1}}`))
+	f.Add([]byte(`{"sites":[{"keys":["a","b"]},{"keys":["b"],"nodes":[null]}],"denials":["c"]}`))
 	f.Add([]byte(`{"sites":[{}]}`))
 	f.Fuzz(func(_ *testing.T, text []byte) {
 		var r Roster

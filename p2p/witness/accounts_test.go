@@ -100,7 +100,7 @@ func TestWitnessServer_RevokedMasterLosesVoteAndDiskKey(t *testing.T) {
 		require.NoError(t, w.enrol(thief, w.token, w.a, alias))
 		require.NoError(t, w.sendAbout([]peer.ID{thief, w.b}, thief, "vote", wireRequest{Create: true}))
 	}
-	w.merge(roster.Roster{Denials: roster.Denials{w.a.String(): 1}})
+	w.merge(roster.Roster{Denials: []string{w.a.String()}})
 	w.restart()
 	require.NoError(t, w.enrol(alias, w.token, alias, w.b), "the thief still has the token")
 	for _, req := range []wireRequest{
@@ -155,7 +155,7 @@ func TestWitnessServer_LeakedTokenTakesNothingFromPinnedNodesOrOtherSites(t *tes
 	require.NoError(t, w.enrol(identitytest.PeerID(t, 6), rotated))
 	require.NoError(t, w.vote(w.a))
 
-	w.merge(roster.Roster{Denials: roster.Denials{string(shop.ID()): 1}})
+	w.merge(roster.Roster{Denials: []string{string(shop.ID())}})
 	require.Zero(t, w.fill(w.a, rotated))
 	require.Empty(t, w.votes.entries)
 }

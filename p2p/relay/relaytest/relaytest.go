@@ -133,9 +133,9 @@ func (r *Relay) Pin(nodes ...peer.ID) {
 
 // Deny denies the keys of users or nodes.
 func (r *Relay) Deny(keys ...peer.ID) {
-	denials := roster.Denials{}
+	var denials []string
 	for _, key := range keys {
-		denials.Deny(key.String())
+		denials = append(denials, key.String())
 	}
 	r.Send(roster.Roster{Denials: denials})
 }
