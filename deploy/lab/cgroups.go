@@ -161,21 +161,31 @@ func evacuateRootCgroup() error {
 	if _, err := os.Stat(filepath.Join(cgroupRoot, "cgroup.type")); err != nil {
 		return nil // v1, or the real root cgroup
 	}
-	raw, err := os.ReadFile(filepath.Join(cgroupRoot, "cgroup.procs"))
+	// A process that forks before it is moved leaves its child behind, and one child prevents all delegation.
+	const passes = 10
+	for range passes {
+		if err := moveProcesses(cgroupRoot, filepath.Join(cgroupRoot, initCgroup)); err != nil {
+			return fmt.Errorf("move processes out of the root cgroup: %w", err)
+		}
+	}
+	return nil
+}
+
+// moveProcesses moves the processes of one cgroup into another, which it creates if necessary.
+func moveProcesses(from, to string) error {
+	raw, err := os.ReadFile(filepath.Join(from, "cgroup.procs"))
 	if err != nil || len(raw) == 0 {
 		return err
 	}
-	group := filepath.Join(cgroupRoot, initCgroup)
-	if err := os.Mkdir(group, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("move processes out of the root cgroup: %w", err)
+	if err := os.MkdirAll(to, 0o755); err != nil {
+		return err
 	}
 	for pid := range strings.FieldsSeq(string(raw)) {
 		if pid == "0" { // in another PID namespace; writing 0 would move this process
 			continue
 		}
-		if err := os.WriteFile(filepath.Join(group, "cgroup.procs"), []byte(pid), 0); err != nil &&
-			!errors.Is(err, unix.ESRCH) {
-			return fmt.Errorf("move processes out of the root cgroup: %w", err)
+		if err := os.WriteFile(filepath.Join(to, "cgroup.procs"), []byte(pid), 0); err != nil && !errors.Is(err, unix.ESRCH) {
+			return err
 		}
 	}
 	return nil
