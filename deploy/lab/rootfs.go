@@ -18,10 +18,19 @@ import (
 // imageDirs are the host directories that serve as the read-only image. On a merged-/usr system most are symlinks.
 var imageDirs = []string{"usr", "bin", "sbin", "lib", "lib32", "lib64", "libx32"}
 
-// emptyDirs exist in every node and start empty at every boot.
+// hostEtc is what a node copies from the host's /etc, because the programs in imageDirs need it. The copy is in memory,
+// and the rest can be large: /etc/skel has 800 MB on GitHub's runners (actions/runner-images#13048).
+var hostEtc = []string{
+	"alternatives", "ld.so.cache", "localtime", "mke2fs.conf", "mtab", "os-release", "profile",
+	"default/useradd", "group", "gshadow", "login.defs", "nsswitch.conf", "passwd", "shadow",
+	"ethertypes", "iproute2", "protocols", "services", "ssl/certs/ca-certificates.crt", "ssl/openssl.cnf",
+}
+
+// emptyDirs are created in every node at every boot.
 var emptyDirs = []string{
-	"proc", "sys", "dev", "run/lock", "oem", "etc/muster", "etc/rancher", "home", "media", "mnt", "srv",
-	"var/cache", "var/lib/rancher", "var/lib/kubelet", "var/lib/cni", "var/log", "var/spool", "etc/cni", "opt/cni",
+	"proc", "sys", "dev", "run/lock", "oem", "home", "media", "mnt", "opt/cni", "srv",
+	"etc/cni", "etc/default", "etc/muster", "etc/rancher", "etc/ssh", "etc/ssl/certs", "etc/systemd/system",
+	"var/cache", "var/lib/rancher", "var/lib/kubelet", "var/lib/cni", "var/log", "var/spool",
 }
 
 // buildRoot builds the node's root file system and pivots into it. The root is a tmpfs, so anything outside the
@@ -40,12 +49,14 @@ func buildRoot(task *nodeTask) error {
 			return err
 		}
 	}
-	if err := copyTree("/etc", filepath.Join(root, "etc"), "rancher", "muster", "kubernetes"); err != nil {
-		return fmt.Errorf("create /etc: %w", err)
-	}
 	for _, name := range emptyDirs {
 		if err := os.MkdirAll(filepath.Join(root, name), 0o755); err != nil {
 			return err
+		}
+	}
+	for _, name := range hostEtc {
+		if err := copyTree(filepath.Join("/etc", name), filepath.Join(root, "etc", name)); err != nil {
+			return fmt.Errorf("create /etc: %w", err)
 		}
 	}
 	for name, mode := range map[string]os.FileMode{
@@ -104,7 +115,7 @@ func bindImageDir(name, root string) error {
 	return bind(source, target, true)
 }
 
-// writeIdentityFiles replaces the host-specific files in /etc.
+// writeIdentityFiles writes the node-specific files in /etc.
 func writeIdentityFiles(task *nodeTask, etc string) error {
 	files := map[string]string{
 		"hostname": task.Hostname + "\n",
@@ -114,12 +125,7 @@ func writeIdentityFiles(task *nodeTask, etc string) error {
 		"machine-id":  strings.ReplaceAll(task.HardwareID, "-", "") + "\n",
 	}
 	for name, content := range files {
-		path := filepath.Join(etc, name)
-		// The host's file may be a symlink that dangles in the node.
-		if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
-			return err
-		}
-		if err := os.WriteFile(path, []byte(content), 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(etc, name), []byte(content), 0o644); err != nil {
 			return err
 		}
 	}
@@ -267,9 +273,9 @@ func pivotRoot(root string) error {
 	return os.Chdir("/")
 }
 
-// copyTree copies directories, regular files and symlinks, preserving modes and owners. It skips other file types and
-// the top-level names in without.
-func copyTree(from, to string, without ...string) error {
+// copyTree copies directories, regular files and symlinks, preserving modes and owners. It skips other file types,
+// and does nothing if from does not exist.
+func copyTree(from, to string) error {
 	return filepath.WalkDir(from, func(path string, entry fs.DirEntry, err error) error {
 		if errors.Is(err, os.ErrNotExist) {
 			return nil // the tree may be in use
@@ -280,12 +286,6 @@ func copyTree(from, to string, without ...string) error {
 		relative, err := filepath.Rel(from, path)
 		if err != nil {
 			return err
-		}
-		if slices.Contains(without, relative) {
-			if entry.IsDir() {
-				return filepath.SkipDir
-			}
-			return nil
 		}
 		err = copyEntry(path, filepath.Join(to, relative), entry)
 		if errors.Is(err, os.ErrNotExist) {
