@@ -99,7 +99,7 @@ const maxDowntime = 15 * time.Second
 
 const reportHeader = `## Two-node etcd failover
 
-etcd 3.6.8 with K3s's timeouts runs on two nodes, each in its own network namespace, with a witness. Six clients write
+etcd 3.6 with K3s's timeouts runs on two nodes, each in its own network namespace, with a witness. Six clients write
 continuously, three through each node, and two read. The time runs from the failure until a write that started after it is
 acknowledged. After recovery, both nodes must hold the same data.
 
