@@ -130,7 +130,7 @@ test-properties: ## run the long property tests and simulations, which need no r
 .PHONY: test-long
 test-long: require-root build ## run the long package tests, the tests of the other modules, and a few VM scenarios (needs root)
 	hack/prepare
-	cd e2e/k3slab && $(GO) test -count=1 -vet=off ./... && ./smoke_test.sh
+	cd e2e/k3slab && ./run-go test -count=1 -vet=off ./... && ./smoke_test.sh
 	e2e/ui/prepare
 	e2e/os/prepare
 	packages=$$(hack/packages sequential) && $(RACETEST) $(TESTFLAGS) -vet=off -skip '^TestLong' $$packages

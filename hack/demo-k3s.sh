@@ -21,7 +21,7 @@ cancel_k3s() { [ -z "$k3s_job" ] || kill -- "-$k3s_job" 2>/dev/null || true; }
 build_fake() {
 	echo "the fake K3s, built from upstream Kubernetes" >"$work/k3s.origin"
 	e2e/k3slab/prepare 2>&3
-	chrt --idle 0 e2e/k3slab/build
+	K3SLAB_SQLITE=optional chrt --idle 0 e2e/k3slab/build # three masters use etcd
 }
 
 download_release() {
