@@ -21,7 +21,7 @@ concurrency:
 jobs:
   # Without root, as on a contributor's laptop. The runner's image includes shellcheck.
   check:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v7
@@ -33,7 +33,7 @@ jobs:
 
   # The README's first command, with the real K3s. It runs on the runner itself, which has a stock kernel and systemd.
   demo:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 45
     steps:
       - uses: actions/checkout@v7
@@ -52,9 +52,11 @@ jobs:
           path: build/demo-report.tar.gz
 
   docs:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 30
-    container: debian:12
+    container:
+      image: debian:12
+      options: --init # reap orphans
     steps:
       - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make
       - uses: actions/checkout@v7
@@ -66,7 +68,7 @@ jobs:
       - run: make docs
 
   vulncheck:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v7
@@ -77,11 +79,11 @@ jobs:
       - run: make vulncheck
 
   test:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
       image: debian:12
-      options: --privileged # namespaces, mounts, loop devices, KVM
+      options: --init --privileged # reap orphans; namespaces, mounts, loop devices, KVM
       volumes:
         - /tmp # the lab's containerd cannot keep its data on overlayfs
         - /dev:/dev # otherwise a copy, without the partitions of new loop devices (moby/moby#27886)
@@ -112,7 +114,7 @@ jobs:
   # The signing job refuses an unpinned release. Find that out before hours of tests.
   pins:
     if: startsWith(github.ref, 'refs/tags/v')
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 5
     steps:
       - uses: actions/checkout@v7
@@ -123,11 +125,11 @@ jobs:
   # The merge gate uses a fake K3s. No release is built unless Muster works with the K3s release that it ships.
   k3s:
     needs: [pins, demo]
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:
       image: debian:12
-      options: --privileged # namespaces, mounts, loop devices
+      options: --init --privileged # reap orphans; namespaces, mounts, loop devices
       volumes:
         - /tmp # the lab's containerd cannot keep its data on overlayfs
         - /dev:/dev # otherwise a copy, without the partitions of new loop devices (moby/moby#27886)
@@ -157,11 +159,11 @@ jobs:
   build:
     if: startsWith(github.ref, 'refs/tags/v')
     needs: [check, vulncheck, test, k3s]
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:
       image: debian:12 # the OS image is built from the host's Debian release
-      options: --privileged # mounts and loop devices
+      options: --init --privileged # reap orphans; mounts and loop devices
       volumes:
         - /dev:/dev # otherwise a copy, without new loop devices (moby/moby#27886)
     permissions:
@@ -208,7 +210,7 @@ jobs:
   # It receives only digests, and runs nothing that the build produced.
   sign:
     needs: build
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 30
     environment: release
     permissions:
@@ -250,7 +252,7 @@ jobs:
 
   publish:
     needs: [build, sign]
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 60
     permissions:
       contents: write # the release

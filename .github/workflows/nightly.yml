@@ -21,7 +21,7 @@ env:
 jobs:
   # Lists three make targets, the day's suite of the rotation, and the shards of e2e/shards.txt.
   plan:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 5
     outputs:
       suites: ${{ steps.list.outputs.suites }}
@@ -39,11 +39,11 @@ jobs:
       fail-fast: false
       matrix:
         suite: ${{ fromJSON(needs.plan.outputs.suites) }}
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:
       image: debian:12
-      options: --privileged # namespaces, mounts, loop devices, KVM
+      options: --init --privileged # reap orphans; namespaces, mounts, loop devices, KVM
       volumes:
         - /tmp # the lab's containerd cannot keep its data on overlayfs
         - /dev:/dev # otherwise a copy, without the partitions of new loop devices (moby/moby#27886)
@@ -118,7 +118,7 @@ jobs:
 
   # Vulnerabilities are also published on days without a commit.
   vulncheck:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v7
