@@ -124,6 +124,9 @@ func TestLab_IsolatesNodes(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, out, InitCommand+" "+roleCgroupNode)
 
+	_, err = l.Exec(ctx, "n1", "sh", "-ec", "test ! -e /etc/skel; id root; awk 'BEGIN {}'")
+	require.NoError(t, err, "a node gets only what its programs need from the host's /etc")
+
 	unique := rand.Text() // the host may have any fixed name
 	for _, dir := range []string{"/etc", "/usr/local", "/etc/rancher", "/tmp", "/run", "/var/lib/rancher", "/"} {
 		path := filepath.Join(dir, unique)
