@@ -178,6 +178,7 @@ func TestUserRemove_DeniesKeyAndReportsRelayUntilItHasConfirmed(t *testing.T) {
 		return f.require(code, "", "--sites", "all", "user", "remove", user, "--yes").Stderr
 	}
 	require.Contains(t, remove(api.ExitUsage, "carl"), "no selected site has the user")
+	require.Contains(t, remove(api.ExitRefused, machines[1].id), "node revoke")
 	second := f.addRelay("r2")
 	f.require(api.ExitOK, "", "relay", "sync")
 	second.Stop()

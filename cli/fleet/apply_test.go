@@ -498,6 +498,16 @@ func TestApply_OnlyRemovesUsersWhileBehindUpstream(t *testing.T) {
 	})
 }
 
+func TestDeniable_IncludesUserWhomSiteHasPassedOffAsNode(t *testing.T) {
+	laptop := newLaptop(t)
+	users := []api.User{{ID: identitytest.PeerID(t, 1).String(), Name: "bob"}}
+	site := api.Site{Version: api.SiteVersion, Name: "a", ID: "a", Members: []api.SiteMember{{ID: users[0].ID}}}
+	require.NoError(t, laptop.SaveSite(site))
+	deniable, err := openTestDirectory(t, laptop, nil).Deniable(users)
+	require.NoError(t, err)
+	require.Equal(t, users, deniable)
+}
+
 func TestFormerUsers_AreThoseThatBranchHasListed(t *testing.T) {
 	f := &fakeFleet{t: t, laptop: newLaptop(t)}
 	list := func(file string, user int) {

@@ -64,7 +64,7 @@ func (d *Directory) Deny(users []api.User) error {
 }
 
 // Deniable returns those of the users whose keys are to be added to the deny list, each once. Never pass it a site's
-// answer. It omits this machine's key and those of pinned nodes, and fails with [api.ExitRefused] if a site's files would
+// answer. It omits this machine's key. It fails with [api.ExitRefused] for a node's key, or if a site's files would
 // be left without an admin.
 func (d *Directory) Deniable(users []api.User) (deniable []api.User, _ error) {
 	own, err := d.config.Key()
@@ -75,8 +75,10 @@ func (d *Directory) Deniable(users []api.User) (deniable []api.User, _ error) {
 	stays := func(key string) bool { return !hasUser(users, key) }
 	skip := map[string]bool{own.ID().String(): true}
 	for _, site := range d.Sites() {
-		for _, m := range site.Members {
-			skip[m.ID] = true
+		for _, m := range site.Members { // a key that the files have listed is a user's, whatever a site has had pinned
+			if isBareKey := slices.Equal(users, []api.User{{ID: m.ID}}); isBareKey {
+				return nil, exit(api.ExitRefused, "that is a node of "+site.Name+". Use `muster node revoke`")
+			}
 		}
 		s, err := d.merge(site, (*sourceFile).stored) // a mistake in an overlay must not delay a removal
 		if err == nil && losesAdmin && !slices.ContainsFunc(s.Admins(), stays) {
