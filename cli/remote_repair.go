@@ -126,7 +126,7 @@ func runOnNode(c *cobra.Command, siteName, node string, args ...string) error {
 		node = site.Members[0].Hostname
 	}
 	session := sshSession{
-		site: siteName, node: node, options: []string{"LogLevel=ERROR"},
+		site: siteName, node: node, options: []string{"LogLevel=ERROR"}, isSanitized: true,
 		tty:    cmdutil.IsTerminal(c.InOrStdin()) && cmdutil.IsTerminal(c.OutOrStdout()),
 		rescue: needsRescue(c.Context(), cfg, site, node),
 	}

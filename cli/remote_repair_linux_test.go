@@ -50,3 +50,20 @@ func TestRemoteRepair_ExistsOnOtherPlatforms(t *testing.T) {
 	root.SetArgs([]string{"--site", "nowhere", "os", "reset", "--node=box", "--yes"})
 	require.ErrorContains(t, cmdutil.Execute(t.Context(), root), "nowhere")
 }
+
+func TestRemoteRepair_SanitizesOutput(t *testing.T) {
+	bin := t.TempDir()
+	const hostile = `printf 'a\033]52;c;eA==\007\rb\r\n'`
+	require.NoError(t, os.WriteFile(filepath.Join(bin, "ssh"), []byte("#!/bin/sh\n"+hostile+"\n"+hostile+" >&2"), 0o755))
+	t.Setenv("PATH", bin)
+	for tty, want := range map[bool]string{false: "a]52;c;eA==b\n", true: "a]52;c;eA==b\r\n"} {
+		var stdout, stderr strings.Builder
+		c := &cobra.Command{}
+		c.SetContext(t.Context())
+		c.SetOut(&stdout)
+		c.SetErr(&stderr)
+		require.NoError(t, sshSession{isSanitized: true, tty: tty}.runSSH(c, nil, nil))
+		require.Equal(t, want, stdout.String())
+		require.Equal(t, want, stderr.String())
+	}
+}

@@ -18,6 +18,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 // sshStopTimeout is how long ssh may take to restore the terminal after an interruption.
@@ -32,6 +33,8 @@ type sshSession struct {
 	login, identity    string
 	options            []string
 	tty, rescue, stdio bool
+	// isSanitized removes control characters from the output. A shell or an editor would need them.
+	isSanitized bool
 }
 
 func newSSHCommand() *cobra.Command {
@@ -171,13 +174,32 @@ func (f sshSession) runSSH(c *cobra.Command, hostKeys, command []string) error {
 		return err
 	}
 	ssh := exec.CommandContext(c.Context(), "ssh", slices.Concat(f.sshArgs(self, knownHosts.Name(), f.site, f.node), command)...)
-	ssh.Stdin, ssh.Stdout, ssh.Stderr = c.InOrStdin(), c.OutOrStdout(), c.ErrOrStderr()
+	ssh.Stdin, ssh.Stdout, ssh.Stderr = c.InOrStdin(), f.output(c.OutOrStdout()), f.output(c.ErrOrStderr())
 	ssh.Cancel, ssh.WaitDelay = func() error { return ssh.Process.Signal(os.Interrupt) }, sshStopTimeout
 	err = ssh.Run()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.Exited() {
 		return &api.ExitError{Code: exit.ExitCode(), Err: errors.New("")} // ssh has printed the reason
 	}
 	return err
+}
+
+// output returns the writer through which the node's output reaches w.
+func (f sshSession) output(w io.Writer) io.Writer {
+	if !f.isSanitized {
+		return w
+	}
+	if f.tty {
+		w = rawTerminal{w}
+	}
+	return sanitize.Writer(w)
+}
+
+// rawTerminal writes lines to a terminal that ssh has put in raw mode, where each needs a carriage return.
+type rawTerminal struct{ io.Writer }
+
+func (t rawTerminal) Write(p []byte) (int, error) {
+	_, err := io.WriteString(t.Writer, strings.ReplaceAll(string(p), "\n", "\r\n"))
+	return len(p), err
 }
 
 // sshArgs returns ssh's arguments, up to the destination.
