@@ -31,10 +31,11 @@ var (
 			"not needed, disable it in the firmware settings."),
 	})
 	TimeServerRejected = define(Definition{
-		Code: "TimeServerRejected", Type: TypeClockSkew, Severity: Warning,
-		Message: "The time server from DHCP ({address}) is ignored, because it would move the clock by {offset}.",
-		Remedy: Advise("If %s is wrong on this node, name a time server in a `timesyncd` step. Otherwise check the router, "+
-			"and look for another DHCP server on the LAN.", InShell.Run("date")),
+		Code: "TimeServerRejected", Type: TypeClockSkew, Severity: Error,
+		Message: "The time server {address} is ignored, because it would move the clock by {offset}.",
+		Remedy: Advise("If %s is wrong on this node, set the clock with %s, as in 2030-05-01T14:30Z. If that server is from "+
+			"DHCP, first name it in a `timesyncd` step. If the clock is right, check the server, and look for a host on the "+
+			"LAN that poses as the router.", InShell.Run("date"), InShell.Run("date -s TIME")),
 	})
 	FilesystemFailed = define(Definition{
 		Code: "FilesystemFailed", Type: TypeHardwareFault, Severity: Error,

@@ -29,11 +29,12 @@ const (
 type chronyHost struct {
 	Linux
 	skipped time.Duration
+	stepped time.Duration // stands in for `date -s`
 }
 
 func (h *chronyHost) Read(ctx context.Context, withChrony bool) (Reading, error) {
 	r, err := h.Linux.Read(ctx, withChrony)
-	r.Now = r.Now.Add(h.skipped)
+	r.Now = r.Now.Add(h.skipped + h.stepped)
 	r.Uptime += h.skipped
 	return r, err
 }
@@ -78,16 +79,42 @@ func TestLongChrony_LANDoesNotOwnTheClock(t *testing.T) {
 	require.NoError(t, err)
 	require.InDelta(t, maxSlew.Seconds(), remaining, 0.001)
 
-	t.Log("a configured server steps it")
-	const step = "/etc/systemd/timesyncd.conf.d/10-yip.conf"
+	t.Log("nor does it take a step from a host that poses as the default pool")
+	restartWith := func(path, text string) {
+		require.NoError(t, os.WriteFile(path, []byte(text+"\n"), 0o644))
+		run(t, "systemctl", "restart", "chrony.service") // otherwise chronyd doubts the change for ten minutes
+		takeCorrections(t)
+		waitForText(t, chronyLog, "exceeds the allowed maximum")
+	}
 	moveServer(lie)
-	require.NoError(t, os.WriteFile(step, []byte("[Time]\nNTP=192.0.2.1\n"), 0o644))
-	run(t, "systemctl", "restart", "ntp-sources.service")
+	restartWith("/etc/hosts", "192.0.2.1 2.debian.pool.ntp.org")
+	run(t, "mv", networkStateFile, "/run/state") // so that the condition is not about DHCP's server
+	require.Equal(t, []condition.Code{condition.TimeServerRejected}, after(queryInterval))
+	run(t, "mv", "/run/state", networkStateFile)
+	require.NotContains(t, run(t, "cat", chronyLog), "Could not step")
+	require.Zero(t, takeCorrections(t))
+
+	t.Log("an authenticated source steps it, and so does an admin's reference")
+	const local = "/etc/chrony/conf.d/test.conf"
+	for _, config := range []string{"server 192.0.2.1 iburst nts\nntstrustedcerts /run/nts.crt", "server 10.1.0.1 iburst"} {
+		require.NoError(t, os.Truncate("/etc/hosts", 0))
+		restartWith(local, config)
+		host.skipped += queryInterval
+		_, err = c.Reconcile(t.Context(), m.site)
+		require.ErrorContains(t, err, "set the clock", "chronyd lacks the privilege")
+		require.InEpsilon(t, lie.Seconds(), takeCorrections(t), 1e-6)
+	}
+	run(t, "rm", local)
+
+	t.Log("after the remedy, the pool steps it")
+	require.NoError(t, os.WriteFile("/etc/hosts", []byte("192.0.2.1 2.debian.pool.ntp.org\n"), 0o644))
+	host.stepped = time.Hour
+	after(0)
 	waitForText(t, chronyLog, "System clock wrong by 3468960")
 	waitForText(t, chronyLog, "Could not step")
 
 	t.Log("after a reboot, so does DHCP's")
-	run(t, "rm", step, stateFile)
+	run(t, "rm", "/etc/hosts", stateFile)
 	c = &Controller{Env: c.Env, Host: host, HasMesh: true}
 	after(0)
 	takeCorrections(t)

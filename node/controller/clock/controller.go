@@ -41,6 +41,8 @@ type Host interface {
 	RestartChrony(context.Context) error
 	// Query returns how far an NTP server is ahead of the system clock. It does not affect the running chronyd.
 	Query(ctx context.Context, server netip.Addr) (time.Duration, error)
+	// Sources returns the reachable sources that chronyd has selected or could select, if it responds.
+	Sources(context.Context) []Source
 	// Slew adds an offset to the system clock gradually, and Step at once.
 	Slew(ctx context.Context, offset time.Duration) error
 	Step(ctx context.Context, offset time.Duration) error
@@ -58,7 +60,7 @@ type Controller struct {
 	applied  *string       // the configuration that chronyd was last restarted with; nil before that
 	nextSave time.Duration // an uptime
 
-	nextQuery time.Duration  // the uptime at which DHCP's servers are due
+	nextQuery time.Duration  // the uptime at which the servers are next consulted
 	rejected  condition.List // the result of the last query
 
 	hadMajority bool // in the last run
@@ -84,7 +86,7 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controlle
 		return controller.Result{}, err
 	}
 	// Until its first restart, the chronyd of a new node may still follow a server from DHCP.
-	reading, err := c.Host.Read(ctx, c.applied != nil && before.Rank != confirmed)
+	reading, err := c.Host.Read(ctx, c.applied != nil && !before.IsProtected)
 	if err != nil {
 		return controller.Result{}, err
 	}
@@ -100,25 +102,29 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controlle
 		c.waitingSince = reading.Uptime
 	}
 	c.hadMajority = hasMajority
-	current = current.next(reading, reading.Uptime-c.waitingSince >= confirmDelay)
+	hasProtectedMaster := c.hasOtherMaster(s, func(f site.Facts) bool { return f.ClockProtected })
+	current = current.next(reading, reading.Uptime-c.waitingSince >= confirmDelay, hasProtectedMaster)
 	if current != before {
 		c.waitingSince = reading.Uptime
 		c.nextQuery = reading.Uptime + queryInterval
 	}
 	// A step from DHCP does not restart the wait, or a server could put off the confirmation forever.
-	var dhcpErr error
+	var queryErr error
 	if c.applied != nil && reading.Uptime >= c.nextQuery {
 		c.nextQuery = reading.Uptime + queryInterval
-		current, dhcpErr = c.consultDHCP(ctx, s, current)
+		current, queryErr = c.consultServers(ctx, s, current)
 	}
 	if current != before {
-		c.Log.Info("ranked the clock", "stratum", int(current.Rank))
+		c.Log.Info("ranked the clock", "stratum", int(current.Rank), "protected", current.IsProtected)
 		if err := durable.WriteJSON(c.Root+stateFile, current); err != nil {
 			return controller.Result{}, err
 		}
 	}
-	err = errors.Join(dhcpErr, c.configure(ctx, s, current.Rank, reading.Uptime), c.saveTime(reading, current.Rank))
-	return controller.Result{Conditions: c.rejected, Facts: func(f *site.Facts) { f.ClockStratum = int(current.Rank) }}, err
+	err = errors.Join(queryErr, c.configure(ctx, s, current, reading.Uptime), c.saveTime(reading, current.Rank))
+	return controller.Result{Conditions: c.rejected, Facts: func(f *site.Facts) {
+		f.ClockStratum = int(current.Rank)
+		f.ClockProtected = current.IsProtected
+	}}, err
 }
 
 // isMasterInMajority reports whether this node is a master, and a majority of the masters is online.
@@ -143,10 +149,13 @@ func (c *Controller) readState() (s state, _ error) {
 }
 
 // configure restarts chronyd for every change, which also discards the samples from before a jump.
-func (c *Controller) configure(ctx context.Context, s *site.Snapshot, r rank, uptime time.Duration) error {
+func (c *Controller) configure(ctx context.Context, s *site.Snapshot, current state, uptime time.Duration) error {
 	var config string
 	if c.HasMesh {
-		config = chronyConfig(s, r)
+		config = chronyConfig(s, current.Rank)
+	}
+	if current.IsProtected {
+		config += protectionConfig
 	}
 	if c.applied != nil && config == *c.applied {
 		return nil

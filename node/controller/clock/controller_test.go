@@ -31,6 +31,7 @@ type machine struct {
 	restarts    int
 	restartErr  error
 	serverAhead time.Duration // the offset of DHCP's server
+	sources     []Source
 	conditions  condition.List
 	facts       *site.Facts
 }

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 )
@@ -21,15 +20,10 @@ const (
 	maxDHCPServers = 3
 	// queryInterval is the time between two queries, and the head start of the configured servers and the masters.
 	queryInterval = time.Minute
-	// maxSlew limits the correction per query. It adds up to 14 seconds a day, and a poor crystal drifts by 9.
-	maxSlew = 10 * time.Millisecond
-	// maxDrift is the largest offset that counts as drift.
-	maxDrift = time.Minute
 )
 
 // consultDHCP corrects a clock that follows nobody with a server from DHCP, and returns the clock's new state.
 func (c *Controller) consultDHCP(ctx context.Context, s *site.Snapshot, current state) (state, error) {
-	c.rejected = nil
 	servers := c.dhcpServers()
 	if len(servers) == 0 {
 		return current, nil
@@ -42,24 +36,18 @@ func (c *Controller) consultDHCP(ctx context.Context, s *site.Snapshot, current 
 		return current, nil
 	}
 	server, offset := c.queryFirst(ctx, servers)
+	// A node that reboots must not bring the LAN's time into the site.
+	hasConfirmedMaster := c.hasOtherMaster(s, func(f site.Facts) bool { return rank(f.ClockStratum) == confirmed })
 	switch {
 	case !server.IsValid():
 		return current, nil
-	case !current.WasConfirmed && !c.hasConfirmedMaster(s):
+	case !current.WasConfirmed && !hasConfirmedMaster:
 		if offset.Abs() > tolerance {
 			return c.step(ctx, current, server, offset)
 		}
 		current.Rank = plausible
-	case offset.Abs() > maxDrift:
-		c.rejected = condition.List{
-			condition.TimeServerRejected.New("address", server.String(), "offset", offset.Round(time.Minute)),
-		}
-		return current, nil
 	}
-	if err := c.Host.Slew(ctx, min(max(offset, -maxSlew), maxSlew)); err != nil {
-		return current, fmt.Errorf("correct the clock's drift: %w", err)
-	}
-	return current, nil
+	return current, c.correctDrift(ctx, server.String(), offset)
 }
 
 // step sets the clock. Unlike after other jumps it is then plausible, so that masters with worse clocks follow it
@@ -100,11 +88,10 @@ func (c *Controller) dhcpServers() (servers []netip.Addr) {
 	return servers[:min(len(servers), maxDHCPServers)]
 }
 
-// hasConfirmedMaster reports whether another master serves a confirmed clock. A node that reboots must then not
-// bring the LAN's time into the site.
-func (c *Controller) hasConfirmedMaster(s *site.Snapshot) bool {
+// hasOtherMaster reports whether another master serves a clock, and has matching facts.
+func (c *Controller) hasOtherMaster(s *site.Snapshot, matches func(site.Facts) bool) bool {
 	return c.HasMesh && slices.ContainsFunc(s.State.Masters(), func(id roles.NodeID) bool {
 		facts, _ := s.LiveFacts(id)
-		return id != s.Self && rank(facts.ClockStratum) == confirmed
+		return id != s.Self && matches(facts)
 	})
 }

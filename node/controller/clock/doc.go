@@ -12,4 +12,9 @@
 // chronyd follows only configured servers and the masters, because it cannot limit the steps of a single source, and
 // would pass a false time on to the other nodes. A node that follows nobody queries DHCP's servers separately. They may
 // set a clock that was never confirmed in this boot, and otherwise only correct its drift.
+//
+// A host on the LAN can also pose as a configured server. A confirmed clock is therefore protected: chronyd ignores
+// every offset above a second, and the controller decides about those as it does about DHCP's. It steps only for an
+// authenticated server, or a master that an admin has made the reference. Any other master may have been misled while it
+// booted. A reboot or a jump, such as an admin's `date -s`, ends the protection until the clock is confirmed again.
 package clock

@@ -43,6 +43,37 @@ func parseTracking(csv string) (stratum int, following bool) {
 	return stratum, fields[1] != ""
 }
 
+// Sources implements [Host].
+func (Linux) Sources(ctx context.Context) []Source {
+	sources, _ := process.Output(ctx, "chronyc", "-c", "sources") // an admin may have stopped chronyd
+	authdata, _ := process.Output(ctx, "chronyc", "-c", "authdata")
+	return parseSources(sources, authdata)
+}
+
+// parseSources parses two reports of chronyc(1). A line of sources has the mode, state, address, stratum, polling
+// interval, reachability, age of the last sample, and the seconds by which the local clock is ahead. A line of authdata
+// begins with the address and the mechanism.
+func parseSources(sources, authdata string) (usable []Source) {
+	hasKey := map[string]bool{}
+	for line := range strings.Lines(authdata) {
+		address, rest, _ := strings.Cut(line, ",")
+		hasKey[address] = strings.HasPrefix(rest, "NTS,") || strings.HasPrefix(rest, "SK,")
+	}
+	for line := range strings.Lines(sources) {
+		fields := strings.Split(line, ",")
+		if len(fields) < 8 || !strings.ContainsAny(fields[1], "*+-") || fields[5] == "0" {
+			continue
+		}
+		stratum, _ := strconv.Atoi(fields[3])
+		ahead, _ := time.ParseDuration(fields[7] + "s") // zero changes nothing
+		usable = append(usable, Source{
+			Address: fields[2], Stratum: stratum, Offset: -ahead,
+			IsSelected: fields[1] == "*", IsAuthenticated: fields[0] == "#" || hasKey[fields[2]],
+		})
+	}
+	return usable
+}
+
 // RTC implements [Host].
 func (Linux) RTC() time.Time {
 	text, _ := os.ReadFile("/sys/class/rtc/rtc0/since_epoch") // fails also if the RTC has lost power

@@ -44,8 +44,11 @@ func (r Reading) isTrusted() bool {
 	if r.Following {
 		return r.Stratum > 0 && r.Stratum < int(suspect)
 	}
-	return r.Stratum > 0 && r.Stratum < int(confirmed)
+	return r.hasOutsideTime()
 }
+
+// hasOutsideTime reports whether chronyd's time comes from an upstream server or an admin, perhaps through a master.
+func (r Reading) hasOutsideTime() bool { return r.Stratum > 0 && r.Stratum < int(confirmed) }
 
 // bootTime stays constant unless the clock is stepped, because slewing affects the uptime too.
 func (r Reading) bootTime() time.Time { return r.Now.Round(0).Add(-r.Uptime) }
@@ -56,6 +59,9 @@ type state struct {
 	BootTime time.Time `json:"boot_time"`
 	// WasConfirmed outlasts a jump, so that a server from DHCP cannot undo an admin's correction.
 	WasConfirmed bool `json:"was_confirmed"`
+	// IsProtected means that the clock is confirmed, and that its time goes back to an RTC, a server or an admin.
+	// Masters with dead batteries confirm each other too, but must still take the time when the uplink returns.
+	IsProtected bool `json:"is_protected"`
 }
 
 // rankAtBoot ranks the clock that a machine booted with. rtc and lastKnown are zero if the machine has none. A new
@@ -77,7 +83,7 @@ func isFarAhead(now, lastKnown time.Time) bool {
 
 // next returns the state after a reading. hasWaited means that this node is a master, and has been in contact with a
 // majority of the masters for confirmDelay, so that it would have learnt of a better clock.
-func (s state) next(r Reading, hasWaited bool) state {
+func (s state) next(r Reading, hasWaited, hasProtectedMaster bool) state {
 	// Masters without a plausible clock, such as boards without an RTC, settle on one of theirs. It must then outrank a
 	// master that reboots.
 	isBestAvailable := hasWaited && (s.Rank == plausible || r.Following)
@@ -85,8 +91,13 @@ func (s state) next(r Reading, hasWaited bool) state {
 	case r.bootTime().Sub(s.BootTime).Abs() > tolerance:
 		// If chronyd made the step, it confirms the clock again within seconds.
 		s.Rank = suspect
+		s.IsProtected = false
 		s.BootTime = r.bootTime()
 	case r.isTrusted(), isBestAvailable:
+		followsProtected := hasProtectedMaster && r.Following && r.isTrusted()
+		if s.Rank == plausible || r.hasOutsideTime() || followsProtected {
+			s.IsProtected = true
+		}
 		s.Rank = confirmed
 		s.WasConfirmed = true
 	}
