@@ -34,7 +34,8 @@ var (
 // maxHostname is Linux's HOST_NAME_MAX minus one, and also the limit of the Kubernetes label that holds the node name.
 const maxHostname = 63
 
-func checkHostname(text string) string {
+// CheckHostname returns why text is not a literal hostname, or "" if it is one.
+func CheckHostname(text string) string {
 	if len(text) > maxHostname {
 		return fmt.Sprintf("must be at most %d characters", maxHostname)
 	}

@@ -80,6 +80,7 @@ type P2P struct {
 	FailoverAfter time.Duration // zero: off
 	Join          string        // a roles.JoinPolicy
 	Witness       string        // see witness.ParseSpec; empty: none
+	PrivateAPI    bool
 
 	masters         int // see Masters
 	trustedNetworks []string
@@ -193,6 +194,7 @@ type Install struct {
 	EncryptedPartitions []string // labels of partitions
 	ExtraCmdline        string   // appended to every kernel command line
 	MenuPassword        Secret   // hash from grub-mkpasswd-pbkdf2; empty if nothing unlocks the boot menu
+	TrustConfigDrive    bool     // see TrustsConfigDrive
 }
 
 // Partitions holds the minimum partition sizes, in MiB.

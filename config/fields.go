@@ -103,7 +103,7 @@ var musterFields = []Field{
 		KairosNote: "Templates such as `node-{{ trunc 4 .MachineID }}` have [fewer functions](#templates). The " +
 			"variables are `.MachineID`, `.ProtectedID`, `.UUID` and `.Random`; Kairos changes the last two on " +
 			"every boot, Muster does not. Names are lower-cased.",
-		check: checkHostname, tryTemplate: template.TryHostname,
+		check: CheckHostname, tryTemplate: template.TryHostname,
 		impact: restartsAgent, target: func(c *Config) any { return &c.Hostname },
 	},
 	{
@@ -303,9 +303,17 @@ var musterFields = []Field{
 	{
 		Key: "p2p.trusted_networks", allowScalar: true, Unit: "CIDRs",
 		Description: "Networks that the [firewall](../guides/networking.md#the-default-firewall) lets reach pods, " +
-			"Services, mesh addresses and the kubelet. `[0.0.0.0/0, \"::/0\"]` turns the firewall off.",
+			"Services, mesh addresses, the kubelet, a private API and a node's other LANs. " +
+			"`[0.0.0.0/0, \"::/0\"]` turns the firewall off.",
 		KairosNote: "Muster only. Kairos has no firewall.", checkItem: checkNetwork,
 		impact: restartsAgent, target: func(c *Config) any { return &c.P2P.trustedNetworks },
+	},
+	{
+		Key: "p2p.private_api", Default: "false",
+		Description: "[Close the Kubernetes API](../guides/networking.md#close-the-kubernetes-api) (port 6443) except " +
+			"to the mesh, pods and `p2p.trusted_networks`. kubectl still works through Muster.",
+		KairosNote: "Muster only.",
+		impact:     restartsAgent, target: func(c *Config) any { return &c.P2P.PrivateAPI },
 	},
 	{
 		Key: "p2p.vpn.create", Default: "true",
@@ -623,6 +631,13 @@ var musterFields = []Field{
 	{
 		Key: "install.poweroff", Default: "false", Description: "Power off after installation.",
 		impact: atInstall, target: func(c *Config) any { return &c.Install.PowerOff },
+	},
+	{
+		Key: keyTrustConfigDrive, Default: "false",
+		Description: "Let a [config drive](../guides/install.md#config-drive-nocloud) set more than the hostname and " +
+			"network of a machine that has a token. Whoever attaches a drive before the machine joins is then root.",
+		KairosNote: "Muster only.",
+		impact:     atInstall, target: func(c *Config) any { return &c.Install.TrustConfigDrive },
 	},
 	{
 		Key: "install.partitions.oem.size", Default: "0", Unit: unitMinMiB, Max: maxPartitionMiB, Description: "Size of `COS_OEM`.",

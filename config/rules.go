@@ -54,6 +54,7 @@ func (d *decoder) applyRules() {
 	r.applyK3s()
 	r.checkRowTaints()
 	r.checkRowSteps()
+	r.checkPrivateAPI()
 	r.applyKubeVIP()
 	r.checkMeshRange()
 	r.applyUpgrade()
@@ -106,8 +107,9 @@ func (r rules) applyMesh() {
 	}
 	c.P2P.NetworkToken = Secret(strings.TrimSpace(c.P2P.NetworkToken.Reveal()))
 	if block := r.config.root.Get("p2p"); block.Is(tree.Map) && !r.isSet("p2p.network_token") {
-		// Do not warn if only p2p.lan is set, because it also selects the NIC of a standalone machine.
-		if onlyLAN := len(block.Entries) == 1 && r.isSet("p2p.lan"); !onlyLAN {
+		// These two keys also apply to a standalone machine.
+		needsMesh := func(e tree.Entry) bool { return e.Key != "lan" && e.Key != "trusted_networks" }
+		if len(block.Entries) == 0 || slices.ContainsFunc(block.Entries, needsMesh) {
 			r.Warnf(block.Origin, "p2p", "has no effect: p2p.network_token is not set, so this machine does "+
 				"not join a mesh")
 		}
@@ -242,6 +244,24 @@ func (r rules) checkProxies() {
 	}
 }
 
+// checkPrivateAPI rejects the setting where the port would stay open.
+func (r rules) checkPrivateAPI() {
+	const key = "p2p.private_api"
+	c := r.config
+	isFleetBase := r.isSet("p2p.users") || r.isSet("p2p.relays") // its sites get their tokens later
+	switch {
+	case !c.P2P.PrivateAPI:
+	case c.IsStandalone() && !isFleetBase:
+		r.Errorf(c.Origin(key), key, "requires the firewall, which a machine without p2p.network_token does not have")
+	case !c.UsesMesh():
+		r.Errorf(c.Origin(key), key, "requires the firewall, which a site with p2p.vpn.use: false does not have")
+	case slices.ContainsFunc(c.P2P.TrustedNetworks(), func(n netip.Prefix) bool { return n.Bits() == 0 }):
+		r.Errorf(c.Origin(key), key, "requires the firewall, but p2p.trusted_networks exempts every address")
+	case r.isSet("k3s.enabled") && !c.K3s.Enabled && !c.K3sAgent.Enabled:
+		r.Warnf(c.Origin(key), key, "has no effect: k3s.enabled is false")
+	}
+}
+
 func (r rules) applyKubeVIP() {
 	v, enable, eip := &r.config.KubeVIP, "kubevip.enable", "kubevip.eip"
 	if v.EIP.IsValid() && (!v.EIP.IsGlobalUnicast() || v.EIP.Zone() != "") {
@@ -325,6 +345,7 @@ func (r rules) applyUpgrade() {
 func (c *Config) makeStandalone() {
 	p := defaults().P2P
 	p.NetworkID, p.LogLevel, p.LAN = c.P2P.NetworkID, c.P2P.LogLevel, c.P2P.LAN
+	p.trustedNetworks = c.P2P.trustedNetworks
 	p.masters = 1
 	p.MinimumNodes, p.DisableDHT, p.dhtEnabled, p.VPN = 1, true, false, VPN{}
 	c.P2P = p
@@ -337,8 +358,8 @@ func (r rules) renderHostname() {
 	var name string
 	err := template.ErrUnresolved
 	if c.stages.Machine != nil {
-		if name, err = c.stages.Machine().RenderHostname(c.Hostname); err == nil && checkHostname(name) != "" {
-			err = errors.New(checkHostname(name))
+		if name, err = c.stages.Machine().RenderHostname(c.Hostname); err == nil && CheckHostname(name) != "" {
+			err = errors.New(CheckHostname(name))
 		}
 		if err != nil {
 			r.Warnf(c.Origin("hostname"), "hostname", "has no effect: the value %s", err)

@@ -125,6 +125,19 @@ func LoadStages(src Sources) (*stagespec.Stages, error) {
 	return stages, nil
 }
 
+const keyTrustConfigDrive = "install.trust_config_drive"
+
+// TrustsConfigDrive reports whether a machine with these sources takes a whole cloud-config from a config drive: it has
+// no token, or allows it. The sources may be invalid. A file that cannot be read may hold a token.
+func TrustsConfigDrive(src Sources) bool {
+	own, err := LoadStages(src)
+	if err != nil || own.Unreadable {
+		return false
+	}
+	allowedBy, _ := findMark(own.Root, keyTrustConfigDrive)
+	return allowedBy != "" || own.Root.Get("p2p").Get("network_token").IsBlank()
+}
+
 func (src Sources) machine() func() template.Machine {
 	if src.Machine != nil {
 		return src.Machine

@@ -54,6 +54,7 @@ func CheckMerged(root *tree.Node) error {
 func (d *decoder) checkSite(root *tree.Node) error {
 	d.validateSite(root, false)
 	machine := decoder{config: defaults()}
+	machine.config.P2P.NetworkToken = redacted // the file may omit it, and is still not for a standalone machine
 	machine.validate(root)
 	return cmp.Or(d.Err(), machine.Err())
 }

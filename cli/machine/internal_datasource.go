@@ -26,7 +26,8 @@ func newDatasourceCommand() *cobra.Command {
 user-data and meta-data), if there is one, into ` + datasource.Dir + `.
 
 cos-setup-datasource.service runs this at every boot until the machine has joined a
-site.`,
+site. A machine that has a token takes only the hostname and network-config, unless it
+sets install.trust_config_drive.`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			src := stageSources(nil)
 			src.Fetcher = nil // there is no network yet
@@ -50,6 +51,9 @@ func importDatasource(
 	ctx context.Context, out io.Writer, device, dir string, src config.Sources, runner steps.Runner,
 ) error {
 	data, err := datasource.Read(device)
+	if err == nil {
+		data, err = data.Restrict(ctx, src, dir)
+	}
 	if err != nil {
 		return cmdutil.UsageError(err)
 	}
@@ -61,6 +65,10 @@ func importDatasource(
 		return err
 	}
 	fmt.Fprintf(out, "imported the cloud-config from %s into %s\n", device, dir)
+	if data.UserData == nil {
+		fmt.Fprintln(out, "warning: only the hostname and network-config apply, because this machine has a token "+
+			"and does not set install.trust_config_drive")
+	}
 	if data.NetworkError != "" {
 		fmt.Fprintf(out, "warning: network-config is ignored: %s; write a file to /etc/systemd/network in the "+
 			"initramfs stage instead\n",

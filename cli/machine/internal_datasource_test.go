@@ -54,3 +54,44 @@ func TestImportDatasource_AppliesConfigDrive(t *testing.T) {
 	put("#cloud-config\np2p: {rolle: master}" + stages)
 	require.ErrorContains(t, take(), dataDir+"/userdata.yaml:2:7: p2p.rolle: unknown key; did you mean role?")
 }
+
+func TestImportDatasource_RunsNoCommandOnMachineWithToken(t *testing.T) {
+	systemtest.Needs(t, "mformat")
+	const flashed, imported = "90_custom.yaml", "95_userdata/userdata.yaml"
+	const token, trust = "p2p.network_token: secret\n", "install.trust_config_drive: true\n"
+	for name, tc := range map[string]struct {
+		file, text    string
+		runs, isValid bool
+	}{
+		"no token":                  {flashed, "", true, true},
+		"flashed":                   {flashed, token, false, true},
+		"flashed with a typo":       {flashed, token + "p2p.rolle: x", false, false},
+		"flashed and damaged":       {flashed, token + "[", false, false},
+		"allowed by its own file":   {flashed, token + trust, true, true},
+		"earlier drive":             {imported, token, false, true},
+		"earlier drive with a typo": {imported, token + "p2p.rolle: x", true, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir, oem := t.TempDir(), t.TempDir()
+			medium, proof, dataDir := dir+"/medium", dir+"/proof", oem+"/95_userdata"
+			require.NoError(t, os.Mkdir(dataDir, 0o700))
+			require.NoError(t, os.WriteFile(filepath.Join(oem, tc.file), []byte("#cloud-config\n"+tc.text), 0o600))
+			drive := "#cloud-config\nhostname: till\n" + trust + "stages.initramfs: [{commands: [touch " + proof + "]}]\n"
+			runTool(t, "mformat", "-C", "-i", medium, "-f", "1440", "-v", "CIDATA", "::")
+			runTool(t, "mcopy", "-i", medium, clitest.WriteConfig(t, drive), "::user-data")
+			src := config.Sources{Dirs: []string{oem}}
+			for range 2 { // the first boot must not open the second
+				err := importDatasource(t.Context(), new(bytes.Buffer), medium, dataDir, src, steps.Runner{})
+				require.Equal(t, tc.isValid, err == nil, "%v", err)
+			}
+			_, err := os.Stat(proof)
+			require.Equal(t, tc.runs, err == nil)
+			if tc.isValid {
+				c, _, err := config.Load(t.Context(), src)
+				require.NoError(t, err)
+				require.Equal(t, "till", c.Hostname)
+				require.True(t, tc.runs || c.P2P.NetworkToken != "", "the machine keeps its token")
+			}
+		})
+	}
+}

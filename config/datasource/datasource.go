@@ -7,6 +7,7 @@
 package datasource
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -26,6 +27,9 @@ import (
 
 // Dir is the directory that Kairos also uses. It sorts after /oem/90_custom.yaml and so overrides it.
 const Dir = "/oem/95_userdata"
+
+// userDataFile is the copy of user-data in [Dir].
+const userDataFile = "userdata.yaml"
 
 // labelLinks are the udev symlinks for the two labels that cloud-init accepts.
 var labelLinks = []string{"/dev/disk/by-label/cidata", "/dev/disk/by-label/CIDATA"}
@@ -60,7 +64,7 @@ func Find(ctx context.Context, up time.Duration) string {
 
 // Data is the content of a NoCloud volume.
 type Data struct {
-	UserData     []byte // user-data: a cloud-config whose keys are not yet validated
+	UserData     []byte // user-data: a cloud-config whose keys are not yet validated; nil: see Restrict
 	Hostname     string // local-hostname of meta-data; empty: none
 	Network      []byte // network-config as a cloud-config; empty if absent or invalid
 	NetworkError string // why network-config was ignored
@@ -141,6 +145,31 @@ func parseMetaData(text []byte) (hostname string, legacyNetwork bool, err error)
 	return parsed.Hostname, !parsed.Interfaces.IsZero(), nil
 }
 
+// Restrict returns the part of the data that a machine with these sources accepts. dir is its directory for [Data.Save].
+// A machine with a token takes only the hostname and the network, because a cloud-config runs commands as root. UserData
+// is then nil, so that Save keeps that of an earlier volume. The error wraps [ErrInvalid].
+func (d Data) Restrict(ctx context.Context, src config.Sources, dir string) (Data, error) {
+	path := filepath.Join(dir, userDataFile)
+	if _, _, err := config.Load(ctx, src); errors.As(err, new(*config.InvalidError)) {
+		src.Overlay = map[string][]byte{path: nil} // a volume may correct the mistake of an earlier one
+	}
+	if config.TrustsConfigDrive(src) {
+		return d, nil
+	}
+	if saved, _ := os.ReadFile(path); !bytes.Equal(saved, d.UserData) { // the first volume may still be attached
+		root, _ := config.ParseOverlay("user-data", d.UserData) // its other keys do not matter
+		if name := root.Get("hostname"); !name.IsBlank() {
+			d.Hostname = name.Text
+		}
+		d.UserData = nil
+	}
+	// The name must not make the configuration invalid, which would let the next volume replace it.
+	if reason := config.CheckHostname(d.Hostname); d.Hostname != "" && reason != "" {
+		return Data{}, fmt.Errorf("the hostname on the config drive %w: it %s", ErrInvalid, reason)
+	}
+	return d, nil
+}
+
 // Save writes the data to dir as cloud-config files, replacing those of an earlier volume. user-data sorts last, so its
 // hostname wins, as in cloud-init. Only root can read the files, because they contain the token.
 func (d Data) Save(dir string) error {
@@ -151,8 +180,8 @@ func (d Data) Save(dir string) error {
 	if err == nil {
 		err = writeOrRemove(filepath.Join(dir, "network.yaml"), d.Network)
 	}
-	if err == nil {
-		err = durable.WriteFile(filepath.Join(dir, "userdata.yaml"), d.UserData, 0o600)
+	if err == nil && d.UserData != nil {
+		err = durable.WriteFile(filepath.Join(dir, userDataFile), d.UserData, 0o600)
 	}
 	if err != nil {
 		return fmt.Errorf("save configuration from config drive: %w", err)

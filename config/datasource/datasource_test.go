@@ -188,3 +188,15 @@ func FuzzMetaData(f *testing.F) {
 		}
 	})
 }
+
+func TestRestrict_KeepsOnlyNetworkAndValidHostname(t *testing.T) {
+	src := config.Sources{Inline: []byte("#cloud-config\np2p.network_token: secret")}
+	d := Data{UserData: []byte("#cloud-config\nruncmd: [id]"), Hostname: "till", Network: []byte("network")}
+	kept, err := d.Restrict(t.Context(), src, t.TempDir())
+	require.NoError(t, err)
+	require.Equal(t, Data{Hostname: d.Hostname, Network: d.Network}, kept)
+	for _, d.Hostname = range []string{"a b", "{{ .Random }}"} {
+		_, err = d.Restrict(t.Context(), src, t.TempDir())
+		require.ErrorIs(t, err, ErrInvalid)
+	}
+}

@@ -235,7 +235,7 @@ func toCIDR(address, mask string) (string, error) {
 }
 
 // networkdUnit returns the systemd-networkd file for the interface. It validates every value, because a newline could
-// inject a setting.
+// inject a setting, and yip would evaluate a template.
 func (c nic) networkdUnit() (string, error) {
 	var text strings.Builder
 	var firstErr error
@@ -250,7 +250,9 @@ func (c nic) networkdUnit() (string, error) {
 	}
 	address := func(s string) bool { _, err := netip.ParseAddr(s); return err == nil }
 	prefix := func(s string) bool { _, err := netip.ParsePrefix(s); return err == nil }
-	word := func(s string) bool { return !strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' }) }
+	word := func(s string) bool {
+		return !strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r == '{' })
+	}
 	text.WriteString("[Match]\n")
 	if c.mac != "" {
 		line("MACAddress", c.mac, word)

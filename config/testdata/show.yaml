@@ -19,6 +19,7 @@ p2p:
   disable_dht: false # default
   dht_enabled: true # default
   loglevel: info # default
+  private_api: false # default
   vpn:
     create: true # default
     use: false # /more/cmdline:1:50
