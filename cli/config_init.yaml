@@ -21,6 +21,9 @@ p2p:
   # trust that LAN, make them wait for `muster node approve`.
   # join: approval
 
+  # Close the Kubernetes API to the LAN. kubectl still works after `muster login`.
+  # private_api: true
+
   # Who can use muster and kubectl. `muster login` prints a computer's key.
   users:
     - {name: "{{.Admin}}", role: admin, key: {{.AdminKey}}}

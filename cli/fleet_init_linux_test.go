@@ -94,6 +94,7 @@ func TestFleetInit_YieldsSitesThatTheOfflineAdminCanInstall(t *testing.T) {
 		require.Contains(t, text, "COS_PERSISTENT")
 		cfg, _, err := config.Parse(site, []byte(text), nil)
 		require.NoError(t, err)
+		require.True(t, cfg.P2P.PrivateAPI)
 		require.Equal(t, want.nodes, cfg.P2P.MinimumNodes)
 		require.Equal(t, want.masters, cfg.P2P.Masters())
 		require.Equal(t, want.masters == 2, cfg.P2P.Witness != "")

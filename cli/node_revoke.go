@@ -233,7 +233,8 @@ func (r *revocation) advice() string {
 	text.WriteString("  - the Secrets that were created in Kubernetes, such as generated database passwords\n")
 	rebuild := cmp.Or(r.Rebuild, "A kubelet's certificate cannot be revoked. Rebuild the cluster only if the attacker has "+
 		"used the node inside the site, or can reach port 6443. "+r.howToRebuild())
-	for _, paragraph := range append([]string{rebuild}, r.Notes...) {
+	const closePort = "Make sure that the site's configuration has `p2p.private_api: true`, which closes port 6443 to the LAN."
+	for _, paragraph := range append([]string{closePort, rebuild}, r.Notes...) {
 		text.WriteString("\n" + paragraph + "\n")
 	}
 	return text.String()

@@ -25,7 +25,7 @@ var (
 		Code: "KubeNodeNotMember", Type: TypeConfigDrift, Severity: Warning,
 		Message: "Kubernetes has a Node {name} that is not a member of the site. A compromised or revoked node may " +
 			"have registered it.",
-		Remedy: Advise("Run %s, replace the Secrets of its pods, and block port 6443 on the LAN.",
+		Remedy: Advise("Run %s, replace the Secrets of its pods, and set `p2p.private_api: true`.",
 			Anywhere.Run("kubectl delete node {name}")),
 	})
 	FeatureLevelBlocked = define(Definition{

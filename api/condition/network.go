@@ -102,7 +102,7 @@ var (
 		Code: "FirewallFailed", Type: TypeNetworkDegraded, Severity: Error,
 		Message: "The firewall cannot be applied, so hosts on the LAN may reach every pod and Service: {error}.",
 		Remedy: Advise("Use a kernel with the modules nf_tables, nft_ct and nft_reject_inet. To run without the firewall, " +
-			"add 0.0.0.0/0 and ::/0 to p2p.trusted_networks."),
+			"add 0.0.0.0/0 and ::/0 to p2p.trusted_networks, and remove p2p.private_api."),
 	})
 	FirewallRestored = define(Definition{
 		Code: "FirewallRestored", Type: TypeNetworkDegraded, Severity: Warning,

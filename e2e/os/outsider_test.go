@@ -102,7 +102,14 @@ func requireGuardedClock(t *testing.T, disk string) {
 
 	ahead.Store(int64(time.Hour))
 	m.sh(configure)
-	m.eventually(shellTimeout, "the configured server to step the clock", func() bool { return !m.hasHostTime() })
+	m.waitOutput(shellTimeout, "journalctl -u chrony", "exceeds the allowed maximum")
+	require.True(t, m.hasHostTime(), "a configured server is not authenticated either")
+
+	m.sh("date -s " + time.Now().UTC().Add(50*time.Minute).Format("2006-01-02T15:04Z")) // the remedy
+	m.eventually(bootTimeout, "the node to follow the server", func() bool {
+		return !m.status().Conditions.Has(condition.TimeServerRejected)
+	})
+	m.waitOutput(shellTimeout, "chronyc -c tracking", ","+vm.Host.String()+",2,")
 }
 
 // serveTime runs the NTP server (RFC 4330) that DHCP names. It is ahead by the returned number of nanoseconds.
@@ -137,6 +144,7 @@ func requireFirewall(t *testing.T) {
 	m := startMachine(t, vm.Options{Disk: newOverlay(t, disk), CPUs: 2})
 	m.waitDHCP()
 	m.waitOutput(bootTimeout, "nft list tables", "inet muster")
+	require.Contains(t, m.sh("nft list chain inet muster transit"), "drop")
 	address, leased := m.net.Address(m.MAC())
 	require.True(t, leased)
 	node := address.String()

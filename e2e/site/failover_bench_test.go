@@ -86,6 +86,7 @@ type failoverSite struct {
 func startFailoverSite(b *testing.B, shape siteShape) *failoverSite {
 	config := newConfig(b)
 	config.KubeVIP = map[string]any{"eip": labVIP}
+	config.PrivateAPI = true // as in a fleet
 	formed := shape.start(b, config, b.TempDir(), withRealPods)
 	s := &failoverSite{testSite: formed.testSite, masterNames: formed.masters(), hostnames: map[string]string{}}
 	rows := s.rows()

@@ -71,6 +71,7 @@ images: [{name: "busybox:1.37", from: "ocifile:busybox"}]
 	}
 	config := newConfig(t)
 	config.MinimumNodes, config.KubeVIP = 2, map[string]any{"eip": labVIP}
+	config.PrivateAPI = true
 	config.K3s = map[string]any{"pod_security": "baseline"}
 	config.Extra = map[string]any{"upgrade": map[string]any{"release": pack("v1", storefront)}}
 	s := startTwoMasters(t, 2, config, withAddons(t), withHelm(t), withDir(dir))
@@ -80,7 +81,7 @@ images: [{name: "busybox:1.37", from: "ocifile:busybox"}]
 	t.Log("what is published answers on the LAN")
 	for _, host := range []string{s.lanAddress("n1"), s.lanAddress("n2"), labVIP} {
 		for _, request := range []string{
-			"--fail -H Host:shop.example %s", "--fail %s:8080", "%s:8081", "%s:30080", "--insecure https://%s:6443",
+			"--fail -H Host:shop.example %s", "--fail %s:8080", "%s:8081", "%s:30080",
 		} {
 			command := "curl --silent --show-error --noproxy * --max-time 5 " + fmt.Sprintf(request, host)
 			s.eventually(readyTimeout, command, func() error {
@@ -89,6 +90,7 @@ images: [{name: "busybox:1.37", from: "ocifile:busybox"}]
 			})
 		}
 	}
+	s.assertPrivateAPI()
 	s.assertPodSecurity()
 	s.assertFirewall()
 
@@ -102,6 +104,17 @@ func (s *testSite) lanAddress(name string) string {
 	address, err := s.NodeAddr(name)
 	require.NoError(s.t, err)
 	return address.String()
+}
+
+func (s *testSite) assertPrivateAPI() {
+	s.t.Log("the API is closed to the LAN, but not to the nodes")
+	lan, err := s.SwitchNetNS()
+	require.NoError(s.t, err)
+	_, err = dialFrom(lan)(s.t.Context(), "tcp", labVIP+":6443")
+	assert.ErrorIs(s.t, err, unix.ECONNREFUSED)
+	for name := range s.rows() {
+		s.run(name, "sh", "-ec", "umask 077; muster kubeconfig >/run/kubeconfig; k3s kubectl --kubeconfig /run/kubeconfig get nodes")
+	}
 }
 
 func (s *testSite) assertPodSecurity() {
@@ -217,6 +230,7 @@ func (s *testSite) prepareLANAttacks() map[string]func() error {
 		"cluster DNS":           connect("", "10.43.0.10:53"),
 		"API by ClusterIP":      connect("", "10.43.0.1:443"),
 		"kubelet":               connect("", target+":10250"),
+		"API":                   connect("", target+":6443"),
 		"VXLAN":                 connect("", s.clusterIP("echo-any")+":8080"),
 		"etcd":                  connect("", mesh+":2379"),
 		"etcd's peer port":      connect("", mesh+":2380"),

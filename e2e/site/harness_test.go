@@ -66,6 +66,7 @@ type cloudConfig struct {
 	DNS            bool
 	Join           string
 	JoinOnly       bool
+	PrivateAPI     bool
 	VPN            map[string]any
 	K3s            map[string]any // keys other than enabled
 	NoK3s          bool
@@ -111,6 +112,7 @@ func (c cloudConfig) yaml(t testing.TB) []byte {
 	set(p2p, "relays", c.Relays, len(c.Relays) > 0)
 	set(p2p, "witness", c.Witness, c.Witness != "")
 	set(p2p, "join", c.Join, c.Join != "")
+	set(p2p, "private_api", true, c.PrivateAPI)
 	set(p2p, "join_only", true, c.JoinOnly)
 	set(p2p, "bootstrap", c.Bootstrap, c.Bootstrap != nil)
 	set(p2p, "lan", c.LAN, c.LAN != "")

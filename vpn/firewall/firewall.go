@@ -23,7 +23,8 @@ import (
 
 // Config determines the rules.
 type Config struct {
-	// Pods, Services and Mesh are the site's ranges. They must be valid.
+	// Pods, Services and Mesh are the site's ranges. They are all zero if the cluster runs on the LAN, and then only
+	// SeparatesLANs has an effect.
 	Pods, Services, Mesh netip.Prefix
 	// Masters are the mesh addresses of the masters.
 	Masters []netip.Addr
@@ -31,6 +32,12 @@ type Config struct {
 	Local []netip.Addr
 	// Trusted are the networks to which the rules do not apply.
 	Trusted []netip.Prefix
+	// PrivateAPI refuses connections to the Kubernetes API from outside the site.
+	PrivateAPI bool
+	// SeparatesLANs stops the node from routing between interfaces that are not the site's.
+	SeparatesLANs bool
+	// Bridges are the names of the node's bridges. The ports of each form one LAN.
+	Bridges []string
 }
 
 // TrustsAll reports whether the rules would let every packet pass.

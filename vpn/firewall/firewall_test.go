@@ -24,6 +24,7 @@ func defaultConfig() Config {
 	return Config{
 		Pods: netip.MustParsePrefix("10.42.0.0/16"), Services: netip.MustParsePrefix("10.43.0.0/16"),
 		Mesh: netip.MustParsePrefix("10.187.0.0/16"), Masters: []netip.Addr{netip.MustParseAddr(meshIP), netip.MustParseAddr(masterIP)},
+		SeparatesLANs: true,
 	}
 }
 
@@ -43,6 +44,7 @@ type network struct {
 	lan, node, pod netns.NsHandle
 	// router and own are the LAN addresses of the host and the node.
 	router, own string
+	config      Config
 }
 
 const (
@@ -55,6 +57,7 @@ const (
 
 func newNetwork(t *testing.T, subnet string) *network {
 	n := &network{t: t, lan: newNamespace(t), node: newNamespace(t), pod: newNamespace(t), router: subnet + ".1", own: subnet + ".9"}
+	n.config = defaultConfig()
 	n.run(n.node, `
 		for link in all default; do echo 0 >/proc/sys/net/ipv4/conf/$link/rp_filter; done
 		echo 1 >/proc/sys/net/ipv4/ip_forward
@@ -84,14 +87,14 @@ func (n *network) run(ns netns.NsHandle, script string) {
 	n.enter(ns)
 	path := func(ns netns.NsHandle) string { return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), int(ns)) }
 	cmd := exec.Command("sh", "-ec", script)
-	cmd.Env = append(os.Environ(), "LAN="+path(n.lan), "POD="+path(n.pod), "OWN="+n.own, "ROUTER="+n.router)
+	cmd.Env = append(os.Environ(), "LAN="+path(n.lan), "NODE="+path(n.node), "POD="+path(n.pod), "OWN="+n.own, "ROUTER="+n.router)
 	out, err := cmd.CombinedOutput()
 	require.NoError(n.t, err, "%s", out)
 }
 
 func (n *network) apply(trusted ...string) {
 	n.enter(n.node)
-	c := defaultConfig()
+	c := n.config
 	for _, network := range trusted {
 		c.Trusted = append(c.Trusted, netip.MustParsePrefix(network))
 	}
@@ -142,11 +145,15 @@ func (n *network) send(f flow, timeout time.Duration, wantsResponse bool) error 
 }
 
 func (n *network) dialKubelet(from netns.NsHandle, host string) error {
+	return n.dial(from, host, "10250")
+}
+
+func (n *network) dial(from netns.NsHandle, host, port string) error {
 	n.enter(n.node)
-	address := net.JoinHostPort(host, "10250")
-	kubelet, err := net.Listen("tcp", address)
+	address := net.JoinHostPort(host, port)
+	server, err := net.Listen("tcp", address)
 	require.NoError(n.t, err)
-	defer kubelet.Close()
+	defer server.Close()
 	n.enter(from)
 	conn, err := net.DialTimeout("tcp", address, patience)
 	if err != nil {
@@ -223,12 +230,92 @@ func TestTable_SeparatesClusterFromLAN(t *testing.T) {
 	}
 }
 
+func TestTable_ClosesPrivateAPI(t *testing.T) {
+	n := newNetwork(t, "192.168.1")
+	n.apply()
+	require.NoError(t, n.dial(n.lan, n.own, "6443"))
+
+	n.config.PrivateAPI = true
+	n.apply()
+	assert.ErrorIs(t, n.dial(n.lan, n.own, "6443"), unix.ECONNREFUSED)
+	assert.ErrorIs(t, n.dial(n.lan, "fd00::9", "6443"), unix.ECONNREFUSED)
+	assert.NoError(t, n.dial(n.node, n.own, "6443"), "as the holder verifies the virtual IP")
+	assert.NoError(t, n.dial(n.pod, meshIP, "6443"))
+
+	n.apply(n.router + "/32")
+	assert.NoError(t, n.dial(n.lan, n.own, "6443"))
+}
+
+// addHost returns a host with the address subnet.2, behind a new interface of the node.
+func (n *network) addHost(link, subnet string) netns.NsHandle {
+	host := newNamespace(n.t)
+	n.run(host, fmt.Sprintf(`
+		ip link add eth0 up type veth peer name %s netns $NODE
+		ip address add %[2]s.2/24 dev eth0; ip route add default via %[2]s.1`, link, subnet))
+	n.run(n.node, fmt.Sprintf(`ip link set %s up; ip address add %s.1/24 dev %[1]s`, link, subnet))
+	return host
+}
+
+func TestTable_DoesNotRouteBetweenLANs(t *testing.T) {
+	for name, config := range map[string]Config{"on the mesh": defaultConfig(), "off the mesh": {}} {
+		t.Run(name, func(t *testing.T) {
+			n := newNetwork(t, "192.168.1")
+			other := n.addHost("eth1", "10.9.0")
+			there, back := flow{n.lan, "", other, "10.9.0.2:80"}, flow{other, "", n.lan, n.router + ":80"}
+			n.run(n.node, `iptables -t nat -A PREROUTING -d $OWN -p udp --dport 30081 -j DNAT --to 10.9.0.2`)
+			allowed := map[string]flow{
+				"NodePort or host port":     {n.lan, "", n.pod, n.own + nodePort},
+				"endpoint on the other LAN": {n.lan, "", other, n.own + ":30081"},
+			}
+			for i, link := range []string{"lxc1", "cilium_host", "cali1", "vxlan.calico"} {
+				subnet := fmt.Sprint("10.42.", 10+i)
+				pod := n.addHost(link, subnet)
+				// As with MetalLB, no interface has the LoadBalancer's address.
+				balancer := fmt.Sprint("198.51.100.", 10+i)
+				n.run(n.node, "iptables -t nat -A PREROUTING -d "+balancer+" -j DNAT --to "+subnet+".2")
+				allowed["LoadBalancer to "+link] = flow{n.lan, "", pod, balancer + ":80"}
+				allowed[link+" to Internet"] = flow{pod, "", n.lan, internetIP + ":53"}
+				allowed[link+" to pod"] = flow{pod, "", n.pod, podIP + ":80"}
+			}
+			n.config = config
+			n.config.SeparatesLANs = false
+			n.apply()
+			require.NoError(t, n.send(there, patience, true))
+
+			n.config.SeparatesLANs = true
+			n.apply()
+			assert.Error(t, n.send(there, silence, false))
+			assert.Error(t, n.send(back, silence, false))
+			for name, f := range allowed {
+				assert.NoError(t, n.send(f, patience, true), name)
+			}
+
+			n.apply("10.9.0.0/24")
+			assert.NoError(t, n.send(back, patience, true))
+			assert.Error(t, n.send(there, silence, false), "trusting a network does not expose it")
+		})
+	}
+}
+
+func TestTable_LetsBridgeForward(t *testing.T) {
+	n := newNetwork(t, "192.168.1")
+	guest := n.addHost("tap0", "10.9.0")
+	n.run(guest, `ip address add 192.168.1.2/24 dev eth0`)
+	n.run(n.node, `
+		ip link add br0 up type bridge nf_call_iptables 1
+		ip link set eth0 master br0; ip link set tap0 master br0`)
+	n.config.Bridges = []string{"br0"}
+	n.apply()
+	require.NoError(t, n.send(flow{n.lan, "", guest, "192.168.1.2:80"}, patience, true))
+}
+
 func TestTable_DoesNotMasqueradeForgedPodAddress(t *testing.T) {
 	n := newNetwork(t, "192.168.1")
 	n.run(n.node, `
 		echo 0 | tee /proc/sys/net/ipv4/conf/*/send_redirects
 		ip route add 198.51.100.1 via $ROUTER`)
 	n.run(n.lan, `iptables -t nat -A PREROUTING -d 198.51.100.1 -j REDIRECT`)
+	n.config.SeparatesLANs = false
 	forged := flow{n.lan, otherPodIP, n.lan, "198.51.100.1:80"}
 	require.NoError(t, n.send(forged, patience, false))
 	n.apply()

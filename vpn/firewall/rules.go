@@ -13,10 +13,11 @@ import (
 	"github.com/muster-edge/muster/vpn"
 )
 
-// Both listen on every address of a node. VXLAN has no authentication.
+// These listen on every address of a node. VXLAN has no authentication.
 const (
 	vxlanPort   = 8472
 	kubeletPort = 10250
+	apiPort     = 6443
 )
 
 // rule is an nftables rule, or a part of one.
@@ -45,12 +46,20 @@ const (
 )
 
 // chains returns the table's chains, each before those that refer to it.
-func (c Config) chains() []chain { return append(c.inbound(), c.outbound()...) }
+func (c Config) chains() []chain {
+	fromInside := insideChain("accept-from-inside", expr.MetaKeyIIFNAME, source, c.Trusted)
+	all := []chain{fromInside}
+	if c.Mesh.IsValid() {
+		all = slices.Concat(all, c.inbound(fromInside), c.outbound())
+	}
+	if c.SeparatesLANs {
+		all = append(all, c.transit(fromInside)...)
+	}
+	return all
+}
 
 // inbound keeps the LAN out of the cluster.
-func (c Config) inbound() []chain {
-	inside := insideChain("accept-from-inside", expr.MetaKeyIIFNAME, source, c.Trusted)
-
+func (c Config) inbound(inside chain) []chain {
 	// Before DNAT, a packet for a NodePort, hostPort or LoadBalancer still has the node's address. So does the response
 	// to a pod's request.
 	prerouting := chain{name: "prerouting", hook: nftables.ChainHookPrerouting, priority: beforeDNAT}
@@ -64,11 +73,34 @@ func (c Config) inbound() []chain {
 	input := chain{name: "input", hook: nftables.ChainHookInput}
 	input.restrict(inside, drop(), toPort(unix.IPPROTO_UDP, vxlanPort))
 	input.restrict(inside, reset(), toPort(unix.IPPROTO_TCP, kubeletPort)) // failover takes a refusal as a sign of life
+	if c.PrivateAPI {
+		// The nodes' LAN addresses are not exempt, because any host can take one. They use the mesh, and for their
+		// probes of the virtual IP a refusal is an answer.
+		input.restrict(inside, reset(), toPort(unix.IPPROTO_TCP, apiPort))
+	}
 
 	// The node would masquerade a packet with a forged pod address, and deliver the forger's "responses" to that pod.
 	forward := chain{name: "forward", hook: nftables.ChainHookForward}
 	forward.restrict(inside, drop(), source.in(c.Pods), isNotDNATed())
-	return []chain{inside, prerouting, input, forward}
+	return []chain{prerouting, input, forward}
+}
+
+// transit keeps one LAN out of another. Kubernetes turns forwarding on for all interfaces.
+func (c Config) transit(fromInside chain) []chain {
+	// A trusted network may open connections. That does not let other networks open connections to it.
+	toSite := insideChain("accept-to-site", expr.MetaKeyOIFNAME, destination, nil)
+
+	transit := chain{name: "transit", hook: nftables.ChainHookForward}
+	transit.add(isResponse(), accept())
+	transit.add(isDNATed(), accept()) // a Service's endpoint may be on a LAN
+	transit.add(jump(fromInside))
+	transit.add(jump(toSite))
+	for _, bridge := range c.Bridges { // br_netfilter passes bridged packets through this hook too
+		name := []byte(bridge + "\x00")
+		transit.add(meta(expr.MetaKeyIIFNAME, name...), meta(expr.MetaKeyOIFNAME, name...), accept())
+	}
+	transit.add(drop())
+	return []chain{toSite, transit}
 }
 
 // outbound keeps the cluster's traffic off the LAN, to which a route from DHCP or the default route would send it.
@@ -147,9 +179,20 @@ func isRequest() rule {
 	return rule{&expr.Ct{Register: 1, Key: expr.CtKeyDIRECTION}, equals(original)}
 }
 
+func isResponse() rule {
+	const reply = 1 // IP_CT_DIR_REPLY
+	return rule{&expr.Ct{Register: 1, Key: expr.CtKeyDIRECTION}, equals(reply)}
+}
+
+// dnatStatus is IPS_DST_NAT, the bit in a connection's status that says that its destination is translated.
+var dnatStatus = binary.NativeEndian.AppendUint32(nil, 1<<5)
+
+func isDNATed() rule {
+	return rule{&expr.Ct{Register: 1, Key: expr.CtKeySTATUS}, mask(dnatStatus), equals(dnatStatus...)}
+}
+
 func isNotDNATed() rule {
-	const dnat = 1 << 5 // IPS_DST_NAT
-	return rule{&expr.Ct{Register: 1, Key: expr.CtKeySTATUS}, mask(binary.NativeEndian.AppendUint32(nil, dnat)), equals(0, 0, 0, 0)}
+	return rule{&expr.Ct{Register: 1, Key: expr.CtKeySTATUS}, mask(dnatStatus), equals(0, 0, 0, 0)}
 }
 
 // meta matches the packets whose property begins with value.

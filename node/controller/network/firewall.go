@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -21,14 +22,17 @@ type FirewallTable interface {
 }
 
 // Firewall keeps the LAN out of the pod, Service and mesh ranges, and restores rules that were changed. It does so only
-// on a node whose Kubernetes uses the mesh. Elsewhere the cluster needs the LAN.
+// on a node whose Kubernetes uses the mesh. Elsewhere the cluster needs the LAN. On Muster's image, it also stops
+// every Kubernetes node from routing between LANs.
 //
 // A failure degrades the site but does not hold K3s back, because that would turn a risk into an outage.
 type Firewall struct {
 	controller.Env
 
-	Table   FirewallTable
-	Trusted []netip.Prefix // p2p.trusted_networks
+	Table      FirewallTable
+	Trusted    []netip.Prefix // p2p.trusted_networks
+	PrivateAPI bool           // p2p.private_api
+	HostOS     bool           // not Muster's image, so the machine may be a router on purpose
 
 	isRemoved  bool
 	repairedAt time.Time
@@ -40,18 +44,28 @@ const firewallRepairMemory = 10 * time.Minute
 // Reconcile implements [controller.Reconciler].
 func (f *Firewall) Reconcile(_ context.Context, s *site.Snapshot) (controller.Result, error) {
 	policy := s.State.Policy
-	if !policy.Range.IsValid() {
+	if s.OnMesh && !policy.Range.IsValid() {
 		return controller.Result{}, nil // the rules stay as they are while the policy is unknown
 	}
-	networks := policy.KubernetesNetworks()
-	config := firewall.Config{Pods: networks[0], Services: networks[1], Mesh: policy.Range, Trusted: f.Trusted}
-	if !s.OnMesh || !policy.Kubernetes || config.TrustsAll() {
+	config := firewall.Config{Trusted: f.Trusted, PrivateAPI: f.PrivateAPI, SeparatesLANs: !f.HostOS}
+	hasRules := s.OnMesh || config.SeparatesLANs
+	if !hasRules || !policy.Kubernetes || config.TrustsAll() {
 		if err := f.remove(); err != nil {
 			return controller.Result{}, err
 		}
 		return controller.Result{Next: controller.DefaultPeriod}, nil // there are no rules to watch
 	}
 	f.isRemoved = false
+	if s.OnMesh {
+		networks := policy.KubernetesNetworks()
+		config.Pods = networks[0]
+		config.Services = networks[1]
+		config.Mesh = policy.Range
+	}
+	bridges, _ := filepath.Glob("/sys/class/net/*/bridge") // the pattern is valid
+	for _, path := range bridges {
+		config.Bridges = append(config.Bridges, filepath.Base(filepath.Dir(path)))
+	}
 	local, err := vpn.ExternalAddrs()
 	if err != nil {
 		return controller.Result{}, fmt.Errorf("read local addresses: %w", err)

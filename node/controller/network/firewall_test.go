@@ -55,12 +55,23 @@ func TestFirewall_AppliesOnlyWhereKubernetesUsesMesh(t *testing.T) {
 		if c.change != nil {
 			c.change(s)
 		}
-		f := Firewall{Table: table, Trusted: controllertest.Prefixes(c.trusted...)}
+		f := Firewall{Table: table, HostOS: true, Trusted: controllertest.Prefixes(c.trusted...)}
 		result, err := f.Reconcile(t.Context(), s)
 		require.NoError(t, err, name)
 		require.Empty(t, result.Conditions, name)
 		require.Equal(t, c.isApplied, table.config != nil, name)
 		require.Equal(t, c.isRemoved, table.isRemoved, name)
+	}
+}
+
+func TestFirewall_SeparatesLANsOnlyOnImage(t *testing.T) {
+	for _, c := range []struct{ hostOS, onMesh bool }{{true, true}, {false, true}, {false, false}} {
+		s, table := firewallSnapshot(), &fakeFirewallTable{}
+		s.OnMesh = c.onMesh
+		_, err := (&Firewall{Table: table, HostOS: c.hostOS}).Reconcile(t.Context(), s)
+		require.NoError(t, err)
+		require.Equal(t, !c.hostOS, table.config.SeparatesLANs)
+		require.Equal(t, c.onMesh, table.config.Mesh.IsValid())
 	}
 }
 

@@ -62,6 +62,8 @@ type Commands struct {
 	}
 	// EmbeddedRegistry is k3s.embedded_registry, which all masters share.
 	EmbeddedRegistry bool
+	// IsAPIMeshOnly means that no host on the LAN can reach the Kubernetes API, not even another node.
+	IsAPIMeshOnly bool
 	// ConfigReader plans a change to this machine's configuration.
 	ConfigReader *trial.Planner
 	// Generation moves this node to a recovered ledger.

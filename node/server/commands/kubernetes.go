@@ -50,7 +50,7 @@ func (c *Commands) IssueCertificate(ctx context.Context, req api.CertificateRequ
 }
 
 // Kubeconfig returns the admin kubeconfig, which only masters have. Its server is the site's VIP, which survives the
-// loss of this master, or else this master's address.
+// loss of this master. If the API is not served there, it is this master's address.
 func (c *Commands) Kubeconfig(context.Context, api.Empty) (string, error) {
 	s, err := c.requireMaster("read the admin kubeconfig")
 	if err != nil {
@@ -61,7 +61,7 @@ func (c *Commands) Kubeconfig(context.Context, api.Empty) (string, error) {
 		return "", err
 	}
 	address := s.State.Policy.VIP
-	if !address.IsValid() {
+	if !address.IsValid() || c.IsAPIMeshOnly {
 		address = s.EtcdHost(s.Self)
 	}
 	if !address.IsValid() {
