@@ -42,7 +42,7 @@ k3s:
   #   - --disable-network-policy       # if that CNI enforces NetworkPolicies
   #   - --cluster-cidr=10.42.0.0/16    # the pods' range, which your network must not use
   #   - --service-cidr=10.43.0.0/16    # the Services' range, likewise
-  #   - --disable=servicelb            # to install another load balancer, such as MetalLB
+  #   - --disable=servicelb            # to remove ServiceLB; MetalLB also runs beside it
   #   - --secrets-encryption           # to encrypt Secrets in the datastore
 
 # FINAL: disk encryption, which needs a TPM.

@@ -163,6 +163,7 @@ func TestConfigDiff_RejectsImmutableKeys(t *testing.T) {
 		{dropIn("secrets-encryption: true"), "k3s.args: [--secrets-encryption]", ""},
 		{"", "k3s.args: [--flannel-backend=host-gw]", ""}, // allowed with a single master
 		{threeMasters, threeMasters + "k3s.args: ['--disable=servicelb']", "--disable=servicelb"},
+		{threeMasters, threeMasters + "k3s.args: ['--disable=traefik,servicelb']", "docs/guides/k3s.md#metallb"},
 		{
 			threeMasters + "k3s.args: [--secrets-encryption]",
 			threeMasters + "k3s.args: [--secrets-encryption, --v=2]", "",

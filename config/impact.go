@@ -140,7 +140,7 @@ func rejectSharedFlagChange(f Field, before, after *Config) string {
 				"does not convert existing Secrets and leaves a new key out of snapshots; see docs/guides/operations.md"
 		case after.P2P.Masters() > 1 && name == "servicelb":
 			return "--disable=servicelb cannot change, because K3s requires the same value on all masters and they " +
-				"update one at a time"
+				"update one at a time; MetalLB can run beside ServiceLB, see docs/guides/k3s.md#metallb"
 		case after.P2P.Masters() > 1:
 			return flags.WithDashes(name) + " cannot change, because K3s requires the same value on " +
 				"all masters and they update one at a time"
