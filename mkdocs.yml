@@ -55,6 +55,7 @@ nav:
           - guides/migrate-from-kairos.md
       - Configure:
           - guides/configuration.md
+          - guides/k3s.md
           - guides/networking.md
           - guides/high-availability.md
           - guides/workload-failover.md

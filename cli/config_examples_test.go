@@ -7,10 +7,12 @@ import (
 	"encoding/base64"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"go.yaml.in/yaml/v3"
 	"golang.org/x/crypto/ssh"
 
 	"github.com/muster-edge/muster/api"
@@ -50,6 +52,30 @@ func TestConfigValidate_AcceptsDocumentedExamples(t *testing.T) {
 			require.Empty(t, r.Stderr, "an example must not cause warnings")
 			require.NoError(t, config.CheckSite(name, []byte(text)))
 		})
+	}
+}
+
+// The guide's cloud-configs are additions to a site's file. Its other YAML is only parsed here; e2e/site applies most of it.
+func TestConfigValidate_AcceptsExamplesOfK3sGuide(t *testing.T) {
+	guide, err := os.ReadFile("../docs/guides/k3s.md")
+	require.NoError(t, err)
+	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(string(guide), -1)
+	require.NotEmpty(t, blocks)
+	site := "p2p: {masters: 3, minimum_nodes: 3, network_token: " + clitest.NewToken(t) + "}\n" +
+		exampleKeys(t).Replace("users: [{name: ops, groups: [admin], ssh_authorized_keys: [REPLACE_WITH_SSH_KEY]}]\n"+
+			`cosign-key: "-----BEGIN PUBLIC KEY-----\nREPLACE_WITH_COSIGN_KEY\n-----END PUBLIC KEY-----"`)
+
+	for _, block := range blocks {
+		example := block[1]
+		for document := range strings.SplitSeq(example, "\n---\n") {
+			require.NoError(t, yaml.Unmarshal([]byte(document), new(map[string]any)), document)
+		}
+		if strings.HasPrefix(example, "#cloud-config\n") {
+			r := clitest.Run(t, example+site, "config", "validate", "-")
+			require.Empty(t, r.Stderr, example)
+			require.Equal(t, api.ExitOK, r.Code, example)
+			require.NoError(t, config.CheckSite("site.yaml", []byte(example+site)), example)
+		}
 	}
 }
 
