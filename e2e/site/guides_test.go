@@ -262,12 +262,19 @@ func busyboxImage(t *testing.T) v1.Image {
 		}
 	}
 	require.NoError(t, w.Close())
+	return singleLayerImage(t, layer.Bytes(), v1.Config{
+		Cmd: []string{"sh"}, Env: []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},
+	})
+}
+
+// singleLayerImage returns a container image with the files of an uncompressed tar archive.
+func singleLayerImage(t testing.TB, layer []byte, config v1.Config) v1.Image {
+	t.Helper()
 	image, err := mutate.ConfigFile(mutate.MediaType(empty.Image, types.OCIManifestSchema1), &v1.ConfigFile{
-		OS: "linux", Architecture: runtime.GOARCH, RootFS: v1.RootFS{Type: "layers"},
-		Config: v1.Config{Cmd: []string{"sh"}, Env: []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}},
+		OS: "linux", Architecture: runtime.GOARCH, RootFS: v1.RootFS{Type: "layers"}, Config: config,
 	})
 	require.NoError(t, err)
-	image, err = mutate.AppendLayers(image, static.NewLayer(layer.Bytes(), types.OCIUncompressedLayer))
+	image, err = mutate.AppendLayers(image, static.NewLayer(layer, types.OCIUncompressedLayer))
 	require.NoError(t, err)
 	return mutate.ConfigMediaType(image, types.OCIConfigJSON)
 }
