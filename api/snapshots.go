@@ -2,11 +2,9 @@ package api
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/muster-edge/muster/roles"
@@ -65,16 +63,6 @@ type SnapshotKey struct {
 	// Key is empty if the responding node cannot read it. Sealed then holds it, encrypted to the admins' keys.
 	Key    string         `json:"key,omitempty"`
 	Sealed []roles.Sealed `json:"sealed,omitempty"`
-}
-
-// HashSnapshotKey returns the SHA-256 of a snapshot key's first line in hex, or "" for an empty key. The hash is safe
-// to share. The public key is not, because it is enough to forge a snapshot.
-func HashSnapshotKey(key string) string {
-	if key == "" {
-		return ""
-	}
-	newest, _, _ := strings.Cut(key, "\n")
-	return fmt.Sprintf("%x", sha256.Sum256([]byte(newest)))
 }
 
 // WaitUntilMaster waits until the node is a master and has quorum. If ctx is done first, it returns an [ExitError] with

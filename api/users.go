@@ -68,9 +68,6 @@ type Site struct {
 	Members []SiteMember `json:"members"`
 	// Generation is that of the ledger that lists these members.
 	Generation uint64 `json:"generation,omitempty"`
-	// SnapshotKeyHash is the [HashSnapshotKey] of the site's snapshot key. It is empty if the site has no such key, or
-	// if the node that answers cannot read it.
-	SnapshotKeyHash string `json:"snapshot_key_hash,omitempty"`
 	// MDNSLabel is the label under which the nodes announce themselves. Every host on their LAN sees it.
 	MDNSLabel string `json:"mdns_label,omitempty"`
 	// Relays are the site's p2p.relays: relay1-KEY@HOST:PORT.

@@ -36,8 +36,8 @@ func TestSitesRename_CompletesHalfRenameThatChangesNoSite(t *testing.T) {
 		f.require(api.ExitUsage, "", strings.Fields("fleet rename "+names)...)
 	}
 	f.require(api.ExitOK, "", "fleet", "rename", "shop-0000", "harbour")
-	require.Equal(t, "==> harbour <==\n  ~ sites.csv: shop-0000 -> harbour\n\nSites: 2 in total, 1 changed.\n",
-		f.require(api.ExitOK, "", "fleet", "diff", "--from", "HEAD~").Stdout)
+	require.Contains(t, f.require(api.ExitOK, "", "fleet", "diff", "--from", "HEAD~").Stdout,
+		"==> harbour <==\n  ~ sites.csv: shop-0000 -> harbour\n  ~ tokens: redacted -> redacted\n\nSites: 2 in total, 1 changed.\n")
 	require.Equal(t, []fleet.State{fleet.StateHealthy}, f.states("--sites", "ring=0"))
 
 	f.require(api.ExitOK, "", "fleet", "rename", "shop-0001", "pier")

@@ -161,6 +161,7 @@ func (f *simFleet) waitForMachines(n int) {
 // simMachine is a master of a site, by default the only one.
 type simMachine struct {
 	recoveryKey string // an age file
+	snapshotKey roles.Sealed
 
 	id       string
 	key      *identity.Identity
@@ -174,6 +175,7 @@ type simMachine struct {
 	rotated    *token.Token // replaces the factory's token
 	config     string
 	uploads    []string
+	received   string // the text of each configuration, and the key of each restore
 	users      []api.User
 	approvals  []api.ApprovalRequest
 	revision   uint64
@@ -268,6 +270,7 @@ func (m *simMachine) handlers(secret token.Token) []api.Handler {
 			return api.ConfigurationText{Text: m.config}, nil
 		}),
 		api.Handle(api.ChangeConfig, func(_ context.Context, req api.ConfigurationRequest) (api.ConfigurationPlan, error) {
+			m.received += req.Text
 			plan := api.ConfigurationPlan{Repeats: req.Text == m.config}
 			switch {
 			case plan.Repeats:
@@ -306,6 +309,13 @@ func (m *simMachine) handlers(secret token.Token) []api.Handler {
 		}),
 		api.Handle(api.GetRecoveryKey, func(context.Context, string) (api.RecoveryKey, error) {
 			return api.RecoveryKey{ID: m.id, Key: m.recoveryKey}, nil
+		}),
+		api.Handle(api.GetSnapshotKey, func(context.Context, api.Empty) (api.SnapshotKey, error) {
+			return api.SnapshotKey{Sealed: []roles.Sealed{m.snapshotKey}}, nil
+		}),
+		api.Handle(api.RestoreSnapshot, func(_ context.Context, req api.RestoreRequest) (api.Restore, error) {
+			m.received += req.Key
+			return api.Restore{Snapshot: req.Snapshot, Locked: req.Key == ""}, nil
 		}),
 		api.Handle(api.GetToken, func(context.Context, api.Empty) (string, error) {
 			return cmp.Or(m.rotated, &secret).Encode(), nil

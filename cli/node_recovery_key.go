@@ -13,6 +13,7 @@ import (
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/p2p/ledger/secrets"
 )
 
 func newRecoveryKeyCommand() *cobra.Command {
@@ -65,7 +66,7 @@ func findRecoveryKey(c *cobra.Command, node string) (found api.RecoveryKey, _ er
 		if found, err = cmdutil.Call(c, api.GetRecoveryKey, node); err != nil {
 			return found, err
 		}
-		if key, err = cfg.OpenRecoveryKey(found); errors.Is(err, remote.ErrNotRecipient) {
+		if key, err = cfg.OpenRecoveryKey(found); errors.Is(err, secrets.ErrNotRecipient) {
 			warnf(c, "%v. Decrypt it with `age -d -i` and an admin's SSH key.", err)
 			return found, nil
 		} else if err != nil {

@@ -4,14 +4,17 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 
+	"filippo.io/age"
+	"filippo.io/age/agessh"
 	"filippo.io/age/armor"
-	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/secrets"
 	"github.com/muster-edge/muster/roles"
@@ -22,14 +25,16 @@ func TestFleetAccept_SavesRecoveryKeysForAdmins(t *testing.T) {
 	const key, encrypted = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567", "install.encrypted_partitions: [COS_PERSISTENT]\n"
 	f := newSimFleet(t, 3)
 	f.write("base.yaml", f.base+encrypted)
+	admin, err := agessh.NewEd25519Identity(f.key.Ed25519())
+	require.NoError(t, err)
 	var machines []*simMachine
 	for i, secret := range []string{key, f.token(0).Encode(), key} {
-		sealed, err := secrets.Seal([]byte(secret), []peer.ID{f.key.ID()})
-		require.NoError(t, err)
 		var file strings.Builder
-		w := armor.NewWriter(&file)
-		_, err = w.Write(sealed.Data)
-		require.NoError(t, errors.Join(err, w.Close()))
+		armoured := armor.NewWriter(&file)
+		w, err := age.Encrypt(armoured, admin.Recipient())
+		require.NoError(t, err)
+		_, err = io.WriteString(w, secret)
+		require.NoError(t, errors.Join(err, w.Close(), armoured.Close()))
 		m := f.start(i, i)
 		m.with(func() { m.recoveryKey = file.String() })
 		machines = append(machines, m)
@@ -56,8 +61,16 @@ func TestFleetAccept_SavesRecoveryKeysForAdmins(t *testing.T) {
 	f.require(api.ExitOK, "", "fleet", "apply", "--yes")
 	var records map[string]secrets.Sealed
 	require.NoError(t, json.Unmarshal([]byte(f.read(f.path("recovery/shop-0000.json"))), &records))
-	text, err := records[genuine.id].Open(newcomer)
+	text, err := records[genuine.id].Open(secrets.Label{Purpose: "recovery-key/" + genuine.id, Site: "shop-0000"}, newcomer)
 	require.NoError(t, err)
 	require.Contains(t, string(text), key)
 	require.NotContains(t, f.read(f.path("recovery/shop-0001.json")), newcomer.ID().String())
+
+	f.write("recovery/shop-0002.json", saved)
+	site, err := f.laptop.Site("shop-0002")
+	require.NoError(t, err)
+	_, copied := fleet.SavedRecoveryKey(f.laptop, site, genuine.id)
+	require.Empty(t, copied)
+	f.require(api.ExitOK, "", "fleet", "rename", "shop-0000", "harbour")
+	require.Equal(t, key+"\n", f.require(api.ExitOK, "", "--site", "harbour", "node", "recovery-key", "box").Stdout)
 }

@@ -70,7 +70,7 @@ func newSnapshotKeyCommand() *cobra.Command {
 		Long: `In a site with one master, another node stores encrypted backups of the datastore.
 This command prints the key that decrypts them. Run it on the master or on an
 admin's laptop, and keep the key safe: if the master is lost, the key is available
-only from admins' laptops.
+only from admins' laptops, with --node and a worker that you trust.
 
 The key is replaced when an admin is removed or demoted, and when a
 backup is restored on a worker. Save it again then. The new key has one more line,
@@ -86,20 +86,22 @@ and also decrypts older backups.`,
 	})
 }
 
+// snapshotKey asks a worker only if the user has named it, because a worker could make up a key.
 func snapshotKey(c *cobra.Command) (string, error) {
-	if site, node := cmdutil.Target(c); site != "" {
-		clientConfig, err := remote.DefaultConfig()
-		if err != nil {
-			return "", err
-		}
-		return clientConfig.SnapshotKey(c.Context(), site, node)
-	}
 	resp, err := cmdutil.Call(c, api.GetSnapshotKey, nil)
-	if err == nil && resp.Key == "" {
-		err = cmdutil.RefusedError(errors.New(
+	if err != nil || resp.Key != "" {
+		return resp.Key, err
+	}
+	site, _ := cmdutil.Target(c)
+	if site == "" {
+		return "", cmdutil.RefusedError(errors.New(
 			"this node cannot read the snapshot key; run this on the master, or with --site on an admin's laptop"))
 	}
-	return resp.Key, err
+	clientConfig, err := remote.DefaultConfig()
+	if err != nil {
+		return "", err
+	}
+	return clientConfig.OpenSnapshotKey(site, resp.Sealed)
 }
 
 var completeSnapshots = completeOne(api.GetSnapshots, func(snapshot api.Snapshot) string { return snapshot.Name })

@@ -319,7 +319,7 @@ func requireClusterPreserved(t *testing.T, heir, lost *testAgent) {
 	require.True(t, plan.NeedsConfirmation, "the snapshot key confirms nothing")
 	sealed, err := secrets.ParseSealed(written[roles.SecretKey(roles.SecretSnapshotKey)])
 	require.NoError(t, err)
-	key, err := sealed.Open(heir.identity)
+	key, err := sealed.Open(secrets.LabelOf(m.ledger.View(), roles.SecretSnapshotKey), heir.identity)
 	require.NoError(t, err)
 	require.Equal(t, []string{"key"}, strings.Fields(string(key))[1:], "a former admin may know the key of the backup")
 	require.JSONEq(t, `{"version": 1, "admins": null, "unsaved": true}`, string(written[roles.KeySnapshotKey]))

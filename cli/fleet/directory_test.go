@@ -13,6 +13,7 @@ import (
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
+	"github.com/muster-edge/muster/p2p/ledger/secrets"
 )
 
 func newLaptop(t *testing.T) remote.Config {
@@ -190,6 +191,17 @@ func TestOfflineToken_IsCurrentOrNewForRebuild(t *testing.T) {
 	outsider := openTestDirectory(t, remote.Config{Dir: t.TempDir(), SharedDir: laptop.SharedDir}, nil)
 	_, err = outsider.OfflineToken(desired[0], false)
 	require.ErrorContains(t, err, "not encrypted to this machine's key")
+
+	require.ErrorIs(t, outsider.Rename("a", "b"), secrets.ErrNotRecipient)
+
+	// A pull request copies the record and its key to a site with other admins.
+	record, err := dir.readToken("a")
+	require.NoError(t, err)
+	record.Site = "b"
+	require.NoError(t, dir.writeRecord(tokenFile("b"), record))
+	require.NoError(t, laptop.SaveSite(api.Site{Version: api.SiteVersion, Name: "b", Key: string(record.Key)}))
+	_, err = dir.recordedToken("b")
+	require.ErrorIs(t, err, secrets.ErrWrongLabel)
 
 	require.NoError(t, laptop.SaveSite(api.Site{Version: api.SiteVersion, Name: "a", Key: "rotated"}))
 	_, err = dir.OfflineToken(desired[0], false)

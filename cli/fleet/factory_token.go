@@ -21,7 +21,7 @@ func (d *Directory) MarkFactoryToken(site string, key token.SiteKey) error {
 		return err
 	}
 	record.FactoryKey = key
-	return d.writeToken(site, record)
+	return d.writeRecord(tokenFile(site), record)
 }
 
 // HasFactoryToken reports whether a site is accepted, and the directory has not seen its factory token replaced.

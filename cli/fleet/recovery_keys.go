@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/remote"
@@ -23,8 +22,6 @@ type recoveryRecords map[string]recoveryRecord
 type recoveryRecord struct {
 	// Digest is the key's SHA-256, which shows whether two nodes have the same key.
 	Digest string `json:"digest"`
-	// Sealed holds the node's ID, a space and the key. Without the ID, a pull request could copy a record to a site with
-	// other admins, and have it encrypted to them.
 	secrets.Sealed
 }
 
@@ -44,18 +41,17 @@ func readRecoveryRecords(cfg remote.Config, site string) (records recoveryRecord
 	return records, nil
 }
 
+func recoveryLabel(site, node string) secrets.Label {
+	return secrets.Label{Purpose: "recovery-key/" + node, Site: site}
+}
+
 // open returns a node's key, or false if it has no record that this user can decrypt.
-func (r recoveryRecords) open(cfg remote.Config, node string) (string, bool) {
-	user, err := cfg.Key()
-	if err != nil {
+func (r recoveryRecords) open(cfg remote.Config, site, node string) (string, bool) {
+	key, err := openRecord(cfg, recoveryFile(site), r[node].Sealed, recoveryLabel(site, node))
+	if err != nil || !remote.IsRecoveryKey(string(key)) { // anybody can seal a text, and this one is printed
 		return "", false
 	}
-	text, err := r[node].Open(user)
-	key, isOfNode := strings.CutPrefix(string(text), node+" ")
-	if err != nil || !isOfNode || !remote.IsRecoveryKey(key) {
-		return "", false
-	}
-	return key, true
+	return string(key), true
 }
 
 func recoveryDigest(key string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(key))) }
@@ -68,7 +64,7 @@ func SavedRecoveryKey(cfg remote.Config, site api.Site, node string) (id, key st
 	if _, isID := records[node]; !isID && len(named) == 1 {
 		node = named[0].ID
 	}
-	key, _ = records.open(cfg, node)
+	key, _ = records.open(cfg, site.Name, node)
 	return node, key
 }
 
@@ -100,7 +96,7 @@ func (d *Directory) SaveRecoveryKeys(ctx context.Context, sites Dialer, s Desire
 	}
 	var errs []error
 	for _, node := range site.Members {
-		key, isSaved := records.open(d.config, node.ID)
+		key, isSaved := records.open(d.config, site.Name, node.ID)
 		isCurrent := isSaved && slices.Equal(records[node.ID].To, s.Admins())
 		if !isSaved && sites != nil {
 			if key, err = d.fetchRecoveryKey(ctx, sites, site.Name, node.ID); err != nil {
@@ -110,7 +106,7 @@ func (d *Directory) SaveRecoveryKeys(ctx context.Context, sites Dialer, s Desire
 		if key == "" || isCurrent {
 			continue
 		}
-		sealed, err := s.sealToAdmins(node.ID + " " + key)
+		sealed, err := s.sealToAdmins(recoveryLabel(site.Name, node.ID), []byte(key))
 		if err != nil {
 			return false, err
 		}
@@ -120,10 +116,7 @@ func (d *Directory) SaveRecoveryKeys(ctx context.Context, sites Dialer, s Desire
 	if !changed {
 		return false, errors.Join(errs...)
 	}
-	text, err := json.MarshalIndent(records, "", "  ")
-	if err == nil {
-		err = d.config.WriteFile(recoveryFile(site.Name), append(text, '\n'), 0o600)
-	}
+	err = d.writeRecord(recoveryFile(site.Name), records)
 	return err == nil, errors.Join(append(errs, err)...)
 }
 
@@ -138,7 +131,7 @@ func (d *Directory) fetchRecoveryKey(ctx context.Context, sites Dialer, site, no
 		return "", err
 	}
 	key, err := d.config.OpenRecoveryKey(file)
-	if errors.Is(err, remote.ErrNotRecipient) {
+	if errors.Is(err, secrets.ErrNotRecipient) {
 		err = fmt.Errorf("%w. An earlier admin must run `muster fleet apply`", err)
 	}
 	return key, err

@@ -39,6 +39,8 @@ func (r relayRecord) admins() roster.Admins {
 	return roster.Admins{Serial: r.Serial, Keys: r.Recipients()}
 }
 
+var relayLabel = secrets.Label{Purpose: "relay-key"}
+
 func relayFile(name string) string { return relaysDir + "/" + name + recordSuffix }
 
 // relayNames returns the names of the directory's relays, sorted.
@@ -64,20 +66,15 @@ func (d *Directory) readRelay(name string) (r relayRecord, err error) {
 	return r, nil
 }
 
-// openRelay decrypts a relay's seed. It checks that against the relay's key, because the file could have the ciphertext
-// of any other secret.
+// openRelay decrypts a relay's seed. It checks that against the relay's key, because anybody can seal a
+// seed of their own.
 func (d *Directory) openRelay(name string) (r relayRecord, seed []byte, _ error) {
 	r, err := d.readRelay(name)
 	if err != nil {
 		return r, nil, err
 	}
-	own, err := d.config.Key()
-	if err != nil {
+	if seed, err = openRecord(d.config, relayFile(name), r.Sealed, relayLabel); err != nil {
 		return r, nil, err
-	}
-	if seed, err = r.Open(own); err != nil {
-		return r, nil, fmt.Errorf("%s is not encrypted to this machine's key. Another admin must run `muster relay sync`",
-			relayFile(name))
 	}
 	if key, err := identity.FromSeed(seed); err != nil || !r.spec.HasKey(key.Ed25519().Public()) {
 		return r, nil, fmt.Errorf("%s does not hold the key of its relay. Restore it from Git", relayFile(name))
@@ -96,7 +93,7 @@ func (d *Directory) saveRelay(name string, r relayRecord, seed []byte, admins []
 			}
 			ids = append(ids, id)
 		}
-		if r.Sealed, err = secrets.Seal(seed, ids); err != nil {
+		if r.Sealed, err = secrets.Seal(relayLabel, seed, ids); err != nil {
 			return fmt.Errorf("encrypt the relay's key to its admins: %w", err)
 		}
 		r.Serial++

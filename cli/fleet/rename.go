@@ -10,6 +10,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/p2p/ledger/secrets"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -53,6 +54,9 @@ func (d *Directory) Rename(from, to string) error {
 			return api.UsageError(fmt.Errorf("both %s and %s exist. Remove one", source, targets[i]))
 		}
 	}
+	if err := d.relabel(from, to); err != nil {
+		return fmt.Errorf("encrypt the site's records for its new name: %w", err)
+	}
 	if err := d.editRow(from, func(line string) string { return strings.Replace(line, from, to, 1) }); err != nil {
 		return err
 	}
@@ -70,6 +74,42 @@ func (d *Directory) Rename(from, to string) error {
 		}
 	}
 	return nil
+}
+
+// relabel seals a site's records with its new name, and writes none unless it can open all. After half a rename, each
+// file, each label and the row may have either name.
+func (d *Directory) relabel(from, to string) (errs error) {
+	site := Desired{Users: slices.Concat(d.earlier(from).Users, d.earlier(to).Users)}
+	reseal := func(file string, sealed secrets.Sealed, label secrets.Label) secrets.Sealed {
+		secret, err := openRecord(d.config, file, sealed, secrets.Label{Purpose: label.Purpose, Site: from})
+		if err == nil {
+			sealed, err = site.sealToAdmins(label, secret)
+		}
+		if !errors.Is(err, secrets.ErrWrongLabel) {
+			errs = errors.Join(errs, err)
+		}
+		return sealed
+	}
+	records := map[string]any{}
+	for _, name := range []string{from, to} {
+		if record, err := d.readToken(name); err == nil { // a damaged one is replaced later
+			record.Site = to
+			record.Sealed = reseal(tokenFile(name), record.Sealed, tokenLabel(to))
+			records[tokenFile(name)] = record
+		}
+		disks, err := readRecoveryRecords(d.config, name)
+		errs = errors.Join(errs, err)
+		for node, disk := range disks {
+			disks[node] = recoveryRecord{disk.Digest, reseal(recoveryFile(name), disk.Sealed, recoveryLabel(to, node))}
+			records[recoveryFile(name)] = disks
+		}
+	}
+	for file, record := range records {
+		if errs == nil {
+			errs = d.writeRecord(file, record)
+		}
+	}
+	return errs
 }
 
 // Remove deletes a site's row and files, and denies its key. It calls neither the site nor the relays.

@@ -174,7 +174,6 @@ func diffPins(before, after api.Site) []Change {
 		add("relay", s.Relays...)
 		add("token key", s.Key)
 		add("former token key", s.FormerKeys...)
-		add("snapshot key", s.SnapshotKeyHash)
 		return lines
 	}
 	return diffSets(remote.PinsDir, trusted(before), trusted(after), "decides who gets the site's secrets")

@@ -9,23 +9,27 @@ import (
 	"os"
 	"slices"
 
-	"github.com/libp2p/go-libp2p/core/peer"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/remote"
-	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/secrets"
 	"github.com/muster-edge/muster/p2p/token"
 )
 
 // tokenRecord is the content of tokens/NAME.json: a site's token, encrypted to the keys of its admins.
 type tokenRecord struct {
+	// Site repeats the name in the ciphertext, so that a file that was moved by hand is replaced.
+	Site string `json:"site"`
 	// Key is the token's site key. It differs from the one in the site file after a rotation.
 	Key token.SiteKey `json:"key"`
 	// FactoryKey is set until the token with that key is replaced; see [Directory.MarkFactoryToken].
 	FactoryKey token.SiteKey `json:"factory_key,omitempty"`
 	secrets.Sealed
+}
+
+func (r tokenRecord) isSealedFor(s Desired) bool {
+	return r.Site == s.Site.Name && slices.Equal(r.To, s.Admins())
 }
 
 var (
@@ -34,6 +38,8 @@ var (
 )
 
 func tokenFile(site string) string { return tokensDir + "/" + site + ".json" }
+
+func tokenLabel(site string) secrets.Label { return secrets.Label{Purpose: "token", Site: site} }
 
 func (d *Directory) readToken(site string) (record tokenRecord, _ error) {
 	text, err := d.config.ReadFile(tokenFile(site))
@@ -56,14 +62,9 @@ func (d *Directory) recordedToken(name string) (token.Token, error) {
 		return token.Token{}, err
 	}
 	site, siteErr := d.config.Site(name) // this command may have changed its key
-	key, keyErr := d.config.Key()
-	if err := errors.Join(siteErr, keyErr); err != nil {
+	line, openErr := openRecord(d.config, tokenFile(name), record.Sealed, tokenLabel(name))
+	if err := errors.Join(siteErr, openErr); err != nil {
 		return token.Token{}, err
-	}
-	line, err := record.Open(key)
-	if err != nil {
-		return token.Token{}, fmt.Errorf("%s is not encrypted to this machine's key. Another admin must run "+
-			"`muster fleet apply`", tokenFile(name))
 	}
 	own, err := token.Parse(string(line))
 	if err == nil && string(own.SiteKey()) != site.Key {
@@ -77,46 +78,25 @@ func (d *Directory) hasToken(s Desired) bool {
 	record, err := d.readToken(s.Site.Name)
 	site, siteErr := d.config.Site(s.Site.Name)
 	isCurrent := err == nil && siteErr == nil && string(record.Key) == site.Key
-	return isCurrent && slices.Equal(record.To, s.Admins())
+	return isCurrent && record.isSealedFor(s)
 }
 
 // saveToken leaves a record that is up to date as it is, because each encryption would be a change in Git.
 func (d *Directory) saveToken(s Desired, own token.Token) error {
 	old, _ := d.readToken(s.Site.Name) // a missing or damaged record is replaced
-	record := tokenRecord{Key: own.SiteKey()}
+	record := tokenRecord{Site: s.Site.Name, Key: own.SiteKey()}
 	if old.FactoryKey == record.Key {
 		record.FactoryKey = old.FactoryKey
 	}
-	if old.Key == record.Key && old.FactoryKey == record.FactoryKey && slices.Equal(old.To, s.Admins()) {
+	if old.Key == record.Key && old.FactoryKey == record.FactoryKey && old.isSealedFor(s) {
 		return nil
 	}
-	sealed, err := s.sealToAdmins(own.Encode())
+	sealed, err := s.sealToAdmins(tokenLabel(s.Site.Name), []byte(own.Encode()))
 	if err != nil {
 		return err
 	}
 	record.Sealed = sealed
-	return d.writeToken(s.Site.Name, record)
-}
-
-func (d *Directory) writeToken(site string, record tokenRecord) error {
-	text, err := json.MarshalIndent(record, "", "  ")
-	if err != nil {
-		return err
-	}
-	return d.config.WriteFile(tokenFile(site), append(text, '\n'), 0o600)
-}
-
-func (s Desired) sealToAdmins(secret string) (secrets.Sealed, error) {
-	var admins []peer.ID
-	for _, key := range s.Admins() {
-		if id, ok := identity.Parse(key); ok {
-			admins = append(admins, id)
-		}
-	}
-	if len(admins) == 0 {
-		return secrets.Sealed{}, errors.New("p2p.users has no admin to whom the secret could be encrypted")
-	}
-	return secrets.Seal([]byte(secret), admins)
+	return d.writeRecord(tokenFile(s.Site.Name), record)
 }
 
 // FetchToken gets the site's current token from a master, and records it.

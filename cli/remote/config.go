@@ -7,13 +7,11 @@ package remote
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/muster-edge/muster/api"
@@ -99,60 +97,27 @@ func (cfg Config) Site(name string) (api.Site, error) {
 	return site, err
 }
 
-// SnapshotKey returns the key that decrypts a site's sealed snapshots. It queries node, or if node is "" a master,
-// falling back to a worker.
-//
-// A malicious worker could encrypt a key of its own for this user, so the key must match the hash in the site file. Any
-// of its lines may match, because the key may have been replaced since a master last updated the file. If the file has
-// no hash, only a node that the caller names is trusted. Any other key is refused with [api.ExitRefused].
-func (cfg Config) SnapshotKey(ctx context.Context, site, node string) (string, error) {
-	connection := &Connection{config: cfg, site: site, node: node} // without MasterConnection
-	client := connection.Client()
-	resp, err := api.Call(ctx, client, api.GetSnapshotKey, nil)
-	client.Close()
-	if err = errors.Join(err, connection.Close()); err != nil {
+// OpenSnapshotKey decrypts the snapshot key that a worker of a site has sent. It refuses any other secret, because the
+// worker gets the result.
+func (cfg Config) OpenSnapshotKey(name string, parts []roles.Sealed) (string, error) {
+	site, siteErr := cfg.PinnedSite(name)
+	user, keyErr := cfg.Key()
+	if err := errors.Join(siteErr, keyErr); err != nil {
 		return "", err
 	}
-	key := resp.Key
-	if key == "" {
-		if key, err = cfg.unseal(resp.Sealed); err != nil {
-			return "", err
+	for _, part := range parts {
+		key, err := secrets.Sealed{Sealed: part}.Open(secrets.Label{Purpose: roles.SecretSnapshotKey, Site: site.ID}, user)
+		if err == nil {
+			return string(key), nil
+		} else if !errors.Is(err, secrets.ErrNotRecipient) {
+			return "", refusedError("the node has not sent the site's snapshot key, and may be compromised: %w", err)
 		}
 	}
-	known, err := cfg.Site(site)
-	if err != nil {
-		return "", err
-	}
-	isKnown := func(line string) bool { return api.HashSnapshotKey(line) == known.SnapshotKeyHash }
-	switch {
-	case known.SnapshotKeyHash == "" && node == "":
-		return "", refusedError("the snapshot key cannot be verified, because this laptop has not received the key's " +
-			"hash from a master. Select a node that you trust with --node")
-	case known.SnapshotKeyHash != "" && !slices.ContainsFunc(strings.Fields(key), isKnown):
-		return "", refusedError("the snapshot key does not match the hash that a master gave this laptop. " +
-			"The node that responded may be compromised. Select another node with --node")
-	}
-	return key, nil
+	return "", fmt.Errorf("open the snapshot key: %w", secrets.ErrNotRecipient)
 }
 
 func refusedError(format string, args ...any) error {
 	return &api.ExitError{Code: api.ExitRefused, Err: fmt.Errorf(format, args...)}
-}
-
-// unseal decrypts a site's secret that was encrypted for the user's key. It does not authenticate the sender.
-func (cfg Config) unseal(parts []roles.Sealed) (string, error) {
-	key, err := cfg.Key()
-	if err != nil {
-		return "", err
-	}
-	err = errors.New("the secret is not encrypted to any key")
-	for _, part := range parts {
-		var text []byte
-		if text, err = (secrets.Sealed{Sealed: part}).Open(key); err == nil {
-			return string(text), nil
-		}
-	}
-	return "", err
 }
 
 // SaveSite writes the site file for s, named after the site. The file is indented, for Git. It refuses a file that

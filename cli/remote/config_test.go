@@ -165,9 +165,8 @@ func TestPin_TakesNoRelayAndNoRevocationFromSite(t *testing.T) {
 
 func TestAddHints_ChangesNoPin(t *testing.T) {
 	site, want := testSite(), testSite()
-	site.SnapshotKeyHash, want.SnapshotKeyHash = "genuine", "genuine"
 	addHints(&site, answer{node: node{SiteMember: api.SiteMember{ID: kiosk2}}, file: api.Site{
-		Key: "thief", SnapshotKeyHash: "forged", Relays: []string{"thief"}, Revoked: []string{kiosk1},
+		Key: "thief", Relays: []string{"thief"}, Revoked: []string{kiosk1},
 		Members: []api.SiteMember{
 			{ID: "accomplice", Master: true},
 			{ID: kiosk1, Hostname: "kiosk-2", Addresses: []string{"thief.example:1", "198.51.100.1:1"}},

@@ -295,8 +295,6 @@ func (c *Connection) beforeChange(ctx context.Context, name string, route api.Ro
 		return nil
 	case errors.Is(err, errUnpinned) && !mayCarrySecret:
 		return nil
-	case err == nil && route.Level == roles.LevelAdmin:
-		c.config.record(c.site, c.answer, replaceSnapshotKey)
 	}
 	return err
 }

@@ -247,7 +247,7 @@ func (c *Connection) connectTo(ctx context.Context, site api.Site) error {
 	c.answer = chosen
 	c.inspectedAt = time.Time{}
 	if c.candidate == nil {
-		c.config.record(c.site, chosen, addHints)
+		c.config.recordHints(c.site, chosen)
 	}
 	return nil
 }

@@ -42,12 +42,12 @@ func (cfg Config) pin(old, latest api.Site, source string) error {
 	return cfg.SaveSite(latest)
 }
 
-// record lets update copy from a node's answer into the site file, if the node is a pinned master with quorum. It
+// recordHints copies hints from a node's answer into the site file, if the node is a pinned master with quorum. It
 // ignores errors: the file still works, and the next connection tries again.
-func (cfg Config) record(name string, a answer, update func(*api.Site, answer)) {
+func (cfg Config) recordHints(name string, a answer) {
 	site, err := cfg.Site(name) // it may have changed since the connection was made, for example by `git pull`
 	if err == nil && a.standing(site) == standingWithQuorum {
-		update(&site, a)
+		addHints(&site, a)
 		_ = cfg.SaveSite(site)
 	}
 }
@@ -56,7 +56,6 @@ func (cfg Config) record(name string, a answer, update func(*api.Site, answer)) 
 // changes. It takes nothing away from another machine, because a stolen master would hide the real one.
 func addHints(site *api.Site, a answer) {
 	site.MDNSLabel = cmp.Or(a.file.MDNSLabel, site.MDNSLabel)
-	site.SnapshotKeyHash = cmp.Or(site.SnapshotKeyHash, a.file.SnapshotKeyHash)
 	for i := range site.Members {
 		m := &site.Members[i]
 		reported := memberOf(a.file, m.ID)
@@ -71,10 +70,6 @@ func addHints(site *api.Site, a answer) {
 		})
 		m.Addresses = mergeAddresses(m.Addresses, slices.Concat(kept, fresh[:min(len(fresh), maxAddresses-len(kept))]))
 	}
-}
-
-func replaceSnapshotKey(site *api.Site, a answer) {
-	site.SnapshotKeyHash = cmp.Or(a.file.SnapshotKeyHash, site.SnapshotKeyHash)
 }
 
 // RecordKey saves the key of the token that a site has given an admin. It refuses one that was in use before, which a
@@ -187,9 +182,6 @@ func (cfg Config) sitesMentioning(words []string) (all []api.Site) {
 func mergeSite(old, latest api.Site) api.Site {
 	latest.Name = old.Name
 	latest.Key = cmp.Or(latest.Key, old.Key)
-	if latest.ID == old.ID { // a former master cannot read the snapshot key
-		latest.SnapshotKeyHash = cmp.Or(latest.SnapshotKeyHash, old.SnapshotKeyHash)
-	}
 	latest.Relays = old.Relays
 	latest.Revoked = nil
 	latest = Without(latest, old.Revoked...)

@@ -7,13 +7,11 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
-	"github.com/muster-edge/muster/p2p/ledger/secrets"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -51,7 +49,8 @@ func TestConnection_SendsOnlyStatusRequestsToUnnamedWorker(t *testing.T) {
 		_, token := api.Call(ctx, c, api.GetToken, nil)
 		_, revoke := api.Call(ctx, c, api.Revoke, api.RevokeRequest{Node: "kiosk-9", Confirm: true})
 		_, certify := api.Call(ctx, c, api.IssueCertificate, api.CertificateRequest{})
-		return []error{apply, show, token, revoke, certify}
+		_, snapshotKey := api.Call(ctx, c, api.GetSnapshotKey, nil)
+		return []error{apply, show, token, revoke, certify, snapshotKey}
 	}
 
 	_, err := api.Call(t.Context(), pool.Client(""), api.GetStatus, nil)
@@ -78,74 +77,6 @@ func TestConnection_RefusesAmbiguousHostname(t *testing.T) {
 	defer pool.Close()
 	_, err := api.Call(t.Context(), pool.Client("kiosk-2"), api.GetStatus, nil)
 	requireExit(t, api.ExitUsage, err)
-}
-
-func TestSnapshotKey_RefusesKeyForgedByWorker(t *testing.T) {
-	const genuine, forged = "AGE-SECRET-KEY-1GENUINE\nAGE-SECRET-KEY-1OLD", "AGE-SECRET-KEY-1FORGED"
-	for name, c := range map[string]struct {
-		pinned, answered, node string
-		plain, accepted        bool
-	}{
-		"genuine":             {pinned: genuine, answered: genuine, accepted: true},
-		"replaced since":      {pinned: "AGE-SECRET-KEY-1OLD", answered: genuine, accepted: true},
-		"outdated":            {pinned: genuine, answered: "AGE-SECRET-KEY-1OLD"},
-		"forged, sealed":      {pinned: genuine, answered: forged},
-		"forged, plain":       {pinned: genuine, answered: forged, plain: true},
-		"forged, named node":  {pinned: genuine, answered: forged, node: "kiosk-9"},
-		"no hash":             {answered: forged},
-		"no hash, named node": {answered: genuine, node: "kiosk-9", accepted: true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			cfg := Config{Dir: t.TempDir()}
-			admin, err := cfg.Key()
-			require.NoError(t, err)
-			sealed, err := secrets.Seal([]byte(c.answered), []peer.ID{admin.ID()})
-			require.NoError(t, err)
-			answer := api.SnapshotKey{Sealed: []roles.Sealed{sealed.Sealed}}
-			if c.plain {
-				answer = api.SnapshotKey{Key: c.answered}
-			}
-			site := withLostMaster(serve(t, func(*http.Request) any { return answer }))
-			site.SnapshotKeyHash = api.HashSnapshotKey(c.pinned)
-			require.NoError(t, cfg.SaveSite(site))
-
-			key, err := cfg.SnapshotKey(t.Context(), "berlin", c.node)
-			if c.accepted {
-				require.NoError(t, err)
-				require.Equal(t, genuine, key)
-				return
-			}
-			requireExit(t, api.ExitRefused, err)
-			require.Empty(t, key)
-			require.NotContains(t, err.Error(), c.answered)
-		})
-	}
-}
-
-func TestSnapshotKey_LearnsHashFromMaster(t *testing.T) {
-	const genuine = "AGE-SECRET-KEY-1GENUINE"
-	current := testSite()
-	current.SnapshotKeyHash = api.HashSnapshotKey(genuine)
-	master := serve(t, func(r *http.Request) any {
-		if status := statusOf(r, masterSummary(0, true), current); status != nil {
-			return status
-		}
-		return api.SnapshotKey{Key: genuine}
-	})
-	master.Master = true
-	old := testSite()
-	old.SnapshotKeyHash = "replaced"
-	old.Members = []api.SiteMember{master}
-	cfg := Config{Dir: t.TempDir()}
-	require.NoError(t, cfg.SaveSite(old))
-
-	key, err := cfg.SnapshotKey(t.Context(), "berlin", "")
-	require.NoError(t, err)
-	require.Equal(t, genuine, key)
-	kept, err := cfg.Site("berlin")
-	require.NoError(t, err)
-	require.Equal(t, current.SnapshotKeyHash, kept.SnapshotKeyHash)
-	require.Equal(t, kept.SnapshotKeyHash, mergeSite(kept, testSite()).SnapshotKeyHash, "a response without a hash keeps the old one")
 }
 
 func TestPin_ConfirmsOnlyTheAcceptedRecovery(t *testing.T) {

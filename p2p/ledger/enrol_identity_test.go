@@ -32,7 +32,7 @@ func forwardEnrolment(t *testing.T, id peer.ID, sign func(request []byte) []byte
 	if IsMember(c.View(), id) {
 		recipients = append(recipients, id)
 	}
-	_, err = secrets.Seal([]byte("token"), recipients)
+	_, err = secrets.Seal(secrets.Label{}, []byte("token"), recipients)
 	require.NoError(t, err, "secrets can be sealed to all members")
 	require.NotEmpty(t, resp.Refused)
 	require.Empty(t, c.List(roles.PrefixMember))

@@ -273,7 +273,7 @@ func TestEnrol_RefusesRotatedTokenThroughStaleMember(t *testing.T) {
 	for _, n := range s.nodes {
 		ids = append(ids, n.id())
 	}
-	sealed, err := secrets.Seal([]byte("token"), ids)
+	sealed, err := secrets.Seal(secrets.Label{}, []byte("token"), ids)
 	require.NoError(t, err)
 	secret, err := sealed.Encode()
 	require.NoError(t, err)

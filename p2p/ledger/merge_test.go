@@ -174,7 +174,7 @@ func TestRecordMerge_EvictsOldestRecordWhenFull(t *testing.T) {
 func TestRecordMerge_IgnoresRefusedEnrolment(t *testing.T) {
 	s := newSite(t, 1, 1).found()
 	c := s.coordinator()
-	sealed, err := secrets.Seal([]byte("token"), []peer.ID{c.id()})
+	sealed, err := secrets.Seal(secrets.Label{}, []byte("token"), []peer.ID{c.id()})
 	require.NoError(t, err)
 	secret, err := sealed.Encode()
 	require.NoError(t, err)

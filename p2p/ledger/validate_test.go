@@ -62,7 +62,7 @@ func TestValidateCommand_ChecksSignaturesAndSeals(t *testing.T) {
 	refused("not the peer ID", roles.PrefixRole+"n1", roles.RoleRecord{Role: roles.Worker})
 	refused("not the peer ID", roles.PrefixRole+peer.ToCid(other.ID()).String(), roles.RoleRecord{Role: roles.Worker})
 
-	sealed, err := secrets.Seal([]byte("token"), []peer.ID{master.ID()})
+	sealed, err := secrets.Seal(secrets.Label{}, []byte("token"), []peer.ID{master.ID()})
 	require.NoError(t, err)
 	require.NoError(t, validate(decisions.Txn{}.Set(roles.SecretKey(roles.SecretServerToken), record(sealed))))
 	sealed.Data = []byte("token")

@@ -156,8 +156,10 @@ func TestDatastoreBackup_IsUnreadableForFormerAdmin(t *testing.T) {
 				return c.newest.Name
 			}
 			readableByBob := func() (all []string) {
+				label := secrets.LabelOf(now.View, roles.SecretSnapshotKey)
 				for _, sealed := range roles.All[secrets.Sealed](now.View, roles.PrefixSecret) {
-					if text, err := sealed.Open(bob); err == nil {
+					if text, err := sealed.Open(label, bob); !errors.Is(err, secrets.ErrNotRecipient) {
+						require.NoError(t, err)
 						all = append(all, string(text))
 					}
 				}

@@ -477,7 +477,7 @@ func (in Input) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error) {
 				}
 			}
 			if kept {
-				sealed, err := secrets.Seal([]byte(text), []peer.ID{in.Self})
+				sealed, err := secrets.Seal(secrets.LabelOf(view, name), []byte(text), []peer.ID{in.Self})
 				all = errors.Join(all, err)
 				set(roles.SecretKey(name))(sealed.Encode())
 			}

@@ -91,7 +91,7 @@ func TestRecovery_IsAllowedOnStrandedMaster(t *testing.T) {
 
 func TestRecovery_DeletesOnlyKeysThatItsMasterCannotRead(t *testing.T) {
 	lost, promoted := controllertest.NewIdentity(t).ID(), controllertest.NewIdentity(t).ID()
-	sealed, err := secrets.Seal([]byte("keys"), []peer.ID{lost})
+	sealed, err := secrets.Seal(secrets.Label{}, []byte("keys"), []peer.ID{lost})
 	require.NoError(t, err)
 	value, err := sealed.Encode()
 	require.NoError(t, err)

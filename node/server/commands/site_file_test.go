@@ -6,7 +6,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/controller/network"
@@ -14,19 +13,11 @@ import (
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 	"github.com/muster-edge/muster/p2p/ledger"
-	"github.com/muster-edge/muster/p2p/ledger/decisions"
-	"github.com/muster-edge/muster/roles"
 )
 
-func TestSite_HasHashOfSnapshotKey(t *testing.T) {
-	const key = "AGE-SECRET-KEY-1GENUINE"
+func TestSite_HasLabelAndGeneration(t *testing.T) {
 	master := identitytest.FromSeed(t, 1)
 	ledger := sitetest.NewLedger(master.ID(), sitetest.Site(t))
-	txn, err := member.AddSecret(
-		ledger.View(), decisions.Txn{}, roles.SecretSnapshotKey, []byte(key), []peer.ID{master.ID()})
-	require.NoError(t, err)
-	_, err = ledger.Propose(t.Context(), txn)
-	require.NoError(t, err)
 	c := &Commands{
 		Watch:   siteFunc(func() (*site.Snapshot, error) { return &site.Snapshot{View: ledger.View()}, nil }),
 		Secrets: &member.Secrets{Identity: master}, Tokens: &network.TokenStore{},
@@ -34,7 +25,6 @@ func TestSite_HasHashOfSnapshotKey(t *testing.T) {
 	}
 	file, err := c.Site(t.Context(), nil)
 	require.NoError(t, err)
-	require.Equal(t, api.HashSnapshotKey(key), file.SnapshotKeyHash)
 	require.Equal(t, "c0ffee", file.MDNSLabel)
 	require.EqualValues(t, 2, file.Generation)
 }

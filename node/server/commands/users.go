@@ -159,18 +159,13 @@ func (c *Commands) Site(context.Context, api.Empty) (api.Site, error) {
 	if !founded {
 		return api.Site{}, ErrNoSite
 	}
-	snapshotKey, err := c.Secrets.Open(s.View, roles.SecretSnapshotKey)
-	if err != nil {
-		return api.Site{}, err
-	}
 	addresses := c.Discovery.KnownAddrs()
 	file := api.Site{
 		Version: api.SiteVersion, ID: genesis.Site, Members: []api.SiteMember{},
-		Name:            cmp.Or(roles.ToLabel(c.Tokens.Name()), fmt.Sprintf("site-%.8s", genesis.Site)),
-		SnapshotKeyHash: api.HashSnapshotKey(snapshotKey),
-		MDNSLabel:       c.Discovery.MDNSLabel(),
-		Relays:          c.Relays,
-		Generation:      c.Ledger.Site().Generation,
+		Name:       cmp.Or(roles.ToLabel(c.Tokens.Name()), fmt.Sprintf("site-%.8s", genesis.Site)),
+		MDNSLabel:  c.Discovery.MDNSLabel(),
+		Relays:     c.Relays,
+		Generation: c.Ledger.Site().Generation,
 	}
 	tokens, _ := c.currentTokens(s.View) // unknown on a new node; a laptop then keeps the key that it has
 	if current, err := token.Parse(tokens.Current); err == nil {

@@ -23,17 +23,33 @@ const (
 	// maxRecipients limits the recipients of one record, each of which takes about 200 bytes. A secret for more nodes
 	// is split into parts with names like "agent-token/2".
 	maxRecipients = 150
+	maxLabelSize  = 256 // bytes of [Label.header]
 )
 
-// errNotRecipient means that a secret was not encrypted to this node.
-var errNotRecipient = errors.New("this node is not among the recipients")
+// Errors of [Sealed.Open].
+var (
+	ErrNotRecipient = errors.New("it is not encrypted to this machine's key")
+	ErrWrongLabel   = errors.New("it was sealed for another purpose or site")
+)
+
+// Label says what a secret is. It is a part of the ciphertext, so whoever has only that cannot have a recipient decrypt
+// it as something else. It does not authenticate the sender: anybody can seal a secret of their own with any label.
+type Label struct {
+	// Purpose is the name of a secret in the ledger, or of a kind of record in a fleet directory.
+	Purpose string
+	// Site is the site's ID in the ledger, and its name in a fleet directory. It is empty for a secret of no site.
+	Site string
+}
+
+// header returns the line that precedes the secret in the plaintext.
+func (l Label) header() []byte { return fmt.Appendf(nil, "muster-secret/1 %q %q\n", l.Purpose, l.Site) }
 
 // Sealed is a secret that only its recipients can read.
 type Sealed struct{ roles.Sealed }
 
 // Seal encrypts a secret to the nodes: an age file with one SSH Ed25519 stanza
 // (filippo.io/age/agessh) for each, made from the key inside its peer ID.
-func Seal(secret []byte, to []peer.ID) (Sealed, error) {
+func Seal(label Label, secret []byte, to []peer.ID) (Sealed, error) {
 	if len(secret) > maxSecretSize {
 		return Sealed{}, fmt.Errorf("seal: the secret has %d bytes, more than %d", len(secret), maxSecretSize)
 	}
@@ -67,7 +83,7 @@ func Seal(secret []byte, to []peer.ID) (Sealed, error) {
 	if err != nil {
 		return Sealed{}, fmt.Errorf("seal: %w", err)
 	}
-	if _, err := w.Write(secret); err != nil {
+	if _, err := w.Write(append(label.header(), secret...)); err != nil {
 		return Sealed{}, fmt.Errorf("seal: %w", err)
 	}
 	if err := w.Close(); err != nil {
@@ -77,24 +93,37 @@ func Seal(secret []byte, to []peer.ID) (Sealed, error) {
 	return s, nil
 }
 
-// Open decrypts the secret. It fails if id is not a recipient.
-func (s Sealed) Open(id *identity.Identity) ([]byte, error) {
+// Open decrypts the secret. It fails with [ErrNotRecipient] or [ErrWrongLabel] unless it was sealed to id with label.
+func (s Sealed) Open(label Label, id *identity.Identity) ([]byte, error) {
+	text, err := Decrypt(bytes.NewReader(s.Data), id)
+	if err != nil {
+		return nil, err
+	}
+	secret, hasLabel := bytes.CutPrefix(text, label.header())
+	if !hasLabel {
+		return nil, fmt.Errorf("open sealed secret: %w", ErrWrongLabel)
+	}
+	return secret, nil
+}
+
+// Decrypt decrypts an age file that has no [Label]. The caller must check that the result has the form that it expects.
+func Decrypt(file io.Reader, id *identity.Identity) ([]byte, error) {
 	key, err := agessh.NewEd25519Identity(id.Ed25519())
 	if err != nil {
 		return nil, fmt.Errorf("open sealed secret: %w", err)
 	}
-	f, err := age.Decrypt(bytes.NewReader(s.Data), key)
+	f, err := age.Decrypt(file, key)
 	if _, ok := errors.AsType[*age.NoIdentityMatchError](err); ok {
-		err = errNotRecipient
+		err = ErrNotRecipient
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open sealed secret: %w", err)
 	}
-	secret, err := io.ReadAll(io.LimitReader(f, maxSecretSize+1))
+	secret, err := io.ReadAll(io.LimitReader(f, maxLabelSize+maxSecretSize+1))
 	if err != nil {
 		return nil, fmt.Errorf("open sealed secret: %w", err)
 	}
-	if len(secret) > maxSecretSize {
+	if len(secret) > maxLabelSize+maxSecretSize {
 		return nil, fmt.Errorf("open sealed secret: more than %d bytes", maxSecretSize)
 	}
 	return secret, nil

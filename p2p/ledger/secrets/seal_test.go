@@ -11,11 +11,28 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 )
 
+var testLabel = Label{Purpose: "master-configuration-a", Site: "ca9ce59b931cd34d"}
+
+func TestSealed_OpensOnlyWithItsLabel(t *testing.T) {
+	id := newIdentity(t)
+	label, secret := Label{"a b", "c"}, make([]byte, maxSecretSize)
+	s, err := Seal(label, secret, []peer.ID{id.ID()})
+	require.NoError(t, err)
+	for _, other := range []Label{{}, {"a b", ""}, {"a b", "cc"}, {"a", "c"}, {"a", "b c"}} {
+		got, err := s.Open(other, id)
+		require.ErrorIs(t, err, ErrWrongLabel)
+		require.Empty(t, got)
+	}
+	got, err := s.Open(label, id)
+	require.NoError(t, err)
+	require.Equal(t, secret, got)
+}
+
 func TestSealed_OpensOnlyForRecipients(t *testing.T) {
 	a := newIdentity(t)
 	b := newIdentity(t)
 	c := newIdentity(t)
-	s, err := Seal([]byte("K10secret"), []peer.ID{b.ID(), a.ID()})
+	s, err := Seal(testLabel, []byte("K10secret"), []peer.ID{b.ID(), a.ID()})
 	require.NoError(t, err)
 	record, err := s.Encode()
 	require.NoError(t, err)
@@ -26,24 +43,24 @@ func TestSealed_OpensOnlyForRecipients(t *testing.T) {
 		require.Contains(t, s.Recipients(), id)
 	}
 	require.Equal(t, []peer.ID{c.ID()}, s.Missing([]peer.ID{a.ID(), c.ID()}))
-	got, err := s.Open(a)
+	got, err := s.Open(testLabel, a)
 	require.NoError(t, err)
 	require.Equal(t, "K10secret", string(got))
-	_, err = s.Open(c)
-	require.ErrorIs(t, err, errNotRecipient)
+	_, err = s.Open(testLabel, c)
+	require.ErrorIs(t, err, ErrNotRecipient)
 
 	s.Data[len(s.Data)-1]++
-	_, err = s.Open(b)
+	_, err = s.Open(testLabel, b)
 	require.Error(t, err)
-	require.NotErrorIs(t, err, errNotRecipient)
+	require.NotErrorIs(t, err, ErrNotRecipient)
 
-	_, err = Seal(nil, nil)
+	_, err = Seal(testLabel, nil, nil)
 	require.ErrorContains(t, err, "recipients")
-	_, err = Seal(make([]byte, maxSecretSize+1), []peer.ID{a.ID()})
+	_, err = Seal(testLabel, make([]byte, maxSecretSize+1), []peer.ID{a.ID()})
 	require.ErrorContains(t, err, "more than")
-	_, err = Seal(nil, []peer.ID{a.ID(), a.ID()})
+	_, err = Seal(testLabel, nil, []peer.ID{a.ID(), a.ID()})
 	require.ErrorContains(t, err, "duplicate")
-	_, err = Seal(nil, []peer.ID{"no key"})
+	_, err = Seal(testLabel, nil, []peer.ID{"no key"})
 	require.Error(t, err)
 }
 
@@ -53,12 +70,12 @@ func TestSealed_LargestSecretsFitOneRecord(t *testing.T) {
 		id := newIdentity(t)
 		to = append(to, id.ID())
 	}
-	s, err := Seal(make([]byte, maxSecretSize/2), to)
+	s, err := Seal(testLabel, make([]byte, maxSecretSize/2), to)
 	require.NoError(t, err)
 	b, err := s.Encode()
 	require.NoError(t, err)
 	require.LessOrEqual(t, len(b), decisions.MaxValueSize)
-	s, err = Seal(make([]byte, maxSecretSize), to[:1])
+	s, err = Seal(testLabel, make([]byte, maxSecretSize), to[:1])
 	require.NoError(t, err)
 	b, err = s.Encode()
 	require.NoError(t, err)

@@ -17,6 +17,7 @@ import (
 // and deletes the others, and a write to another part requires that the first is unchanged.
 type Secret struct {
 	key   string
+	label Label
 	parts []secretPart // sorted by key, so the first part comes first
 }
 
@@ -26,9 +27,15 @@ type secretPart struct {
 	sealed Sealed
 }
 
+// LabelOf returns the label of a site's secret. A recovery keeps the site's ID.
+func LabelOf(v decisions.View, name string) Label {
+	genesis, _ := v.Genesis() // it is committed before any secret
+	return Label{Purpose: name, Site: genesis.Site}
+}
+
 // Read returns the secret with the given name, such as roles.SecretServerToken.
 func Read(v decisions.View, name string) (Secret, error) {
-	s := Secret{key: roles.SecretKey(name)}
+	s := Secret{key: roles.SecretKey(name), label: LabelOf(v, name)}
 	for _, e := range v.List(s.key) {
 		if e.Key != s.key && !strings.HasPrefix(e.Key, s.key+"/") {
 			continue // another secret with the same prefix
@@ -64,10 +71,10 @@ func (s Secret) Missing(want []peer.ID) []peer.ID {
 func (s Secret) Open(id *identity.Identity) ([]byte, error) {
 	for _, p := range s.parts {
 		if len(p.sealed.Missing([]peer.ID{id.ID()})) == 0 {
-			return p.sealed.Open(id)
+			return p.sealed.Open(s.label, id)
 		}
 	}
-	return nil, fmt.Errorf("open sealed secret: %w", errNotRecipient)
+	return nil, fmt.Errorf("open sealed secret: %w", ErrNotRecipient)
 }
 
 // Replace extends txn to create the secret or replace its value. It encrypts the value to the first nodes in to, as
@@ -76,7 +83,7 @@ func (s Secret) Replace(txn decisions.Txn, secret []byte, to []peer.ID) (decisio
 	first := s.first()
 	// Guard against a part that was added since s was read, because it would keep the old value.
 	txn = txn.If(s.freeKey(), 0)
-	txn, err := first.set(txn, secret, to[:min(len(to), maxRecipients)])
+	txn, err := first.set(txn, s.label, secret, to[:min(len(to), maxRecipients)])
 	if err != nil {
 		return txn, err
 	}
@@ -109,7 +116,7 @@ func (s Secret) Extend(secret []byte, want []peer.ID) (decisions.Txn, error) {
 	if first := s.first(); part.key != first.key {
 		txn = txn.If(first.key, first.index)
 	}
-	return part.set(txn, secret, to)
+	return part.set(txn, s.label, secret, to)
 }
 
 func (s Secret) first() secretPart {
@@ -129,8 +136,8 @@ func (s Secret) freeKey() string {
 	}
 }
 
-func (p secretPart) set(txn decisions.Txn, secret []byte, to []peer.ID) (decisions.Txn, error) {
-	sealed, err := Seal(secret, to)
+func (p secretPart) set(txn decisions.Txn, label Label, secret []byte, to []peer.ID) (decisions.Txn, error) {
+	sealed, err := Seal(label, secret, to)
 	if err != nil {
 		return txn, fmt.Errorf("%s: %w", p.key, err)
 	}

@@ -57,7 +57,7 @@ func TestSecret_SpansSeveralPartsInLargeSite(t *testing.T) {
 		f.apply(decisions.Txn{}.Set(roles.SecretKey(roles.SecretAgentToken+"-of-another"), []byte("{}")), nil))
 	require.False(t, f.read().Exists())
 	_, err := f.read().Open(identities[0])
-	require.ErrorIs(t, err, errNotRecipient)
+	require.ErrorIs(t, err, ErrNotRecipient)
 
 	require.Equal(t, decisions.Committed, f.apply(f.read().Replace(decisions.Txn{}, []byte("old"), all)))
 	require.True(t, f.read().Exists())
@@ -74,7 +74,7 @@ func TestSecret_SpansSeveralPartsInLargeSite(t *testing.T) {
 	rest := all[:nodes-1]
 	require.Equal(t, decisions.Committed, f.apply(f.read().Replace(decisions.Txn{}, []byte("new"), rest)))
 	_, err = f.read().Open(gone)
-	require.ErrorIs(t, err, errNotRecipient)
+	require.ErrorIs(t, err, ErrNotRecipient)
 	require.Equal(t, 2, f.extendToAll("new", rest))
 	for _, id := range identities[:nodes-1] {
 		secret, err := f.read().Open(id)
@@ -82,7 +82,7 @@ func TestSecret_SpansSeveralPartsInLargeSite(t *testing.T) {
 		require.Equal(t, "new", string(secret))
 	}
 	_, err = f.read().Open(gone)
-	require.ErrorIs(t, err, errNotRecipient)
+	require.ErrorIs(t, err, ErrNotRecipient)
 
 	// Departed recipients free up space, and a stale Extend cannot add a part with the old value.
 	require.Len(t, f.read().parts, 3)
