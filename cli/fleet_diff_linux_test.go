@@ -53,7 +53,7 @@ func TestSitesDiff_GivesAuthorOfBranchNothing(t *testing.T) {
 	commitAll(t, f.laptop.SitesDir())
 	author := f.startAll(2)[1]
 	for name, target := range map[string]string{
-		"sites/shop-0001.sops.yaml": "shop-0000.sops.yaml", "sites/shop-0001.yaml": filepath.Join(f.laptop.Dir, "identity.json"),
+		"sites/shop-0001.sops.yaml": "shop-0000.sops.yaml", "sites/shop-0001.yaml": filepath.Join(f.laptop.Dir, remote.KeyFile),
 	} {
 		require.NoError(t, os.Symlink(target, f.path(name)))
 		for _, args := range []string{"fleet diff", "fleet diff --from HEAD", "fleet apply --dry-run"} {

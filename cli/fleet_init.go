@@ -85,7 +85,7 @@ func initFleet(c *cobra.Command, path string, opts fleet.InitOptions) error {
 		fmt.Fprintf(&next, "  muster relay export r%d | ssh root@SERVER muster relay install\n", i+1)
 	}
 	return cmdutil.Printf(c, `Created the fleet in %s. Its private keys:
-  Admin     %s
+  Admin     %s (ssh-keygen -p -f FILE sets a passphrase)
   SOPS      %s
   Signing   %s
   Offline   %s (a second admin; keep it in your safe)
@@ -93,5 +93,5 @@ func initFleet(c *cobra.Command, path string, opts fleet.InitOptions) error {
 Next:
 %s  muster bundle pack bundle.yaml --push REPOSITORY --sign %[4]s --release
   muster fleet add NAME ring=0 boxes=1
-`, cfg.SharedDir, cfg.Dir, fleet.AgeKeyFile(cfg), fleet.SigningKeyFile(cfg), opts.OfflineDir, &next)
+`, cfg.SharedDir, cfg.KeyPath(), fleet.AgeKeyFile(cfg), fleet.SigningKeyFile(cfg), opts.OfflineDir, &next)
 }

@@ -77,7 +77,7 @@ func newCredentialCommand() *cobra.Command {
 			}
 			if conn, err := net.Dial("tcp", credential.Address()); err == nil {
 				_ = conn.Close() // the forwarder is running
-			} else if err := startForward(c.Context(), site); err != nil {
+			} else if err := startForward(c.Context(), clientConfig, site); err != nil {
 				conn, dialErr := net.Dial("tcp", credential.Address())
 				if dialErr != nil {
 					return err
@@ -100,13 +100,16 @@ func newCredentialCommand() *cobra.Command {
 }
 
 // startForward starts the forwarder as a detached process, which outlives kubectl and serves later calls.
-func startForward(ctx context.Context, site string) error {
+func startForward(ctx context.Context, cfg remote.Config, site string) error {
 	executable, err := os.Executable()
 	if err != nil {
 		return err
 	}
 	forward := exec.Command(executable, "--site", site, process.InternalCommand, forwardCommand)
 	forward.SysProcAttr = detached()
+	if forward.Env, err = cfg.UnlockedEnv(); err != nil {
+		return err
+	}
 	stdout, err := forward.StdoutPipe()
 	if err != nil {
 		return err

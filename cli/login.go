@@ -35,7 +35,10 @@ no FILE. After a recovery, add --replace, which also confirms the recovery for t
 site's other nodes.
 
 Without FILE or --site, print this computer's key, and how an admin enrols it.
-FILE can also be the output of ` + "`muster user add`" + `, which has no secrets.`,
+FILE can also be the output of ` + "`muster user add`" + `, which has no secrets.
+
+To protect the key, run ` + "`ssh-keygen -p -f ~/.config/muster/id_ed25519`" + `. Commands then
+take the passphrase from $` + remote.PassphraseEnv + `, the program $` + remote.AskpassEnv + `, or the terminal.`,
 		Example: `  muster login site.yaml
   muster login site.yaml --address 192.168.1.55    # from another subnet
   muster login site.yaml --replace                 # after a reinstallation or a recovery

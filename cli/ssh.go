@@ -78,7 +78,11 @@ func (f sshSession) run(c *cobra.Command, command []string) error {
 	case f.stdio && len(command) > 0:
 		return cmdutil.UsageError(errors.New("--stdio takes no command"))
 	}
-	connection, err := f.connect(c)
+	cfg, err := remote.DefaultConfig()
+	if err != nil {
+		return err
+	}
+	connection, err := f.connect(c, cfg)
 	if err != nil {
 		return err
 	}
@@ -95,14 +99,10 @@ func (f sshSession) run(c *cobra.Command, command []string) error {
 		return pipeSSH(c, connection)
 	}
 	_ = connection.Close() // ssh's ProxyCommand makes its own
-	return f.runSSH(c, hostKeys, command)
+	return f.runSSH(c, cfg, hostKeys, command)
 }
 
-func (f sshSession) connect(c *cobra.Command) (*remote.Connection, error) {
-	cfg, err := remote.DefaultConfig()
-	if err != nil {
-		return nil, err
-	}
+func (f sshSession) connect(c *cobra.Command, cfg remote.Config) (*remote.Connection, error) {
 	if !f.rescue {
 		return cfg.Connection(f.site, f.node), nil
 	}
@@ -156,7 +156,7 @@ func pipeSSH(c *cobra.Command, connection *remote.Connection) error {
 }
 
 // runSSH runs ssh, which accepts only hostKeys.
-func (f sshSession) runSSH(c *cobra.Command, hostKeys, command []string) error {
+func (f sshSession) runSSH(c *cobra.Command, cfg remote.Config, hostKeys, command []string) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -176,6 +176,9 @@ func (f sshSession) runSSH(c *cobra.Command, hostKeys, command []string) error {
 	ssh := exec.CommandContext(c.Context(), "ssh", slices.Concat(f.sshArgs(self, knownHosts.Name(), f.site, f.node), command)...)
 	ssh.Stdin, ssh.Stdout, ssh.Stderr = c.InOrStdin(), f.output(c.OutOrStdout()), f.output(c.ErrOrStderr())
 	ssh.Cancel, ssh.WaitDelay = func() error { return ssh.Process.Signal(os.Interrupt) }, sshStopTimeout
+	if ssh.Env, err = cfg.UnlockedEnv(); err != nil {
+		return err
+	}
 	err = ssh.Run()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.Exited() {
 		return &api.ExitError{Code: exit.ExitCode(), Err: errors.New("")} // ssh has printed the reason

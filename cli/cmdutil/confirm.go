@@ -6,11 +6,12 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"runtime"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // IsTerminal reports whether in is an interactive terminal. It returns false for /dev/null, which services and cron
@@ -29,12 +30,7 @@ var IsTerminal = func(in any) bool {
 }
 
 // openTerminal opens the controlling terminal.
-var openTerminal = func() (io.ReadCloser, error) {
-	if runtime.GOOS == "windows" {
-		return os.Open("CONIN$")
-	}
-	return os.Open("/dev/tty")
-}
+var openTerminal = func() (io.ReadCloser, error) { return process.OpenTerminal() }
 
 var (
 	// ErrDeclined is returned when the user does not confirm at the prompt.

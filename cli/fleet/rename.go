@@ -85,14 +85,14 @@ func (d *Directory) relabel(from, to string) (errs error) {
 		if err == nil {
 			sealed, err = site.sealToAdmins(label, secret)
 		}
-		if !errors.Is(err, secrets.ErrWrongLabel) {
+		if !errors.Is(err, secrets.ErrWrongLabel) { // it has the new name already, or never was this site's
 			errs = errors.Join(errs, err)
 		}
 		return sealed
 	}
 	records := map[string]any{}
 	for _, name := range []string{from, to} {
-		if record, err := d.readToken(name); err == nil { // a damaged one is replaced later
+		if record, err := d.readToken(name); err == nil && record.Site == from { // an apply replaces a damaged one
 			record.Site = to
 			record.Sealed = reseal(tokenFile(name), record.Sealed, tokenLabel(to))
 			records[tokenFile(name)] = record

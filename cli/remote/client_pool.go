@@ -22,6 +22,7 @@ type poolEntry struct {
 
 // ClientPool returns an empty pool of clients for a site.
 func (cfg Config) ClientPool(site string) *ClientPool {
+	_, _ = cfg.Key() // the prompt for a passphrase must not count towards a request's timeout. Connecting reports errors
 	return &ClientPool{config: cfg, site: site, entries: map[string]poolEntry{}}
 }
 

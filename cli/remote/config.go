@@ -16,7 +16,6 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/durable"
-	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/secrets"
 	"github.com/muster-edge/muster/roles"
 )
@@ -60,13 +59,6 @@ func (cfg Config) AdoptFleet(dir string) bool {
 		return current == dir
 	}
 	return durable.WriteFile(filepath.Join(cfg.Dir, defaultFleetFile), []byte(dir+"\n"), 0o600) == nil
-}
-
-// Key returns the user's key, generating it on first use. Unlike a node's key it is not bound to hardware, so it can be
-// copied to another laptop.
-func (cfg Config) Key() (*identity.Identity, error) {
-	key, _, err := identity.Open(cfg.Dir, identity.Hardware{ID: "env:operator"})
-	return key, err
 }
 
 // ErrNoSite indicates that there is no site file with the given name.

@@ -38,7 +38,7 @@ func TestClientConfig_PersistsKeyAndSites(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, testSite(), kept)
 	require.Equal(t, []string{"berlin"}, cfg.Sites())
-	for _, name := range []string{"identity.json", "sites/pins/berlin.json"} {
+	for _, name := range []string{KeyFile, "sites/pins/berlin.json"} {
 		info, err := os.Stat(filepath.Join(cfg.Dir, name))
 		require.NoError(t, err)
 		require.Equal(t, os.FileMode(0o600), info.Mode(), name)

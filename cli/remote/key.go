@@ -1,0 +1,129 @@
+package remote
+
+import (
+	"crypto/ed25519"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+
+	"golang.org/x/crypto/ssh"
+	"golang.org/x/term"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/p2p/identity"
+)
+
+// KeyFile, in [Config.Dir], has the user's key in OpenSSH's format, so `ssh-keygen -p` sets its passphrase. An SSH agent
+// cannot hold it, because the key also decrypts.
+const KeyFile = "id_ed25519"
+
+// The environment variables that replace the prompt for the key's passphrase.
+const (
+	PassphraseEnv = "MUSTER_PASSPHRASE"
+	AskpassEnv    = "MUSTER_ASKPASS" // a program that prints it, and gets the prompt as its argument, like SSH_ASKPASS
+)
+
+// unlockedKeys has a func() (unlockedKey, error) for the text of each encrypted key, so that a process asks only once.
+var unlockedKeys sync.Map
+
+type unlockedKey struct {
+	private    any
+	passphrase string
+}
+
+// Key returns the user's key, generating it on first use. Unlike a node's key it is not bound to hardware, so it can be
+// copied to another laptop. The first call may wait for the user to enter a passphrase.
+func (cfg Config) Key() (*identity.Identity, error) {
+	key, err := cfg.readKey()
+	if err != nil {
+		return nil, api.UsageError(fmt.Errorf("read your key %s: %w", cfg.KeyPath(), err))
+	}
+	private, isEd25519 := key.private.(*ed25519.PrivateKey)
+	if !isEd25519 {
+		return nil, api.UsageError(fmt.Errorf("%s is not an Ed25519 key in OpenSSH's format", cfg.KeyPath()))
+	}
+	return identity.FromSeed(private.Seed())
+}
+
+// KeyPath returns the path of the [KeyFile].
+func (cfg Config) KeyPath() string { return filepath.Join(cfg.Dir, KeyFile) }
+
+// UnlockedEnv returns the environment for a child that runs Muster, and must not ask for the passphrase again.
+func (cfg Config) UnlockedEnv() ([]string, error) {
+	key, err := cfg.readKey()
+	return append(os.Environ(), PassphraseEnv+"="+key.passphrase), err
+}
+
+func (cfg Config) readKey() (key unlockedKey, _ error) {
+	text, err := durable.ReadFileLimit(cfg.KeyPath(), MaxFileSize)
+	if errors.Is(err, fs.ErrNotExist) {
+		text, err = cfg.createKey()
+	}
+	if err == nil {
+		key.private, err = ssh.ParseRawPrivateKey(text)
+	}
+	if !errors.As(err, new(*ssh.PassphraseMissingError)) {
+		return key, err
+	}
+	unlock, _ := unlockedKeys.LoadOrStore(string(text), sync.OnceValues(func() (key unlockedKey, err error) {
+		if key.passphrase, err = readPassphrase("Passphrase for " + cfg.KeyPath() + ": "); err == nil {
+			key.private, err = ssh.ParseRawPrivateKeyWithPassphrase(text, []byte(key.passphrase))
+		}
+		if errors.Is(err, x509.IncorrectPasswordError) {
+			err = errors.New("the passphrase is wrong")
+		}
+		return key, err
+	}))
+	return unlock.(func() (unlockedKey, error))()
+}
+
+func (cfg Config) createKey() ([]byte, error) {
+	_, private, _ := ed25519.GenerateKey(nil) // crypto/rand never fails
+	block, err := ssh.MarshalPrivateKey(private, "muster")
+	if err := errors.Join(err, os.MkdirAll(cfg.Dir, 0o700)); err != nil {
+		return nil, err
+	}
+	text := pem.EncodeToMemory(block)
+	return text, durable.WriteFile(cfg.KeyPath(), text, 0o600)
+}
+
+// readPassphrase uses neither standard input nor standard output, which kubectl and ssh take for themselves.
+func readPassphrase(prompt string) (string, error) {
+	if passphrase := os.Getenv(PassphraseEnv); passphrase != "" {
+		return passphrase, nil
+	}
+	if program := os.Getenv(AskpassEnv); program != "" {
+		out, err := exec.Command(program, prompt).Output()
+		if err != nil {
+			return "", fmt.Errorf("run $%s: %w", AskpassEnv, err)
+		}
+		return strings.TrimRight(string(out), "\r\n"), nil
+	}
+	tty, err := process.OpenTerminal()
+	if err == nil {
+		defer tty.Close()
+	}
+	if err != nil || !term.IsTerminal(int(os.Stderr.Fd())) { // nobody would see the prompt, as during shell completion
+		return "", fmt.Errorf("the key has a passphrase, but there is no terminal. Set $%s or $%s", AskpassEnv, PassphraseEnv)
+	}
+	// With term.ReadPassword, Ctrl-C would only cancel the command's context, and leave the prompt waiting.
+	state, err := term.MakeRaw(int(tty.Fd()))
+	if err != nil {
+		return "", err
+	}
+	passphrase, err := term.NewTerminal(struct {
+		io.Reader
+		io.Writer
+	}{tty, os.Stderr}, "").ReadPassword(prompt)
+	return passphrase, errors.Join(err, term.Restore(int(tty.Fd()), state))
+}
