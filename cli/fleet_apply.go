@@ -27,6 +27,9 @@ it; see ` + "`muster fleet diff --help`" + `. No site gets them if a file is inv
 not committed, or if the checkout is behind its Git upstream, which is fetched first.
 A site that refuses its files, or names an unknown commit, is left out alone.
 
+The preview decrypts nothing: sites get stand-ins for changed secrets until you
+confirm. It marks the pinned machines to which this computer has not sent any yet.
+
 The label "ring" orders the sites: numbers first, and sites without the label
 last. A site gets a change once the earlier rings have run it for their
 upgrade.ring_wait, with no check becoming worse. If no earlier ring is to get it,
@@ -163,7 +166,7 @@ func compareSites(c *cobra.Command, plan *fleet.Plan, args, skip []string, isDry
 		return err
 	}
 	if !isDryRun && !plan.IsBehind {
-		if changed, err := dir.PinRelays(c.Context(), stored); err != nil {
+		if changed, err := dir.PinRelays(c.Context(), stored, cmdutil.ConfirmationOf(c).Confirmed()); err != nil {
 			return fmt.Errorf("update the relays in the site files: %w", err)
 		} else if changed {
 			remindToCommit(c, "Updated the relays in %s.", dir.Path(remote.PinsDir))

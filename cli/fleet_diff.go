@@ -24,7 +24,7 @@ configuration. Changes of access, and those that cannot be undone, start with "!
 
 With --from, compare with a Git revision. That needs no key and no network.
 Otherwise, ask the sites which files they have, which needs a viewer's key.
-` + "`muster fleet apply --dry-run`" + ` also checks the secrets, and shows what restarts.
+` + "`muster fleet apply --dry-run`" + ` also shows what restarts, and sends no secret.
 
 A site's cloud-config is merged from these files, in this order:
 

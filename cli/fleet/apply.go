@@ -34,9 +34,9 @@ type ApplyOptions struct {
 	Progress func(format string, args ...any)
 }
 
-// Apply removes the former users, and then changes the sites as far as the rings allow, unless
-// [Plan.IsBehind] is set. It fails only if it cannot write the deny list. If ctx ends, the sites finish the changes that have
-// begun.
+// Apply removes the former users, and then changes the sites as far as the rings allow, unless [Plan.IsBehind] is set.
+// If [Plan.HasChanges], the user must have confirmed the plan. It fails only if it cannot render the files or write to
+// the directory. If ctx ends, the sites finish the changes that have begun.
 func (p *Plan) Apply(ctx context.Context, opts ApplyOptions) error {
 	if err := p.Directory.Deny(p.Leavers); err != nil {
 		return fmt.Errorf("update %s: %w", DenyFile, err)
@@ -44,11 +44,17 @@ func (p *Plan) Apply(ctx context.Context, opts ApplyOptions) error {
 	if len(p.Leavers) > 0 { // a rollout may take hours. The caller sends them again, and reports the result
 		p.Directory.SendDenials(ctx)
 	}
+	isConfirmed := p.HasChanges()
 	a := &applier{Plan: p, ApplyOptions: opts}
 	a.withdrawAccess(ctx)
 	p.Leavers = nil
 	if p.IsBehind {
 		return nil
+	}
+	if isConfirmed {
+		if err := p.decrypt(ctx); err != nil && ctx.Err() == nil {
+			return err
+		}
 	}
 	ForEach(ctx, p.UnrecordedTokens(), func(s *SitePlan) { a.recordToken(ctx, s) })
 	ForEach(ctx, p.Sites, func(s *SitePlan) { a.saveRecoveryKeys(ctx, s) })
@@ -182,6 +188,9 @@ func (a *applier) change(ctx context.Context, s *SitePlan) {
 
 // send sends only the record if the site needs no new revision, as after a file was encrypted again.
 func (a *applier) send(ctx context.Context, client *api.Client, s *SitePlan) error {
+	if s.desired.Text == "" {
+		return &api.ExitError{Code: api.ExitRefused, Err: errors.New("the preview did not have this change")}
+	}
 	record := *s.step.Record
 	c := s.comparison
 	record.Ignored = shortenAll(c.plan.Ignored)

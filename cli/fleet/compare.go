@@ -55,8 +55,8 @@ func (d *Directory) CompareDigests(ctx context.Context, sites Dialer, desired []
 			s.Status = StatusPartial
 			s.Reason = Shorten(missing)
 		}
-		if s.Status == StatusDiffers {
-			s.Changes = past.changesSince(ctx, a.current.Source(), a.Desired)
+		if before, isKnown := past.sourceOf(ctx, a.current.Source(), a.Desired); isKnown {
+			s.Changes = Diff(before, a.Desired)
 		}
 		all = append(all, s)
 	}
@@ -93,13 +93,16 @@ type history struct {
 	commits map[string]*Directory // nil if the clone lacks it
 }
 
-// changesSince returns nil unless the clone has exactly the files that the site's configuration came from.
-func (h history) changesSince(ctx context.Context, source roles.Source, desired Desired) []Change {
+// sourceOf returns exactly the stored files that a site's configuration came from, and false if the clone lacks them.
+func (h history) sourceOf(ctx context.Context, source roles.Source, desired Desired) (Desired, bool) {
+	if source.Digest == desired.Digest {
+		return desired, true
+	}
 	before, isKnown := h.storedAt(ctx, source.Commit, desired.Site)
 	if !isKnown || before.Digest != source.Digest {
-		return nil
+		return Desired{}, false
 	}
-	return Diff(before, desired)
+	return before, true
 }
 
 // storedAt returns a site's files in a commit that a site has named, and false if the clone lacks them.

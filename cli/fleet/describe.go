@@ -17,7 +17,7 @@ type Description struct {
 // maxChanges limits the changes of one site, whose text may have any number of keys.
 const maxChanges = 5000
 
-// describe compares the text that a site has with its rendered files. plan is the site's response to a dry run.
+// describe compares the text that a site has with its files. plan is the site's response to a dry run.
 func describe(current string, desired Desired, plan api.ConfigurationPlan) (d Description) {
 	root, _ := parseApplied(current) // if it is malformed, every value is new
 	before := Desired{root: root, Users: parseUsers(root.Get("p2p").Get("users"))}
@@ -29,7 +29,7 @@ func describe(current string, desired Desired, plan api.ConfigurationPlan) (d De
 	for _, c := range plan.Changes {
 		isBelow := func(path string) bool { return strings.HasPrefix(strings.ReplaceAll(path, `"`, "")+".", c.Key+".") }
 		mayQuoteSecret := slices.ContainsFunc(secret, isBelow)
-		addsNothing := c.Key == "applications.values" || c.Key == pathRelease
+		addsNothing := c.Key == pathValues || c.Key == pathRelease
 		if !mayQuoteSecret && !addsNothing {
 			d.Notes = append(d.Notes, "effect: "+c.Key+": "+c.Text)
 		}

@@ -45,11 +45,13 @@ type Plan struct {
 
 	all  []*SitePlan // in the order of their rings
 	past history
-	run  roles.FleetRun
+	// confirmedPins is the content of [confirmedPinsFile] once this plan is confirmed.
+	confirmedPins map[string][]string
+	run           roles.FleetRun
 }
 
 // Compare asks each site for its state, and changes nothing. stored is [Directory.Stored] for the whole fleet, and rows
-// has the state of each of its sites. Only the files of the sites that differ are decrypted.
+// has the state of each of its sites. Nothing is decrypted, because nobody may have reviewed the pins yet.
 func (p *Plan) Compare(ctx context.Context, stored []Desired, rows []Row) error {
 	p.past = history{p.Directory, map[string]*Directory{}}
 	var asked []*SitePlan
@@ -75,9 +77,7 @@ func (p *Plan) Compare(ctx context.Context, stored []Desired, rows []Row) error 
 	slices.SortStableFunc(p.all, func(a, b *SitePlan) int { return compareRings(a.Ring, b.Ring) })
 	p.Sites = filter(p.all, func(s *SitePlan) bool { return s.isSelected })
 	p.read(ctx, asked)
-	if err := p.compareTexts(ctx, filter(p.all, p.needsText)); err != nil {
-		return err
-	}
+	p.previewTexts(ctx, filter(p.all, p.needsText))
 	p.estimateUnreached(ctx)
 	p.decide()
 	former, err := p.Directory.FormerUsers(ctx)
@@ -157,22 +157,6 @@ func (p *Plan) needsText(s *SitePlan) bool {
 	return s.differs() || isHurried || isRetried
 }
 
-func (p *Plan) compareTexts(ctx context.Context, plans []*SitePlan) error {
-	var sites []api.Site
-	for _, s := range plans {
-		sites = append(sites, s.desired.Site)
-	}
-	rendered, err := p.Directory.Render(ctx, sites...)
-	if err != nil {
-		return err
-	}
-	for i, s := range plans {
-		s.desired = rendered[i]
-	}
-	p.ask(ctx, plans, func(ctx context.Context, c *api.Client, s *SitePlan) error { return s.compare(ctx, c, p.Now) })
-	return nil
-}
-
 // estimateUnreached finds in Git which paths change for the sites that cannot say, since the commits of those that can.
 func (p *Plan) estimateUnreached(ctx context.Context) {
 	commits := map[string]bool{}
@@ -250,6 +234,9 @@ func (p *Plan) statusOf(s *SitePlan) (_ Status, reason string) {
 		return StatusDiffers, "The request was lost, or somebody else has changed the site since the preview."
 	}
 	effects := cmp.Or(strings.Join(s.comparison.plan.Effects(), "; "), "no setting changes")
+	if doubt := s.comparison.doubt; doubt != nil {
+		effects = "The effect is unknown without its secrets. With stand-ins, it says: " + doubt.Error()
+	}
 	switch edit := p.overwrittenEdit(s); {
 	case edit == "":
 		return StatusDiffers, effects
@@ -337,10 +324,11 @@ func (p *Plan) explainHold(s *SitePlan) string {
 	return strings.TrimSuffix(text, ".") + "."
 }
 
-// HasChanges reports whether [Plan.Apply] may change a site's settings or the deny list.
+// HasChanges reports whether [Plan.Apply] may change a site's settings or the deny list, or send a secret.
 func (p *Plan) HasChanges() bool {
 	return len(p.Leavers) > 0 || slices.ContainsFunc(p.Sites, func(s *SitePlan) bool {
-		return s.step.Send || !s.step.Hold.IsZero() || p.losesAccess(s)
+		isDue := s.step.Send || !s.step.Hold.IsZero() || s.awaitsSecrets()
+		return (isDue && !p.IsBehind) || p.losesAccess(s)
 	})
 }
 

@@ -60,10 +60,13 @@ type SitePlan struct {
 	// Changed is set if this run has given the site a new revision.
 	Changed bool `json:"changed,omitempty"`
 	Description
+	// NewPins are the machines that get secrets, and that no confirmation on this computer has named before.
+	NewPins []string `json:"new_pins,omitempty"`
 	// Drift is what lasts at the site and is not in its configuration.
 	Drift []string `json:"drift,omitempty"`
 
-	desired               Desired
+	// desired is as stored until the plan is confirmed. source is what the site's text came from, or zero.
+	desired, source       Desired
 	values                map[string]string // as stored
 	isSelected, isSkipped bool
 	hasNewToken           bool // it was rotated without the directory
@@ -95,6 +98,8 @@ type comparison struct {
 	// plan or refusal is the result of a dry run, which only a selected site gets.
 	plan    api.ConfigurationPlan
 	refusal error
+	// doubt replaces refusal if a stand-in may have caused it.
+	doubt error
 }
 
 // read asks the site for its state. It sends nothing of the directory.
@@ -115,7 +120,7 @@ func (s *SitePlan) read(ctx context.Context, client *api.Client) error {
 	return err
 }
 
-// compare compares the site's text with its rendered files.
+// compare compares the site's text with its files. Until those are rendered, the site gets only stand-ins.
 func (s *SitePlan) compare(ctx context.Context, client *api.Client, now bool) error {
 	text, err := call(ctx, client, api.GetConfigText, nil)
 	if err != nil {
@@ -125,15 +130,21 @@ func (s *SitePlan) compare(ctx context.Context, client *api.Client, now bool) er
 		return errors.New("the site's configuration is too large")
 	}
 	has, _ := parseApplied(text.Text) // if it is malformed, every value is new
+	desired := s.desired
+	if desired.Text == "" {
+		if desired, err = desired.preview(s.source, has); err != nil {
+			return err
+		}
+	}
 	c := comparison{
 		isMade: true, revision: s.current.ID(), edits: s.current.Edits,
-		changedPaths: changedPaths(Desired{root: has}.Values(), s.desired.Values()),
-		revokesKeys:  revokesSigningKey(has, s.desired.root) && !revokesSigningKey(s.desired.root, has),
+		changedPaths: changedPaths(Desired{root: has}.Values(), desired.Values()),
+		revokesKeys:  revokesSigningKey(has, desired.root) && !revokesSigningKey(desired.root, has),
 	}
 	if s.isSelected {
-		req := api.ConfigurationRequest{Action: api.ConfigurationApply, Text: s.desired.Text, Now: now, DryRun: true}
+		req := api.ConfigurationRequest{Action: api.ConfigurationApply, Text: desired.Text, Now: now, DryRun: true}
 		if c.plan, err = call(ctx, client, api.ChangeConfig, req); isRejection(err) {
-			c.refusal = errors.New(withoutSecrets(err.Error(), s.desired.root))
+			c.refusal = errors.New(withoutSecrets(err.Error(), desired.root))
 		} else if err != nil {
 			return err
 		}
@@ -142,9 +153,14 @@ func (s *SitePlan) compare(ctx context.Context, client *api.Client, now bool) er
 			c.plan.Ignored = append(c.plan.Ignored, key+" is a setting of one node")
 		}
 	}
+	if countCiphertext(desired.root) > 0 {
+		c.doubt = c.refusal
+		c.refusal = nil
+		c.plan.Repeats = false
+	}
 	s.comparison = c
 	if s.isSelected && !c.plan.Repeats {
-		s.Description = describe(text.Text, s.desired, c.plan)
+		s.Description = describe(text.Text, desired, c.plan)
 	}
 	return nil
 }
@@ -164,6 +180,16 @@ func shortenAll(texts []string) (short []string) {
 		short = append(short, Shorten(text))
 	}
 	return short
+}
+
+// isAcceptable reports whether the site's text was compared with its files, and it has not refused them.
+func (s *SitePlan) isAcceptable() bool {
+	return s.takesPart() && s.comparison.isMade && s.comparison.refusal == nil
+}
+
+// awaitsSecrets reports whether the site gets secrets once the plan is confirmed.
+func (s *SitePlan) awaitsSecrets() bool {
+	return s.isAcceptable() && countCiphertext(s.desired.root) > 0
 }
 
 func (s *SitePlan) isEdited() bool { return s.current.IsHandApplied() || len(s.current.Edits) > 0 }

@@ -15,6 +15,7 @@ import (
 // The paths that previews treat specially.
 const (
 	pathRelease     = "upgrade.release"
+	pathValues      = "applications.values"
 	pathUsers       = "p2p.users"
 	pathSigningKeys = "cosign-key"
 )
