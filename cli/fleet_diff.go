@@ -20,9 +20,10 @@ func newFleetDiffCommand() *cobra.Command {
 		Short: "Compare the fleet directory with a Git revision, or with the sites",
 		Long: `Validate the fleet directory, $` + remote.SitesEnv + `, and show what it changes. This is safe
 on a branch that nobody has reviewed: it decrypts nothing and sends no
-configuration. Changes of access, and those that cannot be undone, start with "!".
+configuration. Changes that can weaken security, or cannot be undone, start with "!".
 
-With --from, compare with a Git revision. That needs no key and no network.
+With --from, compare with a Git revision, and list every changed file. Use that for
+a review. It needs no key and no network.
 Otherwise, ask the sites which files they have, which needs a viewer's key.
 ` + "`muster fleet apply --dry-run`" + ` also shows what restarts, and sends no secret.
 
@@ -93,9 +94,18 @@ func diffWithRevision(
 	if err != nil {
 		return err
 	}
-	return cmdutil.Print(c, output, dir.ChangesSince(old, desired), func(w io.Writer, diffs []fleet.SiteDiff) error {
+	files, err := dir.FilesChangedSince(c.Context(), revision)
+	if err != nil {
+		return err
+	}
+	diffs := dir.ChangesSince(old, desired)
+	changedSites := len(diffs)
+	if len(files) > 0 {
+		diffs = slices.Insert(diffs, 0, fleet.SiteDiff{Changes: files})
+	}
+	return cmdutil.Print(c, output, diffs, func(w io.Writer, diffs []fleet.SiteDiff) error {
 		err := fleet.WriteChanges(w, diffs)
-		_, totalErr := fmt.Fprintf(w, "Sites: %d in total, %d changed.\n", len(desired), len(diffs))
+		_, totalErr := fmt.Fprintf(w, "Sites: %d in total, %d changed.\n", len(desired), changedSites)
 		return errors.Join(err, totalErr)
 	})
 }

@@ -97,7 +97,8 @@ func TestSitesDiff_IgnoresRepositoryThatBranchContains(t *testing.T) {
 	} {
 		f.write(name, text)
 	}
-	require.Equal(t, "[]\n", f.require(api.ExitOK, "", "fleet", "diff", "--from", "HEAD", "-o", "json").Stdout)
+	require.Contains(t, f.require(api.ExitOK, "", "fleet", "diff", "--from", "HEAD").Stdout,
+		": HEAD, config, objects/keep, refs/keep.\n\nSites: 1 in total, 0 changed.")
 }
 
 func TestSitesDiff_ReviewsBranchWithoutKeyOrNetwork(t *testing.T) {
@@ -116,6 +117,8 @@ func TestSitesDiff_ReviewsBranchWithoutKeyOrNetwork(t *testing.T) {
 	f.write(fleet.InventoryFile, "name,ring\nshop-0000,0\nshop-0001,2\n")
 	f.write("sites/shop-0001.sops.yaml", encryptedFile+"p2p.relays:\n- "+ciphertext)
 	f.write("labels/ring=2.yaml", "applications.values.till: {limits: {cpu: 2}}")
+	files, sites, _ := strings.Cut(diff(api.ExitOK, "HEAD").Stdout, "\n\n")
+	require.Regexp(t, `^==> changed files <==\n  ~ base.yaml.*\n  \+ labels/ring=2.yaml.*\n  ~ sites.csv.*\n  \+ sites/shop-0001.*$`, files)
 	require.Equal(t, `==> shop-0000, shop-0001 <==
 ! + p2p.users: {key: `+mallory+`, name: mallory, role: admin} (decides who manages the site)
 
@@ -128,7 +131,7 @@ func TestSitesDiff_ReviewsBranchWithoutKeyOrNetwork(t *testing.T) {
 Check the changes marked with "!": p2p.users, p2p.relays.
 
 Sites: 2 in total, 2 changed.
-`, diff(api.ExitOK, "HEAD").Stdout)
+`, sites)
 	for _, revision := range []string{"", "typo", "--help"} {
 		diff(api.ExitUsage, revision)
 	}
@@ -169,4 +172,32 @@ func TestSitesDiff_ShowsChangesSinceCommitOfSite(t *testing.T) {
 
 	f.write("sites/shop-0000.sops.yaml", strings.Replace(encryptedFile, "eA", "eQ", 1))
 	require.Contains(t, f.require(api.ExitTimeout, "", "fleet", "diff").Stdout, "~ applications.values.till.paymentKey")
+}
+
+func TestSitesDiff_MarksOtherFilesAndWeakerSettings(t *testing.T) {
+	f := newSimFleet(t, 1)
+	forbidSOPS(t)
+	for _, name := range []string{".sops.yaml", "alerts.yaml", "README.md", "CODEOWNERS"} {
+		f.write(name, "a\n")
+	}
+	commitAll(t, f.laptop.SitesDir())
+	require.Equal(t, "[]\n", f.require(api.ExitOK, "", "fleet", "diff", "--from", "HEAD", "-o", "json").Stdout)
+
+	f.write(".sops.yaml", "a\n  - age1author\n")
+	f.write("alerts.yaml", "groups: []\n")
+	f.write(".github/\x1b", "")
+	require.NoError(t, os.Remove(f.path("CODEOWNERS")))
+	require.NoError(t, os.Symlink(f.laptop.KeyPath(), f.path("link")))
+	f.write("sites/shop-0000.yaml", "p2p.vpn.use: false\nupgrade.allow-insecure-registries: true\nupgrade.system.source: oci:other:1")
+	commitAll(t, f.laptop.SitesDir())
+	f.write(".gitattributes", "* filter=x diff=x")
+	f.write(".git/config", f.read(f.path(".git/config"))+"[filter \"x\"]\nclean=sops\n[diff \"x\"]\ntextconv=sops\n")
+	review := f.require(api.ExitOK, "", "fleet", "diff", "--from", "HEAD~").Stdout
+	for _, change := range []string{
+		`+ .sops.yaml: "- age1author"`, "~ alerts.yaml", `+ ".github/\x1b"`, "- CODEOWNERS", "+ link: cannot", "+ .gitattributes",
+		"+ p2p.vpn.use", "+ upgrade.allow-insecure-registries", "+ upgrade.system.source",
+	} {
+		assert.Contains(t, review, "\n! "+change)
+	}
+	require.NotContains(t, review, "README")
 }

@@ -20,7 +20,7 @@ type Change struct {
 	// Old is empty if the value is added, and New if it is removed.
 	Old string `json:"old,omitempty"`
 	New string `json:"new,omitempty"`
-	// Caution is set if the change decides who has access, or cannot be undone.
+	// Caution is set if the change can weaken security, or cannot be undone.
 	Caution string `json:"caution,omitempty"`
 }
 
@@ -145,6 +145,16 @@ func display(path string, n *tree.Node) string {
 // privilegedBlocks can run a command as root, or decide whose code a node runs.
 var privilegedBlocks = []string{"ca_certs", "config_url", "install", "k3s", "k3s-agent", "runcmd", "stages", "write_files"}
 
+// ordinarySettings cannot weaken a site's security. All others are marked, so that a new key is never forgotten.
+var ordinarySettings = []string{
+	pathValues, pathRelease, pathRingWait, "hostname", "kubevip.eip", "kubevip.enable", "notify.events",
+	"p2p.auto.ha.enable", "p2p.auto.ha.master_nodes", "p2p.failover_after", "p2p.loglevel", "p2p.masters",
+	"p2p.minimum_nodes", "p2p.replace_after", "upgrade.drain_timeout", "upgrade.health_deadline", "upgrade.limit_rate",
+	"upgrade.max_unavailable", "upgrade.on_failure", "upgrade.soak", "upgrade.tries", "upgrade.wait_for", "upgrade.window",
+}
+
+const cautionDefault = "can weaken security"
+
 func cautionFor(c Change, before, after Desired) string {
 	if block, _, _ := strings.Cut(c.Path, "."); slices.Contains(privilegedBlocks, block) {
 		return "acts as root on the nodes"
@@ -177,7 +187,10 @@ func cautionFor(c Change, before, after Desired) string {
 			return "cannot be undone: the datastore moves from SQLite to etcd"
 		}
 	}
-	return ""
+	if slices.ContainsFunc(ordinarySettings, func(key string) bool { return strings.HasPrefix(c.Path+".", key+".") }) {
+		return ""
+	}
+	return cautionDefault
 }
 
 // revokesSigningKey reports whether a key leaves the list. A site keeps its keys if none is left.

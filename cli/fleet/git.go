@@ -81,9 +81,19 @@ type gitFile struct {
 
 // At returns the directory as it is in a Git revision. The result is only for comparisons. It lacks the files that
 // could not be used, such as links, because the current directory may be their repair.
-func (d *Directory) At(ctx context.Context, revision string) (*Directory, error) {
-	dir := d.config.SitesDir()
-	files, err := listRevision(ctx, dir, revision)
+func (d *Directory) At(ctx context.Context, revision string) (_ *Directory, err error) {
+	old := newDirectory(d.config)
+	old.files, err = readRevision(ctx, d.Path(""), revision, func(name string) bool { return isRead(name) && !isHidden(name) })
+	if err != nil {
+		return nil, err
+	}
+	_ = old.parse() // what cannot be parsed is shown as new
+	return old, nil
+}
+
+// readRevision returns the content of the files of [listRevision], by name.
+func readRevision(ctx context.Context, dir, revision string, selects func(name string) bool) (map[string][]byte, error) {
+	files, err := listRevision(ctx, dir, revision, selects)
 	if err != nil {
 		return nil, api.UsageError(fmt.Errorf("read revision %.64q: %w", revision, err))
 	}
@@ -95,21 +105,20 @@ func (d *Directory) At(ctx context.Context, revision string) (*Directory, error)
 	if err != nil {
 		return nil, err
 	}
-	old := newDirectory(d.config)
+	texts := map[string][]byte{}
 	for _, f := range files {
 		content, found := bytes.CutPrefix(out, fmt.Appendf(nil, "%s blob %d\n", f.object, f.size))
 		if !found || len(content) <= f.size {
 			return nil, fmt.Errorf("read revision %.64q: the clone lacks the content of %q", revision, f.name)
 		}
-		old.files[f.name] = content[:f.size]
+		texts[f.name] = content[:f.size]
 		out = content[f.size+1:]
 	}
-	_ = old.parse() // what cannot be parsed is shown as new
-	return old, nil
+	return texts, nil
 }
 
-// listRevision returns the regular files of the fleet directory in a revision.
-func listRevision(ctx context.Context, dir, revision string) (files []gitFile, _ error) {
+// listRevision returns the selected regular files of the fleet directory in a revision.
+func listRevision(ctx context.Context, dir, revision string, selects func(name string) bool) (files []gitFile, _ error) {
 	_, prefix, err := findRepository(dir)
 	if err != nil {
 		return nil, err
@@ -122,7 +131,7 @@ func listRevision(ctx context.Context, dir, revision string) (files []gitFile, _
 		attributes, name, _ := strings.Cut(entry, "\t")
 		f := gitFile{name: strings.TrimPrefix(name, prefix)}
 		isRegular := strings.HasPrefix(attributes, "100")
-		if !isRegular || isHidden(f.name) || !isRead(f.name) {
+		if !isRegular || !selects(f.name) {
 			continue
 		}
 		if _, err := fmt.Sscanf(attributes, "%o blob %s %d", new(int), &f.object, &f.size); err != nil {

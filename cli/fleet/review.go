@@ -2,10 +2,14 @@ package fleet
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/muster-edge/muster/api"
@@ -16,6 +20,7 @@ import (
 
 // SiteDiff is an element of the output of `muster fleet diff -o json`.
 type SiteDiff struct {
+	// Name is empty for the result of [Directory.FilesChangedSince].
 	Name    string   `json:"site"`
 	Changes []Change `json:"changes,omitempty"`
 	// The other fields are empty in a comparison with a Git revision.
@@ -58,6 +63,53 @@ func (d *Directory) ChangesSince(old *Directory, desired []Desired) []SiteDiff {
 	}
 	slices.SortFunc(all, func(a, b SiteDiff) int { return cmp.Compare(a.Name, b.Name) })
 	return all
+}
+
+// FilesChangedSince returns a change for each file that differs from a Git revision, whether or not Muster reads it, and
+// for each line of the SOPS rules. It includes the files that it cannot compare, such as links.
+func (d *Directory) FilesChangedSince(ctx context.Context, revision string) (all []Change, _ error) {
+	dir := d.Path("")
+	old, readErr := readRevision(ctx, dir, revision, func(string) bool { return true })
+	_, prefix, _ := findRepository(dir) // readErr has its error
+	listed, listErr := git(ctx, dir, nil, "ls-files", "-z", "--cached", "--others", "--exclude-standard", "./"+prefix)
+	if err := cmp.Or(readErr, listErr); err != nil {
+		return nil, err
+	}
+	present := maps.Clone(d.files) // Git may ignore some of them
+	for name := range strings.FieldsFuncSeq(string(listed), func(r rune) bool { return r == 0 }) {
+		present[strings.TrimPrefix(name, prefix)] = nil
+	}
+	for _, name := range keysOf(old, present) {
+		c := Change{Path: quoteUnless(plainValue, name)}
+		before, existed := old[name]
+		if existed {
+			c.Old = fmt.Sprint(len(before), " bytes")
+		}
+		text, err := d.config.ReadFile(name)
+		switch {
+		case err == nil && existed && isSameText(before, text), errors.Is(err, fs.ErrNotExist) && !existed:
+			continue
+		case err == nil:
+			c.New = fmt.Sprint(len(text), " bytes")
+		case !errors.Is(err, fs.ErrNotExist):
+			c.New = "cannot be compared"
+		}
+		if !isRead(name) || isHidden(name) {
+			c.Caution = "not checked by Muster: read the file"
+		}
+		all = append(all, c)
+		if name == sopsRulesFile {
+			all = append(all, diffSets(name, quotedLines(before), quotedLines(text), "decides who can decrypt")...)
+		}
+	}
+	return all, nil
+}
+
+func quotedLines(text []byte) (lines []string) {
+	for line := range strings.Lines(string(text)) {
+		lines = append(lines, strconv.Quote(strings.TrimSpace(line)))
+	}
+	return lines
 }
 
 // ciphertextInUse returns the encrypted values that old had, or that several files of d have.
@@ -247,7 +299,7 @@ func (p *preview) String() string {
 func WriteChanges(w io.Writer, diffs []SiteDiff) error {
 	var p preview
 	for _, s := range diffs {
-		p.addChanges(s.Name, s.Changes)
+		p.addChanges(cmp.Or(s.Name, "changed files"), s.Changes)
 	}
 	_, err := io.WriteString(w, p.String())
 	return err
