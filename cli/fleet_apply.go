@@ -103,6 +103,9 @@ func applyPlan(c *cobra.Command, output cmdutil.Format, plan *fleet.Plan, opts f
 	leavers, unrecorded := plan.Leavers, len(plan.UnrecordedTokens())
 	opts.Progress = timedLines(c.ErrOrStderr())
 	if err := plan.Apply(c.Context(), opts); err != nil {
+		if len(plan.Leavers) == 0 { // they are denied, so no later run would explain it
+			explainDenial(c, plan.Directory, leavers)
+		}
 		return err
 	}
 	statuses := func(w io.Writer, _ []*fleet.SitePlan) error { return plan.WriteStatuses(w) }

@@ -16,11 +16,13 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
-const secretsToRotate = `If that person was an admin or could decrypt the files, rotate these:
-  - the sites' tokens: ` + "`muster --sites all token rotate --once NAME`" + `
-  - the recipients of the SOPS files (sops updatekeys, sops rotate), and the secrets in them
-  - the relays' keys: add new relays, and remove the old ones
-  - that person's SSH keys in the files, and any signing key that the person held
+const secretsToRotate = `If that person was an admin or could decrypt the files:
+  - Remove from .sops.yaml: %s. Then run ` + "`sops updatekeys` and `sops rotate -i`" + ` on each encrypted file.
+  - After that, replace these secrets, which that person can still read in Git's history:
+      %s
+  - Rotate the sites' tokens: ` + "`muster --sites all token rotate --once NAME`" + `
+  - Replace the relays' keys: add new relays, and remove the old ones.
+  - Remove that person's SSH keys from the files, and any signing key that the person held.
 `
 
 // explainDenial tells what remains to be done after users were added to the deny list.
@@ -29,7 +31,8 @@ func explainDenial(c *cobra.Command, dir *fleet.Directory, users []api.User) {
 		remindToCommit(c, "Added the key of %s to %s.", cmp.Or(u.Name, u.ID), dir.Path(fleet.DenyFile))
 	}
 	if len(users) > 0 {
-		fmt.Fprint(c.ErrOrStderr(), secretsToRotate)
+		fmt.Fprintf(c.ErrOrStderr(), secretsToRotate, dir.DescribeRecipients(users),
+			cmp.Or(strings.Join(dir.DescribeSecrets(), "\n      "), "(no file is encrypted)"))
 	}
 }
 

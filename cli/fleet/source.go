@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,6 +14,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/tree"
 )
@@ -173,4 +175,31 @@ func decrypt(ctx context.Context, ciphertext []byte) ([]byte, error) {
 		return nil, cmp.Or(ctx.Err(), fmt.Errorf("sops: %w: %s", err, message))
 	}
 	return text, nil
+}
+
+// DescribeSecrets returns a line for each encrypted path, with the files that set it. It decrypts nothing.
+func (d *Directory) DescribeSecrets() (lines []string) {
+	filesOf := map[string][]string{}
+	for _, name := range slices.Sorted(maps.Keys(d.sources)) {
+		root, _ := d.sources[name].stored() // a malformed file has none
+		for _, path := range encryptedPaths(root) {
+			filesOf[path] = append(filesOf[path], name)
+		}
+	}
+	for _, path := range slices.Sorted(maps.Keys(filesOf)) {
+		lines = append(lines, path+" in "+JoinNames(filesOf[path]))
+	}
+	return lines
+}
+
+// DescribeRecipients names the users' keys in the SOPS rules, which are the lines with a user's name as their comment.
+func (d *Directory) DescribeRecipients(users []api.User) string {
+	rules, _ := d.config.ReadFile(sopsRulesFile) // a fleet need not use SOPS
+	var all []string
+	for _, u := range users {
+		isOther := func(line string) bool { return !strings.HasSuffix(line, "# "+u.Name+`"`) }
+		lines := strings.Join(slices.DeleteFunc(quotedLines(rules), isOther), ", ")
+		all = append(all, cmp.Or(lines, "any key of "+cmp.Or(u.Name, u.ID)+" (no line has that name as its comment)"))
+	}
+	return strings.Join(all, ", ")
 }
