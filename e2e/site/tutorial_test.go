@@ -201,6 +201,13 @@ func (r *tutorialReader) checks() []tutorialCheck {
 		listBackedUp  = `ls -d store/backups/*/snapshots/* | cut -d/ -f3 | uniq`
 		runPrivileged = `muster --site shop-1 kubeconfig >first.kubeconfig
 			{ kubectl --kubeconfig first.kubeconfig -n shop run x --image x --privileged 2>&1 || true; } | grep -o PodSecurity`
+		// The forwarder and the ProxyCommand inherit the passphrase, so each of the three commands asks once.
+		usePassphrase = `(mkdir ~/locked; cp -r ~/.config/muster ~/locked; cd ~/locked; rm -rf muster/kubernetes
+			ssh-keygen -p -f muster/id_ed25519 -N 'open sesame' >/dev/null
+			printf '#!/bin/sh\necho >>asked; echo open sesame' >askpass; chmod +x askpass
+			export XDG_CONFIG_HOME=$PWD MUSTER_ASKPASS=$PWD/askpass
+			muster --site shop-1 kubeconfig >kubeconfig; kubectl --kubeconfig kubeconfig get nodes -o name
+			muster --site shop-1 --node muster-1 ssh id -u; wc -l <asked)`
 		listSales = "curl -fsS https://%s.tills.example/sales"
 		// The spare's database is the only replica.
 		readReplica = `kubectl -n shop exec $(kubectl -n shop get pods -l cnpg.io/instanceRole=replica -o name) -c postgres -- \
@@ -211,6 +218,7 @@ func (r *tutorialReader) checks() []tutorialCheck {
 	)
 	return []tutorialCheck{
 		{"sales/1", r.prints(findLeftovers, "", listBackedUp, "shop-1\n", runPrivileged, "PodSecurity\n")},
+		{"add shop-2", r.prints(usePassphrase, "node/muster-1\n0\n3\n")},
 		{"Open shop-2", r.sellAndCutPrimary},
 		{"accept shop-2", r.prints(readReplica, "1\n2\n", listBackedUp, "shop-1\nshop-2\n", newOS, "")},
 		{"Release v2", r.prints(versions, "v1 v1\nv1 v1\n", findLeftovers, "")},
