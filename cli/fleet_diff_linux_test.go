@@ -118,7 +118,8 @@ func TestSitesDiff_ReviewsBranchWithoutKeyOrNetwork(t *testing.T) {
 	f.write("sites/shop-0001.sops.yaml", encryptedFile+"p2p.relays:\n- "+ciphertext)
 	f.write("labels/ring=2.yaml", "applications.values.till: {limits: {cpu: 2}}")
 	files, sites, _ := strings.Cut(diff(api.ExitOK, "HEAD").Stdout, "\n\n")
-	require.Regexp(t, `^==> changed files <==\n  ~ base.yaml.*\n  \+ labels/ring=2.yaml.*\n  ~ sites.csv.*\n  \+ sites/shop-0001.*$`, files)
+	require.Regexp(t, `^==> changed files <==\n`+
+		`  ~ base.yaml.*\n  \+ labels/ring=2.yaml.*\n  ~ sites.csv.*\n  \+ sites/shop-0001.*$`, files)
 	require.Equal(t, `==> shop-0000, shop-0001 <==
 ! + p2p.users: {key: `+mallory+`, name: mallory, role: admin} (decides who manages the site)
 

@@ -207,7 +207,7 @@ func (r *tutorialReader) checks() []tutorialCheck {
 			printf '#!/bin/sh\necho >>asked; echo open sesame' >askpass; chmod +x askpass
 			export XDG_CONFIG_HOME=$PWD MUSTER_ASKPASS=$PWD/askpass
 			muster --site shop-1 kubeconfig >kubeconfig; kubectl --kubeconfig kubeconfig get nodes -o name
-			muster --site shop-1 --node muster-1 ssh id -u; wc -l <asked)`
+			muster --site shop-1 --node $(jq -r .members[0].id ~/shops/fleet/pins/shop-1.json) ssh id -u; wc -l <asked)`
 		listSales = "curl -fsS https://%s.tills.example/sales"
 		// The spare's database is the only replica.
 		readReplica = `kubectl -n shop exec $(kubectl -n shop get pods -l cnpg.io/instanceRole=replica -o name) -c postgres -- \
@@ -243,15 +243,19 @@ func (r *tutorialReader) prints(pairs ...string) func() error {
 func (r *tutorialReader) sellAndCutPrimary() error {
 	out, err := r.shell(`curl -fsS -X PUT https://shop-2.tills.example/sales/1 >/dev/null
 		KUBECONFIG=$PWD/second.kubeconfig; muster --site shop-2 kubeconfig >$KUBECONFIG
-		read -r pod node < <(kubectl -n shop get pods -l cnpg.io/instanceRole=primary --no-headers \
-			-o custom-columns=:metadata.name,:spec.nodeName)
-		echo $pod $node $(muster lab status | grep $node | cut -d' ' -f1)`, "")
-	var pod, node, box string
-	if _, scanErr := fmt.Sscan(out, &pod, &node, &box); err != nil || scanErr != nil {
+		kubectl -n shop get pods -l cnpg.io/instanceRole=primary --no-headers -o custom-columns=:metadata.name,:spec.nodeName`, "")
+	var pod, node string
+	if _, scanErr := fmt.Sscan(out, &pod, &node); err != nil || scanErr != nil {
 		return fmt.Errorf("find the primary: %w: %s", errors.Join(err, scanErr), out)
 	}
 	r.names = append(r.names, "muster-2", node, "shop/db-1", "shop/"+pod)
-	if box == r.boxes["shop-2"] {
+	first, err := r.status("n2")
+	if err != nil {
+		return err
+	}
+	box := "n3"
+	if first.Hostname == node { // shop-1 uses the same names
+		box = "n2"
 		r.boxes["shop-2"] = "n3"
 	}
 	return r.Kill(r.t.Context(), box)
