@@ -37,7 +37,7 @@ func TestSitesRename_CompletesHalfRenameThatChangesNoSite(t *testing.T) {
 	}
 	f.require(api.ExitOK, "", "fleet", "rename", "shop-0000", "harbour")
 	require.Contains(t, f.require(api.ExitOK, "", "fleet", "diff", "--from", "HEAD~").Stdout,
-		"==> harbour <==\n  ~ sites.csv: shop-0000 -> harbour\n  ~ tokens: redacted -> redacted\n\nSites: 2 in total, 1 changed.\n")
+		"==> harbour <==\n  ~ sites.csv: shop-0000 -> harbour\n\nSites: 2 in total, 1 changed.\n")
 	require.Equal(t, []fleet.State{fleet.StateHealthy}, f.states("--sites", "ring=0"))
 
 	f.require(api.ExitOK, "", "fleet", "rename", "shop-0001", "pier")

@@ -15,7 +15,6 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/config/tree"
-	"github.com/muster-edge/muster/internal/redact"
 )
 
 // SiteDiff is an element of the output of `muster fleet diff -o json`.
@@ -48,9 +47,6 @@ func (d *Directory) ChangesSince(old *Directory, desired []Desired) []SiteDiff {
 		recipients := diffSets("sops", old.recipients(former.Name), d.recipients(site.Name), "decides who can decrypt")
 		disks := diffSets(recoveryDir, old.recoveryLines(former.Name), d.recoveryLines(site.Name), "unlocks a disk")
 		changes := slices.Concat(diffRows(former, site), diffPins(former, site), denials, relays, recipients, disks)
-		if !isSameText(old.files[tokenFile(former.Name)], d.files[tokenFile(site.Name)]) {
-			changes = append(changes, Change{Path: tokensDir, Old: old.tokenState(former), New: d.tokenState(site)})
-		}
 		changes = append(changes, diffWithCopies(old.earlier(former.Name), after, isInUse)...)
 		if len(changes) > 0 {
 			all = append(all, SiteDiff{Name: site.Name, Changes: changes})
@@ -173,13 +169,6 @@ func (d *Directory) recipients(site string) (all []string) {
 	}
 	slices.Sort(all)
 	return slices.Compact(all)
-}
-
-func (d *Directory) tokenState(site api.Site) string {
-	if d.hasFile(tokenFile(site.Name)) {
-		return redact.Placeholder
-	}
-	return ""
 }
 
 func (d *Directory) deniedLines() (lines []string) {
