@@ -121,7 +121,7 @@ func (s *incident) openShop(settings string) {
 	s.run(s.laptop, "sh", "-ec", `for tables in iptables ip6tables; do for protocol in tcp udp; do
 		$tables -A OUTPUT -p $protocol --dport 4847 -j DROP; done; done`)
 	s.initGit()
-	s.write("base.yaml", s.base+"upgrade.ring_wait: off\np2p.relays: ["+relay.Relay+"]\n"+settings)
+	s.write("base.yaml", s.base+"upgrade.ring_wait: off\np2p.private_api: true\np2p.relays: ["+relay.Relay+"]\n"+settings)
 	s.setPassword = func(password string) { s.write("sites/"+incidentSite+".yaml", fmt.Sprintf(passwordSetting, password)) }
 	s.muster(api.ExitOK, "", "fleet", "add", incidentSite, fmt.Sprint("boxes=", len(s.machines)))
 	s.setPassword("first")

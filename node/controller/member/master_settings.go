@@ -75,14 +75,16 @@ func lacksMasterSettings(s *site.Snapshot, own *config.Config) bool {
 // LostMasterSettingsWarning returns a condition if this node is a master that runs without the masters' settings
 // because no master can read them, as after a recovery on a worker.
 func LostMasterSettingsWarning(s *site.Snapshot, own *config.Config) condition.Condition {
-	if !lacksMasterSettings(s, own) {
-		return condition.Condition{}
-	}
-	name := roles.SecretMasterConfiguration + masterSettingsSlot(s.Configuration)
-	if secret, err := secrets.Read(s.View, name); err != nil || !secret.Exists() || mastersCanRead(s.View, secret) {
+	if !lacksMasterSettings(s, own) || !AreMasterSettingsLost(s.View, masterSettingsSlot(s.Configuration)) {
 		return condition.Condition{}
 	}
 	return condition.MasterSettingsLost.New()
+}
+
+// AreMasterSettingsLost reports whether a configuration slot has settings that none of the present masters can decrypt.
+func AreMasterSettingsLost(view decisions.View, slot string) bool {
+	secret, err := secrets.Read(view, roles.SecretMasterConfiguration+slot)
+	return err == nil && secret.Exists() && !mastersCanRead(view, secret)
 }
 
 // UnreadableMasterSettings returns the entry for a recovery plan's losses if a node cannot read the masters' settings.

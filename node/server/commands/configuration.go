@@ -34,6 +34,9 @@ func (c *Commands) Configuration(context.Context, api.Empty) (api.Configuration,
 	resp := withRelease(s, configurationOf(s))
 	fleet, _, err := roles.Read[roles.Fleet](s.View, roles.KeyFleet)
 	resp.Fleet = fleet.Value
+	if member.AreMasterSettingsLost(s.View, s.Configuration.Target) {
+		resp.Fleet.Source.Digest = "" // it needs its files again, like a rebuilt site, even if they have not changed
+	}
 	return resp, err
 }
 
