@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 
 	"github.com/spf13/cobra"
 
@@ -98,24 +97,11 @@ func confirmSiteWide(c *cobra.Command, node string, sign signer) (api.Recovery, 
 }
 
 func fileSigner(c *cobra.Command, file string) (signer, error) {
-	text, err := readSmallFile(c, file)
+	const maxSize = 16 << 10
+	text, err := cmdutil.ReadInput(c, file, maxSize)
 	if err != nil {
 		return nil, err
 	}
 	signature, err := generations.Unarmor(text)
 	return func(generations.Statement) ([]byte, error) { return signature, nil }, err
-}
-
-// readSmallFile returns the first 16 KiB of a file, or of standard input for "-".
-func readSmallFile(c *cobra.Command, name string) ([]byte, error) {
-	in := c.InOrStdin()
-	if name != "-" {
-		file, err := os.Open(name)
-		if err != nil {
-			return nil, err
-		}
-		defer file.Close()
-		in = file
-	}
-	return io.ReadAll(io.LimitReader(cmdutil.Interruptible(c.Context(), in), 16<<10))
 }
