@@ -64,6 +64,7 @@ func TestRender_FollowsMergeRules(t *testing.T) {
 		"keys for another file's login": {base: "users: [{name: a}]", site: "ssh_authorized_keys: [k]", err: "would also apply"},
 		"null restores a default":       {base: "{a: [1], b: 1}", site: "{a: null, b: ~}", want: "{a: null, b: null}"},
 		"ciphertext":                    {site: "applications.values.c:\n  x: " + sealed("x"), err: "sites/shop.yaml:2:6: this value is SOPS"},
+		"encrypted relays":              {site: "sops: {}\np2p.relays:\n- " + sealed("x"), err: "must not be encrypted"},
 		"encrypted users":               {site: "sops: {}\np2p.users:\n- key: " + sealed("x"), err: "must not be encrypted"},
 		"endless key":                   {site: "p2p" + strings.Repeat(".a", 100) + ": 1", err: "unknown key"},
 		"no value is not null":          {base: "a: {x: 1}", site: "a:\n#  x: 2\n", want: "a: {x: 1}"},

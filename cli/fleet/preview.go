@@ -63,6 +63,5 @@ func (p *Plan) decrypt(ctx context.Context) error {
 	}
 	_ = durable.WriteJSON(p.confirmedPinsPath(), p.confirmedPins) // otherwise the next run names them again
 	p.compareTexts(ctx, filter(inexact, (*SitePlan).isCompared))
-	_, err = p.Directory.PinRelays(ctx, rendered, true)
-	return err
+	return nil
 }

@@ -1,7 +1,6 @@
 package fleet
 
 import (
-	"context"
 	"fmt"
 	"slices"
 
@@ -34,16 +33,10 @@ func RecordRelays(cfg remote.Config, name, text string) error {
 }
 
 // PinRelays replaces the relays of each site file with the site's p2p.relays, if it has any, and reports whether a file
-// has changed. It asks no site and no relay, so a relay that lies cannot prevent its own removal. It skips a site
-// whose relays are encrypted, unless the user has confirmed the run.
-func (d *Directory) PinRelays(ctx context.Context, stored []Desired, isConfirmed bool) (changed bool, err error) {
+// has changed. It asks no site and no relay, so a relay that lies cannot prevent its own removal.
+func (d *Directory) PinRelays(stored []Desired) (changed bool, _ error) {
 	for _, s := range stored {
-		if isConfirmed && holdsEncrypted(s.root.Get("p2p").Get("relays")) {
-			if s, err = d.render(ctx, s.Site); err != nil {
-				return changed, err
-			}
-		}
-		relays, _ := parseRelays(s.root) // the files are validated, so only ciphertext fails
+		relays, _ := parseRelays(s.root) // the files are validated
 		if len(relays) == 0 || !hasSiteFile(s.Site) || slices.Equal(relays, s.Site.Relays) {
 			continue
 		}

@@ -58,9 +58,11 @@ func (f *sourceFile) stored() (*tree.Node, error) {
 		default:
 			tree.RejectCiphertext(root, &r)
 		}
-		if users := root.Get("p2p").Get("users"); holdsEncrypted(users) {
-			r.Errorf(users.Origin, "p2p.users", "must not be encrypted, because a reviewer must see who gets access. "+
-				"The keys are public, so move them to a plain file")
+		for _, key := range []string{"users", "relays"} {
+			if list := root.Get("p2p").Get(key); holdsEncrypted(list) {
+				r.Errorf(list.Origin, "p2p."+key, "must not be encrypted, because a reviewer must see who is trusted. "+
+					"The keys are public, so move them to a plain file")
+			}
 		}
 		return root, r.Err()
 	})

@@ -9,13 +9,10 @@ import (
 	"github.com/muster-edge/muster/config/tree"
 )
 
-// standInSpec is the valid end of a relay's or a witness's line.
-var standInSpec = strings.Repeat("a", 26) + "@relay.example:443"
-
 // standIns are valid values for the keys that may well be encrypted. The rules between keys are checked only if every
 // value is valid.
 var standIns = map[string]string{
-	"p2p.relays": "relay1-" + standInSpec, "p2p.witness": "witness1-" + standInSpec,
+	"p2p.witness":    "witness1-" + strings.Repeat("a", 26) + "@relay.example:443",
 	"notify.webhook": "https://hooks.example/", "notify.heartbeat": "https://hooks.example/",
 }
 
@@ -28,9 +25,6 @@ func withStandIns(stored *tree.Node) (root *tree.Node, isUnknown map[tree.Origin
 			continue
 		}
 		isUnknown[leaf.Origin] = true
-		if standIns[path] != "" {
-			leaf.Items = leaf.Items[:min(len(leaf.Items), 1)] // a relay must not be listed twice
-		}
 		for _, item := range items(leaf.Node) {
 			if countCiphertext(item) > 0 {
 				replaceCiphertext(item, cmp.Or(standIns[path], "an-encrypted-value"), isUnknown)
