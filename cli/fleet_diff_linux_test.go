@@ -115,7 +115,7 @@ func TestSitesDiff_ReviewsBranchWithoutKeyOrNetwork(t *testing.T) {
 	mallory := identitytest.PeerID(t, 1).String()
 	f.write("base.yaml", f.base+adminLine("mallory", mallory))
 	f.write(fleet.InventoryFile, "name,ring\nshop-0000,0\nshop-0001,2\n")
-	f.write("sites/shop-0001.sops.yaml", encryptedFile+"p2p.bootstrap:\n- "+ciphertext)
+	f.write("sites/shop-0001.sops.yaml", encryptedFile+"p2p.trusted_networks:\n- "+ciphertext)
 	f.write("labels/ring=2.yaml", "applications.values.till: {limits: {cpu: 2}}")
 	files, sites, _ := strings.Cut(diff(api.ExitOK, "HEAD").Stdout, "\n\n")
 	require.Regexp(t, `^==> changed files <==\n`+
@@ -127,9 +127,9 @@ func TestSitesDiff_ReviewsBranchWithoutKeyOrNetwork(t *testing.T) {
   ~ label ring: 1 -> 2
   + applications.values.till.limits.cpu: 2
   + applications.values.till.paymentKey: redacted
-! + p2p.bootstrap: redacted (decides which servers the site depends on)
+! + p2p.trusted_networks: redacted (decides who can reach the pods)
 
-Check the changes marked with "!": p2p.users, p2p.bootstrap.
+Check the changes marked with "!": p2p.users, p2p.trusted_networks.
 
 Sites: 2 in total, 2 changed.
 `, sites)
