@@ -42,8 +42,8 @@ nav:
       - glossary.md
       - CHANGELOG.md
   - Tutorials:
-      - tutorials/fleet.md
       - tutorials/quick-start.md
+      - tutorials/fleet.md
   - Guides:
       - Install:
           - guides/install.md
@@ -61,25 +61,28 @@ nav:
           - guides/workload-failover.md
           - guides/encryption.md
           - examples/README.md
-      - Run applications:
-          - guides/applications.md
-          - guides/helm-and-flux.md
-          - guides/storage.md
-          - guides/data-disk.md
-      - Operate:
+      - Access:
           - guides/remote-access.md
           - guides/access.md
-          - guides/fleet.md
-          - guides/operations.md
-          - guides/shutdown.md
-          - guides/nodes.md
-          - guides/backup.md
+      - Upgrade and operate:
           - guides/rollouts.md
           - guides/upgrade.md
+          - guides/operations.md
+          - guides/nodes.md
+          - guides/shutdown.md
           - guides/monitoring.md
+      - Run applications:
+          - guides/helm-and-flux.md
+          - guides/applications.md
+          - guides/storage.md
+          - guides/data-disk.md
+      - Back up and repair:
+          - guides/backup.md
           - guides/troubleshooting.md
           - guides/debug-node.md
           - guides/remote-repair.md
+      - Fleets:
+          - guides/fleet.md
   - Reference:
       - reference/cli.md
       - Configuration reference: reference/configuration.md
