@@ -45,7 +45,7 @@ func newBundlePackCommand() *cobra.Command {
   platforms: [linux/amd64]
   charts:                                  # installed in this order
     - {name: mqtt, namespace: shop, chart: mosquitto-2.4.1.tgz, values: [a.yaml, b.yaml]}
-    - {name: till, namespace: shop, chart: ./till}
+    - {name: web, namespace: shop, chart: ./web}
     - {name: extra, namespace: shop, manifests: ./yaml}
   images: [registry.example/toolbox:3]     # in addition to those that the charts use
 
