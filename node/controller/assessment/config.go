@@ -115,9 +115,10 @@ func (a *ConfigAssessor) observe(ctx context.Context, before trial.Options) Obse
 	if o.HasDiskPressure {
 		o.DiskBlockage = condition.First(o.DiskBlockage, o.PendingCheck)
 	}
-	if health, _ := o.Health(); health != Healthy && !o.isExplainedByDisk() {
+	if health, _ := o.nodeHealth(); health != Healthy && !o.isExplainedByDisk() {
 		return o
 	}
+	// A lost network also fails other checks, so it comes first.
 	if lost := a.checkNetwork(ctx, before); !lost.IsZero() {
 		o.FailedCheck = lost
 		o.DiskBlockage = condition.Condition{}

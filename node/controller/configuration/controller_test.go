@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/config"
@@ -21,6 +22,7 @@ import (
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/restart"
+	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
@@ -50,6 +52,7 @@ type fixture struct {
 	reconcile           func() // simulates the reconcile stage
 	check               error
 	nodeOutdated        condition.Condition
+	failures            []health.Failure
 	superseded          []string
 	relays              []string // keys of the connected relays
 	others              map[string]bool
@@ -95,14 +98,14 @@ func (b *fixture) start() {
 type machine struct{ *fixture }
 
 func (m machine) Observe(context.Context) assessment.Observation {
-	if m.healthy == assessment.Healthy {
-		return assessment.Observation{Member: true, NodeReady: true, NodeOutdated: m.nodeOutdated}
+	if m.healthy != assessment.Healthy {
+		return assessment.Observation{StateError: unreadableState}
 	}
-	return assessment.Observation{StateError: unreadableState}
+	return assessment.Observation{Member: true, NodeReady: true, NodeOutdated: m.nodeOutdated, Failures: m.failures}
 }
 func (m machine) PeerReachability() map[string]bool    { return m.others }
 func (m machine) RecentRelays() []string               { return m.relays }
-func (m machine) PassingChecks() []string              { return nil }
+func (m machine) PassingChecks() []string              { return []string{string(api.CheckLedger)} }
 func (m machine) ProbeDNS(context.Context) bool        { return true }
 func (m machine) Check(context.Context) error          { return m.check }
 func (m machine) RestartAgent(context.Context) error   { m.restarted++; return nil }
@@ -212,6 +215,10 @@ func TestConfiguration_RollsBackIfNodeIsUnhealthy(t *testing.T) {
 	}{
 		{"node is unhealthy", func(b *fixture) { b.healthy = assessment.Unhealthy }, unreadableState},
 		{"nobody hears it", func(b *fixture) { b.others = nil }, condition.ConfigLostAllMasters.New()},
+		{"the lost network also fails a check", func(b *fixture) {
+			b.others = nil
+			b.failures = []health.Failure{{Check: api.CheckLedger, Cause: condition.LedgerNotConfirmed.New("error", "no quorum")}}
+		}, condition.ConfigLostAllMasters.New()},
 		{"no packet arrives", func(b *fixture) { b.others["b"] = false }, condition.ConfigLostMaster.New("master", "b")},
 		{
 			"the Node lacks a taint", func(b *fixture) { b.nodeOutdated = condition.TypeNodeStarting.Pending("taints") },
