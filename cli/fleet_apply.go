@@ -84,7 +84,7 @@ Exit codes: 0 all sites match, 1 a change has failed or made a site worse,
 			return cmp.Or(printPlan(c, *output, plan), refusal)
 		}
 		confirm.RequireWord(userNames(plan.Leavers))
-		if confirm.DryRun() || plan.HasChanges() || refusal != nil {
+		if confirm.DryRun() || plan.NeedsConfirmation() || refusal != nil {
 			preview := func(w io.Writer, _ []*fleet.SitePlan) error { return writePlan(w, plan) }
 			if proceed, err := confirmPlan(c, confirm, *output, plan.Sites, preview); !proceed {
 				return err

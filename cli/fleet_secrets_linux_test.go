@@ -104,3 +104,23 @@ func TestUserRemove_NamesRecipientAndSecrets(t *testing.T) {
 	require.Contains(t, out, `.sops.yaml: "- age1b # bob". `)
 	require.Contains(t, out, "applications.values.till.paymentKey in sites/shop-0000.sops.yaml\n")
 }
+
+// The site is offline, so no setting changes.
+func TestSitesApply_AsksBeforeEncryptingTokenToNewAdmin(t *testing.T) {
+	f := newSimFleet(t, 1)
+	author := identitytest.PeerID(t, 1).String()
+	f.write("sites/shop-0000.yaml", "p2p.users:\n"+adminLine("mallory", author))
+	r := f.require(api.ExitUsage, "", "fleet", "apply")
+	require.Contains(t, r.Stdout+r.Stderr, "! + recipient: "+author)
+	require.NotContains(t, f.read(f.path("tokens/shop-0000.json")), author)
+	f.require(api.ExitTimeout, "", "fleet", "apply", "--yes")
+	require.Contains(t, f.read(f.path("tokens/shop-0000.json")), author)
+}
+
+func TestSitesApply_DecryptsOnlySelectedSites(t *testing.T) {
+	f := newSimFleet(t, 2)
+	forbidSOPS(t)
+	f.startAll(2)
+	f.write("sites/shop-0001.sops.yaml", encryptedFile)
+	f.require(api.ExitOK, "", "fleet", "apply", "shop-0000", "--yes")
+}

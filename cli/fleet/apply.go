@@ -35,7 +35,7 @@ type ApplyOptions struct {
 }
 
 // Apply removes the former users, and then changes the sites as far as the rings allow, unless [Plan.IsBehind] is set.
-// If [Plan.HasChanges], the user must have confirmed the plan. It fails only if it cannot render the files or write to
+// If [Plan.NeedsConfirmation], the user must have given it. It fails only if it cannot render the files or write to
 // the directory. If ctx ends, the sites finish the changes that have begun.
 func (p *Plan) Apply(ctx context.Context, opts ApplyOptions) error {
 	if err := p.Directory.Deny(p.Leavers); err != nil {
@@ -44,7 +44,7 @@ func (p *Plan) Apply(ctx context.Context, opts ApplyOptions) error {
 	if len(p.Leavers) > 0 { // a rollout may take hours. The caller sends them again, and reports the result
 		p.Directory.SendDenials(ctx)
 	}
-	isConfirmed := p.HasChanges()
+	isConfirmed := p.NeedsConfirmation()
 	a := &applier{Plan: p, ApplyOptions: opts}
 	a.withdrawAccess(ctx)
 	p.Leavers = nil
@@ -55,9 +55,9 @@ func (p *Plan) Apply(ctx context.Context, opts ApplyOptions) error {
 		if err := p.decrypt(ctx); err != nil && ctx.Err() == nil {
 			return err
 		}
+		ForEach(ctx, p.UnrecordedTokens(), func(s *SitePlan) { a.recordToken(ctx, s) })
+		ForEach(ctx, p.Sites, func(s *SitePlan) { a.saveRecoveryKeys(ctx, s) })
 	}
-	ForEach(ctx, p.UnrecordedTokens(), func(s *SitePlan) { a.recordToken(ctx, s) })
-	ForEach(ctx, p.Sites, func(s *SitePlan) { a.saveRecoveryKeys(ctx, s) })
 	for {
 		if p.HasChanges() { // the evidence is from before a prompt, or before the last round
 			p.read(ctx, filter(p.all, (*SitePlan).takesPart))

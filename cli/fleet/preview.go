@@ -46,10 +46,10 @@ func (p *Plan) compareTexts(ctx context.Context, plans []*SitePlan) {
 	p.ask(ctx, plans, func(ctx context.Context, c *api.Client, s *SitePlan) error { return s.compare(ctx, c, p.Now) })
 }
 
-// decrypt renders the files of a confirmed plan, and repeats the comparisons that lacked their secrets.
+// decrypt renders the selected sites' files, and repeats the comparisons that lacked their secrets.
 func (p *Plan) decrypt(ctx context.Context) error {
-	inexact := filter(p.all, (*SitePlan).awaitsSecrets)
-	plans := filter(p.all, (*SitePlan).isAcceptable)
+	inexact := filter(p.Sites, (*SitePlan).awaitsSecrets)
+	plans := filter(p.Sites, (*SitePlan).isAcceptable)
 	var sites []api.Site
 	for _, s := range plans {
 		sites = append(sites, s.desired.Site)
@@ -64,4 +64,25 @@ func (p *Plan) decrypt(ctx context.Context) error {
 	_ = durable.WriteJSON(p.confirmedPinsPath(), p.confirmedPins) // otherwise the next run names them again
 	p.compareTexts(ctx, filter(inexact, (*SitePlan).isCompared))
 	return nil
+}
+
+// NeedsConfirmation reports whether the run may change something, or encrypt a secret to the admins in the files.
+func (p *Plan) NeedsConfirmation() bool { return p.HasChanges() || len(p.recipients()) > 0 }
+
+// recipients returns the keys to which the run may encrypt a record, by its site or its relay's file. It cannot tell which
+// of them are new, because a branch can forge the recipients that a record lists.
+func (p *Plan) recipients() map[string][]string {
+	d := p.Directory
+	all := map[string][]string{}
+	lacksRecoveryKeys := func(s *SitePlan) bool { return d.lacksRecoveryKeys(s.desired) }
+	for _, s := range append(p.UnrecordedTokens(), filter(p.Sites, lacksRecoveryKeys)...) {
+		all[s.Name] = s.desired.Admins()
+	}
+	for _, name := range d.relayNames() {
+		r, _ := d.readRelay(name) // sending the roster reports errors
+		if admins, _ := d.relayAdmins(r.To); !slices.Equal(r.To, admins) {
+			all[relayFile(name)] = admins
+		}
+	}
+	return all
 }

@@ -82,11 +82,22 @@ func OtherNodesWithRecoveryKey(cfg remote.Config, ownSite, node, key string) (ot
 	return others
 }
 
+func (d *Directory) needsRecoveryKeys(s Desired) bool {
+	isEncrypted := len(items(s.root.Get("install").Get("encrypted_partitions"))) > 0
+	return hasSiteFile(s.Site) && (isEncrypted || d.hasFile(recoveryFile(s.Site.Name)))
+}
+
+// lacksRecoveryKeys reports whether a pinned node's key is missing, or is not encrypted to exactly the site's admins.
+func (d *Directory) lacksRecoveryKeys(s Desired) bool {
+	records, _ := readRecoveryRecords(d.config, s.Site.Name) // a damaged file has none
+	isStale := func(m api.SiteMember) bool { return !slices.Equal(records[m.ID].To, s.Admins()) }
+	return d.needsRecoveryKeys(s) && slices.ContainsFunc(s.Site.Members, isStale)
+}
+
 // SaveRecoveryKeys makes sure that the directory has the recovery key of each pinned node of a site, encrypted to its
 // present admins, and reports whether that changed the directory. It asks the site for missing keys, unless sites is nil.
 func (d *Directory) SaveRecoveryKeys(ctx context.Context, sites Dialer, s Desired) (changed bool, _ error) {
-	isEncrypted := len(items(s.root.Get("install").Get("encrypted_partitions"))) > 0
-	if !hasSiteFile(s.Site) || (!isEncrypted && !d.hasFile(recoveryFile(s.Site.Name))) {
+	if !d.needsRecoveryKeys(s) {
 		return false, nil
 	}
 	site, siteErr := d.config.Site(s.Site.Name) // this command may have pinned a node

@@ -3,6 +3,7 @@ package fleet
 import (
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 
@@ -42,6 +43,10 @@ func (p *Plan) WriteDiffs(w io.Writer) error {
 		for _, u := range p.withdrawals(s) {
 			changes.add(s.Name, "    "+describeWithdrawal(u)+" at once, without rings")
 		}
+	}
+	recipients := p.recipients()
+	for _, name := range slices.Sorted(maps.Keys(recipients)) {
+		changes.addChanges(name, diffSets("recipient", nil, recipients[name], "can decrypt the tokens and keys that this run records"))
 	}
 	var out strings.Builder
 	out.WriteString(changes.String())
