@@ -1,7 +1,9 @@
 package remote
 
 import (
+	"cmp"
 	"crypto/ed25519"
+	"crypto/rand"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
@@ -87,14 +89,24 @@ func (cfg Config) readKey() (key unlockedKey, _ error) {
 	return unlock.(func() (unlockedKey, error))()
 }
 
+// createKey returns the text of the new key, or of one that another process has created meanwhile.
 func (cfg Config) createKey() ([]byte, error) {
 	_, private, _ := ed25519.GenerateKey(nil) // crypto/rand never fails
 	block, err := ssh.MarshalPrivateKey(private, "muster")
 	if err := errors.Join(err, os.MkdirAll(cfg.Dir, 0o700)); err != nil {
 		return nil, err
 	}
-	text := pem.EncodeToMemory(block)
-	return text, durable.WriteFile(cfg.KeyPath(), text, 0o600)
+	draft := cfg.KeyPath() + "." + rand.Text()
+	if err := durable.WriteFile(draft, pem.EncodeToMemory(block), 0o600); err != nil {
+		return nil, err
+	}
+	if err = os.Link(draft, cfg.KeyPath()); err == nil || errors.Is(err, fs.ErrExist) {
+		err = errors.Join(os.Remove(draft), durable.Sync(cfg.Dir))
+	} else { // FAT, as on the drive for offline keys, has no links
+		err = durable.Rename(draft, cfg.KeyPath())
+	}
+	text, readErr := os.ReadFile(cfg.KeyPath())
+	return text, cmp.Or(err, readErr)
 }
 
 // readPassphrase uses neither standard input nor standard output, which kubectl and ssh take for themselves.

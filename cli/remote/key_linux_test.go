@@ -93,3 +93,13 @@ func TestKey_PromptsOnlyOnTerminal(t *testing.T) {
 		require.Equal(t, before, after)
 	}
 }
+
+func TestKey_IsCreatedOnlyOnce(t *testing.T) {
+	cfg := Config{Dir: t.TempDir()}
+	winner, err := cfg.createKey()
+	require.NoError(t, err)
+	loser, err := cfg.createKey()
+	require.NoError(t, err)
+	require.Equal(t, winner, loser)
+	require.NoError(t, errors.Join(os.Remove(cfg.KeyPath()), os.Remove(cfg.Dir)), "no copy is left")
+}
