@@ -239,20 +239,21 @@ func toCIDR(address, mask string) (string, error) {
 func (c nic) networkdUnit() (string, error) {
 	var text strings.Builder
 	var firstErr error
+	word := func(s string) bool {
+		return !strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r == '{' })
+	}
 	line := func(key, value string, valid func(string) bool) {
 		if value == "" {
 			return
 		}
-		if !valid(value) && firstErr == nil {
+		isValid := word(value) && valid(value) // the zone of an IPv6 address may be any text
+		if !isValid && firstErr == nil {
 			firstErr = fmt.Errorf("%.40q is not a valid %s", value, key)
 		}
 		fmt.Fprintf(&text, "%s=%s\n", key, value)
 	}
 	address := func(s string) bool { _, err := netip.ParseAddr(s); return err == nil }
 	prefix := func(s string) bool { _, err := netip.ParsePrefix(s); return err == nil }
-	word := func(s string) bool {
-		return !strings.ContainsFunc(s, func(r rune) bool { return r <= ' ' || r == '{' })
-	}
 	text.WriteString("[Match]\n")
 	if c.mac != "" {
 		line("MACAddress", c.mac, word)

@@ -92,3 +92,12 @@ func TestNetworkConfig_ExplainsUnsupportedInput(t *testing.T) {
 		require.EqualError(t, err, want, parsed)
 	}
 }
+
+func TestConvertNetworkConfig_RejectsInjectedSettingsAndTemplates(t *testing.T) {
+	for _, setting := range []string{
+		`gateway6: "fe80::1%x\nNTP=192.0.2.1"`, `gateway6: "fe80::1%{{.Values}}"`, `match: {name: "{{.Values}}"}`,
+	} {
+		_, err := convertNetworkConfig([]byte("version: 2\nethernets: {eth0: {" + setting + "}}"))
+		require.ErrorContains(t, err, "is not a valid", setting)
+	}
+}
