@@ -47,6 +47,8 @@ type Inspection struct {
 	NonMembers []Claim
 
 	conflict error
+	// isOutranked is set if another node has a better standing than the connected one.
+	isOutranked bool
 }
 
 // Inspect calls an accepted site, if it responds within dialTimeout. [ErrConflict] takes precedence over other errors.
@@ -97,6 +99,7 @@ func (c *Connection) inspect(ctx context.Context, site api.Site, presence Presen
 		findSplit(site, answers), c.config.findRival(site, claims),
 	)}
 	found.Summary.IsMaster = own.Master
+	found.isOutranked = slices.ContainsFunc(answers, func(a answer) bool { return a.standing(site) > own.standing(site) })
 	if own.file.ID != "" && own.standing(site) == standingWithQuorum {
 		found.PinChanges = pinChanges(site, own.file)
 		found.HasNewToken = hasNewToken(site, own.file)
@@ -213,7 +216,8 @@ func findSplit(site api.Site, answers []answer) error {
 // its own removal follows the same ledger as a.
 func (a answer) excludes(site api.Site, b answer) bool {
 	isCredible := isMaster(a.file, a.ID) && a.standing(site) >= max(standingNoQuorum, b.standing(site))
-	deniesMembership := b.Master && isMember(b.file, b.ID) && !isMember(a.file, b.ID)
+	claimsMembership := isMember(b.file, b.ID) || b.standing(site) >= standingNoQuorum
+	deniesMembership := b.Master && claimsMembership && !isMember(a.file, b.ID)
 	deniesQuorum := b.standing(site) == standingWithQuorum && !isMaster(a.file, b.ID)
 	return isCredible && (deniesMembership || deniesQuorum)
 }
@@ -338,6 +342,11 @@ func (c *Connection) clear(ctx context.Context) error {
 			return ctx.Err()
 		}
 		c.inspectedAt = time.Now()
+	}
+	// A stolen master could claim quorum to be chosen, and then withdraw that claim to avoid a conflict.
+	if c.inspection.isOutranked && c.mastersOnly {
+		c.disconnect()
+		return cmp.Or(c.inspection.conflict, fmt.Errorf("%w: the quorum has moved to another master. Try again", api.ErrNoAgent))
 	}
 	c.hasCleared = c.hasCleared || c.inspection.conflict == nil
 	return c.inspection.conflict

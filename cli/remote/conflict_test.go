@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/relay"
 )
 
@@ -109,6 +110,29 @@ func TestConnection_RefusesChangesOnlyInConflict(t *testing.T) {
 				require.ErrorIs(t, err, ErrConflict)
 			}
 		})
+	}
+}
+
+func TestConnection_LeavesMasterThatWithdrawsItsClaim(t *testing.T) {
+	for name, later := range map[string]api.Summary{"no quorum": masterSummary(0, false), "a worker": {Site: testSite().ID}} {
+		var summaries atomic.Int32
+		stolen := serve(t, func(r *http.Request) any {
+			if r.URL.Path == "/v1/summary" && summaries.Add(1) == 1 {
+				return masterSummary(0, true)
+			}
+			return statusOf(r, later, testSite())
+		})
+		var file atomic.Pointer[api.Site]
+		genuine := serve(t, func(r *http.Request) any { return statusOf(r, masterSummary(0, true), *file.Load()) })
+		genuine.Master = true
+		file.Store(&api.Site{ID: testSite().ID, Members: []api.SiteMember{genuine, stolen}}) // it is demoted
+		stolen.Master = true
+
+		connection := configWithMembers(t, "", genuine, stolen).MasterConnection("berlin")
+		connection.lastFailed, _ = identity.Parse(genuine.ID)
+		require.ErrorIs(t, connection.CheckConflict(t.Context()), api.ErrNoAgent, name)
+		require.Empty(t, connection.current, name)
+		require.NoError(t, connection.Close())
 	}
 }
 
