@@ -36,8 +36,8 @@ type Source struct {
 
 // isAdminReference reports whether an admin has made the source the site's reference. WireGuard authenticates a master,
 // and one that follows a server has at least stratum 2.
-func (source Source) isAdminReference(s *site.Snapshot) bool {
-	return source.Stratum == 1 && slices.ContainsFunc(s.State.Masters(), func(id roles.NodeID) bool {
+func (c *Controller) isAdminReference(s *site.Snapshot, source Source) bool {
+	return c.HasMesh && source.Stratum == 1 && slices.ContainsFunc(s.State.Masters(), func(id roles.NodeID) bool {
 		return s.State.Addresses[id].String() == source.Address
 	})
 }
@@ -50,7 +50,7 @@ func (c *Controller) consultServers(ctx context.Context, s *site.Snapshot, curre
 	}
 	var selected Source
 	for _, source := range c.Host.Sources(ctx) {
-		if source.Offset.Abs() > tolerance && (source.IsAuthenticated || source.isAdminReference(s)) {
+		if source.Offset.Abs() > tolerance && (source.IsAuthenticated || c.isAdminReference(s, source)) {
 			if err := c.Host.Step(ctx, source.Offset); err != nil {
 				return current, fmt.Errorf("set the clock from %s: %w", source.Address, err)
 			}

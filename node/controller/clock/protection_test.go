@@ -46,6 +46,14 @@ func TestProtection_StepsOnlyForAdminOrAuthenticatedSource(t *testing.T) {
 	require.Equal(t, condition.Error, condition.TimeServerRejected.Severity(), "only an error raises the alert")
 }
 
+func TestProtection_TrustsNoMasterAddressWithoutMesh(t *testing.T) {
+	m := newConfirmedMaster(t)
+	m.controller.HasMesh = false
+	m.sources = []Source{{Address: "10.1.0.1", Stratum: 1, Offset: year, IsSelected: true}}
+	m.after(queryInterval)
+	require.Equal(t, []condition.Code{condition.TimeServerRejected}, m.conditions.Codes())
+}
+
 func TestProtection_EndsWhenAdminSetsClock(t *testing.T) {
 	m := newConfirmedMaster(t)
 	m.controller.HasMesh = false
