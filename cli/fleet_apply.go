@@ -41,9 +41,10 @@ as in the example. A site gets its files as a whole, so read the preview: to hol
 a release that waits, set upgrade.release in sites/NAME.yaml to the one that it runs.
 
 A user who has left the files is removed first, at every site whose master responds,
-even one in conflict. The other sites keep the user until a later run. If Git's
-history has the key, you confirm the user's name, and the key is permanently
-added to ` + fleet.DenyFile + `, and the sites' tokens are recorded in tokens/. Commit those changes.
+even one in conflict. The other sites keep the user until a later run. To deny the
+key at the relays, run ` + "`muster --sites all user remove`" + `.
+
+The sites' tokens are recorded in tokens/. Commit those changes.
 The relays get the roster; see ` + "`muster relay sync --help`" + `.
 
 Repeat the command, from any checkout, until it exits with 0. Ctrl-C stops it, but
@@ -83,7 +84,6 @@ Exit codes: 0 all sites match, 1 a change has failed or made a site worse,
 		if refusal != nil && hasNothingToDo {
 			return cmp.Or(printPlan(c, *output, plan), refusal)
 		}
-		confirm.RequireWord(userNames(plan.Leavers))
 		if confirm.DryRun() || plan.NeedsConfirmation() || refusal != nil {
 			preview := func(w io.Writer, _ []*fleet.SitePlan) error { return writePlan(w, plan) }
 			if proceed, err := confirmPlan(c, confirm, *output, plan.Sites, preview); !proceed {
@@ -100,12 +100,9 @@ Exit codes: 0 all sites match, 1 a change has failed or made a site worse,
 }
 
 func applyPlan(c *cobra.Command, output cmdutil.Format, plan *fleet.Plan, opts fleet.ApplyOptions) error {
-	leavers, unrecorded := plan.Leavers, len(plan.UnrecordedTokens())
+	unrecorded := len(plan.UnrecordedTokens())
 	opts.Progress = timedLines(c.ErrOrStderr())
 	if err := plan.Apply(c.Context(), opts); err != nil {
-		if len(plan.Leavers) == 0 { // they are denied, so no later run would explain it
-			explainDenial(c, plan.Directory, leavers)
-		}
 		return err
 	}
 	statuses := func(w io.Writer, _ []*fleet.SitePlan) error { return plan.WriteStatuses(w) }
@@ -115,7 +112,7 @@ func applyPlan(c *cobra.Command, output cmdutil.Format, plan *fleet.Plan, opts f
 	if len(plan.UnrecordedTokens()) < unrecorded || plan.SavedRecoveryKeys() {
 		remindToCommit(c, "Updated %s.", plan.Directory.Path(""))
 	}
-	explainDenial(c, plan.Directory, leavers)
+	warnAboutFormerUsers(c, plan.Directory)
 	if c.Context().Err() != nil {
 		return cmdutil.TimeoutError(errors.New("interrupted; the changes that have begun continue. Repeat the command"))
 	}
@@ -161,6 +158,9 @@ func compareSites(c *cobra.Command, plan *fleet.Plan, args, skip []string, isDry
 	}
 	stored, err := dir.Stored(dir.Sites()...)
 	if err != nil {
+		return err
+	}
+	if err := fleet.CheckRelays(stored); err != nil {
 		return err
 	}
 	warnAboutFiles(c, stored)

@@ -56,7 +56,6 @@ func TestSitesApply_OnlyRemovesFormerUserFromSiteInConflict(t *testing.T) {
 	f := newSimFleet(t, 1)
 	genuine, impostor := f.startAll(1)[0], f.start(0, 0)
 	carol := identitytest.PeerID(t, 1).String()
-	f.listAndDelete(adminLine("carol", carol))
 	genuine.with(func() { genuine.users = []api.User{{ID: carol, Name: "carol", Role: roles.LevelAdmin}} })
 	f.waitForMachines(2)
 	require.Equal(t, []fleet.State{fleet.StateConflict}, f.states())
@@ -66,7 +65,6 @@ func TestSitesApply_OnlyRemovesFormerUserFromSiteInConflict(t *testing.T) {
 		require.Empty(t, genuine.users)
 		require.Zero(t, genuine.revision)
 	})
-	require.Contains(t, f.read(f.laptop.SitesDir(), fleet.DenyFile), carol)
 	f.requireOnlyStatusRequests(impostor)
 }
 
@@ -96,24 +94,38 @@ func TestSitesApply_DeniesNoUserThatOnlySiteNames(t *testing.T) {
 	honest.with(func() { require.Contains(t, honest.users, byHand) })
 }
 
-func TestSitesApply_ConfirmsDenialByName(t *testing.T) {
+func TestDenial_NeedsCommandAndSparesNodesInHistory(t *testing.T) {
 	f, carol := newSimFleet(t, 1), identitytest.FromSeed(t, 1)
-	f.startAll(1)
-	f.listAndDelete(adminLine("carol", carol.ID().String()))
+	m := f.startAll(1)[0]
+	f.listAndDelete(adminLine("carol", m.id) + adminLine("carol", carol.ID().String()))
+	remedy := "--sites all user remove " + carol.ID().String()
+	require.Contains(t, f.require(api.ExitOK, "", "fleet", "apply", "--yes").Stderr, remedy)
 	clitest.FakeTerminal(t)
-	require.Contains(t, f.require(api.ExitRefused, "yes\n", "fleet", "apply").Stderr, carol.ID().String())
+	require.Contains(t, f.require(api.ExitRefused, "n\n", strings.Fields(remedy)...).Stderr, "of carol goes into")
 	require.NoFileExists(t, f.path(fleet.DenyFile))
-	f.require(api.ExitOK, "carol\n", "fleet", "apply")
+	f.require(api.ExitOK, "y\n", strings.Fields(remedy)...)
 	require.ErrorIs(t, f.relayError(carol), relay.ErrDenied)
+
+	require.Contains(t, f.require(api.ExitOK, "y\n", "--sites", "all", "user", "remove", "carol").Stderr, m.id)
+	require.NoError(t, f.relayError(m.key))
+	require.NotContains(t, f.require(api.ExitOK, "", "fleet", "apply", "--yes").Stderr, "former users")
+}
+
+func TestDenial_OfPinnedKeyIsHeldBackUntilCommandConfirmsIt(t *testing.T) {
+	f := newSimFleet(t, 1)
+	m := f.startAll(1)[0]
+	f.write(fleet.DenyFile, m.id+" # bob\n"+string(f.token(0).SiteKey()))
+	require.Contains(t, f.require(api.ExitTimeout, "", "fleet", "apply", "--yes").Stderr, "relays do not get")
+	f.require(api.ExitUsage, "", "relay", "export", "r1")
+	f.requireFirstRow(fleet.StateHealthy, "")
+	f.require(api.ExitOK, "", "--site", simName(0), "node", "revoke", m.id, "--yes")
+	require.ErrorIs(t, f.relayError(m.key), relay.ErrDenied)
 }
 
 func TestDenial_IsRefusedIfNoAdminWouldRemain(t *testing.T) {
 	f := newSimFleet(t, 1)
 	f.startAll(1)
 	require.Contains(t, f.require(api.ExitRefused, "", "--sites", "all", "user", "remove", "anna", "--yes").Stderr, "no admin")
-	f.base = strings.Replace(f.base, "admin", "viewer", 1)
-	f.listAndDelete(adminLine("carol", identitytest.PeerID(t, 1).String()))
-	require.Contains(t, f.require(api.ExitRefused, "", "fleet", "apply", "--yes").Stderr, "no admin")
 	require.NoFileExists(t, f.path(fleet.DenyFile))
 
 	f.write(fleet.DenyFile, f.key.ID().String())
@@ -178,7 +190,6 @@ func TestUserRemove_DeniesKeyAndReportsRelayUntilItHasConfirmed(t *testing.T) {
 		return f.require(code, "", "--sites", "all", "user", "remove", user, "--yes").Stderr
 	}
 	require.Contains(t, remove(api.ExitUsage, "carl"), "no selected site has the user")
-	require.Contains(t, remove(api.ExitRefused, machines[1].id), "node revoke")
 	second := f.addRelay("r2")
 	f.require(api.ExitOK, "", "relay", "sync")
 	second.Stop()

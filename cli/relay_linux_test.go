@@ -90,6 +90,9 @@ func TestRelayExport_UndoesTakeoverByLeavingAdmin(t *testing.T) {
 func TestSitesApply_DropsRelayThatLies(t *testing.T) {
 	f := newSimFleet(t, 1)
 	m, liar := f.startAll(1)[0], f.addRelay("r2")
+	f.write("base.yaml", strings.Replace(f.base, f.relay.Spec.String(), liar.Spec.String(), 1))
+	f.require(api.ExitUsage, "", "fleet", "apply", "--yes")
+	require.Contains(t, f.pins(0), f.relay.Spec.String(), "the site knows no other")
 	f.write("base.yaml", strings.Replace(f.base, "relays: [", "relays: ["+liar.Spec.String()+", ", 1))
 	f.require(api.ExitOK, "", "fleet", "apply", "--yes")
 	liar.Deny(m.key.ID())

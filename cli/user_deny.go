@@ -21,7 +21,7 @@ const secretsToRotate = `If that person was an admin or could decrypt the files:
   - After that, replace these secrets, which that person can still read in Git's history:
       %s
   - Rotate the sites' tokens: ` + "`muster --sites all token rotate --once NAME`" + `
-  - Replace the relays' keys: add new relays, and remove the old ones.
+  - Replace the relays' keys: add new relays, apply, and then remove the old ones.
   - Remove that person's SSH keys from the files, and any signing key that the person held.
 `
 
@@ -59,14 +59,18 @@ func warnAboutRelays(c *cobra.Command, warnings []string) bool {
 	return len(warnings) == 0
 }
 
-// userNames returns the distinct names of users, sorted and separated by commas.
-func userNames(users []api.User) string {
-	var names []string
-	for _, u := range users {
-		names = append(names, cmp.Or(u.Name, u.ID))
+// warnAboutFormerUsers names the latest user who has left the files, and whom the relays still serve.
+func warnAboutFormerUsers(c *cobra.Command, dir *fleet.Directory) {
+	users, err := dir.FormerUsers(c.Context())
+	if err == nil {
+		users, err = dir.Deniable(users)
 	}
-	slices.Sort(names)
-	return strings.Join(slices.Compact(names), ",")
+	if err != nil {
+		warnf(c, "%v.", err)
+	} else if len(users) > 0 { // by key, because the name may have a new one
+		warnf(c, "former users whose keys are not denied: %d. Offline sites still accept them. For %s, run "+
+			"`muster --sites all user remove %s`.", len(users), users[0].Name, users[0].ID)
+	}
 }
 
 // userDenial is what `--sites SELECTOR user remove` adds to the deny list. No site has a say in that.
@@ -107,8 +111,20 @@ func (d *userDenial) preview(f *fanOut) error {
 		warnf(c, "no key is added to %s, because no file lists %.64q. To deny a key, give its ID.", fleet.DenyFile, user)
 	}
 	d.added, err = dir.Deniable(d.named)
-	fleet.WriteDenials(c.ErrOrStderr(), d.added)
+	d.announce(c, dir)
 	return err
+}
+
+func (d *userDenial) announce(c *cobra.Command, dir *fleet.Directory) {
+	for key := range dir.PinnedKeys() {
+		if d.includes(key) {
+			warnf(c, "%s is not denied, because it is pinned as a node. Only `muster node revoke` denies those.", key)
+		}
+	}
+	for _, u := range d.added {
+		fmt.Fprintf(c.ErrOrStderr(), "The key %s of %s goes into %s. This cannot be undone.\n",
+			u.ID, cmp.Or(u.Name, "a user"), fleet.DenyFile)
+	}
 }
 
 func (d *userDenial) record(f *fanOut) error {

@@ -35,19 +35,12 @@ type ApplyOptions struct {
 }
 
 // Apply removes the former users, and then changes the sites as far as the rings allow, unless [Plan.IsBehind] is set.
-// If [Plan.NeedsConfirmation], the user must have given it. It fails only if it cannot render the files or write to
-// the directory. If ctx ends, the sites finish the changes that have begun.
+// If [Plan.NeedsConfirmation], the user must have given it. It fails only if it cannot render the files.
+// If ctx ends, the sites finish the changes that have begun.
 func (p *Plan) Apply(ctx context.Context, opts ApplyOptions) error {
-	if err := p.Directory.Deny(p.Leavers); err != nil {
-		return fmt.Errorf("update %s: %w", DenyFile, err)
-	}
-	if len(p.Leavers) > 0 { // a rollout may take hours. The caller sends them again, and reports the result
-		p.Directory.SendDenials(ctx)
-	}
 	isConfirmed := p.NeedsConfirmation()
 	a := &applier{Plan: p, ApplyOptions: opts}
 	a.withdrawAccess(ctx)
-	p.Leavers = nil
 	if p.IsBehind {
 		return nil
 	}

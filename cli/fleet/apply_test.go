@@ -389,6 +389,7 @@ func TestApply_RemovesLeaverAtOnceAndChangesNothingElse(t *testing.T) {
 			f.run("0 done done", Plan{})
 
 			obstacle(f.sites["s0"])
+			f.write(DenyFile, carol)
 			remove()
 			f.release("v2")
 			f.commit()
@@ -396,7 +397,6 @@ func TestApply_RemovesLeaverAtOnceAndChangesNothingElse(t *testing.T) {
 			require.Equal(t, []string{carol}, f.sites["s1"].removed)
 			require.Contains(t, f.sites["s1"].text, "shop:v1")
 			require.Equal(t, f.sites["s0"].isOffline(), f.sites["s0"].removed == nil)
-			require.True(t, openTestDirectory(t, f.laptop, nil).IsDenied(carol))
 
 			f.sites["s0"].isInvalid = false
 			time.Sleep(time.Hour)
@@ -489,23 +489,12 @@ func TestApply_OnlyRemovesUsersWhileBehindUpstream(t *testing.T) {
 
 		f.run("4 differs", Plan{Force: true})
 		require.Equal(t, []string{carol}, f.sites["s0"].removed)
-		require.True(t, f.last.Directory.IsDenied(carol))
 		f.git("remote", "set-url", "origin", t.TempDir()) // the server is down
 		f.run("4 differs", Plan{})
 		require.Contains(t, f.sites["s0"].text, "shop:v1")
 		f.git("merge")
 		f.run("0 done", Plan{})
 	})
-}
-
-func TestDeniable_IncludesUserWhomSiteHasPassedOffAsNode(t *testing.T) {
-	laptop := newLaptop(t)
-	users := []api.User{{ID: identitytest.PeerID(t, 1).String(), Name: "bob"}}
-	site := api.Site{Version: api.SiteVersion, Name: "a", ID: "a", Members: []api.SiteMember{{ID: users[0].ID}}}
-	require.NoError(t, laptop.SaveSite(site))
-	deniable, err := openTestDirectory(t, laptop, nil).Deniable(users)
-	require.NoError(t, err)
-	require.Equal(t, users, deniable)
 }
 
 func TestFormerUsers_AreThoseThatBranchHasListed(t *testing.T) {

@@ -1,11 +1,10 @@
 package fleet
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
+	"maps"
 	"slices"
 	"strings"
 
@@ -27,7 +26,36 @@ func (d *Directory) parseDenyFile() error {
 			return fmt.Errorf("%s:%d: expected a key or a # comment", DenyFile, i+1)
 		}
 	}
+	d.heldBack = d.PinnedKeys()
+	maps.DeleteFunc(d.heldBack, func(key string, _ bool) bool { return !d.IsDenied(key) })
 	return nil
+}
+
+// PinnedKeys returns the keys of the sites' tokens, and of their nodes that no site file revokes.
+func (d *Directory) PinnedKeys() map[string]bool {
+	keys := map[string]bool{}
+	var revoked []string
+	for _, site := range d.sites {
+		keys[site.Key] = true
+		for _, key := range site.FormerKeys {
+			keys[key] = true
+		}
+		for _, m := range site.Members {
+			keys[m.ID] = true
+		}
+		revoked = append(revoked, site.Revoked...)
+	}
+	maps.DeleteFunc(keys, func(key string, _ bool) bool { return slices.Contains(revoked, key) })
+	return keys
+}
+
+// checkDenials returns a usage error if any denial is held back.
+func (d *Directory) checkDenials() error {
+	if len(d.heldBack) == 0 {
+		return nil
+	}
+	return api.UsageError(fmt.Errorf("%s has keys of pinned nodes or sites, which the relays do not get: %s. Delete those "+
+		"lines, or use `muster node revoke` or `muster fleet remove`", DenyFile, JoinNames(keysOf(d.heldBack, nil))))
 }
 
 // IsDenied reports whether the deny list has a key.
@@ -51,6 +79,7 @@ func (d *Directory) Deny(users []api.User) error {
 	}
 	var added strings.Builder
 	for _, u := range users {
+		delete(d.heldBack, u.ID)
 		if !d.IsDenied(u.ID) {
 			name := roles.ToLabel(u.Name) // it may be from a site
 			fmt.Fprintln(&added, strings.TrimSuffix(u.ID+" # "+name, " # "))
@@ -64,8 +93,8 @@ func (d *Directory) Deny(users []api.User) error {
 }
 
 // Deniable returns those of the users whose keys are to be added to the deny list, each once. Never pass it a site's
-// answer. It omits this machine's key. It fails with [api.ExitRefused] for a node's key, or if a site's files would
-// be left without an admin.
+// answer. It omits this machine's key and the [Directory.PinnedKeys]. It fails with [api.ExitRefused] if a site's
+// files would be left without an admin.
 func (d *Directory) Deniable(users []api.User) (deniable []api.User, _ error) {
 	own, err := d.config.Key()
 	if err != nil {
@@ -73,13 +102,9 @@ func (d *Directory) Deniable(users []api.User) (deniable []api.User, _ error) {
 	}
 	losesAdmin := slices.ContainsFunc(users, func(u api.User) bool { return u.Role == roles.LevelAdmin && !d.IsDenied(u.ID) })
 	stays := func(key string) bool { return !hasUser(users, key) }
-	skip := map[string]bool{own.ID().String(): true}
+	skip := d.PinnedKeys()
+	skip[own.ID().String()] = true
 	for _, site := range d.Sites() {
-		for _, m := range site.Members { // a key that the files have listed is a user's, whatever a site has had pinned
-			if isBareKey := slices.Equal(users, []api.User{{ID: m.ID}}); isBareKey {
-				return nil, exit(api.ExitRefused, "that is a node of "+site.Name+". Use `muster node revoke`")
-			}
-		}
 		s, err := d.merge(site, (*sourceFile).stored) // a mistake in an overlay must not delay a removal
 		if err == nil && losesAdmin && !slices.ContainsFunc(s.Admins(), stays) {
 			return nil, exit(api.ExitRefused, site.Name+" would have no admin left. Add one to p2p.users first")
@@ -92,11 +117,4 @@ func (d *Directory) Deniable(users []api.User) (deniable []api.User, _ error) {
 		}
 	}
 	return deniable, nil
-}
-
-// WriteDenials announces new denials, ahead of their confirmation.
-func WriteDenials(w io.Writer, users []api.User) {
-	for _, u := range users {
-		fmt.Fprintf(w, "The key %s of %s goes into %s. This cannot be undone.\n", u.ID, cmp.Or(u.Name, "a user"), DenyFile)
-	}
 }

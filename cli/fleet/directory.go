@@ -29,11 +29,13 @@ type Directory struct {
 	files  map[string][]byte
 	others []string
 
-	inventory   map[string]inventoryRow
-	hasNewRow   bool                // which is not written yet
-	sites       map[string]api.Site // those with a row or a site file
-	sources     map[string]*sourceFile
-	denials     map[string]string // the name, which may be empty, by key
+	inventory map[string]inventoryRow
+	hasNewRow bool                // which is not written yet
+	sites     map[string]api.Site // those with a row or a site file
+	sources   map[string]*sourceFile
+	denials   map[string]string // the name, which may be empty, by key
+	// heldBack has the denials that contradict the pins. No command wrote them, so they are not sent to the relays.
+	heldBack    map[string]bool
 	checkLayout func() error
 }
 

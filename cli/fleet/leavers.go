@@ -26,7 +26,8 @@ func (d *Directory) Users() (all []api.User) {
 }
 
 // FormerUsers returns the entries that p2p.users had in any commit of the current branch, and whose keys no file lists
-// now, the latest first. Without Git there are none.
+// now, the latest first. Without Git there are none. Two commits with an empty sum can add any key to them, so deny
+// only those that an admin names.
 func (d *Directory) FormerUsers(ctx context.Context) (all []api.User, _ error) {
 	dir := d.config.SitesDir()
 	_, prefix, err := findRepository(dir)
@@ -66,7 +67,7 @@ func (p *Plan) withdrawals(s *SitePlan) (all []api.User) {
 		isFromFiles := followsFiles && u.AddedBy == ""
 		isUnlisted := isFromFiles && len(entries) == 0 && s.comparison.refusal == nil
 		switch {
-		case p.Directory.IsDenied(u.ID), hasUser(p.Leavers, u.ID), isUnlisted:
+		case p.Directory.IsDenied(u.ID), isUnlisted:
 			all = append(all, api.User{ID: u.ID, Name: shorten(u.Name, maxWordLength)})
 		case isFromFiles && len(entries) == 1 && !entries[0].Role.Includes(u.Role):
 			all = append(all, entries[0])

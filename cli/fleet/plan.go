@@ -40,8 +40,6 @@ type Plan struct {
 
 	// Sites are the selected sites, in the order of their rings.
 	Sites []*SitePlan
-	// Leavers are the [Directory.FormerUsers] that the deny list lacks.
-	Leavers []api.User
 
 	all  []*SitePlan // in the order of their rings
 	past history
@@ -80,11 +78,7 @@ func (p *Plan) Compare(ctx context.Context, stored []Desired, rows []Row) error 
 	p.previewTexts(ctx, filter(p.all, p.needsText))
 	p.estimateUnreached(ctx)
 	p.decide()
-	former, err := p.Directory.FormerUsers(ctx)
-	if err == nil {
-		p.Leavers, err = p.Directory.Deniable(former)
-	}
-	return cmp.Or(ctx.Err(), err)
+	return ctx.Err()
 }
 
 func filter(sites []*SitePlan, keep func(*SitePlan) bool) []*SitePlan {
@@ -324,9 +318,9 @@ func (p *Plan) explainHold(s *SitePlan) string {
 	return strings.TrimSuffix(text, ".") + "."
 }
 
-// HasChanges reports whether [Plan.Apply] may change a site's settings or the deny list, or send a secret.
+// HasChanges reports whether [Plan.Apply] may change a site's settings, or send a secret.
 func (p *Plan) HasChanges() bool {
-	return len(p.Leavers) > 0 || slices.ContainsFunc(p.Sites, func(s *SitePlan) bool {
+	return slices.ContainsFunc(p.Sites, func(s *SitePlan) bool {
 		isDue := s.step.Send || !s.step.Hold.IsZero() || s.awaitsSecrets()
 		return (isDue && !p.IsBehind) || p.losesAccess(s)
 	})

@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"crypto/ed25519"
 	"crypto/rand"
 	"encoding/json"
@@ -199,7 +200,7 @@ func (d *Directory) UpdateRelayAdmins() (changed []string, errs error) {
 // ExportRelay returns a new installation of a relay, with the directory's roster.
 func (d *Directory) ExportRelay(name string) (relay.Installation, error) {
 	r, seed, err := d.openRelay(name)
-	if err != nil {
+	if err := cmp.Or(err, d.checkDenials()); err != nil {
 		return relay.Installation{}, err
 	}
 	return relay.NewInstallation(seed, r.spec.Address, d.roster(r.admins(), d.Sites())), nil

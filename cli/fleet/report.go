@@ -31,7 +31,7 @@ func Names(sites []*SitePlan) string {
 	return JoinNames(names)
 }
 
-// WriteDiffs writes each distinct change once, under the names of its sites, and then the keys that are denied.
+// WriteDiffs writes each distinct change once, under the names of its sites.
 func (p *Plan) WriteDiffs(w io.Writer) error {
 	var changes preview
 	for _, s := range p.Sites {
@@ -50,7 +50,6 @@ func (p *Plan) WriteDiffs(w io.Writer) error {
 	}
 	var out strings.Builder
 	out.WriteString(changes.String())
-	WriteDenials(&out, p.Leavers)
 	_, err := io.WriteString(w, out.String())
 	return err
 }

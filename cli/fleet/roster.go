@@ -23,7 +23,8 @@ const compareTimeout = 5 * time.Second
 
 // roster returns the directory's roster for a relay that serves the sites.
 func (d *Directory) roster(admins roster.Admins, sites []api.Site) roster.Roster {
-	return roster.Roster{Admins: admins, Sites: rosterEntries(sites), Denials: slices.Sorted(maps.Keys(d.denials))}
+	denials := slices.DeleteFunc(slices.Sorted(maps.Keys(d.denials)), func(key string) bool { return d.heldBack[key] })
+	return roster.Roster{Admins: admins, Sites: rosterEntries(sites), Denials: denials}
 }
 
 func rosterEntries(sites []api.Site) (all []roster.Site) {
@@ -159,9 +160,13 @@ func (d *Directory) RequireRelays(names ...string) error {
 // SendRoster sends the roster to the named relays, or to all that are not local. It returns a warning for each that has
 // not confirmed all of it. It decrypts nothing, and calls no site.
 func (d *Directory) SendRoster(ctx context.Context, relays ...string) (warnings []string) {
-	return d.forRelays(relays, d.Sites(), func(client relay.Client, to delivery) string {
+	warnings = d.forRelays(relays, d.Sites(), func(client relay.Client, to delivery) string {
 		return d.send(ctx, client, to.relay, d.roster(to.admins, to.sites))
 	})
+	if err := d.checkDenials(); err != nil {
+		warnings = append(warnings, err.Error()+".")
+	}
+	return warnings
 }
 
 // SendSites is like [Directory.SendRoster], but sends only the entries of the named sites. The rest of the directory may

@@ -3,7 +3,9 @@ package fleet
 import (
 	"fmt"
 	"slices"
+	"strings"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/tree"
@@ -30,6 +32,24 @@ func RecordRelays(cfg remote.Config, name, text string) error {
 	former := slices.DeleteFunc(site.Relays, func(spec string) bool { return slices.Contains(relays, spec) })
 	site.Relays = slices.Concat(relays, former)
 	return cfg.SaveSite(site)
+}
+
+// CheckRelays returns a usage error if the files replace all relays of an accepted site at once. Nobody could reach the
+// site to tell it.
+func CheckRelays(stored []Desired) error {
+	for _, s := range stored {
+		relays, _ := parseRelays(s.root) // the files are validated
+		isKnown := func(spec string) bool {
+			key, _, _ := strings.Cut(spec, "@") // a relay may get another address
+			return slices.ContainsFunc(s.Site.Relays, func(pinned string) bool { return strings.HasPrefix(pinned, key) })
+		}
+		usesRelays := s.Site.ID != "" && len(s.Site.Relays) > 0 && len(relays) > 0
+		if usesRelays && !slices.ContainsFunc(relays, isKnown) {
+			return api.UsageError(fmt.Errorf("p2p.relays has none of the relays that %s uses. Add the new ones, apply, "+
+				"and then remove the old ones", s.Site.Name))
+		}
+	}
+	return nil
 }
 
 // PinRelays replaces the relays of each site file with the site's p2p.relays, if it has any, and reports whether a file

@@ -194,6 +194,7 @@ func TestLongFleetDirectory_ConvergesThreeShopsByRings(t *testing.T) {
 	f.base = strings.Replace(f.base, "    - {name: carol, role: admin, key: "+f.carolKey+"}\n", "", 1)
 	setRelease(good)
 	f.apply(api.ExitTimeout, done, done, unreached)
+	f.muster(api.ExitTimeout, "", "--sites", "all", "user", "remove", "carol", "--yes")
 	denied := f.run(f.laptop, "sh", "-c", `cat "`+fleetDir+`/deny.txt"`)
 	require.Contains(t, denied, f.carolKey)
 	require.NoError(t, f.Start(t.Context(), "n4"))
