@@ -48,9 +48,7 @@ func (p *Plan) WriteDiffs(w io.Writer) error {
 	for _, name := range slices.Sorted(maps.Keys(recipients)) {
 		changes.addChanges(name, diffSets("recipient", nil, recipients[name], "can decrypt the tokens and keys that this run records"))
 	}
-	var out strings.Builder
-	out.WriteString(changes.String())
-	_, err := io.WriteString(w, out.String())
+	_, err := io.WriteString(w, changes.String())
 	return err
 }
 
