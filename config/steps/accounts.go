@@ -82,6 +82,16 @@ func (r accountDB) id(name string) (int, error) {
 	return strconv.Atoi(row[2])
 }
 
+// sortedByID returns passwd or group entries in the order of `pwck --sort`. The order in which users are created depends
+// on the machine's history.
+func (r accountDB) sortedByID() accountDB {
+	return slices.SortedStableFunc(slices.Values(r), func(a, b []string) int {
+		first, _ := r.id(a[0]) // malformed lines count as zero
+		second, _ := r.id(b[0])
+		return cmp.Compare(first, second)
+	})
+}
+
 // write replaces an account file atomically, keeping its owner and mode. Other processes read it while stages run, and
 // a file truncated by a full disk would lock everyone out.
 func (r accountDB) write(files vfs.FS, file string) error {
@@ -197,10 +207,11 @@ func ensureUser(files vfs.FS, name string, user schema.User) (created []string, 
 	if err = shadow.write(files, shadowFile); err != nil || created == nil {
 		return nil, err
 	}
-	if err = groups.write(files, groupFile); err != nil {
+	if err = groups.sortedByID().write(files, groupFile); err != nil {
 		return nil, err
 	}
-	return created, append(passwd, created).write(files, passwdFile) // last, because this entry marks the user as created
+	// Last, because this entry marks the user as created.
+	return created, append(passwd, created).sortedByID().write(files, passwdFile)
 }
 
 // originalAccount is what [ensureUser] may change, as it was before any step defined the user.
@@ -293,8 +304,9 @@ func newPasswdEntry(files vfs.FS, name string, user schema.User, passwd accountD
 		return nil, fmt.Errorf("group %w", err)
 	}
 	for _, extra := range user.Groups {
-		if row := groups.lookup(extra); row != nil && !slices.Contains(strings.Split(row[3], ","), name) {
-			row[3] = strings.TrimPrefix(row[3]+","+name, ",")
+		if row := groups.lookup(extra); row != nil {
+			members := slices.Compact(slices.Sorted(strings.SplitSeq(row[3]+","+name, ",")))
+			row[3] = strings.TrimPrefix(strings.Join(members, ","), ",")
 		}
 	}
 	row := []string{name, "x", strconv.Itoa(uid), strconv.Itoa(gid), user.GECOS, home, loginShell(files, user)}
@@ -351,6 +363,37 @@ func (m *machine) reserveUIDs() error {
 		}
 	}
 	return passwd.write(m.files, passwdFile)
+}
+
+// reserveGIDs gives a new GID to each of the image's groups that has the GID of a configured user's own group. The user
+// would otherwise get another one, and keep it after a rollback.
+func (m *machine) reserveGIDs() error {
+	users, _ := stagespec.CollectUsers(m.steps)
+	passwd, groups, _, err := readAccountDBs(m.files)
+	var reserved []string
+	for name, user := range users {
+		uid, gid := fileOwner(m.files, stagespec.HomeDir(name, user.Homedir))
+		getsOwnGroup := user.PrimaryGroup == "" && passwd.lookup(name) == nil && groups.lookup(name) == nil
+		if getsOwnGroup && gid == uid && gid >= minUID {
+			reserved = append(reserved, strconv.Itoa(gid))
+		}
+	}
+	if err != nil || len(reserved) == 0 {
+		return err
+	}
+	moved := map[string]string{}
+	for _, row := range groups {
+		if len(row) > 3 && slices.Contains(reserved, row[2]) {
+			moved[row[2]] = strconv.Itoa(freeID(m.files, groups, reserved...))
+			row[2] = moved[row[2]]
+		}
+	}
+	for _, row := range passwd {
+		if len(row) > 3 {
+			row[3] = cmp.Or(moved[row[3]], row[3])
+		}
+	}
+	return errors.Join(groups.write(m.files, groupFile), passwd.write(m.files, passwdFile))
 }
 
 // makeHome creates the home directory of a passwd entry, or changes its owner. It runs after the account is created, so

@@ -83,6 +83,34 @@ func TestUsers_KeepUIDAndHomeWithAnyImage(t *testing.T) {
 	}
 }
 
+func TestUsers_AccountFilesDoNotDependOnEarlierBoots(t *testing.T) {
+	files, err := newScratchFS()
+	require.NoError(t, err)
+	defer files.remove()
+	stages := parseStages(t, `  boot: [{users: {owner: {groups: [admin]}, second: {uid: "2000", groups: [admin]}}}]`)
+	boot := func(imageUsers, imageGroups string) (passwd, groups accountDB) {
+		require.NoError(t, files.RemoveAll("/run"))
+		require.NoError(t, files.WriteFile(passwdFile, []byte("root:x:0:0::/root:/bin/sh\n"+imageUsers), 0o644))
+		require.NoError(t, files.WriteFile(groupFile, []byte("admin:x:900:\n"+imageGroups), 0o644))
+		for _, stage := range []string{"initramfs", "boot"} {
+			require.NoError(t, Runner{FS: files, Shell: &recordingShell{}, Managed: true}.RunStage(t.Context(), stage, stages))
+		}
+		passwd, groups, _, err = readAccountDBs(files)
+		require.NoError(t, err)
+		return passwd, groups
+	}
+	wantPasswd, wantGroups := boot("", "")
+
+	passwd, groups := boot("vendor:x:1000:1000::/opt/vendor:/bin/sh\n", "vendor:x:1000:\n")
+	require.Equal(t, wantPasswd.lookup("owner"), passwd.lookup("owner"))
+	require.Equal(t, "1001", groups.lookup("vendor")[2])
+	require.Equal(t, []string{"1001", "1001"}, passwd.lookup("vendor")[2:4])
+
+	passwd, groups = boot("", "")
+	require.Equal(t, wantPasswd, passwd)
+	require.Equal(t, wantGroups, groups)
+}
+
 func TestHashPassword_ReturnsSingleShadowField(t *testing.T) {
 	for text, kept := range map[string]bool{
 		"$6$salt$hash": true, "$6$salt$hash\n": true, "$y$j9T$salt$hash": true, "$2b$10$hash": true, "!": true, "*": true,

@@ -92,7 +92,7 @@ func wantedLogins(s stagespec.LoginSteps) map[string]login {
 // prepareLogins runs before the first step of a boot that can create a user. It authorizes the keys at once, so that
 // cached ones work without waiting for the network stage.
 func (m *machine) prepareLogins() error {
-	errs := []error{m.reserveUIDs(), m.recordLogins(), m.revokeStaleKeys()}
+	errs := []error{m.reserveUIDs(), m.reserveGIDs(), m.recordLogins(), m.revokeStaleKeys()}
 	for user, entries := range stagespec.FindLoginSteps(m.steps).Keys {
 		errs = append(errs, addKeys(m.files, user, entries))
 	}
