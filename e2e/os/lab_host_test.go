@@ -33,10 +33,10 @@ until [ -s /run/container.pid ]; do sleep 1; done
 echo $! >/sys/fs/cgroup/cgroup.procs`
 
 // enterContainer is a prefix for a command. Like `docker exec`, it joins the cgroup and the namespaces of the
-// container's PID 1.
-const enterContainer = `pid=$(cat /run/container.pid)
-echo 0 >/sys/fs/cgroup$(cut -d: -f3 /proc/$pid/cgroup)/cgroup.procs
-exec nsenter --target $pid --cgroup --mount --pid `
+// container's PID 1. The outer nsenter must stay out of that cgroup: nothing in the container could move it.
+const enterContainer = `nsenter --target $(cat /run/container.pid) --mount --pid sh -ec '
+	echo 0 >/sys/fs/cgroup$(sed s,^0::/container,, /proc/1/cgroup)/cgroup.procs
+	exec nsenter --target 1 --cgroup "$@"' sh `
 
 const limitedPod = `apiVersion: apps/v1
 kind: Deployment
@@ -93,7 +93,7 @@ func (h labHost) testDelegation(t *testing.T) {
 
 func (h labHost) testPod(t *testing.T) {
 	m := h.vm.withT(t)
-	h.lab(t, "up --config /run/with-k3s.yaml --k3s /root/k3s --until ready --timeout 10m")
+	h.lab(t, "up --config /run/with-k3s.yaml --k3s /root/k3s --until ready --timeout 14m")
 	h.lab(t, "kubectl apply --validate=false --filename - </run/pod.yaml")
 	h.lab(t, "kubectl rollout status deployment/limited --timeout 5m")
 	containers := h.cgroup + "/muster-lab-*-n1/kubepods/burstable/pod*/*/"
@@ -102,7 +102,7 @@ func (h labHost) testPod(t *testing.T) {
 	h.down(t)
 }
 
-// The other lab tests use whichever kernel and cgroup version their host has.
+// The other lab tests use whichever kernel and cgroup version their host has. Emulated, each pod takes eight minutes.
 func TestLongLab_RunsPodOnCgroupV2(t *testing.T) {
 	t.Parallel()
 	acquireCapacity(t, 2)
