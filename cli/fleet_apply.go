@@ -169,7 +169,7 @@ func compareSites(c *cobra.Command, plan *fleet.Plan, args, skip []string, isDry
 		return err
 	}
 	if !isDryRun && !plan.IsBehind {
-		if changed, err := dir.PinRelays(stored); err != nil {
+		if changed, err := dir.PinRelays(stored, false); err != nil {
 			return fmt.Errorf("update the relays in the site files: %w", err)
 		} else if changed {
 			remindToCommit(c, "Updated the relays in %s.", dir.Path(remote.PinsDir))

@@ -77,7 +77,7 @@ func TestRelayExport_UndoesTakeoverByLeavingAdmin(t *testing.T) {
 	f.relay.Send(roster.Roster{
 		Admins: roster.Admins{Serial: math.MaxUint64, Keys: []peer.ID{bob.ID()}}, Denials: []string{f.key.ID().String()},
 	})
-	f.require(api.ExitTimeout, "", "--sites", "all", "user", "remove", "bob", "--yes")
+	f.require(api.ExitFailed, "", "--sites", "all", "user", "remove", "bob", "--yes")
 
 	f.relay.Stop()
 	f.relay.Installation = f.exportRelay("r1")

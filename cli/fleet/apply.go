@@ -51,6 +51,7 @@ func (p *Plan) Apply(ctx context.Context, opts ApplyOptions) error {
 		ForEach(ctx, p.UnrecordedTokens(), func(s *SitePlan) { a.recordToken(ctx, s) })
 		ForEach(ctx, p.Sites, func(s *SitePlan) { a.saveRecoveryKeys(ctx, s) })
 	}
+	defer a.dropFormerAddresses()
 	for {
 		if p.HasChanges() { // the evidence is from before a prompt, or before the last round
 			p.read(ctx, filter(p.all, (*SitePlan).takesPart))

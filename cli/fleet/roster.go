@@ -239,6 +239,8 @@ func (d *Directory) send(ctx context.Context, client relay.Client, to witness.Sp
 	switch outcome, err := client.SendRoster(ctx, to.String(), r); {
 	case errors.Is(err, relay.ErrNotAdmin):
 		return "lacks a part of the roster, and this key is not one of its admins. One of them must run `muster relay sync`."
+	case errors.Is(err, relay.ErrDenied):
+		return "denies your key. If " + DenyFile + " lacks it after `git pull`, reinstall the relay."
 	case err != nil:
 		return fmt.Sprintf("has not confirmed the roster: %s. Run `muster relay sync` later.", Shorten(err.Error()))
 	default:
