@@ -13,6 +13,7 @@ func TestBaseline_FormatsAreCompatible(t *testing.T) {
 	rows, err := parseInventory(b.Load("file "+InventoryFile, []byte("name,ring\nshop,0\n")))
 	require.NoError(t, err)
 	require.Equal(t, "0", rows["shop"].labels[RingLabel])
+	b.JSON("file "+confirmedPinsFile, Plan{}.confirmedPins)
 	b.JSON("token record", tokenRecord{})
 	b.JSON("relay record", relayRecord{})
 }

@@ -96,7 +96,7 @@ func TestDescribe_HidesValuesThatAreOrWereEncrypted(t *testing.T) {
 		Changes: []Change{
 			{Path: "applications.values.till.cpu", Old: "1", New: "2"},
 			{Path: "applications.values.till.gone", Old: "redacted"},
-			{Path: "kubevip.interface", Old: "redacted", New: "redacted"},
+			{Path: "kubevip.interface", Old: "redacted", New: "redacted", Caution: cautionDefault},
 		},
 		Notes: []string{"warning: there is no redacted"},
 	}, describe(before.Text, after, plan))

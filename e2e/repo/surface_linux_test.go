@@ -101,7 +101,7 @@ func TestSurface_HasPortsOfFirewallGuide(t *testing.T) {
 // withoutOwnFormat are the protocols and state files that need no fixture.
 var withoutOwnFormat = []string{
 	// Tunnels, and standard formats.
-	api.KubernetesProtocol, api.SSHProtocol, "alerts.yaml", "etcd-snapshot", "recovery.age", "sealed.age",
+	api.KubernetesProtocol, api.SSHProtocol, "alerts.yaml", "etcd-snapshot", "id_ed25519", "recovery.age", "sealed.age",
 	// Cloud-configs, for which package config has test data.
 	"00_machine.yaml", "90_custom.yaml", "muster-recovery.yaml", "site.yaml",
 	// Markers, and plain values.
