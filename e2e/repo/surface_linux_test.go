@@ -103,7 +103,7 @@ var withoutOwnFormat = []string{
 	// Tunnels, and standard formats.
 	api.KubernetesProtocol, api.SSHProtocol, "alerts.yaml", "etcd-snapshot", "id_ed25519", "recovery.age", "sealed.age",
 	// Cloud-configs, for which package config has test data.
-	"00_machine.yaml", "90_custom.yaml", "muster-recovery.yaml", "site.yaml",
+	"00_machine.yaml", "90_custom.yaml", "muster-recovery.yaml", "site.yaml", "userdata.yaml",
 	// Markers, and plain values.
 	"agent-error", "default-fleet", "rescue-relay",
 	"application", "configuration-ready", "configuration-restarts", "damaged", "deny.txt", "encrypting", "feature-level",

@@ -115,7 +115,7 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (controlle
 		current, queryErr = c.consultServers(ctx, s, current)
 	}
 	if current != before {
-		c.Log.Info("ranked the clock", "stratum", int(current.Rank), "protected", current.IsProtected)
+		c.Log.Info("ranked the clock", "stratum", int(current.Rank))
 		if err := durable.WriteJSON(c.Root+stateFile, current); err != nil {
 			return controller.Result{}, err
 		}
