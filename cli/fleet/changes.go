@@ -147,7 +147,8 @@ var privilegedBlocks = []string{"ca_certs", "config_url", "install", "k3s", "k3s
 
 // ordinarySettings cannot weaken a site's security. All others are marked, so that a new key is never forgotten.
 var ordinarySettings = []string{
-	pathValues, pathRelease, pathRingWait, "hostname", "kubevip.eip", "kubevip.enable", "notify.events",
+	pathValues, "applications.values_omitted", pathRelease, pathRingWait,
+	"hostname", "kubevip.eip", "kubevip.enable", "notify.events",
 	"p2p.auto.ha.enable", "p2p.auto.ha.master_nodes", "p2p.failover_after", "p2p.loglevel", "p2p.masters",
 	"p2p.minimum_nodes", "p2p.replace_after", "upgrade.drain_timeout", "upgrade.health_deadline", "upgrade.limit_rate",
 	"upgrade.max_unavailable", "upgrade.on_failure", "upgrade.soak", "upgrade.tries", "upgrade.wait_for", "upgrade.window",
