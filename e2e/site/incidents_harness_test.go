@@ -123,7 +123,8 @@ func (s *incident) openShop(settings string) {
 	s.initGit()
 	s.write("base.yaml", s.base+"upgrade.ring_wait: off\np2p.private_api: true\np2p.relays: ["+relay.Relay+"]\n"+settings)
 	s.setPassword = func(password string) { s.write("sites/"+incidentSite+".yaml", fmt.Sprintf(passwordSetting, password)) }
-	s.muster(api.ExitOK, "", "fleet", "add", incidentSite, fmt.Sprint("boxes=", len(s.machines)))
+	s.write(fleet.InventoryFile, fmt.Sprintf("name,boxes\n%s,%d\n", incidentSite, len(s.machines)))
+	s.muster(api.ExitOK, "", "fleet", "add")
 	s.setPassword("first")
 	for _, name := range s.machines {
 		s.flash(name, incidentSite)
