@@ -101,13 +101,13 @@ func (r *ConflictResolver) resolve(ctx context.Context, s *site.Snapshot, others
 	if s.View.IndexOf(roles.KeyMerge) > 0 {
 		return condition.MergeAwaitsSignatures.New().List(), r.Merges.SignMerge(ctx)
 	}
-	isLeader := s.IsCoordinator()
-	inGrace := isLeader && roles.MayMergeAutomatically(s.View)
-	if isLeader {
+	inGrace := false
+	if s.IsCoordinator() {
 		r.Merger.BeginTerm(s.LeaderSince)
 		if err := r.Merger.AdvanceGracePeriod(ctx, time.Since(s.LeaderSince)); err != nil {
 			return nil, err
 		}
+		inGrace = roles.MayMergeAutomatically(r.Merges.View()) // it may have ended since the snapshot
 		if len(others) == 0 || !inGrace {
 			if err := r.Merger.UnfreezeAPI(ctx, s.State); err != nil {
 				return nil, err

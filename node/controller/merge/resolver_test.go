@@ -44,6 +44,11 @@ func (o outrankedLedger) Propose(ctx context.Context, t decisions.Txn) (uint64, 
 	return o.Ledger.Propose(ctx, t)
 }
 
+func (o outrankedLedger) EndMergeGracePeriod(ctx context.Context) error {
+	_, err := o.Propose(ctx, decisions.Txn{}.Delete(roles.KeyMergeGracePeriod))
+	return err
+}
+
 // fakeNode is a member of a site whose records can all be decoded.
 type fakeNode struct {
 	site  ledger.Site
@@ -105,4 +110,18 @@ func TestConflictResolver_MergesOnlyIfMajorityCanSign(t *testing.T) {
 			condition.MergeLacksSigners.New("online", 1, "total", 2, "master", sitetest.B),
 		}, result.Conditions)
 	})
+}
+
+// A request would make the other site refuse an admin's merge in the opposite direction for a minute.
+func TestConflictResolver_RequestsNoMergeAfterEndingGracePeriod(t *testing.T) {
+	self, err := site.PeerOf(sitetest.A)
+	require.NoError(t, err)
+	l := outrankedLedger{Ledger: sitetest.NewLedger(self, decisions.NewView(2,
+		sitetest.Genesis(t), sitetest.Record(t, roles.KeyMergeGracePeriod, 2, roles.MergeGracePeriod{StepsLeft: 1})))}
+	m := l.resolver(&[]p2p.Peer{{ID: "peer", Info: p2p.PeerInfo{Site: "other"}}})
+	s := &site.Snapshot{Self: site.NodeID(self), View: l.View(), LeaderSince: time.Now().Add(-roles.MergeGraceStep)}
+	result, err := m.Reconcile(t.Context(), s)
+	require.NoError(t, err)
+	require.Zero(t, l.View().IndexOf(roles.KeyMergeGracePeriod))
+	require.Empty(t, result.Conditions)
 }
