@@ -84,11 +84,13 @@ Exit codes: 0 all sites match, 1 a change has failed or made a site worse,
 		if refusal != nil && hasNothingToDo {
 			return cmp.Or(printPlan(c, *output, plan), refusal)
 		}
-		if confirm.DryRun() || plan.NeedsConfirmation() || refusal != nil {
+		needsConfirmation := plan.NeedsConfirmation()
+		if confirm.DryRun() || needsConfirmation || refusal != nil {
 			preview := func(w io.Writer, _ []*fleet.SitePlan) error { return writePlan(w, plan) }
 			if proceed, err := confirmPlan(c, confirm, *output, plan.Sites, preview); !proceed {
 				return err
 			}
+			opts.IsConfirmed = needsConfirmation // a refusal alone is no reason to decrypt
 		}
 		apply := func() error { return applyPlan(c, *output, plan, opts) }
 		if c.Flags().Changed(commitFlag) {

@@ -25,6 +25,9 @@ const (
 
 // ApplyOptions configure [Plan.Apply].
 type ApplyOptions struct {
+	// IsConfirmed means that the user has accepted the preview; see [Plan.NeedsConfirmation]. Otherwise the files are not
+	// decrypted or sent, and no token or recovery key is recorded.
+	IsConfirmed bool
 	// OfflineTimeout is how long a site may not respond during its change, because it may be rebooting.
 	OfflineTimeout time.Duration
 	// Timeout is how long to wait for a site that responds, but does not finish. A longer wait of a ring is left to a
@@ -35,16 +38,14 @@ type ApplyOptions struct {
 }
 
 // Apply removes the former users, and then changes the sites as far as the rings allow, unless [Plan.IsBehind] is set.
-// If [Plan.NeedsConfirmation], the user must have given it. It fails only if it cannot render the files.
-// If ctx ends, the sites finish the changes that have begun.
+// It fails only if it cannot render the files. If ctx ends, the sites finish the changes that have begun.
 func (p *Plan) Apply(ctx context.Context, opts ApplyOptions) error {
-	isConfirmed := p.NeedsConfirmation()
 	a := &applier{Plan: p, ApplyOptions: opts}
 	a.withdrawAccess(ctx)
 	if p.IsBehind {
 		return nil
 	}
-	if isConfirmed {
+	if opts.IsConfirmed {
 		if err := p.decrypt(ctx); err != nil && ctx.Err() == nil {
 			return err
 		}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -94,6 +95,17 @@ func TestApply_PassesRingOnlyIfOneSitePassesAndNoneIsWorse(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestApply_SendsNoFilesWithoutConfirmation(t *testing.T) {
+	testFleet(t, inRings("0"), func(t *testing.T, f *fakeFleet) {
+		f.release("v2")
+		f.compare(Plan{})
+		require.True(t, f.last.NeedsConfirmation())
+		require.NoError(t, f.last.Apply(t.Context(), ApplyOptions{Progress: t.Logf}))
+		synctest.Wait()
+		require.Zero(t, f.sites["s0"].changes)
+	})
 }
 
 func TestApply_DoesNotCountSiteThatPinsAnotherRelease(t *testing.T) {

@@ -290,6 +290,7 @@ func (f *fakeFleet) compare(p Plan) {
 func (f *fakeFleet) apply(ctx context.Context, want string) {
 	f.t.Helper()
 	opts := ApplyOptions{OfflineTimeout: 10 * time.Minute, Timeout: 15 * time.Minute, Progress: f.t.Logf}
+	opts.IsConfirmed = f.last.NeedsConfirmation()
 	require.NoError(f.t, f.last.Apply(ctx, opts))
 	synctest.Wait()
 	require.NoError(f.t, f.last.WriteStatuses(f.t.Output()))
