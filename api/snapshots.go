@@ -86,7 +86,11 @@ func (c *Client) WaitForRestore(ctx context.Context, snapshot string, progress f
 			return nil, false, errors.New("the restore was cancelled")
 		}
 		status, _ := Call(ctx, c, GetStatus, nil) // fails briefly while the master restarts
-		return status.Conditions.Blocking().Strings(), last.Step == roles.RestoreDone, nil
+		for _, report := range status.Conditions.Blocking() {
+			report.Remedy.Text = "" // it may advise the very restore that is running, or a recovery instead of it
+			waiting = append(waiting, report.String())
+		}
+		return waiting, last.Step == roles.RestoreDone, nil
 	})
 	return last, err
 }

@@ -106,6 +106,7 @@ That worker becomes the master, and the other nodes follow it after confirmation
 		if req.Confirm && *timeout > 0 {
 			ctx, cancel := context.WithTimeout(c.Context(), *timeout)
 			defer cancel()
+			fmt.Fprintln(c.ErrOrStderr(), "Waiting for the restore. If it stalls, run `muster why`.")
 			done, err := cmdutil.Client(c).WaitForRestore(ctx, r.Snapshot, func(waiting string) {
 				fmt.Fprintln(c.ErrOrStderr(), waiting)
 			})

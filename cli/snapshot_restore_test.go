@@ -17,6 +17,7 @@ import (
 	"golang.org/x/crypto/ssh/agent"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/cli/clitest"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
 	"github.com/muster-edge/muster/roles"
@@ -108,6 +109,28 @@ func TestClusterRestore_ConfirmsWithSSHAgentOrSaysHow(t *testing.T) {
 			require.Equal(t, c.confirmed, result.Statement == "")
 		})
 	}
+}
+
+func TestClusterRestore_PrintsProgressWithoutRemedies(t *testing.T) {
+	cause := condition.DatastoreUnreachable.New().Report(nil)
+	var hasReported atomic.Bool
+	runDir := serveHandlers(t, []api.Handler{
+		api.Handle(api.RestoreSnapshot, func(context.Context, api.RestoreRequest) (api.Restore, error) {
+			return api.Restore{Step: roles.RestoreStarted}, nil
+		}),
+		api.Handle(api.GetStatus, func(context.Context, api.Empty) (api.Status, error) {
+			return api.Status{Conditions: condition.Reports{cause}}, nil
+		}),
+		api.Handle(api.GetRestore, func(context.Context, api.Empty) (api.Restore, error) {
+			if hasReported.Swap(true) {
+				return api.Restore{Step: roles.RestoreDone}, nil
+			}
+			return api.Restore{Step: roles.RestoreStarted}, nil
+		}),
+	})
+	r := clitest.Run(t, "", "snapshot", "restore", "daily", "--yes", "--run-dir", runDir)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
+	require.Contains(t, r.Stderr, cause.Message+"\n")
 }
 
 func TestClusterRestore_RequiresNodeWithSite(t *testing.T) {
