@@ -36,9 +36,8 @@ type EnrolmentRequest struct {
 	ID         string `json:"id"`
 	Hostname   string `json:"hostname"`
 	StaticRole string `json:"static_role,omitempty"`
-	Hardware   string `json:"hardware"`           // hash of the hardware identity
-	Muster     string `json:"muster,omitempty"`   // Muster version
-	Features   int    `json:"features,omitempty"` // highest supported feature level
+	Hardware   string `json:"hardware"`         // hash of the hardware identity
+	Muster     string `json:"muster,omitempty"` // Muster version
 	// Serial and MACs help an admin to recognise the machine, and select its row in the table of nodes.
 	Serial string   `json:"serial,omitempty"`
 	MACs   []string `json:"macs,omitempty"` // at most MaxRequestMACs
