@@ -157,33 +157,37 @@ func delegateControllers(group string) {
 // evacuateRootCgroup moves all processes from the root cgroup into a child group when the lab runs in a container on
 // cgroup v2. A container's root is an ordinary group to the kernel, so it cannot both contain processes and delegate
 // controllers.
-func evacuateRootCgroup() error {
-	if _, err := os.Stat(filepath.Join(cgroupRoot, "cgroup.type")); err != nil {
+func evacuateRootCgroup(ctx context.Context, root string) error {
+	if _, err := os.Stat(filepath.Join(root, "cgroup.type")); err != nil {
 		return nil // v1, or the real root cgroup
 	}
 	// A process that forks before it is moved leaves its child behind, and one child prevents all delegation.
-	const passes = 10
-	for range passes {
-		if err := moveProcesses(cgroupRoot, filepath.Join(cgroupRoot, initCgroup)); err != nil {
+	const maxPasses = 50
+	for pass := 0; ; pass++ {
+		raw, err := os.ReadFile(filepath.Join(root, "cgroup.procs"))
+		// A process in another PID namespace is listed as 0. Writing that would move this process.
+		pids := slices.DeleteFunc(strings.Fields(string(raw)), func(pid string) bool { return pid == "0" })
+		if err != nil || len(pids) == 0 {
+			return err
+		}
+		if pass == maxPasses {
+			return fmt.Errorf("the processes %v remain in %s, so it cannot delegate controllers. Stop them and try again", pids, root)
+		}
+		if err := moveProcesses(pids, filepath.Join(root, initCgroup)); err != nil {
 			return fmt.Errorf("move processes out of the root cgroup: %w", err)
 		}
+		if err := process.Sleep(ctx, pollInterval/10); err != nil { // the kernel does not move a process that is exiting
+			return err
+		}
 	}
-	return nil
 }
 
-// moveProcesses moves the processes of one cgroup into another, which it creates if necessary.
-func moveProcesses(from, to string) error {
-	raw, err := os.ReadFile(filepath.Join(from, "cgroup.procs"))
-	if err != nil || len(raw) == 0 {
-		return err
-	}
+// moveProcesses moves processes into a cgroup, which it creates if necessary.
+func moveProcesses(pids []string, to string) error {
 	if err := os.MkdirAll(to, 0o755); err != nil {
 		return err
 	}
-	for pid := range strings.FieldsSeq(string(raw)) {
-		if pid == "0" { // in another PID namespace; writing 0 would move this process
-			continue
-		}
+	for _, pid := range pids {
 		if err := os.WriteFile(filepath.Join(to, "cgroup.procs"), []byte(pid), 0); err != nil && !errors.Is(err, unix.ESRCH) {
 			return err
 		}

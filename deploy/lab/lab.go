@@ -224,7 +224,7 @@ func (l *Lab) powerOn(ctx context.Context, s *state, nodes []*node) error {
 			proc.closePipes()
 		}
 	}()
-	if err := evacuateRootCgroup(); err != nil {
+	if err := evacuateRootCgroup(ctx, cgroupRoot); err != nil {
 		return err
 	}
 	mounts, err := os.Open("/proc/thread-self/ns/mnt")
