@@ -32,7 +32,7 @@ func TestDiscover_NeedsProofOfTokenAndNoRival(t *testing.T) {
 	require.NoError(t, err)
 	other, err := token.Generate(token.Options{})
 	require.NoError(t, err)
-	master, impostor, stranger := startTokenHolder(t, own), startTokenHolder(t, own), startTokenHolder(t, other)
+	master, impostor, otherSite := startTokenHolder(t, own), startTokenHolder(t, own), startTokenHolder(t, other)
 	cfg := Config{Dir: t.TempDir()}
 	site := api.Site{Version: api.SiteVersion, Name: "home", Key: string(own.SiteKey())}
 	discover := func(addresses ...[]string) Contact {
@@ -41,11 +41,11 @@ func TestDiscover_NeedsProofOfTokenAndNoRival(t *testing.T) {
 		return contact
 	}
 
-	require.ErrorIs(t, cfg.Pin(t.Context(), discover(stranger.Addresses)), api.ErrNoAgent)
+	require.ErrorIs(t, cfg.Pin(t.Context(), discover(otherSite.Addresses)), api.ErrNoAgent)
 	require.ErrorIs(t, cfg.Pin(t.Context(), discover(master.Addresses, impostor.Addresses)), ErrConflict)
 	require.Empty(t, cfg.Sites())
 
-	contact := discover(master.Addresses, stranger.Addresses)
+	contact := discover(master.Addresses, otherSite.Addresses)
 	require.Len(t, contact.Claims[0].Members(), 1, "a master cannot hide a member by omitting it from its nodes")
 	require.NoError(t, cfg.Pin(t.Context(), contact))
 	site, err = cfg.WithPins(site, false)
