@@ -49,7 +49,7 @@ var badConfigs = []struct{ name, stages, reason string }{
 	{"a file where nothing can be written", `
   boot:
     - files: [{path: /usr/bin/tool, permissions: 0755, content: x}]
-`, "read-only"},
+`, "/usr/bin/tool: read-only file system"},
 	{"an agent that is not started", `
   initramfs.after:
     - commands: ["ln -sf /dev/null /etc/systemd/system/muster.service"]
