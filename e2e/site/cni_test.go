@@ -3,6 +3,7 @@ package site
 import (
 	_ "embed"
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -58,11 +59,20 @@ func (s *testSite) waitHealthyWithCNI() {
 func TestLongCNI_ComesFromBundle(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 3, withoutFlannel(haConfig(t, 3)), withRealPods, withHelm(t))
+	s.logClusterOnFailure()
 	s.waitFormedWithoutCNI()
 	s.startRollout("n1", s.copyBundle("n1", bundletest.Build(t, bundletest.Spec{Charts: []bundletest.Chart{
 		{Name: "cni", Namespace: "kube-system", Files: map[string]string{"templates/all.yaml": cniManifest}},
 		{Name: "web", Files: map[string]string{"templates/all.yaml": workloadChart}, Values: "{kind: Deployment, version: v1}"},
 	}})))
+	s.eventually(readyTimeout, "the CNI runs", func() error {
+		s.requireNoBrokenPods()
+		pods, err := s.pods("kube-system", "app=cni")
+		if err == nil && !slices.ContainsFunc(pods, isPodReady) {
+			return fmt.Errorf("none of its %d pods is ready", len(pods))
+		}
+		return err
+	})
 	s.waitApplication("n1", "v1")
 	s.waitHealthyWithCNI()
 	assert.Equal(t, "1420\n", s.run("n1", "cat", "/sys/class/net/muster0/mtu"), "the guide states it")
@@ -73,6 +83,7 @@ func TestLongCNI_ComesFromConfiguration(t *testing.T) {
 	config := withoutFlannel(newConfig(t))
 	config.MinimumNodes = 1
 	s := startSite(t, 1, config, withRealPods)
+	s.logClusterOnFailure()
 	s.waitFormedWithoutCNI()
 	config.Extra = map[string]any{
 		"write_files": []map[string]any{{"path": stagespec.ManifestsDir + "/cni.yaml", "content": cniManifest}},
@@ -89,6 +100,7 @@ func TestLongCNI_ComesFromKubectlAfterOSUpgrade(t *testing.T) {
 	config := withoutFlannel(newConfig(t))
 	config.MinimumNodes = 1
 	s := startSite(t, 1, config, withRealPods, withImage(buildImage(t, "v1", nil)))
+	s.logClusterOnFailure()
 	s.waitFormedWithoutCNI()
 	s.startRollout("n1", buildImage(t, "v2", nil))
 	_, versions := s.waitRollout("n1", rollout.PhaseDone)

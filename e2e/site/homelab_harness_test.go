@@ -54,6 +54,7 @@ func startHomelab(t *testing.T) *homelab {
 	}
 	h.testSite = startSite(t, 3, homelabConfig(t), withHomelabMirror(t),
 		withAddons(t), withImage(buildImage(t, "v1", nil)), withDir(h.checkout), withDir(fixture))
+	h.logClusterOnFailure("gitrepositories,kustomizations", "ipaddresspools,servicel2statuses", "sites", "volumes.longhorn.io")
 	registry := h.newPublisher()
 	h.git("init", "--initial-branch=main")
 	h.serve(registry.handler)
@@ -152,6 +153,7 @@ func (h *homelab) serveGit(w http.ResponseWriter, r *http.Request) {
 	}
 	git := exec.CommandContext(r.Context(), "git", append(args, h.checkout)...)
 	git.Stdin = r.Body
+	git.Stderr = os.Stderr
 	out, _ := git.Output() // Flux reports an incomplete response, and tries again
 	_, _ = w.Write(out)
 }

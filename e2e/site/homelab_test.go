@@ -2,6 +2,7 @@ package site
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -22,9 +23,13 @@ func TestLongHomelab_UpgradesFromGitAndSurvivesPowerCuts(t *testing.T) {
 	h.write("apps/web/kustomization.yaml", "namespace: default\nresources: [web.yaml]\n")
 	h.write("apps/web/web.yaml", serverManifest("web", 2, 30080)+volumeUserManifest("notes")+classlessService)
 	h.commit()
-	h.runCommands("Flux", "The kubeconfig and `k3s.yaml`", "`tls-san`", "The K3s version", "Longhorn")
+	h.runCommands("Flux")
+	require.False(t, t.Failed(), "all later steps need Flux")
+	h.runCommands("The kubeconfig and `k3s.yaml`", "`tls-san`", "The K3s version", "Longhorn")
 	assert.Contains(t, h.runCommands("Flags"), " 200\n")
 	storage := h.startLonghorn(15*time.Second, "notes")
+	h.waitInstalled(2*shortTimeout, "flux-system")
+	h.waitInstalled(readyTimeout, "metallb-system")
 	h.waitApplied("apps")
 	h.waitServing()
 	assert.Contains(t, h.runCommands("MetalLB"), " "+metalLBAddress+" ")
@@ -36,6 +41,7 @@ func TestLongHomelab_UpgradesFromGitAndSurvivesPowerCuts(t *testing.T) {
 		h.writeFiles("Upgrade the OS from Git")
 		h.commit()
 		h.waitTarget("n1", "v2")
+		h.waitRolloutWithoutHalt()
 		_, versions := h.waitRollout("n1", rollout.PhaseDone)
 		assert.Equal(t, map[string]string{"n1": "v2", "n2": "v2", "n3": "v2"}, versions)
 	})
@@ -120,6 +126,40 @@ func (h *homelab) announcer() string {
 	}
 	require.FailNow(h.t, "no node has MetalLB's address", neighbour)
 	return ""
+}
+
+// waitInstalled waits until a namespace has pods, and all of them are ready.
+func (h *homelab) waitInstalled(timeout time.Duration, namespace string) {
+	h.t.Helper()
+	var pods []replica
+	h.eventually(shortTimeout, namespace+" has pods", func() (err error) {
+		if pods, err = h.replicas(namespace, ""); err == nil && len(pods) == 0 {
+			return errors.New("it has none")
+		}
+		return err
+	})
+	h.eventually(timeout, "the pods in "+namespace+" are ready", func() (err error) {
+		h.requireNoBrokenPods()
+		pods, err = h.replicas(namespace, "")
+		if slices.ContainsFunc(pods, func(p replica) bool { return !p.Ready }) {
+			return fmt.Errorf("pods: %+v", pods)
+		}
+		return err
+	})
+	h.t.Logf("%s the pods in %s are ready", time.Now().Format(time.TimeOnly), namespace)
+}
+
+// waitRolloutWithoutHalt waits until the rollout is done. A halt ends the test at once, because it needs a person.
+func (h *homelab) waitRolloutWithoutHalt() {
+	h.t.Helper()
+	h.eventually(2*readyTimeout, "the rollout is done", func() error {
+		now, err := h.rollout("n1")
+		require.NotEqual(h.t, rollout.PhaseHalted, now.State, "%+v", now)
+		if err == nil && now.State != rollout.PhaseDone {
+			return fmt.Errorf("it is %+v", now)
+		}
+		return err
+	})
 }
 
 // waitApplied waits until one of Flux's Kustomizations has applied the latest commit.
