@@ -82,7 +82,7 @@ func TestLongCNI_ComesFromConfiguration(t *testing.T) {
 	t.Parallel()
 	config := withoutFlannel(newConfig(t))
 	config.MinimumNodes = 1
-	s := startSite(t, 1, config, withRealPods)
+	s := startSite(t, 1, config, withRealPods, withImage(buildImage(t, "v1", nil))) // write_files needs an OS image
 	s.logClusterOnFailure()
 	s.waitFormedWithoutCNI()
 	config.Extra = map[string]any{
