@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // A shop of two machines has its witness behind the uplink, and its maintenance window is closed. It meets the failures
@@ -45,7 +46,9 @@ func TestLongShop_LoneSurvivorSellsWithoutWitness(t *testing.T) {
 
 	s.sellsAfter("the dead machine returns, and then the uplink", func() {
 		require.NoError(t, s.Start(ctx, lost))
-		s.waitOutput(shortTimeout, "witness", survivor, "muster", "site", "ledger", "tiebreaker", "-o", "json")
+		// The machine is a master again, but cannot join until both have reached the witness.
+		s.waitCondition(shortTimeout, survivor, condition.WitnessEnrolmentFailed)
+		require.NoError(t, s.checkNoTiebreaker(survivor))
 		customer.waitSelling()
 		s.restoreUplink()
 		s.waitFaultTolerance(survivor, func(tolerance api.FaultTolerance) bool { return tolerance.Witness != "" })
