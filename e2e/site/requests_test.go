@@ -64,6 +64,8 @@ func TestLongRequests_FaultsAreNamedAndTheirRemediesWork(t *testing.T) {
 	t.Parallel()
 	s := startDeclaredSite(t)
 	s.run(s.master, "curl", "--fail", fmt.Sprintf("http://%s:%d/break", labVIP, tillNodePort))
+	// A new site announces nothing for 90 seconds, and the remedy could end the fault within that time.
+	s.waitOutput(readyTimeout, "the site is degraded", s.master, "muster", "logs", "events")
 	s.followRemedy(condition.PodsFailRequests)
 	s.waitFailedChecks(s.master)
 	require.Equal(t, 1, strings.Count(s.run(s.master, "muster", "logs", "events"), "the site is degraded"))
