@@ -4,12 +4,19 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	"github.com/twpayne/go-vfs/v5"
 )
+
+func TestPurgeScript_NamesKeyFiles(t *testing.T) {
+	script, err := os.ReadFile("../../deploy/package/postrm")
+	require.NoError(t, err)
+	require.Subset(t, strings.Fields(string(script)), []string{keysDir, sshdKeysFile})
+}
 
 func TestConfigureSSHD_AddsKeysToAnyConfiguration(t *testing.T) {
 	const (
