@@ -4,7 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -29,6 +31,21 @@ func TestLongBackupScript_NeverHarmsGoodData(t *testing.T) {
 	for _, kind := range []string{"postgres", "volume"} {
 		out, err := exec.CommandContext(t.Context(), "../fixtures/shop/backup_test.sh", kind, image).CombinedOutput()
 		assert.NoError(t, err, "%s: %s", kind, out)
+	}
+}
+
+func TestBackupScript_StopsOnSignalAsFirstProcess(t *testing.T) {
+	t.Parallel()
+	systemtest.Needs(t, "root")
+	dir := t.TempDir()
+	require.NoError(t, os.CopyFS(dir, os.DirFS(shopExample+"/till/backup")))
+	for _, signal := range []string{"TERM", "INT"} {
+		stub := "lock() { sh -c 'kill -" + signal + " 1; sleep 10; echo too late'; exit 0; }"
+		require.NoError(t, os.WriteFile(filepath.Join(dir, "volume.sh"), []byte(stub), 0o600))
+		out, err := exec.CommandContext(t.Context(), "unshare", "--pid", "--fork", "env", "--default-signal",
+			"bash", filepath.Join(dir, "backup.sh"), "backup", "volume").CombinedOutput()
+		require.Error(t, err, "an interrupted backup must not count as complete")
+		require.Equal(t, "Stopped by a signal.\n", string(out))
 	}
 }
 

@@ -168,6 +168,14 @@ restore() {
 
 [[ $* =~ ^(backup|restore|try_restore)\ (postgres|volume)$ ]] ||
 	die "usage: backup.sh backup|restore postgres|volume" $bad_setting
+# A container's first process ignores signals that it does not trap, and bash delays a trap until the foreground command
+# ends. So the work runs in the background, and ends with the container. Some PostgreSQL images stop with SIGINT.
+if [ $$ = 1 ]; then
+	trap 'die "Stopped by a signal."' TERM INT
+	bash "$0" "$@" &
+	wait $!
+	exit
+fi
 kind=$2
 # shellcheck source=/dev/null
 . "$(dirname "$0")/$kind.sh"
