@@ -75,6 +75,11 @@ func TestFaults_GroupConsequencesByRootCause(t *testing.T) {
 			"LinkDown",
 			[]string{"LinkDown LedgerNotConfirmed@a"},
 		},
+		"an unplugged node is not Ready, and has unrelated problems": {
+			causes{"nodes": "ReadinessPending@a"},
+			"LinkDown DiskFilling KubeletUnresponsive",
+			[]string{"LinkDown", "DiskFilling@a", "KubeletUnresponsive@a"},
+		},
 		"a full disk": {
 			causes{"disks": "DiskFilling@a", "kubernetes": "K3sCrashLooping@a", "add-ons": "AddonUnhealthy"},
 			"DiskFull K3sCrashLooping,count=6",

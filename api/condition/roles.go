@@ -94,7 +94,7 @@ var (
 		Remedy:  Advise("Add nodes to the site: {missing} more."),
 	})
 	ReadinessPending = define(Definition{
-		Code: "ReadinessPending", Type: TypeKubernetesNotReady, Severity: Pending,
+		Code: "ReadinessPending", Type: TypeKubernetesNotReady, Severity: Pending, NeedsLink: true,
 		Message: "The node is not Ready in Kubernetes yet.",
 	})
 	ClusterCAMismatch = define(Definition{
