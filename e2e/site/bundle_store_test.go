@@ -196,7 +196,7 @@ func TestLongBundle_PodsStartWithoutRegistry(t *testing.T) {
 		"cosign-key":  string(key.Public),
 		"write_files": []map[string]any{{"path": upstream.RegistriesFile, "content": userRegistries}},
 	}
-	s := startSite(t, 2, config, withRealPods)
+	s := startSite(t, 2, config, withRealPods, withImage(buildImage(t, "os1", nil))) // write_files needs an OS image
 	s.waitReady(readyTimeout)
 	master := s.masters()[0]
 	s.startRollout(master, s.copyBundle(master, b))
@@ -209,6 +209,9 @@ func TestLongBundle_PodsStartWithoutRegistry(t *testing.T) {
 	s.run(master, "rm", "/run/shop.tar")
 	require.NoError(t, s.apply(bundledPods))
 	s.waitBundledPods(2)
+	for _, node := range s.names() {
+		require.Contains(t, s.run(node, "cat", "/run/muster/k3s-registries.yaml"), "mirror.invalid", node)
+	}
 
 	t.Log("after image garbage collection")
 	_, err = s.kubectl("delete", "daemonset", "bundled", "--cascade=foreground")
