@@ -47,7 +47,7 @@
 //   - All nodes have the same decisions, and a new one can be committed.
 //   - Every node is Ready, and the API server accepts a write.
 //   - An identity keeps its address, no address is reused, and there are never more masters than requested.
-//   - An identity keeps its name, unless it takes over that of a former member.
+//   - An identity keeps its name, unless it takes over that of a former member on the same machine.
 //
 // Finally it checks every agent for leaks of goroutines, memory, open files and state files, compared with the newly
 // settled site. No random fault restarts an agent in the last third of the run, so that leaks accumulate.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -27,6 +26,7 @@ type history struct {
 	owner     map[string]string // address -> identity
 	address   map[string]string // identity -> address
 	name      map[string]string
+	machine   map[string]string // identity -> lab machine
 	decisions int
 	records   map[string][]string // each DNS record's last acknowledged value, and those attempted since
 }
@@ -34,8 +34,18 @@ type history struct {
 func newHistory() history {
 	return history{
 		owner: map[string]string{}, address: map[string]string{}, name: map[string]string{},
-		records: map[string][]string{},
+		machine: map[string]string{}, records: map[string][]string{},
 	}
+}
+
+// machineHadName reports whether name is the last name of an identity on the same machine as id, including id itself.
+func (h *history) machineHadName(id, name string) bool {
+	for other, machine := range h.machine {
+		if machine == h.machine[id] && h.name[other] == name {
+			return true
+		}
+	}
+	return h.name[id] == name
 }
 
 type decision struct {
@@ -80,6 +90,7 @@ func (s *soak) check(ctx context.Context) error {
 		}
 		all[node] = st
 		s.identities.Store(node, st.ID)
+		s.history.machine[st.ID] = node
 		if st.Role.IsMaster() {
 			masterNodes = append(masterNodes, node)
 		}
@@ -192,9 +203,8 @@ func (s *soak) checkInvariants(rows []decision) error {
 			if other := holder[value.Name]; other != "" {
 				return newInvariantError("%s and %s are both named %s", other, id, value.Name)
 			}
-			// A reinstalled machine may take over the name of a former member.
-			wasUsed := slices.Contains(slices.Collect(maps.Values(s.history.name)), value.Name)
-			if previous := s.history.name[id]; previous != "" && !wasUsed {
+			// A reinstalled machine may take over the name that it had before.
+			if previous := s.history.name[id]; previous != "" && !s.history.machineHadName(id, value.Name) {
 				return newInvariantError("the name of %s changed from %s to %s", id, previous, value.Name)
 			}
 			holder[value.Name], s.history.name[id] = id, value.Name

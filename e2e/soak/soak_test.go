@@ -57,6 +57,17 @@ func TestSoakCheck_DetectsInvariantViolations(t *testing.T) {
 	}
 }
 
+func TestSoakCheck_LetsOnlyReinstalledMachineTakeOverName(t *testing.T) {
+	for machine, isViolation := range map[string]bool{"n4": false, "n5": true} {
+		s := &soak{options: options{size: 3}, history: newHistory()}
+		s.history.machine = map[string]string{"old": "n4", "new": machine}
+		require.NoError(t, s.checkInvariants(healthyLedger("name/old", `{"name":"four"}`, "name/new", `{"name":"five"}`)))
+		err := s.checkInvariants(healthyLedger("name/new", `{"name":"four"}`))
+		var violation *invariantError
+		require.Equal(t, isViolation, errors.As(err, &violation), "%s: %v", machine, err)
+	}
+}
+
 func TestFindLeaks_ReportsGrowthBeyondSlack(t *testing.T) {
 	before := usage{Goroutines: 150, Files: 40, Memory: 45e6, State: 1 << 20, StateFiles: 20}
 	require.Empty(t, findLeaks(before, before))
