@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -179,11 +180,34 @@ func (f sshSession) runSSH(c *cobra.Command, cfg remote.Config, hostKeys, comman
 	if ssh.Env, err = cfg.UnlockedEnv(); err != nil {
 		return err
 	}
+	if err := checkSendEnv(c.Context(), ssh); err != nil {
+		return err
+	}
 	err = ssh.Run()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.Exited() {
 		return &api.ExitError{Code: exit.ExitCode(), Err: errors.New("")} // ssh has printed the reason
 	}
 	return err
+}
+
+// checkSendEnv fails if ssh would send the passphrase, which its ProxyCommand needs, to the node. Unlike other options,
+// SendEnv accumulates, so no argument can override the user's configuration.
+func checkSendEnv(ctx context.Context, ssh *exec.Cmd) error {
+	if hasNoPassphrase := slices.Contains(ssh.Environ(), remote.PassphraseEnv+"="); hasNoPassphrase {
+		return nil
+	}
+	options, err := exec.CommandContext(ctx, "ssh", slices.Concat([]string{"-G"}, ssh.Args[1:])...).CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("read your SSH configuration: %w: %s", err, strings.TrimSpace(string(options)))
+	}
+	for line := range strings.Lines(string(options)) {
+		option, pattern, _ := strings.Cut(strings.TrimSpace(line), " ")
+		if matches, _ := filepath.Match(pattern, remote.PassphraseEnv); matches && option == "sendenv" {
+			return fmt.Errorf("`SendEnv %s` in your SSH configuration would send your key's passphrase to the node. "+
+				"Change it so that it does not match %s", pattern, remote.PassphraseEnv)
+		}
+	}
+	return nil
 }
 
 // output returns the writer through which the node's output reaches w.

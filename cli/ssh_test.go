@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"os"
+	"os/exec"
 	"slices"
 	"testing"
 
@@ -8,6 +10,8 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/clitest"
+	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 func TestSSH_RejectsNodeNamesThatShellOrSSHWouldInterpret(t *testing.T) {
@@ -32,4 +36,18 @@ func TestSSH_ForwardsPortsOnRequest(t *testing.T) {
 	args := sshSession{options: []string{"ClearAllForwardings=no"}}.sshArgs("/muster", "/hosts", "shop", "kiosk")
 	require.Contains(t, args, "ClearAllForwardings=no")
 	require.Less(t, slices.Index(args, "ClearAllForwardings=no"), slices.Index(args, "ClearAllForwardings=yes"))
+}
+
+func TestSSH_RefusesToSendPassphraseToNode(t *testing.T) {
+	systemtest.Needs(t, "ssh")
+	check := func(patterns, passphrase string) error {
+		args := sshSession{options: []string{"SendEnv=" + patterns}}.sshArgs("/muster", "/hosts", "shop", "kiosk")
+		ssh := exec.CommandContext(t.Context(), "ssh", append([]string{"-F", os.DevNull}, args...)...)
+		ssh.Env = []string{remote.PassphraseEnv + "=", remote.PassphraseEnv + "=" + passphrase}
+		return checkSendEnv(t.Context(), ssh)
+	}
+	require.ErrorContains(t, check("*", "secret"), "`SendEnv *`")
+	require.ErrorContains(t, check("LANG MUSTER_*", "secret"), "`SendEnv MUSTER_*`")
+	require.NoError(t, check("LANG LC_*", "secret"))
+	require.NoError(t, check("*", ""))
 }
