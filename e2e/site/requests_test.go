@@ -39,7 +39,10 @@ func (s workloadSite) followRemedy(code condition.Code) {
 	var faults []api.Fault
 	s.eventually(readyTimeout, "the first cause is "+string(code), func() error {
 		status, err := s.status(s.master)
-		if faults = status.Faults(); err == nil && (len(faults) == 0 || faults[0].Code != code) {
+		faults = status.Faults()
+		// While the site is still updating after a reboot, a fault is only pending, and has no remedy yet.
+		hasRemedy := len(faults) > 0 && faults[0].Code == code && len(faults[0].Remedy.Commands) > 0
+		if err == nil && !hasRemedy {
 			err = fmt.Errorf("the faults are %+v", faults)
 		}
 		return err
