@@ -51,7 +51,9 @@ func TestLongShutdown_SuspendsReplacementUntilNextBoot(t *testing.T) {
 
 	require.NoError(t, s.Start(t.Context(), master))
 	waitRedundant()
+	require.False(t, isMaster(s.rows()[spare]), "the master was replaced as it returned")
 	s.run(master, "systemctl", "poweroff")
+	s.waitPoweredOff(master)
 	s.waitRows(replaceTimeout, "a plain poweroff leads to a replacement", isMaster, spare)
 	require.NoError(t, s.Start(t.Context(), master))
 	waitRedundant()

@@ -53,6 +53,9 @@ type nodeState struct {
 	hasFacts bool
 	health   roles.Health // without the durations
 	since    time.Time    // when the node last went online or offline
+	// poweredOnAt is when the node's facts last ended a shutdown, or zero. They can arrive before gossip sees the node, and
+	// the time for which it was shut down must not then count as a failure.
+	poweredOnAt time.Time
 	// One of readySince and unreadySince is set; see [roles.Health.ReadyFor].
 	readySince, unreadySince time.Time
 	// suspected is [membership.Member.Suspected].
@@ -122,7 +125,7 @@ func (s *Snapshot) Health(now time.Time) map[roles.NodeID]roles.Health {
 		if h.Alive {
 			h.AliveFor = now.Sub(n.since)
 		} else {
-			h.DeadFor = now.Sub(n.since)
+			h.DeadFor = min(now.Sub(n.since), now.Sub(n.poweredOnAt))
 		}
 		h.EtcdDeadFor, h.EtcdPeersDownFor = elapsed(n.etcdDeadSince), elapsed(n.etcdPeersDownSince)
 		h.ReadyFor, h.UnreadyFor = elapsed(n.readySince), elapsed(n.unreadySince)
@@ -314,7 +317,7 @@ func (w *Watcher) buildSnapshot(d *decodedView, inputs snapshotInputs, now time.
 	serving := map[string]bool{} // SharedSettings of the serving masters
 	for node, id := range d.peers {
 		before := w.previous(node, now)
-		n := &nodeState{since: before.since}
+		n := &nodeState{since: before.since, poweredOnAt: before.poweredOnAt}
 		if m, ok := seen[id]; ok {
 			n.since, n.health.Alive, n.suspected = m.Since, m.Status == membership.Alive, m.Suspected
 		}
@@ -328,6 +331,9 @@ func (w *Watcher) buildSnapshot(d *decodedView, inputs snapshotInputs, now time.
 			if k := n.facts.Kubernetes; k.Serving && s.State.Roles[node].IsMaster() {
 				serving[k.SharedSettings] = true
 			}
+		}
+		if before.health.ShutDown && !n.health.ShutDown {
+			n.poweredOnAt = now
 		}
 		lease := s.RolloutState.Leases[string(node)]
 		n.health.Drained = lease.Kind == rollout.KindReassignment && lease.Started

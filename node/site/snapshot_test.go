@@ -111,6 +111,26 @@ func TestSnapshot_HealthDurationsAdvanceWithTime(t *testing.T) {
 	})
 }
 
+// The planner replaces a master that is not shut down and has been unreachable for long enough.
+func TestSnapshot_ShutdownDoesNotCountAsUnreachableAfterPowerOn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		self, other := newTestNode(t, "a"), newTestNode(t, "b")
+		w := NewWatcher(self.id.ID(), &fakeLedger{view: siteOf(t, 1, self.id.ID(), other.id.ID())},
+			NewFactCache(self.id.ID(), self.facts, slog.New(slog.DiscardHandler)), nil, true)
+		deadForAfter := func(f Facts, wait time.Duration) time.Duration {
+			_, err := self.facts.Merge(other.signFacts(t, f))
+			require.NoError(t, err)
+			s, err := w.Snapshot()
+			require.NoError(t, err)
+			time.Sleep(wait)
+			return s.Health(time.Now())[NodeID(other.id.ID())].DeadFor
+		}
+		require.Equal(t, time.Hour, deadForAfter(Facts{ShutDown: true}, time.Hour))
+		require.Equal(t, time.Minute, deadForAfter(Facts{}, time.Minute), "its facts have arrived before gossip sees it")
+		require.Equal(t, 2*time.Minute, deadForAfter(Facts{Hostname: "b"}, time.Minute), "other facts do not restart the time")
+	})
+}
+
 // siteOf returns a Kubernetes site whose first member is the master and whose others are workers.
 func siteOf(t testing.TB, index uint64, members ...peer.ID) decisions.View {
 	policy, err := json.Marshal(roles.DefaultPolicy())
