@@ -99,6 +99,9 @@ const (
 	sopsPackage  = "github.com/getsops/sops/v3/cmd/sops@v3.13.1"
 )
 
+// toolBuilds lets parallel tests share one build of a tool, which takes minutes.
+var toolBuilds sync.Mutex
+
 // findTool returns the path of a Go program in PATH. If it is missing, it builds the given package and version.
 func findTool(t *testing.T, pkg string) string {
 	t.Helper()
@@ -106,7 +109,9 @@ func findTool(t *testing.T, pkg string) string {
 	if path, err := exec.LookPath(program); err == nil {
 		return path
 	}
-	dir := t.TempDir()
+	toolBuilds.Lock()
+	defer toolBuilds.Unlock()
+	dir := filepath.Join(sharedDir, "tools")
 	install := exec.CommandContext(t.Context(), "go", "install", pkg)
 	install.Env = append(os.Environ(), "GOBIN="+dir, "CGO_ENABLED=0")
 	out, err := install.CombinedOutput()
