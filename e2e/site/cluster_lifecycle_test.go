@@ -119,8 +119,11 @@ func TestLongReplacement_SkipsMasterWithLiveEtcd(t *testing.T) {
 	s := startCluster(t, 4, 3, config)
 	before := s.assignments()
 	victim := s.byRole()["master/ha"][0]
-	masters, k3s := s.masters(), s.k3sProcesses(s.rows()[victim])
+	k3s := s.k3sProcesses(s.rows()[victim])
 	other := s.byRole()["master/clusterinit"][0]
+	s.waitEtcdMembers(shortTimeout, s.masters()...)
+	members, err := s.etcdMembers(other)
+	require.NoError(t, err)
 
 	down := s.killAgent(victim)
 	s.waitSeenDead(other, victim)
@@ -129,7 +132,9 @@ func TestLongReplacement_SkipsMasterWithLiveEtcd(t *testing.T) {
 	for _, name := range s.others(victim) {
 		require.Equal(t, before[name], s.assignments()[name], name)
 	}
-	s.waitEtcdMembers(shortTimeout, masters...)
+	remaining, err := s.etcdMembers(other)
+	require.NoError(t, err)
+	require.Equal(t, members, remaining)
 
 	require.NoError(t, s.Start(t.Context(), victim))
 	s.waitReady(readyTimeout)
