@@ -244,6 +244,7 @@ func (s *guideShop) rebuildWithOutage() {
 	}))
 	s.accept("shop-n1")
 	require.Contains(s.t, s.muster(api.ExitTimeout, "", "fleet", "apply", "--yes", "--timeout", "10s"), "progressing")
+	s.waitReady(readyTimeout, "n1")
 	var why string
 	s.eventually(readyTimeout, "the shop says that it waits", func() error {
 		why, _ = s.Exec(s.t.Context(), "n1", "muster", "why") // the exit code is the verdict
