@@ -259,7 +259,8 @@ func (c *conformance) checkNodes() {
 	})
 	c.check("NodePasswordIsHashedInASecret", "pkg/nodepassword/nodepassword.go", func(c *conformance) {
 		require.NotEmpty(c.t, c.read(agentNode, "/etc/rancher/node/password"))
-		c.waitFor(shortTimeout, "k3s.cattle.io/node-password", "{.type}", "--namespace=kube-system", "secret", upstream.NodePasswordSecret(agentNode))
+		c.waitFor(shortTimeout, "k3s.cattle.io/node-password "+agentNode, "{.type} {.metadata.ownerReferences[*].name}",
+			"--namespace=kube-system", "secret", upstream.NodePasswordSecret(agentNode))
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,8 +18,8 @@ import (
 const (
 	reconcileEvery = time.Second
 	// passwordGrace is how long a node password may exist without a Node, since it is recorded before the kubelet
-	// registers.
-	passwordGrace = 30 * time.Second
+	// registers (MinOrphanSecretAge in pkg/nodepassword/controller.go).
+	passwordGrace = 10 * time.Minute
 
 	etcdNameAnnotation = "etcd.k3s.cattle.io/node-name"
 	controlPlaneLabel  = "node-role.kubernetes.io/control-plane"
@@ -42,10 +43,10 @@ func (s *server) reconcileNodes(ctx context.Context, members map[string]string) 
 	if err != nil {
 		return fmt.Errorf("list nodes: %w", err)
 	}
-	present := map[string]bool{}
+	uids := map[string]types.UID{}
 	for i := range list.Items {
 		node := &list.Items[i]
-		present[node.Name] = true
+		uids[node.Name] = node.UID
 		roles := []string{controlPlaneLabel}
 		if member := node.Annotations[etcdNameAnnotation]; member != "" {
 			members[node.Name] = member
@@ -61,7 +62,7 @@ func (s *server) reconcileNodes(ctx context.Context, members map[string]string) 
 		}
 	}
 	for node, member := range members {
-		if present[node] {
+		if _, present := uids[node]; present {
 			continue
 		}
 		slog.Info("removing the etcd member of a deleted node", "node", node, "member", member)
@@ -70,7 +71,7 @@ func (s *server) reconcileNodes(ctx context.Context, members map[string]string) 
 		}
 		delete(members, node)
 	}
-	return s.forgetPasswords(ctx, present)
+	return s.reconcilePasswords(ctx, uids)
 }
 
 // setRoleLabel labels this server's Node (setNodeLabelsAndAnnotations in pkg/server/server.go, and
@@ -82,21 +83,31 @@ func (s *server) setRoleLabel(ctx context.Context, label string) error {
 	return err
 }
 
-// forgetPasswords frees the names of deleted nodes. It is level-triggered, because a deletion while this server is down
-// would otherwise block the name forever.
-func (s *server) forgetPasswords(ctx context.Context, present map[string]bool) error {
+// reconcilePasswords makes each Node the owner of its password, so that the garbage collector frees the name of a deleted
+// node. It deletes the passwords of nodes that never registered. uids has the UID of each Node, by name.
+func (s *server) reconcilePasswords(ctx context.Context, uids map[string]types.UID) error {
 	secrets := s.api.CoreV1().Secrets(metav1.NamespaceSystem)
 	list, err := secrets.List(ctx, metav1.ListOptions{ResourceVersion: "0"})
 	if err != nil {
 		return fmt.Errorf("list node passwords: %w", err)
 	}
 	for _, secret := range list.Items {
-		node, found := strings.CutSuffix(secret.Name, nodePasswordSuffix)
-		if !found || present[node] || time.Since(secret.CreationTimestamp.Time) < passwordGrace {
+		node, isPassword := strings.CutSuffix(secret.Name, nodePasswordSuffix)
+		if !isPassword {
 			continue
 		}
-		if err := secrets.Delete(ctx, secret.Name, metav1.DeleteOptions{}); err != nil && !apierrors.IsNotFound(err) {
-			return fmt.Errorf("forget the password of node %s: %w", node, err)
+		uid, present := uids[node]
+		owner := metav1.OwnerReference{APIVersion: "v1", Kind: "Node", Name: node, UID: uid}
+		var err error
+		switch {
+		case present && !slices.Contains(secret.OwnerReferences, owner):
+			secret.OwnerReferences = []metav1.OwnerReference{owner}
+			_, err = secrets.Update(ctx, &secret, metav1.UpdateOptions{})
+		case !present && time.Since(secret.CreationTimestamp.Time) >= passwordGrace:
+			err = secrets.Delete(ctx, secret.Name, metav1.DeleteOptions{})
+		}
+		if err != nil && !apierrors.IsNotFound(err) {
+			return fmt.Errorf("reconcile the password of node %s: %w", node, err)
 		}
 	}
 	return nil
