@@ -165,12 +165,13 @@ func (n *network) dial(from netns.NsHandle, host, port string) error {
 // A veth delivers a packet while it is being sent, so a short silence means that it was dropped.
 const patience, silence = 10 * time.Second, 10 * time.Millisecond
 
+// The cases must not run in parallel. Between fork and exec, one case's command would hold a socket that another has
+// closed, and whose port it binds again.
 func TestTable_SeparatesClusterFromLAN(t *testing.T) {
 	for name, subnet := range map[string]string{
 		"no overlap": "192.168.1", "LAN in pod range": "10.42.200", "LAN in Service range": "10.43.200", "LAN in mesh range": "10.187.200",
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
 			n := newNetwork(t, subnet)
 			private := map[string]flow{
 				"pod":                {n.lan, "", n.pod, podIP + ":80"},
