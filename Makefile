@@ -104,7 +104,7 @@ test: ## run the fast tests, which need only Go
 	@hack/test short
 
 .PHONY: test-system
-test-system: require-root test build ## after `make test`, run the rest of the merge gate: lint, race detector, lab and VM (needs root)
+test-system: require-root test build ## after `make test`, run the rest of the merge gate: lint, race detector, OS image and lab (needs root)
 	@hack/test system
 
 .PHONY: require-root

@@ -39,7 +39,6 @@ func TestUpgrade_ChangesVersionAndKeepsIdentity(t *testing.T) {
 	require.Empty(t, s.Quarantined)
 	require.Equal(t, "good", s.LastUpgrade["outcome"])
 
-	// `make test-system` leaves this third boot to `make test-long`.
 	t.Run("rollback", func(t *testing.T) {
 		m := m.withT(t)
 		m.sh("muster os rollback --yes")

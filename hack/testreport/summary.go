@@ -43,7 +43,7 @@ func (r *results) printSummary(out io.Writer) error {
 	fmt.Fprintf(out, "\n%d passed, %d failed\n", len(r.passed), len(failed))
 	if len(r.deferred) > 0 {
 		fmt.Fprintf(out, "Left to `make test-system`: %d tests (%s).\n", len(r.deferred), r.countReasons())
-		fmt.Fprintln(out, "It also runs the linters, the race detector, and the lab, systemd and VM scenarios.")
+		fmt.Fprintln(out, "It also runs the linters, the race detector, and the lab and systemd scenarios.")
 	}
 	if len(failed) > 0 || len(r.passed) == 0 {
 		return errFailed
