@@ -100,6 +100,7 @@ jobs:
           shard-*) make test-e2e SHARD="${JOB#shard-}" TIMEOUT=2h ;;
           vm-upgrade/*) make test-e2e SUITE=os RUN=Upgrade_ChangesVersion ;;
           rotation/Mon) make test-system test-long ;;
+          rotation/Tue) make soak-kubectl D=30m SEED="$GITHUB_RUN_NUMBER" ;;
           rotation/Wed) make test-e2e SUITE=os RUN=. SKIP="$PROVISIONING" ;;
           rotation/Thu) e2e/os/prepare libvirt; make test-e2e SUITE=os RUN="$PROVISIONING" ;;
           rotation/*) make soak D=30m MACHINES=$((GITHUB_RUN_NUMBER % 4 + 1)) SEED="$GITHUB_RUN_NUMBER" ;;
