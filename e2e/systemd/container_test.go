@@ -97,8 +97,9 @@ func bootFrom(t *testing.T, root string, options ...string) *container {
 	var console lockedBuffer
 	c.nspawn.Stdout, c.nspawn.Stderr = &console, &console
 	c.nspawn.WaitDelay = time.Second
-	// The container dies with a killed test. The next run removes the empty cgroups.
-	c.nspawn.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	// If the test is killed, nspawn halts the container, which would survive a SIGKILL of nspawn. The next run removes the
+	// empty cgroups.
+	c.nspawn.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
 	removeStaleCgroups(t)
 	require.NoError(t, c.nspawn.Start())
 	t.Cleanup(func() {
