@@ -16,12 +16,18 @@ func TokenIn(text []byte) string {
 	return ""
 }
 
+// installationKeys may be in the file that a machine is installed with, and are not needed once it has its site's
+// configuration. Muster itself sets p2p.join_only for every spare.
+var installationKeys = []string{keyFromSite, keyValuesOmitted, "p2p.join_only", "p2p.minimum_nodes"}
+
 // MissingKeys returns the keys of the cloud-config own that have a value, or a list item, that none of the others has.
-// The names have at most two parts, as in "k3s-agent.args", because deeper ones may be secret.
+// The names have at most two parts, as in "k3s-agent.args", because deeper ones may be secret. Keys that matter only
+// before a machine has joined are left out.
 func MissingKeys(own []byte, others ...[]byte) (keys []string) {
 	missing := valuesByKey(own)
-	delete(missing, keyFromSite)
-	delete(missing, keyValuesOmitted)
+	for _, key := range installationKeys {
+		delete(missing, key)
+	}
 	for _, text := range others {
 		values := valuesByKey(text)
 		maps.DeleteFunc(missing, func(key string, value *tree.Node) bool { return includes(values[key], value) })
