@@ -110,6 +110,8 @@ jobs:
       # user owns.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: bash .ci/run
+      - name: Upgrade and roll back a VM
+        run: make test-e2e SUITE=os RUN=Upgrade_ChangesVersion
 
   # The signing job refuses an unpinned release. Find that out before hours of tests.
   pins:

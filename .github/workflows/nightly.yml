@@ -19,7 +19,7 @@ env:
   GO_VERSION: 1.26.x
 
 jobs:
-  # Lists three make targets, an upgrade in a VM, the day's suite of the rotation, and the shards of e2e/shards.txt.
+  # Lists three make targets, the day's suite of the rotation, and the shards of e2e/shards.txt.
   plan:
     runs-on: ubuntu-24.04
     timeout-minutes: 5
@@ -30,7 +30,7 @@ jobs:
       - id: list
         run: |
           shards=$(hack/test-e2e shards)
-          suites=$(jq -cnR '["test-properties", "fuzz", "e2e-k3s", "vm-upgrade", "rotation", "shard-" + inputs]' <<<"$shards")
+          suites=$(jq -cnR '["test-properties", "fuzz", "e2e-k3s", "rotation", "shard-" + inputs]' <<<"$shards")
           echo "suites=$suites" >>"$GITHUB_OUTPUT"
 
   long:
@@ -98,7 +98,6 @@ jobs:
           [ "$DAY" != today ] || DAY=$(date -u +%a)
           case $JOB/$DAY in
           shard-*) make test-e2e SHARD="${JOB#shard-}" TIMEOUT=2h ;;
-          vm-upgrade/*) make test-e2e SUITE=os RUN=Upgrade_ChangesVersion ;;
           rotation/Mon) make test-system test-long ;;
           rotation/Tue) make soak-kubectl D=30m SEED="$GITHUB_RUN_NUMBER" ;;
           rotation/Wed) make test-e2e SUITE=os RUN=. SKIP="$PROVISIONING" ;;
