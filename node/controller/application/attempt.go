@@ -109,6 +109,7 @@ func (a *attempt) pause() {
 type failure struct {
 	count   int
 	since   time.Time     // of the first
+	lasted  time.Duration // from the start of the first to the end of the last
 	spent   time.Duration // by Helm
 	retryAt time.Time
 	kind    helm.FailureKind // of the last
@@ -129,8 +130,9 @@ func (f failure) add(err *helm.ChartError, start time.Time, deadline time.Durati
 	if f.count == 0 {
 		f.since = start
 	}
+	f.lasted = time.Since(f.since)
 	retry := backoff.Policy{Min: minRetryDelay, Max: maxRetryDelay}
-	if time.Since(f.since) < deadline {
+	if f.lasted < deadline {
 		retry.Max = earlyRetryDelay
 	}
 	f.count, f.spent = f.count+1, f.spent+time.Since(start)
@@ -139,7 +141,8 @@ func (f failure) add(err *helm.ChartError, start time.Time, deadline time.Durati
 }
 
 // isFinal reports whether the failures end a trial or a rollback. An unavailable node may run something that the chart
-// needs, so Helm is then retried for as long as a pod may take to start elsewhere.
+// needs, so Helm is then retried for as long as a pod may take to start elsewhere. The time since the last run
+// does not count, because the cause may have gone.
 func (f failure) isFinal(deadline time.Duration, isNodeUnavailable bool) bool {
 	switch {
 	case f.count == 0:
@@ -147,8 +150,8 @@ func (f failure) isFinal(deadline time.Duration, isNodeUnavailable bool) bool {
 	case f.kind.IsDefinite():
 		return true
 	case f.kind == helm.Pending:
-		return time.Since(f.since) >= deadline
-	case isNodeUnavailable && time.Since(f.since) < deadline:
+		return f.lasted >= deadline
+	case isNodeUnavailable && f.lasted < deadline:
 		return false
 	}
 	return f.count >= maxHelmFailures || f.spent >= deadline

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -315,6 +316,21 @@ func TestController_WaitsOnlyIfThatCanHelp(t *testing.T) {
 	}
 }
 
+func TestController_SeesHookThatFinishesJustBeforeDeadline(t *testing.T) {
+	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+		firstRun := sync.OnceValue(time.Now)
+		cluster.beforeApply = func(context.Context) error {
+			if time.Since(firstRun()) < testDeadline-time.Second {
+				return &helm.ChartError{Chart: "db", Kind: helm.Pending}
+			}
+			return nil
+		}
+		r.begin("v9", shop("9", "8", "8")...)
+		r.run(testDeadline)
+		r.requireInstalled("v9")
+	})
+}
+
 func TestController_GivesAChartItsOwnTimeout(t *testing.T) {
 	withV8(t, func(t *testing.T, r *rig, _ *fakeHelm) {
 		charts := shop("crash", "8", "8")
@@ -380,10 +396,10 @@ func TestValues_ForAnUnknownChartAreReported(t *testing.T) {
 }
 
 func TestFailure_IsRetriedUntilTheDeadlineWhileANodeIsUnavailable(t *testing.T) {
-	f := failure{count: maxHelmFailures, since: time.Now()}
+	f := failure{count: maxHelmFailures}
 	require.True(t, f.isFinal(time.Hour, false))
 	require.False(t, f.isFinal(time.Hour, true))
-	f.since = f.since.Add(-time.Hour)
+	f.lasted = time.Hour
 	require.True(t, f.isFinal(time.Hour, true))
 }
 
