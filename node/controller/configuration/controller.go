@@ -85,8 +85,8 @@ type Stages interface {
 type Node interface {
 	// IsFirstK3sStart reports whether K3s has never run on this node. If so, the site does not depend on the node yet.
 	IsFirstK3sStart() bool
-	// IsK3sDown reports whether K3s on this master has not served for several minutes. Without this check, masters that
-	// all need a corrected configuration would wait for each other forever.
+	// IsK3sDown reports whether K3s on this master is not serving, although it has had time to start. Without this check,
+	// masters that all need a corrected configuration would wait for each other forever.
 	IsK3sDown() bool
 	// ReachablePeers returns the IDs of the members that have a path to this node.
 	ReachablePeers() []string
@@ -196,9 +196,8 @@ func (c *Controller) evaluate(ctx context.Context, s *site.Snapshot) (*candidate
 	next.facts.RestartScope = want.plan.Restart.String()
 	next.request.Subject = rollout.Configuration(want.text.ID())
 	next.request.Reboots = want.plan.Restart == config.RestartMachine
-	// A brief outage during the day must not release what waits for the window.
-	awaitsWindow := s.Settings.Window.Length > 0 && !s.RolloutState.Urgent
-	isDown := c.Node.IsK3sDown() && (next.facts.NeedsRepair || !awaitsWindow)
+	// A brief outage does not count: another master's trial of the same configuration can cause one.
+	isDown := c.Node.IsK3sDown() && next.facts.NeedsRepair
 	mayCorrectK3s := want.plan.Restart <= config.RestartK3s && isDown
 	next.request.Unleased = c.Node.IsFirstK3sStart() || mayCorrectK3s
 	return &want, nil

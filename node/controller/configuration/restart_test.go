@@ -61,6 +61,7 @@ func (s *scenario) Publish() {
 	s.site.Publish(func(f *site.Facts) {
 		s.rig.ReportFacts(f)
 		s.node.ReportFacts(f)
+		f.Ready = !s.node.k3sDown
 	})
 }
 
@@ -111,6 +112,12 @@ func TestConfiguration_NeedsNoLeaseIfSiteDoesNotDependOnNode(t *testing.T) {
 			s := newScenario(t, newText)
 			s.node.firstStart, s.node.k3sDown = firstStart, !firstStart
 			s.site.Ledger.NoQuorum = true
+			if s.node.k3sDown {
+				s.Publish()
+				s.Reconcile()
+				require.False(t, s.node.Request().Unleased, "a brief outage does not replace the lease")
+				time.Sleep(startDeadline)
+			}
 			require.Equal(t, restart.ScopeAgent, s.tickUntilRestart())
 			require.Equal(t, newText, s.node.text())
 			require.Zero(t, s.rig.Snapshot().RolloutState.Fence)
