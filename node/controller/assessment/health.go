@@ -45,8 +45,8 @@ type Observation struct {
 	Running, Kubelet, Serving, NodeReady bool
 	// AwaitsFirstCNI is as in [site.KubernetesFacts].
 	AwaitsFirstCNI bool
-	// NodeOutdated is set while the Node lacks the configured labels and taints. It can fail a configuration, but not
-	// an image.
+	// NodeOutdated is set while K3s waits for a restart, or the Node lacks the configured labels and taints. It can fail
+	// a configuration, but not an image.
 	NodeOutdated condition.Condition
 	// Waiting is what the K3s driver reports.
 	Waiting condition.Condition

@@ -32,7 +32,7 @@ type HealthInput struct {
 	Age time.Duration
 
 	K3s k3s.State
-	// NodeOutdated is as in [Observation].
+	// NodeOutdated is set while the Node lacks the configured labels and taints.
 	NodeOutdated condition.Condition
 	// The remaining fields are the result of the last attempt to start K3s, as in [Observation].
 	BlockedReason condition.Condition
@@ -76,7 +76,7 @@ func (a *BootAssessor) BuildObservation(ctx context.Context, in HealthInput) Obs
 	o.Serving, o.NodeReady, o.Waiting = in.K3s.Serving, in.K3s.NodeReady, in.K3s.Unready
 	own, _ := s.Facts(s.Self)
 	o.AwaitsFirstCNI = own.Kubernetes.AwaitsFirstCNI && in.K3s.LacksOnlyCNI()
-	o.NodeOutdated = in.NodeOutdated
+	o.NodeOutdated = condition.First(in.K3s.RestartReason, in.NodeOutdated)
 	o.HasDiskPressure = in.K3s.HasDiskPressure
 	o.Running = in.K3s.Running && !in.K3s.CrashLooping // it will crash again within seconds
 	o.Kubelet = o.NodeReady || (o.Running && k3s.ProbeKubelet(ctx) == nil)

@@ -28,6 +28,16 @@ func TestBootAssessor_WaitsWhileK3sMayCompactDatastore(t *testing.T) {
 	}
 }
 
+// A configuration that passed before K3s had read it could not be rolled back.
+func TestObservation_NodeIsOutdatedUntilK3sRestarts(t *testing.T) {
+	s := &site.Snapshot{Self: "n1"}
+	s.State.Policy.Kubernetes = true
+	s.State.Roles = map[roles.NodeID]roles.Role{"n1": roles.Master}
+	state := k3s.State{Running: true, Serving: true, NodeReady: true, RestartReason: condition.K3sConfigChanged.New()}
+	o := (*BootAssessor)(nil).BuildObservation(t.Context(), HealthInput{Site: s, Connected: true, K3s: state})
+	require.Equal(t, state.RestartReason, o.NodeOutdated)
+}
+
 func TestHealthInput_IsCutOffAlsoAfterSeeingAPeer(t *testing.T) {
 	in := HealthInput{Site: &site.Snapshot{Self: "n1", Others: []peer.ID{"offline"}}, PeerSeen: true}
 	require.True(t, in.isCutOff())
