@@ -101,12 +101,12 @@ func (s *pairShop) touch(file string) {
 	require.NoError(s.t, os.WriteFile(filepath.Join(s.dir, file), nil, 0o600))
 }
 
-func startPairShop(t *testing.T) *pairShop {
+func startPairShop(t *testing.T, healthDeadline string) *pairShop {
 	busybox, err := layout.Write(t.TempDir(), empty.Index)
 	require.NoError(t, err)
 	require.NoError(t, busybox.AppendImage(busyboxImage(t)))
 	s := &pairShop{config: newConfig(t), dir: t.TempDir(), busybox: string(busybox)}
-	s.config.MinimumNodes, s.config.Extra = 1, map[string]any{"upgrade.health_deadline": "30s"}
+	s.config.MinimumNodes, s.config.Extra = 1, map[string]any{"upgrade.health_deadline": healthDeadline}
 	s.config.Soak = 2 * time.Second
 	s.testSite = startSite(t, 1, s.config, withRealPods, withHelm(t), func(o *siteOptions) {
 		o.Binds = map[string]string{s.dir: s.dir}
@@ -117,7 +117,7 @@ func startPairShop(t *testing.T) *pairShop {
 
 func TestLongApplication_IsTriedWithItsValues(t *testing.T) {
 	t.Parallel()
-	s := startPairShop(t)
+	s := startPairShop(t, "90s") // after the power cut, this must also cover the start of the kubelet
 	v1 := s.release("v1", "true", dataClaim)
 	start := []string{"muster", "rollout", "start", "--wait", v1}
 	s.run("n1", start...)

@@ -28,7 +28,7 @@ func (s *testSite) growFile(node, path string, freePercent int) {
 func TestLongApplication_ReturnsAfterAVolumeHasFilledTheDisk(t *testing.T) {
 	t.Parallel()
 	const journal = upstream.DataDir + "/storage/pvc-1_default_journal/data"
-	s := startPairShop(t)
+	s := startPairShop(t, "30s")
 	// This shortens the kubelet's waits of minutes. The first bundle restarts it.
 	s.run("n1", "sh", "-ec", `echo "$1" >"$0"`, upstream.KubeletDropInDir+"/50-test.conf",
 		"apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n"+
