@@ -81,7 +81,7 @@ func installPostgres(t testing.TB, shape siteShape, witnessDir string) *mastersS
 	bundle := packBundle(t, dir, "v1", nil)
 	values := map[string]any{"db": map[string]any{"instances": shape.nodes}}
 	config.Extra = map[string]any{"applications": map[string]any{"values": values}}
-	site := shape.start(t, config, witnessDir, withAddons(t), withHelm(t), withDir(dir))
+	site := shape.start(t, config, witnessDir, withAddons(t), withHelm(t), withDir(dir), withWholeHost)
 	t.Log(site.run("n1", "muster", "rollout", "start", "--wait", bundle))
 	pods, err := site.pods("shop", instanceSelector)
 	require.NoError(t, err)

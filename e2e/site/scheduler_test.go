@@ -38,7 +38,7 @@ func withK3sServers(count int) siteOption {
 	return func(o *siteOptions) { o.k3sServers = count }
 }
 
-// withWholeHost runs a site alone. It is for a scenario that adds its nodes later, and keeps all cores busy.
+// withWholeHost runs a site alone. It is for a scenario that is quiet at first, and later keeps all cores busy.
 func withWholeHost(o *siteOptions) { o.class = classWholeHost }
 
 // withPriority puts a site at the front of the queue. It is for the longest scenarios, so that the suite does not end
