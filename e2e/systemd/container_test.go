@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -100,6 +101,9 @@ func bootFrom(t *testing.T, root string, options ...string) *container {
 	// If the test is killed, nspawn halts the container, which would survive a SIGKILL of nspawn. The next run removes the
 	// empty cgroups.
 	c.nspawn.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
+	// The signal is also sent when the starting thread exits (golang/go#27505), and inNetwork ends a thread with each call.
+	runtime.LockOSThread()
+	t.Cleanup(runtime.UnlockOSThread)
 	removeStaleCgroups(t)
 	require.NoError(t, c.nspawn.Start())
 	t.Cleanup(func() {
