@@ -310,6 +310,42 @@ func TestTable_LetsBridgeForward(t *testing.T) {
 	require.NoError(t, n.send(flow{n.lan, "", guest, "192.168.1.2:80"}, patience, true))
 }
 
+func TestTable_ForwardsVIPOnlyWithinItsLAN(t *testing.T) {
+	const vip, neighbour = "192.168.1.200", "192.168.1.201"
+	n := newNetwork(t, "192.168.1")
+	other := n.addHost("eth1", "10.9.0")
+	holder := newNamespace(t)
+	n.run(n.node, `echo 0 | tee /proc/sys/net/ipv4/conf/*/send_redirects`)
+	// The LAN host is also the switch. It still sends to the node, as a client does until the next holder announces itself.
+	n.run(holder, `
+		for link in all default; do echo 0 >/proc/sys/net/ipv4/conf/$link/rp_filter; done
+		ip link add eth0 up type veth peer name eth1 netns $LAN
+		ip address add `+vip+`/24 dev eth0; ip address add `+neighbour+`/24 dev eth0`)
+	n.run(n.lan, `
+		ip link add br0 up type bridge
+		ip link set eth0 master br0; ip link set eth1 up master br0
+		ip address flush dev eth0; ip address add $ROUTER/24 dev br0
+		ip route add `+vip+`/31 via $OWN`)
+	toVIP := flow{n.lan, "", holder, vip + ":80"}
+	blocked := map[string]flow{
+		"to another address": {n.lan, "", holder, neighbour + ":80"},
+		"from another LAN":   {other, "", holder, vip + ":80"},
+	}
+	for name, f := range blocked {
+		require.NoError(t, n.send(f, patience, false), "without the firewall: %s", name)
+	}
+	n.apply()
+	require.Error(t, n.send(toVIP, silence, false), "the site has no virtual IP yet")
+
+	n.config.VIP = netip.MustParseAddr(vip)
+	n.config.VIPLink = "eth0"
+	n.apply()
+	assert.NoError(t, n.send(toVIP, patience, true))
+	for name, f := range blocked {
+		assert.Error(t, n.send(f, silence, false), name)
+	}
+}
+
 func TestTable_DoesNotMasqueradeForgedPodAddress(t *testing.T) {
 	n := newNetwork(t, "192.168.1")
 	n.run(n.node, `

@@ -96,8 +96,10 @@ func (c Config) transit(fromInside chain) []chain {
 	transit.add(jump(fromInside))
 	transit.add(jump(toSite))
 	for _, bridge := range c.Bridges { // br_netfilter passes bridged packets through this hook too
-		name := []byte(bridge + "\x00")
-		transit.add(meta(expr.MetaKeyIIFNAME, name...), meta(expr.MetaKeyOIFNAME, name...), accept())
+		transit.add(staysOn(bridge), accept())
+	}
+	if c.VIPLink != "" { // during a handover, the previous holder forwards its clients' packets to the next one
+		transit.add(staysOn(c.VIPLink), destination.is(c.VIP), accept())
 	}
 	transit.add(drop())
 	return []chain{toSite, transit}
@@ -171,6 +173,12 @@ func toPort(protocol byte, port uint16) rule {
 	return append(meta(expr.MetaKeyL4PROTO, protocol),
 		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
 		equals(binary.BigEndian.AppendUint16(nil, port)...))
+}
+
+// staysOn matches the packets that arrive and leave through one interface.
+func staysOn(link string) rule {
+	name := []byte(link + "\x00")
+	return append(meta(expr.MetaKeyIIFNAME, name...), meta(expr.MetaKeyOIFNAME, name...)...)
 }
 
 // isRequest matches the packets of the side that opened a connection.

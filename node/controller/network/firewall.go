@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/controller/network/iface"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/vpn"
 	"github.com/muster-edge/muster/vpn/firewall"
@@ -71,6 +72,10 @@ func (f *Firewall) Reconcile(_ context.Context, s *site.Snapshot) (controller.Re
 		return controller.Result{}, fmt.Errorf("read local addresses: %w", err)
 	}
 	config.Local = append(local, policy.VIP) // so that it works as soon as it moves here
+	if policy.VIP.IsValid() {
+		config.VIP = policy.VIP
+		config.VIPLink, _ = iface.FindLink("", policy.VIP) // outside its network, the node has nothing to forward
+	}
 	for _, id := range s.State.Masters() {
 		if address, assigned := s.State.Addresses[id]; assigned {
 			config.Masters = append(config.Masters, address)
