@@ -24,7 +24,8 @@ import (
 )
 
 const (
-	pollInterval = 2 * time.Second
+	minPollInterval = 2 * time.Second
+	maxPollInterval = 15 * time.Second
 	// attemptTimeout ends the requests to a machine that has lost power.
 	attemptTimeout = time.Minute
 	// settleAttempts is how often the search is repeated while machines contradict a master, or have yet to join it.
@@ -215,10 +216,11 @@ func lacksCNI(n api.Node) bool { return n.Condition.Code == condition.CNIMissing
 // errKubernetesStarting wraps errors that are expected, and worth showing only after a timeout.
 var errKubernetesStarting = errors.New("waiting for Kubernetes to start")
 
-// poll repeats attempt until it succeeds, and prints its errors as progress.
+// poll repeats attempt until it succeeds, and prints its errors as progress. It slows down while the error stays the
+// same, because each attempt makes new connections, whose handshakes compete with K3s on a slow machine.
 func (l *Login) poll(attempt func(context.Context) error) error {
 	deadline := time.Now().Add(l.Timeout)
-	shown := ""
+	shown, shownAt := "", time.Now()
 	for {
 		ctx, cancel := context.WithTimeout(l.Command.Context(), attemptTimeout)
 		err := attempt(ctx)
@@ -234,10 +236,11 @@ func (l *Login) poll(attempt func(context.Context) error) error {
 			err = errKubernetesStarting
 		}
 		if text := err.Error(); text != shown {
-			shown = text
+			shown, shownAt = text, time.Now()
 			fmt.Fprintf(l.Command.ErrOrStderr(), "%6s  %s\n", progress.FormatDuration(time.Since(l.started)), text)
 		}
-		if err := process.Sleep(l.Command.Context(), pollInterval); err != nil {
+		interval := min(max(time.Since(shownAt)/10, minPollInterval), maxPollInterval)
+		if err := process.Sleep(l.Command.Context(), interval); err != nil {
 			return err
 		}
 	}
