@@ -166,7 +166,8 @@ func (s *libvirtSite) requireMasters() (nodes []api.Node) {
 
 // kubectl uses the user's current context, and returns the words of the output.
 func (s *libvirtSite) kubectl(args ...string) []string {
-	command := []string{fullSystem.image(s.t).root + "/usr/bin/kubectl"}
+	// This kubectl defaults to the node's kubeconfig.
+	command := []string{fullSystem.image(s.t).root + "/usr/bin/kubectl", "--kubeconfig", s.dir + "/.kube/config"}
 	return strings.Fields(s.retry(append(command, args...)...))
 }
 
