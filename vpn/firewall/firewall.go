@@ -38,8 +38,8 @@ type Config struct {
 	SeparatesLANs bool
 	// Bridges are the names of the node's bridges. The ports of each form one LAN.
 	Bridges []string
-	// VIP is the site's virtual IP, and VIPLink names the interface whose network contains it. VIPLink is empty if there
-	// is no such address or interface.
+	// VIP is the site's virtual IP, and VIPLink names the interface on which the node would hold it. VIPLink is empty if
+	// there is no such address or interface.
 	VIP     netip.Addr
 	VIPLink string
 }

@@ -30,10 +30,11 @@ type FirewallTable interface {
 type Firewall struct {
 	controller.Env
 
-	Table      FirewallTable
-	Trusted    []netip.Prefix // p2p.trusted_networks
-	PrivateAPI bool           // p2p.private_api
-	HostOS     bool           // not Muster's image, so the machine may be a router on purpose
+	Table        FirewallTable
+	Trusted      []netip.Prefix // p2p.trusted_networks
+	PrivateAPI   bool           // p2p.private_api
+	VIPInterface string         // kubevip.interface
+	HostOS       bool           // not Muster's image, so the machine may be a router on purpose
 
 	isRemoved  bool
 	repairedAt time.Time
@@ -74,7 +75,8 @@ func (f *Firewall) Reconcile(_ context.Context, s *site.Snapshot) (controller.Re
 	config.Local = append(local, policy.VIP) // so that it works as soon as it moves here
 	if policy.VIP.IsValid() {
 		config.VIP = policy.VIP
-		config.VIPLink, _ = iface.FindLink("", policy.VIP) // outside its network, the node has nothing to forward
+		// Without a link the node forwards nothing to the address, and the other rules must still apply.
+		config.VIPLink, _ = iface.FindLink(f.VIPInterface, policy.VIP)
 	}
 	for _, id := range s.State.Masters() {
 		if address, assigned := s.State.Addresses[id]; assigned {

@@ -75,6 +75,16 @@ func TestFirewall_SeparatesLANsOnlyOnImage(t *testing.T) {
 	}
 }
 
+func TestFirewall_ForwardsVIPOnConfiguredInterface(t *testing.T) {
+	// The loopback interface exists everywhere, and is never chosen by its subnet.
+	for configured, want := range map[string]string{"lo": "lo", "missing0": ""} {
+		table := &fakeFirewallTable{}
+		_, err := (&Firewall{Table: table, VIPInterface: configured}).Reconcile(t.Context(), firewallSnapshot())
+		require.NoError(t, err, configured)
+		require.Equal(t, want, table.config.VIPLink, configured)
+	}
+}
+
 func TestFirewall_ReportsFailureAndRepair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, table := firewallSnapshot(), &fakeFirewallTable{}
