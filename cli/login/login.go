@@ -230,7 +230,7 @@ func (l *Login) poll(attempt func(context.Context) error) error {
 			return l.Command.Context().Err()
 		case errors.Is(err, remote.ErrConflict):
 			return err
-		case time.Now().After(deadline):
+		case !time.Now().Before(deadline):
 			return cmdutil.TimeoutError(fmt.Errorf("timed out after %s: %w", l.Timeout, err))
 		case errors.Is(err, errKubernetesStarting):
 			err = errKubernetesStarting
@@ -239,7 +239,7 @@ func (l *Login) poll(attempt func(context.Context) error) error {
 			shown, shownAt = text, time.Now()
 			fmt.Fprintf(l.Command.ErrOrStderr(), "%6s  %s\n", progress.FormatDuration(time.Since(l.started)), text)
 		}
-		interval := min(max(time.Since(shownAt)/10, minPollInterval), maxPollInterval)
+		interval := min(max(time.Since(shownAt)/10, minPollInterval), maxPollInterval, time.Until(deadline))
 		if err := process.Sleep(l.Command.Context(), interval); err != nil {
 			return err
 		}

@@ -37,3 +37,14 @@ func TestPoll_SlowsDownUntilThereIsProgress(t *testing.T) {
 		assert.Equal(t, minPollInterval, time.Since(progressAt))
 	})
 }
+
+func TestPoll_EndsAtTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := Login{Command: &cobra.Command{}, Timeout: 10 * time.Minute, started: time.Now()}
+		l.Command.SetContext(t.Context())
+		l.Command.SetErr(io.Discard)
+		err := l.poll(func(context.Context) error { return errKubernetesStarting })
+		require.ErrorIs(t, err, errKubernetesStarting)
+		assert.Equal(t, l.Timeout, time.Since(l.started))
+	})
+}
