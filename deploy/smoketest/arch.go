@@ -67,4 +67,6 @@ const HugePagesEnv = "GLIBC_TUNABLES=glibc.malloc.hugetlb=1"
 // tsc=reliable, every clock read exits to a device. With high-resolution timers, every short sleep in a Go program sets
 // the APIC timer, which also exits. A CPU that waited 20 s for a busy host must not cause a soft lockup panic.
 // QEMU 7.2 can corrupt EFLAGS in CMPXCHG16B, which the kernel's allocator uses unless cx16 is cleared.
-const EmulatedCmdline = "tsc=reliable mitigations=off highres=off nohz=off psi=0 softlockup_panic=0 clearcpuid=cx16"
+// On a busy host, udev can find the serial port after systemd's default of 90 s, and the port then has no login prompt.
+const EmulatedCmdline = "tsc=reliable mitigations=off highres=off nohz=off psi=0 softlockup_panic=0 clearcpuid=cx16 " +
+	"systemd.default_device_timeout_sec=300"

@@ -170,9 +170,7 @@ stages:
 `, newToken(t), machines, k3s, healthDeadline)
 }
 
-// emulatedCmdline also gives udev as long as bootTimeout. With three machines on two cores, it can find the serial port
-// after systemd's default of 90 s, and the port then has no login prompt.
-const emulatedCmdline = smoketest.EmulatedCmdline + " systemd.default_device_timeout_sec=300"
+const emulatedCmdline = smoketest.EmulatedCmdline
 
 // disk builds a v1 disk with the given configuration, using `muster deploy disk`.
 func (s system) disk(t testing.TB, name, config string) string {
