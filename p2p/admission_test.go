@@ -324,9 +324,8 @@ func TestAdmission_RevealsNothingToStockLibp2p(t *testing.T) {
 				testTimeout, 10*time.Millisecond)
 		})
 		t.Run("is dialled over "+transport, func(t *testing.T) {
-			ours, unknownPeer := newTestHost(t, testToken(t).Network("a"), func(c *HostConfig) {
-				c.Info = PeerInfo{Site: "berlin"}
-			}), plainHost(t)
+			ours, unknownPeer := newTestHost(t, testToken(t).Network("a")), plainHost(t)
+			ours.SetInfo(PeerInfo{Site: "berlin"})
 			// The stock host responds with another protocol or resets the stream.
 			require.Error(t, ours.Connect(testContext(t),
 				(&testHost{Host: &Host{inner: unknownPeer, self: unknownPeer.ID()}}).infoFor(transport)))

@@ -158,7 +158,8 @@ func TestHost_ConnectsAndExchangesInfo(t *testing.T) {
 		t.Run(transport, func(t *testing.T) {
 			n := testToken(t).Network("a")
 			a := newTestHost(t, n)
-			b := newTestHost(t, n, func(c *HostConfig) { c.Info = PeerInfo{Site: "berlin", Generation: 3} })
+			b := newTestHost(t, n)
+			b.SetInfo(PeerInfo{Site: "berlin", Generation: 3})
 			require.NoError(t, a.Connect(testContext(t), b.infoFor(transport)))
 
 			a.eventually(t, "b", func() bool { return a.hasPeer(b.ID()) })
