@@ -165,12 +165,20 @@ func (f libvirtFlags) run(c *cobra.Command, reference string) error {
 			"Booting takes minutes, and Kubernetes may never become ready")
 	}
 	meter.Report("wait for the machines to boot", 0, 0)
-	if err := f.waitForBoot(ctx, site); err != nil {
+	err = site.WhileRunning(ctx, f.nodes, func(running context.Context) error {
+		if err := f.waitForBoot(running, site); err != nil {
+			return err
+		}
+		meter.Close()
+		c.SetContext(running)
+		defer c.SetContext(ctx)
+		if err := f.logIn(c, files.client); err != nil {
+			return fmt.Errorf("%w. The first machine's console is in %s", err, libvirt.Machines(1)[0].ConsoleLog())
+		}
+		return nil
+	})
+	if err != nil {
 		return err
-	}
-	meter.Close()
-	if err := f.logIn(c, files.client); err != nil {
-		return fmt.Errorf("%w. The first machine's console is in %s", err, libvirt.Machines(1)[0].ConsoleLog())
 	}
 	return cmdutil.Printf(c, "The site is healthy. Its configuration is in %s.\n", files.path(libvirtConfigFile))
 }

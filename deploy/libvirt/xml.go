@@ -48,8 +48,11 @@ func Machines(count int) (all []Machine) {
 	return all
 }
 
+// logDir is where libvirt logs the output of each machine's QEMU.
+const logDir = "/var/log/libvirt/qemu/"
+
 // ConsoleLog returns the file in which libvirt records the serial console.
-func (m Machine) ConsoleLog() string { return "/var/log/libvirt/qemu/" + m.Name + "-console.log" }
+func (m Machine) ConsoleLog() string { return logDir + m.Name + "-console.log" }
 
 // address returns an address in the subnet of network.xml.
 func address(host int) netip.Addr { return netip.AddrFrom4([4]byte{192, 168, 177, byte(host)}) }

@@ -73,6 +73,7 @@ func TestLibvirt_ThreeMastersLoseNoWrite(t *testing.T) {
 func TestLibvirt_OneMasterServesKubernetes(t *testing.T) {
 	s := newLibvirtSite(t, 1, true)
 	defer s.dumpOnFailure()
+	s.step("lose the machine while it boots", s.loseBootingMachine)
 	s.step("create a healthy site", s.create)
 	s.step("start the clients", s.startClients)
 	s.step("power cut", s.cutPower)
@@ -141,6 +142,22 @@ func (s *libvirtSite) step(name string, do func()) {
 	start := time.Now()
 	do()
 	s.t.Logf("step %q took %s", name, time.Since(start).Round(time.Second))
+}
+
+// loseBootingMachine checks that the command ends when a machine stops, as after a crash of QEMU.
+func (s *libvirtSite) loseBootingMachine() {
+	name := s.machines[0].Name
+	stop := s.repeat(2*time.Second, func() {
+		if state, _ := s.try("virsh", "domstate", name); state == "running" { // it does not exist at first
+			_, _ = s.try("virsh", "destroy", name) // the next round tries again
+		}
+	})
+	defer stop()
+	var output strings.Builder
+	err := s.stream(readyTimeout, io.Discard, &output, s.deploy...)
+	s.t.Log(output.String())
+	require.Error(s.t, err)
+	require.Contains(s.t, output.String(), name+" "+libvirt.ErrStopped.Error())
 }
 
 func (s *libvirtSite) create() {
