@@ -51,6 +51,8 @@ type Login struct {
 	Timeout time.Duration
 
 	started time.Time
+	pool    *remote.ClientPool // nil while there is no connection
+	masters []string           // IDs, as last reported through pool
 }
 
 // Pin waits for the site to form, shows its machines, and pins them once the user agrees. Otherwise it saves nothing and
@@ -147,6 +149,7 @@ func (l *Login) printMachines(nodes []api.Node) error {
 // Connect adds the site to the user's kubeconfig as soon as Kubernetes responds, and then waits for the other nodes
 // that are online.
 func (l *Login) Connect() error {
+	defer l.disconnect()
 	var kubeconfig string
 	err := l.poll(func(ctx context.Context) error {
 		policy, nodes, err := ask(ctx, l, api.GetPolicy)
@@ -175,19 +178,48 @@ func (l *Login) Connect() error {
 	return nil
 }
 
-// ask returns a master's response to e, and the site's members. It uses a new connection, which records the nodes that
-// have become masters since they were pinned.
+// ask returns a master's response to e, and the site's members. It keeps its connection, because handshakes compete
+// with K3s on a slow machine. If the masters have changed, it asks again on a new one, which records them.
 func ask[T any](ctx context.Context, l *Login, e api.Endpoint[api.Empty, T]) (T, []api.Node, error) {
-	pool := l.Config.ClientPool(l.Site.Name)
-	defer pool.Close()
-	master := pool.Client("").Masters
+	isNew := l.pool == nil
+	if isNew {
+		l.pool = l.Config.ClientPool(l.Site.Name)
+	}
+	master := l.pool.Client("").Masters
+	var nodes []api.Node
 	response, err := api.Call(ctx, master, e, nil)
+	if err == nil {
+		nodes, err = api.Call(ctx, master, api.GetNodes, nil)
+	}
 	if err != nil {
+		l.disconnect() // the machine may have rebooted
 		return response, nil, err
 	}
-	nodes, err := api.Call(ctx, master, api.GetNodes, nil)
 	members, _ := api.SplitPending(nodes)
-	return response, members, err
+	masters := masterIDs(members)
+	if !isNew && !slices.Equal(masters, l.masters) {
+		l.disconnect()
+		return ask(ctx, l, e)
+	}
+	l.masters = masters
+	return response, members, nil
+}
+
+func (l *Login) disconnect() {
+	if l.pool != nil {
+		l.pool.Close()
+		l.pool = nil
+	}
+}
+
+func masterIDs(nodes []api.Node) (ids []string) {
+	for _, n := range nodes {
+		if n.Role.IsMaster() {
+			ids = append(ids, n.ID)
+		}
+	}
+	slices.Sort(ids)
+	return ids
 }
 
 func (l *Login) checkReady(ctx context.Context) error {
@@ -216,11 +248,12 @@ func lacksCNI(n api.Node) bool { return n.Condition.Code == condition.CNIMissing
 // errKubernetesStarting wraps errors that are expected, and worth showing only after a timeout.
 var errKubernetesStarting = errors.New("waiting for Kubernetes to start")
 
-// poll repeats attempt until it succeeds, and prints its errors as progress. It slows down while the error stays the
-// same, because each attempt makes new connections, whose handshakes compete with K3s on a slow machine.
+// poll repeats attempt until it succeeds, and prints its errors as progress. It slows down as the wait grows, even if
+// the error changes: an overloaded node keeps changing between ready and not ready, and each attempt adds to its load.
 func (l *Login) poll(attempt func(context.Context) error) error {
-	deadline := time.Now().Add(l.Timeout)
-	shown, shownAt := "", time.Now()
+	start := time.Now()
+	deadline := start.Add(l.Timeout)
+	shown := ""
 	for {
 		ctx, cancel := context.WithTimeout(l.Command.Context(), attemptTimeout)
 		err := attempt(ctx)
@@ -236,10 +269,10 @@ func (l *Login) poll(attempt func(context.Context) error) error {
 			err = errKubernetesStarting
 		}
 		if text := err.Error(); text != shown {
-			shown, shownAt = text, time.Now()
+			shown = text
 			fmt.Fprintf(l.Command.ErrOrStderr(), "%6s  %s\n", progress.FormatDuration(time.Since(l.started)), text)
 		}
-		interval := min(max(time.Since(shownAt)/10, minPollInterval), maxPollInterval, time.Until(deadline))
+		interval := min(max(time.Since(start)/10, minPollInterval), maxPollInterval, time.Until(deadline))
 		if err := process.Sleep(l.Command.Context(), interval); err != nil {
 			return err
 		}

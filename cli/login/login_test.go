@@ -13,28 +13,24 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestPoll_SlowsDownUntilThereIsProgress(t *testing.T) {
+func TestPoll_SlowsDownEvenIfErrorChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const startup = 10 * time.Minute
 		l := Login{Command: &cobra.Command{}, Timeout: time.Hour, started: time.Now()}
 		l.Command.SetContext(t.Context())
 		l.Command.SetErr(io.Discard)
-		var attempts int
-		var progressAt time.Time
+		states := []error{errKubernetesStarting, errors.New("waiting for a node")}
+		var attempts []time.Duration
 		require.NoError(t, l.poll(func(context.Context) error {
-			attempts++
-			switch {
-			case time.Since(l.started) < startup:
-				return errKubernetesStarting
-			case progressAt.IsZero():
-				progressAt = time.Now()
-				return errors.New("waiting for a node")
+			attempts = append(attempts, time.Since(l.started))
+			if time.Since(l.started) < startup {
+				return states[len(attempts)%len(states)]
 			}
 			return nil
 		}))
-		assert.Less(t, attempts, 70)
-		assert.WithinDuration(t, l.started.Add(startup), progressAt, maxPollInterval)
-		assert.Equal(t, minPollInterval, time.Since(progressAt))
+		assert.Less(t, len(attempts), 70)
+		assert.Equal(t, minPollInterval, attempts[1])
+		assert.WithinDuration(t, l.started.Add(startup), time.Now(), maxPollInterval)
 	})
 }
 
