@@ -163,11 +163,11 @@ func runLogin(l *login.Login) error {
 			return cmdutil.UsageError(fmt.Errorf("--address %.64q %w", host, err))
 		}
 	}
-	if isPinned, err := l.Pin(); !isPinned {
+	if isPinned, err := l.Pin(l.Command.Context()); !isPinned {
 		return cmdutil.WrapInterrupted(err, "nothing was changed")
 	}
 	sendSites(l.Command, l.Config, l.Site.Name)
-	if err := l.Connect(); err != nil {
+	if err := l.Connect(l.Command.Context()); err != nil {
 		return cmdutil.WrapInterrupted(err, "you are logged in, and `muster why` shows what the site is waiting for")
 	}
 	return confirmLogin(l.Command, l.Site.Name)

@@ -57,11 +57,11 @@ type Login struct {
 
 // Pin waits for the site to form, shows its machines, and pins them once the user agrees. Otherwise it saves nothing and
 // returns false, with an error unless this is a dry run.
-func (l *Login) Pin() (bool, error) {
+func (l *Login) Pin(ctx context.Context) (bool, error) {
 	l.started = time.Now()
 	var contact remote.Contact
 	unsettled := 0
-	err := l.poll(func(ctx context.Context) (err error) {
+	err := l.poll(ctx, func(ctx context.Context) (err error) {
 		if contact, err = l.Config.Discover(ctx, l.Site, l.Addresses); err != nil {
 			return err
 		}
@@ -95,7 +95,7 @@ func (l *Login) Pin() (bool, error) {
 			return false, err
 		}
 	}
-	err = l.Config.Pin(l.Command.Context(), contact)
+	err = l.Config.Pin(ctx, contact)
 	return err == nil, err
 }
 
@@ -148,10 +148,10 @@ func (l *Login) printMachines(nodes []api.Node) error {
 
 // Connect adds the site to the user's kubeconfig as soon as Kubernetes responds, and then waits for the other nodes
 // that are online.
-func (l *Login) Connect() error {
+func (l *Login) Connect(ctx context.Context) error {
 	defer l.disconnect()
 	var kubeconfig string
-	err := l.poll(func(ctx context.Context) error {
+	err := l.poll(ctx, func(ctx context.Context) error {
 		policy, nodes, err := ask(ctx, l, api.GetPolicy)
 		if err != nil || !policy.Kubernetes {
 			return err
@@ -170,7 +170,7 @@ func (l *Login) Connect() error {
 		}
 	}
 	if err == nil {
-		err = l.poll(l.checkReady)
+		err = l.poll(ctx, l.checkReady)
 	}
 	if err != nil {
 		return fmt.Errorf("%w. You are logged in, and `muster --site %s why` shows the cause", err, l.Site.Name)
@@ -250,17 +250,17 @@ var errKubernetesStarting = errors.New("waiting for Kubernetes to start")
 
 // poll repeats attempt until it succeeds, and prints its errors as progress. It slows down as the wait grows, even if
 // the error changes: an overloaded node keeps changing between ready and not ready, and each attempt adds to its load.
-func (l *Login) poll(attempt func(context.Context) error) error {
+func (l *Login) poll(ctx context.Context, attempt func(context.Context) error) error {
 	start := time.Now()
 	deadline := start.Add(l.Timeout)
 	shown := ""
 	for {
-		ctx, cancel := context.WithTimeout(l.Command.Context(), attemptTimeout)
-		err := attempt(ctx)
+		attemptCtx, cancel := context.WithTimeout(ctx, attemptTimeout)
+		err := attempt(attemptCtx)
 		cancel()
 		switch {
-		case err == nil || l.Command.Context().Err() != nil:
-			return l.Command.Context().Err()
+		case err == nil || ctx.Err() != nil:
+			return ctx.Err()
 		case errors.Is(err, remote.ErrConflict):
 			return err
 		case !time.Now().Before(deadline):
@@ -273,7 +273,7 @@ func (l *Login) poll(attempt func(context.Context) error) error {
 			fmt.Fprintf(l.Command.ErrOrStderr(), "%6s  %s\n", progress.FormatDuration(time.Since(l.started)), text)
 		}
 		interval := min(max(time.Since(start)/10, minPollInterval), maxPollInterval, time.Until(deadline))
-		if err := process.Sleep(l.Command.Context(), interval); err != nil {
+		if err := process.Sleep(ctx, interval); err != nil {
 			return err
 		}
 	}

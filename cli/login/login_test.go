@@ -17,11 +17,10 @@ func TestPoll_SlowsDownEvenIfErrorChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const startup = 10 * time.Minute
 		l := Login{Command: &cobra.Command{}, Timeout: time.Hour, started: time.Now()}
-		l.Command.SetContext(t.Context())
 		l.Command.SetErr(io.Discard)
 		states := []error{errKubernetesStarting, errors.New("waiting for a node")}
 		var attempts []time.Duration
-		require.NoError(t, l.poll(func(context.Context) error {
+		require.NoError(t, l.poll(t.Context(), func(context.Context) error {
 			attempts = append(attempts, time.Since(l.started))
 			if time.Since(l.started) < startup {
 				return states[len(attempts)%len(states)]
@@ -37,9 +36,8 @@ func TestPoll_SlowsDownEvenIfErrorChanges(t *testing.T) {
 func TestPoll_EndsAtTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := Login{Command: &cobra.Command{}, Timeout: 10 * time.Minute, started: time.Now()}
-		l.Command.SetContext(t.Context())
 		l.Command.SetErr(io.Discard)
-		err := l.poll(func(context.Context) error { return errKubernetesStarting })
+		err := l.poll(t.Context(), func(context.Context) error { return errKubernetesStarting })
 		require.ErrorIs(t, err, errKubernetesStarting)
 		assert.Equal(t, l.Timeout, time.Since(l.started))
 	})

@@ -170,9 +170,7 @@ func (f libvirtFlags) run(c *cobra.Command, reference string) error {
 			return err
 		}
 		meter.Close()
-		c.SetContext(running)
-		defer c.SetContext(ctx)
-		if err := f.logIn(c, files.client); err != nil {
+		if err := f.logIn(running, c, files.client); err != nil {
 			return fmt.Errorf("%w. The first machine's console is in %s", err, libvirt.Machines(1)[0].ConsoleLog())
 		}
 		return nil
@@ -202,7 +200,7 @@ func (f libvirtFlags) waitForBoot(ctx context.Context, site libvirt.Site) error 
 }
 
 // logIn is `muster login --yes --replace`, because only the site's own machines are on their network.
-func (f libvirtFlags) logIn(c *cobra.Command, client remote.Config) error {
+func (f libvirtFlags) logIn(ctx context.Context, c *cobra.Command, client remote.Config) error {
 	site, err := client.Site(libvirtSite)
 	if err != nil {
 		return err
@@ -211,10 +209,10 @@ func (f libvirtFlags) logIn(c *cobra.Command, client remote.Config) error {
 	for _, m := range libvirt.Machines(f.nodes) {
 		l.Addresses = append(l.Addresses, netip.AddrPortFrom(m.Address, address.DefaultPort).String())
 	}
-	if _, err := l.Pin(); err != nil {
+	if _, err := l.Pin(ctx); err != nil {
 		return err
 	}
-	return l.Connect()
+	return l.Connect(ctx)
 }
 
 // completeConfig returns the cloud-config of the machines.
