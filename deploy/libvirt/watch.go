@@ -5,9 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/muster-edge/muster/internal/process"
 )
@@ -20,31 +19,25 @@ var ErrStopped = errors.New("has stopped")
 // WhileRunning calls wait, and returns its error. If one of the first nodes machines stops meanwhile, it cancels wait's
 // context, and returns an error that wraps [ErrStopped] instead.
 func (s Site) WhileRunning(ctx context.Context, nodes int, wait func(context.Context) error) error {
-	group, ctx := errgroup.WithContext(ctx)
-	watchCtx, stopWatching := context.WithCancel(ctx)
-	defer stopWatching()
-	group.Go(func() error {
-		if err := s.watch(watchCtx, nodes); watchCtx.Err() == nil {
-			return err
-		}
-		return nil
-	})
-	group.Go(func() error {
-		defer stopWatching()
-		return wait(ctx)
-	})
-	return group.Wait()
+	ctx, cancel := context.WithCancelCause(ctx)
+	var watcher sync.WaitGroup
+	defer watcher.Wait()
+	defer cancel(nil)
+	watcher.Go(func() { cancel(s.watch(ctx, nodes)) })
+	err := wait(ctx)
+	if cause := context.Cause(ctx); errors.Is(cause, ErrStopped) {
+		return cause
+	}
+	return err
 }
 
-// watch returns once a machine has stopped, virsh has failed or ctx has ended.
+// watch returns once a machine has stopped or ctx has ended. It ignores a failure of virsh, because the machines keep
+// running while libvirtd restarts.
 func (s Site) watch(ctx context.Context, nodes int) error {
 	for {
 		running, err := s.virsh().run(ctx, "", "list", "--uuid")
-		if err != nil {
-			return err
-		}
 		for _, m := range Machines(nodes) {
-			if !strings.Contains(running, m.UUID) {
+			if err == nil && !strings.Contains(running, m.UUID) {
 				return fmt.Errorf("%s %w; see %s%s.log. Repeat the command to start it again", m.Name, ErrStopped, logDir, m.Name)
 			}
 		}

@@ -13,11 +13,12 @@ import (
 
 func TestWhileRunning_EndsWaitOnlyIfMachineStops(t *testing.T) {
 	for name, c := range map[string]struct {
-		stopped       string
-		waitErr, want error
+		stopped                 string
+		virshErr, waitErr, want error
 	}{
 		"the wait succeeds":      {},
 		"the wait fails":         {waitErr: errInterrupted, want: errInterrupted},
+		"libvirtd restarts":      {virshErr: errInterrupted},
 		"a machine stops":        {stopped: "muster-n2", want: ErrStopped},
 		"an unrelated one stops": {stopped: "muster-n7"},
 	} {
@@ -29,6 +30,9 @@ func TestWhileRunning_EndsWaitOnlyIfMachineStops(t *testing.T) {
 				start := time.Now()
 				site.Virsh = func(ctx context.Context, stdin string, args ...string) (string, error) {
 					if time.Since(start) > time.Minute {
+						if c.virshErr != nil {
+							return "", c.virshErr
+						}
 						delete(h.objects, "active domain "+c.stopped)
 					}
 					return h.virsh(ctx, stdin, args...)
