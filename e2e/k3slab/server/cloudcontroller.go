@@ -77,7 +77,7 @@ func (s *server) runCloudController(ctx context.Context) error {
 		controllers.Go(func() { s.runServiceLB(ctx, client) })
 		controllers.Wait()
 	}
-	if !s.elects() {
+	if !s.elects() || !timers.LeaderElect {
 		lead(ctx)
 		return nil
 	}
@@ -102,9 +102,10 @@ func (s *server) runCloudController(ctx context.Context) error {
 	return endOf(ctx, shutdown.Fatal(errors.New("cloud-controller-manager: leaderelection lost")))
 }
 
-// electionTimers returns the defaults of k8s.io/cloud-provider, overridden by the leader-elect-* flags in args.
+// electionTimers returns the defaults of k8s.io/cloud-provider, overridden by the leader-elect flags in args.
 func electionTimers(args []string) (componentconfig.LeaderElectionConfiguration, error) {
 	timers := componentconfig.LeaderElectionConfiguration{
+		LeaderElect:   true,
 		LeaseDuration: metav1.Duration{Duration: 15 * time.Second},
 		RenewDeadline: metav1.Duration{Duration: 10 * time.Second},
 		RetryPeriod:   metav1.Duration{Duration: 2 * time.Second},
@@ -112,7 +113,7 @@ func electionTimers(args []string) (componentconfig.LeaderElectionConfiguration,
 	var sets cliflag.NamedFlagSets
 	componentoptions.BindLeaderElectionFlags(&timers, sets.FlagSet("leader election"))
 	args = slices.DeleteFunc(slices.Clone(args), func(arg string) bool {
-		return !strings.HasPrefix(strings.TrimLeft(arg, "-"), "leader-elect-")
+		return !strings.HasPrefix(strings.TrimLeft(arg, "-"), "leader-elect")
 	})
 	err := parseInto(sets, nil, args)
 	return timers, err

@@ -33,7 +33,7 @@ func (s *server) holdSupervisorLease(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	leaderelection.RunOrDie(ctx, leaderelection.LeaderElectionConfig{
+	config := leaderelection.LeaderElectionConfig{
 		Lock: &resourcelock.LeaseLock{
 			LeaseMeta:  metav1.ObjectMeta{Namespace: metav1.NamespaceSystem, Name: name},
 			Client:     s.api.CoordinationV1(),
@@ -42,6 +42,26 @@ func (s *server) holdSupervisorLease(ctx context.Context, name string) error {
 		LeaseDuration: 45 * time.Second, RenewDeadline: 30 * time.Second, RetryPeriod: 2 * time.Second,
 		ReleaseOnCancel: true,
 		Callbacks:       leaderelection.LeaderCallbacks{OnStartedLeading: func(context.Context) {}, OnStoppedLeading: func() {}},
-	})
+	}
+	if err := overrideTimers(&config); err != nil {
+		return err
+	}
+	leaderelection.RunOrDie(ctx, config)
 	return endOf(ctx, shutdown.Fatal(fmt.Errorf("leaderelection lost for %s", name)))
+}
+
+// overrideTimers applies the environment variables that wrangler reads.
+func overrideTimers(config *leaderelection.LeaderElectionConfig) (err error) {
+	for name, timer := range map[string]*time.Duration{
+		"CATTLE_ELECTION_LEASE_DURATION": &config.LeaseDuration,
+		"CATTLE_ELECTION_RENEW_DEADLINE": &config.RenewDeadline,
+		"CATTLE_ELECTION_RETRY_PERIOD":   &config.RetryPeriod,
+	} {
+		if value := os.Getenv(name); value != "" {
+			if *timer, err = time.ParseDuration(value); err != nil {
+				return fmt.Errorf("%s: %w", name, err)
+			}
+		}
+	}
+	return nil
 }
