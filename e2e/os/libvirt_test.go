@@ -32,17 +32,16 @@ import (
 	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
 )
 
-// emulatedTimeouts keep an emulated K3s from losing its leases.
-const emulatedTimeouts = `k3s.args:
-  - --kube-controller-manager-arg=leader-elect-lease-duration=60s
-  - --kube-controller-manager-arg=leader-elect-renew-deadline=50s
-  - --kube-controller-manager-arg=leader-elect-retry-period=10s
-  - --kube-cloud-controller-manager-arg=leader-elect-lease-duration=60s
-  - --kube-cloud-controller-manager-arg=leader-elect-renew-deadline=50s
-  - --kube-cloud-controller-manager-arg=leader-elect-retry-period=10s
-  - --kube-scheduler-arg=leader-elect-lease-duration=60s
-  - --kube-scheduler-arg=leader-elect-renew-deadline=50s
-  - --kube-scheduler-arg=leader-elect-retry-period=10s
+// emulatedLeases keeps a site's only K3s server running while its API server does not respond. In emulation that lasts
+// for minutes when the controllers start, and K3s exits when it loses a leader lease.
+const emulatedLeases = `k3s.args:
+  - --kube-controller-manager-arg=leader-elect=false
+  - --kube-cloud-controller-manager-arg=leader-elect=false
+  - --kube-scheduler-arg=leader-elect=false
+k3s.env:
+  CATTLE_ELECTION_LEASE_DURATION: 15m
+  CATTLE_ELECTION_RENEW_DEADLINE: 10m
+  CATTLE_ELECTION_RETRY_PERIOD: 1m
 `
 
 // Follows docs/guides/virtual-machines.md while clients write. It is not parallel, because it needs the whole host.
@@ -132,7 +131,7 @@ func newLibvirtSite(t *testing.T, masters int, hasKubernetes bool) *libvirtSite 
 	if !hasKubernetes {
 		config += fmt.Sprintf("k3s.enabled: false\nkubevip.eip: %s\n", libvirtVIP)
 	} else if emulate {
-		config += emulatedTimeouts
+		config += emulatedLeases
 	}
 	s.deploy = s.deployCommand(image.ref(), config, fmt.Sprint("--nodes=", masters), fmt.Sprint("--emulate=", emulate))
 	return s

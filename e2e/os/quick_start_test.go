@@ -56,7 +56,7 @@ func TestQuickStart_OneFlashedMachine(t *testing.T) {
 		muster, image.root, image.layout, emulatedCmdline))
 	shell(command("muster config init"))
 	if !fullSystem.hasKVM(t) {
-		shell("echo '" + emulatedTimeouts + "' >>site.yaml")
+		shell("echo '" + emulatedLeases + "' >>site.yaml")
 	}
 	shell(command("muster deploy flash"))
 	disk := newOverlay(t, home+"/flashed.raw")
