@@ -14,8 +14,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// transport wraps Raft's network transport. It responds locally for the tiebreaker, and tracks the progress of the
-// other voters.
+// transport wraps Raft's network transport. It responds locally for the tiebreaker, tracks the progress of the
+// other voters, and passes heartbeats to Raft's main goroutine.
 type transport struct {
 	*raft.NetworkTransport
 	self    raft.ServerID
@@ -28,6 +28,9 @@ type transport struct {
 	ctx  context.Context
 	stop context.CancelFunc
 	wg   sync.WaitGroup
+
+	heartbeats chan raft.RPC // from handleHeartbeat to forwardRPCs
+	incoming   chan raft.RPC // from forwardRPCs to Raft
 
 	writing atomic.Bool // an appendBarrier is in flight
 
@@ -48,13 +51,15 @@ func newTransport(inner *raft.NetworkTransport, cfg Config) *transport {
 		NetworkTransport: inner, self: cfg.Store.Extent().Server, witness: cfg.Witness,
 		timing: cfg.Timing, log: cfg.Log, notify: cfg.Changed,
 		tiebreakers: map[raft.ServerID]*tiebreaker{}, progress: map[raft.ServerID]progress{},
+		heartbeats: make(chan raft.RPC, 1), incoming: make(chan raft.RPC),
 	}
 	t.ctx, t.stop = context.WithCancel(context.Background())
+	t.wg.Go(t.forwardRPCs)
 	return t
 }
 
-// shutdown unblocks pending tiebreaker requests, which Raft's shutdown waits for. Call it once no client request is
-// outstanding.
+// shutdown stops passing RPCs to Raft, and unblocks pending tiebreaker requests, which Raft's shutdown waits for. Call
+// it once no client request is outstanding.
 func (t *transport) shutdown() {
 	t.mu.Lock()
 	t.stop()

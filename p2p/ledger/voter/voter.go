@@ -113,6 +113,7 @@ func Open(cfg Config) (_ *Voter, err error) {
 	}), cfg)
 	defer func() {
 		if err != nil {
+			v.transport.shutdown()
 			err = errors.Join(err, v.transport.Close())
 		}
 	}()
