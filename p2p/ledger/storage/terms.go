@@ -15,7 +15,7 @@ const (
 	termRetryInterval = time.Second
 )
 
-// TermStore is a raft.StableStore that tolerates write errors. Raft v1.8.0 panics if it cannot save a term, which would
+// TermStore is a raft.StableStore that tolerates write errors. Raft v1.7.3 panics if it cannot save a term, which would
 // also take down the user-space data path. TermStore blocks until the disk recovers instead. Meanwhile the other voters
 // see this one as failed and continue without it.
 type TermStore struct {

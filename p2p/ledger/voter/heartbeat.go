@@ -2,7 +2,7 @@ package voter
 
 import "github.com/hashicorp/raft"
 
-// Raft v1.8.0 handles a heartbeat on the connection's goroutine, so that a slow disk does not delay the response. That
+// Raft v1.7.3 handles a heartbeat on the connection's goroutine, so that a slow disk does not delay the response. That
 // handler changes the term, the state and the leader without synchronizing with Raft's main goroutine. A deposed leader
 // can then append an entry in its successor's term, which makes the logs diverge (hashicorp/raft#695). A voter can also
 // end up as a candidate that remembers a leader, and reject every other candidate for as long as that leader is down.
