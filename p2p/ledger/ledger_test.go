@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -136,6 +137,37 @@ func TestLedger_TransfersLeadershipOnRequest(t *testing.T) {
 	})
 	require.False(t, old.IsCoordinator())
 	require.Error(t, old.TransferLeadership(testContext(t), ""))
+}
+
+// Raft can stay in a failed transfer for good, and then refuses all entries when it leads again (hashicorp/raft#696).
+func TestLedger_LeadsAgainAfterFailedTransfers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t, 3, 3)
+		s.timing = DefaultTiming()
+		leader := s.found().coordinator()
+		lagging := s.nodes[(slices.Index(s.nodes, leader)+1)%len(s.nodes)]
+		for i := range 20 { // the fault depends on a random choice in Raft
+			s.net.Isolate(lagging.id())
+			index, err := leader.Propose(testContext(t), dnsTxn(fmt.Sprint("a", i), "10.0.0.1", 0))
+			require.NoError(t, err)
+			time.Sleep(3 * time.Minute) // until replication has backed off
+			require.Error(t, leader.TransferLeadership(testContext(t), lagging.id()))
+			synctest.Wait()
+			s.net.Isolate(leader.id())
+			_ = leader.TransferLeadership(testContext(t), lagging.id()) // the leader steps down meanwhile
+			time.Sleep(time.Minute)
+			s.net.Heal()
+			s.waitForIndex(index)
+			eventually(t, "the former leader is the coordinator again", func() bool {
+				for _, n := range s.nodes {
+					if n != leader && n.IsCoordinator() {
+						_ = n.TransferLeadership(testContext(t), leader.id()) // retried
+					}
+				}
+				return leader.IsCoordinator()
+			})
+		}
+	})
 }
 
 func TestLedger_ServesReadsFromDiskWithoutPeers(t *testing.T) {

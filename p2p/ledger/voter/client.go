@@ -45,11 +45,6 @@ func (c *client) apply(command []byte, timeout time.Duration) (decisions.Result,
 	return r, nil
 }
 
-func (c *client) transferLeadership(to raft.Server) error {
-	_, err := doRequest(c, func() raft.Future { return c.LeadershipTransferToServer(to.ID, to.Address) })
-	return err
-}
-
 func (c *client) isLeader() bool { return c.State() == raft.Leader && !c.standsAside() }
 
 // standsAside reports whether Raft's state is stale, because it waits for the disk while the other voters go on.

@@ -88,7 +88,7 @@ func (v *Voter) TransferLeadership(to peer.ID) error {
 	case !ok:
 		return fmt.Errorf("%s is not a voter", to)
 	}
-	return v.raft.transferLeadership(server)
+	return v.transport.transferLeadership(server)
 }
 
 // leadership tracks whether the leader is ready to commit. It is ready once it has applied the entries of earlier terms

@@ -3,6 +3,7 @@ package voter
 import (
 	"cmp"
 	"context"
+	"errors"
 	"io"
 	"log/slog"
 	"maps"
@@ -12,6 +13,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // transport wraps Raft's network transport. It responds locally for the tiebreaker, tracks the progress of the
@@ -234,10 +237,38 @@ func (t *transport) appendBarrier() {
 	})
 }
 
+// catchUpPoll is how often a leadership transfer checks whether its target has caught up.
+const catchUpPoll = 10 * time.Millisecond
+
+// transferLeadership waits up to an election timeout for a voter to replicate the log, and then makes it the leader.
+//
+// Raft would wait too, but it can block for good if this node steps down during a second attempt. It then refuses all
+// entries whenever it leads again (hashicorp/raft#696).
+func (t *transport) transferLeadership(to raft.Server) error {
+	ctx, cancel := context.WithTimeout(t.ctx, t.timing.ElectionTimeout)
+	defer cancel()
+	r := t.raft.Load()
+	term, last := r.CurrentTerm(), r.LastIndex()
+	for !t.hasReplicated(to.ID, term, last) {
+		if process.Sleep(ctx, catchUpPoll) != nil {
+			return errors.New("the next coordinator has not caught up with the ledger")
+		}
+	}
+	_, err := doRequest(r, func() raft.Future { return r.LeadershipTransferToServer(to.ID, to.Address) })
+	return err
+}
+
+// hasReplicated reports whether a voter has confirmed the log up to index, in term.
+func (t *transport) hasReplicated(id raft.ServerID, term, index uint64) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.progress[id].term == term && t.progress[id].matchIndex >= index
+}
+
 // yield transfers the leadership to the other master; see [witness.Proxy.ShouldYield].
 func (t *transport) yield() {
 	if other, ok := t.successor(); ok {
-		err := t.raft.Load().transferLeadership(other)
+		err := t.transferLeadership(other)
 		t.log.Info("returning the ledger's leadership to the in-sync master", "error", err)
 	}
 }
