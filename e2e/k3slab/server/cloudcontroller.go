@@ -51,11 +51,11 @@ func (s *server) runCloudController(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	timers, err := electionTimers(s.options.List("kube-cloud-controller-manager-arg"))
+	election, err := electionConfig(s.elects(), s.options.List("kube-cloud-controller-manager-arg"))
 	if err != nil {
 		return fmt.Errorf("cloud-controller-manager exited: %w", err)
 	}
-	config.Timeout = timers.RenewDeadline.Duration / 2 // as in resourcelock.NewFromKubeconfig
+	config.Timeout = election.RenewDeadline.Duration / 2 // as in resourcelock.NewFromKubeconfig
 	client, err := kubernetes.NewForConfig(config)
 	if err != nil {
 		return err
@@ -77,7 +77,7 @@ func (s *server) runCloudController(ctx context.Context) error {
 		controllers.Go(func() { s.runServiceLB(ctx, client) })
 		controllers.Wait()
 	}
-	if !s.elects() || !timers.LeaderElect {
+	if !election.LeaderElect {
 		lead(ctx)
 		return nil
 	}
@@ -87,9 +87,9 @@ func (s *server) runCloudController(ctx context.Context) error {
 			Client:     client.CoordinationV1(),
 			LockConfig: resourcelock.ResourceLockConfig{Identity: s.host.Name + "_" + string(uuid.NewUUID())},
 		},
-		LeaseDuration: timers.LeaseDuration.Duration,
-		RenewDeadline: timers.RenewDeadline.Duration,
-		RetryPeriod:   timers.RetryPeriod.Duration,
+		LeaseDuration: election.LeaseDuration.Duration,
+		RenewDeadline: election.RenewDeadline.Duration,
+		RetryPeriod:   election.RetryPeriod.Duration,
 		Callbacks: leaderelection.LeaderCallbacks{
 			OnStartedLeading: lead,
 			OnStoppedLeading: func() {},
@@ -102,21 +102,22 @@ func (s *server) runCloudController(ctx context.Context) error {
 	return endOf(ctx, shutdown.Fatal(errors.New("cloud-controller-manager: leaderelection lost")))
 }
 
-// electionTimers returns the defaults of k8s.io/cloud-provider, overridden by the leader-elect flags in args.
-func electionTimers(args []string) (componentconfig.LeaderElectionConfiguration, error) {
-	timers := componentconfig.LeaderElectionConfiguration{
-		LeaderElect:   true,
+// electionConfig returns the defaults of K3s and k8s.io/cloud-provider, overridden by the leader-elect flags in args
+// (cloudControllerManager in pkg/daemons/control/server.go).
+func electionConfig(elects bool, args []string) (componentconfig.LeaderElectionConfiguration, error) {
+	election := componentconfig.LeaderElectionConfiguration{
+		LeaderElect:   elects,
 		LeaseDuration: metav1.Duration{Duration: 15 * time.Second},
 		RenewDeadline: metav1.Duration{Duration: 10 * time.Second},
 		RetryPeriod:   metav1.Duration{Duration: 2 * time.Second},
 	}
 	var sets cliflag.NamedFlagSets
-	componentoptions.BindLeaderElectionFlags(&timers, sets.FlagSet("leader election"))
+	componentoptions.BindLeaderElectionFlags(&election, sets.FlagSet("leader election"))
 	args = slices.DeleteFunc(slices.Clone(args), func(arg string) bool {
 		return !strings.HasPrefix(strings.TrimLeft(arg, "-"), "leader-elect")
 	})
 	err := parseInto(sets, nil, args)
-	return timers, err
+	return election, err
 }
 
 func initializeNodes(ctx context.Context, nodes typedcorev1.NodeInterface) {
