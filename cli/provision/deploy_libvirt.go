@@ -185,8 +185,11 @@ func (f libvirtFlags) run(c *cobra.Command, reference string) error {
 func (f libvirtFlags) waitForBoot(ctx context.Context, site libvirt.Site) error {
 	for start := time.Now(); ; {
 		switch hasBooted, err := site.HasBooted(ctx); {
-		case hasBooted || err != nil:
+		case err != nil && time.Since(start) > kvmBootTimeout:
 			return err
+		case err != nil: // the machines keep booting while libvirtd restarts
+		case hasBooted:
+			return nil
 		case !site.Emulated && time.Since(start) > kvmBootTimeout:
 			return cmdutil.TimeoutError(fmt.Errorf("no machine has booted. If this host is itself a VM, its KVM may be "+
 				"broken: run %s, and try again with --emulate", libvirtDown))
