@@ -1,6 +1,10 @@
 package voter
 
-import "github.com/hashicorp/raft"
+import (
+	"errors"
+
+	"github.com/hashicorp/raft"
+)
 
 // Raft v1.7.3 handles a heartbeat on the connection's goroutine, so that a slow disk does not delay the response. That
 // handler changes the term, the state and the leader without synchronizing with Raft's main goroutine. A deposed leader
@@ -22,20 +26,15 @@ func (t *transport) Consumer() <-chan raft.RPC { return t.incoming }
 // term before it votes.
 func (t *transport) handleHeartbeat(rpc raft.RPC) {
 	req, ok := rpc.Command.(*raft.AppendEntriesRequest)
-	r := t.raft.Load()
-	if !ok || r == nil || req.Term != r.CurrentTerm() {
-		select {
-		case t.heartbeats <- rpc:
-		case <-t.ctx.Done():
-		}
-		return
+	if r := t.raft.Load(); ok && r != nil && req.Term == r.CurrentTerm() {
+		rpc.Respond(&raft.AppendEntriesResponse{RPCHeader: req.RPCHeader, Term: req.Term, Success: true}, nil)
+		// Raft still needs the heartbeat, or it would start an election. A second response is discarded.
+		rpc.RespChan = make(chan raft.RPCResponse, 1)
 	}
-	rpc.Respond(&raft.AppendEntriesResponse{RPCHeader: req.RPCHeader, Term: req.Term, Success: true}, nil)
-	// Raft still needs the heartbeat, or it would start an election. Its response is discarded.
-	rpc.RespChan = make(chan raft.RPCResponse, 1)
 	select {
 	case t.heartbeats <- rpc:
-	default: // Raft has yet to read an earlier one
+	default: // waiting would hold one more connection for each retry, for as long as the disk is full
+		rpc.Respond(nil, errors.New("an earlier heartbeat is still queued"))
 	}
 }
 

@@ -195,6 +195,20 @@ func TestHeartbeat_OfLaterTermWaitsForMainGoroutine(t *testing.T) {
 	})
 }
 
+func TestHeartbeat_OfLaterTermFailsOnceQueueIsFull(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFollower(t)
+		resume := f.disk.stallNextWrite()
+		defer resume()
+		for range 10 {
+			f.heartbeat(2)
+		}
+		response := f.heartbeat(2)
+		require.Len(t, response, 1, "the connection does not wait for the disk")
+		require.False(t, (<-response).Success)
+	})
+}
+
 // The heartbeat timeout expires while the voter saves a new leader's term, and that leader is never heard from again.
 // A candidate that remembered it would reject all other candidates.
 func TestHeartbeat_LeavesNoStaleLeaderAfterSlowTermWrite(t *testing.T) {
