@@ -115,7 +115,11 @@ func (t *transport) InstallSnapshot(
 ) error {
 	tb, ok := t.tiebreakerFor(id)
 	if !ok {
-		return t.NetworkTransport.InstallSnapshot(id, to, req, a, data)
+		err := t.NetworkTransport.InstallSnapshot(id, to, req, a, data)
+		if err == nil && a.Success {
+			t.recordResponse(id, req.Term, req.LastLogIndex)
+		}
+		return err
 	}
 	if err := tb.waitForAck(req.Term, req.LastLogIndex); err != nil {
 		return err
@@ -159,11 +163,12 @@ func (t *transport) isLeaderWith(id raft.ServerID, term uint64) bool {
 
 func (t *transport) servers() []raft.Server { return t.raft.Load().servers() }
 
-// recordRequest starts a voter's silence timer at the first request of a term.
+// recordRequest starts a voter's silence timer at the first request of a term. It ignores an earlier term, in
+// which Raft may still send a request after a backoff.
 func (t *transport) recordRequest(id raft.ServerID, term uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.progress[id].term != term {
+	if t.progress[id].term < term {
 		t.progress[id] = progress{term: term, lastContact: time.Now()}
 	}
 }
@@ -243,13 +248,13 @@ const catchUpPoll = 10 * time.Millisecond
 // transferLeadership waits up to an election timeout for a voter to replicate the log, and then makes it the leader.
 //
 // Raft would wait too, but it can block for good if this node steps down during a second attempt. It then refuses all
-// entries whenever it leads again (hashicorp/raft#696).
+// entries whenever it leads again (hashicorp/raft#696). Unlike Raft's wait, this one does not trigger replication. If
+// the voter has missed an entry, transfers fail until Raft sends it again, so callers must retry.
 func (t *transport) transferLeadership(to raft.Server) error {
 	ctx, cancel := context.WithTimeout(t.ctx, t.timing.ElectionTimeout)
 	defer cancel()
 	r := t.raft.Load()
-	term, last := r.CurrentTerm(), r.LastIndex()
-	for !t.hasReplicated(to.ID, term, last) {
+	for r.State() == raft.Leader && !t.hasReplicated(to.ID, r.CurrentTerm(), r.LastIndex()) {
 		if process.Sleep(ctx, catchUpPoll) != nil {
 			return errors.New("the next coordinator has not caught up with the ledger")
 		}
