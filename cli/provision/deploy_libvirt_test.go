@@ -1,7 +1,11 @@
 package provision
 
 import (
+	"context"
+	"errors"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
@@ -10,6 +14,7 @@ import (
 	"github.com/muster-edge/muster/cli/clitest"
 	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/deploy/libvirt"
 )
 
 // newLibvirtUser returns the files of a user who has no sites and no virsh.
@@ -60,4 +65,46 @@ func TestDeployLibvirt_LeavesSiteOfTheSameNameAlone(t *testing.T) {
 func TestDeployLibvirt_RefusesFleetDirectory(t *testing.T) {
 	require.NoError(t, newLibvirtUser(t).client.WriteFile(fleet.InventoryFile, []byte("name\n"), 0o600))
 	require.Equal(t, api.ExitRefused, clitest.Run(t, "", "deploy", "libvirt", "dir:"+t.TempDir()).Code)
+}
+
+// bootingSite returns a site whose virsh fails for the first outage, and shows a DHCP lease after boot.
+func bootingSite(outage, boot time.Duration) libvirt.Site {
+	start := time.Now()
+	return libvirt.Site{Virsh: func(context.Context, string, ...string) (string, error) {
+		switch {
+		case time.Since(start) < outage:
+			return "", errors.New("libvirtd is down")
+		case time.Since(start) < boot:
+			return "", nil
+		}
+		return "192.168.177.11/24", nil
+	}}
+}
+
+func TestDeployLibvirt_WaitsForBoot(t *testing.T) {
+	for _, c := range []struct {
+		name         string
+		emulated     bool
+		outage, boot time.Duration
+		want         string // in the error
+	}{
+		{name: "libvirtd restarts", outage: time.Minute},
+		{name: "libvirtd stays down", outage: time.Hour, want: "libvirtd is down"},
+		{name: "KVM hangs", boot: 10 * time.Minute, want: "--emulate"},
+		{name: "emulation is slow", emulated: true, boot: 10 * time.Minute},
+		{name: "emulation hangs", emulated: true, boot: time.Hour, want: libvirt.Machines(1)[0].ConsoleLog()},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				site := bootingSite(c.outage, c.boot)
+				site.Emulated = c.emulated
+				err := libvirtFlags{timeout: 30 * time.Minute}.waitForBoot(t.Context(), site)
+				if c.want == "" {
+					require.NoError(t, err)
+				} else {
+					require.ErrorContains(t, err, c.want)
+				}
+			})
+		})
+	}
 }
