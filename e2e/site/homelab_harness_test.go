@@ -114,16 +114,6 @@ func withHomelabMirror(t *testing.T) siteOption {
 	return func(o *siteOptions) { o.Binds = map[string]string{upstream.RegistriesFile: file} }
 }
 
-// stopPodsAtNextReboot makes each node's next reboot stop its pods first, as muster-pods.service does. Otherwise the lab
-// ends a userspace WireGuard together with the pods, and MetalLB's speaker cannot tell the others that it is leaving.
-func (h *homelab) stopPodsAtNextReboot() {
-	h.t.Helper()
-	const asAtPowerOff = `/^"reboot "/d; s/^"poweroff "/"reboot "/; s/kill -TERM 1/kill -INT 1/`
-	for _, node := range h.names() {
-		h.run(node, "sed", "-i", asAtPowerOff, "/usr/local/sbin/systemctl")
-	}
-}
-
 // serve runs [homelabServer] until the test ends.
 func (h *homelab) serve(registry http.Handler) {
 	h.t.Helper()
