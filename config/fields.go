@@ -509,9 +509,12 @@ var musterFields = []Field{
 	},
 	{
 		Key: "upgrade.soak", Default: "1m", Unit: "duration, 1s to 24h", minDuration: time.Second, maxDuration: 24 * time.Hour,
-		Description: "How long an upgraded node, or the application with a new bundle or new values, must stay healthy.",
-		KairosNote:  "Muster only.",
-		impact:      atCommit, target: func(c *Config) any { return &c.Upgrade.Strategy.Soak },
+		Description: "How long an upgraded node, or the application with a new bundle or new values, must stay healthy. " +
+			"It includes the node's [health check](../guides/upgrade.md#health-check) of 20 seconds. A shorter soak also " +
+			"shortens that check, for images and configurations. A change whose agent or K3s crashes only after that " +
+			"time then passes, and the node does not roll it back.",
+		KairosNote: "Muster only.",
+		impact:     atCommit, target: func(c *Config) any { return &c.Upgrade.Strategy.Soak },
 	},
 	{
 		Key: "upgrade.max_unavailable", Default: "1", Unit: "workers, or a percentage of them", allowInteger: true,

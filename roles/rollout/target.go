@@ -22,6 +22,19 @@ type Strategy struct {
 	UndoOnFailure bool `json:"undo_on_failure,omitempty"`
 }
 
+// DefaultHealthCheckDuration is long enough to tell a healthy node from one in a crash loop, which also appears healthy,
+// but only briefly.
+const DefaultHealthCheckDuration = 20 * time.Second
+
+// HealthCheckDuration returns how long a node must be continuously healthy for a new image or configuration to pass its
+// health check. That time is part of the soak, so a shorter soak limits it.
+func (s Strategy) HealthCheckDuration() time.Duration {
+	if s.Soak == 0 { // the node has no site, or the site has no settings yet
+		return DefaultHealthCheckDuration
+	}
+	return min(s.Soak, DefaultHealthCheckDuration)
+}
+
 // Image is an operating system that a machine can boot, or a bundle: an application and optionally an operating system.
 type Image struct {
 	// Digest is "sha256:…". For a multi-platform image or a bundle it is the digest of the index, which no machine runs.

@@ -5,17 +5,15 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 const (
-	// minHealthyDuration is how long a node must be continuously healthy. A crash-looping node also appears healthy,
-	// but only briefly.
-	minHealthyDuration = 20 * time.Second
 	// dnsFailureTimeout is how long DNS must fail before the image is blamed. Other nodes probe their resolvers only
 	// every ten minutes, so they may report working DNS for that long after the site's uplink has failed.
 	dnsFailureTimeout = 15 * time.Minute
-	// assessmentPeriod is the time between two observations.
-	assessmentPeriod = 5 * time.Second
+	// observationsPerCheck is the number of intervals into which observations divide the duration of a health check.
+	observationsPerCheck = 4
 )
 
 // policy holds the differences between the assessment of an image and that of a configuration.
@@ -52,6 +50,7 @@ type assessor struct {
 	health             Health        // at the last observation
 	observedAt         time.Duration // the time of the last observation
 	healthy, unhealthy time.Duration
+	strategy           rollout.Strategy // at the last observation
 	// blocked is the time that the node has waited for a site that is down, or for disk space, since it was last
 	// unhealthy.
 	blocked time.Duration
@@ -83,6 +82,8 @@ func (a *assessor) assess(p policy, now time.Duration, o Observation) result {
 		a.paused += now - a.observedAt
 	}
 	a.advance(now, health, o)
+	a.strategy = o.Strategy
+	required := a.strategy.HealthCheckDuration()
 
 	deadline, used := p.deadline, a.unhealthy
 	if !o.DNSFailure.IsZero() {
@@ -96,12 +97,12 @@ func (a *assessor) assess(p policy, now time.Duration, o Observation) result {
 
 	r := result{verdict: api.VerdictUndecided, reason: reason}
 	switch {
-	case health == Healthy && a.healthy >= minHealthyDuration:
+	case health == Healthy && a.healthy >= required:
 		r.verdict = api.VerdictGood
 	case health == Healthy:
 		r.progress = condition.TypeHealthCheckPending.Pending(
 			"The node has been healthy for {elapsed} of the required {required}.",
-			"elapsed", a.healthy, "required", minHealthyDuration)
+			"elapsed", a.healthy, "required", required)
 	case health == Unhealthy && used >= deadline:
 		r.verdict = api.VerdictBad
 	case health == Unhealthy:
@@ -112,6 +113,11 @@ func (a *assessor) assess(p policy, now time.Duration, o Observation) result {
 		r.verdict = api.VerdictBad
 	}
 	return r
+}
+
+// period returns the time until the next observation.
+func (a *assessor) period() time.Duration {
+	return max(time.Second, a.strategy.HealthCheckDuration()/observationsPerCheck)
 }
 
 // advance updates the timers. The time between two observations counts only if both found the same health.

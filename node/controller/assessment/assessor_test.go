@@ -28,6 +28,12 @@ var (
 	notReady        = condition.TypeKubernetesNotReady.Pending("not Ready")
 )
 
+// These apply unless the site has a shorter soak.
+const (
+	minHealthyDuration = 20 * time.Second
+	assessmentPeriod   = 5 * time.Second
+)
+
 // assessImage returns the verdict under the policy for images.
 func (a *assessor) assessImage(now time.Duration, o Observation) api.Verdict {
 	return a.assess(imagePolicy(testDeadline), now, o).verdict
@@ -222,6 +228,38 @@ func TestAssessor_RequiresContinuousHealth(t *testing.T) {
 		require.NotEqual(t, api.VerdictGood, v)
 		v = tr.assessImage(now+minHealthyDuration/2, unhealthy)
 		require.NotEqual(t, api.VerdictGood, v)
+	}
+}
+
+func TestAssessor_ShortSoakShortensHealthCheck(t *testing.T) {
+	for soak, want := range map[time.Duration]time.Duration{
+		0: 20 * time.Second, time.Hour: 20 * time.Second, time.Minute: 20 * time.Second,
+		8 * time.Second: 8 * time.Second, time.Second: time.Second,
+	} {
+		for _, p := range []policy{imagePolicy(testDeadline), configPolicy(testDeadline)} {
+			var a assessor
+			var now time.Duration
+			o := healthyWorker.with(func(o *Observation) { o.Strategy.Soak = soak })
+			for a.assess(p, now, o).verdict != api.VerdictGood {
+				now += a.period()
+			}
+			require.Equal(t, want, now, "with a soak of %s", soak)
+		}
+	}
+}
+
+// K3s runs for 15 seconds, and is started again after five. The result must not depend on when the observations begin.
+func TestAssessor_DefaultSoakCatchesK3sThatCrashesEvery15Seconds(t *testing.T) {
+	const uptime, cycle = 15 * time.Second, 20 * time.Second
+	for offset := time.Duration(0); offset < cycle; offset += time.Second / 2 {
+		var a assessor
+		for now := time.Duration(0); now < time.Hour; now += a.period() {
+			o := healthyWorker.with(func(o *Observation) {
+				o.Strategy.Soak = time.Minute
+				o.Running = (now+offset)%cycle < uptime
+			})
+			require.NotEqual(t, api.VerdictGood, a.assessImage(now, o), "after %s, with an offset of %s", now, offset)
+		}
 	}
 }
 

@@ -106,7 +106,7 @@ func (a *BootAssessor) Reconcile(ctx context.Context, _ *site.Snapshot) (control
 		return controller.Result{Conditions: a.bootProblems}, nil
 	}
 	conditions, err := a.assess(ctx)
-	return controller.Result{Conditions: slices.Concat(a.bootProblems, conditions), Next: assessmentPeriod}, err
+	return controller.Result{Conditions: slices.Concat(a.bootProblems, conditions), Next: a.assessor.period()}, err
 }
 
 func (a *BootAssessor) assess(ctx context.Context) (condition.List, error) {

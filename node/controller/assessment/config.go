@@ -56,7 +56,7 @@ func (a *ConfigAssessor) Reconcile(ctx context.Context, _ *site.Snapshot) (contr
 		return controller.Result{}, nil
 	}
 	conditions, err := a.assess(ctx)
-	return controller.Result{Conditions: conditions, Next: assessmentPeriod}, err
+	return controller.Result{Conditions: conditions, Next: a.assessor.period()}, err
 }
 
 func (a *ConfigAssessor) assess(ctx context.Context) (condition.List, error) {

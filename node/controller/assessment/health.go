@@ -4,6 +4,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // Observation is what a node knows about itself and its peers. It is used to decide whether a failure is caused by this
@@ -18,6 +19,8 @@ type Observation struct {
 	Member, Kubernetes bool
 	// Role is the node's assigned role, if it has one yet.
 	Role roles.Role
+	// Strategy is the site's, and sets the duration of the health check. It is zero outside a site.
+	Strategy rollout.Strategy
 	// Connected is set while the mesh interface has the node's address.
 	Connected bool
 	// NoNIC is set while a node of a multi-node site has no network interface, which suggests that the image lacks the

@@ -56,7 +56,7 @@ func (a *BootAssessor) BuildObservation(ctx context.Context, in HealthInput) Obs
 	o := Observation{
 		Member: true, Kubernetes: s.State.Policy.Kubernetes, Role: s.State.Roles[s.Self],
 		Connected: in.Connected, EtcdFull: s.IsEtcdFull(), ExternalDB: s.State.Policy.ExternalDB != "",
-		DNSFailure: in.DNSFailure,
+		DNSFailure: in.DNSFailure, Strategy: s.Settings.Strategy,
 		// A node that sees peers has a NIC even if Linux lists no device, as with a link between network namespaces.
 		NoNIC: !in.PeerSeen && !s.IsSingleNode() && !hasNIC(),
 	}

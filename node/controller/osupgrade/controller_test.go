@@ -675,6 +675,55 @@ func TestFetcher_ReportsStagingWithoutEffect(t *testing.T) {
 	})
 }
 
+// The soak is one minute. The fixture runs every five seconds, and the planner sees a result one run later.
+func TestUpgrade_HoldsLeaseForOneSoakOfContinuousHealth(t *testing.T) {
+	for name, disturb := range map[string]func(*fixture){
+		"the health check is part of the soak": func(*fixture) {},
+		"a crash of the agent begins it again": func(r *fixture) {
+			r.runUntil("the health check", r.assessor.IsSettled)
+			r.startAgent()
+		},
+		"an outage after the health check begins it again": func(r *fixture) {
+			r.runUntil("the health check", r.assessor.IsSettled)
+			r.down = true
+			r.advance()
+			r.advance()
+			r.down = false
+		},
+		"time in which the health check fails does not count": func(r *fixture) {
+			r.broken[v2] = true
+			for range 10 {
+				r.advance()
+			}
+			r.broken[v2] = false
+		},
+		"an agent that crashes every 15 seconds does not pass": func(r *fixture) {
+			for range 20 {
+				r.advance()
+				r.advance()
+				r.advance()
+				r.startAgent()
+			}
+			require.False(r.t, r.good[v2])
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newFixture(t)
+				r.runUntil("a good image", r.assessor.IsSettled)
+				r.decide(target)
+				r.runUntil("the new image", func() bool { return r.boot.Image == v2 })
+				disturb(r)
+				firstHealthy := time.Now().Add(5 * time.Second)
+				r.runUntil("the end of the lease", func() bool { return r.lease().Fence == 0 })
+				require.True(t, r.good[v2])
+				require.Greater(t, time.Since(firstHealthy), time.Minute)
+				require.Less(t, time.Since(firstHealthy), time.Minute+rollout.DefaultHealthCheckDuration)
+			})
+		})
+	}
+}
+
 func TestUpgrade_RollsBackBadImageAndHaltsRollout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)

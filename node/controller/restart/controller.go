@@ -46,7 +46,8 @@ type Controller struct {
 	preparation  preparation
 	attempts     attempts
 	abandoned    condition.Condition // why the last reboot request was dropped
-	healthySince time.Time           // zero unless the node is healthy after its restart
+	readySince   time.Time           // zero unless the node is ready after its restart
+	healthySince time.Time           // zero unless it has also passed its health check
 	postponed    postponement
 	hookFailure  condition.Condition // it outlasts the lease
 	hookTriedAt  time.Time
@@ -417,18 +418,18 @@ func (c *Controller) updateStatus(
 	if wait.Code == condition.RestartAwaitsWorkloads {
 		next.drained = current.Fence
 	}
-	if current.Phase == healthy && current.Pending == ScopeNone && c.observe(s).isHealthy() {
-		if c.healthySince.IsZero() {
-			c.healthySince = time.Now()
-		}
-		if !c.awaitsReplicas(ctx, s, current) {
-			next.completed = current.Fence
-		}
-	} else {
-		c.healthySince = time.Time{}
+	o := c.observe(s)
+	hasRestarted := current.Phase.isOneOf(restarted, healthy) && current.Pending == ScopeNone
+	isHealthy := hasRestarted && current.Phase == healthy && o.isHealthy()
+	readyFor := trackDuration(&c.readySince, hasRestarted && o.ready)
+	healthyFor := trackDuration(&c.healthySince, isHealthy)
+	if isHealthy && !c.awaitsReplicas(ctx, s, current) {
+		next.completed = current.Fence
 	}
 	if current.Subject.Kind == rollout.KindUpgrade {
-		if time.Since(c.healthySince) >= s.Settings.Strategy.Soak {
+		// The health check is the first part of the soak, unless the node has stopped being ready since.
+		strategy := s.Settings.Strategy
+		if min(readyFor, strategy.HealthCheckDuration()+healthyFor) >= strategy.Soak {
 			next.soaked = next.completed
 		}
 		switch {
@@ -449,6 +450,18 @@ func (c *Controller) updateStatus(
 	if !sameFences || !sameProblems {
 		c.Changed()
 	}
+}
+
+// trackDuration returns for how long a condition has been true in every call. It keeps the start of that time in since.
+func trackDuration(since *time.Time, isTrue bool) time.Duration {
+	if !isTrue {
+		*since = time.Time{}
+		return 0
+	}
+	if since.IsZero() {
+		*since = time.Now()
+	}
+	return time.Since(*since)
 }
 
 func (c *Controller) currentStatus() status {
