@@ -1,6 +1,7 @@
-// Command testreport reads the output of `go test -json` on stdin, for hack/test.
+// Command testreport reads the output of `go test -json` on stdin, for hack/test and hack/test-queue.
 //
 //	testreport follow              print a line for each package, and the output of each failure
+//	testreport verdicts            print "ok NAME SECONDS" or "FAIL NAME" as each top-level test ends
 //	testreport deferred            print the package and name of each deferred test (internal/systemtest)
 //	testreport summary             print each failure's message and the totals
 //	testreport summary-complete    also print the slowest tests, and require that every deferred test has run
@@ -16,7 +17,7 @@ import (
 )
 
 var (
-	errUsage  = errors.New("usage: testreport follow|deferred|summary|summary-complete")
+	errUsage  = errors.New("usage: testreport follow|verdicts|deferred|summary|summary-complete")
 	errFailed = errors.New("the tests did not pass")
 )
 
@@ -35,6 +36,10 @@ func run(args []string, in io.Reader, out io.Writer) error {
 		return newResults(out).read(in)
 	}
 	r := newResults(io.Discard)
+	if args[0] == "verdicts" {
+		r.verdicts = out
+		return r.read(in)
+	}
 	if err := r.read(in); err != nil {
 		return err
 	}

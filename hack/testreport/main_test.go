@@ -42,6 +42,17 @@ func TestFollow_PrintsOneLineForPassingPackage(t *testing.T) {
 	require.Equal(t, "ok  \tp\t0.1s\n", out)
 }
 
+func TestVerdicts_PrintsOneLineForEachTopLevelTest(t *testing.T) {
+	queuedSubtest := test("TestC/site", "pass", "TestC/site was queued for 18 s\n")
+	parallel := test("TestD", "pass", "", test("TestD/site", "pass", "")...)
+	parallel[len(parallel)-1].Elapsed = 0
+	out, err := report(t, "verdicts", passing, deferred, test("TestC", "pass", "", queuedSubtest...), parallel,
+		test("TestE", "fail", "", test("TestE/site", "fail", "")...),
+		test("TestF", "pass", "", test("TestF/site", "skip", "")...), test("", "fail", ""))
+	require.NoError(t, err)
+	require.Equal(t, "ok TestA 30\nok TestC 12\nok TestD 30\nFAIL TestE\nFAIL TestF\n", out)
+}
+
 func TestSummary_TracksDeferredTestUntilItRuns(t *testing.T) {
 	out, err := report(t, "summary", passing, deferred)
 	require.NoError(t, err)

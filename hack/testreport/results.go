@@ -47,14 +47,20 @@ type failure struct {
 // results accumulates events. It counts top-level tests, each once, however many runs include it.
 type results struct {
 	progress io.Writer
+	verdicts io.Writer
 	running  map[testID][]byte  // the output so far
 	passed   map[testID]float64 // the duration in seconds
+	queued   map[testID]float64 // the seconds for which a test and its subtests waited for the scheduler
+	longest  map[testID]float64 // the longest duration of a top-level test and its subtests, in seconds
 	deferred map[testID]string  // the reason
 	failures []failure
 }
 
 func newResults(progress io.Writer) *results {
-	return &results{progress: progress, running: map[testID][]byte{}, passed: map[testID]float64{}, deferred: map[testID]string{}}
+	return &results{
+		progress: progress, verdicts: io.Discard, running: map[testID][]byte{}, deferred: map[testID]string{},
+		passed: map[testID]float64{}, queued: map[testID]float64{}, longest: map[testID]float64{},
+	}
 }
 
 var (
@@ -86,6 +92,8 @@ func (r *results) add(e event) {
 	case "run":
 		r.running[id] = nil
 		delete(r.deferred, id)
+		delete(r.queued, id)
+		delete(r.longest, id)
 	case "output", "build-output":
 		if id.name == "" && packageResult.MatchString(e.Output) {
 			fmt.Fprint(r.progress, e.Output)
@@ -111,15 +119,27 @@ func (r *results) finish(id testID) string {
 }
 
 func (r *results) pass(id testID, output string, seconds float64) {
-	_, hasDeferredSubtest := r.deferred[id]
-	if id.name == "" || id != id.topLevel() || hasDeferredSubtest {
+	if id.name == "" {
 		return
 	}
 	for _, match := range queueTime.FindAllStringSubmatch(output, -1) {
 		queued, _ := strconv.ParseFloat(match[1], 64) // only digits match
-		seconds -= queued
+		r.queued[id] += queued
 	}
-	r.passed[id] = seconds
+	// The time that Go reports for a test includes its sequential subtests, but not its parallel ones.
+	top := id.topLevel()
+	r.longest[top] = max(r.longest[top], seconds-r.queued[id])
+	if id != top {
+		r.queued[top] += r.queued[id]
+		return
+	}
+	if _, hasDeferredSubtest := r.deferred[id]; hasDeferredSubtest {
+		return
+	}
+	r.passed[id] = r.longest[id]
+	if !r.hasFailed(id) { // Go passes a test whose subtest was skipped
+		fmt.Fprintf(r.verdicts, "ok %s %.0f\n", id.name, r.passed[id])
+	}
 }
 
 func (r *results) skip(id testID, output string) {
@@ -134,10 +154,18 @@ func (r *results) skip(id testID, output string) {
 }
 
 func (r *results) fail(id testID, output string) {
+	if id.name != "" && !r.hasFailed(id.topLevel()) {
+		fmt.Fprintln(r.verdicts, "FAIL", id.topLevel().name)
+	}
 	r.failures = append(r.failures, failure{id, output})
 	if output != "" {
 		fmt.Fprintf(r.progress, "--- FAIL: %s\n%s", id, output)
 	}
+}
+
+// hasFailed reports whether a top-level test or one of its subtests has failed.
+func (r *results) hasFailed(top testID) bool {
+	return slices.ContainsFunc(r.failures, func(f failure) bool { return f.id.topLevel() == top })
 }
 
 // failUnfinished fails the tests that a crash or timeout interrupted. One of them has the panic in its output.
