@@ -7,8 +7,30 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/roles"
 )
+
+// A master that gossip has missed for long may have served etcd until a moment ago.
+func TestReplacement_WaitsUntilEtcdHasMissedMasterForTimeout(t *testing.T) {
+	in := healthySite()
+	timeout := in.State.Policy.ReplaceAfter
+	lose(in, "c", 2*timeout)
+	lost := in.Health["c"]
+
+	lost.EtcdDeadFor = timeout - time.Second
+	in.Health["c"] = lost
+	require.True(t, conditiontest.Has(Next(*in).Waiting, condition.ReplacementBlocked.New().About("c")))
+	commit(in)
+	require.Nil(t, in.State.Replacement)
+
+	lost.EtcdDeadFor = timeout
+	in.Health["c"] = lost
+	commit(in)
+	require.NotNil(t, in.State.Replacement)
+	require.Equal(t, roles.NodeID("c"), in.State.Replacement.Old)
+}
 
 func TestReplacement_MemberWithoutRoleDoesNotBlockAMaster(t *testing.T) {
 	s := smallSite()
