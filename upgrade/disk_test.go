@@ -17,7 +17,6 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade/boot"
 	"github.com/muster-edge/muster/upgrade/grub"
 	"github.com/muster-edge/muster/upgrade/image"
@@ -96,7 +95,8 @@ func (f *fakeImage) Unpack(ctx context.Context, dir string, progress func(image.
 
 const testSlotSize = mib
 
-// testDisk is a powered-off machine, with one file for each partition.
+// testDisk is a powered-off machine, with one file for each partition. With -short, each is a directory instead; see
+// [simulateFileSystems].
 type testDisk struct{ dir string }
 
 // The sizes are large enough for mkfs to create a journal.
@@ -117,10 +117,13 @@ func tempDir(t testing.TB) string {
 // recovery.
 func newDisk(t testing.TB, active, passive string) testDisk {
 	t.Helper()
-	systemtest.Needs(t, "root")
 	d := testDisk{tempDir(t)}
 	for partition, size := range partitions {
-		runTool(t, "mkfs.ext4", "-q", "-L", "COS_"+strings.ToUpper(partition), "-b", "1024", d.file(partition), size)
+		if testing.Short() {
+			require.NoError(t, os.Mkdir(d.file(partition), 0o755))
+		} else {
+			runTool(t, "mkfs.ext4", "-q", "-L", "COS_"+strings.ToUpper(partition), "-b", "1024", d.file(partition), size)
+		}
 	}
 	fill := func(partition string, fn func(dir string)) {
 		at := tempDir(t)
@@ -185,6 +188,12 @@ func (s snapshot) write(t testing.TB, dir string) testDisk {
 
 func (d testDisk) copyTo(t testing.TB, dir string) testDisk {
 	t.Helper()
+	if testing.Short() {
+		for partition := range partitions {
+			require.NoError(t, os.CopyFS(testDisk{dir}.file(partition), os.DirFS(d.file(partition))))
+		}
+		return testDisk{dir}
+	}
 	return d.snapshot(t).write(t, dir)
 }
 
@@ -199,21 +208,12 @@ func (d testDisk) start(t testing.TB, boot Boot) bootedMachine {
 	t.Helper()
 	dir, err := os.MkdirTemp(d.dir, "run-")
 	require.NoError(t, err)
-	m := &Machine{
-		OEM: filepath.Join(dir, "oem"), Run: filepath.Join(dir, "run"), Root: filepath.Join(dir, "root"),
-		Model: "model",
-	}
+	m := &Machine{Run: filepath.Join(dir, "run"), Root: filepath.Join(dir, "root"), Model: "model"}
 	m.slotSize = testSlotSize
-	for _, made := range []string{m.OEM, m.Run, m.Root} {
+	for _, made := range []string{m.Run, m.Root} {
 		require.NoError(t, os.Mkdir(made, 0o755))
 	}
-	loops := map[string]*os.File{}
-	for partition := range partitions {
-		loops[partition] = attach(t, d.file(partition))
-	}
-	m.StateDevice, m.RecoveryDevice, m.PersistentDevice = loops["state"].Name(), loops["recovery"].Name(),
-		loops["persistent"].Name()
-	require.NoError(t, unix.Mount(loops["oem"].Name(), m.OEM, "ext4", 0, ""))
+	disconnect := d.connect(t, m, filepath.Join(dir, "oem"))
 	data, err := json.Marshal(boot)
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(filepath.Join(m.Run, "boot.json"), data, 0o600))
@@ -221,14 +221,36 @@ func (d testDisk) start(t testing.TB, boot Boot) bootedMachine {
 	require.NoError(t, os.WriteFile(filepath.Join(m.Root, ImageDir, fileImage),
 		fmt.Appendf(nil, `{"id":%q}`, boot.Image), 0o600))
 	return bootedMachine{m, func() {
+		disconnect()
+		require.NoError(t, os.RemoveAll(dir))
+	}}
+}
+
+// connect gives the machine its devices, and mounts COS_OEM.
+func (d testDisk) connect(t testing.TB, m *Machine, mountPoint string) (disconnect func()) {
+	t.Helper()
+	if testing.Short() {
+		m.OEM = d.file("oem")
+		m.StateDevice, m.RecoveryDevice, m.PersistentDevice = d.file("state"), d.file("recovery"), d.file("persistent")
+		return func() {}
+	}
+	loops := map[string]*os.File{}
+	for partition := range partitions {
+		loops[partition] = attach(t, d.file(partition))
+	}
+	m.StateDevice, m.RecoveryDevice, m.PersistentDevice = loops["state"].Name(), loops["recovery"].Name(),
+		loops["persistent"].Name()
+	m.OEM = mountPoint
+	require.NoError(t, os.Mkdir(m.OEM, 0o755))
+	require.NoError(t, unix.Mount(loops["oem"].Name(), m.OEM, "ext4", 0, ""))
+	return func() {
 		writeBack(t, m.OEM)
 		require.NoError(t, unmount(m.OEM))
 		for _, loop := range loops {
 			_ = unix.IoctlSetInt(int(loop.Fd()), unix.LOOP_CLR_FD, 0) // autoclear is the fallback
 			require.NoError(t, loop.Close())
 		}
-		require.NoError(t, os.RemoveAll(dir))
-	}}
+	}
 }
 
 // simulateGRUB reads the file systems without replaying their journals, selects a slot and updates the environment as
@@ -238,7 +260,7 @@ func (d testDisk) simulateGRUB(t testing.TB) grub.Decision {
 	views := map[string]grub.SlotView{}
 	at := tempDirIn(t, d.dir)
 	inspect := func(partition string, slots ...string) {
-		if !hasFilesystem(t, d.file(partition)) {
+		if !testing.Short() && !hasFilesystem(t, d.file(partition)) {
 			return
 		}
 		mountLoop(t, d.file(partition), at, unix.MS_RDONLY, "noload", func() {
@@ -312,6 +334,12 @@ func attach(t testing.TB, file string) *os.File {
 
 func mountLoop(t testing.TB, file, at string, flags uintptr, options string, fn func()) {
 	t.Helper()
+	if testing.Short() {
+		require.NoError(t, os.Remove(at))
+		require.NoError(t, os.Symlink(file, at))
+		fn()
+		return
+	}
 	loop := attach(t, file)
 	require.NoError(t, unix.Mount(loop.Name(), at, "ext4", flags, options), "mount %s", file)
 	fn()

@@ -8,11 +8,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade/diskcrypt"
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
 func TestErase_LeavesNoSecretOnDiskDespitePowerCut(t *testing.T) {
+	systemtest.Needs(t, "root") // to wipe COS_PERSISTENT
 	secret, inReset := []byte("the payment key"), Boot{Slot: Recovery, Image: imageID("recovery"), Reset: true}
 	d := newDisk(t, "v1", "v0")
 	at := tempDirIn(t, d.dir)

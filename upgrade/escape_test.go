@@ -49,7 +49,7 @@ func (c *copiedImage) Unpack(ctx context.Context, dir string, progress func(imag
 }
 
 func TestWriteSlot_WritesImageUnmodified(t *testing.T) {
-	systemtest.Needs(t, "root")
+	systemtest.Needs(t, "root") // to see what mkfs and the kernel add
 	img, tree := &copiedImage{fakeImage{version: "v1"}}, t.TempDir()
 	require.NoError(t, img.Unpack(t.Context(), tree, func(image.Progress) {}))
 	want, err := hashTree(t.Context(), tree, nil)

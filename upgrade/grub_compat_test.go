@@ -15,6 +15,7 @@ import (
 
 // Slot files are preallocated: GRUB must not trip over blocks that were never written.
 func TestGRUB_ReadsSlotAfterUpgrade(t *testing.T) {
+	systemtest.Needs(t, "root") // for a file system that GRUB can read
 	d, m := bootFresh(t, bootedActive)
 	_, err := m.Upgrade(t.Context(), &fakeImage{version: "v2"}, Options{})
 	require.NoError(t, err)

@@ -14,20 +14,28 @@ import (
 	"github.com/muster-edge/muster/upgrade/boot"
 )
 
+// Everything for which the slots need root or another program. The short tests replace these.
+var (
+	mount        = mountExt4
+	remount      = volume.reconfigure
+	withLoop     = WithLoop
+	runE2fsprogs = process.Run
+)
+
 // volume is a mounted file system.
 type volume struct {
 	device string
 	mount  int // file descriptor
 }
 
-// mount creates a detached noatime mount of an ext4 file system. The mount is in no mount table, so systemd does not
-// react to it. It is reachable only through this process's file descriptor, and disappears when the process exits for
-// any reason. The options are mount(8) flags.
-func mount(device string, options ...string) (v volume, err error) {
+// mountExt4 creates a detached noatime mount of an ext4 file system. The mount is in no mount table, so systemd does
+// not react to it. It is reachable only through this process's file descriptor, and disappears when the process exits
+// for any reason. The options are mount(8) flags.
+func mountExt4(device string, options ...string) (v volume, err error) {
 	return mountAs("ext4", unix.MOUNT_ATTR_NOATIME, device, options...)
 }
 
-// mountAs is like mount for any file system type. The attributes are those of mount_setattr(2).
+// mountAs is like mountExt4 for any file system type. The attributes are those of mount_setattr(2).
 func mountAs(kind string, attributes int, device string, options ...string) (v volume, err error) {
 	fs, err := unix.Fsopen(kind, unix.FSOPEN_CLOEXEC)
 	if err != nil {
@@ -86,7 +94,7 @@ func withVolume(device string, fn func(volume) error) (err error) {
 
 // writable calls fn with the file system writable. Afterwards it is read-only and its journal is checkpointed.
 func (v volume) writable(ctx context.Context, fn func() error) (err error) {
-	if err := v.reconfigure("rw"); err != nil {
+	if err := remount(v, "rw"); err != nil {
 		return fmt.Errorf("make %s writable: %w", v.device, err)
 	}
 	defer func() { err = errors.Join(err, v.syncReadOnly(ctx)) }()
@@ -98,7 +106,7 @@ func (v volume) syncReadOnly(ctx context.Context) error {
 	if err := boot.SyncFS(v.dir()); err != nil {
 		return fmt.Errorf("sync %s: %w", v.device, err)
 	}
-	if err := retryWhileBusy(ctx, func() error { return v.reconfigure("ro") }); err != nil {
+	if err := retryWhileBusy(ctx, func() error { return remount(v, "ro") }); err != nil {
 		return fmt.Errorf("make %s read-only: %w", v.device, err)
 	}
 	return nil
@@ -130,7 +138,7 @@ func (v volume) checkpoint(ctx context.Context) error {
 	if err := v.syncReadOnly(ctx); err != nil {
 		return err
 	}
-	if err := v.reconfigure("rw"); err != nil {
+	if err := remount(v, "rw"); err != nil {
 		return fmt.Errorf("make %s writable: %w", v.device, err)
 	}
 	return nil
@@ -144,7 +152,7 @@ func (v volume) checkpoint(ctx context.Context) error {
 // A slot is unusable until it is complete, so write order does not matter (nobarrier). WithLoop flushes the disk once
 // at the end. Every additional flush would delay etcd's writes to the same disk.
 func WithSlot(path string, writable bool, fn func(dir string) error) error {
-	return WithLoop(path, writable, unix.LoopInfo64{Flags: unix.LO_FLAGS_DIRECT_IO}, func(device string) error {
+	return withLoop(path, writable, unix.LoopInfo64{Flags: unix.LO_FLAGS_DIRECT_IO}, func(device string) error {
 		return withMount(device, writable, func(v volume) error { return fn(v.dir()) }, "nobarrier")
 	})
 }

@@ -11,7 +11,6 @@ import (
 	"syscall"
 
 	"github.com/muster-edge/muster/internal/durable"
-	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
@@ -36,14 +35,14 @@ func (r repair) repairState(ctx context.Context) error {
 	} else if err == nil {
 		_ = device.Close() // opened only as a probe
 	}
-	if err := process.Run(ctx, "e2fsck", "-f", "-y", r.state); err != nil {
+	if err := runE2fsprogs(ctx, "e2fsck", "-f", "-y", r.state); err != nil {
 		if exit, ok := errors.AsType[*exec.ExitError](err); !ok || exit.ExitCode() < 0 { // e2fsck did not run to completion
 			return fmt.Errorf("repair %s: %w", LabelState, err)
 		}
 	}
 	if withVolume(r.state, func(volume) error { return nil }) != nil {
-		if err := process.Run(ctx, "mkfs.ext4", "-q", "-F", "-O", Ext4Features, "-b", "4096", "-m", "0", "-N", "1024", "-L",
-			LabelState, r.state); err != nil {
+		if err := runE2fsprogs(ctx, "mkfs.ext4", "-q", "-F", "-O", Ext4Features, "-b", "4096", "-m", "0", "-N", "1024",
+			"-L", LabelState, r.state); err != nil {
 			return fmt.Errorf("recreate %s: %w", LabelState, err)
 		}
 	}

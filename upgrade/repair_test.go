@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
@@ -29,6 +30,7 @@ func corruptSuperblock(t *testing.T, file string) {
 }
 
 func TestRetrySlots_RepairsStateFileSystem(t *testing.T) {
+	systemtest.Needs(t, "root") // to damage a file system
 	d := newDisk(t, "v1", "v0")
 	corruptSuperblock(t, d.file("state"))
 	require.Equal(t, Recovery, d.simulateGRUB(t).Slot)
@@ -57,6 +59,7 @@ func TestRetrySlots_CopiesRecoveryIfNoSlotIsIntact(t *testing.T) {
 }
 
 func TestUpgrade_RecreatesStateFileSystemInRecovery(t *testing.T) {
+	systemtest.Needs(t, "root") // to damage a file system
 	d := newDisk(t, "v1", "v0")
 	require.NoError(t, os.Truncate(d.file("state"), 0))
 	require.NoError(t, os.Truncate(d.file("state"), 6*mib))

@@ -2,6 +2,7 @@ package upgrade
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -15,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
@@ -54,6 +56,9 @@ func TestRecovery_RecreatesLostEnvironment(t *testing.T) {
 		"reset": func(m bootedMachine) error { return m.Reset(t.Context(), Options{}) },
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name == "reset" {
+				systemtest.Needs(t, "root") // to wipe COS_PERSISTENT
+			}
 			_, m := bootFresh(t, Boot{Slot: Recovery, Image: imageID("recovery"), Reset: name == "reset"})
 			require.NoError(t, os.WriteFile(envPath(m.OEM), []byte("torn"), 0o600))
 			require.NoError(t, fn(m))
@@ -98,6 +103,15 @@ func TestUpgrade_InRecoveryKeepsOnlyGoodImage(t *testing.T) {
 	require.Equal(t, map[string]string{Active: "v2", Passive: "v1", Recovery: "recovery"}, m.versions(t))
 }
 
+// The passive slot may hold the last image that worked, even if the list of good images has been lost.
+func TestUpgrade_InRecoveryNeverMakesUnprovenImageTheFallback(t *testing.T) {
+	_, m := bootFresh(t, bootedRecovery)
+	m.updateEnv(t, func(e *grub.Env) { e.Good = nil })
+	_, err := m.Upgrade(t.Context(), &fakeImage{version: "v2"}, Options{})
+	require.NoError(t, err)
+	require.Equal(t, map[string]string{Active: "v2", Passive: "v0", Recovery: "recovery"}, m.versions(t))
+}
+
 // killedEnv makes the test binary kill itself while it writes a slot on the named device.
 const killedEnv = "MUSTER_TEST_KILLED"
 
@@ -105,6 +119,10 @@ func TestMain(m *testing.M) {
 	if device := os.Getenv(killedEnv); device != "" {
 		fmt.Println(crashWhileWritingSlot(device)) // reached only on error
 		os.Exit(1)
+	}
+	flag.Parse()
+	if testing.Short() {
+		simulateFileSystems()
 	}
 	os.Exit(m.Run())
 }
@@ -130,6 +148,7 @@ func crashWhileWritingSlot(device string) error {
 }
 
 func TestUpgrade_SucceedsAfterKilledUpgrade(t *testing.T) {
+	systemtest.Needs(t, "root") // for a loop device
 	d := newDisk(t, "v1", "v0")
 	m := d.start(t, bootedActive)
 	killed := exec.Command(os.Args[0])

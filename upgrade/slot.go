@@ -16,7 +16,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/internal/durable"
-	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/upgrade/boot"
 	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/image"
@@ -90,7 +89,8 @@ func WriteSlot(ctx context.Context, img Image, path string, o SlotOptions) (err 
 	// No journal, because a slot is never modified. No discard, which would release the preallocated blocks. The hashes
 	// cover contents; metadata checksums cover names, modes and links. Below 512 MiB, mkfs would choose 1 KiB blocks,
 	// which quadruple the kernel's work.
-	err = process.Run(ctx, "mkfs.ext4", "-q", "-F", "-O", slotFeatures, "-b", "4096", "-m", "0", "-E", "nodiscard", path)
+	err = runE2fsprogs(ctx, "mkfs.ext4", "-q", "-F", "-O", slotFeatures, "-b", "4096", "-m", "0",
+		"-E", "nodiscard", path)
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade/grub"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -98,8 +99,10 @@ func TestStagedImage_IsNotArmedIfCorrupt(t *testing.T) {
 				require.NoError(t, err)
 				at := bytes.Index(data, []byte("v2usr/lib/a"))
 				require.Positive(t, at)
+				require.NoError(t, os.Chmod(v.path(transitionSlot), 0o600)) // only root can open it otherwise
 				f, err := os.OpenFile(v.path(transitionSlot), os.O_WRONLY, 0)
 				require.NoError(t, err)
+				require.NoError(t, f.Chmod(completeMode))
 				_, err = f.WriteAt([]byte("?"), int64(at))
 				return errors.Join(err, f.Close())
 			})
@@ -159,6 +162,9 @@ func TestStagedImage_SurvivesOtherOperations(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if c.boot.Reset {
+				systemtest.Needs(t, "root") // to wipe COS_PERSISTENT
+			}
 			m := diskWithStaged(t, "v2").start(t, c.boot)
 			defer m.powerOff()
 			require.NoError(t, c.do(m))

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/grub"
 	"github.com/muster-edge/muster/upgrade/image"
@@ -114,17 +115,24 @@ func TestUpgrade_RepeatedBeforeRebootKeepsRunningImage(t *testing.T) {
 	require.Equal(t, map[string]string{Active: "v3", Passive: "v1", Recovery: "recovery"}, m.versions(t))
 }
 
+// capacity returns the size in bytes of the file system on a device.
+func capacity(t testing.TB, device string) int64 {
+	t.Helper()
+	var fs unix.Statfs_t
+	require.NoError(t, withVolume(device, func(v volume) error { return unix.Statfs(v.dir(), &fs) }))
+	return int64(fs.Blocks) * fs.Bsize
+}
+
 func TestUpgrade_FailureLeavesMachineUnchanged(t *testing.T) {
 	interrupted, cancel := context.WithCancel(t.Context())
 	calls := 0
 	for name, c := range map[string]struct {
 		ctx  context.Context
 		img  *fakeImage
-		size int64
 		want error
 	}{
 		"the source fails": {
-			t.Context(), &fakeImage{version: "v2", chunk: func() error { return image.ErrUnreachable }}, testSlotSize,
+			t.Context(), &fakeImage{version: "v2", chunk: func() error { return image.ErrUnreachable }},
 			image.ErrUnreachable,
 		},
 		"an interrupt": {interrupted, &fakeImage{version: "v2", chunk: func() error {
@@ -132,12 +140,14 @@ func TestUpgrade_FailureLeavesMachineUnchanged(t *testing.T) {
 				cancel()
 			}
 			return nil
-		}}, testSlotSize, context.Canceled},
-		"no space": {t.Context(), &fakeImage{version: "v2"}, 64 * mib, ErrNoSpace},
+		}}, context.Canceled},
+		"no space": {t.Context(), &fakeImage{version: "v2"}, ErrNoSpace},
 	} {
 		t.Run(name, func(t *testing.T) {
 			d, m := bootFresh(t, bootedActive)
-			m.slotSize = c.size
+			if errors.Is(c.want, ErrNoSpace) {
+				m.slotSize = capacity(t, m.StateDevice) + mib
+			}
 			before := m.env(t)
 			_, err := m.Upgrade(c.ctx, c.img, Options{})
 			require.ErrorIs(t, err, c.want)
@@ -150,6 +160,7 @@ func TestUpgrade_FailureLeavesMachineUnchanged(t *testing.T) {
 }
 
 func TestUpgrade_StopsBeforeSwapIfOEMIsFull(t *testing.T) {
+	systemtest.Needs(t, "root") // to fill a file system
 	_, m := bootFresh(t, bootedActive)
 	f, err := os.Create(filepath.Join(m.OEM, "full"))
 	require.NoError(t, err)
@@ -367,6 +378,7 @@ func TestMachineState_ReportsInterruptedUpgrade(t *testing.T) {
 }
 
 func TestReset_WipesEvenIfActiveCannotBeRestored(t *testing.T) {
+	systemtest.Needs(t, "root") // to wipe COS_PERSISTENT
 	_, m := bootFresh(t, Boot{Slot: Recovery, Image: imageID("recovery"), Reset: true})
 	m.updateEnv(t, func(e *grub.Env) { e.Good, e.Active = nil, grub.Trial{ID: imageID("v1"), Tries: 2} })
 	require.NoError(t, withVolume(m.RecoveryDevice, func(v volume) error {
@@ -452,6 +464,7 @@ func FuzzDecodeRecord(f *testing.F) {
 }
 
 func TestReset_ResumesAfterShutdown(t *testing.T) {
+	systemtest.Needs(t, "root") // to wipe COS_PERSISTENT
 	_, m := bootFresh(t, Boot{Slot: Recovery, Image: imageID("recovery"), Reset: true})
 	m.updateEnv(t, func(e *grub.Env) { e.Active = grub.Trial{ID: imageID("v1"), Tries: grub.GoodTries} })
 	ctx, cancel := context.WithCancel(t.Context())
@@ -484,6 +497,7 @@ func TestRollback_RebootedImageIsAssessedAgain(t *testing.T) {
 }
 
 func TestUpgrade_NeverUnlinksRunningSlot(t *testing.T) {
+	systemtest.Needs(t, "root") // for a loop device
 	_, m := bootFresh(t, bootedActive)
 	require.NoError(t, withVolume(m.StateDevice, func(v volume) error {
 		return WithSlot(v.path(Active), false, func(root string) error {
