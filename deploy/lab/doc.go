@@ -9,7 +9,8 @@
 // /etc/rancher, /var/lib/rancher, /var/lib/kubelet, /var/log and the CNI's directories, stored under DIR/nodes/NAME. It
 // then runs the agent, reaps orphans, and keeps running if the agent exits.
 //
-// A node has no systemd. A systemctl script runs K3s instead, and writes its log to /var/log.
+// A node has no systemd. A systemctl script runs K3s instead, and writes its log to /var/log. Before a reboot or a
+// poweroff, it stops the pods with their grace periods, as muster-pods.service does.
 //
 // # Power cuts
 //

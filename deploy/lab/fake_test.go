@@ -56,7 +56,7 @@ var fakeCommands map[string]func(args []string) error
 
 func init() {
 	fakeCommands = map[string]func(args []string) error{
-		"internal": func(args []string) error { return Init(args[1:]) },
+		"internal": fakeInternal,
 		"agent":    fakeAgent,
 		"why":      fakeWhy,
 		"lab-up":   fakeUp,
@@ -67,6 +67,21 @@ func init() {
 		"ask":      fakePing,
 	}
 }
+
+// fakeInternal runs PID 1, or pretends to stop the pods. That fails unless the agent is still running.
+func fakeInternal(args []string) error {
+	if args[0] != "stop-pods" {
+		return Init(args[1:])
+	}
+	conn, err := net.Dial("unix", filepath.Join(agentDir, api.SocketName))
+	if err != nil {
+		return err
+	}
+	fmt.Println(fakePodsStopped)
+	return conn.Close()
+}
+
+const fakePodsStopped = "the pods have stopped before the agent"
 
 const fakeStamp = "/usr/local/fake-boots" // one byte per start of the agent
 

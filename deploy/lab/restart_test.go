@@ -116,3 +116,34 @@ func TestLabNode_RebootsAndRestartsAgentWithoutImage(t *testing.T) {
 	}
 	require.NoError(t, l.WaitUntil(t.Context(), MilestoneSeen, 20*time.Second, nil))
 }
+
+func TestLabNode_StopsPodsBeforeItGoesDown(t *testing.T) {
+	l := labUp(t, Options{Nodes: 1, Until: MilestoneSeen})
+	run := func(script string) {
+		require.NoError(t, l.WaitUntil(t.Context(), MilestoneSeen, 20*time.Second, nil))
+		_, err := l.Exec(t.Context(), "n1", "sh", "-ec", script)
+		require.NoError(t, err)
+	}
+	stops := func() int {
+		log, _ := os.ReadFile(filepath.Join(l.NodeDir("n1"), "var-log", "k3s.log")) // the first stop creates it
+		return strings.Count(string(log), fakePodsStopped)
+	}
+
+	run("systemctl reboot")
+	waitForAgentStarts(t, l, "n1", 2)
+	require.Zero(t, stops(), "a node without containerd has no pods to wait for")
+
+	run("mkdir -p /run/k3s/containerd; systemctl reboot")
+	waitForAgentStarts(t, l, "n1", 3)
+	require.Equal(t, 1, stops())
+
+	run("mkdir -p /run/k3s/containerd; mount -o remount,bind,ro /var/log; systemctl reboot") // as with a failed disk
+	waitForAgentStarts(t, l, "n1", 4)
+
+	run("mkdir -p /run/k3s/containerd; systemctl poweroff")
+	require.Eventually(t, func() bool {
+		rows, err := l.Status(t.Context())
+		return err == nil && rows[0].PID == 0
+	}, 20*time.Second, 20*time.Millisecond)
+	require.Equal(t, 2, stops())
+}

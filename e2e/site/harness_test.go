@@ -455,16 +455,6 @@ func (s *testSite) names() []string {
 	return names
 }
 
-// stopPodsAtNextReboot makes each node's next reboot stop its pods first, as muster-pods.service does. Otherwise the lab
-// signals all processes at once, so a pod may lose the mesh, or the shim that reads its log, before it has shut down.
-func (s *testSite) stopPodsAtNextReboot() {
-	s.t.Helper()
-	const asAtPowerOff = `/^"reboot "/d; s/^"poweroff "/"reboot "/; s/kill -TERM 1/kill -INT 1/`
-	for _, node := range s.names() {
-		s.run(node, "sed", "-i", asAtPowerOff, "/usr/local/sbin/systemctl")
-	}
-}
-
 // others returns all nodes except the given ones.
 func (s *testSite) others(excluded ...string) []string {
 	s.t.Helper()

@@ -36,7 +36,6 @@ func TestLongHomelab_UpgradesFromGitAndSurvivesPowerCuts(t *testing.T) {
 	assert.NotContains(t, h.run("n1", "k3s", "kubectl", "get", "daemonsets", "-A"), "svclb-web-lan")
 	storage.waitHealthy()
 
-	h.stopPodsAtNextReboot() // MetalLB's speaker needs the mesh to tell the others that it is leaving
 	h.countRequests("a rolling OS upgrade", func() {
 		h.writeFiles("Upgrade the OS from Git")
 		h.commit()

@@ -191,7 +191,6 @@ func TestLongMetrics_SurviveOutageAndReboot(t *testing.T) {
 	s.setUplink(false)
 	s.scrape(5)
 	before := s.run("n1", "pidof", "vmagent")
-	s.stopPodsAtNextReboot() // vmagent saves the block that it is sending only if it can shut down
 	s.run("n1", "systemctl", "reboot")
 	s.eventually(readyTimeout, "vmagent has restarted", func() error {
 		pid, err := s.Exec(t.Context(), "n1", "pidof", "vmagent")
