@@ -100,7 +100,7 @@ func (s *state) runInNamespace(ctx context.Context, n *node, c Command) error {
 	cmd := exec.CommandContext(ctx, path)
 	cmd.Args = c.Args
 	cmd.Dir = "/root"
-	cmd.Env = nodeEnviron(n.HardwareID, slices.Concat(s.Env, n.Env, c.Env))
+	cmd.Env = nodeEnviron(n.HardwareID, slices.Concat(s.Env, n.environ(), c.Env))
 	if term := os.Getenv("TERM"); term != "" {
 		cmd.Env = append(cmd.Env, "TERM="+term)
 	}

@@ -295,7 +295,7 @@ func (l *Lab) task(s *state, n *node) *nodeTask {
 	return &nodeTask{
 		Dir: l.NodeDir(n.Name), Log: l.logPath(n.Name), Addr: n.addr(s.Subnet), Subnet: s.Subnet, NoDHCP: s.NoDHCP,
 		LANAddr: s.lanAddr(n), Hostname: l.hostname(n.Name),
-		HardwareID: n.HardwareID, Binary: s.Binary, K3s: s.K3s, Binds: s.Binds, Env: slices.Concat(s.Env, n.Env),
+		HardwareID: n.HardwareID, Binary: s.Binary, K3s: s.K3s, Binds: s.Binds, Env: slices.Concat(s.Env, n.environ()),
 	}
 }
 

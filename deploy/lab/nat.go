@@ -201,7 +201,7 @@ func (s *state) connectToRouter(n *node) error {
 	defer inside.Close()
 	cable := &netlink.Veth{
 		LinkAttrs: netlink.LinkAttrs{Name: n.Name, MasterIndex: lan.Attrs().Index, TxQLen: 1000},
-		PeerName:  nodeLink, PeerHardwareAddr: nodeMAC(s.Subnet, n.Number), PeerNamespace: netlink.NsFd(inside),
+		PeerName:  nodeLink, PeerHardwareAddr: n.mac(), PeerNamespace: netlink.NsFd(inside),
 	}
 	if err := h.LinkAdd(cable); err != nil {
 		return fmt.Errorf("connect %s to its router: %w", n.Name, err)

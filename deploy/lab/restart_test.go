@@ -147,3 +147,33 @@ func TestLabNode_StopsPodsBeforeItGoesDown(t *testing.T) {
 	}, 20*time.Second, 20*time.Millisecond)
 	require.Equal(t, 2, stops())
 }
+
+func TestLabNode_KeepsItsMACAddress(t *testing.T) {
+	ctx, saved := t.Context(), t.TempDir()
+	// reportedMAC returns the address in the agent's environment, which must be that of the NIC.
+	reportedMAC := func(l *Lab, name string) string {
+		require.NoError(t, l.WaitUntil(ctx, MilestoneSeen, 20*time.Second, nil))
+		mac, err := l.Exec(ctx, name, "cat", "/sys/class/net/eth0/address")
+		require.NoError(t, err)
+		environ, err := l.Exec(ctx, name, "sh", "-c", "cat /proc/$(pgrep -xf 'muster agent')/environ")
+		require.NoError(t, err)
+		require.Contains(t, strings.Split(environ, "\x00"), "MUSTER_HARDWARE_MAC="+strings.TrimSpace(mac))
+		return mac
+	}
+	l := labUp(t, Options{Nodes: 2})
+	mac := reportedMAC(l, "n1")
+	require.NotEqual(t, mac, reportedMAC(l, "n2"))
+
+	_, err := l.Exec(ctx, "n1", "systemctl", "reboot")
+	require.NoError(t, err)
+	waitForAgentStarts(t, l, "n1", 2)
+	require.Equal(t, mac, reportedMAC(l, "n1"), "after a reboot")
+
+	require.NoError(t, l.Wipe(ctx, "n1"))
+	require.NoError(t, l.Start(ctx, "n1"))
+	require.Equal(t, mac, reportedMAC(l, "n1"), "after a wipe")
+
+	require.NoError(t, l.Save(ctx, saved))
+	require.NoError(t, l.Down(ctx))
+	require.Equal(t, mac, reportedMAC(labUp(t, Options{Nodes: 2, Saved: saved}), "n1"), "in a saved copy")
+}

@@ -64,6 +64,11 @@ type node struct {
 // addr returns the node's address on the switch.
 func (n *node) addr(subnet int) netip.Addr { return subnetAddr(subnet, cmp.Or(n.Lease, n.Number)) }
 
+// environ returns the node's own environment variables.
+func (n *node) environ() []string {
+	return append([]string{"MUSTER_HARDWARE_MAC=" + n.mac().String()}, n.Env...)
+}
+
 const stateVersion = 1
 
 func (s *state) node(name string) (*node, error) {

@@ -2,6 +2,7 @@ package lab
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"hash/fnv"
@@ -44,8 +45,11 @@ const switchHost = 254
 // portName returns the name of the switch end of a node's veth pair.
 func portName(subnet, number int) string { return fmt.Sprintf("p%d-n%d", subnet, number) }
 
-func nodeMAC(subnet, number int) net.HardwareAddr {
-	return net.HardwareAddr{0x02, 'm', 'u', 's', byte(subnet), byte(number)} // 02: locally administered
+// mac returns the address of the node's NIC. Like the hardware ID, it survives a wipe and a saved lab's move to another
+// subnet. The node's number distinguishes clones.
+func (n *node) mac() net.HardwareAddr {
+	id := sha256.Sum256([]byte(n.HardwareID))
+	return net.HardwareAddr{0x02, id[0], id[1], id[2], id[3], byte(n.Number)} // 02: locally administered
 }
 
 // claim is a running lab's reservation of a subnet and a bridge name, which other labs can see.
@@ -208,7 +212,7 @@ func (s *state) addVeth(h *netlink.Handle, n *node, pid int, name string) error 
 	cable := &netlink.Veth{
 		LinkAttrs:        netlink.LinkAttrs{Name: port, MasterIndex: bridge.Attrs().Index, TxQLen: 1000},
 		PeerName:         name,
-		PeerHardwareAddr: nodeMAC(s.Subnet, n.Number),
+		PeerHardwareAddr: n.mac(),
 		PeerNamespace:    netlink.NsFd(inside),
 	}
 	if err := h.LinkAdd(cable); err != nil {

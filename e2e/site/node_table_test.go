@@ -51,7 +51,8 @@ func TestLongNodeTable_DescribesSixMachines(t *testing.T) {
 	for _, name := range big {
 		table["big-"+name] = map[string]any{"serial": s.serial(name), "role": "master"}
 	}
-	table["panel"] = map[string]any{"serial": s.serial("n1")}
+	mac := strings.TrimSpace(s.run("n1", "cat", "/sys/class/net/eth0/address"))
+	table["panel"] = map[string]any{"mac": mac}
 	config.Extra = map[string]any{"nodes": table}
 	require.NoError(t, s.Wipe(t.Context(), s.names()...))
 
@@ -67,7 +68,9 @@ func TestLongNodeTable_DescribesSixMachines(t *testing.T) {
 	for _, name := range big {
 		s.waitNamed(name, "big-"+name, true)
 	}
-	require.Contains(t, s.run("n4", "muster", "nodes", "-o", "wide"), s.serial("n2"))
+	listed := s.run("n4", "muster", "nodes", "-o", "wide")
+	require.Contains(t, listed, s.serial("n2"))
+	require.Contains(t, listed, mac)
 
 	t.Log("one edit renames three nodes, but not outside the window")
 	before := s.assignments()

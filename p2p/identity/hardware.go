@@ -21,6 +21,10 @@ import (
 // share one machine.
 const HardwareIDEnv = "MUSTER_HARDWARE_ID"
 
+// hardwareMACEnv gives a machine with [HardwareIDEnv] a MAC address. A lab node's NIC is a veth, which has no permanent
+// address.
+const hardwareMACEnv = "MUSTER_HARDWARE_MAC"
+
 // ErrNoHardware means that the machine has no usable hardware identifier.
 var ErrNoHardware = errors.New("no DMI UUID, serial number or MAC address to bind the node identity to; set " +
 	HardwareIDEnv)
@@ -37,7 +41,15 @@ type Hardware struct {
 // ReadHardware returns this machine's identifiers, or [ErrNoHardware] if it has none. Reading DMI requires root.
 func ReadHardware() (Hardware, error) {
 	if id := strings.TrimSpace(os.Getenv(HardwareIDEnv)); id != "" {
-		return Hardware{ID: "env:" + id}, nil
+		hw := Hardware{ID: "env:" + id}
+		if text := os.Getenv(hardwareMACEnv); text != "" {
+			mac, _ := net.ParseMAC(text) // empty on error
+			if len(mac) != 6 {
+				return Hardware{}, fmt.Errorf("%s must be a MAC address such as 52:54:00:12:34:56", hardwareMACEnv)
+			}
+			hw.MACs = []string{mac.String()}
+		}
+		return hw, nil
 	}
 	return readHardware("/")
 }

@@ -291,6 +291,13 @@ func TestReadHardware_UsesFirmwareAndPermanentMACs(t *testing.T) {
 	hw, err = ReadHardware()
 	require.NoError(t, err)
 	require.Equal(t, Hardware{ID: "env:n1"}, hw)
+	t.Setenv(hardwareMACEnv, "02-AB-00-00-00-01")
+	hw, err = ReadHardware()
+	require.NoError(t, err)
+	require.Equal(t, Hardware{"env:n1", []string{"02:ab:00:00:00:01"}}, hw)
+	t.Setenv(hardwareMACEnv, "eth0")
+	_, err = ReadHardware()
+	require.ErrorContains(t, err, hardwareMACEnv)
 }
 
 func TestSignature_BindsPeerContextAndMessage(t *testing.T) {
