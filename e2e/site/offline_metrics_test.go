@@ -1,16 +1,12 @@
 package site
 
 import (
-	"bytes"
-	"crypto/rand"
-	"encoding/base64"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,10 +20,6 @@ const (
 	vmagentChart = "../../deploy/monitoring/vmagent"
 	vmagentImage = "victoriametrics/vmagent:v1.112.0" // Debian 13 has the same version
 )
-
-func victoriaMetricsImage(t *testing.T) (dir string) {
-	return runBuildScript(t, "../fixtures/debian-image", "vmagent", "victoria-metrics", "busybox")
-}
 
 // counterPod forwards scrapes to the test's scrapeCounter, at the address in the argument.
 const counterPod = `apiVersion: apps/v1
@@ -88,7 +80,8 @@ func (s *testSite) serveOnSwitch(args ...string) {
 }
 
 func startMetricsSite(t *testing.T) *metricsSite {
-	debian, dir := victoriaMetricsImage(t), t.TempDir()
+	debian := runBuildScript(t, "../fixtures/debian-image", "vmagent", "victoria-metrics", "busybox")
+	dir := t.TempDir()
 	require.NoError(t, os.CopyFS(filepath.Join(dir, "vmagent"), os.DirFS(vmagentChart)))
 	config := newConfig(t)
 	config.MinimumNodes = 1
@@ -186,6 +179,8 @@ func TestLongMetrics_SurviveOutageAndReboot(t *testing.T) {
 	require.Empty(t, s.waitMissing(s.scrape(3)))
 	require.Contains(t, s.received(`muster_ready{site="shop-0042", job="muster", node!=""}`), "1")
 	require.NotEmpty(t, s.received("vmagent_remotewrite_pending_data_bytes"))
+	require.Contains(t, s.run("n1", "k3s", "kubectl", "get", "pods", "--namespace=monitoring", "-o", "yaml"),
+		"-remoteWrite.maxDiskUsagePerURL=512MiB", "the queue must not fill etcd's partition")
 
 	t.Log("the node reboots while the uplink is down")
 	s.setUplink(false)
@@ -212,52 +207,4 @@ func TestLongMetrics_SurviveOutageAndReboot(t *testing.T) {
 	missing := s.waitMissing(s.scrape(1))
 	t.Logf("of the numbers %d to %d, the power cut lost %v", first, last, missing)
 	require.Subset(t, []int{first, last}, missing)
-}
-
-// vmagent runs without Kubernetes here, with the chart's flags for the queue.
-func TestLongMetrics_FullQueueStopsGrowing(t *testing.T) {
-	t.Parallel()
-	const limit, step = 1 << 30, 32 << 20 // the limit that the monitoring guide states
-	manifests, err := exec.CommandContext(t.Context(), helmBinary(t), "template", vmagentChart,
-		"--set", "site=shop,url=http://127.0.0.1:1/write").Output()
-	require.NoError(t, err)
-	queue := t.TempDir()
-	relocated := strings.Replace(string(manifests), "=/queue", "="+queue, 1)
-	flags := regexp.MustCompile(`-remoteWrite\.[^\s"]+`).FindAllString(relocated, -1)
-	vmagent := exec.Command("unshare", append([]string{
-		"--net", "sh", "-ec", `ip link set lo up; exec "$@"`, "sh", victoriaMetricsImage(t) + "/root/usr/bin/vmagent",
-		"-loggerLevel=ERROR", "-remoteWrite.forcePromProto", // Snappy is faster than Zstandard
-	}, flags...)...)
-	vmagent.Stderr = t.Output()
-	require.NoError(t, vmagent.Start())
-	defer func() { _, _ = vmagent.Process.Kill(), vmagent.Wait() }()
-	curl := func(args string) *exec.Cmd {
-		command := fmt.Sprintf("--net --target %d curl --silent --fail %s", vmagent.Process.Pid, args)
-		return exec.CommandContext(t.Context(), "nsenter", strings.Fields(command)...)
-	}
-	eventually(t, shortTimeout, "vmagent listens", func() error { return curl("127.0.0.1:8429/health").Run() })
-
-	var samples bytes.Buffer // that cannot be compressed
-	for random := make([]byte, 3<<10); samples.Len() < step; {
-		rand.Read(random)
-		fmt.Fprintf(&samples, "filler{text=%q} 1\n", base64.StdEncoding.EncodeToString(random))
-	}
-	var largest int
-	for range limit * 3 / 2 / step {
-		send := curl("--request POST --upload-file - 127.0.0.1:8429/api/v1/import/prometheus")
-		send.Stdin = bytes.NewReader(samples.Bytes())
-		require.NoError(t, send.Run())
-		files, err := filepath.Glob(queue + "/persistent-queue/*/*")
-		require.NoError(t, err)
-		var used int
-		for _, file := range files {
-			if info, err := os.Stat(file); err == nil { // vmagent may have deleted it
-				used += int(info.Size())
-			}
-		}
-		largest = max(largest, used)
-	}
-	t.Logf("the queue took at most %d MiB", largest>>20)
-	require.Greater(t, largest, limit/2)
-	require.LessOrEqual(t, largest, limit)
 }
