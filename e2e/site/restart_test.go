@@ -29,6 +29,8 @@ func (s *testSite) freezeCoordinator(before siteState) {
 	require.Equal(s.t, k3s, s.k3sProcesses(s.rows()[victim]))
 }
 
+// The DHCP server has lost its leases too, and two masters swap addresses, so their cached addresses point to the wrong
+// node.
 func TestBlackout_SiteRecoversUnchanged(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 4, fourNodeHAConfig(t), withRealPods)
@@ -37,11 +39,15 @@ func TestBlackout_SiteRecoversUnchanged(t *testing.T) {
 	members := s.etcdMemberIDs(init)
 	worker := s.byRole()["worker"][0]
 	ha := s.byRole()["master/ha"]
+	first := ha[0]
+	previous, err := s.NodeAddr(init)
+	require.NoError(t, err)
 
 	require.NoError(t, s.Kill(t.Context())) // all at once
-	first := ha[0]
+	require.NoError(t, s.SwapAddrs(t.Context(), init, first))
 	require.NoError(t, s.Start(t.Context(), worker))
 	require.NoError(t, s.Start(t.Context(), first))
+	require.Contains(t, s.run(first, "ip", "-o", "address", "show", "eth0"), previous.String()+"/")
 
 	// Without quorum, a node restores its role and address from disk and reports the missing masters.
 	s.waitCondition(shortTimeout, first, condition.QuorumLost,
@@ -69,6 +75,7 @@ func TestBlackout_SiteRecoversUnchanged(t *testing.T) {
 	require.NoError(t, s.Start(t.Context(), init))
 	require.Equal(t, before, s.waitConverged(readyTimeout, 3, true))
 	require.Equal(t, members, s.etcdMemberIDs(init))
+	s.waitKubeReady(readyTimeout)
 	s.requireCommit(init, "resumed")
 	s.waitPodConnectivity()
 }
@@ -96,28 +103,6 @@ func (s *testSite) checkAgentRestarts() {
 	s.waitReady(shortTimeout)
 	s.waitKubeReady(shortTimeout)
 	require.Equal(t, before, s.assignments())
-}
-
-// After a blackout the DHCP server has lost its leases and two masters swap addresses, so every cached address points
-// to the wrong node.
-func TestLongBlackout_MastersSurviveSwappedAddresses(t *testing.T) {
-	t.Parallel()
-	s := startSite(t, 4, fourNodeHAConfig(t), withRealPods)
-	before := s.waitConverged(readyTimeout, 3, true)
-	one, other := s.nodeWith(before.Epoch.Init), s.byRole()["master/ha"][0]
-	members := s.etcdMemberIDs(one)
-	previous, err := s.NodeAddr(one)
-	require.NoError(t, err)
-
-	require.NoError(t, s.Kill(t.Context()))
-	require.NoError(t, s.SwapAddrs(t.Context(), one, other))
-	require.NoError(t, s.Start(t.Context()))
-	require.Contains(t, s.run(other, "ip", "-o", "address", "show", "eth0"), previous.String()+"/")
-	require.Equal(t, before, s.waitConverged(readyTimeout, 3, true))
-	require.Equal(t, members, s.etcdMemberIDs(one))
-	s.waitKubeReady(readyTimeout)
-	s.requireCommit(one, "swapped")
-	s.waitPodConnectivity()
 }
 
 // The blackout also took out the router, so the machines get neither addresses nor routes.
