@@ -12,14 +12,31 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// startDeclaredSite returns a site of one node without a bundle, whose two replicas answer a declared request.
-func startDeclaredSite(t *testing.T) workloadSite {
-	s := startWorkloadSite(t, 1)
-	require.NoError(t, s.apply(fmt.Sprintf(`{apiVersion: v1, kind: Service, metadata: {name: web, annotations: {muster/probe: /works}},
-  spec: {type: NodePort, selector: {app: web}, ports: [{port: 8600, nodePort: %d}]}}`, tillNodePort)))
+// declaredNodePort is the port of the Service that deployDeclared creates.
+const declaredNodePort = tillNodePort + 1
+
+// deployDeclared deploys two replicas behind the Service web, and waits until they answer its declared request.
+func (s workloadSite) deployDeclared() {
+	s.t.Helper()
+	require.NoError(s.t, s.apply(fmt.Sprintf(`{apiVersion: v1, kind: Service,
+  metadata: {name: web, annotations: {muster/probe: /works}},
+  spec: {type: NodePort, selector: {app: web}, ports: [{port: 8600, nodePort: %d}]}}`, declaredNodePort)))
 	s.deploy(tillWorkload{kind: "Deployment", name: "web", replicas: 2})
 	s.waitRequestsPass()
-	return s
+}
+
+// requireFailedRequestsStopImage rolls out an image with which the pods of deployDeclared stay ready, so that only the
+// request shows the defect.
+func (s workloadSite) requireFailedRequestsStopImage(previous string) {
+	s.t.Helper()
+	s.waitRequestsPass()
+	s.startRollout(s.master, buildImage(s.t, "fails-requests", nil))
+	verdict := s.waitVerdict("fails-requests")
+	require.Equal(s.t, rollout.PhaseHalted, verdict.State)
+	s.requireReason(verdict.Conditions, condition.WorkloadBroken, tillWorkload{kind: "Service", name: "web"})
+	s.waitOS(previous)
+	s.waitRequestsPass()
+	s.waitReady(readyTimeout)
 }
 
 func (s workloadSite) waitRequestsPass() {
@@ -65,8 +82,9 @@ func (s workloadSite) runRemedy(remedy condition.Remedy) {
 
 func TestLongRequests_FaultsAreNamedAndTheirRemediesWork(t *testing.T) {
 	t.Parallel()
-	s := startDeclaredSite(t)
-	s.run(s.master, "curl", "--fail", fmt.Sprintf("http://%s:%d/break", labVIP, tillNodePort))
+	s := startWorkloadSite(t, 1)
+	s.deployDeclared()
+	s.run(s.master, "curl", "--fail", fmt.Sprintf("http://%s:%d/break", labVIP, declaredNodePort))
 	// A new site announces nothing for 90 seconds, and the remedy could end the fault within that time.
 	s.waitOutput(readyTimeout, "the site is degraded", s.master, "muster", "logs", "events")
 	s.followRemedy(condition.PodsFailRequests)
@@ -95,16 +113,4 @@ func TestLongRequests_CommandsOfOtherRemediesRun(t *testing.T) {
 	} {
 		s.runRemedy(code.New("client", labVIP, "unit", "k3s").Report(nil).Remedy)
 	}
-}
-
-// The pods stay ready, so only the request shows the defect.
-func TestLongRequests_ImageThatFailsThemIsRolledBack(t *testing.T) {
-	t.Parallel()
-	s := startDeclaredSite(t)
-	s.startRollout(s.master, buildImage(t, "fails-requests", nil))
-	verdict := s.waitVerdict("fails-requests")
-	require.Equal(t, rollout.PhaseHalted, verdict.State)
-	s.requireReason(verdict.Conditions, condition.WorkloadBroken, tillWorkload{kind: "Service", name: "web"})
-	s.waitOS("v1")
-	s.waitRequestsPass()
 }

@@ -24,7 +24,8 @@ import (
 	"github.com/muster-edge/muster/upgrade"
 )
 
-// The sites in this file have no bundle. Their workloads come from kubectl, and nothing tells Muster about them.
+// The sites in this file have no bundle. Their workloads come from kubectl, and nothing tells Muster about them,
+// except for one declared request.
 
 const (
 	tillImage    = "muster.test/till:1"
@@ -247,8 +248,10 @@ func TestLongWorkloads_OneNodeRollsBackImageAndConfig(t *testing.T) {
 	s := startWorkloadSite(t, 1)
 	db := tillWorkload{kind: "StatefulSet", name: "db", replicas: 1}
 	db.podSpec = "nodeSelector: {kubernetes.io/hostname: " + s.assignments()[s.master].Hostname + "}"
+	s.deployDeclared()
 	s.deploy(db)
 	s.requireImageStopped(db, "v1")
+	s.requireFailedRequestsStopImage("v1")
 
 	// A new boot stage needs a reboot. The lab does not run it, so the pod looks for the defect in the cloud-config.
 	bad := s.config
