@@ -30,31 +30,37 @@ const operatorIdleTimeout = 25 * time.Second
 // The faults share a site, because it takes minutes to start.
 func TestLongPostgres_SurvivesFaultsOnThreeMachines(t *testing.T) {
 	t.Parallel()
-	s := startPostgres(t, threeMasters)
-	s.replacePrimary()
-	s.rebootAllWhileReplicaLags()
+	site := startPostgres(t, threeMasters)
+	site.replacePrimary()
+	site.rebootAllWhileReplicaLags()
+	site.switchOverTo(site.holderOf(controllersLease))
+	site.partitionPrimary()
 
+	s := site.startPowerCuts()
 	t.Log("Muster's failover is off")
 	s.setFailoverAfter("off")
 	s.cutPrimary(operatorIdleTimeout)
 	s.setFailoverAfter("2.5s")
-
-	for _, leader := range []string{operatorLease, controllersLease} {
-		s.switchOverTo(s.holderOf(leader))
-		s.cutPrimary(operatorIdleTimeout)
-	}
-	s.partitionPrimary()
-	s.cutPrimary(operatorIdleTimeout)
-	s.cutPrimary(operatorIdleTimeout)
+	s.switchOverTo(s.holderOf(operatorLease))
 	s.cutPrimary(0)
+
+	s.cut("the site", s.names()...)
+	s.cut("the primary and a replica", s.others(s.replica())...)
+	s.cut("a replica", s.replica())
+	s.cut("the site", s.names()...)
 	s.waitHealthy()
 }
 
 func TestLongPostgres_SurvivesFaultsOnTwoMachines(t *testing.T) {
 	t.Parallel()
-	s := startPostgres(t, twoMasters)
+	s := startPostgres(t, twoMasters).startPowerCuts()
+	s.cut("the site", s.names()...)
 	s.cutPrimary(operatorIdleTimeout)
 	s.waitHealthy()
+	s.cut("the site", s.names()...)
+	s.cutReplicaAndThenPrimary()
+	s.waitHealthy()
+	s.waitReplicated()
 	s.replacePrimary()
 }
 
@@ -213,15 +219,6 @@ func (s *postgresSite) setFailoverAfter(value string) {
 	s.t.Helper()
 	s.setConfig("n1", "p2p.failover_after", value)
 	s.waitConfigApplied("n1", s.names()...)
-}
-
-// cutPrimary cuts the primary's power after a quiet period.
-func (s *postgresSite) cutPrimary(after time.Duration) {
-	s.t.Helper()
-	hold(s.t, after)
-	lost := s.losePrimary("power cut", s.kill)
-	require.NoError(s.t, s.Start(s.t.Context(), lost))
-	s.waitRecovered()
 }
 
 // partitionPrimary leaves the primary running, with the clients on its node.

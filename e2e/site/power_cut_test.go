@@ -19,36 +19,15 @@ import (
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
-func TestLongPowerCuts_LoseNoWriteOnThreeMachines(t *testing.T) {
-	t.Parallel()
-	s := startPowerCuts(t, threeMasters)
-	s.cut("the site", s.names()...)
-	s.cut("the primary", s.waitPrimary())
-	s.cut("the primary and a replica", s.others(s.replica())...)
-	s.cut("a replica", s.replica())
-	s.cut("the site", s.names()...)
-	s.waitHealthy()
-}
-
-func TestLongPowerCuts_LoseNoReplicatedWriteOnTwoMachines(t *testing.T) {
-	t.Parallel()
-	s := startPowerCuts(t, twoMasters)
-	s.cut("the site", s.names()...)
-	s.cut("the primary", s.waitPrimary())
-	s.cut("the site", s.names()...)
-	s.cutReplicaAndThenPrimary()
-	s.waitHealthy()
-}
-
 // powerCutSite writes to PostgreSQL and etcd on every node.
 type powerCutSite struct {
 	*postgresSite
 	etcd *writer
 }
 
-func startPowerCuts(t *testing.T, shape siteShape) powerCutSite {
-	s := startPostgres(t, shape)
-	require.NoError(t, s.CheckDataDisks())
+func (s *postgresSite) startPowerCuts() powerCutSite {
+	s.t.Helper()
+	require.NoError(s.t, s.CheckDataDisks())
 	return powerCutSite{s, s.startWriter(s.names()...)}
 }
 
@@ -65,6 +44,21 @@ func (s powerCutSite) cut(what string, nodes ...string) {
 	}
 	s.powerOn()
 	s.verify(what, start)
+}
+
+// cutPrimary cuts the primary's power after a quiet period. It verifies the rows both before and after the node's
+// return.
+func (s powerCutSite) cutPrimary(after time.Duration) {
+	s.t.Helper()
+	s.waitReplicated()
+	hold(s.t, after)
+	var start time.Time
+	s.losePrimary("power cut", func(node string) error {
+		start = s.powerOff("the primary", node)
+		return nil
+	})
+	s.powerOn()
+	s.verify("the primary", start)
 }
 
 // waitReplicated waits until commits need a replica. With two instances, they do not just after a failure.
