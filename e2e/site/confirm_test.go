@@ -54,9 +54,9 @@ func TestLongRecovery_OnAWorkerIsFollowedOnceConfirmed(t *testing.T) {
 func TestLongRecovery_ReachesANodeThatMissedATokenRotation(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
-	config.MinimumNodes = 3
+	config.NoK3s, config.MinimumNodes = true, 3
 	sign := addSSHAdmin(t, &config)
-	s := startSite(t, 3, config)
+	s := startSite(t, 3, config, withoutK3sBinary)
 	s.waitReady(formTimeout)
 	master, workers := s.masters()[0], s.byRole()["worker"]
 	offline, observer := workers[0], workers[1]
