@@ -17,8 +17,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -140,49 +138,6 @@ func TestLongRollout_SurvivesCoordinatorLoss(t *testing.T) {
 	for _, name := range s.names() {
 		require.Contains(t, s.run(name, "muster", "os", "status"), "v2", name)
 	}
-}
-
-// The image source is unreachable during staging. No node reboots until all have the image, and the rollout resumes
-// automatically. A machine that was off throughout catches up.
-func TestLongRollout_WaitsForUnreachableImage(t *testing.T) {
-	t.Parallel()
-	s := startRolloutSite(t, 5)
-	next := buildImage(t, "v2", nil)
-	stop := s.watchLeases()
-	master, workers := s.masters()[0], s.byRole()["worker"]
-	off := s.cutPower(workers[1])
-	s.waitSeenDead(master, workers[1])
-	without := s.others(master, off.node)
-	for _, name := range without {
-		s.run(name, "mv", "/run/muster/images.sock", "/run/muster/away") // the socket for fetching images from peers
-	}
-	s.startRollout(master, next)
-	s.waitCondition(shortTimeout, workers[0], condition.RegistryUnreachable, "v2")
-	hold(t, 30*time.Second)
-	t.Log(s.run(master, "muster", "rollout", "status"))
-	t.Log(s.why(workers[0]))
-	now, err := s.rollout(master)
-	require.NoError(t, err)
-	require.Equal(t, rollout.PhaseStaging, now.State)
-	for _, m := range now.Machines {
-		require.Equal(t, "v1", m.ImageVersion, m.Hostname)
-	}
-	t.Logf("%d distinct failures", strings.Count(s.agentLog(workers[0]), "cannot stage the site's image"))
-
-	for _, name := range without {
-		s.run(name, "mv", "/run/muster/away", "/run/muster/images.sock")
-	}
-	back := time.Now()
-	s.waitStep(master, anyMachine, rollout.Draining, rollout.Restarting, rollout.Soaking)
-	t.Logf("the first one restarts %s after the image is back", time.Since(back).Round(time.Second))
-	s.waitRows(readyTimeout, "the new image", func(row lab.NodeStatus) bool { return row.ImageVersion == "v2" },
-		s.others(off.node)...)
-	t.Log(s.run(master, "muster", "rollout", "status"))
-	s.endOutage(off)
-	back = time.Now()
-	s.waitVersion(master, "v2")
-	t.Logf("who was off caught up within %s", time.Since(back).Round(time.Second))
-	stop()
 }
 
 // An admin pauses, undoes and retargets a running rollout. The site follows each command, and leaves a manually

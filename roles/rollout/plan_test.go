@@ -165,6 +165,33 @@ func TestStaging_ProceedsOnUnhealthyMaster(t *testing.T) {
 		Status(s.Input).Conditions)
 }
 
+// Only the master that imported the image has it, and one worker is off throughout.
+func TestStaging_WaitsForUnreachableImage(t *testing.T) {
+	s := newSimulation(3, 2, Image{Digest: "v1", Version: "v1"})
+	off := s.node("w2")
+	s.registry, off.off, off.Alive = false, true, false
+	s.commit(Start{Target: Image{Digest: "v2", Version: "v2"}})
+	s.node("m1").Staged = "v2"
+	s.run(60)
+	require.Equal(t, PhaseStaging, Status(s.Input).Phase)
+	require.Empty(t, s.State.Leases)
+	require.Equal(t, []string{"v1", "v1", "v1", "v1", "v1"}, s.versions())
+
+	s.registry = true
+	s.tickUntil(t, func() bool {
+		isLeased := func(m *Machine) bool { return m.Master && s.hasLease(m.ID)() }
+		if first := slices.IndexFunc(s.Machines, isLeased); first >= 0 {
+			require.False(t, slices.ContainsFunc(s.Machines[first+1:], isLeased), "two masters hold leases at once")
+		}
+		return Status(s.Input).Phase == PhaseDone
+	})
+	require.Equal(t, []string{"v2", "v2", "v2", "v2", "v1"}, s.versions())
+
+	off.off = false
+	off.boot()
+	s.tickUntil(t, func() bool { return off.Running.Version == "v2" && Status(s.Input).Phase == PhaseDone })
+}
+
 func TestProgress_ReportsWhetherANodeIsHeld(t *testing.T) {
 	s := newSimulation(1, 2, Image{Digest: "v1", Version: "v1"})
 	s.node("w2").Running = Image{}

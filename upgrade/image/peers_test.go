@@ -88,6 +88,7 @@ func TestImport_SharesSignedImageWithPeers(t *testing.T) {
 	require.ErrorIs(t, err, ErrSignature)
 	_, err = again.Open(t.Context(), Options{PeerSocket: filepath.Join(t.TempDir(), "no.sock")})
 	require.ErrorContains(t, err, "site peers")
+	require.ErrorIs(t, err, ErrUnreachable)
 }
 
 func TestOpen_LyingPeerCannotReplaceSignatures(t *testing.T) {

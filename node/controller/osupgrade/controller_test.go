@@ -629,6 +629,9 @@ func TestFetcher_RateLimitsRetriesOfUnreachableImage(t *testing.T) {
 		require.NoError(t, err)
 		unreachable := condition.RegistryUnreachable.New("image", "v2", "error", image.ErrUnreachable)
 		require.Equal(t, unreachable.List(), result.Conditions)
+
+		r.fetch.Stager = r // the image is back, and no one intervenes
+		r.runUntil("the target", func() bool { return r.boot.Image == v2 })
 	})
 }
 
