@@ -5,7 +5,7 @@ const (
 	// demo is the name under which hack/demo is selected and reported.
 	demo = "Demo"
 
-	upgradeTest = "TestLongRollout_AirGappedK3sUpgradeKeepsClusterDNS"
+	upgradeTest = "TestReleaseRollout_AirGappedK3sUpgradeKeepsClusterDNS"
 	// olderRelease is the release that upgradeTest upgrades from when it runs on a real K3s. Its CoreDNS version
 	// differs from that of later releases.
 	olderRelease = "v1.36.1+k3s1"
@@ -62,5 +62,5 @@ var plan = []test{
 	{scenarios, upgradeTest},
 
 	// The heaviest: four sites of six masters each.
-	{scenarios, "TestLongSiteMerge_JoinedSwitchesBecomeOneSite"},
+	{scenarios, "TestReleaseSiteMerge_JoinedSwitchesBecomeOneSite"},
 }

@@ -41,7 +41,7 @@ spec:
 // The first upgraded master applies a CoreDNS manifest with a new tag, while the other nodes still run the old OS image
 // and the site has no registry. With a real K3s in K3S_BIN, K3S_NEXT_BIN names a later release, with its air-gap archive
 // in the same directory.
-func TestLongRollout_AirGappedK3sUpgradeKeepsClusterDNS(t *testing.T) {
+func TestReleaseRollout_AirGappedK3sUpgradeKeepsClusterDNS(t *testing.T) {
 	for name, moreMasters := range map[string]int{"one master": 0, "three masters": 2} {
 		t.Run(name, func(t *testing.T) {
 			config := newConfig(t)

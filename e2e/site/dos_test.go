@@ -37,7 +37,7 @@ const (
 )
 
 // A compromised member runs every known attack against its site's masters.
-func TestLongDoS_MastersStayWithinResourceLimits(t *testing.T) {
+func TestReleaseDoS_MastersStayWithinResourceLimits(t *testing.T) {
 	combined := combinedAttackDuration
 	if d := os.Getenv("MUSTER_SIEGE"); d != "" {
 		var err error

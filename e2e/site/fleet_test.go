@@ -177,7 +177,7 @@ func isHealthy(r fleet.Row) bool { return r.State == fleet.StateHealthy }
 
 func TestFleet_IsManagedThroughRelays(t *testing.T) {
 	t.Parallel()
-	f := startFleet(t, 3, false, withoutK3sBinary, withPriority, withImage(buildImage(t, "v1", nil)))
+	f := startFleet(t, 3, false, withoutK3sBinary, withImage(buildImage(t, "v1", nil)))
 	next := buildImage(t, "v2", nil)
 	f.waitSites("all", "all sites respond", func(r fleet.Row) bool { return r.State == fleet.StateUnconfirmed })
 	f.muster(api.ExitRefused, f.base, "--site", "shop-n1", "config", "apply", "-", "--dry-run")

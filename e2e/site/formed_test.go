@@ -87,7 +87,7 @@ var savedSites sync.Map
 // startFormed starts a private copy of a site that is formed once per run, and waits until it has converged. To the
 // nodes, that is a cold start on another LAN, so what a scenario sees does not depend on whether it runs alone.
 //
-// A copy converges in about 20 seconds instead of 50, so a shape pays off from its second use in a shard. A site without
+// A copy converges in about 20 seconds instead of 50, so a shape pays off from its second use in a run. A site without
 // Kubernetes forms in seconds, and gains nothing.
 func startFormed(t *testing.T, shape siteShape, change ...siteOption) *mastersSite {
 	t.Helper()

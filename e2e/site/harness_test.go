@@ -153,8 +153,8 @@ type siteOptions struct {
 	lab.Options
 	hasRealPods bool
 	// For the scheduler.
-	k3sServers int
-	class      queueClass
+	k3sServers  int
+	hasPriority bool
 }
 
 type siteOption func(*siteOptions)

@@ -16,8 +16,9 @@ import (
 )
 
 // Three masters follow docs/guides/k3s.md, with the real Flux and MetalLB, and without a bundle. After the installation
-// of Flux, the site is changed only by commits. It is not parallel, because it reports the requests that fail.
-func TestLongHomelab_UpgradesFromGitAndSurvivesPowerCuts(t *testing.T) {
+// of Flux, the site is changed only by commits. It needs the whole host, because it reports the requests that
+// fail.
+func TestReleaseHomelab_UpgradesFromGitAndSurvivesPowerCuts(t *testing.T) {
 	h := startHomelab(t)
 	h.writeFiles("Flux", "MetalLB")
 	h.write("apps/web/kustomization.yaml", "namespace: default\nresources: [web.yaml]\n")

@@ -41,9 +41,6 @@ func TestMain(m *testing.M) {
 		panic(err)
 	}
 	defer os.RemoveAll(sharedDir)
-	if _, err := cpuStallTime(); err != nil {
-		fmt.Printf("scenario: only two sites run at a time, because the CPU pressure is unknown (boot with psi=1): %v\n", err)
-	}
 	var background sync.WaitGroup
 	defer background.Wait()
 	ctx, cancel := context.WithCancel(context.Background())

@@ -92,7 +92,7 @@ var mergeNodeCount = func() int {
 }()
 
 // Machines boot together on two switches that are connected only after each side has formed a cluster.
-func TestLongSiteMerge_JoinedSwitchesBecomeOneSite(t *testing.T) {
+func TestReleaseSiteMerge_JoinedSwitchesBecomeOneSite(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		used []int // the halves that run a user's pod

@@ -98,7 +98,7 @@ func TestLongNodeTable_DescribesSixMachines(t *testing.T) {
 	s.eventually(shortTimeout, "nothing is left to do", func() error { return s.checkNoConditions(s.names()...) })
 }
 
-func TestLongNodeTable_DropsNoRequests(t *testing.T) {
+func TestReleaseNodeTable_DropsNoRequests(t *testing.T) {
 	const nodePort = 30080
 	config := haConfig(t, 4)
 	config.KubeVIP = map[string]any{"eip": labVIP}

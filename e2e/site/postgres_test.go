@@ -28,8 +28,7 @@ const (
 const operatorIdleTimeout = 25 * time.Second
 
 // The faults share a site, because it takes minutes to start.
-func TestLongPostgres_SurvivesFaultsOnThreeMachines(t *testing.T) {
-	t.Parallel()
+func TestReleasePostgres_SurvivesFaultsOnThreeMachines(t *testing.T) {
 	site := startPostgres(t, threeMasters)
 	site.replacePrimary()
 	site.rebootAllWhileReplicaLags()
@@ -51,8 +50,7 @@ func TestLongPostgres_SurvivesFaultsOnThreeMachines(t *testing.T) {
 	s.waitHealthy()
 }
 
-func TestLongPostgres_SurvivesFaultsOnTwoMachines(t *testing.T) {
-	t.Parallel()
+func TestReleasePostgres_SurvivesFaultsOnTwoMachines(t *testing.T) {
 	s := startPostgres(t, twoMasters).startPowerCuts()
 	s.cut("the site", s.names()...)
 	s.cutPrimary(operatorIdleTimeout)
@@ -87,7 +85,7 @@ func installPostgres(t testing.TB, shape siteShape, witnessDir string) *mastersS
 	bundle := packBundle(t, dir, "v1", nil)
 	values := map[string]any{"db": map[string]any{"instances": shape.nodes}}
 	config.Extra = map[string]any{"applications": map[string]any{"values": values}}
-	site := shape.start(t, config, witnessDir, withAddons(t), withHelm(t), withDir(dir), withWholeHost)
+	site := shape.start(t, config, witnessDir, withAddons(t), withHelm(t), withDir(dir))
 	t.Log(site.run("n1", "muster", "rollout", "start", "--wait", bundle))
 	pods, err := site.pods("shop", instanceSelector)
 	require.NoError(t, err)

@@ -52,9 +52,8 @@ func (l ownerLaptop) flash(machines int) {
 	require.NoError(l.t, err)
 }
 
-func TestLongQuickStart_RunsAsWritten(t *testing.T) {
-	t.Parallel()
-	l := newOwnerLaptop(t, startSite(t, 0, cloudConfig{}, withImage(buildImage(t, "v0.1.0", nil)), withWholeHost))
+func TestReleaseQuickStart_RunsAsWritten(t *testing.T) {
+	l := newOwnerLaptop(t, startSite(t, 0, cloudConfig{}, withImage(buildImage(t, "v0.1.0", nil))))
 	l.differences = []string{"192.168.1.200", labVIP}
 	next := strings.TrimPrefix(buildImage(t, "v0.2.0", nil), "dir:")
 	l.requireShell(api.ExitOK, "muster image pack --root "+next+" --version v0.2.0 --out muster-os-amd64.tar")

@@ -15,7 +15,7 @@ import (
 
 // Every node reboots into a new image, while clients use a Deployment whose two replicas start on the worker, have
 // no PodDisruptionBudget and exit at once on SIGTERM.
-func TestLongRollout_DropsNoRequests(t *testing.T) {
+func TestReleaseRollout_DropsNoRequests(t *testing.T) {
 	const nodePort = 30080
 	config := haConfig(t, 4)
 	config.KubeVIP = map[string]any{"eip": labVIP}

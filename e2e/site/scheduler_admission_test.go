@@ -1,7 +1,9 @@
 package site
 
 import (
+	"fmt"
 	"io/fs"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -10,25 +12,38 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// simulateSites queues a site of each class on two cores, and runs each for ten minutes of virtual time. It returns the
-// order of admission, and the largest number of sites that ran together.
-func simulateSites(t *testing.T, pressure float64, pressureErr error, classes ...queueClass) (order []queueClass, peak int) {
+var (
+	lightSite = siteRequest{cost: 100, duration: 10 * time.Minute}
+	heavySite = siteRequest{cost: 300, duration: 10 * time.Minute, k3sServers: 3}
+)
+
+// newSimulatedScheduler starts a scheduler for two cores, of which the given share is in use.
+func newSimulatedScheduler(t *testing.T, cpuUse float64, cpuErr error) *cpuScheduler {
+	start := time.Now()
+	c := &cpuScheduler{cores: 2, cpuTime: func() (cpuTime, error) {
+		total := time.Since(start).Milliseconds()
+		return cpuTime{busy: int64(cpuUse * float64(total)), total: total}, cpuErr
+	}}
+	go c.run(t.Context())
+	return c
+}
+
+// simulateSites runs each site for its duration, in virtual time. It returns the durations in the order of admission,
+// and the largest number of sites that ran together.
+func simulateSites(t *testing.T, cpuUse float64, cpuErr error, requests []siteRequest) (order []time.Duration, peak int) {
 	synctest.Test(t, func(t *testing.T) {
-		start := time.Now()
-		c := &cpuScheduler{cores: 2, stallTime: func() (time.Duration, error) {
-			return time.Duration(pressure * float64(time.Since(start))), pressureErr
-		}}
-		go c.run(t.Context())
+		c := newSimulatedScheduler(t, cpuUse, cpuErr)
 		var sites sync.WaitGroup
-		for _, class := range classes {
+		for i, request := range requests {
+			request.test = fmt.Sprint("Test", i)
 			sites.Go(func() {
-				release := c.acquire(class, 1)
+				release := c.acquire(&request)
 				defer release()
 				c.mu.Lock()
-				order = append(order, class)
-				peak = max(peak, c.running)
+				order = append(order, request.duration)
+				peak = max(peak, len(c.running))
 				c.mu.Unlock()
-				time.Sleep(10 * time.Minute)
+				time.Sleep(request.duration)
 			})
 		}
 		sites.Wait()
@@ -36,18 +51,45 @@ func simulateSites(t *testing.T, pressure float64, pressureErr error, classes ..
 	return order, peak
 }
 
-func TestScheduler_AdmitsSitesByPressure(t *testing.T) {
-	sites := make([]queueClass, 20)
-	_, peak := simulateSites(t, 0.1, nil, sites...)
-	require.Equal(t, 2*maxSitesPerCore, peak, "an idle host")
-	_, peak = simulateSites(t, 0.9, nil, sites...)
-	require.Equal(t, 2, peak, "a busy host")
-	_, peak = simulateSites(t, 0, fs.ErrNotExist, sites...)
-	require.Equal(t, 2, peak, "a kernel that reports no pressure")
+func TestScheduler_AdmitsSitesByCost(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		site   siteRequest
+		cpuUse float64
+		cpuErr error
+		want   int
+	}{
+		{"sites with K3s on an idle host", heavySite, 0.1, nil, 8},
+		{"sites with K3s on a busy host", heavySite, 0.9, nil, 3},
+		{"sites with K3s on a host whose load is unknown", heavySite, 0, fs.ErrNotExist, 3},
+		{"sites without K3s on a busy host", lightSite, 0.9, nil, 24},
+		{"sites that exceed the budget", siteRequest{cost: 5000, duration: time.Minute}, 0, nil, 1},
+	} {
+		_, peak := simulateSites(t, c.cpuUse, c.cpuErr, slices.Repeat([]siteRequest{c.site}, 30))
+		require.Equal(t, c.want, peak, c.name)
+	}
 }
 
-func TestScheduler_RunsWholeHostSiteLastAndAlone(t *testing.T) {
-	order, peak := simulateSites(t, 0, nil, classWholeHost, classNormal, classPriority)
-	require.Equal(t, []queueClass{classPriority, classNormal, classWholeHost}, order)
-	require.Equal(t, 2, peak)
+func TestScheduler_StartsLongestScenarioFirst(t *testing.T) {
+	order, _ := simulateSites(t, 0, nil, []siteRequest{{duration: time.Minute}, {duration: time.Hour}, {duration: time.Second}})
+	require.Equal(t, []time.Duration{time.Hour, time.Minute, time.Second}, order)
+}
+
+func TestScheduler_AdmitsSecondSiteOfRunningScenario(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newSimulatedScheduler(t, 0, nil)
+		c.acquire(&siteRequest{test: "TestMerge", cost: 5000})
+		start := time.Now()
+		c.acquire(&siteRequest{test: "TestMerge", cost: 5000})
+		c.acquire(&siteRequest{test: "TestMerge/used", cost: 5000})
+		require.Zero(t, time.Since(start))
+		require.False(t, c.hasRunningSite("TestMergeAgain"))
+	})
+}
+
+func TestScheduler_ReadsCPUTime(t *testing.T) {
+	now, err := readCPUTime()
+	require.NoError(t, err)
+	require.Positive(t, now.busy)
+	require.Greater(t, now.total, now.busy)
 }

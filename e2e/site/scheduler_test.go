@@ -4,33 +4,44 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"os"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/muster-edge/muster/e2e/durations"
+)
+
+// Costs are the average use of CPU during a scenario, in thousandths of a core. They were measured with the fake K3s.
+const (
+	nodeCost      = 15 // an agent, and the test's polling of it
+	k3sServerCost = 85
+	realPodsCost  = 25 // for each node
+	// realK3sFactor is a guess of how much more a site with a real K3s costs.
+	realK3sFactor = 3
 )
 
 const (
-	// maxPressure is the share of time in which some task waited for a CPU, above which no further site starts. The
-	// rest is headroom for the running sites: a starved node misses its lease renewals and Raft timeouts.
-	maxPressure    = 0.6
-	pressureWindow = 2 * time.Second
-	// serverRampUp delays the next measurement, per K3s server and divided by the number of cores. A site elects its
+	// budgetPerCore limits the cost of the running sites. It exceeds a core because costs are only estimates, and the
+	// measured load stops the admission first.
+	budgetPerCore = 1200
+	// busyBudgetPerCore applies to sites with K3s while the host is busy. It lets the suite end even if other programs
+	// keep the host busy.
+	busyBudgetPerCore = 500
+	// maxCPUUse is the share of the host's CPU time above which the host is busy. The rest is headroom for the running
+	// sites: a starved node misses its lease renewals and Raft timeouts.
+	maxCPUUse = 0.8
+	// loadWindow is the time over which the use of CPU is averaged.
+	loadWindow = 4 * time.Second
+	// serverRampUp delays the next site with K3s, per K3s server and divided by the number of cores. A site elects its
 	// masters before it starts K3s, so its load does not show at once.
-	serverRampUp = 6 * time.Second
-	// maxSitesPerCore bounds the memory of idle sites, and the load if they all wake up together.
-	maxSitesPerCore = 4
-)
-
-// A queueClass orders the sites that wait for admission.
-type queueClass int
-
-const (
-	classPriority queueClass = iota - 1
-	classNormal
-	classWholeHost
+	serverRampUp = 8 * time.Second
+	// admissionInterval is the least time between the starts of two sites.
+	admissionInterval = time.Second
 )
 
 // withK3sServers tells the scheduler how many K3s servers a scenario runs at most, if its cloud-config does not.
@@ -38,117 +49,143 @@ func withK3sServers(count int) siteOption {
 	return func(o *siteOptions) { o.k3sServers = count }
 }
 
-// withWholeHost runs a site alone. It is for a scenario that is quiet at first, and later keeps all cores busy.
-func withWholeHost(o *siteOptions) { o.class = classWholeHost }
+// withPriority puts a site at the front of the queue. It is for a site that other scenarios wait for.
+func withPriority(o *siteOptions) { o.hasPriority = true }
 
-// withPriority puts a site at the front of the queue. It is for the longest scenarios, so that the suite does not end
-// with one of them running alone.
-func withPriority(o *siteOptions) { o.class = classPriority }
-
-// scheduler decides when each site starts. TestMain runs it.
-var scheduler = &cpuScheduler{cores: runtime.GOMAXPROCS(0), stallTime: cpuStallTime}
-
-// cpuStallTime returns the total time since boot in which some task waited for a CPU
-// (https://docs.kernel.org/accounting/psi.html). It includes the load of other programs.
-func cpuStallTime() (time.Duration, error) {
-	text, err := os.ReadFile("/proc/pressure/cpu")
-	if err != nil {
-		return 0, err
+// cost estimates the site's use of CPU. Nodes that the scenario adds later count only if they run a K3s server.
+func (o *siteOptions) cost() int {
+	nodes := max(1, o.Nodes, o.k3sServers)
+	cost := nodes*nodeCost + o.k3sServers*k3sServerCost
+	if o.hasRealPods {
+		cost += nodes * realPodsCost
 	}
-	var average string
-	var total int64
-	if _, err := fmt.Sscanf(string(text), "some %s %s %s total=%d", &average, &average, &average, &total); err != nil {
-		return 0, fmt.Errorf("parse /proc/pressure/cpu: %w", err)
+	if o.k3sServers > 0 && !binaries.isFake {
+		cost *= realK3sFactor
 	}
-	return time.Duration(total) * time.Microsecond, nil
+	return cost
 }
 
-// cpuScheduler admits sites one at a time, while the host's CPU pressure is low.
-type cpuScheduler struct {
-	cores     int
-	stallTime func() (time.Duration, error)
+// scheduler decides when each site starts. TestMain runs it.
+var scheduler = &cpuScheduler{cores: runtime.GOMAXPROCS(0), cpuTime: readCPUTime}
 
-	mu          sync.Mutex
-	queue       []siteRequest
-	running     int
-	isExclusive bool // the latest site has the whole host
+// cpuTime is the time that all cores have spent since boot, in clock ticks.
+type cpuTime struct{ busy, total int64 }
+
+// readCPUTime reads /proc/stat; see proc_stat(5). Programs that run with nice yield to the sites, and do not count as busy.
+func readCPUTime() (cpuTime, error) {
+	text, err := os.ReadFile("/proc/stat")
+	if err != nil {
+		return cpuTime{}, err
+	}
+	var user, nice, system, idle, iowait, irq, softirq, steal int64
+	_, err = fmt.Sscanf(string(text), "cpu %d %d %d %d %d %d %d %d", &user, &nice, &system, &idle, &iowait, &irq, &softirq, &steal)
+	if err != nil {
+		return cpuTime{}, fmt.Errorf("parse /proc/stat: %w", err)
+	}
+	busy := user + system + irq + softirq + steal
+	return cpuTime{busy: busy, total: busy + nice + idle + iowait}, nil
+}
+
+// cpuScheduler admits sites from one queue, the longest scenario first, for as long as their costs fit into its budget.
+type cpuScheduler struct {
+	cores   int
+	cpuTime func() (cpuTime, error)
+
+	mu      sync.Mutex
+	queue   []*siteRequest
+	running []*siteRequest
+	// rampUpEnd is when the load of the latest site with K3s has begun to show.
+	rampUpEnd time.Time
 }
 
 type siteRequest struct {
-	class      queueClass
+	test       string
+	duration   time.Duration // expected, of the whole scenario
+	cost       int
 	k3sServers int
 	admitted   chan struct{}
 }
 
 // acquire waits until a site is admitted. release may be called more than once.
-func (c *cpuScheduler) acquire(class queueClass, k3sServers int) (release func()) {
-	request := siteRequest{class, k3sServers, make(chan struct{})}
+func (c *cpuScheduler) acquire(request *siteRequest) (release func()) {
+	request.admitted = make(chan struct{})
 	c.mu.Lock()
-	c.queue = append(c.queue, request)
-	slices.SortStableFunc(c.queue, func(a, b siteRequest) int { return cmp.Compare(a.class, b.class) })
+	if c.hasRunningSite(request.test) { // scenarios that wait for a second site could otherwise hold the whole budget
+		c.start(request)
+	} else {
+		c.queue = append(c.queue, request)
+		slices.SortStableFunc(c.queue, func(a, b *siteRequest) int { return cmp.Compare(b.duration, a.duration) })
+	}
 	c.mu.Unlock()
 	<-request.admitted
-	return sync.OnceFunc(func() {
+	return func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.running--
-	})
+		c.running = slices.DeleteFunc(c.running, func(r *siteRequest) bool { return r == request })
+	}
+}
+
+// hasRunningSite reports whether a test or one of its parents has a site. The caller holds mu.
+func (c *cpuScheduler) hasRunningSite(test string) bool {
+	return slices.ContainsFunc(c.running, func(r *siteRequest) bool { return strings.HasPrefix(test+"/", r.test+"/") })
 }
 
 // run admits sites until ctx is cancelled.
 func (c *cpuScheduler) run(ctx context.Context) {
-	for ctx.Err() == nil {
-		if request, ok := c.admit(c.measurePressure(ctx)); ok {
-			sleepUnlessDone(ctx, serverRampUp*time.Duration(request.k3sServers)/time.Duration(c.cores))
+	const samplesPerWindow = int(loadWindow/admissionInterval) + 1
+	var samples []cpuTime
+	ticker := time.NewTicker(admissionInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+			return
 		}
+		now, err := c.cpuTime()
+		samples = append(samples[max(0, len(samples)+1-samplesPerWindow):], now)
+		busy, total := now.busy-samples[0].busy, now.total-samples[0].total
+		c.admitNext(err != nil || float64(busy) > maxCPUUse*float64(total))
 	}
 }
 
-// measurePressure returns the pressure during the next window, from 0 to 1. If it is unknown, the host counts as busy.
-func (c *cpuScheduler) measurePressure(ctx context.Context) float64 {
-	start := time.Now()
-	before, errBefore := c.stallTime()
-	sleepUnlessDone(ctx, pressureWindow)
-	after, errAfter := c.stallTime()
-	if errBefore != nil || errAfter != nil {
-		return 1
-	}
-	return (after - before).Seconds() / time.Since(start).Seconds()
-}
-
-// admit starts the first site in the queue, if there is room for it.
-func (c *cpuScheduler) admit(pressure float64) (siteRequest, bool) {
+// admitNext starts the first site in the queue, if there is room for it.
+func (c *cpuScheduler) admitNext(isBusy bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.queue) == 0 || c.running >= c.siteLimit(c.queue[0].class, pressure) {
-		return siteRequest{}, false
+	if len(c.queue) > 0 && c.hasRoom(c.queue[0], isBusy) {
+		c.start(c.queue[0])
+		c.queue = c.queue[1:]
 	}
-	request := c.queue[0]
-	c.queue = c.queue[1:]
-	c.running++
-	c.isExclusive = request.class == classWholeHost
-	close(request.admitted)
-	return request, true
 }
 
-// siteLimit returns how many sites may run, including the next one. The caller holds mu.
-func (c *cpuScheduler) siteLimit(next queueClass, pressure float64) int {
+// hasRoom reports whether a site may start now. The caller holds mu.
+func (c *cpuScheduler) hasRoom(next *siteRequest, isBusy bool) bool {
+	cost := next.cost
+	for _, r := range c.running {
+		cost += r.cost
+	}
 	switch {
-	case c.isExclusive || next == classWholeHost:
-		return 1
-	case pressure > maxPressure:
-		// The suite must end even if other programs keep the host busy, and a scenario may need two sites.
-		return 2
+	case len(c.running) == 0:
+		return true
+	case next.k3sServers == 0: // it forms in seconds, and then mostly waits
+		return cost <= budgetPerCore*c.cores
+	case time.Now().Before(c.rampUpEnd):
+		return false
+	case isBusy:
+		return cost <= busyBudgetPerCore*c.cores
 	default:
-		return maxSitesPerCore * c.cores
+		return cost <= budgetPerCore*c.cores
 	}
 }
 
-func sleepUnlessDone(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
+// start admits a site. The caller holds mu.
+func (c *cpuScheduler) start(request *siteRequest) {
+	c.running = append(c.running, request)
+	if request.k3sServers > 0 {
+		c.rampUpEnd = time.Now().Add(serverRampUp * time.Duration(request.k3sServers) / time.Duration(c.cores))
 	}
+	close(request.admitted)
 }
 
 // reserveCPU waits until the scheduler admits a site, which counts as running until release is called or the test ends.
@@ -158,8 +195,12 @@ func reserveCPU(t testing.TB, o *siteOptions) (release func()) {
 	if _, isBenchmark := t.(*testing.B); isBenchmark {
 		return func() {}
 	}
+	duration := durations.Of(t.Name())
+	if o.hasPriority {
+		duration = math.MaxInt64
+	}
 	defer logQueueTime(t, time.Now())
-	release = scheduler.acquire(o.class, o.k3sServers)
+	release = scheduler.acquire(&siteRequest{test: t.Name(), duration: duration, cost: o.cost(), k3sServers: o.k3sServers})
 	t.Cleanup(release)
 	return release
 }

@@ -65,7 +65,7 @@ func (s *testSite) shopAddress() netip.Addr {
 func startShop(t *testing.T, shape siteShape, config cloudConfig) (*postgresSite, *customer) {
 	t.Helper()
 	b := packShop(t)
-	site := shape.start(t, config, t.TempDir(), withAddons(t), withHelm(t), withDir(b.dir), withWholeHost)
+	site := shape.start(t, config, t.TempDir(), withAddons(t), withHelm(t), withDir(b.dir))
 	site.openShop(b)
 	return &postgresSite{mastersSite: site}, site.startCustomer(b)
 }

@@ -50,8 +50,7 @@ func TestBackupScript_StopsOnSignalAsFirstProcess(t *testing.T) {
 }
 
 // The uplink stays down while the former primary rejoins, and while a backup hangs.
-func TestLongShop_FailsOverWithoutUplink(t *testing.T) {
-	t.Parallel()
+func TestReleaseShop_FailsOverWithoutUplink(t *testing.T) {
 	s, customer := startShop(t, threeMasters, newConfig(t))
 	cutPrimary := func(title string) {
 		lost := s.waitPrimary()

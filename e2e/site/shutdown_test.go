@@ -84,8 +84,7 @@ func TestLongShutdown_SuspendsReplacementUntilNextBoot(t *testing.T) {
 }
 
 // The site has two masters and a witness.
-func TestLongShutdown_PostgresReturnsOnAnotherSubnet(t *testing.T) {
-	t.Parallel()
+func TestReleaseShutdown_PostgresReturnsOnAnotherSubnet(t *testing.T) {
 	witnessDir, saved := t.TempDir(), t.TempDir()
 	before := &postgresSite{mastersSite: installPostgres(t, twoMasters, witnessDir)}
 	before.client = before.startPostgresClient()

@@ -58,7 +58,7 @@ func TestLongSilentFaults_AreReportedAndClearAfterRepair(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 3
-	s := startSite(t, 3, config, withRealPods, withPriority)
+	s := startSite(t, 3, config, withRealPods)
 	s.waitReady(readyTimeout)
 	s.waitPodConnectivity()
 	master, workers := s.masters()[0], s.byRole()["worker"]

@@ -17,8 +17,7 @@ import (
 
 // A shop of two machines has its witness behind the uplink, and its maintenance window is closed. It meets the failures
 // in docs/requirements.md.
-func TestLongShop_LoneSurvivorSellsWithoutWitness(t *testing.T) {
-	t.Parallel()
+func TestReleaseShop_LoneSurvivorSellsWithoutWitness(t *testing.T) {
 	ctx, config := t.Context(), newConfig(t)
 	config.ReplaceAfter = 30 * time.Second
 	site, customer := startShop(t, twoMasters, config)

@@ -26,8 +26,7 @@ import (
 //
 // With TUTORIAL_DEBUG=1, the test stops itself when a step fails, and the lab keeps running. Correct the page, and send
 // SIGCONT to repeat the step.
-func TestLongTutorial_RunsTwoShopsAsWritten(t *testing.T) {
-	t.Parallel()
+func TestReleaseTutorial_RunsTwoShopsAsWritten(t *testing.T) {
 	r := startTutorial(t)
 	steps, checks := r.read(), r.checks()
 	for i := 0; i < len(steps); {
@@ -83,7 +82,7 @@ func startTutorial(t *testing.T) *tutorialReader {
 	require.NoError(t, os.WriteFile(r.home+"/.gitconfig", []byte(gitConfig), 0o600))
 	dir := r.home + "/shops"
 	require.NoError(t, process.Run(t.Context(), "env", r.path(), "../fixtures/shop/prepare", dir))
-	r.testSite = startSite(t, 0, cloudConfig{}, withAddons(t), withHelm(t), withWholeHost, func(o *siteOptions) {
+	r.testSite = startSite(t, 0, cloudConfig{}, withAddons(t), withHelm(t), func(o *siteOptions) {
 		o.Image = "ocifile:" + dir + "/muster-os-amd64.tar"
 	})
 	address, err := r.SwitchAddr()

@@ -178,7 +178,7 @@ func TestLongWorkloadFailover_MovesOnlyWhatIsSafe(t *testing.T) {
 	t.Parallel()
 	ctx, config := t.Context(), newConfig(t)
 	config.MinimumNodes = 3
-	s := startSite(t, 3, config, withRealPods, withPriority)
+	s := startSite(t, 3, config, withRealPods)
 	s.waitReady(readyTimeout)
 	master, workers, assignments := s.masters()[0], s.byRole()["worker"], s.assignments()
 	lossy, victim := workers[0], workers[1]

@@ -107,7 +107,7 @@ const HelmInstallJobPrefix = "helm-install-"
 //
 // Source: manifests/coredns.yaml. Read for K3s of 2021 and 2024.
 //
-// Test: BundledCoreDNSIsDeployed, TestLongRollout_AirGappedK3sUpgradeKeepsClusterDNS.
+// Test: BundledCoreDNSIsDeployed, TestReleaseRollout_AirGappedK3sUpgradeKeepsClusterDNS.
 const DNSPodSelector = "k8s-app=kube-dns"
 
 // CoreDNS is the name of cluster DNS's Deployment in kube-system, and of the add-on that applies it. AddonAnnotation
@@ -134,7 +134,7 @@ const (
 // Source: docs.k3s.io/installation/airgap, pkg/deploy/controller.go, pkg/agent/containerd/watcher.go and containerd.go
 // (preloadFile). Read for K3s of 2025 and 2026.
 //
-// Test: LinkedImageArchiveIsImportedWhileRunning, TestLongRollout_AirGappedK3sUpgradeKeepsClusterDNS.
+// Test: LinkedImageArchiveIsImportedWhileRunning, TestReleaseRollout_AirGappedK3sUpgradeKeepsClusterDNS.
 const AirGapArchives = "k3s-airgap-images*"
 
 // EvictionPercent is the share of free disk space below which K3s's kubelet evicts pods.

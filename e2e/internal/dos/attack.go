@@ -1,8 +1,8 @@
 // Package dos implements resource exhaustion attacks on the nodes of a lab. Each attack in [All] is cheap for the
 // attacker. If it harms a node, a limit is missing. Malicious images are tested in upgrade/image.
 //
-// The scenario TestLongDoS_MastersStayWithinResourceLimits runs its own binary inside a node, with a [Plan] in [PlanEnv]. Only lab
-// addresses can be attacked.
+// The scenario TestReleaseDoS_MastersStayWithinResourceLimits runs its own binary inside a node, with a [Plan] in
+// [PlanEnv]. Only lab addresses can be attacked.
 package dos
 
 import (
