@@ -21,7 +21,7 @@ describe = for target in $(1); do printf '%-22s%s\n' $$target "$$(sed -n "s/^$$t
 
 .PHONY: help
 help:
-	@$(call describe,build demo test test-system test-e2e lint docs clean help-all)
+	@$(call describe,build demo test test-system test-long test-release test-e2e lint docs clean help-all)
 
 .PHONY: help-all
 help-all: ## list every target, including releases, images and the long suites
@@ -107,6 +107,27 @@ test: ## run the fast tests, which need only Go
 test-system: require-root test build ## after `make test`, run the rest of the merge gate: lint, race detector, OS image and lab (needs root)
 	@hack/test system
 
+.PHONY: test-long
+test-long: require-root build ## run the long lab and systemd scenarios, or continue an interrupted run (needs root)
+	@SUITE= SKIP= RUN='^TestLong' hack/test-e2e queue
+
+.PHONY: test-release
+test-release: ## run the release check: the scenarios that need the whole host, the long package tests, and the VMs (needs root)
+	$(MAKE) --jobs=1 --keep-going test-whole-host test-packages test-properties test-vms
+
+.PHONY: test-whole-host
+test-whole-host: require-root build ## run the lab scenarios that need the whole host, or continue an interrupted run (needs root)
+	@SUITE=site SKIP= RUN='^TestRelease' hack/test-e2e queue
+
+.PHONY: test-vms
+test-vms: require-root build ## run the VM scenarios, or continue an interrupted run (needs root)
+	e2e/os/prepare libvirt
+	@SUITE=os SKIP= RUN=. TIMEOUT=0 hack/test-e2e queue
+
+.PHONY: test-durations
+test-durations: ## record how long each scenario took in the latest runs, so that the longest start first
+	hack/test-durations
+
 .PHONY: require-root
 require-root:
 	@[ "$$(id -u)" = 0 ] || { echo 'This target needs root. Run: sudo env "PATH=$$PATH" make $(MAKECMDGOALS)' >&2; exit 1; }
@@ -116,7 +137,7 @@ require-root:
 RACETEST = CGO_ENABLED=1 $(GO) test -race -cpu 1
 
 .PHONY: test-e2e
-test-e2e: require-root build ## run the lab and systemd scenarios, or those that RUN, SHARD or SUITE selects (needs root; e2e/README.md)
+test-e2e: require-root build ## run the lab and systemd scenarios, or those that RUN or SUITE selects (needs root; e2e/README.md)
 	@RUN='$(value RUN)' SKIP='$(value SKIP)' hack/test-e2e
 
 .PHONY: test-properties
@@ -127,8 +148,8 @@ test-properties: ## run the long property tests and simulations, which need no r
 	MUSTER_SIM_SEEDS=20 $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestSim_SimultaneousBoot' ./e2e/sim
 	packages=$$(hack/packages simulated) && $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestLong' $$packages
 
-.PHONY: test-long
-test-long: require-root build ## run the long package tests, the tests of the other modules, and a few VM scenarios (needs root)
+.PHONY: test-packages
+test-packages: require-root build ## run the long package tests, and the tests of the other modules (needs root)
 	hack/prepare
 	cd e2e/k3slab && ./run-go test -count=1 -vet=off ./... && ./smoke_test.sh
 	e2e/ui/prepare
@@ -140,7 +161,6 @@ test-long: require-root build ## run the long package tests, the tests of the ot
 	@# test-system runs one round of power cuts under the race detector; this runs all thousand.
 	$(GO) test $(TESTFLAGS) -vet=off -run '^TestSlots_StayBootableAfterPowerCut' ./upgrade
 	packages=$$(hack/packages unsimulated) && $(WITH_HELM) $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestLong' $$packages
-	SUITE=os TIMEOUT=45m RUN='^Test(Outsider_|ClockSkew_|BIOS_Boots|Netboot_InstallsEmptyMachine|Upgrade_ChangesVersion)' hack/test-e2e
 
 .PHONY: e2e-k3s
 e2e-k3s: build ## test Muster on K3S_BIN or a downloaded K3s, and write a report (RUN=regexp selects tests)

@@ -19,26 +19,22 @@ env:
   GO_VERSION: 1.26.x
 
 jobs:
-  # Lists three make targets, the day's suite of the rotation, and the shards of e2e/shards.txt.
-  plan:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 5
-    outputs:
-      suites: ${{ steps.list.outputs.suites }}
-    steps:
-      - uses: actions/checkout@v7
-      - id: list
-        run: |
-          shards=$(hack/test-e2e shards)
-          suites=$(jq -cnR '["test-properties", "fuzz", "e2e-k3s", "rotation", "shard-" + inputs]' <<<"$shards")
-          echo "suites=$suites" >>"$GITHUB_OUTPUT"
-
   long:
-    needs: plan
     strategy:
       fail-fast: false
       matrix:
-        suite: ${{ fromJSON(needs.plan.outputs.suites) }}
+        # A shard is one of several equal parts of the long suite, or of the scenarios that need the whole host.
+        suite:
+          - test-properties
+          - fuzz
+          - e2e-k3s
+          - rotation
+          - shard-long-1
+          - shard-long-2
+          - shard-long-3
+          - shard-whole-host-1
+          - shard-whole-host-2
+          - shard-whole-host-3
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     container:
@@ -97,8 +93,9 @@ jobs:
         run: |
           [ "$DAY" != today ] || DAY=$(date -u +%a)
           case $JOB/$DAY in
-          shard-*) make test-e2e SHARD="${JOB#shard-}" TIMEOUT=2h ;;
-          rotation/Mon) make test-system test-long ;;
+          shard-long-*) make test-long SHARD="${JOB##*-}/3" TIMEOUT=3h ;;
+          shard-whole-host-*) make test-whole-host SHARD="${JOB##*-}/3" TIMEOUT=3h ;;
+          rotation/Mon) make test-system test-packages ;;
           rotation/Tue) make soak-kubectl D=30m SEED="$GITHUB_RUN_NUMBER" ;;
           rotation/Wed) make test-e2e SUITE=os RUN=. SKIP="$PROVISIONING" ;;
           rotation/Thu) e2e/os/prepare libvirt; make test-e2e SUITE=os RUN="$PROVISIONING" ;;
@@ -112,6 +109,7 @@ jobs:
           if-no-files-found: ignore
           path: |
             build/test
+            build/test-queue
             build/e2e-k3s.md
             build/vm-logs
             **/testdata/fuzz
