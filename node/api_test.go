@@ -68,6 +68,7 @@ func TestAgentAPI_HandlesAllDeclaredRoutes(t *testing.T) {
 }
 
 func TestAgentAPI_ServesLocalRequests(t *testing.T) {
+	t.Parallel()
 	a := startSingleNode(t)
 	c, ctx := a.client(), t.Context()
 
@@ -194,6 +195,7 @@ func TestAgentAPI_ServesLocalRequests(t *testing.T) {
 }
 
 func TestAgentAPI_ReportsMissingSite(t *testing.T) {
+	t.Parallel()
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 2))
 	a.start()
 	a.waitUntil("searching", func() bool { return a.phase().Phase == api.PhaseSearching })
@@ -219,6 +221,7 @@ func textError(err error) error {
 }
 
 func TestSupervisor_ReceivesStatusAndWatchdogNotifications(t *testing.T) {
+	t.Parallel()
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
 	var mu sync.Mutex
 	var received []string

@@ -254,6 +254,7 @@ func TestPhase_HasBlockingConditionUnlessRunning(t *testing.T) {
 }
 
 func TestAgentConditions_ExplainWhyNodeIsNotRunning(t *testing.T) {
+	t.Parallel()
 	a := newTestAgent(t, "lonely", loopbackConfig(testToken(t), "", 2))
 	agent, err := New(a.opts)
 	require.NoError(t, err)
@@ -271,6 +272,7 @@ func TestAgentConditions_ExplainWhyNodeIsNotRunning(t *testing.T) {
 }
 
 func TestAgentConditions_ShowHostnamesForPeerIDs(t *testing.T) {
+	t.Parallel()
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
 	a.start()
 	a.waitUntil("running", func() bool { return a.phase().Phase == api.PhaseRunning })

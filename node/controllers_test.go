@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"errors"
 	"reflect"
 	"regexp"
 	"runtime"
@@ -117,7 +116,6 @@ func elementsOf(v reflect.Value) []reflect.Value {
 func stoppedMember(t *testing.T) *testAgent {
 	a := newTestAgent(t, "member", loopbackConfig(testToken(t), "", 1))
 	a.opts.Slots = trialSlots{}
-	a.opts.Reboot = func(context.Context) error { return errors.New("never") }
 	a.start()
 	a.waitUntil("running", func() bool { return a.phase().Phase == api.PhaseRunning })
 	a.stop()
@@ -127,6 +125,7 @@ func stoppedMember(t *testing.T) *testAgent {
 // The loop records what a controller reads from its snapshot. It cannot record what the controller reads through its
 // dependencies, so this test follows them.
 func TestControllers_DeclareAccessToPeers(t *testing.T) {
+	t.Parallel()
 	a := stoppedMember(t)
 	a.resolverMonitor.Probe = network.ProbeResolver // instead of the test's closure
 

@@ -22,6 +22,7 @@ func (d *lateDataDisk) Ensure(_ context.Context, path, _ string) (condition.Cond
 }
 
 func TestAgent_JoinsButHoldsK3sBackWithoutDataDisk(t *testing.T) {
+	t.Parallel()
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
 	disk := &lateDataDisk{}
 	a.opts.DataDisk = disk

@@ -36,6 +36,7 @@ func mountSmallDisk(t *testing.T, dir string, options string) (fill func()) {
 
 func TestAgent_StartsOnFullDiskAndReportsIt(t *testing.T) {
 	systemtest.Needs(t, "root")
+	t.Parallel()
 	a := newTestAgent(t, "n1", loopbackConfig(testToken(t), "", 1))
 	a.stop()
 	a.opts.Hardware = checks.Linux{}

@@ -182,6 +182,7 @@ func (a area) draw(page *strings.Builder, name string) {
 }
 
 func TestDocument_ListsAllControllers(t *testing.T) {
+	t.Parallel()
 	agent := stoppedMember(t)
 	var page strings.Builder
 	page.WriteString(controllersHeader)

@@ -46,6 +46,7 @@ func newAgentFromFile(t *testing.T, hostname string, text []byte) *testAgent {
 }
 
 func TestFleet_EnrolsSiteAndKeepsStolenAdminKeyOut(t *testing.T) {
+	t.Parallel()
 	r, ctx := relaytest.Start(t), t.Context()
 	anna, annaKey := newLaptop(t)
 	thief, bobKey := newLaptop(t)
@@ -164,6 +165,7 @@ func TestFleet_EnrolsSiteAndKeepsStolenAdminKeyOut(t *testing.T) {
 }
 
 func TestConfiguredUser_ReachesMachineWithoutSite(t *testing.T) {
+	t.Parallel()
 	laptop, key := newLaptop(t)
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 3)+"  users: [{name: anna, role: viewer, key: "+key+"}]\n")
 	a.start()

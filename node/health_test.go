@@ -36,13 +36,14 @@ func (h *testHardware) Usage(dir string) (checks.Usage, error) {
 }
 
 func TestHealth_AllNodesGiveTheSameVerdict(t *testing.T) {
+	t.Parallel()
 	token := testToken(t)
 	master := newTestAgent(t, "n1", loopbackConfig(token, "", 1))
 	master.start()
 	master.waitUntil("healthy", func() bool { return master.status().Health.Verdict() == api.SiteHealthy })
 	require.Equal(t, api.CheckNotApplicable, master.status().Health.Check(api.CheckKubernetes).State)
 
-	worker := newTestAgent(t, "n2", loopbackConfig(token, master.bootstrap(), 1))
+	worker := newTestAgent(t, "n2", workerConfig(token, master.bootstrap()))
 	hardware := &testHardware{}
 	hardware.isFull.Store(true)
 	worker.opts.Hardware = hardware

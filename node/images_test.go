@@ -23,10 +23,11 @@ import (
 )
 
 func TestImageProtocol_ServesOnlyMembers(t *testing.T) {
+	t.Parallel()
 	shared := testToken(t)
 	seeder := newTestAgent(t, "seeder", loopbackConfig(shared, "", 1))
 	seeder.start()
-	member := newTestAgent(t, "member", loopbackConfig(shared, seeder.bootstrap(), 2)+"  join_only: true\n")
+	member := newTestAgent(t, "member", workerConfig(shared, seeder.bootstrap()))
 	seeder.waitUntil("running", func() bool { return seeder.phase().Phase == api.PhaseRunning })
 	member.start()
 	member.waitUntil("running", func() bool { return member.phase().Phase == api.PhaseRunning })

@@ -20,6 +20,7 @@ import (
 )
 
 func TestAgent_StartsNoNewSiteAfterLosingItsLedger(t *testing.T) {
+	t.Parallel()
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
 	a.start()
 	a.waitUntil("running", func() bool { return a.phase().Phase == api.PhaseRunning })
@@ -31,6 +32,7 @@ func TestAgent_StartsNoNewSiteAfterLosingItsLedger(t *testing.T) {
 }
 
 func TestAgent_AdmitsApprovedSpareWithReplacedToken(t *testing.T) {
+	t.Parallel()
 	first := testToken(t)
 	master := newTestAgent(t, "master", loopbackConfig(first, "", 1))
 	master.start()
@@ -64,6 +66,7 @@ func TestAgent_AdmitsApprovedSpareWithReplacedToken(t *testing.T) {
 }
 
 func TestAgent_AdmitsOnlyItsLastUsersWithoutLedger(t *testing.T) {
+	t.Parallel()
 	shared := testToken(t)
 	master := newTestAgent(t, "master", loopbackConfig(shared, "", 1))
 	master.start()

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"log/slog"
@@ -22,7 +23,9 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/snapshot"
 	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/roles"
 )
@@ -32,12 +35,13 @@ import (
 type settlingTestMain struct{ *testing.M }
 
 func (m settlingTestMain) Run() int {
-	code := m.M.Run()
+	code := systemtest.HideServices(m.M.Run)
 	time.Sleep(2 * time.Second)
 	return code
 }
 
 func TestMain(m *testing.M) {
+	systemtest.RaiseParallelism()
 	flag.Parse()
 	goleak.VerifyTestMain(settlingTestMain{m},
 		// The first use of libp2p starts these permanently.
@@ -91,8 +95,6 @@ type testAgent struct {
 	*Agent
 	t    *testing.T
 	opts Options
-	// distro, if set, replaces K3s.
-	distro k3s.Distro
 
 	mu     sync.Mutex
 	cancel context.CancelFunc
@@ -114,7 +116,27 @@ func (a *testAgent) conditions() condition.Reports {
 func (a *testAgent) has(code condition.Code) bool { return a.view.conditions().Has(code) }
 func (a *testAgent) waitingFor() []string         { return a.conditions().Strings() }
 
-// newTestAgent returns an agent that is not started yet.
+// absentK3s is a K3s that is stopped, and cannot be started.
+type absentK3s struct{}
+
+var errNoK3s = errors.New("a test agent has no K3s")
+
+func (absentK3s) State() k3s.State                                { return k3s.State{} }
+func (absentK3s) Changed() <-chan struct{}                        { return nil }
+func (absentK3s) Stop(context.Context) error                      { return nil }
+func (absentK3s) CommitUpgrade() error                            { return nil }
+func (absentK3s) Sync() error                                     { return nil }
+func (absentK3s) Close() error                                    { return nil }
+func (absentK3s) Apply(context.Context, k3s.Spec) error           { return errNoK3s }
+func (absentK3s) Wipe(context.Context, bool) (string, error)      { return "", errNoK3s }
+func (absentK3s) ResetCluster(context.Context, k3s.Spec) error    { return errNoK3s }
+func (absentK3s) Restore(context.Context, k3s.Spec, string) error { return errNoK3s }
+
+func (absentK3s) TakeSnapshot(context.Context, snapshot.Snapshot) (snapshot.Snapshot, error) {
+	return snapshot.Snapshot{}, errNoK3s
+}
+
+// newTestAgent returns an agent that is not started yet. It can neither control its host's K3s nor reboot its host.
 func newTestAgent(t *testing.T, hostname, text string) *testAgent {
 	t.Helper()
 	dir := shortDir(t)
@@ -122,6 +144,8 @@ func newTestAgent(t *testing.T, hostname, text string) *testAgent {
 		Config: testConfig(t, text), StateDir: filepath.Join(dir, "state"), RunDir: filepath.Join(dir, "run"),
 		Hostname: hostname, Listen: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, Port: allocatePort(t), NoMDNS: true,
 		Hardware: &testHardware{},
+		Distro:   absentK3s{},
+		Reboot:   func(context.Context) error { return errors.New("a test agent cannot reboot its host") },
 		ProbeDNS: func(context.Context) bool { return false },
 		Log: slog.New(slog.NewTextHandler(testLog{t}, &slog.HandlerOptions{Level: slog.LevelInfo})).
 			With("host", hostname),
@@ -161,10 +185,6 @@ func (a *testAgent) start() {
 	a.t.Helper()
 	agent, err := New(a.opts)
 	require.NoError(a.t, err)
-	if a.distro != nil {
-		require.NoError(a.t, agent.distro.Close())
-		agent.distro = a.distro
-	}
 	ctx, cancel := context.WithCancel(context.Background())
 	a.mu.Lock()
 	a.Agent, a.cancel, a.done = agent, cancel, make(chan error, 1)

@@ -11,6 +11,7 @@ import (
 )
 
 func TestRelay_RequiresTokenAndExclusiveDirectory(t *testing.T) {
+	t.Parallel()
 	cfg := &config.Config{P2P: config.P2P{DisableDHT: true}}
 	require.ErrorContains(t, RunMeshRelay(t.Context(), MeshRelayOptions{Config: cfg, StateDir: t.TempDir()}),
 		"p2p.network_token")

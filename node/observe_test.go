@@ -3,7 +3,6 @@ package node
 import (
 	"bytes"
 	"context"
-	"errors"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -16,9 +15,9 @@ import (
 )
 
 func TestAgentStatus_ShowsSlotAndImageOnTrial(t *testing.T) {
+	t.Parallel()
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
 	a.opts.Slots = trialSlots{}
-	a.opts.Reboot = func(context.Context) error { return errors.New("never") }
 	a.start()
 	a.waitUntil("the trial", func() bool { return a.has(condition.ImageOnTrial) })
 	onTrial, _ := a.status().Conditions.Find(condition.ImageOnTrial)

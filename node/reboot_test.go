@@ -22,6 +22,7 @@ import (
 // must keep its role even if it is offline for longer than replace_after.
 func TestReboot_UnderLeaseKeepsMasterRole(t *testing.T) {
 	systemtest.Slow(t)
+	t.Parallel()
 	token := testToken(t)
 	ha := "  replace_after: 2s\n  auto: {enable: true, ha: {enable: true, master_nodes: 2}}\n"
 	restarts := make(chan *testAgent, 4)
@@ -96,6 +97,7 @@ func slowReboot(t *testing.T, a *testAgent, all []*testAgent) {
 }
 
 func TestReboot_NeedsNoLeaseWithoutSite(t *testing.T) {
+	t.Parallel()
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 2))
 	a.start()
 	a.waitUntil("it looks for others", func() bool { return a.phase().Phase == api.PhaseSearching })
@@ -106,6 +108,7 @@ func TestReboot_NeedsNoLeaseWithoutSite(t *testing.T) {
 }
 
 func TestReboot_CannotBeCancelledOnceStarted(t *testing.T) {
+	t.Parallel()
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
 	rebooted := make(chan struct{}, 1)
 	a.opts.Reboot = func(context.Context) error { rebooted <- struct{}{}; return nil }
@@ -124,6 +127,7 @@ func TestReboot_CannotBeCancelledOnceStarted(t *testing.T) {
 
 // A node that is unhealthy after a reboot is already treated as unavailable, and must not wait for its own lease.
 func TestReboot_NeedsNoNewLeaseWhileNodeIsRecovering(t *testing.T) {
+	t.Parallel()
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
 	a.opts.Slots = trialSlots{} // stays on trial throughout this test
 	rebooted := make(chan struct{}, 1)

@@ -211,6 +211,7 @@ func containsAny(msgs []string, part string) bool {
 }
 
 func TestRecovery_PromotesWorkerAfterLossOfOnlyMaster(t *testing.T) {
+	t.Parallel()
 	all := startLoopbackSite(t, 3, loopbackConfig)
 	masters, workers := splitByRole(all)
 	require.Len(t, masters, 1)

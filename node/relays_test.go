@@ -15,13 +15,14 @@ import (
 )
 
 func TestRelays_LaptopReachesMasterAndWorkerWhileOneRelayHangs(t *testing.T) {
+	t.Parallel()
 	ctx, token := t.Context(), testToken(t)
 	r := relaytest.Start(t, token)
 	relays := "  relays: [" + r.Spec.String() + "]\n"
 	master := newTestAgent(t, "master", loopbackConfig(token, "", 1)+relays)
 	master.start()
 	master.waitUntil("it is a master", func() bool { return master.status().Role.IsMaster() })
-	worker := newTestAgent(t, "worker", loopbackConfig(token, master.bootstrap(), 1)+relays)
+	worker := newTestAgent(t, "worker", workerConfig(token, master.bootstrap())+relays)
 	worker.start()
 	worker.waitUntil("it is running", func() bool { return worker.phase().Phase == api.PhaseRunning })
 

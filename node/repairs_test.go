@@ -15,6 +15,7 @@ import (
 )
 
 func TestAgent_RestoresIdentityAndAnnouncesEachRepairOnce(t *testing.T) {
+	t.Parallel()
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
 	a.start()
 	isRunning := func() bool { return a.phase().Phase == api.PhaseRunning }

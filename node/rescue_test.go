@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"errors"
 	"io"
 	"os"
 	"slices"
@@ -30,11 +29,11 @@ func (lockedMachine) Status() api.Rescue {
 }
 
 func TestRescue_MachineWithoutAgentIsListedAndAuditsItsUsers(t *testing.T) {
+	t.Parallel()
 	ctx, token := t.Context(), testToken(t)
 	r := relaytest.Start(t, token)
 	a := newTestAgent(t, "kiosk", loopbackConfig(token, "", 1)+"  relays: ["+r.Spec.String()+"]\n")
 	a.opts.OEMDir, a.opts.Slots = t.TempDir(), trialSlots{}
-	a.opts.Reboot = func(context.Context) error { return errors.New("never") }
 	a.start()
 	a.waitUntil("it is a master", func() bool { return a.status().Role.IsMaster() })
 	root := a.client()
@@ -94,11 +93,11 @@ func TestRescue_MachineWithoutAgentIsListedAndAuditsItsUsers(t *testing.T) {
 }
 
 func TestReset_DoesNotBringBackRemovedAdmin(t *testing.T) {
+	t.Parallel()
 	anna, bob := identitytest.FromSeed(t, 1).ID().String(), identitytest.FromSeed(t, 2).ID().String()
 	a := newTestAgent(t, "kiosk", loopbackConfig(testToken(t), "", 1)+"  relays: ["+relaytest.Start(t).Spec.String()+"]\n"+
 		"  users: [{name: anna, role: admin, key: "+anna+"}, {name: bob, role: admin, key: "+bob+"}]\n")
 	a.opts.OEMDir, a.opts.Slots = t.TempDir(), trialSlots{}
-	a.opts.Reboot = func(context.Context) error { return errors.New("never") }
 	a.start()
 	root := a.client()
 	defer root.Close()

@@ -16,6 +16,7 @@ import (
 )
 
 func TestStageRunner_RunsOncePerBootAndReportsFailures(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	file := filepath.Join(dir, "ran")
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1)+`

@@ -17,6 +17,7 @@ import (
 )
 
 func TestWebUI_ReportsRemovalOfItsUser(t *testing.T) {
+	t.Parallel()
 	a := startSingleNode(t)
 	root := a.client()
 	defer root.Close()

@@ -12,6 +12,7 @@ import (
 )
 
 func TestRemoteUser_IsAddedAuthorizedAndRemoved(t *testing.T) {
+	t.Parallel()
 	a := startSingleNode(t)
 	root, ctx := a.client(), t.Context()
 	defer root.Close()

@@ -1,10 +1,14 @@
-// Package systemtest marks the tests that `make test` defers to `make test-system`.
+// Package systemtest marks the tests that `make test` defers to `make test-system`, and isolates tests from their host
+// and from each other.
 //
 // Only the -short flag decides, never the host: a marked test fails without what it needs, so it cannot go unnoticed.
 // Mark the fixture that has the requirement, if there is one. Any other skip fails both targets (hack/testreport).
 package systemtest
 
-import "testing"
+import (
+	"flag"
+	"testing"
+)
 
 // Marker precedes the reason in the output of a deferred test.
 const Marker = "deferred to make test-system: "
@@ -22,5 +26,13 @@ func Slow(t testing.TB) {
 	t.Helper()
 	if testing.Short() {
 		t.Skip(Marker + "slow")
+	}
+}
+
+// RaiseParallelism runs 16 parallel tests at a time, however few cores there are. Call it from TestMain, before the
+// flags are parsed, if a package's tests mostly wait for timers. -parallel still overrides it.
+func RaiseParallelism() {
+	if err := flag.Set("test.parallel", "16"); err != nil {
+		panic(err)
 	}
 }
