@@ -13,12 +13,16 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/cli/clitest"
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/roles"
 )
 
 const otherConfig = "#cloud-config\nk3s:\n  enabled: true\n"
 
 func TestConfigApply_ShowsPlanConfirmsAndWaits(t *testing.T) {
+	if systemtest.RanInChild(t) {
+		return
+	}
 	s := &clitest.FakeSite{Text: "#cloud-config\n"}
 	at := clitest.ServeFakeSite(t, s)
 	file := clitest.WriteConfig(t, otherConfig)

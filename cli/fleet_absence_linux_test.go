@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 	"github.com/muster-edge/muster/p2p/relay"
 	"github.com/muster-edge/muster/p2p/token"
@@ -37,6 +38,9 @@ func (f *simFleet) waitForFirstRow(ok func(fleet.Row) bool) {
 }
 
 func TestSites_ShowsSiteThatWasRebuiltWithReplacedToken(t *testing.T) {
+	if systemtest.RanInChild(t) {
+		return
+	}
 	f := newSimFleet(t, 1)
 	original := f.startAll(1)[0]
 	rotated, err := token.Generate(token.Options{})
@@ -80,6 +84,9 @@ func TestSites_ShowsMachineWhoseTokenNoSiteFileKnows(t *testing.T) {
 }
 
 func TestSites_TellsCausesOfAbsenceApart(t *testing.T) {
+	if systemtest.RanInChild(t) {
+		return
+	}
 	f := newSimFleet(t, 1)
 	f.requireFirstRow(fleet.StateNew, "Not installed yet")
 	m := f.start(0, 0)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 )
 
@@ -110,6 +111,9 @@ func TestSites_MasterCannotObtainConfirmationForAnotherSite(t *testing.T) {
 }
 
 func TestFleetAccept_ReplacesFactoryTokenOnceAllMachinesArePinned(t *testing.T) {
+	if systemtest.RanInChild(t) {
+		return
+	}
 	f := newSimFleet(t, 1)
 	f.write(fleet.InventoryFile, "name,boxes\nshop-0000,2\n")
 	m := f.startAll(1)[0]

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-edge/muster/cli/clitest"
 	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 )
 
@@ -100,6 +101,9 @@ func TestSites_ExplainsSelectionMistakes(t *testing.T) {
 }
 
 func TestSites_SendsNoSecretToStolenOrClonedMachine(t *testing.T) {
+	if systemtest.RanInChild(t) {
+		return
+	}
 	f := newSimFleet(t, 3)
 	pinned := f.startAll(1)[0]
 	f.start(1, 1)

@@ -12,9 +12,13 @@ import (
 	"github.com/muster-edge/muster/cli/clitest"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 func TestLogin_PrintsCommandForMaster(t *testing.T) {
+	if systemtest.RanInChild(t) {
+		return
+	}
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	r := clitest.Run(t, "", "login")
 	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
@@ -95,6 +99,9 @@ func TestDayDuration_AcceptsDays(t *testing.T) {
 }
 
 func TestChanges_DoNotReadStatusFromWorker(t *testing.T) {
+	if systemtest.RanInChild(t) {
+		return
+	}
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	// Nothing is reachable, so the error shows whether the worker was dialled.
 	site := `{"version":1,"id":"5a17e","name":"berlin","members":[
@@ -121,6 +128,9 @@ func TestChanges_DoNotReadStatusFromWorker(t *testing.T) {
 }
 
 func TestLogin_SavesNothingWithoutMachines(t *testing.T) {
+	if systemtest.RanInChild(t) {
+		return
+	}
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	cfg, err := remote.DefaultConfig()
 	require.NoError(t, err)

@@ -11,9 +11,13 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/clitest"
+	"github.com/muster-edge/muster/internal/systemtest"
 )
 
 func TestLogs_ReadsAllPagesAndFollowsUntilRefused(t *testing.T) {
+	if systemtest.RanInChild(t) {
+		return
+	}
 	dir, err := os.MkdirTemp("", "muster") // socket paths must be short
 	require.NoError(t, err)
 	journal := func(_ context.Context, req api.JournalRequest) (api.JournalPage, error) {

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 	"github.com/muster-edge/muster/p2p/relay"
@@ -38,6 +39,9 @@ func (f *simFleet) relayError(user *identity.Identity) error {
 }
 
 func TestRelaySync_OldCloneUndoesNothing(t *testing.T) {
+	if systemtest.RanInChild(t) {
+		return
+	}
 	f := newSimFleet(t, 2)
 	machines, sync := f.startAll(2), f.oldClone()
 	f.require(api.ExitOK, "", "--sites", simName(0), "token", "rotate", "--once", "x", "--yes")
@@ -69,6 +73,9 @@ func TestRelaySync_NeverEndsDenial(t *testing.T) {
 }
 
 func TestRelayExport_UndoesTakeoverByLeavingAdmin(t *testing.T) {
+	if systemtest.RanInChild(t) {
+		return
+	}
 	f, bob := newSimFleet(t, 1), identitytest.FromSeed(t, 1)
 	f.startAll(1)
 	f.write("base.yaml", f.base+adminLine("bob", bob.ID().String()))

@@ -19,6 +19,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/cli/clitest"
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
 	"github.com/muster-edge/muster/roles"
 )
@@ -112,6 +113,9 @@ func TestClusterRestore_ConfirmsWithSSHAgentOrSaysHow(t *testing.T) {
 }
 
 func TestClusterRestore_PrintsProgressWithoutRemedies(t *testing.T) {
+	if systemtest.RanInChild(t) {
+		return
+	}
 	cause := condition.DatastoreUnreachable.New().Report(nil)
 	var hasReported atomic.Bool
 	runDir := serveHandlers(t, []api.Handler{
