@@ -19,6 +19,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/clitest"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/image/imagetest"
 )
@@ -29,7 +30,7 @@ const fixtureEnv = "MUSTER_TEST_BOX"
 func TestMain(m *testing.M) {
 	if len(os.Args) < 3 || os.Args[2] != backgroundCommand {
 		runInBackground = false
-		os.Exit(m.Run())
+		os.Exit(systemtest.HideServices(m.Run))
 	}
 	root := clitest.NewRoot()
 	open, _, err := root.Find([]string{"site", "open"})

@@ -1,0 +1,11 @@
+package configuration
+
+import (
+	"os"
+	"testing"
+
+	"github.com/muster-edge/muster/internal/systemtest"
+)
+
+// The controller asks systemctl whether the network stage is still running.
+func TestMain(m *testing.M) { os.Exit(systemtest.HideServices(m.Run)) }
