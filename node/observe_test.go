@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade"
 )
 
@@ -25,7 +27,9 @@ func TestAgentStatus_ShowsSlotAndImageOnTrial(t *testing.T) {
 	a.waitUntil("running", func() bool { return a.phase().Phase == api.PhaseRunning })
 	require.Equal(t, api.VerdictUndecided, a.status().Verdict)
 	a.waitUntil("its checks pass", func() bool { return len(a.observation(t.Context()).Failures) == 0 })
-	require.Equal(t, assessment.Observation{Member: true, Role: roles.Master, Masters: 1, Connected: true},
+	a.waitUntil("its settings", func() bool { return a.observation(t.Context()).Strategy.Soak != 0 })
+	strategy := rollout.Strategy{MaxUnavailable: rollout.IntOrPercent{Count: 1}, Soak: time.Minute}
+	require.Equal(t, assessment.Observation{Member: true, Role: roles.Master, Strategy: strategy, Masters: 1, Connected: true},
 		a.observation(t.Context()))
 	a.waitUntil("its own row", func() bool { rows := a.nodes(); return len(rows) == 1 && rows[0].ImageVersion == "v2" })
 	row := a.nodes()[0]
