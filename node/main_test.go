@@ -41,6 +41,7 @@ func (m settlingTestMain) Run() int {
 }
 
 func TestMain(m *testing.M) {
+	systemtest.IsolateNetwork()
 	systemtest.RaiseParallelism()
 	flag.Parse()
 	goleak.VerifyTestMain(settlingTestMain{m},
