@@ -88,7 +88,6 @@ var notCommands = map[string][]string{
 	"e2e/systemd/package_test.go":     {"amd64", "deb", "rpm"},
 	"e2e/ui/page_test.go":             {"ui"},
 	"e2e/os/artifacts_test.go":        {"muster-init"},
-	"e2e/os/takeover_test.go":         {"v1"},
 	"vpn/endpoints.go":                {"flannel"},
 }
 

@@ -231,9 +231,6 @@ func TestInstall_CopiesLiveSystemSlot(t *testing.T) {
 		OEMFiles: func() map[string][]byte { return map[string][]byte{"muster/install.log": []byte("so far so good\n")} },
 		Progress: func(p image.Progress) { steps = append(steps, p.Step) },
 	}
-	o.PreservedDir = filepath.Join(dir, "kept")
-	require.NoError(t, os.Mkdir(o.PreservedDir, 0o755))
-	require.NoError(t, os.WriteFile(filepath.Join(o.PreservedDir, "kept.tar"), []byte("of the system before"), 0o600))
 	o.ExtraCmdline = strings.Repeat("x", 2000)
 	_, err = Install(t.Context(), o)
 	require.ErrorContains(t, err, "boot environment is full")
@@ -259,7 +256,6 @@ func TestInstall_CopiesLiveSystemSlot(t *testing.T) {
 		require.Contains(t, runTool(t, "debugfs", "-R", "stat /"+name, oem), "Mode:  0600", name)
 	}
 	require.NotContains(t, runTool(t, "grub-fstest", oem, "ls", "/muster"), "machine-id")
-	require.Equal(t, "of the system before", runTool(t, "grub-fstest", extractPartition(t, backing, r.Partitions[partPersistent]), "cat", "/kept.tar"))
 	require.Len(t, runTool(t, "grub-fstest", oem, "cat", "/grubenv"), 1024)
 	_, installed := probeContents(device, size)
 	require.True(t, installed)
@@ -276,60 +272,4 @@ func TestInstall_CopiesLiveSystemSlot(t *testing.T) {
 	require.NoError(t, os.WriteFile(live, data, 0o600))
 	_, err = Install(t.Context(), InstallOptions{Device: device, Slot: live, Firmware: FirmwareBoth, Confirm: alwaysConfirm})
 	require.ErrorIs(t, err, upgrade.ErrDamaged, "corrupt installation media")
-}
-
-func TestChooseRunning_SelectsSystemDisk(t *testing.T) {
-	const gb = 1 << 30
-	used := fmt.Errorf("%w: the running system is on it", ErrInUse)
-	root := disk{unusable: used, Device: Device{
-		Path: "/dev/vda", Size: 20 * gb, Contents: []string{"x"}, Aliases: []string{"/dev/disk/by-label/x", "/dev/disk/by-path/pci-4"},
-	}}
-	other := disk{Device: Device{Path: "/dev/vdb", Size: 90 * gb, Contents: []string{"x"}, Aliases: []string{"/dev/disk/by-id/vdb"}}}
-	second := root
-	second.Path, second.Aliases = "/dev/vdc", []string{"/dev/disk/by-id/vdc"}
-	usb, small, muster, unnamed := root, root, root, root
-	usb.Removable, small.Size, muster.Installed, unnamed.Aliases = true, 2*gb, true, nil
-	for name, c := range map[string]struct {
-		disks    []disk
-		roots    []string
-		selector DiskSelector
-		want     string // the chosen path, or part of the error
-	}{
-		"the only one":         {disks: []disk{root}, roots: []string{"/dev/vda"}, want: "/dev/vda"},
-		"ignores another disk": {disks: []disk{other, root}, roots: []string{"/dev/vda"}, want: "/dev/vda"},
-		"another, by its name": {disks: []disk{other, root}, roots: []string{"/dev/vda"}, selector: DiskSelector{Device: "/dev/disk/by-id/v*"}, want: "/dev/vdb"},
-		"unknown name":         {disks: []disk{root}, roots: []string{"/dev/vda"}, selector: DiskSelector{Device: "/dev/sda"}, want: "install.device is /dev/sda, which matches no disk"},
-		"a RAID": {
-			disks: []disk{root, second}, roots: []string{"/dev/vda", "/dev/vdc"},
-			want: "spans several disks: /dev/vda (20.0 GiB), /dev/vdc (20.0 GiB); select one in the configuration, for example install.device: /dev/disk/by-path/pci-4",
-		},
-		"a disk of the RAID":            {disks: []disk{root, second}, roots: []string{"/dev/vda", "/dev/vdc"}, selector: DiskSelector{Device: "/dev/vdc"}, want: "/dev/vdc"},
-		"unknown root disk":             {disks: []disk{root}, want: "cannot determine which disk this system runs from"},
-		"USB drive":                     {disks: []disk{usb}, roots: []string{"/dev/vda"}, want: "never uses"},
-		"too small":                     {disks: []disk{small}, roots: []string{"/dev/vda"}, want: "too small"},
-		"Muster":                        {disks: []disk{muster, other}, roots: []string{"/dev/vda"}, want: "`muster os upgrade`"},
-		"no stable name, only disk":     {disks: []disk{unnamed}, roots: []string{"/dev/vda"}, want: "/dev/vda"},
-		"no stable name, several disks": {disks: []disk{unnamed, other}, roots: []string{"/dev/vda"}, want: "remove the other disks"},
-		"device auto":                   {disks: []disk{root}, roots: []string{"/dev/vda"}, selector: DiskSelector{Device: "auto"}, want: "/dev/vda"},
-		"wipe does not select a disk":   {disks: []disk{other, root}, roots: []string{"/dev/vda"}, selector: DiskSelector{Wipe: []string{"/dev/vdb"}}, want: "/dev/vda"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			d, err := c.selector.chooseRunning(c.disks, c.roots, 7*gb)
-			if err != nil {
-				require.ErrorContains(t, err, c.want)
-				return
-			}
-			require.Equal(t, c.want, d.Path)
-			// When the installer boots, it sees the same disks, but they are no longer in use. It may wipe only the
-			// selected disk.
-			updated := make([]disk, len(c.disks))
-			for i, l := range c.disks {
-				l.unusable = nil
-				updated[i] = l
-			}
-			chosen, err := d.selector(len(c.disks) > 1).choose(updated, 7*gb)
-			require.NoError(t, err)
-			require.Equal(t, c.want, chosen.Path)
-		})
-	}
 }

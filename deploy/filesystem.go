@@ -25,7 +25,7 @@ var growOptions = []string{"-i", "16384", "-J", "size=64"}
 
 // makeFilesystem creates an ext4 file system and populates it with fill, if not nil. All data is synced when it
 // returns.
-func makeFilesystem(ctx context.Context, disk string, p Partition, fill func(dir string) error, options ...string) error {
+func makeFilesystem(ctx context.Context, disk string, p Partition, fill func(dir string) error) error {
 	region := unix.LoopInfo64{Offset: uint64(p.Start), Sizelimit: uint64(p.Size)}
 	err := upgrade.WithLoop(disk, true, region, func(device string) error {
 		args := []string{"-q", "-F", "-O", upgrade.Ext4Features, "-b", blockSize, "-L", p.Label}
@@ -35,7 +35,7 @@ func makeFilesystem(ctx context.Context, disk string, p Partition, fill func(dir
 		if p.Label == upgrade.LabelPersistent && p.Size == minPersistentSize {
 			args = append(args, growOptions...)
 		}
-		if err := process.Run(ctx, "mkfs.ext4", append(append(args, options...), device)...); err != nil || fill == nil {
+		if err := process.Run(ctx, "mkfs.ext4", append(args, device)...); err != nil || fill == nil {
 			return err
 		}
 		return upgrade.WithMount(device, fill)

@@ -30,7 +30,6 @@ type InstallOptions struct {
 	Options      image.Options
 	Slot         string // the live system's slot file (upgrade.WriteSlot), used instead of Image
 	OEM          string // the live system's /oem, copied to the disk; optional
-	PreservedDir string // initial contents of COS_PERSISTENT; ignored if empty or missing
 	Config       []byte // as in DiskOptions
 	Firmware     Firmware
 	ExtraCmdline string // appended to every kernel command line
@@ -119,7 +118,7 @@ func (o InstallOptions) write(ctx context.Context, s slotSource) (r Result, err 
 	return r, withExclusiveOpen(device.Path, func(*os.File) error {
 		w := writer{
 			disk: device.Path, source: s, oem: o.OEM, config: o.Config, extraCmdline: o.ExtraCmdline, firmware: o.Firmware,
-			oemFiles: o.OEMFiles, preservedDir: o.PreservedDir,
+			oemFiles: o.OEMFiles,
 		}
 		return w.write(ctx, r, o.Step, o.Progress)
 	})

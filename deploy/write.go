@@ -67,7 +67,6 @@ type writer struct {
 	parts        []Partition
 	source       slotSource
 	oem          string // a live system's /oem, copied to COS_OEM; optional
-	preservedDir string // initial contents of COS_PERSISTENT; ignored if empty or missing
 	config       []byte
 	extraCmdline string
 	firmware     Firmware
@@ -99,7 +98,7 @@ func (w *writer) write(ctx context.Context, r Result, step func(string), progres
 		do   func() error
 	}{
 		{"slots", func() (err error) { l, err = w.writeSlots(ctx); return err }},
-		{"persistent", func() error { return makeFilesystem(ctx, w.disk, w.parts[partPersistent], nil, w.preserveOptions()...) }},
+		{"persistent", func() error { return makeFilesystem(ctx, w.disk, w.parts[partPersistent], nil) }},
 		{"esp", func() error { return makeESP(w.disk, w.parts[partEFI], l.EFI) }},
 		// This runs after all slow steps, so that the installation log includes them.
 		{"oem", func() error { return makeFilesystem(ctx, w.disk, w.parts[partOEM], w.fillOEM) }},
@@ -131,15 +130,6 @@ func (w *writer) setCallbacks(step func(string), progress func(image.Progress)) 
 	if progress == nil {
 		w.progress = func(image.Progress) {}
 	}
-}
-
-// preserveOptions returns the mkfs options that copy in the preserved files. Mounting the file system instead would
-// make it look like user data (see hasBooted).
-func (w *writer) preserveOptions() []string {
-	if _, err := os.Stat(w.preservedDir); err != nil {
-		return nil
-	}
-	return []string{"-d", w.preservedDir}
 }
 
 func (w *writer) fillOEM(dir string) error {

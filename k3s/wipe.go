@@ -26,10 +26,6 @@ var wipedPaths = []string{
 	upstream.FlannelDir, upstream.RunDir,
 }
 
-// ClusterData returns the directories with cluster state that a node cannot recreate: a server's datastore and keys,
-// and the node password.
-func ClusterData() []string { return []string{upstream.NodeDir, upstream.ServerDir} }
-
 const (
 	// cniStateDir is shared by all users of the CNI plugins. Podman and nerdctl store their IP allocations there too.
 	cniStateDir = "/var/lib/cni"

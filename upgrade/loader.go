@@ -74,7 +74,7 @@ func (p loaderDevices) writeEFI(l Loaders) error {
 	if p.efi == "" {
 		return nil
 	}
-	if SecureBootEnabled("") && !isTrusted(l.EFI) {
+	if secureBootEnabled() && !isTrusted(l.EFI) {
 		return errors.New("the firmware would reject the new boot loader, because Secure Boot is enabled")
 	}
 	// O_EXCL fails if a user has mounted the partition, in which case the kernel could overwrite these changes.

@@ -12,9 +12,9 @@ import (
 // efiVarsDir has one file per EFI variable: four bytes of attributes, then the value.
 const efiVarsDir = "/sys/firmware/efi/efivars/"
 
-// SecureBootEnabled reports whether the system at root booted with Secure Boot.
-func SecureBootEnabled(root string) bool {
-	value, _ := os.ReadFile(root + efiVarsDir + "SecureBoot-8be4df61-93ca-11d2-aa0d-00e098032b8c") // absent means disabled
+// secureBootEnabled reports whether the system booted with Secure Boot.
+func secureBootEnabled() bool {
+	value, _ := os.ReadFile(efiVarsDir + "SecureBoot-8be4df61-93ca-11d2-aa0d-00e098032b8c") // absent means disabled
 	return len(value) == 5 && value[4] == 1
 }
 

@@ -12,5 +12,5 @@ import (
 func AddCommands(root *cobra.Command) {
 	root.AddCommand(newBundleCommand(), newDeployCommand(), newImageCommand())
 	cmdutil.AddToGroup(root, "os", newInstallCommand())
-	cmdutil.AddToGroup(root, "internal", cmdutil.AllowRunDir(newNetbootReportCommand()), newTakeoverHostCommand())
+	cmdutil.AddToGroup(root, "internal", cmdutil.AllowRunDir(newNetbootReportCommand()))
 }

@@ -29,7 +29,7 @@ this machine, use ` + "`muster os install`" + `. To keep this machine's Linux, u
 With --key or a cosign-key in the cloud-config, the image must be signed (exit code 4).`,
 	}
 	parent.AddCommand(newDeployDiskCommand(), newDeployFlashCommand(), newDeployISOCommand(), newDeployNetbootCommand(),
-		newDeployLibvirtCommand(), newDeployTakeoverCommand())
+		newDeployLibvirtCommand())
 	return parent
 }
 

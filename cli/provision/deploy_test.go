@@ -45,7 +45,6 @@ func TestDeployCommands_ChangeNothingOnInvalidInput(t *testing.T) {
 		{"deploy", "flash", "--to", "/dev/no-such-stick", "--yes", good},
 		{"deploy", "flash", "--to", out, good},
 		{"deploy", "flash", "--out", "/dev/null", good},
-		{"deploy", "takeover", "dir:" + dir, "--config", good},
 		{"deploy", "libvirt", "--down"}, // unconfirmed
 		{"deploy", "netboot"},
 		{"deploy", "netboot", "dir:" + dir, "--config", good},

@@ -34,9 +34,6 @@ const (
 	LiveSlotFile = "/run/initramfs/cos-state/cOS/live.img"
 	// LiveModeFile exists only in a live system. The name comes from Kairos.
 	LiveModeFile = "/run/cos/live_mode"
-	// PreservedDir holds any files preserved from the machine's previous OS. They appear in /usr/local of the installed
-	// system.
-	PreservedDir = "/usr/local/.kept"
 )
 
 const (
@@ -194,7 +191,7 @@ func (i *Installer) run(ctx context.Context) (disk deploy.Device, settings confi
 		}
 		i.printf("Installing Muster on %s. Do not power off the machine.", strings.TrimSpace(disk.Path+" "+disk.Model))
 		_, err := i.install(ctx, deploy.InstallOptions{
-			Device: disk.Path, Slot: LiveSlotFile, OEM: i.OEM, PreservedDir: PreservedDir,
+			Device: disk.Path, Slot: LiveSlotFile, OEM: i.OEM,
 			Firmware: deploy.FirmwareBoth, Progress: i.Progress,
 			// Disk selection has approved the disk, but not another one that has taken its name since.
 			Confirm: func(p deploy.Plan) (bool, error) { return p.Device.ID == disk.ID, nil },
@@ -341,7 +338,7 @@ func (i *Installer) InstallManually(
 		if c, err = i.fetchConfig(ctx); c == nil {
 			return r, err
 		}
-		o.OEM, o.PreservedDir = i.OEM, PreservedDir
+		o.OEM = i.OEM
 	}
 	if c != nil {
 		settings = c.Install

@@ -219,9 +219,9 @@ echo "whole $$" > "$last"; echo public > "$last.pub"
 	require.Contains(t, run(t.TempDir()), "whole")
 
 	etc := t.TempDir()
-	require.NoError(t, os.WriteFile(filepath.Join(etc, name), []byte("whole, from a takeover"), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(etc, name), []byte("whole, from the cloud-config"), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(etc, name+".pub"), nil, 0o600))
-	require.Equal(t, "whole, from a takeover", run(etc))
+	require.Equal(t, "whole, from the cloud-config", run(etc))
 
 	key = filepath.Join(os.DevNull, name)
 	require.Contains(t, run(t.TempDir()), "whole", "the key cannot be saved")

@@ -3,6 +3,8 @@ package os_test
 import (
 	"fmt"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -68,7 +70,7 @@ func TestLongHistory_LeavesOnlyState(t *testing.T) {
 	original := state()
 	logIn := func() string {
 		address, _, _ := strings.Cut(strings.Fields(m.sh("ip -o -4 address show " + m.waitDHCP()))[3], "/")
-		out, _ := user.command("ssh", "-o", "BatchMode=yes", "owner@"+address,
+		out, _ := user.ssh("owner@"+address,
 			"echo $(id -un) $(id -u) $PWD $(sudo -n id -u)").CombinedOutput() // the output has the error
 		return string(out)
 	}
@@ -173,4 +175,32 @@ find / /usr/local /usr/libexec/kubernetes /run/muster-keys \( -path '`+strings.J
 xargs -0 md5sum </run/tree
 cut -d: -f1,2 /etc/shadow
 echo /usr $(find /usr /boot -xdev ! -type d -printf '%p %M %U:%G %s %l\n' | sort | md5sum)`), "\n")
+}
+
+// sshUser has an SSH key and a known_hosts file.
+type sshUser struct {
+	t         *testing.T
+	network   *vm.Network
+	dir       string
+	publicKey string
+}
+
+func newSSHUser(t *testing.T, network *vm.Network) *sshUser {
+	t.Helper()
+	u := &sshUser{t: t, network: network, dir: t.TempDir()}
+	runCommand(t, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "person", "-f", u.path("key"))
+	key, err := os.ReadFile(u.path("key.pub"))
+	require.NoError(t, err)
+	u.publicKey = strings.TrimSpace(string(key))
+	// Without this file, ssh would use the home directory of the user running the test.
+	config := fmt.Sprintf("IdentityFile %s\nIdentitiesOnly yes\nUserKnownHostsFile %s\nStrictHostKeyChecking accept-new\n",
+		u.path("key"), u.path("known_hosts"))
+	require.NoError(t, os.WriteFile(u.path("config"), []byte(config), 0o600))
+	return u
+}
+
+func (u *sshUser) path(name string) string { return filepath.Join(u.dir, name) }
+
+func (u *sshUser) ssh(target, script string) *exec.Cmd {
+	return u.network.Command(u.t.Context(), "ssh", "-F", u.path("config"), "-o", "BatchMode=yes", target, script)
 }

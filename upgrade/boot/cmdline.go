@@ -22,12 +22,9 @@ const (
 // liveFile is the path of a live system's slot file.
 const liveFile = "/cOS/live.img"
 
-// RootInMemory boots a live system whose slot file is in the initramfs ([WriteLive]).
-const RootInMemory = "root=memory"
-
 // CommandLine holds the parsed kernel command line.
 type CommandLine struct {
-	Label string // of the file system that holds the slot file; empty for the initramfs or a URL
+	Label string // of the file system that holds the slot file; empty for a URL
 	FS    string // UUID of that file system, if the boot loader knew it; labels may be duplicated
 	File  string // the slot file in it, absolute
 	URL   string // downloaded into memory; empty if the slot file is on a device
@@ -37,9 +34,6 @@ type CommandLine struct {
 	Reset bool   // persistent state is to be wiped
 	Init  string // path of PID 1; empty for the image's default
 }
-
-// inMemory reports whether the slot file is in the initramfs ([RootInMemory]).
-func (c CommandLine) inMemory() bool { return c.Label == "" && c.URL == "" }
 
 // Parameters returns the parameters in the contents of /proc/cmdline. As in the kernel, the last duplicate wins.
 func Parameters(line string) map[string]string {
@@ -62,15 +56,8 @@ func ParseCommandLine(line string) (CommandLine, error) {
 		FS: strings.ToLower(values["muster.fs"]), File: values["cos-img/filename"], Slot: values["muster.slot"],
 		Image: values["muster.image"], Reset: reset, Init: values["init"],
 	}
-	switch {
-	case strings.HasPrefix(values["root"], "http://"):
+	if strings.HasPrefix(values["root"], "http://") {
 		return fromNetwork(c, values)
-	case "root="+values["root"] == RootInMemory && c.Slot != SlotLive:
-		return CommandLine{}, fmt.Errorf("%w: %s requires muster.slot=live, got %q",
-			ErrCommandLine, RootInMemory, c.Slot)
-	case "root="+values["root"] == RootInMemory:
-		c.File = liveFile
-		return c, nil
 	}
 	label, ok := strings.CutPrefix(values["root"], "LABEL=")
 	switch {

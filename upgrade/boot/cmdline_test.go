@@ -43,13 +43,6 @@ func TestParseCommandLine_AcceptsValidAndRejectsInvalid(t *testing.T) {
 				Label: "MUSTER_LIVE", FS: "2026-12-21-16-30-45-00", File: "/cOS/live.img", Slot: "live",
 			},
 		},
-		"live system in the initramfs": {
-			line: "root=memory muster.slot=live muster.image=ab12",
-			want: CommandLine{File: "/cOS/live.img", Slot: "live", Image: "ab12"},
-		},
-		"A/B slot in the initramfs": {
-			line: "root=memory muster.slot=active", err: "root=memory requires muster.slot=live",
-		},
 		"a live system from the network": {
 			line: network + "ip=192.0.2.7::192.0.2.1:255.255.255.0::: BOOTIF=01-52-54-00-12-AB-cd",
 			want: CommandLine{

@@ -276,8 +276,6 @@ func (m *machine) execute(s Step) error {
 		return mount(source, target, s.Type, s.Options)
 	case OpFetch:
 		return m.fetch(s.Source, target, s.NIC)
-	case OpJoin:
-		return m.watchdog.keepAlive(seedTimeout, func() error { return joinChunks(source, target) })
 	case OpLoop:
 		return mountLoop(source, target)
 	case OpVerifyID:

@@ -85,7 +85,7 @@ func WriteInitrd(w io.Writer, o InitrdOptions) error {
 	if err := writeMicrocode(w, o.Root); err != nil {
 		return fmt.Errorf("initrd: microcode: %w", err)
 	}
-	err = writeArchive(w, true, func(archive *cpioWriter) error {
+	err = writeArchive(w, func(archive *cpioWriter) error {
 		for _, d := range []string{"dev", "proc", "run", "sys", "sysroot"} {
 			archive.dir(d)
 		}
@@ -105,7 +105,7 @@ func WriteInitrd(w io.Writer, o InitrdOptions) error {
 func WriteNetworkInitrd(w io.Writer, root string) error {
 	dir, err := modulesDir(root, "")
 	if err == nil {
-		err = writeArchive(w, true, func(archive *cpioWriter) error {
+		err = writeArchive(w, func(archive *cpioWriter) error {
 			return addModules(archive, networkList, root, dir, NetworkModules)
 		})
 	}
@@ -115,14 +115,9 @@ func WriteNetworkInitrd(w io.Writer, root string) error {
 	return nil
 }
 
-// writeArchive writes a zstd-compressed cpio archive. tight selects the best compression, for archives that are built
-// once and read on every boot.
-func writeArchive(w io.Writer, tight bool, fill func(*cpioWriter) error) error {
-	options := []zstd.EOption{zstd.WithEncoderLevel(zstd.SpeedDefault)}
-	if tight {
-		options = []zstd.EOption{zstd.WithEncoderLevel(zstd.SpeedBestCompression), zstd.WithEncoderConcurrency(1)}
-	}
-	out, err := zstd.NewWriter(w, options...)
+// writeArchive writes a cpio archive with zstd's best compression, because it is built once and read on every boot.
+func writeArchive(w io.Writer, fill func(*cpioWriter) error) error {
+	out, err := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedBestCompression), zstd.WithEncoderConcurrency(1))
 	if err != nil {
 		return err
 	}

@@ -20,7 +20,6 @@ type Op string
 const (
 	OpMount     Op = "mount"      // mount Source on Target
 	OpFetch     Op = "fetch"      // download the URL Source through NIC to Target
-	OpJoin      Op = "join"       // join and delete the chunks in Source, creating Target
 	OpLoop      Op = "loop"       // mount the file Source read-only on Target
 	OpVerifyID  Op = "verify-id"  // fail unless the slot on Target has the ID in Options
 	OpMove      Op = "move"       // move the mount Source to Target
@@ -148,7 +147,7 @@ func Plan(in Input) ([]Step, error) {
 				Op: OpWrite, Target: "/run/udev/rules.d/" + rules, Options: "# disabled in the installer\n",
 			})
 		}
-		steps = append(steps, liveOEMSteps(c)...)
+		steps = append(steps, liveOEMSteps()...)
 	} else {
 		steps = append(steps, oemSteps(in.Devices[labelOEM])...)
 		if in.Secrets {
@@ -180,9 +179,6 @@ func Plan(in Input) ([]Step, error) {
 		}
 	}
 	steps = append(steps, volumeSteps(c, l, in)...)
-	if c.inMemory() {
-		steps = append(steps, Step{Op: OpCopy, Source: liveLocalDir, Target: sysroot + pathPersistent, Optional: true})
-	}
 	steps = append(steps, bindSteps(sysroot, l)...)
 	if !l.isWritable(pathOpt) {
 		steps = append(steps, readOnlyStep(sysroot+pathOpt))
@@ -213,8 +209,6 @@ func slotFileSteps(c CommandLine, device string) ([]Step, error) {
 	switch {
 	case c.URL != "":
 		return []Step{memory, {Op: OpFetch, Source: c.URL, Target: stateMount + c.File, NIC: c.NIC}}, nil
-	case c.inMemory():
-		return []Step{memory, {Op: OpJoin, Source: liveChunkDir, Target: stateMount + c.File}}, nil
 	case device == "":
 		return nil, fmt.Errorf("%w: no device has label %s", ErrNoState, c.Label)
 	}
@@ -246,14 +240,9 @@ var memoryOEM = Step{
 	Optional: true,
 }
 
-// liveOEMSteps copies the configuration from the installation media or the initramfs. A live system touches no disk
-// during boot.
-func liveOEMSteps(c CommandLine) []Step {
-	from := stateMount + "/oem"
-	if c.inMemory() {
-		from = liveOEMDir
-	}
-	return []Step{memoryOEM, {Op: OpCopy, Source: from, Target: memoryOEM.Target, Optional: true}}
+// liveOEMSteps copies the configuration from the installation media. A live system touches no disk during boot.
+func liveOEMSteps() []Step {
+	return []Step{memoryOEM, {Op: OpCopy, Source: stateMount + "/oem", Target: memoryOEM.Target, Optional: true}}
 }
 
 func oemSteps(device string) []Step {
