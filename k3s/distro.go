@@ -156,8 +156,6 @@ type Spec struct {
 	RenewCerts bool
 	// AllowRestart permits restarting a serving server.
 	AllowRestart bool
-	// JSONSettings saves the startup settings as JSON, which agents below feature level 2 cannot read.
-	JSONSettings bool
 
 	migrating bool         // this start migrates from SQLite to etcd
 	fileFlags []flags.Flag // from the user's K3s configuration files

@@ -101,7 +101,6 @@ func (d *Driver) Apply(ctx context.Context, spec Spec) error {
 	if err != nil {
 		return err
 	}
-	d.started.savesJSON = spec.JSONSettings
 	starting, restartReason, err := d.started.compare(startCfg, func() (bool, error) {
 		return d.units.isRunning(ctx, spec.Role)
 	})

@@ -1,14 +1,12 @@
 package k3s
 
 import (
-	"bytes"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"time"
 
@@ -19,7 +17,7 @@ import (
 )
 
 // settingsFile, in RunDir, records the settings with which K3s was started. Like the process, it does not survive a
-// reboot. It has seven positional lines, or JSON with [Spec.JSONSettings].
+// reboot.
 const settingsFile = "k3s.settings"
 
 // startConfig holds the settings that K3s reads only at startup. Those that may contain secrets are hashed.
@@ -68,8 +66,7 @@ func hashOf(b []byte) string {
 // lastStart is the configuration with which K3s was last started, as far as this agent knows.
 type lastStart struct {
 	startConfig
-	path      string // persists it across agent restarts
-	savesJSON bool   // Spec.JSONSettings
+	path string // persists it across agent restarts
 	// compared is set once a K3s left by an earlier agent has been checked. reconfigured is set while that K3s may have
 	// outdated user settings.
 	compared, reconfigured bool
@@ -147,17 +144,9 @@ func (l *lastStart) load() (startConfig, error) {
 	if err != nil {
 		return startConfig{}, err
 	}
-	if bytes.HasPrefix(text, []byte("{")) {
-		var cfg startConfig
-		err := json.Unmarshal(text, &cfg)
-		return cfg, err
-	}
-	lines := strings.Split(string(text), "\n")
-	if len(lines) != 8 {
-		return startConfig{}, fmt.Errorf("%s is corrupt", l.path)
-	}
-	epoch, err := strconv.ParseUint(lines[2], 10, 64)
-	return startConfig{lines[0], lines[1], epoch, lines[3], lines[4], lines[5], lines[6]}, err
+	var cfg startConfig
+	err = json.Unmarshal(text, &cfg)
+	return cfg, err
 }
 
 // save records the configuration with which K3s was started. It updates the in-memory copy even if the write fails,
@@ -166,19 +155,10 @@ func (l *lastStart) save(cfg startConfig) error {
 	l.startConfig, l.reconfigured, l.addressChangedAt = cfg, false, time.Time{}
 	err := os.MkdirAll(filepath.Dir(l.path), 0o755)
 	if err == nil {
-		err = l.write()
+		err = durable.WriteJSON(l.path, cfg)
 	}
 	if err != nil {
 		return fmt.Errorf("save K3s's settings: %w", err)
 	}
 	return nil
-}
-
-func (l *lastStart) write() error {
-	if l.savesJSON {
-		return durable.WriteJSON(l.path, l.startConfig)
-	}
-	text := fmt.Sprintf("%s\n%s\n%d\n%s\n%s\n%s\n%s\n",
-		l.SettingsHash, l.AgentTokenHash, l.Epoch, l.Address, l.Version, l.SANs, l.Mirror)
-	return durable.WriteFile(l.path, []byte(text), 0o600)
 }

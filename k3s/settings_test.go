@@ -2,7 +2,6 @@ package k3s
 
 import (
 	"context"
-	"encoding/json"
 	"os"
 	"path/filepath"
 	"testing"
@@ -100,23 +99,7 @@ func TestDriver_KeepsK3sWithUnknownSettingsRunning(t *testing.T) {
 	require.NoError(t, d.Stop(context.Background()))
 }
 
-func TestDriver_SavesSettingsAsJSONOnlyWhenAllowed(t *testing.T) {
-	m := newMachine(t)
-	for _, allowed := range []bool{false, true} {
-		d, spec := m.driver(), with(worker(), func(s *Spec) { s.JSONSettings = allowed })
-		require.NoError(t, d.Apply(t.Context(), spec))
-		saved, err := os.ReadFile(d.started.path)
-		require.NoError(t, err)
-		require.Equal(t, allowed, json.Valid(saved))
-		loaded, err := d.started.load()
-		require.NoError(t, err)
-		require.Equal(t, d.started.startConfig, loaded)
-		require.NoError(t, d.Stop(t.Context()))
-	}
-}
-
-// baseline_test.go has the positional format.
-func TestSettings_LoadJSONOfLevel2(t *testing.T) {
+func TestSettings_LoadIgnoresUnknownFields(t *testing.T) {
 	last := lastStart{path: filepath.Join(t.TempDir(), settingsFile)}
 	require.NoError(t, os.WriteFile(last.path, []byte(`{"settings_hash":"a","agent_token_hash":"b","token_epoch":3,`+
 		`"address":"c","k3s_version":"d","sans":"e","mirror":"f","later":true}`), 0o600))

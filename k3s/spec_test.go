@@ -26,7 +26,6 @@ var restartExceptions = map[string]string{
 	"TokenEpoch":         "it numbers AgentToken, whose change restarts K3s",
 	"AgentTokenReplaced": "it only prepares the next start",
 	"AllowRestart":       "it permits a restart, and is not a reason for one",
-	"JSONSettings":       "it only selects the format of Muster's own file",
 	"migrating":          "the driver sets it for the restart that MigrateToEtcd causes",
 	"fileFlags.Name":     "FilesDigest covers the files from the cloud-config; whoever edits another restarts K3s",
 	"fileFlags.Value":    "as for fileFlags.Name",

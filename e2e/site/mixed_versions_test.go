@@ -106,7 +106,7 @@ func TestLongMixedVersions_SiteUpgradesFromBaselineAndRollsBack(t *testing.T) {
 	s.run(s.master, s.start(s.bundle("v1", "", "", ""), "--wait")...)
 
 	// check requires that the application serves, that the ledger and Kubernetes take writes on every master, and
-	// that the formats are the level's.
+	// that every node knows the feature level.
 	check := func(stage, application string, level int) {
 		t.Helper()
 		t.Log(stage)
@@ -119,8 +119,6 @@ func TestLongMixedVersions_SiteUpgradesFromBaselineAndRollsBack(t *testing.T) {
 			require.NoError(t, err)
 		}
 		s.waitRecord(roles.KeyFeature, fmt.Sprintf(`"level":%d`, level), all...)
-		settings := s.run(s.worker, "cat", "/run/muster/k3s.settings")
-		require.Equal(t, level >= roles.FeatureJSONSettings, json.Valid([]byte(settings)), settings)
 	}
 	s.waitImage(baselineVersion, all...)
 	check("old", "v1", oldLevel)
@@ -147,8 +145,6 @@ func TestLongMixedVersions_SiteUpgradesFromBaselineAndRollsBack(t *testing.T) {
 	s.startRollout(s.master, next)
 	s.waitImage("next", all...)
 	s.waitRecord(roles.KeyFeature, fmt.Sprintf(`"level":%d`, newLevel), s.worker)
-	require.NoError(t, s.Restart(t.Context(), s.worker)) // k3s.settings is written when K3s starts
-	s.waitImage("next", s.worker)
 	check("raised", "v2", newLevel)
 	if newLevel > oldLevel {
 		require.Contains(t, s.requireExit(api.ExitRefused, s.master, s.start(old)...), "feature level")

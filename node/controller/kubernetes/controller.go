@@ -387,7 +387,6 @@ func (c *Controller) spec(ctx context.Context, s *site.Snapshot) (k3s.Spec, cond
 	}
 	spec, reason := in.spec()
 	spec.Mirror = bundles.MirrorURL(s.RolloutState)
-	spec.JSONSettings = roles.AllSupport(s.View, roles.FeatureJSONSettings)
 	return spec, reason, nil
 }
 
