@@ -131,13 +131,11 @@ func WriteStatus(w io.Writer, s Status) error {
 		}
 		rows = append(rows, []string{"image", image})
 	}
-	if s.DiskUnlock != nil {
-		rows = append(rows,
-			[]string{"disk unlock", s.DiskUnlock.String()},
-			[]string{"recovery key", s.RecoveryKeyLocation.describe(s.Hostname)})
+	if s.DiskEncryption != "" {
+		rows = append(rows, []string{"disk", s.DiskEncryption.Describe()})
 	}
-	if s.DiskUnlockHint == HintEncrypt {
-		rows = append(rows, []string{"disk", diskUnlockHints[HintEncrypt]})
+	if s.RecoveryKeyLocation != "" {
+		rows = append(rows, []string{"recovery key", s.RecoveryKeyLocation.describe(s.Hostname)})
 	}
 	if s.Site != "" {
 		rows = append(rows, []string{"health", describeHealth(s.Health)})
@@ -186,20 +184,9 @@ func WriteWhy(w io.Writer, s Status) error {
 	for _, f := range s.Faults() {
 		b.fault(f)
 	}
-	var notes []string
 	if s.Masters == 2 { // the number alone does not show whether either of the two may fail
-		notes = append(notes, "Fault tolerance: "+s.FaultTolerance.String())
-	}
-	if s.DiskUnlock != nil {
-		notes = append(notes, "Disk unlock: "+s.DiskUnlock.String())
-	}
-	// Encryption is opt-in, so only `muster status` mentions its absence.
-	if hint, known := diskUnlockHints[s.DiskUnlockHint]; known && s.DiskUnlockHint != HintEncrypt {
-		notes = append(notes, hint)
-	}
-	for _, note := range notes {
 		b.paragraph()
-		b.line("%s", oneLine.Replace(note))
+		b.line("Fault tolerance: %s", oneLine.Replace(s.FaultTolerance.String()))
 	}
 	return b.flush(w)
 }

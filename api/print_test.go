@@ -55,7 +55,7 @@ var testStatus = Status{
 	Coordinator: "12D3KooWA", CoordinatorHostname: "n1",
 	Voters: []string{"12D3KooWA", "12D3KooWB", "12D3KooWC"}, Quorum: true, Members: 4, Generation: 0, Index: 42,
 	FaultTolerance: FaultTolerance{Failures: 1, Masters: 3, Online: 3},
-	DiskUnlock:     &DiskUnlock{TPM: true}, DiskUnlockHint: HintAddPeers, RecoveryKeyLocation: RecoveryKeyInSite,
+	DiskEncryption: DiskEncryptionTPM, RecoveryKeyLocation: RecoveryKeyInSite,
 	Masters: 3, Version: "v0.1.0", VPN: "user",
 	Conditions: condition.List{
 		condition.ConfigWarning.New("warning", "p2p.dns has no effect"),
@@ -220,14 +220,7 @@ func TestWriteWhy_DescribesFaultToleranceAndDiskProtection(t *testing.T) {
 	}
 	for _, s := range []Status{
 		{Masters: 3, FaultTolerance: FaultTolerance{Masters: 3, Online: 3, Failures: 1}}, // prints nothing
-		{DiskUnlockHint: HintEncrypt}, // prints nothing
-		{DiskUnlock: &DiskUnlock{}, DiskUnlockHint: HintResetLock},
-		{DiskUnlock: &DiskUnlock{TPM: true}, DiskUnlockHint: HintAddWitness},
-		{DiskUnlock: &DiskUnlock{TPM: true}, DiskUnlockHint: HintMoveWitness},
-		{DiskUnlock: &DiskUnlock{TPM: true, Peers: []string{"n2"}}},
-		{DiskUnlock: &DiskUnlock{TPM: true, Peers: []string{"n2", "n3", "n4"}}},
-		{DiskUnlock: &DiskUnlock{TPM: true, Peers: []string{"n2", "n3", "n4", "n5"}}},
-		{DiskUnlock: &DiskUnlock{Peers: []string{"n2", "n3"}}},
+		{DiskEncryption: DiskEncryptionNone},                                             // prints nothing
 	} {
 		require.NoError(t, WriteWhy(&out, s))
 	}
@@ -257,6 +250,6 @@ func TestHealth_IgnoresVerdictWithoutChecks(t *testing.T) {
 
 func TestWriteStatus_MentionsAnUnencryptedDisk(t *testing.T) {
 	var out bytes.Buffer
-	require.NoError(t, WriteStatus(&out, Status{DiskUnlockHint: HintEncrypt}))
+	require.NoError(t, WriteStatus(&out, Status{DiskEncryption: DiskEncryptionNone}))
 	require.Contains(t, out.String(), "install.encrypted_partitions")
 }

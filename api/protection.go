@@ -2,7 +2,6 @@ package api
 
 import (
 	"fmt"
-	"strings"
 	"time"
 )
 
@@ -52,61 +51,25 @@ func (t FaultTolerance) String() string {
 	return "none. The tiebreaker is not active yet."
 }
 
-// DiskUnlock describes what unlocks an encrypted disk.
-type DiskUnlock struct {
-	TPM bool `json:"tpm"`
-	// Peers are the names of the machines on the same link that can help to unlock the disk. One of them must respond.
-	Peers []string `json:"peers,omitempty"`
-}
+// DiskEncryption identifies how a machine's disk is encrypted.
+type DiskEncryption string
 
-// maxNamedPeers is the most peers that [DiskUnlock.String] lists.
-const maxNamedPeers = 3
-
-func (u DiskUnlock) String() string {
-	var peers string
-	switch last := len(u.Peers) - 1; {
-	case len(u.Peers) > maxNamedPeers:
-		peers = fmt.Sprintf("one of %d machines", len(u.Peers))
-	case len(u.Peers) > 1:
-		peers = strings.Join(u.Peers[:last], ", ") + " or " + u.Peers[last]
-	case len(u.Peers) == 1:
-		peers = u.Peers[0]
-	}
-	switch {
-	case u.TPM && peers != "":
-		return "TPM and " + peers + " on the same link. A stolen machine cannot be unlocked on its own."
-	case u.TPM:
-		return "TPM only. This protects a stolen disk, but not a stolen machine."
-	case peers != "":
-		return peers + " on the same link, without a TPM. Anyone with the disk and access to that link can unlock it."
-	}
-	return "unprotected. The machine has no TPM, and fewer than two neighbours with encrypted disks."
-}
-
-// DiskUnlockHint identifies what would protect a disk from the theft of the whole machine.
-type DiskUnlockHint string
-
-// The hints.
+// The kinds of encryption.
 const (
-	HintEncrypt     DiskUnlockHint = "encrypt"
-	HintAddPeers    DiskUnlockHint = "add-peers"
-	HintAddWitness  DiskUnlockHint = "add-witness"
-	HintMoveWitness DiskUnlockHint = "move-witness"
-	HintResetLock   DiskUnlockHint = "reset-lock"
+	DiskEncryptionNone DiskEncryption = "none"
+	DiskEncryptionTPM  DiskEncryption = "tpm"
 )
 
-const secondMachineGain = "The disk then stays locked if only this machine is stolen (docs/guides/encryption.md)."
-
-var diskUnlockHints = map[DiskUnlockHint]string{
-	HintEncrypt: "The disk is not encrypted, so it can be read if it is stolen. " +
-		"Set install.encrypted_partitions to encrypt it (docs/guides/encryption.md).",
-	HintAddPeers: "Connect two nodes with encrypted disks to the same link, " +
-		"by cable and without VLAN tags or LACP. " + secondMachineGain,
-	HintAddWitness: "Run a witness (`muster relay`) on the same link as both masters. " + secondMachineGain,
-	HintMoveWitness: "The witness does not respond on this machine's link. Run `muster relay` " +
-		"on that link. " + secondMachineGain,
-	HintResetLock: "Peers cannot help to unlock the disk, because its unlock keys belonged to a revoked node. " +
-		"`muster os reset` wipes the data and creates new keys.",
+// Describe returns what the encryption protects, for people.
+func (e DiskEncryption) Describe() string {
+	switch e {
+	case DiskEncryptionNone:
+		return "The disk is not encrypted, so it can be read if it is stolen. " +
+			"Set install.encrypted_partitions to encrypt it (docs/guides/encryption.md)."
+	case DiskEncryptionTPM:
+		return "The disk is encrypted, and the TPM unlocks it. This protects a stolen disk, but not a stolen machine."
+	}
+	return string(e)
 }
 
 // RecoveryKeyLocation identifies where the recovery key of an encrypted disk is stored.

@@ -45,11 +45,10 @@ type Status struct {
 	Conditions condition.Reports `json:"conditions"`
 
 	FaultTolerance FaultTolerance `json:"fault_tolerance"`
-	// DiskUnlock is nil, and RecoveryKeyLocation empty, if the disk is not encrypted.
-	DiskUnlock          *DiskUnlock         `json:"disk_unlock"`
+	// DiskEncryption is empty if the machine runs its own operating system.
+	DiskEncryption DiskEncryption `json:"disk_encryption"`
+	// RecoveryKeyLocation is empty if the disk is not encrypted.
 	RecoveryKeyLocation RecoveryKeyLocation `json:"recovery_key_location"`
-	// DiskUnlockHint is empty if the disk is protected, or if the machine runs its own operating system.
-	DiskUnlockHint DiskUnlockHint `json:"disk_unlock_hint"`
 }
 
 // RelayState says whether users can reach a machine through the relays in p2p.relays.

@@ -25,9 +25,8 @@ Private keys stay outside it, and those that you have are kept. The second admin
 go to --offline-keys: without an admin's key, you would have to visit every site.
 
 Decide about disk encryption now, because it cannot be turned on without erasing a
-machine. With a TPM, it protects a stolen disk. It protects a stolen machine only in
-a site of three, or of two with a witness on their LAN. A fault can leave a machine
-locked until you enter its recovery key.`,
+machine. It needs a TPM. It protects a disk that is removed or discarded, but not a
+stolen machine. A fault can leave a machine locked until you enter its recovery key.`,
 		Example: `  muster fleet init fleet --relay relay.example --window '02:00-05:00 Europe/Berlin' \
     --encryption off --offline-keys /media/usb`,
 	}

@@ -19,10 +19,6 @@ import (
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
-// diskHelper lets the witness help machines on the same network link to unlock their encrypted disks. It requires
-// Linux.
-var diskHelper func(dir string) (witness.DiskUnlocker, error)
-
 const (
 	// relayGCPercent saves memory at little cost, because a relay's heap is mostly idle connections.
 	relayGCPercent = 25
@@ -43,8 +39,7 @@ The relay (p2p.relays) lets users reach sites behind NAT. Masters and laptops bo
 dial out to it, and it cannot read their traffic. Run two, with public addresses.
 
 The witness (p2p.witness) is the tiebreaker that lets a site with two masters
-survive the loss of either. On the masters' LAN, it also helps to unlock their
-encrypted disks (UDP port 4850; in a container, this needs --network host).
+survive the loss of either.
 
 The server needs no backup: if it is lost, install the relay again. Never copy its
 state directory, or restore a snapshot of it.`,
@@ -73,7 +68,7 @@ state directory, or restore a snapshot of it.`,
 		if os.Getenv("GOGC") == "" {
 			debug.SetGCPercent(relayGCPercent)
 		}
-		return runRelay(c, relay.Options{Installation: installation, Dir: *dir, OpenUnlocker: diskHelper, Log: log}, *listen, *output)
+		return runRelay(c, relay.Options{Installation: installation, Dir: *dir, Log: log}, *listen, *output)
 	}
 	c.AddCommand(
 		newRelayAddCommand(), newRelayExportCommand(), newRelayInstallCommand(), newRelayAllowCommand(),

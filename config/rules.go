@@ -44,7 +44,7 @@ func defaults() *Config {
 }
 
 // reservedPorts maps the UDP ports that are always in use on a node to their users.
-var reservedPorts = map[int]string{4847: "the mesh", 8472: "K3s", 53: "the mesh DNS", 4850: "disk unlocking"}
+var reservedPorts = map[int]string{4847: "the mesh", 8472: "K3s", 53: "the mesh DNS"}
 
 // applyRules sets derived values and rejects contradictory combinations of keys.
 func (d *decoder) applyRules() {

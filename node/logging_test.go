@@ -46,7 +46,6 @@ var knownLogFields = map[string]string{
 	"masters":        "peer IDs of the masters",
 	"member":         "ID of an etcd member",
 	"mtu":            "bytes of the largest packet: of this machine's links, or to a peer, 0 where nothing but the device bounds it",
-	"neighbour":      "ID of a machine on the same link that unlocks its disk, 32 hexadecimal digits",
 	"node":           "peer ID of this node",
 	"object":         "kind, namespace and name of a Kubernetes object",
 	"offset":         "how far the clock was moved",

@@ -14,7 +14,6 @@ import (
 	"github.com/muster-edge/muster/node/controller/checks"
 	"github.com/muster-edge/muster/node/controller/configuration"
 	"github.com/muster-edge/muster/node/controller/coordinator"
-	"github.com/muster-edge/muster/node/controller/disk"
 	"github.com/muster-edge/muster/node/controller/fetcher"
 	"github.com/muster-edge/muster/node/controller/imageshare"
 	"github.com/muster-edge/muster/node/controller/kubernetes"
@@ -70,7 +69,6 @@ type siteMember struct {
 	fetcher       *fetcher.Fetcher
 	imageProxy    *imageshare.Proxy
 	health        *checks.Monitor
-	peerUnlock    *disk.PeerUnlock
 
 	reopenRequests chan reopenRequest
 	done           chan struct{} // closed when reopen requests are no longer accepted

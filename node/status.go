@@ -83,9 +83,11 @@ func (v *statusView) status() api.Status {
 			s.VIP, s.VIPHolder = address.String(), snapshot.State.Names[vip.Holder(snapshot)]
 		}
 	}
-	s.DiskUnlock, s.DiskUnlockHint = m.peerUnlock.Method(), m.peerUnlock.Hint()
-	if v.bootAssessor.Inventory().IsUnencrypted() { // a lock may still exist, for the secrets in /oem or from a failed attempt
-		s.DiskUnlock, s.DiskUnlockHint = nil, api.HintEncrypt
+	switch inventory := v.bootAssessor.Inventory(); {
+	case inventory.IsEncrypted():
+		s.DiskEncryption = api.DiskEncryptionTPM
+	case inventory.IsUnencrypted():
+		s.DiskEncryption = api.DiskEncryptionNone
 	}
 	s.Quorum = ls.HasQuorum
 	for _, id := range ls.Voters {
@@ -99,7 +101,7 @@ func (v *statusView) status() api.Status {
 			s.Hostname, s.Role, s.Address = r.Hostname, r.Role, r.Address
 		}
 	}
-	if snapshot, err := m.watch.Snapshot(); err == nil && s.DiskUnlock != nil {
+	if snapshot, err := m.watch.Snapshot(); err == nil && s.DiskEncryption == api.DiskEncryptionTPM {
 		s.RecoveryKeyLocation = disk.RecoveryKeyLocation(snapshot)
 	}
 	return s

@@ -27,8 +27,6 @@ type Verifier interface {
 	Recipients(secret []byte) ([]NodeID, error)
 	// HasSignedMerge reports whether e has a valid signature of the node.
 	HasSignedMerge(e Merge, id NodeID) bool
-	// HoldsLock reports whether d.Proof is valid for the node.
-	HoldsLock(id NodeID, d Disk) bool
 }
 
 // maxOwnRecordSize limits a record that a node writes about itself, in bytes. A token holder can create many nodes, and

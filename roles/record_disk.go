@@ -1,13 +1,12 @@
 package roles
 
 import (
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"strings"
 )
 
-// PrefixDisk is the key prefix of the records that hold each node's disk recovery key and the public keys of its lock.
+// PrefixDisk is the key prefix of the records that hold each node's disk recovery key.
 const PrefixDisk = "disk/"
 
 // DiskKey returns the key of a node's Disk.
@@ -19,19 +18,6 @@ type Disk struct {
 	// RecoveryKey unlocks the disk. It is age-encrypted text for the SSH keys of the machine's owners, and is written
 	// once.
 	RecoveryKey string `json:"recovery_key,omitempty"`
-	// SigningKey and SealingKey are the public keys that other machines use to help the node unlock its disk
-	// (docs/reference/protocol.md §28). They are not gossiped as a fact, because a locked node could not publish them again to a peer
-	// that has lost them.
-	SigningKey []byte `json:"signing_key,omitempty"`
-	SealingKey []byte `json:"sealing_key,omitempty"`
-	// Proof shows that the node holds the lock: the ECDSA signature of [Disk.ProofDigest] by SigningKey, as r and s of 32 bytes
-	// each.
-	Proof []byte `json:"proof,omitempty"`
-}
-
-// ProofDigest returns the SHA-256 digest that a lock signs to bind its public keys to one node.
-func (d Disk) ProofDigest(id NodeID) [32]byte {
-	return sha256.Sum256(fmt.Appendf(nil, "muster disk owner v1 %s %x %x", id, d.SigningKey, d.SealingKey))
 }
 
 // MaxRecoveryKeySize limits a recovery key, in bytes. It fits three 4096-bit RSA recipients or 20 Ed25519 recipients.
@@ -51,10 +37,6 @@ func checkDisk(c change[Disk]) error {
 	// The owner decrypts this file. A machine that is compromised later must not be able to substitute another one.
 	if c.old.RecoveryKey != "" && c.new.RecoveryKey != c.old.RecoveryKey {
 		return fmt.Errorf("the recovery key of %s cannot be changed", c.node)
-	}
-	hasLock := len(c.new.SigningKey) > 0 || len(c.new.SealingKey) > 0
-	if hasLock && !c.Verifier.HoldsLock(c.node, c.new) {
-		return fmt.Errorf("%s has no valid proof that it holds this disk lock", c.node)
 	}
 	return nil
 }

@@ -23,9 +23,8 @@ const (
 	SecretAgentToken  = "agent-token"  // to every member
 	SecretKubeconfig  = "kubeconfig"   // the admin's, to masters
 
-	SecretDiskKeyNames = "disk-key-names" // to masters: names their disk keys on the witness
-	SecretSnapshotKey  = "snapshot-key"   // to masters and admins: decrypts datastore backups
-	SecretNetworkToken = "network-token"  // to every member, after the first rotation
+	SecretSnapshotKey  = "snapshot-key"  // to masters and admins: decrypts datastore backups
+	SecretNetworkToken = "network-token" // to every member, after the first rotation
 
 	// These two names are prefixes, to which the name of a configuration slot is appended.
 	SecretConfiguration       = "configuration-"        // the worker part of the text, to every member
@@ -43,7 +42,7 @@ func SecretKey(name string) string { return PrefixSecret + name }
 func checkSecret(c change[Sealed]) error {
 	name, _, _ := strings.Cut(strings.TrimPrefix(c.key, PrefixSecret), "/") // strip the part number
 	mastersOnly := strings.HasPrefix(name, SecretValues) || slices.Contains([]string{
-		SecretServerToken, SecretKubeconfig, SecretDiskKeyNames, SecretSnapshotKey,
+		SecretServerToken, SecretKubeconfig, SecretSnapshotKey,
 		SecretMasterConfiguration + ConfigurationSlots[0], SecretMasterConfiguration + ConfigurationSlots[1],
 	}, name)
 	allNodes := slices.Contains([]string{

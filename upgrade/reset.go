@@ -36,11 +36,6 @@ func (m *Machine) requestReset(o Options, erase bool) error {
 		if err := diskcrypt.SetEraseRequested(store.oem, erase); err != nil {
 			return err
 		}
-		if !erase { // erasing needs no key
-			if err := diskcrypt.PrepareReset(store.oem); err != nil {
-				return fmt.Errorf("prepare /oem to unlock after the reset: %w", err)
-			}
-		}
 		return store.setNextEntry(grub.EntryStateReset)
 	})
 }
@@ -52,7 +47,7 @@ func (m *Machine) CancelReset(o Options) error {
 		if boot.Reset {
 			return fmt.Errorf("%w: the reset has already started", ErrRefused)
 		}
-		return errors.Join(store.setNextEntry(""), diskcrypt.CancelReset(store.oem), diskcrypt.SetEraseRequested(store.oem, false))
+		return errors.Join(store.setNextEntry(""), diskcrypt.SetEraseRequested(store.oem, false))
 	})
 }
 

@@ -30,7 +30,7 @@ var layers = []layer{
 	{
 		faults: []Code{NodeUnreachable, NodeShutDown, NodeNotSeen, FounderUnreachable, NodeSilent},
 		onNode: []Code{WorkloadsFailedOver, ReplacementScheduled, ControllerFailed},
-		inSite: []Code{FailoverSuspended, UnlockPeersUnreachable, LedgerUnreachable, MasterSlotsOpen},
+		inSite: []Code{FailoverSuspended, LedgerUnreachable, MasterSlotsOpen},
 	},
 	{faults: []Code{QuorumLostInOverlap}, echoes: append([]Code{EtcdBehindOfflineMaster}, lostQuorum...)},
 	{faults: []Code{QuorumLost, QuorumLostWithWitness}, echoes: lostQuorum},

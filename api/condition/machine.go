@@ -109,34 +109,10 @@ var (
 		Remedy: Advise("Make sure that the node's data exists elsewhere. Then %s erases and encrypts the disk.",
 			OnNode.Run("muster os reset")),
 	})
-	DiskKeyUnprotected = define(Definition{
-		Code: "DiskKeyUnprotected", Type: TypeDiskUnlockAtRisk, Severity: Warning,
-		Message: "The disk is encrypted, but its key is stored next to the data, because the machine had no TPM.",
-		Remedy: Advise("Enable the TPM in the firmware and reinstall the machine, or add unlock peers " +
-			"(docs/guides/encryption.md)."),
-	})
 	RecoveryKeyNotStored = define(Definition{
 		Code: "RecoveryKeyNotStored", Type: TypeDiskUnlockAtRisk, Severity: Warning,
 		Message: "The site does not have this disk's recovery key. " +
 			"The file is too large, or differs from the one that the node registered.",
 		Remedy: Advise("Keep a copy of {path} elsewhere."),
-	})
-	UnlockPeersUnreachable = define(Definition{
-		Code: "UnlockPeersUnreachable", Type: TypeDiskUnlockAtRisk, Severity: Warning,
-		Message: "No unlock peer responds on the local link, so the disk will stay locked at the next boot.",
-		Remedy: Advise("Connect the machines without VLAN tags and allow UDP port 4850, or keep the recovery key at hand " +
-			"(docs/guides/encryption.md)."),
-	})
-	UnlockWitnessUnreachable = define(Definition{
-		Code: "UnlockWitnessUnreachable", Type: TypeDiskUnlockAtRisk, Severity: Warning,
-		Message: "The witness does not respond on the local link. If the other master is lost, the disk will stay " +
-			"locked at the next boot.",
-		Remedy: Advise("Start the witness on this link, and allow UDP port 4850."),
-	})
-	WitnessKeyRevocationPending = define(Definition{
-		Code: "WitnessKeyRevocationPending", Type: TypeDiskUnlockAtRisk, Severity: Warning,
-		Message: "The witness can still unlock the disk of {@nodes}, which left the site. The witness is " +
-			"unreachable, so the key cannot be revoked: {error}.",
-		Remedy: Advise("Start the witness, or delete its directory."),
 	})
 )

@@ -74,7 +74,7 @@ var (
 	TypeClockSkew           = defineType("ClockSkew",
 		"A node's clock differs from a master's or a time server's, or is outside the validity of a certificate.")
 	TypeDiskUnlockAtRisk = defineType("DiskUnlockAtRisk",
-		"An encrypted disk may stay locked at the next boot, or its keys need attention.")
+		"The recovery key of an encrypted disk needs attention.")
 )
 
 // Types about networks and access.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -23,8 +22,7 @@ func newDiskCommand() *cobra.Command {
 		Use: "open DEVICE NAME", Args: cobra.ExactArgs(2),
 		Short: "Unlock an encrypted partition as /dev/mapper/NAME (run by muster-init)",
 		Long: `Unlock an encrypted partition. The last line of standard output is the mapped device;
-earlier lines are messages for the console. The command keeps running if peers may need
-this machine to unlock their own disks.`,
+earlier lines are messages for the console.`,
 		RunE: func(c *cobra.Command, args []string) error {
 			p := diskcrypt.New(args[0], args[1], oemDir)
 			p.Notify = func(text string) { fmt.Fprintln(c.OutOrStdout(), text) }
@@ -38,7 +36,6 @@ this machine to unlock their own disks.`,
 			if err == nil {
 				_, err = fmt.Fprintln(c.OutOrStdout(), p.MappedDevice())
 			}
-			p.Wait()
 			return err
 		},
 	}
@@ -70,20 +67,12 @@ this machine to unlock their own disks.`,
 			if err == nil {
 				_, err = fmt.Fprintln(c.OutOrStdout(), oemDir)
 			}
-			s.Wait()
 			return err
 		},
 	}
 	secrets.Flags().BoolVar(&encrypt, "encrypt", false, "encrypt the files first")
 	secrets.Flags().DurationVar(&timeout, "for", 0, "time out after `DURATION` (default: never)")
-	answerCmd := &cobra.Command{
-		Use: "answer", Args: cobra.NoArgs,
-		Short: "Serve disk unlock requests from peers (run by muster-unlock.service)",
-		RunE: func(c *cobra.Command, _ []string) error {
-			return diskcrypt.Serve(c.Context(), oemDir, slog.New(slog.NewTextHandler(c.ErrOrStderr(), nil)))
-		},
-	}
-	parent.AddCommand(open, secrets, answerCmd)
+	parent.AddCommand(open, secrets)
 	return parent
 }
 

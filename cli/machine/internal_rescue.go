@@ -24,7 +24,7 @@ import (
 const (
 	// agentProbeTimeout is how long the agent may take to respond to the rescue service.
 	agentProbeTimeout = 10 * time.Second
-	// defaultRescueAfter is how long a locked machine waits for its peers before it boots the recovery system.
+	// defaultRescueAfter is how long a locked machine waits for its key before it boots the recovery system.
 	defaultRescueAfter = 15 * time.Minute
 	// lockedRetryInterval is how long a locked machine stays in the recovery system, which may lack a driver that the
 	// slot has.
@@ -137,7 +137,7 @@ func selectRecovery(envPath string, booted boot.CommandLine) error {
 }
 
 // chargeAttempt counts the attempt that selectRecovery took back, once the recovery system could unlock the disk. If
-// that keeps happening, the active image lacks a driver for the TPM or the NIC, and GRUB must fall back.
+// that keeps happening, the active image lacks a driver for the TPM, and GRUB must fall back.
 func chargeAttempt(envPath string) error {
 	env, err := grub.ReadEnv(envPath)
 	if err != nil {
@@ -156,7 +156,7 @@ func retryLocked(c *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	switch err := diskcrypt.NewSecrets(oemDir).CheckKey(c.Context()); {
+	switch err := diskcrypt.NewSecrets(oemDir).CheckKey(); {
 	case err == nil:
 		if err := chargeAttempt(filepath.Join(oemDir, boot.EnvironmentFile)); err != nil {
 			fmt.Fprintln(c.ErrOrStderr(), err)

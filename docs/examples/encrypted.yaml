@@ -1,7 +1,6 @@
 #cloud-config
 p2p:
   network_token: REPLACE_WITH_TOKEN   # muster token generate
-  minimum_nodes: 3                    # peer unlock needs three nodes on one link
 
 # The recovery key is encrypted to the SSH key below, which must be ssh-ed25519 or ssh-rsa.
 # Keep that key: later changes do not re-encrypt the recovery key.

@@ -90,8 +90,7 @@ etcd: ## two-node etcd failover under write load, with N power cuts and N link f
 	$(call bench,e2e/tiebreaker,.,$(or $(N),100))
 
 .PHONY: disk
-disk: ## disk unlock time, and encrypted throughput with and without AES instructions (10 minutes; needs Debian's user-mode-linux)
-	$(call bench,upgrade/unlock,^BenchmarkColdStart$$,100)
+disk: ## encrypted throughput with and without AES instructions (10 minutes; needs Debian's user-mode-linux)
 	$(call bench,upgrade/diskcrypt,^BenchmarkDisk$$,$(or $(N),5))
 
 .PHONY: sim

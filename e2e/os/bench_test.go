@@ -100,7 +100,7 @@ func BenchmarkEncryptedBoot(b *testing.B) {
 		}
 	}
 	writeSection(b, "encryptedBoot", fmt.Sprintf("## Boot time with disk encryption\n\nTime from power-on until the agent starts, for a machine "+
-		"that unlocks its disk with only its TPM: median of %d boots (95th percentile).\n%s.\n\n%s",
+		"that unlocks its disk with its TPM: median of %d boots (95th percentile).\n%s.\n\n%s",
 		benchBoots, describeHost(b, machines[0].Accelerator()), bootTable(timings)))
 }
 

@@ -1,7 +1,6 @@
 package os_test
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"crypto/rand"
@@ -203,70 +202,35 @@ func requireErasure(t *testing.T, m *machine) {
 	require.Equal(t, "ext4", runCommand(t, "blkid", "--probe", "--match-tag", "TYPE", "--output", "value", loop+"p6"))
 }
 
-func TestEncryption_UnlockWaitsForPeer(t *testing.T) {
+func TestEncryption_VMWithoutTPMSaysWhyItDoesNotStart(t *testing.T) {
 	parallel(t)
-	requireUnlockWaitsForPeer(t, bareSystem, vm.Options{})
-}
-
-// requireUnlockWaitsForPeer boots an encrypted machine twice. The neighbour is a process on the machine's link, so the
-// test controls when it is reachable.
-func requireUnlockWaitsForPeer(t *testing.T, s system, opts vm.Options) *machine {
-	t.Helper()
-	peer, dir := filepath.Join(t.TempDir(), "neighbour"), t.TempDir()
-	build := exec.Command("go", "build", "-ldflags", "-s -w", "-o", peer, repoRoot+"/e2e/os/neighbour")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	out, err := build.CombinedOutput()
-	require.NoError(t, err, "%s", out)
-	runCommand(t, "cp", peer, peer+".raw") // a binary that QEMU has open for writing cannot be executed
-
 	config, _ := encryptedConfig(t, 1)
-	opts.Disk, opts.TPM, opts.ExtraDisks = newOverlay(t, s.disk(t, testName(t), config)), true, []string{peer + ".raw"}
-	m := startMachine(t, opts)
-	m.waitReady()
-	interfaces := m.sh("ls /sys/class/net")
-	m.sh("systemctl stop muster") // the agent would pick peers among the site's members
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "asker.json"), []byte(m.sh("cat /oem/muster-disk/unlock.json")), 0o600))
-	startPeer := func() (peerID string, stop func()) {
-		ctx, kill := context.WithCancel(t.Context())
-		c := m.net.Command(ctx, peer, "answer", dir)
-		c.Stderr = os.Stderr
-		output, err := c.StdoutPipe()
-		require.NoError(t, err)
-		require.NoError(t, c.Start())
-		peerID, err = bufio.NewReader(output).ReadString('\n')
-		require.NoError(t, err)
-		return strings.TrimSpace(peerID), func() {
-			kill()
-			_ = c.Wait() // it was killed
-		}
-	}
-	peerID, stop := startPeer()
-	m.sh("for disk in /dev/vd?; do [ -e ${disk}1 ] || cat $disk; done >/run/neighbour && chmod +x /run/neighbour && " +
-		"echo '" + peerID + "' | timeout 60 /run/neighbour need /oem/muster-disk/unlock.json && sync")
-	stop()
-	m.PowerCut()
+	m := startMachine(t, vm.Options{Disk: newOverlay(t, bareSystem.disk(t, testName(t), config))})
+	const reason = "install.encrypted_partitions is set, but this machine has no TPM 2.0"
+	m.waitConsole(bootTimeout, reason)
+	m.waitBooted(grub.SlotActive, bootTimeout)
+	require.Contains(t, strings.Join(m.bootReport().Problems, "\n"), reason)
+	m.waitOutput(bootTimeout, "journalctl -b -o cat -u muster", reason)
+	_, err := m.try("muster status")
+	require.Error(t, err, "the agent must not run")
+	require.Equal(t, "tmpfs", m.sh("findmnt -no FSTYPE /usr/local"))
+	m.sh("test ! -e /oem/muster-disk/unlock.json && test ! -e /oem/muster/disk.key")
+	m.powerOff()
 
-	m.powerOn()
-	m.waitConsole(bootTimeout, "no peer responded")
-	_, stop = startPeer()
-	defer stop()
+	// The partition was never mounted, so it holds no data, and a boot with a TPM can still encrypt it.
+	m = startMachine(t, vm.Options{Name: testName(t) + "-tpm", Disk: m.disk, TPM: true})
 	m.waitReady()
 	require.Empty(t, m.bootReport().Problems)
-	require.Equal(t, 2, m.Boots())
 	requireEncrypted(t, m)
-	require.Equal(t, interfaces, m.sh("ls /sys/class/net"), "udev could give them their names")
-	return m
 }
 
-// A five-node site loses power three times. A machine that boots alone, like a stolen one, stays locked. Once the
-// others boot, they unlock each other.
-func TestEncryption_PeersUnlockEachOther(t *testing.T) {
+func TestEncryption_SiteKeepsRecoveryKeysAndNodeBootsAlone(t *testing.T) {
 	t.Parallel()
-	acquireCapacity(t, 3)
-	config, _ := encryptedConfig(t, 5)
+	acquireCapacity(t, 2)
+	config, _ := encryptedConfig(t, 2)
 	disk, net := bareSystem.disk(t, testName(t), config), newNetwork(t)
 	var site []*machine
-	for i := range 5 {
+	for i := range 2 {
 		site = append(site, startMachine(t, vm.Options{
 			Name: fmt.Sprintf("%s-%d", testName(t), i+1), Disk: newOverlay(t, disk), Network: net, TPM: true,
 		}))
@@ -281,84 +245,12 @@ func TestEncryption_PeersUnlockEachOther(t *testing.T) {
 		return err == nil && strings.TrimSpace(key) == sealed
 	})
 	for _, m := range site {
-		m.eventually(readyTimeout, "its disk to open beside all others", func() bool {
-			out, err := m.try(whyCommand)
-			return err == nil && strings.Contains(out, "TPM and one of 4 machines on the same link")
-		})
-		const locks = `dd if=/dev/disk/by-label/COS_OEM bs=1M iflag=direct status=none | grep -ao '"disk_key":"' | wc -l`
-		require.Equal(t, "1", m.sh(locks), "a thief finds no lock from before the neighbours came")
+		m.PowerCut()
 	}
-	for cut := range 3 {
-		for _, m := range site {
-			m.PowerCut()
-		}
-		site[0].powerOn()
-		if cut == 0 {
-			site[0].waitConsole(bootTimeout, "no peer responded")
-		}
-		for _, m := range site[1:] {
-			m.powerOn()
-		}
-		for _, m := range site {
-			m.waitReady()
-			require.Empty(t, m.bootReport().Problems)
-			require.Equal(t, cut+2, m.Boots())
-			requireEncrypted(t, m)
-		}
-	}
-}
-
-// One of two masters is stolen and revoked. The other still boots unattended; the stolen one stays locked, even with
-// the witness on its link.
-func TestEncryption_WitnessUnlocksMasterUntilRevoked(t *testing.T) {
-	t.Parallel()
-	acquireCapacity(t, 2)
-	net, dir := newNetwork(t), t.TempDir()
-	config, _ := encryptedConfig(t, 2)
-	witnessSpec, stop := startWitness(t, net, dir, config)
-	config = strings.Replace(config, "\np2p:\n", "\np2p:\n  witness: "+witnessSpec+"\n  auto: {ha: {enable: true, master_nodes: 1}}\n", 1)
-	disk := bareSystem.disk(t, testName(t), config)
-	var site []*machine
-	for i := range 2 {
-		site = append(site, startMachine(t, vm.Options{
-			Name: fmt.Sprintf("%s-%d", testName(t), i+1), Disk: newOverlay(t, disk), Network: net, TPM: true,
-		}))
-	}
-	for _, m := range site {
-		m.waitReady()
-		m.eventually(readyTimeout, "its disk to open beside the other master or the witness", func() bool {
-			out, err := m.try("muster status")
-			return err == nil && regexp.MustCompile(`disk unlock +TPM and \S+ or the witness on the same link`).MatchString(out)
-		})
-	}
-	stolen, survivor := site[0], site[1]
-	name := stolen.sh("hostname")
-	stolen.PowerCut()
-	survivor.PowerCut()
-	stop()
-	survivor.powerOn()
-	survivor.waitConsole(bootTimeout, "no peer responded")
-	_, stop = startWitness(t, net, dir, config)
-	defer stop()
-	survivor.eventually(readyTimeout, "the site to go on without the other master", func() bool {
-		_, err := survivor.try("muster node revoke " + name + " --yes")
-		return err == nil
-	})
-	require.Equal(t, 2, survivor.Boots())
-	requireEncrypted(t, survivor)
-	survivor.eventually(readyTimeout, "its disk to need no machine that is gone", func() bool {
-		out, err := survivor.try("muster status")
-		return err == nil && strings.Contains(out, "TPM only")
-	})
-
-	stolen.powerOn()
-	stolen.waitConsole(bootTimeout, "no peer responded")
-	stolen.waitConsole(bootTimeout, "no peer responded") // a minute later
-	survivor.PowerCut()
-	stop()
-	survivor.powerOn()
-	survivor.waitBooted(grub.SlotActive, bootTimeout)
-	requireEncrypted(t, survivor)
+	site[0].powerOn()
+	site[0].waitBooted(grub.SlotActive, bootTimeout)
+	require.Empty(t, site[0].bootReport().Problems)
+	requireEncrypted(t, site[0])
 }
 
 // startWitness runs a witness for the site of a cloud-config until stop is called.

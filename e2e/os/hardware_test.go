@@ -89,9 +89,19 @@ func TestHardware_InstallsOverPXE(t *testing.T) {
 	requireDrivers(t, m, "megaraid_sas", "e1000e")
 }
 
-func TestHardware_UnlocksWithPeer(t *testing.T) {
+func TestHardware_EncryptsNVMeDisk(t *testing.T) {
 	parallel(t)
-	m := requireUnlockWaitsForPeer(t, hardwareSystem, vm.Options{Firmware: vm.UEFI, Controller: vm.NVMe, NIC: "vmxnet3"})
+	config, _ := encryptedConfig(t, 1)
+	m := startMachine(t, vm.Options{
+		Disk: newOverlay(t, hardwareSystem.disk(t, testName(t), config)), TPM: true,
+		Firmware: vm.UEFI, Controller: vm.NVMe, NIC: "vmxnet3",
+	})
+	m.waitReady()
+	m.PowerCut()
+	m.powerOn()
+	m.waitReady()
+	require.Empty(t, m.bootReport().Problems)
+	requireEncrypted(t, m)
 	requireDrivers(t, m, "nvme", "vmxnet3")
 }
 

@@ -36,9 +36,6 @@ var unlimitedListeners = map[string]string{
 	"p2p/multicast/browse.go: net.ListenMulticastUDP":        "a laptop's mDNS query; one packet is read at a time",
 	"deploy/netboot/broadcast.go: packet.Listen":             "broadcasts on one NIC; one packet is answered at a time",
 	"deploy/netboot/server.go: net.ListenUDP":                "TFTP, whose transfers each take a slot: see loader",
-	"upgrade/unlock/serve.go: net.ListenConfig":              "one packet is answered at a time, and an unauthenticated one costs two hashes",
-	"upgrade/unlock/serve.go: net.ListenUDP":                 "the same",
-	"upgrade/unlock/transport.go: net.ListenUDP":             "receives the responses of peers; one packet is read at a time",
 }
 
 // listenerConstructors are the functions and types that create a listener or server, other than those named Listen*.

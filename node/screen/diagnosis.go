@@ -47,7 +47,7 @@ var absences = map[Absence]diagnosis{
 	AgentSilent: describe(red, "AGENT DOWN", "The software that manages this machine does not respond.", callSupport),
 	AgentFailed: describe(red, "AGENT DOWN", "The software that manages this machine has stopped with an error.", callSupport),
 	DataMissing: describe(red, "RESCUE MODE", "This machine cannot use the data on its disk.", callSupport),
-	DiskLocked:  describe(red, "DISK LOCKED", "This machine cannot unlock its encrypted disk.", checkOthers),
+	DiskLocked:  describe(red, "DISK LOCKED", "This machine cannot unlock its encrypted disk.", callSupport),
 	InRecovery:  describe(red, "RESCUE MODE", "This machine runs its recovery system, without the application.", callSupport),
 }
 

@@ -37,8 +37,6 @@ type Snapshot struct {
 	Configuration roles.Configuration
 	// Settings are the keys of the configuration that take effect when they are committed.
 	Settings roles.Settings
-	// Disks are the records of the members' encrypted disks.
-	Disks map[roles.NodeID]roles.Disk
 	// OnMesh means that Kubernetes and etcd use the nodes' mesh addresses.
 	OnMesh bool
 	// LeaderSince is when this node became the coordinator. It is zero on other nodes.
@@ -183,7 +181,6 @@ type decodedView struct {
 	rollout  rollout.State
 	config   roles.Configuration
 	settings roles.Settings
-	disks    map[roles.NodeID]roles.Disk
 	peers    map[roles.NodeID]peer.ID // the WatchedNodes
 	others   []peer.ID
 	err      error
@@ -277,7 +274,6 @@ func (w *Watcher) decode() *decodedView {
 	wanted, _, err2 := roles.Read[roles.Configuration](view, roles.KeyConfiguration)
 	settings, _, err3 := roles.Read[roles.Settings](view, roles.KeySettings)
 	d.rollout, d.config, d.settings, d.err = target.Value, wanted.Value, settings.Value, errors.Join(d.err, err, err2, err3)
-	d.disks = disksOf(view, d.state.Members)
 	d.others = slices.DeleteFunc(MembersOf(view), func(id peer.ID) bool { return id == w.self })
 	for _, id := range WatchedNodes(d.state) {
 		if p, err := PeerOf(id); err == nil {
@@ -288,23 +284,11 @@ func (w *Watcher) decode() *decodedView {
 	return d
 }
 
-// disksOf returns the members' disk records. It skips unreadable ones, so that one node's record cannot keep the others
-// from unlocking their disks.
-func disksOf(view decisions.View, members []roles.Member) map[roles.NodeID]roles.Disk {
-	disks := map[roles.NodeID]roles.Disk{}
-	for _, m := range members {
-		if disk, exists, err := roles.Read[roles.Disk](view, roles.DiskKey(m.ID)); err == nil && exists {
-			disks[m.ID] = disk.Value
-		}
-	}
-	return disks
-}
-
 // buildSnapshot combines the ledger, gossip and facts.
 func (w *Watcher) buildSnapshot(d *decodedView, inputs snapshotInputs, now time.Time) *Snapshot {
 	s := &Snapshot{
 		Self: NodeID(w.self), View: d.view, State: d.state, Others: d.others, Voters: inputs.voters, LeaderSince: inputs.leaderSince,
-		RolloutState: d.rollout, Configuration: d.config, Settings: d.settings, Disks: d.disks, OnMesh: w.onMesh,
+		RolloutState: d.rollout, Configuration: d.config, Settings: d.settings, OnMesh: w.onMesh,
 		nodes: nodeTable{byID: make(map[roles.NodeID]*nodeState, len(d.peers))},
 	}
 	seen := map[peer.ID]membership.Member{}

@@ -67,10 +67,7 @@ type Options struct {
 	Installation Installation
 	// Dir holds what has changed since the installation.
 	Dir string
-	// OpenUnlocker opens the disk unlocker for masters on this machine's link, with its state in dir. Nil disables
-	// unlocking.
-	OpenUnlocker func(dir string) (witness.DiskUnlocker, error)
-	Log          *slog.Logger
+	Log *slog.Logger
 }
 
 const (
@@ -126,13 +123,8 @@ func (s *Server) open(o Options) error {
 		return err
 	}
 	s.roster.Store(roster.NewIndex(s.state.Roster))
-	if o.OpenUnlocker != nil { // its keys outlast an installation, because disks depend on them
-		if s.unlocker, err = o.OpenUnlocker(filepath.Join(o.Dir, "disks")); err != nil {
-			return err
-		}
-	}
 	s.witness, err = witness.Open(witness.Config{
-		Dir: dir, Key: key, Incarnation: s.state.Incarnation, Roster: s.roster.Load(), Unlocker: s.unlocker, Log: o.Log,
+		Dir: dir, Key: key, Incarnation: s.state.Incarnation, Roster: s.roster.Load(), Log: o.Log,
 	})
 	if err == nil {
 		s.closers = append(s.closers, s.witness)
@@ -161,15 +153,7 @@ func (s *Server) Listen(ctx context.Context, address string) (net.Listener, erro
 	return s.witness.Listen(ctx, address)
 }
 
-// Serve serves the relay and the witness until ctx is done. If disk unlocking fails, as it does in many containers, the
-// witness still votes.
+// Serve serves the relay and the witness until ctx is done.
 func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
-	if s.unlocker != nil {
-		s.tasks.Go(func() {
-			if err := s.unlocker.Serve(s.tasks.Ctx, s.log); err != nil {
-				s.log.Warn("disk unlocking is unavailable on this witness", "error", err)
-			}
-		})
-	}
 	return s.witness.Serve(ctx, listener, s.handler(s.witness))
 }

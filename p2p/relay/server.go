@@ -49,7 +49,6 @@ type Server struct {
 	quotas                  quotas
 	started                 time.Time
 	witness                 *witness.Server
-	unlocker                witness.DiskUnlocker // may be nil
 	closers                 []io.Closer
 	roster                  atomic.Pointer[roster.Index]
 

@@ -1,7 +1,6 @@
 package witness
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -17,7 +16,7 @@ import (
 )
 
 const (
-	// Quota limits the enrolments, vote states and disk keys of one [roster.Account]. Two masters need six.
+	// Quota limits the enrolments and vote states of one [roster.Account]. Two masters need four.
 	Quota = 32
 	// abandonedAfter is how long a claim must be unused before a full account reuses it. A site leaves claims behind if
 	// it is rebuilt, or retires a vote while the witness is unreachable. It uses the others at least every hour.
@@ -49,9 +48,7 @@ type Config struct {
 	Key         *identity.Identity
 	Incarnation string
 	Roster      *roster.Index
-	// Unlocker may be nil, which disables disk unlocking.
-	Unlocker DiskUnlocker
-	Log      *slog.Logger
+	Log         *slog.Logger
 }
 
 // Open opens or creates a witness.
@@ -76,7 +73,7 @@ func Open(cfg Config) (*Server, error) {
 }
 
 // SetRoster changes whom a witness serves, even if it then fails to delete the state of removed sites and
-// the disk keys of denied nodes.
+// the enrolments of denied nodes.
 func (s *Server) SetRoster(index *roster.Index) (err error) {
 	s.roster.Store(index)
 	s.writing.Lock()
@@ -84,7 +81,7 @@ func (s *Server) SetRoster(index *roster.Index) (err error) {
 	for _, c := range s.claims.filter(func(claim) bool { return true }) {
 		_, isListed := index.TokenAccount(c.Account.Site)
 		// The other master still needs a vote state that a denied one has created.
-		isRevoked := c.Kind != kindVote && index.IsDenied(c.Owner)
+		isRevoked := c.Kind == kindEnrolment && index.IsDenied(c.Owner)
 		if !isListed || isRevoked {
 			err = errors.Join(err, s.delete(c.name))
 		}
@@ -143,8 +140,6 @@ func (s *Server) change(req wireRequest) (any, error) {
 	switch err := s.authorize(req, account); {
 	case err != nil && !errors.Is(err, ErrNotFound):
 		return nil, err
-	case req.Disk != nil:
-		return s.registerDisk(c, req.Disk)
 	case req.Create:
 		return Response{}, s.createVote(c, req.Credential)
 	case req.Delete:
@@ -185,14 +180,13 @@ func (s *Server) admit(req wireRequest) (roster.Account, error) {
 }
 
 // authorize checks that an admitted node may use the state that its credential names. A vote state serves only its two
-// masters. A disk key needs only the secret, because no master may keep it from being destroyed.
+// masters.
 func (s *Server) authorize(req wireRequest, account roster.Account) error {
 	c, exists := s.claims.use(req.name())
 	if !exists {
 		return ErrNotFound
 	}
-	mayUse := c.Kind == kindDisk || req.belongsToMaster()
-	if !mayUse || c.Account.Site != account.Site {
+	if !req.belongsToMaster() || c.Account.Site != account.Site {
 		return errNotMaster
 	}
 	return nil
@@ -235,27 +229,9 @@ func (s *Server) createVote(c claim, credential Credential) error {
 	return s.votes.Create(c.name, [2]string{c.Masters[0].String(), c.Masters[1].String()})
 }
 
-func (s *Server) registerDisk(c claim, disk []byte) (json.RawMessage, error) {
-	if s.cfg.Unlocker == nil {
-		return nil, ErrUnlockUnsupported
-	}
-	c.Kind = kindDisk
-	if err := s.save(c); err != nil {
-		return nil, err
-	}
-	self, err := s.cfg.Unlocker.Register(c.name, disk)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", errRegisterDisk, err)
-	}
-	return self, nil
-}
-
 // save adds or updates a claim within its account's quota.
 func (s *Server) save(c claim) error {
-	old, exists := s.claims.use(c.name)
-	if exists && old.Kind != c.Kind { // a disk key could otherwise escape its destruction
-		return errNotMaster
-	}
+	old, _ := s.claims.use(c.name)
 	isUnchanged := old.Owner == c.Owner && old.Account == c.Account && slices.Equal(old.Masters, c.Masters)
 	if isUnchanged {
 		return nil
@@ -276,11 +252,7 @@ func (s *Server) save(c claim) error {
 
 // delete removes a claim last, so that an interruption leaves nothing outside a quota.
 func (s *Server) delete(name string) error {
-	err := s.votes.Delete(name)
-	if s.cfg.Unlocker != nil {
-		err = errors.Join(err, s.cfg.Unlocker.Revoke(name))
-	}
-	if err != nil {
+	if err := s.votes.Delete(name); err != nil {
 		return err
 	}
 	return s.claims.delete(name)

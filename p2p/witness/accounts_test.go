@@ -35,8 +35,7 @@ func newShopWitness(t *testing.T) *shopWitness {
 	w := &shopWitness{t: t, token: newToken(t), a: identitytest.PeerID(t, 1), b: identitytest.PeerID(t, 2)}
 	w.cfg = Config{
 		Dir: t.TempDir(), Incarnation: testIncarnation, Log: slog.New(slog.DiscardHandler),
-		Roster:   roster.NewIndex(roster.Roster{Sites: []roster.Site{{Keys: []token.SiteKey{w.token.SiteKey()}}}}),
-		Unlocker: &fakeUnlocker{enrolled: map[string]string{}},
+		Roster: roster.NewIndex(roster.Roster{Sites: []roster.Site{{Keys: []token.SiteKey{w.token.SiteKey()}}}}),
 	}
 	w.restart()
 	t.Cleanup(func() { require.NoError(t, w.Close()) })
@@ -90,12 +89,9 @@ func (w *shopWitness) fill(from peer.ID, own token.Token) (n int) {
 	return n
 }
 
-func TestWitnessServer_RevokedMasterLosesVoteAndDiskKey(t *testing.T) {
+func TestWitnessServer_RevokedMasterLosesVote(t *testing.T) {
 	t.Parallel()
 	w, alias := newShopWitness(t), identitytest.PeerID(t, 3)
-	require.NoError(t, w.send(w.a, "disk a", wireRequest{Disk: []byte("a")}))
-	require.NoError(t, w.send(w.b, "disk b", wireRequest{Disk: []byte("b")}))
-	require.Error(t, w.send(w.a, "disk a", wireRequest{Create: true}))
 	for _, thief := range []peer.ID{w.a, alias} { // before the revocation
 		require.NoError(t, w.enrol(thief, w.token, w.a, alias))
 		require.NoError(t, w.sendAbout([]peer.ID{thief, w.b}, thief, "vote", wireRequest{Create: true}))
@@ -104,13 +100,12 @@ func TestWitnessServer_RevokedMasterLosesVoteAndDiskKey(t *testing.T) {
 	w.restart()
 	require.NoError(t, w.enrol(alias, w.token, alias, w.b), "the thief still has the token")
 	for _, req := range []wireRequest{
-		{Request: &Request{Revision: 99}}, {VIP: &vip.Message{}}, {Delete: true}, {Create: true}, {Disk: []byte("x")},
+		{Request: &Request{Revision: 99}}, {VIP: &vip.Message{}}, {Delete: true}, {Create: true},
 	} {
 		require.ErrorIs(t, w.send(w.a, "vote", req), errDenied)
 		require.ErrorIs(t, w.send(alias, "vote", req), errNotMaster)
 	}
 	require.NoError(t, w.vote(w.b))
-	require.Equal(t, []string{"b"}, w.cfg.Unlocker.(*fakeUnlocker).machines())
 }
 
 func TestWitnessServer_ServesSpareAfterRotationThatRosterLacks(t *testing.T) {

@@ -24,7 +24,6 @@ type claimKind string
 const (
 	kindEnrolment claimKind = "enrolment" // named after its owner
 	kindVote      claimKind = "vote"
-	kindDisk      claimKind = "disk"
 )
 
 // claim records on whose behalf a witness stores something.

@@ -76,7 +76,7 @@ func (c *Client) WithAddress(address string) *Client {
 // SetAddress sends later requests to another HOST:PORT. It is safe to call while requests are in flight.
 func (c *Client) SetAddress(address string) { c.address.Store(&address) }
 
-// WithCredential returns a client for another vote state or disk that shares c's connections.
+// WithCredential returns a client for another vote state that shares c's connections.
 func (c *Client) WithCredential(credential Credential) *Client {
 	with := *c
 	with.credential = credential
@@ -102,17 +102,6 @@ var validIncarnation = regexp.MustCompile(`^\w{1,64}$`)
 // Create creates the vote state on the witness. It is idempotent. Both masters must have enrolled.
 func (c *Client) Create(ctx context.Context) error {
 	return c.post(ctx, wireRequest{Create: true}, &Response{})
-}
-
-// ErrUnlockUnsupported means that the witness does not support disk unlocking.
-var ErrUnlockUnsupported = errors.New("this witness does not support disk unlocking")
-
-// RegisterDisk registers a machine on the witness's link for disk unlocking, and returns the witness's identity for
-// that machine (see [DiskUnlocker]). Delete with the same secret revokes the registration.
-func (c *Client) RegisterDisk(ctx context.Context, machine []byte) (self []byte, err error) {
-	var resp json.RawMessage
-	err = c.post(ctx, wireRequest{Disk: machine}, &resp)
-	return resp, err
 }
 
 // Delete removes everything that the witness stores under this secret.
@@ -180,8 +169,6 @@ func (c *Client) roundTrip(ctx context.Context, address string, req wireRequest)
 		return nil, err
 	case response.StatusCode == http.StatusNotFound:
 		return nil, ErrNotFound
-	case response.StatusCode == http.StatusNotImplemented:
-		return nil, ErrUnlockUnsupported
 	case response.StatusCode == http.StatusForbidden:
 		return nil, RefusalError(sanitize.Line(strings.TrimSpace(string(text))))
 	case response.StatusCode != http.StatusOK:

@@ -17,12 +17,12 @@ const (
 	secretLen = 32
 )
 
-// Credential lets one master use one vote state or disk key on one witness. It is sent only to a server that has proved
+// Credential lets one master use one vote state on one witness. It is sent only to a server that has proved
 // the witness's key. A process that holds it does not need the master's key.
 type Credential struct {
 	// Secret and Masters identify the state. The witness stores only their hash.
 	Secret []byte `json:"secret"`
-	// Masters are the two nodes that may use a vote state. A disk key has none.
+	// Masters are the two nodes that may use a vote state.
 	Masters   []peer.ID `json:"masters,omitempty"`
 	Node      peer.ID   `json:"node"`
 	Signature []byte    `json:"signature"`
@@ -30,8 +30,8 @@ type Credential struct {
 	Incarnation string `json:"incarnation,omitempty"`
 }
 
-// NewCredential returns a node's credential for the disk key that a 32-byte secret identifies, or for the vote state that
-// the secret and two masters identify.
+// NewCredential returns a node's credential for the vote state that a 32-byte secret and two masters identify.
+// [Client.Enrol] needs no masters.
 func NewCredential(witness Spec, node *identity.Identity, secret []byte, incarnation string, masters ...peer.ID) Credential {
 	c := Credential{Secret: secret, Masters: masters, Node: node.ID(), Incarnation: incarnation}
 	var err error

@@ -27,7 +27,4 @@
 //
 // A witness serves the sites of a roster, each within a [Quota]. Its key can be installed on a second server while the
 // first still runs, so a vote state belongs to one incarnation ([Enrolment]).
-//
-// A witness on the same link as the two machines can also help them unlock their encrypted disks. This package only
-// transports those messages ([DiskUnlocker]).
 package witness

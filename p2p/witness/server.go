@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 	"math/big"
 	"net"
 	"net/http"
@@ -30,8 +29,6 @@ type wireRequest struct {
 	Request *Request      `json:"request,omitempty"`
 	// VIP is a message of the lease on the site's virtual IP. It does not include the address.
 	VIP *vip.Message `json:"vip,omitempty"`
-	// Disk registers a machine for disk unlocking.
-	Disk json.RawMessage `json:"disk,omitempty"`
 }
 
 func (r wireRequest) isValidAt(witness Spec) bool {
@@ -44,14 +41,6 @@ const (
 	// staleAfter exceeds a round trip. A master whose idle connection is evicted only has to connect again.
 	staleAfter = time.Second
 )
-
-// DiskUnlocker helps machines on the witness's link unlock their disks (upgrade/unlock.Helper). The arguments and
-// results of Register are opaque to this package.
-type DiskUnlocker interface {
-	Register(name string, machine []byte) (self []byte, err error)
-	Revoke(name string) error
-	Serve(ctx context.Context, log *slog.Logger) error
-}
 
 // Server serves vote states for many sites, over TLS with its own key.
 type Server struct {
@@ -122,10 +111,6 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusNotFound)
 	case errors.Is(err, ErrFull):
 		http.Error(w, err.Error(), http.StatusInsufficientStorage)
-	case errors.Is(err, ErrUnlockUnsupported):
-		http.Error(w, err.Error(), http.StatusNotImplemented)
-	case errors.Is(err, errRegisterDisk):
-		http.Error(w, err.Error(), http.StatusUnprocessableEntity)
 	default:
 		s.cfg.Log.Error("failed to write witness state", "error", err)
 		http.Error(w, "the witness cannot write to its disk", http.StatusInternalServerError)
@@ -143,5 +128,3 @@ const (
 	errNotMaster   RefusalError = "this node is not one of the tiebreaker's two masters"
 	errNotEnrolled RefusalError = "not all masters have enrolled with this installation of the witness"
 )
-
-var errRegisterDisk = errors.New("the witness cannot register this disk")

@@ -6,9 +6,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
-	"maps"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -137,65 +135,4 @@ func TestWitnessServer_RejectsWrongKeySignatureOrRequest(t *testing.T) {
 	}
 	_, err = post(strings.Repeat(" ", 2*connlimit.MaxRequestSize))
 	require.Error(t, err, "the request gets no response")
-}
-
-// fakeUnlocker registers every machine except one with a reserved name.
-type fakeUnlocker struct {
-	mu       sync.Mutex
-	enrolled map[string]string
-}
-
-func (d *fakeUnlocker) Register(name string, machine []byte) ([]byte, error) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if string(machine) == `"unknown"` {
-		return nil, errors.New("who is that?")
-	}
-	d.enrolled[name] = string(machine)
-	return []byte(`"the witness"`), nil
-}
-
-func (d *fakeUnlocker) Revoke(name string) error {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	delete(d.enrolled, name)
-	return nil
-}
-
-func (d *fakeUnlocker) Serve(ctx context.Context, _ *slog.Logger) error {
-	<-ctx.Done()
-	return errors.New("there is no IPv6")
-}
-
-func (d *fakeUnlocker) machines() []string {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return slices.Sorted(maps.Values(d.enrolled))
-}
-
-func TestWitnessServer_RegistersAndRevokesDisks(t *testing.T) {
-	d := &fakeUnlocker{enrolled: map[string]string{}}
-	at, _ := serveWith(t, Config{Dir: t.TempDir(), Unlocker: d}, "127.0.0.1:0")
-	one, other := client(t, at, "a"), client(t, at, "b")
-	for name, c := range map[string]*Client{`"one"`: one, `"other"`: other} {
-		self, err := c.RegisterDisk(t.Context(), []byte(name))
-		require.NoError(t, err)
-		require.JSONEq(t, `"the witness"`, string(self))
-	}
-	require.Equal(t, []string{`"one"`, `"other"`}, d.machines())
-	_, err := one.RegisterDisk(t.Context(), []byte(`"unknown"`))
-	require.ErrorContains(t, err, "who is that?")
-
-	guest := one.WithCredential(NewCredential(at, identitytest.FromSeed(t, 2), secret("a"), ""))
-	_, err = guest.RegisterDisk(t.Context(), []byte(`"guest"`))
-	require.ErrorIs(t, err, errUnlisted)
-	require.NoError(t, client(t, at, "c").Delete(t.Context()))
-	require.Equal(t, []string{`"one"`, `"other"`}, d.machines(), "each secret is a separate machine")
-	require.NoError(t, other.Delete(t.Context()))
-	require.Equal(t, []string{`"one"`}, d.machines())
-
-	without, _ := serve(t, t.TempDir(), "127.0.0.1:0")
-	_, err = client(t, without, "a").RegisterDisk(t.Context(), []byte(`"one"`))
-	require.ErrorIs(t, err, ErrUnlockUnsupported)
-	require.NoError(t, client(t, without, "a").Delete(t.Context()))
 }

@@ -56,7 +56,6 @@ func (permissiveVerifier) VerifyJoinRequest(roles.NodeID, []byte) (roles.MemberR
 	return roles.MemberRecord{}, nil
 }
 func (permissiveVerifier) Recipients([]byte) ([]roles.NodeID, error)     { return nil, nil }
-func (permissiveVerifier) HoldsLock(roles.NodeID, roles.Disk) bool       { return false }
 func (permissiveVerifier) HasSignedMerge(roles.Merge, roles.NodeID) bool { return false }
 
 // fakeView is an in-memory roles.View.

@@ -87,7 +87,7 @@ func addFirmware(archive *cpioWriter, root string, names []string) error {
 	return nil
 }
 
-// linkImageFirmware lets the kernel find the image's firmware before the image becomes the root. The unlocker loads NIC
+// linkImageFirmware lets the kernel find the image's firmware before the image becomes the root. Early stages can load
 // drivers in a chroot, but the kernel looks in the initramfs, where it also searches the directory "updates".
 func linkImageFirmware(prefix string) error {
 	dir := filepath.Join(prefix, "/", firmwareDir)

@@ -103,8 +103,7 @@ type machine struct {
 	chroot         *chrootRunner
 	damaged        map[string]bool   // devices that must not be written to
 	unlocked       map[string]string // encrypted partition to opened device; "" if it is still locked
-	unlockers      []*unlocker
-	secretsMounted bool // the encrypted directory of COS_OEM is mounted on /oem
+	secretsMounted bool              // the encrypted directory of COS_OEM is mounted on /oem
 	report         Report
 	layoutErr      error // why stage rootfs has failed
 }

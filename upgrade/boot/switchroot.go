@@ -42,9 +42,6 @@ func (m *machine) switchRoot(wanted string) error {
 	if err != nil {
 		return err
 	}
-	for _, o := range m.unlockers {
-		o.stop()
-	}
 	if err := m.handOverWatchdog(name); err != nil {
 		m.logf("watchdog: %v", err)
 	}

@@ -6,20 +6,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"strings"
-	"syscall"
 	"time"
 )
 
 const (
 	// unlockedName is the device-mapper name of the opened COS_PERSISTENT.
 	unlockedName = "persistent"
-	// unlockTimeout is effectively infinite: a disk may wait months for a peer or a user. A reboot would not help, and
+	// unlockTimeout is effectively infinite: a disk may wait months for its recovery key. A reboot would not help, and
 	// the boot loader would count it against the image.
 	unlockTimeout = 10 * 365 * 24 * time.Hour
-	// unlockerStopTimeout is how long a stopping unlocker may take to bring its NICs down. It needs far less.
-	unlockerStopTimeout = 10 * time.Second
 	// unlockAttempts limits the runs of an unlocker that fails. One that lacks a key waits instead.
 	unlockAttempts = 2
 	// exitNotEncrypted is the exit code of `muster internal disk open` if the partition remains unencrypted.
@@ -32,14 +28,6 @@ var errLocked = errors.New("the partition was not unlocked")
 type notEncryptedError string
 
 func (e notEncryptedError) Error() string { return string(e) }
-
-// unlocker is the muster process that opened a partition. If the machine has peers, it keeps running to help them
-// unlock.
-type unlocker struct {
-	process     *os.Process
-	exited      chan error
-	stopTimeout time.Duration
-}
 
 // unlock runs the image's muster to open an encrypted partition, or to encrypt an unused one if the configuration
 // requests that. A new partition stays in plaintext only if muster says so: once mounted, it can never be encrypted.
@@ -70,10 +58,9 @@ func (m *machine) unlock(device string) (err error) {
 // runUnlocker runs the image's muster with args, and returns the path that it prints on success. Other output is shown
 // on the consoles. The error is a notEncryptedError if the target remains unencrypted.
 func (m *machine) runUnlocker(args ...string) (path string, err error) {
-	opened := make(chan string, 1)
 	stdout := lineWriter{emit: func(line string) {
 		if strings.HasPrefix(line, "/") && !strings.Contains(line, " ") {
-			opened <- line
+			path = line
 		} else {
 			m.logf("%s", line)
 		}
@@ -81,38 +68,14 @@ func (m *machine) runUnlocker(args ...string) (path string, err error) {
 	var stderr strings.Builder
 	cmd := m.chroot.command(context.Background(), m.chroot.muster, args...)
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	if err := cmd.Start(); err != nil {
-		return "", err
+	err = m.watchdog.keepAlive(unlockTimeout, cmd.Run)
+	switch {
+	case err == nil && path != "":
+		return path, nil
+	case exitCode(err) == exitNotEncrypted:
+		return "", notEncryptedError(strings.TrimPrefix(tail(stderr.String()), "muster: "))
 	}
-	u := &unlocker{cmd.Process, make(chan error, 1), unlockerStopTimeout}
-	go func() { u.exited <- cmd.Wait() }()
-	err = m.watchdog.keepAlive(unlockTimeout, func() (err error) {
-		select {
-		case path = <-opened:
-			m.unlockers = append(m.unlockers, u)
-			return nil
-		case err = <-u.exited:
-		}
-		switch {
-		case err == nil && len(opened) > 0: // it printed the path just before exiting
-			path = <-opened
-			return nil
-		case exitCode(err) == exitNotEncrypted:
-			return notEncryptedError(strings.TrimPrefix(tail(stderr.String()), "muster: "))
-		}
-		return fmt.Errorf("%w: %s", cmp.Or(err, errLocked), tail(stderr.String()))
-	})
-	return path, err
-}
-
-// stop terminates the unlocker, which releases the NICs for the booted system.
-func (u *unlocker) stop() {
-	_ = u.process.Signal(syscall.SIGTERM) // it may have exited
-	select {
-	case <-u.exited: //nolint:errcheck // its exit status no longer matters
-	case <-time.After(u.stopTimeout):
-		_ = u.process.Kill() // it may have exited
-	}
+	return "", fmt.Errorf("%w: %s", cmp.Or(err, errLocked), tail(stderr.String()))
 }
 
 // device returns the device that holds a partition's file system: the opened device if the partition is encrypted.

@@ -4,7 +4,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
@@ -23,11 +22,6 @@ func withMuster(t *testing.T, script string) (m *machine, output string) {
 	m = newMachine("", &console{screen: screen}, nil)
 	m.chroot.root, m.chroot.muster = "/", filepath.Join(t.TempDir(), "muster")
 	require.NoError(t, os.WriteFile(m.chroot.muster, []byte("#!/bin/sh\n"+script), 0o755))
-	t.Cleanup(func() {
-		for _, u := range m.unlockers {
-			u.stop()
-		}
-	})
 	return m, output
 }
 
@@ -35,9 +29,6 @@ func TestUnlockStep_FollowsUnlockerResult(t *testing.T) {
 	const partition = "/dev/vda6"
 	for name, test := range map[string]struct{ script, device, problem string }{
 		"opened": {script: "echo /dev/mapper/$5", device: "/dev/mapper/persistent"},
-		"unlocks and keeps serving peers": {
-			script: "echo /dev/mapper/$5; exec >&- 2>&-; trap 'exit 0' TERM; while kill -0 $PPID; do sleep 0.05; done", device: "/dev/mapper/persistent",
-		},
 		"encryption skipped": {
 			script: "echo 'muster: the partition contains data' >&2; exit 4", device: partition,
 		},
@@ -65,15 +56,6 @@ func TestUnlockStep_FollowsUnlockerResult(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestUnlocker_IsKilledAfterStopTimeout(t *testing.T) {
-	m, _ := withMuster(t, "trap '' TERM; echo /dev/mapper/x; while kill -0 $PPID; do sleep 0.05; done\n")
-	require.NoError(t, m.unlock("/dev/vda6"))
-	o := m.unlockers[0]
-	o.stopTimeout = time.Millisecond
-	o.stop()
-	require.Error(t, <-o.exited)
 }
 
 // The defaults of mkfs differ between distributions, and a reset uses those of the image.

@@ -1,6 +1,7 @@
 package diskcrypt
 
 import (
+	"crypto/rand"
 	"fmt"
 	"os"
 	"os/exec"
@@ -13,8 +14,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
-
-	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
 // benchMiB is the size of each write and read. The disk is in memory, so the benchmark is CPU-bound.
@@ -35,7 +34,7 @@ func benchmarkHost(b *testing.B, encrypted bool) {
 	runCommand(b, "mkfs.ext4", "-q", "-O", "encrypt", "-b", "4096", disk, fmt.Sprint(benchMiB+100, "m"))
 	loop := attach(b, disk, 0)
 	defer loop.Close()
-	key := append(unlock.NewDiskKey(), unlock.NewDiskKey()...)
+	key := []byte((rand.Text() + rand.Text() + rand.Text())[:64])
 	var took []time.Duration
 	for range b.N {
 		dirErr := filepath.Join(at, "folder")

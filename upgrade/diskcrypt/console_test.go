@@ -24,7 +24,7 @@ func TestUnlock_IgnoresDeviceOnConsole(t *testing.T) {
 	defer cancel()
 	k := newKeys(t.TempDir())
 	k.consoles, k.promptDelay = []string{port.Name()}, 0
-	k.openSealer = func() (unlock.Sealer, error) { return nil, errors.New("no TPM") }
+	k.openTPM = func() (*unlock.TPM, error) { return nil, errors.New("no TPM") }
 	rejected := 0
 	k.Notify = func(text string) {
 		line := "12.5 kg\r"

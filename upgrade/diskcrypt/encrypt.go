@@ -2,10 +2,10 @@ package diskcrypt
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 
 	"github.com/muster-edge/muster/internal/durable"
-	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
 // Label is the label of the file system, and of its LUKS header if it is encrypted.
@@ -57,7 +57,8 @@ func (p *Partition) encrypt(ctx context.Context, owners []string) error {
 func (p *Partition) probeCipher(ctx context.Context) error {
 	name := p.Name + "-trial"
 	args := append([]string{"open", "--type", "plain", "--readonly", "--key-file", firstKeyPath}, p.cipher...)
-	probeKey := append(unlock.NewDiskKey(), unlock.NewDiskKey()...) // long enough for any cipher
+	probeKey := make([]byte, 64) // long enough for any cipher
+	_, _ = rand.Read(probeKey)   // never fails; XTS may reject a key with two equal halves
 	if err := p.cryptsetup(ctx, [][]byte{probeKey}, append(args, p.Device, name)...); err != nil {
 		return fmt.Errorf("this image does not support disk encryption: %w", err)
 	}

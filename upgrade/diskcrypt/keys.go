@@ -23,8 +23,6 @@ const (
 	reminderInterval = time.Minute
 	// retryInterval is the interval between automatic unlock attempts.
 	retryInterval = 10 * time.Second
-	// peerTimeout limits each attempt to reach the peers. The console then reports the failure.
-	peerTimeout = 20 * time.Second
 	// tpmTimeout is how long to wait for the device of a TPM that the firmware announces.
 	tpmTimeout = 30 * time.Second
 )
@@ -38,9 +36,6 @@ var recoveryKeyPattern = regexp.MustCompile(fmt.Sprintf(`^[A-Z2-7]{%d}$`, keyLen
 const (
 	// lockFile protects the disk key (package unlock).
 	lockFile = "unlock.json"
-	// resetLockFile is a second lock for the same key, used during a reset. It needs no peers, because the machine
-	// leaves its site first.
-	resetLockFile = "reset.json"
 	// recoveryFile holds the recovery key: the disk key, encrypted with age to the admins' keys.
 	recoveryFile = "recovery.age"
 	// inProgressFile exists while the partition is being encrypted. The partition holds no data then, so a boot that
@@ -61,25 +56,18 @@ type Keys struct {
 	StallTimeout time.Duration
 
 	consoles    []string                                 // where a user may type the recovery key
-	expectsTPM  bool                                     // the firmware announces one
-	openSealer  func() (unlock.Sealer, error)            // the machine's TPM
+	openTPM     func() (*unlock.TPM, error)              // the machine's TPM
 	run         func(context.Context, toolCommand) error // runs an external command
 	step        func(name string)                        // called after each durable step
 	promptDelay time.Duration                            // delay before the first console prompt
-
-	serveOnce  sync.Once
-	background sync.WaitGroup // goroutines that serve peers
 }
 
 func newKeys(oem string) Keys {
 	return Keys{
-		OEM: oem, Notify: func(string) {}, consoles: boot.Consoles{}.Devices(), expectsTPM: firmwareHasTPM(),
-		openSealer: waitForSealer, run: runTool, step: func(string) {}, promptDelay: 10 * time.Second,
+		OEM: oem, Notify: func(string) {}, consoles: boot.Consoles{}.Devices(),
+		openTPM: waitForTPM, run: runTool, step: func(string) {}, promptDelay: 10 * time.Second,
 	}
 }
-
-// LockPath returns the path of an encrypted disk's lock file (package unlock).
-func LockPath(oem string) string { return filepath.Join(oem, boot.UnlockDir, lockFile) }
 
 // RecoveryPath returns the path of the recovery key, which is encrypted to the disk's owners.
 func RecoveryPath(oem string) string { return filepath.Join(oem, boot.UnlockDir, recoveryFile) }
@@ -87,7 +75,7 @@ func RecoveryPath(oem string) string { return filepath.Join(oem, boot.UnlockDir,
 func (k *Keys) path(name string) string { return filepath.Join(k.OEM, boot.UnlockDir, name) }
 
 // KeyPath returns the path of the cached disk key in the encrypted part of /oem. Once that is unlocked, no further
-// unlock needs the TPM or a peer.
+// unlock needs the TPM.
 func KeyPath(oem string) string { return filepath.Join(oem, "muster", "disk.key") }
 
 func (k *Keys) cachedKeyPath() string { return KeyPath(k.OEM) }
@@ -96,14 +84,14 @@ func (k *Keys) cachedKeyPath() string { return KeyPath(k.OEM) }
 type openFunc func(ctx context.Context, key []byte) error
 
 // unlock calls open with the machine's own key or a typed recovery key; what names the target in prompts. It waits
-// indefinitely, because a reboot would not help. Peers are served until serveCtx is done.
-func (k *Keys) unlock(serveCtx context.Context, what string, open openFunc) error {
-	ctx, cancel := context.WithCancel(serveCtx)
+// indefinitely, because a reboot would not help.
+func (k *Keys) unlock(ctx context.Context, what string, open openFunc) error {
+	ctx, cancel := context.WithCancel(ctx)
 	var work sync.WaitGroup
 	defer work.Wait()
 	defer cancel()
 	keys, reasons, typed := make(chan []byte), make(chan string), make(chan string)
-	work.Go(func() { k.findKey(ctx, serveCtx, keys, reasons) })
+	work.Go(func() { k.findKey(ctx, keys, reasons) })
 
 	status, listening := "waiting for the disk key", false
 	remind := time.NewTimer(k.promptDelay)
@@ -152,7 +140,7 @@ func (k *Keys) unlock(serveCtx context.Context, what string, open openFunc) erro
 				k.Notify(err.Error())
 				continue
 			}
-			if err := k.storeWithTPM(key, lockFile); err != nil {
+			if err := k.store(key); err != nil {
 				k.Notify("Recovery key accepted, but it could not be stored and will be required again on the next boot: " +
 					err.Error())
 				return nil
@@ -173,11 +161,11 @@ func (k *Keys) stallTimer() <-chan time.Time {
 }
 
 // findKey retries until it can send the disk key to keys. It sends the reason for each failure to reasons.
-func (k *Keys) findKey(ctx, serveCtx context.Context, keys chan<- []byte, reasons chan<- string) {
+func (k *Keys) findKey(ctx context.Context, keys chan<- []byte, reasons chan<- string) {
 	retry := time.NewTicker(retryInterval)
 	defer retry.Stop()
 	for {
-		key, err := k.key(ctx, serveCtx)
+		key, err := k.key()
 		if err == nil {
 			select {
 			case keys <- key:
@@ -198,41 +186,25 @@ func (k *Keys) findKey(ctx, serveCtx context.Context, keys chan<- []byte, reason
 	}
 }
 
-func (k *Keys) key(ctx, serveCtx context.Context) ([]byte, error) {
+func (k *Keys) key() ([]byte, error) {
 	if key, err := os.ReadFile(k.cachedKeyPath()); err == nil {
 		return key, nil
 	}
-	sealer, err := k.openSealer()
+	tpm, err := k.openTPM()
 	if err != nil {
 		return nil, err
 	}
-	defer sealer.Close() // nothing to flush
-	lock, err := unlock.Open(k.path(resetLockFile), sealer)
-	if err != nil {
-		lock, err = unlock.Open(k.path(lockFile), sealer)
-	}
-	if err != nil {
-		return nil, err
-	}
-	if len(lock.Peers()) > 0 {
-		k.servePeers(serveCtx, lock)
-	}
-	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
-	defer cancel()
-	return lock.Key(ctx)
+	defer tpm.Close() // nothing to flush
+	return tpm.Load(k.path(lockFile))
 }
 
 func describeUnlockError(err error) string {
-	var noResponse *unlock.NoResponseError
 	switch {
 	case errors.Is(err, unlock.ErrOtherMachine):
 		return "this machine's TPM cannot unseal the disk key. The disk belongs to another machine, the mainboard " +
 			"was replaced, or the TPM was cleared"
-	case errors.Is(err, unlock.ErrTPMMissing):
-		return unlock.ErrTPMMissing.Error()
-	case errors.As(err, &noResponse):
-		return noResponse.Error() + ". Power on another node of the site and check the network cable. Peers do not " +
-			"unlock a node that was removed, revoked or moved to another site"
+	case errors.Is(err, unlock.ErrNoTPM):
+		return "the disk key is sealed by a TPM, but none was found. Enable the TPM in the firmware settings"
 	case errors.Is(err, fs.ErrNotExist):
 		return "the sealed disk key is missing from COS_OEM"
 	}
@@ -244,58 +216,27 @@ func (k *Keys) newKey() ([]byte, error) {
 	if key, err := os.ReadFile(k.cachedKeyPath()); err == nil {
 		return key, nil
 	}
-	sealer, err := k.openSealer()
-	if err != nil {
-		return nil, err
-	}
-	defer sealer.Close()                       // nothing to flush
-	if k.expectsTPM && !unlock.IsTPM(sealer) { // the key would stay unsealed permanently
-		return nil, errors.New("the firmware announces a TPM, but its device has not appeared. " +
-			"Use an image with its driver, or disable it")
-	}
 	key := []byte((rand.Text() + rand.Text())[:keyLength])
-	return key, createLock(k.path(lockFile), sealer, key)
+	err := k.store(key)
+	if errors.Is(err, unlock.ErrNoTPM) {
+		return nil, fmt.Errorf("install.encrypted_partitions is set, but %w. Enable it in the firmware settings, or "+
+			"reinstall without that setting", err)
+	}
+	return key, err
 }
 
-// storeWithTPM is like store, but returns unlock.ErrTPMMissing if the existing lock needs a TPM that has since been
-// disabled. Otherwise the new lock would permanently store the key without TPM protection.
-func (k *Keys) storeWithTPM(key []byte, file string) error {
-	sealer, err := k.openSealer()
+// store creates or replaces the lock for automatic unlocking. The key must be new or verified. Without a TPM, it
+// returns unlock.ErrNoTPM and changes nothing.
+func (k *Keys) store(key []byte) error {
+	tpm, err := k.openTPM()
 	if err != nil {
 		return err
 	}
-	defer sealer.Close() // nothing to flush
-	if _, err := unlock.Open(k.path(lockFile), sealer); errors.Is(err, unlock.ErrTPMMissing) {
-		return unlock.ErrTPMMissing
-	}
-	return createLock(k.path(file), sealer, key)
-}
-
-// store creates a lock for automatic unlocking. The key must be new or verified.
-func (k *Keys) store(key []byte, file string) error {
-	sealer, err := k.openSealer()
-	if err != nil {
+	defer tpm.Close() // nothing to flush
+	if err := os.MkdirAll(k.path(""), 0o755); err != nil {
 		return err
 	}
-	defer sealer.Close() // nothing to flush
-	return createLock(k.path(file), sealer, key)
-}
-
-// createLock creates or replaces the lock at path.
-func createLock(path string, sealer unlock.Sealer, key []byte) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return err
-	}
-	_, err := unlock.Create(path, sealer, key)
-	if !errors.Is(err, unlock.ErrKeyMismatch) && !errors.As(err, new(*durable.CorruptError)) {
-		return err
-	}
-	// The existing lock is damaged, or holds the obsolete key of an earlier disk.
-	if err := unlock.Remove(path); err != nil {
-		return err
-	}
-	_, err = unlock.Create(path, sealer, key)
-	return err
+	return tpm.Store(k.path(lockFile), key)
 }
 
 // parseRecoveryKey normalises a typed recovery key, ignoring case, spaces and dashes.
@@ -313,21 +254,18 @@ func removeDurably(path string) error {
 	return errors.Join(err, durable.Sync(filepath.Dir(path)))
 }
 
-func firmwareHasTPM() bool {
-	_, err := os.Stat("/sys/firmware/acpi/tables/TPM2")
-	return err == nil
-}
-
-// waitForSealer opens the TPM. If the firmware announces one, it waits for the driver, which may load after the disk's.
-func waitForSealer() (unlock.Sealer, error) {
-	if firmwareHasTPM() {
-		tick := time.NewTicker(50 * time.Millisecond)
-		defer tick.Stop()
-		for end := time.Now().Add(tpmTimeout); time.Now().Before(end); <-tick.C {
-			if _, err := os.Stat(unlock.TPMDevice); err == nil {
-				break
-			}
+// waitForTPM opens the TPM. If the firmware announces one, it waits for the driver, which may load after the disk's.
+func waitForTPM() (*unlock.TPM, error) {
+	if _, err := os.Stat("/sys/firmware/acpi/tables/TPM2"); err != nil {
+		return unlock.OpenTPM(unlock.TPMDevice)
+	}
+	tick := time.NewTicker(50 * time.Millisecond)
+	defer tick.Stop()
+	for end := time.Now().Add(tpmTimeout); time.Now().Before(end); <-tick.C {
+		if tpm, err := unlock.OpenTPM(unlock.TPMDevice); !errors.Is(err, unlock.ErrNoTPM) {
+			return tpm, err
 		}
 	}
-	return unlock.OpenSealer(unlock.TPMDevice)
+	return nil, errors.New("the firmware announces a TPM, but its device has not appeared. " +
+		"Use an image with its driver")
 }

@@ -1,7 +1,6 @@
 package diskcrypt
 
 import (
-	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -33,9 +32,9 @@ func ClearLocked(oem string) error {
 	return removeDurably(lockedPath(oem))
 }
 
-// CheckKey returns an error unless the TPM and the peers release the disk key now. It is for a booted system.
-func (k *Keys) CheckKey(ctx context.Context) error {
-	if _, err := k.key(ctx, ctx); err != nil {
+// CheckKey returns an error unless the TPM releases the disk key now. It is for a booted system.
+func (k *Keys) CheckKey() error {
+	if _, err := k.key(); err != nil {
 		return errors.New(describeUnlockError(err))
 	}
 	return nil

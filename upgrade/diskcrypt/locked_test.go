@@ -18,13 +18,13 @@ func TestUnlock_ReportsStallOnceAndKeepsWaiting(t *testing.T) {
 			k, start := newKeys(t.TempDir()), time.Now()
 			var stalls []string
 			k.consoles, k.StallTimeout = nil, timeout
-			k.openSealer = func() (unlock.Sealer, error) { return nil, errors.New("no TPM") }
+			k.openTPM = func() (*unlock.TPM, error) { return nil, errors.New("no TPM") }
 			k.Stalled = func(reason string) { stalls = append(stalls, time.Since(start).String()+": "+reason) }
 			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 			require.ErrorIs(t, k.unlock(ctx, "/oem", nil), context.DeadlineExceeded)
 			cancel()
 			require.Equal(t, want, stalls)
-			require.Error(t, k.CheckKey(t.Context()))
+			require.Error(t, k.CheckKey())
 		}
 	})
 }

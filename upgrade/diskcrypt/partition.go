@@ -65,15 +65,7 @@ func (p *Partition) Open(ctx context.Context, policy Policy) error {
 	switch {
 	case content == boot.Encrypted && !interrupted:
 		p.loadModules(ctx)
-		if err := p.unlock(ctx, "/usr/local", p.openWith); err != nil {
-			return err
-		}
-		// This is a normal boot, so any reset that was prepared must have been aborted by a power failure. Remove the
-		// reset lock: it needs no peers, and would let a thief unlock the machine.
-		if err := CancelReset(p.OEM); err != nil {
-			p.Notify(err.Error()) // not fatal: the disk is open
-		}
-		return nil
+		return p.unlock(ctx, "/usr/local", p.openWith)
 	case content == boot.Used, content == boot.Unknown && !interrupted:
 		return fmt.Errorf("%w: the partition already contains data", ErrNotEncrypted)
 	case policy.Err != nil:

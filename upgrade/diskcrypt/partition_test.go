@@ -28,8 +28,11 @@ import (
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
-// testDisk is a powered-off disk, with one file for each partition.
-type testDisk struct{ dir string }
+// testDisk is a powered-off disk, with one file for each partition, and the TPM of its machine.
+type testDisk struct {
+	dir     string
+	openTPM func() (*unlock.TPM, error)
+}
 
 func (d testDisk) oem() string        { return filepath.Join(d.dir, "oem.disk") }
 func (d testDisk) persistent() string { return filepath.Join(d.dir, "persistent.disk") }
@@ -38,7 +41,7 @@ func (d testDisk) persistent() string { return filepath.Join(d.dir, "persistent.
 func newDisk(t testing.TB) testDisk {
 	t.Helper()
 	systemtest.Needs(t, "root")
-	d := testDisk{tempDir(t)}
+	d := testDisk{tempDir(t), emulatedTPM(t)}
 	runCommand(t, "mkfs.ext4", "-q", "-b", "1024", d.oem(), "3m")
 	runCommand(t, "mkfs.ext4", "-q", "-b", "4096", "-L", Label, d.persistent(), "40m")
 	return d
@@ -46,7 +49,7 @@ func newDisk(t testing.TB) testDisk {
 
 func (d testDisk) copy(t testing.TB) testDisk {
 	t.Helper()
-	to := testDisk{tempDir(t)}
+	to := testDisk{tempDir(t), d.openTPM}
 	runCommand(t, "cp", "--sparse=always", d.oem(), d.persistent(), to.dir)
 	return to
 }
@@ -74,7 +77,7 @@ func (d testDisk) start(t testing.TB) (p *Partition, off func()) {
 	require.NoError(t, unix.Mount(oem.Name(), run, "ext4", 0, ""))
 	p = New(device.Name(), "test", run)
 	p.mapper, p.consoles = tempDir(t), nil
-	p.expectsTPM = false
+	p.openTPM = d.openTPM
 	var inside *os.File
 	p.run = func(ctx context.Context, call toolCommand) error {
 		args := slices.Clone(call.args)
@@ -195,17 +198,10 @@ func TestPartition_IsUnchangedIfEncryptionIsImpossible(t *testing.T) {
 		},
 		"unreadable configuration": {owners: []string{owner.line}, configErr: io.EOF, says: "EOF"},
 		"no COS_OEM":               {says: "COS_OEM is not mounted", before: func(t *testing.T, p *Partition) { p.OEM = tempDir(t) }},
-		"the TPM is late": {
-			owners: []string{owner.line}, says: "has not appeared",
-			before: func(_ *testing.T, p *Partition) {
-				p.expectsTPM = true
-				p.openSealer = func() (unlock.Sealer, error) { return unlock.OpenSealer("/dev/no-such-tpm") }
-			},
-		},
 		"the TPM is broken": {
 			owners: []string{owner.line}, says: "it does not answer",
 			before: func(_ *testing.T, p *Partition) {
-				p.openSealer = func() (unlock.Sealer, error) { return nil, fmt.Errorf("it does not answer") }
+				p.openTPM = func() (*unlock.TPM, error) { return nil, fmt.Errorf("it does not answer") }
 			},
 		},
 	} {
@@ -228,7 +224,7 @@ func TestPartition_IsUnchangedIfEncryptionIsImpossible(t *testing.T) {
 }
 
 // emulatedTPM starts a TPM emulator for the duration of the test.
-func emulatedTPM(t testing.TB) func() (unlock.Sealer, error) {
+func emulatedTPM(t testing.TB) func() (*unlock.TPM, error) {
 	t.Helper()
 	systemtest.Needs(t, "swtpm")
 	dir := tempDir(t)
@@ -245,13 +241,32 @@ func emulatedTPM(t testing.TB) func() (unlock.Sealer, error) {
 		conn, err := net.Dial("unix", socket)
 		return err == nil && conn.Close() == nil
 	}, time.Minute, 10*time.Millisecond)
-	return func() (unlock.Sealer, error) { return unlock.OpenSealer(socket) }
+	return func() (*unlock.TPM, error) { return unlock.OpenTPM(socket) }
+}
+
+func noTPM() (*unlock.TPM, error) { return unlock.OpenTPM("/dev/no-such-tpm") }
+
+func TestPartition_RefusesEncryptionWithoutTPM(t *testing.T) {
+	d := newDisk(t)
+	d.openTPM = noTPM
+	before, err := os.ReadFile(d.persistent())
+	require.NoError(t, err)
+	p, off := d.start(t)
+	defer off()
+
+	err = p.Open(t.Context(), Policy{Encrypt: true, Recipients: []string{newOwner(t).line}})
+	require.ErrorIs(t, err, unlock.ErrNoTPM)
+	require.NotErrorIs(t, err, ErrNotEncrypted, "muster-init would mount the partition in plaintext")
+	require.ErrorContains(t, err, "install.encrypted_partitions")
+	after, err := os.ReadFile(p.Device)
+	require.NoError(t, err)
+	require.True(t, bytes.Equal(before, after))
+	require.NoDirExists(t, p.path(""), "no key is stored")
 }
 
 func TestOpen_EncryptsOnlyOnRequest(t *testing.T) {
 	p, off := newDisk(t).start(t)
 	defer off()
-	p.openSealer = emulatedTPM(t)
 	require.ErrorIs(t, p.Open(t.Context(), Policy{Recipients: []string{newOwner(t).line}}), ErrNotEncrypted)
 	require.Equal(t, boot.Unused, boot.ProbeContent(p.Device))
 	require.NoFileExists(t, p.path(lockFile))
@@ -277,9 +292,7 @@ func forEachPowerCut(t *testing.T, d testDisk, do func(p *Partition) error, chec
 
 func TestPartition_EncryptionSurvivesPowerCut(t *testing.T) {
 	owner := newOwner(t)
-	sealer := emulatedTPM(t)
 	open := func(p *Partition) error {
-		p.openSealer = sealer
 		return p.Open(t.Context(), Policy{Encrypt: true, Recipients: []string{owner.line}})
 	}
 	forEachPowerCut(t, newDisk(t), open, func(t *testing.T, after string, d testDisk) {
@@ -331,35 +344,25 @@ func TestPartition_PromptsForRecoveryKey(t *testing.T) {
 }
 
 func TestPartition_KeepsLockWhileTPMIsDisabled(t *testing.T) {
-	d, owner, sealer := newDisk(t), newOwner(t), emulatedTPM(t)
+	d, owner := newDisk(t), newOwner(t)
 	p, off := d.start(t)
-	p.openSealer = sealer
 	require.NoError(t, p.Open(t.Context(), Policy{Encrypt: true, Recipients: []string{owner.line}}))
 	key := owner.recoveryKey(t, p)
 	before, err := os.ReadFile(p.path(lockFile))
 	require.NoError(t, err)
 	off()
 
+	d.openTPM = noTPM
 	p, off = d.start(t)
 	defer off()
+	require.ErrorIs(t, p.Recover(t.Context(), key), unlock.ErrNoTPM)
 	c := p.openAtConsole(t)
 	c.expect("LOCKED: the disk key is sealed by a TPM, but none was found")
-	c.enter(key, "required again on the next boot: the disk key is sealed by a TPM, but none was found")
+	c.enter(key, "required again on the next boot: "+unlock.ErrNoTPM.Error())
 	require.NoError(t, <-c.opened)
 	after, err := os.ReadFile(p.path(lockFile))
 	require.NoError(t, err)
 	require.Equal(t, before, after)
-
-	require.NoError(t, os.MkdirAll(filepath.Dir(p.cachedKeyPath()), 0o700))
-	require.NoError(t, os.WriteFile(p.cachedKeyPath(), []byte(key), 0o600))
-	require.ErrorIs(t, PrepareReset(p.OEM), unlock.ErrTPMMissing, "a reset also requires the TPM")
-	require.NoFileExists(t, p.path(resetLockFile))
-}
-
-func TestDescribeUnlockError_ExplainsNoResponse(t *testing.T) {
-	noResponse := &unlock.NoResponseError{Links: []string{"eth0", "eth1"}}
-	reason := describeUnlockError(fmt.Errorf("open /oem/muster-disk/unlock.json: %w", noResponse))
-	require.Regexp(t, "^no peer responded on eth0, eth1. Power on .* moved to another site", reason)
 }
 
 // console simulates a user at the unlock prompt.

@@ -52,5 +52,5 @@ func (p *Partition) Recover(ctx context.Context, typed string) error {
 	if err := p.tryKey(ctx, key, "--test-passphrase", p.Device); err != nil {
 		return err
 	}
-	return p.store(key, lockFile)
+	return p.store(key)
 }

@@ -76,7 +76,7 @@ func (s *Secrets) Recover(ctx context.Context, typed string) error {
 	if err := s.openWith(ctx, key); err != nil {
 		return err
 	}
-	return s.store(key, lockFile)
+	return s.store(key)
 }
 
 func (s *Secrets) openWith(_ context.Context, key []byte) error {
@@ -109,7 +109,7 @@ func (s *Secrets) Encrypt(ctx context.Context, recoveryConfig []byte) error {
 		return err
 	}
 	s.step("allow")
-	key, err := s.key(ctx, ctx)
+	key, err := s.key()
 	if err != nil {
 		return err
 	}

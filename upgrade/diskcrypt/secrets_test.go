@@ -21,7 +21,7 @@ const (
 // newTestSecrets returns the Secrets of a running test machine.
 func newTestSecrets(p *Partition) *Secrets {
 	s := NewSecrets(p.OEM)
-	s.consoles, s.run, s.openSealer, s.Notify = nil, p.run, p.openSealer, p.Notify
+	s.consoles, s.run, s.openTPM, s.Notify = nil, p.run, p.openTPM, p.Notify
 	return s
 }
 
@@ -156,15 +156,10 @@ func TestWipe_KeepsSecretsAndKeyDespitePowerCut(t *testing.T) {
 	require.NoError(t, newTestSecrets(p).Encrypt(t.Context(), []byte(testRecoveryConfig)))
 	off()
 
-	p, off = d.startWithSecrets(t)
-	require.NoError(t, PrepareReset(p.OEM))
-	require.NoError(t, os.Remove(p.path(lockFile)), "peers no longer unlock the disk")
-	off()
 	restarted := func(t *testing.T, after string, d testDisk) {
 		p, off := d.startWithSecrets(t)
 		require.NoError(t, Wipe(t.Context(), p.Device, p.OEM, func(string) {}), after)
 		require.Error(t, tryRecoveryKey(t, p, key), after)
-		require.NoFileExists(t, p.path(resetLockFile), after)
 		off()
 		p, off = d.startWithSecrets(t)
 		require.NoError(t, p.Open(t.Context(), Policy{Encrypt: true, Recipients: []string{newOwner(t).line}}), after)
@@ -181,22 +176,7 @@ func TestWipe_KeepsSecretsAndKeyDespitePowerCut(t *testing.T) {
 		steps++
 		restarted(t, name, d.copy(t))
 	}))
-	require.Equal(t, 3, steps)
+	require.Equal(t, 2, steps)
 	off()
 	restarted(t, "end", d)
-}
-
-func TestPartition_OpenRemovesStaleResetLock(t *testing.T) {
-	d, _ := withToken(t)
-	p, off := d.start(t)
-	require.NoError(t, newTestSecrets(p).Encrypt(t.Context(), []byte(testRecoveryConfig)))
-	off()
-	p, off = d.startWithSecrets(t)
-	require.NoError(t, PrepareReset(p.OEM))
-	require.FileExists(t, p.path(resetLockFile))
-	off() // before next_entry is set
-	p, off = d.startWithSecrets(t)
-	defer off()
-	require.NoError(t, p.Open(t.Context(), Policy{Encrypt: true}))
-	require.NoFileExists(t, p.path(resetLockFile))
 }

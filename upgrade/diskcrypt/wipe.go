@@ -2,9 +2,7 @@ package diskcrypt
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 
 	"github.com/muster-edge/muster/internal/durable"
@@ -15,26 +13,6 @@ import (
 // headerSize is cryptsetup's default size of the LUKS2 headers and key slots, in bytes. Without them, no key can
 // decrypt the data.
 const headerSize = 16 << 20
-
-// PrepareReset allows the secrets of /oem to be unlocked without peers, because the machine leaves its site before a
-// reset. This lasts until Wipe completes or CancelReset is called.
-func PrepareReset(oem string) error {
-	k := newKeys(oem)
-	key, err := os.ReadFile(k.cachedKeyPath())
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	return k.storeWithTPM(key, resetLockFile)
-}
-
-// CancelReset undoes PrepareReset.
-func CancelReset(oem string) error {
-	k := newKeys(oem)
-	return unlock.Remove(k.path(resetLockFile))
-}
 
 // Wipe replaces the partition's contents with an empty file system. The next boot encrypts it again if the
 // configuration requests that. An interrupted Wipe can be repeated. step is called after each durable step.
@@ -55,13 +33,7 @@ func Wipe(ctx context.Context, device, oem string, step func(name string)) error
 	step("make persistent")
 	obsolete := []string{lockFile, recoveryFile, inProgressFile}
 	if HasSecrets(oem) {
-		obsolete = []string{resetLockFile, inProgressFile}
-		if key, err := os.ReadFile(p.cachedKeyPath()); err == nil {
-			if err := p.store(key, lockFile); err != nil { // a new identity, without peers
-				return fmt.Errorf("store the key for the secrets in /oem: %w", err)
-			}
-			step("store key")
-		}
+		obsolete = []string{inProgressFile}
 	}
 	for _, name := range obsolete { // the recovery file holds the same key, so overwrite it too
 		if err := unlock.Remove(p.path(name)); err != nil {

@@ -3,30 +3,55 @@ package unlock
 import (
 	"errors"
 	"fmt"
-	"io"
-	"sync"
+	"io/fs"
 
 	"github.com/google/go-tpm/tpm2"
 	"github.com/google/go-tpm/tpm2/transport"
+	"github.com/google/go-tpm/tpmutil"
 )
 
-// tpm is a TPM 2.0. No object is persisted in the TPM: each is stored on the disk, encrypted by a primary key that the
+// TPMDevice is the kernel's TPM resource manager, which several processes can use concurrently. A TPM 1.2 has none.
+const TPMDevice = "/dev/tpmrm0"
+
+var (
+	// ErrNoTPM means that the machine has no TPM, or that it is disabled. A firmware update may do that.
+	ErrNoTPM = errors.New("this machine has no TPM 2.0")
+	// ErrOtherMachine means that another TPM sealed the key: the disk was moved, the mainboard was replaced, or the TPM
+	// was cleared. Only the recovery key can unlock the disk.
+	ErrOtherMachine = errors.New("the disk key was sealed by a different TPM")
+)
+
+// sealedObject is a TPM object in its on-disk form.
+type sealedObject struct {
+	Public  []byte `json:"public"`
+	Private []byte `json:"disk_key"` // encrypted by the TPM
+}
+
+// TPM is a TPM 2.0. No object is persisted in the TPM: each is stored on the disk, encrypted by a primary key that the
 // TPM derives from its seed on demand. Clearing the TPM replaces the seed.
 //
 // No object depends on PCRs, so a firmware update cannot lock the disk. Each has the NoDA attribute, because a TPM
 // counts power failures towards its dictionary attack lockout, and must unlock the disk even then.
-type tpm struct {
-	mu   sync.Mutex // serialises commands, which an emulator would interleave
-	conn transport.TPMCloser
+//
+// It is not safe for concurrent use.
+type TPM struct{ conn transport.TPMCloser }
+
+// OpenTPM opens the TPM at a device or an emulator's socket. It returns ErrNoTPM if there is none.
+func OpenTPM(device string) (*TPM, error) {
+	conn, err := tpmutil.OpenTPM(device)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, ErrNoTPM
+	case err != nil:
+		return nil, fmt.Errorf("open the TPM: %w", err)
+	}
+	return &TPM{transport.FromReadWriteCloser(conn)}, nil
 }
 
-func newTPM(conn io.ReadWriteCloser) *tpm {
-	return &tpm{conn: transport.FromReadWriteCloser(conn)}
-}
+// Close closes the connection to the TPM.
+func (t *TPM) Close() error { return t.conn.Close() }
 
-func (t *tpm) Close() error { return t.conn.Close() }
-
-func (t *tpm) seal(secret []byte) (sealedObject, error) {
+func (t *TPM) seal(secret []byte) (sealedObject, error) {
 	return t.create(
 		tpm2.TPMTPublic{
 			Type: tpm2.TPMAlgKeyedHash, NameAlg: tpm2.TPMAlgSHA256,
@@ -38,39 +63,7 @@ func (t *tpm) seal(secret []byte) (sealedObject, error) {
 	)
 }
 
-func (t *tpm) newSigner() (signer sealedObject, public []byte, err error) {
-	signer, err = t.create(
-		tpm2.TPMTPublic{
-			Type: tpm2.TPMAlgECC, NameAlg: tpm2.TPMAlgSHA256,
-			ObjectAttributes: tpm2.TPMAObject{
-				FixedTPM: true, FixedParent: true, SensitiveDataOrigin: true, UserWithAuth: true, NoDA: true, SignEncrypt: true,
-			},
-			Parameters: tpm2.NewTPMUPublicParms(tpm2.TPMAlgECC, &tpm2.TPMSECCParms{
-				CurveID: tpm2.TPMECCNistP256,
-				Scheme: tpm2.TPMTECCScheme{
-					Scheme:  tpm2.TPMAlgECDSA,
-					Details: tpm2.NewTPMUAsymScheme(tpm2.TPMAlgECDSA, &tpm2.TPMSSigSchemeECDSA{HashAlg: tpm2.TPMAlgSHA256}),
-				},
-			}),
-		},
-		tpm2.TPM2BSensitiveCreate{}, // the TPM generates the key
-	)
-	if err != nil {
-		return sealedObject{}, nil, err
-	}
-	of, err := tpm2.Unmarshal[tpm2.TPMTPublic](signer.Public)
-	if err != nil {
-		return sealedObject{}, nil, fmt.Errorf("parse the new TPM key: %w", err)
-	}
-	at, err := of.Unique.ECC()
-	if err != nil {
-		return sealedObject{}, nil, fmt.Errorf("parse the new TPM key: %w", err)
-	}
-	point, err := encodeSignature(at.X.Buffer, at.Y.Buffer) // same encoding: two 32-byte integers
-	return signer, append([]byte{4}, point...), err         // 4: uncompressed (SEC 1, §2.3.3)
-}
-
-func (t *tpm) open(sealed sealedObject) (secret []byte, err error) {
+func (t *TPM) unseal(sealed sealedObject) (secret []byte, err error) {
 	err = t.withParent(func(p parentKey) error {
 		return t.withLoaded(p, sealed, func(l *tpm2.LoadResponse) error {
 			u, err := tpm2.Unseal{
@@ -87,30 +80,7 @@ func (t *tpm) open(sealed sealedObject) (secret []byte, err error) {
 	return secret, err
 }
 
-func (t *tpm) sign(signer sealedObject, digest [32]byte) (signed []byte, err error) {
-	err = t.withParent(func(p parentKey) error {
-		return t.withLoaded(p, signer, func(l *tpm2.LoadResponse) error {
-			s, err := tpm2.Sign{
-				KeyHandle:  tpm2.AuthHandle{Handle: l.ObjectHandle, Name: l.Name, Auth: tpm2.PasswordAuth(nil)},
-				Digest:     tpm2.TPM2BDigest{Buffer: digest[:]},
-				InScheme:   tpm2.TPMTSigScheme{Scheme: tpm2.TPMAlgNull}, // use the key's scheme
-				Validation: tpm2.TPMTTKHashCheck{Tag: tpm2.TPMSTHashCheck, Hierarchy: tpm2.TPMRHNull},
-			}.Execute(t.conn)
-			if err != nil {
-				return err
-			}
-			of, err := s.Signature.Signature.ECDSA()
-			if err != nil {
-				return err
-			}
-			signed, err = encodeSignature(of.SignatureR.Buffer, of.SignatureS.Buffer)
-			return err
-		})
-	})
-	return signed, err
-}
-
-func (t *tpm) create(public tpm2.TPMTPublic, sensitive tpm2.TPM2BSensitiveCreate) (made sealedObject, err error) {
+func (t *TPM) create(public tpm2.TPMTPublic, sensitive tpm2.TPM2BSensitiveCreate) (made sealedObject, err error) {
 	err = t.withParent(func(p parentKey) error {
 		c, err := tpm2.Create{
 			ParentHandle: tpm2.AuthHandle{
@@ -139,9 +109,7 @@ func (p parentKey) encryptedSession(encryption tpm2.AuthOption) tpm2.Session {
 	return tpm2.HMAC(tpm2.TPMAlgSHA256, 16, encryption, tpm2.Salted(p.handle, p.public))
 }
 
-func (t *tpm) withParent(do func(parentKey) error) error {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (t *TPM) withParent(do func(parentKey) error) error {
 	made, err := tpm2.CreatePrimary{
 		PrimaryHandle: tpm2.TPMRHOwner, InPublic: tpm2.New2B(tpm2.ECCSRKTemplate),
 	}.Execute(t.conn)
@@ -155,7 +123,7 @@ func (t *tpm) withParent(do func(parentKey) error) error {
 	return errors.Join(err, t.flush(made.ObjectHandle))
 }
 
-func (t *tpm) withLoaded(p parentKey, o sealedObject, do func(*tpm2.LoadResponse) error) error {
+func (t *TPM) withLoaded(p parentKey, o sealedObject, do func(*tpm2.LoadResponse) error) error {
 	loaded, err := tpm2.Load{
 		ParentHandle: tpm2.AuthHandle{Handle: p.handle, Name: p.name, Auth: tpm2.PasswordAuth(nil)},
 		InPrivate:    tpm2.TPM2BPrivate{Buffer: o.Private},
@@ -171,7 +139,7 @@ func (t *tpm) withLoaded(p parentKey, o sealedObject, do func(*tpm2.LoadResponse
 }
 
 // flush unloads an object. A TPM may hold only three at a time.
-func (t *tpm) flush(handle tpm2.TPMHandle) error {
+func (t *TPM) flush(handle tpm2.TPMHandle) error {
 	_, err := tpm2.FlushContext{FlushHandle: handle}.Execute(t.conn)
 	return err
 }

@@ -245,7 +245,7 @@ func HealthyOf(nodes int) *Site {
 		ID: nodeID(0), Hostname: "kiosk-1", Site: "da4ceba41999a572", Phase: api.PhaseRunning, Role: roles.MasterInit,
 		Coordinator: nodeID(0), CoordinatorHostname: "kiosk-1", Voters: []string{nodeID(0), nodeID(1), nodeID(2)}, Quorum: true,
 		FaultTolerance: api.FaultTolerance{Failures: 1, Masters: 3, Online: 3},
-		DiskUnlock:     &api.DiskUnlock{TPM: true, Peers: []string{"kiosk-2", "kiosk-3"}},
+		DiskEncryption: api.DiskEncryptionTPM,
 		Members:        len(nodeRoles), Verdict: api.VerdictGood,
 		VIP: "192.168.7.10", VIPHolder: "kiosk-1",
 		Health: apitest.Health(api.Check{Name: api.CheckCustom, State: api.CheckNotApplicable}),

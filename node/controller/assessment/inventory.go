@@ -200,6 +200,11 @@ func (inv *Inventory) IsUnencrypted() bool {
 	return state.Booted != "" && !slices.Contains(state.Encrypted, upgrade.LabelPersistent)
 }
 
+// IsEncrypted reports whether the machine is known to have an encrypted persistent partition.
+func (inv *Inventory) IsEncrypted() bool {
+	return inv != nil && slices.Contains(inv.snapshot().Encrypted, upgrade.LabelPersistent)
+}
+
 // addFacts adds the contents of the slots to the node's facts, and lowers the feature level to that of the other slot.
 //
 // A spare that has caught up with the site still has its old image there. That image is no longer offered for a

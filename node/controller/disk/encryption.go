@@ -3,7 +3,6 @@ package disk
 import (
 	"context"
 
-	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
@@ -13,17 +12,12 @@ import (
 type EncryptionMonitor struct {
 	Requested bool
 	Partition interface{ IsUnencrypted() bool }
-	Lock      interface{ Method() *api.DiskUnlock }
 }
 
 // Reconcile implements [controller.Reconciler].
 func (m EncryptionMonitor) Reconcile(context.Context, *site.Snapshot) (controller.Result, error) {
-	switch lock := m.Lock.Method(); {
-	case !m.Requested:
-	case m.Partition.IsUnencrypted():
+	if m.Requested && m.Partition.IsUnencrypted() {
 		return controller.Result{Conditions: condition.DiskNotEncrypted.New().List()}, nil
-	case lock != nil && !lock.TPM && len(lock.Peers) == 0:
-		return controller.Result{Conditions: condition.DiskKeyUnprotected.New().List()}, nil
 	}
 	return controller.Result{}, nil
 }

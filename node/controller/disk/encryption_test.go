@@ -5,30 +5,23 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// lockedBy is a disk that is in plaintext if it has no lock.
-type lockedBy struct{ lock *api.DiskUnlock }
+type partition struct{ isPlaintext bool }
 
-func (d lockedBy) IsUnencrypted() bool     { return d.lock == nil }
-func (d lockedBy) Method() *api.DiskUnlock { return d.lock }
+func (p partition) IsUnencrypted() bool { return p.isPlaintext }
 
 func TestEncryptionMonitor_ReportsReadableDisk(t *testing.T) {
 	for _, test := range []struct {
-		requested bool
-		lock      *api.DiskUnlock
-		want      condition.List
+		requested, isPlaintext bool
+		want                   condition.List
 	}{
-		{false, nil, nil},
-		{true, nil, condition.DiskNotEncrypted.New().List()},
-		{true, &api.DiskUnlock{}, condition.DiskKeyUnprotected.New().List()},
-		{true, &api.DiskUnlock{TPM: true}, nil},
-		{true, &api.DiskUnlock{Peers: []string{"a", "b"}}, nil},
+		{false, true, nil},
+		{true, true, condition.DiskNotEncrypted.New().List()},
+		{true, false, nil},
 	} {
-		disk := lockedBy{test.lock}
-		result, err := EncryptionMonitor{test.requested, disk, disk}.Reconcile(t.Context(), nil)
+		result, err := EncryptionMonitor{test.requested, partition{test.isPlaintext}}.Reconcile(t.Context(), nil)
 		require.NoError(t, err)
 		require.Equal(t, test.want, result.Conditions)
 	}

@@ -1,7 +1,6 @@
 package disk
 
 import (
-	"crypto/rand"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -18,18 +17,9 @@ import (
 	"github.com/muster-edge/muster/p2p/facts"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
-type fakeDisk struct{ lock unlock.Identity }
-
-func (d *fakeDisk) Identity() unlock.Identity { return d.lock }
-
-func (d *fakeDisk) Claim() roles.Disk {
-	return roles.Disk{SigningKey: d.lock.Sign, SealingKey: d.lock.Seal, Proof: []byte(rand.Text())}
-}
-
-func TestKeyRecorder_StoresRecoveryKeyAndLock(t *testing.T) {
+func TestKeyRecorder_StoresRecoveryKeyOnce(t *testing.T) {
 	self, err := site.PeerOf(sitetest.A)
 	require.NoError(t, err)
 	made := sitetest.NewLedger(self, sitetest.Site(t))
@@ -38,8 +28,7 @@ func TestKeyRecorder_StoresRecoveryKeyAndLock(t *testing.T) {
 	store, err := facts.Open(t.TempDir(), own)
 	require.NoError(t, err)
 	factCache := site.NewFactCache(self, store, slog.New(slog.DiscardHandler))
-	disk := &fakeDisk{}
-	k := &KeyRecorder{Env: controllertest.Env(made), RecoveryKey: filepath.Join(t.TempDir(), "recovery.age"), Disk: disk}
+	k := &KeyRecorder{Env: controllertest.Env(made), RecoveryKey: filepath.Join(t.TempDir(), "recovery.age")}
 	now := func() *site.Snapshot {
 		s, err := site.NewWatcher(self, made, factCache, nil, true).Snapshot()
 		require.NoError(t, err)
@@ -66,21 +55,8 @@ func TestKeyRecorder_StoresRecoveryKeyAndLock(t *testing.T) {
 	}
 	require.Equal(t, api.RecoveryKeyInSite, RecoveryKeyLocation(now()))
 
-	first, second := newDisk(t), newDisk(t)
-	for _, step := range []struct {
-		what       string
-		read, want unlock.Identity
-	}{
-		{"the lock was read", first, first},
-		{"the agent starts, and has not read it yet", unlock.Identity{}, first},
-		{"somebody typed the recovery key", second, second},
-	} {
-		disk.lock = step.read
-		require.Equal(t, "one", stored(), step.what)
-		require.NotEmpty(t, now().Disks[sitetest.A].Proof, step.what)
-		index := made.View().Index()
-		stored()
-		require.Equal(t, index, made.View().Index(), "it is written once")
-		require.Equal(t, step.want, lockOf(now(), sitetest.A), step.what)
-	}
+	require.NoError(t, os.WriteFile(k.RecoveryKey, []byte("one"), 0o600))
+	index := made.View().Index()
+	stored()
+	require.Equal(t, index, made.View().Index(), "it is written once")
 }

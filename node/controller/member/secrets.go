@@ -51,11 +51,6 @@ func (k *Secrets) Reconcile(ctx context.Context, s *site.Snapshot) (controller.R
 	if err != nil || len(masters) == 0 {
 		return controller.Result{}, err
 	}
-	if s.State.Tiebreaker != nil {
-		if err := k.ensureSealed(ctx, s.View, roles.SecretDiskKeyNames, masters); err != nil {
-			return controller.Result{}, err
-		}
-	}
 	if !s.State.Policy.Kubernetes {
 		return controller.Result{}, nil
 	}
@@ -161,12 +156,6 @@ func (k *Secrets) Open(view decisions.View, name string) (string, error) {
 		return "", fmt.Errorf("decrypt secret %s: %w", name, err)
 	}
 	return string(text), nil
-}
-
-// DiskSecret returns the secret that names the masters' disk keys on their witness, or "" while it is not sealed to
-// this node. It is never rotated, because a key must remain deletable after its master has left.
-func (k *Secrets) DiskSecret(s *site.Snapshot) (string, error) {
-	return k.Open(s.View, roles.SecretDiskKeyNames)
 }
 
 // AddSecret extends txn to replace the value of a secret.

@@ -69,21 +69,3 @@ func (s *secretsSite) coordinate(node *identity.Identity) {
 	_, err := s.secrets(node).Reconcile(s.t.Context(), s.snapshot(node))
 	require.NoError(s.t, err)
 }
-
-func TestSecrets_DiskSecretReachesOnlyMastersAndNeverChanges(t *testing.T) {
-	s := newSecretsSite(t)
-	diskSecret := func(node *identity.Identity) string {
-		secret, err := s.secrets(node).DiskSecret(s.snapshot(node))
-		require.NoError(t, err)
-		return secret
-	}
-	s.set(roles.KeyTiebreaker, roles.Tiebreaker{N: 1})
-	s.coordinate(s.a)
-	secret := diskSecret(s.b)
-	require.NotEmpty(t, secret)
-	require.Empty(t, diskSecret(s.c))
-
-	s.setMasters(s.a, s.c)
-	s.coordinate(s.a)
-	require.Equal(t, secret, diskSecret(s.c), "the former master's key must remain deletable")
-}

@@ -60,15 +60,14 @@ func (c *VoterController) Reconcile(_ context.Context, s *site.Snapshot) (contro
 	return controller.Result{}, nil
 }
 
-// lacksCoordinatorSecrets reports whether the masters have a secret that is not sealed to this new master yet. Only the
-// coordinator seals these, so a node that was elected without them would never get them.
+// lacksCoordinatorSecrets reports whether the server token is not sealed to this new master yet. Only the
+// coordinator seals it, so a node that was elected without it would never get it.
 func lacksCoordinatorSecrets(s *site.Snapshot) bool {
 	self, err := site.PeerOf(s.Self)
 	if err != nil || !s.IsMaster() {
 		return false
 	}
-	lacks := func(name string) bool { return secrets.IsUnreadable(s.View, name, self) }
-	return lacks(roles.SecretDiskKeyNames) || (s.State.Policy.Kubernetes && lacks(roles.SecretServerToken))
+	return s.State.Policy.Kubernetes && secrets.IsUnreadable(s.View, roles.SecretServerToken, self)
 }
 
 // LeaderHandover retries failed ledger writes, and transfers the leadership while the node cannot write. Raft's log is

@@ -25,7 +25,9 @@ func (v *fakeVoter) SetVoter(runs bool) error {
 // Only the coordinator seals secrets, so a master that was elected without them would never get them.
 func TestVoterController_NewMasterWaitsForSecrets(t *testing.T) {
 	s, raft := newSecretsSite(t), &fakeVoter{}
-	s.set(roles.KeyTiebreaker, roles.Tiebreaker{N: 1})
+	s.set(roles.KeyGenesis, roles.Genesis{
+		Version: 1, Site: "s", Range: "10.1.0.0/16", Policy: []byte(`{"kubernetes":true}`),
+	})
 	s.coordinate(s.a)
 	s.setMasters(s.a, s.c)
 	c := &VoterController{Env: controllertest.Env(s.ledger), Raft: raft}

@@ -432,8 +432,6 @@ func (in Input) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error) {
 			record.Value.Formed = false
 			set(roles.KeyEpoch)(record.Encode())
 		}
-		// If this master was promoted just before the loss, it would wait for this secret forever. It creates a new one.
-		o.Changes = append(o.Changes, deleteIfUnreadable(view, roles.SecretDiskKeyNames, in.Self)...)
 	} else {
 		ownRole := roles.Master
 		if in.State.Policy.HA && (in.Backup == nil || in.Backup.Kind != snapshot.SQLite) { // a SQLite snapshot must first migrate to etcd
@@ -467,9 +465,7 @@ func (in Input) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error) {
 			set(roles.KeySnapshotKey)(roles.EncodeRecord(roles.SnapshotKey{Unsaved: true}))
 		}
 		// These secrets are sealed to the lost masters.
-		for _, name := range []string{
-			roles.SecretServerToken, roles.SecretKubeconfig, roles.SecretDiskKeyNames, roles.SecretSnapshotKey,
-		} {
+		for _, name := range []string{roles.SecretServerToken, roles.SecretKubeconfig, roles.SecretSnapshotKey} {
 			text, kept := known[name]
 			for _, e := range view.List(roles.SecretKey(name)) {
 				if !kept || e.Key != roles.SecretKey(name) {
@@ -487,16 +483,6 @@ func (in Input) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error) {
 		set(roles.KeyCounter)(roles.EncodeRecord(roles.Counter{Next: next}))
 	}
 	return o, all
-}
-
-// deleteIfUnreadable returns the changes that delete a secret, or none if the node can read it.
-func deleteIfUnreadable(view decisions.View, name string, node peer.ID) (changes []decisions.Op) {
-	if secrets.IsUnreadable(view, name, node) {
-		for _, e := range view.List(roles.SecretKey(name)) {
-			changes = append(changes, decisions.Op{Key: e.Key, Delete: true})
-		}
-	}
-	return changes
 }
 
 // maxLostAddresses exceeds the number of addresses that lost ledger entries can have assigned. Without this limit, a

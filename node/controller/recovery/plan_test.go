@@ -7,12 +7,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/ledger"
-	"github.com/muster-edge/muster/p2p/ledger/decisions"
-	"github.com/muster-edge/muster/p2p/ledger/secrets"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -87,17 +84,4 @@ func TestRecovery_IsAllowedOnStrandedMaster(t *testing.T) {
 	require.True(t, in.isStranded())
 	in.Survey = append(in.Survey, ledger.SurveyResult{Node: other, Coordinator: self.String()})
 	require.False(t, in.isStranded(), "the other master is reachable")
-}
-
-func TestRecovery_DeletesOnlyKeysThatItsMasterCannotRead(t *testing.T) {
-	lost, promoted := controllertest.NewIdentity(t).ID(), controllertest.NewIdentity(t).ID()
-	sealed, err := secrets.Seal(secrets.Label{}, []byte("keys"), []peer.ID{lost})
-	require.NoError(t, err)
-	value, err := sealed.Encode()
-	require.NoError(t, err)
-	key := roles.SecretKey(roles.SecretDiskKeyNames)
-	view := decisions.NewView(1).With([]roles.Mutation{{Key: key, Value: value}})
-
-	require.Empty(t, deleteIfUnreadable(view, roles.SecretDiskKeyNames, lost))
-	require.Equal(t, []decisions.Op{{Key: key, Delete: true}}, deleteIfUnreadable(view, roles.SecretDiskKeyNames, promoted))
 }

@@ -20,7 +20,7 @@ import (
 const testTimeout = time.Minute
 
 // emulatedTPM starts a TPM emulator for the duration of the test, with its state in dir.
-func emulatedTPM(t testing.TB, dir string) Sealer {
+func emulatedTPM(t testing.TB, dir string) *TPM {
 	t.Helper()
 	systemtest.Needs(t, "swtpm")
 	socket := filepath.Join(dir, "tpm")
@@ -36,62 +36,38 @@ func emulatedTPM(t testing.TB, dir string) Sealer {
 		conn, err := net.Dial("unix", socket)
 		return err == nil && conn.Close() == nil
 	}, testTimeout, 10*time.Millisecond)
-	sealer, err := OpenSealer(socket)
+	tpm, err := OpenTPM(socket)
 	require.NoError(t, err)
-	require.NotEqual(t, Sealer(noTPM{}), sealer)
-	t.Cleanup(func() { _ = sealer.Close() })
-	return sealer
+	t.Cleanup(func() { _ = tpm.Close() })
+	return tpm
 }
 
-func TestSealer_OpensOnlyOwnObjects(t *testing.T) {
+func TestTPM_OpensOnlyOwnObjects(t *testing.T) {
 	one, other := emulatedTPM(t, t.TempDir()), emulatedTPM(t, t.TempDir())
 	secret := []byte(rand.Text())
 	sealed, err := one.seal(secret)
 	require.NoError(t, err)
 	require.NotContains(t, string(sealed.Private), string(secret))
 	for range 5 { // more than the TPM's three object slots
-		opened, err := one.open(sealed)
+		opened, err := one.unseal(sealed)
 		require.NoError(t, err)
 		require.Equal(t, secret, opened)
 	}
-	_, err = other.open(sealed)
-	require.ErrorIs(t, err, ErrOtherMachine)
-	signer, _, err := one.newSigner()
-	require.NoError(t, err)
-	_, err = other.sign(signer, sha256.Sum256(nil))
+	_, err = other.unseal(sealed)
 	require.ErrorIs(t, err, ErrOtherMachine)
 }
 
-func TestSealer_SignsWithAndWithoutTPM(t *testing.T) {
-	none, err := OpenSealer(filepath.Join(t.TempDir(), "no TPM"))
-	require.NoError(t, err)
-	for name, sealer := range map[string]Sealer{"TPM": emulatedTPM(t, t.TempDir()), "none": none} {
-		t.Run(name, func(t *testing.T) {
-			signer, public, err := sealer.newSigner()
-			require.NoError(t, err)
-			who := Identity{Sign: public}
-			for i := range 20 { // one signature in 128 has a leading zero in r or s
-				digest := sha256.Sum256([]byte{byte(i)})
-				signed, err := sealer.sign(signer, digest)
-				require.NoError(t, err)
-				require.True(t, who.verify(digest, signed))
-				require.False(t, who.verify(sha256.Sum256(nil), signed))
-			}
-		})
-	}
-}
-
-func TestSealer_IgnoresPCRsAndLockout(t *testing.T) {
-	sealer := emulatedTPM(t, t.TempDir())
-	sealed, err := sealer.seal([]byte("secret"))
+func TestTPM_IgnoresPCRsAndLockout(t *testing.T) {
+	tpm := emulatedTPM(t, t.TempDir())
+	sealed, err := tpm.seal([]byte("secret"))
 	require.NoError(t, err)
 	opens := func() {
-		opened, err := sealer.open(sealed)
+		opened, err := tpm.unseal(sealed)
 		require.NoError(t, err)
 		require.Equal(t, "secret", string(opened))
 	}
 
-	conn := sealer.(*tpm).conn
+	conn := tpm.conn
 	for register := range 16 { // all PCRs that firmware, boot loader and kernel extend
 		digest := tpm2.TPMTHA{HashAlg: tpm2.TPMAlgSHA256, Digest: make([]byte, sha256.Size)}
 		_, err := tpm2.PCRExtend{
@@ -102,7 +78,7 @@ func TestSealer_IgnoresPCRsAndLockout(t *testing.T) {
 	}
 	opens()
 
-	guarded, err := sealer.(*tpm).create(tpm2.TPMTPublic{
+	guarded, err := tpm.create(tpm2.TPMTPublic{
 		Type: tpm2.TPMAlgKeyedHash, NameAlg: tpm2.TPMAlgSHA256,
 		ObjectAttributes: tpm2.TPMAObject{FixedTPM: true, FixedParent: true, UserWithAuth: true},
 	}, tpm2.TPM2BSensitiveCreate{Sensitive: &tpm2.TPMSSensitiveCreate{
@@ -111,25 +87,23 @@ func TestSealer_IgnoresPCRsAndLockout(t *testing.T) {
 	}})
 	require.NoError(t, err)
 	require.Eventually(t, func() bool {
-		_, err = sealer.open(guarded) // with a wrong password
+		_, err = tpm.unseal(guarded) // with a wrong password
 		return errors.Is(err, tpm2.TPMRCLockout)
 	}, testTimeout, time.Millisecond)
 	opens()
 }
 
 func TestDiskLock_IsRecreatedAfterTPMClear(t *testing.T) {
-	sealer := emulatedTPM(t, t.TempDir())
-	l, diskKey := newLock(t, sealer)
-	_, err := tpm2.Clear{AuthHandle: tpm2.AuthHandle{Handle: tpm2.TPMRHLockout, Auth: tpm2.PasswordAuth(nil)}}.Execute(sealer.(*tpm).conn)
+	tpm := emulatedTPM(t, t.TempDir())
+	path, diskKey := newLock(t, tpm)
+	lockout := tpm2.AuthHandle{Handle: tpm2.TPMRHLockout, Auth: tpm2.PasswordAuth(nil)}
+	_, err := tpm2.Clear{AuthHandle: lockout}.Execute(tpm.conn)
 	require.NoError(t, err)
-	_, err = Open(l.path, sealer)
+	_, err = tpm.Load(path)
 	require.ErrorIs(t, err, ErrOtherMachine)
 
-	_, err = Create(l.path, sealer, diskKey) // obtained with the recovery key
-	require.NoError(t, err)
-	again, err := Open(l.path, sealer)
-	require.NoError(t, err)
-	key, err := again.Key(t.Context())
+	require.NoError(t, tpm.Store(path, diskKey)) // obtained with the recovery key
+	key, err := tpm.Load(path)
 	require.NoError(t, err)
 	require.Equal(t, diskKey, key)
 }
