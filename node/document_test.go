@@ -97,7 +97,7 @@ var (
 	snapshotParts = map[string]string{
 		"State": "members and roles", "Input": "members and roles", "InputSince": "members and roles", "Others": "members and roles",
 		"Rollout": "rollout", "RolloutState": "rollout", "Configuration": "configuration", "Settings": "settings",
-		"Disks": "disks", "Facts": "facts", "LiveFacts": "facts", "Offers": "facts", "NextImage": "facts",
+		"Facts": "facts", "LiveFacts": "facts", "Offers": "facts", "NextImage": "facts",
 		"Health": "liveness", "IsOnline": "liveness", "IsSuspect": "liveness", "Voters": "voters",
 	}
 )

@@ -161,7 +161,7 @@ func copyLoaders(tree, to, platform string) error {
 }
 
 // decompressKernel returns the kernel in bootable form. An arm64 kernel does not decompress itself; GRUB decompresses
-// it, but kexec does not.
+// it, but iPXE does not.
 func decompressKernel(kernel []byte) ([]byte, error) {
 	plain, err := image.Decompress(bytes.NewReader(kernel))
 	if err != nil {

@@ -39,8 +39,8 @@ var DefaultModules = []string{
 	softdog,
 }
 
-// NetworkModules are the Ethernet drivers for network boot.
-var NetworkModules = []string{
+// networkModules are the Ethernet drivers for network boot.
+var networkModules = []string{
 	// PHY drivers come first: the initramfs cannot load one when a NIC asks for it.
 	"marvell", "marvell10g", "aquantia", "ax88796b", "microchip", "smsc",
 	"virtio_net", "vmxnet3", "hv_netvsc", "mana", "xen_netfront", "ena", "gve",
@@ -106,7 +106,7 @@ func WriteNetworkInitrd(w io.Writer, root string) error {
 	dir, err := modulesDir(root, "")
 	if err == nil {
 		err = writeArchive(w, func(archive *cpioWriter) error {
-			return addModules(archive, networkList, root, dir, NetworkModules)
+			return addModules(archive, networkList, root, dir, networkModules)
 		})
 	}
 	if err != nil {

@@ -2,7 +2,6 @@ package diskcrypt
 
 import (
 	"context"
-	"crypto/rand"
 	"fmt"
 
 	"github.com/muster-edge/muster/internal/durable"
@@ -57,8 +56,7 @@ func (p *Partition) encrypt(ctx context.Context, owners []string) error {
 func (p *Partition) probeCipher(ctx context.Context) error {
 	name := p.Name + "-trial"
 	args := append([]string{"open", "--type", "plain", "--readonly", "--key-file", firstKeyPath}, p.cipher...)
-	probeKey := make([]byte, 64) // long enough for any cipher
-	_, _ = rand.Read(probeKey)   // never fails; XTS may reject a key with two equal halves
+	probeKey := []byte("not a secret, because nothing is written, but long enough for any cipher")
 	if err := p.cryptsetup(ctx, [][]byte{probeKey}, append(args, p.Device, name)...); err != nil {
 		return fmt.Errorf("this image does not support disk encryption: %w", err)
 	}
