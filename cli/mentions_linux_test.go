@@ -79,7 +79,7 @@ func mayMentionUnknownCommands(file string) bool {
 
 // notCommands lists, by file, the words that follow a "muster" that only looks like the program.
 var notCommands = map[string][]string{
-	"deploy/lab/rootfs.go":            {"kubernetes"},
+	"lab/rootfs.go":                   {"kubernetes"},
 	"e2e/bench/report/report_test.go": {"fails", "not"},
 	"e2e/bench/suite/sites.go":        {"edgevpn"},
 	"e2e/bench/suite/suite_test.go":   {"abc1234"},

@@ -137,7 +137,7 @@ type machine struct {
 	bin string
 }
 
-const fakeSystemctl = "../deploy/lab/systemctl"
+const fakeSystemctl = "../lab/systemctl"
 
 func newMachine(t *testing.T) *machine {
 	t.Helper()

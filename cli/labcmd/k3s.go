@@ -12,8 +12,8 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/k3s/release"
+	"github.com/muster-edge/muster/lab"
 )
 
 func newK3sCommand(open labOpener) *cobra.Command {

@@ -40,8 +40,9 @@ var layerRules = []layerRule{
 	{name: "the laptop client builds on every OS", from: laptop, only: with(helpers, slices.Concat(laptop, portable)...)},
 	{name: "the snapshot is below the controllers", from: []string{"node/site"}, only: with(helpers, "api", "roles", "p2p")},
 	{name: "controllers are below the agent and its servers", from: []string{"node/controller"}, never: []string{"node!", "node/server"}},
-	{name: "the agent never calls the CLI", from: []string{"node"}, never: []string{"cli", "deploy", "e2e", "hack"}},
-	{name: "provisioning does not run the agent", from: []string{"deploy"}, never: []string{"node!", "node/controller", "node/server", "cli", "e2e", "hack"}},
+	{name: "the agent never calls the CLI", from: []string{"node"}, never: []string{"cli", "deploy", "lab", "e2e", "hack"}},
+	{name: "provisioning does not run the agent", from: []string{"deploy", "lab"}, never: []string{"node!", "node/controller", "node/server", "cli", "e2e", "hack"}},
+	{name: "provisioning does not need the lab", from: []string{"deploy"}, never: []string{"lab"}},
 	{name: "the CLI does not import tests", from: []string{"cli"}, never: []string{"e2e", "hack"}},
 	{name: "main packages import only their entry point", from: []string{"cmd"}, only: []string{"cli", "upgrade/boot"}},
 }

@@ -55,7 +55,7 @@ func TestListeners_UseConnectionLimiter(t *testing.T) {
 		case d.IsDir():
 			// Skip the lab and the tests, which do not run on a node. Nested modules do, so they are checked.
 			isHidden := name != "." && strings.HasPrefix(d.Name(), ".")
-			isExempt := slices.Contains([]string{"build", "e2e", "docs", "deploy/lab", "internal/connlimit"}, name)
+			isExempt := slices.Contains([]string{"build", "e2e", "docs", "lab", "internal/connlimit"}, name)
 			if isHidden || isExempt || d.Name() == "testdata" {
 				return fs.SkipDir
 			}

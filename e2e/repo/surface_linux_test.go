@@ -233,7 +233,7 @@ func parseProduct(t *testing.T) productSource {
 	t.Helper()
 	source := productSource{}
 	for _, f := range sourceFiles(t) {
-		_, isHarness := match([]string{"e2e", "hack", "deploy/lab"}, f.dir)
+		_, isHarness := match([]string{"e2e", "hack", "lab"}, f.dir)
 		isTestSupport := isHarness || (strings.HasSuffix(f.dir, "test") && f.dir != "deploy/smoketest")
 		if !f.isTest && !isTestSupport {
 			source[f.dir] = append(source[f.dir], f.parse(t))

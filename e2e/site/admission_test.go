@@ -12,7 +12,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/lab"
 )
 
 // startJoinSite starts a site without Kubernetes whose last node is a worker behind NAT. It ends the site's first hour,

@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/e2e/internal/benchdoc"
+	"github.com/muster-edge/muster/lab"
 )
 
 // Each benchmark below is a separate section of docs/reference/benchmarks.md, so that it can be rerun alone.

@@ -18,11 +18,11 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/e2e/internal/nodefiles"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/internal/repair/repairtest"
+	"github.com/muster-edge/muster/lab"
 	"github.com/muster-edge/muster/node/rescue"
 	"github.com/muster-edge/muster/roles"
 )

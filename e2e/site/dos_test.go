@@ -18,8 +18,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/e2e/internal/dos"
+	"github.com/muster-edge/muster/lab"
 )
 
 const (

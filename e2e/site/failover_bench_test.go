@@ -15,8 +15,8 @@ import (
 	"github.com/vishvananda/netlink"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/e2e/internal/benchdoc"
+	"github.com/muster-edge/muster/lab"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/lab"
 )
 
 // shopNodes are the machines of the shops. shop-a is in ring 0, and the others are in ring 1.

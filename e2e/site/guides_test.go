@@ -37,7 +37,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/lab"
 )
 
 // The guides' site has the nodes kiosk-1 and kiosk-2. Two more lab nodes serve as laptops.

@@ -22,7 +22,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/lab"
 )
 
 // hostPortServer violates the baseline Pod Security Standard.

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/lab"
 	"github.com/muster-edge/muster/roles"
 )
 

@@ -20,7 +20,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/lab"
 	"github.com/muster-edge/muster/roles/rollout"
 	osimage "github.com/muster-edge/muster/upgrade/image"
 )

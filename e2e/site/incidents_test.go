@@ -9,7 +9,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/lab"
 )
 
 // The TestLongIncident_ scenarios take the admin's commands from the guides. See also theft_test.go and erase_test.go.

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/lab"
 )
 
 // Under this policy, n8 gets in only as a founder, because it is behind NAT. n7 is no founder, and proves its link.

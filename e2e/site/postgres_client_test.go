@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/lab"
 )
 
 const (

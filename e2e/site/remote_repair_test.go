@@ -13,8 +13,8 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/internal/systemtest"
+	"github.com/muster-edge/muster/lab"
 )
 
 // printedCommand matches a command in a remedy, and captures its arguments.

@@ -13,8 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/lab"
 	"github.com/muster-edge/muster/roles"
 )
 

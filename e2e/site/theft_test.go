@@ -12,7 +12,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/lab"
 )
 
 // A thief takes one box of a two-box shop home, where it reaches the relay, and recovers the ledger on it. The laptop can

@@ -11,9 +11,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/admin"
+	"github.com/muster-edge/muster/lab"
 )
 
 // An automatic site merge freezes the API of the dissolving site, and proceeds only if its cluster is unused. K3s's own

@@ -18,8 +18,8 @@ import (
 	"github.com/prometheus/procfs"
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/e2e/internal/benchdoc"
+	"github.com/muster-edge/muster/lab"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/lab"
 )
 
 // deployOn creates a workload with one pod that prefers a node, even a lost one. toleration is YAML, or empty.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/lab"
 )
 
 // change returns the only fault of a kind that has no target, and nothing to lift.

@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/lab"
 )
 
 // faultKind is a way to disturb a site.

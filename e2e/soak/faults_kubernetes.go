@@ -13,7 +13,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/lab"
 )
 
 // deletableKinds omits volumes, their claims and their owners. It also omits ServiceAccounts, because recreating one

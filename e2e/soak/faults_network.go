@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/lab"
 )
 
 // dropPackets returns an injection that drops what matches any of the iptables rules in a network namespace, before NAT.

@@ -18,9 +18,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/e2e/soak/judge"
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/lab"
 )
 
 // These are deadlines for a busy machine, not expected durations.

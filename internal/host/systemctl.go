@@ -10,7 +10,7 @@ import (
 )
 
 // Systemctl runs systemctl(1) and returns its standard output, even if it fails. The error includes the arguments, so
-// they must not contain secrets. Lab nodes have no systemd: deploy/lab/systemctl emulates the commands that they need.
+// they must not contain secrets. Lab nodes have no systemd: lab/systemctl emulates the commands that they need.
 func Systemctl(ctx context.Context, args ...string) (string, error) {
 	out, err := process.Output(ctx, "systemctl", args...)
 	if failed, ok := errors.AsType[*process.Error](err); ok {

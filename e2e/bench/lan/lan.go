@@ -1,5 +1,5 @@
 // Package lan builds the network on which all peers are measured: one bridge and N network namespaces with one veth
-// each. The topology matches Muster's lab (deploy/lab), so that results are comparable.
+// each. The topology matches Muster's package lab, so that results are comparable.
 //
 // All names have the form mb-PID-LABEL-…, with the driver's PID, so that runs do not collide and Sweep can identify the
 // leftovers of killed runs.
