@@ -1,5 +1,5 @@
 // Package redact recognises secrets in a cloud-config by their keys' names and by their form. It cannot recognise
-// others, such as a word in a file's content.
+// others, such as a word in a file's content. [Values] removes the values of known YAML documents from a message.
 package redact
 
 import (

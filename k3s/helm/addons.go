@@ -72,7 +72,7 @@ func (s *session) observeAddon(ctx context.Context, namespace, name, values stri
 		} else if err != nil {
 			return nil, err
 		}
-		if o.groupKind() == kindJob && live.condition("Complete", "True") == "" {
+		if o.groupKind() == kubeapi.KindJob && live.condition("Complete", "True") == "" {
 			state.NotReady = cmp.Or(state.NotReady, "it has not completed")
 		}
 		all = append(all, state)

@@ -264,12 +264,12 @@ func (u *upgrade) edit(ctx context.Context, o object) (keep bool, err error) {
 		return true, nil
 	case kind == kindNamespace:
 		return false, u.applyNamespace(ctx, u.chart.ID, o)
-	case kind == kindCRD:
+	case kind == kubeapi.KindCRD:
 		isOutdated, err := u.isOutdated(ctx, o)
 		return !isOutdated, err
 	case o.isHook():
 		return editHook(o, u.hasRunPreHooks), nil
-	case kind == kindJob && u.isRollback(): // it has run before, and may be an older migration
+	case kind == kubeapi.KindJob && u.isRollback(): // it has run before, and may be an older migration
 		_, err := u.get(ctx, o, &struct{}{})
 		return err == nil, kubeapi.IgnoreAbsent(err)
 	case slices.Contains(u.refused, o.key()):

@@ -12,8 +12,6 @@ import (
 	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
-const kindCRD = "CustomResourceDefinition.apiextensions.k8s.io"
-
 // isOutdated reports whether the cluster may have a newer definition than this CRD, which is then not applied. An older
 // schema prunes fields from stored objects, and the API server refuses one that lacks a version in which any is stored.
 func (u *upgrade) isOutdated(ctx context.Context, crd object) (bool, error) {
@@ -48,7 +46,7 @@ func crdVersions(crd object) map[schema.GroupVersionKind]bool {
 // applyCRDs applies the crds directories of a chart and its enabled subcharts. Helm never upgrades them.
 func (u *upgrade) applyCRDs(ctx context.Context) error {
 	all, err := u.render(ctx, u.chart, "--include-crds")
-	crds := only(all, func(o object) bool { return o.groupKind() == kindCRD })
+	crds := only(all, func(o object) bool { return o.groupKind() == kubeapi.KindCRD })
 	if err != nil || len(crds) == 0 {
 		return err
 	}

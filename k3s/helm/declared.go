@@ -32,10 +32,10 @@ func (o object) count(field string, fallback int) int {
 func (s *session) compareWithDeclared(ctx context.Context, declared object, live liveObject, state *Object) error {
 	state.NotReady = cmp.Or(state.NotReady, drift.Find(&declared.Unstructured, &live.whole.Unstructured))
 	switch kind := declared.groupKind(); {
-	case kind == kindService:
+	case kind == kubeapi.KindService:
 		change := drift.FindInService(as[corev1.Service](declared).Spec, as[corev1.Service](live.whole).Spec)
 		state.NotReady = cmp.Or(state.NotReady, change)
-	case kind == kindDaemonSet:
+	case kind == kubeapi.KindDaemonSet:
 		selector, _, _ := unstructured.NestedMap(declared.Object, "spec", "template", "spec", "nodeSelector")
 		if state.Wanted == 0 && len(live.Spec.Template.Spec.NodeSelector) > len(selector) {
 			state.NotReady = cmp.Or(state.NotReady, "its node selector was changed, and matches no node")
@@ -55,7 +55,7 @@ func (s *session) compareWithDeclared(ctx context.Context, declared object, live
 // isAutoscaled reports whether an autoscaler may have chosen a workload's number of replicas. Scaling to zero by hand
 // disables one. KEDA scales to zero itself, and owns an autoscaler for the other sizes.
 func (s *session) isAutoscaled(ctx context.Context, workload liveObject) (bool, error) {
-	path := collectionPath("/apis/autoscaling/v1", workload.Metadata.Namespace, "horizontalpodautoscalers")
+	path := kubeapi.CollectionPath("/apis/autoscaling/v1", workload.Metadata.Namespace, "horizontalpodautoscalers")
 	all, err := kubeapi.List[autoscalingv1.HorizontalPodAutoscaler](ctx, s.api, path, "", kubeapi.WholeObjects)
 	return slices.ContainsFunc(all, func(a autoscalingv1.HorizontalPodAutoscaler) bool {
 		target := a.Spec.ScaleTargetRef

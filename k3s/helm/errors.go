@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-edge/muster/internal/redact"
 	"github.com/muster-edge/muster/k3s/kubeapi"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
@@ -71,7 +72,8 @@ func (s *session) attribute(ctx context.Context, chart Chart, err error) error {
 	if !isClassified {
 		classified.kind = classify(message)
 	}
-	return &ChartError{Chart: chart.Name, Kind: classified.kind, Message: shorten(redact(message, chart.secrets()))}
+	message = shorten(redact.Values(message, chart.secrets()))
+	return &ChartError{Chart: chart.Name, Kind: classified.kind, Message: message}
 }
 
 // Helm has only text for its errors. If a wording changes, a failure becomes [Unclassified] and is retried a few times.

@@ -140,3 +140,8 @@ func (s *session) run(
 	}
 	return out, nil
 }
+
+// secrets returns all values that must be redacted, as a stream of YAML documents.
+func (c Chart) secrets() string {
+	return strings.Join(append([]string{c.Values}, c.Sensitive...), "\n---\n")
+}

@@ -12,31 +12,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"k8s.io/apimachinery/pkg/util/yaml"
+
+	"github.com/muster-edge/muster/internal/redact"
+	"github.com/muster-edge/muster/k3s/kubeapi"
 )
-
-func TestRedact_HidesTheSitesValues(t *testing.T) {
-	const values = "db: {password: \"S3cret\\\\x\", pin: 4711, tls: true}\nkeys:\n  - |\n    first-line\n    second-line\nid: 7\n"
-	for message, want := range map[string]string{
-		`password: Invalid value: "S3cret\\x".`:       `password: Invalid value: "[redacted]"`,
-		"bad S3cret\\x and 4711":                      "bad [redacted] and [redacted]",
-		"data: UzNjcmV0XHg=":                          "data: [redacted]",
-		"line 7:\n  second-line\x1b is true":          "line 7: [redacted]",
-		`cannot parse "first-line\nsecond-line\n"`:    `cannot parse "[redacted]"`,
-		"values.db.password: must be at least 8 long": "values.db.password: must be at least 8 long",
-	} {
-		require.Contains(t, redact(message, values), want)
-		require.NotContains(t, redact(message, values), "\x1b")
-	}
-}
-
-func TestRedact_HidesEncodedValues(t *testing.T) {
-	require.Equal(t, `{"value":"[redacted]"} db://u:[redacted]@db [redacted]`,
-		redact(`{"value":"a\u0026b/c"} db://u:a%26b%2Fc@db 1.2345678e+07`, "{password: a&b/c, pin: 12345678}"))
-}
 
 func TestRedact_HidesOtherValuesToo(t *testing.T) {
 	chart := Chart{Values: "password: current", Sensitive: []string{"", "---\npassword: rejected\n"}}
-	require.Equal(t, "[redacted] or [redacted]", redact("current or rejected", chart.secrets()))
+	require.Equal(t, "[redacted] or [redacted]", redact.Values("current or rejected", chart.secrets()))
 }
 
 func TestRun_KillsAHelmThatHangs(t *testing.T) {
@@ -76,7 +59,7 @@ items: [{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data, nam
 `), "shop")
 	require.NoError(t, err)
 	require.Len(t, objects, 2)
-	require.Equal(t, objectKey{kindDeployment, "shop", "web"}, objects[0].key())
+	require.Equal(t, objectKey{kubeapi.KindDeployment, "shop", "web"}, objects[0].key())
 	require.Equal(t, objectKey{"PersistentVolumeClaim", "other", "data"}, objects[1].key())
 }
 

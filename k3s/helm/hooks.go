@@ -28,7 +28,9 @@ func (o object) isHook() bool { return o.GetAnnotations()[hookEvents] != "" }
 func (o object) isTest() bool { return strings.HasPrefix(o.GetAnnotations()[hookEvents], "test") }
 
 // runsToCompletion reports whether Helm waits for the object if it is a hook.
-func (o object) runsToCompletion() bool { return o.groupKind() == kindJob || o.groupKind() == kindPod }
+func (o object) runsToCompletion() bool {
+	return o.groupKind() == kubeapi.KindJob || o.groupKind() == kubeapi.KindPod
+}
 
 // editHook reports whether a hook has an event left. With skipPre, it loses those that precede Helm's changes.
 func editHook(o object, skipPre bool) (keep bool) {

@@ -17,8 +17,9 @@ import (
 
 // replaceableKinds can be deleted and created again without losing data. Custom resources are not among them: an
 // operator may delete a database with its resource.
-var replaceableKinds = slices.Concat(podOwnerKinds, []string{
-	kindPod, kindService, "ConfigMap", "Secret", "StorageClass.storage.k8s.io", "CSIDriver.storage.k8s.io",
+var replaceableKinds = slices.Concat(kubeapi.PodOwnerKinds, []string{
+	kubeapi.KindPod, kubeapi.KindService, "ConfigMap", "Secret",
+	"StorageClass.storage.k8s.io", "CSIDriver.storage.k8s.io",
 	"RoleBinding.rbac.authorization.k8s.io", "ClusterRoleBinding.rbac.authorization.k8s.io",
 	"PriorityClass.scheduling.k8s.io", "IngressClass.networking.k8s.io", "RuntimeClass.node.k8s.io",
 })
@@ -39,7 +40,7 @@ func (u *upgrade) clearObstacles(ctx context.Context, failure error) error {
 	}
 	// Helm deletes obsolete objects last, so it never gets to one that stands in the way of the others.
 	isObstacle := func(o object) bool {
-		if o.groupKind() == kindService { // it may hold a port, or be a webhook's
+		if o.groupKind() == kubeapi.KindService { // it may hold a port, or be a webhook's
 			return strings.Contains(failure.Error(), "already allocated") || isWebhookFailure(failure)
 		}
 		return o.intercepts() && isWebhookFailure(failure)
@@ -140,7 +141,7 @@ func (u *upgrade) replaceImmutable(ctx context.Context, failure error) error {
 			continue
 		}
 		policy := background
-		if slices.Contains(podOwnerKinds, o.groupKind()) {
+		if slices.Contains(kubeapi.PodOwnerKinds, o.groupKind()) {
 			policy = foreground // the old and the new pods must not share a volume
 		}
 		if err := u.delete(ctx, o, policy); kubeapi.IgnoreAbsent(err) != nil {

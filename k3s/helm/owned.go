@@ -11,12 +11,8 @@ import (
 	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
-func newObject(apiVersion, kind, namespace, name string) (o object) {
-	o.SetAPIVersion(apiVersion)
-	o.SetKind(kind)
-	o.SetNamespace(namespace)
-	o.SetName(name)
-	return o
+func newObject(apiVersion, kind, namespace, name string) object {
+	return object{*kubeapi.NewObject(apiVersion, kind, namespace, name)}
 }
 
 // ownedResources are what an operator creates to run pods, and to reach them.
@@ -35,7 +31,7 @@ var ownedResources = []struct{ api, apiVersion, kind, name string }{
 func (s *session) observeOwned(
 	ctx context.Context, roots []metav1.ObjectMeta, values string,
 ) (all []Object, pods map[types.UID][]Pod, _ error) {
-	chains := s.chainsTo(roots...)
+	chains := s.resolver.ChainsTo(roots...)
 	pods = map[types.UID][]Pod{}
 	var namespaces []string
 	for _, root := range roots {
@@ -48,7 +44,7 @@ func (s *session) observeOwned(
 	}
 	for _, namespace := range namespaces {
 		for _, resource := range ownedResources {
-			path := collectionPath(resource.api, namespace, resource.name)
+			path := kubeapi.CollectionPath(resource.api, namespace, resource.name)
 			candidates, err := kubeapi.List[metav1.PartialObjectMetadata](ctx, s.api, path, "", kubeapi.OnlyMetadata)
 			if err != nil {
 				return nil, nil, err
@@ -58,7 +54,7 @@ func (s *session) observeOwned(
 				if isRoot || isCoveredByOwner(resource.kind, c.ObjectMeta) {
 					continue
 				}
-				root := chains.rootOf(ctx, c.ObjectMeta)
+				root := chains.RootOf(ctx, c.ObjectMeta)
 				if root == "" {
 					continue
 				}
@@ -86,7 +82,8 @@ func isCoveredByOwner(kind string, o metav1.ObjectMeta) bool {
 	if owner == nil || (kind != "Pod" && kind != "ReplicaSet") {
 		return false
 	}
-	return slices.Contains(podOwnerKinds, schema.FromAPIVersionAndKind(owner.APIVersion, owner.Kind).GroupKind().String())
+	ownerKind := schema.FromAPIVersionAndKind(owner.APIVersion, owner.Kind).GroupKind()
+	return slices.Contains(kubeapi.PodOwnerKinds, ownerKind.String())
 }
 
 // observeDependent returns the state of an owned object, and whether it counts for its root.
@@ -96,44 +93,10 @@ func (s *session) observeDependent(
 	state = Object{Kind: o.GetKind(), Namespace: o.GetNamespace(), Name: o.GetName()}
 	live, err := s.observe(ctx, o, values, &state)
 	state.HasFailed = false // its operator may replace it
-	if o.groupKind() == kindJob {
+	if o.groupKind() == kubeapi.KindJob {
 		// Backups and other tasks come and go, and their failures are kept as history. Only a missing image counts.
 		lacksImage := func(p Pod) bool { return p.LacksImage }
 		return state, slices.ContainsFunc(state.Pods, lacksImage), err
 	}
-	return state, o.groupKind() != kindPod || !live.hasEnded(), err
-}
-
-// ownerChains follows owner references, and reads each owner once.
-type ownerChains struct {
-	*session
-
-	roots map[types.UID]types.UID // of each owner, or ""
-}
-
-func (s *session) chainsTo(roots ...metav1.ObjectMeta) ownerChains {
-	c := ownerChains{session: s, roots: map[types.UID]types.UID{}}
-	for _, root := range roots {
-		c.roots[root.UID] = root.UID
-	}
-	return c
-}
-
-// rootOf returns the root to which an object's owners lead, or "".
-func (c ownerChains) rootOf(ctx context.Context, o metav1.ObjectMeta) types.UID {
-	for _, reference := range o.OwnerReferences {
-		if _, isKnown := c.roots[reference.UID]; !isKnown {
-			c.roots[reference.UID] = "" // ends a cycle
-			var owner metav1.PartialObjectMetadata
-			_, err := c.get(ctx, newObject(reference.APIVersion, reference.Kind, o.Namespace, reference.Name), &owner)
-			// An owner that cannot be read is gone, or belongs to an application whose conversion webhook is down.
-			if err == nil && owner.UID == reference.UID {
-				c.roots[reference.UID] = c.rootOf(ctx, owner.ObjectMeta)
-			}
-		}
-		if root := c.roots[reference.UID]; root != "" {
-			return root
-		}
-	}
-	return ""
+	return state, o.groupKind() != kubeapi.KindPod || !live.hasEnded(), err
 }

@@ -16,9 +16,8 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/muster-edge/muster/internal/netprobe"
+	"github.com/muster-edge/muster/k3s/kubeapi"
 )
-
-const kindIngress = "Ingress.networking.k8s.io"
 
 // as converts an object of a built-in kind. The API server has validated it.
 func as[T any](o object) (typed T) {
@@ -31,13 +30,13 @@ func (o liveObject) describePorts(state *Object) {
 	var all []netprobe.Port
 	path, isDeclared := o.Metadata.Annotations[netprobe.Annotation]
 	switch {
-	case o.whole.groupKind() == kindService:
+	case o.whole.groupKind() == kubeapi.KindService:
 		service := as[corev1.Service](o.whole)
 		state.selector = service.Spec.Selector
 		if all = servicePorts(service); isDeclared {
 			all = withRequest(all, path)
 		}
-	case o.whole.groupKind() == kindIngress:
+	case o.whole.groupKind() == kubeapi.KindIngress:
 		all = ingressPorts(as[networkingv1.Ingress](o.whole))
 	case o.whole.isWorkload():
 		state.podLabels = o.Spec.Template.Metadata.Labels

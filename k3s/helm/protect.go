@@ -19,7 +19,7 @@ const (
 )
 
 // keptKinds are never deleted, because data would be deleted with them.
-var keptKinds = []string{"PersistentVolumeClaim", "PersistentVolume", kindNamespace, kindCRD}
+var keptKinds = []string{"PersistentVolumeClaim", "PersistentVolume", kindNamespace, kubeapi.KindCRD}
 
 // protectData makes sure that no data is lost if an upgrade deletes these objects.
 func (s *session) protectData(ctx context.Context, objects []object) error {
@@ -52,14 +52,14 @@ func (s *session) keep(ctx context.Context, path string) error {
 }
 
 func (o object) mayHaveVolume() bool {
-	return o.groupKind() == "PersistentVolumeClaim" || o.groupKind() == kindStatefulSet || o.isCustom()
+	return o.groupKind() == "PersistentVolumeClaim" || o.groupKind() == kubeapi.KindStatefulSet || o.isCustom()
 }
 
 // protectDropped makes sure that no claim goes with an object that Helm is about to delete. A custom resource with
 // claims is kept, because its operator may not use them again for a new one. A Secret may have a volume's password.
 func (s *session) protectDropped(ctx context.Context, o object, keepsSecrets bool) error {
 	isKept := keepsSecrets && o.isSecret()
-	if o.groupKind() != kindStatefulSet && !o.isCustom() && !isKept {
+	if o.groupKind() != kubeapi.KindStatefulSet && !o.isCustom() && !isKept {
 		return nil
 	}
 	var live metav1.PartialObjectMetadata
@@ -73,14 +73,14 @@ func (s *session) protectDropped(ctx context.Context, o object, keepsSecrets boo
 	if !o.isCustom() {
 		return s.releaseClaims(ctx, path, live.ObjectMeta)
 	}
-	claimsPath := collectionPath("/api/v1", live.Namespace, "persistentvolumeclaims")
+	claimsPath := kubeapi.CollectionPath("/api/v1", live.Namespace, "persistentvolumeclaims")
 	claims, err := kubeapi.List[metav1.PartialObjectMetadata](ctx, s.api, claimsPath, "", kubeapi.OnlyMetadata)
 	if err != nil {
 		return err
 	}
-	chains := s.chainsTo(live.ObjectMeta)
+	chains := s.resolver.ChainsTo(live.ObjectMeta)
 	for _, c := range claims {
-		if isCollectable(c.ObjectMeta, nil) && chains.rootOf(ctx, c.ObjectMeta) != "" {
+		if isCollectable(c.ObjectMeta, nil) && chains.RootOf(ctx, c.ObjectMeta) != "" {
 			return s.keep(ctx, path)
 		}
 	}
@@ -91,7 +91,7 @@ func (s *session) protectDropped(ctx context.Context, o object, keepsSecrets boo
 // an operator's resource, or when its StatefulSet is scaled down. A claim that a pod owns is scratch space.
 func isCollectable(claim metav1.ObjectMeta, objects []object) bool {
 	if owners := claim.OwnerReferences; len(owners) > 0 {
-		return owners[0].Kind != kindPod
+		return owners[0].Kind != kubeapi.KindPod
 	}
 	if strings.Contains(claim.Annotations[hookEvents], "install") {
 		return true // Helm deletes a hook's objects before it repeats a failed installation, whatever their annotations

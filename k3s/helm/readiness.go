@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	kstatus "github.com/fluxcd/cli-utils/pkg/kstatus/status"
+
+	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
 // notReadyReason returns why an object has not reached its desired state, or "" if it has. The answer is that of
@@ -18,13 +20,13 @@ func (o liveObject) notReadyReason() string {
 		return "it is being deleted"
 	case kind == "PersistentVolumeClaim": // most are bound only when a pod uses them, and that pod is assessed
 		return ""
-	case kind == kindJob:
+	case kind == kubeapi.KindJob:
 		return o.jobProblem()
-	case kind == kindPod && o.Status.Phase == "Succeeded":
+	case kind == kubeapi.KindPod && o.Status.Phase == "Succeeded":
 		return ""
-	case kind == kindPod && o.Status.Phase == "Failed":
+	case kind == kubeapi.KindPod && o.Status.Phase == "Failed":
 		return "it has failed"
-	case kind == kindService && o.Spec.Type == "LoadBalancer" && len(o.Status.LoadBalancer.Ingress) == 0:
+	case kind == kubeapi.KindService && o.Spec.Type == "LoadBalancer" && len(o.Status.LoadBalancer.Ingress) == 0:
 		return "it has no address; another LoadBalancer, such as Traefik's, may have its ports"
 	case o.whole.isWorkload() && !isObserved:
 		return "its controller has not seen the change yet"
@@ -77,11 +79,11 @@ func (o liveObject) jobProblem() string {
 // includes pods that wait for a node or a database.
 func (o liveObject) hasFailed() bool {
 	switch o.whole.groupKind() {
-	case kindJob:
+	case kubeapi.KindJob:
 		return o.condition("Failed", "True") != ""
-	case kindPod:
+	case kubeapi.KindPod:
 		return o.Status.Phase == "Failed"
-	case kindCRD:
+	case kubeapi.KindCRD:
 		return o.condition("NamesAccepted", "False") != ""
 	}
 	return false

@@ -113,7 +113,7 @@ func (s *session) histories(ctx context.Context, path, selector string) (map[ID]
 	return all, nil
 }
 
-func (id ID) recordsPath() string { return collectionPath("/api/v1", id.Namespace, "secrets") }
+func (id ID) recordsPath() string { return kubeapi.CollectionPath("/api/v1", id.Namespace, "secrets") }
 
 func (id ID) recordsSelector() string { return "owner=helm,name=" + id.Name }
 

@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"strings"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -120,7 +119,7 @@ func (s *session) delete(ctx context.Context, o object, policy metav1.DeletionPr
 	if err != nil {
 		return err
 	}
-	if o.groupKind() == kindStatefulSet {
+	if o.groupKind() == kubeapi.KindStatefulSet {
 		err = s.releaseClaims(ctx, path, live.ObjectMeta)
 	} else if o.isCustom() {
 		err = s.disownClaims(ctx, live.ObjectMeta)
@@ -144,7 +143,7 @@ func (s *session) releaseClaims(ctx context.Context, path string, set metav1.Obj
 
 // disownClaims keeps Kubernetes from deleting claims together with their owner.
 func (s *session) disownClaims(ctx context.Context, owner metav1.ObjectMeta) error {
-	path := collectionPath("/api/v1", owner.Namespace, "persistentvolumeclaims")
+	path := kubeapi.CollectionPath("/api/v1", owner.Namespace, "persistentvolumeclaims")
 	claims, err := kubeapi.List[metav1.PartialObjectMetadata](ctx, s.api, path, "", kubeapi.OnlyMetadata)
 	if err != nil {
 		return err
@@ -158,7 +157,7 @@ func (s *session) disownClaims(ctx context.Context, owner metav1.ObjectMeta) err
 		if err != nil {
 			return err
 		}
-		path := collectionPath("/api/v1", c.Namespace, "persistentvolumeclaims") + "/" + c.Name
+		path := kubeapi.CollectionPath("/api/v1", c.Namespace, "persistentvolumeclaims") + "/" + c.Name
 		if err := s.patch(ctx, path, fmt.Sprintf(`{"metadata":{"ownerReferences":%s}}`, others)); err != nil {
 			return err
 		}
@@ -180,10 +179,4 @@ func (s *session) awaitDeletion(ctx context.Context, o object, deadline time.Tim
 			return true, err
 		}
 	}
-}
-
-// isCustom reports whether an object's kind is not one of Kubernetes's own.
-func (o object) isCustom() bool {
-	group := o.GroupVersionKind().Group
-	return strings.Contains(group, ".") && !strings.HasSuffix(group, ".k8s.io")
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
 // Check renders the charts in order, and changes nothing. It returns a [*ChartError] for the first that does not
@@ -57,7 +59,7 @@ func (s *session) render(ctx context.Context, chart Chart, flags ...string) ([]o
 // definedAPIs returns what the CRDs among the objects add to a chart's .Capabilities.APIVersions.
 func definedAPIs(objects []object) (apis []string) {
 	for _, o := range objects {
-		if o.groupKind() != kindCRD {
+		if o.groupKind() != kubeapi.KindCRD {
 			continue
 		}
 		for defined := range crdVersions(o) {

@@ -7,8 +7,6 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"net/url"
-	"path"
 	"slices"
 	"strings"
 	"time"
@@ -60,6 +58,8 @@ type objectKey struct{ groupKind, namespace, name string }
 
 // groupKind returns a name such as "Deployment.apps", or "Pod" in the core group.
 func (o object) groupKind() string { return o.GroupVersionKind().GroupKind().String() }
+
+func (o object) isCustom() bool { return kubeapi.IsCustom(o.GroupVersionKind()) }
 
 func (o object) key() objectKey { return objectKey{o.groupKind(), o.GetNamespace(), o.GetName()} }
 
@@ -125,18 +125,7 @@ func only(objects []object, matches func(object) bool) []object {
 
 // get reads an object, and returns its path.
 func (s *session) get(ctx context.Context, o object, into any) (objectPath string, err error) {
-	if objectPath, _, err = s.resolver.Locate(ctx, &o.Unstructured); err != nil {
-		return "", err
-	}
-	return objectPath, s.api.GetJSON(ctx, objectPath, into)
-}
-
-// collectionPath returns the path of a resource's objects in a namespace, or in all of them if that is empty.
-func collectionPath(api, namespace, resource string) string {
-	if namespace == "" {
-		return path.Join(api, resource)
-	}
-	return path.Join(api, "namespaces", url.PathEscape(namespace), resource)
+	return s.resolver.Get(ctx, &o.Unstructured, into)
 }
 
 // patch applies a JSON merge patch to an object, if that exists.

@@ -17,6 +17,7 @@ import (
 	kubejson "k8s.io/apimachinery/pkg/util/json"
 
 	"github.com/muster-edge/muster/internal/netprobe"
+	"github.com/muster-edge/muster/internal/redact"
 	"github.com/muster-edge/muster/k3s/drift"
 	"github.com/muster-edge/muster/k3s/kubeapi"
 )
@@ -88,19 +89,6 @@ type Pod struct {
 	IsNew bool
 }
 
-const (
-	kindPod         = "Pod"
-	kindService     = "Service"
-	kindJob         = "Job.batch"
-	kindDeployment  = "Deployment.apps"
-	kindStatefulSet = "StatefulSet.apps"
-	kindDaemonSet   = "DaemonSet.apps"
-	kindReplicaSet  = "ReplicaSet.apps"
-)
-
-// podOwnerKinds create pods.
-var podOwnerKinds = []string{kindDeployment, kindStatefulSet, kindDaemonSet, kindReplicaSet, kindJob}
-
 // Observe returns the state of the objects of a chart's release, as of its last successful revision, and of the
 // workloads that operators have created for them. It omits the kinds that have no status, unless pods need
 // an object that is missing or was edited.
@@ -144,11 +132,11 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 		}
 		_, isRefused := errors.AsType[*ChartError](s.attribute(ctx, chart, kubeapi.IgnoreAbsent(err)))
 		switch {
-		case kubeapi.IsAbsent(err) && o.groupKind() == kindJob: // ttlSecondsAfterFinished
+		case kubeapi.IsAbsent(err) && o.groupKind() == kubeapi.KindJob: // ttlSecondsAfterFinished
 		case kubeapi.IsAbsent(err):
 			state.NotReady = "it does not exist"
 		case isRefused: // for example, the chart's conversion webhook is down
-			state.NotReady = redact(err.Error(), chart.secrets())
+			state.NotReady = redact.Values(err.Error(), chart.secrets())
 		case err != nil:
 			return nil, err
 		case !hasStatus && !o.isCustom() && state.NotReady == "":
@@ -173,7 +161,7 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 
 // isWorkload reports whether an object keeps pods running.
 func (o object) isWorkload() bool {
-	return o.groupKind() != kindJob && slices.Contains(podOwnerKinds, o.groupKind())
+	return o.groupKind() != kubeapi.KindJob && slices.Contains(kubeapi.PodOwnerKinds, o.groupKind())
 }
 
 // observe fills in the state of an object.
@@ -188,7 +176,7 @@ func (s *session) observe(ctx context.Context, o object, values string, state *O
 	}
 	kind := o.groupKind()
 	if reason := live.notReadyReason(); reason != "" {
-		state.NotReady = redact(reason, values)
+		state.NotReady = redact.Values(reason, values)
 		state.HasFailed = live.hasFailed()
 	}
 	state.Version = live.version()
@@ -198,14 +186,14 @@ func (s *session) observe(ctx context.Context, o object, values string, state *O
 		state.Wanted = max(live.Spec.Replicas, live.Status.DesiredNumberScheduled)
 	}
 	var pods []liveObject
-	if kind == kindPod {
+	if kind == kubeapi.KindPod {
 		pods = append(pods, live)
-	} else if slices.Contains(podOwnerKinds, kind) {
+	} else if slices.Contains(kubeapi.PodOwnerKinds, kind) {
 		selector, err := metav1.LabelSelectorAsSelector(live.Spec.Selector)
 		if err != nil {
 			return live, err
 		}
-		path := collectionPath("/api/v1", state.Namespace, "pods")
+		path := kubeapi.CollectionPath("/api/v1", state.Namespace, "pods")
 		pods, err = kubeapi.List[liveObject](ctx, s.api, path, selector.String(), kubeapi.WholeObjects)
 		if err != nil {
 			return live, err
@@ -215,14 +203,14 @@ func (s *session) observe(ctx context.Context, o object, values string, state *O
 	for _, p := range pods {
 		if !p.hasEnded() {
 			pod := p.pod(values)
-			pod.Stuck = kind == kindStatefulSet && live.isBlockedBy(p, pod)
+			pod.Stuck = kind == kubeapi.KindStatefulSet && live.isBlockedBy(p, pod)
 			state.Pods = append(state.Pods, pod)
 		}
 	}
-	lacksPods := slices.Contains(podOwnerKinds, kind) && len(state.Pods) < max(state.Wanted, 1)
-	if lacksPods && state.NotReady != "" && kind != kindDeployment { // whose status has the reason
+	lacksPods := slices.Contains(kubeapi.PodOwnerKinds, kind) && len(state.Pods) < max(state.Wanted, 1)
+	if lacksPods && state.NotReady != "" && kind != kubeapi.KindDeployment { // whose status has the reason
 		if refusal := s.podRefusal(ctx, live); refusal != "" {
-			state.NotReady = redact(refusal, values)
+			state.NotReady = redact.Values(refusal, values)
 		}
 	}
 	return live, nil
@@ -235,7 +223,8 @@ const maxRefusalAge = 20 * time.Minute
 func (s *session) podRefusal(ctx context.Context, workload liveObject) string {
 	query := url.Values{"fieldSelector": {"involvedObject.uid=" + string(workload.Metadata.UID)}}
 	var events corev1.EventList
-	err := s.api.GetJSON(ctx, collectionPath("/api/v1", workload.Metadata.Namespace, "events")+"?"+query.Encode(), &events)
+	path := kubeapi.CollectionPath("/api/v1", workload.Metadata.Namespace, "events")
+	err := s.api.GetJSON(ctx, path+"?"+query.Encode(), &events)
 	if err != nil || len(events.Items) == 0 {
 		return ""
 	}
@@ -368,7 +357,7 @@ func (o liveObject) pod(values string) Pod {
 		isInit := i < len(o.Status.InitContainerStatuses)
 		isFinishedInit := isInit && exit.ExitCode == 0
 		if exit.Reason != "" && !isLost && !isFinishedInit {
-			p.LastExit = redact(fmt.Sprintf("%s with code %d", exit.Reason, exit.ExitCode), "")
+			p.LastExit = redact.Values(fmt.Sprintf("%s with code %d", exit.Reason, exit.ExitCode), "")
 			isLooping := c.State.Waiting.Reason == "CrashLoopBackOff"
 			p.IsFlapping = p.IsFlapping || isLooping || time.Since(exit.FinishedAt) < podStartTime
 			if ranFor := exit.FinishedAt.Sub(exit.StartedAt); ranFor > minServingTime && ranFor < crashBackoffReset {
@@ -390,7 +379,7 @@ func (o liveObject) pod(values string) Pod {
 	p.IsNew = p.Restarts == 0 && time.Since(o.Metadata.CreationTimestamp.Time) < podStartTime
 	if o.condition("Ready", "True") == "" {
 		reason := cmp.Or(o.condition("PodScheduled", "False"), waiting, o.condition("Ready", "False"), "it is starting")
-		p.NotReady = redact(reason, values)
+		p.NotReady = redact.Values(reason, values)
 	}
 	return p
 }

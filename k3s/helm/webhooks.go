@@ -24,7 +24,7 @@ func (s *session) pruneWebhooks(ctx context.Context, owner ID, objects []object)
 		return false, err
 	}
 	var services []ID
-	for _, o := range only(objects, func(o object) bool { return o.groupKind() == kindService }) {
+	for _, o := range only(objects, func(o object) bool { return o.groupKind() == kubeapi.KindService }) {
 		var live metav1.PartialObjectMetadata
 		if _, err := s.get(ctx, o, &live); kubeapi.IgnoreAbsent(err) != nil {
 			return false, err

@@ -1,4 +1,4 @@
-// Package kubeapi is a minimal Kubernetes API client, configured by a kubeconfig. It knows no resource types.
+// Package kubeapi is a minimal Kubernetes API client, configured by a kubeconfig. It has no types for resources.
 package kubeapi
 
 import (

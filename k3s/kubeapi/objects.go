@@ -64,6 +64,14 @@ func (r *Resolver) Locate(ctx context.Context, o *unstructured.Unstructured) (ob
 	return objectPath, hasStatus, nil
 }
 
+// Get reads an object, and returns its path.
+func (r *Resolver) Get(ctx context.Context, o *unstructured.Unstructured, into any) (objectPath string, err error) {
+	if objectPath, _, err = r.Locate(ctx, o); err != nil {
+		return "", err
+	}
+	return objectPath, r.Client.GetJSON(ctx, objectPath, into)
+}
+
 // Await waits for up to 30 seconds until discovery lists the kinds that are true in served, and none of the others. It
 // lags behind a change to a CRD, whose condition Established stays true meanwhile. A timeout is not an error.
 func (r *Resolver) Await(ctx context.Context, served map[schema.GroupVersionKind]bool) error {
@@ -129,4 +137,19 @@ func List[T any](ctx context.Context, c *Client, path, selector, accept string) 
 		}
 		query.Set("continue", page.Metadata.Continue)
 	}
+}
+
+// CollectionPath returns the path of a resource's objects in a namespace, or in all of them if that is empty.
+func CollectionPath(api, namespace, resource string) string {
+	if namespace == "" {
+		return path.Join(api, resource)
+	}
+	return path.Join(api, "namespaces", url.PathEscape(namespace), resource)
+}
+
+// NewObject returns an object that has only its identity.
+func NewObject(apiVersion, kind, namespace, name string) *unstructured.Unstructured {
+	return &unstructured.Unstructured{Object: map[string]any{
+		"apiVersion": apiVersion, "kind": kind, "metadata": map[string]any{"namespace": namespace, "name": name},
+	}}
 }

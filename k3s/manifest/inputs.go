@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/muster-edge/muster/k3s/drift"
+	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
 // An input is a Secret or a ConfigMap. Each of its keys has a random tag, which is replaced in the same write that
@@ -185,7 +186,7 @@ func newReference(kind, namespace string, fields map[string]any) (ref reference)
 	if kind == "" || name == "" {
 		return ref
 	}
-	ref.input = newObject("v1", kind, namespace, name)
+	ref.input = kubeapi.NewObject("v1", kind, namespace, name)
 	items, _ := fields["items"].([]any)
 	for _, item := range append([]any{fields}, items...) {
 		selector, _ := item.(map[string]any)

@@ -56,12 +56,6 @@ func (c *Client) Apply(ctx context.Context, chart helm.Chart, opts helm.Options)
 
 type object = *unstructured.Unstructured
 
-func newObject(apiVersion, kind, namespace, name string) object {
-	return &unstructured.Unstructured{Object: map[string]any{
-		"apiVersion": apiVersion, "kind": kind, "metadata": map[string]any{"namespace": namespace, "name": name},
-	}}
-}
-
 // requestTimeout allows for an admission webhook's maximum of 30 seconds.
 const requestTimeout = 35 * time.Second
 

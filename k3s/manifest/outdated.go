@@ -139,7 +139,7 @@ func (s *session) hasOldTemplate(ctx context.Context, pod *corev1.Pod) (bool, er
 	if owner == nil || owner.APIVersion != "apps/v1" || revision == "" {
 		return false, nil
 	}
-	workload, _, err := s.get(ctx, newObject(owner.APIVersion, owner.Kind, pod.Namespace, owner.Name))
+	workload, _, err := s.get(ctx, kubeapi.NewObject(owner.APIVersion, owner.Kind, pod.Namespace, owner.Name))
 	if workload == nil || !updatesOnDelete(workload) || len(workload.GetOwnerReferences()) > 0 {
 		return false, err
 	}

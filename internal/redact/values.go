@@ -1,4 +1,4 @@
-package helm
+package redact
 
 import (
 	"cmp"
@@ -20,15 +20,10 @@ import (
 // minSecretLength is the length of the shortest value that is redacted. Shorter ones occur in any message by chance.
 const minSecretLength = 4
 
-// secrets returns all values that must be redacted, as a stream of YAML documents.
-func (c Chart) secrets() string {
-	return strings.Join(append([]string{c.Values}, c.Sensitive...), "\n---\n")
-}
-
-// redact returns a message as one line, without the scalars of values files. Helm and the API server quote invalid
+// Values returns a message as one line, without the scalars of values files. Helm and the API server quote invalid
 // values, and every node can read a condition. It recognises the [spellings] of a value, but not what else a template
 // makes of it.
-func redact(message string, values string) string {
+func Values(message string, values string) string {
 	var root yaml.Node
 	for decoder := yaml.NewDecoder(strings.NewReader(values)); ; {
 		var document yaml.Node
