@@ -6,7 +6,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s"
-	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/k3s/workloads"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/checks"
 	"github.com/muster-edge/muster/node/health"
@@ -19,7 +19,7 @@ var requester = checks.Requester{Cluster: k3s.LocalPods{}}
 // healthControllers run the node's checks, and combine them with those of the other nodes.
 func (m *siteMember) healthControllers() []controller.Controller {
 	a := m.agent
-	cluster := &helm.Client{Kubeconfig: k3s.KubeconfigPath(k3s.Server)}
+	cluster := &workloads.Client{Kubeconfig: k3s.KubeconfigPath(k3s.Server)}
 	m.health = &checks.Monitor{
 		Env: m.env(), Site: m.watch, Wake: &a.loop.Peers, Generation: m.ledger.Site().Generation,
 		K3s: a.distro, Cluster: cluster, Application: m.application, Configuration: m.commands(), Controllers: a.loop,

@@ -1,5 +1,4 @@
-// Package helm applies Helm charts to the local cluster with the helm program, and reports the state of their objects.
-// Its caller decides when.
+// Package helm applies Helm charts to the local cluster with the helm program. Its caller decides when.
 //
 // Labels on Helm's release records say what is installed, so the package keeps no state. Every step can be interrupted
 // and repeated. Nothing here deletes a volume.

@@ -1,12 +1,13 @@
 package helm
 
 import (
-	"cmp"
 	"context"
+	"encoding/json"
 	"slices"
 	"strings"
 
 	"github.com/muster-edge/muster/k3s/kubeapi"
+	"github.com/muster-edge/muster/k3s/workloads"
 )
 
 // The annotations of a hook.
@@ -83,14 +84,9 @@ func (s *session) stopHooks(ctx context.Context, r revision) error {
 }
 
 func (s *session) hookState(ctx context.Context, hook startedHook) (hasEnded bool, failure string, err error) {
-	var live liveObject
+	var live json.RawMessage
 	if _, err := s.get(ctx, hook.object, &live); err != nil {
 		return false, "", err
 	}
-	if live.Status.Phase == "Failed" {
-		failure = "its pod failed"
-	}
-	failure = cmp.Or(live.condition("Failed", "True"), live.condition("FailureTarget", "True"), failure)
-	hasSucceeded := live.Status.Phase == "Succeeded" || live.condition("Complete", "True") != ""
-	return hasSucceeded || failure != "", failure, nil
+	return workloads.Outcome(live)
 }

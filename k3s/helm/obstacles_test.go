@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/k3s/kubeapi"
 	"github.com/muster-edge/muster/k3s/kubeapi/kubeapitest"
 )
 
@@ -102,4 +103,8 @@ func TestReplaceImmutable_RecordsThePreHooksBeforeItDeletes(t *testing.T) {
 	require.NoError(t, u.replaceImmutable(t.Context(), errors.New(`StatefulSet.apps "set" is invalid`)))
 	require.Equal(t, `PATCH base {"metadata":{"labels":{"muster/pre-hooks":"attempt-2"}}}`, writes[0])
 	require.Contains(t, writes[len(writes)-1], "DELETE set")
+}
+
+func newObject(apiVersion, kind, namespace, name string) object {
+	return object{*kubeapi.NewObject(apiVersion, kind, namespace, name)}
 }

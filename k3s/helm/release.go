@@ -20,6 +20,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/muster-edge/muster/k3s/kubeapi"
+	"github.com/muster-edge/muster/k3s/workloads"
 )
 
 // Muster's labels on a release record.
@@ -163,6 +164,25 @@ func (c *Client) Objects(ctx context.Context, id ID) ([]*unstructured.Unstructur
 	}
 	base, err := s.revision(ctx, h.base)
 	return exported(base.objects), err
+}
+
+// Observe returns the state of the objects of a chart's release, as of its last successful revision. See
+// [workloads.Observe].
+func (c *Client) Observe(ctx context.Context, chart Chart) ([]workloads.Object, error) {
+	s, err := c.open()
+	if err != nil {
+		return nil, err
+	}
+	defer s.api.Close()
+	h, err := s.history(ctx, chart.ID)
+	if err != nil {
+		return nil, err
+	}
+	base, err := s.revision(ctx, h.base)
+	if err != nil {
+		return nil, err
+	}
+	return workloads.Observe(ctx, s.api, exported(base.objects), chart.secrets())
 }
 
 // Invalidate records that a release's objects may differ from its record, so that it matches no chart.

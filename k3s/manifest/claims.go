@@ -14,6 +14,7 @@ import (
 	"github.com/muster-edge/muster/k3s/drift"
 	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/k3s/kubeapi"
+	"github.com/muster-edge/muster/k3s/workloads"
 )
 
 // Each claim of an accepted release is recorded in a ConfigMap, with the object that would create it again: itself, a
@@ -126,9 +127,9 @@ func (s *session) vanished(ctx context.Context) (map[string]string, error) {
 }
 
 // Observe is [helm.Client.Observe], and says why [Client.Repair] would not restore an object.
-func (c *Client) Observe(ctx context.Context, chart helm.Chart) ([]helm.Object, error) {
+func (c *Client) Observe(ctx context.Context, chart helm.Chart) ([]workloads.Object, error) {
 	objects, err := c.Client.Observe(ctx, chart)
-	isDown := func(o helm.Object) bool { return o.NotReady != "" && len(o.Pods)+len(o.OwnedPods) == 0 }
+	isDown := func(o workloads.Object) bool { return o.NotReady != "" && len(o.Pods)+len(o.OwnedPods) == 0 }
 	if err != nil || !slices.ContainsFunc(objects, isDown) {
 		return objects, err
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/k3s/workloads"
 )
 
 type verdict int
@@ -25,7 +26,7 @@ type observation struct {
 	// isExplained means that something outside the charts is starting, which their pods may need.
 	isExplained bool
 	// declared has the declared requests of the whole cluster, before and during a trial.
-	declared []helm.Request
+	declared []workloads.Request
 	// regression is a request that worked before the change, and fails although all pods are ready.
 	regression condition.Condition
 	// elapsed is the time since the previous observation.
@@ -35,7 +36,7 @@ type observation struct {
 type chartState struct {
 	name    string
 	id      helm.ID
-	objects []helm.Object
+	objects []workloads.Object
 	// timeout replaces the deadline unless it is zero.
 	timeout time.Duration
 }
@@ -182,9 +183,9 @@ func (a *assessor) findHopeless(o observation) condition.Condition {
 }
 
 // isStarting reports whether an object is not ready for another reason than pods that are crash-looping.
-func (a *assessor) isStarting(o helm.Object) bool {
-	isLooping := func(p helm.Pod) bool { return a.crashes[p.UID] >= loopCrashes }
-	mayStart := func(p helm.Pod) bool { return p.NotReady != "" && !isLooping(p) }
+func (a *assessor) isStarting(o workloads.Object) bool {
+	isLooping := func(p workloads.Pod) bool { return a.crashes[p.UID] >= loopCrashes }
+	mayStart := func(p workloads.Pod) bool { return p.NotReady != "" && !isLooping(p) }
 	isOnlyLooping := slices.ContainsFunc(o.Pods, isLooping) && !slices.ContainsFunc(o.Pods, mayStart)
 	return o.NotReady != "" && !isOnlyLooping
 }
@@ -213,12 +214,12 @@ func (a *assessor) findRestart(o observation) (found condition.Condition) {
 }
 
 // isAssessed reports whether a pod's state says something about the application.
-func (o observation) isAssessed(pod helm.Pod) bool {
+func (o observation) isAssessed(pod workloads.Pod) bool {
 	return !pod.Terminating && o.nodeBlockingPod(pod) == ""
 }
 
 // nodeBlockingPod returns the ID of an unavailable node that a pod is on or may be waiting for, or "".
-func (o observation) nodeBlockingPod(pod helm.Pod) string {
+func (o observation) nodeBlockingPod(pod workloads.Pod) string {
 	if pod.Node == "" {
 		return first(o.unavailable)
 	}
@@ -226,7 +227,7 @@ func (o observation) nodeBlockingPod(pod helm.Pod) string {
 }
 
 // nodeBlockingObject is [observation.nodeBlockingPod] for an object's pods, and for those that an operator runs for it.
-func (o observation) nodeBlockingObject(object helm.Object) (id string) {
+func (o observation) nodeBlockingObject(object workloads.Object) (id string) {
 	for _, pod := range slices.Concat(object.Pods, object.OwnedPods) {
 		id = cmp.Or(id, o.nodeBlockingPod(pod))
 	}
@@ -251,7 +252,7 @@ func (o observation) findProblem() (problem condition.Condition, blockingNode st
 			if object.NotReady == "" {
 				continue
 			}
-			isFailing := func(pod helm.Pod) bool { return pod.NotReady != "" && o.isAssessed(pod) }
+			isFailing := func(pod workloads.Pod) bool { return pod.NotReady != "" && o.isAssessed(pod) }
 			if i := slices.IndexFunc(object.Pods, isFailing); i >= 0 {
 				return podProblem(chart.name, object.Pods[i]), blockingNode
 			}
@@ -285,14 +286,14 @@ func (o observation) isReady() bool {
 
 // isReady reports whether all objects are ready.
 func (c chartState) isReady() bool {
-	return !slices.ContainsFunc(c.objects, func(o helm.Object) bool { return o.NotReady != "" })
+	return !slices.ContainsFunc(c.objects, func(o workloads.Object) bool { return o.NotReady != "" })
 }
 
-func objectProblem(chart string, object helm.Object) condition.Condition {
+func objectProblem(chart string, object workloads.Object) condition.Condition {
 	return condition.ChartNotReady.New("chart", chart, "object", object.Kind+" "+object.Name, "reason", object.NotReady)
 }
 
-func podProblem(chart string, pod helm.Pod) condition.Condition {
+func podProblem(chart string, pod workloads.Pod) condition.Condition {
 	if pod.Restarts > 0 && pod.LastExit != "" {
 		return condition.PodRestarted.New(
 			"chart", chart, "namespace", pod.Namespace, "pod", pod.Name, "restarts", pod.Restarts, "exit", pod.LastExit)

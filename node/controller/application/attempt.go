@@ -13,6 +13,7 @@ import (
 	"github.com/muster-edge/muster/internal/backoff"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/k3s/workloads"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -455,7 +456,7 @@ func (c *Controller) observe(ctx context.Context, s *site.Snapshot, charts []cha
 	}
 	if c.attempt.goal.isTrial() || s.Rollout(time.Now()).NeedsEarlyBaseline() {
 		var err error
-		if o.declared, err = c.Helm.ListRequests(ctx); err != nil {
+		if o.declared, err = c.Cluster.ListRequests(ctx); err != nil {
 			return o, fmt.Errorf("list the declared requests: %w", err)
 		}
 	}
@@ -468,14 +469,16 @@ func (c *Controller) observe(ctx context.Context, s *site.Snapshot, charts []cha
 }
 
 // deleteStuckPods spares the pods of unavailable nodes, which a failover or a drain has marked as not ready.
-func (c *Controller) deleteStuckPods(ctx context.Context, objects []helm.Object, unavailable map[string]string) error {
+func (c *Controller) deleteStuckPods(
+	ctx context.Context, objects []workloads.Object, unavailable map[string]string,
+) error {
 	for _, object := range objects {
 		for _, pod := range object.Pods {
 			if !pod.Stuck || unavailable[pod.Node] != "" {
 				continue
 			}
 			c.Log.Info("deleting a pod that blocks its StatefulSet's update", "pod", pod.Namespace+"/"+pod.Name)
-			if err := c.Helm.DeletePod(ctx, pod); err != nil {
+			if err := c.Cluster.DeletePod(ctx, pod); err != nil {
 				return err
 			}
 		}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/k3s/workloads"
 	"github.com/muster-edge/muster/node/health"
 )
 
@@ -41,7 +41,7 @@ func checkBackups(o observation, now time.Time) (r health.Result, last time.Time
 	return health.ResultOf(), last
 }
 
-func backupProblem(name string, b helm.Backup, now time.Time) condition.Condition {
+func backupProblem(name string, b workloads.Backup, now time.Time) condition.Condition {
 	since := b.LastSuccess
 	if since.IsZero() {
 		since = b.Created

@@ -8,16 +8,16 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/k3s/workloads"
 	"github.com/muster-edge/muster/node/health"
 )
 
 func TestCheckBackups_NeedsARecentSuccessOfEachCronJob(t *testing.T) {
-	type backups = []*helm.Backup
+	type backups = []*workloads.Backup
 	now := time.Unix(2e9, 0)
 	recent, old, future, never := now.Add(-time.Minute), now.Add(-2*time.Hour), now.Add(time.Hour), time.Time{}
-	hourly := func(created, succeeded time.Time) *helm.Backup {
-		return &helm.Backup{MaxAge: time.Hour, Created: created, LastSuccess: succeeded}
+	hourly := func(created, succeeded time.Time) *workloads.Backup {
+		return &workloads.Backup{MaxAge: time.Hour, Created: created, LastSuccess: succeeded}
 	}
 	for name, c := range map[string]struct {
 		backups backups
@@ -37,7 +37,7 @@ func TestCheckBackups_NeedsARecentSuccessOfEachCronJob(t *testing.T) {
 	} {
 		var chart chartState
 		for _, b := range c.backups {
-			chart.objects = append(chart.objects, helm.Object{Backup: b})
+			chart.objects = append(chart.objects, workloads.Object{Backup: b})
 		}
 		result, last := checkBackups(observation{charts: []chartState{chart}}, now)
 		require.Equal(t, c.state, result.State, name)

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/netprobe"
 	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/k3s/workloads"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -38,7 +39,7 @@ const baselineTime = 20 * time.Second
 
 // keyOf identifies an object with its spec, which covers its pods' Secrets and ConfigMaps, and with what an application
 // has for its images.
-func keyOf(o helm.Object, app *bundle.Application) uint32 {
+func keyOf(o workloads.Object, app *bundle.Application) uint32 {
 	text := fmt.Appendln(nil, o.Kind, o.Namespace, o.Name, o.Version)
 	for _, image := range imagesOf(o) {
 		text = append(text, digestIn(app, image)...)
@@ -46,12 +47,12 @@ func keyOf(o helm.Object, app *bundle.Application) uint32 {
 	return crc32.ChecksumIEEE(text)
 }
 
-func isBroken(o helm.Object) bool {
-	return o.NotReady != "" || slices.ContainsFunc(o.Pods, func(p helm.Pod) bool { return p.IsFlapping })
+func isBroken(o workloads.Object) bool {
+	return o.NotReady != "" || slices.ContainsFunc(o.Pods, func(p workloads.Pod) bool { return p.IsFlapping })
 }
 
 // nameKeyOf identifies an object in every release.
-func nameKeyOf(o helm.Object) uint32 {
+func nameKeyOf(o workloads.Object) uint32 {
 	return crc32.ChecksumIEEE(fmt.Appendln(nil, o.Kind, o.Namespace, o.Name))
 }
 
@@ -114,15 +115,15 @@ func (c *Controller) withoutBaseline(s *site.Snapshot, o observation, releases m
 		return o
 	}
 	a := &c.attempt
-	wasBroken := func(object helm.Object) bool {
+	wasBroken := func(object workloads.Object) bool {
 		return slices.Contains(s.RolloutState.Application.Baseline.Broken, keyOf(object, a.app))
 	}
-	isStillBroken := func(object helm.Object) bool { return wasBroken(object) && isBroken(object) }
+	isStillBroken := func(object workloads.Object) bool { return wasBroken(object) && isBroken(object) }
 	for i, chart := range o.charts {
 		// A change to its pods changes a Service too. So a changed chart must answer, unless broken pods remain.
 		isChanged := a.goal.isTrial() && releases[chart.id].Cause == a.goal.cause()
 		mustAnswer := isChanged && !slices.ContainsFunc(chart.objects, isStillBroken)
-		o.charts[i].objects = slices.DeleteFunc(chart.objects, func(object helm.Object) bool {
+		o.charts[i].objects = slices.DeleteFunc(chart.objects, func(object workloads.Object) bool {
 			isRequired := mustAnswer && len(object.Pods) == 0
 			return wasBroken(object) && !isRequired
 		})

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/k3s/workloads"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/health"
@@ -32,6 +33,7 @@ type Controller struct {
 	controller.Env
 
 	Helm    Helm
+	Cluster Cluster
 	Bundles Bundles
 	Secrets Secrets
 	Nodes   Nodes
@@ -67,11 +69,15 @@ type Helm interface {
 	Accept(ctx context.Context, chart helm.Chart, trial uint64, keep ...uint64) error
 	Uninstall(context.Context, helm.Chart) error
 	Invalidate(context.Context, helm.ID) error
-	Observe(context.Context, helm.Chart) ([]helm.Object, error)
-	ListRequests(context.Context) ([]helm.Request, error)
+	Observe(context.Context, helm.Chart) ([]workloads.Object, error)
 	OutdatedPods(ctx context.Context, namespace string) (uids []string, _ error)
+}
+
+// Cluster gives access to all workloads, whoever installed them; [workloads.Client] implements it.
+type Cluster interface {
+	ListRequests(context.Context) ([]workloads.Request, error)
 	IsInstallingAddonCRDs(context.Context) (bool, error)
-	DeletePod(context.Context, helm.Pod) error
+	DeletePod(context.Context, workloads.Pod) error
 }
 
 // Bundles is the node's bundle store; bundlestore.Store implements it.
@@ -231,7 +237,7 @@ func (c *Controller) awaitsAddons(ctx context.Context, s *site.Snapshot) bool {
 	if !s.RolloutState.Application.Good.IsZero() {
 		return false
 	}
-	isInstalling, err := c.Helm.IsInstallingAddonCRDs(ctx)
+	isInstalling, err := c.Cluster.IsInstallingAddonCRDs(ctx)
 	return err == nil && isInstalling // the next request reports an outage
 }
 

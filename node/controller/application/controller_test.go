@@ -14,6 +14,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/k3s/workloads"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade/bundle"
@@ -406,7 +407,7 @@ func TestFailure_IsRetriedUntilTheDeadlineWhileANodeIsUnavailable(t *testing.T) 
 func TestController_DeletesNoPodOfAnUnavailableNode(t *testing.T) {
 	cluster := newFakeHelm()
 	cluster.stuck = map[string]bool{"web-n1": true, "web-n2": true}
-	objects := []helm.Object{workload(helm.Pod{Node: "n1", Stuck: true}, helm.Pod{Node: "n2", Stuck: true})}
+	objects := []workloads.Object{workload(workloads.Pod{Node: "n1", Stuck: true}, workloads.Pod{Node: "n2", Stuck: true})}
 	require.NoError(t, newRig(t, cluster).controller.deleteStuckPods(t.Context(), objects, map[string]string{"n2": "id2"}))
 	require.Equal(t, map[string]bool{"web-n2": true}, cluster.stuck)
 }

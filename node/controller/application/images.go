@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/k3s/workloads"
 	"github.com/muster-edge/muster/upgrade/bundle"
 )
 
@@ -13,7 +13,7 @@ import (
 const maxReportedImages = 5
 
 // imagesOf returns the images of an object's pods, sorted.
-func imagesOf(o helm.Object) (names []string) {
+func imagesOf(o workloads.Object) (names []string) {
 	for _, pod := range o.Pods {
 		if !pod.Terminating {
 			names = append(names, pod.Images...)
@@ -41,7 +41,7 @@ func missingImages(app *bundle.Application, o observation) condition.Condition {
 	for _, chart := range o.charts {
 		for _, object := range chart.objects {
 			// During a rolling update, the previous version's pods run too.
-			lacksImage := slices.ContainsFunc(object.Pods, func(p helm.Pod) bool { return p.LacksImage })
+			lacksImage := slices.ContainsFunc(object.Pods, func(p workloads.Pod) bool { return p.LacksImage })
 			if isTelling := object.NotReady == "" || lacksImage; isTelling && !object.IsAddon {
 				missing = append(missing, imagesOf(object)...)
 			}

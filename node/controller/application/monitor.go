@@ -9,6 +9,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/netprobe"
 	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/k3s/workloads"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -36,7 +37,9 @@ func (c *Controller) recordHealth(o observation) {
 				app.Workloads = append(app.Workloads, w)
 			}
 			app.Ports = append(app.Ports, object.Ports...)
-			crashing := slices.IndexFunc(object.Pods, func(p helm.Pod) bool { return p.KeepsCrashing && p.IsFlapping })
+			crashing := slices.IndexFunc(object.Pods, func(p workloads.Pod) bool {
+				return p.KeepsCrashing && p.IsFlapping
+			})
 			switch {
 			case crashing >= 0: // it is ready between its crashes
 				r.Fail(object.Namespace+"/"+object.Name, c.unhealthy(podProblem(chart.name, object.Pods[crashing])))
@@ -70,14 +73,14 @@ func (c *Controller) unhealthy(problem condition.Condition) condition.Condition 
 }
 
 // explainObject returns why an object is not ready, preferably as the state of a pod.
-func explainObject(chart string, object helm.Object) condition.Condition {
+func explainObject(chart string, object workloads.Object) condition.Condition {
 	if pod := object.UnreadyPod(); pod.NotReady != "" {
 		return podProblem(chart, pod)
 	}
 	return objectProblem(chart, object)
 }
 
-func workloadOf(object helm.Object) (api.Workload, bool) {
+func workloadOf(object workloads.Object) (api.Workload, bool) {
 	w := api.Workload{Kind: object.Kind, Namespace: object.Namespace, Name: object.Name, Wanted: object.Wanted}
 	pods := object.Pods
 	if !object.IsWorkload {
@@ -94,20 +97,20 @@ func workloadOf(object helm.Object) (api.Workload, bool) {
 
 // isReplacingPods reports whether a workload serves, and lacks only pods that a rolling update or an autoscaler has just
 // started or stopped.
-func isReplacingPods(object helm.Object) bool {
-	isChanging := func(p helm.Pod) bool {
+func isReplacingPods(object workloads.Object) bool {
+	isChanging := func(p workloads.Pod) bool {
 		if p.NotReady == "" {
 			return p.Terminating
 		}
 		return p.IsNew
 	}
 	others := slices.DeleteFunc(slices.Clone(object.Pods), isChanging)
-	isUnready := func(p helm.Pod) bool { return p.NotReady != "" }
+	isUnready := func(p workloads.Pod) bool { return p.NotReady != "" }
 	return len(others) > 0 && len(others) < len(object.Pods) && !slices.ContainsFunc(others, isUnready)
 }
 
 // distrustStalePods marks the pods as not ready whose status may be from before their node's boot.
-func distrustStalePods(s *site.Snapshot, objects []helm.Object) {
+func distrustStalePods(s *site.Snapshot, objects []workloads.Object) {
 	const reason = "its node has not reported on it since it started"
 	isStale := map[string]bool{}
 	for id, name := range s.State.Names {

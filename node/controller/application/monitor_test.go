@@ -8,7 +8,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/k3s/workloads"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
@@ -101,7 +101,7 @@ func TestDistrustStalePods_MarksThePodsOfARebootedNode(t *testing.T) {
 	lan := controllertest.NewLANSite(t)
 	lan.Put(roles.PrefixName+string(lan.Join("n1", roles.Master)), roles.Name{Name: "n1"})
 	lan.Publish("n1", site.Facts{Hostname: "n1", Kubernetes: site.KubernetesFacts{StalePods: true}})
-	objects := []helm.Object{workload(helm.Pod{Node: "n1"}), workload(helm.Pod{Node: "n2"})}
+	objects := []workloads.Object{workload(workloads.Pod{Node: "n1"}), workload(workloads.Pod{Node: "n2"})}
 	distrustStalePods(lan.SnapshotOf("n1"), objects)
 	require.NotEmpty(t, objects[0].NotReady)
 	require.Empty(t, objects[1].NotReady)
@@ -199,21 +199,21 @@ func TestTrial_EndsAfterAMinuteOnlyIfTheRequestWorkedBefore(t *testing.T) {
 }
 
 func TestRecordHealth_TellsACrashLoopFromARollingUpdate(t *testing.T) {
-	starting := helm.Pod{NotReady: "it is starting", IsNew: true}
+	starting := workloads.Pod{NotReady: "it is starting", IsNew: true}
 	for name, c := range map[string]struct {
-		pods []helm.Pod
+		pods []workloads.Pod
 		want api.CheckState
 	}{
-		"a rolling update":     {[]helm.Pod{{}, starting}, api.CheckPassing},
-		"no pod serves":        {[]helm.Pod{starting}, api.CheckFailing},
-		"a stuck pod":          {[]helm.Pod{{}, starting, {NotReady: "its probe fails"}}, api.CheckFailing},
-		"one crash":            {[]helm.Pod{{IsFlapping: true}}, api.CheckPassing},
-		"between two crashes":  {[]helm.Pod{{IsFlapping: true, KeepsCrashing: true}}, api.CheckFailing},
-		"the crashes are over": {[]helm.Pod{{KeepsCrashing: true}}, api.CheckPassing},
+		"a rolling update":     {[]workloads.Pod{{}, starting}, api.CheckPassing},
+		"no pod serves":        {[]workloads.Pod{starting}, api.CheckFailing},
+		"a stuck pod":          {[]workloads.Pod{{}, starting, {NotReady: "its probe fails"}}, api.CheckFailing},
+		"one crash":            {[]workloads.Pod{{IsFlapping: true}}, api.CheckPassing},
+		"between two crashes":  {[]workloads.Pod{{IsFlapping: true, KeepsCrashing: true}}, api.CheckFailing},
+		"the crashes are over": {[]workloads.Pod{{KeepsCrashing: true}}, api.CheckPassing},
 	} {
 		withV8(t, func(t *testing.T, r *rig, _ *fakeHelm) {
 			r.run(time.Minute)
-			r.controller.recordHealth(observation{charts: []chartState{{objects: []helm.Object{workload(c.pods...)}}}})
+			r.controller.recordHealth(observation{charts: []chartState{{objects: []workloads.Object{workload(c.pods...)}}}})
 			require.Equal(t, c.want, r.controller.Evidence.Latest().State, name)
 		})
 	}

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/k3s/workloads"
 )
 
 // A pod that has missed a change says nothing about it, so its owner is not ready. The trial waits for an operator to
@@ -19,8 +19,8 @@ func (c *Controller) requireRestarts(ctx context.Context, o observation) error {
 		return fmt.Errorf("find the pods that have not restarted: %w", err)
 	}
 	a := &c.attempt
-	isOutdated := func(p helm.Pod) bool { return slices.Contains(uids[p.Namespace], p.UID) }
-	isAway := func(p helm.Pod) bool { return o.unavailable[p.Node] != "" }
+	isOutdated := func(p workloads.Pod) bool { return slices.Contains(uids[p.Namespace], p.UID) }
+	isAway := func(p workloads.Pod) bool { return o.unavailable[p.Node] != "" }
 	for i, chart := range o.charts {
 		for j := range chart.objects { // an operator's resource comes before its pods
 			object := &chart.objects[j]
@@ -38,7 +38,7 @@ func (c *Controller) requireRestarts(ctx context.Context, o observation) error {
 				if pod, isDue := nextToDelete(pods, isOutdated); isDue && !slices.ContainsFunc(pods, isAway) {
 					a.podCounts[name] = len(pods)
 					c.Log.Info("deleting a pod that has missed the change", "pod", pod.Namespace+"/"+pod.Name)
-					return c.Helm.DeletePod(ctx, pod)
+					return c.Cluster.DeletePod(ctx, pod)
 				}
 			}
 			return nil
@@ -64,7 +64,7 @@ func (c *Controller) findOutdated(ctx context.Context, o observation) (_ map[str
 }
 
 // nextToDelete returns an outdated pod, preferably one that does not serve, once all replacements are ready.
-func nextToDelete(pods []helm.Pod, isOutdated func(helm.Pod) bool) (next helm.Pod, isDue bool) {
+func nextToDelete(pods []workloads.Pod, isOutdated func(workloads.Pod) bool) (next workloads.Pod, isDue bool) {
 	for _, pod := range pods {
 		switch {
 		case pod.Terminating, !isOutdated(pod) && pod.NotReady != "":

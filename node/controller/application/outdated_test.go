@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/k3s/workloads"
 )
 
 func TestTrial_DoesNotPassWithAPodThatMissedTheChange(t *testing.T) {
@@ -25,18 +25,18 @@ func TestTrial_DoesNotPassWithAPodThatMissedTheChange(t *testing.T) {
 }
 
 func TestRequireRestarts_DeletesOnePodOfAnOperatorAtATime(t *testing.T) {
-	a, b := helm.Pod{UID: "a"}, helm.Pod{UID: "b"}
+	a, b := workloads.Pod{UID: "a"}, workloads.Pod{UID: "b"}
 	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
 		cluster.outdated = []string{"a", "b"}
-		remainingAfter := func(pods ...helm.Pod) []string {
-			objects := []helm.Object{{Kind: "Cluster", OwnedPods: pods}, {Kind: "Pod", Pods: pods[:1]}}
+		remainingAfter := func(pods ...workloads.Pod) []string {
+			objects := []workloads.Object{{Kind: "Cluster", OwnedPods: pods}, {Kind: "Pod", Pods: pods[:1]}}
 			require.NoError(t, r.controller.requireRestarts(t.Context(), observation{charts: []chartState{{objects: objects}}}))
 			require.NotEmpty(t, objects[0].NotReady)
 			return cluster.outdated
 		}
-		for _, pods := range [][]helm.Pod{{a, b}, {a, {Terminating: true}}, {a}, {a, {NotReady: "it is starting"}}} {
+		for _, pods := range [][]workloads.Pod{{a, b}, {a, {Terminating: true}}, {a}, {a, {NotReady: "it is starting"}}} {
 			require.Equal(t, []string{"a"}, remainingAfter(pods...))
 		}
-		require.Empty(t, remainingAfter(a, helm.Pod{UID: "new"}))
+		require.Empty(t, remainingAfter(a, workloads.Pod{UID: "new"}))
 	})
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/netprobe"
-	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/k3s/workloads"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -31,7 +31,7 @@ func (t *failureTimer) advance(hasFailed bool, elapsed time.Duration) bool {
 
 // request is a declared request and its outcome.
 type request struct {
-	helm.Request
+	workloads.Request
 	health.Response
 }
 
@@ -43,18 +43,18 @@ func (r request) hasOwnCause() bool {
 }
 
 // observe returns the cluster's workloads, and sends its declared requests.
-func (t *WorkloadTrial) observe(ctx context.Context, s *site.Snapshot) ([]helm.Workload, []request, error) {
+func (t *WorkloadTrial) observe(ctx context.Context, s *site.Snapshot) ([]workloads.Workload, []request, error) {
 	listing, cancel := context.WithTimeout(ctx, observationTimeout)
 	defer cancel()
-	workloads, err := t.Cluster.ObserveWorkloads(listing)
+	observed, err := t.Cluster.ObserveWorkloads(listing)
 	if err != nil {
 		return nil, nil, err
 	}
 	declared, err := t.Cluster.ListRequests(listing)
-	return workloads, send(ctx, s, t.Requester, declared), err
+	return observed, send(ctx, s, t.Requester, declared), err
 }
 
-func send(ctx context.Context, s *site.Snapshot, with Requester, declared []helm.Request) (requests []request) {
+func send(ctx context.Context, s *site.Snapshot, with Requester, declared []workloads.Request) (requests []request) {
 	var ports []netprobe.Port
 	for _, r := range declared {
 		ports = append(ports, r.Port)
@@ -71,7 +71,7 @@ func (c *Controller) otherRequests(ctx context.Context, s *site.Snapshot, o obse
 	declared := slices.Clone(o.declared)
 	for _, chart := range o.charts {
 		for _, object := range chart.objects {
-			declared = slices.DeleteFunc(declared, func(r helm.Request) bool {
+			declared = slices.DeleteFunc(declared, func(r workloads.Request) bool {
 				return len(object.Ports) > 0 && object.Ports[0].Name == r.Name
 			})
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/netprobe"
 	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/k3s/workloads"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/health"
@@ -39,7 +40,7 @@ type rig struct {
 	*controllertest.SingleNodeSite
 
 	t          *testing.T
-	helm       Helm
+	helm       *fakeHelm
 	k3s        controllertest.K3s
 	controller *Controller
 	conditions condition.List
@@ -54,7 +55,7 @@ type rig struct {
 	otherProblem condition.Condition // of otherService
 }
 
-func newRig(t *testing.T, h Helm) *rig {
+func newRig(t *testing.T, h *fakeHelm) *rig {
 	r := &rig{
 		SingleNodeSite: controllertest.NewSingleNodeSite(t), t: t, helm: h, k3s: controllertest.K3s{Serving: true},
 		applications: map[string]*bundle.Application{}, archives: map[v1.Hash]string{},
@@ -67,7 +68,7 @@ func newRig(t *testing.T, h Helm) *rig {
 // restart replaces the controller, as a power cut or another coordinator does.
 func (r *rig) restart() {
 	r.controller = &Controller{
-		Env: controllertest.Env(r.Ledger), Helm: r.helm, Bundles: r, Secrets: r, Nodes: r, K3s: &r.k3s,
+		Env: controllertest.Env(r.Ledger), Helm: r.helm, Cluster: r.helm, Bundles: r, Secrets: r, Nodes: r, K3s: &r.k3s,
 		Site: r.Watch, Quorum: r.Ledger, Deadline: testDeadline,
 		Requester: r, Evidence: health.NewEvidence(health.Interval, health.Grace),
 	}
@@ -76,8 +77,8 @@ func (r *rig) restart() {
 // otherService is outside the charts, and has a declared request.
 const otherService = "Service wiki/web"
 
-func (*fakeHelm) ListRequests(context.Context) ([]helm.Request, error) {
-	return []helm.Request{{Port: netprobe.Port{Name: otherService}, Version: 1}}, nil
+func (*fakeHelm) ListRequests(context.Context) ([]workloads.Request, error) {
+	return []workloads.Request{{Port: netprobe.Port{Name: otherService}, Version: 1}}, nil
 }
 
 func (r *rig) Send(_ context.Context, _ *site.Snapshot, ports []netprobe.Port) (all []health.Response) {
@@ -292,12 +293,12 @@ func (f *fakeHelm) Uninstall(_ context.Context, c helm.Chart) error {
 	return nil
 }
 
-func (f *fakeHelm) Observe(_ context.Context, c helm.Chart) ([]helm.Object, error) {
+func (f *fakeHelm) Observe(_ context.Context, c helm.Chart) ([]workloads.Object, error) {
 	f.observed, f.sensitive = f.observed+1, c.Sensitive
 	if f.running[c.Name] == "resource" {
-		return []helm.Object{{Kind: "Cluster", IsUnconfirmed: true}}, nil
+		return []workloads.Object{{Kind: "Cluster", IsUnconfirmed: true}}, nil
 	}
-	pod, age := helm.Pod{Node: "n1"}, time.Since(f.since[c.Name])
+	pod, age := workloads.Pod{Node: "n1"}, time.Since(f.since[c.Name])
 	switch content := f.running[c.Name]; {
 	case f.stuck[c.Name]:
 		pod.NotReady, pod.Stuck = "CrashLoopBackOff", true
@@ -318,14 +319,14 @@ func (f *fakeHelm) Observe(_ context.Context, c helm.Chart) ([]helm.Object, erro
 	object.Ports = []netprobe.Port{{Number: 80}}
 	object.Name, object.Version = c.Name, crc32.ChecksumIEEE([]byte(f.running[c.Name]))
 	object.Pods[0].Name, object.Pods[0].UID = c.Name, c.Name+f.running[c.Name]
-	return []helm.Object{object, {Kind: "CronJob", Backup: &helm.Backup{MaxAge: time.Hour}}}, nil
+	return []workloads.Object{object, {Kind: "CronJob", Backup: &workloads.Backup{MaxAge: time.Hour}}}, nil
 }
 
 func (f *fakeHelm) IsInstallingAddonCRDs(context.Context) (bool, error) {
 	return f.isInstallingAddons, nil
 }
 
-func (f *fakeHelm) DeletePod(_ context.Context, pod helm.Pod) error {
+func (f *fakeHelm) DeletePod(_ context.Context, pod workloads.Pod) error {
 	delete(f.stuck, pod.Name)
 	f.outdated = slices.DeleteFunc(f.outdated, func(uid string) bool { return uid == pod.UID })
 	return nil

@@ -9,7 +9,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s"
-	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/k3s/workloads"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -32,8 +32,8 @@ const (
 type WorkloadTrial struct {
 	K3s     interface{ State() k3s.State }
 	Cluster interface {
-		ObserveWorkloads(context.Context) ([]helm.Workload, error)
-		ListRequests(context.Context) ([]helm.Request, error)
+		ObserveWorkloads(context.Context) ([]workloads.Workload, error)
+		ListRequests(context.Context) ([]workloads.Request, error)
 	}
 	Requester Requester
 	// Deadline is how long a pod may take to become ready on a changed node.
@@ -77,7 +77,7 @@ func (t *WorkloadTrial) Assess(ctx context.Context, s *site.Snapshot, in rollout
 		return t.last
 	}
 	t.observedAt, t.progress, elapsed = time.Now(), progress, min(elapsed, quietInterval)
-	workloads, requests, err := t.observe(ctx, s)
+	observed, requests, err := t.observe(ctx, s)
 	if err != nil {
 		t.last = rollout.Assessment{Working: trial.Baseline, LastPods: t.last.LastPods}
 		if t.unreadable += elapsed; t.unreadable < in.DrainTimeout.Limit() {
@@ -85,11 +85,11 @@ func (t *WorkloadTrial) Assess(ctx context.Context, s *site.Snapshot, in rollout
 		}
 		return t.last
 	}
-	for _, w := range workloads {
-		distrustStalePods(s, []helm.Object{w.Object})
+	for _, w := range observed {
+		distrustStalePods(s, []workloads.Object{w.Object})
 	}
 	t.unreadable = 0
-	t.last = t.assess(newCluster(in, trial), workloads, elapsed, requests...)
+	t.last = t.assess(newCluster(in, trial), observed, elapsed, requests...)
 	return t.last
 }
 
@@ -149,27 +149,27 @@ func newCluster(in rollout.Input, trial rollout.Trial) cluster {
 	return c
 }
 
-func isWorking(p helm.Pod) bool { return p.NotReady == "" && !p.IsFlapping }
+func isWorking(p workloads.Pod) bool { return p.NotReady == "" && !p.IsFlapping }
 
-func isRecovering(p helm.Pod) bool { return p.NotReady == "" && p.IsFlapping }
+func isRecovering(p workloads.Pod) bool { return p.NotReady == "" && p.IsFlapping }
 
-func isFailing(p helm.Pod) bool { return p.IsFlapping || p.LacksImage }
+func isFailing(p workloads.Pod) bool { return p.IsFlapping || p.LacksImage }
 
 // awaitsNode reports whether a node that is away explains why a pod does not work.
-func (c cluster) awaitsNode(p helm.Pod) bool {
+func (c cluster) awaitsNode(p workloads.Pod) bool {
 	return c.away[p.Node] != "" || (p.Node == "" && len(c.away) > 0)
 }
 
 // isDisplaced reports whether a workload is down because a node is away. Other workloads may fail without it.
-func (c cluster) isDisplaced(w helm.Workload) bool {
+func (c cluster) isDisplaced(w workloads.Workload) bool {
 	return slices.ContainsFunc(w.Pods, c.awaitsNode) && !slices.ContainsFunc(w.Pods, isWorking)
 }
 
 // worksWithoutChange reports whether a workload belongs in the baseline. A pod that an autoscaler has just added is no
 // reason to leave it out.
-func (c cluster) worksWithoutChange(w helm.Workload) bool {
-	isProof := func(p helm.Pod) bool { return isWorking(p) && (c.Baseline == nil || c.changed[p.Node] == "") }
-	isBroken := func(p helm.Pod) bool { return !isWorking(p) && !p.IsNew && !c.awaitsNode(p) }
+func (c cluster) worksWithoutChange(w workloads.Workload) bool {
+	isProof := func(p workloads.Pod) bool { return isWorking(p) && (c.Baseline == nil || c.changed[p.Node] == "") }
+	isBroken := func(p workloads.Pod) bool { return !isWorking(p) && !p.IsNew && !c.awaitsNode(p) }
 	isAbsentAddon := w.IsAddon && w.Wanted == 0 && w.NotReady == ""
 	if w.IsUpdating || slices.ContainsFunc(w.Pods, isBroken) {
 		return false
@@ -180,7 +180,7 @@ func (c cluster) worksWithoutChange(w helm.Workload) bool {
 // evidence is what a workload says about the change at one moment.
 type evidence struct {
 	// object has the pods that the change may have affected. It is not ready if one of them is not.
-	object helm.Object
+	object workloads.Object
 	// isUnready is false if the object is only suspect, because a pod that is ready has crashed just before.
 	isUnready bool
 	// node is the ID of the changed node that its problem points to.
@@ -190,7 +190,7 @@ type evidence struct {
 	isShared bool
 }
 
-func (c cluster) evidenceOf(w helm.Workload) (e evidence) {
+func (c cluster) evidenceOf(w workloads.Workload) (e evidence) {
 	isTouched := w.IsAddon && c.hasNewAddons
 	isComplete := true
 	isDown := len(c.changed) > 0 && !slices.ContainsFunc(w.Pods, isWorking)
@@ -233,33 +233,36 @@ func (c cluster) evidenceOf(w helm.Workload) (e evidence) {
 }
 
 // assess adds an observation. It has no I/O and no clock.
-func (t *WorkloadTrial) assess(c cluster, workloads []helm.Workload, elapsed time.Duration, requests ...request) (a rollout.Assessment) {
+func (t *WorkloadTrial) assess(
+	c cluster, observed []workloads.Workload, elapsed time.Duration, requests ...request,
+) (a rollout.Assessment) {
 	before := t.watches
 	t.watches = map[uint32]*watch{}
-	isInBaseline := func(w helm.Workload) bool { return slices.Contains(c.Baseline, w.Version) }
+	isInBaseline := func(w workloads.Workload) bool { return slices.Contains(c.Baseline, w.Version) }
 	var isDisplaced, isStarting, isShared bool
-	for i, w := range workloads {
-		w.Pods = slices.DeleteFunc(w.Pods, func(p helm.Pod) bool { return p.Terminating })
-		workloads[i] = w
+	for i, w := range observed {
+		w.Pods = slices.DeleteFunc(w.Pods, func(p workloads.Pod) bool { return p.Terminating })
+		observed[i] = w
 		watch := cmp.Or(before[w.Version], &watch{})
 		watch.criteria = criteria{deadline: t.Deadline, soak: settleTime, failsFast: true}
 		t.watches[w.Version] = watch
 		if isInBaseline(w) {
 			isDisplaced = isDisplaced || c.isDisplaced(w)
-			isStarting = isStarting || slices.ContainsFunc(w.Pods, func(p helm.Pod) bool {
+			isStarting = isStarting || slices.ContainsFunc(w.Pods, func(p workloads.Pod) bool {
 				isLooping := isFailing(p) || watch.crashes[p.UID] >= loopCrashes // also just after a long back-off
 				return p.NotReady != "" && !isLooping && !c.awaitsNode(p)
 			})
 		}
 	}
-	for _, w := range workloads {
+	for _, w := range observed {
 		watch := t.watches[w.Version]
 		var doubt string
 		if isInBaseline(w) && w.IsWorkload {
 			e := c.evidenceOf(w)
 			isShared = isShared || e.isShared
 			o := observation{
-				charts: []chartState{{objects: []helm.Object{e.object}}}, unavailable: c.startingUnder(e), isExplained: true,
+				charts:      []chartState{{objects: []workloads.Object{e.object}}},
+				unavailable: c.startingUnder(e), isExplained: true,
 			}
 			switch {
 			case isDisplaced && c.isRestarting: // waiting would only prolong the outage
@@ -316,7 +319,7 @@ func (c cluster) startingUnder(e evidence) map[string]string {
 }
 
 // addVerdict gives the evidence to the assessor, and adds its verdict to the assessment.
-func (w *watch) addVerdict(a *rollout.Assessment, workload helm.Workload, e evidence, o observation) {
+func (w *watch) addVerdict(a *rollout.Assessment, workload workloads.Workload, e evidence, o observation) {
 	reason := cmp.Or(e.object.NotReady, "its pods have only just become ready")
 	switch verdict, _ := w.assess(o); {
 	case verdict == passed: // the trial goes on, and a later problem gets the whole deadline
@@ -332,9 +335,9 @@ func (w *watch) addVerdict(a *rollout.Assessment, workload helm.Workload, e evid
 // lastPods returns the ID of the only node with working pods of a workload, and why a pod on another node does not work.
 // It returns "" unless that pod crashes, cannot pull its image or is slow: a drain evicts the last pod after half of its
 // timeout. The pods of a DaemonSet do not replace each other.
-func (w *watch) lastPods(c cluster, workload helm.Workload, elapsed time.Duration) (node, problem string) {
+func (w *watch) lastPods(c cluster, workload workloads.Workload, elapsed time.Duration) (node, problem string) {
 	working := map[string]string{}
-	var replacement helm.Pod
+	var replacement workloads.Pod
 	for _, p := range workload.Pods {
 		switch {
 		case isWorking(p):

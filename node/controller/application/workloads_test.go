@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/netprobe"
 	"github.com/muster-edge/muster/k3s"
-	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/k3s/workloads"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -23,7 +23,7 @@ import (
 type trialRig struct {
 	WorkloadTrial
 	in       rollout.Input
-	observe  func(since time.Duration) []helm.Workload
+	observe  func(since time.Duration) []workloads.Workload
 	err      error
 	started  time.Time
 	requests int
@@ -31,7 +31,7 @@ type trialRig struct {
 	respond func(since time.Duration) health.Response
 }
 
-func newTrialRig(observe func(time.Duration) []helm.Workload) *trialRig {
+func newTrialRig(observe func(time.Duration) []workloads.Workload) *trialRig {
 	r := &trialRig{observe: observe, started: time.Now()}
 	r.WorkloadTrial = WorkloadTrial{K3s: r, Cluster: r, Requester: r, Deadline: 10 * time.Minute}
 	r.in.State.Target = rollout.Image{Digest: "v2"}
@@ -46,16 +46,16 @@ func newTrialRig(observe func(time.Duration) []helm.Workload) *trialRig {
 
 func (*trialRig) State() k3s.State { return k3s.State{Serving: true} }
 
-func (r *trialRig) ObserveWorkloads(context.Context) ([]helm.Workload, error) {
+func (r *trialRig) ObserveWorkloads(context.Context) ([]workloads.Workload, error) {
 	r.requests++
 	return r.observe(time.Since(r.started)), r.err
 }
 
-func (r *trialRig) ListRequests(context.Context) ([]helm.Request, error) {
+func (r *trialRig) ListRequests(context.Context) ([]workloads.Request, error) {
 	if r.respond == nil {
 		return nil, nil
 	}
-	return []helm.Request{{Port: netprobe.Port{Name: "Service shop/web"}, Version: 2}}, nil
+	return []workloads.Request{{Port: netprobe.Port{Name: "Service shop/web"}, Version: 2}}, nil
 }
 
 func (r *trialRig) Send(_ context.Context, _ *site.Snapshot, ports []netprobe.Port) (all []health.Response) {
@@ -77,25 +77,27 @@ func (r *trialRig) run(t *testing.T) (rollout.Assessment, time.Duration) {
 	}
 }
 
-func deployment(key uint32, pods ...helm.Pod) helm.Workload {
+func deployment(key uint32, pods ...workloads.Pod) workloads.Workload {
 	for i := range pods {
 		pods[i].Name = "web-" + string(rune('a'+i))
 		pods[i].UID += pods[i].Name
 	}
-	return helm.Workload{Object: helm.Object{
+	return workloads.Workload{Object: workloads.Object{
 		Kind: "Deployment", Namespace: "shop", Name: "web", Version: key, IsWorkload: true, Wanted: len(pods), Pods: pods,
 	}}
 }
 
-func readyOn(node string) helm.Pod   { return helm.Pod{Node: node} }
-func unreadyOn(node string) helm.Pod { return helm.Pod{Node: node, NotReady: "its probe fails"} }
-func unpulledOn(node string) helm.Pod {
-	return helm.Pod{Node: node, NotReady: "ImagePullBackOff", LacksImage: true}
+func readyOn(node string) workloads.Pod { return workloads.Pod{Node: node} }
+func unreadyOn(node string) workloads.Pod {
+	return workloads.Pod{Node: node, NotReady: "its probe fails"}
+}
+func unpulledOn(node string) workloads.Pod {
+	return workloads.Pod{Node: node, NotReady: "ImagePullBackOff", LacksImage: true}
 }
 
 // crashingOn returns a pod that the kubelet restarts with its back-off.
-func crashingOn(node string, since time.Duration) helm.Pod {
-	p := helm.Pod{Node: node, NotReady: "CrashLoopBackOff", IsFlapping: true, LastExit: "Error with code 1"}
+func crashingOn(node string, since time.Duration) workloads.Pod {
+	p := workloads.Pod{Node: node, NotReady: "CrashLoopBackOff", IsFlapping: true, LastExit: "Error with code 1"}
 	for _, at := range []int{0, 10, 30, 70, 150, 310, 610} {
 		if since >= time.Duration(at)*time.Second {
 			p.Restarts++
@@ -106,13 +108,13 @@ func crashingOn(node string, since time.Duration) helm.Pod {
 
 func TestWorkloadTrial_BlamesOnlyWhatTheChangeHasBroken(t *testing.T) {
 	const patience = 2 * time.Minute
-	type all = []helm.Workload
+	type all = []workloads.Workload
 	type since = time.Duration
 	drainOld := func(r *trialRig) { r.in.State.Leases = map[string]rollout.Lease{"old": {Fence: 2}} }
 	upgradeOld := func(r *trialRig) { r.in.Machines[1].Running.Digest = "v2" }
-	with := func(w helm.Workload, change func(*helm.Workload)) helm.Workload { change(&w); return w }
-	addon := func(w *helm.Workload) { w.IsAddon = true }
-	failedJob := func(w *helm.Workload) { w.IsAddon, w.NotReady = true, "its Job has failed" }
+	with := func(w workloads.Workload, change func(*workloads.Workload)) workloads.Workload { change(&w); return w }
+	addon := func(w *workloads.Workload) { w.IsAddon = true }
+	failedJob := func(w *workloads.Workload) { w.IsAddon, w.NotReady = true, "its Job has failed" }
 	for name, tc := range map[string]struct {
 		site      func(*trialRig)
 		workloads func(since) all
@@ -143,7 +145,7 @@ func TestWorkloadTrial_BlamesOnlyWhatTheChangeHasBroken(t *testing.T) {
 			fails:     true, lastPodOn: "old", after: 10 * time.Minute,
 		},
 		"its pods cannot be created": {
-			workloads: func(since) all { return all{with(deployment(1), func(w *helm.Workload) { w.Wanted = 1 })} },
+			workloads: func(since) all { return all{with(deployment(1), func(w *workloads.Workload) { w.Wanted = 1 })} },
 			fails:     true, after: 10 * time.Minute,
 		},
 		"crashing until its database has started": {
@@ -151,7 +153,7 @@ func TestWorkloadTrial_BlamesOnlyWhatTheChangeHasBroken(t *testing.T) {
 				if d < 200*time.Second {
 					return all{deployment(1, crashingOn("new", d)), deployment(2, unreadyOn("new"))}
 				}
-				return all{deployment(1, helm.Pod{Node: "new", Restarts: 5}), deployment(2, readyOn("new"))}
+				return all{deployment(1, workloads.Pod{Node: "new", Restarts: 5}), deployment(2, readyOn("new"))}
 			},
 			after: 200*time.Second + settleTime,
 		},
@@ -168,7 +170,7 @@ func TestWorkloadTrial_BlamesOnlyWhatTheChangeHasBroken(t *testing.T) {
 		},
 		"removed": {workloads: func(since) all { return nil }},
 		"opted out": {workloads: func(d since) all {
-			return all{with(deployment(1, crashingOn("new", d), readyOn("old")), func(w *helm.Workload) { w.IsWorkload = false })}
+			return all{with(deployment(1, crashingOn("new", d), readyOn("old")), func(w *workloads.Workload) { w.IsWorkload = false })}
 		}},
 		"no capacity while a node drains": {site: drainOld, workloads: func(since) all { return all{deployment(1, unreadyOn(""))} }},
 		"no node can run it any more": {
@@ -180,7 +182,7 @@ func TestWorkloadTrial_BlamesOnlyWhatTheChangeHasBroken(t *testing.T) {
 		"one exit, with a short deadline": {
 			site: func(r *trialRig) { r.Deadline = 20 * time.Second },
 			workloads: func(d since) all {
-				return all{deployment(1, helm.Pod{Node: "new", Restarts: 1, IsFlapping: d < time.Minute})}
+				return all{deployment(1, workloads.Pod{Node: "new", Restarts: 1, IsFlapping: d < time.Minute})}
 			},
 			after: time.Minute + settleTime,
 		},
@@ -236,14 +238,14 @@ func TestWorkloadTrial_BlamesOnlyWhatTheChangeHasBroken(t *testing.T) {
 
 func TestWorkloadTrial_BaselineHasWhatWorksWithoutTheChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newTrialRig(func(d time.Duration) []helm.Workload {
+		r := newTrialRig(func(d time.Duration) []workloads.Workload {
 			updating := deployment(14, readyOn("old"))
 			updating.IsUpdating = true
-			return []helm.Workload{
+			return []workloads.Workload{
 				deployment(1, readyOn("new")),
 				deployment(2, crashingOn("new", d), crashingOn("old", d)), // it would be blamed after the last node
 				deployment(10, readyOn("old")),
-				deployment(11, readyOn("old"), helm.Pod{Node: "old", NotReady: "it is starting", IsNew: true}),
+				deployment(11, readyOn("old"), workloads.Pod{Node: "old", NotReady: "it is starting", IsNew: true}),
 				deployment(12, readyOn("old"), unreadyOn("old")),
 				deployment(13, readyOn("new")),
 				updating,
@@ -257,8 +259,8 @@ func TestWorkloadTrial_BaselineHasWhatWorksWithoutTheChange(t *testing.T) {
 // Every pod of a sole node has just restarted if a change follows a reboot.
 func TestWorkloadTrial_BaselineWaitsForPodThatHasJustRestarted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newTrialRig(func(d time.Duration) []helm.Workload {
-			return []helm.Workload{deployment(1, helm.Pod{Node: "old", IsFlapping: d < 40*time.Second})}
+		r := newTrialRig(func(d time.Duration) []workloads.Workload {
+			return []workloads.Workload{deployment(1, workloads.Pod{Node: "old", IsFlapping: d < 40*time.Second})}
 		})
 		r.in.State.Trial.Baseline = nil
 		a, after := r.run(t)
@@ -299,7 +301,7 @@ func TestWorkloadTrial_BlamesARequestLikeAWorkload(t *testing.T) {
 		"it failed before, or was edited":    {site: func(r *trialRig) { r.in.State.Trial.Baseline = []uint32{1} }, problem: failing},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			r := newTrialRig(func(time.Duration) []helm.Workload { return nil })
+			r := newTrialRig(func(time.Duration) []workloads.Workload { return nil })
 			r.in.DrainTimeout = rollout.DrainTimeout(patience)
 			r.respond = func(since time.Duration) health.Response {
 				if tc.until > 0 && since >= tc.until {

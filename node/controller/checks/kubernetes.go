@@ -7,7 +7,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s"
-	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/k3s/workloads"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 )
@@ -36,7 +36,7 @@ func (p Kubernetes) Probe(_ context.Context, s *site.Snapshot) health.Result {
 type Addons struct {
 	K3s     K3s
 	Cluster interface {
-		ObserveAddons(context.Context) ([]helm.Object, error)
+		ObserveAddons(context.Context) ([]workloads.Object, error)
 	}
 }
 

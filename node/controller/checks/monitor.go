@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/netprobe"
-	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/k3s/workloads"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
@@ -47,7 +47,7 @@ type Monitor struct {
 	Hardware  *Hardware // may be nil
 	K3s       K3s
 	Cluster   interface {
-		ListRequests(context.Context) ([]helm.Request, error)
+		ListRequests(context.Context) ([]workloads.Request, error)
 	}
 	Application interface {
 		Health() (health.Results, health.Application)
@@ -323,7 +323,7 @@ func (m *Monitor) Ports() []netprobe.Port {
 // Requests returns the cluster's declared requests. A master lists them, and a worker has them from a master. Both keep
 // the last ones while Kubernetes is down.
 func (m *Monitor) Requests(ctx context.Context, s *site.Snapshot) ([]netprobe.Port, error) {
-	var listed []helm.Request
+	var listed []workloads.Request
 	var err error
 	canList := s.IsMaster() && m.K3s.State().Serving
 	if canList {

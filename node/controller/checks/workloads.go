@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/k3s/workloads"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
@@ -17,7 +17,7 @@ import (
 // not a check: the cluster's owner may well have a broken workload in a healthy site.
 type Workloads struct {
 	Cluster interface {
-		ListWorkloads(context.Context) ([]helm.Workload, error)
+		ListWorkloads(context.Context) ([]workloads.Workload, error)
 	}
 
 	last atomic.Pointer[timed[[]api.Workload]]

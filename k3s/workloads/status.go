@@ -1,4 +1,4 @@
-package helm
+package workloads
 
 import (
 	"cmp"
@@ -13,6 +13,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
 	kubejson "k8s.io/apimachinery/pkg/util/json"
 
@@ -22,12 +23,12 @@ import (
 	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
-// Object is the state of one of a release's objects, or of a workload that one of them owns.
+// Object is the state of a declared object, or of a workload that one owns.
 type Object struct {
 	Kind, Namespace, Name string
 	// Version changes with the spec of the object or its owner, and when it is created again.
 	Version uint32
-	// IsAddon marks what K3s installs for the release.
+	// IsAddon marks what K3s installs itself, or for a declared object.
 	IsAddon bool
 	// NotReady is the reason why the object has not reached its desired state, or "" if it has.
 	NotReady string
@@ -89,32 +90,26 @@ type Pod struct {
 	IsNew bool
 }
 
-// Observe returns the state of the objects of a chart's release, as of its last successful revision, and of the
-// workloads that operators have created for them. It omits the kinds that have no status, unless pods need
-// an object that is missing or was edited.
-func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
-	s, err := c.open()
-	if err != nil {
-		return nil, err
-	}
-	defer s.api.Close()
-	h, err := s.history(ctx, chart.ID)
-	if err != nil {
-		return nil, err
-	}
-	base, err := s.revision(ctx, h.base)
-	if err != nil {
-		return nil, err
+// Observe returns the state of the declared objects, and of the workloads that operators have created for them. It
+// omits the kinds that have no status, unless pods need an object that is missing or was edited. No message quotes one
+// of the values, which are a stream of YAML documents.
+func Observe(
+	ctx context.Context, api *kubeapi.Client, declared []*unstructured.Unstructured, values string,
+) ([]Object, error) {
+	s := newSession(api)
+	var objects []object
+	for _, o := range declared {
+		objects = append(objects, object{*o})
 	}
 	var all []Object
 	var owners []metav1.ObjectMeta
 	positions := map[types.UID]int{} // of the owners in all
-	for _, o := range base.objects {
+	for _, o := range objects {
 		path, hasStatus, err := s.resolver.Locate(ctx, &o.Unstructured)
 		state := Object{Kind: o.GetKind(), Namespace: o.GetNamespace(), Name: o.GetName()}
 		if err == nil && (hasStatus || o.isCustom()) {
 			var live liveObject
-			live, err = s.observe(ctx, o, chart.secrets(), &state)
+			live, err = s.observe(ctx, o, values, &state)
 			if err == nil {
 				err = s.compareWithDeclared(ctx, o, live, &state)
 			}
@@ -130,13 +125,17 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 				state.NotReady = drift.Find(&o.Unstructured, &live.Unstructured)
 			}
 		}
-		_, isRefused := errors.AsType[*ChartError](s.attribute(ctx, chart, kubeapi.IgnoreAbsent(err)))
+		_, isRefused := errors.AsType[*kubeapi.StatusError](kubeapi.IgnoreAbsent(err))
+		if isRefused { // an outage of the API server causes the same errors
+			_, down := s.api.Get(ctx, "/readyz")
+			isRefused = down == nil
+		}
 		switch {
 		case kubeapi.IsAbsent(err) && o.groupKind() == kubeapi.KindJob: // ttlSecondsAfterFinished
 		case kubeapi.IsAbsent(err):
 			state.NotReady = "it does not exist"
-		case isRefused: // for example, the chart's conversion webhook is down
-			state.NotReady = redact.Values(err.Error(), chart.secrets())
+		case isRefused: // for example, the application's conversion webhook is down
+			state.NotReady = redact.Values(err.Error(), values)
 		case err != nil:
 			return nil, err
 		case !hasStatus && !o.isCustom() && state.NotReady == "":
@@ -145,7 +144,7 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 		all = append(all, state)
 	}
 	dropIdlePorts(all)
-	owned, pods, err := s.observeOwned(ctx, owners, chart.secrets())
+	owned, pods, err := s.observeOwned(ctx, owners, values)
 	if err != nil {
 		return nil, err
 	}
@@ -155,19 +154,14 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 	for uid, i := range positions {
 		all[i].OwnedPods = pods[uid]
 	}
-	addons, err := s.observeConfigured(ctx, base.objects, chart.secrets())
+	addons, err := s.observeConfigured(ctx, objects, values)
 	return slices.Concat(all, owned, addons), err
-}
-
-// isWorkload reports whether an object keeps pods running.
-func (o object) isWorkload() bool {
-	return o.groupKind() != kubeapi.KindJob && slices.Contains(kubeapi.PodOwnerKinds, o.groupKind())
 }
 
 // observe fills in the state of an object.
 func (s *session) observe(ctx context.Context, o object, values string, state *Object) (liveObject, error) {
 	var text json.RawMessage
-	if _, err := s.get(ctx, o, &text); err != nil {
+	if _, err := s.resolver.Get(ctx, &o.Unstructured, &text); err != nil {
 		return liveObject{}, err
 	}
 	live, err := decodeLive(text)
@@ -333,7 +327,7 @@ func (o liveObject) hasEnded() bool {
 	return o.Status.Phase == "Succeeded" || o.Status.Phase == "Failed"
 }
 
-// isPodOf reports whether a workload controls the pod. A chart's selector often matches its other pods too.
+// isPodOf reports whether a workload controls the pod. A selector often matches an application's other pods too.
 func (o liveObject) isPodOf(workload liveObject, kind string) bool {
 	owner := metav1.GetControllerOf(&o.Metadata)
 	if owner == nil || kind != "Deployment" {

@@ -1,4 +1,4 @@
-package helm
+package workloads
 
 import (
 	"cmp"
@@ -30,7 +30,7 @@ type Workload struct {
 // String returns a form like "Deployment shop/till".
 func (w Workload) String() string { return w.Kind + " " + w.Namespace + "/" + w.Name }
 
-// ListWorkloads returns the workloads of all namespaces, without their pods. It may be called while another method runs.
+// ListWorkloads returns the workloads of all namespaces, without their pods.
 func (c *Client) ListWorkloads(ctx context.Context) ([]Workload, error) {
 	s, err := c.open()
 	if err != nil {
@@ -89,7 +89,7 @@ func keyOf(parts ...any) uint32 { return crc32.ChecksumIEEE(fmt.Appendln(nil, pa
 // which includes its Job and its release.
 //
 // It also returns the pods of every other owner, such as an operator, because a workload may depend on them. For those,
-// and for workloads with [k3s.RolloutCheckAnnotation], IsWorkload is false. It may be called while another method runs.
+// and for workloads with [k3s.RolloutCheckAnnotation], IsWorkload is false.
 func (c *Client) ObserveWorkloads(ctx context.Context) ([]Workload, error) {
 	s, err := c.open()
 	if err != nil {

@@ -1,4 +1,4 @@
-package helm
+package workloads
 
 import (
 	"context"
@@ -10,10 +10,6 @@ import (
 
 	"github.com/muster-edge/muster/k3s/kubeapi"
 )
-
-func newObject(apiVersion, kind, namespace, name string) object {
-	return object{*kubeapi.NewObject(apiVersion, kind, namespace, name)}
-}
 
 // ownedResources are what an operator creates to run pods, and to reach them.
 var ownedResources = []struct{ api, apiVersion, kind, name string }{

@@ -1,4 +1,4 @@
-package helm
+package workloads
 
 import (
 	"context"
@@ -29,7 +29,7 @@ type Request struct {
 }
 
 // ListRequests returns the declared requests of all namespaces. It omits those that lead only to workloads without
-// replicas, and those of an object that has only just been created. It may be called while another method runs.
+// replicas, and those of an object that has only just been created.
 func (c *Client) ListRequests(ctx context.Context) (all []Request, _ error) {
 	s, err := c.open()
 	if err != nil {
@@ -45,11 +45,11 @@ func (c *Client) ListRequests(ctx context.Context) (all []Request, _ error) {
 	if err != nil || !slices.ContainsFunc(objects, func(o Object) bool { return len(o.Ports) > 0 }) {
 		return nil, err
 	}
-	workloads, err := s.listWorkloads(ctx)
+	listed, err := s.listWorkloads(ctx)
 	if err != nil {
 		return nil, err
 	}
-	for _, w := range workloads {
+	for _, w := range listed {
 		objects = append(objects, w.Object)
 	}
 	dropIdlePorts(objects)

@@ -1,4 +1,4 @@
-package helm
+package workloads
 
 import (
 	"cmp"
@@ -42,12 +42,12 @@ func TestCompareWithDeclared_FindsWhatTheClusterHasLost(t *testing.T) {
 			s, err := clientWith(t, objects).open()
 			require.NoError(t, err)
 			defer s.api.Close()
-			declared, err := parseManifest(tillObject(c.kind, c.declared), "shop")
+			declared, err := decodeLive(tillObject(c.kind, c.declared))
 			require.NoError(t, err)
 			live, err := decodeLive(tillObject(c.kind, c.live))
 			require.NoError(t, err)
 			var state Object
-			require.NoError(t, s.compareWithDeclared(t.Context(), declared[0], live, &state))
+			require.NoError(t, s.compareWithDeclared(t.Context(), declared.whole, live, &state))
 			require.Equal(t, c.isReady, state.NotReady == "", state.NotReady)
 		})
 	}

@@ -1,4 +1,4 @@
-package helm
+package workloads
 
 import (
 	"cmp"
@@ -87,4 +87,18 @@ func (o liveObject) hasFailed() bool {
 		return o.condition("NamesAccepted", "False") != ""
 	}
 	return false
+}
+
+// Outcome reports whether a Job or a Pod, given as JSON, has ended, and why it failed if it did.
+func Outcome(text []byte) (hasEnded bool, failure string, _ error) {
+	var live liveObject
+	if err := kubeapi.Decode(text, &live); err != nil {
+		return false, "", err
+	}
+	if live.Status.Phase == "Failed" {
+		failure = "its pod failed"
+	}
+	failure = cmp.Or(live.condition("Failed", "True"), live.condition("FailureTarget", "True"), failure)
+	hasSucceeded := live.Status.Phase == "Succeeded" || live.condition("Complete", "True") != ""
+	return hasSucceeded || failure != "", failure, nil
 }

@@ -1,4 +1,4 @@
-package helm
+package workloads
 
 import (
 	"fmt"
@@ -50,7 +50,7 @@ func clientWith(t *testing.T, objects map[string]string) *Client {
 	return client
 }
 
-func TestObserveOwned_FollowsOwnersToTheRelease(t *testing.T) {
+func TestObserveOwned_FollowsOwnersToTheRoot(t *testing.T) {
 	objects := map[string]string{}
 	apiVersions := map[string]string{"Pod": "v1", "Job": "batch/v1", "PodSet": "db.example/v1"}
 	add := func(kind, name, ownerKind, owner, status string) {

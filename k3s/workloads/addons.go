@@ -1,9 +1,11 @@
-package helm
+package workloads
 
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -13,7 +15,7 @@ import (
 )
 
 // ObserveAddons returns the state of the Deployments and Jobs of K3s's own add-ons. It omits those that the site has
-// disabled, or that its K3s lacks. It may be called while another method runs.
+// disabled, or that its K3s lacks.
 func (c *Client) ObserveAddons(ctx context.Context) (all []Object, _ error) {
 	s, err := c.open()
 	if err != nil {
@@ -78,22 +80,30 @@ func (s *session) observeAddon(ctx context.Context, namespace, name, values stri
 		all = append(all, state)
 	}
 	// A Job whose upgrade has failed again exits with 0, and the old Deployment stays ready (entry in k3s-io/klipper-helm).
-	h, err := s.history(ctx, ID{namespace, name})
-	if failed := h.failedUpgrade(); failed != nil {
-		reason := "its latest revision has the status " + failed.status()
+	status, err := s.addonStatus(ctx, namespace, name)
+	if err == nil && !slices.Contains([]string{"", "deployed", "superseded"}, status) {
+		reason := "its latest revision has the status " + status
 		all = append(all, Object{Kind: "HelmChart", Namespace: namespace, Name: name, NotReady: reason})
 	}
 	return all, err
 }
 
-// failedUpgrade returns the latest revision if that is not deployed, and otherwise nil.
-func (h history) failedUpgrade() *record {
-	if len(h.abandoned) == 0 {
-		return nil
+// addonStatus returns the status of an add-on's latest revision, or "" if it has none. K3s reports it only in the labels
+// of the Secrets that its Job writes.
+func (s *session) addonStatus(ctx context.Context, namespace, name string) (string, error) {
+	path := kubeapi.CollectionPath("/api/v1", namespace, "secrets")
+	selector := "owner=helm,name=" + name
+	all, err := kubeapi.List[metav1.PartialObjectMetadata](ctx, s.api, path, selector, kubeapi.OnlyMetadata)
+	if err != nil {
+		return "", fmt.Errorf("list the revisions of the add-on %s: %w", name, err)
 	}
-	isSuperseded := h.base != nil && h.base.number("version") > h.abandoned[0].number("version")
-	if isSuperseded {
-		return nil
+	var status string
+	var latest uint64
+	for _, revision := range all {
+		if version, _ := strconv.ParseUint(revision.Labels["version"], 10, 64); version > latest {
+			latest = version
+			status = revision.Labels["status"]
+		}
 	}
-	return &h.abandoned[0]
+	return status, nil
 }
