@@ -12,8 +12,8 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/helm"
-	"github.com/muster-edge/muster/k3s/manifest"
 )
 
 func TestLongManifest_KeepsItsGuarantees(t *testing.T) {
@@ -135,7 +135,7 @@ func vanishedClaimsAreNotReplaced(c *helmCase) {
 	for _, claim := range []string{"data", "data-db-0"} {
 		c.fails(app, rollbackOptions, helm.Definite)
 		require.Empty(c.t, c.list(c.namespace, "persistentvolumeclaims"))
-		_, err := c.api.Do(c.t.Context(), http.MethodDelete, manifest.ClaimRecordPath(c.namespace, claim), nil)
+		_, err := c.api.Do(c.t.Context(), http.MethodDelete, k3s.ClaimRecordPath(c.namespace, claim), nil)
 		require.NoError(c.t, err)
 	}
 	c.rollBack(app)
@@ -149,7 +149,7 @@ func vanishedClaimsAreNotReplaced(c *helmCase) {
 	require.Contains(c.t, objects[0].NotReady, "delete configmap muster-claim.vanished.data")
 
 	c.t.Log("a claim that is being deleted would go with its pod")
-	_, err = c.api.Do(c.t.Context(), http.MethodDelete, manifest.ClaimRecordPath(c.namespace, "data"), nil)
+	_, err = c.api.Do(c.t.Context(), http.MethodDelete, k3s.ClaimRecordPath(c.namespace, "data"), nil)
 	require.NoError(c.t, err)
 	require.Eventually(c.t, func() bool { return c.read(coreAPI, ofSet) != "" }, readyTimeout, time.Second)
 	c.accept(app)

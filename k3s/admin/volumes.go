@@ -14,7 +14,6 @@ import (
 
 	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/k3s"
-	"github.com/muster-edge/muster/k3s/manifest"
 )
 
 const (
@@ -189,7 +188,7 @@ func (c *Cluster) DeleteVolumes(ctx context.Context, claims []Claim) (done bool,
 	err = c.withClient(k3s.Server, func(client apiClient) error {
 		remain := false
 		for _, claim := range claims {
-			_, err := client.Do(ctx, http.MethodDelete, manifest.ClaimRecordPath(claim.Namespace, claim.Name), nil)
+			_, err := client.Do(ctx, http.MethodDelete, k3s.ClaimRecordPath(claim.Namespace, claim.Name), nil)
 			if ignoreStatus(err, http.StatusNotFound) != nil {
 				return err
 			}

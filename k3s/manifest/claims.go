@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/drift"
 	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/k3s/kubeapi"
@@ -20,26 +20,16 @@ import (
 // Each claim of an accepted release is recorded in a ConfigMap, with the object that would create it again: itself, a
 // StatefulSet or an operator's resource. Deleting the record gives the claim up.
 const (
-	kindClaim   = "PersistentVolumeClaim"
-	recordsPath = "/api/v1/namespaces/kube-system/configmaps"
-	labelClaim  = "muster/claim"
+	kindClaim  = "PersistentVolumeClaim"
+	labelClaim = "muster/claim"
 
 	keyClaim = "claim"
 	keyOwner = "owner"
 )
 
-func recordName(namespace, claim string) string {
-	return strings.TrimRight(fmt.Sprintf("%.253s", "muster-claim."+namespace+"."+claim), ".-")
-}
-
-// ClaimRecordPath returns the path of the object that keeps a vanished claim from being created again.
-func ClaimRecordPath(namespace, claim string) string {
-	return recordsPath + "/" + recordName(namespace, claim)
-}
-
 // records returns the claims' records by their owners' names.
 func (s *session) records(ctx context.Context) (map[string][]corev1.ConfigMap, error) {
-	all, err := kubeapi.List[corev1.ConfigMap](ctx, s.api, recordsPath, labelClaim, kubeapi.WholeObjects)
+	all, err := kubeapi.List[corev1.ConfigMap](ctx, s.api, k3s.ClaimRecordsPath, labelClaim, kubeapi.WholeObjects)
 	byOwner := map[string][]corev1.ConfigMap{}
 	for _, r := range all {
 		byOwner[r.Data[keyOwner]] = append(byOwner[r.Data[keyOwner]], r)
@@ -85,16 +75,16 @@ func (s *session) recordClaims(ctx context.Context, objects []object) error {
 			if !creates(o, claim.ObjectMeta) {
 				continue
 			}
-			name := recordName(claim.Namespace, claim.Name)
+			name := k3s.ClaimRecordName(claim.Namespace, claim.Name)
 			current = append(current, name)
-			err = errors.Join(err, s.put(ctx, recordsPath, name, corev1.ConfigMap{
+			err = errors.Join(err, s.put(ctx, k3s.ClaimRecordsPath, name, corev1.ConfigMap{
 				ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{labelClaim: "true"}},
 				Data:       map[string]string{keyClaim: claim.Name, keyOwner: nameOf(o)},
 			}))
 		}
 		for _, r := range records[nameOf(o)] {
 			if err == nil && len(current) > 0 && !slices.Contains(current, r.Name) {
-				err = kubeapi.IgnoreAbsent(s.api.Delete(ctx, recordsPath+"/"+r.Name, string(r.UID)))
+				err = kubeapi.IgnoreAbsent(s.api.Delete(ctx, k3s.ClaimRecordsPath+"/"+r.Name, string(r.UID)))
 			}
 		}
 	}
@@ -116,7 +106,8 @@ func (s *session) vanished(ctx context.Context) (map[string]string, error) {
 		}
 		isOwn := func(c metav1.PartialObjectMetadata) bool { // an operator replaces claims under other names
 			isOwner := func(r metav1.OwnerReference) bool { return describe(r.Kind, c.Namespace, r.Name) == owner }
-			return slices.Contains(names, recordName(c.Namespace, c.Name)) || slices.ContainsFunc(c.OwnerReferences, isOwner)
+			isNamed := slices.Contains(names, k3s.ClaimRecordName(c.Namespace, c.Name))
+			return isNamed || slices.ContainsFunc(c.OwnerReferences, isOwner)
 		}
 		if !slices.ContainsFunc(claims, isOwn) {
 			reasons[owner] = "its claim was deleted. Restore it, or allow an empty volume with " +
