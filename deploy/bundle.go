@@ -9,8 +9,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/muster-edge/muster/bundle"
 	"github.com/muster-edge/muster/internal/durable"
-	"github.com/muster-edge/muster/upgrade/bundle"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 

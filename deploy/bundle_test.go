@@ -7,10 +7,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/bundle"
+	"github.com/muster-edge/muster/bundle/bundletest"
 	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/upgrade"
-	"github.com/muster-edge/muster/upgrade/bundle"
-	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 

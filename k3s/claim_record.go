@@ -6,7 +6,7 @@ import (
 )
 
 // ClaimRecordsPath is the collection of the ConfigMaps that keep vanished claims from being created again. Package
-// k3s/manifest writes them, and giving a volume up deletes them.
+// bundle/manifest writes them, and giving a volume up deletes them.
 const ClaimRecordsPath = "/api/v1/namespaces/kube-system/configmaps"
 
 // ClaimRecordName returns the name of a claim's record.

@@ -6,13 +6,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/bundle"
 	"github.com/muster-edge/muster/internal/baselinetest"
 	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/node/controller/network/iface"
 	"github.com/muster-edge/muster/node/rescue"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/vip"
-	"github.com/muster-edge/muster/upgrade/bundle"
 )
 
 func TestBaseline_FormatsAreCompatible(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"net/http"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/node/bundlestore"
+	"github.com/muster-edge/muster/bundle/store"
 	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -19,8 +19,8 @@ func (s *siteState) serveImages(w http.ResponseWriter, r *http.Request) {
 	http.Error(w, "this machine has not joined a site", http.StatusNotFound)
 }
 
-func (a *Agent) bundleStore() bundlestore.Store {
-	return bundlestore.Store{Dir: a.path(bundlestore.DirName)}
+func (a *Agent) bundleStore() store.Store {
+	return store.Store{Dir: a.path(store.DirName)}
 }
 
 // stager returns the client of the staging worker.

@@ -12,12 +12,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/bundle"
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/deploy/smoketest"
 	"github.com/muster-edge/muster/internal/fetch"
 	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/upgrade"
-	"github.com/muster-edge/muster/upgrade/bundle"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 

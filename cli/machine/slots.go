@@ -3,9 +3,9 @@ package machine
 import (
 	"path/filepath"
 
+	"github.com/muster-edge/muster/bundle/store"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/node"
-	"github.com/muster-edge/muster/node/bundlestore"
 	"github.com/muster-edge/muster/node/controller/imageshare"
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/staging"
@@ -29,7 +29,7 @@ func bootedMachine() (*upgrade.Machine, upgrade.Boot, error) {
 func newStager(m *upgrade.Machine) staging.Stager {
 	return staging.Stager{
 		Machine: m, Config: cmdutil.ConfigSources(nil), Cache: upgradeCache,
-		Bundles:    bundlestore.Store{Dir: filepath.Join(filepath.Dir(upgradeCache), bundlestore.DirName)},
+		Bundles:    store.Store{Dir: filepath.Join(filepath.Dir(upgradeCache), store.DirName)},
 		SiteKeys:   filepath.Join(node.DefaultStateDir, staging.SiteKeysFile),
 		PeerSocket: filepath.Join(node.DefaultRunDir, imageshare.SocketName),
 	}

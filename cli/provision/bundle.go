@@ -12,11 +12,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/muster-edge/muster/bundle"
+	"github.com/muster-edge/muster/bundle/pack"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/internal/progress"
 	"github.com/muster-edge/muster/k3s/release"
-	"github.com/muster-edge/muster/upgrade/bundle"
-	"github.com/muster-edge/muster/upgrade/bundle/pack"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 

@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/bundle/bundletest"
 	"github.com/muster-edge/muster/cli/clitest"
-	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 

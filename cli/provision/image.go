@@ -10,11 +10,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/muster-edge/muster/bundle"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/progress"
 	"github.com/muster-edge/muster/node/staging"
-	"github.com/muster-edge/muster/upgrade/bundle"
 	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/image"
 )

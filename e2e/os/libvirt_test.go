@@ -25,11 +25,11 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/bundle/bundletest"
 	"github.com/muster-edge/muster/deploy/libvirt"
 	"github.com/muster-edge/muster/e2e/internal/vm"
 	"github.com/muster-edge/muster/internal/process"
 	agent "github.com/muster-edge/muster/node"
-	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
 )
 
 // emulatedLeases keeps a site's only K3s server running while its API server does not respond. In emulation that lasts

@@ -37,6 +37,8 @@ var layerRules = []layerRule{
 	{name: "the mesh and the API know only the ledger's records", from: []string{"p2p", "api"}, only: with(helpers, "roles")},
 	{name: "the K3s driver does not know the site", from: []string{"k3s"}, only: with(helpers, "p2p/witness")},
 	{name: "cloud-config does not know the agent", from: []string{"config"}, only: with(helpers, "p2p/address", "p2p/witness", "roles!", "roles/rollout")},
+	{name: "the site's libraries do not know bundles", from: []string{"p2p", "roles", "vpn", "upgrade", "k3s", "config"}, never: []string{"bundle"}},
+	{name: "bundles know only images and Kubernetes", from: []string{"bundle"}, only: with(helpers, "upgrade/image", "k3s")},
 	{name: "the laptop client builds on every OS", from: laptop, only: with(helpers, slices.Concat(laptop, portable)...)},
 	{name: "the snapshot is below the controllers", from: []string{"node/site"}, only: with(helpers, "api", "roles", "p2p")},
 	{name: "controllers are below the agent and its servers", from: []string{"node/controller"}, never: []string{"node!", "node/server"}},

@@ -12,9 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/bundle/bundletest"
 	"github.com/muster-edge/muster/k3s/upstream"
 	"github.com/muster-edge/muster/roles/rollout"
-	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
 )
 
 // growFile enlarges a file on a node until only a percentage of its disk is available.

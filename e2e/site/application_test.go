@@ -11,9 +11,9 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/bundle/bundletest"
 	"github.com/muster-edge/muster/lab"
 	"github.com/muster-edge/muster/roles/rollout"
-	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
 )
 
 // workloadChart has one workload, whose pods run the command in the value "run". Any command but serve exits with 1.

@@ -11,8 +11,8 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/bundle/bundletest"
 	"github.com/muster-edge/muster/lab"
-	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
 )
 
 func TestLongHungDisk_MasterStepsAside(t *testing.T) {

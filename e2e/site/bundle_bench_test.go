@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/bundle/bundletest"
 	"github.com/muster-edge/muster/e2e/internal/benchdoc"
-	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
 )
 
 const bundlesSectionHeader = `## Uplink traffic of a bundle

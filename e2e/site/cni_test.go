@@ -11,9 +11,9 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/bundle/bundletest"
 	"github.com/muster-edge/muster/config/stagespec"
 	"github.com/muster-edge/muster/roles/rollout"
-	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
 )
 
 //go:embed testdata/cni.yaml

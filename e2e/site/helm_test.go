@@ -21,10 +21,10 @@ import (
 	"github.com/stretchr/testify/require"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/bundle/bundletest"
+	"github.com/muster-edge/muster/bundle/helm"
+	"github.com/muster-edge/muster/bundle/manifest"
 	"github.com/muster-edge/muster/k3s/kubeapi"
-	"github.com/muster-edge/muster/k3s/manifest"
-	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
 )
 
 // versionedChart has an object that every version changes, one that only this version has, hooks and a CRD with a

@@ -15,9 +15,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"pgregory.net/rapid"
 
-	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/bundle/bundletest"
+	"github.com/muster-edge/muster/bundle/helm"
 	"github.com/muster-edge/muster/k3s/kubeapi"
-	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
 )
 
 // helmCase runs the driver in one namespace.

@@ -12,8 +12,8 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/muster-edge/muster/bundle/helm"
 	"github.com/muster-edge/muster/k3s"
-	"github.com/muster-edge/muster/k3s/helm"
 )
 
 func TestLongManifest_KeepsItsGuarantees(t *testing.T) {

@@ -33,7 +33,7 @@ func (o object) release() helmRelease {
 }
 
 // isBundledRelease reports whether the object is the record of a release that Muster has installed from a bundle.
-// Package k3s/helm sets the label.
+// Package bundle/helm sets the label.
 func (o object) isBundledRelease() bool {
 	return o.Labels["owner"] == "helm" && o.Labels["muster/chart"] != ""
 }

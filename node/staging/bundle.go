@@ -8,10 +8,10 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
+	"github.com/muster-edge/muster/bundle"
 	"github.com/muster-edge/muster/internal/imageref"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade"
-	"github.com/muster-edge/muster/upgrade/bundle"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 

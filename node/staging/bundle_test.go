@@ -11,19 +11,19 @@ import (
 	"github.com/google/go-containerregistry/pkg/registry"
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/bundlestore"
+	"github.com/muster-edge/muster/bundle/bundletest"
+	"github.com/muster-edge/muster/bundle/store"
 	"github.com/muster-edge/muster/roles/rollout"
-	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
 	"github.com/muster-edge/muster/upgrade/image"
 	"github.com/muster-edge/muster/upgrade/image/imagetest"
 )
 
 // useSigningMachine is like useMachine for a machine that trusts key, and returns its store.
-func useSigningMachine(t *testing.T, key *bundletest.Key) bundlestore.Store {
+func useSigningMachine(t *testing.T, key *bundletest.Key) store.Store {
 	path := filepath.Join(t.TempDir(), "cosign.pub")
 	require.NoError(t, os.WriteFile(path, key.Public, 0o600))
 	useMachine(t, "cosign-key: "+path+"\nupgrade: {allow-insecure-registries: true}\n")
-	return bundlestore.Store{Dir: filepath.Join(os.Getenv(machineEnv), bundlestore.DirName)}
+	return store.Store{Dir: filepath.Join(os.Getenv(machineEnv), store.DirName)}
 }
 
 func webImage(content string) []bundletest.Image {
@@ -42,7 +42,7 @@ func TestWorker_StagesBundleOnlyWithTheNodesOwnKey(t *testing.T) {
 		Platforms: []string{image.DefaultPlatform()}, NoRollback: true,
 	}}
 
-	store := useSigningMachine(t, key)
+	stored := useSigningMachine(t, key)
 	require.NoError(t, os.Remove(filepath.Join(os.Getenv(machineEnv), "boot.json")), "a package installation")
 	published, err := client.ResolveTag(t.Context(), "oci:"+repository+":v9")
 	require.NoError(t, err)
@@ -50,23 +50,23 @@ func TestWorker_StagesBundleOnlyWithTheNodesOwnKey(t *testing.T) {
 	found, err := client.StageTarget(t.Context(), "oci:"+repository+":v9", 0)
 	require.NoError(t, err)
 	require.Equal(t, want, found)
-	require.True(t, store.Has(want.Application.Digest))
+	require.True(t, stored.Has(want.Application.Digest))
 
-	store = useSigningMachine(t, bundletest.NewKey(t))
+	stored = useSigningMachine(t, bundletest.NewKey(t))
 	require.ErrorIs(t, client.StageApplication(t.Context(), want.Application, false, 0, nil), image.ErrSignature)
-	require.False(t, store.Has(want.Application.Digest))
+	require.False(t, stored.Has(want.Application.Digest))
 
-	store = useSigningMachine(t, key)
+	stored = useSigningMachine(t, key)
 	require.NoError(t, client.StageApplication(t.Context(), want.Application, false, 0, nil))
-	require.True(t, store.Has(want.Application.Digest))
+	require.True(t, stored.Has(want.Application.Digest))
 }
 
 func TestWorker_RefusesBadBundleBeforeStaging(t *testing.T) {
 	key := bundletest.NewKey(t)
-	store := useSigningMachine(t, key)
+	stored := useSigningMachine(t, key)
 	good, err := client.StageTarget(t.Context(), bundletest.Build(t, bundletest.Spec{Key: key, Images: webImage("a")}).Ref(), 0)
 	require.NoError(t, err)
-	require.NoError(t, store.Pin([]string{good.Application.Digest}))
+	require.NoError(t, stored.Pin([]string{good.Application.Digest}))
 	other := []bundletest.Image{{Name: "web:2"}}
 	for name, c := range map[string]struct {
 		spec bundletest.Spec
@@ -82,7 +82,7 @@ func TestWorker_RefusesBadBundleBeforeStaging(t *testing.T) {
 			_, err := client.StageTarget(t.Context(), b.Ref(), 0)
 			t.Log(err)
 			require.ErrorIs(t, err, c.err)
-			require.False(t, store.HasBundle(b.Digest.String()))
+			require.False(t, stored.HasBundle(b.Digest.String()))
 		})
 	}
 }
@@ -95,7 +95,7 @@ func (silent) Warn(string)                 {}
 func TestImportNewest_KeepsAllOfABundleForPeers(t *testing.T) {
 	key, drive := bundletest.NewKey(t), t.TempDir()
 	system, systemDigest := imagetest.Packed(t, "v8")
-	s := Stager{Cache: t.TempDir(), Bundles: bundlestore.Store{Dir: t.TempDir()}}
+	s := Stager{Cache: t.TempDir(), Bundles: store.Store{Dir: t.TempDir()}}
 	o := image.Options{Cache: s.Cache, Key: key.Public}
 	platforms := []string{image.DefaultPlatform(), imagetest.OtherPlatform()}
 	for _, spec := range []bundletest.Spec{
@@ -118,7 +118,7 @@ func TestImportNewest_KeepsAllOfABundleForPeers(t *testing.T) {
 }
 
 func TestImportNewest_ReportsBadBundleAndStoresNothing(t *testing.T) {
-	s, path := Stager{Bundles: bundlestore.Store{Dir: t.TempDir()}}, filepath.Join(t.TempDir(), "shop.tar")
+	s, path := Stager{Bundles: store.Store{Dir: t.TempDir()}}, filepath.Join(t.TempDir(), "shop.tar")
 	bundletest.Build(t, bundletest.Spec{Images: webImage("a")}).WriteArchive(t, path)
 	o := image.Options{Key: bundletest.NewKey(t).Public}
 	_, err := s.importNewest(t.Context(), filepath.Dir(path), "", o, silent{})

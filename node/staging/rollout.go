@@ -9,13 +9,13 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/bundle"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/node/controller/imageshare"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade"
-	"github.com/muster-edge/muster/upgrade/bundle"
 	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/image"
 )

@@ -16,10 +16,10 @@ import (
 	"os"
 	"strings"
 
+	"github.com/muster-edge/muster/bundle/store"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/skew"
-	"github.com/muster-edge/muster/node/bundlestore"
 	"github.com/muster-edge/muster/node/memory"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/image"
@@ -44,7 +44,7 @@ type Stager struct {
 	// Cache is the directory that images are pulled to. It is on disk, so that a pull resumes after a power cut.
 	Cache string
 	// Bundles receives the applications of bundles.
-	Bundles bundlestore.Store
+	Bundles store.Store
 	// PeerSocket is where the agent serves the parts of an image that its peers have.
 	PeerSocket string
 }

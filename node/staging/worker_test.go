@@ -18,10 +18,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/bundle/store"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/testcache"
-	"github.com/muster-edge/muster/node/bundlestore"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -44,7 +44,7 @@ func TestMain(m *testing.M) {
 		Machine: &upgrade.Machine{Root: dir, OEM: dir, Run: dir},
 		Config:  config.Sources{Files: []string{filepath.Join(dir, "config.yaml")}},
 		Cache:   filepath.Join(dir, "images"), PeerSocket: filepath.Join(dir, "no-agent"),
-		Bundles: bundlestore.Store{Dir: filepath.Join(dir, bundlestore.DirName)},
+		Bundles: store.Store{Dir: filepath.Join(dir, store.DirName)},
 	}
 	if err := stager.ServeWorker(context.Background()); err != nil {
 		log.Fatal(err)

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/bundle/helm"
 	"github.com/muster-edge/muster/k3s/workloads"
 )
 

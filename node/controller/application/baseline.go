@@ -9,13 +9,13 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/bundle"
+	"github.com/muster-edge/muster/bundle/helm"
 	"github.com/muster-edge/muster/internal/netprobe"
-	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/k3s/workloads"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
-	"github.com/muster-edge/muster/upgrade/bundle"
 )
 
 // Requester probes the application as a client; checks.Requester implements it.

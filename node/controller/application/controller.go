@@ -9,16 +9,16 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/bundle"
+	"github.com/muster-edge/muster/bundle/helm"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/k3s"
-	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/k3s/workloads"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
-	"github.com/muster-edge/muster/upgrade/bundle"
 )
 
 // Name is the name of the [Controller].
@@ -80,7 +80,7 @@ type Cluster interface {
 	DeletePod(context.Context, workloads.Pod) error
 }
 
-// Bundles is the node's bundle store; bundlestore.Store implements it.
+// Bundles is the node's bundle store; store.Store implements it.
 type Bundles interface {
 	// Load returns an application that is complete on this node.
 	Load(digest string) (*bundle.Application, error)

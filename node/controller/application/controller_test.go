@@ -13,11 +13,11 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/api/condition/conditiontest"
-	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/bundle"
+	"github.com/muster-edge/muster/bundle/helm"
 	"github.com/muster-edge/muster/k3s/workloads"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
-	"github.com/muster-edge/muster/upgrade/bundle"
 )
 
 // shop returns the charts db, mqtt and till with these contents.

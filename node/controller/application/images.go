@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/bundle"
 	"github.com/muster-edge/muster/k3s/workloads"
-	"github.com/muster-edge/muster/upgrade/bundle"
 )
 
 // maxReportedImages limits the images that a condition names.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/bundle/helm"
 	"github.com/muster-edge/muster/internal/netprobe"
-	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/k3s/workloads"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/node/site"

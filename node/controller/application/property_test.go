@@ -11,9 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/bundle"
+	"github.com/muster-edge/muster/bundle/helm"
 	"github.com/muster-edge/muster/roles/rollout"
-	"github.com/muster-edge/muster/upgrade/bundle"
 )
 
 // history is a site that receives generated versions, and a model of what it should run.

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/bundle/helm"
 	"github.com/muster-edge/muster/config"
-	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 )

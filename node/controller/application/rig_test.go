@@ -16,9 +16,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/bundle"
+	"github.com/muster-edge/muster/bundle/helm"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/netprobe"
-	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/k3s/workloads"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/member"
@@ -27,7 +28,6 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
-	"github.com/muster-edge/muster/upgrade/bundle"
 )
 
 const (

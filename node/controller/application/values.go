@@ -5,10 +5,10 @@ import (
 	"slices"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/bundle"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
-	"github.com/muster-edge/muster/upgrade/bundle"
 )
 
 // Secrets opens the site's values; *member.Secrets implements it.

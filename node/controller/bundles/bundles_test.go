@@ -17,13 +17,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/node/bundlestore"
+	"github.com/muster-edge/muster/bundle"
+	"github.com/muster-edge/muster/bundle/bundletest"
+	"github.com/muster-edge/muster/bundle/store"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/fetcher"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
-	"github.com/muster-edge/muster/upgrade/bundle"
-	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
 	"github.com/muster-edge/muster/upgrade/image"
 	"github.com/muster-edge/muster/upgrade/image/imagetest"
 )
@@ -43,13 +43,13 @@ type node struct {
 }
 
 func newNode(t *testing.T) *node {
-	env, store := controllertest.Env(nil), bundlestore.Store{Dir: filepath.Join(t.TempDir(), bundlestore.DirName)}
+	env, stored := controllertest.Env(nil), store.Store{Dir: filepath.Join(t.TempDir(), store.DirName)}
 	n := &node{t: t, site: controllertest.NewSingleNodeSite(t)}
-	n.fetch = &fetcher.Fetcher{Env: env, Site: n, Store: store, Stager: n}
+	n.fetch = &fetcher.Fetcher{Env: env, Site: n, Store: stored, Stager: n}
 	n.Mirror = &Mirror{
-		Env: env, Store: store, K3s: &n.k3s, Address: "127.0.0.1:0",
+		Env: env, Store: stored, K3s: &n.k3s, Address: "127.0.0.1:0",
 		Fetcher:  n.fetch,
-		Registry: &Registry{Store: store, RunDir: t.TempDir(), Log: env.Log},
+		Registry: &Registry{Store: stored, RunDir: t.TempDir(), Log: env.Log},
 	}
 	t.Cleanup(n.Close)
 	return n

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/bundle/store"
 	"github.com/muster-edge/muster/internal/connlimit"
 	"github.com/muster-edge/muster/k3s"
-	"github.com/muster-edge/muster/node/bundlestore"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -39,7 +39,7 @@ type Fetcher interface {
 type Mirror struct {
 	controller.Env
 
-	Store    bundlestore.Store
+	Store    store.Store
 	Fetcher  Fetcher
 	Registry *Registry
 	K3s      interface{ State() k3s.State }

@@ -10,17 +10,17 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-edge/muster/bundle"
+	"github.com/muster-edge/muster/bundle/store"
 	"github.com/muster-edge/muster/k3s"
-	"github.com/muster-edge/muster/node/bundlestore"
 	"github.com/muster-edge/muster/roles/rollout"
-	"github.com/muster-edge/muster/upgrade/bundle"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
 // Registry is a read-only OCI registry with the container images of the site's applications. containerd uses it as a
 // mirror, so it names the image's registry in the parameter "ns", and asks that registry after a 404.
 type Registry struct {
-	Store bundlestore.Store
+	Store store.Store
 	// RunDir is where the K3s driver writes its configuration.
 	RunDir string
 	Log    *slog.Logger

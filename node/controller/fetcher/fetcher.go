@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/bundle/store"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/progress"
-	"github.com/muster-edge/muster/node/bundlestore"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/site"
@@ -49,7 +49,7 @@ type Fetcher struct {
 	// Inventory is nil on a machine without slots, which fetches only applications.
 	Inventory *assessment.Inventory
 	Slots     assessment.Slots
-	Store     bundlestore.Store
+	Store     store.Store
 	Site      controller.SnapshotSource
 	Stager    Stager
 	Peers     Peers

@@ -1,4 +1,4 @@
-package bundlestore
+package store
 
 import (
 	"context"
@@ -10,8 +10,8 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
+	"github.com/muster-edge/muster/bundle"
 	"github.com/muster-edge/muster/internal/durable"
-	"github.com/muster-edge/muster/upgrade/bundle"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 

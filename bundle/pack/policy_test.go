@@ -6,7 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/upgrade/bundle"
+	"github.com/muster-edge/muster/bundle"
 )
 
 func TestParse_ReadsAChartsPolicy(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/upgrade/bundle"
-	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
+	"github.com/muster-edge/muster/bundle"
+	"github.com/muster-edge/muster/bundle/bundletest"
 )
 
 func TestPolicy_ReachesTheSite(t *testing.T) {

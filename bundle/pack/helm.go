@@ -14,8 +14,8 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/muster-edge/muster/bundle"
 	"github.com/muster-edge/muster/internal/sanitize"
-	"github.com/muster-edge/muster/upgrade/bundle"
 )
 
 // Helm packages and renders charts.

@@ -14,8 +14,8 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/upgrade/bundle"
-	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
+	"github.com/muster-edge/muster/bundle"
+	"github.com/muster-edge/muster/bundle/bundletest"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 

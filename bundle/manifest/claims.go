@@ -10,9 +10,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/muster-edge/muster/bundle/helm"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/drift"
-	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/k3s/kubeapi"
 	"github.com/muster-edge/muster/k3s/workloads"
 )

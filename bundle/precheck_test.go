@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/upgrade/bundle"
+	"github.com/muster-edge/muster/bundle"
 )
 
 // A node validates a bundle's values in the same way, and must not crash.

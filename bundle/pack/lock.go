@@ -11,8 +11,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/muster-edge/muster/bundle"
 	"github.com/muster-edge/muster/internal/durable"
-	"github.com/muster-edge/muster/upgrade/bundle"
 )
 
 const lockHeader = "# Written by `muster bundle pack`; commit this file. Delete an entry to resolve it again.\n"

@@ -1,4 +1,4 @@
-// Package bundlestore keeps the applications of bundles on a node's disk, so that its pods start without a registry.
+// Package store keeps the applications of bundles on a node's disk, so that its pods start without a registry.
 //
 // Each bundle has a directory, named by the digest of its index, in the format of an image cache. It holds the index,
 // its signatures and the application's blobs, which is all that a peer needs to stage the application. Blobs that
@@ -6,7 +6,7 @@
 //
 // A staging worker writes the store ([Store.Stage]) while the agent reads it. A marker file is written last, after the
 // signature and every blob were verified. Readers ignore a directory without it, so power may fail at any point.
-package bundlestore
+package store
 
 import (
 	"crypto/sha256"
@@ -21,8 +21,8 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
+	"github.com/muster-edge/muster/bundle"
 	"github.com/muster-edge/muster/internal/durable"
-	"github.com/muster-edge/muster/upgrade/bundle"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 

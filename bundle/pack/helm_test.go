@@ -15,7 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
+	"github.com/muster-edge/muster/bundle/bundletest"
 )
 
 // realHelm returns HELM_BIN, or a Helm that is built from source.
@@ -24,7 +24,7 @@ func realHelm(t *testing.T) HelmProgram {
 	if path := os.Getenv("HELM_BIN"); path != "" {
 		return HelmProgram{Path: path}
 	}
-	out, err := exec.CommandContext(t.Context(), "../../../e2e/helm/build").Output()
+	out, err := exec.CommandContext(t.Context(), "../../e2e/helm/build").Output()
 	require.NoError(t, err, "build Helm")
 	return HelmProgram{Path: strings.TrimSpace(string(out))}
 }

@@ -16,7 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
-	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/bundle/helm"
 	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
+	"github.com/muster-edge/muster/bundle/bundletest"
 )
 
 func TestLock_KeepsRebuiltTagsUntilTheirEntriesAreDeleted(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
+	"github.com/muster-edge/muster/bundle/helm"
 	"github.com/muster-edge/muster/k3s/drift"
-	"github.com/muster-edge/muster/k3s/helm"
 )
 
 // Repair makes the cluster match the installed releases of some charts, and restarts the workloads whose inputs have

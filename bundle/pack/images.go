@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-edge/muster/bundle"
 	"github.com/muster-edge/muster/internal/sanitize"
-	"github.com/muster-edge/muster/upgrade/bundle"
 )
 
 // workloadImages returns the normalized names of the images that an object certainly runs.

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/upgrade/bundle"
+	"github.com/muster-edge/muster/bundle"
 )
 
 func findIn(manifests string) ([]Image, error) {

@@ -27,7 +27,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/upgrade/bundle"
+	"github.com/muster-edge/muster/bundle"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 

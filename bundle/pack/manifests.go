@@ -15,8 +15,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/yaml"
 
+	"github.com/muster-edge/muster/bundle"
 	"github.com/muster-edge/muster/internal/sanitize"
-	"github.com/muster-edge/muster/upgrade/bundle"
 )
 
 // object is one Kubernetes object, and the YAML document that it was read from.

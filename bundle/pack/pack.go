@@ -17,8 +17,8 @@ import (
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
+	"github.com/muster-edge/muster/bundle"
 	"github.com/muster-edge/muster/internal/imageref"
-	"github.com/muster-edge/muster/upgrade/bundle"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
@@ -198,7 +198,7 @@ func (p *Plan) open(ctx context.Context, s *source, platform string) (err error)
 	return nil
 }
 
-// unlockHint is conditional because a site refuses other content under a tag that it has (bundlestore.ErrTagReused).
+// unlockHint is conditional because a site refuses other content under a tag that it has (store.ErrTagReused).
 const unlockHint = "If no site has the old content, you can delete this line instead"
 
 // warnIfMoved tells the user about a rebuild, which may be a security update.

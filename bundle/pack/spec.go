@@ -10,7 +10,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/muster-edge/muster/upgrade/bundle"
+	"github.com/muster-edge/muster/bundle"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 

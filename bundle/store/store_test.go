@@ -1,4 +1,4 @@
-package bundlestore
+package store
 
 import (
 	"io"
@@ -12,9 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/bundle/bundletest"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/systemtest"
-	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 

@@ -22,8 +22,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/upgrade/bundle"
-	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
+	"github.com/muster-edge/muster/bundle"
+	"github.com/muster-edge/muster/bundle/bundletest"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 

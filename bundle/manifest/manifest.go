@@ -21,7 +21,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
-	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/bundle/helm"
 	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
