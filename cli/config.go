@@ -17,7 +17,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/roles"
 )
@@ -229,7 +229,7 @@ func recordTargetRelays(c *cobra.Command, text string) error {
 	if site == "" || text == "" {
 		return nil
 	}
-	cfg, err := remote.DefaultConfig()
+	cfg, err := client.DefaultConfig()
 	if err != nil {
 		return err
 	}

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/p2p/token"
 )
@@ -103,7 +103,7 @@ func (v starterValues) render() (string, error) {
 	if err != nil {
 		return "", cmdutil.UsageError(err)
 	}
-	clientConfig, err := remote.DefaultConfig()
+	clientConfig, err := client.DefaultConfig()
 	if err != nil {
 		return "", err
 	}

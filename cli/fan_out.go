@@ -17,7 +17,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 )
 
 var errSitesWithTarget = cmdutil.UsageError(errors.New("--sites cannot be used with --site, --node or --run-dir"))
@@ -134,7 +134,7 @@ type fanOut struct {
 	run     func(*cobra.Command, []string) error
 	change  *fleetChange // nil for a query
 
-	config  remote.Config
+	config  client.Config
 	sites   []api.Site
 	format  cmdutil.Format
 	results []*siteResult

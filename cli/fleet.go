@@ -16,7 +16,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/internal/connlimit"
 )
 
@@ -32,7 +32,7 @@ func newFleetCommand() *cobra.Command {
 	c := listSitesCommand(&cobra.Command{
 		Use: "fleet", SuggestFor: []string{"sites"},
 		Short: "List all sites, and manage them from one directory",
-		Long: `List the sites of the fleet directory, problems first. That is $` + remote.SitesEnv + `, or else the
+		Long: `List the sites of the fleet directory, problems first. That is $` + client.SitesEnv + `, or else the
 one from ` + "`muster fleet init`" + `. Without one, list the sites that this machine has logged in
 to. Whoever can write to the directory is root on every site.
 
@@ -96,8 +96,8 @@ func listSitesCommand(c *cobra.Command) *cobra.Command {
 	return c
 }
 
-func selectSites(selector string) (remote.Config, []api.Site, error) {
-	cfg, err := remote.DefaultConfig()
+func selectSites(selector string) (client.Config, []api.Site, error) {
+	cfg, err := client.DefaultConfig()
 	if err != nil {
 		return cfg, nil, err
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/p2p/token"
 )
 
@@ -101,11 +101,11 @@ func confirmAcceptance(
 // siteCandidate is a site that `muster fleet accept` has called.
 type siteCandidate struct {
 	site    api.Site
-	contact remote.Contact
-	err     error // from [remote.Config.Pin]
+	contact client.Contact
+	err     error // from [client.Config.Pin]
 }
 
-func (c *siteCandidate) pin(ctx context.Context, cfg remote.Config, dir *fleet.Directory, userKeys []string) error {
+func (c *siteCandidate) pin(ctx context.Context, cfg client.Config, dir *fleet.Directory, userKeys []string) error {
 	master, err := c.contact.Master()
 	if err != nil {
 		return err
@@ -126,7 +126,7 @@ func (c *siteCandidate) pin(ctx context.Context, cfg remote.Config, dir *fleet.D
 }
 
 // findCandidates calls the sites. It omits those that match their pins.
-func findCandidates(ctx context.Context, cfg remote.Config, sites []api.Site) (all []*siteCandidate, _ error) {
+func findCandidates(ctx context.Context, cfg client.Config, sites []api.Site) (all []*siteCandidate, _ error) {
 	presence, err := cfg.Presence(ctx, sites...)
 	if err != nil {
 		return nil, err
@@ -186,7 +186,7 @@ func (c *siteCandidate) rows() (all []claimRow) {
 }
 
 // row describes the site of master, with the addresses of machines.
-func (c *siteCandidate) row(action claimAction, master remote.Claim, machines ...remote.Claim) claimRow {
+func (c *siteCandidate) row(action claimAction, master client.Claim, machines ...client.Claim) claimRow {
 	r := claimRow{
 		Site: c.site.Name, Action: action, ID: master.File.ID, Master: master.ID.String(), Serials: master.Serials,
 		HasFormerToken: slices.Contains(c.site.FormerKeys, master.File.Key),

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 )
 
 func newFleetApplyCommand() *cobra.Command {
@@ -174,7 +174,7 @@ func compareSites(c *cobra.Command, plan *fleet.Plan, args, skip []string, isDry
 		if changed, err := dir.PinRelays(stored, false); err != nil {
 			return fmt.Errorf("update the relays in the site files: %w", err)
 		} else if changed {
-			remindToCommit(c, "Updated the relays in %s.", dir.Path(remote.PinsDir))
+			remindToCommit(c, "Updated the relays in %s.", dir.Path(client.PinsDir))
 		}
 	}
 	sites := dir.Sites()

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 )
 
 // flashFromPipe is the usual reader of `muster fleet cloud-config`. Only it runs as root, so root needs no admin's key.
@@ -41,7 +41,7 @@ need a new kubeconfig.`,
 	c.Flags().Var(&admit, "admit", "admit one more machine on the site's LAN for this long, at most 90d")
 	c.MarkFlagsMutuallyExclusive("admit", "rebuild")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		cfg, err := remote.DefaultConfig()
+		cfg, err := client.DefaultConfig()
 		if err != nil {
 			return err
 		}
@@ -90,7 +90,7 @@ need a new kubeconfig.`,
 }
 
 // installationFile prefers the token that the site reports, because somebody may have rotated it without the directory.
-func installationFile(c *cobra.Command, cfg remote.Config, site api.Site, rebuild bool) ([]byte, error) {
+func installationFile(c *cobra.Command, cfg client.Config, site api.Site, rebuild bool) ([]byte, error) {
 	name := site.Name
 	dir, err := fleet.OpenDirectory(cfg)
 	if err != nil {
@@ -158,7 +158,7 @@ func recordTokens(c *cobra.Command, names []string) error {
 }
 
 func fetchTokens(c *cobra.Command, names []string) error {
-	cfg, err := remote.DefaultConfig()
+	cfg, err := client.DefaultConfig()
 	if err != nil {
 		return err
 	}

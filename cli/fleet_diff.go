@@ -11,14 +11,14 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 )
 
 func newFleetDiffCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "diff [SELECTOR]", Args: cobra.MaximumNArgs(1),
 		Short: "Compare the fleet directory with a Git revision, or with the sites",
-		Long: `Validate the fleet directory, $` + remote.SitesEnv + `, and show what it changes. This is safe
+		Long: `Validate the fleet directory, $` + client.SitesEnv + `, and show what it changes. This is safe
 on a branch that nobody has reviewed: it decrypts nothing and sends no
 configuration. Changes that can weaken security, or cannot be undone, start with "!".
 
@@ -78,8 +78,8 @@ or was not reached.`,
 	return c
 }
 
-func openDefaultDirectory() (remote.Config, *fleet.Directory, error) {
-	cfg, err := remote.DefaultConfig()
+func openDefaultDirectory() (client.Config, *fleet.Directory, error) {
+	cfg, err := client.DefaultConfig()
 	if err != nil {
 		return cfg, nil, err
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/clitest"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 	"github.com/muster-edge/muster/roles"
 )
@@ -53,11 +53,11 @@ func TestSitesDiff_GivesAuthorOfBranchNothing(t *testing.T) {
 	commitAll(t, f.laptop.SitesDir())
 	author := f.startAll(2)[1]
 	for name, target := range map[string]string{
-		"sites/shop-0001.sops.yaml": "shop-0000.sops.yaml", "sites/shop-0001.yaml": filepath.Join(f.laptop.Dir, remote.KeyFile),
+		"sites/shop-0001.sops.yaml": "shop-0000.sops.yaml", "sites/shop-0001.yaml": filepath.Join(f.laptop.Dir, client.KeyFile),
 	} {
 		require.NoError(t, os.Symlink(target, f.path(name)))
 		for _, args := range []string{"fleet diff", "fleet diff --from HEAD", "fleet apply --dry-run"} {
-			require.Contains(t, f.require(api.ExitUsage, "", strings.Fields(args)...).Stderr, remote.ErrLink.Error())
+			require.Contains(t, f.require(api.ExitUsage, "", strings.Fields(args)...).Stderr, client.ErrLink.Error())
 		}
 		require.NoError(t, os.Remove(f.path(name)))
 	}
@@ -88,7 +88,7 @@ func TestSitesDiff_IgnoresRepositoryThatBranchContains(t *testing.T) {
 	top := t.TempDir()
 	require.NoError(t, os.Rename(f.laptop.SitesDir(), top+"/fleet"))
 	f.laptop.SharedDir = top + "/fleet"
-	t.Setenv(remote.SitesEnv, f.laptop.SharedDir)
+	t.Setenv(client.SitesEnv, f.laptop.SharedDir)
 	commitAll(t, top)
 	for name, text := range map[string]string{
 		"HEAD": strings.Repeat("1", 40), "objects/keep": "", "refs/keep": "",

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 )
 
 // resetNode runs `muster os reset` on a node. Tests replace it.
@@ -30,7 +30,7 @@ type erasure struct {
 }
 
 // planErasure fails unless every node of the site responds, and can be erased. It changes nothing.
-func planErasure(c *cobra.Command, cfg remote.Config, dir *fleet.Directory, name string) (*erasure, error) {
+func planErasure(c *cobra.Command, cfg client.Config, dir *fleet.Directory, name string) (*erasure, error) {
 	connection := cfg.MasterConnection(name)
 	defer connection.Close()
 	master := connection.Client()

@@ -10,7 +10,7 @@ import (
 
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 )
 
 func newFleetInitCommand() *cobra.Command {
@@ -19,7 +19,7 @@ func newFleetInitCommand() *cobra.Command {
 		Short: "Create a fleet directory, and the keys for it",
 		Long: `Create a fleet directory in Git, with two admins, a signing key, SOPS rules, the
 relays' identities, a maintenance window, a day's wait between rings, and alert
-rules. Unless you have other sites, later commands use it without $` + remote.SitesEnv + `.
+rules. Unless you have other sites, later commands use it without $` + client.SitesEnv + `.
 
 Private keys stay outside it, and those that you have are kept. The second admin's
 go to --offline-keys: without an admin's key, you would have to visit every site.
@@ -56,7 +56,7 @@ stolen machine. A fault can leave a machine locked until you enter its recovery 
 }
 
 func initFleet(c *cobra.Command, path string, opts fleet.InitOptions) error {
-	current, err := remote.DefaultConfig()
+	current, err := client.DefaultConfig()
 	if err != nil {
 		return err
 	}
@@ -78,7 +78,7 @@ func initFleet(c *cobra.Command, path string, opts fleet.InitOptions) error {
 	}
 	var next strings.Builder
 	if !current.AdoptFleet(cfg.SharedDir) {
-		fmt.Fprintf(&next, "  export %s=%q\n", remote.SitesEnv, cfg.SharedDir)
+		fmt.Fprintf(&next, "  export %s=%q\n", client.SitesEnv, cfg.SharedDir)
 	}
 	for i := range opts.RelayAddresses {
 		fmt.Fprintf(&next, "  muster relay export r%d | ssh root@SERVER muster relay install\n", i+1)

@@ -17,7 +17,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/signingkey"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
@@ -28,7 +28,7 @@ import (
 func newLaptop(t *testing.T) *simFleet {
 	t.Chdir(t.TempDir())
 	t.Setenv("XDG_CONFIG_HOME", filepath.Join(t.TempDir(), "config"))
-	t.Setenv(remote.SitesEnv, "")
+	t.Setenv(client.SitesEnv, "")
 	return &simFleet{t: t, relay: relaytest.Start(t)}
 }
 
@@ -38,7 +38,7 @@ func (f *simFleet) init(code int, dir string, flags ...string) string {
 	usual := []string{"--relay", f.relay.Listen, "--window=02:00-05:00", "--encryption=off", "--offline-keys=usb"}
 	out := f.require(code, "", slices.Concat([]string{"fleet", "init", dir}, usual, flags)...).Stdout
 	var err error
-	f.laptop, err = remote.DefaultConfig()
+	f.laptop, err = client.DefaultConfig()
 	require.NoError(f.t, err)
 	return out
 }
@@ -59,14 +59,14 @@ func TestFleetInit_RejectsBadChoicesAndWritesNothing(t *testing.T) {
 
 func TestFleetInit_ResumesButReplacesNothing(t *testing.T) {
 	f := newLaptop(t)
-	require.NotContains(t, f.init(api.ExitOK, "fleet"), remote.SitesEnv)
+	require.NotContains(t, f.init(api.ExitOK, "fleet"), client.SitesEnv)
 	base := f.read("fleet/base.yaml")
 	f.init(api.ExitUsage, "fleet")
 	require.NoError(t, os.Remove("fleet/base.yaml")) // as after a power cut
 	f.init(api.ExitOK, "fleet")
 	require.Equal(t, base, f.read("fleet/base.yaml"))
 
-	require.Contains(t, f.init(api.ExitOK, "second"), remote.SitesEnv)
+	require.Contains(t, f.init(api.ExitOK, "second"), client.SitesEnv)
 	require.Equal(t, "fleet", filepath.Base(f.laptop.SitesDir()))
 }
 
@@ -86,7 +86,7 @@ func TestFleetInit_YieldsSitesThatTheOfflineAdminCanInstall(t *testing.T) {
 	require.NoError(t, os.Remove("fleet/sites/d.yaml"))
 	require.Equal(t, "name,ring,boxes\na,0,1\nb,1,2\nc,,4\n", f.read("fleet", fleet.InventoryFile))
 
-	t.Setenv(remote.SitesEnv, f.laptop.SitesDir())
+	t.Setenv(client.SitesEnv, f.laptop.SitesDir())
 	t.Setenv("XDG_CONFIG_HOME", filepath.Join(f.laptop.SitesDir(), "..", "usb"))
 	f.exportRelay("r1")
 	for site, want := range map[string]struct{ nodes, masters int }{"a": {1, 1}, "b": {2, 2}, "c": {4, 3}} {

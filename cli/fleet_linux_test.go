@@ -16,7 +16,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/clitest"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 )
@@ -35,7 +35,7 @@ func TestSitesAdd_IsRepeatableAndKeepsSecretsOutOfSiteFiles(t *testing.T) {
 	f := newSimFleet(t, 2)
 	first := f.token(0)
 	require.NotEqual(t, first.SiteKey(), f.token(1).SiteKey())
-	file := filepath.Join(f.laptop.SitesDir(), remote.SiteFile("shop-0000"))
+	file := filepath.Join(f.laptop.SitesDir(), client.SiteFile("shop-0000"))
 	text, err := os.ReadFile(file)
 	require.NoError(t, err)
 	require.NotRegexp(t, `muster1-|shop-|"ring"`, string(text))
@@ -96,8 +96,8 @@ func TestSites_ExplainsSelectionMistakes(t *testing.T) {
 	} {
 		require.Contains(t, f.require(api.ExitUsage, "", strings.Fields(args)...).Stderr, want)
 	}
-	t.Setenv(remote.SitesEnv, t.TempDir())
-	require.Contains(t, f.require(api.ExitUsage, "", "fleet").Stderr, remote.SitesEnv)
+	t.Setenv(client.SitesEnv, t.TempDir())
+	require.Contains(t, f.require(api.ExitUsage, "", "fleet").Stderr, client.SitesEnv)
 }
 
 func TestSites_SendsNoSecretToStolenOrClonedMachine(t *testing.T) {

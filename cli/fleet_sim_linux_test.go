@@ -25,7 +25,7 @@ import (
 	"github.com/muster-edge/muster/api/apitest"
 	"github.com/muster-edge/muster/cli/clitest"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/node/server/access"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/identity"
@@ -42,7 +42,7 @@ import (
 type simFleet struct {
 	t       testing.TB
 	relay   *relaytest.Relay
-	laptop  remote.Config
+	laptop  client.Config
 	key     *identity.Identity
 	factory map[string]token.Token // by site
 	base    string
@@ -50,10 +50,10 @@ type simFleet struct {
 
 func newSimFleet(t testing.TB, sites int) *simFleet {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
-	t.Setenv(remote.SitesEnv, t.TempDir())
+	t.Setenv(client.SitesEnv, t.TempDir())
 	f := &simFleet{t: t, factory: map[string]token.Token{}}
 	var err error
-	f.laptop, err = remote.DefaultConfig()
+	f.laptop, err = client.DefaultConfig()
 	require.NoError(t, err)
 	f.key, err = f.laptop.Key()
 	require.NoError(t, err)

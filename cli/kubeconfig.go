@@ -16,7 +16,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/internal/process"
 )
 
@@ -67,7 +67,7 @@ func newCredentialCommand() *cobra.Command {
 		Short: "Print an exec credential for kubectl",
 		RunE: func(c *cobra.Command, _ []string) error {
 			site, _ := cmdutil.Target(c)
-			clientConfig, err := remote.DefaultConfig()
+			clientConfig, err := client.DefaultConfig()
 			if err != nil {
 				return err
 			}
@@ -100,7 +100,7 @@ func newCredentialCommand() *cobra.Command {
 }
 
 // startForward starts the forwarder as a detached process, which outlives kubectl and serves later calls.
-func startForward(ctx context.Context, cfg remote.Config, site string) error {
+func startForward(ctx context.Context, cfg client.Config, site string) error {
 	executable, err := os.Executable()
 	if err != nil {
 		return err
@@ -131,7 +131,7 @@ func newForwardCommand() *cobra.Command {
 		Short: "Forward kubectl's connections to a site",
 		RunE: func(c *cobra.Command, _ []string) error {
 			site, _ := cmdutil.Target(c)
-			clientConfig, err := remote.DefaultConfig()
+			clientConfig, err := client.DefaultConfig()
 			if err != nil {
 				return err
 			}

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/login"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/p2p/address"
 	"github.com/muster-edge/muster/p2p/token"
@@ -38,7 +38,7 @@ Without FILE or --site, print this computer's key, and how an admin enrols it.
 FILE can also be the output of ` + "`muster user add`" + `, which has no secrets.
 
 To protect the key, run ` + "`ssh-keygen -p -f ~/.config/muster/id_ed25519`" + `. Commands then
-take the passphrase from $` + remote.PassphraseEnv + `, the program $` + remote.AskpassEnv + `, or the terminal.`,
+take the passphrase from $` + client.PassphraseEnv + `, the program $` + client.AskpassEnv + `, or the terminal.`,
 		Example: `  muster login site.yaml
   muster login site.yaml --address 192.168.1.55    # from another subnet
   muster login site.yaml --replace                 # after a reinstallation or a recovery
@@ -51,7 +51,7 @@ take the passphrase from $` + remote.PassphraseEnv + `, the program $` + remote.
 	c.Flags().StringSliceVar(&l.Addresses, "address", nil, "`HOST[:PORT]` of any of the machines, instead of mDNS")
 	c.Flags().DurationVar(&l.Timeout, "timeout", 30*time.Minute, "how long to wait for each step")
 	c.RunE = func(c *cobra.Command, args []string) (err error) {
-		if l.Config, err = remote.DefaultConfig(); err != nil {
+		if l.Config, err = client.DefaultConfig(); err != nil {
 			return err
 		}
 		site, _ := cmdutil.Target(c)
@@ -73,7 +73,7 @@ take the passphrase from $` + remote.PassphraseEnv + `, the program $` + remote.
 	return c
 }
 
-func printUserKey(c *cobra.Command, clientConfig remote.Config) error {
+func printUserKey(c *cobra.Command, clientConfig client.Config) error {
 	key, err := clientConfig.Key()
 	if err != nil {
 		return err
@@ -122,7 +122,7 @@ func loginWithFile(l *login.Login, file, name string) error {
 		err = l.Config.ImportSite(site, l.Replace)
 	}
 	switch {
-	case errors.Is(err, remote.ErrNameTaken):
+	case errors.Is(err, client.ErrNameTaken):
 		return cmdutil.UsageError(fmt.Errorf("%w; choose another with --name, or add --replace if you have "+
 			"rebuilt the site", err))
 	case err != nil:
@@ -153,7 +153,7 @@ func siteOfConfig(file string, text []byte) (api.Site, error) {
 func runLogin(l *login.Login) error {
 	if l.Config.IsFleet() {
 		return cmdutil.RefusedError(fmt.Errorf("%s is a fleet's directory. Use `muster fleet accept` for its sites, or "+
-			"set $%s to another directory", l.Config.SitesDir(), remote.SitesEnv))
+			"set $%s to another directory", l.Config.SitesDir(), client.SitesEnv))
 	}
 	for i, host := range l.Addresses {
 		if _, _, err := net.SplitHostPort(host); err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/clitest"
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/internal/systemtest"
 )
 
@@ -43,7 +43,7 @@ func TestLogin_PrintsCommandForMaster(t *testing.T) {
 
 func TestLogin_ReplacesAnotherSiteOnlyOnRequest(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
-	cfg, err := remote.DefaultConfig()
+	cfg, err := client.DefaultConfig()
 	require.NoError(t, err)
 	require.NoError(t, cfg.SaveSite(api.Site{Version: api.SiteVersion, Name: "shop", Key: "aa"})) // not accepted yet
 	site := `{"version":1,"id":"first","key":"aa","name":"x","members":[{"id":"m","hostname":"kiosk-1"}]}`
@@ -132,7 +132,7 @@ func TestLogin_SavesNothingWithoutMachines(t *testing.T) {
 		return
 	}
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
-	cfg, err := remote.DefaultConfig()
+	cfg, err := client.DefaultConfig()
 	require.NoError(t, err)
 	file := clitest.Run(t, "", "config", "init").Stdout
 	login := func(text, address string) int {
@@ -141,14 +141,14 @@ func TestLogin_SavesNothingWithoutMachines(t *testing.T) {
 	require.Equal(t, api.ExitUsage, login("#cloud-config\nk3s.enabled: true\n", "127.0.0.1"))
 	require.Equal(t, api.ExitUsage, login(file, "127.0.0.1:0"))
 	require.Equal(t, api.ExitTimeout, login(file, "127.0.0.1:1"))
-	require.NoError(t, cfg.WriteFile(remote.InventoryFile, []byte("name\n"), 0o600))
+	require.NoError(t, cfg.WriteFile(client.InventoryFile, []byte("name\n"), 0o600))
 	require.Equal(t, api.ExitRefused, login(file, "127.0.0.1:1"))
 	require.Empty(t, cfg.Sites())
 }
 
 func TestTarget_DefaultsToOnlySite(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
-	cfg, err := remote.DefaultConfig()
+	cfg, err := client.DefaultConfig()
 	require.NoError(t, err)
 	target := func(line string) string {
 		c, flags, err := NewRootCommand().Find(strings.Fields(line))
@@ -171,6 +171,6 @@ func TestTarget_DefaultsToOnlySite(t *testing.T) {
 	require.NoError(t, cfg.SaveSite(api.Site{Version: api.SiteVersion, Name: "work", Key: "bb"}))
 	require.Empty(t, target("status"), "with two sites")
 	require.NoError(t, cfg.Forget("work"))
-	require.NoError(t, cfg.WriteFile(remote.InventoryFile, []byte("name\n"), 0o600))
+	require.NoError(t, cfg.WriteFile(client.InventoryFile, []byte("name\n"), 0o600))
 	require.Empty(t, target("status"), "in a fleet")
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/p2p/ledger/secrets"
 )
 
@@ -53,7 +53,7 @@ func findRecoveryKey(c *cobra.Command, node string) (found api.RecoveryKey, _ er
 	if name == "" {
 		return cmdutil.Call(c, api.GetRecoveryKey, node)
 	}
-	cfg, err := remote.DefaultConfig()
+	cfg, err := client.DefaultConfig()
 	if err != nil {
 		return found, err
 	}
@@ -80,7 +80,7 @@ func findRecoveryKey(c *cobra.Command, node string) (found api.RecoveryKey, _ er
 
 // saveRecoveryKeys saves the recovery keys of sites that have just been accepted. A site with one machine has no other
 // copy that is available when its disk is locked.
-func saveRecoveryKeys(c *cobra.Command, cfg remote.Config, dir *fleet.Directory, names []string) {
+func saveRecoveryKeys(c *cobra.Command, cfg client.Config, dir *fleet.Directory, names []string) {
 	if !dir.HasBase() || len(names) == 0 {
 		return
 	}

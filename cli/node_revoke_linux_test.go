@@ -11,7 +11,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/roles"
@@ -69,7 +69,7 @@ func (f *simFleet) join(first *simMachine, listed int) *simMachine {
 }
 
 func (f *simFleet) pins(site int) string {
-	return f.read(f.laptop.SitesDir(), remote.SiteFile(simName(site)))
+	return f.read(f.laptop.SitesDir(), client.SiteFile(simName(site)))
 }
 
 // atFirstSite runs a command with --site shop-0000, and returns its standard output.
@@ -150,7 +150,7 @@ func TestNodeRevoke_KeepsStolenMasterFromReplacingSite(t *testing.T) {
 	require.Equal(t, otherBefore, f.pins(1))
 
 	// A clone that has not pulled.
-	f.write(remote.SiteFile("shop-0000"), before)
+	f.write(client.SiteFile("shop-0000"), before)
 	f.write(fleet.DenyFile, "")
 	f.atFirstSite(api.ExitOK, "config apply - --dry-run")
 	stolen.with(func() { require.Empty(t, stolen.requests) })

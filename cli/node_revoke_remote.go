@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/roles"
@@ -25,7 +25,7 @@ const revocationPlanTimeout = 45 * time.Second
 // keeps it from unpinning a node.
 type remoteRevocation struct {
 	*revocation
-	config remote.Config
+	config client.Config
 	dir    *fleet.Directory
 	site   api.Site // as it was pinned before
 }
@@ -40,8 +40,8 @@ func revokeRemotely(shared *revocation, names []string) (err error) {
 		return err
 	}
 	for _, name := range names {
-		m, err := remote.FindNode(r.site, name)
-		if err != nil && !errors.Is(err, remote.ErrUnknownNode) {
+		m, err := client.FindNode(r.site, name)
+		if err != nil && !errors.Is(err, client.ErrUnknownNode) {
 			return err
 		}
 		if id, isID := identity.Parse(name); isID {
@@ -50,8 +50,8 @@ func revokeRemotely(shared *revocation, names []string) (err error) {
 		// Until the site says otherwise, only a pinned worker is known not to have been a master.
 		r.Nodes = append(r.Nodes, revokedNode{ID: m.ID, Hostname: cmp.Or(m.Hostname, name), hasClusterKeys: m.Master || err != nil})
 	}
-	rest := remote.Without(r.site, r.ids()...)
-	if _, err := remote.FindNode(rest, via); via != "" && err != nil {
+	rest := client.Without(r.site, r.ids()...)
+	if _, err := client.FindNode(rest, via); via != "" && err != nil {
 		return cmdutil.UsageError(errors.New("--node must name a pinned node that is not being revoked"))
 	}
 	connection := r.config.RevocationConnection(rest, via)
@@ -102,7 +102,7 @@ func (r remoteRevocation) planNodes() error {
 
 // planNode never lets the site choose which pinned node is meant.
 func (r remoteRevocation) planNode(ctx context.Context, n *revokedNode, live api.Site) error {
-	isPinned := func(id string) bool { _, err := remote.FindNode(r.site, id); return err == nil }
+	isPinned := func(id string) bool { _, err := client.FindNode(r.site, id); return err == nil }
 	isNamesake := func(m api.SiteMember) bool { return m.Hostname == n.Hostname && m.ID != n.ID }
 	isGivenByID := slices.Contains(r.command.Flags().Args(), n.ID)
 	plan, err := r.plan(ctx, cmp.Or(n.ID, n.Hostname))
@@ -157,7 +157,7 @@ func (r remoteRevocation) run() error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(c.ErrOrStderr(), "Unpinned in %s.\n", remote.SiteFile(name))
+	fmt.Fprintf(c.ErrOrStderr(), "Unpinned in %s.\n", client.SiteFile(name))
 	var tokenErr, siteErr error
 	if len(rest.Revoked) > len(r.site.Revoked) {
 		tokenErr = fleet.DiscardToken(r.config, name)

@@ -12,7 +12,7 @@ import (
 
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/p2p/witness"
 )
@@ -101,7 +101,7 @@ on a node. SITE is your name for it. Only the token's public key is stored and s
 			if err != nil {
 				return err
 			}
-			line, err := cmdutil.ReadInput(c, "-", remote.MaxFileSize)
+			line, err := cmdutil.ReadInput(c, "-", client.MaxFileSize)
 			if err != nil {
 				return err
 			}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/internal/systemtest"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
@@ -27,8 +27,8 @@ func (f *simFleet) oldClone() (sync func(code int) string) {
 	dir := f.t.TempDir()
 	require.NoError(f.t, os.CopyFS(dir, os.DirFS(f.laptop.SitesDir())))
 	return func(code int) string {
-		f.t.Setenv(remote.SitesEnv, dir)
-		defer f.t.Setenv(remote.SitesEnv, f.laptop.SitesDir())
+		f.t.Setenv(client.SitesEnv, dir)
+		defer f.t.Setenv(client.SitesEnv, f.laptop.SitesDir())
 		return f.require(code, "", "relay", "sync").Stderr
 	}
 }
@@ -153,7 +153,7 @@ func TestRelayExport_ReplacesServerWithRosterAndDenials(t *testing.T) {
 
 func TestRelaySync_ReplacesAdmins(t *testing.T) {
 	f, bobsHome := newSimFleet(t, 1), t.TempDir()
-	bob, err := remote.Config{Dir: filepath.Join(bobsHome, "muster")}.Key()
+	bob, err := client.Config{Dir: filepath.Join(bobsHome, "muster")}.Key()
 	require.NoError(t, err)
 	f.write("sites/shop-0000.yaml", "p2p:\n  users:\n"+adminLine("bob", bob.ID().String()))
 	require.NotContains(t, f.exportRelay("r1").Roster.Admins.Keys, bob.ID(), "he is the admin of one site")
@@ -185,7 +185,7 @@ func TestSitesAdd_SendsNothingElseOfUnreviewedBranch(t *testing.T) {
 
 func TestRelayAllow_ServesSiteWithoutDirectory(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
-	t.Setenv(remote.SitesEnv, "")
+	t.Setenv(client.SitesEnv, "")
 	f := &simFleet{t: t}
 	r, local := f.addRelay("r1"), f.addRelay("berlin", "--local")
 	own, err := token.Generate(token.Options{})

@@ -13,7 +13,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 )
 
 // repairCommand is a command for root on a machine. With --site, it runs there through `muster ssh`, prompt included.
@@ -114,7 +114,7 @@ const sshFailed = 255
 // runOnNode runs muster as root on a node, which may be in rescue mode, so args must hold no secret. node may be "" in a
 // site of one machine. The error has the command's exit code.
 func runOnNode(c *cobra.Command, siteName, node string, args ...string) error {
-	cfg, err := remote.DefaultConfig()
+	cfg, err := client.DefaultConfig()
 	if err != nil {
 		return err
 	}
@@ -142,7 +142,7 @@ const agentProbeTimeout = 5 * time.Second
 
 // needsRescue reports whether only rescue mode can reach a node. An agent that responds comes first, because a copy of
 // the disk is enough to pose as the rescue service.
-func needsRescue(ctx context.Context, cfg remote.Config, site api.Site, node string) bool {
+func needsRescue(ctx context.Context, cfg client.Config, site api.Site, node string) bool {
 	presence, err := cfg.Presence(ctx, site)
 	if err == nil {
 		_, err = presence.FindRescue(site, node)

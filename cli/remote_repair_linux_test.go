@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/clitest"
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 )
 
 func TestRemoteRepair_LosesDataOnlyOnOneNamedMachine(t *testing.T) {
@@ -63,7 +63,7 @@ func TestRemoteRepair_SanitizesOutput(t *testing.T) {
 		c.SetContext(t.Context())
 		c.SetOut(&stdout)
 		c.SetErr(&stderr)
-		require.NoError(t, sshSession{isSanitized: true, tty: tty}.runSSH(c, remote.Config{Dir: t.TempDir()}, nil, nil))
+		require.NoError(t, sshSession{isSanitized: true, tty: tty}.runSSH(c, client.Config{Dir: t.TempDir()}, nil, nil))
 		require.Equal(t, want, stdout.String())
 		require.Equal(t, want, stderr.String())
 	}

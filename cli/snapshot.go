@@ -9,7 +9,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 )
 
 func newSnapshotCommand() *cobra.Command {
@@ -97,7 +97,7 @@ func snapshotKey(c *cobra.Command) (string, error) {
 		return "", cmdutil.RefusedError(errors.New(
 			"this node cannot read the snapshot key; run this on the master, or with --site on an admin's laptop"))
 	}
-	clientConfig, err := remote.DefaultConfig()
+	clientConfig, err := client.DefaultConfig()
 	if err != nil {
 		return "", err
 	}

@@ -18,7 +18,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
@@ -79,7 +79,7 @@ func (f sshSession) run(c *cobra.Command, command []string) error {
 	case f.stdio && len(command) > 0:
 		return cmdutil.UsageError(errors.New("--stdio takes no command"))
 	}
-	cfg, err := remote.DefaultConfig()
+	cfg, err := client.DefaultConfig()
 	if err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func (f sshSession) run(c *cobra.Command, command []string) error {
 	return f.runSSH(c, cfg, hostKeys, command)
 }
 
-func (f sshSession) connect(c *cobra.Command, cfg remote.Config) (*remote.Connection, error) {
+func (f sshSession) connect(c *cobra.Command, cfg client.Config) (*client.Connection, error) {
 	if !f.rescue {
 		return cfg.Connection(f.site, f.node), nil
 	}
@@ -131,7 +131,7 @@ func (f sshSession) connect(c *cobra.Command, cfg remote.Config) (*remote.Connec
 }
 
 // pipeSSH connects standard input and output to the node's SSH server, until the server closes the connection.
-func pipeSSH(c *cobra.Command, connection *remote.Connection) error {
+func pipeSSH(c *cobra.Command, connection *client.Connection) error {
 	conn, err := connection.OpenSSH(c.Context())
 	if err != nil {
 		return err
@@ -157,7 +157,7 @@ func pipeSSH(c *cobra.Command, connection *remote.Connection) error {
 }
 
 // runSSH runs ssh, which accepts only hostKeys.
-func (f sshSession) runSSH(c *cobra.Command, cfg remote.Config, hostKeys, command []string) error {
+func (f sshSession) runSSH(c *cobra.Command, cfg client.Config, hostKeys, command []string) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -193,7 +193,7 @@ func (f sshSession) runSSH(c *cobra.Command, cfg remote.Config, hostKeys, comman
 // checkSendEnv fails if ssh would send the passphrase, which its ProxyCommand needs, to the node. Unlike other options,
 // SendEnv accumulates, so no argument can override the user's configuration.
 func checkSendEnv(ctx context.Context, ssh *exec.Cmd) error {
-	if hasNoPassphrase := slices.Contains(ssh.Environ(), remote.PassphraseEnv+"="); hasNoPassphrase {
+	if hasNoPassphrase := slices.Contains(ssh.Environ(), client.PassphraseEnv+"="); hasNoPassphrase {
 		return nil
 	}
 	options, err := exec.CommandContext(ctx, "ssh", slices.Concat([]string{"-G"}, ssh.Args[1:])...).CombinedOutput()
@@ -202,9 +202,9 @@ func checkSendEnv(ctx context.Context, ssh *exec.Cmd) error {
 	}
 	for line := range strings.Lines(string(options)) {
 		option, pattern, _ := strings.Cut(strings.TrimSpace(line), " ")
-		if matches, _ := filepath.Match(pattern, remote.PassphraseEnv); matches && option == "sendenv" {
+		if matches, _ := filepath.Match(pattern, client.PassphraseEnv); matches && option == "sendenv" {
 			return fmt.Errorf("`SendEnv %s` in your SSH configuration would send your key's passphrase to the node. "+
-				"Change it so that it does not match %s", pattern, remote.PassphraseEnv)
+				"Change it so that it does not match %s", pattern, client.PassphraseEnv)
 		}
 	}
 	return nil

@@ -10,7 +10,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/clitest"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/internal/systemtest"
 )
 
@@ -43,7 +43,7 @@ func TestSSH_RefusesToSendPassphraseToNode(t *testing.T) {
 	check := func(patterns, passphrase string) error {
 		args := sshSession{options: []string{"SendEnv=" + patterns}}.sshArgs("/muster", "/hosts", "shop", "kiosk")
 		ssh := exec.CommandContext(t.Context(), "ssh", append([]string{"-F", os.DevNull}, args...)...)
-		ssh.Env = []string{remote.PassphraseEnv + "=", remote.PassphraseEnv + "=" + passphrase}
+		ssh.Env = []string{client.PassphraseEnv + "=", client.PassphraseEnv + "=" + passphrase}
 		return checkSendEnv(t.Context(), ssh)
 	}
 	require.ErrorContains(t, check("*", "secret"), "`SendEnv *`")

@@ -9,8 +9,8 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/cli/support"
+	"github.com/muster-edge/muster/client"
 )
 
 func newSupportCommand() *cobra.Command {
@@ -32,7 +32,7 @@ node names, addresses and IDs, so review it before you publish it.`,
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		site, name := cmdutil.Target(c)
 		if site != "" && name == "" {
-			clientConfig, err := remote.DefaultConfig()
+			clientConfig, err := client.DefaultConfig()
 			if err != nil {
 				return err
 			}

@@ -16,8 +16,8 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/cli/ui"
+	"github.com/muster-edge/muster/client"
 )
 
 func newUICommand() *cobra.Command {
@@ -50,7 +50,7 @@ On a machine that has site files and runs no agent, the first page lists all sit
 				return cmdutil.Client(c), nil
 			}, !*noBrowser, c.OutOrStdout())
 		}
-		clientConfig, err := remote.DefaultConfig()
+		clientConfig, err := client.DefaultConfig()
 		if err != nil {
 			return err
 		}
@@ -66,7 +66,7 @@ On a machine that has site files and runs no agent, the first page lists all sit
 // isLaptop reports whether this machine has site files and no agent.
 func isLaptop(c *cobra.Command) bool {
 	_, err := os.Stat(filepath.Join(cmdutil.RunDir(c), api.SocketName))
-	cfg, _ := remote.DefaultConfig() // without a home directory, there are no site files
+	cfg, _ := client.DefaultConfig() // without a home directory, there are no site files
 	return errors.Is(err, fs.ErrNotExist) && !c.Flags().Changed(cmdutil.RunDirFlag) && len(cfg.Sites()) > 0
 }
 
@@ -77,7 +77,7 @@ const uiMinAge = 30 * time.Second
 type monitoredFleet struct {
 	*fleet.Monitor
 	ctx     context.Context
-	config  remote.Config
+	config  client.Config
 	running sync.WaitGroup
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
@@ -42,7 +42,7 @@ func sendDenials(c *cobra.Command, dir *fleet.Directory) bool {
 }
 
 // sendSites reports whether all relays have the named sites as their files are now, and warns about the others.
-func sendSites(c *cobra.Command, cfg remote.Config, names ...string) bool {
+func sendSites(c *cobra.Command, cfg client.Config, names ...string) bool {
 	dir, err := fleet.OpenDirectory(cfg)
 	if err != nil {
 		warnf(c, "cannot send the roster to the relays: %v.", err)

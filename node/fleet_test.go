@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/api/apitest"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/relay/relaytest"
@@ -24,8 +24,8 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-func newLaptop(t *testing.T) (_ remote.Config, key string) {
-	laptop := remote.Config{Dir: t.TempDir()}
+func newLaptop(t *testing.T) (_ client.Config, key string) {
+	laptop := client.Config{Dir: t.TempDir()}
 	id, err := laptop.Key()
 	require.NoError(t, err)
 	return laptop, id.ID().String()
@@ -77,7 +77,7 @@ func TestFleet_EnrolsSiteAndKeepsStolenAdminKeyOut(t *testing.T) {
 	require.NoError(t, err)
 	text, err := added[0].InstallationFile(factoryToken, true)
 	require.NoError(t, err)
-	row := func(laptop remote.Config) fleet.Row {
+	row := func(laptop client.Config) fleet.Row {
 		sites, err := fleet.Select(laptop, "region=de")
 		require.NoError(t, err)
 		table := fleet.OpenTable(laptop)

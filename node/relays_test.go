@@ -8,7 +8,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/p2p/relay"
 	"github.com/muster-edge/muster/p2p/relay/relaytest"
 	"github.com/muster-edge/muster/roles"
@@ -28,7 +28,7 @@ func TestRelays_LaptopReachesMasterAndWorkerWhileOneRelayHangs(t *testing.T) {
 
 	root := master.client()
 	defer root.Close()
-	laptop := remote.Config{Dir: t.TempDir()}
+	laptop := client.Config{Dir: t.TempDir()}
 	key, err := laptop.Key()
 	require.NoError(t, err)
 	user := api.UserRequest{ID: key.ID().String(), Name: "anna", Role: roles.LevelViewer}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/node/rescue"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
@@ -38,7 +38,7 @@ func TestRescue_MachineWithoutAgentIsListedAndAuditsItsUsers(t *testing.T) {
 	a.waitUntil("it is a master", func() bool { return a.status().Role.IsMaster() })
 	root := a.client()
 	defer root.Close()
-	laptop := remote.Config{Dir: t.TempDir()}
+	laptop := client.Config{Dir: t.TempDir()}
 	key, err := laptop.Key()
 	require.NoError(t, err)
 	user := api.UserRequest{ID: key.ID().String(), Name: "olaf", Role: roles.LevelOperator}
@@ -59,7 +59,7 @@ func TestRescue_MachineWithoutAgentIsListedAndAuditsItsUsers(t *testing.T) {
 	service := rescue.Service{OEM: a.opts.OEMDir, RunDir: t.TempDir(), Machine: lockedMachine{}, Log: a.log}
 	go func() { done <- service.Run(serviceCtx) }()
 	defer func() { stop(); require.NoError(t, <-done) }()
-	var found remote.Rescue
+	var found client.Rescue
 	a.waitUntil("the relay lists the rescue key", func() bool {
 		presence, _ := laptop.Presence(ctx, site)
 		found, err = presence.FindRescue(site, "kiosk")
@@ -75,9 +75,9 @@ func TestRescue_MachineWithoutAgentIsListedAndAuditsItsUsers(t *testing.T) {
 
 	connection := laptop.RescueConnection(site, found)
 	defer connection.Close()
-	client := connection.Client()
-	defer client.Close()
-	requireExit(t, api.ExitRefused, do(client, api.GetSSHHostKeys, nil))
+	session := connection.Client()
+	defer session.Close()
+	requireExit(t, api.ExitRefused, do(session, api.GetSSHHostKeys, nil))
 	if tunnel, err := connection.OpenSSH(ctx); err == nil {
 		_, err = io.ReadAll(tunnel)
 		require.Error(t, err)
@@ -86,7 +86,7 @@ func TestRescue_MachineWithoutAgentIsListedAndAuditsItsUsers(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, slices.ContainsFunc(audit, func(e api.AuditEntry) bool { return e.Route == "SSH" && e.Outcome == "refused" }))
 
-	unknown, err := remote.Config{Dir: t.TempDir()}.Key()
+	unknown, err := client.Config{Dir: t.TempDir()}.Key()
 	require.NoError(t, err)
 	_, err = relay.Client{Key: unknown}.Call(ctx, r.Spec.String(), found.ID)
 	require.ErrorIs(t, err, relay.ErrRefused)

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/cli/ui"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -21,7 +21,7 @@ func TestWebUI_ReportsRemovalOfItsUser(t *testing.T) {
 	a := startSingleNode(t)
 	root := a.client()
 	defer root.Close()
-	laptop := remote.Config{Dir: t.TempDir()}
+	laptop := client.Config{Dir: t.TempDir()}
 	key, err := laptop.Key()
 	require.NoError(t, err)
 	anna := api.UserRequest{ID: key.ID().String(), Name: "anna", Role: roles.LevelViewer}

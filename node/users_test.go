@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -16,7 +16,7 @@ func TestRemoteUser_IsAddedAuthorizedAndRemoved(t *testing.T) {
 	a := startSingleNode(t)
 	root, ctx := a.client(), t.Context()
 	defer root.Close()
-	laptop := remote.Config{Dir: t.TempDir()}
+	laptop := client.Config{Dir: t.TempDir()}
 	key, err := laptop.Key()
 	require.NoError(t, err)
 	let := func(right roles.AccessLevel) {

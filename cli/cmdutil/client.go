@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 )
 
 // Client returns a client for the selected site if the command supports one, and otherwise for the local agent.
@@ -28,7 +28,7 @@ func Call[Request, Response any](c *cobra.Command, e api.Endpoint[Request, Respo
 
 // sitePool holds a command's connections to a site, so that several requests share one connection.
 type sitePool struct {
-	pool        *remote.ClientPool
+	pool        *client.ClientPool
 	mastersOnly bool // see RequireMaster
 }
 
@@ -38,7 +38,7 @@ type sitePoolKey struct{}
 func SiteClient(c *cobra.Command, site, node string) *api.Client {
 	p := c.Context().Value(sitePoolKey{}).(*sitePool)
 	if p.pool == nil {
-		clientConfig, err := remote.DefaultConfig()
+		clientConfig, err := client.DefaultConfig()
 		if err != nil {
 			return api.NewRemoteClient(func(context.Context) (net.Conn, error) { return nil, err }, "site "+site)
 		}

@@ -4,7 +4,7 @@ import (
 	"context"
 	"os"
 
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/internal/process"
 )
 
@@ -13,7 +13,7 @@ const CredentialCommand = "kubernetes-credential"
 
 // SiteKubeconfig returns a kubeconfig with which kubectl reaches a remote site through this executable.
 func SiteKubeconfig(ctx context.Context, site string) (string, error) {
-	clientConfig, err := remote.DefaultConfig()
+	clientConfig, err := client.DefaultConfig()
 	if err != nil {
 		return "", err
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 )
 
 // SiteEnv is the environment variable that supplies the default for --site.
@@ -69,7 +69,7 @@ func AddTargetFlags(c *cobra.Command) {
 }
 
 func completeSites(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
-	clientConfig, err := remote.DefaultConfig()
+	clientConfig, err := client.DefaultConfig()
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveError
 	}
@@ -124,7 +124,7 @@ func defaultSite(c *cobra.Command) string {
 	if isLocal || !allowsFlag(c, SiteFlag) || HasSites(c) {
 		return ""
 	}
-	clientConfig, err := remote.DefaultConfig()
+	clientConfig, err := client.DefaultConfig()
 	if sites := clientConfig.Sites(); err == nil && len(sites) == 1 && !clientConfig.IsFleet() {
 		return sites[0]
 	}

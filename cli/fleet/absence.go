@@ -9,12 +9,12 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/p2p/relay"
 )
 
 // explainAbsence returns the state of a site that does not respond, with the cause and the next step.
-func explainAbsence(site api.Site, presence remote.Presence) (State, string) {
+func explainAbsence(site api.Site, presence client.Presence) (State, string) {
 	if !hasSiteFile(site) {
 		return StateNew, reasonNotAdded
 	}
@@ -27,11 +27,11 @@ func explainAbsence(site api.Site, presence remote.Presence) (State, string) {
 			" If a relay's server is lost, see `muster relay install --help`."
 	}
 	listings := presence.Listings(site)
-	if i := slices.IndexFunc(listings, func(l remote.Listing) bool { return l.IsMember && l.Error == "" }); i >= 0 {
+	if i := slices.IndexFunc(listings, func(l client.Listing) bool { return l.IsMember && l.Error == "" }); i >= 0 {
 		return StateOffline, fmt.Sprintf("Relay %s lists the site, but it does not respond. It has probably lost its "+
 			"power or uplink in the last two minutes.", listings[i].Relay)
 	}
-	if i := slices.IndexFunc(listings, func(l remote.Listing) bool { return l.Error != "" }); i >= 0 {
+	if i := slices.IndexFunc(listings, func(l client.Listing) bool { return l.Error != "" }); i >= 0 {
 		return StateRefused, Shorten(describeRejection(listings[i]))
 	}
 	state, reason := StateOffline, "No node is connected to a relay. Check the site's power, uplink and HTTP proxy. "+
@@ -46,7 +46,7 @@ func explainAbsence(site api.Site, presence remote.Presence) (State, string) {
 	return state, Shorten(strings.TrimSpace(reason))
 }
 
-func describeRejection(l remote.Listing) string {
+func describeRejection(l client.Listing) string {
 	switch l.Error {
 	case relay.ErrRefused:
 		return fmt.Sprintf("A machine is connected to relay %s, but does not accept your key. If it was installed from "+
@@ -72,7 +72,7 @@ type UnjoinedRow struct {
 }
 
 // withUnjoined names the machines that have not joined. If the LAN keeps them from the site, no node knows of them.
-func withUnjoined(row Row, claims []remote.Claim) Row {
+func withUnjoined(row Row, claims []client.Claim) Row {
 	row.Unjoined = nil
 	var names []string
 	for _, c := range claims {
@@ -100,8 +100,8 @@ func withUnjoined(row Row, claims []remote.Claim) Row {
 }
 
 // withOutdated adds to a row what the relays report about replaced tokens.
-func withOutdated(row Row, listings []remote.Listing) Row {
-	i := slices.IndexFunc(listings, func(l remote.Listing) bool { return l.HasFormerToken && l.Source.IsValid() })
+func withOutdated(row Row, listings []client.Listing) Row {
+	i := slices.IndexFunc(listings, func(l client.Listing) bool { return l.HasFormerToken && l.Source.IsValid() })
 	if row.IsOutdated = i >= 0 && row.State != StateConflict && row.State != StateRefused; row.IsOutdated {
 		row.Reason = strings.TrimSpace(fmt.Sprintf("%s A machine at %s has a token that the site has replaced. If it is "+
 			"a spare, approve the ID that `muster nodes` lists, or reinstall it if there is none.", row.Reason, listings[i].Source))

@@ -16,7 +16,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 	"github.com/muster-edge/muster/roles"
 )
@@ -573,7 +573,7 @@ func TestCheckout_FindsDirectoryInLargerRepository(t *testing.T) {
 		top.write(dir+"/"+InventoryFile, "name\na\n")
 	}
 	checkout := func(dir string) Checkout {
-		laptop := remote.Config{SharedDir: filepath.Join(top.laptop.SitesDir(), dir)}
+		laptop := client.Config{SharedDir: filepath.Join(top.laptop.SitesDir(), dir)}
 		c, err := openTestDirectory(t, laptop, nil).Checkout(t.Context())
 		require.NoError(t, err)
 		return c

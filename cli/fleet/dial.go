@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 )
 
 // callTimeout keeps one slow or compromised site from holding up the others.
@@ -18,12 +18,12 @@ type Dialer interface {
 	Dial(site string) (_ *api.Client, hangUp func())
 }
 
-// Masters is the [Dialer] for the sites of a [remote.Config].
-type Masters remote.Config
+// Masters is the [Dialer] for the sites of a [client.Config].
+type Masters client.Config
 
 // Dial implements [Dialer].
 func (m Masters) Dial(site string) (_ *api.Client, hangUp func()) {
-	pool := remote.Config(m).ClientPool(site)
+	pool := client.Config(m).ClientPool(site)
 	return pool.Client("").Masters, pool.Close
 }
 
@@ -36,7 +36,7 @@ func call[Req, Resp any](ctx context.Context, c *api.Client, e api.Endpoint[Req,
 
 // isRejection reports whether a site has refused a request, or has found it invalid.
 func isRejection(err error) bool {
-	if errors.Is(err, remote.ErrConflict) || errors.Is(err, api.ErrNoAgent) { // the request was never sent
+	if errors.Is(err, client.ErrConflict) || errors.Is(err, api.ErrNoAgent) { // the request was never sent
 		return false
 	}
 	exit, ok := errors.AsType[*api.ExitError](err)

@@ -15,7 +15,7 @@ import (
 	"unicode"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -23,7 +23,7 @@ import (
 // [Directory.Render] and [Directory.Enrol] decrypt anything. Its methods are safe for concurrent use, except for
 // those that change the rows, the denials or the relays.
 type Directory struct {
-	config remote.Config
+	config client.Config
 	// files has the content of each file that Muster reads, and others the names of those nearby. Names are
 	// slash-separated.
 	files  map[string][]byte
@@ -39,7 +39,7 @@ type Directory struct {
 	checkLayout func() error
 }
 
-func newDirectory(cfg remote.Config) *Directory {
+func newDirectory(cfg client.Config) *Directory {
 	d := &Directory{
 		config: cfg,
 		files:  map[string][]byte{}, sites: map[string]api.Site{}, sources: map[string]*sourceFile{},
@@ -50,12 +50,12 @@ func newDirectory(cfg remote.Config) *Directory {
 }
 
 // OpenDirectory reads cfg's fleet directory.
-func OpenDirectory(cfg remote.Config) (*Directory, error) {
+func OpenDirectory(cfg client.Config) (*Directory, error) {
 	return open(cfg, isNearLayout)
 }
 
 // open reads the files and directories that visits selects.
-func open(cfg remote.Config, visits func(name string) bool) (*Directory, error) {
+func open(cfg client.Config, visits func(name string) bool) (*Directory, error) {
 	d := newDirectory(cfg)
 	err := fs.WalkDir(os.DirFS(cfg.SitesDir()), ".", func(name string, entry fs.DirEntry, err error) error {
 		switch {
@@ -98,7 +98,7 @@ func (d *Directory) parse() (err error) {
 	for _, name := range slices.Sorted(maps.Keys(d.files)) {
 		if isSource(name) {
 			d.sources[name] = &sourceFile{name: name, text: d.files[name]}
-		} else if path.Dir(name) == remote.PinsDir {
+		} else if path.Dir(name) == client.PinsDir {
 			if err := d.parseSiteFile(name); err != nil {
 				return fmt.Errorf("%q: %w", name, err)
 			}

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 )
 
 // useFakeSOPS installs a sops that decrypts the results of [sealed], except for "locked". calls counts its runs.
@@ -68,8 +68,8 @@ func TestDirectory_FollowsNoLink(t *testing.T) {
 		require.NoError(t, os.MkdirAll(filepath.Dir(link), 0o700))
 		require.NoError(t, os.Symlink(target, link))
 		_, err := OpenDirectory(laptop)
-		require.ErrorIs(t, err, remote.ErrLink, name)
-		require.ErrorIs(t, laptop.WriteFile(written, []byte("x"), 0o600), remote.ErrLink, name)
+		require.ErrorIs(t, err, client.ErrLink, name)
+		require.ErrorIs(t, laptop.WriteFile(written, []byte("x"), 0o600), client.ErrLink, name)
 		require.NoError(t, os.Remove(outside), "it is still empty")
 	}
 }

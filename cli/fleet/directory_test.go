@@ -9,18 +9,18 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 	"github.com/muster-edge/muster/p2p/ledger/secrets"
 )
 
-func newLaptop(t *testing.T) remote.Config {
-	return remote.Config{Dir: t.TempDir(), SharedDir: t.TempDir()}
+func newLaptop(t *testing.T) client.Config {
+	return client.Config{Dir: t.TempDir(), SharedDir: t.TempDir()}
 }
 
-func writeFiles(t *testing.T, laptop remote.Config, files map[string]string) {
+func writeFiles(t *testing.T, laptop client.Config, files map[string]string) {
 	for name, text := range files {
 		path := filepath.Join(laptop.SitesDir(), name)
 		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
@@ -28,7 +28,7 @@ func writeFiles(t *testing.T, laptop remote.Config, files map[string]string) {
 	}
 }
 
-func openTestDirectory(t *testing.T, laptop remote.Config, files map[string]string) *Directory {
+func openTestDirectory(t *testing.T, laptop client.Config, files map[string]string) *Directory {
 	writeFiles(t, laptop, files)
 	dir, err := OpenDirectory(laptop)
 	require.NoError(t, err)
@@ -189,7 +189,7 @@ func TestOfflineToken_IsCurrentOrNewForRebuild(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, first.Encode(), own.Encode())
 
-	outsider := openTestDirectory(t, remote.Config{Dir: t.TempDir(), SharedDir: laptop.SharedDir}, nil)
+	outsider := openTestDirectory(t, client.Config{Dir: t.TempDir(), SharedDir: laptop.SharedDir}, nil)
 	_, err = outsider.OfflineToken(desired[0], false)
 	require.ErrorContains(t, err, "not encrypted to this machine's key")
 

@@ -21,7 +21,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/apitest"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/node/health"
 	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/roles"
@@ -167,7 +167,7 @@ func (s *fakeSite) change(ctx context.Context, req api.ConfigurationRequest) (pl
 // fakeFleet is a [Dialer] whose sites are named s0, s1 and so on.
 type fakeFleet struct {
 	t      *testing.T
-	laptop remote.Config
+	laptop client.Config
 	users  string // the start of base.yaml
 	sites  map[string]*fakeSite
 	last   *Plan

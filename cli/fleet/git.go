@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 )
 
 var errNoRepository = errors.New("the fleet directory is not in a Git repository")
@@ -139,5 +139,5 @@ func listRevision(ctx context.Context, dir, revision string, selects func(name s
 		}
 		files = append(files, f)
 	}
-	return slices.DeleteFunc(files, func(f gitFile) bool { return f.size > remote.MaxFileSize }), nil
+	return slices.DeleteFunc(files, func(f gitFile) bool { return f.size > client.MaxFileSize }), nil
 }

@@ -13,7 +13,7 @@ import (
 	"filippo.io/age"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/signingkey"
 )
@@ -25,17 +25,17 @@ const (
 )
 
 // SigningKeyFile returns where [Directory.Init] keeps the private key for releases.
-func SigningKeyFile(cfg remote.Config) string { return filepath.Join(cfg.Dir, "signing.key") }
+func SigningKeyFile(cfg client.Config) string { return filepath.Join(cfg.Dir, "signing.key") }
 
 // AgeKeyFile returns where [Directory.Init] keeps the user's key for SOPS. Unlike Go, sops obeys $XDG_CONFIG_HOME on
 // macOS too.
-func AgeKeyFile(cfg remote.Config) string {
+func AgeKeyFile(cfg client.Config) string {
 	return filepath.Join(cmp.Or(os.Getenv("XDG_CONFIG_HOME"), filepath.Dir(cfg.Dir)), ageKeyFile)
 }
 
 // addKeys fills in the public keys, and creates the private ones that are missing.
-func (s *starter) addKeys(own remote.Config) error {
-	offline := remote.Config{Dir: filepath.Join(s.OfflineDir, filepath.Base(own.Dir))}
+func (s *starter) addKeys(own client.Config) error {
+	offline := client.Config{Dir: filepath.Join(s.OfflineDir, filepath.Base(own.Dir))}
 	if err := s.addAdmin(s.User, own, AgeKeyFile(own)); err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ func (s *starter) addKeys(own remote.Config) error {
 	return err
 }
 
-func (s *starter) addAdmin(name string, cfg remote.Config, ageFile string) error {
+func (s *starter) addAdmin(name string, cfg client.Config, ageFile string) error {
 	key, err := cfg.Key()
 	if err != nil {
 		return err
@@ -68,7 +68,7 @@ func (s *starter) addAdmin(name string, cfg remote.Config, ageFile string) error
 // ensureAgeKey returns the recipient of the first ordinary key in a file, which it creates if there is none. It never
 // changes an existing file, which may be encrypted or belong to a password manager.
 func ensureAgeKey(file string) (recipient string, _ error) {
-	text, err := durable.ReadFileLimit(file, remote.MaxFileSize)
+	text, err := durable.ReadFileLimit(file, client.MaxFileSize)
 	if errors.Is(err, fs.ErrNotExist) {
 		return createAgeKey(file)
 	} else if err != nil {

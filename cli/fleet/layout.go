@@ -7,13 +7,13 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 )
 
 // The hand-edited files of a fleet directory. Each cloud-config has one of the suffixes.
 const (
 	// InventoryFile has the name and the labels of each site.
-	InventoryFile = remote.InventoryFile
+	InventoryFile = client.InventoryFile
 	baseName      = "base"
 	baseFile      = baseName + plainSuffix
 	labelsDir     = "labels" // KEY=VALUE
@@ -22,7 +22,7 @@ const (
 	plainSuffix, sopsSuffix = ".yaml", ".sops.yaml"
 )
 
-// The files that Muster writes, besides those in [remote.PinsDir].
+// The files that Muster writes, besides those in [client.PinsDir].
 const (
 	tokensDir    = "tokens"   // NAME
 	relaysDir    = "relays"   // NAME
@@ -32,7 +32,7 @@ const (
 	DenyFile = "deny.txt"
 )
 
-var layoutDirs = []string{labelsDir, sitesDir, remote.PinsDir, tokensDir, relaysDir, recoveryDir}
+var layoutDirs = []string{labelsDir, sitesDir, client.PinsDir, tokensDir, relaysDir, recoveryDir}
 
 func topOf(name string) string {
 	top, _, _ := strings.Cut(name, "/")
@@ -51,7 +51,7 @@ func isHandEdited(name string) bool { return name == InventoryFile || isSource(n
 
 // isRead reports whether a file is part of the layout.
 func isRead(name string) bool {
-	if slices.Contains([]string{remote.PinsDir, tokensDir, relaysDir, recoveryDir}, path.Dir(name)) {
+	if slices.Contains([]string{client.PinsDir, tokensDir, relaysDir, recoveryDir}, path.Dir(name)) {
 		return path.Ext(name) == recordSuffix
 	}
 	return name == InventoryFile || name == DenyFile || isSource(name)
@@ -59,7 +59,7 @@ func isRead(name string) bool {
 
 // describesSites reports whether [Select] needs a file, or a directory, whose name ends in a slash.
 func describesSites(name string) bool {
-	return name == InventoryFile || (topOf(name) == remote.PinsDir && !isHidden(name))
+	return name == InventoryFile || (topOf(name) == client.PinsDir && !isHidden(name))
 }
 
 // isNearLayout reports whether a file may be meant for Muster, or whether a directory, whose name ends in a slash, may
@@ -147,5 +147,5 @@ func (d *Directory) findLayoutError() error {
 
 func (d *Directory) missingBaseError() error {
 	return fmt.Errorf("there is no %s. Run `muster fleet init`, or set $%s to the fleet's directory",
-		d.Path(baseFile), remote.SitesEnv)
+		d.Path(baseFile), client.SitesEnv)
 }

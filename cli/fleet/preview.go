@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// confirmedPinsFile, in [remote.Config.Dir], lists the machines that a confirmed plan has named, by site. Neither Git
+// confirmedPinsFile, in [client.Config.Dir], lists the machines that a confirmed plan has named, by site. Neither Git
 // nor a site can say which pins are new, because the author of a pin controls both.
 const confirmedPinsFile = "confirmed-pins.json"
 

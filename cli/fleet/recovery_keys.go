@@ -11,7 +11,7 @@ import (
 	"slices"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/p2p/ledger/secrets"
 )
 
@@ -27,7 +27,7 @@ type recoveryRecord struct {
 
 func recoveryFile(site string) string { return recoveryDir + "/" + site + recordSuffix }
 
-func readRecoveryRecords(cfg remote.Config, site string) (records recoveryRecords, _ error) {
+func readRecoveryRecords(cfg client.Config, site string) (records recoveryRecords, _ error) {
 	text, err := cfg.ReadFile(recoveryFile(site))
 	if err == nil {
 		err = json.Unmarshal(text, &records)
@@ -46,9 +46,9 @@ func recoveryLabel(site, node string) secrets.Label {
 }
 
 // open returns a node's key, or false if it has no record that this user can decrypt.
-func (r recoveryRecords) open(cfg remote.Config, site, node string) (string, bool) {
+func (r recoveryRecords) open(cfg client.Config, site, node string) (string, bool) {
 	key, err := openRecord(cfg, recoveryFile(site), r[node].Sealed, recoveryLabel(site, node))
-	if err != nil || !remote.IsRecoveryKey(string(key)) { // anybody can seal a text, and this one is printed
+	if err != nil || !client.IsRecoveryKey(string(key)) { // anybody can seal a text, and this one is printed
 		return "", false
 	}
 	return string(key), true
@@ -58,7 +58,7 @@ func recoveryDigest(key string) string { return fmt.Sprintf("%x", sha256.Sum256(
 
 // SavedRecoveryKey returns the ID and the recovery key of a node, without calling its site. node is an ID, or the name of
 // a pinned node. The key is empty if the directory does not have it for this user.
-func SavedRecoveryKey(cfg remote.Config, site api.Site, node string) (id, key string) {
+func SavedRecoveryKey(cfg client.Config, site api.Site, node string) (id, key string) {
 	records, _ := readRecoveryRecords(cfg, site.Name) // the site may still have the key
 	named := slices.DeleteFunc(slices.Clone(site.Members), func(m api.SiteMember) bool { return m.Hostname != node })
 	if _, isID := records[node]; !isID && len(named) == 1 {
@@ -69,7 +69,7 @@ func SavedRecoveryKey(cfg remote.Config, site api.Site, node string) (id, key st
 }
 
 // OtherNodesWithRecoveryKey describes the nodes of all sites, except the given one, for which a key has been saved.
-func OtherNodesWithRecoveryKey(cfg remote.Config, ownSite, node, key string) (others []string) {
+func OtherNodesWithRecoveryKey(cfg client.Config, ownSite, node, key string) (others []string) {
 	for _, site := range cfg.Sites() {
 		records, _ := readRecoveryRecords(cfg, site) // one damaged file must not keep another site locked
 		for _, id := range slices.Sorted(maps.Keys(records)) {

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/p2p/ledger/secrets"
 	"github.com/muster-edge/muster/roles"
@@ -18,7 +18,7 @@ import (
 // interrupted rename or removal leaves a site file without a row, which stops every apply until it is repeated.
 func filesNamedAfter(site string) []string {
 	overlay := sitesDir + "/" + site
-	return []string{overlay + plainSuffix, overlay + sopsSuffix, tokenFile(site), recoveryFile(site), remote.SiteFile(site)}
+	return []string{overlay + plainSuffix, overlay + sopsSuffix, tokenFile(site), recoveryFile(site), client.SiteFile(site)}
 }
 
 func (d *Directory) hasFile(name string) bool {

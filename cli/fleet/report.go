@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 )
 
 // maxSiteNames limits the sites that one message names. The structured output has all.
@@ -36,7 +36,7 @@ func (p *Plan) WriteDiffs(w io.Writer) error {
 	var changes preview
 	for _, s := range p.Sites {
 		changes.addChanges(s.Name, s.Changes)
-		changes.addChanges(s.Name, diffSets(remote.PinsDir, nil, s.NewPins, "new to this computer, and gets the site's secrets"))
+		changes.addChanges(s.Name, diffSets(client.PinsDir, nil, s.NewPins, "new to this computer, and gets the site's secrets"))
 		for _, note := range s.Notes {
 			changes.add(s.Name, "    "+note)
 		}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
@@ -27,7 +27,7 @@ type RescueRow struct {
 }
 
 // withRescues adds the machines in rescue mode to a row. A relay's word is not enough, so each one must respond.
-func (t *Table) withRescues(ctx context.Context, row Row, site api.Site, listed []remote.Rescue) Row {
+func (t *Table) withRescues(ctx context.Context, row Row, site api.Site, listed []client.Rescue) Row {
 	found := make([]RescueRow, min(len(listed), maxRescues))
 	var calls sync.WaitGroup
 	for i := range found {

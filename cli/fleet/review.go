@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/config/tree"
 )
 
@@ -217,7 +217,7 @@ func diffPins(before, after api.Site) []Change {
 		add("former token key", s.FormerKeys...)
 		return lines
 	}
-	return diffSets(remote.PinsDir, trusted(before), trusted(after), "decides who gets the site's secrets")
+	return diffSets(client.PinsDir, trusted(before), trusted(after), "decides who gets the site's secrets")
 }
 
 func diffSets(path string, before, after []string, caution string) (all []Change) {

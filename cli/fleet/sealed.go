@@ -7,7 +7,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/secrets"
 )
@@ -29,7 +29,7 @@ func (s Desired) sealToAdmins(label secrets.Label, secret []byte) (secrets.Seale
 }
 
 // openRecord decrypts a secret of the named file with the user's key. Errors wrap those of [secrets.Sealed.Open].
-func openRecord(cfg remote.Config, file string, sealed secrets.Sealed, label secrets.Label) ([]byte, error) {
+func openRecord(cfg client.Config, file string, sealed secrets.Sealed, label secrets.Label) ([]byte, error) {
 	user, err := cfg.Key()
 	if err != nil {
 		return nil, err

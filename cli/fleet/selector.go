@@ -18,7 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -67,7 +67,7 @@ func namePatterns(text string) []string {
 // Select returns the sites that a selector selects, with their labels. It fails if there are none. It also fails if a
 // name is unknown or any site file is invalid, because that site would silently miss a change, and if a label is unknown.
 // It does not depend on the cloud-configs, so that no mistake in those stops an urgent command.
-func Select(cfg remote.Config, text string) ([]api.Site, error) {
+func Select(cfg client.Config, text string) ([]api.Site, error) {
 	d, err := open(cfg, describesSites)
 	if err != nil {
 		return nil, err
@@ -84,7 +84,7 @@ func (d *Directory) Select(text string) (all []api.Site, _ error) {
 	cfg := d.config
 	if len(d.sites) == 0 {
 		return nil, api.UsageError(fmt.Errorf("there are no sites in %s. Run `muster fleet init` and `muster fleet add`, "+
-			"set $%s to a fleet's directory, or run `muster login FILE`", cfg.SitesDir(), remote.SitesEnv))
+			"set $%s to a fleet's directory, or run `muster login FILE`", cfg.SitesDir(), client.SitesEnv))
 	}
 	if text != All && !isLabelSelector(text) {
 		for _, name := range namePatterns(text) {

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/config/tree"
 	"github.com/muster-edge/muster/p2p/witness"
@@ -16,7 +16,7 @@ import (
 
 // RecordRelays adds the relays of a cloud-config that a site is about to get to its site file. The former ones stay,
 // because the site may yet roll back.
-func RecordRelays(cfg remote.Config, name, text string) error {
+func RecordRelays(cfg client.Config, name, text string) error {
 	root, err := config.ParseOverlay("the configuration", []byte(text))
 	if err != nil {
 		return err
@@ -93,7 +93,7 @@ func (a *applier) dropFormerAddresses() {
 		if changed, err := a.Directory.PinRelays([]Desired{s.desired}, true); err != nil {
 			a.Progress("%s: cannot record its relays: %s", s.Name, Shorten(err.Error()))
 		} else if changed {
-			a.Progress("%s: removed a relay's former address from %s.", s.Name, remote.SiteFile(s.Name))
+			a.Progress("%s: removed a relay's former address from %s.", s.Name, client.SiteFile(s.Name))
 		}
 	}
 }

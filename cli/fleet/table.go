@@ -15,7 +15,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/sanitize"
@@ -36,11 +36,11 @@ const (
 
 // Table holds the last known state of each site. It is safe for concurrent use.
 type Table struct {
-	config remote.Config
+	config client.Config
 
 	mu       sync.Mutex
 	entries  map[string]entry // by name
-	presence remote.Presence  // of the last Refresh
+	presence client.Presence  // of the last Refresh
 }
 
 // entry is a row with what the relays reported when it was checked.
@@ -53,7 +53,7 @@ type entry struct {
 }
 
 // OpenTable returns a table with the rows that earlier commands have cached.
-func OpenTable(cfg remote.Config) *Table {
+func OpenTable(cfg client.Config) *Table {
 	t := &Table{config: cfg, entries: map[string]entry{}}
 	t.readCache()
 	return t
@@ -149,7 +149,7 @@ func (t *Table) Refresh(ctx context.Context, sites []api.Site, opts RefreshOptio
 }
 
 // fingerprint returns a text that changes when the relays' entries call for another check. It is empty without entries.
-func fingerprint(listings []remote.Listing) string {
+func fingerprint(listings []client.Listing) string {
 	var all []string
 	for _, l := range listings {
 		isCloned, isConnected := l.Duplicate.IsValid(), l.Error == ""
@@ -173,7 +173,7 @@ func (e entry) isDue(present string, opts RefreshOptions) bool {
 }
 
 // check returns the row that follows last.
-func (t *Table) check(ctx context.Context, site api.Site, presence remote.Presence, last Row) Row {
+func (t *Table) check(ctx context.Context, site api.Site, presence client.Presence, last Row) Row {
 	row := last
 	row.CheckedAt = time.Now().UTC()
 	machines, _ := presence.Machines(site)
@@ -210,7 +210,7 @@ func (t *Table) check(ctx context.Context, site api.Site, presence remote.Presen
 	case err == nil:
 		row.State, row.Reason = StateDegraded, "Only a worker responds. If it is the master now, run "+
 			"`muster fleet accept "+site.Name+"`. "+row.Reason
-	case errors.Is(err, remote.ErrConflict):
+	case errors.Is(err, client.ErrConflict):
 		row.State, row.Reason = StateConflict, sanitize.Line(err.Error())
 	case exit != nil && exit.Code == api.ExitRefused:
 		row.State, row.Reason = StateRefused, "The site or its relay does not accept this machine's key."
@@ -225,11 +225,11 @@ func (t *Table) check(ctx context.Context, site api.Site, presence remote.Presen
 }
 
 // hasOnlyUnpinnedMaster is true for a spare whose peer is down. A site's ID is public, so it is also true for an impostor.
-func hasOnlyUnpinnedMaster(found remote.Inspection, err error) bool {
-	return (err == nil || errors.Is(err, api.ErrNoAgent)) && slices.ContainsFunc(found.NonMembers, remote.Claim.IsFromMaster)
+func hasOnlyUnpinnedMaster(found client.Inspection, err error) bool {
+	return (err == nil || errors.Is(err, api.ErrNoAgent)) && slices.ContainsFunc(found.NonMembers, client.Claim.IsFromMaster)
 }
 
-func withPinChanges(row Row, found remote.Inspection) Row {
+func withPinChanges(row Row, found client.Inspection) Row {
 	row.PinChanges = shortenAll(found.PinChanges)
 	row.HasNewToken = found.HasNewToken
 	if len(row.PinChanges) > 0 && row.State != StateConflict {
@@ -243,17 +243,17 @@ var errForming = errors.New("the site has no master yet")
 
 // query calls a site. The result may be partly set despite an error.
 func (t *Table) query(
-	ctx context.Context, site api.Site, presence remote.Presence, timeout time.Duration,
-) (remote.Inspection, error) {
+	ctx context.Context, site api.Site, presence client.Presence, timeout time.Duration,
+) (client.Inspection, error) {
 	if site.ID != "" {
 		return t.config.Inspect(ctx, site, presence, timeout)
 	}
 	contact := t.config.Contact(ctx, site, presence)
 	master, err := contact.Master()
 	if errors.Is(err, api.ErrNoAgent) && len(contact.Claims) > 0 {
-		return remote.Inspection{Summary: contact.Claims[0].Summary}, errForming
+		return client.Inspection{Summary: contact.Claims[0].Summary}, errForming
 	}
-	return remote.Inspection{Summary: master.Summary}, err
+	return client.Inspection{Summary: master.Summary}, err
 }
 
 // Monitor keeps a table up to date for the sites that a selector selects.

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/p2p/ledger/secrets"
 	"github.com/muster-edge/muster/p2p/token"
 )
@@ -129,7 +129,7 @@ func (d *Directory) RecordToken(s Desired, own token.Token) error {
 }
 
 // DiscardToken deletes the record of a stolen token, so that no spare and no rebuilt site gets it.
-func DiscardToken(cfg remote.Config, site string) error {
+func DiscardToken(cfg client.Config, site string) error {
 	path, err := cfg.Path(tokenFile(site))
 	if err != nil {
 		return err

@@ -17,7 +17,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/progress"
 	"github.com/muster-edge/muster/roles"
@@ -36,7 +36,7 @@ const (
 // Login is one login to a site.
 type Login struct {
 	Command *cobra.Command
-	Config  remote.Config
+	Config  client.Config
 	// Site has the name, the key of the token that the machines must have, and the pins of any earlier login.
 	Site api.Site
 	// Addresses replace mDNS. Each is HOST:PORT.
@@ -51,7 +51,7 @@ type Login struct {
 	Timeout time.Duration
 
 	started time.Time
-	pool    *remote.ClientPool // nil while there is no connection
+	pool    *client.ClientPool // nil while there is no connection
 	masters []string           // IDs, as last reported through pool
 }
 
@@ -59,7 +59,7 @@ type Login struct {
 // returns false, with an error unless this is a dry run.
 func (l *Login) Pin(ctx context.Context) (bool, error) {
 	l.started = time.Now()
-	var contact remote.Contact
+	var contact client.Contact
 	unsettled := 0
 	err := l.poll(ctx, func(ctx context.Context) (err error) {
 		if contact, err = l.Config.Discover(ctx, l.Site, l.Addresses); err != nil {
@@ -99,8 +99,8 @@ func (l *Login) Pin(ctx context.Context) (bool, error) {
 	return err == nil, err
 }
 
-// master is like [remote.Contact.Master], but also refuses one that would replace the pinned site.
-func (l *Login) master(contact remote.Contact) (remote.Claim, error) {
+// master is like [client.Contact.Master], but also refuses one that would replace the pinned site.
+func (l *Login) master(contact client.Contact) (client.Claim, error) {
 	master, err := contact.Master()
 	isExpected := l.Site.ID == "" || l.Replace || contact.IsPinned(master)
 	if err != nil || isExpected {
@@ -108,20 +108,20 @@ func (l *Login) master(contact remote.Contact) (remote.Claim, error) {
 	}
 	return master, cmdutil.RefusedError(fmt.Errorf("%w: no master from your last login confirms these machines. If you "+
 		"have reinstalled or recovered the site, run `muster login` with its file and --replace. Otherwise somebody "+
-		"else has its token", remote.ErrConflict))
+		"else has its token", client.ErrConflict))
 }
 
 // countJoined counts the responding machines to which master has given a role.
-func countJoined(contact remote.Contact, master remote.Claim) (count int) {
+func countJoined(contact client.Contact, master client.Claim) (count int) {
 	for _, n := range master.Members() {
-		if n.Role != "" && slices.ContainsFunc(contact.Claims, func(c remote.Claim) bool { return c.Node.ID == n.ID }) {
+		if n.Role != "" && slices.ContainsFunc(contact.Claims, func(c client.Claim) bool { return c.Node.ID == n.ID }) {
 			count++
 		}
 	}
 	return count
 }
 
-func (l *Login) notFormedError(contact remote.Contact) error {
+func (l *Login) notFormedError(contact client.Contact) error {
 	switch {
 	case len(contact.Claims) > 0:
 		return fmt.Errorf("waiting for the site to form (machines found: %d)", len(contact.Claims))
@@ -261,7 +261,7 @@ func (l *Login) poll(ctx context.Context, attempt func(context.Context) error) e
 		switch {
 		case err == nil || ctx.Err() != nil:
 			return ctx.Err()
-		case errors.Is(err, remote.ErrConflict):
+		case errors.Is(err, client.ErrConflict):
 			return err
 		case !time.Now().Before(deadline):
 			return cmdutil.TimeoutError(fmt.Errorf("timed out after %s: %w", l.Timeout, err))

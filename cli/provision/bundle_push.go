@@ -11,7 +11,7 @@ import (
 
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/internal/signingkey"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -64,7 +64,7 @@ func (p *publication) prepare(c *cobra.Command, version string, o image.Options)
 }
 
 func openFleet() (*fleet.Directory, error) {
-	cfg, err := remote.DefaultConfig()
+	cfg, err := client.DefaultConfig()
 	if err != nil {
 		return nil, err
 	}

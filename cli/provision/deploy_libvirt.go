@@ -14,7 +14,7 @@ import (
 
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/login"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/deploy/libvirt"
@@ -203,12 +203,12 @@ func (f libvirtFlags) waitForBoot(ctx context.Context, site libvirt.Site) error 
 }
 
 // logIn is `muster login --yes --replace`, because only the site's own machines are on their network.
-func (f libvirtFlags) logIn(ctx context.Context, c *cobra.Command, client remote.Config) error {
-	site, err := client.Site(libvirtSite)
+func (f libvirtFlags) logIn(ctx context.Context, c *cobra.Command, laptop client.Config) error {
+	site, err := laptop.Site(libvirtSite)
 	if err != nil {
 		return err
 	}
-	l := login.Login{Command: c, Config: client, Site: site, Replace: true, Machines: f.nodes, Timeout: f.timeout}
+	l := login.Login{Command: c, Config: laptop, Site: site, Replace: true, Machines: f.nodes, Timeout: f.timeout}
 	for _, m := range libvirt.Machines(f.nodes) {
 		l.Addresses = append(l.Addresses, netip.AddrPortFrom(m.Address, address.DefaultPort).String())
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/deploy/libvirt"
 	"github.com/muster-edge/muster/internal/durable"
@@ -33,11 +33,11 @@ type libvirtFiles struct {
 	// SiteKey identifies the site file that belongs to these machines.
 	SiteKey string `json:"site_key"`
 
-	client remote.Config
+	client client.Config
 }
 
 func loadLibvirtFiles() (*libvirtFiles, error) {
-	client, err := remote.DefaultConfig()
+	client, err := client.DefaultConfig()
 	if err != nil {
 		return nil, err
 	}
@@ -63,18 +63,18 @@ func (f *libvirtFiles) checkNoFleet() error {
 		return nil
 	}
 	return cmdutil.RefusedError(fmt.Errorf("%s is a fleet's directory; set $%s to another one for this site",
-		f.client.SitesDir(), remote.SitesEnv))
+		f.client.SitesDir(), client.SitesEnv))
 }
 
 // checkName fails if the user has given the site's name to another site.
 func (f *libvirtFiles) checkName() error {
 	site, err := f.client.Site(libvirtSite)
 	isOwn := f.SiteKey != "" && (site.Key == f.SiteKey || slices.Contains(site.FormerKeys, f.SiteKey))
-	if errors.Is(err, remote.ErrNoSite) || isOwn {
+	if errors.Is(err, client.ErrNoSite) || isOwn {
 		return nil
 	}
 	return cmdutil.RefusedError(fmt.Errorf("%s belongs to another site; rename or remove it",
-		filepath.Join(f.client.SitesDir(), remote.SiteFile(libvirtSite))))
+		filepath.Join(f.client.SitesDir(), client.SiteFile(libvirtSite))))
 }
 
 // create replaces the files with those of a new site.

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/clitest"
 	"github.com/muster-edge/muster/cli/fleet"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/deploy/libvirt"
 )
 
@@ -21,7 +21,7 @@ import (
 func newLibvirtUser(t *testing.T) *libvirtFiles {
 	t.Helper()
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
-	t.Setenv(remote.SitesEnv, "")
+	t.Setenv(client.SitesEnv, "")
 	t.Setenv("PATH", t.TempDir())
 	files, err := loadLibvirtFiles()
 	require.NoError(t, err)

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/e2e/internal/vm"
 	"github.com/muster-edge/muster/upgrade/grub"
 )
@@ -26,7 +26,7 @@ const hangingStage = `  rootfs.before:
 // The subjects share their boots. Package upgrade cuts the power at every other step of a refresh.
 func TestBootPath_FailsClosedAndRefreshes(t *testing.T) {
 	parallel(t)
-	admin := remote.Config{Dir: t.TempDir()}
+	admin := client.Config{Dir: t.TempDir()}
 	adminKey, err := admin.Key()
 	require.NoError(t, err)
 	config := strings.Replace(withEncryption(t, siteConfig(t, 1, false)), "\np2p:\n",

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/e2e/internal/vm"
 	"github.com/muster-edge/muster/p2p/relay/relaytest"
 	"github.com/muster-edge/muster/upgrade/grub"
@@ -56,7 +56,7 @@ func startWithRelay(t *testing.T, s system, config string) laptop {
 	t.Helper()
 	net := newNetwork(t)
 	l := laptop{configDir: t.TempDir()}
-	key, err := remote.Config{Dir: filepath.Join(l.configDir, "muster")}.Key()
+	key, err := client.Config{Dir: filepath.Join(l.configDir, "muster")}.Key()
 	require.NoError(t, err)
 	// As an admin of the relay, the laptop pins the node at its login, which the rescue key needs.
 	config, l.sshKey = withOwnerKey(t, withRelay(t, net, config, key.ID()))

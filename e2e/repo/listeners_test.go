@@ -26,7 +26,7 @@ var unlimitedListeners = map[string]string{
 	"p2p/link.go: net.ListenUDP":                             "sends one packet, and reads none",
 	"p2p/link.go: net.ListenConfig":                          "open during one enrolment; one packet is read at a time",
 	"p2p/listen.go: net.Listen":                              "finds a free port, and closes it",
-	"cli/remote/kubernetes.go: net.Listen":                   "finds a free port, and closes it",
+	"client/kubernetes.go: net.Listen":                       "finds a free port, and closes it",
 	"deploy/hostos/host.go: net.ListenUDP":                   "finds a free port, and closes it",
 	"p2p/discovery/rendezvous.go: libp2p.New":                "a temporary host, with libp2p's own limits",
 	"node/controller/network/iface/probe.go: packet.Listen":  "replies to a probe on one link; one packet is read at a time",

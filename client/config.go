@@ -1,8 +1,9 @@
-// Package remote is the client side of package access: the state on a user's laptop, and its connections to sites.
+// Package client connects a user's laptop to sites, and keeps the state that this needs. It is the client side of
+// package access.
 //
 // A [Config] holds one key, and one file for each site that has authorized the key. A [Connection] provides the same
 // API client that a command running on the node would use. The package builds on every operating system.
-package remote
+package client
 
 import (
 	"bytes"
