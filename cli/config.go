@@ -16,9 +16,9 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/fleet"
 	"github.com/muster-edge/muster/roles"
 )
 

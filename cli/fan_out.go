@@ -16,8 +16,8 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/client"
+	"github.com/muster-edge/muster/fleet"
 )
 
 var errSitesWithTarget = cmdutil.UsageError(errors.New("--sites cannot be used with --site, --node or --run-dir"))

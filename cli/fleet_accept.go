@@ -13,8 +13,8 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/client"
+	"github.com/muster-edge/muster/fleet"
 	"github.com/muster-edge/muster/p2p/token"
 )
 

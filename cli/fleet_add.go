@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/fleet"
 )
 
 func newFleetAddCommand() *cobra.Command {

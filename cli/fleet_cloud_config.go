@@ -10,8 +10,8 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/client"
+	"github.com/muster-edge/muster/fleet"
 )
 
 // flashFromPipe is the usual reader of `muster fleet cloud-config`. Only it runs as root, so root needs no admin's key.

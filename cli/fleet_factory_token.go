@@ -9,7 +9,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/fleet"
 )
 
 // replaceFactoryTokens replaces the factory token of each selected site whose machines are all pinned. One that is

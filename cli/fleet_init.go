@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/client"
+	"github.com/muster-edge/muster/fleet"
 )
 
 func newFleetInitCommand() *cobra.Command {

@@ -4,7 +4,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/fleet"
 )
 
 func newFleetRenameCommand() *cobra.Command {

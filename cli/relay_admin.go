@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/client"
+	"github.com/muster-edge/muster/fleet"
 	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/p2p/witness"
 )

@@ -15,9 +15,9 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/cli/ui"
 	"github.com/muster-edge/muster/client"
+	"github.com/muster-edge/muster/fleet"
 )
 
 func newUICommand() *cobra.Command {

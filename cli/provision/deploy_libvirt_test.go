@@ -12,9 +12,9 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/clitest"
-	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/deploy/libvirt"
+	"github.com/muster-edge/muster/fleet"
 )
 
 // newLibvirtUser returns the files of a user who has no sites and no virsh.

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/fleet"
 )
 
 // Fleet is the source of the fleet page.

@@ -17,8 +17,8 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/e2e/internal/nodefiles"
+	"github.com/muster-edge/muster/fleet"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/internal/repair/repairtest"

@@ -19,7 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/fleet"
 	"github.com/muster-edge/muster/lab"
 )
 

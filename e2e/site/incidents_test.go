@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/fleet"
 	"github.com/muster-edge/muster/lab"
 )
 

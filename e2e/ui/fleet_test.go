@@ -12,9 +12,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/fleet"
 	"github.com/muster-edge/muster/cli/ui"
 	"github.com/muster-edge/muster/cli/ui/uitest"
+	"github.com/muster-edge/muster/fleet"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 

@@ -14,7 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/duration"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/fleet/rings"
+	"github.com/muster-edge/muster/fleet/rings"
 	"github.com/muster-edge/muster/roles"
 )
 

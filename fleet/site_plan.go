@@ -12,7 +12,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/cli/fleet/rings"
+	"github.com/muster-edge/muster/fleet/rings"
 	"github.com/muster-edge/muster/p2p/relay"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"

@@ -77,7 +77,7 @@ func TestMetrics_AreDocumentedAndOmitStaleValues(t *testing.T) {
 	require.Contains(t, served, `muster_site_up{site="cached"} 0`)
 	require.Contains(t, served, `muster_site_application{site="up",state="trial",version="v9"} 1`)
 
-	dashboard, err := os.ReadFile("../../deploy/monitoring/fleet-dashboard.json")
+	dashboard, err := os.ReadFile("../deploy/monitoring/fleet-dashboard.json")
 	require.NoError(t, err)
 	groupings := regexp.MustCompile(`by \((.*)\) \((\w+)`).FindAllStringSubmatch(string(dashboard), -1)
 	require.NotEmpty(t, groupings)
@@ -89,7 +89,7 @@ func TestMetrics_AreDocumentedAndOmitStaleValues(t *testing.T) {
 
 	names := regexp.MustCompile(`muster_(site|fleet)_\w+`)
 	read := func(path string) []string {
-		text, err := os.ReadFile("../../" + path)
+		text, err := os.ReadFile("../" + path)
 		require.NoError(t, err)
 		return names.FindAllString(string(text), -1)
 	}

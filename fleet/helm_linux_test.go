@@ -61,7 +61,7 @@ func drawMap(t *rapid.T, depth int) (text string) {
 func TestLongRender_GivesChartTheSameValuesAsHelm(t *testing.T) {
 	helm := os.Getenv("HELM_BIN")
 	if helm == "" {
-		out, err := exec.CommandContext(t.Context(), "../../e2e/helm/build").Output()
+		out, err := exec.CommandContext(t.Context(), "../e2e/helm/build").Output()
 		require.NoError(t, err, "build Helm")
 		helm = strings.TrimSpace(string(out))
 	}
