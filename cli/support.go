@@ -9,8 +9,8 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/support"
 	"github.com/muster-edge/muster/client"
+	"github.com/muster-edge/muster/client/support"
 )
 
 func newSupportCommand() *cobra.Command {

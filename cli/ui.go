@@ -15,7 +15,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/ui"
+	"github.com/muster-edge/muster/cli/webui"
 	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/fleet"
 )
@@ -43,7 +43,7 @@ On a machine that has site files and runs no agent, the first page lists all sit
 			return runFleetUI(c, *selector, !*noBrowser)
 		}
 		if name == "" {
-			return ui.Run(c.Context(), func(_ context.Context, id string) (*api.Client, error) {
+			return webui.Run(c.Context(), func(_ context.Context, id string) (*api.Client, error) {
 				if id != "" {
 					return nil, errors.New("the local web UI cannot reach other nodes; use `muster --site NAME ui`")
 				}
@@ -56,7 +56,7 @@ On a machine that has site files and runs no agent, the first page lists all sit
 		}
 		pool := clientConfig.ClientPool(name)
 		defer pool.Close()
-		return ui.Run(c.Context(), func(_ context.Context, id string) (*api.Client, error) {
+		return webui.Run(c.Context(), func(_ context.Context, id string) (*api.Client, error) {
 			return pool.Client(cmp.Or(id, node)), nil
 		}, !*noBrowser, c.OutOrStdout())
 	}
@@ -73,7 +73,7 @@ func isLaptop(c *cobra.Command) bool {
 // uiMinAge is [fleet.Monitor.MinAge] for the fleet page.
 const uiMinAge = 30 * time.Second
 
-// monitoredFleet implements [ui.Fleet].
+// monitoredFleet implements [webui.Fleet].
 type monitoredFleet struct {
 	*fleet.Monitor
 	ctx     context.Context
@@ -81,7 +81,7 @@ type monitoredFleet struct {
 	running sync.WaitGroup
 }
 
-func (f *monitoredFleet) Site(name string) ui.ClientFunc {
+func (f *monitoredFleet) Site(name string) webui.ClientFunc {
 	pool := f.config.ClientPool(name)
 	f.running.Go(func() {
 		<-f.ctx.Done()
@@ -101,7 +101,7 @@ func runFleetUI(c *cobra.Command, selector string, browser bool) error {
 	defer sites.running.Wait()
 	defer cancel()
 	sites.running.Go(func() { monitor.Run(ctx) })
-	server, err := ui.ListenFleet(sites)
+	server, err := webui.ListenFleet(sites)
 	if err != nil {
 		return err
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/support"
+	"github.com/muster-edge/muster/client/support"
 )
 
 // plantedSecrets is a configuration with a secret in every possible place, and with a failure wherever an error could

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/ui"
+	"github.com/muster-edge/muster/cli/webui"
 	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/roles"
 )
@@ -32,7 +32,7 @@ func TestWebUI_ReportsRemovalOfItsUser(t *testing.T) {
 
 	ways := laptop.ClientPool(site.Name)
 	defer ways.Close()
-	server, err := ui.Listen(func(_ context.Context, id string) (*api.Client, error) { return ways.Client(id), nil })
+	server, err := webui.Listen(func(_ context.Context, id string) (*api.Client, error) { return ways.Client(id), nil })
 	require.NoError(t, err)
 	ctx, stop := context.WithCancel(t.Context())
 	served := make(chan error, 1)

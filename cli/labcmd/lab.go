@@ -18,7 +18,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/cli/ui"
+	"github.com/muster-edge/muster/cli/webui"
 	"github.com/muster-edge/muster/lab"
 	"github.com/muster-edge/muster/node"
 )
@@ -491,7 +491,7 @@ func newUICommand(open labOpener) *cobra.Command {
 	}
 	noBrowser := cmdutil.AddNoBrowserFlag(c)
 	c.RunE = withLab(open, func(c *cobra.Command, l *lab.Lab, _ []string) error {
-		return ui.Run(c.Context(), l.Client, !*noBrowser, c.OutOrStdout())
+		return webui.Run(c.Context(), l.Client, !*noBrowser, c.OutOrStdout())
 	})
 	return c
 }

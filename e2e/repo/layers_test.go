@@ -24,7 +24,7 @@ type layerRule struct {
 var helpers = []string{"internal", "api/condition", "k3s/flags", "k3s/skew", "k3s/upstream"}
 
 // laptop are the packages that reach a site from a user's computer.
-var laptop = []string{"fleet", "client", "cli/support", "cli/ui"}
+var laptop = []string{"fleet", "client", "cli/webui"}
 
 // portable are the other packages that they may import.
 var portable = []string{"api", "roles", "p2p", "config!", "config/stagespec", "config/tree"}

@@ -12,19 +12,19 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/ui"
-	"github.com/muster-edge/muster/cli/ui/uitest"
+	"github.com/muster-edge/muster/cli/webui"
+	"github.com/muster-edge/muster/cli/webui/uitest"
 	"github.com/muster-edge/muster/fleet"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
 type fakeFleet struct {
 	rows []fleet.Row
-	site ui.ClientFunc
+	site webui.ClientFunc
 }
 
-func (f fakeFleet) Rows() ([]fleet.Row, error) { return slices.Clone(f.rows), nil }
-func (f fakeFleet) Site(string) ui.ClientFunc  { return f.site }
+func (f fakeFleet) Rows() ([]fleet.Row, error)   { return slices.Clone(f.rows), nil }
+func (f fakeFleet) Site(string) webui.ClientFunc { return f.site }
 
 func thousandSites() (rows []fleet.Row) {
 	for i := range 1000 {
@@ -60,7 +60,7 @@ func thousandSites() (rows []fleet.Row) {
 func TestBrowser_FiltersFleetAndOpensSite(t *testing.T) {
 	t.Parallel()
 	tab := startBrowser(t).tab(t)
-	server, err := ui.ListenFleet(fakeFleet{thousandSites(), uitest.Healthy().Start(t)})
+	server, err := webui.ListenFleet(fakeFleet{thousandSites(), uitest.Healthy().Start(t)})
 	require.NoError(t, err)
 	link, _ := run(t, server)
 	tab.do(chromedp.Navigate(link))

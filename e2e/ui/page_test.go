@@ -1,5 +1,5 @@
 // Package ui_test tests `muster ui` in Chromium: with narrow and wide viewports, light and dark themes, keyboard only,
-// and without JavaScript. The fake sites come from cli/ui/uitest.
+// and without JavaScript. The fake sites come from cli/webui/uitest.
 package ui_test
 
 import (
@@ -17,8 +17,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/cli/ui"
-	"github.com/muster-edge/muster/cli/ui/uitest"
+	"github.com/muster-edge/muster/cli/webui"
+	"github.com/muster-edge/muster/cli/webui/uitest"
 )
 
 // axe is the accessibility checker (testdata/README.md).
@@ -179,12 +179,12 @@ func (p *tab) editConfiguration(home, more string) {
 
 // serve serves the UI for a site until the test finishes or stop is called.
 func serve(t *testing.T, site *uitest.Site) (link string, stop func()) {
-	server, err := ui.Listen(site.Start(t))
+	server, err := webui.Listen(site.Start(t))
 	require.NoError(t, err)
 	return run(t, server)
 }
 
-func run(t *testing.T, server *ui.Server) (link string, stop func()) {
+func run(t *testing.T, server *webui.Server) (link string, stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var serving sync.WaitGroup
 	serving.Go(func() {

@@ -1,4 +1,4 @@
-// Package ui implements `muster ui`, the web UI for monitoring and managing a site.
+// Package webui serves the web UI of `muster ui`, for monitoring and managing a site.
 //
 // The UI is served on the loopback interface of the user's machine and calls the node API, like the CLI. The site opens
 // no port for it, and the UI contacts nothing but the site.
@@ -9,4 +9,4 @@
 //
 // A browser session has all of the user's permissions. The UI therefore admits only the browser that presents the code
 // from the terminal, and rejects all cross-origin requests.
-package ui
+package webui

@@ -1,4 +1,4 @@
-package ui
+package webui
 
 import (
 	"context"
@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/cli/ui/uitest"
+	"github.com/muster-edge/muster/cli/webui/uitest"
 	"github.com/muster-edge/muster/roles"
 )
 

@@ -1,4 +1,4 @@
-package ui
+package webui
 
 import (
 	"context"
@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/cli/ui/uitest"
+	"github.com/muster-edge/muster/cli/webui/uitest"
 )
 
 func TestUIAuth_RejectsCrossOriginAndUnauthenticatedRequests(t *testing.T) {
