@@ -1,14 +1,10 @@
 package cli
 
 import (
-	"context"
 	"fmt"
 	"io"
-	"net/http"
-	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -76,7 +72,7 @@ func listSitesCommand(c *cobra.Command) *cobra.Command {
 		}
 		table := fleet.OpenTable(cfg)
 		if *listen != "" {
-			return serveFleetMetrics(c, &fleet.Monitor{Table: table, Selector: *selector, MinAge: metricsMinAge}, *listen)
+			return serveMetrics(c, &fleet.Monitor{Table: table, Selector: *selector, MinAge: metricsMinAge}, *listen)
 		}
 		if !*cached {
 			if err := table.Refresh(c.Context(), sites, fleet.RefreshOptions{Progress: siteProgress(c)}); err != nil {
@@ -138,47 +134,11 @@ func writeSites(w io.Writer, rows []fleet.Row, all, wide bool) error {
 	return err
 }
 
-func serveFleetMetrics(c *cobra.Command, monitor *fleet.Monitor, address string) error {
+func serveMetrics(c *cobra.Command, monitor *fleet.Monitor, address string) error {
 	listener, err := connlimit.New(maxScrapers, nil).Listen(c.Context(), "tcp", address)
 	if err != nil {
 		return fmt.Errorf("serve metrics: %w", err)
 	}
-	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", fleet.MetricsHandler(monitor.Rows))
-	server := connlimit.NewHTTPServer(mux, nil)
-	ctx, cancel := context.WithCancel(c.Context())
-	var running sync.WaitGroup
-	defer running.Wait()
-	defer cancel()
-	running.Go(func() {
-		monitor.Run(ctx)
-		_ = server.Close() // Prometheus retries
-	})
 	fmt.Fprintf(c.ErrOrStderr(), "Serving http://%s/metrics. Press Ctrl-C to stop.\n", listener.Addr())
-	if err := server.Serve(listener); ctx.Err() == nil {
-		return fmt.Errorf("serve metrics: %w", err)
-	}
-	return nil
-}
-
-// isInside reports whether path is dir or below it, as it is written or after its symbolic links are resolved.
-func isInside(path, dir string) bool {
-	path, _ = filepath.Abs(path) // on failure, Rel fails too
-	dir, _ = filepath.Abs(dir)
-	isBelow := func(path, dir string) bool {
-		relative, err := filepath.Rel(dir, path)
-		return err == nil && filepath.IsLocal(relative)
-	}
-	return isBelow(path, dir) || isBelow(resolveLinks(path), resolveLinks(dir))
-}
-
-// resolveLinks resolves the symbolic links in the part of a path that exists.
-func resolveLinks(path string) string {
-	if resolved, err := filepath.EvalSymlinks(path); err == nil {
-		return resolved
-	}
-	if parent := filepath.Dir(path); parent != path {
-		return filepath.Join(resolveLinks(parent), filepath.Base(path))
-	}
-	return path
+	return monitor.ServeMetrics(c.Context(), listener)
 }

@@ -48,15 +48,15 @@ func TestSitesAccept_PinsSelectedSitesUnlessContested(t *testing.T) {
 		f.start(i, i)
 	}
 	f.waitForMachines(5)
-	var plan []claimRow
+	var plan []fleet.ClaimRow
 	out := f.require(api.ExitOK, "", "fleet", "accept", "ring=0", "--dry-run", "-o", "json").Stdout
 	require.NoError(t, json.Unmarshal([]byte(out), &plan))
 	require.Len(t, plan, 3)
-	require.Equal(t, claimRow{
-		Site: "shop-0000", Action: actionAccept, ID: first.site, Master: first.id,
+	require.Equal(t, fleet.ClaimRow{
+		Site: "shop-0000", Action: fleet.ClaimAccept, ID: first.site, Master: first.id,
 		Addresses: []string{"127.0.0.1"}, Serials: []string{"SN-" + first.id},
 	}, plan[0])
-	require.Equal(t, []claimAction{actionRefuse, actionRefuse}, []claimAction{plan[1].Action, plan[2].Action})
+	require.Equal(t, []fleet.ClaimAction{fleet.ClaimRefuse, fleet.ClaimRefuse}, []fleet.ClaimAction{plan[1].Action, plan[2].Action})
 
 	shown := f.accept(api.ExitRefused, "ring=0").Stderr
 	for _, want := range []string{first.site, "127.0.0.1", "SN-" + first.id, "shop-0004"} {

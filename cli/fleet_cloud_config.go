@@ -51,7 +51,7 @@ need a new kubeconfig.`,
 		case !c.Flags().Changed("out") && cmdutil.IsTerminal(c.OutOrStdout()):
 			return cmdutil.UsageError(errors.New("the output has the site's token; pipe it to `" + flashFromPipe + "`"))
 		case *out == "-":
-		case isInside(*out, cfg.SitesDir()):
+		case fleet.IsInside(*out, cfg.SitesDir()):
 			return cmdutil.UsageError(fmt.Errorf("--out must be outside %s, because the file has the token", cfg.SitesDir()))
 		case err == nil:
 			return cmdutil.RefusedError(fmt.Errorf("%s already exists; remove it or choose another name", *out))
@@ -173,7 +173,7 @@ func fetchTokens(c *cobra.Command, names []string) error {
 			return err
 		}
 	}
-	desired, err := storedOrBare(dir, sites...)
+	desired, err := dir.StoredOrBare(sites...)
 	if err == nil {
 		err = dir.FetchTokens(c.Context(), fleet.Masters(cfg), desired)
 	}
@@ -181,15 +181,4 @@ func fetchTokens(c *cobra.Command, names []string) error {
 		fmt.Fprintf(c.ErrOrStderr(), "Updated %s. Commit it.\n", cfg.SitesDir())
 	}
 	return err
-}
-
-// storedOrBare is [fleet.Directory.Stored], but also serves a directory that has only site files.
-func storedOrBare(dir *fleet.Directory, sites ...api.Site) (all []fleet.Desired, _ error) {
-	if dir.HasBase() {
-		return dir.Stored(sites...)
-	}
-	for _, site := range sites {
-		all = append(all, fleet.Desired{Site: site})
-	}
-	return all, nil
 }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/fleet"
 )
 
@@ -16,7 +15,7 @@ const commitFlag = "commit"
 
 // commitAround commits the files of a confirmed plan, calls apply, and commits what that has recorded.
 func commitAround(c *cobra.Command, plan *fleet.Plan, message string, apply func() error) error {
-	hasEdits, err := commitPlan(c.Context(), plan, message)
+	hasEdits, err := plan.Commit(c.Context(), message)
 	if err != nil {
 		return fmt.Errorf("commit the fleet directory: %w. No site was changed", err)
 	}
@@ -33,20 +32,6 @@ func commitAround(c *cobra.Command, plan *fleet.Plan, message string, apply func
 		fmt.Fprintf(c.ErrOrStderr(), "Committed %s. Push it.\n", dir.Path(""))
 	}
 	return result
-}
-
-// commitPlan fails unless the commit has exactly the files that the preview showed.
-func commitPlan(ctx context.Context, plan *fleet.Plan, message string) (committed bool, err error) {
-	if committed, err = plan.Directory.Commit(ctx, message); err != nil {
-		return false, err
-	}
-	if plan.Checkout, err = plan.Directory.Checkout(ctx); err != nil {
-		return false, err
-	}
-	if edited := plan.Checkout.Uncommitted; len(edited) > 0 {
-		return false, cmdutil.RefusedError(fmt.Errorf("these files have changed since the preview: %s", fleet.JoinNames(edited)))
-	}
-	return committed, nil
 }
 
 // remindToCommit prints a sentence about a change to the fleet directory.

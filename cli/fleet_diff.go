@@ -8,7 +8,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/fleet"
@@ -73,7 +72,7 @@ or was not reached.`,
 		if err := cmdutil.Print(c, *output, diffs, fleet.WriteComparison); err != nil {
 			return err
 		}
-		return exitWith(diffExitCode(diffs), "")
+		return exitWith(fleet.ExitCodeOf(diffs), "")
 	}
 	return c
 }
@@ -108,14 +107,4 @@ func diffWithRevision(
 		_, totalErr := fmt.Fprintf(w, "Sites: %d in total, %d changed.\n", len(desired), changedSites)
 		return errors.Join(err, totalErr)
 	})
-}
-
-func diffExitCode(diffs []fleet.SiteDiff) int {
-	switch {
-	case slices.ContainsFunc(diffs, func(s fleet.SiteDiff) bool { return s.Status == fleet.StatusFailed }):
-		return api.ExitFailed
-	case slices.ContainsFunc(diffs, func(s fleet.SiteDiff) bool { return !s.IsSettled() }):
-		return api.ExitTimeout
-	}
-	return api.ExitOK
 }

@@ -16,14 +16,14 @@ import (
 // still on its way needs that token to join, and one that is not pinned needs it to use the relays.
 //
 // It is part of `muster fleet accept`, and not of an apply, because a timer's checkout may be discarded with the token.
-func replaceFactoryTokens(c *cobra.Command, selector string, candidates []*siteCandidate) error {
+func replaceFactoryTokens(c *cobra.Command, selector string, candidates []*fleet.Candidate) error {
 	cfg, dir, err := openDefaultDirectory() // with the new pins
 	if err != nil {
 		return err
 	}
 	sites, err := dir.Select(selector)
 	sites = slices.DeleteFunc(sites, func(s api.Site) bool {
-		isRefused := func(c *siteCandidate) bool { return c.site.Name == s.Name && c.err != nil }
+		isRefused := func(c *fleet.Candidate) bool { return c.Site.Name == s.Name && c.Err != nil }
 		return slices.ContainsFunc(candidates, isRefused) || !dir.HasFactoryToken(s)
 	})
 	if err != nil || len(sites) == 0 {

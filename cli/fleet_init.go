@@ -43,7 +43,7 @@ stolen machine. A fault can leave a machine locked until you enter its recovery 
 				"see `muster fleet init --help`"))
 		}
 		for _, host := range *relays {
-			opts.RelayAddresses = append(opts.RelayAddresses, relayAddress(host))
+			opts.RelayAddresses = append(opts.RelayAddresses, fleet.RelayAddress(host))
 		}
 		if *encryption != "on" && *encryption != "off" {
 			return cmdutil.UsageError(errors.New("--encryption must be on or off, and cannot be changed later; " +
@@ -65,7 +65,7 @@ func initFleet(c *cobra.Command, path string, opts fleet.InitOptions) error {
 		return err
 	}
 	for _, secret := range []string{opts.OfflineDir, cfg.Dir, fleet.AgeKeyFile(cfg)} {
-		if isInside(secret, cfg.SharedDir) {
+		if fleet.IsInside(secret, cfg.SharedDir) {
 			return cmdutil.UsageError(fmt.Errorf("%s gets private keys, so it must be outside %s", secret, cfg.SharedDir))
 		}
 	}

@@ -49,7 +49,7 @@ keep its password, which may be in one of the deleted overlays.`,
 			if machines, err = planErasure(c, cfg, dir, name); err != nil {
 				return err
 			}
-			effect = machines.describe()
+			effect = machines.Describe()
 			confirm.RequireWord(name)
 		}
 		fmt.Fprintf(c.ErrOrStderr(), "This deletes %s.\n%s\n", strings.Join(append(files, "the site's row"), ", "), effect)

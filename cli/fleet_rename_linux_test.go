@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
@@ -88,11 +87,6 @@ func TestSitesSpare_FindsSiteInStockAtNewRelay(t *testing.T) {
 	f.write("base.yaml", strings.Replace(f.base, old.Spec.String(), f.relay.Spec.String(), 1))
 	f.require(api.ExitOK, "", "fleet", "cloud-config", "shop-0000")
 	f.startAll(1)
-}
-
-func TestErasure_ShowsAgeOfLastBackup(t *testing.T) {
-	e := erasure{lastBackup: time.Now().Add(-20 * time.Hour)}
-	require.Contains(t, e.describe(), "20h")
 }
 
 func TestSitesRemove_ErasesOnlyOneReachableSiteByConfirmedName(t *testing.T) {

@@ -61,7 +61,7 @@ func revokeRemotely(shared *revocation, names []string) (err error) {
 	if err := cmp.Or(r.planNodes(), r.command.Context().Err()); err != nil {
 		return cmdutil.WrapInterrupted(err, "nothing was changed")
 	}
-	if err := refuseUserKeys(r.dir.UserKeys(), r.ids()); err != nil {
+	if err := fleet.RefuseUserKeys(r.dir.UserKeys(), r.ids()); err != nil {
 		return err
 	}
 	r.addAdvice(rest)
@@ -120,13 +120,6 @@ func (r remoteRevocation) planNode(ctx context.Context, n *revokedNode, live api
 	}
 	if err != nil {
 		warnf(r.command, "the site cannot revoke %s yet: %v", n.Hostname, err)
-	}
-	return nil
-}
-
-func refuseUserKeys(userKeys, nodeIDs []string) error {
-	if i := slices.IndexFunc(nodeIDs, func(id string) bool { return slices.Contains(userKeys, id) }); i >= 0 {
-		return cmdutil.RefusedError(fmt.Errorf("%s is a user's key. A master that lists it as a node is compromised", nodeIDs[i]))
 	}
 	return nil
 }

@@ -4,8 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -14,7 +12,6 @@ import (
 	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/fleet"
 	"github.com/muster-edge/muster/p2p/token"
-	"github.com/muster-edge/muster/p2p/witness"
 )
 
 var errRosterPending = cmdutil.TimeoutError(errors.New("not every relay has the roster"))
@@ -42,7 +39,7 @@ are the admins in base.yaml, or else those of --admin, or else you.`,
 		if err != nil {
 			return err
 		}
-		settings.Address = relayAddress(args[1])
+		settings.Address = fleet.RelayAddress(args[1])
 		spec, err := dir.AddRelay(args[0], settings)
 		if err != nil {
 			return err
@@ -52,14 +49,6 @@ are the admins in base.yaml, or else those of --admin, or else you.`,
 		return printRelay(c, *output, spec)
 	}
 	return c
-}
-
-// relayAddress adds the default port to HOST[:PORT].
-func relayAddress(host string) string {
-	if _, _, err := net.SplitHostPort(host); err == nil {
-		return host
-	}
-	return net.JoinHostPort(strings.Trim(host, "[]"), strconv.Itoa(witness.Port))
 }
 
 func newRelayExportCommand() *cobra.Command {

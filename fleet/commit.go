@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"strings"
+
+	"github.com/muster-edge/muster/api"
 )
 
 // Commit commits the fleet's files, and reports whether any had changed. It adds no other file, such as a private key
@@ -58,4 +60,18 @@ func (d *Directory) commitFiles(ctx context.Context, message string, names []str
 	_, err = git(ctx, dir, strings.NewReader(paths),
 		"commit", "--message="+message, "--pathspec-from-file=-", "--pathspec-file-nul")
 	return err
+}
+
+// Commit commits the directory's files. It fails unless the commit has exactly the files that the preview showed.
+func (p *Plan) Commit(ctx context.Context, message string) (committed bool, err error) {
+	if committed, err = p.Directory.Commit(ctx, message); err != nil {
+		return false, err
+	}
+	if p.Checkout, err = p.Directory.Checkout(ctx); err != nil {
+		return false, err
+	}
+	if edited := p.Checkout.Uncommitted; len(edited) > 0 {
+		return false, exit(api.ExitRefused, "these files have changed since the preview: "+JoinNames(edited))
+	}
+	return committed, nil
 }

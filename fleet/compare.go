@@ -148,3 +148,14 @@ func WriteComparison(w io.Writer, diffs []SiteDiff) error {
 	_, err := fmt.Fprintln(w, out.String()+".")
 	return err
 }
+
+// ExitCodeOf returns the exit code for a comparison, which is 0 only if every site is settled.
+func ExitCodeOf(diffs []SiteDiff) int {
+	switch {
+	case slices.ContainsFunc(diffs, func(s SiteDiff) bool { return s.Status == StatusFailed }):
+		return api.ExitFailed
+	case slices.ContainsFunc(diffs, func(s SiteDiff) bool { return !s.IsSettled() }):
+		return api.ExitTimeout
+	}
+	return api.ExitOK
+}

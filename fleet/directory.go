@@ -167,3 +167,25 @@ func keysOf[V any](a, b map[string]V) []string {
 	slices.Sort(keys)
 	return slices.Compact(keys)
 }
+
+// IsInside reports whether path is dir or below it, as it is written or after its symbolic links are resolved.
+func IsInside(path, dir string) bool {
+	path, _ = filepath.Abs(path) // on failure, Rel fails too
+	dir, _ = filepath.Abs(dir)
+	isBelow := func(path, dir string) bool {
+		relative, err := filepath.Rel(dir, path)
+		return err == nil && filepath.IsLocal(relative)
+	}
+	return isBelow(path, dir) || isBelow(resolveLinks(path), resolveLinks(dir))
+}
+
+// resolveLinks resolves the symbolic links in the part of a path that exists.
+func resolveLinks(path string) string {
+	if resolved, err := filepath.EvalSymlinks(path); err == nil {
+		return resolved
+	}
+	if parent := filepath.Dir(path); parent != path {
+		return filepath.Join(resolveLinks(parent), filepath.Base(path))
+	}
+	return path
+}

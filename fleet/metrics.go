@@ -1,14 +1,38 @@
 package fleet
 
 import (
+	"context"
+	"fmt"
+	"net"
 	"net/http"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/connlimit"
 )
+
+// ServeMetrics runs the monitor, and serves its metrics at /metrics until ctx is done.
+func (m *Monitor) ServeMetrics(ctx context.Context, listener net.Listener) error {
+	mux := http.NewServeMux()
+	mux.Handle("GET /metrics", MetricsHandler(m.Rows))
+	server := connlimit.NewHTTPServer(mux, nil)
+	ctx, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	running.Go(func() {
+		m.Run(ctx)
+		_ = server.Close() // Prometheus retries
+	})
+	if err := server.Serve(listener); ctx.Err() == nil {
+		return fmt.Errorf("serve metrics: %w", err)
+	}
+	return nil
+}
 
 // MetricsHandler serves the metrics of the rows that get returns. A scrape calls no site.
 func MetricsHandler(get func() ([]Row, error)) http.Handler {

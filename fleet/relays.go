@@ -8,8 +8,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -216,4 +218,12 @@ func (d *Directory) relayLines() (lines []string) {
 		}
 	}
 	return lines
+}
+
+// RelayAddress adds the default port to HOST[:PORT].
+func RelayAddress(host string) string {
+	if _, _, err := net.SplitHostPort(host); err == nil {
+		return host
+	}
+	return net.JoinHostPort(strings.Trim(host, "[]"), strconv.Itoa(witness.Port))
 }

@@ -66,6 +66,17 @@ func (d *Directory) Stored(sites ...api.Site) ([]Desired, error) {
 	})
 }
 
+// StoredOrBare is [Directory.Stored], but also serves a directory that has only site files.
+func (d *Directory) StoredOrBare(sites ...api.Site) (all []Desired, _ error) {
+	if d.HasBase() {
+		return d.Stored(sites...)
+	}
+	for _, site := range sites {
+		all = append(all, Desired{Site: site})
+	}
+	return all, nil
+}
+
 // Render is like [Directory.Stored], but decrypts the files and sets the texts. The same files always give the same text.
 func (d *Directory) Render(ctx context.Context, sites ...api.Site) ([]Desired, error) {
 	all, err := d.forSites(sites, func(site api.Site) (Desired, error) { return d.render(ctx, site) })
