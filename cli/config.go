@@ -16,6 +16,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fanout"
 	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/fleet"
@@ -36,10 +37,10 @@ apply, status and undo act on the whole site; run them on a master or with
 	}
 	parent.AddCommand(newConfigInitCommand(), newConfigApplyCommand(), newConfigShowCommand(),
 		newConfigValidateCommand(), newConfigSchemaCommand(),
-		fanOutQuery(queryCommand(&cobra.Command{
+		fanout.Query(cmdutil.QueryCommand(&cobra.Command{
 			Use: "status", Args: cobra.NoArgs,
 			Short: "Show the site's configuration revision and each node's progress",
-		}, queryEndpoint(api.GetConfig), api.WriteConfiguration)),
+		}, cmdutil.QueryEndpoint(api.GetConfig), api.WriteConfiguration)),
 		configChangeCommand(&cobra.Command{
 			Use: "undo", Args: cobra.NoArgs,
 			Short: "Roll back to the previous configuration",
@@ -127,7 +128,7 @@ rolled back or a change has no effect on a package installation, 2 invalid file,
 	}, applyRequest)
 	c.Flags().String("first", "", "`NODE` to use as the canary (default: a worker)")
 	cmdutil.Complete(c, "first", func(c *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
-		return completeNodes(c, nil, typed)
+		return cmdutil.CompleteNodes(c, nil, typed)
 	})
 	return c
 }
@@ -157,8 +158,6 @@ func readSiteConfig(c *cobra.Command, name string) (string, error) {
 	return string(text), cmdutil.WrapInvalid(config.CheckSite(name, text))
 }
 
-const nowUsage = "release everything that waits for the maintenance window or the end of a pause"
-
 // configChangeCommand makes c change a configuration: it shows the plan, asks for confirmation, applies the change and
 // waits.
 func configChangeCommand(
@@ -166,7 +165,7 @@ func configChangeCommand(
 ) *cobra.Command {
 	output := cmdutil.AddOutputFlag(cmdutil.AllowFlags(c, cmdutil.SiteFlag, cmdutil.RunDirFlag))
 	confirm := cmdutil.AddConfirmFlags(c)
-	now := c.Flags().Bool("now", false, nowUsage)
+	now := c.Flags().Bool("now", false, cmdutil.NowUsage)
 	overwrite := c.Flags().Bool("overwrite", false, "revert what commands such as rollout start and user add have changed")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		req, err := buildRequest(c, args)
@@ -250,15 +249,15 @@ func reportUnchanged(c *cobra.Command, current api.Configuration, output cmdutil
 
 // watchConfig shows the rollout of a revision until every machine has applied it or reported why not.
 func watchConfig(c *cobra.Command, id string, output cmdutil.Format) error {
-	w := watcher[api.Configuration]{
-		subject: "the configuration change", hint: "Run `muster config status` to see its progress",
-		endpoint: api.GetConfig, print: printConfigProgress,
-		isDone: func(current api.Configuration) bool {
+	w := cmdutil.Watcher[api.Configuration]{
+		Subject: "the configuration change", Hint: "Run `muster config status` to see its progress",
+		Endpoint: api.GetConfig, Print: printConfigProgress,
+		IsDone: func(current api.Configuration) bool {
 			isOver := current.IsFinished() || current.State == api.ConfigurationNone
 			return (current.ID() == id && isOver) || isSuperseded(current, id)
 		},
 	}
-	current, err := w.watch(c)
+	current, err := w.Watch(c)
 	if err == nil && (output.IsStructured() || current.State != api.ConfigurationHalted) { // otherwise the error has all the details
 		err = cmdutil.Print(c, output, current, api.WriteConfiguration)
 	}
@@ -291,10 +290,10 @@ func isSuperseded(current api.Configuration, id string) bool {
 
 func printConfigProgress(w io.Writer, current api.Configuration, printed map[string]string) (err error) {
 	for _, m := range current.Machines {
-		err = errors.Join(err, printChange(w, printed, m.ID, m.Describe()))
+		err = errors.Join(err, cmdutil.PrintChange(w, printed, m.ID, m.Describe()))
 	}
 	if current.State == api.ConfigurationProgressing && len(current.Conditions) > 0 {
-		err = errors.Join(err, printChange(w, printed, "application", current.Conditions.Paragraph()))
+		err = errors.Join(err, cmdutil.PrintChange(w, printed, "application", current.Conditions.Paragraph()))
 	}
 	return err
 }

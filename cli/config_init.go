@@ -5,8 +5,6 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
@@ -64,7 +62,7 @@ and never overwrites an existing file.`,
 	c.Flags().IntVar(&v.Masters, "masters", 3, "number of control plane nodes: 1, 3 or 5")
 	c.Flags().IPVar(&v.VIP, "vip", nil, "virtual IP: an unused `ADDRESS` on the machines' LAN")
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		if err := checkSiteName(v.Name); err != nil {
+		if err := cmdutil.CheckSiteName(v.Name); err != nil {
 			return err
 		}
 		if !slices.Contains([]int{1, 3, 5}, v.Masters) {
@@ -78,7 +76,7 @@ and never overwrites an existing file.`,
 		}
 		if *out == "-" {
 			err = cmdutil.Printf(c, "%s", text)
-		} else if err = createPrivateFile(*out, text); err == nil {
+		} else if err = cmdutil.CreatePrivateFile(*out, text); err == nil {
 			err = cmdutil.Printf(c, "Wrote %s. It contains the site's token, so keep it secret.\n", *out)
 		}
 		if err != nil {
@@ -86,7 +84,7 @@ and never overwrites an existing file.`,
 		}
 		fmt.Fprintf(c.ErrOrStderr(), "This computer's key is the admin of site %s.\n", v.Name)
 		if sshFile == "" {
-			warnf(c, "there is no second way in if you lose this computer, because ~/.ssh has no public key. Run "+
+			cmdutil.Warnf(c, "there is no second way in if you lose this computer, because ~/.ssh has no public key. Run "+
 				"ssh-keygen and start again, or add a key at the end of the file.")
 		} else {
 			fmt.Fprintf(c.ErrOrStderr(), "The second way in is the SSH login ops, with %s.\n", sshFile)
@@ -112,7 +110,7 @@ func (v starterValues) render() (string, error) {
 		return "", err
 	}
 	v.Token = t.Encode()
-	v.Admin = localUserName()
+	v.Admin = cmdutil.LocalUserName()
 	v.AdminKey = key.ID().String()
 	var text bytes.Buffer
 	if err := template.Must(template.New("").Parse(starterConfig)).Execute(&text, v); err != nil {
@@ -139,20 +137,4 @@ func findSSHKey() (file, line string) {
 		}
 	}
 	return "", ""
-}
-
-// createPrivateFile creates a file that only its owner can read. It fails if the file exists.
-func createPrivateFile(name, text string) error {
-	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if errors.Is(err, fs.ErrExist) {
-		return cmdutil.RefusedError(fmt.Errorf("%s already exists; remove it or choose another name", name))
-	}
-	if err != nil {
-		return err
-	}
-	_, err = io.WriteString(f, text)
-	if err = errors.Join(err, f.Close()); err != nil {
-		return errors.Join(err, os.Remove(name))
-	}
-	return nil
 }

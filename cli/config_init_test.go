@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/clitest"
+	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/config"
 )
 
@@ -40,7 +41,7 @@ func TestConfigInit_GivesOwnerTwoWaysIn(t *testing.T) {
 	require.True(t, cfg.P2P.DisableDHT)
 	require.Equal(t, "admin", cfg.P2P.Users[0].Role)
 	require.Contains(t, clitest.Run(t, "", "login").Stdout, cfg.P2P.Users[0].Key)
-	site, err := siteOfConfig("site.yaml", []byte(r.Stdout))
+	site, err := client.SiteOfConfig("site.yaml", []byte(r.Stdout))
 	require.NoError(t, err)
 	require.Equal(t, "attic", site.Name)
 

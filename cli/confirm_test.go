@@ -3,8 +3,6 @@ package cli
 import (
 	"context"
 	"encoding/json"
-	"log/slog"
-	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -25,7 +23,7 @@ func serveChanges(t *testing.T) (runDir string, changes *atomic.Int32) {
 		}
 		return confirmed
 	}
-	return serveHandlers(t, []api.Handler{
+	return clitest.ServeHandlers(t, []api.Handler{
 		api.Handle(api.ChangeMember, func(_ context.Context, req api.ChangeRequest) (api.Change, error) {
 			if apply(req.Confirm) {
 				return api.Change{ID: "A", State: api.ChangeDone}, nil
@@ -57,18 +55,6 @@ func serveChanges(t *testing.T) (runDir string, changes *atomic.Int32) {
 			return "new", nil
 		}),
 	}), changes
-}
-
-// serveHandlers serves a local agent's API, and returns its run directory.
-func serveHandlers(t *testing.T, handlers []api.Handler) string {
-	t.Helper()
-	runDir, err := os.MkdirTemp("", "muster") // socket paths must be short
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, os.RemoveAll(runDir)) })
-	server, err := api.Serve(runDir, api.SocketName, api.NewMux(handlers), slog.New(slog.DiscardHandler))
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, server.Close()) })
-	return runDir
 }
 
 func TestDestructiveCommands_RequireConfirmation(t *testing.T) {
@@ -103,7 +89,7 @@ func TestDestructiveCommands_RequireConfirmation(t *testing.T) {
 
 func TestNodeRemove_ConfirmsOnlyVolumesThatWereShownOrNamed(t *testing.T) {
 	volumes := []string{"shop/db", "shop/wal"}
-	runDir := serveHandlers(t, []api.Handler{
+	runDir := clitest.ServeHandlers(t, []api.Handler{
 		api.Handle(api.ChangeMember, func(_ context.Context, req api.ChangeRequest) (api.Change, error) {
 			if req.Confirm {
 				return api.Change{ID: "A", State: api.ChangeDone}, api.CheckVolumeLoss(volumes, req.LoseVolumes)

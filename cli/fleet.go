@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fleetutil"
 	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/fleet"
 	"github.com/muster-edge/muster/internal/connlimit"
@@ -66,7 +66,7 @@ func listSitesCommand(c *cobra.Command) *cobra.Command {
 	cached := c.Flags().Bool("cached", false, "print the last known state without calling any site")
 	listen := c.Flags().String("listen", "", "serve Prometheus metrics at `HOST:PORT`, without authentication")
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		cfg, sites, err := selectSites(*selector)
+		cfg, sites, err := fleetutil.SelectSites(*selector)
 		if err != nil {
 			return err
 		}
@@ -75,13 +75,13 @@ func listSitesCommand(c *cobra.Command) *cobra.Command {
 			return serveMetrics(c, &fleet.Monitor{Table: table, Selector: *selector, MinAge: metricsMinAge}, *listen)
 		}
 		if !*cached {
-			if err := table.Refresh(c.Context(), sites, fleet.RefreshOptions{Progress: siteProgress(c)}); err != nil {
+			if err := table.Refresh(c.Context(), sites, fleet.RefreshOptions{Progress: fleetutil.SiteProgress(c)}); err != nil {
 				return cmdutil.WrapInterrupted(err, "nothing was changed")
 			}
 			fmt.Fprint(c.ErrOrStderr(), table.StrayWarning())
 		}
 		if dir, err := fleet.OpenDirectory(cfg); err == nil && !*cached { // the table does not depend on the other files
-			warnAboutRelays(c, dir.CompareRoster(c.Context()))
+			fleetutil.WarnAboutRelays(c, dir.CompareRoster(c.Context()))
 		}
 		rows := fleet.Search(table.Rows(sites), *search)
 		fleet.Sort(rows)
@@ -90,29 +90,6 @@ func listSitesCommand(c *cobra.Command) *cobra.Command {
 		})
 	}
 	return c
-}
-
-func selectSites(selector string) (client.Config, []api.Site, error) {
-	cfg, err := client.DefaultConfig()
-	if err != nil {
-		return cfg, nil, err
-	}
-	sites, err := fleet.Select(cfg, selector)
-	return cfg, sites, err
-}
-
-// siteProgress returns a progress function that shows a counter on a terminal.
-func siteProgress(c *cobra.Command) func(done, total int) {
-	if !cmdutil.IsTerminal(c.ErrOrStderr()) {
-		return nil
-	}
-	return func(done, total int) {
-		line := fmt.Sprintf("Checked %d of %d sites", done, total)
-		if done == total {
-			line = strings.Repeat(" ", len(line))
-		}
-		fmt.Fprint(c.ErrOrStderr(), line, "\r")
-	}
 }
 
 func writeSites(w io.Writer, rows []fleet.Row, all, wide bool) error {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fleetutil"
 	"github.com/muster-edge/muster/fleet"
 )
 
@@ -38,7 +39,7 @@ for the site's other nodes.`,
 	}
 	output, confirm := cmdutil.AddOutputFlag(c), cmdutil.AddConfirmFlags(c)
 	c.RunE = func(c *cobra.Command, args []string) error {
-		cfg, sites, err := selectSites(args[0])
+		cfg, sites, err := fleetutil.SelectSites(args[0])
 		if err != nil {
 			return err
 		}
@@ -69,7 +70,7 @@ for the site's other nodes.`,
 		for _, row := range accepted {
 			names = append(names, row.Site)
 		}
-		sendSites(c, cfg, names...)
+		fleetutil.SendSites(c, cfg, names...)
 		saveRecoveryKeys(c, cfg, dir, names)
 		err = cmdutil.Print(c, *output, accepted, func(w io.Writer, accepted []fleet.ClaimRow) error {
 			_, err := fmt.Fprintf(w, "Sites accepted: %d.\n", len(accepted))
@@ -80,12 +81,12 @@ for the site's other nodes.`,
 	return c
 }
 
-// confirmAcceptance is confirmPlan without a prompt if there is nothing to accept.
+// confirmAcceptance is cmdutil.ConfirmPlan without a prompt if there is nothing to accept.
 func confirmAcceptance(
 	c *cobra.Command, confirm *cmdutil.Confirmation, output cmdutil.Format, plan []fleet.ClaimRow,
 ) (proceed bool, err error) {
 	if confirm.DryRun() || slices.ContainsFunc(plan, func(r fleet.ClaimRow) bool { return r.Action != fleet.ClaimRefuse }) {
-		return confirmPlan(c, confirm, output, plan, fleet.WriteClaims)
+		return cmdutil.ConfirmPlan(c, confirm, output, plan, fleet.WriteClaims)
 	}
 	if len(plan) > 0 {
 		err = fleet.WriteClaims(c.ErrOrStderr(), plan)

@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fleetutil"
 	"github.com/muster-edge/muster/fleet"
 )
 
@@ -27,7 +28,7 @@ one master. The files can override all that.`,
 }
 
 func addSites(c *cobra.Command, args []string) error {
-	cfg, dir, err := openDefaultDirectory()
+	cfg, dir, err := fleetutil.OpenDirectory()
 	if err != nil {
 		return err
 	}
@@ -51,9 +52,9 @@ func addSites(c *cobra.Command, args []string) error {
 	for _, s := range added {
 		names = append(names, s.Site.Name)
 	}
-	sendSites(c, cfg, names...)
+	fleetutil.SendSites(c, cfg, names...)
 	if slices.ContainsFunc(added, func(s fleet.Desired) bool { return !s.HasUser(key.ID().String()) }) {
-		warnf(c, "p2p.users does not list this machine's key, %s, so you cannot reach the new sites from here.", key.ID())
+		cmdutil.Warnf(c, "p2p.users does not list this machine's key, %s, so you cannot reach the new sites from here.", key.ID())
 	}
 	err = cmdutil.Printf(c, "Sites: %d added, %d already known.\n", len(added), len(dir.Sites())-len(added))
 	if err != nil || len(added) == 0 {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fleetutil"
 	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/fleet"
 )
@@ -58,15 +59,15 @@ Exit codes: 0 all sites match, 1 a change has failed or made a site worse,
 	}
 	output, confirm := cmdutil.AddOutputFlag(c), cmdutil.AddConfirmFlags(c)
 	plan, opts := &fleet.Plan{}, fleet.ApplyOptions{}
-	c.Flags().BoolVar(&plan.Now, "now", false, nowUsage)
+	c.Flags().BoolVar(&plan.Now, "now", false, cmdutil.NowUsage)
 	c.Flags().BoolVar(&plan.Retry, "retry", false, "try a revision, or its wait, again at the sites where it has failed")
 	c.Flags().BoolVar(&plan.Force, "force", false, "apply uncommitted edits, or else discard a site's unknown commit")
 	c.Flags().BoolVar(&plan.Overwrite, "overwrite", false, "reverse the changes that were made at a site by hand")
 	c.Flags().BoolVar(&plan.SkipWait, "skip-wait", false, "begin each ring as soon as the one before has the change")
-	message := c.Flags().String(commitFlag, "", "commit the fleet's files with this `MESSAGE`, and then what the run records")
-	c.MarkFlagsMutuallyExclusive(commitFlag, "force")
+	message := c.Flags().String(fleetutil.CommitFlag, "", "commit the fleet's files with this `MESSAGE`, and then what the run records")
+	c.MarkFlagsMutuallyExclusive(fleetutil.CommitFlag, "force")
 	skip := c.Flags().StringArray("skip", nil, "neither change nor wait for the sites of this `SELECTOR`")
-	c.Flags().DurationVar(&opts.OfflineTimeout, "offline-timeout", unreachableTimeout,
+	c.Flags().DurationVar(&opts.OfflineTimeout, "offline-timeout", cmdutil.UnreachableTimeout,
 		"how long a site may be offline during its own change")
 	c.Flags().DurationVar(&opts.Timeout, "timeout", time.Hour, "how long to wait for a site to finish, or for its ring")
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -77,7 +78,7 @@ Exit codes: 0 all sites match, 1 a change has failed or made a site worse,
 			return cmdutil.WrapInterrupted(err, "nothing was changed")
 		}
 		if warning := plan.ForcedWarning(); warning != "" {
-			warnf(c, "%s", warning)
+			cmdutil.Warnf(c, "%s", warning)
 		}
 		refusal := plan.Refusal()
 		hasNothingToDo := confirm.DryRun() || (plan.IsBehind && !plan.HasChanges())
@@ -87,13 +88,13 @@ Exit codes: 0 all sites match, 1 a change has failed or made a site worse,
 		needsConfirmation := plan.NeedsConfirmation()
 		if confirm.DryRun() || needsConfirmation || refusal != nil {
 			preview := func(w io.Writer, _ []*fleet.SitePlan) error { return writePlan(w, plan) }
-			if proceed, err := confirmPlan(c, confirm, *output, plan.Sites, preview); !proceed {
+			if proceed, err := cmdutil.ConfirmPlan(c, confirm, *output, plan.Sites, preview); !proceed {
 				return err
 			}
 			opts.IsConfirmed = needsConfirmation // a refusal alone is no reason to decrypt
 		}
 		apply := func() error { return applyPlan(c, *output, plan, opts) }
-		if c.Flags().Changed(commitFlag) {
+		if c.Flags().Changed(fleetutil.CommitFlag) {
 			return commitAround(c, plan, *message, apply)
 		}
 		return apply()
@@ -112,7 +113,7 @@ func applyPlan(c *cobra.Command, output cmdutil.Format, plan *fleet.Plan, opts f
 		return err
 	}
 	if len(plan.UnrecordedTokens()) < unrecorded || plan.SavedRecoveryKeys() {
-		remindToCommit(c, "Updated %s.", plan.Directory.Path(""))
+		fleetutil.RemindToCommit(c, "Updated %s.", plan.Directory.Path(""))
 	}
 	warnAboutFormerUsers(c, plan.Directory)
 	if c.Context().Err() != nil {
@@ -128,17 +129,17 @@ func applyPlan(c *cobra.Command, output cmdutil.Format, plan *fleet.Plan, opts f
 // updateRelays reports whether all relays are up to date. A checkout that is behind, or was edited during the run,
 // sends only its denials.
 func updateRelays(c *cobra.Command, plan *fleet.Plan) bool {
-	_, dir, err := openDefaultDirectory() // the run may have recorded new tokens
+	_, dir, err := fleetutil.OpenDirectory() // the run may have recorded new tokens
 	if err != nil || plan.IsBehind || len(dir.EditedSince(plan.Directory)) > 0 {
-		return sendDenials(c, plan.Directory)
+		return fleetutil.SendDenials(c, plan.Directory)
 	}
-	updateRelayAdmins(c, dir)
-	return warnAboutRelays(c, dir.SendRoster(c.Context()))
+	fleetutil.UpdateRelayAdmins(c, dir)
+	return fleetutil.WarnAboutRelays(c, dir.SendRoster(c.Context()))
 }
 
 // compareSites fills in plan for the sites that the optional argument selects.
 func compareSites(c *cobra.Command, plan *fleet.Plan, args, skip []string, isDryRun bool) error {
-	cfg, dir, err := openDefaultDirectory()
+	cfg, dir, err := fleetutil.OpenDirectory()
 	if err != nil {
 		return err
 	}
@@ -174,11 +175,11 @@ func compareSites(c *cobra.Command, plan *fleet.Plan, args, skip []string, isDry
 		if changed, err := dir.PinRelays(stored, false); err != nil {
 			return fmt.Errorf("update the relays in the site files: %w", err)
 		} else if changed {
-			remindToCommit(c, "Updated the relays in %s.", dir.Path(client.PinsDir))
+			fleetutil.RemindToCommit(c, "Updated the relays in %s.", dir.Path(client.PinsDir))
 		}
 	}
 	sites := dir.Sites()
-	table, opts := fleet.OpenTable(cfg), fleet.RefreshOptions{OnlyChanged: true, Progress: siteProgress(c)}
+	table, opts := fleet.OpenTable(cfg), fleet.RefreshOptions{OnlyChanged: true, Progress: fleetutil.SiteProgress(c)}
 	if err := table.Refresh(c.Context(), sites, opts); err != nil {
 		return err
 	}
@@ -191,15 +192,15 @@ func readCheckout(c *cobra.Command, plan *fleet.Plan, isDryRun bool) (err error)
 		return fmt.Errorf("read the history of the fleet directory: %w", err)
 	}
 	if plan.IsBehind, err = plan.Directory.IsBehind(c.Context()); err != nil {
-		warnf(c, "cannot fetch Git's upstream, so this checkout may be old: %v.", err)
+		cmdutil.Warnf(c, "cannot fetch Git's upstream, so this checkout may be old: %v.", err)
 	}
 	switch edited := fleet.JoinNames(plan.Checkout.Uncommitted); {
 	case !plan.Checkout.HasGit():
-		warnf(c, "the fleet directory is not in Git, so nothing keeps an old copy of it from undoing changes, "+
+		cmdutil.Warnf(c, "the fleet directory is not in Git, so nothing keeps an old copy of it from undoing changes, "+
 			"and only `muster --sites all user remove` denies a key.")
-	case edited == "", c.Flags().Changed(commitFlag):
+	case edited == "", c.Flags().Changed(fleetutil.CommitFlag):
 	case plan.Force, isDryRun:
-		warnf(c, "these files are not committed: %s.", edited)
+		cmdutil.Warnf(c, "these files are not committed: %s.", edited)
 	default:
 		return exitWith(api.ExitRefused, "these files are not committed: "+edited+". Commit and push them, or pass --commit MESSAGE")
 	}
@@ -209,13 +210,9 @@ func readCheckout(c *cobra.Command, plan *fleet.Plan, isDryRun bool) (err error)
 // warnAboutFiles names the likely mistakes in a valid directory.
 func warnAboutFiles(c *cobra.Command, desired []fleet.Desired) {
 	if slices.ContainsFunc(desired, func(s fleet.Desired) bool { return len(s.Admins()) == 1 }) {
-		warnf(c, "p2p.users has only one admin key. If it is lost, so are the tokens and all remote access. "+
+		cmdutil.Warnf(c, "p2p.users has only one admin key. If it is lost, so are the tokens and all remote access. "+
 			"Add a second key, and keep it offline.")
 	}
-}
-
-func warnf(c *cobra.Command, format string, args ...any) {
-	fmt.Fprintf(c.ErrOrStderr(), "Warning: "+format+"\n", args...)
 }
 
 func printPlan(c *cobra.Command, output cmdutil.Format, plan *fleet.Plan) error {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fleetutil"
 	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/fleet"
 )
@@ -35,7 +36,7 @@ need a new kubeconfig.`,
 		Example: `  muster fleet cloud-config shop-1 | ` + flashFromPipe + `
   muster fleet cloud-config shop-1 --admit 7d --out spare.yaml    # for a factory`,
 	}
-	var admit dayDuration
+	var admit cmdutil.DayDuration
 	out := c.Flags().String("out", "-", "`FILE` to create, or - for standard output")
 	rebuild := c.Flags().Bool("rebuild", false, "bootstrap a new cluster, in place of all the site's machines")
 	c.Flags().Var(&admit, "admit", "admit one more machine on the site's LAN for this long, at most 90d")
@@ -69,7 +70,7 @@ need a new kubeconfig.`,
 		}
 		if *out == "-" {
 			err = cmdutil.Printf(c, "%s", text)
-		} else if err = createPrivateFile(*out, string(text)); err == nil {
+		} else if err = cmdutil.CreatePrivateFile(*out, string(text)); err == nil {
 			fmt.Fprintf(c.ErrOrStderr(), "Wrote %s. Delete it once the machine is installed.\n", *out)
 		}
 		switch {
@@ -104,10 +105,10 @@ func installationFile(c *cobra.Command, cfg client.Config, site api.Site, rebuil
 	own, err := dir.FetchToken(c.Context(), fleet.Masters(cfg), desired[0])
 	isOffline := errors.Is(err, api.ErrNoAgent) && c.Context().Err() == nil
 	if isOffline && !rebuild {
-		warnf(c, "%s does not respond. A spare only joins, so use --rebuild if none of its machines is left.", name)
+		cmdutil.Warnf(c, "%s does not respond. A spare only joins, so use --rebuild if none of its machines is left.", name)
 	}
 	if rebuild && !isNew && err == nil {
-		warnf(c, "%s is still running, and a rebuild keeps none of its volumes. Back up the application, and power off "+
+		cmdutil.Warnf(c, "%s is still running, and a rebuild keeps none of its volumes. Back up the application, and power off "+
 			"the old machines before the new ones start.", name)
 	}
 	if isOffline || isNew {
@@ -121,7 +122,7 @@ func installationFile(c *cobra.Command, cfg client.Config, site api.Site, rebuil
 			return nil, err
 		}
 	}
-	sendSites(c, cfg, name)
+	fleetutil.SendSites(c, cfg, name)
 	return desired[0].InstallationFile(own, rebuild || isNew)
 }
 
@@ -136,49 +137,6 @@ func admitSpare(c *cobra.Command, site string, lifetime time.Duration) error {
 		"`muster --site %s node approve --lan 1` later", err, site)
 	if errors.Is(err, api.ErrNoAgent) {
 		return cmdutil.TimeoutError(err)
-	}
-	return err
-}
-
-// recordTargetToken records the new token of the site that --site selects, if any.
-func recordTargetToken(c *cobra.Command) error {
-	if site, _ := cmdutil.Target(c); site != "" && !cmdutil.HasSites(c) {
-		return recordTokens(c, []string{site})
-	}
-	return nil
-}
-
-// recordTokens records the tokens of sites after a rotation.
-func recordTokens(c *cobra.Command, names []string) error {
-	if err := fetchTokens(c, names); err != nil {
-		return fmt.Errorf("the token was rotated, but the fleet directory still has the old one: %w. "+
-			"`muster fleet apply` records it", err)
-	}
-	return nil
-}
-
-func fetchTokens(c *cobra.Command, names []string) error {
-	cfg, err := client.DefaultConfig()
-	if err != nil {
-		return err
-	}
-	defer sendSites(c, cfg, names...)
-	dir, err := fleet.OpenDirectory(cfg)
-	if err != nil || len(names) == 0 {
-		return err
-	}
-	sites := make([]api.Site, len(names))
-	for i, name := range names {
-		if sites[i], err = cfg.Site(name); err != nil {
-			return err
-		}
-	}
-	desired, err := dir.StoredOrBare(sites...)
-	if err == nil {
-		err = dir.FetchTokens(c.Context(), fleet.Masters(cfg), desired)
-	}
-	if err == nil && dir.HasBase() {
-		fmt.Fprintf(c.ErrOrStderr(), "Updated %s. Commit it.\n", cfg.SitesDir())
 	}
 	return err
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fleetutil"
 	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/fleet"
 )
@@ -45,7 +46,7 @@ or was not reached.`,
 	output := cmdutil.AddOutputFlag(c)
 	from := c.Flags().String("from", "", "compare with this Git `REVISION`, and call no site")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		cfg, dir, err := openDefaultDirectory()
+		cfg, dir, err := fleetutil.OpenDirectory()
 		if err != nil {
 			return err
 		}
@@ -75,15 +76,6 @@ or was not reached.`,
 		return exitWith(fleet.ExitCodeOf(diffs), "")
 	}
 	return c
-}
-
-func openDefaultDirectory() (client.Config, *fleet.Directory, error) {
-	cfg, err := client.DefaultConfig()
-	if err != nil {
-		return cfg, nil, err
-	}
-	dir, err := fleet.OpenDirectory(cfg)
-	return cfg, dir, err
 }
 
 func diffWithRevision(

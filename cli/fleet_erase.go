@@ -52,7 +52,7 @@ func (e *erasure) run() error {
 	}
 	for _, node := range e.Nodes {
 		if err := resetNode(e.command, e.site, node, "--erase", "--yes"); err != nil {
-			warnf(e.command, "%s has not confirmed its reboot. It is erased in its next boot at the latest.", node)
+			cmdutil.Warnf(e.command, "%s has not confirmed its reboot. It is erased in its next boot at the latest.", node)
 		}
 	}
 	return cmdutil.Println(e.command, "The machines erase themselves, and can no longer report. "+

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fleetutil"
 	"github.com/muster-edge/muster/fleet"
 )
 
@@ -17,7 +18,7 @@ import (
 //
 // It is part of `muster fleet accept`, and not of an apply, because a timer's checkout may be discarded with the token.
 func replaceFactoryTokens(c *cobra.Command, selector string, candidates []*fleet.Candidate) error {
-	cfg, dir, err := openDefaultDirectory() // with the new pins
+	cfg, dir, err := fleetutil.OpenDirectory() // with the new pins
 	if err != nil {
 		return err
 	}
@@ -48,14 +49,14 @@ func replaceFactoryTokens(c *cobra.Command, selector string, candidates []*fleet
 	var replaced []string
 	for _, r := range due {
 		if r.err != nil {
-			warnf(c, "%s: %s.", r.Site.Name, fleet.Shorten(r.err.Error()))
+			cmdutil.Warnf(c, "%s: %s.", r.Site.Name, fleet.Shorten(r.err.Error()))
 			err = cmdutil.TimeoutError(errors.New("not every factory token is replaced and recorded. Repeat the command"))
 			continue
 		}
 		replaced = append(replaced, r.Site.Name)
 	}
 	if len(replaced) > 0 {
-		sendSites(c, cfg, replaced...)
+		fleetutil.SendSites(c, cfg, replaced...)
 		fmt.Fprintf(c.ErrOrStderr(), "Replaced the factory token of %s.\n", fleet.JoinNames(replaced))
 	}
 	return err
@@ -74,6 +75,6 @@ func warnAboutFactoryTokens(c *cobra.Command, dir *fleet.Directory, sites []api.
 		}
 	}
 	if len(names) > 0 {
-		warnf(c, "these sites still have their factory tokens: %s. Run `muster fleet accept NAME`.", fleet.JoinNames(names))
+		cmdutil.Warnf(c, "these sites still have their factory tokens: %s. Run `muster fleet accept NAME`.", fleet.JoinNames(names))
 	}
 }

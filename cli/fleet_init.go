@@ -31,7 +31,7 @@ stolen machine. A fault can leave a machine locked until you enter its recovery 
     --encryption off --offline-keys /media/usb`,
 	}
 	f := c.Flags()
-	opts := fleet.InitOptions{User: localUserName()}
+	opts := fleet.InitOptions{User: cmdutil.LocalUserName()}
 	relays := f.StringArray("relay", nil, "`HOST[:PORT]` at which you will install a relay; may be repeated")
 	f.StringVar(&opts.Window, "window", "", "maintenance `WINDOW`, such as '02:00-05:00 Europe/Berlin'")
 	encryption := f.String("encryption", "", "whether to encrypt the machines' disks: on or off")

@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/clitest"
+	"github.com/muster-edge/muster/cli/fanout"
 	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/fleet"
 	"github.com/muster-edge/muster/internal/systemtest"
@@ -197,7 +198,7 @@ func TestFanOut_ChangesSelectedSitesAndReportsOfflineOne(t *testing.T) {
 		m.with(func() { require.Len(t, m.rotations, i%2) })
 	}
 
-	var results []siteResult
+	var results []fanout.SiteResult
 	out := f.require(api.ExitOK, "", "--sites", "shop-000[12]", "config", "status", "-o", "json").Stdout
 	require.NoError(t, json.Unmarshal([]byte(out), &results))
 	require.Len(t, results, 2)
@@ -207,7 +208,7 @@ func TestFanOut_ChangesSelectedSitesAndReportsOfflineOne(t *testing.T) {
 func TestFanOut_ReportsHangingSiteAndInterruption(t *testing.T) {
 	f := newSimFleet(t, 1)
 	m := f.startAll(1)[0]
-	rotate := func(ctx context.Context, onCall func()) outcome {
+	rotate := func(ctx context.Context, onCall func()) fanout.Outcome {
 		released := make(chan struct{})
 		defer close(released)
 		m.with(func() {
@@ -221,16 +222,16 @@ func TestFanOut_ReportsHangingSiteAndInterruption(t *testing.T) {
 		var stdout, stderr strings.Builder
 		args := strings.Fields("--sites all token rotate --once x --yes -o json")
 		require.Equal(t, api.ExitTimeout, clitest.RunWithStreams(ctx, strings.NewReader(""), &stdout, &stderr, args...), &stderr)
-		var results []siteResult
+		var results []fanout.SiteResult
 		require.NoError(t, json.Unmarshal([]byte(stdout.String()), &results))
 		return results[0].Outcome
 	}
 	ctx, interrupt := context.WithCancel(t.Context())
-	require.Equal(t, outcomeInterrupted, rotate(ctx, interrupt))
+	require.Equal(t, fanout.OutcomeInterrupted, rotate(ctx, interrupt))
 
-	defer func(normal time.Duration) { siteTimeout = normal }(siteTimeout)
-	siteTimeout = 200 * time.Millisecond
-	require.Equal(t, outcomeUnreached, rotate(t.Context(), func() {}))
+	defer func(normal time.Duration) { fanout.SiteTimeout = normal }(fanout.SiteTimeout)
+	fanout.SiteTimeout = 200 * time.Millisecond
+	require.Equal(t, fanout.OutcomeUnreached, rotate(t.Context(), func() {}))
 }
 
 func TestFanOut_RejectsAmbiguousUse(t *testing.T) {

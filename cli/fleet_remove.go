@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fleetutil"
 	"github.com/muster-edge/muster/fleet"
 )
 
@@ -34,7 +35,7 @@ keep its password, which may be in one of the deleted overlays.`,
 		if *erase && confirm.Confirmed() && *confirmed != name {
 			return cmdutil.RefusedError(errors.New("--yes alone erases no site; repeat its name with --confirm"))
 		}
-		cfg, dir, err := openDefaultDirectory()
+		cfg, dir, err := fleetutil.OpenDirectory()
 		if err != nil {
 			return err
 		}
@@ -66,11 +67,11 @@ keep its password, which may be in one of the deleted overlays.`,
 		}
 		if rest, err := fleet.OpenDirectory(cfg); err == nil && rest.HasBase() {
 			if _, err := rest.Stored(); err != nil { // it may have been the last site with a label
-				warnf(c, "%v.", err)
+				cmdutil.Warnf(c, "%v.", err)
 			}
 		}
 		err = cmdutil.Printf(c, "Removed %s. Commit %s.\n", name, cfg.SitesDir())
-		if !sendDenials(c, dir) {
+		if !fleetutil.SendDenials(c, dir) {
 			return cmdutil.TimeoutError(errors.New("a relay may still serve the site. Run `muster relay sync` later"))
 		}
 		return err

@@ -4,6 +4,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fleetutil"
 	"github.com/muster-edge/muster/fleet"
 )
 
@@ -18,7 +19,7 @@ The token and the recovery keys are encrypted together with the site's name, so 
 needs an admin's key, and ` + "`git mv`" + ` is not enough.`,
 		Example: "  muster fleet rename shop-0042 harbour",
 		RunE: func(c *cobra.Command, args []string) error {
-			cfg, dir, err := openDefaultDirectory()
+			cfg, dir, err := fleetutil.OpenDirectory()
 			if err != nil {
 				return err
 			}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"strconv"
 	"time"
 
@@ -14,12 +13,10 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fleetutil"
 	"github.com/muster-edge/muster/cli/login"
 	"github.com/muster-edge/muster/client"
-	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/p2p/address"
-	"github.com/muster-edge/muster/p2p/token"
-	"github.com/muster-edge/muster/roles"
 )
 
 func newLoginCommand() *cobra.Command {
@@ -92,7 +89,7 @@ Then copy site.json to this machine, and run muster login site.json.
 The same user as an entry of p2p.users, with the least access:
 
   - {name: %[2]s, role: viewer, key: %[1]s}
-`, key.ID(), localUserName())
+`, key.ID(), cmdutil.LocalUserName())
 }
 
 // loginWithFile takes a cloud-config or a site file. name may be "".
@@ -104,13 +101,13 @@ func loginWithFile(l *login.Login, file, name string) error {
 	site, err := api.ParseSite(text)
 	isConfig := err != nil && (bytes.Contains(text, []byte("#cloud-config")) || bytes.Contains(text, []byte("network_token")))
 	if isConfig {
-		site, err = siteOfConfig(file, text)
+		site, err = client.SiteOfConfig(file, text)
 	}
 	if err != nil {
 		return cmdutil.UsageError(err)
 	}
 	site.Name = cmp.Or(name, site.Name)
-	if err := checkSiteName(site.Name); err != nil {
+	if err := cmdutil.CheckSiteName(site.Name); err != nil {
 		return err
 	}
 	switch {
@@ -130,24 +127,8 @@ func loginWithFile(l *login.Login, file, name string) error {
 	case isConfig:
 		return runLogin(l)
 	}
-	sendSites(l.Command, l.Config, site.Name)
+	fleetutil.SendSites(l.Command, l.Config, site.Name)
 	return confirmLogin(l.Command, site.Name)
-}
-
-// siteOfConfig returns what finds the site of a cloud-config. None of it is secret.
-func siteOfConfig(file string, text []byte) (api.Site, error) {
-	cfg, _, err := config.Parse(file, text, nil)
-	if err != nil {
-		return api.Site{}, err
-	}
-	t, err := token.Parse(cfg.P2P.NetworkToken.Reveal())
-	if err != nil {
-		return api.Site{}, fmt.Errorf("%s: %w", file, err)
-	}
-	return api.Site{
-		Version: api.SiteVersion, Name: roles.ToLabel(cmp.Or(t.Name(), cfg.P2P.NetworkID)), Key: string(t.SiteKey()),
-		MDNSLabel: t.Network(cfg.P2P.NetworkID).MDNSLabel(), Relays: cfg.P2P.Relays,
-	}, nil
 }
 
 func runLogin(l *login.Login) error {
@@ -166,27 +147,11 @@ func runLogin(l *login.Login) error {
 	if isPinned, err := l.Pin(l.Command.Context()); !isPinned {
 		return cmdutil.WrapInterrupted(err, "nothing was changed")
 	}
-	sendSites(l.Command, l.Config, l.Site.Name)
+	fleetutil.SendSites(l.Command, l.Config, l.Site.Name)
 	if err := l.Connect(l.Command.Context()); err != nil {
 		return cmdutil.WrapInterrupted(err, "you are logged in, and `muster why` shows what the site is waiting for")
 	}
 	return confirmLogin(l.Command, l.Site.Name)
-}
-
-func checkSiteName(name string) error {
-	if !roles.IsLabel(name) {
-		return cmdutil.UsageError(fmt.Errorf("invalid site name %.64q; use --name with lower-case letters, digits and inner hyphens", name))
-	}
-	return nil
-}
-
-// localUserName suggests a name for this machine's key.
-func localUserName() string {
-	name := roles.ToLabel(cmp.Or(os.Getenv("USER"), os.Getenv("USERNAME")))
-	if name == "" || name == api.Root.Name {
-		return "admin"
-	}
-	return name
 }
 
 // confirmLogin prints the name and role under which a site knows this machine.

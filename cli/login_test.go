@@ -4,7 +4,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -83,19 +82,6 @@ func TestSiteFlag_IsRejectedByLocalCommands(t *testing.T) {
 	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "nodez").Stderr, "did you mean")
 	require.Contains(t, clitest.Run(t, "", "--node", "kiosk-7", "nodes").Stderr, "--node requires --site")
 	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "nodes").Stderr, "`muster login FILE`")
-}
-
-func TestDayDuration_AcceptsDays(t *testing.T) {
-	for text, want := range map[string]time.Duration{"90d": 90 * 24 * time.Hour, "36h": 36 * time.Hour, "1h30m": 90 * time.Minute} {
-		var d dayDuration
-		require.NoError(t, d.Set(text))
-		require.Equal(t, want, time.Duration(d))
-	}
-	d := dayDuration(48 * time.Hour)
-	require.Equal(t, "2d", d.String())
-	for _, text := range []string{"", "d", "-1d", "1.5d", "99999d", "soon"} {
-		require.Error(t, d.Set(text), text)
-	}
 }
 
 func TestChanges_DoNotReadStatusFromWorker(t *testing.T) {

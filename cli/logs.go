@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fanout"
 	"github.com/muster-edge/muster/internal/process"
 )
 
@@ -24,28 +25,28 @@ With --follow, the command continues after the agent or the machine has restarte
   muster --site berlin --node kiosk-7 logs k3s --since 10m -f
   muster --site berlin logs events`,
 	})
-	events := queryCommand(&cobra.Command{
+	events := cmdutil.QueryCommand(&cobra.Command{
 		Use: "events", Args: cobra.NoArgs,
 		Short: "List this node's events, such as elections, failovers and reboots",
-	}, queryEndpoint(api.GetEvents), api.WriteEvents)
-	audit := queryCommand(&cobra.Command{
+	}, cmdutil.QueryEndpoint(api.GetEvents), api.WriteEvents)
+	audit := cmdutil.QueryCommand(&cobra.Command{
 		Use: "audit", Args: cobra.NoArgs,
 		Short: "Print this node's audit log",
 		Long: `Print the API requests that this node received, including denied ones. Each node
 keeps its own log for 30 days. Repeated reads are recorded once an hour. Requests
 from the local root user are recorded only if they change something.`,
-	}, queryEndpoint(api.GetAudit), api.WriteAudit)
-	steps := queryCommand(&cobra.Command{
+	}, cmdutil.QueryEndpoint(api.GetAudit), api.WriteAudit)
+	steps := cmdutil.QueryCommand(&cobra.Command{
 		Use: "steps", Args: cobra.NoArgs,
 		Short: "Print the output of failed cloud-config steps (admins only)",
 		Long: `Print the output of the last 20 commands that failed in this node's cloud-config
 stages, up to the last 8 KiB of each. It survives a reboot and a rollback.`,
-	}, queryEndpoint(api.GetStepOutput), api.WriteLog)
+	}, cmdutil.QueryEndpoint(api.GetStepOutput), api.WriteLog)
 	parent.AddCommand(
 		journalCommand(api.LogAgent, &cobra.Command{Use: "agent", Short: "Print the log of Muster's agent"}),
 		journalCommand(api.LogK3s, &cobra.Command{Use: "k3s", Short: "Print the log of K3s (admins only)"}),
 		journalCommand(api.LogKernel, &cobra.Command{Use: "kernel", Short: "Print the kernel's log (admins only)"}),
-		steps, fanOutQuery(events), fanOutQuery(audit),
+		steps, fanout.Query(events), fanout.Query(audit),
 	)
 	return parent
 }
@@ -107,13 +108,13 @@ func readLog(c *cobra.Command, source api.LogSource, since time.Duration, follow
 			clear(printed)
 			err = emit(page.Lines)
 		case follow && responded && !isRejected:
-			err = printChange(c.ErrOrStderr(), printed, "", describeOutage(err))
+			err = cmdutil.PrintChange(c.ErrOrStderr(), printed, "", cmdutil.DescribeOutage(err))
 		}
 		if err != nil || (!follow && !page.More) {
 			return err
 		}
 		if !page.More {
-			_ = process.Sleep(c.Context(), watchInterval) // the next call notices an interruption
+			_ = process.Sleep(c.Context(), cmdutil.WatchInterval) // the next call notices an interruption
 		}
 	}
 }

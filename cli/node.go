@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"errors"
 	"time"
 
@@ -9,6 +8,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fanout"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -85,17 +85,14 @@ func listNodesCommand(c *cobra.Command) *cobra.Command {
 		}
 		return cmdutil.Print(c, *output, nodes, api.WriteNodes)
 	}
-	return fanOutQuery(cmdutil.AllowRemote(c))
+	return fanout.Query(cmdutil.AllowRemote(c))
 }
-
-// timeoutUsage describes the --timeout flag of commands that wait for the site to finish a change.
-const timeoutUsage = "how long to wait for completion; 0 returns immediately"
 
 // changeCommand makes c show the plan for a membership change, request the change once it is confirmed, and wait.
 func changeCommand(c *cobra.Command, do roles.Request) *cobra.Command {
 	output := cmdutil.AddOutputFlag(c)
 	confirm := cmdutil.AddConfirmFlags(c)
-	timeout := c.Flags().Duration("timeout", 10*time.Minute, timeoutUsage)
+	timeout := c.Flags().Duration("timeout", 10*time.Minute, cmdutil.TimeoutUsage)
 	cancel := c.Flags().Bool("cancel", false, "cancel an earlier request that has not started yet")
 	c.MarkFlagsMutuallyExclusive("cancel", "yes")
 	c.MarkFlagsMutuallyExclusive("cancel", "dry-run")
@@ -104,7 +101,7 @@ func changeCommand(c *cobra.Command, do roles.Request) *cobra.Command {
 		cmdutil.AddLoseVolumesFlag(c, &loseVolumes)
 	}
 	c.RunE = func(c *cobra.Command, args []string) error {
-		req := api.ChangeRequest{Action: do, Node: optionalArg(args), Cancel: *cancel, LoseVolumes: loseVolumes}
+		req := api.ChangeRequest{Action: do, Node: cmdutil.OptionalArg(args), Cancel: *cancel, LoseVolumes: loseVolumes}
 		if !req.Cancel {
 			plan, err := cmdutil.RunChange(c, req, *timeout)
 			if err != nil {
@@ -117,7 +114,7 @@ func changeCommand(c *cobra.Command, do roles.Request) *cobra.Command {
 				req.LoseVolumes = plan.Volumes
 				confirm.RequireWord(plan.Hostname)
 			}
-			if proceed, err := confirmPlan(c, confirm, *output, plan, api.WriteChange); !proceed {
+			if proceed, err := cmdutil.ConfirmPlan(c, confirm, *output, plan, api.WriteChange); !proceed {
 				return err
 			}
 			if req.Node != "" {
@@ -135,43 +132,7 @@ func changeCommand(c *cobra.Command, do roles.Request) *cobra.Command {
 		return api.WriteChange(c.OutOrStdout(), done)
 	}
 	if do != roles.RequestLeave {
-		c.ValidArgsFunction = completeNodes
+		c.ValidArgsFunction = cmdutil.CompleteNodes
 	}
 	return c
 }
-
-// completionTimeout limits how long shell completion waits for the agent.
-const completionTimeout = 2 * time.Second
-
-// completeOne completes a command's only argument from an agent endpoint.
-func completeOne[T any](known api.Endpoint[api.Empty, []T], name func(T) string) cobra.CompletionFunc {
-	return completeFrom(queryEndpoint(known), name)
-}
-
-// completeFrom is like completeOne for any query.
-func completeFrom[T any](query func(context.Context, *api.Client, []string) ([]T, error), name func(T) string) cobra.CompletionFunc {
-	return func(c *cobra.Command, args []string, _ string) (names []string, _ cobra.ShellCompDirective) {
-		if len(args) > 0 {
-			return nil, cobra.ShellCompDirectiveNoFileComp
-		}
-		ctx, cancel := context.WithTimeout(c.Context(), completionTimeout)
-		defer cancel()
-		all, err := query(ctx, cmdutil.Client(c), nil)
-		if err != nil {
-			return nil, cobra.ShellCompDirectiveError
-		}
-		for _, one := range all {
-			if text := name(one); text != "" {
-				names = append(names, text)
-			}
-		}
-		return names, cobra.ShellCompDirectiveNoFileComp
-	}
-}
-
-var completeNodes = completeOne(api.GetNodes, func(n api.Node) string {
-	if n.Pending != nil {
-		return ""
-	}
-	return n.Hostname
-})

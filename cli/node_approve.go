@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -17,7 +15,7 @@ import (
 
 func newNodeApproveCommand() *cobra.Command {
 	var req api.ApprovalRequest
-	ttl := dayDuration(24 * time.Hour)
+	ttl := cmdutil.DayDuration(24 * time.Hour)
 	c := &cobra.Command{
 		Use: "approve {ID | --lan N}", Args: cobra.MaximumNArgs(1),
 		Short: "Let a pending machine join the site (on a master)",
@@ -31,7 +29,7 @@ addresses, so compare the ID with the one on the machine's console if you can.
 It replaces the previous --lan. --for 0 withdraws an approval that was not used.`,
 		Example: `  muster node approve 12D3KooW…
   muster --site berlin node approve --lan 1 --for 7d`,
-		ValidArgsFunction: completeOne(api.GetNodes, func(n api.Node) string {
+		ValidArgsFunction: cmdutil.CompleteOne(api.GetNodes, func(n api.Node) string {
 			if n.Pending == nil {
 				return ""
 			}
@@ -40,7 +38,7 @@ It replaces the previous --lan. --for 0 withdraws an approval that was not used.
 	}
 	c.Flags().IntVar(&req.Machines, "lan", 0, "admit this many machines on the LAN, whatever their IDs")
 	c.Flags().Var(&ttl, "for", "how long the approval lasts, at most 90d")
-	return queryCommand(c, func(ctx context.Context, client *api.Client, args []string) (api.Approval, error) {
+	return cmdutil.QueryCommand(c, func(ctx context.Context, client *api.Client, args []string) (api.Approval, error) {
 		if (len(args) == 1) == c.Flags().Changed("lan") {
 			return api.Approval{}, cmdutil.UsageError(errors.New("give either a machine's ID or --lan N"))
 		}
@@ -58,26 +56,3 @@ It replaces the previous --lan. --for 0 withdraws an approval that was not used.
 		return err
 	})
 }
-
-// dayDuration is a duration that may be given in days.
-type dayDuration time.Duration
-
-func (d *dayDuration) Set(text string) error {
-	if count, whole := strings.CutSuffix(text, "d"); whole {
-		n, err := strconv.ParseUint(count, 10, 16)
-		*d = dayDuration(time.Duration(n) * 24 * time.Hour)
-		return err
-	}
-	parsed, err := time.ParseDuration(text)
-	*d = dayDuration(parsed)
-	return err
-}
-
-func (d *dayDuration) String() string {
-	if day := dayDuration(24 * time.Hour); *d > 0 && *d%day == 0 {
-		return fmt.Sprintf("%dd", *d/day)
-	}
-	return time.Duration(*d).String()
-}
-
-func (*dayDuration) Type() string { return "duration" }

@@ -25,7 +25,7 @@ NODE is a hostname or peer ID. The command refuses (exit code 4) if the node
 still answers.`,
 		Example: `  muster node out-of-service kiosk-7 --dry-run
   muster --site berlin node out-of-service kiosk-7 --yes`,
-		ValidArgsFunction: completeNodes,
+		ValidArgsFunction: cmdutil.CompleteNodes,
 	}
 	output := cmdutil.AddOutputFlag(c)
 	confirm := cmdutil.AddConfirmFlags(c)
@@ -35,7 +35,7 @@ still answers.`,
 		if err != nil {
 			return err
 		}
-		if proceed, err := confirmPlan(c, confirm, *output, plan, writeOutOfService); !proceed {
+		if proceed, err := cmdutil.ConfirmPlan(c, confirm, *output, plan, writeOutOfService); !proceed {
 			return err
 		}
 		req.Node = plan.ID // the name may refer to another node by now

@@ -29,7 +29,7 @@ output is an age file for the admins' SSH keys. Get that from a master other tha
 the locked node, and check that it decrypts to 32 letters and digits.`,
 		Example: `  muster --site berlin node recovery-key kiosk-7
   muster node recovery-key kiosk-7 | age -d -i ~/.ssh/id_ed25519`,
-		ValidArgsFunction: completeNodes,
+		ValidArgsFunction: cmdutil.CompleteNodes,
 		RunE: func(c *cobra.Command, args []string) error {
 			resp, err := findRecoveryKey(c, args[0])
 			if err != nil {
@@ -67,7 +67,7 @@ func findRecoveryKey(c *cobra.Command, node string) (found api.RecoveryKey, _ er
 			return found, err
 		}
 		if key, err = cfg.OpenRecoveryKey(found); errors.Is(err, secrets.ErrNotRecipient) {
-			warnf(c, "%v. Decrypt it with `age -d -i` and an admin's SSH key.", err)
+			cmdutil.Warnf(c, "%v. Decrypt it with `age -d -i` and an admin's SSH key.", err)
 			return found, nil
 		} else if err != nil {
 			return found, err
@@ -87,7 +87,7 @@ func saveRecoveryKeys(c *cobra.Command, cfg client.Config, dir *fleet.Directory,
 	isOther := func(s api.Site) bool { return !slices.Contains(names, s.Name) }
 	desired, err := dir.Stored(slices.DeleteFunc(dir.Sites(), isOther)...)
 	if err != nil {
-		warnf(c, "cannot check for recovery keys: %v. `muster fleet apply` tries again.", err)
+		cmdutil.Warnf(c, "cannot check for recovery keys: %v. `muster fleet apply` tries again.", err)
 	}
 	var mu sync.Mutex
 	fleet.ForEach(c.Context(), desired, func(s fleet.Desired) {
@@ -98,7 +98,7 @@ func saveRecoveryKeys(c *cobra.Command, cfg client.Config, dir *fleet.Directory,
 			fmt.Fprintf(c.ErrOrStderr(), "Saved the disk recovery keys of %s in the fleet directory. Commit them.\n", s.Site.Name)
 		}
 		if err != nil {
-			warnf(c, "cannot save a recovery key of %s: %s. `muster fleet apply` tries again.", s.Site.Name, fleet.Shorten(err.Error()))
+			cmdutil.Warnf(c, "cannot save a recovery key of %s: %s. `muster fleet apply` tries again.", s.Site.Name, fleet.Shorten(err.Error()))
 		}
 	})
 }

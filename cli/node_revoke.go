@@ -37,7 +37,7 @@ is offline or in conflict. Repeat the command until it exits with 0.
 The new token goes into the fleet directory, or without one to standard output.`,
 		Example: `  muster --site shop-0042 node revoke kiosk-7
   (umask 077 && muster node revoke kiosk-7 --reason stolen > new-token.txt)`,
-		ValidArgsFunction: completeNodes,
+		ValidArgsFunction: cmdutil.CompleteNodes,
 	}
 	r := &revocation{command: c, output: cmdutil.AddOutputFlag(c), confirm: cmdutil.AddConfirmFlags(c)}
 	c.Flags().StringVar(&r.reason, "reason", "", "one-line reason to record with the revocation")
@@ -119,7 +119,7 @@ func (r *revocation) ask() (proceed bool, err error) {
 			r.confirm.RequireWord(n.Hostname)
 		}
 	}
-	return confirmPlan(r.command, r.confirm, *r.output, r, writeRevocationPlan)
+	return cmdutil.ConfirmPlan(r.command, r.confirm, *r.output, r, writeRevocationPlan)
 }
 
 func (r *revocation) howToRebuild() string {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fleetutil"
 	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/fleet"
 	"github.com/muster-edge/muster/p2p/identity"
@@ -33,7 +34,7 @@ type remoteRevocation struct {
 func revokeRemotely(shared *revocation, names []string) (err error) {
 	r := remoteRevocation{revocation: shared}
 	siteName, via := cmdutil.Target(r.command)
-	if r.config, r.dir, err = openDefaultDirectory(); err != nil {
+	if r.config, r.dir, err = fleetutil.OpenDirectory(); err != nil {
 		return err
 	}
 	if r.site, err = r.config.PinnedSite(siteName); err != nil {
@@ -119,7 +120,7 @@ func (r remoteRevocation) planNode(ctx context.Context, n *revokedNode, live api
 		return cmp.Or(err, errors.New("the site has reported an invalid ID"))
 	}
 	if err != nil {
-		warnf(r.command, "the site cannot revoke %s yet: %v", n.Hostname, err)
+		cmdutil.Warnf(r.command, "the site cannot revoke %s yet: %v", n.Hostname, err)
 	}
 	return nil
 }
@@ -131,7 +132,7 @@ func (r remoteRevocation) addAdvice(rest api.Site) {
 	}
 	var err error
 	if r.Secrets, err = r.dir.Secrets(rest); err != nil {
-		warnf(r.command, "the list of secrets is incomplete: %v", err)
+		cmdutil.Warnf(r.command, "the list of secrets is incomplete: %v", err)
 	}
 	if !slices.ContainsFunc(rest.Members, func(m api.SiteMember) bool { return m.Master }) {
 		r.confirm.RequireWord(rest.Name)
@@ -164,7 +165,7 @@ func (r remoteRevocation) run() error {
 	}
 	if r.Token != "" {
 		tokenErr = r.recordToken()
-		if !sendSites(c, r.config, name) {
+		if !fleetutil.SendSites(c, r.config, name) {
 			relayErr = cmp.Or(relayErr, errRelaysBehind)
 		}
 	}
@@ -203,7 +204,7 @@ func (r remoteRevocation) deny() error {
 	if err := r.dir.Deny(keys); err != nil {
 		return fmt.Errorf("update %s: %w", fleet.DenyFile, err)
 	}
-	if !sendDenials(r.command, r.dir) {
+	if !fleetutil.SendDenials(r.command, r.dir) {
 		return errRelaysBehind
 	}
 	return nil

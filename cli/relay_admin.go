@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fleetutil"
 	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/fleet"
 	"github.com/muster-edge/muster/p2p/token"
@@ -35,7 +36,7 @@ are the admins in base.yaml, or else those of --admin, or else you.`,
 	c.Flags().StringSliceVar(&settings.Admins, "admin", nil, "`KEYS` of all the relay's admins, if base.yaml has none")
 	output := cmdutil.AddOutputFlag(c)
 	c.RunE = func(c *cobra.Command, args []string) error {
-		cfg, dir, err := openDefaultDirectory()
+		cfg, dir, err := fleetutil.OpenDirectory()
 		if err != nil {
 			return err
 		}
@@ -64,11 +65,11 @@ For a container, mount the output at ` + relayInstallationFile + `.`,
 			if cmdutil.IsTerminal(c.OutOrStdout()) {
 				return cmdutil.UsageError(errors.New("the output has the relay's private key; send it to a pipe or a file"))
 			}
-			_, dir, err := openDefaultDirectory()
+			_, dir, err := fleetutil.OpenDirectory()
 			if err != nil {
 				return err
 			}
-			updateRelayAdmins(c, dir)
+			fleetutil.UpdateRelayAdmins(c, dir)
 			installation, err := dir.ExportRelay(args[0])
 			if err != nil {
 				return err
@@ -86,7 +87,7 @@ func newRelayAllowCommand() *cobra.Command {
 on a node. SITE is your name for it. Only the token's public key is stored and sent.`,
 		Example: "  muster relay allow berlin < token.txt",
 		RunE: func(c *cobra.Command, args []string) error {
-			cfg, dir, err := openDefaultDirectory()
+			cfg, dir, err := fleetutil.OpenDirectory()
 			if err != nil {
 				return err
 			}
@@ -101,7 +102,7 @@ on a node. SITE is your name for it. Only the token's public key is stored and s
 			if err := dir.AllowSite(args[0], own.SiteKey()); err != nil {
 				return err
 			}
-			if !sendSites(c, cfg, args[0]) {
+			if !fleetutil.SendSites(c, cfg, args[0]) {
 				return errRosterPending
 			}
 			return cmdutil.Printf(c, "Added %s to the roster.\n", args[0])
@@ -120,30 +121,18 @@ that change these send it themselves, so you need this only after a relay's outa
 A relay adds what is new, and refuses what is old. A site leaves its roster only
 through ` + "`muster fleet remove`" + `. Like an apply, this trusts the directory.`,
 		RunE: func(c *cobra.Command, args []string) error {
-			_, dir, err := openDefaultDirectory()
+			_, dir, err := fleetutil.OpenDirectory()
 			if err != nil {
 				return err
 			}
 			if err := dir.RequireRelays(args...); err != nil {
 				return err
 			}
-			hasAdmins := updateRelayAdmins(c, dir)
-			if !warnAboutRelays(c, dir.SendRoster(c.Context(), args...)) || !hasAdmins {
+			hasAdmins := fleetutil.UpdateRelayAdmins(c, dir)
+			if !fleetutil.WarnAboutRelays(c, dir.SendRoster(c.Context(), args...)) || !hasAdmins {
 				return errRosterPending
 			}
 			return cmdutil.Println(c, "The relays have the roster.")
 		},
 	}
-}
-
-// updateRelayAdmins reports whether the relays' files have the directory's admins.
-func updateRelayAdmins(c *cobra.Command, dir *fleet.Directory) bool {
-	changed, err := dir.UpdateRelayAdmins()
-	for _, file := range changed {
-		remindToCommit(c, "Updated the admins in %s.", file)
-	}
-	if err != nil {
-		warnf(c, "cannot update the relays' admins: %v.", err)
-	}
-	return err == nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fanout"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -31,7 +32,7 @@ If it fails its health check, the previous application is restored.`,
   muster rollout status --watch
   muster rollout undo`,
 	}
-	history := queryCommand(&cobra.Command{
+	history := cmdutil.QueryCommand(&cobra.Command{
 		Use: "history", Args: cobra.NoArgs,
 		Short: "List the site's rollouts, oldest first",
 	}, func(ctx context.Context, c *api.Client, _ []string) ([]rollout.HistoryEntry, error) {
@@ -39,7 +40,7 @@ If it fails its health check, the previous application is restored.`,
 		return r.History, err
 	}, api.WriteRolloutHistory)
 	resume := rolloutChangeCommand(&cobra.Command{
-		Use: "resume [NODE]", Args: cobra.MaximumNArgs(1), ValidArgsFunction: completeNodes,
+		Use: "resume [NODE]", Args: cobra.MaximumNArgs(1), ValidArgsFunction: cmdutil.CompleteNodes,
 		Short: "Resume a paused or halted rollout, or one paused node (on a master)",
 	}, api.RolloutResume)
 	resume.Flags().Bool("skip-gates", false,
@@ -55,17 +56,17 @@ only those are undone.`,
 	}, api.RolloutUndo)
 	parent.AddCommand(
 		newRolloutStartCommand(), undo, newRolloutRepairCommand(),
-		fanOutQuery(newRolloutStatusCommand()), fanOutQuery(history),
-		fanOutChange(newRolloutPauseCommand(), fleetChange{}), fanOutChange(resume, fleetChange{}),
+		fanout.Query(newRolloutStatusCommand()), fanout.Query(history),
+		fanout.Change(newRolloutPauseCommand(), fanout.DirectoryChange{}), fanout.Change(resume, fanout.DirectoryChange{}),
 	)
 	return parent
 }
 
 // rolloutChangeCommand makes c request a rollout action and print the resulting status.
 func rolloutChangeCommand(c *cobra.Command, do string) *cobra.Command {
-	return queryCommand(c, func(ctx context.Context, client *api.Client, args []string) (api.Rollout, error) {
+	return cmdutil.QueryCommand(c, func(ctx context.Context, client *api.Client, args []string) (api.Rollout, error) {
 		skip, _ := c.Flags().GetBool("skip-gates") // only resume has it
-		r, err := api.Call(ctx, client, api.ChangeRollout, api.RolloutRequest{Action: do, Node: optionalArg(args), SkipGates: skip})
+		r, err := api.Call(ctx, client, api.ChangeRollout, api.RolloutRequest{Action: do, Node: cmdutil.OptionalArg(args), SkipGates: skip})
 		exit, _ := errors.AsType[*api.ExitError](err)
 		resumesFleet := do == api.RolloutResume && len(args) == 0 && cmdutil.HasSites(c)
 		if resumesFleet && exit != nil && exit.Code == api.ExitUsage { // nothing is paused at this site
@@ -79,7 +80,7 @@ func newRolloutPauseCommand() *cobra.Command {
 	req := api.RolloutRequest{Action: api.RolloutPause}
 	var duration time.Duration
 	c := &cobra.Command{
-		Use: "pause [NODE]", Args: cobra.MaximumNArgs(1), ValidArgsFunction: completeNodes,
+		Use: "pause [NODE]", Args: cobra.MaximumNArgs(1), ValidArgsFunction: cmdutil.CompleteNodes,
 		Short: "Pause all planned restarts, or hold back one node (on a master)",
 		Long: `Pause the site: nothing that can interrupt the application begins.
 Nodes that are already rebooting finish. With NODE, hold back only that node's
@@ -95,9 +96,9 @@ upgrade; the others do not wait for it.`,
 		}
 		return nil
 	}
-	return queryCommand(c, func(ctx context.Context, c *api.Client, args []string) (api.Rollout, error) {
+	return cmdutil.QueryCommand(c, func(ctx context.Context, c *api.Client, args []string) (api.Rollout, error) {
 		req := req // --sites runs this concurrently
-		req.Node = optionalArg(args)
+		req.Node = cmdutil.OptionalArg(args)
 		if duration > 0 {
 			req.Until = time.Now().Add(duration).UTC().Truncate(time.Second)
 		}
@@ -139,10 +140,10 @@ the rollout continues.`,
 
 // watchRollout shows a rollout's progress until it finishes.
 func watchRollout(c *cobra.Command, output cmdutil.Format) error {
-	current, err := watcher[api.Rollout]{
-		subject: "the rollout", hint: "Run `muster rollout status --watch` on any node to follow it",
-		endpoint: api.GetRollout, print: printRolloutProgress, isDone: api.Rollout.IsFinished,
-	}.watch(c)
+	current, err := cmdutil.Watcher[api.Rollout]{
+		Subject: "the rollout", Hint: "Run `muster rollout status --watch` on any node to follow it",
+		Endpoint: api.GetRollout, Print: printRolloutProgress, IsDone: api.Rollout.IsFinished,
+	}.Watch(c)
 	if err != nil {
 		return err
 	}
@@ -154,14 +155,14 @@ func printRolloutProgress(w io.Writer, current api.Rollout, printed map[string]s
 		return nil // the result follows
 	}
 	state := api.WithConditions(string(current.State), current.Conditions)
-	err := printChange(w, printed, "", fmt.Sprintf("%s: %s", current.Target.Version, state))
+	err := cmdutil.PrintChange(w, printed, "", fmt.Sprintf("%s: %s", current.Target.Version, state))
 	for _, m := range current.Machines {
 		node := m.Hostname
 		if m.ImageVersion != "" { // it has A/B slots
 			node += " (" + m.ImageVersion + ")"
 		}
 		msg := fmt.Sprintf("%s: %s", node, m.Step)
-		err = errors.Join(err, printChange(w, printed, m.ID, api.WithConditions(msg, m.Conditions)))
+		err = errors.Join(err, cmdutil.PrintChange(w, printed, m.ID, api.WithConditions(msg, m.Conditions)))
 	}
 	return err
 }

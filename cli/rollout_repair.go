@@ -32,15 +32,15 @@ The exit code is 1 unless the whole application is healthy afterwards.`,
 
 func watchRepair(c *cobra.Command) error {
 	isDone := func(r api.Rollout) bool { return r.Application == nil || r.Application.State != rollout.ModeRollback }
-	r, err := watcher[api.Rollout]{
-		subject: "the repair", hint: "See `muster rollout status`", endpoint: api.GetRollout, isDone: isDone,
-		print: func(w io.Writer, r api.Rollout, printed map[string]string) error {
+	r, err := cmdutil.Watcher[api.Rollout]{
+		Subject: "the repair", Hint: "See `muster rollout status`", Endpoint: api.GetRollout, IsDone: isDone,
+		Print: func(w io.Writer, r api.Rollout, printed map[string]string) error {
 			if isDone(r) {
 				return nil // the result follows
 			}
-			return printChange(w, printed, "", r.Application.Repair.Paragraph())
+			return cmdutil.PrintChange(w, printed, "", r.Application.Repair.Paragraph())
 		},
-	}.watch(c)
+	}.Watch(c)
 	switch {
 	case err != nil:
 		return err

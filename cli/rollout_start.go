@@ -47,7 +47,7 @@ a minor version or a required release of etcd.`,
   muster rollout start registry.example/shop:v9 --now
   muster rollout start muster-os-amd64.tar`,
 	})
-	c.Flags().BoolVar(&now, "now", false, nowUsage)
+	c.Flags().BoolVar(&now, "now", false, cmdutil.NowUsage)
 	c.Flags().BoolVar(&wait, "wait", false, "follow the rollout until it finishes, like muster rollout status --watch")
 	output := cmdutil.AddOutputFlag(c)
 	var stage cmdutil.StageFunc

@@ -2,13 +2,10 @@
 package cli
 
 import (
-	"errors"
-	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
@@ -38,17 +35,8 @@ Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 timeout,
   muster lab up --nodes 3 --config site.yaml    # try it on this machine
   muster login site.yaml                        # connect to the machines that have it
   muster why                                    # show what is wrong`,
-		PersistentPreRunE: cmdutil.CheckTargetFlags,
-		Version:           api.Version,
-		SilenceErrors:     true,
-		SilenceUsage:      true,
+		Version: api.Version,
 	}
-	root.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
-		if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok && unknown.GetSpecifiedName() == cmdutil.SitesFlag {
-			return sitesUnsupportedError(root)
-		}
-		return cmdutil.UsageError(fmt.Errorf("%w; see `%s --help`", err, c.CommandPath()))
-	})
 	root.AddCommand(
 		newStatusCommand(), newWhyCommand(), newLogsCommand(), newSSHCommand(), newKubeconfigCommand(), newUICommand(),
 		newSupportCommand(), newLoginCommand(), newFleetCommand(), newSiteCommand(), newConfigCommand(), newRolloutCommand(),
@@ -58,10 +46,7 @@ Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 timeout,
 	addPlatformCommands(root)
 	addRemoteRepair(root)
 	addGroups(root)
-	root.InitDefaultHelpCmd() // cobra would add it too late for WrapArgs
-	cmdutil.WrapArgs(root)
-	cmdutil.AddTargetFlags(cmdutil.AllowFlags(root, cmdutil.SiteFlag, cmdutil.NodeFlag))
-	return root
+	return cmdutil.FinishRoot(root)
 }
 
 // commandGroups are the sections of `muster --help`.

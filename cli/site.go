@@ -38,7 +38,7 @@ the initial masters is reachable.`,
 		if err != nil {
 			return err
 		}
-		if proceed, err := confirmPlan(c, confirm, *output, plan, api.WriteAbandon); !proceed {
+		if proceed, err := cmdutil.ConfirmPlan(c, confirm, *output, plan, api.WriteAbandon); !proceed {
 			return err
 		}
 		req.Site = plan.Site // abandon only the bootstrap that was shown
@@ -75,7 +75,7 @@ cannot be undone.`,
 		if err != nil {
 			return err
 		}
-		if proceed, err := confirmPlan(c, confirm, *output, plan, api.WriteMerge); !proceed {
+		if proceed, err := cmdutil.ConfirmPlan(c, confirm, *output, plan, api.WriteMerge); !proceed {
 			return err
 		}
 		req.Confirm = true

@@ -41,7 +41,7 @@ nodes choose their own.`,
 	output := cmdutil.AddOutputFlag(c)
 	signatureFile := c.Flags().String("signature", "", "`FILE` with the output of ssh-keygen -Y sign, or - for standard input")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		node := optionalArg(args)
+		node := cmdutil.OptionalArg(args)
 		isOptional := *signatureFile != "" && node == ""
 		if _, valid := identity.Parse(node); !valid && !isOptional {
 			return cmdutil.UsageError(errors.New("a valid peer ID is required; `muster status` on the worker prints it"))

@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fanout"
 )
 
 func newDNSCommand() *cobra.Command {
@@ -33,7 +34,7 @@ here. With p2p.dns: true, a node also uses this server as its resolver.`,
 	remove := &cobra.Command{
 		Use: "remove NAME", Args: cobra.ExactArgs(1),
 		Short:             "Remove a DNS record (on a master)",
-		ValidArgsFunction: completeOne(api.GetDNS, func(r api.DNSRecord) string { return r.Name }),
+		ValidArgsFunction: cmdutil.CompleteOne(api.GetDNS, func(r api.DNSRecord) string { return r.Name }),
 		RunE: func(c *cobra.Command, args []string) error {
 			if _, err := cmdutil.Call(c, api.RemoveDNS, args[0]); err != nil {
 				return err
@@ -41,11 +42,11 @@ here. With p2p.dns: true, a node also uses this server as its resolver.`,
 			return cmdutil.Printf(c, "Removed %s.\n", args[0])
 		},
 	}
-	list := queryCommand(&cobra.Command{
+	list := cmdutil.QueryCommand(&cobra.Command{
 		Use: "list", Args: cobra.NoArgs,
 		Short: "List the custom DNS records",
 	},
-		queryEndpoint(api.GetDNS), api.WriteDNS)
-	parent.AddCommand(cmdutil.AllowRemote(set), cmdutil.AllowRemote(remove), fanOutQuery(list))
+		cmdutil.QueryEndpoint(api.GetDNS), api.WriteDNS)
+	parent.AddCommand(cmdutil.AllowRemote(set), cmdutil.AllowRemote(remove), fanout.Query(list))
 	return parent
 }

@@ -47,7 +47,7 @@ of the ledger is known to exist. It is safe against power failure.`,
 			return err
 		}
 		if len(plan.Blockers) == 0 {
-			if proceed, err := confirmPlan(c, confirm, *output, plan, api.WriteRecovery); !proceed {
+			if proceed, err := cmdutil.ConfirmPlan(c, confirm, *output, plan, api.WriteRecovery); !proceed {
 				return err
 			}
 			req.Confirm = true

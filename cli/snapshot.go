@@ -19,7 +19,7 @@ func newSnapshotCommand() *cobra.Command {
 		Long: `A snapshot holds Kubernetes's objects, but not the contents of volumes. An
 application's database needs its own backup.`,
 	}
-	create := queryCommand(&cobra.Command{
+	create := cmdutil.QueryCommand(&cobra.Command{
 		Use: "create", Args: cobra.NoArgs,
 		Short: "Take a snapshot of the Kubernetes datastore (on a master)",
 		Long: `Take a snapshot of the Kubernetes datastore while the cluster keeps running.
@@ -32,15 +32,15 @@ Muster also takes a snapshot before each K3s upgrade of a master, and keeps the
 last three of these automatic snapshots.`,
 		Example: `  muster snapshot create
   muster snapshot list`,
-	}, queryEndpoint(api.TakeSnapshot),
+	}, cmdutil.QueryEndpoint(api.TakeSnapshot),
 		func(w io.Writer, snapshot api.Snapshot) error {
 			_, err := fmt.Fprintf(w, "%s: %.1f MB in %s\n", snapshot.Name, float64(snapshot.Size)/1e6, snapshot.Path)
 			return err
 		})
-	list := queryCommand(&cobra.Command{
+	list := cmdutil.QueryCommand(&cobra.Command{
 		Use: "list", Args: cobra.NoArgs,
 		Short: "List the snapshots on this node",
-	}, queryEndpoint(api.GetSnapshots), api.WriteSnapshots)
+	}, cmdutil.QueryEndpoint(api.GetSnapshots), api.WriteSnapshots)
 	parent.AddCommand(create, list, newSnapshotKeyCommand(), newSnapshotRemoveCommand(), cmdutil.AllowRemote(newRestoreCommand()))
 	return parent
 }
@@ -52,7 +52,7 @@ func newSnapshotRemoveCommand() *cobra.Command {
 	})
 	confirm := cmdutil.AddConfirmFlags(c)
 	c.RunE = func(c *cobra.Command, args []string) error {
-		if proceed, err := confirmAction(c, confirm, "Snapshot "+args[0]+" will be permanently deleted."); !proceed {
+		if proceed, err := cmdutil.ConfirmAction(c, confirm, "Snapshot "+args[0]+" will be permanently deleted."); !proceed {
 			return err
 		}
 		if _, err := cmdutil.Call(c, api.RemoveSnapshot, args[0]); err != nil {
@@ -104,4 +104,4 @@ func snapshotKey(c *cobra.Command) (string, error) {
 	return clientConfig.OpenSnapshotKey(site, resp.Sealed)
 }
 
-var completeSnapshots = completeOne(api.GetSnapshots, func(snapshot api.Snapshot) string { return snapshot.Name })
+var completeSnapshots = cmdutil.CompleteOne(api.GetSnapshots, func(snapshot api.Snapshot) string { return snapshot.Name })

@@ -57,7 +57,7 @@ That worker becomes the master, and the other nodes follow it after confirmation
 	confirm := cmdutil.AddConfirmFlags(c)
 	c.Flags().BoolVar(&req.Cancel, "cancel", false, "cancel the restore that is in progress")
 	c.Flags().BoolVar(&req.LoseNewer, "lose-newer", false, "if the only master is lost, "+loseNewerUsage)
-	timeout := c.Flags().Duration("timeout", 15*time.Minute, timeoutUsage)
+	timeout := c.Flags().Duration("timeout", 15*time.Minute, cmdutil.TimeoutUsage)
 	c.MarkFlagsMutuallyExclusive("cancel", "yes")
 	c.MarkFlagsMutuallyExclusive("cancel", "dry-run")
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -65,7 +65,7 @@ That worker becomes the master, and the other nodes follow it after confirmation
 			return cmdutil.UsageError(errors.New("specify either a snapshot or --cancel; " +
 				"`muster snapshot list` lists this node's snapshots"))
 		}
-		req.Snapshot = optionalArg(args)
+		req.Snapshot = cmdutil.OptionalArg(args)
 		site, node := cmdutil.Target(c)
 		if site != "" && node == "" {
 			return cmdutil.UsageError(errors.New("each node has its own snapshots; select one with --node"))
@@ -82,7 +82,7 @@ That worker becomes the master, and the other nodes follow it after confirmation
 			if err != nil {
 				return err
 			}
-			if proceed, err := confirmPlan(c, confirm, *output, plan, api.WriteRestore); !proceed {
+			if proceed, err := cmdutil.ConfirmPlan(c, confirm, *output, plan, api.WriteRestore); !proceed {
 				return err
 			}
 		}

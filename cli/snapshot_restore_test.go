@@ -32,7 +32,7 @@ func serveBackupNode(t *testing.T, trusted ssh.PublicKey) (runDir string, confir
 	confirmed = new(atomic.Bool)
 	site := generations.Site{ID: "5a17e", Generation: 1 << 32}
 	statement := generations.Statement{Site: site, Node: "12D3KooWnode"}
-	return serveHandlers(t, []api.Handler{
+	return clitest.ServeHandlers(t, []api.Handler{
 		api.Handle(api.RestoreSnapshot, func(_ context.Context, req api.RestoreRequest) (api.Restore, error) {
 			if req.Key != twoLineKey {
 				return api.Restore{Locked: true}, nil
@@ -118,7 +118,7 @@ func TestClusterRestore_PrintsProgressWithoutRemedies(t *testing.T) {
 	}
 	cause := condition.DatastoreUnreachable.New().Report(nil)
 	var hasReported atomic.Bool
-	runDir := serveHandlers(t, []api.Handler{
+	runDir := clitest.ServeHandlers(t, []api.Handler{
 		api.Handle(api.RestoreSnapshot, func(context.Context, api.RestoreRequest) (api.Restore, error) {
 			return api.Restore{Step: roles.RestoreStarted}, nil
 		}),

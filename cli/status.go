@@ -4,13 +4,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fanout"
 )
 
 func newStatusCommand() *cobra.Command {
-	return fanOutQuery(queryCommand(&cobra.Command{
+	return fanout.Query(cmdutil.QueryCommand(&cobra.Command{
 		Use: "status", Args: cobra.NoArgs,
 		Short: "Show this node's role and address, and the site's quorum and health",
 		Example: `  muster status
   muster --site berlin --node kiosk-7 status -o yaml`,
-	}, queryEndpoint(api.GetStatus), api.WriteStatus))
+	}, cmdutil.QueryEndpoint(api.GetStatus), api.WriteStatus))
 }

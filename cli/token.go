@@ -10,6 +10,8 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fanout"
+	"github.com/muster-edge/muster/cli/fleetutil"
 	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/roles"
 )
@@ -88,14 +90,14 @@ rejoin after a reset. A fleet directory records it too.`,
 	confirm := cmdutil.AddConfirmFlags(c)
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		const effect = "The site's token will be replaced. New machines and mesh relays will no longer be able to use the old one."
-		if proceed, err := confirmAction(c, confirm, effect); !proceed {
+		if proceed, err := cmdutil.ConfirmAction(c, confirm, effect); !proceed {
 			return err
 		}
 		if !c.Flags().Changed("once") {
 			if err := printToken(c, api.RotateToken); err != nil {
 				return err
 			}
-			return recordTargetToken(c)
+			return fleetutil.RecordTargetToken(c)
 		}
 		if !roles.IsLabel(*once) {
 			return cmdutil.UsageError(errors.New("--once needs a name of lower-case letters, digits and inner hyphens"))
@@ -108,7 +110,7 @@ rejoin after a reset. A fleet directory records it too.`,
 		}
 		if site, _ := cmdutil.Target(c); site != "" {
 			err := cmdutil.Printf(c, "The token was rotated. `muster --site %s token show` prints it.\n", site)
-			return errors.Join(err, recordTargetToken(c))
+			return errors.Join(err, fleetutil.RecordTargetToken(c))
 		}
 		return cmdutil.Println(c, "The token was rotated. `muster token show` prints it.")
 	}
@@ -118,8 +120,10 @@ rejoin after a reset. A fleet directory records it too.`,
 		}
 		return nil
 	}
-	return fanOutChange(c, fleetChange{
-		record: func(f *fanOut) error { return recordTokens(c, sitesOf(f.with(outcomeDone))) },
+	return fanout.Change(c, fanout.DirectoryChange{
+		Record: func(f *fanout.Run) error {
+			return fleetutil.RecordTokens(c, fanout.SitesOf(f.With(fanout.OutcomeDone)))
+		},
 	})
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fleetutil"
 	"github.com/muster-edge/muster/cli/webui"
 	"github.com/muster-edge/muster/client"
 	"github.com/muster-edge/muster/fleet"
@@ -37,7 +38,7 @@ On a machine that has site files and runs no agent, the first page lists all sit
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		name, node := cmdutil.Target(c)
 		if cmdutil.HasSites(c) && slices.ContainsFunc(cmdutil.TargetFlags, c.Flags().Changed) {
-			return errSitesWithTarget
+			return cmdutil.ErrSitesWithTarget
 		}
 		if cmdutil.HasSites(c) || (name == "" && isLaptop(c)) {
 			return runFleetUI(c, *selector, !*noBrowser)
@@ -91,7 +92,7 @@ func (f *monitoredFleet) Site(name string) webui.ClientFunc {
 }
 
 func runFleetUI(c *cobra.Command, selector string, browser bool) error {
-	cfg, _, err := selectSites(selector)
+	cfg, _, err := fleetutil.SelectSites(selector)
 	if err != nil {
 		return err
 	}

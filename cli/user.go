@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fanout"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/roles"
 )
@@ -25,12 +26,12 @@ edit p2p.users in the site's configuration, and take effect at once.
   operator  also reboots and replaces nodes, edits DNS records and pauses rollouts
   admin     also manages nodes and users, starts rollouts and reads secrets`,
 	}
-	list := queryCommand(&cobra.Command{
+	list := cmdutil.QueryCommand(&cobra.Command{
 		Use: "list", Args: cobra.NoArgs,
 		Short: "List the site's users, its SSH logins and the token's age",
-	}, queryEndpoint(api.GetUsers), api.WriteAccess)
+	}, cmdutil.QueryEndpoint(api.GetUsers), api.WriteAccess)
 	parent.AddCommand(
-		cmdutil.AllowRemote(newUserAddCommand()), cmdutil.AllowRemote(newUserRemoveCommand()), fanOutQuery(list),
+		cmdutil.AllowRemote(newUserAddCommand()), cmdutil.AllowRemote(newUserRemoveCommand()), fanout.Query(list),
 	)
 	return parent
 }
@@ -70,12 +71,8 @@ to ` + "`muster login FILE`" + ` on that laptop.`,
 			req.Name, req.Role)
 		return api.WriteJSON(c.OutOrStdout(), site)
 	}
-	return fanOutChange(c, fleetChange{})
+	return fanout.Change(c, fanout.DirectoryChange{})
 }
-
-// errUserNotFound fails `--sites SELECTOR user remove` only if every site returns it, so that the command can be
-// repeated for sites that were offline.
-var errUserNotFound = errors.New("user not found")
 
 func newUserRemoveCommand() *cobra.Command {
 	var denial userDenial
@@ -90,7 +87,7 @@ With --sites all, the key is also added to deny.txt, and the relays deny it
 permanently. A name stands for the keys that the fleet's files list, or have listed,
 under it. To deny a user who was added by hand, give the ID.`,
 		Example:           "  muster user remove anna",
-		ValidArgsFunction: completeFrom(queryUsers, func(u api.User) string { return u.Name }),
+		ValidArgsFunction: cmdutil.CompleteFrom(queryUsers, func(u api.User) string { return u.Name }),
 		RunE: func(c *cobra.Command, args []string) error {
 			cmdutil.RequireMaster(c)
 			access, err := cmdutil.Call(c, api.GetUsers, nil)
@@ -118,12 +115,12 @@ under it. To deny a user who was added by hand, give the ID.`,
 				access.Users = slices.DeleteFunc(access.Users, func(other api.User) bool { return other.ID == u.ID })
 			}
 			if !found {
-				return cmdutil.UsageError(fmt.Errorf("%w: %.64q; run `muster user list`", errUserNotFound, args[0]))
+				return cmdutil.UsageError(fmt.Errorf("%w: %.64q; run `muster user list`", fanout.ErrUserNotFound, args[0]))
 			}
 			return errors.Join(failures, printRemainingAccess(c, access))
 		},
 	}
-	return fanOutChange(c, fleetChange{preview: denial.preview, record: denial.record})
+	return fanout.Change(c, fanout.DirectoryChange{Preview: denial.preview, Record: denial.record})
 }
 
 func queryUsers(ctx context.Context, c *api.Client, _ []string) ([]api.User, error) {

@@ -11,7 +11,8 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/client"
+	"github.com/muster-edge/muster/cli/fanout"
+	"github.com/muster-edge/muster/cli/fleetutil"
 	"github.com/muster-edge/muster/fleet"
 	"github.com/muster-edge/muster/p2p/identity"
 )
@@ -28,35 +29,12 @@ const secretsToRotate = `If that person was an admin or could decrypt the files:
 // explainDenial tells what remains to be done after users were added to the deny list.
 func explainDenial(c *cobra.Command, dir *fleet.Directory, users []api.User) {
 	for _, u := range users {
-		remindToCommit(c, "Added the key of %s to %s.", cmp.Or(u.Name, u.ID), dir.Path(fleet.DenyFile))
+		fleetutil.RemindToCommit(c, "Added the key of %s to %s.", cmp.Or(u.Name, u.ID), dir.Path(fleet.DenyFile))
 	}
 	if len(users) > 0 {
 		fmt.Fprintf(c.ErrOrStderr(), secretsToRotate, dir.DescribeRecipients(users),
 			cmp.Or(strings.Join(dir.DescribeSecrets(), "\n      "), "(no file is encrypted)"))
 	}
-}
-
-// sendDenials reports whether all relays have the deny list, and warns about the others.
-func sendDenials(c *cobra.Command, dir *fleet.Directory) bool {
-	return warnAboutRelays(c, dir.SendDenials(c.Context()))
-}
-
-// sendSites reports whether all relays have the named sites as their files are now, and warns about the others.
-func sendSites(c *cobra.Command, cfg client.Config, names ...string) bool {
-	dir, err := fleet.OpenDirectory(cfg)
-	if err != nil {
-		warnf(c, "cannot send the roster to the relays: %v.", err)
-		return false
-	}
-	return warnAboutRelays(c, dir.SendSites(c.Context(), names...))
-}
-
-// warnAboutRelays reports whether there are no warnings.
-func warnAboutRelays(c *cobra.Command, warnings []string) bool {
-	for _, warning := range warnings {
-		warnf(c, "%s", warning)
-	}
-	return len(warnings) == 0
 }
 
 // warnAboutFormerUsers names the latest user who has left the files, and whom the relays still serve.
@@ -66,9 +44,9 @@ func warnAboutFormerUsers(c *cobra.Command, dir *fleet.Directory) {
 		users, err = dir.Deniable(users)
 	}
 	if err != nil {
-		warnf(c, "%v.", err)
+		cmdutil.Warnf(c, "%v.", err)
 	} else if len(users) > 0 { // by key, because the name may have a new one
-		warnf(c, "former users whose keys are not denied: %d. Offline sites still accept them. For %s, run "+
+		cmdutil.Warnf(c, "former users whose keys are not denied: %d. Offline sites still accept them. For %s, run "+
 			"`muster --sites all user remove %s`.", len(users), users[0].Name, users[0].ID)
 	}
 }
@@ -84,31 +62,31 @@ func (d *userDenial) includes(key string) bool {
 }
 
 // preview finds the keys. The deny list applies to the whole fleet, so there are none unless all sites are selected.
-func (d *userDenial) preview(f *fanOut) error {
-	c := f.command
-	user := f.args[0]
+func (d *userDenial) preview(f *fanout.Run) error {
+	c := f.Command
+	user := f.Args[0]
 	isOmitted := func(name string) bool {
-		return !slices.ContainsFunc(f.sites, func(s api.Site) bool { return s.Name == name })
+		return !slices.ContainsFunc(f.Sites, func(s api.Site) bool { return s.Name == name })
 	}
-	if slices.ContainsFunc(f.config.Sites(), isOmitted) {
-		warnf(c, "the key is not added to %s, because not all sites are selected.", fleet.DenyFile)
+	if slices.ContainsFunc(f.Config.Sites(), isOmitted) {
+		cmdutil.Warnf(c, "the key is not added to %s, because not all sites are selected.", fleet.DenyFile)
 		return nil
 	}
-	dir, err := fleet.OpenDirectory(f.config)
+	dir, err := fleet.OpenDirectory(f.Config)
 	if err != nil { // the sites can still remove the user, and record then fails
-		warnf(c, "the key is not added to %s: %v.", fleet.DenyFile, err)
+		cmdutil.Warnf(c, "the key is not added to %s: %v.", fleet.DenyFile, err)
 		return nil
 	}
 	former, err := dir.FormerUsers(c.Context())
 	if err != nil {
-		warnf(c, "%v.", err)
+		cmdutil.Warnf(c, "%v.", err)
 	}
 	isOther := func(u api.User) bool { return u.Name != user && u.ID != user }
 	d.named = slices.DeleteFunc(slices.Concat(dir.Users(), former), isOther)
 	if id, isKey := identity.Parse(user); isKey {
 		d.named = append(d.named, api.User{ID: id.String()})
 	} else if len(d.named) == 0 {
-		warnf(c, "no key is added to %s, because no file lists %.64q. To deny a key, give its ID.", fleet.DenyFile, user)
+		cmdutil.Warnf(c, "no key is added to %s, because no file lists %.64q. To deny a key, give its ID.", fleet.DenyFile, user)
 	}
 	d.added, err = dir.Deniable(d.named)
 	d.announce(c, dir)
@@ -118,7 +96,7 @@ func (d *userDenial) preview(f *fanOut) error {
 func (d *userDenial) announce(c *cobra.Command, dir *fleet.Directory) {
 	for key := range dir.PinnedKeys() {
 		if d.includes(key) {
-			warnf(c, "%s is not denied, because it is pinned as a node. Only `muster node revoke` denies those.", key)
+			cmdutil.Warnf(c, "%s is not denied, because it is pinned as a node. Only `muster node revoke` denies those.", key)
 		}
 	}
 	for _, u := range d.added {
@@ -127,19 +105,19 @@ func (d *userDenial) announce(c *cobra.Command, dir *fleet.Directory) {
 	}
 }
 
-func (d *userDenial) record(f *fanOut) error {
-	if len(d.named) == 0 && len(f.with(outcomeUnchanged)) == len(f.results) {
-		return cmdutil.UsageError(fmt.Errorf("no selected site has the user %.64q", f.args[0]))
+func (d *userDenial) record(f *fanout.Run) error {
+	if len(d.named) == 0 && len(f.With(fanout.OutcomeUnchanged)) == len(f.Results) {
+		return cmdutil.UsageError(fmt.Errorf("no selected site has the user %.64q", f.Args[0]))
 	}
-	dir, err := fleet.OpenDirectory(f.config)
+	dir, err := fleet.OpenDirectory(f.Config)
 	if err != nil || len(d.named) == 0 {
 		return err
 	}
 	if err := dir.Deny(d.added); err != nil {
 		return fmt.Errorf("add the user's key to %s: %w", dir.Path(fleet.DenyFile), err)
 	}
-	explainDenial(f.command, dir, d.added)
-	if !sendDenials(f.command, dir) {
+	explainDenial(f.Command, dir, d.added)
+	if !fleetutil.SendDenials(f.Command, dir) {
 		return cmdutil.TimeoutError(errors.New("not every relay denies the key yet. Run `muster relay sync` later"))
 	}
 	return nil

@@ -8,6 +8,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fanout"
 )
 
 // errDegraded sets the exit code of `muster why`. It has no text, because the conditions have been printed.
@@ -49,5 +50,5 @@ the machine has no site.`,
 		}
 		return err
 	}
-	return fanOutQuery(c)
+	return fanout.Query(c)
 }

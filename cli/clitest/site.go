@@ -101,3 +101,15 @@ func (s *FakeSite) changeConfig(_ context.Context, req api.ConfigurationRequest)
 	plan.ID = s.current.Revision.ID()
 	return plan, nil
 }
+
+// ServeHandlers serves a local agent's API, and returns its run directory.
+func ServeHandlers(t *testing.T, handlers []api.Handler) string {
+	t.Helper()
+	runDir, err := os.MkdirTemp("", "muster") // socket paths must be short
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, os.RemoveAll(runDir)) })
+	server, err := api.Serve(runDir, api.SocketName, api.NewMux(handlers), slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, server.Close()) })
+	return runDir
+}

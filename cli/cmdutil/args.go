@@ -98,3 +98,11 @@ func pathsNamed(c *cobra.Command, name string) (paths []string) {
 	}
 	return paths
 }
+
+// OptionalArg returns the first argument, or "" if there is none.
+func OptionalArg(args []string) string {
+	if len(args) == 0 {
+		return ""
+	}
+	return args[0]
+}

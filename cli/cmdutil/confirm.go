@@ -162,3 +162,27 @@ func promptInput(c *cobra.Command) (io.ReadCloser, error) {
 	}
 	return nil, ErrNoTerminal
 }
+
+// ConfirmPlan shows what a destructive command will do, and reports whether it may proceed. With --dry-run, the plan is
+// the command's output. Otherwise it goes to standard error, so that standard output holds only the result.
+func ConfirmPlan[T any](
+	c *cobra.Command, confirm *Confirmation, output Format, plan T, text func(io.Writer, T) error,
+) (proceed bool, err error) {
+	if confirm.DryRun() {
+		err = Print(c, output, plan, text)
+	} else {
+		err = text(c.ErrOrStderr(), plan)
+	}
+	if err != nil {
+		return false, err
+	}
+	return confirm.Ask(c)
+}
+
+// ConfirmAction is ConfirmPlan for a command whose effect is described by a fixed text.
+func ConfirmAction(c *cobra.Command, confirm *Confirmation, effect string) (proceed bool, err error) {
+	return ConfirmPlan(c, confirm, FormatText, effect, func(w io.Writer, effect string) error {
+		_, err := fmt.Fprintln(w, effect)
+		return err
+	})
+}

@@ -2,7 +2,11 @@ package cmdutil
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"io"
+	"slices"
+	"strings"
 	"sync"
 
 	"github.com/spf13/cobra"
@@ -36,3 +40,21 @@ func ForSite(ctx context.Context, c *cobra.Command, site string, out io.Writer) 
 
 // flagsMu is needed because pflag writes to a flag when it is added to a set.
 var flagsMu sync.Mutex
+
+// ErrSitesWithTarget is returned when --sites is combined with a target flag.
+var ErrSitesWithTarget = UsageError(errors.New("--sites cannot be used with --site, --node or --run-dir"))
+
+// sitesUnsupportedError names the commands that accept --sites.
+func sitesUnsupportedError(root *cobra.Command) error {
+	var paths []string
+	for queue := []*cobra.Command{root}; len(queue) > 0; queue = queue[1:] {
+		c := queue[0]
+		queue = append(queue, c.Commands()...)
+		if c.Flags().Lookup(SitesFlag) != nil {
+			paths = append(paths, strings.TrimPrefix(c.CommandPath(), root.Name()+" "))
+		}
+	}
+	slices.Sort(paths)
+	return UsageError(fmt.Errorf("--sites works only with these commands: %s. For one site, use --site NAME",
+		strings.Join(paths, ", ")))
+}
