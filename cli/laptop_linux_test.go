@@ -38,12 +38,3 @@ func TestLaptop_CreatesValidatesAndAppliesConfiguration(t *testing.T) {
 	}
 	require.Len(t, site.Requests, 1)
 }
-
-func TestLaptop_FleetDiffRejectsInvalidFile(t *testing.T) {
-	useLaptopCommands(t)
-	f := newSimFleet(t, 1)
-	commitAll(t, f.laptop.SitesDir())
-	f.require(api.ExitOK, "", "fleet", "diff", "--from", "HEAD")
-	f.write("base.yaml", f.base+"p2p.mastrs: three\n")
-	require.Regexp(t, `base.yaml:\d+:1: p2p.mastrs`, f.require(api.ExitUsage, "", "fleet", "diff", "--from", "HEAD").Stderr)
-}

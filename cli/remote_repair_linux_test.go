@@ -1,9 +1,6 @@
 package cli
 
 import (
-	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -13,7 +10,9 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/clitest"
 	"github.com/muster-edge/muster/cli/cmdutil"
-	"github.com/muster-edge/muster/client"
+	"github.com/muster-edge/muster/cli/os"
+	"github.com/muster-edge/muster/cli/site"
+	"github.com/muster-edge/muster/cli/ssh"
 )
 
 func TestRemoteRepair_LosesDataOnlyOnOneNamedMachine(t *testing.T) {
@@ -26,45 +25,13 @@ func TestRemoteRepair_LosesDataOnlyOnOneNamedMachine(t *testing.T) {
 	}
 }
 
-func TestRemoteRepair_PassesFlagsThroughShellUnchanged(t *testing.T) {
-	c, _, err := NewRootCommand().Find([]string{"os", "reset"})
-	require.NoError(t, err)
-	require.NoError(t, c.ParseFlags([]string{"--site=shop", "--node=box", "-y", "--lose-volumes=a", "--lose-volumes=b'; $(id)"}))
-	bin := t.TempDir()
-	for name, script := range map[string]string{"muster": `printf '%s\n' "$@"`, "id": "echo 1000", "sudo": `exec "$@"`} {
-		require.NoError(t, os.WriteFile(filepath.Join(bin, name), []byte("#!/bin/sh\n"+script), 0o755))
-	}
-	shell := exec.CommandContext(t.Context(), "/bin/sh", "-c", rootCommandLine(givenFlags(c)))
-	shell.Env = []string{"PATH=" + bin}
-	out, err := shell.Output()
-	require.NoError(t, err)
-	require.Equal(t, "--lose-volumes=a,b'; $(id)\n--yes=true\n", string(out))
-}
-
 func TestRemoteRepair_ExistsOnOtherPlatforms(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	root := &cobra.Command{Use: "muster", SilenceErrors: true, SilenceUsage: true}
-	root.AddCommand(newSiteCommand(), newOSCommand())
-	addRemoteRepair(root)
+	root.AddCommand(site.NewCommand(), os.NewCommand())
+	ssh.AddRemoteRepair(root)
 	cmdutil.WrapArgs(root)
 	cmdutil.AddTargetFlags(root)
 	root.SetArgs([]string{"--site", "nowhere", "os", "reset", "--node=box", "--yes"})
 	require.ErrorContains(t, cmdutil.Execute(t.Context(), root), "nowhere")
-}
-
-func TestRemoteRepair_SanitizesOutput(t *testing.T) {
-	bin := t.TempDir()
-	const hostile = `printf 'a\033]52;c;eA==\007\rb\r\n'`
-	require.NoError(t, os.WriteFile(filepath.Join(bin, "ssh"), []byte("#!/bin/sh\n"+hostile+"\n"+hostile+" >&2"), 0o755))
-	t.Setenv("PATH", bin)
-	for tty, want := range map[bool]string{false: "a]52;c;eA==b\n", true: "a]52;c;eA==b\r\n"} {
-		var stdout, stderr strings.Builder
-		c := &cobra.Command{}
-		c.SetContext(t.Context())
-		c.SetOut(&stdout)
-		c.SetErr(&stderr)
-		require.NoError(t, sshSession{isSanitized: true, tty: tty}.runSSH(c, client.Config{Dir: t.TempDir()}, nil, nil))
-		require.Equal(t, want, stdout.String())
-		require.Equal(t, want, stderr.String())
-	}
 }

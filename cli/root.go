@@ -1,4 +1,7 @@
-// Package cli is the muster command line: the root command, and the commands that run on every operating system.
+// Package cli assembles the muster command line from one package for each command, which has that command's name.
+//
+// A command parses its flags, calls a library and prints. Packages cmdutil, fanout, fleetutil and machine hold what
+// several commands share. Commands that need Linux are added in root_linux.go.
 package cli
 
 import (
@@ -9,6 +12,25 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/config"
+	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/cli/internal"
+	"github.com/muster-edge/muster/cli/kubeconfig"
+	"github.com/muster-edge/muster/cli/login"
+	"github.com/muster-edge/muster/cli/logs"
+	"github.com/muster-edge/muster/cli/node"
+	"github.com/muster-edge/muster/cli/os"
+	"github.com/muster-edge/muster/cli/relay"
+	"github.com/muster-edge/muster/cli/rollout"
+	"github.com/muster-edge/muster/cli/site"
+	"github.com/muster-edge/muster/cli/snapshot"
+	"github.com/muster-edge/muster/cli/ssh"
+	"github.com/muster-edge/muster/cli/status"
+	"github.com/muster-edge/muster/cli/support"
+	"github.com/muster-edge/muster/cli/token"
+	"github.com/muster-edge/muster/cli/ui"
+	"github.com/muster-edge/muster/cli/user"
+	"github.com/muster-edge/muster/cli/why"
 )
 
 // Main runs the command that args name and returns its exit code.
@@ -38,13 +60,13 @@ Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 timeout,
 		Version: api.Version,
 	}
 	root.AddCommand(
-		newStatusCommand(), newWhyCommand(), newLogsCommand(), newSSHCommand(), newKubeconfigCommand(), newUICommand(),
-		newSupportCommand(), newLoginCommand(), newFleetCommand(), newSiteCommand(), newConfigCommand(), newRolloutCommand(),
-		newNodeCommand(), newOSCommand(), newSnapshotCommand(), newTokenCommand(), newUserCommand(), newRelayCommand(),
-		newVersionCommand(), newInternalCommand(),
+		config.NewCommand(), fleet.NewCommand(), internal.NewCommand(), kubeconfig.NewCommand(), login.NewCommand(),
+		logs.NewCommand(), node.NewCommand(), os.NewCommand(), relay.NewCommand(), rollout.NewCommand(),
+		site.NewCommand(), snapshot.NewCommand(), ssh.NewCommand(), status.NewCommand(), support.NewCommand(),
+		token.NewCommand(), ui.NewCommand(), user.NewCommand(), newVersionCommand(), why.NewCommand(),
 	)
 	addPlatformCommands(root)
-	addRemoteRepair(root)
+	ssh.AddRemoteRepair(root)
 	addGroups(root)
 	return cmdutil.FinishRoot(root)
 }

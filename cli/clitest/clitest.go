@@ -6,6 +6,7 @@ import (
 	"context"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -13,13 +14,35 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/internal/systemtest"
+	"github.com/muster-edge/muster/p2p/token"
 )
 
-// NewRoot returns the root command. A command package cannot import package cli without an import cycle, so its tests
-// set this variable in an external test file.
+// NewRoot returns the root of the commands that [Run] knows. Most packages leave it to [Main].
 var NewRoot func() *cobra.Command
+
+// Main runs a package's tests with [UseCommands], and away from the host's services.
+func Main(m *testing.M, constructors ...func() *cobra.Command) {
+	UseCommands(constructors...)
+	systemtest.RaiseParallelism()
+	os.Exit(systemtest.HideServices(m.Run))
+}
+
+// UseCommands gives [Run] only the top-level commands that the constructors return, so that a package's tests need not
+// link the whole command line. Any other command panics, because its usage error could make a test pass.
+func UseCommands(constructors ...func() *cobra.Command) {
+	NewRoot = func() *cobra.Command {
+		root := &cobra.Command{Use: "muster", FParseErrWhitelist: cobra.FParseErrWhitelist{UnknownFlags: true}}
+		for _, newCommand := range constructors {
+			root.AddCommand(newCommand())
+		}
+		cmdutil.FinishRoot(root).RunE = func(_ *cobra.Command, args []string) error {
+			panic("this package's tests lack the command for: " + strings.Join(args, " "))
+		}
+		return root
+	}
+}
 
 // A test's command must never default to the developer's own site.
 func init() { cmdutil.IsNode = func() bool { return true } }
@@ -54,9 +77,9 @@ func RunWithStreams(ctx context.Context, stdin io.Reader, stdout, stderr io.Writ
 // NewToken returns a new network token.
 func NewToken(t *testing.T) string {
 	t.Helper()
-	r := Run(t, "", "token", "generate")
-	require.Equal(t, api.ExitOK, r.Code)
-	return strings.TrimSpace(r.Stdout)
+	generated, err := token.Generate(token.Options{})
+	require.NoError(t, err)
+	return generated.Encode()
 }
 
 func WriteConfig(t *testing.T, text string) string {
@@ -71,4 +94,12 @@ func FakeTerminal(t *testing.T) {
 	old := cmdutil.IsTerminal
 	cmdutil.IsTerminal = func(any) bool { return true }
 	t.Cleanup(func() { cmdutil.IsTerminal = old })
+}
+
+// RunTool runs a program that must succeed, and returns its output.
+func RunTool(t testing.TB, name string, args ...string) string {
+	t.Helper()
+	out, err := exec.Command(name, args...).CombinedOutput()
+	require.NoError(t, err, "%s %v: %s", name, args, out)
+	return strings.TrimSpace(string(out))
 }

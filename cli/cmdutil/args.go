@@ -106,3 +106,8 @@ func OptionalArg(args []string) string {
 	}
 	return args[0]
 }
+
+// MissingError returns the usage error of a command that lacks one of several required arguments and flags.
+func MissingError(c *cobra.Command, required string) error {
+	return UsageError(fmt.Errorf("%s are required; see `%s --help`", required, c.CommandPath()))
+}

@@ -18,7 +18,9 @@ func CompleteOne[T any](known api.Endpoint[api.Empty, []T], name func(T) string)
 }
 
 // CompleteFrom is like CompleteOne for any query.
-func CompleteFrom[T any](query func(context.Context, *api.Client, []string) ([]T, error), name func(T) string) cobra.CompletionFunc {
+func CompleteFrom[T any](
+	query func(context.Context, *api.Client, []string) ([]T, error), name func(T) string,
+) cobra.CompletionFunc {
 	return func(c *cobra.Command, args []string, _ string) (names []string, _ cobra.ShellCompDirective) {
 		if len(args) > 0 {
 			return nil, cobra.ShellCompDirectiveNoFileComp

@@ -90,3 +90,11 @@ func CompleteOneReference(c *cobra.Command, args []string, text string) ([]strin
 func CompleteDirs(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 	return nil, cobra.ShellCompDirectiveFilterDirs
 }
+
+// StartImageMeter starts a meter for opening the image at reference, and makes o report to it.
+func StartImageMeter(c *cobra.Command, reference string, o *image.Options) *Meter {
+	meter := StartMeter(c.Context(), c.ErrOrStderr())
+	o.Progress = meter.ShowProgress
+	meter.Report("open "+reference, 0, 0)
+	return meter
+}

@@ -12,7 +12,8 @@ import (
 // CheckSiteName returns a usage error unless name is valid for a site.
 func CheckSiteName(name string) error {
 	if !roles.IsLabel(name) {
-		return UsageError(fmt.Errorf("invalid site name %.64q; use --name with lower-case letters, digits and inner hyphens", name))
+		return UsageError(fmt.Errorf(
+			"invalid site name %.64q; use --name with lower-case letters, digits and inner hyphens", name))
 	}
 	return nil
 }

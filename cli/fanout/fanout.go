@@ -22,7 +22,8 @@ import (
 	"github.com/muster-edge/muster/fleet"
 )
 
-// DirectoryChange describes how a command that changes sites affects the fleet directory. The zero value leaves it alone.
+// DirectoryChange describes how a command that changes sites affects the fleet directory. The zero value leaves it
+// alone.
 type DirectoryChange struct {
 	// Record updates the directory after the command has run on the sites.
 	Record func(*Run) error
@@ -190,7 +191,8 @@ func (f *Run) findSites(selector string) error {
 	if err != nil {
 		return err
 	}
-	table, opts := fleet.OpenTable(cfg), fleet.RefreshOptions{OnlyChanged: true, Progress: fleetutil.SiteProgress(f.Command)}
+	table := fleet.OpenTable(cfg)
+	opts := fleet.RefreshOptions{OnlyChanged: true, Progress: fleetutil.SiteProgress(f.Command)}
 	if err := table.Refresh(f.Command.Context(), sites, opts); err != nil {
 		return cmdutil.WrapInterrupted(err, "nothing was changed")
 	}

@@ -1,5 +1,5 @@
-// Package login gives a user's computer access to a site that is not part of a fleet. It is shared by `muster login` and
-// `muster deploy libvirt`.
+// Package login implements `muster login`, which gives a user's computer access to a site that is not part of a fleet.
+// `muster deploy libvirt` uses it too.
 //
 // [Login.Pin] finds the machines and has the user confirm them. [Login.Connect] then waits for Kubernetes. In that
 // order, `muster why` already works if Kubernetes never starts.

@@ -1,8 +1,0 @@
-package labcmd_test
-
-import (
-	"github.com/muster-edge/muster/cli"
-	"github.com/muster-edge/muster/cli/clitest"
-)
-
-func init() { clitest.NewRoot = cli.NewRootCommand }

@@ -1,0 +1,197 @@
+package snapshot
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/crypto/ssh/agent"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/site"
+	"github.com/muster-edge/muster/p2p/ledger/generations"
+)
+
+func newRestoreCommand() *cobra.Command {
+	var req api.RestoreRequest
+	c := &cobra.Command{
+		Use: "restore SNAPSHOT", Args: cobra.MaximumNArgs(1),
+		Short: "Restore the cluster from a snapshot (on a master)",
+		Long: `Restore the whole cluster from a snapshot on this master. SNAPSHOT is a name from
+` + "`muster snapshot list`" + `, or the path of a snapshot of this cluster taken
+with ` + "`k3s etcd-snapshot`" + ` or etcdctl.
+
+This master starts from the snapshot, the other masters rejoin it, and K3s
+restarts on the workers. Until the restored cluster is serving, --cancel on
+another master aborts the restore without data loss. Nodes that were removed or
+revoked since the snapshot do not return.
+
+If the site's only master is lost, restore on the worker that stores its backups.
+That worker becomes the master, and the other nodes follow it after confirmation:
+  - On an admin's laptop, select the worker with --site and --node. The admin's
+    key decrypts the backup. Then run ` + "`muster login --replace`" + `, or in a fleet
+    ` + "`muster fleet accept NAME`" + `.
+  - As root on the worker, pass the output of ` + "`muster snapshot key`" + ` on
+    standard input. A key of the cloud-config in your SSH agent confirms the
+    restore. Without one, the command prints the other ways to confirm it.`,
+		Example: `  muster snapshot restore 20261221-031500 --dry-run
+  muster snapshot restore /media/etcd-snapshot-kiosk-1-1766286000
+  muster --site berlin --node kiosk-2 snapshot restore 20261221-031500    # the only master is lost
+  muster snapshot restore 20261221-031500 --yes < berlin.key              # the same, on kiosk-2`,
+		ValidArgsFunction: func(c *cobra.Command, args []string, text string) ([]string, cobra.ShellCompDirective) {
+			if strings.HasPrefix(text, "/") {
+				return nil, cobra.ShellCompDirectiveDefault
+			}
+			return completeSnapshots(c, args, text)
+		},
+	}
+	output := cmdutil.AddOutputFlag(c)
+	confirm := cmdutil.AddConfirmFlags(c)
+	c.Flags().BoolVar(&req.Cancel, "cancel", false, "cancel the restore that is in progress")
+	c.Flags().BoolVar(&req.LoseNewer, "lose-newer", false, "if the only master is lost, "+site.LoseNewerUsage)
+	timeout := c.Flags().Duration("timeout", 15*time.Minute, cmdutil.TimeoutUsage)
+	c.MarkFlagsMutuallyExclusive("cancel", "yes")
+	c.MarkFlagsMutuallyExclusive("cancel", "dry-run")
+	c.RunE = func(c *cobra.Command, args []string) error {
+		if (len(args) == 1) == req.Cancel {
+			return cmdutil.UsageError(errors.New("specify either a snapshot or --cancel; " +
+				"`muster snapshot list` lists this node's snapshots"))
+		}
+		req.Snapshot = cmdutil.OptionalArg(args)
+		site, node := cmdutil.Target(c)
+		if site != "" && node == "" {
+			return cmdutil.UsageError(errors.New("each node has its own snapshots; select one with --node"))
+		}
+		if site == "" && strings.Contains(req.Snapshot, "/") { // the agent has a different working directory
+			path, err := filepath.Abs(req.Snapshot)
+			if err != nil {
+				return err
+			}
+			req.Snapshot = path
+		}
+		if !req.Cancel {
+			plan, err := cmdutil.Call(c, api.RestoreSnapshot, req)
+			if err != nil {
+				return err
+			}
+			if proceed, err := cmdutil.ConfirmPlan(c, confirm, *output, plan, api.WriteRestore); !proceed {
+				return err
+			}
+		}
+		req.Confirm = !req.Cancel
+		r, err := cmdutil.Call(c, api.RestoreSnapshot, req)
+		if err == nil && r.Locked {
+			if req.Key, err = restoreKey(c); err == nil {
+				r, err = cmdutil.Call(c, api.RestoreSnapshot, req)
+			}
+		}
+		if err != nil {
+			return err
+		}
+		if r.Statement != "" && site == "" {
+			if err := confirmRestore(c, r.NodeID); err != nil { // the restore continues, and the result says what to do
+				fmt.Fprintf(c.ErrOrStderr(), "The restore is not confirmed for the other nodes yet: %v\n", err)
+			} else {
+				r.Statement = ""
+			}
+		}
+		if req.Confirm && *timeout > 0 {
+			ctx, cancel := context.WithTimeout(c.Context(), *timeout)
+			defer cancel()
+			fmt.Fprintln(c.ErrOrStderr(), "Waiting for the restore. If it stalls, run `muster why`.")
+			done, err := cmdutil.Client(c).WaitForRestore(ctx, r.Snapshot, func(waiting string) {
+				fmt.Fprintln(c.ErrOrStderr(), waiting)
+			})
+			if err != nil {
+				return err
+			}
+			r.Step = done.Step
+		}
+		return cmdutil.Print(c, *output, r, api.WriteRestore)
+	}
+	return c
+}
+
+// restoreKey returns the snapshot key. A laptop decrypts it with the admin's key. On a node, it is read from standard
+// input, up to an empty line.
+func restoreKey(c *cobra.Command) (string, error) {
+	if site, _ := cmdutil.Target(c); site != "" {
+		return snapshotKey(c)
+	}
+	fmt.Fprintln(c.ErrOrStderr(),
+		"This snapshot is encrypted. Enter the output of `muster snapshot key`, and then an empty line:")
+	var lines []string
+	in := bufio.NewScanner(io.LimitReader(cmdutil.Interruptible(c.Context(), c.InOrStdin()), 16<<10))
+	for in.Scan() && strings.TrimSpace(in.Text()) != "" {
+		lines = append(lines, in.Text())
+	}
+	if err := in.Err(); err != nil {
+		return "", fmt.Errorf("read the snapshot key: %w", err)
+	}
+	if len(lines) == 0 {
+		return "", cmdutil.UsageError(errors.New("the snapshot key is required on standard input"))
+	}
+	return strings.Join(lines, "\n"), nil
+}
+
+// confirmRestore makes the other nodes follow the worker that has replaced the lost master. node is its peer ID. It
+// signs with the keys in the user's SSH agent.
+func confirmRestore(c *cobra.Command, node string) error {
+	agentCtx, closeAgent := context.WithCancel(c.Context())
+	defer closeAgent()
+	signers, err := sshAgentSigners(agentCtx)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(c.Context(), promotionTimeout)
+	defer cancel()
+	if err := cmdutil.Client(c).WaitUntilMaster(ctx); err != nil {
+		return err
+	}
+	var failures error
+	for _, sign := range signers {
+		_, err := site.ConfirmSiteWide(c, node, sign)
+		if err == nil {
+			return nil
+		}
+		failures = errors.Join(failures, err)
+	}
+	return failures
+}
+
+// promotionTimeout is far longer than a recovered ledger needs to elect its only voter.
+const promotionTimeout = 2 * time.Minute
+
+// sshAgentSigners returns a signer for each key in the user's SSH agent, and at least one. They work until ctx is done.
+func sshAgentSigners(ctx context.Context) ([]site.Signer, error) {
+	socket := os.Getenv("SSH_AUTH_SOCK")
+	if socket == "" {
+		return nil, errors.New("there is no SSH agent to sign with")
+	}
+	conn, err := new(net.Dialer).DialContext(ctx, "unix", socket)
+	if err != nil {
+		return nil, fmt.Errorf("connect to the SSH agent: %w", err)
+	}
+	context.AfterFunc(ctx, func() { _ = conn.Close() }) // also interrupts a wait for a hardware key
+	keys, err := agent.NewClient(conn).Signers()
+	if err != nil {
+		return nil, fmt.Errorf("list the keys of the SSH agent: %w", err)
+	}
+	if len(keys) == 0 {
+		return nil, errors.New("the SSH agent has no keys")
+	}
+	var signers []site.Signer
+	for _, key := range keys {
+		signers = append(signers, func(s generations.Statement) ([]byte, error) { return s.SignWith(key) })
+	}
+	return signers, nil
+}
