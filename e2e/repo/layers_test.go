@@ -14,10 +14,11 @@ import (
 // everything below it, or only that package if it ends in "!". Packages within one pattern of from may import each
 // other. Test files are exempt.
 type layerRule struct {
-	name  string
-	from  []string
-	only  []string // if set, no other package may be imported
-	never []string
+	name   string
+	from   []string
+	only   []string // if set, no other package may be imported
+	never  []string
+	except []string // may be imported in spite of never
 }
 
 // helpers are the leaf packages that every layer may import.
@@ -28,6 +29,9 @@ var laptop = []string{"fleet", "client", "cli/webui"}
 
 // portable are the other packages that they may import.
 var portable = []string{"api", "roles", "p2p", "config!", "config/stagespec", "config/tree"}
+
+// plumbing are the packages of the CLI that implement no command.
+var plumbing = []string{"cli/cmdutil", "cli/fanout", "cli/fleetutil", "cli/machine"}
 
 // layerRules are the import directions of docs/explanation/architecture.md.
 var layerRules = []layerRule{
@@ -40,6 +44,9 @@ var layerRules = []layerRule{
 	{name: "the site's libraries do not know bundles", from: []string{"p2p", "roles", "vpn", "upgrade", "k3s", "config"}, never: []string{"bundle"}},
 	{name: "bundles know only images and Kubernetes", from: []string{"bundle"}, only: with(helpers, "upgrade/image", "k3s")},
 	{name: "the laptop client builds on every OS", from: laptop, only: with(helpers, slices.Concat(laptop, portable)...)},
+	{name: "one site needs no fleet", from: []string{"client"}, never: []string{"fleet", "cli"}},
+	{name: "the fleet does not know its commands", from: []string{"fleet"}, never: []string{"cli"}},
+	{name: "what commands share is below them", from: plumbing, never: []string{"cli"}, except: plumbing},
 	{name: "the snapshot is below the controllers", from: []string{"node/site"}, only: with(helpers, "api", "roles", "p2p")},
 	{name: "controllers are below the agent and its servers", from: []string{"node/controller"}, never: []string{"node!", "node/server"}},
 	{name: "the agent never calls the CLI", from: []string{"node"}, never: []string{"cli", "deploy", "lab", "e2e", "hack"}},
@@ -68,7 +75,8 @@ func (r layerRule) allows(dir, imported string) bool {
 		return true
 	}
 	if _, forbidden := match(r.never, imported); forbidden {
-		return false
+		_, isException := match(r.except, imported)
+		return isException
 	}
 	_, listed := match(r.only, imported)
 	return listed || r.only == nil
@@ -86,6 +94,19 @@ func TestLayers_ImportsFollowTheRules(t *testing.T) {
 					t.Errorf("%s must not import %s: %s", f.path, dir, rule.name)
 				}
 			}
+		}
+	}
+}
+
+// Unlike a layerRule, this also covers a directory that is added later.
+func TestLayers_OnlyTheCLIImportsTheFleet(t *testing.T) {
+	for _, f := range sourceFiles(t) {
+		if _, mayImport := match([]string{"cli", "fleet", "e2e"}, f.dir); mayImport || f.isTest {
+			continue
+		}
+		for _, imported := range f.imports {
+			_, isFleet := match([]string{module + "/fleet"}, imported)
+			assert.False(t, isFleet, "%s must not import %s", f.path, imported)
 		}
 	}
 }
