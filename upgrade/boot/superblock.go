@@ -138,6 +138,14 @@ func ExtUUID(device string) string {
 	return ""
 }
 
+// LUKSUUID returns the UUID of the LUKS2 header on a device, or "" if it has none or is unreadable.
+func LUKSUUID(device string) string {
+	if s := readDevice(device); s.encrypted {
+		return s.uuid
+	}
+	return ""
+}
+
 // SupportsFscrypt reports whether the ext4 file system on a device supports encrypted directories.
 func SupportsFscrypt(device string) bool { return readDevice(device).fscrypt }
 

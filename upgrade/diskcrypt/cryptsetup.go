@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,11 +17,14 @@ import (
 type toolCommand struct {
 	name string
 	args []string
-	keys [][]byte // the first is at firstKeyPath
+	keys [][]byte // at firstKeyPath and secondKeyPath
 }
 
-// firstKeyPath is the path at which a command reads its first key.
-const firstKeyPath = "/proc/self/fd/3"
+// The paths at which a command reads its keys.
+const (
+	firstKeyPath  = "/proc/self/fd/3"
+	secondKeyPath = "/proc/self/fd/4"
+)
 
 // toolTimeout limits every command. The slowest writes the superblocks of a large, slow disk.
 const toolTimeout = 10 * time.Minute
@@ -107,6 +111,16 @@ var cryptoModules = []string{
 // loadModules loads the available cryptoModules. cryptsetup reports anything that is missing.
 func (k *Keys) loadModules(ctx context.Context) {
 	_ = k.run(ctx, toolCommand{name: "modprobe", args: append([]string{"--all", "--quiet"}, cryptoModules...)})
+}
+
+// format writes a LUKS header with one key slot.
+func (p *Partition) format(ctx context.Context, key []byte, options ...string) error {
+	format := []string{"luksFormat", "--type", "luks2", "--key-file", firstKeyPath}
+	return p.cryptsetup(ctx, [][]byte{key}, slices.Concat(format, options, keyslotArgs, p.cipher, []string{p.Device})...)
+}
+
+func (p *Partition) testKey(ctx context.Context, key []byte) error {
+	return p.tryKey(ctx, key, "--test-passphrase", p.Device)
 }
 
 func (p *Partition) openWith(ctx context.Context, key []byte) error {

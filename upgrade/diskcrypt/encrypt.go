@@ -29,8 +29,7 @@ func (p *Partition) encrypt(ctx context.Context, owners []string) error {
 		return err
 	}
 	p.step("begin")
-	format := append([]string{"luksFormat", "--type", "luks2", "--label", Label, "--key-file", firstKeyPath}, keyslotArgs...)
-	if err := p.cryptsetup(ctx, [][]byte{key}, append(append(format, p.cipher...), p.Device)...); err != nil {
+	if err := p.format(ctx, key, "--label", Label); err != nil {
 		return err
 	}
 	p.step("format")

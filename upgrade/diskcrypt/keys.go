@@ -190,6 +190,10 @@ func (k *Keys) key() ([]byte, error) {
 	if key, err := os.ReadFile(k.cachedKeyPath()); err == nil {
 		return key, nil
 	}
+	return k.unseal()
+}
+
+func (k *Keys) unseal() ([]byte, error) {
 	tpm, err := k.openTPM()
 	if err != nil {
 		return nil, err

@@ -91,7 +91,7 @@ func (d testDisk) start(t testing.TB) (p *Partition, off func()) {
 		if err := runTool(ctx, call); err != nil || !opens {
 			return err
 		}
-		inside = attach(t, d.persistent(), headerSize) // simulate the mapping without encryption
+		inside = attach(t, d.persistent(), HeaderSize) // simulate the mapping without encryption
 		return os.Symlink(inside.Name(), p.MappedDevice())
 	}
 	return p, func() {

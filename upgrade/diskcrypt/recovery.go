@@ -49,7 +49,7 @@ func (k *Keys) writeRecoveryKey(key []byte, owners []age.Recipient) error {
 // nothing.
 func (p *Partition) Recover(ctx context.Context, typed string) error {
 	key := parseRecoveryKey(typed)
-	if err := p.tryKey(ctx, key, "--test-passphrase", p.Device); err != nil {
+	if err := p.testKey(ctx, key); err != nil {
 		return err
 	}
 	return p.store(key)

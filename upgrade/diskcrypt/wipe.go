@@ -10,9 +10,9 @@ import (
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
-// headerSize is cryptsetup's default size of the LUKS2 headers and key slots, in bytes. Without them, no key can
+// HeaderSize is cryptsetup's default size of the LUKS2 headers and key slots, in bytes. Without them, no key can
 // decrypt the data.
-const headerSize = 16 << 20
+const HeaderSize = 16 << 20
 
 // Wipe replaces the partition's contents with an empty file system. The next boot encrypts it again if the
 // configuration requests that. An interrupted Wipe can be repeated. step is called after each durable step.
@@ -55,7 +55,7 @@ func eraseKeyslots(device string) error {
 		return err
 	}
 	const first = 4096
-	if _, err := f.WriteAt(make([]byte, min(size, headerSize)-first), first); err != nil {
+	if _, err := f.WriteAt(make([]byte, min(size, HeaderSize)-first), first); err != nil {
 		return err
 	}
 	if err := f.Sync(); err != nil {
