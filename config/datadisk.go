@@ -49,8 +49,6 @@ func (r rules) checkDataDisk() {
 	case c.DataDisk.Path == "" && r.isSet(device):
 		r.Errorf(c.Origin(device), device, "requires %s", key)
 	case c.DataDisk.Path == "":
-	case c.EncryptsDisk():
-		r.Errorf(c.Origin(key), key, "contradicts install.encrypted_partitions, because Muster cannot encrypt a data disk")
 	case !isBound && !slices.Contains(storagePaths, c.DataDisk.Path):
 		r.Errorf(c.Origin(key), key, "must also be in install.bind_mounts, so that a machine without the disk keeps its data")
 	}

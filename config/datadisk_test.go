@@ -12,13 +12,13 @@ func TestDataDisk_RejectsUnsafeSettings(t *testing.T) {
 		"{path: /var/lib/longhorn}": "",
 		"{path: /var/lib/rancher/k3s/storage, device: /dev/disk/by-id/nvme-*}": "",
 		"{path: /var/data}\ninstall.bind_mounts: [/var/data]":                  "",
-		"{path: /var/data}":                           "install.bind_mounts",
-		"{path: /var/lib/longhorn/..}":                "absolute path",
-		"{path: /var/lib/rancher}":                    "directory of the OS",
-		"{path: /var}":                                "directory of the OS",
-		"{device: auto}":                              "requires data_disk.path",
-		"{path: /var/lib/longhorn, device: /dev/sdb}": "can change",
-		"{path: /var/lib/longhorn}\ninstall.encrypted_partitions: [COS_PERSISTENT]": "cannot encrypt",
+		"{path: /var/data}":                                     "install.bind_mounts",
+		"{path: /var/lib/longhorn/..}":                          "absolute path",
+		"{path: /var/lib/rancher}":                              "directory of the OS",
+		"{path: /var}":                                          "directory of the OS",
+		"{device: auto}":                                        "requires data_disk.path",
+		"{path: /var/lib/longhorn, device: /dev/sdb}":           "can change",
+		"{path: /var/lib/longhorn}\n" + encryptionOn + adminAnn: "",
 	} {
 		_, _, err := ParseSite("site.yaml", []byte("#cloud-config\ndata_disk: "+text))
 		if want == "" {

@@ -664,9 +664,9 @@ var musterFields = []Field{
 	},
 	{
 		Key: "install.encrypted_partitions", allowScalar: true, Unit: "only `COS_PERSISTENT`",
-		Description: "Enables [disk encryption](../guides/encryption.md) of `/usr/local`, all persistent data and " +
-			"the secrets in `/oem`, on first boot or after a reset. Requires a TPM 2.0, and an admin, to whom " +
-			"the recovery key is encrypted.",
+		Description: "Enables [disk encryption](../guides/encryption.md) of `/usr/local`, all persistent data, " +
+			"the data disk and the secrets in `/oem`, on first boot or after a reset. Requires a TPM 2.0, and an " +
+			"admin, to whom the recovery key is encrypted.",
 		KairosNote: "Kairos unlocks with a TPM or a key server, and can encrypt other partitions.",
 		checkItem:  checkEncryptedPartition,
 		impact:     atReset, target: func(c *Config) any { return &c.Install.EncryptedPartitions },

@@ -153,6 +153,9 @@ func TestSummary_ReportsWhetherDiskIsEncrypted(t *testing.T) {
 		"p2p.dns: true" + key:                    off,
 		"install.encrypted_partitions: []" + key: off,
 		"install.encrypted_partitions:" + key:    off,
+
+		encryptionOn + key + "\ndata_disk.path: /var/lib/longhorn": "data and configuration are encrypted on " +
+			"first boot; an empty second disk is encrypted too, and mounted on /var/lib/longhorn",
 	} {
 		c, _, err := Parse("c", []byte("#cloud-config\n"+text+"\n"), nil)
 		require.NoError(t, err)

@@ -50,12 +50,15 @@ var joinDescriptions = map[string]string{
 // describeDisk describes whether a new machine encrypts its disk, and if not, why.
 func (c *Config) describeDisk() string {
 	switch {
-	case c.DataDisk.Path != "":
+	case !c.EncryptsDisk() && c.DataDisk.Path != "":
 		return "not encrypted; an empty second disk is formatted once, and mounted on " + c.DataDisk.Path
 	case !c.EncryptsDisk():
 		return "not encrypted: install.encrypted_partitions is not set"
 	case len(recoveryRecipients(c.Stages())) == 0:
 		return "unusable: nobody could decrypt the recovery key"
+	case c.DataDisk.Path != "":
+		return "data and configuration are encrypted on first boot; an empty second disk is encrypted too, " +
+			"and mounted on " + c.DataDisk.Path
 	}
 	return "data and configuration are encrypted on first boot"
 }

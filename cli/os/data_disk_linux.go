@@ -21,7 +21,11 @@ not need this command.
 
 A disk with one ext4 file system keeps its files. An empty disk is formatted, and the
 files that the system disk has in that path move to it. If DISK is "none", the machine
-stores new data on its system disk.`,
+stores new data on its system disk.
+
+The data disk is encrypted if the system disk is, and a plaintext one is then refused.
+If an earlier installation encrypted the disk, its recovery key is read from standard
+input and replaced with this machine's.`,
 		Example: `  muster os data-disk /dev/sdb
   muster os data-disk /dev/sdb --wipe
   muster os data-disk none`,
@@ -36,10 +40,7 @@ stores new data on its system disk.`,
 		if manager == nil {
 			return errors.New("a data disk requires Muster's OS, booted from the active or the passive slot")
 		}
-		chosen, err := manager.Choose(args[0], *wipe, func(plan string) (bool, error) {
-			fmt.Fprintln(c.ErrOrStderr(), plan)
-			return confirm.AskTyped(c, args[0])
-		})
+		chosen, err := manager.Choose(c.Context(), args[0], *wipe, dataDiskPrompt{c, confirm, args[0]})
 		if chosen {
 			fmt.Fprintln(c.OutOrStdout(), "The choice is recorded. A node that is waiting for its data disk applies it "+
 				"within a minute; any other needs `muster node reboot`.")
@@ -47,4 +48,24 @@ stores new data on its system disk.`,
 		return cmdutil.OSError(err)
 	}
 	return c
+}
+
+// dataDiskPrompt implements [datadisk.Admin].
+type dataDiskPrompt struct {
+	c       *cobra.Command
+	confirm *cmdutil.Confirmation
+	disk    string
+}
+
+func (p dataDiskPrompt) Confirm(plan string) (bool, error) {
+	fmt.Fprintln(p.c.ErrOrStderr(), plan)
+	return p.confirm.AskTyped(p.c, p.disk)
+}
+
+func (p dataDiskPrompt) RecoveryKey() (string, error) {
+	if cmdutil.IsTerminal(p.c.InOrStdin()) {
+		fmt.Fprintln(p.c.ErrOrStderr(), "Type the recovery key, and then press Enter and Ctrl-D:")
+	}
+	key, err := cmdutil.ReadInput(p.c, "-", 1<<10)
+	return string(key), err
 }

@@ -90,6 +90,10 @@ told, and --yes gives up all volumes.`,
 			if mayHaveDataDisk(m, boot) {
 				lost += "\nA data disk is not erased. The new node starts K3s once you have kept or erased that disk's " +
 					"files with `muster os data-disk`."
+				if m.IsEncrypted() {
+					lost += " That needs this machine's recovery key, which the machine keeps after a reset, but " +
+						"not after a reinstallation. Save the key first (docs/guides/encryption.md)."
+				}
 			}
 			volumes := ownVolumes(c, m.Root)
 			if proceed, err := confirmReset(c, confirm, lost, volumes, loseVolumes); !proceed {
@@ -144,6 +148,9 @@ func requestErase(c *cobra.Command, confirm *cmdutil.Confirmation, noReboot bool
 		volumes)
 	if mayHaveDataDisk(m, boot) {
 		fmt.Fprintln(c.ErrOrStderr(), "Warning: a data disk is not erased. Remove it, or erase it yourself (docs/guides/data-disk.md).")
+		if m.IsEncrypted() {
+			fmt.Fprintln(c.ErrOrStderr(), "Afterwards, only a saved copy of the recovery key opens that disk.")
+		}
 	}
 	if confirm.DryRun() { // without saying so, because `muster fleet remove` shows this above its real prompt
 		return nil

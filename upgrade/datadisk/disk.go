@@ -2,6 +2,7 @@ package datadisk
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,10 +19,13 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/boot"
+	"github.com/muster-edge/muster/upgrade/diskcrypt"
 )
 
 const (
 	mib = 1 << 20
+	// label is that of the file system, and of its LUKS header if it is encrypted.
+	label = "MUSTER_DATA"
 	// minSize, in bytes, leaves out config drives, which hypervisors attach as disks.
 	minSize = 1 << 30
 	// samples is the number of intervals at which a disk is searched for data. Reading all of it would take hours.
@@ -40,9 +44,16 @@ type disk struct {
 	isBusy  bool     // it or a partition is mounted or part of another device, as the system disk always is
 	err     error    // why it cannot be read
 
-	uuid       string // of an ext4 file system on the whole disk
-	unfinished string // the UUID in the marker, unless someone else has formatted the disk since
+	uuid        string // of an ext4 file system or a LUKS header on the whole disk
+	unfinished  string // the UUID in the marker, unless someone else has formatted the disk since
+	isEncrypted bool
+	mapping     string // the plaintext view of an encrypted disk, once it is open
 }
+
+// volume returns the device of the file system.
+func (d disk) volume() string { return cmp.Or(d.mapping, d.path) }
+
+func uuidOf(device string) string { return cmp.Or(boot.ExtUUID(device), boot.LUKSUUID(device)) }
 
 func (d disk) String() string { return upgrade.StableDiskName(d.path, d.aliases) }
 
@@ -77,7 +88,8 @@ func isLocal(sys string) bool {
 
 // inspect examines a disk without modifying it.
 func inspect(path string) disk {
-	d := disk{path: path, aliases: upgrade.UdevLinks(path), uuid: boot.ExtUUID(path)}
+	d := disk{path: path, aliases: upgrade.UdevLinks(path), uuid: uuidOf(path)}
+	d.isEncrypted = boot.ProbeContent(path) == boot.Encrypted
 	f, err := os.OpenFile(path, unix.O_EXCL, 0)
 	if err != nil {
 		d.isBusy = errors.Is(err, unix.EBUSY)
@@ -91,7 +103,7 @@ func inspect(path string) disk {
 	_, tailErr := f.ReadAt(tail, d.size-sectorSize)
 	d.err = errors.Join(err, headErr, tailErr)
 	uuid, isMarked := strings.CutPrefix(strings.TrimRight(string(tail), "\x00"), markerPrefix)
-	if isMarked && (isZero(head) || d.uuid == uuid) { // mkfs writes the superblock last
+	if isMarked && (isZero(head) || d.uuid == uuid) { // until mkfs or cryptsetup writes the UUID, the head is empty
 		d.unfinished = uuid
 	}
 	return d
@@ -139,7 +151,11 @@ func (d disk) mark() (uuid string, err error) {
 }
 
 func (d disk) write(data []byte, offset int64) error {
-	f, err := os.OpenFile(d.path, os.O_WRONLY|unix.O_EXCL, 0)
+	flags := os.O_WRONLY
+	if d.mapping == "" { // otherwise the mapping has exclusive use of the disk
+		flags |= unix.O_EXCL
+	}
+	f, err := os.OpenFile(d.path, flags, 0)
 	if err != nil {
 		return err
 	}
@@ -147,11 +163,30 @@ func (d disk) write(data []byte, offset int64) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
+// unlock returns the mapping of an encrypted disk. It first encrypts a new one.
+func (d disk) unlock(ctx context.Context, luks encryption, isNew bool) (mapping string, err error) {
+	if isNew {
+		// cryptsetup would begin by erasing only the signature of an interrupted attempt. After another power failure,
+		// the rest of that header would look like someone else's data.
+		if err := d.write(make([]byte, mib), 0); err != nil {
+			return "", err
+		}
+		if err := luks.Format(ctx, d.path, label, d.unfinished); err != nil {
+			return "", err
+		}
+	}
+	return luks.Open(ctx, d.path)
+}
+
 // format creates the file system that the marker announces, with a copy of the directory from, and then removes the
 // marker. scratch is a temporary mount point.
 func (d disk) format(ctx context.Context, from, scratch string) error {
-	size := fmt.Sprintf("%dm", d.size/mib-1) // mkfs must not reach the marker
-	err := process.Run(ctx, "mkfs.ext4", "-q", "-F", "-b", "4096", "-m", "0", "-L", "MUSTER_DATA", "-U", d.unfinished, d.path, size)
+	size := d.size - mib // mkfs must not reach the marker
+	if d.mapping != "" {
+		size -= diskcrypt.HeaderSize
+	}
+	err := process.Run(ctx, "mkfs.ext4", "-q", "-F", "-b", "4096", "-m", "0", "-L", label, "-U", d.unfinished,
+		d.volume(), fmt.Sprintf("%dm", size/mib))
 	if err != nil {
 		return err
 	}
@@ -168,7 +203,7 @@ func (d disk) format(ctx context.Context, from, scratch string) error {
 
 // check repairs what is safe to repair without an admin.
 func (d disk) check(ctx context.Context) error {
-	err := process.Run(ctx, "e2fsck", "-p", d.path)
+	err := process.Run(ctx, "e2fsck", "-p", d.volume())
 	const corrected = 1 // e2fsck(8)
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == corrected {
 		return nil
@@ -180,5 +215,5 @@ func (d disk) mount(dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
-	return os.NewSyscallError("mount", unix.Mount(d.path, dir, "ext4", 0, "errors=remount-ro"))
+	return os.NewSyscallError("mount", unix.Mount(d.volume(), dir, "ext4", 0, "errors=remount-ro"))
 }

@@ -4,7 +4,8 @@
 //
 //  1. A marker with a random UUID is written to its last sector. The disk still counts as empty.
 //  2. The UUID is recorded in the state directory. The disk is now known, and only an admin can replace it.
-//  3. The file system is created, with that UUID and a copy of the mount point's files.
+//  3. The file system is created, with that UUID and a copy of the mount point's files. If the system disk is
+//     encrypted, the file system is inside a new LUKS volume with the same UUID.
 //  4. The marker is removed. Step 3 needs a marker that matches the record, so nothing can repeat it from here on.
 //  5. The mount point is emptied, if an admin asked for the move, and made immutable.
 //  6. The disk is mounted.
@@ -26,6 +27,7 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/repair"
 	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/diskcrypt"
 )
 
 // RecordFile is the file in the state directory that identifies the data disk.
@@ -53,6 +55,16 @@ type Manager struct {
 	record repair.Spare
 	runDir string
 	list   func(sysBlock string) (devices []string, err error)
+	luks   encryption // nil unless the system disk is encrypted
+}
+
+// encryption is the LUKS layer of the disk; *diskcrypt.DataDisk implements it.
+type encryption interface {
+	Format(ctx context.Context, device, label, uuid string) error
+	Open(ctx context.Context, device string) (mapping string, err error)
+	Close(ctx context.Context) error
+	TestKey(ctx context.Context, device string) error
+	Adopt(ctx context.Context, device, recoveryKey string) error
 }
 
 // New returns the manager of a machine, or nil unless Muster's OS has booted from one of its disks. That leaves out
@@ -62,7 +74,11 @@ func New(m *upgrade.Machine, stateDir string) *Manager {
 	if err != nil || boot.Slot == upgrade.Recovery || !localName.MatchString(strings.TrimPrefix(boot.StateDevice, "/dev/")) {
 		return nil
 	}
-	return &Manager{record: repair.SpareOf(filepath.Join(stateDir, RecordFile)), runDir: m.Run, list: localDisks}
+	manager := &Manager{record: repair.SpareOf(filepath.Join(stateDir, RecordFile)), runDir: m.Run, list: localDisks}
+	if m.IsEncrypted() {
+		manager.luks = diskcrypt.NewDataDisk(m.PersistentDevice, m.OEM)
+	}
+	return manager
 }
 
 func (m *Manager) runPath(suffix string) string { return filepath.Join(m.runDir, "data-disk."+suffix) }
@@ -123,7 +139,9 @@ func (m *Manager) release(path string) error {
 }
 
 func (m *Manager) findAndMount(ctx context.Context, r record, o observation) (problem condition.Condition, err error) {
-	_ = unmount(m.runPath("mount")) // exists only if the agent was killed during the format
+	if !o.isInUse {
+		m.abandonAttempt(ctx) // of an agent that was killed
+	}
 	if r.UUID == "" && !o.isInUse {
 		_ = process.Run(ctx, "udevadm", "settle") // a disk that appears even later is reported as unused
 	}
@@ -154,18 +172,36 @@ func (m *Manager) findAndMount(ctx context.Context, r record, o observation) (pr
 		r.UUID = d.unfinished
 	}
 	if err := m.mount(ctx, *d, r, o.path); err != nil {
+		m.abandonAttempt(ctx)
 		return problem, fmt.Errorf("mount %s on %s: %w", d, o.path, err)
 	}
 	return problem, nil
 }
 
+// abandonAttempt frees a disk that an incomplete [Manager.mount] has left busy. If that fails, the next use of the disk
+// reports it.
+func (m *Manager) abandonAttempt(ctx context.Context) {
+	_ = unmount(m.runPath("mount"))
+	if m.luks != nil {
+		_ = m.luks.Close(ctx)
+	}
+}
+
 // mount performs those of steps 2 to 6 that remain.
-func (m *Manager) mount(ctx context.Context, d disk, r record, path string) error {
-	if d.unfinished == r.UUID {
+func (m *Manager) mount(ctx context.Context, d disk, r record, path string) (err error) {
+	isNew := d.unfinished == r.UUID
+	if isNew {
 		r.CopiedFrom = path
 		if err := m.record.WriteJSON(r); err != nil {
 			return err
 		}
+	}
+	if m.luks != nil {
+		if d.mapping, err = d.unlock(ctx, m.luks, isNew); err != nil {
+			return err
+		}
+	}
+	if isNew {
 		if err := d.format(ctx, path, m.runPath("mount")); err != nil {
 			return err
 		}
@@ -197,9 +233,18 @@ func (m *Manager) mount(ctx context.Context, d disk, r record, path string) erro
 	return d.mount(path)
 }
 
+// Admin is the user who chooses a disk.
+type Admin interface {
+	// Confirm reports whether the admin accepts a plan, which is full sentences.
+	Confirm(plan string) (bool, error)
+	// RecoveryKey asks for the recovery key of the installation that encrypted the disk.
+	RecoveryKey() (string, error)
+}
+
 // Choose records an admin's choice of a disk, or of [None], for [Manager.Ensure] to apply. Without wipe, the disk must be
-// empty or hold one ext4 file system. Nothing changes unless confirm accepts the plan, which is full sentences.
-func (m *Manager) Choose(name string, wipe bool, confirm func(plan string) (bool, error)) (chosen bool, err error) {
+// empty or hold one ext4 file system, which is encrypted if and only if the system disk is. Nothing changes unless the
+// admin confirms.
+func (m *Manager) Choose(ctx context.Context, name string, wipe bool, admin Admin) (chosen bool, err error) {
 	unlock, err := flock.LockBrief(m.runPath("lock"))
 	if err != nil {
 		return false, err
@@ -217,6 +262,18 @@ func (m *Manager) Choose(name string, wipe bool, confirm func(plan string) (bool
 		next.UUID = d.uuid
 		plan = d.String() + " will be the data disk, and keep its files."
 	}
+	var needsKey bool
+	if d.isEncrypted && !next.MovesFiles {
+		err := m.luks.TestKey(ctx, d.path)
+		needsKey = errors.Is(err, diskcrypt.ErrWrongKey)
+		if err != nil && !needsKey {
+			return false, err
+		}
+	}
+	if needsKey {
+		plan += " Another installation encrypted it, so it needs that installation's recovery key. " +
+			"Afterwards, only this machine's recovery key opens it."
+	}
 	if next.MovesFiles {
 		plan = d.String() + " will be formatted, and anything on it will be lost. " +
 			"The files that the system disk has in data_disk.path will move to it."
@@ -224,8 +281,17 @@ func (m *Manager) Choose(name string, wipe bool, confirm func(plan string) (bool
 	if previous.Path != "" && previous.UUID != next.UUID {
 		plan += " The files of the previous data disk are not copied."
 	}
-	if proceed, err := confirm(plan); !proceed {
+	if proceed, err := admin.Confirm(plan); !proceed {
 		return false, err
+	}
+	if needsKey {
+		key, err := admin.RecoveryKey()
+		if err != nil {
+			return false, err
+		}
+		if err := m.luks.Adopt(ctx, d.path, key); err != nil {
+			return false, fmt.Errorf("change the key of %s: %w", d, err)
+		}
 	}
 	if next.MovesFiles {
 		if next.UUID, err = d.mark(); err != nil {
@@ -249,7 +315,7 @@ func (m *Manager) examine(name string, wipe bool) (d disk, formats bool, err err
 	d = inspect(device)
 	switch {
 	case !wipe && d.uuid != "" && d.unfinished == "":
-		return d, false, nil
+		return d, false, m.checkEncryption(d)
 	case wipe || d.err != nil:
 		return d, true, d.err
 	}
@@ -258,4 +324,17 @@ func (m *Manager) examine(name string, wipe bool) (d disk, formats bool, err err
 		err = fmt.Errorf("%s is neither empty nor one ext4 file system; to destroy its data, add --wipe", name)
 	}
 	return d, true, err
+}
+
+// checkEncryption returns an error unless a disk with data is encrypted like the system disk.
+func (m *Manager) checkEncryption(d disk) error {
+	switch {
+	case m.luks != nil && !d.isEncrypted:
+		return fmt.Errorf("%s is not encrypted, but the system disk is. Copy its files elsewhere, and then add --wipe "+
+			"to format and encrypt it (docs/guides/data-disk.md)", d)
+	case m.luks == nil && d.isEncrypted:
+		return fmt.Errorf("%s is encrypted, but the system disk is not, so it cannot store the key. Set "+
+			"install.encrypted_partitions and run `muster os reset`, or add --wipe to destroy the data", d)
+	}
+	return nil
 }

@@ -27,6 +27,7 @@ type machine struct {
 	dir   string
 	path  string // data_disk.path
 	disks []string
+	loop  *loopEncryption // nil unless the machine is encrypted
 }
 
 func newMachine(t *testing.T) *machine {
@@ -78,6 +79,9 @@ func writeFile(t *testing.T, path, text string) {
 
 func (m *machine) powerOff() {
 	_ = unix.Unmount(m.dir+"/data", 0) // it may not be mounted
+	if m.loop != nil {
+		require.NoError(m.t, m.loop.Close(context.Background()))
+	}
 	require.NoError(m.t, os.RemoveAll(m.runPath("in-use")))
 }
 
@@ -96,8 +100,17 @@ func (m *machine) boot(want condition.Code) {
 	m.requireState(want)
 }
 
+// admin implements [Admin].
+type admin struct {
+	confirms bool
+	key      string
+}
+
+func (a admin) Confirm(string) (bool, error) { return a.confirms, nil }
+func (a admin) RecoveryKey() (string, error) { return a.key, nil }
+
 func (m *machine) choose(name string, wipe bool) error {
-	_, err := m.Choose(name, wipe, func(string) (bool, error) { return true, nil })
+	_, err := m.Choose(m.t.Context(), name, wipe, admin{confirms: true})
 	return err
 }
 
@@ -105,7 +118,12 @@ func (m *machine) writeSales() { writeFile(m.t, m.path+"/till/db", "sales") }
 
 func (m *machine) requireSalesOnDisk() {
 	m.t.Helper()
-	require.Equal(m.t, m.disks[0]+"\nsales", m.sh(`findmnt -no SOURCE "$1"; cat "$1/till/db"`, cmp.Or(m.path, m.dir+"/data")))
+	source := m.disks[0]
+	if m.loop != nil {
+		source = m.loop.mapping
+	}
+	path := cmp.Or(m.path, m.dir+"/data")
+	require.Equal(m.t, source+"\nsales", m.sh(`findmnt -no SOURCE "$1"; cat "$1/till/db"`, path))
 }
 
 // requireUntouched fails if do writes to a disk.
@@ -145,10 +163,16 @@ func TestEnsure_FormatsOnce(t *testing.T) {
 }
 
 func TestEnsure_ResumesInterruptedFormat(t *testing.T) {
+	t.Run("plaintext", func(t *testing.T) { testInterruptedFormat(t, newMachine) })
+	t.Run("encrypted", func(t *testing.T) { testInterruptedFormat(t, newEncryptedMachine) })
+}
+
+func testInterruptedFormat(t *testing.T, newMachine func(*testing.T) *machine) {
+	const mkfs = `real; shift $(($# - 2)); ` // leaves the file system's device in $1
 	for name, cut := range map[string][2]string{
 		"before mkfs":             {"mkfs.ext4", ""},
-		"superblock not written":  {"mkfs.ext4", "real; dd if=/dev/zero of=$disk bs=4k count=1"},
-		"only superblock written": {"mkfs.ext4", "real; dd if=/dev/zero of=$disk bs=4k seek=1 count=1k"},
+		"superblock not written":  {"mkfs.ext4", mkfs + "dd if=/dev/zero of=$1 bs=4k count=1"},
+		"only superblock written": {"mkfs.ext4", mkfs + "dd if=/dev/zero of=$1 bs=4k seek=1 count=1k"},
 		"during the copy":         {"cp", `real; truncate -c -s 1 "$3/till/db"`},
 		"marker removed":          {"e2fsck", ""},
 	} {
@@ -214,7 +238,7 @@ func TestEnsure_LeavesForeignDataAlone(t *testing.T) {
 			m.requireUntouched(func() {
 				m.boot(condition.DataDiskNotEmpty)
 				require.ErrorIs(t, m.choose(m.disks[0], false), upgrade.ErrRefused)
-				chosen, err := m.Choose(m.disks[0], true, func(string) (bool, error) { return false, nil })
+				chosen, err := m.Choose(t.Context(), m.disks[0], true, admin{})
 				require.NoError(t, err)
 				require.False(t, chosen)
 			})

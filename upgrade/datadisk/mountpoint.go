@@ -10,7 +10,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/internal/host"
-	"github.com/muster-edge/muster/upgrade/boot"
 )
 
 // deviceOf returns the number of the device that holds dir, or 0 if dir cannot be examined.
@@ -20,13 +19,20 @@ func deviceOf(dir string) uint64 {
 	return stat.Dev
 }
 
-// uuidAt returns the UUID of the file system that holds dir, or "" if its disk is gone.
-func uuidAt(dir string) string {
-	sys, err := os.Readlink(host.BlockDevice(deviceOf(dir)))
+// uuidAt returns the UUID of the disk that holds dir, or "" if it is gone.
+func uuidAt(dir string) string { return uuidOf(backingDevice(host.BlockDevice(deviceOf(dir)))) }
+
+// backingDevice returns the device file for a link in sysfs, or "" if there is none. For a mapping it returns the
+// device below, because the mapping outlives a disconnected disk.
+func backingDevice(sys string) string {
+	if below, _ := os.ReadDir(sys + "/slaves"); len(below) == 1 { // a partition has no such directory
+		return "/dev/" + below[0].Name()
+	}
+	target, err := os.Readlink(sys)
 	if err != nil {
 		return ""
 	}
-	return boot.ExtUUID("/dev/" + filepath.Base(sys))
+	return "/dev/" + filepath.Base(target)
 }
 
 // unmount also removes dir, which unmounts it in the mount namespaces that were created meanwhile.
