@@ -1,13 +1,16 @@
 package os_test
 
 import (
+	"crypto/rand"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/e2e/internal/vm"
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // dataDiskConfig continues the stages of siteConfig. Its step disconnects the virtio device that /usr/local/unplug names.
@@ -62,9 +65,7 @@ func TestDataDisk_SurvivesRebootAndUpgrade(t *testing.T) {
 	t.Log("the remedies for a disk that the node does not know, as after a reset")
 	device = waitMounted()
 	choose := func(args string) {
-		m.sh("systemctl stop muster && umount " + device + " && chattr -i /var/lib/owner && " +
-			"rm /run/muster/data-disk.in-use /usr/local/.muster/data-disk.json /usr/local/.muster/spare/data-disk.json@* && " +
-			"systemctl start muster")
+		m.sh(stopAndForget(device) + " && systemctl start muster")
 		m.waitOutput(shellTimeout, whyCommand, string(condition.DataDiskNotEmpty))
 		t.Log(m.sh("muster os data-disk --yes " + args + " 2>&1"))
 		m.waitReady()
@@ -76,4 +77,81 @@ func TestDataDisk_SurvivesRebootAndUpgrade(t *testing.T) {
 	m.sh("test ! -e /var/lib/owner/till.db")
 	choose("none")
 	m.sh("touch /var/lib/owner/till.db && ! findmnt " + device)
+}
+
+// stopAndForget returns a script that stops the agent, and makes the mounted data disk unknown to it.
+func stopAndForget(device string) string {
+	return "systemctl stop muster && umount " + device + " && chattr -i /var/lib/owner && " +
+		"rm /run/muster/data-disk.in-use /usr/local/.muster/data-disk.json /usr/local/.muster/spare/data-disk.json@*"
+}
+
+func TestDataDisk_IsEncryptedWithSystemDisk(t *testing.T) {
+	parallel(t)
+	const mapping = "/dev/mapper/muster-data"
+	second := filepath.Join(t.TempDir(), "second.qcow2")
+	require.NoError(t, vm.NewDisk(t.Context(), second, 2<<10))
+	config, owner := encryptedConfig(t, 1)
+	system := newOverlay(t, bareSystem.disk(t, testName(t), config+dataDiskConfig))
+	m := startMachine(t, vm.Options{Disk: system, ExtraDisks: []string{second}, TPM: true})
+	marker := rand.Text()
+	waitMounted := func() {
+		m.waitReady()
+		m.waitOutput(bootTimeout, "findmnt -no SOURCE /var/lib/owner", mapping)
+	}
+	requireMarkers := func() {
+		waitMounted()
+		require.Equal(t, marker, m.sh("head -n 1 /var/lib/owner/till.db"))
+		require.Equal(t, marker, m.sh("head -n 1 /usr/local/till.db"))
+	}
+
+	t.Log("first boot")
+	waitMounted()
+	m.waitGood()
+	requireEncrypted(t, m)
+	m.sh("yes " + marker + " | head -c 1M >/usr/local/till.db && cp /usr/local/till.db /var/lib/owner/ && sync")
+	key, err := process.Pipe(t.Context(), m.sh("cat /oem/muster-disk/recovery.age")+"\n", "age", "-d", "-i", owner)
+	require.NoError(t, err)
+	require.Contains(t, m.sh("muster os reset --dry-run 2>&1"), "needs this machine's recovery key")
+
+	t.Log("a reboot")
+	m.reboot()
+	requireMarkers()
+
+	t.Log("an upgrade")
+	m.upgrade(bareSystem.push(t, "v2"))
+	m.reboot()
+	requireMarkers()
+	m.waitGood()
+	require.Equal(t, "v2", m.version())
+	require.Empty(t, m.bootReport().Problems)
+
+	t.Log("an agent restart")
+	m.sh("systemctl restart muster")
+	requireMarkers()
+
+	t.Log("a disk with the key of an earlier installation")
+	previousKey := strings.Repeat("A", len(key))
+	device := "/dev/" + m.sh("ls /sys/block/$(basename $(readlink -f "+mapping+"))/slaves")
+	m.sh(stopAndForget(mapping) + " && printf " + previousKey + " >/run/previous.key && " +
+		"cryptsetup luksChangeKey --pbkdf pbkdf2 --pbkdf-force-iterations 1000 --key-file /oem/muster/disk.key " +
+		"--keyslot-cipher aes-xts-plain64 --keyslot-key-size 512 " + device + " /run/previous.key")
+	m.sh("systemctl start muster")
+	m.waitOutput(bootTimeout, whyCommand, string(condition.DataDiskNotEmpty))
+	require.Contains(t, m.sh("! muster os data-disk --yes "+device+" </dev/null 2>&1"), "wrong recovery key")
+	t.Log(m.sh("muster os data-disk --yes " + device + " </run/previous.key 2>&1"))
+	requireMarkers()
+
+	t.Log("both disks on the host")
+	m.powerOff()
+	data := flatten(t, second)
+	for _, disk := range []string{flatten(t, m.disk), data} {
+		require.False(t, fileContains(t, disk, marker), "%s has the marker", disk)
+		require.False(t, fileContains(t, disk, key), "%s has the key", disk)
+	}
+	open := func(key string) error {
+		_, err := process.Pipe(t.Context(), key, "cryptsetup", "open", "--test-passphrase", "--key-file", "-", data)
+		return err
+	}
+	require.NoError(t, open(key))
+	require.Error(t, open(previousKey))
 }
