@@ -100,6 +100,7 @@ nav:
           - reference/benchmarks.md
   - Explanation:
       - explanation/architecture.md
+      - explanation/two-masters.md
       - explanation/health.md
       - explanation/threat-model.md
       - explanation/k3s.md

@@ -1,5 +1,5 @@
-// Package bundle reads and writes bundles. A bundle is one signed OCI index with an application (Helm charts and their
-// container images) and, optionally, the OS image. docs/reference/bundle.md specifies the format.
+// Package bundle reads and writes the bundle of a release: one signed OCI index with an application's Helm charts and
+// container images and, optionally, the OS image. docs/reference/bundle.md specifies the format.
 //
 // [Open] opens a bundle wherever package image can open an image, and [LoadApplication] reads an application from
 // local blobs. The OS image of a bundle is opened like any other, with [image.Source.Open] and the same reference.

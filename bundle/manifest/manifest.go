@@ -1,5 +1,5 @@
-// Package manifest gives a release the guarantees that Helm does not. It works on rendered objects, and knows neither
-// Helm's records nor its errors.
+// Package manifest edits and checks the objects that a chart has rendered, to give guarantees that Helm does not. It
+// knows neither Helm's records nor its errors.
 //
 //   - A workload restarts when a Secret or ConfigMap of its pods changes (inputs.go).
 //   - Pods that nothing restarts for such a change can be found (outdated.go).
