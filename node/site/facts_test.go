@@ -50,7 +50,7 @@ func TestFactCache_PublishTruncatesOversizedFacts(t *testing.T) {
 		Hostname: strings.Repeat("n", 63), Policy: roles.DefaultPolicy(), Image: digest,
 		Condition:     condition.DiskFull.New("error", problem),
 		Passive:       SlotFacts{Image: digest, Version: "v1.2.2", Good: true},
-		Configuration: ConfigurationFacts{ID: "12-aaaaaaaaaaaa", Rejected: "13-aaaaaaaaaaaa", RejectReason: condition.TypeConfigInvalid.Warning("The configuration cannot be applied on the node: {error}.", "error", problem)},
+		Configuration: rollout.ConfigurationStatus{ID: "12-aaaaaaaaaaaa", Rejected: "13-aaaaaaaaaaaa", RejectReason: condition.TypeConfigInvalid.Warning("The configuration cannot be applied on the node: {error}.", "error", problem)},
 		Rollout: RolloutFacts{
 			Staged: digest, Rejected: digest, Cached: digest, Problem: condition.TypeUpdateUnavailable.Warning("The staged image could not be selected for the next boot: {error}.", "error", problem),
 			RollbackReason: condition.ComponentStartFailed.New("error", problem),

@@ -167,11 +167,8 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 		Model: f.Rollout.Model, Platform: f.Rollout.Platform, Request: f.RestartRequest, CompletedFence: f.CompletedFence,
 		DrainedFence: f.Rollout.DrainedFence,
 		Staged:       f.Rollout.Staged, Rejected: f.Rollout.Rejected, RollbackReason: f.Rollout.RollbackReason,
-		Configuration: rollout.ConfigurationStatus{
-			Current: f.Configuration.ID, OnTrial: f.Configuration.Pending, Rejected: f.Configuration.Rejected,
-			RestartScope: f.Configuration.RestartScope, NeedsRepair: f.Configuration.NeedsRepair,
-		},
-		Applications: f.Application.Staged(), ApplicationProblem: f.Application.Problem, CorruptAttempt: f.Rollout.CorruptAttempt,
+		Configuration: f.Configuration,
+		Applications:  f.Application.Staged(), ApplicationProblem: f.Application.Problem, CorruptAttempt: f.Rollout.CorruptAttempt,
 		Problem: problem, UnhealthyReason: condition.First(problem, f.Condition),
 		Running: rollout.Image{Digest: f.Image, Version: f.ImageVersion, K3s: f.Rollout.K3s},
 	}

@@ -3,23 +3,32 @@ package rollout
 import (
 	"slices"
 	"time"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // workerRequestTimeout limits how long a master waits for workers to try a new configuration first. All nodes learn of
 // a configuration at about the same time, and an unresponsive worker must not block the masters.
 const workerRequestTimeout = 5 * time.Second
 
-// ConfigurationStatus is what a node reports about its configuration. The strings are configuration IDs.
+// ConfigurationStatus is what a node reports about its progress with the site's configuration. It is a part
+// of the node's facts.
 type ConfigurationStatus struct {
-	Current string
-	// OnTrial is the configuration that the node has applied, but whose health check is still pending.
-	OnTrial string
-	// Rejected is the last configuration that the node refused or rolled back from.
-	Rejected string
-	// RestartScope is what the node must restart for the configuration that it requests (config.Restart).
-	RestartScope string
-	// NeedsRepair means that the node has not been ready for minutes.
-	NeedsRepair bool
+	// ID identifies the node's configuration (trial.Version). It is empty until a user applies one.
+	ID string `json:"id,omitempty"`
+	// Pending is the configuration on trial. Rejected is the last one that the node refused or rolled back from, and
+	// RejectReason is the cause.
+	Pending      string              `json:"pending,omitempty"`
+	Rejected     string              `json:"rejected,omitempty"`
+	RejectReason condition.Condition `json:"reject_reason,omitzero"`
+	// Unapplied explains which part of the node's configuration is not in effect, if any.
+	Unapplied condition.Condition `json:"unapplied,omitzero"`
+	// Dropped names the keys of the node's own file that its current revision has replaced, if any.
+	Dropped condition.Condition `json:"dropped,omitzero"`
+	// RestartScope is what must restart for the target configuration (config.Restart).
+	RestartScope string `json:"restart_scope,omitempty"`
+	// NeedsRepair means that the node has not been ready for minutes, so a restart of K3s waits for no window.
+	NeedsRepair bool `json:"needs_repair,omitempty"`
 }
 
 // requestsSiteConfiguration reports whether a node requests a restart for the site's configuration, not for an
@@ -35,8 +44,8 @@ func (s *Input) hasYetToTry(m *Machine) bool {
 	if !m.Alive {
 		return false
 	}
-	hasResult := status.Current == s.Configuration || status.Rejected == s.Configuration
-	return !hasResult || status.OnTrial == s.Configuration
+	hasResult := status.ID == s.Configuration || status.Rejected == s.Configuration
+	return !hasResult || status.Pending == s.Configuration
 }
 
 // pendingCanary returns the node that the user chose to try the site's configuration first, if m has to wait for it.

@@ -32,9 +32,9 @@ func TestNext_ConfigurationWaitsForTheCanary(t *testing.T) {
 	}{
 		"has not responded":      {func(*Machine) {}, nil},
 		"requests a lease":       {requestsC2, grantC2("m3")},
-		"is on trial":            {withStatus(ConfigurationStatus{Current: "c2", OnTrial: "c2"}), nil},
+		"is on trial":            {withStatus(ConfigurationStatus{ID: "c2", Pending: "c2"}), nil},
 		"rejected an older one":  {withStatus(ConfigurationStatus{Rejected: "c1"}), nil},
-		"has applied it":         {withStatus(ConfigurationStatus{Current: "c2"}), grantC2("w1")},
+		"has applied it":         {withStatus(ConfigurationStatus{ID: "c2"}), grantC2("w1")},
 		"has refused it":         {withStatus(ConfigurationStatus{Rejected: "c2"}), grantC2("w1")},
 		"is offline":             {dead, grantC2("w1")},
 		"is not a member at all": {func(m *Machine) { m.ID = "other" }, grantC2("w1")},
@@ -66,7 +66,7 @@ func TestNext_MastersYieldTheConfigurationToWorkers(t *testing.T) {
 	requestsC2(s.machine("w2"))
 	require.Equal(t, grantC2("w2"), Next(s))
 
-	applied := withStatus(ConfigurationStatus{Current: "c2"})
+	applied := withStatus(ConfigurationStatus{ID: "c2"})
 	s = testSite(withC2(""), withMachine("m2", requestsC2), withMachine("w1", applied), withMachine("w2", dead))
 	require.Equal(t, grantC2("m2"), Next(s), "no worker is left to wait for")
 }
@@ -80,7 +80,7 @@ func TestNext_WorkersCannotProlongTheMastersWait(t *testing.T) {
 			for _, worker := range []*Machine{s.machine("w1"), s.machine("w2")} {
 				worker.Alive = rapid.Bool().Draw(t, "alive")
 				worker.Configuration = ConfigurationStatus{
-					Current: id.Draw(t, "current"), OnTrial: id.Draw(t, "on trial"), Rejected: id.Draw(t, "rejected"),
+					ID: id.Draw(t, "current"), Pending: id.Draw(t, "on trial"), Rejected: id.Draw(t, "rejected"),
 				}
 			}
 			s.Timers.Advance(s, time.Second)

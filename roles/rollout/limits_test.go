@@ -123,7 +123,7 @@ func TestFailures_WorkerCannotReplaceThatOfAnotherNode(t *testing.T) {
 				s := testSite(withLease("w2", Lease{Fence: 1, Subject: Subject{kind, tried}, Started: true}), withMachine("w2", completed(1)))
 				s.Configuration, s.State.Failures = "c2", first
 				if claimsSuccess {
-					s.machine("w2").Configuration.Current, s.machine("w2").Running.Digest = tried, tried
+					s.machine("w2").Configuration.ID, s.machine("w2").Running.Digest = tried, tried
 				}
 				require.Subset(t, Apply(s.State, Next(s)...).Failures, first, "%s %s %v", kind, tried, claimsSuccess)
 			}
@@ -159,7 +159,7 @@ func TestFailures_ReserveCapacityForMasters(t *testing.T) {
 func TestFailures_WithdrawnFailureDoesNotHideARealOne(t *testing.T) {
 	s := testSite(withLease("w2", Lease{Fence: 1, Subject: Configuration("c2"), Started: true}), withMachine("w2", completed(1)))
 	s.Configuration, s.State.Failures = "c2", []Failure{{Configuration("c2"), "w1"}}
-	s.machine("w1").Configuration.Current = "c2"
+	s.machine("w1").Configuration.ID = "c2"
 	require.Equal(t, []Failure{{Configuration("c2"), "w2"}}, Apply(s.State, Next(s)...).Failures)
 }
 

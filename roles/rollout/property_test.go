@@ -95,8 +95,8 @@ func (h *stateMachine) checkConfigurationOrder(t *rapid.T, node *simNode, subjec
 	}
 	if canary := h.node(h.ConfigurationCanary); canary != nil && canary.Alive {
 		status := canary.Configuration
-		require.Contains(t, []string{status.Current, status.Rejected}, subject.ID, "%s overtakes the canary", node.ID)
-		require.NotEqual(t, subject.ID, status.OnTrial, "%s does not wait for the canary's result", node.ID)
+		require.Contains(t, []string{status.ID, status.Rejected}, subject.ID, "%s overtakes the canary", node.ID)
+		require.NotEqual(t, subject.ID, status.Pending, "%s does not wait for the canary's result", node.ID)
 	}
 	for _, o := range h.nodes {
 		_, leased := h.State.Leases[o.ID]
@@ -403,7 +403,7 @@ func (h *stateMachine) settle(t *rapid.T) {
 	report := Status(h.Input)
 	for i, node := range h.nodes {
 		require.True(t, good.Matches(node.Running.Digest), "%s: %+v", node.ID, report.Machines[i])
-		require.Equal(t, "the last", node.Configuration.Current, "%s: %s", node.ID, RequestWaitReason(h.Input, node.ID))
+		require.Equal(t, "the last", node.Configuration.ID, "%s: %s", node.ID, RequestWaitReason(h.Input, node.ID))
 		require.Empty(t, node.Request, "%s never got a lease: %s", node.ID, RequestWaitReason(h.Input, node.ID))
 	}
 	require.Empty(t, h.State.Leases)

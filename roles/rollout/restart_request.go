@@ -114,7 +114,7 @@ func (p *planner) recordFailure(m *Machine, f Failure) {
 // current returns the ID of the machine's current configuration or image, depending on kind.
 func (m *Machine) current(kind Kind) string {
 	if kind == KindConfiguration {
-		return m.Configuration.Current
+		return m.Configuration.ID
 	}
 	return m.Running.Digest
 }

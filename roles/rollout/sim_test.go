@@ -255,9 +255,9 @@ func (s *simulation) tickNode(node *simNode) {
 func (s *simulation) followConfiguration(node *simNode) {
 	node.Request = RestartRequest{}
 	switch status := &node.Configuration; {
-	case status.Current == s.Configuration, status.Rejected == s.Configuration, node.silent:
+	case status.ID == s.Configuration, status.Rejected == s.Configuration, node.silent:
 	case node.appliesLive && !node.gone:
-		status.Current = s.Configuration
+		status.ID = s.Configuration
 	default:
 		node.Request = RestartRequest{Subject: Configuration(s.Configuration)}
 	}
@@ -273,9 +273,9 @@ func (s *simulation) tickRequestedLease(node *simNode, lease Lease) {
 		node.gone = true
 	case lease.Started && node.tried != lease.Fence:
 		node.tried, node.Request = lease.Fence, RestartRequest{}
-		if lease.Kind == KindConfiguration && node.Configuration.Current != lease.Subject.ID {
-			node.kept, node.Configuration.Current = node.Configuration.Current, lease.Subject.ID
-			node.Configuration.OnTrial = lease.Subject.ID
+		if lease.Kind == KindConfiguration && node.Configuration.ID != lease.Subject.ID {
+			node.kept, node.Configuration.ID = node.Configuration.ID, lease.Subject.ID
+			node.Configuration.Pending = lease.Subject.ID
 		}
 		if lease.Kind != KindK3sRestart {
 			node.boot()
@@ -306,10 +306,10 @@ func (s *simulation) heal(node *simNode) {
 	case node.HealthyFor > 0:
 		node.HealthyFor += time.Minute
 	case s.violatesSkew(node.Machine):
-	case s.badConfigs[node.Configuration.Current]:
+	case s.badConfigs[node.Configuration.ID]:
 		if node.heals--; node.heals <= 0 {
-			node.Configuration.Rejected, node.Configuration.Current = node.Configuration.Current, node.kept
-			node.Configuration.OnTrial = ""
+			node.Configuration.Rejected, node.Configuration.ID = node.Configuration.ID, node.kept
+			node.Configuration.Pending = ""
 			node.boot()
 		}
 	case bad || node.trial && node.unhealthy:
@@ -322,7 +322,7 @@ func (s *simulation) heal(node *simNode) {
 		}
 	default:
 		if node.heals--; node.heals <= 0 {
-			node.HealthyFor, node.trial, node.Configuration.OnTrial = time.Minute, false, ""
+			node.HealthyFor, node.trial, node.Configuration.Pending = time.Minute, false, ""
 			if lease, has := s.State.Leases[node.ID]; lease.Started && lease.Fence == node.tried {
 				node.CompletedFence, node.gone = lease.Fence, false
 			} else if !has { // the lease was abandoned

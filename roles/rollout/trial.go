@@ -93,7 +93,7 @@ func (s *Input) newTrial(subject Subject) Trial {
 // HasChange reports whether a machine runs the image or the configuration that is on trial.
 func (s *Input) HasChange(t Trial, m *Machine) bool {
 	if t.Kind == KindConfiguration {
-		return m.Configuration.Current == t.ID
+		return m.Configuration.ID == t.ID
 	}
 	return s.runsTarget(m)
 }

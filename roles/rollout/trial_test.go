@@ -149,7 +149,7 @@ func TestTrial_FailedConfigurationIsRevertedOutsideTheWindow(t *testing.T) {
 	s.State = Apply(s.State, ConfirmLease{"w1"}, BeginRestart{"w1", 1})
 
 	w1 := s.machine("w1")
-	w1.Request, w1.Configuration.Current, w1.CompletedFence = RestartRequest{}, "c2", 1
+	w1.Request, w1.Configuration.ID, w1.CompletedFence = RestartRequest{}, "c2", 1
 	s.Workloads.Wait = starting
 	require.Empty(t, Next(s))
 	s.Workloads.Failure, s.Workloads.FailedOn = broken, "w1"

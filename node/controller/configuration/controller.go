@@ -100,7 +100,7 @@ type Node interface {
 
 // status is the result of the last evaluation.
 type status struct {
-	facts   site.ConfigurationFacts
+	facts   rollout.ConfigurationStatus
 	request restart.Request
 	settled bool // no configuration is on trial
 }
@@ -152,7 +152,7 @@ func (c *Controller) evaluate(ctx context.Context, s *site.Snapshot) (*candidate
 			return nil, err
 		}
 	}
-	next := status{settled: true, facts: site.ConfigurationFacts{ID: current.ID()}}
+	next := status{settled: true, facts: rollout.ConfigurationStatus{ID: current.ID()}}
 	want, hasCandidate, err := c.nextCandidate(s, state, current)
 	isCurrent := current.Revision == s.Configuration.TargetRevision().ID()
 	if err == nil && isCurrent && !hasCandidate {
@@ -248,7 +248,7 @@ func (c *Controller) findUnapplied() condition.Condition {
 
 // trialStatus returns the status during a trial. A trial that has begun needs no further lease for its restart.
 func (c *Controller) trialStatus(version trial.Version) status {
-	next := status{facts: site.ConfigurationFacts{ID: version.ID(), Pending: version.ID()}}
+	next := status{facts: rollout.ConfigurationStatus{ID: version.ID(), Pending: version.ID()}}
 	if c.pendingRestart() != restart.ScopeNone {
 		next.request.Subject, next.request.Unleased = rollout.Configuration(version.ID()), true
 	}

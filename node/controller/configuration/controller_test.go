@@ -161,7 +161,7 @@ func (b *fixture) text() string {
 	return string(text)
 }
 
-func (b *fixture) facts() site.ConfigurationFacts {
+func (b *fixture) facts() rollout.ConfigurationStatus {
 	var f site.Facts
 	b.ReportFacts(&f)
 	return f.Configuration
@@ -202,7 +202,7 @@ func TestConfiguration_AppliesSiteRevisionUnderLease(t *testing.T) {
 		require.Less(t, b.assess(time.Hour), 25*time.Second)
 		require.Empty(t, b.step())
 		require.True(t, b.Settled())
-		require.Equal(t, site.ConfigurationFacts{ID: b.site.Configuration.TargetRevision().ID()}, b.facts())
+		require.Equal(t, rollout.ConfigurationStatus{ID: b.site.Configuration.TargetRevision().ID()}, b.facts())
 		require.Equal(t, 1, b.restarted)
 	})
 }
@@ -416,7 +416,7 @@ func TestConfiguration_ReportsWhatPackageInstallationIgnores(t *testing.T) {
 		b.decide(1, liveText+text)
 		b.step()
 		b.step()
-		require.Equal(t, site.ConfigurationFacts{ID: b.site.Configuration.TargetRevision().ID(), Unapplied: want}, b.facts())
+		require.Equal(t, rollout.ConfigurationStatus{ID: b.site.Configuration.TargetRevision().ID(), Unapplied: want}, b.facts())
 		b.decide(2, liveText)
 		b.step()
 		b.step()
@@ -456,7 +456,7 @@ func TestConfiguration_AppliesUserWithoutRestart(t *testing.T) {
 	require.Empty(t, b.step())
 	require.Empty(t, b.step())
 	require.Equal(t, 1, files.syncs)
-	require.Equal(t, site.ConfigurationFacts{ID: b.site.Configuration.TargetRevision().ID()}, b.facts())
+	require.Equal(t, rollout.ConfigurationStatus{ID: b.site.Configuration.TargetRevision().ID()}, b.facts())
 
 	plan, err := b.Reader.Plan(t.Context(), trial.Document{Text: []byte(liveText)}, true)
 	require.NoError(t, err)

@@ -55,14 +55,13 @@ func configurationOf(s *site.Snapshot) api.Configuration {
 	var rejection, deferral condition.List
 	for _, m := range now.Machines {
 		id := roles.NodeID(m.ID)
-		f, _ := s.Facts(id)
-		step, conditions := configurationStep(now, m, f.Configuration)
+		step, conditions := configurationStep(now, m)
 		row := api.ConfigurationMachine{
 			Hostname: m.Name, ID: m.ID, Role: s.State.Roles[id], Step: step, Conditions: conditions.Explain(now.Name),
-			Current: m.Configuration.Current, Rejected: m.Configuration.Rejected,
+			Current: m.Configuration.ID, Rejected: m.Configuration.Rejected,
 		}
 		if step == api.ConfigurationWaiting {
-			row.RestartScope = f.Configuration.RestartScope
+			row.RestartScope = m.Configuration.RestartScope
 		}
 		if step == api.ConfigurationRejected && rejection == nil {
 			rejection = append(condition.ConfigHalted.New("node", m.ID).List(), conditions...)
@@ -94,9 +93,8 @@ func configurationOf(s *site.Snapshot) api.Configuration {
 }
 
 // configurationStep returns how far a node is with the site's configuration, and the conditions that explain it.
-func configurationStep(
-	now rollout.Input, m *rollout.Machine, own site.ConfigurationFacts,
-) (api.ConfigurationStep, condition.List) {
+func configurationStep(now rollout.Input, m *rollout.Machine) (api.ConfigurationStep, condition.List) {
+	own := m.Configuration
 	wanted := rollout.Configuration(now.Configuration)
 	applied := wanted.ID != "" && own.ID == wanted.ID
 	failedHere := now.State.Failure(wanted).Node == m.ID

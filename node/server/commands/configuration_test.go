@@ -376,7 +376,8 @@ func TestConfigurationPlan_NamesKeysWithoutEffectOnPackageInstallation(t *testin
 	require.Equal(t, want, unapplied, "its removal has no effect either")
 
 	now := rollout.Input{Configuration: "2"}
-	step, conditions := configurationStep(now, &rollout.Machine{ID: "a"}, site.ConfigurationFacts{ID: "2", Unapplied: want})
+	m := &rollout.Machine{ID: "a", Configuration: rollout.ConfigurationStatus{ID: "2", Unapplied: want}}
+	step, conditions := configurationStep(now, m)
 	require.Equal(t, api.ConfigurationPartial, step)
 	require.Equal(t, want.List(), conditions)
 }

@@ -166,7 +166,7 @@ func (s *shop) actAsNode() {
 	f.RestartRequest.Subject, f.Configuration.RestartScope = rollout.Configuration(wanted), plan.Restart.String()
 	if leased || plan.Restart == 0 {
 		s.ConfigReader.SetApplied(plan.Config)
-		f.RestartRequest, f.Configuration = rollout.RestartRequest{}, site.ConfigurationFacts{ID: wanted}
+		f.RestartRequest, f.Configuration = rollout.RestartRequest{}, rollout.ConfigurationStatus{ID: wanted}
 	}
 }
 
