@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 func TestFactCache_RevisionIgnoresOnlyStagingProgress(t *testing.T) {
@@ -16,7 +17,9 @@ func TestFactCache_RevisionIgnoresOnlyStagingProgress(t *testing.T) {
 		_, err := self.facts.Merge(other.signFacts(t, f))
 		require.NoError(t, err)
 	}
-	staging := RolloutFacts{Cached: "sha256:1", Partial: true, Staged: "sha256:1", Next: NextImage{Digest: "sha256:2"}}
+	staging := RolloutFacts{Cached: "sha256:1", Partial: true, Next: NextImage{Digest: "sha256:2"}}
+	staging.Staged = "sha256:1"
+	diskFull := rollout.UpgradeStatus{Problem: condition.Condition{Code: condition.DiskFull}}
 	for _, step := range []struct {
 		what  string
 		do    func()
@@ -26,12 +29,12 @@ func TestFactCache_RevisionIgnoresOnlyStagingProgress(t *testing.T) {
 		{"nothing happens", func() {}, false},
 		{"it stages an image", func() { receive(Facts{Hostname: "b", Rollout: staging}) }, false},
 		{"it has a problem", func() {
-			receive(Facts{Hostname: "b", Rollout: RolloutFacts{Problem: condition.Condition{Code: condition.DiskFull}}})
+			receive(Facts{Hostname: "b", Rollout: RolloutFacts{UpgradeStatus: diskFull}})
 		}, true},
 		{"a controller sees a change that is taken back at once", func() {
 			receive(Facts{Hostname: "b"})
 			cache.Get(other.id.ID())
-			receive(Facts{Hostname: "b", Rollout: RolloutFacts{Problem: condition.Condition{Code: condition.DiskFull}}})
+			receive(Facts{Hostname: "b", Rollout: RolloutFacts{UpgradeStatus: diskFull}})
 		}, true},
 		{"this node stages an image", func() { require.NoError(t, cache.Publish(Facts{Rollout: staging})) }, false},
 		{"this node has a problem", func() { require.NoError(t, cache.Publish(Facts{Condition: condition.DiskFull.New("error", "ENOSPC")})) }, true},

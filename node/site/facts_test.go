@@ -52,9 +52,13 @@ func TestFactCache_PublishTruncatesOversizedFacts(t *testing.T) {
 		Passive:       SlotFacts{Image: digest, Version: "v1.2.2", Good: true},
 		Configuration: rollout.ConfigurationStatus{ID: "12-aaaaaaaaaaaa", Rejected: "13-aaaaaaaaaaaa", RejectReason: condition.TypeConfigInvalid.Warning("The configuration cannot be applied on the node: {error}.", "error", problem)},
 		Rollout: RolloutFacts{
-			Staged: digest, Rejected: digest, Cached: digest, Problem: condition.TypeUpdateUnavailable.Warning("The staged image could not be selected for the next boot: {error}.", "error", problem),
-			RollbackReason: condition.ComponentStartFailed.New("error", problem),
-			Next:           NextImage{Digest: digest, Source: "oci:registry.example.com/edge/box:v1.2.4"},
+			UpgradeStatus: rollout.UpgradeStatus{
+				Staged: digest, Rejected: digest,
+				Problem:        condition.TypeUpdateUnavailable.Warning("The staged image could not be selected for the next boot: {error}.", "error", problem),
+				RollbackReason: condition.ComponentStartFailed.New("error", problem),
+			},
+			Cached: digest,
+			Next:   NextImage{Digest: digest, Source: "oci:registry.example.com/edge/box:v1.2.4"},
 		},
 	}
 	address := func(network, host byte) netip.Addr {

@@ -161,16 +161,13 @@ func isDisruptive(d rollout.Decision) bool {
 
 // machine builds the rollout planner's view of a member from its facts.
 func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
-	problem := f.Rollout.Problem
 	m := &rollout.Machine{
 		ID: string(id), Name: cmp.Or(s.State.Names[id], f.Hostname, string(id)), Master: s.State.Roles[id].IsMaster(),
-		Model: f.Rollout.Model, Platform: f.Rollout.Platform, Request: f.RestartRequest, CompletedFence: f.CompletedFence,
-		DrainedFence: f.Rollout.DrainedFence,
-		Staged:       f.Rollout.Staged, Rejected: f.Rollout.Rejected, RollbackReason: f.Rollout.RollbackReason,
-		Configuration: f.Configuration,
-		Applications:  f.Application.Staged(), ApplicationProblem: f.Application.Problem, CorruptAttempt: f.Rollout.CorruptAttempt,
-		Problem: problem, UnhealthyReason: condition.First(problem, f.Condition),
-		Running: rollout.Image{Digest: f.Image, Version: f.ImageVersion, K3s: f.Rollout.K3s},
+		UpgradeStatus: f.Rollout.UpgradeStatus, Configuration: f.Configuration,
+		Request: f.RestartRequest, CompletedFence: f.CompletedFence,
+		Applications: f.Application.Staged(), ApplicationProblem: f.Application.Problem,
+		UnhealthyReason: condition.First(f.Rollout.Problem, f.Condition),
+		Running:         rollout.Image{Digest: f.Image, Version: f.ImageVersion, K3s: f.Rollout.K3s},
 	}
 	if m.Request.Kind == rollout.KindK3sRestart && !m.Master {
 		m.Request = rollout.RestartRequest{} // a worker restarts K3s without a lease, and this kind has the highest priority

@@ -72,7 +72,7 @@ func TestState_FitsOneRecordWhateverWorkersReport(t *testing.T) {
 	}
 	for n := range 200 {
 		version, hostile := longest(n, MaxVersionLength), reported(strings.Repeat("<", 2*MaxReasonLength))
-		m := &Machine{ID: id(n), Model: longest(n, MaxModelLength)}
+		m := &Machine{ID: id(n), UpgradeStatus: UpgradeStatus{Model: longest(n, MaxModelLength)}}
 		rolledBack := condition.NodeRolledBack.New("node", m.ID, "image", version, "previous", version)
 		p.hold(m, HoldInfo{Reason: m.cause(hostile), Until: time.Now()})
 		p.halt(m, rolledBack, m.cause(reported(longest(n, MaxReasonLength)))[0], condition.HaltedByRollback.New("node", m.ID))
@@ -149,9 +149,9 @@ func TestFailures_ReserveCapacityForMasters(t *testing.T) {
 		p.quarantine(m, Image{Digest: "v2"}, reported("bad"))
 	}
 	for n := range 100 {
-		report(&Machine{ID: fmt.Sprint("x", n), Model: fmt.Sprint(n)})
+		report(&Machine{ID: fmt.Sprint("x", n), UpgradeStatus: UpgradeStatus{Model: fmt.Sprint(n)}})
 	}
-	report(&Machine{ID: "w1", Model: "nuc", Master: true})
+	report(&Machine{ID: "w1", UpgradeStatus: UpgradeStatus{Model: "nuc"}, Master: true})
 	require.Equal(t, "w1", p.State.Failure(Reboot("image of w1")).Node)
 	require.Contains(t, p.State.Quarantine, QuarantineEntry{"v2", "nuc", reported("bad"), "w1"})
 }

@@ -26,7 +26,7 @@ func TestMachineProgress_DistinguishesRollbackFromPendingReboot(t *testing.T) {
 					BeginRestart{ID: "w1", Fence: 1}),
 				Machines: []*Machine{{
 					ID: "w1", Alive: true, HealthyFor: time.Second, Running: Image{Digest: "v1"},
-					Staged: tt.staged, RollbackReason: tt.rollback,
+					UpgradeStatus: UpgradeStatus{Staged: tt.staged, RollbackReason: tt.rollback},
 				}},
 			}
 			conditiontest.MatchAll(t, tt.want.List(), MachineProgress(in, "w1").Conditions)

@@ -85,7 +85,8 @@ func newSimulation(masters, workers int, runs Image) *simulation {
 func (s *simulation) add(name string, master bool, runs Image) *simNode {
 	runs, _ = runs.ForPlatform("amd64")
 	node := &simNode{Machine: &Machine{
-		ID: name, Name: name, Master: master, Model: "nuc", Platform: "amd64", Alive: true, HealthyFor: 24 * time.Hour, Running: runs,
+		ID: name, Name: name, Master: master, Alive: true, HealthyFor: 24 * time.Hour, Running: runs,
+		UpgradeStatus: UpgradeStatus{Model: "nuc", Platform: "amd64"},
 	}}
 	s.nodes, s.Machines, s.cachedMasters = append(s.nodes, node), append(s.Machines, node.Machine), nil
 	return node

@@ -68,10 +68,10 @@ type Input struct {
 
 // Machine is a member of the site. An offline machine keeps its last reported status.
 type Machine struct {
+	UpgradeStatus
+
 	ID, Name string
 	Master   bool
-	// Model is the hardware model; an image may be faulty on only one model. Platform is as in Image.Platforms.
-	Model, Platform string
 
 	// Alive is the liveness according to gossip.
 	Alive bool
@@ -82,8 +82,6 @@ type Machine struct {
 	// the machine lost power before it tried the new image, the restart is not complete until it has tried the image on
 	// the next boot.
 	CompletedFence uint64
-	// DrainedFence is that of a provisional lease under which the machine has finished its drain.
-	DrainedFence uint64
 
 	// Request is the machine's pending restart request.
 	Request RestartRequest
@@ -100,23 +98,34 @@ type Machine struct {
 	// image has only a K3s version and no digest.
 	Running, Previous Image
 	Configuration     ConfigurationStatus
-	// Staged is the digest of a fully downloaded image that is not set to boot yet.
-	Staged string
 	// Applications holds the digests (Application.Digest) of the applications that are complete in the node's store.
 	Applications []string
 	// ApplicationProblem is why the node cannot stage an application.
 	ApplicationProblem condition.Condition
-	// CorruptAttempt is the [State.Attempt] in which the node has found the target corrupt, or 0.
-	CorruptAttempt uint64
-	// Rejected is the digest of an image that the node found faulty.
-	Rejected string
-	// RollbackReason is why the node last rolled back.
-	RollbackReason condition.Condition
-	// Problem is what blocks the node's step: a full disk, an unreachable registry, a pod that may not be evicted.
-	Problem condition.Condition
 	// UnhealthyReason is why the node is not healthy. That need not block its step: a node without an API server can
 	// still stage an image.
 	UnhealthyReason condition.Condition
+}
+
+// UpgradeStatus is what a node reports about its own upgrade. It is a part of the node's facts, and the planner gets it
+// as it is. Any member can assert these fields, so one that needs a role or the ledger's consent does not belong here.
+type UpgradeStatus struct {
+	// Model is the hardware model; an image may be faulty on only one model.
+	Model string `json:"model,omitempty"`
+	// Platform is the node's OCI platform, as in Image.Platforms.
+	Platform string `json:"platform,omitempty"`
+	// Staged is the digest ("sha256:…") of a fully downloaded image that is not set to boot yet.
+	Staged string `json:"staged,omitempty"`
+	// Rejected is the digest of the last image that the node found faulty.
+	Rejected string `json:"rejected,omitempty"`
+	// CorruptAttempt is the [State.Attempt] in which the node has found the target corrupt, or 0.
+	CorruptAttempt uint64 `json:"corrupt_attempt,omitempty"`
+	// DrainedFence is the fencing token of a provisional lease under which the node has finished its drain.
+	DrainedFence uint64 `json:"drained_fence,omitempty"`
+	// RollbackReason is why the node rolled back from its last image.
+	RollbackReason condition.Condition `json:"rollback_reason,omitzero"`
+	// Problem is what blocks the node's step: a full disk, an unreachable registry, a pod that may not be evicted.
+	Problem condition.Condition `json:"problem,omitzero"`
 }
 
 func (s *Input) masters() masterSet {
