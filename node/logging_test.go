@@ -85,7 +85,10 @@ var knownLogFields = map[string]string{
 // TestLogFields_MatchDictionary parses the log calls of every package.
 func TestLogFields_MatchDictionary(t *testing.T) {
 	used := map[string]string{}
-	for _, root := range []string{"p2p", "roles", "vpn", "node", "upgrade", "deploy", "internal", "api", "cli", "client", "fleet", "config", "k3s"} {
+	for _, root := range []string{
+		"api", "bundle", "cli", "client", "config", "deploy", "fleet", "internal", "k3s", "lab", "node", "p2p", "roles",
+		"upgrade", "vpn",
+	} {
 		err := filepath.WalkDir(filepath.Join("..", root), func(path string, _ fs.DirEntry, err error) error {
 			if os.IsNotExist(err) ||
 				err == nil && (!strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go")) {
