@@ -23,9 +23,9 @@ var table string
 func Of(test string) time.Duration {
 	name, _, _ := strings.Cut(test, "/")
 	for line := range strings.Lines(table) {
-		var seconds time.Duration
+		var seconds int
 		if _, err := fmt.Sscanf(line, name+" %d", &seconds); err == nil {
-			return seconds * time.Second
+			return time.Duration(seconds) * time.Second
 		}
 	}
 	return Unknown
