@@ -16,7 +16,7 @@ type Notify struct {
 
 // EventKinds are the kinds of events that `muster logs events` shows.
 var EventKinds = []string{
-	"configuration", "conflict", "coordinator", "decision", "disk", "enrolled", "etcd", "failover", "feature",
+	"configuration", "conflict", "coordinator", "decision", "enrolled", "etcd", "failover", "feature",
 	"founding", "generation", "identity", "image", "kubernetes", "ledger", "moved", "phase", "reboot", "recovery",
 	"replacement", "request", "restore", "revoked", "rollout", "site", "site-merged", "snapshot", "stage",
 	"state-corrupt", "tiebreaker", "token", "uplink", "user", "vip", "vpn",
