@@ -91,6 +91,7 @@ func readyOn(node string) workloads.Pod { return workloads.Pod{Node: node} }
 func unreadyOn(node string) workloads.Pod {
 	return workloads.Pod{Node: node, NotReady: "its probe fails"}
 }
+
 func unpulledOn(node string) workloads.Pod {
 	return workloads.Pod{Node: node, NotReady: "ImagePullBackOff", LacksImage: true}
 }
