@@ -15,6 +15,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/machine"
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/deploy/hostos"
 	"github.com/muster-edge/muster/k3s/admin"
 	"github.com/muster-edge/muster/node"
@@ -22,6 +23,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/datadisk"
+	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
 // leaveTimeout is how long the site has to release a node that is being reset.
@@ -83,17 +85,9 @@ told, and --yes gives up all volumes.`,
 			if boot.Slot == upgrade.Recovery && boot.Reset && !confirm.DryRun() { // confirmed before the reboot
 				return finishReset(c, m)
 			}
-			lost := "All data on COS_PERSISTENT (/usr/local) of this machine will be lost. /oem is kept."
-			if m.IsEncrypted() {
-				lost += " The disk is encrypted, and the recovery key cannot restore the data."
-			}
-			if mayHaveDataDisk(m, boot) {
-				lost += "\nA data disk is not erased. The new node starts K3s once you have kept or erased that disk's " +
-					"files with `muster os data-disk`."
-				if m.IsEncrypted() {
-					lost += " That needs this machine's recovery key, which the machine keeps after a reset, but " +
-						"not after a reinstallation. Save the key first (docs/guides/encryption.md)."
-				}
+			lost, err := planReset(c.Context(), m, boot)
+			if err != nil {
+				return err
 			}
 			volumes := ownVolumes(c, m.Root)
 			if proceed, err := confirmReset(c, confirm, lost, volumes, loseVolumes); !proceed {
@@ -119,6 +113,37 @@ told, and --yes gives up all volumes.`,
 	c.MarkFlagsMutuallyExclusive("cancel", "yes")
 	c.MarkFlagsMutuallyExclusive("cancel", "dry-run")
 	return c
+}
+
+// planReset describes what a reset loses. It refuses a reset after which the machine would not start.
+func planReset(ctx context.Context, m *upgrade.Machine, boot upgrade.Boot) (lost string, err error) {
+	sources := cmdutil.ConfigSources(nil)
+	sources.Fetcher = nil
+	cfg, _, err := config.Load(ctx, sources)
+	willEncrypt := err == nil && cfg.EncryptsDisk() // an invalid configuration must not prevent a reset
+	if _, err := os.Stat(filepath.Join(m.Root, unlock.TPMDevice)); willEncrypt && err != nil {
+		return "", cmdutil.RefusedError(fmt.Errorf("install.encrypted_partitions is set, but %w, so it would not start "+
+			"after a reset. Enable the TPM in the firmware settings, or remove that setting", unlock.ErrNoTPM))
+	}
+
+	lost = "All data on COS_PERSISTENT (/usr/local) of this machine will be lost. /oem is kept."
+	if m.IsEncrypted() {
+		lost += " The disk is encrypted, and the recovery key cannot restore the data."
+	}
+	if !mayHaveDataDisk(m, boot) {
+		return lost, nil
+	}
+	lost += "\nA data disk is not erased. The new node starts K3s once you have kept or erased that disk's " +
+		"files with `muster os data-disk`."
+	switch {
+	case m.IsEncrypted():
+		lost += " That needs this machine's recovery key, which the machine keeps after a reset, but " +
+			"not after a reinstallation. Save the key first (docs/guides/encryption.md)."
+	case willEncrypt:
+		lost += " The new node is encrypted, and cannot keep a plaintext disk. Copy its files elsewhere first " +
+			"(docs/guides/data-disk.md)."
+	}
+	return lost, nil
 }
 
 // finishReset carries out the reset for which the recovery system has booted.

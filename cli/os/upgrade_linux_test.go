@@ -20,9 +20,13 @@ import (
 	"github.com/muster-edge/muster/cli/clitest"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/machine"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/node"
 	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/datadisk"
 	"github.com/muster-edge/muster/upgrade/image"
 	"github.com/muster-edge/muster/upgrade/image/imagetest"
+	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
 const cosignTestdata = "../../upgrade/image/testdata/cosign/"
@@ -576,6 +580,35 @@ func TestResetCommand_RequiresConfirmation(t *testing.T) {
 	require.Equal(t, api.ExitOK, clitest.Run(t, "", "os", "reset", "--cancel").Code)
 	require.NotContains(t, next(), "statereset")
 	require.Equal(t, 2, fx.restarts)
+}
+
+func TestResetCommand_RefusesEncryptionWithoutTPM(t *testing.T) {
+	fx, dir := newFixture(t, scarceSpace), t.TempDir()
+	previous := config.DefaultDirs
+	config.DefaultDirs = []string{dir}
+	t.Cleanup(func() { config.DefaultDirs = previous })
+	write := func(path, text string) {
+		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
+		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
+	}
+	write(filepath.Join(dir, "site.yaml"), `#cloud-config
+install: {encrypted_partitions: [COS_PERSISTENT]}
+users:
+  - name: ada
+    groups: [admin]
+    ssh_authorized_keys: [ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl]
+`)
+	write(filepath.Join(fx.Root, node.DefaultStateDir, datadisk.RecordFile), "{}")
+
+	r := clitest.Run(t, "", "os", "reset", "--yes")
+	require.Equal(t, api.ExitRefused, r.Code, r.Stderr)
+	require.Contains(t, r.Stderr, unlock.ErrNoTPM.Error())
+	require.Zero(t, fx.restarts)
+
+	write(filepath.Join(fx.Root, unlock.TPMDevice), "")
+	r = clitest.Run(t, "", "os", "reset", "--yes")
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
+	require.Contains(t, r.Stderr, "cannot keep a plaintext disk")
 }
 
 func TestResetCommand_SchedulesErasureOnlyOnceConfirmed(t *testing.T) {
