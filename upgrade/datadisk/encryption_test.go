@@ -220,6 +220,22 @@ func TestChoose_RefusesDiskThatIsNotEncryptedLikeSystemDisk(t *testing.T) {
 	}
 }
 
+func TestChoose_AcceptsPlaintextDiskAfterItsRemedy(t *testing.T) {
+	m := newEncryptedMachine(t)
+	m.install("")
+	m.boot("")
+	m.writeSales()
+	m.install(firstKey)
+	m.boot(condition.DataDiskNotEmpty)
+	err := m.choose(m.disks[0], false)
+	require.ErrorIs(t, err, upgrade.ErrRefused)
+	m.sh(strings.Split(err.Error(), "`")[1] + " 2>&1")
+	m.sh(`cmp --bytes "$(blockdev --getsize64 "$1")" "$1" /dev/zero`, m.disks[0])
+	require.NoError(t, m.choose(m.disks[0], false))
+	m.boot("")
+	require.True(t, m.opensWith(firstKey))
+}
+
 func TestBackingDevice_IsDiskBelowMapping(t *testing.T) {
 	sys := t.TempDir()
 	writeFile(t, sys+"/dm-1/slaves/vdb", "")

@@ -330,8 +330,8 @@ func (m *Manager) examine(name string, wipe bool) (d disk, formats bool, err err
 func (m *Manager) checkEncryption(d disk) error {
 	switch {
 	case m.luks != nil && !d.isEncrypted:
-		return fmt.Errorf("%s is not encrypted, but the system disk is. Copy its files elsewhere, and then add --wipe "+
-			"to format and encrypt it (docs/guides/data-disk.md)", d)
+		return fmt.Errorf("%s is not encrypted, but the system disk is. Copy its files elsewhere, overwrite it "+
+			"with `blkdiscard --force --zeroout %s`, and run this command again (docs/guides/data-disk.md)", d, d.path)
 	case m.luks == nil && d.isEncrypted:
 		return fmt.Errorf("%s is encrypted, but the system disk is not, so it cannot store the key. Set "+
 			"install.encrypted_partitions and run `muster os reset`, or add --wipe to destroy the data", d)
