@@ -26,8 +26,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// fakeGo has the tests TestA, TestB and TestC, and appends those that it runs to $RAN. The test in $FAIL fails. During
-// the one in $INTERRUPT, which must not be the first, the user presses Ctrl-C.
+// fakeGo has the tests TestA, TestB and TestC, and appends those that it runs to $RAN. The test in $FAIL fails, or the
+// package. During the one in $INTERRUPT, which must not be the first, the user presses Ctrl-C.
 const fakeGo = `#!/usr/bin/env bash
 case $* in
 build*) mkdir -p build/tools && ln -sf "$SELF" build/tools/testreport; exit ;;
@@ -44,6 +44,7 @@ for name in TestA TestB TestC; do
 	[ $name = "${FAIL:-}" ] && action=fail || action=pass
 	printf '{"Action": "%s", "Package": "p", "Test": "%s"}\n' run $name $action $name
 done
+[ "${FAIL:-}" != package ]
 `
 
 // checkout is a repository with hack/test-queue.
@@ -105,6 +106,16 @@ func TestQueue_FailsEvenIfFailedTestPassesAgain(t *testing.T) {
 	c := newCheckout(t)
 	c.runQueue(1, "TestA TestB TestC", "FAIL=TestB")
 	require.Contains(t, c.runQueue(1, "TestB"), "have failed on this code:\n  TestB\n")
+}
+
+func TestQueue_BeginsAgainAfterPackageHasFailed(t *testing.T) {
+	c := newCheckout(t)
+	c.runQueue(1, "TestA TestB TestC", "FAIL=package")
+	c.runQueue(0, "TestA TestB TestC")
+}
+
+func TestQueue_FailsIfItCannotIdentifyTheCode(t *testing.T) {
+	newCheckout(t).runQueue(128, "", "GIT_DIR=/nonexistent")
 }
 
 func TestQueue_SplitsTestsIntoShardsOfEqualDuration(t *testing.T) {
