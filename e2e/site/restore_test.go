@@ -227,6 +227,7 @@ func TestLongRestore_RollbackRevertsMigratedDatastore(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 2
+	config.Soak = time.Minute // on a busy host, the newer K3s serves for long enough to pass a shortened health check
 	config.Extra = map[string]any{"upgrade": map[string]any{"health_deadline": "20s"}}
 	s := startSite(t, 2, config, withImage(buildImage(t, "v1", nil)), func(o *siteOptions) {
 		o.Binds[filepath.Dir(binaries.k3s)] = filepath.Dir(binaries.k3s)
