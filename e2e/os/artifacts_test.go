@@ -144,7 +144,7 @@ func newToken(t testing.TB) string {
 func siteConfig(t testing.TB, machines int, k3s bool) string {
 	t.Helper()
 	return fmt.Sprintf(`#cloud-config
-upgrade.soak: 1s
+upgrade.soak: 20s
 p2p:
   network_token: %s
   minimum_nodes: %d
