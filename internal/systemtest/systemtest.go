@@ -31,7 +31,12 @@ func Slow(t testing.TB) {
 
 // RaiseParallelism runs 16 parallel tests at a time, however few cores there are. Call it from TestMain, before the
 // flags are parsed, if a package's tests mostly wait for timers. -parallel still overrides it.
+//
+// It does nothing with the race detector, which makes such tests compete for one thread until their connections time out.
 func RaiseParallelism() {
+	if hasRaceDetector {
+		return
+	}
 	if err := flag.Set("test.parallel", "16"); err != nil {
 		panic(err)
 	}
