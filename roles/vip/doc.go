@@ -30,5 +30,7 @@
 // No two nodes have the address at once, under any loss, delay, duplication, partition or restart, provided that:
 //   - the rates of their monotonic clocks differ by at most 5 %;
 //   - a new holder waits for [ProbeDuration] before it assigns the address;
+//   - the agent is not stopped between its call of [Lease.Lifetime] and its next system call, which assigns the address.
+//     Linux has no absolute deadline for an address. After such a stop, the agent removes the address again at once;
 //   - the kernel removes the address of an agent that has stopped at most maxKernelDelay after [Lease.Lifetime].
 package vip

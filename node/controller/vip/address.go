@@ -165,20 +165,18 @@ func (a *assigner) finishProbe(r probeResult) {
 
 // assign extends the address's lifetime as far as the lease allows.
 func (a *assigner) assign(l lease.Lease) {
-	seconds := iface.Permanent
-	expiry := time.Time{}
-	if !l.Permanent {
-		now := time.Now()
-		seconds = l.Lifetime(now)
-		expiry = now.Add(time.Duration(seconds) * time.Second)
-	}
+	seconds, expiry := currentLifetime(l)
 	a.applied = l
 	switch isPermanent := a.assigned && a.expiry.IsZero(); {
 	case seconds == 0 && isPermanent:
 		a.err = a.remove()
 	case seconds == 0, !l.Permanent && !expiry.After(a.expiry):
 	default:
-		if a.err = a.kernel.Assign(a.link, a.address, seconds); a.err != nil {
+		a.err = a.kernel.Assign(a.link, a.address, func() int {
+			seconds, expiry = currentLifetime(l) // the lease may have ended during a stall
+			return seconds
+		})
+		if a.err != nil || seconds == 0 {
 			return
 		}
 		if !a.assigned {
@@ -187,6 +185,16 @@ func (a *assigner) assign(l lease.Lease) {
 		a.assigned = true
 		a.expiry = expiry
 	}
+}
+
+// currentLifetime returns the lifetime that a lease allows now, and when that ends. expiry is zero if it is permanent.
+func currentLifetime(l lease.Lease) (seconds int, expiry time.Time) {
+	if l.Permanent {
+		return iface.Permanent, time.Time{}
+	}
+	now := time.Now()
+	seconds = l.Lifetime(now)
+	return seconds, now.Add(time.Duration(seconds) * time.Second)
 }
 
 func (a *assigner) remove() error {

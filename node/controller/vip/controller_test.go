@@ -43,6 +43,7 @@ type kernelState struct {
 	losses    uint64
 	rival     net.HardwareAddr
 	reach     lease.Reach
+	stall     time.Duration // of Assign, before it has found the link
 
 	address       netip.Addr
 	seconds       int
@@ -78,8 +79,11 @@ func (k *fakeKernel) Probe(context.Context, string, netip.Addr) (net.HardwareAdd
 	return k.with(func(s *kernelState) { s.probes++ }).rival, nil
 }
 
-func (k *fakeKernel) Assign(_ string, address netip.Addr, seconds int) error {
-	k.with(func(s *kernelState) { s.address, s.seconds = address, seconds })
+func (k *fakeKernel) Assign(_ string, address netip.Addr, lifetime func() int) error {
+	time.Sleep(k.state().stall)
+	if seconds := lifetime(); seconds > 0 {
+		k.with(func(s *kernelState) { s.address, s.seconds = address, seconds })
+	}
 	return nil
 }
 

@@ -23,8 +23,8 @@ type Kernel interface {
 	Reach(ctx context.Context, link string, hosts []netip.Addr) lease.Reach
 	// Probe returns the MAC address of another device that has the address, or nil after [lease.ProbeDuration].
 	Probe(ctx context.Context, link string, address netip.Addr) (net.HardwareAddr, error)
-	// Assign adds or renews the address, for a number of seconds or [iface.Permanent].
-	Assign(link string, address netip.Addr, seconds int) error
+	// Assign adds or renews the address. See [iface.AddVIP] for lifetime.
+	Assign(link string, address netip.Addr, lifetime func() (seconds int)) error
 	Announce(link string, address netip.Addr) error
 	Remove(address netip.Addr) error
 	// Inherited returns the address that an earlier process assigned permanently, or the zero value.
@@ -82,8 +82,8 @@ func (Linux) Probe(ctx context.Context, link string, address netip.Addr) (net.Ha
 }
 
 // Assign implements [Kernel].
-func (Linux) Assign(link string, address netip.Addr, seconds int) error {
-	return iface.AddVIP(link, address, seconds)
+func (Linux) Assign(link string, address netip.Addr, lifetime func() (seconds int)) error {
+	return iface.AddVIP(link, address, lifetime)
 }
 
 // Announce implements [Kernel].

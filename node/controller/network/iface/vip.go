@@ -64,24 +64,31 @@ func CarrierLosses(link string) uint64 {
 	return count
 }
 
-// AddVIP adds or renews address on the link, with a lifetime of the given seconds or [Permanent].
-func AddVIP(link string, address netip.Addr, seconds int) error {
-	if seconds < 1 {
-		return fmt.Errorf("add virtual IP %s: the lifetime is %d seconds, want at least 1", address, seconds)
+// AddVIP adds or renews address on the link, for the seconds that lifetime returns, which may be [Permanent]. It
+// changes nothing if that is 0.
+//
+// The kernel counts a lifetime from when it gets the request. Looking up the link waits for a lock of the whole kernel,
+// and the process may be stopped meanwhile. AddVIP therefore calls lifetime last, with no other system call between
+// that and the request.
+func AddVIP(link string, address netip.Addr, lifetime func() (seconds int)) error {
+	socket, err := netlink.NewHandle(unix.NETLINK_ROUTE)
+	if err != nil {
+		return fmt.Errorf("add virtual IP %s to %s: %w", address, link, err)
 	}
-	l, err := netlink.LinkByName(link)
+	defer socket.Close()
+	l, err := socket.LinkByName(link)
 	if err != nil {
 		return fmt.Errorf("add virtual IP %s to %s: %w", address, link, err)
 	}
 	// A preferred lifetime of zero marks the address as deprecated, so the kernel avoids it as a source address.
-	a := &netlink.Addr{
-		IPNet: ipNet(netip.PrefixFrom(address, address.BitLen())), ValidLft: seconds, PreferedLft: 0,
-		Flags: unix.IFA_F_NOPREFIXROUTE,
-	}
+	a := &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(address, address.BitLen())), PreferedLft: 0, Flags: unix.IFA_F_NOPREFIXROUTE}
 	if address.Is6() {
 		a.Flags |= unix.IFA_F_NODAD // the caller has probed for it
 	}
-	if err := netlink.AddrReplace(l, a); err != nil {
+	if a.ValidLft = lifetime(); a.ValidLft < 1 {
+		return nil
+	}
+	if err := socket.AddrReplace(l, a); err != nil {
 		return fmt.Errorf("add virtual IP %s to %s: %w", address, link, err)
 	}
 	return nil

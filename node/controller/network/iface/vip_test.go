@@ -94,6 +94,18 @@ func hasAddress(l netlink.Link, address netip.Addr) (bool, error) {
 	return false, err
 }
 
+func lasting(seconds int) func() int { return func() int { return seconds } }
+
+func TestAddVIP_AddsNothingWithoutLifetime(t *testing.T) {
+	address := netip.MustParseAddr("192.168.1.100")
+	inNamespace(t, func(lan netlink.Link) error {
+		require.NoError(t, AddVIP("lan0", address, lasting(0)))
+		on, err := hasAddress(lan, address)
+		require.False(t, on)
+		return err
+	})
+}
+
 func TestAddVIP_ExpiresWithoutRenewal(t *testing.T) {
 	for _, text := range []string{"192.168.1.100", "2001:db8::100"} {
 		address := netip.MustParseAddr(text)
@@ -101,8 +113,8 @@ func TestAddVIP_ExpiresWithoutRenewal(t *testing.T) {
 			name, err := FindLink("", address)
 			require.NoError(t, err)
 			require.Equal(t, "lan0", name)
-			require.NoError(t, AddVIP(name, address, 1))
-			require.NoError(t, AddVIP(name, address, 5), "renewed")
+			require.NoError(t, AddVIP(name, address, lasting(1)))
+			require.NoError(t, AddVIP(name, address, lasting(5)), "renewed")
 			on, err := hasAddress(lan, address)
 			require.NoError(t, err)
 			require.True(t, on)
@@ -126,14 +138,14 @@ func TestPermanentVIP_FindsOnlyPermanentAddress(t *testing.T) {
 		inNamespace(t, func(lan netlink.Link) error {
 			require.NoError(t, Restore(Address{Link: "lan0", Prefix: netip.MustParsePrefix("192.168.1.6/24")}))
 			for seconds, want := range map[int]netip.Addr{100: {}, Permanent: address} {
-				require.NoError(t, AddVIP("lan0", address, seconds))
+				require.NoError(t, AddVIP("lan0", address, lasting(seconds)))
 				found, err := PermanentVIP()
 				require.NoError(t, err)
 				require.Equal(t, want, found)
 				_, err = FindLink("", address)
 				require.NoError(t, err, "it is not the machine's own address")
 			}
-			require.NoError(t, AddVIP("lan0", address, Permanent))
+			require.NoError(t, AddVIP("lan0", address, lasting(Permanent)))
 			require.NoError(t, RemovePermanentVIP())
 			on, err := hasAddress(lan, address)
 			require.False(t, on)
@@ -147,7 +159,7 @@ func TestRemoveVIP_KeepsOtherAddresses(t *testing.T) {
 	inNamespace(t, func(lan netlink.Link) error {
 		fromDHCP := &netlink.Addr{IPNet: ipNet(netip.PrefixFrom(assigned, 24)), ValidLft: 100, PreferedLft: 100}
 		require.NoError(t, netlink.AddrAdd(lan, fromDHCP))
-		require.NoError(t, AddVIP("lan0", held, 100))
+		require.NoError(t, AddVIP("lan0", held, lasting(100)))
 		require.NoError(t, RemoveVIP(held))
 		require.NoError(t, RemoveVIP(held), "again")
 		require.NoError(t, RemoveVIP(assigned))
@@ -171,8 +183,7 @@ func TestFindLink_RejectsAddressOutsideLocalNetworks(t *testing.T) {
 		name, err := FindLink("lan1", netip.MustParseAddr("192.168.2.100"))
 		require.NoError(t, err)
 		require.Equal(t, "lan1", name)
-		require.Error(t, AddVIP("lan9", netip.MustParseAddr("192.168.1.100"), 5))
-		require.Error(t, AddVIP("lan0", netip.MustParseAddr("192.168.1.100"), 0))
+		require.Error(t, AddVIP("lan9", netip.MustParseAddr("192.168.1.100"), lasting(5)))
 		return nil
 	})
 }
@@ -184,7 +195,7 @@ func TestRemoveVIP_ForgetsEarlierHolder(t *testing.T) {
 			require.NoError(t, netlink.NeighAdd(&netlink.Neigh{
 				LinkIndex: lan.Attrs().Index, IP: address.AsSlice(), HardwareAddr: mac, State: netlink.NUD_STALE,
 			}))
-			require.NoError(t, AddVIP("lan0", address, Permanent))
+			require.NoError(t, AddVIP("lan0", address, lasting(Permanent)))
 			require.NoError(t, RemoveVIP(address))
 
 			neighbours, err := netlink.NeighList(lan.Attrs().Index, family(address))
