@@ -313,7 +313,7 @@ func TestIsImportingImages_DetectsOpenArchives(t *testing.T) {
 func TestObserver_ReportsOversizedResponse(t *testing.T) {
 	m, api := newMachine(t), newFakeAPI(t)
 	api.install(m, upstream.KubeletKubeconfig)
-	api.setResponses(&api.node, serve(`{"a":"`+strings.Repeat("x", kubeapi.MaxResponseSize)+`"}`))
+	api.setResponses(&api.node, serve(`{"a":"`+strings.Repeat("x", kubeapi.MaxObjectSize)+`"}`))
 	o := &observer{root: m.root, timeout: observeTimeout}
 	defer o.close()
 	require.Contains(t, o.observe(t.Context(), Agent, "muster-2").Unready.Args["error"], "read /api/v1/nodes/muster-2")

@@ -39,7 +39,7 @@ func (c *Cluster) ReplicateCoreDNS(ctx context.Context) error {
 			return err
 		}
 		var suitable int32
-		if err := forEach(ctx, client, "/api/v1/nodes", "application/json", func(n nodeObject) {
+		if err := kubeapi.Each(ctx, client.Client, "/api/v1/nodes", "", kubeapi.WholeObjects, func(n nodeObject) {
 			if d.fits(n) {
 				suitable++
 			}
@@ -58,7 +58,7 @@ func (c *Cluster) ReplicateCoreDNS(ctx context.Context) error {
 func (c apiClient) findAddon(ctx context.Context, name string) (d deployment, found bool, err error) {
 	autoscaled := false
 	if err = c.GetJSON(ctx, systemDeployments+name, &d); err == nil {
-		err = forEach(ctx, c, systemAutoscalers, "application/json", func(a autoscalingv2.HorizontalPodAutoscaler) {
+		err = kubeapi.Each(ctx, c.Client, systemAutoscalers, "", kubeapi.WholeObjects, func(a autoscalingv2.HorizontalPodAutoscaler) {
 			autoscaled = autoscaled || a.Spec.ScaleTargetRef.Name == name
 		})
 	}

@@ -9,6 +9,7 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 
 	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/kubeapi"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
@@ -25,7 +26,7 @@ func (c *Cluster) ClusterAdminBindings(ctx context.Context) (all []string, err e
 			return err
 		}
 		for _, kind := range []string{"ClusterRoleBinding", "RoleBinding"} {
-			if err := forEach(ctx, client, rbacPath+strings.ToLower(kind)+"s", "application/json", func(b binding) {
+			if err := kubeapi.Each(ctx, client.Client, rbacPath+strings.ToLower(kind)+"s", "", kubeapi.WholeObjects, func(b binding) {
 				if others := b.unmanagedSubjects(); b.RoleRef.Kind == "ClusterRole" && roles[b.RoleRef.Name] && len(others) > 0 {
 					name := strings.TrimPrefix(b.Namespace+"/"+b.Name, "/")
 					all = append(all, fmt.Sprintf("%s %.100s (%.200s)", kind, name, strings.Join(others, ", ")))
@@ -46,7 +47,7 @@ func (c *Cluster) ClusterAdminBindings(ctx context.Context) (all []string, err e
 // role: `view` aggregates the rules of every ClusterRole with a certain label.
 func (c apiClient) wildcardRoles(ctx context.Context) (map[string]bool, error) {
 	all := map[string]bool{clusterAdmin: true}
-	return all, forEach(ctx, c, clusterRolesPath, "application/json", func(r rbacv1.ClusterRole) {
+	return all, kubeapi.Each(ctx, c.Client, clusterRolesPath, "", kubeapi.WholeObjects, func(r rbacv1.ClusterRole) {
 		for _, rule := range r.Rules {
 			if slices.Contains(rule.APIGroups, "*") && slices.Contains(rule.Resources, "*") && slices.Contains(rule.Verbs, "*") {
 				all[r.Name] = true

@@ -15,6 +15,8 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/muster-edge/muster/internal/process"
+
+	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
 const (
@@ -87,7 +89,7 @@ func (e evictor) backends(ctx context.Context, pods []pod) (backends, error) {
 	all := backends{}
 	for namespace := range namespaces {
 		path := endpointSlicesPath(namespace)
-		err := forEach(ctx, e.endpoints, path, "application/json", func(slice discoveryv1.EndpointSlice) {
+		err := kubeapi.Each(ctx, e.endpoints.Client, path, "", kubeapi.WholeObjects, func(slice discoveryv1.EndpointSlice) {
 			if !followsPods(slice.Labels) {
 				return
 			}

@@ -197,7 +197,7 @@ func (e endpoint) pod() string {
 
 // listEndpointSlices returns the EndpointSlices that Kubernetes derives from pods.
 func (c apiClient) listEndpointSlices(ctx context.Context) (all []endpointSlice, err error) {
-	err = forEach(ctx, c, "/apis/discovery.k8s.io/v1/endpointslices", "application/json", func(slice endpointSlice) {
+	err = kubeapi.Each(ctx, c.Client, "/apis/discovery.k8s.io/v1/endpointslices", "", kubeapi.WholeObjects, func(slice endpointSlice) {
 		if followsPods(slice.Labels) {
 			all = append(all, slice)
 		}

@@ -49,7 +49,7 @@ func (c apiClient) dropChartReleases(ctx context.Context, releases map[helmRelea
 
 		Spec struct{ TargetNamespace string }
 	}
-	err := forEach(ctx, c, upstream.HelmChartsPath, "application/json", func(chart helmChart) {
+	err := kubeapi.Each(ctx, c.Client, upstream.HelmChartsPath, "", kubeapi.WholeObjects, func(chart helmChart) {
 		delete(releases, helmRelease{cmp.Or(chart.Spec.TargetNamespace, chart.Namespace), chart.Name})
 	})
 	if kubeapi.IsStatus(err, http.StatusNotFound) { // --disable-helm-controller

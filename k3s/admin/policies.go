@@ -127,7 +127,7 @@ var helmJobName = regexp.MustCompile(upstream.HelmJobPattern)
 
 // deleteHelmPods deletes the selected pods of K3s's Helm jobs. A Job that has not completed creates a new one.
 func (c apiClient) deleteHelmPods(ctx context.Context, isSelected func(pod) bool) (errs error) {
-	err := forEach(ctx, c, "/api/v1/pods?labelSelector="+batchv1.JobNameLabel, "application/json", func(p pod) {
+	err := kubeapi.Each(ctx, c.Client, "/api/v1/pods", batchv1.JobNameLabel, kubeapi.WholeObjects, func(p pod) {
 		if helmJobName.MatchString(p.Labels[batchv1.JobNameLabel]) && isSelected(p) {
 			err := c.Delete(ctx, p.path(), string(p.UID))
 			errs = errors.Join(errs, ignoreStatus(err, http.StatusNotFound, http.StatusConflict))
@@ -152,7 +152,7 @@ func (p pod) predatesPolicy(taints []corev1.Taint) bool {
 // NodeNames returns the names of the Nodes that are not being deleted.
 func (c *Cluster) NodeNames(ctx context.Context) (names []string, err error) {
 	err = c.withClient(k3s.Server, func(client apiClient) error {
-		return forEach(ctx, client, "/api/v1/nodes", metadataList, func(n object) {
+		return kubeapi.Each(ctx, client.Client, "/api/v1/nodes", "", kubeapi.OnlyMetadata, func(n object) {
 			if n.DeletionTimestamp == nil {
 				names = append(names, n.Name)
 			}

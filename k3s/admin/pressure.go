@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
 // NodesWithDiskPressure returns the names of the nodes that evict pods for lack of space.
@@ -18,7 +19,7 @@ func (c *Cluster) NodesWithDiskPressure(ctx context.Context) (names []string, er
 		Status struct{ Conditions []corev1.NodeCondition }
 	}
 	err = c.withClient(k3s.Server, func(client apiClient) error {
-		return forEach(ctx, client, "/api/v1/nodes", "application/json", func(n node) {
+		return kubeapi.Each(ctx, client.Client, "/api/v1/nodes", "", kubeapi.WholeObjects, func(n node) {
 			for _, state := range n.Status.Conditions {
 				if state.Type == corev1.NodeDiskPressure && state.Status == corev1.ConditionTrue {
 					names = append(names, n.Name)

@@ -29,8 +29,8 @@ func (c *Cluster) Spread(ctx context.Context, onlyDNS bool) (evicted bool, err e
 		var nodes []nodeObject
 		var deployments []deployment
 		errs := errors.Join(
-			forEach(ctx, client, "/api/v1/nodes", "application/json", func(n nodeObject) { nodes = append(nodes, n) }),
-			forEach(ctx, client, "/apis/apps/v1/deployments", "application/json", func(d deployment) {
+			kubeapi.Each(ctx, client.Client, "/api/v1/nodes", "", kubeapi.WholeObjects, func(n nodeObject) { nodes = append(nodes, n) }),
+			kubeapi.Each(ctx, client.Client, "/apis/apps/v1/deployments", "", kubeapi.WholeObjects, func(d deployment) {
 				isDNS := d.Namespace == systemNamespace && d.Name == upstream.CoreDNS
 				isSelected := (isDNS || !onlyDNS) && d.Annotations[k3s.RolloutCheckAnnotation] != "false"
 				if isSelected && d.replicas() > 1 {

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 
@@ -35,7 +34,7 @@ func (c *Cluster) UserResources(ctx context.Context) (found []string, err error)
 		releases := map[helmRelease]string{} // one object of each
 		var bundled []helmRelease
 		for _, res := range resources {
-			if err := client.forEachObject(ctx, res, func(o object) {
+			if err := kubeapi.Each(ctx, client.Client, res.path, "", kubeapi.OnlyMetadata, func(o object) {
 				name := res.Kind + " " + strings.TrimPrefix(o.Namespace+"/"+o.Name, "/")
 				switch release := o.release(); {
 				case slices.Contains(ownPolicies, o.Name), len(found) == maxUserResources:
@@ -110,43 +109,6 @@ func (c apiClient) listResources(ctx context.Context) ([]apiResource, error) {
 
 // object is the metadata of any object.
 type object struct{ metav1.PartialObjectMetadata }
-
-// metadataList is the Accept header that requests only metadata.
-const metadataList = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
-
-func (c apiClient) forEachObject(ctx context.Context, res apiResource, fn func(object)) error {
-	return forEach(ctx, c, res.path, metadataList, fn)
-}
-
-// forEach reads a list in pages, so that responses stay below kubeapi.MaxResponseSize. path may have a query.
-func forEach[T any](ctx context.Context, c apiClient, path, accept string, fn func(T)) error {
-	path, selectors, _ := strings.Cut(path, "?")
-	query, err := url.ParseQuery(selectors)
-	if err != nil {
-		return err
-	}
-	query.Set("limit", "250")
-	for {
-		body, err := c.GetAs(ctx, path+"?"+query.Encode(), accept)
-		if err != nil {
-			return err
-		}
-		var list struct {
-			Metadata metav1.ListMeta
-			Items    []T
-		}
-		if err := kubeapi.Decode(body, &list); err != nil {
-			return fmt.Errorf("read %s: %w", path, err)
-		}
-		for _, o := range list.Items {
-			fn(o)
-		}
-		if list.Metadata.Continue == "" {
-			return nil
-		}
-		query.Set("continue", list.Metadata.Continue)
-	}
-}
 
 const systemNamespace = "kube-system"
 

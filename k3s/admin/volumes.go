@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
 const (
@@ -75,12 +76,12 @@ func (c *Cluster) Bindings(ctx context.Context, ignored []Claim) (map[string]str
 	}
 	bound := map[string]string{}
 	err := c.withClient(k3s.Server, func(client apiClient) error {
-		csiErr := forEach(ctx, client, "/apis/storage.k8s.io/v1/csinodes", "application/json", func(n csiNode) {
+		csiErr := kubeapi.Each(ctx, client.Client, "/apis/storage.k8s.io/v1/csinodes", "", kubeapi.WholeObjects, func(n csiNode) {
 			for _, driver := range n.Spec.Drivers {
 				bound[n.Name] = "the CSI driver " + driver.Name
 			}
 		})
-		return errors.Join(csiErr, forEach(ctx, client, volumesPath, "application/json", func(v persistentVolume) {
+		return errors.Join(csiErr, kubeapi.Each(ctx, client.Client, volumesPath, "", kubeapi.WholeObjects, func(v persistentVolume) {
 			if node := onlyNode(v.Spec.NodeAffinity.Required); node != "" && !slices.Contains(ignored, v.Spec.ClaimRef) {
 				bound[node] = "the local volume " + v.Name
 			}
@@ -120,7 +121,7 @@ type persistentVolume struct {
 }
 
 func (c apiClient) localVolumes(ctx context.Context) (all []LocalVolume, err error) {
-	err = forEach(ctx, c, volumesPath, "application/json", func(v persistentVolume) {
+	err = kubeapi.Each(ctx, c.Client, volumesPath, "", kubeapi.WholeObjects, func(v persistentVolume) {
 		claim := v.Spec.ClaimRef
 		node := onlyNode(v.Spec.NodeAffinity.Required)
 		if claim.UID == "" || node == "" {
@@ -231,7 +232,7 @@ func (c apiClient) deleteUsers(ctx context.Context, claim Claim) error {
 	var users []user
 	namespace := "/namespaces/" + url.PathEscape(claim.Namespace)
 	jobsPath := "/apis/batch/v1" + namespace + "/jobs"
-	err := forEach(ctx, c, jobsPath, "application/json", func(j job) {
+	err := kubeapi.Each(ctx, c.Client, jobsPath, "", kubeapi.WholeObjects, func(j job) {
 		if j.Spec.Template.usesClaim(claim.Name) && metav1.GetControllerOf(&j) != nil {
 			users = append(users, user{jobsPath + "/" + url.PathEscape(j.Name), string(j.UID)})
 		}
@@ -239,7 +240,7 @@ func (c apiClient) deleteUsers(ctx context.Context, claim Claim) error {
 	if err != nil {
 		return err
 	}
-	err = forEach(ctx, c, "/api/v1"+namespace+"/pods", "application/json", func(p pod) {
+	err = kubeapi.Each(ctx, c.Client, "/api/v1"+namespace+"/pods", "", kubeapi.WholeObjects, func(p pod) {
 		if p.usesClaim(claim.Name) {
 			users = append(users, user{p.path(), string(p.UID)})
 		}

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
 	"os"
@@ -27,8 +28,19 @@ import (
 // UserAgent identifies Muster. Kubernetes records it as the field manager of the objects that Muster writes.
 const UserAgent = "muster"
 
-// MaxResponseSize limits a response, in bytes. etcd stores no object larger than 1.5 MiB.
-const MaxResponseSize = 4 << 20
+// MaxObjectSize limits an object's JSON, in bytes. The datastore holds at most 2 MiB for an object, and JSON spells a
+// character such as "<" with six bytes.
+const MaxObjectSize = 16 << 20
+
+// readyTimeout limits a request for /readyz.
+const readyTimeout = 5 * time.Second
+
+var (
+	// ErrTooLarge is wrapped if an object exceeds [MaxObjectSize].
+	ErrTooLarge = fmt.Errorf("an object is larger than %d MiB", MaxObjectSize>>20)
+	// ErrNotReady is wrapped by [Client.Diagnose] if the API server is down.
+	ErrNotReady = errors.New("the API server is not ready")
+)
 
 // Client calls one API server. It is safe for concurrent use.
 type Client struct {
@@ -79,19 +91,27 @@ func (c *Client) ClockSkew() time.Duration { return time.Duration(c.skew.Load())
 // Close closes idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-// Get returns the response body for path.
-func (c *Client) Get(ctx context.Context, path string) ([]byte, error) {
-	return c.Do(ctx, http.MethodGet, path, nil)
+// Diagnose returns the error of a failed operation, and adds [ErrNotReady] if the API server now fails /readyz. It
+// returns nil for nil.
+//
+// Only ErrNotReady can ever let a change go ahead without an answer, because the change may be what repairs Kubernetes.
+// After any other error the workloads may be running and unprotected, so the caller must wait, without a timeout.
+func (c *Client) Diagnose(ctx context.Context, err error) error {
+	if err == nil || errors.Is(ctx.Err(), context.Canceled) {
+		return err
+	}
+	// The operation may have used up the caller's deadline, which says nothing about the server.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), readyTimeout)
+	defer cancel()
+	if _, down := c.Get(ctx, "/readyz"); down != nil {
+		return fmt.Errorf("%w: %w", ErrNotReady, err)
+	}
+	return err
 }
 
-// GetAs is like Get, with the given Accept header.
-func (c *Client) GetAs(ctx context.Context, path, accept string) ([]byte, error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, c.base+path, nil)
-	if err != nil {
-		return nil, err
-	}
-	request.Header.Set("Accept", accept)
-	return c.send(request)
+// Get returns the response body for path. Use [Each] for a collection.
+func (c *Client) Get(ctx context.Context, path string) ([]byte, error) {
+	return c.Do(ctx, http.MethodGet, path, nil)
 }
 
 // Delete deletes the object at path only if it has this UID.
@@ -114,32 +134,19 @@ func (c *Client) Apply(ctx context.Context, path string, object []byte) error {
 // ApplyAs is like Apply, for another field manager.
 func (c *Client) ApplyAs(ctx context.Context, manager, path string, object []byte) error {
 	path += "?force=true&fieldManager=" + url.QueryEscape(manager)
-	request, err := http.NewRequestWithContext(ctx, http.MethodPatch, c.base+path, bytes.NewReader(object))
-	if err != nil {
-		return err
-	}
-	request.Header.Set("Content-Type", "application/apply-patch+yaml")
-	_, err = c.send(request)
+	_, err := c.send(ctx, http.MethodPatch, path, http.Header{"Content-Type": {"application/apply-patch+yaml"}}, object)
 	return err
 }
 
-// EachLine streams the response for path line by line, so MaxResponseSize limits only each line.
+// EachLine streams the response for path line by line, so MaxObjectSize limits only each line.
 func (c *Client) EachLine(ctx context.Context, path string, do func(line []byte)) error {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, c.base+path, nil)
+	body, err := c.open(ctx, http.MethodGet, path, nil, nil)
 	if err != nil {
 		return err
 	}
-	request.Header.Set("User-Agent", UserAgent)
-	response, err := c.http.Do(request)
-	if err != nil {
-		return err
-	}
-	defer response.Body.Close()
-	if response.StatusCode/100 != 2 {
-		return &StatusError{Code: response.StatusCode, method: request.Method, path: path, status: response.Status}
-	}
-	lines := bufio.NewScanner(response.Body)
-	lines.Buffer(nil, MaxResponseSize)
+	defer body.Close()
+	lines := bufio.NewScanner(body)
+	lines.Buffer(nil, MaxObjectSize)
 	for lines.Scan() {
 		do(lines.Bytes())
 	}
@@ -148,45 +155,62 @@ func (c *Client) EachLine(ctx context.Context, path string, do func(line []byte)
 
 // Do sends a request with an optional JSON body and returns the response body. PATCH uses a JSON merge patch.
 func (c *Client) Do(ctx context.Context, method, path string, body []byte) ([]byte, error) {
+	header := http.Header{}
+	if body != nil {
+		header.Set("Content-Type", "application/json")
+	}
+	if method == http.MethodPatch {
+		header.Set("Content-Type", "application/merge-patch+json")
+	}
+	return c.send(ctx, method, path, header, body)
+}
+
+// send returns the whole body of a successful response.
+func (c *Client) send(ctx context.Context, method, path string, header http.Header, body []byte) ([]byte, error) {
+	response, err := c.open(ctx, method, path, header, body)
+	if err != nil {
+		return nil, err
+	}
+	defer response.Close()
+	text, err := io.ReadAll(io.LimitReader(response, MaxObjectSize+1))
+	if len(text) > MaxObjectSize {
+		err = ErrTooLarge
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", path, err)
+	}
+	return text, nil
+}
+
+// open sends a request, and returns the body of a successful response or a [*StatusError].
+func (c *Client) open(ctx context.Context, method, path string, header http.Header, body []byte) (io.ReadCloser, error) {
 	request, err := http.NewRequestWithContext(ctx, method, c.base+path, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
-	if body != nil {
-		request.Header.Set("Content-Type", "application/json")
-	}
-	if method == http.MethodPatch {
-		request.Header.Set("Content-Type", "application/merge-patch+json")
-	}
-	return c.send(request)
-}
-
-func (c *Client) send(request *http.Request) ([]byte, error) {
+	maps.Copy(request.Header, header)
 	request.Header.Set("User-Agent", UserAgent)
 	response, err := c.http.Do(request)
 	if err != nil {
 		return nil, err
 	}
-	defer response.Body.Close()
 	if date, err := http.ParseTime(response.Header.Get("Date")); err == nil {
 		c.skew.Store(int64(time.Since(date)))
 	}
-	body, err := io.ReadAll(io.LimitReader(response.Body, MaxResponseSize))
-	if err != nil {
-		return nil, err
+	if response.StatusCode/100 == 2 {
+		return response.Body, nil
 	}
-	if response.StatusCode/100 != 2 {
-		var status struct {
-			Message string
-			Details struct{ Causes []statusCause }
-		}
-		_ = json.Unmarshal(body, &status) // a proxy's error need not be a Status
-		return nil, &StatusError{
-			Code: response.StatusCode, method: request.Method, path: request.URL.RequestURI(), status: response.Status,
-			message: status.Message, causes: status.Details.Causes,
-		}
+	defer response.Body.Close()
+	var status struct {
+		Message string
+		Details struct{ Causes []statusCause }
 	}
-	return body, nil
+	// A proxy's error need not be a Status.
+	_ = json.NewDecoder(io.LimitReader(response.Body, MaxObjectSize)).Decode(&status)
+	return nil, &StatusError{
+		Code: response.StatusCode, method: method, path: request.URL.RequestURI(), status: response.Status,
+		message: status.Message, causes: status.Details.Causes,
+	}
 }
 
 // StatusError is a response with a non-2xx status.

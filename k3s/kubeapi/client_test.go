@@ -1,18 +1,20 @@
 package kubeapi_test
 
 import (
+	"context"
 	"crypto/ed25519"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"io/fs"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"k8s.io/client-go/util/cert"
 
@@ -21,7 +23,7 @@ import (
 )
 
 // open returns a client of a server with this handler, and the path of its kubeconfig.
-func open(t *testing.T, resp http.HandlerFunc) (*kubeapi.Client, string) {
+func open(t testing.TB, resp http.HandlerFunc) (*kubeapi.Client, string) {
 	t.Helper()
 	server := httptest.NewTLSServer(resp)
 	t.Cleanup(server.Close)
@@ -79,13 +81,43 @@ func TestStatusError_QuotesServerMessage(t *testing.T) {
 	require.EqualError(t, err, `PATCH /x: 403 Forbidden ("policy \"mine\" denied\x1b[2J it")`)
 }
 
-func TestClient_TruncatesOversizedResponse(t *testing.T) {
-	c, _ := open(t, func(w http.ResponseWriter, _ *http.Request) {
-		_, _ = w.Write([]byte(strings.Repeat("x", kubeapi.MaxResponseSize+1)))
-	})
-	body, err := c.Get(t.Context(), "/")
-	require.NoError(t, err)
-	require.Len(t, body, kubeapi.MaxResponseSize)
+func TestClient_RefusesOversizedResponse(t *testing.T) {
+	for size, want := range map[int]error{kubeapi.MaxObjectSize: nil, kubeapi.MaxObjectSize + 1: kubeapi.ErrTooLarge} {
+		c, _ := open(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, size)) })
+		_, err := c.Get(t.Context(), "/")
+		require.ErrorIs(t, err, want)
+	}
+}
+
+func TestDiagnose_AsksReadyz(t *testing.T) {
+	failure := errors.New("unreadable")
+	expired, cancel := context.WithTimeout(t.Context(), 0)
+	defer cancel()
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	for name, tc := range map[string]struct {
+		ctx    context.Context
+		readyz int
+		isDown bool
+	}{
+		"ready":                     {t.Context(), http.StatusOK, false},
+		"not ready":                 {t.Context(), http.StatusInternalServerError, true},
+		"expired credentials":       {t.Context(), http.StatusUnauthorized, true},
+		"ready, after the deadline": {expired, http.StatusOK, false},
+		"down, after the deadline":  {expired, http.StatusInternalServerError, true},
+		"canceled":                  {canceled, http.StatusInternalServerError, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c, _ := open(t, func(w http.ResponseWriter, r *http.Request) {
+				assert.Equal(t, "/readyz", r.URL.Path)
+				w.WriteHeader(tc.readyz)
+			})
+			require.NoError(t, c.Diagnose(tc.ctx, nil))
+			err := c.Diagnose(tc.ctx, failure)
+			require.ErrorIs(t, err, failure)
+			require.Equal(t, tc.isDown, errors.Is(err, kubeapi.ErrNotReady))
+		})
+	}
 }
 
 func TestClient_DetectsChangedKubeconfig(t *testing.T) {

@@ -30,7 +30,11 @@ var outOfRangeTime = regexp.MustCompile(`"(?:-\d+|\d{5,})-\d\d-\d\d(T[\d:.]+Z")`
 // Do not decode the quantities in an object that another node can write, such as a Node's status or a Pod's containers.
 // Parsing one takes time and memory that grow with its exponent.
 func Decode(body []byte, into any) error {
-	err := json.Unmarshal(body, into)
+	return retryTimes(json.Unmarshal(body, into), body, into)
+}
+
+// retryTimes decodes body again if a time caused the first attempt's error, and otherwise returns that error.
+func retryTimes(err error, body []byte, into any) error {
 	if _, isTime := errors.AsType[*time.ParseError](err); isTime {
 		return json.Unmarshal(outOfRangeTime.ReplaceAll(body, []byte(`"0001-01-01$1`)), into)
 	}

@@ -110,35 +110,6 @@ func IgnoreAbsent(err error) error {
 	return err
 }
 
-// Media types for [List].
-const (
-	WholeObjects = "application/json"
-	OnlyMetadata = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
-)
-
-// List returns the objects of a collection that match a label selector.
-func List[T any](ctx context.Context, c *Client, path, selector, accept string) (all []T, err error) {
-	query := url.Values{"labelSelector": {selector}, "limit": {"100"}}
-	for {
-		body, err := c.GetAs(ctx, path+"?"+query.Encode(), accept)
-		if err != nil {
-			return nil, err
-		}
-		var page struct {
-			Metadata metav1.ListMeta
-			Items    []T
-		}
-		if err := Decode(body, &page); err != nil {
-			return nil, fmt.Errorf("read %s: %w", path, err)
-		}
-		all = append(all, page.Items...)
-		if page.Metadata.Continue == "" {
-			return all, nil
-		}
-		query.Set("continue", page.Metadata.Continue)
-	}
-}
-
 // CollectionPath returns the path of a resource's objects in a namespace, or in all of them if that is empty.
 func CollectionPath(api, namespace, resource string) string {
 	if namespace == "" {
