@@ -65,11 +65,11 @@ func (p LocalPods) Endpoints(ctx context.Context, of netprobe.Backend) (all []En
 
 // findService returns a Service, or the zero value. kube-proxy may only list them.
 func findService(ctx context.Context, c *kubeapi.Client, namespace, name string) (corev1.Service, error) {
-	var services corev1.ServiceList
 	by := url.Values{"fieldSelector": {"metadata.name=" + name}}
-	err := c.GetJSON(ctx, "/api/v1/namespaces/"+url.PathEscape(namespace)+"/services?"+by.Encode(), &services)
-	if err != nil || len(services.Items) == 0 {
+	path := kubeapi.CollectionPath("/api/v1", namespace, "services") + "?" + by.Encode()
+	services, err := kubeapi.List[corev1.Service](ctx, c, path, "", kubeapi.WholeObjects)
+	if len(services) == 0 {
 		return corev1.Service{}, err
 	}
-	return services.Items[0], nil
+	return services[0], nil
 }

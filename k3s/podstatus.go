@@ -17,27 +17,23 @@ func hasReportedPods(ctx context.Context, root string, c *kubeapi.Client, node s
 	if !exists(root + upstream.ContainerdStateDir) { // the node uses another runtime
 		return true
 	}
-	var pods struct {
-		Items []struct {
-			Status struct {
-				ContainerStatuses []struct {
-					ContainerID string
-					Ready       bool
-				}
+	type pod struct {
+		Status struct {
+			ContainerStatuses []struct {
+				ContainerID string
+				Ready       bool
 			}
 		}
 	}
+	isStale := false
 	query := url.Values{"fieldSelector": {"status.phase=Running,spec.nodeName=" + node}}
-	if c.GetJSON(ctx, "/api/v1/pods?"+query.Encode(), &pods) != nil {
-		return false // the next poll asks again
-	}
-	for _, pod := range pods.Items {
-		for _, container := range pod.Status.ContainerStatuses {
+	err := kubeapi.Each(ctx, c, "/api/v1/pods?"+query.Encode(), "", kubeapi.WholeObjects, func(p pod) {
+		for _, container := range p.Status.ContainerStatuses {
 			id, isOurs := strings.CutPrefix(container.ContainerID, "containerd://")
 			if isOurs && container.Ready && !exists(filepath.Join(root, upstream.ContainerdTaskDir, id)) {
-				return false
+				isStale = true
 			}
 		}
-	}
-	return true
+	})
+	return err == nil && !isStale // after an error, the next poll asks again
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 
@@ -99,9 +98,9 @@ func (c *Cluster) OverrideBudgets(ctx context.Context, node string) (deleted []s
 			if err != nil {
 				return err
 			}
-			var budgets policyv1.PodDisruptionBudgetList
-			err = client.GetJSON(ctx, "/apis/policy/v1/namespaces/"+p.pod.Namespace+"/poddisruptionbudgets", &budgets)
-			if err != nil || workloads.hasReplicaElsewhere(p.pod, budgets.Items) {
+			path := "/apis/policy/v1/namespaces/" + p.pod.Namespace + "/poddisruptionbudgets"
+			budgets, err := listTrimmed[policyv1.PodDisruptionBudget](ctx, client, path, "")
+			if err != nil || workloads.hasReplicaElsewhere(p.pod, budgets) {
 				return err
 			}
 		}
@@ -147,22 +146,20 @@ func (c *Cluster) ReplicasStarting(ctx context.Context, node string) (starting b
 
 // workloads are the objects of one namespace that show where an application's replicas are.
 type workloads struct {
-	pods   struct{ Items []pod }
-	claims struct {
-		Items []metav1.PartialObjectMetadata
-	}
+	pods    []pod
+	claims  []metav1.PartialObjectMetadata
 	volumes []LocalVolume // of all namespaces
 }
 
 func (c apiClient) listWorkloads(
 	ctx context.Context, namespace string, volumes []LocalVolume,
 ) (w workloads, err error) {
-	path := "/namespaces/" + namespace
 	w.volumes = volumes
-	err = errors.Join(
-		c.GetJSON(ctx, "/api/v1"+path+"/pods?"+url.Values{"fieldSelector": {notTerminated}}.Encode(), &w.pods),
-		c.GetJSON(ctx, "/api/v1"+path+"/persistentvolumeclaims", &w.claims),
-	)
+	if w.pods, err = listTrimmed[pod](ctx, c, livePodsPath(namespace), ""); err != nil {
+		return w, err
+	}
+	path := kubeapi.CollectionPath("/api/v1", namespace, "persistentvolumeclaims")
+	w.claims, err = listTrimmed[metav1.PartialObjectMetadata](ctx, c, path, "")
 	return w, err
 }
 
@@ -171,7 +168,7 @@ func (c apiClient) listWorkloads(
 func (w workloads) hasReplicaElsewhere(p pod, budgets []policyv1.PodDisruptionBudget) bool {
 	isElsewhere := func(node string) bool { return node != "" && node != p.Spec.NodeName }
 	var replicas []pod
-	for _, other := range w.pods.Items {
+	for _, other := range w.pods {
 		// The budget alone is not enough: the one that CloudNativePG gives its primary selects only that pod.
 		if !haveSameController(&p, &other) && !shareBudget(budgets, p, other) {
 			continue
@@ -181,15 +178,15 @@ func (w workloads) hasReplicaElsewhere(p pod, budgets []policyv1.PodDisruptionBu
 		}
 		replicas = append(replicas, other)
 	}
-	return slices.ContainsFunc(w.claims.Items, func(claim metav1.PartialObjectMetadata) bool {
+	return slices.ContainsFunc(w.claims, func(claim metav1.PartialObjectMetadata) bool {
 		isUsed := slices.ContainsFunc(replicas, func(replica pod) bool { return replica.usesClaim(claim.Name) })
 		return (isUsed || haveSameController(&p, &claim)) && isElsewhere(w.nodeOf(claim))
 	})
 }
 
 func (w workloads) isStartingOn(node string) bool {
-	return slices.ContainsFunc(w.claims.Items, func(claim metav1.PartialObjectMetadata) bool {
-		users := slices.DeleteFunc(slices.Clone(w.pods.Items), func(p pod) bool { return !p.usesClaim(claim.Name) })
+	return slices.ContainsFunc(w.claims, func(claim metav1.PartialObjectMetadata) bool {
+		users := slices.DeleteFunc(slices.Clone(w.pods), func(p pod) bool { return !p.usesClaim(claim.Name) })
 		// An operator may not have recreated its pod yet.
 		isWanted := len(users) > 0 || metav1.GetControllerOf(&claim) != nil
 		return w.nodeOf(claim) == node && isWanted && !slices.ContainsFunc(users, pod.isReady)

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/kubeapi"
 )
@@ -54,6 +56,23 @@ const requestTimeout = 6 * time.Second
 
 // apiClient adds this package's requests to a Kubernetes client.
 type apiClient struct{ *kubeapi.Client }
+
+// listTrimmed returns the objects of a collection without their annotations and managed fields. A tenant can make those
+// large, and create many objects.
+func listTrimmed[T any, P interface {
+	*T
+	metav1.Object
+}](ctx context.Context, c apiClient, path, labelSelector string) (all []T, err error) {
+	err = kubeapi.Each(ctx, c.Client, path, labelSelector, kubeapi.WholeObjects, func(o T) {
+		P(&o).SetAnnotations(nil)
+		P(&o).SetManagedFields(nil)
+		all = append(all, o)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return all, nil
+}
 
 // withClient calls fn with a client that uses the node's credentials for role.
 func (c *Cluster) withClient(role k3s.Role, fn func(apiClient) error) error {

@@ -148,25 +148,15 @@ func (s *DrainState) choose(replicas []pod, services backends) (spare, unprotect
 
 // DNSStarting reports whether cluster DNS has pods and none of them is ready. Only a server may call it.
 func (c *Cluster) DNSStarting(ctx context.Context) (starting bool, err error) {
-	var pods, ready int
+	var pods []pod
 	err = c.withClient(k3s.Server, func(client apiClient) error {
-		var list struct{ Items []pod }
-		query := url.Values{"labelSelector": {upstream.DNSPodSelector}}
-		if err := client.GetJSON(ctx, "/api/v1/namespaces/"+systemNamespace+"/pods?"+query.Encode(), &list); err != nil {
-			return err
-		}
-		pods = len(list.Items)
-		for _, p := range list.Items {
-			if p.isReady() {
-				ready++
-			}
-		}
-		return nil
+		pods, err = listTrimmed[pod](ctx, client, "/api/v1/namespaces/"+systemNamespace+"/pods", upstream.DNSPodSelector)
+		return err
 	})
 	if err != nil {
 		return false, fmt.Errorf("list the cluster DNS pods: %w", err)
 	}
-	return pods > 0 && ready == 0, nil
+	return len(pods) > 0 && !slices.ContainsFunc(pods, pod.isReady), nil
 }
 
 // Uncordon makes the local Node schedulable again if Drain cordoned it.
@@ -211,11 +201,12 @@ const notTerminated = "status.phase!=Succeeded,status.phase!=Failed"
 // listPods returns the pods on a node that have not terminated.
 func (c apiClient) listPods(ctx context.Context, node string) ([]pod, error) {
 	query := url.Values{"fieldSelector": {"spec.nodeName=" + node + "," + notTerminated}}
-	var list struct{ Items []pod }
-	if err := c.GetJSON(ctx, "/api/v1/pods?"+query.Encode(), &list); err != nil {
-		return nil, err
-	}
-	return list.Items, nil
+	return listTrimmed[pod](ctx, c, "/api/v1/pods?"+query.Encode(), "")
+}
+
+// livePodsPath lists the pods in a namespace that have not terminated.
+func livePodsPath(namespace string) string {
+	return "/api/v1/namespaces/" + url.PathEscape(namespace) + "/pods?fieldSelector=" + url.QueryEscape(notTerminated)
 }
 
 // isReady reports whether the pod is ready and not terminating.

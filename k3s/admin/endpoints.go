@@ -15,7 +15,6 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/muster-edge/muster/internal/process"
-
 	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/url"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -49,13 +48,12 @@ func (c *Cluster) SetOutOfService(ctx context.Context, name string) error {
 // that remain out of service.
 func (c *Cluster) ReturnToService(ctx context.Context) (returned, remaining []string, err error) {
 	err = c.withClient(k3s.Server, func(client apiClient) error {
-		var list struct{ Items []nodeObject }
-		query := url.Values{"labelSelector": {outOfServiceLabel}}
-		if err := client.GetJSON(ctx, "/api/v1/nodes?"+query.Encode(), &list); err != nil {
+		nodes, err := listTrimmed[nodeObject](ctx, client, "/api/v1/nodes", outOfServiceLabel)
+		if err != nil {
 			return err
 		}
 		var errs error
-		for _, node := range list.Items {
+		for _, node := range nodes {
 			name := node.Name
 			isBack, err := client.hasRecovered(ctx, node)
 			if isBack {

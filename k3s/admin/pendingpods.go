@@ -48,27 +48,25 @@ func (c *Cluster) DiagnosePendingPods(ctx context.Context) (all condition.List, 
 // recentEvents returns the latest events with this reason, at most one per key.
 func (c apiClient) recentEvents(
 	ctx context.Context, reason string, keyOf func(corev1.Event) string,
-) ([]corev1.Event, error) {
-	query := url.Values{"fieldSelector": {"reason=" + reason}, "limit": {"500"}}
-	body, err := c.Get(ctx, "/api/v1/events?"+query.Encode())
-	if err != nil {
-		return nil, err
-	}
-	var list corev1.EventList
-	if err := kubeapi.Decode(sanitize.JSON(body, sanitize.Line), &list); err != nil {
-		return nil, fmt.Errorf("read events: %w", err)
-	}
-	slices.SortFunc(list.Items, func(a, b corev1.Event) int { return b.LastTimestamp.Compare(a.LastTimestamp.Time) })
-	var latest []corev1.Event
-	seen := map[string]bool{}
-	for _, e := range list.Items {
-		isCurrent := time.Since(e.LastTimestamp.Time) < maxEventAge
-		if key := keyOf(e); !seen[key] && isCurrent && len(latest) < maxEvents {
-			seen[key] = true
-			latest = append(latest, e)
+) (latest []corev1.Event, err error) {
+	path := "/api/v1/events?" + url.Values{"fieldSelector": {"reason=" + reason}}.Encode()
+	err = kubeapi.Each(ctx, c.Client, path, "", kubeapi.WholeObjects, func(e corev1.Event) {
+		if time.Since(e.LastTimestamp.Time) >= maxEventAge {
+			return
 		}
-	}
-	return latest, nil
+		e.Message = sanitize.Line(e.Message)
+		e.Source.Host = sanitize.Line(e.Source.Host)
+		e.InvolvedObject.Namespace = sanitize.Line(e.InvolvedObject.Namespace)
+		i := slices.IndexFunc(latest, func(other corev1.Event) bool { return keyOf(other) == keyOf(e) })
+		if i < 0 {
+			latest = append(latest, e)
+		} else if e.LastTimestamp.After(latest[i].LastTimestamp.Time) {
+			latest[i] = e
+		}
+		slices.SortStableFunc(latest, func(a, b corev1.Event) int { return b.LastTimestamp.Compare(a.LastTimestamp.Time) })
+		latest = latest[:min(len(latest), maxEvents)]
+	})
+	return latest, err
 }
 
 // sandboxID matches the ID in a kubelet's messages, which differs for each attempt.

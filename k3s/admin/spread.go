@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"slices"
 	"time"
 
@@ -34,6 +33,7 @@ func (c *Cluster) Spread(ctx context.Context, onlyDNS bool) (evicted bool, err e
 				isDNS := d.Namespace == systemNamespace && d.Name == upstream.CoreDNS
 				isSelected := (isDNS || !onlyDNS) && d.Annotations[k3s.RolloutCheckAnnotation] != "false"
 				if isSelected && d.replicas() > 1 {
+					d.Annotations, d.ManagedFields = nil, nil // see listTrimmed
 					deployments = append(deployments, d)
 				}
 			}),
@@ -55,14 +55,12 @@ func (c *Cluster) Spread(ctx context.Context, onlyDNS bool) (evicted bool, err e
 // spread evicts one of a Deployment's pods if they are ready and stateless, share a node, and are all older than the
 // return of another node that fits them.
 func (e evictor) spread(ctx context.Context, d deployment, nodes []nodeObject) (evicted bool, err error) {
-	var list struct{ Items []pod }
-	query := url.Values{"labelSelector": {metav1.FormatLabelSelector(d.Spec.Selector)}, "fieldSelector": {notTerminated}}
-	err = e.pods.GetJSON(ctx, "/api/v1/namespaces/"+d.Namespace+"/pods?"+query.Encode(), &list)
-	if err != nil || len(list.Items) < 2 {
+	pods, err := listTrimmed[pod](ctx, e.pods, livePodsPath(d.Namespace), metav1.FormatLabelSelector(d.Spec.Selector))
+	if err != nil || len(pods) < 2 {
 		return false, err
 	}
-	newest := slices.MaxFunc(list.Items, func(a, b pod) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) })
-	mustStay := slices.ContainsFunc(list.Items, func(p pod) bool {
+	newest := slices.MaxFunc(pods, func(a, b pod) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) })
+	mustStay := slices.ContainsFunc(pods, func(p pod) bool {
 		return p.Spec.NodeName != newest.Spec.NodeName || !p.isReady() || p.isStateful()
 	})
 	hasTarget := slices.ContainsFunc(nodes, func(n nodeObject) bool {

@@ -216,14 +216,14 @@ const maxRefusalAge = 20 * time.Minute
 // podRefusal returns why a workload has recently failed to create a pod, as under Pod Security, or "" if that is unknown.
 func (s *session) podRefusal(ctx context.Context, workload liveObject) string {
 	query := url.Values{"fieldSelector": {"involvedObject.uid=" + string(workload.Metadata.UID)}}
-	var events corev1.EventList
+	var last corev1.Event
 	path := kubeapi.CollectionPath("/api/v1", workload.Metadata.Namespace, "events")
-	err := s.api.GetJSON(ctx, path+"?"+query.Encode(), &events)
-	if err != nil || len(events.Items) == 0 {
-		return ""
-	}
-	slices.SortStableFunc(events.Items, func(a, b corev1.Event) int { return a.LastTimestamp.Compare(b.LastTimestamp.Time) })
-	if last := events.Items[len(events.Items)-1]; last.Reason == "FailedCreate" && time.Since(last.LastTimestamp.Time) < maxRefusalAge {
+	err := kubeapi.Each(ctx, s.api, path+"?"+query.Encode(), "", kubeapi.WholeObjects, func(e corev1.Event) {
+		if !e.LastTimestamp.Time.Before(last.LastTimestamp.Time) {
+			last = e
+		}
+	})
+	if err == nil && last.Reason == "FailedCreate" && time.Since(last.LastTimestamp.Time) < maxRefusalAge {
 		return last.Message
 	}
 	return ""

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/waitfor"
@@ -63,37 +62,44 @@ func checkGate(ctx context.Context, kubeconfig string, g rollout.Gate) (rollout.
 	if err != nil {
 		return g, err
 	}
-	objects, err := readObjects(ctx, kubeconfig, g)
-	if kubeapi.IgnoreAbsent(err) != nil {
-		return g, fmt.Errorf("it cannot be read: %w", err)
-	} else if err != nil || len(objects) == 0 {
-		return g, errors.New("there is no such object")
-	}
-	for _, object := range objects {
-		if err := wanted.Check(object); err != nil {
+	isFound, culprit := false, g
+	var failure error
+	err = eachObject(ctx, kubeconfig, g, func(object json.RawMessage) {
+		isFound = true
+		if failure != nil {
+			return
+		}
+		if failure = wanted.Check(object); failure != nil {
 			var o metav1.PartialObjectMetadata
 			_ = kubeapi.Decode(object, &o) // otherwise the message has no name
-			return rollout.Gate{Kind: g.Kind, Namespace: o.Namespace, Name: o.Name}, err
+			culprit = rollout.Gate{Kind: g.Kind, Namespace: o.Namespace, Name: o.Name}
 		}
+	})
+	if kubeapi.IgnoreAbsent(err) != nil {
+		return g, fmt.Errorf("it cannot be read: %w", err)
+	} else if err != nil || !isFound {
+		return g, errors.New("there is no such object")
 	}
-	return g, nil
+	return culprit, failure
 }
 
-func readObjects(ctx context.Context, kubeconfig string, g rollout.Gate) ([]json.RawMessage, error) {
+// eachObject calls do for each object that a gate selects.
+func eachObject(ctx context.Context, kubeconfig string, g rollout.Gate, do func(json.RawMessage)) error {
 	client, err := kubeapi.Open(kubeconfig, gateTimeout)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer client.Close()
-	path, _, err := (&kubeapi.Resolver{Client: client}).Locate(ctx, &unstructured.Unstructured{Object: map[string]any{
-		"apiVersion": g.APIVersion, "kind": g.Kind, "metadata": map[string]any{"namespace": g.Namespace, "name": g.Name},
-	}})
+	path, _, err := (&kubeapi.Resolver{Client: client}).Locate(ctx, kubeapi.NewObject(g.APIVersion, g.Kind, g.Namespace, g.Name))
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if g.Name == "" {
-		return kubeapi.List[json.RawMessage](ctx, client, path, g.Selector, kubeapi.WholeObjects)
+		return kubeapi.Each(ctx, client, path, g.Selector, kubeapi.WholeObjects, do)
 	}
 	object, err := client.Get(ctx, path)
-	return []json.RawMessage{object}, err
+	if err == nil {
+		do(object)
+	}
+	return err
 }
