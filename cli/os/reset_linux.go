@@ -200,7 +200,11 @@ func ownVolumes(c *cobra.Command, root string) []string {
 	ctx, cancel := context.WithTimeout(c.Context(), machine.PlanTimeout)
 	defer cancel()
 	status, _ := api.Call(ctx, cmdutil.Client(c), api.GetStatus, nil)
-	return (&admin.Cluster{Root: root}).OwnVolumes(ctx, status.Hostname)
+	names, mayHaveMore := (&admin.Cluster{Root: root}).OwnVolumes(ctx, status.Hostname)
+	if mayHaveMore {
+		return append(names, api.UnknownVolumes)
+	}
+	return names
 }
 
 // confirmReset describes what is lost, and reports whether the user agrees. --yes alone gives up no volume.

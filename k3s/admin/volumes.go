@@ -99,16 +99,17 @@ func (v LocalVolume) isServedBy(p pod) bool {
 }
 
 // OwnVolumes names the local volumes of this node, which is called node. It completes [k3s.Volumes] with the cluster's
-// list if it can get that, which a worker never can.
-func (c *Cluster) OwnVolumes(ctx context.Context, node string) []string {
+// list if it can get that, which a worker never can. mayHaveMore means that a ready API server did not give that list.
+func (c *Cluster) OwnVolumes(ctx context.Context, node string) (all []string, mayHaveMore bool) {
 	names := k3s.Volumes(c.Root)
-	listed, _ := c.LocalVolumes(ctx)
+	isServing := c.IsServing(ctx) // first, because the callers have no time left once the list has timed out
+	listed, err := c.LocalVolumes(ctx)
 	for _, v := range listed {
 		if v.Node == node && v.LostWith == "" {
 			names[v.name] = v.Claim.Namespace + "/" + v.Claim.Name
 		}
 	}
-	return slices.Compact(slices.Sorted(maps.Values(names)))
+	return slices.Compact(slices.Sorted(maps.Values(names))), isServing && err != nil
 }
 
 type persistentVolume struct {

@@ -110,8 +110,8 @@ func TestLocalVolumes_IgnoresMarkWhileReadyPodUsesVolume(t *testing.T) {
 	for ready, lostWith := range map[string]string{"True": "", "False": "A"} {
 		f, c := newFakeStorage(t)
 		f.putVolume("db", `"annotations": {"`+lostWithAnnotation+`": "A"},`, hostnameKey, "n1")
-		f.objects["/api/v1/pods"] = fmt.Sprintf(`{"items": [{"metadata": {"namespace": "shop"}, "spec": {%s},
-			"status": {"conditions": [{"type": "Ready", "status": %q}]}}]}`, mounting("db"), ready)
+		f.objects["/api/v1/pods/db-0"] = fmt.Sprintf(`{"metadata": {"namespace": "shop"}, "spec": {%s},
+			"status": {"conditions": [{"type": "Ready", "status": %q}]}}`, mounting("db"), ready)
 		all, err := c.LocalVolumes(t.Context())
 		require.NoError(t, err)
 		require.Equal(t, lostWith, all[0].LostWith)
@@ -127,9 +127,17 @@ func TestOwnVolumes_CombinesDiskMountsAndCluster(t *testing.T) {
 	f.putVolume("static", "", hostnameKey, "n1")
 	f.putVolume("unused", "", hostnameKey, "n1")
 	f.putVolume("other", "", hostnameKey, "n2")
-	require.Equal(t, []string{"shop/db", "shop/static", "shop/unused"}, c.OwnVolumes(t.Context(), "n1"))
+	check := func(when string, wantMore bool, want ...string) {
+		names, mayHaveMore := c.OwnVolumes(t.Context(), "n1")
+		require.Equal(t, want, names, when)
+		require.Equal(t, wantMore, mayHaveMore, when)
+	}
+	f.objects["/readyz"] = "ok"
+	check("on a master", false, "shop/db", "shop/static", "shop/unused")
+	f.put(volumesPath+"/pv-bad", "pv", "", `"claimRef": 1`)
+	check("with an unreadable list", true, "pv-static", "shop/db")
 	require.NoError(t, os.Remove(c.Root+k3s.KubeconfigPath(k3s.Server)))
-	require.Equal(t, []string{"pv-static", "shop/db"}, c.OwnVolumes(t.Context(), "n1"), "on a worker")
+	check("on a worker", false, "pv-static", "shop/db")
 }
 
 func TestMarkVolumesLost_KeepsMarkOfEarlierNode(t *testing.T) {

@@ -21,8 +21,8 @@ type Cluster interface {
 	merge.Cluster
 	coordinator.VolumeLister
 	coordinator.StorageLister
-	// OwnVolumes names the local volumes of this node.
-	OwnVolumes(ctx context.Context, node string) []string
+	// OwnVolumes names the local volumes of this node, and reports whether the list may be incomplete.
+	OwnVolumes(ctx context.Context, node string) (names []string, mayHaveMore bool)
 	// SaveEtcd writes an online snapshot of the local etcd.
 	SaveEtcd(context.Context, io.Writer) error
 	// IssueCertificate returns a client certificate that binds key to the user with this ID, and the CA of the API

@@ -20,7 +20,10 @@ func (c *Commands) planVolumes(ctx context.Context, s *site.Snapshot, change *ap
 	if change.Action == roles.RequestLeave { // a node may not have claims deleted, because it may be stolen
 		ctx, cancel := context.WithTimeout(ctx, coordinator.VolumeListTimeout)
 		defer cancel()
-		change.Volumes = c.Cluster.OwnVolumes(ctx, change.Hostname)
+		var mayHaveMore bool
+		if change.Volumes, mayHaveMore = c.Cluster.OwnVolumes(ctx, change.Hostname); mayHaveMore {
+			change.Volumes = append(change.Volumes, api.UnknownVolumes)
+		}
 		if len(change.Volumes) > 0 {
 			add("the cluster loses these local volumes, although their data stays on the disk: %s",
 				strings.Join(change.Volumes, ", "))
