@@ -3,6 +3,8 @@ package condition
 var skipGates = Advise("To reboot without waiting, for this change only, run %s.",
 	OnMaster.Run("muster rollout resume --skip-gates"))
 
+var ignoreBudgets = OnNode.Run("muster node reboot --ignore-budgets").at(subjectNode)
+
 // Conditions of the restart sequence, in its order.
 var (
 	RestartQueued = define(Definition{
@@ -36,7 +38,20 @@ var (
 		Message: "The reboot is postponed, because pod {pod} may not be evicted: {budget}. The node is uncordoned, and " +
 			"tries again later.",
 		Remedy: Advise("Repair the application's other replicas. To reboot anyway and risk an outage, run %s on the node.",
-			OnNode.Run("muster node reboot --ignore-budgets").at(subjectNode)),
+			ignoreBudgets),
+	})
+	RebootAwaitsJob = define(Definition{
+		Code: "RebootAwaitsJob", Type: TypeRestartPending, Severity: Warning,
+		Message: "The reboot is postponed until pod {pod} has finished its Job: {budget}. The node is uncordoned, and " +
+			"tries again later.",
+		Remedy: Advise("Wait for the Job, or delete it. To reboot anyway and interrupt it, run %s on the node.", ignoreBudgets),
+	})
+	DrainFailed = define(Definition{
+		Code: "DrainFailed", Type: TypeRestartPending, Severity: Warning,
+		Message: "The reboot is postponed, because the drain fails although the API server is ready: {error}. The node " +
+			"tries again later.",
+		Remedy: Advise("Repair or delete the object or webhook that the error names. To reboot anyway and risk an outage, "+
+			"run %s on the node.", ignoreBudgets),
 	})
 	Rebooting = define(Definition{
 		Code: "Rebooting", Type: TypeRestartPending, Severity: Pending,

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/lab"
 )
 
 // A node is drained before a coordinated reboot and uncordoned afterwards.
@@ -111,6 +112,16 @@ func TestLongReboot_KeepsLastGoodReplica(t *testing.T) {
 	kubectl("uncordon", master)
 	kubectl("scale", "deployment", "db", "--replicas", "4")
 	kubectl("rollout", "status", "deployment", "db", "--timeout=10s")
+	for i := range 3 { // JSON spells "<" with six bytes, so these add 4.5 MB to the list of the worker's pods
+		manifest := fmt.Sprintf(`{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "large-%d", "annotations": {"a": %q}},
+			"spec": {"nodeName": %q, "containers": [{"name": "large", "image": "large"}]}}`,
+			i, strings.Repeat("<", 250_000), s.rows()[worker].Hostname)
+		s.eventually(shortTimeout, "a large pod", func() error {
+			return s.Kubectl(t.Context(), lab.Command{
+				Args: []string{"apply", "--server-side", "--filename", "-"}, Stdin: strings.NewReader(manifest),
+			})
+		})
+	}
 
 	s.stubReboot(worker)
 	s.run(worker, "muster", "node", "reboot")

@@ -16,12 +16,14 @@ import (
 	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
-// ProtectedPod is a good replica that a PodDisruptionBudget does not allow to be evicted now.
+// ProtectedPod is a good replica, or the pod of a Job, that a PodDisruptionBudget does not allow to be evicted now.
 type ProtectedPod struct {
 	// Name is NAMESPACE/NAME.
 	Name string
 	// Budget is the API server's explanation, which names the budget.
 	Budget string
+	// IsJob means that the pod ends by itself, so its budget cannot hold up the node forever.
+	IsJob bool
 
 	pod pod
 }
@@ -30,37 +32,45 @@ type ProtectedPod struct {
 type nodePods struct {
 	allowed   []pod // including those that terminate
 	protected []ProtectedPod
-	// unhealthy pods are refused although they are not ready. A drain deletes them, because an application that is down
-	// everywhere would otherwise block the reboot that repairs it, and keep its volumes attached.
-	unhealthy []pod
+	// overridden pods are deleted despite their budgets. Those are the Jobs in a rollback, and pods that are not ready: an
+	// application that is down everywhere would otherwise block the reboot that repairs it, and keep its volumes attached.
+	overridden []pod
 }
 
 // checkBudgets tries the evictions in a dry run. With an error, protected pods may be listed as allowed.
-func (c apiClient) checkBudgets(ctx context.Context, node string) (all nodePods, errs error) {
+func (c apiClient) checkBudgets(ctx context.Context, node string, isRollback bool) (all nodePods, errs error) {
 	pods, errs := c.listPods(ctx, node)
 	for _, p := range pods {
 		if !p.isEvictable() {
 			continue
 		}
+		if p.DeletionTimestamp != nil { // no budget applies, and a namespace that is being deleted refuses evictions
+			all.allowed = append(all.allowed, p)
+			continue
+		}
+		isJob := p.isControlledBy("Job")
 		err := c.evict(ctx, p, &metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}})
 		switch budget, blocked := blockingBudget(err); {
 		case !blocked:
 			all.allowed = append(all.allowed, p)
 			errs = errors.Join(errs, ignoreStatus(err, http.StatusNotFound))
-		case p.isReady() || p.isServingReplica():
-			all.protected = append(all.protected, ProtectedPod{Name: p.name(), Budget: budget, pod: p})
+		case isJob && isRollback:
+			all.overridden = append(all.overridden, p)
+		case isJob, p.isReady(), p.isServingReplica():
+			all.protected = append(all.protected, ProtectedPod{Name: p.name(), Budget: budget, IsJob: isJob, pod: p})
 		case p.isApplication():
-			all.unhealthy = append(all.unhealthy, p)
+			all.overridden = append(all.overridden, p)
 		}
 	}
 	return all, errs
 }
 
-// isApplication reports whether the pod belongs to a Deployment or a StatefulSet, or has a claim. Only then do its
-// namespace's pods and claims show whether it has replicas. Longhorn's engine, for one, has a budget for each node.
+// isApplication reports whether the pod belongs to a Deployment or a StatefulSet, or has a claim and is not a Job's. Only
+// then do its namespace's pods and claims show whether it has replicas. Longhorn's engine, for one, has a budget for each
+// node.
 func (p pod) isApplication() bool {
 	hasClaim := slices.ContainsFunc(p.Spec.Volumes, func(v map[string]any) bool { return v["persistentVolumeClaim"] != nil })
-	return hasClaim || p.isControlledBy("ReplicaSet", "StatefulSet")
+	return (hasClaim && !p.isControlledBy("Job")) || p.isControlledBy("ReplicaSet", "StatefulSet")
 }
 
 // deletePod deletes a pod gracefully, whatever its budget says.
@@ -84,7 +94,7 @@ func blockingBudget(err error) (explanation string, blocked bool) {
 // kubelet cannot see the pods of other nodes.
 func (c *Cluster) OverrideBudgets(ctx context.Context, node string) (deleted []string, err error) {
 	err = c.withClient(k3s.Server, func(client apiClient) error {
-		pods, err := client.checkBudgets(ctx, node)
+		pods, err := client.checkBudgets(ctx, node, false)
 		protected := slices.DeleteFunc(pods.protected, func(p ProtectedPod) bool { return !p.pod.isApplication() })
 		if err != nil || len(protected) == 0 {
 			return err

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"path"
@@ -11,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
 // budgetSite is an API server on which a budget protects every pod of the Node "a". The pods are lists in JSON.
@@ -67,7 +69,18 @@ func engineJSON(ready string) string {
 	return strings.Replace(replicaJSON("engine", "engine", "", "a", ready), "persistentVolumeClaim", "hostPath", 1)
 }
 
-func TestDrain_LetsBudgetsProtectOnlyReadyPods(t *testing.T) {
+// jobJSON returns the pod of a Job, which has a claim.
+func jobJSON(ready string) string {
+	return strings.Replace(replicaJSON("backup", "backup", "", "a", ready), "Cluster", "Job", 1)
+}
+
+// largePodsJSON returns three pods without a controller. Each has an annotation of 250 kB, which the API server spells
+// with 1.5 MB.
+func largePodsJSON() string {
+	return strings.Repeat(`{"metadata": {"annotations": {"a": "`+strings.Repeat(`\u003c`, 250_000)+`"}}},`, 3)
+}
+
+func TestDrain_LetsBudgetsProtectOnlyReadyPodsAndJobs(t *testing.T) {
 	justUnready := strings.Replace(replicaJSON("db-1", "db", "", "a", "False"),
 		`"type"`, fmt.Sprintf(`"lastTransitionTime": %q, "type"`, time.Now().Add(time.Minute).Format(time.RFC3339)), 1)
 	for name, c := range map[string]struct {
@@ -78,7 +91,14 @@ func TestDrain_LetsBudgetsProtectOnlyReadyPods(t *testing.T) {
 		"overlapping budgets": {pod: replicaJSON("overlap", "db", "primary", "a", "True"), protected: []string{"shop/overlap"}},
 		"crashing":            {pod: replicaJSON("db-1", "db", "", "a", "False"), leaving: []string{"db-1"}, deleted: []string{"db-1"}},
 		"only just unready":   {pod: justUnready, leaving: []string{"db-1"}},
-		"unready engine":      {pod: engineJSON("False")},
+		"Job":                 {pod: jobJSON("True"), protected: []string{"shop/backup"}},
+		"unready Job":         {pod: jobJSON("False"), protected: []string{"shop/backup"}},
+		"among large pods":    {pod: largePodsJSON() + replicaJSON("db-1", "db", "", "a", "True"), protected: []string{"shop/db-1"}},
+		"terminating": {
+			pod:     strings.Replace(jobJSON("True"), `"name"`, `"deletionTimestamp": "2026-01-01T00:00:00Z", "name"`, 1),
+			leaving: []string{"backup"},
+		},
+		"unready engine": {pod: engineJSON("False")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			site, state := &budgetSite{t: t, local: c.pod}, &DrainState{CanEvict: true}
@@ -90,10 +110,62 @@ func TestDrain_LetsBudgetsProtectOnlyReadyPods(t *testing.T) {
 			for _, p := range state.Protected {
 				protected = append(protected, p.Name)
 				require.NotEmpty(t, p.Budget)
+				require.Equal(t, p.Name == "shop/backup", p.IsJob)
 			}
 			require.Equal(t, c.protected, protected)
 		})
 	}
+}
+
+func TestDrain_OverridesOnlyJobsInRollback(t *testing.T) {
+	site := &budgetSite{t: t, local: jobJSON("True") + "," + replicaJSON("db-1", "db", "primary", "a", "True")}
+	state := &DrainState{CanEvict: true, IsRollback: true}
+	leaving, err := newTestCluster(t, k3s.Agent, site).Drain(t.Context(), k3s.Agent, "a", state)
+	require.NoError(t, err)
+	require.Equal(t, []string{"backup"}, leaving)
+	require.Equal(t, []string{"backup"}, site.deleted)
+	require.Len(t, state.Protected, 1)
+	require.Equal(t, "shop/db-1", state.Protected[0].Name)
+}
+
+func TestDrain_TellsFailureFromOutage(t *testing.T) {
+	drain := func(c *Cluster) error {
+		_, err := c.Drain(t.Context(), k3s.Agent, "a", &DrainState{CanEvict: true, MustSucceed: true})
+		return err
+	}
+	// Every response is an empty object, unless it is listed.
+	cluster := func(statuses map[string]int, pods string) *Cluster {
+		return newTestCluster(t, k3s.Agent, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.WriteHeader(cmp.Or(statuses[path.Base(r.URL.Path)], http.StatusOK))
+			if r.URL.Path == "/api/v1/pods" {
+				fmt.Fprint(w, pods)
+				return
+			}
+			fmt.Fprint(w, "{}")
+		}))
+	}
+	const truncated = `{"items": [{"meta`
+	for name, c := range map[string]*Cluster{
+		"unreadable list":  cluster(nil, truncated),
+		"refused cordon":   cluster(map[string]int{"a": http.StatusForbidden}, "{}"),
+		"refused eviction": cluster(map[string]int{"eviction": http.StatusInternalServerError}, `{"items": [`+jobJSON("True")+`]}`),
+	} {
+		err := drain(c)
+		require.Error(t, err, name)
+		require.NotErrorIs(t, err, kubeapi.ErrNotReady, name)
+	}
+	require.ErrorIs(t, drain(cluster(map[string]int{"readyz": http.StatusInternalServerError}, truncated)), kubeapi.ErrNotReady)
+	require.ErrorIs(t, drain(&Cluster{Root: t.TempDir()}), kubeapi.ErrNotReady, "K3s has never run")
+	require.NoError(t, drain(cluster(map[string]int{"a": http.StatusNotFound}, "{}")), "the kubelet has not registered")
+}
+
+func TestListPods_KeepsNoAnnotations(t *testing.T) {
+	c := newTestCluster(t, k3s.Server, &budgetSite{t: t, local: `{"metadata": {"annotations": {"a": "b"}, "managedFields": [{}]}}`})
+	require.NoError(t, c.withClient(k3s.Server, func(client apiClient) error {
+		pods, err := client.listPods(t.Context(), "a")
+		require.Equal(t, []pod{{}}, pods)
+		return err
+	}))
 }
 
 func TestDrain_RemembersProtectedPodsWithoutAPI(t *testing.T) {
@@ -118,6 +190,7 @@ func TestOverrideBudgets_DeletesOnlySoleReplicas(t *testing.T) {
 	}{
 		"only replica":           {budgetSite{claim: testClaim{"db-1", "db", "a"}}, []string{"db-1"}},
 		"storage engine":         {budgetSite{local: engineJSON("True") + ","}, []string{"db-1"}},
+		"Job":                    {budgetSite{local: jobJSON("True") + ","}, []string{"db-1"}},
 		"other application":      {budgetSite{others: replicaJSON("web", "web", "", "b", "True")}, []string{"db-1"}},
 		"replica on same node":   {budgetSite{others: pending, claim: testClaim{"db-2", "", "a"}}, []string{"db-1"}},
 		"replica catches up":     {budgetSite{others: catchingUp}, nil},

@@ -6,6 +6,7 @@ package admin
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"time"
 
@@ -86,6 +87,16 @@ func (c *Cluster) withKubeconfig(path string, fn func(apiClient) error) error {
 	}
 	defer client.Close()
 	return fn(apiClient{client})
+}
+
+// diagnose is [kubeapi.Client.Diagnose]. Without usable credentials, the node has no API server either.
+func (c *Cluster) diagnose(ctx context.Context, role k3s.Role, err error) error {
+	client, openErr := kubeapi.Open(c.Root+k3s.KubeconfigPath(role), requestTimeout)
+	if openErr != nil {
+		return fmt.Errorf("%w: %w", kubeapi.ErrNotReady, err)
+	}
+	defer client.Close()
+	return client.Diagnose(ctx, err)
 }
 
 // IsServing reports whether the local API server is ready now, whereas [k3s.State] may be ten seconds old. It returns

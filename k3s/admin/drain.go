@@ -35,6 +35,13 @@ type DrainState struct {
 	Patience time.Duration
 	// CanEvict means that the pods have somewhere to go. Otherwise the drain only cordons the node and checks the budgets.
 	CanEvict bool
+	// IsRollback means that budgets do not protect the pods of Jobs.
+	IsRollback bool
+	// MustSucceed means that an error holds up the caller even after the drain's timeout, unless the API server is down.
+	// Only then does [Cluster.Drain] ask for /readyz, and wrap [kubeapi.ErrNotReady].
+	MustSucceed bool
+	// SucceededAt is the last step without an error, and ReadyAt the last one at which the API server was not down.
+	SucceededAt, ReadyAt time.Time
 	// Protected are the pods that budgets kept at the last step that could tell.
 	Protected []ProtectedPod
 	// WasBlocked means that Protected has had a pod.
@@ -55,10 +62,11 @@ func (c *Cluster) Drain(
 	ctx context.Context, role k3s.Role, node string, state *DrainState,
 ) (leaving []string, err error) {
 	err = c.withClient(role, func(client apiClient) error {
-		if err := client.cordon(ctx, node, true); err != nil {
+		// A kubelet that has not registered must not hold up the reboot that repairs it.
+		if err := ignoreStatus(client.cordon(ctx, node, true), http.StatusNotFound); err != nil {
 			return err
 		}
-		pods, err := client.checkBudgets(ctx, node)
+		pods, err := client.checkBudgets(ctx, node, state.IsRollback)
 		if err == nil || len(pods.protected) > 0 {
 			state.Protected = pods.protected
 			state.WasBlocked = state.WasBlocked || len(pods.protected) > 0
@@ -66,7 +74,7 @@ func (c *Cluster) Drain(
 		if !state.CanEvict {
 			return err
 		}
-		for _, p := range pods.unhealthy {
+		for _, p := range pods.overridden {
 			leaving = append(leaving, p.Name)
 			if time.Since(p.Status.Conditions.readyChangedAt()) >= unhealthyDelay {
 				err = errors.Join(err, client.deletePod(ctx, p))
@@ -85,6 +93,9 @@ func (c *Cluster) Drain(
 		}
 		return errors.Join(err, client.evictAll(ctx, others), c.evictReplicas(ctx, role, client, replicas, state))
 	})
+	if err != nil && state.MustSucceed {
+		err = c.diagnose(ctx, role, err)
+	}
 	if err != nil {
 		return leaving, fmt.Errorf("drain Node %s: %w", node, err)
 	}

@@ -175,7 +175,8 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 	if m.Request.Kind == rollout.KindReassignment && s.State.Reassignments.Due.ID != id {
 		m.Request = rollout.RestartRequest{}
 	}
-	if code := f.BudgetProblem.Code; code == condition.RebootPostponed || code == condition.RestartHookFailed {
+	switch f.BudgetProblem.Code {
+	case condition.RebootPostponed, condition.RebootAwaitsJob, condition.DrainFailed, condition.RestartHookFailed:
 		m.Postponement = f.BudgetProblem
 	}
 	_, m.Leaving = s.State.Requests[id]

@@ -110,10 +110,15 @@ func (r restart) checkSite() condition.List {
 		return r.BlockedReason.List()
 	case r.AwaitsTiebreaker && r.m.Master && r.canAwaitTiebreaker():
 		return condition.RestartAwaitsTiebreaker.New().List()
-	case r.reboots():
+	case r.reboots() && !(r.isRollback() && YieldsToRollback(r.m.Postponement)):
 		return r.m.Postponement.About(r.m.ID).List()
 	}
 	return nil
+}
+
+// YieldsToRollback reports whether a rollback goes ahead despite this [Machine.Postponement].
+func YieldsToRollback(postponement condition.Condition) bool {
+	return postponement.Code == condition.RebootAwaitsJob || postponement.Code == condition.DrainFailed
 }
 
 // canAwaitTiebreaker reports whether the restart is a planned interruption. A [KindK3sRestart] is none, because it

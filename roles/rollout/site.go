@@ -85,8 +85,8 @@ type Machine struct {
 
 	// Request is the machine's pending restart request.
 	Request RestartRequest
-	// Postponement is set while the machine declines to reboot, because a PodDisruptionBudget protects one of its pods
-	// or its restart hook fails.
+	// Postponement is set while the machine declines to reboot, because a PodDisruptionBudget protects one of its pods,
+	// or its drain or its restart hook fails.
 	Postponement condition.Condition
 	// Serving means that its API server responds, even if the machine is unhealthy.
 	Serving bool

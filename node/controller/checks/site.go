@@ -87,13 +87,15 @@ func decideRedundancy(s *site.Snapshot) health.Result {
 }
 
 // revisionCheck passes if the site runs its configuration and its release, or has not missed a whole window for them.
-// It also fails if any planned reboot has stalled.
+// It also fails if any planned reboot has stalled, or its drain has failed.
 type revisionCheck struct {
 	// currentAt is when the site was last seen up to date. A spare that joins with an old image has missed no window.
 	currentAt time.Time
 	// blocker is the object of the gate, or the node with the restart hook, that has held up a reboot since blockedSince.
 	blocker      string
 	blockedSince time.Time
+	// postponement is the last failed drain, or whatever has postponed that node's reboot since.
+	postponement condition.Condition
 }
 
 // stallTimeout is how long a reboot may wait for one object or hook. Rebuilding a large volume takes hours.
@@ -116,8 +118,28 @@ func (c *revisionCheck) stalledReboot(in rollout.Input) condition.List {
 	return condition.List{condition.RebootStalled.New("duration", stallTimeout), wait}
 }
 
+// failedDrain returns the failure of a drain whose reboot is still wanted, or nil. It outlasts the node's next attempt,
+// so that the alert does not end and fire again.
+func (c *revisionCheck) failedDrain(in rollout.Input) condition.List {
+	for _, m := range in.Machines {
+		isSameNode := m.ID == c.postponement.Node && !m.Postponement.IsZero()
+		if isSameNode || (m.Alive && m.Postponement.Code == condition.DrainFailed) {
+			c.postponement = m.Postponement.About(m.ID)
+		}
+	}
+	if c.postponement.Code != condition.DrainFailed {
+		return nil
+	}
+	lease, isLeased := in.State.Leases[c.postponement.Node]
+	isDraining := isLeased && !lease.Started
+	if _, isWaiting := in.GatedReboots()[c.postponement.Node]; !isWaiting && !isDraining {
+		c.postponement = condition.Condition{}
+	}
+	return c.postponement.List()
+}
+
 func (c *revisionCheck) decide(in rollout.Input, configuration api.Configuration) health.Result {
-	if stall := c.stalledReboot(in); stall != nil {
+	if stall := append(c.stalledReboot(in), c.failedDrain(in)...); len(stall) > 0 {
 		return failure(stall)
 	}
 	if configuration.State == api.ConfigurationHalted {

@@ -76,3 +76,28 @@ func TestRevisionCheck_FailsIfARebootStalls(t *testing.T) {
 	require.Empty(t, after(0, rollout.Input{}))
 	require.Empty(t, after(stallTimeout, rollout.Input{Gate: condition.WaitingForGateCheck.New()}))
 }
+
+func TestRevisionCheck_FailsWhileADrainDoes(t *testing.T) {
+	failed := condition.DrainFailed.New("error", "unexpected EOF")
+	reboot := rollout.RestartRequest{Subject: rollout.Reboot("")}
+	m := &rollout.Machine{ID: "w1", Alive: true, Request: reboot, Postponement: failed}
+	in := rollout.Input{Machines: []*rollout.Machine{m}}
+	var check revisionCheck
+	fails := func() bool { return check.decide(in, api.Configuration{}).Causes.Has(condition.DrainFailed) }
+	require.True(t, fails())
+
+	m.Postponement = condition.Condition{}
+	require.True(t, fails(), "the node is about to try again")
+	in.State.Leases = map[string]rollout.Lease{"w1": {Subject: reboot.Subject, Fence: 1}}
+	require.True(t, fails(), "it tries again")
+	in.State.Leases["w1"] = rollout.Lease{Subject: reboot.Subject, Fence: 1, Started: true}
+	require.False(t, fails(), "it reboots")
+
+	in.State.Leases = nil
+	m.Postponement = failed
+	require.True(t, fails())
+	m.Postponement = condition.RebootAwaitsJob.New("pod", "shop/backup-1", "budget", "backup")
+	require.False(t, fails(), "the drain works again")
+	m.Postponement, m.Request = failed, rollout.RestartRequest{}
+	require.False(t, fails(), "no reboot is wanted")
+}

@@ -6,6 +6,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -83,6 +84,9 @@ func TestCheckGates_NamesWhatFails(t *testing.T) {
 
 	failing(func(g *rollout.Gate) { g.Namespace, g.Selector = "storage", "app=db" })
 	require.Contains(t, a.lastURI.Load(), "/namespaces/storage/volumes?labelSelector=app%3Ddb")
+
+	a.Put(t, "volumes/storage/large", `{"a": "`+strings.Repeat("<", 750_000)+`", "status": {"robustness": "healthy"}}`)
+	require.Equal(t, "Volume storage/rebuilding", failing(all), "it follows an object of 4.5 MB")
 
 	a.isDown.Store(true)
 	require.Equal(t, "Volume storage/attached", failing(named("attached")), "it cannot be read")

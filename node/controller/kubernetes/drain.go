@@ -2,6 +2,7 @@ package kubernetes
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"time"
 
@@ -9,6 +10,7 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/admin"
+	"github.com/muster-edge/muster/k3s/kubeapi"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 )
@@ -16,8 +18,8 @@ import (
 // dnsReadyTimeout bounds a master's wait for cluster DNS, from the start of the drain. DNS may be down anyway.
 const dnsReadyTimeout = time.Minute
 
-// budgetCheckTimeout is how long a node that cannot evict tries to learn its budgets. Then it proceeds, because the
-// reboot may be what repairs Kubernetes.
+// budgetCheckTimeout is how long a drain must have failed, or the API server been down, for that to be the outcome. It
+// is also how long a node that cannot evict tries to learn its budgets.
 const budgetCheckTimeout = 30 * time.Second
 
 // maxListedPods is how many pods a condition names.
@@ -42,13 +44,17 @@ type NodeDrainer struct {
 // Drain cordons the node, evicts its pods and returns what it waits for. The drain is over when the pods are gone, have
 // no other node to go to, or have had their time. The caller decides about those that remain in state.Protected. In a
 // site of one node it does nothing, because no wait could open a budget.
+//
+// With state.MustSucceed, a drain that keeps failing returns [condition.DrainFailed] from then on. It is over only if the
+// API server is down, because the reboot may be what repairs Kubernetes.
 func (d *NodeDrainer) Drain(ctx context.Context, s *site.Snapshot, state *admin.DrainState) condition.Condition {
 	if !s.State.Policy.Kubernetes || len(s.State.ActiveMembers()) == 1 {
 		return condition.Condition{}
 	}
 	timeout := s.Settings.DrainTimeout.Limit()
 	if state.Start.IsZero() { // the second half of the timeout is left for the last replicas to terminate
-		*state = admin.DrainState{Start: time.Now(), Patience: timeout / 2}
+		state.Start = time.Now()
+		state.Patience = timeout / 2
 	}
 	state.CanEvict = d.K3s.State().Running && (state.CanEvict || hasOtherReadyNode(s))
 	d.uncordoned.Store(false)
@@ -62,10 +68,22 @@ func (d *NodeDrainer) Drain(ctx context.Context, s *site.Snapshot, state *admin.
 		limit += timeout
 	}
 	isEvicting := state.CanEvict && elapsed < limit
+	isDown := errors.Is(err, kubeapi.ErrNotReady)
+	if err == nil {
+		state.SucceededAt = time.Now()
+	}
+	if !isDown {
+		state.ReadyAt = time.Now()
+	}
+	isNewFailure := time.Since(state.SucceededAt) < budgetCheckTimeout
+	isNewOutage := isDown && time.Since(state.ReadyAt) < budgetCheckTimeout
+	isRetrying := isEvicting || elapsed < budgetCheckTimeout || (state.MustSucceed && (isNewFailure || isNewOutage))
 	switch {
-	case err != nil && (isEvicting || elapsed < budgetCheckTimeout):
+	case err != nil && isRetrying:
 		return condition.TypeRestartPending.Pending("The node's pods could not be evicted: {error}.",
 			"error", sanitize.Line(err.Error()))
+	case err != nil && state.MustSucceed && !isDown:
+		return condition.DrainFailed.New("error", sanitize.Line(err.Error()))
 	case len(leaving) > 0 && isEvicting:
 		return condition.TypeRestartPending.Pending(
 			"The node is draining (timeout: {timeout}). Pods left: {count}, including {pods}.",
@@ -76,7 +94,7 @@ func (d *NodeDrainer) Drain(ctx context.Context, s *site.Snapshot, state *admin.
 	// The evicted pod may have been the only CoreDNS pod. Its replacement needs an API server to become ready, and this
 	// master may run the only one, so wait before rebooting.
 	if isEvicting && s.IsMaster() && elapsed < dnsReadyTimeout {
-		if starting, err := d.Cluster.DNSStarting(ctx); err == nil && starting {
+		if starting, err := d.Cluster.DNSStarting(ctx); starting || err != nil {
 			return condition.TypeRestartPending.Pending("The drain is waiting until cluster DNS is ready on another node.")
 		}
 	}

@@ -10,8 +10,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/admin"
+	"github.com/muster-edge/muster/k3s/kubeapi"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -23,6 +25,7 @@ type fakePods struct {
 
 	leaving, protected, dnsStarting time.Duration
 	err                             error
+	dnsErr                          error
 	start                           time.Time
 }
 
@@ -39,7 +42,7 @@ func (p fakePods) Drain(_ context.Context, _ k3s.Role, _ string, state *admin.Dr
 }
 
 func (p fakePods) DNSStarting(context.Context) (bool, error) {
-	return time.Since(p.start) < p.dnsStarting, nil
+	return time.Since(p.start) < p.dnsStarting, p.dnsErr
 }
 
 // drainDuration returns how long a master drains, in a site whose other node is offline.
@@ -63,6 +66,7 @@ func TestNodeDrainer_MasterWaitsBrieflyForClusterDNS(t *testing.T) {
 	for startup, want := range map[time.Duration]time.Duration{0: 0, 7 * time.Second: 7 * time.Second, time.Hour: dnsReadyTimeout} {
 		require.Equal(t, want, drainDuration(t, fakePods{dnsStarting: startup}, 0, true))
 	}
+	require.Equal(t, dnsReadyTimeout, drainDuration(t, fakePods{dnsErr: kubeapi.ErrTooLarge}, 0, true))
 }
 
 // A replacement only drains, so no budget holds it up for longer than this.
@@ -85,6 +89,58 @@ func TestNodeDrainer_EndsWithoutKubernetesAPI(t *testing.T) {
 	pods := fakePods{err: errors.New("connection refused")}
 	require.Equal(t, budgetCheckTimeout, drainDuration(t, pods, 0, false), "one failed check proves nothing")
 	require.Equal(t, 2*time.Minute, drainDuration(t, pods, 0, true))
+}
+
+// failingPods is a node whose pods never leave. Its drain fails with the error for the time since the start.
+type failingPods struct {
+	Drainer
+
+	errAt func(time.Duration) error
+}
+
+func (p failingPods) Drain(_ context.Context, _ k3s.Role, _ string, state *admin.DrainState) ([]string, error) {
+	return []string{"db-0"}, p.errAt(time.Since(state.Start))
+}
+
+func TestNodeDrainer_FailsUnlessAPIServerIsDown(t *testing.T) {
+	const timeout = 2 * time.Minute
+	unreadable, down := kubeapi.ErrTooLarge, kubeapi.ErrNotReady
+	// The error is different from the timeout on, for this long.
+	for name, c := range map[string]struct {
+		usual, different error
+		duration         time.Duration
+		want             condition.Code
+		wantAfter        time.Duration
+	}{
+		"unreadable":           {usual: unreadable, want: condition.DrainFailed},
+		"down":                 {usual: down},
+		"one failed step":      {different: unreadable, duration: time.Second, wantAfter: time.Second},
+		"one failed /readyz":   {unreadable, down, time.Second, condition.DrainFailed, time.Second},
+		"becomes unreadable":   {nil, unreadable, time.Hour, condition.DrainFailed, budgetCheckTimeout - time.Second},
+		"goes down for longer": {unreadable, down, time.Hour, "", budgetCheckTimeout - time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := *controllertest.NewSingleNodeSite(t).Snapshot()
+				s.State.Members = append(slices.Clone(s.State.Members), roles.Member{ID: "offline"})
+				pods := failingPods{errAt: func(elapsed time.Duration) error {
+					if elapsed >= timeout && elapsed < timeout+c.duration {
+						return c.different
+					}
+					return c.usual
+				}}
+				drainer := &NodeDrainer{Cluster: pods, K3s: &fakeK3s{state: k3s.State{Running: true}}}
+				state := &admin.DrainState{CanEvict: true, MustSucceed: true}
+				wait := drainer.Drain(t.Context(), &s, state)
+				for !wait.IsZero() && wait.Code != condition.DrainFailed {
+					time.Sleep(time.Second)
+					wait = drainer.Drain(t.Context(), &s, state)
+				}
+				require.Equal(t, c.want, wait.Code)
+				require.Equal(t, timeout+c.wantAfter, time.Since(state.Start))
+			})
+		})
+	}
 }
 
 func TestNodeDrainer_IgnoresBudgetsInSiteOfOneNode(t *testing.T) {

@@ -13,9 +13,11 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/api/condition/conditiontest"
 	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/admin"
 	"github.com/muster-edge/muster/k3s/skew"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/assessment"
@@ -530,6 +532,28 @@ func TestUpgrade_RollsBackDespiteFailingRestartHook(t *testing.T) {
 		require.Equal(t, upgrade.Digest(v1), r.lease().Subject.ID)
 		require.Equal(t, 2, r.rig.HookRuns)
 	})
+}
+
+func TestUpgrade_RollsBackDespiteJobAndFailedDrain(t *testing.T) {
+	for _, drainFails := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newFixture(t)
+			r.runUntil("a good image", r.assessor.IsSettled)
+			r.decide(target)
+			r.runUntil("the upgrade", func() bool { return r.boot.Image == v2 && r.lease().Fence == 0 })
+			r.rig.Protected = []admin.ProtectedPod{{Name: "shop/backup-1", IsJob: true}}
+			r.rig.DrainFails = drainFails
+			_, err := r.rig.RequestReboot(t.Context(), r.rig.Snapshot(), api.RebootRequest{})
+			require.NoError(t, err)
+			r.runUntil("a postponement", func() bool { return rollout.YieldsToRollback(r.publish().BudgetProblem) && r.lease().Fence == 0 })
+
+			start := time.Now()
+			r.decide(rollout.Undo{})
+			r.runUntil("the rollback", func() bool { return r.lease().Started })
+			require.Equal(t, upgrade.Digest(v1), r.lease().Subject.ID)
+			require.Less(t, time.Since(start), time.Minute)
+		})
+	}
 }
 
 // The machine or the network may have been at fault, so a user can make it retry.

@@ -41,7 +41,7 @@ type drainProgress struct {
 	timedOutAt time.Time // zero unless the drain has timed out, and nothing but budgets holds it up
 }
 
-// postponement is the last time that a budget held up a reboot.
+// postponement is the last time that a budget or a failed drain held up a reboot.
 type postponement struct {
 	reason   condition.Condition
 	start    time.Time
@@ -50,27 +50,42 @@ type postponement struct {
 
 // drain returns what the drain waits for. If budgets outlast it, the node waits for the coordinator's override, and then
 // postpones the reboot. An overridden pod resumes the drain, because other budgets may open once it is gone.
-func (c *Controller) drain(ctx context.Context, s *site.Snapshot) condition.Condition {
-	d := &c.preparation.drain
+func (c *Controller) drain(ctx context.Context, s *site.Snapshot, isRollback bool) condition.Condition {
+	d, timeout := &c.preparation.drain, s.Settings.DrainTimeout
+	d.IsRollback = isRollback
+	d.MustSucceed = !isRollback && !c.ignoresBudgets()
 	wait := c.Pods.Drain(ctx, s, &d.DrainState)
+	if wait.Code == condition.DrainFailed {
+		return c.postpone(wait, timeout)
+	}
 	if !wait.IsZero() || len(d.Protected) == 0 || c.ignoresBudgets() {
 		d.timedOutAt = time.Time{}
 		return wait
 	}
+	for _, p := range d.Protected {
+		if p.IsJob { // the node stays anyway, so the coordinator must not delete the other pods
+			return c.postpone(condition.RebootAwaitsJob.New("pod", p.Name, "budget", p.Budget), timeout)
+		}
+	}
 	if d.timedOutAt.IsZero() {
 		d.timedOutAt = time.Now()
 	}
-	p, timeout := d.Protected[0], s.Settings.DrainTimeout
+	p := d.Protected[0]
 	if timeout != rollout.DrainTimeoutOff && time.Since(d.timedOutAt) < overrideTimeout {
 		return condition.DrainTimedOut.New("pod", p.Name, "budget", p.Budget)
 	}
-	*d = drainProgress{}
+	return c.postpone(condition.RebootPostponed.New("pod", p.Name, "budget", p.Budget), timeout)
+}
+
+// postpone gives up the drain until later, and returns reason.
+func (c *Controller) postpone(reason condition.Condition, timeout rollout.DrainTimeout) condition.Condition {
+	c.preparation.drain = drainProgress{}
 	c.postponed = postponement{
-		reason: condition.RebootPostponed.New("pod", p.Name, "budget", p.Budget), start: time.Now(),
+		reason: reason, start: time.Now(),
 		duration: backoff.Policy{Min: 2 * timeout.Limit(), Max: maxPostponement * timeout.Limit()}.Next(c.postponed.duration),
 	}
-	c.Event("reboot", "the reboot was postponed by "+c.postponed.duration.String(), c.postponed.reason.String())
-	return c.postponed.reason
+	c.Event("reboot", "the reboot was postponed by "+c.postponed.duration.String(), reason.String())
+	return reason
 }
 
 // postponement returns why the node declines to reboot now, if it does. The coordinator then takes its lease back.

@@ -1,6 +1,7 @@
 package restart_test
 
 import (
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,6 +16,8 @@ import (
 )
 
 var primary = []admin.ProtectedPod{{Name: "shop/db-1", Budget: "The disruption budget db-primary needs 1 healthy pods"}}
+
+var backup = []admin.ProtectedPod{{Name: "shop/backup-1", Budget: "The disruption budget backup needs 1 healthy pods", IsJob: true}}
 
 // runUntil runs the planner and the controller every second until the node reports a condition, and returns how long
 // that took.
@@ -92,6 +95,49 @@ func TestDrain_IgnoreBudgetsEndsPostponement(t *testing.T) {
 		require.Less(t, f.runUntil(condition.DrainAwaitsBudget.New()), 5*time.Second)
 		require.Equal(t, 2*time.Minute, f.runUntil(condition.Rebooting.New()), "the budget may still open")
 	})
+}
+
+// The coordinator overrides budgets only while the node reports DrainTimedOut.
+func TestDrain_WaitsForJobWithoutAskingForOverride(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.rig.Protected = append(slices.Clone(primary), backup...)
+		f.runUntil(condition.DrainAwaitsBudget.New())
+		require.Equal(t, 2*time.Minute, f.runUntil(condition.RebootAwaitsJob.New()))
+		require.Equal(t, "shop/backup-1", f.facts().BudgetProblem.Args["pod"])
+		f.rig.Protected = nil
+		f.runUntil(condition.Rebooting.New())
+	})
+}
+
+func TestDrain_PostponesRebootUntilBudgetsAreIgnored(t *testing.T) {
+	for name, c := range map[string]struct {
+		protected []admin.ProtectedPod
+		fails     bool
+		want      condition.Condition
+	}{
+		"Job":          {protected: backup, want: condition.RebootAwaitsJob.New()},
+		"failed drain": {fails: true, want: condition.DrainFailed.New()},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := newFixture(t)
+				f.rig.Protected, f.rig.DrainFails = c.protected, c.fails
+				for range 5 {
+					f.runUntil(c.want)
+					require.Zero(t, f.plan(), "the lease is returned")
+					f.rig.Run()
+					require.False(t, f.rig.Cordoned)
+					require.Equal(t, restart.ScopeNone, f.rig.Due)
+					time.Sleep(24 * time.Hour)
+				}
+				f.runUntil(c.want)
+				_, err := f.rig.RequestReboot(t.Context(), f.rig.Snapshot(), api.RebootRequest{IgnoreBudgets: true})
+				require.NoError(t, err)
+				require.LessOrEqual(t, f.runUntil(condition.Rebooting.New()), 2*time.Minute+5*time.Second)
+			})
+		})
+	}
 }
 
 func TestDrain_KeepsLeaseUntilReplicasAreBack(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 const (
@@ -29,16 +30,20 @@ type preparation struct {
 
 // prepareReboot runs the restart hook, drains the node and moves leadership away. It returns what the reboot waits for.
 func (c *Controller) prepareReboot(ctx context.Context, s *site.Snapshot) condition.Condition {
+	isRollback := s.Rollout(time.Now()).IsRollback(string(s.Self))
+	if isRollback && rollout.YieldsToRollback(c.postponed.reason) {
+		c.postponed = postponement{}
+	}
 	if wait := c.postponement(); !wait.IsZero() {
 		return wait
 	}
 	if time.Since(c.JoinedAt) < peerDiscoveryDelay {
 		return condition.TypeRestartPending.Pending("The reboot is waiting until the agent has discovered its peers.")
 	}
-	if failure := c.runHook(ctx, s); !failure.IsZero() {
+	if failure := c.runHook(ctx, s, isRollback); !failure.IsZero() {
 		return failure
 	}
-	if wait := c.drain(ctx, s); !wait.IsZero() {
+	if wait := c.drain(ctx, s, isRollback); !wait.IsZero() {
 		return wait
 	}
 	if s.RolloutState.Leases[string(s.Self)].Provisional {
@@ -60,12 +65,12 @@ func (c *Controller) prepareReboot(ctx context.Context, s *site.Snapshot) condit
 
 // runHook runs the restart hook once under each lease, and returns its failure. That is a postponement, so the
 // coordinator takes the lease back. A rollback, or a change that skips the gates, goes ahead regardless.
-func (c *Controller) runHook(ctx context.Context, s *site.Snapshot) condition.Condition {
+func (c *Controller) runHook(ctx context.Context, s *site.Snapshot, isRollback bool) condition.Condition {
 	if c.preparation.hookDone || !c.hookFailure.IsZero() {
 		return c.hookFailure
 	}
 	c.tryHook(ctx)
-	mayFail := s.RolloutState.SkipsGates || s.Rollout(time.Now()).IsRollback(string(s.Self))
+	mayFail := s.RolloutState.SkipsGates || isRollback
 	if mayFail && !c.hookFailure.IsZero() {
 		c.Event("reboot", "the restart hook failed, but this reboot does not wait for it", c.hookFailure.Args["error"])
 		c.hookFailure = condition.Condition{}

@@ -5,6 +5,7 @@ package restarttest
 import (
 	"context"
 	"os"
+	"slices"
 	"testing"
 	"time"
 
@@ -35,6 +36,7 @@ type Rig struct {
 	HookError, RebootError error
 	DrainTime              time.Duration
 	Protected              []admin.ProtectedPod
+	DrainFails             bool // although the API server is ready
 	HasStartingReplicas    bool
 	HoldsVIP               bool
 	ImageOnTrial           bool
@@ -157,12 +159,16 @@ func (m machine) Drain(_ context.Context, s *site.Snapshot, state *admin.DrainSt
 		state.Start = time.Now()
 	}
 	m.effect(func() { m.Cordoned = true })
-	state.Protected = m.Protected
+	state.Protected = slices.DeleteFunc(slices.Clone(m.Protected), func(p admin.ProtectedPod) bool {
+		return p.IsJob && state.IsRollback
+	})
 	switch elapsed := time.Since(state.Start); {
 	case elapsed < m.DrainTime:
 		return condition.TypeRestartPending.Pending("The node is draining.")
-	case len(m.Protected) > 0 && elapsed < s.Settings.DrainTimeout.Limit():
-		return condition.DrainAwaitsBudget.New("pod", m.Protected[0].Name, "budget", m.Protected[0].Budget)
+	case m.DrainFails && state.MustSucceed:
+		return condition.DrainFailed.New("error", "read /api/v1/pods: unexpected EOF")
+	case len(state.Protected) > 0 && elapsed < s.Settings.DrainTimeout.Limit():
+		return condition.DrainAwaitsBudget.New("pod", state.Protected[0].Name, "budget", state.Protected[0].Budget)
 	}
 	return condition.Condition{}
 }
