@@ -30,6 +30,14 @@ kind: ConfigMap
 metadata: {name: backup}
 data: {{- (.Files.Glob "backup/*").AsConfig | nindent 2 }}
 ---
+# A planned reboot waits for a running backup.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: backup}
+spec:
+  minAvailable: 1 # maxUnavailable does not work for Jobs
+  selector: {matchLabels: {app: backup}}
+---
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -41,7 +49,7 @@ spec:
   successfulJobsHistoryLimit: 1
   jobTemplate:
     spec:
-      activeDeadlineSeconds: 3000 # one that hangs would block all later ones
+      activeDeadlineSeconds: 3000 # one that hangs would block all later ones, and reboots
       backoffLimit: 4 # after a power cut, it starts before the database
       template:
         metadata: {labels: {app: backup}}
