@@ -111,7 +111,7 @@ func TestDiagnoseDNS_IdentifiesCause(t *testing.T) {
 		"only pods may connect":    {service: service, slices: slice(refuses, true)},
 		"nonsense": {
 			"[", "", condition.ClusterDNSUnreachable.New("server", server, "error",
-				"read /api/v1/namespaces/kube-system/services?fieldSelector=metadata.name%3Dkube-dns: unexpected end of JSON input"),
+				"read /api/v1/namespaces/kube-system/services: the response is not a list"),
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
