@@ -77,7 +77,8 @@ func (d *NodeDrainer) Drain(ctx context.Context, s *site.Snapshot, state *admin.
 	}
 	isNewFailure := time.Since(state.SucceededAt) < budgetCheckTimeout
 	isNewOutage := isDown && time.Since(state.ReadyAt) < budgetCheckTimeout
-	isRetrying := isEvicting || elapsed < budgetCheckTimeout || (state.MustSucceed && (isNewFailure || isNewOutage))
+	mayBeTransient := state.MustSucceed && (isNewFailure || isNewOutage)
+	isRetrying := isEvicting || elapsed < budgetCheckTimeout || mayBeTransient
 	switch {
 	case err != nil && isRetrying:
 		return condition.TypeRestartPending.Pending("The node's pods could not be evicted: {error}.",
