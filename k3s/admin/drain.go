@@ -11,6 +11,7 @@ import (
 
 	policyv1 "k8s.io/api/policy/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/upstream"
@@ -20,9 +21,6 @@ const (
 	// soleReplicaDelay is how long a drain keeps a Service's only pod. A second one is not listed until it has an
 	// address, which it may still lack after the previous node's restart.
 	soleReplicaDelay = 10 * time.Second
-	// lastReplicaDelay is how long a drain keeps the last of several replicas that have no Service, so that the
-	// coordinator can end the drain if the replacements crash. A kubelet cannot see the pods of other nodes.
-	lastReplicaDelay = 15 * time.Second
 	// unhealthyDelay is how long a pod must have been unready to lose the protection of its budget. A kubelet that
 	// restarts reports good pods as unready until it has probed them.
 	unhealthyDelay = 10 * time.Second
@@ -42,6 +40,9 @@ type DrainState struct {
 	MustSucceed bool
 	// SucceededAt is the last step without an error, and ReadyAt the last one at which the API server was not down.
 	SucceededAt, ReadyAt time.Time
+	// KeepsLastReplicas leaves one pod of each stateless Deployment that has several on the node. Only the coordinator can
+	// tell when their replacements work: a kubelet sees neither the pods of other nodes nor the declared requests.
+	KeepsLastReplicas bool
 	// Protected are the pods that budgets kept at the last step that could tell.
 	Protected []ProtectedPod
 	// WasBlocked means that Protected has had a pod.
@@ -49,8 +50,8 @@ type DrainState struct {
 
 	// replicated holds the Services that have had several pods since Start.
 	replicated map[string]bool
-	// thinnedAt is the last eviction of a replica that has no Service and left another one on the node.
-	thinnedAt time.Time
+	// lastReplicas holds the name of the pod that stays for KeepsLastReplicas, by the UID of its ReplicaSet.
+	lastReplicas map[types.UID]string
 }
 
 // Drain performs one step of `kubectl drain` on the local Node: it evicts what may be evicted, because a storage
@@ -81,7 +82,7 @@ func (c *Cluster) Drain(
 			}
 		}
 		var replicas, others []pod
-		for _, p := range pods.allowed {
+		for _, p := range state.withoutLastReplicas(pods.allowed) {
 			leaving = append(leaving, p.Name)
 			switch {
 			case p.DeletionTimestamp != nil:
@@ -100,6 +101,38 @@ func (c *Cluster) Drain(
 		return leaving, fmt.Errorf("drain Node %s: %w", node, err)
 	}
 	return leaving, nil
+}
+
+// withoutLastReplicas applies KeepsLastReplicas. A pod with a volume never stays, because the budgets of a storage operator
+// may wait for it.
+func (s *DrainState) withoutLastReplicas(pods []pod) []pod {
+	if !s.KeepsLastReplicas {
+		return pods
+	}
+	if s.lastReplicas == nil {
+		s.lastReplicas = map[types.UID]string{}
+	}
+	hasReplica := map[types.UID]bool{}
+	return slices.DeleteFunc(pods, func(p pod) bool {
+		if !p.isServingReplica() || p.isStateful() {
+			return false
+		}
+		owner := metav1.GetControllerOf(&p).UID
+		if hasReplica[owner] && s.lastReplicas[owner] == "" {
+			s.lastReplicas[owner] = p.Name
+		}
+		hasReplica[owner] = true
+		return s.lastReplicas[owner] == p.Name
+	})
+}
+
+// ReleaseLastReplicas ends KeepsLastReplicas. If pods have stayed for it, the drain gets its whole time again.
+func (s *DrainState) ReleaseLastReplicas(now time.Time) {
+	if len(s.lastReplicas) > 0 {
+		s.Start = now
+	}
+	s.KeepsLastReplicas = false
+	s.lastReplicas = nil
 }
 
 // evictReplicas evicts the replicas that their Services can spare.
@@ -133,15 +166,10 @@ func (s *DrainState) choose(replicas []pod, services backends) (spare, unprotect
 		s.replicated[service] = s.replicated[service] || len(pods) > 1
 	}
 	var busy []string
-	for i, p := range replicas {
+	for _, p := range replicas {
 		own := services.servicesOf(p)
 		dependents := services.dependents(p)
-		hasSibling := slices.ContainsFunc(replicas[i+1:], func(other pod) bool { return haveSameController(&p, &other) })
 		switch {
-		case len(own) == 0 && hasSibling:
-			s.thinnedAt = time.Now()
-			unprotected = append(unprotected, p)
-		case len(own) == 0 && time.Since(s.thinnedAt) < lastReplicaDelay:
 		case len(own) == 0:
 			unprotected = append(unprotected, p)
 		case slices.ContainsFunc(own, func(service string) bool { return slices.Contains(busy, service) }):

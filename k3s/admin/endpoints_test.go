@@ -130,16 +130,38 @@ func TestDrain_EvictsLastReplicaOnlyWhenAnotherServes(t *testing.T) {
 	require.Equal(t, []string{"withdraw b", "evict b"}, step())
 }
 
-func TestDrain_KeepsLastReplicaWithoutServiceBriefly(t *testing.T) {
-	f := &fakeService{t: t, unselected: true, pods: map[string]*fakeReplica{
-		"a": {node: "kiosk-7", ready: true}, "b": {node: "kiosk-7", ready: true}, "c": {node: "kiosk-7", ready: true},
-	}}
-	state := &DrainState{Start: time.Now(), Patience: time.Hour}
-	step := f.drainer(state)
-	require.Equal(t, []string{"evict a", "evict b"}, step())
-	require.Empty(t, step())
-	state.thinnedAt = state.thinnedAt.Add(-lastReplicaDelay)
-	require.Equal(t, []string{"evict c"}, step())
+// The replacement is ready long before the coordinator has seen it pass its declared request.
+func TestDrain_KeepsLastReplicaUntilItIsReleased(t *testing.T) {
+	for name, hasService := range map[string]bool{"with a Service": true, "without": false} {
+		t.Run(name, func(t *testing.T) {
+			f := &fakeService{t: t, unselected: !hasService, pods: map[string]*fakeReplica{
+				"a": {node: "kiosk-7", ready: true}, "b": {node: "kiosk-7", ready: true},
+			}}
+			state := &DrainState{Start: time.Now(), Patience: time.Minute, KeepsLastReplicas: true}
+			step := f.drainer(state)
+			require.Contains(t, step(), "evict a")
+			f.pods["c"] = &fakeReplica{node: "kiosk-8", ready: true}
+			state.Start = state.Start.Add(-time.Hour)
+			require.Empty(t, step(), "it has no timeout")
+
+			state.ReleaseLastReplicas(time.Now())
+			writes := step()
+			require.Contains(t, writes, "evict b")
+			require.Equal(t, hasService, slices.Contains(writes, "withdraw b"), "it leaves its Service first")
+		})
+	}
+}
+
+func TestDrain_KeepsNeitherSoleNorStatefulReplica(t *testing.T) {
+	claim := []any{map[string]any{"name": "data", "persistentVolumeClaim": map[string]any{}}}
+	for name, pods := range map[string]map[string]*fakeReplica{
+		"sole":     {"a": {node: "kiosk-7", ready: true}},
+		"stateful": {"a": {node: "kiosk-7", ready: true, volumes: claim}, "b": {node: "kiosk-7", ready: true, volumes: claim}},
+	} {
+		f := &fakeService{t: t, unselected: true, pods: pods}
+		f.drainer(&DrainState{Start: time.Now(), Patience: time.Hour, KeepsLastReplicas: true})()
+		require.Empty(t, f.pods, name)
+	}
 }
 
 func TestDrain_ProtectsServiceWithinLimits(t *testing.T) {

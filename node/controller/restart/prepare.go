@@ -43,10 +43,16 @@ func (c *Controller) prepareReboot(ctx context.Context, s *site.Snapshot) condit
 	if failure := c.runHook(ctx, s, isRollback); !failure.IsZero() {
 		return failure
 	}
+	isProvisional := s.RolloutState.Leases[string(s.Self)].Provisional
+	if isProvisional {
+		c.preparation.drain.KeepsLastReplicas = true
+	} else {
+		c.preparation.drain.ReleaseLastReplicas(time.Now())
+	}
 	if wait := c.drain(ctx, s, isRollback); !wait.IsZero() {
 		return wait
 	}
-	if s.RolloutState.Leases[string(s.Self)].Provisional {
+	if isProvisional {
 		return condition.RestartAwaitsWorkloads.New()
 	}
 	if c.Raft.IsLeader() && len(c.Raft.Voters()) > 1 {
