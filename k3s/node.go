@@ -19,7 +19,8 @@ import (
 // CordonAnnotation marks a Node that Muster cordoned for a drain. Muster never removes a cordon without it.
 const CordonAnnotation = "muster/cordoned"
 
-// RolloutCheckAnnotation exempts a workload from a rollout's checks, and from spreading, if its value is "false".
+// RolloutCheckAnnotation exempts a workload from a rollout's checks, and from spreading, if its value is "false". On a
+// Namespace, it exempts all of its workloads and declared requests from the checks.
 const RolloutCheckAnnotation = "muster/rollout-check"
 
 // nodeResyncInterval is the time between full reads of the Node. A watch alone misses changes after a snapshot restore,

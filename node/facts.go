@@ -76,10 +76,16 @@ func (a *Agent) reportFacts(f *site.Facts) {
 		CAHash: kubernetes.CAHash, TokenEpoch: kubernetes.TokenEpoch, Snapshot: kubernetes.Datastore.RollbackSnapshot,
 		SharedSettings: k3s.SharedSettings(c.K3s.Args, c.K3s.EmbeddedRegistry), Stopped: !kubernetes.Running,
 		Corrupt: kubernetes.Datastore.Corruption != nil, HasVolumes: len(k3s.Volumes("")) > 0,
-		StalePods: !kubernetes.PodsReported,
+		StalePods: !kubernetes.PodsReported, AgentStartedAt: onCurrentClock(a.startedAt),
 	}
 	f.RestartRequest = a.restartStore.RebootRequest()
 	f.Rollout.Platform = "linux/" + runtime.GOARCH
+}
+
+// onCurrentClock returns an earlier reading of the clock as it would be if the clock had not been stepped since.
+func onCurrentClock(t time.Time) time.Time {
+	now := time.Now()
+	return now.Add(-now.Sub(t)).Truncate(time.Second).UTC()
 }
 
 func staticRole(c *config.Config) roles.Role { return roles.Role(c.P2P.Role) }

@@ -81,7 +81,7 @@ var (
 	})
 	RebootStalled = define(Definition{
 		Code: "RebootStalled", Type: TypeRestartPending, Severity: Warning, SiteWide: true,
-		Message: "A planned reboot has waited for the same gate or restart hook for more than {duration}.",
+		Message: "A planned reboot has waited for the same gate, restart hook or workload for more than {duration}.",
 	})
 	WaitingForReboot = define(Definition{
 		Code: "WaitingForReboot", Type: TypeRestartPending, Severity: Pending,

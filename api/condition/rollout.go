@@ -46,18 +46,23 @@ var (
 	})
 	WorkloadBroken = define(Definition{
 		Code: "WorkloadBroken", Type: TypeRolloutHalted, Severity: Warning,
-		Message: "{workload} worked before the change, and now fails on {@node}: {reason}.",
+		Message: "{workload} worked before the change, and then failed on {@node}: {reason}.",
 	})
 	HaltedByWorkload = define(Definition{
 		Code: "HaltedByWorkload", Type: TypeRolloutHalted, Severity: Warning,
-		Message: "The image is quarantined. Upgraded nodes roll back, except masters with a newer minor version of K3s.",
+		Message: "Upgraded nodes roll back, except masters with a newer minor version of K3s. That shows whether the " +
+			"image was the cause.",
+	})
+	RollbackCuredWorkload = define(Definition{
+		Code: "RollbackCuredWorkload", Type: TypeRolloutHalted, Severity: Warning,
+		Message: "It has worked there since the rollback, so the image is quarantined.",
 		Remedy:  Advise("Run %s with a fixed image.", startRollout),
 	})
-	LastReadyPod = define(Definition{
-		Code: "LastReadyPod", Type: TypeRolloutHalted, Severity: Warning,
-		Message: "{@node} does not reboot, because it runs the last ready pod of {workload}, whose other pods do not work: {reason}.",
-		Remedy: Advise("Repair the workload, or give it the annotation muster/rollout-check=false. If the rollout has "+
-			"halted, then run %s.", resumeRollout),
+	RollbackInconclusive = define(Definition{
+		Code: "RollbackInconclusive", Type: TypeRolloutHalted, Severity: Warning,
+		Message: "The image is not quarantined, because the rollback has not shown it to be the cause: {reason}.",
+		Remedy: Advise("Run %s with a fixed image, or repair the workload and run %s to try this one again.",
+			startRollout, resumeRollout),
 	})
 	TargetLacksMasterArchitecture = define(Definition{
 		Code: "TargetLacksMasterArchitecture", Type: TypeRolloutHalted, Severity: Warning,
@@ -125,11 +130,46 @@ var (
 	})
 )
 
+var skipWorkloads = OnMaster.Run("muster rollout resume --skip-gates")
+
 // Reasons why a node does not get the restart lease for an upgrade.
 var (
 	WaitingForWorkload = define(Definition{
 		Code: "WaitingForWorkload", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Waiting for {workload}: {reason}.",
+	})
+	WorkloadStalled = define(Definition{
+		Code: "WorkloadStalled", Type: TypeRolloutProgressing, Severity: Pending, SiteWide: true,
+		Message: "The change waits until {workload} works as it did before: {reason}.",
+		Remedy:  Advise("Repair it, or run %s to continue without it.", skipWorkloads),
+	})
+	WorkloadDown = define(Definition{
+		Code: "WorkloadDown", Type: TypeRolloutProgressing, Severity: Warning, SiteWide: true,
+		Message: "The change waits for {workload}, which worked before it and is down: {reason}.",
+		Remedy: Advise("Run %s for the cause, and repair it. The change then continues. To continue without it, run %s.",
+			Anywhere.Run("kubectl events -n {namespace} --types Warning"), skipWorkloads),
+	})
+	WorkloadLacksImage = define(Definition{
+		Code: "WorkloadLacksImage", Type: TypeRolloutProgressing, Severity: Warning, SiteWide: true,
+		Message: "The change waits for {workload}, which is down because {@node} cannot pull its image: {reason}.",
+		Remedy: Advise("Make the image available there, and the change continues. To move the pod to a node that has the "+
+			"image instead, run %s, %s, %s and %s.", OnSite.Run("muster rollout pause"), Anywhere.Run("kubectl cordon {@node}"),
+			Anywhere.Run("kubectl delete pod -n {namespace} {pod}"), Anywhere.Run("kubectl uncordon {@node}")),
+	})
+	WorkloadAwaitsNode = define(Definition{
+		Code: "WorkloadAwaitsNode", Type: TypeRolloutProgressing, Severity: Warning, SiteWide: true,
+		Message: "The change waits for {workload}, which has lacked a pod since {@node} became unreachable.",
+		Remedy:  Advise("Start the node. If it is lost, run %s.", removeNode),
+	})
+	WorkloadsUnreadable = define(Definition{
+		Code: "WorkloadsUnreadable", Type: TypeRolloutProgressing, Severity: Warning, SiteWide: true,
+		Message: "The change waits, because Muster cannot check the cluster's workloads: {reason}.",
+		Remedy:  Advise("Correct that, or run %s to continue without the check.", skipWorkloads),
+	})
+	LastReadyPod = define(Definition{
+		Code: "LastReadyPod", Type: TypeRolloutProgressing, Severity: Pending, SiteWide: true,
+		Message: "{@node} does not reboot, because it runs the last ready pod of {workload}, whose other pods do not work: {reason}.",
+		Remedy:  Advise("Repair the workload, or run %s to continue without it.", skipWorkloads),
 	})
 	RestartAwaitsWorkloads = define(Definition{
 		Code: "RestartAwaitsWorkloads", Type: TypeRestartPending, Severity: Pending,

@@ -212,6 +212,9 @@ var phases = []rollout.Phase{
 // Phases returns the rollout's phases, marking the completed and current ones.
 func (v view) Phases() (all []phase) {
 	now := slices.Index(phases, v.Rollout.State)
+	if v.Rollout.State == rollout.PhaseVerifying { // it is the end of that phase, and usually takes no time
+		now = slices.Index(phases, rollout.PhaseWorkers)
+	}
 	for i, name := range phases {
 		if name != rollout.PhaseApplication || v.Rollout.Target.IsBundle {
 			all = append(all, phase{name, i < now, i == now})

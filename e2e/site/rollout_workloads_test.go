@@ -44,6 +44,8 @@ type tillWorkload struct {
 	podSpec, container string
 	image              string // default: tillImage
 	alwaysCrashes      bool
+	// defectFrom is a ConfigMap whose key DEFECT replaces the workload's own defect.
+	defectFrom string
 }
 
 func (w tillWorkload) String() string { return w.kind + " default/" + w.name }
@@ -60,6 +62,10 @@ func (w tillWorkload) manifest() string {
 	}
 	if w.alwaysCrashes {
 		command = "unknown"
+	}
+	defect := "value: " + w.defect()
+	if w.defectFrom != "" {
+		defect = "valueFrom: {configMapKeyRef: {key: DEFECT, name: " + w.defectFrom + "}}"
 	}
 	return fmt.Sprintf(`
 apiVersion: apps/v1
@@ -80,10 +86,10 @@ spec:
         %[5]s
         image: %[6]s
         args: [%[7]s]
-        env: [{name: DEFECT, value: %[9]s}]
+        env: [{name: DEFECT, %[9]s}]
         volumeMounts: [{name: os, mountPath: /node/os}, {name: config, mountPath: /node/config}]
         readinessProbe: {httpGet: {path: /, port: 8600}, periodSeconds: 2, timeoutSeconds: 5}
-`, w.kind, w.name, replicas, w.podSpec, w.container, image, command, upgrade.ImageDir, w.defect())
+`, w.kind, w.name, replicas, w.podSpec, w.container, image, command, upgrade.ImageDir, defect)
 }
 
 // buildTill writes the till's image to a file.
@@ -229,9 +235,33 @@ func (s workloadSite) requireImageStopped(w tillWorkload, previous string) {
 	s.waitReady(readyTimeout)
 	s.waitOS(previous)
 	require.Equal(s.t, rollout.PhaseHalted, s.waitVerdict(version).State)
+	if staysOnItsNode := w.kind != "Deployment"; staysOnItsNode {
+		s.waitRolloutReason(condition.RollbackCuredWorkload)
+	}
 	text, _ := s.Exec(s.t.Context(), s.master, "muster", "rollout", "status") // its exit code says halted
 	require.Contains(s.t, text, w.String())
 	s.t.Log(text)
+}
+
+// waitRolloutReason waits until the status of the rollout, or of one of its nodes, has a condition with this code.
+func (s workloadSite) waitRolloutReason(code condition.Code) (now api.Rollout) {
+	s.t.Helper()
+	s.eventually(verdictTimeout, "the rollout reports "+string(code), func() (err error) {
+		if now, err = s.rollout(s.master); err != nil {
+			return err
+		}
+		all := now.Conditions
+		for _, m := range now.Machines {
+			all = slices.Concat(all, m.Conditions)
+		}
+		report, isFound := all.Find(code)
+		if !isFound {
+			return fmt.Errorf("it is %+v", now)
+		}
+		s.t.Logf("%s %s", time.Now().Format(time.TimeOnly), report)
+		return nil
+	})
+	return now
 }
 
 // requireImageAccepted waits until a rollout that has begun is done.
@@ -334,6 +364,112 @@ func (s workloadSite) waitListedWhileHealthy(w tillWorkload) {
 	})
 }
 
+// rareImage builds the till's image under another name, and returns a function that gives it to one node. The lab has no
+// registry, so the other nodes cannot pull it.
+func (s workloadSite) rareImage(name string) (importOn func(node string)) {
+	s.t.Helper()
+	archive := filepath.Join(s.t.TempDir(), "rare.tar")
+	buildTill(s.t, archive, name)
+	image, err := os.ReadFile(archive)
+	require.NoError(s.t, err)
+	return func(node string) {
+		s.runWithStdin(node, string(image), "sh", "-c", "cd "+k3sImagesDir+" && cat >../rare.tar && mv ../rare.tar .")
+	}
+}
+
+// deployOnMaster is like deploy, for a site of two nodes. The pods could run on the worker too.
+func (s workloadSite) deployOnMaster(w tillWorkload) {
+	s.t.Helper()
+	worker := s.assignments()[s.byRole()["worker"][0]].Hostname
+	_, err := s.kubectl("cordon", worker)
+	require.NoError(s.t, err)
+	s.deploy(w)
+	_, err = s.kubectl("uncordon", worker)
+	require.NoError(s.t, err)
+}
+
+// The drain moves a sole replica to the canary, which cannot pull its image. That is no evidence against the OS image, but
+// the rollout must not end with the application down.
+func TestLongWorkloads_RolloutWaitsForReplicaThatCannotPull(t *testing.T) {
+	t.Parallel()
+	s := startWorkloadSite(t, 2)
+	web := tillWorkload{kind: "Deployment", name: "web", replicas: 1, image: "muster.test/rare:1"}
+	importImage := s.rareImage(web.image)
+	importImage(s.master)
+	s.deployOnMaster(web)
+	finish := s.watchClient(web)
+
+	s.startRollout(s.master, buildImage(t, "v2", nil))
+	require.False(t, s.waitRolloutReason(condition.WorkloadLacksImage).IsFinished())
+	s.waitUntainted(s.assignments()[s.master].Hostname)
+	require.Len(t, s.bootedSlots(s.master), 1)
+	s.followRemedy(condition.WorkloadLacksImage)
+	finish("a sole replica that cannot pull, until its remedy")
+
+	importImage(s.byRole()["worker"][0])
+	s.run(s.master, "muster", "rollout", "resume")
+	s.requireImageAccepted("v2")
+	s.waitWorkload(web)
+}
+
+// A ConfigMap was broken before the rollout, which only a new pod notices.
+func TestLongWorkloads_FaultThatOutlastsRollbackQuarantinesNothing(t *testing.T) {
+	t.Parallel()
+	s := startWorkloadSite(t, 2)
+	setDefect := func(defect string) {
+		require.NoError(t, s.apply("{apiVersion: v1, kind: ConfigMap, metadata: {name: settings}, data: {DEFECT: "+defect+"}}"))
+	}
+	setDefect("in-no-image")
+	web := tillWorkload{kind: "Deployment", name: "web", replicas: 1, defectFrom: "settings"}
+	s.deployOnMaster(web)
+	setDefect("image_version") // every image has this text
+
+	s.startRollout(s.master, buildImage(t, "v2", nil))
+	verdict := s.waitRolloutReason(condition.RollbackInconclusive)
+	require.Equal(t, rollout.PhaseHalted, verdict.State)
+	s.requireReason(verdict.Conditions, condition.WorkloadBroken, web)
+	s.waitOS("v1")
+
+	setDefect("in-no-image")
+	_, err := s.kubectl("delete", "pods", "--selector", "app=web")
+	require.NoError(t, err)
+	s.waitWorkload(web)
+	s.run(s.master, "muster", "rollout", "resume")
+	s.requireImageAccepted("v2")
+}
+
+// The new pods are ready, and only the declared request shows their defect.
+func TestLongWorkloads_DrainKeepsLastReplicaUntilRequestPasses(t *testing.T) {
+	t.Parallel()
+	s := startWorkloadSite(t, 2)
+	s.deployDeclared()
+	s.startRollout(s.master, buildImage(t, "fails-requests", nil))
+	master := s.assignments()[s.master].Hostname
+	hasMoved := false
+	s.eventually(verdictTimeout, "the rollout halts", func() error {
+		pods, err := s.replicas("default", "app=web")
+		if err != nil {
+			return err
+		}
+		onMaster := 0
+		for _, p := range pods {
+			if p.Node == master && p.Ready {
+				onMaster++
+			}
+		}
+		require.False(t, hasMoved && onMaster == 0, "the last good replica is gone: %v", pods)
+		hasMoved = hasMoved || onMaster == 2
+		now, err := s.rollout(s.master)
+		if err == nil && now.State != rollout.PhaseHalted {
+			err = fmt.Errorf("it is %+v", now)
+		}
+		return err
+	})
+	require.True(t, hasMoved)
+	s.waitOS("v1")
+	s.waitRequestsPass()
+}
+
 // Each node has one of two replicas, but the worker cannot get the image. That is not the OS image's fault, but the
 // master's reboot would stop the workload.
 func TestLongWorkloads_RolloutSparesLastReadyPod(t *testing.T) {
@@ -342,34 +478,31 @@ func TestLongWorkloads_RolloutSparesLastReadyPod(t *testing.T) {
 	web := tillWorkload{kind: "Deployment", name: "web", replicas: 2, image: "muster.test/rare:1"}
 	web.podSpec = `affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution:
         [{topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: web}}}]}}`
-	archive := filepath.Join(t.TempDir(), "rare.tar")
-	buildTill(t, archive, web.image)
-	image, err := os.ReadFile(archive)
-	require.NoError(t, err)
-	importImage := func(name string) {
-		s.runWithStdin(name, string(image), "sh", "-c", "cd "+k3sImagesDir+" && cat >../rare.tar && mv ../rare.tar .")
-	}
+	importImage := s.rareImage(web.image)
 	importImage(s.master)
 	require.NoError(t, s.apply(web.manifest()))
 	finish := s.watchClient(web)
 
 	s.startRollout(s.master, buildImage(t, "v2", nil))
-	verdict := s.waitVerdict("v2")
-	require.Equal(t, rollout.PhaseHalted, verdict.State)
-	s.requireReason(verdict.Conditions, condition.LastReadyPod, web)
+	hasBegun := func(m api.RolloutMachine) bool { return m.Role.IsMaster() && m.Step != rollout.Waiting }
+	s.eventually(verdictTimeout, "only the last ready pod holds the master back", func() error {
+		now := s.waitRolloutReason(condition.LastReadyPod)
+		require.False(t, slices.ContainsFunc(now.Machines, hasBegun), now)
+		if !slices.ContainsFunc(now.Machines, func(m api.RolloutMachine) bool { return m.Step == rollout.Done }) {
+			return fmt.Errorf("it is %+v", now)
+		}
+		return nil
+	})
 	require.Len(t, s.bootedSlots(s.master), 1)
 	pods, err := s.replicas("default", "app=web")
 	require.NoError(t, err)
 	require.True(t, slices.ContainsFunc(pods, func(p replica) bool { return p.Ready }), pods)
 
-	// A quarantined image would be skipped.
 	importImage(s.byRole()["worker"][0])
 	_, err = s.kubectl("delete", "pods", "--selector", "app=web", "--field-selector", "status.phase=Pending")
 	require.NoError(t, err)
 	s.waitWorkload(web)
-	s.run(s.master, "muster", "rollout", "resume")
-	s.waitRollout(s.master, rollout.PhaseDone)
-	s.waitOS("v2")
+	s.requireImageAccepted("v2")
 	finish("a good image beside a workload that cannot pull")
 }
 

@@ -3,6 +3,7 @@ package workloads
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -26,10 +27,13 @@ type Request struct {
 	Version uint32
 	// IsUpdating means that such a workload still has pods of an earlier template.
 	IsUpdating bool
+	// Workloads holds the versions of those workloads.
+	Workloads []uint32
 }
 
 // ListRequests returns the declared requests of all namespaces. It omits those that lead only to workloads without
-// replicas, and those of an object that has only just been created.
+// replicas, those of an object that has only just been created, and those in a namespace with
+// [k3s.RolloutCheckAnnotation].
 func (c *Client) ListRequests(ctx context.Context) (all []Request, _ error) {
 	s, err := c.open()
 	if err != nil {
@@ -45,6 +49,11 @@ func (c *Client) ListRequests(ctx context.Context) (all []Request, _ error) {
 	if err != nil || !slices.ContainsFunc(objects, func(o Object) bool { return len(o.Ports) > 0 }) {
 		return nil, err
 	}
+	exempt, err := s.exemptNamespaces(ctx)
+	if err != nil {
+		return nil, err
+	}
+	objects = slices.DeleteFunc(objects, func(o Object) bool { return exempt[o.Namespace] })
 	listed, err := s.listWorkloads(ctx)
 	if err != nil {
 		return nil, err
@@ -59,6 +68,7 @@ func (c *Client) ListRequests(ctx context.Context) (all []Request, _ error) {
 			for _, w := range workloadsBehind(p, objects) {
 				r.Version = keyOf(r.Version, w.Version)
 				r.IsUpdating = r.IsUpdating || w.IsUpdating
+				r.Workloads = append(r.Workloads, w.Version)
 			}
 			all = append(all, r)
 		}
@@ -72,11 +82,12 @@ func (c *Client) ListRequests(ctx context.Context) (all []Request, _ error) {
 
 // listDeclaring returns all objects of a kind, each with only the ports that have a declared request.
 func (s *session) listDeclaring(ctx context.Context, path, apiVersion, kind string) (all []Object, _ error) {
-	items, err := kubeapi.List[json.RawMessage](ctx, s.api, path, "", kubeapi.WholeObjects)
-	for _, item := range items {
+	var invalid error
+	err := kubeapi.Each(ctx, s.api, path, "", kubeapi.WholeObjects, func(item json.RawMessage) {
 		live, err := decodeLive(item)
 		if err != nil {
-			return nil, err
+			invalid = err
+			return
 		}
 		// The items of a list have neither.
 		live.whole.SetAPIVersion(apiVersion)
@@ -86,6 +97,6 @@ func (s *session) listDeclaring(ctx context.Context, path, apiVersion, kind stri
 		isNew := time.Since(live.Metadata.CreationTimestamp.Time).Abs() < podStartTime
 		o.Ports = slices.DeleteFunc(o.Ports, func(p netprobe.Port) bool { return isNew || !p.IsDeclared })
 		all = append(all, o)
-	}
-	return all, err
+	})
+	return all, errors.Join(err, invalid)
 }

@@ -88,7 +88,27 @@ type Pod struct {
 	KeepsCrashing bool
 	// IsNew marks a pod that has only just been created, and has not crashed.
 	IsNew bool
+	// IsUnschedulable means that the scheduler has found no node for the pod.
+	IsUnschedulable bool
+	// Crash is the last crash of a container that has not recovered from it, or zero.
+	Crash Crash
 }
+
+// Crash is an exit of a container that should keep running.
+type Crash struct {
+	// At is on the clock of the pod's node.
+	At     time.Time
+	RanFor time.Duration
+}
+
+// RecoveryTime returns how long the container must run to have recovered: twice as long as before the crash, between one
+// and ten minutes.
+func (c Crash) RecoveryTime() time.Duration {
+	return min(max(2*c.RanFor, podStartTime), crashBackoffReset)
+}
+
+// IsIsolated reports whether the container had run for so long that the kubelet has forgotten any earlier crash.
+func (c Crash) IsIsolated() bool { return c.RanFor >= crashBackoffReset }
 
 // Observe returns the state of the declared objects, and of the workloads that operators have created for them. It
 // omits the kinds that have no status, unless pods need an object that is missing or was edited. No message quotes one
@@ -246,6 +266,7 @@ type liveObject struct {
 		Replicas                   int
 		Selector                   *metav1.LabelSelector
 		NodeName, Type             string
+		RestartPolicy              string
 		Containers, InitContainers []struct{ Image string }
 		Template                   struct {
 			Metadata struct{ Labels map[string]string }
@@ -299,7 +320,7 @@ type liveContainer struct {
 	Ready            bool
 	RestartCount     int
 	State, LastState struct {
-		Running    *struct{}
+		Running    *struct{ StartedAt time.Time }
 		Waiting    struct{ Reason string }
 		Terminated struct {
 			Reason                string
@@ -307,6 +328,14 @@ type liveContainer struct {
 			StartedAt, FinishedAt time.Time
 		}
 	}
+}
+
+func (c liveContainer) lastCrash() Crash {
+	exit := c.LastState.Terminated
+	if exit.StartedAt.Unix() <= 0 { // it could not be started
+		return Crash{At: exit.FinishedAt}
+	}
+	return Crash{At: exit.FinishedAt, RanFor: exit.FinishedAt.Sub(exit.StartedAt)}
 }
 
 // condition returns the explanation of a condition, or "" unless it has this status.
@@ -333,14 +362,23 @@ func (o liveObject) isPodOf(workload liveObject, kind string) bool {
 	if owner == nil || kind != "Deployment" {
 		return owner != nil && owner.UID == workload.Metadata.UID
 	}
-	return owner.Kind == "ReplicaSet" && owner.Name == workload.Metadata.Name+"-"+o.Metadata.Labels["pod-template-hash"]
+	return o.deploymentName(owner) == workload.Metadata.Name
+}
+
+// deploymentName returns the name of the Deployment that has created a pod's owner, or "" if there is none.
+func (o liveObject) deploymentName(owner *metav1.OwnerReference) string {
+	name, hasHash := strings.CutSuffix(owner.Name, "-"+o.Metadata.Labels["pod-template-hash"])
+	if owner.Kind != "ReplicaSet" || !hasHash {
+		return ""
+	}
+	return name
 }
 
 // pod returns the state of a Pod. It omits termination messages, which are the application's output.
 func (o liveObject) pod(values string) Pod {
 	p := Pod{
 		Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, UID: string(o.Metadata.UID), Node: o.Spec.NodeName,
-		Terminating: o.Metadata.DeletionTimestamp != nil,
+		Terminating: o.Metadata.DeletionTimestamp != nil, IsUnschedulable: o.condition("PodScheduled", "False") != "",
 	}
 	var waiting string
 	for i, c := range slices.Concat(o.Status.InitContainerStatuses, o.Status.ContainerStatuses) {
@@ -354,8 +392,14 @@ func (o liveObject) pod(values string) Pod {
 			p.LastExit = redact.Values(fmt.Sprintf("%s with code %d", exit.Reason, exit.ExitCode), "")
 			isLooping := c.State.Waiting.Reason == "CrashLoopBackOff"
 			p.IsFlapping = p.IsFlapping || isLooping || time.Since(exit.FinishedAt) < podStartTime
-			if ranFor := exit.FinishedAt.Sub(exit.StartedAt); ranFor > minServingTime && ranFor < crashBackoffReset {
+			crash := c.lastCrash()
+			if crash.RanFor > minServingTime && !crash.IsIsolated() {
 				p.KeepsCrashing = p.KeepsCrashing || c.RestartCount > 1
+			}
+			hasCompleted := isInit && c.State.Terminated.Reason == "Completed"
+			hasRecovered := c.State.Running != nil && time.Since(c.State.Running.StartedAt) >= crash.RecoveryTime()
+			if !hasCompleted && !hasRecovered && crash.At.After(p.Crash.At) {
+				p.Crash = crash
 			}
 		}
 		if isInit && c.State.Running != nil && !c.Ready {

@@ -15,16 +15,16 @@ import (
 	"github.com/muster-edge/muster/k3s/upstream"
 )
 
-// Workload is a Deployment, StatefulSet or DaemonSet, whoever installed it. Its Version identifies it together with its
-// pod template, but not its number of replicas. That of an add-on, which K3s installs from the OS image or the
-// configuration, does not change with the template.
+// Workload is a Deployment, StatefulSet or DaemonSet, whoever installed it, or another controlling owner of pods. Its
+// Version identifies it together with its pod template, but not its number of replicas. That of an add-on, which K3s
+// installs from the OS image or the configuration, does not change with the template.
 type Workload struct {
 	Object
 
 	// Available is its number of available pods.
 	Available int
-
-	live liveObject
+	// IsExempt means that it has [k3s.RolloutCheckAnnotation]. [Client.ObserveWorkloads] also sets it if its namespace has.
+	IsExempt bool
 }
 
 // String returns a form like "Deployment shop/till".
@@ -42,14 +42,13 @@ func (c *Client) ListWorkloads(ctx context.Context) ([]Workload, error) {
 
 func (s *session) listWorkloads(ctx context.Context) (all []Workload, _ error) {
 	for _, kind := range []string{"Deployment", "StatefulSet", "DaemonSet"} {
-		list, err := kubeapi.List[liveObject](ctx, s.api, "/apis/apps/v1/"+strings.ToLower(kind)+"s", "", kubeapi.WholeObjects)
-		if err != nil {
-			return nil, err
-		}
-		for _, live := range list {
+		err := kubeapi.Each(ctx, s.api, "/apis/apps/v1/"+strings.ToLower(kind)+"s", "", kubeapi.WholeObjects, func(live liveObject) {
 			if live.Metadata.DeletionTimestamp == nil {
 				all = append(all, live.workload(kind))
 			}
+		})
+		if err != nil {
+			return nil, err
 		}
 	}
 	return all, nil
@@ -63,12 +62,12 @@ func (o liveObject) workload(kind string) Workload {
 	w := Workload{
 		Object: Object{
 			Kind: kind, Namespace: meta.Namespace, Name: meta.Name, Wanted: max(o.Spec.Replicas, status.DesiredNumberScheduled),
-			IsWorkload: meta.Annotations[k3s.RolloutCheckAnnotation] != "false", IsAddon: meta.Annotations[upstream.AddonAnnotation] != "",
+			IsWorkload: true, IsAddon: meta.Annotations[upstream.AddonAnnotation] != "",
 			IsUpdating: hasOldReplicas || status.UpdatedNumberScheduled < status.CurrentNumberScheduled,
 			podLabels:  o.Spec.Template.Metadata.Labels,
 		},
 		Available: max(status.AvailableReplicas, status.NumberAvailable),
-		live:      o,
+		IsExempt:  isExempt(meta),
 	}
 	// The text of a template may get new defaults in an upgrade of Kubernetes, so use the revision that Kubernetes keeps.
 	// Each kind has one of these, which scaling does not change. The sources are in kubernetes/pkg.
@@ -85,41 +84,91 @@ func (o liveObject) workload(kind string) Workload {
 
 func keyOf(parts ...any) uint32 { return crc32.ChecksumIEEE(fmt.Appendln(nil, parts...)) }
 
+func isExempt(meta metav1.ObjectMeta) bool {
+	return meta.Annotations[k3s.RolloutCheckAnnotation] == "false"
+}
+
+// exemptNamespaces returns the set of namespaces with [k3s.RolloutCheckAnnotation].
+func (s *session) exemptNamespaces(ctx context.Context) (map[string]bool, error) {
+	exempt := map[string]bool{}
+	err := kubeapi.Each(ctx, s.api, "/api/v1/namespaces", "", kubeapi.OnlyMetadata, func(o metav1.PartialObjectMetadata) {
+		if isExempt(o.ObjectMeta) {
+			exempt[o.Name] = true
+		}
+	})
+	return exempt, err
+}
+
 // ObserveWorkloads returns the workloads of all namespaces with their pods. Each of K3s's own add-ons is one workload,
 // which includes its Job and its release.
 //
-// It also returns the pods of every other owner, such as an operator, because a workload may depend on them. For those,
-// and for workloads with [k3s.RolloutCheckAnnotation], IsWorkload is false.
+// The pods of any other controlling owner, such as an operator's resource, are one workload too. Muster does not read that
+// owner, so the pods' images stand for its template, their annotation for its own, and it wants as many as it has. Pods
+// that end by themselves are omitted.
 func (c *Client) ObserveWorkloads(ctx context.Context) ([]Workload, error) {
 	s, err := c.open()
 	if err != nil {
 		return nil, err
 	}
 	defer s.api.Close()
+	exempt, err := s.exemptNamespaces(ctx)
+	if err != nil {
+		return nil, err
+	}
 	all, err := s.listWorkloads(ctx)
 	if err != nil {
 		return nil, err
 	}
-	pods, err := kubeapi.List[liveObject](ctx, s.api, "/api/v1/pods", "", kubeapi.WholeObjects)
+	if all, err = s.withPods(ctx, all); err != nil {
+		return nil, err
+	}
+	addons, err := c.ObserveAddons(ctx)
 	if err != nil {
 		return nil, err
 	}
-	for _, p := range pods {
-		owner := cmp.Or(metav1.GetControllerOf(&p.Metadata), &metav1.OwnerReference{UID: p.Metadata.UID})
-		if p.hasEnded() || owner.Kind == "Job" {
-			continue
+	all = withAddons(all, addons)
+	for i, w := range all {
+		all[i].IsExempt = w.IsExempt || exempt[w.Namespace]
+	}
+	return all, nil
+}
+
+// withPods gives the workloads their pods, and appends the other owners of pods.
+func (s *session) withPods(ctx context.Context, all []Workload) ([]Workload, error) {
+	listed := len(all)
+	positions := map[string]int{}
+	for i, w := range all {
+		positions[w.String()] = i
+	}
+	err := kubeapi.Each(ctx, s.api, "/api/v1/pods", "", kubeapi.WholeObjects, func(p liveObject) {
+		owner := metav1.GetControllerOf(&p.Metadata)
+		endsByItself := p.Spec.RestartPolicy == "Never" || p.Spec.RestartPolicy == "OnFailure"
+		if owner == nil || endsByItself || p.hasEnded() {
+			return
 		}
-		key := keyOf(owner.UID)
-		i := slices.IndexFunc(all, func(w Workload) bool {
-			return w.Namespace == p.Metadata.Namespace && (w.Version == key || p.isPodOf(w.live, w.Kind))
-		})
-		if i < 0 {
-			i, all = len(all), append(all, Workload{Object: Object{Namespace: p.Metadata.Namespace, Version: key}})
+		w := Workload{Object: Object{Kind: owner.Kind, Namespace: p.Metadata.Namespace, Name: owner.Name}, IsExempt: isExempt(p.Metadata)}
+		if name := p.deploymentName(owner); name != "" {
+			w.Kind = "Deployment"
+			w.Name = name
+		}
+		i, isKnown := positions[w.String()]
+		if !isKnown {
+			i = len(all)
+			positions[w.String()] = i
+			all = append(all, w)
 		}
 		all[i].Pods = append(all[i].Pods, p.pod(""))
+	})
+	for i := listed; i < len(all); i++ {
+		var images []string
+		for _, p := range all[i].Pods {
+			images = append(images, p.Images...)
+		}
+		slices.Sort(images)
+		all[i].Version = keyOf(all[i].String(), slices.Compact(images))
+		all[i].Wanted = len(all[i].Pods)
 	}
-	addons, err := c.ObserveAddons(ctx)
-	return withAddons(all, addons), err
+	return all, err
 }
 
 // withAddons marks K3s's own add-ons, and gives each the first problem of its objects. One that the site lacks has no
@@ -138,7 +187,7 @@ func withAddons(all []Workload, objects []Object) []Workload {
 				addon.NotReady = cmp.Or(addon.NotReady, o.Kind+" "+o.Name+": "+cmp.Or(o.UnreadyPod().NotReady, o.NotReady))
 			}
 		}
-		all = slices.Insert(all, 0, addon) // first, because the baseline of a trial is limited
+		all = slices.Insert(all, 0, addon) // first, because others depend on it
 	}
 	return all
 }

@@ -75,3 +75,23 @@ func TestPod_FlapsOnlyShortlyAfterACrash(t *testing.T) {
 		require.Equal(t, tc.flaps, live.pod("").IsFlapping, tc)
 	}
 }
+
+func TestPod_RecoversAfterTwiceItsLastLifetime(t *testing.T) {
+	for _, tc := range []struct {
+		ranFor, runningFor time.Duration
+		hasRecovered       bool
+	}{
+		{time.Second, 50 * time.Second, false},
+		{time.Second, 70 * time.Second, true},
+		{80 * time.Second, 150 * time.Second, false},
+		{80 * time.Second, 170 * time.Second, true},
+		{24 * time.Hour, 9 * time.Minute, false},
+		{24 * time.Hour, 11 * time.Minute, true},
+	} {
+		ago := func(d time.Duration) string { return time.Now().Add(-d).Format(time.RFC3339) }
+		live := decodeTestObject(t, fmt.Sprintf(`"status": {"containerStatuses": [{"state": {"running": {"startedAt": %q}},
+			"lastState": {"terminated": {"reason": "Error", "exitCode": 1, "startedAt": %q, "finishedAt": %[1]q}}}]}`,
+			ago(tc.runningFor), ago(tc.runningFor+tc.ranFor)))
+		require.Equal(t, tc.hasRecovered, live.pod("").Crash.At.IsZero(), tc)
+	}
+}

@@ -78,6 +78,29 @@ type Response struct {
 	FailingOn []string
 }
 
+// HasOwnCause reports whether a request fails by its certificate or its annotation, or for lack of pods. The rules for
+// workloads decide who is to blame for the last.
+func (r Response) HasOwnCause() bool {
+	code := r.Problem.Code
+	return code == condition.ServiceCertificateInvalid || code == condition.ProbeRefused || code == condition.ServiceWithoutPods
+}
+
+// requestDeadline is how long a request that worked before a change may fail.
+const requestDeadline = time.Minute
+
+// FailureTimer is the time for which a request has failed, less the time for which it has succeeded since. One success
+// does not reset it, because that may come from the replicas that still work.
+type FailureTimer time.Duration
+
+// Advance adds an observation, and reports whether the request has failed for a minute.
+func (t *FailureTimer) Advance(hasFailed bool, elapsed time.Duration) bool {
+	if !hasFailed {
+		elapsed = -elapsed
+	}
+	*t = min(max(0, *t+FailureTimer(elapsed)), FailureTimer(requestDeadline))
+	return hasFailed && time.Duration(*t) >= requestDeadline
+}
+
 // Evidence holds the recent results of one probe. It is safe for concurrent use.
 //
 // It is the only place that debounces a check. A success counts for a limited time, so a missed probe changes nothing,

@@ -57,6 +57,8 @@ func (s *Input) trialBlocker() condition.List {
 		return s.State.Followed.HoldReason.List()
 	case !s.BlockedReason.IsZero():
 		return s.BlockedReason.List()
+	case s.State.bringsApplication() && s.isTargetUnverified():
+		return condition.TypeRolloutProgressing.Pending("The application is installed once the workloads work with the new OS.").List()
 	}
 	for _, id := range slices.Sorted(maps.Keys(s.State.Leases)) {
 		if _, held := s.activeHold(id); !held && !s.isOverdueWorker(id) {

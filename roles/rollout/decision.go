@@ -55,6 +55,8 @@ type (
 	}
 	// Resume removes a hold. With ID "" it also clears a halt and cancels an automatic rollback.
 	Resume struct{ ID string }
+	// Unpause removes the site's hold. Unlike Resume it leaves a halt, so automation may issue it.
+	Unpause struct{}
 	// Undo rolls back the upgraded machines and the application. The planner issues it if Strategy.UndoOnFailure is set.
 	Undo struct{}
 	// Withdraw is a user's Undo. The configuration must name [Input.RemainingRelease] from the same transaction on.
@@ -112,7 +114,7 @@ func (d Start) apply(s *State) {
 		maps.DeleteFunc(s.OriginRevisions, func(origin, _ string) bool { return !slices.Contains(kept, origin) })
 	}
 	s.ChangesOS = s.ChangesOS && s.Target.Digest == d.Target.Digest
-	if s.Trial.Kind == KindUpgrade && s.Trial.ID != d.Target.Digest {
+	if isNewChange := s.Target.Digest != d.Target.Digest; isNewChange && (s.Trial.Kind == KindUpgrade || s.Trial.IsStalled) {
 		s.Trial = Trial{}
 	}
 	s.UndoOnly = ""
@@ -142,6 +144,8 @@ func (d Resume) apply(s *State) {
 	}
 }
 
+func (Unpause) apply(s *State) { delete(s.Holds, "") }
+
 func (d Unquarantine) apply(s *State) {
 	s.Quarantine = slices.DeleteFunc(s.Quarantine, func(m QuarantineEntry) bool { return m.Digest == d.Digest })
 }
@@ -170,6 +174,9 @@ func (d GrantLease) apply(s *State) {
 		Fence: s.Fence, Subject: d.Subject, Version: d.Image.Version, K3s: d.Image.K3s, Source: d.Image.Source,
 		Provisional: d.Provisional,
 	})
+	if s.Trial.IsLate && s.Trial.Kind == d.Subject.Kind {
+		s.Trial.LastNode = d.ID
+	}
 }
 
 func (d ReleaseLease) apply(s *State) { delete(s.Leases, d.ID) }
@@ -248,6 +255,8 @@ func (d Resume) Describe(name func(string) string) string {
 	}
 	return name(d.ID) + " is no longer held"
 }
+
+func (Unpause) Describe(func(string) string) string { return "the rollout is no longer paused" }
 
 func (Undo) Describe(func(string) string) string {
 	return "rolling back to what the site ran before"

@@ -22,7 +22,8 @@
 //
 // A node assesses a new image or configuration on its own, and the coordinator assesses it by the cluster's workloads
 // ([Trial]). Its [Assessment] is an input of the planner. It can delay a lease at three points: the grant, the
-// confirmation after the drain ([ConfirmLease]), and the release. Evidence against the change rolls it back ([FailTrial]).
+// confirmation after the drain ([ConfirmLease]), and the release. A wait that lasts gives up the leases ([StallTrial]).
+// Evidence against the change rolls it back ([FailTrial]), and the rollback shows whether to quarantine it ([Suspect]).
 //
 // # Applications
 //
@@ -51,7 +52,7 @@
 //     certificates.
 //   - A rollback on any machine halts the rollout. If the machine blames the image, no other machine of its model tries
 //     it.
-//   - A change that breaks a workload is rolled back, and no node reboots with its last ready pod.
+//   - A change is done only when every workload of its baseline works. One that breaks a workload is rolled back.
 //   - K3s on a master advances one minor version at a time, and is never newer on a worker than on any master.
 //   - An application is tried only after its OS, and a rollback returns only to one that has passed its trial, never
 //     across one that forbids it.

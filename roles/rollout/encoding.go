@@ -1,7 +1,11 @@
 package rollout
 
 import (
+	"encoding/binary"
+	"encoding/json"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -31,6 +35,36 @@ func (s *IntOrPercent) UnmarshalText(text []byte) error {
 		*s = IntOrPercent{Percent: n}
 	default:
 		*s = IntOrPercent{Count: n}
+	}
+	return nil
+}
+
+// MarshalJSON encodes each key in four bytes and each number of pods as a varint, all in base64. As a JSON object, the
+// members would not fit into the ledger's record.
+func (m Members) MarshalJSON() ([]byte, error) {
+	var packed []byte
+	for _, key := range slices.Sorted(maps.Keys(m)) {
+		packed = binary.BigEndian.AppendUint32(packed, key)
+		packed = binary.AppendUvarint(packed, uint64(m[key]))
+	}
+	return json.Marshal(packed)
+}
+
+// UnmarshalJSON is the inverse of [Members.MarshalJSON].
+func (m *Members) UnmarshalJSON(text []byte) error {
+	const keySize = 4
+	var packed []byte
+	if err := json.Unmarshal(text, &packed); err != nil {
+		return err
+	}
+	*m = nil
+	for len(packed) > 0 {
+		pods, size := binary.Uvarint(packed[min(keySize, len(packed)):])
+		if size <= 0 {
+			return errors.New("a member of the baseline is incomplete")
+		}
+		setKey(m, binary.BigEndian.Uint32(packed), int(pods))
+		packed = packed[keySize+size:]
 	}
 	return nil
 }

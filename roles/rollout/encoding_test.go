@@ -66,3 +66,20 @@ func FuzzState(f *testing.F) {
 		site.EvaluateTag("5a17e", s.Followed.Tag, PublishedTag{Image: s.Target, Claims: []map[string]string{s.OriginRevisions}})
 	})
 }
+
+func FuzzMembers(f *testing.F) {
+	seed, err := json.Marshal(Members{7: 0, 1 << 31: 300})
+	require.NoError(f, err)
+	f.Add(seed)
+	f.Add([]byte(`"AAAAAA=="`))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		var first, second Members
+		if json.Unmarshal(text, &first) != nil {
+			return
+		}
+		again, err := json.Marshal(first)
+		require.NoError(t, err)
+		require.NoError(t, json.Unmarshal(again, &second))
+		require.Equal(t, first, second)
+	})
+}

@@ -56,7 +56,9 @@ func (s Input) GatedReboots() map[string]bool {
 }
 
 // HasPendingChange reports whether there is a change for which an admin can skip the gates.
-func (s Input) HasPendingChange() bool { return s.isUnderway() || len(s.GatedReboots()) > 0 }
+func (s Input) HasPendingChange() bool {
+	return s.isUnderway() || s.State.Trial.IsStalled || len(s.GatedReboots()) > 0
+}
 
 // SkipGates sets [State.SkipsGates].
 type SkipGates struct{ Skip bool }
@@ -66,7 +68,7 @@ func (d SkipGates) apply(s *State) { s.SkipsGates = d.Skip }
 // Describe implements [Decision].
 func (d SkipGates) Describe(func(string) string) string {
 	if d.Skip {
-		return "the current change waits for neither upgrade.wait_for nor the restart hook"
+		return "the current change no longer waits for upgrade.wait_for, the restart hook or workloads that do not recover"
 	}
-	return "upgrade.wait_for and the restart hook apply again"
+	return "upgrade.wait_for, the restart hook and the wait for workloads apply again"
 }

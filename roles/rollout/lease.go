@@ -75,8 +75,8 @@ func (r restart) waitReason() condition.List {
 	if wait := r.upgradeDeferral(); r.isUpgrade() && !wait.IsZero() {
 		return wait.List()
 	}
-	if !r.trialSubject().IsZero() && !r.Workloads.Wait.IsZero() {
-		return r.Workloads.Wait.List()
+	if wait := r.workloadWait(); !wait.IsZero() {
+		return wait.List()
 	}
 	if r.isGated() {
 		return r.Gate.List()
@@ -160,7 +160,7 @@ func (r restart) mayRepair(other *Machine) bool {
 func (p *planner) grantLeases() {
 	for _, r := range p.restarts() {
 		if !r.hasLease() && r.waitReason() == nil {
-			isOnTrial := p.recordBaseline(r)
+			isOnTrial := p.beginTrial(r)
 			p.decide(GrantLease{ID: r.m.ID, Subject: r.subject, Image: r.image, Provisional: isOnTrial && r.reboots()})
 		}
 	}
@@ -190,10 +190,11 @@ func (p *planner) supervisePendingLease(m *Machine, lease Lease) {
 		r, isNeeded = p.upgradeOf(m, image), m.Alive && !m.needsDownload(image)
 	}
 	isUnused := p.timeInStep(m) >= p.beginTimeout()
+	isStalled := p.State.Trial.IsStalled && !r.workloadWait().IsZero()
 	switch isObsolete := !isNeeded || r.subject != lease.Subject; {
-	case isObsolete, isUnused, r.waitReason() != nil:
+	case isObsolete, isUnused, isStalled, r.waitReason() != nil:
 		p.decide(ReleaseLease{m.ID})
-	case lease.awaitsConfirmation(m) && p.Workloads.Wait.IsZero():
+	case lease.awaitsConfirmation(m) && (p.Workloads.Wait.IsZero() || p.Workloads.AwaitsRestart):
 		p.decide(ConfirmLease{m.ID})
 	}
 }

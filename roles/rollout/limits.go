@@ -25,6 +25,7 @@ const (
 	// MaxBaseline limits [Baseline.Broken].
 	MaxBaseline = 32
 
+	maxTrialNodes = 200
 	maxRetained   = 3
 	maxLeases     = 100 // of workers
 	maxHistory    = 10

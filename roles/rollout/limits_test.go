@@ -83,9 +83,14 @@ func TestState_FitsOneRecordWhateverWorkersReport(t *testing.T) {
 	for range 2 { // the trial, and then the rollback
 		p.decide(FailApplication{Desired: p.State.DesiredApplication(), Reason: reported(longest(0, 2*MaxReasonLength))})
 	}
-	configuration := Trial{Subject: Configuration(longest(0, MaxDigestLength)), Baseline: slices.Repeat([]uint32{1 << 31}, MaxWorkloads)}
+	configuration := Trial{Subject: Configuration(longest(0, MaxDigestLength)), Baseline: Members{}, IsLate: true}
+	configuration.Online, configuration.LastNode = slices.Repeat([]uint32{1 << 31}, maxTrialNodes), id(0)
+	for n := range uint32(MaxWorkloads) {
+		configuration.Baseline[1<<31+n] = 99
+	}
+	p.State.Suspect = Suspect{Key: 1 << 31, Pods: 999, Node: id(0), IsLocal: true, RecoveryTime: time.Hour}
 	p.decide(SetTrial{configuration})
-	p.decide(FailTrial{id(0), bounded(reported(longest(0, 2*MaxReasonLength)), MaxReasonLength)})
+	p.decide(FailTrial{p.State.Suspect, bounded(reported(longest(0, 2*MaxReasonLength)), MaxReasonLength)})
 	p.decide(SetTrial{configuration})
 	text, err := json.Marshal(p.State)
 	require.NoError(t, err)

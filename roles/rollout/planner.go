@@ -30,6 +30,7 @@ func Next(s Input) []Decision {
 		p.decide(p.StartRelease(Image{}))
 	}
 	p.planValues()
+	p.concludeExperiment()
 	// A decision can invalidate an earlier lease: a rollback stops the machines that have not begun. So iterate to a
 	// fixed point.
 	for range maxPasses {
@@ -40,7 +41,6 @@ func Next(s Input) []Decision {
 		}
 		p.planStaging()
 		p.grantLeases()
-		p.haltForLastPods()
 		p.planTrial()
 		p.planUrgency()
 		if len(p.decisions) == before {

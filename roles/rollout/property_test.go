@@ -250,17 +250,23 @@ func (h *stateMachine) configure(t *rapid.T) {
 
 // assessWorkloads draws what the coordinator concludes from the cluster's workloads.
 func (h *stateMachine) assessWorkloads(t *rapid.T) {
-	h.Workloads = Assessment{Working: []uint32{1}}
-	switch node := h.pick(t, func(*simNode) bool { return true }); rapid.IntRange(0, 3).Draw(t, "verdict") {
+	h.Workloads = Assessment{Working: Members{1: 1}}
+	switch node := h.pick(t, func(*simNode) bool { return true }); rapid.IntRange(0, 4).Draw(t, "verdict") {
 	case 1:
 		h.Workloads.Wait = starting
 	case 2:
 		h.Workloads.LastPods = map[string]condition.Condition{node.ID: condition.LastReadyPod.New()}
 	case 3:
 		if !h.State.Trial.IsZero() && h.HasChange(h.State.Trial, node.Machine) && h.hasQuorum() {
-			h.Workloads.Failure, h.Workloads.FailedOn = broken, node.ID
+			h.Workloads.Failure, h.Workloads.Suspect = broken, Suspect{Key: 1, Node: node.ID}
 			h.commit(Next(h.Input)...)
 			h.Workloads = Assessment{}
+		}
+	case 4:
+		if h.hasQuorum() {
+			h.Workloads.Wait, h.Workloads.IsStalled = starting, true
+			h.commit(Next(h.Input)...)
+			h.Workloads.IsStalled = false // a new trial gets a new assessment, and this one stays stalled
 		}
 	}
 }
@@ -384,7 +390,7 @@ func (h *stateMachine) settle(t *rapid.T) {
 		}
 	}
 	clear(h.bad)
-	h.Workloads = Assessment{Working: []uint32{1}}
+	h.Workloads = Assessment{Working: Members{1: 1}}
 	h.Configuration, h.tries = "the last", map[string]bool{}
 	h.advance(t, 60) // let all machines return
 	newest := 0

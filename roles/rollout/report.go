@@ -15,6 +15,8 @@ const (
 	PhaseCanary  Phase = "canary"
 	PhaseMasters Phase = "masters"
 	PhaseWorkers Phase = "workers"
+	// PhaseVerifying means that the nodes have upgraded, but a workload that worked before does not work.
+	PhaseVerifying Phase = "verifying"
 	// PhaseApplication includes the rollback of an application.
 	PhaseApplication Phase = "application"
 	PhaseDone        Phase = "done"
@@ -37,6 +39,10 @@ const (
 	Skipped    Step = "skipped"     // excluded; the conditions explain why
 	Offline    Step = "unreachable" // upgrades once it is online again
 )
+
+func (s Step) isInProgress() bool {
+	return s == Waiting || s == Draining || s == Restarting || s == Soaking
+}
 
 // Report is the user-facing status of a rollout.
 type Report struct {
@@ -61,13 +67,12 @@ type Progress struct {
 // Status returns the rollout's progress.
 func Status(s Input) Report {
 	report := Report{Phase: PhaseDone}
-	inProgress := []Step{Waiting, Draining, Restarting, Soaking}
 	var mastersPending, anyPending bool
 	for _, m := range s.Machines {
 		progress := s.progress(m)
 		report.Machines = append(report.Machines, s.withApplication(m, progress))
 		fetching := progress.Step == Staging && m.Problem.IsZero() // a failing download may never finish
-		if !s.isHeld(m.ID) && (fetching || slices.Contains(inProgress, progress.Step)) {
+		if !s.isHeld(m.ID) && (fetching || progress.Step.isInProgress()) {
 			anyPending = true
 			mastersPending = mastersPending || m.Master
 		}
@@ -88,6 +93,8 @@ func Status(s Input) Report {
 	case s.State.Target.Digest == "":
 	case !s.State.Staged && !s.State.Undo:
 		report.Phase, report.Conditions = PhaseStaging, s.stagingBlocker()
+	case !anyPending && s.isTargetUnverified():
+		report.Phase = PhaseVerifying
 	case !anyPending:
 		report.Phase, report.Conditions = s.applicationPhase()
 		if withheld := report.withheld(); report.Phase == PhaseDone && !s.State.Undo && withheld != nil {
@@ -101,7 +108,10 @@ func Status(s Input) Report {
 		report.Phase = PhaseWorkers
 	}
 	switch {
-	case !s.State.Undo, report.Conditions != nil:
+	case report.Conditions != nil:
+	case s.isTargetUnverified():
+		report.Conditions = s.Workloads.Wait.List()
+	case !s.State.Undo:
 	case rollingBack:
 		report.Conditions = append(condition.TypeRolloutProgressing.Pending(
 			"All upgraded nodes are rolling back to their previous image.").List(), s.State.HaltReason...)

@@ -85,7 +85,7 @@ func (p *planner) superviseRequest(m *Machine, lease Lease) {
 		return
 	case tried != "" && (m.current(lease.Kind) != tried || !hasRestarted):
 		p.recordFailure(m, Failure{lease.Subject, m.ID})
-	case lease.Subject == p.State.Trial.Subject && !p.Workloads.Wait.IsZero():
+	case lease.Subject == p.State.Trial.Subject && p.holdsLeases():
 		return
 	case tried != "":
 		// The node succeeded, so the image or configuration was not at fault. A worker's success clears only a failure

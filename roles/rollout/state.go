@@ -36,6 +36,8 @@ type State struct {
 	Trial Trial `json:"trial,omitzero"`
 	// TrialInterrupted means that a configuration's trial has replaced that of the target, which is yet to continue.
 	TrialInterrupted bool `json:"trial_interrupted,omitempty"`
+	// Suspect is set from the failure of the target's trial until its rollback has shown whether the image was the cause.
+	Suspect Suspect `json:"suspect,omitzero"`
 	// Regression is the last configuration that failed its trial.
 	Regression Regression `json:"regression,omitzero"`
 
@@ -64,7 +66,8 @@ type State struct {
 	Withdrawn bool `json:"withdrawn,omitempty"`
 	// Urgent is --now: what the configuration has yet to do waits for neither the window nor an earlier pause.
 	Urgent bool `json:"urgent,omitempty"`
-	// SkipsGates means that the current change does not wait for upgrade.wait_for, a failing restart hook or a tiebreaker.
+	// SkipsGates means that the current change does not wait for upgrade.wait_for, a failing restart hook, a tiebreaker or a
+	// workload that has stalled it.
 	SkipsGates bool `json:"skips_gates,omitempty"`
 }
 
@@ -147,7 +150,11 @@ type QuarantineEntry struct {
 // IsHalted reports whether the planner has halted the rollout.
 func (s State) IsHalted() bool { return len(s.HaltReason) > 0 }
 
-func (s *State) clearHalt() { s.HaltReason, s.HaltedBy = nil, "" }
+func (s *State) clearHalt() {
+	s.HaltReason = nil
+	s.HaltedBy = ""
+	s.Suspect = Suspect{}
+}
 
 // undoesOS reports whether a machine rolls back to its previous image, if it runs the target.
 func (s State) undoesOS(m *Machine) bool {

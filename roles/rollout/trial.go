@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"hash/crc32"
 	"maps"
 	"slices"
 
@@ -8,29 +9,51 @@ import (
 )
 
 // Trial is the assessment of an OS image or a configuration by the cluster's workloads. It begins with the first lease
-// for the change, and lasts until no online node has yet to make it: a drained node runs few pods, so the evidence often
-// comes when the next drain moves pods onto it. The zero value is no trial.
+// for the change. It lasts until no online node has yet to make the change, and every member of its baseline works: a
+// drained node runs few pods, so the evidence often comes when the next drain moves pods onto it. The zero value is no
+// trial.
 type Trial struct {
 	// Subject names the target's digest, or the configuration's revision.
 	Subject
-	// Baseline holds the keys of at most MaxWorkloads workloads that have worked without the change, in ascending order.
-	Baseline []uint32 `json:"baseline"`
-	// IsLate means that the site had accepted the change already, as when a spare catches up. A failure then rolls back only
-	// the node on which it occurs.
-	IsLate bool `json:"late,omitempty"`
+	// Baseline holds the at most MaxWorkloads workloads and declared requests that worked when the trial began.
+	Baseline Members `json:"baseline"`
+	// Online holds the keys of the at most maxTrialNodes nodes that were online when the trial began.
+	Online []uint32 `json:"online"`
+	// IsLate means that the site had accepted the change already, as when a spare catches up. Only the nodes with a lease
+	// are then assessed, and LastNode, which is the ID of the last one to get a lease. A failure rolls back only the node on
+	// which it occurs.
+	IsLate   bool   `json:"late,omitempty"`
+	LastNode string `json:"last_node,omitempty"`
+	// IsStalled means that the current wait has been [Assessment.IsStalled]. It outlasts a change of coordinator.
+	IsStalled bool `json:"stalled,omitempty"`
 }
+
+// Members maps the key of each workload or declared request to its number of working pods.
+type Members map[uint32]int
+
+// WasOnline reports whether the node with this ID was online when the trial began.
+func (t Trial) WasOnline(id string) bool { return slices.Contains(t.Online, nodeKey(id)) }
+
+func nodeKey(id string) uint32 { return crc32.ChecksumIEEE([]byte(id)) }
 
 // Assessment is what the coordinator concludes from the cluster's workloads. The zero value holds nothing up.
 type Assessment struct {
-	// Working holds the keys of the workloads that must survive the next lease.
-	Working []uint32
-	// Wait is set while a workload has yet to settle. No lease for a change is granted, confirmed or released meanwhile.
+	// Working is the baseline for a trial that begins now.
+	Working Members
+	// Wait is set while a member of the baseline does not work. No lease for a change is granted meanwhile, and the trial
+	// does not end. At first, the leases that exist are neither confirmed nor released.
 	Wait condition.Condition
-	// Failure is evidence against the change, and FailedOn the ID of the node on which it was seen.
-	Failure  condition.Condition
-	FailedOn string
-	// LastPods holds a condition for each node that must not reboot, by ID. Such a node runs the last ready pods of a
-	// workload whose other pods do not start.
+	// AwaitsRestart means that only the end of a restart can end the wait, so a drained node may reboot.
+	AwaitsRestart bool
+	// IsStalled means that the wait has outlasted the start of a pod. It then holds no lease, and so no cordon.
+	IsStalled bool
+	// Failure is evidence against the change, and Suspect is the member that has failed.
+	Failure condition.Condition
+	Suspect Suspect
+	// Conclusion is what the rollback has shown about [State.Suspect], or zero while that is open.
+	Conclusion condition.Condition
+	// LastPods holds a condition for each node that must not reboot, by ID. Such a node runs the last working pods of a
+	// workload whose other pods do not start. That workload need not be in the baseline.
 	LastPods map[string]condition.Condition
 }
 
@@ -84,10 +107,20 @@ func (s Input) TrialToAssess() (trial Trial, isDue bool) {
 }
 
 func (s *Input) newTrial(subject Subject) Trial {
+	t := Trial{Subject: subject, IsLate: !s.isOSNew() && !s.State.TrialInterrupted, Online: s.onlineKeys()}
 	if subject.Kind == KindConfiguration { // most nodes may have applied it at once, without a restart
-		return Trial{Subject: subject, IsLate: !s.ConfigurationPending}
+		t.IsLate = !s.ConfigurationPending
 	}
-	return Trial{Subject: subject, IsLate: !s.isOSNew() && !s.State.TrialInterrupted}
+	return t
+}
+
+func (s *Input) onlineKeys() (keys []uint32) {
+	for _, m := range s.Machines {
+		if m.Alive && len(keys) < maxTrialNodes {
+			keys = append(keys, nodeKey(m.ID))
+		}
+	}
+	return keys
 }
 
 // HasChange reports whether a machine runs the image or the configuration that is on trial.
@@ -106,21 +139,41 @@ func (s *Input) awaitsChange(m *Machine) bool {
 	return s.isUpgrading(m)
 }
 
-// recordBaseline begins or continues the trial of a restart that is about to get its lease. It reports whether there are
-// workloads to assess.
-func (p *planner) recordBaseline(r restart) bool {
-	subject, trial := r.trialSubject(), p.State.Trial
-	if subject.IsZero() || len(p.Workloads.Working) == 0 {
+// beginTrial records the baseline before the first lease for a change. It reports whether the change is on trial, which it
+// is not if Kubernetes is down.
+func (p *planner) beginTrial(r restart) bool {
+	subject := r.trialSubject()
+	if subject.IsZero() {
 		return false
 	}
-	if trial.Subject != subject {
-		trial = p.newTrial(subject)
-	}
-	trial.Baseline = slices.Sorted(slices.Values(p.Workloads.Working[:min(len(p.Workloads.Working), MaxWorkloads)]))
-	if trial.Subject != p.State.Trial.Subject || !slices.Equal(trial.Baseline, p.State.Trial.Baseline) {
+	if p.State.Trial.Subject != subject && len(p.Workloads.Working) > 0 {
+		trial := p.newTrial(subject)
+		trial.Baseline = p.Workloads.Working
 		p.decide(SetTrial{trial})
+		p.Workloads = Assessment{LastPods: p.Workloads.LastPods} // the rest was about the previous trial
 	}
-	return true
+	return p.State.Trial.Subject == subject
+}
+
+// workloadWait returns what the workloads hold the restart up for. A new configuration ends the stalled wait of an image,
+// because it may be the repair. [Start] does the same for a new image.
+func (r restart) workloadWait() condition.Condition {
+	subject, trial := r.trialSubject(), r.State.Trial
+	isNewChange := subject.Kind == KindConfiguration && trial.Kind == KindUpgrade && r.ConfigurationPending
+	canBeAssessed := r.Workloads.Wait.Code != condition.WorkloadsUnreadable
+	if subject.IsZero() || (isNewChange && trial.IsStalled && canBeAssessed) {
+		return condition.Condition{}
+	}
+	return r.Workloads.Wait
+}
+
+// holdsLeases reports whether a wait keeps the nodes that have made the change from releasing their leases.
+func (s *Input) holdsLeases() bool { return !s.Workloads.Wait.IsZero() && !s.State.Trial.IsStalled }
+
+// isTargetUnverified reports whether nothing but the workloads keeps the trial of the target's image from ending.
+func (s *Input) isTargetUnverified() bool {
+	t := s.State.Trial
+	return t.Kind == KindUpgrade && (t.IsStalled || !slices.ContainsFunc(s.Machines, s.awaitsChange))
 }
 
 // checkTrial keeps a configuration from replacing the trial of an image while a node is trying that.
@@ -154,53 +207,33 @@ func (r restart) checkLastPods() condition.List {
 func (p *planner) assessTrial() {
 	trial, w := p.State.Trial, p.Workloads
 	isWithdrawn := trial.Kind == KindConfiguration && trial.ID != p.Configuration
-	switch m := p.machine(w.FailedOn); {
+	isWaiting := !w.Wait.IsZero()
+	isStalled := isWaiting && (w.IsStalled || trial.IsStalled)
+	switch {
 	case trial.IsZero():
 	case isWithdrawn:
 		p.decide(SetTrial{})
-	case m != nil:
-		p.failTrial(m, bounded(w.Failure, MaxReasonLength))
-	case w.Wait.IsZero() && !slices.ContainsFunc(p.Machines, p.awaitsChange):
+	case !w.Failure.IsZero() && p.machine(w.Suspect.Node) != nil:
+		p.decide(FailTrial{Suspect: w.Suspect, Reason: bounded(w.Failure, MaxReasonLength)})
+	case !isWaiting && !slices.ContainsFunc(p.Machines, p.awaitsChange):
 		p.decide(SetTrial{})
-	}
-}
-
-func (p *planner) failTrial(m *Machine, reason condition.Condition) {
-	if p.State.Trial.Kind == KindUpgrade {
-		p.quarantine(m, m.Running, bounded(reason, MaxReasonLength/2))
-	}
-	p.decide(FailTrial{Node: m.ID, Reason: reason})
-}
-
-// haltForLastPods halts the rollout if a node that has yet to upgrade still must not reboot after the wait for evidence.
-// The image may be good, so it is neither quarantined nor rolled back.
-func (p *planner) haltForLastPods() {
-	if !p.Workloads.Wait.IsZero() || !p.upgradeDeferral().IsZero() {
-		return
-	}
-	for _, id := range slices.Sorted(maps.Keys(p.Workloads.LastPods)) {
-		m := p.machine(id)
-		if m == nil { // it was removed after the assessment
-			continue
-		}
-		step, image := p.step(m)
-		reason := p.upgradeOf(m, image).waitReason()
-		if step == Waiting && reason.Has(condition.LastReadyPod) {
-			p.halt(m, bounded(reason[0], MaxReasonLength))
-		}
+	case isStalled != trial.IsStalled:
+		p.decide(StallTrial{isStalled})
 	}
 }
 
 // Decisions about the trial of an image or a configuration. The planner issues them, see [Next].
 type (
-	// SetTrial begins a trial, updates its baseline, or ends it if the trial is zero.
+	// SetTrial begins a trial, or ends it if the trial is zero.
 	SetTrial struct{ Trial Trial }
+	// StallTrial sets [Trial.IsStalled].
+	StallTrial struct{ IsStalled bool }
 	// ConfirmLease lets the holder of a provisional lease restart.
 	ConfirmLease struct{ ID string }
-	// FailTrial halts the change because it has broken a workload on a node, and begins the rollback.
+	// FailTrial halts the change because a member of the baseline has failed, and begins the rollback.
 	FailTrial struct {
-		Node   string
-		Reason condition.Condition
+		Suspect Suspect
+		Reason  condition.Condition
 	}
 )
 
@@ -210,6 +243,8 @@ func (d SetTrial) apply(s *State) {
 	}
 	s.Trial = d.Trial
 }
+
+func (d StallTrial) apply(s *State) { s.Trial.IsStalled = d.IsStalled }
 
 func (d ConfirmLease) apply(s *State) {
 	if lease, has := s.Leases[d.ID]; has {
@@ -222,14 +257,15 @@ func (d FailTrial) apply(s *State) {
 	trial := s.Trial
 	s.Trial = Trial{}
 	if trial.Kind == KindConfiguration {
-		s.Regression = Regression{Failure{trial.Subject, d.Node}, d.Reason, trial.IsLate}
+		s.Regression = Regression{Failure{trial.Subject, d.Suspect.Node}, d.Reason, trial.IsLate}
 		return
 	}
 	s.HaltReason = condition.List{d.Reason, condition.HaltedByWorkload.New()}
-	s.HaltedBy = d.Node
+	s.HaltedBy = d.Suspect.Node
+	s.Suspect = d.Suspect
 	s.Undo = true
 	if trial.IsLate {
-		s.UndoOnly = d.Node
+		s.UndoOnly = d.Suspect.Node
 	}
 }
 
@@ -239,6 +275,14 @@ func (d SetTrial) Describe(func(string) string) string {
 		return "the cluster's workloads are no longer watched"
 	}
 	return "recorded which of the cluster's workloads must survive the change"
+}
+
+// Describe implements [Decision].
+func (d StallTrial) Describe(func(string) string) string {
+	if d.IsStalled {
+		return "the change waits for a workload, and holds no lease meanwhile"
+	}
+	return "the change no longer waits for a workload"
 }
 
 // Describe implements [Decision].

@@ -174,7 +174,7 @@ func (p *planner) superviseUpgrade(m *Machine, lease Lease) {
 	case p.hasCompletedRestart(m, lease) && m.Running.Digest != lease.Subject.ID:
 		p.handleRollback(m, lease.Image())
 	case p.hasCompletedRestart(m, lease):
-		if hasSoaked := m.HealthyFor >= p.Strategy.Soak && p.Workloads.Wait.IsZero(); hasSoaked || p.State.Undo {
+		if hasSoaked := m.HealthyFor >= p.Strategy.Soak && !p.holdsLeases(); hasSoaked || p.State.Undo {
 			p.decide(ReleaseLease{m.ID})
 		}
 	case !p.isHeld(m.ID) && p.timeInStep(m) >= restartTimeout:

@@ -8,6 +8,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/bundle/helm"
 	"github.com/muster-edge/muster/k3s/workloads"
+	"github.com/muster-edge/muster/node/health"
 )
 
 type verdict int
@@ -23,8 +24,6 @@ type observation struct {
 	charts []chartState
 	// unavailable holds the IDs of the nodes that are offline or restarting, by their names in Kubernetes.
 	unavailable map[string]string
-	// isExplained means that something outside the charts is starting, which their pods may need.
-	isExplained bool
 	// declared has the declared requests of the whole cluster, before and during a trial.
 	declared []workloads.Request
 	// regression is a request that worked before the change, and fails although all pods are ready.
@@ -75,7 +74,7 @@ type assessor struct {
 	crashes map[string]int
 	// suspectFor is how much longer the last restart keeps the deadline running while a node is unavailable.
 	suspectFor time.Duration
-	regressed  failureTimer
+	regressed  health.FailureTimer
 }
 
 // assess returns the verdict after another observation, and the reason unless it is passed.
@@ -84,7 +83,7 @@ func (a *assessor) assess(o observation) (verdict, condition.Condition) {
 	if hopeless := a.findHopeless(o); a.failsFast && !hopeless.IsZero() {
 		return failed, hopeless
 	}
-	if a.regressed.advance(!o.regression.IsZero(), o.elapsed) && a.failsFast {
+	if a.regressed.Advance(!o.regression.IsZero(), o.elapsed) && a.failsFast {
 		return failed, o.regression
 	}
 	restarted := a.findRestart(o)
@@ -156,7 +155,7 @@ func (a *assessor) findHopeless(o observation) condition.Condition {
 	if a.crashes == nil {
 		a.crashes = map[string]int{}
 	}
-	isExplained := o.isExplained || len(o.unavailable) > 0 || slices.ContainsFunc(o.charts, func(c chartState) bool {
+	isExplained := len(o.unavailable) > 0 || slices.ContainsFunc(o.charts, func(c chartState) bool {
 		return slices.ContainsFunc(c.objects, a.isStarting)
 	})
 	for _, chart := range o.charts {

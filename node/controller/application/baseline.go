@@ -138,7 +138,7 @@ func (c *Controller) probePorts(ctx context.Context, s *site.Snapshot, o observa
 	isComplete := len(o.unavailable) == 0 && o.isReady()
 	answered := s.RolloutState.Application.Baseline.Answering
 	for _, r := range c.otherRequests(ctx, s, o) {
-		if isComplete && slices.Contains(answered, r.Version) && !r.hasOwnCause() {
+		if isComplete && slices.Contains(answered, r.Version) && !r.HasOwnCause() {
 			o.regression = condition.First(o.regression, r.Problem)
 		}
 	}

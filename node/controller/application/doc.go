@@ -19,7 +19,4 @@
 //
 // Every observation is also evidence for the site's application check (monitor.go). After the trial, a failure rolls
 // nothing back, but the next trial does not blame it on an unrelated change (baseline.go).
-//
-// The same assessor checks a new OS image or configuration by all of the cluster's workloads, with or without a bundle
-// ([WorkloadTrial]).
 package application

@@ -168,6 +168,8 @@ func (c *Controller) awaitLateStart(ctx context.Context, s *site.Snapshot, relea
 // outageTime is how long an application must be down before a change skips the maintenance window.
 const outageTime = 3 * time.Minute
 
+func isWorking(p workloads.Pod) bool { return p.NotReady == "" && !p.IsFlapping }
+
 // isDown reports whether a trial has nothing to interrupt: no workload has a working pod, or one has none and no published
 // port answers. An outage during a node's absence does not count, because it ends without a change.
 func (c *Controller) isDown(ctx context.Context, s *site.Snapshot, o observation) bool {

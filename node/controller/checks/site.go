@@ -91,7 +91,8 @@ func decideRedundancy(s *site.Snapshot) health.Result {
 type revisionCheck struct {
 	// currentAt is when the site was last seen up to date. A spare that joins with an old image has missed no window.
 	currentAt time.Time
-	// blocker is the object of the gate, or the node with the restart hook, that has held up a reboot since blockedSince.
+	// blocker is the object of the gate, the node with the restart hook or the workload that has held up a reboot since
+	// blockedSince.
 	blocker      string
 	blockedSince time.Time
 	// postponement is the last failed drain, or whatever has postponed that node's reboot since.
@@ -108,6 +109,9 @@ func (c *revisionCheck) stalledReboot(in rollout.Input) condition.List {
 		if blocker == "" && m.Alive && m.Postponement.Code == condition.RestartHookFailed {
 			wait, blocker = m.Postponement.About(m.ID), m.ID
 		}
+	}
+	if w := in.Workloads.Wait; blocker == "" {
+		wait, blocker = w, w.Args["workload"]
 	}
 	if blocker == "" || blocker != c.blocker {
 		c.blocker, c.blockedSince = blocker, in.Now
@@ -141,6 +145,9 @@ func (c *revisionCheck) failedDrain(in rollout.Input) condition.List {
 func (c *revisionCheck) decide(in rollout.Input, configuration api.Configuration) health.Result {
 	if stall := append(c.stalledReboot(in), c.failedDrain(in)...); len(stall) > 0 {
 		return failure(stall)
+	}
+	if wait := in.Workloads.Wait; !wait.IsZero() && wait.Report(nil).Severity == condition.Warning {
+		return failure(wait.List())
 	}
 	if configuration.State == api.ConfigurationHalted {
 		return failure(resultOf(configuration.Conditions).Causes)

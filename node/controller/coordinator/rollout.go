@@ -20,7 +20,7 @@ type LeaseScheduler struct {
 
 	// Application may be nil.
 	Application interface{ HasCheckedTarget(*site.Snapshot) bool }
-	// Workloads may be nil; *application.WorkloadTrial implements it.
+	// Workloads may be nil; *workloadtrial.Assessor implements it.
 	Workloads interface {
 		Assess(context.Context, *site.Snapshot, rollout.Input) rollout.Assessment
 	}

@@ -125,7 +125,8 @@ func (c *SiteResource) applySpec(ctx context.Context, s *site.Snapshot, o siteOb
 	return err
 }
 
-// pauseDecisions returns the decisions that apply spec.paused. It never resumes a rollout that a user has paused.
+// pauseDecisions returns the decisions that apply spec.paused. It never resumes a rollout that a user has paused, or
+// that has halted.
 func pauseDecisions(state rollout.State, wanted bool) []rollout.Decision {
 	hold, held := state.Holds[""]
 	switch {
@@ -133,7 +134,7 @@ func pauseDecisions(state rollout.State, wanted bool) []rollout.Decision {
 		reason := condition.PausedBySiteResource.New().List()
 		return []rollout.Decision{rollout.Hold{HoldInfo: rollout.HoldInfo{Reason: reason}}}
 	case !wanted && hold.Reason.Has(condition.PausedBySiteResource):
-		return []rollout.Decision{rollout.Resume{}}
+		return []rollout.Decision{rollout.Unpause{}}
 	}
 	return nil
 }

@@ -1,0 +1,192 @@
+package workloadtrial
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/muster-edge/muster/k3s/workloads"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+type nodeState int
+
+const (
+	nodeLeftOut    nodeState = iota // it is no member, or is offline and either was so before the change or is on hold
+	nodeUnchanged                   // it is online without the change
+	nodeChanged                     // it is online with the change
+	nodeRestarting                  // it has begun a restart under a lease, and is not healthy yet
+	nodeLost                        // it has gone offline during the change, without a lease
+)
+
+type node struct {
+	id    string
+	state nodeState
+	boot
+}
+
+// boot is what a node reports about its last start.
+type boot struct {
+	at           time.Time // on the node's clock
+	hasStalePods bool
+}
+
+// cluster is the state of the nodes during a trial.
+type cluster struct {
+	nodes map[string]node // by their names in Kubernetes
+	// changed and lost are the IDs of one node in that state, or "".
+	changed, lost string
+	// hasLease means that a node is being drained or restarting.
+	hasLease bool
+	// hasShrunk means that a node that was online before the change has been removed, or is offline and on hold.
+	hasShrunk bool
+	// hasNewAddons means that a master has the change, and so has applied its add-ons and manifests to all nodes.
+	hasNewAddons bool
+}
+
+// newCluster classifies the nodes. boots is by ID.
+func newCluster(in rollout.Input, trial rollout.Trial, boots map[string]boot) cluster {
+	c := cluster{nodes: map[string]node{}}
+	remaining := 0
+	for _, m := range in.Machines {
+		state := stateOf(in, trial, m)
+		c.nodes[m.Name] = node{id: m.ID, state: state, boot: boots[m.ID]}
+		if state != nodeLeftOut && trial.WasOnline(m.ID) {
+			remaining++
+		}
+		lease := in.State.Leases[m.ID]
+		isDraining := lease.Fence != 0 && !lease.Started
+		c.hasLease = c.hasLease || isDraining || state == nodeRestarting
+		switch state {
+		case nodeChanged:
+			c.changed = cmp.Or(c.changed, m.ID)
+			c.hasNewAddons = c.hasNewAddons || (m.Master && !trial.IsLate)
+		case nodeLost:
+			c.lost = cmp.Or(c.lost, m.ID)
+		}
+	}
+	c.hasShrunk = remaining < len(trial.Online)
+	return c
+}
+
+func stateOf(in rollout.Input, trial rollout.Trial, m *rollout.Machine) nodeState {
+	lease := in.State.Leases[m.ID]
+	_, isHeld := in.State.Holds[m.ID]
+	hasProvedItLongAgo := trial.IsLate && lease.Fence == 0 && m.ID != trial.LastNode
+	hasChange := in.HasChange(trial, m) && !hasProvedItLongAgo
+	hasReturned := m.Alive && m.HealthyFor > 0 && (hasChange || m.CompletedFence == lease.Fence)
+	switch {
+	case !m.Alive && isHeld:
+		return nodeLeftOut
+	case lease.Started && !hasReturned:
+		return nodeRestarting
+	case !m.Alive && trial.WasOnline(m.ID):
+		return nodeLost
+	case !m.Alive:
+		return nodeLeftOut
+	case hasChange:
+		return nodeChanged
+	}
+	return nodeUnchanged
+}
+
+// podState is ordered by how well it explains why a workload does not work, with the best explanation last.
+type podState int
+
+const (
+	podLeftOut       podState = iota // it is on a node that is left out, or may need one
+	podWorking                       // it is ready, and has recovered from any crash
+	podDisplaced                     // it waits for a node that is drained or restarting
+	podSettling                      // it has only just become ready on a changed node; see settleTime
+	podUnschedulable                 // it fits nowhere, although all nodes are there
+	podUnready                       // it is starting, or fails its readiness probe
+	podLost                          // it is on a lost node, or may need one
+	podCannotPull                    // a container's image is missing
+	podCrashing                      // it has crashed since its node started, and has not recovered
+)
+
+// pod is a pod with its state.
+type pod struct {
+	workloads.Pod
+
+	state podState
+	node  node
+}
+
+// classify returns a workload's pods. It omits a terminating one, unless that keeps a StatefulSet from replacing it.
+func (c cluster) classify(w workloads.Workload) (pods []pod) {
+	for _, p := range w.Pods {
+		n := c.nodes[p.Node]
+		isOffline := n.state == nodeLost || n.state == nodeLeftOut
+		if !p.Terminating || (w.Kind == "StatefulSet" && isOffline) {
+			pods = append(pods, pod{Pod: p, state: c.stateOf(p, n), node: n})
+		}
+	}
+	return pods
+}
+
+func (c cluster) stateOf(p workloads.Pod, n node) podState {
+	switch {
+	case p.IsUnschedulable:
+		return c.stateWithoutNode()
+	case p.Node == "": // the scheduler has yet to see it
+		return podUnready
+	case n.state == nodeLeftOut:
+		return podLeftOut
+	case n.state == nodeRestarting:
+		return podDisplaced
+	case n.state == nodeLost:
+		return podLost
+	case p.LacksImage:
+		return podCannotPull
+	case p.Crash.At.After(n.at):
+		return podCrashing
+	case p.NotReady != "", n.hasStalePods:
+		return podUnready
+	}
+	return podWorking
+}
+
+// stateWithoutNode returns the state of a pod that the scheduler cannot place. It may need any node that is missing.
+func (c cluster) stateWithoutNode() podState {
+	switch {
+	case c.hasLease:
+		return podDisplaced
+	case c.lost != "":
+		return podLost
+	case c.hasShrunk:
+		return podLeftOut
+	}
+	return podUnschedulable
+}
+
+// serves reports whether the pod gets requests now.
+func (p pod) serves() bool {
+	isOnline := p.node.state == nodeChanged || p.node.state == nodeUnchanged
+	return isOnline && p.NotReady == ""
+}
+
+// problem describes a pod that does not work.
+func (p pod) problem() string {
+	reason := cmp.Or(p.NotReady, "its node has not reported on it since it started")
+	switch p.state {
+	case podSettling:
+		reason = "it has only just become ready"
+	case podDisplaced:
+		reason = "it waits for a node that is drained or restarting"
+	case podLost:
+		reason = "a node is unreachable"
+	case podCrashing:
+		reason = "it has crashed (last exit: " + p.LastExit + ")"
+	}
+	return "pod " + p.Name + ": " + reason
+}
+
+// count returns the number of pods in a state.
+func count(pods []pod, state podState) (n int) {
+	for _, p := range pods {
+		if p.state == state {
+			n++
+		}
+	}
+	return n
+}

@@ -1,0 +1,74 @@
+package workloadtrial
+
+import (
+	"slices"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+// conclude returns what an observation after the rollback shows about the suspect, or zero while that is open. trial has
+// only the suspect as its member.
+//
+// The rollback has cured the suspect if it starts to work where it failed, with no sign of the fault, and keeps working for
+// as long as it needs to recover from it. Anything else quarantines nothing.
+func (r *rule) conclude(c cluster, trial rollout.Trial, suspect rollout.Suspect, o observation) condition.Condition {
+	r.begin(o)
+	inconclusive := func(reason string) condition.Condition { return condition.RollbackInconclusive.New("reason", reason) }
+	if o.err != nil {
+		if r.timer("unreadable", nil).elapsed >= stallTime {
+			return inconclusive(o.err.Error())
+		}
+		return condition.Condition{}
+	}
+	var f finding
+	if findings := r.judge(c, trial, o); len(findings) > 0 {
+		f = findings[0]
+	}
+	pods, failingOn, isFound := o.find(c, suspect.Key)
+	hasFault := f.pod.state >= podCannotPull || len(failingOn) > 0
+	worksOnNode := slices.ContainsFunc(pods, func(p pod) bool { return p.node.id == suspect.Node && p.state == podWorking })
+	switch {
+	case !isFound:
+		return inconclusive("its owner has changed or removed it")
+	case c.changed != "" && (!suspect.IsLocal || c.hasChange(suspect.Node)):
+		return inconclusive("not every node could roll back")
+	case c.hasLease:
+		return condition.Condition{}
+	case f.verdict != works && (hasFault || r.timer("waiting", nil).elapsed >= stallTime):
+		return inconclusive("it does not work with the previous image either: " + f.reason)
+	case f.verdict != works:
+		return condition.Condition{}
+	case suspect.IsLocal && !worksOnNode:
+		return inconclusive("it works again, but none of its pods runs on that node")
+	case r.timer("working", nil).elapsed < max(suspect.RecoveryTime, settleTime):
+		return condition.Condition{}
+	}
+	return condition.RollbackCuredWorkload.New()
+}
+
+// find returns the pods of the workload with this key, or those behind the request and the nodes on which they fail it.
+func (o observation) find(c cluster, key uint32) (pods []pod, failingOn []string, isFound bool) {
+	keys := []uint32{key}
+	if i := slices.IndexFunc(o.requests, func(q request) bool { return q.Version == key }); i >= 0 {
+		keys = o.requests[i].Workloads
+		failingOn = o.requests[i].FailingOn
+		isFound = true
+	}
+	for _, w := range o.workloads {
+		if slices.Contains(keys, w.Version) && w.Wanted > 0 {
+			pods = append(pods, c.classify(w)...)
+			isFound = true
+		}
+	}
+	return pods, failingOn, isFound
+}
+
+func (c cluster) hasChange(id string) bool {
+	for _, n := range c.nodes {
+		if n.id == id {
+			return n.state == nodeChanged
+		}
+	}
+	return false
+}
