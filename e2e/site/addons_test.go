@@ -33,7 +33,7 @@ func withAddons(t testing.TB) siteOption {
 	if !binaries.isFake {
 		return withRealPods
 	}
-	require.Regexp(t, "^(TestLong|Benchmark)", t.Name(), "`make test-system` must not build the add-ons")
+	require.Regexp(t, "^(TestLong|TestRelease|Benchmark)", t.Name(), "`make test-system` must not build the add-ons")
 	dir := runBuildScript(t, "../addons/build")
 	return func(o *siteOptions) {
 		o.hasRealPods = true
