@@ -107,9 +107,12 @@ test: ## run the fast tests, which need only Go
 test-system: require-root test build ## after `make test`, run the rest of the merge gate: lint, race detector, OS image and lab (needs root)
 	@hack/test system
 
+# The directories in e2e whose build scripts the long scenarios run.
+LONG_FIXTURES = addons fixtures/baseline fixtures/certmanager fixtures/postgres fixtures/shop
+
 .PHONY: test-long
 test-long: require-root build ## run the long lab and systemd scenarios, or continue an interrupted run (needs root)
-	@SUITE= SKIP= RUN='^TestLong' hack/test-e2e queue
+	@SUITE= SKIP= RUN='^TestLong' FIXTURES='$(LONG_FIXTURES)' hack/test-e2e queue
 
 .PHONY: test-release
 test-release: ## run the release check: the scenarios that need the whole host, the long package tests, and the VMs (needs root)
@@ -117,7 +120,7 @@ test-release: ## run the release check: the scenarios that need the whole host, 
 
 .PHONY: test-whole-host
 test-whole-host: require-root build ## run the lab scenarios that need the whole host, or continue an interrupted run (needs root)
-	@SUITE=site SKIP= RUN='^TestRelease' hack/test-e2e queue
+	@SUITE=site SKIP= RUN='^TestRelease' FIXTURES='$(LONG_FIXTURES) fixtures/homelab' hack/test-e2e queue
 
 .PHONY: test-vms
 test-vms: require-root build ## run the VM scenarios, or continue an interrupted run (needs root)
