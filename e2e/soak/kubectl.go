@@ -141,6 +141,18 @@ metadata: {name: till, namespace: shop, annotations: {muster/probe: /sales}}
 spec: {type: NodePort, selector: {app: till}, ports: [{port: 8600, nodePort: 30600}]}
 `
 
+// largeManifest takes a number and an annotation. JSON has six bytes for each "<", so three of them make the list of
+// Deployments larger than 4 MiB, which once turned the checks of a rollout off.
+const largeManifest = `---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: large-%d, namespace: default, annotations: {padding: "%s"}}
+spec:
+  replicas: 0
+  selector: {matchLabels: {app: large}}
+  template: {metadata: {labels: {app: large}}, spec: {containers: [{name: none, image: none}]}}
+`
+
 // deployTill gives the site its configuration, and then the application, of which Muster knows only its declared request.
 func (s *soak) deployTill(ctx context.Context) error {
 	if err := s.installApplication(ctx); err != nil {
@@ -151,8 +163,12 @@ func (s *soak) deployTill(ctx context.Context) error {
 		return err
 	}
 	manifest := fmt.Sprintf(tillManifest, rows[0].Hostname, s.goodPair.paymentKey)
+	for i := range 3 {
+		manifest += fmt.Sprintf(largeManifest, i, strings.Repeat("<", 250_000))
+	}
 	return poll(ctx, changeTimeout, func(ctx context.Context) error {
-		if _, err := s.kubectlWithInput(ctx, strings.NewReader(manifest), "apply", "--filename", "-"); err != nil {
+		// A client-side apply would double the large annotations.
+		if _, err := s.kubectlWithInput(ctx, strings.NewReader(manifest), "apply", "--server-side", "--filename", "-"); err != nil {
 			return err
 		}
 		_, err := s.callTill(ctx, http.MethodGet, "/sales")
