@@ -16,6 +16,9 @@ var (
 	})
 )
 
+var faultyImageRemedy = Advise("Run %s with a fixed image, %s to continue on any other hardware models, or %s to roll "+
+	"back the upgraded nodes.", startRollout, resumeRollout, undoRollout)
+
 // Reasons why a rollout halts. The ledger stores them, followed by the cause that the node reported.
 var (
 	NodeRolledBack = define(Definition{
@@ -34,9 +37,13 @@ var (
 	})
 	HaltedByFaultyImage = define(Definition{
 		Code: "HaltedByFaultyImage", Type: TypeRolloutHalted, Severity: Warning,
+		Message: "The image is quarantined.",
+		Remedy:  faultyImageRemedy,
+	})
+	HaltedByFaultyModel = define(Definition{
+		Code: "HaltedByFaultyModel", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "The image is faulty on that hardware model.",
-		Remedy: Advise("Run %s with a fixed image, %s to continue on other models, or %s to roll back the upgraded nodes.",
-			startRollout, resumeRollout, undoRollout),
+		Remedy:  faultyImageRemedy,
 	})
 	UpgradeStuck = define(Definition{
 		Code: "UpgradeStuck", Type: TypeRolloutHalted, Severity: Warning,

@@ -123,7 +123,7 @@ func (p *planner) handleRollback(m *Machine, tried Image) {
 	// not Ready.
 	if m.Rejected == tried.Digest {
 		p.quarantine(m, tried, rolledBack)
-		outcome = condition.HaltedByFaultyImage.New()
+		outcome = p.faultyImage(m, tried)
 	}
 	switch {
 	case wanted.Digest != tried.Digest: // a newer target came meanwhile
@@ -178,5 +178,14 @@ func (p *planner) planStaging() {
 func (p *planner) handleRejection(m *Machine, image Image) {
 	refused := condition.NodeRefusedImage.New("node", m.ID, "image", image.Version)
 	p.quarantine(m, image, refused)
-	p.halt(m, slices.Concat(refused.List(), m.cause(m.Problem), condition.HaltedByFaultyImage.New().List())...)
+	p.halt(m, slices.Concat(refused.List(), m.cause(m.Problem), p.faultyImage(m, image).List())...)
+}
+
+// faultyImage returns the reason to halt for an image that is faulty on m. It blames m's hardware model only if the image
+// has passed on another model, and on no node of this one.
+func (p *planner) faultyImage(m *Machine, image Image) condition.Condition {
+	if p.isProven(image.Digest, anyModel) && !p.isProven(image.Digest, m.Model) {
+		return condition.HaltedByFaultyModel.New()
+	}
+	return condition.HaltedByFaultyImage.New()
 }
