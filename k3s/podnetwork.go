@@ -31,16 +31,18 @@ const (
 	maxProbedPods = 3
 )
 
-// PodNetwork probes kube-proxy's rules and flannel's routes, because a Node stays Ready even if its pods have no
-// connectivity. It probes from the host: a NetworkPolicy may isolate any user's pod, and a pod of Muster's own would take
-// 10 MB on every node.
+// PodNetwork probes the network as this node's pods use it. A Node stays Ready even if its pods have no connectivity, and
+// the host's own packets pass neither the bridge nor the FORWARD chain. The probe borrows the network namespace of a
+// running pod, because a pod of Muster's own would take 10 MB on every node.
 type PodNetwork struct {
 	root      string
 	clusterIP netip.Addr // of cluster DNS, while it answers
+	lastGood  sandbox    // the pod that last got an answer
+	selected  []sandbox  // the running pods, when NetworkPolicies were last found to select all of them
 }
 
 // Probe returns why pods on the node with this name cannot reach the Service of cluster DNS. It does not apply in a
-// cluster without DNS or flannel, or if a NetworkPolicy keeps the host from DNS.
+// cluster without DNS or flannel, or if NetworkPolicies keep both the pods and the host from DNS.
 func (p *PodNetwork) Probe(ctx context.Context, role Role, name string) (_ condition.Condition, applies bool) {
 	if !exists(p.root + upstream.FlannelConfig) { // another network may keep the host from pods
 		return condition.Condition{}, false
@@ -58,14 +60,21 @@ func (p *PodNetwork) Probe(ctx context.Context, role Role, name string) (_ condi
 		return problem, true
 	}
 	server := netip.AddrPortFrom(p.clusterIP, 53)
-	for range dnsQueries {
-		if queryDNS(ctx, server) != nil {
-			p.clusterIP = netip.Addr{}
-			problem, applies := diagnoseDNS(ctx, p.root, role, name, server)
-			return problem, applies && !problem.IsZero()
-		}
+	isAnswered, failure := p.queryFromPods(ctx, server)
+	if !isAnswered && failure.IsZero() { // no pod can ask
+		isAnswered = queryService(ctx, netprobe.Host, server) == nil
 	}
-	return condition.Condition{}, true
+	if isAnswered && failure.IsZero() {
+		return condition.Condition{}, true
+	}
+	p.clusterIP = netip.Addr{}
+	if problem, applies := diagnoseDNS(ctx, p.root, role, name, server); !applies || !problem.IsZero() {
+		return problem, applies
+	}
+	if isAnswered { // DNS and the node work, so the pod that failed has broken its own network
+		return condition.Condition{}, true
+	}
+	return failure, !failure.IsZero()
 }
 
 // findClusterDNS returns the address of the Service kube-dns, or the zero value if there is none.
@@ -90,14 +99,27 @@ func missingDNS(root string) (_ condition.Condition, applies bool) {
 
 // Namespaces returns the network namespaces of the running pods that use cluster DNS, except for the host's.
 func (p LocalPods) Namespaces() (all []netprobe.Namespace) {
+	for _, s := range p.sandboxes() {
+		all = append(all, s.network)
+	}
+	return all
+}
+
+// sandbox is containerd's part of a running pod.
+type sandbox struct {
+	taskDir string
+	network netprobe.Namespace
+}
+
+// sandboxes returns those of the running pods that use cluster DNS from a network namespace of their own.
+func (p LocalPods) sandboxes() (all []sandbox) {
 	host, _ := os.Readlink(p.root + string(netprobe.Host))
 	files, _ := filepath.Glob(p.root + upstream.PodResolvConfs) // fails only for a malformed pattern
 	for _, path := range files {
-		sandbox := filepath.Base(filepath.Dir(path))
-		pid := readProcInt(filepath.Join(p.root, upstream.ContainerdTaskDir, sandbox, "init.pid"))
-		from := fmt.Sprintf("%s/proc/%d/ns/net", p.root, pid)
+		taskDir := filepath.Join(p.root, upstream.ContainerdTaskDir, filepath.Base(filepath.Dir(path)))
+		from := fmt.Sprintf("%s/proc/%d/ns/net", p.root, readProcInt(taskDir+"/init.pid"))
 		if namespace, err := os.Readlink(from); err == nil && namespace != host && usesClusterDNS(path) {
-			all = append(all, netprobe.Namespace(from))
+			all = append(all, sandbox{taskDir, netprobe.Namespace(from)})
 		}
 	}
 	return all
@@ -109,9 +131,19 @@ func usesClusterDNS(path string) bool {
 	return err == nil && slices.ContainsFunc(config.Search, func(domain string) bool { return strings.HasPrefix(domain, "svc.") })
 }
 
+// queryService sends [dnsQueries] queries to the Service of cluster DNS, and stops at the first error.
+func queryService(ctx context.Context, from netprobe.Namespace, server netip.AddrPort) error {
+	for range dnsQueries {
+		if err := queryDNS(ctx, from, server); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // queryDNS accepts any response from a DNS server.
-func queryDNS(ctx context.Context, server netip.AddrPort) error {
-	conn, err := netprobe.Host.Dial(ctx, "udp", server)
+func queryDNS(ctx context.Context, from netprobe.Namespace, server netip.AddrPort) error {
+	conn, err := from.Dial(ctx, "udp", server)
 	if err != nil {
 		return err
 	}
@@ -164,7 +196,7 @@ func diagnoseDNS(
 	case len(silent) > 0:
 		return condition.PodNetworkUnreachable.New(
 			"name", unreachable[0], "unit", shortUnitName(role), "silent", silent, "answering", answering), true
-	case queryDNS(ctx, server) == nil:
+	case queryDNS(ctx, netprobe.Host, server) == nil:
 		return condition.Condition{}, true
 	}
 	return condition.KubeProxyRulesMissing.New(), true
@@ -183,7 +215,7 @@ func probeReplicas(ctx context.Context, pods []Endpoint) []replicaProbe {
 	defer cancel()
 	var probing sync.WaitGroup
 	for i, pod := range pods {
-		probing.Go(func() { probes[i].query = queryDNS(ctx, pod.Address) })
+		probing.Go(func() { probes[i].query = queryDNS(ctx, netprobe.Host, pod.Address) })
 		probing.Go(func() {
 			if conn, err := netprobe.Host.Dial(dialCtx, "tcp", pod.Address); err == nil {
 				probes[i].acceptsTCP = true

@@ -297,6 +297,12 @@ var (
 		Remedy: Advise("Run %s, and remove the setting that disabled it from /etc/sysctl.d.",
 			InShell.Run("sysctl -w net.ipv4.ip_forward=1")),
 	})
+	PodTrafficDropped = define(Definition{
+		Code: "PodTrafficDropped", Type: TypePodNetworkUnavailable, Severity: Error,
+		Message: "Pods on this node get no answer from cluster DNS, although it is running. A query from the pod {pod}, " +
+			"which no NetworkPolicy selects, failed: {error}.",
+		Remedy: Advise("Run %s, and look for a rule that drops forwarded packets.", InShell.Run("iptables-save")),
+	})
 	ConntrackTableFull = define(Definition{
 		Code: "ConntrackTableFull", Type: TypeResourcePressure, Severity: Error,
 		Message: "This node drops new connections because its conntrack table is limited to {limit} entries.",

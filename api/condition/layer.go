@@ -59,7 +59,10 @@ var layers = []layer{
 		inSite: []Code{CheckNotRun, ControlPlaneDegraded, ClusterDNSUnreachable},
 	},
 	{faults: []Code{CNIMissing}, onNode: []Code{ReadinessPending}, inSite: []Code{CheckNotRun}, isLeaf: true},
-	{faults: []Code{IPForwardingDisabled, ConntrackTableFull}, inSite: []Code{PodNetworkUnreachable, ClusterDNSUnresponsive}},
+	{
+		faults: []Code{IPForwardingDisabled, PodTrafficDropped, ConntrackTableFull},
+		inSite: []Code{PodNetworkUnreachable, ClusterDNSUnresponsive},
+	},
 	{
 		faults: []Code{
 			PodNetworkUnreachable, KubeProxyRulesMissing, KubeNodePressure, PodSandboxFailed, PodAddressesExhausted,

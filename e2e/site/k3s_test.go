@@ -251,11 +251,13 @@ func (c *conformance) checkNodes() {
 			fmt.Sprintf(`"nodefs.available":"%d%%"`, upstream.EvictionPercent))
 	})
 	c.check("AgentsMayPatchTheStatusOfAllNodes", "manifests/rolebindings.yaml", func(c *conformance) {
-		rules, err := c.kubectlOn(agentNode, "--kubeconfig", k3sAgentDir+"k3scontroller.kubeconfig",
+		rules, err := c.kubectlOn(agentNode, "--kubeconfig", upstream.ControllerKubeconfig,
 			"auth", "can-i", "--list")
 		require.NoError(c.t, err)
 		require.Regexp(c.t, `(?m)^nodes/status .*\[patch\]$`, rules)
 		require.Regexp(c.t, `(?m)^nodes .*\[get list watch\]$`, rules)
+		require.Regexp(c.t, `(?m)^pods .*\[.*get.*\]$`, rules)
+		require.Regexp(c.t, `(?m)^networkpolicies\.networking\.k8s\.io .*\[.*list.*\]$`, rules)
 	})
 	c.check("NodePasswordIsHashedInASecret", "pkg/nodepassword/nodepassword.go", func(c *conformance) {
 		require.NotEmpty(c.t, c.read(agentNode, "/etc/rancher/node/password"))

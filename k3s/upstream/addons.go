@@ -13,9 +13,9 @@ import (
 // Test: CloudControllerHasItsOwnUser, TestLongSiteMerge_TellsK3sFromUsers.
 const CloudControllerUser = "k3s-cloud-controller-manager"
 
-// ControllerUser is an identity that all nodes share. It may read all pods, and patch the status of every Node, which
-// includes labels and annotations. NodeRestriction does not apply to it. Its only writes are flannel's, to flannel's
-// annotations and the NetworkUnavailable condition. K3s exits if they fail for 30 seconds.
+// ControllerUser is an identity that all nodes share. It may read all pods and NetworkPolicies, and patch the status of
+// every Node, which includes labels and annotations. NodeRestriction does not apply to it. Its only writes are flannel's,
+// to flannel's annotations and the NetworkUnavailable condition. K3s exits if they fail for 30 seconds.
 //
 // Source: manifests/rolebindings.yaml as changed for v1.32 (k3s#11478); pkg/agent/flannel/setup.go, read for about
 // v1.36; pkg/subnet/kube/kube.go in flannel v0.27.4.

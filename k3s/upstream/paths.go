@@ -160,6 +160,8 @@ const (
 	KubeletKubeconfig   = AgentDir + "/kubelet.kubeconfig"
 	KubeletCertificate  = AgentDir + "/client-kubelet.crt"
 	KubeProxyKubeconfig = AgentDir + "/kubeproxy.kubeconfig"
+	// ControllerKubeconfig is that of [ControllerUser].
+	ControllerKubeconfig = AgentDir + "/k3scontroller.kubeconfig"
 	// ImagesDir holds image archives that K3s imports at its start and, since v1.32, while it runs
 	// (docs.k3s.io/add-ons/import-images).
 	ImagesDir = AgentDir + "/images/"

@@ -62,7 +62,7 @@ func (p Addons) Probe(ctx context.Context, s *site.Snapshot) health.Result {
 	return r
 }
 
-// PodNetwork passes if this node reaches cluster DNS through its Service, and forwards the packets of pods.
+// PodNetwork passes if a pod on this node reaches cluster DNS through its Service.
 type PodNetwork struct {
 	K3s     K3s
 	Network *k3s.PodNetwork

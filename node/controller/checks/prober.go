@@ -29,6 +29,9 @@ func timingOf(name api.CheckName) timing {
 	switch name {
 	case api.CheckAddons: // it takes many requests, and other checks notice sooner if DNS or Ingress are down
 		t.interval = 2 * time.Minute
+	case api.CheckPodNetwork: // after a reboot, the first pods start while the node's short health check is already running
+		t.interval = 10 * time.Second
+		t.grace = 20 * time.Second
 	case api.CheckCustom:
 		t.timeout = CustomTimeout + health.RetryInterval
 		t.grace = t.timeout
