@@ -123,5 +123,10 @@ func (v *statusView) reachablePeers() (all []string) {
 // ReachablePeers implements [configuration.Node].
 func (m *siteMember) ReachablePeers() []string { return m.agent.view.reachablePeers() }
 
+// FindRouter implements [configuration.Node].
+func (m *siteMember) FindRouter(ctx context.Context) string {
+	return string(m.agent.routerMonitor.Find(ctx))
+}
+
 // ProbeDNS implements [configuration.Node].
 func (m *siteMember) ProbeDNS(ctx context.Context) bool { return m.agent.resolverMonitor.Probe(ctx) }

@@ -7,7 +7,9 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/assessment"
+	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/p2p/membership"
+	"github.com/muster-edge/muster/vpn"
 )
 
 // observer implements [assessment.NetworkObserver].
@@ -18,6 +20,10 @@ func (o observer) Observe(ctx context.Context) assessment.Observation {
 }
 func (o observer) PeerReachability() map[string]bool { return o.agent.view.peerReachability() }
 func (o observer) ProbeDNS(ctx context.Context) bool { return o.agent.resolverMonitor.Probe(ctx) }
+
+func (o observer) CheckRouter(ctx context.Context, before string) error {
+	return o.agent.routerMonitor.Check(ctx, vpn.Family(before))
+}
 
 // observation returns the health of this node and its peers, for the assessment of an image or a configuration.
 func (s *siteState) observation(ctx context.Context) assessment.Observation {
@@ -51,6 +57,8 @@ func (s *siteState) observation(ctx context.Context) assessment.Observation {
 	o.DataDisk = a.dataMounter.K3sBlockedReason()
 	o.DiskBlockage = a.disk.Blockage()
 	o.HasDiskPressure = o.HasDiskPressure && a.disk.HasLackedSpace() // otherwise the kubelet's thresholds are wrong
+	o.RouterError = a.routerMonitor.CheckImage(ctx, snapshot)
+	o.IsRouterOutage = network.IsRouterOutage(snapshot)
 	o.Failures = m.health.Failures(snapshot)
 	return o
 }

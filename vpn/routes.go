@@ -84,6 +84,32 @@ func LocalRoutes() ([]Route, error) {
 	return all, nil
 }
 
+// Family is an IP address family.
+type Family string
+
+// The address families.
+const (
+	IPv4 Family = "IPv4"
+	IPv6 Family = "IPv6"
+)
+
+// Families lists the address families, in the order of preference.
+var Families = []Family{IPv4, IPv6}
+
+// internetHosts select the default routes. They are a.root-servers.net, to which nothing is sent.
+var internetHosts = map[Family]net.IP{IPv4: net.ParseIP("198.41.0.4"), IPv6: net.ParseIP("2001:503:ba3e::2:30")}
+
+// DefaultRoute returns the route that the kernel uses for the Internet, and its link. It returns an error if there is
+// none, other than the mesh's route of last resort.
+func DefaultRoute(family Family) (netlink.Route, *netlink.LinkAttrs, error) {
+	if routes, err := netlink.RouteGet(internetHosts[family]); err == nil && len(routes) > 0 {
+		if link, err := netlink.LinkByIndex(routes[0].LinkIndex); err == nil && !isSiteInterface(link.Attrs().Name) {
+			return routes[0], link.Attrs(), nil
+		}
+	}
+	return netlink.Route{}, nil, fmt.Errorf("there is no %s default route", family)
+}
+
 // destinationOf returns the destination of an IPv4 route.
 func destinationOf(route netlink.Route) netip.Prefix {
 	if route.Dst == nil {

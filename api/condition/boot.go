@@ -60,6 +60,15 @@ var (
 		Code: "CustomCheckFailed", Type: TypeHealthCheckPending, Severity: Pending,
 		Message: "The node is healthy, but its custom health check fails: {error}.",
 	})
+	RouterLost = define(Definition{
+		Code: "RouterLost", Type: TypeNetworkDegraded, Severity: Pending,
+		Message: "A default router answered before the change, but now {error}.",
+	})
+	RouterOutage = define(Definition{
+		Code: "RouterOutage", Type: TypeNetworkDegraded, Severity: Pending,
+		Message: "The health check waits for the default router, which unchanged nodes have lost too: {error}.",
+		Remedy:  Advise("Check the router and its cable."),
+	})
 	ConfigBrokeDNS = define(Definition{
 		Code: "ConfigBrokeDNS", Type: TypeNetworkDegraded, Severity: Pending,
 		Message: "DNS names no longer resolve.",

@@ -80,6 +80,8 @@ type Options struct {
 	Masters   []string `json:"masters,omitempty"`
 	Connected bool     `json:"connected,omitempty"`
 	Resolves  bool     `json:"resolves,omitempty"`
+	// Router is the address family, "IPv4" or "IPv6", whose default router answered before the change, if any.
+	Router string `json:"router,omitempty"`
 	// Relays are the keys of the relays that were connected before the change. One of them must be connected again.
 	Relays []string `json:"relays,omitempty"`
 	// Passing names the health checks that passed on the node before the change. They must pass again.

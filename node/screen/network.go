@@ -44,9 +44,6 @@ func (n Network) hasCarrier() bool {
 	return slices.ContainsFunc(n.Links, func(l vpn.Link) bool { return l.HasCarrier })
 }
 
-// internetHosts select the default routes. They are a.root-servers.net, to which nothing is sent.
-var internetHosts = []net.IP{net.ParseIP("198.41.0.4"), net.ParseIP("2001:503:ba3e::2:30")}
-
 // ReadNetwork returns the state of the network, without that of DNS. It does not block.
 func ReadNetwork() Network {
 	n := Network{IsStarted: true}
@@ -64,9 +61,8 @@ func ReadNetwork() Network {
 }
 
 func (n Network) readUplink() Uplink {
-	for _, host := range internetHosts {
-		if routes, err := netlink.RouteGet(host); err == nil && len(routes) > 0 && n.hasLink(routes[0].LinkIndex) {
-			r := routes[0]
+	for _, family := range vpn.Families {
+		if r, link, err := vpn.DefaultRoute(family); err == nil && n.hasLink(link.Name) {
 			u := Uplink{HasDefaultRoute: true, GatewayAddress: addrOf(r.Gw), Gateway: probeGateway(r)}
 			if r.Src.IsGlobalUnicast() {
 				u.Address = addrOf(r.Src)
@@ -77,10 +73,8 @@ func (n Network) readUplink() Uplink {
 	return Uplink{}
 }
 
-// hasLink reports false for the mesh, which has a default route of last resort.
-func (n Network) hasLink(index int) bool {
-	link, err := netlink.LinkByIndex(index)
-	return err == nil && slices.ContainsFunc(n.Links, func(l vpn.Link) bool { return l.Name == link.Attrs().Name })
+func (n Network) hasLink(name string) bool {
+	return slices.ContainsFunc(n.Links, func(l vpn.Link) bool { return l.Name == name })
 }
 
 func addrOf(ip net.IP) netip.Addr {

@@ -54,7 +54,7 @@ type assessor struct {
 	// blocked is the time that the node has waited for a site that is down, or for disk space, since it was last
 	// unhealthy.
 	blocked time.Duration
-	// paused is the time for which the disk has kept the node from being healthy.
+	// paused is the time for which the disk, or an outage of the router, has kept the node from being healthy.
 	paused time.Duration
 }
 
@@ -74,7 +74,9 @@ func (r result) explain(state condition.Condition) condition.List {
 // assess adds an observation. now is the time since the start of the trial, and never decreases.
 func (a *assessor) assess(p policy, now time.Duration, o Observation) result {
 	health, reason := o.Health()
-	if health == Inconclusive && p.inconclusiveFails {
+	if reason.Code == condition.RouterOutage {
+		a.paused += now - a.observedAt
+	} else if health == Inconclusive && p.inconclusiveFails {
 		health = Unhealthy
 	}
 	if health == Unhealthy && o.isExplainedByDisk() {

@@ -159,6 +159,25 @@ func (f *assessorFixture) advance(d time.Duration) (last condition.List) {
 
 var deadWorker = healthyWorker.with(func(o *Observation) { o.Running, o.Kubelet, o.NodeReady = false, false, false })
 
+func TestBootAssessor_RollsBackImageThatAloneLostRouter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		silent := errors.New("the gateway does not answer")
+		f := newAssessorFixture(t, newSlots())
+		f.observation = healthyWorker
+		f.observation.RouterError = silent
+		f.advance(testDeadline / 2) // the router boots more slowly than the nodes
+		f.observation.IsRouterOutage = true
+		require.True(t, f.advance(time.Hour).Has(condition.RouterOutage))
+		require.Equal(t, api.VerdictUndecided, f.Verdict())
+
+		f.observation.IsRouterOutage = false
+		f.observation.DiskBlockage = condition.DiskFull.New("error", "no space") // it explains no loss of the network
+		f.advance(testDeadline)
+		require.Equal(t, condition.RouterLost.New("error", silent).List(), f.slots.bad)
+		require.Zero(t, f.slots.marked)
+	})
+}
+
 func TestBootAssessor_MarksHealthyImageGoodOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newAssessorFixture(t, newSlots())

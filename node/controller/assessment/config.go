@@ -1,6 +1,7 @@
 package assessment
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -38,6 +39,8 @@ type NetworkObserver interface {
 	PeerReachability() map[string]bool
 	// ProbeDNS reports whether the machine's resolver responds.
 	ProbeDNS(context.Context) bool
+	// CheckRouter returns an error if the machine has lost its default router. before is as in [trial.Options].
+	CheckRouter(ctx context.Context, before string) error
 	// ReachesRelay reports whether the node is registered with a relay that has one of keys, or need not register.
 	ReachesRelay(keys []string) bool
 }
@@ -118,8 +121,13 @@ func (a *ConfigAssessor) observe(ctx context.Context, before trial.Options) Obse
 	if health, _ := o.nodeHealth(); health != Healthy && !o.isExplainedByDisk() {
 		return o
 	}
-	// A lost network also fails other checks, so it comes first.
-	if lost := a.checkNetwork(ctx, before); !lost.IsZero() {
+	// A lost network also fails other checks, so it comes first. The router, in turn, explains lost DNS and relays.
+	lost := lostConnectivity(before, a.Node.PeerReachability())
+	if lost.IsZero() {
+		o.RouterError = cmp.Or(o.RouterError, a.Node.CheckRouter(ctx, before.Router))
+		lost = a.checkRemoteServers(ctx, before)
+	}
+	if !lost.IsZero() {
 		o.FailedCheck = lost
 		o.DiskBlockage = condition.Condition{}
 	}
@@ -129,15 +137,14 @@ func (a *ConfigAssessor) observe(ctx context.Context, before trial.Options) Obse
 	return o
 }
 
-func (a *ConfigAssessor) checkNetwork(ctx context.Context, before trial.Options) condition.Condition {
+func (a *ConfigAssessor) checkRemoteServers(ctx context.Context, before trial.Options) condition.Condition {
 	if before.Resolves && !a.Node.ProbeDNS(ctx) {
 		return condition.ConfigBrokeDNS.New()
 	}
-	lost := lostConnectivity(before, a.Node.PeerReachability())
 	if len(before.Relays) > 0 && !a.Node.ReachesRelay(before.Relays) {
-		return condition.First(lost, condition.ConfigLostRelays.New())
+		return condition.ConfigLostRelays.New()
 	}
-	return lost
+	return condition.Condition{}
 }
 
 // lostConnectivity returns a condition if this node has lost connectivity since the trial began. paths reports for each

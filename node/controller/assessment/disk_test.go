@@ -20,11 +20,12 @@ type fullNode struct {
 	isCutOff bool
 }
 
-func (n fullNode) Observe(context.Context) Observation { return n.Observation }
-func (fullNode) PeerReachability() map[string]bool     { return nil }
-func (fullNode) ProbeDNS(context.Context) bool         { return true }
-func (n fullNode) ReachesRelay([]string) bool          { return !n.isCutOff }
-func (fullNode) Check(context.Context) error           { return errors.New("the till is down") }
+func (n fullNode) Observe(context.Context) Observation     { return n.Observation }
+func (fullNode) PeerReachability() map[string]bool         { return nil }
+func (fullNode) ProbeDNS(context.Context) bool             { return true }
+func (n fullNode) ReachesRelay([]string) bool              { return !n.isCutOff }
+func (fullNode) CheckRouter(context.Context, string) error { return nil }
+func (fullNode) Check(context.Context) error               { return errors.New("the till is down") }
 
 func TestTrials_AreNotFailedByTheDisk(t *testing.T) {
 	down := Observation{Member: true, Kubernetes: true, Role: roles.Master, Masters: 1, Connected: true}

@@ -31,6 +31,10 @@ type Observation struct {
 	Isolated bool
 	// DNSFailure is set if names resolved on this machine before, and still do on others.
 	DNSFailure condition.Condition
+	// RouterError is why the default router does not answer, if one did before the change on trial. IsRouterOutage is set
+	// if unchanged nodes on the LAN have lost theirs.
+	RouterError    error
+	IsRouterOutage bool
 	// DataDisk is set while the node waits for its data disk.
 	DataDisk condition.Condition
 	// BlockedReason is what K3s waits for before it can start.
@@ -93,6 +97,9 @@ const (
 // Health returns the node's health and the reason for it.
 func (o Observation) Health() (Health, condition.Condition) {
 	health, reason := o.nodeHealth()
+	if health == Healthy && o.RouterError != nil && o.IsRouterOutage { // the other checks may need the uplink
+		return Inconclusive, condition.RouterOutage.New("error", o.RouterError)
+	}
 	if health == Healthy && !o.FailedCheck.IsZero() {
 		return Unhealthy, o.FailedCheck
 	}
@@ -113,6 +120,8 @@ func (o Observation) nodeHealth() (Health, condition.Condition) {
 		return Unhealthy, condition.TypeNetworkDegraded.Pending("No network interface works with this image.")
 	case o.Isolated && o.StartError == nil:
 		return Inconclusive, condition.TypeNetworkDegraded.Pending("No other node is reachable with this image.")
+	case o.RouterError != nil && !o.IsRouterOutage:
+		return Unhealthy, condition.RouterLost.New("error", o.RouterError)
 	case !o.DNSFailure.IsZero():
 		return Unhealthy, o.DNSFailure
 	case o.DataDisk.Code == condition.DataDiskMissing, o.DataDisk.Code == condition.DataDiskFailed:
@@ -147,7 +156,8 @@ func (o Observation) nodeHealth() (Health, condition.Condition) {
 // isExplainedByDisk reports whether the disk can explain a failure. It cannot explain one of the network, after which
 // nobody could reach the node to free the disk.
 func (o Observation) isExplainedByDisk() bool {
-	hasLostNetwork := o.NoNIC || o.Isolated || !o.DNSFailure.IsZero()
+	hasLostUplink := o.RouterError != nil || !o.DNSFailure.IsZero()
+	hasLostNetwork := o.NoNIC || o.Isolated || hasLostUplink
 	return !o.DiskBlockage.IsZero() && !hasLostNetwork
 }
 

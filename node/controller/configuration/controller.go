@@ -92,6 +92,8 @@ type Node interface {
 	ReachablePeers() []string
 	// ProbeDNS reports whether this machine's resolver answers.
 	ProbeDNS(context.Context) bool
+	// FindRouter returns the address family whose default router answers, as in [trial.Options].
+	FindRouter(context.Context) string
 	// RecentRelays returns the keys of the relays at which this node is registered, or was just before.
 	RecentRelays() []string
 	// PassingChecks returns the health checks that pass on this node, and that a configuration can break.
@@ -483,6 +485,7 @@ func (c *Controller) beginTrial(ctx context.Context, s *site.Snapshot, want cand
 		}
 	}
 	next.Resolves = !next.Connected && c.Node.ProbeDNS(ctx)
+	next.Router = c.Node.FindRouter(ctx)
 	next.Passing = c.Node.PassingChecks()
 	if relays := c.Node.RecentRelays(); len(relays) > 0 && !plan.Config.DisablesRelays() {
 		next.Relays, next.Deadline = relays, deadline+relayAllowance

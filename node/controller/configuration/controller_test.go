@@ -55,6 +55,8 @@ type fixture struct {
 	failures            []health.Failure
 	superseded          []string
 	relays              []string // keys of the connected relays
+	router              string   // the family whose router answers
+	isRouterOutage      bool
 	others              map[string]bool
 	assessor            *assessment.ConfigAssessor
 }
@@ -101,8 +103,20 @@ func (m machine) Observe(context.Context) assessment.Observation {
 	if m.healthy != assessment.Healthy {
 		return assessment.Observation{StateError: unreadableState}
 	}
-	return assessment.Observation{Member: true, NodeReady: true, NodeOutdated: m.nodeOutdated, Failures: m.failures}
+	return assessment.Observation{
+		Member: true, NodeReady: true, NodeOutdated: m.nodeOutdated, Failures: m.failures, IsRouterOutage: m.isRouterOutage,
+	}
 }
+
+var errNoRouter = errors.New("the gateway does not answer")
+
+func (m machine) CheckRouter(_ context.Context, before string) error {
+	if before != "" && before != m.router {
+		return errNoRouter
+	}
+	return nil
+}
+func (m machine) FindRouter(context.Context) string    { return m.router }
 func (m machine) PeerReachability() map[string]bool    { return m.others }
 func (m machine) RecentRelays() []string               { return m.relays }
 func (m machine) PassingChecks() []string              { return []string{string(api.CheckLedger)} }
@@ -498,6 +512,71 @@ func TestConfiguration_RollsBackIfRelaysAreLost(t *testing.T) {
 					require.Equal(t, condition.ConfigLostRelays.New(), b.facts().RejectReason)
 				}
 			})
+		})
+	}
+}
+
+func TestConfiguration_RollsBackIfRouterIsLost(t *testing.T) {
+	for name, c := range map[string]struct {
+		before, after string
+		kept          bool
+	}{
+		"a typo in the gateway":     {before: "IPv4"},
+		"the router answers":        {before: "IPv4", after: "IPv4", kept: true},
+		"no router answered before": {kept: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newFixture(t)
+				b.router = c.before
+				b.decide(1, newText)
+				b.step()
+				b.runLeases()
+				b.start()
+				b.router = c.after
+				b.assess(time.Hour)
+				require.Equal(t, c.kept, b.text() == newText)
+				if !c.kept {
+					b.start()
+					b.step()
+					require.Equal(t, condition.RouterLost.New("error", errNoRouter), b.facts().RejectReason)
+				}
+			})
+		})
+	}
+}
+
+func TestConfiguration_WaitsForRouterThatOtherNodesHaveLost(t *testing.T) {
+	for _, returns := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newFixture(t)
+			b.router = "IPv4"
+			b.relays = []string{"r1"}
+			b.decide(1, newText)
+			b.step()
+			b.runLeases()
+			b.start()
+			hasVerdict := func() bool {
+				state, err := b.Store.Read()
+				require.NoError(t, err)
+				return state.Trial == nil || state.Trial.IsRollingBack()
+			}
+			b.router = ""
+			b.relays = nil
+			b.isRouterOutage = true
+			b.assess(time.Hour)
+			require.False(t, hasVerdict())
+
+			b.isRouterOutage = false
+			b.assess(agentDeadline / 2)
+			require.False(t, hasVerdict(), "the outage has not used up the deadline")
+			if returns {
+				b.router = "IPv4"
+				b.relays = []string{"r1"}
+			}
+			b.assess(time.Hour)
+			require.True(t, hasVerdict())
+			require.Equal(t, returns, b.text() == newText)
 		})
 	}
 }

@@ -13,7 +13,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/controller"
@@ -45,7 +44,7 @@ type ResolverMonitor struct {
 // Reconcile implements [controller.Reconciler].
 func (r *ResolverMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (controller.Result, error) {
 	own, _ := s.Facts(s.Self)
-	err := r.probeIfDue(ctx, own.Slot != "" && own.Verdict != api.VerdictGood)
+	err := r.probeIfDue(ctx, hasImageOnTrial(own))
 	resolves := r.resolves
 	return controller.Result{Conditions: r.Failure(s).List(), Facts: func(f *site.Facts) { f.ResolverUp = resolves }}, err
 }
@@ -82,48 +81,48 @@ func (r *ResolverMonitor) probeIfDue(ctx context.Context, onTrial bool) error {
 // Failure returns a condition if this machine has lost its resolver while other nodes on its LAN still have theirs. If
 // none of them resolves names, the LAN is offline, which is no fault of this node. Nodes on other LANs are ignored.
 func (r *ResolverMonitor) Failure(s *site.Snapshot) condition.Condition {
-	own, _ := s.Facts(s.Self)
 	if !r.lost.Load() {
 		return condition.Condition{}
 	}
-	var masters, workers []peerResolver
-	for _, id := range s.Others {
-		f, alive := s.LiveFacts(site.NodeID(id))
-		switch {
-		case !alive || !shareLAN(own, f):
-		case s.State.Roles[site.NodeID(id)].IsMaster():
-			masters = append(masters, peerResolver{site.NodeID(id), f.ResolverUp})
-		default:
-			workers = append(workers, peerResolver{site.NodeID(id), f.ResolverUp})
-		}
-	}
-	peer, resolves := resolvingPeer(masters, workers)
+	peer, resolves := workingPeer(peersOnLAN(s), func(p lanPeer) bool { return p.ResolverUp })
 	if !resolves {
 		return condition.Condition{}
 	}
 	return condition.DNSResolutionLost.New("peer", peer)
 }
 
-// peerResolver is the state of another node's resolver.
-type peerResolver struct {
-	node roles.NodeID
-	up   bool
+// lanPeer is another node on this node's LAN.
+type lanPeer struct {
+	site.Facts
+	id       roles.NodeID
+	isMaster bool
 }
 
-// resolvingPeer reports whether names resolve on a LAN with these other nodes, and names one of them. The result can
-// roll back an image or a configuration, and a worker may be stolen. So workers are considered only on a LAN
-// without another master, and only if all of them agree.
-func resolvingPeer(masters, workers []peerResolver) (node roles.NodeID, resolves bool) {
-	for _, master := range masters {
-		if master.up {
-			return master.node, true
+// peersOnLAN returns those that are online.
+func peersOnLAN(s *site.Snapshot) (peers []lanPeer) {
+	own, _ := s.Facts(s.Self)
+	for _, other := range s.Others {
+		id := site.NodeID(other)
+		if f, alive := s.LiveFacts(id); alive && shareLAN(own, f) {
+			peers = append(peers, lanPeer{f, id, s.State.Roles[id].IsMaster()})
 		}
 	}
-	disputed := slices.ContainsFunc(workers, func(worker peerResolver) bool { return !worker.up })
-	if len(masters) > 0 || len(workers) == 0 || disputed {
+	return peers
+}
+
+// workingPeer reports whether a part of the uplink works on a LAN with these other nodes, and names one of them. The
+// result can roll back an image or a configuration, and a worker may be stolen. So workers are considered only on a LAN
+// without another master, and only if all of them agree.
+func workingPeer(peers []lanPeer, works func(lanPeer) bool) (node roles.NodeID, found bool) {
+	for _, p := range peers {
+		if p.isMaster && works(p) {
+			return p.id, true
+		}
+	}
+	if len(peers) == 0 || slices.ContainsFunc(peers, func(p lanPeer) bool { return !works(p) }) {
 		return "", false
 	}
-	return workers[0].node, true
+	return peers[0].id, true
 }
 
 func shareLAN(a, b site.Facts) bool {

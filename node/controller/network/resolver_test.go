@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 	"path/filepath"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -77,19 +78,23 @@ func TestShareLAN_ComparesOnlyUnderlayNetworks(t *testing.T) {
 	require.False(t, shareLAN(own, site.Facts{}))
 }
 
-func TestResolvingPeer_WorkerCannotOutvoteHonestNodes(t *testing.T) {
-	yes, no := peerResolver{"yes", true}, peerResolver{"no", false}
+func TestWorkingPeer_WorkerCannotOutvoteHonestNodes(t *testing.T) {
+	yes, no := true, false
 	for name, c := range map[string]struct {
-		masters, workers []peerResolver
+		masters, workers []bool
 		resolves         bool
 	}{
-		"a master resolves":          {[]peerResolver{no, yes}, []peerResolver{no}, true},
-		"workers contradict masters": {[]peerResolver{no}, []peerResolver{yes, yes}, false},
-		"no master, workers agree":   {nil, []peerResolver{yes, yes}, true},
-		"no master, workers differ":  {nil, []peerResolver{yes, yes, no}, false},
+		"a master resolves":          {[]bool{no, yes}, []bool{no}, true},
+		"workers contradict masters": {[]bool{no}, []bool{yes, yes}, false},
+		"no master, workers agree":   {nil, []bool{yes, yes}, true},
+		"no master, workers differ":  {nil, []bool{yes, yes, no}, false},
 		"alone on the LAN":           {nil, nil, false},
 	} {
-		_, resolves := resolvingPeer(c.masters, c.workers)
+		var peers []lanPeer
+		for i, up := range slices.Concat(c.masters, c.workers) {
+			peers = append(peers, lanPeer{Facts: site.Facts{ResolverUp: up}, isMaster: i < len(c.masters)})
+		}
+		_, resolves := workingPeer(peers, func(p lanPeer) bool { return p.ResolverUp })
 		require.Equal(t, c.resolves, resolves, name)
 	}
 }
