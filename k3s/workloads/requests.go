@@ -27,13 +27,14 @@ type Request struct {
 	Version uint32
 	// IsUpdating means that such a workload still has pods of an earlier template.
 	IsUpdating bool
+	// IsNew means that its object has only just been created, so its pods may still be starting.
+	IsNew bool
 	// Workloads holds the versions of those workloads.
 	Workloads []uint32
 }
 
 // ListRequests returns the declared requests of all namespaces. It omits those that lead only to workloads without
-// replicas, those of an object that has only just been created, and those in a namespace with
-// [k3s.RolloutCheckAnnotation].
+// replicas, and those in a namespace with [k3s.RolloutCheckAnnotation].
 func (c *Client) ListRequests(ctx context.Context) (all []Request, _ error) {
 	s, err := c.open()
 	if err != nil {
@@ -64,7 +65,7 @@ func (c *Client) ListRequests(ctx context.Context) (all []Request, _ error) {
 	dropIdlePorts(objects)
 	for _, o := range objects {
 		for _, p := range o.Ports {
-			r := Request{Port: p, Version: keyOf(o.Version, p.Host)}
+			r := Request{Port: p, Version: keyOf(o.Version, p.Host), IsNew: o.isNew}
 			for _, w := range workloadsBehind(p, objects) {
 				r.Version = keyOf(r.Version, w.Version)
 				r.IsUpdating = r.IsUpdating || w.IsUpdating
@@ -94,8 +95,8 @@ func (s *session) listDeclaring(ctx context.Context, path, apiVersion, kind stri
 		live.whole.SetKind(kind)
 		o := Object{Namespace: live.Metadata.Namespace, Name: live.Metadata.Name, Version: live.version()}
 		live.describePorts(&o)
-		isNew := time.Since(live.Metadata.CreationTimestamp.Time).Abs() < podStartTime
-		o.Ports = slices.DeleteFunc(o.Ports, func(p netprobe.Port) bool { return isNew || !p.IsDeclared })
+		o.isNew = time.Since(live.Metadata.CreationTimestamp.Time).Abs() < podStartTime
+		o.Ports = slices.DeleteFunc(o.Ports, func(p netprobe.Port) bool { return !p.IsDeclared })
 		all = append(all, o)
 	})
 	return all, errors.Join(err, invalid)

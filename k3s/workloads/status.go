@@ -52,6 +52,7 @@ type Object struct {
 	Backup *Backup
 
 	owner types.UID
+	isNew bool // see [Request.IsNew]
 	// selector is that of a Service, and podLabels are those of a workload's pods.
 	selector, podLabels map[string]string
 }

@@ -168,6 +168,7 @@ func (s State) clone() State {
 	s.OriginRevisions, s.Leases = maps.Clone(s.OriginRevisions), maps.Clone(s.Leases)
 	s.Holds, s.Quarantine = maps.Clone(s.Holds), slices.Clone(s.Quarantine)
 	s.History, s.Failures = slices.Clone(s.History), slices.Clone(s.Failures)
+	s.Trial.Baseline = maps.Clone(s.Trial.Baseline)
 	return s
 }
 

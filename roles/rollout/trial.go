@@ -31,6 +31,11 @@ type Trial struct {
 // Members maps the key of each workload or declared request to its number of working pods.
 type Members map[uint32]int
 
+func (m Members) has(key uint32) bool {
+	_, isMember := m[key]
+	return isMember
+}
+
 // WasOnline reports whether the node with this ID was online when the trial began.
 func (t Trial) WasOnline(id string) bool { return slices.Contains(t.Online, nodeKey(id)) }
 
@@ -47,6 +52,8 @@ type Assessment struct {
 	AwaitsRestart bool
 	// IsStalled means that the wait has outlasted the start of a pod. It then holds no lease, and so no cordon.
 	IsStalled bool
+	// Skipped holds the keys of the members that would stall the change, and leave the baseline for [State.SkipsGates].
+	Skipped []uint32
 	// Failure is evidence against the change, and Suspect is the member that has failed.
 	Failure condition.Condition
 	Suspect Suspect
@@ -131,12 +138,15 @@ func (s *Input) HasChange(t Trial, m *Machine) bool {
 	return s.runsTarget(m)
 }
 
-// awaitsChange reports whether an online machine has yet to make the change that is on trial, or is making it.
+// awaitsChange reports whether an online machine has yet to make the change that is on trial, or is making it. One
+// whose download fails may never make it, and gets a late trial if it does.
 func (s *Input) awaitsChange(m *Machine) bool {
 	if t := s.State.Trial; t.Kind == KindConfiguration {
 		return s.hasYetToTry(m) || s.State.Leases[m.ID].Subject == t.Subject
 	}
-	return s.isUpgrading(m)
+	step, _ := s.step(m)
+	cannotDownload := step == Staging && !m.Problem.IsZero()
+	return s.isUpgrading(m) && !cannotDownload
 }
 
 // beginTrial records the baseline before the first lease for a change. It reports whether the change is on trial, which it
@@ -217,6 +227,8 @@ func (p *planner) assessTrial() {
 		p.decide(FailTrial{Suspect: w.Suspect, Reason: bounded(w.Failure, MaxReasonLength)})
 	case !isWaiting && !slices.ContainsFunc(p.Machines, p.awaitsChange):
 		p.decide(SetTrial{})
+	case slices.ContainsFunc(w.Skipped, trial.Baseline.has):
+		p.decide(SkipMembers{w.Skipped})
 	case isStalled != trial.IsStalled:
 		p.decide(StallTrial{isStalled})
 	}
@@ -228,6 +240,8 @@ type (
 	SetTrial struct{ Trial Trial }
 	// StallTrial sets [Trial.IsStalled].
 	StallTrial struct{ IsStalled bool }
+	// SkipMembers removes members from [Trial.Baseline].
+	SkipMembers struct{ Keys []uint32 }
 	// ConfirmLease lets the holder of a provisional lease restart.
 	ConfirmLease struct{ ID string }
 	// FailTrial halts the change because a member of the baseline has failed, and begins the rollback.
@@ -245,6 +259,12 @@ func (d SetTrial) apply(s *State) {
 }
 
 func (d StallTrial) apply(s *State) { s.Trial.IsStalled = d.IsStalled }
+
+func (d SkipMembers) apply(s *State) {
+	for _, key := range d.Keys {
+		delete(s.Trial.Baseline, key)
+	}
+}
 
 func (d ConfirmLease) apply(s *State) {
 	if lease, has := s.Leases[d.ID]; has {
@@ -283,6 +303,11 @@ func (d StallTrial) Describe(func(string) string) string {
 		return "the change waits for a workload, and holds no lease meanwhile"
 	}
 	return "the change no longer waits for a workload"
+}
+
+// Describe implements [Decision].
+func (d SkipMembers) Describe(func(string) string) string {
+	return "the change continues without a workload that does not work, because the gates are skipped"
 }
 
 // Describe implements [Decision].

@@ -300,3 +300,23 @@ func TestTrial_IgnoresTheLastPodOfARemovedNode(t *testing.T) {
 	s.Workloads.LastPods = map[string]condition.Condition{"gone": condition.LastReadyPod.New()}
 	require.Empty(t, Next(s))
 }
+
+func TestTrial_SkippedMemberStaysOutOfTheBaseline(t *testing.T) {
+	s := trialSite(1, 1, v2)
+	s.tickUntil(t, s.hasLease("w1"))
+	s.Workloads.Skipped = []uint32{7}
+	s.tick()
+	s.Workloads.Skipped = nil
+	s.tickUntil(t, s.hasLease("m1"))
+	require.Equal(t, Members{3: 2}, s.State.Trial.Baseline)
+}
+
+func TestTrial_EndsWithoutAWorkerThatCannotDownload(t *testing.T) {
+	s := trialSite(1, 2, v2)
+	s.node("w2").off = true
+	s.tickUntil(t, s.hasLease("w1"))
+	s.node("w2").off, s.registry = false, false
+	s.run(120)
+	require.Equal(t, PhaseDone, Status(s.Input).Phase)
+	require.Zero(t, s.State.Trial, "a later fault must not roll the whole site back")
+}

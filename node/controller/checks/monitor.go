@@ -334,7 +334,9 @@ func (m *Monitor) Requests(ctx context.Context, s *site.Snapshot) ([]netprobe.Po
 	if canList && err == nil {
 		m.requests = []netprobe.Port{}
 		for _, r := range listed {
-			m.requests = append(m.requests, r.Port)
+			if !r.IsNew {
+				m.requests = append(m.requests, r.Port)
+			}
 		}
 	}
 	if m.requests != nil {

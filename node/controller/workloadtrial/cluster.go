@@ -21,6 +21,8 @@ const (
 type node struct {
 	id    string
 	state nodeState
+	// hasLease means that it is being drained or restarting.
+	hasLease bool
 	boot
 }
 
@@ -35,7 +37,7 @@ type cluster struct {
 	nodes map[string]node // by their names in Kubernetes
 	// changed and lost are the IDs of one node in that state, or "".
 	changed, lost string
-	// hasLease means that a node is being drained or restarting.
+	// hasLease means that one of the nodes has.
 	hasLease bool
 	// hasShrunk means that a node that was online before the change has been removed, or is offline and on hold.
 	hasShrunk bool
@@ -49,13 +51,14 @@ func newCluster(in rollout.Input, trial rollout.Trial, boots map[string]boot) cl
 	remaining := 0
 	for _, m := range in.Machines {
 		state := stateOf(in, trial, m)
-		c.nodes[m.Name] = node{id: m.ID, state: state, boot: boots[m.ID]}
+		lease := in.State.Leases[m.ID]
+		isDraining := lease.Fence != 0 && !lease.Started
+		n := node{id: m.ID, state: state, hasLease: isDraining || state == nodeRestarting, boot: boots[m.ID]}
+		c.nodes[m.Name] = n
+		c.hasLease = c.hasLease || n.hasLease
 		if state != nodeLeftOut && trial.WasOnline(m.ID) {
 			remaining++
 		}
-		lease := in.State.Leases[m.ID]
-		isDraining := lease.Fence != 0 && !lease.Started
-		c.hasLease = c.hasLease || isDraining || state == nodeRestarting
 		switch state {
 		case nodeChanged:
 			c.changed = cmp.Or(c.changed, m.ID)
@@ -112,12 +115,18 @@ type pod struct {
 	node  node
 }
 
-// classify returns a workload's pods. It omits a terminating one, unless that keeps a StatefulSet from replacing it.
+// hasInterchangeablePods reports whether one pod of a workload can stand in for another. Those of a StatefulSet or an
+// operator may be shards or a primary, and are replaced only once they have terminated.
+func hasInterchangeablePods(w workloads.Workload) bool {
+	return w.Kind == "Deployment" || w.Kind == "ReplicaSet" || w.Kind == "DaemonSet"
+}
+
+// classify returns a workload's pods. It omits a terminating one, unless its node delays its replacement.
 func (c cluster) classify(w workloads.Workload) (pods []pod) {
 	for _, p := range w.Pods {
 		n := c.nodes[p.Node]
-		isOffline := n.state == nodeLost || n.state == nodeLeftOut
-		if !p.Terminating || (w.Kind == "StatefulSet" && isOffline) {
+		isAway := n.hasLease || n.state == nodeLost || n.state == nodeLeftOut
+		if !p.Terminating || (isAway && !hasInterchangeablePods(w)) {
 			pods = append(pods, pod{Pod: p, state: c.stateOf(p, n), node: n})
 		}
 	}
@@ -132,7 +141,7 @@ func (c cluster) stateOf(p workloads.Pod, n node) podState {
 		return podUnready
 	case n.state == nodeLeftOut:
 		return podLeftOut
-	case n.state == nodeRestarting:
+	case n.state == nodeRestarting, n.hasLease && p.Terminating:
 		return podDisplaced
 	case n.state == nodeLost:
 		return podLost
@@ -162,7 +171,7 @@ func (c cluster) stateWithoutNode() podState {
 // serves reports whether the pod gets requests now.
 func (p pod) serves() bool {
 	isOnline := p.node.state == nodeChanged || p.node.state == nodeUnchanged
-	return isOnline && p.NotReady == ""
+	return isOnline && p.NotReady == "" && !p.Terminating
 }
 
 // problem describes a pod that does not work.

@@ -21,6 +21,7 @@ func (r *rule) conclude(c cluster, trial rollout.Trial, suspect rollout.Suspect,
 		}
 		return condition.Condition{}
 	}
+	c.hasNewAddons = true // the rollback has replaced them too
 	var f finding
 	if findings := r.judge(c, trial, o); len(findings) > 0 {
 		f = findings[0]

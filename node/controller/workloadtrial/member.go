@@ -67,10 +67,12 @@ func (r *rule) judgeWorkload(c cluster, w workloads.Workload, pods []pod, before
 	// A pod that an autoscaler has added may take its time, or fit nowhere. It must not crash.
 	isShort := count(pods, podWorking) < before
 	isReplacedByChange := w.IsAddon && c.hasNewAddons
+	needsEveryPod := isShort || (isReplacedByChange && w.IsUpdating)
 	var worst, worstFailed pod
 	var failsWithoutChange bool
 	for _, p := range pods {
-		isProblem := p.state >= podCannotPull || (p.state >= podSettling && (isShort || isReplacedByChange))
+		isDaemonOnChangedNode := w.Kind == "DaemonSet" && p.node.state == nodeChanged // the node may have been offline before
+		isProblem := p.state >= podCannotPull || (p.state >= podSettling && (needsEveryPod || isDaemonOnChangedNode))
 		if !isProblem {
 			continue
 		}
@@ -204,7 +206,8 @@ func workingPods(w workloads.Workload, pods []pod) (working int, isMember bool) 
 }
 
 // lastWorkingNode returns the ID of the only node with working pods of a workload, if that node has yet to make the change
-// and a replica on another node crashes or cannot pull. The pods of a DaemonSet do not replace each other.
+// and a replica on another node crashes or cannot pull. The pods of a DaemonSet do not replace each other, and a
+// Deployment whose update is stuck recreates a pod from the template that works.
 func lastWorkingNode(w workloads.Workload, pods []pod) (id string, replica pod) {
 	var last node
 	for _, p := range pods {
@@ -217,7 +220,8 @@ func lastWorkingNode(w workloads.Workload, pods []pod) (id string, replica pod) 
 		last = p.node
 	}
 	i := slices.IndexFunc(pods, func(p pod) bool { return p.state >= podCannotPull && p.node.id != last.id })
-	if i < 0 || last.state != nodeUnchanged || w.Kind == "DaemonSet" {
+	isUpdateStuck := w.Kind == "Deployment" && w.IsUpdating
+	if i < 0 || last.state != nodeUnchanged || w.Kind == "DaemonSet" || isUpdateStuck {
 		return "", pod{}
 	}
 	return last.id, pods[i]

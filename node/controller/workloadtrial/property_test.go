@@ -287,7 +287,8 @@ func (s *simulation) brokenPod(baseline rollout.Members) string {
 		_, isMember := baseline[uint32(i)]
 		_, isRequestMember := baseline[uint32(100+i)]
 		for _, p := range app.pods {
-			isLeftOut := s.isIn(s.outage) && (p.node == "" || !s.node(p.node).Alive)
+			last := s.nodes[len(s.nodes)-1]
+			isLeftOut := s.isIn(s.outage) && (p.node == "" || p.node == last.Name)
 			isReady := app.observe(p).NotReady == ""
 			if !isLeftOut && ((isMember && !isReady) || (isRequestMember && isReady && p.effect == failsRequests)) {
 				return p.uid

@@ -37,7 +37,8 @@ type rule struct {
 
 	elapsed          time.Duration
 	previous, timers map[timerKey]*timer
-	// served holds the names of the workloads that served when no node last had a lease, in the baseline or not.
+	// served holds the names of the workloads that served when no node last had a lease, in the baseline or not. It
+	// is nil if this coordinator has not seen that.
 	served map[string]bool
 }
 
@@ -78,7 +79,7 @@ func (r *rule) timer(state string, subject any) *timer {
 }
 
 // assess applies the table to an observation. The trial has no baseline if it is about to begin. With skipsGates, a member
-// is ignored once it would stall the change.
+// leaves the baseline once it would stall the change.
 func (r *rule) assess(c cluster, trial rollout.Trial, o observation, skipsGates bool) rollout.Assessment {
 	r.begin(o)
 	if !c.hasLease && o.err == nil {
@@ -109,26 +110,30 @@ func (r *rule) assess(c cluster, trial rollout.Trial, o observation, skipsGates 
 	var waited time.Duration
 	for _, f := range r.judge(c, trial, o) {
 		elapsed := r.timer("waiting", f.suspect.Key).elapsed
-		isSkipped := skipsGates && f.verdict == undecided && elapsed >= stallTime
-		if !isSkipped && f.precedes(first, elapsed >= stallTime, waited >= stallTime) {
+		if skipsGates && f.verdict == undecided && elapsed >= stallTime {
+			a.Skipped = append(a.Skipped, f.suspect.Key)
+		} else if f.precedes(first, elapsed >= stallTime, waited >= stallTime) {
 			first = f
 			waited = elapsed
 		}
 	}
+	if first.verdict == works {
+		return a
+	}
+	a.Wait = condition.WaitingForWorkload.New("workload", first.name, "reason", first.reason)
 	switch {
 	case first.verdict == displaced:
 		r.timers = nil // other members may depend on it, so nothing counts as failed meanwhile
-		a.Wait = condition.WaitingForWorkload.New("workload", first.name, "reason", first.reason)
 		a.AwaitsRestart = true
 	case first.verdict == failed:
 		a.Failure = condition.WorkloadBroken.New("workload", first.name, "node", first.suspect.Node, "reason", first.reason)
 		a.Suspect = first.suspect
-		a.Wait = condition.WaitingForWorkload.New("workload", first.name, "reason", first.reason)
-	case first.verdict == undecided && waited >= stallTime:
+	case waited < stallTime:
+	case r.lacksDistinctPod(c, o): // if the member depends on that pod, each further drain would stop it again
+		a.AwaitsRestart = true
+	default:
 		a.Wait = first.stall(c)
 		a.IsStalled = true
-	case first.verdict == undecided:
-		a.Wait = condition.WaitingForWorkload.New("workload", first.name, "reason", first.reason)
 	}
 	return a
 }
@@ -139,7 +144,7 @@ func (r *rule) judge(c cluster, trial rollout.Trial, o observation) (all []findi
 		pods := c.classify(w)
 		before, isMember := trial.Baseline[w.Version]
 		// Members may depend on a workload outside the baseline. A wait for them would end the drain, again and again.
-		if f, isDisplaced := judgeDisplacement(w, pods); isDisplaced && (isMember || r.served[w.String()]) {
+		if f, isDisplaced := judgeDisplacement(w, pods); isDisplaced && (isMember || r.hasServed(w)) {
 			all = append(all, f)
 		} else if isMember && !w.IsExempt {
 			all = append(all, r.judgeWorkload(c, w, pods, before))
@@ -151,6 +156,15 @@ func (r *rule) judge(c cluster, trial rollout.Trial, o observation) (all []findi
 		}
 	}
 	return slices.DeleteFunc(all, func(f finding) bool { return f.verdict == works })
+}
+
+func (r *rule) hasServed(w workloads.Workload) bool { return r.served == nil || r.served[w.String()] }
+
+// lacksDistinctPod reports whether a workload that still serves has a displaced pod for which no other can stand in.
+func (r *rule) lacksDistinctPod(c cluster, o observation) bool {
+	return slices.ContainsFunc(o.workloads, func(w workloads.Workload) bool {
+		return !hasInterchangeablePods(w) && r.hasServed(w) && count(c.classify(w), podDisplaced) > 0
+	})
 }
 
 // precedes reports whether f decides instead of other. Within a row, a stall comes first and an outage among those, and

@@ -16,6 +16,7 @@ import (
 func TestRule_JudgesEachWorkloadByItsOwnPods(t *testing.T) {
 	const fourthCrash = 70 * time.Second
 	addon := func(w *workloads.Workload) { w.IsAddon = true }
+	stateful := func(w *workloads.Workload) { w.Kind = "StatefulSet" }
 	failedJob := func(w *workloads.Workload) { w.IsAddon, w.NotReady = true, "its Job has failed" }
 	wants := func(n int) func(*workloads.Workload) { return func(w *workloads.Workload) { w.Wanted = n } }
 	for name, tc := range map[string]struct {
@@ -78,6 +79,21 @@ func TestRule_JudgesEachWorkloadByItsOwnPods(t *testing.T) {
 			pods: 1, site: drainOld, want: outcome{finishes, 0},
 			workloads: func(d since) all { return all{deployment(1, crashingOn("new", d)), deployment(2, unschedulable())} },
 		},
+		"a database takes long to shut down": {
+			pods: 1, site: drainOld, want: outcome{finishes, 0},
+			workloads: always(with(deployment(2, workloads.Pod{Node: "old", Terminating: true}), stateful)),
+		},
+		"unready while one shard waits for the drained node": {
+			pods: 1, site: drainOld, want: outcome{finishes, stallTime},
+			workloads: always(deployment(1, unreadyOn("spare")), with(deployment(2, readyOn("spare"), unschedulable()), stateful)),
+		},
+		"an add-on with a pod that never had a node": {
+			pods: 1, site: upgradeOld, workloads: always(with(deployment(1, readyOn("spare"), unschedulable()), addon)), want: outcome{goesOn, 0},
+		},
+		"its owner's update is stuck": {
+			want:      outcome{goesOn, 0},
+			workloads: always(with(deployment(9, readyOn("old"), unpulledOn("new")), func(w *workloads.Workload) { w.IsUpdating = true })),
+		},
 		"one replica waits for the drained node": {
 			pods: 2, site: drainOld, workloads: always(deployment(1, readyOn("spare"), unschedulable())), want: outcome{goesOn, 0},
 		},
@@ -94,7 +110,7 @@ func TestRule_JudgesEachWorkloadByItsOwnPods(t *testing.T) {
 			want: outcome{rollsBack, fourthCrash},
 		},
 		"crashing, beside a workload that never had a node": {
-			pods: 1, site: drainOld, want: outcome{rollsBack, fourthCrash},
+			pods: 1, site: func(r *rig) { r.served = map[string]bool{}; drainOld(r) }, want: outcome{rollsBack, fourthCrash},
 			workloads: func(d since) all { return all{deployment(1, crashingOn("new", d)), deployment(9, unschedulable())} },
 		},
 		"crashing, which makes another workload unready": {

@@ -86,6 +86,8 @@ func configurationOf(s *site.Snapshot) api.Configuration {
 		}
 	case deferral != nil && !moving && !hasConfigurationLease(s):
 		resp.State, resp.Conditions = api.ConfigurationDeferred, deferral.Explain(now.Name)
+	case now.State.Trial.Subject == rollout.Configuration(wanted.ID()): // the workloads have yet to accept it
+		resp.State, resp.Conditions = api.ConfigurationProgressing, now.Workloads.Wait.List().Explain(now.Name)
 	case progressing || hasConfigurationLease(s):
 		resp.State = api.ConfigurationProgressing
 	}

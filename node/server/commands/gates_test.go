@@ -8,6 +8,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 const gateText = "upgrade.wait_for: [{apiVersion: v1, kind: Pod, for: condition=Ready}]\n"
@@ -59,5 +60,16 @@ func TestGates_ApplyAgainToTheNextConfiguration(t *testing.T) {
 		require.NoError(s.t, s.as(roles.LevelAdmin, skipGates))
 		s.apply(false, till("v2", "old")+gateText+"upgrade.soak: 2m\n")
 		require.False(s.t, s.Snapshot().RolloutState.SkipsGates)
+	})
+}
+
+// After a stall no node has a lease, and each has applied the configuration.
+func TestConfiguration_IsNotDoneWhileAWorkloadHoldsItUp(t *testing.T) {
+	inGatedShop(t, func(s *shop) {
+		s.apply(false, till("v1", "old"))
+		s.requireState(api.ConfigurationDone)
+		snapshot := *s.Snapshot()
+		snapshot.RolloutState.Trial = rollout.Trial{Subject: rollout.Configuration(snapshot.Configuration.TargetRevision().ID())}
+		require.Equal(s.t, api.ConfigurationProgressing, configurationOf(&snapshot).State)
 	})
 }
